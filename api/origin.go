@@ -6,13 +6,14 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/kvd-io/kvd/api/gateway"
 	"github.com/kvd-io/kvd/console"
 )
 
 // ours tells whether a path is one of kvd's own that can change the cluster or the member. With
 // --cors at its default, which is etcd's, any page that somebody has open may call the others.
 func ours(path string) bool {
-	return strings.HasPrefix(path, "/v3/shardadmin/") || strings.HasPrefix(path, "/kvdpb.") ||
+	return gateway.Own(path) || strings.HasPrefix(path, "/kvdpb.") ||
 		strings.HasPrefix(path, "/config/") || path == "/console" || strings.HasPrefix(path, "/console/")
 }
 

@@ -52,6 +52,8 @@ func TestPagesOfOtherOrigins(t *testing.T) {
 
 		for path, want := range map[string]map[string]string{
 			"/v3/kv/put":                      {evil: "*", named: "*"},
+			"/v3/undo/write":                  {evil: "", named: named},
+			"/v3/history/versions":            {evil: "", named: named},
 			"/v3/shardadmin/cancel":           {evil: "", named: named},
 			"/kvdpb.ShardAdmin/ChangeSetting": {evil: "", named: named},
 			"/config/local/log":               {evil: "", named: named},

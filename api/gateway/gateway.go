@@ -50,7 +50,7 @@ func New(conn *grpc.ClientConn, maxMessage int) (*Gateway, error) {
 	for _, register := range []func(context.Context, *runtime.ServeMux, *grpc.ClientConn) error{
 		etcdgw.RegisterKVHandler, etcdgw.RegisterWatchHandler, etcdgw.RegisterLeaseHandler, etcdgw.RegisterClusterHandler,
 		etcdgw.RegisterMaintenanceHandler, etcdgw.RegisterAuthHandler, lockgw.RegisterLockHandler, electiongw.RegisterElectionHandler,
-		registerAdmin,
+		registerOwn,
 	} {
 		if err := register(context.Background(), g.mux, conn); err != nil {
 			return nil, fmt.Errorf("JSON gateway: %w", err)

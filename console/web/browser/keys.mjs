@@ -138,6 +138,56 @@ test('a key is made, changed, compared, restored and deleted', async () => {
   await page.context().close()
 })
 
+test('a deleted key tells who deleted it, and an undo shows what it does before it writes', async () => {
+  /** @param {string} key @param {string} value */
+  const put = (key, value) => ask('kv/put', { key: btoa('shop/' + key), value: btoa(value) })
+  const state = async () => (await ask('kv/range', { key: btoa('shop/'), range_end: btoa('shop0') })).kvs
+    .map((/** @type {{ key: string, value: string }} */ kv) => `${atob(kv.key)}=${atob(kv.value)}`)
+  await put('config', '{"replicas":3}')
+  await put('users/ada', '<b>Ada</b>')
+  const well = (await put('users/bob', 'Bob')).header.revision
+  await put('config', '{"replicas":0}')
+  await ask('kv/deleterange', { key: btoa('shop/users/'), range_end: btoa('shop/users0') })
+  await ask('kv/compaction', { revision: (await put('test', 'hello')).header.revision })
+  const spoilt = await state()
+
+  const page = await open('#/keys?in=shop/users/ada')
+  await page.getByRole('link', { name: 'Was there one of this name?' }).click()
+  const about = page.getByRole('complementary')
+  await about.getByRole('listitem').filter({ hasText: 'deleted' }).getByText('from 127.0.0.1').waitFor()
+  await about.getByText('<b>Ada</b>').waitFor()
+  await picture(page, 'deleted')
+
+  await page.goto(home + '#/keys?in=shop/')
+  await page.getByRole('button', { name: 'Undo…' }).click()
+  const dialog = page.getByRole('dialog')
+  await dialog.getByLabel('Time', { exact: true }).fill('2001-01-01T12:00')
+  await dialog.getByRole('button', { name: 'See the difference' }).click()
+  await dialog.getByRole('alert').waitFor()
+  await picture(page, 'undo-when')
+  await dialog.getByLabel('Or a revision').fill(well)
+  await dialog.getByRole('button', { name: 'See the difference' }).click()
+  await dialog.getByText('+  "replicas": 3').waitFor()
+  await dialog.getByText('+<b>Ada</b>').waitFor()
+  await picture(page, 'undo')
+  await page.setViewportSize({ width: 390, height: 800 })
+  assert.ok(await dialog.locator('.body').evaluate(body => body.scrollWidth <= body.clientWidth), 'the plan is wider than a phone')
+  await picture(page, 'undo-phone')
+  assert.deepEqual(await state(), spoilt, 'looking has changed something')
+
+  await put('users/bob', 'meanwhile')
+  await dialog.getByRole('button', { name: 'Write 4 keys' }).click()
+  await dialog.locator('.notice.good').waitFor()
+  await dialog.getByText('Left out: shop/users/bob').waitFor()
+  assert.deepEqual(await state(), ['shop/config={"replicas":3}', 'shop/users/ada=<b>Ada</b>', 'shop/users/bob=meanwhile'])
+
+  await dialog.getByRole('button', { name: 'Take it back…' }).click()
+  await dialog.getByRole('button', { name: 'Write 3 keys' }).click()
+  await dialog.getByText('3 of 3 keys written.').waitFor()
+  assert.deepEqual(await state(), [...spoilt, 'shop/users/bob=meanwhile'])
+  await page.context().close()
+})
+
 test('the room that keys take, and where', async () => {
   const page = await open('#/space')
   const row = page.locator('.uses tbody tr', { hasText: 'many/' })

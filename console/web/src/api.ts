@@ -76,33 +76,65 @@ export function missing(error: unknown): boolean {
   return error instanceof ApiError && (error.code === codes.unimplemented || error.message === 'Not Found')
 }
 
-/** call sends one request, such as call('kv/range', {…}). */
-export async function call<T>(method: string, request: object = {}, signal?: AbortSignal): Promise<T> {
+async function post(method: string, request: object, signal?: AbortSignal): Promise<Response> {
   const headers: Record<string, string> = { 'Content-Type': 'application/json', 'Kvd-Console': 'page' }
   if (token !== '') headers['Authorization'] = token
   if (code !== '') headers['Kvd-Console-Code'] = code
-  let response: Response
   try {
-    response = await fetch(new URL('v3/' + method, base), {
+    return await fetch(new URL('v3/' + method, base), {
       method: 'POST', headers, body: JSON.stringify(request), signal: signal ?? null, cache: 'no-store', credentials: 'same-origin',
     })
   } catch (error) {
     if (error instanceof DOMException && error.name === 'AbortError') throw error
     throw new ApiError(codes.unavailable, silence)
   }
-  const text = await response.text()
-  let answer: unknown
+}
+
+function parsed(text: string): unknown {
   try {
-    answer = JSON.parse(text)
+    return JSON.parse(text)
   } catch {
-    answer = undefined
+    return undefined
   }
-  if (response.ok && answer !== undefined) return answer as T
-  const told = (answer ?? {}) as { code?: number, message?: string }
-  const error = new ApiError(told.code ?? 2, (told.message ?? text.trim()) || `The server answered with status ${response.status}.`)
+}
+
+interface Told { code?: number, message?: string, error?: Told }
+
+/** refusal is the error of a text that is no answer. Who has to sign in is asked to. */
+function refusal(text: string, status: number): ApiError {
+  const whole = (parsed(text) ?? {}) as Told
+  const told = whole.message === undefined ? whole.error ?? whole : whole
+  const error = new ApiError(told.code ?? 2, (told.message ?? text.trim()) || `The server answered with status ${status}.`)
   if (wantsCode(error)) stopped('code')
   else if (wantsName(error)) stopped('name')
-  throw error
+  return error
+}
+
+/** call sends one request, such as call('kv/range', {…}). */
+export async function call<T>(method: string, request: object = {}, signal?: AbortSignal): Promise<T> {
+  const response = await post(method, request, signal)
+  const text = await response.text()
+  const answer = parsed(text)
+  if (response.ok && answer !== undefined) return answer as T
+  throw refusal(text, response.status)
+}
+
+/** stream sends a request that has several answers, and hands each on when it comes. */
+export async function stream<T>(method: string, request: object, each: (answer: T) => void): Promise<void> {
+  const response = await post(method, request)
+  if (!response.ok || !response.body) throw refusal(await response.text(), response.status)
+  const reader = response.body.pipeThrough(new TextDecoderStream()).getReader()
+  for (let rest = ''; ;) {
+    const { value, done } = await reader.read().catch(() => { throw new ApiError(codes.unavailable, silence) })
+    const lines = (rest + (value ?? '\n')).split('\n')
+    rest = lines.pop() ?? ''
+    for (const line of lines.filter(one => one !== '')) {
+      const { result } = (parsed(line) ?? {}) as { result?: T }
+      if (result === undefined) throw refusal(line, response.status)
+      each(result)
+    }
+    if (done) return
+  }
 }
 
 /** explain is an error in words. */

@@ -48,6 +48,11 @@ export function clock(at: Date): string {
   return at.toLocaleTimeString([], { hour: '2-digit', minute: '2-digit', second: '2-digit' })
 }
 
+/** moment writes a time with its day and zone. */
+export function moment(at: Date): string {
+  return at.toLocaleString([], { dateStyle: 'medium', timeStyle: 'long' })
+}
+
 /** brief writes a duration of a request. */
 export function brief(micros: number | string | undefined): string {
   const n = Number(micros ?? 0)

@@ -36,27 +36,6 @@ export function compacted(error: unknown): boolean {
   return error instanceof ApiError && error.message.includes('compacted')
 }
 
-export interface History { entries: Entry[], end: 'more' | 'created' | 'compacted' }
-
-/** earlier reads up to n older versions of a key, the newest of them first. */
-export async function earlier(than: Entry, n: number, signal?: AbortSignal): Promise<History> {
-  const entries: Entry[] = []
-  let last = than
-  while (entries.length < n) {
-    if (last.version === '1') return { entries, end: 'created' }
-    try {
-      const { entry } = await get(than.key, (BigInt(last.modified) - 1n).toString(), signal)
-      if (!entry) return { entries, end: 'created' }
-      entries.push(entry)
-      last = entry
-    } catch (error) {
-      if (compacted(error)) return { entries, end: 'compacted' }
-      throw error
-    }
-  }
-  return { entries, end: last.version === '1' ? 'created' : 'more' }
-}
-
 /** Changed says that the key is not what it was when it was read. */
 export class Changed extends Error {
   constructor() {

@@ -2,13 +2,14 @@
 import { useEffect, useMemo, useRef, useState } from 'preact/hooks'
 import { explain } from '../api.ts'
 import { show, type Bytes } from '../bytes.ts'
-import { count, id, size, span } from '../format.ts'
+import { count, id, moment, size, span } from '../format.ts'
 import { usePoll } from '../hooks.ts'
 import { Difference } from '../diff.tsx'
 import { isKubernetes } from '../kubernetes.ts'
 import { Key, word } from '../names.tsx'
 import { Aside, Badge, Doing, Empty, Facts, Notice } from '../parts.tsx'
-import { compacted, earlier, get, leaseLeft, put, remove, type Entry } from '../store.ts'
+import { versions, type Version } from '../past.ts'
+import { compacted, get, leaseLeft, put, remove, type Entry } from '../store.ts'
 import { formatNames, plain, shown, type Format } from '../values.ts'
 import { Edit } from './edit.tsx'
 
@@ -28,11 +29,14 @@ export function About({ name, revision, back, changed }: { name: Bytes, revision
   }
   const { entry } = polled.data
   if (entry) last.current = entry
+  const refresh = () => { polled.refresh(); changed() }
   return (
     <Aside title={title} back={back}>
       {polled.error !== undefined && <Notice tone="warn" title={explain(polled.error)} />}
       {!entry && <Empty>{revision === '0' ? last.current ? 'The key was deleted. This is what it was.' : 'There is no such key, or it was deleted.' : 'There was no such key at this revision.'}</Empty>}
-      {last.current && <Found entry={last.current} gone={!entry} old={revision !== '0'} changed={() => { polled.refresh(); changed() }} />}
+      {last.current
+        ? <Found entry={last.current} gone={!entry} old={revision !== '0'} changed={refresh} />
+        : <Past name={name} newest="" changed={refresh} />}
     </Aside>
   )
 }
@@ -54,7 +58,7 @@ function Found({ entry, gone, old, changed }: { entry: Entry, gone: boolean, old
           <button key={one} type="button" role="tab" aria-selected={tab === one} onClick={() => setTab(one)}>{one === 'value' ? 'Value' : 'History'}</button>
         ))}
       </div>
-      {tab === 'value' ? <Value value={entry.value} /> : <Past entry={entry} old={old || gone} changed={changed} />}
+      {tab === 'value' ? <Value value={entry.value} /> : <Past name={entry.key} newest={gone ? '' : entry.modified} changed={changed} />}
       <div class="deeds">
         {old || gone
           ? <button type="button" onClick={() => setDeed('restore')}>Put this value back</button>
@@ -112,42 +116,42 @@ export function Value({ value }: { value: Bytes }) {
   )
 }
 
-/** Past lists older versions of a key, each with what the next one changed. */
-function Past({ entry, old, changed }: { entry: Entry, old: boolean, changed: () => void }) {
-  const [entries, setEntries] = useState<Entry[]>([entry])
-  const [end, setEnd] = useState<'more' | 'created' | 'compacted'>('more')
+/** Past lists the versions of a key, each with who made it and what it changed. It looks anew when newest changes. */
+function Past({ name, newest, changed }: { name: Bytes, newest: string, changed: () => void }) {
+  const [listed, setListed] = useState<{ of: string, all: Version[], next: string | undefined }>()
   const [asked, setAsked] = useState(1)
   const [busy, setBusy] = useState(true)
   const [error, setError] = useState<unknown>()
-  const [open, setOpen] = useState(entry.modified)
+  const [chosen, setChosen] = useState<string>()
   const [back, setBack] = useState<Entry>()
   useEffect(() => {
     const asking = new AbortController()
-    const fresh = entries[0]?.modified !== entry.modified
-    const known = fresh ? [entry] : entries
+    const known = listed?.of === newest ? listed : undefined
     setBusy(true)
-    earlier(known.at(-1) as Entry, 10, asking.signal).then(found => {
-      setEntries(known.concat(found.entries))
-      setEnd(found.end)
+    versions(name, known?.next ?? '0', asking.signal).then(({ found, next }) => {
+      setListed({ of: newest, all: (known?.all ?? []).concat(found), next })
       setBusy(false)
       setError(undefined)
     }, (failure: unknown) => { if (!asking.signal.aborted) { setError(failure); setBusy(false) } })
     return () => asking.abort()
-  }, [asked, entry.modified])
+  }, [asked, newest])
+  const all = listed?.all ?? []
+  const open = chosen ?? (newest || all.find(one => !one.deleted)?.modified)
   return (
     <div class="past">
       <ol>
-        {entries.map((one, i) => {
-          const before = entries[i + 1]
+        {all.map((one, i) => {
+          const before = all[i + 1]
           return (
             <li key={one.modified}>
-              <button type="button" class="quiet" aria-expanded={open === one.modified} onClick={() => setOpen(open === one.modified ? '' : one.modified)}>
-                Revision {count(one.modified)}<span class="faint">{one.version === '1' ? 'created' : size(one.value.length)}</span>
+              <button type="button" class="quiet" aria-expanded={open === one.modified} onClick={() => setChosen(open === one.modified ? '' : one.modified)}>
+                Revision {count(one.modified)}<span class="faint">{one.deleted ? 'deleted' : one.version === '1' ? 'created' : size(one.value.length)}</span>
               </button>
+              <small class="writer">{[one.at && moment(one.at), one.writer].filter(Boolean).join(' · ')}</small>
               {open === one.modified && (
                 <div class="version">
-                  {before ? <Difference from={plain(before.value)} to={plain(one.value)} /> : !busy && <Value value={one.value} />}
-                  {(i > 0 || old) && <button type="button" onClick={() => setBack(one)}>Put this value back</button>}
+                  {before && !before.deleted ? <Difference from={plain(before.value)} to={plain(one.value)} /> : !one.deleted && <Value value={one.value} />}
+                  {i > 0 && !one.deleted && <button type="button" onClick={() => setBack(one)}>Put this value back</button>}
                 </div>
               )}
             </li>
@@ -156,8 +160,8 @@ function Past({ entry, old, changed }: { entry: Entry, old: boolean, changed: ()
       </ol>
       {busy && <div class="waiting" role="status">Asking the cluster…</div>}
       {error !== undefined && <Notice tone="bad" title={explain(error)} />}
-      {!busy && end === 'more' && <button type="button" onClick={() => setAsked(asked + 1)}>Earlier ones</button>}
-      {!busy && end === 'compacted' && <p class="faint">What was before is gone: it was compacted.</p>}
+      {!busy && listed?.next && <button type="button" onClick={() => setAsked(asked + 1)}>Earlier ones</button>}
+      {!busy && !listed?.next && all.length > 0 && all.at(-1)?.version !== '1' && <p class="faint">What was before is gone: history does not reach that far.</p>}
       {back && <Restore entry={back} close={() => { setBack(undefined); changed() }} />}
     </div>
   )

@@ -9,6 +9,7 @@ import { children, countBelow, removeBelow } from '../store.ts'
 import type { Tree, TreeNode } from '../types.ts'
 import { About } from './key.tsx'
 import { Create } from './edit.tsx'
+import { Undo } from './undo.tsx'
 
 /** flat separates nothing, so that all keys are listed one by one. */
 const flat = encode('\0kvd console: no separator\0')
@@ -41,7 +42,7 @@ export function Keys({ query }: { query: URLSearchParams }) {
   const place = useMemo<Place>(() => ({ prefix: text(shownPrefix), separator, revision }), [shownPrefix, separator, revision])
   const key = useMemo(() => shownKey === null ? undefined : text(shownKey), [shownKey])
   const [round, setRound] = useState(0)
-  const [deed, setDeed] = useState<'create' | 'delete'>()
+  const [deed, setDeed] = useState<'create' | 'delete' | 'undo'>()
   const refresh = useCallback(() => setRound(old => old + 1), [])
   return (
     <>
@@ -51,6 +52,7 @@ export function Keys({ query }: { query: URLSearchParams }) {
         <label class="inline">Revision <input class="short" aria-label="Revision; empty is the newest" inputMode="numeric" placeholder="newest" value={revision === '0' ? '' : revision}
           onChange={event => go(where({ ...place, revision: event.currentTarget.value.trim() || '0' }), true)} /></label>
         <button type="button" onClick={refresh}>Refresh</button>
+        <button type="button" onClick={() => setDeed('undo')}>Undo…</button>
         <button type="button" class="primary" onClick={() => setDeed('create')}>New key</button>
       </Heading>
       <Path place={place} remove={() => setDeed('delete')} />
@@ -59,6 +61,7 @@ export function Keys({ query }: { query: URLSearchParams }) {
         {key && <About key={shownKey + revision} name={key} revision={revision} back={where(place)} changed={refresh} />}
       </div>
       {deed === 'create' && <Create prefix={place.prefix} close={made => { setDeed(undefined); if (made) { refresh(); go(where(place, made)) } }} />}
+      {deed === 'undo' && <Undo prefix={place.prefix} revision={revision} close={() => { setDeed(undefined); refresh() }} />}
       {deed === 'delete' && <RemoveAll prefix={place.prefix} close={() => { setDeed(undefined); refresh() }} />}
     </>
   )
@@ -162,7 +165,7 @@ function Listing({ place, chosen }: { place: Place, chosen: Bytes | undefined })
     return (
       <div>
         <Gaps gaps={listed.gaps} />
-        {listed.gaps.length === 0 && <Empty>{place.prefix.length ? 'No key begins with this.' : 'There are no keys yet, or none that you may read.'}</Empty>}
+        {listed.gaps.length === 0 && <Empty>{place.prefix.length ? <>No key begins with this. <a href={where(place, place.prefix)}>Was there one of this name?</a></> : 'There are no keys yet, or none that you may read.'}</Empty>}
       </div>
     )
   }

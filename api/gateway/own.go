@@ -1,0 +1,135 @@
+package gateway
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"slices"
+	"strings"
+
+	"github.com/grpc-ecosystem/grpc-gateway/v2/runtime"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/reflect/protoregistry"
+
+	"github.com/kvd-io/kvd/proto/kvdpb"
+)
+
+// ownServices are those of kvd's own that the gateway translates.
+var ownServices = []protoreflect.ServiceDescriptor{
+	kvdpb.File_kvdpb_admin_proto.Services().ByName("ShardAdmin"),
+	kvdpb.File_kvdpb_history_proto.Services().ByName("History"),
+	kvdpb.File_kvdpb_undo_proto.Services().ByName("Undo"),
+}
+
+func pathOf(service protoreflect.Descriptor) string {
+	return "/v3/" + strings.ToLower(string(service.Name())) + "/"
+}
+
+// Own tells whether a path leads to a service of kvd's own, and not to one of etcd's.
+func Own(path string) bool {
+	return slices.ContainsFunc(ownServices, func(s protoreflect.ServiceDescriptor) bool { return strings.HasPrefix(path, pathOf(s)) })
+}
+
+// registerOwn has the gateway translate their calls as etcd's are: ShardAdmin.ChangeSetting is a
+// POST to /v3/shardadmin/changesetting. Calls that take several requests are left to gRPC.
+func registerOwn(_ context.Context, mux *runtime.ServeMux, conn *grpc.ClientConn) error {
+	for _, service := range ownServices {
+		for i := range service.Methods().Len() {
+			method := service.Methods().Get(i)
+			if method.IsStreamingClient() {
+				continue
+			}
+			call, err := newOwnCall(mux, conn, method)
+			if err != nil {
+				return err
+			}
+			if err := mux.HandlePath(http.MethodPost, call.path, call.serve); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// ownCall translates one method.
+type ownCall struct {
+	mux             *runtime.ServeMux
+	conn            *grpc.ClientConn
+	method, path    string
+	request, answer protoreflect.MessageType
+	// streams: there are several answers, a line each.
+	streams bool
+}
+
+func newOwnCall(mux *runtime.ServeMux, conn *grpc.ClientConn, method protoreflect.MethodDescriptor) (*ownCall, error) {
+	request, err := protoregistry.GlobalTypes.FindMessageByName(method.Input().FullName())
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", method.FullName(), err)
+	}
+	answer, err := protoregistry.GlobalTypes.FindMessageByName(method.Output().FullName())
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", method.FullName(), err)
+	}
+	service, name := method.Parent(), string(method.Name())
+	return &ownCall{
+		mux: mux, conn: conn, request: request, answer: answer, streams: method.IsStreamingServer(),
+		method: fmt.Sprintf("/%s/%s", service.FullName(), name),
+		path:   pathOf(service) + strings.ToLower(name),
+	}, nil
+}
+
+func (c *ownCall) serve(w http.ResponseWriter, r *http.Request, _ map[string]string) {
+	ctx, cancel := context.WithCancel(r.Context())
+	defer cancel()
+	in, out := runtime.MarshalerForRequest(c.mux, r)
+	ctx, err := runtime.AnnotateContext(ctx, c.mux, r, c.method, runtime.WithHTTPPathPattern(c.path))
+	if err != nil {
+		runtime.HTTPError(ctx, c.mux, out, w, r, err)
+		return
+	}
+	request := c.request.New().Interface()
+	if err := in.NewDecoder(r.Body).Decode(request); err != nil && !errors.Is(err, io.EOF) {
+		runtime.HTTPError(ctx, c.mux, out, w, r, status.Errorf(codes.InvalidArgument, "%v", err))
+		return
+	}
+	// The rest of the body counts for its limit.
+	_, _ = io.Copy(io.Discard, r.Body)
+	if c.streams {
+		c.stream(ctx, request, out, w, r)
+		return
+	}
+	var meta runtime.ServerMetadata
+	answer := c.answer.New().Interface()
+	err = c.conn.Invoke(ctx, c.method, request, answer, grpc.Header(&meta.HeaderMD), grpc.Trailer(&meta.TrailerMD))
+	ctx = runtime.NewServerMetadataContext(ctx, meta)
+	if err != nil {
+		runtime.HTTPError(ctx, c.mux, out, w, r, err)
+		return
+	}
+	runtime.ForwardResponseMessage(ctx, c.mux, out, w, r, answer)
+}
+
+func (c *ownCall) stream(ctx context.Context, request proto.Message, out runtime.Marshaler, w http.ResponseWriter, r *http.Request) {
+	ctx = runtime.NewServerMetadataContext(ctx, runtime.ServerMetadata{})
+	stream, err := c.conn.NewStream(ctx, &grpc.StreamDesc{ServerStreams: true}, c.method)
+	if err == nil {
+		err = stream.SendMsg(request)
+	}
+	if err == nil {
+		err = stream.CloseSend()
+	}
+	if err != nil {
+		runtime.HTTPError(ctx, c.mux, out, w, r, err)
+		return
+	}
+	runtime.ForwardResponseStream(ctx, c.mux, out, w, r, func() (proto.Message, error) {
+		answer := c.answer.New().Interface()
+		return answer, stream.RecvMsg(answer)
+	})
+}

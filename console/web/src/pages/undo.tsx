@@ -1,0 +1,160 @@
+// Bringing the keys of a prefix back to what they were: choose a moment, see the plan, write.
+import { useState } from 'preact/hooks'
+import { explain } from '../api.ts'
+import { fromBase64, printable, show, toBase64, type Bytes } from '../bytes.ts'
+import { Difference } from '../diff.tsx'
+import { count, many, moment } from '../format.ts'
+import { usePoll } from '../hooks.ts'
+import { Key, word } from '../names.tsx'
+import { Badge, Command, Dialog, Field, Notice } from '../parts.tsx'
+import { planUndo, reach, revisionAt, timeOf, writeUndo, type UndoDifference, type UndoNote, type UndoPlan, type UndoProgress, type UndoRequest } from '../past.ts'
+import { compacted } from '../store.ts'
+import { plain } from '../values.ts'
+
+interface Choice { time: string, revision: string, deletedOnly: boolean, withoutLease: boolean, namespace: string }
+
+/** Planned is a plan with the request that writes no more than it shows. */
+interface Planned { request: UndoRequest, plan: UndoPlan }
+
+/** named is how many keys are named that were left out while an undo was written. */
+const named = 20
+
+function keysOf({ total }: UndoPlan): number {
+  return Number(total?.back ?? 0) + Number(total?.changed ?? 0) + Number(total?.deleted ?? 0)
+}
+
+export function Undo({ prefix, revision, close }: { prefix: Bytes, revision: string, close: () => void }) {
+  const [choice, setChoice] = useState<Choice>({ time: '', revision: revision === '0' ? '' : revision, deletedOnly: false, withoutLease: false, namespace: '' })
+  const [planned, setPlanned] = useState<Planned>()
+  const [progress, setProgress] = useState<UndoProgress>()
+  const [busy, setBusy] = useState(false)
+  const [error, setError] = useState<unknown>()
+  const attempt = (step: () => Promise<void>) => (event: Event) => {
+    event.preventDefault()
+    setBusy(true)
+    setError(undefined)
+    step().catch(setError).finally(() => setBusy(false))
+  }
+  const look = async (request: UndoRequest) => {
+    const plan = await planUndo(request)
+    setPlanned({ request: { ...request, until: plan.until ?? '0' }, plan })
+    setProgress(undefined)
+  }
+  const keys = { prefix: toBase64(prefix), namespace: choice.namespace }
+  const choose = async () => look({ ...keys, to: choice.revision || await revisionAt(new Date(choice.time)), deleted_only: choice.deletedOnly, without_lease: choice.withoutLease })
+  const write = ({ request }: Planned) => writeUndo(request, told => setProgress(old => ({ ...told, left: (old?.left ?? []).concat(told.left ?? []).slice(0, named) })))
+  const takeBack = () => look({ ...keys, to: String(BigInt(progress?.first ?? 1) - 1n), until: progress?.last ?? '0' })
+  return (
+    <Dialog title="Bring keys back to what they were" wide={planned !== undefined} close={close}>
+      <form onSubmit={attempt(planned ? () => write(planned) : choose)}>
+        <div class="body undo">
+          <p>{prefix.length ? <>Keys that begin with <Key text={show(prefix)} /></> : <b>All keys</b>}{planned && `, as of revision ${count(planned.request.to)}`}</p>
+          {error !== undefined && <Notice tone="bad" title={compacted(error) ? 'History does not reach back that far.' : explain(error)} />}
+          {progress ? <Written progress={progress} /> : planned ? <Plan plan={planned.plan} /> : <Choose choice={choice} change={some => setChoice({ ...choice, ...some })} />}
+          {planned && !progress?.done && <Command text={command(prefix, planned.request)} />}
+        </div>
+        <footer>
+          {progress?.first && <button type="button" class="first" disabled={busy} onClick={attempt(takeBack)}>Take it back…</button>}
+          {planned && !progress && <button type="button" disabled={busy} onClick={() => { setPlanned(undefined); setError(undefined) }}>Back</button>}
+          <button type="button" onClick={close}>{progress || busy ? 'Close' : 'Cancel'}</button>
+          {!progress && (
+            <button type="submit" class="primary" disabled={busy || (planned ? keysOf(planned.plan) === 0 : !choice.time && !choice.revision)}>
+              {busy ? 'Working…' : planned ? `Write ${many(keysOf(planned.plan), 'key')}` : 'See the difference'}
+            </button>
+          )}
+        </footer>
+      </form>
+    </Dialog>
+  )
+}
+
+function command(prefix: Bytes, request: UndoRequest): string {
+  return [
+    `kvctl undo --to-rev ${request.to} --until-rev ${request.until}`, request.deleted_only && '--deleted-only', request.without_lease && '--without-lease',
+    request.namespace && `--namespace ${word(request.namespace)}`, '--', prefix.length ? word(show(prefix)) : "''",
+  ].filter(Boolean).join(' ')
+}
+
+function Choose({ choice, change }: { choice: Choice, change: (some: Partial<Choice>) => void }) {
+  const { data } = usePoll(reach, 0)
+  const since = timeOf(data?.timed)
+  return (
+    <>
+      <Field label="Time" hint={`One shortly before the mistake, in your zone.${since ? ` History reaches back to ${moment(since)}.` : ''}`}>
+        <input type="datetime-local" step={1} value={choice.time} onInput={event => change({ time: event.currentTarget.value, revision: '' })} autofocus />
+      </Field>
+      <Field label="Or a revision" hint={data && `The oldest one is ${count(data.oldest?.revision)}.`}>
+        <input class="short" inputMode="numeric" pattern="[1-9][0-9]{0,17}" value={choice.revision} onInput={event => change({ revision: event.currentTarget.value.trim(), time: '' })} autocomplete="off" />
+      </Field>
+      <Field label="Namespace" hint="Of Kubernetes: nothing but it and its objects is touched. Empty is all keys.">
+        <input value={choice.namespace} onInput={event => change({ namespace: event.currentTarget.value.trim() })} spellcheck={false} autocapitalize="none" autocomplete="off" />
+      </Field>
+      <label class="check"><input type="checkbox" checked={choice.deletedOnly} onChange={event => change({ deletedOnly: event.currentTarget.checked })} /> only what was deleted; touch no key that exists</label>
+      <label class="check"><input type="checkbox" checked={choice.withoutLease} onChange={event => change({ withoutLease: event.currentTarget.checked })} /> also keys whose lease has ended, without one</label>
+    </>
+  )
+}
+
+function Plan({ plan }: { plan: UndoPlan }) {
+  const keys = keysOf(plan)
+  const examples = plan.examples ?? []
+  const left = plan.left?.map((note, i) => <Note key={i} tone="plain" before="Left out: " note={note} />)
+  if (keys === 0) return <><Notice tone="plain" title="There is nothing to write." />{left}</>
+  return (
+    <>
+      <p>
+        <b>{many(keys, 'key changes', 'keys change')}</b> {plan.revisions === '1' ? 'at once' : `in ${count(plan.revisions)} revisions, and clients can see the middle`}.
+        What somebody changes from now on is left as it is.
+      </p>
+      {plan.warnings?.map((note, i) => <Note key={i} tone="warn" before="" note={note} />)}
+      {left}
+      <table>
+        <thead><tr><th>Keys</th><th class="number">Back</th><th class="number">Changed</th><th class="number">Deleted</th></tr></thead>
+        <tbody>
+          {plan.directories?.map((one, i) => (
+            <tr key={i}>
+              <td>{one.further ? many(Number(one.further), 'other directory', 'other directories') : <Key text={one.directory ? show(fromBase64(one.directory)) : '(top)'} />}</td>
+              {[one.back, one.changed, one.deleted].map((n, column) => <td key={column} class="number">{count(n)}</td>)}
+            </tr>
+          ))}
+        </tbody>
+      </table>
+      {examples.length < keys && <p class="faint">{count(examples.length)} of them; with <code>--dry-run --all FILE</code> the command below names all.</p>}
+      {examples.map(one => <Example key={one.key} of={one} />)}
+    </>
+  )
+}
+
+function Note({ tone, before, note }: { tone: 'warn' | 'plain', before: string, note: UndoNote }) {
+  return (
+    <Notice tone={tone} title={`${before}${printable(note.text ?? '')} (${many(Number(note.keys ?? 0), 'key')})`}>
+      <ul>{note.examples?.map(key => <li key={key}><Key text={show(fromBase64(key))} /></li>)}</ul>
+    </Notice>
+  )
+}
+
+const tones = { BACK: 'good', CHANGED: 'warn', DELETED: 'bad' } as const
+
+function Example({ of }: { of: UndoDifference }) {
+  const then = fromBase64(of.then), now = fromBase64(of.now)
+  const whole = then.length === Number(of.then_bytes ?? 0) && now.length === Number(of.now_bytes ?? 0)
+  const [from, to] = [now, then].map(value => value.length ? plain(value) : '') as [string, string]
+  return (
+    <div class="example">
+      <p>
+        {of.change && <Badge tone={tones[of.change]}>{of.change.toLowerCase()}</Badge>} <Key text={show(fromBase64(of.key))} />{' '}
+        <span class="faint">{of.object ? printable(of.object) : !whole && 'only the beginning of its value is compared here'}</span>
+      </p>
+      {!of.object && from !== to && <Difference from={from} to={to} />}
+    </div>
+  )
+}
+
+function Written({ progress }: { progress: UndoProgress }) {
+  return (
+    <>
+      <Notice tone={progress.done ? 'good' : 'plain'} title={`${count(progress.written)} of ${many(Number(progress.total ?? 0), 'key')} written${progress.done ? '' : ' so far'}.`} />
+      {progress.left?.map(one => <p key={one.key}>Left out: <Key text={show(fromBase64(one.key))} />, {printable(one.left ?? '')}</p>)}
+    </>
+  )
+}
