@@ -5,7 +5,7 @@
 // # How it hangs together
 //
 // A lease is a record in the internal key space (keyspace.Lease), and the owner of
-// the shard that holds it runs its time (package shard, lessor). Keys in any shard
+// the shard that holds it runs its time (package lessor). Keys in any shard
 // may be attached to it (package shard, attachments). This package does what
 // takes more than one shard:
 //

@@ -90,7 +90,7 @@ func (r *Replica) breakDown(err error) error {
 	if r.broken.CompareAndSwap(nil, &err) {
 		r.disown()
 		if t := r.tenure.Load(); t != nil {
-			t.end()
+			t.End()
 			t.forsake(r.ambiguous(err))
 		}
 		r.notifyChange()

@@ -10,11 +10,11 @@
 //   - Subpackages: shardstate (the replicated state and its checks, pure), ownership (the rules of
 //     claims and leases, pure), command (the encoding of a batch of writes), latch (the order of
 //     requests that touch the same keys), eval (what etcd's requests mean, pure), manager (the
-//     replicas of a member).
+//     replicas of a member), internal/pipeline (how writes get revisions and into the log).
 //
-// Files of one matter begin alike: pipeline (how writes get revisions and into the log), tenure (an
-// ownership), txn (transactions over several shards), merge, lease (leases of clients), read
-// (reads, the read lease among them), key (what is known of keys in memory).
+// Files of one matter begin alike: tenure (an ownership), txn (transactions over several shards),
+// merge, lease (keys and records of clients' leases, whose time is run by package lease/lessor),
+// read (reads, the read lease among them), key (what is known of keys in memory).
 //
 // # How it hangs together
 //
@@ -28,8 +28,8 @@
 //
 //   - A write takes its latches and is evaluated (write.go). The pipeline holds it until the
 //     member's convoy gets its revision from the sequencer and proposes it, together with those of
-//     other shards, the only place that does either (pipeline.go, pipeline_convoy.go,
-//     pipeline_propose.go). The local apply answers it (machine.go, pipeline_applied.go).
+//     other shards, the only place that does either. The local apply answers it (machine.go). A
+//     transaction's commit (txn_commit.go) and a standby's write (standby.go) take the same way.
 //   - A linearizable read goes through the steps of type read, which also argues why one reading of
 //     the sequencer's clock is enough. [Replica.Resolve] does the same for the whole shard.
 //   - A step of a transaction over several shards goes to txnParts (txn_parts.go).

@@ -62,10 +62,10 @@ func (r *Replica) LeaderChanged(e multiraft.LeaderEvent) {
 	switch {
 	case t == nil:
 	case !leads:
-		t.end()
+		t.End()
 	case led:
 		// Another term: what was proposed in between may have been lost.
-		t.pipeline.resend()
+		t.pipeline.Resend()
 	}
 }
 
@@ -135,11 +135,11 @@ func (r *Replica) step(ctx context.Context) (acted bool, err error) {
 	}
 	t := r.tenure.Load()
 	switch {
-	case t != nil && t.epoch == o.Epoch && t.serves():
+	case t != nil && t.epoch == o.Epoch && t.Serves():
 		return r.raise(ctx, v)
 	case r.heldBack():
 		return false, nil
-	case t != nil && t.epoch == o.Epoch && !t.over():
+	case t != nil && t.epoch == o.Epoch && !t.Over():
 		return true, r.waitOut(ctx, t)
 	}
 	return true, r.propose(ctx, r.claim(o)...)
@@ -189,7 +189,7 @@ func (r *Replica) waitOut(ctx context.Context, t *tenure) error {
 // before.
 func (r *Replica) probeOut(ctx context.Context, t *tenure, wait *ownership.WaitOut) bool {
 	var began ownership.Stamp
-	for !wait.Ready() && ctx.Err() == nil && !t.over() {
+	for !wait.Ready() && ctx.Err() == nil && !t.Over() {
 		attempt, cancel := context.WithTimeout(ctx, probePatience)
 		stamp, err := r.cfg.Sequencer.Probe(attempt)
 		cancel()
@@ -209,7 +209,7 @@ func (r *Replica) probeOut(ctx context.Context, t *tenure, wait *ownership.WaitO
 		}
 		pause(ctx, delay)
 	}
-	return wait.Ready() && !t.over()
+	return wait.Ready() && !t.Over()
 }
 
 // holdBack keeps the driver from claiming until leadership changes, or for a

@@ -53,7 +53,7 @@ func newSnapshotRound(number uint64) *snapshotRound {
 // none at hand. The slot has to be given back by Unlock.
 func (v *keySnapshots) borrow(s headState) *snapshotSlot {
 	w := v.current.Load()
-	if !s.unchanged || w == nil || v.t.over() {
+	if !s.unchanged || w == nil || v.t.Over() {
 		return nil
 	}
 	if w.number != s.round {

@@ -175,9 +175,9 @@ func (a *attachments) addLocked(id int64, e *attachment) {
 func (a *attachments) register(id int64, e *attachment) {
 	ctx, cancel := context.WithTimeout(a.t.ctx, registerPatience)
 	defer cancel()
-	err := a.t.r.cfg.Leases.Register(ctx, id, e.span)
-	if err != nil && a.t.over() {
-		err = a.t.r.notOwner()
+	err := a.t.cfg.Leases.Register(ctx, id, e.span)
+	if err != nil && a.t.Over() {
+		err = a.t.NotOwner()
 	}
 	a.mu.Lock()
 	waiting := e.waiting

@@ -26,7 +26,7 @@ func TestRegistrationCoversWhatItWasMadeFor(t *testing.T) {
 	user := func(k string) []byte { return keyspace.User([]byte(k)) }
 	span := func(from, to string) keyspace.Span { return keyspace.Span{Start: user(from), End: user(to)} }
 	notes := spanNotes{spans: make(chan keyspace.Span, 1)}
-	te := &tenure{r: &Replica{cfg: Config{Leases: notes}}, ctx: t.Context()}
+	te := &tenure{cfg: &Config{Leases: notes}, ctx: t.Context()}
 	served := span("a", "z")
 	te.served.Store(&served)
 	a := attachments{t: te}

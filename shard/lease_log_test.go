@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/kvd-io/kvd/lease/lessor"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -20,7 +21,7 @@ func TestNoteThatFails(t *testing.T) {
 	g.lead(g.nodes[0])
 	r := g.nodes[0].replica
 	until(t, "node serves", r.Serving)
-	const count = 2*maxLeaseChange + 1
+	const count = 2*lessor.MaxChanges + 1
 	var grants errgroup.Group
 	for id := range int64(count) {
 		grants.Go(func() error {
@@ -37,7 +38,7 @@ func TestNoteThatFails(t *testing.T) {
 	defer cancel()
 	noted := make(chan error, 1)
 	go func() {
-		_, err := s.note(ctx, 0)
+		_, err := s.Note(ctx, 0)
 		noted <- err
 	}()
 	until(t, "the first checkpoints", func() bool {
@@ -49,31 +50,27 @@ func TestNoteThatFails(t *testing.T) {
 	require.ErrorIs(t, <-noted, context.Canceled)
 
 	var others []int64
-	s.mu.Lock()
-	for id, l := range s.mu.leases {
-		if !l.checkpointing {
-			others = append(others, id)
+	for _, l := range s.Leases() {
+		if !l.Checkpointing {
+			others = append(others, l.Record.Id)
 		}
 	}
-	s.mu.Unlock()
-	require.Len(t, others, count-maxLeaseChange)
+	require.Len(t, others, count-lessor.MaxChanges)
 	wait, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
 	for _, id := range others {
-		answer, err := s.keepAlive(wait, id)
+		answer, err := s.Do(wait, &kvdpb.LeaseCall{Step: &kvdpb.LeaseCall_KeepAlive{KeepAlive: id}})
 		require.NoError(t, err)
 		require.Equal(t, int64(3600), answer.Leases[0].Record.Ttl)
 	}
 
 	// The next note takes all of them.
 	g.commitAll()
-	tooMuch, err := s.note(wait, 0)
+	tooMuch, err := s.Note(wait, 0)
 	require.NoError(t, err)
 	require.Zero(t, tooMuch)
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for id, l := range s.mu.leases {
-		require.Positive(t, l.record.RemainingMs, "lease %d", id)
+	for _, l := range s.Leases() {
+		require.Positive(t, l.Record.RemainingMs, "lease %d", l.Record.Id)
 	}
 }
 

@@ -17,7 +17,7 @@ import (
 // for the next try of the same attempt; once nothing is left of it, all leases are
 // logged after the stop. So all tries of an attempt by one owner give a lease less than
 // leaseSlack together. An owner that is lost takes the count along, and gives leases
-// what any lost owner does (checkpointAfter).
+// what any lost owner does.
 const leaseSlack = 3 * time.Second
 
 // slackBudget is what is left of leaseSlack for an attempt.

@@ -88,7 +88,7 @@ func (r *Replica) Close() error {
 	r.mu.leading = false
 	r.mu.Unlock()
 	if t := r.tenure.Load(); t != nil {
-		t.end()
+		t.End()
 		t.forsake(r.ambiguous(ErrClosed))
 		t.wait()
 	}
@@ -408,7 +408,7 @@ func (m *machine) announce(c *kvdpb.ShardCommand, before *shardstate.State, dire
 		}
 	case *kvdpb.ShardCommand_Release:
 		if t := r.tenure.Load(); t != nil && t.epoch == m.Ownership.Epoch {
-			t.end()
+			t.End()
 		}
 	case *kvdpb.ShardCommand_Split:
 		if t := r.tenure.Load(); t != nil && t.epoch == m.Ownership.Epoch {

@@ -5,8 +5,6 @@ import (
 	"errors"
 	"fmt"
 
-	"google.golang.org/protobuf/proto"
-
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard/ownership"
@@ -29,12 +27,6 @@ func (r *Replica) Discard(ctx context.Context, attempt uint64) error {
 		AbsorbDiscard: &kvdpb.ShardAbsorbDiscard{Attempt: attempt}}}, func(m shardstate.MergeState) bool { return m.Over >= attempt })
 }
 
-// absorption is an Absorb on its way through the pipeline.
-type absorption struct {
-	attempt  uint64
-	launched bool
-}
-
 // Absorb makes the sealed copy of the right neighbour part of the shard, on its
 // owner, and returns once that is applied. The caller knows that the neighbour has
 // surrendered; spared says that nobody can serve its keys from a read lease.
@@ -46,7 +38,7 @@ type absorption struct {
 func (r *Replica) Absorb(ctx context.Context, attempt uint64, spared bool) error {
 	t := r.tenure.Load()
 	fail := func(err error) error { return fmt.Errorf("absorb into shard %d: %w", r.cfg.Shard, err) }
-	if t == nil || !t.serves() {
+	if t == nil || !t.Serves() {
 		return fail(r.notOwner())
 	}
 	switch m := r.Merge(); {
@@ -61,12 +53,12 @@ func (r *Replica) Absorb(ctx context.Context, attempt uint64, spared bool) error
 	if t.served.Load().Overlaps(keyspace.Leases()) {
 		// They go on in a new tenure, from what is left of them now. From here on there
 		// is no way back into this one.
-		if _, err := t.lessor.drain(ctx, 0); err != nil {
-			t.end()
+		if _, err := t.lessor.Drain(ctx, 0); err != nil {
+			t.End()
 			return fail(err)
 		}
 	}
-	if !t.pipeline.absorb(attempt) {
+	if !t.pipeline.Absorb(attempt) {
 		return fail(r.notOwner())
 	}
 	for {
@@ -74,60 +66,15 @@ func (r *Replica) Absorb(ctx context.Context, attempt uint64, spared bool) error
 		switch {
 		case r.Merge().Over >= attempt:
 			return nil
-		case t.over():
+		case t.Over():
 			return fail(r.notOwner())
 		}
 		select {
 		case <-changed:
 		case <-ctx.Done():
 			// Whatever is in the log or not, another tenure finds out.
-			t.end()
+			t.End()
 			return fail(ctx.Err())
 		}
 	}
-}
-
-// absorb puts an Absorb in line; false if the tenure takes in nothing any more.
-func (p *pipeline) absorb(attempt uint64) bool {
-	p.mu.Lock()
-	if p.mu.stopped {
-		p.mu.Unlock()
-		return false
-	}
-	if p.mu.absorb == nil {
-		p.mu.absorb = &absorption{attempt: attempt}
-	}
-	p.mu.Unlock()
-	p.kick()
-	return true
-}
-
-// absorbsLocked tells whether it is an Absorb's turn.
-func (p *pipeline) absorbsLocked() bool {
-	return p.mu.absorb != nil && !p.mu.absorb.launched && len(p.mu.held) == 0
-}
-
-// launchAbsorb puts an Absorb in flight once its turn has come, as the next of the
-// epoch's sequence. The queue is held for the rest of the tenure, which ends when it
-// applies.
-func (p *pipeline) launchAbsorb() *batch {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.mu.stopped || !p.absorbsLocked() {
-		return nil
-	}
-	cmd, err := proto.Marshal(&kvdpb.ShardCommand{Command: &kvdpb.ShardCommand_Absorb{
-		Absorb: &kvdpb.ShardAbsorb{Epoch: p.t.epoch, Seq: p.mu.nextSeq, Attempt: p.mu.absorb.attempt}}})
-	if err != nil {
-		// Marshalling a message without required fields does not fail.
-		p.t.r.log.DPanic("a merge cannot be encoded")
-		return nil
-	}
-	p.mu.absorb.launched = true
-	p.mu.ticket++
-	b := &batch{ticket: p.mu.ticket, seq: p.mu.nextSeq, absorbs: true, cmd: cmd}
-	p.mu.held = append(p.mu.held, p.mu.ticket)
-	p.mu.nextSeq++
-	p.mu.inflight = append(p.mu.inflight, b)
-	return b
 }

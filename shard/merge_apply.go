@@ -96,14 +96,14 @@ func (m *machine) announceMerge(c *kvdpb.ShardCommand, index uint64) {
 	case *kvdpb.ShardCommand_Unfreeze:
 		// The owner begins anew: what it stopped serving stays stopped in its epoch.
 		if t := r.tenure.Load(); t != nil {
-			t.end()
+			t.End()
 		}
 	case *kvdpb.ShardCommand_Absorb:
 		// Everything that an owner knows in memory was made for the keys that it had.
 		// A new tenure makes it anew from the state.
 		m.tellAbsorb(cmd.Absorb, shardstate.Accepted, index)
 		if t := r.tenure.Load(); t != nil {
-			t.end()
+			t.End()
 		}
 		r.cfg.Sink.Absorbed(m.Desc, index, m.LastRevision)
 	default:
@@ -115,6 +115,6 @@ func (m *machine) announceMerge(c *kvdpb.ShardCommand, index uint64) {
 // tellAbsorb tells the tenure what became of an Absorb of its epoch.
 func (m *machine) tellAbsorb(c *kvdpb.ShardAbsorb, rejection shardstate.Rejection, index uint64) {
 	if t := m.r.tenure.Load(); t != nil && t.epoch == c.GetEpoch() {
-		t.pipeline.applied(c.GetSeq(), rejection, index)
+		t.pipeline.Applied(c.GetSeq(), rejection, index, t.r.fsm.began)
 	}
 }

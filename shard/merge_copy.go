@@ -111,7 +111,7 @@ type copier struct {
 // newCopier begins a pass of an attempt, of which the shard has a copy that is not whole.
 func (r *Replica) newCopier(attempt uint64, limit int64) (*copier, error) {
 	t := r.tenure.Load()
-	if t == nil || !t.serves() {
+	if t == nil || !t.Serves() {
 		return nil, r.notOwner()
 	}
 	a := r.view.Load().Absorbing

@@ -45,14 +45,14 @@ func (r *Replica) Freeze(ctx context.Context, attempt, left uint64, right *kvdpb
 	abort := func(err error) error {
 		return fmt.Errorf("shard %d: %w: %w", r.cfg.Shard, ErrFreezeAborted, err)
 	}
-	if t == nil || !t.serves() {
+	if t == nil || !t.Serves() {
 		return abort(r.notOwner())
 	}
 	if t.frozen.Load() {
 		return abort(&RejectedError{Rejection: shardstate.MergePending})
 	}
 	c := &kvdpb.ShardFreeze{Epoch: t.epoch, Attempt: attempt, Left: left, Start: right.GetStart(), End: right.GetEnd()}
-	if _, err := t.lessor.note(ctx, 0); err != nil {
+	if _, err := t.lessor.Note(ctx, 0); err != nil {
 		return abort(err)
 	}
 	patient, cancel := context.WithTimeout(ctx, r.cfg.waits.freeze)
@@ -71,7 +71,7 @@ func (r *Replica) Freeze(ctx context.Context, attempt, left uint64, right *kvdpb
 		return abort(err)
 	}
 	if err := t.quiet(ctx, attempt); err != nil {
-		t.end()
+		t.End()
 		return abort(err)
 	}
 	return r.proposeFrozen(ctx, t, "freeze", &kvdpb.ShardCommand{Command: &kvdpb.ShardCommand_Freeze{Freeze: c}},
@@ -89,7 +89,7 @@ func (t *tenure) stopServing(c *kvdpb.ShardFreeze) error {
 		return &RejectedError{Rejection: rejection}
 	case !t.served.Load().Equal(v.Span):
 		return &RejectedError{Rejection: shardstate.SplitPending}
-	case !t.serves():
+	case !t.Serves():
 		return t.r.notOwner()
 	}
 	t.frozen.Store(true)
@@ -104,21 +104,21 @@ func nothingOf(span keyspace.Span) keyspace.Span {
 
 // quiet brings what the tenure has taken in before it stopped serving into the log.
 func (t *tenure) quiet(ctx context.Context, attempt uint64) error {
-	ctx, cancel := context.WithTimeout(ctx, t.r.cfg.waits.quiet)
+	ctx, cancel := context.WithTimeout(ctx, t.cfg.waits.quiet)
 	defer cancel()
-	tooMuch, err := t.lessor.drain(ctx, t.r.slack.left(attempt))
+	tooMuch, err := t.lessor.Drain(ctx, t.r.slack.left(attempt))
 	t.r.slack.spend(attempt, tooMuch)
 	if err != nil {
 		return err
 	}
-	for !t.pipeline.idle() {
-		if t.over() {
+	for !t.pipeline.Backlog().Empty() {
+		if t.Over() {
 			return t.r.notOwner()
 		}
 		if ctx.Err() != nil {
 			return fmt.Errorf("finish what is in the pipeline: %w", ctx.Err())
 		}
-		t.pipeline.kick()
+		t.pipeline.Kick()
 		pause(ctx, settlePace)
 	}
 	return nil

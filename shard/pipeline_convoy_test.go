@@ -7,7 +7,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/kvd-io/kvd/multiraft"
 	"github.com/kvd-io/kvd/shard/ownership"
 )
 
@@ -114,30 +113,4 @@ func TestConvoySeparatesVersionsOfAuth(t *testing.T) {
 	require.NoError(t, (<-first).err)
 	require.True(t, errors.Is((<-old).err, ownership.ErrOldAuth))
 	require.NoError(t, (<-current).err)
-}
-
-// A tenure that ended with writes in flight is looked at until its proposals have ended, and no
-// longer, whatever becomes of the writes.
-func TestConvoyForgetsTheLost(t *testing.T) {
-	_, groups, replicas := convoyed(t, 1)
-	groups[0].do(func() { groups[0].mu.lose = silence })
-	call(replicas[0], putReq("a", "b"))
-	until(t, "it is proposed", func() bool {
-		groups[0].mu.Lock()
-		defer groups[0].mu.Unlock()
-		return len(groups[0].mu.dropped) == 1
-	})
-	c := &replicas[0].cfg.Workers.convoy
-	looking := func() bool {
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		return c.mu.looking
-	}
-	until(t, "somebody looks", looking)
-	groups[0].lead(nil)
-	groups[0].mu.Lock()
-	lost := groups[0].mu.dropped[0].proposal
-	groups[0].mu.Unlock()
-	lost.finish(multiraft.Outcome{Kind: multiraft.Unknown})
-	until(t, "nobody looks any more", func() bool { return !looking() })
 }

@@ -75,14 +75,14 @@ func (r *Replica) proposeFrozen(ctx context.Context, t *tenure, what string, c *
 		}
 		var rejected *RejectedError
 		switch {
-		case errors.As(err, &rejected), t.over():
+		case errors.As(err, &rejected), t.Over():
 		case ctx.Err() != nil:
 			err = ctx.Err()
 		default:
 			pause(ctx, driveRetryFirst)
 			continue
 		}
-		t.end()
+		t.End()
 		return fmt.Errorf("%s shard %d: %w", what, r.cfg.Shard, err)
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/kvd-io/kvd/multiraft"
+	"github.com/kvd-io/kvd/shard/internal/pipeline"
 )
 
 // Raft is the shard's group as its replica sees it. The members of the interface
@@ -21,11 +22,7 @@ type Raft interface {
 }
 
 // Proposal is a command on its way.
-type Proposal interface {
-	// Done delivers exactly one signal, which Outcome translates.
-	Done() <-chan multiraft.Signal
-	Outcome(multiraft.Signal) multiraft.Outcome
-}
+type Proposal = pipeline.Proposal
 
 // Bind returns a shard's group on a host.
 func Bind(h *multiraft.Host, shard uint64) Raft { return &hostGroup{host: h, shard: shard} }

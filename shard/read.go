@@ -66,19 +66,19 @@ func (t *tenure) doRead(req *Request) {
 			r.spans = append(r.spans, touch.Span)
 		}
 	}
-	if err := t.serveable(r.spans); err != nil {
+	if err := t.Serveable(r.spans); err != nil {
 		req.Done(nil, err)
 		return
 	}
-	if t.reads.Add(1) > int64(t.r.cfg.Limits.Reads) {
+	if t.reads.Add(1) > int64(t.cfg.Limits.Reads) {
 		r.done(nil, rpctypes.ErrGRPCRequestTooManyRequests)
 		return
 	}
 	if req.ReadRev > 0 && req.ReadStamp != (ownership.Stamp{}) {
-		t.lease.observe(req.ReadStamp)
-		t.lease.ensure(req.Ctx, req.ReadStamp, func(err error) {
+		t.readLease.observe(req.ReadStamp)
+		t.readLease.ensure(req.Ctx, req.ReadStamp, func(err error) {
 			if errors.Is(err, errOldReading) {
-				t.confirm(req.Ctx, r.confirmed)
+				t.Confirm(req.Ctx, r.confirmed)
 				return
 			}
 			r.confirmed(ownership.Grant{First: req.ReadRev, Stamp: req.ReadStamp}, err)
@@ -86,14 +86,14 @@ func (t *tenure) doRead(req *Request) {
 		return
 	}
 	// The common case, without closures: local sequencer, lease in force.
-	if g, ok := t.r.cfg.Sequencer.TryCurrent(); ok {
-		t.lease.observe(g.Stamp)
-		if t.lease.covers(g.Stamp) {
+	if g, ok := t.cfg.Sequencer.TryCurrent(); ok {
+		t.readLease.observe(g.Stamp)
+		if t.readLease.covers(g.Stamp) {
 			r.confirmed(g, nil)
 			return
 		}
 	}
-	t.confirm(req.Ctx, r.confirmed)
+	t.Confirm(req.Ctx, r.confirmed)
 }
 
 // confirmed goes on with step 3.
@@ -109,10 +109,10 @@ func (r *read) confirmed(g ownership.Grant, err error) {
 	r.grant = g
 	switch r.t.latches.WaitWriters(&r.guard, r.spans, r) {
 	case latch.Closed:
-		r.done(nil, r.t.r.notOwner())
+		r.done(nil, r.t.NotOwner())
 	case latch.Granted:
 		if r.heavy() {
-			r.t.r.cfg.Workers.Go(r.look)
+			r.t.cfg.Workers.Go(r.look)
 		} else {
 			r.look()
 		}
@@ -122,10 +122,10 @@ func (r *read) confirmed(g ownership.Grant, err error) {
 // Latched implements latch.Waiter.
 func (r *read) Latched(_ *latch.Guard, ok bool) {
 	if !ok {
-		r.done(nil, r.t.r.notOwner())
+		r.done(nil, r.t.NotOwner())
 		return
 	}
-	r.t.r.cfg.Workers.Go(r.look)
+	r.t.cfg.Workers.Go(r.look)
 }
 
 // heavy tells whether the read may take long.
@@ -179,7 +179,7 @@ func (r *read) borrowSnapshot() *snapshotSlot {
 
 // evaluate reads the answer from a snapshot.
 func (r *read) evaluate(sn *mvcc.Snapshot) (*Reply, error) {
-	if err := r.t.serveable(r.spans); err != nil {
+	if err := r.t.Serveable(r.spans); err != nil {
 		return nil, err
 	}
 	reply := &Reply{
@@ -203,7 +203,7 @@ func (r *read) evaluate(sn *mvcc.Snapshot) (*Reply, error) {
 		reply.Txn, err = txnAt(r.req.Ctx, sn, r.req.Txn, b)
 	}
 	if err != nil {
-		return nil, r.t.r.readError(err)
+		return nil, r.t.ReadError(err)
 	}
 	return reply, nil
 }
@@ -219,7 +219,7 @@ func (r *read) confirm() {
 	if r.req.ReadRev > 0 {
 		reply.Revision = r.req.ReadRev
 	}
-	err := r.t.serveable(r.spans)
+	err := r.t.Serveable(r.spans)
 	if err == nil && r.req.Range != nil {
 		// The copy need not have heard of the compaction yet.
 		err = readable(r.req.Range.Revision, eval.Bounds{Current: reply.Revision, Compact: r.grant.Stamp.CompactRevision})

@@ -38,13 +38,13 @@ const (
 
 // get calls done with the current revision, asked for after this call began.
 func (q *readings) get(ctx context.Context, done func(ownership.Grant, error)) {
-	if g, ok := q.t.r.cfg.Sequencer.TryCurrent(); ok {
-		q.t.lease.observe(g.Stamp)
+	if g, ok := q.t.cfg.Sequencer.TryCurrent(); ok {
+		q.t.readLease.observe(g.Stamp)
 		done(g, nil)
 		return
 	}
 	q.mu.Lock()
-	if len(q.mu.waiting) >= q.t.r.cfg.Limits.Reads {
+	if len(q.mu.waiting) >= q.t.cfg.Limits.Reads {
 		q.mu.Unlock()
 		done(ownership.Grant{}, rpctypes.ErrGRPCRequestTooManyRequests)
 		return
@@ -70,10 +70,10 @@ func (q *readings) run() {
 			return
 		}
 		ctx, cancel := context.WithTimeout(q.t.ctx, readingPatience)
-		g, err := q.t.r.cfg.Sequencer.Current(ctx)
+		g, err := q.t.cfg.Sequencer.Current(ctx)
 		cancel()
 		if err == nil {
-			q.t.lease.observe(g.Stamp)
+			q.t.readLease.observe(g.Stamp)
 			for _, w := range waiting {
 				w.done(g, nil)
 			}
@@ -85,9 +85,9 @@ func (q *readings) run() {
 
 // again puts back those who still want an answer, after a while.
 func (q *readings) again(waiting []reading) {
-	if q.t.over() {
+	if q.t.Over() {
 		for _, w := range waiting {
-			w.done(ownership.Grant{}, q.t.r.notOwner())
+			w.done(ownership.Grant{}, q.t.NotOwner())
 		}
 		return
 	}

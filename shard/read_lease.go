@@ -107,7 +107,7 @@ func (k *readLease) renew() {
 func (k *readLease) run() {
 	for {
 		err := k.readIndex()
-		if err != nil && !k.t.over() {
+		if err != nil && !k.t.Over() {
 			k.t.r.log.Debug("read lease could not be renewed", zap.Uint64("epoch", k.t.epoch), zap.Error(err))
 		}
 		if k.release() {
@@ -128,11 +128,11 @@ func (k *readLease) readIndex() error {
 	ctx, cancel := context.WithTimeout(k.t.ctx, renewPatience)
 	defer cancel()
 	k.t.r.counters.leaseRenewals.Add(1)
-	if err := k.t.r.cfg.Raft.ReadIndex(ctx); err != nil {
+	if err := k.t.cfg.Raft.ReadIndex(ctx); err != nil {
 		return err
 	}
-	if epoch := k.t.r.view.Load().Ownership.Epoch; epoch != k.t.epoch || k.t.over() {
-		return k.t.r.notOwner()
+	if epoch := k.t.r.view.Load().Ownership.Epoch; epoch != k.t.epoch || k.t.Over() {
+		return k.t.NotOwner()
 	}
 	l := ownership.Lease{Epoch: k.t.epoch, SeqEpoch: seen.SeqEpoch, Begin: seen.Reading}
 	// Only one renewal runs at a time.
@@ -150,7 +150,7 @@ func (k *readLease) release() (all bool) {
 		err  error
 	}
 	var verdicts []verdict
-	over := k.t.over()
+	over := k.t.Over()
 	l := k.current.Load()
 	seen := k.seen.Load()
 	k.mu.Lock()
@@ -158,7 +158,7 @@ func (k *readLease) release() (all bool) {
 	for _, w := range k.mu.waiting {
 		switch err := w.ctx.Err(); {
 		case over:
-			verdicts = append(verdicts, verdict{w.done, k.t.r.notOwner()})
+			verdicts = append(verdicts, verdict{w.done, k.t.NotOwner()})
 		case l != nil && l.Covers(w.stamp, k.t.epoch):
 			verdicts = append(verdicts, verdict{w.done, nil})
 		case err != nil:
@@ -180,19 +180,19 @@ func (k *readLease) release() (all bool) {
 	return all
 }
 
-// confirm calls done with a current revision R, asked for after this call began,
+// Confirm calls done with a current revision R, asked for after this call began,
 // whose reading the lease covers: when R was given, nobody else served the shard.
 // Then every revision up to R that changed the shard is this epoch's, or was
 // applied before the epoch began.
-func (t *tenure) confirm(ctx context.Context, done func(ownership.Grant, error)) {
+func (t *tenure) Confirm(ctx context.Context, done func(ownership.Grant, error)) {
 	t.readings.get(ctx, func(g ownership.Grant, err error) {
 		if err != nil {
 			done(ownership.Grant{}, err)
 			return
 		}
-		t.lease.ensure(ctx, g.Stamp, func(err error) {
+		t.readLease.ensure(ctx, g.Stamp, func(err error) {
 			if errors.Is(err, errOldReading) {
-				t.confirm(ctx, done)
+				t.Confirm(ctx, done)
 				return
 			}
 			done(g, err)

@@ -20,7 +20,7 @@ import (
 // its own covers.
 func (r *Replica) Resolve(ctx context.Context, rev int64) (Resolved, error) {
 	t := r.tenure.Load()
-	if t == nil || !t.serves() {
+	if t == nil || !t.Serves() {
 		return Resolved{}, r.notOwner()
 	}
 	if t.frozen.Load() {
@@ -32,7 +32,7 @@ func (r *Replica) Resolve(ctx context.Context, rev int64) (Resolved, error) {
 		err      error
 	}
 	answers := make(chan answer, 1)
-	t.confirm(ctx, func(g ownership.Grant, err error) {
+	t.Confirm(ctx, func(g ownership.Grant, err error) {
 		if err == nil && g.First < rev {
 			err = errNotAllotted
 		}
@@ -40,12 +40,12 @@ func (r *Replica) Resolve(ctx context.Context, rev int64) (Resolved, error) {
 			answers <- answer{err: err}
 			return
 		}
-		t.pipeline.barrier(func(ok bool) {
+		t.pipeline.Barrier(func(ok bool) {
 			v := r.view.Load()
 			span := *t.served.Load()
 			applied := r.applied.Load()
 			switch {
-			case !ok || !t.serves():
+			case !ok || !t.Serves():
 				answers <- answer{err: r.notOwner()}
 				return
 			case t.frozen.Load():

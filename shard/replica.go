@@ -181,14 +181,14 @@ func (r *Replica) Phase() Phase {
 	switch {
 	case r.broken.Load() != nil:
 		return PhaseBroken
-	case t != nil && t.serves() && t.frozen.Load():
+	case t != nil && t.Serves() && t.frozen.Load():
 		return PhaseMerging
-	case t != nil && t.serves():
+	case t != nil && t.Serves():
 		if r.view.Load().Pending != nil || t.moving.Load() {
 			return PhaseSplitting
 		}
 		return PhaseServing
-	case t != nil && !t.over():
+	case t != nil && !t.Over():
 		return PhaseWaiting
 	case r.leading():
 		return PhaseClaiming
@@ -228,7 +228,7 @@ func (r *Replica) Brief() *kvdpb.ReplicaStatus {
 // Serving tells whether this replica owns the shard and serves it.
 func (r *Replica) Serving() bool {
 	t := r.tenure.Load()
-	return t != nil && t.serves()
+	return t != nil && t.Serves()
 }
 
 // Applied returns the raft index and the largest revision that are applied and
@@ -241,7 +241,7 @@ func (r *Replica) Applied() (index uint64, revision int64) {
 // the workers. Done is called exactly once, possibly before Do returns.
 func (r *Replica) Do(req *Request) {
 	t := r.tenure.Load()
-	if t == nil || !t.serves() {
+	if t == nil || !t.Serves() {
 		req.Done(nil, r.notServing())
 		return
 	}

@@ -80,7 +80,7 @@ func (r *Replica) restored() {
 	if t == nil {
 		return
 	}
-	t.end()
+	t.End()
 	if o := r.fsm.Ownership; o.Epoch == t.epoch {
 		t.inSnapshot(o.NextSeq, r.applied.Load())
 		return

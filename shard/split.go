@@ -33,7 +33,7 @@ func (r *Replica) Split(ctx context.Context, child *kvdpb.Descriptor, generation
 	abort := func(err error) error {
 		return fmt.Errorf("shard %d: %w: %w", r.cfg.Shard, ErrSplitAborted, err)
 	}
-	if t == nil || !t.serves() {
+	if t == nil || !t.Serves() {
 		return abort(r.notOwner())
 	}
 	right := keyspace.Span{Start: bytes.Clone(child.GetStart()), End: bytes.Clone(child.GetEnd())}
@@ -75,7 +75,7 @@ func (t *tenure) freeze(c *kvdpb.ShardSplit, right keyspace.Span) error {
 		return &RejectedError{Rejection: rejection}
 	case !bytes.Equal(served.End, right.End):
 		return &RejectedError{Rejection: shardstate.SplitPending}
-	case !t.serves():
+	case !t.Serves():
 		return t.r.notOwner()
 	}
 	t.moving.Store(true)

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -16,6 +15,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/kvd-io/kvd/lease/lessor"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard/latch"
@@ -142,29 +142,20 @@ func init() {
 	}
 	// waits until the owner has looked at all leases that have something due
 	storyCommands["consult"] = func(s *story) string {
-		lessor := s.node().replica.tenure.Load().lessor
+		owner := s.node().replica.tenure.Load().lessor
 		until(s.t, "a look at the leases", func() bool {
-			lessor.mu.Lock()
-			defer lessor.mu.Unlock()
-			return lessor.mu.standby == lessor.t.r.cfg.Standby() && (len(lessor.mu.agenda) == 0 || lessor.mu.agenda[0].look.After(s.clock.now()))
+			return !slices.ContainsFunc(owner.Leases(), func(l lessor.State) bool { return l.Due })
 		})
 		return ""
 	}
 	// waits until the log has what was decided, then shows the leases in the owner's memory
 	storyCommands["leases"] = func(s *story) string {
-		lessor := s.node().replica.tenure.Load().lessor
-		require.NoError(s.t, lessor.ready(context.Background()))
+		owner := s.node().replica.tenure.Load().lessor
+		require.NoError(s.t, owner.Ready(context.Background()))
 		until(s.t, "leases at rest", func() bool {
-			lessor.mu.Lock()
-			defer lessor.mu.Unlock()
-			for _, l := range lessor.mu.leases {
-				if l.checkpointing || (l.ending && !l.record.Revoking) {
-					return false
-				}
-			}
-			return true
+			return !slices.ContainsFunc(owner.Leases(), func(l lessor.State) bool { return l.Checkpointing || l.Ending && !l.Record.Revoking })
 		})
-		return lessor.show()
+		return showLeases(owner.Leases())
 	}
 	// shows the records that the log left
 	storyCommands["records"] = func(s *story) string {
@@ -286,14 +277,13 @@ func describeRecord(l *kvdpb.LeaseRecord) string {
 	return out
 }
 
-// show lists the leases in memory by id, with what is left of each.
-func (s *lessor) show() string {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+// showLeases lists leases by id, with what is left of each.
+func showLeases(all []lessor.State) string {
 	var b strings.Builder
-	for _, l := range slices.SortedFunc(maps.Values(s.mu.leases), func(a, b *lease) int { return cmp.Compare(a.id, b.id) }) {
-		fmt.Fprintf(&b, "%s, %v left", describeRecord(l.record), l.end.Sub(s.now()))
-		if l.ending {
+	slices.SortFunc(all, func(a, b lessor.State) int { return cmp.Compare(a.Record.Id, b.Record.Id) })
+	for _, l := range all {
+		fmt.Fprintf(&b, "%s, %v left", describeRecord(l.Record), l.Left)
+		if l.Ending {
 			b.WriteString(", ending")
 		}
 		b.WriteString("\n")

@@ -350,7 +350,7 @@ func (s *story) await() string {
 				return s.seq.mu.probes > 0
 			})
 		case "over":
-			until(s.t, "tenure over", func() bool { return n.replica.tenure.Load().over() })
+			until(s.t, "tenure over", func() bool { return n.replica.tenure.Load().Over() })
 		case "proposed":
 			var count int
 			s.scan("proposed", &count)
@@ -398,39 +398,19 @@ func (s *story) await() string {
 		case "barriers":
 			var count int
 			s.scan("barriers", &count)
-			until(s.t, "barriers", func() bool {
-				p := &n.replica.tenure.Load().pipeline
-				p.mu.Lock()
-				defer p.mu.Unlock()
-				return len(p.mu.waiting) >= count
-			})
+			until(s.t, "barriers", func() bool { return n.replica.tenure.Load().pipeline.Backlog().Barriers >= count })
 		case "queued":
 			var count int
 			s.scan("queued", &count)
-			until(s.t, "writes in the queue", func() bool {
-				p := &n.replica.tenure.Load().pipeline
-				p.mu.Lock()
-				defer p.mu.Unlock()
-				return len(p.mu.queue) >= count
-			})
+			until(s.t, "writes in the queue", func() bool { return n.replica.tenure.Load().pipeline.Backlog().Queued >= count })
 		case "stopped":
 			until(s.t, "the owner to stop", func() bool { return n.replica.tenure.Load().frozen.Load() })
 		case "absorbing":
-			until(s.t, "an absorb in line", func() bool {
-				p := &n.replica.tenure.Load().pipeline
-				p.mu.Lock()
-				defer p.mu.Unlock()
-				return p.mu.absorb != nil
-			})
+			until(s.t, "an absorb in line", func() bool { return n.replica.tenure.Load().pipeline.Backlog().Absorbing })
 		case "gated":
 			var count int
 			s.scan("gated", &count)
-			until(s.t, "transactions at the gate", func() bool {
-				p := &n.replica.tenure.Load().pipeline
-				p.mu.Lock()
-				defer p.mu.Unlock()
-				return len(p.mu.gated) >= count
-			})
+			until(s.t, "transactions at the gate", func() bool { return n.replica.tenure.Load().pipeline.Backlog().Gated >= count })
 		}
 	}
 	return ""

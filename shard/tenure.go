@@ -5,8 +5,10 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/kvd-io/kvd/lease/lessor"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/shard/command"
+	"github.com/kvd-io/kvd/shard/internal/pipeline"
 	"github.com/kvd-io/kvd/shard/latch"
 	"github.com/kvd-io/kvd/shard/ownership"
 	"github.com/kvd-io/kvd/shard/shardstate"
@@ -24,6 +26,7 @@ import (
 // tenure if its claim follows directly, and dead otherwise.
 type tenure struct {
 	r     *Replica
+	cfg   *Config
 	epoch uint64
 	// mustWait is what the claim said of the wait-out.
 	mustWait bool
@@ -41,12 +44,12 @@ type tenure struct {
 	latches   *latch.Manager
 	heads     *keyHeads
 	snapshots keySnapshots
-	lease     readLease
+	readLease readLease
 	readings  readings
-	pipeline  pipeline
+	pipeline  *pipeline.Pipeline
 	parts     txnParts
 
-	lessor      *lessor
+	lessor      *lessor.Lessor
 	attachments attachments
 
 	// ctx ends with the tenure.
@@ -67,6 +70,7 @@ const (
 func newTenure(r *Replica, o ownership.State) *tenure {
 	t := &tenure{
 		r:        r,
+		cfg:      &r.cfg,
 		epoch:    o.Epoch,
 		mustWait: o.MustWait,
 		latches:  latch.New(),
@@ -81,46 +85,52 @@ func newTenure(r *Replica, o ownership.State) *tenure {
 	t.ctx, t.cancel = context.WithCancel(context.Background())
 	t.snapshots.t = t
 	t.snapshots.current.Store(newSnapshotRound(1))
-	t.lease.t = t
+	t.readLease.t = t
 	t.readings.t = t
-	t.lessor = newLessor(t)
+	t.lessor = lessor.New(lessor.Env{
+		Tenure: t, Ctx: t.ctx, Records: &leaseRecords{r: r, t: t}, Endings: r.cfg.Leases, Standby: r.cfg.Standby, Now: r.cfg.now, Log: r.log,
+	})
 	t.attachments.t = t
-	t.pipeline.init(t)
+	l := &r.cfg.Limits
+	t.pipeline = pipeline.New(pipeline.Env{
+		Tenure: t, Ctx: t.ctx, Epoch: t.epoch, Convoy: &r.cfg.Workers.convoy, Sequencer: r.cfg.Sequencer, Go: r.cfg.Workers.Go, Now: r.cfg.now, Log: r.log,
+		Limits: pipeline.Limits{Writes: l.Writes, WriteBytes: l.WriteBytes, BatchWrites: l.BatchWrites, BatchBytes: l.BatchBytes, Depth: l.Depth},
+	})
 	t.parts.init(t, &r.fsm.Txns)
 	return t
 }
 
-func (t *tenure) serves() bool { return t.phase.Load() == phaseServing }
+func (t *tenure) Serves() bool { return t.phase.Load() == phaseServing }
 
-func (t *tenure) over() bool { return t.phase.Load() == phaseOver }
+func (t *tenure) Over() bool { return t.phase.Load() == phaseOver }
 
 // start begins the tenure's own work.
 func (t *tenure) start() {
 	t.goroutines.Add(2)
 	go func() {
 		defer t.goroutines.Done()
-		t.pipeline.run()
+		t.pipeline.Run()
 	}()
 	go func() {
 		defer t.goroutines.Done()
-		t.lessor.run()
+		t.lessor.Run()
 	}()
 }
 
 // serve begins service, once Serving has applied.
 func (t *tenure) serve() {
 	if t.phase.CompareAndSwap(phaseWaiting, phaseServing) {
-		t.pipeline.kick()
+		t.pipeline.Kick()
 		t.parts.recover()
-		close(t.lessor.begun)
-		t.r.cfg.OnOwner(t.r.cfg.Shard, true)
+		t.lessor.Begin()
+		t.cfg.OnOwner(t.cfg.Shard, true)
 	}
 }
 
-// end stops reads, allotments and proposals, for good. Requests that have not
+// End stops reads, allotments and proposals, for good. Requests that have not
 // asked for a revision are told to go elsewhere; writes that have stay in
 // flight.
-func (t *tenure) end() {
+func (t *tenure) End() {
 	before := t.phase.Swap(phaseOver)
 	if before == phaseOver {
 		return
@@ -128,14 +138,14 @@ func (t *tenure) end() {
 	// The phase comes first: whoever still finds a latch free, or is called by
 	// the closing of the latches, sees it.
 	t.cancel()
-	t.pipeline.stop()
+	t.pipeline.Stop()
 	t.latches.Close()
 	t.parts.close()
 	t.snapshots.close()
 	t.r.notifyChange()
 	if before == phaseServing {
 		t.r.counters.ended.Add(1)
-		t.r.cfg.OnOwner(t.r.cfg.Shard, true)
+		t.cfg.OnOwner(t.cfg.Shard, true)
 	}
 }
 
@@ -145,9 +155,9 @@ func (t *tenure) wait() { t.goroutines.Wait() }
 // narrow shrinks what the tenure serves.
 func (t *tenure) narrow(span keyspace.Span) { t.served.Store(&span) }
 
-// serveable tells why spans cannot be served now, or nil.
-func (t *tenure) serveable(spans []keyspace.Span) error {
-	if !t.serves() {
+// Serveable tells why spans cannot be served now, or nil.
+func (t *tenure) Serveable(spans []keyspace.Span) error {
+	if !t.Serves() {
 		return t.r.notOwner()
 	}
 	served := t.served.Load()
@@ -176,30 +186,39 @@ func (t *tenure) do(req *Request) {
 // applied takes in that a batch applied or was rejected.
 func (t *tenure) applied(b *command.Batch, rejection shardstate.Rejection, index uint64) {
 	if b.Epoch == t.epoch {
-		t.pipeline.applied(b.Seq, rejection, index)
+		t.pipeline.Applied(b.Seq, rejection, index, t.r.fsm.began)
 	}
 }
 
 // latchSpan waits for the write latch of a span.
 func (t *tenure) latchSpan(ctx context.Context, span keyspace.Span) (*latch.Guard, error) {
-	guard, granted := &latch.Guard{}, make(waitChan, 1)
-	switch t.latches.Acquire(guard, []latch.Latch{{Span: span, Write: true}}, granted) {
+	guard := &latch.Guard{}
+	if err := t.latch(ctx, guard, []latch.Latch{{Span: span, Write: true}}); err != nil {
+		return nil, err
+	}
+	return guard, nil
+}
+
+// latch waits until the guard holds the latches.
+func (t *tenure) latch(ctx context.Context, guard *latch.Guard, latches []latch.Latch) error {
+	granted := make(waitChan, 1)
+	switch t.latches.Acquire(guard, latches, granted) {
 	case latch.Closed:
-		return nil, t.r.notOwner()
+		return t.r.notOwner()
 	case latch.Granted:
-		return guard, nil
+		return nil
 	}
 	select {
 	case ok := <-granted:
 		if !ok {
-			return nil, t.r.notOwner()
+			return t.r.notOwner()
 		}
-		return guard, nil
+		return nil
 	case <-ctx.Done():
 		if !t.latches.Cancel(guard) && <-granted {
 			t.latches.Release(guard)
 		}
-		return nil, ctx.Err()
+		return ctx.Err()
 	}
 }
 

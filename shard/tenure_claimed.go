@@ -3,6 +3,7 @@ package shard
 import (
 	"go.uber.org/zap"
 
+	"github.com/kvd-io/kvd/shard/internal/pipeline"
 	"github.com/kvd-io/kvd/shard/ownership"
 	"github.com/kvd-io/kvd/shard/shardstate"
 )
@@ -24,7 +25,7 @@ func (r *Replica) claimed(o ownership.State, direct bool) {
 	old := r.tenure.Load()
 	mine := o.IsOwner(r.cfg.Member, r.cfg.Replica, r.cfg.Incarnation)
 	if old != nil {
-		old.end()
+		old.End()
 	}
 	if !mine {
 		if old != nil {
@@ -50,27 +51,17 @@ func (r *Replica) claimed(o ownership.State, direct bool) {
 // follows. The tenure has not started.
 func (t *tenure) takeOver(old *tenure) {
 	n := 0
-	for _, b := range old.pipeline.take() {
-		if b.absorbs {
-			// Whoever wanted it finds out what became of it.
-			continue
-		}
-		if b.steps != nil {
-			// Whoever sent them asks again: a Prepare of the old latches is dead, and
-			// the rest is told by the new state.
-			failSteps(b.steps, t.r.notOwner())
-			continue
-		}
-		if err := t.pipeline.relaunch(b); err != nil {
+	for _, f := range old.pipeline.Take(t.r.notOwner()) {
+		if err := t.relaunch(f); err != nil {
 			// The batch is this process's own encoding, and its latches were held
 			// side by side before.
 			t.r.log.DPanic("writes in flight could not be taken over", zap.Error(err))
-			for _, w := range b.writes {
-				w.answer(t.r.ambiguous(err))
+			for _, w := range f.Writes {
+				w.Sender.(sender).answer(t.r.ambiguous(err))
 			}
 			continue
 		}
-		n += len(b.writes)
+		n += len(f.Writes)
 	}
 	if n > 0 {
 		t.r.log.Info("writes in flight are proposed again in the next epoch",
@@ -78,25 +69,33 @@ func (t *tenure) takeOver(old *tenure) {
 	}
 }
 
+func (t *tenure) relaunch(f pipeline.Flight) error {
+	for _, w := range f.Writes {
+		if err := w.Sender.(sender).moveTo(t); err != nil {
+			return err
+		}
+	}
+	return t.pipeline.Relaunch(f)
+}
+
 // inSnapshot takes in that a snapshot contains the batches of the tenure's epoch
 // below nextSeq.
 func (t *tenure) inSnapshot(nextSeq, index uint64) {
 	for {
-		seq, ok := t.pipeline.oldestSeq()
+		seq, ok := t.pipeline.OldestSeq()
 		if !ok || seq >= nextSeq {
 			return
 		}
-		t.pipeline.applied(seq, shardstate.Accepted, index)
+		t.pipeline.Applied(seq, shardstate.Accepted, index, t.r.fsm.began)
 	}
 }
 
 // forsake ends what is in flight with an error.
 func (t *tenure) forsake(err error) {
-	for _, b := range t.pipeline.take() {
-		failSteps(b.steps, err)
-		for _, w := range b.writes {
-			t.pipeline.discharge(w.size)
-			w.answer(err)
+	for _, f := range t.pipeline.Take(err) {
+		for _, w := range f.Writes {
+			t.pipeline.Discharge(w.Size)
+			w.Sender.(sender).answer(err)
 		}
 	}
 }

@@ -36,23 +36,23 @@ const (
 // has applied a raft index; if it returns false, the request is made all the same.
 func (r *Replica) Release(ctx context.Context, to uint64, caughtUp func(ctx context.Context, index uint64) bool) error {
 	t := r.tenure.Load()
-	if t == nil || !t.serves() {
+	if t == nil || !t.Serves() {
 		return nil
 	}
-	if _, err := t.lessor.drain(ctx, 0); err != nil {
+	if _, err := t.lessor.Drain(ctx, 0); err != nil {
 		// Their next owner counts from the checkpoints before.
 		r.log.Info("leases could not be checkpointed before the hand-over", zap.Error(err))
 	}
 	hurry := time.AfterFunc(txnGrace, t.parts.dismiss)
-	err := t.pipeline.drain(ctx)
+	err := t.pipeline.Drain(ctx)
 	hurry.Stop()
 	if err != nil {
 		// Some writes are in flight. A claim of the next epoch takes them over.
-		t.end()
+		t.End()
 		return fmt.Errorf("release shard %d: finish writes: %w", r.cfg.Shard, err)
 	}
 	r.holdBack()
-	t.end()
+	t.End()
 	err = r.propose(ctx, &kvdpb.ShardCommand{Command: &kvdpb.ShardCommand_Release{
 		Release: &kvdpb.Release{Epoch: t.epoch}}})
 	if err == nil && to != 0 {

@@ -50,7 +50,7 @@ func (t *writeTrace) apply(began time.Time) {
 }
 
 // end makes the spans.
-func (t *writeTrace) end(w *write) {
+func (t *writeTrace) end(w *holder) {
 	if t == nil {
 		return
 	}

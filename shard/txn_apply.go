@@ -109,7 +109,7 @@ func (m *machine) applyTransactions(staged *mvcc.Batch, c *kvdpb.ShardTransactio
 // tellTransactions tells the tenure what became of a command of its epoch.
 func (m *machine) tellTransactions(c *kvdpb.ShardTransactions, rejection shardstate.Rejection, index uint64) {
 	if t := m.r.tenure.Load(); t != nil && t.epoch == c.GetEpoch() {
-		t.pipeline.applied(c.GetSeq(), rejection, index)
+		t.pipeline.Applied(c.GetSeq(), rejection, index, t.r.fsm.began)
 	}
 }
 

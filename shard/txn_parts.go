@@ -10,7 +10,7 @@ import (
 
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
-	"github.com/kvd-io/kvd/shard/eval"
+	"github.com/kvd-io/kvd/shard/internal/pipeline"
 	"github.com/kvd-io/kvd/shard/latch"
 	"github.com/kvd-io/kvd/shard/shardstate"
 )
@@ -92,7 +92,7 @@ type txnPart struct {
 	x  *txnParts
 	id string
 	// w holds the latches, and takes the commit of an anchor through the pipeline.
-	w     write
+	w     holder
 	latch *kvdpb.PartLatch
 
 	// Guarded by txnParts.mu.
@@ -106,9 +106,9 @@ type txnPart struct {
 	orphan   bool
 	prepared *kvdpb.Prepared
 	since    time.Time
-	// ticket is its Prepare's. floor lies below the revision that it will get.
-	ticket uint64
-	floor  int64
+	// hold is its Prepare's. floor lies below the revision that it will get.
+	hold  pipeline.Hold
+	floor int64
 	// decided: the outcome is known. sent: its decision is in the pipeline.
 	decided, sent bool
 	revision      int64
@@ -143,13 +143,13 @@ func (x *txnParts) init(t *tenure, state *shardstate.TxnTable) {
 	}
 	for id, prepared := range state.Prepared {
 		p := &txnPart{x: x, id: id, phase: partPrepared, prepared: prepared}
-		p.w = write{r: t.r, t: t}
+		p.w = holder{r: t.r, t: t}
 		p.setSpans(prepared.GetSpans(), prepared.GetLeases())
 		// They were held side by side before, and nobody else holds any yet.
 		if t.latches.Acquire(&p.w.guard, p.w.latches, p) != latch.Granted {
 			t.r.log.DPanic("latches of prepared transactions conflict")
 		}
-		t.pipeline.hold(p)
+		t.pipeline.Hold(&p.hold)
 		x.mu.byID[id] = p
 	}
 }
@@ -248,7 +248,7 @@ func (x *txnParts) doRelease(req *Request) {
 	}
 	x.mu.Unlock()
 	if latched {
-		p.letGo()
+		p.w.letGo()
 	}
 	x.t.replyPart(req, &kvdpb.PartReply{})
 }
@@ -276,38 +276,32 @@ func (p *txnPart) stopWaiting() {
 	}
 }
 
-// letGo releases the latches of a part that has been taken out of the table.
-func (p *txnPart) letGo() {
-	p.w.t.latches.Release(&p.w.guard)
-	p.w.t.pipeline.discharge(p.w.size)
-}
-
 // doLatch begins a part.
 func (x *txnParts) doLatch(req *Request, l *kvdpb.PartLatch) {
 	p := &txnPart{x: x, id: string(req.Part.GetTxn()), latch: l, req: req}
-	p.w = write{r: x.t.r, t: x.t, req: req}
+	p.w = holder{r: x.t.r, t: x.t, req: req}
 	p.setSpans(l.GetSpans(), l.GetLeases())
 	for i := range p.w.spans {
 		if p.w.spans[i].Empty() || !keyspace.All().ContainsSpan(p.w.spans[i]) {
 			req.Done(nil, rpctypes.ErrGRPCEmptyKey)
 			return
 		}
-		p.w.size += len(p.w.spans[i].Start) + len(p.w.spans[i].End)
+		p.w.out.Size += len(p.w.spans[i].Start) + len(p.w.spans[i].End)
 	}
-	if err := x.t.pipeline.admit(p.w.size); err != nil {
+	if err := x.t.pipeline.Admit(p.w.out.Size); err != nil {
 		req.Done(nil, err)
 		return
 	}
-	err := x.t.serveable(p.w.spans)
+	err := x.t.Serveable(p.w.spans)
 	if err == nil && !x.add(p) {
 		err = ErrLatchLost
 	}
 	if err != nil {
-		x.t.pipeline.discharge(p.w.size)
+		x.t.pipeline.Discharge(p.w.out.Size)
 		req.Done(nil, err)
 		return
 	}
-	if !x.t.pipeline.gate(p.register) {
+	if !x.t.pipeline.Gate(p.register) {
 		p.register()
 	}
 }
@@ -328,7 +322,7 @@ func (p *txnPart) acquire() {
 	x, req := p.x, p.req
 	switch x.t.latches.Acquire(&p.w.guard, p.w.latches, p) {
 	case latch.Closed:
-		p.refuse(x.t.r.notOwner())
+		p.refuse(x.t.NotOwner())
 	case latch.Granted:
 		p.granted()
 	case latch.Queued:
@@ -350,7 +344,7 @@ func (x *txnParts) add(p *txnPart) bool {
 // refuse ends a part that never held its latches.
 func (p *txnPart) refuse(err error) {
 	p.x.remove(p)
-	p.w.t.pipeline.discharge(p.w.size)
+	p.w.t.pipeline.Discharge(p.w.out.Size)
 	p.req.Done(nil, err)
 }
 
@@ -372,7 +366,7 @@ func (p *txnPart) begin() {
 	err := p.req.Ctx.Err()
 	if err == nil {
 		// A split may have frozen a span while the part waited.
-		err = p.w.t.serveable(p.w.spans)
+		err = p.w.t.Serveable(p.w.spans)
 	}
 	reply := &kvdpb.PartReply{}
 	if err == nil {
@@ -391,8 +385,8 @@ func (p *txnPart) begin() {
 	closed := x.mu.closed || x.mu.dismissed || x.mu.byID[p.id] != p
 	if !closed {
 		p.phase = partLatched
-		p.deadline = time.Now().Add(x.t.r.cfg.waits.latch)
-		p.timer = time.AfterFunc(x.t.r.cfg.waits.latch, func() { x.expire(p) })
+		p.deadline = time.Now().Add(x.t.cfg.waits.latch)
+		p.timer = time.AfterFunc(x.t.cfg.waits.latch, func() { x.expire(p) })
 		if p.req.Session != nil {
 			p.unwatch = context.AfterFunc(p.req.Session, func() { x.orphaned(p) })
 		}
@@ -422,7 +416,7 @@ func (x *txnParts) expire(p *txnPart) {
 	x.removeLocked(p)
 	x.mu.Unlock()
 	x.t.r.counters.expired.Add(1)
-	p.letGo()
+	p.w.letGo()
 }
 
 // orphaned gives up the latches of a coordinator whose member was lost, or has the outcome asked
@@ -449,7 +443,7 @@ func (x *txnParts) dismiss() {
 	}
 	x.mu.Unlock()
 	for _, p := range latched {
-		p.letGo()
+		p.w.letGo()
 	}
 }
 
@@ -457,7 +451,7 @@ func (x *txnParts) doTouch(req *Request) {
 	x.mu.Lock()
 	p := x.latchedLocked(req)
 	if p != nil {
-		p.deadline = time.Now().Add(x.t.r.cfg.waits.latch)
+		p.deadline = time.Now().Add(x.t.cfg.waits.latch)
 	}
 	x.mu.Unlock()
 	if p == nil {
@@ -473,17 +467,17 @@ func (x *txnParts) doTouch(req *Request) {
 // had.
 func (x *txnParts) doConfirm(req *Request, c *kvdpb.PartConfirm) {
 	s := stampOf(c)
-	x.t.lease.observe(s)
-	x.t.lease.ensure(req.Ctx, s, func(err error) {
+	x.t.readLease.observe(s)
+	x.t.readLease.ensure(req.Ctx, s, func(err error) {
 		p := x.take(req)
 		switch {
 		case p == nil:
 			err = ErrLatchLost
-		case err == nil && !x.t.serves():
-			err = x.t.r.notOwner()
+		case err == nil && !x.t.Serves():
+			err = x.t.NotOwner()
 		}
 		if p != nil {
-			p.letGo()
+			p.w.letGo()
 		}
 		if err != nil {
 			req.Done(nil, err)
@@ -506,53 +500,8 @@ func (x *txnParts) close() {
 	}
 	x.mu.Unlock()
 	for _, req := range told {
-		req.Done(nil, x.t.r.notOwner())
+		req.Done(nil, x.t.NotOwner())
 	}
-}
-
-// takeOver takes over the part of a commit in flight from the tenure before.
-func (x *txnParts) takeOver(p *txnPart) {
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	p.x = x
-	x.mu.byID[p.id] = p
-}
-
-// commit is what a write needs to be the commit of a transaction.
-type commit struct {
-	part   *txnPart
-	txn    *kvdpb.TxnRecord
-	record []byte
-	subs   []int64
-}
-
-// committed answers a commit that applied.
-func (p *txnPart) committed(w *write, index uint64) {
-	x := p.x
-	id := p.id
-	outcome := kvdpb.PartReply_COMMITTED
-	x.mu.Lock()
-	x.removeLocked(p)
-	r := x.t.r.fsm.Txns.Records[id]
-	switch {
-	case r.GetRevision() != w.revision:
-		// The entry was void.
-		outcome = kvdpb.PartReply_ABORTED
-	case !x.mu.closed:
-		x.mu.records[id] = &settling{record: r, since: time.Now()}
-	}
-	x.mu.Unlock()
-	w.req.Done(&Reply{
-		Part:     &kvdpb.PartReply{Epoch: x.t.epoch, Revision: w.revision, Outcome: outcome},
-		Revision: w.revision, Applied: index, Generation: x.t.r.view.Load().Generation(),
-	}, nil)
-	x.recover()
-}
-
-// commitResult is the result that a commit finishes: its response is the coordinator's.
-func commitResult(es []*kvdpb.KeyEffect) (*eval.Result, []int64) {
-	effects, subs := shardstate.EffectsOf(es)
-	return &eval.Result{Effects: effects}, subs
 }
 
 // settled waits until no transaction over several shards has anything here. The
@@ -574,7 +523,7 @@ func (x *txnParts) settled(ctx context.Context) error {
 			return fmt.Errorf("%d transactions are not settled: %w", left, ctx.Err())
 		}
 		// Forgetting alone does not wake the pipeline.
-		x.t.pipeline.kick()
+		x.t.pipeline.Kick()
 		pause(ctx, settlePace)
 	}
 }

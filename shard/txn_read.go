@@ -78,7 +78,7 @@ func (x *txnParts) doScan(req *Request, s *kvdpb.PartScan) {
 	x.mu.Lock()
 	p := x.latchedLocked(req)
 	if p != nil {
-		p.deadline = time.Now().Add(x.t.r.cfg.waits.latch)
+		p.deadline = time.Now().Add(x.t.cfg.waits.latch)
 	}
 	x.mu.Unlock()
 	span := keyspace.Span{Start: s.GetStart(), End: s.GetEnd()}
@@ -86,10 +86,10 @@ func (x *txnParts) doScan(req *Request, s *kvdpb.PartScan) {
 		req.Done(nil, ErrLatchLost)
 		return
 	}
-	x.t.r.cfg.Workers.Go(func() {
+	x.t.cfg.Workers.Go(func() {
 		reply, err := p.scan(req, s, span)
 		if err != nil {
-			req.Done(nil, x.t.r.readError(err))
+			req.Done(nil, x.t.ReadError(err))
 			return
 		}
 		x.t.replyPart(req, reply)

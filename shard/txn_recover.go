@@ -36,12 +36,12 @@ const (
 
 // recover sees to it that what is left over is finished, until nothing is.
 func (x *txnParts) recover() {
-	if x.t.r.cfg.Txns == nil {
+	if x.t.cfg.Txns == nil {
 		return
 	}
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	if x.mu.recovering || x.mu.closed || x.idleLocked() || !x.t.serves() {
+	if x.mu.recovering || x.mu.closed || x.idleLocked() || !x.t.Serves() {
 		return
 	}
 	x.mu.recovering = true
@@ -108,7 +108,7 @@ func (x *txnParts) recoverOnce() {
 	}
 	for _, r := range records {
 		g.Go(func() error {
-			if err := x.t.r.cfg.Txns.Settle(ctx, r); err != nil {
+			if err := x.t.cfg.Txns.Settle(ctx, r); err != nil {
 				x.t.r.log.Debug("a transaction's participants cannot all be told its outcome yet", zap.Error(err))
 				return nil
 			}
@@ -119,12 +119,12 @@ func (x *txnParts) recoverOnce() {
 	// The tasks keep their errors to themselves.
 	_ = g.Wait()
 	// Forgetting alone does not wake the pipeline.
-	x.t.pipeline.kick()
+	x.t.pipeline.Kick()
 }
 
 // inquire asks the anchor for the outcome of a part.
 func (x *txnParts) inquire(ctx context.Context, q *kvdpb.TxnRecord) {
-	reply, err := x.t.r.cfg.Txns.Inquire(ctx, q)
+	reply, err := x.t.cfg.Txns.Inquire(ctx, q)
 	if err != nil || reply.GetOutcome() == kvdpb.PartReply_PENDING {
 		x.t.r.log.Debug("the outcome of a prepared transaction is not known yet", zap.Error(err))
 		return

@@ -7,23 +7,14 @@ import (
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"go.uber.org/zap"
-	"google.golang.org/protobuf/proto"
 
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard/command"
+	"github.com/kvd-io/kvd/shard/internal/pipeline"
 	"github.com/kvd-io/kvd/shard/shardstate"
 	"github.com/kvd-io/kvd/version"
 )
-
-// txnStep is one step of a transaction on its way into the log. Exactly one field
-// is set.
-type txnStep struct {
-	prepare *txnPart
-	decide  *decision
-	abort   *inquiry
-	forget  string
-}
 
 // decision is an outcome on its way to a participant's log; part is nil where
 // the transaction is not known in this tenure.
@@ -39,9 +30,6 @@ type inquiry struct {
 	record *kvdpb.TxnRecord
 	req    *Request
 }
-
-// maxStepBytes bounds the Prepares of one raft command.
-const maxStepBytes = 1 << 20
 
 func (x *txnParts) doPrepare(req *Request, prepared *kvdpb.Prepared) {
 	x.mu.Lock()
@@ -65,13 +53,13 @@ func (x *txnParts) doPrepare(req *Request, prepared *kvdpb.Prepared) {
 		Txn: req.Part.GetTxn(), Anchor: prepared.GetAnchor(), Spans: p.latch.GetSpans(),
 		Effects: prepared.GetEffects(), Participants: prepared.GetParticipants(), Leases: p.latch.GetLeases(),
 	}
-	if x.t.r.Level() >= version.Level3 {
+	if x.t.Level() >= version.Level3 {
 		p.prepared.Writer = req.Writer.Append(nil)
 	}
 	p.phase, p.req, p.since = partPreparing, req, time.Now()
 	p.timer.Stop()
 	x.mu.Unlock()
-	x.send(txnStep{prepare: p})
+	x.send(x.prepareStep(p))
 }
 
 // admits refuses effects that could not be applied: whatever a coordinator sends,
@@ -89,7 +77,7 @@ func (p *txnPart) admits(es []*kvdpb.KeyEffect) error {
 			return ErrLatchLost
 		case !follows(seen[string(e.GetKey())], e) || subs[e.GetSub()] || e.GetSub() < 0:
 			return rpctypes.ErrGRPCDuplicateKey
-		case e.GetEnded() != nil && p.x.t.r.Level() < version.Level1:
+		case e.GetEnded() != nil && p.x.t.Level() < version.Level1:
 			// The log hears of the cluster's level in a moment.
 			return ErrLatchLost
 		case !e.GetTombstone() && (e.GetVersion() < 1 || e.GetCreate() < 0):
@@ -116,40 +104,6 @@ func follows(before, e *kvdpb.KeyEffect) bool {
 		e.GetEnded().GetVersion() == before.GetVersion() && e.GetEnded().GetCreate() == before.GetCreate()
 }
 
-// doCommit sends the anchor's part into the pipeline like any write.
-func (x *txnParts) doCommit(req *Request, c *kvdpb.PartCommit) {
-	txn := &kvdpb.TxnRecord{Txn: req.Part.GetTxn(), Anchor: c.GetRecord().GetAnchor(), Participants: c.GetRecord().GetParticipants()}
-	record, err := proto.Marshal(txn)
-	x.mu.Lock()
-	p := x.latchedLocked(req)
-	switch {
-	case err != nil:
-	case p == nil || !p.covers(keyspace.Key(txn.GetAnchor())):
-		err = ErrLatchLost
-	default:
-		err = p.admits(c.GetEffects())
-	}
-	if err != nil {
-		x.mu.Unlock()
-		req.Done(nil, err)
-		return
-	}
-	p.phase = partCommitting
-	p.timer.Stop()
-	w := &p.w
-	w.req = req
-	w.commit = &commit{part: p, txn: txn, record: record}
-	w.result, w.commit.subs = commitResult(c.GetEffects())
-	w.effectBytes = command.TxnOverhead + len(record)
-	for i := range w.result.Effects {
-		w.effectBytes += command.EffectSize(&w.result.Effects[i])
-	}
-	x.mu.Unlock()
-	if !x.t.pipeline.enqueue(w) {
-		w.abandon(x.t.r.notOwner())
-	}
-}
-
 // doDecide takes in an outcome. The answer says that this shard's log has it.
 func (x *txnParts) doDecide(req *Request, revision int64) {
 	txn := string(req.Part.GetTxn())
@@ -158,7 +112,7 @@ func (x *txnParts) doDecide(req *Request, revision int64) {
 	switch {
 	case x.mu.closed:
 		x.mu.Unlock()
-		req.Done(nil, x.t.r.notOwner())
+		req.Done(nil, x.t.NotOwner())
 	case p != nil && p.phase == partPrepared:
 		p.waiting = append(p.waiting, req)
 		x.decideLocked(p, revision)
@@ -168,7 +122,7 @@ func (x *txnParts) doDecide(req *Request, revision int64) {
 		// All parts of a committed transaction are prepared; this tenure is about
 		// to see that it is.
 		x.mu.Unlock()
-		req.Done(nil, x.t.r.notOwner())
+		req.Done(nil, x.t.NotOwner())
 	default:
 		// Nothing of it may be prepared here later: its latches are given up.
 		latched := p != nil && p.phase == partLatched
@@ -177,9 +131,9 @@ func (x *txnParts) doDecide(req *Request, revision int64) {
 		}
 		x.mu.Unlock()
 		if latched {
-			p.letGo()
+			p.w.letGo()
 		}
-		x.send(txnStep{decide: &decision{txn: txn, revision: revision, waiting: []*Request{req}}})
+		x.send(x.decisionStep(&decision{txn: txn, revision: revision, waiting: []*Request{req}}))
 	}
 }
 
@@ -200,18 +154,14 @@ func (x *txnParts) decideLocked(p *txnPart, revision int64) {
 // next one is due would overtake them.
 func (x *txnParts) sendDueLocked() {
 	due := x.dueLocked()
-	if len(due) == 0 {
-		return
-	}
-	if err := x.t.pipeline.enqueueDecisions(due); err != nil {
-		// It takes the lock.
-		go failSteps(due, err)
+	if len(due) > 0 {
+		x.t.pipeline.EnqueueDecisions(due)
 	}
 }
 
 // dueLocked returns the decisions that may be applied now (invariant 4).
-func (x *txnParts) dueLocked() []txnStep {
-	var due []txnStep
+func (x *txnParts) dueLocked() []pipeline.Step {
+	var due []pipeline.Step
 	var commits []*txnPart
 	for _, p := range x.mu.byID {
 		switch {
@@ -238,15 +188,15 @@ func (x *txnParts) dueLocked() []txnStep {
 	return due
 }
 
-func (p *txnPart) dueLocked() txnStep {
+func (p *txnPart) dueLocked() pipeline.Step {
 	p.sent = true
-	return txnStep{decide: &decision{txn: p.id, revision: p.revision, part: p}}
+	return p.x.decisionStep(&decision{txn: p.id, revision: p.revision, part: p})
 }
 
 // send puts a step that is no prepared part's decision into the pipeline.
-func (x *txnParts) send(s txnStep) {
-	if err := x.t.pipeline.enqueueStep(s); err != nil {
-		failSteps([]txnStep{s}, err)
+func (x *txnParts) send(s pipeline.Step) {
+	if err := x.t.pipeline.EnqueueStep(s); err != nil {
+		s.Done(err)
 	}
 }
 
@@ -254,7 +204,7 @@ func (x *txnParts) send(s txnStep) {
 // has none, and is not about to commit, gets one: it is aborted.
 func (x *txnParts) doInquire(req *Request, q *kvdpb.PartInquire) {
 	record := &kvdpb.TxnRecord{Txn: req.Part.GetTxn(), Anchor: q.GetRecord().GetAnchor(), Participants: q.GetRecord().GetParticipants()}
-	if err := x.t.serveable([]keyspace.Span{keyspace.Key(record.GetAnchor())}); err != nil {
+	if err := x.t.Serveable([]keyspace.Span{keyspace.Key(record.GetAnchor())}); err != nil {
 		req.Done(nil, err)
 		return
 	}
@@ -276,9 +226,9 @@ func (x *txnParts) doInquire(req *Request, q *kvdpb.PartInquire) {
 		return
 	}
 	if mine {
-		p.letGo()
+		p.w.letGo()
 	}
-	x.send(txnStep{abort: &inquiry{record: record, req: req}})
+	x.send(x.abortStep(&inquiry{record: record, req: req}))
 }
 
 func outcomeOf(r *kvdpb.TxnRecord) *kvdpb.PartReply {
@@ -295,6 +245,6 @@ func (x *txnParts) forget(id string) {
 	known := x.mu.records[id] != nil && !x.mu.closed
 	x.mu.Unlock()
 	if known {
-		x.send(txnStep{forget: id})
+		x.send(x.forgetStep(id))
 	}
 }

@@ -3,6 +3,8 @@ package shard
 import (
 	"runtime"
 	"sync"
+
+	"github.com/kvd-io/kvd/shard/internal/pipeline"
 )
 
 // Workers runs tasks that may take long (large ranges, evaluation that reads the
@@ -12,7 +14,7 @@ import (
 // propose their writes together.
 type Workers struct {
 	limit  int
-	convoy convoy
+	convoy pipeline.Convoy
 
 	mu struct {
 		sync.Mutex

@@ -1,9 +1,7 @@
 package shard
 
 import (
-	"context"
 	"errors"
-	"sync/atomic"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -14,54 +12,25 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/shard/command"
 	"github.com/kvd-io/kvd/shard/eval"
+	"github.com/kvd-io/kvd/shard/internal/pipeline"
 	"github.com/kvd-io/kvd/shard/latch"
 	"github.com/kvd-io/kvd/shard/ownership"
 	"github.com/kvd-io/kvd/version"
 )
 
-// write is a request that may have effects, on its way through a tenure: latches,
+// write is a client's request that may have effects, on its way through a tenure: latches,
 // evaluation, then the pipeline, or the answer if there are no effects.
 type write struct {
-	r *Replica
-	// t changes when another tenure takes the write over.
-	t     *tenure
-	req   *Request
-	guard latch.Guard
-	// spans are what the request touches, latches how.
-	spans   []keyspace.Span
-	latches []latch.Latch
+	holder
+	// oneSpan and one spare a put two allocations.
 	oneSpan [1]keyspace.Span
 	one     [1]latch.Latch
-	// leases are those that keys may be attached to, see attachments. refused:
-	// some of them does not exist. attached counts the registrations that came to
-	// nothing.
-	leases   []int64
-	refused  bool
+	// attached counts the registrations of leases that came to nothing.
 	attached int
-	// size is what it was admitted with.
-	size   int
-	bounds eval.Bounds
-
-	// commit is set where the write is the commit of a transaction over several
-	// shards that is anchored here.
-	commit *commit
-	// past is set where the write is the history of another store.
-	past *past
-
-	result      *eval.Result
-	effectBytes int
-	// passed counts the smaller writes that went ahead of it in the queue.
-	passed   int
-	revision int64
-
-	// unwatch ends the watching of the client's cancellation.
-	unwatch atomic.Pointer[func() bool]
+	bounds   eval.Bounds
+	result   *eval.Result
 	// began is when the request came, queued when it was evaluated.
 	began, queued time.Time
-	// trace is nil unless the request is traced.
-	trace *writeTrace
-	// answered is set by whoever calls Done.
-	answered atomic.Bool
 }
 
 // maxEffectBytes bounds the effects of one transaction, so that it fits into a
@@ -70,13 +39,13 @@ const maxEffectBytes = multiraft.MaxCommand - (64 << 10)
 
 // doWrite begins a request that may have effects.
 func (t *tenure) doWrite(req *Request) {
-	w := &write{r: t.r, t: t, req: req, began: time.Now(), trace: newWriteTrace(req)}
+	w := &write{holder: holder{r: t.r, t: t, req: req, trace: newWriteTrace(req)}, began: time.Now()}
 	heavy := w.prepare()
-	if err := t.pipeline.admit(w.size); err != nil {
+	if err := t.pipeline.Admit(w.out.Size); err != nil {
 		req.Done(nil, err)
 		return
 	}
-	if err := t.serveable(w.spans); err != nil {
+	if err := t.Serveable(w.spans); err != nil {
 		w.end(err)
 		return
 	}
@@ -113,7 +82,7 @@ func (w *write) prepare() (heavy bool) {
 		w.oneSpan[0] = keyspace.UserSpan(p.Key, nil)
 		w.one[0] = latch.Latch{Span: w.oneSpan[0], Write: true}
 		w.spans, w.latches = w.oneSpan[:], w.one[:]
-		w.size = len(p.Key) + len(p.Value)
+		w.out.Size = len(p.Key) + len(p.Value)
 		if p.Lease != 0 {
 			w.leases = []int64{p.Lease}
 			w.latches = leaseLatches([]latch.Latch{w.one[0]}, w.leases)
@@ -122,9 +91,9 @@ func (w *write) prepare() (heavy bool) {
 	}
 	var touches []eval.Touch
 	if d := w.req.Delete; d != nil {
-		touches, w.size = eval.Spans(d), len(d.Key)+len(d.RangeEnd)
+		touches, w.out.Size = eval.Spans(d), len(d.Key)+len(d.RangeEnd)
 	} else {
-		touches, w.size = eval.Spans(w.req.Txn), proto.Size(w.req.Txn)
+		touches, w.out.Size = eval.Spans(w.req.Txn), proto.Size(w.req.Txn)
 	}
 	w.spans, w.latches = make([]keyspace.Span, len(touches)), make([]latch.Latch, len(touches))
 	for i, t := range touches {
@@ -152,21 +121,6 @@ func (w *write) acquire(heavy bool) {
 	}
 }
 
-// cancelWhenDone gives up the wait for the latches when the client goes away, and
-// then calls canceled.
-func (w *write) cancelWhenDone(canceled func()) {
-	if w.req.Ctx.Done() == nil {
-		return
-	}
-	ctx := w.req.Ctx
-	unwatch := context.AfterFunc(ctx, func() {
-		if w.t.latches.Cancel(&w.guard) {
-			canceled()
-		}
-	})
-	w.unwatch.Store(&unwatch)
-}
-
 // Latched implements latch.Waiter.
 func (w *write) Latched(_ *latch.Guard, ok bool) {
 	if unwatch := w.unwatch.Load(); unwatch != nil {
@@ -183,16 +137,12 @@ func (w *write) Latched(_ *latch.Guard, ok bool) {
 func (w *write) evaluate() {
 	w.trace.evaluate()
 	if err := w.req.Ctx.Err(); err != nil {
-		w.abandon(err)
+		w.Abandon(err)
 		return
 	}
 	// A split may have frozen the span while the write waited for its latches.
-	if err := w.t.serveable(w.spans); err != nil {
-		w.abandon(err)
-		return
-	}
-	if w.past != nil {
-		w.evaluatePast()
+	if err := w.t.Serveable(w.spans); err != nil {
+		w.Abandon(err)
 		return
 	}
 	reader := latchedReader{t: w.t}
@@ -208,7 +158,7 @@ func (w *write) evaluate() {
 	reader.close()
 	if err != nil {
 		if !w.reattach(err) {
-			w.abandon(w.r.readError(err))
+			w.Abandon(w.r.readError(err))
 		}
 		return
 	}
@@ -216,24 +166,30 @@ func (w *write) evaluate() {
 		w.answerRead()
 		return
 	}
-	w.effectBytes = command.TxnOverhead
+	w.out.Bytes = command.TxnOverhead
 	for i := range w.result.Effects {
 		e := &w.result.Effects[i]
 		if e.Ended != nil && w.r.Level() < version.Level1 {
-			w.abandon(ErrPutAndDeleted)
+			w.Abandon(ErrPutAndDeleted)
 			return
 		}
-		w.effectBytes += command.EffectSize(e)
+		w.out.Bytes += command.EffectSize(e)
 	}
-	if w.effectBytes > maxEffectBytes {
-		w.abandon(rpctypes.ErrGRPCRequestTooLarge)
+	if w.out.Bytes > maxEffectBytes {
+		w.Abandon(rpctypes.ErrGRPCRequestTooLarge)
 		return
 	}
 	w.queued = time.Now()
 	w.trace.queue()
-	if !w.t.pipeline.enqueue(w) {
-		w.abandon(w.r.notOwner())
-	}
+	w.out.Txn.Effects = w.result.Effects
+	w.send(w)
+}
+
+// Answer implements pipeline.Sender.
+func (w *write) Answer(o pipeline.Outcome) {
+	w.noteSlow(o.Proposed, o.Answered)
+	w.trace.apply(o.Applying)
+	w.succeed(o.Index)
 }
 
 // answerRead answers a request that turned out to have no effects: it is a
@@ -241,88 +197,37 @@ func (w *write) evaluate() {
 // the state at that revision is the state it was evaluated on; the reading that
 // comes with it was asked for after the look and must be inside the read lease.
 func (w *write) answerRead() {
-	w.t.confirm(w.req.Ctx, func(g ownership.Grant, err error) {
-		if err == nil && !w.t.serves() {
+	w.t.Confirm(w.req.Ctx, func(g ownership.Grant, err error) {
+		if err == nil && !w.t.Serves() {
 			err = w.r.notOwner()
 		}
 		if err == nil && !w.req.checked(g.Stamp.AuthVersion) {
 			err = ownership.ErrOldAuth
 		}
 		if err != nil {
-			w.abandon(err)
+			w.Abandon(err)
 			return
 		}
-		w.t.latches.Release(&w.guard)
-		w.t.pipeline.discharge(w.size)
-		w.revision = g.First
+		w.letGo()
+		w.out.Txn.Revision = g.First
 		w.succeed(w.r.applied.Load())
 	})
 }
 
 // succeed answers the request.
 func (w *write) succeed(index uint64) {
-	if !w.answered.CompareAndSwap(false, true) {
+	if !w.firstAnswer() {
 		return
 	}
-	w.unwatchClient()
-	w.trace.end(w)
-	w.result.Finish(w.revision)
-	if w.commit != nil {
-		w.commit.part.committed(w, index)
-		return
-	}
+	w.result.Finish(w.out.Txn.Revision)
 	w.req.Done(&Reply{
 		Put:        w.result.Put,
 		Delete:     w.result.Delete,
 		Txn:        w.result.Txn,
-		Revision:   w.revision,
+		Revision:   w.out.Txn.Revision,
 		Applied:    index,
 		Generation: w.r.view.Load().Generation(),
 	}, nil)
-}
-
-// abandon ends a write that holds its latches and will never apply.
-func (w *write) abandon(err error) {
-	w.t.latches.Release(&w.guard)
-	w.end(err)
-}
-
-// end ends a write that holds no latches.
-func (w *write) end(err error) {
-	w.t.pipeline.discharge(w.size)
-	if w.commit != nil {
-		w.t.parts.remove(w.commit.part)
-	}
-	w.answer(err)
-}
-
-func (w *write) answer(err error) {
-	if w.answered.CompareAndSwap(false, true) {
-		w.unwatchClient()
-		w.trace.end(w)
-		w.req.Done(nil, err)
-	}
-}
-
-// watchClient answers a write in flight whose client goes away or runs out of
-// time. The write itself goes on.
-func (w *write) watchClient() {
-	if w.req.Ctx.Done() == nil {
-		return
-	}
-	unwatch := context.AfterFunc(w.req.Ctx, func() {
-		w.answer(w.r.ambiguous(w.req.Ctx.Err()))
-	})
-	w.unwatch.Store(&unwatch)
-	if w.answered.Load() {
-		unwatch()
-	}
-}
-
-func (w *write) unwatchClient() {
-	if unwatch := w.unwatch.Load(); unwatch != nil {
-		(*unwatch)()
-	}
 }
 
 // isRead tells whether a transaction can have no effects, whatever its branch.

@@ -27,6 +27,7 @@ var floors = map[string]int{
 	"shard":               8,
 	"placement/authstate": 9,  // what auth and placement share
 	"shard/ownership":     10, // what auth, placement and shard share
+	"lease/lessor":        9,  // what the owners of shards do for leases
 	"mvcc":                9,
 	"multiraft":           9,
 	"server/config":       10,

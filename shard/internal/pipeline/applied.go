@@ -1,4 +1,4 @@
-package shard
+package pipeline
 
 import (
 	"context"
@@ -15,8 +15,8 @@ type barrier struct {
 	done func(ok bool)
 }
 
-// applied takes in that a batch of the tenure's epoch applied, or was rejected.
-func (p *pipeline) applied(seq uint64, rejection shardstate.Rejection, index uint64) {
+// Applied takes in that a batch of the tenure's epoch applied, or was rejected.
+func (p *Pipeline) Applied(seq uint64, rejection shardstate.Rejection, index uint64, began time.Time) {
 	p.mu.Lock()
 	if len(p.mu.inflight) == 0 || p.mu.inflight[0].seq != seq || rejection == shardstate.OutOfSequence {
 		// A repeated copy, or one that came before its turn.
@@ -35,31 +35,24 @@ func (p *pipeline) applied(seq uint64, rejection shardstate.Rejection, index uin
 	p.settleLocked(b)
 	p.mu.Unlock()
 	if b.steps != nil {
-		p.stepsApplied(b, index)
+		p.stepsApplied(b)
 		return
 	}
 	// Heads and latches come before the barriers, so that whoever waited for
 	// the batch finds it done.
 	for _, w := range b.writes {
-		p.t.heads.applied(w.revision, w.result.Effects)
-		if w.past != nil {
-			for i := range w.past.txns {
-				p.t.heads.applied(w.past.txns[i].Revision, w.past.txns[i].Effects)
-			}
-		}
-		p.t.latches.Release(&w.guard)
+		w.Sender.Applied()
 	}
 	p.mu.Lock()
 	for _, w := range b.writes {
-		p.dischargeLocked(w.size)
+		p.dischargeLocked(w.Size)
 	}
 	proposed := b.proposed
 	p.wakeBarriersLocked()
 	next := p.nextLocked()
 	p.mu.Unlock()
 	p.hand(next)
-	began := p.t.r.fsm.began
-	if len(b.writes) >= answeredApart && !slices.ContainsFunc(b.writes, (*write).commits) {
+	if len(b.writes) >= answeredApart && !slices.ContainsFunc(b.writes, (*Write).commits) {
 		go answerApplied(b.writes, index, proposed, began)
 		return
 	}
@@ -72,20 +65,18 @@ const answeredApart = 64
 
 // commits tells whether the write is the commit of a transaction over several shards, whose answer
 // looks at what only the apply goroutine may look at.
-func (w *write) commits() bool { return w.commit != nil }
+func (w *Write) commits() bool { return w.Txn.Record != nil }
 
 // answerApplied answers writes whose apply began at began.
-func answerApplied(writes []*write, index uint64, proposed, began time.Time) {
-	now := time.Now()
+func answerApplied(writes []*Write, index uint64, proposed, began time.Time) {
+	o := Outcome{Index: index, Proposed: proposed, Applying: began, Answered: time.Now()}
 	for _, w := range writes {
-		w.noteSlow(proposed, now)
-		w.trace.apply(began)
-		w.succeed(index)
+		w.Sender.Answer(o)
 	}
 }
 
 // settleLocked has the outcome of a batch's proposal counted, once there is one.
-func (p *pipeline) settleLocked(b *batch) {
+func (p *Pipeline) settleLocked(b *batch) {
 	b.over = true
 	if b.proposal != nil {
 		p.mu.settling = append(p.mu.settling, b.proposal)
@@ -95,20 +86,20 @@ func (p *pipeline) settleLocked(b *batch) {
 
 // condemn ends a batch that can never apply, and the tenure with it: nothing
 // behind it applies in this epoch either. The next claim proposes that again.
-func (p *pipeline) condemn(b *batch) {
+func (p *Pipeline) condemn(b *batch) {
 	p.mu.Lock()
 	p.mu.inflight = slices.DeleteFunc(p.mu.inflight, func(o *batch) bool { return o == b })
 	p.settleLocked(b)
 	p.mu.Unlock()
-	p.t.end()
+	p.env.End()
 	for _, w := range b.writes {
-		w.abandon(p.t.r.notOwner())
+		w.Sender.Abandon(p.env.NotOwner())
 	}
-	failSteps(b.steps, p.t.r.notOwner())
+	failSteps(b.steps, p.env.NotOwner())
 }
 
-// stop takes nothing from the queue any more and ends what is in it.
-func (p *pipeline) stop() {
+// Stop takes nothing from the queue any more and ends what is in it.
+func (p *Pipeline) Stop() {
 	p.mu.Lock()
 	p.mu.stopped = true
 	queue := p.mu.queue
@@ -118,41 +109,28 @@ func (p *pipeline) stop() {
 	waiting := p.mu.waiting
 	p.mu.waiting = nil
 	p.openGateLocked()
-	var unsettled []*write
+	var unsettled []*Write
 	for _, b := range p.mu.inflight {
 		unsettled = append(unsettled, b.writes...)
 	}
 	p.mu.Unlock()
-	p.convoy().ended(p)
+	p.env.Convoy.ended(p)
 	for _, b := range waiting {
 		b.done(false)
 	}
 	for _, w := range queue {
-		w.abandon(p.t.r.notOwner())
+		w.Sender.Abandon(p.env.NotOwner())
 	}
-	failSteps(steps, p.t.r.notOwner())
+	failSteps(steps, p.env.NotOwner())
 	// From now on it may take long to learn their fate.
 	for _, w := range unsettled {
-		w.watchClient()
+		w.Sender.Unsettled()
 	}
 }
 
-// take removes and returns everything in flight, for good.
-func (p *pipeline) take() []*batch {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.mu.handed = true
-	batches := p.mu.inflight
-	p.mu.inflight = nil
-	for _, b := range batches {
-		p.settleLocked(b)
-	}
-	return batches
-}
-
-// barrier calls done once everything that has asked for a revision by now is
+// Barrier calls done once everything that has asked for a revision by now is
 // over; with false if the tenure ends before.
-func (p *pipeline) barrier(done func(ok bool)) {
+func (p *Pipeline) Barrier(done func(ok bool)) {
 	p.mu.Lock()
 	if p.mu.stopped {
 		p.mu.Unlock()
@@ -170,7 +148,7 @@ func (p *pipeline) barrier(done func(ok bool)) {
 
 // oldestTicketLocked returns the smallest ticket that is not over, or one
 // that was not given yet.
-func (p *pipeline) oldestTicketLocked() uint64 {
+func (p *Pipeline) oldestTicketLocked() uint64 {
 	oldest := p.mu.ticket + 1
 	if len(p.mu.inflight) > 0 {
 		oldest = p.mu.inflight[0].ticket
@@ -184,7 +162,7 @@ func (p *pipeline) oldestTicketLocked() uint64 {
 }
 
 // wakeBarriersLocked releases the barriers that wait for nothing more.
-func (p *pipeline) wakeBarriersLocked() {
+func (p *Pipeline) wakeBarriersLocked() {
 	if len(p.mu.waiting) == 0 {
 		return
 	}
@@ -198,20 +176,20 @@ func (p *pipeline) wakeBarriersLocked() {
 	}
 	ready := p.mu.waiting[:n:n]
 	p.mu.waiting = p.mu.waiting[n:]
-	p.t.r.cfg.Workers.Go(func() {
+	p.env.Go(func() {
 		for _, b := range ready {
 			b.done(true)
 		}
 	})
 }
 
-// drain refuses new writes and waits until every admitted one has ended. Then the
+// Drain refuses new writes and waits until every admitted one has ended. Then the
 // pipeline is stopped.
-func (p *pipeline) drain(ctx context.Context) error {
+func (p *Pipeline) Drain(ctx context.Context) error {
 	p.mu.Lock()
 	if p.mu.stopped || p.mu.drained != nil {
 		p.mu.Unlock()
-		return p.t.r.notOwner()
+		return p.env.NotOwner()
 	}
 	drained := make(chan struct{})
 	p.mu.drained = drained
@@ -223,8 +201,8 @@ func (p *pipeline) drain(ctx context.Context) error {
 	select {
 	case <-drained:
 		return nil
-	case <-p.t.ctx.Done():
-		return p.t.r.notOwner()
+	case <-p.env.Ctx.Done():
+		return p.env.NotOwner()
 	case <-ctx.Done():
 		return ctx.Err()
 	}

@@ -1,4 +1,4 @@
-package shard
+package lessor
 
 import (
 	"context"
@@ -18,8 +18,8 @@ const holdPace = time.Second
 
 // hold tells whether the cluster is a standby. If it is, or was one at the last look, all leases
 // begin anew.
-func (s *lessor) hold(now time.Time) bool {
-	standby := s.t.r.cfg.Standby()
+func (s *Lessor) hold(now time.Time) bool {
+	standby := s.env.Standby()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.mu.standby && (!standby || now.Sub(s.mu.heldAt) >= holdPace) || standby && !s.mu.standby {
@@ -38,20 +38,17 @@ func (s *lessor) hold(now time.Time) bool {
 
 // take makes a lease what it is at the source. Like the history of its keys (Replica.History) it
 // belongs to a session, whose end waits for it: it holds a latch of the shard until it applied.
-func (s *lessor) take(ctx context.Context, c *kvdpb.LeaseTake) error {
-	guard, err := s.t.latchSpan(ctx, keyspace.Key(keyspace.Lease(c.Id)))
+func (s *Lessor) take(ctx context.Context, c *kvdpb.LeaseTake) error {
+	release, err := s.env.Exclude(ctx, keyspace.Key(keyspace.Lease(c.Id)))
 	if err != nil {
 		return err
 	}
-	session := make(chan error, 1)
-	s.t.confirm(ctx, func(g ownership.Grant, err error) {
-		if err == nil && g.Stamp.AuthVersion != c.Auth {
-			err = ownership.ErrOldAuth
-		}
-		session <- err
-	})
-	if err := <-session; err != nil {
-		s.t.latches.Release(guard)
+	g, err := s.env.Confirmed(ctx)
+	if err == nil && g.Stamp.AuthVersion != c.Auth {
+		err = ownership.ErrOldAuth
+	}
+	if err != nil {
+		release()
 		return err
 	}
 	done := make(chan error, 1)
@@ -59,7 +56,7 @@ func (s *lessor) take(ctx context.Context, c *kvdpb.LeaseTake) error {
 		id: c.Id,
 		// Whoever asked may have gone by then.
 		done: func(err error) {
-			s.t.latches.Release(guard)
+			release()
 			done <- err
 		},
 		change: func(record *kvdpb.LeaseRecord) (*kvdpb.LeaseRecord, error) {

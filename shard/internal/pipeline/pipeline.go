@@ -1,4 +1,4 @@
-package shard
+package pipeline
 
 import (
 	"slices"
@@ -11,54 +11,9 @@ import (
 	"github.com/kvd-io/kvd/multiraft"
 )
 
-// pipeline takes a tenure's evaluated writes to their revisions and into the log.
-//
-// # Steps of a write
-//
-//  1. It is admitted, within bounds of number and size, and holds its latches.
-//  2. Evaluated, it joins the queue, the only order there is, ahead of large ones: a small
-//     write waits for its own work, not for theirs. None of them has asked for a revision yet,
-//     and their latches say that they have nothing to do with each other.
-//  3. The member's convoy takes whatever is waiting at the head of the queue, up to
-//     the size of a batch, leaves out those whose clients have gone, and asks for
-//     that many revisions. From here on the writes have asked: only the loss of
-//     ownership ends them.
-//  4. With the revisions it proposes them as one command, the next of the
-//     epoch's sequence, and the batch is in flight.
-//  5. The local apply takes the batch out of flight and completes its writes.
-//
-// # Invariants
-//
-//   - Whoever allots or proposes has the turn, so revisions, sequence and log order
-//     are the same order. That is the convoy for writes, and the pipeline's own
-//     goroutine for all else.
-//
-//   - Whoever holds a revision holds its latches until the write applied or is dead.
-//
-//   - A batch's command never changes within an epoch. So proposing it again is
-//     harmless at any time: whichever copy comes first in sequence applies, and
-//     every other one is rejected as out of sequence. Only the oldest batch in
-//     flight is watched, since nothing behind it can apply before it.
-//
-//   - While a batch is in flight the next one gathers; a second and third are
-//     sent only when they are full, since a raft proposal costs about the same
-//     whatever it carries.
-//
-//   - Steps of transactions over several shards (steps) that need no revision go
-//     into the log ahead of the queue, and behind everything that has asked: the
-//     goroutine takes them between two batches of writes. From the moment a Prepare is sent
-//     until its decision is applied the queue is held: nothing behind it asks for
-//     a revision, because the transaction's own may still be smaller. Transactions
-//     that come while it has been held for long wait for it (gate).
-//
-//   - The entry that absorbs a neighbour (Absorb) is such a step, with a turn of its
-//     own: when nothing is held.
-//
-// Tried and dropped: letting the caller that finds the pipeline idle propose on
-// its own goroutine. It saves a hop for a lone client, and halves the batches of
-// many.
-type pipeline struct {
-	t *tenure
+// Pipeline is the way of one tenure into its log.
+type Pipeline struct {
+	env Env
 	// wake has room for one signal to the goroutine.
 	wake chan struct{}
 	// turn is held by whoever allots or proposes. It is taken before all locks, and nothing that is
@@ -71,10 +26,10 @@ type pipeline struct {
 		sync.Mutex
 		// admitted counts writes from arrival to their end, and their bytes.
 		admitted, admittedBytes int
-		queue                   []*write
+		queue                   []*Write
 		queueBytes              int
 		// steps wait for their place in the log.
-		steps []txnStep
+		steps []Step
 		// held are the tickets of Prepares that are sent and not decided, heldSince
 		// is when a transaction first met the present queue held, gated are those
 		// that wait until the queue has moved.
@@ -107,11 +62,9 @@ type pipeline struct {
 // batch is a group of writes that got its revisions, or of steps that need none.
 type batch struct {
 	ticket, seq uint64
-	writes      []*write
-	steps       []txnStep
-	// absorbs: it is an Absorb.
-	absorbs bool
-	cmd     []byte
+	writes      []*Write
+	steps       []Step
+	cmd         []byte
 	// proposal is nil when the batch has to be proposed (again), which it first was at proposed.
 	proposal Proposal
 	proposed time.Time
@@ -124,25 +77,24 @@ const (
 	resendMost  = 200 * time.Millisecond
 )
 
-func (p *pipeline) init(t *tenure) {
-	p.t = t
-	p.wake = make(chan struct{}, 1)
-}
+// New makes a pipeline, which does nothing before Run.
+func New(env Env) *Pipeline { return &Pipeline{env: env, wake: make(chan struct{}, 1)} }
 
-func (p *pipeline) kick() {
+// Kick has the pipeline look whether there is something to do.
+func (p *Pipeline) Kick() {
 	select {
 	case p.wake <- struct{}{}:
 	default:
 	}
 }
 
-// admit counts in a write of the given size, or refuses it.
-func (p *pipeline) admit(size int) error {
-	l := &p.t.r.cfg.Limits
+// Admit counts in a write of the given size, or refuses it.
+func (p *Pipeline) Admit(size int) error {
+	l := &p.env.Limits
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.mu.stopped || p.mu.drained != nil {
-		return p.t.r.notOwner()
+		return p.env.NotOwner()
 	}
 	if p.mu.admitted >= l.Writes || (p.mu.admitted > 0 && p.mu.admittedBytes+size > l.WriteBytes) {
 		return rpctypes.ErrGRPCRequestTooManyRequests
@@ -152,14 +104,14 @@ func (p *pipeline) admit(size int) error {
 	return nil
 }
 
-// discharge counts out a write that ended.
-func (p *pipeline) discharge(size int) {
+// Discharge counts out a write that ended.
+func (p *Pipeline) Discharge(size int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.dischargeLocked(size)
 }
 
-func (p *pipeline) dischargeLocked(size int) {
+func (p *Pipeline) dischargeLocked(size int) {
 	p.mu.admitted--
 	p.mu.admittedBytes -= size
 	if p.mu.admitted == 0 && p.mu.drained != nil && !p.mu.stopped {
@@ -168,17 +120,17 @@ func (p *pipeline) dischargeLocked(size int) {
 	}
 }
 
-// enqueue appends an evaluated write to the queue and tells whether it did: a
+// Enqueue appends an evaluated write to the queue and tells whether it did: a
 // tenure that is over takes none.
-func (p *pipeline) enqueue(w *write) bool {
+func (p *Pipeline) Enqueue(w *Write) bool {
 	p.mu.Lock()
 	if p.mu.stopped {
 		p.mu.Unlock()
 		return false
 	}
 	p.mu.queue = slices.Insert(p.mu.queue, p.placeLocked(w), w)
-	p.mu.queueBytes += w.effectBytes
-	p.convoy().arrived.Add(1)
+	p.mu.queueBytes += w.Bytes
+	p.env.Convoy.arrived.Add(1)
 	// Otherwise the apply of what is in flight has it go on.
 	next := p.nextLocked()
 	p.mu.Unlock()
@@ -193,14 +145,14 @@ const (
 )
 
 // placeLocked is where an evaluated write belongs in the queue.
-func (p *pipeline) placeLocked(w *write) int {
+func (p *Pipeline) placeLocked(w *Write) int {
 	at := len(p.mu.queue)
-	if w.effectBytes >= largeWrite || w.past != nil {
+	if w.Bytes >= largeWrite || w.Foreign != nil {
 		return at
 	}
 	for ; at > 0; at-- {
 		before := p.mu.queue[at-1]
-		if before.effectBytes < largeWrite || before.past != nil || before.passed == mostPassed {
+		if before.Bytes < largeWrite || before.Foreign != nil || before.passed == mostPassed {
 			break
 		}
 		before.passed++
@@ -218,7 +170,7 @@ const (
 	convoyNext
 )
 
-func (p *pipeline) nextLocked() next {
+func (p *Pipeline) nextLocked() next {
 	switch {
 	case !p.readyLocked():
 		return nothing
@@ -228,28 +180,26 @@ func (p *pipeline) nextLocked() next {
 	return convoyNext
 }
 
-func (p *pipeline) hand(n next) {
+func (p *Pipeline) hand(n next) {
 	switch n {
 	case ownNext:
-		p.kick()
+		p.Kick()
 	case convoyNext:
-		p.convoy().join(p)
+		p.env.Convoy.join(p)
 	}
 }
 
 // goOn has done what may be done now.
-func (p *pipeline) goOn() {
+func (p *Pipeline) goOn() {
 	p.mu.Lock()
 	next := p.nextLocked()
 	p.mu.Unlock()
 	p.hand(next)
 }
 
-func (p *pipeline) convoy() *convoy { return &p.t.r.cfg.Workers.convoy }
-
 // readyLocked tells whether the next batch may be sent.
-func (p *pipeline) readyLocked() bool {
-	l := &p.t.r.cfg.Limits
+func (p *Pipeline) readyLocked() bool {
+	l := &p.env.Limits
 	switch n := len(p.mu.inflight); {
 	case p.mu.stopped || p.mu.paused:
 		return false
@@ -265,8 +215,8 @@ func (p *pipeline) readyLocked() bool {
 	return len(p.mu.queue) >= l.BatchWrites || p.mu.queueBytes >= l.BatchBytes
 }
 
-// run is the pipeline's goroutine; it ends with the tenure, once the convoy has left it.
-func (p *pipeline) run() {
+// Run is the pipeline's goroutine; it ends with the tenure, once the convoy has left it.
+func (p *Pipeline) Run() {
 	timer := time.NewTimer(0)
 	<-timer.C
 	defer timer.Stop()
@@ -278,14 +228,14 @@ func (p *pipeline) run() {
 	armed := false
 	for {
 		select {
-		case <-p.t.ctx.Done():
+		case <-p.env.Ctx.Done():
 			return
 		case <-p.wake:
 		case <-timer.C:
 			armed = false
 			p.unpause()
 		}
-		if armed || !p.t.serves() {
+		if armed || !p.env.Serves() {
 			continue
 		}
 		p.send()
@@ -300,15 +250,15 @@ func (p *pipeline) run() {
 }
 
 // pause has what was refused, or came to nothing, tried again after a while.
-func (p *pipeline) pause() {
+func (p *Pipeline) pause() {
 	p.mu.Lock()
 	p.mu.paused = true
 	p.mu.Unlock()
-	p.kick()
+	p.Kick()
 }
 
 // paused tells whether there is a pause, and whether something applied since the last one.
-func (p *pipeline) paused() (paused, moved bool) {
+func (p *Pipeline) paused() (paused, moved bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.mu.paused {
@@ -317,7 +267,7 @@ func (p *pipeline) paused() (paused, moved bool) {
 	return p.mu.paused, moved
 }
 
-func (p *pipeline) unpause() {
+func (p *Pipeline) unpause() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.mu.paused = false
@@ -326,14 +276,14 @@ func (p *pipeline) unpause() {
 // look takes in what became of proposals, and tells whether to look again. A batch that applied is
 // no longer in flight. Any other one is proposed again, after a while, whatever the outcome: this
 // copy was not appended, or came too early, or its fate is not known.
-func (p *pipeline) look() (again bool) {
+func (p *Pipeline) look() (again bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.mu.settling = slices.DeleteFunc(p.mu.settling, func(q Proposal) bool {
 		_, over := seen(q)
 		return over
 	})
-	if p.t.over() {
+	if p.env.Over() {
 		// What is in flight is another tenure's to propose again, if there is one.
 		for _, b := range p.mu.inflight {
 			if b.proposal != nil {
@@ -350,10 +300,10 @@ func (p *pipeline) look() (again bool) {
 		if o, over := seen(b.proposal); over {
 			b.proposal = nil
 			p.mu.paused = true
-			p.kick()
-			p.t.r.counters.resent.Add(1)
-			p.t.r.log.Debug("batch did not apply, it is proposed again",
-				zap.Uint64("epoch", p.t.epoch), zap.Uint64("seq", b.seq), zap.Stringer("outcome", o.Kind), zap.Error(o.Err))
+			p.Kick()
+			p.env.Resent()
+			p.env.Log.Debug("batch did not apply, it is proposed again",
+				zap.Uint64("epoch", p.env.Epoch), zap.Uint64("seq", b.seq), zap.Stringer("outcome", o.Kind), zap.Error(o.Err))
 		}
 	}
 	return true
@@ -369,8 +319,8 @@ func seen(p Proposal) (o multiraft.Outcome, over bool) {
 	}
 }
 
-// resend proposes again everything in flight.
-func (p *pipeline) resend() {
+// Resend proposes again everything in flight.
+func (p *Pipeline) Resend() {
 	p.mu.Lock()
 	for _, b := range p.mu.inflight {
 		if b.proposal != nil {
@@ -379,11 +329,11 @@ func (p *pipeline) resend() {
 		}
 	}
 	p.mu.Unlock()
-	p.kick()
+	p.Kick()
 }
 
-// oldestSeq returns the sequence number of the oldest batch in flight.
-func (p *pipeline) oldestSeq() (seq uint64, ok bool) {
+// OldestSeq returns the sequence number of the oldest batch in flight.
+func (p *Pipeline) OldestSeq() (seq uint64, ok bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if len(p.mu.inflight) == 0 {
@@ -392,9 +342,25 @@ func (p *pipeline) oldestSeq() (seq uint64, ok bool) {
 	return p.mu.inflight[0].seq, true
 }
 
-// idle tells whether nothing is in the pipeline.
-func (p *pipeline) idle() bool {
+// Backlog counts what waits in a pipeline.
+type Backlog struct {
+	// Queued are the writes that have not asked for a revision, Steps those that need none, and
+	// Batches what has asked or is in flight.
+	Queued, Steps, Batches int
+	// Barriers and Gated wait for those.
+	Barriers, Gated int
+	Absorbing       bool
+}
+
+// Empty tells whether nothing is on its way into the log.
+func (b Backlog) Empty() bool { return b.Queued+b.Steps+b.Batches == 0 }
+
+// Backlog tells what waits now.
+func (p *Pipeline) Backlog() Backlog {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return len(p.mu.queue) == 0 && len(p.mu.steps) == 0 && len(p.mu.inflight) == 0 && p.mu.asking == 0
+	return Backlog{
+		Queued: len(p.mu.queue), Steps: len(p.mu.steps), Batches: len(p.mu.inflight) + int(min(p.mu.asking, 1)),
+		Barriers: len(p.mu.waiting), Gated: len(p.mu.gated), Absorbing: p.mu.absorb != nil,
+	}
 }

@@ -1,4 +1,4 @@
-package shard
+package lessor
 
 import (
 	"container/heap"
@@ -15,41 +15,12 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard/ownership"
-	"github.com/kvd-io/kvd/shard/shardstate"
 	"github.com/kvd-io/kvd/version"
 )
 
-// lessor runs the client leases whose records the shard holds, for one tenure.
-//
-// # What is where
-//
-// The log holds the records (kvdpb.LeaseRecord): what was granted, what was left
-// at the last checkpoint, whether the lease is being revoked, and where keys may
-// be attached. Memory holds when each ends, on the owner's monotonic clock. A
-// tenure loads the records when it begins to serve and lets each lease live for
-// what its record says is left, counted from then.
-//
-// # Rules
-//
-//  1. Records change by one command at a time (run): decided here, in sequence
-//     within the epoch, so decisions need no look at what is in flight. Those of
-//     a deposed owner are rejected.
-//  2. A keep-alive is answered from memory. If the record, or a checkpoint on its
-//     way into it, says that less than everything is left, the whole time is
-//     logged first: a successor must not count from less than was promised.
-//  3. Whatever is answered from memory is confirmed by a reading inside the read
-//     lease that was asked for after the look. A successor begins to serve later
-//     than that reading, and counts from then.
-//  4. Nothing is revoked early: an owner marks a lease as ended only after such a
-//     reading, and the mark is a command of its epoch. A paused clock makes the
-//     end late.
-//  5. From the mark on the lease never comes back, and nothing new registers.
-//     Whoever owns the record sees to it that the rest happens (Leases.Revoke).
-//  6. An answer about a lease outside of what the tenure serves is withheld: a
-//     split may have given its record away.
-//  7. In a standby no time runs (lease_standby.go).
-type lessor struct {
-	t *tenure
+// Lessor runs the leases of one shard, for one tenure.
+type Lessor struct {
+	env Env
 	// begun is closed when the tenure serves, loaded when the records are read.
 	begun, loaded chan struct{}
 	// lost is closed instead of loaded when the records cannot be read, because of lostBy.
@@ -73,11 +44,9 @@ type lessor struct {
 		idle chan struct{}
 		busy bool
 	}
-	// seq is the place of the next command; it belongs to run.
-	seq uint64
 }
 
-// lease is one lease in memory. All but gone is guarded by lessor.mu.
+// lease is one lease in memory. All but gone is guarded by Lessor.mu.
 type lease struct {
 	id int64
 	// record is as it is in the log. It is never changed, only replaced.
@@ -111,9 +80,9 @@ type leaseChange struct {
 }
 
 const (
-	// maxDecisions bounds what waits, maxLeaseChange what one command takes.
-	maxDecisions   = 16384
-	maxLeaseChange = 512
+	// maxDecisions bounds what waits, MaxChanges what one command takes.
+	maxDecisions = 16384
+	MaxChanges   = 512
 	// agendaPace is how often leases are looked at that have something to do.
 	agendaPace = 100 * time.Millisecond
 	// maxEndings bounds the leases that are marked as ended in one look, and
@@ -133,32 +102,36 @@ const (
 	confirmPatience = 2 * time.Second
 )
 
-func newLessor(t *tenure) *lessor {
-	s := &lessor{t: t, begun: make(chan struct{}), loaded: make(chan struct{}), lost: make(chan struct{}), wake: make(chan struct{}, 1)}
+// New makes a lessor, which does nothing before Run and Begin.
+func New(env Env) *Lessor {
+	s := &Lessor{env: env, begun: make(chan struct{}), loaded: make(chan struct{}), lost: make(chan struct{}), wake: make(chan struct{}, 1)}
 	s.mu.leases = make(map[int64]*lease)
 	return s
 }
 
-func (s *lessor) now() time.Time { return s.t.r.cfg.now() }
+// Begin tells that the tenure serves.
+func (s *Lessor) Begin() { close(s.begun) }
 
-func (s *lessor) kick() {
+func (s *Lessor) now() time.Time { return s.env.Now() }
+
+func (s *Lessor) kick() {
 	select {
 	case s.wake <- struct{}{}:
 	default:
 	}
 }
 
-// run is the lessor's goroutine; it ends with the tenure.
-func (s *lessor) run() {
+// Run is the lessor's goroutine; it ends with the tenure.
+func (s *Lessor) Run() {
 	defer s.abandon()
 	select {
 	case <-s.begun:
-	case <-s.t.ctx.Done():
+	case <-s.env.Ctx.Done():
 		return
 	}
 	if err := s.load(); err != nil {
-		if !s.t.over() {
-			s.t.r.log.Error("leases could not be read", zap.Error(err))
+		if s.env.Ctx.Err() == nil {
+			s.env.Log.Error("leases could not be read", zap.Error(err))
 		}
 		s.lostBy = err
 		close(s.lost)
@@ -175,7 +148,7 @@ func (s *lessor) run() {
 			due = nil
 		}
 		select {
-		case <-s.t.ctx.Done():
+		case <-s.env.Ctx.Done():
 			return
 		case <-s.wake:
 		case <-due:
@@ -184,7 +157,7 @@ func (s *lessor) run() {
 		}
 		for s.next() {
 			select {
-			case <-s.t.ctx.Done():
+			case <-s.env.Ctx.Done():
 				return
 			case <-tick.C:
 				s.consult(s.now())
@@ -196,18 +169,18 @@ func (s *lessor) run() {
 }
 
 // holdsAny tells whether there is a lease.
-func (s *lessor) holdsAny() bool {
+func (s *Lessor) holdsAny() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return len(s.mu.leases) > 0
 }
 
 // load reads the records that the log left.
-func (s *lessor) load() error {
+func (s *Lessor) load() error {
 	now := s.now()
 	var marked []int64
 	s.mu.Lock()
-	err := shardstate.ScanLeases(s.t.r.store.Load(), *s.t.served.Load(), func(_, b []byte) error {
+	err := s.env.Records.Scan(func(b []byte) error {
 		record := &kvdpb.LeaseRecord{}
 		if err := proto.Unmarshal(b, record); err != nil {
 			return fmt.Errorf("decode lease: %w", err)
@@ -222,7 +195,7 @@ func (s *lessor) load() error {
 	})
 	s.mu.Unlock()
 	for _, id := range marked {
-		s.t.r.cfg.Leases.Revoke(id)
+		s.env.Endings.Revoke(id)
 	}
 	return err
 }
@@ -247,7 +220,7 @@ func checkpointAfter(ttl time.Duration) time.Duration {
 	return min(max(ttl/checkpointFraction, checkpointLeast), checkpointMost)
 }
 
-func (s *lessor) addLocked(record *kvdpb.LeaseRecord, end time.Time) *lease {
+func (s *Lessor) addLocked(record *kvdpb.LeaseRecord, end time.Time) *lease {
 	l := &lease{id: record.Id, record: record, end: end, place: -1, gone: make(chan struct{})}
 	s.mu.leases[l.id] = l
 	s.planLocked(l, checkpointAfter(ttlOf(record)))
@@ -255,7 +228,7 @@ func (s *lessor) addLocked(record *kvdpb.LeaseRecord, end time.Time) *lease {
 }
 
 // planLocked puts a lease on the agenda, for its end or for a checkpoint.
-func (s *lessor) planLocked(l *lease, checkpoint time.Duration) {
+func (s *Lessor) planLocked(l *lease, checkpoint time.Duration) {
 	l.look = l.end
 	if at := s.now().Add(checkpoint); at.Before(l.end) {
 		l.look = at
@@ -269,14 +242,14 @@ func (s *lessor) planLocked(l *lease, checkpoint time.Duration) {
 
 // extendLocked lets a lease live for its whole time from now on. Whoever keeps
 // it alive does so about three times within it, so it is not checkpointed soon.
-func (s *lessor) extendLocked(l *lease) {
+func (s *Lessor) extendLocked(l *lease) {
 	ttl := ttlOf(l.record)
 	l.end = s.now().Add(ttl)
 	s.planLocked(l, ttl/2)
 }
 
 // consult does what the agenda says.
-func (s *lessor) consult(now time.Time) {
+func (s *Lessor) consult(now time.Time) {
 	if s.hold(now) {
 		return
 	}
@@ -289,7 +262,7 @@ func (s *lessor) consult(now time.Time) {
 		}
 		heap.Pop(&s.mu.agenda)
 		switch {
-		case l.ending || !s.t.served.Load().Contains(keyspace.Lease(l.id)):
+		case l.ending || !s.env.Served().Contains(keyspace.Lease(l.id)):
 			// It is on its way out, or another shard's by now.
 		case l.end.After(now):
 			l.checkpointing = true
@@ -311,7 +284,7 @@ func (s *lessor) consult(now time.Time) {
 }
 
 // checkpoint logs what is left of leases.
-func (s *lessor) checkpoint(leases []*lease) {
+func (s *Lessor) checkpoint(leases []*lease) {
 	for _, l := range leases {
 		s.submit(&leaseChange{
 			id: l.id,
@@ -345,12 +318,12 @@ func (s *lessor) checkpoint(leases []*lease) {
 }
 
 // finish marks leases as ended, after a look at the read lease.
-func (s *lessor) finish(leases []*lease) {
+func (s *Lessor) finish(leases []*lease) {
 	if len(leases) == 0 {
 		return
 	}
-	ctx, cancel := context.WithTimeout(s.t.ctx, confirmPatience)
-	s.t.confirm(ctx, func(g ownership.Grant, err error) {
+	ctx, cancel := context.WithTimeout(s.env.Ctx, confirmPatience)
+	s.env.Confirm(ctx, func(g ownership.Grant, err error) {
 		cancel()
 		for _, l := range leases {
 			if err != nil || g.Stamp.Standby() {
@@ -362,14 +335,14 @@ func (s *lessor) finish(leases []*lease) {
 					s.resume(l)
 					return
 				}
-				s.t.r.cfg.Leases.Expired()
+				s.env.Endings.Expired()
 			}))
 		}
 	})
 }
 
 // resume looks at an ended lease again later.
-func (s *lessor) resume(l *lease) {
+func (s *Lessor) resume(l *lease) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.mu.leases[l.id] == l && !l.record.Revoking {
@@ -380,7 +353,7 @@ func (s *lessor) resume(l *lease) {
 
 // marking is the decision to revoke a lease, whose time is over if there is no revoker. Where no
 // key was ever attached there is nothing more to do about it.
-func (s *lessor) marking(id int64, revoker []byte, done func(error)) *leaseChange {
+func (s *Lessor) marking(id int64, revoker []byte, done func(error)) *leaseChange {
 	return &leaseChange{
 		id: id,
 		change: func(record *kvdpb.LeaseRecord) (*kvdpb.LeaseRecord, error) {
@@ -392,14 +365,14 @@ func (s *lessor) marking(id int64, revoker []byte, done func(error)) *leaseChang
 			}
 			next := cloneRecord(record)
 			next.Revoking = true
-			if s.t.r.Level() >= version.Level3 {
+			if s.env.Level() >= version.Level3 {
 				next.Revoker = revoker
 			}
 			return next, nil
 		},
 		done: func(err error) {
 			if err == nil && s.find(id) != nil {
-				s.t.r.cfg.Leases.Revoke(id)
+				s.env.Endings.Revoke(id)
 			}
 			done(err)
 		},
@@ -407,19 +380,19 @@ func (s *lessor) marking(id int64, revoker []byte, done func(error)) *leaseChang
 }
 
 // find returns a lease, nil if there is none.
-func (s *lessor) find(id int64) *lease {
+func (s *Lessor) find(id int64) *lease {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.mu.leases[id]
 }
 
 // submit puts a decision in line. Its done is called in any case.
-func (s *lessor) submit(d *leaseChange) {
+func (s *Lessor) submit(d *leaseChange) {
 	s.mu.Lock()
 	var err error
 	switch {
 	case s.mu.stopped:
-		err = s.t.r.notOwner()
+		err = s.env.NotOwner()
 	case len(s.mu.queue) >= maxDecisions:
 		err = rpctypes.ErrGRPCRequestTooManyRequests
 	default:
@@ -440,9 +413,9 @@ func (d *leaseChange) end(err error) {
 }
 
 // next takes what is in line through the log and tells whether there was any.
-func (s *lessor) next() bool {
+func (s *Lessor) next() bool {
 	s.mu.Lock()
-	n := min(len(s.mu.queue), maxLeaseChange)
+	n := min(len(s.mu.queue), MaxChanges)
 	batch := slices.Clone(s.mu.queue[:n])
 	clear(s.mu.queue[:n])
 	s.mu.queue = s.mu.queue[n:]
@@ -456,7 +429,7 @@ func (s *lessor) next() bool {
 		return false
 	}
 	changed, errs := s.decide(batch)
-	err := s.log(changed)
+	err := s.env.Records.Change(changed)
 	s.mu.Lock()
 	s.mu.busy = false
 	if err == nil {
@@ -481,7 +454,7 @@ func (s *lessor) next() bool {
 
 // decide lets each decision see what those before it in the batch made of its
 // record. Nobody else changes records.
-func (s *lessor) decide(batch []*leaseChange) (changed map[int64]*kvdpb.LeaseRecord, errs []error) {
+func (s *Lessor) decide(batch []*leaseChange) (changed map[int64]*kvdpb.LeaseRecord, errs []error) {
 	changed = make(map[int64]*kvdpb.LeaseRecord)
 	errs = make([]error, len(batch))
 	for i, d := range batch {
@@ -505,7 +478,7 @@ func (s *lessor) decide(batch []*leaseChange) (changed map[int64]*kvdpb.LeaseRec
 }
 
 // installLocked shows a record that is in the log.
-func (s *lessor) installLocked(id int64, record *kvdpb.LeaseRecord) {
+func (s *Lessor) installLocked(id int64, record *kvdpb.LeaseRecord) {
 	l := s.mu.leases[id]
 	switch {
 	case record == nil && l == nil:
@@ -530,7 +503,7 @@ func (s *lessor) installLocked(id int64, record *kvdpb.LeaseRecord) {
 }
 
 // abandon ends what is in line with the tenure.
-func (s *lessor) abandon() {
+func (s *Lessor) abandon() {
 	s.mu.Lock()
 	s.mu.stopped = true
 	queue := s.mu.queue
@@ -541,34 +514,6 @@ func (s *lessor) abandon() {
 	}
 	s.mu.Unlock()
 	for _, d := range queue {
-		d.end(s.t.r.notOwner())
+		d.end(s.env.NotOwner())
 	}
-}
-
-// agenda is a heap of leases by when to look at them.
-type agenda []*lease
-
-func (a agenda) Len() int           { return len(a) }
-func (a agenda) Less(i, j int) bool { return a[i].look.Before(a[j].look) }
-func (a agenda) Swap(i, j int) {
-	a[i], a[j] = a[j], a[i]
-	a[i].place, a[j].place = i, j
-}
-
-// Push implements heap.Interface.
-func (a *agenda) Push(x any) {
-	l := x.(*lease)
-	l.place = len(*a)
-	*a = append(*a, l)
-}
-
-// Pop implements heap.Interface.
-func (a *agenda) Pop() any {
-	old := *a
-	n := len(old) - 1
-	l := old[n]
-	l.place = -1
-	old[n] = nil
-	*a = old[:n]
-	return l
 }

@@ -1,4 +1,4 @@
-package shard
+package pipeline
 
 import (
 	"time"
@@ -8,7 +8,7 @@ import (
 // long as one takes.
 const gateAfter = 10 * time.Millisecond
 
-// gate makes a transaction that is about to latch its part wait, if the queue has been held for
+// Gate makes a transaction that is about to latch its part wait, if the queue has been held for
 // long: without that, transactions which follow each other closely would hold it for ever, since
 // there is always one prepared. It returns false if it need not wait, and else calls pass, on
 // another goroutine, once the queue has moved or the tenure ends.
@@ -16,7 +16,7 @@ const gateAfter = 10 * time.Millisecond
 // Nobody waits in a ring. What is latched here was so before the gate closed, and is let through:
 // the queue waits for those transactions alone, which wait only for latches, queues and gates of
 // shards further right. In the last shard there is none, so it moves, and so does the one before.
-func (p *pipeline) gate(pass func()) bool {
+func (p *Pipeline) Gate(pass func()) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.mu.absorb != nil && !p.mu.stopped {
@@ -27,7 +27,7 @@ func (p *pipeline) gate(pass func()) bool {
 	if p.mu.stopped || len(p.mu.held) == 0 || len(p.mu.queue) == 0 {
 		return false
 	}
-	now := p.t.r.cfg.now()
+	now := p.env.Now()
 	if p.mu.heldSince.IsZero() {
 		p.mu.heldSince = now
 	}
@@ -39,10 +39,10 @@ func (p *pipeline) gate(pass func()) bool {
 }
 
 // openGateLocked lets everybody pass: the queue has moved, or never will.
-func (p *pipeline) openGateLocked() {
+func (p *Pipeline) openGateLocked() {
 	p.mu.heldSince = time.Time{}
 	for _, pass := range p.mu.gated {
-		p.t.r.cfg.Workers.Go(pass)
+		p.env.Go(pass)
 	}
 	p.mu.gated = nil
 }

@@ -1,4 +1,4 @@
-package shard
+package pipeline
 
 import (
 	"context"
@@ -11,7 +11,7 @@ import (
 	"github.com/kvd-io/kvd/shard/ownership"
 )
 
-// convoy takes the writes of all shards of a member into their logs together.
+// Convoy takes the writes of all shards of a member into their logs together.
 //
 // An entry costs little by itself. What costs is what comes with it: a question to the sequencer,
 // wake-ups of raft's workers on three members, a sync of the log, and writes to the connections.
@@ -33,7 +33,7 @@ import (
 //     the others ask again. Revisions may be lost by that, as with any lost owner.
 //   - What became of proposals is looked at every now and then (look): those that applied are told
 //     by the apply, so only the rare others wait for it.
-type convoy struct {
+type Convoy struct {
 	// arrived counts the writes that came since the last convoy left. usual is how many one has
 	// taken along lately; only the goroutine that leaves uses it.
 	arrived atomic.Int64
@@ -42,13 +42,13 @@ type convoy struct {
 	mu struct {
 		sync.Mutex
 		// waiting have writes to send; leaving is true while a goroutine sees to them.
-		waiting []*pipeline
+		waiting []*Pipeline
 		leaving bool
 		// giveUp ends the question that is under way for those whose asks is true; nil if none is.
 		giveUp context.CancelFunc
 		// proposed have proposals of which nobody has seen the outcome; looking is true while a
 		// timer runs for them.
-		proposed []*pipeline
+		proposed []*Pipeline
 		looking  bool
 	}
 }
@@ -63,14 +63,14 @@ const (
 
 // aboard is what a pipeline has in a convoy.
 type aboard struct {
-	p      *pipeline
-	writes []*write
+	p      *Pipeline
+	writes []*Write
 	ticket uint64
 	batch  *batch
 }
 
 // join has the writes of a pipeline taken along.
-func (c *convoy) join(p *pipeline) {
+func (c *Convoy) join(p *Pipeline) {
 	c.mu.Lock()
 	if p.joined {
 		c.mu.Unlock()
@@ -87,8 +87,8 @@ func (c *convoy) join(p *pipeline) {
 }
 
 // run takes along who waits, until nobody does.
-func (c *convoy) run() {
-	var all []*pipeline
+func (c *Convoy) run() {
+	var all []*Pipeline
 	var riders []aboard
 	for {
 		c.yield()
@@ -113,7 +113,7 @@ func (c *convoy) run() {
 // goroutines and, on a machine that is shared, clients and other members. Where processors are
 // short, which is where the cost of an entry counts, entries get larger by it; where they are not,
 // nobody is ready and no time passes.
-func (c *convoy) yield() {
+func (c *Convoy) yield() {
 	for range yields {
 		if c.usual < 2 || c.arrived.Load() >= c.usual {
 			return
@@ -123,7 +123,7 @@ func (c *convoy) yield() {
 }
 
 // left counts the writes that a convoy takes along.
-func (c *convoy) left(riders []aboard) {
+func (c *Convoy) left(riders []aboard) {
 	writes := 0
 	for i := range riders {
 		writes += len(riders[i].writes)
@@ -133,7 +133,7 @@ func (c *convoy) left(riders []aboard) {
 }
 
 // leave proposes what the pipelines have ready.
-func (c *convoy) leave(all []*pipeline, riders []aboard) []aboard {
+func (c *Convoy) leave(all []*Pipeline, riders []aboard) []aboard {
 	for _, p := range all {
 		p.turn.Lock()
 		if writes, ticket := p.gather(); len(writes) > 0 {
@@ -162,7 +162,7 @@ func together(riders []aboard) (n int) {
 	for i := range riders {
 		w, first := riders[i].writes, riders[0].writes[0]
 		count += len(w)
-		if i > 0 && (first.past != nil || w[0].past != nil || w[0].req.Auth != first.req.Auth || count > mostAsked) {
+		if i > 0 && (first.Foreign != nil || w[0].Foreign != nil || w[0].Auth != first.Auth || count > mostAsked) {
 			return i
 		}
 	}
@@ -173,9 +173,9 @@ func together(riders []aboard) (n int) {
 const mostAsked = 1 << 14
 
 // ask gets the revisions of all riders' writes, and puts these in flight.
-func (c *convoy) ask(riders []aboard) {
+func (c *Convoy) ask(riders []aboard) {
 	first := riders[0].writes[0]
-	if first.past != nil {
+	if first.Foreign != nil {
 		riders[0].batch = riders[0].p.launch(riders[0].writes, riders[0].ticket)
 		return
 	}
@@ -184,7 +184,7 @@ func (c *convoy) ask(riders []aboard) {
 		count += len(riders[i].writes)
 	}
 	ctx, end := c.begin(riders)
-	grant, err := first.r.cfg.Sequencer.Allocate(ctx, count, first.req.Auth)
+	grant, err := riders[0].p.env.Sequencer.Allocate(ctx, count, first.Auth)
 	givenUp := ctx.Err() != nil
 	end()
 	for i := range riders {
@@ -195,9 +195,9 @@ func (c *convoy) ask(riders []aboard) {
 		case err != nil:
 			a.p.refused(a.writes, givenUp)
 		default:
-			a.p.t.lease.observe(grant.Stamp)
+			a.p.env.Observe(grant.Stamp)
 			for j, w := range a.writes {
-				w.revision = grant.First + int64(j)
+				w.Txn.Revision = grant.First + int64(j)
 			}
 			grant.First += int64(len(a.writes))
 			a.batch = a.p.launch(a.writes, a.ticket)
@@ -207,9 +207,9 @@ func (c *convoy) ask(riders []aboard) {
 
 // begin returns the context of a question, which ends when the tenure of a rider does, and what
 // must be called after it.
-func (c *convoy) begin(riders []aboard) (context.Context, func()) {
+func (c *Convoy) begin(riders []aboard) (context.Context, func()) {
 	if len(riders) == 1 {
-		return riders[0].p.t.ctx, func() {}
+		return riders[0].p.env.Ctx, func() {}
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	c.mu.Lock()
@@ -220,7 +220,7 @@ func (c *convoy) begin(riders []aboard) (context.Context, func()) {
 	c.mu.Unlock()
 	for i := range riders {
 		// One that ended before it was marked has told nobody.
-		if riders[i].p.t.over() {
+		if riders[i].p.env.Over() {
 			cancel()
 		}
 	}
@@ -236,7 +236,7 @@ func (c *convoy) begin(riders []aboard) (context.Context, func()) {
 }
 
 // ended gives up the question that an ended tenure has part in.
-func (c *convoy) ended(p *pipeline) {
+func (c *Convoy) ended(p *Pipeline) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if p.asks {
@@ -245,7 +245,7 @@ func (c *convoy) ended(p *pipeline) {
 }
 
 // propose proposes the riders' entries, and ends their turns.
-func (c *convoy) propose(riders []aboard) {
+func (c *Convoy) propose(riders []aboard) {
 	for i := range riders {
 		a := &riders[i]
 		if a.batch != nil {
@@ -265,13 +265,13 @@ func (c *convoy) propose(riders []aboard) {
 }
 
 // watch has the outcomes of a pipeline's proposals looked at.
-func (c *convoy) watch(p *pipeline) {
+func (c *Convoy) watch(p *Pipeline) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.watchLocked(p)
 }
 
-func (c *convoy) watchLocked(p *pipeline) {
+func (c *Convoy) watchLocked(p *Pipeline) {
 	if p.watched {
 		return
 	}
@@ -284,7 +284,7 @@ func (c *convoy) watchLocked(p *pipeline) {
 }
 
 // look takes in what became of proposals.
-func (c *convoy) look() {
+func (c *Convoy) look() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	kept := c.mu.proposed[:0]

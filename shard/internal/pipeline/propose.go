@@ -1,22 +1,20 @@
-package shard
+package pipeline
 
 import (
 	"errors"
-	"fmt"
 	"time"
 
 	"go.uber.org/zap"
 
 	"github.com/kvd-io/kvd/multiraft"
 	"github.com/kvd-io/kvd/shard/command"
-	"github.com/kvd-io/kvd/shard/latch"
 	"github.com/kvd-io/kvd/shard/ownership"
 	"github.com/kvd-io/kvd/version"
 )
 
 // send proposes what may be proposed now and needs no revision, and has the convoy take the
 // writes.
-func (p *pipeline) send() {
+func (p *Pipeline) send() {
 	p.turn.Lock()
 	proposed := false
 	for {
@@ -34,19 +32,19 @@ func (p *pipeline) send() {
 	}
 	p.turn.Unlock()
 	if proposed {
-		p.convoy().watch(p)
+		p.env.Convoy.watch(p)
 	}
 	p.goOn()
 }
 
 // propose proposes a batch in flight and tells whether it did. If not, it is tried again after a
 // while.
-func (p *pipeline) propose(b *batch) bool {
-	proposal, err := p.t.r.cfg.Raft.Propose(b.cmd)
+func (p *Pipeline) propose(b *batch) bool {
+	proposal, err := p.env.Propose(b.cmd)
 	if err != nil {
 		if errors.Is(err, multiraft.ErrTooLarge) {
 			// Requests are bounded well below this.
-			p.t.r.log.Error("batch is too large for the log", zap.Int("bytes", len(b.cmd)), zap.Error(err))
+			p.env.Log.Error("batch is too large for the log", zap.Int("bytes", len(b.cmd)), zap.Error(err))
 			p.condemn(b)
 		}
 		p.pause()
@@ -66,7 +64,7 @@ func (p *pipeline) propose(b *batch) bool {
 }
 
 // unproposed returns the oldest batch in flight that has to be proposed.
-func (p *pipeline) unproposed() *batch {
+func (p *Pipeline) unproposed() *batch {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.mu.paused {
@@ -82,23 +80,23 @@ func (p *pipeline) unproposed() *batch {
 
 // gather takes the next batch off the queue, without those whose clients have
 // gone, and marks it as asking.
-func (p *pipeline) gather() (writes []*write, ticket uint64) {
-	l := &p.t.r.cfg.Limits
-	var gone []*write
+func (p *Pipeline) gather() (writes []*Write, ticket uint64) {
+	l := &p.env.Limits
+	var gone []*Write
 	p.mu.Lock()
-	if p.t.serves() && p.nextLocked() == convoyNext {
+	if p.env.Serves() && p.nextLocked() == convoyNext {
 		n, size := 0, 0
 		for n < len(p.mu.queue) && len(writes) < l.BatchWrites {
 			w := p.mu.queue[n]
-			if w.req.Ctx.Err() != nil {
+			if w.Ctx.Err() != nil {
 				gone = append(gone, w)
-			} else if len(writes) > 0 && (size+w.effectBytes > l.BatchBytes || w.req.Auth != writes[0].req.Auth || w.past != nil || writes[0].past != nil) {
+			} else if len(writes) > 0 && (size+w.Bytes > l.BatchBytes || w.Auth != writes[0].Auth || w.Foreign != nil || writes[0].Foreign != nil) {
 				break
 			} else {
-				size += w.effectBytes
+				size += w.Bytes
 				writes = append(writes, w)
 			}
-			p.mu.queueBytes -= w.effectBytes
+			p.mu.queueBytes -= w.Bytes
 			n++
 		}
 		clear(p.mu.queue[:n])
@@ -112,14 +110,14 @@ func (p *pipeline) gather() (writes []*write, ticket uint64) {
 	ticket = p.mu.asking
 	p.mu.Unlock()
 	for _, w := range gone {
-		w.abandon(w.req.Ctx.Err())
+		w.Sender.Abandon(w.Ctx.Err())
 	}
 	return writes, ticket
 }
 
 // launch puts writes in flight that have their revisions. It returns nil if the tenure ended
 // meanwhile.
-func (p *pipeline) launch(writes []*write, ticket uint64) *batch {
+func (p *Pipeline) launch(writes []*Write, ticket uint64) *batch {
 	b := &batch{ticket: ticket, writes: writes}
 	p.mu.Lock()
 	p.mu.asking = 0
@@ -132,13 +130,13 @@ func (p *pipeline) launch(writes []*write, ticket uint64) *batch {
 	case handed:
 		// A claim applied meanwhile. The revisions stay unused.
 		for _, w := range writes {
-			w.abandon(p.t.r.notOwner())
+			w.Sender.Abandon(p.env.NotOwner())
 		}
 		return nil
 	case stopped:
 		// They wait for that claim like everything in flight.
 		for _, w := range writes {
-			w.watchClient()
+			w.Sender.Unsettled()
 		}
 		return nil
 	}
@@ -146,13 +144,13 @@ func (p *pipeline) launch(writes []*write, ticket uint64) *batch {
 }
 
 // launchLocked puts a batch in flight as the next of the epoch's sequence.
-func (p *pipeline) launchLocked(b *batch) {
-	c := command.Batch{Epoch: p.t.epoch, Seq: p.mu.nextSeq}
-	if past := b.writes[0].past; past != nil {
-		c.History, c.Txns = true, past.txns
+func (p *Pipeline) launchLocked(b *batch) {
+	c := command.Batch{Epoch: p.env.Epoch, Seq: p.mu.nextSeq}
+	if foreign := b.writes[0].Foreign; foreign != nil {
+		c.History, c.Txns = true, foreign
 	} else {
 		c.Txns = txnsOf(b.writes)
-		if p.t.r.Level() >= version.Level3 {
+		if p.env.Level() >= version.Level3 {
 			nameWriters(c.Txns, b.writes)
 		}
 	}
@@ -164,101 +162,61 @@ func (p *pipeline) launchLocked(b *batch) {
 }
 
 // txnsOf are writes as a command holds them.
-func txnsOf(writes []*write) []command.Txn {
+func txnsOf(writes []*Write) []command.Txn {
 	txns := make([]command.Txn, len(writes))
 	for i, w := range writes {
-		txns[i] = command.Txn{Revision: w.revision, Effects: w.result.Effects}
-		if w.commit != nil {
-			txns[i].Record, txns[i].Subs = w.commit.record, w.commit.subs
-		}
+		txns[i] = w.Txn
 	}
 	return txns
 }
 
 // nameWriters says of transactions who asked for them.
-func nameWriters(txns []command.Txn, writes []*write) {
+func nameWriters(txns []command.Txn, writes []*Write) {
 	var names []byte
 	for i, w := range writes {
-		if i > 0 && w.req.Writer == writes[i-1].req.Writer {
+		if i > 0 && *w.Writer == *writes[i-1].Writer {
 			txns[i].Writer = txns[i-1].Writer
 			continue
 		}
 		at := len(names)
-		names = w.req.Writer.Append(names)
+		names = w.Writer.Append(names)
 		txns[i].Writer = names[at:len(names):len(names)]
 	}
 }
 
 // unchecked ends writes that were checked under another version of auth than
 // the present one. They got no revisions.
-func (p *pipeline) unchecked(writes []*write) {
+func (p *Pipeline) unchecked(writes []*Write) {
 	p.mu.Lock()
 	p.mu.asking = 0
 	p.wakeBarriersLocked()
 	p.mu.Unlock()
 	for _, w := range writes {
-		w.abandon(ownership.ErrOldAuth)
+		w.Sender.Abandon(ownership.ErrOldAuth)
 	}
-	p.kick()
+	p.Kick()
 }
 
 // refused puts writes that got no revisions back to the head of the queue, or
 // ends them with the tenure. They have not asked any more, and ask again: soon if
 // the question was given up, else after a while.
-func (p *pipeline) refused(writes []*write, givenUp bool) {
+func (p *Pipeline) refused(writes []*Write, givenUp bool) {
 	p.mu.Lock()
 	p.mu.asking = 0
 	p.wakeBarriersLocked()
 	stopped := p.mu.stopped
 	if !stopped {
 		p.mu.paused = p.mu.paused || !givenUp
-		p.mu.queue = append(append(make([]*write, 0, len(writes)+len(p.mu.queue)), writes...), p.mu.queue...)
+		p.mu.queue = append(append(make([]*Write, 0, len(writes)+len(p.mu.queue)), writes...), p.mu.queue...)
 		for _, w := range writes {
-			p.mu.queueBytes += w.effectBytes
+			p.mu.queueBytes += w.Bytes
 		}
 	}
 	p.mu.Unlock()
 	if stopped {
 		for _, w := range writes {
-			w.abandon(p.t.r.notOwner())
+			w.Sender.Abandon(p.env.NotOwner())
 		}
 	}
-	p.kick()
-}
-
-// relaunch puts a batch of the last epoch in flight, under this epoch's numbers and
-// latches.
-func (p *pipeline) relaunch(b *batch) error {
-	// The effects come from the command, not from the requests: a client that
-	// was told "ambiguous" may have taken its request back.
-	var c command.Batch
-	if err := c.Decode(b.cmd); err != nil {
-		return err
-	}
-	for _, w := range b.writes {
-		w.t = p.t
-		w.guard = latch.Guard{}
-		if p.t.latches.Acquire(&w.guard, w.latches, w) != latch.Granted {
-			return fmt.Errorf("latches of revision %d are not free", w.revision)
-		}
-		if w.commit != nil {
-			p.t.parts.takeOver(w.commit.part)
-		}
-	}
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	for _, w := range b.writes {
-		p.mu.admitted++
-		p.mu.admittedBytes += w.size
-	}
-	c.Epoch, c.Seq = p.t.epoch, p.mu.nextSeq
-	p.mu.ticket++
-	p.mu.nextSeq++
-	p.mu.inflight = append(p.mu.inflight, &batch{
-		ticket: p.mu.ticket,
-		seq:    c.Seq,
-		writes: b.writes,
-		cmd:    c.Encode(),
-	})
-	return nil
+	p.Kick()
 }

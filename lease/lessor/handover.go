@@ -1,0 +1,98 @@
+package lessor
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/kvd-io/kvd/proto/kvdpb"
+)
+
+// Drain takes in nothing more, and logs what is left of each lease (note), so that
+// the next owner counts from there.
+func (s *Lessor) Drain(ctx context.Context, slack time.Duration) (tooMuch time.Duration, err error) {
+	if tooMuch, err = s.Note(ctx, slack); err != nil {
+		return tooMuch, err
+	}
+	select {
+	case <-s.loaded:
+	default:
+		return tooMuch, nil
+	}
+	s.mu.Lock()
+	s.mu.stopped = true
+	s.mu.Unlock()
+	return tooMuch, s.awaitIdle(ctx)
+}
+
+// Note logs what is left of each lease, but for those of which the log says less than
+// slack too much: so much longer they may live. tooMuch is the most that it says too
+// much of one of those.
+func (s *Lessor) Note(ctx context.Context, slack time.Duration) (tooMuch time.Duration, err error) {
+	select {
+	case <-s.loaded:
+	default:
+		return 0, nil
+	}
+	if s.hold(s.now()) {
+		// The records say that everything is left.
+		return 0, nil
+	}
+	var all []*lease
+	s.mu.Lock()
+	for _, l := range s.mu.leases {
+		if l.ending {
+			continue
+		}
+		if over := remaining(l.record) - l.end.Sub(s.now()); slack == 0 || over >= slack {
+			all = append(all, l)
+		} else {
+			tooMuch = max(tooMuch, over)
+		}
+	}
+	s.mu.Unlock()
+	for some := range slices.Chunk(all, MaxChanges) {
+		// Only those that are on their way: the tenure may go on after an error.
+		s.mu.Lock()
+		for _, l := range some {
+			l.checkpointing = true
+		}
+		s.mu.Unlock()
+		s.checkpoint(some)
+		if err := s.awaitIdle(ctx); err != nil {
+			return tooMuch, fmt.Errorf("checkpoint leases: %w", err)
+		}
+	}
+	return tooMuch, nil
+}
+
+// awaitIdle waits until nothing is in line.
+func (s *Lessor) awaitIdle(ctx context.Context) error {
+	s.mu.Lock()
+	if len(s.mu.queue) == 0 && !s.mu.busy {
+		s.mu.Unlock()
+		return nil
+	}
+	if s.mu.idle == nil {
+		s.mu.idle = make(chan struct{})
+	}
+	idle := s.mu.idle
+	s.mu.Unlock()
+	s.kick()
+	select {
+	case <-idle:
+		return nil
+	case <-s.env.Ctx.Done():
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// cloneRecord copies a record that is to be changed.
+func cloneRecord(l *kvdpb.LeaseRecord) *kvdpb.LeaseRecord {
+	return proto.Clone(l).(*kvdpb.LeaseRecord)
+}

@@ -1,0 +1,137 @@
+package shard
+
+import (
+	"context"
+	"fmt"
+	"sync/atomic"
+
+	"github.com/kvd-io/kvd/mvcc/keyspace"
+	"github.com/kvd-io/kvd/shard/internal/pipeline"
+	"github.com/kvd-io/kvd/shard/latch"
+)
+
+// holder is a request that the pipeline has admitted, that takes latches, and that is answered
+// once: what a client's write, a transaction's part and a standby's write have in common.
+type holder struct {
+	r *Replica
+	// t changes when another tenure takes it over.
+	t     *tenure
+	req   *Request
+	guard latch.Guard
+	// spans are what the request touches, latches how.
+	spans   []keyspace.Span
+	latches []latch.Latch
+	// leases are those that keys may be attached to, see attachments. refused:
+	// some of them does not exist.
+	leases  []int64
+	refused bool
+	// out is what goes into the pipeline.
+	out pipeline.Write
+
+	// unwatch ends the watching of the client's cancellation.
+	unwatch atomic.Pointer[func() bool]
+	// trace is nil unless the request is traced.
+	trace *writeTrace
+	// answered is set by whoever calls Done.
+	answered atomic.Bool
+}
+
+// sender is one of the three while it is in the pipeline.
+type sender interface {
+	pipeline.Sender
+	moveTo(*tenure) error
+	answer(error)
+}
+
+// send hands what was evaluated to the pipeline, which tells s what became of it.
+func (w *holder) send(s sender) {
+	w.out.Sender, w.out.Ctx, w.out.Auth, w.out.Writer = s, w.req.Ctx, w.req.Auth, &w.req.Writer
+	if !w.t.pipeline.Enqueue(&w.out) {
+		s.Abandon(w.r.notOwner())
+	}
+}
+
+// Applied implements pipeline.Sender.
+func (w *holder) Applied() {
+	w.t.heads.applied(w.out.Txn.Revision, w.out.Txn.Effects)
+	w.t.latches.Release(&w.guard)
+}
+
+// moveTo has a write in flight hold the latches of the next tenure.
+func (w *holder) moveTo(t *tenure) error {
+	w.t, w.guard = t, latch.Guard{}
+	if t.latches.Acquire(&w.guard, w.latches, make(waitChan, 1)) != latch.Granted {
+		return fmt.Errorf("latches of revision %d are not free", w.out.Txn.Revision)
+	}
+	return nil
+}
+
+// letGo releases the latches of what has nothing to write.
+func (w *holder) letGo() {
+	w.t.latches.Release(&w.guard)
+	w.t.pipeline.Discharge(w.out.Size)
+}
+
+// firstAnswer tells whether the caller is the one who answers.
+func (w *holder) firstAnswer() bool {
+	if !w.answered.CompareAndSwap(false, true) {
+		return false
+	}
+	w.unwatchClient()
+	w.trace.end(w)
+	return true
+}
+
+// cancelWhenDone gives up the wait for the latches when the client goes away, and
+// then calls canceled.
+func (w *holder) cancelWhenDone(canceled func()) {
+	if w.req.Ctx.Done() == nil {
+		return
+	}
+	ctx := w.req.Ctx
+	unwatch := context.AfterFunc(ctx, func() {
+		if w.t.latches.Cancel(&w.guard) {
+			canceled()
+		}
+	})
+	w.unwatch.Store(&unwatch)
+}
+
+// Abandon ends a write that holds its latches and will never apply.
+func (w *holder) Abandon(err error) {
+	w.t.latches.Release(&w.guard)
+	w.end(err)
+}
+
+// end ends a write that holds no latches.
+func (w *holder) end(err error) {
+	w.t.pipeline.Discharge(w.out.Size)
+	w.answer(err)
+}
+
+func (w *holder) answer(err error) {
+	if w.firstAnswer() {
+		w.req.Done(nil, err)
+	}
+}
+
+// Unsettled answers a write in flight whose client goes away or runs out of
+// time. The write itself goes on.
+func (w *holder) Unsettled() {
+	if w.req.Ctx.Done() == nil {
+		return
+	}
+	unwatch := context.AfterFunc(w.req.Ctx, func() {
+		w.answer(w.r.ambiguous(w.req.Ctx.Err()))
+	})
+	w.unwatch.Store(&unwatch)
+	if w.answered.Load() {
+		unwatch()
+	}
+}
+
+func (w *holder) unwatchClient() {
+	if unwatch := w.unwatch.Load(); unwatch != nil {
+		(*unwatch)()
+	}
+}

@@ -1,0 +1,58 @@
+package pipeline
+
+import (
+	"google.golang.org/protobuf/proto"
+
+	"github.com/kvd-io/kvd/proto/kvdpb"
+)
+
+// absorption is an Absorb on its way through the pipeline.
+type absorption struct {
+	attempt  uint64
+	launched bool
+}
+
+// Absorb puts an Absorb in line; false if the tenure takes in nothing any more.
+func (p *Pipeline) Absorb(attempt uint64) bool {
+	p.mu.Lock()
+	if p.mu.stopped {
+		p.mu.Unlock()
+		return false
+	}
+	if p.mu.absorb == nil {
+		p.mu.absorb = &absorption{attempt: attempt}
+	}
+	p.mu.Unlock()
+	p.Kick()
+	return true
+}
+
+// absorbsLocked tells whether it is an Absorb's turn.
+func (p *Pipeline) absorbsLocked() bool {
+	return p.mu.absorb != nil && !p.mu.absorb.launched && len(p.mu.held) == 0
+}
+
+// launchAbsorb puts an Absorb in flight once its turn has come, as the next of the
+// epoch's sequence. The queue is held for the rest of the tenure, which ends when it
+// applies.
+func (p *Pipeline) launchAbsorb() *batch {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.mu.stopped || !p.absorbsLocked() {
+		return nil
+	}
+	cmd, err := proto.Marshal(&kvdpb.ShardCommand{Command: &kvdpb.ShardCommand_Absorb{
+		Absorb: &kvdpb.ShardAbsorb{Epoch: p.env.Epoch, Seq: p.mu.nextSeq, Attempt: p.mu.absorb.attempt}}})
+	if err != nil {
+		// Marshalling a message without required fields does not fail.
+		p.env.Log.DPanic("a merge cannot be encoded")
+		return nil
+	}
+	p.mu.absorb.launched = true
+	p.mu.ticket++
+	b := &batch{ticket: p.mu.ticket, seq: p.mu.nextSeq, cmd: cmd}
+	p.mu.held = append(p.mu.held, p.mu.ticket)
+	p.mu.nextSeq++
+	p.mu.inflight = append(p.mu.inflight, b)
+	return b
+}

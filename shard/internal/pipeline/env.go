@@ -1,0 +1,98 @@
+package pipeline
+
+import (
+	"context"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/kvd-io/kvd/multiraft"
+	"github.com/kvd-io/kvd/mvcc/writers"
+	"github.com/kvd-io/kvd/shard/command"
+	"github.com/kvd-io/kvd/shard/ownership"
+	"github.com/kvd-io/kvd/version"
+)
+
+// Env is all that a pipeline uses.
+type Env struct {
+	Tenure
+	// Ctx ends with the tenure.
+	Ctx   context.Context
+	Epoch uint64
+	// Pipelines that share a convoy share the sequencer.
+	Convoy    *Convoy
+	Sequencer ownership.Sequencer
+	Limits    Limits
+	// Go runs a task on some other goroutine.
+	Go  func(task func())
+	Now func() time.Time
+	Log *zap.Logger
+}
+
+// Tenure is the ownership that a pipeline belongs to.
+type Tenure interface {
+	Serves() bool
+	Over() bool
+	// End ends it, and stops the pipeline.
+	End()
+	// NotOwner is the error of what comes too late, and did not happen.
+	NotOwner() error
+	// Level is the one that the log has.
+	Level() version.Level
+	// Propose appends a command to the log. An error means that it was not appended.
+	Propose(cmd []byte) (Proposal, error)
+	// Observe is told each reading of the sequencer's clock, Resent each batch that is sent again.
+	Observe(ownership.Stamp)
+	Resent()
+}
+
+// Proposal is a command on its way.
+type Proposal interface {
+	// Done delivers exactly one signal, which Outcome translates.
+	Done() <-chan multiraft.Signal
+	Outcome(multiraft.Signal) multiraft.Outcome
+}
+
+// Limits bound what is admitted, what one command takes, and how many full ones are in flight.
+type Limits struct {
+	Writes, WriteBytes      int
+	BatchWrites, BatchBytes int
+	Depth                   int
+}
+
+// Write is something evaluated that is to get into the log.
+type Write struct {
+	Sender Sender
+	// Ctx is the client's, Auth the version of auth that it was checked under.
+	Ctx    context.Context
+	Auth   uint64
+	Writer *writers.Writer
+	// Size is what it was admitted with, Bytes what it takes in a command.
+	Size, Bytes int
+	// Txn gets its revision here. Foreign stand in its place where another store has given the
+	// revisions; they have a command for themselves.
+	Txn     command.Txn
+	Foreign []command.Txn
+
+	// passed counts the smaller writes that went ahead of it in the queue.
+	passed int
+}
+
+// Sender holds the latches of a write, and is told what became of it.
+type Sender interface {
+	// Applied: it is in the store, and its latches are to be released. Answer follows: for a write
+	// with a transaction's record on the goroutine that applies, for others on any.
+	Applied()
+	Answer(Outcome)
+	// Abandon: it will never apply, and is to be discharged.
+	Abandon(error)
+	// Unsettled: it may take long to learn its fate.
+	Unsettled()
+}
+
+// Outcome tells which entry a write is in, and when that was proposed, began to apply, and was
+// answered.
+type Outcome struct {
+	Index                        uint64
+	Proposed, Applying, Answered time.Time
+}

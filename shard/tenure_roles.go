@@ -1,0 +1,42 @@
+package shard
+
+import (
+	"context"
+	"errors"
+
+	"github.com/kvd-io/kvd/mvcc/keyspace"
+	"github.com/kvd-io/kvd/shard/ownership"
+	"github.com/kvd-io/kvd/version"
+)
+
+// What a tenure is to its parts. pipeline.Tenure and lessor.Tenure say what the methods mean.
+
+func (t *tenure) Level() version.Level                 { return t.r.Level() }
+func (t *tenure) Served() keyspace.Span                { return *t.served.Load() }
+func (t *tenure) NotOwner() error                      { return t.r.notOwner() }
+func (t *tenure) ReadError(cause error) error          { return t.r.readError(cause) }
+func (t *tenure) Propose(cmd []byte) (Proposal, error) { return t.cfg.Raft.Propose(cmd) }
+func (t *tenure) Observe(s ownership.Stamp)            { t.readLease.observe(s) }
+func (t *tenure) Resent()                              { t.r.counters.resent.Add(1) }
+
+func (t *tenure) Ambiguous(cause error) error {
+	if errors.As(cause, new(*AmbiguousError)) {
+		return cause
+	}
+	return t.r.ambiguous(cause)
+}
+
+func (t *tenure) Confirmed(ctx context.Context) (grant ownership.Grant, err error) {
+	done := make(chan struct{})
+	t.Confirm(ctx, func(g ownership.Grant, failure error) {
+		grant, err = g, failure
+		close(done)
+	})
+	<-done
+	return grant, err
+}
+
+func (t *tenure) Exclude(ctx context.Context, span keyspace.Span) (release func(), err error) {
+	guard, err := t.latchSpan(ctx, span)
+	return func() { t.latches.Release(guard) }, err
+}
