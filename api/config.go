@@ -11,10 +11,13 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.uber.org/zap"
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/stats"
+	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/kvd-io/kvd/api/limit"
+	"github.com/kvd-io/kvd/api/usage"
 	"github.com/kvd-io/kvd/auth"
 	"github.com/kvd-io/kvd/backup"
 	"github.com/kvd-io/kvd/lease"
@@ -157,6 +160,8 @@ type Config struct {
 	// Membership changes the members of Cluster.
 	Membership Membership
 	Operations Operations
+	// Split cuts a shard in two; nil is the Router's.
+	Split func(ctx context.Context, key []byte) (left, right *kvdpb.Descriptor, err error)
 	// Standby is what tools feed a standby through; nil where the cluster cannot be one.
 	Standby kvdpb.StandbyAdminServer
 	// Versions asks all members which kvd they run, Level is the cluster's level; nil where nobody
@@ -190,10 +195,10 @@ type Config struct {
 	Heat func(context.Context, *kvdpb.HeatRequest) (*kvdpb.HeatResponse, error)
 	// Pace tells how many requests there were when, and how long they took; nil where nobody knows.
 	Pace func(context.Context, *kvdpb.PaceRequest) (*kvdpb.PaceResponse, error)
-	// HeatFile is where this member keeps what its own clients asked for; nowhere if it is empty.
+	// Usage is told what this member's clients do. Where it is nil the server makes one, which keeps
+	// hot keys in HeatFile unless that is empty.
+	Usage    *usage.Recorder
 	HeatFile string
-	// SlowFile is where this member keeps its slowest requests of late; nowhere if it is empty.
-	SlowFile string
 	// Requests tells of slow requests and busy clients of all members, and Watches of their
 	// watches; nil where nobody knows.
 	Requests func(context.Context, *kvdpb.RequestsRequest) (*kvdpb.RequestsResponse, error)
@@ -318,5 +323,27 @@ func (c *Config) fill() error {
 	if c.CertificateNames == nil {
 		c.CertificateNames = func() bool { return false }
 	}
+	if c.Usage == nil {
+		c.Usage = usage.New(usage.Config{Member: c.Member, HeatFile: c.HeatFile, Logger: c.Logger})
+	}
+	if c.Split == nil && c.Router != nil {
+		c.Split = c.Router.Split
+	}
+	orUnknown(&c.Heat, "which keys are busy")
+	orUnknown(&c.Pace, "how many requests there were")
+	orUnknown(&c.Requests, "which requests were slow")
+	orUnknown(&c.Watches, "how far watches are")
+	orUnknown(&c.Space, "what takes the room")
+	orUnknown(&c.Status, "how the cluster is")
+	orUnknown(&c.SafeToStop, "who may stop")
 	return errors.Join(errs...)
+}
+
+// orUnknown has a question refused that nobody answers.
+func orUnknown[Q, A any](answer *func(context.Context, Q) (*A, error), what string) {
+	if *answer == nil {
+		*answer = func(context.Context, Q) (*A, error) {
+			return nil, status.Error(codes.Unimplemented, "kvd: nobody knows "+what)
+		}
+	}
 }

@@ -3,7 +3,6 @@ package api
 import (
 	"bytes"
 	"context"
-	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -21,16 +20,8 @@ const (
 	maxHeatClients     = 100
 )
 
-// HeatReport tells which keys the clients of this member have asked for when.
-func (s *Server) HeatReport(req *kvdpb.HeatReportRequest) *kvdpb.HeatReport {
-	return s.heat.Report(req, time.Now())
-}
-
 // Heat implements kvdpb.ShardAdminServer.
 func (s *shardServer) Heat(ctx context.Context, req *kvdpb.HeatRequest) (*kvdpb.HeatResponse, error) {
-	if s.heat == nil {
-		return nil, status.Error(codes.Unimplemented, "kvd: nobody knows which keys are busy")
-	}
 	if len(req.End) > 0 && bytes.Compare(req.Start, req.End) >= 0 {
 		return nil, status.Error(codes.InvalidArgument, "kvd: the end is not behind the start")
 	}
@@ -46,7 +37,7 @@ func (s *shardServer) Heat(ctx context.Context, req *kvdpb.HeatRequest) (*kvdpb.
 	if whole.SecondsAgo > maxHeatSeconds {
 		return nil, status.Errorf(codes.InvalidArgument, "kvd: %d seconds ago is further back than %d, which is the most", whole.SecondsAgo, maxHeatSeconds)
 	}
-	return s.heat(ctx, whole)
+	return s.cfg.Heat(ctx, whole)
 }
 
 // amount is how much of something is asked for: preset if that is 0.
@@ -69,17 +60,8 @@ func fill(amounts ...amount) error {
 	return nil
 }
 
-// PaceReport tells how many requests the clients of this member have sent when, and how long those
-// took.
-func (s *Server) PaceReport(req *kvdpb.PaceReportRequest) *kvdpb.PaceReport {
-	return s.heat.PaceReport(req, time.Now())
-}
-
 // Pace implements kvdpb.ShardAdminServer.
 func (s *shardServer) Pace(ctx context.Context, req *kvdpb.PaceRequest) (*kvdpb.PaceResponse, error) {
-	if s.pace == nil {
-		return nil, status.Error(codes.Unimplemented, "kvd: nobody knows how many requests there were")
-	}
 	whole := &kvdpb.PaceRequest{Seconds: req.Seconds, Columns: req.Columns}
 	if err := fill(
 		amount{"seconds", &whole.Seconds, defaultHeatSeconds, maxHeatSeconds},
@@ -87,5 +69,5 @@ func (s *shardServer) Pace(ctx context.Context, req *kvdpb.PaceRequest) (*kvdpb.
 	); err != nil {
 		return nil, err
 	}
-	return s.pace(ctx, whole)
+	return s.cfg.Pace(ctx, whole)
 }

@@ -103,3 +103,17 @@ func (s *shardServer) ChangeSetting(ctx context.Context, req *kvdpb.ChangeSettin
 func setting(s clusterstate.Setting) *kvdpb.Setting {
 	return &kvdpb.Setting{Name: s.Name, Value: s.Value, Default: s.Default, Set: s.Set, Description: s.Description}
 }
+
+// RemoveMember implements kvdpb.ShardAdminServer.
+func (s *shardServer) RemoveMember(ctx context.Context, req *kvdpb.RemoveMemberRequest) (*kvdpb.RemoveMemberResponse, error) {
+	remove := s.membership.RemoveMember
+	if req.Force {
+		if remove = s.cfg.ForceRemove; remove == nil {
+			return nil, status.Error(codes.Unimplemented, "kvd: members cannot be removed by force here")
+		}
+	}
+	if _, err := remove(ctx, req.MemberId); err != nil {
+		return nil, memberError(ctx, err)
+	}
+	return &kvdpb.RemoveMemberResponse{ClusterId: s.cluster.ClusterID()}, nil
+}

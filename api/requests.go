@@ -4,10 +4,8 @@ import (
 	"context"
 	"strings"
 	"sync"
-	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
@@ -16,9 +14,6 @@ import (
 )
 
 const (
-	// slowKept is how many slow requests are kept, of the present slowSpan and of the one before.
-	slowKept = 256
-	slowSpan = 5 * time.Minute
 	// keyBytes is how much of a key is told.
 	keyBytes = 256
 )
@@ -64,44 +59,22 @@ func (g *permits) user(ctx context.Context) string {
 	return name
 }
 
-// Activity tells what the clients of this member did of late.
-func (s *Server) Activity(limit int) *kvdpb.ActivityResponse {
-	now := time.Now()
-	a := &kvdpb.ActivityResponse{Users: s.busy.Users(limit)}
-	_, a.Clients = s.busy.Busiest(limit)
-	for _, e := range s.stats.slow.recent.Entries(now) {
-		if len(a.Slowest) == limit {
-			break
-		}
-		one := proto.CloneOf(e.What)
-		one.SecondsAgo, one.GatewayMemberId = now.Sub(e.At).Seconds(), s.cfg.Member
-		a.Slowest = append(a.Slowest, one)
-	}
-	return a
-}
-
 // Requests implements kvdpb.ShardAdminServer.
 func (s *shardServer) Requests(ctx context.Context, req *kvdpb.RequestsRequest) (*kvdpb.RequestsResponse, error) {
-	if s.requests == nil {
-		return nil, status.Error(codes.Unimplemented, "kvd: nobody knows which requests were slow")
-	}
 	limit, err := listed(req.Limit)
 	if err != nil {
 		return nil, err
 	}
-	return s.requests(ctx, &kvdpb.RequestsRequest{Limit: limit})
+	return s.cfg.Requests(ctx, &kvdpb.RequestsRequest{Limit: limit})
 }
 
 // Watches implements kvdpb.ShardAdminServer.
 func (s *shardServer) Watches(ctx context.Context, req *kvdpb.WatchesRequest) (*kvdpb.WatchesResponse, error) {
-	if s.watches == nil {
-		return nil, status.Error(codes.Unimplemented, "kvd: nobody knows how far watches are")
-	}
 	limit, err := listed(req.Limit)
 	if err != nil {
 		return nil, err
 	}
-	return s.watches(ctx, &kvdpb.WatchesRequest{Limit: limit})
+	return s.cfg.Watches(ctx, &kvdpb.WatchesRequest{Limit: limit})
 }
 
 const (

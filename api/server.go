@@ -20,13 +20,11 @@ import (
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/keepalive"
 
-	"github.com/kvd-io/kvd/api/busy"
 	"github.com/kvd-io/kvd/api/codec"
-	"github.com/kvd-io/kvd/api/heat"
 	"github.com/kvd-io/kvd/api/inner"
+	"github.com/kvd-io/kvd/api/usage"
 	"github.com/kvd-io/kvd/internal/clientport"
 	"github.com/kvd-io/kvd/internal/room"
-	"github.com/kvd-io/kvd/internal/slowest"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -45,10 +43,9 @@ const (
 
 // Server is the client side of a member.
 type Server struct {
+	*usage.Recorder
 	cfg      Config
 	stats    callStats
-	busy     busy.Sampler
-	heat     *heat.Recorder
 	meters   meters
 	registry *prometheus.Registry
 	gate     *gate
@@ -86,21 +83,13 @@ func New(cfg Config) (*Server, error) {
 	s.tolls = &tolls{limiter: cfg.Limiter, permits: s.permits}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.room = room.New(cfg.AnswerBytes)
-	s.heat = heat.New(time.Now())
-	if cfg.HeatFile != "" {
-		s.heat.Keep(cfg.HeatFile, func(err error) {
-			cfg.Logger.Warn("which keys are busy is not written down, and forgotten when this member stops", zap.Error(err))
-		})
-	}
-	s.heat.Count(s.Work)
-	s.busy.SeenFrom = func(key []byte, write bool, weight float64, client, user string) {
-		s.heat.AddFrom(key, write, weight, heat.Client{Address: client, User: user})
-	}
-	s.stats.slow = &slowLog{log: cfg.Logger, after: cfg.SlowRequest, recent: slowest.New[*kvdpb.SlowRequest](slowKept, slowSpan), user: s.permits.user}
+	s.Recorder = cfg.Usage
+	s.stats.slow = &slowLog{log: cfg.Logger, after: cfg.SlowRequest, recent: s.Slow, user: s.permits.user}
 	if cfg.Auth != nil {
-		s.busy.User = s.permits.user
+		s.Busy.User = s.permits.user
 	}
 	s.meters.prepare()
+	s.Count(s.meters.requests[:])
 	s.grpc = grpc.NewServer(s.options()...)
 	s.web = &webCalls{grpc: s.grpc, cors: cfg.CORS}
 	s.register()
@@ -200,7 +189,7 @@ func (s *Server) register() {
 	s.inner = inner.New(codec.Codec{}, s.unaryInterceptors(), s.streamInterceptors())
 	both := registrars{s.grpc, s.inner}
 	both.RegisterService(kvDesc(), &kvServer{
-		headers: h, router: s.cfg.Router, guard: s.cfg.Guard, gate: s.gate, permits: s.permits, tolls: s.tolls, stats: &s.stats, meters: &s.meters, busy: &s.busy,
+		headers: h, router: s.cfg.Router, guard: s.cfg.Guard, gate: s.gate, permits: s.permits, tolls: s.tolls, stats: &s.stats, meters: &s.meters, busy: &s.Busy,
 		room: s.room, maxTxnOps: int(s.cfg.MaxTxnOps), maxRequestBytes: int(s.cfg.MaxRequestBytes),
 	})
 	if s.cfg.Auth != nil {
@@ -220,9 +209,7 @@ func (s *Server) register() {
 	})
 	kvdpb.RegisterShardAdminServer(s.grpc, &shardServer{
 		router: s.cfg.Router, cluster: s.cfg.Cluster, leases: s.cfg.Leases, keys: keyBrowser{permits: s.permits, tolls: s.tolls, tree: s.cfg.Tree},
-		operations: s.cfg.Operations, membership: s.cfg.Membership, forceRemove: s.cfg.ForceRemove,
-		versions: s.cfg.Versions, alive: s.cfg.Alive, status: s.cfg.Status, safeToStop: s.cfg.SafeToStop,
-		space: s.cfg.Space, heat: s.cfg.Heat, pace: s.cfg.Pace, requests: s.cfg.Requests, watches: s.cfg.Watches, limits: s.cfg.Limits,
+		operations: s.cfg.Operations, membership: s.cfg.Membership, alive: s.cfg.Alive, limits: s.cfg.Limits, cfg: &s.cfg,
 	})
 	if s.cfg.Past != nil {
 		kvdpb.RegisterHistoryServer(s.grpc, &historyServer{past: s.cfg.Past, gate: s.gate, permits: s.permits, tolls: s.tolls})
@@ -282,14 +269,7 @@ func (s *Server) Start() error {
 		return errStopped
 	}
 	s.spawn("watch on leaders", func() error { s.gate.run(s.ctx, s.cfg.ElectionTimeout, s.cfg.Logger); return nil })
-	s.spawn("look at who is busy", func() error { s.busy.Run(s.ctx); return nil })
-	if s.cfg.SlowFile != "" {
-		kept := &slowFile{path: s.cfg.SlowFile, list: s.stats.slow.recent, complain: func(err error) {
-			s.cfg.Logger.Warn("slow requests are not written down, and forgotten when this member stops", zap.Error(err))
-		}}
-		s.spawn("remember slow requests", func() error { kept.run(s.ctx); return nil })
-	}
-	s.spawn("remember which keys are busy", func() error { s.heat.Run(s.ctx); return nil })
+	s.spawn("record of what clients do", func() error { s.Recorder.Run(s.ctx); return nil })
 	if s.watches != nil {
 		s.spawn("watch on auth", func() error { s.watches.run(s.ctx); return nil })
 	}

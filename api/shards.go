@@ -9,7 +9,6 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/kvd-io/kvd/mvcc/keyspace"
-	"github.com/kvd-io/kvd/placement"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/router"
@@ -21,29 +20,14 @@ type shardServer struct {
 	router     Router
 	cluster    Cluster
 	operations Operations
-	versions   func(context.Context) placement.Levels
+	membership Membership
+	leases     Leases
+	limits     Limits
+	keys       keyBrowser
 	// alive tells whether a member is connected with this one.
 	alive func(member uint64) bool
-	// status is Config.Status.
-	status func(context.Context, *kvdpb.StatusRequest) (*kvdpb.StatusResponse, error)
-	// safeToStop and forceRemove are those of Config.
-	safeToStop  func(context.Context, *kvdpb.SafeToStopRequest) (*kvdpb.SafeToStopResponse, error)
-	forceRemove func(ctx context.Context, id uint64) ([]*kvdpb.Member, error)
-	membership  Membership
-	// keys looks at keys.
-	keys keyBrowser
-	// heat is Config.Heat.
-	heat func(context.Context, *kvdpb.HeatRequest) (*kvdpb.HeatResponse, error)
-	// pace is Config.Pace.
-	pace func(context.Context, *kvdpb.PaceRequest) (*kvdpb.PaceResponse, error)
-	// requests and watches are those of Config.
-	requests func(context.Context, *kvdpb.RequestsRequest) (*kvdpb.RequestsResponse, error)
-	watches  func(context.Context, *kvdpb.WatchesRequest) (*kvdpb.WatchesResponse, error)
-	leases   Leases
-	// limits is Config.Limits.
-	limits Limits
-	// space is Config.Space.
-	space func(context.Context, *kvdpb.SpaceRequest) (*kvdpb.SpaceResponse, error)
+	// cfg has who answers the questions about the whole cluster.
+	cfg *Config
 }
 
 // Show implements kvdpb.ShardAdminServer.
@@ -60,7 +44,7 @@ func (s *shardServer) Split(ctx context.Context, req *kvdpb.ShardSplitRequest) (
 	if len(req.Key) == 0 {
 		return nil, status.Error(codes.InvalidArgument, "kvd: the key to split at is empty")
 	}
-	left, right, err := s.router.Split(ctx, req.Key)
+	left, right, err := s.cfg.Split(ctx, req.Key)
 	if err != nil {
 		return nil, err
 	}

@@ -20,14 +20,11 @@ const (
 
 // Space implements kvdpb.ShardAdminServer.
 func (s *shardServer) Space(ctx context.Context, req *kvdpb.SpaceRequest) (*kvdpb.SpaceResponse, error) {
-	if s.space == nil {
-		return nil, status.Error(codes.Unimplemented, "kvd: nobody knows what takes the room")
-	}
 	limit, err := listed(req.Limit)
 	if err != nil {
 		return nil, err
 	}
-	return s.space(ctx, &kvdpb.SpaceRequest{Prefix: req.Prefix, Limit: limit})
+	return s.cfg.Space(ctx, &kvdpb.SpaceRequest{Prefix: req.Prefix, Limit: limit})
 }
 
 // listed is how many to list for who asked for some.

@@ -2,7 +2,6 @@ package api
 
 import (
 	"context"
-	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -12,41 +11,26 @@ import (
 
 // Status implements kvdpb.ShardAdminServer.
 func (s *shardServer) Status(ctx context.Context, req *kvdpb.StatusRequest) (*kvdpb.StatusResponse, error) {
-	if s.status == nil {
-		return nil, status.Error(codes.Unimplemented, "kvd: nobody knows how the cluster is")
-	}
-	return s.status(ctx, req)
+	return s.cfg.Status(ctx, req)
 }
 
-// Busiest names the n prefixes of keys, and the n clients, that this member has had the most
-// requests of late for, and from.
-func (s *Server) Busiest(n int) ([]*kvdpb.PrefixTraffic, []*kvdpb.ClientTraffic) {
-	return s.busy.Busiest(n)
+// Versions implements kvdpb.ShardAdminServer.
+func (s *shardServer) Versions(ctx context.Context, _ *kvdpb.VersionsRequest) (*kvdpb.VersionsResponse, error) {
+	if s.cfg.Versions == nil {
+		return nil, status.Error(codes.Unimplemented, "kvd: nobody knows the versions of the members")
+	}
+	l := s.cfg.Versions(ctx)
+	resp := &kvdpb.VersionsResponse{Level: uint32(l.Level), HeldBack: l.HeldBack}
+	for _, m := range l.Members {
+		resp.Members = append(resp.Members, &kvdpb.MemberVersion{
+			MemberId: m.Member.Id, Name: m.Member.Name, Version: m.Version, Connected: m.Err == nil,
+			NewestLevel: uint32(m.Newest), StampedLevel: uint32(m.Stamped),
+		})
+	}
+	return resp, nil
 }
 
-// Work sums up the requests for keys that clients have sent to this member.
-func (s *Server) Work() *kvdpb.Work {
-	w := &kvdpb.Work{}
-	var counts []uint64
-	var bounds []time.Duration
-	for stat := range s.meters.requests {
-		for ok, h := range s.meters.requests[stat] {
-			one := h.Snapshot()
-			w.Requests += one.Count
-			if ok == 0 {
-				w.Failed += one.Count
-			}
-			if counts == nil {
-				counts, bounds = make([]uint64, len(one.Bounds)), one.Bounds
-			}
-			for i, n := range one.Cumulative {
-				counts[i] += n
-			}
-		}
-	}
-	for i, n := range counts {
-		w.Durations = append(w.Durations, &kvdpb.Work_Duration{Micros: bounds[i].Microseconds(), Requests: n})
-	}
-	w.Durations = append(w.Durations, &kvdpb.Work_Duration{Requests: w.Requests})
-	return w
+// SafeToStop implements kvdpb.ShardAdminServer.
+func (s *shardServer) SafeToStop(ctx context.Context, req *kvdpb.SafeToStopRequest) (*kvdpb.SafeToStopResponse, error) {
+	return s.cfg.SafeToStop(ctx, req)
 }

@@ -8,8 +8,6 @@ import (
 	"strings"
 	"time"
 
-	"google.golang.org/grpc"
-
 	"github.com/kvd-io/kvd/backup/archive"
 	"github.com/kvd-io/kvd/backup/archive/store"
 	"github.com/kvd-io/kvd/backup/archive/target"
@@ -23,7 +21,7 @@ import (
 func (c *Cluster) openArchiver() {
 	c.archiver = archiver.New(archiver.Config{
 		Member: c.id.member, View: c.placement.View, Sequencer: c.placement.SequencerMember, Alive: c.alive,
-		Conn: func(to uint64) (grpc.ClientConnInterface, error) { return c.mesh.Conn(to) },
+		Conn: c.conn,
 		Current: func(ctx context.Context) (int64, error) {
 			g, err := c.placement.Current(ctx)
 			return g.First, err

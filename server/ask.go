@@ -10,6 +10,9 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
+// conn connects with another member over gRPC.
+func (c *Cluster) conn(member uint64) (grpc.ClientConnInterface, error) { return c.mesh.Conn(member) }
+
 // ask connects with another member for the small questions that members ask each other by
 // themselves. They go as calls, and all others over gRPC.
 func (c *Cluster) ask(member uint64) (grpc.ClientConnInterface, error) {

@@ -56,11 +56,7 @@ func (b backupCluster) Resolve(ctx context.Context, rev int64, shards []uint64, 
 func (b backupCluster) Barrier(ctx context.Context) error { return b.c.placement.Barrier(ctx) }
 
 func (b backupCluster) Conn(member uint64) (grpc.ClientConnInterface, error) {
-	conn, err := b.c.mesh.Conn(member)
-	if err != nil {
-		return nil, err
-	}
-	return conn, nil
+	return b.c.conn(member)
 }
 
 var (

@@ -4,13 +4,11 @@ import (
 	"context"
 	"fmt"
 	"net"
-	"path/filepath"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap/zapcore"
 
 	"github.com/kvd-io/kvd/api"
-	"github.com/kvd-io/kvd/backup/datadir"
 	"github.com/kvd-io/kvd/server/config"
 	"github.com/kvd-io/kvd/server/metrics"
 )
@@ -40,7 +38,7 @@ func (c *Cluster) openAPI(context.Context) error {
 		Ports: ports, TLS: tlsConfig, Logger: c.log.Named("api"),
 		MaxRequestBytes: c.cfg.MaxRequestBytes, MaxTxnOps: c.cfg.MaxTxnOps, MaxConcurrentStreams: c.cfg.MaxConcurrentStreams,
 		KeepAliveMinTime: c.cfg.GRPCKeepAliveMinTime, KeepAliveInterval: c.cfg.GRPCKeepAliveInterval, KeepAliveTimeout: c.cfg.GRPCKeepAliveTimeout,
-		HeatFile: filepath.Join(c.cfg.DataDir, datadir.HeatName), SlowFile: filepath.Join(c.cfg.DataDir, datadir.SlowName),
+		Usage: c.usage, Split: c.operations.Split,
 		Guard: c.space, ElectionTimeout: c.cfg.ElectionTimeout, RequestTimeout: c.cfg.RequestTimeout(),
 		EnablePprof: c.cfg.EnablePprof, SlowRequest: c.cfg.WarningUnaryRequestDuration,
 		Auth:    c.auth,

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc/stats"
 
 	"github.com/kvd-io/kvd/api"
+	"github.com/kvd-io/kvd/api/usage"
 	"github.com/kvd-io/kvd/auth"
 	"github.com/kvd-io/kvd/backup"
 	"github.com/kvd-io/kvd/lease"
@@ -101,6 +102,7 @@ type Cluster struct {
 	integrity  *integrity.Checker
 	condition  *condition.Condition
 	safety     *safety.Safety
+	usage      *usage.Recorder
 	insight    *insight.Insight
 	limits     *limits.Limits
 	storage    *storage

@@ -1,28 +1,27 @@
 package server
 
 import (
+	"path/filepath"
 	"time"
 
-	"google.golang.org/grpc"
-
+	"github.com/kvd-io/kvd/api/usage"
+	"github.com/kvd-io/kvd/backup/datadir"
 	"github.com/kvd-io/kvd/internal/slowest"
-	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/server/insight"
 	"github.com/kvd-io/kvd/shard"
 )
 
 // openInsight makes what tells how the cluster is used.
 func (c *Cluster) openInsight() {
+	c.usage = usage.New(usage.Config{
+		Member: c.id.member, HeatFile: filepath.Join(c.dir, datadir.HeatName), SlowFile: filepath.Join(c.dir, datadir.SlowName), Logger: c.log.Named("api"),
+	})
 	c.insight = insight.New(insight.Config{
 		Member: c.id.member, View: c.placement.View, Alive: c.alive,
-		Conn:  func(to uint64) (grpc.ClientConnInterface, error) { return c.mesh.Conn(to) },
+		Conn:  c.conn,
 		Store: c.manager.Store, Fenced: c.fenced,
 		Watches: c.hub.States, Slowest: c.slowest,
-		// Nobody asks before the API is open.
-		Activity: func(limit int) *kvdpb.ActivityResponse { return c.api.Activity(limit) },
-		Heat:     func(req *kvdpb.HeatReportRequest) *kvdpb.HeatReport { return c.api.HeatReport(req) },
-		Limits:   c.limits.Limiter().States,
-		Pace:     func(req *kvdpb.PaceReportRequest) *kvdpb.PaceReport { return c.api.PaceReport(req) },
+		Activity: c.usage.Activity, Heat: c.usage.HeatReport, Pace: c.usage.PaceReport, Limits: c.limits.Limiter().States,
 	})
 	c.insight.Register(c.mesh.Registrar())
 }

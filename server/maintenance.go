@@ -4,7 +4,6 @@ import (
 	"context"
 
 	"go.uber.org/zap"
-	"google.golang.org/grpc"
 
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/server/compactor"
@@ -47,7 +46,7 @@ func (c *Cluster) openMaintenance(context.Context) error {
 		Member: c.id.member, Replicas: c.manager,
 		Descriptor: func(id uint64) *kvdpb.Descriptor { return c.placement.Map().ByID(id) },
 		Live:       func() []*kvdpb.Descriptor { return c.placement.Map().Live() },
-		Conn:       func(to uint64) (grpc.ClientConnInterface, error) { return c.mesh.Conn(to) },
+		Conn:       c.conn,
 		Compacted: func() int64 {
 			if v := c.placement.View(); v.Level() >= version.Level3 {
 				return v.CompactRevision

@@ -6,8 +6,6 @@ import (
 	"strings"
 	"time"
 
-	"google.golang.org/grpc"
-
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/server/condition"
 	"github.com/kvd-io/kvd/server/config"
@@ -17,13 +15,11 @@ import (
 func (c *Cluster) openCondition() {
 	c.condition = condition.New(condition.Config{
 		Member: c.id.member, Placement: c.placement, Space: c.space, Dirs: c.disks.dirs, Shards: c.router.ShardsBriefly, Safety: c.safety.LookAt, Ready: c.safety.Ready, Alive: c.alive,
-		Conn:         func(to uint64) (grpc.ClientConnInterface, error) { return c.mesh.Conn(to) },
+		Conn:         c.conn,
 		Size:         c.storage.live,
 		Certificates: c.certificates, Damaged: c.manager.Damaged, Decisions: c.operations.Decisions,
-		// Nobody asks before the API is open.
-		Busiest: func(n int) ([]*kvdpb.PrefixTraffic, []*kvdpb.ClientTraffic) { return c.api.Busiest(n) },
-		Work:    func() *kvdpb.Work { return c.api.Work() },
-		Peers:   c.mesh.Peers, Archiver: c.archiver.Describe,
+		Busiest: c.usage.Busiest, Work: c.usage.Work,
+		Peers: c.mesh.Peers, Archiver: c.archiver.Describe,
 		Logger: c.log.Named("condition"),
 	})
 	c.condition.Register(c.mesh.Registrar())

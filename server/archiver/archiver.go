@@ -118,7 +118,7 @@ func (a *Archiver) Run(ctx context.Context) {
 		}
 	}()
 	for {
-		where := a.place()
+		where := a.destination()
 		a.look()
 		mine := where.target != "" && a.turn.mine(ctx)
 		if job != nil && (!mine || job.where != where) {
@@ -139,22 +139,22 @@ func (a *Archiver) Run(ctx context.Context) {
 	}
 }
 
-// place is where the backup goes, and who can read it, as the settings say.
-type place struct{ target, keys string }
+// destination is where the backup goes, and who can read it, as the settings say.
+type destination struct{ target, keys string }
 
-// place has no target where there is no backup. A standby has none: its history is another
+// destination has no target where there is no backup. A standby has none: its history is another
 // cluster's, and may have gaps.
-func (a *Archiver) place() place {
+func (a *Archiver) destination() destination {
 	v := a.cfg.View()
 	if !v.Initialized() || v.Standby() != nil {
-		return place{}
+		return destination{}
 	}
-	return place{clusterstate.BackupTarget(v.Settings), clusterstate.BackupKeys(v.Settings)}
+	return destination{clusterstate.BackupTarget(v.Settings), clusterstate.BackupKeys(v.Settings)}
 }
 
 // job is the writing to one place.
 type job struct {
-	where  place
+	where  destination
 	cancel context.CancelFunc
 	done   chan struct{}
 }
@@ -168,7 +168,7 @@ func (j *job) ended() bool {
 	}
 }
 
-func (a *Archiver) begin(ctx context.Context, where place) *job {
+func (a *Archiver) begin(ctx context.Context, where destination) *job {
 	ctx, cancel := context.WithCancel(ctx)
 	j := &job{where: where, cancel: cancel, done: make(chan struct{})}
 	a.started()
@@ -181,7 +181,7 @@ func (a *Archiver) begin(ctx context.Context, where place) *job {
 }
 
 // write writes until ctx ends, and begins again after each trouble.
-func (a *Archiver) write(ctx context.Context, where place) {
+func (a *Archiver) write(ctx context.Context, where destination) {
 	for pause := retryFirst; ; pause = min(2*pause, retryMost) {
 		began := time.Now()
 		err := a.session(ctx, where)
@@ -200,7 +200,7 @@ func (a *Archiver) write(ctx context.Context, where place) {
 }
 
 // session opens the storage, finds where to go on, and writes from there.
-func (a *Archiver) session(ctx context.Context, where place) error {
+func (a *Archiver) session(ctx context.Context, where destination) error {
 	t, err := target.Parse(where.target)
 	if err != nil {
 		return err

@@ -80,7 +80,7 @@ func (a *Archiver) based(c *archive.Catalog) {
 
 // Describe tells what this member does for the backup; nil if there shall be none.
 func (a *Archiver) Describe() *kvdpb.ArchiverReport {
-	where := a.place()
+	where := a.destination()
 	if where.target == "" {
 		return nil
 	}

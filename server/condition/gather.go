@@ -2,7 +2,6 @@ package condition
 
 import (
 	"context"
-	"errors"
 	"sync"
 	"time"
 
@@ -12,6 +11,7 @@ import (
 	"github.com/kvd-io/kvd/placement"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/router"
+	"github.com/kvd-io/kvd/server/internal/poll"
 	"github.com/kvd-io/kvd/server/safety"
 )
 
@@ -50,20 +50,19 @@ func (c *Condition) gather(ctx context.Context, busiest uint32) *gathered {
 	ctx, cancel := context.WithTimeout(ctx, gatherTimeout)
 	defer cancel()
 	g := &gathered{reports: map[uint64]*kvdpb.MemberReport{}, silent: map[uint64]string{}}
-	var mu sync.Mutex
 	var wg sync.WaitGroup
-	for _, m := range c.cfg.Placement.View().Members {
-		wg.Go(func() {
-			report, err := c.ask(ctx, m.Id, &kvdpb.ReportRequest{Busiest: busiest})
-			mu.Lock()
-			defer mu.Unlock()
-			if err != nil {
-				g.silent[m.Id] = why(err)
-				return
+	wg.Go(func() {
+		members := poll.Members[kvdpb.ConditionsClient]{Self: c.cfg.Member, Alive: c.cfg.Alive, Conn: c.cfg.Conn, Client: kvdpb.NewConditionsClient, Timeout: reportTimeout}
+		// When the time is over, what has come is told.
+		silent, _ := poll.All(ctx, c.cfg.Placement.View().Members, func(member uint64) (*kvdpb.MemberReport, error) {
+			return poll.Ask(ctx, members, member, &kvdpb.ReportRequest{Busiest: busiest}, c.Report, kvdpb.ConditionsClient.Report)
+		}, func(m *kvdpb.Member, report *kvdpb.MemberReport) { g.reports[m.Id] = report })
+		for _, m := range silent {
+			if g.silent[m.MemberId] = m.Why; m.OlderRelease {
+				g.silent[m.MemberId] = olderRelease
 			}
-			g.reports[m.Id] = report
-		})
-	}
+		}
+	})
 	wg.Go(func() {
 		limited, cancel := context.WithTimeout(ctx, reportTimeout)
 		defer cancel()
@@ -76,36 +75,6 @@ func (c *Condition) gather(ctx context.Context, busiest uint32) *gathered {
 	})
 	wg.Wait()
 	return g
-}
-
-// errDown says that a member is not connected.
-var errDown = errors.New("it is down")
-
-func (c *Condition) ask(ctx context.Context, member uint64, req *kvdpb.ReportRequest) (*kvdpb.MemberReport, error) {
-	if member == c.cfg.Member {
-		return c.Report(ctx, req)
-	}
-	if !c.cfg.Alive(member) {
-		return nil, errDown
-	}
-	conn, err := c.cfg.Conn(member)
-	if err != nil {
-		return nil, err
-	}
-	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
-	defer cancel()
-	return kvdpb.NewConditionsClient(conn).Report(ctx, req)
-}
-
-// why says in words why a member reports nothing.
-func why(err error) string {
-	switch {
-	case errors.Is(err, errDown):
-		return errDown.Error()
-	case status.Code(err) == codes.Unimplemented:
-		return olderRelease
-	}
-	return "it does not answer: " + status.Convert(err).Message()
 }
 
 const olderRelease = "it runs an older release, which does not report"

@@ -13,6 +13,7 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/server/internal/poll"
 )
 
 const (
@@ -31,12 +32,11 @@ func (i *Insight) Heat(ctx context.Context, req *kvdpb.HeatRequest) (*kvdpb.Heat
 		// Who is busy on all members together need not be so on each.
 		question.Clients = maxHeatClients
 	}
-	var silent silences
 	resp := &kvdpb.HeatResponse{ColumnSeconds: float64(req.Seconds) / float64(req.Columns)}
 	columns := make([][]*kvdpb.HeatSpot, req.Columns)
 	clients := map[heat.Client]*kvdpb.HeatClient{}
-	err := all(ctx, view, &silent, func(member uint64) (*kvdpb.HeatReport, error) {
-		report, err := ask(ctx, i, member, question, i.heatHere, kvdpb.InsightsClient.Heat)
+	silent, err := poll.All(ctx, view.Members, func(member uint64) (*kvdpb.HeatReport, error) {
+		report, err := poll.Ask(ctx, i.members, member, question, i.heatHere, kvdpb.InsightsClient.Heat)
 		if err == nil && len(report.Columns) != len(columns) {
 			err = status.Error(codes.Internal, "it tells of other times")
 		}
@@ -62,7 +62,7 @@ func (i *Insight) Heat(ctx context.Context, req *kvdpb.HeatRequest) (*kvdpb.Heat
 	if err != nil {
 		return nil, err
 	}
-	resp.Silent = silent.list(view)
+	resp.Silent = silent
 	resp.Clients = heat.Busiest(slices.Collect(maps.Values(clients)), int(req.Clients))
 	paint(resp, req, columns, borders(view.Map, req))
 	return resp, nil

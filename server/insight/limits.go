@@ -4,20 +4,20 @@ import (
 	"context"
 
 	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/server/internal/poll"
 )
 
 // Limits tells of the limits of the cluster, and of what the clients of all members have used.
 func (i *Insight) Limits(ctx context.Context, req *kvdpb.LimitsRequest) (*kvdpb.LimitsResponse, error) {
 	view := i.cfg.View()
-	var silent silences
 	resp := &kvdpb.LimitsResponse{}
 	sums := map[string]*kvdpb.LimitState{}
 	for _, l := range view.Limits() {
 		sums[l.Name] = unused(l)
 		resp.Limits = append(resp.Limits, sums[l.Name])
 	}
-	err := all(ctx, view, &silent, func(member uint64) (*kvdpb.LimitsResponse, error) {
-		return ask(ctx, i, member, req, i.limits, kvdpb.InsightsClient.Limits)
+	silent, err := poll.All(ctx, view.Members, func(member uint64) (*kvdpb.LimitsResponse, error) {
+		return poll.Ask(ctx, i.members, member, req, i.limits, kvdpb.InsightsClient.Limits)
 	}, func(_ *kvdpb.Member, part *kvdpb.LimitsResponse) {
 		for _, one := range part.Limits {
 			if sum := sums[one.GetLimit().GetName()]; sum != nil {
@@ -28,7 +28,7 @@ func (i *Insight) Limits(ctx context.Context, req *kvdpb.LimitsRequest) (*kvdpb.
 	if err != nil {
 		return nil, err
 	}
-	resp.Silent = silent.list(view)
+	resp.Silent = silent
 	return resp, nil
 }
 

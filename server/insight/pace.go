@@ -9,6 +9,7 @@ import (
 
 	"github.com/kvd-io/kvd/api/heat"
 	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/server/internal/poll"
 )
 
 // Pace tells how many requests the clients of all members have sent when, how long they took, and
@@ -16,10 +17,9 @@ import (
 func (i *Insight) Pace(ctx context.Context, req *kvdpb.PaceRequest) (*kvdpb.PaceResponse, error) {
 	view := i.cfg.View()
 	question := &kvdpb.PaceReportRequest{Seconds: req.Seconds, Columns: req.Columns}
-	var silent silences
 	reports := map[uint64][]heat.Pace{}
-	err := all(ctx, view, &silent, func(member uint64) (*kvdpb.PaceReport, error) {
-		report, err := ask(ctx, i, member, question, i.paceHere, kvdpb.InsightsClient.Pace)
+	silent, err := poll.All(ctx, view.Members, func(member uint64) (*kvdpb.PaceReport, error) {
+		report, err := poll.Ask(ctx, i.members, member, question, i.paceHere, kvdpb.InsightsClient.Pace)
 		if err == nil && len(report.Steps) != int(req.Columns) {
 			err = status.Error(codes.Internal, "it tells of other times")
 		}
@@ -34,7 +34,7 @@ func (i *Insight) Pace(ctx context.Context, req *kvdpb.PaceRequest) (*kvdpb.Pace
 	if err != nil {
 		return nil, err
 	}
-	resp := &kvdpb.PaceResponse{ColumnSeconds: float64(req.Seconds) / float64(req.Columns), Silent: silent.list(view)}
+	resp := &kvdpb.PaceResponse{ColumnSeconds: float64(req.Seconds) / float64(req.Columns), Silent: silent}
 	var members [][]heat.Pace
 	for _, m := range view.Members {
 		if columns := reports[m.Id]; columns != nil {

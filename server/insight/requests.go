@@ -5,7 +5,6 @@ import (
 	"context"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -14,40 +13,17 @@ import (
 	"github.com/kvd-io/kvd/internal/slowest"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/server/internal/poll"
 	"github.com/kvd-io/kvd/shard"
 )
 
 // maxActivity is how much members ask each other for at most.
 const maxActivity = 1000
 
-// all puts a question to all members at once, and hands the answers over one at a time.
-func all[A any](ctx context.Context, v *clusterstate.View, silent *silences, question func(member uint64) (A, error), take func(member *kvdpb.Member, answer A)) error {
-	var mu sync.Mutex
-	var wg sync.WaitGroup
-	for _, m := range v.Members {
-		wg.Go(func() {
-			answer, err := question(m.Id)
-			if err != nil {
-				silent.note(m.Id, err)
-				return
-			}
-			mu.Lock()
-			defer mu.Unlock()
-			take(m, answer)
-		})
-	}
-	wg.Wait()
-	if err := ctx.Err(); err != nil {
-		return status.FromContextError(err).Err()
-	}
-	return nil
-}
-
 // Requests tells of the slowest requests of late, and of the busiest clients and users, over all
 // members. The request must be complete.
 func (i *Insight) Requests(ctx context.Context, req *kvdpb.RequestsRequest) (*kvdpb.RequestsResponse, error) {
 	view := i.cfg.View()
-	var silent silences
 	resp := &kvdpb.RequestsResponse{}
 	clients, users := map[string]*kvdpb.Traffic{}, map[string]*kvdpb.Traffic{}
 	// parts are what the owners of shards tell of writes, by shard and revision.
@@ -57,8 +33,8 @@ func (i *Insight) Requests(ctx context.Context, req *kvdpb.RequestsRequest) (*kv
 	}
 	parts := map[write][]*kvdpb.RequestPart{}
 	question := &kvdpb.ActivityRequest{Limit: maxActivity}
-	err := all(ctx, view, &silent, func(member uint64) (*kvdpb.ActivityResponse, error) {
-		return ask(ctx, i, member, question, i.activity, kvdpb.InsightsClient.Activity)
+	silent, err := poll.All(ctx, view.Members, func(member uint64) (*kvdpb.ActivityResponse, error) {
+		return poll.Ask(ctx, i.members, member, question, i.activity, kvdpb.InsightsClient.Activity)
 	}, func(_ *kvdpb.Member, a *kvdpb.ActivityResponse) {
 		resp.Slowest = append(resp.Slowest, a.Slowest...)
 		for _, c := range a.Clients {
@@ -92,7 +68,7 @@ func (i *Insight) Requests(ctx context.Context, req *kvdpb.RequestsRequest) (*kv
 	for _, u := range busiest(users, int(req.Limit)) {
 		resp.BusiestUsers = append(resp.BusiestUsers, &kvdpb.UserTraffic{User: u, Traffic: users[u]})
 	}
-	resp.Silent = silent.list(view)
+	resp.Silent = silent
 	return resp, nil
 }
 
@@ -168,10 +144,9 @@ var errTooMuch = status.Error(codes.InvalidArgument, "kvd: more activity than me
 // Watches tells how far the watches of all members are. The request must be complete.
 func (i *Insight) Watches(ctx context.Context, req *kvdpb.WatchesRequest) (*kvdpb.WatchesResponse, error) {
 	view := i.cfg.View()
-	var silent silences
 	resp := &kvdpb.WatchesResponse{}
-	err := all(ctx, view, &silent, func(member uint64) (*kvdpb.WatchesResponse, error) {
-		return ask(ctx, i, member, req, i.watches, kvdpb.InsightsClient.Watches)
+	silent, err := poll.All(ctx, view.Members, func(member uint64) (*kvdpb.WatchesResponse, error) {
+		return poll.Ask(ctx, i.members, member, req, i.watches, kvdpb.InsightsClient.Watches)
 	}, func(m *kvdpb.Member, part *kvdpb.WatchesResponse) {
 		for _, w := range part.Watches {
 			w.MemberId, w.MemberName = m.Id, m.Name
@@ -186,7 +161,7 @@ func (i *Insight) Watches(ctx context.Context, req *kvdpb.WatchesRequest) (*kvdp
 		return cmp.Or(cmp.Compare(b.Behind, a.Behind), cmp.Compare(b.Phase, a.Phase), cmp.Compare(b.QueuedBytes, a.QueuedBytes))
 	})
 	resp.Watches = resp.Watches[:min(len(resp.Watches), int(req.Limit))]
-	resp.Silent = silent.list(view)
+	resp.Silent = silent
 	return resp, nil
 }
 

@@ -3,7 +3,6 @@ package insight
 import (
 	"bytes"
 	"context"
-	"sync"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -11,6 +10,7 @@ import (
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/server/internal/poll"
 )
 
 const (
@@ -35,13 +35,13 @@ func (i *Insight) Space(ctx context.Context, req *kvdpb.SpaceRequest) (*kvdpb.Sp
 	}
 	sum := newUsage(maxUses)
 	resp := &kvdpb.SpaceResponse{}
-	var silent silences
-	var mu sync.Mutex
+	failed := map[uint64]bool{}
 	shards := uint64(max(len(open), 1))
 	for len(open) > 0 {
 		questions := map[uint64]*kvdpb.SpaceSurveyRequest{}
+		var asked []*kvdpb.Member
 		for _, d := range open {
-			member := i.holder(d, &silent)
+			member := i.holder(d, failed)
 			if member == 0 {
 				resp.MissingShards++
 				continue
@@ -50,55 +50,44 @@ func (i *Insight) Space(ctx context.Context, req *kvdpb.SpaceRequest) (*kvdpb.Sp
 			if q == nil {
 				q = &kvdpb.SpaceSurveyRequest{Prefix: req.Prefix, Limit: maxUses}
 				questions[member] = q
+				asked = append(asked, &kvdpb.Member{Id: member, Name: view.Peer(member).GetName()})
 			}
 			q.Shards = append(q.Shards, d.Shard)
 		}
-		var wg sync.WaitGroup
-		failed := map[uint64]bool{}
-		for member, q := range questions {
+		silent, err := poll.All(ctx, asked, func(member uint64) (*kvdpb.SpaceResponse, error) {
+			q := questions[member]
 			q.Rows = surveyRows * uint64(len(q.Shards)) / shards
-			wg.Go(func() {
-				part, err := ask(ctx, i, member, q, i.survey, kvdpb.InsightsClient.Space)
-				mu.Lock()
-				defer mu.Unlock()
-				if err != nil {
-					silent.note(member, err)
-					for _, id := range q.Shards {
-						failed[id] = true
-					}
-					return
-				}
-				sum.merge(part)
-				resp.Estimated = resp.Estimated || part.Estimated
-				resp.DiskBytes += part.DiskBytes
-				resp.MissingShards += part.MissingShards
-			})
-		}
-		wg.Wait()
-		if err := ctx.Err(); err != nil {
-			return nil, status.FromContextError(err).Err()
+			return poll.Ask(ctx, i.members, member, q, i.survey, kvdpb.InsightsClient.Space)
+		}, func(_ *kvdpb.Member, part *kvdpb.SpaceResponse) {
+			sum.merge(part)
+			resp.Estimated = resp.Estimated || part.Estimated
+			resp.DiskBytes += part.DiskBytes
+			resp.MissingShards += part.MissingShards
+		})
+		if err != nil {
+			return nil, err
 		}
 		// Another member may have the same shards.
-		var again []*kvdpb.Descriptor
-		for _, d := range open {
-			if failed[d.Shard] {
-				again = append(again, d)
+		open = nil
+		for _, m := range silent {
+			failed[m.MemberId] = true
+			for _, id := range questions[m.MemberId].Shards {
+				open = append(open, view.Map.ByID(id))
 			}
 		}
-		open = again
+		resp.Silent = append(resp.Silent, silent...)
 	}
 	sum.tell(resp, int(req.Limit))
-	resp.Silent = silent.list(view)
 	return resp, nil
 }
 
 // holder is the member to ask about a shard: this one if it can tell, 0 if nobody can.
-func (i *Insight) holder(d *kvdpb.Descriptor, silent *silences) uint64 {
-	if i.readable(d.Shard) != nil && !silent.has(i.cfg.Member) {
+func (i *Insight) holder(d *kvdpb.Descriptor, silent map[uint64]bool) uint64 {
+	if i.readable(d.Shard) != nil && !silent[i.cfg.Member] {
 		return i.cfg.Member
 	}
 	for _, r := range d.Replicas {
-		if r.Member != i.cfg.Member && !r.Joining && !silent.has(r.Member) {
+		if r.Member != i.cfg.Member && !r.Joining && !silent[r.Member] {
 			return r.Member
 		}
 	}

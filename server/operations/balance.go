@@ -124,7 +124,7 @@ func (b *Balancer) carryOut(ctx context.Context, d balance.Decision) error {
 		if !ok {
 			return fmt.Errorf("%s is no user's key", keyspace.Format(d.Key))
 		}
-		_, _, err := b.o.router.Split(ctx, key)
+		_, _, err := b.o.Split(ctx, key)
 		return err
 	}
 	_, err := b.o.placement.Update(ctx, &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_PreferOwner{

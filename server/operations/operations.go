@@ -58,7 +58,9 @@ type Config struct {
 	Placement *placement.Node
 	Router    *router.Router
 	Manager   *manager.Manager
-	Mesh      *peer.Mesh
+	// Conn reaches another member; nil is the Mesh's.
+	Conn func(member uint64) (*grpc.ClientConn, error)
+	Mesh *peer.Mesh
 	// Alive tells whether a member is connected.
 	Alive func(member uint64) bool
 	// AskReplica asks another member what its replica of a shard reports.
@@ -70,13 +72,22 @@ type Config struct {
 
 // New makes them. The balancer has to be run.
 func New(cfg Config) *Operations {
-	o := &Operations{cfg: cfg, placement: cfg.Placement, router: cfg.Router, conn: cfg.Mesh.Conn}
+	o := &Operations{cfg: cfg, placement: cfg.Placement, router: cfg.Router, conn: cfg.Conn}
+	if o.conn == nil {
+		o.conn = cfg.Mesh.Conn
+	}
 	o.balancer = newBalancer(o)
 	return o
 }
 
 // Balancer is this member's balancer.
 func (o *Operations) Balancer() *Balancer { return o.balancer }
+
+// Split cuts the shard that holds a user key in two, so that the right half begins with it, and
+// returns when both halves serve. The router finds the shard's owner, which does the rest.
+func (o *Operations) Split(ctx context.Context, key []byte) (left, right *kvdpb.Descriptor, err error) {
+	return o.router.Split(ctx, key)
+}
 
 // lookAgain is how often a call looks whether what it waits for has happened,
 // where no news announces it.

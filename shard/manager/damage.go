@@ -59,7 +59,7 @@ func (m *Manager) Harm(dir string, err error) {
 	}
 }
 
-func (m *Manager) harm(p place, err error) {
+func (m *Manager) harm(p replicaID, err error) {
 	if _, known := m.damaged.LoadOrStore(p, &damage{err: err}); known {
 		return
 	}
@@ -79,7 +79,7 @@ func (m *Manager) harmed(id uint64) bool {
 	if l == nil {
 		return false
 	}
-	_, known := m.damaged.Load(place{id, l.replica})
+	_, known := m.damaged.Load(replicaID{id, l.replica})
 	return known
 }
 
@@ -120,7 +120,7 @@ func (m *Manager) repair(now time.Time) {
 		return
 	}
 	m.damaged.Range(func(key, value any) bool {
-		p, d := key.(place), value.(*damage)
+		p, d := key.(replicaID), value.(*damage)
 		desc := m.described(p.shard)
 		r := desc.ReplicaByID(p.replica)
 		if desc != nil && r == nil {
@@ -143,14 +143,14 @@ func (m *Manager) repair(now time.Time) {
 func leaves(r *kvdpb.Replica) bool { return r.Leaving || r.Rebuild && !r.Joining }
 
 // leadsBroken tells whether a replica that applies nothing any more leads its group.
-func (m *Manager) leadsBroken(p place) bool {
+func (m *Manager) leadsBroken(p replicaID) bool {
 	l := (*m.replicas.Load())[p.shard]
 	return l != nil && l.replica == p.replica && l.Broken() != nil && l.Leads()
 }
 
 // replace gives the lead of a broken replica away, and has placement replace one that is damaged,
 // if that is not under way.
-func (m *Manager) replace(ctx context.Context, p place, d *damage) {
+func (m *Manager) replace(ctx context.Context, p replicaID, d *damage) {
 	d.pause(repairPause)
 	desc := m.described(p.shard)
 	r := desc.ReplicaByID(p.replica)
@@ -206,7 +206,7 @@ func replacement(d *kvdpb.Descriptor, r *kvdpb.Replica, member uint64) *kvdpb.Pl
 }
 
 // say logs what keeps a damaged replica from being replaced, when that changes.
-func (m *Manager) say(p place, d *damage, what string, err error) {
+func (m *Manager) say(p replicaID, d *damage, what string, err error) {
 	said := what
 	if err != nil {
 		said = fmt.Sprint(what, err)
@@ -245,7 +245,7 @@ func (m *Manager) waitsFor(id uint64, now time.Time) time.Duration {
 }
 
 // lose publishes a replica that cannot be started, so that it says why.
-func (m *Manager) lose(p place, r *shard.Replica, err error) {
+func (m *Manager) lose(p replicaID, r *shard.Replica, err error) {
 	r.Break(err)
 	if m.cfg.Raft.HasReplica(p.shard, p.replica) {
 		rc := multiraft.ReplicaConfig{Shard: p.shard, Replica: p.replica, Broken: true}

@@ -47,7 +47,7 @@ func TestADamagedReplicaIsReplaced(t *testing.T) {
 	}
 	require.Equal(t, map[uint64]bool{2: true, 4: true}, rebuilt)
 	require.Equal(t, map[uint64]bool{3: true, 5: true}, removed)
-	_, known := m.damaged.Load(place{6, 2})
+	_, known := m.damaged.Load(replicaID{6, 2})
 	require.False(t, known, "its successor is another replica")
 	require.NoError(t, m.Close(t.Context()))
 }
@@ -57,7 +57,7 @@ func TestADamagedReplicaIsReplaced(t *testing.T) {
 func TestADamagedReplicaStays(t *testing.T) {
 	up := map[uint64]bool{10: true}
 	m, p := damagedManager(t, func(id uint64) bool { return up[id] }, descriptor(2, 0, live))
-	m.harm(place{2, 2}, errors.New("broke"))
+	m.harm(replicaID{2, 2}, errors.New("broke"))
 	try := func() {
 		m.repair(time.Now().Add(time.Hour))
 		m.wg.Wait()

@@ -84,11 +84,11 @@ type situation struct {
 	shards []*kvdpb.Descriptor
 	local  map[uint64]observed
 	// here are the replicas that this member runs or has on its disk.
-	here []place
+	here []replicaID
 }
 
-// place names a replica.
-type place struct{ shard, replica uint64 }
+// replicaID names a replica.
+type replicaID struct{ shard, replica uint64 }
 
 // decide returns the next step of each shard that needs one.
 func decide(v situation) []action {

@@ -19,7 +19,7 @@ func TestCollectedRevisionWhileAReplicaStarts(t *testing.T) {
 
 // TestCorruptReplicasOwnNothing, if there is a sound one that can, whatever is preferred.
 func TestCorruptReplicasOwnNothing(t *testing.T) {
-	p := &fakePlacement{sequencer: 10, corrupt: map[place]bool{}}
+	p := &fakePlacement{sequencer: 10, corrupt: map[replicaID]bool{}}
 	dead := map[uint64]bool{}
 	m := &Manager{cfg: Config{Member: 10, Placement: p, Alive: func(member uint64) bool { return !dead[member] }, Leaves: none}}
 	d := &kvdpb.Descriptor{Shard: 2, Replicas: replicas(10, 20, 30), PreferredOwner: 10}
@@ -28,7 +28,7 @@ func TestCorruptReplicasOwnNothing(t *testing.T) {
 		return member
 	}
 	require.EqualValues(t, 10, home())
-	p.corrupt[place{2, 10}] = true
+	p.corrupt[replicaID{2, 10}] = true
 	require.EqualValues(t, 20, home())
 	dead[20] = true
 	require.EqualValues(t, 30, home())
@@ -36,9 +36,9 @@ func TestCorruptReplicasOwnNothing(t *testing.T) {
 	require.EqualValues(t, 30, home(), "the sequencer's member cannot be reached")
 	dead[20] = false
 	require.EqualValues(t, 20, home())
-	p.corrupt[place{2, 20}], p.corrupt[place{2, 30}] = true, true
+	p.corrupt[replicaID{2, 20}], p.corrupt[replicaID{2, 30}] = true, true
 	require.Zero(t, home(), "it stays where it is")
-	delete(p.corrupt, place{2, 10})
+	delete(p.corrupt, replicaID{2, 10})
 	require.EqualValues(t, 10, home())
 	m.cfg.Member, p.sequencer, d.PreferredOwner = 30, 10, 20
 	require.EqualValues(t, 10, home())

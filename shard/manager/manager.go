@@ -127,7 +127,7 @@ type Manager struct {
 		// splits are those of this process that can still be cancelled.
 		splits map[*split]bool
 		// found are the replicas that were on the disk at the start.
-		found map[place]bool
+		found map[replicaID]bool
 		// changed is closed and replaced by Wake.
 		changed chan struct{}
 	}
@@ -328,7 +328,7 @@ func (m *Manager) look(only uint64) (situation, error) {
 	m.mu.Unlock()
 	for id, l := range running {
 		if only == 0 || id == only {
-			v.here = append(v.here, place{id, l.replica})
+			v.here = append(v.here, replicaID{id, l.replica})
 		}
 	}
 	if only != 0 {
@@ -449,7 +449,7 @@ func (m *Manager) perform(ctx context.Context, a action) error {
 		// looks has half of what it should have.
 		r, err := m.replica(a, m.described(a.shard))
 		if err == nil {
-			m.lose(place{a.shard, a.replica}, r, errLost)
+			m.lose(replicaID{a.shard, a.replica}, r, errLost)
 		}
 		return err
 	case abort:
@@ -493,7 +493,7 @@ func (m *Manager) seed(ctx context.Context, a action) error {
 	if err := m.makeSeed(ctx, parent, a); errors.Is(err, mvcc.ErrCorrupt) {
 		r, failed := m.replica(a, child)
 		if failed == nil {
-			m.lose(place{a.shard, a.replica}, r, err)
+			m.lose(replicaID{a.shard, a.replica}, r, err)
 		}
 		return failed
 	} else if err != nil {
@@ -572,7 +572,7 @@ func (m *Manager) start(ctx context.Context, a action) error {
 		return err
 	}
 	if err := r.Prepare(); errors.Is(err, mvcc.ErrCorrupt) {
-		m.lose(place{a.shard, a.replica}, r, err)
+		m.lose(replicaID{a.shard, a.replica}, r, err)
 		return nil
 	} else if err != nil {
 		return err
@@ -586,7 +586,7 @@ func (m *Manager) start(ctx context.Context, a action) error {
 	if err := m.cfg.Raft.StartReplica(rc, func() multiraft.StateMachine { return r }); err != nil {
 		err = errors.Join(err, r.Withdraw())
 		if errors.Is(err, multiraft.ErrGap) {
-			m.lose(place{a.shard, a.replica}, r, fmt.Errorf("%w: the store is older than the log: %w", mvcc.ErrCorrupt, err))
+			m.lose(replicaID{a.shard, a.replica}, r, fmt.Errorf("%w: the store is older than the log: %w", mvcc.ErrCorrupt, err))
 			return nil
 		}
 		return fmt.Errorf("start replica: %w", err)
@@ -610,7 +610,7 @@ func (m *Manager) replica(a action, desc *kvdpb.Descriptor) (*shard.Replica, err
 		OnPending:   func(uint64, *kvdpb.Descriptor) { m.Wake() },
 		OnSplitDone: func(uint64, uint64) { m.Wake() },
 		OnMerge:     func(uint64) { m.Wake() },
-		OnBroken:    func(_ uint64, err error) { m.harm(place{a.shard, a.replica}, err) },
+		OnBroken:    func(_ uint64, err error) { m.harm(replicaID{a.shard, a.replica}, err) },
 		Spared:      m.spared,
 		OnOwner: func(id uint64, here bool) {
 			m.cfg.Changed(id)

@@ -58,12 +58,12 @@ func AnyStarted(dir string) (bool, error) {
 }
 
 // stores lists the replicas that have a store.
-func (d *disk) stores() (map[place]bool, error) {
+func (d *disk) stores() (map[replicaID]bool, error) {
 	entries, err := os.ReadDir(d.dir)
 	if err != nil {
 		return nil, fmt.Errorf("read directory of the shards: %w", err)
 	}
-	found := map[place]bool{}
+	found := map[replicaID]bool{}
 	for _, e := range entries {
 		if p, ok := placeOf(e.Name()); ok {
 			found[p] = true
@@ -73,7 +73,7 @@ func (d *disk) stores() (map[place]bool, error) {
 }
 
 // placeOf tells of which replica a directory of a name is the store.
-func placeOf(name string) (p place, ok bool) {
+func placeOf(name string) (p replicaID, ok bool) {
 	n, err := fmt.Sscanf(name, "%d-%d", &p.shard, &p.replica)
 	return p, err == nil && n == 2 && filepath.Base(StoreDir("", p.shard, p.replica)) == name
 }

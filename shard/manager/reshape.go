@@ -269,7 +269,7 @@ func (m *Manager) change(ctx context.Context, r *shard.Replica, d *kvdpb.Descrip
 			PromoteReplica: &kvdpb.PromoteReplica{Shard: id, Replica: to.Replica}}})
 	case changeLetGo:
 		applied, _ := r.Applied()
-		if err := m.canSpare(ctx, place{id, r.ID()}, applied, g, to, sound); err != nil {
+		if err := m.canSpare(ctx, replicaID{id, r.ID()}, applied, g, to, sound); err != nil {
 			return err
 		}
 		return m.update(ctx, &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_RemoveReplica{
@@ -284,7 +284,7 @@ func (m *Manager) change(ctx context.Context, r *shard.Replica, d *kvdpb.Descrip
 			// While it runs the group may need its vote: without it, writes would wait for those
 			// that lag.
 			applied, _ := r.Applied()
-			if err := m.canSpare(ctx, place{id, r.ID()}, applied, g, to, m.cfg.Alive); err != nil {
+			if err := m.canSpare(ctx, replicaID{id, r.ID()}, applied, g, to, m.cfg.Alive); err != nil {
 				return err
 			}
 		}
@@ -298,7 +298,7 @@ func (m *Manager) change(ctx context.Context, r *shard.Replica, d *kvdpb.Descrip
 
 // canSpare returns an error unless a majority of the voters besides one replica is
 // sound and has applied what the owner has: from then on it is the whole group.
-func (m *Manager) canSpare(ctx context.Context, owner place, applied uint64, g multiraft.Membership, out *kvdpb.Replica, sound func(member uint64) bool) error {
+func (m *Manager) canSpare(ctx context.Context, owner replicaID, applied uint64, g multiraft.Membership, out *kvdpb.Replica, sound func(member uint64) bool) error {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
 	var wg sync.WaitGroup

@@ -96,14 +96,14 @@ func TestDecideJoiners(t *testing.T) {
 	d := descriptor(2, 1, live, 10, 20, 30)
 	d.Replicas = append([]*kvdpb.Replica{{Member: 10, Replica: 1}, {Member: 30, Replica: 3}}, &kvdpb.Replica{Member: 20, Replica: 4, NonVoting: true, Joining: true})
 	join := action{kind: start, shard: 2, replica: 4, first: true, join: true}
-	look := func(o observed, here ...place) []action {
+	look := func(o observed, here ...replicaID) []action {
 		return decide(situation{member: 20, shards: []*kvdpb.Descriptor{d}, local: map[uint64]observed{2: o}, here: here})
 	}
 	require.Equal(t, []action{join}, look(observed{}), "it gets its data from the others, not from a seed")
 	require.Equal(t, []action{join}, look(observed{hasSeed: true}), "a crash before its first start")
 	require.Equal(t, []action{{kind: start, shard: 2, replica: 4}}, look(observed{hasSeed: true, hasLog: true, started: true}))
 	require.Equal(t, []action{{kind: lost, shard: 2, replica: 4}}, look(observed{hasSeed: true, started: true}))
-	require.Equal(t, []action{{kind: retire, shard: 2, replica: 2}}, look(observed{other: true}, place{2, 2}), "the former one goes first")
+	require.Equal(t, []action{{kind: retire, shard: 2, replica: 2}}, look(observed{other: true}, replicaID{2, 2}), "the former one goes first")
 	d.Replicas[2].Joining, d.Replicas[2].Leaving = false, true
 	require.Empty(t, look(observed{}), "it was given up before it came")
 }
@@ -137,7 +137,7 @@ func TestLetGoWaitsForTheOthers(t *testing.T) {
 					return &kvdpb.ReplicaStatus{Replica: 3, AppliedIndex: c.applied}, nil
 				}}}
 				g := multiraft.Membership{Voters: map[uint64]uint64{1: 10, 2: 20, 3: 30, 4: 40}}
-				err := m.canSpare(t.Context(), place{2, 2}, 50, g, &kvdpb.Replica{Replica: 4, Member: 40}, func(member uint64) bool {
+				err := m.canSpare(t.Context(), replicaID{2, 2}, 50, g, &kvdpb.Replica{Replica: 4, Member: 40}, func(member uint64) bool {
 					return member != 10 && member != c.corrupt
 				})
 				require.Equal(t, c.spare, err == nil, "%v", err)

@@ -100,7 +100,7 @@ type world struct {
 
 // machine is a member: what survives a crash, and what does not.
 type machine struct {
-	stores, logs, started, removed map[place]bool
+	stores, logs, started, removed map[replicaID]bool
 
 	up       bool
 	running  map[uint64]uint64
@@ -124,7 +124,7 @@ func newWorld(t *testing.T, name string) *world {
 	w.placed.shards = map[uint64]*kvdpb.Descriptor{2: {Shard: 2, Replicas: rs, Initial: rs}}
 	for _, id := range []uint64{10, 20, 30, 40} {
 		w.machines[id] = &machine{
-			stores: map[place]bool{}, logs: map[place]bool{}, started: map[place]bool{}, removed: map[place]bool{},
+			stores: map[replicaID]bool{}, logs: map[replicaID]bool{}, started: map[replicaID]bool{}, removed: map[replicaID]bool{},
 			up: true, running: map[uint64]uint64{}, proposed: map[uint64]proposal{}, prepared: map[uint64]bool{},
 		}
 	}
@@ -233,9 +233,9 @@ func (w *world) look(member uint64) situation {
 	v := situation{member: member, local: map[uint64]observed{}}
 	here := maps.Clone(m.stores)
 	for id, replica := range m.running {
-		here[place{id, replica}] = true
+		here[replicaID{id, replica}] = true
 	}
-	v.here = slices.SortedFunc(maps.Keys(here), func(a, b place) int {
+	v.here = slices.SortedFunc(maps.Keys(here), func(a, b replicaID) int {
 		return int(100*(int64(a.shard)-int64(b.shard)) + int64(a.replica) - int64(b.replica))
 	})
 	for _, id := range slices.Sorted(maps.Keys(w.placed.shards)) {
@@ -243,7 +243,7 @@ func (w *world) look(member uint64) situation {
 		v.shards = append(v.shards, d)
 		replica := d.ReplicaOn(member).GetReplica()
 		running, runs := m.running[id]
-		at := place{id, replica}
+		at := replicaID{id, replica}
 		switch {
 		case replica == 0:
 		case runs && running != replica:
@@ -261,7 +261,7 @@ func (w *world) look(member uint64) situation {
 
 // perform is Manager.perform.
 func (w *world) perform(member uint64, a action) {
-	m, at := w.machines[member], place{a.shard, a.replica}
+	m, at := w.machines[member], replicaID{a.shard, a.replica}
 	switch a.kind {
 	case prepare:
 		m.prepared[a.shard] = true
@@ -274,7 +274,7 @@ func (w *world) perform(member uint64, a action) {
 	case done:
 		w.effect(member, func() {
 			for _, r := range w.placed.shards[a.child].Replicas {
-				require.True(w.t, w.machines[r.Member].stores[place{a.child, r.Replica}], "%s: the frozen span goes and member %d has nothing of it", w.name, r.Member)
+				require.True(w.t, w.machines[r.Member].stores[replicaID{a.child, r.Replica}], "%s: the frozen span goes and member %d has nothing of it", w.name, r.Member)
 			}
 			w.groups[a.shard].pending = 0
 		})
@@ -298,7 +298,7 @@ func (w *world) perform(member uint64, a action) {
 }
 
 func (w *world) start(member uint64, a action) {
-	m, at := w.machines[member], place{a.shard, a.replica}
+	m, at := w.machines[member], replicaID{a.shard, a.replica}
 	d := w.placed.shards[a.shard]
 	require.False(w.t, m.removed[at], "%s: a replica that was removed comes back", w.name)
 	if a.first {
@@ -434,10 +434,10 @@ func (w *world) check() {
 		require.Equal(w.t, voters, g.voters, w.name)
 	}
 	for member, m := range w.machines {
-		held := map[place]bool{}
+		held := map[replicaID]bool{}
 		for id, d := range w.placed.shards {
 			if mine := d.ReplicaOn(member); mine != nil {
-				held[place{id, mine.Replica}] = true
+				held[replicaID{id, mine.Replica}] = true
 			}
 		}
 		require.Equal(w.t, held, m.stores, "%s: stores of member %d", w.name, member)

@@ -24,7 +24,7 @@ func (m *Manager) retire(ctx context.Context, a action) error {
 		return err
 	}
 	m.mu.Lock()
-	m.mu.found[place{a.shard, a.replica}] = true // so that a failure is tried again
+	m.mu.found[replicaID{a.shard, a.replica}] = true // so that a failure is tried again
 	if l := (*m.replicas.Load())[a.shard]; l != nil && l.replica == a.replica {
 		next := maps.Clone(*m.replicas.Load())
 		delete(next, a.shard)
@@ -49,7 +49,7 @@ func (m *Manager) retire(ctx context.Context, a action) error {
 		return err
 	}
 	m.mu.Lock()
-	delete(m.mu.found, place{a.shard, a.replica})
+	delete(m.mu.found, replicaID{a.shard, a.replica})
 	m.mu.Unlock()
 	m.log.Info("removed a replica that left its shard", zap.Uint64("shard", a.shard), zap.Uint64("replica", a.replica))
 	return nil

@@ -10,7 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/kvd-io/kvd/internal/migrate/internal/replay"
-	"github.com/kvd-io/kvd/internal/migrate/internal/wire"
+	"github.com/kvd-io/kvd/internal/migrate/internal/verbatim"
 )
 
 // send sends what is in line, until ctx ends.
@@ -56,7 +56,7 @@ func (c *carrier) commit(ctx context.Context, b *bundle) error {
 	if err != nil {
 		return fmt.Errorf("revision %d: %w", b.steps[0].number, err)
 	}
-	request := &wire.Frame{Bytes: message}
+	request := &verbatim.Frame{Bytes: message}
 	requests, requestsCtx := errgroup.WithContext(ctx)
 	for range b.steps {
 		requests.Go(func() error { return c.request(requestsCtx, b, request) })
@@ -75,11 +75,11 @@ func (c *carrier) commit(ctx context.Context, b *bundle) error {
 
 // request sends a bundle once more, until there is an answer, and compares the revision that came
 // of it.
-func (c *carrier) request(ctx context.Context, b *bundle, request *wire.Frame) error {
+func (c *carrier) request(ctx context.Context, b *bundle, request *verbatim.Frame) error {
 	resp := new(etcdserverpb.TxnResponse)
 	first, last := b.steps[0].number, b.steps[len(b.steps)-1].number
 	err := c.patience.Do(ctx, "writing revisions", func(ctx context.Context) error {
-		return c.To.ActiveConnection().Invoke(ctx, etcdserverpb.KV_Txn_FullMethodName, request, resp, grpc.ForceCodecV2(wire.Frames{}))
+		return c.To.ActiveConnection().Invoke(ctx, etcdserverpb.KV_Txn_FullMethodName, request, resp, grpc.ForceCodecV2(verbatim.Frames{}))
 	})
 	if err != nil {
 		return fmt.Errorf("revisions %d to %d: %w", first, last, err)

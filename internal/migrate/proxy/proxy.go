@@ -20,7 +20,7 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"github.com/kvd-io/kvd/internal/clientport"
-	"github.com/kvd-io/kvd/internal/migrate/internal/wire"
+	"github.com/kvd-io/kvd/internal/migrate/internal/verbatim"
 )
 
 // Config says what a proxy stands between.
@@ -86,7 +86,7 @@ func New(cfg Config) (*Proxy, error) {
 	// With one side there is nothing to look for.
 	p.standing.Store(&standing{side: p.from, paused: p.to != nil, over: make(chan struct{})})
 	p.calls = grpc.NewServer(
-		grpc.ForceServerCodecV2(wire.Frames{}), grpc.UnknownServiceHandler(p.handle),
+		grpc.ForceServerCodecV2(verbatim.Frames{}), grpc.UnknownServiceHandler(p.handle),
 		grpc.MaxRecvMsgSize(cfg.MaxRequestBytes+overhead), grpc.MaxSendMsgSize(math.MaxInt32), grpc.Creds(clientport.Credentials{}),
 		// Clients are as impatient as they like, and those that are gone are noticed.
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: time.Second, PermitWithoutStream: true}),

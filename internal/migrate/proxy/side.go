@@ -17,7 +17,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/kvd-io/kvd/internal/migrate/fence"
-	"github.com/kvd-io/kvd/internal/migrate/internal/wire"
+	"github.com/kvd-io/kvd/internal/migrate/internal/verbatim"
 	"github.com/kvd-io/kvd/internal/relogin"
 )
 
@@ -107,7 +107,7 @@ func (s *side) close() {
 
 // callOptions hand frames through, of any size.
 var callOptions = []grpc.CallOption{
-	grpc.ForceCodecV2(wire.Frames{}), grpc.MaxCallRecvMsgSize(math.MaxInt32), grpc.MaxCallSendMsgSize(math.MaxInt32),
+	grpc.ForceCodecV2(verbatim.Frames{}), grpc.MaxCallRecvMsgSize(math.MaxInt32), grpc.MaxCallSendMsgSize(math.MaxInt32),
 }
 
 // seen is what a look at a side found.

@@ -13,7 +13,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/kvd-io/kvd/internal/migrate/internal/wire"
+	"github.com/kvd-io/kvd/internal/migrate/internal/verbatim"
 )
 
 const (
@@ -50,7 +50,7 @@ func (p *Proxy) pipe(ctx context.Context, client grpc.ServerStream, method strin
 	}
 	go func() {
 		for {
-			in := new(wire.Frame)
+			in := new(verbatim.Frame)
 			if err := client.RecvMsg(in); err != nil {
 				if errors.Is(err, io.EOF) {
 					_ = up.CloseSend() // whoever receives learns how the stream ends
@@ -65,7 +65,7 @@ func (p *Proxy) pipe(ctx context.Context, client grpc.ServerStream, method strin
 		}
 	}()
 	for {
-		out := new(wire.Frame)
+		out := new(verbatim.Frame)
 		err := up.RecvMsg(out)
 		if errors.Is(err, io.EOF) {
 			client.SetTrailer(up.Trailer())
@@ -93,7 +93,7 @@ func (p *Proxy) keepAlive(ctx context.Context, client grpc.ServerStream) error {
 	cancel := func() {}
 	defer func() { cancel() }()
 	for {
-		in := new(wire.Frame)
+		in := new(verbatim.Frame)
 		if err := client.RecvMsg(in); err != nil {
 			if errors.Is(err, io.EOF) {
 				return nil
@@ -139,7 +139,7 @@ func (p *Proxy) keepAlive(ctx context.Context, client grpc.ServerStream) error {
 
 // observe tells who leads an election, and goes on telling it on the other side.
 func (p *Proxy) observe(ctx context.Context, client grpc.ServerStream) error {
-	in := new(wire.Frame)
+	in := new(verbatim.Frame)
 	if err := client.RecvMsg(in); err != nil {
 		return err
 	}
@@ -157,7 +157,7 @@ func (p *Proxy) observe(ctx context.Context, client grpc.ServerStream) error {
 }
 
 // observeOn observes on one side, until that is not the one to ask any more.
-func (p *Proxy) observeOn(ctx context.Context, at *side, client grpc.ServerStream, in *wire.Frame, last **mvccpb.KeyValue) error {
+func (p *Proxy) observeOn(ctx context.Context, at *side, client grpc.ServerStream, in *verbatim.Frame, last **mvccpb.KeyValue) error {
 	ctx, cancel := p.whileAt(ctx, at)
 	defer cancel()
 	up, err := at.stream(ctx, observeMethod)

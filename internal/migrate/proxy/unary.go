@@ -9,7 +9,7 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"github.com/kvd-io/kvd/internal/migrate/internal/patience"
-	"github.com/kvd-io/kvd/internal/migrate/internal/wire"
+	"github.com/kvd-io/kvd/internal/migrate/internal/verbatim"
 )
 
 // waiting are requests that may wait as long as somebody else holds something. Where that changes
@@ -27,7 +27,7 @@ func always(method string) bool {
 
 // unary forwards a request that has one answer.
 func (p *Proxy) unary(ctx context.Context, stream grpc.ServerStream, method string) error {
-	in := new(wire.Frame)
+	in := new(verbatim.Frame)
 	if err := stream.RecvMsg(in); err != nil {
 		return err
 	}
@@ -60,14 +60,14 @@ func (p *Proxy) unary(ctx context.Context, stream grpc.ServerStream, method stri
 }
 
 // invoke sends a request once.
-func (p *Proxy) invoke(ctx context.Context, to *side, method string, in *wire.Frame) (out *wire.Frame, header, trailer metadata.MD, err error) {
+func (p *Proxy) invoke(ctx context.Context, to *side, method string, in *verbatim.Frame) (out *verbatim.Frame, header, trailer metadata.MD, err error) {
 	if waiting[method] {
 		var cancel context.CancelFunc
 		ctx, cancel = p.whileAt(ctx, to)
 		defer cancel()
 	}
 	to.requests.Add(1)
-	out = new(wire.Frame)
+	out = new(verbatim.Frame)
 	opts := append([]grpc.CallOption{grpc.Header(&header), grpc.Trailer(&trailer)}, callOptions...)
 	err = to.forward.ActiveConnection().Invoke(ctx, method, in, out, opts...)
 	return out, header, trailer, err

@@ -86,7 +86,7 @@ func (c *Cluster) openShards(context.Context) error {
 	c.router.Register(c.calls)
 	c.operations = operations.New(operations.Config{
 		Member: c.id.member, Incarnation: c.id.incarnation,
-		Placement: c.placement, Router: c.router, Manager: c.manager, Mesh: c.mesh,
+		Placement: c.placement, Router: c.router, Manager: c.manager, Conn: c.mesh.Conn,
 		Alive: c.alive, AskReplica: c.askReplica, Room: c.room.on, Logger: c.log,
 	})
 	c.openSafety()
