@@ -224,6 +224,9 @@ func (b *Batch) Commit() error {
 
 	size := b.b.Len()
 	defer b.store.engine.stats.committed(b, time.Now())
+	g.present.committing.Lock()
+	defer g.present.committing.Unlock()
+	g.present.take(b)
 	g.turn.Add(1)
 	// Counters and sweeps run ahead of the data rather than behind it: a reader
 	// leaves out what is newer than its snapshot.

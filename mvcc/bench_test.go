@@ -233,3 +233,42 @@ func BenchmarkLargeValues(b *testing.B) {
 		})
 	}
 }
+
+// BenchmarkVersions reads keys that have one version, and a hundred.
+func BenchmarkVersions(b *testing.B) {
+	const keys = 5000
+	for _, versions := range []int64{1, 100} {
+		s := benchStore(b, 0)
+		value, random := make([]byte, 256), rand.NewChaCha8([32]byte{})
+		for version := range versions {
+			batch := s.NewBatch()
+			for i := range keys {
+				_, _ = random.Read(value)
+				batch.Put(version*keys+int64(i)+1, 0, &Effect{Key: key(benchKey(i)), Value: value, Create: int64(i) + 1, Version: version + 1})
+			}
+			require.NoError(b, batch.Commit())
+		}
+		run := func(name string, read func(sn *Snapshot, span keyspace.Span) error) {
+			b.Run(fmt.Sprintf("%s/versions=%d", name, versions), func(b *testing.B) {
+				for b.Loop() {
+					sn, from := s.NewSnapshot(), rand.IntN(keys-1000)
+					if err := read(sn, keyspace.Span{Start: key(benchKey(from)), End: key(benchKey(from + 1000))}); err != nil {
+						b.Fatal(err)
+					}
+					sn.Close()
+				}
+			})
+		}
+		run("get", func(sn *Snapshot, span keyspace.Span) error {
+			_, err := sn.Get(span.Start, 0)
+			return err
+		})
+		run("list", func(sn *Snapshot, span keyspace.Span) error {
+			return sn.Range(b.Context(), span, RangeOptions{}, func(*mvccpb.KeyValue) bool { return true })
+		})
+		run("count", func(sn *Snapshot, span keyspace.Span) error {
+			_, err := sn.Count(b.Context(), span, 0)
+			return err
+		})
+	}
+}

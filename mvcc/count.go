@@ -74,7 +74,7 @@ func (sn *Snapshot) newest(rev int64) int64 {
 }
 
 func (sn *Snapshot) countKey(key []byte, rev int64) (int64, error) {
-	row, _, err := sn.seek(key, rev)
+	row, _, err := sn.lookUp(key, rev)
 	if row == nil || err != nil || isTombstone(row) {
 		return 0, err
 	}
@@ -83,7 +83,7 @@ func (sn *Snapshot) countKey(key []byte, rev int64) (int64, error) {
 
 // countRows counts by reading every key.
 func (sn *Snapshot) countRows(ctx context.Context, span keyspace.Span, rev int64) (n int64, err error) {
-	err = sn.versions(ctx, span, sn.newest(rev), false, func(_ []byte, _ int64, row []byte) (bool, error) {
+	err = sn.list(ctx, span, sn.newest(rev), func(_ []byte, _ int64, row []byte) (bool, error) {
 		if !isTombstone(row) {
 			n++
 		}
@@ -139,7 +139,7 @@ func (sn *Snapshot) countPiece(ctx context.Context, p piece, at int64) (int64, e
 // isSmall tells whether a span has fewer live keys than are worth a bucket.
 func (sn *Snapshot) isSmall(ctx context.Context, span keyspace.Span, at int64) bool {
 	n := 0
-	err := sn.versions(ctx, span, sn.newest(at), false, func(_ []byte, _ int64, row []byte) (bool, error) {
+	err := sn.list(ctx, span, sn.newest(at), func(_ []byte, _ int64, row []byte) (bool, error) {
 		if !isTombstone(row) {
 			n++
 		}
@@ -156,7 +156,7 @@ func (sn *Snapshot) readCuts(ctx context.Context, span keyspace.Span, at [][]byt
 	for len(at) > 0 && bytes.Compare(at[0], span.Start) <= 0 {
 		at = at[1:]
 	}
-	err = sn.versions(ctx, span, sn.newest(rev), false, func(key []byte, _ int64, row []byte) (bool, error) {
+	err = sn.list(ctx, span, sn.newest(rev), func(key []byte, _ int64, row []byte) (bool, error) {
 		for len(at) > 0 && bytes.Compare(at[0], key) <= 0 {
 			cuts = append(cuts, cut{start: at[0]})
 			at = at[1:]
@@ -195,6 +195,7 @@ func (s *Store) refineCounters(ctx context.Context) (more bool, err error) {
 	if sn.err != nil {
 		return false, sn.err
 	}
+	sn.background = true
 	p, ok := sn.g.counters.raggedPiece()
 	if !ok {
 		return false, nil

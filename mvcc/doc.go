@@ -38,6 +38,8 @@
 // moves their values out of the way. The key schema (schema.go) stores keys and
 // revisions of a block as columns.
 //
+// Where keys with many versions are read, their newest ones are kept in memory (present.go).
+//
 // Values of some kilobytes and more lie in files of their own (values.go), which compactions
 // leave alone.
 //

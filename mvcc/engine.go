@@ -65,11 +65,12 @@ type Engine struct {
 	files     *pebble.FileCache
 	scheduler *compactionSlots
 	// unflushed is the sum of the stores' bytes that are in memtables.
-	unflushed atomic.Int64
-	failOnce  sync.Once
-	stats     engineStats
-	keeper    *background
-	bulk      bulkReads
+	unflushed   atomic.Int64
+	failOnce    sync.Once
+	stats       engineStats
+	keeper      *background
+	bulk        bulkReads
+	presentRoom presentRoom
 	// bulkEvents is the number of events from which Events reads them by a scan.
 	bulkEvents int
 	// renewAfter is the number of entries that a sweep deletes one by one, after which it renews
@@ -115,6 +116,7 @@ func NewEngine(opts EngineOptions) (*Engine, error) {
 	e.mu.stores = make(map[*Store]struct{})
 	e.mu.ahead = make(map[string]*earlyStore)
 	e.stats.init()
+	e.presentRoom.limit = opts.CacheBytes / presentShare
 	e.cache = pebble.NewCache(opts.CacheBytes + opts.MemtableBudget)
 	e.files = pebble.NewFileCache(fileCacheShards, opts.OpenTables)
 	if opts.OpenTables < fewTables {

@@ -21,7 +21,8 @@ type generation struct {
 	name  string
 	db    *pebble.DB
 	// slots is told what is read, for the sake of compactions.
-	slots *dbSlots
+	slots   *dbSlots
+	present *present
 
 	// refs counts the users, the store itself being one; drained is closed
 	// when the last one is gone.
@@ -75,6 +76,7 @@ func (s *Store) openGeneration(name string) (*generation, error) {
 	fs := s.engine.fs
 	g := &generation{store: s, name: name, drained: make(chan struct{}), recalling: make(chan struct{}, 1)}
 	g.refs.Store(1)
+	g.present = newPresent(&s.engine.presentRoom)
 	opts := s.engine.pebbleOptions(s)
 	g.slots = opts.Experimental.CompactionScheduler.(*dbSlots)
 	opts.EventListener.FlushBegin = func(pebble.FlushInfo) { g.clearUnflushed() }
@@ -175,6 +177,7 @@ func (g *generation) close() error {
 	g.release()
 	g.waitDrained()
 	g.endPass()
+	g.present.clear()
 	g.clearUnflushed()
 	if err := g.db.Close(); err != nil {
 		return fmt.Errorf("mvcc: close database %s: %w", g.name, err)

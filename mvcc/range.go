@@ -37,7 +37,7 @@ func (sn *Snapshot) Range(ctx context.Context, span keyspace.Span, o RangeOption
 		slab.expect = int(min(o.Limit, maxSlabKeys))
 	}
 	left := o.Limit
-	return sn.versions(ctx, span, o.Rev, o.Desc, func(key []byte, mod int64, row []byte) (bool, error) {
+	visit := func(key []byte, mod int64, row []byte) (bool, error) {
 		v, ok := decodeVersion(row, mod)
 		if !ok {
 			return false, corruptVersion(key, mod)
@@ -56,5 +56,9 @@ func (sn *Snapshot) Range(ctx context.Context, span keyspace.Span, o RangeOption
 		}
 		left--
 		return left != 0, nil
-	})
+	}
+	if o.Desc {
+		return sn.versions(ctx, span, o.Rev, true, visit)
+	}
+	return sn.list(ctx, span, o.Rev, visit)
 }

@@ -29,6 +29,8 @@ type Snapshot struct {
 	rowBuf [96]byte
 	// sweeps are the drops whose index entries the snapshot may still see.
 	sweeps []sweep
+	// background: what it reads says nothing of what clients will.
+	background bool
 }
 
 // pointOptions let point reads profit from every bloom filter.
@@ -220,7 +222,7 @@ func (sn *Snapshot) seek(key []byte, rev int64) (row []byte, mod int64, err erro
 // Get returns the version of key that was valid at rev, 0 being the newest; nil
 // where the key did not exist then. Key and value are the caller's.
 func (sn *Snapshot) Get(key []byte, rev int64) (*mvccpb.KeyValue, error) {
-	row, mod, err := sn.seek(key, rev)
+	row, mod, err := sn.lookUp(key, rev)
 	if row == nil || err != nil {
 		return nil, err
 	}

@@ -1,0 +1,134 @@
+package mvcc
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+	expect "github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/kvd-io/kvd/mvcc/keyspace"
+)
+
+func liveRows(into *[]string) visitVersion {
+	return func(key []byte, mod int64, row []byte) (bool, error) {
+		if row != nil && !isTombstone(row) {
+			*into = append(*into, fmt.Sprintf("%s@%d %d %.20q", key, mod, len(row), row))
+		}
+		return true, nil
+	}
+}
+
+// Pages answer what the disk answers, to old snapshots and at old revisions too, while keys are
+// written, deleted, dropped and collected, and pages come and go.
+func TestPagesAgreeWithTheDisk(t *testing.T) {
+	const keys = 400
+	e := newTestEngineOn(t, vfs.NewMem())
+	s := openStore(t, e, "db")
+	p := s.current.Load().present
+	var reads, withPages atomic.Int64
+	var readers sync.WaitGroup
+	const rounds, each = 3, 400
+	for seed := range uint64(rounds) {
+		readers.Go(func() {
+			r := rand.New(rand.NewPCG(seed, 1))
+			sn := s.NewSnapshot()
+			for ; reads.Load() < rounds*each; reads.Add(min(sn.meta.last/keys, 1)) {
+				if r.IntN(4) == 0 {
+					sn.Close()
+					sn = s.NewSnapshot()
+				}
+				from, rev := r.IntN(keys), r.Int64N(2)*max(sn.meta.last-r.Int64N(30), sn.meta.compact)
+				span := keyspace.Span{Start: key(benchKey(from)), End: key(benchKey(from + r.IntN(150)))}
+				var want, got []string
+				expect.NoError(t, sn.list(t.Context(), span, rev, liveRows(&got)))
+				expect.NoError(t, sn.versions(t.Context(), span, rev, false, liveRows(&want)))
+				for into, read := range map[*[]string]func([]byte, int64) ([]byte, int64, error){&got: sn.lookUp, &want: sn.seek} {
+					row, mod, err := read(span.Start, rev)
+					expect.NoError(t, err)
+					_, _ = liveRows(into)(span.Start, mod, row)
+				}
+				expect.Equal(t, want, got)
+				withPages.Add(min(p.pages.Load(), 1))
+			}
+			sn.Close()
+		})
+	}
+	r := rand.New(rand.NewPCG(0, 2))
+	var versions [keys]int64
+	for reads.Load() < rounds*each {
+		b, i, rev := s.NewBatch(), r.IntN(keys), s.LastRevision()+1
+		switch n := r.IntN(500); {
+		case n == 0:
+			b.DropSpan(keyspace.Span{Start: key(benchKey(i)), End: key(benchKey(i + 20))})
+			clear(versions[i:min(i+20, keys)])
+		case n == 1:
+			b.SetCompactRevision(rev - 1)
+			_, err := s.Collect(t.Context(), CollectLimits{})
+			expect.NoError(t, err)
+		case n < 100 && versions[i] > 0:
+			versions[i] = 0
+			b.Put(rev, 0, del(benchKey(i)))
+		default:
+			versions[i]++
+			b.Put(rev, 0, put(benchKey(i), fmt.Sprint(rev, strings.Repeat("v", n/499*presentValueBytes)), versions[i]))
+		}
+		expect.NoError(t, b.Commit())
+	}
+	readers.Wait()
+	require.Positive(t, withPages.Load())
+	require.NoError(t, s.Close())
+	require.Zero(t, e.presentRoom.used.Load())
+}
+
+// Keys get pages once they have a past and are read. They lose them when they are only written, and
+// where room is short when they are idle.
+func TestPagesComeAndGo(t *testing.T) {
+	const keys = 10 * pageKeys
+	e := newTestEngineOn(t, vfs.NewMem())
+	s := openStore(t, e, "db")
+	g, version := s.current.Load(), int64(0)
+	write := func(times int) {
+		for range times {
+			version++
+			for i := range keys {
+				apply(t, s, s.LastRevision()+1, put(benchKey(i), "v", version))
+			}
+		}
+	}
+	readsDisk := func() bool {
+		sn := s.NewSnapshot()
+		defer sn.Close()
+		var rows []string
+		before := g.slots.pace.steps.Load()
+		require.NoError(t, sn.list(t.Context(), keyspace.Users(), 0, liveRows(&rows)))
+		require.Len(t, rows, keys)
+		return g.slots.pace.steps.Load() > before
+	}
+	write(1)
+	require.True(t, readsDisk())
+	require.Zero(t, e.presentRoom.used.Load())
+	write(manyVersions)
+	require.True(t, readsDisk())
+	write(1)
+	require.False(t, readsDisk())
+
+	all := e.presentRoom.used.Load()
+	write(mostPageKeys/pageKeys + 1)
+	require.Zero(t, e.presentRoom.used.Load())
+
+	e.presentRoom.limit = all / 2
+	require.True(t, readsDisk())
+	require.True(t, readsDisk())
+	require.InDelta(t, all/2, e.presentRoom.used.Load(), float64(all/10))
+	for _, stay := range []bool{true, false} {
+		e.presentRoom.looked.Store(nil)
+		require.False(t, e.roomForPage())
+		require.Equal(t, stay, g.present.pages.Load() > 0)
+	}
+}
