@@ -297,7 +297,7 @@ func TestOtherHistory(t *testing.T) {
 					time.Sleep(10 * time.Second)
 					f.write(19)
 					time.Sleep(10 * time.Second)
-					noted = f.noted
+					f.change(func() { noted = f.noted })
 					f.write(80)
 					time.Sleep(10 * time.Second)
 				})
