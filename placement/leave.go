@@ -221,7 +221,7 @@ func (n *Node) awaitReleased(ctx context.Context) error {
 	short, cancel := context.WithTimeout(ctx, 2*n.cfg.Election)
 	defer cancel()
 	for {
-		changed := n.next()
+		changed := n.Changed()
 		own := n.View().Ownership
 		if own.Epoch == 0 || own.Released || !own.Serving {
 			return nil
@@ -273,7 +273,7 @@ func (n *Node) runGreeting() {
 	p := newPause(sequencer.Soon, time.Second)
 	defer p.stop()
 	for {
-		changed := n.next()
+		changed := n.Changed()
 		members := n.Members()
 		for _, m := range members {
 			if n.leaving.stage() != sequencer.Staying {

@@ -64,7 +64,7 @@ func (n *Node) removeMember(ctx context.Context, id uint64, force bool) ([]*kvdp
 		return nil, err
 	}
 	for {
-		changed := n.next()
+		changed := n.Changed()
 		if !n.View().Needs(id) {
 			return members, nil
 		}

@@ -3,7 +3,6 @@ package placement
 import (
 	"context"
 	"errors"
-	"maps"
 	"sync"
 	"sync/atomic"
 
@@ -42,19 +41,9 @@ type Node struct {
 	// out.
 	leaderless atomic.Bool
 	noting     sync.Mutex
-	// changed is closed and replaced with every view that tells subscribers
-	// something.
-	changed struct {
-		sync.Mutex
-		ch chan struct{}
-	}
-	subs struct {
-		sync.Mutex
-		next int
-		fns  map[int]func(*clusterstate.View)
-	}
+	news       news
 
-	tend, renew, extend, publish, yields, follow wake
+	tend, renew, extend, yields, follow wake
 	// term is the largest term that was told.
 	term atomic.Uint64
 	// hold suspends claims while leadership is being handed to another member.
@@ -65,11 +54,6 @@ type Node struct {
 	removing chan struct{}
 	// standing is the tenure's proposal under way.
 	standing atomic.Pointer[standing]
-	// campaigns counts the tries to do so; the tenure's goroutine alone uses it.
-	campaigns struct {
-		epoch uint64
-		count int
-	}
 
 	ctx    context.Context
 	cancel context.CancelFunc
@@ -95,10 +79,9 @@ func NewNode(cfg Config) (*Node, error) {
 	if err := cfg.fill(); err != nil {
 		return nil, err
 	}
-	n := &Node{cfg: cfg, log: cfg.Logger, tend: newWake(), renew: newWake(), extend: newWake(), publish: newWake(), yields: newWake(), follow: newWake(), removing: make(chan struct{}, 1)}
+	n := &Node{cfg: cfg, log: cfg.Logger, tend: newWake(), renew: newWake(), extend: newWake(), yields: newWake(), follow: newWake(), removing: make(chan struct{}, 1)}
 	n.ctx, n.cancel = context.WithCancel(context.Background())
-	n.changed.ch = make(chan struct{})
-	n.subs.fns = map[int]func(*clusterstate.View){}
+	n.news.init()
 	n.view.Store(clusterstate.NewState().View(nil, 0))
 	n.machine = NewMachine(cfg.Open, n.applied)
 	n.machine.markDir = cfg.Stamp
@@ -131,7 +114,7 @@ func (n *Node) Machine() *Machine { return n.machine }
 
 // Start begins the node's work: claiming, renewing, telling subscribers.
 func (n *Node) Start() {
-	for _, run := range []func(){n.runTenure, n.runRenewal, n.runWindow, n.runPublish, n.runGreeting, n.runYield, n.runGroup, n.runLeader, n.runScheduler, n.runRaise, n.runHistory} {
+	for _, run := range []func(){(&claimant{Node: n}).runTenure, n.runRenewal, n.runWindow, func() { n.news.run(n.ctx, n.View, n.client.Kick) }, n.runGreeting, n.runYield, n.runGroup, n.runLeader, n.runScheduler, n.runRaise, n.runHistory} {
 		n.wg.Add(1)
 		go func() {
 			defer n.wg.Done()
@@ -164,25 +147,13 @@ func (n *Node) applied(v *clusterstate.View) {
 		return
 	}
 	n.tend.ring()
-	n.publish.ring()
 	n.follow.ring()
-	n.changed.Lock()
-	close(n.changed.ch)
-	n.changed.ch = make(chan struct{})
-	n.changed.Unlock()
-}
-
-// next returns a channel that is closed when a view that tells something new has
-// been applied. Take it before looking at the view.
-func (n *Node) next() <-chan struct{} {
-	n.changed.Lock()
-	defer n.changed.Unlock()
-	return n.changed.ch
+	n.news.announce()
 }
 
 // Changed returns a channel that is closed with the next change of members,
 // descriptors, settings or ownership. Take it before looking.
-func (n *Node) Changed() <-chan struct{} { return n.next() }
+func (n *Node) Changed() <-chan struct{} { return n.news.next() }
 
 // View returns what this member has applied. It may lag behind; see Barrier.
 func (n *Node) View() *clusterstate.View { return n.view.Load() }
@@ -243,47 +214,7 @@ func (n *Node) Counters() *sequencer.Counters { return &n.stats }
 // views that follow fast are told as one. The returned function ends the
 // subscription; a call that is under way may still end after it.
 func (n *Node) Subscribe(fn func(*clusterstate.View)) (cancel func()) {
-	n.subs.Lock()
-	defer n.subs.Unlock()
-	id := n.subs.next
-	n.subs.next++
-	n.subs.fns[id] = fn
-	n.publish.ring()
-	return func() {
-		n.subs.Lock()
-		defer n.subs.Unlock()
-		delete(n.subs.fns, id)
-	}
-}
-
-// runPublish tells subscribers, and the client, of new views.
-func (n *Node) runPublish() {
-	told := map[int]*clusterstate.View{}
-	for {
-		select {
-		case <-n.ctx.Done():
-			return
-		case <-n.publish:
-		}
-		n.client.Kick()
-		v := n.View()
-		fns := n.subscribers()
-		maps.DeleteFunc(told, func(id int, _ *clusterstate.View) bool { return fns[id] == nil })
-		for id, fn := range fns {
-			if old := told[id]; old == nil || !v.SameNews(old) {
-				told[id] = v
-				fn(v)
-			}
-		}
-	}
-}
-
-// subscribers returns the present subscribers, so that they are called without
-// the lock.
-func (n *Node) subscribers() map[int]func(*clusterstate.View) {
-	n.subs.Lock()
-	defer n.subs.Unlock()
-	return maps.Clone(n.subs.fns)
+	return n.news.subscribe(fn)
 }
 
 // Barrier returns once this member has applied every change that was finished
@@ -304,7 +235,7 @@ func (n *Node) retry(ctx context.Context, try func(context.Context) (done bool, 
 	pause := newPause(sequencer.Soon, sequencer.Later)
 	defer pause.stop()
 	for {
-		changed := n.next()
+		changed := n.Changed()
 		done, err := try(ctx)
 		if done {
 			return err

@@ -112,7 +112,7 @@ func (n *Node) removeOnce(ctx context.Context, id uint64, force bool) (res *kvdp
 // moment is waited for.
 func (n *Node) remove(ctx context.Context, id uint64, force bool) ([]*kvdpb.Member, error) {
 	for {
-		changed := n.next()
+		changed := n.Changed()
 		res, repeated, err := n.tryUntil(ctx, func(ctx context.Context) (*kvdpb.PlacementResult, bool, error) {
 			return n.removeOnce(ctx, id, force)
 		})

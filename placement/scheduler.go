@@ -76,7 +76,7 @@ func (n *Node) runScheduler() {
 	tick := time.NewTicker(scheduleEvery)
 	defer tick.Stop()
 	for {
-		changed := n.next()
+		changed := n.Changed()
 		giveUps, changes := n.schedule(time.Now(), false)
 		n.carryOut(giveUps)
 		n.carryOut(changes)

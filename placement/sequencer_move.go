@@ -27,7 +27,7 @@ func (n *Node) MoveSequencer(ctx context.Context, to uint64) error {
 		return err
 	}
 	for {
-		changed := n.next()
+		changed := n.Changed()
 		if own := n.View().Ownership; own.Serving && !own.Released {
 			if own.Member == to {
 				return nil

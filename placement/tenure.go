@@ -33,13 +33,23 @@ type standing struct {
 	cancel context.CancelFunc
 }
 
+// claimant is the goroutine that makes this member the sequencer when it is its turn.
+type claimant struct {
+	*Node
+	// campaigns counts the tries to succeed a released epoch.
+	campaigns struct {
+		epoch uint64
+		count int
+	}
+}
+
 // runTenure makes this member the owner of the group whenever its replica leads
 // it, and takes an ownership from its claim to Serving.
 //
 // It looks at the applied state and at raft's leader anew at each step, so that
 // it does not matter how it came to be where it is: a claim of unknown fate, one
 // that a former leader got through late, or one that lost against another.
-func (n *Node) runTenure() {
+func (n *claimant) runTenure() {
 	p := newPause(sequencer.Soon, sequencer.Later)
 	defer p.stop()
 	var again <-chan time.Time
@@ -68,7 +78,7 @@ func (n *Node) runTenure() {
 
 // step does the next thing that the ownership needs. It returns how long to wait
 // before the next step; zero means until there is news.
-func (n *Node) step() (time.Duration, error) {
+func (n *claimant) step() (time.Duration, error) {
 	v := n.View()
 	own := v.Ownership
 	if n.owns(own) {
@@ -113,7 +123,7 @@ const (
 
 // campaigned counts a campaign to succeed an epoch. It returns how long to wait
 // for its outcome; zero once this member has tried often enough.
-func (n *Node) campaigned(epoch uint64) time.Duration {
+func (n *claimant) campaigned(epoch uint64) time.Duration {
 	if n.campaigns.epoch != epoch {
 		n.campaigns.epoch, n.campaigns.count = epoch, 0
 	}
@@ -126,7 +136,7 @@ func (n *Node) campaigned(epoch uint64) time.Duration {
 }
 
 // claim proposes the first entry, if there is none yet, and a claim.
-func (n *Node) claim(v *clusterstate.View) error {
+func (n *claimant) claim(v *clusterstate.View) error {
 	if !v.Initialized() {
 		if n.cfg.Init == nil {
 			return fmt.Errorf("this member leads a group without a first entry and has none to propose")
@@ -149,7 +159,7 @@ func (n *Node) claim(v *clusterstate.View) error {
 }
 
 // serve logs Serving. The window stays closed until a revision is asked for.
-func (n *Node) serve(v *clusterstate.View) error {
+func (n *claimant) serve(v *clusterstate.View) error {
 	begin := n.cfg.Clock()
 	out := n.stand(clusterstate.Command(&kvdpb.PlacementServing{Epoch: v.Ownership.Epoch, WindowEnd: v.WindowEnd}))
 	if !out.ok() {
@@ -171,7 +181,7 @@ func (n *Node) failed(what string, out Proposed) error {
 
 // stand proposes a command of the tenure and waits for its fate as long as the
 // term lasts.
-func (n *Node) stand(cmd *kvdpb.PlacementCommand) Proposed {
+func (n *claimant) stand(cmd *kvdpb.PlacementCommand) Proposed {
 	ctx, cancel := context.WithTimeout(n.ctx, 2*n.cfg.Election)
 	defer cancel()
 	_, term := n.cfg.Raft.Leader()

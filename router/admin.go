@@ -118,7 +118,7 @@ func (r *Router) describe(ctx context.Context, ds []*kvdpb.Descriptor, brief boo
 			infos[i].Status = report(rep, brief)
 		}
 		asked[i] = r.cfg.Member
-		if local, member, err := r.target(d, 0); err == nil && local == nil {
+		if local, member, err := r.courier.target(d, 0); err == nil && local == nil {
 			asked[i] = member
 			first.ask(member, d.Shard, &infos[i].Status)
 		}
@@ -226,8 +226,8 @@ func (r *Router) Split(ctx context.Context, key []byte) (left, right *kvdpb.Desc
 }
 
 func (r *Router) split(ctx context.Context, key []byte) (left, right *kvdpb.Descriptor, err error) {
-	f := r.takeFlight()
-	defer r.putFlight(f)
+	f := r.courier.takeFlight()
+	defer r.courier.putFlight(f)
 	for attempt := 0; ; {
 		d := r.routes.lookup(key)
 		switch {
@@ -243,9 +243,9 @@ func (r *Router) split(ctx context.Context, key []byte) (left, right *kvdpb.Desc
 			return left, right, nil
 		case status.Code(err) == codes.Aborted:
 			// The member that was asked does not own the shard.
-			attempt, err = attempt+1, r.pause(ctx, f, d, attempt, err)
+			attempt, err = attempt+1, r.courier.pause(ctx, f, d, attempt, err)
 		default:
-			attempt, err = r.nextTry(ctx, f, d, attempt, true, err)
+			attempt, err = r.courier.nextTry(ctx, f, d, attempt, true, err)
 		}
 		if err != nil {
 			return nil, nil, err
@@ -254,7 +254,7 @@ func (r *Router) split(ctx context.Context, key []byte) (left, right *kvdpb.Desc
 }
 
 func (r *Router) trySplit(ctx context.Context, d *kvdpb.Descriptor, key []byte, attempt int) (left, right *kvdpb.Descriptor, err error) {
-	local, member, err := r.target(d, attempt)
+	local, member, err := r.courier.target(d, attempt)
 	if err != nil {
 		return nil, nil, err
 	}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -18,6 +19,20 @@ import (
 	"github.com/kvd-io/kvd/shard/ownership"
 	"github.com/kvd-io/kvd/version"
 )
+
+// courier brings one request to the owner of its keys, here or on another member, and tries again
+// until that has answered. It knows nothing of ranges, transactions or what else is made of such
+// requests.
+type courier struct {
+	cfg *Config
+	// ctx ends with the router.
+	ctx     context.Context
+	routes  *routes
+	waits   *shardWaits
+	link    func(member uint64) *link
+	hasLeft func(member uint64) bool
+	flight  sync.Pool
+}
 
 // errSplit: the span of a read lies in several shards.
 var errSplit = errors.New("the span lies in several shards")
@@ -38,7 +53,7 @@ type flight struct {
 	// ticking: timer runs, for the whole request.
 	ticking bool
 	// waited is where the request waited last, if it did.
-	waited place
+	waited queue
 	// lessons counts the stale routes that were followed without a pause.
 	lessons int
 }
@@ -49,41 +64,41 @@ func newFlight() *flight {
 	return f
 }
 
-func (r *Router) takeFlight() *flight {
-	f := r.flight.Get().(*flight)
+func (co *courier) takeFlight() *flight {
+	f := co.flight.Get().(*flight)
 	f.began, f.lessons = time.Now(), 0
 	return f
 }
 
 // putFlight ends a flight. f.call is nil if it was abandoned.
-func (r *Router) putFlight(f *flight) {
+func (co *courier) putFlight(f *flight) {
 	if f.ticking {
 		f.timer.Stop()
 		f.ticking = false
 	}
-	f.waited = place{}
+	f.waited = queue{}
 	if f.call == nil {
 		f.call = newCall()
 	} else {
 		f.call.res, f.call.partial, f.call.err, f.call.req = result{}, nil, nil, shard.Request{}
 	}
-	r.flight.Put(f)
+	co.flight.Put(f)
 }
 
 // askOwner has the owner of the one shard that holds the op's span carry it out. It goes on through
 // stale routes and waits until there is an answer or the request's time is over. It fails with
 // errSplit where no one shard holds the span.
-func (r *Router) askOwner(ctx context.Context, q *op) (result, error) {
-	f := r.takeFlight()
-	res, err := r.askOwnerIn(ctx, f, q)
-	r.putFlight(f)
+func (co *courier) askOwner(ctx context.Context, q *op) (result, error) {
+	f := co.takeFlight()
+	res, err := co.askOwnerIn(ctx, f, q)
+	co.putFlight(f)
 	return res, err
 }
 
 // askOwnerIn is askOwner for a caller that has a flight.
-func (r *Router) askOwnerIn(ctx context.Context, f *flight, q *op) (result, error) {
+func (co *courier) askOwnerIn(ctx context.Context, f *flight, q *op) (result, error) {
 	for attempt := 0; ; {
-		d := r.routes.lookup(q.span.Start)
+		d := co.routes.lookup(q.span.Start)
 		var res result
 		var err error
 		switch {
@@ -92,17 +107,17 @@ func (r *Router) askOwnerIn(ctx context.Context, f *flight, q *op) (result, erro
 		case bytes.Compare(q.span.End, d.End) > 0:
 			return result{}, errSplit
 		default:
-			res, err = r.try(ctx, f, q, d, attempt)
+			res, err = co.try(ctx, f, q, d, attempt)
 		}
 		if err == nil {
-			at := place{shard: d.Shard}
-			r.waits.served(at)
+			at := queue{shard: d.Shard}
+			co.waits.served(at)
 			if f.waited != at {
-				r.waits.served(f.waited)
+				co.waits.served(f.waited)
 			}
 			return res, nil
 		}
-		if attempt, err = r.nextTry(ctx, f, d, attempt, q.write, err); err != nil {
+		if attempt, err = co.nextTry(ctx, f, d, attempt, q.write, err); err != nil {
 			return result{}, err
 		}
 	}
@@ -111,7 +126,7 @@ func (r *Router) askOwnerIn(ctx context.Context, f *flight, q *op) (result, erro
 // nextTry follows a try that failed with cause: it learns where the shard is, waits until another
 // try makes sense, and returns the number of that one. An error ends the request. once: it must not
 // be tried again where it may have been carried out.
-func (r *Router) nextTry(ctx context.Context, f *flight, d *kvdpb.Descriptor, attempt int, once bool, cause error) (next int, err error) {
+func (co *courier) nextTry(ctx context.Context, f *flight, d *kvdpb.Descriptor, attempt int, once bool, cause error) (next int, err error) {
 	switch judge(cause) {
 	case final:
 		return 0, cause
@@ -120,66 +135,66 @@ func (r *Router) nextTry(ctx context.Context, f *flight, d *kvdpb.Descriptor, at
 			return 0, cause
 		}
 	case stale:
-		if r.learnFrom(cause) {
+		if co.learnFrom(cause) {
 			attempt = ownerNext(attempt)
 			if f.lessons++; f.lessons <= maxLessons {
 				return attempt + 1, nil
 			}
 		}
 	}
-	return attempt + 1, r.pause(ctx, f, d, attempt, cause)
+	return attempt + 1, co.pause(ctx, f, d, attempt, cause)
 }
 
 // learnFrom takes over what an error says about routes, and tells whether it
 // said anything new.
-func (r *Router) learnFrom(err error) (news bool) {
+func (co *courier) learnFrom(err error) (news bool) {
 	var wrongRange *shard.WrongRangeError
 	var notOwner *shard.NotOwnerError
 	if errors.As(err, &wrongRange) {
-		return r.routes.learn(wrongRange.Descriptors)
+		return co.routes.learn(wrongRange.Descriptors)
 	}
 	if errors.As(err, &notOwner) {
-		return r.routes.learnOwner(notOwner.Shard, notOwner.Owner, notOwner.Epoch)
+		return co.routes.learnOwner(notOwner.Shard, notOwner.Owner, notOwner.Epoch)
 	}
 	return false
 }
 
 // pause waits until another try makes sense. cause is why the last one failed.
-func (r *Router) pause(ctx context.Context, f *flight, d *kvdpb.Descriptor, attempt int, cause error) error {
-	deadline := f.began.Add(r.cfg.RequestTimeout)
+func (co *courier) pause(ctx context.Context, f *flight, d *kvdpb.Descriptor, attempt int, cause error) error {
+	deadline := f.began.Add(co.cfg.RequestTimeout)
 	wait, cancel := context.WithDeadline(ctx, deadline)
 	defer cancel()
-	stop := context.AfterFunc(r.ctx, cancel)
+	stop := context.AfterFunc(co.ctx, cancel)
 	defer stop()
-	f.waited = place{shard: d.GetShard(), moving: errors.Is(cause, shard.ErrSpanMoving)}
-	err := r.waits.wait(wait, f.waited, attempt)
+	f.waited = queue{shard: d.GetShard(), moving: errors.Is(cause, shard.ErrSpanMoving)}
+	err := co.waits.wait(wait, f.waited, attempt)
 	switch {
 	case err == nil:
 		return nil
 	case ctx.Err() != nil:
 		return ctx.Err()
-	case r.ctx.Err() != nil:
+	case co.ctx.Err() != nil:
 		return errClosed
 	}
 	return endOf(cause)
 }
 
 // try sends a request once.
-func (r *Router) try(ctx context.Context, f *flight, q *op, d *kvdpb.Descriptor, attempt int) (res result, err error) {
-	local, member, err := r.target(d, attempt)
+func (co *courier) try(ctx context.Context, f *flight, q *op, d *kvdpb.Descriptor, attempt int) (res result, err error) {
+	local, member, err := co.target(d, attempt)
 	if err != nil {
 		return result{}, err
 	}
 	switch {
 	case tracing.Sampled(ctx):
-		res, err = r.tryTraced(ctx, f, q, d.Shard, local, member)
+		res, err = co.tryTraced(ctx, f, q, d.Shard, local, member)
 	case local != nil:
-		res, err = r.tryLocal(ctx, f, q, local)
+		res, err = co.tryLocal(ctx, f, q, local)
 	default:
-		res, err = r.tryRemote(ctx, f, q, d.Shard, member)
+		res, err = co.tryRemote(ctx, f, q, d.Shard, member)
 	}
 	if local != nil {
-		member = r.cfg.Member
+		member = co.cfg.Member
 	}
 	res.desc, res.owner = d, member
 	return res, err
@@ -188,32 +203,32 @@ func (r *Router) try(ctx context.Context, f *flight, q *op, d *kvdpb.Descriptor,
 // target chooses who gets a request: a local replica if this member owns the
 // shard, else a member. One that has taken leave owns nothing any more, and is not asked
 // who does. Further tries pass over members that are not connected, while others are.
-func (r *Router) target(d *kvdpb.Descriptor, attempt int) (Replica, uint64, error) {
-	rep, here := r.cfg.Replicas.Replica(d.Shard)
+func (co *courier) target(d *kvdpb.Descriptor, attempt int) (Replica, uint64, error) {
+	rep, here := co.cfg.Replicas.Replica(d.Shard)
 	var own knownOwner
 	if here {
 		own.member, own.epoch = rep.Owner()
 	}
-	if learned := r.routes.owner(d.Shard); learned.epoch > own.epoch {
+	if learned := co.routes.owner(d.Shard); learned.epoch > own.epoch {
 		own = learned
 	}
 	switch {
-	case own.member == r.cfg.Member && here && attempt%2 == 0:
+	case own.member == co.cfg.Member && here && attempt%2 == 0:
 		return rep, 0, nil
-	case own.member == r.cfg.Member:
+	case own.member == co.cfg.Member:
 		// Somebody else must know: a replica that was away believes to own the shard until it has
 		// caught up, or it is gone from here.
-	case own.member != 0 && attempt%2 == 0 && !r.hasLeft(own.member) && (attempt == 0 || r.cfg.Connected(own.member)):
+	case own.member != 0 && attempt%2 == 0 && !co.hasLeft(own.member) && (attempt == 0 || co.cfg.Connected(own.member)):
 		return nil, own.member, nil
 	}
 	// No owner is known, or it may be out of reach: ask the others in turn.
-	if others := r.others(d, own.member); len(others) > 0 {
+	if others := co.others(d, own.member); len(others) > 0 {
 		if own.member != 0 {
 			attempt /= 2 // every other try goes to the owner
 		}
 		return nil, others[attempt%len(others)], nil
 	}
-	if own.member != 0 && own.member != r.cfg.Member {
+	if own.member != 0 && own.member != co.cfg.Member {
 		return nil, own.member, nil
 	}
 	if here {
@@ -225,12 +240,12 @@ func (r *Router) target(d *kvdpb.Descriptor, attempt int) (Replica, uint64, erro
 
 // others are the members that may know who owns a shard instead of the owner that is known: those
 // that are connected, if any are.
-func (r *Router) others(d *kvdpb.Descriptor, owner uint64) []uint64 {
+func (co *courier) others(d *kvdpb.Descriptor, owner uint64) []uint64 {
 	var there, lost []uint64
 	for _, c := range d.Replicas {
 		switch {
-		case c.Member == r.cfg.Member || c.Member == owner || c.NonVoting || r.hasLeft(c.Member):
-		case r.cfg.Connected(c.Member):
+		case c.Member == co.cfg.Member || c.Member == owner || c.NonVoting || co.hasLeft(c.Member):
+		case co.cfg.Connected(c.Member):
 			there = append(there, c.Member)
 		default:
 			lost = append(lost, c.Member)
@@ -246,10 +261,10 @@ func (r *Router) others(d *kvdpb.Descriptor, owner uint64) []uint64 {
 // replicas are asked in turn.
 func ownerNext(attempt int) int { return attempt | 1 }
 
-func (r *Router) tryLocal(ctx context.Context, f *flight, q *op, rep Replica) (result, error) {
+func (co *courier) tryLocal(ctx context.Context, f *flight, q *op, rep Replica) (result, error) {
 	c := f.call
 	q.fill(&c.req)
-	c.req.Auth = r.auth(ctx)
+	c.req.Auth = co.auth(ctx)
 	if q.write {
 		c.req.Writer = auth.Writer(ctx)
 	}
@@ -260,7 +275,7 @@ func (r *Router) tryLocal(ctx context.Context, f *flight, q *op, rep Replica) (r
 		return c.res, c.err
 	default:
 	}
-	if err := r.await(ctx, f); err != nil {
+	if err := co.await(ctx, f); err != nil {
 		// The replica still has the call.
 		f.call = nil
 		return result{}, err
@@ -268,15 +283,15 @@ func (r *Router) tryLocal(ctx context.Context, f *flight, q *op, rep Replica) (r
 	return c.res, c.err
 }
 
-func (r *Router) tryRemote(ctx context.Context, f *flight, q *op, shardID, member uint64) (result, error) {
+func (co *courier) tryRemote(ctx context.Context, f *flight, q *op, shardID, member uint64) (result, error) {
 	c := f.call
-	l := r.link(member)
-	frame := requestFrame{op: q.kind, confirm: q.confirm, shard: shardID, readRev: q.readRev, stamp: q.stamp, auth: r.auth(ctx), body: q.body()}
-	if q.write && r.level() >= version.Level3 {
+	l := co.link(member)
+	frame := requestFrame{op: q.kind, confirm: q.confirm, shard: shardID, readRev: q.readRev, stamp: q.stamp, auth: co.auth(ctx), body: q.body()}
+	if q.write && co.level() >= version.Level3 {
 		frame.writer = auth.Writer(ctx)
 	}
 	// The gateway is the one to end a request: only if it does not, the owner will.
-	frame.timeout = max(r.remaining(ctx, f), 0) + ownerGrace
+	frame.timeout = max(co.remaining(ctx, f), 0) + ownerGrace
 	if tracing.Sampled(ctx) {
 		frame.parent = tracing.AppendParent(nil, ctx)
 	}
@@ -290,7 +305,7 @@ func (r *Router) tryRemote(ctx context.Context, f *flight, q *op, shardID, membe
 	if err != nil {
 		return result{}, err
 	}
-	if err := r.await(ctx, f); err != nil {
+	if err := co.await(ctx, f); err != nil {
 		if l.cancel(id) {
 			return result{}, err
 		}
@@ -301,16 +316,16 @@ func (r *Router) tryRemote(ctx context.Context, f *flight, q *op, shardID, membe
 }
 
 // level is the cluster's, as this member has applied it.
-func (r *Router) level() version.Level {
-	if r.cfg.Level == nil {
+func (co *courier) level() version.Level {
+	if co.cfg.Level == nil {
 		return version.Newest
 	}
-	return r.cfg.Level()
+	return co.cfg.Level()
 }
 
 // auth is the auth version under which a request was checked.
-func (r *Router) auth(ctx context.Context) uint64 {
-	if r.cfg.AuthOff == nil || r.cfg.AuthOff() {
+func (co *courier) auth(ctx context.Context) uint64 {
+	if co.cfg.AuthOff == nil || co.cfg.AuthOff() {
 		return 0
 	}
 	return auth.Version(ctx)
@@ -318,8 +333,8 @@ func (r *Router) auth(ctx context.Context) uint64 {
 
 // checked answers shard.ErrOldAuth if a request was checked under another version
 // of auth than an answer of the sequencer tells.
-func (r *Router) checked(ctx context.Context, g ownership.Grant) error {
-	if v := r.auth(ctx); v != g.Stamp.AuthVersion && v != ownership.AuthExempt {
+func (co *courier) checked(ctx context.Context, g ownership.Grant) error {
+	if v := co.auth(ctx); v != g.Stamp.AuthVersion && v != ownership.AuthExempt {
 		return ownership.ErrOldAuth
 	}
 	return nil
@@ -339,8 +354,8 @@ func ownContext(err error) error {
 }
 
 // remaining is what is left of a request's time.
-func (r *Router) remaining(ctx context.Context, f *flight) time.Duration {
-	left := time.Until(f.began.Add(r.cfg.RequestTimeout))
+func (co *courier) remaining(ctx context.Context, f *flight) time.Duration {
+	left := time.Until(f.began.Add(co.cfg.RequestTimeout))
 	if d, ok := ctx.Deadline(); ok {
 		left = min(left, time.Until(d))
 	}
@@ -348,10 +363,10 @@ func (r *Router) remaining(ctx context.Context, f *flight) time.Duration {
 }
 
 // await waits for the flight's call. nil: it is completed.
-func (r *Router) await(ctx context.Context, f *flight) error {
+func (co *courier) await(ctx context.Context, f *flight) error {
 	if !f.ticking {
 		f.ticking = true
-		f.timer.Reset(r.cfg.RequestTimeout)
+		f.timer.Reset(co.cfg.RequestTimeout)
 	}
 	select {
 	case <-f.call.done:
@@ -360,7 +375,7 @@ func (r *Router) await(ctx context.Context, f *flight) error {
 		return ctx.Err()
 	case <-f.timer.C:
 		return errTimeout
-	case <-r.ctx.Done():
+	case <-co.ctx.Done():
 		return errClosed
 	}
 }

@@ -39,8 +39,8 @@ func (r *Router) HashKV(ctx context.Context, rev int64) (Hash, error) {
 }
 
 func (r *Router) hash(ctx context.Context, rev int64) (Hash, error) {
-	f := r.takeFlight()
-	defer r.putFlight(f)
+	f := r.courier.takeFlight()
+	defer r.courier.putFlight(f)
 	for attempt := 0; ; attempt++ {
 		at, g, err := r.readAt(ctx, rev)
 		if err != nil {
@@ -60,7 +60,7 @@ func (r *Router) hash(ctx context.Context, rev int64) (Hash, error) {
 		}
 		// A large store takes as long as it takes; the time of the request is what it waits.
 		f.began = f.began.Add(busy)
-		if err := r.pause(ctx, f, nil, attempt, err); err != nil {
+		if err := r.courier.pause(ctx, f, nil, attempt, err); err != nil {
 			return Hash{}, err
 		}
 	}
@@ -102,7 +102,7 @@ func (r *Router) hashShard(ctx context.Context, res shard.Resolved, h *Hash) (ui
 	if d == nil {
 		return 0, fmt.Errorf("%w: %w of shard %d", ErrStaleView, errNoRoute, res.Shard)
 	}
-	rep, member, err := r.target(d, 0)
+	rep, member, err := r.courier.target(d, 0)
 	if err != nil {
 		return 0, fmt.Errorf("hash of shard %d: %w", res.Shard, err)
 	}

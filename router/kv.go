@@ -84,24 +84,24 @@ func typed[M proto.Message](ctx context.Context, r *Router, req proto.Message, i
 }
 
 func (r *Router) doPut(ctx context.Context, req *pb.PutRequest, raw []byte) (Response, error) {
-	f := r.takeFlight()
+	f := r.courier.takeFlight()
 	q := op{kind: opPut, put: req, raw: raw, write: true}
 	q.span, f.buf = pointSpan(f.buf, req.Key)
-	res, err := r.askOwnerIn(ctx, f, &q)
-	r.putFlight(f)
+	res, err := r.courier.askOwnerIn(ctx, f, &q)
+	r.courier.putFlight(f)
 	return res.response(), err
 }
 
 func (r *Router) doDelete(ctx context.Context, req *pb.DeleteRangeRequest, raw []byte) (Response, error) {
-	f := r.takeFlight()
-	defer r.putFlight(f)
+	f := r.courier.takeFlight()
+	defer r.courier.putFlight(f)
 	q := op{kind: opDelete, del: req, raw: raw, write: true}
 	if len(req.RangeEnd) == 0 {
 		q.span, f.buf = pointSpan(f.buf, req.Key)
 	} else {
 		q.span = userSpan(req.Key, req.RangeEnd)
 	}
-	res, err := r.askOwnerIn(ctx, f, &q)
+	res, err := r.courier.askOwnerIn(ctx, f, &q)
 	if errors.Is(err, errSplit) {
 		return r.deleteAcross(ctx, req)
 	}
@@ -130,11 +130,11 @@ func (r *Router) doTxn(ctx context.Context, req *pb.TxnRequest, raw []byte) (Res
 		}
 		return Response{Message: nothingDone(req, g.First), Revision: g.First}, nil
 	}
-	f := r.takeFlight()
-	defer r.putFlight(f)
+	f := r.courier.takeFlight()
+	defer r.courier.putFlight(f)
 	q := op{kind: opTxn, txn: req, raw: raw, write: h.writes}
 	q.span, f.buf = h.span(f.buf)
-	res, err := r.askOwnerIn(ctx, f, &q)
+	res, err := r.courier.askOwnerIn(ctx, f, &q)
 	if errors.Is(err, errSplit) {
 		return r.doAcross(ctx, req)
 	}

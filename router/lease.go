@@ -16,8 +16,8 @@ import (
 // whose answer was lost is taken again; unsure tells that this happened. It
 // changes call.
 func (r *Router) Lease(ctx context.Context, key []byte, call *kvdpb.LeaseCall) (answer *kvdpb.LeaseAnswer, unsure bool, err error) {
-	f := r.takeFlight()
-	defer r.putFlight(f)
+	f := r.courier.takeFlight()
+	defer r.courier.putFlight(f)
 	bounded, cancel := context.WithDeadline(ctx, f.began.Add(r.cfg.RequestTimeout))
 	defer cancel()
 	for attempt := 0; ; {
@@ -39,7 +39,7 @@ func (r *Router) Lease(ctx context.Context, key []byte, call *kvdpb.LeaseCall) (
 		case unknown:
 			unsure = true
 		}
-		if attempt, err = r.nextTry(ctx, f, d, attempt, false, err); err != nil {
+		if attempt, err = r.courier.nextTry(ctx, f, d, attempt, false, err); err != nil {
 			return nil, unsure, clientError(err)
 		}
 	}
@@ -47,7 +47,7 @@ func (r *Router) Lease(ctx context.Context, key []byte, call *kvdpb.LeaseCall) (
 
 // tryLease takes a step once. With an error of a lease's own the answer may tell a revision.
 func (r *Router) tryLease(ctx context.Context, d *kvdpb.Descriptor, call *kvdpb.LeaseCall, attempt int) (*kvdpb.LeaseAnswer, error) {
-	local, member, err := r.target(d, attempt)
+	local, member, err := r.courier.target(d, attempt)
 	if err != nil {
 		return nil, err
 	}

@@ -45,7 +45,7 @@ func TestFormerOwnerAsksOthers(t *testing.T) {
 	m := w.member(1)
 	var asked []uint64
 	for attempt := range 4 {
-		rep, member, err := m.router.target(w.shards[100].desc, attempt)
+		rep, member, err := m.router.courier.target(w.shards[100].desc, attempt)
 		require.NoError(t, err)
 		require.Equal(t, attempt%2 == 0, rep != nil)
 		asked = append(asked, member)
@@ -59,7 +59,7 @@ func TestLostOwnerIsAskedOnce(t *testing.T) {
 	r, d := w.member(2).router, w.shards[100].desc
 	asked := func(attempts int) (members []uint64) {
 		for attempt := range attempts {
-			_, member, err := r.target(d, attempt)
+			_, member, err := r.courier.target(d, attempt)
 			require.NoError(t, err)
 			members = append(members, member)
 		}

@@ -38,8 +38,8 @@ func (r *Router) Versions(ctx context.Context, req *kvdpb.HistoryVersionsRequest
 	if p.at < oldest {
 		return &kvdpb.HistoryVersionsResponse{Oldest: oldest}, nil
 	}
-	f := r.takeFlight()
-	defer r.putFlight(f)
+	f := r.courier.takeFlight()
+	defer r.courier.putFlight(f)
 	span := keyspace.Key(keyspace.User(req.Key))
 	for attempt := 0; ; attempt++ {
 		resp, err := r.tryVersions(ctx, span, p, &kvdpb.ShardVersionsRequest{Oldest: oldest, Versions: req})
@@ -49,7 +49,7 @@ func (r *Router) Versions(ctx context.Context, req *kvdpb.HistoryVersionsRequest
 		if !mendable(err) || ctx.Err() != nil {
 			return nil, clientError(err)
 		}
-		if err := r.pause(ctx, f, r.routes.lookup(span.Start), attempt, err); err != nil {
+		if err := r.courier.pause(ctx, f, r.routes.lookup(span.Start), attempt, err); err != nil {
 			return nil, clientError(err)
 		}
 	}

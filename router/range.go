@@ -41,11 +41,11 @@ func (r *Router) doRange(ctx context.Context, req *pb.RangeRequest, raw []byte) 
 		}
 	}
 	if len(req.RangeEnd) == 0 {
-		f := r.takeFlight()
+		f := r.courier.takeFlight()
 		q := op{kind: opRange, rng: req, raw: raw}
 		q.span, f.buf = pointSpan(f.buf, req.Key)
-		res, err := r.askOwnerIn(ctx, f, &q)
-		r.putFlight(f)
+		res, err := r.courier.askOwnerIn(ctx, f, &q)
+		r.courier.putFlight(f)
 		if errors.Is(err, errTooLarge) {
 			return r.wide(ctx, req)
 		}
@@ -93,16 +93,16 @@ func (r *Router) emptyRange(ctx context.Context, req *pb.RangeRequest) (Response
 // version of auth.
 func (r *Router) current(ctx context.Context) (ownership.Grant, error) {
 	if g, ok := r.cfg.Placement.TryCurrent(); ok {
-		return g, r.checked(ctx, g)
+		return g, r.courier.checked(ctx, g)
 	}
-	f := r.takeFlight()
-	defer r.putFlight(f)
+	f := r.courier.takeFlight()
+	defer r.courier.putFlight(f)
 	for attempt := 0; ; attempt++ {
 		wait, cancel := context.WithDeadline(ctx, f.began.Add(r.cfg.RequestTimeout))
 		g, err := r.cfg.Placement.Current(wait)
 		cancel()
 		if err == nil {
-			return g, r.checked(ctx, g)
+			return g, r.courier.checked(ctx, g)
 		}
 		if ctx.Err() == nil && errors.Is(err, context.DeadlineExceeded) {
 			return g, errTimeout
@@ -110,7 +110,7 @@ func (r *Router) current(ctx context.Context) (ownership.Grant, error) {
 		if judge(err) == final {
 			return g, err
 		}
-		if err := r.pause(ctx, f, nil, attempt, err); err != nil {
+		if err := r.courier.pause(ctx, f, nil, attempt, err); err != nil {
 			return g, err
 		}
 	}

@@ -167,7 +167,7 @@ func (r *Router) confirmed(ctx context.Context, spec scanSpec, p readPoint) (sca
 		spec.span = pieces[len(pieces)-1].span
 	}
 	confirm := op{kind: opRange, rng: subRange(&pb.RangeRequest{}, spec.span), span: spec.span, confirm: true, readRev: p.at, stamp: p.stamp}
-	res, err := r.askOwner(ctx, &confirm)
+	res, err := r.courier.askOwner(ctx, &confirm)
 	if err != nil {
 		return spec, nil, 0, err
 	}
@@ -178,7 +178,7 @@ func (r *Router) confirmed(ctx context.Context, spec scanSpec, p readPoint) (sca
 	}
 	spec.shard, spec.at = d.Shard, p.at
 	spec.generation, spec.applied = res.generation, res.applied
-	rep, member, err := r.target(d, 0)
+	rep, member, err := r.courier.target(d, 0)
 	if local, ok := r.cfg.Replicas.Replica(d.Shard); ok && rep == nil && !r.cfg.Fenced(d.Shard) {
 		wait, cancel := context.WithTimeout(ctx, copyWait)
 		view, err := local.View(wait, spec.generation, spec.applied, spec.at)

@@ -33,7 +33,7 @@ func (r *Router) readPiece(ctx context.Context, q *op) (result, error) {
 			return res, err
 		}
 	}
-	res, err := r.askOwner(ctx, q)
+	res, err := r.courier.askOwner(ctx, q)
 	switch {
 	case err != nil:
 	case res.owner == r.cfg.Member:
@@ -68,7 +68,7 @@ func (r *Router) copyFor(q *op) Replica {
 func (r *Router) readCopy(ctx context.Context, q *op, rep Replica) (result, error) {
 	confirm := *q
 	confirm.confirm = true
-	res, err := r.askOwner(ctx, &confirm)
+	res, err := r.courier.askOwner(ctx, &confirm)
 	if err != nil {
 		return result{}, err
 	}

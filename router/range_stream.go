@@ -83,8 +83,8 @@ func (r *Router) streamAt(ctx context.Context, req *pb.RangeRequest, p readPoint
 // Whatever goes wrong on the way that another try can mend is tried again, from
 // behind the last key that was passed on.
 func (r *Router) scan(ctx context.Context, spec scanSpec, p readPoint, emit func([]*mvccpb.KeyValue) error) (end []byte, err error) {
-	f := r.takeFlight()
-	defer r.putFlight(f)
+	f := r.courier.takeFlight()
+	defer r.courier.putFlight(f)
 	attempt := 0
 	for !spec.span.Empty() && spec.limit != 0 {
 		src, part, err := r.open(ctx, spec, p)
@@ -123,7 +123,7 @@ func (r *Router) scan(ctx context.Context, spec scanSpec, p readPoint, emit func
 		if spec.limit == 0 {
 			break
 		}
-		if err := r.pause(ctx, f, r.routes.lookup(spec.span.Start), attempt, err); err != nil {
+		if err := r.courier.pause(ctx, f, r.routes.lookup(spec.span.Start), attempt, err); err != nil {
 			return nil, err
 		}
 		attempt++

@@ -86,7 +86,7 @@ func (g *gathering) ask(shards []uint64, attempt int) {
 			err    error
 		)
 		if d := m.ByID(id); d != nil {
-			rep, member, err = g.r.target(d, attempt)
+			rep, member, err = g.r.courier.target(d, attempt)
 		} else {
 			err = fmt.Errorf("%w of shard %d", errNoRoute, id)
 		}
@@ -161,7 +161,7 @@ func (g *gathering) take(answers []resolved, attempt int) {
 func (r *Router) elsewhere(a resolved, attempt int) (next int) {
 	switch {
 	case a.err == nil:
-	case r.learnFrom(a.err):
+	case r.courier.learnFrom(a.err):
 		return ownerNext(attempt) + 1
 	case errors.Is(a.err, errNoReplica), errors.Is(a.err, errConnectionLost), errors.Is(a.err, peer.ErrNotConnected):
 		return attempt + 1
@@ -200,9 +200,9 @@ func resolveLocal(ctx context.Context, rev int64, reps []Replica, answer func(re
 
 // resolveRemote asks another member about shards that it owns.
 func (r *Router) resolveRemote(ctx context.Context, member uint64, rev int64, ids []uint64, take func([]resolved)) {
-	f := r.takeFlight()
+	f := r.courier.takeFlight()
 	err := r.askResolve(ctx, f, member, rev, ids, take)
-	r.putFlight(f)
+	r.courier.putFlight(f)
 	if err == nil {
 		return
 	}
@@ -216,7 +216,7 @@ func (r *Router) resolveRemote(ctx context.Context, member uint64, rev int64, id
 func (r *Router) askResolve(ctx context.Context, f *flight, member uint64, rev int64, ids []uint64, take func([]resolved)) error {
 	c, l := f.call, r.link(member)
 	c.partial = take
-	q := resolveFrame{timeout: max(r.remaining(ctx, f), 0) + ownerGrace, rev: rev, shards: ids}
+	q := resolveFrame{timeout: max(r.courier.remaining(ctx, f), 0) + ownerGrace, rev: rev, shards: ids}
 	id, err := l.send(c, 10*len(ids), func(b []byte, id uint64) []byte {
 		q.id = id
 		return appendResolveFrame(b, &q)
@@ -224,7 +224,7 @@ func (r *Router) askResolve(ctx context.Context, f *flight, member uint64, rev i
 	if err != nil {
 		return err
 	}
-	if err := r.await(ctx, f); err != nil {
+	if err := r.courier.await(ctx, f); err != nil {
 		if l.cancel(id) {
 			return err
 		}

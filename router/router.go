@@ -21,9 +21,9 @@ type Router struct {
 	stale  *resolvedTable
 
 	// links is copied on write, so that requests find a link without a lock.
-	links  atomic.Pointer[map[uint64]*link]
-	flight sync.Pool
-	ranges rangeCounts
+	links   atomic.Pointer[map[uint64]*link]
+	courier *courier
+	ranges  rangeCounts
 	// attempts guards what attempts of transactions share with those who touch
 	// their latches. It is held for a few instructions.
 	attempts sync.Mutex
@@ -48,8 +48,9 @@ func New(cfg Config) (*Router, error) {
 	}
 	r := &Router{cfg: cfg, log: cfg.Logger, routes: newRoutes(cfg.Placement.Map), waits: newShardWaits(), stale: newResolvedTable()}
 	r.links.Store(&map[uint64]*link{})
-	r.flight.New = func() any { return newFlight() }
 	r.ctx, r.cancel = context.WithCancel(context.Background())
+	r.courier = &courier{cfg: &r.cfg, ctx: r.ctx, routes: r.routes, waits: r.waits, link: r.link, hasLeft: r.hasLeft}
+	r.courier.flight.New = func() any { return newFlight() }
 	if cfg.ResolveInterval > 0 {
 		r.background(r.refreshResolved)
 	}
@@ -136,7 +137,7 @@ func (r *Router) MapChanged() {
 
 // OwnerChanged wakes the requests that wait for a shard. Calling it is optional
 // and shortens the waits after a change of owners.
-func (r *Router) OwnerChanged(shard uint64) { r.waits.served(place{shard: shard}) }
+func (r *Router) OwnerChanged(shard uint64) { r.waits.served(queue{shard: shard}) }
 
 func (r *Router) link(member uint64) *link {
 	if l := (*r.links.Load())[member]; l != nil {

@@ -30,12 +30,12 @@ type shardWaits struct {
 	waiting atomic.Int64
 	mu      struct {
 		sync.Mutex
-		shards map[place]*shardWait
+		shards map[queue]*shardWait
 	}
 }
 
-// place is what requests wait at.
-type place struct {
+// queue is what requests wait at.
+type queue struct {
 	shard  uint64
 	moving bool
 }
@@ -49,13 +49,13 @@ type shardWait struct {
 
 func newShardWaits() *shardWaits {
 	n := &shardWaits{idle: idleWait}
-	n.mu.shards = make(map[place]*shardWait)
+	n.mu.shards = make(map[queue]*shardWait)
 	return n
 }
 
 // wait returns when the place is worth another try, or with ctx's error. attempt
 // counts the tries so far, from 0.
-func (n *shardWaits) wait(ctx context.Context, at place, attempt int) error {
+func (n *shardWaits) wait(ctx context.Context, at queue, attempt int) error {
 	n.waiting.Add(1)
 	defer n.waiting.Add(-1)
 	s, probe := n.enter(at)
@@ -76,7 +76,7 @@ func (n *shardWaits) wait(ctx context.Context, at place, attempt int) error {
 	return err
 }
 
-func (n *shardWaits) enter(at place) (s *shardWait, probe bool) {
+func (n *shardWaits) enter(at queue) (s *shardWait, probe bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	s = n.mu.shards[at]
@@ -91,7 +91,7 @@ func (n *shardWaits) enter(at place) (s *shardWait, probe bool) {
 	return s, probe
 }
 
-func (n *shardWaits) leave(at place, s *shardWait, probe bool) {
+func (n *shardWaits) leave(at queue, s *shardWait, probe bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if probe {
@@ -104,7 +104,7 @@ func (n *shardWaits) leave(at place, s *shardWait, probe bool) {
 }
 
 // served says that a request to the place got through.
-func (n *shardWaits) served(at place) {
+func (n *shardWaits) served(at queue) {
 	if n.waiting.Load() == 0 {
 		return
 	}
@@ -123,7 +123,7 @@ func (n *shardWaits) all() {
 }
 
 // wakeLocked wakes the waiters at a place; later ones wait anew.
-func (n *shardWaits) wakeLocked(at place) {
+func (n *shardWaits) wakeLocked(at queue) {
 	if s := n.mu.shards[at]; s != nil {
 		delete(n.mu.shards, at)
 		close(s.woken)

@@ -15,7 +15,7 @@ import (
 func TestOneProbes(t *testing.T) {
 	n := newShardWaits()
 	n.idle = time.Hour
-	at := place{shard: 7}
+	at := queue{shard: 7}
 	var tries atomic.Int64
 	var open atomic.Bool
 	var wg sync.WaitGroup
@@ -45,13 +45,13 @@ func TestOneProbes(t *testing.T) {
 // keys move.
 func TestMovingKeysWaitApart(t *testing.T) {
 	n := newShardWaits()
-	moving := place{shard: 7, moving: true}
+	moving := queue{shard: 7, moving: true}
 	s, probe := n.enter(moving)
 	require.True(t, probe)
 	_, probe = n.enter(moving)
 	require.False(t, probe, "two of them probe")
 	n.waiting.Store(2)
-	n.served(place{shard: 7})
+	n.served(queue{shard: 7})
 	select {
 	case <-s.woken:
 		t.Fatal("woken by another place")

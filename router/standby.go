@@ -67,8 +67,8 @@ func within(events []*kvdpb.HistoryEvent, span keyspace.Span) (some []*kvdpb.His
 // writePiece writes the events of what was one shard when its caller looked. Where it was split
 // since, each owner says which part it took.
 func (r *Router) writePiece(ctx context.Context, h *History, events []*kvdpb.HistoryEvent, span keyspace.Span) (newest int64, err error) {
-	f := r.takeFlight()
-	defer r.putFlight(f)
+	f := r.courier.takeFlight()
+	defer r.courier.putFlight(f)
 	for attempt := 0; !span.Empty(); {
 		d := r.routes.lookup(span.Start)
 		var answer *kvdpb.HistoryAnswer
@@ -84,7 +84,7 @@ func (r *Router) writePiece(ctx context.Context, h *History, events []*kvdpb.His
 			attempt = 0
 			continue
 		}
-		if attempt, err = r.nextTry(ctx, f, d, attempt, false, err); err != nil {
+		if attempt, err = r.courier.nextTry(ctx, f, d, attempt, false, err); err != nil {
 			return newest, err
 		}
 	}
@@ -92,7 +92,7 @@ func (r *Router) writePiece(ctx context.Context, h *History, events []*kvdpb.His
 }
 
 func (r *Router) tryHistory(ctx context.Context, d *kvdpb.Descriptor, req *kvdpb.HistoryRequest, attempt int) (*kvdpb.HistoryAnswer, error) {
-	local, member, err := r.target(d, attempt)
+	local, member, err := r.courier.target(d, attempt)
 	if err != nil {
 		return nil, err
 	}

@@ -219,8 +219,8 @@ func (t *tree) children(ctx context.Context, span keyspace.Span, limit int) ([]*
 	}
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
-	f := t.r.takeFlight()
-	defer t.r.putFlight(f)
+	f := t.r.courier.takeFlight()
+	defer t.r.courier.putFlight(f)
 	for attempt := 0; ; attempt++ {
 		spec, rep, member, err := t.r.confirmed(ctx, scanSpec{span: span}, t.p)
 		if err == nil {
@@ -241,7 +241,7 @@ func (t *tree) children(ctx context.Context, span keyspace.Span, limit int) ([]*
 		if !mendable(err) || ctx.Err() != nil {
 			return nil, spec.span, err
 		}
-		if err := t.r.pause(ctx, f, t.r.routes.lookup(span.Start), attempt, err); err != nil {
+		if err := t.r.courier.pause(ctx, f, t.r.routes.lookup(span.Start), attempt, err); err != nil {
 			return nil, spec.span, err
 		}
 	}

@@ -106,8 +106,8 @@ func (r *Router) doAcross(ctx context.Context, req *pb.TxnRequest) (Response, er
 	if isReadOnly(req) {
 		return r.readAcross(ctx, req)
 	}
-	f := r.takeFlight()
-	defer r.putFlight(f)
+	f := r.courier.takeFlight()
+	defer r.courier.putFlight(f)
 	for attempt := 0; ; attempt++ {
 		a := &coordinator{r: r, req: req, id: make([]byte, 16)}
 		// It never fails.
@@ -117,8 +117,8 @@ func (r *Router) doAcross(ctx context.Context, req *pb.TxnRequest) (Response, er
 		if !errors.As(err, &aborted) {
 			return res, err
 		}
-		r.learnFrom(aborted.cause)
-		if err := r.pause(ctx, f, nil, attempt, aborted.cause); err != nil {
+		r.courier.learnFrom(aborted.cause)
+		if err := r.courier.pause(ctx, f, nil, attempt, aborted.cause); err != nil {
 			return Response{}, err
 		}
 	}

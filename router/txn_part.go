@@ -12,7 +12,7 @@ import (
 // shard that holds span. once: it must not be sent again where it may have been
 // carried out.
 func (r *Router) sendStep(ctx context.Context, span keyspace.Span, m *kvdpb.PartRequest, once bool) (*kvdpb.PartReply, error) {
-	res, err := r.askOwner(ctx, &op{kind: opPart, part: m, span: span, write: once})
+	res, err := r.courier.askOwner(ctx, &op{kind: opPart, part: m, span: span, write: once})
 	if err != nil {
 		return nil, err
 	}

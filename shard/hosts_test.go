@@ -265,7 +265,7 @@ func (h *hosts) check(shard uint64, want map[string]int64) {
 			continue
 		}
 		ctx, cancel := context.WithTimeout(context.Background(), patience)
-		require.NoError(h.t, r.(*Replica).waitApplied(ctx, index))
+		require.NoError(h.t, r.(*Replica).AwaitApplied(ctx, index))
 		cancel()
 		sn := r.(*Replica).Store().NewSnapshot()
 		hash, err := sn.Hash(context.Background(), keyspace.All(), 0)

@@ -93,7 +93,7 @@ func (r *Replica) Close() error {
 		t.wait()
 	}
 	r.drivers.Wait()
-	r.wakeApplied()
+	r.applied.close()
 	store := r.store.Load()
 	if store == nil {
 		return nil
@@ -145,8 +145,8 @@ func (r *Replica) Apply(entries []multiraft.Entry) error {
 		if err != nil {
 			return r.breakDown(fmt.Errorf("shard %d: apply index %d: %w", r.cfg.Shard, entries[0].Index, err))
 		}
-		if r.waiters.Load() > 0 {
-			r.wakeApplied()
+		if r.applied.waiters.Load() > 0 {
+			r.applied.wake()
 		}
 		entries = entries[n:]
 	}

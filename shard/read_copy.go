@@ -42,7 +42,7 @@ func (r *Replica) Copy(ctx context.Context, generation, applied uint64, rev int6
 	if r.store.Load() == nil {
 		return nil, ErrClosed
 	}
-	if err := r.waitApplied(ctx, applied); err != nil {
+	if err := r.AwaitApplied(ctx, applied); err != nil {
 		return nil, fmt.Errorf("shard %d: wait for index %d: %w", r.cfg.Shard, applied, err)
 	}
 	for range maxCopyAttempts {
@@ -75,7 +75,7 @@ func (r *Replica) copyNow(ctx context.Context) (c *Copy, err error) {
 		return nil, fmt.Errorf("shard %d: snapshot: %w", r.cfg.Shard, err)
 	}
 	// What the snapshot contains may have been committed and not yet published.
-	if err := r.waitApplied(ctx, sn.AppliedIndex()); err != nil {
+	if err := r.AwaitApplied(ctx, sn.AppliedIndex()); err != nil {
 		return nil, err
 	}
 	v := r.view.Load()

@@ -28,7 +28,7 @@ func (r *Replica) Pin(ctx context.Context, generation, applied uint64, rev int64
 	if r.store.Load() == nil {
 		return nil, ErrClosed
 	}
-	if err := r.waitApplied(ctx, applied); err != nil {
+	if err := r.AwaitApplied(ctx, applied); err != nil {
 		return nil, fmt.Errorf("shard %d: wait for index %d: %w", r.cfg.Shard, applied, err)
 	}
 	for range maxCopyAttempts {
@@ -67,7 +67,7 @@ func (r *Replica) pinNow(ctx context.Context) (p *Pinned, err error) {
 		}
 	}()
 	// What the pin contains may have been committed and not yet published.
-	if err := r.waitApplied(ctx, pin.AppliedIndex()); err != nil {
+	if err := r.AwaitApplied(ctx, pin.AppliedIndex()); err != nil {
 		return nil, err
 	}
 	v := r.view.Load()

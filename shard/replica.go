@@ -31,7 +31,7 @@ type Replica struct {
 	// broken is why nothing can be applied any more, if so.
 	broken  atomic.Pointer[error]
 	view    atomic.Pointer[shardstate.View]
-	applied atomic.Uint64
+	applied appliedIndex
 	// tenure is the last ownership of this process, which may have ended.
 	tenure atomic.Pointer[tenure]
 
@@ -57,11 +57,7 @@ type Replica struct {
 		// is about to take over, at most until holdEnds.
 		held     bool
 		holdEnds *time.Timer
-		// waiting lists who waits for an applied index.
-		waiting []appliedWaiter
 	}
-	// waiters tells the apply goroutine that mu.waiting is not empty.
-	waiters atomic.Int32
 	drivers sync.WaitGroup
 }
 
@@ -103,11 +99,6 @@ func (r *Replica) Stats() Stats {
 		RecoveredTxns:  r.counters.recovered.Load(),
 		ExpiredLatches: r.counters.expired.Load(),
 	}
-}
-
-type appliedWaiter struct {
-	index uint64
-	done  chan struct{}
 }
 
 // New returns a replica. Its store is opened by Open, which the raft group
@@ -281,67 +272,7 @@ func (r *Replica) notifyChange() {
 // AwaitApplied returns nil once the replica has applied a raft index, and an error if it is closed
 // or ctx ends before.
 func (r *Replica) AwaitApplied(ctx context.Context, index uint64) error {
-	return r.waitApplied(ctx, index)
-}
-
-// waitApplied waits until the replica has applied a raft index.
-func (r *Replica) waitApplied(ctx context.Context, index uint64) error {
-	if r.applied.Load() >= index {
-		return nil
-	}
-	done := make(chan struct{})
-	r.mu.Lock()
-	if r.mu.closed {
-		r.mu.Unlock()
-		return ErrClosed
-	}
-	r.mu.waiting = append(r.mu.waiting, appliedWaiter{index: index, done: done})
-	r.waiters.Store(int32(len(r.mu.waiting)))
-	r.mu.Unlock()
-	// It may have been applied before the apply goroutine could see the waiter.
-	if r.applied.Load() >= index {
-		r.wakeApplied()
-	}
-	select {
-	case <-done:
-	case <-ctx.Done():
-		r.forgetWaiter(done)
-		return ctx.Err()
-	}
-	if r.applied.Load() < index {
-		return ErrClosed
-	}
-	return nil
-}
-
-// wakeApplied wakes those whose index has been applied.
-func (r *Replica) wakeApplied() {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	applied := r.applied.Load()
-	rest := r.mu.waiting[:0]
-	for _, w := range r.mu.waiting {
-		if w.index <= applied || r.mu.closed {
-			close(w.done)
-		} else {
-			rest = append(rest, w)
-		}
-	}
-	clear(r.mu.waiting[len(rest):])
-	r.mu.waiting = rest
-	r.waiters.Store(int32(len(rest)))
-}
-
-func (r *Replica) forgetWaiter(done chan struct{}) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	for i, w := range r.mu.waiting {
-		if w.done == done {
-			r.mu.waiting = append(r.mu.waiting[:i], r.mu.waiting[i+1:]...)
-			r.waiters.Store(int32(len(r.mu.waiting)))
-			return
-		}
-	}
+	return r.applied.wait(ctx, index)
 }
 
 // spanError tells why a request's keys cannot be served here.

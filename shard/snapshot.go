@@ -69,7 +69,7 @@ func (r *Replica) RecoverFromSnapshot(src io.Reader, stop <-chan struct{}) error
 	if r.fsm.Pending != nil {
 		r.cfg.OnPending(r.cfg.Shard, r.fsm.Pending)
 	}
-	r.wakeApplied()
+	r.applied.wake()
 	r.notifyChange()
 	return nil
 }

@@ -378,7 +378,7 @@ func (s *story) await() string {
 		case "applied":
 			var index uint64
 			s.scan("applied", &index)
-			require.NoError(s.t, n.replica.waitApplied(context.Background(), index))
+			require.NoError(s.t, n.replica.AwaitApplied(context.Background(), index))
 		case "registered":
 			var count int
 			s.scan("registered", &count)

@@ -1,0 +1,88 @@
+package placement
+
+import (
+	"context"
+	"maps"
+	"sync"
+
+	"github.com/kvd-io/kvd/placement/clusterstate"
+)
+
+// news tells who waits, and who has subscribed, that there is a new view.
+type news struct {
+	// changed is closed and replaced with every view that tells subscribers
+	// something.
+	changed struct {
+		sync.Mutex
+		ch chan struct{}
+	}
+	subs struct {
+		sync.Mutex
+		next int
+		fns  map[int]func(*clusterstate.View)
+	}
+	publish wake
+}
+
+func (n *news) init() {
+	n.changed.ch, n.subs.fns, n.publish = make(chan struct{}), map[int]func(*clusterstate.View){}, newWake()
+}
+
+// announce does not block.
+func (n *news) announce() {
+	n.publish.ring()
+	n.changed.Lock()
+	defer n.changed.Unlock()
+	close(n.changed.ch)
+	n.changed.ch = make(chan struct{})
+}
+
+func (n *news) next() <-chan struct{} {
+	n.changed.Lock()
+	defer n.changed.Unlock()
+	return n.changed.ch
+}
+
+func (n *news) subscribe(fn func(*clusterstate.View)) (cancel func()) {
+	n.subs.Lock()
+	defer n.subs.Unlock()
+	id := n.subs.next
+	n.subs.next++
+	n.subs.fns[id] = fn
+	n.publish.ring()
+	return func() {
+		n.subs.Lock()
+		defer n.subs.Unlock()
+		delete(n.subs.fns, id)
+	}
+}
+
+// run tells subscribers of new views until ctx ends, each time after first.
+func (n *news) run(ctx context.Context, view func() *clusterstate.View, first func()) {
+	told := map[int]*clusterstate.View{}
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-n.publish:
+		}
+		first()
+		v := view()
+		fns := n.subscribers()
+		maps.DeleteFunc(told, func(id int, _ *clusterstate.View) bool { return fns[id] == nil })
+		for id, fn := range fns {
+			if old := told[id]; old == nil || !v.SameNews(old) {
+				told[id] = v
+				fn(v)
+			}
+		}
+	}
+}
+
+// subscribers returns the present subscribers, so that they are called without
+// the lock.
+func (n *news) subscribers() map[int]func(*clusterstate.View) {
+	n.subs.Lock()
+	defer n.subs.Unlock()
+	return maps.Clone(n.subs.fns)
+}

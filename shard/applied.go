@@ -1,0 +1,92 @@
+package shard
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+)
+
+// appliedIndex is how far a replica has applied its log, with those who wait for more.
+type appliedIndex struct {
+	atomic.Uint64
+	// waiters tells the apply goroutine that mu.waiting is not empty.
+	waiters atomic.Int32
+	mu      struct {
+		sync.Mutex
+		closed  bool
+		waiting []appliedWaiter
+	}
+}
+
+type appliedWaiter struct {
+	index uint64
+	done  chan struct{}
+}
+
+// wait waits until the replica has applied a raft index.
+func (a *appliedIndex) wait(ctx context.Context, index uint64) error {
+	if a.Load() >= index {
+		return nil
+	}
+	done := make(chan struct{})
+	a.mu.Lock()
+	if a.mu.closed {
+		a.mu.Unlock()
+		return ErrClosed
+	}
+	a.mu.waiting = append(a.mu.waiting, appliedWaiter{index: index, done: done})
+	a.waiters.Store(int32(len(a.mu.waiting)))
+	a.mu.Unlock()
+	// It may have been applied before the apply goroutine could see the waiter.
+	if a.Load() >= index {
+		a.wake()
+	}
+	select {
+	case <-done:
+	case <-ctx.Done():
+		a.forget(done)
+		return ctx.Err()
+	}
+	if a.Load() < index {
+		return ErrClosed
+	}
+	return nil
+}
+
+// wake wakes those whose index has been applied.
+func (a *appliedIndex) wake() {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	applied := a.Load()
+	rest := a.mu.waiting[:0]
+	for _, w := range a.mu.waiting {
+		if w.index <= applied || a.mu.closed {
+			close(w.done)
+		} else {
+			rest = append(rest, w)
+		}
+	}
+	clear(a.mu.waiting[len(rest):])
+	a.mu.waiting = rest
+	a.waiters.Store(int32(len(rest)))
+}
+
+func (a *appliedIndex) forget(done chan struct{}) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for i, w := range a.mu.waiting {
+		if w.done == done {
+			a.mu.waiting = append(a.mu.waiting[:i], a.mu.waiting[i+1:]...)
+			a.waiters.Store(int32(len(a.mu.waiting)))
+			return
+		}
+	}
+}
+
+// close ends all waits: nothing is applied any more.
+func (a *appliedIndex) close() {
+	a.mu.Lock()
+	a.mu.closed = true
+	a.mu.Unlock()
+	a.wake()
+}
