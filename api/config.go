@@ -195,8 +195,8 @@ type Config struct {
 	Heat func(context.Context, *kvdpb.HeatRequest) (*kvdpb.HeatResponse, error)
 	// Pace tells how many requests there were when, and how long they took; nil where nobody knows.
 	Pace func(context.Context, *kvdpb.PaceRequest) (*kvdpb.PaceResponse, error)
-	// Usage is told what this member's clients do. Where it is nil the server makes one, which keeps
-	// hot keys in HeatFile unless that is empty.
+	// Usage is told what this member's clients do. Where it is nil the server makes one, which
+	// keeps hot keys in HeatFile unless that is empty.
 	Usage    *usage.Recorder
 	HeatFile string
 	// Requests tells of slow requests and busy clients of all members, and Watches of their

@@ -17,13 +17,19 @@ type Entry = multiraft.Entry
 var _ multiraft.StateMachine = (*Machine)(nil)
 
 // hostRaft is the placement group's replica of a multiraft host.
-type hostRaft struct{ host *multiraft.Host }
+type hostRaft struct {
+	host  *multiraft.Host
+	group uint64
+}
 
 // NewRaft returns the placement group's replica of host.
-func NewRaft(host *multiraft.Host) Raft { return hostRaft{host} }
+func NewRaft(host *multiraft.Host) Raft { return Bind(host, Shard) }
+
+// Bind is NewRaft for a host that has the placement group under another id.
+func Bind(host *multiraft.Host, group uint64) Raft { return hostRaft{host, group} }
 
 func (r hostRaft) Propose(ctx context.Context, cmd []byte) Proposed {
-	p, err := r.host.Propose(Shard, cmd)
+	p, err := r.host.Propose(r.group, cmd)
 	if err != nil {
 		return Proposed{Fate: NotAppended, Err: err}
 	}
@@ -41,32 +47,34 @@ func (r hostRaft) Propose(ctx context.Context, cmd []byte) Proposed {
 	}
 }
 
-func (r hostRaft) ReadIndex(ctx context.Context) error { return r.host.ReadIndex(ctx, Shard) }
+func (r hostRaft) ReadIndex(ctx context.Context) error { return r.host.ReadIndex(ctx, r.group) }
 
 func (r hostRaft) Leader() (replica, term uint64) {
-	replica, term, known := r.host.Leader(Shard)
+	replica, term, known := r.host.Leader(r.group)
 	if !known {
 		return 0, term
 	}
 	return replica, term
 }
 
-func (r hostRaft) TransferLeader(replica uint64) error { return r.host.TransferLeader(Shard, replica) }
+func (r hostRaft) TransferLeader(replica uint64) error {
+	return r.host.TransferLeader(r.group, replica)
+}
 
-func (r hostRaft) Campaign() error { return r.host.Campaign(Shard) }
+func (r hostRaft) Campaign() error { return r.host.Campaign(r.group) }
 
 func (r hostRaft) Group(ctx context.Context) (multiraft.Membership, error) {
-	return r.host.Membership(ctx, Shard)
+	return r.host.Membership(ctx, r.group)
 }
 
 func (r hostRaft) AddNonVoting(ctx context.Context, replica, member, configChangeID uint64) error {
-	return r.host.AddNonVoting(ctx, Shard, replica, member, configChangeID)
+	return r.host.AddNonVoting(ctx, r.group, replica, member, configChangeID)
 }
 
 func (r hostRaft) AddVoter(ctx context.Context, replica, member, configChangeID uint64) error {
-	return r.host.AddReplica(ctx, Shard, replica, member, configChangeID)
+	return r.host.AddReplica(ctx, r.group, replica, member, configChangeID)
 }
 
 func (r hostRaft) Remove(ctx context.Context, replica, configChangeID uint64) error {
-	return r.host.RemoveReplica(ctx, Shard, replica, configChangeID)
+	return r.host.RemoveReplica(ctx, r.group, replica, configChangeID)
 }

@@ -23,7 +23,7 @@ func (c *Cluster) openAPI(context.Context) error {
 	if err != nil {
 		return fmt.Errorf("TLS of the client port: %w", err)
 	}
-	live := &liveness{replicas: c.manager, raft: c.raft, disks: c.disks}
+	live := &liveness{replicas: c.manager, raft: c.raft.host, disks: c.disks}
 	c.openLimits()
 	c.openInsight()
 	c.openCondition()
@@ -59,7 +59,7 @@ func (c *Cluster) openAPI(context.Context) error {
 
 func (c *Cluster) metricSources() metrics.Sources {
 	return metrics.Sources{
-		Member: c.id.member, Raft: c.raft.Stats, Stores: c.engine.Stats, Peers: c.mesh.Peers, Links: c.router.Stats, Ranges: c.router.Ranges, Watches: c.hub.Stats,
+		Member: c.id.member, Raft: c.raft.host.Stats, Stores: c.engine.Stats, Peers: c.mesh.Peers, Links: c.router.Stats, Ranges: c.router.Ranges, Watches: c.hub.Stats,
 		View: c.placement.View, Counters: c.placement.Counters(), Replicas: c.manager.Each, LeaderChanges: c.leadership.changes.Load, Leases: c.leaseStats,
 		Integrity: func() (compared, differed uint64) { s := c.integrity.Stats(); return s.Compared, s.Differed },
 		Ballast:   c.disks.heldBack, Descriptors: c.descriptors.Stats, Damaged: c.manager.Damaged, Fragile: c.safety.Fragile, Certificates: c.certificates,

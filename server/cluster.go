@@ -4,19 +4,16 @@ import (
 	"context"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"go.uber.org/zap"
-	"google.golang.org/grpc/stats"
 
 	"github.com/kvd-io/kvd/api"
 	"github.com/kvd-io/kvd/api/usage"
 	"github.com/kvd-io/kvd/auth"
 	"github.com/kvd-io/kvd/backup"
 	"github.com/kvd-io/kvd/lease"
-	"github.com/kvd-io/kvd/multiraft"
-	"github.com/kvd-io/kvd/multiraft/peer"
-	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/placement"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/router"
@@ -24,7 +21,6 @@ import (
 	"github.com/kvd-io/kvd/server/compactor"
 	"github.com/kvd-io/kvd/server/condition"
 	"github.com/kvd-io/kvd/server/config"
-	"github.com/kvd-io/kvd/server/descriptors"
 	"github.com/kvd-io/kvd/server/insight"
 	"github.com/kvd-io/kvd/server/integrity"
 	"github.com/kvd-io/kvd/server/limits"
@@ -32,7 +28,6 @@ import (
 	"github.com/kvd-io/kvd/server/safety"
 	"github.com/kvd-io/kvd/server/space"
 	"github.com/kvd-io/kvd/shard/manager"
-	"github.com/kvd-io/kvd/version"
 	"github.com/kvd-io/kvd/watch"
 )
 
@@ -49,26 +44,6 @@ const (
 	clientGrace = time.Second
 )
 
-// site is what a cluster has of the host that it is on.
-type site struct {
-	// dir is where its stores lie, and mark the level that this is marked with.
-	dir  string
-	mark levelMark
-
-	engine      *mvcc.Engine
-	raft        *multiraft.Host
-	mesh        *peer.Mesh
-	disks       *disks
-	descriptors *descriptors.Budget
-	tracing     stats.Handler
-}
-
-// levelMark says up to which level the data in a directory may be.
-type levelMark interface {
-	Raise(version.Level) error
-	Level() version.Level
-}
-
 // Cluster is this member's part of one etcd: the placement group, the shards that are here, and
 // what serves them to clients.
 type Cluster struct {
@@ -84,6 +59,8 @@ type Cluster struct {
 	settled func()
 	// began is when this run began.
 	began time.Time
+	// placed: there is a placement node, which raft may ask.
+	placed atomic.Bool
 
 	calls      *calls
 	placement  *placement.Node

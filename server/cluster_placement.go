@@ -47,7 +47,7 @@ func (c *Cluster) openPlacement(context.Context) error {
 	replica.Contains = &contained
 	c.placement, err = placement.NewNode(placement.Config{
 		Member: c.id.member, Replica: replica.Replica, Incarnation: c.id.incarnation,
-		Raft: placement.NewRaft(c.raft), Init: init, ReadMode: mode, Election: c.cfg.ElectionTimeout,
+		Raft: placement.Bind(c.raft.host, c.raft.id(placement.Shard)), Init: init, ReadMode: mode, Election: c.cfg.ElectionTimeout,
 		Open:    func() (clusterstate.Storage, error) { return placement.NewStorage(store), nil },
 		Send:    c.send,
 		Conn:    func(to uint64) (grpc.ClientConnInterface, error) { return c.calls.to(to), nil },
@@ -60,6 +60,7 @@ func (c *Cluster) openPlacement(context.Context) error {
 		return err
 	}
 	c.onClose(c.placement.Close)
+	c.placed.Store(true)
 	c.calls.RegisterService(&kvdpb.Placement_ServiceDesc, c.placement.Service())
 	c.onClose(c.calls.close)
 	kvdpb.RegisterMembershipServer(c.mesh.Registrar(), &joinService{c.placement.MembershipService(), membership{c}})

@@ -52,7 +52,7 @@ func (c *Cluster) openShards(context.Context) error {
 	}
 	c.manager, err = manager.New(manager.Config{
 		Member: c.id.member, Incarnation: c.id.incarnation, Dir: filepath.Join(c.dir, manager.Dir), Engine: c.engine,
-		Raft: c.raft, Bind: func(id uint64) shard.Raft { return shard.Bind(c.raft, id) },
+		Raft: c.raft, Bind: func(id uint64) shard.Raft { return shard.Bind(c.raft.host, c.raft.id(id)) },
 		Placement: placementView{c.placement}, Sequencer: c.placement, Sink: c.hub, Txns: txns{c}, Leases: lease.Shards{Manager: c.leases}, Standby: c.leasesStand,
 		Alive: c.alive, Leaves: c.placement.Leaves, Ask: c.askReplica, Level: c.level,
 		Fencing: func(uint64) { c.hub.MapChanged() },
@@ -78,10 +78,6 @@ func (c *Cluster) openShards(context.Context) error {
 		return err
 	}
 	c.onClose(c.router.Close)
-	// Raft has called other members since its log was opened: only from here on is
-	// there somebody to tell that such a connection was lost.
-	c.mesh.NotifyDown(c.peerDown)
-	c.mesh.NotifyAccepted(c.router.PeerAccepted)
 	c.router.Register(c.mesh.Registrar())
 	c.router.Register(c.calls)
 	c.operations = operations.New(operations.Config{

@@ -2,16 +2,22 @@ package server
 
 import (
 	"fmt"
+	"path/filepath"
+	"strings"
+
+	"github.com/kvd-io/kvd/shard/manager"
 )
 
 // storeDamaged takes in that a store of this member is damaged. A shard's is replaced from other
 // members while this one goes on.
 func (h *Host) storeDamaged(dir string, err error) {
-	switch {
-	case dir == h.dir.Join(placementDir):
-		h.fail(placementDamaged(dir, err))
-	case h.first.manager != nil:
-		h.first.manager.Harm(dir, err)
+	for _, one := range h.clusters.Range {
+		switch c := one.(*Cluster); {
+		case dir == filepath.Join(c.dir, placementDir):
+			c.fail(placementDamaged(dir, err))
+		case strings.HasPrefix(dir, filepath.Join(c.dir, manager.Dir)) && c.manager != nil:
+			c.manager.Harm(dir, err)
+		}
 	}
 }
 

@@ -5,7 +5,8 @@
 // other. Package operations carries out what changes the shape of the cluster. Requests for keys
 // pass it by: package router has their logic.
 //
-// A cluster has all that it needs of its host in its site. The host tells its mesh who the other
+// A cluster has all that it needs of its host in its site (site.go), where clusters beside the
+// first get raft groups of their own and a tunnel. The host tells its mesh who the other
 // hosts are from the member list of the first cluster (roster.go). What a [Member] does beside the
 // two is to keep this host's place in that list.
 //

@@ -15,6 +15,7 @@ import (
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/server/config"
 	"github.com/kvd-io/kvd/server/descriptors"
+	"github.com/kvd-io/kvd/server/internal/tunnel"
 	"github.com/kvd-io/kvd/server/space"
 )
 
@@ -44,6 +45,9 @@ type Host struct {
 	tracing stats.Handler
 	// first is the cluster that keeps the list of the hosts.
 	first *Cluster
+	// clusters maps numbers to each *Cluster that is here.
+	clusters sync.Map
+	tunnels  *tunnel.Set
 
 	stopped  chan error
 	failOnce sync.Once
@@ -69,26 +73,6 @@ func (h *Host) open(ctx context.Context, first *Cluster) error {
 	h.roster = &roster{cfg: h.cfg, id: h.id, cluster: first, found: make(chan struct{})}
 	for _, step := range []func(context.Context) error{
 		h.openDescriptors, h.openEngine, h.forceNewCluster, h.openMesh, h.openRaft, h.openTracing,
-	} {
-		if err := step(ctx); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-func (h *Host) site() site {
-	return site{
-		dir: h.dir.Join(), mark: h.dir, engine: h.engine, raft: h.raft, mesh: h.mesh,
-		disks: h.disks, descriptors: h.descriptors, tracing: h.tracing,
-	}
-}
-
-// start starts a cluster, and returns when it serves clients.
-func (h *Host) start(ctx context.Context, c *Cluster) error {
-	c.site = h.site()
-	for _, step := range []func(context.Context) error{
-		c.openPlacement, c.openShards, c.openBackup, c.openMaintenance, c.openAPI, h.talk, c.run, c.becomeReady,
 	} {
 		if err := step(ctx); err != nil {
 			return err

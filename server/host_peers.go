@@ -6,10 +6,13 @@ import (
 	"fmt"
 	"net"
 
+	"google.golang.org/grpc"
+
 	"github.com/kvd-io/kvd/multiraft"
 	"github.com/kvd-io/kvd/multiraft/peer"
 	"github.com/kvd-io/kvd/placement"
 	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/server/internal/tunnel"
 )
 
 // openMesh opens the port for other members.
@@ -30,7 +33,7 @@ func (h *Host) openMesh(context.Context) error {
 			Addresses: h.roster.peerURLs, Reachable: h.roster.reachable, Allowed: h.roster.allowed,
 			Members: h.roster.certifiable(), Began: h.roster.began, Level: h.roster.level,
 			Open: []string{placement.DescribeMethod, kvdpb.Membership_Join_FullMethodName}, OnRemoved: func(uint64) { h.first.removed() },
-			Runs: h.runs, OnOutlived: h.fail,
+			Runs: h.runs, OnOutlived: h.fail, Unknown: func(_ any, call grpc.ServerStream) error { return h.tunnels.Serve(call) },
 			Heartbeat: h.cfg.HeartbeatInterval, Logger: h.log.Named("peer"),
 		})
 	}
@@ -41,7 +44,14 @@ func (h *Host) openMesh(context.Context) error {
 		return fmt.Errorf("open peer port: %w", err)
 	}
 	h.onClose(h.mesh.Close)
-	h.mesh.Handle(peer.ChannelRequest, func(from uint64, frame []byte) { h.first.receive(from, frame) })
+	h.tunnels = tunnel.NewSet(h.mesh)
+	h.mesh.Handle(peer.ChannelRequest, func(from uint64, frame []byte) {
+		if len(frame) > 0 && frame[0] == tunnel.Frame {
+			h.tunnels.Receive(from, frame)
+		} else {
+			h.first.receive(from, frame)
+		}
+	})
 	return nil
 }
 
@@ -51,8 +61,7 @@ func (h *Host) openRaft(context.Context) (err error) {
 		Dir: h.dir.Join(raftDir), WALDir: h.disks.wal, Used: h.id.tookPart, MemberID: h.id.member, DeploymentID: h.id.cluster, Mesh: h.mesh,
 		Heartbeat: h.cfg.HeartbeatInterval, Election: h.cfg.ElectionTimeout, PreVote: h.cfg.PreVote,
 		UnsafeNoFsync: h.cfg.UnsafeNoFsync, SnapshotEntries: h.cfg.SnapshotCount, CompactionOverhead: h.cfg.SnapshotCatchUpEntries,
-		Home:     func(shard, replica uint64) (uint64, bool) { return h.first.home(shard, replica) },
-		OnLeader: func(e multiraft.LeaderEvent) { h.first.onLeader(e) }, OnReplica: func(e multiraft.ReplicaEvent) { h.first.onReplica(e) },
+		Home: h.home, OnLeader: h.onLeader, OnReplica: h.onReplica,
 		OnFatal: h.fail, Logger: h.log.Named("raft"),
 		FS: h.disks.log(h.descriptors), Room: h.disks.ready, LogMemtableBytes: h.disks.logMemtable(), OpenLogTables: h.descriptors.LogTables,
 	})
@@ -66,6 +75,10 @@ func (h *Host) openRaft(context.Context) (err error) {
 
 // talk lets other members connect: there is a cluster that answers them.
 func (h *Host) talk(context.Context) error {
+	// Raft has called other members since its log was opened: only from here on is
+	// there somebody to tell that such a connection was lost.
+	h.mesh.NotifyDown(h.first.peerDown)
+	h.mesh.NotifyAccepted(h.first.router.PeerAccepted)
 	if err := h.mesh.Start(); err != nil {
 		return fmt.Errorf("start peer port: %w", err)
 	}

@@ -37,7 +37,7 @@ func (m *Member) start(ctx context.Context) error {
 	if err := m.open(ctx); err != nil {
 		return err
 	}
-	if err := m.host.start(ctx, m.cluster); err != nil {
+	if err := m.host.start(ctx, firstCluster, m.cluster); err != nil {
 		return err
 	}
 	if len(m.host.cfg.Join) > 0 {

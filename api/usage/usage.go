@@ -24,7 +24,8 @@ const (
 // Config is what a Recorder is made of.
 type Config struct {
 	Member uint64
-	// HeatFile and SlowFile are where hot keys and slow requests outlive a restart; empty for nowhere.
+	// HeatFile and SlowFile are where hot keys and slow requests outlive a restart; empty for
+	// nowhere.
 	HeatFile, SlowFile string
 	Logger             *zap.Logger
 }

@@ -30,16 +30,16 @@ type Tenure interface {
 	// Served is what it serves; Serveable tells why it does not serve some spans.
 	Served() keyspace.Span
 	Serveable([]keyspace.Span) error
-	// Confirm gets a reading of the sequencer, asked for now, at which nobody else served the shard.
-	// Confirmed waits for one.
+	// Confirm gets a reading of the sequencer, asked for now, at which nobody else served the
+	// shard. Confirmed waits for one.
 	Confirm(ctx context.Context, done func(ownership.Grant, error))
 	Confirmed(ctx context.Context) (ownership.Grant, error)
 	// Exclude waits until nobody else uses a span, and keeps them out until release.
 	Exclude(ctx context.Context, span keyspace.Span) (release func(), err error)
 	// Level is the one that the log has.
 	Level() version.Level
-	// NotOwner is the error of what did not happen, Ambiguous of what may have, and ReadError of what
-	// could not be read.
+	// NotOwner is the error of what did not happen, Ambiguous of what may have, and ReadError of
+	// what could not be read.
 	NotOwner() error
 	Ambiguous(cause error) error
 	ReadError(cause error) error

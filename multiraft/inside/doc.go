@@ -13,5 +13,8 @@
 //	              leader is needed, not when a timer runs out
 //	hostname.go   paths and a flag file hold the host's name, which containers change
 //
+// Their tests need running groups, and are those of package multiraft: of settings, waking,
+// campaigns, succession and the host's name.
+//
 // What it must never do: decide when. It knows how, and whoever calls it argues why that is safe.
 package inside

@@ -65,14 +65,18 @@ type bulk struct {
 func newBulk(m *Mesh) *bulk {
 	b := &bulk{m: m, listener: &handedListener{conns: make(chan net.Conn), done: make(chan struct{})}}
 	b.mu.conns = make(map[uint64]*grpc.ClientConn)
-	b.server = grpc.NewServer(
+	options := []grpc.ServerOption{
 		grpc.MaxRecvMsgSize(MaxFrame), grpc.MaxSendMsgSize(MaxFrame),
 		grpc.InitialWindowSize(bulkWindow), grpc.InitialConnWindowSize(bulkConnWindow),
 		grpc.InTapHandle(b.admit), grpc.Creds(handedOver{insecure.NewCredentials()}),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: time.Second, PermitWithoutStream: true}),
 		grpc.KeepaliveParams(keepalive.ServerParameters{Time: 10 * time.Second, Timeout: 10 * time.Second}),
 		grpc.ConnectionTimeout(handshakeTimeout),
-	)
+	}
+	if m.cfg.Unknown != nil {
+		options = append(options, grpc.UnknownServiceHandler(m.cfg.Unknown))
+	}
+	b.server = grpc.NewServer(options...)
 	return b
 }
 

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"go.uber.org/zap"
+	"google.golang.org/grpc"
 
 	"github.com/kvd-io/kvd/internal/histogram"
 	"github.com/kvd-io/kvd/version"
@@ -108,6 +109,8 @@ type Config struct {
 	// Open lists full names of gRPC methods that are served to processes that are no members yet
 	// and do not know the cluster's id.
 	Open []string
+	// Unknown serves calls of members for which no service is registered; nil refuses them.
+	Unknown grpc.StreamHandler
 	// Admit decides whether there is room for a further connection, given how many are open with
 	// other members in both directions. Nil has room for all.
 	Admit func(open int) bool
