@@ -96,6 +96,8 @@ func TestWhoChangedIt(t *testing.T) {
 	all := func() (text string) {
 		for _, key := range []string{"/apps/a", "/apps/b", "/apps/ends", "/apps/revoked", "/apps/y", "/apps/z"} {
 			for _, v := range versions(key) {
+				// The time of the newest revision is an estimate until the next one is noted.
+				v.Moment.UnixMillis = 0
 				text += prototext.MarshalOptions{Multiline: true}.Format(v)
 			}
 		}
