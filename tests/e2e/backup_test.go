@@ -44,6 +44,7 @@ func TestContinuousBackup(t *testing.T) {
 		return err
 	})
 	rng := rand.New(rand.NewPCG(1, 1))
+	var written []int64
 	writeSome := func(n int) (last int64) {
 		lease, err := cli.Grant(within(t, patience), 300)
 		must(t, "grant", err)
@@ -61,6 +62,7 @@ func TestContinuousBackup(t *testing.T) {
 				}
 				return err
 			})
+			written = append(written, last)
 		}
 		return last
 	}
@@ -104,7 +106,10 @@ func TestContinuousBackup(t *testing.T) {
 		first, _, err = writer(ctx)
 		return err
 	})
+	// The backup may begin in the middle of these.
 	awaitStored(writeSome(40))
+	written = nil
+	awaitStored(writeSome(80))
 	for _, m := range c.Members {
 		if m.Name == first {
 			writeSome(20) // of which the member has stored a part at most
@@ -114,7 +119,12 @@ func TestContinuousBackup(t *testing.T) {
 	last := writeSome(40)
 	awaitStored(last)
 
-	for _, rev := range []int64{last, last - rng.Int64N(40), last - 40 - rng.Int64N(20), last - 60 - rng.Int64N(30)} {
+	// The first of them is the newest, the second may be one that the kill has skipped.
+	chosen := []int64{last, last - 40 - rng.Int64N(20)}
+	for _, i := range rng.Perm(len(written))[:100] {
+		chosen = append(chosen, written[i])
+	}
+	for _, rev := range chosen {
 		out := filepath.Join(t.TempDir(), "restored.db")
 		_, err := kvctl(within(t, patience), "backup", "restore", place, "--rev", fmt.Sprint(rev), "-o", out, "--identity", key)
 		must(t, "restore", err)
