@@ -125,7 +125,8 @@ func TestReadsPayForCompaction(t *testing.T) {
 		sn := s.NewSnapshot()
 		defer sn.Close()
 		for range 1000 {
-			_, err := sn.Get(key("a"), 0)
+			// The newest version would soon come from memory, at no cost in the layers.
+			_, err := sn.Get(key("a"), 2)
 			require.NoError(t, err)
 		}
 		return layers() == 0
