@@ -238,6 +238,12 @@ func (co *courier) target(d *kvdpb.Descriptor, attempt int) (Replica, uint64, er
 	return nil, 0, fmt.Errorf("%w of shard %d", errNoRoute, d.Shard)
 }
 
+// holder chooses who is asked for what any copy of a shard can tell, as a further try for the owner
+// would: the one that is remembered may be lost for good, and no such question learns of the next.
+func (co *courier) holder(d *kvdpb.Descriptor) (Replica, uint64, error) {
+	return co.target(d, ownerNext(0)+1)
+}
+
 // others are the members that may know who owns a shard instead of the owner that is known: those
 // that are connected, if any are.
 func (co *courier) others(d *kvdpb.Descriptor, owner uint64) []uint64 {

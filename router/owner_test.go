@@ -5,8 +5,12 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+	"google.golang.org/grpc"
+
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/kvd-io/kvd/multiraft/peer"
 )
 
 // TestResponseNamesItsOwner: whoever asked, and wherever the answer was read.
@@ -75,4 +79,41 @@ func TestLostOwnerIsAskedOnce(t *testing.T) {
 	down.down[3] = true
 	down.Unlock()
 	require.Subset(t, []uint64{1, 3}, asked(5), "somebody is asked where nobody is connected")
+}
+
+// A member without a replica remembers an owner that is lost for good. The next one answers at
+// once, so that nobody tells it better.
+func TestCopiesAreNotAskedOfALostOwner(t *testing.T) {
+	w := newWorld(t, 3, "m")
+	put(t, w.member(1).router, "a", "a")
+	want, err := w.member(1).router.HashKV(t.Context(), 0)
+	require.NoError(t, err)
+	asked := w.member(3)
+	asked.without[100] = true
+	const lost = 99
+	require.True(t, asked.router.routes.learnOwner(100, lost, 1000))
+	asked.router.cfg.Connected = func(member uint64) bool { return member == 1 }
+	asked.router.cfg.Mesh = meshWithout{asked.router.cfg.Mesh, lost}
+	got, err := asked.router.HashKV(t.Context(), 0)
+	require.NoError(t, err)
+	require.Equal(t, want, got)
+}
+
+type meshWithout struct {
+	Mesh
+	lost uint64
+}
+
+func (m meshWithout) Send(to uint64, ch peer.Channel, frame []byte) error {
+	if to == m.lost {
+		return peer.ErrNotConnected
+	}
+	return m.Mesh.Send(to, ch, frame)
+}
+
+func (m meshWithout) Conn(to uint64) (*grpc.ClientConn, error) {
+	if to == m.lost {
+		return nil, peer.ErrNotConnected
+	}
+	return m.Mesh.Conn(to)
 }

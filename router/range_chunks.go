@@ -178,7 +178,7 @@ func (r *Router) confirmed(ctx context.Context, spec scanSpec, p readPoint) (sca
 	}
 	spec.shard, spec.at = d.Shard, p.at
 	spec.generation, spec.applied = res.generation, res.applied
-	rep, member, err := r.courier.target(d, 0)
+	rep, member, err := r.courier.holder(d)
 	if local, ok := r.cfg.Replicas.Replica(d.Shard); ok && rep == nil && !r.cfg.Fenced(d.Shard) {
 		wait, cancel := context.WithTimeout(ctx, copyWait)
 		view, err := local.View(wait, spec.generation, spec.applied, spec.at)
