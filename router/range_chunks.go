@@ -179,6 +179,10 @@ func (r *Router) confirmed(ctx context.Context, spec scanSpec, p readPoint) (sca
 	spec.shard, spec.at = d.Shard, p.at
 	spec.generation, spec.applied = res.generation, res.applied
 	rep, member, err := r.courier.holder(d)
+	if rep == nil && res.owner != r.cfg.Member {
+		// It has just answered as the owner. Another member's copy may be fenced.
+		member, err = res.owner, nil
+	}
 	if local, ok := r.cfg.Replicas.Replica(d.Shard); ok && rep == nil && !r.cfg.Fenced(d.Shard) {
 		wait, cancel := context.WithTimeout(ctx, copyWait)
 		view, err := local.View(wait, spec.generation, spec.applied, spec.at)
