@@ -33,11 +33,7 @@ func (sn *Snapshot) Count(ctx context.Context, span keyspace.Span, rev int64) (i
 	if err := sn.recallCounts(ctx); err != nil {
 		return 0, err
 	}
-	at := sn.meta.last
-	if rev > 0 && rev < at {
-		at = rev
-	}
-	n, err := sn.countSpan(ctx, span, at)
+	n, err := sn.countSpan(ctx, span, sn.upTo(rev))
 	if err != nil {
 		return 0, err
 	}
