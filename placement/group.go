@@ -73,6 +73,10 @@ func nextGroupStep(v *clusterstate.View, self uint64, g multiraft.Membership, re
 		if clusterstate.ReplicasOn(v.Map.All(), m.Id) > 0 {
 			continue // its last replica's DropReplica is news
 		}
+		if v.SeatsOn(m.Id) > 0 {
+			waiting = true // it follows the records of tenants until they have left it
+			continue
+		}
 		_, votes := g.Voters[m.Replica]
 		_, follows := g.NonVoting[m.Replica]
 		switch {

@@ -6,7 +6,6 @@ import (
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
-	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/placement/sequencer"
 )
 
@@ -20,7 +19,7 @@ func (n *Node) MoveSequencer(ctx context.Context, to uint64) error {
 		return rpctypes.ErrGRPCNotLeader
 	}
 	m := n.View().Member(to)
-	if m == nil || m.Learner || m.Replica > clusterstate.MaxVoters {
+	if m == nil || !m.Votes {
 		return rpctypes.ErrGRPCBadLeaderTransferee
 	}
 	if err := n.HandOver(ctx, to); err != nil {

@@ -74,7 +74,8 @@ func updatable(cmd *kvdpb.PlacementCommand) error {
 	case *kvdpb.PlacementCommand_Compact, *kvdpb.PlacementCommand_UpdateMember, *kvdpb.PlacementCommand_BeginSplit,
 		*kvdpb.PlacementCommand_ConfirmSeed, *kvdpb.PlacementCommand_AbortSplit, *kvdpb.PlacementCommand_Auth,
 		*kvdpb.PlacementCommand_RaiseAlarm, *kvdpb.PlacementCommand_ClearAlarm, *kvdpb.PlacementCommand_Downgrade, *kvdpb.PlacementCommand_Standby,
-		*kvdpb.PlacementCommand_KeepHistory, *kvdpb.PlacementCommand_NoteBackup, *kvdpb.PlacementCommand_ChangeLimit:
+		*kvdpb.PlacementCommand_KeepHistory, *kvdpb.PlacementCommand_NoteBackup, *kvdpb.PlacementCommand_ChangeLimit,
+		*kvdpb.PlacementCommand_ChangeTenants:
 		return nil
 	}
 	if clusterstate.ElasticCommand(cmd) {

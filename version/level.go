@@ -37,10 +37,13 @@ const (
 	// when revisions came into being; versions of keys say who wrote them; settings say where the
 	// continuous backup goes; clients can be limited.
 	Level3
+	// Level4: members have a zone; a cluster can have tenants, which are further clusters on its
+	// members.
+	Level4
 
 	// Newest is the highest level that this build knows.
-	Newest = Level3
+	Newest = Level4
 	// Settled is the highest level whose meaning no longer changes: clusters rise to it by
 	// themselves. What is added after that belongs to the next level.
-	Settled = Level3
+	Settled = Level4
 )

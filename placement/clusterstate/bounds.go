@@ -94,6 +94,10 @@ func CheckProposal(v *View, cmd *kvdpb.PlacementCommand) error {
 		return proposedSettings(v, c.SetClusterSettings.GetSettings())
 	case *kvdpb.PlacementCommand_ChangeLimit:
 		return proposedLimit(v, c.ChangeLimit)
+	case *kvdpb.PlacementCommand_ChangeTenants:
+		if v.Level() < version.Level4 { // an older member would stop at the command
+			return fmt.Errorf("there can be tenants from level %d on, and the cluster is at level %d: `kvctl cluster versions` says why", version.Level4, v.Level())
+		}
 	}
 	return nil
 }

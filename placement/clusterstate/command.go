@@ -21,6 +21,8 @@ func Command(c any) *kvdpb.PlacementCommand {
 		return &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_NoteBackup{NoteBackup: c}}
 	case *kvdpb.ChangeLimit:
 		return &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_ChangeLimit{ChangeLimit: c}}
+	case *kvdpb.ChangeTenants:
+		return &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_ChangeTenants{ChangeTenants: c}}
 	case *kvdpb.ExtendWindow:
 		return &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_ExtendWindow{ExtendWindow: c}}
 	case *kvdpb.CompactHistory:

@@ -34,7 +34,7 @@ func (s *State) raiseLevel(c *kvdpb.RaiseLevel) *kvdpb.PlacementResult {
 // Understood refuses a command that this build would apply otherwise than the one that made it, or
 // not at all.
 func Understood(c *kvdpb.PlacementCommand) error {
-	if c.GetRaiseLevel().GetLevel() > uint32(version.Newest) {
+	if max(c.GetRaiseLevel().GetLevel(), c.GetInit().GetLevel()) > uint32(version.Newest) {
 		return &known.Error{What: "the rise of the cluster's level"}
 	}
 	if c.GetCommand() == nil && len(c.ProtoReflect().GetUnknown()) > 0 {

@@ -261,6 +261,9 @@ func (s *State) ForgetMember(c *kvdpb.ForgetMember) *kvdpb.PlacementResult {
 	if n := ReplicasOn(s.Shards, c.GetId()); n > 0 {
 		return Reject(kvdpb.PlacementResult_BUSY, "member %016x has %d replicas", c.GetId(), n)
 	}
+	if n := seatsOn(s.tenants, c.GetId()); n > 0 {
+		return Reject(kvdpb.PlacementResult_BUSY, "member %016x has %d seats of tenants", c.GetId(), n)
+	}
 	if s.Level >= version.Level1 {
 		s.Elastic.NextReplica = s.replicaID()
 	}

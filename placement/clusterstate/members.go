@@ -44,7 +44,7 @@ func (v *View) Needs(member uint64) bool {
 			return true
 		}
 	}
-	return false
+	return v.tenantsNeed(member)
 }
 
 // Everybody lists the ids of all members, those that depart included, in rising order.

@@ -50,7 +50,10 @@ type State struct {
 	backup *kvdpb.NoteBackup
 	// limits are sorted by name; replaced, never changed.
 	limits []*kvdpb.Limit
-	Own    ownership.State
+	// tenants are sorted by number; replaced, never changed.
+	tenants    []*kvdpb.Tenant
+	lastTenant uint32
+	Own        ownership.State
 	// released is what the last Release left for its successor.
 	released *kvdpb.PlacementRelease
 	// auth is never nil.
@@ -76,8 +79,9 @@ type dirty struct {
 	shards  map[uint64]struct{}
 	dead    map[uint64]struct{}
 	// times are by their first revision; nil for those that are gone.
-	times  map[int64]*kvdpb.RevisionTimes
-	limits map[string]struct{}
+	times   map[int64]*kvdpb.RevisionTimes
+	limits  map[string]struct{}
+	tenants map[uint32]struct{}
 }
 
 // NewState returns the state of a group without any entry.
@@ -95,6 +99,7 @@ func NewState() *State {
 			dead:    map[uint64]struct{}{},
 			times:   map[int64]*kvdpb.RevisionTimes{},
 			limits:  map[string]struct{}{},
+			tenants: map[uint32]struct{}{},
 			auth:    newDirtyAuth(),
 		},
 	}
@@ -160,6 +165,8 @@ func (s *State) apply(cmd *kvdpb.PlacementCommand) *kvdpb.PlacementResult {
 		return s.noteBackup(c.NoteBackup)
 	case *kvdpb.PlacementCommand_ChangeLimit:
 		return s.changeLimit(c.ChangeLimit)
+	case *kvdpb.PlacementCommand_ChangeTenants:
+		return s.changeTenants(c.ChangeTenants)
 	}
 	if res, ok := s.ApplyElastic(cmd); ok {
 		return res
@@ -198,6 +205,9 @@ func (s *State) init(c *kvdpb.PlacementInit) *kvdpb.PlacementResult {
 	}
 	s.WindowEnd = max(c.Revision, FirstRevision) + 1
 	s.compactRevision = c.CompactRevision
+	if s.Level = version.Level(c.Level); s.Level >= version.Level3 {
+		s.historyFloor = c.CompactRevision
+	}
 	if c.Auth != nil {
 		// checkInit has found it sound.
 		if auth, err := authstate.FromProto(c.Auth); err == nil {
@@ -316,7 +326,7 @@ func (s *State) Proto() *kvdpb.PlacementState {
 	p.Dead = slices.Sorted(maps.Keys(s.Dead))
 	p.Auth = s.Auth.Proto()
 	p.Times = s.times.blocks
-	p.Limits = s.limits
+	p.Limits, p.Tenants = s.limits, s.tenants
 	return p
 }
 
@@ -338,6 +348,7 @@ func (s *State) meta() *kvdpb.PlacementState {
 		Origin:          s.origin,
 		HistoryFloor:    s.historyFloor,
 		Backup:          s.backup,
+		LastTenant:      s.lastTenant,
 	}
 	s.elasticMeta(p)
 	return p
@@ -388,7 +399,7 @@ func (s *State) setMeta(p *kvdpb.PlacementState) {
 	s.downgrade = p.GetDowngrade()
 	s.standby, s.origin = p.GetStandby(), p.GetOrigin()
 	s.historyFloor, s.times, s.backup = p.GetHistoryFloor(), Times{p.GetTimes()}, p.GetBackup()
-	s.limits = p.GetLimits()
+	s.limits, s.tenants, s.lastTenant = p.GetLimits(), p.GetTenants(), p.GetLastTenant()
 	s.setElasticMeta(p)
 }
 
@@ -428,7 +439,7 @@ func (s *State) Check() error {
 			return err
 		}
 	}
-	if err := errors.Join(s.CheckOrder(), s.checkLimits()); err != nil {
+	if err := errors.Join(s.CheckOrder(), s.checkLimits(), s.checkTenants()); err != nil {
 		return err
 	}
 	return checkTiling(s.inOrder())

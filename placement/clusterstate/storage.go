@@ -56,7 +56,7 @@ func parseName(name []byte) (kind string, id uint64, ok bool) {
 	}
 	cut := len(name) - 8
 	switch kind = string(name[:cut]); kind {
-	case memberKind, shardKind, DeadKind, timesKind:
+	case memberKind, shardKind, DeadKind, timesKind, tenantKind:
 		return kind, binary.BigEndian.Uint64(name[cut:]), true
 	}
 	return "", 0, false
@@ -101,6 +101,12 @@ func LoadState(st Storage) (*State, error) {
 				return fmt.Errorf("record %q: %w", name, err)
 			}
 			p.Times = append(p.Times, t)
+		case kind == tenantKind: // and these in the order of numbers
+			t := &kvdpb.Tenant{}
+			if err := proto.Unmarshal(value, t); err != nil {
+				return fmt.Errorf("record %q: %w", name, err)
+			}
+			p.Tenants = append(p.Tenants, t)
 		}
 		return nil
 	})
@@ -158,11 +164,13 @@ func (s *State) TakeChanges() ([]Record, error) {
 			return nil, err
 		}
 	}
-	gone, err := s.takeLimits(add)
-	if err != nil {
-		return nil, err
+	for _, take := range []func(func([]byte, proto.Message) error) ([]Record, error){s.takeLimits, s.takeTenants} {
+		gone, err := take(add)
+		if err != nil {
+			return nil, err
+		}
+		out = append(out, gone...)
 	}
-	out = append(out, gone...)
 	if err := s.takeAuth(add); err != nil {
 		return nil, err
 	}
@@ -196,5 +204,8 @@ func (s *State) MarkAll() {
 	}
 	for _, l := range s.limits {
 		s.dirty.limits[l.Name] = struct{}{}
+	}
+	for _, t := range s.tenants {
+		s.dirty.tenants[t.Number] = struct{}{}
 	}
 }

@@ -50,6 +50,8 @@ type View struct {
 	times        Times
 	backup       *kvdpb.NoteBackup
 	limits       []*kvdpb.Limit
+	tenants      []*kvdpb.Tenant
+	lastTenant   uint32
 	// replicaID is the id that the next member's replica of the group gets.
 	ReplicaID uint64
 	// nextShard is the id that the next shard gets.
@@ -125,7 +127,8 @@ func (v *View) SameNews(old *View) bool {
 	return old != nil && v.Map == old.Map && v.Auth == old.Auth && v.CompactRevision == old.CompactRevision && v.HistoryFloor() == old.HistoryFloor() &&
 		v.Ownership.Epoch == old.Ownership.Epoch && v.Ownership.Serving == old.Ownership.Serving &&
 		v.Ownership.Released == old.Ownership.Released &&
-		slices.Equal(v.Alarms, old.Alarms) && v.Downgrade == old.Downgrade && slices.Equal(v.limits, old.limits)
+		slices.Equal(v.Alarms, old.Alarms) && v.Downgrade == old.Downgrade && slices.Equal(v.limits, old.limits) &&
+		slices.Equal(v.tenants, old.tenants)
 }
 
 // View returns the state as a view. old, the view before, lends what has not
@@ -149,6 +152,8 @@ func (s *State) View(old *View, index uint64) *View {
 		times:           s.times,
 		backup:          s.backup,
 		limits:          s.limits,
+		tenants:         s.tenants,
+		lastTenant:      s.lastTenant,
 	}
 	if old != nil {
 		if v.compactedBefore = old.compactedBefore; v.CompactRevision != old.CompactRevision {

@@ -366,7 +366,9 @@ type Member struct {
 	// replica id of this member in the placement group.
 	Replica uint64 `protobuf:"varint,6,opt,name=replica,proto3" json:"replica,omitempty"`
 	// votes: that replica votes, or shall as soon as it has caught up.
-	Votes         bool `protobuf:"varint,40,opt,name=votes,proto3" json:"votes,omitempty"`
+	Votes bool `protobuf:"varint,40,opt,name=votes,proto3" json:"votes,omitempty"`
+	// zone is what fails together with this member; empty if nobody said. Since level 4.
+	Zone          string `protobuf:"bytes,41,opt,name=zone,proto3" json:"zone,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -448,6 +450,13 @@ func (x *Member) GetVotes() bool {
 		return x.Votes
 	}
 	return false
+}
+
+func (x *Member) GetZone() string {
+	if x != nil {
+		return x.Zone
+	}
+	return ""
 }
 
 // Ownership is the replicated record of who owns a group (package ownership).
@@ -758,7 +767,7 @@ const file_kvdpb_kvd_proto_rawDesc = "" +
 	"\brestored\x18F \x01(\bR\brestored\"\x1e\n" +
 	"\x05Phase\x12\b\n" +
 	"\x04LIVE\x10\x00\x12\v\n" +
-	"\aSEEDING\x10\x01\"\xb4\x01\n" +
+	"\aSEEDING\x10\x01\"\xc8\x01\n" +
 	"\x06Member\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1b\n" +
@@ -767,7 +776,8 @@ const file_kvdpb_kvd_proto_rawDesc = "" +
 	"clientUrls\x12\x18\n" +
 	"\alearner\x18\x05 \x01(\bR\alearner\x12\x18\n" +
 	"\areplica\x18\x06 \x01(\x04R\areplica\x12\x14\n" +
-	"\x05votes\x18( \x01(\bR\x05votes\"\xe3\x01\n" +
+	"\x05votes\x18( \x01(\bR\x05votes\x12\x12\n" +
+	"\x04zone\x18) \x01(\tR\x04zone\"\xe3\x01\n" +
 	"\tOwnership\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12\x16\n" +
 	"\x06member\x18\x02 \x01(\x04R\x06member\x12\x18\n" +

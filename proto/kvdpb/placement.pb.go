@@ -154,6 +154,7 @@ type PlacementCommand struct {
 	//	*PlacementCommand_KeepHistory
 	//	*PlacementCommand_NoteBackup
 	//	*PlacementCommand_ChangeLimit
+	//	*PlacementCommand_ChangeTenants
 	Command       isPlacementCommand_Command `protobuf_oneof:"command"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -536,6 +537,15 @@ func (x *PlacementCommand) GetChangeLimit() *ChangeLimit {
 	return nil
 }
 
+func (x *PlacementCommand) GetChangeTenants() *ChangeTenants {
+	if x != nil {
+		if x, ok := x.Command.(*PlacementCommand_ChangeTenants); ok {
+			return x.ChangeTenants
+		}
+	}
+	return nil
+}
+
 type isPlacementCommand_Command interface {
 	isPlacementCommand_Command()
 }
@@ -688,6 +698,10 @@ type PlacementCommand_ChangeLimit struct {
 	ChangeLimit *ChangeLimit `protobuf:"bytes,64,opt,name=change_limit,json=changeLimit,proto3,oneof"`
 }
 
+type PlacementCommand_ChangeTenants struct {
+	ChangeTenants *ChangeTenants `protobuf:"bytes,65,opt,name=change_tenants,json=changeTenants,proto3,oneof"`
+}
+
 func (*PlacementCommand_Init) isPlacementCommand_Command() {}
 
 func (*PlacementCommand_Claim) isPlacementCommand_Command() {}
@@ -761,6 +775,8 @@ func (*PlacementCommand_KeepHistory) isPlacementCommand_Command() {}
 func (*PlacementCommand_NoteBackup) isPlacementCommand_Command() {}
 
 func (*PlacementCommand_ChangeLimit) isPlacementCommand_Command() {}
+
+func (*PlacementCommand_ChangeTenants) isPlacementCommand_Command() {}
 
 // KeepHistory says what is kept of the history below the compaction revision, and when revisions came
 // into being. Since level 3.
@@ -967,7 +983,9 @@ type PlacementInit struct {
 	Revision        int64 `protobuf:"varint,70,opt,name=revision,proto3" json:"revision,omitempty"`
 	CompactRevision int64 `protobuf:"varint,71,opt,name=compact_revision,json=compactRevision,proto3" json:"compact_revision,omitempty"`
 	// auth holds the users and roles of a cluster that begins from a snapshot file.
-	Auth          *AuthState `protobuf:"bytes,72,opt,name=auth,proto3" json:"auth,omitempty"`
+	Auth *AuthState `protobuf:"bytes,72,opt,name=auth,proto3" json:"auth,omitempty"`
+	// level is that at which a tenant begins; other clusters begin at level 0. Since level 4.
+	Level         uint32 `protobuf:"varint,73,opt,name=level,proto3" json:"level,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1042,6 +1060,13 @@ func (x *PlacementInit) GetAuth() *AuthState {
 		return x.Auth
 	}
 	return nil
+}
+
+func (x *PlacementInit) GetLevel() uint32 {
+	if x != nil {
+		return x.Level
+	}
+	return 0
 }
 
 // PlacementServing says that the sequencer of the epoch has waited out its
@@ -1700,7 +1725,11 @@ type PlacementState struct {
 	// backup is missing until there was one. Since level 3.
 	Backup *NoteBackup `protobuf:"bytes,65,opt,name=backup,proto3" json:"backup,omitempty"`
 	// limits are in the order of their names. Since level 3.
-	Limits        []*Limit `protobuf:"bytes,66,rep,name=limits,proto3" json:"limits,omitempty"`
+	Limits []*Limit `protobuf:"bytes,66,rep,name=limits,proto3" json:"limits,omitempty"`
+	// tenants are in the order of their numbers, last_tenant is the largest that was ever given. Since
+	// level 4.
+	Tenants       []*Tenant `protobuf:"bytes,67,rep,name=tenants,proto3" json:"tenants,omitempty"`
+	LastTenant    uint32    `protobuf:"varint,68,opt,name=last_tenant,json=lastTenant,proto3" json:"last_tenant,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1917,11 +1946,25 @@ func (x *PlacementState) GetLimits() []*Limit {
 	return nil
 }
 
+func (x *PlacementState) GetTenants() []*Tenant {
+	if x != nil {
+		return x.Tenants
+	}
+	return nil
+}
+
+func (x *PlacementState) GetLastTenant() uint32 {
+	if x != nil {
+		return x.LastTenant
+	}
+	return 0
+}
+
 var File_kvdpb_placement_proto protoreflect.FileDescriptor
 
 const file_kvdpb_placement_proto_rawDesc = "" +
 	"\n" +
-	"\x15kvdpb/placement.proto\x12\x05kvdpb\x1a\x11kvdpb/alarm.proto\x1a\x10kvdpb/auth.proto\x1a\x13kvdpb/elastic.proto\x1a\x12kvdpb/forced.proto\x1a\x0fkvdpb/kvd.proto\x1a\x11kvdpb/level.proto\x1a\x11kvdpb/limit.proto\x1a\x11kvdpb/merge.proto\x1a\x12kvdpb/safety.proto\x1a\x13kvdpb/standby.proto\"\xdf\x10\n" +
+	"\x15kvdpb/placement.proto\x12\x05kvdpb\x1a\x11kvdpb/alarm.proto\x1a\x10kvdpb/auth.proto\x1a\x13kvdpb/elastic.proto\x1a\x12kvdpb/forced.proto\x1a\x0fkvdpb/kvd.proto\x1a\x11kvdpb/level.proto\x1a\x11kvdpb/limit.proto\x1a\x11kvdpb/merge.proto\x1a\x12kvdpb/safety.proto\x1a\x13kvdpb/standby.proto\x1a\x12kvdpb/tenant.proto\"\x9e\x11\n" +
 	"\x10PlacementCommand\x12\x14\n" +
 	"\x05epoch\x18\v \x01(\x04R\x05epoch\x12*\n" +
 	"\x04init\x18\x01 \x01(\v2\x14.kvdpb.PlacementInitH\x00R\x04init\x12$\n" +
@@ -1972,7 +2015,8 @@ const file_kvdpb_placement_proto_rawDesc = "" +
 	"\fkeep_history\x18> \x01(\v2\x12.kvdpb.KeepHistoryH\x00R\vkeepHistory\x124\n" +
 	"\vnote_backup\x18? \x01(\v2\x11.kvdpb.NoteBackupH\x00R\n" +
 	"noteBackup\x127\n" +
-	"\fchange_limit\x18@ \x01(\v2\x12.kvdpb.ChangeLimitH\x00R\vchangeLimitB\t\n" +
+	"\fchange_limit\x18@ \x01(\v2\x12.kvdpb.ChangeLimitH\x00R\vchangeLimit\x12=\n" +
+	"\x0echange_tenants\x18A \x01(\v2\x14.kvdpb.ChangeTenantsH\x00R\rchangeTenantsB\t\n" +
 	"\acommand\"`\n" +
 	"\vKeepHistory\x12\x14\n" +
 	"\x05floor\x18\x01 \x01(\x03R\x05floor\x12\x1a\n" +
@@ -1988,7 +2032,7 @@ const file_kvdpb_placement_proto_rawDesc = "" +
 	"\vunix_millis\x18\x02 \x01(\x03R\n" +
 	"unixMillis\x12\x12\n" +
 	"\x04more\x18\x03 \x01(\fR\x04more\x12\x14\n" +
-	"\x05count\x18\x04 \x01(\rR\x05count\"\xef\x01\n" +
+	"\x05count\x18\x04 \x01(\rR\x05count\"\x85\x02\n" +
 	"\rPlacementInit\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x04R\tclusterId\x12'\n" +
@@ -1996,7 +2040,8 @@ const file_kvdpb_placement_proto_rawDesc = "" +
 	"\x06shards\x18\x03 \x03(\v2\x11.kvdpb.DescriptorR\x06shards\x12\x1a\n" +
 	"\brevision\x18F \x01(\x03R\brevision\x12)\n" +
 	"\x10compact_revision\x18G \x01(\x03R\x0fcompactRevision\x12$\n" +
-	"\x04auth\x18H \x01(\v2\x10.kvdpb.AuthStateR\x04auth\"G\n" +
+	"\x04auth\x18H \x01(\v2\x10.kvdpb.AuthStateR\x04auth\x12\x14\n" +
+	"\x05level\x18I \x01(\rR\x05level\"G\n" +
 	"\x10PlacementServing\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12\x1d\n" +
 	"\n" +
@@ -2055,7 +2100,7 @@ const file_kvdpb_placement_proto_rawDesc = "" +
 	"\x0fPEER_URL_EXISTS\x10)\x12\x0f\n" +
 	"\vNOT_LEARNER\x10*\x12\x15\n" +
 	"\x11TOO_MANY_LEARNERS\x10+\x12\b\n" +
-	"\x04BUSY\x10,\"\xf6\a\n" +
+	"\x04BUSY\x10,\"\xc0\b\n" +
 	"\x0ePlacementState\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x04R\tclusterId\x12\x18\n" +
@@ -2086,7 +2131,10 @@ const file_kvdpb_placement_proto_rawDesc = "" +
 	"\rhistory_floor\x18? \x01(\x03R\fhistoryFloor\x12*\n" +
 	"\x05times\x18@ \x03(\v2\x14.kvdpb.RevisionTimesR\x05times\x12)\n" +
 	"\x06backup\x18A \x01(\v2\x11.kvdpb.NoteBackupR\x06backup\x12$\n" +
-	"\x06limits\x18B \x03(\v2\f.kvdpb.LimitR\x06limits2\xfb\x01\n" +
+	"\x06limits\x18B \x03(\v2\f.kvdpb.LimitR\x06limits\x12'\n" +
+	"\atenants\x18C \x03(\v2\r.kvdpb.TenantR\atenants\x12\x1f\n" +
+	"\vlast_tenant\x18D \x01(\rR\n" +
+	"lastTenant2\xfb\x01\n" +
 	"\tPlacement\x12;\n" +
 	"\x06Update\x12\x17.kvdpb.PlacementCommand\x1a\x16.kvdpb.PlacementResult\"\x00\x12=\n" +
 	"\bCaughtUp\x12\x16.kvdpb.CaughtUpRequest\x1a\x17.kvdpb.CaughtUpResponse\"\x00\x12>\n" +
@@ -2151,20 +2199,22 @@ var file_kvdpb_placement_proto_goTypes = []any{
 	(*RaiseLevel)(nil),             // 40: kvdpb.RaiseLevel
 	(*StandbyCommand)(nil),         // 41: kvdpb.StandbyCommand
 	(*ChangeLimit)(nil),            // 42: kvdpb.ChangeLimit
-	(*Member)(nil),                 // 43: kvdpb.Member
-	(*Descriptor)(nil),             // 44: kvdpb.Descriptor
-	(*AuthState)(nil),              // 45: kvdpb.AuthState
-	(*Standby)(nil),                // 46: kvdpb.Standby
-	(*Ownership)(nil),              // 47: kvdpb.Ownership
-	(*Alarm)(nil),                  // 48: kvdpb.Alarm
-	(*ClusterSettings)(nil),        // 49: kvdpb.ClusterSettings
-	(*StandbyOrigin)(nil),          // 50: kvdpb.StandbyOrigin
-	(*Limit)(nil),                  // 51: kvdpb.Limit
-	(*CaughtUpRequest)(nil),        // 52: kvdpb.CaughtUpRequest
-	(*RemoveMemberRequest)(nil),    // 53: kvdpb.RemoveMemberRequest
-	(*LevelRequest)(nil),           // 54: kvdpb.LevelRequest
-	(*CaughtUpResponse)(nil),       // 55: kvdpb.CaughtUpResponse
-	(*LevelReport)(nil),            // 56: kvdpb.LevelReport
+	(*ChangeTenants)(nil),          // 43: kvdpb.ChangeTenants
+	(*Member)(nil),                 // 44: kvdpb.Member
+	(*Descriptor)(nil),             // 45: kvdpb.Descriptor
+	(*AuthState)(nil),              // 46: kvdpb.AuthState
+	(*Standby)(nil),                // 47: kvdpb.Standby
+	(*Ownership)(nil),              // 48: kvdpb.Ownership
+	(*Alarm)(nil),                  // 49: kvdpb.Alarm
+	(*ClusterSettings)(nil),        // 50: kvdpb.ClusterSettings
+	(*StandbyOrigin)(nil),          // 51: kvdpb.StandbyOrigin
+	(*Limit)(nil),                  // 52: kvdpb.Limit
+	(*Tenant)(nil),                 // 53: kvdpb.Tenant
+	(*CaughtUpRequest)(nil),        // 54: kvdpb.CaughtUpRequest
+	(*RemoveMemberRequest)(nil),    // 55: kvdpb.RemoveMemberRequest
+	(*LevelRequest)(nil),           // 56: kvdpb.LevelRequest
+	(*CaughtUpResponse)(nil),       // 57: kvdpb.CaughtUpResponse
+	(*LevelReport)(nil),            // 58: kvdpb.LevelReport
 }
 var file_kvdpb_placement_proto_depIdxs = []int32{
 	5,  // 0: kvdpb.PlacementCommand.init:type_name -> kvdpb.PlacementInit
@@ -2204,43 +2254,45 @@ var file_kvdpb_placement_proto_depIdxs = []int32{
 	2,  // 34: kvdpb.PlacementCommand.keep_history:type_name -> kvdpb.KeepHistory
 	3,  // 35: kvdpb.PlacementCommand.note_backup:type_name -> kvdpb.NoteBackup
 	42, // 36: kvdpb.PlacementCommand.change_limit:type_name -> kvdpb.ChangeLimit
-	43, // 37: kvdpb.PlacementInit.members:type_name -> kvdpb.Member
-	44, // 38: kvdpb.PlacementInit.shards:type_name -> kvdpb.Descriptor
-	45, // 39: kvdpb.PlacementInit.auth:type_name -> kvdpb.AuthState
-	9,  // 40: kvdpb.PlacementRelease.answers:type_name -> kvdpb.SequencerAnswer
-	43, // 41: kvdpb.UpdateMember.member:type_name -> kvdpb.Member
-	0,  // 42: kvdpb.PlacementResult.rejection:type_name -> kvdpb.PlacementResult.Rejection
-	44, // 43: kvdpb.PlacementResult.descriptor:type_name -> kvdpb.Descriptor
-	43, // 44: kvdpb.PlacementResult.members:type_name -> kvdpb.Member
-	46, // 45: kvdpb.PlacementResult.standby:type_name -> kvdpb.Standby
-	3,  // 46: kvdpb.PlacementResult.backup:type_name -> kvdpb.NoteBackup
-	43, // 47: kvdpb.PlacementState.members:type_name -> kvdpb.Member
-	44, // 48: kvdpb.PlacementState.shards:type_name -> kvdpb.Descriptor
-	47, // 49: kvdpb.PlacementState.ownership:type_name -> kvdpb.Ownership
-	8,  // 50: kvdpb.PlacementState.released:type_name -> kvdpb.PlacementRelease
-	45, // 51: kvdpb.PlacementState.auth:type_name -> kvdpb.AuthState
-	48, // 52: kvdpb.PlacementState.alarms:type_name -> kvdpb.Alarm
-	21, // 53: kvdpb.PlacementState.downgrade:type_name -> kvdpb.Downgrade
-	43, // 54: kvdpb.PlacementState.departing:type_name -> kvdpb.Member
-	49, // 55: kvdpb.PlacementState.settings:type_name -> kvdpb.ClusterSettings
-	46, // 56: kvdpb.PlacementState.standby:type_name -> kvdpb.Standby
-	50, // 57: kvdpb.PlacementState.origin:type_name -> kvdpb.StandbyOrigin
-	4,  // 58: kvdpb.PlacementState.times:type_name -> kvdpb.RevisionTimes
-	3,  // 59: kvdpb.PlacementState.backup:type_name -> kvdpb.NoteBackup
-	51, // 60: kvdpb.PlacementState.limits:type_name -> kvdpb.Limit
-	1,  // 61: kvdpb.Placement.Update:input_type -> kvdpb.PlacementCommand
-	52, // 62: kvdpb.Placement.CaughtUp:input_type -> kvdpb.CaughtUpRequest
-	53, // 63: kvdpb.Placement.Remove:input_type -> kvdpb.RemoveMemberRequest
-	54, // 64: kvdpb.Placement.Level:input_type -> kvdpb.LevelRequest
-	15, // 65: kvdpb.Placement.Update:output_type -> kvdpb.PlacementResult
-	55, // 66: kvdpb.Placement.CaughtUp:output_type -> kvdpb.CaughtUpResponse
-	15, // 67: kvdpb.Placement.Remove:output_type -> kvdpb.PlacementResult
-	56, // 68: kvdpb.Placement.Level:output_type -> kvdpb.LevelReport
-	65, // [65:69] is the sub-list for method output_type
-	61, // [61:65] is the sub-list for method input_type
-	61, // [61:61] is the sub-list for extension type_name
-	61, // [61:61] is the sub-list for extension extendee
-	0,  // [0:61] is the sub-list for field type_name
+	43, // 37: kvdpb.PlacementCommand.change_tenants:type_name -> kvdpb.ChangeTenants
+	44, // 38: kvdpb.PlacementInit.members:type_name -> kvdpb.Member
+	45, // 39: kvdpb.PlacementInit.shards:type_name -> kvdpb.Descriptor
+	46, // 40: kvdpb.PlacementInit.auth:type_name -> kvdpb.AuthState
+	9,  // 41: kvdpb.PlacementRelease.answers:type_name -> kvdpb.SequencerAnswer
+	44, // 42: kvdpb.UpdateMember.member:type_name -> kvdpb.Member
+	0,  // 43: kvdpb.PlacementResult.rejection:type_name -> kvdpb.PlacementResult.Rejection
+	45, // 44: kvdpb.PlacementResult.descriptor:type_name -> kvdpb.Descriptor
+	44, // 45: kvdpb.PlacementResult.members:type_name -> kvdpb.Member
+	47, // 46: kvdpb.PlacementResult.standby:type_name -> kvdpb.Standby
+	3,  // 47: kvdpb.PlacementResult.backup:type_name -> kvdpb.NoteBackup
+	44, // 48: kvdpb.PlacementState.members:type_name -> kvdpb.Member
+	45, // 49: kvdpb.PlacementState.shards:type_name -> kvdpb.Descriptor
+	48, // 50: kvdpb.PlacementState.ownership:type_name -> kvdpb.Ownership
+	8,  // 51: kvdpb.PlacementState.released:type_name -> kvdpb.PlacementRelease
+	46, // 52: kvdpb.PlacementState.auth:type_name -> kvdpb.AuthState
+	49, // 53: kvdpb.PlacementState.alarms:type_name -> kvdpb.Alarm
+	21, // 54: kvdpb.PlacementState.downgrade:type_name -> kvdpb.Downgrade
+	44, // 55: kvdpb.PlacementState.departing:type_name -> kvdpb.Member
+	50, // 56: kvdpb.PlacementState.settings:type_name -> kvdpb.ClusterSettings
+	47, // 57: kvdpb.PlacementState.standby:type_name -> kvdpb.Standby
+	51, // 58: kvdpb.PlacementState.origin:type_name -> kvdpb.StandbyOrigin
+	4,  // 59: kvdpb.PlacementState.times:type_name -> kvdpb.RevisionTimes
+	3,  // 60: kvdpb.PlacementState.backup:type_name -> kvdpb.NoteBackup
+	52, // 61: kvdpb.PlacementState.limits:type_name -> kvdpb.Limit
+	53, // 62: kvdpb.PlacementState.tenants:type_name -> kvdpb.Tenant
+	1,  // 63: kvdpb.Placement.Update:input_type -> kvdpb.PlacementCommand
+	54, // 64: kvdpb.Placement.CaughtUp:input_type -> kvdpb.CaughtUpRequest
+	55, // 65: kvdpb.Placement.Remove:input_type -> kvdpb.RemoveMemberRequest
+	56, // 66: kvdpb.Placement.Level:input_type -> kvdpb.LevelRequest
+	15, // 67: kvdpb.Placement.Update:output_type -> kvdpb.PlacementResult
+	57, // 68: kvdpb.Placement.CaughtUp:output_type -> kvdpb.CaughtUpResponse
+	15, // 69: kvdpb.Placement.Remove:output_type -> kvdpb.PlacementResult
+	58, // 70: kvdpb.Placement.Level:output_type -> kvdpb.LevelReport
+	67, // [67:71] is the sub-list for method output_type
+	63, // [63:67] is the sub-list for method input_type
+	63, // [63:63] is the sub-list for extension type_name
+	63, // [63:63] is the sub-list for extension extendee
+	0,  // [0:63] is the sub-list for field type_name
 }
 
 func init() { file_kvdpb_placement_proto_init() }
@@ -2258,6 +2310,7 @@ func file_kvdpb_placement_proto_init() {
 	file_kvdpb_merge_proto_init()
 	file_kvdpb_safety_proto_init()
 	file_kvdpb_standby_proto_init()
+	file_kvdpb_tenant_proto_init()
 	file_kvdpb_placement_proto_msgTypes[0].OneofWrappers = []any{
 		(*PlacementCommand_Init)(nil),
 		(*PlacementCommand_Claim)(nil),
@@ -2296,6 +2349,7 @@ func file_kvdpb_placement_proto_init() {
 		(*PlacementCommand_KeepHistory)(nil),
 		(*PlacementCommand_NoteBackup)(nil),
 		(*PlacementCommand_ChangeLimit)(nil),
+		(*PlacementCommand_ChangeTenants)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{

@@ -55,6 +55,8 @@ const (
 	Problem_MEMBER_NOT_READY Problem_Kind = 15
 	// BACKUP_BEHIND: the continuous backup lacks what was written a minute ago and longer.
 	Problem_BACKUP_BEHIND Problem_Kind = 16
+	// TENANT_IN_TROUBLE: a tenant does not serve as it should.
+	Problem_TENANT_IN_TROUBLE Problem_Kind = 17
 )
 
 // Enum value maps for Problem_Kind.
@@ -77,6 +79,7 @@ var (
 		14: "NOTHING_TO_SPARE",
 		15: "MEMBER_NOT_READY",
 		16: "BACKUP_BEHIND",
+		17: "TENANT_IN_TROUBLE",
 	}
 	Problem_Kind_value = map[string]int32{
 		"UNKNOWN":              0,
@@ -96,6 +99,7 @@ var (
 		"NOTHING_TO_SPARE":     14,
 		"MEMBER_NOT_READY":     15,
 		"BACKUP_BEHIND":        16,
+		"TENANT_IN_TROUBLE":    17,
 	}
 )
 
@@ -1832,7 +1836,7 @@ const file_kvdpb_status_proto_rawDesc = "" +
 	"\fend_internal\x18\x05 \x01(\bR\vendInternal\x12&\n" +
 	"\x0fowner_member_id\x18\x06 \x01(\x04R\rownerMemberId\x12*\n" +
 	"\x11owner_member_name\x18\a \x01(\tR\x0fownerMemberName\x12(\n" +
-	"\atraffic\x18\b \x01(\v2\x0e.kvdpb.TrafficR\atraffic\"\xa6\x04\n" +
+	"\atraffic\x18\b \x01(\v2\x0e.kvdpb.TrafficR\atraffic\"\xbd\x04\n" +
 	"\aProblem\x12'\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x13.kvdpb.Problem.KindR\x04kind\x12\x1b\n" +
 	"\tmember_id\x18\x02 \x01(\x04R\bmemberId\x12\x16\n" +
@@ -1841,7 +1845,7 @@ const file_kvdpb_status_proto_rawDesc = "" +
 	"shardCount\x12\x12\n" +
 	"\x04what\x18\x05 \x01(\tR\x04what\x12\x16\n" +
 	"\x06advice\x18\x06 \x01(\tR\x06advice\x12\x18\n" +
-	"\acommand\x18\a \x01(\tR\acommand\"\xd5\x02\n" +
+	"\acommand\x18\a \x01(\tR\acommand\"\xec\x02\n" +
 	"\x04Kind\x12\v\n" +
 	"\aUNKNOWN\x10\x00\x12\x0f\n" +
 	"\vNO_MAJORITY\x10\x01\x12\r\n" +
@@ -1860,7 +1864,8 @@ const file_kvdpb_status_proto_rawDesc = "" +
 	"\x10UNDER_REPLICATED\x10\r\x12\x14\n" +
 	"\x10NOTHING_TO_SPARE\x10\x0e\x12\x14\n" +
 	"\x10MEMBER_NOT_READY\x10\x0f\x12\x11\n" +
-	"\rBACKUP_BEHIND\x10\x102A\n" +
+	"\rBACKUP_BEHIND\x10\x10\x12\x15\n" +
+	"\x11TENANT_IN_TROUBLE\x10\x112A\n" +
 	"\n" +
 	"Conditions\x123\n" +
 	"\x06Report\x12\x14.kvdpb.ReportRequest\x1a\x13.kvdpb.MemberReportB#Z!github.com/kvd-io/kvd/proto/kvdpbb\x06proto3"

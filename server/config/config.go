@@ -117,6 +117,8 @@ type Config struct {
 	// WarningUnaryRequestDuration is how long a unary request may take before the log mentions it.
 	WarningUnaryRequestDuration time.Duration
 
+	// Zone names what fails together with this member; empty for nothing.
+	Zone string
 	// KubernetesStatefulSet names the stateful set whose pod this member runs in.
 	KubernetesStatefulSet string
 	// ReadMode is ReadModeLease or ReadModeQuorum.

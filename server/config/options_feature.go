@@ -49,6 +49,8 @@ func (c *Config) kvdOptions() []option {
 			usage: "Budget in bytes of the memtables of all shards of this member together."},
 		{name: "disk-reserve-bytes", group: groupKvd, value: size(&c.DiskReserveBytes),
 			usage: "Room in bytes on the disk below which writes stop with the alarm NOSPACE until there is room again. 0 is 1 GiB or a twentieth of the disk, what is less; negative turns this off."},
+		{name: "zone", group: groupKvd, value: text(&c.Zone),
+			usage: "What fails together with this member, such as a data center or a rack. The replicas of a shard lie in different zones where there are enough."},
 		{name: "kubernetes-stateful-set", group: groupKvd, value: text(&c.KubernetesStatefulSet),
 			usage: "Stateful set of Kubernetes whose pod this member runs in, with --name as the pod's name. Where the set will not make the pod again, the member leaves the cluster before it ends."},
 		{name: "enable-console", group: groupKvd, value: boolean(&c.EnableConsole),

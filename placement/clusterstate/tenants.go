@@ -1,0 +1,246 @@
+package clusterstate
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"iter"
+	"math"
+	"slices"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/version"
+)
+
+// The first cluster keeps the records of its tenants. Apply holds these invariants, whoever
+// proposes:
+//
+//   - A number is given once. Seats are appended and never taken out, keep their host, and stay
+//     gone: so a member id of a tenant means one host for ever.
+//   - A host has one seat of a tenant at most that is not gone, and gets one only while it is a
+//     member. It is not forgotten while it has one.
+//   - No two tenants that serve have one name, and no two records one port.
+
+// tenantKind is followed by the number.
+const tenantKind = RecordPrefix + "tenant/"
+
+// Tenants are the records of all tenants, by number. They must not be changed, and a record is
+// another one once it has changed.
+func (v *View) Tenants() []*kvdpb.Tenant { return v.tenants }
+
+// LastTenant is the largest number that a tenant ever had.
+func (v *View) LastTenant() uint32 { return v.lastTenant }
+
+// Tenant returns the record of a number; nil if there is none.
+func (v *View) Tenant(number uint32) *kvdpb.Tenant { return findTenant(v.tenants, number) }
+
+// TenantNamed returns the tenant that serves under a name; nil if there is none.
+func (v *View) TenantNamed(name string) *kvdpb.Tenant {
+	for _, t := range v.tenants {
+		if t.Name == name && t.State == kvdpb.Tenant_SERVING {
+			return t
+		}
+	}
+	return nil
+}
+
+// SeatsOn counts the seats of tenants on a member.
+func (v *View) SeatsOn(host uint64) int { return seatsOn(v.tenants, host) }
+
+func seatsOn(tenants []*kvdpb.Tenant, host uint64) (n int) {
+	for _, t := range tenants {
+		if _, seat := SeatOn(t, host); seat != nil {
+			n++
+		}
+	}
+	return n
+}
+
+// tenantsNeed is Needs for the tenants. Seats that join have no vote to count on.
+func (v *View) tenantsNeed(host uint64) bool {
+	return slices.ContainsFunc(v.tenants, func(t *kvdpb.Tenant) bool {
+		votes, staying, here := 0, 0, false
+		for _, seat := range Seats(t) {
+			if seat.State == kvdpb.Seat_JOINING {
+				continue
+			}
+			votes++
+			if seat.State == kvdpb.Seat_SEATED && v.Member(seat.Host) != nil {
+				staying++
+			}
+			here = here || seat.Host == host
+		}
+		return here && staying <= votes/2
+	})
+}
+
+// Seats are those of a tenant that are not gone, with their member ids.
+func Seats(t *kvdpb.Tenant) iter.Seq2[uint64, *kvdpb.Seat] {
+	return func(yield func(uint64, *kvdpb.Seat) bool) {
+		for i, seat := range t.GetSeats() {
+			if seat.State != kvdpb.Seat_GONE && !yield(t.ClusterId+uint64(i)+1, seat) {
+				return
+			}
+		}
+	}
+}
+
+// SeatOf returns the seat of a tenant's member, also one that is gone; nil if there never was one.
+func SeatOf(t *kvdpb.Tenant, member uint64) *kvdpb.Seat {
+	if i := member - t.GetClusterId() - 1; i < uint64(len(t.GetSeats())) {
+		return t.Seats[i]
+	}
+	return nil
+}
+
+// SeatOn returns the seat that a tenant has on a host; nil if it has none.
+func SeatOn(t *kvdpb.Tenant, host uint64) (member uint64, seat *kvdpb.Seat) {
+	for member, seat := range Seats(t) {
+		if seat.Host == host {
+			return member, seat
+		}
+	}
+	return 0, nil
+}
+
+// NextVersion returns a copy of a record that may be changed and put in its place.
+func NextVersion(t *kvdpb.Tenant) *kvdpb.Tenant {
+	next := proto.CloneOf(t)
+	next.Version++
+	return next
+}
+
+func searchTenant(all []*kvdpb.Tenant, number uint32) (int, bool) {
+	return slices.BinarySearchFunc(all, number, func(t *kvdpb.Tenant, n uint32) int { return cmp.Compare(t.GetNumber(), n) })
+}
+
+func findTenant(all []*kvdpb.Tenant, number uint32) *kvdpb.Tenant {
+	if i, found := searchTenant(all, number); found {
+		return all[i]
+	}
+	return nil
+}
+
+// changeTenants puts and drops records, all or none.
+func (s *State) changeTenants(c *kvdpb.ChangeTenants) *kvdpb.PlacementResult {
+	if s.Level < version.Level4 {
+		return Reject(kvdpb.PlacementResult_INVALID, "the cluster is at level %d, and tenants need level %d", s.Level, version.Level4)
+	}
+	next, last := slices.Clone(s.tenants), s.lastTenant
+	for _, t := range c.GetDrop() {
+		i, found := searchTenant(next, t.GetNumber())
+		switch {
+		case !found: // asked for again
+		case next[i].Version != t.Version:
+			return Reject(kvdpb.PlacementResult_STALE, "tenant %d has changed", t.Number)
+		default:
+			next = slices.Delete(next, i, i+1)
+		}
+	}
+	for _, t := range c.GetPut() {
+		before := findTenant(next, t.GetNumber())
+		if before != nil && proto.Equal(before, t) {
+			continue // asked for again
+		}
+		if t.GetVersion() != before.GetVersion()+1 || (before == nil && (t.Number != last+1 || last == math.MaxUint32)) {
+			return Reject(kvdpb.PlacementResult_STALE, "tenant %d has changed", t.GetNumber())
+		}
+		if err := errors.Join(checkTenant(t), checkSuccession(before, t)); err != nil {
+			return Reject(kvdpb.PlacementResult_INVALID, "%v", err)
+		}
+		for _, seat := range t.Seats[len(before.GetSeats()):] {
+			if s.Members[seat.Host] == nil {
+				return Reject(kvdpb.PlacementResult_STALE, "member %016x does not exist", seat.Host)
+			}
+		}
+		if i, found := searchTenant(next, t.Number); found {
+			next[i] = t
+		} else {
+			next, last = append(next, t), t.Number
+		}
+	}
+	for _, t := range c.GetPut() {
+		if other := rival(next, t); other != nil {
+			return Reject(kvdpb.PlacementResult_STALE, "tenant %d has the name or the port of tenant %d", other.Number, t.Number)
+		}
+	}
+	for _, t := range slices.Concat(c.GetPut(), c.GetDrop()) {
+		s.dirty.tenants[t.GetNumber()] = struct{}{}
+	}
+	s.tenants, s.lastTenant, s.dirty.meta = next, last, true
+	return applied()
+}
+
+// rival is a record that has what only t may have; nil if there is none.
+func rival(all []*kvdpb.Tenant, t *kvdpb.Tenant) *kvdpb.Tenant {
+	for _, other := range all {
+		named := other.State == kvdpb.Tenant_SERVING && t.State == kvdpb.Tenant_SERVING && other.Name == t.Name
+		if other.Number != t.Number && (named || (t.Port != 0 && other.Port == t.Port)) {
+			return other
+		}
+	}
+	return nil
+}
+
+// checkTenant looks at what holds for each record by itself.
+func checkTenant(t *kvdpb.Tenant) error {
+	switch {
+	case t.GetNumber() == 0 || t.Name == "" || t.ClusterId == 0 || t.ClusterId > math.MaxInt64:
+		return fmt.Errorf("tenant %d has no number, name or cluster id", t.GetNumber())
+	case t.Founders == 0 || t.Founders > MaxVoters || int(t.Founders) > len(t.Seats):
+		return fmt.Errorf("tenant %d has %d founders among %d seats", t.Number, t.Founders, len(t.Seats))
+	}
+	for member, seat := range Seats(t) {
+		if first, _ := SeatOn(t, seat.Host); first != member {
+			return fmt.Errorf("tenant %d has two seats on member %016x", t.Number, seat.Host)
+		}
+	}
+	return nil
+}
+
+// checkSuccession refuses a record that changes what the tenant's members have built on.
+func checkSuccession(before, after *kvdpb.Tenant) error {
+	if before == nil {
+		return nil
+	}
+	if before.ClusterId != after.ClusterId || before.Founders != after.Founders || before.Level != after.Level ||
+		before.Restored != after.Restored || len(after.Seats) < len(before.Seats) {
+		return fmt.Errorf("tenant %d would have another beginning", after.Number)
+	}
+	for i, was := range before.Seats {
+		now := after.Seats[i]
+		if now.Host != was.Host || (was.Replica != 0 && now.Replica != was.Replica) || (was.State == kvdpb.Seat_GONE && now.State != was.State) {
+			return fmt.Errorf("seat %d of tenant %d would be another one", i+1, after.Number)
+		}
+	}
+	return nil
+}
+
+// checkTenants looks at the records of a state that was read.
+func (s *State) checkTenants() error {
+	for i, t := range s.tenants {
+		if err := checkTenant(t); err != nil {
+			return err
+		}
+		if t.Number > s.lastTenant || (i > 0 && s.tenants[i-1].Number >= t.Number) {
+			return fmt.Errorf("tenant %d is out of order", t.Number)
+		}
+	}
+	return nil
+}
+
+// takeTenants returns the records of tenants that are gone, and adds those that changed.
+func (s *State) takeTenants(add func(name []byte, m proto.Message) error) (gone []Record, err error) {
+	for number := range s.dirty.tenants {
+		name := RecordName(tenantKind, uint64(number))
+		if t := findTenant(s.tenants, number); t != nil {
+			err = errors.Join(err, add(name, t))
+		} else {
+			gone = append(gone, Record{Name: name})
+		}
+	}
+	clear(s.dirty.tenants)
+	return gone, err
+}

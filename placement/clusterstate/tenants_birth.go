@@ -1,0 +1,29 @@
+package clusterstate
+
+import (
+	"fmt"
+
+	"github.com/kvd-io/kvd/proto/kvdpb"
+)
+
+// SeatURL is the peer URL of a tenant's member. Tools expect one, and members have different ones;
+// it leads nowhere, since seats talk through their hosts.
+func SeatURL(t *kvdpb.Tenant, member uint64) string {
+	return fmt.Sprintf("http://seat-%d.invalid:2380", member-t.ClusterId)
+}
+
+// TenantBirth is Bootstrap for a tenant: how it begins follows from its record, and from the user
+// keys at which its key space is cut.
+func TenantBirth(t *kvdpb.Tenant, splitKeys [][]byte) (*Cluster, error) {
+	c := &Cluster{ID: t.ClusterId}
+	for replica := uint64(1); replica <= uint64(t.Founders); replica++ {
+		id := t.ClusterId + replica
+		c.Members = append(c.Members, &kvdpb.Member{Id: id, PeerUrls: []string{SeatURL(t, id)}, Replica: replica, Votes: true})
+	}
+	shards, err := FirstShards(c.Members, splitKeys)
+	if err != nil {
+		return nil, err
+	}
+	c.Init = &kvdpb.PlacementInit{ClusterId: c.ID, Members: c.Members, Shards: shards, Level: t.Level}
+	return c, checkInit(c.Init)
+}
