@@ -1,10 +1,7 @@
 package router
 
 import (
-	"bytes"
 	"context"
-	"errors"
-	"fmt"
 	"slices"
 	"sync"
 	"time"
@@ -12,7 +9,6 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard"
@@ -41,7 +37,23 @@ func (r *Router) Shards(ctx context.Context) (infos []ShardInfo, version uint64,
 // ShardsAmong describes those of the live shards that choose returns; all if it is nil. Owners are
 // asked about these alone.
 func (r *Router) ShardsAmong(ctx context.Context, choose func(live []*kvdpb.Descriptor) []*kvdpb.Descriptor) (infos []ShardInfo, version uint64, err error) {
-	m := r.cfg.Placement.Map()
+	return survey{courier: r.courier}.among(ctx, choose)
+}
+
+// ShardsBriefly describes all shards without their sizes and numbers of keys, which take most of
+// the time where there are many.
+func (r *Router) ShardsBriefly(ctx context.Context) ([]ShardInfo, uint64, error) {
+	return survey{courier: r.courier, brief: true}.among(ctx, nil)
+}
+
+// survey is one round of questions about shards to their replicas.
+type survey struct {
+	courier *courier
+	brief   bool
+}
+
+func (v survey) among(ctx context.Context, choose func(live []*kvdpb.Descriptor) []*kvdpb.Descriptor) ([]ShardInfo, uint64, error) {
+	m := v.courier.cfg.Placement.Map()
 	live := m.Live()
 	if len(live) == 0 {
 		return nil, 0, clientError(errNoRoute)
@@ -49,18 +61,7 @@ func (r *Router) ShardsAmong(ctx context.Context, choose func(live []*kvdpb.Desc
 	if choose != nil {
 		live = choose(live)
 	}
-	return r.describe(ctx, live, false), m.Version(), nil
-}
-
-// ShardsBriefly describes all shards without their sizes and numbers of keys, which take most of
-// the time where there are many.
-func (r *Router) ShardsBriefly(ctx context.Context) ([]ShardInfo, uint64, error) {
-	m := r.cfg.Placement.Map()
-	live := m.Live()
-	if len(live) == 0 {
-		return nil, 0, clientError(errNoRoute)
-	}
-	return r.describe(ctx, live, true), m.Version(), nil
+	return v.describe(ctx, live), m.Version(), nil
 }
 
 // report is what a replica says of itself.
@@ -77,7 +78,7 @@ func (r *Router) Shard(ctx context.Context, id uint64) (ShardInfo, error) {
 	if d == nil || d.Phase != kvdpb.Descriptor_LIVE {
 		return ShardInfo{}, status.Errorf(codes.NotFound, "kvd: no shard %d", id)
 	}
-	return r.describe(ctx, []*kvdpb.Descriptor{d}, false)[0], nil
+	return survey{courier: r.courier}.describe(ctx, []*kvdpb.Descriptor{d})[0], nil
 }
 
 // askTimeout bounds the question to one member: who looks at shards wants to see the others all the
@@ -107,32 +108,32 @@ func (qs questions) ask(member, shard uint64, answer **kvdpb.ReplicaStatus) {
 // describe asks the owners of shards, as far as this member knows them. Where none answers as the
 // owner, it asks the other replicas: one of them may own the shard by now, and each knows more than
 // nobody.
-func (r *Router) describe(ctx context.Context, ds []*kvdpb.Descriptor, brief bool) []ShardInfo {
+func (v survey) describe(ctx context.Context, ds []*kvdpb.Descriptor) []ShardInfo {
 	infos, asked := make([]ShardInfo, len(ds)), make([]uint64, len(ds))
 	first := questions{}
-	placed := r.cfg.Placement.Map()
+	placed := v.courier.cfg.Placement.Map()
 	for i, d := range ds {
 		infos[i].Descriptor, infos[i].Operation, infos[i].Child = d, clusterstate.Doing(placed, d), placed.SplitChild(d.Shard)
-		rep, here := r.cfg.Replicas.Replica(d.Shard)
+		rep, here := v.courier.cfg.Replicas.Replica(d.Shard)
 		if here {
-			infos[i].Status = report(rep, brief)
+			infos[i].Status = report(rep, v.brief)
 		}
-		asked[i] = r.cfg.Member
-		if local, member, err := r.courier.target(d, 0); err == nil && local == nil {
+		asked[i] = v.courier.cfg.Member
+		if local, member, err := v.courier.target(d, 0); err == nil && local == nil {
 			asked[i] = member
 			first.ask(member, d.Shard, &infos[i].Status)
 		}
 		for _, replica := range d.Replicas {
 			switch {
 			case !replica.Joining || replica.Member == asked[i]:
-			case replica.Member == r.cfg.Member && here:
-				infos[i].Joining = report(rep, brief)
+			case replica.Member == v.courier.cfg.Member && here:
+				infos[i].Joining = report(rep, v.brief)
 			default:
 				first.ask(replica.Member, d.Shard, &infos[i].Joining)
 			}
 		}
 	}
-	silent := r.put(ctx, first, brief)
+	silent := v.put(ctx, first)
 	second, others := questions{}, make([][]*kvdpb.ReplicaStatus, len(ds))
 	for i, d := range ds {
 		if ofOwner(infos[i].Status) {
@@ -140,12 +141,12 @@ func (r *Router) describe(ctx context.Context, ds []*kvdpb.Descriptor, brief boo
 		}
 		others[i] = make([]*kvdpb.ReplicaStatus, len(d.Replicas))
 		for j, replica := range d.Replicas {
-			if m := replica.Member; m != r.cfg.Member && m != asked[i] && !replica.Joining && !silent[m] {
+			if m := replica.Member; m != v.courier.cfg.Member && m != asked[i] && !replica.Joining && !silent[m] {
 				second.ask(m, d.Shard, &others[i][j])
 			}
 		}
 	}
-	r.put(ctx, second, brief)
+	v.put(ctx, second)
 	for i := range infos {
 		for _, s := range others[i] {
 			if tellsMore(s, infos[i].Status) {
@@ -178,15 +179,15 @@ func tellsMore(a, b *kvdpb.ReplicaStatus) bool {
 	return a.AppliedIndex > b.AppliedIndex
 }
 
-// put puts questions to members, all at once, and returns those that did not answer. Each answer
-// has a place of its own.
-func (r *Router) put(ctx context.Context, all questions, brief bool) (silent map[uint64]bool) {
+// put asks members, all at once, and returns those that did not answer. No two answers go to the
+// same variable.
+func (v survey) put(ctx context.Context, all questions) (silent map[uint64]bool) {
 	var wg sync.WaitGroup
 	var mu sync.Mutex
 	silent = map[uint64]bool{}
 	for member, q := range all {
 		wg.Go(func() {
-			if err := r.putTo(ctx, member, q, brief); err != nil {
+			if err := v.putTo(ctx, member, q); err != nil {
 				mu.Lock()
 				defer mu.Unlock()
 				silent[member] = true
@@ -197,15 +198,15 @@ func (r *Router) put(ctx context.Context, all questions, brief bool) (silent map
 	return silent
 }
 
-func (r *Router) putTo(ctx context.Context, member uint64, q *question, brief bool) error {
-	conn, err := r.cfg.Ask(member)
+func (v survey) putTo(ctx context.Context, member uint64, q *question) error {
+	conn, err := v.courier.cfg.Ask(member)
 	if err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
 	for part := range slices.Chunk(q.shards, maxResolve) {
-		resp, err := kvdpb.NewShardsClient(conn).Describe(ctx, &kvdpb.DescribeRequest{Shards: part, Brief: brief})
+		resp, err := kvdpb.NewShardsClient(conn).Describe(ctx, &kvdpb.DescribeRequest{Shards: part, Brief: v.brief})
 		if err != nil {
 			return err
 		}
@@ -216,61 +217,4 @@ func (r *Router) putTo(ctx context.Context, member uint64, q *question, brief bo
 		}
 	}
 	return nil
-}
-
-// Split cuts the shard that holds the user key in two, so that the right half
-// begins with it, and returns when both halves serve.
-func (r *Router) Split(ctx context.Context, key []byte) (left, right *kvdpb.Descriptor, err error) {
-	left, right, err = r.split(ctx, keyspace.User(key))
-	return left, right, clientError(err)
-}
-
-func (r *Router) split(ctx context.Context, key []byte) (left, right *kvdpb.Descriptor, err error) {
-	f := r.courier.takeFlight()
-	defer r.courier.putFlight(f)
-	for attempt := 0; ; {
-		d := r.routes.lookup(key)
-		switch {
-		case d == nil:
-			err = errNoRoute
-		case bytes.Equal(d.Start, key):
-			return nil, nil, status.Errorf(codes.FailedPrecondition, "kvd: shard %d begins at %s already", d.Shard, keyspace.Format(key))
-		default:
-			left, right, err = r.trySplit(ctx, d, key, attempt)
-		}
-		switch {
-		case err == nil:
-			return left, right, nil
-		case status.Code(err) == codes.Aborted:
-			// The member that was asked does not own the shard.
-			attempt, err = attempt+1, r.courier.pause(ctx, f, d, attempt, err)
-		default:
-			attempt, err = r.courier.nextTry(ctx, f, d, attempt, true, err)
-		}
-		if err != nil {
-			return nil, nil, err
-		}
-	}
-}
-
-func (r *Router) trySplit(ctx context.Context, d *kvdpb.Descriptor, key []byte, attempt int) (left, right *kvdpb.Descriptor, err error) {
-	local, member, err := r.courier.target(d, attempt)
-	if err != nil {
-		return nil, nil, err
-	}
-	if local != nil {
-		return r.cfg.Replicas.Split(ctx, key)
-	}
-	conn, err := r.cfg.Mesh.Conn(member)
-	if err != nil {
-		return nil, nil, fmt.Errorf("%w: %w", errNoRoute, err)
-	}
-	resp, err := kvdpb.NewShardsClient(conn).Split(ctx, &kvdpb.SplitRequest{Key: key})
-	if err != nil {
-		return nil, nil, err
-	}
-	if resp.Left == nil || resp.Right == nil {
-		return nil, nil, errors.New("member answered a split without its halves")
-	}
-	return resp.Left, resp.Right, nil
 }

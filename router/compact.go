@@ -49,7 +49,7 @@ func (r *Router) compact(ctx context.Context, req *pb.CompactionRequest) (*pb.Co
 // compactNothing answers a compaction below all revisions: etcd says yes to zero
 // as long as nothing was compacted.
 func (r *Router) compactNothing(ctx context.Context, rev int64) (*pb.CompactionResponse, error) {
-	g, err := r.current(ctx)
+	g, err := r.courier.current(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -67,7 +67,7 @@ func (r *Router) awaitCollected(ctx context.Context, rev int64) error {
 		case <-tick.C:
 		case <-ctx.Done():
 			return ctx.Err()
-		case <-r.ctx.Done():
+		case <-r.tasks.ctx.Done():
 			return errClosed
 		}
 	}

@@ -20,11 +20,14 @@
 //
 // # The way of a request
 //
-// [Router.Do] (kv.go) finds the span of keys that a request touches. Router.askOwner (flight.go)
-// looks up the shard that holds it (routes.go) and calls the shard's owner, here or through the
-// link to the member that has it (link.go), whose router hands it on (served.go). After a failed
-// try Router.nextTry decides about another one. What touches several shards is a range (range.go)
-// or a transaction (txn_coordinator.go). Serializable ranges are read here (serializable.go).
+// [Router.Do] (kv.go) finds the span of keys that a request touches. The courier (flight.go) looks
+// up the shard that holds it (routes.go) and calls the shard's owner, here or through the link to
+// the member that has it (link.go), whose router hands it on (served.go). After a failed try
+// courier.nextTry decides about another one.
+//
+// Three parts are built on the courier: reader (range.go) for ranges and all else that reads at one
+// revision, staleReader (serializable.go) for serializable ranges, and transactions (txn.go) for
+// those over several shards.
 //
 // # Frames and calls
 //

@@ -44,11 +44,13 @@ const (
 // Farewell refuses all further requests of other members, answers those under way, and
 // tells the others. Call it when this member owns no shard any more, before its
 // connections end.
-func (r *Router) Farewell(ctx context.Context) error {
-	r.mu.Lock()
-	r.mu.farewell = true
-	r.mu.Unlock()
-	all := *r.links.Load()
+func (r *Router) Farewell(ctx context.Context) error { return r.links.farewell(ctx) }
+
+func (ls *links) farewell(ctx context.Context) error {
+	ls.mu.Lock()
+	ls.mu.farewell = true
+	ls.mu.Unlock()
+	all := ls.all()
 	for _, l := range all {
 		l.mu.Lock()
 		l.mu.refuses = true
@@ -73,7 +75,7 @@ func (r *Router) Farewell(ctx context.Context) error {
 			errs = append(errs, fmt.Errorf("an answer to member %016x was dropped", l.member))
 			continue
 		}
-		switch err := l.mesh.Send(l.member, peer.ChannelRequest, []byte{frameFarewell}); {
+		switch err := l.cfg.Mesh.Send(l.member, peer.ChannelRequest, []byte{frameFarewell}); {
 		case err == nil:
 			told = true
 		case !errors.Is(err, peer.ErrNotConnected):
@@ -134,8 +136,8 @@ func (l *link) gone() {
 }
 
 // hasLeft tells whether a member has taken leave.
-func (r *Router) hasLeft(member uint64) bool {
-	l := (*r.links.Load())[member]
+func (ls *links) hasLeft(member uint64) bool {
+	l := ls.all()[member]
 	return l != nil && l.closed()
 }
 

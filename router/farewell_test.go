@@ -69,22 +69,22 @@ func TestFarewell(t *testing.T) {
 	w.edit(100, func(s *fakeShard) { s.hold = hold })
 	owner, gateway := w.member(1), w.member(2)
 	taken := putLater(gateway.router, "taken")
-	eventually(t, func() bool { return serving(owner.router.link(2)) == 1 })
+	eventually(t, func() bool { return serving(owner.router.links.to(2)) == 1 })
 	left := make(chan error, 1)
 	go func() { left <- owner.router.Farewell(context.Background()) }()
-	eventually(t, func() bool { return refuses(owner.router.link(2)) })
+	eventually(t, func() bool { return refuses(owner.router.links.to(2)) })
 	refused := putLater(gateway.router, "refused")
-	eventually(t, func() bool { return gateway.router.waits.waiting.Load() == 1 })
+	eventually(t, func() bool { return gateway.router.courier.waits.waiting.Load() == 1 })
 	require.Empty(t, left)
 	close(hold)
 	require.NoError(t, <-taken)
 	require.NoError(t, <-left)
-	require.True(t, gateway.router.link(1).closed())
+	require.True(t, gateway.router.links.to(1).closed())
 	w.setOwner(100, 3)
 	require.NoError(t, <-refused)
 	require.Equal(t, 2, w.written())
 	// Who meets it for the first time now is refused as well.
-	require.True(t, refuses(owner.router.link(3)))
+	require.True(t, refuses(owner.router.links.to(3)))
 }
 
 // TestFarewellOvertakesARequest: a request that arrives after the farewell is tried elsewhere, and
@@ -106,7 +106,7 @@ func TestFarewellOvertakesARequest(t *testing.T) {
 	w.leave(t, 1, 3)
 	require.NoError(t, <-done)
 	owner.deliver(arrive)
-	eventually(t, func() bool { return owner.router.link(2).idle() && len(owner.link.queue) == 0 })
+	eventually(t, func() bool { return owner.router.links.to(2).idle() && len(owner.link.queue) == 0 })
 	require.Equal(t, 2, w.written())
 }
 
@@ -128,8 +128,8 @@ func TestFarewellOnALaterConnection(t *testing.T) {
 	owner.keepFrames(nil)
 	gateway.router.PeerAccepted(1, peer.ChannelRequest)
 	w.leave(t, 1, 3)
-	eventually(t, func() bool { return gateway.router.link(1).closed() })
-	require.Equal(t, 1, inFlight(gateway.router.link(1)))
+	eventually(t, func() bool { return gateway.router.links.to(1).closed() })
+	require.Equal(t, 1, inFlight(gateway.router.links.to(1)))
 	gateway.router.PeerDown(1, peer.ChannelRequest)
 	requireStatus(t, rpctypes.ErrGRPCTimeoutDueToConnectionLost, <-done)
 	require.Equal(t, 1, w.written(), "a write that was carried out was sent again")
@@ -139,7 +139,7 @@ func TestFarewellOnALaterConnection(t *testing.T) {
 func TestNoFarewellAfterADroppedAnswer(t *testing.T) {
 	w := newWorld(t, 3)
 	owner, gateway := w.member(1), w.member(2)
-	l := owner.router.link(2)
+	l := owner.router.links.to(2)
 	for range maxLateReplies {
 		l.replies <- struct{}{}
 	}
@@ -150,7 +150,7 @@ func TestNoFarewellAfterADroppedAnswer(t *testing.T) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	require.ErrorContains(t, owner.router.Farewell(ctx), "dropped")
-	require.False(t, gateway.router.link(1).closed())
+	require.False(t, gateway.router.links.to(1).closed())
 	gateway.router.PeerDown(1, peer.ChannelRequest)
 	requireStatus(t, rpctypes.ErrGRPCTimeoutDueToConnectionLost, <-done)
 	require.Equal(t, 1, w.written())
@@ -164,13 +164,13 @@ func TestFarewellWaitsForWhatAConnectionLeft(t *testing.T) {
 	hold := make(chan struct{})
 	w.edit(100, func(s *fakeShard) { s.hold, s.stubborn = hold, true })
 	done := putLater(gateway.router, "a")
-	eventually(t, func() bool { return serving(owner.router.link(2)) == 1 })
+	eventually(t, func() bool { return serving(owner.router.links.to(2)) == 1 })
 	// The owner sees the connection break; the gateway does not yet.
 	owner.router.PeerDown(2, peer.ChannelRequest)
 	left := make(chan error, 1)
 	go func() { left <- owner.router.Farewell(context.Background()) }()
-	eventually(t, func() bool { return refuses(owner.router.link(2)) })
-	require.False(t, owner.router.link(2).idle())
+	eventually(t, func() bool { return refuses(owner.router.links.to(2)) })
+	require.False(t, owner.router.links.to(2).idle())
 	require.Empty(t, left)
 	close(hold)
 	require.NoError(t, <-done)
@@ -183,14 +183,14 @@ func TestFarewellWaitsForWhatAConnectionLeft(t *testing.T) {
 func TestFarewellTeaches(t *testing.T) {
 	w, gateway := newTaughtGateway(t)
 	w.leave(t, 2, 1)
-	eventually(t, func() bool { return gateway.router.hasLeft(2) })
+	eventually(t, func() bool { return gateway.router.links.hasLeft(2) })
 	// However slow the machine is, it does not come back meanwhile.
-	gateway.router.link(2).closedUntil.Store(time.Now().Add(time.Hour).UnixNano())
+	gateway.router.links.to(2).closedUntil.Store(time.Now().Add(time.Hour).UnixNano())
 	eventually(t, func() bool {
-		all, err := gateway.router.resolveAll(context.Background(), w.rev, []uint64{100})
+		all, err := resolveAll(context.Background(), gateway.router.courier, w.rev, []uint64{100})
 		return err == nil && len(all) == 1
 	})
-	require.True(t, gateway.router.hasLeft(2), "it was not the member that has left who answered")
+	require.True(t, gateway.router.links.hasLeft(2), "it was not the member that has left who answered")
 }
 
 // TestFarewellEnds: it does not wait for ever for an answer.
@@ -200,11 +200,11 @@ func TestFarewellEnds(t *testing.T) {
 	w.edit(100, func(s *fakeShard) { s.hold = hold })
 	owner, gateway := w.member(1), w.member(2)
 	done := putLater(gateway.router, "a")
-	eventually(t, func() bool { return serving(owner.router.link(2)) == 1 })
+	eventually(t, func() bool { return serving(owner.router.links.to(2)) == 1 })
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Millisecond)
 	defer cancel()
 	require.ErrorIs(t, owner.router.Farewell(ctx), context.DeadlineExceeded)
-	require.False(t, gateway.router.link(1).closed())
+	require.False(t, gateway.router.links.to(1).closed())
 	close(hold)
 	require.NoError(t, <-done)
 }

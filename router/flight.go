@@ -16,7 +16,6 @@ import (
 	"github.com/kvd-io/kvd/multiraft/peer"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard"
-	"github.com/kvd-io/kvd/shard/ownership"
 	"github.com/kvd-io/kvd/version"
 )
 
@@ -26,12 +25,11 @@ import (
 type courier struct {
 	cfg *Config
 	// ctx ends with the router.
-	ctx     context.Context
-	routes  *routes
-	waits   *shardWaits
-	link    func(member uint64) *link
-	hasLeft func(member uint64) bool
-	flight  sync.Pool
+	ctx    context.Context
+	routes *routes
+	waits  *shardWaits
+	links  *links
+	flight sync.Pool
 }
 
 // errSplit: the span of a read lies in several shards.
@@ -218,7 +216,7 @@ func (co *courier) target(d *kvdpb.Descriptor, attempt int) (Replica, uint64, er
 	case own.member == co.cfg.Member:
 		// Somebody else must know: a replica that was away believes to own the shard until it has
 		// caught up, or it is gone from here.
-	case own.member != 0 && attempt%2 == 0 && !co.hasLeft(own.member) && (attempt == 0 || co.cfg.Connected(own.member)):
+	case own.member != 0 && attempt%2 == 0 && !co.links.hasLeft(own.member) && (attempt == 0 || co.cfg.Connected(own.member)):
 		return nil, own.member, nil
 	}
 	// No owner is known, or it may be out of reach: ask the others in turn.
@@ -250,7 +248,7 @@ func (co *courier) others(d *kvdpb.Descriptor, owner uint64) []uint64 {
 	var there, lost []uint64
 	for _, c := range d.Replicas {
 		switch {
-		case c.Member == co.cfg.Member || c.Member == owner || c.NonVoting || co.hasLeft(c.Member):
+		case c.Member == co.cfg.Member || c.Member == owner || c.NonVoting || co.links.hasLeft(c.Member):
 		case co.cfg.Connected(c.Member):
 			there = append(there, c.Member)
 		default:
@@ -290,8 +288,6 @@ func (co *courier) tryLocal(ctx context.Context, f *flight, q *op, rep Replica) 
 }
 
 func (co *courier) tryRemote(ctx context.Context, f *flight, q *op, shardID, member uint64) (result, error) {
-	c := f.call
-	l := co.link(member)
 	frame := requestFrame{op: q.kind, confirm: q.confirm, shard: shardID, readRev: q.readRev, stamp: q.stamp, auth: co.auth(ctx), body: q.body()}
 	if q.write && co.level() >= version.Level3 {
 		frame.writer = auth.Writer(ctx)
@@ -301,7 +297,7 @@ func (co *courier) tryRemote(ctx context.Context, f *flight, q *op, shardID, mem
 	if tracing.Sampled(ctx) {
 		frame.parent = tracing.AppendParent(nil, ctx)
 	}
-	id, err := l.send(c, len(frame.body), func(b []byte, id uint64) []byte {
+	err := co.exchange(ctx, f, member, len(frame.body), func(b []byte, id uint64) []byte {
 		frame.id = id
 		return appendRequestFrame(b, &frame)
 	})
@@ -311,14 +307,24 @@ func (co *courier) tryRemote(ctx context.Context, f *flight, q *op, shardID, mem
 	if err != nil {
 		return result{}, err
 	}
+	return f.call.res, nil
+}
+
+// exchange sends a frame to a member and waits until the flight's call is completed.
+func (co *courier) exchange(ctx context.Context, f *flight, member uint64, size int, encode func(b []byte, id uint64) []byte) error {
+	l := co.links.to(member)
+	id, err := l.send(f.call, size, encode)
+	if err != nil {
+		return err
+	}
 	if err := co.await(ctx, f); err != nil {
 		if l.cancel(id) {
-			return result{}, err
+			return err
 		}
 		// It was completed in the meantime.
-		<-c.done
+		<-f.call.done
 	}
-	return c.res, ownContext(c.err)
+	return ownContext(f.call.err)
 }
 
 // level is the cluster's, as this member has applied it.
@@ -335,15 +341,6 @@ func (co *courier) auth(ctx context.Context) uint64 {
 		return 0
 	}
 	return auth.Version(ctx)
-}
-
-// checked answers shard.ErrOldAuth if a request was checked under another version
-// of auth than an answer of the sequencer tells.
-func (co *courier) checked(ctx context.Context, g ownership.Grant) error {
-	if v := co.auth(ctx); v != g.Stamp.AuthVersion && v != ownership.AuthExempt {
-		return ownership.ErrOldAuth
-	}
-	return nil
 }
 
 // ownContext translates what the owner says of its request's context, which is

@@ -34,15 +34,15 @@ type Hash struct {
 // here. All members give the same, however the key space is cut and whatever each
 // has collected; a compaction up to the revision does not change it.
 func (r *Router) HashKV(ctx context.Context, rev int64) (Hash, error) {
-	h, err := r.hash(ctx, rev)
+	h, err := r.reads.hash(ctx, rev)
 	return h, clientError(err)
 }
 
-func (r *Router) hash(ctx context.Context, rev int64) (Hash, error) {
+func (r *reader) hash(ctx context.Context, rev int64) (Hash, error) {
 	f := r.courier.takeFlight()
 	defer r.courier.putFlight(f)
 	for attempt := 0; ; attempt++ {
-		at, g, err := r.readAt(ctx, rev)
+		at, g, err := r.courier.readAt(ctx, rev)
 		if err != nil {
 			return Hash{}, err
 		}
@@ -67,13 +67,13 @@ func (r *Router) hash(ctx context.Context, rev int64) (Hash, error) {
 }
 
 // hashAt fills in the sum, and returns how long it was at it since the owners had answered.
-func (r *Router) hashAt(ctx context.Context, h *Hash) (busy time.Duration, err error) {
+func (r *reader) hashAt(ctx context.Context, h *Hash) (busy time.Duration, err error) {
 	live := r.cfg.Placement.Map().Live()
 	ids := make([]uint64, len(live))
 	for i, d := range live {
 		ids[i] = d.Shard
 	}
-	got, err := r.resolveAll(ctx, h.Revision, ids)
+	got, err := resolveAll(ctx, r.courier, h.Revision, ids)
 	if err != nil {
 		return 0, errors.Join(ErrStaleView, err)
 	}
@@ -91,11 +91,12 @@ func (r *Router) hashAt(ctx context.Context, h *Hash) (busy time.Duration, err e
 	return time.Since(began), nil
 }
 
-func (r *Router) hashShard(ctx context.Context, res shard.Resolved, h *Hash) (uint32, error) {
+func (r *reader) hashShard(ctx context.Context, res shard.Resolved, h *Hash) (uint32, error) {
+	req := &kvdpb.HashRequest{Shard: res.Shard, Generation: res.Generation, Applied: res.Applied, Revision: h.Revision}
 	if rep, ok := r.cfg.Replicas.Replica(res.Shard); ok {
-		sum, err := r.hashReplica(ctx, rep, res, h.Revision)
+		resp, err := r.copies.readHash(ctx, rep, req)
 		if !errors.Is(err, mvcc.ErrCorrupt) && !errors.Is(err, shard.ErrClosed) {
-			return sum, err
+			return resp.GetSum(), err
 		}
 	}
 	d := r.cfg.Placement.Map().ByID(res.Shard)
@@ -107,15 +108,14 @@ func (r *Router) hashShard(ctx context.Context, res shard.Resolved, h *Hash) (ui
 		return 0, fmt.Errorf("hash of shard %d: %w", res.Shard, err)
 	}
 	if rep != nil { // it has just come
-		return r.hashReplica(ctx, rep, res, h.Revision)
+		resp, err := r.copies.readHash(ctx, rep, req)
+		return resp.GetSum(), err
 	}
-	conn, err := r.cfg.Mesh.Conn(member)
+	conn, err := r.courier.conn(member)
 	if err != nil {
-		return 0, fmt.Errorf("hash of shard %d: %w: %w", res.Shard, errNoRoute, err)
+		return 0, fmt.Errorf("hash of shard %d: %w", res.Shard, err)
 	}
-	resp, err := kvdpb.NewShardsClient(conn).Hash(ctx, &kvdpb.HashRequest{
-		Shard: res.Shard, Generation: res.Generation, Applied: res.Applied, Revision: h.Revision,
-	})
+	resp, err := kvdpb.NewShardsClient(conn).Hash(ctx, req)
 	if status.Code(err) == codes.Aborted {
 		err = errors.Join(ErrStaleView, err)
 	}
@@ -125,13 +125,13 @@ func (r *Router) hashShard(ctx context.Context, res shard.Resolved, h *Hash) (ui
 	return resp.Sum, nil
 }
 
-// hashReplica computes the checksum of a copy that has applied what the owner had.
-func (r *Router) hashReplica(ctx context.Context, rep Replica, res shard.Resolved, rev int64) (uint32, error) {
-	view, err := rep.View(ctx, res.Generation, res.Applied, rev)
+// readHash computes the checksum of a copy that has applied what the owner had.
+func (c *copies) readHash(ctx context.Context, rep Replica, req *kvdpb.HashRequest) (*kvdpb.HashResponse, error) {
+	view, err := rep.View(ctx, req.Generation, req.Applied, req.Revision)
 	if err != nil {
-		return 0, fmt.Errorf("hash of shard %d: %w", res.Shard, err)
+		return nil, fmt.Errorf("hash of shard %d: %w", req.Shard, err)
 	}
 	defer view.Close()
-	sum, err := view.StateHash(ctx, view.Span(), rev)
-	return sum, r.unreadable(res.Shard, err)
+	sum, err := view.StateHash(ctx, view.Span(), req.Revision)
+	return &kvdpb.HashResponse{Sum: sum}, c.unreadable(req.Shard, err)
 }

@@ -8,6 +8,7 @@ import (
 	"google.golang.org/grpc/mem"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -34,7 +35,7 @@ func (r *Router) Do(ctx context.Context, req proto.Message, raw []byte) (Respons
 	var err error
 	switch m := req.(type) {
 	case *pb.RangeRequest:
-		res, err = r.doRange(ctx, m, raw)
+		res, err = r.reads.doRange(ctx, m, raw)
 	case *pb.PutRequest:
 		res, err = r.doPut(ctx, m, raw)
 	case *pb.DeleteRangeRequest:
@@ -99,11 +100,11 @@ func (r *Router) doDelete(ctx context.Context, req *pb.DeleteRangeRequest, raw [
 	if len(req.RangeEnd) == 0 {
 		q.span, f.buf = pointSpan(f.buf, req.Key)
 	} else {
-		q.span = userSpan(req.Key, req.RangeEnd)
+		q.span = keyspace.UserSpan(req.Key, req.RangeEnd)
 	}
 	res, err := r.courier.askOwnerIn(ctx, f, &q)
 	if errors.Is(err, errSplit) {
-		return r.deleteAcross(ctx, req)
+		return r.txns.deleteAcross(ctx, req)
 	}
 	return res.response(), err
 }
@@ -124,7 +125,7 @@ func (r *Router) doTxn(ctx context.Context, req *pb.TxnRequest, raw []byte) (Res
 	h.txn(req)
 	if !h.any {
 		// It reads and writes nothing, and all of its no compares succeed.
-		g, err := r.current(ctx)
+		g, err := r.courier.current(ctx)
 		if err != nil {
 			return Response{}, err
 		}
@@ -136,7 +137,7 @@ func (r *Router) doTxn(ctx context.Context, req *pb.TxnRequest, raw []byte) (Res
 	q.span, f.buf = h.span(f.buf)
 	res, err := r.courier.askOwnerIn(ctx, f, &q)
 	if errors.Is(err, errSplit) {
-		return r.doAcross(ctx, req)
+		return r.txns.doAcross(ctx, req)
 	}
 	return res.response(), err
 }

@@ -2,8 +2,8 @@ package router
 
 import (
 	"context"
-	"fmt"
 
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
@@ -21,12 +21,14 @@ func (r *Router) Lease(ctx context.Context, key []byte, call *kvdpb.LeaseCall) (
 	bounded, cancel := context.WithDeadline(ctx, f.began.Add(r.cfg.RequestTimeout))
 	defer cancel()
 	for attempt := 0; ; {
-		d := r.routes.lookup(key)
-		if d == nil {
-			err = errNoRoute
-		} else {
-			answer, err = r.tryLease(bounded, d, call, attempt)
-		}
+		d := r.courier.routes.lookup(key)
+		// With an error of the lease's own the answer may tell a revision.
+		answer, err = callOwner(bounded, r.courier, d, attempt,
+			func(rep Replica) (*kvdpb.LeaseAnswer, error) { return rep.Lease(bounded, call) },
+			func(conn *grpc.ClientConn) (*kvdpb.LeaseAnswer, error) {
+				call.Shard = d.Shard
+				return kvdpb.NewLeasesClient(conn).Call(bounded, call)
+			})
 		if err == nil {
 			return answer, unsure, nil
 		}
@@ -45,47 +47,10 @@ func (r *Router) Lease(ctx context.Context, key []byte, call *kvdpb.LeaseCall) (
 	}
 }
 
-// tryLease takes a step once. With an error of a lease's own the answer may tell a revision.
-func (r *Router) tryLease(ctx context.Context, d *kvdpb.Descriptor, call *kvdpb.LeaseCall, attempt int) (*kvdpb.LeaseAnswer, error) {
-	local, member, err := r.courier.target(d, attempt)
-	if err != nil {
-		return nil, err
-	}
-	if local != nil {
-		return local.Lease(ctx, call)
-	}
-	conn, err := r.cfg.Mesh.Conn(member)
-	if err != nil {
-		return nil, fmt.Errorf("%w: %w", errNoRoute, err)
-	}
-	call.Shard = d.Shard
-	answer, err := kvdpb.NewLeasesClient(conn).Call(ctx, call)
-	if err != nil {
-		if ctx.Err() != nil {
-			return nil, ctx.Err()
-		}
-		// Whether it reached the owner is not known.
-		return nil, fmt.Errorf("%w: %w", errConnectionLost, err)
-	}
-	return answer, failureOf(member, answer.Failure)
-}
-
-// failureOf is the error that a member's answer holds, if any.
-func failureOf(member uint64, failure []byte) error {
-	if len(failure) == 0 {
-		return nil
-	}
-	in := frameReader{b: failure[1:]}
-	if err := in.error(failure[0]); err != nil && !in.bad {
-		return ownContext(err)
-	}
-	return fmt.Errorf("member %016x: %w", member, errFrame)
-}
-
 // leaseServer serves the steps that other members send.
 type leaseServer struct {
 	kvdpb.UnimplementedLeasesServer
-	r *Router
+	replicas Replicas
 }
 
 // Call implements kvdpb.LeasesServer.
@@ -95,7 +60,7 @@ func (s *leaseServer) Call(ctx context.Context, call *kvdpb.LeaseCall) (*kvdpb.L
 	}
 	var answer *kvdpb.LeaseAnswer
 	err := errNoReplica
-	if rep, ok := s.r.cfg.Replicas.Replica(call.Shard); ok {
+	if rep, ok := s.replicas.Replica(call.Shard); ok {
 		answer, err = rep.Lease(ctx, call)
 	}
 	if err == nil {

@@ -60,7 +60,8 @@ func (c *call) finish(err error) {
 // link is the way to one other member.
 type link struct {
 	member uint64
-	mesh   Mesh
+	cfg    *Config
+	tasks  *tasks
 	// first is the first id that was given.
 	first uint64
 
@@ -96,8 +97,8 @@ const maxLateReplies = 256
 
 // newLink makes a link whose ids begin at first. They must not meet the ids of
 // an earlier run of this process, whose replies may still be on their way.
-func newLink(member, first uint64, mesh Mesh) *link {
-	l := &link{member: member, mesh: mesh, first: first, replies: make(chan struct{}, maxLateReplies)}
+func newLink(member, first uint64, cfg *Config, t *tasks) *link {
+	l := &link{member: member, cfg: cfg, tasks: t, first: first, replies: make(chan struct{}, maxLateReplies)}
 	l.mu.next, l.mu.sure = first, first
 	l.mu.calls = make(map[uint64]*call)
 	l.mu.served = make(map[uint64]*served)
@@ -138,7 +139,7 @@ func (l *link) send(c *call, size int, encode func(b []byte, id uint64) []byte) 
 
 	b := frames.Get().(*[]byte)
 	*b = encode((*b)[:0], id)
-	err = l.mesh.Send(l.member, peer.ChannelRequest, *b)
+	err = l.cfg.Mesh.Send(l.member, peer.ChannelRequest, *b)
 	putFrame(b)
 	if err == nil {
 		return id, nil
@@ -169,7 +170,7 @@ func (l *link) cancel(id uint64) (ok bool) {
 	}
 	var b [9]byte
 	// The owner then learns of it by the loss of the connection, or never needs to.
-	_ = l.mesh.Send(l.member, peer.ChannelRequest, appendCancelFrame(b[:0], id))
+	_ = l.cfg.Mesh.Send(l.member, peer.ChannelRequest, appendCancelFrame(b[:0], id))
 	return true
 }
 

@@ -91,7 +91,7 @@ func TestCopiesAreNotAskedOfALostOwner(t *testing.T) {
 	asked := w.member(3)
 	asked.without[100] = true
 	const lost = 99
-	require.True(t, asked.router.routes.learnOwner(100, lost, 1000))
+	require.True(t, asked.router.courier.routes.learnOwner(100, lost, 1000))
 	asked.router.cfg.Connected = func(member uint64) bool { return member == 1 }
 	asked.router.cfg.Mesh = meshWithout{asked.router.cfg.Mesh, lost}
 	got, err := asked.router.HashKV(t.Context(), 0)

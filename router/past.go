@@ -40,17 +40,17 @@ type PastPage struct {
 // reads of clients it reaches below the compaction revision, as far as history does; what is older
 // is refused as compacted. Between two pages nothing is held.
 func (r *Router) ReadPast(ctx context.Context, q PastQuery) (*PastPage, error) {
-	p, _, err := r.pastAt(ctx, q.Revision)
+	p, _, err := r.reads.pastAt(ctx, q.Revision)
 	if err != nil {
 		return nil, clientError(err)
 	}
 	page := &PastPage{Revision: p.at}
-	spec := scanSpec{span: userSpan(q.Key, q.RangeEnd), keysOnly: q.KeysOnly, limit: noLimit(q.Limit)}
-	if _, err := r.scan(ctx, spec, p, func(kvs []*mvccpb.KeyValue) error {
+	spec := scanSpec{span: keyspace.UserSpan(q.Key, q.RangeEnd), keysOnly: q.KeysOnly, limit: noLimit(q.Limit)}
+	if _, err := r.reads.scan(ctx, spec, p, func(kvs []*mvccpb.KeyValue) error {
 		page.Kvs = kvs
 		return errEnough
 	}); err != nil && !errors.Is(err, errEnough) {
-		return nil, r.pastError(p.at, err)
+		return nil, r.reads.pastError(p.at, err)
 	}
 	if n := len(page.Kvs); n > 0 {
 		next := keyspace.Key(keyspace.User(page.Kvs[n-1].Key)).End
@@ -64,17 +64,17 @@ func (r *Router) ReadPast(ctx context.Context, q PastQuery) (*PastPage, error) {
 // PastRange answers a range as RangeStream does, but reaches as far back as ReadPast. The header's
 // revision is the one that was read. Where the answer cannot be told in parts it is one.
 func (r *Router) PastRange(ctx context.Context, req *pb.RangeRequest, send func(*pb.RangeResponse) error) error {
-	p, _, err := r.pastAt(ctx, req.Revision)
+	p, _, err := r.reads.pastAt(ctx, req.Revision)
 	if err != nil {
 		return clientError(err)
 	}
 	if inParts(req) {
-		return r.pastError(p.at, r.streamAt(ctx, req, p, p.at, send))
+		return r.reads.pastError(p.at, r.reads.streamAt(ctx, req, p, p.at, send))
 	}
 	m := &pb.RangeResponse{}
-	if !userSpan(req.Key, req.RangeEnd).Empty() {
-		if m, err = r.rangeAt(ctx, req, p); err != nil {
-			return r.pastError(p.at, err)
+	if !keyspace.UserSpan(req.Key, req.RangeEnd).Empty() {
+		if m, err = r.reads.rangeAt(ctx, req, p); err != nil {
+			return r.reads.pastError(p.at, err)
 		}
 	}
 	m.Header = &pb.ResponseHeader{Revision: p.at}
@@ -88,14 +88,14 @@ func inParts(req *pb.RangeRequest) bool {
 
 // Oldest returns the oldest revision that can be read, and how the sequencer saw the present.
 func (r *Router) Oldest(ctx context.Context) (int64, ownership.Grant, error) {
-	g, err := r.current(ctx)
+	g, err := r.courier.current(ctx)
 	if err != nil {
 		return 0, g, clientError(err)
 	}
-	return max(r.oldest(g), emptyRevision), g, nil
+	return max(r.reads.oldest(g), emptyRevision), g, nil
 }
 
-func (r *Router) oldest(g ownership.Grant) int64 {
+func (r *reader) oldest(g ownership.Grant) int64 {
 	if r.cfg.Oldest == nil {
 		return g.Stamp.CompactRevision
 	}
@@ -103,8 +103,8 @@ func (r *Router) oldest(g ownership.Grant) int64 {
 }
 
 // pastAt is readAt for who may read below the compaction revision.
-func (r *Router) pastAt(ctx context.Context, revision int64) (readPoint, ownership.Grant, error) {
-	g, err := r.current(ctx)
+func (r *reader) pastAt(ctx context.Context, revision int64) (readPoint, ownership.Grant, error) {
+	g, err := r.courier.current(ctx)
 	p := readPoint{at: revision, stamp: g.Stamp}
 	switch {
 	case err != nil:
@@ -120,7 +120,7 @@ func (r *Router) pastAt(ctx context.Context, revision int64) (readPoint, ownersh
 
 // pastError is clientError for a read at a revision. Replicas that no longer have what it needs say
 // that they cannot vouch for it.
-func (r *Router) pastError(at int64, err error) error {
+func (r *reader) pastError(at int64, err error) error {
 	if err != nil && r.cfg.Oldest != nil && at < r.cfg.Oldest() {
 		return rpctypes.ErrGRPCCompacted
 	}

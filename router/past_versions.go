@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"fmt"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -42,32 +41,32 @@ func (r *Router) Versions(ctx context.Context, req *kvdpb.HistoryVersionsRequest
 	defer r.courier.putFlight(f)
 	span := keyspace.Key(keyspace.User(req.Key))
 	for attempt := 0; ; attempt++ {
-		resp, err := r.tryVersions(ctx, span, p, &kvdpb.ShardVersionsRequest{Oldest: oldest, Versions: req})
+		resp, err := r.reads.tryVersions(ctx, span, p, &kvdpb.ShardVersionsRequest{Oldest: oldest, Versions: req})
 		if err == nil {
 			return resp, nil
 		}
 		if !mendable(err) || ctx.Err() != nil {
 			return nil, clientError(err)
 		}
-		if err := r.courier.pause(ctx, f, r.routes.lookup(span.Start), attempt, err); err != nil {
+		if err := r.courier.pause(ctx, f, r.courier.routes.lookup(span.Start), attempt, err); err != nil {
 			return nil, clientError(err)
 		}
 	}
 }
 
 // tryVersions has the owner confirm the newest revision, and reads a replica.
-func (r *Router) tryVersions(ctx context.Context, key keyspace.Span, p readPoint, req *kvdpb.ShardVersionsRequest) (*kvdpb.HistoryVersionsResponse, error) {
+func (r *reader) tryVersions(ctx context.Context, key keyspace.Span, p readPoint, req *kvdpb.ShardVersionsRequest) (*kvdpb.HistoryVersionsResponse, error) {
 	spec, rep, member, err := r.confirmed(ctx, scanSpec{span: key}, p)
 	if err != nil {
 		return nil, err
 	}
 	req.Shard, req.Generation, req.Applied, req.Newest = spec.shard, spec.generation, spec.applied, spec.at
 	if rep != nil {
-		return r.readVersions(ctx, rep, req)
+		return r.copies.readVersions(ctx, rep, req)
 	}
-	conn, err := r.cfg.Mesh.Conn(member)
+	conn, err := r.courier.conn(member)
 	if err != nil {
-		return nil, fmt.Errorf("%w: %w", errNoRoute, err)
+		return nil, err
 	}
 	resp, err := kvdpb.NewShardsClient(conn).Versions(ctx, req)
 	if status.Code(err) == codes.Unimplemented {
@@ -77,7 +76,7 @@ func (r *Router) tryVersions(ctx context.Context, key keyspace.Span, p readPoint
 }
 
 // readVersions lists versions from a replica of this member.
-func (r *Router) readVersions(ctx context.Context, rep Replica, req *kvdpb.ShardVersionsRequest) (*kvdpb.HistoryVersionsResponse, error) {
+func (c *copies) readVersions(ctx context.Context, rep Replica, req *kvdpb.ShardVersionsRequest) (*kvdpb.HistoryVersionsResponse, error) {
 	view, err := rep.View(ctx, req.Generation, req.Applied, 0)
 	if err != nil {
 		return nil, err
@@ -118,23 +117,15 @@ func (r *Router) readVersions(ctx context.Context, rep Replica, req *kvdpb.Shard
 		return nil
 	})
 	if err != nil && !errors.Is(err, errEnough) {
-		return nil, r.unreadable(req.Shard, err)
+		return nil, c.unreadable(req.Shard, err)
 	}
 	return resp, nil
 }
 
 // Versions implements kvdpb.ShardsServer.
-func (b *bulkServer) Versions(ctx context.Context, req *kvdpb.ShardVersionsRequest) (*kvdpb.HistoryVersionsResponse, error) {
+func (c *copies) Versions(ctx context.Context, req *kvdpb.ShardVersionsRequest) (*kvdpb.HistoryVersionsResponse, error) {
 	if len(req.GetVersions().GetKey()) == 0 || req.Oldest <= 0 || req.Newest < req.Oldest || req.Versions.Limit == 0 {
 		return nil, status.Error(codes.InvalidArgument, "kvd: versions of no key between two revisions")
 	}
-	rep, ok := b.r.cfg.Replicas.Replica(req.Shard)
-	if !ok {
-		return nil, status.Error(codes.Aborted, errNoReplica.Error())
-	}
-	resp, err := b.r.readVersions(ctx, rep, req)
-	if errors.Is(err, ErrStaleView) {
-		return nil, status.Error(codes.Aborted, err.Error())
-	}
-	return resp, clientError(err)
+	return serveCopy(c, req.Shard, func(rep Replica) (*kvdpb.HistoryVersionsResponse, error) { return c.readVersions(ctx, rep, req) })
 }

@@ -25,14 +25,22 @@ const (
 	compactedRetries = 3
 )
 
-func userSpan(key, rangeEnd []byte) keyspace.Span { return keyspace.UserSpan(key, rangeEnd) }
+// reader answers what reads at one revision: ranges, streams of keys, the past, trees and hashes.
+// It chooses who reads: the owner of the keys, or a copy for which the owner vouches.
+type reader struct {
+	cfg     *Config
+	courier *courier
+	stale   *staleReader
+	copies  *copies
+	counts  rangeCounts
+}
 
-func (r *Router) doRange(ctx context.Context, req *pb.RangeRequest, raw []byte) (Response, error) {
+func (r *reader) doRange(ctx context.Context, req *pb.RangeRequest, raw []byte) (Response, error) {
 	if r.cfg.Standby() {
 		return r.wide(ctx, req)
 	}
 	if req.Serializable {
-		m, err := r.serializable(ctx, req)
+		m, err := r.stale.serializable(ctx, req)
 		if err == nil {
 			return Response{Message: m, Revision: m.Header.Revision}, nil
 		}
@@ -51,7 +59,7 @@ func (r *Router) doRange(ctx context.Context, req *pb.RangeRequest, raw []byte) 
 		}
 		return res.response(), err
 	}
-	q := op{kind: opRange, rng: req, raw: raw, span: userSpan(req.Key, req.RangeEnd)}
+	q := op{kind: opRange, rng: req, raw: raw, span: keyspace.UserSpan(req.Key, req.RangeEnd)}
 	if q.span.Empty() {
 		return r.emptyRange(ctx, req)
 	}
@@ -66,12 +74,12 @@ func (r *Router) doRange(ctx context.Context, req *pb.RangeRequest, raw []byte) 
 }
 
 // splits tells whether a span lies in several shards, as far as is known.
-func (r *Router) splits(span keyspace.Span) bool {
-	d := r.routes.lookup(span.Start)
+func (r *reader) splits(span keyspace.Span) bool {
+	d := r.courier.routes.lookup(span.Start)
 	return d != nil && bytes.Compare(span.End, d.End) > 0
 }
 
-func (r *Router) wide(ctx context.Context, req *pb.RangeRequest) (Response, error) {
+func (r *reader) wide(ctx context.Context, req *pb.RangeRequest) (Response, error) {
 	m, err := r.rangeAcross(ctx, req)
 	if err != nil {
 		return Response{}, err
@@ -80,57 +88,13 @@ func (r *Router) wide(ctx context.Context, req *pb.RangeRequest) (Response, erro
 }
 
 // emptyRange answers a range that can hold no key.
-func (r *Router) emptyRange(ctx context.Context, req *pb.RangeRequest) (Response, error) {
-	_, g, err := r.readAt(ctx, req.Revision)
+func (r *reader) emptyRange(ctx context.Context, req *pb.RangeRequest) (Response, error) {
+	_, g, err := r.courier.readAt(ctx, req.Revision)
 	if err != nil {
 		return Response{}, err
 	}
 	m := &pb.RangeResponse{Header: &pb.ResponseHeader{Revision: g.First}}
 	return Response{Message: m, Revision: g.First}, nil
-}
-
-// current asks the sequencer, within the time of a request, and compares the
-// version of auth.
-func (r *Router) current(ctx context.Context) (ownership.Grant, error) {
-	if g, ok := r.cfg.Placement.TryCurrent(); ok {
-		return g, r.courier.checked(ctx, g)
-	}
-	f := r.courier.takeFlight()
-	defer r.courier.putFlight(f)
-	for attempt := 0; ; attempt++ {
-		wait, cancel := context.WithDeadline(ctx, f.began.Add(r.cfg.RequestTimeout))
-		g, err := r.cfg.Placement.Current(wait)
-		cancel()
-		if err == nil {
-			return g, r.courier.checked(ctx, g)
-		}
-		if ctx.Err() == nil && errors.Is(err, context.DeadlineExceeded) {
-			return g, errTimeout
-		}
-		if judge(err) == final {
-			return g, err
-		}
-		if err := r.courier.pause(ctx, f, nil, attempt, err); err != nil {
-			return g, err
-		}
-	}
-}
-
-// readAt obtains the current revision and the one to read at: the client's, or
-// the current one where the client names none.
-func (r *Router) readAt(ctx context.Context, revision int64) (at int64, g ownership.Grant, err error) {
-	g, err = r.current(ctx)
-	switch {
-	case err != nil:
-		return 0, g, err
-	case revision <= 0:
-		return g.First, g, nil
-	case revision > g.First:
-		return 0, g, rpctypes.ErrGRPCFutureRev
-	case revision < g.Stamp.CompactRevision:
-		return 0, g, rpctypes.ErrGRPCCompacted
-	}
-	return revision, g, nil
 }
 
 // rangeAcross answers a range over several shards: the state at one revision
@@ -140,9 +104,9 @@ func (r *Router) readAt(ctx context.Context, revision int64) (at int64, g owners
 // limit drops, while the other shards only count. Else every shard answers at
 // once with what it has, limited where that is allowed, and the answers are
 // sorted together.
-func (r *Router) rangeAcross(ctx context.Context, req *pb.RangeRequest) (*pb.RangeResponse, error) {
+func (r *reader) rangeAcross(ctx context.Context, req *pb.RangeRequest) (*pb.RangeResponse, error) {
 	for try := 0; ; try++ {
-		at, g, err := r.readAt(ctx, req.Revision)
+		at, g, err := r.courier.readAt(ctx, req.Revision)
 		if err != nil {
 			return nil, err
 		}
@@ -167,8 +131,8 @@ type readPoint struct {
 	stamp ownership.Stamp
 }
 
-func (r *Router) rangeAt(ctx context.Context, req *pb.RangeRequest, p readPoint) (*pb.RangeResponse, error) {
-	span := userSpan(req.Key, req.RangeEnd)
+func (r *reader) rangeAt(ctx context.Context, req *pb.RangeRequest, p readPoint) (*pb.RangeResponse, error) {
+	span := keyspace.UserSpan(req.Key, req.RangeEnd)
 	desc := req.SortTarget == pb.RangeRequest_KEY && req.SortOrder == pb.RangeRequest_DESCEND
 	if req.Limit > 0 && req.Limit < math.MaxInt64 && !req.CountOnly && req.SortTarget == pb.RangeRequest_KEY && !eval.HasRevisionFilters(req) {
 		return r.limited(ctx, req, span, p, desc)
@@ -206,8 +170,8 @@ func shallow(req *pb.RangeRequest) *pb.RangeRequest {
 }
 
 // limited answers a limited range in key order.
-func (r *Router) limited(ctx context.Context, req *pb.RangeRequest, span keyspace.Span, p readPoint, desc bool) (*pb.RangeResponse, error) {
-	pieces, ok := r.routes.split(span)
+func (r *reader) limited(ctx context.Context, req *pb.RangeRequest, span keyspace.Span, p readPoint, desc bool) (*pb.RangeResponse, error) {
+	pieces, ok := r.courier.routes.split(span)
 	if !ok {
 		return nil, errNoRoute
 	}
@@ -259,7 +223,7 @@ type counted struct {
 }
 
 // countPieces counts the keys of all pieces.
-func (r *Router) countPieces(ctx context.Context, pieces []piece, p readPoint) (c counted) {
+func (r *reader) countPieces(ctx context.Context, pieces []piece, p readPoint) (c counted) {
 	counts := make([]int64, len(pieces))
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(maxParallel)
@@ -277,7 +241,7 @@ func (r *Router) countPieces(ctx context.Context, pieces []piece, p readPoint) (
 }
 
 // count counts the keys of a span.
-func (r *Router) count(ctx context.Context, span keyspace.Span, p readPoint) (n int64, err error) {
+func (r *reader) count(ctx context.Context, span keyspace.Span, p readPoint) (n int64, err error) {
 	answers, err := r.gather(ctx, &pb.RangeRequest{CountOnly: true}, span, p)
 	for _, a := range answers {
 		n += a.Count
@@ -287,8 +251,8 @@ func (r *Router) count(ctx context.Context, span keyspace.Span, p readPoint) (n 
 
 // gather reads a span at a revision, in all of its shards at once, and returns
 // their answers in key order.
-func (r *Router) gather(ctx context.Context, req *pb.RangeRequest, span keyspace.Span, p readPoint) ([]*pb.RangeResponse, error) {
-	pieces, ok := r.routes.split(span)
+func (r *reader) gather(ctx context.Context, req *pb.RangeRequest, span keyspace.Span, p readPoint) ([]*pb.RangeResponse, error) {
+	pieces, ok := r.courier.routes.split(span)
 	if !ok {
 		return nil, errNoRoute
 	}
@@ -312,7 +276,7 @@ func (r *Router) gather(ctx context.Context, req *pb.RangeRequest, span keyspace
 
 // gatherPiece reads what was one shard when its caller looked. If it was split
 // meanwhile, its pieces are gathered.
-func (r *Router) gatherPiece(ctx context.Context, req *pb.RangeRequest, span keyspace.Span, p readPoint) ([]*pb.RangeResponse, error) {
+func (r *reader) gatherPiece(ctx context.Context, req *pb.RangeRequest, span keyspace.Span, p readPoint) ([]*pb.RangeResponse, error) {
 	sub := subRange(req, span)
 	q := op{kind: opRange, rng: sub, span: span, readRev: p.at, stamp: p.stamp}
 	res, err := r.readPiece(ctx, &q)

@@ -39,10 +39,10 @@ type chunks interface {
 // nothing open, so that a slow reader pins no snapshot; each chunk is checked
 // anew.
 type localChunks struct {
-	r    *Router
-	rep  Replica
-	spec scanSpec
-	done bool
+	copies *copies
+	rep    Replica
+	spec   scanSpec
+	done   bool
 }
 
 func (c *localChunks) next(ctx context.Context) ([]*mvccpb.KeyValue, error) {
@@ -76,7 +76,7 @@ func (c *localChunks) next(ctx context.Context) ([]*mvccpb.KeyValue, error) {
 		return !full
 	})
 	if err != nil {
-		return nil, c.r.unreadable(c.spec.shard, err)
+		return nil, c.copies.unreadable(c.spec.shard, err)
 	}
 	if c.spec.limit > 0 {
 		c.spec.limit -= int64(len(kvs))
@@ -108,8 +108,8 @@ type remoteChunks struct {
 	cancel context.CancelFunc
 }
 
-func (r *Router) remoteChunks(ctx context.Context, member uint64, s scanSpec) (chunks, error) {
-	conn, err := r.cfg.Mesh.Conn(member)
+func (r *reader) remoteChunks(ctx context.Context, member uint64, s scanSpec) (chunks, error) {
+	conn, err := r.courier.conn(member)
 	if err != nil {
 		return nil, err
 	}
@@ -142,13 +142,13 @@ func (c *remoteChunks) close() { c.cancel() }
 // open has the owner of the shard that holds the beginning (the end, if
 // descending) of spec.span confirm the revision, and returns the chunks of
 // that shard's part of the span.
-func (r *Router) open(ctx context.Context, spec scanSpec, p readPoint) (chunks, keyspace.Span, error) {
+func (r *reader) open(ctx context.Context, spec scanSpec, p readPoint) (chunks, keyspace.Span, error) {
 	spec, rep, member, err := r.confirmed(ctx, spec, p)
 	switch {
 	case err != nil:
 		return nil, spec.span, err
 	case rep != nil:
-		return &localChunks{r: r, rep: rep, spec: spec}, spec.span, nil
+		return &localChunks{copies: r.copies, rep: rep, spec: spec}, spec.span, nil
 	}
 	c, err := r.remoteChunks(ctx, member, spec)
 	return c, spec.span, err
@@ -156,8 +156,8 @@ func (r *Router) open(ctx context.Context, spec scanSpec, p readPoint) (chunks, 
 
 // confirmed has an owner confirm the revision as open does, and returns what to read of that shard:
 // from a replica of this member, or if that is nil, from another member.
-func (r *Router) confirmed(ctx context.Context, spec scanSpec, p readPoint) (scanSpec, Replica, uint64, error) {
-	pieces, ok := r.routes.split(spec.span)
+func (r *reader) confirmed(ctx context.Context, spec scanSpec, p readPoint) (scanSpec, Replica, uint64, error) {
+	pieces, ok := r.courier.routes.split(spec.span)
 	if !ok {
 		spec.span = keyspace.Span{}
 		return spec, nil, 0, errNoRoute
@@ -172,7 +172,7 @@ func (r *Router) confirmed(ctx context.Context, spec scanSpec, p readPoint) (sca
 		return spec, nil, 0, err
 	}
 	freeBody(res.body)
-	d := r.routes.lookup(spec.span.Start)
+	d := r.courier.routes.lookup(spec.span.Start)
 	if d == nil {
 		return spec, nil, 0, errNoRoute
 	}

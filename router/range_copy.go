@@ -8,7 +8,6 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc/mem"
 
-	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/shard/eval"
 )
 
@@ -23,11 +22,11 @@ const (
 
 // readPiece reads a range inside one shard, from the gateway's own copy if it is
 // worth while and another member owns the shard, else at the owner.
-func (r *Router) readPiece(ctx context.Context, q *op) (result, error) {
+func (r *reader) readPiece(ctx context.Context, q *op) (result, error) {
 	if rep := r.copyFor(q); rep != nil {
 		res, err := r.readCopy(ctx, q, rep)
 		if err == nil {
-			r.ranges.copied.Add(1)
+			r.counts.copied.Add(1)
 		}
 		if err == nil || ctx.Err() != nil || !errors.Is(err, ErrStaleView) {
 			return res, err
@@ -37,19 +36,19 @@ func (r *Router) readPiece(ctx context.Context, q *op) (result, error) {
 	switch {
 	case err != nil:
 	case res.owner == r.cfg.Member:
-		r.ranges.owned.Add(1)
+		r.counts.owned.Add(1)
 	default:
-		r.ranges.asked.Add(1)
+		r.counts.asked.Add(1)
 	}
 	return res, err
 }
 
 // copyFor returns the gateway's own replica where a range is to be read from it; nil otherwise.
-func (r *Router) copyFor(q *op) Replica {
+func (r *reader) copyFor(q *op) Replica {
 	if q.rng.CountOnly || len(q.rng.RangeEnd) == 0 || (q.rng.Limit > 0 && q.rng.Limit <= copyThreshold) {
 		return nil
 	}
-	d := r.routes.lookup(q.span.Start)
+	d := r.courier.routes.lookup(q.span.Start)
 	if d == nil {
 		return nil
 	}
@@ -65,7 +64,7 @@ func (r *Router) copyFor(q *op) Replica {
 
 // readCopy has the owner confirm a revision and reads the gateway's own copy at
 // it. Where the copy cannot serve, the error is an ErrStaleView.
-func (r *Router) readCopy(ctx context.Context, q *op, rep Replica) (result, error) {
+func (r *reader) readCopy(ctx context.Context, q *op, rep Replica) (result, error) {
 	confirm := *q
 	confirm.confirm = true
 	res, err := r.courier.askOwner(ctx, &confirm)
@@ -93,19 +92,10 @@ func (r *Router) readCopy(ctx context.Context, q *op, rep Replica) (result, erro
 	}
 	m, err := eval.Range(ctx, view, q.rng, at)
 	if err != nil {
-		return result{}, r.unreadable(rep.Status().GetShard(), err)
+		return result{}, r.copies.unreadable(rep.Status().GetShard(), err)
 	}
 	m.Header = &pb.ResponseHeader{Revision: res.revision}
 	return result{msg: m, revision: res.revision, desc: res.desc, owner: res.owner}, nil
-}
-
-// unreadable makes an error of a copy that is damaged, and that others can stand in for, an
-// ErrStaleView.
-func (r *Router) unreadable(shard uint64, err error) error {
-	if errors.Is(err, mvcc.ErrCorrupt) && r.cfg.Fenced(shard) {
-		return errors.Join(ErrStaleView, err)
-	}
-	return err
 }
 
 func freeBody(b mem.Buffer) {

@@ -31,11 +31,11 @@ func (r *Router) RangeStream(ctx context.Context, req *pb.RangeRequest, send fun
 		}
 		return send(m)
 	}
-	at, g, err := r.readAt(ctx, req.Revision)
+	at, g, err := r.courier.readAt(ctx, req.Revision)
 	if err != nil {
 		return clientError(err)
 	}
-	return clientError(r.streamAt(ctx, req, readPoint{at: at, stamp: g.Stamp}, g.First, send))
+	return clientError(r.reads.streamAt(ctx, req, readPoint{at: at, stamp: g.Stamp}, g.First, send))
 }
 
 // noLimit makes the limit of a request that has none one that is never met.
@@ -47,8 +47,8 @@ func noLimit(limit int64) int64 {
 }
 
 // streamAt answers a range of which revision is told in the header.
-func (r *Router) streamAt(ctx context.Context, req *pb.RangeRequest, p readPoint, revision int64, send func(*pb.RangeResponse) error) error {
-	span, limit := userSpan(req.Key, req.RangeEnd), noLimit(req.Limit)
+func (r *reader) streamAt(ctx context.Context, req *pb.RangeRequest, p readPoint, revision int64, send func(*pb.RangeResponse) error) error {
+	span, limit := keyspace.UserSpan(req.Key, req.RangeEnd), noLimit(req.Limit)
 	var count int64
 	// held is the chunk that is sent once it is known not to be the last.
 	var held []*mvccpb.KeyValue
@@ -82,7 +82,7 @@ func (r *Router) streamAt(ctx context.Context, req *pb.RangeRequest, p readPoint
 // stopped: behind the last key if the limit was met, else the end of the span.
 // Whatever goes wrong on the way that another try can mend is tried again, from
 // behind the last key that was passed on.
-func (r *Router) scan(ctx context.Context, spec scanSpec, p readPoint, emit func([]*mvccpb.KeyValue) error) (end []byte, err error) {
+func (r *reader) scan(ctx context.Context, spec scanSpec, p readPoint, emit func([]*mvccpb.KeyValue) error) (end []byte, err error) {
 	f := r.courier.takeFlight()
 	defer r.courier.putFlight(f)
 	attempt := 0
@@ -123,7 +123,7 @@ func (r *Router) scan(ctx context.Context, spec scanSpec, p readPoint, emit func
 		if spec.limit == 0 {
 			break
 		}
-		if err := r.courier.pause(ctx, f, r.routes.lookup(spec.span.Start), attempt, err); err != nil {
+		if err := r.courier.pause(ctx, f, r.courier.routes.lookup(spec.span.Start), attempt, err); err != nil {
 			return nil, err
 		}
 		attempt++
@@ -148,7 +148,7 @@ func mendable(err error) bool {
 }
 
 // readBulk answers a range whose answer is too large for the request channel.
-func (r *Router) readBulk(ctx context.Context, req *pb.RangeRequest, span keyspace.Span, p readPoint) (*pb.RangeResponse, error) {
+func (r *reader) readBulk(ctx context.Context, req *pb.RangeRequest, span keyspace.Span, p readPoint) (*pb.RangeResponse, error) {
 	m, err := eval.Range(ctx, &scanReader{r: r, p: p}, req, p.at)
 	if err != nil {
 		return nil, err
@@ -159,7 +159,7 @@ func (r *Router) readBulk(ctx context.Context, req *pb.RangeRequest, span keyspa
 // scanReader shows the whole key space at one revision to package eval, read in
 // bulk.
 type scanReader struct {
-	r *Router
+	r *reader
 	p readPoint
 }
 

@@ -20,7 +20,7 @@ import (
 // tell now, and returns when all are answered or ctx ends. The callers ask again
 // when they next want to know.
 func (r *Router) Resolve(ctx context.Context, rev int64, shards []uint64, answer func(shard.Resolved)) {
-	r.resolveEach(ctx, rev, shards, func(a resolved) {
+	resolveEach(ctx, r.courier, rev, shards, func(a resolved) {
 		if a.err != nil {
 			a.Resolved = shard.Resolved{Shard: a.Shard}
 		}
@@ -29,10 +29,10 @@ func (r *Router) Resolve(ctx context.Context, rev int64, shards []uint64, answer
 }
 
 // resolveAll returns what was answered; the error joins those of the others.
-func (r *Router) resolveAll(ctx context.Context, rev int64, shards []uint64) ([]shard.Resolved, error) {
+func resolveAll(ctx context.Context, co *courier, rev int64, shards []uint64) ([]shard.Resolved, error) {
 	var all []shard.Resolved
 	var errs []error
-	r.resolveEach(ctx, rev, shards, func(a resolved) {
+	resolveEach(ctx, co, rev, shards, func(a resolved) {
 		if a.err == nil {
 			all = append(all, a.Resolved)
 		} else {
@@ -43,8 +43,8 @@ func (r *Router) resolveAll(ctx context.Context, rev int64, shards []uint64) ([]
 }
 
 // resolveEach calls answer for each shard, one call after another.
-func (r *Router) resolveEach(ctx context.Context, rev int64, shards []uint64, answer func(resolved)) {
-	g := &gathering{r: r, ctx: ctx, rev: rev, answer: answer, open: make(map[uint64]int, len(shards)), running: 1, over: make(chan struct{})}
+func resolveEach(ctx context.Context, co *courier, rev int64, shards []uint64, answer func(resolved)) {
+	g := &gathering{co: co, ctx: ctx, rev: rev, answer: answer, open: make(map[uint64]int, len(shards)), running: 1, over: make(chan struct{})}
 	for _, id := range shards {
 		g.open[id] = 0
 	}
@@ -56,7 +56,7 @@ func (r *Router) resolveEach(ctx context.Context, rev int64, shards []uint64, an
 // gathering is a question about many shards. Its answers come as they can, so that a
 // shard that has to wait, for its answer or for another try, does not hold up the others.
 type gathering struct {
-	r      *Router
+	co     *courier
 	ctx    context.Context
 	rev    int64
 	answer func(resolved)
@@ -78,7 +78,7 @@ const resolveTries = 2 * 5
 func (g *gathering) ask(shards []uint64, attempt int) {
 	var local []Replica
 	remote := make(map[uint64][]uint64)
-	m := g.r.cfg.Placement.Map()
+	m := g.co.cfg.Placement.Map()
 	for _, id := range shards {
 		var (
 			rep    Replica
@@ -86,7 +86,7 @@ func (g *gathering) ask(shards []uint64, attempt int) {
 			err    error
 		)
 		if d := m.ByID(id); d != nil {
-			rep, member, err = g.r.courier.target(d, attempt)
+			rep, member, err = g.co.target(d, attempt)
 		} else {
 			err = fmt.Errorf("%w of shard %d", errNoRoute, id)
 		}
@@ -101,7 +101,7 @@ func (g *gathering) ask(shards []uint64, attempt int) {
 	}
 	for member, ids := range remote {
 		for some := range slices.Chunk(ids, maxResolve) {
-			g.run(func() { g.r.resolveRemote(g.ctx, member, g.rev, some, func(as []resolved) { g.take(as, attempt) }) })
+			g.run(func() { g.askMember(member, some, func(as []resolved) { g.take(as, attempt) }) })
 		}
 	}
 	resolveLocal(g.ctx, g.rev, local, func(a resolved) { g.take([]resolved{a}, attempt) })
@@ -138,7 +138,7 @@ func (g *gathering) take(answers []resolved, attempt int) {
 		if at, open := g.open[a.Shard]; !open || at != attempt || g.running == 0 {
 			continue
 		}
-		if next := g.r.elsewhere(a, attempt); next > 0 && next < resolveTries && g.ctx.Err() == nil {
+		if next := g.elsewhere(a, attempt); next > 0 && next < resolveTries && g.ctx.Err() == nil {
 			g.open[a.Shard] = next
 			if again == nil {
 				again = make(map[int][]uint64)
@@ -158,10 +158,10 @@ func (g *gathering) take(answers []resolved, attempt int) {
 
 // elsewhere learns from a failed answer, and returns the next try if another member may know
 // better now, else 0.
-func (r *Router) elsewhere(a resolved, attempt int) (next int) {
+func (g *gathering) elsewhere(a resolved, attempt int) (next int) {
 	switch {
 	case a.err == nil:
-	case r.courier.learnFrom(a.err):
+	case g.co.learnFrom(a.err):
 		return ownerNext(attempt) + 1
 	case errors.Is(a.err, errNoReplica), errors.Is(a.err, errConnectionLost), errors.Is(a.err, peer.ErrNotConnected):
 		return attempt + 1
@@ -198,11 +198,16 @@ func resolveLocal(ctx context.Context, rev int64, reps []Replica, answer func(re
 	wg.Wait()
 }
 
-// resolveRemote asks another member about shards that it owns.
-func (r *Router) resolveRemote(ctx context.Context, member uint64, rev int64, ids []uint64, take func([]resolved)) {
-	f := r.courier.takeFlight()
-	err := r.askResolve(ctx, f, member, rev, ids, take)
-	r.courier.putFlight(f)
+// askMember asks another member about shards that it owns.
+func (g *gathering) askMember(member uint64, ids []uint64, take func([]resolved)) {
+	f := g.co.takeFlight()
+	f.call.partial = take
+	q := resolveFrame{timeout: max(g.co.remaining(g.ctx, f), 0) + ownerGrace, rev: g.rev, shards: ids}
+	err := g.co.exchange(g.ctx, f, member, 10*len(ids), func(b []byte, id uint64) []byte {
+		q.id = id
+		return appendResolveFrame(b, &q)
+	})
+	g.co.putFlight(f)
 	if err == nil {
 		return
 	}
@@ -213,28 +218,8 @@ func (r *Router) resolveRemote(ctx context.Context, member uint64, rev int64, id
 	take(failed)
 }
 
-func (r *Router) askResolve(ctx context.Context, f *flight, member uint64, rev int64, ids []uint64, take func([]resolved)) error {
-	c, l := f.call, r.link(member)
-	c.partial = take
-	q := resolveFrame{timeout: max(r.courier.remaining(ctx, f), 0) + ownerGrace, rev: rev, shards: ids}
-	id, err := l.send(c, 10*len(ids), func(b []byte, id uint64) []byte {
-		q.id = id
-		return appendResolveFrame(b, &q)
-	})
-	if err != nil {
-		return err
-	}
-	if err := r.courier.await(ctx, f); err != nil {
-		if l.cancel(id) {
-			return err
-		}
-		<-c.done
-	}
-	return ownContext(c.err)
-}
-
 // resolve takes a resolve frame.
-func (l *link) resolve(r *Router, frame []byte) error {
+func (l *link) resolve(frame []byte) error {
 	q, err := decodeResolveFrame(frame)
 	if err != nil {
 		return err
@@ -242,13 +227,13 @@ func (l *link) resolve(r *Router, frame []byte) error {
 	var reps []Replica
 	var without []resolved
 	for _, id := range q.shards {
-		if rep, ok := r.cfg.Replicas.Replica(id); ok {
+		if rep, ok := l.cfg.Replicas.Replica(id); ok {
 			reps = append(reps, rep)
 		} else {
 			without = append(without, resolved{Resolved: shard.Resolved{Shard: id}, err: errNoReplica})
 		}
 	}
-	s := &served{r: r, l: l, id: q.id}
+	s := &served{l: l, id: q.id}
 	if q.timeout > 0 {
 		s.ctx.deadline = time.Now().Add(q.timeout)
 	}
@@ -262,7 +247,7 @@ func (l *link) resolve(r *Router, frame []byte) error {
 		s.answer(nil, rpctypes.ErrGRPCRequestTooManyRequests)
 		return nil
 	}
-	r.background(func(context.Context) {
+	l.tasks.run(func(context.Context) {
 		s.resolve(q.rev, reps, without)
 		l.mu.Lock()
 		if l.mu.served[q.id] == s {

@@ -2,7 +2,6 @@ package router
 
 import (
 	"bytes"
-	"context"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -10,7 +9,6 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/shard"
 )
 
@@ -130,71 +128,4 @@ func (t *resolvedTable) due(id, tick uint64, now time.Time) bool {
 	defer t.mu.RUnlock()
 	w := t.wanted[id]
 	return w != nil && int64(now.Sub(t.began))-w.Load() < int64(wantedFor)
-}
-
-// warm sees to it that what is known of the shards of a serializable read is
-// not old, as far as that takes no longer than firstPatience. Most reads find
-// that it is so already.
-func (r *Router) warm(ctx context.Context, pieces []piece) {
-	if len(r.stale.touch(pieces, time.Now())) == 0 {
-		return
-	}
-	ctx, cancel := context.WithTimeout(ctx, firstPatience)
-	defer cancel()
-	select {
-	case r.stale.asking <- struct{}{}:
-		defer func() { <-r.stale.asking }()
-	case <-ctx.Done():
-		return
-	}
-	// Whoever asked before may have asked for these.
-	cold := r.stale.touch(pieces, time.Now())
-	if len(cold) == 0 {
-		return
-	}
-	r.refresh(ctx, r.cfg.Placement.Map(), cold)
-	// Without an answer, too: later reads do not wait.
-	r.stale.want(cold, time.Now())
-}
-
-// refreshResolved keeps the resolved revisions of local replicas fresh.
-func (r *Router) refreshResolved(ctx context.Context) {
-	ticker := time.NewTicker(r.cfg.ResolveInterval)
-	defer ticker.Stop()
-	for tick := uint64(0); ; tick++ {
-		select {
-		case <-ctx.Done():
-			return
-		case <-ticker.C:
-		}
-		r.refreshOnce(ctx, tick)
-	}
-}
-
-// refreshOnce does what is due at one tick.
-func (r *Router) refreshOnce(ctx context.Context, tick uint64) {
-	ctx, cancel := context.WithTimeout(ctx, max(r.cfg.ResolveInterval, time.Second))
-	defer cancel()
-	m := r.cfg.Placement.Map()
-	now := time.Now()
-	var ids []uint64
-	for _, d := range m.Live() {
-		if _, ok := r.cfg.Replicas.Replica(d.Shard); ok && r.stale.due(d.Shard, tick, now) {
-			ids = append(ids, d.Shard)
-		}
-	}
-	r.refresh(ctx, m, ids)
-}
-
-// refresh asks about shards. What cannot be had is not learned.
-func (r *Router) refresh(ctx context.Context, m *clusterstate.Map, ids []uint64) {
-	if len(ids) == 0 {
-		return
-	}
-	g, err := r.cfg.Placement.Current(ctx)
-	if err != nil {
-		return
-	}
-	got, _ := r.resolveAll(ctx, g.First, ids)
-	r.stale.learn(got, func(id uint64) bool { return m.ByID(id) != nil })
 }

@@ -1,12 +1,6 @@
 package router
 
 import (
-	"context"
-	"maps"
-	"math/rand/v2"
-	"sync"
-	"sync/atomic"
-
 	"go.uber.org/zap"
 
 	"github.com/kvd-io/kvd/multiraft/peer"
@@ -14,29 +8,15 @@ import (
 
 // Router brings requests to shards. It is safe for concurrent use.
 type Router struct {
-	cfg    Config
-	log    *zap.Logger
-	routes *routes
-	waits  *shardWaits
-	stale  *resolvedTable
-
-	// links is copied on write, so that requests find a link without a lock.
-	links   atomic.Pointer[map[uint64]*link]
+	cfg   Config
+	tasks *tasks
+	links *links
+	// courier brings single requests to owners. The parts below are made of such requests, and
+	// none of them knows the Router.
 	courier *courier
-	ranges  rangeCounts
-	// attempts guards what attempts of transactions share with those who touch
-	// their latches. It is held for a few instructions.
-	attempts sync.Mutex
-
-	ctx    context.Context
-	cancel context.CancelFunc
-	wg     sync.WaitGroup
-	mu     struct {
-		sync.Mutex
-		closed bool
-		// farewell: requests of other members are refused.
-		farewell bool
-	}
+	reads   *reader
+	stale   *staleReader
+	txns    *transactions
 }
 
 // New makes a router. The caller passes it frames (HandleFrame), lost
@@ -46,13 +26,15 @@ func New(cfg Config) (*Router, error) {
 	if err := cfg.fill(); err != nil {
 		return nil, err
 	}
-	r := &Router{cfg: cfg, log: cfg.Logger, routes: newRoutes(cfg.Placement.Map), waits: newShardWaits(), stale: newResolvedTable()}
-	r.links.Store(&map[uint64]*link{})
-	r.ctx, r.cancel = context.WithCancel(context.Background())
-	r.courier = &courier{cfg: &r.cfg, ctx: r.ctx, routes: r.routes, waits: r.waits, link: r.link, hasLeft: r.hasLeft}
+	r := &Router{cfg: cfg, tasks: newTasks()}
+	r.links = newLinks(&r.cfg, r.tasks)
+	r.courier = &courier{cfg: &r.cfg, ctx: r.tasks.ctx, routes: newRoutes(cfg.Placement.Map), waits: newShardWaits(), links: r.links}
 	r.courier.flight.New = func() any { return newFlight() }
+	r.stale = &staleReader{cfg: &r.cfg, courier: r.courier, table: newResolvedTable()}
+	r.reads = &reader{cfg: &r.cfg, courier: r.courier, stale: r.stale, copies: &copies{cfg: &r.cfg}}
+	r.txns = &transactions{courier: r.courier, reads: r.reads, tasks: r.tasks}
 	if cfg.ResolveInterval > 0 {
-		r.background(r.refreshResolved)
+		r.tasks.run(r.stale.refreshResolved)
 	}
 	return r, nil
 }
@@ -60,28 +42,11 @@ func New(cfg Config) (*Router, error) {
 // Close ends what the router does in the background. Requests in flight end in
 // errors.
 func (r *Router) Close() {
-	r.mu.Lock()
-	r.mu.closed = true
-	r.mu.Unlock()
-	r.cancel()
-	for _, l := range *r.links.Load() {
+	r.tasks.stop()
+	for _, l := range r.links.all() {
 		l.lost()
 	}
-	r.wg.Wait()
-}
-
-// background runs f until it returns; Close cancels its context and waits for it.
-func (r *Router) background(f func(ctx context.Context)) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.mu.closed {
-		return
-	}
-	r.wg.Add(1)
-	go func() {
-		defer r.wg.Done()
-		f(r.ctx)
-	}()
+	r.tasks.wg.Wait()
 }
 
 // HandleFrame takes a frame of the mesh's request channel whose first byte lies
@@ -91,17 +56,17 @@ func (r *Router) HandleFrame(from uint64, frame []byte) {
 	if len(frame) == 0 {
 		return
 	}
-	l := r.link(from)
+	l := r.links.to(from)
 	var err error
 	switch frame[0] {
 	case frameRequest, frameWritten:
-		err = l.request(r, frame)
+		err = l.request(frame)
 	case frameReply:
 		err = l.reply(frame)
 	case frameCancel:
 		err = l.canceled(frame)
 	case frameResolve:
-		err = l.resolve(r, frame)
+		err = l.resolve(frame)
 	case frameResolveReply:
 		err = l.resolveReply(frame)
 	case frameFarewell:
@@ -110,13 +75,13 @@ func (r *Router) HandleFrame(from uint64, frame []byte) {
 		err = errFrame
 	}
 	if err != nil {
-		r.log.Warn("dropped a frame of another member", zap.Uint64("member", from), zap.Uint8("kind", frame[0]), zap.Error(err))
+		r.cfg.Logger.Warn("dropped a frame of another member", zap.Uint64("member", from), zap.Uint8("kind", frame[0]), zap.Error(err))
 	}
 }
 
 // PeerDown must be called when a connection with a member was lost.
 func (r *Router) PeerDown(member uint64, ch peer.Channel) {
-	if l := (*r.links.Load())[member]; l != nil && ch == peer.ChannelRequest {
+	if l := r.links.all()[member]; l != nil && ch == peer.ChannelRequest {
 		l.lost()
 	}
 }
@@ -124,34 +89,17 @@ func (r *Router) PeerDown(member uint64, ch peer.Channel) {
 // PeerAccepted must be called when a member has connected, before it can know that the
 // connection stands.
 func (r *Router) PeerAccepted(member uint64, ch peer.Channel) {
-	if l := (*r.links.Load())[member]; l != nil && ch == peer.ChannelRequest {
+	if l := r.links.all()[member]; l != nil && ch == peer.ChannelRequest {
 		l.accepted()
 	}
 }
 
 // MapChanged must be called after the range map of Config.Placement changed.
 func (r *Router) MapChanged() {
-	r.routes.forget()
-	r.waits.all()
+	r.courier.routes.forget()
+	r.courier.waits.all()
 }
 
 // OwnerChanged wakes the requests that wait for a shard. Calling it is optional
 // and shortens the waits after a change of owners.
-func (r *Router) OwnerChanged(shard uint64) { r.waits.served(queue{shard: shard}) }
-
-func (r *Router) link(member uint64) *link {
-	if l := (*r.links.Load())[member]; l != nil {
-		return l
-	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	old := *r.links.Load()
-	if l := old[member]; l != nil {
-		return l
-	}
-	next := maps.Clone(old)
-	next[member] = newLink(member, rand.Uint64(), r.cfg.Mesh)
-	next[member].mu.refuses = r.mu.farewell
-	r.links.Store(&next)
-	return next[member]
-}
+func (r *Router) OwnerChanged(shard uint64) { r.courier.waits.served(queue{shard: shard}) }

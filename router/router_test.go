@@ -104,12 +104,12 @@ func TestStaleRouteTeaches(t *testing.T) {
 	w.setOwner(1001, 2)
 	put(t, w.member(2).router, "z", "right")
 	put(t, w.member(2).router, "a", "left")
-	require.Len(t, *w.member(2).router.routes.learned.Load(), 2)
+	require.Len(t, *w.member(2).router.courier.routes.learned.Load(), 2)
 
 	// The map catches up: what was learned is dropped.
 	w.member(2).lagging = nil
 	w.publish()
-	require.Empty(t, *w.member(2).router.routes.learned.Load())
+	require.Empty(t, *w.member(2).router.courier.routes.learned.Load())
 	require.Equal(t, "right", get(t, w.member(1).router, "z"))
 }
 
@@ -123,7 +123,7 @@ func TestChangeOfOwnerIsFollowed(t *testing.T) {
 		}
 		w.setOwner(100, owner)
 		put(t, w.member(3).router, "a", fmt.Sprint(owner))
-		require.Equal(t, owner, w.member(3).router.routes.owner(100).member)
+		require.Equal(t, owner, w.member(3).router.courier.routes.owner(100).member)
 	}
 }
 
@@ -135,7 +135,7 @@ func TestRequestsWaitForMovingKeys(t *testing.T) {
 		wg.Go(func() { put(t, w.members[i%2].router, fmt.Sprintf("k%d", i), "v") })
 	}
 	require.Eventually(t, func() bool {
-		return w.member(1).router.waits.waiting.Load()+w.member(2).router.waits.waiting.Load() == 20
+		return w.member(1).router.courier.waits.waiting.Load()+w.member(2).router.courier.waits.waiting.Load() == 20
 	}, time.Minute, time.Millisecond)
 	w.edit(100, func(s *fakeShard) { s.fail = nil })
 	w.publish()
@@ -210,7 +210,7 @@ func TestUnreachableOwner(t *testing.T) {
 		_, err := w.member(2).router.Put(context.Background(), &pb.PutRequest{Key: []byte("a")})
 		done <- err
 	}()
-	require.Eventually(t, func() bool { return w.member(2).router.waits.waiting.Load() == 1 }, time.Minute, time.Millisecond)
+	require.Eventually(t, func() bool { return w.member(2).router.courier.waits.waiting.Load() == 1 }, time.Minute, time.Millisecond)
 	w.member(2).setDown(1, false)
 	require.NoError(t, <-done)
 	require.Equal(t, 1, w.writes)
@@ -268,7 +268,7 @@ func TestCancelReachesTheOwner(t *testing.T) {
 
 func TestInFlightIsBounded(t *testing.T) {
 	w := newWorld(t, 2)
-	l := w.member(2).router.link(1)
+	l := w.member(2).router.links.to(1)
 	l.mu.Lock()
 	for i := range maxCalls {
 		l.mu.calls[uint64(i)] = newCall()
@@ -286,7 +286,7 @@ func TestInFlightIsBounded(t *testing.T) {
 	l.mu.bytes = 0
 	l.mu.Unlock()
 
-	back := w.member(1).router.link(2)
+	back := w.member(1).router.links.to(2)
 	back.mu.Lock()
 	for i := range maxServed {
 		back.mu.served[uint64(i)] = &served{}
@@ -393,7 +393,7 @@ func TestResolveAsksEachMemberOnce(t *testing.T) {
 
 	// An owner that has changed is learned, and asked at once.
 	gateway.without[101] = true
-	gateway.router.routes.learnOwner(101, 3, 1)
+	gateway.router.courier.routes.learnOwner(101, 3, 1)
 	w.setOwner(101, 2)
 	clear(got)
 	clear(frames)
@@ -410,7 +410,7 @@ func newTaughtGateway(t *testing.T) (*world, *fakeMember) {
 	gateway.without[100] = true
 	w.setOwner(100, 2)
 	put(t, gateway.router, "a", "1")
-	require.EqualValues(t, 2, gateway.router.routes.owner(100).member)
+	require.EqualValues(t, 2, gateway.router.courier.routes.owner(100).member)
 	return w, gateway
 }
 
@@ -420,7 +420,7 @@ func TestResolveLooksForTheOwner(t *testing.T) {
 	w, gateway := newTaughtGateway(t)
 	ask := func() {
 		t.Helper()
-		all, err := gateway.router.resolveAll(context.Background(), w.rev, []uint64{100})
+		all, err := resolveAll(context.Background(), gateway.router.courier, w.rev, []uint64{100})
 		require.NoError(t, err)
 		require.Len(t, all, 1)
 	}
@@ -434,7 +434,7 @@ func TestResolveLooksForTheOwner(t *testing.T) {
 	// Nobody can tell: it ends.
 	gateway.setDown(1, true)
 	gateway.setDown(2, true)
-	_, err := gateway.router.resolveAll(context.Background(), w.rev, []uint64{100})
+	_, err := resolveAll(context.Background(), gateway.router.courier, w.rev, []uint64{100})
 	require.ErrorIs(t, err, peer.ErrNotConnected)
 }
 
@@ -536,9 +536,9 @@ func TestIdleShardIsRefreshed(t *testing.T) {
 		put(t, w.member(1).router, "a", "v")
 	}
 	for tick := range uint64(idleTicks) {
-		w.member(2).router.refreshOnce(context.Background(), tick)
+		w.member(2).router.stale.refreshOnce(context.Background(), tick)
 	}
-	require.Len(t, w.member(2).router.stale.shards, 2)
+	require.Len(t, w.member(2).router.stale.table.shards, 2)
 }
 
 // TestIdleShardsAreSeldomAskedAbout: shards that nobody reads serializably are asked about at each
@@ -555,7 +555,7 @@ func TestIdleShardsAreSeldomAskedAbout(t *testing.T) {
 	ticks := func(n uint64) func() {
 		return func() {
 			for tick := range n {
-				gateway.router.refreshOnce(context.Background(), tick)
+				gateway.router.stale.refreshOnce(context.Background(), tick)
 			}
 		}
 	}
@@ -570,8 +570,8 @@ func TestIdleShardsAreSeldomAskedAbout(t *testing.T) {
 	require.Equal(t, 10, questions(read), "the first read asks")
 	require.Zero(t, questions(read), "the second does not")
 	require.Equal(t, 10*idleTicks, questions(ticks(idleTicks)))
-	began := gateway.router.stale.began
-	gateway.router.stale.began = began.Add(-wantedFor)
+	began := gateway.router.stale.table.began
+	gateway.router.stale.table.began = began.Add(-wantedFor)
 	require.Equal(t, 10, questions(ticks(idleTicks)), "nobody has read for long")
 
 	// A member that lost the others answers soon from what it knows, and then at once.
@@ -684,7 +684,7 @@ func TestCloseEndsRequests(t *testing.T) {
 		}()
 	}
 	require.Eventually(t, func() bool {
-		l := w.member(2).router.link(1)
+		l := w.member(2).router.links.to(1)
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		return len(l.mu.calls) == 1

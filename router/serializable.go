@@ -18,17 +18,24 @@ import (
 // ever resolved: a member that lost the others right after its first start.
 const emptyRevision = 1
 
+// staleReader answers serializable ranges from the replicas of this member.
+type staleReader struct {
+	cfg     *Config
+	courier *courier
+	table   *resolvedTable
+}
+
 // serializable answers a range from local replicas: the state at the smallest
 // revision that all of them are known to be exact at. It asks nobody, except when it
 // is the first for long that touches a shard (resolvedTable). Where some
 // shard has no replica here, or where the revision that is known is too old,
 // the error is errNotResolved.
-func (r *Router) serializable(ctx context.Context, req *pb.RangeRequest) (*pb.RangeResponse, error) {
-	span := userSpan(req.Key, req.RangeEnd)
+func (r *staleReader) serializable(ctx context.Context, req *pb.RangeRequest) (*pb.RangeResponse, error) {
+	span := keyspace.UserSpan(req.Key, req.RangeEnd)
 	if span.Empty() {
 		return nil, errNotResolved
 	}
-	pieces, ok := r.routes.split(span)
+	pieces, ok := r.courier.routes.split(span)
 	if !ok {
 		return nil, errNotResolved
 	}
@@ -56,7 +63,7 @@ func (r *Router) serializable(ctx context.Context, req *pb.RangeRequest) (*pb.Ra
 		if !view.Span().ContainsSpan(p.span) {
 			return nil, errNotResolved
 		}
-		exact = min(exact, max(r.stale.at(p.desc.Shard, view), emptyRevision))
+		exact = min(exact, max(r.table.at(p.desc.Shard, view), emptyRevision))
 		compacted = max(compacted, view.CompactRevision())
 	}
 	at := exact

@@ -35,7 +35,6 @@ const (
 
 // served is a request of another gateway that is in work here.
 type served struct {
-	r    *Router
 	l    *link
 	id   uint64
 	kind opKind
@@ -44,12 +43,12 @@ type served struct {
 }
 
 // request takes a request frame on the reader's goroutine.
-func (l *link) request(r *Router, frame []byte) error {
+func (l *link) request(frame []byte) error {
 	f, err := decodeRequestFrame(frame)
 	if err != nil {
 		return err
 	}
-	s := &served{r: r, l: l, id: f.id, kind: f.op}
+	s := &served{l: l, id: f.id, kind: f.op}
 	s.req.Confirm, s.req.ReadRev, s.req.ReadStamp, s.req.Auth = f.confirm, f.readRev, f.stamp, f.auth
 	s.req.Writer = f.writer
 	// The message keeps the bytes, and the frame is not ours to keep.
@@ -60,7 +59,7 @@ func (l *link) request(r *Router, frame []byte) error {
 	if f.timeout > 0 {
 		s.ctx.deadline = time.Now().Add(f.timeout)
 	}
-	rep, ok := r.cfg.Replicas.Replica(f.shard)
+	rep, ok := l.cfg.Replicas.Replica(f.shard)
 	if !ok {
 		s.answer(nil, errNoReplica)
 		return nil
@@ -150,7 +149,7 @@ func (s *served) answer(rep *shard.Reply, err error) {
 		return
 	}
 	s.l.unsent.Add(1)
-	s.r.background(func(context.Context) {
+	s.l.tasks.run(func(context.Context) {
 		defer s.l.unsent.Add(-1)
 		s.send(encode)
 	})
@@ -159,14 +158,14 @@ func (s *served) answer(rep *shard.Reply, err error) {
 func (s *served) send(encode func(b []byte) []byte) {
 	b := frames.Get().(*[]byte)
 	*b = encode((*b)[:0])
-	s.l.sendReply(s.r, *b)
+	s.l.sendReply(*b)
 	putFrame(b)
 }
 
 // sendReply sends a reply, later if the gateway cannot be reached at once: the
 // two directions have connections of their own, and this one may not be up
 // yet. What cannot be sent is dropped; the gateway's deadline ends the request.
-func (l *link) sendReply(r *Router, frame []byte) {
+func (l *link) sendReply(frame []byte) {
 	if l.trySend(frame) {
 		return
 	}
@@ -178,12 +177,12 @@ func (l *link) sendReply(r *Router, frame []byte) {
 	}
 	frame = bytes.Clone(frame)
 	l.unsent.Add(1)
-	r.background(func(ctx context.Context) {
+	l.tasks.run(func(ctx context.Context) {
 		defer l.unsent.Add(-1)
 		defer func() { <-l.replies }()
 		ctx, cancel := context.WithTimeout(ctx, lateReply)
 		defer cancel()
-		for l.mesh.WaitConnected(ctx, l.member, peer.ChannelRequest) == nil {
+		for l.cfg.Mesh.WaitConnected(ctx, l.member, peer.ChannelRequest) == nil {
 			if l.trySend(frame) {
 				return
 			}
@@ -201,7 +200,7 @@ func (l *link) sendReply(r *Router, frame []byte) {
 // trySend sends a reply unless that may succeed later. One that cannot be sent at all is
 // dropped.
 func (l *link) trySend(frame []byte) (over bool) {
-	switch err := l.mesh.Send(l.member, peer.ChannelRequest, frame); {
+	switch err := l.cfg.Mesh.Send(l.member, peer.ChannelRequest, frame); {
 	case err == nil:
 		return true
 	case errors.Is(err, peer.ErrNotConnected), errors.Is(err, peer.ErrBacklog):

@@ -53,7 +53,7 @@ func newShardWaits() *shardWaits {
 	return n
 }
 
-// wait returns when the place is worth another try, or with ctx's error. attempt
+// wait returns when the shard is worth another try, or with ctx's error. attempt
 // counts the tries so far, from 0.
 func (n *shardWaits) wait(ctx context.Context, at queue, attempt int) error {
 	n.waiting.Add(1)
@@ -103,7 +103,7 @@ func (n *shardWaits) leave(at queue, s *shardWait, probe bool) {
 	}
 }
 
-// served says that a request to the place got through.
+// served says that a request of the queue got through.
 func (n *shardWaits) served(at queue) {
 	if n.waiting.Load() == 0 {
 		return
@@ -122,7 +122,7 @@ func (n *shardWaits) all() {
 	}
 }
 
-// wakeLocked wakes the waiters at a place; later ones wait anew.
+// wakeLocked wakes the waiters of a queue; later ones wait anew.
 func (n *shardWaits) wakeLocked(at queue) {
 	if s := n.mu.shards[at]; s != nil {
 		delete(n.mu.shards, at)

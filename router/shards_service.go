@@ -11,49 +11,72 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/router/wire"
-	"github.com/kvd-io/kvd/shard"
 )
 
 // Register registers the service that other members' routers use on the peer
 // port.
 func (r *Router) Register(s grpc.ServiceRegistrar) {
-	kvdpb.RegisterShardsServer(s, &bulkServer{r: r})
-	kvdpb.RegisterLeasesServer(s, &leaseServer{r: r})
-	kvdpb.RegisterHistoriesServer(s, &historyServer{r: r})
+	kvdpb.RegisterShardsServer(s, r.reads.copies)
+	kvdpb.RegisterLeasesServer(s, &leaseServer{replicas: r.cfg.Replicas})
+	kvdpb.RegisterHistoriesServer(s, &standbyServer{replicas: r.cfg.Replicas})
 }
 
-// bulkServer serves the bulk calls of other members.
-type bulkServer struct {
+// copies reads the replicas of this member, for its own clients and for other members.
+type copies struct {
 	kvdpb.UnimplementedShardsServer
-	r *Router
+	cfg *Config
+}
+
+// serveCopy reads the replica of a shard for another member, which tries elsewhere after Aborted.
+func serveCopy[T any](c *copies, shard uint64, read func(Replica) (T, error)) (none T, err error) {
+	rep, ok := c.cfg.Replicas.Replica(shard)
+	if !ok {
+		return none, status.Error(codes.Aborted, errNoReplica.Error())
+	}
+	answer, err := read(rep)
+	if errors.Is(err, ErrStaleView) {
+		return none, status.Error(codes.Aborted, err.Error())
+	}
+	return answer, clientError(err)
+}
+
+// unreadable makes an error of a copy that is damaged, and that others can stand in for, an
+// ErrStaleView.
+func (c *copies) unreadable(shard uint64, err error) error {
+	if errors.Is(err, mvcc.ErrCorrupt) && c.cfg.Fenced(shard) {
+		return errors.Join(ErrStaleView, err)
+	}
+	return err
 }
 
 // Scan implements kvdpb.ShardsServer.
-func (b *bulkServer) Scan(req *kvdpb.ScanRequest, stream grpc.ServerStreamingServer[kvdpb.ScanChunk]) error {
+func (c *copies) Scan(req *kvdpb.ScanRequest, stream grpc.ServerStreamingServer[kvdpb.ScanChunk]) error {
 	span := keyspace.Span{Start: req.Start, End: req.End}
 	if span.Empty() || !keyspace.Users().ContainsSpan(span) || req.Revision <= 0 || req.Limit < 0 {
 		return status.Error(codes.InvalidArgument, "kvd: scan of no span of user keys at a revision")
 	}
-	rep, ok := b.r.cfg.Replicas.Replica(req.Shard)
-	if !ok {
-		return status.Error(codes.Aborted, errNoReplica.Error())
-	}
-	src := &localChunks{r: b.r, rep: rep, spec: scanSpec{
+	spec := scanSpec{
 		shard: req.Shard, span: span, at: req.Revision, generation: req.Generation, applied: req.Applied,
 		limit: req.Limit, keysOnly: req.KeysOnly, desc: req.Descending,
-	}}
+	}
+	_, err := serveCopy(c, req.Shard, func(rep Replica) (any, error) {
+		return nil, sendChunks(&localChunks{copies: c, rep: rep, spec: spec}, stream)
+	})
+	return err
+}
+
+func sendChunks(src chunks, stream grpc.ServerStreamingServer[kvdpb.ScanChunk]) error {
 	for {
 		kvs, err := src.next(stream.Context())
-		switch {
-		case errors.Is(err, io.EOF):
+		if errors.Is(err, io.EOF) {
 			return nil
-		case errors.Is(err, ErrStaleView):
-			return status.Error(codes.Aborted, err.Error())
-		case err != nil:
-			return clientError(err)
+		}
+		if err != nil {
+			return err
 		}
 		m := &pb.RangeResponse{Kvs: kvs}
 		size, _ := wire.SizeBody(m)
@@ -65,32 +88,21 @@ func (b *bulkServer) Scan(req *kvdpb.ScanRequest, stream grpc.ServerStreamingSer
 }
 
 // Hash implements kvdpb.ShardsServer.
-func (b *bulkServer) Hash(ctx context.Context, req *kvdpb.HashRequest) (*kvdpb.HashResponse, error) {
+func (c *copies) Hash(ctx context.Context, req *kvdpb.HashRequest) (*kvdpb.HashResponse, error) {
 	if req.Revision <= 0 {
 		return nil, status.Error(codes.InvalidArgument, "kvd: hash at no revision")
 	}
-	rep, ok := b.r.cfg.Replicas.Replica(req.Shard)
-	if !ok {
-		return nil, status.Error(codes.Aborted, errNoReplica.Error())
-	}
-	sum, err := b.r.hashReplica(ctx, rep, shard.Resolved{Shard: req.Shard, Generation: req.Generation, Applied: req.Applied}, req.Revision)
-	switch {
-	case errors.Is(err, ErrStaleView):
-		return nil, status.Error(codes.Aborted, err.Error())
-	case err != nil:
-		return nil, clientError(err)
-	}
-	return &kvdpb.HashResponse{Sum: sum}, nil
+	return serveCopy(c, req.Shard, func(rep Replica) (*kvdpb.HashResponse, error) { return c.readHash(ctx, rep, req) })
 }
 
 // Describe implements kvdpb.ShardsServer.
-func (b *bulkServer) Describe(_ context.Context, req *kvdpb.DescribeRequest) (*kvdpb.DescribeResponse, error) {
+func (c *copies) Describe(_ context.Context, req *kvdpb.DescribeRequest) (*kvdpb.DescribeResponse, error) {
 	if len(req.Shards) > maxResolve {
 		return nil, status.Errorf(codes.InvalidArgument, "kvd: %d shards in one question", len(req.Shards))
 	}
-	resp := &kvdpb.DescribeResponse{NoRoom: b.r.cfg.NoRoom()}
+	resp := &kvdpb.DescribeResponse{NoRoom: c.cfg.NoRoom()}
 	for _, id := range req.Shards {
-		if rep, ok := b.r.cfg.Replicas.Replica(id); ok {
+		if rep, ok := c.cfg.Replicas.Replica(id); ok {
 			resp.Replicas = append(resp.Replicas, report(rep, req.Brief))
 		}
 	}
@@ -98,11 +110,11 @@ func (b *bulkServer) Describe(_ context.Context, req *kvdpb.DescribeRequest) (*k
 }
 
 // Split implements kvdpb.ShardsServer.
-func (b *bulkServer) Split(ctx context.Context, req *kvdpb.SplitRequest) (*kvdpb.SplitResponse, error) {
+func (c *copies) Split(ctx context.Context, req *kvdpb.SplitRequest) (*kvdpb.SplitResponse, error) {
 	if !keyspace.Valid(req.Key) || bytes.Equal(req.Key, keyspace.Min()) {
 		return nil, status.Error(codes.InvalidArgument, "kvd: no key to split at")
 	}
-	left, right, err := b.r.cfg.Replicas.Split(ctx, req.Key)
+	left, right, err := c.cfg.Replicas.Split(ctx, req.Key)
 	if err != nil {
 		if judge(err) != final {
 			return nil, status.Error(codes.Aborted, err.Error())
@@ -113,6 +125,6 @@ func (b *bulkServer) Split(ctx context.Context, req *kvdpb.SplitRequest) (*kvdpb
 }
 
 // CancelSplits implements kvdpb.ShardsServer.
-func (b *bulkServer) CancelSplits(_ context.Context, req *kvdpb.CancelSplitsRequest) (*kvdpb.CancelSplitsResponse, error) {
-	return &kvdpb.CancelSplitsResponse{Keys: b.r.cfg.Replicas.CancelSplits(req.Shard)}, nil
+func (c *copies) CancelSplits(_ context.Context, req *kvdpb.CancelSplitsRequest) (*kvdpb.CancelSplitsResponse, error) {
+	return &kvdpb.CancelSplitsResponse{Keys: c.cfg.Replicas.CancelSplits(req.Shard)}, nil
 }

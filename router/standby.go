@@ -2,18 +2,24 @@ package router
 
 import (
 	"context"
-	"fmt"
 	"sync/atomic"
 
 	"golang.org/x/sync/errgroup"
+	"google.golang.org/grpc"
 
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// historian is a Replica that takes the history of a standby's source; see shard.Replica.History.
-type historian interface {
-	History(ctx context.Context, req *kvdpb.HistoryRequest) (*kvdpb.HistoryAnswer, error)
+// writeSource has a replica, which may be nil, write what the source of a standby did.
+func writeSource(ctx context.Context, rep Replica, req *kvdpb.HistoryRequest) (*kvdpb.HistoryAnswer, error) {
+	w, ok := rep.(interface {
+		History(context.Context, *kvdpb.HistoryRequest) (*kvdpb.HistoryAnswer, error)
+	})
+	if !ok {
+		return nil, errNoReplica
+	}
+	return w.History(ctx, req)
 }
 
 // History is what some revisions of a standby's source did: whole revisions, in their order.
@@ -25,12 +31,12 @@ type History struct {
 	Events []*kvdpb.HistoryEvent
 }
 
-// WriteHistory brings a history to the owners of its keys, and returns when all of them have
-// written it. It may be repeated, whatever it ended in. A history without events goes to all
-// shards: when it returns, nothing of an earlier session is written any more. newest is the largest
-// revision that a shard which was asked has.
+// WriteHistory brings events of the source to the owners of their keys, and returns when all of
+// them have written it. It may be repeated, whatever it ended in. A History without events goes to
+// all shards: when it returns, nothing of an earlier session is written any more. newest is the
+// largest revision that a shard which was asked has.
 func (r *Router) WriteHistory(ctx context.Context, h *History) (newest int64, err error) {
-	pieces, ok := r.routes.split(keyspace.All())
+	pieces, ok := r.courier.routes.split(keyspace.All())
 	if !ok {
 		return 0, clientError(errNoRoute)
 	}
@@ -70,13 +76,13 @@ func (r *Router) writePiece(ctx context.Context, h *History, events []*kvdpb.His
 	f := r.courier.takeFlight()
 	defer r.courier.putFlight(f)
 	for attempt := 0; !span.Empty(); {
-		d := r.routes.lookup(span.Start)
-		var answer *kvdpb.HistoryAnswer
-		if d == nil {
-			err = errNoRoute
-		} else {
-			answer, err = r.tryHistory(ctx, d, &kvdpb.HistoryRequest{Start: span.Start, End: span.End, Auth: h.Auth, Exact: h.Exact, Events: events}, attempt)
-		}
+		d := r.courier.routes.lookup(span.Start)
+		req := &kvdpb.HistoryRequest{Shard: d.GetShard(), Start: span.Start, End: span.End, Auth: h.Auth, Exact: h.Exact, Events: events}
+		answer, err := callOwner(ctx, r.courier, d, attempt,
+			func(rep Replica) (*kvdpb.HistoryAnswer, error) { return writeSource(ctx, rep, req) },
+			func(conn *grpc.ClientConn) (*kvdpb.HistoryAnswer, error) {
+				return kvdpb.NewHistoriesClient(conn).Write(ctx, req)
+			})
 		if err == nil {
 			newest = max(newest, answer.Revision)
 			span.Start = answer.End
@@ -91,46 +97,16 @@ func (r *Router) writePiece(ctx context.Context, h *History, events []*kvdpb.His
 	return newest, nil
 }
 
-func (r *Router) tryHistory(ctx context.Context, d *kvdpb.Descriptor, req *kvdpb.HistoryRequest, attempt int) (*kvdpb.HistoryAnswer, error) {
-	local, member, err := r.courier.target(d, attempt)
-	if err != nil {
-		return nil, err
-	}
-	if h, ok := local.(historian); ok {
-		return h.History(ctx, req)
-	}
-	conn, err := r.cfg.Mesh.Conn(member)
-	if err != nil {
-		return nil, fmt.Errorf("%w: %w", errNoRoute, err)
-	}
-	req.Shard = d.Shard
-	answer, err := kvdpb.NewHistoriesClient(conn).Write(ctx, req)
-	if err != nil {
-		if ctx.Err() != nil {
-			return nil, ctx.Err()
-		}
-		return nil, fmt.Errorf("%w: %w", errConnectionLost, err)
-	}
-	if err = failureOf(member, answer.Failure); err != nil {
-		return nil, err
-	}
-	return answer, nil
-}
-
-// historyServer serves the histories that other members send.
-type historyServer struct {
+// standbyServer serves what other members bring of a standby's source.
+type standbyServer struct {
 	kvdpb.UnimplementedHistoriesServer
-	r *Router
+	replicas Replicas
 }
 
 // Write implements kvdpb.HistoriesServer.
-func (s *historyServer) Write(ctx context.Context, req *kvdpb.HistoryRequest) (*kvdpb.HistoryAnswer, error) {
-	rep, ok := s.r.cfg.Replicas.Replica(req.Shard)
-	h, able := rep.(historian)
-	if !ok || !able {
-		return &kvdpb.HistoryAnswer{Failure: appendError(nil, errNoReplica)}, nil
-	}
-	answer, err := h.History(ctx, req)
+func (s *standbyServer) Write(ctx context.Context, req *kvdpb.HistoryRequest) (*kvdpb.HistoryAnswer, error) {
+	rep, _ := s.replicas.Replica(req.Shard)
+	answer, err := writeSource(ctx, rep, req)
 	if err != nil {
 		return &kvdpb.HistoryAnswer{Failure: appendError(nil, err)}, nil
 	}

@@ -14,7 +14,7 @@ type rangeCounts struct{ owned, copied, asked atomic.Uint64 }
 
 // Ranges returns who has read the ranges that clients of this member asked for.
 func (r *Router) Ranges() RangeStats {
-	return RangeStats{Owned: r.ranges.owned.Load(), Copied: r.ranges.copied.Load(), Asked: r.ranges.asked.Load()}
+	return RangeStats{Owned: r.reads.counts.owned.Load(), Copied: r.reads.counts.copied.Load(), Asked: r.reads.counts.asked.Load()}
 }
 
 // LinkStats are figures of the way to one other member.
@@ -29,7 +29,7 @@ type LinkStats struct {
 // Stats returns the figures of every member that was ever called, in no order.
 func (r *Router) Stats() []LinkStats {
 	var all []LinkStats
-	for _, l := range *r.links.Load() {
+	for _, l := range r.links.all() {
 		all = append(all, l.stats())
 	}
 	return all

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"sync"
 	"time"
@@ -38,11 +37,11 @@ type ChildLister interface {
 // looked at; they are in order and do not overlap.
 func (r *Router) Tree(ctx context.Context, req *kvdpb.TreeRequest, allowed []keyspace.Span) (*kvdpb.TreeResponse, error) {
 	for try := 0; ; try++ {
-		at, g, err := r.readAt(ctx, req.Revision)
+		at, g, err := r.courier.readAt(ctx, req.Revision)
 		if err != nil {
 			return nil, clientError(err)
 		}
-		t := &tree{r: r, req: req, p: readPoint{at: at, stamp: g.Stamp}, allowed: allowed, resp: &kvdpb.TreeResponse{Revision: at}}
+		t := &tree{r: r.reads, req: req, p: readPoint{at: at, stamp: g.Stamp}, allowed: allowed, resp: &kvdpb.TreeResponse{Revision: at}}
 		if err = t.page(ctx); err == nil {
 			t.resp.Gaps = joinGaps(t.resp.Gaps)
 			return t.resp, nil
@@ -55,7 +54,7 @@ func (r *Router) Tree(ctx context.Context, req *kvdpb.TreeRequest, allowed []key
 
 // tree is one page of a tree.
 type tree struct {
-	r       *Router
+	r       *reader
 	req     *kvdpb.TreeRequest
 	p       readPoint
 	allowed []keyspace.Span
@@ -122,7 +121,7 @@ func (t *tree) permitted(span keyspace.Span) keyspace.Span {
 func (t *tree) complete(ctx context.Context, node *kvdpb.TreeNode, span keyspace.Span) error {
 	var spans []keyspace.Span
 	for _, a := range t.allowed {
-		pieces, ok := t.r.routes.split(span.Intersect(a))
+		pieces, ok := t.r.courier.routes.split(span.Intersect(a))
 		if !ok {
 			return errNoRoute
 		}
@@ -230,7 +229,7 @@ func (t *tree) children(ctx context.Context, span keyspace.Span, limit int) ([]*
 			}
 			var resp *kvdpb.ChildrenResponse
 			if rep != nil {
-				resp, err = t.r.readChildren(ctx, rep, req)
+				resp, err = t.r.copies.readChildren(ctx, rep, req)
 			} else {
 				resp, err = t.r.askChildren(ctx, member, req)
 			}
@@ -241,17 +240,17 @@ func (t *tree) children(ctx context.Context, span keyspace.Span, limit int) ([]*
 		if !mendable(err) || ctx.Err() != nil {
 			return nil, spec.span, err
 		}
-		if err := t.r.courier.pause(ctx, f, t.r.routes.lookup(span.Start), attempt, err); err != nil {
+		if err := t.r.courier.pause(ctx, f, t.r.courier.routes.lookup(span.Start), attempt, err); err != nil {
 			return nil, spec.span, err
 		}
 	}
 }
 
 // askChildren has another member list children.
-func (r *Router) askChildren(ctx context.Context, member uint64, req *kvdpb.ChildrenRequest) (*kvdpb.ChildrenResponse, error) {
-	conn, err := r.cfg.Mesh.Conn(member)
+func (r *reader) askChildren(ctx context.Context, member uint64, req *kvdpb.ChildrenRequest) (*kvdpb.ChildrenResponse, error) {
+	conn, err := r.courier.conn(member)
 	if err != nil {
-		return nil, fmt.Errorf("%w: %w", errNoRoute, err)
+		return nil, err
 	}
 	resp, err := kvdpb.NewShardsClient(conn).Children(ctx, req)
 	switch {
@@ -266,7 +265,7 @@ func (r *Router) askChildren(ctx context.Context, member uint64, req *kvdpb.Chil
 }
 
 // readChildren lists children from a replica of this member.
-func (r *Router) readChildren(ctx context.Context, rep Replica, req *kvdpb.ChildrenRequest) (*kvdpb.ChildrenResponse, error) {
+func (c *copies) readChildren(ctx context.Context, rep Replica, req *kvdpb.ChildrenRequest) (*kvdpb.ChildrenResponse, error) {
 	view, err := rep.View(ctx, req.Generation, req.Applied, req.Revision)
 	if err != nil {
 		return nil, err
@@ -283,7 +282,7 @@ func (r *Router) readChildren(ctx context.Context, rep Replica, req *kvdpb.Child
 	prefix := keyspace.User(req.Prefix)
 	children, end, err := lister.Children(ctx, mvcc.ChildQuery{Span: span, Prefix: prefix, Separator: req.Separator, Rev: req.Revision, Limit: int(req.Limit)})
 	if err != nil {
-		return nil, r.unreadable(req.Shard, err)
+		return nil, c.unreadable(req.Shard, err)
 	}
 	resp := &kvdpb.ChildrenResponse{End: end, Nodes: make([]*kvdpb.TreeNode, len(children))}
 	for i := range children {
@@ -304,18 +303,10 @@ func node(c *mvcc.Child, prefix int) *kvdpb.TreeNode {
 }
 
 // Children implements kvdpb.ShardsServer.
-func (b *bulkServer) Children(ctx context.Context, req *kvdpb.ChildrenRequest) (*kvdpb.ChildrenResponse, error) {
+func (c *copies) Children(ctx context.Context, req *kvdpb.ChildrenRequest) (*kvdpb.ChildrenResponse, error) {
 	span := keyspace.Span{Start: req.Start, End: req.End}
 	if span.Empty() || !keyspace.Below(keyspace.User(req.Prefix)).ContainsSpan(span) || req.Revision <= 0 || req.Limit == 0 || len(req.Separator) == 0 {
 		return nil, status.Error(codes.InvalidArgument, "kvd: children of no prefix at a revision")
 	}
-	rep, ok := b.r.cfg.Replicas.Replica(req.Shard)
-	if !ok {
-		return nil, status.Error(codes.Aborted, errNoReplica.Error())
-	}
-	resp, err := b.r.readChildren(ctx, rep, req)
-	if errors.Is(err, ErrStaleView) {
-		return nil, status.Error(codes.Aborted, err.Error())
-	}
-	return resp, clientError(err)
+	return serveCopy(c, req.Shard, func(rep Replica) (*kvdpb.ChildrenResponse, error) { return c.readChildren(ctx, rep, req) })
 }

@@ -40,7 +40,7 @@ func (a *coordinator) finish(ctx context.Context, res *eval.Result) (revision in
 	p := a.anchor()
 	m := a.request(p)
 	m.Step = &kvdpb.PartRequest_Commit{Commit: &kvdpb.PartCommit{Record: record, Effects: p.effects}}
-	reply, err := a.r.sendStep(ctx, p.extent, m, true)
+	reply, err := a.x.sendStep(ctx, p.extent, m, true)
 	a.stopTouch()
 	if auth.IsOld(err) {
 		// It got no revision and never will.
@@ -71,11 +71,11 @@ func (a *coordinator) prepare(ctx context.Context, record *kvdpb.TxnRecord) erro
 			Anchor: record.Anchor, Effects: p.effects, Participants: record.Participants,
 		}}}
 		group.Go(func() error {
-			_, err := a.r.sendStep(ctx, p.extent, m, true)
+			_, err := a.x.sendStep(ctx, p.extent, m, true)
 			if err == nil {
-				a.r.attempts.Lock()
+				a.mu.Lock()
 				p.prepared = true
-				a.r.attempts.Unlock()
+				a.mu.Unlock()
 			}
 			return err
 		})
@@ -90,7 +90,7 @@ func (a *coordinator) outcome(ctx context.Context, record *kvdpb.TxnRecord, caus
 		return &kvdpb.PartReply{Outcome: kvdpb.PartReply_ABORTED}, nil
 	}
 	for {
-		reply, err := a.r.inquire(ctx, record, true)
+		reply, err := a.x.inquire(ctx, record, true)
 		if err == nil && reply.GetOutcome() != kvdpb.PartReply_PENDING {
 			return reply, nil
 		}
@@ -113,49 +113,25 @@ func (a *coordinator) abort(record *kvdpb.TxnRecord) {
 	if len(record.Participants) == 0 {
 		return
 	}
-	a.r.background(func(ctx context.Context) {
+	a.x.tasks.run(func(ctx context.Context) {
 		ctx, cancel := context.WithTimeout(ctx, settlePatience)
 		defer cancel()
 		// Participants that are not told ask by themselves.
-		_ = a.r.Settle(ctx, &kvdpb.TxnRecord{Txn: a.id, Participants: record.Participants})
+		_ = a.x.settle(ctx, &kvdpb.TxnRecord{Txn: a.id, Participants: record.Participants})
 	})
 }
 
 // settle tells the participants that the transaction is committed, and the
 // anchor that they know.
 func (a *coordinator) settle(record *kvdpb.TxnRecord) {
-	a.r.background(func(ctx context.Context) {
+	a.x.tasks.run(func(ctx context.Context) {
 		ctx, cancel := context.WithTimeout(ctx, settlePatience)
 		defer cancel()
-		if a.r.Settle(ctx, record) != nil {
+		if a.x.settle(ctx, record) != nil {
 			return
 		}
 		// The owner of the anchor does both again if this does not get there.
-		_, _ = a.r.sendStep(ctx, keyspace.Key(record.Anchor), &kvdpb.PartRequest{
+		_, _ = a.x.sendStep(ctx, keyspace.Key(record.Anchor), &kvdpb.PartRequest{
 			Txn: record.Txn, Step: &kvdpb.PartRequest_Forget{Forget: &kvdpb.PartForget{}}}, true)
 	})
-}
-
-// Settle tells all participants of a transaction its outcome. It returns nil once
-// each of them has applied it.
-func (r *Router) Settle(ctx context.Context, record *kvdpb.TxnRecord) error {
-	var group errgroup.Group
-	for _, p := range record.GetParticipants() {
-		group.Go(func() error {
-			return r.sendStepToAll(ctx, keyspace.Span{Start: p.GetStart(), End: p.GetEnd()}, &kvdpb.PartRequest{
-				Txn: record.GetTxn(), Step: &kvdpb.PartRequest_Decide{Decide: &kvdpb.PartDecide{Revision: record.GetRevision()}}})
-		})
-	}
-	return group.Wait()
-}
-
-// Inquire asks the anchor of a transaction for its outcome. One that has not
-// committed, and whose coordinator is not heard of, is aborted by that.
-func (r *Router) Inquire(ctx context.Context, record *kvdpb.TxnRecord) (*kvdpb.PartReply, error) {
-	return r.inquire(ctx, record, false)
-}
-
-func (r *Router) inquire(ctx context.Context, record *kvdpb.TxnRecord, force bool) (*kvdpb.PartReply, error) {
-	return r.sendStep(ctx, keyspace.Key(record.GetAnchor()), &kvdpb.PartRequest{
-		Txn: record.GetTxn(), Step: &kvdpb.PartRequest_Inquire{Inquire: &kvdpb.PartInquire{Record: record, Force: force}}}, false)
 }

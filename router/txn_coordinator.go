@@ -2,8 +2,8 @@ package router
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
+	"sync"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -43,12 +43,14 @@ import (
 // aborts. Only if the anchor cannot be asked in the client's time is the outcome
 // ambiguous. Each attempt has an id of its own.
 type coordinator struct {
-	r     *Router
+	x     *transactions
 	req   *pb.TxnRequest
 	id    []byte
 	parts []*shardPart
 	// stopTouch ends the touching of latches.
 	stopTouch func()
+	// mu guards what touch looks at: parts, and which of them are latched and prepared.
+	mu sync.Mutex
 }
 
 // shardPart is the transaction's part in one shard.
@@ -101,47 +103,12 @@ const (
 	askEvery = 20 * time.Millisecond
 )
 
-// doAcross carries out a transaction whose keys lie in several shards.
-func (r *Router) doAcross(ctx context.Context, req *pb.TxnRequest) (Response, error) {
-	if isReadOnly(req) {
-		return r.readAcross(ctx, req)
-	}
-	f := r.courier.takeFlight()
-	defer r.courier.putFlight(f)
-	for attempt := 0; ; attempt++ {
-		a := &coordinator{r: r, req: req, id: make([]byte, 16)}
-		// It never fails.
-		_, _ = rand.Read(a.id)
-		res, err := a.try(ctx)
-		var aborted *errAgain
-		if !errors.As(err, &aborted) {
-			return res, err
-		}
-		r.courier.learnFrom(aborted.cause)
-		if err := r.courier.pause(ctx, f, nil, attempt, aborted.cause); err != nil {
-			return Response{}, err
-		}
-	}
-}
-
-// deleteAcross carries out a delete over several shards, as a transaction.
-func (r *Router) deleteAcross(ctx context.Context, req *pb.DeleteRangeRequest) (Response, error) {
-	res, err := r.doAcross(ctx, &pb.TxnRequest{Success: []*pb.RequestOp{
-		{Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: req}}}})
-	if err != nil {
-		return Response{}, err
-	}
-	m := res.Message.(*pb.TxnResponse).Responses[0].GetResponseDeleteRange()
-	m.Header = &pb.ResponseHeader{Revision: res.Revision}
-	return Response{Message: m, Revision: res.Revision}, nil
-}
-
 // try makes one attempt.
 func (a *coordinator) try(ctx context.Context) (Response, error) {
 	if err := a.plan(); err != nil {
 		return Response{}, again(err)
 	}
-	ctx, cancel := context.WithTimeout(ctx, a.r.cfg.RequestTimeout)
+	ctx, cancel := context.WithTimeout(ctx, a.x.courier.cfg.RequestTimeout)
 	defer cancel()
 	a.keep()
 	defer a.stopTouch()
@@ -165,7 +132,7 @@ func (a *coordinator) try(ctx context.Context) (Response, error) {
 	}
 	// From here on the client's cancellation is obeyed no more: what is prepared
 	// is brought to an end.
-	finish, cancel := context.WithTimeout(context.WithoutCancel(ctx), a.r.cfg.RequestTimeout)
+	finish, cancel := context.WithTimeout(context.WithoutCancel(ctx), a.x.courier.cfg.RequestTimeout)
 	defer cancel()
 	rev, err := a.finish(finish, res)
 	if err != nil {
@@ -182,7 +149,7 @@ func (a *coordinator) plan() error {
 		if t.Span.Empty() {
 			continue
 		}
-		pieces, ok := a.r.routes.split(t.Span)
+		pieces, ok := a.x.courier.routes.split(t.Span)
 		if !ok {
 			return errNoRoute
 		}
@@ -237,7 +204,7 @@ func (a *coordinator) latch(ctx context.Context) error {
 		m := a.request(p)
 		m.Step = &kvdpb.PartRequest_Latch{Latch: &kvdpb.PartLatch{Spans: p.spans, Reads: p.reads, Heads: p.heads, Leases: p.leases}}
 		p.asked = true
-		reply, err := a.r.sendStep(ctx, p.extent, m, true)
+		reply, err := a.x.sendStep(ctx, p.extent, m, true)
 		if err != nil {
 			return err
 		}
@@ -255,16 +222,16 @@ func (a *coordinator) latch(ctx context.Context) error {
 			}
 		}
 		p.attachable = reply.GetLeases()
-		a.r.attempts.Lock()
+		a.mu.Lock()
 		p.epoch, p.latched = reply.GetEpoch(), true
-		a.r.attempts.Unlock()
+		a.mu.Unlock()
 	}
 	return nil
 }
 
 // keep touches the latches as long as the attempt lasts.
 func (a *coordinator) keep() {
-	ctx, cancel := context.WithCancel(a.r.ctx)
+	ctx, cancel := context.WithCancel(a.x.tasks.ctx)
 	timer := time.AfterFunc(touchEvery, func() { a.touch(ctx) })
 	a.stopTouch = func() {
 		timer.Stop()
@@ -274,19 +241,19 @@ func (a *coordinator) keep() {
 
 func (a *coordinator) touch(ctx context.Context) {
 	for ctx.Err() == nil {
-		a.r.attempts.Lock()
+		a.mu.Lock()
 		var latched []*shardPart
 		for _, p := range a.parts {
 			if p.latched && !p.prepared {
 				latched = append(latched, p)
 			}
 		}
-		a.r.attempts.Unlock()
+		a.mu.Unlock()
 		for _, p := range latched {
 			m := a.request(p)
 			m.Step = &kvdpb.PartRequest_Touch{Touch: &kvdpb.PartTouch{}}
 			// A latch that is lost shows at the next step that needs it.
-			_, _ = a.r.sendStep(ctx, p.extent, m, true)
+			_, _ = a.x.sendStep(ctx, p.extent, m, true)
 		}
 		wait := time.NewTimer(touchEvery)
 		select {
@@ -302,7 +269,7 @@ func (a *coordinator) touch(ctx context.Context) {
 func (a *coordinator) evaluate(ctx context.Context) (*eval.Result, error) {
 	var bounds eval.Bounds
 	if eval.NeedsBounds(a.req) {
-		g, err := a.r.current(ctx)
+		g, err := a.x.courier.current(ctx)
 		if err != nil {
 			return nil, err
 		}
@@ -323,7 +290,7 @@ func (a *coordinator) evaluate(ctx context.Context) (*eval.Result, error) {
 			Key: e.Key, Value: e.Value, Create: e.Create, Version: e.Version, Lease: e.Lease, Detach: e.Detach,
 			Tombstone: e.Tombstone, Sub: int64(i), Ended: shardstate.EndedPut(e.Ended),
 		})
-		if e.Ended != nil && a.r.cfg.Level != nil && a.r.cfg.Level() < version.Level1 {
+		if e.Ended != nil && a.x.courier.level() < version.Level1 {
 			return nil, shard.ErrPutAndDeleted
 		}
 	}
@@ -343,7 +310,7 @@ func (a *coordinator) partOf(key []byte) *shardPart {
 
 // narrow lets go the parts that the evaluation did not use.
 func (a *coordinator) narrow() {
-	a.r.attempts.Lock()
+	a.mu.Lock()
 	var used, unused []*shardPart
 	for _, p := range a.parts {
 		if p.used {
@@ -359,7 +326,7 @@ func (a *coordinator) narrow() {
 		// to confirm that.
 		a.parts, unused = unused[:1], unused[1:]
 	}
-	a.r.attempts.Unlock()
+	a.mu.Unlock()
 	a.release(unused)
 }
 
@@ -373,11 +340,11 @@ func (a *coordinator) release(parts []*shardPart) {
 		}
 		m := a.request(p)
 		m.Step = &kvdpb.PartRequest_Release{Release: &kvdpb.PartRelease{}}
-		a.r.background(func(ctx context.Context) {
+		a.x.tasks.run(func(ctx context.Context) {
 			ctx, cancel := context.WithTimeout(ctx, releasePatience)
 			defer cancel()
 			// Latches that are not heard of any more expire.
-			_, _ = a.r.sendStep(ctx, p.extent, m, false)
+			_, _ = a.x.sendStep(ctx, p.extent, m, false)
 		})
 	}
 }
@@ -391,7 +358,7 @@ func (a *coordinator) abandon() {
 // confirm asks for the revision at which a transaction without effects was
 // evaluated, under its latches, which it gives up.
 func (a *coordinator) confirm(ctx context.Context) (int64, error) {
-	g, err := a.r.current(ctx)
+	g, err := a.x.courier.current(ctx)
 	if err != nil {
 		return 0, err
 	}
@@ -402,7 +369,7 @@ func (a *coordinator) confirm(ctx context.Context) (int64, error) {
 			Revision: g.First, SeqEpoch: g.Stamp.SeqEpoch, Reading: int64(g.Stamp.Reading),
 		}}
 		group.Go(func() error {
-			_, err := a.r.sendStep(ctx, p.extent, m, true)
+			_, err := a.x.sendStep(ctx, p.extent, m, true)
 			return err
 		})
 	}

@@ -40,7 +40,7 @@ func describeParts(a *coordinator) (out []string) {
 // the borders of shards.
 func TestPlanOfATransaction(t *testing.T) {
 	w := newWorld(t, 1, "g", "p")
-	a := &coordinator{r: w.member(1).router, req: &pb.TxnRequest{
+	a := &coordinator{x: w.member(1).router.txns, req: &pb.TxnRequest{
 		Compare: []*pb.Compare{{Key: []byte("z")}},
 		Success: []*pb.RequestOp{
 			{Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: &pb.DeleteRangeRequest{Key: []byte("e"), RangeEnd: []byte("k")}}},

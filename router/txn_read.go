@@ -187,7 +187,7 @@ func (l *latchedReader) scan(ctx context.Context, p *shardPart, piece keyspace.S
 	m.Step = &kvdpb.PartRequest_Scan{Scan: &kvdpb.PartScan{
 		Start: piece.Start, End: piece.End, Revision: o.Rev, Limit: limit, KeysOnly: o.KeysOnly, Descending: o.Desc,
 	}}
-	return l.a.r.sendStep(ctx, piece, m, false)
+	return l.a.x.sendStep(ctx, piece, m, false)
 }
 
 // Count implements eval.Reader.
@@ -201,7 +201,7 @@ func (l *latchedReader) Count(ctx context.Context, span keyspace.Span, rev int64
 		p.used = true
 		m := l.a.request(p)
 		m.Step = &kvdpb.PartRequest_Scan{Scan: &kvdpb.PartScan{Start: piece.Start, End: piece.End, Revision: rev, CountOnly: true}}
-		reply, err := l.a.r.sendStep(ctx, piece, m, false)
+		reply, err := l.a.x.sendStep(ctx, piece, m, false)
 		if err != nil {
 			return 0, err
 		}
@@ -219,9 +219,9 @@ func isReadOnly(req *pb.TxnRequest) bool {
 
 // readAcross evaluates a transaction that only reads, on the state at one
 // revision that was current after it arrived. It needs no latches.
-func (r *Router) readAcross(ctx context.Context, req *pb.TxnRequest) (Response, error) {
+func (r *reader) readAcross(ctx context.Context, req *pb.TxnRequest) (Response, error) {
 	for try := 0; ; try++ {
-		g, err := r.current(ctx)
+		g, err := r.courier.current(ctx)
 		if err != nil {
 			return Response{}, err
 		}
@@ -239,7 +239,7 @@ func (r *Router) readAcross(ctx context.Context, req *pb.TxnRequest) (Response, 
 
 // pointInTime reads the state at one revision, whatever shards hold it.
 type pointInTime struct {
-	r   *Router
+	r   *reader
 	ctx context.Context
 	p   readPoint
 }

@@ -1,0 +1,47 @@
+package router
+
+import (
+	"maps"
+	"math/rand/v2"
+	"sync"
+	"sync/atomic"
+)
+
+// links are the ways to the other members, each made when it is first needed.
+type links struct {
+	cfg   *Config
+	tasks *tasks
+	// byMember is copied on write, so that requests find a link without a lock.
+	byMember atomic.Pointer[map[uint64]*link]
+	mu       struct {
+		sync.Mutex
+		// farewell: requests of other members are refused.
+		farewell bool
+	}
+}
+
+func newLinks(cfg *Config, t *tasks) *links {
+	ls := &links{cfg: cfg, tasks: t}
+	ls.byMember.Store(&map[uint64]*link{})
+	return ls
+}
+
+// all returns the links that there are. The map must not be changed.
+func (ls *links) all() map[uint64]*link { return *ls.byMember.Load() }
+
+// to returns the link to a member.
+func (ls *links) to(member uint64) *link {
+	if l := ls.all()[member]; l != nil {
+		return l
+	}
+	ls.mu.Lock()
+	defer ls.mu.Unlock()
+	if l := ls.all()[member]; l != nil {
+		return l
+	}
+	next := maps.Clone(ls.all())
+	next[member] = newLink(member, rand.Uint64(), ls.cfg, ls.tasks)
+	next[member].mu.refuses = ls.mu.farewell
+	ls.byMember.Store(&next)
+	return next[member]
+}

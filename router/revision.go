@@ -1,0 +1,63 @@
+package router
+
+import (
+	"context"
+	"errors"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
+	"github.com/kvd-io/kvd/shard/ownership"
+)
+
+// current asks the sequencer, within the time of a request, and compares the
+// version of auth.
+func (co *courier) current(ctx context.Context) (ownership.Grant, error) {
+	if g, ok := co.cfg.Placement.TryCurrent(); ok {
+		return g, co.checked(ctx, g)
+	}
+	f := co.takeFlight()
+	defer co.putFlight(f)
+	for attempt := 0; ; attempt++ {
+		wait, cancel := context.WithDeadline(ctx, f.began.Add(co.cfg.RequestTimeout))
+		g, err := co.cfg.Placement.Current(wait)
+		cancel()
+		if err == nil {
+			return g, co.checked(ctx, g)
+		}
+		if ctx.Err() == nil && errors.Is(err, context.DeadlineExceeded) {
+			return g, errTimeout
+		}
+		if judge(err) == final {
+			return g, err
+		}
+		if err := co.pause(ctx, f, nil, attempt, err); err != nil {
+			return g, err
+		}
+	}
+}
+
+// readAt obtains the current revision and the one to read at: the client's, or
+// the current one where the client names none.
+func (co *courier) readAt(ctx context.Context, revision int64) (at int64, g ownership.Grant, err error) {
+	g, err = co.current(ctx)
+	switch {
+	case err != nil:
+		return 0, g, err
+	case revision <= 0:
+		return g.First, g, nil
+	case revision > g.First:
+		return 0, g, rpctypes.ErrGRPCFutureRev
+	case revision < g.Stamp.CompactRevision:
+		return 0, g, rpctypes.ErrGRPCCompacted
+	}
+	return revision, g, nil
+}
+
+// checked answers shard.ErrOldAuth if a request was checked under another version
+// of auth than an answer of the sequencer tells.
+func (co *courier) checked(ctx context.Context, g ownership.Grant) error {
+	if v := co.auth(ctx); v != g.Stamp.AuthVersion && v != ownership.AuthExempt {
+		return ownership.ErrOldAuth
+	}
+	return nil
+}

@@ -1,0 +1,113 @@
+package router
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/kvd-io/kvd/mvcc/keyspace"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+)
+
+// transactions carries out transactions over several shards, each attempt by a [coordinator], and
+// finishes those of lost coordinators when a shard asks for that.
+type transactions struct {
+	courier *courier
+	reads   *reader
+	tasks   *tasks
+}
+
+// Settle tells all participants of a transaction its outcome. It returns nil once
+// each of them has applied it.
+func (r *Router) Settle(ctx context.Context, record *kvdpb.TxnRecord) error {
+	return r.txns.settle(ctx, record)
+}
+
+// Inquire asks the anchor of a transaction for its outcome. One that has not
+// committed, and whose coordinator is not heard of, is aborted by that.
+func (r *Router) Inquire(ctx context.Context, record *kvdpb.TxnRecord) (*kvdpb.PartReply, error) {
+	return r.txns.inquire(ctx, record, false)
+}
+
+// doAcross carries out a transaction whose keys lie in several shards.
+func (x *transactions) doAcross(ctx context.Context, req *pb.TxnRequest) (Response, error) {
+	if isReadOnly(req) {
+		return x.reads.readAcross(ctx, req)
+	}
+	f := x.courier.takeFlight()
+	defer x.courier.putFlight(f)
+	for attempt := 0; ; attempt++ {
+		a := &coordinator{x: x, req: req, id: make([]byte, 16)}
+		// It never fails.
+		_, _ = rand.Read(a.id)
+		res, err := a.try(ctx)
+		var aborted *errAgain
+		if !errors.As(err, &aborted) {
+			return res, err
+		}
+		x.courier.learnFrom(aborted.cause)
+		if err := x.courier.pause(ctx, f, nil, attempt, aborted.cause); err != nil {
+			return Response{}, err
+		}
+	}
+}
+
+// deleteAcross carries out a delete over several shards, as a transaction.
+func (x *transactions) deleteAcross(ctx context.Context, req *pb.DeleteRangeRequest) (Response, error) {
+	res, err := x.doAcross(ctx, &pb.TxnRequest{Success: []*pb.RequestOp{
+		{Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: req}}}})
+	if err != nil {
+		return Response{}, err
+	}
+	m := res.Message.(*pb.TxnResponse).Responses[0].GetResponseDeleteRange()
+	m.Header = &pb.ResponseHeader{Revision: res.Revision}
+	return Response{Message: m, Revision: res.Revision}, nil
+}
+
+// sendStep sends a step of a transaction over several shards to the owner of the one
+// shard that holds span. once: it must not be sent again where it may have been
+// carried out.
+func (x *transactions) sendStep(ctx context.Context, span keyspace.Span, m *kvdpb.PartRequest, once bool) (*kvdpb.PartReply, error) {
+	res, err := x.courier.askOwner(ctx, &op{kind: opPart, part: m, span: span, write: once})
+	if err != nil {
+		return nil, err
+	}
+	return res.partReply()
+}
+
+// sendStepToAll sends a step to the owners of all shards that hold a piece of span.
+func (x *transactions) sendStepToAll(ctx context.Context, span keyspace.Span, m *kvdpb.PartRequest) error {
+	pieces, ok := x.courier.routes.split(span)
+	if !ok {
+		return errNoRoute
+	}
+	for i := range pieces {
+		_, err := x.sendStep(ctx, pieces[i].span, m, false)
+		if errors.Is(err, errSplit) {
+			err = x.sendStepToAll(ctx, pieces[i].span, m)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (x *transactions) settle(ctx context.Context, record *kvdpb.TxnRecord) error {
+	var group errgroup.Group
+	for _, p := range record.GetParticipants() {
+		group.Go(func() error {
+			return x.sendStepToAll(ctx, keyspace.Span{Start: p.GetStart(), End: p.GetEnd()}, &kvdpb.PartRequest{
+				Txn: record.GetTxn(), Step: &kvdpb.PartRequest_Decide{Decide: &kvdpb.PartDecide{Revision: record.GetRevision()}}})
+		})
+	}
+	return group.Wait()
+}
+
+func (x *transactions) inquire(ctx context.Context, record *kvdpb.TxnRecord, force bool) (*kvdpb.PartReply, error) {
+	return x.sendStep(ctx, keyspace.Key(record.GetAnchor()), &kvdpb.PartRequest{
+		Txn: record.GetTxn(), Step: &kvdpb.PartRequest_Inquire{Inquire: &kvdpb.PartInquire{Record: record, Force: force}}}, false)
+}
