@@ -45,7 +45,10 @@ func callOwner[A interface{ GetFailure() []byte }](ctx context.Context, co *cour
 		// Whether it reached the owner is not known.
 		return none, fmt.Errorf("%w: %w", errConnectionLost, err)
 	}
-	return answer, failureOf(member, answer.GetFailure())
+	if err = failureOf(member, answer.GetFailure()); err == nil {
+		co.answered(d.Shard, member)
+	}
+	return answer, err
 }
 
 // failureOf is the error that a member's answer holds, if any.

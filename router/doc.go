@@ -8,7 +8,8 @@
 //     where that is this member, else forwarded on the one request channel of
 //     the mesh between the two members, which batches whatever is ready.
 //   - Stale routes teach ([routes]): whatever an owner or replica says about
-//     ranges and owners is taken over if it is newer, and the request goes on.
+//     ranges and owners is taken over if it is newer, and the request goes on. Who answers as
+//     the owner is asked first the next time.
 //     Splits, moves and changes of owners are latency for the client, not errors.
 //   - A write is sent a second time only if it is certain that the first one was
 //     not written. Whatever was sent and lost its answer ends in an error that

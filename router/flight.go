@@ -193,23 +193,37 @@ func (co *courier) try(ctx context.Context, f *flight, q *op, d *kvdpb.Descripto
 	}
 	if local != nil {
 		member = co.cfg.Member
+	} else if err == nil {
+		co.answered(d.Shard, member)
 	}
 	res.desc, res.owner = d, member
 	return res, err
+}
+
+// owner returns who owns a shard as far as is known, and this member's replica of it.
+func (co *courier) owner(shard uint64) (own knownOwner, rep Replica, here bool) {
+	if rep, here = co.cfg.Replicas.Replica(shard); here {
+		own.member, own.epoch = rep.Owner()
+	}
+	if learned := co.routes.owner(shard); learned.epoch > own.epoch || learned.answered && own.member == 0 {
+		own = learned
+	}
+	return own, rep, here
+}
+
+// answered takes note that another member has answered as the owner of a shard. One that is found
+// by asking the replicas in turn refuses nothing, so that nothing else would tell of it.
+func (co *courier) answered(shard, member uint64) {
+	if own, _, _ := co.owner(shard); own.member != member {
+		co.routes.learnAnswer(shard, member)
+	}
 }
 
 // target chooses who gets a request: a local replica if this member owns the
 // shard, else a member. One that has taken leave owns nothing any more, and is not asked
 // who does. Further tries pass over members that are not connected, while others are.
 func (co *courier) target(d *kvdpb.Descriptor, attempt int) (Replica, uint64, error) {
-	rep, here := co.cfg.Replicas.Replica(d.Shard)
-	var own knownOwner
-	if here {
-		own.member, own.epoch = rep.Owner()
-	}
-	if learned := co.routes.owner(d.Shard); learned.epoch > own.epoch {
-		own = learned
-	}
+	own, rep, here := co.owner(d.Shard)
 	switch {
 	case own.member == co.cfg.Member && here && attempt%2 == 0:
 		return rep, 0, nil
@@ -234,12 +248,6 @@ func (co *courier) target(d *kvdpb.Descriptor, attempt int) (Replica, uint64, er
 		return rep, 0, nil
 	}
 	return nil, 0, fmt.Errorf("%w of shard %d", errNoRoute, d.Shard)
-}
-
-// holder chooses who is asked for what any copy of a shard can tell, as a further try for the owner
-// would: the one that is remembered may be lost for good, and no such question learns of the next.
-func (co *courier) holder(d *kvdpb.Descriptor) (Replica, uint64, error) {
-	return co.target(d, ownerNext(0)+1)
 }
 
 // others are the members that may know who owns a shard instead of the owner that is known: those

@@ -103,7 +103,7 @@ func (r *reader) hashShard(ctx context.Context, res shard.Resolved, h *Hash) (ui
 	if d == nil {
 		return 0, fmt.Errorf("%w: %w of shard %d", ErrStaleView, errNoRoute, res.Shard)
 	}
-	rep, member, err := r.courier.holder(d)
+	rep, member, err := r.courier.target(d, 0)
 	if err != nil {
 		return 0, fmt.Errorf("hash of shard %d: %w", res.Shard, err)
 	}

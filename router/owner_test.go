@@ -5,12 +5,12 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
-	"google.golang.org/grpc"
-
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/kvd-io/kvd/multiraft/peer"
+	"github.com/kvd-io/kvd/shard"
 )
 
 // TestResponseNamesItsOwner: whoever asked, and wherever the answer was read.
@@ -116,4 +116,31 @@ func (m meshWithout) Conn(to uint64) (*grpc.ClientConn, error) {
 		return nil, peer.ErrNotConnected
 	}
 	return m.Mesh.Conn(to)
+}
+
+// An owner is learned from its answer, and a late answer of its predecessor costs one refusal.
+func TestOwnerIsLearnedFromAnswers(t *testing.T) {
+	w := newWorld(t, 3)
+	gateway := w.member(3)
+	gateway.without[100] = true
+	co := gateway.router.courier
+	first := func() uint64 {
+		_, member, err := co.target(w.shards[100].desc, 0)
+		require.NoError(t, err)
+		return member
+	}
+	require.True(t, co.routes.learnOwner(100, 1, w.epoch))
+	w.setOwner(100, 2)
+	gateway.setDown(1, true)
+	put(t, gateway.router, "a", "v")
+	require.EqualValues(t, 2, first())
+
+	gateway.setDown(1, false)
+	for range 2 { // the second time, the refusal names an epoch that was heard of before
+		co.answered(100, 1)
+		require.EqualValues(t, 1, first())
+		require.True(t, co.learnFrom(&shard.NotOwnerError{Shard: 100, Owner: 2, Epoch: w.epoch}))
+		require.EqualValues(t, 2, first())
+	}
+	require.False(t, co.learnFrom(&shard.NotOwnerError{Shard: 100, Owner: 1, Epoch: w.epoch - 1}))
 }

@@ -155,7 +155,7 @@ func (r *reader) open(ctx context.Context, spec scanSpec, p readPoint) (chunks, 
 }
 
 // confirmed has an owner confirm the revision as open does, and returns what to read of that shard:
-// from a replica of this member, or if that is nil, from another member.
+// from a replica of this member, or if that is nil, from the member that owns it.
 func (r *reader) confirmed(ctx context.Context, spec scanSpec, p readPoint) (scanSpec, Replica, uint64, error) {
 	pieces, ok := r.courier.routes.split(spec.span)
 	if !ok {
@@ -172,27 +172,30 @@ func (r *reader) confirmed(ctx context.Context, spec scanSpec, p readPoint) (sca
 		return spec, nil, 0, err
 	}
 	freeBody(res.body)
-	d := r.courier.routes.lookup(spec.span.Start)
-	if d == nil {
-		return spec, nil, 0, errNoRoute
-	}
-	spec.shard, spec.at = d.Shard, p.at
+	spec.shard, spec.at = res.desc.Shard, p.at
 	spec.generation, spec.applied = res.generation, res.applied
-	rep, member, err := r.courier.holder(d)
-	if rep == nil && res.owner != r.cfg.Member {
-		// It has just answered as the owner. Another member's copy may be fenced.
-		member, err = res.owner, nil
+	rep, here := r.cfg.Replicas.Replica(spec.shard)
+	switch {
+	case res.owner == r.cfg.Member && !here:
+		return spec, nil, 0, errNoReplica
+	case res.owner == r.cfg.Member, here && r.caughtUp(ctx, rep, spec):
+		return spec, rep, 0, nil
 	}
-	if local, ok := r.cfg.Replicas.Replica(d.Shard); ok && rep == nil && !r.cfg.Fenced(d.Shard) {
-		wait, cancel := context.WithTimeout(ctx, copyWait)
-		view, err := local.View(wait, spec.generation, spec.applied, spec.at)
-		cancel()
-		if err == nil {
-			view.Close()
-			return spec, local, 0, nil
-		}
+	return spec, nil, res.owner, nil
+}
+
+// caughtUp tells whether this member's copy can stand in for the owner, at once or soon.
+func (r *reader) caughtUp(ctx context.Context, rep Replica, spec scanSpec) bool {
+	if r.cfg.Fenced(spec.shard) {
+		return false
 	}
-	return spec, rep, member, err
+	ctx, cancel := context.WithTimeout(ctx, copyWait)
+	defer cancel()
+	view, err := rep.View(ctx, spec.generation, spec.applied, spec.at)
+	if err == nil {
+		view.Close()
+	}
+	return err == nil
 }
 
 // passed takes note of keys that were passed on.

@@ -201,7 +201,14 @@ func resolveLocal(ctx context.Context, rev int64, reps []Replica, answer func(re
 // askMember asks another member about shards that it owns.
 func (g *gathering) askMember(member uint64, ids []uint64, take func([]resolved)) {
 	f := g.co.takeFlight()
-	f.call.partial = take
+	f.call.partial = func(answers []resolved) {
+		for i := range answers {
+			if answers[i].err == nil {
+				g.co.answered(answers[i].Shard, member)
+			}
+		}
+		take(answers)
+	}
 	q := resolveFrame{timeout: max(g.co.remaining(g.ctx, f), 0) + ownerGrace, rev: g.rev, shards: ids}
 	err := g.co.exchange(g.ctx, f, member, 10*len(ids), func(b []byte, id uint64) []byte {
 		q.id = id

@@ -15,7 +15,7 @@ import (
 
 // routes says where a key lives. The base is the range map that this member
 // follows through raft; beside it lie two small sets of news that came in errors
-// and that the base does not have yet: descriptors, and owners of shards.
+// or answers and that the base does not have yet: descriptors, and owners of shards.
 //
 // Invariants:
 //  1. A descriptor is believed for a key only if its generation is higher than
@@ -23,7 +23,9 @@ import (
 //     lineage of a key whatever shard holds it.
 //  2. The learned descriptors do not overlap. One is replaced only by a higher
 //     generation.
-//  3. An owner is replaced only by one of a higher epoch.
+//  3. An owner that a refusal named is replaced by one that a refusal names with a higher epoch,
+//     or by a member that answers as the owner. Answers tell no epoch and may be late, so that
+//     member gives way to the next refusal whose epoch is not lower.
 //
 // A wrong route costs a round trip and never correctness: shards check every
 // key themselves. Readers take no lock; news are rare.
@@ -37,6 +39,8 @@ type routes struct {
 
 type knownOwner struct {
 	member, epoch uint64
+	// answered: the member has answered as the owner, and epoch is the last one that was heard of.
+	answered bool
 }
 
 func newRoutes(base func() *clusterstate.Map) *routes {
@@ -157,21 +161,37 @@ func (t *routes) forget() {
 	t.owners.Store(&owners)
 }
 
-// learnOwner takes over who owns a shard, if that is news.
+// learnOwner takes over whom a refusal names as the owner of a shard, if that is news.
 func (t *routes) learnOwner(shard, member, epoch uint64) (news bool) {
-	if old, ok := (*t.owners.Load())[shard]; shard == 0 || (ok && old.epoch >= epoch) {
+	return shard != 0 && t.changeOwner(shard, func(old knownOwner, known bool) (knownOwner, bool) {
+		return knownOwner{member: member, epoch: epoch}, !known || epoch > old.epoch || epoch == old.epoch && old.answered && member != old.member
+	})
+}
+
+// learnAnswer takes over who has answered as the owner of a shard.
+func (t *routes) learnAnswer(shard, member uint64) {
+	t.changeOwner(shard, func(old knownOwner, _ bool) (knownOwner, bool) {
+		return knownOwner{member: member, epoch: old.epoch, answered: true}, member != old.member
+	})
+}
+
+// changeOwner replaces what is known of a shard's owner if change finds news. Mostly it finds none,
+// which takes no lock.
+func (t *routes) changeOwner(shard uint64, change func(old knownOwner, known bool) (next knownOwner, news bool)) bool {
+	old, known := (*t.owners.Load())[shard]
+	if _, news := change(old, known); !news {
 		return false
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	owners := *t.owners.Load()
-	if old, ok := owners[shard]; ok && old.epoch >= epoch {
-		return false
+	old, known = (*t.owners.Load())[shard]
+	next, news := change(old, known)
+	if news {
+		owners := maps.Clone(*t.owners.Load())
+		owners[shard] = next
+		t.owners.Store(&owners)
 	}
-	next := maps.Clone(owners)
-	next[shard] = knownOwner{member: member, epoch: epoch}
-	t.owners.Store(&next)
-	return true
+	return news
 }
 
 // owner returns what was learned about a shard's owner.
