@@ -11,6 +11,7 @@ import (
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard/ownership"
+	"github.com/kvd-io/kvd/version"
 )
 
 // RejectedError says that a command was refused by the replicated state, on all
@@ -181,11 +182,21 @@ func (n *Node) Compact(ctx context.Context, revision int64) (current int64, err 
 	return g.First, err
 }
 
-// UpdateSelf publishes this member's name and client URLs.
+// UpdateSelf is Publish without a zone.
 func (n *Node) UpdateSelf(ctx context.Context, name string, clientURLs []string) error {
-	m := &kvdpb.Member{Id: n.cfg.Member, Name: name, ClientUrls: clientURLs}
-	_, err := n.Update(ctx, clusterstate.Command(&kvdpb.UpdateMember{Member: m}))
+	_, err := n.Publish(ctx, name, clientURLs, "")
 	return err
+}
+
+// Publish tells the cluster this member's name, client URLs and zone. Below level 4 the zone is
+// left out, since replicas stop at what they do not know; whole tells that nothing was.
+func (n *Node) Publish(ctx context.Context, name string, clientURLs []string, zone string) (whole bool, err error) {
+	m := &kvdpb.Member{Id: n.cfg.Member, Name: name, ClientUrls: clientURLs}
+	if n.View().Level() >= version.Level4 {
+		m.Zone = zone
+	}
+	_, err = n.Update(ctx, clusterstate.Command(&kvdpb.UpdateMember{Member: m}))
+	return m.Zone == zone, err
 }
 
 // BeginSplit reserves a child of parent that begins at key.

@@ -14,6 +14,8 @@ type Shard struct {
 	Owner uint64
 	// Voters are the members whose replicas vote and stay.
 	Voters []uint64
+	// Crowding counts the pairs of its replicas that share a zone.
+	Crowding int
 	// Busy: an operation is under way with it.
 	Busy bool
 	// Preferred is the member that shall own it; zero for any. Automatic: the

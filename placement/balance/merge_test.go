@@ -68,3 +68,13 @@ func TestMergeOfNeighboursApart(t *testing.T) {
 	require.Equal(t, []uint64{1, 2, 3}, c.Shards[0].Voters)
 	require.Empty(t, c.run(b, time.Hour))
 }
+
+func TestNoMergeIntoFewerZones(t *testing.T) {
+	c, b := newCluster(3, merging()), New()
+	c.add(1, 60, 0)
+	c.add(1, 60, 0)
+	c.Shards[0].Crowding = 1
+	require.Empty(t, c.run(b, time.Hour))
+	c.Shards[0].Crowding = 0
+	require.Len(t, c.run(b, time.Hour), 1)
+}

@@ -1,7 +1,6 @@
 package clusterstate
 
 import (
-	"cmp"
 	"maps"
 	"slices"
 
@@ -183,27 +182,6 @@ func (s *State) refuseURLs(id uint64, urls []string) *kvdpb.PlacementResult {
 	return nil
 }
 
-// seatVoters gives the placement group's free votes to members that are no
-// learners, those first that came first.
-func (s *State) seatVoters() {
-	seated := 0
-	var waiting []*kvdpb.Member
-	for _, m := range s.Members {
-		switch {
-		case m.Votes:
-			seated++
-		case !m.Learner:
-			waiting = append(waiting, m)
-		}
-	}
-	slices.SortFunc(waiting, func(a, b *kvdpb.Member) int { return cmp.Compare(a.Replica, b.Replica) })
-	for _, m := range waiting[:min(len(waiting), max(MaxVoters-seated, 0))] {
-		next := proto.CloneOf(m)
-		next.Votes = true
-		s.setMember(next)
-	}
-}
-
 func (s *State) promoteMember(c *kvdpb.PromoteMember) *kvdpb.PlacementResult {
 	if r := s.refuseRemoved(c.GetId()); r != nil {
 		return r
@@ -315,13 +293,19 @@ func (s *State) UpdateMember(c *kvdpb.UpdateMember) *kvdpb.PlacementResult {
 	if old == nil {
 		return Reject(kvdpb.PlacementResult_NOT_FOUND, "member %016x does not exist", c.GetMember().GetId())
 	}
-	if old.Name == c.Member.Name && slices.Equal(old.ClientUrls, c.Member.ClientUrls) {
+	zone := ""
+	if s.Level >= version.Level4 {
+		zone = c.Member.Zone
+	}
+	if old.Name == c.Member.Name && slices.Equal(old.ClientUrls, c.Member.ClientUrls) && old.Zone == zone {
 		return applied()
 	}
 	m := proto.CloneOf(old)
-	m.Name = c.Member.Name
-	m.ClientUrls = c.Member.ClientUrls
+	m.Name, m.ClientUrls, m.Zone = c.Member.Name, c.Member.ClientUrls, zone
 	s.setMember(m)
+	if old.Zone != "" || s.zoned() {
+		s.seatVoters()
+	}
 	s.Changed()
 	return applied()
 }

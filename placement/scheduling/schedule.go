@@ -17,8 +17,8 @@ import (
 // is another member to hold it; a shard that has too few replicas gets one; a
 // replica on a departing member moves, or is taken out where it can move nowhere;
 // a shard that has too many loses one; and while there is nothing of that to do,
-// replicas move from members that have two more than others. Shards that have the
-// fewest replicas to count on come first.
+// replicas that share a zone move apart, or else replicas move from members that have two more than
+// others. Shards that have the fewest replicas to count on come first.
 //
 // A dead replica is taken out before a new one comes, because a group of three
 // with one dead survives no more losses than a group of two; and it could not
@@ -34,7 +34,8 @@ func Schedule(v *clusterstate.View, alive, gone func(member uint64) bool) []*kvd
 	return NewPlan(v, alive, gone).Decide(true)
 }
 
-// Decide is Schedule; balance says whether replicas may be moved merely to even them out.
+// Decide is Schedule; balance says whether replicas may be moved merely to even them out over
+// members and zones.
 func (s *Plan) Decide(balance bool) []*kvdpb.PlacementCommand {
 	if s.budget <= 0 {
 		return nil
@@ -42,8 +43,14 @@ func (s *Plan) Decide(balance bool) []*kvdpb.PlacementCommand {
 	if clusterstate.OrDefault(s.view.Settings.Repair, true) {
 		s.repair()
 	}
-	if balance && clusterstate.OrDefault(s.view.Settings.BalanceReplicas, true) && len(s.commands) == 0 && !s.repairing {
-		s.balance()
+	if !balance || s.repairing {
+		return s.commands
+	}
+	if len(s.commands) == 0 && s.zoned && clusterstate.OrDefault(s.view.Settings.Repair, true) {
+		s.moveAll(s.apart)
+	}
+	if len(s.commands) == 0 && !s.sameCounts() && clusterstate.OrDefault(s.view.Settings.BalanceReplicas, true) {
+		s.moveAll(s.evener)
 	}
 	return s.commands
 }
@@ -58,9 +65,11 @@ const (
 	changesMembers = 8
 )
 
-// seat is what the scheduler knows of one member.
-type seat struct {
+// holder is what the scheduler knows of one member.
+type holder struct {
 	id uint64
+	// zone is empty for a member that has none, or was removed.
+	zone string
 	// belongs: it was not removed.
 	belongs, alive, gone bool
 	// replicas counts as if what is under way were done.
@@ -72,9 +81,11 @@ type seat struct {
 // Plan is one look at a cluster, and what is decided by it.
 type Plan struct {
 	view    *clusterstate.View
-	members map[uint64]*seat
+	members map[uint64]*holder
 	// takers are the members that may get replicas, those with the fewest first.
-	takers []*seat
+	takers []*holder
+	// zoned: some of them have a zone.
+	zoned bool
 	// target is how many replicas a shard shall have.
 	target int
 	// repairing: a change is under way that does not merely balance.
@@ -85,15 +96,16 @@ type Plan struct {
 
 // NewPlan takes the look.
 func NewPlan(v *clusterstate.View, alive, gone func(uint64) bool) *Plan {
-	s := &Plan{view: v, members: make(map[uint64]*seat, len(v.Members)+len(v.Departing))}
+	s := &Plan{view: v, members: make(map[uint64]*holder, len(v.Members)+len(v.Departing))}
 	for _, m := range v.Departing {
-		s.members[m.Id] = &seat{id: m.Id, alive: alive(m.Id)}
+		s.members[m.Id] = &holder{id: m.Id, alive: alive(m.Id)}
 	}
 	for _, m := range v.Members {
-		st := &seat{id: m.Id, belongs: true, alive: alive(m.Id), gone: gone(m.Id)}
+		st := &holder{id: m.Id, zone: m.Zone, belongs: true, alive: alive(m.Id), gone: gone(m.Id)}
 		s.members[m.Id] = st
 		if !m.Learner && m.Name != "" {
 			s.takers = append(s.takers, st)
+			s.zoned = s.zoned || m.Zone != ""
 		}
 	}
 	s.target = min(int(clusterstate.OrDefault(v.Settings.Replicas, clusterstate.DefaultReplicas)), len(s.takers))
@@ -134,17 +146,17 @@ func (s *Plan) count(d *kvdpb.Descriptor) {
 }
 
 // of returns what is known of a member; one that nobody knows is dead.
-func (s *Plan) of(member uint64) *seat {
+func (s *Plan) of(member uint64) *holder {
 	st := s.members[member]
 	if st == nil {
-		st = &seat{id: member}
+		st = &holder{id: member}
 		s.members[member] = st
 	}
 	return st
 }
 
 func (s *Plan) sortTakers() {
-	slices.SortFunc(s.takers, func(a, b *seat) int {
+	slices.SortFunc(s.takers, func(a, b *holder) int {
 		return cmp.Or(cmp.Compare(a.replicas, b.replicas), cmp.Compare(a.id, b.id))
 	})
 }
@@ -208,7 +220,7 @@ func (s *Plan) repairShard(p *patient) {
 		}
 		return
 	}
-	to := s.lightest(p.Descriptor)
+	to := s.taker(p.Descriptor, cmp.Or(p.departing, p.gone))
 	switch {
 	case p.departing == nil && p.gone != nil:
 		// It stays where nobody else can hold it: it may come back.
@@ -218,10 +230,10 @@ func (s *Plan) repairShard(p *patient) {
 	case p.staying < s.target && to != nil:
 		// The departing one, if there is one, leaves when this one votes.
 		s.add(p.Descriptor, to, p.departing)
-	case p.departing != nil && p.staying > 0 && (p.staying >= s.target || !s.crowded(p.Descriptor)):
+	case p.departing != nil && p.staying > 0 && (p.staying >= s.target || !s.hasTaker(p.Descriptor)):
 		s.remove(p.Descriptor, p.departing)
 	case p.departing == nil && p.staying > s.target && s.target > 0:
-		s.remove(p.Descriptor, s.heaviest(p.Descriptor))
+		s.remove(p.Descriptor, s.surplus(p.Descriptor))
 	}
 }
 
@@ -238,84 +250,49 @@ func (s *Plan) survives(d *kvdpb.Descriptor, r *kvdpb.Replica) bool {
 	return up > len(d.Replicas)/2
 }
 
-// lightest is the member with the fewest replicas among those that can take one
-// of the shard now.
-func (s *Plan) lightest(d *kvdpb.Descriptor) *seat {
+// taker is the member that gets a replica of the shard in place of out, which may be nil: of those
+// in the zones with the fewest of its replicas, the one that has the fewest replicas. It is nil
+// while all of them are being given as many as they may, since that passes.
+func (s *Plan) taker(d *kvdpb.Descriptor, out *kvdpb.Replica) (to *holder) {
+	fewest := len(d.Replicas) + 1
 	for _, st := range s.takers {
-		if st.alive && st.incoming < maxIncoming && d.ReplicaOn(st.id) == nil {
-			return st
-		}
-	}
-	return nil
-}
-
-// crowded tells whether a member could take a replica of the shard, once it has
-// got what it is being given.
-func (s *Plan) crowded(d *kvdpb.Descriptor) bool {
-	return slices.ContainsFunc(s.takers, func(st *seat) bool { return st.alive && d.ReplicaOn(st.id) == nil })
-}
-
-// heaviest is the replica of the shard whose member has the most replicas; a dead
-// member's comes first.
-func (s *Plan) heaviest(d *kvdpb.Descriptor) *kvdpb.Replica {
-	var worst *kvdpb.Replica
-	weight := func(r *kvdpb.Replica) int {
-		if st := s.of(r.Member); st.alive {
-			return st.replicas
-		}
-		return 1 << 30
-	}
-	for _, r := range d.Replicas {
-		if worst == nil || weight(r) > weight(worst) {
-			worst = r
-		}
-	}
-	return worst
-}
-
-// balance moves replicas from members that have at least two more than others.
-func (s *Plan) balance() {
-	if s.Even() {
-		return
-	}
-	// Each version begins elsewhere. From one end, the first shards would be moved
-	// again and again.
-	live := s.view.Map.Live()
-	start := int(s.view.Map.Version() * 0x9e3779b97f4a7c15 >> 1 % uint64(max(len(live), 1)))
-	for i := range live {
-		if len(s.commands) >= s.budget {
-			return
-		}
-		d := live[(start+i)%len(live)]
-		if len(d.Replicas) != s.target {
+		if !st.alive || d.ReplicaOn(st.id) != nil {
 			continue
 		}
-		from := s.heaviest(d)
-		giver := s.of(from.Member)
-		to := s.lightest(d)
-		if to != nil && giver.belongs && giver.alive && giver.replicas-to.replicas >= 2 && clusterstate.Doing(s.view.Map, d) == "" {
-			s.add(d, to, from)
+		n := s.inZone(d, st.zone, out)
+		if n < fewest {
+			fewest, to = n, nil
+		}
+		if n == fewest && to == nil && st.incoming < maxIncoming {
+			if to = st; n == 0 {
+				break
+			}
 		}
 	}
+	return to
 }
 
-// Even tells whether no two members can differ by two.
-func (s *Plan) Even() bool {
-	most := 0
-	for _, st := range s.members {
-		if st.belongs && st.alive {
-			most = max(most, st.replicas)
-		}
-	}
-	for _, st := range s.takers {
-		if st.alive {
-			return most-st.replicas < 2
-		}
-	}
-	return true
+// hasTaker tells whether a member could take a replica of the shard, once it has
+// got what it is being given.
+func (s *Plan) hasTaker(d *kvdpb.Descriptor) bool {
+	return slices.ContainsFunc(s.takers, func(st *holder) bool { return st.alive && d.ReplicaOn(st.id) == nil })
 }
 
-func (s *Plan) add(d *kvdpb.Descriptor, to *seat, replaces *kvdpb.Replica) {
+// surplus is the replica that the shard misses least: a dead member's, or else the one whose member
+// has the most replicas in a zone that has the most of the shard's.
+func (s *Plan) surplus(d *kvdpb.Descriptor) *kvdpb.Replica {
+	for _, r := range d.Replicas {
+		if !s.of(r.Member).alive {
+			return r
+		}
+	}
+	return slices.MaxFunc(d.Replicas, func(a, b *kvdpb.Replica) int {
+		x, y := s.of(a.Member), s.of(b.Member)
+		return cmp.Or(cmp.Compare(s.inZone(d, x.zone, a), s.inZone(d, y.zone, b)), cmp.Compare(x.replicas, y.replicas))
+	})
+}
+
+func (s *Plan) add(d *kvdpb.Descriptor, to *holder, replaces *kvdpb.Replica) {
 	c := &kvdpb.AddReplica{Shard: d.Shard, Config: d.Config, Member: to.id}
 	to.replicas++
 	to.incoming++

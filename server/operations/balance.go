@@ -153,7 +153,7 @@ func (b *Balancer) observe(ctx context.Context) balance.Observation {
 	}
 	b.mu.last = now
 	for _, d := range v.Map.Live() {
-		s := balance.Shard{ID: d.Shard, Owner: owners[d.Shard], Busy: clusterstate.Doing(v.Map, d) != "",
+		s := balance.Shard{ID: d.Shard, Owner: owners[d.Shard], Busy: clusterstate.Doing(v.Map, d) != "", Crowding: v.Crowding(d),
 			Preferred: d.PreferredOwner, Automatic: d.PreferredAutomatically,
 			Reads: rates[d.Shard].reads, Writes: rates[d.Shard].writes}
 		for _, r := range d.Replicas {

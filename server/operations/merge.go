@@ -79,7 +79,7 @@ func (o *Operations) approach(ctx context.Context, id, rightID uint64) (*kvdpb.M
 	if right, err = o.shard(ctx, right.Shard); err != nil {
 		return nil, err
 	}
-	from, to := apart(right, left), apart(left, right)
+	from, to := nextMove(o.placement.View(), right, apart(right, left), apart(left, right))
 	switch {
 	case from == 0 && to == 0:
 		res, err := o.update(ctx, &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_BeginMerge{BeginMerge: &kvdpb.BeginMerge{
@@ -137,14 +137,40 @@ func (o *Operations) size(ctx context.Context, id uint64) int64 {
 	return info.Status.GetSizeBytes()
 }
 
-// apart returns a member that has a replica of a, and none like it of b; 0 if there is none.
-func apart(a, b *kvdpb.Descriptor) uint64 {
+// apart returns the members that have a replica of a, and none like it of b.
+func apart(a, b *kvdpb.Descriptor) (members []uint64) {
 	for _, r := range a.Replicas {
 		if other, ok := MemberOf(b, r.Member); !ok || other.NonVoting != r.NonVoting {
-			return r.Member
+			members = append(members, r.Member)
 		}
 	}
-	return 0
+	return members
+}
+
+// nextMove chooses the giver and the taker of a shard's replica after whose move the fewest
+// replicas share a zone. Each is 0 if there is none to choose from.
+func nextMove(v *clusterstate.View, d *kvdpb.Descriptor, givers, takers []uint64) (from, to uint64) {
+	if len(givers) > 0 {
+		from = givers[0]
+	}
+	if len(takers) > 0 {
+		to = takers[0]
+	}
+	// added is how many more pairs of replicas share a zone after a move.
+	added := func(from, to uint64) int {
+		if v.Zone(from) == v.Zone(to) {
+			return 0
+		}
+		return v.Neighbours(d, to) - v.Neighbours(d, from)
+	}
+	for _, giver := range givers {
+		for _, taker := range takers {
+			if added(giver, taker) < added(from, to) {
+				from, to = giver, taker
+			}
+		}
+	}
+	return from, to
 }
 
 // cancelMerge gives a merge up, if it is not too late.

@@ -143,7 +143,7 @@ func (w *World) observe() balance.Observation {
 		from := len(room)
 		room = voters(d, room)
 		b := balance.Shard{ID: d.Shard, Owner: s.owner, Voters: room[from:len(room):len(room)], Busy: clusterstate.Doing(v.Map, d) != "",
-			Preferred: d.PreferredOwner, Automatic: d.PreferredAutomatically, Bytes: int64(s.bytes),
+			Preferred: d.PreferredOwner, Automatic: d.PreferredAutomatically, Bytes: int64(s.bytes), Crowding: v.Crowding(d),
 			Writes: max(s.writes*(1+w.cfg.Noise*w.rng.NormFloat64()), 0)}
 		if b.Bytes > o.Settings.SplitBytes {
 			if at, ok := halve(s.low, s.high, w.data.upTo); ok {

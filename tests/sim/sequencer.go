@@ -137,7 +137,7 @@ func NewSequencer(seed uint64, members int) (*Sequencer, error) {
 	s := &Sequencer{rng: rand.New(rand.NewPCG(seed, 1)), state: clusterstate.NewState(), askers: make([]asker, members)}
 	in := &kvdpb.PlacementInit{ClusterId: 1}
 	for i := range members {
-		in.Members = append(in.Members, described(uint64(i)+1))
+		in.Members = append(in.Members, described(uint64(i)+1, 0))
 	}
 	in.Shards = []*kvdpb.Descriptor{{Shard: clusterstate.FirstShard, Start: encodedKey(0), End: encodedKey(positions), Generation: 1,
 		Replicas: []*kvdpb.Replica{{Member: 1, Replica: 1}}}}

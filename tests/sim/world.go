@@ -12,6 +12,7 @@ import (
 	"github.com/kvd-io/kvd/placement/balance"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/version"
 )
 
 const (
@@ -35,7 +36,9 @@ const (
 type Config struct {
 	Seed            uint64
 	Members, Shards int
-	Settings        *kvdpb.ClusterSettings
+	// Zones is how many zones the members lie in, by turns; 0 for none.
+	Zones    int
+	Settings *kvdpb.ClusterSettings
 	// Load is what there is to do at a time.
 	Load func(at time.Duration) Load
 	// Skew is that of the writes and of the data; see newDensity.
@@ -142,7 +145,7 @@ func New(cfg Config) (*World, error) {
 	in := &kvdpb.PlacementInit{ClusterId: 1}
 	for i := range cfg.Members {
 		w.addMember()
-		in.Members = append(in.Members, described(uint64(i)+1))
+		in.Members = append(in.Members, described(uint64(i)+1, cfg.Zones))
 	}
 	deal := w.dealer()
 	for i := range uint64(cfg.Shards) {
@@ -169,6 +172,9 @@ func New(cfg Config) (*World, error) {
 			return nil, fmt.Errorf("simulated cluster: %v: %s", res.Rejection, res.Reason)
 		}
 	}
+	if cfg.Zones > 0 {
+		w.state.Level = version.Level4
+	}
 	w.entries, w.entryBytes = 0, 0
 	w.look()
 	w.measure()
@@ -177,8 +183,12 @@ func New(cfg Config) (*World, error) {
 	return w, nil
 }
 
-func described(id uint64) *kvdpb.Member {
-	return &kvdpb.Member{Id: id, Replica: id, Name: fmt.Sprintf("m%d", id), PeerUrls: []string{fmt.Sprintf("http://member-%d:2380", id)}}
+func described(id uint64, zones int) *kvdpb.Member {
+	m := &kvdpb.Member{Id: id, Replica: id, Name: fmt.Sprintf("m%d", id), PeerUrls: []string{fmt.Sprintf("http://member-%d:2380", id)}}
+	if zones > 0 {
+		m.Zone = fmt.Sprint("z", (id-1)%uint64(zones))
+	}
+	return m
 }
 
 func (w *World) addMember() *member {
@@ -305,7 +315,7 @@ func (w *World) Restart(ids ...uint64) {
 // Join adds members.
 func (w *World) Join(n int) error {
 	for range n {
-		m := described(w.addMember().id)
+		m := described(w.addMember().id, w.cfg.Zones)
 		for _, cmd := range []*kvdpb.PlacementCommand{
 			{Command: &kvdpb.PlacementCommand_AddMember{AddMember: &kvdpb.AddMember{Member: m}}},
 			{Command: &kvdpb.PlacementCommand_UpdateMember{UpdateMember: &kvdpb.UpdateMember{Member: m}}},
