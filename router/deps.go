@@ -121,6 +121,9 @@ type Config struct {
 	// Fenced tells whether this member's replica of a shard must not be read in place of
 	// the owner's, because it was found to differ from the others; nil is never.
 	Fenced func(shard uint64) bool
+	// Near lists the other members of this member's zone whose replicas of a shard may be read in
+	// place of the owner's; nil is none.
+	Near func(d *kvdpb.Descriptor) []uint64
 	// NoRoom says why this member cannot take another shard; empty if it can, and nil if it always
 	// can.
 	NoRoom func() string

@@ -56,8 +56,8 @@
 // write up to R is applied at index I. A replica that has applied I, still has
 // generation G and has not collected what R needs then is as good as the owner.
 // The gateway reads its own copy if it has one ([Replica].View checks all of
-// that in the very snapshot that it reads), else some replica streams the keys
-// over the bulk connection. So the owner's CPU and the request channel are
+// that in the very snapshot that it reads), else a copy in its zone
+// (near.go) or the owner streams the keys over the bulk connection. So the request channel is
 // spared whatever the answer's size.
 //
 // # How the past is read

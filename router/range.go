@@ -32,6 +32,7 @@ type reader struct {
 	courier *courier
 	stale   *staleReader
 	copies  *copies
+	near    *nearCopies
 	counts  rangeCounts
 }
 

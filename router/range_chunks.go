@@ -150,8 +150,15 @@ func (r *reader) open(ctx context.Context, spec scanSpec, p readPoint) (chunks, 
 	case rep != nil:
 		return &localChunks{copies: r.copies, rep: rep, spec: spec}, spec.span, nil
 	}
-	c, err := r.remoteChunks(ctx, member, spec)
-	return c, spec.span, err
+	near := nearChunks{copies: r.near, member: r.near.instead(r.cfg.Placement.Map().ByID(spec.shard), member)}
+	if near.member == 0 {
+		c, err := r.remoteChunks(ctx, member, spec)
+		return c, spec.span, err
+	}
+	if near.chunks, err = r.remoteChunks(ctx, near.member, spec); err != nil {
+		return nil, spec.span, near.blame(ctx, err)
+	}
+	return near, spec.span, nil
 }
 
 // confirmed has an owner confirm the revision as open does, and returns what to read of that shard:

@@ -21,9 +21,14 @@ const (
 )
 
 // readPiece reads a range inside one shard, from the gateway's own copy if it is
-// worth while and another member owns the shard, else at the owner.
+// worth while and another member owns the shard, else at the owner. After errTooLarge it is to be
+// streamed, as is one that a copy in the gateway's zone can send.
 func (r *reader) readPiece(ctx context.Context, q *op) (result, error) {
-	if rep := r.copyFor(q); rep != nil {
+	rep, near := r.copyFor(q)
+	if near {
+		return result{}, errTooLarge
+	}
+	if rep != nil {
 		res, err := r.readCopy(ctx, q, rep)
 		if err == nil {
 			r.counts.copied.Add(1)
@@ -43,23 +48,27 @@ func (r *reader) readPiece(ctx context.Context, q *op) (result, error) {
 	return res, err
 }
 
-// copyFor returns the gateway's own replica where a range is to be read from it; nil otherwise.
-func (r *reader) copyFor(q *op) Replica {
+// copyFor tells where a large range is read instead of at the owner: from the gateway's own
+// replica, or else from one in its zone.
+func (r *reader) copyFor(q *op) (own Replica, near bool) {
 	if q.rng.CountOnly || len(q.rng.RangeEnd) == 0 || (q.rng.Limit > 0 && q.rng.Limit <= copyThreshold) {
-		return nil
+		return nil, false
 	}
 	d := r.courier.routes.lookup(q.span.Start)
 	if d == nil {
-		return nil
+		return nil, false
 	}
-	rep, ok := r.cfg.Replicas.Replica(d.Shard)
-	if !ok || r.cfg.Fenced(d.Shard) {
-		return nil
+	owner, rep, here := r.courier.owner(d.Shard)
+	switch {
+	case owner.member == r.cfg.Member || owner.member == 0:
+		return nil, false
+	case here && !r.cfg.Fenced(d.Shard):
+		return rep, false
+	case q.span.IsKey() || q.rng.SortTarget != pb.RangeRequest_KEY || eval.HasRevisionFilters(q.rng):
+		// A stream would carry far more than the owner answers.
+		return nil, false
 	}
-	if owner, _ := rep.Owner(); owner == r.cfg.Member || owner == 0 {
-		return nil
-	}
-	return rep
+	return nil, r.near.instead(d, owner.member) != 0
 }
 
 // readCopy has the owner confirm a revision and reads the gateway's own copy at

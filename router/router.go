@@ -31,7 +31,7 @@ func New(cfg Config) (*Router, error) {
 	r.courier = &courier{cfg: &r.cfg, ctx: r.tasks.ctx, routes: newRoutes(cfg.Placement.Map), waits: newShardWaits(), links: r.links}
 	r.courier.flight.New = func() any { return newFlight() }
 	r.stale = &staleReader{cfg: &r.cfg, courier: r.courier, table: newResolvedTable()}
-	r.reads = &reader{cfg: &r.cfg, courier: r.courier, stale: r.stale, copies: &copies{cfg: &r.cfg}}
+	r.reads = &reader{cfg: &r.cfg, courier: r.courier, stale: r.stale, copies: &copies{cfg: &r.cfg}, near: &nearCopies{cfg: &r.cfg}}
 	r.txns = &transactions{courier: r.courier, reads: r.reads, tasks: r.tasks}
 	if cfg.ResolveInterval > 0 {
 		r.tasks.run(r.stale.refreshResolved)
