@@ -3,6 +3,7 @@ package main
 import (
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"text/tabwriter"
 	"time"
@@ -26,11 +27,7 @@ func showCondition(w io.Writer, s *kvdpb.StatusResponse) error {
 			fmt.Fprintf(&out, "… and %d more: -w json shows all\n\n", len(s.Problems)-maxShown)
 			break
 		}
-		fmt.Fprintf(&out, "! %s\n  next: %s", oneLine(p.What), oneLine(p.Advice))
-		if p.Command != "" {
-			fmt.Fprintf(&out, ":\n        %s", oneLine(p.Command))
-		}
-		out.WriteString("\n\n")
+		fmt.Fprintf(&out, "! %s\n%s\n", oneLine(p.What), nextStep(p.Advice, p.Command))
 	}
 	columns := tabwriter.NewWriter(&out, 0, 0, 2, ' ', 0)
 	showCluster(columns, s)
@@ -38,8 +35,44 @@ func showCondition(w io.Writer, s *kvdpb.StatusResponse) error {
 	out.WriteString("\n")
 	showStates(columns, s)
 	_ = columns.Flush()
+	showZones(columns, s)
+	_ = columns.Flush()
 	_, err := io.WriteString(w, out.String())
 	return err
+}
+
+// nextStep writes advice, and the command for it on a line of its own.
+func nextStep(advice, command string) string {
+	if command == "" {
+		return fmt.Sprintf("  next: %s\n", oneLine(advice))
+	}
+	return fmt.Sprintf("  next: %s:\n        %s\n", oneLine(advice), oneLine(command))
+}
+
+// showZones writes what the loss of each zone would cost, if members have zones.
+func showZones(w io.Writer, s *kvdpb.StatusResponse) {
+	if s.Zones == nil {
+		return
+	}
+	fmt.Fprintln(w, "\nZONE\tMEMBERS\tITS LOSS WOULD STOP")
+	for _, z := range s.Zones.Each {
+		names := make([]string, len(z.MemberIds))
+		for i, id := range z.MemberIds {
+			names[i] = nameOf(s, id)
+		}
+		slices.Sort(names)
+		stops := "nothing"
+		switch {
+		case z.StopsCluster:
+			stops = "the whole cluster"
+		case z.StopsShards > 0:
+			stops = fmt.Sprintf("%d of %d shards", z.StopsShards, s.GetShards().GetTotal())
+		}
+		fmt.Fprintf(w, "%s\t%s\t%s\n", oneLine(z.Name), oneLine(strings.Join(names, ", ")), stops)
+	}
+	if s.Zones.Advice != "" {
+		fmt.Fprint(w, nextStep(s.Zones.Advice, s.Zones.Command))
+	}
 }
 
 func showCluster(w io.Writer, s *kvdpb.StatusResponse) {

@@ -184,3 +184,28 @@ func TestAbbreviationsStay(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, "txn", cmd.Name())
 }
+
+func TestStatusOfZones(t *testing.T) {
+	s := healthy()
+	for _, show := range []func(io.Writer, *kvdpb.StatusResponse) error{showCondition, showConditionJSON} {
+		var out strings.Builder
+		require.NoError(t, show(&out, s))
+		require.NotContains(t, strings.ToLower(out.String()), "zone", "who has no zones sees nothing of them")
+	}
+	s.Zones = &kvdpb.Zones{Advice: "have the cluster look now", Command: "kvctl shard rebalance", Each: []*kvdpb.ZoneStatus{
+		{Name: "east", MemberIds: []uint64{0xdef, 1}, StopsCluster: true, StopsShards: 5},
+		{Name: "north", MemberIds: []uint64{0x77}, StopsShards: 2},
+		{Name: "west", MemberIds: []uint64{0x78}},
+	}}
+	var out strings.Builder
+	require.NoError(t, showCondition(&out, s))
+	require.Contains(t, out.String(), `
+
+ZONE   MEMBERS  ITS LOSS WOULD STOP
+east   m1, m3   the whole cluster
+north  77       2 of 5 shards
+west   78       nothing
+  next: have the cluster look now:
+        kvctl shard rebalance
+`)
+}

@@ -127,7 +127,7 @@ func (x Problem_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Problem_Kind.Descriptor instead.
 func (Problem_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_kvdpb_status_proto_rawDescGZIP(), []int{17, 0}
+	return file_kvdpb_status_proto_rawDescGZIP(), []int{19, 0}
 }
 
 // Traffic is how many requests a second were served of late.
@@ -992,7 +992,9 @@ type StatusResponse struct {
 	Groups uint32 `protobuf:"varint,18,opt,name=groups,proto3" json:"groups,omitempty"`
 	// history_from is how far back the store can be read. It is missing where that is the compaction
 	// revision.
-	HistoryFrom   *HistoryMoment `protobuf:"bytes,19,opt,name=history_from,json=historyFrom,proto3" json:"history_from,omitempty"`
+	HistoryFrom *HistoryMoment `protobuf:"bytes,19,opt,name=history_from,json=historyFrom,proto3" json:"history_from,omitempty"`
+	// zones is missing where no member has a zone.
+	Zones         *Zones `protobuf:"bytes,30,opt,name=zones,proto3,oneof" json:"zones,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1160,6 +1162,147 @@ func (x *StatusResponse) GetHistoryFrom() *HistoryMoment {
 	return nil
 }
 
+func (x *StatusResponse) GetZones() *Zones {
+	if x != nil {
+		return x.Zones
+	}
+	return nil
+}
+
+// Zones are those that members lie in, by name.
+type Zones struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Each  []*ZoneStatus          `protobuf:"bytes,1,rep,name=each,proto3" json:"each,omitempty"`
+	// advice says what to do so that the loss of a zone costs nothing, and command is the command for
+	// that. advice is empty where it is so already, command where there is none.
+	Advice        string `protobuf:"bytes,2,opt,name=advice,proto3" json:"advice,omitempty"`
+	Command       string `protobuf:"bytes,3,opt,name=command,proto3" json:"command,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Zones) Reset() {
+	*x = Zones{}
+	mi := &file_kvdpb_status_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Zones) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Zones) ProtoMessage() {}
+
+func (x *Zones) ProtoReflect() protoreflect.Message {
+	mi := &file_kvdpb_status_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Zones.ProtoReflect.Descriptor instead.
+func (*Zones) Descriptor() ([]byte, []int) {
+	return file_kvdpb_status_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *Zones) GetEach() []*ZoneStatus {
+	if x != nil {
+		return x.Each
+	}
+	return nil
+}
+
+func (x *Zones) GetAdvice() string {
+	if x != nil {
+		return x.Advice
+	}
+	return ""
+}
+
+func (x *Zones) GetCommand() string {
+	if x != nil {
+		return x.Command
+	}
+	return ""
+}
+
+// ZoneStatus tells what it would cost if all members of a zone were lost now.
+type ZoneStatus struct {
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Name      string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	MemberIds []uint64               `protobuf:"varint,2,rep,packed,name=member_ids,json=memberIds,proto3" json:"member_ids,omitempty"`
+	// stops_cluster: no majority of the voting members would be left. stops_shards counts the shards
+	// that would be left without a majority of their replicas.
+	StopsCluster  bool   `protobuf:"varint,3,opt,name=stops_cluster,json=stopsCluster,proto3" json:"stops_cluster,omitempty"`
+	StopsShards   uint32 `protobuf:"varint,4,opt,name=stops_shards,json=stopsShards,proto3" json:"stops_shards,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ZoneStatus) Reset() {
+	*x = ZoneStatus{}
+	mi := &file_kvdpb_status_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ZoneStatus) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ZoneStatus) ProtoMessage() {}
+
+func (x *ZoneStatus) ProtoReflect() protoreflect.Message {
+	mi := &file_kvdpb_status_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ZoneStatus.ProtoReflect.Descriptor instead.
+func (*ZoneStatus) Descriptor() ([]byte, []int) {
+	return file_kvdpb_status_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *ZoneStatus) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *ZoneStatus) GetMemberIds() []uint64 {
+	if x != nil {
+		return x.MemberIds
+	}
+	return nil
+}
+
+func (x *ZoneStatus) GetStopsCluster() bool {
+	if x != nil {
+		return x.StopsCluster
+	}
+	return false
+}
+
+func (x *ZoneStatus) GetStopsShards() uint32 {
+	if x != nil {
+		return x.StopsShards
+	}
+	return 0
+}
+
 type MemberStatus struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	MemberId uint64                 `protobuf:"varint,1,opt,name=member_id,json=memberId,proto3" json:"member_id,omitempty"`
@@ -1191,7 +1334,7 @@ type MemberStatus struct {
 
 func (x *MemberStatus) Reset() {
 	*x = MemberStatus{}
-	mi := &file_kvdpb_status_proto_msgTypes[13]
+	mi := &file_kvdpb_status_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1203,7 +1346,7 @@ func (x *MemberStatus) String() string {
 func (*MemberStatus) ProtoMessage() {}
 
 func (x *MemberStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_status_proto_msgTypes[13]
+	mi := &file_kvdpb_status_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1216,7 +1359,7 @@ func (x *MemberStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemberStatus.ProtoReflect.Descriptor instead.
 func (*MemberStatus) Descriptor() ([]byte, []int) {
-	return file_kvdpb_status_proto_rawDescGZIP(), []int{13}
+	return file_kvdpb_status_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *MemberStatus) GetMemberId() uint64 {
@@ -1330,7 +1473,7 @@ type ShardCounts struct {
 
 func (x *ShardCounts) Reset() {
 	*x = ShardCounts{}
-	mi := &file_kvdpb_status_proto_msgTypes[14]
+	mi := &file_kvdpb_status_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1342,7 +1485,7 @@ func (x *ShardCounts) String() string {
 func (*ShardCounts) ProtoMessage() {}
 
 func (x *ShardCounts) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_status_proto_msgTypes[14]
+	mi := &file_kvdpb_status_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1355,7 +1498,7 @@ func (x *ShardCounts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardCounts.ProtoReflect.Descriptor instead.
 func (*ShardCounts) Descriptor() ([]byte, []int) {
-	return file_kvdpb_status_proto_rawDescGZIP(), []int{14}
+	return file_kvdpb_status_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ShardCounts) GetTotal() uint32 {
@@ -1411,7 +1554,7 @@ type ShardOperation struct {
 
 func (x *ShardOperation) Reset() {
 	*x = ShardOperation{}
-	mi := &file_kvdpb_status_proto_msgTypes[15]
+	mi := &file_kvdpb_status_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1423,7 +1566,7 @@ func (x *ShardOperation) String() string {
 func (*ShardOperation) ProtoMessage() {}
 
 func (x *ShardOperation) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_status_proto_msgTypes[15]
+	mi := &file_kvdpb_status_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1436,7 +1579,7 @@ func (x *ShardOperation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardOperation.ProtoReflect.Descriptor instead.
 func (*ShardOperation) Descriptor() ([]byte, []int) {
-	return file_kvdpb_status_proto_rawDescGZIP(), []int{15}
+	return file_kvdpb_status_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ShardOperation) GetShard() uint64 {
@@ -1470,7 +1613,7 @@ type ShardTraffic struct {
 
 func (x *ShardTraffic) Reset() {
 	*x = ShardTraffic{}
-	mi := &file_kvdpb_status_proto_msgTypes[16]
+	mi := &file_kvdpb_status_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1482,7 +1625,7 @@ func (x *ShardTraffic) String() string {
 func (*ShardTraffic) ProtoMessage() {}
 
 func (x *ShardTraffic) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_status_proto_msgTypes[16]
+	mi := &file_kvdpb_status_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1495,7 +1638,7 @@ func (x *ShardTraffic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardTraffic.ProtoReflect.Descriptor instead.
 func (*ShardTraffic) Descriptor() ([]byte, []int) {
-	return file_kvdpb_status_proto_rawDescGZIP(), []int{16}
+	return file_kvdpb_status_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *ShardTraffic) GetShard() uint64 {
@@ -1574,7 +1717,7 @@ type Problem struct {
 
 func (x *Problem) Reset() {
 	*x = Problem{}
-	mi := &file_kvdpb_status_proto_msgTypes[17]
+	mi := &file_kvdpb_status_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1586,7 +1729,7 @@ func (x *Problem) String() string {
 func (*Problem) ProtoMessage() {}
 
 func (x *Problem) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_status_proto_msgTypes[17]
+	mi := &file_kvdpb_status_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1599,7 +1742,7 @@ func (x *Problem) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Problem.ProtoReflect.Descriptor instead.
 func (*Problem) Descriptor() ([]byte, []int) {
-	return file_kvdpb_status_proto_rawDescGZIP(), []int{17}
+	return file_kvdpb_status_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Problem) GetKind() Problem_Kind {
@@ -1663,7 +1806,7 @@ type Work_Duration struct {
 
 func (x *Work_Duration) Reset() {
 	*x = Work_Duration{}
-	mi := &file_kvdpb_status_proto_msgTypes[18]
+	mi := &file_kvdpb_status_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1675,7 +1818,7 @@ func (x *Work_Duration) String() string {
 func (*Work_Duration) ProtoMessage() {}
 
 func (x *Work_Duration) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_status_proto_msgTypes[18]
+	mi := &file_kvdpb_status_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1775,7 +1918,7 @@ const file_kvdpb_status_proto_rawDesc = "" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12(\n" +
 	"\atraffic\x18\x02 \x01(\v2\x0e.kvdpb.TrafficR\atraffic\")\n" +
 	"\rStatusRequest\x12\x18\n" +
-	"\abusiest\x18\x01 \x01(\rR\abusiest\"\xa8\x06\n" +
+	"\abusiest\x18\x01 \x01(\rR\abusiest\"\xdb\x06\n" +
 	"\x0eStatusResponse\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x04R\tclusterId\x12\x1b\n" +
@@ -1800,7 +1943,20 @@ const file_kvdpb_status_proto_rawDesc = "" +
 	"\vstandby_for\x18\x11 \x01(\tR\n" +
 	"standbyFor\x12\x16\n" +
 	"\x06groups\x18\x12 \x01(\rR\x06groups\x127\n" +
-	"\fhistory_from\x18\x13 \x01(\v2\x14.kvdpb.HistoryMomentR\vhistoryFrom\"\xfc\x02\n" +
+	"\fhistory_from\x18\x13 \x01(\v2\x14.kvdpb.HistoryMomentR\vhistoryFrom\x12'\n" +
+	"\x05zones\x18\x1e \x01(\v2\f.kvdpb.ZonesH\x00R\x05zones\x88\x01\x01B\b\n" +
+	"\x06_zones\"`\n" +
+	"\x05Zones\x12%\n" +
+	"\x04each\x18\x01 \x03(\v2\x11.kvdpb.ZoneStatusR\x04each\x12\x16\n" +
+	"\x06advice\x18\x02 \x01(\tR\x06advice\x12\x18\n" +
+	"\acommand\x18\x03 \x01(\tR\acommand\"\x87\x01\n" +
+	"\n" +
+	"ZoneStatus\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1d\n" +
+	"\n" +
+	"member_ids\x18\x02 \x03(\x04R\tmemberIds\x12#\n" +
+	"\rstops_cluster\x18\x03 \x01(\bR\fstopsCluster\x12!\n" +
+	"\fstops_shards\x18\x04 \x01(\rR\vstopsShards\"\xfc\x02\n" +
 	"\fMemberStatus\x12\x1b\n" +
 	"\tmember_id\x18\x01 \x01(\x04R\bmemberId\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x18\n" +
@@ -1883,7 +2039,7 @@ func file_kvdpb_status_proto_rawDescGZIP() []byte {
 }
 
 var file_kvdpb_status_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_kvdpb_status_proto_msgTypes = make([]protoimpl.MessageInfo, 19)
+var file_kvdpb_status_proto_msgTypes = make([]protoimpl.MessageInfo, 21)
 var file_kvdpb_status_proto_goTypes = []any{
 	(Problem_Kind)(0),         // 0: kvdpb.Problem.Kind
 	(*Traffic)(nil),           // 1: kvdpb.Traffic
@@ -1899,15 +2055,17 @@ var file_kvdpb_status_proto_goTypes = []any{
 	(*ClientTraffic)(nil),     // 11: kvdpb.ClientTraffic
 	(*StatusRequest)(nil),     // 12: kvdpb.StatusRequest
 	(*StatusResponse)(nil),    // 13: kvdpb.StatusResponse
-	(*MemberStatus)(nil),      // 14: kvdpb.MemberStatus
-	(*ShardCounts)(nil),       // 15: kvdpb.ShardCounts
-	(*ShardOperation)(nil),    // 16: kvdpb.ShardOperation
-	(*ShardTraffic)(nil),      // 17: kvdpb.ShardTraffic
-	(*Problem)(nil),           // 18: kvdpb.Problem
-	(*Work_Duration)(nil),     // 19: kvdpb.Work.Duration
-	(*ArchiverReport)(nil),    // 20: kvdpb.ArchiverReport
-	(*Alarm)(nil),             // 21: kvdpb.Alarm
-	(*HistoryMoment)(nil),     // 22: kvdpb.HistoryMoment
+	(*Zones)(nil),             // 14: kvdpb.Zones
+	(*ZoneStatus)(nil),        // 15: kvdpb.ZoneStatus
+	(*MemberStatus)(nil),      // 16: kvdpb.MemberStatus
+	(*ShardCounts)(nil),       // 17: kvdpb.ShardCounts
+	(*ShardOperation)(nil),    // 18: kvdpb.ShardOperation
+	(*ShardTraffic)(nil),      // 19: kvdpb.ShardTraffic
+	(*Problem)(nil),           // 20: kvdpb.Problem
+	(*Work_Duration)(nil),     // 21: kvdpb.Work.Duration
+	(*ArchiverReport)(nil),    // 22: kvdpb.ArchiverReport
+	(*Alarm)(nil),             // 23: kvdpb.Alarm
+	(*HistoryMoment)(nil),     // 24: kvdpb.HistoryMoment
 }
 var file_kvdpb_status_proto_depIdxs = []int32{
 	6,  // 0: kvdpb.MemberReport.disks:type_name -> kvdpb.DiskRoom
@@ -1918,30 +2076,32 @@ var file_kvdpb_status_proto_depIdxs = []int32{
 	11, // 5: kvdpb.MemberReport.clients:type_name -> kvdpb.ClientTraffic
 	4,  // 6: kvdpb.MemberReport.work:type_name -> kvdpb.Work
 	5,  // 7: kvdpb.MemberReport.round_trips:type_name -> kvdpb.RoundTrip
-	20, // 8: kvdpb.MemberReport.archiver:type_name -> kvdpb.ArchiverReport
-	19, // 9: kvdpb.Work.durations:type_name -> kvdpb.Work.Duration
+	22, // 8: kvdpb.MemberReport.archiver:type_name -> kvdpb.ArchiverReport
+	21, // 9: kvdpb.Work.durations:type_name -> kvdpb.Work.Duration
 	1,  // 10: kvdpb.PrefixTraffic.traffic:type_name -> kvdpb.Traffic
 	1,  // 11: kvdpb.ClientTraffic.traffic:type_name -> kvdpb.Traffic
-	14, // 12: kvdpb.StatusResponse.members:type_name -> kvdpb.MemberStatus
-	15, // 13: kvdpb.StatusResponse.shards:type_name -> kvdpb.ShardCounts
-	16, // 14: kvdpb.StatusResponse.operations:type_name -> kvdpb.ShardOperation
+	16, // 12: kvdpb.StatusResponse.members:type_name -> kvdpb.MemberStatus
+	17, // 13: kvdpb.StatusResponse.shards:type_name -> kvdpb.ShardCounts
+	18, // 14: kvdpb.StatusResponse.operations:type_name -> kvdpb.ShardOperation
 	9,  // 15: kvdpb.StatusResponse.decisions:type_name -> kvdpb.SchedulerDecision
-	21, // 16: kvdpb.StatusResponse.alarms:type_name -> kvdpb.Alarm
-	18, // 17: kvdpb.StatusResponse.problems:type_name -> kvdpb.Problem
-	17, // 18: kvdpb.StatusResponse.busiest_shards:type_name -> kvdpb.ShardTraffic
+	23, // 16: kvdpb.StatusResponse.alarms:type_name -> kvdpb.Alarm
+	20, // 17: kvdpb.StatusResponse.problems:type_name -> kvdpb.Problem
+	19, // 18: kvdpb.StatusResponse.busiest_shards:type_name -> kvdpb.ShardTraffic
 	10, // 19: kvdpb.StatusResponse.busiest_prefixes:type_name -> kvdpb.PrefixTraffic
 	11, // 20: kvdpb.StatusResponse.busiest_clients:type_name -> kvdpb.ClientTraffic
-	22, // 21: kvdpb.StatusResponse.history_from:type_name -> kvdpb.HistoryMoment
-	3,  // 22: kvdpb.MemberStatus.report:type_name -> kvdpb.MemberReport
-	1,  // 23: kvdpb.ShardTraffic.traffic:type_name -> kvdpb.Traffic
-	0,  // 24: kvdpb.Problem.kind:type_name -> kvdpb.Problem.Kind
-	2,  // 25: kvdpb.Conditions.Report:input_type -> kvdpb.ReportRequest
-	3,  // 26: kvdpb.Conditions.Report:output_type -> kvdpb.MemberReport
-	26, // [26:27] is the sub-list for method output_type
-	25, // [25:26] is the sub-list for method input_type
-	25, // [25:25] is the sub-list for extension type_name
-	25, // [25:25] is the sub-list for extension extendee
-	0,  // [0:25] is the sub-list for field type_name
+	24, // 21: kvdpb.StatusResponse.history_from:type_name -> kvdpb.HistoryMoment
+	14, // 22: kvdpb.StatusResponse.zones:type_name -> kvdpb.Zones
+	15, // 23: kvdpb.Zones.each:type_name -> kvdpb.ZoneStatus
+	3,  // 24: kvdpb.MemberStatus.report:type_name -> kvdpb.MemberReport
+	1,  // 25: kvdpb.ShardTraffic.traffic:type_name -> kvdpb.Traffic
+	0,  // 26: kvdpb.Problem.kind:type_name -> kvdpb.Problem.Kind
+	2,  // 27: kvdpb.Conditions.Report:input_type -> kvdpb.ReportRequest
+	3,  // 28: kvdpb.Conditions.Report:output_type -> kvdpb.MemberReport
+	28, // [28:29] is the sub-list for method output_type
+	27, // [27:28] is the sub-list for method input_type
+	27, // [27:27] is the sub-list for extension type_name
+	27, // [27:27] is the sub-list for extension extendee
+	0,  // [0:27] is the sub-list for field type_name
 }
 
 func init() { file_kvdpb_status_proto_init() }
@@ -1952,13 +2112,14 @@ func file_kvdpb_status_proto_init() {
 	file_kvdpb_alarm_proto_init()
 	file_kvdpb_archive_proto_init()
 	file_kvdpb_history_proto_init()
+	file_kvdpb_status_proto_msgTypes[12].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kvdpb_status_proto_rawDesc), len(file_kvdpb_status_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   19,
+			NumMessages:   21,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

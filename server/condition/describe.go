@@ -41,7 +41,7 @@ func (c *Condition) describe(g *gathered, busiest int) *kvdpb.StatusResponse {
 	k := count(g.shards, up, safety.Wanted(v), n.of)
 	k.shortage = g.safety.Shortage()
 	costs := g.safety.Costs()
-	out.Groups = uint32(len(g.safety.Groups))
+	out.Groups, out.Zones = uint32(len(g.safety.Groups)), zones(g.safety)
 	out.Shards, out.Operations = k.counts, k.operations
 	for _, m := range v.Members {
 		s := &kvdpb.MemberStatus{

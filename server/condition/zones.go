@@ -1,0 +1,105 @@
+package condition
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/kvd-io/kvd/placement"
+	"github.com/kvd-io/kvd/placement/clusterstate"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/server/safety"
+)
+
+// zones tells what the loss of each zone would cost now; nil where no member has a zone. That is no
+// problem of the status: many clusters have one or two zones, and are as well as they can be.
+func zones(p *safety.Picture) *kvdpb.Zones {
+	members := map[string][]uint64{}
+	for _, m := range slices.Concat(p.View.Members, p.View.Departing) {
+		if m.Zone != "" {
+			members[m.Zone] = append(members[m.Zone], m.Id)
+		}
+	}
+	if len(members) == 0 {
+		return nil
+	}
+	out := &kvdpb.Zones{}
+	var why risk
+	for _, name := range slices.Sorted(maps.Keys(members)) {
+		z, gone := &kvdpb.ZoneStatus{Name: name, MemberIds: members[name]}, safety.Of(members[name]...)
+		for _, g := range safety.Judge(p.Groups, gone).Stalled {
+			if g.ID == placement.Shard {
+				z.StopsCluster = true
+			} else {
+				z.StopsShards++
+			}
+			why.note(g, gone)
+		}
+		out.Each = append(out.Each, z)
+	}
+	out.Advice, out.Command = why.advice(p.View)
+	return out
+}
+
+// risk is why the loss of some zone would stop groups.
+type risk struct {
+	// absent: replicas in other zones are down or behind.
+	absent bool
+	// voters and shards: the zone has half of the voters or more, of the placement group and of
+	// some shard.
+	voters, shards bool
+}
+
+func (r *risk) note(g *safety.Group, zone safety.Members) {
+	inside := 0
+	for _, v := range g.Voters {
+		if zone[v.Member] {
+			inside++
+		} else if v.Standing != safety.Current {
+			r.absent = true
+		}
+	}
+	if 2*inside >= len(g.Voters) {
+		r.voters = r.voters || g.ID == placement.Shard
+		r.shards = r.shards || g.ID != placement.Shard
+	}
+}
+
+// advice names the next step. None of them takes a member or a replica away.
+func (r risk) advice(v *clusterstate.View) (advice, command string) {
+	// takers counts the members of each zone that may have replicas; those without one under "".
+	takers := map[string]int{}
+	for _, m := range v.Members {
+		if !m.Learner && m.Name != "" {
+			takers[m.Zone]++
+		}
+	}
+	// fits is how many replicas there is room for if no zone may have half of a shard's.
+	wanted, fits := safety.Wanted(v), takers[""]
+	for zone, n := range takers {
+		if zone != "" {
+			fits += min(n, (wanted-1)/2)
+		}
+	}
+	switch {
+	case r == risk{}:
+		return "", ""
+	case r.absent:
+		return "replicas are down or behind: until they are back, take no zone out of service", ""
+	case takers[""] > 0:
+		return "some members have no zone: give each one --zone when it is restarted next", ""
+	case len(takers) < 3:
+		return "only members in three zones or more outlive the loss of any one: add members in a further zone", ""
+	case r.shards && wanted < 3:
+		return "shards need three replicas for that", "kvctl cluster settings set replicas 3"
+	case r.shards && fits < wanted && wanted%2 == 0:
+		return fmt.Sprintf("one zone always has half of %d replicas: take an odd number, such as", wanted), fmt.Sprint("kvctl cluster settings set replicas ", wanted+1)
+	case r.shards && fits < wanted:
+		return fmt.Sprintf("the smaller zones cannot hold a majority of %d replicas: add members there", wanted), ""
+	case r.shards && !clusterstate.OrDefault(v.Settings.Repair, true):
+		return "replicas move apart by themselves once the setting repair is on", "kvctl cluster settings reset repair"
+	case r.shards:
+		return "replicas move apart by themselves; have the cluster look now", "kvctl shard rebalance"
+	}
+	return "one zone has half of the voting members or more: add members in the other zones, which get votes", ""
+}
