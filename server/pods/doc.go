@@ -13,6 +13,8 @@
 // that are down and whose pods will not be made again, and removes them when the cluster can do
 // without.
 //
+// A member that was given no zone takes that of its node ([Set.Zone]).
+//
 // It must never remove a member whose pod may come back. When the stateful set cannot be read, is
 // being deleted, or is scaled to zero, everybody stays.
 package pods

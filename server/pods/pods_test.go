@@ -32,6 +32,10 @@ func (k *kubernetes) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case r.Method == http.MethodDelete:
 		k.deleted = append(k.deleted, r.URL.Path)
 		fmt.Fprint(w, `{}`)
+	case r.URL.Path == "/api/v1/nodes/zoned":
+		fmt.Fprint(w, `{"metadata":{"labels":{"kubernetes.io/os":"linux","topology.kubernetes.io/zone":"north-1a"}}}`)
+	case r.URL.Path == "/api/v1/nodes/plain":
+		fmt.Fprint(w, `{"metadata":{}}`)
 	case r.URL.Path != "/apis/apps/v1/namespaces/data/statefulsets/store" || k.set == "":
 		http.Error(w, `{"message":"not found"}`, http.StatusNotFound)
 	default:
@@ -190,4 +194,15 @@ func TestRemoveWhoseNodeWasLost(t *testing.T) {
 	refuse = false
 	k.removeDismissed(t.Context())
 	require.Equal(t, []uint64{3, 5}, removed, "those that are down for long, and whose pods will not be made again")
+}
+
+func TestZoneOfNode(t *testing.T) {
+	s := in(t, &kubernetes{})
+	for node, want := range map[string]string{"zoned": "north-1a", "plain": ""} {
+		zone, err := s.Zone(t.Context(), node)
+		require.NoError(t, err)
+		require.Equal(t, want, zone)
+	}
+	_, err := s.Zone(t.Context(), "other")
+	require.ErrorContains(t, err, "read the node other: the API of Kubernetes answers 404: not found")
 }

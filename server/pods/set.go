@@ -86,7 +86,7 @@ type statefulSet struct {
 
 // read asks for the stateful set as it is now; nil if there is none.
 func (s *Set) read(ctx context.Context) (*statefulSet, error) {
-	body, status, err := s.ask(ctx, http.MethodGet, "/apis/apps/v1", "statefulsets", s.name)
+	body, status, err := s.ask(ctx, http.MethodGet, "/apis/apps/v1/namespaces", s.namespace, "statefulsets", s.name)
 	switch {
 	case err != nil:
 		return nil, err
@@ -130,7 +130,7 @@ func (s *Set) ordinal(pod string) (n int, ok bool) {
 func (s *Set) dropClaims(ctx context.Context, set *statefulSet, pod string) error {
 	for _, t := range set.Spec.VolumeClaimTemplates {
 		claim := t.Metadata.Name + "-" + pod
-		body, status, err := s.ask(ctx, http.MethodDelete, "/api/v1", "persistentvolumeclaims", claim)
+		body, status, err := s.ask(ctx, http.MethodDelete, "/api/v1/namespaces", s.namespace, "persistentvolumeclaims", claim)
 		switch {
 		case err != nil:
 			return err
@@ -141,13 +141,13 @@ func (s *Set) dropClaims(ctx context.Context, set *statefulSet, pod string) erro
 	return nil
 }
 
-func (s *Set) ask(ctx context.Context, method, group, kind, name string) (body []byte, status int, err error) {
+func (s *Set) ask(ctx context.Context, method string, path ...string) (body []byte, status int, err error) {
 	// The token is renewed while the pod runs.
 	token, err := os.ReadFile(s.tokenFile)
 	if err != nil {
 		return nil, 0, fmt.Errorf("read the token of the service account: %w", err)
 	}
-	req, err := http.NewRequestWithContext(ctx, method, s.api.JoinPath(group, "namespaces", s.namespace, kind, name).String(), http.NoBody)
+	req, err := http.NewRequestWithContext(ctx, method, s.api.JoinPath(path...).String(), http.NoBody)
 	if err != nil {
 		return nil, 0, fmt.Errorf("ask the API of Kubernetes: %w", err)
 	}

@@ -58,6 +58,9 @@ podDisruptionBudget:
 antiAffinity: soft
 # Spreads members over zones, too.
 topologyKeys: [topology.kubernetes.io/zone]
+# Members take their zone from their node's label topology.kubernetes.io/zone. That needs a cluster
+# role to read nodes: turn it off where you may install into one namespace only.
+zoneFromNode: true
 nodeSelector: {}
 tolerations: []
 priorityClassName: ""

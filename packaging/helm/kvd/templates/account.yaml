@@ -34,4 +34,25 @@ metadata:
   labels: {{- include "kvd.labels" . | nindent 4 }}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ include "kvd.name" . }}}
 subjects: [{kind: ServiceAccount, name: {{ include "kvd.account" . }}, namespace: {{ .Release.Namespace }}}]
+{{- if .Values.zoneFromNode }}
+{{- $nodes := printf "%s:%s:nodes" .Release.Namespace (include "kvd.name" .) }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: {{ $nodes | quote }}
+  labels: {{- include "kvd.labels" . | nindent 4 }}
+rules:
+  - apiGroups: [""]
+    resources: [nodes]
+    verbs: [get]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: {{ $nodes | quote }}
+  labels: {{- include "kvd.labels" . | nindent 4 }}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: {{ $nodes | quote }}}
+subjects: [{kind: ServiceAccount, name: {{ include "kvd.account" . }}, namespace: {{ .Release.Namespace }}}]
+{{- end }}
 {{- end }}

@@ -107,6 +107,10 @@ spec:
           env:
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
+            {{- if .Values.zoneFromNode }}
+            - name: POD_NODE
+              valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
+            {{- end }}
             {{- if .Values.tls.client.enabled }}
             # For kvctl in this container.
             - {name: ETCDCTL_ENDPOINTS, value: "https://$(POD_NAME).{{ include "kvd.peers" . }}:2379"}
