@@ -57,6 +57,8 @@ type Cluster struct {
 	// the cluster has answered. Both may be nil.
 	arrive  func(context.Context) error
 	settled func()
+	// findZone asks others for the zone of a member that was given none; nil for nobody.
+	findZone func(context.Context) (string, error)
 	// began is when this run began.
 	began time.Time
 	// placed: there is a placement node, which raft may ask.

@@ -71,7 +71,7 @@ func (c *Cluster) openShards(context.Context) error {
 	c.router, err = router.New(router.Config{
 		Member: c.id.member, Replicas: replicas{c.manager}, Placement: c.placement, Mesh: c.mesh, Ask: c.ask, Connected: c.connected,
 		Logger: c.log.Named("router"), RequestTimeout: c.cfg.RequestTimeout(), AuthOff: c.auth.Off,
-		NoRoom: c.room.lack, Standby: c.standby, Fenced: c.fenced, Level: c.level, CompactedBefore: func(rev int64) int64 { return c.placement.View().CompactedBefore(rev) },
+		NoRoom: c.room.lack, Standby: c.standby, Fenced: c.fenced, Near: c.nearCopies, Level: c.level, CompactedBefore: func(rev int64) int64 { return c.placement.View().CompactedBefore(rev) },
 		Compacted: func() int64 { return c.placement.View().CompactRevision }, Oldest: c.oldestKept, Forget: c.placement.Forget,
 	})
 	if err != nil {

@@ -60,6 +60,7 @@ func (m *Member) open(ctx context.Context) error {
 	}
 	m.cluster = clusterOf(h.cfg, h.id, h.log, h.fail)
 	m.cluster.arrive, m.cluster.settled = m.arrive, m.settled
+	m.cluster.findZone = zoneOfNode(h.cfg)
 	return h.open(ctx, m.cluster)
 }
 

@@ -183,16 +183,6 @@ func (c *Cluster) removed() {
 	})
 }
 
-// publish tells the others this member's name and client URLs. One that was removed has nothing to
-// tell, and runs on as long as its replicas are needed: they may be the last.
-func (c *Cluster) publish(ctx context.Context) error {
-	if c.placement.View().Departs(c.id.member) {
-		c.log.Warn("this member was removed from the cluster, which still needs its replicas: let it run until it stops by itself")
-		return nil
-	}
-	return c.placement.UpdateSelf(ctx, c.cfg.Name, c.cfg.AdvertiseClientURLs.StringSlice())
-}
-
 func (c *Cluster) hasShards() (has bool) {
 	c.manager.Each(func(*shard.Replica) bool {
 		has = true

@@ -28,6 +28,8 @@ func TestProblems(t *testing.T) {
 		{"--listen-client-urls=http://127.0.0.1:2379", ErrUnsetAdvertiseClientURLs.Error()},
 		{"--listen-client-urls=unix:///tmp/s --advertise-client-urls=unix:///tmp/s", ""},
 		{"--name=", "--name must not be empty"},
+		{"--zone=eu-north-1a", ""},
+		{"--zone=\xff", "printable ASCII characters"},
 		{"--name=a=b", "must not hold a comma or an equals sign"},
 		{"--initial-cluster=", "initial cluster unset and no discovery endpoints found"},
 		{"--initial-cluster=default", "error setting up initial cluster: URL scheme must be"},
