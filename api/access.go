@@ -2,7 +2,6 @@ package api
 
 import (
 	"context"
-	"crypto/tls"
 	"fmt"
 	"net"
 	"net/http"
@@ -18,10 +17,11 @@ import (
 // access guards the HTTP pages of the client port, as etcd does: it rewrites
 // paths of old clients, refuses foreign host names, and answers CORS.
 type access struct {
-	next  http.Handler
-	log   *zap.Logger
-	cors  nameSet
-	hosts nameSet
+	next    http.Handler
+	log     *zap.Logger
+	cors    nameSet
+	hosts   nameSet
+	tenancy Tenancy
 	// nameless says that calls of the gateway run without the name in the client's
 	// certificate, which would surprise who relies on it.
 	nameless func() bool
@@ -36,16 +36,13 @@ func (s nameSet) has(name string) bool { return s.everything() || slices.Contain
 
 // ServeHTTP implements http.Handler.
 func (a *access) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	if state, ok := r.Context().Value(tlsStateKey{}).(*tls.ConnectionState); ok {
-		r.TLS = state
-	}
 	if strings.HasPrefix(r.URL.Path, "/v3beta/") {
 		r.URL.Path = strings.Replace(r.URL.Path, "/v3beta/", "/v3/", 1)
 	}
 	if r.TLS == nil {
 		// A page in a browser can make a name of its own resolve to this member
 		// (CVE-2018-5702). Over TLS it would need the member's certificate.
-		if host := httputil.GetHostname(r); !a.hosts.has(host) {
+		if host := httputil.GetHostname(r); !a.hosts.has(host) && a.tenancy.whose(host) != OwnName {
 			a.log.Warn("rejecting HTTP request to prevent DNS rebinding attacks", zap.String("host", host))
 			http.Error(w, foreignHost(host), http.StatusMisdirectedRequest)
 			return

@@ -67,8 +67,6 @@ func (g *guardedStreams) all() []*guardedStream {
 
 // run looks at the streams until ctx ends.
 func (g *guardedStreams) run(ctx context.Context) {
-	tick := time.NewTicker(staleStreams)
-	defer tick.Stop()
 	var seen *auth.Rules
 	for {
 		changed := g.auth.News()
@@ -83,11 +81,15 @@ func (g *guardedStreams) run(ctx context.Context) {
 				s.end(err)
 			}
 		}
+		var stale <-chan time.Time
+		if !g.auth.Off() {
+			stale = time.After(staleStreams)
+		}
 		select {
 		case <-ctx.Done():
 			return
 		case <-changed:
-		case <-tick.C:
+		case <-stale:
 		}
 	}
 }

@@ -257,6 +257,8 @@ type Config struct {
 	Calls stats.Handler
 	// Collectors are the metrics of the other parts of the member.
 	Collectors []prometheus.Collector
+	// Tenancy is the cluster's place among those of its host.
+	Tenancy Tenancy
 }
 
 const (
@@ -270,6 +272,14 @@ const (
 // maxMessageBytes bounds the message of a request.
 func (c *Config) maxMessageBytes() int {
 	return int(min(uint64(c.MaxRequestBytes)+overheadBytes, math.MaxInt32))
+}
+
+// addr is what the server says to listen on.
+func (c *Config) addr() net.Addr {
+	if len(c.Ports) == 0 {
+		return &net.TCPAddr{}
+	}
+	return c.Ports[0].Addr()
 }
 
 func (c *Config) fill() error {

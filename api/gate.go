@@ -109,7 +109,7 @@ func needsNobody(req any) bool {
 		return !r.Linearizable
 	case *pb.StatusRequest, *pb.DefragmentRequest, *healthpb.HealthCheckRequest, *healthpb.HealthListRequest,
 		*kvdpb.ShardListRequest, *kvdpb.ShardShowRequest, *kvdpb.VersionsRequest, *kvdpb.StatusRequest, *kvdpb.SafeToStopRequest,
-		*kvdpb.HeatRequest, *kvdpb.PaceRequest, *kvdpb.RequestsRequest, *kvdpb.WatchesRequest:
+		*kvdpb.HeatRequest, *kvdpb.PaceRequest, *kvdpb.RequestsRequest, *kvdpb.WatchesRequest, *kvdpb.TenantListRequest:
 		return true
 	}
 	return false

@@ -23,7 +23,9 @@ func (s *Server) pages(metricsOnly bool) http.Handler {
 		return mux
 	}
 	mux.HandleFunc("/version", getOnly(s.versionPage))
-	mux.Handle("/debug/vars", getOnly(expvar.Handler().ServeHTTP))
+	if !s.cfg.Tenancy.Tenant {
+		mux.Handle("/debug/vars", getOnly(expvar.Handler().ServeHTTP))
+	}
 	if s.cfg.Debug {
 		mux.HandleFunc("/debug/requests", trace.Traces)
 		mux.HandleFunc("/debug/events", trace.Events)
@@ -50,7 +52,7 @@ func (s *Server) pages(metricsOnly bool) http.Handler {
 		mux.Handle("/console/", pages)
 	}
 	return &access{
-		next: mux, log: s.cfg.Logger, cors: s.cfg.CORS, hosts: s.cfg.HostWhitelist,
+		next: mux, log: s.cfg.Logger, cors: s.cfg.CORS, hosts: s.cfg.HostWhitelist, tenancy: s.cfg.Tenancy,
 		nameless: func() bool { return s.gateway != nil && s.cfg.CertificateNames() },
 	}
 }

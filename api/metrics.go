@@ -14,10 +14,10 @@ import (
 
 // registerMetrics puts together what /metrics shows.
 func (s *Server) registerMetrics() error {
-	all := append([]prometheus.Collector{
-		collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}),
-		s.meters.checks, s.meters.checksTotal, collector{s},
-	}, s.cfg.Collectors...)
+	all := append([]prometheus.Collector{s.meters.checks, s.meters.checksTotal, collector{s}}, s.cfg.Collectors...)
+	if !s.cfg.Tenancy.Tenant {
+		all = append(all, collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+	}
 	for _, c := range all {
 		if err := s.registry.Register(c); err != nil {
 			return fmt.Errorf("api: registering metrics: %w", err)

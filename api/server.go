@@ -69,6 +69,8 @@ type Server struct {
 	cancel context.CancelFunc
 	wg     sync.WaitGroup
 	stop   sync.Once
+	// opening is held while a tenant's pages are made, and while the server begins to stop.
+	opening sync.Mutex
 }
 
 // New makes a server. It owns the ports from here on, also if it fails.
@@ -82,7 +84,9 @@ func New(cfg Config) (*Server, error) {
 	s := &Server{cfg: cfg, registry: prometheus.NewRegistry(), gate: newGate(cfg.Cluster), permits: &permits{auth: cfg.Auth}, health: health.NewServer()}
 	s.tolls = &tolls{limiter: cfg.Limiter, permits: s.permits}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
-	s.room = room.New(cfg.AnswerBytes)
+	if s.room = cfg.Tenancy.Room; s.room == nil {
+		s.room = room.New(cfg.AnswerBytes)
+	}
 	s.Recorder = cfg.Usage
 	s.stats.slow = &slowLog{log: cfg.Logger, after: cfg.SlowRequest, recent: s.Slow, user: s.permits.user}
 	if cfg.Auth != nil {
@@ -94,23 +98,11 @@ func New(cfg Config) (*Server, error) {
 	s.web = &webCalls{grpc: s.grpc, cors: cfg.CORS}
 	s.register()
 	s.stats.prepare(s.grpc.GetServiceInfo(), cfg.Histograms)
-	if err := s.registerMetrics(); err != nil {
-		return nil, errors.Join(err, s.abandon())
-	}
-	if cfg.Gateway {
-		var err error
-		if s.gateway, err = newGateway(cfg.maxMessageBytes()); err != nil {
+	s.grpcConns, s.httpConns, s.metricsConns = clientport.NewConns(cfg.addr()), clientport.NewConns(cfg.addr()), clientport.NewConns(cfg.addr())
+	if !cfg.Tenancy.Tenant { // few tenants are ever asked for a page
+		if err := s.openPages(); err != nil {
 			return nil, errors.Join(err, s.abandon())
 		}
-	}
-	pages := s.pages(false)
-	if slices.ContainsFunc(cfg.Ports, func(p Port) bool { return p.GRPC && p.HTTP }) {
-		pages = s.web.or(pages)
-	}
-	s.pagesSrv, s.metrics = s.newHTTPServer(pages), s.newHTTPServer(s.pages(true))
-	if len(cfg.Ports) > 0 {
-		addr := cfg.Ports[0].Addr()
-		s.grpcConns, s.httpConns, s.metricsConns = clientport.NewConns(addr), clientport.NewConns(addr), clientport.NewConns(addr)
 	}
 	for _, p := range cfg.Ports {
 		to := clientport.Config{Listener: p.Listener, Plain: p.Plain, Logger: cfg.Logger}
@@ -119,6 +111,9 @@ func New(cfg Config) (*Server, error) {
 		}
 		if p.GRPC {
 			to.GRPC = s.grpcConns
+		}
+		if !p.Metrics {
+			to.Divert, to.Named = cfg.Tenancy.Divert, true
 		}
 		switch {
 		case p.HTTP:
@@ -129,6 +124,38 @@ func New(cfg Config) (*Server, error) {
 		s.ports = append(s.ports, clientport.New(to))
 	}
 	return s, nil
+}
+
+// openPages makes all that is served by HTTP.
+func (s *Server) openPages() (err error) {
+	if err := s.registerMetrics(); err != nil {
+		return err
+	}
+	if s.cfg.Gateway {
+		if s.gateway, err = newGateway(s.cfg.maxMessageBytes()); err != nil {
+			return err
+		}
+	}
+	pages := s.pages(false)
+	if s.cfg.Tenancy.Tenant || slices.ContainsFunc(s.cfg.Ports, func(p Port) bool { return p.GRPC && p.HTTP }) {
+		pages = s.web.or(pages)
+	}
+	s.pagesSrv, s.metrics = s.newHTTPServer(s.cfg.Tenancy.directed(pages)), s.newHTTPServer(s.pages(true))
+	if s.cfg.Tenancy.Tenant {
+		// Its TLS has ended elsewhere.
+		s.pagesSrv.Protocols = &http.Protocols{}
+		s.pagesSrv.Protocols.SetHTTP1(true)
+		s.pagesSrv.Protocols.SetUnencryptedHTTP2(true)
+	}
+	return nil
+}
+
+// servePages serves what openPages has made.
+func (s *Server) servePages() {
+	if s.gateway != nil {
+		s.spawn("JSON gateway", func() error { return s.grpc.Serve(s.gateway.pipe) })
+	}
+	s.spawn("HTTP server", func() error { return ignoreClosed(s.pagesSrv.Serve(s.httpConns)) })
 }
 
 func (s *Server) newHTTPServer(pages http.Handler) *http.Server {
@@ -165,12 +192,17 @@ func (s *Server) options() []grpc.ServerOption {
 		grpc.MaxHeaderListSize(maxHeaderBytes),
 		grpc.MaxSendMsgSize(math.MaxInt32),
 		grpc.MaxConcurrentStreams(s.cfg.MaxConcurrentStreams),
-		grpc.NumStreamWorkers(streamWorkers),
 		grpc.InitialWindowSize(streamWindow),
 		grpc.InitialConnWindowSize(connWindow),
 		grpc.ChainUnaryInterceptor(s.unaryInterceptors()...),
 		grpc.ChainStreamInterceptor(s.streamInterceptors()...),
 		grpc.UnknownServiceHandler(unimplemented),
+	}
+	if !s.cfg.Tenancy.Tenant {
+		opts = append(opts, grpc.NumStreamWorkers(streamWorkers))
+	}
+	if s.cfg.Tenancy.Whose != nil {
+		opts = append(opts, grpc.InTapHandle(s.cfg.Tenancy.tap))
 	}
 	if s.cfg.Calls != nil {
 		opts = append(opts, grpc.StatsHandler(s.cfg.Calls))
@@ -196,7 +228,7 @@ func (s *Server) register() {
 		s.watches = newGuardedStreams(s.cfg.Auth)
 		pb.RegisterAuthServer(s.grpc, &authServer{headers: h, auth: s.cfg.Auth, storage: s.cfg.Storage})
 	}
-	watches := watchServer{headers: h, watcher: s.cfg.Watcher, meters: &s.meters.watches, permits: s.permits, streams: s.watches}
+	watches := watchServer{headers: h, watcher: s.cfg.Watcher, meters: &s.meters.watches, permits: s.permits, streams: s.watches, admit: s.cfg.Tenancy.AdmitWatch}
 	// Locks and elections watch from inside, and end by themselves.
 	inside := watches
 	watches.stopping = s.ctx
@@ -219,6 +251,9 @@ func (s *Server) register() {
 	}
 	if s.cfg.Standby != nil {
 		kvdpb.RegisterStandbyAdminServer(s.grpc, s.cfg.Standby)
+	}
+	if s.cfg.Tenancy.Admin != nil {
+		kvdpb.RegisterTenantAdminServer(s.grpc, s.cfg.Tenancy.Admin)
 	}
 	concurrency := &concurrencyServer{inner: s.inner, stopping: s.ctx, grace: s.cfg.RequestTimeout}
 	v3lockpb.RegisterLockServer(s.grpc, concurrency)
@@ -273,12 +308,9 @@ func (s *Server) Start() error {
 	if s.watches != nil {
 		s.spawn("watch on auth", func() error { s.watches.run(s.ctx); return nil })
 	}
-	if s.gateway != nil {
-		s.spawn("JSON gateway", func() error { return s.grpc.Serve(s.gateway.pipe) })
-	}
-	if len(s.ports) > 0 {
-		s.spawn("gRPC server", func() error { return s.grpc.Serve(s.grpcConns) })
-		s.spawn("HTTP server", func() error { return ignoreClosed(s.pagesSrv.Serve(s.httpConns)) })
+	s.spawn("gRPC server", func() error { return s.grpc.Serve(s.grpcConns) })
+	if s.pagesSrv != nil {
+		s.servePages()
 	}
 	s.startPorts(func(p Port) bool { return !p.Metrics })
 	return nil
@@ -346,7 +378,9 @@ const flushTimeout = time.Second
 func (s *Server) Stop(grace time.Duration) {
 	s.stop.Do(func() {
 		s.health.Shutdown()
+		s.opening.Lock()
 		s.cancel()
+		s.opening.Unlock()
 		for _, p := range s.ports {
 			if err := p.Close(); err != nil {
 				s.cfg.Logger.Debug("close client port", zap.Error(err))
@@ -366,22 +400,26 @@ func (s *Server) Stop(grace time.Duration) {
 			s.grpc.Stop()
 			<-stopped
 		}
-		if s.gateway != nil {
-			s.gateway.close()
-		}
-		// The answers of web calls that have ended may be on their way still.
-		flush, cancel := context.WithTimeout(context.Background(), flushTimeout)
-		defer cancel()
-		_ = s.pagesSrv.Shutdown(flush)
-		for _, h := range []*http.Server{s.pagesSrv, s.metrics} {
-			// Pages are not worth waiting for.
-			_ = h.Close()
+		if s.pagesSrv != nil {
+			s.closePages()
 		}
 		for _, h := range []*clientport.Conns{s.grpcConns, s.httpConns, s.metricsConns} {
-			if h != nil {
-				_ = h.Close()
-			}
+			_ = h.Close()
 		}
 	})
 	s.wg.Wait()
+}
+
+func (s *Server) closePages() {
+	if s.gateway != nil {
+		s.gateway.close()
+	}
+	// The answers of web calls that have ended may be on their way still.
+	flush, cancel := context.WithTimeout(context.Background(), flushTimeout)
+	defer cancel()
+	_ = s.pagesSrv.Shutdown(flush)
+	for _, h := range []*http.Server{s.pagesSrv, s.metrics} {
+		// Pages are not worth waiting for.
+		_ = h.Close()
+	}
 }

@@ -129,6 +129,7 @@ var waits = map[string]bool{
 	v3lockpb.Lock_Lock_FullMethodName: true, v3electionpb.Election_Campaign_FullMethodName: true, kvdpb.ShardAdmin_Status_FullMethodName: true,
 	kvdpb.ShardAdmin_Tree_FullMethodName: true, kvdpb.ShardAdmin_Space_FullMethodName: true, kvdpb.ShardAdmin_Heat_FullMethodName: true, kvdpb.ShardAdmin_Pace_FullMethodName: true,
 	kvdpb.ShardAdmin_Requests_FullMethodName: true, kvdpb.ShardAdmin_Watches_FullMethodName: true,
+	kvdpb.TenantAdmin_Create_FullMethodName: true, kvdpb.TenantAdmin_List_FullMethodName: true,
 }
 
 // interceptUnary counts what does not take the fast path.

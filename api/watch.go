@@ -30,6 +30,8 @@ type watchServer struct {
 	// stopping ends the streams, which go on at other members while this one still has
 	// all to give that they come for; nil is never.
 	stopping context.Context
+	// admit is Tenancy.AdmitWatch.
+	admit func() error
 }
 
 // Watch implements pb.WatchServer. This goroutine sends, another receives, since
@@ -121,6 +123,11 @@ func (s *watchServer) receive(ctx context.Context, stream grpc.BidiStreamingServ
 
 // create begins a watch, or tells the client why it may not have it.
 func (s *watchServer) create(ctx context.Context, guarded *guardedStream, req *pb.WatchCreateRequest) error {
+	if s.admit != nil {
+		if err := s.admit(); err != nil {
+			return guarded.stream.Refuse(ctx, err.Error())
+		}
+	}
 	off := s.permits.off()
 	if off {
 		if err := guarded.stream.Create(ctx, req); s.permits.auth == nil || !auth.IsOld(err) {

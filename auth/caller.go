@@ -9,6 +9,9 @@ import (
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/peer"
+
+	"github.com/kvd-io/kvd/internal/remote"
+	"github.com/kvd-io/kvd/placement/authstate"
 )
 
 // gatewayMark is a header that only requests of the JSON gateway have. The
@@ -21,6 +24,9 @@ func (s *Service) caller(ctx context.Context, rules *Rules) (*Caller, error) {
 		return rules.Named(""), nil
 	}
 	token, ok := tokenOf(ctx)
+	if !ok && remote.IsAdministrator(ctx) {
+		return rules.Named(authstate.Root), nil
+	}
 	if !ok {
 		name := ""
 		if s.cfg.ClientCertAuth {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"runtime"
+	"sync"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"golang.org/x/crypto/bcrypt"
@@ -26,13 +27,23 @@ type hasher struct {
 }
 
 func newHasher(cost int) (*hasher, error) {
-	decoy, err := bcrypt.GenerateFromPassword([]byte("decoy"), cost)
-	if err != nil {
-		return nil, err
+	decoy, known := decoys.Load(cost)
+	if !known {
+		made, err := bcrypt.GenerateFromPassword([]byte("decoy"), cost)
+		if err != nil {
+			return nil, err
+		}
+		decoy, _ = decoys.LoadOrStore(cost, made)
 	}
-	turns := max(1, runtime.GOMAXPROCS(0)/2)
-	return &hasher{cost: cost, turns: make(chan struct{}, turns), waiting: make(chan struct{}, maxPasswords), decoy: decoy}, nil
+	return &hasher{cost: cost, turns: make(chan struct{}, cap(cores)), waiting: make(chan struct{}, maxPasswords), decoy: decoy.([]byte)}, nil
 }
+
+// What the clusters of a process share: the decoy of each cost, and the cores that hash. Each
+// cluster stands in line for these with its own turns only, so none waits behind all of another's.
+var (
+	decoys sync.Map
+	cores  = make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2))
+)
 
 // turn waits for a turn, and runs f in it.
 func (h *hasher) turn(ctx context.Context, f func()) error {
@@ -42,11 +53,13 @@ func (h *hasher) turn(ctx context.Context, f func()) error {
 	default:
 		return rpctypes.ErrGRPCRequestTooManyRequests
 	}
-	select {
-	case h.turns <- struct{}{}:
-		defer func() { <-h.turns }()
-	case <-ctx.Done():
-		return ctx.Err()
+	for _, line := range []chan struct{}{h.turns, cores} {
+		select {
+		case line <- struct{}{}:
+			defer func() { <-line }()
+		case <-ctx.Done():
+			return ctx.Err()
+		}
 	}
 	f()
 	return nil

@@ -107,9 +107,9 @@ type Service struct {
 		on bool
 	}
 
-	stop chan struct{}
-	once sync.Once
-	wg   sync.WaitGroup
+	stop   <-chan struct{}
+	cancel context.CancelFunc
+	wg     sync.WaitGroup
 }
 
 // LeaseKeys tells which keys are attached to a lease; none for a lease that does
@@ -122,7 +122,7 @@ func NewService(cfg Config) (*Service, error) {
 	if err := cfg.fill(); err != nil {
 		return nil, err
 	}
-	s := &Service{cfg: cfg, log: cfg.Logger, stop: make(chan struct{})}
+	s := &Service{cfg: cfg, log: cfg.Logger}
 	var err error
 	if s.tokens, err = newTokens(cfg.Token, cfg.TokenTTL, cfg.Now, cfg.Logger); err != nil {
 		return nil, err
@@ -131,17 +131,15 @@ func NewService(cfg Config) (*Service, error) {
 		return nil, fmt.Errorf("auth: --bcrypt-cost: %w", err)
 	}
 	s.mu.changed = make(chan struct{})
-	s.wg.Add(1)
-	go func() {
-		defer s.wg.Done()
-		s.run()
-	}()
+	ctx, cancel := context.WithCancel(context.Background())
+	s.stop, s.cancel = ctx.Done(), cancel
+	s.wg.Go(func() { s.run(ctx) })
 	return s, nil
 }
 
 // Close ends what the service does in the background.
 func (s *Service) Close() {
-	s.once.Do(func() { close(s.stop) })
+	s.cancel()
 	s.wg.Wait()
 }
 
@@ -316,19 +314,14 @@ func (s *Service) Fresh() error {
 }
 
 // run asks for news while auth is on, and forgets ended tokens.
-func (s *Service) run() {
-	ask, sweep := time.NewTicker(newsEvery), time.NewTicker(sweepEvery)
-	defer ask.Stop()
+func (s *Service) run(ctx context.Context) {
+	sweep := time.NewTicker(sweepEvery)
 	defer sweep.Stop()
-	ctx, cancel := context.WithCancel(context.Background())
-	defer cancel()
-	go func() {
-		<-s.stop
-		cancel()
-	}()
 	for {
 		changed := s.News()
+		var ask <-chan time.Time
 		if !s.Off() {
+			ask = time.After(newsEvery)
 			wait, cancel := context.WithTimeout(ctx, newsEvery)
 			// Without an answer there are no news: Fresh tells.
 			_, _ = s.confirm(wait, s.Rules())
@@ -337,7 +330,7 @@ func (s *Service) run() {
 		select {
 		case <-s.stop:
 			return
-		case <-ask.C:
+		case <-ask:
 		case <-changed:
 		case <-sweep.C:
 			s.tokens.sweep()

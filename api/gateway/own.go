@@ -25,6 +25,7 @@ var ownServices = []protoreflect.ServiceDescriptor{
 	kvdpb.File_kvdpb_admin_proto.Services().ByName("ShardAdmin"),
 	kvdpb.File_kvdpb_history_proto.Services().ByName("History"),
 	kvdpb.File_kvdpb_undo_proto.Services().ByName("Undo"),
+	kvdpb.File_kvdpb_tenantadmin_proto.Services().ByName("TenantAdmin"),
 }
 
 func pathOf(service protoreflect.Descriptor) string {

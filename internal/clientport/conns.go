@@ -43,7 +43,8 @@ func NewConns(addr net.Addr) *Conns {
 	return &Conns{addr: addr, conns: make(chan net.Conn), done: make(chan struct{})}
 }
 
-func (c *Conns) hand(conn net.Conn) bool {
+// Hand gives a connection to who accepts it. It returns false if the listener was closed.
+func (c *Conns) Hand(conn net.Conn) bool {
 	select {
 	case c.conns <- conn:
 		return true

@@ -7,20 +7,35 @@ import (
 	"net"
 
 	"google.golang.org/grpc/credentials"
+
+	"github.com/kvd-io/kvd/internal/remote"
 )
+
+// Vouched is a connection of which somebody else has found out whose it is.
+type Vouched struct {
+	net.Conn
+	// TLS is nil without.
+	TLS *tls.ConnectionState
+	// Administrator: see remote.Administrator.
+	Administrator bool
+	From          net.Addr
+}
+
+// RemoteAddr implements net.Conn.
+func (c *Vouched) RemoteAddr() net.Addr { return c.From }
 
 // State is the TLS of a connection that a Port has handed over, or nil. net/http does not see it
 // where the first bytes were read already.
 func State(conn net.Conn) *tls.ConnectionState {
-	if begun, ok := conn.(*begunConn); ok {
-		conn = begun.Conn
+	switch c := conn.(type) {
+	case *begunConn:
+		return State(c.Conn)
+	case *Vouched:
+		return c.TLS
+	case *tls.Conn:
+		return new(c.ConnectionState())
 	}
-	secure, ok := conn.(*tls.Conn)
-	if !ok {
-		return nil
-	}
-	state := secure.ConnectionState()
-	return &state
+	return nil
 }
 
 // Credentials are gRPC's for connections of a Port, whose TLS is done. They show the client's
@@ -29,6 +44,9 @@ type Credentials struct{}
 
 // ServerHandshake implements credentials.TransportCredentials.
 func (Credentials) ServerHandshake(conn net.Conn) (net.Conn, credentials.AuthInfo, error) {
+	if c, ok := conn.(*Vouched); ok && c.Administrator {
+		return conn, remote.Administrator{}, nil
+	}
 	if state := State(conn); state != nil {
 		return conn, credentials.TLSInfo{
 			State:          *state,

@@ -6,5 +6,8 @@
 // or a client of gRPC behind some proxies: it goes to the server for pages, which has to hand calls
 // on (grpc.Server.ServeHTTP).
 //
+// A port may divert connections to others by the name that they were made for: the server's name of
+// TLS, or without TLS the host of the first request.
+//
 // Connections that have not shown yet what they speak are bounded in number and time.
 package clientport

@@ -36,7 +36,20 @@ type Config struct {
 	Plain bool
 	// GRPC and HTTP get the connections; nil where the port does not serve that.
 	GRPC, HTTP *Conns
-	Logger     *zap.Logger
+	// Divert, if set, is asked for each connection whether somebody else gets it; nil is nobody. It
+	// is told the server's name of TLS. Without TLS it is told the host of the first request if
+	// Named is set, and nothing otherwise.
+	Divert func(name string) Destination
+	Named  bool
+	Logger *zap.Logger
+}
+
+// Destination gets connections in the place of a port's own servers.
+type Destination interface {
+	// TLS is what to shake hands with instead of what the port has, which must not be changed.
+	TLS(port *tls.Config) (*tls.Config, error)
+	// Take must end the connection, and not block. grpc: the connection speaks nothing else.
+	Take(conn net.Conn, grpc bool)
 }
 
 // Port accepts connections and hands each to the server that it speaks with.
@@ -59,25 +72,21 @@ func New(cfg Config) *Port {
 	p := &Port{Config: cfg, unknown: make(chan struct{}, maxUnknown), closing: make(chan struct{})}
 	p.mu.sniffed = make(map[net.Conn]struct{})
 	if cfg.TLS != nil {
-		p.TLS = withALPN(cfg.TLS)
+		p.TLS = withALPN(cfg.TLS, cfg.Divert)
 	}
 	return p
 }
 
 // withALPN offers HTTP/2 and HTTP/1.1, and notes of each client whether it wants no more than the
-// first.
-func withALPN(config *tls.Config) *tls.Config {
+// first, and where it is diverted to.
+func withALPN(config *tls.Config, divert func(name string) Destination) *tls.Config {
 	offer := func(c *tls.Config) *tls.Config {
 		c = c.Clone()
 		c.NextProtos = []string{"h2", "http/1.1"}
 		return c
 	}
 	offering, inner := offer(config), config.GetConfigForClient
-	asking := offering.Clone()
-	asking.GetConfigForClient = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
-		if c, ok := hello.Conn.(*secureConn); ok {
-			c.onlyH2 = !slices.Contains(hello.SupportedProtos, "http/1.1")
-		}
+	own := func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 		if inner == nil {
 			return offering, nil
 		}
@@ -87,14 +96,30 @@ func withALPN(config *tls.Config) *tls.Config {
 		}
 		return offer(c), nil
 	}
+	asking := offering.Clone()
+	asking.GetConfigForClient = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
+		config, err := own(hello)
+		c, ok := hello.Conn.(*secureConn)
+		if !ok || err != nil {
+			return config, err
+		}
+		c.onlyH2 = !slices.Contains(hello.SupportedProtos, "http/1.1")
+		if divert != nil {
+			if c.diverted = divert(hello.ServerName); c.diverted != nil {
+				return c.diverted.TLS(config)
+			}
+		}
+		return config, nil
+	}
 	return asking
 }
 
-// secureConn is the transport below a TLS connection.
+// secureConn is the transport below a TLS connection. Its fields are set during the handshake.
 type secureConn struct {
 	net.Conn
-	// onlyH2: the client offered HTTP/2 alone, as those of gRPC do. It is set during the handshake.
-	onlyH2 bool
+	// onlyH2: the client offered HTTP/2 alone, as those of gRPC do.
+	onlyH2   bool
+	diverted Destination
 }
 
 // Serve accepts until the port is closed.
@@ -144,7 +169,6 @@ func (p *Port) begin(conn net.Conn) bool {
 }
 
 func (p *Port) end(conn net.Conn) {
-	<-p.unknown
 	p.mu.Lock()
 	delete(p.mu.sniffed, conn)
 	p.mu.Unlock()
@@ -176,7 +200,12 @@ func (p *Port) Close() error {
 // sniff finds out what a connection speaks and hands it on.
 func (p *Port) sniff(conn net.Conn) {
 	defer p.end(conn)
-	if err := p.identify(conn); err != nil {
+	known := sync.OnceValue(func() error {
+		<-p.unknown
+		return conn.SetDeadline(time.Time{})
+	})
+	defer func() { _ = known() }()
+	if err := p.identify(conn, known); err != nil {
 		level := zap.WarnLevel
 		if errors.Is(err, io.EOF) || errors.Is(err, net.ErrClosed) || p.TLS == nil {
 			level = zap.DebugLevel
@@ -186,7 +215,16 @@ func (p *Port) sniff(conn net.Conn) {
 	}
 }
 
-func (p *Port) identify(raw net.Conn) error {
+// arrival is a connection that has shown what it speaks, and to whom.
+type arrival struct {
+	conn net.Conn
+	// to is nil if the port does not serve that, diverted unless somebody else gets it.
+	to       *Conns
+	diverted Destination
+}
+
+// identify hands a connection on. It calls known once that has shown what it speaks.
+func (p *Port) identify(raw net.Conn, known func() error) error {
 	if err := raw.SetDeadline(time.Now().Add(sniffTimeout)); err != nil {
 		return err
 	}
@@ -198,43 +236,70 @@ func (p *Port) identify(raw net.Conn) error {
 		}
 		conn, secure = begun, begun.rest[0] == tlsHandshake
 	}
-	open := p.look
+	var a arrival
+	var err error
 	if secure {
-		open = p.secure
+		a, err = p.secure(conn)
+	} else {
+		a, err = p.plain(conn, known)
 	}
-	conn, to, err := open(conn)
 	if err != nil {
 		return err
 	}
-	if to == nil {
+	if a.to == nil {
 		return errors.New("the port does not serve what the connection speaks")
 	}
-	if err := raw.SetDeadline(time.Time{}); err != nil {
+	if err := known(); err != nil {
 		return err
 	}
 	// From here on it is the server's to end.
-	if !p.leave(raw) || !to.hand(conn) {
+	switch {
+	case !p.leave(raw):
+		return net.ErrClosed
+	case a.diverted != nil:
+		a.diverted.Take(a.conn, a.to == p.GRPC)
+	case !a.to.Hand(a.conn):
 		return net.ErrClosed
 	}
 	return nil
 }
 
 // secure does the TLS handshake, in which most clients say what they speak.
-func (p *Port) secure(conn net.Conn) (net.Conn, *Conns, error) {
+func (p *Port) secure(conn net.Conn) (a arrival, err error) {
 	below := &secureConn{Conn: conn}
 	secure := tls.Server(below, p.TLS)
 	if err := secure.Handshake(); err != nil {
-		return nil, nil, err
+		return a, err
 	}
+	a = arrival{conn: secure, to: p.HTTP, diverted: below.diverted}
 	switch secure.ConnectionState().NegotiatedProtocol {
 	case "":
-		return p.look(secure)
+		a.conn, a.to, err = p.look(secure)
 	case "h2":
 		if p.GRPC != nil && (below.onlyH2 || p.HTTP == nil) {
-			return secure, p.GRPC, nil
+			a.to = p.GRPC
 		}
 	}
-	return secure, p.HTTP, nil
+	return a, err
+}
+
+// plain finds out about a connection without TLS.
+func (p *Port) plain(conn net.Conn, known func() error) (a arrival, err error) {
+	if a.conn, a.to, err = p.look(conn); err != nil || a.to == nil || p.Divert == nil {
+		return a, err
+	}
+	name := ""
+	switch {
+	case !p.Named:
+	case a.to == p.GRPC:
+		a.conn, name, err = authorityOf(a.conn, known)
+	default:
+		a.conn, name, err = hostOf(a.conn)
+	}
+	if err == nil {
+		a.diverted = p.Divert(name)
+	}
+	return a, err
 }
 
 // look tells by the first bytes what a connection speaks, if the port serves both.

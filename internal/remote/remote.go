@@ -35,3 +35,19 @@ func Of(ctx context.Context) string {
 	}
 	return gatewayName
 }
+
+// Administrator is what gRPC knows of a connection to a tenant that root of the first cluster has
+// made through that. No client can say so of itself.
+type Administrator struct{}
+
+// AuthType implements credentials.AuthInfo.
+func (Administrator) AuthType() string { return "administrator" }
+
+// IsAdministrator tells whether a request comes over such a connection.
+func IsAdministrator(ctx context.Context) bool {
+	p, ok := peer.FromContext(ctx)
+	if ok {
+		_, ok = p.AuthInfo.(Administrator)
+	}
+	return ok
+}
