@@ -25,7 +25,8 @@ import (
 //   - Those that are left take turns, in the order of their members, so that two candidates do not
 //     take each other's votes, and a replica whose log is behind does not hold up one that may win.
 //     All groups of a member begin with the same one: that is where the sequencer and its shards
-//     want to be together.
+//     want to be together. Those of another cluster, whose number is the upper half of their ids,
+//     begin with another one.
 //   - Nobody is made to stand while the votes of an election may be on their way: the candidate
 //     would lose them, and the term rise at each turn.
 //   - After an election timeout raft goes on by itself.
@@ -158,7 +159,7 @@ func (s *succession) take(member uint64, a *absence) bool {
 			continue
 		}
 		rest = append(rest, o)
-		if a.turn%o.voters == o.place && !r.electing(r.leader.Load(), o.term) {
+		if (a.turn+int(o.shard>>32))%o.voters == o.place && !r.electing(r.leader.Load(), o.term) {
 			ticks = s.runOut(ticks, &o)
 		}
 	}

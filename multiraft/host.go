@@ -34,6 +34,7 @@ type Host struct {
 	logsErr  error
 	counters counters
 	backlog  backlog
+	voters   listedVoters
 	// shortener bounds the logs.
 	shortener  *shortener
 	succession *succession

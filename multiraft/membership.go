@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
+	"time"
 
 	"github.com/lni/dragonboat/v4"
 )
@@ -44,12 +46,37 @@ func (h *Host) KnownVoters(shard uint64) (map[uint64]uint64, error) {
 		return nil, err
 	}
 	defer h.leave()
-	for _, s := range h.nh.GetNodeHostInfo(dragonboat.NodeHostInfoOption{SkipLogInfo: true}).ShardInfoList {
-		if s.ShardID == shard && !s.Pending {
-			return members(s.Replicas)
-		}
+	if addresses := h.voters.of(h.nh, shard); addresses != nil {
+		return members(addresses)
 	}
 	return nil, nil
+}
+
+// listedVoters are the voters of all groups, which Dragonboat tells of all together only. A list is
+// used for a moment that grows with the groups, so that a thousand who ask do not make a thousand.
+type listedVoters struct {
+	sync.Mutex
+	until     time.Time
+	addresses map[uint64]map[uint64]string
+}
+
+// listLasts is that moment, for each group.
+const listLasts = 20 * time.Microsecond
+
+func (l *listedVoters) of(nh *dragonboat.NodeHost, shard uint64) map[uint64]string {
+	l.Lock()
+	defer l.Unlock()
+	if !time.Now().Before(l.until) {
+		all := nh.GetNodeHostInfo(dragonboat.NodeHostInfoOption{SkipLogInfo: true}).ShardInfoList
+		l.addresses = make(map[uint64]map[uint64]string, len(all))
+		for _, s := range all {
+			if !s.Pending {
+				l.addresses[s.ShardID] = s.Replicas
+			}
+		}
+		l.until = time.Now().Add(time.Duration(len(all)) * listLasts)
+	}
+	return l.addresses[shard]
 }
 
 // readMembership repeats the read, which is lost without a word when the leader changes.

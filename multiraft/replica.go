@@ -292,6 +292,19 @@ func (h *Host) HasReplica(shard, replica uint64) bool {
 	return h.nh.HasNodeInfo(shard, replica)
 }
 
+// Stored calls fn with each replica that HasReplica tells of.
+func (h *Host) Stored(fn func(shard, replica uint64)) error {
+	if err := h.enter(); err != nil {
+		return err
+	}
+	all, err := h.logs.Load().ListNodeInfo()
+	h.leave()
+	for _, r := range all {
+		fn(r.ShardID, r.ReplicaID)
+	}
+	return err
+}
+
 // Running tells whether a replica of the shard runs, or is being stopped, here.
 func (h *Host) Running(shard uint64) bool { return h.replica(shard) != nil }
 

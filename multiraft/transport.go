@@ -1,6 +1,7 @@
 package multiraft
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -67,7 +68,7 @@ type transport struct {
 		sync.Mutex
 		// senders remembers, for the shards that run here, which member a replica was seen on.
 		// Dragonboat panics when that changes.
-		senders map[raftio.NodeInfo]uint64
+		senders map[uint64]map[uint64]uint64
 		// complained limits log lines about malformed frames to one per member.
 		complained map[uint64]bool
 	}
@@ -90,7 +91,7 @@ func newTransport(cfg *Config, counters *counters, running func(shard, replica u
 	t.echoes.heartbeat, t.echoes.election = cfg.tick(), cfg.Election
 	t.ties.window = cfg.tick() / 2
 	t.echoes.runs = func(shard uint64) bool { return running(shard, 0) }
-	t.mu.senders = make(map[raftio.NodeInfo]uint64)
+	t.mu.senders = make(map[uint64]map[uint64]uint64)
 	t.mu.complained = make(map[uint64]bool)
 	return t
 }
@@ -254,24 +255,25 @@ func unlessLost(err error) error {
 // receive takes one frame of raft messages.
 func (t *transport) receive(from uint64, frame []byte) {
 	batch, err := decodeBatch(frame, t.deployment, t.preVote)
-	seen := false
-	if err == nil {
-		batch.Requests, seen, err = t.checkSenders(from, batch.Requests)
+	if err != nil {
+		t.complain(from, err)
+		return
 	}
-	if err == nil {
-		batch.Requests = t.bound(t.elections(batch.Requests, time.Now()))
+	var seen bool
+	if batch.Requests, seen, err = t.checkSenders(from, batch.Requests); err != nil {
+		t.complain(from, err)
 	}
-	if err == nil && len(batch.Requests) > 0 {
-		t.echoes.hear(from, batch.Requests, time.Now())
-		batch.Requests = t.hurry(batch.Requests)
-		// Dragonboat enters it into its address book for each message.
-		batch.SourceAddress = ""
-		if !seen {
-			batch.SourceAddress = address(from)
-		}
-		err = t.deliver(batch)
+	if batch.Requests = t.bound(t.elections(batch.Requests, time.Now())); len(batch.Requests) == 0 {
+		return
 	}
-	if err != nil && !errors.Is(err, ErrStopped) {
+	t.echoes.hear(from, batch.Requests, time.Now())
+	batch.Requests = t.hurry(batch.Requests)
+	// Dragonboat enters it into its address book for each message.
+	batch.SourceAddress = ""
+	if !seen {
+		batch.SourceAddress = address(from)
+	}
+	if err := t.deliver(batch); err != nil && !errors.Is(err, ErrStopped) {
 		t.complain(from, err)
 	}
 }
@@ -308,7 +310,7 @@ func (t *transport) lost(member uint64) bool { return t.mesh.Lost(member, peer.C
 func (t *transport) sender(shard, replica uint64) (member uint64, known bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	member, known = t.mu.senders[raftio.NodeInfo{ShardID: shard, ReplicaID: replica}]
+	member, known = t.mu.senders[shard][replica]
 	return member, known
 }
 
@@ -330,54 +332,57 @@ func (t *transport) deliver(batch raftpb.MessageBatch) (err error) {
 	return nil
 }
 
-// checkSenders makes sure that a replica's messages come from its member, and leaves out those of
+// checkSenders leaves out messages that do not come from their replica's member, and those of
 // replicas that do not exist yet: whoever spoke for one now would be taken for its member later.
-// allSeen tells whether messages of all those replicas came before.
+// The others of the frame stay, for they may be those of another cluster. allSeen tells whether
+// messages of all those replicas came before; err is about the first that was wrong.
 func (t *transport) checkSenders(from uint64, all []raftpb.Message) (checked []raftpb.Message, allSeen bool, err error) {
 	var last raftio.NodeInfo
-	unborn := false
+	taken := false
 	allSeen = true
-	for i := range all {
-		key := raftio.NodeInfo{ShardID: all[i].ShardID, ReplicaID: all[i].From}
-		if key == last {
-			continue
+	checked = slices.DeleteFunc(all, func(m raftpb.Message) bool {
+		if key := (raftio.NodeInfo{ShardID: m.ShardID, ReplicaID: m.From}); key != last {
+			var seen bool
+			var wrong error
+			taken, seen, wrong = t.checkSender(from, key)
+			last, allSeen, err = key, allSeen && (seen || !taken), cmp.Or(err, wrong)
 		}
-		last = key
-		if t.running(key.ShardID, key.ReplicaID) {
-			return nil, false, fmt.Errorf("multiraft: replica %d of shard %d is this member's own", key.ReplicaID, key.ShardID)
-		}
-		seen, ok := t.sender(key.ShardID, key.ReplicaID)
-		if ok && seen == from {
-			continue
-		}
-		allSeen = false
-		member, known := t.home(key.ShardID, key.ReplicaID)
-		if !known {
-			member = from
-			if ok {
-				member = seen
-			}
-		}
-		switch {
-		case member == 0:
-			unborn = true
-			continue
-		case member != from:
-			return nil, false, fmt.Errorf("multiraft: replica %d of shard %d is on member %016x", key.ReplicaID, key.ShardID, member)
-		}
-		if t.running(key.ShardID, 0) {
-			t.mu.Lock()
-			t.mu.senders[key] = from
-			t.mu.Unlock()
+		return !taken
+	})
+	return checked, allSeen, err
+}
+
+// checkSender tells whether a member may speak for a replica, and whether it has before.
+func (t *transport) checkSender(from uint64, key raftio.NodeInfo) (taken, seen bool, err error) {
+	if t.running(key.ShardID, key.ReplicaID) {
+		return false, false, fmt.Errorf("multiraft: replica %d of shard %d is this member's own", key.ReplicaID, key.ShardID)
+	}
+	first, spoke := t.sender(key.ShardID, key.ReplicaID)
+	if spoke && first == from {
+		return true, true, nil
+	}
+	member, known := t.home(key.ShardID, key.ReplicaID)
+	if !known {
+		member = from
+		if spoke {
+			member = first
 		}
 	}
-	if !unborn {
-		return all, allSeen, nil
+	switch {
+	case member == 0:
+		return false, false, nil
+	case member != from:
+		return false, false, fmt.Errorf("multiraft: replica %d of shard %d is on member %016x", key.ReplicaID, key.ShardID, member)
 	}
-	return slices.DeleteFunc(all, func(m raftpb.Message) bool {
-		member, known := t.home(m.ShardID, m.From)
-		return known && member == 0
-	}), false, nil
+	if t.running(key.ShardID, 0) {
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		if t.mu.senders[key.ShardID] == nil {
+			t.mu.senders[key.ShardID] = map[uint64]uint64{}
+		}
+		t.mu.senders[key.ShardID][key.ReplicaID] = from
+	}
+	return true, false, nil
 }
 
 // forget drops what was learned about a shard whose replica here has ended.
@@ -386,11 +391,7 @@ func (t *transport) forget(shard uint64) {
 	t.ties.forget(shard)
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	for key := range t.mu.senders {
-		if key.ShardID == shard {
-			delete(t.mu.senders, key)
-		}
-	}
+	delete(t.mu.senders, shard)
 }
 
 func (t *transport) complain(from uint64, err error) {

@@ -246,6 +246,21 @@ func (m *Mesh) Registrar() grpc.ServiceRegistrar { return m.bulk.server }
 // close it.
 func (m *Mesh) Conn(to uint64) (*grpc.ClientConn, error) { return m.bulk.conn(to) }
 
+// Alive tells whether a member is connected in both directions. It is cheaper than Peers.
+func (m *Mesh) Alive(member uint64) bool {
+	r := (*m.remotes.Load())[member]
+	if r == nil {
+		return false
+	}
+	for ch := range r.in {
+		if r.in[ch].connected() {
+			reached, _, _ := r.reached()
+			return reached
+		}
+	}
+	return false
+}
+
 // Peers tells about every member there was a connection or an attempt with, ordered by id.
 func (m *Mesh) Peers() []Status {
 	remotes := *m.remotes.Load()
