@@ -50,7 +50,20 @@ func (b *builder) build(ctx context.Context) error {
 	if err := b.makeWAL(); err != nil {
 		return err
 	}
-	shards := dir.Join(manager.Dir)
+	if err := b.fill(ctx, dir.Join()); err != nil {
+		return err
+	}
+	stamp := datadir.Stamp{ClusterID: datadir.ID(b.cluster.ID), MemberID: datadir.ID(b.member), Name: b.cfg.Name}
+	if len(b.survey.ended) > 0 {
+		// The first release cannot read such a history.
+		stamp.Level = version.Level1
+	}
+	return dir.EndRestore(stamp)
+}
+
+// fill writes the stores into a directory, and then how the cluster begins.
+func (b *builder) fill(ctx context.Context, dir string) error {
+	shards := filepath.Join(dir, manager.Dir)
 	if err := os.MkdirAll(shards, 0o700); err != nil {
 		return fmt.Errorf("create directory of the shards: %w", err)
 	}
@@ -60,15 +73,7 @@ func (b *builder) build(ctx context.Context) error {
 	if err := durable.SyncDir(shards); err != nil {
 		return fmt.Errorf("sync directory of the shards: %w", err)
 	}
-	if err := writeBirth(dir.Join(), b.cluster, b.cfg.WALDir != ""); err != nil {
-		return err
-	}
-	stamp := datadir.Stamp{ClusterID: datadir.ID(b.cluster.ID), MemberID: datadir.ID(b.member), Name: b.cfg.Name}
-	if len(b.survey.ended) > 0 {
-		// The first release cannot read such a history.
-		stamp.Level = version.Level1
-	}
-	return dir.EndRestore(stamp)
+	return writeBirth(dir, b.cluster, b.cfg.WALDir != "")
 }
 
 // makeWAL makes the directory of --wal-dir, which must be new: what lies in it

@@ -86,21 +86,9 @@ func Restore(ctx context.Context, cfg RestoreConfig) (*Restored, error) {
 		return nil, err
 	}
 	defer func() { _ = r.Close() }() // it was only read
-	if !cfg.SkipHashCheck {
-		if err := r.VerifySum(ctx); err != nil {
-			return nil, fmt.Errorf("%s: %w", cfg.File, err)
-		}
-	}
-	s, err := look(ctx, r, cfg.ShardBytes)
+	s, err := cfg.survey(ctx, r)
 	if err != nil {
-		return nil, fmt.Errorf("%s: %w", cfg.File, err)
-	}
-	if cfg.BumpRevision > 0 {
-		if cfg.BumpRevision > math.MaxInt64/4 {
-			return nil, fmt.Errorf("--bump-revision %d is too large", cfg.BumpRevision)
-		}
-		s.revision += int64(cfg.BumpRevision)
-		s.CompactRevision = s.revision
+		return nil, err
 	}
 	c, err := cfg.cluster(ctx, r, s)
 	if err != nil {
@@ -117,10 +105,61 @@ func Restore(ctx context.Context, cfg RestoreConfig) (*Restored, error) {
 	if err := former.settle(err); err != nil {
 		return nil, err
 	}
+	return s.restored(c, me.Id), nil
+}
+
+// RestoreSeat is Restore for a founder of a tenant, whose directory exists and is of no use before
+// this has returned. Of cfg it takes File, DataDir, SkipHashCheck, BumpRevision and Logger.
+func RestoreSeat(ctx context.Context, cfg RestoreConfig, tenant *kvdpb.Tenant, member uint64) (*Restored, error) {
+	cfg.ShardBytes = DefaultShardBytes
+	r, err := etcdfile.Open(cfg.File)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _ = r.Close() }() // it was only read
+	s, err := cfg.survey(ctx, r)
+	if err != nil {
+		return nil, err
+	}
+	c, err := clusterstate.TenantBirth(tenant, s.splits)
+	if err != nil {
+		return nil, err
+	}
+	if err := cfg.begin(c, s); err != nil {
+		return nil, err
+	}
+	if err := (&builder{cfg: &cfg, reader: r, survey: s, cluster: c, member: member}).fill(ctx, cfg.DataDir); err != nil {
+		return nil, err
+	}
+	return s.restored(c, member), nil
+}
+
+// survey checks the file, and finds out what is to be made of it.
+func (c *RestoreConfig) survey(ctx context.Context, r *etcdfile.Reader) (*survey, error) {
+	if !c.SkipHashCheck {
+		if err := r.VerifySum(ctx); err != nil {
+			return nil, fmt.Errorf("%s: %w", c.File, err)
+		}
+	}
+	s, err := look(ctx, r, c.ShardBytes)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", c.File, err)
+	}
+	if c.BumpRevision > 0 {
+		if c.BumpRevision > math.MaxInt64/4 {
+			return nil, fmt.Errorf("--bump-revision %d is too large", c.BumpRevision)
+		}
+		s.revision += int64(c.BumpRevision)
+		s.CompactRevision = s.revision
+	}
+	return s, nil
+}
+
+func (s *survey) restored(c *clusterstate.Cluster, member uint64) *Restored {
 	return &Restored{
-		ClusterID: c.ID, MemberID: me.Id, Revision: s.revision, Compacted: s.CompactRevision, Shards: len(c.Init.Shards), Bytes: s.bytes,
+		ClusterID: c.ID, MemberID: member, Revision: s.revision, Compacted: s.CompactRevision, Shards: len(c.Init.Shards), Bytes: s.bytes,
 		Leases: s.leases,
-	}, nil
+	}
 }
 
 // check reports every problem of the flags at once.
@@ -168,15 +207,20 @@ func (c *RestoreConfig) cluster(ctx context.Context, r *etcdfile.Reader, s *surv
 	if err != nil {
 		return nil, err
 	}
+	return cluster, c.begin(cluster, s)
+}
+
+// begin has a cluster begin with what the file holds.
+func (c *RestoreConfig) begin(cluster *clusterstate.Cluster, s *survey) (err error) {
 	init := cluster.Init
 	for _, d := range init.Shards {
 		d.Restored = true
 	}
 	init.Revision, init.CompactRevision = s.revision, s.CompactRevision
 	if init.Auth, err = authOf(&s.Auth); err != nil {
-		return nil, fmt.Errorf("%s: users and roles: %w", c.File, err)
+		return fmt.Errorf("%s: users and roles: %w", c.File, err)
 	}
-	return cluster, nil
+	return nil
 }
 
 // AuthState makes kvd's state of the users and roles of a snapshot file.

@@ -17,6 +17,8 @@ const (
 	HeatName = "heat"
 	// SlowName is package api's, for slow requests, and may be missing as well.
 	SlowName = "requests"
+	// TenantsName has a directory for each seat of a tenant.
+	TenantsName = "tenants"
 	// etcdName is where etcd keeps all its data.
 	etcdName = "member"
 )
@@ -27,7 +29,7 @@ var own = []string{"backup", "birth.pb", "placement", "raft", "runs.json", "shar
 // Owns tells whether a name in the directory is kvd's.
 func Owns(name string) bool {
 	switch name = strings.TrimSuffix(name, ".tmp"); name {
-	case lockName, stampName, restoringName, certificatesName, BallastName, HeatName, SlowName:
+	case lockName, stampName, restoringName, certificatesName, BallastName, HeatName, SlowName, TenantsName:
 		return true
 	}
 	return slices.Contains(own, name)

@@ -25,10 +25,10 @@ type SeatsReportRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// numbers are the tenants to tell of; empty for all.
 	Numbers []uint32 `protobuf:"varint,1,rep,packed,name=numbers,proto3" json:"numbers,omitempty"`
-	// index, unless it is 0, is an entry of the first cluster's placement group that the host has to
-	// have acted on before it answers. With serving it waits for the seats to serve, too.
-	Index         uint64 `protobuf:"varint,2,opt,name=index,proto3" json:"index,omitempty"`
-	Serving       bool   `protobuf:"varint,3,opt,name=serving,proto3" json:"serving,omitempty"`
+	// newest: the host first acts on the newest records, and waits a moment for the seats to serve.
+	Newest bool `protobuf:"varint,2,opt,name=newest,proto3" json:"newest,omitempty"`
+	// brief leaves out figures and URLs.
+	Brief         bool `protobuf:"varint,3,opt,name=brief,proto3" json:"brief,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -70,16 +70,16 @@ func (x *SeatsReportRequest) GetNumbers() []uint32 {
 	return nil
 }
 
-func (x *SeatsReportRequest) GetIndex() uint64 {
+func (x *SeatsReportRequest) GetNewest() bool {
 	if x != nil {
-		return x.Index
+		return x.Newest
 	}
-	return 0
+	return false
 }
 
-func (x *SeatsReportRequest) GetServing() bool {
+func (x *SeatsReportRequest) GetBrief() bool {
 	if x != nil {
-		return x.Serving
+		return x.Brief
 	}
 	return false
 }
@@ -576,11 +576,11 @@ var File_kvdpb_seats_proto protoreflect.FileDescriptor
 
 const file_kvdpb_seats_proto_rawDesc = "" +
 	"\n" +
-	"\x11kvdpb/seats.proto\x12\x05kvdpb\x1a\x17kvdpb/tenantadmin.proto\"^\n" +
+	"\x11kvdpb/seats.proto\x12\x05kvdpb\x1a\x17kvdpb/tenantadmin.proto\"\\\n" +
 	"\x12SeatsReportRequest\x12\x18\n" +
-	"\anumbers\x18\x01 \x03(\rR\anumbers\x12\x14\n" +
-	"\x05index\x18\x02 \x01(\x04R\x05index\x12\x18\n" +
-	"\aserving\x18\x03 \x01(\bR\aserving\">\n" +
+	"\anumbers\x18\x01 \x03(\rR\anumbers\x12\x16\n" +
+	"\x06newest\x18\x02 \x01(\bR\x06newest\x12\x14\n" +
+	"\x05brief\x18\x03 \x01(\bR\x05brief\">\n" +
 	"\x13SeatsReportResponse\x12'\n" +
 	"\x05seats\x18\x01 \x03(\v2\x11.kvdpb.SeatReportR\x05seats\",\n" +
 	"\x10SeatsLookRequest\x12\x18\n" +

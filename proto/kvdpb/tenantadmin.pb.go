@@ -392,6 +392,7 @@ type TenantUndeleteRequest struct {
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	Number        uint32                 `protobuf:"varint,2,opt,name=number,proto3" json:"number,omitempty"`
 	NewName       string                 `protobuf:"bytes,3,opt,name=new_name,json=newName,proto3" json:"new_name,omitempty"`
+	Settings      *TenantSettings        `protobuf:"bytes,4,opt,name=settings,proto3" json:"settings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -445,6 +446,13 @@ func (x *TenantUndeleteRequest) GetNewName() string {
 		return x.NewName
 	}
 	return ""
+}
+
+func (x *TenantUndeleteRequest) GetSettings() *TenantSettings {
+	if x != nil {
+		return x.Settings
+	}
+	return nil
 }
 
 // TenantPurgeRequest needs the number where several that do not serve have the name.
@@ -672,7 +680,7 @@ type TenantStatus struct {
 	RequestsPerSecond float64 `protobuf:"fixed64,5,opt,name=requests_per_second,json=requestsPerSecond,proto3" json:"requests_per_second,omitempty"`
 	Connections       uint64  `protobuf:"varint,6,opt,name=connections,proto3" json:"connections,omitempty"`
 	Watches           uint64  `protobuf:"varint,7,opt,name=watches,proto3" json:"watches,omitempty"`
-	// trouble says what is wrong, and advice what to do; both are empty if all is well.
+	// trouble says what is wrong, and advice is the command that tells more; both are empty if all is well.
 	Trouble string `protobuf:"bytes,8,opt,name=trouble,proto3" json:"trouble,omitempty"`
 	Advice  string `protobuf:"bytes,9,opt,name=advice,proto3" json:"advice,omitempty"`
 	// seats are those that it has today.
@@ -863,9 +871,10 @@ type SeatReport struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Number   uint32                 `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"`
 	MemberId uint64                 `protobuf:"varint,2,opt,name=member_id,json=memberId,proto3" json:"member_id,omitempty"`
-	// serving: it takes clients. lacks says why not, or what it has still to catch up with.
+	// serving: it takes clients. lacks says what it waits for, failure what does not pass by itself.
 	Serving bool   `protobuf:"varint,3,opt,name=serving,proto3" json:"serving,omitempty"`
 	Lacks   string `protobuf:"bytes,4,opt,name=lacks,proto3" json:"lacks,omitempty"`
+	Failure string `protobuf:"bytes,16,opt,name=failure,proto3" json:"failure,omitempty"`
 	// leader is the member that it takes for the tenant's leader; 0 for none.
 	Leader            uint64  `protobuf:"varint,5,opt,name=leader,proto3" json:"leader,omitempty"`
 	Bytes             int64   `protobuf:"varint,6,opt,name=bytes,proto3" json:"bytes,omitempty"`
@@ -937,6 +946,13 @@ func (x *SeatReport) GetServing() bool {
 func (x *SeatReport) GetLacks() string {
 	if x != nil {
 		return x.Lacks
+	}
+	return ""
+}
+
+func (x *SeatReport) GetFailure() string {
+	if x != nil {
+		return x.Failure
 	}
 	return ""
 }
@@ -1158,11 +1174,12 @@ const file_kvdpb_tenantadmin_proto_rawDesc = "" +
 	"\bsettings\x18\x02 \x01(\v2\x15.kvdpb.TenantSettingsR\bsettings\x12\x19\n" +
 	"\bnew_name\x18\x03 \x01(\tR\anewName\")\n" +
 	"\x13TenantDeleteRequest\x12\x12\n" +
-	"\x04name\x18\x01 \x01(\tR\x04name\"^\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\"\x91\x01\n" +
 	"\x15TenantUndeleteRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
 	"\x06number\x18\x02 \x01(\rR\x06number\x12\x19\n" +
-	"\bnew_name\x18\x03 \x01(\tR\anewName\"@\n" +
+	"\bnew_name\x18\x03 \x01(\tR\anewName\x121\n" +
+	"\bsettings\x18\x04 \x01(\v2\x15.kvdpb.TenantSettingsR\bsettings\"@\n" +
 	"\x12TenantPurgeRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
 	"\x06number\x18\x02 \x01(\rR\x06number\"~\n" +
@@ -1194,13 +1211,14 @@ const file_kvdpb_tenantadmin_proto_rawDesc = "" +
 	"\x04host\x18\x02 \x01(\x04R\x04host\x12\x1b\n" +
 	"\thost_name\x18\x03 \x01(\tR\bhostName\x12'\n" +
 	"\x05state\x18\x04 \x01(\x0e2\x11.kvdpb.Seat.StateR\x05state\x12)\n" +
-	"\x06report\x18\x05 \x01(\v2\x11.kvdpb.SeatReportR\x06report\"\xb3\x03\n" +
+	"\x06report\x18\x05 \x01(\v2\x11.kvdpb.SeatReportR\x06report\"\xcd\x03\n" +
 	"\n" +
 	"SeatReport\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\rR\x06number\x12\x1b\n" +
 	"\tmember_id\x18\x02 \x01(\x04R\bmemberId\x12\x18\n" +
 	"\aserving\x18\x03 \x01(\bR\aserving\x12\x14\n" +
-	"\x05lacks\x18\x04 \x01(\tR\x05lacks\x12\x16\n" +
+	"\x05lacks\x18\x04 \x01(\tR\x05lacks\x12\x18\n" +
+	"\afailure\x18\x10 \x01(\tR\afailure\x12\x16\n" +
 	"\x06leader\x18\x05 \x01(\x04R\x06leader\x12\x14\n" +
 	"\x05bytes\x18\x06 \x01(\x03R\x05bytes\x12\x1a\n" +
 	"\brevision\x18\a \x01(\x03R\brevision\x12\x1a\n" +
@@ -1265,34 +1283,35 @@ var file_kvdpb_tenantadmin_proto_depIdxs = []int32{
 	0,  // 0: kvdpb.TenantCreateRequest.settings:type_name -> kvdpb.TenantSettings
 	0,  // 1: kvdpb.TenantRestoreRequest.settings:type_name -> kvdpb.TenantSettings
 	0,  // 2: kvdpb.TenantChangeRequest.settings:type_name -> kvdpb.TenantSettings
-	10, // 3: kvdpb.TenantResponse.tenant:type_name -> kvdpb.TenantStatus
-	15, // 4: kvdpb.TenantResponse.replaced:type_name -> kvdpb.Tenant
-	10, // 5: kvdpb.TenantListResponse.tenants:type_name -> kvdpb.TenantStatus
-	15, // 6: kvdpb.TenantStatus.tenant:type_name -> kvdpb.Tenant
-	11, // 7: kvdpb.TenantStatus.seats:type_name -> kvdpb.SeatStatus
-	16, // 8: kvdpb.SeatStatus.state:type_name -> kvdpb.Seat.State
-	12, // 9: kvdpb.SeatStatus.report:type_name -> kvdpb.SeatReport
-	1,  // 10: kvdpb.TenantAdmin.Create:input_type -> kvdpb.TenantCreateRequest
-	2,  // 11: kvdpb.TenantAdmin.Restore:input_type -> kvdpb.TenantRestoreRequest
-	3,  // 12: kvdpb.TenantAdmin.Change:input_type -> kvdpb.TenantChangeRequest
-	4,  // 13: kvdpb.TenantAdmin.Delete:input_type -> kvdpb.TenantDeleteRequest
-	5,  // 14: kvdpb.TenantAdmin.Undelete:input_type -> kvdpb.TenantUndeleteRequest
-	6,  // 15: kvdpb.TenantAdmin.Purge:input_type -> kvdpb.TenantPurgeRequest
-	8,  // 16: kvdpb.TenantAdmin.List:input_type -> kvdpb.TenantListRequest
-	13, // 17: kvdpb.TenantAdmin.Connect:input_type -> kvdpb.TenantConnectRequest
-	7,  // 18: kvdpb.TenantAdmin.Create:output_type -> kvdpb.TenantResponse
-	7,  // 19: kvdpb.TenantAdmin.Restore:output_type -> kvdpb.TenantResponse
-	7,  // 20: kvdpb.TenantAdmin.Change:output_type -> kvdpb.TenantResponse
-	7,  // 21: kvdpb.TenantAdmin.Delete:output_type -> kvdpb.TenantResponse
-	7,  // 22: kvdpb.TenantAdmin.Undelete:output_type -> kvdpb.TenantResponse
-	7,  // 23: kvdpb.TenantAdmin.Purge:output_type -> kvdpb.TenantResponse
-	9,  // 24: kvdpb.TenantAdmin.List:output_type -> kvdpb.TenantListResponse
-	14, // 25: kvdpb.TenantAdmin.Connect:output_type -> kvdpb.CarriedBytes
-	18, // [18:26] is the sub-list for method output_type
-	10, // [10:18] is the sub-list for method input_type
-	10, // [10:10] is the sub-list for extension type_name
-	10, // [10:10] is the sub-list for extension extendee
-	0,  // [0:10] is the sub-list for field type_name
+	0,  // 3: kvdpb.TenantUndeleteRequest.settings:type_name -> kvdpb.TenantSettings
+	10, // 4: kvdpb.TenantResponse.tenant:type_name -> kvdpb.TenantStatus
+	15, // 5: kvdpb.TenantResponse.replaced:type_name -> kvdpb.Tenant
+	10, // 6: kvdpb.TenantListResponse.tenants:type_name -> kvdpb.TenantStatus
+	15, // 7: kvdpb.TenantStatus.tenant:type_name -> kvdpb.Tenant
+	11, // 8: kvdpb.TenantStatus.seats:type_name -> kvdpb.SeatStatus
+	16, // 9: kvdpb.SeatStatus.state:type_name -> kvdpb.Seat.State
+	12, // 10: kvdpb.SeatStatus.report:type_name -> kvdpb.SeatReport
+	1,  // 11: kvdpb.TenantAdmin.Create:input_type -> kvdpb.TenantCreateRequest
+	2,  // 12: kvdpb.TenantAdmin.Restore:input_type -> kvdpb.TenantRestoreRequest
+	3,  // 13: kvdpb.TenantAdmin.Change:input_type -> kvdpb.TenantChangeRequest
+	4,  // 14: kvdpb.TenantAdmin.Delete:input_type -> kvdpb.TenantDeleteRequest
+	5,  // 15: kvdpb.TenantAdmin.Undelete:input_type -> kvdpb.TenantUndeleteRequest
+	6,  // 16: kvdpb.TenantAdmin.Purge:input_type -> kvdpb.TenantPurgeRequest
+	8,  // 17: kvdpb.TenantAdmin.List:input_type -> kvdpb.TenantListRequest
+	13, // 18: kvdpb.TenantAdmin.Connect:input_type -> kvdpb.TenantConnectRequest
+	7,  // 19: kvdpb.TenantAdmin.Create:output_type -> kvdpb.TenantResponse
+	7,  // 20: kvdpb.TenantAdmin.Restore:output_type -> kvdpb.TenantResponse
+	7,  // 21: kvdpb.TenantAdmin.Change:output_type -> kvdpb.TenantResponse
+	7,  // 22: kvdpb.TenantAdmin.Delete:output_type -> kvdpb.TenantResponse
+	7,  // 23: kvdpb.TenantAdmin.Undelete:output_type -> kvdpb.TenantResponse
+	7,  // 24: kvdpb.TenantAdmin.Purge:output_type -> kvdpb.TenantResponse
+	9,  // 25: kvdpb.TenantAdmin.List:output_type -> kvdpb.TenantListResponse
+	14, // 26: kvdpb.TenantAdmin.Connect:output_type -> kvdpb.CarriedBytes
+	19, // [19:27] is the sub-list for method output_type
+	11, // [11:19] is the sub-list for method input_type
+	11, // [11:11] is the sub-list for extension type_name
+	11, // [11:11] is the sub-list for extension extendee
+	0,  // [0:11] is the sub-list for field type_name
 }
 
 func init() { file_kvdpb_tenantadmin_proto_init() }

@@ -1,0 +1,236 @@
+package seating
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/kvd-io/kvd/placement/clusterstate"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+)
+
+const (
+	// Seats is how many a tenant has, where there are hosts enough.
+	Seats = 3
+	// atATime bounds the tenants whose seats change.
+	atATime = 32
+	// unevenShare: hosts are even as long as they differ by less than one of so many seats.
+	unevenShare = 10
+)
+
+// Host is a member of the first cluster that can have seats: it votes, was started, and stays.
+type Host struct {
+	ID   uint64
+	Zone string
+	// Alive: it runs. Lost: it has not for so long that others shall take its seats.
+	Alive, Lost bool
+}
+
+// Plan is the hosts with the seats that they have, and that were given to them since.
+type Plan struct {
+	hosts   []Host
+	tenants []*kvdpb.Tenant
+	// load counts the seats that stay on each host.
+	load map[uint64]int
+}
+
+// New looks at hosts and tenants.
+func New(hosts []Host, tenants []*kvdpb.Tenant) *Plan {
+	p := &Plan{hosts: hosts, tenants: tenants, load: map[uint64]int{}}
+	for _, t := range tenants {
+		for _, seat := range clusterstate.Seats(t) {
+			if seat.State != kvdpb.Seat_LEAVING {
+				p.load[seat.Host]++
+			}
+		}
+	}
+	return p
+}
+
+// Wanted is how many seats each tenant should have.
+func (p *Plan) Wanted() int { return min(Seats, len(p.hosts)) }
+
+// Founders chooses the seats that a new tenant begins with: on hosts that run, and with all on
+// others too where those are too few. The first one will lead, so numbers take turns at that.
+func (p *Plan) Founders(number uint32, all bool) []*kvdpb.Seat {
+	var chosen []Host
+	choose := func(may func(Host) bool) {
+		for len(chosen) < p.Wanted() {
+			h, ok := p.best(chosen, func(h Host) bool { return may(h) && !slices.Contains(chosen, h) })
+			if !ok {
+				return
+			}
+			chosen = append(chosen, h)
+		}
+	}
+	if choose(func(h Host) bool { return h.Alive }); len(chosen) > 0 {
+		slices.SortFunc(chosen, func(a, b Host) int { return cmp.Compare(a.ID, b.ID) })
+		turn := int(number % uint32(len(chosen)))
+		chosen = slices.Concat(chosen[turn:], chosen[:turn])
+	}
+	choose(func(Host) bool { return all })
+	seats := make([]*kvdpb.Seat, len(chosen))
+	for i, h := range chosen {
+		seats[i] = &kvdpb.Seat{Host: h.ID, Replica: uint64(i) + 1}
+		p.load[h.ID]++
+	}
+	return seats
+}
+
+// best is the host that suits a further seat beside some others best, of those that may have it.
+func (p *Plan) best(beside []Host, may func(Host) bool) (best Host, found bool) {
+	for _, h := range p.hosts {
+		if may(h) && (!found || cmp.Or(cmp.Compare(inZone(beside, h), inZone(beside, best)), cmp.Compare(p.load[h.ID], p.load[best.ID])) < 0) {
+			best, found = h, true
+		}
+	}
+	return best, found
+}
+
+// inZone counts those that fail together with a host.
+func inZone(others []Host, h Host) (n int) {
+	for _, other := range others {
+		if h.Zone != "" && other.Zone == h.Zone {
+			n++
+		}
+	}
+	return n
+}
+
+func (p *Plan) host(id uint64) (Host, bool) {
+	if i := slices.IndexFunc(p.hosts, func(h Host) bool { return h.ID == id }); i >= 0 {
+		return p.hosts[i], true
+	}
+	return Host{}, false
+}
+
+// Decide returns the next versions of the records that should change. even allows moves that only
+// even out the hosts.
+func (p *Plan) Decide(even bool) (next []*kvdpb.Tenant) {
+	room := atATime
+	for _, t := range p.tenants {
+		if changes(t) && p.runs(t) {
+			room--
+		}
+	}
+	for _, step := range []func(*kvdpb.Tenant) *kvdpb.Tenant{p.mend, func(t *kvdpb.Tenant) *kvdpb.Tenant { return p.improve(t, even) }} {
+		for _, t := range p.tenants {
+			// What is under way goes on, and what cannot get on takes nobody's place.
+			counts := !changes(t) && p.runs(t)
+			if t.State == kvdpb.Tenant_RESTORING || (counts && room <= 0) || slices.ContainsFunc(next, func(n *kvdpb.Tenant) bool { return n.Number == t.Number }) {
+				continue
+			}
+			if after := step(t); after != nil {
+				if next = append(next, after); counts {
+					room--
+				}
+			}
+		}
+	}
+	return next
+}
+
+// changes tells whether a seat joins or leaves.
+func changes(t *kvdpb.Tenant) bool {
+	return slices.ContainsFunc(t.Seats, func(s *kvdpb.Seat) bool { return s.State == kvdpb.Seat_JOINING || s.State == kvdpb.Seat_LEAVING })
+}
+
+// runs tells whether a tenant may have a majority. Hosts that depart count as running.
+func (p *Plan) runs(t *kvdpb.Tenant) bool {
+	seats, down := 0, 0
+	for _, seat := range clusterstate.Seats(t) {
+		if seat.State == kvdpb.Seat_JOINING {
+			continue
+		}
+		if h, known := p.host(seat.Host); known && !h.Alive {
+			down++
+		}
+		seats++
+	}
+	return seats-down > seats/2
+}
+
+// spare is the best host for one more seat of a tenant.
+func (p *Plan) spare(t *kvdpb.Tenant, beside []Host) (Host, bool) {
+	return p.best(beside, func(h Host) bool {
+		_, seat := clusterstate.SeatOn(t, h.ID)
+		return h.Alive && seat == nil
+	})
+}
+
+// mend takes seats off hosts that go, and adds those that are missing; nil if there is no need.
+func (p *Plan) mend(t *kvdpb.Tenant) (next *kvdpb.Tenant) {
+	change := func() *kvdpb.Tenant {
+		if next == nil {
+			next = clusterstate.NextVersion(t)
+		}
+		return next
+	}
+	var staying []Host
+	seats := 0
+	for member, seat := range clusterstate.Seats(t) {
+		seats++
+		if seat.State == kvdpb.Seat_LEAVING {
+			continue
+		}
+		h, stays := p.host(seat.Host)
+		if stays && h.Lost {
+			// A tenant without a majority can only wait for its hosts.
+			_, replaceable := p.spare(t, nil)
+			stays = seat.State == kvdpb.Seat_SEATED && (!replaceable || !p.runs(t))
+		}
+		if stays {
+			staying = append(staying, h)
+		} else {
+			p.leave(change(), member)
+		}
+	}
+	for ; len(staying) < p.Wanted() && seats <= Seats; seats++ {
+		h, ok := p.spare(cmp.Or(next, t), staying)
+		if !ok {
+			break
+		}
+		p.join(change(), h)
+		staying = append(staying, h)
+	}
+	return next
+}
+
+// improve moves a seat to a better host; nil if there is none.
+func (p *Plan) improve(t *kvdpb.Tenant, even bool) *kvdpb.Tenant {
+	var hosts []Host
+	var members []uint64
+	for member, seat := range clusterstate.Seats(t) {
+		h, known := p.host(seat.Host)
+		if !known || !h.Alive || seat.State != kvdpb.Seat_SEATED {
+			return nil
+		}
+		hosts, members = append(hosts, h), append(members, member)
+	}
+	for i, from := range hosts {
+		others := slices.Delete(slices.Clone(hosts), i, i+1)
+		to, ok := p.spare(t, others)
+		if !ok {
+			return nil
+		}
+		zones := cmp.Compare(inZone(others, to), inZone(others, from))
+		uneven := p.load[from.ID]-p.load[to.ID] >= max(2, p.load[from.ID]/unevenShare)
+		if zones < 0 || (zones == 0 && even && uneven) {
+			next := clusterstate.NextVersion(t)
+			p.leave(next, members[i])
+			p.join(next, to)
+			return next
+		}
+	}
+	return nil
+}
+
+func (p *Plan) leave(t *kvdpb.Tenant, member uint64) {
+	seat := clusterstate.SeatOf(t, member)
+	seat.State = kvdpb.Seat_LEAVING
+	p.load[seat.Host]--
+}
+
+func (p *Plan) join(t *kvdpb.Tenant, h Host) {
+	t.Seats = append(t.Seats, &kvdpb.Seat{Host: h.ID, State: kvdpb.Seat_JOINING})
+	p.load[h.ID]++
+}
