@@ -11,12 +11,12 @@ import (
 )
 
 // conn connects with another member over gRPC.
-func (c *Cluster) conn(member uint64) (grpc.ClientConnInterface, error) { return c.mesh.Conn(member) }
+func (c *Cluster) conn(member uint64) (grpc.ClientConnInterface, error) { return c.mesh.Client(member) }
 
 // ask connects with another member for the small questions that members ask each other by
 // themselves. They go as calls, and all others over gRPC.
 func (c *Cluster) ask(member uint64) (grpc.ClientConnInterface, error) {
-	conn, err := c.mesh.Conn(member)
+	conn, err := c.conn(member)
 	if err != nil {
 		return nil, err
 	}

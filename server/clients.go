@@ -2,10 +2,8 @@ package server
 
 import (
 	"context"
-	"fmt"
 	"net"
 
-	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap/zapcore"
 
 	"github.com/kvd-io/kvd/api"
@@ -13,29 +11,21 @@ import (
 	"github.com/kvd-io/kvd/server/metrics"
 )
 
-// openAPI opens the ports of clients and makes what serves them.
-func (c *Cluster) openAPI(context.Context) error {
-	ports, err := c.openClientPorts()
-	if err != nil {
-		return err
-	}
-	tlsConfig, err := c.cfg.ClientServerTLS()
-	if err != nil {
-		return fmt.Errorf("TLS of the client port: %w", err)
-	}
+// openAPI makes what serves clients.
+func (c *Cluster) openAPI(context.Context) (err error) {
 	live := &liveness{replicas: c.manager, raft: c.raft.host, disks: c.disks}
 	c.openLimits()
 	c.openInsight()
 	c.openCondition()
-	c.api, err = api.New(api.Config{
+	cfg := api.Config{
 		Member: c.id.member, Router: c.router, Watcher: c.hub, Leases: c.leases, Storage: c.storage.sum, Snapshots: c.backup,
 		Cluster: c.placement, Membership: membership{c}, Operations: c.operations, ForceRemove: c.placement.ForceRemoveMember,
 		Versions: c.placement.Levels, Level: c.level, Alive: c.alive,
-		Status: c.condition.Status, SafeToStop: c.safety.SafeToStop, Ready: c.safety.Ready, ReadsHere: live.readsHere, Progresses: live.progresses,
+		SafeToStop: c.safety.SafeToStop, Ready: c.safety.Ready, ReadsHere: live.readsHere, Progresses: live.progresses,
 		Tree: c.router.Tree, Past: past{c.router, c.placement.View}, Undoer: c.router,
 		Space: c.insight.Space, Heat: c.insight.Heat, Pace: c.insight.Pace, Requests: c.insight.Requests, Watches: c.insight.Watches,
 		Limits: limitService{c.operations, c.insight}, Limiter: c.limits.Limiter(),
-		Ports: ports, TLS: tlsConfig, Logger: c.log.Named("api"),
+		Tenancy: api.Tenancy{Room: c.answers}, Logger: c.log.Named("api"),
 		MaxRequestBytes: c.cfg.MaxRequestBytes, MaxTxnOps: c.cfg.MaxTxnOps, MaxConcurrentStreams: c.cfg.MaxConcurrentStreams,
 		KeepAliveMinTime: c.cfg.GRPCKeepAliveMinTime, KeepAliveInterval: c.cfg.GRPCKeepAliveInterval, KeepAliveTimeout: c.cfg.GRPCKeepAliveTimeout,
 		Usage: c.usage, Split: c.operations.Split,
@@ -48,9 +38,11 @@ func (c *Cluster) openAPI(context.Context) error {
 		// Users by the common names of certificates exist once users do.
 		CertificateNames: func() bool { return c.cfg.ClientTLS.ClientCertAuth && c.placement.Auth().Enabled() },
 		Calls:            c.tracing,
-		Collectors:       []prometheus.Collector{metrics.New(c.metricSources())},
-	})
-	if err != nil {
+	}
+	if err := c.role.shapeAPI(&cfg); err != nil {
+		return err
+	}
+	if c.api, err = api.New(cfg); err != nil {
 		return err
 	}
 	c.onClose(func() { c.api.Stop(0) })

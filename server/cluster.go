@@ -53,10 +53,9 @@ type Cluster struct {
 	id  *identity
 	// fail is told that the cluster cannot go on here.
 	fail func(error)
-	// arrive returns once it is certain that the member is who it should be, settled is called once
-	// the cluster has answered. Both may be nil.
-	arrive  func(context.Context) error
-	settled func()
+	role role
+	// clientURLs are where this member serves the cluster's clients.
+	clientURLs func() []string
 	// findZone asks others for the zone of a member that was given none; nil for nobody.
 	findZone func(context.Context) (string, error)
 	// began is when this run began.
@@ -92,8 +91,11 @@ type Cluster struct {
 	gone chan struct{}
 }
 
-func clusterOf(cfg *config.Config, id *identity, log *zap.Logger, fail func(error)) *Cluster {
-	return &Cluster{stops: stops{log: log}, cfg: cfg, id: id, fail: fail, began: time.Now(), gone: make(chan struct{})}
+func clusterOf(cfg *config.Config, id *identity, role role, log *zap.Logger, fail func(error)) *Cluster {
+	return &Cluster{
+		stops: stops{log: log}, cfg: cfg, id: id, role: role, fail: fail, clientURLs: cfg.AdvertiseClientURLs.StringSlice,
+		began: time.Now(), gone: make(chan struct{}),
+	}
 }
 
 // run lets the parts loose on each other.
@@ -107,41 +109,14 @@ func (c *Cluster) run(context.Context) error {
 	}))
 	c.onClose(c.placement.Subscribe(tellLevel(c.manager)))
 	c.manager.Start()
-	c.space.Start()
 	c.compactor.Start()
 	c.integrity.Start()
-	// Probes may look at a member that is not ready yet.
-	return c.api.StartMetrics()
+	return nil
 }
 
-// becomeReady waits for the cluster, publishes this member and serves clients.
-func (c *Cluster) becomeReady(ctx context.Context) error {
-	if c.arrive != nil {
-		if err := c.arrive(ctx); err != nil {
-			return err
-		}
-	}
-	if err := c.takePart(ctx); err != nil {
-		return err
-	}
-	if c.settled != nil {
-		c.settled()
-	}
-	if c.cfg.InitialCorruptCheck() {
-		if err := c.integrity.Verify(ctx); err != nil {
-			return fmt.Errorf("check this member's data: %w", err)
-		}
-	}
-	if err := c.api.Start(); err != nil {
-		return fmt.Errorf("serve clients: %w", err)
-	}
-	c.untilClosed(c.archiver.Run)
-	c.untilClosed(c.safety.BecomeReady)
-	c.untilClosed(c.safety.Watch)
-	c.untilClosed(c.yieldHistory)
-	c.log.Info("ready to serve client requests", zap.String("name", c.cfg.Name),
-		zap.Strings("client-urls", c.cfg.AdvertiseClientURLs.StringSlice()))
-	return nil
+// loops look after the cluster by clocks of their own, each until its context ends.
+func (c *Cluster) loops() []func(context.Context) {
+	return []func(context.Context){c.operations.Balancer().Run, c.measure, c.archiver.Run, c.yieldHistory}
 }
 
 // takePart returns once this member has caught up with the cluster, which knows its name and client
@@ -164,12 +139,12 @@ func (c *Cluster) takePart(ctx context.Context) error {
 }
 
 // handOver gives to other members what this one does for the cluster, as far as they take it.
-func (c *Cluster) handOver() {
+// clientsGone is called when the clients' calls have ended, before anything is given away.
+func (c *Cluster) handOver(clientsGone func()) {
 	c.placement.Stopping()
-	told := c.tellStopCost()
 	c.hub.StopFeeding()
 	c.api.Stop(clientGrace)
-	<-told
+	clientsGone()
 	c.bounded(drainTimeout, "release this member's shards", c.manager.Drain)
 	c.bounded(drainTimeout, "release the sequencer", c.placement.Release)
 	// A hand-over that had begun before the others heard of the stop may have come.

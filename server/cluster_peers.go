@@ -41,21 +41,11 @@ func (c *Cluster) connected(member uint64) bool {
 }
 
 // alive tells whether another member is connected in both directions.
-func (c *Cluster) alive(member uint64) bool {
-	if member == c.id.member {
-		return true
-	}
-	for _, p := range c.mesh.Peers() {
-		if p.Member == member {
-			return p.Connected && p.Incoming > 0
-		}
-	}
-	return false
-}
+func (c *Cluster) alive(member uint64) bool { return member == c.id.member || c.mesh.Alive(member) }
 
 // askReplica asks a member what its replica of a shard reports.
 func (c *Cluster) askReplica(ctx context.Context, member, shard uint64) (*kvdpb.ReplicaStatus, error) {
-	conn, err := c.mesh.Conn(member)
+	conn, err := c.conn(member)
 	if err != nil {
 		return nil, err
 	}

@@ -38,16 +38,17 @@ func (c *Cluster) openPlacement(context.Context) error {
 	dir := filepath.Join(c.dir, placementDir)
 	store, err := c.engine.Open(dir)
 	if errors.Is(err, mvcc.ErrCorrupt) {
-		err = placementDamaged(dir, err)
+		err = &stateDamage{dir, err}
 	}
 	if err != nil {
 		return err
 	}
+	c.onClose(func() { _ = store.Close() }) // the replica closes it first where it came to run
 	contained := store.AppliedIndex()
 	replica.Contains = &contained
 	c.placement, err = placement.NewNode(placement.Config{
 		Member: c.id.member, Replica: replica.Replica, Incarnation: c.id.incarnation,
-		Raft: placement.Bind(c.raft.host, c.raft.id(placement.Shard)), Init: init, ReadMode: mode, Election: c.cfg.ElectionTimeout,
+		Raft: c.raft.placement(), Init: init, ReadMode: mode, Election: c.cfg.ElectionTimeout,
 		Open:    func() (clusterstate.Storage, error) { return placement.NewStorage(store), nil },
 		Send:    c.send,
 		Conn:    func(to uint64) (grpc.ClientConnInterface, error) { return c.calls.to(to), nil },
@@ -60,6 +61,10 @@ func (c *Cluster) openPlacement(context.Context) error {
 		return err
 	}
 	c.onClose(c.placement.Close)
+	machine, err := c.role.shapeMachine(store, dir, c.placement.Machine())
+	if err != nil {
+		return err
+	}
 	c.placed.Store(true)
 	c.calls.RegisterService(&kvdpb.Placement_ServiceDesc, c.placement.Service())
 	c.onClose(c.calls.close)
@@ -69,9 +74,9 @@ func (c *Cluster) openPlacement(context.Context) error {
 			return c.raft.StopReplica(ctx, placement.Shard, replica.Replica)
 		})
 	})
-	err = c.raft.StartReplica(replica, func() multiraft.StateMachine { return c.placement.Machine() })
+	err = c.raft.StartReplica(replica, func() multiraft.StateMachine { return machine })
 	if errors.Is(err, multiraft.ErrGap) {
-		return placementDamaged(dir, err)
+		return &stateDamage{dir, err}
 	}
 	return err
 }

@@ -36,7 +36,7 @@ func (c *Cluster) openShards(context.Context) error {
 	c.hub = watch.NewHub(watch.Config{
 		MemberID: c.id.member, Stores: stores{c}, Resolver: resolver{c}, Revisions: c.placement,
 		Map: func() watch.RangeMap { return c.placement.Map() }, Peers: c.mesh, Leaves: c.placement.Leaves, Fenced: c.fenced,
-		ProgressInterval: c.cfg.WatchProgressNotifyInterval, Logger: c.log.Named("watch"),
+		ProgressInterval: c.cfg.WatchProgressNotifyInterval, RingBytes: c.ringBytes, Logger: c.log.Named("watch"),
 	})
 	c.onClose(c.hub.Close)
 	c.hub.RegisterFeed(c.mesh.Registrar())
@@ -46,7 +46,7 @@ func (c *Cluster) openShards(context.Context) error {
 	c.onClose(c.leases.Close)
 	c.auth.SetLeaseKeys(c.leaseKeys)
 	c.room = &shardRoom{
-		member: c.id.member, here: c.descriptors, alive: c.alive, conn: c.mesh.Conn,
+		member: c.id.member, here: c.descriptors, alive: c.alive, conn: c.conn,
 		// Nobody asks before there are shards.
 		name: func(member uint64) string { return c.operations.Name(member) },
 	}
@@ -56,7 +56,7 @@ func (c *Cluster) openShards(context.Context) error {
 		Placement: placementView{c.placement}, Sequencer: c.placement, Sink: c.hub, Txns: txns{c}, Leases: lease.Shards{Manager: c.leases}, Standby: c.leasesStand,
 		Alive: c.alive, Leaves: c.placement.Leaves, Ask: c.askReplica, Level: c.level,
 		Fencing: func(uint64) { c.hub.MapChanged() },
-		Room:    c.room.on, Seeds: c.descriptors.Seeds,
+		Room:    c.room.on, Seeds: c.descriptors.Seeds, Heads: c.heads,
 		Changed: func(id uint64) {
 			c.router.OwnerChanged(id)
 			c.hub.OwnerChanged(id)
@@ -87,8 +87,6 @@ func (c *Cluster) openShards(context.Context) error {
 	})
 	c.openSafety()
 	kvdpb.RegisterLoadsServer(c.mesh.Registrar(), c.operations.Balancer())
-	c.untilClosed(c.operations.Balancer().Run)
-	c.untilClosed(c.measure)
 	return nil
 }
 

@@ -14,17 +14,24 @@ func (h *Host) storeDamaged(dir string, err error) {
 	for _, one := range h.clusters.Range {
 		switch c := one.(*Cluster); {
 		case dir == filepath.Join(c.dir, placementDir):
-			c.fail(placementDamaged(dir, err))
+			c.fail(&stateDamage{dir, err})
 		case strings.HasPrefix(dir, filepath.Join(c.dir, manager.Dir)) && c.manager != nil:
 			c.manager.Harm(dir, err)
 		}
 	}
 }
 
-// placementDamaged is the end of a member whose copy of the placement group's state is damaged:
-// without it the member knows neither the others nor what it may serve. The others have all of it.
-func placementDamaged(dir string, err error) error {
-	return fmt.Errorf("the state of the cluster in %s is damaged, and this member cannot run without it: "+
-		"remove the member from the cluster, and add it anew with an empty data directory; "+
-		"if it is the only one, restore a snapshot: %w", dir, err)
+// stateDamage is the end of a member whose copy of the placement group's state is damaged: without
+// it the member knows neither the others nor what it may serve. The others have all of it.
+type stateDamage struct {
+	dir string
+	err error
 }
+
+func (d *stateDamage) Error() string {
+	return fmt.Sprintf("the state of the cluster in %s is damaged, and this member cannot run without it: "+
+		"remove the member from the cluster, and add it anew with an empty data directory; "+
+		"if it is the only one, restore a snapshot: %v", d.dir, d.err)
+}
+
+func (d *stateDamage) Unwrap() error { return d.err }

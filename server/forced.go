@@ -1,19 +1,24 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io/fs"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 
 	"go.uber.org/zap"
 
+	"github.com/kvd-io/kvd/backup/datadir"
 	"github.com/kvd-io/kvd/multiraft"
 	"github.com/kvd-io/kvd/placement"
+	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/server/internal/tenants"
 	"github.com/kvd-io/kvd/server/operations"
 	"github.com/kvd-io/kvd/shard/manager"
 	"github.com/kvd-io/kvd/shard/shardstate"
@@ -27,7 +32,8 @@ import (
 //     if another member answers, it is an error, and nothing was changed.
 //  3. The raft logs of all these replicas get their last entries in one synced
 //     write: the removal of all other replicas and, in the placement group, the
-//     command that makes this the only member. A crash comes before or after.
+//     command that makes this the only member. So do those of the tenants that
+//     have all their data here. A crash comes before or after.
 //
 // What then happens is the ordinary start after a crash: the logs are replayed,
 // the entries that count as committed now included, owners claim and wait out
@@ -59,28 +65,68 @@ func (h *Host) forceAlone(ctx context.Context) (err error) {
 		return nil
 	}
 	defer func() { err = errors.Join(err, logs.Close()) }()
-	f := &forcing{h: h, logs: logs}
-	if err := f.foresee(); err != nil {
+	first := &forcing{h: h, logs: logs, raft: groups{cluster: firstCluster}, dir: h.dir.Join(), member: h.id.member, replica: h.id.replica}
+	if err := first.foresee(); err != nil {
 		return err
 	}
-	if f.aloneAlready() {
+	if first.aloneAlready() {
 		h.log.Info("--force-new-cluster: this member is the only one already")
 		return nil
 	}
-	if err := f.refuseRunning(ctx); err != nil {
+	if err := first.refuseRunning(ctx); err != nil {
 		return err
 	}
-	if err := f.surveyShards(); err != nil {
+	if err := first.prepare(); err != nil {
 		return err
 	}
-	return f.force()
+	if err := logs.Survive(append(first.survivors, first.tenants()...)); err != nil {
+		return err
+	}
+	var gone []string
+	for _, other := range first.state.Members {
+		if other.Id != h.id.member {
+			gone = append(gone, fmt.Sprintf("%x", other.Id))
+		}
+	}
+	h.log.Warn("forced a new cluster of this member alone: what only the others had is lost, and they must never be started again",
+		zap.Strings("removed-members", gone), zap.Int("shards", len(first.state.Shards)), zap.Int64("revision", first.revision))
+	return nil
+}
+
+// tenants returns what has the tenants go on with their seats here. One that cannot does not keep
+// the others from it.
+func (f *forcing) tenants() (survivors []multiraft.Survivor) {
+	for _, t := range f.state.Tenants {
+		member, seat := clusterstate.SeatOn(t, f.member)
+		one := &forcing{
+			h: f.h, logs: f.logs, raft: groups{cluster: t.Number}, member: member, replica: seat.GetReplica(),
+			dir: f.h.dir.Join(datadir.TenantsName, tenants.DirName(t.Number, member)),
+		}
+		err := errors.New("it has no seat here: restore a snapshot")
+		if one.replica != 0 {
+			if err = one.foresee(); err == nil && !one.aloneAlready() {
+				err = one.prepare()
+			}
+		}
+		if err != nil {
+			f.h.log.Warn("--force-new-cluster: a tenant cannot go on", zap.String("tenant", t.Name), zap.Error(err))
+			continue
+		}
+		survivors = append(survivors, one.survivors...)
+	}
+	return survivors
 }
 
 // forcing is a new cluster of one member in the making.
 type forcing struct {
 	h    *Host
 	logs *multiraft.Logs
-	// placement is the log of this member's replica of the placement group.
+	// raft, dir and member are the cluster's here: the first one's, or a tenant's.
+	raft   groups
+	dir    string
+	member uint64
+	// placement is the log of this member's replica of the placement group, whose id is looked for
+	// if it is 0.
 	placement *multiraft.Log
 	replica   uint64
 	foreseen  *placement.Foreseen
@@ -92,11 +138,8 @@ type forcing struct {
 
 // foresee computes the placement state at the end of the log.
 func (f *forcing) foresee() error {
-	for id := uint64(1); id <= maxPlacementReplica && f.replica == 0; id++ {
-		if f.h.id.replica != 0 && id != f.h.id.replica {
-			continue
-		}
-		log, err := f.logs.Log(placement.Shard, id)
+	for id, last := max(f.replica, 1), cmp.Or(f.replica, maxPlacementReplica); id <= last && f.placement == nil; id++ {
+		log, err := f.logs.Log(f.raft.id(placement.Shard), id)
 		if err != nil {
 			return err
 		}
@@ -104,12 +147,12 @@ func (f *forcing) foresee() error {
 			f.replica, f.placement = id, log
 		}
 	}
-	dir := f.h.dir.Join(placementDir)
+	dir := filepath.Join(f.dir, placementDir)
 	there, err := isThere(dir)
 	if err != nil {
 		return err
 	}
-	if f.replica == 0 || !there {
+	if f.placement == nil || !there {
 		return errors.New("this member has no data of the cluster: restore a snapshot")
 	}
 	store, err := f.h.engine.Open(dir)
@@ -118,13 +161,13 @@ func (f *forcing) foresee() error {
 	}
 	defer func() { f.h.logError("close the store of the placement group", store.Close()) }()
 	f.foreseen, err = placement.Foresee(placement.NewStorage(store), func(after uint64, fn func([]byte) error) error {
-		return f.logs.Commands(placement.Shard, f.replica, after, fn)
+		return f.logs.Commands(f.raft.id(placement.Shard), f.replica, after, fn)
 	})
 	if err != nil {
 		return err
 	}
 	f.state = f.foreseen.State()
-	me := slices.ContainsFunc(f.state.Members, func(m *kvdpb.Member) bool { return m.Id == f.h.id.member })
+	me := slices.ContainsFunc(f.state.Members, func(m *kvdpb.Member) bool { return m.Id == f.member })
 	switch {
 	case !f.state.Initialized:
 		return errors.New("this member has not learned of the cluster's beginning: restore a snapshot")
@@ -146,7 +189,7 @@ func (f *forcing) refuseRunning(ctx context.Context) error {
 	var urls []string
 	for _, list := range [][]*kvdpb.Member{f.state.Members, f.state.Departing} {
 		for _, other := range list {
-			if other.Id != f.h.id.member {
+			if other.Id != f.member {
 				urls = append(urls, other.PeerUrls...)
 			}
 		}
@@ -207,17 +250,17 @@ func (f *forcing) surveyShards() error {
 
 // surveyShard looks at this member's replica of a shard; nil if it holds no data.
 func (f *forcing) surveyShard(d *kvdpb.Descriptor) (*shardstate.Survey, error) {
-	mine, ok := operations.MemberOf(d, f.h.id.member)
+	mine, ok := operations.MemberOf(d, f.member)
 	if !ok {
 		return nil, nil
 	}
 	replica := mine.Replica
-	dir := manager.StoreDir(f.h.dir.Join(manager.Dir), d.Shard, replica)
+	dir := manager.StoreDir(filepath.Join(f.dir, manager.Dir), d.Shard, replica)
 	there, err := isThere(dir)
 	if err != nil {
 		return nil, err
 	}
-	log, err := f.logs.Log(d.Shard, replica)
+	log, err := f.logs.Log(f.raft.id(d.Shard), replica)
 	if err != nil {
 		return nil, err
 	}
@@ -240,12 +283,12 @@ func (f *forcing) surveyShard(d *kvdpb.Descriptor) (*shardstate.Survey, error) {
 		return nil, nil
 	}
 	if log.Last > 0 {
-		f.survivors = append(f.survivors, multiraft.Survivor{Shard: d.Shard, Replica: replica})
+		f.survivors = append(f.survivors, multiraft.Survivor{Shard: f.raft.id(d.Shard), Replica: replica})
 		return s, nil
 	}
 	// A seed that was not started yet begins the group; a log that was lost may have
 	// held more than there is.
-	started, err := manager.WasStarted(f.h.dir.Join(manager.Dir), d.Shard, replica)
+	started, err := manager.WasStarted(filepath.Join(f.dir, manager.Dir), d.Shard, replica)
 	if err != nil || started || !began {
 		return nil, err
 	}
@@ -261,28 +304,17 @@ func (f *forcing) surveyStore(id, replica uint64, dir string) (s *shardstate.Sur
 	if s, err = shardstate.SurveyStore(store); err != nil {
 		return nil, err
 	}
-	return s, f.logs.Commands(id, replica, store.AppliedIndex(), s.Add)
+	return s, f.logs.Commands(f.raft.id(id), replica, store.AppliedIndex(), s.Add)
 }
 
-// force writes what makes this member the only one.
-func (f *forcing) force() error {
-	cmd, err := f.foreseen.ForceNewCluster(&kvdpb.ForceNewCluster{Member: f.h.id.member, Revision: f.revision, CompactRevision: f.compacted})
-	if err != nil {
+// prepare finds all that has to be written to make this member the only one.
+func (f *forcing) prepare() error {
+	if err := f.surveyShards(); err != nil {
 		return err
 	}
-	f.survivors = append(f.survivors, multiraft.Survivor{Shard: placement.Shard, Replica: f.replica, Command: cmd})
-	if err := f.logs.Survive(f.survivors); err != nil {
-		return err
-	}
-	var gone []string
-	for _, other := range f.state.Members {
-		if other.Id != f.h.id.member {
-			gone = append(gone, fmt.Sprintf("%x", other.Id))
-		}
-	}
-	f.h.log.Warn("forced a new cluster of this member alone: what only the others had is lost, and they must never be started again",
-		zap.Strings("removed-members", gone), zap.Int("shards", len(f.state.Shards)), zap.Int64("revision", f.revision))
-	return nil
+	cmd, err := f.foreseen.ForceNewCluster(&kvdpb.ForceNewCluster{Member: f.member, Revision: f.revision, CompactRevision: f.compacted})
+	f.survivors = append(f.survivors, multiraft.Survivor{Shard: f.raft.id(placement.Shard), Replica: f.replica, Command: cmd})
+	return err
 }
 
 func isThere(path string) (bool, error) {

@@ -2,15 +2,22 @@ package server
 
 import (
 	"context"
+	"errors"
+	"fmt"
 
 	"github.com/kvd-io/kvd/multiraft"
+	"github.com/kvd-io/kvd/placement"
+	"github.com/kvd-io/kvd/placement/clusterstate"
+	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
 // groups are the raft groups of one cluster among all of its host, by the ids that the cluster has
-// for its shards. They implement manager.Raft.
+// for its shards and members: raft knows hosts only. They implement manager.Raft.
 type groups struct {
 	host    *multiraft.Host
 	cluster uint32
+	// record is that of a tenant; nil for the first cluster, whose members are the hosts.
+	record func() *kvdpb.Tenant
 }
 
 // id is the host's for a shard. The first cluster's shards keep theirs. The number is in the lower
@@ -25,8 +32,35 @@ func shardOf(group uint64) (cluster uint32, shard uint64) {
 	return cluster, uint64(uint32(group) - cluster)
 }
 
-func (g groups) StartReplica(rc multiraft.ReplicaConfig, create func() multiraft.StateMachine) error {
-	rc.Shard = g.id(rc.Shard)
+// hostOf is where a member is. The record of a new seat may not have come here yet.
+func (g groups) hostOf(member uint64) (uint64, error) {
+	if g.record == nil {
+		return member, nil
+	}
+	if seat := clusterstate.SeatOf(g.record(), member); seat != nil {
+		return seat.Host, nil
+	}
+	return 0, fmt.Errorf("the host of member %016x is not known here yet", member)
+}
+
+// members turns hosts into the members that are on them, in place; 0 is one that is not known yet.
+func (g groups) members(hosts map[uint64]uint64) map[uint64]uint64 {
+	if g.record != nil {
+		for replica, host := range hosts {
+			hosts[replica], _ = clusterstate.SeatOn(g.record(), host)
+		}
+	}
+	return hosts
+}
+
+func (g groups) StartReplica(rc multiraft.ReplicaConfig, create func() multiraft.StateMachine) (err error) {
+	members := rc.Initial
+	rc.Shard, rc.Initial = g.id(rc.Shard), make(map[uint64]uint64, len(members))
+	for replica, member := range members {
+		if rc.Initial[replica], err = g.hostOf(member); err != nil {
+			return err
+		}
+	}
 	return g.host.StartReplica(rc, create)
 }
 
@@ -43,15 +77,25 @@ func (g groups) RemoveReplicaData(ctx context.Context, shard, replica uint64) er
 }
 
 func (g groups) Membership(ctx context.Context, shard uint64) (multiraft.Membership, error) {
-	return g.host.Membership(ctx, g.id(shard))
+	m, err := g.host.Membership(ctx, g.id(shard))
+	m.Voters, m.NonVoting = g.members(m.Voters), g.members(m.NonVoting)
+	return m, err
 }
 
 func (g groups) AddReplica(ctx context.Context, shard, replica, member, configChangeID uint64) error {
-	return g.host.AddReplica(ctx, g.id(shard), replica, member, configChangeID)
+	host, err := g.hostOf(member)
+	if err != nil {
+		return err
+	}
+	return g.host.AddReplica(ctx, g.id(shard), replica, host, configChangeID)
 }
 
 func (g groups) AddNonVoting(ctx context.Context, shard, replica, member, configChangeID uint64) error {
-	return g.host.AddNonVoting(ctx, g.id(shard), replica, member, configChangeID)
+	host, err := g.hostOf(member)
+	if err != nil {
+		return err
+	}
+	return g.host.AddNonVoting(ctx, g.id(shard), replica, host, configChangeID)
 }
 
 func (g groups) RemoveReplica(ctx context.Context, shard, replica, configChangeID uint64) error {
@@ -63,5 +107,44 @@ func (g groups) RequestSnapshot(ctx context.Context, shard uint64, override bool
 }
 
 func (g groups) KnownVoters(shard uint64) (map[uint64]uint64, error) {
-	return g.host.KnownVoters(g.id(shard))
+	voters, err := g.host.KnownVoters(g.id(shard))
+	return g.members(voters), err
+}
+
+// stopAll stops the replicas that have a log here, and throws that away if they go for good.
+func (g groups) stopAll(ctx context.Context, forGood bool) error {
+	var errs []error
+	listed := g.host.Stored(func(group, replica uint64) {
+		if cluster, _ := shardOf(group); cluster != g.cluster {
+			return
+		}
+		err := g.host.StopReplica(ctx, group, replica)
+		if err == nil && forGood {
+			err = g.host.RemoveReplicaData(ctx, group, replica)
+		}
+		errs = append(errs, err)
+	})
+	return errors.Join(append(errs, listed)...)
+}
+
+// placementGroup is one of them, for package placement.
+type placementGroup struct {
+	placement.Raft
+	all groups
+}
+
+func (g groups) placement() placement.Raft {
+	return placementGroup{placement.Bind(g.host, g.id(placement.Shard)), g}
+}
+
+func (p placementGroup) Group(ctx context.Context) (multiraft.Membership, error) {
+	return p.all.Membership(ctx, placement.Shard)
+}
+
+func (p placementGroup) AddNonVoting(ctx context.Context, replica, member, configChangeID uint64) error {
+	return p.all.AddNonVoting(ctx, placement.Shard, replica, member, configChangeID)
+}
+
+func (p placementGroup) AddVoter(ctx context.Context, replica, member, configChangeID uint64) error {
+	return p.all.AddReplica(ctx, placement.Shard, replica, member, configChangeID)
 }

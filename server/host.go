@@ -5,11 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 
 	"go.uber.org/zap"
 	"google.golang.org/grpc/stats"
 
 	"github.com/kvd-io/kvd/backup/datadir"
+	"github.com/kvd-io/kvd/internal/room"
 	"github.com/kvd-io/kvd/multiraft"
 	"github.com/kvd-io/kvd/multiraft/peer"
 	"github.com/kvd-io/kvd/mvcc"
@@ -17,6 +19,8 @@ import (
 	"github.com/kvd-io/kvd/server/descriptors"
 	"github.com/kvd-io/kvd/server/internal/tunnel"
 	"github.com/kvd-io/kvd/server/space"
+	"github.com/kvd-io/kvd/shard"
+	"github.com/kvd-io/kvd/shard/manager"
 )
 
 // raftDir is where the raft log lies in the data directory.
@@ -48,6 +52,13 @@ type Host struct {
 	// clusters maps numbers to each *Cluster that is here.
 	clusters sync.Map
 	tunnels  *tunnel.Set
+	// missed is told of seats that others have something for, and that do not run.
+	missed func(member uint64)
+	// heads and answers are memory for all clusters together.
+	heads   *shard.Heads
+	answers *room.Room
+	// stopping: all clusters are being taken apart, and raft with them.
+	stopping atomic.Bool
 
 	stopped  chan error
 	failOnce sync.Once
@@ -128,7 +139,7 @@ func (h *Host) openEngine(context.Context) error {
 	if err != nil {
 		return fmt.Errorf("open storage engine: %w", err)
 	}
-	h.engine = engine
+	h.engine, h.heads, h.answers = engine, manager.HeadsFor(engine), room.New(0)
 	h.onClose(func() { h.logError("close storage engine", engine.Close()) })
 	return nil
 }

@@ -44,7 +44,7 @@ func (h *Host) openMesh(context.Context) error {
 		return fmt.Errorf("open peer port: %w", err)
 	}
 	h.onClose(h.mesh.Close)
-	h.tunnels = tunnel.NewSet(h.mesh)
+	h.tunnels = tunnel.NewSet(h.mesh, func(member uint64) { h.missed(member) })
 	h.mesh.Handle(peer.ChannelRequest, func(from uint64, frame []byte) {
 		if len(frame) > 0 && frame[0] == tunnel.Frame {
 			h.tunnels.Receive(from, frame)

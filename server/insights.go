@@ -13,9 +13,11 @@ import (
 
 // openInsight makes what tells how the cluster is used.
 func (c *Cluster) openInsight() {
-	c.usage = usage.New(usage.Config{
-		Member: c.id.member, HeatFile: filepath.Join(c.dir, datadir.HeatName), SlowFile: filepath.Join(c.dir, datadir.SlowName), Logger: c.log.Named("api"),
-	})
+	cfg := usage.Config{Member: c.id.member, Logger: c.log.Named("api")}
+	if c.raft.cluster == firstCluster { // a thousand tenants would write a thousand files each minute
+		cfg.HeatFile, cfg.SlowFile = filepath.Join(c.dir, datadir.HeatName), filepath.Join(c.dir, datadir.SlowName)
+	}
+	c.usage = usage.New(cfg)
 	c.insight = insight.New(insight.Config{
 		Member: c.id.member, View: c.placement.View, Alive: c.alive,
 		Conn:  c.conn,

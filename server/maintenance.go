@@ -15,12 +15,13 @@ import (
 
 // openMaintenance makes what looks after the store: its space, and its history.
 func (c *Cluster) openMaintenance(context.Context) error {
-	c.space = space.New(space.Config{
+	room := space.Config{
 		Member: c.id.member, Quota: c.cfg.QuotaBackendBytes, Reserve: c.cfg.DiskReserveBytes,
-		Disks: c.disks.room,
-		Size:  c.storage.live, Reclaim: c.flushShards,
+		Size: c.storage.live, Reclaim: c.flushShards,
 		Alarms: c.placement, Logger: c.log.Named("space"),
-	})
+	}
+	c.role.shapeSpace(&room)
+	c.space = space.New(room)
 	c.onClose(c.space.Close)
 	period, revisions, err := c.cfg.AutoCompaction()
 	if err != nil {

@@ -2,16 +2,22 @@ package server
 
 import (
 	"context"
+	"fmt"
 	"sync"
 
+	"go.uber.org/zap"
+
 	"github.com/kvd-io/kvd/server/config"
+	"github.com/kvd-io/kvd/server/internal/tenants"
 	"github.com/kvd-io/kvd/server/pods"
 )
 
-// Member is one running member: a host, and the cluster on it that keeps the list of the hosts.
+// Member is one running member: a host, the cluster on it that keeps the list of the hosts, and the
+// seats that tenants have on it.
 type Member struct {
 	host    *Host
 	cluster *Cluster
+	tenants *tenants.Tenants
 	// pods is nil unless a stateful set of Kubernetes runs this member.
 	pods      *pods.Keeper
 	closeOnce sync.Once
@@ -37,7 +43,10 @@ func (m *Member) start(ctx context.Context) error {
 	if err := m.open(ctx); err != nil {
 		return err
 	}
-	if err := m.host.start(ctx, firstCluster, m.cluster); err != nil {
+	if err := m.host.start(ctx, m.cluster, m.openTenants, m.host.talk); err != nil {
+		return err
+	}
+	if err := m.becomeReady(ctx); err != nil {
 		return err
 	}
 	if len(m.host.cfg.Join) > 0 {
@@ -58,10 +67,46 @@ func (m *Member) open(ctx context.Context) error {
 	if err := h.openDirectory(ctx); err != nil {
 		return err
 	}
-	m.cluster = clusterOf(h.cfg, h.id, h.log, h.fail)
-	m.cluster.arrive, m.cluster.settled = m.arrive, m.settled
+	m.cluster = clusterOf(h.cfg, h.id, m, h.log, h.fail)
 	m.cluster.findZone = zoneOfNode(h.cfg)
-	return h.open(ctx, m.cluster)
+	if err := h.open(ctx, m.cluster); err != nil {
+		return err
+	}
+	m.cluster.site = h.site(h.dir.Join(), groups{host: h.raft, cluster: firstCluster}, wholeMesh{h.mesh})
+	return nil
+}
+
+// becomeReady waits for the cluster, publishes this member, starts its seats and serves clients.
+func (m *Member) becomeReady(ctx context.Context) error {
+	c := m.cluster
+	c.space.Start()
+	// Probes may look at a member that is not ready yet.
+	if err := c.api.StartMetrics(); err != nil {
+		return err
+	}
+	if err := m.arrive(ctx); err != nil {
+		return err
+	}
+	if err := c.takePart(ctx); err != nil {
+		return err
+	}
+	m.settled()
+	if c.cfg.InitialCorruptCheck() {
+		if err := c.integrity.Verify(ctx); err != nil {
+			return fmt.Errorf("check this member's data: %w", err)
+		}
+	}
+	if err := m.tenants.Start(); err != nil {
+		return err
+	}
+	if err := c.api.Start(); err != nil {
+		return fmt.Errorf("serve clients: %w", err)
+	}
+	for _, loop := range append(c.loops(), c.safety.BecomeReady, c.safety.Watch) {
+		c.untilClosed(loop)
+	}
+	c.log.Info("ready to serve client requests", zap.String("name", c.cfg.Name), zap.Strings("client-urls", c.clientURLs()))
+	return nil
 }
 
 // Stopped yields an error when the member broke down by itself. Close must still
@@ -72,12 +117,22 @@ func (m *Member) Stopped() <-chan error { return m.host.stopped }
 func (m *Member) Close() {
 	m.closeOnce.Do(func() {
 		m.host.log.Info("stopping")
-		m.cluster.handOver()
+		m.host.stopping.Store(true)
+		told := m.cluster.tellStopCost()
+		if len(m.cluster.placement.View().Tenants()) > 0 {
+			<-told // before its seats go
+		}
+		m.tenants.Stop(true)
+		m.cluster.handOver(func() { <-told })
 		m.undo()
 	})
 }
 
 func (m *Member) undo() {
+	m.host.stopping.Store(true)
+	if m.tenants != nil {
+		m.tenants.Stop(false)
+	}
 	if m.cluster != nil {
 		m.cluster.undo()
 	}

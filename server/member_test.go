@@ -265,7 +265,6 @@ func TestConnectionLostWhileStarting(t *testing.T) {
 		m := &Member{host: newHost(c.config(t, i), func(error) {})}
 		t.Cleanup(m.undo)
 		require.NoError(t, m.open(t.Context()))
-		m.cluster.site = m.host.site(firstCluster)
 		require.NoError(t, m.cluster.openPlacement(t.Context()))
 		ms = append(ms, m)
 	}

@@ -42,7 +42,8 @@ func (c *Cluster) yieldHistory(ctx context.Context) {
 		}
 		now := c.storage.sum()
 		r := historyRoom{used: now.LiveBytes, all: c.space.Quota()}
-		if seen := now.Revision - began; seen >= measured {
+		// The engine counts the changes of all clusters together.
+		if seen := now.Revision - began; seen >= measured && c.raft.cluster == firstCluster && v.LastTenant() == 0 {
 			r.history = (c.changedBytes() - bytesThen) / seen * (compacted - floor)
 		}
 		next := r.floor(floor, compacted)

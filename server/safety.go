@@ -14,14 +14,16 @@ import (
 
 // openSafety makes what tells which members may go.
 func (c *Cluster) openSafety() {
-	c.safety = safety.New(safety.Config{
+	cfg := safety.Config{
 		Member: c.id.member, Placement: c.placement, Replicas: c.manager,
 		Voters: func() (map[uint64]uint64, error) { return c.raft.KnownVoters(placement.Shard) },
 		Shards: c.router.ShardsBriefly, Alive: c.alive,
 		Conn:   c.ask,
 		Leads:  c.placement.Serving,
 		Logger: c.log.Named("safety"),
-	})
+	}
+	c.role.shapeSafety(&cfg)
+	c.safety = safety.New(cfg)
 	c.safety.Register(c.mesh.Registrar())
 	c.safety.Register(c.calls)
 }

@@ -21,7 +21,7 @@ type shardRoom struct {
 	member uint64
 	here   *descriptors.Budget
 	alive  func(member uint64) bool
-	conn   func(member uint64) (*grpc.ClientConn, error)
+	conn   func(member uint64) (grpc.ClientConnInterface, error)
 	// name is how people call a member.
 	name func(member uint64) string
 }

@@ -30,7 +30,7 @@ func (c *Cluster) publish(ctx context.Context) error {
 		}
 	}
 	tell := func(ctx context.Context) (whole bool, err error) {
-		return c.placement.Publish(ctx, c.cfg.Name, c.cfg.AdvertiseClientURLs.StringSlice(), zone)
+		return c.placement.Publish(ctx, c.cfg.Name, c.clientURLs(), zone)
 	}
 	whole, err := tell(ctx)
 	if err == nil && !whole {

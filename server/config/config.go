@@ -117,6 +117,8 @@ type Config struct {
 	// WarningUnaryRequestDuration is how long a unary request may take before the log mentions it.
 	WarningUnaryRequestDuration time.Duration
 
+	// Tenants says how clients find them here.
+	Tenants Tenants
 	// Zone names what fails together with this member; empty for nothing.
 	Zone string
 	// KubernetesStatefulSet names the stateful set whose pod this member runs in.

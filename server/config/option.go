@@ -57,6 +57,7 @@ func (c *Config) options() []option {
 	table = append(table, c.serviceOptions()...)
 	table = append(table, c.featureOptions()...)
 	table = append(table, c.kvdOptions()...)
+	table = append(table, c.tenantOptions()...)
 	return table
 }
 

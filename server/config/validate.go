@@ -48,6 +48,7 @@ func (c *Config) problems() problems {
 	c.checkSecurity(&wrong)
 	c.checkLogging(&wrong)
 	c.checkTracing(&wrong)
+	c.checkTenants(&wrong)
 	return wrong
 }
 

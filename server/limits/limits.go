@@ -2,7 +2,9 @@ package limits
 
 import (
 	"context"
+	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
@@ -36,8 +38,11 @@ type Limits struct {
 		sync.Mutex
 		division limit.Division
 	}
-	// told is the last view that the limiter heard of; only Changed uses it.
-	told *clusterstate.View
+	// told is the last view that the limiter heard of; telling is held while it hears of one.
+	told    *clusterstate.View
+	telling sync.Mutex
+	// imposed is nil unless the cluster is a tenant that its hosts limit.
+	imposed atomic.Pointer[kvdpb.Limit]
 }
 
 // New makes them. Changed has to be told of views, Run has to run, and other members have to reach
@@ -47,13 +52,31 @@ func New(cfg Config) *Limits { return &Limits{cfg: cfg, limiter: limit.New()} }
 // Limiter keeps the member's clients to the limits.
 func (l *Limits) Limiter() *limit.Limiter { return l.limiter }
 
-// Changed takes over the limits of a view. Calls come one after the other.
+// Changed takes over the limits of a view.
 func (l *Limits) Changed(v *clusterstate.View) {
-	if l.told != nil && clusterstate.SameLimits(l.told, v) {
-		return
+	l.telling.Lock()
+	defer l.telling.Unlock()
+	if l.told == nil || !clusterstate.SameLimits(l.told, v) {
+		l.tellLocked(v)
 	}
+}
+
+// Impose adds a limit that the cluster cannot change, and that takes the place of its own of the
+// same name; nil takes it away.
+func (l *Limits) Impose(one *kvdpb.Limit) {
+	l.telling.Lock()
+	defer l.telling.Unlock()
+	l.imposed.Store(one)
+	l.tellLocked(l.cfg.View())
+}
+
+func (l *Limits) tellLocked(v *clusterstate.View) {
 	l.told = v
-	l.limiter.Set(v.Limits(), len(v.Members))
+	all := v.Limits()
+	if imposed := l.imposed.Load(); imposed != nil {
+		all = append(slices.DeleteFunc(slices.Clone(all), func(own *kvdpb.Limit) bool { return own.Name == imposed.Name }), imposed)
+	}
+	l.limiter.Set(all, len(v.Members))
 }
 
 // Run keeps the member's shares in step with what its clients need, until ctx ends.
@@ -110,7 +133,11 @@ func (l *Limits) Share(_ context.Context, req *kvdpb.LimitShareRequest) (*kvdpb.
 	defer l.mu.Unlock()
 	now, view, resp := time.Now(), l.cfg.View(), &kvdpb.LimitShareResponse{}
 	for _, need := range req.Needs {
-		if one := view.Limit(need.Name); one != nil {
+		one := l.imposed.Load()
+		if one.GetName() != need.Name {
+			one = view.Limit(need.Name)
+		}
+		if one != nil {
 			share := l.mu.division.Share(now, req.MemberId, one, limit.AmountOf(need))
 			resp.Shares = append(resp.Shares, share.Message(need.Name))
 		}

@@ -12,6 +12,8 @@ import (
 // Collector implements prometheus.Collector.
 type Collector struct {
 	sources Sources
+	// tenant: nothing is shown that the clusters of a host share.
+	tenant bool
 	// committed and applied are the largest sums shown: a sum falls when a shard
 	// leaves the member, which a counter must not.
 	committed, applied atomic.Uint64
@@ -79,18 +81,24 @@ func (c *Collector) Describe(ch chan<- *prometheus.Desc) {
 func (c *Collector) Collect(ch chan<- prometheus.Metric) {
 	s := c.sources.look()
 	for i := range scalars {
-		m := &scalars[i]
-		ch <- prometheus.MustNewConstMetric(m.desc(), m.kind, m.value(s))
+		if m := &scalars[i]; c.shows(m.name) {
+			ch <- prometheus.MustNewConstMetric(m.desc(), m.kind, m.value(s))
+		}
 	}
 	for i := range vectors {
 		m := &vectors[i]
+		if !c.shows(m.name) {
+			continue
+		}
 		d := m.desc()
 		m.values(s, func(v float64, labels ...string) {
 			ch <- prometheus.MustNewConstMetric(d, m.kind, v, labels...)
 		})
 	}
 	for i := range distributions {
-		ch <- distributions[i].metric(s)
+		if c.shows(distributions[i].name) {
+			ch <- distributions[i].metric(s)
+		}
 	}
 	collectRTTs(s, ch)
 	// What was applied was committed, also where the log has not been told yet.

@@ -49,7 +49,9 @@ func (s *Safety) SafeToStop(ctx context.Context, req *kvdpb.SafeToStopRequest) (
 	}
 	resp := &kvdpb.SafeToStopResponse{Safe: len(costs) == 0, MemberIds: ids, GroupCount: uint32(len(costs)), Majority: p.majority()}
 	for _, g := range costs[:min(len(costs), maxGroups)] {
-		resp.Groups = append(resp.Groups, g.ID)
+		if g.Tenant == "" {
+			resp.Groups = append(resp.Groups, g.ID)
+		}
 	}
 	who := p.names(ids)
 	if resp.Safe {
@@ -122,7 +124,7 @@ func (p *Picture) majority() bool {
 
 func (p *Picture) group(id uint64) *Group {
 	for i := range p.Groups {
-		if p.Groups[i].ID == id {
+		if p.Groups[i].ID == id && p.Groups[i].Tenant == "" {
 			return &p.Groups[i]
 		}
 	}
@@ -170,24 +172,33 @@ func enumerate(texts []string) string {
 
 // groups names the first of some groups, and counts the others.
 func groups(all []*Group) string {
-	const most = 3
-	var shards, texts []string
+	var shards, tenants, texts []string
 	for _, g := range all {
-		if g.ID == placement.Shard {
+		switch {
+		case g.Tenant != "":
+			tenants = append(tenants, g.Tenant)
+		case g.ID == placement.Shard:
 			texts = append(texts, "the placement group")
-		} else {
+		default:
 			shards = append(shards, fmt.Sprint(g.ID))
 		}
 	}
-	switch n := len(shards); {
+	// The groups of a tenant follow each other.
+	return strings.Join(slices.Concat(texts, counted("shard", shards), counted("tenant", slices.Compact(tenants))), " and ")
+}
+
+// counted says in one text, or none, how many there are of a kind, and names the first.
+func counted(kind string, names []string) []string {
+	const most = 3
+	switch n := len(names); {
+	case n == 0:
+		return nil
 	case n == 1:
-		texts = append(texts, "shard "+shards[0])
+		return []string{kind + " " + names[0]}
 	case n > most:
-		texts = append(texts, fmt.Sprintf("%d shards (%s, …)", n, strings.Join(shards[:most], ", ")))
-	case n > 1:
-		texts = append(texts, fmt.Sprintf("%d shards (%s)", n, strings.Join(shards, ", ")))
+		return []string{fmt.Sprintf("%d %ss (%s, …)", n, kind, strings.Join(names[:most], ", "))}
 	}
-	return strings.Join(texts, " and ")
+	return []string{fmt.Sprintf("%d %ss (%s)", len(names), kind, strings.Join(names, ", "))}
 }
 
 // because says what keeps a group from doing without members.

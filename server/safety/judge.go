@@ -23,7 +23,10 @@ type Voter struct {
 
 // Group is a raft group: a shard, or the placement group.
 type Group struct {
-	ID     uint64
+	ID uint64
+	// Tenant names whose group it is; empty for the cluster's own. Its voters are named by their
+	// hosts.
+	Tenant string
 	Voters []Voter
 	// Wanted is how many voters it would have if all was as it should be.
 	Wanted int

@@ -3,6 +3,7 @@ package safety
 import (
 	"context"
 	"errors"
+	"maps"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -45,8 +46,17 @@ type Replicas interface {
 	Harmed(shard uint64) bool
 }
 
-// Config is what a Safety is made of. All is needed.
+// Tenants are the further clusters on the members of this one.
+type Tenants interface {
+	// Groups are the raft groups of all of them. Only hosts that answer are asked.
+	Groups(ctx context.Context, answering Members) []Group
+	// Lacks says what keeps the seats here from being ready; nil for nothing.
+	Lacks() error
+}
+
+// Config is what a Safety is made of. All is needed but Tenants.
 type Config struct {
+	Tenants Tenants
 	// Member is this member's id.
 	Member    uint64
 	Placement Placement
@@ -144,6 +154,9 @@ func (s *Safety) LookAt(ctx context.Context, infos []router.ShardInfo) *Picture 
 	p.Groups = append(p.Groups, s.placementGroup(p))
 	for _, i := range infos {
 		p.Groups = append(p.Groups, p.shard(i))
+	}
+	if s.cfg.Tenants != nil {
+		p.Groups = append(p.Groups, s.cfg.Tenants.Groups(ctx, Of(slices.Collect(maps.Keys(p.answers))...))...)
 	}
 	return p
 }

@@ -17,7 +17,8 @@ import (
 )
 
 const (
-	// lookAgain is how often a member that is not ready looks whether it is.
+	// lookAgain is how often a member that is not ready looks whether it is, and lookFirst how soon.
+	lookFirst = 25 * time.Millisecond
 	lookAgain = 500 * time.Millisecond
 	// tellAgain is how often its log says what it waits for.
 	tellAgain = 30 * time.Second
@@ -49,13 +50,14 @@ func (s *Safety) Ready() error {
 //   - its replicas have caught up, those that it is being given included;
 //   - no shard lacks a replica that it could hold: a member that takes the place of a lost one has
 //     that one's data then;
+//   - the same holds for the tenants that have a seat here, or should have;
 //
 // or when no other member is ready either: then nobody is better, and all that can be served has to
 // be. Shards that have lost their majority are no reason to wait, since nobody could feed this
 // member.
 func (s *Safety) BecomeReady(ctx context.Context) {
 	began, told, said := time.Now(), time.Now(), false
-	for {
+	for wait := lookFirst; ; wait = min(2*wait, lookAgain) {
 		lacks := s.lacks(ctx)
 		if lacks == nil || !s.othersReady(ctx) {
 			break
@@ -72,7 +74,7 @@ func (s *Safety) BecomeReady(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 			return
-		case <-time.After(lookAgain):
+		case <-time.After(wait):
 		}
 	}
 	s.ready.why.Store(nil)
@@ -121,7 +123,10 @@ func (s *Safety) lacks(ctx context.Context) error {
 			}
 		}
 	}
-	return l.err()
+	if err := l.err(); err != nil || s.cfg.Tenants == nil {
+		return err
+	}
+	return s.cfg.Tenants.Lacks()
 }
 
 func voters(d *kvdpb.Descriptor) (n int) {

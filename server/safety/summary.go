@@ -98,7 +98,7 @@ func (p *Picture) Shortage() *Shortage {
 	s := &Shortage{Count: len(fragile)}
 	stay := Members{}
 	for _, g := range fragile {
-		if g.ID != placement.Shard {
+		if g.ID != placement.Shard && g.Tenant == "" {
 			s.Shards = append(s.Shards, g.ID)
 		}
 		for _, v := range g.Voters {

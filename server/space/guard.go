@@ -47,7 +47,7 @@ type Config struct {
 	// Reserve is the room in bytes that each disk must keep. 0 is a gigabyte or a twentieth of the
 	// disk, what is less; negative is none.
 	Reserve int64
-	// Disks looks at the disks that the member writes to.
+	// Disks looks at the disks that the member writes to; nil where somebody else looks after them.
 	Disks func() ([]Disk, error)
 	// Size is what the rows of this member's replicas take, in bytes.
 	Size func() int64
@@ -61,6 +61,8 @@ type Config struct {
 type Guard struct {
 	cfg Config
 	log *zap.Logger
+	// quota is Config.Quota, or what was set since.
+	quota atomic.Int64
 	// full: a disk has less room than the reserve.
 	full atomic.Bool
 	// room is what the store may still grow until somebody must look; it counts down.
@@ -87,26 +89,32 @@ func New(cfg Config) *Guard {
 		g.log = zap.NewNop()
 	}
 	g.ctx, g.cancel = context.WithCancel(context.Background())
+	g.quota.Store(cfg.Quota)
 	g.room.Store(max(cfg.Quota, 0))
 	return g
 }
 
-// Start begins to watch.
-func (g *Guard) Start() {
-	g.wg.Add(1)
-	go func() {
-		defer g.wg.Done()
-		tick := time.NewTicker(interval)
-		defer tick.Stop()
-		for {
-			g.look()
-			select {
-			case <-tick.C:
-			case <-g.ctx.Done():
-				return
-			}
+// SetQuota changes the quota. The next write is judged by it.
+func (g *Guard) SetQuota(bytes int64) {
+	g.quota.Store(bytes)
+	g.room.Store(0)
+}
+
+// Start begins to watch, until Close.
+func (g *Guard) Start() { g.wg.Go(func() { g.Watch(g.ctx) }) }
+
+// Watch is Start for who watches only at times: while the store changes, or an alarm stands.
+func (g *Guard) Watch(ctx context.Context) {
+	tick := time.NewTicker(interval)
+	defer tick.Stop()
+	for {
+		g.look()
+		select {
+		case <-tick.C:
+		case <-ctx.Done():
+			return
 		}
-	}()
+	}
 }
 
 // Close ends watching.
@@ -120,7 +128,7 @@ func (g *Guard) Grow(ctx context.Context, bytes int) error {
 	if g.full.Load() || g.standing(kvdpb.Alarm_NO_SPACE) {
 		return rpctypes.ErrGRPCNoSpace
 	}
-	if g.cfg.Quota <= 0 || g.room.Add(int64(-bytes)) >= 0 {
+	if g.quota.Load() <= 0 || g.room.Add(int64(-bytes)) >= 0 {
 		return nil
 	}
 	return g.judge(ctx, int64(bytes))
@@ -146,8 +154,8 @@ func (g *Guard) standing(t kvdpb.Alarm_Type) bool {
 // Quota is the size in bytes that the store may have: the configured one, or what the disk has room
 // for.
 func (g *Guard) Quota() int64 {
-	if g.cfg.Quota > 0 {
-		return g.cfg.Quota
+	if g.quota.Load() > 0 {
+		return g.quota.Load()
 	}
 	return g.capacity.Load()
 }
@@ -155,7 +163,7 @@ func (g *Guard) Quota() int64 {
 // Cleared must be called when a client has disarmed an alarm, before it is answered: what follows
 // is judged by what the store takes then.
 func (g *Guard) Cleared() {
-	if g.cfg.Quota <= 0 {
+	if g.quota.Load() <= 0 {
 		return
 	}
 	g.mu.Lock()
@@ -163,7 +171,7 @@ func (g *Guard) Cleared() {
 	g.cfg.Reclaim()
 	g.mu.stood = g.standing(kvdpb.Alarm_NO_SPACE)
 	g.mu.cleared, g.mu.disarmed = time.Time{}, time.Now()
-	g.room.Store(g.cfg.Quota - g.cfg.Size())
+	g.room.Store(g.quota.Load() - g.cfg.Size())
 }
 
 // judge looks at the size anew, and raises the alarm if the quota is exceeded.
@@ -182,15 +190,17 @@ func (g *Guard) judge(ctx context.Context, bytes int64) error {
 
 // overLocked measures, and tells whether the quota has no room for so many bytes.
 func (g *Guard) overLocked(bytes int64) bool {
-	left := g.cfg.Quota - g.cfg.Size()
+	left := g.quota.Load() - g.cfg.Size()
 	g.room.Store(left - bytes)
 	return left < bytes && time.Since(g.mu.cleared) >= settle
 }
 
 // look does what is due from time to time.
 func (g *Guard) look() {
-	g.lookAtDisks()
-	if g.cfg.Quota <= 0 {
+	if g.cfg.Disks != nil {
+		g.lookAtDisks()
+	}
+	if g.quota.Load() <= 0 {
 		return
 	}
 	g.mu.Lock()
@@ -271,7 +281,7 @@ func (g *Guard) raise(ctx context.Context, cause kvdpb.Alarm_Cause) (stands bool
 		g.report("could not raise the alarm NOSPACE", err)
 		return false
 	}
-	g.log.Warn("raised the alarm NOSPACE", zap.Stringer("cause", cause), zap.Int64("quota-bytes", g.cfg.Quota), zap.Int64("size-bytes", g.cfg.Size()))
+	g.log.Warn("raised the alarm NOSPACE", zap.Stringer("cause", cause), zap.Int64("quota-bytes", g.quota.Load()), zap.Int64("size-bytes", g.cfg.Size()))
 	return true
 }
 

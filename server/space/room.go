@@ -8,6 +8,9 @@ type Reserved struct {
 
 // Rooms looks at the disks.
 func (g *Guard) Rooms() ([]Reserved, error) {
+	if g.cfg.Disks == nil {
+		return nil, nil
+	}
 	disks, err := g.cfg.Disks()
 	if err != nil {
 		return nil, err

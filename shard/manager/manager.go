@@ -70,6 +70,8 @@ type Config struct {
 	Txns   shard.TxnResolver
 	Limits shard.Limits
 	Leases shard.Leases
+	// Heads is where owners remember their keys, if several managers share that.
+	Heads *shard.Heads
 	// Standby tells whether the cluster is a standby, or was closed for one, so that no lease may
 	// end here; nil for never.
 	Standby func() bool
@@ -195,8 +197,8 @@ func New(cfg Config) (*Manager, error) {
 		starting: make(chan struct{}, startsAtOnce),
 		seeding:  make(chan struct{}, cfg.Seeds),
 	}
-	if cfg.Limits.Heads == 0 {
-		m.heads = shard.NewHeads(cfg.Engine.CacheBytes() / headsShare)
+	if m.heads = cfg.Heads; m.heads == nil && cfg.Limits.Heads == 0 {
+		m.heads = HeadsFor(cfg.Engine)
 	}
 	m.replicas.Store(&map[uint64]*local{})
 	if m.mu.found, err = d.stores(); err != nil {
@@ -207,6 +209,9 @@ func New(cfg Config) (*Manager, error) {
 	m.ctx, m.cancel = context.WithCancel(context.Background())
 	return m, nil
 }
+
+// HeadsFor makes room for the keys of all owners whose stores an engine has.
+func HeadsFor(e *mvcc.Engine) *shard.Heads { return shard.NewHeads(e.CacheBytes() / headsShare) }
 
 // Start begins the manager's work.
 func (m *Manager) Start() {

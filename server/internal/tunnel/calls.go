@@ -14,10 +14,10 @@ import (
 	"github.com/kvd-io/kvd/multiraft/peer"
 )
 
-// methodPrefix and a number stand before the full name of a method.
-const methodPrefix = "/cluster-"
+// methodPrefix and a member id stand before the full name of a method.
+const methodPrefix = "/seat-"
 
-// Registrar is where the cluster's services among members are registered, before Listen.
+// Registrar is where the seat's services among members are registered, before Listen.
 func (t *Tunnel) Registrar() grpc.ServiceRegistrar { return t }
 
 // RegisterService implements grpc.ServiceRegistrar.
@@ -41,16 +41,16 @@ func (s *Set) Serve(stream grpc.ServerStream) error {
 	full, _ := grpc.MethodFromServerStream(stream)
 	unknown := status.Errorf(codes.Unimplemented, "unknown method %q", full)
 	digits, method, _ := strings.Cut(strings.TrimPrefix(full, methodPrefix), "/")
-	number, err := strconv.ParseUint(digits, 10, 32)
+	member, err := strconv.ParseUint(digits, 16, 64)
 	if err != nil {
 		return unknown
 	}
-	absent := status.Errorf(codes.Unavailable, "cluster %d does not run on this member", number)
+	absent := status.Errorf(codes.Unavailable, "member %x does not run", member)
 	// A service that waits in its stream goes on only when this call has returned.
 	ended := make(chan error, 2)
 	go func() {
 		err := absent
-		s.with(uint32(number), func(t *Tunnel) {
+		s.with(member, func(t *Tunnel) {
 			defer context.AfterFunc(t.ctx, func() { ended <- absent })()
 			if err = unknown; t.methods[method] != nil {
 				err = t.methods[method](stream)
@@ -61,8 +61,43 @@ func (s *Set) Serve(stream grpc.ServerStream) error {
 	return <-ended
 }
 
-// Conn returns the cluster's gRPC connection to a member. It never dials: its calls go through the
-// connection of the mesh.
+// Client returns what calls a member, through the connection of the mesh.
+func (t *Tunnel) Client(to uint64) (grpc.ClientConnInterface, error) { return client{t, to}, nil }
+
+type client struct {
+	t  *Tunnel
+	to uint64
+}
+
+// shared is the mesh's connection, and the method as it is called there.
+func (c client) shared(method string) (*grpc.ClientConn, string, error) {
+	host, err := c.t.host(c.to)
+	if err != nil {
+		return nil, "", status.Error(codes.Unavailable, err.Error())
+	}
+	conn, err := c.t.set.mesh.Conn(host)
+	return conn, fmt.Sprintf("%s%x%s", methodPrefix, c.to, method), err
+}
+
+// Invoke implements grpc.ClientConnInterface.
+func (c client) Invoke(ctx context.Context, method string, req, reply any, opts ...grpc.CallOption) error {
+	conn, method, err := c.shared(method)
+	if err != nil {
+		return err
+	}
+	return conn.Invoke(ctx, method, req, reply, opts...)
+}
+
+// NewStream implements grpc.ClientConnInterface.
+func (c client) NewStream(ctx context.Context, desc *grpc.StreamDesc, method string, opts ...grpc.CallOption) (grpc.ClientStream, error) {
+	conn, method, err := c.shared(method)
+	if err != nil {
+		return nil, err
+	}
+	return conn.NewStream(ctx, desc, method, opts...)
+}
+
+// Conn is Client for who needs gRPC's own type, which has goroutines of its own. It never dials.
 func (t *Tunnel) Conn(to uint64) (*grpc.ClientConn, error) {
 	if t.ctx.Err() != nil {
 		return nil, peer.ErrClosed
@@ -70,21 +105,13 @@ func (t *Tunnel) Conn(to uint64) (*grpc.ClientConn, error) {
 	if conn, ok := t.conns.Load(to); ok {
 		return conn.(*grpc.ClientConn), nil
 	}
-	prefix := fmt.Sprint(methodPrefix, t.number)
+	c := client{t, to}
 	conn, err := grpc.NewClient("passthrough:///tunnel", grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithUnaryInterceptor(func(ctx context.Context, method string, req, reply any, _ *grpc.ClientConn, _ grpc.UnaryInvoker, opts ...grpc.CallOption) error {
-			shared, err := t.Mesh.Conn(to)
-			if err != nil {
-				return err
-			}
-			return shared.Invoke(ctx, prefix+method, req, reply, opts...)
+			return c.Invoke(ctx, method, req, reply, opts...)
 		}),
 		grpc.WithStreamInterceptor(func(ctx context.Context, desc *grpc.StreamDesc, _ *grpc.ClientConn, method string, _ grpc.Streamer, opts ...grpc.CallOption) (grpc.ClientStream, error) {
-			shared, err := t.Mesh.Conn(to)
-			if err != nil {
-				return nil, err
-			}
-			return shared.NewStream(ctx, desc, prefix+method, opts...)
+			return c.NewStream(ctx, desc, method, opts...)
 		}),
 	)
 	if err != nil {

@@ -1,14 +1,17 @@
-// Package tunnel lets further clusters talk through the connections that their hosts have with each
-// other. The first cluster uses the mesh itself, and sends what it always has.
+// Package tunnel lets the seats of tenants talk through the connections that their hosts have with
+// each other. The first cluster uses the mesh itself, and sends what it always has.
 //
-// A frame travels inside one of kind [Frame], behind its cluster's number. A call of gRPC has the
-// number before the name of its service, so that a host which knows nothing of the cluster finds no
-// such service. Metadata would be ignored there, and the call would reach the first cluster.
+// A frame travels inside one of kind [Frame], behind the member ids of sender and receiver. A call
+// of gRPC has the receiver's before the name of its service, so that a host which knows nothing of
+// the seat finds no such service. Metadata would be ignored there, and the call would reach the
+// first cluster.
 //
 // # What it promises
 //
-//   - Nothing that a cluster sends reaches one of another number.
-//   - Who sends to a host where its cluster does not run, or has ended, is told that the connection
-//     is down: as with the mesh, no frame is lost in silence.
-//   - Once Close has returned, no frame is handed to the cluster and none of its calls is served.
+//   - Nothing that a seat sends reaches another one than it was sent to, be that a later seat of
+//     the same tenant on the same host.
+//   - Who sends to a seat that does not run, or has ended, is told that the connection is down: as
+//     with the mesh, no frame is lost in silence. The seat counts as not alive from then on, until
+//     it is heard of, or the connection with its host breaks.
+//   - Once Close has returned, no frame is handed to the seat and none of its calls is served.
 package tunnel

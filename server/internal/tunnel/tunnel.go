@@ -3,20 +3,24 @@ package tunnel
 import (
 	"context"
 	"encoding/binary"
+	"slices"
 	"sync"
+	"time"
 
 	"google.golang.org/grpc"
 
 	"github.com/kvd-io/kvd/multiraft/peer"
+	"github.com/kvd-io/kvd/placement/clusterstate"
+	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// Frame is the first byte of a tunnel's frames on the request channel. The number follows, and then
-// the cluster's own frame, or nothing to say that the cluster does not run at the sender.
+// Frame is the first byte of a tunnel's frames on the request channel. Sender and receiver follow,
+// and then the seat's own frame, or nothing to say that the sender does not run.
 const Frame = 0xf2
 
-const headerBytes = 1 + 4
+const headerBytes = 1 + 8 + 8
 
-// Receiver is the cluster at a tunnel's end. Its functions are called as those of a mesh are.
+// Receiver is the seat at a tunnel's end. Its functions are called as those of a mesh are.
 type Receiver struct {
 	Frame          func(from uint64, frame []byte)
 	Down, Accepted func(member uint64, ch peer.Channel)
@@ -25,27 +29,45 @@ type Receiver struct {
 // Set is all tunnels of a host.
 type Set struct {
 	mesh *peer.Mesh
-	// open maps numbers to the *Tunnel that listen.
+	// missed is told of seats that were sent something and do not run here.
+	missed func(member uint64)
+	// open maps member ids to the *Tunnel that listen.
 	open sync.Map
+	// opening is held to begin to listen, and to say that nobody does: that must not overtake the
+	// seat's first frame.
+	opening sync.Mutex
 }
 
 // NewSet makes a set without tunnels. The mesh has to hand it frames (Receive) and calls (Serve).
-func NewSet(mesh *peer.Mesh) *Set {
-	s := &Set{mesh: mesh}
-	mesh.NotifyDown(func(member uint64, ch peer.Channel) { s.each(func(t *Tunnel) { t.to.Down(member, ch) }) })
-	mesh.NotifyAccepted(func(member uint64, ch peer.Channel) { s.each(func(t *Tunnel) { t.to.Accepted(member, ch) }) })
+// missed must not block.
+func NewSet(mesh *peer.Mesh, missed func(member uint64)) *Set {
+	s := &Set{mesh: mesh, missed: missed}
+	mesh.NotifyDown(func(host uint64, ch peer.Channel) {
+		s.each(host, func(t *Tunnel, member uint64) {
+			t.absent.Delete(member) // that it is back may have been lost
+			t.to.Down(member, ch)
+		})
+	})
+	mesh.NotifyAccepted(func(host uint64, ch peer.Channel) {
+		s.each(host, func(t *Tunnel, member uint64) { t.to.Accepted(member, ch) })
+	})
 	return s
 }
 
-func (s *Set) each(use func(*Tunnel)) {
-	for number := range s.open.Range {
-		s.with(number.(uint32), use)
+// each calls use for the tunnels that lead to a host, with the member that is there.
+func (s *Set) each(host uint64, use func(t *Tunnel, member uint64)) {
+	for self := range s.open.Range {
+		s.with(self.(uint64), func(t *Tunnel) {
+			if member, seat := clusterstate.SeatOn(t.record(), host); seat != nil {
+				use(t, member)
+			}
+		})
 	}
 }
 
 // with keeps a tunnel from being closed while it is used, and tells whether there is one.
-func (s *Set) with(number uint32, use func(*Tunnel)) bool {
-	found, ok := s.open.Load(number)
+func (s *Set) with(member uint64, use func(*Tunnel)) bool {
+	found, ok := s.open.Load(member)
 	if !ok {
 		return false
 	}
@@ -59,72 +81,152 @@ func (s *Set) with(number uint32, use func(*Tunnel)) bool {
 }
 
 // Receive takes a frame of kind Frame.
-func (s *Set) Receive(from uint64, frame []byte) {
+func (s *Set) Receive(host uint64, frame []byte) {
 	if len(frame) < headerBytes {
 		return
 	}
-	number, inner := binary.BigEndian.Uint32(frame[1:]), frame[headerBytes:]
-	if len(inner) == 0 {
-		s.with(number, func(t *Tunnel) { t.to.Down(from, peer.ChannelRequest) })
-	} else if !s.with(number, func(t *Tunnel) { t.to.Frame(from, inner) }) {
-		s.absent(from, number)
+	from, to, inner := binary.BigEndian.Uint64(frame[1:]), binary.BigEndian.Uint64(frame[9:]), frame[headerBytes:]
+	taken := false
+	take := func(t *Tunnel) { taken = t.receive(host, from, inner) }
+	if s.with(to, take); taken || len(inner) == 0 {
+		return
+	}
+	s.opening.Lock()
+	defer s.opening.Unlock()
+	if s.with(to, take); !taken {
+		s.missed(to)
+		s.tellAbsent(host, to, from)
 	}
 }
 
-func (s *Set) absent(to uint64, number uint32) {
+func (s *Set) tellAbsent(host, from, to uint64) {
 	// If the connection is gone, the other side knows.
-	_ = s.mesh.Send(to, peer.ChannelRequest, wrap(number, nil))
+	_ = s.mesh.Send(host, peer.ChannelRequest, wrap(from, to, nil))
 }
 
-func wrap(number uint32, frame []byte) []byte {
+func wrap(from, to uint64, frame []byte) []byte {
 	whole := append(make([]byte, 0, headerBytes+len(frame)), Frame)
-	return append(binary.BigEndian.AppendUint32(whole, number), frame...)
+	return append(binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(whole, from), to), frame...)
 }
 
-// Tunnel is the mesh as one cluster sees it.
+// Tunnel is the mesh as one seat sees it: members are those of its tenant.
 type Tunnel struct {
-	*peer.Mesh
 	set    *Set
-	number uint32
+	self   uint64
+	record func() *kvdpb.Tenant
 	to     Receiver
 	// methods are what it serves, by their full names.
 	methods map[string]func(grpc.ServerStream) error
 	// conns maps members to their *grpc.ClientConn.
 	conns sync.Map
+	// absent has the members that were said not to run.
+	absent sync.Map
 
 	ctx    context.Context
 	cancel context.CancelFunc
-	// inUse is held for reading by whoever hands the cluster something, and for good by Close.
+	// inUse is held for reading by whoever hands the seat something, and for good by Close.
 	inUse sync.RWMutex
 }
 
-// New makes the tunnel of a cluster. It can send at once, and receives from Listen on.
-func (s *Set) New(number uint32) *Tunnel {
-	t := &Tunnel{Mesh: s.mesh, set: s, number: number, methods: map[string]func(grpc.ServerStream) error{}}
+// New makes the tunnel of a seat. It can send at once, and receives from Listen on. record is the
+// newest of its tenant.
+func (s *Set) New(self uint64, record func() *kvdpb.Tenant) *Tunnel {
+	t := &Tunnel{set: s, self: self, record: record, methods: map[string]func(grpc.ServerStream) error{}}
 	t.ctx, t.cancel = context.WithCancel(context.Background())
 	return t
 }
 
-// Listen hands the cluster what comes for it. Its services have to be registered.
+// Listen hands the seat what comes for it. Its services have to be registered.
 func (t *Tunnel) Listen(to Receiver) {
+	t.set.opening.Lock()
+	defer t.set.opening.Unlock()
 	t.to = to
-	t.set.open.Store(t.number, t)
+	t.set.open.Store(t.self, t)
+}
+
+// receive returns false for a sender that is not known to be on its host.
+func (t *Tunnel) receive(host, from uint64, frame []byte) bool {
+	if clusterstate.SeatOf(t.record(), from).GetHost() != host {
+		return false
+	}
+	if len(frame) == 0 {
+		t.absent.Store(from, nil)
+		t.to.Down(from, peer.ChannelRequest)
+		return true
+	}
+	if _, was := t.absent.Load(from); was {
+		t.absent.Delete(from)
+	}
+	t.to.Frame(from, frame)
+	return true
+}
+
+// host is where a member is.
+func (t *Tunnel) host(member uint64) (uint64, error) {
+	seat := clusterstate.SeatOf(t.record(), member)
+	if seat == nil || seat.State == kvdpb.Seat_GONE {
+		return 0, peer.ErrNotConnected
+	}
+	return seat.Host, nil
 }
 
 // Send is the mesh's.
 func (t *Tunnel) Send(to uint64, ch peer.Channel, frame []byte) error {
-	return t.Mesh.Send(to, ch, wrap(t.number, frame))
+	host, err := t.host(to)
+	if err != nil {
+		return err
+	}
+	return t.set.mesh.Send(host, ch, wrap(t.self, to, frame))
+}
+
+// WaitConnected is the mesh's.
+func (t *Tunnel) WaitConnected(ctx context.Context, to uint64, ch peer.Channel) error {
+	host, err := t.host(to)
+	if err != nil {
+		return err
+	}
+	return t.set.mesh.WaitConnected(ctx, host, ch)
+}
+
+// Connected is the mesh's, but for a seat that does not run.
+func (t *Tunnel) Connected(to uint64, ch peer.Channel) (since time.Time, err error) {
+	host, err := t.host(to)
+	if _, absent := t.absent.Load(to); absent || err != nil {
+		return since, peer.ErrNotConnected
+	}
+	return t.set.mesh.Connected(host, ch)
+}
+
+// Alive is the same.
+func (t *Tunnel) Alive(member uint64) bool {
+	host, err := t.host(member)
+	_, absent := t.absent.Load(member)
+	return err == nil && !absent && t.set.mesh.Alive(host)
+}
+
+// Peers tells whether the other seats are connected, and how far away; not what their hosts send.
+func (t *Tunnel) Peers() (all []peer.Status) {
+	hosts := t.set.mesh.Peers()
+	for member, seat := range clusterstate.Seats(t.record()) {
+		if i := slices.IndexFunc(hosts, func(p peer.Status) bool { return p.Member == seat.Host }); i >= 0 {
+			h := &hosts[i]
+			all = append(all, peer.Status{Member: member, Connected: t.Alive(member), Since: h.Since, RTT: h.RTT, Incoming: h.Incoming})
+		}
+	}
+	return all
 }
 
 // Close ends the tunnel, and leaves the mesh alone.
 func (t *Tunnel) Close() {
-	t.set.open.CompareAndDelete(t.number, t)
+	t.set.open.CompareAndDelete(t.self, t)
 	t.cancel()
 	t.inUse.Lock()
 	for _, conn := range t.conns.Range {
 		_ = conn.(*grpc.ClientConn).Close() // which fails only the second time
 	}
-	for _, p := range t.Peers() {
-		t.set.absent(p.Member, t.number)
+	for member, seat := range clusterstate.Seats(t.record()) {
+		if member != t.self {
+			t.set.tellAbsent(seat.Host, t.self, member)
+		}
 	}
 }

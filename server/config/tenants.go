@@ -1,0 +1,172 @@
+package config
+
+import (
+	"fmt"
+	"net"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// What stands for a tenant's name and port in --tenant-client-urls.
+const (
+	tenantPlace = "{tenant}"
+	portPlace   = "{port}"
+)
+
+// Tenants says how clients find the tenants of a cluster at this member.
+type Tenants struct {
+	// Domain has a name for each tenant below it; empty for none.
+	Domain string
+	// FirstPort and LastPort are the ports that tenants may have; 0 for none.
+	FirstPort, LastPort int
+	// ClientURLs are told to their clients in the place of those that follow from
+	// AdvertiseClientURLs.
+	ClientURLs []string
+	// CertDir has certificates for those that shall not have the client port's.
+	CertDir string
+}
+
+func (c *Config) tenantOptions() []option {
+	t := &c.Tenants
+	return []option{
+		{name: "tenant-domain", group: groupKvd, value: domain(&t.Domain),
+			usage: "Domain below which each tenant has its name, as team-a.kvd.example below kvd.example. No name below it leads to the first cluster."},
+		{name: "tenant-ports", group: groupKvd, value: portRange(&t.FirstPort, &t.LastPort),
+			usage: "Ports that tenants may have for their own, as 23800-24799, for clients without DNS. They listen where the client port does. As many on all members."},
+		{name: "tenant-client-urls", group: groupKvd, value: list(&t.ClientURLs),
+			usage: "URLs that tenants tell their clients, with {tenant} for the name or {port} for the port. By default they follow from --advertise-client-urls."},
+		{name: "tenant-cert-dir", group: groupKvd, value: text(&t.CertDir),
+			usage: "Directory with NAME.crt and NAME.key of tenants that serve with a certificate of their own, and not with --cert-file."},
+	}
+}
+
+func domain(p *string) *value {
+	v := text(p)
+	v.set = func(s string) error {
+		*p = strings.Trim(strings.TrimPrefix(strings.ToLower(strings.TrimSpace(s)), "*"), ".")
+		return nil
+	}
+	return v
+}
+
+func portRange(first, last *int) *value {
+	v := text(new(string))
+	v.show = func() string {
+		if *first == 0 {
+			return ""
+		}
+		return fmt.Sprintf("%d-%d", *first, *last)
+	}
+	v.set = func(s string) error {
+		if *first, *last = 0, 0; s == "" {
+			return nil
+		}
+		from, to, _ := strings.Cut(s, "-")
+		for i, part := range []string{from, to} {
+			n, err := strconv.ParseUint(strings.TrimSpace(part), 10, 16)
+			if err != nil {
+				return expected(err, "the first and the last port, as 23800-24799")
+			}
+			*[]*int{first, last}[i] = int(n)
+		}
+		return nil
+	}
+	return v
+}
+
+func (c *Config) checkTenants(wrong *problems) {
+	t := &c.Tenants
+	if t.Domain != "" && (net.ParseIP(t.Domain) != nil || slices.ContainsFunc(strings.Split(t.Domain, "."), func(s string) bool { return !IsLabel(s) })) {
+		wrong.about("tenant-domain").addf("--tenant-domain %q is no domain: expected a name as kvd.example, without scheme and port", t.Domain)
+	}
+	for _, u := range c.AdvertiseClientURLs {
+		if _, below := t.Below(u.Host); below {
+			wrong.about("tenant-domain", "advertise-client-urls").addf("%s lies below --tenant-domain %s, where all names are those of tenants: give them a domain of their own, as tenants.%[2]s", u.String(), t.Domain)
+		}
+	}
+	if t.FirstPort > t.LastPort || (t.FirstPort <= 0 && t.LastPort != 0) {
+		wrong.about("tenant-ports").addf("--tenant-ports %d-%d is no range of ports", t.FirstPort, t.LastPort)
+	}
+	for _, u := range slices.Concat(c.ListenClientURLs, c.ListenClientHTTPURLs, c.ListenMetricsURLs, c.ListenPeerURLs) {
+		if port, _ := strconv.Atoi(u.Port()); port != 0 && port >= t.FirstPort && port <= t.LastPort {
+			wrong.about("tenant-ports").addf("--tenant-ports %d-%d has the port of %s", t.FirstPort, t.LastPort, u.String())
+		}
+	}
+	for _, pattern := range t.ClientURLs {
+		filled := fill(pattern, "name", 1)
+		if u, err := url.Parse(filled); err != nil || filled == pattern || u.Port() == "" || (u.Scheme != "http" && u.Scheme != "https") {
+			wrong.about("tenant-client-urls").addf("--tenant-client-urls: %q is no URL with a port that has %s or %s, as https://%[2]s.kvd.example:2379", pattern, tenantPlace, portPlace)
+		}
+	}
+}
+
+// IsLabel tells whether a text is one part of a name in the DNS, in small letters.
+func IsLabel(s string) bool {
+	odd := func(r rune) bool { return r != '-' && (r < '0' || r > '9') && (r < 'a' || r > 'z') }
+	return s != "" && len(s) <= 63 && s[0] != '-' && s[len(s)-1] != '-' && !strings.ContainsFunc(s, odd)
+}
+
+// Below tells whether a host's name, with or without a port, lies below the domain, and what stands
+// before that. It need not be the name of a tenant, nor one that a tenant could have.
+func (t *Tenants) Below(host string) (name string, below bool) {
+	if t.Domain == "" {
+		return "", false
+	}
+	host, _, _ = strings.Cut(host, ":")
+	return strings.CutSuffix(strings.ToLower(strings.TrimRight(host, ".")), "."+t.Domain)
+}
+
+// Ports is how many there are.
+func (t *Tenants) Ports() int {
+	if t.FirstPort == 0 {
+		return 0
+	}
+	return t.LastPort - t.FirstPort + 1
+}
+
+// Port is the one at a place in the range, from 1; 0 if there is none.
+func (t *Tenants) Port(place uint32) int {
+	if place == 0 || int64(place) > int64(t.Ports()) {
+		return 0
+	}
+	return t.FirstPort + int(place) - 1
+}
+
+// TenantURLs are where this member serves the tenant with a name and a place among the ports.
+func (c *Config) TenantURLs(name string, place uint32) (all []string) {
+	t, port := &c.Tenants, c.Tenants.Port(place)
+	patterns := t.ClientURLs
+	for _, u := range c.AdvertiseClientURLs {
+		switch {
+		case len(t.ClientURLs) > 0 || u.Port() == "" || strings.HasPrefix(u.Scheme, "unix"):
+		case port != 0:
+			patterns = append(patterns, u.Scheme+"://"+net.JoinHostPort(u.Hostname(), portPlace))
+		case t.Domain != "":
+			patterns = append(patterns, u.Scheme+"://"+net.JoinHostPort(tenantPlace+"."+t.Domain, u.Port()))
+		}
+	}
+	for _, pattern := range patterns {
+		if one := fill(pattern, name, port); (port != 0 || !strings.Contains(pattern, portPlace)) && !slices.Contains(all, one) {
+			all = append(all, one)
+		}
+	}
+	return all
+}
+
+func fill(pattern, name string, port int) string {
+	return strings.NewReplacer(tenantPlace, name, portPlace, strconv.Itoa(port)).Replace(pattern)
+}
+
+// ListenTenant opens a tenant's port at each address of the client port, as ListenClients does.
+func (c *Config) ListenTenant(port int) ([]Listener, error) {
+	var urls []url.URL
+	for _, u := range c.ListenClientURLs {
+		if !strings.HasPrefix(u.Scheme, "unix") {
+			u.Host = net.JoinHostPort(u.Hostname(), strconv.Itoa(port))
+			urls = append(urls, u)
+		}
+	}
+	return c.listenPlain("tenant's client", urls)
+}

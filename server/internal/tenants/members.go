@@ -1,0 +1,84 @@
+package tenants
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/kvd-io/kvd/placement"
+	"github.com/kvd-io/kvd/placement/clusterstate"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+)
+
+// stepTimeout bounds one change of a tenant's members.
+const stepTimeout = 10 * time.Second
+
+// memberStep is what brings a tenant's members and its seats closer to each other.
+type memberStep uint8
+
+const (
+	stepNone memberStep = iota
+	// stepAdd and stepRemove change the tenant's members, the others its record.
+	stepAdd
+	stepRemove
+	stepNoteReplica
+	stepSeated
+	stepGone
+)
+
+// nextStep decides by a tenant's record and its own view, which must be the sequencer's. Seats that
+// leave wait for those that join.
+func nextStep(t *kvdpb.Tenant, v *clusterstate.View, votes func(replica uint64) bool) (memberStep, uint64) {
+	joins := slices.ContainsFunc(t.Seats, func(s *kvdpb.Seat) bool { return s.State == kvdpb.Seat_JOINING })
+	for i, seat := range t.Seats {
+		id := t.ClusterId + uint64(i) + 1
+		m, leaves := v.Member(id), seat.State == kvdpb.Seat_LEAVING || seat.State == kvdpb.Seat_GONE
+		switch {
+		case leaves && m != nil && (!joins || m.Name == ""): // one that never began may be in the way
+			return stepRemove, id
+		case seat.State == kvdpb.Seat_GONE:
+		case v.Removed(id), leaves && v.Peer(id) == nil:
+			return stepGone, id
+		case seat.State != kvdpb.Seat_JOINING || v.Departs(id):
+		case m == nil:
+			return stepAdd, id
+		case seat.Replica == 0:
+			return stepNoteReplica, id
+		case m.Name != "" && votes(m.Replica):
+			return stepSeated, id
+		}
+	}
+	return stepNone, 0
+}
+
+// take takes a step, as the tenant's sequencer.
+func (step memberStep) take(ctx context.Context, first, own *placement.Node, t *kvdpb.Tenant, id uint64) (err error) {
+	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
+	defer cancel()
+	switch step {
+	case stepAdd:
+		_, err = own.AddMember(ctx, &kvdpb.Member{Id: id, PeerUrls: []string{clusterstate.SeatURL(t, id)}}, 0)
+		return err
+	case stepRemove:
+		_, err = own.RemoveMember(ctx, id)
+		return err
+	}
+	// A sequencer that was deposed may not know of the last change of members.
+	if err := own.Barrier(ctx); err != nil {
+		return err
+	}
+	v := own.View()
+	return changeSeat(ctx, first, t.Number, id, func(seat *kvdpb.Seat) bool {
+		switch {
+		case step == stepGone && v.Peer(id) == nil:
+			seat.State = kvdpb.Seat_GONE
+		case step == stepNoteReplica && v.Member(id) != nil:
+			seat.Replica = v.Member(id).Replica
+		case step == stepSeated && seat.State == kvdpb.Seat_JOINING:
+			seat.State = kvdpb.Seat_SEATED
+		default:
+			return false
+		}
+		return true
+	})
+}

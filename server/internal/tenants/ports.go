@@ -1,0 +1,125 @@
+package tenants
+
+import (
+	"fmt"
+	"sync"
+
+	"go.uber.org/zap"
+
+	"github.com/kvd-io/kvd/internal/clientport"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+)
+
+// ports are those that tenants have for their own. Every host listens on all of them.
+type ports struct {
+	door *Door
+
+	mu     sync.Mutex
+	closed bool
+	// open are by their places in the range.
+	open map[uint32]*port
+}
+
+// port is one of them, at all addresses.
+type port struct {
+	// tenant is whose it is; ports.mu guards it.
+	tenant    *kvdpb.Tenant
+	listening []*clientport.Port
+	// failure says why there are none.
+	failure error
+}
+
+// follow opens and closes ports as the records say.
+func (p *ports) follow(tenants []*kvdpb.Tenant) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.closed {
+		return
+	}
+	before := p.open
+	p.open = make(map[uint32]*port, len(before))
+	for _, t := range tenants {
+		if t.Port == 0 || t.State != kvdpb.Tenant_SERVING {
+			continue
+		}
+		one := before[t.Port]
+		if delete(before, t.Port); one == nil {
+			one = &port{}
+		}
+		first := one.tenant == nil
+		if p.open[t.Port], one.tenant = one, t; first && p.listenLocked(one) != nil {
+			p.door.cfg.Logger.Warn("a tenant's port is not open here", zap.String("tenant", t.Name), zap.Error(one.failure))
+		}
+	}
+	closePorts(before)
+}
+
+// retry opens those that could not be opened.
+func (p *ports) retry() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, one := range p.open {
+		if one.failure != nil {
+			_ = p.listenLocked(one) // it was told
+		}
+	}
+}
+
+func (p *ports) listenLocked(one *port) error {
+	cfg := p.door.cfg
+	number := cfg.Flags.Tenants.Port(one.tenant.Port)
+	if number == 0 {
+		one.failure = fmt.Errorf("it has place %d among the ports, and --tenant-ports has %d", one.tenant.Port, cfg.Flags.Tenants.Ports())
+		return one.failure
+	}
+	listeners, err := cfg.Flags.ListenTenant(number)
+	one.failure = err
+	for _, l := range listeners {
+		c := clientport.Config{
+			// Nobody gets these: they tell what a connection speaks.
+			GRPC: clientport.NewConns(l.Addr()), HTTP: clientport.NewConns(l.Addr()),
+			Listener: cfg.Share(l.Listener), Plain: l.Either, Logger: cfg.Logger,
+			Divert: func(string) clientport.Destination {
+				p.mu.Lock()
+				defer p.mu.Unlock()
+				return &entrance{p.door, one.tenant}
+			},
+		}
+		if l.Secure() {
+			c.TLS = cfg.TLS
+		}
+		listening := clientport.New(c)
+		one.listening = append(one.listening, listening)
+		p.door.begin(func() {
+			if err := listening.Serve(); err != nil {
+				cfg.Logger.Error("a tenant's port stopped serving", zap.Stringer("address", l.Addr()), zap.Error(err))
+			}
+		})
+	}
+	return err
+}
+
+// failure says why a tenant's port is not open; nil if it is, or there is none.
+func (p *ports) failure(t *kvdpb.Tenant) error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if one := p.open[t.Port]; one != nil && one.failure != nil {
+		return fmt.Errorf("its port is not open: %w", one.failure)
+	}
+	return nil
+}
+
+func (p *ports) close() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	closePorts(p.open)
+	p.closed, p.open = true, nil
+}
+
+func closePorts(all map[uint32]*port) {
+	for _, one := range all {
+		for _, listening := range one.listening {
+			_ = listening.Close() // it is not used again
+		}
+	}
+}

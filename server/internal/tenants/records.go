@@ -1,0 +1,90 @@
+package tenants
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/kvd-io/kvd/placement"
+	"github.com/kvd-io/kvd/placement/clusterstate"
+	"github.com/kvd-io/kvd/placement/seating"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+)
+
+// changeTimeout bounds a change of records.
+const changeTimeout = 30 * time.Second
+
+// change has the records changed as decide says of the newest view, and asks it again if somebody
+// else was quicker; a nil change is none. This host has applied the change when it returns. Errors
+// are statuses of gRPC.
+func change(ctx context.Context, first *placement.Node, decide func(*clusterstate.View) (*kvdpb.ChangeTenants, error)) error {
+	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
+	defer cancel()
+	for done := false; ; {
+		if err := first.Barrier(ctx); err != nil {
+			return unanswered(err)
+		}
+		if done {
+			return nil
+		}
+		c, err := decide(first.View())
+		if c == nil || err != nil {
+			return err
+		}
+		_, err = first.Update(ctx, clusterstate.Command(c))
+		rejected, refused := errors.AsType[*placement.RejectedError](err)
+		switch done = err == nil; {
+		case done:
+		case !refused:
+			return unanswered(err)
+		case rejected.Rejection != kvdpb.PlacementResult_STALE:
+			return status.Error(codes.FailedPrecondition, "kvd: "+rejected.Reason)
+		}
+	}
+}
+
+// unanswered is no error on which clients ask again by themselves.
+func unanswered(err error) error {
+	return status.Errorf(codes.DeadlineExceeded, "kvd: the cluster did not answer; whether the change was made is shown by `kvctl tenant list --deleted`: %v", err)
+}
+
+func put(all ...*kvdpb.Tenant) *kvdpb.ChangeTenants { return &kvdpb.ChangeTenants{Put: all} }
+
+func drop(t *kvdpb.Tenant) *kvdpb.ChangeTenants {
+	return &kvdpb.ChangeTenants{Drop: []*kvdpb.Tenant{{Number: t.Number, Version: t.Version}}}
+}
+
+// changeSeat has a seat changed by a function that tells whether there was something to change.
+func changeSeat(ctx context.Context, first *placement.Node, number uint32, member uint64, fn func(*kvdpb.Seat) bool) error {
+	return change(ctx, first, func(v *clusterstate.View) (*kvdpb.ChangeTenants, error) {
+		if clusterstate.SeatOf(v.Tenant(number), member) == nil {
+			return nil, nil
+		}
+		next := clusterstate.NextVersion(v.Tenant(number))
+		if !fn(clusterstate.SeatOf(next, member)) {
+			return nil, nil
+		}
+		return put(next), nil
+	})
+}
+
+// plan is the seats of a view, on the hosts as this one sees them.
+func (c *Config) plan(v *clusterstate.View) *seating.Plan {
+	absences := c.First.Absences()
+	repairs := clusterstate.OrDefault(v.Settings.Repair, true)
+	var hosts []seating.Host
+	for _, m := range v.Members {
+		if m.Learner || m.Name == "" {
+			continue
+		}
+		h := seating.Host{ID: m.Id, Zone: m.Zone, Alive: c.Alive(m.Id)}
+		if since, away := absences[m.Id]; away && !h.Alive {
+			h.Lost = repairs && time.Since(since) >= clusterstate.RepairAfter(v.Settings)
+		}
+		hosts = append(hosts, h)
+	}
+	return seating.New(hosts, v.Tenants())
+}

@@ -1,0 +1,199 @@
+package tenants
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"time"
+
+	"github.com/dustin/go-humanize"
+	"go.uber.org/zap"
+	"golang.org/x/sync/errgroup"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/kvd-io/kvd/placement/clusterstate"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/server/safety"
+)
+
+// restoreFor is when what a restore has left is purged if its host was lost.
+const restoreFor = 24 * time.Hour
+
+// Restore implements kvdpb.TenantAdminServer. The new tenant has its record from the beginning, so
+// that whatever is left of it has an owner, and gets its name with the last step.
+func (a *Admin) Restore(stream grpc.ClientStreamingServer[kvdpb.TenantRestoreRequest, kvdpb.TenantResponse]) error {
+	ctx := stream.Context()
+	req, err := stream.Recv()
+	if err != nil {
+		return err
+	}
+	if req.FileBytes == 0 || req.FileBytes > maxLimit {
+		return invalid("a snapshot of %d bytes", req.FileBytes)
+	}
+	var quota uint64
+	t, err := a.found(ctx, req.Name, func(v *clusterstate.View, t *kvdpb.Tenant) error {
+		// What would be refused in the end is refused now.
+		final, _, err := a.opened(v, t, req)
+		quota = final.GetLimits().GetBytes()
+		t.State, t.Restored, t.PurgeUnix = kvdpb.Tenant_RESTORING, true, time.Now().Add(restoreFor).Unix()
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	defer a.abandon(ctx, t.Number)
+	size, err := a.seedAll(ctx, t, req, &received[*kvdpb.TenantRestoreRequest]{next: stream.Recv})
+	if err != nil {
+		return err
+	}
+	if quota != 0 && uint64(size) > quota {
+		return refused("the snapshot holds %s, and the tenant may have %s: give it more by --bytes", humanize.IBytes(uint64(size)), humanize.IBytes(quota))
+	}
+	var replaced *kvdpb.Tenant
+	err = change(ctx, a.cfg.First, func(v *clusterstate.View) (*kvdpb.ChangeTenants, error) {
+		now := v.Tenant(t.Number)
+		switch {
+		case now == nil:
+			return nil, refused("the tenant was purged while it was being restored")
+		case now.State != kvdpb.Tenant_RESTORING: // a try of unknown fate has applied
+			return nil, nil
+		}
+		next, old, err := a.opened(v, clusterstate.NextVersion(now), req)
+		if err != nil {
+			return nil, err
+		}
+		if t, replaced = next, old; old != nil {
+			return put(old, next), nil
+		}
+		return put(next), nil
+	})
+	if err != nil {
+		return err
+	}
+	resp, err := a.done(ctx, "restored", t)
+	if err != nil {
+		return err
+	}
+	resp.Replaced = replaced
+	return stream.SendAndClose(resp)
+}
+
+// opened is the record of a restored tenant once it serves, and that of the one that it replaces.
+func (a *Admin) opened(v *clusterstate.View, t *kvdpb.Tenant, req *kvdpb.TenantRestoreRequest) (next, replaced *kvdpb.Tenant, err error) {
+	next = proto.CloneOf(t)
+	next.State, next.PurgeUnix = kvdpb.Tenant_SERVING, 0
+	next.DoorVersion++
+	if !req.Replace {
+		if err = free(v, req.Name); err == nil {
+			err = a.settleNew(v, next, req.Settings)
+		}
+	} else if replaced, err = serving(req.Name)(v); err == nil {
+		replaced = clusterstate.NextVersion(replaced)
+		next.ClientCa, next.Limits, next.Port = replaced.ClientCa, proto.CloneOf(replaced.Limits), replaced.Port
+		markDeleted(replaced)
+		replaced.Port = 0
+		replaced.DoorVersion++
+		err = a.cfg.settle(v, next, req.Settings)
+	}
+	if err == nil {
+		err = a.cfg.ownCA(v, next, replaced.GetNumber())
+	}
+	return next, replaced, err
+}
+
+// abandon purges a tenant that is still being restored.
+func (a *Admin) abandon(ctx context.Context, number uint32) {
+	// The host's stop waits for this.
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), askTimeout)
+	defer cancel()
+	err := change(ctx, a.cfg.First, func(v *clusterstate.View) (*kvdpb.ChangeTenants, error) {
+		if t := v.Tenant(number); t.GetState() == kvdpb.Tenant_RESTORING {
+			return drop(t), nil
+		}
+		return nil, nil
+	})
+	if err != nil {
+		a.cfg.Logger.Warn("what a restore has left stays for a day, or until `kvctl tenant purge`", zap.Uint32("number", number), zap.Error(err))
+	}
+}
+
+// seedAll sends a file to all founders at once, and returns about how large the tenant is.
+func (a *Admin) seedAll(ctx context.Context, t *kvdpb.Tenant, req *kvdpb.TenantRestoreRequest, file io.Reader) (size int64, err error) {
+	head := &kvdpb.SeatsSeedRequest{Number: t.Number, BumpRevision: req.BumpRevision, SkipHashCheck: req.SkipHashCheck, FileBytes: req.FileBytes}
+	group, ctx := errgroup.WithContext(ctx)
+	sizes := make([]int64, len(t.Seats))
+	var pipes []io.Writer
+	for i, seat := range t.Seats {
+		r, w := io.Pipe()
+		pipes = append(pipes, w)
+		defer context.AfterFunc(ctx, func() { _ = r.Close() })()
+		group.Go(func() (err error) {
+			defer r.Close()
+			if sizes[i], err = a.seedAt(ctx, seat.Host, head, r); err != nil {
+				s := status.Convert(err)
+				return refused("nothing was restored: on %s: %s", safety.Name(a.cfg.First.View(), seat.Host), s.Message())
+			}
+			return nil
+		})
+	}
+	go func() { // it may wait for the caller until the call ends
+		_, err := io.Copy(io.MultiWriter(pipes...), file)
+		if errors.Is(err, io.ErrClosedPipe) {
+			return // a founder has failed, and tells why
+		}
+		for _, w := range pipes {
+			_ = w.(*io.PipeWriter).CloseWithError(err)
+		}
+	}()
+	err = group.Wait()
+	return sizes[0], err
+}
+
+func (a *Admin) seedAt(ctx context.Context, host uint64, head *kvdpb.SeatsSeedRequest, file io.Reader) (size int64, err error) {
+	other, err := a.cfg.client(host)
+	if err != nil {
+		return 0, err
+	}
+	if other == nil {
+		return a.keeper.seed(ctx, head, file)
+	}
+	stream, err := other.Seed(ctx)
+	if err != nil {
+		return 0, err
+	}
+	// Why the stream takes no more is told with its answer.
+	for m, chunk := head, make([]byte, seedChunk); stream.Send(m) == nil; {
+		n, err := file.Read(chunk)
+		if errors.Is(err, io.EOF) {
+			break
+		}
+		if err != nil {
+			return 0, fmt.Errorf("read the snapshot: %w", err)
+		}
+		m = &kvdpb.SeatsSeedRequest{Data: chunk[:n]}
+	}
+	resp, err := stream.CloseAndRecv()
+	return resp.GetBytes(), err
+}
+
+// received reads the data of messages.
+type received[M interface{ GetData() []byte }] struct {
+	next func() (M, error)
+	rest []byte
+}
+
+func (r *received[M]) Read(b []byte) (int, error) {
+	for len(r.rest) == 0 {
+		m, err := r.next()
+		if err != nil {
+			return 0, err
+		}
+		r.rest = m.GetData()
+	}
+	n := copy(b, r.rest)
+	r.rest = r.rest[n:]
+	return n, nil
+}

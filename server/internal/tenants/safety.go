@@ -1,0 +1,161 @@
+package tenants
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+
+	"github.com/kvd-io/kvd/placement"
+	"github.com/kvd-io/kvd/placement/clusterstate"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/server/safety"
+)
+
+// Groups implements safety.Tenants. One seat of each tenant looks, and the next one if that cannot.
+// A tenant of which nobody tells counts as one group without a voter that runs.
+func (t *Tenants) Groups(ctx context.Context, answering safety.Members) (all []safety.Group) {
+	v := t.survey.cfg.First.View()
+	tenants := slices.DeleteFunc(slices.Clone(v.Tenants()), func(t *kvdpb.Tenant) bool { return t.State == kvdpb.Tenant_RESTORING })
+	told := map[uint32][]*kvdpb.SeatsLookResponse_Group{}
+	var mu sync.Mutex
+	for try := 0; ctx.Err() == nil; try++ {
+		asked := map[uint64]*kvdpb.SeatsLookRequest{}
+		for _, one := range tenants {
+			if host, ok := looker(one, answering, try); ok && told[one.Number] == nil {
+				asked[host] = &kvdpb.SeatsLookRequest{Numbers: append(asked[host].GetNumbers(), one.Number)}
+			}
+		}
+		if len(asked) == 0 {
+			break
+		}
+		t.survey.each(ctx, slices.Collect(maps.Keys(asked)), func(ctx context.Context, host uint64, other kvdpb.SeatsClient) {
+			var resp *kvdpb.SeatsLookResponse
+			if other == nil {
+				resp = t.keeper.look(ctx, asked[host])
+			} else {
+				resp, _ = other.Look(ctx, asked[host])
+			}
+			mu.Lock()
+			defer mu.Unlock()
+			for _, g := range resp.GetGroups() {
+				told[g.Number] = append(told[g.Number], g)
+			}
+		})
+	}
+	for _, one := range tenants {
+		all = append(all, groupsOf(one, told[one.Number])...)
+	}
+	return all
+}
+
+// looker is the host that is asked about a tenant at a try.
+func looker(t *kvdpb.Tenant, answering safety.Members, try int) (host uint64, ok bool) {
+	for _, seat := range clusterstate.Seats(t) {
+		if answering[seat.Host] {
+			if try--; try < 0 {
+				return seat.Host, true
+			}
+		}
+	}
+	return 0, false
+}
+
+func groupsOf(t *kvdpb.Tenant, told []*kvdpb.SeatsLookResponse_Group) (all []safety.Group) {
+	name := t.Name
+	if t.State == kvdpb.Tenant_DELETED {
+		name += " (deleted)"
+	}
+	for _, one := range told {
+		g := safety.Group{ID: one.Id, Tenant: name, Wanted: int(one.Wanted)}
+		for _, v := range one.Voters {
+			g.Voters = append(g.Voters, safety.Voter{Member: v.Host, Standing: safety.Standing(v.Standing), Moving: v.Moving})
+		}
+		all = append(all, g)
+	}
+	if len(all) > 0 {
+		return all
+	}
+	unknown := safety.Group{ID: placement.Shard, Tenant: name, Wanted: seatCount(t)}
+	for _, seat := range clusterstate.Seats(t) {
+		unknown.Voters = append(unknown.Voters, safety.Voter{Member: seat.Host, Standing: safety.Absent})
+	}
+	return []safety.Group{unknown}
+}
+
+// Look implements kvdpb.SeatsServer.
+func (s *seatsServer) Look(ctx context.Context, req *kvdpb.SeatsLookRequest) (*kvdpb.SeatsLookResponse, error) {
+	return s.keeper.look(ctx, req), nil
+}
+
+func (k *keeper) look(ctx context.Context, req *kvdpb.SeatsLookRequest) *kvdpb.SeatsLookResponse {
+	resp := &kvdpb.SeatsLookResponse{}
+	var mu sync.Mutex
+	// All at once: each may have to wait for the same host.
+	var looking sync.WaitGroup
+	wanted := k.cfg.plan(k.cfg.First.View()).Wanted()
+	for _, l := range k.some(req.Numbers) {
+		r := l.serving()
+		if r == nil || r.Placement().View().Member(l.member) == nil { // who departs is not told everything
+			continue
+		}
+		looking.Go(func() {
+			groups, t := r.Groups(ctx), l.record.Load()
+			mu.Lock()
+			defer mu.Unlock()
+			for _, g := range groups {
+				// The tenant goes by the members that it has, and may be about to get more.
+				one := &kvdpb.SeatsLookResponse_Group{Number: t.Number, Id: g.ID, Wanted: uint32(max(g.Wanted, wanted))}
+				for _, v := range g.Voters {
+					one.Voters = append(one.Voters, &kvdpb.SeatsLookResponse_Voter{
+						Host: clusterstate.SeatOf(t, v.Member).GetHost(), Standing: uint32(v.Standing), Moving: v.Moving,
+					})
+				}
+				resp.Groups = append(resp.Groups, one)
+			}
+		})
+	}
+	looking.Wait()
+	return resp
+}
+
+// Lacks implements safety.Tenants. Tenants without a majority are no reason to wait, nor are seats
+// that have failed: time does not help them.
+func (t *Tenants) Lacks() error {
+	k := t.keeper
+	v := k.cfg.First.View()
+	me, wanted := v.Member(k.cfg.Host), k.cfg.plan(v).Wanted()
+	var names []string
+	for _, one := range v.Tenants() {
+		staying, voters, up := 0, 0, 0
+		for _, seat := range clusterstate.Seats(one) {
+			if seat.State == kvdpb.Seat_SEATED && v.Member(seat.Host) != nil {
+				staying++
+			}
+			if seat.State != kvdpb.Seat_JOINING {
+				if voters++; k.cfg.Alive(seat.Host) {
+					up++
+				}
+			}
+		}
+		if one.State == kvdpb.Tenant_RESTORING || up <= voters/2 {
+			continue
+		}
+		_, seat := clusterstate.SeatOn(one, k.cfg.Host)
+		missing := seat == nil && staying < wanted && me != nil && !me.Learner
+		if missing || (seat != nil && seat.State != kvdpb.Seat_LEAVING && k.awaits(one.Number)) {
+			names = append(names, one.Name)
+		}
+	}
+	if len(names) == 0 {
+		return nil
+	}
+	return fmt.Errorf("seats have still to start or to catch up: of %d of the tenants, as of %s", len(names), names[0])
+}
+
+// awaits tells whether a seat that should be here is not ready, and may soon be.
+func (k *keeper) awaits(number uint32) bool {
+	l := k.seat(number)
+	return l == nil || l.report(true).Lacks != ""
+}

@@ -1,0 +1,90 @@
+package tenants
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"google.golang.org/grpc"
+
+	"github.com/kvd-io/kvd/backup"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+)
+
+const (
+	// seedChunk bounds one message of a snapshot between hosts.
+	seedChunk = 256 << 10
+	// seedRoom is how many times its size a snapshot may take of the disk while stores are made.
+	seedRoom = 3
+	// seedName is that of the snapshot in the seat's directory, until then.
+	seedName = "snapshot.db"
+)
+
+// Seed implements kvdpb.SeatsServer.
+func (s *seatsServer) Seed(stream grpc.ClientStreamingServer[kvdpb.SeatsSeedRequest, kvdpb.SeatsSeedResponse]) error {
+	head, err := stream.Recv()
+	if err != nil {
+		return err
+	}
+	size, err := s.keeper.seed(stream.Context(), head, &received[*kvdpb.SeatsSeedRequest]{next: stream.Recv})
+	if err != nil {
+		return err
+	}
+	return stream.SendAndClose(&kvdpb.SeatsSeedResponse{Bytes: size})
+}
+
+// seed makes the stores of a founder here, and returns about how large they are. What is left if it
+// fails goes with the record.
+func (k *keeper) seed(ctx context.Context, head *kvdpb.SeatsSeedRequest, file io.Reader) (size int64, err error) {
+	select {
+	case k.seeding <- struct{}{}:
+		defer func() { <-k.seeding }()
+	default:
+		return 0, fmt.Errorf("%d tenants are being restored, and that is the most at a time", seedsAtOnce)
+	}
+	if err := errors.Join(k.catchUp(ctx), k.cfg.Room(seedRoom*int64(min(head.FileBytes, maxLimit)))); err != nil {
+		return 0, err
+	}
+	l := k.seat(head.Number)
+	if l == nil || l.record.Load().State != kvdpb.Tenant_RESTORING || !l.writing.TryLock() {
+		return 0, errors.New("the tenant is not being restored here")
+	}
+	defer l.writing.Unlock()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(l.ctx, cancel)()
+	path := filepath.Join(l.dir, seedName)
+	if err := l.ctx.Err(); err != nil {
+		return 0, err // it may have been thrown away
+	}
+	if err := l.makeDir(); err != nil {
+		return 0, err
+	}
+	defer os.Remove(path)
+	if err := receiveFile(path, file, int64(head.FileBytes)); err != nil {
+		return 0, err
+	}
+	restored, err := backup.RestoreSeat(ctx, backup.RestoreConfig{
+		File: path, DataDir: l.dir, SkipHashCheck: head.SkipHashCheck, BumpRevision: head.BumpRevision, Logger: l.log(),
+	}, l.record.Load(), l.member)
+	if err != nil {
+		return 0, errors.New(strings.ReplaceAll(err.Error(), path, "the snapshot"))
+	}
+	return restored.Bytes, nil
+}
+
+func receiveFile(path string, from io.Reader, size int64) error {
+	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	if err != nil {
+		return err
+	}
+	n, err := io.Copy(f, io.LimitReader(from, size+1))
+	if err == nil && n != size {
+		err = fmt.Errorf("the snapshot does not have the %d bytes that were announced", size)
+	}
+	return errors.Join(err, f.Close())
+}

@@ -1,0 +1,154 @@
+package tenants
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/kvd-io/kvd/proto/kvdpb"
+)
+
+const (
+	// servePatience is how long a host waits for a seat to serve when it is asked to, and
+	// askTimeout bounds a question to a host.
+	servePatience = 2 * time.Second
+	askTimeout    = 3 * time.Second
+)
+
+// seatsServer is what other hosts ask of this one.
+type seatsServer struct {
+	kvdpb.UnimplementedSeatsServer
+	keeper *keeper
+	door   *Door
+}
+
+// Report implements kvdpb.SeatsServer.
+func (s *seatsServer) Report(ctx context.Context, req *kvdpb.SeatsReportRequest) (*kvdpb.SeatsReportResponse, error) {
+	return s.keeper.report(ctx, req), nil
+}
+
+func (k *keeper) report(ctx context.Context, req *kvdpb.SeatsReportRequest) *kvdpb.SeatsReportResponse {
+	ctx, cancel := context.WithTimeout(ctx, servePatience)
+	defer cancel()
+	if req.Newest {
+		_ = k.catchUp(ctx) // then it tells what it has
+	}
+	seats := k.all()
+	if len(req.Numbers) > 0 {
+		seats = k.some(req.Numbers)
+	}
+	resp := &kvdpb.SeatsReportResponse{}
+	for _, l := range seats {
+		if req.Newest {
+			l.awaitSettled(ctx)
+		}
+		resp.Seats = append(resp.Seats, l.report(req.Brief))
+	}
+	return resp
+}
+
+// some are the seats that some tenants have here.
+func (k *keeper) some(numbers []uint32) (seats []*local) {
+	for _, number := range numbers {
+		if l := k.seat(number); l != nil {
+			seats = append(seats, l)
+		}
+	}
+	return seats
+}
+
+// awaitSettled returns when the seat of a tenant that serves does so as the record says, has
+// failed, or ctx ends.
+func (l *local) awaitSettled(ctx context.Context) {
+	for l.record.Load().State == kvdpb.Tenant_SERVING {
+		r, failure, changed := l.state()
+		if r != nil {
+			_ = r.Follow(ctx) // what is left is tried again
+			select {
+			case <-r.CaughtUp():
+			case <-ctx.Done():
+			}
+		}
+		if r != nil || failure != nil {
+			return
+		}
+		l.hurry()
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+func (l *local) report(brief bool) *kvdpb.SeatReport {
+	t := l.record.Load()
+	report := &kvdpb.SeatReport{Number: t.Number, MemberId: l.member, Lacks: "it is starting"}
+	report.Connections, report.Refused = l.guests.count()
+	r, failure, _ := l.state()
+	if r != nil {
+		report.Serving, report.Lacks, failure = true, "", l.k.ports.failure(t)
+		r.Report(report, brief)
+	}
+	if failure != nil {
+		report.Failure, report.Lacks = failure.Error(), ""
+	}
+	if !brief {
+		report.ClientUrls = l.k.cfg.Flags.TenantURLs(t.Name, t.Port)
+	}
+	return report
+}
+
+// survey asks all hosts.
+type survey struct {
+	cfg    *Config
+	keeper *keeper
+}
+
+// reports are those of seats, by their member ids.
+type reports map[uint64]*kvdpb.SeatReport
+
+// ask returns what the hosts that answer tell.
+func (s *survey) ask(ctx context.Context, req *kvdpb.SeatsReportRequest) reports {
+	all := reports{}
+	var mu sync.Mutex
+	s.each(ctx, s.cfg.First.View().Everybody(), func(ctx context.Context, _ uint64, other kvdpb.SeatsClient) {
+		var resp *kvdpb.SeatsReportResponse
+		if other == nil {
+			resp = s.keeper.report(ctx, req)
+		} else {
+			resp, _ = other.Report(ctx, req)
+		}
+		mu.Lock()
+		defer mu.Unlock()
+		for _, r := range resp.GetSeats() {
+			all[r.MemberId] = r
+		}
+	})
+	return all
+}
+
+// each asks those of some hosts that are connected, all at once. other is nil for this one.
+func (s *survey) each(ctx context.Context, hosts []uint64, ask func(ctx context.Context, host uint64, other kvdpb.SeatsClient)) {
+	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	defer cancel()
+	var asking sync.WaitGroup
+	for _, host := range hosts {
+		if other, err := s.cfg.client(host); err == nil && s.cfg.Alive(host) {
+			asking.Go(func() { ask(ctx, host, other) })
+		}
+	}
+	asking.Wait()
+}
+
+// client asks a host; nil for this one.
+func (c *Config) client(host uint64) (kvdpb.SeatsClient, error) {
+	if host == c.Host {
+		return nil, nil
+	}
+	conn, err := c.Conn(host)
+	if err != nil {
+		return nil, err
+	}
+	return kvdpb.NewSeatsClient(conn), nil
+}

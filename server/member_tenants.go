@@ -1,0 +1,89 @@
+package server
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/dustin/go-humanize"
+
+	"github.com/kvd-io/kvd/api"
+	"github.com/kvd-io/kvd/backup/datadir"
+	"github.com/kvd-io/kvd/multiraft"
+	"github.com/kvd-io/kvd/mvcc"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/server/internal/tenants"
+	"github.com/kvd-io/kvd/server/metrics"
+	"github.com/kvd-io/kvd/server/safety"
+	"github.com/kvd-io/kvd/server/space"
+)
+
+// A Member is the role of the first cluster: it has the ports, looks after the disks, and answers
+// for the tenants of its hosts.
+
+// openTenants makes what has further clusters run on this host.
+func (m *Member) openTenants(context.Context) error {
+	h, first := m.host, m.cluster
+	secure, err := h.cfg.ClientServerTLS()
+	if err != nil {
+		return fmt.Errorf("TLS of the client port: %w", err)
+	}
+	m.tenants = tenants.New(tenants.Config{
+		Host: h.id.member, First: first.placement, Dir: h.dir.Join(datadir.TenantsName), Flags: h.cfg, TLS: secure,
+		Alive: first.alive, Conn: first.conn, Share: h.descriptors.Clients, Room: m.roomFor, Open: h.openSeat,
+		Forget: func(ctx context.Context, number uint32) error {
+			return groups{host: h.raft, cluster: number}.stopAll(ctx, true)
+		},
+		Logger: h.log.Named("tenants"),
+	})
+	m.tenants.Register(h.mesh.Registrar())
+	h.missed = m.tenants.Missed
+	return nil
+}
+
+// roomFor returns an error if the disk of the data directory cannot take so many bytes.
+func (m *Member) roomFor(bytes int64) error {
+	rooms, err := m.cluster.space.Rooms()
+	if err != nil {
+		return err
+	}
+	if left := max(rooms[0].Free-rooms[0].Reserve, 0); left < bytes {
+		return fmt.Errorf("that takes up to %s of its disk, which has room for %s", humanize.IBytes(uint64(bytes)), humanize.IBytes(uint64(left)))
+	}
+	return nil
+}
+
+func (m *Member) shapeMachine(_ *mvcc.Store, _ string, machine multiraft.StateMachine) (multiraft.StateMachine, error) {
+	return machine, nil
+}
+
+func (m *Member) shapeSafety(cfg *safety.Config) { cfg.Tenants = m.tenants }
+
+func (m *Member) shapeSpace(cfg *space.Config) { cfg.Disks = m.host.disks.room }
+
+func (m *Member) shapeAPI(cfg *api.Config) (err error) {
+	c := m.cluster
+	if cfg.Ports, err = c.openClientPorts(); err != nil {
+		return err
+	}
+	if cfg.TLS, err = c.cfg.ClientServerTLS(); err != nil {
+		return fmt.Errorf("TLS of the client port: %w", err)
+	}
+	cfg.Collectors = append(cfg.Collectors, metrics.New(c.metricSources()), m.tenants)
+	cfg.Status, cfg.Tenancy.Admin = m.status, m.tenants.Admin
+	if names := &c.cfg.Tenants; names.Domain != "" {
+		cfg.Tenancy.Divert, cfg.Tenancy.Whose = m.tenants.Door.Divert, whose(names, func(string) bool { return false })
+	}
+	return nil
+}
+
+// status is the first cluster's, with the problems of its tenants behind its own.
+func (m *Member) status(ctx context.Context, req *kvdpb.StatusRequest) (*kvdpb.StatusResponse, error) {
+	problems := make(chan []*kvdpb.Problem, 1)
+	go func() { problems <- m.tenants.Problems(ctx) }()
+	resp, err := m.cluster.condition.Status(ctx, req)
+	if theirs := <-problems; err == nil {
+		resp.Problems = slices.Concat(resp.Problems, theirs)
+	}
+	return resp, err
+}
