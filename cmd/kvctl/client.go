@@ -24,7 +24,7 @@ func connect(cmd *cobra.Command, global *command.GlobalFlags) (*clientv3.Client,
 	if err != nil {
 		return nil, err
 	}
-	if err := readEnvironment(cmd, logger); err != nil {
+	if err := readEnvironment(cmd, global, logger); err != nil {
 		return nil, err
 	}
 	return open(cmd, global)
@@ -32,14 +32,8 @@ func connect(cmd *cobra.Command, global *command.GlobalFlags) (*clientv3.Client,
 
 // open is connect once the environment is read.
 func open(cmd *cobra.Command, global *command.GlobalFlags) (*clientv3.Client, error) {
-	config, err := clientConfig(global)
+	config, err := reachedConfig(cmd, global)
 	if err != nil {
-		return nil, err
-	}
-	if err := reach(cmd.Context(), *config, patience(global)); err != nil {
-		return nil, err
-	}
-	if err := identify(config, global); err != nil {
 		return nil, err
 	}
 	client, err := clientv3.New(*config)
@@ -47,6 +41,18 @@ func open(cmd *cobra.Command, global *command.GlobalFlags) (*clientv3.Client, er
 		return nil, &codedError{cobrautl.ExitBadConnection, err}
 	}
 	return client, nil
+}
+
+// reachedConfig is how to connect and who we are, if anybody answers.
+func reachedConfig(cmd *cobra.Command, global *command.GlobalFlags) (*clientv3.Config, error) {
+	config, err := clientConfig(global)
+	if err != nil {
+		return nil, err
+	}
+	if err := reach(cmd.Context(), *config, patience(global)); err != nil {
+		return nil, err
+	}
+	return config, identify(config, global)
 }
 
 // identify has a client say who we are.

@@ -71,7 +71,7 @@ func askEach(cmd *cobra.Command, global *command.GlobalFlags, complaint string) 
 // those of all members with --cluster.
 func eachEndpoint(cmd *cobra.Command, global *command.GlobalFlags) (*clientv3.Config, error) {
 	cmd.SilenceUsage = true
-	if err := readEnvironment(cmd, nil); err != nil {
+	if err := readEnvironment(cmd, global, nil); err != nil {
 		return nil, err
 	}
 	config, err := clientConfig(global)

@@ -7,6 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
 	"go.etcd.io/etcd/pkg/v3/cobrautl"
 	"go.etcd.io/etcd/pkg/v3/flags"
 	"go.uber.org/zap"
@@ -36,13 +37,13 @@ func adoptEnvironment(cmd *cobra.Command) error {
 }
 
 // readEnvironment gives the global flags that are not on the command line the values of their
-// variables.
-func readEnvironment(cmd *cobra.Command, logger *zap.Logger) error {
+// variables, and has them lead to the tenant that they name.
+func readEnvironment(cmd *cobra.Command, global *command.GlobalFlags, logger *zap.Logger) error {
 	settleFlags(cmd)
 	if err := flags.SetPflagsFromEnv(logger, etcdctlPrefix, cmd.InheritedFlags()); err != nil {
 		return &codedError{cobrautl.ExitBadArgs, err}
 	}
-	return nil
+	return enterTenant(cmd, global)
 }
 
 // settleFlags has flags win over their variables. etcdctl's package ends the process when it meets

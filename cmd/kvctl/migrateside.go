@@ -75,7 +75,7 @@ func (m *move) connectStandby(cmd *cobra.Command) error {
 // who asks; so the source's user is the one of both sides if no other one is given.
 func (m *move) connectTo(cmd *cobra.Command) error {
 	cmd.SilenceUsage = true // from here on it is not the command line that is wrong
-	if err := readEnvironment(cmd, nil); err != nil {
+	if err := readEnvironment(cmd, m.global, nil); err != nil {
 		return err
 	}
 	if m.global.User == "" && m.global.Token == "" {

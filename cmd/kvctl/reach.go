@@ -58,7 +58,7 @@ func leaveTo(cmd *cobra.Command, global *command.GlobalFlags) error {
 // prepare reads the environment, and fails if nobody answers.
 func prepare(cmd *cobra.Command, global *command.GlobalFlags) error {
 	cmd.SilenceUsage = true // from here on it is not the command line that is wrong
-	if err := readEnvironment(cmd, nil); err != nil {
+	if err := readEnvironment(cmd, global, nil); err != nil {
 		return err
 	}
 	config, err := clientConfig(global)
@@ -66,6 +66,9 @@ func prepare(cmd *cobra.Command, global *command.GlobalFlags) error {
 		return err
 	}
 	settleFlags(cmd) // etcdctl reads the environment again
+	if relayed(global) {
+		return nil // the tenant has answered
+	}
 	return reach(cmd.Context(), *config, patience(global))
 }
 

@@ -70,7 +70,7 @@ func newRoot() *cobra.Command {
 			guard(cmd, global)
 		}
 	}
-	root.AddCommand(newHistoryCommand(global), newStatusCommand(global), newUndoCommand(global), newConsoleCommand(global), newTopCommand(global), newBackupCommand(global), newShardCommand(global), newClusterCommand(global), newLimitCommand(global))
+	root.AddCommand(newHistoryCommand(global), newStatusCommand(global), newUndoCommand(global), newConsoleCommand(global), newTopCommand(global), newBackupCommand(global), newShardCommand(global), newClusterCommand(global), newLimitCommand(global), newTenantCommand(global))
 	root.AddCommand(insightCommands(global)...)
 	addLeaseStatus(root, global)
 	root.AddCommand(newMigrateCommand(global))
@@ -93,6 +93,7 @@ func newRoot() *cobra.Command {
 func addGlobalFlags(root *cobra.Command, global *command.GlobalFlags) {
 	flags := root.PersistentFlags()
 	flags.StringSliceVar(&global.Endpoints, "endpoints", []string{"127.0.0.1:2379"}, "gRPC endpoints")
+	flags.String(tenantFlag, "", "work on this tenant, as its root, through the first cluster at the endpoints")
 	flags.BoolVar(&global.Debug, "debug", false, "enable client-side debug logging")
 	flags.StringVarP(&global.OutputFormat, "write-out", "w", "simple", "set the output format (fields, json, protobuf, simple, table)")
 	flags.BoolVar(&global.IsHex, "hex", false, "print byte strings as hex encoded strings")

@@ -31,7 +31,7 @@ type asking struct {
 // newAsking reads flags and environment.
 func newAsking(cmd *cobra.Command, global *command.GlobalFlags) (*asking, error) {
 	cmd.SilenceUsage = true // from here on it is not the command line that is wrong
-	if err := readEnvironment(cmd, nil); err != nil {
+	if err := readEnvironment(cmd, global, nil); err != nil {
 		return nil, err
 	}
 	config, err := clientConfig(global)

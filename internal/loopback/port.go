@@ -37,29 +37,54 @@ func (p *Port) Release() {
 // Reserve finds a port that nobody listens on and that no other test process will choose before it
 // is released.
 func Reserve() (*Port, error) {
+	row, err := ReserveRow(1)
+	if err != nil {
+		return nil, err
+	}
+	return row[0], nil
+}
+
+// ReserveRow reserves ports that follow each other.
+func ReserveRow(n int) ([]*Port, error) {
 	dir := filepath.Join(os.TempDir(), fmt.Sprintf("kvd-test-ports-%d", os.Getuid()))
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, fmt.Errorf("reserving a port: %w", err)
 	}
+	var err error
 	for range 1000 {
-		n := firstPort + rand.IntN(lastPort-firstPort+1)
-		lock, err := os.OpenFile(filepath.Join(dir, strconv.Itoa(n)), os.O_CREATE|os.O_RDWR, 0o600)
-		if err != nil {
-			return nil, fmt.Errorf("reserving port %d: %w", n, err)
+		var row []*Port
+		for first := firstPort + rand.IntN(lastPort-firstPort+2-n); len(row) < n; {
+			var p *Port
+			if p, err = hold(dir, first+len(row)); err != nil {
+				break
+			}
+			row = append(row, p)
 		}
-		if err := syscall.Flock(int(lock.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); err != nil {
-			lock.Close()
-			continue
+		if len(row) == n {
+			return row, nil
 		}
-		l, err := net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", n))
-		if err != nil {
-			lock.Close()
-			continue
+		for _, p := range row {
+			p.Release()
 		}
-		l.Close()
-		return &Port{Number: n, lock: lock}, nil
 	}
-	return nil, fmt.Errorf("no free loopback port between %d and %d found", firstPort, lastPort)
+	return nil, fmt.Errorf("no %d free loopback ports in a row between %d and %d found: %w", n, firstPort, lastPort, err)
+}
+
+func hold(dir string, number int) (*Port, error) {
+	lock, err := os.OpenFile(filepath.Join(dir, strconv.Itoa(number)), os.O_CREATE|os.O_RDWR, 0o600)
+	if err != nil {
+		return nil, err
+	}
+	var l net.Listener
+	if err = syscall.Flock(int(lock.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); err == nil {
+		l, err = net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", number))
+	}
+	if err != nil {
+		lock.Close()
+		return nil, err
+	}
+	l.Close()
+	return &Port{Number: number, lock: lock}, nil
 }
 
 // Address reserves a port for as long as a test runs.

@@ -206,16 +206,20 @@ func (c *Cluster) TLSConfig() (*tls.Config, error) {
 
 // Client connects a stock client to the given members, all if none is named. The caller closes it.
 func (c *Cluster) Client(members ...*Member) (*clientv3.Client, error) {
+	conf, err := c.TLSConfig()
+	if err != nil {
+		return nil, err
+	}
+	return c.client(conf, members, func(m *Member) string { return m.ClientURL })
+}
+
+func (c *Cluster) client(conf *tls.Config, members []*Member, url func(*Member) string, options ...grpc.DialOption) (*clientv3.Client, error) {
 	if len(members) == 0 {
 		members = c.Members
 	}
 	var eps []string
 	for _, m := range members {
-		eps = append(eps, m.ClientURL)
-	}
-	conf, err := c.TLSConfig()
-	if err != nil {
-		return nil, err
+		eps = append(eps, url(m))
 	}
 	cli, err := clientv3.New(clientv3.Config{
 		Endpoints:            eps,
@@ -225,10 +229,10 @@ func (c *Cluster) Client(members ...*Member) (*clientv3.Client, error) {
 		DialKeepAliveTimeout: 5 * time.Second,
 		Logger:               zap.NewNop(),
 		// By default a client dials a member that was down for long only after minutes.
-		DialOptions: []grpc.DialOption{grpc.WithConnectParams(grpc.ConnectParams{
+		DialOptions: append(options, grpc.WithConnectParams(grpc.ConnectParams{
 			Backoff:           backoff.Config{BaseDelay: 100 * time.Millisecond, Multiplier: 1.6, Jitter: 0.2, MaxDelay: time.Second},
 			MinConnectTimeout: 5 * time.Second,
-		})},
+		})),
 	})
 	if err != nil {
 		return nil, fmt.Errorf("connecting to %v: %w", eps, err)

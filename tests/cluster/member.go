@@ -37,9 +37,10 @@ type Member struct {
 	// DataDir and LogPath lie below Dir. The log is appended to over all runs.
 	Dir, DataDir, LogPath string
 
-	cluster    *Cluster
-	ports      []*loopback.Port
-	listenPeer string // PeerURL, or what lies behind the proxy there
+	cluster         *Cluster
+	ports           []*loopback.Port
+	firstTenantPort int
+	listenPeer      string // PeerURL, or what lies behind the proxy there
 
 	mu struct {
 		sync.Mutex
@@ -96,6 +97,9 @@ func (m *Member) argsLocked() []string {
 	}
 	if c := o.PeerTLS; c != nil {
 		args = append(args, "--peer-cert-file="+c.ServerCert, "--peer-key-file="+c.ServerKey, "--peer-trusted-ca-file="+c.CA, "--peer-client-cert-auth")
+	}
+	if o.TenantPorts > 0 {
+		args = append(args, fmt.Sprintf("--tenant-ports=%d-%d", m.firstTenantPort, m.firstTenantPort+o.TenantPorts-1))
 	}
 	args = append(args, o.Args...)
 	return append(args, m.mu.extra...)
@@ -363,6 +367,10 @@ func newMember(c *Cluster, index int) (*Member, error) {
 			return nil, err
 		}
 		m.ports = append(m.ports, p)
+	}
+	if err := m.reserveTenantPorts(); err != nil {
+		m.releasePorts()
+		return nil, err
 	}
 	m.Dir = filepath.Join(c.Dir, m.Name)
 	m.DataDir = filepath.Join(m.Dir, "data")

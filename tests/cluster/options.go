@@ -28,6 +28,8 @@ type Options struct {
 	PeerTLS *Certs
 	// Network puts proxies between the members, which tests can cut, slow down and make lossy.
 	Network bool
+	// TenantPorts is how many ports each member has for tenants.
+	TenantPorts int
 }
 
 func (o *Options) validate() error {

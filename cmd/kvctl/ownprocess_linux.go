@@ -1,0 +1,23 @@
+package main
+
+import (
+	"net"
+	"os"
+	"syscall"
+)
+
+// knowsProcesses: ownProcess can tell.
+const knowsProcesses = true
+
+// ownProcess tells whether this process has made a connection: any on the machine could.
+func ownProcess(conn net.Conn) (own bool) {
+	raw, err := conn.(*net.UnixConn).SyscallConn()
+	if err != nil {
+		return false
+	}
+	err = raw.Control(func(fd uintptr) {
+		from, err := syscall.GetsockoptUcred(int(fd), syscall.SOL_SOCKET, syscall.SO_PEERCRED)
+		own = err == nil && int(from.Pid) == os.Getpid()
+	})
+	return own && err == nil
+}

@@ -1,0 +1,73 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+
+	"github.com/spf13/cobra"
+	"go.etcd.io/etcd/pkg/v3/cobrautl"
+
+	"github.com/kvd-io/kvd/backup/etcdfile"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+)
+
+const (
+	// restoreBump is more revisions than a tenant makes while a snapshot is restored for it, and
+	// than it had where it cannot say how many those were.
+	restoreBump = 1_000_000_000
+	// snapshotChunk is below the smallest message that a member takes.
+	snapshotChunk = 256 << 10
+)
+
+// snapshotFlags name a snapshot that a tenant is made of.
+type snapshotFlags struct {
+	path          string
+	bump          uint64
+	skipHashCheck bool
+}
+
+func (f *snapshotFlags) add(cmd *cobra.Command, bumpUsage string) {
+	cmd.Flags().Uint64Var(&f.bump, "bump-revision", 0, bumpUsage)
+	cmd.Flags().BoolVar(&f.skipHashCheck, "skip-hash-check", false, "take a snapshot without a hash, as the file of an etcd's data directory is")
+}
+
+// send has the file restored as the first message says, however long that takes.
+func (f *snapshotFlags) send(ctx context.Context, admin kvdpb.TenantAdminClient, m *kvdpb.TenantRestoreRequest) (*kvdpb.TenantResponse, error) {
+	// What is no snapshot at all is told before anything is sent.
+	snapshot, err := etcdfile.Open(f.path)
+	if err != nil {
+		return nil, &codedError{cobrautl.ExitBadArgs, err}
+	}
+	_ = snapshot.Close() // it was only read
+	file, err := os.Open(f.path)
+	if err != nil {
+		return nil, err
+	}
+	defer file.Close()
+	info, err := file.Stat()
+	if err != nil {
+		return nil, err
+	}
+	m.FileBytes, m.BumpRevision, m.SkipHashCheck = uint64(info.Size()), f.bump, f.skipHashCheck
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	stream, err := admin.Restore(ctx)
+	if err != nil {
+		return nil, err
+	}
+	// Why the stream takes no more is told with its answer.
+	for chunk := make([]byte, snapshotChunk); stream.Send(m) == nil; {
+		n, err := file.Read(chunk)
+		if errors.Is(err, io.EOF) {
+			break
+		}
+		if err != nil {
+			return nil, fmt.Errorf("read the snapshot: %w", err)
+		}
+		m = &kvdpb.TenantRestoreRequest{Data: chunk[:n]}
+	}
+	return stream.CloseAndRecv()
+}

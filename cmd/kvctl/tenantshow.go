@@ -1,0 +1,159 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"crypto/x509"
+	"encoding/pem"
+	"fmt"
+	"io"
+	"strings"
+	"text/tabwriter"
+	"time"
+
+	"github.com/dustin/go-humanize"
+	"github.com/spf13/cobra"
+
+	"github.com/kvd-io/kvd/proto/kvdpb"
+)
+
+func (t tenantCommands) list() *cobra.Command {
+	req := &kvdpb.TenantListRequest{}
+	cmd := &cobra.Command{
+		Use:   "list",
+		Short: "Lists the tenants with size, revision, requests and clients, those in trouble first",
+		Long:  "Lists the tenants, those in trouble first. With -w json it is the message TenantListResponse of kvd's API.",
+		Args:  cobra.NoArgs,
+		RunE:  func(cmd *cobra.Command, _ []string) error { return t.tell(cmd, req, showTenants) },
+	}
+	cmd.Flags().BoolVar(&req.Deleted, "deleted", false, "those that were deleted, too")
+	return cmd
+}
+
+func (t tenantCommands) show() *cobra.Command {
+	return &cobra.Command{
+		Use: "show <name>", Short: "Shows a tenant's URLs, limits and seats", Args: cobra.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return t.tell(cmd, &kvdpb.TenantListRequest{Name: args[0], Deleted: true}, showEachTenant)
+		},
+	}
+}
+
+func (t tenantCommands) tell(cmd *cobra.Command, req *kvdpb.TenantListRequest, show func(io.Writer, []*kvdpb.TenantStatus)) error {
+	return t.ask(cmd, func(ctx context.Context, admin kvdpb.TenantAdminClient, asJSON bool) error {
+		resp, err := admin.List(ctx, req)
+		switch {
+		case err != nil:
+			return err
+		case asJSON:
+			return showMessage(cmd.OutOrStdout(), resp)
+		}
+		columns := tabwriter.NewWriter(cmd.OutOrStdout(), 0, 0, 2, ' ', 0)
+		show(columns, resp.Tenants)
+		return columns.Flush()
+	})
+}
+
+func showTenants(w io.Writer, all []*kvdpb.TenantStatus) {
+	fmt.Fprintln(w, "NAME\tNUMBER\tSIZE\tQUOTA\tREVISION\tREQUESTS/S\tCLIENTS\tSEATS\tSTATE")
+	for _, s := range all {
+		t, quota := s.Tenant, "none"
+		if n := t.GetLimits().GetBytes(); n != 0 {
+			quota = humanize.IBytes(n)
+		}
+		var seats []string
+		for _, seat := range s.Seats {
+			seats = append(seats, map[kvdpb.Seat_State]string{kvdpb.Seat_JOINING: "+", kvdpb.Seat_LEAVING: "-"}[seat.State]+oneLine(seat.HostName))
+		}
+		fmt.Fprintf(w, "%s\t%d\t%s\t%s\t%d\t%s\t%d\t%s\t%s\n", oneLine(t.GetName()), t.GetNumber(), showSize(s.Bytes), quota, s.Revision,
+			showRate(s.RequestsPerSecond), s.Connections, strings.Join(seats, ","), stateWords(s))
+	}
+	if len(all) == 0 {
+		fmt.Fprintln(w, "(no tenants: kvctl tenant create NAME makes one)")
+	}
+}
+
+func showEachTenant(w io.Writer, all []*kvdpb.TenantStatus) {
+	for i, s := range all {
+		if i > 0 {
+			fmt.Fprintln(w)
+		}
+		t := s.Tenant
+		fmt.Fprintf(w, "Tenant\t%s, number %d, cluster id %x, created %s\n", oneLine(t.GetName()), t.GetNumber(), t.GetClusterId(), showUnix(t.GetCreatedUnix()))
+		fmt.Fprintf(w, "State\t%s\n", stateWords(s))
+		fmt.Fprintf(w, "URLs\t%s\n", cmp.Or(oneLine(strings.Join(s.ClientUrls, ",")), "none"))
+		fmt.Fprintf(w, "Client CA\t%s\n", authorityWords(t.GetClientCa()))
+		fmt.Fprintf(w, "Limits\t%s\n", limitsWords(t.GetLimits()))
+		fmt.Fprintf(w, "Use\t%s at revision %d, %s requests a second, %s, %d watches\n", showSize(s.Bytes), s.Revision, showRate(s.RequestsPerSecond),
+			many(s.Connections, "connection"), s.Watches)
+		for _, seat := range s.Seats {
+			fmt.Fprintf(w, "Seat\t%s (%x): %s\n", oneLine(seat.HostName), seat.MemberId, oneLine(seatWords(seat)))
+		}
+	}
+}
+
+func showUnix(seconds int64) string { return time.Unix(seconds, 0).Format("2006-01-02 15:04 MST") }
+
+func stateWords(s *kvdpb.TenantStatus) string {
+	switch t := s.Tenant; t.GetState() {
+	case kvdpb.Tenant_RESTORING:
+		return "is being restored"
+	case kvdpb.Tenant_DELETED:
+		return "deleted, kept until " + showUnix(t.PurgeUnix)
+	}
+	return cmp.Or(oneLine(s.Trouble), "well")
+}
+
+func seatWords(s *kvdpb.SeatStatus) string {
+	r, role := s.Report, "follows"
+	if r.GetLeader() == s.MemberId {
+		role = "leads"
+	}
+	if r == nil {
+		role = "its host does not answer"
+	}
+	return map[kvdpb.Seat_State]string{kvdpb.Seat_JOINING: "joins; ", kvdpb.Seat_LEAVING: "leaves; "}[s.State] + cmp.Or(r.GetFailure(), r.GetLacks(), role)
+}
+
+func authorityWords(text []byte) string {
+	var names []string
+	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
+		if c, err := x509.ParseCertificate(block.Bytes); err == nil {
+			names = append(names, fmt.Sprintf("%s, valid until %s", oneLine(c.Subject.String()), showUnix(c.NotAfter.Unix())))
+		}
+	}
+	return cmp.Or(strings.Join(names, "; "), "none: it lets in whom the client port does")
+}
+
+func limitsWords(l *kvdpb.TenantLimits) string {
+	var words []string
+	for _, one := range []struct {
+		flag string
+		n    uint64
+		size bool
+	}{
+		{"bytes", l.GetBytes(), true}, {"requests", l.GetRequests(), false}, {"writes", l.GetWrites(), false}, {"traffic", l.GetTraffic(), true},
+		{"connections", l.GetConnections(), false}, {"watches", l.GetWatches(), false}, {"shards", l.GetShards(), false},
+	} {
+		if n := fmt.Sprint(one.n); one.n != 0 {
+			if one.size {
+				n = strings.ReplaceAll(humanize.IBytes(one.n), " ", "")
+			}
+			words = append(words, "--"+one.flag+" "+n)
+		}
+	}
+	return cmp.Or(strings.Join(words, " "), "none")
+}
+
+func servesWords(resp *kvdpb.TenantResponse) string {
+	words := "Tenant " + oneLine(resp.Tenant.GetTenant().GetName()) + " serves"
+	if urls := resp.Tenant.GetClientUrls(); len(urls) > 0 {
+		return words + " at " + oneLine(strings.Join(urls, ","))
+	}
+	return words + "."
+}
+
+// keptWords says how a deleted tenant is brought back.
+func keptWords(t *kvdpb.Tenant, more string) string {
+	return fmt.Sprintf("is kept until %s: kvctl tenant undelete %s --number %d%s", showUnix(t.GetPurgeUnix()), oneLine(t.GetName()), t.GetNumber(), more)
+}
