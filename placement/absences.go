@@ -6,12 +6,47 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
+// lostAfter is how long a member is gone until what it is being given is given to
+// others.
+const lostAfter = time.Minute
+
+// absences remembers since when members are not connected.
+type absences map[uint64]time.Time
+
+// look takes note of who is there now.
+func (a absences) look(members []*kvdpb.Member, alive func(uint64) bool, now time.Time) {
+	for _, m := range members {
+		if _, noted := a[m.Id]; alive(m.Id) {
+			delete(a, m.Id)
+		} else if !noted {
+			a[m.Id] = now
+		}
+	}
+}
+
+// lost tells whether a member has been gone for long.
+func (a absences) lost(member uint64, now time.Time) bool { return a.away(member, now, lostAfter) }
+
+// away tells whether a member has been gone for at least so long.
+func (a absences) away(member uint64, now time.Time, long time.Duration) bool {
+	since, gone := a[member]
+	return gone && now.Sub(since) >= long
+}
+
 // Absences returns since when this member has not been connected with others. Of those that were
 // gone before it started, it knows no more than its own start. Who was removed is missed by nobody.
 func (n *Node) Absences() map[uint64]time.Time {
-	n.attendance.Lock()
-	defer n.attendance.Unlock()
-	return n.attendance.absences.among(n.Members())
+	a, members := &n.scheduler.attendance, n.Members()
+	a.Lock()
+	defer a.Unlock()
+	if n.cfg.Alive != nil {
+		// The scheduler may not have heard of a loss or a return.
+		was := len(a.absences)
+		if a.absences.look(members, n.cfg.Alive, time.Now()); len(a.absences) > was {
+			n.scheduler.lost.ring()
+		}
+	}
+	return a.absences.among(members)
 }
 
 // among leaves out whoever is no member.

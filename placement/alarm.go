@@ -10,26 +10,26 @@ import (
 // RaiseAlarm makes an alarm stand on all members. When it returns, this member
 // has applied it.
 func (n *Node) RaiseAlarm(ctx context.Context, a *kvdpb.Alarm) error {
-	return n.updateAndFollow(ctx, &kvdpb.RaiseAlarm{Alarm: a})
+	return n.updates.updateAndFollow(ctx, &kvdpb.RaiseAlarm{Alarm: a})
 }
 
 // ClearAlarm ends an alarm on all members; with anyCause all of its member and
 // type. When it returns, this member has applied that.
 func (n *Node) ClearAlarm(ctx context.Context, a *kvdpb.Alarm, anyCause bool) error {
-	return n.updateAndFollow(ctx, &kvdpb.ClearAlarm{Alarm: a, AnyCause: anyCause})
+	return n.updates.updateAndFollow(ctx, &kvdpb.ClearAlarm{Alarm: a, AnyCause: anyCause})
 }
 
 // SetDowngrade takes note of the version to go back to; empty ends that.
 func (n *Node) SetDowngrade(ctx context.Context, target string) error {
-	return n.updateAndFollow(ctx, &kvdpb.Downgrade{Target: target})
+	return n.updates.updateAndFollow(ctx, &kvdpb.Downgrade{Target: target})
 }
 
 // updateAndFollow applies a change everywhere, and returns once it shows here.
-func (n *Node) updateAndFollow(ctx context.Context, change any) error {
-	if _, err := n.Update(ctx, clusterstate.Command(change)); err != nil {
+func (u *updater) updateAndFollow(ctx context.Context, change any) error {
+	if _, _, err := u.update(ctx, clusterstate.Command(change)); err != nil {
 		return err
 	}
-	return n.Barrier(ctx)
+	return u.Barrier(ctx)
 }
 
 // StandingAlarms lists the alarms that stand, as this member has applied them.

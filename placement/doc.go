@@ -11,11 +11,17 @@
 //
 // # Where things are
 //
-//   - tenure.go, sequencing.go: the ownership, and what the sequencer needs of raft.
-//   - update.go, service.go: changes that members ask the owner for.
-//   - group.go, members.go, spent_replica_ids.go: who belongs to the group.
-//   - leave.go, sequencer_move.go: members that stop, and hand-overs of the sequencer.
-//   - raise.go, scheduler.go: rises of the cluster's level, and changes of replicas.
+// A Node is made of parts that share the member's replica (local.go) and name what else they need:
+//
+//   - claimant (tenure.go, handover.go): the ownership, from its claim to its hand-over.
+//   - sequencing (sequencing.go): what the sequencer and its client need of raft and of the mesh.
+//   - updater (update.go, removal.go, members.go): changes that members ask the owner for.
+//   - groupKeeper (group.go): the group's raft membership.
+//   - leaving (leave.go), leaderWatch (leader.go): who stops, and whether a leader is heard.
+//   - raiser, scheduler, historyKeeper: the level, changes of replicas, the times of revisions.
+//
+// They sleep until the view changes, a connection is lost or the sequencer is asked. In a healthy
+// cluster that is idle, only the sequencer wakes, once a minute, and members that do not vote.
 //
 // # What it promises
 //

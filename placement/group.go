@@ -14,7 +14,7 @@ import (
 )
 
 // The group's raft membership follows the members of its state. Every member has
-// a replica, so that it follows the range map through raft; up to maxVoters of
+// a replica, so that it follows the range map through raft; clusterstate says which of
 // them vote. A new one begins as non-voting and votes only once it has answered
 // that it has caught up, so that no quorum ever counts a process that was not
 // started. A removed one is taken out last, when no shard has a replica on it any
@@ -93,33 +93,41 @@ func nextGroupStep(v *clusterstate.View, self uint64, g multiraft.Membership, re
 	return nil, waiting
 }
 
-// runGroup brings the group's membership to what the state says, while this
+// groupKeeper changes the group's raft membership.
+type groupKeeper struct {
+	*local
+	updates  *updater
+	claimant *claimant
+	follow   wake
+}
+
+// run brings the group's membership to what the state says, while this
 // member is the sequencer.
-func (n *Node) runGroup() {
+func (k *groupKeeper) run() {
 	p := newPause(sequencer.Later, time.Second)
 	defer p.stop()
 	var done *clusterstate.Map
 	var again <-chan time.Time
 	for {
 		select {
-		case <-n.ctx.Done():
+		case <-k.ctx.Done():
 			return
-		case <-n.follow:
+		case <-k.follow:
 		case <-again:
 		}
 		again = nil
-		v := n.View()
-		if !n.Serving() || v.Map == done {
+		v := k.View()
+		if !k.Serving() || v.Map == done {
 			continue
 		}
-		acted, waiting, err := n.stepGroup(v)
+		acted, waiting, err := k.stepGroup(v)
 		switch {
 		case err != nil:
-			n.log.Info("placement: the group's membership is not as it should be yet", zap.Error(err))
+			k.log.Info("placement: the group's membership is not as it should be yet", zap.Error(err))
 			again = p.after()
 		case acted:
 			p.reset()
-			n.follow.ring()
+			k.follow.ring()
 		case waiting:
 			again = p.after()
 		default:
@@ -130,73 +138,47 @@ func (n *Node) runGroup() {
 }
 
 // stepGroup makes one change of the group's membership.
-func (n *Node) stepGroup(v *clusterstate.View) (acted, waiting bool, err error) {
-	ctx, cancel := context.WithTimeout(n.ctx, 5*n.cfg.Election)
+func (k *groupKeeper) stepGroup(v *clusterstate.View) (acted, waiting bool, err error) {
+	ctx, cancel := context.WithTimeout(k.ctx, 5*k.cfg.Election)
 	defer cancel()
-	g, err := n.cfg.Raft.Group(ctx)
+	g, err := k.cfg.Raft.Group(ctx)
 	if err != nil {
 		return false, true, fmt.Errorf("read the group's membership: %w", err)
 	}
-	step, waiting := nextGroupStep(v, n.cfg.Member, g, func(m *kvdpb.Member) bool { return n.ready(ctx, m) })
+	step, waiting := nextGroupStep(v, k.cfg.Member, g, func(m *kvdpb.Member) bool { return k.ready(ctx, m) })
 	if step == nil {
 		return false, waiting, nil
 	}
 	m := step.member
 	switch step.action {
 	case groupAdd:
-		err = n.cfg.Raft.AddNonVoting(ctx, m.Replica, m.Id, g.ConfigChangeID)
+		err = k.cfg.Raft.AddNonVoting(ctx, m.Replica, m.Id, g.ConfigChangeID)
 	case groupPromote:
-		err = n.cfg.Raft.AddVoter(ctx, m.Replica, m.Id, g.ConfigChangeID)
+		err = k.cfg.Raft.AddVoter(ctx, m.Replica, m.Id, g.ConfigChangeID)
 	case groupRemove:
-		err = n.cfg.Raft.Remove(ctx, m.Replica, g.ConfigChangeID)
+		err = k.cfg.Raft.Remove(ctx, m.Replica, g.ConfigChangeID)
 	case groupHandOver:
-		err = n.handOverToAny(ctx, v, g)
+		err = k.handOverToAny(ctx, v, g)
 	case groupForget:
-		_, err = n.Update(ctx, &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_ForgetMember{ForgetMember: &kvdpb.ForgetMember{Id: m.Id}}})
+		_, _, err = k.updates.update(ctx, &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_ForgetMember{ForgetMember: &kvdpb.ForgetMember{Id: m.Id}}})
 	case groupDismiss:
-		_, err = n.Update(ctx, &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_RemoveMember{RemoveMember: &kvdpb.RemoveMember{Id: m.Id}}})
+		_, _, err = k.updates.update(ctx, &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_RemoveMember{RemoveMember: &kvdpb.RemoveMember{Id: m.Id}}})
 	case groupRefuse:
 		err = fmt.Errorf("its replica id %d was that of a member that was removed: remove this one as well, and add it again", m.Replica)
 	}
 	if err != nil {
 		return false, true, fmt.Errorf("%s member %016x: %w", step.action, m.Id, err)
 	}
-	n.log.Info("placement: changed the group's membership", zap.String("change", string(step.action)),
+	k.log.Info("placement: changed the group's membership", zap.String("change", string(step.action)),
 		zap.String("member", fmt.Sprintf("%016x", m.Id)), zap.Uint64("replica", m.Replica))
 	return true, true, nil
 }
 
-// ready asks a member whether its replica has caught up.
-func (n *Node) ready(ctx context.Context, m *kvdpb.Member) bool {
-	if m.Id == n.cfg.Member {
-		return true
-	}
-	// A member that was never started has no name yet and is not asked.
-	if m.Name == "" {
-		return false
-	}
-	ctx, cancel := context.WithTimeout(ctx, n.cfg.Election)
-	defer cancel()
-	return n.askCaughtUp(ctx, m.Id) == nil
-}
-
-// askCaughtUp returns once another member has applied what was decided before the call.
-func (n *Node) askCaughtUp(ctx context.Context, member uint64) error {
-	conn, err := n.cfg.Conn(member)
-	if err == nil {
-		_, err = kvdpb.NewPlacementClient(conn).CaughtUp(ctx, &kvdpb.CaughtUpRequest{})
-	}
-	if err != nil {
-		return fmt.Errorf("ask member %016x whether it has caught up: %w", member, err)
-	}
-	return nil
-}
-
 // handOverToAny passes the ownership to a voter that answers.
-func (n *Node) handOverToAny(ctx context.Context, v *clusterstate.View, g multiraft.Membership) error {
+func (k *groupKeeper) handOverToAny(ctx context.Context, v *clusterstate.View, g multiraft.Membership) error {
 	for _, m := range v.Members {
-		if _, votes := g.Voters[m.Replica]; votes && m.Id != n.cfg.Member && n.ready(ctx, m) {
-			return n.HandOver(ctx, m.Id)
+		if _, votes := g.Voters[m.Replica]; votes && m.Id != k.cfg.Member && k.ready(ctx, m) {
+			return k.claimant.handOver(ctx, m.Id)
 		}
 	}
 	return fmt.Errorf("no other voter answers")

@@ -15,4 +15,6 @@ func TestNewestMembersInheritLast(t *testing.T) {
 		order = append(order, m.Id)
 	}
 	require.Equal(t, []uint64{2, 5, 1}, order)
+	members[0].Votes = true
+	require.Equal(t, members[:1], heirs(members, func(uint64) bool { return true }))
 }

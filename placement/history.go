@@ -18,51 +18,67 @@ const (
 	forgetEvery = time.Minute
 )
 
-// runHistory takes note of when revisions come into being, and lets go of history that is old,
+// historyKeeper takes note of when revisions come into being, and lets go of history that is old,
 // while this member is the sequencer. It logs nothing where nobody writes.
-func (n *Node) runHistory() {
-	tick := time.NewTicker(noteEvery)
-	defer tick.Stop()
-	var noted, forgotten time.Time
-	for {
+type historyKeeper struct {
+	*local
+	updates    *updater
+	sequencing *sequencing
+	// noted and forgotten are when either was done last.
+	noted, forgotten time.Time
+}
+
+// run looks each second while revisions may be given, and else when the floor is due.
+func (h *historyKeeper) run() {
+	timer := newPause(noteEvery, noteEvery)
+	defer timer.stop()
+	active := func(v *clusterstate.View) bool {
+		return v.Level() >= version.Level3 && v.Standby() == nil && h.Serving()
+	}
+	for h.await(h.ctx, active) == nil {
 		select {
-		case <-n.ctx.Done():
+		case <-h.ctx.Done():
 			return
-		case <-tick.C:
+		case <-timer.after():
 		}
-		v, cmd := n.View(), &kvdpb.KeepHistory{}
-		if v.Level() < version.Level3 || v.Standby() != nil || !n.Serving() {
+		changed := h.Changed()
+		if v := h.View(); !active(v) || h.keep(v) {
 			continue
 		}
-		if time.Since(noted) >= clusterstate.MomentsApart(v.Settings)-noteEvery/2 {
-			cmd.Revision, cmd.UnixMillis = n.moment(v)
-		}
-		if time.Since(forgotten) >= forgetEvery {
-			forgotten = time.Now()
-			if next := v.NextFloor(forgotten); next > v.HistoryFloor() {
-				cmd.Floor = next
-			}
-		}
-		if cmd.Revision == 0 && cmd.Floor == 0 {
-			continue
-		}
-		if cmd.Revision > 0 {
-			noted = time.Now()
-		}
-		if _, _, err := n.proposeUpdate(n.ctx, clusterstate.Command(cmd)); err != nil && n.ctx.Err() == nil {
-			n.log.Debug("placement: could not take note of the history", zap.Error(err))
+		// The last renewal that was heard of is a second ago, so its lease is over.
+		select {
+		case <-h.ctx.Done():
+			return
+		case <-h.sequencing.renewed:
+		case <-changed:
+		case <-timer.in(max(forgetEvery-noteEvery-time.Since(h.forgotten), 1)):
 		}
 	}
 }
 
-// moment returns the newest revision with its time; zero if that is known already.
-func (n *Node) moment(v *clusterstate.View) (revision, unixMillis int64) {
-	revision, ok := n.seq.Newest()
+// keep logs what is due, and tells whether there were revisions whose time nobody knew.
+func (h *historyKeeper) keep(v *clusterstate.View) (unknown bool) {
+	cmd := &kvdpb.KeepHistory{}
+	revision, ok := h.sequencing.seq.Newest()
 	now := time.Now()
-	if newest, _ := v.Times().Newest(); !ok || revision <= newest.Revision {
-		return 0, 0
+	newest, _ := v.Times().Newest()
+	unknown = ok && revision > newest.Revision
+	if unknown && now.Sub(h.noted) >= clusterstate.MomentsApart(v.Settings)-noteEvery/2 {
+		cmd.Revision, cmd.UnixMillis, h.noted = revision, now.UnixMilli(), now
 	}
-	return revision, now.UnixMilli()
+	if now.Sub(h.forgotten) >= forgetEvery {
+		h.forgotten = now
+		if next := v.NextFloor(now); next > v.HistoryFloor() {
+			cmd.Floor = next
+		}
+	}
+	if cmd.Revision == 0 && cmd.Floor == 0 {
+		return unknown
+	}
+	if _, _, err := h.updates.proposeUpdate(h.ctx, clusterstate.Command(cmd)); err != nil && h.ctx.Err() == nil {
+		h.log.Debug("placement: could not take note of the history", zap.Error(err))
+	}
+	return unknown
 }
 
 // Forget has the replicas throw away what lies below a revision, which must be compacted. Below

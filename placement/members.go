@@ -12,7 +12,6 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/kvd-io/kvd/placement/clusterstate"
-	"github.com/kvd-io/kvd/placement/sequencer"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/version"
 )
@@ -25,23 +24,23 @@ func MemberID(peerURLs []string, now time.Time) uint64 {
 // AddMember takes a process into the cluster and returns the members after it.
 // Errors are etcd's.
 func (n *Node) AddMember(ctx context.Context, m *kvdpb.Member, maxLearners uint64) ([]*kvdpb.Member, error) {
-	if err := n.passSpent(ctx); err != nil {
+	if err := n.updates.passSpent(ctx); err != nil {
 		return nil, err
 	}
-	return n.changeMembers(ctx, kvdpb.PlacementResult_MEMBER_EXISTS, &kvdpb.PlacementCommand{
+	return n.updates.changeMembers(ctx, kvdpb.PlacementResult_MEMBER_EXISTS, &kvdpb.PlacementCommand{
 		Command: &kvdpb.PlacementCommand_AddMember{AddMember: &kvdpb.AddMember{Member: m, MaxLearners: maxLearners}}})
 }
 
 // PromoteMember makes a voter of a learner. Whether it is ready is not asked
 // here; see Ready.
 func (n *Node) PromoteMember(ctx context.Context, id uint64) ([]*kvdpb.Member, error) {
-	return n.changeMembers(ctx, kvdpb.PlacementResult_NOT_LEARNER, &kvdpb.PlacementCommand{
+	return n.updates.changeMembers(ctx, kvdpb.PlacementResult_NOT_LEARNER, &kvdpb.PlacementCommand{
 		Command: &kvdpb.PlacementCommand_PromoteMember{PromoteMember: &kvdpb.PromoteMember{Id: id}}})
 }
 
 // SetPeerURLs replaces where a member is reached by the others.
 func (n *Node) SetPeerURLs(ctx context.Context, id uint64, urls []string) ([]*kvdpb.Member, error) {
-	return n.changeMembers(ctx, kvdpb.PlacementResult_NONE, &kvdpb.PlacementCommand{
+	return n.updates.changeMembers(ctx, kvdpb.PlacementResult_NONE, &kvdpb.PlacementCommand{
 		Command: &kvdpb.PlacementCommand_SetPeerUrls{SetPeerUrls: &kvdpb.SetPeerURLs{Id: id, PeerUrls: urls}}})
 }
 
@@ -50,43 +49,34 @@ func (n *Node) SetPeerURLs(ctx context.Context, id uint64, urls []string) ([]*kv
 // moving off it. If ctx ends before, the member has been removed all the same,
 // or may be. It changes nothing if the cluster would lose data by it.
 func (n *Node) RemoveMember(ctx context.Context, id uint64) ([]*kvdpb.Member, error) {
-	return n.removeMember(ctx, id, false)
+	return n.updates.removeMember(ctx, id, false)
 }
 
 // ForceRemoveMember is RemoveMember that nothing is asked before.
 func (n *Node) ForceRemoveMember(ctx context.Context, id uint64) ([]*kvdpb.Member, error) {
-	return n.removeMember(ctx, id, true)
+	return n.updates.removeMember(ctx, id, true)
 }
 
-func (n *Node) removeMember(ctx context.Context, id uint64, force bool) ([]*kvdpb.Member, error) {
-	members, err := n.remove(ctx, id, force)
+func (u *updater) removeMember(ctx context.Context, id uint64, force bool) ([]*kvdpb.Member, error) {
+	members, err := u.remove(ctx, id, force)
 	if err != nil {
 		return nil, err
 	}
-	for {
-		changed := n.Changed()
-		if !n.View().Needs(id) {
-			return members, nil
-		}
-		select {
-		case <-changed:
-		case <-n.ctx.Done():
-			return nil, sequencer.ErrClosed
-		case <-ctx.Done():
-			return nil, ctx.Err()
-		}
+	if err := u.await(ctx, func(v *clusterstate.View) bool { return !v.Needs(id) }); err != nil {
+		return nil, err
 	}
+	return members, nil
 }
 
 // changeMembers has a change of members applied. satisfied is the rejection that
 // a repeated command meets whose first try has applied.
-func (n *Node) changeMembers(ctx context.Context, satisfied kvdpb.PlacementResult_Rejection, cmd *kvdpb.PlacementCommand) ([]*kvdpb.Member, error) {
-	res, repeated, err := n.update(ctx, cmd)
-	return n.changedMembers(ctx, satisfied, res, repeated, err)
+func (u *updater) changeMembers(ctx context.Context, satisfied kvdpb.PlacementResult_Rejection, cmd *kvdpb.PlacementCommand) ([]*kvdpb.Member, error) {
+	res, repeated, err := u.update(ctx, cmd)
+	return u.changedMembers(ctx, satisfied, res, repeated, err)
 }
 
 // changedMembers answers what came of a change of members.
-func (n *Node) changedMembers(ctx context.Context, satisfied kvdpb.PlacementResult_Rejection, res *kvdpb.PlacementResult, repeated bool, err error) ([]*kvdpb.Member, error) {
+func (u *updater) changedMembers(ctx context.Context, satisfied kvdpb.PlacementResult_Rejection, res *kvdpb.PlacementResult, repeated bool, err error) ([]*kvdpb.Member, error) {
 	var rejected *RejectedError
 	if errors.As(err, &rejected) && !(repeated && rejected.Rejection == satisfied) {
 		return nil, memberError(rejected)
@@ -95,11 +85,11 @@ func (n *Node) changedMembers(ctx context.Context, satisfied kvdpb.PlacementResu
 		return nil, err
 	}
 	// The caller may look at this member's own view next.
-	if err := n.Barrier(ctx); err != nil {
+	if err := u.Barrier(ctx); err != nil {
 		return nil, err
 	}
 	if len(res.GetMembers()) == 0 {
-		return n.Members(), nil
+		return u.Members(), nil
 	}
 	return res.Members, nil
 }

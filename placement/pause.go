@@ -41,3 +41,15 @@ func (p *pause) stop() {
 		p.timer.Stop()
 	}
 }
+
+// wake is a bell that may be rung often and is answered once.
+type wake chan struct{}
+
+func newWake() wake { return make(wake, 1) }
+
+func (w wake) ring() {
+	select {
+	case w <- struct{}{}:
+	default:
+	}
+}

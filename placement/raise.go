@@ -31,6 +31,14 @@ import (
 // raiseEvery is how often it is looked whether the level can rise.
 const raiseEvery = time.Second
 
+const raiseOff = "the setting raise-level is off"
+
+// raiser takes these steps, and answers for this member.
+type raiser struct {
+	*local
+	updates *updater
+}
+
 // MemberLevel is what a member says of itself.
 type MemberLevel struct {
 	Member *kvdpb.Member
@@ -54,11 +62,11 @@ type Levels struct {
 }
 
 // Levels asks every member which levels it knows.
-func (n *Node) Levels(ctx context.Context) Levels { return n.levels(ctx, n.View()) }
+func (n *Node) Levels(ctx context.Context) Levels { return n.raiser.levels(ctx, n.View()) }
 
-func (n *Node) levels(ctx context.Context, v *clusterstate.View) Levels {
-	l := Levels{Level: v.Level(), Members: n.askLevels(ctx, v, version.Level0)}
-	l.Next, l.HeldBack = nextLevel(v, n.cfg.RaiseTo, l.Members)
+func (r *raiser) levels(ctx context.Context, v *clusterstate.View) Levels {
+	l := Levels{Level: v.Level(), Members: r.askLevels(ctx, v, version.Level0)}
+	l.Next, l.HeldBack = nextLevel(v, r.cfg.RaiseTo, l.Members)
 	return l
 }
 
@@ -68,7 +76,7 @@ func nextLevel(v *clusterstate.View, limit version.Level, members []MemberLevel)
 		return v.Level(), ""
 	}
 	if !clusterstate.RaisesLevel(v.Settings) {
-		return v.Level(), "the setting raise-level is off"
+		return v.Level(), raiseOff
 	}
 	next = limit
 	for i := range members {
@@ -91,8 +99,8 @@ func nextLevel(v *clusterstate.View, limit version.Level, members []MemberLevel)
 }
 
 // askLevels asks all members at once. With a level, it has them mark their directories with it.
-func (n *Node) askLevels(ctx context.Context, v *clusterstate.View, stamp version.Level) []MemberLevel {
-	ctx, cancel := context.WithTimeout(ctx, 2*n.cfg.Election)
+func (r *raiser) askLevels(ctx context.Context, v *clusterstate.View, stamp version.Level) []MemberLevel {
+	ctx, cancel := context.WithTimeout(ctx, 2*r.cfg.Election)
 	defer cancel()
 	ids := v.Everybody()
 	answers := make([]MemberLevel, len(ids))
@@ -101,7 +109,7 @@ func (n *Node) askLevels(ctx context.Context, v *clusterstate.View, stamp versio
 		a := &answers[i]
 		a.Member = v.Peer(id)
 		wg.Go(func() {
-			report, err := n.askLevel(ctx, a.Member, &kvdpb.LevelRequest{Stamp: uint32(stamp)})
+			report, err := r.askLevel(ctx, a.Member, &kvdpb.LevelRequest{Stamp: uint32(stamp)})
 			a.Version, a.Err = report.GetVersion(), err
 			a.Newest, a.Stamped = version.Level(report.GetNewest()), version.Level(report.GetStamped())
 		})
@@ -111,11 +119,11 @@ func (n *Node) askLevels(ctx context.Context, v *clusterstate.View, stamp versio
 }
 
 // askLevel asks one member. One of the first release does not know the question, and is at level 0.
-func (n *Node) askLevel(ctx context.Context, m *kvdpb.Member, req *kvdpb.LevelRequest) (*kvdpb.LevelReport, error) {
-	if m.Id == n.cfg.Member {
-		return n.reportLevel(req)
+func (r *raiser) askLevel(ctx context.Context, m *kvdpb.Member, req *kvdpb.LevelRequest) (*kvdpb.LevelReport, error) {
+	if m.Id == r.cfg.Member {
+		return r.reportLevel(req)
 	}
-	conn, err := n.cfg.Conn(m.Id)
+	conn, err := r.cfg.Conn(m.Id)
 	if err != nil {
 		return nil, err
 	}
@@ -127,66 +135,73 @@ func (n *Node) askLevel(ctx context.Context, m *kvdpb.Member, req *kvdpb.LevelRe
 }
 
 // reportLevel answers for this member, and marks its directory if that is asked for.
-func (n *Node) reportLevel(req *kvdpb.LevelRequest) (*kvdpb.LevelReport, error) {
+func (r *raiser) reportLevel(req *kvdpb.LevelRequest) (*kvdpb.LevelReport, error) {
 	if stamp := version.Level(req.GetStamp()); stamp > version.Level0 {
 		switch {
 		case stamp > version.Newest:
 			return nil, status.Errorf(codes.InvalidArgument, "kvd: level %d is not known here, only levels up to %d", stamp, version.Newest)
-		case !clusterstate.RaisesLevel(n.View().Settings):
-			return nil, status.Error(codes.FailedPrecondition, "kvd: the setting raise-level is off")
+		case !clusterstate.RaisesLevel(r.View().Settings):
+			return nil, status.Error(codes.FailedPrecondition, "kvd: "+raiseOff)
 		}
-		if err := n.cfg.Stamp(stamp); err != nil {
+		if err := r.cfg.Stamp(stamp); err != nil {
 			return nil, status.Errorf(codes.Internal, "kvd: mark the data directory: %v", err)
 		}
 	}
-	return &kvdpb.LevelReport{Version: version.Version, Newest: uint32(version.Newest), Stamped: uint32(n.cfg.Stamped())}, nil
+	return &kvdpb.LevelReport{Version: version.Version, Newest: uint32(version.Newest), Stamped: uint32(r.cfg.Stamped())}, nil
 }
 
-// runRaise raises the cluster's level when it can, while this member is the sequencer.
-func (n *Node) runRaise() {
-	tick := time.NewTicker(raiseEvery)
-	defer tick.Stop()
+// run raises the cluster's level when it can, while this member is the sequencer.
+func (r *raiser) run() {
+	again := newPause(raiseEvery, raiseEvery)
+	defer again.stop()
 	held := ""
-	for n.View().Level() < n.cfg.RaiseTo {
-		select {
-		case <-n.ctx.Done():
-			return
-		case <-tick.C:
-		}
-		if !n.Serving() {
+	// due: the level has risen, or it is worth asking the members. With raise-level off that is
+	// once, for the log.
+	due := func(v *clusterstate.View) bool {
+		if !r.Serving() {
 			held = ""
-			continue
 		}
-		why, err := n.raise(n.ctx)
+		return v.Level() >= r.cfg.RaiseTo || r.Serving() && (held != raiseOff || clusterstate.RaisesLevel(v.Settings))
+	}
+	for {
+		select {
+		case <-r.ctx.Done():
+			return
+		case <-again.after():
+		}
+		if r.await(r.ctx, due) != nil || r.View().Level() >= r.cfg.RaiseTo {
+			return
+		}
+		why, err := r.raise(r.ctx)
 		if err != nil {
-			n.log.Info("placement: the cluster's level did not rise; it is tried again", zap.Error(err))
+			r.log.Info("placement: the cluster's level did not rise; it is tried again", zap.Error(err))
 		}
 		if why != held && why != "" {
-			n.log.Info("placement: the cluster's level does not rise", zap.Uint32("cluster-level", uint32(n.View().Level())), zap.String("reason", why))
+			r.log.Info("placement: the cluster's level does not rise", zap.Uint32("cluster-level", uint32(r.View().Level())), zap.String("reason", why))
 		}
 		held = why
 	}
 }
 
 // raise takes the steps to the next level, if there is one, and says what holds it back.
-func (n *Node) raise(ctx context.Context) (heldBack string, err error) {
-	v := n.View()
-	l := n.levels(ctx, v)
+func (r *raiser) raise(ctx context.Context) (heldBack string, err error) {
+	v := r.View()
+	l := r.levels(ctx, v)
 	if l.Next <= l.Level {
 		return l.HeldBack, nil
 	}
-	for _, m := range n.askLevels(ctx, v, l.Next) {
+	for _, m := range r.askLevels(ctx, v, l.Next) {
 		if m.Err != nil {
 			return "", fmt.Errorf("have member %s mark its data directory with level %d: %w", m.Member.Name, l.Next, m.Err)
 		}
 	}
-	res, _, err := n.updateHere(ctx, clusterstate.Command(&kvdpb.RaiseLevel{Level: uint32(l.Next), Members: v.Everybody()}))
+	res, _, err := r.updates.updateHere(ctx, clusterstate.Command(&kvdpb.RaiseLevel{Level: uint32(l.Next), Members: v.Everybody()}))
 	if err == nil && res.GetRejection() != kvdpb.PlacementResult_NONE {
 		err = &RejectedError{res.GetRejection(), res.GetReason()}
 	}
 	if err != nil {
 		return "", fmt.Errorf("raise the cluster's level to %d: %w", l.Next, err)
 	}
-	n.log.Info("placement: the cluster's level has risen", zap.Uint32("cluster-level", uint32(l.Next)))
+	r.log.Info("placement: the cluster's level has risen", zap.Uint32("cluster-level", uint32(l.Next)))
 	return "", nil
 }

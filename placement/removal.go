@@ -35,32 +35,32 @@ const (
 )
 
 // removes returns the member that a command removes, if that has to be judged.
-func (n *Node) removes(cmd *kvdpb.PlacementCommand) (id uint64, ok bool) {
+func (u *updater) removes(cmd *kvdpb.PlacementCommand) (id uint64, ok bool) {
 	c, ok := cmd.GetCommand().(*kvdpb.PlacementCommand_RemoveMember)
-	if !ok || n.cfg.Removal == nil {
+	if !ok || u.cfg.Removal == nil {
 		return 0, false
 	}
-	m := n.View().Member(c.RemoveMember.GetId())
+	m := u.View().Member(c.RemoveMember.GetId())
 	return m.GetId(), m != nil && !isPlaceholder(m)
 }
 
 // judged proposes a command for which nobody but the judge of removals has to be asked.
-func (n *Node) judged(ctx context.Context, cmd *kvdpb.PlacementCommand, propose func() (*kvdpb.PlacementResult, bool, error)) (res *kvdpb.PlacementResult, doubt bool, err error) {
-	id, ok := n.removes(cmd)
+func (u *updater) judged(ctx context.Context, cmd *kvdpb.PlacementCommand, propose func() (*kvdpb.PlacementResult, bool, error)) (res *kvdpb.PlacementResult, doubt bool, err error) {
+	id, ok := u.removes(cmd)
 	if !ok {
 		return propose()
 	}
 	ctx, cancel := context.WithTimeout(ctx, removalTimeout) // members of older releases set none
 	defer cancel()
 	select {
-	case n.removing <- struct{}{}:
-		defer func() { <-n.removing }()
+	case u.removing <- struct{}{}:
+		defer func() { <-u.removing }()
 	case <-ctx.Done():
 		return nil, false, ctx.Err()
-	case <-n.ctx.Done():
+	case <-u.ctx.Done():
 		return nil, false, sequencer.ErrClosed
 	}
-	refusal, err := n.cfg.Removal(ctx, id)
+	refusal, err := u.cfg.Removal(ctx, id)
 	if err != nil {
 		return nil, false, fmt.Errorf("find out whether member %016x is needed: %w", id, err)
 	}
@@ -78,16 +78,16 @@ func (n *Node) judged(ctx context.Context, cmd *kvdpb.PlacementCommand, propose 
 }
 
 // removeOnce tries once to have a member removed.
-func (n *Node) removeOnce(ctx context.Context, id uint64, force bool) (res *kvdpb.PlacementResult, doubt bool, err error) {
+func (u *updater) removeOnce(ctx context.Context, id uint64, force bool) (res *kvdpb.PlacementResult, doubt bool, err error) {
 	cmd := &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_RemoveMember{RemoveMember: &kvdpb.RemoveMember{Id: id}}}
-	member, _ := n.sequencer()
-	if member == 0 || member == n.cfg.Member {
+	member, _ := u.sequencer()
+	if member == 0 || member == u.cfg.Member {
 		if force {
-			return n.proposeUpdate(ctx, cmd)
+			return u.proposeUpdate(ctx, cmd)
 		}
-		return n.updateOnce(ctx, cmd)
+		return u.updateOnce(ctx, cmd)
 	}
-	conn, err := n.cfg.Conn(member)
+	conn, err := u.cfg.Conn(member)
 	if err != nil {
 		return nil, false, fmt.Errorf("connect to the owner on member %016x: %w", member, err)
 	}
@@ -96,10 +96,10 @@ func (n *Node) removeOnce(ctx context.Context, id uint64, force bool) (res *kvdp
 	res, err = kvdpb.NewPlacementClient(conn).Remove(asked, &kvdpb.RemoveMemberRequest{MemberId: id, Force: force})
 	switch {
 	case status.Code(err) == codes.Unimplemented && force:
-		return n.updateAt(ctx, member, cmd)
+		return u.updateAt(ctx, member, cmd)
 	case status.Code(err) == codes.Unimplemented:
 		// The owner is of an older release, which removes whom it is told to.
-		return n.judged(ctx, cmd, func() (*kvdpb.PlacementResult, bool, error) { return n.updateAt(ctx, member, cmd) })
+		return u.judged(ctx, cmd, func() (*kvdpb.PlacementResult, bool, error) { return u.updateAt(ctx, member, cmd) })
 	case err != nil:
 		return nil, true, fmt.Errorf("ask the owner on member %016x: %w", member, err)
 	case res.GetRejection() == kvdpb.PlacementResult_DEPOSED:
@@ -110,13 +110,13 @@ func (n *Node) removeOnce(ctx context.Context, id uint64, force bool) (res *kvdp
 
 // remove has a member depart, and returns the members after that. What stands against it for the
 // moment is waited for.
-func (n *Node) remove(ctx context.Context, id uint64, force bool) ([]*kvdpb.Member, error) {
+func (u *updater) remove(ctx context.Context, id uint64, force bool) ([]*kvdpb.Member, error) {
 	for {
-		changed := n.Changed()
-		res, repeated, err := n.tryUntil(ctx, func(ctx context.Context) (*kvdpb.PlacementResult, bool, error) {
-			return n.removeOnce(ctx, id, force)
+		changed := u.Changed()
+		res, repeated, err := u.tryUntil(ctx, func(ctx context.Context) (*kvdpb.PlacementResult, bool, error) {
+			return u.removeOnce(ctx, id, force)
 		})
-		members, err := n.changedMembers(ctx, kvdpb.PlacementResult_NOT_FOUND, res, repeated, err)
+		members, err := u.changedMembers(ctx, kvdpb.PlacementResult_NOT_FOUND, res, repeated, err)
 		deadline, limited := ctx.Deadline()
 		if res.GetRejection() != kvdpb.PlacementResult_BUSY || (limited && time.Until(deadline) < removalSpare+removalAgain) {
 			return members, err
@@ -124,7 +124,7 @@ func (n *Node) remove(ctx context.Context, id uint64, force bool) ([]*kvdpb.Memb
 		select {
 		case <-changed:
 		case <-time.After(removalAgain):
-		case <-n.ctx.Done():
+		case <-u.ctx.Done():
 			return nil, errors.Join(sequencer.ErrClosed, err)
 		case <-ctx.Done():
 			return nil, err
@@ -136,7 +136,7 @@ func (n *Node) remove(ctx context.Context, id uint64, force bool) ([]*kvdpb.Memb
 func (s *service) Remove(ctx context.Context, req *kvdpb.RemoveMemberRequest) (*kvdpb.PlacementResult, error) {
 	cmd := &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_RemoveMember{RemoveMember: &kvdpb.RemoveMember{Id: req.MemberId}}}
 	if req.Force {
-		return answerUpdate(s.n.proposeUpdate(ctx, cmd))
+		return answerUpdate(s.n.updates.proposeUpdate(ctx, cmd))
 	}
-	return answerUpdate(s.n.updateHere(ctx, cmd))
+	return answerUpdate(s.n.updates.updateHere(ctx, cmd))
 }

@@ -13,36 +13,12 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// scheduleEvery is how often the scheduler looks for what no news announces:
-// members that are lost or come back.
+// scheduleEvery is how often the scheduler looks for what no news announces: members that come
+// back, or have been away for long.
 const scheduleEvery = 500 * time.Millisecond
 
-// lostAfter is how long a member is gone until what it is being given is given to
-// others.
-const lostAfter = time.Minute
-
-// absences remembers since when members are not connected.
-type absences map[uint64]time.Time
-
-// look takes note of who is there now.
-func (a absences) look(members []*kvdpb.Member, alive func(uint64) bool, now time.Time) {
-	for _, m := range members {
-		if _, noted := a[m.Id]; alive(m.Id) {
-			delete(a, m.Id)
-		} else if !noted {
-			a[m.Id] = now
-		}
-	}
-}
-
-// lost tells whether a member has been gone for long.
-func (a absences) lost(member uint64, now time.Time) bool { return a.away(member, now, lostAfter) }
-
-// away tells whether a member has been gone for at least so long.
-func (a absences) away(member uint64, now time.Time, long time.Duration) bool {
-	since, gone := a[member]
-	return gone && now.Sub(since) >= long
-}
+// lostSettles is how long after the loss of a connection its member may still count as alive.
+const lostSettles = 5 * time.Second
 
 // attendance is what a member remembers of the others' absences, and since when they
 // have had unequally many replicas.
@@ -52,9 +28,8 @@ type attendance struct {
 	uneven   time.Time
 }
 
-// unevenAfter is how long members must have had unequally many replicas until some are moved.
-// Whoever moves replicas for a purpose of his own, as a merge does, would find them moved back at
-// once.
+// unevenAfter is how long members must have had unequally many replicas, or replicas have shared a
+// zone, until some are moved. Otherwise the moves of a merge would be taken back at once.
 const unevenAfter = 10 * time.Second
 
 // lasting takes note of whether they have, and tells whether that lasts.
@@ -68,41 +43,64 @@ func (a *attendance) lasting(uneven bool, now time.Time) bool {
 	return uneven && now.Sub(a.uneven) >= unevenAfter
 }
 
-// runScheduler begins what Schedule decides, while this member is the sequencer.
-func (n *Node) runScheduler() {
-	if n.cfg.Alive == nil {
+// scheduler begins the changes of replicas that package scheduling decides, while this member is
+// the sequencer. On every member it knows who is absent.
+type scheduler struct {
+	*local
+	updates    *updater
+	attendance attendance
+	// lost is rung when a connection was.
+	lost wake
+}
+
+// run looks at each change of the view and each loss of a connection, and again and again only
+// while time alone can change what it decides.
+func (s *scheduler) run() {
+	if s.cfg.Alive == nil {
 		return
 	}
-	tick := time.NewTicker(scheduleEvery)
-	defer tick.Stop()
+	again := newPause(scheduleEvery, scheduleEvery)
+	defer again.stop()
+	var lostAt time.Time
 	for {
-		changed := n.Changed()
-		giveUps, changes := n.schedule(time.Now(), false)
-		n.carryOut(giveUps)
-		n.carryOut(changes)
+		changed := s.Changed()
+		giveUps, changes, waits := s.schedule(time.Now(), false)
+		s.carryOut(giveUps)
+		s.carryOut(changes)
+		var tick <-chan time.Time
+		if waits || len(giveUps)+len(changes) > 0 || time.Since(lostAt) < lostSettles {
+			tick = again.after()
+		}
 		select {
-		case <-n.ctx.Done():
+		case <-s.ctx.Done():
 			return
 		case <-changed:
-		case <-tick.C:
+		case <-s.lost:
+			lostAt = time.Now()
+		case <-tick:
 		}
 	}
 }
 
 // schedule takes note of who is there, and decides what to do; nothing if this
-// member is not the sequencer. Who asks for it does not wait until a want lasts.
-func (n *Node) schedule(now time.Time, asked bool) (giveUps, changes []*kvdpb.PlacementCommand) {
-	n.attendance.Lock()
-	defer n.attendance.Unlock()
-	gone := n.attendance.absences
-	gone.look(n.Members(), n.cfg.Alive, now)
-	if !n.Serving() {
-		return nil, nil
+// member is not the sequencer. If somebody asked, unevenness need not have lasted. waits tells that
+// a later look may decide more on the same view.
+func (s *scheduler) schedule(now time.Time, asked bool) (giveUps, changes []*kvdpb.PlacementCommand, waits bool) {
+	s.attendance.Lock()
+	defer s.attendance.Unlock()
+	gone := s.attendance.absences
+	v := s.View()
+	gone.look(v.Members, s.cfg.Alive, now)
+	waits = len(gone.among(v.Members)) > 0
+	if !s.Serving() {
+		return nil, nil, waits
 	}
-	v := n.View()
 	after := clusterstate.RepairAfter(v.Settings)
-	s := scheduling.NewPlan(v, n.cfg.Alive, func(m uint64) bool { return gone.away(m, now, after) })
-	return clusterstate.GiveUps(v, func(m uint64) bool { return gone.lost(m, now) }), s.Decide(n.attendance.lasting(!s.Even(), now) || asked)
+	plan := scheduling.NewPlan(v, s.cfg.Alive, func(m uint64) bool { return gone.away(m, now, after) })
+	uneven := !plan.Even()
+	lasts := s.attendance.lasting(uneven, now)
+	giveUps = clusterstate.GiveUps(v, func(m uint64) bool { return gone.lost(m, now) })
+	return giveUps, plan.Decide(lasts || asked), waits || uneven && !lasts || len(v.Departing) > 0
 }
 
 // ScheduleNow decides and begins as the scheduler does, and tells what in words;
@@ -112,9 +110,9 @@ func (n *Node) ScheduleNow(name func(member uint64) string) []string {
 	if n.cfg.Alive == nil {
 		return nil
 	}
-	_, changes := n.schedule(time.Now(), true)
+	_, changes, _ := n.scheduler.schedule(time.Now(), true)
 	var told []string
-	for _, cmd := range n.carryOut(changes) {
+	for _, cmd := range n.scheduler.carryOut(changes) {
 		switch c := cmd.GetCommand().(type) {
 		case *kvdpb.PlacementCommand_AddReplica:
 			told = append(told, fmt.Sprintf("give %s a replica of shard %d", name(c.AddReplica.Member), c.AddReplica.Shard))
@@ -126,18 +124,18 @@ func (n *Node) ScheduleNow(name func(member uint64) string) []string {
 }
 
 // carryOut begins changes, and returns those that were begun.
-func (n *Node) carryOut(commands []*kvdpb.PlacementCommand) (begun []*kvdpb.PlacementCommand) {
+func (s *scheduler) carryOut(commands []*kvdpb.PlacementCommand) (begun []*kvdpb.PlacementCommand) {
 	for _, cmd := range commands {
-		ctx, cancel := context.WithTimeout(n.ctx, 2*n.cfg.Election)
-		_, err := n.Update(ctx, cmd)
+		ctx, cancel := context.WithTimeout(s.ctx, 2*s.cfg.Election)
+		_, _, err := s.updates.update(ctx, cmd)
 		cancel()
 		if err != nil {
 			// Decided on a view that has passed; the next one decides again.
-			n.log.Debug("placement: a change of replicas was not begun", zap.Error(err))
+			s.log.Debug("placement: a change of replicas was not begun", zap.Error(err))
 			return begun
 		}
 		begun = append(begun, cmd)
-		n.log.Info("placement: begins a change of replicas", zap.Stringer("command", cmd))
+		s.log.Info("placement: begins a change of replicas", zap.Stringer("command", cmd))
 	}
 	return begun
 }

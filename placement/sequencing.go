@@ -13,6 +13,42 @@ import (
 	"github.com/kvd-io/kvd/shard/ownership"
 )
 
+// sequencing joins the sequencer and this member's client of it to raft and to the other members.
+type sequencing struct {
+	*local
+	seq    *sequencer.Sequencer
+	client *sequencer.Client
+	// renew and extend are rung by the sequencer for a lease and for a window.
+	renew, extend wake
+	// renewed is rung after each renewal. Revisions are given inside a lease only, so none was
+	// where that is longer ago than a lease lasts.
+	renewed wake
+}
+
+func newSequencing(l *local) *sequencing {
+	s, cfg := &sequencing{local: l, renew: newWake(), extend: newWake(), renewed: newWake()}, &l.cfg
+	s.seq = &sequencer.Sequencer{
+		Me:         sequencer.Identity{Member: cfg.Member, Replica: cfg.Replica, Incarnation: cfg.Incarnation},
+		Clock:      cfg.Clock,
+		Quorum:     cfg.ReadMode == ReadQuorum,
+		Reply:      s.reply,
+		WakeRenew:  s.renew.ring,
+		WakeWindow: s.extend.ring,
+		Stats:      &l.stats,
+	}
+	s.client = &sequencer.Client{
+		Me:          cfg.Member,
+		Incarnation: cfg.Incarnation,
+		Post:        s.post,
+		Sequencer:   l.sequencer,
+		RetryAfter:  cfg.Election / 2,
+		NewTimer:    sequencer.NewTimer,
+		Stats:       &l.stats,
+		Closed:      make(chan struct{}),
+	}
+	return s
+}
+
 // Allocate allots n consecutive revisions; Grant.First is the smallest. It waits
 // for a sequencer that serves. Ending ctx after the message has left loses the
 // revisions: only an owner that has been deposed may do so. auth is the auth
@@ -22,164 +58,113 @@ func (n *Node) Allocate(ctx context.Context, count int, auth uint64) (Grant, err
 	if count <= 0 {
 		return Grant{}, fmt.Errorf("placement: allocation of %d revisions", count)
 	}
-	return n.ask(ctx, int64(count), auth)
+	return n.sequencing.ask(ctx, int64(count), auth)
 }
 
 // Current answers the largest revision that was allotted, from a message that
 // left after the call. It waits for a sequencer that serves.
-func (n *Node) Current(ctx context.Context) (Grant, error) { return n.ask(ctx, 0, 0) }
+func (n *Node) Current(ctx context.Context) (Grant, error) { return n.sequencing.ask(ctx, 0, 0) }
 
 // TryCurrent is Current where it is a function call: on the sequencer's member,
 // inside its lease.
 func (n *Node) TryCurrent() (Grant, bool) {
-	if n.client.Waiting.Load() != 0 {
+	if n.sequencing.client.Waiting.Load() != 0 {
 		return Grant{}, false
 	}
-	g, ok, _ := n.seq.Try(0, 0)
+	g, ok, _ := n.sequencing.seq.Try(0, 0)
 	return g, ok
 }
 
-func (n *Node) ask(ctx context.Context, count int64, auth uint64) (Grant, error) {
-	if count <= sequencer.MaxAllocate && n.client.Waiting.Load() == 0 {
-		if g, ok, err := n.seq.Try(count, auth); ok {
+func (s *sequencing) ask(ctx context.Context, count int64, auth uint64) (Grant, error) {
+	if count <= sequencer.MaxAllocate && s.client.Waiting.Load() == 0 {
+		if g, ok, err := s.seq.Try(count, auth); ok {
 			return g, err
 		}
 	}
-	return n.client.Request(ctx, sequencer.MainLane, count, auth)
+	return s.client.Request(ctx, sequencer.MainLane, count, auth)
 }
 
 // Probe answers a reading of the sequencer's clock, or *ownership.ErrNotServing
 // from a sequencer that has claimed and does not serve yet. The message left
 // after the call.
 func (n *Node) Probe(ctx context.Context) (ownership.Stamp, error) {
-	g, err := n.client.Request(ctx, sequencer.ProbeLane, 0, 0)
+	g, err := n.sequencing.client.Request(ctx, sequencer.ProbeLane, 0, 0)
 	return g.Stamp, err
 }
 
 // post gives an ask to a member. The own member answers at once where it can.
-func (n *Node) post(to uint64, a sequencer.Ask) (sequencer.Answer, bool, error) {
-	if to == n.cfg.Member {
-		out, now := n.seq.Take(to, a)
+func (s *sequencing) post(to uint64, a sequencer.Ask) (sequencer.Answer, bool, error) {
+	if to == s.cfg.Member {
+		out, now := s.seq.Take(to, a)
 		return out, now, nil
 	}
 	buf := frames.Get().(*[]byte)
 	defer frames.Put(buf)
 	*buf = sequencer.AppendAsk((*buf)[:0], &a)
-	return sequencer.Answer{}, false, n.cfg.Send(to, *buf)
+	return sequencer.Answer{}, false, s.cfg.Send(to, *buf)
 }
 
 var frames = sync.Pool{New: func() any { b := make([]byte, 0, 64); return &b }}
 
 // reply sends an answer. One that does not arrive is asked for again.
-func (n *Node) reply(to uint64, a sequencer.Answer) {
-	if to == n.cfg.Member {
-		n.client.Answer(&a)
+func (s *sequencing) reply(to uint64, a sequencer.Answer) {
+	if to == s.cfg.Member {
+		s.client.Answer(&a)
 		return
 	}
 	buf := frames.Get().(*[]byte)
 	defer frames.Put(buf)
 	*buf = sequencer.AppendAnswer((*buf)[:0], &a)
-	if err := n.cfg.Send(to, *buf); err != nil {
-		n.log.Debug("placement: answer could not be sent", zap.Uint64("member", to), zap.Error(err))
+	if err := s.cfg.Send(to, *buf); err != nil {
+		s.log.Debug("placement: answer could not be sent", zap.Uint64("member", to), zap.Error(err))
 	}
 }
-
-// HandleFrame takes in a frame of another member whose first byte is at most
-// FrameKindMax. The frame is used only during the call.
-func (n *Node) HandleFrame(from uint64, frame []byte) {
-	if err := n.handleFrame(from, frame); err != nil {
-		n.stats.Malformed.Add(1)
-		n.log.Debug("placement: frame refused", zap.Uint64("member", from), zap.Error(err))
-	}
-}
-
-func (n *Node) handleFrame(from uint64, frame []byte) error {
-	if len(frame) == 0 {
-		return sequencer.ErrFrame
-	}
-	switch frame[0] {
-	case sequencer.FrameAsk:
-		a, err := sequencer.DecodeAsk(frame)
-		if err != nil {
-			return err
-		}
-		n.leaving.alive(from, a.Incarnation)
-		n.seq.Handle(from, a)
-	case sequencer.FrameAnswer:
-		a, err := sequencer.DecodeAnswer(frame)
-		if err != nil {
-			return err
-		}
-		n.client.Answer(&a)
-	case sequencer.FrameLeave:
-		l, err := sequencer.DecodeLeave(frame)
-		if err != nil {
-			return err
-		}
-		n.leaving.heard(from, l)
-		if l.Stage == sequencer.Drained {
-			n.yields.ring()
-		}
-	case sequencer.FrameTake:
-		t, err := sequencer.DecodeTake(frame)
-		if err != nil {
-			return err
-		}
-		n.takeOver.Store(t.Epoch)
-		n.tend.ring()
-	default:
-		return fmt.Errorf("%w: kind %#x", sequencer.ErrFrame, frame[0])
-	}
-	return nil
-}
-
-// PeerDown tells that the request connection to a member was lost: what was on
-// its way is of unknown fate and is sent again.
-func (n *Node) PeerDown(member uint64) { n.client.PeerDown(member) }
 
 // runRenewal performs the ReadIndexes that the sequencer asks for.
-func (n *Node) runRenewal() {
+func (s *sequencing) runRenewal() {
 	p := newPause(sequencer.Soon, sequencer.Later)
 	defer p.stop()
 	for {
 		select {
-		case <-n.ctx.Done():
+		case <-s.ctx.Done():
 			return
-		case <-n.renew:
+		case <-s.renew:
 		}
 		for {
-			r, ok := n.seq.RenewBegin()
+			r, ok := s.seq.RenewBegin()
 			if !ok {
 				break
 			}
-			err := n.readIndex()
+			err := s.readIndex()
 			if err != nil {
-				n.stats.RenewalFailures.Add(1)
+				s.stats.RenewalFailures.Add(1)
 				// The next caller would try at once; this bounds how often.
 				select {
-				case <-n.ctx.Done():
+				case <-s.ctx.Done():
 					return
 				case <-p.after():
 				}
 			} else {
 				p.reset()
 			}
-			if !n.seq.RenewEnd(r, err == nil) {
+			again := s.seq.RenewEnd(r, err == nil)
+			s.renewed.ring()
+			if !again {
 				break
 			}
 		}
 	}
 }
 
-func (n *Node) readIndex() error {
-	ctx, cancel := context.WithTimeout(n.ctx, n.cfg.Election)
+func (s *sequencing) readIndex() error {
+	ctx, cancel := context.WithTimeout(s.ctx, s.cfg.Election)
 	defer cancel()
-	return n.cfg.Raft.ReadIndex(ctx)
+	return s.cfg.Raft.ReadIndex(ctx)
 }
 
 // runWindow proposes the window entries that the sequencer asks for, and gives
 // back windows that have become too large.
-func (n *Node) runWindow() {
+func (s *sequencing) runWindow() {
 	p := newPause(sequencer.Soon, sequencer.Later)
 	defer p.stop()
 	idle := newPause(sequencer.WindowIdle, sequencer.WindowIdle)
@@ -187,37 +172,37 @@ func (n *Node) runWindow() {
 	// relook is set while the window is larger than an idle sequencer's.
 	var relook <-chan time.Time
 	for {
-		cmd, ok := n.seq.Extension()
+		cmd, ok := s.seq.Extension()
 		if !ok {
 			select {
-			case <-n.ctx.Done():
+			case <-s.ctx.Done():
 				return
-			case <-n.extend:
+			case <-s.extend:
 				continue
 			case <-relook:
 				relook = nil
-				if cmd, ok = n.seq.Retreat(); !ok {
-					if n.seq.Watchful() {
+				if cmd, ok = s.seq.Retreat(); !ok {
+					if s.seq.Watchful() {
 						relook = idle.after()
 					}
 					continue
 				}
 			}
 		}
-		out := n.propose(clusterstate.Command(cmd))
-		again, later := n.seq.WindowEnd(cmd, out.Fate == NotAppended)
+		out := s.propose(clusterstate.Command(cmd))
+		again, later := s.seq.WindowEnd(cmd, out.Fate == NotAppended)
 		if later {
 			relook = idle.after()
 		}
 		if out.ok() {
-			n.stats.Windows.Add(1)
+			s.stats.Windows.Add(1)
 			p.reset()
 			continue
 		}
-		n.stats.Rejected.Add(1)
+		s.stats.Rejected.Add(1)
 		if again {
 			select {
-			case <-n.ctx.Done():
+			case <-s.ctx.Done():
 				return
 			case <-p.after():
 			}

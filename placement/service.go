@@ -25,7 +25,7 @@ func (s *service) Update(ctx context.Context, cmd *kvdpb.PlacementCommand) (*kvd
 	if err := updatable(cmd); err != nil {
 		return nil, status.Error(codes.InvalidArgument, err.Error())
 	}
-	return answerUpdate(s.n.updateHere(ctx, cmd))
+	return answerUpdate(s.n.updates.updateHere(ctx, cmd))
 }
 
 // answerUpdate answers another member what came of its command.
@@ -49,5 +49,5 @@ func (s *service) CaughtUp(ctx context.Context, _ *kvdpb.CaughtUpRequest) (*kvdp
 
 // Level implements kvdpb.PlacementServer.
 func (s *service) Level(_ context.Context, req *kvdpb.LevelRequest) (*kvdpb.LevelReport, error) {
-	return s.n.reportLevel(req)
+	return s.n.raiser.reportLevel(req)
 }

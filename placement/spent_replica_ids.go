@@ -49,19 +49,19 @@ func spentStep(v *clusterstate.View, g multiraft.Membership) *kvdpb.PlacementCom
 
 // passSpent sees to it that the next member gets a replica id that raft takes. Others may do the
 // same at this moment, for the same ids: each step follows from what there is.
-func (n *Node) passSpent(ctx context.Context) error {
+func (u *updater) passSpent(ctx context.Context) error {
 	for {
-		g, err := n.cfg.Raft.Group(ctx)
+		g, err := u.cfg.Raft.Group(ctx)
 		if err != nil {
 			return fmt.Errorf("read the placement group's membership: %w", err)
 		}
 		// The view is as new as the membership, which was read behind all that was committed.
-		step := spentStep(n.View(), g)
+		step := spentStep(u.View(), g)
 		if step == nil {
 			return nil
 		}
 		var rejected *RejectedError
-		if _, err := n.Update(ctx, step); errors.As(err, &rejected) && !othersDid(rejected) || err != nil && rejected == nil {
+		if _, _, err := u.update(ctx, step); errors.As(err, &rejected) && !othersDid(rejected) || err != nil && rejected == nil {
 			return fmt.Errorf("pass replica ids that were used: %w", err)
 		}
 	}

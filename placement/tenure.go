@@ -4,10 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync/atomic"
 	"time"
 
 	"go.uber.org/zap"
-	"google.golang.org/protobuf/proto"
 
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/placement/sequencer"
@@ -17,13 +17,18 @@ import (
 // OnLeader tells that the local replica's view of who leads the group may have
 // changed. It does not block.
 func (n *Node) OnLeader() {
-	n.noteLeader()
-	if st := n.standing.Load(); st != nil {
-		if leader, term := n.cfg.Raft.Leader(); leader != n.cfg.Replica || term != st.term {
+	n.leader.note()
+	n.claimant.leaderChanged()
+}
+
+// leaderChanged ends the wait for a proposal whose term is over.
+func (c *claimant) leaderChanged() {
+	if st := c.standing.Load(); st != nil {
+		if leader, term := c.cfg.Raft.Leader(); leader != c.cfg.Replica || term != st.term {
 			st.cancel()
 		}
 	}
-	n.tend.ring()
+	c.tend.ring()
 }
 
 // standing is a proposal that was made as the leader of a term. When the term is
@@ -33,9 +38,19 @@ type standing struct {
 	cancel context.CancelFunc
 }
 
-// claimant is the goroutine that makes this member the sequencer when it is its turn.
+// claimant makes this member the sequencer when it is its turn, and gives that up in order.
 type claimant struct {
-	*Node
+	*local
+	seq     *sequencer.Sequencer
+	leaving *leaving
+	// tend has it look at the ownership, yields at whether the majority leaves.
+	tend, yields wake
+	// hold suspends claims while leadership is being handed to another member.
+	hold atomic.Bool
+	// takeOver is the released epoch that this member was asked to succeed.
+	takeOver atomic.Uint64
+	// standing is the tenure's proposal under way.
+	standing atomic.Pointer[standing]
 	// campaigns counts the tries to succeed a released epoch.
 	campaigns struct {
 		epoch uint64
@@ -49,22 +64,22 @@ type claimant struct {
 // It looks at the applied state and at raft's leader anew at each step, so that
 // it does not matter how it came to be where it is: a claim of unknown fate, one
 // that a former leader got through late, or one that lost against another.
-func (n *claimant) runTenure() {
+func (c *claimant) runTenure() {
 	p := newPause(sequencer.Soon, sequencer.Later)
 	defer p.stop()
 	var again <-chan time.Time
 	last := ""
 	for {
 		select {
-		case <-n.ctx.Done():
+		case <-c.ctx.Done():
 			return
-		case <-n.tend:
+		case <-c.tend:
 		case <-again:
 		}
-		switch wait, err := n.step(); {
+		switch wait, err := c.step(); {
 		case err != nil:
 			if text := err.Error(); text != last {
-				n.log.Info("placement: the ownership is not taken yet", zap.Error(err))
+				c.log.Info("placement: the ownership is not taken yet", zap.Error(err))
 				last = text
 			}
 			again = p.after()
@@ -78,36 +93,36 @@ func (n *claimant) runTenure() {
 
 // step does the next thing that the ownership needs. It returns how long to wait
 // before the next step; zero means until there is news.
-func (n *claimant) step() (time.Duration, error) {
-	v := n.View()
+func (c *claimant) step() (time.Duration, error) {
+	v := c.View()
 	own := v.Ownership
-	if n.owns(own) {
-		remaining, ph := n.seq.WaitOut(own.Epoch)
+	if c.owns(own) {
+		remaining, ph := c.seq.WaitOut(own.Epoch)
 		switch {
 		case ph == sequencer.Claimed && remaining > 0:
 			return remaining, nil
 		case ph == sequencer.Claimed:
-			return 0, n.serve(v)
+			return 0, c.serve(v)
 		case ph != sequencer.Closed:
 			return 0, nil
 		}
 		// The epoch was closed for a release that never got through: this process
 		// may serve again only in a new one.
 	}
-	if n.leaving.stage() != sequencer.Staying || n.hold.Load() {
+	if c.leaving.stage() != sequencer.Staying || c.hold.Load() {
 		return 0, nil
 	}
-	leader, _ := n.cfg.Raft.Leader()
+	leader, _ := c.cfg.Raft.Leader()
 	switch {
-	case leader == n.cfg.Replica:
-		return 0, n.claim(v)
-	case own.Released && own.Epoch != 0 && n.takeOver.Load() == own.Epoch:
+	case leader == c.cfg.Replica:
+		return 0, c.claim(v)
+	case own.Released && own.Epoch != 0 && c.takeOver.Load() == own.Epoch:
 		// The one who released asked this member to lead, and its release is
 		// applied here. A leader's own hand-over would be lost if it came before.
-		if err := n.cfg.Raft.Campaign(); err != nil {
+		if err := c.cfg.Raft.Campaign(); err != nil {
 			return 0, fmt.Errorf("campaign: %w", err)
 		}
-		return n.campaigned(own.Epoch), nil
+		return c.campaigned(own.Epoch), nil
 	}
 	return 0, nil
 }
@@ -123,88 +138,65 @@ const (
 
 // campaigned counts a campaign to succeed an epoch. It returns how long to wait
 // for its outcome; zero once this member has tried often enough.
-func (n *claimant) campaigned(epoch uint64) time.Duration {
-	if n.campaigns.epoch != epoch {
-		n.campaigns.epoch, n.campaigns.count = epoch, 0
+func (c *claimant) campaigned(epoch uint64) time.Duration {
+	if c.campaigns.epoch != epoch {
+		c.campaigns.epoch, c.campaigns.count = epoch, 0
 	}
-	n.campaigns.count++
-	if n.campaigns.count > maxCampaigns {
-		n.takeOver.Store(0)
+	c.campaigns.count++
+	if c.campaigns.count > maxCampaigns {
+		c.takeOver.Store(0)
 		return 0
 	}
-	return firstCampaign << (n.campaigns.count - 1)
+	return firstCampaign << (c.campaigns.count - 1)
 }
 
 // claim proposes the first entry, if there is none yet, and a claim.
-func (n *claimant) claim(v *clusterstate.View) error {
+func (c *claimant) claim(v *clusterstate.View) error {
 	if !v.Initialized() {
-		if n.cfg.Init == nil {
+		if c.cfg.Init == nil {
 			return fmt.Errorf("this member leads a group without a first entry and has none to propose")
 		}
-		if out := n.stand(clusterstate.Command(n.cfg.Init)); !out.ok() {
-			return n.failed("first entry", out)
+		if out := c.stand(clusterstate.Command(c.cfg.Init)); !out.ok() {
+			return c.failed("first entry", out)
 		}
 	}
-	out := n.stand(clusterstate.Command(&kvdpb.Claim{
+	out := c.stand(clusterstate.Command(&kvdpb.Claim{
 		PreviousEpoch: v.Ownership.Epoch,
-		Member:        n.cfg.Member,
-		Replica:       n.cfg.Replica,
-		Incarnation:   n.cfg.Incarnation,
+		Member:        c.cfg.Member,
+		Replica:       c.cfg.Replica,
+		Incarnation:   c.cfg.Incarnation,
 	}))
 	if !out.ok() {
-		return n.failed("claim", out)
+		return c.failed("claim", out)
 	}
-	n.stats.Claims.Add(1)
+	c.stats.Claims.Add(1)
 	return nil
 }
 
 // serve logs Serving. The window stays closed until a revision is asked for.
-func (n *claimant) serve(v *clusterstate.View) error {
-	begin := n.cfg.Clock()
-	out := n.stand(clusterstate.Command(&kvdpb.PlacementServing{Epoch: v.Ownership.Epoch, WindowEnd: v.WindowEnd}))
+func (c *claimant) serve(v *clusterstate.View) error {
+	begin := c.cfg.Clock()
+	out := c.stand(clusterstate.Command(&kvdpb.PlacementServing{Epoch: v.Ownership.Epoch, WindowEnd: v.WindowEnd}))
 	if !out.ok() {
-		return n.failed("serving", out)
+		return c.failed("serving", out)
 	}
-	n.seq.Proposed(v.Ownership.Epoch, begin)
-	n.log.Info("placement: this member is the sequencer",
+	c.seq.Proposed(v.Ownership.Epoch, begin)
+	c.log.Info("placement: this member is the sequencer",
 		zap.Uint64("epoch", v.Ownership.Epoch), zap.Int64("next_revision", v.WindowEnd), zap.Bool("waited", v.Ownership.MustWait))
 	return nil
 }
 
-func (n *Node) failed(what string, out Proposed) error {
-	n.stats.Rejected.Add(1)
-	if out.Fate == Applied {
-		return fmt.Errorf("%s was rejected: %s", what, out.Result.GetReason())
-	}
-	return fmt.Errorf("%s did not get through: %w", what, out.Err)
-}
-
 // stand proposes a command of the tenure and waits for its fate as long as the
 // term lasts.
-func (n *claimant) stand(cmd *kvdpb.PlacementCommand) Proposed {
-	ctx, cancel := context.WithTimeout(n.ctx, 2*n.cfg.Election)
+func (c *claimant) stand(cmd *kvdpb.PlacementCommand) Proposed {
+	ctx, cancel := context.WithTimeout(c.ctx, 2*c.cfg.Election)
 	defer cancel()
-	_, term := n.cfg.Raft.Leader()
-	n.standing.Store(&standing{term, cancel})
-	defer n.standing.Store(nil)
+	_, term := c.cfg.Raft.Leader()
+	c.standing.Store(&standing{term, cancel})
+	defer c.standing.Store(nil)
 	// The term may have ended before it was noted.
-	if leader, now := n.cfg.Raft.Leader(); leader != n.cfg.Replica || now != term {
+	if leader, now := c.cfg.Raft.Leader(); leader != c.cfg.Replica || now != term {
 		return Proposed{Fate: NotAppended, Err: errors.New("the term has ended")}
 	}
-	return n.proposeIn(ctx, cmd)
-}
-
-// propose proposes a command and waits for its fate, but not for ever.
-func (n *Node) propose(cmd *kvdpb.PlacementCommand) Proposed {
-	ctx, cancel := context.WithTimeout(n.ctx, 2*n.cfg.Election)
-	defer cancel()
-	return n.proposeIn(ctx, cmd)
-}
-
-func (n *Node) proposeIn(ctx context.Context, cmd *kvdpb.PlacementCommand) Proposed {
-	b, err := proto.Marshal(cmd)
-	if err != nil {
-		return Proposed{Fate: NotAppended, Err: fmt.Errorf("encode command: %w", err)}
-	}
-	return n.cfg.Raft.Propose(ctx, b)
+	return c.proposeIn(ctx, cmd)
 }

@@ -25,6 +25,13 @@ func (e *RejectedError) Error() string {
 	return fmt.Sprintf("placement refused (%s): %s", e.Rejection, e.Reason)
 }
 
+// updater has commands applied by the owner of the group, wherever that is.
+type updater struct {
+	*local
+	// removing is held by whoever removes a member.
+	removing chan struct{}
+}
+
 // Update has the owner of the placement group, wherever it is, apply a change of
 // descriptors, members or settings, and returns what came of it; a rejection is
 // a *RejectedError, together with the result. When it returns, the change is in
@@ -33,23 +40,23 @@ func (e *RejectedError) Error() string {
 // It tries until ctx ends. All commands that it takes may be sent twice: a split
 // is known by its parent, generation and key. The outcome is unknown if ctx ends.
 func (n *Node) Update(ctx context.Context, cmd *kvdpb.PlacementCommand) (*kvdpb.PlacementResult, error) {
-	res, _, err := n.update(ctx, cmd)
+	res, _, err := n.updates.update(ctx, cmd)
 	return res, err
 }
 
 // update is Update that also tells whether the command may have applied before
 // the try whose result it returns.
-func (n *Node) update(ctx context.Context, cmd *kvdpb.PlacementCommand) (res *kvdpb.PlacementResult, repeated bool, err error) {
+func (u *updater) update(ctx context.Context, cmd *kvdpb.PlacementCommand) (res *kvdpb.PlacementResult, repeated bool, err error) {
 	if err := updatable(cmd); err != nil {
 		return nil, false, err
 	}
-	return n.tryUntil(ctx, func(ctx context.Context) (*kvdpb.PlacementResult, bool, error) { return n.updateOnce(ctx, cmd) })
+	return u.tryUntil(ctx, func(ctx context.Context) (*kvdpb.PlacementResult, bool, error) { return u.updateOnce(ctx, cmd) })
 }
 
 // tryUntil has a command applied by once, which tells whether it may apply although it failed.
-func (n *Node) tryUntil(ctx context.Context, once func(context.Context) (res *kvdpb.PlacementResult, doubt bool, err error)) (res *kvdpb.PlacementResult, repeated bool, err error) {
+func (u *updater) tryUntil(ctx context.Context, once func(context.Context) (res *kvdpb.PlacementResult, doubt bool, err error)) (res *kvdpb.PlacementResult, repeated bool, err error) {
 	var doubt bool
-	err = n.retry(ctx, func(ctx context.Context) (bool, error) {
+	err = u.retry(ctx, func(ctx context.Context) (bool, error) {
 		repeated = doubt
 		var again bool
 		var err error
@@ -87,24 +94,24 @@ func updatable(cmd *kvdpb.PlacementCommand) error {
 
 // updateOnce tries once, here or at the owner's member. On an error, doubt tells
 // whether the command may still apply.
-func (n *Node) updateOnce(ctx context.Context, cmd *kvdpb.PlacementCommand) (res *kvdpb.PlacementResult, doubt bool, err error) {
-	member, _ := n.sequencer()
+func (u *updater) updateOnce(ctx context.Context, cmd *kvdpb.PlacementCommand) (res *kvdpb.PlacementResult, doubt bool, err error) {
+	member, _ := u.sequencer()
 	switch member {
 	case 0:
 		return nil, false, ownership.ErrNoSequencer
-	case n.cfg.Member:
-		return n.updateHere(ctx, cmd)
+	case u.cfg.Member:
+		return u.updateHere(ctx, cmd)
 	}
-	return n.updateAt(ctx, member, cmd)
+	return u.updateAt(ctx, member, cmd)
 }
 
 // updateAt asks another member, the owner's.
-func (n *Node) updateAt(ctx context.Context, member uint64, cmd *kvdpb.PlacementCommand) (res *kvdpb.PlacementResult, doubt bool, err error) {
-	conn, err := n.cfg.Conn(member)
+func (u *updater) updateAt(ctx context.Context, member uint64, cmd *kvdpb.PlacementCommand) (res *kvdpb.PlacementResult, doubt bool, err error) {
+	conn, err := u.cfg.Conn(member)
 	if err != nil {
 		return nil, false, fmt.Errorf("connect to the owner on member %016x: %w", member, err)
 	}
-	ctx, cancel := context.WithTimeout(ctx, 3*n.cfg.Election)
+	ctx, cancel := context.WithTimeout(ctx, 3*u.cfg.Election)
 	defer cancel()
 	res, err = kvdpb.NewPlacementClient(conn).Update(ctx, cmd)
 	if err != nil {
@@ -119,33 +126,33 @@ func (n *Node) updateAt(ctx context.Context, member uint64, cmd *kvdpb.Placement
 var errDeposed = errors.New("the local replica does not own the placement group or does not serve")
 
 // updateHere proposes a command as the owner, if it may be.
-func (n *Node) updateHere(ctx context.Context, cmd *kvdpb.PlacementCommand) (res *kvdpb.PlacementResult, doubt bool, err error) {
-	own := n.View().Ownership
-	if !n.owns(own) || !own.Serving {
+func (u *updater) updateHere(ctx context.Context, cmd *kvdpb.PlacementCommand) (res *kvdpb.PlacementResult, doubt bool, err error) {
+	own := u.View().Ownership
+	if !u.owns(own) || !own.Serving {
 		return nil, false, errDeposed
 	}
-	return n.judged(ctx, cmd, func() (*kvdpb.PlacementResult, bool, error) { return n.proposeAs(ctx, own.Epoch, cmd) })
+	return u.judged(ctx, cmd, func() (*kvdpb.PlacementResult, bool, error) { return u.proposeAs(ctx, own.Epoch, cmd) })
 }
 
 // proposeUpdate proposes a command as the owner.
-func (n *Node) proposeUpdate(ctx context.Context, cmd *kvdpb.PlacementCommand) (res *kvdpb.PlacementResult, doubt bool, err error) {
-	own := n.View().Ownership
-	if !n.owns(own) || !own.Serving {
+func (u *updater) proposeUpdate(ctx context.Context, cmd *kvdpb.PlacementCommand) (res *kvdpb.PlacementResult, doubt bool, err error) {
+	own := u.View().Ownership
+	if !u.owns(own) || !own.Serving {
 		return nil, false, errDeposed
 	}
-	return n.proposeAs(ctx, own.Epoch, cmd)
+	return u.proposeAs(ctx, own.Epoch, cmd)
 }
 
 // proposeAs proposes a command in an epoch of this process.
-func (n *Node) proposeAs(ctx context.Context, epoch uint64, cmd *kvdpb.PlacementCommand) (res *kvdpb.PlacementResult, doubt bool, err error) {
-	if err := clusterstate.CheckProposal(n.View(), cmd); err != nil {
+func (u *updater) proposeAs(ctx context.Context, epoch uint64, cmd *kvdpb.PlacementCommand) (res *kvdpb.PlacementResult, doubt bool, err error) {
+	if err := clusterstate.CheckProposal(u.View(), cmd); err != nil {
 		return clusterstate.Reject(kvdpb.PlacementResult_INVALID, "%v", err), false, nil
 	}
 	cmd = proto.CloneOf(cmd)
 	cmd.Epoch = epoch
-	ctx, cancel := context.WithTimeout(ctx, 2*n.cfg.Election)
+	ctx, cancel := context.WithTimeout(ctx, 2*u.cfg.Election)
 	defer cancel()
-	out := n.proposeIn(ctx, cmd)
+	out := u.proposeIn(ctx, cmd)
 	switch {
 	case out.Fate == Unknown:
 		return nil, true, fmt.Errorf("the outcome of the command is unknown: %w", out.Err)
@@ -171,7 +178,7 @@ func (n *Node) Compact(ctx context.Context, revision int64) (current int64, err 
 	case revision <= g.Stamp.CompactRevision:
 		return 0, rpctypes.ErrGRPCCompacted
 	}
-	res, repeated, err := n.update(ctx, clusterstate.Command(&kvdpb.CompactHistory{Revision: revision}))
+	res, repeated, err := n.updates.update(ctx, clusterstate.Command(&kvdpb.CompactHistory{Revision: revision}))
 	if res.GetRejection() == kvdpb.PlacementResult_COMPACTED {
 		if repeated && res.GetCompactRevision() == revision {
 			// Most likely an earlier try of this very call.

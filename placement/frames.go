@@ -1,0 +1,65 @@
+package placement
+
+import (
+	"fmt"
+
+	"go.uber.org/zap"
+
+	"github.com/kvd-io/kvd/placement/sequencer"
+)
+
+// HandleFrame takes in a frame of another member whose first byte is at most
+// FrameKindMax. The frame is used only during the call.
+func (n *Node) HandleFrame(from uint64, frame []byte) {
+	if err := n.handleFrame(from, frame); err != nil {
+		n.stats.Malformed.Add(1)
+		n.log.Debug("placement: frame refused", zap.Uint64("member", from), zap.Error(err))
+	}
+}
+
+func (n *Node) handleFrame(from uint64, frame []byte) error {
+	if len(frame) == 0 {
+		return sequencer.ErrFrame
+	}
+	switch frame[0] {
+	case sequencer.FrameAsk:
+		a, err := sequencer.DecodeAsk(frame)
+		if err != nil {
+			return err
+		}
+		n.leaving.alive(from, a.Incarnation)
+		n.sequencing.seq.Handle(from, a)
+	case sequencer.FrameAnswer:
+		a, err := sequencer.DecodeAnswer(frame)
+		if err != nil {
+			return err
+		}
+		n.sequencing.client.Answer(&a)
+	case sequencer.FrameLeave:
+		l, err := sequencer.DecodeLeave(frame)
+		if err != nil {
+			return err
+		}
+		n.leaving.heard(from, l)
+		if l.Stage == sequencer.Drained {
+			n.claimant.yields.ring()
+		}
+	case sequencer.FrameTake:
+		t, err := sequencer.DecodeTake(frame)
+		if err != nil {
+			return err
+		}
+		n.claimant.takeOver.Store(t.Epoch)
+		n.claimant.tend.ring()
+	default:
+		return fmt.Errorf("%w: kind %#x", sequencer.ErrFrame, frame[0])
+	}
+	return nil
+}
+
+// PeerDown tells that the request connection to a member was lost: what was on
+// its way is of unknown fate and is sent again.
+func (n *Node) PeerDown(member uint64) {
+	n.sequencing.client.PeerDown(member)
+	n.scheduler.lost.ring()
+}

@@ -1,0 +1,181 @@
+package placement
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"go.uber.org/zap"
+
+	"github.com/kvd-io/kvd/placement/clusterstate"
+	"github.com/kvd-io/kvd/placement/sequencer"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/shard/ownership"
+)
+
+// HandOver releases the sequencer and passes raft leadership to another member,
+// which then claims without a wait.
+func (n *Node) HandOver(ctx context.Context, to uint64) error { return n.claimant.handOver(ctx, to) }
+
+// MoveSequencer hands the sequencer from this member to another one, and returns
+// once that serves. It fails with etcd's errors: ErrGRPCNotLeader if this member
+// does not hold the sequencer, and ErrGRPCBadLeaderTransferee if the other cannot
+// hold it: there is none, it is a learner, or it does not vote in the placement
+// group.
+func (n *Node) MoveSequencer(ctx context.Context, to uint64) error {
+	if !n.owns(n.View().Ownership) {
+		return rpctypes.ErrGRPCNotLeader
+	}
+	m := n.View().Member(to)
+	if m == nil || !m.Votes {
+		return rpctypes.ErrGRPCBadLeaderTransferee
+	}
+	if err := n.HandOver(ctx, to); err != nil {
+		return err
+	}
+	var own ownership.State
+	if err := n.await(ctx, func(v *clusterstate.View) bool { own = v.Ownership; return own.Serving && !own.Released }); err != nil {
+		return fmt.Errorf("placement: wait for member %016x to serve: %w", to, err)
+	}
+	if own.Member != to {
+		return fmt.Errorf("placement: member %016x took the sequencer, not %016x", own.Member, to)
+	}
+	return nil
+}
+
+// awaitReleased waits until the sequencer has released, because the majority goes
+// with this member: without it not even that could be logged.
+func (c *claimant) awaitReleased(ctx context.Context) error {
+	short, cancel := context.WithTimeout(ctx, 2*c.cfg.Election)
+	defer cancel()
+	err := c.await(short, func(v *clusterstate.View) bool { return v.Ownership.Released || !v.Ownership.Serving })
+	if err != nil {
+		return fmt.Errorf("wait for the sequencer to release: %w", err)
+	}
+	return nil
+}
+
+// yield releases the sequencer when the majority leaves: it could not go on, and
+// must not lose the rest of its window. It claims again after a while, if raft
+// still finds a majority.
+func (c *claimant) yield() {
+	if c.leaving.stage() != sequencer.Staying || c.leaving.majorityStays() || !c.Serving() || c.hold.Swap(true) {
+		return
+	}
+	c.log.Info("placement: a majority of members stops")
+	ctx, cancel := context.WithTimeout(c.ctx, 2*c.cfg.Election)
+	defer cancel()
+	if err := c.release(ctx); err != nil {
+		c.log.Info("placement: could not release before the majority stopped", zap.Error(err))
+	}
+	<-ctx.Done()
+	c.hold.Store(false)
+	c.tend.ring()
+}
+
+func (c *claimant) runYield() {
+	for {
+		select {
+		case <-c.ctx.Done():
+			return
+		case <-c.yields:
+			c.yield()
+		}
+	}
+}
+
+// release logs the end of this process's epoch.
+func (c *claimant) release(ctx context.Context) error {
+	// However long the rest of the stop took, this is worth a try.
+	if deadline, ok := ctx.Deadline(); ok && time.Until(deadline) < c.cfg.Election {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(context.WithoutCancel(ctx), c.cfg.Election)
+		defer cancel()
+	}
+	return c.retry(ctx, func(ctx context.Context) (bool, error) {
+		own := c.View().Ownership
+		if !c.owns(own) {
+			return true, nil
+		}
+		rel, ok := c.seq.Close()
+		if !ok {
+			// Claimed, not serving: the successor inherits the wait.
+			return true, nil
+		}
+		out := c.proposeIn(ctx, clusterstate.Command(rel))
+		if out.ok() {
+			c.log.Info("placement: released the sequencer", zap.Uint64("epoch", rel.Epoch), zap.Int64("next_revision", rel.NextRevision))
+			return true, nil
+		}
+		return false, c.failed("release", out)
+	})
+}
+
+// moveOn hands raft leadership to a member that stays, so that the others need
+// not wait for an election.
+func (c *claimant) moveOn(ctx context.Context) {
+	for _, m := range heirs(c.Members(), func(id uint64) bool { return id != c.cfg.Member && !c.leaving.leaves(id) }) {
+		short, cancel := context.WithTimeout(ctx, c.cfg.Election)
+		err := c.pass(short, m)
+		cancel()
+		if err == nil {
+			return
+		}
+		c.log.Info("placement: leadership was not taken over", zap.Uint64("member", m.Id), zap.Error(err))
+	}
+}
+
+// heirs are the members that could lead, the newest last: one that has just joined cannot yet, and
+// requests would wait until that shows. Those without a vote are left out where others have one.
+func heirs(members []*kvdpb.Member, stays func(uint64) bool) []*kvdpb.Member {
+	all := slices.DeleteFunc(slices.Clone(members), func(m *kvdpb.Member) bool { return m.Learner || !stays(m.Id) })
+	if slices.ContainsFunc(all, (*kvdpb.Member).GetVotes) {
+		all = slices.DeleteFunc(all, func(m *kvdpb.Member) bool { return !m.Votes })
+	}
+	slices.SortStableFunc(all, func(a, b *kvdpb.Member) int { return cmp.Compare(a.Replica, b.Replica) })
+	return all
+}
+
+// pass passes raft leadership of a released group to another member. It returns
+// when this member's replica leads no more.
+func (c *claimant) pass(ctx context.Context, to *kvdpb.Member) error {
+	epoch := c.View().Ownership.Epoch
+	return c.retry(ctx, func(context.Context) (bool, error) {
+		if leader, _ := c.cfg.Raft.Leader(); leader != c.cfg.Replica {
+			return true, nil
+		}
+		// Raft's own hand-over is lost if the other replica has not applied all that
+		// is committed, as is likely right behind the release. So the other member
+		// is asked to campaign when it has.
+		if err := c.cfg.Send(to.Id, sequencer.AppendTake(nil, sequencer.Take{Epoch: epoch})); err != nil {
+			return false, errors.Join(err, c.cfg.Raft.TransferLeader(to.Replica))
+		}
+		return false, nil
+	})
+}
+
+func (c *claimant) handOver(ctx context.Context, to uint64) error {
+	m := c.View().Member(to)
+	if m == nil || to == c.cfg.Member {
+		return fmt.Errorf("placement: hand over to member %016x: no such other member", to)
+	}
+	if c.hold.Swap(true) {
+		return errors.New("placement: hand over: another one is under way")
+	}
+	defer func() {
+		c.hold.Store(false)
+		c.tend.ring()
+	}()
+	if err := c.release(ctx); err != nil {
+		return fmt.Errorf("placement: hand over: %w", err)
+	}
+	// Leadership may end elsewhere: whoever leads claims.
+	if err := c.pass(ctx, m); err != nil {
+		return fmt.Errorf("placement: hand over: %w", err)
+	}
+	return nil
+}

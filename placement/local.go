@@ -1,0 +1,173 @@
+package placement
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync/atomic"
+
+	"go.uber.org/zap"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/kvd-io/kvd/placement/clusterstate"
+	"github.com/kvd-io/kvd/placement/sequencer"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/shard/ownership"
+)
+
+// local is this member's replica of the group, as all parts of a Node see it: what it has applied,
+// and how to propose to it.
+type local struct {
+	cfg Config
+	log *zap.Logger
+	// ctx ends with the node.
+	ctx   context.Context
+	view  atomic.Pointer[clusterstate.View]
+	news  news
+	stats sequencer.Counters
+}
+
+// Changed returns a channel that is closed with the next change of members,
+// descriptors, settings or ownership. Take it before looking.
+func (l *local) Changed() <-chan struct{} { return l.news.next() }
+
+// View returns what this member has applied. It may lag behind; see Barrier.
+func (l *local) View() *clusterstate.View { return l.view.Load() }
+
+// Map returns the range map that this member has applied.
+func (l *local) Map() *clusterstate.Map { return l.View().Map }
+
+// Members returns the members of the cluster, by id, as this member has applied
+// them. The caller must not change them.
+func (l *local) Members() []*kvdpb.Member { return l.View().Members }
+
+// ClusterID returns the cluster's id; zero until the first entry is applied.
+func (l *local) ClusterID() uint64 { return l.View().ClusterID }
+
+func (l *local) sequencer() (member, epoch uint64) {
+	own := &l.View().Ownership
+	if own.Released {
+		return 0, own.Epoch
+	}
+	return own.Member, own.Epoch
+}
+
+// Serving tells whether this member is the sequencer and serves.
+func (l *local) Serving() bool {
+	own := l.View().Ownership
+	return l.owns(own) && own.Serving
+}
+
+// owns tells whether this very process owns the placement group.
+func (l *local) owns(own ownership.State) bool {
+	return own.IsOwner(l.cfg.Member, l.cfg.Replica, l.cfg.Incarnation) && !own.Released
+}
+
+// Subscribe calls fn with the newest view after each change of members,
+// descriptors, ownership, alarms or compaction revision, and once at the beginning. Calls
+// come one after another on one goroutine for all subscribers, outside any lock;
+// views that follow fast are told as one. The returned function ends the
+// subscription; a call that is under way may still end after it.
+func (l *local) Subscribe(fn func(*clusterstate.View)) (cancel func()) {
+	return l.news.subscribe(fn)
+}
+
+// Barrier returns once this member has applied every change that was finished
+// when it was called.
+func (l *local) Barrier(ctx context.Context) error {
+	return l.retry(ctx, func(ctx context.Context) (bool, error) {
+		// A read that is lost in a change of leader never ends by itself.
+		ctx, cancel := context.WithTimeout(ctx, l.cfg.Election)
+		defer cancel()
+		err := l.cfg.Raft.ReadIndex(ctx)
+		return err == nil, err
+	})
+}
+
+// retry calls try until it is done, with growing pauses. It ends with the
+// context's error, joined with the last one of try.
+func (l *local) retry(ctx context.Context, try func(context.Context) (done bool, err error)) error {
+	pause := newPause(sequencer.Soon, sequencer.Later)
+	defer pause.stop()
+	for {
+		changed := l.Changed()
+		done, err := try(ctx)
+		if done {
+			return err
+		}
+		select {
+		case <-ctx.Done():
+			return errors.Join(ctx.Err(), err)
+		case <-l.ctx.Done():
+			return sequencer.ErrClosed
+		case <-changed:
+		case <-pause.after():
+		}
+	}
+}
+
+// propose proposes a command and waits for its fate, but not for ever.
+func (l *local) propose(cmd *kvdpb.PlacementCommand) Proposed {
+	ctx, cancel := context.WithTimeout(l.ctx, 2*l.cfg.Election)
+	defer cancel()
+	return l.proposeIn(ctx, cmd)
+}
+
+func (l *local) proposeIn(ctx context.Context, cmd *kvdpb.PlacementCommand) Proposed {
+	b, err := proto.Marshal(cmd)
+	if err != nil {
+		return Proposed{Fate: NotAppended, Err: fmt.Errorf("encode command: %w", err)}
+	}
+	return l.cfg.Raft.Propose(ctx, b)
+}
+
+func (l *local) failed(what string, out Proposed) error {
+	l.stats.Rejected.Add(1)
+	if out.Fate == Applied {
+		return fmt.Errorf("%s was rejected: %s", what, out.Result.GetReason())
+	}
+	return fmt.Errorf("%s did not get through: %w", what, out.Err)
+}
+
+// ready asks a member whether its replica has caught up.
+func (l *local) ready(ctx context.Context, m *kvdpb.Member) bool {
+	if m.Id == l.cfg.Member {
+		return true
+	}
+	// A member that was never started has no name yet and is not asked.
+	if m.Name == "" {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, l.cfg.Election)
+	defer cancel()
+	return l.askCaughtUp(ctx, m.Id) == nil
+}
+
+// askCaughtUp returns once another member has applied what was decided before the call.
+func (l *local) askCaughtUp(ctx context.Context, member uint64) error {
+	conn, err := l.cfg.Conn(member)
+	if err == nil {
+		_, err = kvdpb.NewPlacementClient(conn).CaughtUp(ctx, &kvdpb.CaughtUpRequest{})
+	}
+	if err != nil {
+		return fmt.Errorf("ask member %016x whether it has caught up: %w", member, err)
+	}
+	return nil
+}
+
+// await waits until something holds of the view. It ends with ctx, or with the node.
+func (l *local) await(ctx context.Context, holds func(*clusterstate.View) bool) error {
+	for {
+		changed := l.Changed()
+		if holds(l.View()) {
+			return nil
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-l.ctx.Done():
+			return sequencer.ErrClosed
+		}
+	}
+}
