@@ -449,7 +449,13 @@ func (r *fakeReplica) Lease(context.Context, *kvdpb.LeaseCall) (*kvdpb.LeaseAnsw
 func (r *fakeReplica) Status() *kvdpb.ReplicaStatus {
 	r.m.w.mu.Lock()
 	defer r.m.w.mu.Unlock()
-	return &kvdpb.ReplicaStatus{Shard: r.s.desc.Shard, OwnerMember: r.s.owner, Epoch: r.s.epoch, Phase: fmt.Sprintf("of member %d", r.m.id)}
+	s := &kvdpb.ReplicaStatus{Shard: r.s.desc.Shard, OwnerMember: r.s.owner, Epoch: r.s.epoch, Phase: fmt.Sprintf("of member %d", r.m.id)}
+	for key, versions := range r.m.w.keys {
+		if spanOf(r.s.desc).Contains([]byte(key)) {
+			s.Revision = max(s.Revision, versions[len(versions)-1].kv.ModRevision)
+		}
+	}
+	return s
 }
 
 func (r *fakeReplica) Brief() *kvdpb.ReplicaStatus { return r.Status() }

@@ -2,6 +2,7 @@ package router
 
 import (
 	"context"
+	"math"
 	"time"
 
 	"github.com/kvd-io/kvd/placement/clusterstate"
@@ -32,29 +33,68 @@ func (r *staleReader) warm(ctx context.Context, pieces []piece) {
 	r.table.want(cold, time.Now())
 }
 
-// refreshResolved keeps the resolved revisions of local replicas fresh.
+// refreshResolved keeps the resolved revisions of local replicas fresh. While they are settled it
+// looks once for as many ticks as an idle shard may be old, and asks nobody.
 func (r *staleReader) refreshResolved(ctx context.Context) {
-	ticker := time.NewTicker(r.cfg.ResolveInterval)
-	defer ticker.Stop()
+	timer := time.NewTimer(r.cfg.ResolveInterval)
+	defer timer.Stop()
+	// read is set while they are settled.
+	var read <-chan struct{}
 	for tick := uint64(0); ; tick++ {
 		select {
 		case <-ctx.Done():
 			return
-		case <-ticker.C:
+		case <-timer.C:
+		case <-read:
 		}
-		r.refreshOnce(ctx, tick)
+		timer.Reset(r.cfg.ResolveInterval)
+		switch {
+		case r.settled():
+			read = r.table.read
+			timer.Reset(idleTicks * r.cfg.ResolveInterval)
+		case read != nil:
+			read = nil
+			r.refreshDue(ctx, func(uint64) bool { return true })
+		default:
+			r.refreshOnce(ctx, tick)
+		}
 	}
+}
+
+// settled tells whether no owner could say anything that a read would notice: nobody reads, all
+// shards have a replica here, and each is resolved up to the newest write and the compaction.
+func (r *staleReader) settled() bool {
+	if r.table.wantedAny(time.Now()) {
+		return false
+	}
+	newest, resolved := int64(0), int64(math.MaxInt64)
+	if r.cfg.Compacted != nil {
+		newest = r.cfg.Compacted()
+	}
+	for _, d := range r.cfg.Placement.Map().Live() {
+		rep, ok := r.cfg.Replicas.Replica(d.Shard)
+		if !ok {
+			return false
+		}
+		applied := rep.Brief().GetRevision()
+		newest, resolved = max(newest, applied), min(resolved, max(applied, r.table.revision(d), emptyRevision))
+	}
+	return resolved >= newest
 }
 
 // refreshOnce does what is due at one tick.
 func (r *staleReader) refreshOnce(ctx context.Context, tick uint64) {
+	now := time.Now()
+	r.refreshDue(ctx, func(shard uint64) bool { return r.table.due(shard, tick, now) })
+}
+
+func (r *staleReader) refreshDue(ctx context.Context, due func(shard uint64) bool) {
 	ctx, cancel := context.WithTimeout(ctx, max(r.cfg.ResolveInterval, time.Second))
 	defer cancel()
 	m := r.cfg.Placement.Map()
-	now := time.Now()
 	var ids []uint64
 	for _, d := range m.Live() {
-		if _, ok := r.cfg.Replicas.Replica(d.Shard); ok && r.table.due(d.Shard, tick, now) {
+		if _, ok := r.cfg.Replicas.Replica(d.Shard); ok && due(d.Shard) {
 			ids = append(ids, d.Shard)
 		}
 	}

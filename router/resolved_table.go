@@ -9,6 +9,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard"
 )
 
@@ -23,7 +24,8 @@ var errNotResolved = status.Error(codes.Unavailable, "kvd: no local replica can 
 // second. Shards that serializable reads have touched within wantedFor are asked
 // about at each tick; of the others each one at every idleTicks-th. That is how old
 // they are at most on a member that loses its connections. The first read of
-// such a shard does not make do with it: it asks first, for firstPatience at most.
+// such a shard does not make do with it: it asks first, for firstPatience at most. Where nothing
+// was written since the last answers, nobody is asked (staleReader.settled).
 type resolvedTable struct {
 	mu     sync.RWMutex
 	shards map[uint64]shard.Resolved
@@ -34,6 +36,8 @@ type resolvedTable struct {
 
 	// asking is held by the one first read that asks.
 	asking chan struct{}
+	// read has a token when a shard has become wanted.
+	read chan struct{}
 }
 
 const (
@@ -46,7 +50,7 @@ const (
 )
 
 func newResolvedTable() *resolvedTable {
-	return &resolvedTable{shards: make(map[uint64]shard.Resolved), wanted: make(map[uint64]*atomic.Int64), began: time.Now(), asking: make(chan struct{}, 1)}
+	return &resolvedTable{shards: make(map[uint64]shard.Resolved), wanted: make(map[uint64]*atomic.Int64), began: time.Now(), asking: make(chan struct{}, 1), read: make(chan struct{}, 1)}
 }
 
 func (t *resolvedTable) learn(rs []shard.Resolved, live func(shard uint64) bool) {
@@ -117,6 +121,32 @@ func (t *resolvedTable) want(shards []uint64, now time.Time) {
 		}
 		w.Store(at)
 	}
+	select {
+	case t.read <- struct{}{}:
+	default:
+	}
+}
+
+// wantedAny tells whether any shard was read within wantedFor.
+func (t *resolvedTable) wantedAny(now time.Time) bool {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	for _, w := range t.wanted {
+		if int64(now.Sub(t.began))-w.Load() < int64(wantedFor) {
+			return true
+		}
+	}
+	return false
+}
+
+// revision is what the owner of a shard has said last in its present generation; 0 if nothing.
+func (t *resolvedTable) revision(d *kvdpb.Descriptor) int64 {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	if r := t.shards[d.Shard]; r.Generation == d.Generation {
+		return r.Revision
+	}
+	return 0
 }
 
 // due tells whether a shard is to be asked about at a tick.

@@ -746,3 +746,23 @@ func TestWhoTellsMore(t *testing.T) {
 	}
 	require.False(t, tellsMore(nil, nil))
 }
+
+// TestSettledShardsAreNotAskedAbout: until one is written to, or read serializably.
+func TestSettledShardsAreNotAskedAbout(t *testing.T) {
+	w := newWorld(t, 2, "m")
+	gateway := w.member(2)
+	stale := gateway.router.stale
+	require.True(t, stale.settled())
+	put(t, w.member(1).router, "a", "v")
+	require.False(t, stale.settled(), "the other shard is behind")
+	for tick := range uint64(idleTicks) {
+		stale.refreshOnce(t.Context(), tick)
+	}
+	require.True(t, stale.settled())
+	gateway.without[100] = true
+	require.False(t, stale.settled(), "writes elsewhere are not seen here")
+	gateway.without[100] = false
+	_, err := gateway.router.Range(t.Context(), &pb.RangeRequest{Key: []byte("a"), Serializable: true})
+	require.NoError(t, err)
+	require.False(t, stale.settled())
+}

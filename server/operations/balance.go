@@ -76,6 +76,19 @@ func (b *Balancer) Run(ctx context.Context) {
 		b.mu.Lock()
 		b.mu.core, b.mu.last = balance.New(), map[uint64]timedReport{}
 		b.mu.Unlock()
+		b.awaitServing(ctx)
+		tick.Reset(balanceEvery)
+	}
+}
+
+// awaitServing returns when this member is the sequencer, or ctx has ended.
+func (b *Balancer) awaitServing(ctx context.Context) {
+	for changed := b.o.placement.Changed(); !b.o.placement.Serving(); changed = b.o.placement.Changed() {
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return
+		}
 	}
 }
 

@@ -54,7 +54,7 @@ const (
 // Harm takes in that the store in a directory below Config.Dir is damaged. It does not block, and
 // may be called with any lock held.
 func (m *Manager) Harm(dir string, err error) {
-	if p, ok := placeOf(filepath.Base(dir)); ok && m.disk.store(p.shard, p.replica) == dir {
+	if p, ok := replicaOf(filepath.Base(dir)); ok && m.disk.store(p.shard, p.replica) == dir {
 		m.harm(p, err)
 	}
 }
@@ -70,8 +70,8 @@ func (m *Manager) harm(p replicaID, err error) {
 	}
 }
 
-// harmed tells whether this member's replica of a shard is known to be damaged.
-func (m *Manager) harmed(id uint64) bool {
+// Harmed tells whether this member's replica of a shard is known to be damaged.
+func (m *Manager) Harmed(id uint64) bool {
 	if !m.anyDamage.Load() {
 		return false
 	}
@@ -82,9 +82,6 @@ func (m *Manager) harmed(id uint64) bool {
 	_, known := m.damaged.Load(replicaID{id, l.replica})
 	return known
 }
-
-// Harmed tells whether this member's replica of a shard is known to be damaged.
-func (m *Manager) Harmed(id uint64) bool { return m.harmed(id) }
 
 // Damaged counts the damaged replicas that wait to be replaced.
 func (m *Manager) Damaged() int {
@@ -97,7 +94,7 @@ func (m *Manager) Damaged() int {
 
 // Fenced tells whether this member's replica of a shard is damaged, and others can serve in its
 // place.
-func (m *Manager) Fenced(id uint64) bool { return m.harmed(id) && m.spared(id) }
+func (m *Manager) Fenced(id uint64) bool { return m.Harmed(id) && m.spared(id) }
 
 // spared tells whether more than half of the other voters of a shard are there.
 func (m *Manager) spared(id uint64) bool {

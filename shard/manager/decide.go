@@ -87,6 +87,14 @@ type situation struct {
 	here []replicaID
 }
 
+// rests tells whether nothing is under way with any shard, and this member's replicas all run.
+func (v situation) rests() bool {
+	return !slices.ContainsFunc(v.shards, func(d *kvdpb.Descriptor) bool {
+		o, here := v.local[d.Shard]
+		return here && (!o.running || o.pending != 0) || d.Phase != kvdpb.Descriptor_LIVE || d.Merge != nil || d.Changing() != nil
+	})
+}
+
 // replicaID names a replica.
 type replicaID struct{ shard, replica uint64 }
 

@@ -34,7 +34,23 @@ func (m *Manager) follow() {
 		if to, away := m.away(l, described[id], now); away {
 			m.handOver(id, l.Replica, to)
 		}
+		if m.mayGo(described[id]) {
+			m.lookAgain()
+		}
 	}
+}
+
+// mayGo tells whether a shard that is owned here would go to another member once that is there, or
+// once some time has passed.
+func (m *Manager) mayGo(d *kvdpb.Descriptor) bool {
+	p := m.cfg.Placement
+	if p.Corrupt(d.GetShard(), m.cfg.Member) {
+		return true
+	}
+	if preferred := d.GetPreferredOwner(); preferred != 0 {
+		return preferred != m.cfg.Member
+	}
+	return p.OwnersFollow() && p.Sequencer() != m.cfg.Member && voterOn(d, p.Sequencer()) != nil
 }
 
 // home is the member that a shard should be owned by, zero for any: the one that
@@ -44,7 +60,7 @@ func (m *Manager) follow() {
 // has just given its shards away.
 func (m *Manager) home(d *kvdpb.Descriptor) (member uint64, asked bool) {
 	sound := func(member uint64) bool {
-		return !m.cfg.Placement.Corrupt(d.GetShard(), member) && !m.cfg.Leaves(member) && (member != m.cfg.Member || !m.harmed(d.GetShard()))
+		return !m.cfg.Placement.Corrupt(d.GetShard(), member) && !m.cfg.Leaves(member) && (member != m.cfg.Member || !m.Harmed(d.GetShard()))
 	}
 	if p := d.GetPreferredOwner(); p != 0 && (p == m.cfg.Member || m.cfg.Alive(p)) && sound(p) {
 		return p, true

@@ -116,8 +116,8 @@ type Manager struct {
 	// starting bounds the replicas that are opened and started at once, seeding the seeds that are
 	// made.
 	starting, seeding chan struct{}
-	// damaged holds the *damage of each place whose store is damaged; anyDamage: it ever held one.
-	// It is written to with any lock held.
+	// damaged holds the *damage of each replicaID whose store is damaged; anyDamage: it ever held
+	// one. It is written to with any lock held.
 	damaged   sync.Map
 	anyDamage atomic.Bool
 
@@ -132,6 +132,8 @@ type Manager struct {
 		found map[replicaID]bool
 		// changed is closed and replaced by Wake.
 		changed chan struct{}
+		// again will call Wake; nil while nothing waits for that.
+		again *time.Timer
 	}
 }
 
@@ -151,8 +153,8 @@ const (
 	// ownership follows: long enough that a flapping sequencer drags nothing
 	// behind it.
 	handOverAfter = 2 * time.Second
-	// lookAfter is the pace of what no event announces: handing over owners,
-	// and telling shards of compactions.
+	// lookAfter is the pace of looks while something waits for what no event announces: that time
+	// has passed, that a member is back, or who owns a shard elsewhere.
 	lookAfter = 500 * time.Millisecond
 	// stepTimeout bounds one step of one shard.
 	stepTimeout = 30 * time.Second
@@ -233,11 +235,31 @@ func (m *Manager) Wake() {
 }
 
 // next returns a channel that is closed when something has changed. Take it
-// before looking.
+// before looking. It is closed after lookAfter at the latest.
 func (m *Manager) next() <-chan struct{} {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	m.lookAgainLocked()
 	return m.mu.changed
+}
+
+// lookAgain sees to it that the manager looks within lookAfter, whether or not anything changes.
+func (m *Manager) lookAgain() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.lookAgainLocked()
+}
+
+func (m *Manager) lookAgainLocked() {
+	if m.mu.again != nil {
+		return
+	}
+	m.mu.again = time.AfterFunc(lookAfter, func() {
+		m.mu.Lock()
+		m.mu.again = nil
+		m.mu.Unlock()
+		m.Wake()
+	})
 }
 
 // Replica returns the running replica of a shard.
@@ -275,11 +297,10 @@ func (m *Manager) OnLeader(e multiraft.LeaderEvent) {
 	}
 }
 
-// run looks at what is to do whenever something may have changed.
+// run looks at what is to do whenever something may have changed. While all shards are at rest, it
+// sleeps.
 func (m *Manager) run() {
 	defer m.wg.Done()
-	tick := time.NewTicker(lookAfter)
-	defer tick.Stop()
 	for {
 		select {
 		case <-m.ctx.Done():
@@ -287,9 +308,6 @@ func (m *Manager) run() {
 		case <-m.wake:
 			m.step()
 			m.follow()
-		case <-tick.C:
-			// No event tells this member who owns a shard elsewhere.
-			m.Wake()
 		}
 	}
 }
@@ -299,10 +317,15 @@ func (m *Manager) step() {
 	v, err := m.look(0)
 	if err != nil {
 		m.log.Error("cannot look at the replicas' directories", zap.Error(err))
+		m.lookAgain()
 		return
 	}
-	for _, a := range decide(v) {
+	actions := decide(v)
+	for _, a := range actions {
 		m.begin(a)
+	}
+	if len(actions) > 0 || m.Damaged() > 0 || !v.rests() {
+		m.lookAgain()
 	}
 	m.forget(v.shards)
 	m.repair(time.Now())

@@ -65,15 +65,15 @@ func (d *disk) stores() (map[replicaID]bool, error) {
 	}
 	found := map[replicaID]bool{}
 	for _, e := range entries {
-		if p, ok := placeOf(e.Name()); ok {
+		if p, ok := replicaOf(e.Name()); ok {
 			found[p] = true
 		}
 	}
 	return found, nil
 }
 
-// placeOf tells of which replica a directory of a name is the store.
-func placeOf(name string) (p replicaID, ok bool) {
+// replicaOf tells of which replica a directory of a name is the store.
+func replicaOf(name string) (p replicaID, ok bool) {
 	n, err := fmt.Sscanf(name, "%d-%d", &p.shard, &p.replica)
 	return p, err == nil && n == 2 && filepath.Base(StoreDir("", p.shard, p.replica)) == name
 }

@@ -201,7 +201,7 @@ func (m *Manager) reshapeOnce(ctx context.Context, id uint64) (acted bool, err e
 		p = m.ask(ctx, r, step.replica)
 		step, ok = decideChange(d, g, r.ID(), home, p, m.cfg.Alive, sound)
 	}
-	if to := successor(d, g, r.ID(), home, sound); to != nil && m.harmed(id) {
+	if to := successor(d, g, r.ID(), home, sound); to != nil && m.Harmed(id) {
 		// Neither can it feed others, nor is it to stay.
 		step, ok = reshapeStep{changeHandOver, to}, true
 	}
