@@ -13,7 +13,7 @@ func (r *Replica) Compact(ctx context.Context, rev int64) error {
 	if !r.Serving() || r.Store().CompactRevision() >= rev {
 		return nil
 	}
-	err := r.propose(ctx, &kvdpb.ShardCommand{Command: &kvdpb.ShardCommand_Compact{
+	err := r.proposer.propose(ctx, &kvdpb.ShardCommand{Command: &kvdpb.ShardCommand_Compact{
 		Compact: &kvdpb.ShardCompact{Revision: rev}}})
 	if err != nil {
 		return fmt.Errorf("compact shard %d at revision %d: %w", r.cfg.Shard, rev, err)
@@ -23,7 +23,7 @@ func (r *Replica) Compact(ctx context.Context, rev int64) error {
 
 // Nudge puts an entry without effect into the log and waits until it is applied.
 func (r *Replica) Nudge(ctx context.Context) error {
-	err := r.propose(ctx, &kvdpb.ShardCommand{Command: &kvdpb.ShardCommand_Compact{
+	err := r.proposer.propose(ctx, &kvdpb.ShardCommand{Command: &kvdpb.ShardCommand_Compact{
 		Compact: &kvdpb.ShardCompact{Revision: r.Store().CompactRevision()}}})
 	if err != nil {
 		return fmt.Errorf("shard %d: %w", r.cfg.Shard, err)

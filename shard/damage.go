@@ -70,10 +70,10 @@ func (r *Replica) Broken() error {
 }
 
 // Leads tells whether the replica leads its group.
-func (r *Replica) Leads() bool { return r.leading() }
+func (r *Replica) Leads() bool { return r.driver.leading() }
 
 // StepDown has another replica lead the group, if this one does.
-func (r *Replica) StepDown(ctx context.Context, to uint64) error { return r.transfer(ctx, to) }
+func (r *Replica) StepDown(ctx context.Context, to uint64) error { return r.driver.transfer(ctx, to) }
 
 // Break makes a replica that could not be started one that says why.
 func (r *Replica) Break(err error) {

@@ -60,7 +60,7 @@
 // # Lock order
 //
 // tenure.freezing comes before everything, then pipeline.turn, of which the convoy may
-// hold several, and a slot of keySnapshots before the store. Of the others (Replica.mu,
+// hold several, and a slot of keySnapshots before the store. Of the others (driver.mu,
 // pipeline.mu, latch.Manager, readLease.mu, readings.mu, stripes of Heads, convoy.mu, Workers)
 // none is taken while another one is held, except that Workers may be entered from
 // pipeline.mu, and pipeline.mu from convoy.mu. No callback (Request.Done,

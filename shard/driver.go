@@ -3,6 +3,8 @@ package shard
 import (
 	"context"
 	"errors"
+	"fmt"
+	"sync"
 	"time"
 
 	"go.uber.org/zap"
@@ -10,13 +12,33 @@ import (
 	"github.com/kvd-io/kvd/multiraft"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard/ownership"
+	"github.com/kvd-io/kvd/shard/shardstate"
 )
 
-// The driver makes the raft leader the owner. It runs while the local replica
+// driver makes the raft leader the owner. It runs while the local replica
 // leads and compares what is with what should be, again at every change: the
 // group is initialized, its ownership is this process's and its tenure lives,
 // the tenure serves. So whatever installs another owner, such as a late claim of
 // a former leader that was forwarded, is answered by the next claim.
+type driver struct {
+	r   *Replica
+	cfg *Config
+	log *zap.Logger
+
+	mu struct {
+		sync.Mutex
+		closed bool
+		// leading is true while the local replica is the raft leader; stopDriving
+		// ends the goroutine that runs then.
+		leading     bool
+		stopDriving context.CancelFunc
+		// held is true while it must not claim, because another replica is about to take over, at
+		// most until holdEnds.
+		held     bool
+		holdEnds *time.Timer
+	}
+	running sync.WaitGroup
+}
 
 const (
 	driveRetryFirst = 5 * time.Millisecond
@@ -38,27 +60,29 @@ const (
 )
 
 // LeaderChanged tells the replica who leads its group. It does not block.
-func (r *Replica) LeaderChanged(e multiraft.LeaderEvent) {
-	leads := e.Leader == r.cfg.Replica
-	r.mu.Lock()
-	if r.mu.closed {
-		r.mu.Unlock()
+func (r *Replica) LeaderChanged(e multiraft.LeaderEvent) { r.driver.leaderChanged(e) }
+
+func (d *driver) leaderChanged(e multiraft.LeaderEvent) {
+	leads := e.Leader == d.cfg.Replica
+	d.mu.Lock()
+	if d.mu.closed {
+		d.mu.Unlock()
 		return
 	}
-	led := r.mu.leading
-	r.mu.leading = leads
+	led := d.mu.leading
+	d.mu.leading = leads
 	switch {
-	case r.broken.Load() != nil:
+	case d.r.broken.Load() != nil:
 		// It claims nothing. Package manager gives the lead away.
 	case leads && !led:
-		r.startDrivingLocked()
+		d.startDrivingLocked()
 	case led && !leads:
-		r.mu.stopDriving()
-		r.mu.held = false
+		d.mu.stopDriving()
+		d.mu.held = false
 	}
-	r.mu.Unlock()
-	r.notifyChange()
-	t := r.tenure.Load()
+	d.mu.Unlock()
+	d.r.notifyChange()
+	t := d.r.tenure.Load()
 	switch {
 	case t == nil:
 	case !leads:
@@ -69,28 +93,36 @@ func (r *Replica) LeaderChanged(e multiraft.LeaderEvent) {
 	}
 }
 
-func (r *Replica) startDrivingLocked() {
+func (d *driver) startDrivingLocked() {
 	ctx, cancel := context.WithCancel(context.Background())
-	r.mu.stopDriving = cancel
-	r.drivers.Add(1)
-	go func() {
-		defer r.drivers.Done()
+	d.mu.stopDriving = cancel
+	d.running.Go(func() {
 		defer cancel()
-		r.drive(ctx)
-	}()
+		d.drive(ctx)
+	})
+}
+
+// stop ends the driver for good; running tells when it has.
+func (d *driver) stop() {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.mu.closed, d.mu.leading = true, false
+	if d.mu.stopDriving != nil {
+		d.mu.stopDriving()
+	}
 }
 
 // drive runs while the replica leads.
-func (r *Replica) drive(ctx context.Context) {
-	if !r.catchUp(ctx) {
+func (d *driver) drive(ctx context.Context) {
+	if !d.catchUp(ctx) {
 		return
 	}
 	delay := driveRetryFirst
 	for ctx.Err() == nil {
-		changed := r.changes()
-		acted, err := r.step(ctx)
+		changed := d.r.changes()
+		acted, err := d.step(ctx)
 		if err != nil {
-			r.log.Debug("ownership", zap.Error(err))
+			d.log.Debug("ownership", zap.Error(err))
 			pause(ctx, delay)
 			delay = min(2*delay, driveRetryMost)
 			continue
@@ -108,47 +140,47 @@ func (r *Replica) drive(ctx context.Context) {
 
 // catchUp waits until this replica has applied what its group has committed, so
 // that a claim names the epoch that stands.
-func (r *Replica) catchUp(ctx context.Context) bool {
+func (d *driver) catchUp(ctx context.Context) bool {
 	for delay := catchUpFirst; ctx.Err() == nil; delay = min(2*delay, driveRetryMost) {
 		attempt, cancel := context.WithTimeout(ctx, catchUpPatience)
-		err := r.cfg.Raft.ReadIndex(attempt)
+		err := d.cfg.Raft.ReadIndex(attempt)
 		cancel()
 		if err == nil {
 			return true
 		}
-		r.log.Debug("waiting to catch up before claiming", zap.Error(err))
+		d.log.Debug("waiting to catch up before claiming", zap.Error(err))
 		pause(ctx, delay)
 	}
 	return false
 }
 
 // step does the next thing towards serving and tells whether there was one.
-func (r *Replica) step(ctx context.Context) (acted bool, err error) {
-	v := r.view.Load()
+func (d *driver) step(ctx context.Context) (acted bool, err error) {
+	v := d.r.view.Load()
 	o := v.Ownership
 	if !v.Initialized {
-		init, err := r.init(v.Desc)
+		init, err := d.init(v.Desc)
 		if err != nil {
 			return true, err
 		}
-		return true, r.propose(ctx, append([]*kvdpb.ShardCommand{init}, r.claim(o)...)...)
+		return true, d.r.proposer.propose(ctx, append([]*kvdpb.ShardCommand{init}, d.claim(o)...)...)
 	}
-	t := r.tenure.Load()
+	t := d.r.tenure.Load()
 	switch {
 	case t != nil && t.epoch == o.Epoch && t.Serves():
-		return r.raise(ctx, v)
-	case r.heldBack():
+		return d.raise(ctx, v)
+	case d.heldBack():
 		return false, nil
 	case t != nil && t.epoch == o.Epoch && !t.Over():
-		return true, r.waitOut(ctx, t)
+		return true, d.waitOut(ctx, t)
 	}
-	return true, r.propose(ctx, r.claim(o)...)
+	return true, d.r.proposer.propose(ctx, d.claim(o)...)
 }
 
 // init is the first entry of the group.
-func (r *Replica) init(desc *kvdpb.Descriptor) (*kvdpb.ShardCommand, error) {
+func (d *driver) init(desc *kvdpb.Descriptor) (*kvdpb.ShardCommand, error) {
 	if desc == nil {
-		desc = r.cfg.Descriptor
+		desc = d.cfg.Descriptor
 	}
 	if desc == nil {
 		return nil, errors.New("the group is not initialized, and this replica does not know what with")
@@ -158,15 +190,15 @@ func (r *Replica) init(desc *kvdpb.Descriptor) (*kvdpb.ShardCommand, error) {
 
 // claim makes this process the owner of the next epoch, a serving one where that needs no
 // wait: keys wait for both.
-func (r *Replica) claim(o ownership.State) []*kvdpb.ShardCommand {
+func (d *driver) claim(o ownership.State) []*kvdpb.ShardCommand {
 	all := []*kvdpb.ShardCommand{{Command: &kvdpb.ShardCommand_Claim{Claim: &kvdpb.Claim{
 		PreviousEpoch: o.Epoch,
-		Member:        r.cfg.Member,
-		Replica:       r.cfg.Replica,
-		Incarnation:   r.cfg.Incarnation,
-		Level:         uint32(r.cfg.Level()),
+		Member:        d.cfg.Member,
+		Replica:       d.cfg.Replica,
+		Incarnation:   d.cfg.Incarnation,
+		Level:         uint32(d.cfg.Level()),
 	}}}}
-	if o.Spares(r.cfg.Member) {
+	if o.Spares(d.cfg.Member) {
 		all = append(all, servingOf(o.Epoch+1))
 	}
 	return all
@@ -178,64 +210,87 @@ func servingOf(epoch uint64) *kvdpb.ShardCommand {
 
 // waitOut waits until no lease of an earlier owner can hold any more, and logs
 // Serving.
-func (r *Replica) waitOut(ctx context.Context, t *tenure) error {
-	if !r.probeOut(ctx, t, ownership.NewWaitOut(t.mustWait)) {
+func (d *driver) waitOut(ctx context.Context, t *tenure) error {
+	if !t.probeOut(ctx, ownership.NewWaitOut(t.mustWait)) {
 		return nil
 	}
-	return r.propose(ctx, servingOf(t.epoch))
-}
-
-// probeOut asks the sequencer until a wait-out is over; false if the tenure or ctx is
-// before.
-func (r *Replica) probeOut(ctx context.Context, t *tenure, wait *ownership.WaitOut) bool {
-	var began ownership.Stamp
-	for !wait.Ready() && ctx.Err() == nil && !t.Over() {
-		attempt, cancel := context.WithTimeout(ctx, probePatience)
-		stamp, err := r.cfg.Sequencer.Probe(attempt)
-		cancel()
-		var notServing *ownership.ErrNotServing
-		delay := probeRetry
-		switch {
-		case errors.As(err, &notServing):
-			wait.NotYetServing(notServing.SeqEpoch)
-		case err != nil:
-		case wait.Answer(stamp):
-			continue
-		default:
-			if began.SeqEpoch != stamp.SeqEpoch {
-				began = stamp
-			}
-			delay = min(probeMost, max(probeRetry, began.Reading+ownership.LeaseDuration-stamp.Reading))
-		}
-		pause(ctx, delay)
-	}
-	return wait.Ready() && !t.Over()
+	return d.r.proposer.propose(ctx, servingOf(t.epoch))
 }
 
 // holdBack keeps the driver from claiming until leadership changes, or for a
 // while.
-func (r *Replica) holdBack() {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.mu.held = true
-	if r.mu.holdEnds != nil {
-		r.mu.holdEnds.Stop()
+func (d *driver) holdBack() {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.mu.held = true
+	if d.mu.holdEnds != nil {
+		d.mu.holdEnds.Stop()
 	}
-	r.mu.holdEnds = time.AfterFunc(r.cfg.waits.held, r.letGo)
+	d.mu.holdEnds = time.AfterFunc(d.cfg.waits.held, d.letGo)
 }
 
-func (r *Replica) letGo() {
-	r.mu.Lock()
-	held := r.mu.held && !r.mu.closed
-	r.mu.held = false
-	r.mu.Unlock()
+func (d *driver) letGo() {
+	d.mu.Lock()
+	held := d.mu.held && !d.mu.closed
+	d.mu.held = false
+	d.mu.Unlock()
 	if held {
-		r.notifyChange()
+		d.r.notifyChange()
 	}
 }
 
-func (r *Replica) heldBack() bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.mu.held
+func (d *driver) heldBack() bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.mu.held
+}
+
+// raise tells the log of a higher level, once, while this process owns the shard.
+func (d *driver) raise(ctx context.Context, v *shardstate.View) (acted bool, err error) {
+	level := d.cfg.Level()
+	// A frozen shard logs nothing but its merge. If that comes to nothing, there is a change to
+	// look at again.
+	if level <= v.Level || v.Frozen != nil {
+		return false, nil
+	}
+	return true, d.r.proposer.propose(ctx, &kvdpb.ShardCommand{Command: &kvdpb.ShardCommand_Raise{Raise: &kvdpb.ShardRaise{Level: uint32(level)}}})
+}
+
+func (d *driver) leading() bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.mu.leading
+}
+
+// transfer asks a replica to lead until this one leads no more.
+func (d *driver) transfer(ctx context.Context, to uint64) error {
+	ctx, cancel := context.WithTimeout(ctx, handOverPatience)
+	defer cancel()
+	for d.leading() {
+		err := d.cfg.Raft.TransferLeader(to)
+		if err := d.awaitLoss(ctx); err == nil {
+			break
+		}
+		if ctx.Err() != nil {
+			return fmt.Errorf("leadership did not move to replica %d: %w", to, errors.Join(ctx.Err(), err))
+		}
+	}
+	return nil
+}
+
+// awaitLoss waits a while for the loss of leadership.
+func (d *driver) awaitLoss(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, transferRetry)
+	defer cancel()
+	for {
+		changed := d.r.changes()
+		if !d.leading() {
+			return nil
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
 }

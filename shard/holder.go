@@ -13,7 +13,9 @@ import (
 // holder is a request that the pipeline has admitted, that takes latches, and that is answered
 // once: what a client's write, a transaction's part and a standby's write have in common.
 type holder struct {
-	r *Replica
+	// first is the tenure that admitted it. It never changes, so any goroutine may ask it what all
+	// tenures of a replica answer alike.
+	first *tenure
 	// t changes when another tenure takes it over.
 	t     *tenure
 	req   *Request
@@ -47,7 +49,7 @@ type sender interface {
 func (w *holder) send(s sender) {
 	w.out.Sender, w.out.Ctx, w.out.Auth, w.out.Writer = s, w.req.Ctx, w.req.Auth, &w.req.Writer
 	if !w.t.pipeline.Enqueue(&w.out) {
-		s.Abandon(w.r.notOwner())
+		s.Abandon(w.first.NotOwner())
 	}
 }
 
@@ -122,7 +124,7 @@ func (w *holder) Unsettled() {
 		return
 	}
 	unwatch := context.AfterFunc(w.req.Ctx, func() {
-		w.answer(w.r.ambiguous(w.req.Ctx.Err()))
+		w.answer(w.first.Ambiguous(w.req.Ctx.Err()))
 	})
 	w.unwatch.Store(&unwatch)
 	if w.answered.Load() {

@@ -71,7 +71,7 @@ func (v *keySnapshots) borrow(s headState) *snapshotSlot {
 			return nil
 		}
 		if slot.sn == nil {
-			slot.sn = v.t.r.store.Load().NewSnapshot()
+			slot.sn = v.t.store().NewSnapshot()
 			w.aging.Do(func() { time.AfterFunc(roundAge, func() { v.expire(w.number) }) })
 		}
 		if slot.sn.Err() != nil {

@@ -55,7 +55,7 @@ func (t *tenure) attached(ctx context.Context, c *kvdpb.LeaseAttached) (*kvdpb.L
 	if err := wait(); err != nil {
 		return nil, err
 	}
-	sn := t.r.store.Load().NewSnapshot()
+	sn := t.store().NewSnapshot()
 	size := 0
 	err := sn.Leased(c.Id, span, func(key []byte) bool {
 		if len(answer.Keys) >= maxKeyPage || size >= maxKeyPageBytes {
@@ -68,7 +68,7 @@ func (t *tenure) attached(ctx context.Context, c *kvdpb.LeaseAttached) (*kvdpb.L
 	})
 	sn.Close()
 	if err != nil {
-		return nil, fmt.Errorf("keys of lease %x: %w", c.Id, t.r.readError(err))
+		return nil, fmt.Errorf("keys of lease %x: %w", c.Id, t.ReadError(err))
 	}
 	return answer, t.lessor.Confirm(ctx, spans, answer)
 }
@@ -83,14 +83,14 @@ func (t *tenure) awaitWrites(ctx context.Context, spans []keyspace.Span, answer 
 	guard, granted := &latch.Guard{}, make(waitChan, 1)
 	switch t.latches.WaitWriters(guard, spans, granted) {
 	case latch.Closed:
-		return t.r.notOwner()
+		return t.NotOwner()
 	case latch.Granted:
 		return nil
 	}
 	select {
 	case ok := <-granted:
 		if !ok {
-			return t.r.notOwner()
+			return t.NotOwner()
 		}
 		return nil
 	case <-ctx.Done():
@@ -110,5 +110,3 @@ func (t *tenure) fence(ctx context.Context, id int64) error {
 	t.latches.Release(guard)
 	return nil
 }
-
-var _ latch.Waiter = waitChan(nil)

@@ -11,7 +11,6 @@ import (
 
 // leaseRecords are the records of leases that the shard holds, for the lessor of one tenure.
 type leaseRecords struct {
-	r *Replica
 	t *tenure
 	// seq is the place of the next command.
 	seq uint64
@@ -19,7 +18,7 @@ type leaseRecords struct {
 
 // Scan implements lessor.Records.
 func (s *leaseRecords) Scan(each func(record []byte) error) error {
-	return shardstate.ScanLeases(s.r.store.Load(), s.t.Served(), func(_, b []byte) error { return each(b) })
+	return shardstate.ScanLeases(s.t.store(), s.t.Served(), func(_, b []byte) error { return each(b) })
 }
 
 // Change takes changes of records through the log and returns once they are applied
@@ -42,7 +41,7 @@ func (s *leaseRecords) Change(changed map[int64]*kvdpb.LeaseRecord) error {
 	}
 	unsure := false
 	for delay := driveRetryFirst; ; delay = min(2*delay, driveRetryMost) {
-		err := s.r.propose(s.t.ctx, &kvdpb.ShardCommand{Command: &kvdpb.ShardCommand_Leases{Leases: c}})
+		err := s.t.proposer.propose(s.t.ctx, &kvdpb.ShardCommand{Command: &kvdpb.ShardCommand_Leases{Leases: c}})
 		var rejected *RejectedError
 		var notAppended *notAppendedError
 		switch {
@@ -66,10 +65,10 @@ func (s *leaseRecords) Change(changed map[int64]*kvdpb.LeaseRecord) error {
 	}
 }
 
-// over is the error for a change whose epoch is.
+// over is the error for a change whose epoch has ended.
 func (s *leaseRecords) over(unsure bool, cause error) error {
 	if unsure {
-		return s.r.ambiguous(cause)
+		return s.t.Ambiguous(cause)
 	}
-	return s.r.notOwner()
+	return s.t.NotOwner()
 }

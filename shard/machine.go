@@ -80,19 +80,13 @@ func (r *Replica) Open(<-chan struct{}) (uint64, error) {
 // Close implements multiraft.StateMachine: it ends the tenure, closes the store
 // and waits until nothing of the replica runs any more.
 func (r *Replica) Close() error {
-	r.mu.Lock()
-	r.mu.closed = true
-	if r.mu.stopDriving != nil {
-		r.mu.stopDriving()
-	}
-	r.mu.leading = false
-	r.mu.Unlock()
+	r.driver.stop()
 	if t := r.tenure.Load(); t != nil {
 		t.End()
 		t.forsake(r.ambiguous(ErrClosed))
 		t.wait()
 	}
-	r.drivers.Wait()
+	r.driver.running.Wait()
 	r.applied.close()
 	store := r.store.Load()
 	if store == nil {
@@ -401,7 +395,7 @@ func (m *machine) announce(c *kvdpb.ShardCommand, before *shardstate.State, dire
 	case *kvdpb.ShardCommand_Serving:
 		// One that leads no more would serve what it cannot write. Should it lead again,
 		// it logs another one.
-		if t := r.tenure.Load(); t != nil && t.epoch == m.Ownership.Epoch && r.leading() {
+		if t := r.tenure.Load(); t != nil && t.epoch == m.Ownership.Epoch && r.Leads() {
 			t.serve()
 		} else {
 			r.cfg.OnOwner(r.cfg.Shard, false)

@@ -47,7 +47,7 @@ func (r *Replica) Absorb(ctx context.Context, attempt uint64, spared bool) error
 	case m.Absorbing != attempt || !m.Sealed:
 		return fail(&RejectedError{Rejection: shardstate.NoSuchMerge})
 	}
-	if !spared && !r.probeOut(ctx, t, ownership.NewWaitOut(true)) {
+	if !spared && !t.probeOut(ctx, ownership.NewWaitOut(true)) {
 		return fail(fmt.Errorf("wait for read leases to end: %w", errors.Join(r.notOwner(), ctx.Err())))
 	}
 	if t.served.Load().Overlaps(keyspace.Leases()) {

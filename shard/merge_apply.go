@@ -114,7 +114,5 @@ func (m *machine) announceMerge(c *kvdpb.ShardCommand, index uint64) {
 
 // tellAbsorb tells the tenure what became of an Absorb of its epoch.
 func (m *machine) tellAbsorb(c *kvdpb.ShardAbsorb, rejection shardstate.Rejection, index uint64) {
-	if t := m.r.tenure.Load(); t != nil && t.epoch == c.GetEpoch() {
-		t.pipeline.Applied(c.GetSeq(), rejection, index, t.r.fsm.began)
-	}
+	m.r.tenure.Load().entryApplied(c.GetEpoch(), c.GetSeq(), rejection, index)
 }

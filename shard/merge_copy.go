@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync/atomic"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"google.golang.org/protobuf/proto"
@@ -58,7 +59,7 @@ func (r *Replica) CopyAhead(ctx context.Context, right *Replica, attempt uint64,
 		if m.Absorbing == attempt && (m.Sealed || m.Ready) {
 			return nil
 		}
-		c, err := r.newCopier(attempt, limit)
+		c, err := newCopier(r, attempt, limit)
 		if err == nil {
 			c.wanted = wanted
 			err = c.copy(ctx, right, func(s *shardstate.State) (*kvdpb.AbsorbSeal, *kvdpb.AbsorbMark, error) {
@@ -77,7 +78,7 @@ func (r *Replica) CopyFrom(ctx context.Context, right *Replica, attempt uint64, 
 	if m := r.Merge(); m.Absorbing == attempt && m.Sealed {
 		return nil
 	}
-	c, err := r.newCopier(attempt, limit)
+	c, err := newCopier(r, attempt, limit)
 	if err == nil {
 		err = c.copy(ctx, right, func(s *shardstate.State) (*kvdpb.AbsorbSeal, *kvdpb.AbsorbMark, error) {
 			if s.Frozen.GetAttempt() != attempt {
@@ -109,7 +110,7 @@ type copier struct {
 }
 
 // newCopier begins a pass of an attempt, of which the shard has a copy that is not whole.
-func (r *Replica) newCopier(attempt uint64, limit int64) (*copier, error) {
+func newCopier(r *Replica, attempt uint64, limit int64) (*copier, error) {
 	t := r.tenure.Load()
 	if t == nil || !t.Serves() {
 		return nil, r.notOwner()
@@ -120,16 +121,19 @@ func (r *Replica) newCopier(attempt uint64, limit int64) (*copier, error) {
 	}
 	return &copier{
 		r: r, limit: limit, wanted: func() bool { return true }, begin: a.Begin, named: r.Level() >= version.Level3, mark: a.Mark, bytes: a.Bytes,
-		chunk: &kvdpb.ShardAbsorbChunk{Attempt: attempt, Epoch: t.epoch, Pass: r.nextPass(a.Pass)},
+		chunk: &kvdpb.ShardAbsorbChunk{Attempt: attempt, Epoch: t.epoch, Pass: r.passes.next(a.Pass)},
 	}, nil
 }
 
-// nextPass returns a number above that of the last pass that applied, which no pass of
+// passCounter numbers the passes that a process begins.
+type passCounter struct{ used atomic.Uint64 }
+
+// next returns a number above that of the last pass that applied, which no pass of
 // this process had.
-func (r *Replica) nextPass(last uint64) uint64 {
+func (c *passCounter) next(last uint64) uint64 {
 	for {
-		used := r.lastPass.Load()
-		if next := max(used, last) + 1; r.lastPass.CompareAndSwap(used, next) {
+		used := c.used.Load()
+		if next := max(used, last) + 1; c.used.CompareAndSwap(used, next) {
 			return next
 		}
 	}
@@ -297,7 +301,7 @@ func (c *copier) send(ctx context.Context) error {
 		if !c.wanted() {
 			return errCopyStopped
 		}
-		err := c.r.propose(ctx, cmd)
+		err := c.r.proposer.propose(ctx, cmd)
 		var rejected *RejectedError
 		switch {
 		case err == nil || c.applied():

@@ -74,7 +74,7 @@ func (r *Replica) Freeze(ctx context.Context, attempt, left uint64, right *kvdpb
 		t.End()
 		return abort(err)
 	}
-	return r.proposeFrozen(ctx, t, "freeze", &kvdpb.ShardCommand{Command: &kvdpb.ShardCommand_Freeze{Freeze: c}},
+	return t.proposeFrozen(ctx, "freeze", &kvdpb.ShardCommand{Command: &kvdpb.ShardCommand_Freeze{Freeze: c}},
 		func() bool { return r.Merge().Frozen == attempt })
 }
 
@@ -82,7 +82,7 @@ func (r *Replica) Freeze(ctx context.Context, attempt, left uint64, right *kvdpb
 func (t *tenure) stopServing(c *kvdpb.ShardFreeze) error {
 	t.freezing.Lock()
 	defer t.freezing.Unlock()
-	v := t.r.view.Load()
+	v := t.view()
 	s := v.State()
 	switch rejection := s.CheckFreeze(c); {
 	case rejection != shardstate.Accepted:
@@ -90,7 +90,7 @@ func (t *tenure) stopServing(c *kvdpb.ShardFreeze) error {
 	case !t.served.Load().Equal(v.Span):
 		return &RejectedError{Rejection: shardstate.SplitPending}
 	case !t.Serves():
-		return t.r.notOwner()
+		return t.NotOwner()
 	}
 	t.frozen.Store(true)
 	t.narrow(nothingOf(v.Span))
@@ -113,7 +113,7 @@ func (t *tenure) quiet(ctx context.Context, attempt uint64) error {
 	}
 	for !t.pipeline.Backlog().Empty() {
 		if t.Over() {
-			return t.r.notOwner()
+			return t.NotOwner()
 		}
 		if ctx.Err() != nil {
 			return fmt.Errorf("finish what is in the pipeline: %w", ctx.Err())

@@ -13,11 +13,14 @@ import (
 	"github.com/kvd-io/kvd/shard/shardstate"
 )
 
-// propose puts commands other than writes into the log, one after another, and waits until
+// proposer puts commands other than writes into the log.
+type proposer struct{ cfg *Config }
+
+// propose proposes commands one after another, and waits until
 // they are applied here. What follows one that was not proposed is not proposed either. A
 // rejection is an error of type *RejectedError; the first error ends the wait.
-func (r *Replica) propose(ctx context.Context, all ...*kvdpb.ShardCommand) error {
-	ctx, cancel := context.WithTimeout(ctx, r.cfg.waits.propose)
+func (q proposer) propose(ctx context.Context, all ...*kvdpb.ShardCommand) error {
+	ctx, cancel := context.WithTimeout(ctx, q.cfg.waits.propose)
 	defer cancel()
 	proposals := make([]Proposal, 0, len(all))
 	var refused error
@@ -29,7 +32,7 @@ func (r *Replica) propose(ctx context.Context, all ...*kvdpb.ShardCommand) error
 		if command.IsBatch(b) {
 			return errors.New("command looks like a batch of writes")
 		}
-		p, err := r.cfg.Raft.Propose(b)
+		p, err := q.cfg.Raft.Propose(b)
 		if err != nil {
 			refused = &notAppendedError{err}
 			break
@@ -37,15 +40,15 @@ func (r *Replica) propose(ctx context.Context, all ...*kvdpb.ShardCommand) error
 		proposals = append(proposals, p)
 	}
 	for _, p := range proposals {
-		if err := r.await(ctx, p); err != nil {
+		if err := awaitProposal(ctx, p); err != nil {
 			return err
 		}
 	}
 	return refused
 }
 
-// await waits until a proposal is applied here.
-func (r *Replica) await(ctx context.Context, p Proposal) error {
+// awaitProposal waits until a proposal is applied here.
+func awaitProposal(ctx context.Context, p Proposal) error {
 	select {
 	case s := <-p.Done():
 		switch o := p.Outcome(s); o.Kind {
@@ -64,12 +67,12 @@ func (r *Replica) await(ctx context.Context, p Proposal) error {
 	}
 }
 
-// proposeFrozen proposes what a tenure has stopped serving a span for, until it
-// applied, or its epoch is over. After an error the tenure is: another one decides
+// proposeFrozen proposes what the tenure has stopped serving a span for, until it
+// applied, or its epoch is over. After an error the tenure is over: another one decides
 // what becomes of the span, which stays frozen until then.
-func (r *Replica) proposeFrozen(ctx context.Context, t *tenure, what string, c *kvdpb.ShardCommand, applied func() bool) error {
+func (t *tenure) proposeFrozen(ctx context.Context, what string, c *kvdpb.ShardCommand, applied func() bool) error {
 	for {
-		err := r.propose(ctx, c)
+		err := t.proposer.propose(ctx, c)
 		if applied() {
 			return nil
 		}
@@ -83,14 +86,14 @@ func (r *Replica) proposeFrozen(ctx context.Context, t *tenure, what string, c *
 			continue
 		}
 		t.End()
-		return fmt.Errorf("%s shard %d: %w", what, r.cfg.Shard, err)
+		return fmt.Errorf("%s shard %d: %w", what, t.cfg.Shard, err)
 	}
 }
 
 // proposeMerge proposes a step of a merge, and goes by whether its effect is to be
 // seen, whatever became of this proposal of it.
 func (r *Replica) proposeMerge(ctx context.Context, what string, c *kvdpb.ShardCommand, applied func(shardstate.MergeState) bool) error {
-	err := r.propose(ctx, c)
+	err := r.proposer.propose(ctx, c)
 	if applied(r.Merge()) {
 		return nil
 	}

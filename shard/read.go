@@ -57,7 +57,7 @@ type read struct {
 // doRead begins a linearizable read.
 func (t *tenure) doRead(req *Request) {
 	r := &read{t: t, req: req}
-	t.r.traffic.reads.Add(1)
+	t.traffic.reads.Add(1)
 	if req.Range != nil {
 		r.one[0] = keyspace.UserSpan(req.Range.Key, req.Range.RangeEnd)
 		r.spans = r.one[:]
@@ -162,7 +162,7 @@ func (r *read) look() {
 		r.done(reply, err)
 		return
 	}
-	sn := r.t.r.store.Load().NewSnapshot()
+	sn := r.t.store().NewSnapshot()
 	reply, err := r.evaluate(sn)
 	sn.Close()
 	r.done(reply, err)
@@ -185,7 +185,7 @@ func (r *read) evaluate(sn *mvcc.Snapshot) (*Reply, error) {
 	reply := &Reply{
 		Revision:   max(r.grant.First, sn.LastRevision()),
 		Applied:    sn.AppliedIndex(),
-		Generation: r.t.r.view.Load().Generation(),
+		Generation: r.t.view().Generation(),
 	}
 	rev := int64(0)
 	if r.req.ReadRev > 0 {
@@ -213,8 +213,8 @@ func (r *read) evaluate(sn *mvcc.Snapshot) (*Reply, error) {
 func (r *read) confirm() {
 	reply := &Reply{
 		Revision:   r.grant.First,
-		Applied:    r.t.r.applied.Load(),
-		Generation: r.t.r.view.Load().Generation(),
+		Applied:    r.t.appliedIndex(),
+		Generation: r.t.view().Generation(),
 	}
 	if r.req.ReadRev > 0 {
 		reply.Revision = r.req.ReadRev

@@ -39,71 +39,71 @@ const maxCopyAttempts = 8
 // What the owner confirmed (Request.Confirm) as revision, applied index and
 // generation makes a linearizable read of it.
 func (r *Replica) Copy(ctx context.Context, generation, applied uint64, rev int64) (*Copy, error) {
-	if r.store.Load() == nil {
-		return nil, ErrClosed
-	}
-	if err := r.AwaitApplied(ctx, applied); err != nil {
-		return nil, fmt.Errorf("shard %d: wait for index %d: %w", r.cfg.Shard, applied, err)
-	}
-	for range maxCopyAttempts {
-		c, err := r.copyNow(ctx)
+	sn, v, err := capture(ctx, r, generation, applied, rev, func(store *mvcc.Store) (*mvcc.Snapshot, error) {
+		sn := store.NewSnapshot()
+		err := sn.Err()
 		if err != nil {
-			return nil, err
-		}
-		if c == nil {
-			continue
-		}
-		if err := c.vouch(generation, rev); err != nil {
-			c.Close()
-			return nil, err
-		}
-		return c, nil
-	}
-	return nil, ErrStaleCopy
-}
-
-// copyNow takes a snapshot and finds the descriptor that it belongs to; nil if
-// that changed meanwhile.
-func (r *Replica) copyNow(ctx context.Context) (c *Copy, err error) {
-	sn := r.store.Load().NewSnapshot()
-	defer func() {
-		if c == nil {
 			sn.Close()
 		}
-	}()
-	if err := sn.Err(); err != nil {
-		return nil, fmt.Errorf("shard %d: snapshot: %w", r.cfg.Shard, err)
-	}
-	// What the snapshot contains may have been committed and not yet published.
-	if err := r.AwaitApplied(ctx, sn.AppliedIndex()); err != nil {
+		return sn, err
+	})
+	if err != nil {
 		return nil, err
 	}
-	v := r.view.Load()
-	if v.Index > sn.AppliedIndex() {
-		return nil, nil
-	}
-	if v.Desc == nil {
-		return nil, ErrStaleCopy
-	}
-	progress, err := sn.GetLocal(shardstate.ProgressRecord)
-	if err != nil {
-		return nil, fmt.Errorf("shard %d: read progress: %w", r.cfg.Shard, err)
-	}
 	var s shardstate.State
-	if err := s.Load(nil, progress); err != nil {
-		return nil, fmt.Errorf("shard %d: %w", r.cfg.Shard, err)
+	progress, err := sn.GetLocal(shardstate.ProgressRecord)
+	if err == nil {
+		err = s.Load(nil, progress)
+	}
+	if err != nil {
+		sn.Close()
+		return nil, fmt.Errorf("shard %d: read progress: %w", r.cfg.Shard, err)
 	}
 	return &Copy{sn: sn, view: v, revision: s.LastRevision}, nil
 }
 
-func (c *Copy) vouch(generation uint64, rev int64) error {
-	switch {
-	case generation != 0 && generation != c.Generation():
-		return fmt.Errorf("%w: generation %d, not %d", ErrStaleCopy, c.Generation(), generation)
-	case rev > 0 && rev < c.CompactRevision():
-		return fmt.Errorf("%w: compacted at %d", ErrStaleCopy, c.CompactRevision())
+// instant is a store at one moment: a snapshot or a pin.
+type instant interface {
+	AppliedIndex() uint64
+	CompactRevision() int64
+	Close()
+}
+
+// capture takes an instant of a replica's store with the checks that Copy tells of, and finds the
+// state that it belongs to.
+func capture[T instant](ctx context.Context, r *Replica, generation, applied uint64, rev int64, take func(*mvcc.Store) (T, error)) (none T, _ *shardstate.View, _ error) {
+	if r.store.Load() == nil {
+		return none, nil, ErrClosed
 	}
-	return nil
+	if err := r.AwaitApplied(ctx, applied); err != nil {
+		return none, nil, fmt.Errorf("shard %d: wait for index %d: %w", r.cfg.Shard, applied, err)
+	}
+	for range maxCopyAttempts {
+		in, err := take(r.store.Load())
+		if err != nil {
+			return none, nil, fmt.Errorf("shard %d: snapshot: %w", r.cfg.Shard, err)
+		}
+		// What it contains may have been committed and not yet published.
+		err = r.AwaitApplied(ctx, in.AppliedIndex())
+		switch v := r.view.Load(); {
+		case err != nil:
+		case v.Index > in.AppliedIndex():
+			// The state has changed since.
+		case v.Desc == nil:
+			err = ErrStaleCopy
+		case generation != 0 && generation != v.Generation():
+			err = fmt.Errorf("%w: generation %d, not %d", ErrStaleCopy, v.Generation(), generation)
+		case rev > 0 && rev < in.CompactRevision():
+			err = fmt.Errorf("%w: compacted at %d", ErrStaleCopy, in.CompactRevision())
+		default:
+			return in, v, nil
+		}
+		in.Close()
+		if err != nil {
+			return none, nil, err
+		}
+	}
+	return none, nil, ErrStaleCopy
 }
 
 // Revision returns the largest revision that is applied in the copy: it is

@@ -22,7 +22,7 @@ type latchedReader struct {
 
 func (r *latchedReader) snapshot() *mvcc.Snapshot {
 	if r.sn == nil {
-		r.sn = r.t.r.store.Load().NewSnapshot()
+		r.sn = r.t.store().NewSnapshot()
 	}
 	return r.sn
 }

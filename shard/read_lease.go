@@ -33,11 +33,11 @@ type readLease struct {
 	mu struct {
 		sync.Mutex
 		renewing bool
-		waiting  []leaseWaiter
+		waiting  []readLeaseWaiter
 	}
 }
 
-type leaseWaiter struct {
+type readLeaseWaiter struct {
 	ctx   context.Context
 	stamp ownership.Stamp
 	done  func(error)
@@ -72,7 +72,7 @@ func (k *readLease) observe(s ownership.Stamp) {
 // covers tells whether the lease covers a reading, and sees to its renewal.
 func (k *readLease) covers(s ownership.Stamp) bool {
 	l := k.current.Load()
-	if l == nil || !l.Covers(s, k.t.r.view.Load().Ownership.Epoch) {
+	if l == nil || !l.Covers(s, k.t.view().Ownership.Epoch) {
 		return false
 	}
 	if l.Aged(s) {
@@ -88,7 +88,7 @@ func (k *readLease) ensure(ctx context.Context, s ownership.Stamp, done func(err
 		return
 	}
 	k.mu.Lock()
-	k.mu.waiting = append(k.mu.waiting, leaseWaiter{ctx: ctx, stamp: s, done: done})
+	k.mu.waiting = append(k.mu.waiting, readLeaseWaiter{ctx: ctx, stamp: s, done: done})
 	k.mu.Unlock()
 	k.renew()
 }
@@ -108,7 +108,7 @@ func (k *readLease) run() {
 	for {
 		err := k.readIndex()
 		if err != nil && !k.t.Over() {
-			k.t.r.log.Debug("read lease could not be renewed", zap.Uint64("epoch", k.t.epoch), zap.Error(err))
+			k.t.log.Debug("read lease could not be renewed", zap.Uint64("epoch", k.t.epoch), zap.Error(err))
 		}
 		if k.release() {
 			return
@@ -127,11 +127,11 @@ func (k *readLease) readIndex() error {
 	}
 	ctx, cancel := context.WithTimeout(k.t.ctx, renewPatience)
 	defer cancel()
-	k.t.r.counters.leaseRenewals.Add(1)
+	k.t.counters.leaseRenewals.Add(1)
 	if err := k.t.cfg.Raft.ReadIndex(ctx); err != nil {
 		return err
 	}
-	if epoch := k.t.r.view.Load().Ownership.Epoch; epoch != k.t.epoch || k.t.Over() {
+	if epoch := k.t.view().Ownership.Epoch; epoch != k.t.epoch || k.t.Over() {
 		return k.t.NotOwner()
 	}
 	l := ownership.Lease{Epoch: k.t.epoch, SeqEpoch: seen.SeqEpoch, Begin: seen.Reading}

@@ -25,57 +25,9 @@ type Pinned struct {
 // fails with ErrStaleCopy if the generation is not the given one (zero: any), or
 // if what revision rev needs has been compacted.
 func (r *Replica) Pin(ctx context.Context, generation, applied uint64, rev int64) (*Pinned, error) {
-	if r.store.Load() == nil {
-		return nil, ErrClosed
-	}
-	if err := r.AwaitApplied(ctx, applied); err != nil {
-		return nil, fmt.Errorf("shard %d: wait for index %d: %w", r.cfg.Shard, applied, err)
-	}
-	for range maxCopyAttempts {
-		p, err := r.pinNow(ctx)
-		if err != nil {
-			return nil, err
-		}
-		if p == nil {
-			continue
-		}
-		switch {
-		case generation != 0 && generation != p.Generation():
-			err = fmt.Errorf("%w: generation %d, not %d", ErrStaleCopy, p.Generation(), generation)
-		case rev > 0 && rev < p.CompactRevision():
-			err = fmt.Errorf("%w: compacted at %d", ErrStaleCopy, p.CompactRevision())
-		}
-		if err != nil {
-			p.Close()
-			return nil, err
-		}
-		return p, nil
-	}
-	return nil, ErrStaleCopy
-}
-
-// pinNow pins the store and finds the descriptor that the pin belongs to; nil if
-// that changed meanwhile.
-func (r *Replica) pinNow(ctx context.Context) (p *Pinned, err error) {
-	pin, err := r.store.Load().NewPin()
+	pin, v, err := capture(ctx, r, generation, applied, rev, (*mvcc.Store).NewPin)
 	if err != nil {
-		return nil, fmt.Errorf("shard %d: pin: %w", r.cfg.Shard, err)
-	}
-	defer func() {
-		if p == nil {
-			pin.Close()
-		}
-	}()
-	// What the pin contains may have been committed and not yet published.
-	if err := r.AwaitApplied(ctx, pin.AppliedIndex()); err != nil {
 		return nil, err
-	}
-	v := r.view.Load()
-	if v.Index > pin.AppliedIndex() {
-		return nil, nil
-	}
-	if v.Desc == nil {
-		return nil, ErrStaleCopy
 	}
 	return &Pinned{Pin: pin, desc: v.Desc, span: v.Span}, nil
 }

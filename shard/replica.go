@@ -2,15 +2,12 @@ package shard
 
 import (
 	"context"
-	"sync"
 	"sync/atomic"
-	"time"
 
 	"go.uber.org/zap"
 
 	"github.com/kvd-io/kvd/internal/slowest"
 	"github.com/kvd-io/kvd/mvcc"
-	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard/shardstate"
 )
@@ -40,25 +37,14 @@ type Replica struct {
 	traffic  traffic
 	slow     *slowest.List[SlowWrite]
 	// slack is what merges may let leases live longer.
-	slack slackBudget
-	// lastPass numbers the passes of copies that were begun here.
-	lastPass atomic.Uint64
+	slack  slackBudget
+	passes passCounter
 
-	mu struct {
-		sync.Mutex
-		closed bool
-		// leading is true while the local replica is the raft leader; stopDriving
-		// ends the driver that runs then.
-		leading     bool
-		stopDriving context.CancelFunc
-		// changed is closed and replaced when ownership, descriptor or tenure change.
-		changed chan struct{}
-		// held is true while the driver must not claim, because another replica
-		// is about to take over, at most until holdEnds.
-		held     bool
-		holdEnds *time.Timer
-	}
-	drivers sync.WaitGroup
+	driver   driver
+	proposer proposer
+	// changed holds a channel that is closed and replaced when ownership, descriptor or tenure
+	// change.
+	changed atomic.Pointer[chan struct{}]
 }
 
 // counters count what should never happen and what operators like to see.
@@ -113,7 +99,10 @@ func New(cfg Config) (*Replica, error) {
 	}
 	r.fsm.r, r.slow = r, newSlowWrites()
 	r.view.Store(&shardstate.View{})
-	r.mu.changed = make(chan struct{})
+	r.driver = driver{r: r, cfg: &r.cfg, log: r.log}
+	r.proposer = proposer{cfg: &r.cfg}
+	changed := make(chan struct{})
+	r.changed.Store(&changed)
 	return r, nil
 }
 
@@ -181,7 +170,7 @@ func (r *Replica) Phase() Phase {
 		return PhaseServing
 	case t != nil && !t.Over():
 		return PhaseWaiting
-	case r.leading():
+	case r.Leads():
 		return PhaseClaiming
 	case r.cfg.Joined && !r.view.Load().Initialized && r.applied.Load() > 0:
 		return PhaseUnfed
@@ -248,42 +237,17 @@ func (r *Replica) ambiguous(cause error) error {
 	return &AmbiguousError{Shard: r.cfg.Shard, Cause: cause}
 }
 
-func (r *Replica) leading() bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.mu.leading
-}
-
 // changes returns a channel that is closed at the next change of ownership,
 // descriptor or tenure.
-func (r *Replica) changes() <-chan struct{} {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.mu.changed
-}
+func (r *Replica) changes() <-chan struct{} { return *r.changed.Load() }
 
 func (r *Replica) notifyChange() {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	close(r.mu.changed)
-	r.mu.changed = make(chan struct{})
+	next := make(chan struct{})
+	close(*r.changed.Swap(&next))
 }
 
 // AwaitApplied returns nil once the replica has applied a raft index, and an error if it is closed
 // or ctx ends before.
 func (r *Replica) AwaitApplied(ctx context.Context, index uint64) error {
 	return r.applied.wait(ctx, index)
-}
-
-// spanError tells why a request's keys cannot be served here.
-func (r *Replica) spanError(spans []keyspace.Span) error {
-	v := r.view.Load()
-	all := true
-	for _, s := range spans {
-		all = all && (v.Span.ContainsSpan(s) || v.Moving(s))
-	}
-	if all {
-		return ErrSpanMoving
-	}
-	return &WrongRangeError{Shard: r.cfg.Shard, Descriptors: []*kvdpb.Descriptor{v.Desc}}
 }

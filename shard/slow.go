@@ -31,11 +31,11 @@ func newSlowWrites() *slowest.List[SlowWrite] {
 // noteSlow remembers the write if it is among the slowest of late.
 func (w *write) noteSlow(proposed, now time.Time) {
 	took := now.Sub(w.began)
-	if !w.r.slow.Wants(took, now) {
+	if !w.first.slowWrites().Wants(took, now) {
 		return
 	}
-	w.r.slow.Add(slowest.Entry[SlowWrite]{At: now, Took: took, What: SlowWrite{
-		Shard: w.r.cfg.Shard, Revision: w.out.Txn.Revision,
+	w.first.slowWrites().Add(slowest.Entry[SlowWrite]{At: now, Took: took, What: SlowWrite{
+		Shard: w.first.cfg.Shard, Revision: w.out.Txn.Revision,
 		Latched: w.queued.Sub(w.began), Queued: proposed.Sub(w.queued), Committed: now.Sub(proposed),
 	}})
 }

@@ -57,7 +57,7 @@ func (r *Replica) Split(ctx context.Context, child *kvdpb.Descriptor, generation
 	// Who comes now, or waited, finds the span frozen.
 	t.latches.Release(guard)
 	// Without the split only a new claim thaws the span.
-	return r.proposeFrozen(ctx, t, "split", &kvdpb.ShardCommand{Command: &kvdpb.ShardCommand_Split{Split: c}}, func() bool {
+	return t.proposeFrozen(ctx, "split", &kvdpb.ShardCommand{Command: &kvdpb.ShardCommand_Split{Split: c}}, func() bool {
 		p := r.Pending()
 		return p != nil && p.GetShard() == child.GetShard()
 	})
@@ -67,7 +67,7 @@ func (r *Replica) Split(ctx context.Context, child *kvdpb.Descriptor, generation
 func (t *tenure) freeze(c *kvdpb.ShardSplit, right keyspace.Span) error {
 	t.freezing.Lock()
 	defer t.freezing.Unlock()
-	v := t.r.view.Load()
+	v := t.view()
 	served := *t.served.Load()
 	s := v.State()
 	switch rejection := s.CheckSplit(c); {
@@ -76,7 +76,7 @@ func (t *tenure) freeze(c *kvdpb.ShardSplit, right keyspace.Span) error {
 	case !bytes.Equal(served.End, right.End):
 		return &RejectedError{Rejection: shardstate.SplitPending}
 	case !t.Serves():
-		return t.r.notOwner()
+		return t.NotOwner()
 	}
 	t.moving.Store(true)
 	t.narrow(keyspace.Span{Start: served.Start, End: right.Start})
@@ -87,7 +87,7 @@ func (t *tenure) freeze(c *kvdpb.ShardSplit, right keyspace.Span) error {
 // It returns nil also where the split is done already.
 func (r *Replica) SplitDone(ctx context.Context, child uint64) error {
 	_, epoch := r.Owner()
-	err := r.propose(ctx, &kvdpb.ShardCommand{Command: &kvdpb.ShardCommand_SplitDone{
+	err := r.proposer.propose(ctx, &kvdpb.ShardCommand{Command: &kvdpb.ShardCommand_SplitDone{
 		SplitDone: &kvdpb.ShardSplitDone{Epoch: epoch, Child: child}}})
 	var rejected *RejectedError
 	if errors.As(err, &rejected) && rejected.Rejection == shardstate.NoSuchSplit {

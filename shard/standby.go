@@ -44,7 +44,7 @@ func (r *Replica) History(ctx context.Context, req *kvdpb.HistoryRequest) (*kvdp
 	ended := make(chan error, 1)
 	w := &standbyWrite{source: req, span: r.view.Load().Span}
 	w.holder = holder{
-		r: r, t: t, spans: []keyspace.Span{w.span}, latches: []latch.Latch{{Span: w.span, Write: true}},
+		first: t, t: t, spans: []keyspace.Span{w.span}, latches: []latch.Latch{{Span: w.span, Write: true}},
 		req: &Request{Ctx: ctx, Auth: req.GetAuth(), Done: func(_ *Reply, err error) { ended <- err }},
 		out: pipeline.Write{Size: proto.Size(req)},
 	}
@@ -100,7 +100,7 @@ func (w *standbyWrite) evaluate(ctx context.Context) error {
 	if err := w.fits(); err != nil {
 		return err
 	}
-	last := w.r.fsm.published.Load()
+	last := w.first.appliedRevision()
 	var events []*kvdpb.HistoryEvent
 	for _, e := range w.source.GetEvents() {
 		if e.GetRevision() > last && w.span.Contains(keyspace.User(e.GetKey())) {
@@ -111,11 +111,11 @@ func (w *standbyWrite) evaluate(ctx context.Context) error {
 	revisions, err := eval.History(&reader, events, w.source.GetExact())
 	reader.close()
 	if err != nil {
-		return w.r.readError(err)
+		return w.first.ReadError(err)
 	}
 	w.out.Foreign = make([]command.Txn, len(revisions))
 	var writer []byte
-	if w.r.Level() >= version.Level3 {
+	if w.first.Level() >= version.Level3 {
 		writer = (&writers.Writer{Cause: kvdpb.HistoryWriter_STANDBY}).Append(nil)
 	}
 	for i := range revisions {
@@ -135,16 +135,16 @@ func (w *standbyWrite) evaluate(ctx context.Context) error {
 // fits tells why the events cannot be written to the shard as it is now.
 func (w *standbyWrite) fits() error {
 	complete := keyspace.Span{Start: w.source.GetStart(), End: w.source.GetEnd()}
-	v := w.r.view.Load()
+	v := w.first.view()
 	switch served := w.t.served.Load(); {
 	case !w.t.Serves():
-		return w.r.notOwner()
-	case !v.Span.Equal(w.span) || !served.Equal(v.Span) || w.r.Level() < version.Level2:
+		return w.first.NotOwner()
+	case !v.Span.Equal(w.span) || !served.Equal(v.Span) || w.first.Level() < version.Level2:
 		// A split is under way, or was when the request came; or the log has not heard yet of the
 		// level that the cluster has.
 		return ErrSpanMoving
 	case !complete.ContainsSpan(v.Span):
-		return &WrongRangeError{Shard: w.r.cfg.Shard, Descriptors: []*kvdpb.Descriptor{v.Desc}}
+		return &WrongRangeError{Shard: w.first.cfg.Shard, Descriptors: []*kvdpb.Descriptor{v.Desc}}
 	}
 	return nil
 }

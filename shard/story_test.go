@@ -227,7 +227,7 @@ var storyCommands = map[string]func(*story) string{
 	"state":   (*story).state,
 	"release": (*story).release,
 	// a release was left to others to claim for long enough
-	"let-go":  func(s *story) string { s.node().replica.letGo(); return "" },
+	"let-go":  func(s *story) string { s.node().replica.driver.letGo(); return "" },
 	"split":   (*story).split,
 	"resolve": (*story).resolve,
 	"snapshot": func(s *story) string {

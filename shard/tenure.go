@@ -5,8 +5,11 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"go.uber.org/zap"
+
 	"github.com/kvd-io/kvd/lease/lessor"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
+	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard/command"
 	"github.com/kvd-io/kvd/shard/internal/pipeline"
 	"github.com/kvd-io/kvd/shard/latch"
@@ -25,8 +28,14 @@ import (
 // stay with the old tenure until a claim applies: they are taken over by the new
 // tenure if its claim follows directly, and dead otherwise.
 type tenure struct {
-	r     *Replica
-	cfg   *Config
+	// r is for the tenure's own methods: its parts ask the tenure (tenure_roles.go).
+	r        *Replica
+	cfg      *Config
+	log      *zap.Logger
+	counters *counters
+	traffic  *traffic
+	proposer proposer
+
 	epoch uint64
 	// mustWait is what the claim said of the wait-out.
 	mustWait bool
@@ -71,6 +80,10 @@ func newTenure(r *Replica, o ownership.State) *tenure {
 	t := &tenure{
 		r:        r,
 		cfg:      &r.cfg,
+		log:      r.log,
+		counters: &r.counters,
+		traffic:  &r.traffic,
+		proposer: r.proposer,
 		epoch:    o.Epoch,
 		mustWait: o.MustWait,
 		latches:  latch.New(),
@@ -88,7 +101,7 @@ func newTenure(r *Replica, o ownership.State) *tenure {
 	t.readLease.t = t
 	t.readings.t = t
 	t.lessor = lessor.New(lessor.Env{
-		Tenure: t, Ctx: t.ctx, Records: &leaseRecords{r: r, t: t}, Endings: r.cfg.Leases, Standby: r.cfg.Standby, Now: r.cfg.now, Log: r.log,
+		Tenure: t, Ctx: t.ctx, Records: &leaseRecords{t: t}, Endings: r.cfg.Leases, Standby: r.cfg.Standby, Now: r.cfg.now, Log: r.log,
 	})
 	t.attachments.t = t
 	l := &r.cfg.Limits
@@ -96,7 +109,7 @@ func newTenure(r *Replica, o ownership.State) *tenure {
 		Tenure: t, Ctx: t.ctx, Epoch: t.epoch, Convoy: &r.cfg.Workers.convoy, Sequencer: r.cfg.Sequencer, Go: r.cfg.Workers.Go, Now: r.cfg.now, Log: r.log,
 		Limits: pipeline.Limits{Writes: l.Writes, WriteBytes: l.WriteBytes, BatchWrites: l.BatchWrites, BatchBytes: l.BatchBytes, Depth: l.Depth},
 	})
-	t.parts.init(t, &r.fsm.Txns)
+	t.parts.init(t, &r.fsm.Txns, r.fsm.Span)
 	return t
 }
 
@@ -106,15 +119,8 @@ func (t *tenure) Over() bool { return t.phase.Load() == phaseOver }
 
 // start begins the tenure's own work.
 func (t *tenure) start() {
-	t.goroutines.Add(2)
-	go func() {
-		defer t.goroutines.Done()
-		t.pipeline.Run()
-	}()
-	go func() {
-		defer t.goroutines.Done()
-		t.lessor.Run()
-	}()
+	t.goroutines.Go(t.pipeline.Run)
+	t.goroutines.Go(t.lessor.Run)
 }
 
 // serve begins service, once Serving has applied.
@@ -144,7 +150,7 @@ func (t *tenure) End() {
 	t.snapshots.close()
 	t.r.notifyChange()
 	if before == phaseServing {
-		t.r.counters.ended.Add(1)
+		t.counters.ended.Add(1)
 		t.cfg.OnOwner(t.cfg.Shard, true)
 	}
 }
@@ -158,15 +164,28 @@ func (t *tenure) narrow(span keyspace.Span) { t.served.Store(&span) }
 // Serveable tells why spans cannot be served now, or nil.
 func (t *tenure) Serveable(spans []keyspace.Span) error {
 	if !t.Serves() {
-		return t.r.notOwner()
+		return t.NotOwner()
 	}
 	served := t.served.Load()
 	for i := range spans {
 		if !served.ContainsSpan(spans[i]) {
-			return t.r.spanError(spans)
+			return t.spanError(spans)
 		}
 	}
 	return nil
+}
+
+// spanError tells why a request's keys cannot be served here.
+func (t *tenure) spanError(spans []keyspace.Span) error {
+	v := t.view()
+	all := true
+	for _, s := range spans {
+		all = all && (v.Span.ContainsSpan(s) || v.Moving(s))
+	}
+	if all {
+		return ErrSpanMoving
+	}
+	return &WrongRangeError{Shard: t.cfg.Shard, Descriptors: []*kvdpb.Descriptor{v.Desc}}
 }
 
 // do serves a request.
@@ -185,8 +204,14 @@ func (t *tenure) do(req *Request) {
 
 // applied takes in that a batch applied or was rejected.
 func (t *tenure) applied(b *command.Batch, rejection shardstate.Rejection, index uint64) {
-	if b.Epoch == t.epoch {
-		t.pipeline.Applied(b.Seq, rejection, index, t.r.fsm.began)
+	t.entryApplied(b.Epoch, b.Seq, rejection, index)
+}
+
+// entryApplied tells the pipeline what became of an entry, if that is of this epoch. The tenure may
+// be nil.
+func (t *tenure) entryApplied(epoch, seq uint64, rejection shardstate.Rejection, index uint64) {
+	if t != nil && epoch == t.epoch {
+		t.pipeline.Applied(seq, rejection, index, t.r.fsm.began)
 	}
 }
 
@@ -204,14 +229,14 @@ func (t *tenure) latch(ctx context.Context, guard *latch.Guard, latches []latch.
 	granted := make(waitChan, 1)
 	switch t.latches.Acquire(guard, latches, granted) {
 	case latch.Closed:
-		return t.r.notOwner()
+		return t.NotOwner()
 	case latch.Granted:
 		return nil
 	}
 	select {
 	case ok := <-granted:
 		if !ok {
-			return t.r.notOwner()
+			return t.NotOwner()
 		}
 		return nil
 	case <-ctx.Done():

@@ -1,6 +1,9 @@
 package shard
 
 import (
+	"context"
+	"errors"
+
 	"go.uber.org/zap"
 
 	"github.com/kvd-io/kvd/shard/internal/pipeline"
@@ -51,20 +54,20 @@ func (r *Replica) claimed(o ownership.State, direct bool) {
 // follows. The tenure has not started.
 func (t *tenure) takeOver(old *tenure) {
 	n := 0
-	for _, f := range old.pipeline.Take(t.r.notOwner()) {
+	for _, f := range old.pipeline.Take(t.NotOwner()) {
 		if err := t.relaunch(f); err != nil {
 			// The batch is this process's own encoding, and its latches were held
 			// side by side before.
-			t.r.log.DPanic("writes in flight could not be taken over", zap.Error(err))
+			t.log.DPanic("writes in flight could not be taken over", zap.Error(err))
 			for _, w := range f.Writes {
-				w.Sender.(sender).answer(t.r.ambiguous(err))
+				w.Sender.(sender).answer(t.Ambiguous(err))
 			}
 			continue
 		}
 		n += len(f.Writes)
 	}
 	if n > 0 {
-		t.r.log.Info("writes in flight are proposed again in the next epoch",
+		t.log.Info("writes in flight are proposed again in the next epoch",
 			zap.Uint64("epoch", t.epoch), zap.Int("writes", n))
 	}
 }
@@ -86,7 +89,7 @@ func (t *tenure) inSnapshot(nextSeq, index uint64) {
 		if !ok || seq >= nextSeq {
 			return
 		}
-		t.pipeline.Applied(seq, shardstate.Accepted, index, t.r.fsm.began)
+		t.entryApplied(t.epoch, seq, shardstate.Accepted, index)
 	}
 }
 
@@ -98,4 +101,31 @@ func (t *tenure) forsake(err error) {
 			w.Sender.(sender).answer(err)
 		}
 	}
+}
+
+// probeOut asks the sequencer until a wait-out is over; false if the tenure or ctx is
+// before.
+func (t *tenure) probeOut(ctx context.Context, wait *ownership.WaitOut) bool {
+	var began ownership.Stamp
+	for !wait.Ready() && ctx.Err() == nil && !t.Over() {
+		attempt, cancel := context.WithTimeout(ctx, probePatience)
+		stamp, err := t.cfg.Sequencer.Probe(attempt)
+		cancel()
+		var notServing *ownership.ErrNotServing
+		delay := probeRetry
+		switch {
+		case errors.As(err, &notServing):
+			wait.NotYetServing(notServing.SeqEpoch)
+		case err != nil:
+		case wait.Answer(stamp):
+			continue
+		default:
+			if began.SeqEpoch != stamp.SeqEpoch {
+				began = stamp
+			}
+			delay = min(probeMost, max(probeRetry, began.Reading+ownership.LeaseDuration-stamp.Reading))
+		}
+		pause(ctx, delay)
+	}
+	return wait.Ready() && !t.Over()
 }

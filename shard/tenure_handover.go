@@ -2,7 +2,6 @@ package shard
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"time"
 
@@ -51,53 +50,20 @@ func (r *Replica) Release(ctx context.Context, to uint64, caughtUp func(ctx cont
 		t.End()
 		return fmt.Errorf("release shard %d: finish writes: %w", r.cfg.Shard, err)
 	}
-	r.holdBack()
+	r.driver.holdBack()
 	t.End()
-	err = r.propose(ctx, &kvdpb.ShardCommand{Command: &kvdpb.ShardCommand_Release{
+	err = r.proposer.propose(ctx, &kvdpb.ShardCommand{Command: &kvdpb.ShardCommand_Release{
 		Release: &kvdpb.Release{Epoch: t.epoch}}})
 	if err == nil && to != 0 {
 		if caughtUp != nil {
 			index, _ := r.Applied()
 			caughtUp(ctx, index)
 		}
-		err = r.transfer(ctx, to)
+		err = r.driver.transfer(ctx, to)
 	}
 	if err != nil {
-		r.letGo()
+		r.driver.letGo()
 		return fmt.Errorf("release shard %d: %w", r.cfg.Shard, err)
 	}
 	return nil
-}
-
-// transfer asks a replica to lead until this one leads no more.
-func (r *Replica) transfer(ctx context.Context, to uint64) error {
-	ctx, cancel := context.WithTimeout(ctx, handOverPatience)
-	defer cancel()
-	for r.leading() {
-		err := r.cfg.Raft.TransferLeader(to)
-		if err := r.awaitLoss(ctx); err == nil {
-			break
-		}
-		if ctx.Err() != nil {
-			return fmt.Errorf("leadership did not move to replica %d: %w", to, errors.Join(ctx.Err(), err))
-		}
-	}
-	return nil
-}
-
-// awaitLoss waits a while for the loss of leadership.
-func (r *Replica) awaitLoss(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, transferRetry)
-	defer cancel()
-	for {
-		changed := r.changes()
-		if !r.leading() {
-			return nil
-		}
-		select {
-		case <-changed:
-		case <-ctx.Done():
-			return ctx.Err()
-		}
-	}
 }

@@ -4,8 +4,11 @@ import (
 	"context"
 	"errors"
 
+	"github.com/kvd-io/kvd/internal/slowest"
+	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/shard/ownership"
+	"github.com/kvd-io/kvd/shard/shardstate"
 	"github.com/kvd-io/kvd/version"
 )
 
@@ -17,7 +20,15 @@ func (t *tenure) NotOwner() error                      { return t.r.notOwner() }
 func (t *tenure) ReadError(cause error) error          { return t.r.readError(cause) }
 func (t *tenure) Propose(cmd []byte) (Proposal, error) { return t.cfg.Raft.Propose(cmd) }
 func (t *tenure) Observe(s ownership.Stamp)            { t.readLease.observe(s) }
-func (t *tenure) Resent()                              { t.r.counters.resent.Add(1) }
+func (t *tenure) Resent()                              { t.counters.resent.Add(1) }
+
+// What its parts may know of the replica.
+
+func (t *tenure) store() *mvcc.Store                   { return t.r.store.Load() }
+func (t *tenure) view() *shardstate.View               { return t.r.view.Load() }
+func (t *tenure) appliedIndex() uint64                 { return t.r.applied.Load() }
+func (t *tenure) appliedRevision() int64               { return t.r.fsm.published.Load() }
+func (t *tenure) slowWrites() *slowest.List[SlowWrite] { return t.r.slow }
 
 func (t *tenure) Ambiguous(cause error) error {
 	if errors.As(cause, new(*AmbiguousError)) {

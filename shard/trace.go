@@ -68,7 +68,7 @@ func (t *writeTrace) end(w *holder) {
 		return a
 	}
 	evaluating, queued, applying := at(&t.evaluating), at(&t.queued), at(&t.applying)
-	shard := attribute.Int64("kvd.shard", int64(w.r.cfg.Shard))
+	shard := attribute.Int64("kvd.shard", int64(w.first.cfg.Shard))
 	tracing.Past(w.req.Ctx, "shard.latch", t.began, or(evaluating, now), shard)
 	tracing.Past(w.req.Ctx, "shard.evaluate", evaluating, or(queued, now), shard)
 	tracing.Past(w.req.Ctx, "shard.propose", queued, or(applying, now), shard)

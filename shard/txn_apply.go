@@ -108,9 +108,7 @@ func (m *machine) applyTransactions(staged *mvcc.Batch, c *kvdpb.ShardTransactio
 
 // tellTransactions tells the tenure what became of a command of its epoch.
 func (m *machine) tellTransactions(c *kvdpb.ShardTransactions, rejection shardstate.Rejection, index uint64) {
-	if t := m.r.tenure.Load(); t != nil && t.epoch == c.GetEpoch() {
-		t.pipeline.Applied(c.GetSeq(), rejection, index, t.r.fsm.began)
-	}
+	m.r.tenure.Load().entryApplied(c.GetEpoch(), c.GetSeq(), rejection, index)
 }
 
 // dropSeeded removes the records that went to the child of a split that is done.

@@ -61,7 +61,7 @@ func (w commit) Answer(o pipeline.Outcome) {
 	outcome := kvdpb.PartReply_COMMITTED
 	x.mu.Lock()
 	x.removeLocked(p)
-	r := x.t.r.fsm.Txns.Records[id]
+	r := x.applied.Records[id]
 	switch {
 	case r.GetRevision() != w.out.Txn.Revision:
 		// The entry was void.
@@ -72,7 +72,7 @@ func (w commit) Answer(o pipeline.Outcome) {
 	x.mu.Unlock()
 	w.req.Done(&Reply{
 		Part:     &kvdpb.PartReply{Epoch: x.t.epoch, Revision: w.out.Txn.Revision, Outcome: outcome},
-		Revision: w.out.Txn.Revision, Applied: o.Index, Generation: x.t.r.view.Load().Generation(),
+		Revision: w.out.Txn.Revision, Applied: o.Index, Generation: x.t.view().Generation(),
 	}, nil)
 	x.recover()
 }

@@ -98,7 +98,7 @@ func (x *txnParts) decisionApplied(d *decision) {
 // none.
 func (x *txnParts) abortApplied(q *inquiry) {
 	id := string(q.record.GetTxn())
-	r := x.t.r.fsm.Txns.Records[id]
+	r := x.applied.Records[id]
 	x.mu.Lock()
 	if r != nil && x.mu.records[id] == nil && !x.mu.closed {
 		x.mu.records[id] = &settling{record: r, since: time.Now()}

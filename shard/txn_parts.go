@@ -61,6 +61,8 @@ import (
 // order of anchors keeps held queues from waiting in a ring.
 type txnParts struct {
 	t *tenure
+	// applied is the replicated state. Only the goroutine that applies may look at it.
+	applied *shardstate.TxnTable
 
 	mu struct {
 		sync.Mutex
@@ -132,22 +134,22 @@ const maxTxnID = 64
 
 // init takes over what is prepared and recorded in the replicated state. It runs
 // on the apply goroutine, before the tenure does anything.
-func (x *txnParts) init(t *tenure, state *shardstate.TxnTable) {
-	x.t = t
+func (x *txnParts) init(t *tenure, state *shardstate.TxnTable, span keyspace.Span) {
+	x.t, x.applied = t, state
 	x.mu.byID = make(map[string]*txnPart)
 	x.mu.records = make(map[string]*settling)
 	for id, r := range state.Records {
-		if t.r.fsm.Span.Contains(r.GetAnchor()) {
+		if span.Contains(r.GetAnchor()) {
 			x.mu.records[id] = &settling{record: r}
 		}
 	}
 	for id, prepared := range state.Prepared {
 		p := &txnPart{x: x, id: id, phase: partPrepared, prepared: prepared}
-		p.w = holder{r: t.r, t: t}
+		p.w = holder{first: t, t: t}
 		p.setSpans(prepared.GetSpans(), prepared.GetLeases())
 		// They were held side by side before, and nobody else holds any yet.
 		if t.latches.Acquire(&p.w.guard, p.w.latches, p) != latch.Granted {
-			t.r.log.DPanic("latches of prepared transactions conflict")
+			t.log.DPanic("latches of prepared transactions conflict")
 		}
 		t.pipeline.Hold(&p.hold)
 		x.mu.byID[id] = p
@@ -188,10 +190,10 @@ func (t *tenure) doPart(req *Request) {
 	case *kvdpb.PartRequest_Scan:
 		x.doScan(req, s.Scan)
 	case *kvdpb.PartRequest_Prepare:
-		t.r.traffic.writes.Add(1)
+		t.traffic.writes.Add(1)
 		x.doPrepare(req, s.Prepare.GetPrepared())
 	case *kvdpb.PartRequest_Commit:
-		t.r.traffic.writes.Add(1)
+		t.traffic.writes.Add(1)
 		x.doCommit(req, s.Commit)
 	case *kvdpb.PartRequest_Confirm:
 		x.doConfirm(req, s.Confirm)
@@ -206,7 +208,7 @@ func (t *tenure) doPart(req *Request) {
 
 func (t *tenure) replyPart(req *Request, m *kvdpb.PartReply) {
 	m.Epoch = t.epoch
-	req.Done(&Reply{Part: m, Revision: m.GetRevision(), Applied: t.r.applied.Load(), Generation: t.r.view.Load().Generation()}, nil)
+	req.Done(&Reply{Part: m, Revision: m.GetRevision(), Applied: t.appliedIndex(), Generation: t.view().Generation()}, nil)
 }
 
 // latchedLocked returns the part that a request names if it is latched in this
@@ -279,7 +281,7 @@ func (p *txnPart) stopWaiting() {
 // doLatch begins a part.
 func (x *txnParts) doLatch(req *Request, l *kvdpb.PartLatch) {
 	p := &txnPart{x: x, id: string(req.Part.GetTxn()), latch: l, req: req}
-	p.w = holder{r: x.t.r, t: x.t, req: req}
+	p.w = holder{first: x.t, t: x.t, req: req}
 	p.setSpans(l.GetSpans(), l.GetLeases())
 	for i := range p.w.spans {
 		if p.w.spans[i].Empty() || !keyspace.All().ContainsSpan(p.w.spans[i]) {
@@ -352,14 +354,14 @@ func (p *txnPart) refuse(err error) {
 func (p *txnPart) Latched(_ *latch.Guard, ok bool) {
 	p.w.unwatchClient()
 	if !ok {
-		p.refuse(p.w.r.notOwner())
+		p.refuse(p.w.first.NotOwner())
 		return
 	}
 	p.granted()
 }
 
 // granted goes on under the latches, on a goroutine that may read the disk.
-func (p *txnPart) granted() { p.w.r.cfg.Workers.Go(p.begin) }
+func (p *txnPart) granted() { p.w.first.cfg.Workers.Go(p.begin) }
 
 // begin answers the latch request with what it wants to know.
 func (p *txnPart) begin() {
@@ -377,7 +379,7 @@ func (p *txnPart) begin() {
 	}
 	if err != nil {
 		p.w.t.latches.Release(&p.w.guard)
-		p.refuse(p.w.r.readError(err))
+		p.refuse(p.w.first.ReadError(err))
 		return
 	}
 	x := p.x
@@ -395,7 +397,7 @@ func (p *txnPart) begin() {
 	if closed {
 		// The tenure is over, or the coordinator has given up.
 		p.w.t.latches.Release(&p.w.guard)
-		p.refuse(p.w.r.notOwner())
+		p.refuse(p.w.first.NotOwner())
 		return
 	}
 	p.w.t.replyPart(p.req, reply)
@@ -415,7 +417,7 @@ func (x *txnParts) expire(p *txnPart) {
 	}
 	x.removeLocked(p)
 	x.mu.Unlock()
-	x.t.r.counters.expired.Add(1)
+	x.t.counters.expired.Add(1)
 	p.w.letGo()
 }
 

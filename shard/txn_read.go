@@ -98,7 +98,7 @@ func (x *txnParts) doScan(req *Request, s *kvdpb.PartScan) {
 
 func (p *txnPart) scan(req *Request, s *kvdpb.PartScan, span keyspace.Span) (*kvdpb.PartReply, error) {
 	reply := &kvdpb.PartReply{}
-	sn := p.w.r.store.Load().NewSnapshot()
+	sn := p.w.first.store().NewSnapshot()
 	defer sn.Close()
 	if s.GetCountOnly() {
 		n, err := sn.Count(req.Ctx, span, s.GetRevision())

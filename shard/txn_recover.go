@@ -45,13 +45,11 @@ func (x *txnParts) recover() {
 		return
 	}
 	x.mu.recovering = true
-	x.t.goroutines.Add(1)
-	go func() {
-		defer x.t.goroutines.Done()
+	x.t.goroutines.Go(func() {
 		for pause(x.t.ctx, recoverPace) && !x.recovered() {
 			x.recoverOnce()
 		}
-	}()
+	})
 }
 
 // idleLocked tells whether nothing is prepared and nothing recorded.
@@ -109,7 +107,7 @@ func (x *txnParts) recoverOnce() {
 	for _, r := range records {
 		g.Go(func() error {
 			if err := x.t.cfg.Txns.Settle(ctx, r); err != nil {
-				x.t.r.log.Debug("a transaction's participants cannot all be told its outcome yet", zap.Error(err))
+				x.t.log.Debug("a transaction's participants cannot all be told its outcome yet", zap.Error(err))
 				return nil
 			}
 			x.forget(string(r.GetTxn()))
@@ -126,10 +124,10 @@ func (x *txnParts) recoverOnce() {
 func (x *txnParts) inquire(ctx context.Context, q *kvdpb.TxnRecord) {
 	reply, err := x.t.cfg.Txns.Inquire(ctx, q)
 	if err != nil || reply.GetOutcome() == kvdpb.PartReply_PENDING {
-		x.t.r.log.Debug("the outcome of a prepared transaction is not known yet", zap.Error(err))
+		x.t.log.Debug("the outcome of a prepared transaction is not known yet", zap.Error(err))
 		return
 	}
-	x.t.r.counters.recovered.Add(1)
+	x.t.counters.recovered.Add(1)
 	x.mu.Lock()
 	if p := x.mu.byID[string(q.GetTxn())]; p != nil && p.phase == partPrepared && !x.mu.closed {
 		x.decideLocked(p, reply.GetRevision())

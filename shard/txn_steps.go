@@ -141,7 +141,7 @@ func (x *txnParts) doDecide(req *Request, revision int64) {
 func (x *txnParts) decideLocked(p *txnPart, revision int64) {
 	if p.decided {
 		if p.revision != revision {
-			x.t.r.log.DPanic("a transaction has two outcomes", zap.Int64("first", p.revision), zap.Int64("second", revision))
+			x.t.log.DPanic("a transaction has two outcomes", zap.Int64("first", p.revision), zap.Int64("second", revision))
 		}
 		return
 	}

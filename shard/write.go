@@ -39,7 +39,7 @@ const maxEffectBytes = multiraft.MaxCommand - (64 << 10)
 
 // doWrite begins a request that may have effects.
 func (t *tenure) doWrite(req *Request) {
-	w := &write{holder: holder{r: t.r, t: t, req: req, trace: newWriteTrace(req)}, began: time.Now()}
+	w := &write{holder: holder{first: t, t: t, req: req, trace: newWriteTrace(req)}, began: time.Now()}
 	heavy := w.prepare()
 	if err := t.pipeline.Admit(w.out.Size); err != nil {
 		req.Done(nil, err)
@@ -52,7 +52,7 @@ func (t *tenure) doWrite(req *Request) {
 	if len(w.spans) > 0 {
 		t.r.samples.wrote(w.spans[0].Start)
 	}
-	t.r.traffic.writes.Add(1)
+	t.traffic.writes.Add(1)
 	if req.Txn != nil && eval.NeedsBounds(req.Txn) {
 		t.readings.get(req.Ctx, func(g ownership.Grant, err error) {
 			if err != nil {
@@ -109,10 +109,10 @@ func (w *write) prepare() (heavy bool) {
 func (w *write) acquire(heavy bool) {
 	switch w.t.latches.Acquire(&w.guard, w.latches, w) {
 	case latch.Closed:
-		w.end(w.r.notOwner())
+		w.end(w.first.NotOwner())
 	case latch.Granted:
 		if heavy {
-			w.r.cfg.Workers.Go(w.evaluate)
+			w.first.cfg.Workers.Go(w.evaluate)
 		} else {
 			w.evaluate()
 		}
@@ -123,14 +123,12 @@ func (w *write) acquire(heavy bool) {
 
 // Latched implements latch.Waiter.
 func (w *write) Latched(_ *latch.Guard, ok bool) {
-	if unwatch := w.unwatch.Load(); unwatch != nil {
-		(*unwatch)()
-	}
+	w.unwatchClient()
 	if !ok {
-		w.end(w.r.notOwner())
+		w.end(w.first.NotOwner())
 		return
 	}
-	w.r.cfg.Workers.Go(w.evaluate)
+	w.first.cfg.Workers.Go(w.evaluate)
 }
 
 // evaluate computes the effects under the latches.
@@ -158,7 +156,7 @@ func (w *write) evaluate() {
 	reader.close()
 	if err != nil {
 		if !w.reattach(err) {
-			w.Abandon(w.r.readError(err))
+			w.Abandon(w.first.ReadError(err))
 		}
 		return
 	}
@@ -169,7 +167,7 @@ func (w *write) evaluate() {
 	w.out.Bytes = command.TxnOverhead
 	for i := range w.result.Effects {
 		e := &w.result.Effects[i]
-		if e.Ended != nil && w.r.Level() < version.Level1 {
+		if e.Ended != nil && w.first.Level() < version.Level1 {
 			w.Abandon(ErrPutAndDeleted)
 			return
 		}
@@ -199,7 +197,7 @@ func (w *write) Answer(o pipeline.Outcome) {
 func (w *write) answerRead() {
 	w.t.Confirm(w.req.Ctx, func(g ownership.Grant, err error) {
 		if err == nil && !w.t.Serves() {
-			err = w.r.notOwner()
+			err = w.first.NotOwner()
 		}
 		if err == nil && !w.req.checked(g.Stamp.AuthVersion) {
 			err = ownership.ErrOldAuth
@@ -210,7 +208,7 @@ func (w *write) answerRead() {
 		}
 		w.letGo()
 		w.out.Txn.Revision = g.First
-		w.succeed(w.r.applied.Load())
+		w.succeed(w.first.appliedIndex())
 	})
 }
 
@@ -226,7 +224,7 @@ func (w *write) succeed(index uint64) {
 		Txn:        w.result.Txn,
 		Revision:   w.out.Txn.Revision,
 		Applied:    index,
-		Generation: w.r.view.Load().Generation(),
+		Generation: w.first.view().Generation(),
 	}, nil)
 }
 
@@ -251,7 +249,7 @@ func isRead(txn *pb.TxnRequest) bool {
 func (w *write) attach(heavy bool) {
 	w.t.attachments.ensure(w.leases, w.spans, func(refused bool, err error) {
 		if err != nil {
-			w.end(w.r.readError(err))
+			w.end(w.first.ReadError(err))
 			return
 		}
 		w.refused = refused
