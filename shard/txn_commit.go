@@ -50,11 +50,9 @@ func (x *txnParts) doCommit(req *Request, c *kvdpb.PartCommit) {
 	w.send(w)
 }
 
-// Answer implements pipeline.Sender.
+// Answer implements pipeline.Sender. The part ends and its outcome is noted even if the coordinator
+// was told "ambiguous" before: the participants will ask.
 func (w commit) Answer(o pipeline.Outcome) {
-	if !w.firstAnswer() {
-		return
-	}
 	p := w.part
 	x := p.x
 	id := p.id
@@ -70,10 +68,12 @@ func (w commit) Answer(o pipeline.Outcome) {
 		x.mu.records[id] = &settling{record: r, since: time.Now()}
 	}
 	x.mu.Unlock()
-	w.req.Done(&Reply{
-		Part:     &kvdpb.PartReply{Epoch: x.t.epoch, Revision: w.out.Txn.Revision, Outcome: outcome},
-		Revision: w.out.Txn.Revision, Applied: o.Index, Generation: x.t.view().Generation(),
-	}, nil)
+	if w.firstAnswer() {
+		w.req.Done(&Reply{
+			Part:     &kvdpb.PartReply{Epoch: x.t.epoch, Revision: w.out.Txn.Revision, Outcome: outcome},
+			Revision: w.out.Txn.Revision, Applied: o.Index, Generation: x.t.view().Generation(),
+		}, nil)
+	}
 	x.recover()
 }
 
