@@ -1,12 +1,12 @@
 package condition
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/server/internal/poll"
 	"github.com/kvd-io/kvd/server/safety"
 	"github.com/kvd-io/kvd/version"
 )
@@ -106,48 +106,24 @@ func absent(reports map[uint64]*kvdpb.MemberReport, member uint64) int64 {
 
 // busiestOf adds up what members told of prefixes and clients.
 func busiestOf(reports map[uint64]*kvdpb.MemberReport, n int) ([]*kvdpb.PrefixTraffic, []*kvdpb.ClientTraffic) {
-	prefixes, clients := map[string]*kvdpb.Traffic{}, map[string]*kvdpb.Traffic{}
+	prefixes, clients := poll.Traffic{}, poll.Traffic{}
 	for _, r := range reports {
 		for _, p := range r.Prefixes {
-			add(prefixes, string(p.Prefix), p.Traffic)
+			prefixes.Add(string(p.Prefix), p.Traffic)
 		}
 		for _, c := range r.Clients {
-			add(clients, c.Address, c.Traffic)
+			clients.Add(c.Address, c.Traffic)
 		}
 	}
 	var keys []*kvdpb.PrefixTraffic
-	for _, name := range first(prefixes, n) {
+	for _, name := range prefixes.Busiest(n) {
 		keys = append(keys, &kvdpb.PrefixTraffic{Prefix: []byte(name), Traffic: prefixes[name]})
 	}
 	var who []*kvdpb.ClientTraffic
-	for _, name := range first(clients, n) {
+	for _, name := range clients.Busiest(n) {
 		who = append(who, &kvdpb.ClientTraffic{Address: name, Traffic: clients[name]})
 	}
 	return keys, who
-}
-
-func add(sums map[string]*kvdpb.Traffic, name string, t *kvdpb.Traffic) {
-	sum := sums[name]
-	if sum == nil {
-		sum = &kvdpb.Traffic{}
-		sums[name] = sum
-	}
-	sum.Reads += t.GetReads()
-	sum.Writes += t.GetWrites()
-}
-
-// total is what is sorted by.
-func total(t *kvdpb.Traffic) float64 { return t.GetReads() + t.GetWrites() }
-
-func first(sums map[string]*kvdpb.Traffic, n int) []string {
-	all := make([]string, 0, len(sums))
-	for name := range sums {
-		all = append(all, name)
-	}
-	slices.SortFunc(all, func(a, b string) int {
-		return cmp.Or(cmp.Compare(total(sums[b]), total(sums[a])), cmp.Compare(a, b))
-	})
-	return all[:min(n, len(all))]
 }
 
 // historyFrom is how far back the store can be read; nil below the level that has history.

@@ -132,3 +132,6 @@ func bound(encoded []byte) (key []byte, internal bool) {
 	}
 	return keyspace.InternalName(encoded)
 }
+
+// total is what is sorted by.
+func total(t *kvdpb.Traffic) float64 { return t.GetReads() + t.GetWrites() }

@@ -25,7 +25,7 @@ const maxActivity = 1000
 func (i *Insight) Requests(ctx context.Context, req *kvdpb.RequestsRequest) (*kvdpb.RequestsResponse, error) {
 	view := i.cfg.View()
 	resp := &kvdpb.RequestsResponse{}
-	clients, users := map[string]*kvdpb.Traffic{}, map[string]*kvdpb.Traffic{}
+	clients, users := poll.Traffic{}, poll.Traffic{}
 	// parts are what the owners of shards tell of writes, by shard and revision.
 	type write struct {
 		shard    uint64
@@ -38,10 +38,10 @@ func (i *Insight) Requests(ctx context.Context, req *kvdpb.RequestsRequest) (*kv
 	}, func(_ *kvdpb.Member, a *kvdpb.ActivityResponse) {
 		resp.Slowest = append(resp.Slowest, a.Slowest...)
 		for _, c := range a.Clients {
-			addTraffic(clients, c.Address, c.Traffic)
+			clients.Add(c.Address, c.Traffic)
 		}
 		for _, u := range a.Users {
-			addTraffic(users, u.User, u.Traffic)
+			users.Add(u.User, u.Traffic)
 		}
 		for _, w := range a.Writes {
 			parts[write{w.Shard, w.Revision}] = w.Parts
@@ -62,10 +62,10 @@ func (i *Insight) Requests(ctx context.Context, req *kvdpb.RequestsRequest) (*kv
 			s.Parts = []*kvdpb.RequestPart{{Kind: whole(s), Seconds: s.Seconds}}
 		}
 	}
-	for _, c := range busiest(clients, int(req.Limit)) {
+	for _, c := range clients.Busiest(int(req.Limit)) {
 		resp.BusiestClients = append(resp.BusiestClients, &kvdpb.ClientTraffic{Address: c, Traffic: clients[c]})
 	}
-	for _, u := range busiest(users, int(req.Limit)) {
+	for _, u := range users.Busiest(int(req.Limit)) {
 		resp.BusiestUsers = append(resp.BusiestUsers, &kvdpb.UserTraffic{User: u, Traffic: users[u]})
 	}
 	resp.Silent = silent
@@ -91,28 +91,6 @@ func sum(parts []*kvdpb.RequestPart) (seconds float64) {
 }
 
 func name(v *clusterstate.View, member uint64) string { return v.Member(member).GetName() }
-
-func addTraffic(to map[string]*kvdpb.Traffic, name string, t *kvdpb.Traffic) {
-	sum := to[name]
-	if sum == nil {
-		sum = &kvdpb.Traffic{}
-		to[name] = sum
-	}
-	sum.Reads += t.GetReads()
-	sum.Writes += t.GetWrites()
-}
-
-func busiest(traffic map[string]*kvdpb.Traffic, limit int) []string {
-	names := make([]string, 0, len(traffic))
-	for name := range traffic {
-		names = append(names, name)
-	}
-	slices.SortFunc(names, func(a, b string) int {
-		x, y := traffic[a], traffic[b]
-		return cmp.Or(cmp.Compare(y.Reads+y.Writes, x.Reads+x.Writes), cmp.Compare(a, b))
-	})
-	return names[:min(limit, len(names))]
-}
 
 func (i *Insight) activity(_ context.Context, req *kvdpb.ActivityRequest) (*kvdpb.ActivityResponse, error) {
 	a := i.cfg.Activity(int(req.Limit))

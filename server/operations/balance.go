@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"go.uber.org/zap"
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
@@ -16,6 +17,7 @@ import (
 	"github.com/kvd-io/kvd/placement/balance"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/server/internal/poll"
 	"github.com/kvd-io/kvd/shard"
 )
 
@@ -225,37 +227,18 @@ func follows(before, now timedReport) bool {
 func (b *Balancer) ask(ctx context.Context, members []*kvdpb.Member, splitBytes int64) map[uint64]timedReport {
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
-	var mu sync.Mutex
-	var wg sync.WaitGroup
+	loads := poll.Members[kvdpb.LoadsClient]{Self: b.o.cfg.Member, Alive: b.o.cfg.Alive, Client: kvdpb.NewLoadsClient, Timeout: reportTimeout,
+		Conn: func(member uint64) (grpc.ClientConnInterface, error) { return b.o.conn(member) }}
 	got := map[uint64]timedReport{}
-	for _, m := range members {
-		wg.Go(func() {
-			r, err := b.report(ctx, m.Id, &kvdpb.LoadRequest{SplitBytes: splitBytes})
-			if err != nil {
-				b.o.cfg.Logger.Debug("a member does not report its load", zap.String("member", fmt.Sprintf("%016x", m.Id)), zap.Error(err))
-				return
-			}
-			mu.Lock()
-			defer mu.Unlock()
-			got[m.Id] = timedReport{time.Now(), r}
-		})
+	// When the time is over, what has come counts.
+	silent, _ := poll.All(ctx, members, func(member uint64) (timedReport, error) {
+		r, err := poll.Ask(ctx, loads, member, &kvdpb.LoadRequest{SplitBytes: splitBytes}, b.Report, kvdpb.LoadsClient.Report)
+		return timedReport{time.Now(), r}, err
+	}, func(m *kvdpb.Member, r timedReport) { got[m.Id] = r })
+	for _, m := range silent {
+		b.o.cfg.Logger.Debug("a member does not report its load", zap.String("member", fmt.Sprintf("%016x", m.MemberId)), zap.String("error", m.Why))
 	}
-	wg.Wait()
 	return got
-}
-
-func (b *Balancer) report(ctx context.Context, member uint64, req *kvdpb.LoadRequest) (*kvdpb.LoadReport, error) {
-	if member == b.o.cfg.Member {
-		return b.Report(ctx, req)
-	}
-	if !b.o.cfg.Alive(member) {
-		return nil, fmt.Errorf("not connected")
-	}
-	conn, err := b.o.conn(member)
-	if err != nil {
-		return nil, err
-	}
-	return kvdpb.NewLoadsClient(conn).Report(ctx, req)
 }
 
 // Report implements kvdpb.LoadsServer.
