@@ -108,7 +108,7 @@ func (s *State) busy(d *kvdpb.Descriptor) *kvdpb.PlacementResult {
 		return refused
 	}
 	if r := d.Changing(); r != nil {
-		return Reject(kvdpb.PlacementResult_BUSY, "replica %d of shard %d is being added or removed", r.Replica, d.Shard)
+		return busyChanging(d, r)
 	}
 	if s.splitting(d.Shard) || !s.seeded(d) {
 		return Reject(kvdpb.PlacementResult_BUSY, "a split of shard %d is not done on every member", d.Shard)

@@ -43,7 +43,7 @@ func (s *State) rebuildReplica(c *kvdpb.RebuildReplica) *kvdpb.PlacementResult {
 		// Asked for again.
 		return &kvdpb.PlacementResult{Descriptor_: proto.CloneOf(d)}
 	case d.Config != c.Config:
-		return Reject(kvdpb.PlacementResult_STALE, "the replicas of shard %d have changed since (%d, not %d)", d.Shard, d.Config, c.Config)
+		return staleReplicas(d, c.Config)
 	}
 	if !c.Cancel {
 		if refused := s.refuseRebuild(d, r); refused != nil {

@@ -82,6 +82,26 @@ func (s *State) live(shard uint64) (*kvdpb.Descriptor, *kvdpb.PlacementResult) {
 	return d, nil
 }
 
+// refuseChange says what is under way that keeps a shard's replicas from changing, but for the
+// change of one replica; nil if nothing is.
+func (s *State) refuseChange(d *kvdpb.Descriptor, but *kvdpb.Replica) *kvdpb.PlacementResult {
+	if r := d.Changing(); r != nil && r != but {
+		return busyChanging(d, r)
+	}
+	if s.splitting(d.Shard) {
+		return Reject(kvdpb.PlacementResult_BUSY, "shard %d is being split", d.Shard)
+	}
+	return busyMerging(d)
+}
+
+func busyChanging(d *kvdpb.Descriptor, r *kvdpb.Replica) *kvdpb.PlacementResult {
+	return Reject(kvdpb.PlacementResult_BUSY, "replica %d of shard %d is being added or removed", r.Replica, d.Shard)
+}
+
+func staleReplicas(d *kvdpb.Descriptor, seen uint64) *kvdpb.PlacementResult {
+	return Reject(kvdpb.PlacementResult_STALE, "the replicas of shard %d have changed since (%d, not %d)", d.Shard, d.Config, seen)
+}
+
 // AddReplica lists a replica that joins.
 func (s *State) AddReplica(c *kvdpb.AddReplica) *kvdpb.PlacementResult {
 	d, refused := s.live(c.GetShard())
@@ -95,15 +115,9 @@ func (s *State) AddReplica(c *kvdpb.AddReplica) *kvdpb.PlacementResult {
 	case m.Learner:
 		return Reject(kvdpb.PlacementResult_INVALID, "member %016x is a learner", c.Member)
 	case d.Config != c.Config:
-		return Reject(kvdpb.PlacementResult_STALE, "the replicas of shard %d have changed since (%d, not %d)", d.Shard, d.Config, c.Config)
+		return staleReplicas(d, c.Config)
 	}
-	if r := d.Changing(); r != nil {
-		return Reject(kvdpb.PlacementResult_BUSY, "replica %d of shard %d is being added or removed", r.Replica, d.Shard)
-	}
-	if s.splitting(d.Shard) {
-		return Reject(kvdpb.PlacementResult_BUSY, "shard %d is being split", d.Shard)
-	}
-	if refused := busyMerging(d); refused != nil {
+	if refused := s.refuseChange(d, nil); refused != nil {
 		return refused
 	}
 	if d.ReplicaOn(c.Member) != nil {
@@ -164,15 +178,9 @@ func (s *State) RemoveReplica(c *kvdpb.RemoveReplica) *kvdpb.PlacementResult {
 	case r.Leaving:
 		return &kvdpb.PlacementResult{Descriptor_: proto.CloneOf(d)}
 	case d.Config != c.Config:
-		return Reject(kvdpb.PlacementResult_STALE, "the replicas of shard %d have changed since (%d, not %d)", d.Shard, d.Config, c.Config)
+		return staleReplicas(d, c.Config)
 	}
-	if other := d.Changing(); other != nil && other != r {
-		return Reject(kvdpb.PlacementResult_BUSY, "replica %d of shard %d is being added or removed", other.Replica, d.Shard)
-	}
-	if s.splitting(d.Shard) {
-		return Reject(kvdpb.PlacementResult_BUSY, "shard %d is being split", d.Shard)
-	}
-	if refused := busyMerging(d); refused != nil {
+	if refused := s.refuseChange(d, r); refused != nil {
 		return refused
 	}
 	if !r.Joining && !slices.ContainsFunc(d.Replicas, func(o *kvdpb.Replica) bool { return o != r && !o.NonVoting }) {
@@ -229,9 +237,7 @@ func (s *State) PreferOwner(c *kvdpb.PreferOwner) *kvdpb.PlacementResult {
 	if refused != nil {
 		return refused
 	}
-	if c.Member != 0 && !slices.ContainsFunc(d.Replicas, func(r *kvdpb.Replica) bool {
-		return r.Member == c.Member && !r.NonVoting && !r.Leaving
-	}) {
+	if c.Member != 0 && d.VoterOn(c.Member) == nil {
 		return Reject(kvdpb.PlacementResult_INVALID, "member %016x has no voting replica of shard %d", c.Member, d.Shard)
 	}
 	if c.Automatic && d.PreferredOwner != 0 && !d.PreferredAutomatically {

@@ -30,7 +30,7 @@ func (s *State) BeginSplit(c *kvdpb.BeginSplit) *kvdpb.PlacementResult {
 		return refused
 	}
 	if r := parent.Changing(); r != nil {
-		return Reject(kvdpb.PlacementResult_BUSY, "replica %d of shard %d is being added or removed", r.Replica, parent.Shard)
+		return busyChanging(parent, r)
 	}
 	if refused := s.refuseCorrupt(parent); refused != nil {
 		return refused

@@ -123,7 +123,7 @@ type outcome struct {
 }
 
 // Request waits for an answer to a message that leaves after the call.
-func (c *Client) Request(ctx context.Context, l lane, n int64, auth uint64) (ownership.Grant, error) {
+func (c *Client) Request(ctx context.Context, l Lane, n int64, auth uint64) (ownership.Grant, error) {
 	w, err := c.enqueue(l, n, auth)
 	if err != nil {
 		return ownership.Grant{}, err
@@ -140,7 +140,7 @@ func (c *Client) Request(ctx context.Context, l lane, n int64, auth uint64) (own
 }
 
 // enqueue puts a caller into the queue, and sends a message if none is under way.
-func (c *Client) enqueue(l lane, n int64, auth uint64) (*waiter, error) {
+func (c *Client) enqueue(l Lane, n int64, auth uint64) (*waiter, error) {
 	if n < 0 || n > MaxAllocate {
 		return nil, fmt.Errorf("placement: allocation of %d revisions", n)
 	}
@@ -168,7 +168,7 @@ func (c *Client) enqueue(l lane, n int64, auth uint64) (*waiter, error) {
 // countLocked counts the callers that have no answer yet. Those that have one and
 // have not run since do not count, or a crowd would keep itself from the short
 // way for ever.
-func (c *Client) countLocked(l lane, n int) {
+func (c *Client) countLocked(l Lane, n int) {
 	if l == MainLane {
 		c.Waiting.Add(int64(n))
 	}
@@ -176,7 +176,7 @@ func (c *Client) countLocked(l lane, n int) {
 
 // leave takes a caller out of the queue. A caller whose message has left gets its
 // answer if it is here already; if not, what will be allotted to it is lost.
-func (c *Client) leave(l lane, w *waiter, err error) (ownership.Grant, error) {
+func (c *Client) leave(l Lane, w *waiter, err error) (ownership.Grant, error) {
 	c.mu.Lock()
 	ls := &c.mu.lanes[l]
 	if i := slices.Index(ls.queue, w); i >= 0 {
@@ -194,7 +194,7 @@ func (c *Client) leave(l lane, w *waiter, err error) (ownership.Grant, error) {
 
 // nextLocked makes a message of the callers that wait, if none is under way. Those
 // that want revisions share the version under which they were checked.
-func (c *Client) nextLocked(l lane) bool {
+func (c *Client) nextLocked(l Lane) bool {
 	ls := &c.mu.lanes[l]
 	if ls.busy || len(ls.queue) == 0 {
 		return false
@@ -224,7 +224,7 @@ func (c *Client) nextLocked(l lane) bool {
 
 // drive sends the message under way, and, as long as answers come at once, those
 // that follow it.
-func (c *Client) drive(l lane) {
+func (c *Client) drive(l Lane) {
 	for {
 		target, epoch := c.target()
 		c.mu.Lock()
@@ -275,7 +275,7 @@ func (c *Client) target() (member, epoch uint64) {
 }
 
 // await arms the timer of a message that the own member has parked.
-func (c *Client) await(l lane, number uint64) {
+func (c *Client) await(l Lane, number uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if ls := &c.mu.lanes[l]; ls.busy && ls.ask.Number == number {
@@ -284,7 +284,7 @@ func (c *Client) await(l lane, number uint64) {
 }
 
 // failed notes that a message could not be sent.
-func (c *Client) failed(l lane, number uint64) {
+func (c *Client) failed(l Lane, number uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if ls := &c.mu.lanes[l]; ls.busy && ls.ask.Number == number {
@@ -293,7 +293,7 @@ func (c *Client) failed(l lane, number uint64) {
 }
 
 // backOffLocked sends the message again after a while.
-func (c *Client) backOffLocked(l lane) {
+func (c *Client) backOffLocked(l Lane) {
 	ls := &c.mu.lanes[l]
 	ls.patient = false
 	wait := min(Soon<<min(ls.tries, 8), Later)
@@ -301,7 +301,7 @@ func (c *Client) backOffLocked(l lane) {
 	c.armLocked(l, wait)
 }
 
-func (c *Client) armLocked(l lane, d time.Duration) {
+func (c *Client) armLocked(l Lane, d time.Duration) {
 	ls := &c.mu.lanes[l]
 	if ls.timer == nil {
 		ls.timer = c.NewTimer(func() { c.again(l) })
@@ -310,7 +310,7 @@ func (c *Client) armLocked(l lane, d time.Duration) {
 }
 
 // again sends the message under way once more.
-func (c *Client) again(l lane) {
+func (c *Client) again(l Lane) {
 	select {
 	case <-c.Closed:
 		return
@@ -325,7 +325,7 @@ func (c *Client) again(l lane) {
 }
 
 // againLocked prepares the message under way to be sent once more.
-func (c *Client) againLocked(l lane) bool {
+func (c *Client) againLocked(l Lane) bool {
 	ls := &c.mu.lanes[l]
 	if !ls.busy {
 		return false

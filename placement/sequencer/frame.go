@@ -21,13 +21,13 @@ const (
 	FrameKindMax = 0x0f
 )
 
-// lane tells two independent streams of messages of one member apart: the main
+// Lane tells two independent streams of messages of one member apart: the main
 // one, whose messages may allot revisions, and that of probes, which never wait
 // for a sequencer that does not serve yet.
-type lane uint8
+type Lane uint8
 
 const (
-	MainLane lane = iota
+	MainLane Lane = iota
 	ProbeLane
 	lanes
 )
@@ -35,7 +35,7 @@ const (
 // Ask is one message to the sequencer. On the main lane a message that is sent
 // again keeps its number and gets the same answer.
 type Ask struct {
-	lane        lane
+	lane        Lane
 	Incarnation uint64
 	Number      uint64
 	// count is how many revisions the callers want together.
@@ -63,7 +63,7 @@ const (
 
 // Answer is what the sequencer says to an ask.
 type Answer struct {
-	lane        lane
+	lane        Lane
 	verdict     verdict
 	incarnation uint64
 	number      uint64
@@ -117,7 +117,7 @@ func AppendAsk(b []byte, a *Ask) []byte {
 func DecodeAsk(b []byte) (Ask, error) {
 	r := reader{b: b}
 	r.kind(FrameAsk)
-	a := Ask{lane: lane(r.byte()), Incarnation: r.uvarint(), Number: r.uvarint()}
+	a := Ask{lane: Lane(r.byte()), Incarnation: r.uvarint(), Number: r.uvarint()}
 	count := r.uvarint()
 	a.auth = r.uvarint()
 	if err := r.end(); err != nil {
@@ -153,7 +153,7 @@ func AppendAnswer(b []byte, a *Answer) []byte {
 func DecodeAnswer(b []byte) (Answer, error) {
 	r := reader{b: b}
 	r.kind(FrameAnswer)
-	a := Answer{lane: lane(r.byte()), verdict: verdict(r.byte()), incarnation: r.uvarint(), number: r.uvarint()}
+	a := Answer{lane: Lane(r.byte()), verdict: verdict(r.byte()), incarnation: r.uvarint(), number: r.uvarint()}
 	a.stamp.SeqEpoch = r.uvarint()
 	switch a.verdict {
 	case answered, refused:

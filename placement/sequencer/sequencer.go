@@ -67,7 +67,7 @@ type Sequencer struct {
 
 	mu struct {
 		sync.Mutex
-		phase phase
+		phase Phase
 		epoch uint64
 		// owner is the member that owns the epoch; zero if it released.
 		owner uint64
@@ -106,15 +106,16 @@ type Sequencer struct {
 	}
 }
 
-type phase uint8
+// Phase is how far this process is with the sequencer.
+type Phase uint8
 
 const (
-	// idle: another member owns the group, or none.
-	idle phase = iota
-	// Claimed: the claim is applied, Serving is not.
+	// Idle: another member owns the group, or none.
+	Idle Phase = iota
+	// Claimed: the claim is applied, the command Serving is not.
 	Claimed
-	// serving: Serving is applied.
-	serving
+	// Serving: the command Serving is applied.
+	Serving
 	// Closed: this process has ended its epoch.
 	Closed
 )
@@ -153,7 +154,7 @@ func (s *Sequencer) Observe(v *clusterstate.View) {
 	var out []outgoing
 	switch {
 	case !mine:
-		s.mu.phase = idle
+		s.mu.phase = Idle
 		s.mu.epoch = own.Epoch
 		s.mu.owner = own.Member
 		if own.Released {
@@ -161,7 +162,7 @@ func (s *Sequencer) Observe(v *clusterstate.View) {
 		}
 		s.mu.leased = false
 		out = s.sendAwayLocked()
-	case own.Epoch != s.mu.epoch || s.mu.phase == idle:
+	case own.Epoch != s.mu.epoch || s.mu.phase == Idle:
 		s.claimedLocked(v, now)
 	}
 	s.mu.standby = v.Standby() != nil
@@ -176,10 +177,10 @@ func (s *Sequencer) Observe(v *clusterstate.View) {
 		}
 		s.setLimitLocked()
 		if own.Serving && s.mu.phase == Claimed {
-			s.mu.phase = serving
+			s.mu.phase = Serving
 			s.mu.window.reset(now, s.mu.next)
 		}
-		if s.mu.phase == serving {
+		if s.mu.phase == Serving {
 			out = s.serveLocked(now, s.mu.arrivals)
 		}
 	}
@@ -227,7 +228,7 @@ func (s *Sequencer) Try(n int64, auth uint64) (ownership.Grant, bool, error) {
 		return ownership.Grant{}, false, nil
 	}
 	s.mu.Lock()
-	if s.mu.phase != serving {
+	if s.mu.phase != Serving {
 		s.mu.Unlock()
 		return ownership.Grant{}, false, nil
 	}
@@ -255,7 +256,7 @@ func (s *Sequencer) Try(n int64, auth uint64) (ownership.Grant, bool, error) {
 func (s *Sequencer) Newest() (revision int64, ok bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.mu.next - 1, s.mu.phase == serving
+	return s.mu.next - 1, s.mu.phase == Serving
 }
 
 // refusesLocked tells whether nobody who was checked under a version of auth gets revisions.
@@ -307,7 +308,7 @@ func (s *Sequencer) Take(from uint64, a Ask) (out Answer, ok bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch s.mu.phase {
-	case idle, Closed:
+	case Idle, Closed:
 		return s.strangerLocked(a), true
 	case Claimed:
 		s.Stats.NotServing.Add(1)
@@ -342,7 +343,7 @@ func (s *Sequencer) Handle(from uint64, a Ask) {
 func (s *Sequencer) strangerLocked(a Ask) Answer {
 	out := Answer{lane: a.lane, verdict: notSequencer, incarnation: a.Incarnation, number: a.Number,
 		stamp: ownership.Stamp{SeqEpoch: s.mu.epoch}}
-	if s.mu.phase == idle {
+	if s.mu.phase == Idle {
 		out.hint = s.mu.owner
 	}
 	return out
@@ -472,7 +473,7 @@ type renewal struct {
 func (s *Sequencer) RenewBegin() (r renewal, ok bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.mu.phase != serving {
+	if s.mu.phase != Serving {
 		s.mu.renewing = false
 		return renewal{}, false
 	}
@@ -485,8 +486,8 @@ func (s *Sequencer) RenewEnd(r renewal, proven bool) (again bool) {
 	s.mu.Lock()
 	// An epoch that has changed, even to a later one of this same process, makes
 	// the proof void.
-	if s.mu.phase != serving || s.mu.epoch != r.epoch {
-		again = s.mu.phase == serving && len(s.mu.parked) > 0
+	if s.mu.phase != Serving || s.mu.epoch != r.epoch {
+		again = s.mu.phase == Serving && len(s.mu.parked) > 0
 		s.mu.renewing = again
 		s.mu.Unlock()
 		return again
@@ -530,7 +531,7 @@ func (s *Sequencer) leaseLocked(begin time.Duration) {
 func (s *Sequencer) Proposed(epoch uint64, begin time.Duration) {
 	s.mu.Lock()
 	var out []outgoing
-	if s.mu.phase == serving && s.mu.epoch == epoch && !s.Quorum {
+	if s.mu.phase == Serving && s.mu.epoch == epoch && !s.Quorum {
 		s.leaseLocked(begin)
 		out = s.serveLocked(s.Clock(), s.mu.arrivals)
 	}
@@ -543,7 +544,7 @@ func (s *Sequencer) Extension() (cmd *kvdpb.ExtendWindow, ok bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	need := s.needLocked()
-	if s.mu.phase != serving || (!s.lowLocked() && s.mu.limit-s.mu.next >= need) {
+	if s.mu.phase != Serving || (!s.lowLocked() && s.mu.limit-s.mu.next >= need) {
 		s.mu.extending = false
 		return nil, false
 	}
@@ -558,7 +559,7 @@ func (s *Sequencer) Extension() (cmd *kvdpb.ExtendWindow, ok bool) {
 func (s *Sequencer) Retreat() (cmd *kvdpb.ExtendWindow, ok bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.mu.phase != serving || s.mu.extending || s.mu.shrinking {
+	if s.mu.phase != Serving || s.mu.extending || s.mu.shrinking {
 		return nil, false
 	}
 	keep, ok := s.mu.window.shrink(s.Clock(), s.mu.next, s.mu.limit-s.mu.next)
@@ -578,7 +579,7 @@ func (s *Sequencer) Retreat() (cmd *kvdpb.ExtendWindow, ok bool) {
 func (s *Sequencer) WindowEnd(cmd *kvdpb.ExtendWindow, never bool) (again, later bool) {
 	s.mu.Lock()
 	var out []outgoing
-	if s.mu.epoch == cmd.Epoch && s.mu.phase == serving {
+	if s.mu.epoch == cmd.Epoch && s.mu.phase == Serving {
 		if never && s.mu.shrinking && s.mu.shrinkSeq == cmd.Seq && s.mu.shrinkEnd == cmd.End {
 			s.mu.shrinking = false
 			s.setLimitLocked()
@@ -603,15 +604,15 @@ func (s *Sequencer) WindowEnd(cmd *kvdpb.ExtendWindow, never bool) (again, later
 func (s *Sequencer) Watchful() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.mu.phase == serving && watchful(s.mu.limit-s.mu.next)
+	return s.mu.phase == Serving && watchful(s.mu.limit-s.mu.next)
 }
 
 // WaitOut returns how long the claimed epoch has still to wait, and the phase.
-func (s *Sequencer) WaitOut(epoch uint64) (remaining time.Duration, ph phase) {
+func (s *Sequencer) WaitOut(epoch uint64) (remaining time.Duration, ph Phase) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.mu.epoch != epoch {
-		return 0, idle
+		return 0, Idle
 	}
 	return max(s.mu.readyAt-s.Clock(), 0), s.mu.phase
 }
@@ -620,7 +621,7 @@ func (s *Sequencer) WaitOut(epoch uint64) (remaining time.Duration, ph phase) {
 // returns the release to propose; ok is false if this process does not serve.
 func (s *Sequencer) Close() (rel *kvdpb.PlacementRelease, ok bool) {
 	s.mu.Lock()
-	if s.mu.phase != serving && s.mu.phase != Closed {
+	if s.mu.phase != Serving && s.mu.phase != Closed {
 		s.mu.Unlock()
 		return nil, false
 	}

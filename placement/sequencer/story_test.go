@@ -228,7 +228,7 @@ func (s *story) collect() {
 				}
 				owner := s.member(1)
 				for _, m := range s.members {
-					if m.seq.mu.epoch == o.grant.Stamp.SeqEpoch && m.seq.mu.phase != idle {
+					if m.seq.mu.epoch == o.grant.Stamp.SeqEpoch && m.seq.mu.phase != Idle {
 						owner = m
 					}
 				}

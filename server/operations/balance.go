@@ -172,7 +172,7 @@ func (b *Balancer) observe(ctx context.Context) balance.Observation {
 			Preferred: d.PreferredOwner, Automatic: d.PreferredAutomatically,
 			Reads: rates[d.Shard].reads, Writes: rates[d.Shard].writes}
 		for _, r := range d.Replicas {
-			if !r.NonVoting && !r.Leaving {
+			if r.LastingVoter() {
 				s.Voters = append(s.Voters, r.Member)
 			}
 		}

@@ -50,7 +50,7 @@ func (m *Manager) mayGo(d *kvdpb.Descriptor) bool {
 	if preferred := d.GetPreferredOwner(); preferred != 0 {
 		return preferred != m.cfg.Member
 	}
-	return p.OwnersFollow() && p.Sequencer() != m.cfg.Member && voterOn(d, p.Sequencer()) != nil
+	return p.OwnersFollow() && p.Sequencer() != m.cfg.Member && d.VoterOn(p.Sequencer()) != nil
 }
 
 // home is the member that a shard should be owned by, zero for any: the one that
@@ -68,11 +68,11 @@ func (m *Manager) home(d *kvdpb.Descriptor) (member uint64, asked bool) {
 	sequencer := m.cfg.Placement.Sequencer()
 	follow := m.cfg.Placement.OwnersFollow() && sequencer != 0 && sound(sequencer)
 	if !sound(m.cfg.Member) {
-		if follow && m.cfg.Alive(sequencer) && voterOn(d, sequencer) != nil {
+		if follow && m.cfg.Alive(sequencer) && d.VoterOn(sequencer) != nil {
 			return sequencer, true
 		}
 		for _, r := range d.GetReplicas() {
-			if sound(r.Member) && m.cfg.Alive(r.Member) && voterOn(d, r.Member) != nil {
+			if sound(r.Member) && m.cfg.Alive(r.Member) && d.VoterOn(r.Member) != nil {
 				return r.Member, true
 			}
 		}
@@ -95,7 +95,7 @@ func (m *Manager) away(l *local, d *kvdpb.Descriptor, now time.Time) (to *kvdpb.
 	defer m.mu.Unlock()
 	r := m.recordLocked(l.Shard())
 	if home != 0 && home != m.cfg.Member && l.Pending() == nil && d.GetMerge() == nil && d.Changing() == nil {
-		to = voterOn(d, home)
+		to = d.VoterOn(home)
 	}
 	if to == nil {
 		r.awayFrom, r.failed = time.Time{}, failedHandOver{}
@@ -110,19 +110,9 @@ func (m *Manager) away(l *local, d *kvdpb.Descriptor, now time.Time) (to *kvdpb.
 	return to, now.Sub(r.awayFrom) >= wait
 }
 
-// voterOn returns the replica on a member if it votes and stays.
-func voterOn(d *kvdpb.Descriptor, member uint64) *kvdpb.Replica {
-	for _, r := range d.GetReplicas() {
-		if r.Member == member && !r.NonVoting && !r.Leaving {
-			return r
-		}
-	}
-	return nil
-}
-
 // stays tells whether a replica still votes, and is to go on doing so.
 func (m *Manager) stays(id uint64, r *kvdpb.Replica) bool {
-	return voterOn(m.described(id), r.Member).GetReplica() == r.Replica
+	return m.described(id).VoterOn(r.Member).GetReplica() == r.Replica
 }
 
 const (
@@ -297,7 +287,7 @@ func (m *Manager) drainOnce(ctx context.Context, given map[uint64]bool) (again b
 // heirs are the replicas that could own a shard instead of this member's.
 func (m *Manager) heirs(d *kvdpb.Descriptor) (all []*kvdpb.Replica) {
 	for _, r := range d.GetReplicas() {
-		if r.Member != m.cfg.Member && !r.NonVoting && !r.Leaving && m.cfg.Alive(r.Member) && !m.cfg.Leaves(r.Member) {
+		if r.Member != m.cfg.Member && r.LastingVoter() && m.cfg.Alive(r.Member) && !m.cfg.Leaves(r.Member) {
 			all = append(all, r)
 		}
 	}

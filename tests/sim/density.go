@@ -12,7 +12,7 @@ import (
 // floating-point number and the name of a key.
 const positions = 1 << 53
 
-// encodedKey is the key at a place; the ends of the key space are its own.
+// encodedKey is the key at a position; the ends of the key space are its own.
 func encodedKey(position uint64) []byte {
 	switch position {
 	case 0:
@@ -23,8 +23,8 @@ func encodedKey(position uint64) []byte {
 	return keyspace.User(binary.BigEndian.AppendUint64(nil, position))
 }
 
-// place is the inverse of encodedKey for keys inside the key space.
-func place(key []byte) uint64 {
+// position is the inverse of encodedKey for keys inside the key space.
+func position(key []byte) uint64 {
 	user, ok := keyspace.UserKey(key)
 	if !ok || len(user) != 8 {
 		return 0
@@ -52,7 +52,7 @@ func newDensity(rng *rand.Rand, skew float64) *density {
 	return d
 }
 
-// upTo is the share that lies below a place, 0 to 1.
+// upTo is the share that lies below a position, 0 to 1.
 func (d *density) upTo(position uint64) float64 {
 	at := float64(position) / positions * cells
 	i := min(int(at), cells-1)
@@ -69,7 +69,7 @@ type Load struct {
 	Writes, Share, Centre, Width float64
 }
 
-// hot is the share of the hot spot that lies below a place: logistic, so that it has
+// hot is the share of the hot spot that lies below a position: logistic, so that it has
 // no edge.
 func (l Load) hot(position uint64) float64 {
 	at := func(x float64) float64 { return 1 / (1 + math.Exp(-(x-l.Centre)/l.Width*4)) }
@@ -77,7 +77,7 @@ func (l Load) hot(position uint64) float64 {
 	return (at(float64(position)/positions) - low) / (high - low)
 }
 
-// halve finds the place between two others where something has as much on its left
+// halve finds the position between two others where something has as much on its left
 // as on its right; ok is false if it is on one of them.
 func halve(low, high uint64, upTo func(uint64) float64) (uint64, bool) {
 	want := (upTo(low) + upTo(high)) / 2

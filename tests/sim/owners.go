@@ -18,7 +18,7 @@ type split struct {
 // voters lists the members whose replicas vote and stay.
 func voters(d *kvdpb.Descriptor, into []uint64) []uint64 {
 	for _, r := range d.Replicas {
-		if !r.NonVoting && !r.Leaving {
+		if r.LastingVoter() {
 			into = append(into, r.Member)
 		}
 	}
@@ -188,7 +188,7 @@ func (w *World) beginSplit(s *played, key []byte) {
 	if res.Rejection != kvdpb.PlacementResult_NONE {
 		return
 	}
-	at := place(key)
+	at := position(key)
 	child := &played{id: res.Descriptor_.Shard, low: at, high: s.high}
 	w.shards = append(w.shards, child)
 	w.splits = append(w.splits, &split{parent: s, child: child, ready: w.now + seedTime})

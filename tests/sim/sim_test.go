@@ -103,5 +103,5 @@ func TestDensities(t *testing.T) {
 	require.InDelta(t, 0.5, w.writesUpTo(at), 1e-6)
 	_, ok = halve(5, 6, w.writesUpTo)
 	require.False(t, ok)
-	require.Equal(t, at, place(encodedKey(at)))
+	require.Equal(t, at, position(encodedKey(at)))
 }
