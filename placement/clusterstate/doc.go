@@ -18,9 +18,9 @@
 //
 //	command            what it does                            who asks for it       who acts on it
 //	-------            ------------                            ---------------       --------------
-//	Init               makes members and first shards known    placement.Node.claim  all members
-//	Claim              begins an ownership of the group        placement.Node.claim  its owner
-//	Serving            lets the owner be the sequencer         placement.Node.serve  its owner
+//	Init               makes members and first shards known    the leading replica   all members
+//	Claim              begins an ownership of the group        the leading replica   its owner
+//	Serving            lets the owner be the sequencer         the owner             its owner
 //	ExtendWindow       moves the end of the revisions that     sequencer             the sequencer
 //	                   may be handed out
 //	Release            ends the ownership at the exact next    placement.Node        the successor
@@ -34,7 +34,8 @@
 //	NoteBackup         notes how far the continuous backup is  server/archiver       the sequencer's
 //	                   (backup.go)                                                   member
 //	ChangeLimit        changes a limit of clients              server/operations     server/limits
-//	UpdateMember       sets a member's name and client URLs    the member            -
+//	ChangeTenants      changes records of tenants (tenants.go) server                all members
+//	UpdateMember       sets a member's name, client URLs, zone the member            -
 //	Auth               changes users and roles                 a client              package auth
 //	RaiseAlarm         makes an alarm stand                    server/space,         api, server
 //	                                                           server/integrity,
