@@ -64,6 +64,7 @@ func newBalancer(o *Operations) *Balancer {
 func (b *Balancer) Run(ctx context.Context) {
 	tick := time.NewTicker(balanceEvery)
 	defer tick.Stop()
+	var idle lull
 	for {
 		select {
 		case <-ctx.Done():
@@ -71,7 +72,11 @@ func (b *Balancer) Run(ctx context.Context) {
 		case <-tick.C:
 		}
 		if b.o.placement.Serving() {
-			b.pass(ctx)
+			// Each read and write needs the sequencer's lease, which one of these two begins.
+			c := b.o.placement.Counters()
+			if idle.due(time.Now(), b.o.placement.View(), c.Renewals.Load()+c.Windows.Load()) {
+				b.pass(ctx)
+			}
 			continue
 		}
 		// Whoever becomes the sequencer begins with a clean memory.

@@ -16,6 +16,7 @@ import (
 	"github.com/kvd-io/kvd/placement"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/placement/clustertest"
+	"github.com/kvd-io/kvd/placement/sequencer"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/router"
 	"github.com/kvd-io/kvd/shard"
@@ -209,6 +210,8 @@ func (c *cluster) View() *clusterstate.View {
 func (c *cluster) Map() *clusterstate.Map { return c.View().Map }
 
 func (c *cluster) Serving() bool { return false }
+
+func (c *cluster) Counters() *sequencer.Counters { return &sequencer.Counters{} }
 
 func (c *cluster) SequencerMember() uint64 { return 0 }
 

@@ -15,6 +15,7 @@ import (
 	"github.com/kvd-io/kvd/multiraft/peer"
 	"github.com/kvd-io/kvd/placement"
 	"github.com/kvd-io/kvd/placement/clusterstate"
+	"github.com/kvd-io/kvd/placement/sequencer"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/router"
 	"github.com/kvd-io/kvd/shard"
@@ -40,6 +41,7 @@ type placementNode interface {
 	View() *clusterstate.View
 	Map() *clusterstate.Map
 	Serving() bool
+	Counters() *sequencer.Counters
 	SequencerMember() uint64
 	MoveSequencer(ctx context.Context, to uint64) error
 	ScheduleNow(name func(member uint64) string) []string
