@@ -219,8 +219,7 @@ func (b *buildFS) ReuseForWrite(from, to string, category vfs.DiskWriteCategory)
 	return in.opened(b, to, f, err)
 }
 
-// OpenDir implements vfs.FS.
-func (b *buildFS) OpenDir(name string) (vfs.File, error) {
+func (b *buildFS) openDir(name string) (vfs.File, error) {
 	b.mu.RLock()
 	defer b.mu.RUnlock()
 	name, in := b.find(name)

@@ -17,9 +17,9 @@ import (
 const (
 	// process is for listeners, locks, the log, the runtime and the raft log.
 	process = 24
-	// store is for one replica, or the placement group's: its files and directories, and a table
-	// that is being written.
-	store = 10
+	// store is for one replica, or the placement group's: its lock and manifest, a table and a
+	// file of values that are being written, and a directory that is being synced.
+	store = 5
 	// seed is what a split has open while it makes the new shard's store.
 	seed = 32
 	// link is for the connections with one other member, in both directions.
@@ -117,7 +117,7 @@ func Limit() (int, error) {
 // New shares out what there is. It fails if that cannot even hold the stores that there are.
 func New(cfg Config) (*Budget, error) {
 	// Without the room to do anything else.
-	if need := process + (store-1)*cfg.Stores; need > cfg.Limit {
+	if need := process + (store-2)*cfg.Stores; need > cfg.Limit {
 		return nil, fmt.Errorf("this member has %d shards, which need %d file descriptors or more, and may have %d open: %s",
 			max(cfg.Stores-1, 0), need, cfg.Limit, advice)
 	}

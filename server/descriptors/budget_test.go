@@ -51,7 +51,7 @@ func TestFewDescriptors(t *testing.T) {
 	require.ErrorContains(t, b.Shard(), "no file descriptors for another shard: 1 shards and 0 connections of clients share 64; raise")
 
 	_, err := New(Config{Limit: 256, Stores: 101})
-	require.ErrorContains(t, err, "has 100 shards, which need 933 file descriptors or more, and may have 256 open: raise")
+	require.ErrorContains(t, err, "has 100 shards, which need 327 file descriptors or more, and may have 256 open: raise")
 
 	limit, err := Limit()
 	require.NoError(t, err)
