@@ -38,8 +38,8 @@ type ledger struct {
 	mu struct {
 		sync.Mutex
 		// slots holds at r % ledgerSize the revision r if it is whole, and -r if other shards may
-		// have changes of it.
-		slots [ledgerSize]int64
+		// have changes of it. It is nil until one is noted: most tenants have nobody who watches.
+		slots *[ledgerSize]int64
 		// waiting are the groups that wait for a revision.
 		waiting map[int64]*gap
 		armed   bool
@@ -75,6 +75,9 @@ func (l *ledger) init(manual bool) {
 func (l *ledger) note(events []shard.Event) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	if l.mu.slots == nil {
+		l.mu.slots = new([ledgerSize]int64)
+	}
 	last := int64(0)
 	for i := range events {
 		rev := events[i].Revision
@@ -94,6 +97,13 @@ func (l *ledger) note(events []shard.Event) {
 	}
 }
 
+func (l *ledger) slotLocked(rev int64) int64 {
+	if l.mu.slots == nil {
+		return 0
+	}
+	return l.mu.slots[rev%ledgerSize]
+}
+
 func (g *gap) wake() {
 	for _, t := range g.tasks {
 		t.wake()
@@ -104,7 +114,7 @@ func (g *gap) wake() {
 func (l *ledger) end(from int64) int64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for n := 0; n < ledgerSize && l.mu.slots[(from+1)%ledgerSize] == from+1; n++ {
+	for n := 0; n < ledgerSize && l.slotLocked(from+1) == from+1; n++ {
 		from++
 	}
 	return from
@@ -126,7 +136,7 @@ const (
 func (l *ledger) await(rev int64, t *task, again bool) outlook {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	switch slot := l.mu.slots[rev%ledgerSize]; {
+	switch slot := l.slotLocked(rev); {
 	case slot == rev:
 		return here
 	case slot >= rev, -slot >= rev, rev <= l.passed.Load():

@@ -55,7 +55,7 @@ type Setting struct {
 var Settings = []Setting{
 	// Messages for one replica between two steps. What does not fit is dropped, and raft sends it
 	// again.
-	{"ReceiveQueueLength", &receiveQueueLen, 1024, 512},
+	{"ReceiveQueueLength", &receiveQueueLen, 1024, 256},
 	// All messages for a member go over one connection here: one queue batches them best, and must
 	// be longer than one of four.
 	{"StreamConnections", &streamConnections, 4, 1},
