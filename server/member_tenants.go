@@ -6,8 +6,10 @@ import (
 	"slices"
 
 	"github.com/dustin/go-humanize"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/kvd-io/kvd/api"
+	"github.com/kvd-io/kvd/auth"
 	"github.com/kvd-io/kvd/backup/datadir"
 	"github.com/kvd-io/kvd/multiraft"
 	"github.com/kvd-io/kvd/mvcc"
@@ -31,6 +33,10 @@ func (m *Member) openTenants(context.Context) error {
 	m.tenants = tenants.New(tenants.Config{
 		Host: h.id.member, First: first.placement, Dir: h.dir.Join(datadir.TenantsName), Flags: h.cfg, TLS: secure,
 		Alive: first.alive, Conn: first.conn, Share: h.descriptors.Clients, Room: m.roomFor, Open: h.openSeat,
+		Read: func(ctx context.Context) error {
+			_, err := first.router.Range(auth.Exempt(ctx), &pb.RangeRequest{Key: []byte{0}, KeysOnly: true})
+			return err
+		},
 		Forget: func(ctx context.Context, number uint32) error {
 			return groups{host: h.raft, cluster: number}.stopAll(ctx, true)
 		},

@@ -20,6 +20,8 @@ type Config struct {
 	// group.
 	Host  uint64
 	First *placement.Node
+	// Read returns once the first cluster has answered a read, or has failed to.
+	Read func(ctx context.Context) error
 	// Dir has a directory for each seat.
 	Dir   string
 	Flags *config.Config

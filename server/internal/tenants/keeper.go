@@ -25,6 +25,8 @@ const (
 	stopsAtOnce  = 256
 	// seedsAtOnce bounds the snapshots that are being made into stores.
 	seedsAtOnce = 4
+	// headStart is how long seats wait at most for the first cluster to serve.
+	headStart = 10 * time.Second
 )
 
 // keeper has the seats run that the records put on this host.
@@ -91,6 +93,9 @@ func (k *keeper) start() error {
 	if err != nil {
 		return err
 	}
+	if len(stored) > 0 {
+		k.letFirstGoFirst()
+	}
 	k.mu.Lock()
 	v := k.cfg.First.View()
 	for number, member := range stored {
@@ -103,6 +108,24 @@ func (k *keeper) start() error {
 	k.follow(true)
 	k.tasks.Go(k.run)
 	return nil
+}
+
+// letFirstGoFirst takes all turns until the first cluster serves, whose elections would otherwise
+// be a few among thousands. A seat that somebody waits for needs no turn.
+func (k *keeper) letFirstGoFirst() {
+	for range startsAtOnce {
+		k.turns <- struct{}{}
+	}
+	k.tasks.Go(func() {
+		ctx, cancel := context.WithTimeout(k.ctx, headStart)
+		defer cancel()
+		for k.cfg.Read(ctx) != nil && ctx.Err() == nil {
+			pause(ctx, stepAgain)
+		}
+		for range startsAtOnce {
+			<-k.turns
+		}
+	})
 }
 
 func (k *keeper) run() {
