@@ -1,0 +1,105 @@
+package seating
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/kvd-io/kvd/proto/kvdpb"
+)
+
+// hostsOf reads "1 2:east 3:down 4:lost".
+func hostsOf(text string) (all []Host) {
+	for _, word := range strings.Fields(text) {
+		h := Host{ID: uint64(word[0] - '0'), Alive: true}
+		switch _, more, _ := strings.Cut(word, ":"); more {
+		case "down", "lost":
+			h.Alive, h.Lost = false, more == "lost"
+		default:
+			h.Zone = more
+		}
+		all = append(all, h)
+	}
+	return all
+}
+
+var marks = map[kvdpb.Seat_State]string{kvdpb.Seat_SEATED: "", kvdpb.Seat_JOINING: "+", kvdpb.Seat_LEAVING: "-", kvdpb.Seat_GONE: "x"}
+
+// tenantOf reads "1 2 -3 +4".
+func tenantOf(number int, text string) *kvdpb.Tenant {
+	t := &kvdpb.Tenant{Number: uint32(number), ClusterId: 100}
+	for _, word := range strings.Fields(text) {
+		seat := &kvdpb.Seat{Host: uint64(word[len(word)-1] - '0')}
+		for state, mark := range marks {
+			if mark == word[:len(word)-1] {
+				seat.State = state
+			}
+		}
+		t.Seats = append(t.Seats, seat)
+	}
+	return t
+}
+
+func words(seats []*kvdpb.Seat) string {
+	var all []string
+	for _, seat := range seats {
+		all = append(all, fmt.Sprint(marks[seat.State], seat.Host))
+	}
+	return strings.Join(all, " ")
+}
+
+func TestDecide(t *testing.T) {
+	for _, row := range []struct{ why, hosts, seats, want string }{
+		{"all is well", "1 2 3 4", "1 2 3", ""},
+		{"hosts have come", "1 2 3", "1", "1 +2 +3"},
+		{"a host departs", "1 2 4", "1 2 3", "1 2 -3 +4"},
+		{"and none is spare", "1 2", "1 2 3", "1 2 -3"},
+		{"two depart: one joins at a time", "1 4 5", "1 2 3", "1 -2 -3 +4"},
+		{"a host is down", "1 2 3:down 4", "1 2 3", ""},
+		{"a host is lost", "1 2 3:lost 4", "1 2 3", "1 2 -3 +4"},
+		{"and none is spare", "1 2 3:lost 4:down", "1 2 3", ""},
+		{"without a majority", "1 2:lost 3:lost 4 5", "1 2 3", ""},
+		{"who joins is lost", "1 2 4:lost", "1 2 -3 +4", "1 2 -3 -4"},
+		{"a damaged seat goes first", "1 2 3", "1 2 -3", ""},
+		{"and comes anew", "1 2 3", "1 2 x3", "1 2 x3 +3"},
+		{"two share a zone", "1:a 2:a 3:b 4:a 5:c", "1 2 3", "-1 2 3 +5"},
+		{"but not while one is down", "1:a 2:a 3:down 5:c", "1 2 3", ""},
+	} {
+		got := ""
+		for _, next := range New(hostsOf(row.hosts), []*kvdpb.Tenant{tenantOf(1, row.seats)}).Decide(true) {
+			got = words(next.Seats)
+		}
+		require.Equal(t, row.want, got, row.why)
+	}
+}
+
+func TestFewChangeAtATime(t *testing.T) {
+	var tenants []*kvdpb.Tenant
+	for i := range 200 {
+		tenants = append(tenants, tenantOf(i+1, "1 2 3"))
+	}
+	tenants[0].State = kvdpb.Tenant_RESTORING
+	hosts := hostsOf("1 2 3 4")
+	require.Empty(t, New(hosts, tenants).Decide(false))
+	next := New(hosts, tenants).Decide(true)
+	require.Len(t, next, atATime)
+	for _, one := range next {
+		require.Equal(t, kvdpb.Tenant_SERVING, one.State)
+		tenants[one.Number-1] = one
+	}
+	require.Empty(t, New(hosts, tenants).Decide(true))
+}
+
+func TestFounders(t *testing.T) {
+	founders := func(hosts string, number uint32, all bool) string {
+		return words(New(hostsOf(hosts), nil).Founders(number, all))
+	}
+	require.Equal(t, "1", founders("1", 1, true))
+	require.Equal(t, "2 3 1", founders("1 2 3", 1, true))
+	require.Equal(t, "3 1 2", founders("1 2 3", 2, true))
+	require.Equal(t, "2 3 1", founders("1:down 2 3", 2, true), "who is down does not lead")
+	require.Equal(t, "2 3", founders("1:down 2 3", 2, false))
+	require.Equal(t, "1 3 5", founders("1:a 2:a 3:b 4:b 5:c", 3, true))
+}

@@ -1,0 +1,182 @@
+package tenants
+
+import (
+	"context"
+	"crypto/tls"
+	"io"
+	"net/http"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.uber.org/zap"
+	"google.golang.org/protobuf/encoding/protojson"
+
+	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/tests/cluster"
+)
+
+// patience bounds what must happen; only a failing test waits so long.
+const patience = time.Minute
+
+// hosts is a cluster that may have tenants, and kvctl.
+type hosts struct {
+	*cluster.Cluster
+	t     *testing.T
+	ctx   context.Context
+	kvctl string
+	// flags are what kvctl needs to get in.
+	flags []string
+}
+
+func binary(t *testing.T, env, name string) string {
+	path, err := cluster.Binary(t.TempDir(), env, name)
+	require.NoError(t, err)
+	return path
+}
+
+func start(t *testing.T, o cluster.Options) *hosts {
+	o.Binary, o.Args = binary(t, "KVD_TEST_BIN", "kvd"), append(o.Args, "--tenant-domain="+cluster.TenantDomain, "--bcrypt-cost=4")
+	c, err := cluster.New(o)
+	require.NoError(t, err)
+	t.Cleanup(func() {
+		for _, m := range c.Members {
+			if t.Failed() {
+				t.Logf("end of the log of %s:\n%s", m.Name, m.LogTail(6<<10))
+			}
+			assert.Empty(t, m.Panic())
+		}
+		require.NoError(t, c.Close())
+	})
+	ctx, cancel := context.WithTimeout(t.Context(), 3*patience)
+	t.Cleanup(cancel)
+	require.NoError(t, c.StartAll(ctx))
+	h := &hosts{Cluster: c, t: t, ctx: ctx, kvctl: binary(t, "KVD_TEST_KVCTL", "kvctl"), flags: []string{"--command-timeout=30s"}}
+	if certs := o.ClientTLS; certs != nil {
+		h.flags = append(h.flags, "--cacert="+certs.CA, "--cert="+certs.ClientCert, "--key="+certs.ClientKey)
+	}
+	return h
+}
+
+// try runs kvctl with the words of a line.
+func (h *hosts) try(line string) (string, error) {
+	out, err := h.Kvctl(h.ctx, h.kvctl, append(strings.Fields(line), h.flags...)...)
+	return string(out), err
+}
+
+func (h *hosts) run(line string) string {
+	h.t.Helper()
+	out, err := h.try(line)
+	require.NoError(h.t, err)
+	return out
+}
+
+func (h *hosts) fails(line, why string) {
+	h.t.Helper()
+	_, err := h.try(line)
+	require.ErrorContains(h.t, err, why)
+}
+
+// until waits for checks to hold.
+func (h *hosts) until(checks func(t *assert.CollectT)) {
+	h.t.Helper()
+	require.EventuallyWithT(h.t, checks, patience, 50*time.Millisecond)
+}
+
+// runs waits until a line succeeds.
+func (h *hosts) runs(line string) {
+	h.t.Helper()
+	h.until(func(t *assert.CollectT) {
+		_, err := h.try(line)
+		require.NoError(t, err)
+	})
+}
+
+func (h *hosts) list(t require.TestingT) []*kvdpb.TenantStatus {
+	out, err := h.try("tenant list --deleted -w json")
+	require.NoError(t, err)
+	resp := &kvdpb.TenantListResponse{}
+	require.NoError(t, protojson.Unmarshal([]byte(out), resp))
+	return resp.Tenants
+}
+
+// seated waits until all tenants are well, with so many seats that all run.
+func (h *hosts) seated(seats int) (all []*kvdpb.TenantStatus) {
+	h.t.Helper()
+	h.until(func(t *assert.CollectT) {
+		all = h.list(t)
+		for _, one := range all {
+			require.Empty(t, one.Trouble)
+			require.Len(t, one.Seats, seats)
+			for _, seat := range one.Seats {
+				require.Equal(t, kvdpb.Seat_SEATED, seat.State)
+				require.True(t, seat.Report.GetServing())
+			}
+		}
+	})
+	return all
+}
+
+// client is one of a tenant by its name.
+func (h *hosts) client(name string, secure *tls.Config, at ...*cluster.Member) *clientv3.Client {
+	cli, err := h.TenantClient(name, secure, at...)
+	require.NoError(h.t, err)
+	h.t.Cleanup(func() { _ = cli.Close() })
+	return cli
+}
+
+// dial is a client of a URL.
+func (h *hosts) dial(config clientv3.Config) *clientv3.Client {
+	config.Logger = zap.NewNop()
+	cli, err := clientv3.New(config)
+	require.NoError(h.t, err)
+	h.t.Cleanup(func() { _ = cli.Close() })
+	return cli
+}
+
+// value is that of a key, which must be there.
+func (h *hosts) value(cli *clientv3.Client, key string) string {
+	h.t.Helper()
+	resp, err := cli.Get(h.ctx, key)
+	require.NoError(h.t, err)
+	require.Len(h.t, resp.Kvs, 1)
+	return string(resp.Kvs[0].Value)
+}
+
+func (h *hosts) put(cli *clientv3.Client, key, value string, opts ...clientv3.OpOption) (revision int64) {
+	h.t.Helper()
+	resp, err := cli.Put(h.ctx, key, value, opts...)
+	require.NoError(h.t, err)
+	return resp.Header.Revision
+}
+
+// browser asks for pages of any name at loopback.
+func browser(secure *tls.Config) *http.Client {
+	return &http.Client{Transport: &http.Transport{DialContext: cluster.DialAnyName, TLSClientConfig: secure, ForceAttemptHTTP2: true}}
+}
+
+// url is that of a path of a tenant at a member.
+func url(m *cluster.Member, tenant, path string) string {
+	return strings.Replace(m.ClientURL, "127.0.0.1", tenant+"."+cluster.TenantDomain, 1) + path
+}
+
+// page gets a URL, or posts a body to it. host, unless it is empty, is named instead of the URL's.
+func (h *hosts) page(by *http.Client, url, host, body string) (code int, text string) {
+	h.t.Helper()
+	method := http.MethodGet
+	if body != "" {
+		method = http.MethodPost
+	}
+	req, err := http.NewRequestWithContext(h.ctx, method, url, strings.NewReader(body))
+	require.NoError(h.t, err)
+	req.Host = host
+	resp, err := by.Do(req)
+	require.NoError(h.t, err)
+	defer resp.Body.Close()
+	all, err := io.ReadAll(resp.Body)
+	require.NoError(h.t, err)
+	return resp.StatusCode, string(all)
+}

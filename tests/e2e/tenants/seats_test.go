@@ -1,0 +1,138 @@
+package tenants
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/kvd-io/kvd/tests/cluster"
+)
+
+// add has a new member join those that run.
+func (h *hosts) add() *cluster.Member {
+	h.t.Helper()
+	m, err := h.Add(slices.DeleteFunc(slices.Clone(h.Members), func(m *cluster.Member) bool { return !m.Running() })...)
+	require.NoError(h.t, err)
+	h.runs(fmt.Sprintf("member add %s --peer-urls %s", m.Name, m.PeerURL))
+	require.NoError(h.t, m.Restart(h.ctx))
+	return m
+}
+
+// hostID is that of a member with a seat.
+func (h *hosts) hostID(m *cluster.Member) string {
+	for _, seat := range h.list(h.t)[0].Seats {
+		if seat.HostName == m.Name {
+			return fmt.Sprintf("%x", seat.Host)
+		}
+	}
+	h.t.Fatalf("%s has no seat", m.Name)
+	return ""
+}
+
+// TestSeatsFollowTheHosts: tenants that began on one member, deleted ones too, outlive it and grow
+// with the cluster; and in the end go on with one member again.
+func TestSeatsFollowTheHosts(t *testing.T) {
+	t.Parallel()
+	h := start(t, cluster.Options{Args: []string{"--strict-reconfig-check=false"}})
+	names := []string{"a", "b", "c"}
+	for _, name := range names {
+		h.run("tenant create " + name)
+		h.put(h.client(name, nil), "k", name)
+	}
+	h.run("--tenant a shard split m")
+	h.run("tenant delete c")
+	founder := h.Members[0]
+	id := h.hostID(founder)
+	h.add()
+	h.add()
+	h.seated(3)
+	h.runs("member safe-to-stop --for-good " + founder.Name)
+
+	require.NoError(t, founder.Kill())
+	h.runs("member remove " + id)
+	h.seated(2)
+	h.fails("member safe-to-stop m2", "3 tenants (a, b, c (deleted))")
+	newest := h.add()
+	h.until(func(t *assert.CollectT) { require.NoError(t, newest.Readiness(h.ctx)) })
+	require.Len(t, seatDirs(t, newest), len(names), "it is not ready before it has its seats")
+	h.seated(3)
+	h.runs("status")
+
+	require.NoError(t, h.KillAll())
+	newest.SetArgs("--force-new-cluster")
+	require.NoError(t, newest.Restart(h.ctx))
+	h.seated(1)
+	h.run("tenant undelete c")
+	for _, name := range names {
+		cli := h.client(name, nil, newest)
+		require.Equal(t, name, h.value(cli, "k"))
+		h.put(cli, "z", "")
+	}
+}
+
+// TestDamageFencesOneSeat: a seat whose state is damaged is made anew, while its host and its
+// neighbour go on. Until then no other host may go.
+func TestDamageFencesOneSeat(t *testing.T) {
+	t.Parallel()
+	h := start(t, cluster.Options{Members: 3})
+	for _, name := range []string{"hit", "spared"} {
+		h.run("tenant create " + name)
+		h.put(h.client(name, nil), "k", name)
+	}
+	m := h.Members[0]
+	h.runs("member safe-to-stop " + m.Name)
+	require.NoError(t, m.Stop(h.ctx))
+	before := seatDirs(t, m)
+	require.NoError(t, filepath.WalkDir(filepath.Join(before[0], "placement"), func(path string, _ os.DirEntry, err error) error {
+		if err != nil || !strings.HasSuffix(path, ".sst") {
+			return err
+		}
+		return os.WriteFile(path, []byte("no table"), 0o600)
+	}))
+	require.NoError(t, m.Restart(h.ctx))
+	require.NoError(t, m.WaitLog(h.ctx, "a seat of a tenant cannot run"))
+	require.Equal(t, "hit", h.value(h.client("hit", nil, m), "k"), "its clients are carried to another seat")
+	h.seated(3)
+	h.filesFollow()
+	after := seatDirs(t, m)
+	require.NotEqual(t, before[0], after[0])
+	require.Equal(t, before[1], after[1])
+
+	// What is called safe is: the new seat has all data.
+	h.runs("member safe-to-stop " + h.Members[1].Name)
+	require.NoError(t, h.Members[1].Kill())
+	require.Equal(t, "hit", h.value(h.client("hit", nil, m), "k"))
+}
+
+// TestTenantsKeepTheirHosts: with five members the first cluster could spare a second one, and a
+// tenant cannot.
+func TestTenantsKeepTheirHosts(t *testing.T) {
+	t.Parallel()
+	h := start(t, cluster.Options{Members: 5})
+	h.run("cluster settings set replicas 5")
+	h.run("tenant create a")
+	seats := h.seated(3)[0].Seats
+	h.until(func(t *assert.CollectT) {
+		shards, err := h.Shards(h.ctx, h.kvctl)
+		require.NoError(t, err)
+		require.True(t, shards[0].Whole(5))
+	})
+	member := func(name string) *cluster.Member {
+		return h.Members[slices.IndexFunc(h.Members, func(m *cluster.Member) bool { return m.Name == name })]
+	}
+	h.fails("member safe-to-stop "+seats[0].HostName+" "+seats[1].HostName, "tenant a could take no writes")
+	require.NoError(t, member(seats[0].HostName).Kill())
+	h.until(func(t *assert.CollectT) {
+		_, err := h.try(fmt.Sprintf("member remove %x", seats[1].Host))
+		require.ErrorContains(t, err, "tenant a would lose the majority")
+	})
+	h.run("cluster settings set repair-after-seconds 5")
+	h.seated(3)
+	h.runs("member safe-to-stop " + seats[1].HostName)
+}

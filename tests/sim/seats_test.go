@@ -1,0 +1,116 @@
+package sim
+
+import (
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/kvd-io/kvd/placement/clusterstate"
+	"github.com/kvd-io/kvd/placement/seating"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+)
+
+// seated is hosts with tenants. The plans are real; what tenants do about them is played.
+type seated struct {
+	rng     *rand.Rand
+	hosts   []seating.Host
+	tenants []*kvdpb.Tenant
+	moves   int
+}
+
+// settle plays until nothing happens any more, and holds each tenant to a majority on the way.
+func (s *seated) settle(t *testing.T) {
+	for round, busy := 0, true; busy; round++ {
+		require.Less(t, round, 2000, "it does not come to rest")
+		next := seating.New(s.hosts, s.tenants).Decide(true)
+		busy = len(next) > 0
+		for _, one := range next {
+			s.tenants[one.Number-1] = one
+		}
+		for _, one := range s.tenants {
+			busy = s.step(t, one) || busy
+		}
+	}
+}
+
+// step has a tenant take a seat in or out, sooner or later, and tells whether it has one to.
+func (s *seated) step(t *testing.T, one *kvdpb.Tenant) bool {
+	for _, change := range [][2]kvdpb.Seat_State{{kvdpb.Seat_JOINING, kvdpb.Seat_SEATED}, {kvdpb.Seat_LEAVING, kvdpb.Seat_GONE}} {
+		i := slices.IndexFunc(one.Seats, func(seat *kvdpb.Seat) bool { return seat.State == change[0] })
+		if i < 0 {
+			continue
+		}
+		if s.rng.IntN(4) > 0 {
+			if one.Seats[i].State = change[1]; change[1] == kvdpb.Seat_SEATED {
+				s.moves++
+			}
+		}
+		seats, staying := 0, 0
+		for _, seat := range clusterstate.Seats(one) {
+			if seats++; seat.State == kvdpb.Seat_SEATED {
+				staying++
+			}
+		}
+		if seats > seating.Seats+1 || staying < seating.Seats-1 {
+			t.Fatalf("tenant %d has the seats %v", one.Number, one.Seats)
+		}
+		return true
+	}
+	return false
+}
+
+// check looks at zones and evenness.
+func (s *seated) check(t *testing.T) {
+	zones, load := map[uint64]string{}, map[uint64]int{}
+	for _, h := range s.hosts {
+		zones[h.ID], load[h.ID] = h.Zone, 0
+	}
+	for _, one := range s.tenants {
+		in := map[string]bool{}
+		for _, seat := range clusterstate.Seats(one) {
+			in[zones[seat.Host]] = true
+			load[seat.Host]++
+		}
+		if len(in) != seating.Seats || in[""] {
+			t.Fatalf("tenant %d lies in the zones %v", one.Number, in)
+		}
+	}
+	counts := slices.Collect(maps.Values(load))
+	require.Less(t, slices.Max(counts)-slices.Min(counts), slices.Max(counts)/8, "seats by host: %v", load)
+}
+
+// TestSeatsOutliveAllHosts: 5,000 tenants on 12 hosts in three zones, which are replaced one after
+// the other. Every second one is lost before its successor comes.
+func TestSeatsOutliveAllHosts(t *testing.T) {
+	const hosts = 12
+	tenants := 5000
+	if testing.Short() {
+		tenants = 500
+	}
+	s := &seated{rng: rand.New(rand.NewPCG(1, 1))}
+	for i := range hosts {
+		s.hosts = append(s.hosts, seating.Host{ID: uint64(i) + 1, Zone: fmt.Sprint("z", i%3), Alive: true})
+	}
+	founding := seating.New(s.hosts, nil)
+	for number := range uint32(tenants) {
+		s.tenants = append(s.tenants, &kvdpb.Tenant{Number: number + 1, ClusterId: 1, Seats: founding.Founders(number+1, true)})
+	}
+	s.settle(t)
+	require.Zero(t, s.moves, "they begin where they belong")
+	for i := range hosts {
+		successor := seating.Host{ID: uint64(hosts+i) + 1, Zone: s.hosts[i].Zone, Alive: true}
+		if i%2 == 1 {
+			s.hosts[i].Alive, s.hosts[i].Lost = false, true
+			s.settle(t)
+		}
+		s.hosts[i] = successor
+		s.settle(t)
+		s.check(t)
+	}
+	t.Logf("%d moves for %d seats", s.moves, tenants*seating.Seats)
+	require.LessOrEqual(t, s.moves, 2*tenants*seating.Seats)
+}
