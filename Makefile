@@ -205,6 +205,10 @@ sim: ## Play the scheduler and the sequencer with 200 members and 100,000 shards
 shards-1000: build ## A thousand shards on three members: start-up, memory, descriptors, idle CPU, and that all works.
 	go run -buildvcs=false ./tests/manyshards $(ARGS)
 
+.PHONY: tenants-1000
+tenants-1000: build ## A thousand tenants on three members: create, memory, descriptors, idle CPU, a loud neighbour, restarts.
+	go run -buildvcs=false ./tests/manytenants $(ARGS)
+
 .PHONY: bigstore
 bigstore: build ## A store of 5 GiB that the scheduler cuts into shards while it grows and is used; takes up to 40 GB of disk for a quarter of an hour.
 	go run -buildvcs=false ./tests/bigstore $(ARGS)

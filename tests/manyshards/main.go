@@ -4,11 +4,8 @@ import (
 	"context"
 	"flag"
 	"fmt"
-	"io"
-	"net/http"
 	"os"
 	"os/signal"
-	"path/filepath"
 	"strings"
 	"syscall"
 	"time"
@@ -223,24 +220,8 @@ func lose(ctx context.Context, c *cluster.Cluster, o options, f *figures) error 
 
 // profile writes a CPU profile of each member, over ten seconds.
 func profile(ctx context.Context, c *cluster.Cluster, o options) error {
-	if err := os.MkdirAll(o.profile, 0o755); err != nil {
-		return err
-	}
-	for i, endpoint := range c.Endpoints() {
-		req, err := http.NewRequestWithContext(ctx, http.MethodGet, endpoint+"/debug/pprof/profile?seconds=10", nil)
-		if err != nil {
-			return err
-		}
-		resp, err := http.DefaultClient.Do(req)
-		if err != nil {
-			return fmt.Errorf("profile: %w", err)
-		}
-		data, err := io.ReadAll(resp.Body)
-		resp.Body.Close()
-		if err != nil {
-			return fmt.Errorf("profile: %w", err)
-		}
-		if err := os.WriteFile(filepath.Join(o.profile, fmt.Sprintf("idle-%d.pprof", i+1)), data, 0o644); err != nil {
+	for _, m := range c.Members {
+		if err := m.Profiles(ctx, o.profile, "profile?seconds=10"); err != nil {
 			return err
 		}
 	}
