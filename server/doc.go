@@ -5,10 +5,11 @@
 // other. Package operations carries out what changes the shape of the cluster. Requests for keys
 // pass it by: package router has their logic.
 //
-// A cluster has all that it needs of its host in its site (site.go), where clusters beside the
-// first get raft groups of their own and a tunnel. The host tells its mesh who the other
-// hosts are from the member list of the first cluster (roster.go). What a [Member] does beside the
-// two is to keep this host's place in that list.
+// A cluster has all that it needs of its host in its site (site.go). Beside the first one there is
+// one for each seat of a tenant (seat.go), with raft groups of its own and a tunnel; package
+// internal/tenants says when they start and stop. The host tells its mesh who the other hosts are
+// from the member list of the first cluster (roster.go). What a [Member] does beside these is to
+// keep this host's place in that list.
 //
 // # Order of starting
 //
@@ -16,7 +17,7 @@
 // forced · peer port, so that one in use is told before anything runs · raft log. Cluster:
 // placement node and its replica · watch hub, replica manager, router · client ports. Then others
 // may connect, and all parts run. A member is ready when the sequencer answered it and it has
-// published its client URLs.
+// published its client URLs. Seats start then, in the background, and stop before the first cluster.
 //
 // # Order of stopping
 //
