@@ -22,6 +22,8 @@ const emptyEnv = "KVD_BENCH_EMPTY"
 
 type options struct {
 	kvd, kvctl, etcd string
+	// other is another build of kvd, to be measured beside it; empty for none.
+	other string
 	// etcdctl and etcdutl are for the snapshot cell.
 	etcdctl, etcdutl string
 	dir              string
@@ -106,6 +108,7 @@ func parseOptions(args []string) (*options, error) {
 	o := &options{}
 	fs := flag.NewFlagSet("bench", flag.ContinueOnError)
 	fs.StringVar(&o.kvd, "kvd", "../../bin/kvd", "kvd's `binary`")
+	fs.StringVar(&o.other, "other", "", "`binary` of another build of kvd, which is measured in the same rounds as \"other\"")
 	fs.StringVar(&o.kvctl, "kvctl", "../../bin/kvctl", "kvctl's `binary`")
 	fs.StringVar(&o.etcd, "etcd", "", "etcd's `binary`; empty builds it from this module")
 	fs.StringVar(&o.etcdctl, "etcdctl", "", "etcdctl's `binary`, for the snapshot cell; empty builds it from this module")
@@ -339,7 +342,7 @@ func startAll(ctx context.Context, o *options, members int) (systems []*system, 
 			closeAll(systems)
 		}
 	}()
-	add := func(name, kind string, shards int) error {
+	add := func(o *options, name, kind string, shards int) error {
 		fmt.Printf("starting %s with %d members\n", name, members)
 		s, err := startSystem(ctx, o, name, kind, shards, members)
 		if err != nil {
@@ -355,7 +358,7 @@ func startAll(ctx context.Context, o *options, members int) (systems []*system, 
 	}
 	for _, kind := range o.systems {
 		if kind != kindKvd {
-			if err := add(kind, kind, 0); err != nil {
+			if err := add(o, kind, kind, 0); err != nil {
 				return systems, err
 			}
 			continue
@@ -365,7 +368,14 @@ func startAll(ctx context.Context, o *options, members int) (systems []*system, 
 			shards = []int{o.shardsPerMember * members}
 		}
 		for _, n := range shards {
-			if err := add(fmt.Sprintf("kvd/%d", n), kind, n); err != nil {
+			if o.other != "" {
+				other := *o
+				other.kvd = o.other
+				if err := add(&other, fmt.Sprintf("other/%d", n), kind, n); err != nil {
+					return systems, err
+				}
+			}
+			if err := add(o, fmt.Sprintf("kvd/%d", n), kind, n); err != nil {
 				return systems, err
 			}
 			if !o.direct {
