@@ -9,6 +9,8 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"go.uber.org/zap"
+
+	"github.com/kvd-io/kvd/internal/gather"
 )
 
 // EngineOptions configures what the stores of a member share. The zero value
@@ -107,7 +109,7 @@ func NewEngine(opts EngineOptions) (*Engine, error) {
 	if opts.FS == nil {
 		opts.FS = vfs.Default
 	}
-	e := &Engine{opts: opts, fs: newBuildFS(opts.FS), log: opts.Logger, bulkEvents: defaultBulkEvents, renewAfter: defaultRenewAfter,
+	e := &Engine{opts: opts, fs: newBuildFS(gather.New(opts.FS)), log: opts.Logger, bulkEvents: defaultBulkEvents, renewAfter: defaultRenewAfter,
 		harvestKeys: defaultHarvestKeys}
 	if e.log == nil {
 		e.log = zap.NewNop()

@@ -15,6 +15,7 @@ import (
 	"github.com/lni/dragonboat/v4/raftio"
 	"go.uber.org/zap"
 
+	"github.com/kvd-io/kvd/internal/gather"
 	"github.com/kvd-io/kvd/internal/histogram"
 	"github.com/kvd-io/kvd/internal/process"
 	"github.com/kvd-io/kvd/internal/progress"
@@ -138,7 +139,7 @@ func Open(opts Options) (*Store, error) {
 	s.opts.FS, s.watch = vfs.WithDiskHealthChecks(s.opts.FS, slowDisk, nil, func(i vfs.DiskSlowInfo) {
 		s.opts.Logger.Warn("the disk of the raft log is slow", zap.Stringer("operation", i.OpType), zap.Duration("since", i.Duration))
 	})
-	s.opts.FS = &notingFS{FS: s.opts.FS, ledger: s.ledger, lazy: opts.NoSync}
+	s.opts.FS = &notingFS{FS: gather.New(s.opts.FS), ledger: s.ledger, lazy: opts.NoSync}
 	o := s.pebbleOptions()
 	if opts.OpenTables > 0 {
 		o.FileCache = pebble.NewFileCache(1, opts.OpenTables)

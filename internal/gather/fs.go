@@ -1,0 +1,102 @@
+package gather
+
+import (
+	"errors"
+	"strings"
+	"sync"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+)
+
+// pieceBytes is how much is written at a time. More is no cheaper.
+const pieceBytes = 256 << 10
+
+var pieces = sync.Pool{New: func() any { return new([pieceBytes]byte) }}
+
+// New returns fs, on which new tables and files of values gather what is written.
+func New(fs vfs.FS) vfs.FS { return gatheringFS{fs} }
+
+type gatheringFS struct{ vfs.FS }
+
+// Unwrap implements vfs.FS.
+func (g gatheringFS) Unwrap() vfs.FS { return g.FS }
+
+// Create implements vfs.FS.
+func (g gatheringFS) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
+	f, err := g.FS.Create(name, category)
+	if err != nil || !strings.HasSuffix(name, ".sst") && !strings.HasSuffix(name, ".blob") {
+		return f, err
+	}
+	return &file{File: f}, nil
+}
+
+// file is written from its beginning to its end, by one goroutine at a time.
+type file struct {
+	vfs.File
+	// piece holds n bytes that follow on those in the file; nil while there are none.
+	piece *[pieceBytes]byte
+	n     int
+	// err is the first failure: the file has a gap from there on.
+	err error
+}
+
+// Write implements io.Writer.
+func (f *file) Write(p []byte) (int, error) {
+	all := len(p)
+	for len(p) > 0 && f.err == nil {
+		if f.n == 0 && len(p) >= pieceBytes {
+			whole := len(p) - len(p)%pieceBytes
+			_, f.err = f.File.Write(p[:whole])
+			p = p[whole:]
+			continue
+		}
+		if f.piece == nil {
+			f.piece = pieces.Get().(*[pieceBytes]byte)
+		}
+		n := copy(f.piece[f.n:], p)
+		p = p[n:]
+		if f.n += n; f.n == pieceBytes {
+			f.flush()
+		}
+	}
+	if f.err != nil {
+		return 0, f.err
+	}
+	return all, nil
+}
+
+func (f *file) flush() {
+	if f.piece != nil {
+		_, f.err = f.File.Write(f.piece[:f.n])
+		pieces.Put(f.piece)
+		f.piece, f.n = nil, 0
+	}
+}
+
+// Sync implements vfs.File.
+func (f *file) Sync() error {
+	if f.flush(); f.err != nil {
+		return f.err
+	}
+	return f.File.Sync()
+}
+
+// SyncData implements vfs.File.
+func (f *file) SyncData() error {
+	if f.flush(); f.err != nil {
+		return f.err
+	}
+	return f.File.SyncData()
+}
+
+// SyncTo implements vfs.File. It never tells of a full sync: what is gathered has no part in it.
+func (f *file) SyncTo(length int64) (fullSync bool, err error) {
+	_, err = f.File.SyncTo(length)
+	return false, err
+}
+
+// Close implements io.Closer.
+func (f *file) Close() error {
+	f.flush()
+	return errors.Join(f.err, f.File.Close())
+}
