@@ -70,6 +70,9 @@ func (b *Batch) Put(rev, sub int64, e *Effect) {
 		b.puts++
 		b.bytes += uint64(len(e.Key) + len(value))
 	}
+	if len(value) >= separatedBytes && !b.importing {
+		b.store.packing.put(value)
+	}
 	op := b.b.SetDeferred(len(e.Key)+1+suffixLen, len(b.buf)+len(value))
 	appendVersionKey(op.Key[:0], e.Key, rev)
 	copy(op.Value[copy(op.Value, b.buf):], value)
@@ -222,8 +225,9 @@ func (b *Batch) Commit() error {
 		return errors.New("mvcc: batch of a replaced generation")
 	}
 
-	size := b.b.Len()
-	defer b.store.engine.stats.committed(b, time.Now())
+	size, now := b.b.Len(), time.Now()
+	b.store.packing.commit(&b.store.engine.rush, now)
+	defer b.store.engine.stats.committed(b, now)
 	g.present.committing.Lock()
 	defer g.present.committing.Unlock()
 	g.present.take(b)

@@ -41,7 +41,7 @@
 // Where keys with many versions are read, their newest ones are kept in memory (present.go).
 //
 // Values of some kilobytes and more lie in files of their own (values.go), which compactions
-// leave alone.
+// leave alone. In a rush those that compress poorly are written as they are (packing.go).
 //
 // The revision index (revision, sub-revision -> key) gives the order of events.
 // Apply writes both without reading anything: effects are complete.

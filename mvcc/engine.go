@@ -73,6 +73,7 @@ type Engine struct {
 	keeper      *background
 	bulk        bulkReads
 	presentRoom presentRoom
+	rush        rush
 	// bulkEvents is the number of events from which Events reads them by a scan.
 	bulkEvents int
 	// renewAfter is the number of entries that a sweep deletes one by one, after which it renews

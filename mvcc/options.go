@@ -104,7 +104,7 @@ func (e *Engine) pebbleOptions(s *Store) *pebble.Options {
 		o.Levels[i].Compression = func() *sstable.CompressionProfile { return block.FastestCompression }
 	}
 	// The rows of level 0 are written anew soon, the values that are separated there are not.
-	o.Levels[0].Compression = func() *sstable.CompressionProfile { return valuesOnly }
+	o.Levels[0].Compression = s.packing.profile
 	o.Experimental.ValueSeparationPolicy = s.separation
 	return o
 }

@@ -37,6 +37,7 @@ type Store struct {
 	replaced sync.WaitGroup
 	marker   *atomicfs.Marker
 	pins     pinSet
+	packing  packing
 }
 
 const (

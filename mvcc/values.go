@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
-	"github.com/cockroachdb/pebble/v2/sstable"
 	"github.com/cockroachdb/pebble/v2/sstable/block"
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
@@ -47,14 +46,6 @@ func (s *Store) separation() pebble.ValueSeparationPolicy {
 	}
 	return policy
 }
-
-// valuesOnly compresses nothing but values, and seldom tries while they do not get smaller.
-var valuesOnly = func() *sstable.CompressionProfile {
-	p := *block.NoCompression
-	p.ValueBlocks = block.FastestCompression.ValueBlocks
-	p.AdaptiveReductionCutoffPercent = p.MinReductionPercent
-	return &p
-}()
 
 // checkValues looks whether the files of values that a database needs are there. Pebble does so for
 // tables only.

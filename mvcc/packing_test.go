@@ -1,0 +1,56 @@
+package mvcc
+
+import (
+	"bytes"
+	"testing"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/sstable/block"
+	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/stretchr/testify/require"
+)
+
+// TestWhatIsCompressed: all but what comes in a rush and does not shrink to half.
+func TestWhatIsCompressed(t *testing.T) {
+	var r rush
+	var p packing
+	now := time.Unix(1000, 0)
+	poor := func(i int) []byte { return []byte(largeValue(uint64(i))) }
+	good := func(int) []byte { return bytes.Repeat([]byte("status: ready\n"), 715) }
+	// give brings values of 10 KB at so many times the rate of leisure.
+	give := func(value func(int) []byte, times float64, during time.Duration) {
+		values := [...][]byte{value(0), value(1), value(2), value(3), value(4)}
+		gap := time.Duration(10_000 / (times * leisureRate) * float64(time.Second))
+		for i := range int(during / gap) {
+			now = now.Add(gap)
+			p.put(values[i%len(values)])
+			p.commit(&r, now)
+		}
+	}
+	give(poor, 0.9, time.Minute)
+	require.Same(t, valuesOnly, p.profile())
+	give(poor, 4, 2*time.Second)
+	require.Same(t, block.NoCompression, p.profile())
+	give(good, 4, time.Second)
+	require.Same(t, valuesOnly, p.profile())
+	give(poor, 4, time.Minute)
+	require.Same(t, block.NoCompression, p.profile())
+	p.commit(&r, now.Add(leisureAhead))
+	require.Same(t, valuesOnly, p.profile())
+}
+
+// TestValuesOfARushAreRead like those that were compressed.
+func TestValuesOfARushAreRead(t *testing.T) {
+	e := newTestEngineOn(t, vfs.NewMem())
+	s := openStore(t, e, "db")
+	want := map[string]string{}
+	for _, k := range []string{"a", "b", "c", "d", "e", "f"} {
+		e.rush.done.Store(time.Now().Add(time.Hour).UnixNano())
+		want[k] = putLarge(t, s, k, 1)
+	}
+	require.Same(t, block.NoCompression, s.packing.profile())
+	require.NoError(t, s.Flush())
+	for k, v := range want {
+		require.Equal(t, v, getValue(t, s, k, 0))
+	}
+}
