@@ -34,6 +34,10 @@ type Batch struct {
 	staging *staging
 }
 
+// keepBuffer lets the buffer of a batch with large values serve the next one. Pebble would drop it
+// from 1 MiB on, and each batch would grow its own by doubling.
+var keepBuffer = pebble.WithMaxRetainedSizeBytes(memtableBytes / 2)
+
 // NewBatch begins a batch.
 func (s *Store) NewBatch() *Batch {
 	b := &Batch{store: s}
@@ -44,7 +48,7 @@ func (s *Store) NewBatch() *Batch {
 		return b
 	}
 	b.meta = *b.g.published.Load()
-	b.b = b.g.db.NewBatch()
+	b.b = b.g.db.NewBatch(keepBuffer)
 	return b
 }
 
