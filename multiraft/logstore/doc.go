@@ -16,9 +16,10 @@
 //     the last one.
 //   - A commit index read back is never below the replica's snapshot: the snapshot proves it.
 //   - After a crash a replica finds a gapless log from its snapshot on, or an error.
-//   - A store that was damaged, or has lost files, is not opened, and not changed. Only what a
-//     crash has torn, and nobody was told of, is dropped. See type inspection, and ledger for how
-//     it knows.
+//   - A store that was damaged, or has lost files, is not opened, and nothing of it is dropped.
+//     Only what a crash has torn, and nobody was told of, is. See type inspection, and ledger for
+//     how it knows. Damage in tables, and in filed commands that a snapshot contains, is told by
+//     the read that meets it.
 //
 // Invariants
 //
@@ -28,5 +29,7 @@
 //     snapshot records and truncation may come from others.
 //
 // Keys are kind[1] shard[8] replica[8], entries' followed by index[8], all big endian, under
-// Pebble's default comparer. The ledger is the file "synced" beside them.
+// Pebble's default comparer. The ledger is the file "synced" beside them. From level 4 on large
+// commands lie in files "*.cmds" beside the write-ahead log, which costs a write one more sync;
+// filed.go tells why no crash loses one.
 package logstore

@@ -17,6 +17,14 @@ const (
 	kindState     byte = 2
 	kindSnapshot  byte = 3
 	kindEntry     byte = 4
+	// kindFiled exists since level 4.
+	kindFiled byte = 5
+
+	// filedMark begins the row of an entry whose command is filed; its place and the rest of the
+	// entry follow. Dragonboat's encoding begins with a field's number, 0 to 7 with or without 0x80,
+	// or with 0x7f.
+	filedMark byte = 0x40
+	placeLen       = 8 + 8 + 4 + 4
 
 	replicaKeyLen = 1 + 8 + 8
 	entryKeyLen   = replicaKeyLen + 8
@@ -48,6 +56,12 @@ func replicaKey(kind byte, id raftio.NodeInfo) []byte {
 func entryKey(id raftio.NodeInfo, index uint64) []byte {
 	k := make([]byte, entryKeyLen)
 	putEntryKey(k, id, index)
+	return k
+}
+
+func filedKey(id raftio.NodeInfo, index uint64) []byte {
+	k := entryKey(id, index)
+	k[0] = kindFiled
 	return k
 }
 
@@ -92,6 +106,25 @@ func decodeRecord(b []byte) (record, error) {
 		vote:   binary.BigEndian.Uint64(b[9:]),
 		commit: binary.BigEndian.Uint64(b[17:]),
 		last:   binary.BigEndian.Uint64(b[25:]),
+	}, nil
+}
+
+func appendPlace(dst []byte, p place) []byte {
+	dst = binary.BigEndian.AppendUint64(dst, p.file)
+	dst = binary.BigEndian.AppendUint64(dst, p.at)
+	dst = binary.BigEndian.AppendUint32(dst, p.length)
+	return binary.BigEndian.AppendUint32(dst, p.sum)
+}
+
+func decodePlace(b []byte) (place, error) {
+	if len(b) != placeLen {
+		return place{}, fmt.Errorf("%w: place of %d bytes", ErrCorrupt, len(b))
+	}
+	return place{
+		file:   binary.BigEndian.Uint64(b),
+		at:     binary.BigEndian.Uint64(b[8:]),
+		length: binary.BigEndian.Uint32(b[16:]),
+		sum:    binary.BigEndian.Uint32(b[20:]),
 	}, nil
 }
 

@@ -109,6 +109,8 @@ func (s *Store) firstIndex(id raftio.NodeInfo, from, last uint64) (uint64, error
 // IterateEntries implements raftio.ILogDB: it appends the entries of [low, high), as far as there
 // are, until their size exceeds maxSize.
 func (s *Store) IterateEntries(entries []raftpb.Entry, size, shard, replica, low, high, maxSize uint64) ([]raftpb.Entry, uint64, error) {
+	s.gate.RLock()
+	defer s.gate.RUnlock()
 	id := raftio.NodeInfo{ShardID: shard, ReplicaID: replica}
 	r, err := s.replica(id)
 	if err != nil {
@@ -141,7 +143,7 @@ func (s *Store) IterateEntries(entries []raftpb.Entry, size, shard, replica, low
 		if binary.BigEndian.Uint64(key[replicaKeyLen:]) != next {
 			return false, nil
 		}
-		e, err := decodeEntry(value, next)
+		e, err := s.readEntry(value, next)
 		if err != nil {
 			return false, err
 		}
@@ -160,7 +162,7 @@ func (s *Store) oneEntry(entries []raftpb.Entry, size uint64, r *replica, index 
 	var key [entryKeyLen]byte
 	putEntryKey(key[:], r.id, index)
 	err := s.get(key[:], func(b []byte) error {
-		e, err := decodeEntry(b, index)
+		e, err := s.readEntry(b, index)
 		if err != nil {
 			return err
 		}

@@ -2,6 +2,7 @@ package logstore
 
 import (
 	"fmt"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/lni/dragonboat/v4/raftio"
@@ -11,6 +12,21 @@ import (
 // SaveRaftState implements raftio.ILogDB. The worker's number is of no interest: there is one
 // store.
 func (s *Store) SaveRaftState(updates []raftpb.Update, _ uint64) error {
+	s.gate.RLock()
+	defer s.gate.RUnlock()
+	err := s.saveAll(updates)
+	if err != nil {
+		s.unsure.Store(true)
+	}
+	return err
+}
+
+func (s *Store) saveAll(updates []raftpb.Update) error {
+	began := time.Now()
+	places, err := s.file(updates)
+	if err != nil {
+		return err
+	}
 	var b *pebble.Batch
 	for i := range updates {
 		u := &updates[i]
@@ -21,7 +37,7 @@ func (s *Store) SaveRaftState(updates []raftpb.Update, _ uint64) error {
 		if err != nil {
 			return err
 		}
-		if b, err = s.save(b, r, u); err != nil {
+		if b, err = s.save(b, r, u, &places); err != nil {
 			return err
 		}
 	}
@@ -29,11 +45,12 @@ func (s *Store) SaveRaftState(updates []raftpb.Update, _ uint64) error {
 		return nil
 	}
 	defer b.Close()
-	return s.commit(b)
+	return s.commitSince(b, began)
 }
 
-// save adds one replica's update to the batch, which it makes if something must be written now.
-func (s *Store) save(b *pebble.Batch, r *replica, u *raftpb.Update) (*pebble.Batch, error) {
+// save adds one replica's update to the batch, which it makes if something must be written now. If
+// its large commands were filed, it takes their places off the front of places.
+func (s *Store) save(b *pebble.Batch, r *replica, u *raftpb.Update, places *[]filed) (*pebble.Batch, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	rec := &r.mu.record
@@ -54,20 +71,32 @@ func (s *Store) save(b *pebble.Batch, r *replica, u *raftpb.Update) (*pebble.Bat
 		// The log begins anew behind the snapshot.
 		rec.last = u.Snapshot.Index
 		r.mu.terms = terms{}
+		if err := r.cutFiledLocked(b, rec.last+1); err != nil {
+			return b, err
+		}
 		if err := s.putSnapshotLocked(b, r, &u.Snapshot); err != nil {
 			return b, err
 		}
 	}
 	if n := len(u.EntriesToSave); n > 0 {
 		r.mu.terms.cut(u.EntriesToSave[0].Index)
+		if err := r.cutFiledLocked(b, u.EntriesToSave[0].Index); err != nil {
+			return b, err
+		}
 		for i := range u.EntriesToSave {
 			e := &u.EntriesToSave[i]
 			r.mu.terms.learn(e.Index, e.Term)
-			size, err := putEntry(b, r.id, e)
+			var err error
+			if len(*places) > 0 && len(e.Cmd) >= filedBytes {
+				err = r.putFiledLocked(b, *e, (*places)[0])
+				*places = (*places)[1:]
+			} else {
+				_, err = putEntry(b, r.id, e)
+			}
 			if err != nil {
 				return b, err
 			}
-			s.growLocked(r, int64(size))
+			s.growLocked(r, int64(e.Size()))
 		}
 		rec.last = u.EntriesToSave[n-1].Index
 	}
@@ -170,21 +199,42 @@ func (s *Store) SaveBootstrapInfo(shard, replica uint64, info raftpb.Bootstrap) 
 // RemoveEntriesTo implements raftio.ILogDB. The entry at index itself stays until the next time, so
 // that the log is never empty.
 func (s *Store) RemoveEntriesTo(shard, replica, index uint64) error {
-	r, err := s.replica(raftio.NodeInfo{ShardID: shard, ReplicaID: replica})
-	if err != nil {
+	filed, err := s.removeEntries(raftio.NodeInfo{ShardID: shard, ReplicaID: replica}, index)
+	if err != nil || filed == 0 {
 		return err
+	}
+	return s.tidy()
+}
+
+// removeEntries tells how many of the entries were filed.
+func (s *Store) removeEntries(id raftio.NodeInfo, index uint64) (filed int, err error) {
+	s.gate.RLock()
+	defer s.gate.RUnlock()
+	r, err := s.replica(id)
+	if err != nil {
+		return 0, err
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if index <= r.mu.removed {
-		return nil
+		return 0, nil
 	}
-	// Losing this in a crash only means that the entries are removed later.
-	if err := s.db.DeleteRange(entryKey(r.id, r.mu.removed), entryKey(r.id, index), pebble.NoSync); err != nil {
-		return fmt.Errorf("logstore: removing entries: %w", err)
+	b := s.db.NewBatch()
+	defer b.Close()
+	err = b.DeleteRange(entryKey(id, r.mu.removed), entryKey(id, index), nil)
+	if filed = r.filedBelowLocked(index); filed > 0 && err == nil {
+		err = b.DeleteRange(filedKey(id, r.mu.filed[0].index), filedKey(id, index), nil)
+	}
+	if err == nil {
+		// Losing this in a crash only means that the entries are removed later.
+		err = b.Commit(pebble.NoSync)
+	}
+	if err != nil {
+		return 0, fmt.Errorf("logstore: removing entries: %w", err)
 	}
 	r.mu.removed = index
-	return nil
+	r.releaseLocked(filed)
+	return filed, nil
 }
 
 // CompactEntriesTo implements raftio.ILogDB. There is nothing to do: Pebble drops files that a
@@ -197,7 +247,15 @@ func (s *Store) CompactEntriesTo(uint64, uint64, uint64) (<-chan struct{}, error
 
 // RemoveNodeData implements raftio.ILogDB.
 func (s *Store) RemoveNodeData(shard, replica uint64) error {
-	id := raftio.NodeInfo{ShardID: shard, ReplicaID: replica}
+	if err := s.removeReplica(raftio.NodeInfo{ShardID: shard, ReplicaID: replica}); err != nil {
+		return err
+	}
+	return s.tidy()
+}
+
+func (s *Store) removeReplica(id raftio.NodeInfo) error {
+	s.gate.RLock()
+	defer s.gate.RUnlock()
 	b := s.db.NewBatch()
 	defer b.Close()
 	for _, kind := range [...]byte{kindBootstrap, kindState, kindSnapshot} {
@@ -205,8 +263,10 @@ func (s *Store) RemoveNodeData(shard, replica uint64) error {
 			return fmt.Errorf("logstore: %w", err)
 		}
 	}
-	if err := b.DeleteRange(replicaKey(kindEntry, id), afterReplica(kindEntry, id), nil); err != nil {
-		return fmt.Errorf("logstore: %w", err)
+	for _, kind := range [...]byte{kindEntry, kindFiled} {
+		if err := b.DeleteRange(replicaKey(kind, id), afterReplica(kind, id), nil); err != nil {
+			return fmt.Errorf("logstore: %w", err)
+		}
 	}
 	if err := s.commit(b); err != nil {
 		return err
@@ -216,6 +276,7 @@ func (s *Store) RemoveNodeData(shard, replica uint64) error {
 	if r := s.mu.replicas[id]; r != nil {
 		r.mu.Lock()
 		s.growLocked(r, -r.mu.unsaved)
+		r.releaseLocked(len(r.mu.filed))
 		r.mu.Unlock()
 		delete(s.mu.replicas, id)
 	}

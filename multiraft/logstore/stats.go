@@ -13,7 +13,7 @@ type Stats struct {
 	// Fsyncs are the durations of the syncs of the write-ahead log, Writes those of
 	// whole writes to it, with their wait for the sync.
 	Fsyncs, Writes histogram.Snapshot
-	// WrittenBytes is what was written to the write-ahead log.
+	// WrittenBytes is what was written to the write-ahead log and the spool.
 	WrittenBytes uint64
 	// Committed is the sum of the commit indexes of all replicas that are in use.
 	Committed uint64
@@ -31,7 +31,7 @@ const (
 // Stats reads the figures.
 func (s *Store) Stats() Stats {
 	m := s.db.Metrics()
-	stats := Stats{Writes: s.writes.Snapshot(), WrittenBytes: m.WAL.BytesWritten}
+	stats := Stats{Writes: s.writes.Snapshot(), WrittenBytes: m.WAL.BytesWritten + s.spool.written.Load()}
 	if m.LogWriter.FsyncLatency != nil {
 		var latency dto.Metric
 		if err := m.LogWriter.FsyncLatency.Write(&latency); err == nil {

@@ -1,6 +1,7 @@
 package logstore
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -20,6 +21,7 @@ import (
 	"github.com/kvd-io/kvd/internal/process"
 	"github.com/kvd-io/kvd/internal/progress"
 	_ "github.com/kvd-io/kvd/multiraft/inside/elsewhere/home"
+	"github.com/kvd-io/kvd/version"
 )
 
 const (
@@ -57,6 +59,8 @@ type Options struct {
 	// NoSync leaves durability to the operating system: what was written outlives the process, and
 	// not the machine.
 	NoSync bool
+	// Level is the one that the data directory is marked with; nil is level 0.
+	Level func() version.Level
 	// Busy is told when writes begin and cease to be held up by compaction. It is called from a
 	// goroutine of the store's own.
 	Busy   func(bool)
@@ -85,6 +89,15 @@ type Store struct {
 	// watch is what watches the disk's health.
 	watch  io.Closer
 	ledger *ledger
+	// quickest is the shortest duration of a commit: about what a sync takes.
+	quickest atomic.Int64
+
+	// spool has the large commands. gate is shared by all who read or change entries, and comes before
+	// all other locks; unsure tells that a change has failed, so that what the replicas list may not be
+	// what is on disk. See filed.go.
+	spool  *spool
+	gate   sync.RWMutex
+	unsure atomic.Bool
 
 	mu struct {
 		sync.RWMutex
@@ -112,11 +125,13 @@ type replica struct {
 		// snapshot.
 		unsaved int64
 		terms   terms
+		// filed are its entries whose commands are in the spool, in their order.
+		filed []filed
 	}
 }
 
 // Open opens or creates the store. The error wraps ErrLost or ErrCorrupt if the store is not whole;
-// then nothing was changed.
+// then nothing of it was dropped.
 func Open(opts Options) (*Store, error) {
 	if opts.Logger == nil {
 		opts.Logger = zap.NewNop()
@@ -158,6 +173,9 @@ func Open(opts Options) (*Store, error) {
 		return nil, fmt.Errorf("logstore: opening %s: %w", opts.Dir, err)
 	}
 	s.db = db
+	if err := s.openFiled(cmp.Or(opts.WALDir, opts.Dir)); err != nil {
+		return nil, errors.Join(err, s.close())
+	}
 	return s, nil
 }
 
@@ -221,9 +239,12 @@ func (s *Store) BinaryFormat() uint32 { return Format }
 
 // Close implements raftio.ILogDB. What was still in memory only is written.
 func (s *Store) Close() error {
-	err := s.writeDirty()
-	if cerr := s.db.Close(); err == nil && cerr != nil {
-		err = fmt.Errorf("logstore: closing: %w", cerr)
+	return errors.Join(s.writeDirty(), s.spool.close(), s.close())
+}
+
+func (s *Store) close() (err error) {
+	if err = s.db.Close(); err != nil {
+		err = fmt.Errorf("logstore: closing: %w", err)
 	}
 	_ = s.watch.Close()
 	_ = s.ledger.file.Close()
@@ -255,12 +276,18 @@ func (s *Store) Metrics() *pebble.Metrics { return s.db.Metrics() }
 
 // commit returns once the batch is in the hands of the disk or, with Options.NoSync, of the
 // operating system. Pebble would keep it in its own memory if it was told not to sync.
-func (s *Store) commit(b *pebble.Batch) error {
-	defer s.writes.Since(time.Now())
+func (s *Store) commit(b *pebble.Batch) error { return s.commitSince(b, time.Now()) }
+
+// commitSince is commit for a write that began earlier.
+func (s *Store) commitSince(b *pebble.Batch, began time.Time) error {
+	defer s.writes.Since(began)
 	s.commits.Begin()
 	defer s.commits.End()
 	if err := b.Commit(pebble.Sync); err != nil {
 		return fmt.Errorf("logstore: writing: %w", err)
+	}
+	if took, least := int64(time.Since(began)), s.quickest.Load(); took < least || least == 0 {
+		s.quickest.Store(took)
 	}
 	return nil
 }

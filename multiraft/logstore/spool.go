@@ -1,0 +1,244 @@
+package logstore
+
+import (
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"io"
+	"io/fs"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+)
+
+const (
+	spoolSuffix = ".cmds"
+	// pageBytes is what commands are aligned to: a write then touches no page of an earlier one.
+	pageBytes = 4 << 10
+	// spareFiles is how many files are kept to be written anew, which is cheaper than to make one
+	// and to sync its growth: about what one snapshot frees.
+	spareFiles = 6
+	// wastedFiles is how many files' worth of dead commands is always let be.
+	wastedFiles = 4
+)
+
+// spool is a set of files that commands are written into, one behind the other. It does not know
+// what they are of: who has a place tells when it is needed no more. See filed.go.
+type spool struct {
+	fs  vfs.FS
+	dir string
+	// fileBytes is what a file is filled to, unless one command is longer.
+	fileBytes int64
+	// written counts the bytes of commands since the store was opened.
+	written atomic.Uint64
+
+	mu struct {
+		sync.Mutex
+		files map[uint64]*spoolFile
+		// last is the highest number that a file has had.
+		last uint64
+		// current is being filled, through out; nil if none is.
+		current *spoolFile
+		out     vfs.File
+		spares  []*spoolFile
+	}
+}
+
+// spoolFile is one file of a spool.
+type spoolFile struct {
+	number uint64
+	// used is how far it is filled, under the spool's lock; 0 for a spare.
+	used int64
+	// live is how many bytes of that are still needed.
+	live atomic.Int64
+}
+
+// place is where a command lies, and its CRC-32C.
+type place struct {
+	file, at    uint64
+	length, sum uint32
+}
+
+// openSpool finds the files that are there. All count as full, and nothing in them as needed.
+func openSpool(fsys vfs.FS, dir string, fileBytes int64) (*spool, error) {
+	p := &spool{fs: fsys, dir: dir, fileBytes: fileBytes}
+	p.mu.files = make(map[uint64]*spoolFile)
+	names, err := fsys.List(dir)
+	if err != nil {
+		return nil, fmt.Errorf("logstore: %w", err)
+	}
+	for _, name := range names {
+		digits, ok := strings.CutSuffix(name, spoolSuffix)
+		number, err := strconv.ParseUint(digits, 10, 63)
+		if !ok || err != nil || fsys.PathJoin(dir, name) != p.path(number) {
+			continue
+		}
+		info, err := fsys.Stat(p.path(number))
+		if err != nil {
+			return nil, fmt.Errorf("logstore: %w", err)
+		}
+		p.mu.files[number] = &spoolFile{number: number, used: max(info.Size(), 1)}
+		p.mu.last = max(p.mu.last, number)
+	}
+	return p, nil
+}
+
+func (p *spool) path(number uint64) string {
+	return p.fs.PathJoin(p.dir, fmt.Sprintf("%06d%s", number, spoolSuffix))
+}
+
+// claim says that a place of a former run is needed, and returns its file.
+func (p *spool) claim(at place) (*spoolFile, error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	f := p.mu.files[at.file]
+	if f == nil {
+		return nil, fmt.Errorf("%w: there is no %s", ErrLost, p.path(at.file))
+	}
+	if size := uint64(f.used); at.at > size || uint64(at.length) > size-at.at {
+		return nil, corrupt(p.path(at.file), f.used, "it ends there, within or ahead of a command")
+	}
+	f.live.Add(int64(at.length))
+	return f, nil
+}
+
+// write returns when the commands are durable, and tells where each lies.
+func (p *spool) write(cmds [][]byte) ([]filed, error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	all := make([]filed, len(cmds))
+	for i, cmd := range cmds {
+		size := int64(len(cmd))
+		if f := p.mu.current; f == nil || f.used+size > p.fileBytes {
+			if err := p.turnLocked(); err != nil {
+				return nil, err
+			}
+		}
+		f := p.mu.current
+		if _, err := p.mu.out.WriteAt(cmd, f.used); err != nil {
+			return nil, err
+		}
+		all[i] = filed{in: f, place: place{file: f.number, at: uint64(f.used), length: uint32(size), sum: crc32.Checksum(cmd, castagnoli)}}
+		f.used += (size + pageBytes - 1) &^ (pageBytes - 1)
+		f.live.Add(size)
+		p.written.Add(uint64(size))
+	}
+	return all, p.mu.out.SyncData()
+}
+
+// turnLocked goes on with another file.
+func (p *spool) turnLocked() error {
+	if p.mu.out != nil {
+		if err := errors.Join(p.mu.out.SyncData(), p.closeLocked()); err != nil {
+			return err
+		}
+	}
+	var f *spoolFile
+	if len(p.mu.spares) > 0 {
+		f, p.mu.spares = p.mu.spares[0], p.mu.spares[1:]
+	} else {
+		p.mu.last++
+		f = &spoolFile{number: p.mu.last}
+		p.mu.files[f.number] = f
+	}
+	out, err := p.fs.OpenReadWrite(p.path(f.number), vfs.WriteCategoryUnspecified)
+	if err != nil {
+		return err
+	}
+	// For a spare too: it may be from a run that ended before the name was durable.
+	dir, err := p.fs.OpenDir(p.dir)
+	if err == nil {
+		err = errors.Join(dir.Sync(), dir.Close())
+	}
+	if err != nil {
+		return errors.Join(err, out.Close())
+	}
+	p.mu.current, p.mu.out = f, out
+	return nil
+}
+
+func (p *spool) closeLocked() error {
+	out := p.mu.out
+	if p.mu.current, p.mu.out = nil, nil; out == nil {
+		return nil
+	}
+	return out.Close()
+}
+
+func (p *spool) close() error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.closeLocked()
+}
+
+// read returns a command, in memory of its own.
+func (p *spool) read(at place) ([]byte, error) {
+	path := p.path(at.file)
+	f, err := p.fs.Open(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, fmt.Errorf("%w: there is no %s", ErrLost, path)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("logstore: reading: %w", err)
+	}
+	defer f.Close()
+	cmd := make([]byte, at.length)
+	n, err := f.ReadAt(cmd, int64(at.at))
+	switch {
+	case n < len(cmd) && !errors.Is(err, io.EOF):
+		return nil, fmt.Errorf("logstore: reading %s: %w", path, err)
+	case n < len(cmd) || crc32.Checksum(cmd, castagnoli) != at.sum:
+		return nil, corrupt(path, int64(at.at), "the command there is not the one that was written")
+	}
+	return cmd, nil
+}
+
+// emptiest returns the full file of which the least is needed, if the full files hold more that is
+// dead than is needed; otherwise nil.
+func (p *spool) emptiest() (found *spoolFile) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	var needed, dead int64
+	for _, f := range p.mu.files {
+		live := f.live.Load()
+		if f == p.mu.current || live == 0 {
+			continue
+		}
+		needed, dead = needed+live, dead+f.used-live
+		if found == nil || live < found.live.Load() {
+			found = f
+		}
+	}
+	if dead <= needed+wastedFiles*p.fileBytes {
+		return nil
+	}
+	return found
+}
+
+// unneeded returns the full files of which nothing is needed.
+func (p *spool) unneeded() (all []*spoolFile) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, f := range p.mu.files {
+		if f != p.mu.current && f.used > 0 && f.live.Load() == 0 {
+			all = append(all, f)
+		}
+	}
+	return all
+}
+
+// retire makes a spare of a file that is unneeded, or removes it.
+func (p *spool) retire(f *spoolFile) error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if len(p.mu.spares) < spareFiles && f.used <= p.fileBytes+pageBytes {
+		f.used = 0
+		p.mu.spares = append(p.mu.spares, f)
+		return nil
+	}
+	delete(p.mu.files, f.number)
+	return p.fs.Remove(p.path(f.number))
+}
