@@ -34,7 +34,8 @@ func (c *Config) directories() []string {
 
 // logs says where the log store lies.
 func (c *Config) logs() logstore.Options {
-	opts := logstore.Options{Dir: filepath.Join(c.Dir, entriesElement), Fatal: c.OnFatal, FS: c.FS, MemtableBytes: c.LogMemtableBytes, OpenTables: c.OpenLogTables}
+	opts := logstore.Options{Dir: filepath.Join(c.Dir, entriesElement), Fatal: c.OnFatal, FS: c.FS, MemtableBytes: c.LogMemtableBytes, OpenTables: c.OpenLogTables,
+		Level: c.Level}
 	if c.WALDir != "" {
 		opts.WALDir = filepath.Join(c.WALDir, entriesElement)
 	}
