@@ -26,8 +26,8 @@ const (
 	// costs a read one block more wherever it lies.
 	separatedBytes = 2 << 10
 	// valueFiles is how many files the values of neighbouring keys may lie in before a compaction
-	// puts them together again.
-	valueFiles = 64
+	// puts them together again, for which it reads, compresses and writes them all.
+	valueFiles = 256
 )
 
 var separation = pebble.ValueSeparationPolicy{
