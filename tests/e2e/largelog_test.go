@@ -1,0 +1,92 @@
+package e2e
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"path/filepath"
+	"sync"
+	"sync/atomic"
+	"testing"
+
+	"github.com/kvd-io/kvd/tests/cluster"
+)
+
+// TestLargeValuesOutliveKills: members are killed amid writes whose commands lie in files of their
+// own. One that was away catches up from those of the others, and all have what was acknowledged.
+func TestLargeValuesOutliveKills(t *testing.T) {
+	onlyKvd(t)
+	const writers, eachStep = 4, 20
+	c := startCluster(t, cluster.Options{Members: 3, Args: []string{"--initial-split-keys=2"}})
+	cli := client(t, c)
+	value := func(key string) string {
+		var seed [32]byte
+		copy(seed[:], key)
+		b := make([]byte, 1<<20)
+		_, _ = rand.NewChaCha8(seed).Read(b)
+		return string(b)
+	}
+	var acked sync.Map
+	var count, next atomic.Int64
+	// amid calls kill while writes go on, after enough of them.
+	amid := func(kill func() error) {
+		ctx, stop := context.WithCancel(within(t, patience))
+		var wg sync.WaitGroup
+		defer wg.Wait()
+		defer stop()
+		enough := count.Load() + eachStep
+		for w := range writers {
+			wg.Go(func() {
+				for ctx.Err() == nil {
+					key := fmt.Sprint(w, "/", next.Add(1))
+					if _, err := cli.Put(ctx, key, value(key)); err == nil {
+						acked.Store(key, true)
+						count.Add(1)
+					}
+				}
+			})
+		}
+		eventually(t, patience, func(context.Context) error {
+			if count.Load() < enough {
+				return errors.New("few writes were acknowledged")
+			}
+			return nil
+		})
+		must(t, "kill", kill())
+	}
+	amid(c.Members[0].Kill)
+	amid(func() error { return errors.Join(c.Members[1].Kill(), c.Members[2].Kill()) })
+	must(t, "start", c.StartAll(within(t, patience)))
+	amid(c.KillAll)
+	must(t, "start", c.StartAll(within(t, patience)))
+
+	acked.Range(func(k, _ any) bool {
+		eventually(t, patience, func(ctx context.Context) error {
+			got, err := cli.Get(ctx, k.(string))
+			if err == nil && (len(got.Kvs) != 1 || string(got.Kvs[0].Value) != value(k.(string))) {
+				t.Fatalf("%s is not what was acknowledged", k)
+			}
+			return err
+		})
+		return true
+	})
+	last, err := cli.Put(within(t, patience), "last", "")
+	must(t, "put", err)
+	hashes := map[uint32]bool{}
+	for _, m := range c.Members {
+		eventually(t, patience, func(ctx context.Context) error {
+			h, err := cli.HashKV(ctx, m.ClientURL, last.Header.Revision)
+			if err == nil {
+				hashes[h.Hash] = true
+			}
+			return err
+		})
+		// A slow disk has none.
+		files, _ := filepath.Glob(filepath.Join(m.DataDir, "raft", "log", "*.cmds"))
+		t.Logf("%s has %d files of commands", m.Name, len(files))
+	}
+	if len(hashes) != 1 {
+		t.Errorf("the members differ: %v", hashes)
+	}
+}
