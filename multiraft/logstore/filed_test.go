@@ -254,6 +254,29 @@ func TestAQuietLogHoldsFewFiles(t *testing.T) {
 	must(t, s.Close())
 }
 
+// TestAFullSpoolTakesNoMore until the log is shortened.
+func TestAFullSpoolTakesNoMore(t *testing.T) {
+	fs := vfs.NewMem()
+	s := openFiling(t, filingOptions(fs, version.Level4))
+	var want tail
+	add := func() {
+		e := sized(1, 1, want.last()+1, smallFile)
+		want.entries = append(want.entries, e)
+		must(t, s.SaveRaftState([]raftpb.Update{appended(1, e)}, 1))
+	}
+	for range mostFiles + 3 {
+		add()
+	}
+	require.Len(t, spooled(t, fs), mostFiles)
+	require.True(t, want.equal(tailOf(t, s, 1)))
+	must(t, shorten(s, 1, 3))
+	add()
+	require.EqualValues(t, (mostFiles+1)*smallFile, s.spool.written.Load())
+	require.Len(t, spooled(t, fs), mostFiles)
+	checkFiled(t, s)
+	must(t, s.Close())
+}
+
 // TestFilesGoBehindTheirRows, also in a run that does not sync its log.
 func TestFilesGoBehindTheirRows(t *testing.T) {
 	const count = 2 * spareFiles

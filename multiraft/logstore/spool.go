@@ -23,6 +23,9 @@ const (
 	spareFiles = 6
 	// wastedFiles is how many files' worth of dead commands is always let be.
 	wastedFiles = 4
+	// mostFiles is how many files' worth the spool takes in. It lies on the disk of the write-ahead
+	// log, which may be small, and the logs of many replicas are long together.
+	mostFiles = 32
 )
 
 // spool is a set of files that commands are written into, one behind the other. It does not know
@@ -105,10 +108,18 @@ func (p *spool) claim(at place) (*spoolFile, error) {
 	return f, nil
 }
 
-// write returns when the commands are durable, and tells where each lies.
+// write returns when the commands are durable, and tells where each lies. A spool that is full takes
+// none of them.
 func (p *spool) write(cmds [][]byte) ([]filed, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	var used int64
+	for _, f := range p.mu.files {
+		used += f.used
+	}
+	if used >= mostFiles*p.fileBytes {
+		return nil, nil
+	}
 	all := make([]filed, len(cmds))
 	for i, cmd := range cmds {
 		size := int64(len(cmd))

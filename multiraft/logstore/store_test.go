@@ -372,6 +372,9 @@ func FuzzDecode(f *testing.F) {
 			require.Equal(t, b, again)
 		}
 		_, _ = decodeEntry(b, 7)
+		if p, err := decodePlace(b); err == nil {
+			require.Equal(t, b, appendPlace(nil, p))
+		}
 		_ = unmarshal("snapshot", &raftpb.Snapshot{}, b)
 		_ = unmarshal("bootstrap", &raftpb.Bootstrap{}, b)
 	})
