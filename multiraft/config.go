@@ -232,20 +232,24 @@ func (c *Config) tick() time.Duration {
 // replicaConfig is Dragonboat's configuration of one replica.
 func (c *Config) replicaConfig(shard, replica uint64, nonVoting bool) config.Config {
 	return config.Config{
-		ShardID:      shard,
-		ReplicaID:    replica,
-		CheckQuorum:  true,
-		PreVote:      c.PreVote,
-		ElectionRTT:  c.electionTicks(),
-		HeartbeatRTT: 1,
-		// Without the jitter the replicas of all shards would flush their stores at the same
-		// moment.
-		SnapshotEntries:     c.SnapshotEntries + mix(shard*31+replica)%(c.SnapshotEntries/4+1),
+		ShardID:             shard,
+		ReplicaID:           replica,
+		CheckQuorum:         true,
+		PreVote:             c.PreVote,
+		ElectionRTT:         c.electionTicks(),
+		HeartbeatRTT:        1,
+		SnapshotEntries:     c.snapshotEntries(shard, replica),
 		CompactionOverhead:  c.CompactionOverhead,
 		OrderedConfigChange: true,
 		// MaxInMemLogSize would have leaders wait for their slowest follower; see backlog.
 		IsNonVoting: nonVoting,
 	}
+}
+
+// snapshotEntries is SnapshotEntries for one replica. Without the jitter the replicas of all shards
+// would flush their stores at the same moment.
+func (c *Config) snapshotEntries(shard, replica uint64) uint64 {
+	return c.SnapshotEntries + mix(shard*31+replica)%(c.SnapshotEntries/4+1)
 }
 
 // mix spreads small numbers over 64 bits.

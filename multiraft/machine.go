@@ -55,6 +55,7 @@ type machine struct {
 	sm      StateMachine
 	r       *replica
 	entries []Entry
+	ahead   flushAhead
 }
 
 var _ sm.IOnDiskStateMachine = (*machine)(nil)
@@ -142,6 +143,7 @@ func (m *machine) Update(in []sm.Entry) ([]sm.Entry, error) {
 	clear(all)
 	m.entries = all
 	m.r.host.shortener.look()
+	m.flushSoon(in[len(in)-1].Index)
 	return in, nil
 }
 

@@ -160,7 +160,7 @@ func (h *Host) start(rc ReplicaConfig, r *replica, initial map[uint64]dragonboat
 		}
 	}()
 	err = h.nh.StartOnDiskReplica(initial, join, func(uint64, uint64) sm.IOnDiskStateMachine {
-		return &machine{sm: create(), r: r}
+		return &machine{sm: create(), r: r, ahead: flushAhead{every: h.cfg.snapshotEntries(r.shard, r.id)}}
 	}, h.cfg.replicaConfig(rc.Shard, rc.Replica, nonVoting))
 	if err != nil {
 		return fmt.Errorf("multiraft: starting replica %d of shard %d: %w", rc.Replica, rc.Shard, translate(err))

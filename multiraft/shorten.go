@@ -53,10 +53,13 @@ type shortener struct {
 	above atomic.Int64
 	poke  chan struct{}
 	done  chan struct{}
+	// flushes are those ahead of snapshots that Dragonboat takes by itself.
+	flushes chan func()
 }
 
 func newShortener(h *Host) *shortener {
-	s := &shortener{h: h, least: min(shortenLeast, h.cfg.SnapshotBytes), poke: make(chan struct{}, 1), done: make(chan struct{})}
+	s := &shortener{h: h, least: min(shortenLeast, h.cfg.SnapshotBytes), poke: make(chan struct{}, 1), done: make(chan struct{}),
+		flushes: make(chan func(), snapshotWorkers)}
 	s.above.Store(h.cfg.SnapshotBytes)
 	return s
 }
@@ -89,6 +92,8 @@ func (s *shortener) run() {
 			return
 		case <-s.poke:
 			s.shorten()
+		case flush := <-s.flushes:
+			flush()
 		}
 	}
 }
