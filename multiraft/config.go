@@ -84,7 +84,7 @@ type Config struct {
 	// replica, and CompactionOverhead how many entries before that stay for followers that lag;
 	// 20000 and 5000 when zero.
 	SnapshotEntries, CompactionOverhead uint64
-	// Level is the one that the data directory is marked with, for the format of the logs; nil is level 0.
+	// Level is the one that the data directory is marked with; nil is level 0.
 	Level func() version.Level
 	// SnapshotBytes bounds what all replicas together have applied since their last snapshots, in
 	// bytes of commands: the part of the logs that the next start reads again. 32 MiB when zero.

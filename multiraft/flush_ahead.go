@@ -1,12 +1,12 @@
 package multiraft
 
 // Dragonboat takes a snapshot by itself after so many entries, and applies nothing during the Sync
-// that comes with it. Where entries are single writes that is every few seconds, and all writes would
-// wait for the flush of a whole memtable. So a Flusher is asked shortly before.
+// that comes with it. Where entries are single writes that is every few seconds, and all writes
+// would wait for the flush of a whole memtable. So a Flusher is asked shortly before.
 
 const (
-	// aheadShare is what part of those entries is still to come then; leastAhead entries are too few
-	// for a flush to be worth it.
+	// aheadShare is what part of those entries is still to come then; leastAhead entries are too
+	// few for a flush to be worth it.
 	aheadShare = 16
 	leastAhead = 16
 )

@@ -44,8 +44,8 @@ type rush struct {
 	done atomic.Int64
 }
 
-// add counts bytes of large values, and tells whether there is a rush. One that is over is forgotten
-// after leisureAhead. Of stores that add at the same instant some may not be counted.
+// add counts bytes of large values, and tells whether there is a rush. One that is over is
+// forgotten after leisureAhead. Of stores that add at the same instant some may not be counted.
 func (r *rush) add(now time.Time, bytes int) bool {
 	done := max(r.done.Load(), now.UnixNano()) + int64(bytes)*int64(time.Second)/leisureRate
 	r.done.Store(min(done, now.Add(2*leisureAhead).UnixNano()))

@@ -3,7 +3,7 @@
 // Pebble writes them a block at a time, in two calls of which neither ends at a page. The kernel
 // spends three times as much on that as on the same bytes in pieces of 256 KiB.
 //
-// What was written is in the file once Sync, SyncData or Close has returned without an error. Pebble
-// syncs such a file before it reads it or names it in a manifest, so nothing counts on what is still
-// gathered. Logs and manifests are passed through as they are.
+// What was written is in the file once Sync, SyncData or Close has returned without an error.
+// Pebble syncs such a file before it reads it or names it in a manifest, so nothing counts on what
+// is still gathered. Logs and manifests are passed through as they are.
 package gather

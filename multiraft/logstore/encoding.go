@@ -21,8 +21,8 @@ const (
 	kindFiled byte = 5
 
 	// filedMark begins the row of an entry whose command is filed; its place and the rest of the
-	// entry follow. Dragonboat's encoding begins with a field's number, 0 to 7 with or without 0x80,
-	// or with 0x7f.
+	// entry follow. Dragonboat's encoding begins with a field's number, 0 to 7 with or without
+	// 0x80, or with 0x7f.
 	filedMark byte = 0x40
 	placeLen       = 8 + 8 + 4 + 4
 

@@ -17,8 +17,8 @@ import (
 
 // Large commands
 //
-// Pebble copies a row eight times on its way through the write-ahead log into a table, and writes it
-// to the disk twice or more, only for it to be deleted a moment later. So from level 4 on large
+// Pebble copies a row eight times on its way through the write-ahead log into a table, and writes
+// it to the disk twice or more, only for it to be deleted a moment later. So from level 4 on large
 // commands are filed: written once, into the spool beside the write-ahead log. The row of such an
 // entry has the place instead of the command, and a second row (kindFiled) has the place alone, so
 // that a start finds all places without reading the logs.
@@ -36,8 +36,8 @@ import (
 const (
 	// filedBytes is from what length on a command is worth a place.
 	filedBytes = 16 << 10
-	// Filing takes one more sync. The commands of one write are worth that from worthBytes on, and on
-	// a slow disk if they are as many as it would write at worthRate in the time of a sync.
+	// Filing takes one more sync. The commands of one write are worth that from worthBytes on, and
+	// on a slow disk if they are as many as it would write at worthRate in the time of a sync.
 	worthBytes = 128 << 10
 	worthRate  = 200 << 20
 )

@@ -108,8 +108,8 @@ func (p *spool) claim(at place) (*spoolFile, error) {
 	return f, nil
 }
 
-// write returns when the commands are durable, and tells where each lies. A spool that is full takes
-// none of them.
+// write returns when the commands are durable, and tells where each lies. A spool that is full
+// takes none of them.
 func (p *spool) write(cmds [][]byte) ([]filed, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -92,9 +92,9 @@ type Store struct {
 	// quickest is the shortest duration of a commit: about what a sync takes.
 	quickest atomic.Int64
 
-	// spool has the large commands. gate is shared by all who read or change entries, and comes before
-	// all other locks; unsure tells that a change has failed, so that what the replicas list may not be
-	// what is on disk. See filed.go.
+	// spool has the large commands. gate is shared by all who read or change entries, and comes
+	// before all other locks; unsure tells that a change has failed, so that what the replicas list
+	// may not be what is on disk. See filed.go.
 	spool  *spool
 	gate   sync.RWMutex
 	unsure atomic.Bool
