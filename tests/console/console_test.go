@@ -44,7 +44,14 @@ func binary(t *testing.T, env, name string) string {
 
 func start(t *testing.T, certs *cluster.Certs, args ...string) *cluster.Cluster {
 	t.Helper()
-	c, err := cluster.New(cluster.Options{Binary: binary(t, "KVD_TEST_BIN", "kvd"), Members: 3, ClientTLS: certs, Args: args})
+	return startWith(t, cluster.Options{ClientTLS: certs, Args: args})
+}
+
+// startWith starts three members.
+func startWith(t *testing.T, opts cluster.Options) *cluster.Cluster {
+	t.Helper()
+	opts.Binary, opts.Members = binary(t, "KVD_TEST_BIN", "kvd"), 3
+	c, err := cluster.New(opts)
 	require.NoError(t, err)
 	t.Cleanup(func() {
 		if t.Failed() {

@@ -40,6 +40,11 @@ export function setCode(to: string): void {
   code = to
 }
 
+/** byKvctl tells whether kvctl serves the pages: only that can speak for who runs a tenant's hosts. */
+export function byKvctl(): boolean {
+  return code !== ''
+}
+
 export function setToken(to: string, of = ''): void {
   token = to
   user = of

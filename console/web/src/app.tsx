@@ -3,7 +3,8 @@ import type { ComponentType } from 'preact'
 import { useEffect, useState } from 'preact/hooks'
 import { answered, call, explain, onStopped, setCode, setToken, wantsCode, wantsName, whoami } from './api.ts'
 import { usePlace } from './hooks.ts'
-import { Field, Notice } from './parts.tsx'
+import { Badge, Field, Notice } from './parts.tsx'
+import { inTenant, recognise } from './tenancy.ts'
 import { Theme } from './theme.tsx'
 import { Heat } from './pages/heat.tsx'
 import { Keys } from './pages/keys.tsx'
@@ -13,13 +14,16 @@ import { Requests } from './pages/requests.tsx'
 import { Settings } from './pages/settings.tsx'
 import { Shards } from './pages/shards.tsx'
 import { Space } from './pages/space.tsx'
+import { listTenants, Tenants } from './pages/tenants.tsx'
 import { Users } from './pages/users.tsx'
+import type { Member } from './types.ts'
 
 interface Page { path: string, name: string, show: ComponentType<{ query: URLSearchParams }> }
 
-const pages: Page[] = [
+const allPages: Page[] = [
   { path: '', name: 'Overview', show: Overview },
   { path: 'members', name: 'Members', show: Members },
+  { path: 'tenants', name: 'Tenants', show: Tenants },
   { path: 'shards', name: 'Shards', show: Shards },
   { path: 'keys', name: 'Keys', show: Keys },
   { path: 'heat', name: 'Heat', show: Heat },
@@ -28,6 +32,20 @@ const pages: Page[] = [
   { path: 'users', name: 'Users', show: Users },
   { path: 'settings', name: 'Settings', show: Settings },
 ]
+
+/** useTenants tells whether there are tenants that the user may see. Until there are, it asks at each page. */
+function useTenants(open: boolean, page: string): boolean {
+  const [some, setSome] = useState(false)
+  useEffect(() => {
+    if (!open) setSome(false)
+    if (!open || some || inTenant()) return
+    const asking = new AbortController()
+    // Who is refused, by a member of an older release or for not being root, has none.
+    listTenants(asking.signal).then(all => setSome(all.length > 0), () => {})
+    return () => asking.abort()
+  }, [open, page])
+  return some
+}
 
 /** Stage is how far somebody has come. */
 type Stage = 'asking' | 'code' | 'name' | 'open'
@@ -44,7 +62,7 @@ export function App() {
     setError(undefined)
     try {
       // Any user may ask this, and no majority is needed for it. kvctl may speak for a user.
-      await call('cluster/member/list', { linearizable: false })
+      recognise((await call<{ members?: Member[] }>('cluster/member/list', { linearizable: false })).members)
       setStage('open')
     } catch (failure) {
       // Who is wanted was told to onStopped.
@@ -71,6 +89,8 @@ export function App() {
     return () => removeEventListener('keydown', slash)
   }, [])
 
+  const tenants = useTenants(stage === 'open', place.page)
+  const pages = allPages.filter(one => tenants || one.show !== Tenants)
   const current = pages.find(one => one.path === place.page) ?? pages[0] as Page
   useEffect(() => {
     document.title = stage === 'open' ? `${current.name} · kvd` : 'kvd console'
@@ -99,7 +119,7 @@ export function App() {
     <div class="frame">
       <a class="skip" href="#content" onClick={event => { event.preventDefault(); document.getElementById('content')?.focus() }}>Skip to the content</a>
       <nav aria-label="Pages">
-        <a class="brand" href="#/"><img src="icon.svg" alt="" width="24" height="24" />kvd</a>
+        <a class="brand" href="#/"><img src="icon.svg" alt="" width="24" height="24" />kvd{inTenant() && <Badge>tenant</Badge>}</a>
         <ul>
           {pages.map(one => (
             <li key={one.path}><a href={'#/' + one.path} aria-current={one === current ? 'page' : undefined}>{one.name}</a></li>

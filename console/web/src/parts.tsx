@@ -2,10 +2,11 @@
 import { cloneElement, type ComponentChildren, type VNode } from 'preact'
 import { useEffect, useId, useRef, useState } from 'preact/hooks'
 import { alone, codes, ApiError, explain, forbidden } from './api.ts'
-import { clock, rate } from './format.ts'
+import { clock, percent, rate, size } from './format.ts'
 import { printable } from './bytes.ts'
 import { type Polled } from './hooks.ts'
 import { Key, memberName, sum } from './names.tsx'
+import { inTenant } from './tenancy.ts'
 import type { Silent, Traffic } from './types.ts'
 
 export type Tone = 'good' | 'warn' | 'bad' | 'plain'
@@ -42,10 +43,14 @@ export function Command({ text }: { text: string }) {
     return () => clearTimeout(timer)
   }, [copied])
   return (
-    <div class="command">
-      <code ref={line}>{text}</code>
-      <button type="button" class="quiet" onClick={copy} aria-label="Copy the command">{copied ? 'Copied' : 'Copy'}</button>
-    </div>
+    <>
+      <div class="command">
+        <code ref={line}>{text}</code>
+        <button type="button" class="quiet" onClick={copy} aria-label="Copy the command">{copied ? 'Copied' : 'Copy'}</button>
+      </div>
+      {/* Pasted as it is by who runs the hosts, it would act on the first cluster. */}
+      {inTenant() && <small>Give kvctl this tenant’s <code>--endpoints</code>, or <code>--tenant</code> with its name.</small>}
+    </>
   )
 }
 
@@ -111,6 +116,13 @@ export function Meter({ part, tone, label }: { part: number, tone?: Tone, label:
       <span style={{ width: `${share * 100}%` }} />
     </span>
   )
+}
+
+/** Quota shows how many bytes are used, of how many if there is a bound. */
+export function Quota({ used, quota }: { used: string | undefined, quota: string | undefined }) {
+  if (!(Number(quota) > 0)) return <>{size(used)}</>
+  const part = Number(used ?? 0) / Number(quota)
+  return <span class="room"><Meter part={part} label={`${percent(part)} of the quota`} />{size(used)} of {size(quota)}</span>
 }
 
 /** Field gives its one control a name, and says what is wrong with what was typed. */

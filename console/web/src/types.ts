@@ -231,3 +231,37 @@ export interface WatchState {
 }
 
 export interface LeaseState { id?: string, ttl_seconds?: string, left_seconds?: number, keys?: string[], key_count?: string }
+
+/** TenantLimits has none of those that are no limit. */
+export interface TenantLimits { bytes?: string, requests?: string, writes?: string, traffic?: string, connections?: string, watches?: string, shards?: string }
+
+export interface Tenant {
+  number: number
+  name: string
+  state?: 'SERVING' | 'RESTORING' | 'DELETED'
+  created_unix?: string
+  purge_unix?: string
+  client_ca?: string
+  limits?: TenantLimits
+}
+
+export interface SeatStatus {
+  member_id: string
+  host: string
+  host_name?: string
+  state?: 'SEATED' | 'JOINING' | 'LEAVING'
+  report?: { lacks?: string, failure?: string, leader?: string, refused?: string }
+}
+
+export interface TenantStatus {
+  tenant: Tenant
+  client_urls?: string[]
+  bytes?: string
+  revision?: string
+  requests_per_second?: number
+  connections?: string
+  watches?: string
+  trouble?: string
+  advice?: string
+  seats?: SeatStatus[]
+}

@@ -6,6 +6,7 @@ import { href, usePoll } from '../hooks.ts'
 import { load, type Load } from '../load.ts'
 import { memberName, nameIn, word } from '../names.tsx'
 import { Answered, Aside, Badge, Command, Dialog, Doing, Empty, Facts, Field, Heading, Notice } from '../parts.tsx'
+import { inTenant } from '../tenancy.ts'
 import type { Certificate, Member, MemberStatus, Status } from '../types.ts'
 import { DiskRoom, MemberState, mayStop, tightest, Trouble, version } from './overview.tsx'
 
@@ -31,8 +32,9 @@ export function Members({ query }: { query: URLSearchParams }) {
   return (
     <>
       <Heading title="Members" polled={polled}>
-        <button type="button" class="primary" disabled={!polled.data} onClick={() => setAdding(true)}>Add a member</button>
+        {!inTenant() && <button type="button" class="primary" disabled={!polled.data} onClick={() => setAdding(true)}>Add a member</button>}
       </Heading>
+      {inTenant() && <p class="faint">The members of a tenant follow its hosts by themselves.</p>}
       <Answered polled={polled}>
         {both => {
           const members = [...both.status.members ?? []].sort(byName)
@@ -45,7 +47,7 @@ export function Members({ query }: { query: URLSearchParams }) {
                 <section class="panel">
                   <div class="scroll">
                     <table class="choose">
-                      <thead><tr><th>Name</th><th>State</th><th class="optional">Version</th><th class="number">Owns</th><th class="number roomy">Replicas</th><th class="number optional">Requests/s</th><th class="number optional" title="99 of a hundred requests took no longer">p99</th><th class="number optional">CPU</th><th class="number optional">Memory</th><th class="number optional">Store</th><th>Disk</th></tr></thead>
+                      <thead><tr><th>Name</th><th>State</th><th class="optional">Version</th><th class="number">Owns</th><th class="number roomy">Replicas</th><th class="number optional">Requests/s</th><th class="number optional" title="99 of a hundred requests took no longer">p99</th>{!inTenant() && <><th class="number optional">CPU</th><th class="number optional">Memory</th></>}<th class="number optional">Store</th>{!inTenant() && <th>Disk</th>}</tr></thead>
                       <tbody>{members.map(one => <Row key={one.member_id} member={one} work={load(polled.before?.status.members, [one])} status={both.status} chosen={one === member} />)}</tbody>
                     </table>
                   </div>
@@ -77,10 +79,14 @@ function Row({ member, work, status, chosen }: { member: MemberStatus, work: Loa
       <td class="number roomy">{count(member.replicas)}</td>
       <td class="number optional">{work ? rate(work.requests) : '?'}</td>
       <td class="number optional">{work?.slow === undefined ? '–' : brief(work.slow)}</td>
-      <td class="number optional">{work ? percent(work.cpu) : '?'}</td>
-      <td class="number optional">{member.report?.work ? size(member.report.work.memory_bytes) : '?'}</td>
+      {!inTenant() && (
+        <>
+          <td class="number optional">{work ? percent(work.cpu) : '?'}</td>
+          <td class="number optional">{member.report?.work ? size(member.report.work.memory_bytes) : '?'}</td>
+        </>
+      )}
       <td class="number optional">{member.report ? size(member.report.store_bytes) : '?'}</td>
-      <td>{disk ? <DiskRoom disk={disk} /> : '?'}</td>
+      {!inTenant() && <td>{disk ? <DiskRoom disk={disk} /> : '?'}</td>}
     </tr>
   )
 }
@@ -130,11 +136,11 @@ function About({ member, gone, both, changed }: { member: MemberStatus, gone: bo
         ['Id', <code>{id(member.member_id)}</code>],
         ['Version', version(member)],
         ['Runs for', report && span(report.uptime_seconds)],
-        ['May stop now', member.up && mayStop(status, member)],
+        ['May stop now', !inTenant() && member.up && mayStop(status, member)],
         ['Clients reach it at', <Urls urls={listed?.clientURLs} />],
-        ['Members reach it at', <Urls urls={listed?.peerURLs} />],
+        ['Members reach it at', !inTenant() && <Urls urls={listed?.peerURLs} />],
         ['Shards', `owns ${count(member.owned)}, has replicas of ${count(member.replicas)}`],
-        ['Memory', report?.work && size(report.work.memory_bytes)],
+        ['Memory', !inTenant() && report?.work && size(report.work.memory_bytes)],
         ['Store', report && `${size(report.store_bytes)}${Number(report.quota_bytes ?? 0) > 0 ? ` of ${size(report.quota_bytes)}` : ''}`],
         ...(report?.disks ?? []).map((disk): [string, preact.ComponentChildren] => [`Disk of ${printable(disk.path ?? '')}`, <DiskRoom disk={disk} />]),
         ['Damaged replicas', report?.damaged_replicas ? <Badge tone="bad">{count(report.damaged_replicas)}</Badge> : undefined],
@@ -143,9 +149,13 @@ function About({ member, gone, both, changed }: { member: MemberStatus, gone: bo
       ]} />
       <div class="deeds" hidden={gone}>
         {!leads && member.up && !member.learner && <button type="button" onClick={() => setDeed('lead')}>Make it the leader</button>}
-        {member.learner && <button type="button" onClick={() => setDeed('promote')}>Promote</button>}
-        <button type="button" onClick={() => setDeed('urls')}>Change its addresses</button>
-        <button type="button" onClick={() => setDeed('remove')}>Remove</button>
+        {!inTenant() && (
+          <>
+            {member.learner && <button type="button" onClick={() => setDeed('promote')}>Promote</button>}
+            <button type="button" onClick={() => setDeed('urls')}>Change its addresses</button>
+            <button type="button" onClick={() => setDeed('remove')}>Remove</button>
+          </>
+        )}
       </div>
       {deed === 'remove' && <Remove member={member} name={name} status={status} close={() => { setDeed(undefined); changed() }} />}
       {deed === 'promote' && (

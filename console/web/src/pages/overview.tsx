@@ -5,6 +5,7 @@ import { href, usePoll } from '../hooks.ts'
 import { load, type Load } from '../load.ts'
 import { bound, memberName, nameIn } from '../names.tsx'
 import { Answered, Badge, Command, Empty, Heading, Meter, Ranking, type Ranked, type Tone } from '../parts.tsx'
+import { inTenant } from '../tenancy.ts'
 import { byName } from './members.tsx'
 import { Pace } from './pace.tsx'
 import type { Disk, MemberStatus, Problem, Status } from '../types.ts'
@@ -44,14 +45,14 @@ function Condition({ status, work }: { status: Status, work: Load | undefined })
         <Tile name="Shards" tone={shards.lost ? 'bad' : (shards.electing || shards.under_replicated) ? 'warn' : 'plain'}
           value={shards.serving === shards.total ? count(shards.total) : `${count(shards.serving)} of ${count(shards.total)}`} note={(shards.serving === shards.total ? 'all serving' : 'serving') + troubles(shards)} />
         <Tile name="Requests" value={work ? `${rate(work.requests)}/s` : '…'} note={work ? pace(work) : 'for keys'} title="Reads and changes of keys that clients ask for" />
-        <Room members={members} />
+        {inTenant() ? <Size members={members} /> : <Room members={members} />}
       </dl>
       <Pace />
       <section class="panel">
         <h2>Members</h2>
         <div class="scroll">
           <table>
-            <thead><tr><th>Name</th><th>State</th><th class="roomy">Version</th><th class="number">Owns</th><th class="number roomy">Replicas</th><th class="number roomy">Store</th><th>Disk</th><th class="roomy">May stop now</th></tr></thead>
+            <thead><tr><th>Name</th><th>State</th><th class="roomy">Version</th><th class="number">Owns</th><th class="number roomy">Replicas</th><th class="number roomy">Store</th>{!inTenant() && <><th>Disk</th><th class="roomy">May stop now</th></>}</tr></thead>
             <tbody>{members.map(member => <Row key={member.member_id} member={member} status={status} />)}</tbody>
           </table>
         </div>
@@ -102,6 +103,16 @@ function Room({ members }: { members: readonly MemberStatus[] }) {
   return <Tile name="Disk room" tone={close ? 'warn' : 'plain'} value={size(disk.free)} note="free where there is least" />
 }
 
+/** Size is what bounds a tenant, which is not told of disks. */
+function Size({ members }: { members: readonly MemberStatus[] }) {
+  const reports = members.flatMap(member => member.report ?? [])
+  if (reports.length === 0) return <Tile name="Size" value="?" note="no member told" />
+  const used = Math.max(...reports.map(one => Number(one.store_bytes ?? 0)))
+  const quota = Math.max(...reports.map(one => Number(one.quota_bytes ?? 0)))
+  if (quota <= 0) return <Tile name="Size" value={size(used)} note="no quota" />
+  return <Tile name="Size" tone={used >= quota ? 'bad' : used > 0.85 * quota ? 'warn' : 'plain'} value={size(used)} note={`of a quota of ${size(quota)}`} />
+}
+
 /** Trouble says what is wrong and what to do; here is the page that it is shown on. */
 export function Trouble({ problem, here }: { problem: Problem, here?: 'members' }) {
   const kind = problem.kind ?? ''
@@ -113,7 +124,7 @@ export function Trouble({ problem, here }: { problem: Problem, here?: 'members' 
       <div class="more">
         <p>{sentence(printable(problem.advice ?? ''), problem.command ? ':' : '.')}</p>
         {problem.command && <Command text={printable(problem.command)} />}
-        {page !== here && <a href={href(page, page === 'members' ? { id: problem.member_id } : one ? { id: one } : { show: 'troubled' })}>{page === 'members' ? 'See the member' : one ? 'See the shard' : 'See the shards'}</a>}
+        {kind === 'TENANT_IN_TROUBLE' ? <a href={href('tenants')}>See the tenants</a> : page !== here && <a href={href(page, page === 'members' ? { id: problem.member_id } : one ? { id: one } : { show: 'troubled' })}>{page === 'members' ? 'See the member' : one ? 'See the shard' : 'See the shards'}</a>}
       </div>
     </article>
   )
@@ -133,8 +144,7 @@ function Row({ member, status }: { member: MemberStatus, status: Status }) {
       <td class="number">{count(member.owned)}</td>
       <td class="number roomy">{count(member.replicas)}</td>
       <td class="number roomy">{member.report ? size(member.report.store_bytes) : '?'}</td>
-      <td>{disk ? <DiskRoom disk={disk} /> : '?'}</td>
-      <td class="roomy">{mayStop(status, member)}</td>
+      {!inTenant() && <><td>{disk ? <DiskRoom disk={disk} /> : '?'}</td><td class="roomy">{mayStop(status, member)}</td></>}
     </tr>
   )
 }

@@ -1,10 +1,16 @@
 import { useState } from 'preact/hooks'
-import { call } from '../api.ts'
+import { byKvctl, call } from '../api.ts'
 import { printable } from '../bytes.ts'
 import { usePoll } from '../hooks.ts'
 import { word } from '../names.tsx'
 import { Answered, Badge, Doing, Field, Heading } from '../parts.tsx'
+import { inTenant } from '../tenancy.ts'
 import type { Setting } from '../types.ts'
+
+/** changeable: a tenant has a replica on each seat, and leaves to its hosts what it takes of them. */
+function changeable({ name }: Setting): boolean {
+  return !inTenant() || name === 'history-seconds' || (byKvctl() && name !== 'replicas' && name !== 'repair')
+}
 
 export function Settings() {
   const polled = usePoll(async signal => (await call<{ settings?: Setting[] }>('shardadmin/settings', {}, signal)).settings ?? [], 15_000)
@@ -12,7 +18,11 @@ export function Settings() {
   return (
     <>
       <Heading title="Settings" polled={polled} />
-      <p class="faint">They hold for the whole cluster, and change while it runs. Settings of one member are its flags.</p>
+      <p class="faint">
+        {inTenant()
+          ? 'They hold for this tenant. Those that cannot be changed here are up to its hosts.'
+          : 'They hold for the whole cluster, and change while it runs. Settings of one member are its flags.'}
+      </p>
       <Answered polled={polled}>
         {settings => (
           <section class="panel">
@@ -22,7 +32,7 @@ export function Settings() {
                   <div><b class="mono">{printable(one.name)}</b><p class="faint">{printable(one.description ?? '')}</p></div>
                   <span class="mono">{printable(one.value ?? '')}</span>
                   {one.set ? <Badge tone="warn">set</Badge> : <Badge>default</Badge>}
-                  <button type="button" aria-label={`Change ${printable(one.name)}`} onClick={() => setChanging(one)}>Change</button>
+                  <button type="button" class={changeable(one) ? '' : 'absent'} aria-label={`Change ${printable(one.name)}`} onClick={() => setChanging(one)}>Change</button>
                 </li>
               ))}
             </ul>

@@ -1,10 +1,11 @@
 import { useCallback, useRef, useState } from 'preact/hooks'
-import { ApiError, call, codes, explain } from '../api.ts'
+import { ApiError, byKvctl, call, codes, explain } from '../api.ts'
 import { compare, encode, fromBase64, printable, read, show, toBase64, type Bytes } from '../bytes.ts'
 import { count, many, rate, size } from '../format.ts'
 import { go, href, usePoll } from '../hooks.ts'
 import { bound, condition, Key, memberName, nameIn, word } from '../names.tsx'
 import { Answered, Aside, Badge, Doing, Empty, Facts, Field, Heading, Notice, Rows } from '../parts.tsx'
+import { inTenant } from '../tenancy.ts'
 import type { Member, MemberStatus, Shard } from '../types.ts'
 import { byName } from './members.tsx'
 
@@ -183,8 +184,8 @@ function Found({ shard, members, split, changed }: Both & { split: string, chang
               <button type="button" onClick={() => setDeed('split')}>Split</button>
               {(shard.end || shard.end_internal) && <button type="button" onClick={() => setDeed('merge')}>Merge</button>}
               <button type="button" onClick={() => setDeed('transfer')}>Transfer</button>
-              <button type="button" onClick={() => setDeed('move')}>Move</button>
-              <button type="button" onClick={() => setDeed('rebuild')}>Rebuild</button>
+              {!inTenant() && <button type="button" onClick={() => setDeed('move')}>Move</button>}
+              {(!inTenant() || byKvctl()) && <button type="button" onClick={() => setDeed('rebuild')}>Rebuild</button>}
             </>
             )}
       </div>
@@ -228,7 +229,7 @@ export function Relief({ id, at, why }: { id: string, at: string, why: string | 
       <div class="deeds">
         <button type="button" disabled={!shard || shard.operation !== undefined} onClick={() => setDeed('split')}>Split…</button>
         <button type="button" disabled={!shard || shard.operation !== undefined} onClick={() => setDeed('transfer')}>Transfer…</button>
-        <button type="button" disabled={!shard || shard.operation !== undefined} onClick={() => setDeed('move')}>Move…</button>
+        {!inTenant() && <button type="button" disabled={!shard || shard.operation !== undefined} onClick={() => setDeed('move')}>Move…</button>}
       </div>
       {polled.data && <Dialogs deed={deed} {...polled.data} at={at} why={why} close={() => { setDeed(undefined); polled.refresh() }} />}
     </section>

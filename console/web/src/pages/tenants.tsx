@@ -1,0 +1,152 @@
+import { useState } from 'preact/hooks'
+import { call } from '../api.ts'
+import { printable } from '../bytes.ts'
+import { count, many, moment, rate, size } from '../format.ts'
+import { go, href, usePoll } from '../hooks.ts'
+import { memberName, word } from '../names.tsx'
+import { Answered, Aside, Badge, Command, Empty, Facts, Heading, Notice, Quota, Rows } from '../parts.tsx'
+import { consoleAt } from '../tenancy.ts'
+import type { SeatStatus, TenantLimits, TenantStatus } from '../types.ts'
+
+/** listTenants has those in trouble first, and the deleted ones last. */
+export async function listTenants(signal: AbortSignal): Promise<TenantStatus[]> {
+  return (await call<{ tenants?: TenantStatus[] }>('tenantadmin/list', { deleted: true }, signal)).tenants ?? []
+}
+
+function matches(one: TenantStatus, find: string): boolean {
+  return [one.tenant.name, one.trouble, state(one), ...(one.seats ?? []).map(host)].some(text => text?.toLowerCase().includes(find))
+}
+
+export function Tenants({ query }: { query: URLSearchParams }) {
+  const polled = usePoll(listTenants, 5000)
+  const [typed, setTyped] = useState('')
+  const find = typed.trim().toLowerCase()
+  return (
+    <>
+      <Heading title="Tenants" polled={polled}>
+        <input type="search" class="find" aria-label="Find a tenant by name, host or state" placeholder="Name, host or state" value={typed}
+          onInput={event => setTyped(event.currentTarget.value)} />
+      </Heading>
+      <Answered polled={polled}>
+        {all => {
+          const found = all.filter(one => matches(one, find))
+          // By number: a deleted tenant may have the name of another one.
+          const chosen = all.find(one => String(one.tenant.number) === query.get('number'))
+          return (
+            <>
+              <p class="faint">{summary(all)}</p>
+              <div class={chosen ? 'split tall tenants' : 'tall tenants'}>
+                {found.length === 0
+                  ? <Empty>{find ? 'No tenant has that in its name, its hosts or its state.' : 'The last tenant is gone.'}</Empty>
+                  : (
+                    <Rows key={find} items={found} height={37} name="Tenants" head={
+                      <tr><th>Name</th><th>State</th><th>Size</th><th class="number optional">Revision</th><th class="number roomy">Requests/s</th><th class="number optional">Clients</th><th class="optional">Seats</th><th class="optional"><span class="unseen">Console</span></th></tr>
+                    } row={one => <Row key={one.tenant.number} status={one} chosen={one === chosen} />} />
+                    )}
+                {chosen && <About status={chosen} />}
+              </div>
+            </>
+          )
+        }}
+      </Answered>
+    </>
+  )
+}
+
+function summary(all: readonly TenantStatus[]): string {
+  const deleted = all.filter(one => one.tenant.state === 'DELETED').length
+  const troubled = all.filter(one => one.trouble).length
+  return `${many(all.length - deleted, 'tenant')}, ${troubled ? count(troubled) : 'none'} in trouble${deleted ? `; ${count(deleted)} deleted` : ''}`
+}
+
+function state({ tenant, trouble }: TenantStatus): string {
+  if (tenant.state === 'DELETED') return 'deleted'
+  if (tenant.state === 'RESTORING') return 'being restored'
+  return trouble ? 'in trouble' : 'well'
+}
+
+function State({ status }: { status: TenantStatus }) {
+  const words = state(status)
+  return <Badge tone={status.trouble ? 'bad' : words === 'well' ? 'good' : 'plain'}>{words}</Badge>
+}
+
+function host(seat: SeatStatus): string {
+  return memberName(seat.host_name, seat.host)
+}
+
+function Row({ status, chosen }: { status: TenantStatus, chosen: boolean }) {
+  const { tenant } = status
+  const name = printable(tenant.name)
+  const to = href('tenants', { number: String(tenant.number) })
+  const page = consoleAt(status.client_urls, location.hostname)
+  const trouble = printable(status.trouble ?? '')
+  return (
+    <tr class={chosen ? 'chosen' : ''} onClick={event => { if (!(event.target instanceof HTMLAnchorElement)) go(to) }}>
+      <td class="clip" title={name}><a href={to} aria-current={chosen || undefined}>{name}</a></td>
+      <td class="clip" title={trouble}><State status={status} /> <span class="faint optional">{trouble}</span></td>
+      <td><Quota used={status.bytes} quota={tenant.limits?.bytes} /></td>
+      <td class="number optional">{count(status.revision)}</td>
+      <td class="number roomy">{rate(status.requests_per_second)}</td>
+      <td class="number optional">{count(status.connections)}</td>
+      <td class="clip optional">{(status.seats ?? []).map(host).sort().join(', ')}</td>
+      <td class="optional">{page && <a href={page} target="_blank" rel="noreferrer" aria-label={`Console of ${name}`}>Console</a>}</td>
+    </tr>
+  )
+}
+
+function About({ status }: { status: TenantStatus }) {
+  const { tenant } = status
+  const page = consoleAt(status.client_urls, location.hostname)
+  const name = printable(tenant.name)
+  const refused = (status.seats ?? []).reduce((sum, seat) => sum + Number(seat.report?.refused ?? 0), 0)
+  return (
+    <Aside title={name} back={href('tenants')}>
+      {status.trouble
+        ? <Notice tone="bad" title={printable(status.trouble)}>{status.advice && <Command text={printable(status.advice)} />}</Notice>
+        : <p><State status={status} /></p>}
+      {tenant.state === 'DELETED' && (
+        <Notice tone="plain" title={`It is kept until ${moment(unix(tenant.purge_unix))}.`}>
+          <Command text={`kvctl tenant undelete ${word(name)} --number ${tenant.number}`} />
+        </Notice>
+      )}
+      <Facts facts={[
+        ['Its console', (tenant.state ?? 'SERVING') === 'SERVING' && (
+          <>
+            {page && <p><a href={page} target="_blank" rel="noreferrer">{page}</a>{tenant.client_ca && ' (with a certificate of its CA)'}, or as root:</p>}
+            <Command text={`kvctl --tenant ${word(name)} console`} />
+          </>
+        )],
+        ['Clients reach it at', status.client_urls?.map(url => <code key={url} class="line">{printable(url)}</code>)],
+        ['Size', <Quota used={status.bytes} quota={tenant.limits?.bytes} />],
+        ['Revision', count(status.revision)],
+        ['Clients', `${many(Number(status.connections ?? 0), 'connection')}, ${many(Number(status.watches ?? 0), 'watch', 'watches')}, ${rate(status.requests_per_second)} requests/s`],
+        ['Seats', <ul>{(status.seats ?? []).map(seat => <li key={seat.member_id}><a href={href('members', { id: seat.host })}>{host(seat)}</a>: {doing(seat)}</li>)}</ul>],
+        ['Limits', <Limits limits={tenant.limits ?? {}} />],
+        ['Turned away by its limits', refused > 0 && count(refused)],
+        ['Created', moment(unix(tenant.created_unix))],
+      ]} />
+    </Aside>
+  )
+}
+
+function unix(seconds: string | undefined): Date {
+  return new Date(1000 * Number(seconds ?? 0))
+}
+
+function doing({ state, report, member_id }: SeatStatus): string {
+  const moves = state === 'JOINING' ? 'joins; ' : state === 'LEAVING' ? 'leaves; ' : ''
+  if (!report) return moves + 'does not answer'
+  return moves + printable(report.failure ?? report.lacks ?? (report.leader === member_id ? 'leads' : 'follows'))
+}
+
+function Limits({ limits }: { limits: TenantLimits }) {
+  const lines = [
+    limits.requests && `${count(limits.requests)} requests/s`,
+    limits.writes && `${count(limits.writes)} writes/s`,
+    limits.traffic && `${size(limits.traffic)}/s`,
+    limits.connections && `${many(Number(limits.connections), 'connection')} at each member`,
+    limits.watches && `${many(Number(limits.watches), 'watch', 'watches')} at each member`,
+    limits.shards && many(Number(limits.shards), 'shard'),
+  ].filter(line => line)
+  return lines.length ? <ul>{lines.map(line => <li key={line}>{line}</li>)}</ul> : <>none</>
+}

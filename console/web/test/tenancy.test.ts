@@ -1,0 +1,16 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { consoleAt, inTenant, recognise } from '../src/tenancy.ts'
+
+test('a tenant is known by the addresses of its seats', () => {
+  recognise([{ ID: '1', peerURLs: ['http://seat-12.invalid:2380'] }])
+  assert.ok(inTenant())
+  recognise([{ ID: '1', peerURLs: ['http://m1.invalid:2380'] }, { ID: '2' }])
+  assert.ok(!inTenant())
+})
+
+test('the link to a console leads to a page, on the host that is in reach', () => {
+  assert.equal(consoleAt(['https://a:23800', 'https://b:23800'], 'b'), 'https://b:23800/console/')
+  assert.equal(consoleAt(['javascript:alert(1)', 'http://[', 'http://a:1'], 'b'), 'http://a:1/console/')
+  assert.equal(consoleAt(undefined, 'b'), undefined)
+})
