@@ -226,7 +226,7 @@ func (d *demo) signal(s syscall.Signal) {
 func (d *demo) greet() {
 	var endpoints, table strings.Builder
 	// The page is not that of the victim, which is the last one that runs.
-	victim, page := d.members[0], ""
+	victim, page, tenant := d.members[0], "", ""
 	for _, m := range d.members {
 		if endpoints.Len() > 0 {
 			endpoints.WriteByte(',')
@@ -238,7 +238,7 @@ func (d *demo) greet() {
 		}
 		victim = m
 		if page == "" {
-			page = m.clientAddress()
+			page, tenant = m.clientAddress(), tenantAdvice(m.TenantPort)
 		}
 		fmt.Fprintf(&table, "  %s  %-15s  pid %d\n", m.Name, m.clientAddress(), m.pid)
 	}
@@ -264,7 +264,7 @@ Cut the keys into two shards, the right one from m on, and look at the cluster:
 
   kvctl shard split m
   kvctl status
-
+%s
 See it in a browser, too:
 
   http://%s/console/
@@ -274,5 +274,19 @@ Lose a member, and look again. The others go on, and it comes back after %v:
   kill -9 %d
 
 Ctrl-C ends all of them.
-`, shellQuote(d.layout.dir), kept, &table, path, &endpoints, page, d.absence, victim.pid)
+`, shellQuote(d.layout.dir), kept, &table, path, &endpoints, tenant, page, d.absence, victim.pid)
+}
+
+// tenantAdvice says how to try the first tenant, which gets a member's first port for them. The
+// endpoint is no flag: etcdctl refuses one beside the variable that was exported.
+func tenantAdvice(port int) string {
+	if port == 0 {
+		return ""
+	}
+	return fmt.Sprintf(`
+Make a tenant, one more etcd on the same members. Stock etcdctl works in the place of the second kvctl:
+
+  kvctl tenant create team-a
+  ETCDCTL_ENDPOINTS=127.0.0.1:%d kvctl put hello tenant
+`, port)
 }

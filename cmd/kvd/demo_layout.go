@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -19,6 +20,9 @@ import (
 
 // demoFile is the file of the demo's directory that says where its members listen.
 const demoFile = "demo.json"
+
+// demoTenants is how many tenants can have a port.
+const demoTenants = 10
 
 // demoLayout is where the members of a demo keep their data and listen. Its exported fields are
 // what demoFile has: a later start must find the members under the names and ports that the cluster
@@ -37,6 +41,8 @@ type demoPlace struct {
 	Name       string `json:"name"`
 	ClientPort int    `json:"client_port"`
 	PeerPort   int    `json:"peer_port"`
+	// TenantPort is the first of its ports for tenants; 0 in a demo that an older release laid out.
+	TenantPort int `json:"tenant_port,omitempty"`
 }
 
 func (p demoPlace) clientAddress() string { return fmt.Sprintf("127.0.0.1:%d", p.ClientPort) }
@@ -123,11 +129,40 @@ func newDemoLayout(dir string) (*demoLayout, error) {
 	if err != nil {
 		return nil, err
 	}
+	row, err := freeRow(3*demoTenants, ports)
+	if err != nil {
+		return nil, err
+	}
 	l := &demoLayout{Token: "demo-" + rand.Text(), dir: dir}
 	for i := range 3 {
-		l.Members = append(l.Members, demoPlace{Name: fmt.Sprintf("m%d", i+1), ClientPort: ports[2*i], PeerPort: ports[2*i+1]})
+		l.Members = append(l.Members, demoPlace{
+			Name: fmt.Sprintf("m%d", i+1), ClientPort: ports[2*i], PeerPort: ports[2*i+1], TenantPort: row + i*demoTenants,
+		})
 	}
 	return l, nil
+}
+
+// freeRow finds the first of n free ports in a row, none of which is taken. It begins anywhere:
+// nobody listens on them until there are tenants, so two demos would agree on a well-known row.
+func freeRow(n int, taken []int) (int, error) {
+	for range 100 {
+		row, err := freeport.Find(0)
+		if err != nil {
+			return 0, err
+		}
+		for len(row) < n {
+			row = append(row, row[0]+len(row))
+		}
+		wishes := slices.Concat(row, taken)
+		found, err := freeport.Find(wishes...)
+		if err != nil {
+			return 0, err
+		}
+		if slices.Equal(found, wishes) {
+			return row[0], nil
+		}
+	}
+	return 0, fmt.Errorf("127.0.0.1 has no %d free ports in a row for tenants", n)
 }
 
 // close removes a directory that nobody has named.
@@ -145,12 +180,16 @@ func (l *demoLayout) args(p demoPlace) []string {
 		cluster[i] = m.Name + "=http://" + m.peerAddress()
 	}
 	client, peer := "http://"+p.clientAddress(), "http://"+p.peerAddress()
-	return []string{
+	args := []string{
 		"--name=" + p.Name, "--data-dir=" + filepath.Join(l.dir, p.Name),
 		"--listen-client-urls=" + client, "--advertise-client-urls=" + client,
 		"--listen-peer-urls=" + peer, "--initial-advertise-peer-urls=" + peer,
 		"--initial-cluster=" + strings.Join(cluster, ","), "--initial-cluster-token=" + l.Token,
 	}
+	if p.TenantPort != 0 {
+		args = append(args, fmt.Sprintf("--tenant-ports=%d-%d", p.TenantPort, p.TenantPort+demoTenants-1))
+	}
+	return args
 }
 
 // clientDir is the directory of the kvctl that belongs to a kvd, if a shell would not find that one

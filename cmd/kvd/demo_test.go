@@ -116,6 +116,9 @@ func TestDemoBringsLostMembersBack(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "kept")
 	p := play(t, "member", dir)
 	p.screen.await(t, `http://(127\.0\.0\.1:\d+)/console/`)
+	port := p.layout.Members[0].TenantPort
+	p.screen.await(t, fmt.Sprintf(`ETCDCTL_ENDPOINTS=127\.0\.0\.1:%d kvctl put`, port))
+	require.Contains(t, p.layout.args(p.layout.Members[1]), fmt.Sprintf("--tenant-ports=%d-%d", port+10, port+19))
 	victim := p.screen.await(t, `kill -9 (\d+)`)
 	pid, err := strconv.Atoi(victim)
 	require.NoError(t, err)
