@@ -23,6 +23,9 @@ type object struct {
 	Spec struct {
 		DNSNames []string `yaml:"dnsNames"`
 		Groups   []struct{ Rules []any }
+		Template struct {
+			Spec struct{ Containers []struct{ Args []string } }
+		}
 	}
 	Data map[string]string
 }
@@ -52,9 +55,13 @@ func TestOperators(t *testing.T) {
 tls:
   client: {enabled: true, issuer: {name: ca, kind: ClusterIssuer}}
   peer: {enabled: true, secret: own}
+tenants: {domain: kvd.example, clientURLs: ["https://{tenant}.kvd.example:443"]}
 metrics: {serviceMonitor: {enabled: true}, alerts: {enabled: true, labels: {release: x}}, dashboard: {enabled: true}}
 `)
 	require.Contains(t, objects["Certificate store-kvd-client"].Spec.DNSNames, "*.store-kvd-peers.default.svc.cluster.local")
+	require.Contains(t, objects["Certificate store-kvd-client"].Spec.DNSNames, "*.kvd.example")
+	require.Subset(t, objects["StatefulSet store-kvd"].Spec.Template.Spec.Containers[0].Args,
+		[]string{"--tenant-domain=kvd.example", "--tenant-client-urls=https://{tenant}.kvd.example:443"})
 	require.NotContains(t, objects, "Certificate store-kvd-peer", "its secret is given")
 	require.Contains(t, objects, "ServiceMonitor store-kvd")
 	alerts := objects["PrometheusRule store-kvd"]
@@ -67,9 +74,10 @@ metrics: {serviceMonitor: {enabled: true}, alerts: {enabled: true, labels: {rele
 func TestMistakes(t *testing.T) {
 	needsNode(t)
 	for value, want := range map[string]string{
-		"tls.client.enabled=true": "tls.client is enabled: give its secret, or an issuer of cert-manager",
-		"replicas=-1":             "replicas must not be negative",
-		"initialMembers=0":        "initialMembers must be 1 at least",
+		"tls.client.enabled=true":      "tls.client is enabled: give its secret, or an issuer of cert-manager",
+		"replicas=-1":                  "replicas must not be negative",
+		"initialMembers=0":             "initialMembers must be 1 at least",
+		"tenants.domain=cluster.local": "give tenants a domain of their own",
 	} {
 		out, err := exec.CommandContext(t.Context(), "helm", "template", "store", os.Getenv("KVD_TEST_CHART"), "--set", value).CombinedOutput()
 		require.Error(t, err, value)

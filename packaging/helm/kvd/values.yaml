@@ -46,6 +46,13 @@ tls:
     secret: ""
     issuer: {}
 
+# Many etcds in this one (kvctl tenant create). Clients find theirs as NAME.DOMAIN: have your DNS
+# point *.DOMAIN at the service. The members' own names must lie outside of the domain.
+tenants:
+  domain: ""          # kvd.example
+  # What tenants tell their clients, where that is not NAME.DOMAIN at port 2379.
+  clientURLs: []      # ["https://{tenant}.kvd.example:443"]
+
 service:
   type: ClusterIP
   annotations: {}

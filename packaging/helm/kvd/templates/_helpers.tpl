@@ -27,6 +27,12 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" | 
 {{ include "kvd.name" . }}-peers.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
 {{- end -}}
 
+{{/* The domain in which each tenant has its name, as kvd reads it. An upgrade that reuses the
+values of an older chart has no tenants in them. */}}
+{{- define "kvd.tenantDomain" -}}
+{{ (.Values.tenants).domain | default "" | lower | trimPrefix "*" | trimAll "." }}
+{{- end -}}
+
 {{- define "kvd.clientScheme" -}}{{ ternary "https" "http" .Values.tls.client.enabled }}{{- end -}}
 
 {{- define "kvd.clientSecret" -}}

@@ -20,6 +20,9 @@ spec:
     - {{ include "kvd.name" $root }}.{{ $root.Release.Namespace }}
     - {{ include "kvd.name" $root }}.{{ $root.Release.Namespace }}.svc
     - {{ include "kvd.name" $root }}.{{ $root.Release.Namespace }}.svc.{{ $root.Values.clusterDomain }}
+    {{- with include "kvd.tenantDomain" $root }}
+    - {{ printf "*.%s" . | quote }}
+    {{- end }}
     {{- end }}
 {{- end }}
 {{- end }}

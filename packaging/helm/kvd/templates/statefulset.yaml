@@ -3,6 +3,9 @@
 {{- with .Values.tls.client }}
 {{- if and .enabled (not .secret) (not .issuer) }}{{ fail "tls.client is enabled: give its secret, or an issuer of cert-manager" }}{{ end }}
 {{- end }}
+{{- with include "kvd.tenantDomain" . }}
+{{- if hasSuffix (printf ".%s" .) (printf ".%s" (include "kvd.peers" $)) }}{{ fail "tenants.domain has the members' own names below it: give tenants a domain of their own" }}{{ end }}
+{{- end }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -100,6 +103,12 @@ spec:
             - --peer-client-cert-auth=true
             # Names of new pods cannot be looked up by their addresses for some moments.
             - --peer-skip-client-san-verification=true
+            {{- end }}
+            {{- with include "kvd.tenantDomain" . }}
+            - {{ printf "--tenant-domain=%s" . | quote }}
+            {{- end }}
+            {{- with (.Values.tenants).clientURLs }}
+            - {{ printf "--tenant-client-urls=%s" (include "kvd.setting" .) | quote }}
             {{- end }}
             {{- range $name, $value := .Values.config }}
             - {{ printf "--%s=%s" $name (include "kvd.setting" $value) | quote }}
