@@ -6,8 +6,8 @@
 #
 # The node has namespaces of its own for processes, mounts, network and the rest. It sees no process
 # and no socket of this machine, reaches nothing outside, and ends as a whole with its first process.
-# Below its API server is a member of kvd. What it needs is installed if it can be: Debian's
-# containerd, runc and CNI plugins, and Kubernetes' programs from conda-forge. It takes root.
+# Below its API server is a tenant of a member of kvd. What it needs is installed if it can be:
+# Debian's containerd, runc and CNI plugins, and Kubernetes' programs from conda-forge. It takes root.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 home=$PWD/.tools/kubernetes
@@ -30,6 +30,7 @@ install_programs() {
   needs /usr/sbin/iptables iptables
   needs /usr/sbin/conntrack conntrack
   needs /usr/sbin/ip iproute2
+  needs /usr/bin/openssl openssl
   if [ ! -e "$home/programs/installed-$version" ]; then
     command -v micromamba >/dev/null || fail "Kubernetes' programs are missing, and so is micromamba, which installs them from conda-forge:
 see https://mamba.readthedocs.io/en/latest/installation/micromamba-installation.html"

@@ -31,12 +31,21 @@ type release struct {
 	jobs   []string
 }
 
-// needsNode skips a test that does not run on the node.
-func needsNode(t *testing.T) {
+// storeKvctl is kvctl for the store below the node's API server.
+var storeKvctl = filepath.Join(os.Getenv("KVD_NODE_FILES"), "kvctl.sh")
+
+// onNode skips a test that does not run on the node.
+func onNode(t *testing.T) {
 	t.Helper()
 	if os.Getenv("KVD_TEST_CHART") == "" {
 		t.Skip("KVD_TEST_CHART names no chart: make test-kubernetes-real")
 	}
+}
+
+// needsNode is onNode for a test that runs beside others.
+func needsNode(t *testing.T) {
+	t.Helper()
+	onNode(t)
 	t.Parallel()
 }
 

@@ -45,13 +45,10 @@ spec:
   containers: [{name: alone, image: "localhost/pause:1", imagePullPolicy: Never}]
 `
 
-// nodeStore runs kvctl for the store below the node's API server.
+// nodeStore runs kvctl for the tenant below the node's API server.
 func nodeStore(t *testing.T, args ...string) string {
 	t.Helper()
-	const pki = "/run/node/pki/etcd/"
-	program := filepath.Join(filepath.Dir(os.Getenv("KVD_NODE_KVD")), "kvctl")
-	return run(t, program, append([]string{"--endpoints=https://127.0.0.1:2379", "--cacert=" + pki + "ca.crt",
-		"--cert=" + pki + "healthcheck-client.crt", "--key=" + pki + "healthcheck-client.key"}, args...)...)
+	return run(t, storeKvctl, append([]string{"--tenant=node"}, args...)...)
 }
 
 // deploy makes a namespace in which a deployment runs.

@@ -29,6 +29,8 @@ for setting in vm/overcommit_memory=1 vm/panic_on_oom=0 kernel/panic=10 kernel/p
 done
 
 hostname node
+{ cat /etc/hosts; echo "127.0.0.1 node.kvd.example team-a.kvd.example"; } >/run/node/hosts
+mount --bind /run/node/hosts /etc/hosts
 ip link set lo up
 ip link add node0 type veth peer name node1
 ip link set node1 up
@@ -75,17 +77,21 @@ start_kubelet() {
     --cert-dir="/run/node/$1/kubelet-pki" --node-ip=10.99.0.1 --hostname-override="$1"
 }
 
-kubeadm init phase certs all --config "$files/kubeadm.yaml" >/run/node/log/kubeadm.log
+cat "$files/kubeadm.yaml" "$files/names.yaml" >/run/node/certs.yaml
+kubeadm init phase certs all --config /run/node/certs.yaml >/run/node/log/kubeadm.log
 kubeadm init phase kubeconfig all --config "$files/kubeadm.yaml" --kubeconfig-dir $pki >>/run/node/log/kubeadm.log
 
 # As docs/kubernetes.md has it: kvd takes the certificates that kubeadm makes for etcd, and kubeadm
-# sets the API server up for an external one.
+# sets the API server up for an external one, which is the tenant "node".
 daemon store "$KVD_NODE_KVD" --name=store --data-dir=/run/node/store \
   --listen-client-urls=https://127.0.0.1:2379 --advertise-client-urls=https://127.0.0.1:2379 \
   --listen-peer-urls=https://127.0.0.1:2380 --initial-advertise-peer-urls=https://127.0.0.1:2380 --initial-cluster=store=https://127.0.0.1:2380 \
   --cert-file=$pki/etcd/server.crt --key-file=$pki/etcd/server.key --trusted-ca-file=$pki/etcd/ca.crt --client-cert-auth \
   --peer-cert-file=$pki/etcd/peer.crt --peer-key-file=$pki/etcd/peer.key --peer-trusted-ca-file=$pki/etcd/ca.crt --peer-client-cert-auth \
-  --initial-split-keys=/registry/configmaps/,/registry/events/,/registry/leases/,/registry/pods/
+  --tenant-domain=kvd.example
+await "store" "$files/kvctl.sh" endpoint health
+"$files/kvctl.sh" tenant create node >/run/node/log/tenant.log
+for kind in configmaps events leases pods; do "$files/kvctl.sh" --tenant node shard split "/registry/$kind/"; done >>/run/node/log/tenant.log
 cat "$files/kubeadm.yaml" "$files/store.yaml" >/run/node/kubeadm.yaml
 mkdir -p /etc/kubernetes
 mount -t tmpfs tmpfs /etc/kubernetes

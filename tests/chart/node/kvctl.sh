@@ -1,0 +1,5 @@
+#!/bin/sh
+# kvctl for the store below the node's API server, as root of its first cluster.
+pki=/run/node/pki/etcd
+exec "$(dirname "$KVD_NODE_KVD")/kvctl" --endpoints=https://127.0.0.1:2379 --cacert=$pki/ca.crt \
+  --cert=$pki/healthcheck-client.crt --key=$pki/healthcheck-client.key "$@"
