@@ -105,6 +105,23 @@ groups:
         annotations:
           summary: "{{ $labels.job }} has run {{ $value }} versions for a day"
           description: "End the upgrade: until then the cluster does not use what is new. See docs/upgrades.md."
+  # What the first cluster tells of its tenants, with a series for each seat.
+  - name: kvd-tenants
+    rules:
+      - alert: KvdTenantNotWritable
+        expr: max by (job, tenant) (kvd_tenant_writable) == 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "The tenant {{ $labels.tenant }} of {{ $labels.job }} takes no writes"
+          description: "It has no leader, or an alarm. kvctl tenant show {{ $labels.tenant }} says which."
+      - alert: KvdTenantQuotaNearlyUsed
+        expr: max by (job, tenant) (kvd_tenant_bytes / (kvd_tenant_quota_bytes > 0)) > 0.85
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The tenant {{ $labels.tenant }} of {{ $labels.job }} uses {{ $value | humanizePercentage }} of its quota"
+          description: "Writes are refused at 100 %. Have it compact, or raise the quota: kvctl tenant set {{ $labels.tenant }} --bytes SIZE."
   # What kube-state-metrics tells of the Helm chart's objects.
   - name: kvd-kubernetes
     rules:

@@ -14,7 +14,7 @@ import (
 )
 
 // served are the names of the manual's page, which a test of server/metrics keeps complete, and
-// those of the scrape, the process and Kubernetes.
+// those of tenants, the scrape, the process and Kubernetes.
 func served(t *testing.T) map[string]bool {
 	page, err := os.ReadFile("../../docs/monitoring.md")
 	require.NoError(t, err)
@@ -29,6 +29,11 @@ func served(t *testing.T) map[string]bool {
 		if m[2] == "histogram" {
 			names[m[1]+"_bucket"] = true
 		}
+	}
+	source, err := os.ReadFile("../../server/internal/tenants/metrics.go")
+	require.NoError(t, err)
+	for _, name := range regexp.MustCompile(`kvd_tenant_\w+`).FindAllString(string(source), -1) {
+		names[name] = true
 	}
 	require.Greater(t, len(names), 100)
 	return names

@@ -62,6 +62,16 @@ const podPends = `
   kube_pod_container_resource_requests{namespace="data", pod="store-kvd-1", container="kvd", node="n", resource="cpu", unit="core"} 0.5x10000
 `
 
+// Two seats of a tenant. One loses its leader after an hour, the other after two; the tenant grows
+// by a hundredth of its quota in a minute.
+const tenantSeats = `
+  kvd_tenant_writable{job="kvd", instance="a", tenant="team-a"} 1x60 0x200
+  kvd_tenant_writable{job="kvd", instance="b", tenant="team-a"} 1x120 0x140
+  kvd_tenant_writable{job="kvd", instance="b", tenant="team-b"} 1x260
+  kvd_tenant_bytes{job="kvd", instance="a", tenant="team-a"} 0+10x260
+  kvd_tenant_quota_bytes{job="kvd", instance="a", tenant="team-a"} 1000x260
+`
+
 // backups has the times of a cron job, in seconds: at which its last job was due, at which one last
 // succeeded, and at which the next one is due.
 func backups(due, succeeded, next string) string {
@@ -92,6 +102,11 @@ func TestAlertsSpeak(t *testing.T) {
 		{"for some minutes", "KvdPodPending", podPends, 5 * time.Minute, false},
 		{"for an hour", "KvdPodPending", podPends, time.Hour, true},
 		{"all run", "KvdPodPending", strings.ReplaceAll(podPends, "1x10000", "0x10000"), time.Hour, false},
+		{"one seat", "KvdTenantNotWritable", tenantSeats, 90 * time.Minute, false},
+		{"all seats", "KvdTenantNotWritable", tenantSeats, 130 * time.Minute, true},
+		{"half of it", "KvdTenantQuotaNearlyUsed", tenantSeats, 50 * time.Minute, false},
+		{"nearly all", "KvdTenantQuotaNearlyUsed", tenantSeats, 99 * time.Minute, true},
+		{"it has none", "KvdTenantQuotaNearlyUsed", strings.ReplaceAll(tenantSeats, "1000x", "0x"), 99 * time.Minute, false},
 		{"it succeeded", "KvdBackupFailed", backups("3600x1000", "3660x1000", "90000x1000"), 8 * time.Hour, false},
 		{"it failed", "KvdBackupFailed", backups("3600x1000", "", "90000x1000"), 8 * time.Hour, true},
 		{"it failed after one that succeeded", "KvdBackupFailed", backups("90000x3000", "3660x3000", "176400x3000"), 30 * time.Hour, true},
