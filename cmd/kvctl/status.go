@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -59,6 +60,9 @@ func look(cmd *cobra.Command, global *command.GlobalFlags, watch bool, busiest i
 	default:
 		return &codedError{cobrautl.ExitBadFeature, errors.New("unsupported output format: this is shown as simple or json")}
 	}
+	if relayed(global) {
+		show = forTenant(cmd.Flag(tenantFlag).Value.String(), show)
+	}
 	if !watch {
 		s, err := a.status(cmd.Context(), busiest)
 		if err != nil {
@@ -78,6 +82,17 @@ func look(cmd *cobra.Command, global *command.GlobalFlags, watch bool, busiest i
 		}
 		return show(out, s)
 	})
+}
+
+// forTenant has the commands of a status name their tenant: without that, they would be done to the
+// first cluster.
+func forTenant(name string, show func(io.Writer, *kvdpb.StatusResponse) error) func(io.Writer, *kvdpb.StatusResponse) error {
+	return func(w io.Writer, s *kvdpb.StatusResponse) error {
+		for _, p := range s.Problems {
+			p.Command = strings.ReplaceAll(p.Command, "kvctl ", "kvctl --tenant "+name+" ")
+		}
+		return show(w, s)
+	}
 }
 
 // again draws a screen every now and then until ctx ends, on a terminal always at the same place.

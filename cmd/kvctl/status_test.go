@@ -209,3 +209,10 @@ west   78       nothing
         kvctl shard rebalance
 `)
 }
+
+func TestAdviceNamesItsTenant(t *testing.T) {
+	var out bytes.Buffer
+	s := &kvdpb.StatusResponse{Problems: []*kvdpb.Problem{{Command: "kvctl compaction --physical 7 && kvctl alarm disarm"}}}
+	require.NoError(t, forTenant("a", showCondition)(&out, s))
+	require.Contains(t, out.String(), "kvctl --tenant a compaction --physical 7 && kvctl --tenant a alarm disarm")
+}
