@@ -35,9 +35,10 @@ func testMemberListAndStatus(t *testing.T, e *env, p string) {
 			if i >= len(e.cluster.Members) {
 				t.Fatalf("%d members", len(list.Members))
 			}
-			cm := e.cluster.Members[i]
-			if lm.Name != cm.Name || fmt.Sprint(lm.ClientURLs) != fmt.Sprint([]string{cm.ClientURL}) || fmt.Sprint(lm.PeerURLs) != fmt.Sprint([]string{cm.PeerURL}) || lm.IsLearner || lm.ID == 0 {
-				t.Errorf("member %v, want %s with %s and %s", lm, cm.Name, cm.ClientURL, cm.PeerURL)
+			cm, url := e.cluster.Members[i], e.endpoints()[i]
+			peer := regexp.MustCompile(`^\[` + e.peerURL(cm) + `\]$`)
+			if lm.Name != cm.Name || fmt.Sprint(lm.ClientURLs) != fmt.Sprint([]string{url}) || !peer.MatchString(fmt.Sprint(lm.PeerURLs)) || lm.IsLearner || lm.ID == 0 {
+				t.Errorf("member %v, want %s with %s and %s", lm, cm.Name, url, peer)
 			}
 			ids[lm.ID] = lm.Name
 			lines = append(lines, lm.String())
@@ -59,7 +60,7 @@ func testMemberListAndStatus(t *testing.T, e *env, p string) {
 	for range 3 {
 		var leader uint64
 		for m, cli := range e.pinned {
-			st, err := cli.Status(within(t, patience), e.cluster.Members[m].ClientURL)
+			st, err := cli.Status(within(t, patience), e.endpoints()[m])
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -95,8 +96,8 @@ func testHealth(t *testing.T, e *env, _ string) {
 			t.Errorf("member %d: %v, %v", m+1, resp, err)
 		}
 	}
-	for _, m := range e.cluster.Members {
-		req, err := http.NewRequestWithContext(within(t, patience), http.MethodGet, m.ClientURL+"/health", nil)
+	for _, url := range e.endpoints() {
+		req, err := http.NewRequestWithContext(within(t, patience), http.MethodGet, url+"/health", nil)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -107,7 +108,7 @@ func testHealth(t *testing.T, e *env, _ string) {
 		body, err := io.ReadAll(resp.Body)
 		resp.Body.Close()
 		if err != nil || resp.StatusCode != http.StatusOK || strings.TrimSpace(string(body)) != `{"health":"true","reason":""}` {
-			t.Errorf("health of %s: %s %s %v", m.Name, resp.Status, body, err)
+			t.Errorf("health of %s: %s %s %v", url, resp.Status, body, err)
 		}
 	}
 }
@@ -117,7 +118,7 @@ func testEtcdctl(t *testing.T, e *env, p string) {
 	e.split(t, p+"b")
 	ctl := func(input string, args ...string) string {
 		t.Helper()
-		out, err := runInput(t, input, binaries.etcdctl, append([]string{"--endpoints=" + strings.Join(e.cluster.Endpoints(), ",")}, args...)...)
+		out, err := runInput(t, input, binaries.etcdctl, append([]string{"--endpoints=" + strings.Join(e.endpoints(), ",")}, args...)...)
 		if err != nil {
 			t.Fatalf("etcdctl %s: %v\n%s", strings.Join(args, " "), err, out)
 		}
@@ -155,9 +156,12 @@ func testEtcdctl(t *testing.T, e *env, p string) {
 	if err := json.Unmarshal([]byte(ctl("", "get", p, "--prefix", "-w", "json")), &js); err != nil || js.Count != 1 || len(js.Kvs) != 1 || string(js.Kvs[0].Value) != "c" {
 		t.Errorf("get -w json: %+v, %v", js, err)
 	}
-	member := regexp.MustCompile(`(?m)^[0-9a-f]{1,16}, started, m[123], http://127\.0\.0\.1:\d+, http://127\.0\.0\.1:\d+, false$`)
-	if out := ctl("", "member", "list"); len(member.FindAllString(out, -1)) != 3 {
-		t.Errorf("member list printed\n%s", out)
+	members := ctl("", "member", "list")
+	for i, m := range e.cluster.Members {
+		line := fmt.Sprintf(`(?m)^[0-9a-f]{1,16}, started, %s, %s, %s, false$`, m.Name, e.peerURL(m), regexp.QuoteMeta(e.endpoints()[i]))
+		if !regexp.MustCompile(line).MatchString(members) || strings.Count(members, "\n") != 3 {
+			t.Errorf("member list printed\n%s", members)
+		}
 	}
 	if out := ctl("", "endpoint", "health"); strings.Count(out, "is healthy: successfully committed proposal: took = ") != 3 {
 		t.Errorf("endpoint health printed\n%s", out)
@@ -173,7 +177,7 @@ func testEtcdctl(t *testing.T, e *env, p string) {
 	if err := json.Unmarshal([]byte(status), &sts); err != nil || len(sts) != 3 || !strings.HasPrefix(sts[0].Status.Version, "3.7.") || sts[0].Status.Leader == 0 {
 		t.Errorf("endpoint status: %v\n%s", err, status)
 	}
-	out, err := run(t, binaries.etcdctl, "--endpoints="+e.cluster.Members[0].ClientURL, "get", "")
+	out, err := run(t, binaries.etcdctl, "--endpoints="+e.endpoints()[0], "get", "")
 	if err == nil {
 		t.Errorf("get of an empty key printed\n%s", out)
 	}
@@ -184,7 +188,7 @@ func testEtcdctl(t *testing.T, e *env, p string) {
 	expect("watch", watchUntil(t, e, p+"w", start, 9), "PUT\n"+p+"w\n1\nPUT\n"+p+"w\n2\nDELETE\n"+p+"w\n\n")
 	rev = e.revision(t)
 	expect("compaction", ctl("", "compaction", fmt.Sprint(rev)), fmt.Sprintf("compacted revision %d\n", rev))
-	if out, err := run(t, binaries.etcdctl, "--endpoints="+e.cluster.Members[0].ClientURL, "get", p, "--rev", fmt.Sprint(rev-1)); err == nil || !strings.Contains(out, "required revision has been compacted") {
+	if out, err := run(t, binaries.etcdctl, "--endpoints="+e.endpoints()[0], "get", p, "--rev", fmt.Sprint(rev-1)); err == nil || !strings.Contains(out, "required revision has been compacted") {
 		t.Errorf("get of a compacted revision: %v\n%s", err, out)
 	}
 }
@@ -192,7 +196,7 @@ func testEtcdctl(t *testing.T, e *env, p string) {
 // watchUntil runs etcdctl watch and gives what it printed when that is so many lines.
 func watchUntil(t *testing.T, e *env, key string, rev int64, lines int) string {
 	t.Helper()
-	cmd := exec.CommandContext(within(t, patience), binaries.etcdctl, "--endpoints="+strings.Join(e.cluster.Endpoints(), ","), "watch", key, "--rev", fmt.Sprint(rev))
+	cmd := exec.CommandContext(within(t, patience), binaries.etcdctl, "--endpoints="+strings.Join(e.endpoints(), ","), "watch", key, "--rev", fmt.Sprint(rev))
 	pipe, err := cmd.StdoutPipe()
 	if err != nil {
 		t.Fatal(err)

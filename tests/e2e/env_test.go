@@ -3,6 +3,7 @@ package e2e
 import (
 	"context"
 	"fmt"
+	"regexp"
 	"strconv"
 	"strings"
 	"testing"
@@ -21,6 +22,7 @@ type env struct {
 	cli     *clientv3.Client   // through any member
 	pinned  []*clientv3.Client // through one each
 	sharded bool
+	tenant  string // empty for the first cluster; a tenant has the first of the ports too
 	tests   int
 }
 
@@ -89,8 +91,18 @@ var surfaceTests = []struct {
 func TestSurface(t *testing.T) {
 	c := startCluster(t, cluster.Options{Members: 3, Args: unhurried("--watch-progress-notify-interval=1s")})
 	e := &env{cluster: c}
+	e.connect(t, c.Client)
+	t.Run("OneShard", e.surface)
+	if binaries.kvd {
+		e.sharded = true
+		t.Run("ManyShards", e.surface)
+	}
+}
+
+// connect makes the clients.
+func (e *env) connect(t *testing.T, client func(...*cluster.Member) (*clientv3.Client, error)) {
 	connect := func(members ...*cluster.Member) *clientv3.Client {
-		cli, err := c.Client(members...)
+		cli, err := client(members...)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -98,23 +110,38 @@ func TestSurface(t *testing.T) {
 		return cli
 	}
 	e.cli = connect()
-	for _, m := range c.Members {
+	for _, m := range e.cluster.Members {
 		e.pinned = append(e.pinned, connect(m))
 	}
-	all := func(t *testing.T) {
-		for _, st := range surfaceTests {
-			t.Run(st.name, func(t *testing.T) {
-				e.tests++
-				t.Cleanup(func() { e.revive(t) })
-				st.run(t, e, fmt.Sprintf("test%03d/", e.tests))
-			})
-		}
+}
+
+func (e *env) surface(t *testing.T) {
+	for _, st := range surfaceTests {
+		t.Run(st.name, func(t *testing.T) {
+			e.tests++
+			t.Cleanup(func() { e.revive(t) })
+			st.run(t, e, fmt.Sprintf("test%03d/", e.tests))
+		})
 	}
-	t.Run("OneShard", all)
-	if binaries.kvd {
-		e.sharded = true
-		t.Run("ManyShards", all)
+}
+
+// endpoints are where the members serve the store under test, at addresses that need no DNS.
+func (e *env) endpoints() (urls []string) {
+	if e.tenant == "" {
+		return e.cluster.Endpoints()
 	}
+	for _, m := range e.cluster.Members {
+		urls = append(urls, m.TenantURL(1))
+	}
+	return urls
+}
+
+// peerURL matches what the store under test tells as that of a member.
+func (e *env) peerURL(m *cluster.Member) string {
+	if e.tenant == "" {
+		return regexp.QuoteMeta(m.PeerURL)
+	}
+	return `http://seat-[123]\.invalid:2380`
 }
 
 // revive fails a test that a member did not survive and starts the member again, so that the tests
@@ -162,6 +189,9 @@ func argument(key string) string {
 
 func (e *env) kvctl(t *testing.T, args ...string) (string, error) {
 	t.Helper()
+	if e.tenant != "" {
+		args = append([]string{"--tenant=" + e.tenant}, args...)
+	}
 	return run(t, binaries.kvctl, append([]string{"--endpoints=" + strings.Join(e.cluster.Endpoints(), ",")}, args...)...)
 }
 

@@ -50,7 +50,7 @@ func testAlarms(t *testing.T, e *env, p string) {
 		change(etcdserverpb.AlarmRequest_ACTIVATE, kind)
 		for i, cli := range e.pinned {
 			eventually(t, patience, func(ctx context.Context) error {
-				st, err := cli.Status(ctx, e.cluster.Endpoints()[i])
+				st, err := cli.Status(ctx, e.endpoints()[i])
 				if err == nil && !strings.Contains(strings.Join(st.Errors, " "), kind.String()) {
 					err = fmt.Errorf("status of member %d tells of no alarm: %v", i+1, st.Errors)
 				}
@@ -111,7 +111,7 @@ func testHashKV(t *testing.T, e *env, p string) {
 		for i, cli := range e.pinned {
 			var h *clientv3.HashKVResponse
 			eventually(t, patience, func(ctx context.Context) (err error) {
-				h, err = cli.HashKV(ctx, e.cluster.Endpoints()[i], rev)
+				h, err = cli.HashKV(ctx, e.endpoints()[i], rev)
 				return err
 			})
 			if i > 0 && h.Hash != sum {
@@ -129,14 +129,14 @@ func testHashKV(t *testing.T, e *env, p string) {
 	for rev := first; rev <= last; rev++ {
 		before[rev] = hashes(rev)
 	}
-	compacted, err := e.cli.HashKV(ctx, e.cluster.Endpoints()[0], middle)
+	compacted, err := e.cli.HashKV(ctx, e.endpoints()[0], middle)
 	if err != nil {
 		t.Fatal(err)
 	}
 	if _, err := e.cli.Compact(ctx, middle, clientv3.WithCompactPhysical()); err != nil {
 		t.Fatal(err)
 	}
-	for _, endpoint := range e.cluster.Endpoints() {
+	for _, endpoint := range e.endpoints() {
 		eventually(t, patience, func(ctx context.Context) error {
 			h, err := e.cli.HashKV(ctx, endpoint, middle)
 			if err == nil && (h.Hash != compacted.Hash || h.CompactRevision != compacted.CompactRevision) {
@@ -145,7 +145,7 @@ func testHashKV(t *testing.T, e *env, p string) {
 			return err
 		})
 	}
-	for _, endpoint := range e.cluster.Endpoints() {
+	for _, endpoint := range e.endpoints() {
 		if _, err := e.cli.Defragment(ctx, endpoint); err != nil {
 			t.Errorf("defragment: %v", err)
 		}
@@ -158,9 +158,9 @@ func testHashKV(t *testing.T, e *env, p string) {
 		}
 	}
 	for i, cli := range e.pinned {
-		_, err := cli.HashKV(ctx, e.cluster.Endpoints()[i], first)
+		_, err := cli.HashKV(ctx, e.endpoints()[i], first)
 		wantStatus(t, "hash below the compacted revision", unwrapped(err), rpctypes.ErrGRPCCompacted)
-		_, err = cli.HashKV(ctx, e.cluster.Endpoints()[i], last+1000)
+		_, err = cli.HashKV(ctx, e.endpoints()[i], last+1000)
 		wantStatus(t, "hash of the future", unwrapped(err), rpctypes.ErrGRPCFutureRev)
 	}
 }
@@ -176,7 +176,7 @@ func testMoveLeader(t *testing.T, e *env, p string) {
 		eventually(t, patience, func(ctx context.Context) error {
 			seen := map[uint64]bool{}
 			for i, cli := range e.pinned {
-				st, err := cli.Status(ctx, e.cluster.Endpoints()[i])
+				st, err := cli.Status(ctx, e.endpoints()[i])
 				if err != nil {
 					return err
 				}
