@@ -98,8 +98,8 @@ func compacts(t *testing.T, tenant *clientv3.Client, beyond int64) (revision int
 	return revision
 }
 
-// TestTwoControlPlanes: two API servers compact a tenant each. One is restored to yesterday while it
-// runs, and the other notices nothing.
+// TestTwoControlPlanes: two API servers compact a tenant each. One is restored to yesterday while
+// it runs, and the other notices nothing.
 func TestTwoControlPlanes(t *testing.T) {
 	onNode(t) // alone: an API server that starts would hold up the writes of others
 	node, teamA := dialTenant(t, "node", "/run/node/pki/apiserver-etcd-client"), startSecond(t)
