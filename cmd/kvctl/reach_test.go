@@ -117,7 +117,7 @@ func TestEveryCommandNamesTheCause(t *testing.T) {
 			return
 		}
 		switch path[0] {
-		case "backup", "shard", "cluster", "migrate", "snapshot", "txn", "undo", "history", "limit": // they check what they are given first
+		case "backup", "shard", "cluster", "migrate", "snapshot", "txn", "undo", "history", "limit", "tenant": // they check what they are given first
 			return
 		}
 		_, errs, code := kvctl(append(path, "--endpoints", nobody)...)

@@ -7,8 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
-	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -84,23 +82,12 @@ func look(cmd *cobra.Command, global *command.GlobalFlags, watch bool, busiest i
 	})
 }
 
-// forTenant has the commands of a status name their tenant: without that, they would be done to the
-// first cluster.
-func forTenant(name string, show func(io.Writer, *kvdpb.StatusResponse) error) func(io.Writer, *kvdpb.StatusResponse) error {
-	return func(w io.Writer, s *kvdpb.StatusResponse) error {
-		for _, p := range s.Problems {
-			p.Command = strings.ReplaceAll(p.Command, "kvctl ", "kvctl --tenant "+name+" ")
-		}
-		return show(w, s)
-	}
-}
-
 // again draws a screen every now and then until ctx ends, on a terminal always at the same place.
 func again(ctx context.Context, out io.Writer, draw func(context.Context, io.Writer) error) error {
 	const clear = "\x1b[H\x1b[2J"
 	for {
 		var screen bytes.Buffer
-		if isTerminal(out) {
+		if terminal(out) {
 			screen.WriteString(clear)
 		}
 		if err := draw(ctx, &screen); err != nil {
@@ -118,15 +105,6 @@ func again(ctx context.Context, out io.Writer, draw func(context.Context, io.Wri
 		case <-time.After(refreshEvery):
 		}
 	}
-}
-
-func isTerminal(out io.Writer) bool {
-	file, ok := out.(*os.File)
-	if !ok {
-		return false
-	}
-	info, err := file.Stat()
-	return err == nil && info.Mode()&os.ModeCharDevice != 0
 }
 
 func showConditionJSON(out io.Writer, s *kvdpb.StatusResponse) error { return showMessage(out, s) }

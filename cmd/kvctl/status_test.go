@@ -215,4 +215,14 @@ func TestAdviceNamesItsTenant(t *testing.T) {
 	s := &kvdpb.StatusResponse{Problems: []*kvdpb.Problem{{Command: "kvctl compaction --physical 7 && kvctl alarm disarm"}}}
 	require.NoError(t, forTenant("a", showCondition)(&out, s))
 	require.Contains(t, out.String(), "kvctl --tenant a compaction --physical 7 && kvctl --tenant a alarm disarm")
+
+	out.Reset()
+	root := newRoot()
+	root.SetOut(&out)
+	check, _, err := root.Find([]string{"migrate", "check"})
+	require.NoError(t, err)
+	adviseTenant(check, "a")
+	_, err = io.WriteString(check.OutOrStdout(), "Next: kvctl migrate start, or kvctl cluster versions")
+	require.NoError(t, err)
+	require.Equal(t, "Next: kvctl --tenant a migrate start, or kvctl cluster versions", out.String())
 }

@@ -65,6 +65,7 @@ func enterTenant(cmd *cobra.Command, global *command.GlobalFlags) error {
 		return fmt.Errorf("--tenant: %w", err)
 	}
 	go r.serve(listener)
+	adviseTenant(cmd, name)
 	return redirect(cmd, global, endpoint)
 }
 

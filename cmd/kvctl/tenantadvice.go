@@ -1,0 +1,51 @@
+package main
+
+import (
+	"io"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/kvd-io/kvd/proto/kvdpb"
+)
+
+// A command that is advised to who works on a tenant has to name it: without that, it would be done
+// to the first cluster.
+
+// named puts the tenant into each command of a text that begins with these words.
+func named(text, tenant, words string) string {
+	return strings.ReplaceAll(text, "kvctl "+words, "kvctl --tenant "+tenant+" "+words)
+}
+
+// forTenant has the commands of a status name their tenant.
+func forTenant(name string, show func(io.Writer, *kvdpb.StatusResponse) error) func(io.Writer, *kvdpb.StatusResponse) error {
+	return func(w io.Writer, s *kvdpb.StatusResponse) error {
+		for _, p := range s.Problems {
+			p.Command = named(p.Command, name, "")
+		}
+		return show(w, s)
+	}
+}
+
+// adviseTenant does the same for the families of commands that tell which of them comes next.
+func adviseTenant(cmd *cobra.Command, tenant string) {
+	family := cmd.Parent().Name()
+	if family != "migrate" && family != "backup" {
+		return
+	}
+	cmd.SetOut(adviser{cmd.OutOrStdout(), tenant, family})
+	cmd.Root().SetErr(adviser{cmd.ErrOrStderr(), tenant, family})
+}
+
+// adviser takes texts in which no command is cut in two.
+type adviser struct {
+	to             io.Writer
+	tenant, family string
+}
+
+func (a adviser) Write(text []byte) (int, error) {
+	if _, err := io.WriteString(a.to, named(string(text), a.tenant, a.family+" ")); err != nil {
+		return 0, err
+	}
+	return len(text), nil
+}
