@@ -17,7 +17,7 @@
 // forced · peer port, so that one in use is told before anything runs · raft log. Cluster:
 // placement node and its replica · watch hub, replica manager, router · client ports. Then others
 // may connect, and all parts run. A member is ready when the sequencer answered it and it has
-// published its client URLs. Seats start then, in the background, and stop before the first cluster.
+// published its client URLs. Seats start once it serves, and stop before the first cluster.
 //
 // # Order of stopping
 //

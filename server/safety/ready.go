@@ -17,7 +17,7 @@ import (
 )
 
 const (
-	// lookAgain is how often a member that is not ready looks whether it is, and lookFirst how soon.
+	// lookAgain is how often a member that is not ready looks whether it is; lookFirst how soon.
 	lookFirst = 25 * time.Millisecond
 	lookAgain = 500 * time.Millisecond
 	// tellAgain is how often its log says what it waits for.

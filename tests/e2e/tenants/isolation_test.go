@@ -168,8 +168,8 @@ func TestTokensAreOwn(t *testing.T) {
 	h.run("--user root:secret --tenant a user add somebody:secret")
 }
 
-// TestCertificatesAreOwn: a tenant with a CA lets in who has a certificate of that, as the user that
-// it names, at hosts with a seat and without.
+// TestCertificatesAreOwn: a tenant with a CA lets in who has a certificate of that, as the user
+// that it names, at hosts with a seat and without.
 func TestCertificatesAreOwn(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
