@@ -108,7 +108,6 @@ func NewPlan(v *clusterstate.View, alive, gone func(uint64) bool) *Plan {
 			s.zoned = s.zoned || m.Zone != ""
 		}
 	}
-	s.target = min(int(clusterstate.OrDefault(v.Settings.Replicas, clusterstate.DefaultReplicas)), len(s.takers))
 	s.budget = int(clusterstate.OrDefault(v.Settings.MaxChanges, clusterstate.DefaultMaxChanges)) * max((len(s.takers)+changesMembers-1)/changesMembers, 1)
 	for _, d := range v.Map.All() {
 		for _, r := range d.Replicas {
@@ -118,6 +117,14 @@ func NewPlan(v *clusterstate.View, alive, gone func(uint64) bool) *Plan {
 		}
 		s.count(d)
 	}
+	// A founder of a tenant has its replicas before it has told its name. They are not too many.
+	places := len(s.takers)
+	for _, m := range v.Members {
+		if !m.Learner && m.Name == "" && s.members[m.Id].replicas > 0 {
+			places++
+		}
+	}
+	s.target = min(int(clusterstate.OrDefault(v.Settings.Replicas, clusterstate.DefaultReplicas)), places)
 	s.sortTakers()
 	return s
 }

@@ -94,3 +94,15 @@ func carryOut(s *clusterstate.State, d *kvdpb.Descriptor) {
 		}
 	}
 }
+
+// TestFoundersKeepTheirReplicas: those of a tenant have no names until each has told its own.
+func TestFoundersKeepTheirReplicas(t *testing.T) {
+	birth, err := clusterstate.TenantBirth(&kvdpb.Tenant{ClusterId: 9, Founders: 3}, nil)
+	require.NoError(t, err)
+	for _, m := range birth.Members {
+		s := clusterstate.NewState()
+		require.Equal(t, kvdpb.PlacementResult_NONE, s.Apply(clusterstate.Command(birth.Init)).Rejection)
+		require.Empty(t, Schedule(s.View(nil, 1), func(uint64) bool { return true }, nobody))
+		m.Name = fmt.Sprint("m", m.Id)
+	}
+}
