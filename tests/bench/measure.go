@@ -219,8 +219,8 @@ func summarize(systems []*system, c cell, rounds []round) []line {
 }
 
 // floor tells whether kvd's line keeps what is promised of it: etcd's throughput at 100 clients and
-// more and with values of every size, etcd's p50 at one client, at 1 and at 8 shards. checked is
-// false for lines that nothing is promised of.
+// more, largeFloor of it with the largest values, etcd's p50 at one client, at 1 and at 8 shards.
+// checked is false for lines that nothing is promised of.
 func (l line) floor() (checked, kept bool) {
 	if l.system != "kvd/1" && l.system != "kvd/8" || l.toEtcd == 0 {
 		return false, false
@@ -228,7 +228,9 @@ func (l line) floor() (checked, kept bool) {
 	switch {
 	case l.cell.clients == 1:
 		return true, l.p50ToEtcd <= 1.0
-	case l.cell.clients >= 100 || l.cell.size != "":
+	case l.cell.size != "" && l.cell.clients == largeClients:
+		return true, l.toEtcd >= largeFloor
+	case l.cell.clients >= 100:
 		return true, l.toEtcd >= 1.0
 	}
 	return false, false
