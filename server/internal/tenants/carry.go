@@ -25,6 +25,9 @@ const (
 	seatPatience   = 10 * time.Second
 	seatAgain      = 100 * time.Millisecond
 	answerPatience = time.Second
+	// startPatience is for how long it waits for the seat of this host while that starts. Carried,
+	// it would stay so, and break when this host next stops.
+	startPatience = time.Second
 )
 
 var errNoSeat = status.Error(codes.Unavailable, "kvd: no seat of the tenant takes the connection")
@@ -34,13 +37,17 @@ var errNoSeat = status.Error(codes.Unavailable, "kvd: no seat of the tenant take
 func (d *Door) lead(ctx context.Context, head *kvdpb.SeatsCarryRequest, conn net.Conn) error {
 	ctx, cancel := context.WithTimeout(ctx, seatPatience)
 	defer cancel()
-	for ; ctx.Err() == nil; pause(ctx, seatAgain) {
+	for began := time.Now(); ctx.Err() == nil; pause(ctx, seatAgain) {
 		t := d.cfg.First.View().Tenant(head.Number)
 		if t == nil || t.DoorVersion != head.DoorVersion {
 			break
 		}
+		waits := time.Since(began) < startPatience && d.starts(t)
 		if d.seatHere(head, conn) {
 			return nil
+		}
+		if waits {
+			continue
 		}
 		var hosts []uint64
 		for _, seat := range clusterstate.Seats(t) {
@@ -55,6 +62,17 @@ func (d *Door) lead(ctx context.Context, head *kvdpb.SeatsCarryRequest, conn net
 		}
 	}
 	return errNoSeat
+}
+
+// starts tells whether a tenant has a seat here that stays, and does not serve yet.
+func (d *Door) starts(t *kvdpb.Tenant) bool {
+	l := d.keeper.seat(t.Number)
+	if l == nil {
+		return false
+	}
+	r, failure, _ := l.state()
+	_, seat := clusterstate.SeatOn(t, d.cfg.Host)
+	return r == nil && failure == nil && seat != nil && seat.State == kvdpb.Seat_SEATED
 }
 
 // seatHere gives a connection to the seat of this host, if that can take it.
