@@ -72,6 +72,8 @@ func (a *Admin) found(ctx context.Context, name string, shape func(*clusterstate
 	id := 1 + rand.Uint64N(math.MaxInt64-math.MaxUint32)
 	err = change(ctx, a.cfg.First, func(v *clusterstate.View) (*kvdpb.ChangeTenants, error) {
 		switch {
+		case v.Level() < version.Level4: // a sequencer of an older release could not say why
+			return nil, refused("there can be tenants from level %d on, and the cluster is at level %d: `kvctl cluster versions` says why", version.Level4, v.Level())
 		case v.Tenant(t.GetNumber()).GetClusterId() == id: // a try of unknown fate has applied
 			return nil, nil
 		case len(v.Tenants()) >= maxTenants:
