@@ -18,7 +18,8 @@ import (
 // TestRoll gives the members of a cluster of a released build today's one, takes it back, and gives
 // it again, one member at a time, while clients use the cluster, also with values of up to a
 // megabyte, and an administrator changes it. No client sees an error, no event is lost, and all
-// replicas are equal at the end. Then the level rises.
+// replicas are equal at the end. Then the level rises, and only from then on there can be
+// tenants.
 func TestRoll(t *testing.T) {
 	for _, commit := range commits(t) {
 		t.Run(commit, func(t *testing.T) { roll(t, released(t, commit), today(t)) })
@@ -39,6 +40,9 @@ func roll(t *testing.T, before, after steady.Build) {
 	plan := steady.Plan{Kvctl: before.Kvctl, Rolls: []steady.Build{after, before, after}, Quiet: time.Second, Writers: 2, Log: t.Logf}
 	plan.Rolled = func(ctx context.Context, first *cluster.Member) error {
 		_, err := first.Kvctl(ctx, after.Kvctl, "cluster", "settings", "set", "raise-level", "off")
+		if err == nil {
+			refusesTenants(t, c, first, after.Kvctl)
+		}
 		return err
 	}
 	large := putLargeValues(t.Context(), clients)
@@ -56,6 +60,7 @@ func roll(t *testing.T, before, after steady.Build) {
 	large.finish(t)
 	equal(t, c, clients[0])
 	rises(t, c, before, after)
+	keepsTenant(t, c, after.Kvctl)
 }
 
 // levels are what "kvctl cluster versions" tells of them.
