@@ -11,6 +11,7 @@ import (
 
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/tests/cluster"
+	"github.com/kvd-io/kvd/tests/traffic"
 )
 
 // adviceEvery is how soon the same advice is followed again.
@@ -196,7 +197,7 @@ func (g *game) startJoining(p *kvdpb.Problem) error {
 			continue
 		}
 		g.note("! %s: %s\n%13s%s starts, with another list of members", p.What, p.Advice, "", m.Name)
-		m.SetArgs("--initial-cluster="+g.roster(g.taken()), "--initial-cluster-state=existing")
+		g.seats[m].args = []string{"--initial-cluster=" + g.roster(g.taken()), "--initial-cluster-state=existing"}
 		if err := g.start(m); err != nil {
 			return err
 		}
@@ -208,6 +209,7 @@ func (g *game) startJoining(p *kvdpb.Problem) error {
 func (g *game) stop(m *cluster.Member) error {
 	g.intend(m)
 	g.note("%s is stopped", m.Name)
+	defer g.breakCarried().over(traffic.Election)
 	ctx, cancel := context.WithTimeout(g.ctx, patience)
 	defer cancel()
 	if err := m.Stop(ctx); err != nil {

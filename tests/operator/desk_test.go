@@ -86,6 +86,16 @@ func (d *desk) shards(ctx context.Context) (all []cluster.Shard, err error) {
 	return all, nil
 }
 
+// tenants is what kvctl tenant list says, of the deleted ones too.
+func (d *desk) tenants(ctx context.Context) ([]*kvdpb.TenantStatus, error) {
+	out, code := d.ask(ctx, "kvctl tenant list --deleted -w json")
+	list := &kvdpb.TenantListResponse{}
+	if err := protojson.Unmarshal([]byte(out), list); err != nil || code != 0 {
+		return nil, fmt.Errorf("exit code %d: %s", code, brief(out))
+	}
+	return list.Tenants, nil
+}
+
 // brief is the beginning of what a command said, on one line, without what its client logged.
 func brief(out string) string {
 	lines := slices.DeleteFunc(strings.Split(out, "\n"), func(line string) bool { return strings.HasPrefix(line, "{\"level\"") })

@@ -3,6 +3,11 @@
 // settings, renews certificates, saves a snapshot and restores it, all in an order that follows
 // from a seed, while clients use the cluster and members die, freeze and have slow disks.
 //
+// Once all members run today's build there are tenants, which are made, renamed, deleted, undeleted
+// and restored. Each has clients and cargo of its own, and is judged as the first cluster is. The
+// clients of some connect at the seats alone. Those of the others connect at any member, and may
+// feel it when one stops, because it may carry their connections.
+//
 // The operator knows nothing but what tools say. Before a member is stopped, one of the documented
 // ways to ask says that it may be: `kvctl member safe-to-stop`, `kvctl status`, or /readyz of all
 // members. Everything else is tried at once, and tried again where it is refused. What to do about

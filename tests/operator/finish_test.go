@@ -12,6 +12,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/tests/cluster"
 	"github.com/kvd-io/kvd/tests/history"
 	"github.com/kvd-io/kvd/tests/traffic"
@@ -23,7 +24,13 @@ func (g *game) finish(acted error) error {
 		g.note("--- the end")
 		acted = g.well()
 	}
+	if acted == nil {
+		acted = g.settleTenants()
+	}
 	g.company.Rest()
+	for _, t := range g.tenants {
+		t.company.Rest()
+	}
 	g.background.Wait()
 	if acted == nil {
 		acted = g.await("watches have seen everything", g.company.Watchers.CaughtUp)
@@ -32,9 +39,54 @@ func (g *game) finish(acted error) error {
 	g.note("%s", verdict)
 	errs := []error{acted, err, g.members()}
 	if acted == nil {
-		errs = append(errs, g.cargo.Check(g.ctx, g.conns[0], g.cargo.Loaded()), g.equal())
+		errs = append(errs, g.cargo.Check(g.ctx, g.conns[0], g.cargo.Loaded()), g.equal(g.conns[0], g.desk.endpoints(), g.company.Seen()))
+	}
+	for _, t := range g.tenants {
+		if err := g.judgeTenant(t, acted == nil); err != nil {
+			errs = append(errs, fmt.Errorf("tenant %s: %w", t.name, err))
+		}
 	}
 	return errors.Join(errs...)
+}
+
+// settleTenants has all tenants serve, and waits until each has its seats.
+func (g *game) settleTenants() error {
+	for _, t := range g.tenants {
+		if t.deleted != nil {
+			if err := g.undelete(t); err != nil {
+				return err
+			}
+		}
+	}
+	return g.await("all tenants have three seats, and no trouble", func() error {
+		all, err := g.desk.tenants(g.ctx)
+		if err != nil {
+			return err
+		}
+		for _, t := range g.tenants {
+			s := named(all, t.name, kvdpb.Tenant_SERVING)
+			if t.urls = s.GetClientUrls(); len(t.urls) != 3 || len(s.Seats) != 3 || s.Trouble != "" {
+				return fmt.Errorf("%s has %d seats, and serves at %q: %s", t.name, len(s.GetSeats()), t.urls, s.GetTrouble())
+			}
+		}
+		return nil
+	})
+}
+
+// judgeTenant judges a tenant as the first cluster is judged; complete: the round came to its end.
+func (g *game) judgeTenant(t *tenant, complete bool) error {
+	var behind error
+	if complete {
+		behind = g.await("watches of "+t.name+" have seen everything", t.company.Watchers.CaughtUp)
+	}
+	verdict, err := t.company.Judge(complete && behind == nil)
+	g.note("%s: %s", t.name, verdict)
+	if !complete || behind != nil {
+		return errors.Join(behind, err)
+	}
+	ctx, cancel := context.WithTimeout(g.ctx, patience)
+	defer cancel()
+	return errors.Join(err, t.cargo.Check(ctx, t.conns[0], t.cargo.Loaded()), g.equal(t.conns[0], t.urls, t.company.Seen()))
 }
 
 // members tells of those that ended by themselves, or panicked.
@@ -50,19 +102,18 @@ func (g *game) members() error {
 	return errors.Join(errs...)
 }
 
-// equal waits until the replicas of all members are equal.
-func (g *game) equal() error {
-	revision := g.company.Seen()
+// equal waits until the replicas at some URLs are equal.
+func (g *game) equal(cli *clientv3.Client, urls []string, revision int64) error {
 	return g.await("replicas are equal", func() error {
 		sums := map[uint32][]string{}
-		for _, m := range g.taken() {
+		for _, url := range urls {
 			ctx, cancel := context.WithTimeout(g.ctx, 30*time.Second)
-			sum, err := g.conns[0].HashKV(ctx, m.ClientURL, revision)
+			sum, err := cli.HashKV(ctx, url, revision)
 			cancel()
 			if err != nil {
 				return err
 			}
-			sums[sum.Hash] = append(sums[sum.Hash], m.Name)
+			sums[sum.Hash] = append(sums[sum.Hash], url)
 		}
 		if len(sums) > 1 {
 			return fmt.Errorf("they differ at revision %d: %v", revision, sums)

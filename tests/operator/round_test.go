@@ -15,6 +15,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/kvd-io/kvd/internal/loopback"
 	"github.com/kvd-io/kvd/tests/cluster"
 	"github.com/kvd-io/kvd/tests/traffic"
 )
@@ -51,6 +52,7 @@ type game struct {
 	conns   []*clientv3.Client
 	company *traffic.Company
 	cargo   *traffic.Cargo
+	tenants []*tenant
 	began   time.Time
 	// advised is when a command was last typed because kvctl status advised it.
 	advised map[string]time.Time
@@ -75,6 +77,11 @@ type seat struct {
 	taken bool
 	// wiped: its disk is lost.
 	wiped bool
+	// former: it runs a former build, which does not know the flags of tenants.
+	former bool
+	// args tell it of the other members, ports are those of its tenants.
+	args  []string
+	ports []*loopback.Port
 }
 
 func name(seed uint64) string { return fmt.Sprint("Seed", seed) }
@@ -158,6 +165,9 @@ func (g *game) run() error {
 		acted = g.upgrade()
 	}
 	if acted == nil {
+		acted = g.firstTenants()
+	}
+	if acted == nil {
 		acted = g.act()
 	}
 	return g.finish(acted)
@@ -205,10 +215,14 @@ func (g *game) lay() error {
 		}
 	}
 	for i, m := range c.Members {
-		g.seats[m] = &seat{taken: i < least}
+		ports, err := loopback.ReserveRow(mostTenants)
+		if err != nil {
+			return err
+		}
+		g.seats[m] = &seat{taken: i < least, former: g.former, ports: ports}
 	}
 	for _, m := range g.taken() {
-		m.SetArgs("--initial-cluster=" + g.roster(g.taken()))
+		g.seats[m].args = []string{"--initial-cluster=" + g.roster(g.taken())}
 	}
 	if g.rng.IntN(2) == 0 && *cargoFlag < 200 { // its disk is small
 		if g.disk, err = cluster.NewDisk(g.t.TempDir()); err != nil {
@@ -248,6 +262,12 @@ func (g *game) connect() error {
 
 // start starts a member and watches over its end.
 func (g *game) start(m *cluster.Member) error {
+	seat := g.seats[m]
+	m.SetArgs(seat.args...)
+	if !seat.former {
+		m.SetBinary(g.kvd)
+		m.SetArgs(append(slices.Clip(seat.args), fmt.Sprintf("--tenant-ports=%d-%d", seat.ports[0].Number, seat.ports[mostTenants-1].Number))...)
+	}
 	if err := m.Start(); err != nil {
 		return err
 	}
@@ -277,6 +297,9 @@ func (g *game) intend(m *cluster.Member) {
 // close ends everything.
 func (g *game) close() {
 	g.background.Wait()
+	for _, t := range g.tenants {
+		t.close()
+	}
 	if g.company != nil {
 		g.company.Close()
 	}
@@ -289,6 +312,11 @@ func (g *game) close() {
 		}
 		if err := g.cluster.Close(); err != nil {
 			g.t.Error(err)
+		}
+	}
+	for _, seat := range g.seats {
+		for _, port := range seat.ports {
+			port.Release()
 		}
 	}
 	if g.disk != nil {
@@ -315,6 +343,10 @@ func (g *game) keep(err error) error {
 	}
 	if g.company != nil {
 		failed = errors.Join(failed, g.company.Watchers.Keep(dir))
+	}
+	for _, t := range g.tenants {
+		own := filepath.Join(dir, t.name)
+		failed = errors.Join(failed, os.Mkdir(own, 0o700), t.company.Watchers.Keep(own))
 	}
 	return errors.Join(fmt.Errorf("seed %d failed; steps, history and logs are in %s: %w", g.seed, dir, err), failed)
 }

@@ -33,6 +33,11 @@ var steps = []step{
 	{"set", (*game).set},
 	{"renew", (*game).renew},
 	{"restore", (*game).restore},
+	{"tenant-create", (*game).createTenant},
+	{"tenant-delete", (*game).deleteTenant},
+	{"tenant-undelete", (*game).undeleteTenant},
+	{"tenant-rename", (*game).renameTenant},
+	{"tenant-restore", (*game).restoreTenant},
 	{"kill", (*game).kill}, {"kill", (*game).kill},
 	{"lose", (*game).lose},
 	{"freeze", (*game).freeze},
@@ -100,7 +105,7 @@ func (g *game) restartOne(m *cluster.Member, guard int, away bool) error {
 			return err
 		}
 	}
-	m.SetBinary(g.kvd)
+	g.seats[m].former = false
 	g.note("%s starts", m.Name)
 	return g.start(m)
 }
@@ -123,6 +128,11 @@ func (g *game) upgrade() error {
 // miss loads cargo of which a member that is away has nothing.
 func (g *game) miss(m *cluster.Member) error {
 	g.note("%s misses %d MB", m.Name, max(*cargoFlag/4, 1))
+	for _, t := range g.serving() {
+		if err := g.loadTenant(t); err != nil {
+			return err
+		}
+	}
 	return g.cargo.Load(g.ctx, max(*cargoFlag/4, 1))
 }
 
@@ -142,21 +152,21 @@ func (g *game) admit(m *cluster.Member, bySelf bool) error {
 	if err := os.RemoveAll(m.DataDir); err != nil {
 		return err
 	}
+	seat := g.seats[m]
 	if bySelf {
 		var urls []string
 		for _, other := range others {
 			urls = append(urls, other.PeerURL)
 		}
-		m.SetArgs("--join="+strings.Join(urls, ","), "--initial-cluster="+g.roster(others))
+		seat.args = []string{"--join=" + strings.Join(urls, ","), "--initial-cluster=" + g.roster(others)}
 	} else {
 		if err := g.insist(fmt.Sprintf("kvctl member add %s --peer-urls=%s", m.Name, m.PeerURL)); err != nil {
 			return err
 		}
-		m.SetArgs("--initial-cluster="+g.roster(append(others, m)), "--initial-cluster-state=existing")
+		seat.args = []string{"--initial-cluster=" + g.roster(append(others, m)), "--initial-cluster-state=existing"}
 	}
-	m.SetBinary(g.kvd)
 	g.note("%s starts with an empty directory, by itself %t", m.Name, bySelf)
-	*g.seats[m] = seat{taken: true}
+	seat.taken, seat.wiped, seat.former = true, false, false
 	if err := g.start(m); err != nil || !bySelf {
 		return err
 	}
@@ -178,6 +188,7 @@ func (g *game) remove(rng *rand.Rand) error {
 		return nil
 	}
 	g.intend(m) // it ends by itself
+	defer g.breakCarried().over(traffic.Election)
 	if err := g.insist("kvctl member remove " + m.Name); err != nil {
 		return err
 	}

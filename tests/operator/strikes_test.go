@@ -13,6 +13,34 @@ import (
 // Strikes are what nobody plans. One at a time they come the moment that kvctl status calls the
 // cluster well, and sometimes amid a change of shards.
 
+// strikes are one thing that happens, as the clients of several clusters feel it.
+type strikes []*traffic.Strike
+
+func (all strikes) over(after time.Duration) {
+	for _, s := range all {
+		s.Over(after)
+	}
+}
+
+// strikeAll says that something happens to the first cluster and to all tenants.
+func (g *game) strikeAll() strikes {
+	all := strikes{g.company.Strike()}
+	for _, t := range g.tenants {
+		all = append(all, t.company.Strike())
+	}
+	return all
+}
+
+// breakCarried says that a member ends as planned, and with it the connections that it carries.
+func (g *game) breakCarried() (all strikes) {
+	for _, t := range g.tenants {
+		if t.anywhere {
+			all = append(all, t.company.Strike())
+		}
+	}
+	return all
+}
+
 // kill ends a member's process without a word, and another's where two things may happen at once.
 func (g *game) kill(rng *rand.Rand) error {
 	return g.strike(rng, func(m *cluster.Member) error { return nil })
@@ -40,7 +68,7 @@ func (g *game) strike(rng *rand.Rand, then func(*cluster.Member) error) error {
 	if err := g.well(); err != nil {
 		return err
 	}
-	strike := g.company.Strike()
+	strike := g.strikeAll()
 	for _, m := range members[:g.faults] {
 		g.note("%s is killed", m.Name)
 		g.intend(m)
@@ -49,7 +77,7 @@ func (g *game) strike(rng *rand.Rand, then func(*cluster.Member) error) error {
 		}
 	}
 	if g.faults == 1 {
-		strike.Over(traffic.Election)
+		strike.over(traffic.Election)
 	}
 	if err := then(members[0]); err != nil {
 		return err
@@ -63,7 +91,7 @@ func (g *game) strike(rng *rand.Rand, then func(*cluster.Member) error) error {
 		return err
 	}
 	if g.faults > 1 {
-		strike.Over(0)
+		strike.over(0)
 	}
 	return nil
 }
@@ -74,7 +102,7 @@ func (g *game) freeze(rng *rand.Rand) error {
 	if err := g.well(); err != nil {
 		return err
 	}
-	strike := g.company.Strike()
+	strike := g.strikeAll()
 	g.note("%s stands still for %v", m.Name, long)
 	if err := m.Pause(); err != nil {
 		return err
@@ -85,7 +113,7 @@ func (g *game) freeze(rng *rand.Rand) error {
 	if err := m.Resume(); err != nil {
 		return err
 	}
-	strike.Over(traffic.Election)
+	strike.over(traffic.Election)
 	return g.well()
 }
 
@@ -99,7 +127,7 @@ func (g *game) crawl(rng *rand.Rand) error {
 		return err
 	}
 	long, still := time.Duration(1000+rng.IntN(6000))*time.Millisecond, time.Duration(50+rng.IntN(400))*time.Millisecond
-	strike := g.company.Strike()
+	strike := g.strikeAll()
 	g.note("the disk of %s stands still for %v at a time, for %v", g.cluster.Members[0].Name, still, long)
 	for began := time.Now(); time.Since(began) < long; {
 		if err := g.disk.Freeze(); err != nil {
@@ -109,6 +137,6 @@ func (g *game) crawl(rng *rand.Rand) error {
 			return err
 		}
 	}
-	strike.Over(traffic.Election)
+	strike.over(traffic.Election)
 	return g.well()
 }

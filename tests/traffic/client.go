@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -34,6 +35,8 @@ type Traffic struct {
 	oneShard atomic.Bool
 	seen     atomic.Int64
 	values   atomic.Int64
+	// asking is shared by the clients that work, while each has a request under way.
+	asking sync.RWMutex
 }
 
 // New is the traffic of a run that begins now.
@@ -47,6 +50,12 @@ func (t *Traffic) Seen() int64 { return t.seen.Load() }
 
 // OneShard tells whether the server refused transactions over several shards.
 func (t *Traffic) OneShard() bool { return t.oneShard.Load() }
+
+// Hold waits for the requests of clients that work, and lets them send no more until it is released.
+func (t *Traffic) Hold() (release func()) {
+	t.asking.Lock()
+	return t.asking.Unlock
+}
 
 // Client sends one request after the other through one connection.
 type Client struct {
@@ -76,7 +85,9 @@ func (c *Client) Work(stop <-chan struct{}, pace time.Duration) {
 			return
 		case <-tick.C:
 		}
+		c.t.asking.RLock()
 		_, _ = c.Do(context.Background(), c.request())
+		c.t.asking.RUnlock()
 	}
 }
 

@@ -1,0 +1,109 @@
+package operator
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.uber.org/zap"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/backoff"
+
+	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/tests/traffic"
+)
+
+const (
+	// tenantClients of each tenant send a request in each tenantPace.
+	tenantClients = 2
+	tenantPace    = 2 * pace
+	// dialEvery is the longest pause of a client between two tries to connect, and reconnect how
+	// long it may take until it works again after its connections were ended.
+	dialEvery = time.Second
+	reconnect = 2 * dialEvery
+)
+
+// tenant is one of them, with its clients.
+type tenant struct {
+	name   string
+	number uint32
+	// place is that of its port, which it keeps whatever is done to it.
+	place uint32
+	// anywhere: its clients connect at all members, and not only at those with a seat.
+	anywhere bool
+	// deleted is what its clients feel while it is; nil while it serves.
+	deleted *traffic.Strike
+	// urls are those of its seats at the end.
+	urls []string
+
+	conns   []*clientv3.Client
+	company *traffic.Company
+	cargo   *traffic.Cargo
+}
+
+// accompany starts the clients of a tenant.
+func (g *game) accompany(t *tenant, seed uint64) error {
+	secure, err := g.cluster.TLSConfig()
+	if err != nil {
+		return err
+	}
+	scheme, hosts := "http://", map[string]string{}
+	if secure != nil {
+		scheme = "https://"
+	}
+	config := clientv3.Config{TLS: secure, DialKeepAliveTime: 2 * time.Second, DialKeepAliveTimeout: 5 * time.Second, Logger: zap.NewNop()}
+	for _, m := range g.cluster.Members {
+		address := fmt.Sprint("127.0.0.1:", g.seats[m].ports[t.place-1].Number)
+		config.Endpoints, hosts[address] = append(config.Endpoints, scheme+address), m.Name
+	}
+	dial := func(ctx context.Context, address string) (net.Conn, error) {
+		conn, err := new(net.Dialer).DialContext(ctx, "tcp", address)
+		if err != nil || t.anywhere {
+			return conn, err
+		}
+		if err := g.seated(ctx, t.place, hosts[address]); err != nil {
+			return nil, errors.Join(err, conn.Close())
+		}
+		return conn, nil
+	}
+	config.DialOptions = []grpc.DialOption{grpc.WithContextDialer(dial), grpc.WithConnectParams(grpc.ConnectParams{
+		Backoff: backoff.Config{BaseDelay: dialEvery / 10, Multiplier: 1.6, Jitter: 0.2, MaxDelay: dialEvery}, MinConnectTimeout: 5 * time.Second,
+	})}
+	for range tenantClients {
+		cli, err := clientv3.New(config)
+		if err != nil {
+			return err
+		}
+		t.conns = append(t.conns, cli)
+	}
+	t.cargo = traffic.NewCargo(t.conns[0], seed)
+	g.note("clients of %s begin, at any member %t; their clock starts now", t.name, t.anywhere)
+	t.company, err = traffic.Accompany(g.ctx, g.t.TempDir(), t.conns, seed, tenantPace)
+	return err
+}
+
+// seated returns an error unless a member has a seat of the tenant of a port, and is to keep it.
+func (g *game) seated(ctx context.Context, place uint32, host string) error {
+	list, err := kvdpb.NewTenantAdminClient(g.conns[0].ActiveConnection()).List(ctx, &kvdpb.TenantListRequest{})
+	for _, s := range list.GetTenants() {
+		if s.Tenant.Port == place && slices.ContainsFunc(s.Seats, func(seat *kvdpb.SeatStatus) bool {
+			return seat.HostName == host && seat.State == kvdpb.Seat_SEATED
+		}) {
+			return nil
+		}
+	}
+	return errors.Join(fmt.Errorf("%s has no seat", host), err)
+}
+
+func (t *tenant) close() {
+	if t.company != nil {
+		t.company.Close()
+	}
+	for _, cli := range t.conns {
+		_ = cli.Close()
+	}
+}

@@ -1,0 +1,163 @@
+package operator
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+
+	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/tests/traffic"
+)
+
+// mostTenants is how many a round makes, and how many ports each member has for them.
+const mostTenants = 4
+
+// firstTenants makes those that a round begins with, one for each way in which clients connect.
+func (g *game) firstTenants() error {
+	g.note("--- tenants")
+	rng := rand.New(rand.NewPCG(g.seed, 3))
+	if err := g.createTenant(rng); err != nil {
+		return err
+	}
+	return g.createTenant(rng)
+}
+
+// named finds a tenant in a list; nil if it is not there.
+func named(all []*kvdpb.TenantStatus, name string, state kvdpb.Tenant_State) *kvdpb.TenantStatus {
+	for _, s := range all {
+		if s.Tenant.Name == name && s.Tenant.State == state {
+			return s
+		}
+	}
+	return nil
+}
+
+// bringAbout types a command until the list of tenants has one of a name in a state, other than
+// that of the number but. A command that fails may have done its work, and is not typed again then.
+func (g *game) bringAbout(command, name string, state kvdpb.Tenant_State, but uint32) (record *kvdpb.Tenant, err error) {
+	accepted := false
+	err = g.await(fmt.Sprintf("tenant %s is %s", name, state), func() error {
+		var refused error
+		if !accepted {
+			refused = g.desk.try(g.ctx, command)
+			accepted = refused == nil
+		}
+		all, err := g.desk.tenants(g.ctx)
+		if record = named(all, name, state).GetTenant(); record == nil || record.Number == but {
+			return errors.Join(errors.New("it is not listed so"), refused, err)
+		}
+		return nil
+	})
+	return record, err
+}
+
+// serving are the tenants that are not deleted.
+func (g *game) serving() []*tenant {
+	return slices.DeleteFunc(slices.Clone(g.tenants), func(t *tenant) bool { return t.deleted != nil })
+}
+
+// createTenant makes one more, which has clients from then on, and sometimes two shards.
+func (g *game) createTenant(rng *rand.Rand) error {
+	n := len(g.tenants)
+	if n == mostTenants {
+		g.note("there are %d tenants", n)
+		return nil
+	}
+	name := fmt.Sprint("team", n+1)
+	record, err := g.bringAbout("kvctl tenant create "+name, name, kvdpb.Tenant_SERVING, 0)
+	if err != nil {
+		return err
+	}
+	t := &tenant{name: name, number: record.Number, place: record.Port, anywhere: n%2 == 1}
+	if err := g.accompany(t, rng.Uint64()); err != nil {
+		t.close()
+		return err
+	}
+	g.tenants = append(g.tenants, t)
+	if err := g.loadTenant(t); err != nil || rng.IntN(2) == 0 {
+		return err
+	}
+	return g.propose(fmt.Sprintf("kvctl --tenant %s shard split %s", name, traffic.Key(rng.IntN(traffic.Keys))))
+}
+
+// loadTenant puts a megabyte more of its cargo.
+func (g *game) loadTenant(t *tenant) error {
+	ctx, cancel := context.WithTimeout(g.ctx, patience)
+	defer cancel()
+	if err := t.cargo.Load(ctx, 1); err != nil {
+		return fmt.Errorf("tenant %s: %w", t.name, err)
+	}
+	return nil
+}
+
+// oneTenant picks one that serves. There always is one.
+func (g *game) oneTenant(rng *rand.Rand) *tenant {
+	all := g.serving()
+	return all[rng.IntN(len(all))]
+}
+
+// deleteTenant deletes one under its clients, which go on asking. It has to outlive whatever happens
+// to the members until it is undeleted.
+func (g *game) deleteTenant(rng *rand.Rand) error {
+	if len(g.serving()) == 1 {
+		g.note("only one tenant serves")
+		return nil
+	}
+	t := g.oneTenant(rng)
+	t.deleted = t.company.Strike()
+	_, err := g.bringAbout("kvctl tenant delete "+t.name, t.name, kvdpb.Tenant_DELETED, 0)
+	return err
+}
+
+func (g *game) undeleteTenant(*rand.Rand) error {
+	i := slices.IndexFunc(g.tenants, func(t *tenant) bool { return t.deleted != nil })
+	if i < 0 {
+		g.note("no tenant is deleted")
+		return nil
+	}
+	return g.undelete(g.tenants[i])
+}
+
+func (g *game) undelete(t *tenant) error {
+	if _, err := g.bringAbout("kvctl tenant undelete "+t.name, t.name, kvdpb.Tenant_SERVING, 0); err != nil {
+		return err
+	}
+	t.deleted.Over(reconnect)
+	t.deleted = nil
+	return nil
+}
+
+// renameTenant ends the connections of one, whose port stays.
+func (g *game) renameTenant(rng *rand.Rand) error {
+	t := g.oneTenant(rng)
+	before := t.name
+	t.name = fmt.Sprintf("team%d-%08x", t.place, rng.Uint32())
+	defer t.company.Strike().Over(reconnect)
+	_, err := g.bringAbout(fmt.Sprintf("kvctl tenant rename %s %s", before, t.name), t.name, kvdpb.Tenant_SERVING, 0)
+	return err
+}
+
+// restoreTenant puts a snapshot in the place of one, and purges what it was. Its clients hold still
+// meanwhile and the revision stays, so all that they are told must still be one history.
+func (g *game) restoreTenant(rng *rand.Rand) error {
+	t := g.oneTenant(rng)
+	before := t.number
+	release := t.company.Hold()
+	err := g.replaceBySnapshot(t)
+	t.company.Strike().Over(reconnect)
+	if release(); err != nil {
+		return err
+	}
+	return g.insist(fmt.Sprintf("kvctl tenant purge %s --number %d", t.name, before))
+}
+
+func (g *game) replaceBySnapshot(t *tenant) error {
+	if err := g.insist(fmt.Sprintf("rm -f tenant.db && kvctl --tenant %s snapshot save tenant.db", t.name)); err != nil {
+		return err
+	}
+	record, err := g.bringAbout(fmt.Sprintf("kvctl tenant restore %s tenant.db --bump-revision 0", t.name), t.name, kvdpb.Tenant_SERVING, t.number)
+	t.number = record.GetNumber()
+	return err
+}
