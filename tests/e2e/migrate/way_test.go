@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"os/exec"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -80,6 +81,11 @@ func (w *way) tool(command *exec.Cmd) (kill func()) {
 		defer close(ended)
 		_ = command.Wait()
 	}()
+	w.t.Cleanup(func() { // the end of the test's context has killed it
+		if <-ended; w.t.Failed() {
+			w.t.Logf("%s: %v: %s", command.Args, command.ProcessState, &out)
+		}
+	})
 	return func() {
 		w.t.Helper()
 		select {
@@ -146,12 +152,43 @@ func (w *way) elect(id int, url string) (*concurrency.Election, <-chan error) {
 // were told is the history of one store.
 func TestWholeWay(t *testing.T) {
 	t.Parallel()
+	wholeWay(t, "")
+}
+
+// TestWholeWayOfTenant is TestWholeWay into a tenant, which the proxies reach at its port, and the
+// tools through the first cluster.
+func TestWholeWayOfTenant(t *testing.T) {
+	t.Parallel()
+	wholeWay(t, "team")
+}
+
+// destination starts kvd, and tells where clients reach the store that is moved there and by which
+// flags kvctl does. That is the first cluster, unless a tenant is named.
+func (w *way) destination(tenant string) (endpoints, flags []string) {
+	o := cluster.Options{Binary: binaries.kvd, Members: 3}
+	if tenant != "" {
+		o.TenantPorts = 1
+	}
+	w.fresh = start(w.ctx, w.t, o)
+	awaitStandbys(w.ctx, w.t, connect(w.t, w.fresh.Endpoints()...))
+	flags = []string{"--endpoints", strings.Join(w.fresh.Endpoints(), ",")}
+	if tenant == "" {
+		return w.fresh.Endpoints(), flags
+	}
+	_, err := w.fresh.Kvctl(w.ctx, binaries.kvctl, "tenant", "create", tenant)
+	require.NoError(w.t, err)
+	for _, m := range w.fresh.Members {
+		endpoints = append(endpoints, m.TenantURL(1))
+	}
+	return endpoints, append(flags, "--tenant", tenant)
+}
+
+func wholeWay(t *testing.T, tenant string) {
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
 	w := &way{ctx: ctx, t: t, random: rand.New(rand.NewPCG(*seed, 1))}
 	w.old = start(ctx, t, cluster.Options{Binary: binaries.etcd, Members: 3})
-	w.fresh = start(ctx, t, cluster.Options{Binary: binaries.kvd, Members: 3})
-	awaitStandbys(ctx, t, connect(t, w.fresh.Endpoints()...))
+	endpoints, flags := w.destination(tenant)
 	var lines []string
 	for _, endpoint := range w.old.Endpoints() {
 		w.links = append(w.links, newLink(t, endpoint))
@@ -160,7 +197,7 @@ func TestWholeWay(t *testing.T) {
 	w.tr = &traffic{recorder: history.NewRecorder(), stop: make(chan struct{}), seed: *seed, pace: 25 * time.Millisecond}
 	var watches []*history.LiveWatch
 	for i := range 2 {
-		url := startProxy(t, w.old.Endpoints(), w.fresh.Endpoints())
+		url := startProxy(t, w.old.Endpoints(), endpoints)
 		w.urls = append(w.urls, url)
 		client := connect(t, url)
 		watches = append(watches, w.tr.recorder.Watch(ctx, client, 100+i, url, history.WatchRequest{Key: "a", End: "\x00", Revision: 1}),
@@ -182,8 +219,8 @@ func TestWholeWay(t *testing.T) {
 
 	began := time.Now()
 	told := func(what string) { t.Logf("after %.1f s: %s", time.Since(began).Seconds(), what) }
-	there := connect(t, w.fresh.Endpoints()...)
-	m := &mover{t: t, ctx: ctx, args: []string{"--endpoints", strings.Join(w.fresh.Endpoints(), ","), "--from", strings.Join(lines, ",")}}
+	there := connect(t, endpoints...)
+	m := &mover{t: t, ctx: ctx, args: slices.Concat(flags, []string{"--from", strings.Join(lines, ",")})}
 	further := func() {
 		t.Helper()
 		before := reached(ctx, there)
@@ -212,7 +249,7 @@ func TestWholeWay(t *testing.T) {
 	told("clients have worked with kvd")
 
 	back := func(more ...string) *exec.Cmd {
-		return exec.CommandContext(ctx, binaries.kvctl, append([]string{"--endpoints", strings.Join(w.fresh.Endpoints(), ","), "migrate", "back", "--to", strings.Join(lines, ",")}, more...)...)
+		return exec.CommandContext(ctx, binaries.kvctl, slices.Concat(flags, []string{"migrate", "back", "--to", strings.Join(lines, ",")}, more)...)
 	}
 	fed := func() {
 		t.Helper()
