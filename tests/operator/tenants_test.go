@@ -98,8 +98,8 @@ func (g *game) oneTenant(rng *rand.Rand) *tenant {
 	return all[rng.IntN(len(all))]
 }
 
-// deleteTenant deletes one under its clients, which go on asking. It has to outlive whatever happens
-// to the members until it is undeleted.
+// deleteTenant deletes one under its clients, which go on asking. It has to outlive whatever
+// happens to the members until it is undeleted.
 func (g *game) deleteTenant(rng *rand.Rand) error {
 	if len(g.serving()) == 1 {
 		g.note("only one tenant serves")

@@ -51,7 +51,7 @@ func (t *Traffic) Seen() int64 { return t.seen.Load() }
 // OneShard tells whether the server refused transactions over several shards.
 func (t *Traffic) OneShard() bool { return t.oneShard.Load() }
 
-// Hold waits for the requests of clients that work, and lets them send no more until it is released.
+// Hold waits for the requests of clients that work, and lets them send no more until release.
 func (t *Traffic) Hold() (release func()) {
 	t.asking.Lock()
 	return t.asking.Unlock
