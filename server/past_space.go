@@ -27,7 +27,12 @@ const (
 func (c *Cluster) yieldHistory(ctx context.Context) {
 	tick := time.NewTicker(roomEvery)
 	defer tick.Stop()
-	began, bytesThen := c.storage.sum().Revision, c.changedBytes()
+	// The engine counts the changes of all clusters together, and asks every store for that.
+	alone := func() bool { return c.raft.cluster == firstCluster && c.placement.View().LastTenant() == 0 }
+	began, bytesThen := c.storage.sum().Revision, int64(0)
+	if alone() {
+		bytesThen = c.changedBytes()
+	}
 	var told time.Time
 	for {
 		select {
@@ -42,8 +47,7 @@ func (c *Cluster) yieldHistory(ctx context.Context) {
 		}
 		now := c.storage.sum()
 		r := historyRoom{used: now.LiveBytes, all: c.space.Quota()}
-		// The engine counts the changes of all clusters together.
-		if seen := now.Revision - began; seen >= measured && c.raft.cluster == firstCluster && v.LastTenant() == 0 {
+		if seen := now.Revision - began; seen >= measured && alone() {
 			r.history = (c.changedBytes() - bytesThen) / seen * (compacted - floor)
 		}
 		next := r.floor(floor, compacted)
