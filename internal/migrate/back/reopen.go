@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
@@ -80,12 +82,19 @@ func (c *carrier) changeLeader(ctx context.Context) error {
 		return nil
 	}
 	// Only the leader can be asked, and each try goes to the next member. Whoever leads already is
-	// no other one.
+	// no other one, though etcd would report success.
 	next := 0
 	return c.patience.Do(ctx, "having another member of the etcd lead", func(ctx context.Context) error {
-		var err error
+		status, err := pb.NewMaintenanceClient(c.To.ActiveConnection()).Status(ctx, &pb.StatusRequest{})
+		if err != nil {
+			return err
+		}
+		if status.Leader == 0 {
+			return errors.New("nobody leads it")
+		}
+		others := slices.DeleteFunc(slices.Clone(voters), func(id uint64) bool { return id == status.Leader })
 		for range 3 * len(voters) {
-			target := voters[next%len(voters)]
+			target := others[next%len(others)]
 			if _, err = c.To.MoveLeader(ctx, target); err == nil {
 				return nil
 			}
