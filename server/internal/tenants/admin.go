@@ -95,7 +95,8 @@ func (a *Admin) found(ctx context.Context, name string, shape func(*clusterstate
 func (a *Admin) awaitLevel(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, levelPatience)
 	defer cancel()
-	for changed := a.cfg.First.Changed(); a.cfg.First.View().Level() < version.Level4 && ctx.Err() == nil; changed = a.cfg.First.Changed() {
+	rises := func(v *clusterstate.View) bool { return v.Level() < version.Level4 && clusterstate.RaisesLevel(v.Settings) }
+	for changed := a.cfg.First.Changed(); rises(a.cfg.First.View()) && ctx.Err() == nil; changed = a.cfg.First.Changed() {
 		select {
 		case <-changed:
 		case <-ctx.Done():

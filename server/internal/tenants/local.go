@@ -123,8 +123,12 @@ func (l *local) live() (gone bool) {
 		if l.ctx.Err() != nil {
 			break
 		}
+		_, unfit := errors.AsType[Unfit](err)
+		if unfit && clusterstate.SeatOf(l.record.Load(), l.member).State == kvdpb.Seat_LEAVING {
+			break // as it was planned
+		}
 		l.set(nil, err)
-		if _, unfit := errors.AsType[Unfit](err); unfit {
+		if unfit {
 			l.giveUp(err)
 			break
 		}
@@ -315,9 +319,6 @@ func seatCount(t *kvdpb.Tenant) (n int) {
 // giveUp has a seat replaced that can never run again. The only one of a tenant stays as it is.
 func (l *local) giveUp(why error) {
 	t := l.record.Load()
-	if clusterstate.SeatOf(t, l.member).State == kvdpb.Seat_LEAVING {
-		return
-	}
 	l.log().Error("a seat of a tenant cannot run; it is made anew from the others, if they have a majority", zap.Error(why))
 	leave := func(seat *kvdpb.Seat) bool {
 		stays := seat.State == kvdpb.Seat_SEATED || seat.State == kvdpb.Seat_JOINING
