@@ -19,10 +19,13 @@ import (
 const (
 	// tickEvery is the one clock of all seats.
 	tickEvery = time.Second
-	// startsAtOnce bounds the seats that are being opened in their turn, and as many may be that
-	// somebody waits for. stopsAtOnce bounds those that are being stopped, which is mostly waiting.
-	startsAtOnce = 4
-	stopsAtOnce  = 256
+	// startsAtOnce bounds the seats that start in their turn, which lasts longestTurn at most, and
+	// opensAtOnce those that are being opened because somebody waits for them.
+	startsAtOnce = 8
+	longestTurn  = 10 * time.Second
+	opensAtOnce  = 4
+	// stopsAtOnce bounds those that are being stopped, which is mostly waiting.
+	stopsAtOnce = 256
 	// seedsAtOnce bounds the snapshots that are being made into stores.
 	seedsAtOnce = 4
 	// headStart is how long seats wait at most for the first cluster to serve.
@@ -57,7 +60,7 @@ type keeper struct {
 
 func newKeeper(cfg *Config) *keeper {
 	k := &keeper{
-		cfg: cfg, turns: make(chan struct{}, startsAtOnce), hurried: make(chan struct{}, startsAtOnce),
+		cfg: cfg, turns: make(chan struct{}, startsAtOnce), hurried: make(chan struct{}, opensAtOnce),
 		stopping: make(chan struct{}, stopsAtOnce), seeding: make(chan struct{}, seedsAtOnce),
 	}
 	k.ctx, k.cancel = context.WithCancel(context.Background())

@@ -173,7 +173,7 @@ func (l *local) awaitRecord() bool {
 func (l *local) runOnce() error {
 	ctx, fail := context.WithCancelCause(l.ctx)
 	defer fail(nil)
-	seat, err := l.open(fail)
+	seat, err := l.open(ctx, fail)
 	if err != nil {
 		return err
 	}
@@ -194,17 +194,17 @@ func (l *local) runOnce() error {
 }
 
 // open opens the seat in its turn, or before that if somebody waits for it.
-func (l *local) open(fail func(error)) (Seat, error) {
+func (l *local) open(ctx context.Context, fail func(error)) (seat Seat, err error) {
 	var hurried chan struct{}
 	for turn := false; !turn; {
 		select {
-		case <-l.ctx.Done():
-			return nil, l.ctx.Err()
+		case <-ctx.Done():
+			return nil, ctx.Err()
 		case <-l.urgent:
 			hurried = l.k.hurried
 		case l.k.turns <- struct{}{}:
 			turn = true
-			defer func() { <-l.k.turns }()
+			defer func() { go l.endTurn(ctx, seat) }()
 		case hurried <- struct{}{}:
 			turn = true
 			defer func() { <-hurried }()
@@ -214,6 +214,26 @@ func (l *local) open(fail func(error)) (Seat, error) {
 		return nil, err
 	}
 	return l.k.cfg.Open(Place{Member: l.member, Dir: l.dir, Record: l.record.Load, Fail: fail})
+}
+
+// endTurn lets the next seat start once this one has caught up, unless it has no majority to do so
+// with. Opening is quicker than electing, and hundreds of elections at once time each other out.
+func (l *local) endTurn(ctx context.Context, seat Seat) {
+	defer func() { <-l.k.turns }()
+	t, alive := l.record.Load(), 0
+	for _, s := range clusterstate.Seats(t) {
+		if l.k.cfg.Alive(s.Host) {
+			alive++
+		}
+	}
+	if seat == nil || 2*alive <= seatCount(t) {
+		return
+	}
+	select {
+	case <-ctx.Done():
+	case <-seat.CaughtUp():
+	case <-time.After(longestTurn):
+	}
 }
 
 // makeDir comes before anything of the seat is in the raft log.
