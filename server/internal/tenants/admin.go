@@ -95,7 +95,9 @@ func (a *Admin) found(ctx context.Context, name string, shape func(*clusterstate
 func (a *Admin) awaitLevel(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, levelPatience)
 	defer cancel()
-	rises := func(v *clusterstate.View) bool { return v.Level() < version.Level4 && clusterstate.RaisesLevel(v.Settings) }
+	rises := func(v *clusterstate.View) bool {
+		return v.Level() < version.Level4 && clusterstate.RaisesLevel(v.Settings)
+	}
 	for changed := a.cfg.First.Changed(); rises(a.cfg.First.View()) && ctx.Err() == nil; changed = a.cfg.First.Changed() {
 		select {
 		case <-changed:
