@@ -15,7 +15,8 @@ import (
 // turn on.
 func TestValues(t *testing.T) {
 	r := newRelease(t, "small", "initialMembers=1", "replicas=1", "podSecurityContext.runAsUser=null", "podSecurityContext.runAsGroup=null",
-		"networkPolicy.enabled=true", "networkPolicy.clients[0].podSelector.matchLabels.app=api", "antiAffinity=hard", "backup.enabled=true")
+		"networkPolicy.enabled=true", "networkPolicy.clients[0].podSelector.matchLabels.app=api", "antiAffinity=hard", "backup.enabled=true", "zoneFromNode=true")
+	run(t, "kubectl", "label", "nodes", "--all", "--overwrite", "topology.kubernetes.io/zone=cellar")
 	quota := func() string {
 		t.Helper()
 		address := run(t, "kubectl", "get", "pod", r.pod(0), "-o", "jsonpath={.status.podIP}")
@@ -38,6 +39,10 @@ func TestValues(t *testing.T) {
 		}
 	}
 	require.Equal(t, "world", r.kvctl(0, "get", "hello", "--print-value-only"))
+	r.await("the zone of the node", func() (string, bool) {
+		status := r.kvctl(0, "status")
+		return status, strings.Contains(status, "cellar")
+	})
 	require.Equal(t, "small-kvd", run(t, "kubectl", "get", "networkpolicy", "-o", "jsonpath={.items[*].metadata.name}"))
 
 	file := filepath.Join(t.TempDir(), "values.yaml")

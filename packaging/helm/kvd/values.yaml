@@ -66,8 +66,8 @@ antiAffinity: soft
 # Spreads members over zones, too.
 topologyKeys: [topology.kubernetes.io/zone]
 # Members take their zone from their node's label topology.kubernetes.io/zone. That needs a cluster
-# role to read nodes: turn it off where you may install into one namespace only.
-zoneFromNode: true
+# role to read nodes, which who may install into one namespace only cannot make.
+zoneFromNode: false
 nodeSelector: {}
 tolerations: []
 priorityClassName: ""
