@@ -109,6 +109,7 @@ test: $(if $(RACE),gcc) build ## Whether all is well with this clone: unit tests
 .PHONY: test-long
 test-long: build ## What make test RACE=1 leaves out: all other tests of whole clusters, beside etcd and with faults.
 	go test -run Twin ./mvcc # with the race detector it has fewer rounds
+	go test -run Seats ./tests/sim -args -tenants=5000
 	cd tests/bench && go test .
 	cd tests/etcd && go test .
 	cd packaging/monitoring && go test .

@@ -1,8 +1,8 @@
 package sim
 
 import (
+	"flag"
 	"fmt"
-	"maps"
 	"math/rand/v2"
 	"slices"
 	"testing"
@@ -13,6 +13,8 @@ import (
 	"github.com/kvd-io/kvd/placement/seating"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
+
+var tenantCount = flag.Int("tenants", 500, "how many tenants there are; make test-long has 5,000")
 
 // seated is hosts with tenants. The plans are real; what tenants do about them is played.
 type seated struct {
@@ -79,18 +81,21 @@ func (s *seated) check(t *testing.T) {
 			t.Fatalf("tenant %d lies in the zones %v", one.Number, in)
 		}
 	}
-	counts := slices.Collect(maps.Values(load))
-	require.Less(t, slices.Max(counts)-slices.Min(counts), slices.Max(counts)/8, "seats by host: %v", load)
+	// With three zones a seat can only move within its own.
+	byZone := map[string][]int{}
+	for host, seats := range load {
+		byZone[zones[host]] = append(byZone[zones[host]], seats)
+	}
+	for _, counts := range byZone {
+		require.Less(t, slices.Max(counts)-slices.Min(counts), slices.Max(counts)/8, "seats by host: %v", load)
+	}
 }
 
-// TestSeatsOutliveAllHosts: 5,000 tenants on 12 hosts in three zones, which are replaced one after
+// TestSeatsOutliveAllHosts: tenants on 12 hosts in three zones, which are replaced one after
 // the other. Every second one is lost before its successor comes.
 func TestSeatsOutliveAllHosts(t *testing.T) {
 	const hosts = 12
-	tenants := 5000
-	if testing.Short() {
-		tenants = 500
-	}
+	tenants := *tenantCount
 	s := &seated{rng: rand.New(rand.NewPCG(1, 1))}
 	for i := range hosts {
 		s.hosts = append(s.hosts, seating.Host{ID: uint64(i) + 1, Zone: fmt.Sprint("z", i%3), Alive: true})

@@ -70,7 +70,7 @@ func (d *Door) starts(t *kvdpb.Tenant) bool {
 	if l == nil {
 		return false
 	}
-	r, failure, _ := l.state()
+	r, _, failure := l.state()
 	_, seat := clusterstate.SeatOn(t, d.cfg.Host)
 	return r == nil && failure == nil && seat != nil && seat.State == kvdpb.Seat_SEATED
 }

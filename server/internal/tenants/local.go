@@ -96,10 +96,10 @@ func (l *local) retire() {
 }
 
 // state tells how the seat is, and returns a channel that is closed when that changes.
-func (l *local) state() (r *run, failure error, changed <-chan struct{}) {
+func (l *local) state() (r *run, changed <-chan struct{}, failure error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.mu.run, l.mu.failure, l.mu.changed
+	return l.mu.run, l.mu.changed, l.mu.failure
 }
 
 // serving is nil unless the seat serves.

@@ -61,7 +61,7 @@ func (k *keeper) some(numbers []uint32) (seats []*local) {
 // failed, or ctx ends.
 func (l *local) awaitSettled(ctx context.Context) {
 	for l.record.Load().State == kvdpb.Tenant_SERVING {
-		r, failure, changed := l.state()
+		r, changed, failure := l.state()
 		if r != nil {
 			_ = r.Follow(ctx) // what is left is tried again
 			select {
@@ -85,7 +85,7 @@ func (l *local) report(brief bool) *kvdpb.SeatReport {
 	t := l.record.Load()
 	report := &kvdpb.SeatReport{Number: t.Number, MemberId: l.member, Lacks: "it is starting"}
 	report.Connections, report.Refused = l.guests.count()
-	r, failure, _ := l.state()
+	r, _, failure := l.state()
 	if r != nil {
 		report.Serving, report.Lacks, failure = true, "", l.k.ports.failure(t)
 		r.Report(report, brief)
