@@ -89,7 +89,7 @@ type moveTeller struct {
 }
 
 func newMoveTeller(cmd *cobra.Command, global *command.GlobalFlags) *moveTeller {
-	t := &moveTeller{out: cmd.OutOrStdout(), screen: cmd.ErrOrStderr(), json: global.OutputFormat == "json"}
+	t := &moveTeller{out: outOf{cmd}, screen: cmd.ErrOrStderr(), json: global.OutputFormat == "json"}
 	t.person = !t.json && terminal(t.screen)
 	return t
 }

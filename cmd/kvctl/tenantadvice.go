@@ -49,3 +49,8 @@ func (a adviser) Write(text []byte) (int, error) {
 	}
 	return len(text), nil
 }
+
+// outOf is the output of a command, for who begins before that has entered its tenant.
+type outOf struct{ cmd *cobra.Command }
+
+func (o outOf) Write(text []byte) (int, error) { return o.cmd.OutOrStdout().Write(text) }

@@ -242,7 +242,11 @@ func wholeWay(t *testing.T, tenant string) {
 	kill()
 	told("kvd follows")
 	m.until(`"stopping"`, "switch")
-	told(m.run("switch"))
+	switched := m.run("switch")
+	told(switched)
+	if tenant != "" {
+		require.NotContains(t, switched, "kvctl migrate", "advice has to name the tenant")
+	}
 	w.turned("to")
 	w.work(100)
 	w.lose(w.fresh, func() { w.work(100) })
