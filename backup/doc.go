@@ -23,6 +23,9 @@
 //  5. The sorted rows become a bbolt file (etcdfile) with all the history from the
 //     compaction revision C on, which is streamed to the client.
 //
+// Merging the shards' revision indexes instead of sorting would need a read by key for each row.
+// A lease is in the file if a key in it is attached to it, since granting takes no revision.
+//
 // A client has waited for the first row until then. The file's first page is the same in all files
 // (etcdfile.FirstPage), so that it can be sent meanwhile. Nothing more can: a bbolt file says at
 // its beginning where the root of its rows lies and how long it is.
@@ -34,7 +37,8 @@
 //
 // # Restoring
 //
-// See Restore.
+// See Restore. The new ids follow from the members, the token and the file's hash, so members of
+// different restores never meet.
 //
 // # What must never happen
 //

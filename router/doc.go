@@ -46,6 +46,9 @@
 //	frameFarewell      what is without a reply was not     a member that       link.left
 //	                   carried out                         stops
 //
+// One goroutine writes all frames that are pending with one system call, and the reader's goroutine
+// calls the handler.
+//
 // What is large or rare is a call of gRPC on the peer port: the services Shards (streams of keys,
 // splits, the state of replicas), Leases (steps about client leases) and Histories (what the source
 // of a standby did).

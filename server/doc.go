@@ -26,4 +26,9 @@
 // that stop at the same moment · replicas, raft log, mesh, engine, directory.
 // Nothing is lost if the process dies in between: stopping in order only spares
 // the others an election and skips no revision.
+//
+// Before all that the others are told (placement/leave.go), and hand this member nothing from then
+// on. Shards are released a second time, because a hand-over may have been on its way. At last the
+// router takes leave of each other member (router/farewell.go), which then knows that what it had
+// sent and has no answer to was not carried out. See Cluster.handOver.
 package server

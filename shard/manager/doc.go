@@ -19,6 +19,11 @@
 //  4. Once every replica of the child holds a seed, the parent's owner logs
 //     SplitDone, which drops the frozen span.
 //
+// Nobody serves the child's keys between the split's entry and the child's first owner. To keep
+// that time short, memtables are flushed before anything is latched, nothing is synced before the
+// seed's directory is complete, the store is opened ahead, and compactions of both shards wait for
+// a second.
+//
 // A merge is in merge.go.
 //
 // # A rebuild

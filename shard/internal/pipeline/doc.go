@@ -43,6 +43,12 @@
 //   - The entry that absorbs a neighbour (Absorb) is such a step, with a turn of its
 //     own: when nothing is held.
 //
+// An entry costs a message and an answer for each follower and a record of the log, so entries are
+// few and large. Before the [Convoy] leaves, it lets other goroutines run up to three times while
+// fewer writes have come than usual, so that clients who were just answered are in the next entry.
+// Waiting by a timer was tried and brought nothing. One raft worker then steps and saves all groups
+// that are ready, with one sync.
+//
 // Tried and dropped: letting the caller that finds the pipeline idle propose on
 // its own goroutine. It saves a hop for a lone client, and halves the batches of
 // many.
