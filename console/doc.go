@@ -2,8 +2,11 @@
 // and what can be done with them. The pages run in the browser and know no more than the JSON
 // gateway tells them; this package only hands them out.
 //
-// The front end lies in web/, in TypeScript. `make generate` checks and bundles it into dist/,
-// which is committed, so that building kvd needs no Node.
+// The front end lies in web/: TypeScript, Preact and esbuild. `make console`, which needs Node and
+// npm, checks, tests and bundles it into dist/. That is committed, so that building kvd needs no
+// Node. `make test-console` clicks through the pages in Chromium, on real clusters. `make
+// kubernetes` writes the fields of Kubernetes' objects anew, from the version that
+// kubernetes/go.mod names.
 //
 // # What it promises
 //
