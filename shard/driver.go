@@ -9,6 +9,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/kvd-io/kvd/internal/pause"
 	"github.com/kvd-io/kvd/multiraft"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard/ownership"
@@ -123,7 +124,7 @@ func (d *driver) drive(ctx context.Context) {
 		acted, err := d.step(ctx)
 		if err != nil {
 			d.log.Debug("ownership", zap.Error(err))
-			pause(ctx, delay)
+			pause.For(ctx, delay)
 			delay = min(2*delay, driveRetryMost)
 			continue
 		}
@@ -149,7 +150,7 @@ func (d *driver) catchUp(ctx context.Context) bool {
 			return true
 		}
 		d.log.Debug("waiting to catch up before claiming", zap.Error(err))
-		pause(ctx, delay)
+		pause.For(ctx, delay)
 	}
 	return false
 }

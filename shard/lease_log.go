@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/kvd-io/kvd/internal/pause"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard/shardstate"
 )
@@ -59,7 +60,7 @@ func (s *leaseRecords) Change(changed map[int64]*kvdpb.LeaseRecord) error {
 		case !errors.As(err, &notAppended):
 			unsure = true
 		}
-		if s.t.Over() || !pause(s.t.ctx, delay) {
+		if s.t.Over() || !pause.For(s.t.ctx, delay) {
 			return s.over(unsure, err)
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/kvd-io/kvd/internal/pause"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard/shardstate"
@@ -119,7 +120,7 @@ func (t *tenure) quiet(ctx context.Context, attempt uint64) error {
 			return fmt.Errorf("finish what is in the pipeline: %w", ctx.Err())
 		}
 		t.pipeline.Kick()
-		pause(ctx, settlePace)
+		pause.For(ctx, settlePace)
 	}
 	return nil
 }

@@ -7,6 +7,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/kvd-io/kvd/internal/pause"
 	"github.com/kvd-io/kvd/multiraft"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard/command"
@@ -82,7 +83,7 @@ func (t *tenure) proposeFrozen(ctx context.Context, what string, c *kvdpb.ShardC
 		case ctx.Err() != nil:
 			err = ctx.Err()
 		default:
-			pause(ctx, driveRetryFirst)
+			pause.For(ctx, driveRetryFirst)
 			continue
 		}
 		t.End()

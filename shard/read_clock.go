@@ -7,6 +7,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
+	"github.com/kvd-io/kvd/internal/pause"
 	"github.com/kvd-io/kvd/shard/ownership"
 )
 
@@ -99,20 +100,8 @@ func (q *readings) again(waiting []reading) {
 			rest = append(rest, w)
 		}
 	}
-	pause(q.t.ctx, readingRetry)
+	pause.For(q.t.ctx, readingRetry)
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.mu.waiting = append(rest, q.mu.waiting...)
-}
-
-// pause waits for d or for the end of ctx, and tells whether ctx goes on.
-func pause(ctx context.Context, d time.Duration) bool {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return true
-	case <-ctx.Done():
-		return false
-	}
 }

@@ -9,6 +9,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/kvd-io/kvd/internal/pause"
 	"github.com/kvd-io/kvd/shard/ownership"
 )
 
@@ -114,7 +115,7 @@ func (k *readLease) run() {
 			return
 		}
 		if err != nil {
-			pause(k.t.ctx, renewRetry)
+			pause.For(k.t.ctx, renewRetry)
 		}
 	}
 }

@@ -6,6 +6,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/kvd-io/kvd/internal/pause"
 	"github.com/kvd-io/kvd/shard/internal/pipeline"
 	"github.com/kvd-io/kvd/shard/ownership"
 	"github.com/kvd-io/kvd/shard/shardstate"
@@ -125,7 +126,7 @@ func (t *tenure) probeOut(ctx context.Context, wait *ownership.WaitOut) bool {
 			}
 			delay = min(probeMost, max(probeRetry, began.Reading+ownership.LeaseDuration-stamp.Reading))
 		}
-		pause(ctx, delay)
+		pause.For(ctx, delay)
 	}
 	return wait.Ready() && !t.Over()
 }

@@ -8,6 +8,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
+	"github.com/kvd-io/kvd/internal/pause"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard/internal/pipeline"
@@ -526,7 +527,7 @@ func (x *txnParts) settled(ctx context.Context) error {
 		}
 		// Forgetting alone does not wake the pipeline.
 		x.t.pipeline.Kick()
-		pause(ctx, settlePace)
+		pause.For(ctx, settlePace)
 	}
 }
 

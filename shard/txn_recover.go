@@ -7,6 +7,7 @@ import (
 	"go.uber.org/zap"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/kvd-io/kvd/internal/pause"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -46,7 +47,7 @@ func (x *txnParts) recover() {
 	}
 	x.mu.recovering = true
 	x.t.goroutines.Go(func() {
-		for pause(x.t.ctx, recoverPace) && !x.recovered() {
+		for pause.For(x.t.ctx, recoverPace) && !x.recovered() {
 			x.recoverOnce()
 		}
 	})

@@ -11,6 +11,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/kvd-io/kvd/internal/pause"
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -104,7 +105,7 @@ func (f *feeds) dropFrozen(ended map[*segment]contents) {
 func (f *feeds) run(ctx context.Context, s *segment) {
 	delay := feedMinDelay
 	for waited := time.Duration(0); f.isReplica(s) && waited < feedPatience; waited += feedMinDelay {
-		if !pause(ctx, feedMinDelay) {
+		if !pause.For(ctx, feedMinDelay) {
 			return
 		}
 	}
@@ -124,22 +125,10 @@ func (f *feeds) run(ctx context.Context, s *segment) {
 			zap.Uint64("member", member), zap.Int64("from-revision", s.resolved()+1), errField(err))
 		// The range map may know better by now which shard holds the keys.
 		f.hub.MapChanged()
-		if !pause(ctx, delay) {
+		if !pause.For(ctx, delay) {
 			return
 		}
 		delay = min(delay+delay/4, feedMaxDelay)
-	}
-}
-
-// pause waits; false if ctx ended.
-func pause(ctx context.Context, d time.Duration) bool {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return true
-	case <-ctx.Done():
-		return false
 	}
 }
 

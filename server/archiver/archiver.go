@@ -15,6 +15,7 @@ import (
 	"github.com/kvd-io/kvd/backup/archive/seal"
 	"github.com/kvd-io/kvd/backup/archive/store"
 	"github.com/kvd-io/kvd/backup/archive/target"
+	"github.com/kvd-io/kvd/internal/pause"
 	"github.com/kvd-io/kvd/lease"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -182,7 +183,7 @@ func (a *Archiver) begin(ctx context.Context, where destination) *job {
 
 // write writes until ctx ends, and begins again after each trouble.
 func (a *Archiver) write(ctx context.Context, where destination) {
-	for pause := retryFirst; ; pause = min(2*pause, retryMost) {
+	for delay := retryFirst; ; delay = min(2*delay, retryMost) {
 		began := time.Now()
 		err := a.session(ctx, where)
 		if ctx.Err() != nil {
@@ -191,9 +192,9 @@ func (a *Archiver) write(ctx context.Context, where destination) {
 		a.failed(err)
 		a.log.Warn("the continuous backup stands still; it is tried again", zap.String("target", where.target), zap.Error(err))
 		if time.Since(began) > retryMost {
-			pause = retryFirst
+			delay = retryFirst
 		}
-		if !wait(ctx, pause) {
+		if !pause.For(ctx, delay) {
 			return
 		}
 	}
@@ -219,16 +220,4 @@ func (a *Archiver) session(ctx context.Context, where destination) error {
 	}
 	w.to = to
 	return w.run(ctx)
-}
-
-// wait returns false if ctx ended.
-func wait(ctx context.Context, d time.Duration) bool {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return true
-	case <-ctx.Done():
-		return false
-	}
 }

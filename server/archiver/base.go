@@ -11,6 +11,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/kvd-io/kvd/backup/archive"
+	"github.com/kvd-io/kvd/internal/pause"
 )
 
 // baseEvery is how old the newest base may be.
@@ -20,7 +21,7 @@ var errAlone = errors.New("no majority answers, so a snapshot may lack something
 
 // makeBases makes a base where there is none from which the log leads on, and then one each day.
 func (w *writer) makeBases(ctx context.Context) error {
-	for pause := retryFirst; ; {
+	for delay := retryFirst; ; {
 		if w.baseDue() {
 			err := w.makeBase(ctx)
 			if ctx.Err() != nil {
@@ -29,12 +30,12 @@ func (w *writer) makeBases(ctx context.Context) error {
 			if err != nil {
 				w.a.log.Warn("the continuous backup could not make a base; it is tried again", zap.Error(err))
 				w.a.baseFailed(fmt.Errorf("make a base: %w", err))
-				pause = min(2*pause, retryMost)
+				delay = min(2*delay, retryMost)
 			} else {
-				pause = markAfter
+				delay = markAfter
 			}
 		}
-		if !wait(ctx, pause) {
+		if !pause.For(ctx, delay) {
 			return ctx.Err()
 		}
 	}

@@ -7,6 +7,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/kvd-io/kvd/internal/pause"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -45,7 +46,7 @@ func (h *hashes) take() []*kvdpb.ArchiveHash {
 
 func (h *hashes) run(ctx context.Context, a *Archiver) error {
 	var last int64
-	for pause := hashEvery; wait(ctx, pause); {
+	for delay := hashEvery; pause.For(ctx, delay); {
 		h.mu.Lock()
 		revision := h.mu.reached
 		h.mu.Unlock()
@@ -54,7 +55,7 @@ func (h *hashes) run(ctx context.Context, a *Archiver) error {
 		}
 		began := time.Now()
 		sum, err := a.cfg.Hash(ctx, revision)
-		pause = max(hashEvery, hashShare*time.Since(began))
+		delay = max(hashEvery, hashShare*time.Since(began))
 		if err != nil {
 			a.log.Debug("no hash of the state goes with the continuous backup", zap.Int64("revision", revision), zap.Error(err))
 			continue

@@ -8,6 +8,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/kvd-io/kvd/backup/archive"
+	"github.com/kvd-io/kvd/internal/pause"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 )
 
@@ -25,7 +26,7 @@ const (
 // tidy keeps the number of files small, and removes what is older than was promised.
 func (w *writer) tidy(ctx context.Context) error {
 	replaced := map[string]time.Time{}
-	for wait(ctx, tidyEvery) {
+	for pause.For(ctx, tidyEvery) {
 		if err := w.tidyOnce(ctx, replaced); err != nil && ctx.Err() == nil {
 			w.a.log.Warn("could not tidy up the continuous backup; it is tried again", zap.Error(err))
 		}

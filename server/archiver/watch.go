@@ -10,6 +10,7 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"github.com/kvd-io/kvd/auth"
+	"github.com/kvd-io/kvd/internal/pause"
 	"github.com/kvd-io/kvd/watch"
 )
 
@@ -33,7 +34,7 @@ func FromHub(hub *watch.Hub, oldest func() int64) func(context.Context, int64, f
 		asked := make(chan struct{})
 		go func() {
 			defer close(asked)
-			for wait(ctx, progressEvery) {
+			for pause.For(ctx, progressEvery) {
 				if stream.Progress(ctx) != nil {
 					return
 				}

@@ -14,6 +14,7 @@ import (
 	"github.com/kvd-io/kvd/backup/archive"
 	"github.com/kvd-io/kvd/backup/archive/seal"
 	"github.com/kvd-io/kvd/backup/archive/store"
+	"github.com/kvd-io/kvd/internal/pause"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -197,7 +198,7 @@ func (w *writer) note(ctx context.Context, stored, storing int64) error {
 // put tries to store a file until that succeeds, or has taken too long.
 func (w *writer) put(ctx context.Context, name string, content []byte) error {
 	began := time.Now()
-	for pause := retryFirst; ; pause = min(2*pause, retryMost) {
+	for delay := retryFirst; ; delay = min(2*delay, retryMost) {
 		err := w.store.Put(ctx, name, bytes.NewReader(content), int64(len(content)))
 		if err == nil {
 			return nil
@@ -211,7 +212,7 @@ func (w *writer) put(ctx context.Context, name string, content []byte) error {
 			return err
 		}
 		w.a.log.Info("the storage of the continuous backup does not take a file; it is tried again", zap.Error(err))
-		if !wait(ctx, pause) {
+		if !pause.For(ctx, delay) {
 			return ctx.Err()
 		}
 	}

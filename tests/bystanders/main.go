@@ -13,6 +13,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/kvd-io/kvd/internal/pause"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/tests/cluster"
 )
@@ -187,11 +188,11 @@ func stutter(ctx context.Context, m *cluster.Member) error {
 		if err := m.Pause(); err != nil {
 			return err
 		}
-		sleep(ctx, 1500*time.Millisecond)
+		pause.For(ctx, 1500*time.Millisecond)
 		if err := m.Resume(); err != nil {
 			return err
 		}
-		sleep(ctx, 300*time.Millisecond)
+		pause.For(ctx, 300*time.Millisecond)
 	}
 	return nil
 }
@@ -204,13 +205,6 @@ func delay(ctx context.Context, c *cluster.Cluster) error {
 		c.Network.Delay(other, 2, 60*time.Millisecond, 20*time.Millisecond)
 	}
 	return wait(ctx)
-}
-
-func sleep(ctx context.Context, d time.Duration) {
-	select {
-	case <-ctx.Done():
-	case <-time.After(d):
-	}
 }
 
 // disown restarts a member until it owns nothing and does not hand out revisions: it hands over
