@@ -49,8 +49,6 @@ type succession struct {
 	done chan struct{}
 	// lost tells whether there is no connection with a member.
 	lost func(member uint64) bool
-	// began is when raft's clock began, or a little before.
-	began time.Time
 
 	mu struct {
 		sync.Mutex
@@ -77,7 +75,7 @@ type orphan struct {
 }
 
 func newSuccession(h *Host) *succession {
-	s := &succession{h: h, wake: make(chan struct{}, 1), done: make(chan struct{}), lost: h.transport.lost, began: time.Now()}
+	s := &succession{h: h, wake: make(chan struct{}, 1), done: make(chan struct{}), lost: h.transport.lost}
 	s.mu.noticed = make(map[uint64]struct{})
 	return s
 }
@@ -159,7 +157,7 @@ func (s *succession) take(member uint64, a *absence) bool {
 			continue
 		}
 		rest = append(rest, o)
-		if (a.turn+int(o.shard>>32))%o.voters == o.place && !r.electing(r.leader.Load(), o.term) {
+		if (a.turn+int(clusterOf(o.shard)))%o.voters == o.place && !r.electing(r.leader.Load(), o.term) {
 			ticks = s.runOut(ticks, &o)
 		}
 	}
@@ -173,9 +171,7 @@ func (s *succession) take(member uint64, a *absence) bool {
 
 // runOut adds the ticks after which any election timeout is over.
 func (s *succession) runOut(ticks []raftpb.Message, o *orphan) []raftpb.Message {
-	// Dragonboat has had no more ticks than there was time for, so these do not set it back.
-	now := uint64(time.Since(s.began)/s.h.cfg.tick()) + 1
-	return append(ticks, inside.Ticks(o.shard, o.replica, now, int(2*s.h.cfg.electionTicks()-1))...)
+	return append(ticks, inside.Ticks(o.shard, o.replica, s.h.clock.strikes.Load(), int(2*s.h.cfg.electionTicks()-1))...)
 }
 
 // orphans lists the groups that a lost member leads in the eyes of local voters.

@@ -58,7 +58,7 @@ func (e *heartbeatRepeats) hear(member uint64, all []raftpb.Message, now time.Ti
 	m.heard, m.repeated = now, false
 	for i := range all {
 		r := &all[i]
-		if (r.Type != raftpb.Heartbeat && r.Type != raftpb.HeartbeatResp) || r.Hint != 0 || r.HintHigh != 0 {
+		if !plainBeat(r) {
 			continue
 		}
 		if _, known := m.last[r.ShardID]; known || e.runs(r.ShardID) {

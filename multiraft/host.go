@@ -27,6 +27,8 @@ type Host struct {
 	cfg       Config
 	log       *zap.Logger
 	nh        *dragonboat.NodeHost
+	engine    *inside.Engine
+	clock     *clock
 	transport *transport
 	events    *dispatcher
 	// logs is the raft log, once it is open; logsErr is why it could not be opened.
@@ -82,12 +84,14 @@ func NewHost(cfg Config) (h *Host, err error) {
 	h.transport = newTransport(&h.cfg, &h.counters, h.runs)
 	cfg.Mesh.Registrar().RegisterService(&chunkDesc, h.transport)
 	h.ctx, h.cancel = context.WithCancel(context.Background())
+	h.clock = &clock{h: h, done: make(chan struct{})}
 	h.shortener = newShortener(h)
 	h.succession = newSuccession(h)
 	h.backlog.limit, h.transport.bound, h.transport.hurry = maxBacklog, h.bound, h.hurry
 	h.transport.onDown, h.transport.orphaned, h.transport.asked = h.succession.notice, h.succession.orphaned, h.asked
+	h.transport.note, h.transport.makeRoom = h.note, h.makeRoom
 	h.events = newDispatcher(h.noteLeader, h.cfg.OnLeader, h.cfg.OnReplica)
-	if h.nh, err = openNodeHost(h.nodeHostConfig()); err != nil {
+	if h.nh, h.engine, err = openNodeHost(h.nodeHostConfig()); err != nil {
 		h.cancel()
 		h.events.close()
 		if h.logsErr != nil {
@@ -95,6 +99,7 @@ func NewHost(cfg Config) (h *Host, err error) {
 		}
 		return nil, err
 	}
+	go h.clock.run()
 	go h.shortener.run()
 	go h.succession.run()
 	h.stamp.Complete = true
@@ -201,21 +206,21 @@ func (f *logFactory) Create(_ config.NodeHostConfig, busy config.LogDBCallback, 
 }
 
 // openNodeHost turns Dragonboat's panics about a bad directory into errors.
-func openNodeHost(cfg config.NodeHostConfig) (nh *dragonboat.NodeHost, err error) {
+func openNodeHost(cfg config.NodeHostConfig) (nh *dragonboat.NodeHost, engine *inside.Engine, err error) {
 	defer func() {
 		if r := recover(); r != nil {
 			nh, err = nil, fmt.Errorf("multiraft: opening the raft log: %v", r)
 		}
 	}()
-	nh, err = dragonboat.NewNodeHost(cfg)
+	nh, engine, err = inside.Open(cfg)
 	if err != nil {
-		return nil, fmt.Errorf("multiraft: opening the raft log: %w", err)
+		return nil, nil, fmt.Errorf("multiraft: opening the raft log: %w", err)
 	}
 	if nh == nil {
 		// It swallows panics that are not errors; its log has said why.
-		return nil, errors.New("multiraft: opening the raft log failed")
+		return nil, nil, errors.New("multiraft: opening the raft log failed")
 	}
-	return nh, nil
+	return nh, engine, nil
 }
 
 // Close stops all replicas and waits until their state machines are closed. Proposals in flight end
@@ -229,6 +234,7 @@ func (h *Host) Close() {
 	if closed {
 		return
 	}
+	<-h.clock.done
 	<-h.shortener.done
 	<-h.succession.done
 	h.nh.Close()

@@ -120,6 +120,9 @@ func (m *machine) refuseOlderLog(applied uint64) error {
 
 func (m *machine) Update(in []sm.Entry) ([]sm.Entry, error) {
 	defer m.r.host.backlog.applied(&m.r.held, in[len(in)-1].Index)
+	if opened := m.r.inside.Load(); opened != nil {
+		opened.Applying()
+	}
 	if m.r.skips.Load() {
 		return in, nil
 	}

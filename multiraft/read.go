@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"sync/atomic"
+
+	"github.com/lni/dragonboat/v4"
 )
 
 // ReadIndex returns nil once the local state machine has applied everything that was committed in
@@ -38,7 +40,9 @@ func (h *Host) readIndex(ctx context.Context, r *replica) (again bool, err error
 		return false, err
 	}
 	// Messages of a follower's round can be lost, too.
-	rs, err := h.nh.ReadIndex(r.shard, min(h.timeout(ctx), 2*h.cfg.Election))
+	rs, err := r.withRoom(moreReads, func() (*dragonboat.RequestState, error) {
+		return h.nh.ReadIndex(r.shard, min(h.timeout(ctx), 2*h.cfg.Election))
+	})
 	h.leave()
 	if err != nil {
 		return false, translate(err)

@@ -18,6 +18,7 @@ import (
 
 	"github.com/kvd-io/kvd/internal/durable"
 	"github.com/kvd-io/kvd/internal/progress"
+	"github.com/kvd-io/kvd/multiraft/inside"
 )
 
 // ReplicaConfig says which replica to start and how.
@@ -50,6 +51,9 @@ type replica struct {
 	host      *Host
 	shard, id uint64
 	session   *client.Session
+	// inside is there from its start on, until which it has no ticks.
+	inside atomic.Pointer[inside.Replica]
+	rest   rest
 	// leading is what Propose looks at; leader is the last event.
 	leading atomic.Bool
 	leader  atomic.Pointer[leadership]
@@ -73,6 +77,7 @@ type replica struct {
 	// closed is closed once the state machine is closed.
 	closed    chan struct{}
 	closeOnce sync.Once
+	ended     atomic.Bool
 }
 
 // leadership is a LeaderEvent and when it came.
@@ -84,6 +89,7 @@ type leadership struct {
 // finished ends the replica's life: its state machine is closed, and another may take its place.
 func (r *replica) finished() {
 	r.closeOnce.Do(func() {
+		r.ended.Store(true)
 		r.leading.Store(false)
 		r.host.backlog.end(&r.held)
 		r.host.replicas.CompareAndDelete(r.shard, r)
@@ -165,6 +171,15 @@ func (h *Host) start(rc ReplicaConfig, r *replica, initial map[uint64]dragonboat
 	if err != nil {
 		return fmt.Errorf("multiraft: starting replica %d of shard %d: %w", rc.Replica, rc.Shard, translate(err))
 	}
+	in, err := h.engine.Replica(rc.Shard)
+	if in == nil || err != nil { // it may have ended already
+		return err
+	}
+	if clusterOf(rc.Shard) == 0 {
+		lengthenQueues(in)
+	}
+	r.inside.Store(in)
+	h.clock.add(r)
 	return nil
 }
 
@@ -329,6 +344,9 @@ func (h *Host) TransferLeader(shard, toReplica uint64) error {
 		return err
 	}
 	defer h.leave()
+	if r := h.replica(shard); r != nil { // an attempt ends by its ticks, and the other one may not answer
+		r.rest.news.Store(h.clock.strikes.Load())
+	}
 	if err := h.nh.RequestLeaderTransfer(shard, toReplica); err != nil {
 		return translate(err)
 	}

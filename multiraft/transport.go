@@ -53,6 +53,8 @@ type transport struct {
 	bound func([]raftpb.Message) []raftpb.Message
 	// hurry adds what has followers that lag served sooner.
 	hurry func([]raftpb.Message) []raftpb.Message
+	// note is told of what has come from a member, makeRoom of all that is about to be delivered.
+	note, makeRoom func([]raftpb.Message)
 	// repeating runs from Start until stop is closed.
 	repeating sync.WaitGroup
 	stop      chan struct{}
@@ -267,6 +269,7 @@ func (t *transport) receive(from uint64, frame []byte) {
 		return
 	}
 	t.echoes.hear(from, batch.Requests, time.Now())
+	t.note(batch.Requests)
 	batch.Requests = t.hurry(batch.Requests)
 	// Dragonboat enters it into its address book for each message.
 	batch.SourceAddress = ""
@@ -328,6 +331,7 @@ func (t *transport) deliver(batch raftpb.MessageBatch) (err error) {
 	if t.gate.closed {
 		return ErrStopped
 	}
+	t.makeRoom(batch.Requests)
 	t.messages(batch)
 	return nil
 }

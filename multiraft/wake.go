@@ -14,15 +14,11 @@ const (
 // wakeUntilReady has the apply worker of a replica that was just started look at it, until it is
 // open or has ended: one that is at work for another group may miss the start.
 func (h *Host) wakeUntilReady(r *replica) {
-	wake := inside.Waker(h.nh)
-	if wake == nil {
-		return
-	}
 	repeat(wakeFirst, wakeMost, func() (again bool) {
 		if r.ready.Load() || h.replica(r.shard) != r || h.enter() != nil {
 			return false
 		}
-		wake(r.shard)
+		h.engine.Wake(r.shard)
 		h.leave()
 		return true
 	})

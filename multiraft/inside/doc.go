@@ -2,19 +2,23 @@
 // multiraft alone uses it.
 //
 // Each reach is here because there is no public way, and each has a test that fails when another
-// version of the library means something else. Where a name is gone, kvd runs on without the reach.
+// version of the library means something else. Where a name is gone, the clock and the queues
+// keep kvd from starting; without the others it runs on.
 //
 //	settings.go   sizes of queues and buffers, variables by their linker names: the defaults take
 //	              1.1 MiB of heap for each idle replica, and a file is the only other way to set them
 //	elsewhere     the folder that Dragonboat reads such files from, before any code of kvd's runs
-//	engine.go     an apply worker is told of a new replica once more: it may miss the first call
+//	clock.go      ticks come from kvd: Dragonboat gives each one to all replicas at the same moment
+//	queues.go     the queues of a replica are as long as it needs them
+//	engine.go     an apply worker is told of a new replica once more: it may miss the first call;
+//	              and no worker looks at all its groups because it was woken for nothing
 //	monitor.go    a replica has ended only when Dragonboat's monitor has forgotten it
 //	messages.go   raft's own messages to a local replica: elections begin when kvd knows that a
 //	              leader is needed, not when a timer runs out
 //	hostname.go   paths and a flag file hold the host's name, which containers change
 //
-// Their tests need running groups, and are those of package multiraft: of settings, waking,
-// campaigns, succession and the host's name.
+// Their tests need running groups, and are those of package multiraft: of settings, rest,
+// waking, campaigns, succession and the host's name.
 //
 // What it must never do: decide when. It knows how, and whoever calls it argues why that is safe.
 package inside

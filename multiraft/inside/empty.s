@@ -1,1 +1,1 @@
-// This file lets engine.go declare a function without a body.
+// This file lets Go files of this package declare functions without a body.

@@ -19,8 +19,7 @@ func Stand(shard, replica, candidate uint64) []raftpb.Message {
 }
 
 // Ticks returns the messages that let time go by for a local replica. tick is the number of the
-// last one, by which Dragonboat tells the time for requests: it must not lie ahead of the real
-// time.
+// last one, as for Tick.
 func Ticks(shard, replica, tick uint64, count int) []raftpb.Message {
 	all := make([]raftpb.Message, count)
 	for i := range all {

@@ -53,22 +53,20 @@ type Setting struct {
 
 // Settings are all that differ from Dragonboat's defaults.
 var Settings = []Setting{
-	// Messages for one replica between two steps. What does not fit is dropped, and raft sends it
-	// again.
-	{"ReceiveQueueLength", &receiveQueueLen, 1024, 256},
+	{"ReceiveQueueLength", &receiveQueueLen, 1024, ShortQueue},
+	{"IncomingProposalQueueLength", &incomingProposalsMaxLen, 2048, ShortQueue},
+	{"IncomingReadIndexQueueLength", &incomingReadIndexMaxLen, 4096, ShortQueue},
 	// All messages for a member go over one connection here: one queue batches them best, and must
 	// be longer than one of four.
 	{"StreamConnections", &streamConnections, 4, 1},
 	{"SendQueueLength", &sendQueueLen, 2048, 8192},
-	{"IncomingProposalQueueLength", &incomingProposalsMaxLen, 2048, 512},
-	{"IncomingReadIndexQueueLength", &incomingReadIndexMaxLen, 4096, 1024},
 	{"PendingProposalShards", &pendingProposalShards, 16, 2},
 	// What one message brings a follower that lags: all groups share a connection, and heartbeats
 	// wait behind it.
 	{"MaxEntrySize", &maxEntrySize, 64 << 20, 1 << 20},
 	// In nanoseconds here. That often each worker looks at all its groups, though everything that
-	// there is to do was announced to it: a third of what an idle group costs.
-	{"NodeReloadMillisecond", &nodeReloadInterval, 200_000_000, 1_000_000_000},
+	// there is to do was announced to it: whoever writes meanwhile waits for that.
+	{"NodeReloadMillisecond", &nodeReloadInterval, 200_000_000, 10_000_000_000},
 	// What a group keeps of its log in memory is allocated anew after each applied entry, for this
 	// many entries. A shard has few on their way.
 	{"InMemEntrySliceSize", &entrySliceSize, 512, 8},

@@ -1,0 +1,80 @@
+package multiraft
+
+import (
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/multiraft/inside"
+)
+
+// phases is into how many parts a tick is cut. Groups of the first cluster have their tick at its
+// beginning, those of the others in the part that follows from their cluster's number: the step
+// worker takes 40 ms for the ticks of two thousand, and whoever writes would wait for all of them.
+const phases = 10
+
+// clock lets time go by for the replicas, in place of Dragonboat's, which gives all of them each
+// tick, and at the same moment. No replica gets more ticks than there was time for: read leases
+// rest on that. Some get fewer; see rest.go.
+type clock struct {
+	h    *Host
+	done chan struct{}
+	// strikes counts the ticks that have begun.
+	strikes atomic.Uint64
+
+	mu struct {
+		sync.Mutex
+		replicas [phases][]*replica
+	}
+}
+
+func phaseOf(shard uint64) uint64 { return clusterOf(shard) % phases }
+
+// add has a replica tick, until it has ended.
+func (c *clock) add(r *replica) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.mu.replicas[phaseOf(r.shard)] = append(c.mu.replicas[phaseOf(r.shard)], r)
+}
+
+func (c *clock) run() {
+	defer close(c.done)
+	tick := time.NewTicker(c.h.cfg.tick())
+	defer tick.Stop()
+	for {
+		select {
+		case <-c.h.ctx.Done():
+			return
+		case <-tick.C:
+		}
+		began, now := time.Now(), c.strikes.Add(1)
+		for phase := range time.Duration(phases) {
+			if due := c.due(phase, now); len(due) > 0 && pause.For(c.h.ctx, time.Until(began.Add(c.h.cfg.tick()*phase/phases))) {
+				c.h.engine.Tick(due, now)
+			}
+		}
+	}
+}
+
+// due lists the replicas of a phase that get this tick.
+func (c *clock) due(phase time.Duration, now uint64) (due []*inside.Replica) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.mu.replicas[phase] = slices.DeleteFunc(c.mu.replicas[phase], func(r *replica) bool { return r.ended.Load() })
+	election := c.h.cfg.electionTicks()
+	for _, r := range c.mu.replicas[phase] {
+		every := r.pace(now, election)
+		// Groups of one phase take turns.
+		turn := now + clusterOf(r.shard)/phases
+		if turn%every == 0 {
+			due = append(due, r.inside.Load())
+		}
+		if every == 1 && turn%election == 0 {
+			// An apply worker that has passed over a request for a snapshot leaves what follows it.
+			c.h.engine.Wake(r.shard)
+		}
+	}
+	return due
+}
