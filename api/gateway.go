@@ -15,7 +15,7 @@ import (
 
 // gatewayBuffer is how many bytes lie between gateway and gRPC server at most,
 // in each direction.
-const gatewayBuffer = 256 << 10
+const gatewayBuffer = 32 << 10
 
 // ownGateway is the JSON gateway before this member's gRPC server. It calls it over a
 // connection in memory, so that a request by JSON takes the same way, through

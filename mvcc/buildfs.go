@@ -179,6 +179,9 @@ func (b *buildFS) Create(name string, category vfs.DiskWriteCategory) (vfs.File,
 	defer b.mu.RUnlock()
 	name, in := b.find(name)
 	f, err := b.FS.Create(name, category)
+	if category == logCategory {
+		f, err = closedLog(f, err)
+	}
 	return in.opened(b, name, f, err)
 }
 

@@ -10,10 +10,14 @@ const (
 	// gcPercent trades memory for CPU while little is alive: with Go's own setting a member that
 	// does nothing but answer gets would spend a tenth of its CPU more on collections.
 	gcPercent = 200
-	// leastGCPercent is Go's own setting.
-	leastGCPercent = 100
+	// usualGCPercent is Go's own setting.
+	usualGCPercent = 100
+	// leastGCPercent is for a heap of which so much is alive that it would grow by more than
+	// largeGrowth. Most of that belongs to tenants with nothing to do, and is quickly looked through.
+	leastGCPercent = 40
+	largeGrowth    = 256 << 20
 	// heapGrowth is how many bytes the heap may grow by between two collections, as long as
-	// leastGCPercent allows it. That many cost next to nothing to collect, whatever is alive, and
+	// usualGCPercent allows it. That many cost next to nothing to collect, whatever is alive, and
 	// more only take memory.
 	heapGrowth = 48 << 20
 )
@@ -62,5 +66,6 @@ func percentFor(live, growth uint64) int {
 	if live == 0 {
 		return gcPercent
 	}
-	return int(min(max(growth*100/live, leastGCPercent), gcPercent))
+	least := min(max(largeGrowth*100/live, leastGCPercent), usualGCPercent)
+	return int(min(max(growth*100/live, least), gcPercent))
 }

@@ -14,7 +14,7 @@ func TestPercentFollowsWhatIsAlive(t *testing.T) {
 	for _, c := range []struct {
 		live uint64
 		want int
-	}{{0, gcPercent}, {10 << 20, gcPercent}, {64 << 20, gcPercent}, {128 << 20, 200}, {256 << 20, leastGCPercent}, {4 << 30, leastGCPercent}} {
+	}{{0, gcPercent}, {10 << 20, gcPercent}, {64 << 20, gcPercent}, {128 << 20, 200}, {256 << 20, usualGCPercent}, {512 << 20, 50}, {4 << 30, leastGCPercent}} {
 		require.Equal(t, c.want, percentFor(c.live, 256<<20), "%d bytes alive", c.live)
 	}
 }
@@ -22,7 +22,7 @@ func TestPercentFollowsWhatIsAlive(t *testing.T) {
 // TestCollectorIsTuned: the collector's setting falls after a collection that found much alive, and
 // rises when that is gone.
 func TestCollectorIsTuned(t *testing.T) {
-	defer debug.SetGCPercent(debug.SetGCPercent(leastGCPercent))
+	defer debug.SetGCPercent(debug.SetGCPercent(usualGCPercent))
 	tuneGC(16 << 20)
 	setting := func() int {
 		s := []metrics.Sample{{Name: "/gc/gogc:percent"}}
@@ -34,8 +34,8 @@ func TestCollectorIsTuned(t *testing.T) {
 		require.Eventually(t, func() bool { runtime.GC(); return cond() }, time.Minute, time.Millisecond)
 	}
 	much := make([]byte, 64<<20)
-	collectUntil(func() bool { return setting() == leastGCPercent })
+	collectUntil(func() bool { return setting() == usualGCPercent })
 	runtime.KeepAlive(much)
 	much = nil
-	collectUntil(func() bool { return setting() > leastGCPercent })
+	collectUntil(func() bool { return setting() > usualGCPercent })
 }
