@@ -137,15 +137,20 @@ func (s *kvServer) serve(ctx context.Context, m proto.Message, raw []byte, reply
 
 // do carries out a request within the limits of the cluster.
 func (s *kvServer) do(ctx context.Context, m proto.Message, raw []byte, by *carrier) (res router.Response, sent func(), err error) {
-	if s.tolls.limiter.None() {
+	if s.tolls.limiter.None() && s.tolls.turn == nil {
 		return s.route(ctx, m, raw)
 	}
 	began := time.Now()
 	bill, err := s.tolls.enter(ctx, m, len(raw), limit.Patience)
+	var done func()
+	if err == nil {
+		done, err = s.tolls.awaitTurn(ctx, m)
+	}
 	by.limited += time.Since(began)
 	if err != nil {
 		return res, nil, err
 	}
+	defer done()
 	if res, sent, err = s.route(ctx, m, raw); err == nil && len(bill) > 0 {
 		bill.Read((&codec.Reply{Message: res.Message, Body: res.Body}).Size())
 	}

@@ -28,6 +28,8 @@ type Limits interface {
 type tolls struct {
 	limiter *limit.Limiter
 	permits *permits
+	// turn is nil unless the cluster is a tenant.
+	turn func(context.Context) (func(), error)
 }
 
 // enter lets a request pass, and returns what its answer is to be paid with. size is what it takes
@@ -46,6 +48,30 @@ func (t *tolls) enter(ctx context.Context, req any, size int, patience time.Dura
 		return nil, advised(rpctypes.ErrGRPCRequestTooManyRequests, exceeded.Error())
 	}
 	return nil, status.FromContextError(err).Err()
+}
+
+// awaitTurn lets a request for keys wait for its turn, but for one that frees room.
+func (t *tolls) awaitTurn(ctx context.Context, req any) (done func(), err error) {
+	if t.turn == nil || freesRoom(req) {
+		return func() {}, nil
+	}
+	switch done, err = t.turn(ctx); {
+	case err == nil:
+		return done, nil
+	case ctx.Err() != nil:
+		return nil, status.FromContextError(ctx.Err()).Err()
+	}
+	return nil, advised(rpctypes.ErrGRPCRequestTooManyRequests, err.Error())
+}
+
+func freesRoom(req any) bool {
+	switch r := req.(type) {
+	case *pb.DeleteRangeRequest:
+		return true
+	case *pb.TxnRequest:
+		return deletes(r) && !check.Puts(r)
+	}
+	return false
 }
 
 // pay pays for a part of an answer.
@@ -78,7 +104,7 @@ func chargeTxn(p limit.Payer, r *pb.TxnRequest) limit.Bill {
 	switch {
 	case len(r.Success)+len(r.Failure) == 0:
 		return p.Charge(nil, firstKey(r), limit.Amount{1})
-	case deletes(r) && !check.Puts(r):
+	case freesRoom(r):
 		return nil
 	}
 	// One of the branches is carried out.

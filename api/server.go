@@ -82,7 +82,7 @@ func New(cfg Config) (*Server, error) {
 		return nil, err
 	}
 	s := &Server{cfg: cfg, registry: prometheus.NewRegistry(), gate: newGate(cfg.Cluster), permits: &permits{auth: cfg.Auth}, health: health.NewServer()}
-	s.tolls = &tolls{limiter: cfg.Limiter, permits: s.permits}
+	s.tolls = &tolls{limiter: cfg.Limiter, permits: s.permits, turn: cfg.Tenancy.Turn}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	if s.room = cfg.Tenancy.Room; s.room == nil {
 		s.room = room.New(cfg.AnswerBytes)

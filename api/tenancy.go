@@ -29,6 +29,9 @@ type Tenancy struct {
 	Whose func(host string) Name
 	// AdmitWatch returns why there can be no further watch; nil admits all.
 	AdmitWatch func() error
+	// Turn returns when a request for keys may be carried out beside those of other tenants, and
+	// what is to be called after it; nil lets all go at once.
+	Turn func(context.Context) (done func(), err error)
 	// Room is the memory for long answers, if clusters share it.
 	Room *room.Room
 }

@@ -62,6 +62,8 @@ type Cluster struct {
 	began time.Time
 	// placed: there is a placement node, which raft may ask.
 	placed atomic.Bool
+	// runs: all parts are there.
+	runs atomic.Bool
 
 	calls      *calls
 	placement  *placement.Node
@@ -111,6 +113,7 @@ func (c *Cluster) run(context.Context) error {
 	c.manager.Start()
 	c.compactor.Start()
 	c.integrity.Start()
+	c.runs.Store(true)
 	return nil
 }
 

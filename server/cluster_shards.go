@@ -83,7 +83,7 @@ func (c *Cluster) openShards(context.Context) error {
 	c.operations = operations.New(operations.Config{
 		Member: c.id.member, Incarnation: c.id.incarnation,
 		Placement: c.placement, Router: c.router, Manager: c.manager, Conn: c.mesh.Conn,
-		Alive: c.alive, AskReplica: c.askReplica, Room: c.room.on, Logger: c.log,
+		Alive: c.alive, AskReplica: c.askReplica, Room: c.room.on, Logger: c.log, Tenant: c.raft.cluster != firstCluster,
 	})
 	c.openSafety()
 	kvdpb.RegisterLoadsServer(c.mesh.Registrar(), c.operations.Balancer())

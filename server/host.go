@@ -17,6 +17,7 @@ import (
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/server/config"
 	"github.com/kvd-io/kvd/server/descriptors"
+	"github.com/kvd-io/kvd/server/internal/fair"
 	"github.com/kvd-io/kvd/server/internal/tunnel"
 	"github.com/kvd-io/kvd/server/space"
 	"github.com/kvd-io/kvd/shard"
@@ -52,6 +53,8 @@ type Host struct {
 	// clusters maps numbers to each *Cluster that is here.
 	clusters sync.Map
 	tunnels  *tunnel.Set
+	// fair has the tenants take turns.
+	fair *fair.Host
 	// missed is told of seats that others have something for, and that do not run.
 	missed func(member uint64)
 	// heads and answers are memory for all clusters together.

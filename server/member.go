@@ -2,6 +2,7 @@ package server
 
 import (
 	"context"
+	"crypto/tls"
 	"fmt"
 	"sync"
 
@@ -18,6 +19,8 @@ type Member struct {
 	host    *Host
 	cluster *Cluster
 	tenants *tenants.Tenants
+	// clientTLS is that of the client port, if it has any.
+	clientTLS *tls.Config
 	// pods is nil unless a stateful set of Kubernetes runs this member.
 	pods      *pods.Keeper
 	closeOnce sync.Once

@@ -14,6 +14,7 @@ import (
 	"github.com/kvd-io/kvd/multiraft"
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/server/internal/fair"
 	"github.com/kvd-io/kvd/server/internal/tenants"
 	"github.com/kvd-io/kvd/server/metrics"
 	"github.com/kvd-io/kvd/server/safety"
@@ -24,14 +25,13 @@ import (
 // for the tenants of its hosts.
 
 // openTenants makes what has further clusters run on this host.
-func (m *Member) openTenants(context.Context) error {
+func (m *Member) openTenants(context.Context) (err error) {
 	h, first := m.host, m.cluster
-	secure, err := h.cfg.ClientServerTLS()
-	if err != nil {
+	if m.clientTLS, err = h.cfg.ClientServerTLS(); err != nil {
 		return fmt.Errorf("TLS of the client port: %w", err)
 	}
 	m.tenants = tenants.New(tenants.Config{
-		Host: h.id.member, First: first.placement, Dir: h.dir.Join(datadir.TenantsName), Flags: h.cfg, TLS: secure,
+		Host: h.id.member, First: first.placement, Dir: h.dir.Join(datadir.TenantsName), Flags: h.cfg, TLS: m.clientTLS,
 		Alive: first.alive, Conn: first.conn, Share: h.descriptors.Clients, Room: m.roomFor, Open: h.openSeat,
 		Read: func(ctx context.Context) error {
 			_, err := first.router.Range(auth.Exempt(ctx), &pb.RangeRequest{Key: []byte{0}, KeysOnly: true})
@@ -44,6 +44,8 @@ func (m *Member) openTenants(context.Context) error {
 	})
 	m.tenants.Register(h.mesh.Registrar())
 	h.missed = m.tenants.Missed
+	h.fair = fair.New(h.usedClusters())
+	first.untilClosed(h.fair.Run)
 	return nil
 }
 
@@ -72,9 +74,7 @@ func (m *Member) shapeAPI(cfg *api.Config) (err error) {
 	if cfg.Ports, err = c.openClientPorts(); err != nil {
 		return err
 	}
-	if cfg.TLS, err = c.cfg.ClientServerTLS(); err != nil {
-		return fmt.Errorf("TLS of the client port: %w", err)
-	}
+	cfg.TLS = m.clientTLS
 	cfg.Collectors = append(cfg.Collectors, metrics.New(c.metricSources()), m.tenants)
 	cfg.Status, cfg.Tenancy.Admin = m.status, m.tenants.Admin
 	if names := &c.cfg.Tenants; names.Domain != "" {

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/kvd-io/kvd/placement/clusterstate"
-	"github.com/kvd-io/kvd/shard"
 )
 
 // restAfter is how long nothing must have happened to a seat until its chores rest. What the last
@@ -33,15 +32,9 @@ func (s *seat) Tick() {
 	if v.Departs(s.id.member) {
 		go s.stopOnce() // its clients go on at other seats, while it still has answers for them
 	}
-	applied := v.Index
-	s.manager.Each(func(r *shard.Replica) bool {
-		index, _ := r.Applied()
-		applied += index
-		return true
-	})
 	// Shards are merged when nothing happens to them, and backups go on.
 	always := v.Map.Len() > 1 || len(v.Alarms) > 0 || clusterstate.BackupTarget(v.Settings) != ""
-	s.chores.note(applied, always, func() []func(context.Context) { return append(s.loops(), s.space.Watch) })
+	s.chores.note(s.applied(), always, func() []func(context.Context) { return append(s.loops(), s.space.Watch) })
 }
 
 // note starts the loops if something has happened, and has them rest if nothing has for long.

@@ -33,7 +33,7 @@ func (s *seat) shapeAPI(cfg *api.Config) error {
 	cfg.Split, cfg.Status, cfg.SafeToStop, cfg.Progresses, cfg.Debug = s.split, s.status, nil, nil, false
 	cfg.CertificateNames = func() bool { return len(s.record().ClientCa) > 0 && s.placement.Auth().Enabled() }
 	cfg.Collectors = append(cfg.Collectors, metrics.NewOfTenant(s.metricSources()))
-	cfg.Tenancy.Tenant, cfg.Tenancy.AdmitWatch = true, s.admitWatch
+	cfg.Tenancy.Tenant, cfg.Tenancy.AdmitWatch, cfg.Tenancy.Turn = true, s.admitWatch, s.host.fair.Line().Enter
 	if names := &s.cfg.Tenants; names.Domain != "" {
 		cfg.Tenancy.Whose = whose(names, func(name string) bool { return name == s.record().Name })
 	}

@@ -248,7 +248,10 @@ func (b *Balancer) ask(ctx context.Context, members []*kvdpb.Member, splitBytes 
 
 // Report implements kvdpb.LoadsServer.
 func (b *Balancer) Report(ctx context.Context, req *kvdpb.LoadRequest) (*kvdpb.LoadReport, error) {
-	report := &kvdpb.LoadReport{CpuMicros: process.CPUTime().Microseconds(), Cpus: uint32(runtime.GOMAXPROCS(0)), Incarnation: b.o.cfg.Incarnation}
+	report := &kvdpb.LoadReport{Incarnation: b.o.cfg.Incarnation}
+	if !b.o.cfg.Tenant {
+		report.CpuMicros, report.Cpus = process.CPUTime().Microseconds(), uint32(runtime.GOMAXPROCS(0))
+	}
 	b.o.cfg.Manager.Each(func(r *shard.Replica) bool {
 		if !r.Serving() {
 			return true

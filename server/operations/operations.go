@@ -68,7 +68,9 @@ type Config struct {
 	// AskReplica asks another member what its replica of a shard reports.
 	AskReplica func(ctx context.Context, member, shard uint64) (*kvdpb.ReplicaStatus, error)
 	// Room returns an error that names a member which cannot take a further shard.
-	Room   func(ctx context.Context, members []uint64) error
+	Room func(ctx context.Context, members []uint64) error
+	// Tenant: the CPU of the process is not this cluster's, and does not count for its balancing.
+	Tenant bool
 	Logger *zap.Logger
 }
 

@@ -13,6 +13,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/kvd-io/kvd/internal/pause"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/tests/cluster"
 )
@@ -135,7 +136,7 @@ func (r *run) create(ctx context.Context) error {
 
 // rest measures members whose tenants have nothing to do.
 func (r *run) rest(ctx context.Context) error {
-	wait(ctx, r.settle)
+	pause.For(ctx, r.settle)
 	before, err := r.CPU()
 	if err != nil {
 		return err
@@ -146,7 +147,7 @@ func (r *run) rest(ctx context.Context) error {
 			return err
 		}
 	}
-	wait(ctx, r.idle-time.Since(began))
+	pause.For(ctx, r.idle-time.Since(began))
 	after, err := r.CPU()
 	if err != nil {
 		return err
@@ -168,13 +169,6 @@ func (r *run) rest(ctx context.Context) error {
 	row("memory of the largest member", "%d MB", memory/1e6)
 	row("descriptors of the member with the most", "%d", descriptors)
 	return nil
-}
-
-func wait(ctx context.Context, d time.Duration) {
-	select {
-	case <-ctx.Done():
-	case <-time.After(d):
-	}
 }
 
 // ask takes the time of what looks at all tenants.
@@ -205,7 +199,7 @@ func (r *run) restartOne(ctx context.Context) error {
 		return err
 	}
 	for m.Readiness(ctx) != nil && ctx.Err() == nil {
-		wait(ctx, 100*time.Millisecond)
+		pause.For(ctx, 100*time.Millisecond)
 	}
 	row("a member stops, and is ready again", "%v, %v", stopped, since(began))
 	return ctx.Err()
@@ -227,7 +221,7 @@ func (r *run) killAll(ctx context.Context) error {
 				case ctx.Err() != nil:
 					return ctx.Err()
 				case err != nil:
-					wait(ctx, 100*time.Millisecond)
+					pause.For(ctx, 100*time.Millisecond)
 				case len(resp.Kvs) != 1 || string(resp.Kvs[0].Value) != name(i):
 					return fmt.Errorf("it has %v", resp.Kvs)
 				default:

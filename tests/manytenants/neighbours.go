@@ -11,12 +11,13 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/kvd-io/kvd/internal/pause"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
 const (
 	// quietPuts are sent, one in each quietPace, while loudClients send as fast as they may.
-	quietPuts   = 600
+	quietPuts   = 2000
 	quietPace   = 10 * time.Millisecond
 	loudClients = 100
 	loudWrites  = 500
@@ -81,7 +82,7 @@ func p99(ctx context.Context, cli *clientv3.Client) (time.Duration, error) {
 			return 0, err
 		}
 		took[i] = time.Since(began)
-		wait(ctx, quietPace-took[i])
+		pause.For(ctx, quietPace-took[i])
 	}
 	slices.Sort(took)
 	return took[len(took)*99/100], nil

@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/kvd-io/kvd/internal/pause"
 	"github.com/kvd-io/kvd/internal/remote"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -133,7 +134,7 @@ func (a *Admin) done(ctx context.Context, what string, t *kvdpb.Tenant) (*kvdpb.
 		if time.Until(deadline) < serveSpare || some(func(r *kvdpb.SeatReport) bool { return r.GetFailure() != "" }) {
 			return nil, refused("tenant %s was %s, and does not serve yet: %s", t.Name, what, d.Trouble)
 		}
-		pause(ctx, seatAgain)
+		pause.For(ctx, seatAgain)
 	}
 }
 

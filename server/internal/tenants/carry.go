@@ -15,6 +15,7 @@ import (
 
 	"github.com/kvd-io/kvd/internal/carry"
 	"github.com/kvd-io/kvd/internal/clientport"
+	"github.com/kvd-io/kvd/internal/pause"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
@@ -37,7 +38,7 @@ var errNoSeat = status.Error(codes.Unavailable, "kvd: no seat of the tenant take
 func (d *Door) lead(ctx context.Context, head *kvdpb.SeatsCarryRequest, conn net.Conn) error {
 	ctx, cancel := context.WithTimeout(ctx, seatPatience)
 	defer cancel()
-	for began := time.Now(); ctx.Err() == nil; pause(ctx, seatAgain) {
+	for began := time.Now(); ctx.Err() == nil; pause.For(ctx, seatAgain) {
 		t := d.cfg.First.View().Tenant(head.Number)
 		if t == nil || t.DoorVersion != head.DoorVersion {
 			break

@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/kvd-io/kvd/internal/pause"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
@@ -123,7 +124,7 @@ func (k *keeper) letFirstGoFirst() {
 		ctx, cancel := context.WithTimeout(k.ctx, headStart)
 		defer cancel()
 		for k.cfg.Read(ctx) != nil && ctx.Err() == nil {
-			pause(ctx, stepAgain)
+			pause.For(ctx, stepAgain)
 		}
 		for range startsAtOnce {
 			<-k.turns

@@ -13,6 +13,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/kvd-io/kvd/internal/durable"
+	"github.com/kvd-io/kvd/internal/pause"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
@@ -133,7 +134,7 @@ func (l *local) live() (gone bool) {
 			break
 		}
 		l.log().Warn("a seat of a tenant does not run, and is tried again", zap.Error(err))
-		pause(l.ctx, retryAfter)
+		pause.For(l.ctx, retryAfter)
 	}
 	<-l.ctx.Done()
 	for l.retired.Load() && l.k.ctx.Err() == nil {
@@ -142,16 +143,9 @@ func (l *local) live() (gone bool) {
 			return true
 		}
 		l.log().Warn("could not throw a seat of a tenant away", zap.Error(err))
-		pause(l.k.ctx, retryAfter)
+		pause.For(l.k.ctx, retryAfter)
 	}
 	return false
-}
-
-func pause(ctx context.Context, d time.Duration) {
-	select {
-	case <-ctx.Done():
-	case <-time.After(d):
-	}
 }
 
 // awaitRecord returns true once the record says all that the seat needs to start.
@@ -313,7 +307,7 @@ func (l *local) tend(r *run) {
 					l.log().Debug("a change of a tenant's members is tried again", zap.Error(err))
 				}
 			}
-			pause(ctx, wait)
+			pause.For(ctx, wait)
 			wait = min(wait*3/2, tickEvery)
 		}
 	})
@@ -348,7 +342,7 @@ func (l *local) giveUp(why error) {
 		return stays
 	}
 	for seatCount(t) > 1 && l.ctx.Err() == nil && changeSeat(l.ctx, l.k.cfg.First, t.Number, l.member, leave) != nil {
-		pause(l.ctx, retryAfter)
+		pause.For(l.ctx, retryAfter)
 	}
 }
 
