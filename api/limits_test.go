@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -144,4 +145,30 @@ func TestTransactionsCountTheirOperations(t *testing.T) {
 			}
 		})
 	}
+}
+
+// TestRequestsTakeTurns: one that gets no turn is refused with the reason, one that had it gives it
+// back, and what frees room needs none.
+func TestRequestsTakeTurns(t *testing.T) {
+	var full atomic.Bool
+	var done atomic.Int64
+	f := newFixture(t, func(c *Config) {
+		c.Tenancy.Turn = func(context.Context) (func(), error) {
+			if full.Load() {
+				return nil, errors.New("the line is long")
+			}
+			return func() { done.Add(1) }, nil
+		}
+	})
+	ctx, kv, key := t.Context(), pb.NewKVClient(f.client.ActiveConnection()), []byte("k")
+	_, err := kv.Put(ctx, &pb.PutRequest{Key: key})
+	require.NoError(t, err)
+	require.EqualValues(t, 1, done.Load())
+
+	full.Store(true)
+	_, err = kv.Range(ctx, &pb.RangeRequest{Key: key})
+	require.Equal(t, rpctypes.ErrorDesc(rpctypes.ErrGRPCRequestTooManyRequests), rpctypes.ErrorDesc(err))
+	require.Equal(t, "the line is long", status.Convert(err).Details()[0].(*errdetails.LocalizedMessage).Message)
+	_, err = kv.DeleteRange(ctx, &pb.DeleteRangeRequest{Key: key})
+	require.NoError(t, err)
 }

@@ -12,7 +12,7 @@ import (
 // How much may wait for the next step of a replica. Those of the first cluster have room for that
 // from their start. The others get it as they need it, and give it back when they rest.
 const (
-	mostMessages  = 512
+	mostMessages  = 256
 	mostProposals = 512
 	mostReads     = 1024
 )

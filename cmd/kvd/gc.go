@@ -13,7 +13,7 @@ const (
 	// usualGCPercent is Go's own setting.
 	usualGCPercent = 100
 	// leastGCPercent is for a heap of which so much is alive that it would grow by more than
-	// largeGrowth. Most of that belongs to tenants with nothing to do, and is quickly looked through.
+	// largeGrowth. Such a one is mostly that of tenants with nothing to do.
 	leastGCPercent = 40
 	largeGrowth    = 256 << 20
 	// heapGrowth is how many bytes the heap may grow by between two collections, as long as

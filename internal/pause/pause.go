@@ -1,4 +1,3 @@
-// Package pause lets time go by, where there is nothing else to wait for.
 package pause
 
 import (

@@ -73,6 +73,16 @@ func engineOf(nh *dragonboat.NodeHost) (*Engine, error) {
 // in a few hundred was late that way, and with it the keys of a shard that had just been split off.
 func (e *Engine) Wake(shard uint64) { setApplyReady(e.engine, shard) }
 
+// Waker returns Engine.Wake of a node host; nil if this version of Dragonboat has its engine
+// elsewhere. Programs have been promised the name.
+func Waker(nh *dragonboat.NodeHost) func(shard uint64) {
+	e, err := engineOf(nh)
+	if err != nil {
+		return nil
+	}
+	return e.Wake
+}
+
 // A worker that is woken and finds its list empty looks at all its groups. That happens whenever it
 // has taken a group from the list before it heard of it, so all the time under load, and holds
 // everybody up for 20 ms where there are two thousand. A group that does not exist, put on the list

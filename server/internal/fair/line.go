@@ -11,8 +11,8 @@ import (
 const (
 	// patience is how long a request stands in line at most.
 	patience = 5 * time.Second
-	// burst requests pass the line, and one more in each burstEvery: who is mostly quiet may be loud
-	// for a moment.
+	// burst requests pass the line, and one more in each burstEvery: who is mostly quiet may be
+	// loud for a moment.
 	burst      = 128
 	burstEvery = 25 * time.Millisecond
 )
