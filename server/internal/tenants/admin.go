@@ -134,7 +134,9 @@ func (a *Admin) done(ctx context.Context, what string, t *kvdpb.Tenant) (*kvdpb.
 		if time.Until(deadline) < serveSpare || some(func(r *kvdpb.SeatReport) bool { return r.GetFailure() != "" }) {
 			return nil, refused("tenant %s was %s, and does not serve yet: %s", t.Name, what, d.Trouble)
 		}
-		pause.For(ctx, seatAgain)
+		if !pause.For(ctx, seatAgain) {
+			return nil, status.FromContextError(ctx.Err()).Err()
+		}
 	}
 }
 

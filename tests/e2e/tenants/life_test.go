@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -175,4 +176,29 @@ func TestKilledAtEachStep(t *testing.T) {
 		}
 	}
 	h.filesFollow()
+}
+
+// TestStopWhileTenantsAreMade: those who asked have gone, their tenants will not serve any more,
+// and nobody waits for that.
+func TestStopWhileTenantsAreMade(t *testing.T) {
+	t.Parallel()
+	h := start(t, cluster.Options{})
+	first, err := h.Client()
+	require.NoError(t, err)
+	defer first.Close()
+	ctx, leave := context.WithCancel(h.ctx)
+	var askers sync.WaitGroup
+	for i := range 30 {
+		askers.Go(func() {
+			_, _ = kvdpb.NewTenantAdminClient(first.ActiveConnection()).Create(ctx, &kvdpb.TenantCreateRequest{Name: fmt.Sprint("t", i)})
+		})
+	}
+	m := h.Members[0]
+	made := m.WaitLog(h.ctx, "a tenant was created")
+	leave()
+	askers.Wait()
+	require.NoError(t, made)
+	soon, cancel := context.WithTimeout(h.ctx, 20*time.Second)
+	defer cancel()
+	require.NoError(t, m.Stop(soon))
 }
