@@ -25,8 +25,8 @@ func readExpected(path string) (expected, error) {
 	return list, nil
 }
 
-// parseExpected reads lines "mode test reason"; mode is one, split or both. Empty lines and those
-// that begin with # are for readers.
+// parseExpected reads lines "mode test reason"; mode is one, split, both or tenant. Empty lines and
+// those that begin with # are for readers.
 func parseExpected(r io.Reader) (expected, error) {
 	list := expected{}
 	lines := bufio.NewScanner(r)
@@ -41,7 +41,7 @@ func parseExpected(r io.Reader) (expected, error) {
 		}
 		matched := false
 		for _, m := range modes {
-			if fields[0] != m.name && fields[0] != "both" {
+			if !m.isMeant(fields[0]) {
 				continue
 			}
 			matched = true

@@ -24,12 +24,18 @@ const splitKeys = `2,b,c,c/,foo,foo/,foo2,fop,key1,key2`
 type mode struct {
 	name string
 	env  []string
+	// onTenant: the program etcd is tests/tenantetcd.
+	onTenant bool
 }
 
 var modes = []mode{
 	{name: "one"},
 	{name: "split", env: []string{"KVD_INITIAL_SPLIT_KEYS=" + splitKeys}},
+	{name: "tenant", onTenant: true},
 }
+
+// isMeant tells whether a word of the command line or of the list means the mode.
+func (m mode) isMeant(word string) bool { return word == m.name || (word == "both" && !m.onTenant) }
 
 // acrossShards are the tests of which the split mode says most: what they read or write lies in
 // several shards, or is kept for each shard. They are about half of all.
@@ -59,7 +65,7 @@ func main() {
 	flag.StringVar(&o.kvd, "kvd", "../../bin/kvd", "the kvd binary")
 	flag.StringVar(&o.dir, "dir", "../../bin/etcd-suite", "where the other binaries and the logs go")
 	flag.StringVar(&o.expected, "expected", "expected.txt", "the list of tests that are known to fail")
-	flag.StringVar(&o.mode, "mode", "one", "one (shard), split (key space), or both")
+	flag.StringVar(&o.mode, "mode", "one", "one (shard), split (key space), both of these, or tenant")
 	flag.StringVar(&o.run, "run", ".", "regular expression that chooses tests")
 	flag.BoolVar(&o.half, "half", false, "only the tests whose keys lie in several shards in mode split")
 	flag.IntVar(&o.tries, "tries", 2, "how often a test is tried until it passes")
@@ -156,12 +162,12 @@ func choose(all []string, pattern *regexp.Regexp, half bool) ([]string, error) {
 func (o *options) modes() ([]mode, error) {
 	var chosen []mode
 	for _, m := range modes {
-		if o.mode == m.name || o.mode == "both" {
+		if m.isMeant(o.mode) {
 			chosen = append(chosen, m)
 		}
 	}
 	if chosen == nil {
-		return nil, fmt.Errorf("-mode %q is none of one, split and both", o.mode)
+		return nil, fmt.Errorf("-mode %q is none of one, split, both and tenant", o.mode)
 	}
 	return chosen, nil
 }

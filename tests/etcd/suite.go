@@ -52,11 +52,7 @@ func build(ctx context.Context, o *options) (*suite, error) {
 			return nil, err
 		}
 	}
-	etcd := filepath.Join(s.bin, "etcd")
-	if err := os.Remove(etcd); err != nil && !errors.Is(err, os.ErrNotExist) {
-		return nil, err
-	}
-	if err := os.Symlink(kvd, etcd); err != nil {
+	if err := errors.Join(s.link("etcd", kvd), s.link("kvd", kvd)); err != nil {
 		return nil, err
 	}
 	for _, args := range [][]string{
@@ -73,6 +69,24 @@ func build(ctx context.Context, o *options) (*suite, error) {
 		return nil, fmt.Errorf("find the module of etcd's tests: %w", err)
 	}
 	return s, s.furnish(strings.TrimSpace(string(out)))
+}
+
+// link gives a program a name among those that tests start.
+func (s *suite) link(name, program string) error {
+	path := filepath.Join(s.bin, name)
+	if err := os.Remove(path); err != nil && !errors.Is(err, os.ErrNotExist) {
+		return err
+	}
+	return os.Symlink(program, path)
+}
+
+// useTenants has tests start tests/tenantetcd, which is of kvd's own module.
+func (s *suite) useTenants(ctx context.Context) error {
+	program := filepath.Join(s.bin, "tenantetcd")
+	if out, err := exec.CommandContext(ctx, "go", "-C", "../..", "build", "-buildvcs=false", "-o", program, "./tests/tenantetcd").CombinedOutput(); err != nil {
+		return fmt.Errorf("build tests/tenantetcd: %w\n%s", err, out)
+	}
+	return s.link("etcd", program)
 }
 
 // furnish makes the working directory. The module's own cannot serve: tests put sockets there.
@@ -140,6 +154,11 @@ func (s *suite) run(ctx context.Context, m mode, names []string, list expected, 
 		return nil, err
 	}
 	defer log.Close()
+	if m.onTenant {
+		if err := s.useTenants(ctx); err != nil {
+			return nil, err
+		}
+	}
 	ctx, cancel := context.WithTimeout(ctx, o.timeout)
 	defer cancel()
 	started := time.Now()

@@ -1,0 +1,196 @@
+package main
+
+import (
+	"bufio"
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"net"
+	"net/url"
+	"os"
+	"os/exec"
+	"os/signal"
+	"path/filepath"
+	"runtime"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/credentials/insecure"
+
+	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+)
+
+const (
+	// firstPort is the client port of a cluster's first member. The first cluster has the one that
+	// lies hostOffset above a member's, which etcd's tests keep for a second listener.
+	firstPort  = 20000
+	hostOffset = 4
+	domain     = "kvd.test"
+	tested     = "tested"
+	readyLine  = "ready to serve client requests"
+)
+
+// member is one process of kvd.
+type member struct {
+	args    []string
+	dataDir string
+	// port is the tenant's, host the address of the first cluster.
+	port     int
+	host     string
+	secure   bool
+	settings *kvdpb.TenantSettings
+}
+
+func main() {
+	// kvd is killed when the thread ends that has started it.
+	runtime.LockOSThread()
+	err := run(os.Args[1:])
+	if exit, ok := errors.AsType[*exec.ExitError](err); ok {
+		os.Exit(exit.ExitCode())
+	} else if err != nil {
+		fmt.Fprintln(os.Stderr, "tenantetcd:", err)
+		os.Exit(1)
+	}
+}
+
+func run(args []string) error {
+	kvd := filepath.Join(filepath.Dir(os.Args[0]), "kvd")
+	if slices.Contains(args, "--version") {
+		return syscall.Exec(kvd, append([]string{kvd}, args...), os.Environ())
+	}
+	m, err := memberOf(args)
+	if err != nil {
+		return err
+	}
+	cmd := exec.Command(kvd, m.args...)
+	cmd.SysProcAttr, cmd.Stdout = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}, os.Stdout
+	log, err := cmd.StderrPipe()
+	if err != nil {
+		return err
+	}
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	if err := cmd.Start(); err != nil {
+		return err
+	}
+	context.AfterFunc(ctx, func() { _ = cmd.Process.Signal(syscall.SIGTERM) }) // it may have ended
+	lines := bufio.NewScanner(log)
+	lines.Buffer(nil, 16<<20)
+	for lines.Scan() {
+		if line := lines.Text(); strings.Contains(line, readyLine) {
+			go m.serve(ctx, line)
+		} else {
+			fmt.Fprintln(os.Stderr, line)
+		}
+	}
+	return cmd.Wait()
+}
+
+// memberOf gives to the tenant what etcd's flags say of clients, and the rest to kvd.
+func memberOf(args []string) (*member, error) {
+	m := &member{settings: &kvdpb.TenantSettings{Port: new(true)}}
+	for i := 0; i < len(args); i++ {
+		switch name, value, _ := strings.Cut(args[i], "="); name {
+		case "--listen-client-urls", "--advertise-client-urls":
+			u, err := url.Parse(value)
+			if err == nil {
+				m.port, err = strconv.Atoi(u.Port())
+			}
+			if err != nil {
+				return nil, fmt.Errorf("%s: %w", name, err)
+			}
+			if strings.HasPrefix(u.Scheme, "unix") {
+				return nil, fmt.Errorf("%s: a tenant has no Unix socket", name)
+			}
+			m.host, m.secure = net.JoinHostPort(u.Hostname(), strconv.Itoa(m.port+hostOffset)), u.Scheme == "https"
+			m.args = append(m.args, name+"="+u.Scheme+"://"+m.host)
+		case "--quota-backend-bytes":
+			n, err := strconv.ParseUint(value, 10, 64)
+			if err != nil {
+				return nil, fmt.Errorf("%s: %w", name, err)
+			}
+			m.settings.Bytes = &n
+		case "--trusted-ca-file": // it is that of the peers as well, which no tenant may have
+			i++
+		case "--data-dir":
+			m.dataDir = value
+			fallthrough
+		default:
+			m.args = append(m.args, args[i])
+		}
+	}
+	m.args = append(m.args, "--tenant-domain="+domain, fmt.Sprintf("--tenant-ports=%d-%[1]d", m.port))
+	return m, nil
+}
+
+// dial connects with a tenant, or with the first cluster if name is empty.
+func (m *member) dial(name string) (*grpc.ClientConn, error) {
+	authority, creds := m.host, insecure.NewCredentials()
+	if name != "" {
+		authority = name + "." + domain
+	}
+	if m.secure {
+		creds = credentials.NewTLS(&tls.Config{InsecureSkipVerify: true})
+	}
+	return grpc.NewClient("passthrough:///"+m.host, grpc.WithAuthority(authority), grpc.WithTransportCredentials(creds))
+}
+
+// serve says the line once the tenant serves here, and then has the neighbours run.
+func (m *member) serve(ctx context.Context, line string) {
+	first, err := m.dial("")
+	if err != nil {
+		complain(ctx, err)
+		return
+	}
+	defer first.Close()
+	admin := kvdpb.NewTenantAdminClient(first)
+	status, err := pb.NewMaintenanceClient(first).Status(ctx, &pb.StatusRequest{})
+	complain(ctx, err)
+	for ; ctx.Err() == nil; pause.For(ctx, 20*time.Millisecond) {
+		list, err := admin.List(ctx, &kvdpb.TenantListRequest{})
+		i := slices.IndexFunc(list.GetTenants(), func(t *kvdpb.TenantStatus) bool { return t.Tenant.Name == tested })
+		if err == nil && i < 0 && m.port == firstPort && allStarted(ctx, first) {
+			_, err = admin.Create(ctx, &kvdpb.TenantCreateRequest{Name: tested, Settings: m.settings})
+			complain(ctx, err)
+		}
+		if i >= 0 && servesOn(list.Tenants[i], status.GetHeader().GetMemberId()) {
+			break
+		}
+	}
+	fmt.Fprintln(os.Stderr, line)
+	if m.port == firstPort {
+		m.neighbours(ctx, admin)
+	}
+}
+
+func allStarted(ctx context.Context, first *grpc.ClientConn) bool {
+	list, err := pb.NewClusterClient(first).MemberList(ctx, &pb.MemberListRequest{})
+	return err == nil && !slices.ContainsFunc(list.Members, func(m *pb.Member) bool { return len(m.ClientURLs) == 0 })
+}
+
+// servesOn tells whether all seats serve, or that on a host. One without a seat carries clients to
+// the others.
+func servesOn(t *kvdpb.TenantStatus, host uint64) bool {
+	all := true
+	for _, seat := range t.Seats {
+		if seat.Host == host {
+			return seat.Report.GetServing()
+		}
+		all = all && seat.Report.GetServing()
+	}
+	return all
+}
+
+func complain(ctx context.Context, err error) {
+	if err != nil && ctx.Err() == nil {
+		fmt.Fprintln(os.Stderr, "tenantetcd:", err)
+	}
+}
