@@ -36,6 +36,12 @@ func fill(t *testing.T, c *cluster.Cluster, kvctl string, level version.Level) {
 	for i := range 40 {
 		put(fmt.Sprintf("key%02d", i), strings.Repeat(string(rune('a'+i%26)), i%5))
 	}
+	if level >= version.Level3 { // it is kept apart from its key
+		put("apart", strings.Repeat("long ", 500))
+	}
+	if level >= version.Level4 {
+		fillTenant(t, c, kvctl)
+	}
 	for _, key := range []string{"key10", "key25"} {
 		_, err = c.Kvctl(ctx, kvctl, "shard", "split", key)
 		require.NoError(t, err)
@@ -180,5 +186,5 @@ func dump(t *testing.T, c *cluster.Cluster, cli *clientv3.Client, kvctl string) 
 	if now, err := kvdpb.NewStandbyAdminClient(cli.ActiveConnection()).Status(ctx, &kvdpb.StandbyStatusRequest{}); err == nil && now.Origin != nil {
 		fmt.Fprintf(&b, "\nmoved from %q behind revision %d\n", now.Origin.Name, now.Origin.Revision)
 	}
-	return b.String()
+	return b.String() + dumpTenants(t, c, cli, kvctl)
 }

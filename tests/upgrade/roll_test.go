@@ -45,6 +45,7 @@ func roll(t *testing.T, before, after steady.Build) {
 		}
 		return err
 	}
+	older, checkOlder := writeToOldTenant(t, c, before.Kvctl)
 	large := putLargeValues(t.Context(), clients)
 	defer large.cancel()
 	figures, err := plan.Run(t.Context(), c, clients)
@@ -58,9 +59,10 @@ func roll(t *testing.T, before, after steady.Build) {
 		t.Fatal(err)
 	}
 	large.finish(t)
+	checkOlder()
 	equal(t, c, clients[0])
 	rises(t, c, before, after)
-	keepsTenant(t, c, after.Kvctl)
+	keepsTenant(t, c, after.Kvctl, older)
 }
 
 // levels are what "kvctl cluster versions" tells of them.

@@ -2,13 +2,19 @@ package upgrade
 
 import (
 	"context"
+	"crypto/sha256"
+	"fmt"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/encoding/protojson"
 
+	"github.com/kvd-io/kvd/internal/pause"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/tests/cluster"
 	"github.com/kvd-io/kvd/version"
@@ -38,8 +44,9 @@ func refusesTenants(t *testing.T, c *cluster.Cluster, upgraded *cluster.Member, 
 }
 
 // keepsTenant makes a tenant once the level has risen, and restarts the members one after the
-// other. The tenant takes writes while each is away, and has them all in the end.
-func keepsTenant(t *testing.T, c *cluster.Cluster, kvctl string) {
+// other. The tenant takes writes while each is away, and has them all in the end. older is how
+// many there are already.
+func keepsTenant(t *testing.T, c *cluster.Cluster, kvctl string, older uint32) {
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
 	ask := func(command string) []byte {
@@ -50,7 +57,7 @@ func keepsTenant(t *testing.T, c *cluster.Cluster, kvctl string) {
 	}
 	made := &kvdpb.TenantResponse{}
 	require.NoError(t, protojson.Unmarshal(ask("tenant create team -w json"), made))
-	require.EqualValues(t, 1, made.Tenant.Tenant.Number, "the one that was refused has taken a number")
+	require.Equal(t, older+1, made.Tenant.Tenant.Number, "the one that was refused has taken a number")
 	want := ""
 	for _, m := range c.Members {
 		ask("member safe-to-stop --wait " + m.Name)
@@ -66,4 +73,66 @@ func keepsTenant(t *testing.T, c *cluster.Cluster, kvctl string) {
 		require.Equal(t, want, string(out), "all keys of the tenant, through %s", m.Name)
 	}
 	require.Empty(t, ask("get away/ --prefix"), "keys of the tenant in the first cluster")
+}
+
+// writeToOldTenant has a released build make a tenant, if it can, and writes to that so seldom that
+// its groups rest in between. check ends that, and looks for all that was acknowledged.
+func writeToOldTenant(t *testing.T, c *cluster.Cluster, kvctl string) (tenants uint32, check func()) {
+	if help, _ := c.Kvctl(t.Context(), kvctl, "--help"); !strings.Contains(string(help), "--tenant") {
+		return 0, func() {}
+	}
+	_, err := c.Kvctl(t.Context(), kvctl, "tenant", "create", "old")
+	require.NoError(t, err)
+	ctx, cancel := context.WithCancel(t.Context())
+	acknowledged := make(chan []string, 1)
+	go func() {
+		var keys []string
+		for i := 0; pause.For(ctx, 3*time.Second); i++ {
+			key := fmt.Sprintf("key%03d", i)
+			if _, err := c.Kvctl(ctx, kvctl, "--tenant", "old", "put", key, "v"); err == nil {
+				keys = append(keys, key)
+			}
+		}
+		acknowledged <- keys
+	}()
+	return 1, func() {
+		cancel()
+		keys := <-acknowledged
+		require.NotEmpty(t, keys)
+		for _, m := range c.Members {
+			out, err := m.Kvctl(t.Context(), kvctl, "--tenant", "old", "get", "key", "--prefix", "--keys-only")
+			require.NoError(t, err)
+			require.Subset(t, strings.Fields(string(out)), keys, "through %s", m.Name)
+		}
+	}
+}
+
+// fillTenant makes one with limits, two shards, and a command that lies in a file of its own.
+func fillTenant(t *testing.T, c *cluster.Cluster, kvctl string) {
+	for _, args := range []string{
+		"tenant create team --bytes 1GiB --writes 500",
+		"--tenant team put a 1", "--tenant team shard split k", "--tenant team put z 2",
+	} {
+		_, err := c.Kvctl(t.Context(), kvctl, strings.Fields(args)...)
+		require.NoError(t, err, args)
+	}
+	half := strings.Repeat("large", 20<<10) // an argument can have no more
+	_, err := c.Kvctl(t.Context(), kvctl, "--tenant", "team", "put", half, half)
+	require.NoError(t, err)
+}
+
+// dumpTenants tells the limits of each tenant, and a hash of its keys.
+func dumpTenants(t *testing.T, c *cluster.Cluster, cli *clientv3.Client, kvctl string) (text string) {
+	list, err := kvdpb.NewTenantAdminClient(cli.ActiveConnection()).List(t.Context(), &kvdpb.TenantListRequest{})
+	if status.Code(err) == codes.Unimplemented { // by the build that writes an older level
+		return ""
+	}
+	require.NoError(t, err)
+	for _, one := range list.Tenants {
+		r := one.Tenant
+		keys, err := c.Kvctl(t.Context(), kvctl, "--user=root:secret", "--tenant", r.Name, "get", "", "--from-key")
+		require.NoError(t, err)
+		text += fmt.Sprintf("\ntenant %d, %s, of %d bytes and %d writes: keys of %d bytes, %x\n", r.Number, r.Name, r.Limits.Bytes, r.Limits.Writes, len(keys), sha256.Sum256(keys))
+	}
+	return text
 }

@@ -8,6 +8,8 @@ import (
 	context "context"
 	tls "crypto/tls"
 	api "github.com/kvd-io/kvd/api"
+	limit "github.com/kvd-io/kvd/api/limit"
+	usage "github.com/kvd-io/kvd/api/usage"
 	auth "github.com/kvd-io/kvd/auth"
 	backup "github.com/kvd-io/kvd/backup"
 	lease "github.com/kvd-io/kvd/lease"
@@ -30,6 +32,11 @@ import (
 // AlarmMembers
 func _[_ any]() {
 	var _ func([]*kvdpb.Alarm) []*etcdserverpb.AlarmMember = api.AlarmMembers
+}
+
+// AnybodysName
+func _[_ any]() {
+	const _ api.Name = api.AnybodysName
 }
 
 // Cluster
@@ -76,16 +83,29 @@ func _[_ any]() {
 	var _ *func() api.Storage = &new(api.Config).Storage
 	var _ *api.Membership = &new(api.Config).Membership
 	var _ *api.Operations = &new(api.Config).Operations
+	var _ *func(context.Context, []byte) (*kvdpb.Descriptor, *kvdpb.Descriptor, error) = &new(api.Config).Split
 	var _ *kvdpb.StandbyAdminServer = &new(api.Config).Standby
 	var _ *func(context.Context) placement.Levels = &new(api.Config).Versions
 	var _ *func() version.Level = &new(api.Config).Level
 	var _ *func(uint64) bool = &new(api.Config).Alive
 	var _ *func(context.Context, *kvdpb.StatusRequest) (*kvdpb.StatusResponse, error) = &new(api.Config).Status
+	var _ *func(context.Context, *kvdpb.SafeToStopRequest) (*kvdpb.SafeToStopResponse, error) = &new(api.Config).SafeToStop
+	var _ *func(context.Context, uint64) ([]*kvdpb.Member, error) = &new(api.Config).ForceRemove
+	var _ *func() error = &new(api.Config).Ready
+	var _ *func(context.Context) error = &new(api.Config).ReadsHere
+	var _ *func(context.Context) error = &new(api.Config).Progresses
 	var _ *func(context.Context, *kvdpb.TreeRequest, []keyspace.Span) (*kvdpb.TreeResponse, error) = &new(api.Config).Tree
+	var _ *api.Past = &new(api.Config).Past
+	var _ *api.Undoer = &new(api.Config).Undoer
 	var _ *func(context.Context, *kvdpb.SpaceRequest) (*kvdpb.SpaceResponse, error) = &new(api.Config).Space
 	var _ *func(context.Context, *kvdpb.HeatRequest) (*kvdpb.HeatResponse, error) = &new(api.Config).Heat
+	var _ *func(context.Context, *kvdpb.PaceRequest) (*kvdpb.PaceResponse, error) = &new(api.Config).Pace
+	var _ **usage.Recorder = &new(api.Config).Usage
+	var _ *string = &new(api.Config).HeatFile
 	var _ *func(context.Context, *kvdpb.RequestsRequest) (*kvdpb.RequestsResponse, error) = &new(api.Config).Requests
 	var _ *func(context.Context, *kvdpb.WatchesRequest) (*kvdpb.WatchesResponse, error) = &new(api.Config).Watches
+	var _ *api.Limits = &new(api.Config).Limits
+	var _ **limit.Limiter = &new(api.Config).Limiter
 	var _ *api.Snapshots = &new(api.Config).Snapshots
 	var _ *[]api.Port = &new(api.Config).Ports
 	var _ **tls.Config = &new(api.Config).TLS
@@ -93,6 +113,7 @@ func _[_ any]() {
 	var _ *uint = &new(api.Config).MaxRequestBytes
 	var _ *uint = &new(api.Config).MaxTxnOps
 	var _ *uint32 = &new(api.Config).MaxConcurrentStreams
+	var _ *int64 = &new(api.Config).AnswerBytes
 	var _ *time.Duration = &new(api.Config).KeepAliveMinTime
 	var _ *time.Duration = &new(api.Config).KeepAliveInterval
 	var _ *time.Duration = &new(api.Config).KeepAliveTimeout
@@ -113,6 +134,25 @@ func _[_ any]() {
 	var _ *bool = &new(api.Config).Histograms
 	var _ *stats.Handler = &new(api.Config).Calls
 	var _ *[]prometheus.Collector = &new(api.Config).Collectors
+	var _ *api.Tenancy = &new(api.Config).Tenancy
+}
+
+// EarlySnapshots
+func _[_ any]() {
+	type _ = api.EarlySnapshots
+	var _ interface {
+		Begin(context.Context) (*backup.Begun, error)
+		Save(context.Context) (*backup.File, error)
+	} = api.EarlySnapshots(nil)
+	var _ api.EarlySnapshots = interface {
+		Begin(context.Context) (*backup.Begun, error)
+		Save(context.Context) (*backup.File, error)
+	}(nil)
+}
+
+// ForeignName
+func _[_ any]() {
+	const _ api.Name = api.ForeignName
 }
 
 // Guard
@@ -158,6 +198,21 @@ func _[_ any]() {
 	}(nil)
 }
 
+// Limits
+func _[_ any]() {
+	type _ = api.Limits
+	var _ interface {
+		Limits(context.Context, *kvdpb.LimitsRequest) (*kvdpb.LimitsResponse, error)
+		RemoveLimit(context.Context, string) error
+		SetLimit(context.Context, *kvdpb.LimitSetRequest) (*kvdpb.Limit, error)
+	} = api.Limits(nil)
+	var _ api.Limits = interface {
+		Limits(context.Context, *kvdpb.LimitsRequest) (*kvdpb.LimitsResponse, error)
+		RemoveLimit(context.Context, string) error
+		SetLimit(context.Context, *kvdpb.LimitSetRequest) (*kvdpb.Limit, error)
+	}(nil)
+}
+
 // Membership
 func _[_ any]() {
 	type _ = api.Membership
@@ -173,6 +228,12 @@ func _[_ any]() {
 		RemoveMember(context.Context, uint64) ([]*kvdpb.Member, error)
 		UpdateMember(context.Context, uint64, []string) ([]*kvdpb.Member, error)
 	}(nil)
+}
+
+// Name
+func _[_ any]() {
+	type _ = api.Name
+	var _ = (*uint8)(new(api.Name))
 }
 
 // New
@@ -216,6 +277,28 @@ func _[_ any]() {
 	} = api.Operations(nil)
 }
 
+// OwnName
+func _[_ any]() {
+	const _ api.Name = api.OwnName
+}
+
+// Past
+func _[_ any]() {
+	type _ = api.Past
+	var _ interface {
+		PastRange(context.Context, *etcdserverpb.RangeRequest, func(*etcdserverpb.RangeResponse) error) error
+		Reach(context.Context) (*kvdpb.HistoryReachResponse, error)
+		Resolve(context.Context, *kvdpb.HistoryResolveRequest) (*kvdpb.HistoryResolveResponse, error)
+		Versions(context.Context, *kvdpb.HistoryVersionsRequest) (*kvdpb.HistoryVersionsResponse, error)
+	} = api.Past(nil)
+	var _ api.Past = interface {
+		PastRange(context.Context, *etcdserverpb.RangeRequest, func(*etcdserverpb.RangeResponse) error) error
+		Reach(context.Context) (*kvdpb.HistoryReachResponse, error)
+		Resolve(context.Context, *kvdpb.HistoryResolveRequest) (*kvdpb.HistoryResolveResponse, error)
+		Versions(context.Context, *kvdpb.HistoryVersionsRequest) (*kvdpb.HistoryVersionsResponse, error)
+	}(nil)
+}
+
 // Port
 func _[_ any]() {
 	type _ = api.Port
@@ -231,6 +314,17 @@ func _[_ any]() {
 // Router
 func _[_ any]() {
 	type _ = api.Router
+	var _ interface {
+		Compact(context.Context, *etcdserverpb.CompactionRequest) (*etcdserverpb.CompactionResponse, error)
+		Do(context.Context, proto.Message, []byte) (router.Response, error)
+		HashKV(context.Context, int64) (router.Hash, error)
+		Range(context.Context, *etcdserverpb.RangeRequest) (*etcdserverpb.RangeResponse, error)
+		RangeStream(context.Context, *etcdserverpb.RangeRequest, func(*etcdserverpb.RangeResponse) error) error
+		Shard(context.Context, uint64) (router.ShardInfo, error)
+		Shards(context.Context) ([]router.ShardInfo, uint64, error)
+		ShardsAmong(context.Context, func(live []*kvdpb.Descriptor) []*kvdpb.Descriptor) ([]router.ShardInfo, uint64, error)
+		Split(context.Context, []byte) (*kvdpb.Descriptor, *kvdpb.Descriptor, error)
+	} = api.Router(nil)
 	var _ interface {
 		Compact(context.Context, *etcdserverpb.CompactionRequest) (*etcdserverpb.CompactionResponse, error)
 		Do(context.Context, proto.Message, []byte) (router.Response, error)
@@ -256,20 +350,33 @@ func _[_ any]() {
 // Server
 func _[_ any]() {
 	type _ = api.Server
+	var _ **usage.Recorder = &new(api.Server).Recorder
 	var _ interface {
 		Activity(int) *kvdpb.ActivityResponse
 	} = new(api.Server)
+	var _ = api.Server.Activity
 	var _ interface{ Alone() bool } = new(api.Server)
 	var _ interface {
 		Busiest(int) ([]*kvdpb.PrefixTraffic, []*kvdpb.ClientTraffic)
 	} = new(api.Server)
+	var _ = api.Server.Busiest
+	var _ = api.Server.Count
 	var _ interface {
 		HeatReport(*kvdpb.HeatReportRequest) *kvdpb.HeatReport
 	} = new(api.Server)
+	var _ = api.Server.HeatReport
+	var _ interface {
+		PaceReport(*kvdpb.PaceReportRequest) *kvdpb.PaceReport
+	} = new(api.Server)
+	var _ = api.Server.PaceReport
+	var _ interface{ Run(context.Context) } = new(api.Server)
+	var _ = api.Server.Run
 	var _ interface{ Start() error } = new(api.Server)
 	var _ interface{ StartMetrics() error } = new(api.Server)
 	var _ interface{ Stop(time.Duration) } = new(api.Server)
+	var _ interface{ Take(net.Conn, bool) } = new(api.Server)
 	var _ interface{ Work() *kvdpb.Work } = new(api.Server)
+	var _ = api.Server.Work
 }
 
 // Snapshots
@@ -291,6 +398,30 @@ func _[_ any]() {
 	var _ *uint64 = &new(api.Storage).Applied
 	var _ *int64 = &new(api.Storage).Revision
 	var _ = *new(api.Storage) == *new(api.Storage)
+}
+
+// Tenancy
+func _[_ any]() {
+	type _ = api.Tenancy
+	var _ *kvdpb.TenantAdminServer = &new(api.Tenancy).Admin
+	var _ = &new(api.Tenancy).Divert
+	var _ *bool = &new(api.Tenancy).Tenant
+	var _ *func(string) api.Name = &new(api.Tenancy).Whose
+	var _ *func() error = &new(api.Tenancy).AdmitWatch
+	var _ = &new(api.Tenancy).Room
+}
+
+// Undoer
+func _[_ any]() {
+	type _ = api.Undoer
+	var _ interface {
+		ReadPast(context.Context, router.PastQuery) (*router.PastPage, error)
+		Txn(context.Context, *etcdserverpb.TxnRequest) (*etcdserverpb.TxnResponse, error)
+	} = api.Undoer(nil)
+	var _ api.Undoer = interface {
+		ReadPast(context.Context, router.PastQuery) (*router.PastPage, error)
+		Txn(context.Context, *etcdserverpb.TxnRequest) (*etcdserverpb.TxnResponse, error)
+	}(nil)
 }
 
 // Watcher

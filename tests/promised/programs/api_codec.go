@@ -43,6 +43,7 @@ func _[_ any]() {
 	var _ *etcdserverpb.ResponseHeader = &new(codec.Reply).Header
 	var _ *proto.Message = &new(codec.Reply).Message
 	var _ *mem.Buffer = &new(codec.Reply).Body
+	var _ *func() = &new(codec.Reply).Sent
 	var _ interface{ Size() int } = new(codec.Reply)
 }
 

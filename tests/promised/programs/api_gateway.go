@@ -28,3 +28,8 @@ func _[_ any]() {
 func _[_ any]() {
 	var _ func(*grpc.ClientConn, int) (*gateway.Gateway, error) = gateway.New
 }
+
+// Own
+func _[_ any]() {
+	var _ func(string) bool = gateway.Own
+}

@@ -29,12 +29,31 @@ func _[_ any]() {
 	var _ func(time.Time) *heat.Recorder = heat.New
 }
 
+// Pace
+func _[_ any]() {
+	type _ = heat.Pace
+	var _ *float64 = &new(heat.Pace).Seconds
+	var _ *float64 = &new(heat.Pace).Writes
+	var _ *float64 = &new(heat.Pace).Failed
+	var _ interface {
+		Add(*kvdpb.PaceStep, float64)
+	} = new(heat.Pace)
+	var _ interface{ Quantile(float64) float64 } = new(heat.Pace)
+	var _ interface{ Requests() float64 } = new(heat.Pace)
+	var _ interface{ Step() *kvdpb.PaceStep } = new(heat.Pace)
+}
+
 // Recorder
 func _[_ any]() {
 	type _ = heat.Recorder
 	var _ interface{ Add([]byte, bool, float64) } = new(heat.Recorder)
 	var _ interface {
 		AddFrom([]byte, bool, float64, heat.Client)
+	} = new(heat.Recorder)
+	var _ interface{ Count(func() *kvdpb.Work) } = new(heat.Recorder)
+	var _ interface{ Keep(string, func(error)) } = new(heat.Recorder)
+	var _ interface {
+		PaceReport(*kvdpb.PaceReportRequest, time.Time) *kvdpb.PaceReport
 	} = new(heat.Recorder)
 	var _ interface {
 		Report(*kvdpb.HeatReportRequest, time.Time) *kvdpb.HeatReport

@@ -8,6 +8,7 @@ import (
 	context "context"
 	auth "github.com/kvd-io/kvd/auth"
 	keyspace "github.com/kvd-io/kvd/mvcc/keyspace"
+	writers "github.com/kvd-io/kvd/mvcc/writers"
 	authstate "github.com/kvd-io/kvd/placement/authstate"
 	kvdpb "github.com/kvd-io/kvd/proto/kvdpb"
 	shard "github.com/kvd-io/kvd/shard"
@@ -209,4 +210,9 @@ func _[_ any]() {
 // Version
 func _[_ any]() {
 	var _ func(context.Context) uint64 = auth.Version
+}
+
+// Writer
+func _[_ any]() {
+	var _ func(context.Context) writers.Writer = auth.Writer
 }

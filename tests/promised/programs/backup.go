@@ -29,6 +29,15 @@ func _[_ any]() {
 	var _ func(*etcdfile.Auth) (*kvdpb.AuthState, error) = backup.AuthState
 }
 
+// Begun
+func _[_ any]() {
+	type _ = backup.Begun
+	var _ interface {
+		Build(context.Context) (*backup.File, error)
+	} = new(backup.Begun)
+	var _ interface{ Version() string } = new(backup.Begun)
+}
+
 // Birth
 func _[_ any]() {
 	type _ = backup.Birth
@@ -135,6 +144,7 @@ func _[_ any]() {
 	var _ *string = &new(backup.RestoreConfig).Name
 	var _ *string = &new(backup.RestoreConfig).DataDir
 	var _ *string = &new(backup.RestoreConfig).WALDir
+	var _ *bool = &new(backup.RestoreConfig).Replace
 	var _ *string = &new(backup.RestoreConfig).InitialCluster
 	var _ *string = &new(backup.RestoreConfig).InitialClusterToken
 	var _ *[]string = &new(backup.RestoreConfig).PeerURLs
@@ -143,6 +153,11 @@ func _[_ any]() {
 	var _ *bool = &new(backup.RestoreConfig).MarkCompacted
 	var _ *int64 = &new(backup.RestoreConfig).ShardBytes
 	var _ **zap.Logger = &new(backup.RestoreConfig).Logger
+}
+
+// RestoreSeat
+func _[_ any]() {
+	var _ func(context.Context, backup.RestoreConfig, *kvdpb.Tenant, uint64) (*backup.Restored, error) = backup.RestoreSeat
 }
 
 // Restored
@@ -161,6 +176,9 @@ func _[_ any]() {
 // Saver
 func _[_ any]() {
 	type _ = backup.Saver
+	var _ interface {
+		Begin(context.Context) (*backup.Begun, error)
+	} = new(backup.Saver)
 	var _ interface{ Register(grpc.ServiceRegistrar) } = new(backup.Saver)
 	var _ interface {
 		Save(context.Context) (*backup.File, error)

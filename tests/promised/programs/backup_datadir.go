@@ -25,9 +25,11 @@ func _[_ any]() {
 	var _ interface{ Close() error } = new(datadir.Dir)
 	var _ interface{ EndRestore(datadir.Stamp) error } = new(datadir.Dir)
 	var _ interface{ Join(...string) string } = new(datadir.Dir)
+	var _ interface{ Leave() error } = new(datadir.Dir)
 	var _ interface{ Level() version.Level } = new(datadir.Dir)
 	var _ interface{ Others() []string } = new(datadir.Dir)
 	var _ interface{ Raise(version.Level) error } = new(datadir.Dir)
+	var _ interface{ Renew() error } = new(datadir.Dir)
 	var _ interface{ Stamp() *datadir.Stamp } = new(datadir.Dir)
 	var _ interface{ WriteStamp(datadir.Stamp) error } = new(datadir.Dir)
 }
@@ -35,6 +37,11 @@ func _[_ any]() {
 // Format
 func _[_ any]() {
 	const _ = datadir.Format
+}
+
+// HeatName
+func _[_ any]() {
+	const _ = datadir.HeatName
 }
 
 // ID
@@ -73,6 +80,11 @@ func _[_ any]() {
 	var _ *[]string = &new(datadir.Peer).PeerURLs
 }
 
+// SlowName
+func _[_ any]() {
+	const _ = datadir.SlowName
+}
+
 // Stamp
 func _[_ any]() {
 	type _ = datadir.Stamp
@@ -83,4 +95,10 @@ func _[_ any]() {
 	var _ *uint64 = &new(datadir.Stamp).Replica
 	var _ *[]datadir.Peer = &new(datadir.Stamp).Peers
 	var _ *version.Level = &new(datadir.Stamp).Level
+	var _ *bool = &new(datadir.Stamp).Left
+}
+
+// TenantsName
+func _[_ any]() {
+	const _ = datadir.TenantsName
 }

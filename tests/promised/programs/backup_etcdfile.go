@@ -108,9 +108,25 @@ func _[_ any]() {
 	var _ *error = &etcdfile.ErrNotSnapshot
 }
 
+// FirstPage
+func _[_ any]() {
+	var _ func() []byte = etcdfile.FirstPage
+}
+
+// KeyMap
+func _[_ any]() {
+	type _ = etcdfile.KeyMap
+	var _ interface{ Delete([]byte) } = new(etcdfile.KeyMap)
+	var _ interface{ Each(func(V)) } = new(etcdfile.KeyMap)
+	var _ interface{ Get([]byte) (V, bool) } = new(etcdfile.KeyMap)
+	var _ interface{ Len() int } = new(etcdfile.KeyMap)
+	var _ interface{ Set([]byte, V) } = new(etcdfile.KeyMap)
+}
+
 // KeySet
 func _[_ any]() {
 	type _ = etcdfile.KeySet
+	var _ = *new(etcdfile.KeySet) == *new(etcdfile.KeySet)
 	var _ interface{ Add([]byte) bool } = new(etcdfile.KeySet)
 	var _ interface{ Has([]byte) bool } = new(etcdfile.KeySet)
 	var _ interface{ Remove([]byte) } = new(etcdfile.KeySet)
@@ -145,6 +161,9 @@ func _[_ any]() {
 	var _ *string = &new(etcdfile.Member).Name
 	var _ *[]string = &new(etcdfile.Member).ClientURLs
 }
+
+// NewKeyMap
+func _[V any]() { var _ func() *etcdfile.KeyMap[V] = etcdfile.NewKeyMap[V] }
 
 // NewKeySet
 func _[_ any]() {

@@ -9,6 +9,7 @@ import (
 	multiraft "github.com/kvd-io/kvd/multiraft"
 	logstore "github.com/kvd-io/kvd/multiraft/logstore"
 	peer "github.com/kvd-io/kvd/multiraft/peer"
+	version "github.com/kvd-io/kvd/version"
 	zap "go.uber.org/zap"
 	io "io"
 	time "time"
@@ -34,6 +35,7 @@ func _[_ any]() {
 	var _ *bool = &new(multiraft.Config).UnsafeNoFsync
 	var _ *uint64 = &new(multiraft.Config).SnapshotEntries
 	var _ *uint64 = &new(multiraft.Config).CompactionOverhead
+	var _ *func() version.Level = &new(multiraft.Config).Level
 	var _ *int64 = &new(multiraft.Config).SnapshotBytes
 	var _ *func(uint64, uint64) (uint64, bool) = &new(multiraft.Config).Home
 	var _ *func(multiraft.LeaderEvent) = &new(multiraft.Config).OnLeader
@@ -44,6 +46,11 @@ func _[_ any]() {
 	var _ *int64 = &new(multiraft.Config).LogMemtableBytes
 	var _ *int = &new(multiraft.Config).OpenLogTables
 	var _ **zap.Logger = &new(multiraft.Config).Logger
+}
+
+// DiscardWAL
+func _[_ any]() {
+	var _ func(string) error = multiraft.DiscardWAL
 }
 
 // Entry
@@ -155,6 +162,9 @@ func _[_ any]() {
 	var _ interface{ Close() } = new(multiraft.Host)
 	var _ interface{ HasReplica(uint64, uint64) bool } = new(multiraft.Host)
 	var _ interface {
+		KnownVoters(uint64) (map[uint64]uint64, error)
+	} = new(multiraft.Host)
+	var _ interface {
 		Leader(uint64) (uint64, uint64, bool)
 	} = new(multiraft.Host)
 	var _ interface {
@@ -177,11 +187,17 @@ func _[_ any]() {
 	} = new(multiraft.Host)
 	var _ interface{ Running(uint64) bool } = new(multiraft.Host)
 	var _ interface {
+		Stands() (string, time.Duration)
+	} = new(multiraft.Host)
+	var _ interface {
 		StartReplica(multiraft.ReplicaConfig, func() multiraft.StateMachine) error
 	} = new(multiraft.Host)
 	var _ interface{ Stats() multiraft.Stats } = new(multiraft.Host)
 	var _ interface {
 		StopReplica(context.Context, uint64, uint64) error
+	} = new(multiraft.Host)
+	var _ interface {
+		Stored(func(shard uint64, replica uint64)) error
 	} = new(multiraft.Host)
 	var _ interface{ TransferLeader(uint64, uint64) error } = new(multiraft.Host)
 }
@@ -387,6 +403,7 @@ func _[_ any]() {
 	var _ *uint64 = &new(multiraft.Stats).ReadIndexesRepeated
 	var _ *uint64 = &new(multiraft.Stats).Withheld
 	var _ *uint64 = &new(multiraft.Stats).Repeated
+	var _ *uint64 = &new(multiraft.Stats).Deferred
 	var _ *int64 = &new(multiraft.Stats).Restoring
 	var _ *uint64 = &new(multiraft.Stats).Restored
 }

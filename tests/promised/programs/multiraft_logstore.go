@@ -8,11 +8,13 @@ import (
 	pebble "github.com/cockroachdb/pebble/v2"
 	vfs "github.com/cockroachdb/pebble/v2/vfs"
 	logstore "github.com/kvd-io/kvd/multiraft/logstore"
+	version "github.com/kvd-io/kvd/version"
 	raftio "github.com/lni/dragonboat/v4/raftio"
 	raftpb "github.com/lni/dragonboat/v4/raftpb"
 	zap "go.uber.org/zap"
 	io "io"
 	os "os"
+	time "time"
 )
 
 // ErrCorrupt
@@ -105,6 +107,7 @@ func _[_ any]() {
 	var _ *string = &new(logstore.Options).WALDir
 	var _ *bool = &new(logstore.Options).Used
 	var _ *bool = &new(logstore.Options).NoSync
+	var _ *func() version.Level = &new(logstore.Options).Level
 	var _ *func(bool) = &new(logstore.Options).Busy
 	var _ **zap.Logger = &new(logstore.Options).Logger
 	var _ *func(error) = &new(logstore.Options).Fatal
@@ -125,6 +128,9 @@ func _[_ any]() {
 // Store
 func _[_ any]() {
 	type _ = logstore.Store
+	var _ interface {
+		BeginBehind(uint64, raftpb.Snapshot) error
+	} = new(logstore.Store)
 	var _ interface{ BinaryFormat() uint32 } = new(logstore.Store)
 	var _ interface{ Close() error } = new(logstore.Store)
 	var _ interface {
@@ -170,6 +176,7 @@ func _[_ any]() {
 		SaveRaftState([]raftpb.Update, uint64) error
 	} = new(logstore.Store)
 	var _ interface{ SaveSnapshots([]raftpb.Update) error } = new(logstore.Store)
+	var _ interface{ Stands() time.Duration } = new(logstore.Store)
 	var _ interface{ Stats() logstore.Stats } = new(logstore.Store)
 	var _ interface{ UnsavedBytes() int64 } = new(logstore.Store)
 }

@@ -49,11 +49,13 @@ func _[_ any]() {
 	var _ **tls.Config = &new(peer.Config).ServerTLS
 	var _ **tls.Config = &new(peer.Config).ClientTLS
 	var _ *func(uint64) []string = &new(peer.Config).Addresses
+	var _ *func() []string = &new(peer.Config).Reachable
 	var _ *func(uint64) error = &new(peer.Config).Allowed
 	var _ *func() iter.Seq2[uint64, []string] = &new(peer.Config).Members
 	var _ *func(uint64) bool = &new(peer.Config).Began
 	var _ *func() version.Level = &new(peer.Config).Level
 	var _ *[]string = &new(peer.Config).Open
+	var _ *grpc.StreamHandler = &new(peer.Config).Unknown
 	var _ *func(int) bool = &new(peer.Config).Admit
 	var _ *func(uint64) = &new(peer.Config).OnRemoved
 	var _ **peer.Runs = &new(peer.Config).Runs
@@ -117,6 +119,7 @@ func _[_ any]() {
 // Mesh
 func _[_ any]() {
 	type _ = peer.Mesh
+	var _ interface{ Alive(uint64) bool } = new(peer.Mesh)
 	var _ interface{ Close() } = new(peer.Mesh)
 	var _ interface{ ClusterID() uint64 } = new(peer.Mesh)
 	var _ interface {
@@ -187,6 +190,8 @@ func _[_ any]() {
 func _[_ any]() {
 	type _ = peer.Runs
 	var _ interface{ Incarnation(uint64) uint64 } = new(peer.Runs)
+	var _ interface{ NotePeerURLs([]string) error } = new(peer.Runs)
+	var _ interface{ PeerURLs() []string } = new(peer.Runs)
 	var _ interface{ Renew() error } = new(peer.Runs)
 }
 
@@ -198,6 +203,7 @@ func _[_ any]() {
 	var _ *time.Time = &new(peer.Status).Since
 	var _ *time.Duration = &new(peer.Status).RTT
 	var _ *int = &new(peer.Status).Incoming
+	var _ *string = &new(peer.Status).ReachedAt
 	var _ *error = &new(peer.Status).Err
 	var _ *uint64 = &new(peer.Status).Sent
 	var _ *uint64 = &new(peer.Status).Received

@@ -22,6 +22,7 @@ func _[_ any]() {
 	var _ interface {
 		Absorb(keyspace.Span, int64, int64)
 	} = new(mvcc.Batch)
+	var _ interface{ By([]byte) } = new(mvcc.Batch)
 	var _ interface{ Close() } = new(mvcc.Batch)
 	var _ interface{ Commit() error } = new(mvcc.Batch)
 	var _ interface{ DeleteLocal([]byte) } = new(mvcc.Batch)
@@ -169,6 +170,10 @@ func _[_ any]() {
 	var _ *int64 = &new(mvcc.EngineStats).CacheMisses
 	var _ *int64 = &new(mvcc.EngineStats).Flushes
 	var _ *int64 = &new(mvcc.EngineStats).Compactions
+	var _ *time.Duration = &new(mvcc.EngineStats).FlushTime
+	var _ *time.Duration = &new(mvcc.EngineStats).CompactionTime
+	var _ *uint64 = &new(mvcc.EngineStats).FlushedBytes
+	var _ *uint64 = &new(mvcc.EngineStats).CompactedBytes
 }
 
 // ErrClosed
@@ -301,6 +306,9 @@ func _[_ any]() {
 		Hash(context.Context, keyspace.Span, int64) (uint32, error)
 	} = new(mvcc.Snapshot)
 	var _ interface {
+		HashFrom(context.Context, keyspace.Span, int64, int64) (uint32, error)
+	} = new(mvcc.Snapshot)
+	var _ interface {
 		Head([]byte) (mvcc.Head, error)
 	} = new(mvcc.Snapshot)
 	var _ interface{ LastRevision() int64 } = new(mvcc.Snapshot)
@@ -322,11 +330,19 @@ func _[_ any]() {
 	var _ interface {
 		Versions(context.Context, keyspace.Span, int64, int64, func(*mvcc.Version) error) error
 	} = new(mvcc.Snapshot)
+	var _ interface {
+		WriterAt([]byte, int64) ([]byte, error)
+	} = new(mvcc.Snapshot)
 }
 
 // Split
 func _[_ any]() {
 	var _ func([]byte) int = mvcc.Split
+}
+
+// StateSum
+func _[_ any]() {
+	var _ func(*mvcc.Version) uint32 = mvcc.StateSum
 }
 
 // Store
@@ -389,6 +405,7 @@ func _[_ any]() {
 	var _ *bool = &new(mvcc.Version).Tombstone
 	var _ **mvcc.Put = &new(mvcc.Version).Ended
 	var _ *bool = &new(mvcc.Version).Passing
+	var _ *[]byte = &new(mvcc.Version).Writer
 }
 
 // VisitEvent

@@ -40,6 +40,11 @@ func _[_ any]() {
 	var _ func(*kvdpb.ClusterSettings) balance.Settings = placement.BalanceSettings
 }
 
+// Bind
+func _[_ any]() {
+	var _ func(*multiraft.Host, uint64) placement.Raft = placement.Bind
+}
+
 // BootClock
 func _[_ any]() {
 	var _ func() time.Duration = placement.BootClock
@@ -82,6 +87,7 @@ func _[_ any]() {
 	var _ *func(uint64, []byte) error = &new(placement.Config).Send
 	var _ *func(uint64) (grpc.ClientConnInterface, error) = &new(placement.Config).Conn
 	var _ *func(uint64) bool = &new(placement.Config).Alive
+	var _ *func(context.Context, uint64) (*placement.Refusal, error) = &new(placement.Config).Removal
 	var _ *version.Level = &new(placement.Config).RaiseTo
 	var _ *func(version.Level) error = &new(placement.Config).Stamp
 	var _ *func() version.Level = &new(placement.Config).Stamped
@@ -344,11 +350,13 @@ func _[_ any]() {
 	var _ interface {
 		AddMember(context.Context, *kvdpb.Member, uint64) ([]*kvdpb.Member, error)
 	} = new(placement.Node)
+	var _ interface{ AllCaughtUp(context.Context) error } = new(placement.Node)
 	var _ interface {
 		Allocate(context.Context, int, uint64) (placement.Grant, error)
 	} = new(placement.Node)
 	var _ interface{ Auth() *authstate.State } = new(placement.Node)
 	var _ interface{ Barrier(context.Context) error } = new(placement.Node)
+	var _ = placement.Node.Barrier
 	var _ interface {
 		BeginSplit(context.Context, uint64, uint64, []byte) (*kvdpb.Descriptor, error)
 	} = new(placement.Node)
@@ -356,11 +364,13 @@ func _[_ any]() {
 		ChangeAuth(context.Context, *kvdpb.AuthCommand) error
 	} = new(placement.Node)
 	var _ interface{ Changed() <-chan struct{} } = new(placement.Node)
+	var _ = placement.Node.Changed
 	var _ interface {
 		ClearAlarm(context.Context, *kvdpb.Alarm, bool) error
 	} = new(placement.Node)
 	var _ interface{ Close() } = new(placement.Node)
 	var _ interface{ ClusterID() uint64 } = new(placement.Node)
+	var _ = placement.Node.ClusterID
 	var _ interface {
 		Compact(context.Context, int64) (int64, error)
 	} = new(placement.Node)
@@ -373,6 +383,12 @@ func _[_ any]() {
 	} = new(placement.Node)
 	var _ interface{ Downgrade() string } = new(placement.Node)
 	var _ interface {
+		ForceRemoveMember(context.Context, uint64) ([]*kvdpb.Member, error)
+	} = new(placement.Node)
+	var _ interface {
+		Forget(context.Context, int64) error
+	} = new(placement.Node)
+	var _ interface {
 		HandOver(context.Context, uint64) error
 	} = new(placement.Node)
 	var _ interface{ HandleFrame(uint64, []byte) } = new(placement.Node)
@@ -383,10 +399,15 @@ func _[_ any]() {
 	} = new(placement.Node)
 	var _ interface{ Machine() *placement.Machine } = new(placement.Node)
 	var _ interface{ Map() *clusterstate.Map } = new(placement.Node)
+	var _ = placement.Node.Map
 	var _ interface{ Members() []*kvdpb.Member } = new(placement.Node)
+	var _ = placement.Node.Members
 	var _ interface{ MembershipService() kvdpb.MembershipServer } = new(placement.Node)
 	var _ interface {
 		MoveSequencer(context.Context, uint64) error
+	} = new(placement.Node)
+	var _ interface {
+		NoteBackup(context.Context, int64, int64) (int64, error)
 	} = new(placement.Node)
 	var _ interface{ OnLeader() } = new(placement.Node)
 	var _ interface{ PeerDown(uint64) } = new(placement.Node)
@@ -395,6 +416,9 @@ func _[_ any]() {
 	} = new(placement.Node)
 	var _ interface {
 		PromoteMember(context.Context, uint64) ([]*kvdpb.Member, error)
+	} = new(placement.Node)
+	var _ interface {
+		Publish(context.Context, string, []string, string) (bool, error)
 	} = new(placement.Node)
 	var _ interface {
 		RaiseAlarm(context.Context, *kvdpb.Alarm) error
@@ -412,6 +436,7 @@ func _[_ any]() {
 	var _ interface{ SequencerMember() uint64 } = new(placement.Node)
 	var _ interface{ Service() kvdpb.PlacementServer } = new(placement.Node)
 	var _ interface{ Serving() bool } = new(placement.Node)
+	var _ = placement.Node.Serving
 	var _ interface {
 		SetDowngrade(context.Context, string) error
 	} = new(placement.Node)
@@ -428,6 +453,7 @@ func _[_ any]() {
 	var _ interface {
 		Subscribe(func(*clusterstate.View)) func()
 	} = new(placement.Node)
+	var _ = placement.Node.Subscribe
 	var _ interface{ Term() uint64 } = new(placement.Node)
 	var _ interface {
 		TryCurrent() (placement.Grant, bool)
@@ -439,6 +465,7 @@ func _[_ any]() {
 		UpdateSelf(context.Context, string, []string) error
 	} = new(placement.Node)
 	var _ interface{ View() *clusterstate.View } = new(placement.Node)
+	var _ = placement.Node.View
 	var _ interface{ Counters() *placement.Counters } = new(placement.Node)
 	var _ interface{ Map() *placement.Map } = new(placement.Node)
 	var _ interface {
@@ -545,6 +572,14 @@ func _[_ any]() {
 	type _ = placement.Record
 	var _ *[]byte = &new(placement.Record).Name
 	var _ *[]byte = &new(placement.Record).Value
+}
+
+// Refusal
+func _[_ any]() {
+	type _ = placement.Refusal
+	var _ *string = &new(placement.Refusal).Why
+	var _ *bool = &new(placement.Refusal).Passing
+	var _ = *new(placement.Refusal) == *new(placement.Refusal)
 }
 
 // RejectedError
@@ -784,19 +819,35 @@ func _[_ any]() {
 	var _ **kvdpb.Downgrade = &new(placement.View).Downgrade
 	var _ interface{ CompactedBefore(int64) int64 } = new(placement.View)
 	var _ interface{ Corrupt(uint64, uint64) bool } = new(placement.View)
+	var _ interface{ Crowding(*kvdpb.Descriptor) int } = new(placement.View)
 	var _ interface{ Dead(uint64) bool } = new(placement.View)
+	var _ interface{ Departs(uint64) bool } = new(placement.View)
 	var _ interface{ Everybody() []uint64 } = new(placement.View)
 	var _ interface{ Hash() (uint64, error) } = new(placement.View)
+	var _ interface{ HistoryFloor() int64 } = new(placement.View)
 	var _ interface{ Initialized() bool } = new(placement.View)
+	var _ interface{ LastTenant() uint32 } = new(placement.View)
 	var _ interface{ Level() version.Level } = new(placement.View)
+	var _ interface{ Limit(string) *kvdpb.Limit } = new(placement.View)
+	var _ interface{ Limits() []*kvdpb.Limit } = new(placement.View)
 	var _ interface{ Member(uint64) *kvdpb.Member } = new(placement.View)
 	var _ interface{ Needs(uint64) bool } = new(placement.View)
+	var _ interface {
+		Neighbours(*kvdpb.Descriptor, uint64) int
+	} = new(placement.View)
+	var _ interface{ NextFloor(time.Time) int64 } = new(placement.View)
 	var _ interface{ Origin() *kvdpb.StandbyOrigin } = new(placement.View)
 	var _ interface{ Peer(uint64) *kvdpb.Member } = new(placement.View)
 	var _ interface{ Removed(uint64) bool } = new(placement.View)
 	var _ interface{ RemovedMembers() []uint64 } = new(placement.View)
 	var _ interface{ SameNews(*clusterstate.View) bool } = new(placement.View)
+	var _ interface{ SeatsOn(uint64) int } = new(placement.View)
 	var _ interface{ Standby() *kvdpb.Standby } = new(placement.View)
+	var _ interface{ Tenant(uint32) *kvdpb.Tenant } = new(placement.View)
+	var _ interface{ TenantNamed(string) *kvdpb.Tenant } = new(placement.View)
+	var _ interface{ Tenants() []*kvdpb.Tenant } = new(placement.View)
+	var _ interface{ Times() clusterstate.Times } = new(placement.View)
+	var _ interface{ Zone(uint64) string } = new(placement.View)
 	var _ **placement.Map = &new(placement.View).Map
 }
 

@@ -98,6 +98,7 @@ func _[_ any]() {
 	var _ *uint64 = &new(balance.Shard).ID
 	var _ *uint64 = &new(balance.Shard).Owner
 	var _ *[]uint64 = &new(balance.Shard).Voters
+	var _ *int = &new(balance.Shard).Crowding
 	var _ *bool = &new(balance.Shard).Busy
 	var _ *uint64 = &new(balance.Shard).Preferred
 	var _ *bool = &new(balance.Shard).Automatic

@@ -12,6 +12,7 @@ import (
 	kvdpb "github.com/kvd-io/kvd/proto/kvdpb"
 	ownership "github.com/kvd-io/kvd/shard/ownership"
 	version "github.com/kvd-io/kvd/version"
+	iter "iter"
 	time "time"
 )
 
@@ -28,6 +29,21 @@ func _[_ any]() {
 // AssertState
 func _[_ any]() {
 	var _ func(*clusterstate.State) error = clusterstate.AssertState
+}
+
+// BackupKeep
+func _[_ any]() {
+	var _ func(*kvdpb.ClusterSettings) time.Duration = clusterstate.BackupKeep
+}
+
+// BackupKeys
+func _[_ any]() {
+	var _ func(*kvdpb.ClusterSettings) string = clusterstate.BackupKeys
+}
+
+// BackupTarget
+func _[_ any]() {
+	var _ func(*kvdpb.ClusterSettings) string = clusterstate.BackupTarget
 }
 
 // BalanceSettings
@@ -48,6 +64,11 @@ func _[_ any]() {
 // Changing
 func _[_ any]() {
 	var _ func(*kvdpb.Descriptor) *kvdpb.Replica = clusterstate.Changing
+}
+
+// CheckLimit
+func _[_ any]() {
+	var _ func(*kvdpb.Limit) error = clusterstate.CheckLimit
 }
 
 // CheckProposal
@@ -135,6 +156,11 @@ func _[_ any]() {
 	var _ func(*clusterstate.View, func(member uint64) bool) []*kvdpb.PlacementCommand = clusterstate.GiveUps
 }
 
+// HistoryKept
+func _[_ any]() {
+	var _ func(*kvdpb.ClusterSettings) time.Duration = clusterstate.HistoryKept
+}
+
 // LoadState
 func _[_ any]() {
 	var _ func(clusterstate.Storage) (*clusterstate.State, error) = clusterstate.LoadState
@@ -179,6 +205,19 @@ func _[_ any]() {
 	const _ clusterstate.Operation = clusterstate.Merging
 }
 
+// Moment
+func _[_ any]() {
+	type _ = clusterstate.Moment
+	var _ *int64 = &new(clusterstate.Moment).Revision
+	var _ *int64 = &new(clusterstate.Moment).UnixMillis
+	var _ = *new(clusterstate.Moment) == *new(clusterstate.Moment)
+}
+
+// MomentsApart
+func _[_ any]() {
+	var _ func(*kvdpb.ClusterSettings) time.Duration = clusterstate.MomentsApart
+}
+
 // Moving
 func _[_ any]() {
 	const _ clusterstate.Operation = clusterstate.Moving
@@ -192,6 +231,11 @@ func _[_ any]() {
 // NewState
 func _[_ any]() {
 	var _ func() *clusterstate.State = clusterstate.NewState
+}
+
+// NextVersion
+func _[_ any]() {
+	var _ func(*kvdpb.Tenant) *kvdpb.Tenant = clusterstate.NextVersion
 }
 
 // Operation
@@ -272,6 +316,31 @@ func _[_ any]() {
 // ReplicasOn
 func _[_ any]() {
 	var _ func(map[uint64]*kvdpb.Descriptor, uint64) int = clusterstate.ReplicasOn
+}
+
+// SameLimits
+func _[_ any]() {
+	var _ func(*clusterstate.View, *clusterstate.View) bool = clusterstate.SameLimits
+}
+
+// SeatOf
+func _[_ any]() {
+	var _ func(*kvdpb.Tenant, uint64) *kvdpb.Seat = clusterstate.SeatOf
+}
+
+// SeatOn
+func _[_ any]() {
+	var _ func(*kvdpb.Tenant, uint64) (uint64, *kvdpb.Seat) = clusterstate.SeatOn
+}
+
+// SeatURL
+func _[_ any]() {
+	var _ func(*kvdpb.Tenant, uint64) string = clusterstate.SeatURL
+}
+
+// Seats
+func _[_ any]() {
+	var _ func(*kvdpb.Tenant) iter.Seq2[uint64, *kvdpb.Seat] = clusterstate.Seats
 }
 
 // Setting
@@ -401,6 +470,32 @@ func _[_ any]() {
 	}(nil)
 }
 
+// TenantBirth
+func _[_ any]() {
+	var _ func(*kvdpb.Tenant, [][]byte) (*clusterstate.Cluster, error) = clusterstate.TenantBirth
+}
+
+// Times
+func _[_ any]() {
+	type _ = clusterstate.Times
+	var _ interface {
+		All() iter.Seq[clusterstate.Moment]
+	} = new(clusterstate.Times)
+	var _ = clusterstate.Times.All
+	var _ interface {
+		At(int64) []clusterstate.Moment
+	} = new(clusterstate.Times)
+	var _ = clusterstate.Times.At
+	var _ interface {
+		Newest() (clusterstate.Moment, bool)
+	} = new(clusterstate.Times)
+	var _ = clusterstate.Times.Newest
+	var _ interface {
+		Of(int64) (clusterstate.Moment, bool)
+	} = new(clusterstate.Times)
+	var _ = clusterstate.Times.Of
+}
+
 // Understood
 func _[_ any]() {
 	var _ func(*kvdpb.PlacementCommand) error = clusterstate.Understood
@@ -426,17 +521,33 @@ func _[_ any]() {
 	var _ **kvdpb.Downgrade = &new(clusterstate.View).Downgrade
 	var _ interface{ CompactedBefore(int64) int64 } = new(clusterstate.View)
 	var _ interface{ Corrupt(uint64, uint64) bool } = new(clusterstate.View)
+	var _ interface{ Crowding(*kvdpb.Descriptor) int } = new(clusterstate.View)
 	var _ interface{ Dead(uint64) bool } = new(clusterstate.View)
+	var _ interface{ Departs(uint64) bool } = new(clusterstate.View)
 	var _ interface{ Everybody() []uint64 } = new(clusterstate.View)
 	var _ interface{ Hash() (uint64, error) } = new(clusterstate.View)
+	var _ interface{ HistoryFloor() int64 } = new(clusterstate.View)
 	var _ interface{ Initialized() bool } = new(clusterstate.View)
+	var _ interface{ LastTenant() uint32 } = new(clusterstate.View)
 	var _ interface{ Level() version.Level } = new(clusterstate.View)
+	var _ interface{ Limit(string) *kvdpb.Limit } = new(clusterstate.View)
+	var _ interface{ Limits() []*kvdpb.Limit } = new(clusterstate.View)
 	var _ interface{ Member(uint64) *kvdpb.Member } = new(clusterstate.View)
 	var _ interface{ Needs(uint64) bool } = new(clusterstate.View)
+	var _ interface {
+		Neighbours(*kvdpb.Descriptor, uint64) int
+	} = new(clusterstate.View)
+	var _ interface{ NextFloor(time.Time) int64 } = new(clusterstate.View)
 	var _ interface{ Origin() *kvdpb.StandbyOrigin } = new(clusterstate.View)
 	var _ interface{ Peer(uint64) *kvdpb.Member } = new(clusterstate.View)
 	var _ interface{ Removed(uint64) bool } = new(clusterstate.View)
 	var _ interface{ RemovedMembers() []uint64 } = new(clusterstate.View)
 	var _ interface{ SameNews(*clusterstate.View) bool } = new(clusterstate.View)
+	var _ interface{ SeatsOn(uint64) int } = new(clusterstate.View)
 	var _ interface{ Standby() *kvdpb.Standby } = new(clusterstate.View)
+	var _ interface{ Tenant(uint32) *kvdpb.Tenant } = new(clusterstate.View)
+	var _ interface{ TenantNamed(string) *kvdpb.Tenant } = new(clusterstate.View)
+	var _ interface{ Tenants() []*kvdpb.Tenant } = new(clusterstate.View)
+	var _ interface{ Times() clusterstate.Times } = new(clusterstate.View)
+	var _ interface{ Zone(uint64) string } = new(clusterstate.View)
 }

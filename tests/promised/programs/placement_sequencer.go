@@ -5,6 +5,7 @@
 package programs
 
 import (
+	context "context"
 	clusterstate "github.com/kvd-io/kvd/placement/clusterstate"
 	sequencer "github.com/kvd-io/kvd/placement/sequencer"
 	kvdpb "github.com/kvd-io/kvd/proto/kvdpb"
@@ -55,6 +56,7 @@ func _[_ any]() {
 
 // Claimed
 func _[_ any]() {
+	const _ sequencer.Phase = sequencer.Claimed
 	const _ = sequencer.Claimed
 }
 
@@ -74,11 +76,15 @@ func _[_ any]() {
 	var _ interface{ Close() } = new(sequencer.Client)
 	var _ interface{ Kick() } = new(sequencer.Client)
 	var _ interface{ PeerDown(uint64) } = new(sequencer.Client)
+	var _ interface {
+		Request(context.Context, sequencer.Lane, int64, uint64) (ownership.Grant, error)
+	} = new(sequencer.Client)
 	var _ = (*sequencer.Client).Request
 }
 
 // Closed
 func _[_ any]() {
+	const _ sequencer.Phase = sequencer.Closed
 	const _ = sequencer.Closed
 }
 
@@ -180,6 +186,17 @@ func _[_ any]() {
 	var _ = *new(sequencer.Identity) == *new(sequencer.Identity)
 }
 
+// Idle
+func _[_ any]() {
+	const _ sequencer.Phase = sequencer.Idle
+}
+
+// Lane
+func _[_ any]() {
+	type _ = sequencer.Lane
+	var _ = (*uint8)(new(sequencer.Lane))
+}
+
 // Later
 func _[_ any]() {
 	const _ time.Duration = sequencer.Later
@@ -201,6 +218,7 @@ func _[_ any]() {
 
 // MainLane
 func _[_ any]() {
+	const _ sequencer.Lane = sequencer.MainLane
 	const _ = sequencer.MainLane
 }
 
@@ -224,8 +242,15 @@ func _[_ any]() {
 	var _ = sequencer.NewTimer
 }
 
+// Phase
+func _[_ any]() {
+	type _ = sequencer.Phase
+	var _ = (*uint8)(new(sequencer.Phase))
+}
+
 // ProbeLane
 func _[_ any]() {
+	const _ sequencer.Lane = sequencer.ProbeLane
 	const _ = sequencer.ProbeLane
 }
 
@@ -246,6 +271,7 @@ func _[_ any]() {
 		Extension() (*kvdpb.ExtendWindow, bool)
 	} = new(sequencer.Sequencer)
 	var _ interface{ Handle(uint64, sequencer.Ask) } = new(sequencer.Sequencer)
+	var _ interface{ Newest() (int64, bool) } = new(sequencer.Sequencer)
 	var _ interface{ Observe(*clusterstate.View) } = new(sequencer.Sequencer)
 	var _ interface{ Proposed(uint64, time.Duration) } = new(sequencer.Sequencer)
 	var _ = (*sequencer.Sequencer).RenewBegin
@@ -259,11 +285,14 @@ func _[_ any]() {
 	var _ interface {
 		Try(int64, uint64) (ownership.Grant, bool, error)
 	} = new(sequencer.Sequencer)
-	var _ = (*sequencer.Sequencer).WaitOut
+	var _ interface {
+		WaitOut(uint64) (time.Duration, sequencer.Phase)
+	} = new(sequencer.Sequencer)
 	var _ interface{ Watchful() bool } = new(sequencer.Sequencer)
 	var _ interface {
 		WindowEnd(*kvdpb.ExtendWindow, bool) (bool, bool)
 	} = new(sequencer.Sequencer)
+	var _ = (*sequencer.Sequencer).WaitOut
 }
 
 // SequencerCore
@@ -299,6 +328,11 @@ func _[_ any]() {
 	var _ *func(uint64, uint64, int64, bool) = &new(sequencer.SequencerHost).Reply
 	var _ *func() = &new(sequencer.SequencerHost).Renew
 	var _ *func() = &new(sequencer.SequencerHost).Extend
+}
+
+// Serving
+func _[_ any]() {
+	const _ sequencer.Phase = sequencer.Serving
 }
 
 // Soon

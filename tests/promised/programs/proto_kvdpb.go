@@ -96,6 +96,7 @@ func _[_ any]() {
 	var _ *bool = &new(kvdpb.AbsorbedVersion).Newest
 	var _ *int64 = &new(kvdpb.AbsorbedVersion).Detach
 	var _ **kvdpb.EndedPut = &new(kvdpb.AbsorbedVersion).Ended
+	var _ *[]byte = &new(kvdpb.AbsorbedVersion).Writer
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.AbsorbedVersion)
 	var _ interface{ GetCreate() int64 } = new(kvdpb.AbsorbedVersion)
 	var _ interface{ GetDetach() int64 } = new(kvdpb.AbsorbedVersion)
@@ -108,6 +109,7 @@ func _[_ any]() {
 	var _ interface{ GetTombstone() bool } = new(kvdpb.AbsorbedVersion)
 	var _ interface{ GetValue() []byte } = new(kvdpb.AbsorbedVersion)
 	var _ interface{ GetVersion() int64 } = new(kvdpb.AbsorbedVersion)
+	var _ interface{ GetWriter() []byte } = new(kvdpb.AbsorbedVersion)
 	var _ interface{ ProtoMessage() } = new(kvdpb.AbsorbedVersion)
 	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.AbsorbedVersion)
 	var _ interface{ Reset() } = new(kvdpb.AbsorbedVersion)
@@ -291,6 +293,262 @@ func _[_ any]() {
 // Alarm_Type_value
 func _[_ any]() {
 	var _ *map[string]int32 = &kvdpb.Alarm_Type_value
+}
+
+// ArchiveAuth
+func _[_ any]() {
+	type _ = kvdpb.ArchiveAuth
+	var _ *bool = &new(kvdpb.ArchiveAuth).Enabled
+	var _ *uint64 = &new(kvdpb.ArchiveAuth).Revision
+	var _ *[][]byte = &new(kvdpb.ArchiveAuth).Users
+	var _ *[][]byte = &new(kvdpb.ArchiveAuth).Roles
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.ArchiveAuth)
+	var _ interface{ GetEnabled() bool } = new(kvdpb.ArchiveAuth)
+	var _ interface{ GetRevision() uint64 } = new(kvdpb.ArchiveAuth)
+	var _ interface{ GetRoles() [][]byte } = new(kvdpb.ArchiveAuth)
+	var _ interface{ GetUsers() [][]byte } = new(kvdpb.ArchiveAuth)
+	var _ interface{ ProtoMessage() } = new(kvdpb.ArchiveAuth)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.ArchiveAuth)
+	var _ interface{ Reset() } = new(kvdpb.ArchiveAuth)
+	var _ interface{ String() string } = new(kvdpb.ArchiveAuth)
+}
+
+// ArchiveBlock
+func _[_ any]() {
+	type _ = kvdpb.ArchiveBlock
+	var _ *[]*kvdpb.ArchiveChange = &new(kvdpb.ArchiveBlock).Changes
+	var _ *[]*kvdpb.ArchiveMoment = &new(kvdpb.ArchiveBlock).Moments
+	var _ **kvdpb.ArchiveLeases = &new(kvdpb.ArchiveBlock).Leases
+	var _ **kvdpb.ArchiveAuth = &new(kvdpb.ArchiveBlock).Auth
+	var _ *[]*kvdpb.ArchiveHash = &new(kvdpb.ArchiveBlock).Hashes
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.ArchiveBlock)
+	var _ interface{ GetAuth() *kvdpb.ArchiveAuth } = new(kvdpb.ArchiveBlock)
+	var _ interface{ GetChanges() []*kvdpb.ArchiveChange } = new(kvdpb.ArchiveBlock)
+	var _ interface{ GetHashes() []*kvdpb.ArchiveHash } = new(kvdpb.ArchiveBlock)
+	var _ interface{ GetLeases() *kvdpb.ArchiveLeases } = new(kvdpb.ArchiveBlock)
+	var _ interface{ GetMoments() []*kvdpb.ArchiveMoment } = new(kvdpb.ArchiveBlock)
+	var _ interface{ ProtoMessage() } = new(kvdpb.ArchiveBlock)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.ArchiveBlock)
+	var _ interface{ Reset() } = new(kvdpb.ArchiveBlock)
+	var _ interface{ String() string } = new(kvdpb.ArchiveBlock)
+}
+
+// ArchiveChange
+func _[_ any]() {
+	type _ = kvdpb.ArchiveChange
+	var _ *int64 = &new(kvdpb.ArchiveChange).Revision
+	var _ *[]byte = &new(kvdpb.ArchiveChange).Key
+	var _ *[]byte = &new(kvdpb.ArchiveChange).Value
+	var _ *int64 = &new(kvdpb.ArchiveChange).CreateRevision
+	var _ *int64 = &new(kvdpb.ArchiveChange).Version
+	var _ *int64 = &new(kvdpb.ArchiveChange).Lease
+	var _ *bool = &new(kvdpb.ArchiveChange).Deleted
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.ArchiveChange)
+	var _ interface{ GetCreateRevision() int64 } = new(kvdpb.ArchiveChange)
+	var _ interface{ GetDeleted() bool } = new(kvdpb.ArchiveChange)
+	var _ interface{ GetKey() []byte } = new(kvdpb.ArchiveChange)
+	var _ interface{ GetLease() int64 } = new(kvdpb.ArchiveChange)
+	var _ interface{ GetRevision() int64 } = new(kvdpb.ArchiveChange)
+	var _ interface{ GetValue() []byte } = new(kvdpb.ArchiveChange)
+	var _ interface{ GetVersion() int64 } = new(kvdpb.ArchiveChange)
+	var _ interface{ ProtoMessage() } = new(kvdpb.ArchiveChange)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.ArchiveChange)
+	var _ interface{ Reset() } = new(kvdpb.ArchiveChange)
+	var _ interface{ String() string } = new(kvdpb.ArchiveChange)
+}
+
+// ArchiveEnd
+func _[_ any]() {
+	type _ = kvdpb.ArchiveEnd
+	var _ *int64 = &new(kvdpb.ArchiveEnd).To
+	var _ *uint64 = &new(kvdpb.ArchiveEnd).Changes
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.ArchiveEnd)
+	var _ interface{ GetChanges() uint64 } = new(kvdpb.ArchiveEnd)
+	var _ interface{ GetTo() int64 } = new(kvdpb.ArchiveEnd)
+	var _ interface{ ProtoMessage() } = new(kvdpb.ArchiveEnd)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.ArchiveEnd)
+	var _ interface{ Reset() } = new(kvdpb.ArchiveEnd)
+	var _ interface{ String() string } = new(kvdpb.ArchiveEnd)
+}
+
+// ArchiveFrame
+func _[_ any]() {
+	type _ = kvdpb.ArchiveFrame
+	var _ = &new(kvdpb.ArchiveFrame).Frame
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.ArchiveFrame)
+	var _ interface{ GetBlock() *kvdpb.ArchiveBlock } = new(kvdpb.ArchiveFrame)
+	var _ interface{ GetEnd() *kvdpb.ArchiveEnd } = new(kvdpb.ArchiveFrame)
+	var _ = (*kvdpb.ArchiveFrame).GetFrame
+	var _ interface{ GetHead() *kvdpb.ArchiveHead } = new(kvdpb.ArchiveFrame)
+	var _ interface{ ProtoMessage() } = new(kvdpb.ArchiveFrame)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.ArchiveFrame)
+	var _ interface{ Reset() } = new(kvdpb.ArchiveFrame)
+	var _ interface{ String() string } = new(kvdpb.ArchiveFrame)
+}
+
+// ArchiveFrame_Block
+func _[_ any]() {
+	type _ = kvdpb.ArchiveFrame_Block
+	var _ **kvdpb.ArchiveBlock = &new(kvdpb.ArchiveFrame_Block).Block
+	var _ = *new(kvdpb.ArchiveFrame_Block) == *new(kvdpb.ArchiveFrame_Block)
+}
+
+// ArchiveFrame_End
+func _[_ any]() {
+	type _ = kvdpb.ArchiveFrame_End
+	var _ **kvdpb.ArchiveEnd = &new(kvdpb.ArchiveFrame_End).End
+	var _ = *new(kvdpb.ArchiveFrame_End) == *new(kvdpb.ArchiveFrame_End)
+}
+
+// ArchiveFrame_Head
+func _[_ any]() {
+	type _ = kvdpb.ArchiveFrame_Head
+	var _ **kvdpb.ArchiveHead = &new(kvdpb.ArchiveFrame_Head).Head
+	var _ = *new(kvdpb.ArchiveFrame_Head) == *new(kvdpb.ArchiveFrame_Head)
+}
+
+// ArchiveHash
+func _[_ any]() {
+	type _ = kvdpb.ArchiveHash
+	var _ *int64 = &new(kvdpb.ArchiveHash).Revision
+	var _ *uint32 = &new(kvdpb.ArchiveHash).Sum
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.ArchiveHash)
+	var _ interface{ GetRevision() int64 } = new(kvdpb.ArchiveHash)
+	var _ interface{ GetSum() uint32 } = new(kvdpb.ArchiveHash)
+	var _ interface{ ProtoMessage() } = new(kvdpb.ArchiveHash)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.ArchiveHash)
+	var _ interface{ Reset() } = new(kvdpb.ArchiveHash)
+	var _ interface{ String() string } = new(kvdpb.ArchiveHash)
+}
+
+// ArchiveHead
+func _[_ any]() {
+	type _ = kvdpb.ArchiveHead
+	var _ *uint64 = &new(kvdpb.ArchiveHead).ClusterId
+	var _ *int64 = &new(kvdpb.ArchiveHead).From
+	var _ *uint64 = &new(kvdpb.ArchiveHead).Run
+	var _ *uint64 = &new(kvdpb.ArchiveHead).MemberId
+	var _ *string = &new(kvdpb.ArchiveHead).Version
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.ArchiveHead)
+	var _ interface{ GetClusterId() uint64 } = new(kvdpb.ArchiveHead)
+	var _ interface{ GetFrom() int64 } = new(kvdpb.ArchiveHead)
+	var _ interface{ GetMemberId() uint64 } = new(kvdpb.ArchiveHead)
+	var _ interface{ GetRun() uint64 } = new(kvdpb.ArchiveHead)
+	var _ interface{ GetVersion() string } = new(kvdpb.ArchiveHead)
+	var _ interface{ ProtoMessage() } = new(kvdpb.ArchiveHead)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.ArchiveHead)
+	var _ interface{ Reset() } = new(kvdpb.ArchiveHead)
+	var _ interface{ String() string } = new(kvdpb.ArchiveHead)
+}
+
+// ArchiveLease
+func _[_ any]() {
+	type _ = kvdpb.ArchiveLease
+	var _ *int64 = &new(kvdpb.ArchiveLease).Id
+	var _ *int64 = &new(kvdpb.ArchiveLease).Ttl
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.ArchiveLease)
+	var _ interface{ GetId() int64 } = new(kvdpb.ArchiveLease)
+	var _ interface{ GetTtl() int64 } = new(kvdpb.ArchiveLease)
+	var _ interface{ ProtoMessage() } = new(kvdpb.ArchiveLease)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.ArchiveLease)
+	var _ interface{ Reset() } = new(kvdpb.ArchiveLease)
+	var _ interface{ String() string } = new(kvdpb.ArchiveLease)
+}
+
+// ArchiveLeases
+func _[_ any]() {
+	type _ = kvdpb.ArchiveLeases
+	var _ *bool = &new(kvdpb.ArchiveLeases).All
+	var _ *[]*kvdpb.ArchiveLease = &new(kvdpb.ArchiveLeases).Granted
+	var _ *[]int64 = &new(kvdpb.ArchiveLeases).Ended
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.ArchiveLeases)
+	var _ interface{ GetAll() bool } = new(kvdpb.ArchiveLeases)
+	var _ interface{ GetEnded() []int64 } = new(kvdpb.ArchiveLeases)
+	var _ interface{ GetGranted() []*kvdpb.ArchiveLease } = new(kvdpb.ArchiveLeases)
+	var _ interface{ ProtoMessage() } = new(kvdpb.ArchiveLeases)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.ArchiveLeases)
+	var _ interface{ Reset() } = new(kvdpb.ArchiveLeases)
+	var _ interface{ String() string } = new(kvdpb.ArchiveLeases)
+}
+
+// ArchiveMoment
+func _[_ any]() {
+	type _ = kvdpb.ArchiveMoment
+	var _ *int64 = &new(kvdpb.ArchiveMoment).Revision
+	var _ *int64 = &new(kvdpb.ArchiveMoment).AtMs
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.ArchiveMoment)
+	var _ interface{ GetAtMs() int64 } = new(kvdpb.ArchiveMoment)
+	var _ interface{ GetRevision() int64 } = new(kvdpb.ArchiveMoment)
+	var _ interface{ ProtoMessage() } = new(kvdpb.ArchiveMoment)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.ArchiveMoment)
+	var _ interface{ Reset() } = new(kvdpb.ArchiveMoment)
+	var _ interface{ String() string } = new(kvdpb.ArchiveMoment)
+}
+
+// ArchiverReport
+func _[_ any]() {
+	type _ = kvdpb.ArchiverReport
+	var _ *string = &new(kvdpb.ArchiverReport).Target
+	var _ *bool = &new(kvdpb.ArchiverReport).Writing
+	var _ *int64 = &new(kvdpb.ArchiverReport).Revision
+	var _ *int64 = &new(kvdpb.ArchiverReport).BehindSeconds
+	var _ *string = &new(kvdpb.ArchiverReport).Error
+	var _ *int64 = &new(kvdpb.ArchiverReport).BaseRevision
+	var _ *int64 = &new(kvdpb.ArchiverReport).BaseSeconds
+	var _ *int64 = &new(kvdpb.ArchiverReport).OldestMs
+	var _ *uint32 = &new(kvdpb.ArchiverReport).Keys
+	var _ *int64 = &new(kvdpb.ArchiverReport).GapFrom
+	var _ *int64 = &new(kvdpb.ArchiverReport).GapTo
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.ArchiverReport)
+	var _ interface{ GetBaseRevision() int64 } = new(kvdpb.ArchiverReport)
+	var _ interface{ GetBaseSeconds() int64 } = new(kvdpb.ArchiverReport)
+	var _ interface{ GetBehindSeconds() int64 } = new(kvdpb.ArchiverReport)
+	var _ interface{ GetError() string } = new(kvdpb.ArchiverReport)
+	var _ interface{ GetGapFrom() int64 } = new(kvdpb.ArchiverReport)
+	var _ interface{ GetGapTo() int64 } = new(kvdpb.ArchiverReport)
+	var _ interface{ GetKeys() uint32 } = new(kvdpb.ArchiverReport)
+	var _ interface{ GetOldestMs() int64 } = new(kvdpb.ArchiverReport)
+	var _ interface{ GetRevision() int64 } = new(kvdpb.ArchiverReport)
+	var _ interface{ GetTarget() string } = new(kvdpb.ArchiverReport)
+	var _ interface{ GetWriting() bool } = new(kvdpb.ArchiverReport)
+	var _ interface{ ProtoMessage() } = new(kvdpb.ArchiverReport)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.ArchiverReport)
+	var _ interface{ Reset() } = new(kvdpb.ArchiverReport)
+	var _ interface{ String() string } = new(kvdpb.ArchiverReport)
+}
+
+// ArchiverReportRequest
+func _[_ any]() {
+	type _ = kvdpb.ArchiverReportRequest
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.ArchiverReportRequest)
+	var _ interface{ ProtoMessage() } = new(kvdpb.ArchiverReportRequest)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.ArchiverReportRequest)
+	var _ interface{ Reset() } = new(kvdpb.ArchiverReportRequest)
+	var _ interface{ String() string } = new(kvdpb.ArchiverReportRequest)
+}
+
+// ArchiversClient
+func _[_ any]() {
+	type _ = kvdpb.ArchiversClient
+	var _ interface {
+		Report(context.Context, *kvdpb.ArchiverReportRequest, ...grpc.CallOption) (*kvdpb.ArchiverReport, error)
+	} = kvdpb.ArchiversClient(nil)
+}
+
+// ArchiversServer
+func _[_ any]() {
+	type _ = kvdpb.ArchiversServer
+	var _ = kvdpb.ArchiversServer.Report
+}
+
+// Archivers_Report_FullMethodName
+func _[_ any]() {
+	const _ = kvdpb.Archivers_Report_FullMethodName
+}
+
+// Archivers_ServiceDesc
+func _[_ any]() {
+	var _ *grpc.ServiceDesc = &kvdpb.Archivers_ServiceDesc
 }
 
 // AuthCommand
@@ -737,6 +995,18 @@ func _[_ any]() {
 	var _ interface{ String() string } = new(kvdpb.CancelSplitsResponse)
 }
 
+// CarriedBytes
+func _[_ any]() {
+	type _ = kvdpb.CarriedBytes
+	var _ *[]byte = &new(kvdpb.CarriedBytes).Data
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.CarriedBytes)
+	var _ interface{ GetData() []byte } = new(kvdpb.CarriedBytes)
+	var _ interface{ ProtoMessage() } = new(kvdpb.CarriedBytes)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.CarriedBytes)
+	var _ interface{ Reset() } = new(kvdpb.CarriedBytes)
+	var _ interface{ String() string } = new(kvdpb.CarriedBytes)
+}
+
 // CaughtUpRequest
 func _[_ any]() {
 	type _ = kvdpb.CaughtUpRequest
@@ -777,6 +1047,20 @@ func _[_ any]() {
 	var _ interface{ String() string } = new(kvdpb.CertificateLife)
 }
 
+// ChangeLimit
+func _[_ any]() {
+	type _ = kvdpb.ChangeLimit
+	var _ **kvdpb.Limit = &new(kvdpb.ChangeLimit).Before
+	var _ **kvdpb.Limit = &new(kvdpb.ChangeLimit).After
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.ChangeLimit)
+	var _ interface{ GetAfter() *kvdpb.Limit } = new(kvdpb.ChangeLimit)
+	var _ interface{ GetBefore() *kvdpb.Limit } = new(kvdpb.ChangeLimit)
+	var _ interface{ ProtoMessage() } = new(kvdpb.ChangeLimit)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.ChangeLimit)
+	var _ interface{ Reset() } = new(kvdpb.ChangeLimit)
+	var _ interface{ String() string } = new(kvdpb.ChangeLimit)
+}
+
 // ChangeSettingRequest
 func _[_ any]() {
 	type _ = kvdpb.ChangeSettingRequest
@@ -803,6 +1087,20 @@ func _[_ any]() {
 	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.ChangeSettingResponse)
 	var _ interface{ Reset() } = new(kvdpb.ChangeSettingResponse)
 	var _ interface{ String() string } = new(kvdpb.ChangeSettingResponse)
+}
+
+// ChangeTenants
+func _[_ any]() {
+	type _ = kvdpb.ChangeTenants
+	var _ *[]*kvdpb.Tenant = &new(kvdpb.ChangeTenants).Put
+	var _ *[]*kvdpb.Tenant = &new(kvdpb.ChangeTenants).Drop
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.ChangeTenants)
+	var _ interface{ GetDrop() []*kvdpb.Tenant } = new(kvdpb.ChangeTenants)
+	var _ interface{ GetPut() []*kvdpb.Tenant } = new(kvdpb.ChangeTenants)
+	var _ interface{ ProtoMessage() } = new(kvdpb.ChangeTenants)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.ChangeTenants)
+	var _ interface{ Reset() } = new(kvdpb.ChangeTenants)
+	var _ interface{ String() string } = new(kvdpb.ChangeTenants)
 }
 
 // ChildrenRequest
@@ -917,9 +1215,17 @@ func _[_ any]() {
 	var _ **uint32 = &new(kvdpb.ClusterSettings).RepairAfterSeconds
 	var _ **uint32 = &new(kvdpb.ClusterSettings).MergeAfterSeconds
 	var _ **bool = &new(kvdpb.ClusterSettings).RaiseLevel
+	var _ **string = &new(kvdpb.ClusterSettings).BackupTarget
+	var _ **uint32 = &new(kvdpb.ClusterSettings).BackupKeepDays
+	var _ **uint32 = &new(kvdpb.ClusterSettings).HistorySeconds
+	var _ **string = &new(kvdpb.ClusterSettings).BackupEncryptTo
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.ClusterSettings)
+	var _ interface{ GetBackupEncryptTo() string } = new(kvdpb.ClusterSettings)
+	var _ interface{ GetBackupKeepDays() uint32 } = new(kvdpb.ClusterSettings)
+	var _ interface{ GetBackupTarget() string } = new(kvdpb.ClusterSettings)
 	var _ interface{ GetBalanceOwners() bool } = new(kvdpb.ClusterSettings)
 	var _ interface{ GetBalanceReplicas() bool } = new(kvdpb.ClusterSettings)
+	var _ interface{ GetHistorySeconds() uint32 } = new(kvdpb.ClusterSettings)
 	var _ interface{ GetMaxChanges() uint32 } = new(kvdpb.ClusterSettings)
 	var _ interface{ GetMaxMergesPerMinute() uint32 } = new(kvdpb.ClusterSettings)
 	var _ interface{ GetMaxSplitsPerMinute() uint32 } = new(kvdpb.ClusterSettings)
@@ -1040,6 +1346,7 @@ func _[_ any]() {
 	var _ **kvdpb.Merge = &new(kvdpb.Descriptor).Merge
 	var _ **kvdpb.MergeFailure = &new(kvdpb.Descriptor).MergeFailure
 	var _ *bool = &new(kvdpb.Descriptor).Restored
+	var _ interface{ Changing() *kvdpb.Replica } = new(kvdpb.Descriptor)
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.Descriptor)
 	var _ interface{ GetConfig() uint64 } = new(kvdpb.Descriptor)
 	var _ interface{ GetEnd() []byte } = new(kvdpb.Descriptor)
@@ -1059,8 +1366,11 @@ func _[_ any]() {
 	var _ interface{ GetStart() []byte } = new(kvdpb.Descriptor)
 	var _ interface{ ProtoMessage() } = new(kvdpb.Descriptor)
 	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.Descriptor)
+	var _ interface{ ReplicaByID(uint64) *kvdpb.Replica } = new(kvdpb.Descriptor)
+	var _ interface{ ReplicaOn(uint64) *kvdpb.Replica } = new(kvdpb.Descriptor)
 	var _ interface{ Reset() } = new(kvdpb.Descriptor)
 	var _ interface{ String() string } = new(kvdpb.Descriptor)
+	var _ interface{ VoterOn(uint64) *kvdpb.Replica } = new(kvdpb.Descriptor)
 }
 
 // Descriptor_LIVE
@@ -1388,6 +1698,11 @@ func _[_ any]() {
 	var _ *protoreflect.FileDescriptor = &kvdpb.File_kvdpb_alarm_proto
 }
 
+// File_kvdpb_archive_proto
+func _[_ any]() {
+	var _ *protoreflect.FileDescriptor = &kvdpb.File_kvdpb_archive_proto
+}
+
 // File_kvdpb_auth_proto
 func _[_ any]() {
 	var _ *protoreflect.FileDescriptor = &kvdpb.File_kvdpb_auth_proto
@@ -1411,6 +1726,11 @@ func _[_ any]() {
 // File_kvdpb_heat_proto
 func _[_ any]() {
 	var _ *protoreflect.FileDescriptor = &kvdpb.File_kvdpb_heat_proto
+}
+
+// File_kvdpb_history_proto
+func _[_ any]() {
+	var _ *protoreflect.FileDescriptor = &kvdpb.File_kvdpb_history_proto
 }
 
 // File_kvdpb_insight_proto
@@ -1443,6 +1763,11 @@ func _[_ any]() {
 	var _ *protoreflect.FileDescriptor = &kvdpb.File_kvdpb_level_proto
 }
 
+// File_kvdpb_limit_proto
+func _[_ any]() {
+	var _ *protoreflect.FileDescriptor = &kvdpb.File_kvdpb_limit_proto
+}
+
 // File_kvdpb_merge_proto
 func _[_ any]() {
 	var _ *protoreflect.FileDescriptor = &kvdpb.File_kvdpb_merge_proto
@@ -1451,6 +1776,11 @@ func _[_ any]() {
 // File_kvdpb_operations_proto
 func _[_ any]() {
 	var _ *protoreflect.FileDescriptor = &kvdpb.File_kvdpb_operations_proto
+}
+
+// File_kvdpb_pace_proto
+func _[_ any]() {
+	var _ *protoreflect.FileDescriptor = &kvdpb.File_kvdpb_pace_proto
 }
 
 // File_kvdpb_placement_proto
@@ -1466,6 +1796,16 @@ func _[_ any]() {
 // File_kvdpb_router_proto
 func _[_ any]() {
 	var _ *protoreflect.FileDescriptor = &kvdpb.File_kvdpb_router_proto
+}
+
+// File_kvdpb_safety_proto
+func _[_ any]() {
+	var _ *protoreflect.FileDescriptor = &kvdpb.File_kvdpb_safety_proto
+}
+
+// File_kvdpb_seats_proto
+func _[_ any]() {
+	var _ *protoreflect.FileDescriptor = &kvdpb.File_kvdpb_seats_proto
 }
 
 // File_kvdpb_servedby_proto
@@ -1493,9 +1833,24 @@ func _[_ any]() {
 	var _ *protoreflect.FileDescriptor = &kvdpb.File_kvdpb_status_proto
 }
 
+// File_kvdpb_tenant_proto
+func _[_ any]() {
+	var _ *protoreflect.FileDescriptor = &kvdpb.File_kvdpb_tenant_proto
+}
+
+// File_kvdpb_tenantadmin_proto
+func _[_ any]() {
+	var _ *protoreflect.FileDescriptor = &kvdpb.File_kvdpb_tenantadmin_proto
+}
+
 // File_kvdpb_txn_proto
 func _[_ any]() {
 	var _ *protoreflect.FileDescriptor = &kvdpb.File_kvdpb_txn_proto
+}
+
+// File_kvdpb_undo_proto
+func _[_ any]() {
+	var _ *protoreflect.FileDescriptor = &kvdpb.File_kvdpb_undo_proto
 }
 
 // File_kvdpb_watch_proto
@@ -1594,8 +1949,10 @@ func _[_ any]() {
 	var _ *uint64 = &new(kvdpb.HashCall).Generation
 	var _ *uint64 = &new(kvdpb.HashCall).Applied
 	var _ *int64 = &new(kvdpb.HashCall).Revision
+	var _ *int64 = &new(kvdpb.HashCall).CompactRevision
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.HashCall)
 	var _ interface{ GetApplied() uint64 } = new(kvdpb.HashCall)
+	var _ interface{ GetCompactRevision() int64 } = new(kvdpb.HashCall)
 	var _ interface{ GetGeneration() uint64 } = new(kvdpb.HashCall)
 	var _ interface{ GetRevision() int64 } = new(kvdpb.HashCall)
 	var _ interface{ GetShard() uint64 } = new(kvdpb.HashCall)
@@ -1778,7 +2135,9 @@ func _[_ any]() {
 	var _ *[]byte = &new(kvdpb.HeatSpot).Last
 	var _ *float64 = &new(kvdpb.HeatSpot).Reads
 	var _ *float64 = &new(kvdpb.HeatSpot).Writes
+	var _ *[]*kvdpb.HeatClient = &new(kvdpb.HeatSpot).Clients
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.HeatSpot)
+	var _ interface{ GetClients() []*kvdpb.HeatClient } = new(kvdpb.HeatSpot)
 	var _ interface{ GetFirst() []byte } = new(kvdpb.HeatSpot)
 	var _ interface{ GetLast() []byte } = new(kvdpb.HeatSpot)
 	var _ interface{ GetReads() float64 } = new(kvdpb.HeatSpot)
@@ -1799,6 +2158,26 @@ func _[_ any]() {
 	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.HeatSpots)
 	var _ interface{ Reset() } = new(kvdpb.HeatSpots)
 	var _ interface{ String() string } = new(kvdpb.HeatSpots)
+}
+
+// HeatStep
+func _[_ any]() {
+	type _ = kvdpb.HeatStep
+	var _ *int64 = &new(kvdpb.HeatStep).From
+	var _ *int64 = &new(kvdpb.HeatStep).To
+	var _ *uint32 = &new(kvdpb.HeatStep).Tier
+	var _ *[]*kvdpb.HeatSpot = &new(kvdpb.HeatStep).Spots
+	var _ **kvdpb.PaceStep = &new(kvdpb.HeatStep).Pace
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.HeatStep)
+	var _ interface{ GetFrom() int64 } = new(kvdpb.HeatStep)
+	var _ interface{ GetPace() *kvdpb.PaceStep } = new(kvdpb.HeatStep)
+	var _ interface{ GetSpots() []*kvdpb.HeatSpot } = new(kvdpb.HeatStep)
+	var _ interface{ GetTier() uint32 } = new(kvdpb.HeatStep)
+	var _ interface{ GetTo() int64 } = new(kvdpb.HeatStep)
+	var _ interface{ ProtoMessage() } = new(kvdpb.HeatStep)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.HeatStep)
+	var _ interface{ Reset() } = new(kvdpb.HeatStep)
+	var _ interface{ String() string } = new(kvdpb.HeatStep)
 }
 
 // HistoriesClient
@@ -1843,6 +2222,17 @@ func _[_ any]() {
 	var _ interface{ String() string } = new(kvdpb.HistoryAnswer)
 }
 
+// HistoryClient
+func _[_ any]() {
+	type _ = kvdpb.HistoryClient
+	var _ interface {
+		Range(context.Context, *kvdpb.HistoryRangeRequest, ...grpc.CallOption) (grpc.ServerStreamingClient[kvdpb.HistoryRangeResponse], error)
+		Reach(context.Context, *kvdpb.HistoryReachRequest, ...grpc.CallOption) (*kvdpb.HistoryReachResponse, error)
+		Resolve(context.Context, *kvdpb.HistoryResolveRequest, ...grpc.CallOption) (*kvdpb.HistoryResolveResponse, error)
+		Versions(context.Context, *kvdpb.HistoryVersionsRequest, ...grpc.CallOption) (*kvdpb.HistoryVersionsResponse, error)
+	} = kvdpb.HistoryClient(nil)
+}
+
 // HistoryEvent
 func _[_ any]() {
 	type _ = kvdpb.HistoryEvent
@@ -1869,6 +2259,234 @@ func _[_ any]() {
 	var _ interface{ String() string } = new(kvdpb.HistoryEvent)
 }
 
+// HistoryKey
+func _[_ any]() {
+	type _ = kvdpb.HistoryKey
+	var _ *[]byte = &new(kvdpb.HistoryKey).Key
+	var _ *int64 = &new(kvdpb.HistoryKey).CreateRevision
+	var _ *int64 = &new(kvdpb.HistoryKey).ModRevision
+	var _ *int64 = &new(kvdpb.HistoryKey).Version
+	var _ *[]byte = &new(kvdpb.HistoryKey).Value
+	var _ *int64 = &new(kvdpb.HistoryKey).Lease
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.HistoryKey)
+	var _ interface{ GetCreateRevision() int64 } = new(kvdpb.HistoryKey)
+	var _ interface{ GetKey() []byte } = new(kvdpb.HistoryKey)
+	var _ interface{ GetLease() int64 } = new(kvdpb.HistoryKey)
+	var _ interface{ GetModRevision() int64 } = new(kvdpb.HistoryKey)
+	var _ interface{ GetValue() []byte } = new(kvdpb.HistoryKey)
+	var _ interface{ GetVersion() int64 } = new(kvdpb.HistoryKey)
+	var _ interface{ ProtoMessage() } = new(kvdpb.HistoryKey)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.HistoryKey)
+	var _ interface{ Reset() } = new(kvdpb.HistoryKey)
+	var _ interface{ String() string } = new(kvdpb.HistoryKey)
+}
+
+// HistoryMoment
+func _[_ any]() {
+	type _ = kvdpb.HistoryMoment
+	var _ *int64 = &new(kvdpb.HistoryMoment).Revision
+	var _ *int64 = &new(kvdpb.HistoryMoment).UnixMillis
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.HistoryMoment)
+	var _ interface{ GetRevision() int64 } = new(kvdpb.HistoryMoment)
+	var _ interface{ GetUnixMillis() int64 } = new(kvdpb.HistoryMoment)
+	var _ interface{ ProtoMessage() } = new(kvdpb.HistoryMoment)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.HistoryMoment)
+	var _ interface{ Reset() } = new(kvdpb.HistoryMoment)
+	var _ interface{ String() string } = new(kvdpb.HistoryMoment)
+}
+
+// HistoryRangeRequest
+func _[_ any]() {
+	type _ = kvdpb.HistoryRangeRequest
+	var _ *[]byte = &new(kvdpb.HistoryRangeRequest).Key
+	var _ *[]byte = &new(kvdpb.HistoryRangeRequest).RangeEnd
+	var _ *int64 = &new(kvdpb.HistoryRangeRequest).Limit
+	var _ *int64 = &new(kvdpb.HistoryRangeRequest).Revision
+	var _ *kvdpb.HistoryRangeRequest_Order = &new(kvdpb.HistoryRangeRequest).SortOrder
+	var _ *kvdpb.HistoryRangeRequest_Target = &new(kvdpb.HistoryRangeRequest).SortTarget
+	var _ *bool = &new(kvdpb.HistoryRangeRequest).KeysOnly
+	var _ *bool = &new(kvdpb.HistoryRangeRequest).CountOnly
+	var _ *int64 = &new(kvdpb.HistoryRangeRequest).MinModRevision
+	var _ *int64 = &new(kvdpb.HistoryRangeRequest).MaxModRevision
+	var _ *int64 = &new(kvdpb.HistoryRangeRequest).MinCreateRevision
+	var _ *int64 = &new(kvdpb.HistoryRangeRequest).MaxCreateRevision
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.HistoryRangeRequest)
+	var _ interface{ GetCountOnly() bool } = new(kvdpb.HistoryRangeRequest)
+	var _ interface{ GetKey() []byte } = new(kvdpb.HistoryRangeRequest)
+	var _ interface{ GetKeysOnly() bool } = new(kvdpb.HistoryRangeRequest)
+	var _ interface{ GetLimit() int64 } = new(kvdpb.HistoryRangeRequest)
+	var _ interface{ GetMaxCreateRevision() int64 } = new(kvdpb.HistoryRangeRequest)
+	var _ interface{ GetMaxModRevision() int64 } = new(kvdpb.HistoryRangeRequest)
+	var _ interface{ GetMinCreateRevision() int64 } = new(kvdpb.HistoryRangeRequest)
+	var _ interface{ GetMinModRevision() int64 } = new(kvdpb.HistoryRangeRequest)
+	var _ interface{ GetRangeEnd() []byte } = new(kvdpb.HistoryRangeRequest)
+	var _ interface{ GetRevision() int64 } = new(kvdpb.HistoryRangeRequest)
+	var _ interface {
+		GetSortOrder() kvdpb.HistoryRangeRequest_Order
+	} = new(kvdpb.HistoryRangeRequest)
+	var _ interface {
+		GetSortTarget() kvdpb.HistoryRangeRequest_Target
+	} = new(kvdpb.HistoryRangeRequest)
+	var _ interface{ ProtoMessage() } = new(kvdpb.HistoryRangeRequest)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.HistoryRangeRequest)
+	var _ interface{ Reset() } = new(kvdpb.HistoryRangeRequest)
+	var _ interface{ String() string } = new(kvdpb.HistoryRangeRequest)
+}
+
+// HistoryRangeRequest_ASCEND
+func _[_ any]() {
+	const _ kvdpb.HistoryRangeRequest_Order = kvdpb.HistoryRangeRequest_ASCEND
+}
+
+// HistoryRangeRequest_CREATE
+func _[_ any]() {
+	const _ kvdpb.HistoryRangeRequest_Target = kvdpb.HistoryRangeRequest_CREATE
+}
+
+// HistoryRangeRequest_DESCEND
+func _[_ any]() {
+	const _ kvdpb.HistoryRangeRequest_Order = kvdpb.HistoryRangeRequest_DESCEND
+}
+
+// HistoryRangeRequest_KEY
+func _[_ any]() {
+	const _ kvdpb.HistoryRangeRequest_Target = kvdpb.HistoryRangeRequest_KEY
+}
+
+// HistoryRangeRequest_MOD
+func _[_ any]() {
+	const _ kvdpb.HistoryRangeRequest_Target = kvdpb.HistoryRangeRequest_MOD
+}
+
+// HistoryRangeRequest_NONE
+func _[_ any]() {
+	const _ kvdpb.HistoryRangeRequest_Order = kvdpb.HistoryRangeRequest_NONE
+}
+
+// HistoryRangeRequest_Order
+func _[_ any]() {
+	type _ = kvdpb.HistoryRangeRequest_Order
+	var _ = (*int32)(new(kvdpb.HistoryRangeRequest_Order))
+	var _ interface {
+		Descriptor() protoreflect.EnumDescriptor
+	} = new(kvdpb.HistoryRangeRequest_Order)
+	var _ = kvdpb.HistoryRangeRequest_Order.Descriptor
+	var _ interface {
+		Enum() *kvdpb.HistoryRangeRequest_Order
+	} = new(kvdpb.HistoryRangeRequest_Order)
+	var _ = kvdpb.HistoryRangeRequest_Order.Enum
+	var _ interface{ EnumDescriptor() ([]byte, []int) } = new(kvdpb.HistoryRangeRequest_Order)
+	var _ = kvdpb.HistoryRangeRequest_Order.EnumDescriptor
+	var _ interface {
+		Number() protoreflect.EnumNumber
+	} = new(kvdpb.HistoryRangeRequest_Order)
+	var _ = kvdpb.HistoryRangeRequest_Order.Number
+	var _ interface{ String() string } = new(kvdpb.HistoryRangeRequest_Order)
+	var _ = kvdpb.HistoryRangeRequest_Order.String
+	var _ interface{ Type() protoreflect.EnumType } = new(kvdpb.HistoryRangeRequest_Order)
+	var _ = kvdpb.HistoryRangeRequest_Order.Type
+}
+
+// HistoryRangeRequest_Order_name
+func _[_ any]() {
+	var _ *map[int32]string = &kvdpb.HistoryRangeRequest_Order_name
+}
+
+// HistoryRangeRequest_Order_value
+func _[_ any]() {
+	var _ *map[string]int32 = &kvdpb.HistoryRangeRequest_Order_value
+}
+
+// HistoryRangeRequest_Target
+func _[_ any]() {
+	type _ = kvdpb.HistoryRangeRequest_Target
+	var _ = (*int32)(new(kvdpb.HistoryRangeRequest_Target))
+	var _ interface {
+		Descriptor() protoreflect.EnumDescriptor
+	} = new(kvdpb.HistoryRangeRequest_Target)
+	var _ = kvdpb.HistoryRangeRequest_Target.Descriptor
+	var _ interface {
+		Enum() *kvdpb.HistoryRangeRequest_Target
+	} = new(kvdpb.HistoryRangeRequest_Target)
+	var _ = kvdpb.HistoryRangeRequest_Target.Enum
+	var _ interface{ EnumDescriptor() ([]byte, []int) } = new(kvdpb.HistoryRangeRequest_Target)
+	var _ = kvdpb.HistoryRangeRequest_Target.EnumDescriptor
+	var _ interface {
+		Number() protoreflect.EnumNumber
+	} = new(kvdpb.HistoryRangeRequest_Target)
+	var _ = kvdpb.HistoryRangeRequest_Target.Number
+	var _ interface{ String() string } = new(kvdpb.HistoryRangeRequest_Target)
+	var _ = kvdpb.HistoryRangeRequest_Target.String
+	var _ interface{ Type() protoreflect.EnumType } = new(kvdpb.HistoryRangeRequest_Target)
+	var _ = kvdpb.HistoryRangeRequest_Target.Type
+}
+
+// HistoryRangeRequest_Target_name
+func _[_ any]() {
+	var _ *map[int32]string = &kvdpb.HistoryRangeRequest_Target_name
+}
+
+// HistoryRangeRequest_Target_value
+func _[_ any]() {
+	var _ *map[string]int32 = &kvdpb.HistoryRangeRequest_Target_value
+}
+
+// HistoryRangeRequest_VALUE
+func _[_ any]() {
+	const _ kvdpb.HistoryRangeRequest_Target = kvdpb.HistoryRangeRequest_VALUE
+}
+
+// HistoryRangeRequest_VERSION
+func _[_ any]() {
+	const _ kvdpb.HistoryRangeRequest_Target = kvdpb.HistoryRangeRequest_VERSION
+}
+
+// HistoryRangeResponse
+func _[_ any]() {
+	type _ = kvdpb.HistoryRangeResponse
+	var _ *int64 = &new(kvdpb.HistoryRangeResponse).Revision
+	var _ *[]*kvdpb.HistoryKey = &new(kvdpb.HistoryRangeResponse).Kvs
+	var _ *bool = &new(kvdpb.HistoryRangeResponse).More
+	var _ *int64 = &new(kvdpb.HistoryRangeResponse).Count
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.HistoryRangeResponse)
+	var _ interface{ GetCount() int64 } = new(kvdpb.HistoryRangeResponse)
+	var _ interface{ GetKvs() []*kvdpb.HistoryKey } = new(kvdpb.HistoryRangeResponse)
+	var _ interface{ GetMore() bool } = new(kvdpb.HistoryRangeResponse)
+	var _ interface{ GetRevision() int64 } = new(kvdpb.HistoryRangeResponse)
+	var _ interface{ ProtoMessage() } = new(kvdpb.HistoryRangeResponse)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.HistoryRangeResponse)
+	var _ interface{ Reset() } = new(kvdpb.HistoryRangeResponse)
+	var _ interface{ String() string } = new(kvdpb.HistoryRangeResponse)
+}
+
+// HistoryReachRequest
+func _[_ any]() {
+	type _ = kvdpb.HistoryReachRequest
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.HistoryReachRequest)
+	var _ interface{ ProtoMessage() } = new(kvdpb.HistoryReachRequest)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.HistoryReachRequest)
+	var _ interface{ Reset() } = new(kvdpb.HistoryReachRequest)
+	var _ interface{ String() string } = new(kvdpb.HistoryReachRequest)
+}
+
+// HistoryReachResponse
+func _[_ any]() {
+	type _ = kvdpb.HistoryReachResponse
+	var _ **kvdpb.HistoryMoment = &new(kvdpb.HistoryReachResponse).Oldest
+	var _ **kvdpb.HistoryMoment = &new(kvdpb.HistoryReachResponse).Newest
+	var _ *int64 = &new(kvdpb.HistoryReachResponse).CompactRevision
+	var _ **kvdpb.HistoryMoment = &new(kvdpb.HistoryReachResponse).Timed
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.HistoryReachResponse)
+	var _ interface{ GetCompactRevision() int64 } = new(kvdpb.HistoryReachResponse)
+	var _ interface{ GetNewest() *kvdpb.HistoryMoment } = new(kvdpb.HistoryReachResponse)
+	var _ interface{ GetOldest() *kvdpb.HistoryMoment } = new(kvdpb.HistoryReachResponse)
+	var _ interface{ GetTimed() *kvdpb.HistoryMoment } = new(kvdpb.HistoryReachResponse)
+	var _ interface{ ProtoMessage() } = new(kvdpb.HistoryReachResponse)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.HistoryReachResponse)
+	var _ interface{ Reset() } = new(kvdpb.HistoryReachResponse)
+	var _ interface{ String() string } = new(kvdpb.HistoryReachResponse)
+}
+
 // HistoryRequest
 func _[_ any]() {
 	type _ = kvdpb.HistoryRequest
@@ -1891,9 +2509,267 @@ func _[_ any]() {
 	var _ interface{ String() string } = new(kvdpb.HistoryRequest)
 }
 
+// HistoryResolveRequest
+func _[_ any]() {
+	type _ = kvdpb.HistoryResolveRequest
+	var _ = &new(kvdpb.HistoryResolveRequest).Moment
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.HistoryResolveRequest)
+	var _ = (*kvdpb.HistoryResolveRequest).GetMoment
+	var _ interface{ GetRevision() int64 } = new(kvdpb.HistoryResolveRequest)
+	var _ interface{ GetUnixMillis() int64 } = new(kvdpb.HistoryResolveRequest)
+	var _ interface{ ProtoMessage() } = new(kvdpb.HistoryResolveRequest)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.HistoryResolveRequest)
+	var _ interface{ Reset() } = new(kvdpb.HistoryResolveRequest)
+	var _ interface{ String() string } = new(kvdpb.HistoryResolveRequest)
+}
+
+// HistoryResolveRequest_Revision
+func _[_ any]() {
+	type _ = kvdpb.HistoryResolveRequest_Revision
+	var _ *int64 = &new(kvdpb.HistoryResolveRequest_Revision).Revision
+	var _ = *new(kvdpb.HistoryResolveRequest_Revision) == *new(kvdpb.HistoryResolveRequest_Revision)
+}
+
+// HistoryResolveRequest_UnixMillis
+func _[_ any]() {
+	type _ = kvdpb.HistoryResolveRequest_UnixMillis
+	var _ *int64 = &new(kvdpb.HistoryResolveRequest_UnixMillis).UnixMillis
+	var _ = *new(kvdpb.HistoryResolveRequest_UnixMillis) == *new(kvdpb.HistoryResolveRequest_UnixMillis)
+}
+
+// HistoryResolveResponse
+func _[_ any]() {
+	type _ = kvdpb.HistoryResolveResponse
+	var _ *[]*kvdpb.HistoryMoment = &new(kvdpb.HistoryResolveResponse).Moments
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.HistoryResolveResponse)
+	var _ interface{ GetMoments() []*kvdpb.HistoryMoment } = new(kvdpb.HistoryResolveResponse)
+	var _ interface{ ProtoMessage() } = new(kvdpb.HistoryResolveResponse)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.HistoryResolveResponse)
+	var _ interface{ Reset() } = new(kvdpb.HistoryResolveResponse)
+	var _ interface{ String() string } = new(kvdpb.HistoryResolveResponse)
+}
+
+// HistoryServer
+func _[_ any]() {
+	type _ = kvdpb.HistoryServer
+	var _ = kvdpb.HistoryServer.Range
+	var _ = kvdpb.HistoryServer.Reach
+	var _ = kvdpb.HistoryServer.Resolve
+	var _ = kvdpb.HistoryServer.Versions
+}
+
+// HistoryVersion
+func _[_ any]() {
+	type _ = kvdpb.HistoryVersion
+	var _ **kvdpb.HistoryMoment = &new(kvdpb.HistoryVersion).Moment
+	var _ *bool = &new(kvdpb.HistoryVersion).Deleted
+	var _ *int64 = &new(kvdpb.HistoryVersion).CreateRevision
+	var _ *int64 = &new(kvdpb.HistoryVersion).Version
+	var _ *int64 = &new(kvdpb.HistoryVersion).Lease
+	var _ *int64 = &new(kvdpb.HistoryVersion).ValueBytes
+	var _ *[]byte = &new(kvdpb.HistoryVersion).Value
+	var _ **kvdpb.HistoryWriter = &new(kvdpb.HistoryVersion).Writer
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.HistoryVersion)
+	var _ interface{ GetCreateRevision() int64 } = new(kvdpb.HistoryVersion)
+	var _ interface{ GetDeleted() bool } = new(kvdpb.HistoryVersion)
+	var _ interface{ GetLease() int64 } = new(kvdpb.HistoryVersion)
+	var _ interface{ GetMoment() *kvdpb.HistoryMoment } = new(kvdpb.HistoryVersion)
+	var _ interface{ GetValue() []byte } = new(kvdpb.HistoryVersion)
+	var _ interface{ GetValueBytes() int64 } = new(kvdpb.HistoryVersion)
+	var _ interface{ GetVersion() int64 } = new(kvdpb.HistoryVersion)
+	var _ interface{ GetWriter() *kvdpb.HistoryWriter } = new(kvdpb.HistoryVersion)
+	var _ interface{ ProtoMessage() } = new(kvdpb.HistoryVersion)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.HistoryVersion)
+	var _ interface{ Reset() } = new(kvdpb.HistoryVersion)
+	var _ interface{ String() string } = new(kvdpb.HistoryVersion)
+}
+
+// HistoryVersionsRequest
+func _[_ any]() {
+	type _ = kvdpb.HistoryVersionsRequest
+	var _ *[]byte = &new(kvdpb.HistoryVersionsRequest).Key
+	var _ *int64 = &new(kvdpb.HistoryVersionsRequest).Before
+	var _ *uint32 = &new(kvdpb.HistoryVersionsRequest).Limit
+	var _ *bool = &new(kvdpb.HistoryVersionsRequest).Values
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.HistoryVersionsRequest)
+	var _ interface{ GetBefore() int64 } = new(kvdpb.HistoryVersionsRequest)
+	var _ interface{ GetKey() []byte } = new(kvdpb.HistoryVersionsRequest)
+	var _ interface{ GetLimit() uint32 } = new(kvdpb.HistoryVersionsRequest)
+	var _ interface{ GetValues() bool } = new(kvdpb.HistoryVersionsRequest)
+	var _ interface{ ProtoMessage() } = new(kvdpb.HistoryVersionsRequest)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.HistoryVersionsRequest)
+	var _ interface{ Reset() } = new(kvdpb.HistoryVersionsRequest)
+	var _ interface{ String() string } = new(kvdpb.HistoryVersionsRequest)
+}
+
+// HistoryVersionsResponse
+func _[_ any]() {
+	type _ = kvdpb.HistoryVersionsResponse
+	var _ *[]*kvdpb.HistoryVersion = &new(kvdpb.HistoryVersionsResponse).Versions
+	var _ *int64 = &new(kvdpb.HistoryVersionsResponse).Next
+	var _ *int64 = &new(kvdpb.HistoryVersionsResponse).Oldest
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.HistoryVersionsResponse)
+	var _ interface{ GetNext() int64 } = new(kvdpb.HistoryVersionsResponse)
+	var _ interface{ GetOldest() int64 } = new(kvdpb.HistoryVersionsResponse)
+	var _ interface {
+		GetVersions() []*kvdpb.HistoryVersion
+	} = new(kvdpb.HistoryVersionsResponse)
+	var _ interface{ ProtoMessage() } = new(kvdpb.HistoryVersionsResponse)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.HistoryVersionsResponse)
+	var _ interface{ Reset() } = new(kvdpb.HistoryVersionsResponse)
+	var _ interface{ String() string } = new(kvdpb.HistoryVersionsResponse)
+}
+
+// HistoryWriter
+func _[_ any]() {
+	type _ = kvdpb.HistoryWriter
+	var _ *kvdpb.HistoryWriter_Cause = &new(kvdpb.HistoryWriter).Cause
+	var _ *string = &new(kvdpb.HistoryWriter).User
+	var _ *string = &new(kvdpb.HistoryWriter).Address
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.HistoryWriter)
+	var _ interface{ GetAddress() string } = new(kvdpb.HistoryWriter)
+	var _ interface {
+		GetCause() kvdpb.HistoryWriter_Cause
+	} = new(kvdpb.HistoryWriter)
+	var _ interface{ GetUser() string } = new(kvdpb.HistoryWriter)
+	var _ interface{ ProtoMessage() } = new(kvdpb.HistoryWriter)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.HistoryWriter)
+	var _ interface{ Reset() } = new(kvdpb.HistoryWriter)
+	var _ interface{ String() string } = new(kvdpb.HistoryWriter)
+}
+
+// HistoryWriter_CLIENT
+func _[_ any]() {
+	const _ kvdpb.HistoryWriter_Cause = kvdpb.HistoryWriter_CLIENT
+}
+
+// HistoryWriter_Cause
+func _[_ any]() {
+	type _ = kvdpb.HistoryWriter_Cause
+	var _ = (*int32)(new(kvdpb.HistoryWriter_Cause))
+	var _ interface {
+		Descriptor() protoreflect.EnumDescriptor
+	} = new(kvdpb.HistoryWriter_Cause)
+	var _ = kvdpb.HistoryWriter_Cause.Descriptor
+	var _ interface {
+		Enum() *kvdpb.HistoryWriter_Cause
+	} = new(kvdpb.HistoryWriter_Cause)
+	var _ = kvdpb.HistoryWriter_Cause.Enum
+	var _ interface{ EnumDescriptor() ([]byte, []int) } = new(kvdpb.HistoryWriter_Cause)
+	var _ = kvdpb.HistoryWriter_Cause.EnumDescriptor
+	var _ interface {
+		Number() protoreflect.EnumNumber
+	} = new(kvdpb.HistoryWriter_Cause)
+	var _ = kvdpb.HistoryWriter_Cause.Number
+	var _ interface{ String() string } = new(kvdpb.HistoryWriter_Cause)
+	var _ = kvdpb.HistoryWriter_Cause.String
+	var _ interface{ Type() protoreflect.EnumType } = new(kvdpb.HistoryWriter_Cause)
+	var _ = kvdpb.HistoryWriter_Cause.Type
+}
+
+// HistoryWriter_Cause_name
+func _[_ any]() {
+	var _ *map[int32]string = &kvdpb.HistoryWriter_Cause_name
+}
+
+// HistoryWriter_Cause_value
+func _[_ any]() {
+	var _ *map[string]int32 = &kvdpb.HistoryWriter_Cause_value
+}
+
+// HistoryWriter_LEASE_ENDED
+func _[_ any]() {
+	const _ kvdpb.HistoryWriter_Cause = kvdpb.HistoryWriter_LEASE_ENDED
+}
+
+// HistoryWriter_LEASE_REVOKED
+func _[_ any]() {
+	const _ kvdpb.HistoryWriter_Cause = kvdpb.HistoryWriter_LEASE_REVOKED
+}
+
+// HistoryWriter_STANDBY
+func _[_ any]() {
+	const _ kvdpb.HistoryWriter_Cause = kvdpb.HistoryWriter_STANDBY
+}
+
+// HistoryWriter_UNDO
+func _[_ any]() {
+	const _ kvdpb.HistoryWriter_Cause = kvdpb.HistoryWriter_UNDO
+}
+
+// History_RangeClient
+func _[_ any]() {
+	type _ = kvdpb.History_RangeClient
+	var _ interface {
+		CloseSend() error
+		Context() context.Context
+		Header() (metadata.MD, error)
+		Recv() (*kvdpb.HistoryRangeResponse, error)
+		RecvMsg(any) error
+		SendMsg(any) error
+		Trailer() metadata.MD
+	} = kvdpb.History_RangeClient(nil)
+}
+
+// History_RangeServer
+func _[_ any]() {
+	type _ = kvdpb.History_RangeServer
+	var _ interface {
+		Context() context.Context
+		RecvMsg(any) error
+		Send(*kvdpb.HistoryRangeResponse) error
+		SendHeader(metadata.MD) error
+		SendMsg(any) error
+		SetHeader(metadata.MD) error
+		SetTrailer(metadata.MD)
+	} = kvdpb.History_RangeServer(nil)
+	var _ kvdpb.History_RangeServer = interface {
+		Context() context.Context
+		RecvMsg(any) error
+		Send(*kvdpb.HistoryRangeResponse) error
+		SendHeader(metadata.MD) error
+		SendMsg(any) error
+		SetHeader(metadata.MD) error
+		SetTrailer(metadata.MD)
+	}(nil)
+}
+
+// History_Range_FullMethodName
+func _[_ any]() {
+	const _ = kvdpb.History_Range_FullMethodName
+}
+
+// History_Reach_FullMethodName
+func _[_ any]() {
+	const _ = kvdpb.History_Reach_FullMethodName
+}
+
+// History_Resolve_FullMethodName
+func _[_ any]() {
+	const _ = kvdpb.History_Resolve_FullMethodName
+}
+
+// History_ServiceDesc
+func _[_ any]() {
+	var _ *grpc.ServiceDesc = &kvdpb.History_ServiceDesc
+}
+
+// History_Versions_FullMethodName
+func _[_ any]() {
+	const _ = kvdpb.History_Versions_FullMethodName
+}
+
 // InsightsClient
 func _[_ any]() {
 	type _ = kvdpb.InsightsClient
+	var _ interface {
+		Activity(context.Context, *kvdpb.ActivityRequest, ...grpc.CallOption) (*kvdpb.ActivityResponse, error)
+		Heat(context.Context, *kvdpb.HeatReportRequest, ...grpc.CallOption) (*kvdpb.HeatReport, error)
+		Limits(context.Context, *kvdpb.LimitsRequest, ...grpc.CallOption) (*kvdpb.LimitsResponse, error)
+		Pace(context.Context, *kvdpb.PaceReportRequest, ...grpc.CallOption) (*kvdpb.PaceReport, error)
+		Space(context.Context, *kvdpb.SpaceSurveyRequest, ...grpc.CallOption) (*kvdpb.SpaceResponse, error)
+		Watches(context.Context, *kvdpb.WatchesRequest, ...grpc.CallOption) (*kvdpb.WatchesResponse, error)
+	} = kvdpb.InsightsClient(nil)
 	var _ interface {
 		Activity(context.Context, *kvdpb.ActivityRequest, ...grpc.CallOption) (*kvdpb.ActivityResponse, error)
 		Heat(context.Context, *kvdpb.HeatReportRequest, ...grpc.CallOption) (*kvdpb.HeatReport, error)
@@ -1907,6 +2783,8 @@ func _[_ any]() {
 	type _ = kvdpb.InsightsServer
 	var _ = kvdpb.InsightsServer.Activity
 	var _ = kvdpb.InsightsServer.Heat
+	var _ = kvdpb.InsightsServer.Limits
+	var _ = kvdpb.InsightsServer.Pace
 	var _ = kvdpb.InsightsServer.Space
 	var _ = kvdpb.InsightsServer.Watches
 }
@@ -1919,6 +2797,16 @@ func _[_ any]() {
 // Insights_Heat_FullMethodName
 func _[_ any]() {
 	const _ = kvdpb.Insights_Heat_FullMethodName
+}
+
+// Insights_Limits_FullMethodName
+func _[_ any]() {
+	const _ = kvdpb.Insights_Limits_FullMethodName
+}
+
+// Insights_Pace_FullMethodName
+func _[_ any]() {
+	const _ = kvdpb.Insights_Pace_FullMethodName
 }
 
 // Insights_ServiceDesc
@@ -1982,6 +2870,22 @@ func _[_ any]() {
 	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.JoinRequest)
 	var _ interface{ Reset() } = new(kvdpb.JoinRequest)
 	var _ interface{ String() string } = new(kvdpb.JoinRequest)
+}
+
+// KeepHistory
+func _[_ any]() {
+	type _ = kvdpb.KeepHistory
+	var _ *int64 = &new(kvdpb.KeepHistory).Floor
+	var _ *int64 = &new(kvdpb.KeepHistory).Revision
+	var _ *int64 = &new(kvdpb.KeepHistory).UnixMillis
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.KeepHistory)
+	var _ interface{ GetFloor() int64 } = new(kvdpb.KeepHistory)
+	var _ interface{ GetRevision() int64 } = new(kvdpb.KeepHistory)
+	var _ interface{ GetUnixMillis() int64 } = new(kvdpb.KeepHistory)
+	var _ interface{ ProtoMessage() } = new(kvdpb.KeepHistory)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.KeepHistory)
+	var _ interface{ Reset() } = new(kvdpb.KeepHistory)
+	var _ interface{ String() string } = new(kvdpb.KeepHistory)
 }
 
 // KeyEffect
@@ -2072,6 +2976,7 @@ func _[_ any]() {
 	var _ *uint64 = &new(kvdpb.LeaseCall).Shard
 	var _ = &new(kvdpb.LeaseCall).Step
 	var _ *int64 = &new(kvdpb.LeaseCall).Deleted
+	var _ *[]byte = &new(kvdpb.LeaseCall).Revoker
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.LeaseCall)
 	var _ interface{ GetAttached() *kvdpb.LeaseAttached } = new(kvdpb.LeaseCall)
 	var _ interface{ GetDeleted() int64 } = new(kvdpb.LeaseCall)
@@ -2083,6 +2988,7 @@ func _[_ any]() {
 	var _ interface{ GetList() *kvdpb.LeaseList } = new(kvdpb.LeaseCall)
 	var _ interface{ GetRegister() *kvdpb.LeaseRegister } = new(kvdpb.LeaseCall)
 	var _ interface{ GetRevoke() int64 } = new(kvdpb.LeaseCall)
+	var _ interface{ GetRevoker() []byte } = new(kvdpb.LeaseCall)
 	var _ interface{ GetShard() uint64 } = new(kvdpb.LeaseCall)
 	var _ = (*kvdpb.LeaseCall).GetStep
 	var _ interface{ GetTake() *kvdpb.LeaseTake } = new(kvdpb.LeaseCall)
@@ -2213,10 +3119,12 @@ func _[_ any]() {
 	var _ *bool = &new(kvdpb.LeaseRecord).Revoking
 	var _ *[]*kvdpb.LeaseSpan = &new(kvdpb.LeaseRecord).Spans
 	var _ *uint64 = &new(kvdpb.LeaseRecord).Nonce
+	var _ *[]byte = &new(kvdpb.LeaseRecord).Revoker
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.LeaseRecord)
 	var _ interface{ GetId() int64 } = new(kvdpb.LeaseRecord)
 	var _ interface{ GetNonce() uint64 } = new(kvdpb.LeaseRecord)
 	var _ interface{ GetRemainingMs() int64 } = new(kvdpb.LeaseRecord)
+	var _ interface{ GetRevoker() []byte } = new(kvdpb.LeaseRecord)
 	var _ interface{ GetRevoking() bool } = new(kvdpb.LeaseRecord)
 	var _ interface{ GetSpans() []*kvdpb.LeaseSpan } = new(kvdpb.LeaseRecord)
 	var _ interface{ GetTtl() int64 } = new(kvdpb.LeaseRecord)
@@ -2370,6 +3278,261 @@ func _[_ any]() {
 	var _ interface{ String() string } = new(kvdpb.LevelRequest)
 }
 
+// Limit
+func _[_ any]() {
+	type _ = kvdpb.Limit
+	var _ *string = &new(kvdpb.Limit).Name
+	var _ *[]byte = &new(kvdpb.Limit).Prefix
+	var _ *string = &new(kvdpb.Limit).User
+	var _ *uint64 = &new(kvdpb.Limit).Requests
+	var _ *uint64 = &new(kvdpb.Limit).Writes
+	var _ *uint64 = &new(kvdpb.Limit).Bytes
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.Limit)
+	var _ interface{ GetBytes() uint64 } = new(kvdpb.Limit)
+	var _ interface{ GetName() string } = new(kvdpb.Limit)
+	var _ interface{ GetPrefix() []byte } = new(kvdpb.Limit)
+	var _ interface{ GetRequests() uint64 } = new(kvdpb.Limit)
+	var _ interface{ GetUser() string } = new(kvdpb.Limit)
+	var _ interface{ GetWrites() uint64 } = new(kvdpb.Limit)
+	var _ interface{ ProtoMessage() } = new(kvdpb.Limit)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.Limit)
+	var _ interface{ Reset() } = new(kvdpb.Limit)
+	var _ interface{ String() string } = new(kvdpb.Limit)
+}
+
+// LimitAmount
+func _[_ any]() {
+	type _ = kvdpb.LimitAmount
+	var _ *string = &new(kvdpb.LimitAmount).Name
+	var _ *float64 = &new(kvdpb.LimitAmount).Requests
+	var _ *float64 = &new(kvdpb.LimitAmount).Writes
+	var _ *float64 = &new(kvdpb.LimitAmount).Bytes
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.LimitAmount)
+	var _ interface{ GetBytes() float64 } = new(kvdpb.LimitAmount)
+	var _ interface{ GetName() string } = new(kvdpb.LimitAmount)
+	var _ interface{ GetRequests() float64 } = new(kvdpb.LimitAmount)
+	var _ interface{ GetWrites() float64 } = new(kvdpb.LimitAmount)
+	var _ interface{ ProtoMessage() } = new(kvdpb.LimitAmount)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.LimitAmount)
+	var _ interface{ Reset() } = new(kvdpb.LimitAmount)
+	var _ interface{ String() string } = new(kvdpb.LimitAmount)
+}
+
+// LimitRemoveRequest
+func _[_ any]() {
+	type _ = kvdpb.LimitRemoveRequest
+	var _ *string = &new(kvdpb.LimitRemoveRequest).Name
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.LimitRemoveRequest)
+	var _ interface{ GetName() string } = new(kvdpb.LimitRemoveRequest)
+	var _ interface{ ProtoMessage() } = new(kvdpb.LimitRemoveRequest)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.LimitRemoveRequest)
+	var _ interface{ Reset() } = new(kvdpb.LimitRemoveRequest)
+	var _ interface{ String() string } = new(kvdpb.LimitRemoveRequest)
+}
+
+// LimitRemoveResponse
+func _[_ any]() {
+	type _ = kvdpb.LimitRemoveResponse
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.LimitRemoveResponse)
+	var _ interface{ ProtoMessage() } = new(kvdpb.LimitRemoveResponse)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.LimitRemoveResponse)
+	var _ interface{ Reset() } = new(kvdpb.LimitRemoveResponse)
+	var _ interface{ String() string } = new(kvdpb.LimitRemoveResponse)
+}
+
+// LimitSetRequest
+func _[_ any]() {
+	type _ = kvdpb.LimitSetRequest
+	var _ *string = &new(kvdpb.LimitSetRequest).Name
+	var _ *[]byte = &new(kvdpb.LimitSetRequest).Prefix
+	var _ **string = &new(kvdpb.LimitSetRequest).User
+	var _ **uint64 = &new(kvdpb.LimitSetRequest).Requests
+	var _ **uint64 = &new(kvdpb.LimitSetRequest).Writes
+	var _ **uint64 = &new(kvdpb.LimitSetRequest).Bytes
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.LimitSetRequest)
+	var _ interface{ GetBytes() uint64 } = new(kvdpb.LimitSetRequest)
+	var _ interface{ GetName() string } = new(kvdpb.LimitSetRequest)
+	var _ interface{ GetPrefix() []byte } = new(kvdpb.LimitSetRequest)
+	var _ interface{ GetRequests() uint64 } = new(kvdpb.LimitSetRequest)
+	var _ interface{ GetUser() string } = new(kvdpb.LimitSetRequest)
+	var _ interface{ GetWrites() uint64 } = new(kvdpb.LimitSetRequest)
+	var _ interface{ ProtoMessage() } = new(kvdpb.LimitSetRequest)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.LimitSetRequest)
+	var _ interface{ Reset() } = new(kvdpb.LimitSetRequest)
+	var _ interface{ String() string } = new(kvdpb.LimitSetRequest)
+}
+
+// LimitSetResponse
+func _[_ any]() {
+	type _ = kvdpb.LimitSetResponse
+	var _ **kvdpb.Limit = &new(kvdpb.LimitSetResponse).Limit
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.LimitSetResponse)
+	var _ interface{ GetLimit() *kvdpb.Limit } = new(kvdpb.LimitSetResponse)
+	var _ interface{ ProtoMessage() } = new(kvdpb.LimitSetResponse)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.LimitSetResponse)
+	var _ interface{ Reset() } = new(kvdpb.LimitSetResponse)
+	var _ interface{ String() string } = new(kvdpb.LimitSetResponse)
+}
+
+// LimitShareRequest
+func _[_ any]() {
+	type _ = kvdpb.LimitShareRequest
+	var _ *uint64 = &new(kvdpb.LimitShareRequest).MemberId
+	var _ *[]*kvdpb.LimitAmount = &new(kvdpb.LimitShareRequest).Needs
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.LimitShareRequest)
+	var _ interface{ GetMemberId() uint64 } = new(kvdpb.LimitShareRequest)
+	var _ interface{ GetNeeds() []*kvdpb.LimitAmount } = new(kvdpb.LimitShareRequest)
+	var _ interface{ ProtoMessage() } = new(kvdpb.LimitShareRequest)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.LimitShareRequest)
+	var _ interface{ Reset() } = new(kvdpb.LimitShareRequest)
+	var _ interface{ String() string } = new(kvdpb.LimitShareRequest)
+}
+
+// LimitShareResponse
+func _[_ any]() {
+	type _ = kvdpb.LimitShareResponse
+	var _ *[]*kvdpb.LimitAmount = &new(kvdpb.LimitShareResponse).Shares
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.LimitShareResponse)
+	var _ interface{ GetShares() []*kvdpb.LimitAmount } = new(kvdpb.LimitShareResponse)
+	var _ interface{ ProtoMessage() } = new(kvdpb.LimitShareResponse)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.LimitShareResponse)
+	var _ interface{ Reset() } = new(kvdpb.LimitShareResponse)
+	var _ interface{ String() string } = new(kvdpb.LimitShareResponse)
+}
+
+// LimitState
+func _[_ any]() {
+	type _ = kvdpb.LimitState
+	var _ **kvdpb.Limit = &new(kvdpb.LimitState).Limit
+	var _ *[]*kvdpb.LimitUse = &new(kvdpb.LimitState).Uses
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.LimitState)
+	var _ interface{ GetLimit() *kvdpb.Limit } = new(kvdpb.LimitState)
+	var _ interface{ GetUses() []*kvdpb.LimitUse } = new(kvdpb.LimitState)
+	var _ interface{ ProtoMessage() } = new(kvdpb.LimitState)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.LimitState)
+	var _ interface{ Reset() } = new(kvdpb.LimitState)
+	var _ interface{ String() string } = new(kvdpb.LimitState)
+}
+
+// LimitUse
+func _[_ any]() {
+	type _ = kvdpb.LimitUse
+	var _ *kvdpb.LimitUse_Measure = &new(kvdpb.LimitUse).Measure
+	var _ *uint64 = &new(kvdpb.LimitUse).Used
+	var _ *uint64 = &new(kvdpb.LimitUse).Waited
+	var _ *uint64 = &new(kvdpb.LimitUse).Refused
+	var _ *float64 = &new(kvdpb.LimitUse).UsedPerSecond
+	var _ *float64 = &new(kvdpb.LimitUse).RefusedPerSecond
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.LimitUse)
+	var _ interface{ GetMeasure() kvdpb.LimitUse_Measure } = new(kvdpb.LimitUse)
+	var _ interface{ GetRefused() uint64 } = new(kvdpb.LimitUse)
+	var _ interface{ GetRefusedPerSecond() float64 } = new(kvdpb.LimitUse)
+	var _ interface{ GetUsed() uint64 } = new(kvdpb.LimitUse)
+	var _ interface{ GetUsedPerSecond() float64 } = new(kvdpb.LimitUse)
+	var _ interface{ GetWaited() uint64 } = new(kvdpb.LimitUse)
+	var _ interface{ ProtoMessage() } = new(kvdpb.LimitUse)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.LimitUse)
+	var _ interface{ Reset() } = new(kvdpb.LimitUse)
+	var _ interface{ String() string } = new(kvdpb.LimitUse)
+}
+
+// LimitUse_BYTES
+func _[_ any]() {
+	const _ kvdpb.LimitUse_Measure = kvdpb.LimitUse_BYTES
+}
+
+// LimitUse_Measure
+func _[_ any]() {
+	type _ = kvdpb.LimitUse_Measure
+	var _ = (*int32)(new(kvdpb.LimitUse_Measure))
+	var _ interface {
+		Descriptor() protoreflect.EnumDescriptor
+	} = new(kvdpb.LimitUse_Measure)
+	var _ = kvdpb.LimitUse_Measure.Descriptor
+	var _ interface {
+		Enum() *kvdpb.LimitUse_Measure
+	} = new(kvdpb.LimitUse_Measure)
+	var _ = kvdpb.LimitUse_Measure.Enum
+	var _ interface{ EnumDescriptor() ([]byte, []int) } = new(kvdpb.LimitUse_Measure)
+	var _ = kvdpb.LimitUse_Measure.EnumDescriptor
+	var _ interface {
+		Number() protoreflect.EnumNumber
+	} = new(kvdpb.LimitUse_Measure)
+	var _ = kvdpb.LimitUse_Measure.Number
+	var _ interface{ String() string } = new(kvdpb.LimitUse_Measure)
+	var _ = kvdpb.LimitUse_Measure.String
+	var _ interface{ Type() protoreflect.EnumType } = new(kvdpb.LimitUse_Measure)
+	var _ = kvdpb.LimitUse_Measure.Type
+}
+
+// LimitUse_Measure_name
+func _[_ any]() {
+	var _ *map[int32]string = &kvdpb.LimitUse_Measure_name
+}
+
+// LimitUse_Measure_value
+func _[_ any]() {
+	var _ *map[string]int32 = &kvdpb.LimitUse_Measure_value
+}
+
+// LimitUse_REQUESTS
+func _[_ any]() {
+	const _ kvdpb.LimitUse_Measure = kvdpb.LimitUse_REQUESTS
+}
+
+// LimitUse_WRITES
+func _[_ any]() {
+	const _ kvdpb.LimitUse_Measure = kvdpb.LimitUse_WRITES
+}
+
+// LimitsClient
+func _[_ any]() {
+	type _ = kvdpb.LimitsClient
+	var _ interface {
+		Share(context.Context, *kvdpb.LimitShareRequest, ...grpc.CallOption) (*kvdpb.LimitShareResponse, error)
+	} = kvdpb.LimitsClient(nil)
+}
+
+// LimitsRequest
+func _[_ any]() {
+	type _ = kvdpb.LimitsRequest
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.LimitsRequest)
+	var _ interface{ ProtoMessage() } = new(kvdpb.LimitsRequest)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.LimitsRequest)
+	var _ interface{ Reset() } = new(kvdpb.LimitsRequest)
+	var _ interface{ String() string } = new(kvdpb.LimitsRequest)
+}
+
+// LimitsResponse
+func _[_ any]() {
+	type _ = kvdpb.LimitsResponse
+	var _ *[]*kvdpb.LimitState = &new(kvdpb.LimitsResponse).Limits
+	var _ *[]*kvdpb.SilentMember = &new(kvdpb.LimitsResponse).Silent
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.LimitsResponse)
+	var _ interface{ GetLimits() []*kvdpb.LimitState } = new(kvdpb.LimitsResponse)
+	var _ interface{ GetSilent() []*kvdpb.SilentMember } = new(kvdpb.LimitsResponse)
+	var _ interface{ ProtoMessage() } = new(kvdpb.LimitsResponse)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.LimitsResponse)
+	var _ interface{ Reset() } = new(kvdpb.LimitsResponse)
+	var _ interface{ String() string } = new(kvdpb.LimitsResponse)
+}
+
+// LimitsServer
+func _[_ any]() {
+	type _ = kvdpb.LimitsServer
+	var _ = kvdpb.LimitsServer.Share
+}
+
+// Limits_ServiceDesc
+func _[_ any]() {
+	var _ *grpc.ServiceDesc = &kvdpb.Limits_ServiceDesc
+}
+
+// Limits_Share_FullMethodName
+func _[_ any]() {
+	const _ = kvdpb.Limits_Share_FullMethodName
+}
+
 // LoadReport
 func _[_ any]() {
 	type _ = kvdpb.LoadReport
@@ -2452,6 +3615,7 @@ func _[_ any]() {
 	var _ *bool = &new(kvdpb.Member).Learner
 	var _ *uint64 = &new(kvdpb.Member).Replica
 	var _ *bool = &new(kvdpb.Member).Votes
+	var _ *string = &new(kvdpb.Member).Zone
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.Member)
 	var _ interface{ GetClientUrls() []string } = new(kvdpb.Member)
 	var _ interface{ GetId() uint64 } = new(kvdpb.Member)
@@ -2460,6 +3624,7 @@ func _[_ any]() {
 	var _ interface{ GetPeerUrls() []string } = new(kvdpb.Member)
 	var _ interface{ GetReplica() uint64 } = new(kvdpb.Member)
 	var _ interface{ GetVotes() bool } = new(kvdpb.Member)
+	var _ interface{ GetZone() string } = new(kvdpb.Member)
 	var _ interface{ ProtoMessage() } = new(kvdpb.Member)
 	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.Member)
 	var _ interface{ Reset() } = new(kvdpb.Member)
@@ -2482,8 +3647,11 @@ func _[_ any]() {
 	var _ *[]*kvdpb.ClientTraffic = &new(kvdpb.MemberReport).Clients
 	var _ **kvdpb.Work = &new(kvdpb.MemberReport).Work
 	var _ *[]*kvdpb.RoundTrip = &new(kvdpb.MemberReport).RoundTrips
+	var _ *string = &new(kvdpb.MemberReport).NotReady
+	var _ **kvdpb.ArchiverReport = &new(kvdpb.MemberReport).Archiver
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.MemberReport)
 	var _ interface{ GetAbsences() []*kvdpb.Absence } = new(kvdpb.MemberReport)
+	var _ interface{ GetArchiver() *kvdpb.ArchiverReport } = new(kvdpb.MemberReport)
 	var _ interface {
 		GetCertificates() []*kvdpb.CertificateLife
 	} = new(kvdpb.MemberReport)
@@ -2493,6 +3661,7 @@ func _[_ any]() {
 		GetDecisions() []*kvdpb.SchedulerDecision
 	} = new(kvdpb.MemberReport)
 	var _ interface{ GetDisks() []*kvdpb.DiskRoom } = new(kvdpb.MemberReport)
+	var _ interface{ GetNotReady() string } = new(kvdpb.MemberReport)
 	var _ interface{ GetPrefixes() []*kvdpb.PrefixTraffic } = new(kvdpb.MemberReport)
 	var _ interface{ GetQuotaBytes() int64 } = new(kvdpb.MemberReport)
 	var _ interface{ GetRoundTrips() []*kvdpb.RoundTrip } = new(kvdpb.MemberReport)
@@ -2520,8 +3689,11 @@ func _[_ any]() {
 	var _ *uint32 = &new(kvdpb.MemberStatus).Replicas
 	var _ *uint32 = &new(kvdpb.MemberStatus).Owned
 	var _ *bool = &new(kvdpb.MemberStatus).OlderRelease
+	var _ *uint32 = &new(kvdpb.MemberStatus).StopCosts
+	var _ *uint32 = &new(kvdpb.MemberStatus).LossCosts
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.MemberStatus)
 	var _ interface{ GetLearner() bool } = new(kvdpb.MemberStatus)
+	var _ interface{ GetLossCosts() uint32 } = new(kvdpb.MemberStatus)
 	var _ interface{ GetMemberId() uint64 } = new(kvdpb.MemberStatus)
 	var _ interface{ GetName() string } = new(kvdpb.MemberStatus)
 	var _ interface{ GetNoReport() string } = new(kvdpb.MemberStatus)
@@ -2530,6 +3702,7 @@ func _[_ any]() {
 	var _ interface{ GetReplicas() uint32 } = new(kvdpb.MemberStatus)
 	var _ interface{ GetReport() *kvdpb.MemberReport } = new(kvdpb.MemberStatus)
 	var _ interface{ GetSeconds() int64 } = new(kvdpb.MemberStatus)
+	var _ interface{ GetStopCosts() uint32 } = new(kvdpb.MemberStatus)
 	var _ interface{ GetUp() bool } = new(kvdpb.MemberStatus)
 	var _ interface{ GetVersion() string } = new(kvdpb.MemberStatus)
 	var _ interface{ ProtoMessage() } = new(kvdpb.MemberStatus)
@@ -2777,6 +3950,11 @@ func _[_ any]() {
 	var _ interface{ String() string } = new(kvdpb.MoveLeaderResponse)
 }
 
+// NewArchiversClient
+func _[_ any]() {
+	var _ func(grpc.ClientConnInterface) kvdpb.ArchiversClient = kvdpb.NewArchiversClient
+}
+
 // NewBackupClient
 func _[_ any]() {
 	var _ func(grpc.ClientConnInterface) kvdpb.BackupClient = kvdpb.NewBackupClient
@@ -2797,6 +3975,11 @@ func _[_ any]() {
 	var _ func(grpc.ClientConnInterface) kvdpb.HistoriesClient = kvdpb.NewHistoriesClient
 }
 
+// NewHistoryClient
+func _[_ any]() {
+	var _ func(grpc.ClientConnInterface) kvdpb.HistoryClient = kvdpb.NewHistoryClient
+}
+
 // NewInsightsClient
 func _[_ any]() {
 	var _ func(grpc.ClientConnInterface) kvdpb.InsightsClient = kvdpb.NewInsightsClient
@@ -2810,6 +3993,11 @@ func _[_ any]() {
 // NewLeasesClient
 func _[_ any]() {
 	var _ func(grpc.ClientConnInterface) kvdpb.LeasesClient = kvdpb.NewLeasesClient
+}
+
+// NewLimitsClient
+func _[_ any]() {
+	var _ func(grpc.ClientConnInterface) kvdpb.LimitsClient = kvdpb.NewLimitsClient
 }
 
 // NewLoadsClient
@@ -2827,6 +4015,16 @@ func _[_ any]() {
 	var _ func(grpc.ClientConnInterface) kvdpb.PlacementClient = kvdpb.NewPlacementClient
 }
 
+// NewSafetyClient
+func _[_ any]() {
+	var _ func(grpc.ClientConnInterface) kvdpb.SafetyClient = kvdpb.NewSafetyClient
+}
+
+// NewSeatsClient
+func _[_ any]() {
+	var _ func(grpc.ClientConnInterface) kvdpb.SeatsClient = kvdpb.NewSeatsClient
+}
+
 // NewShardAdminClient
 func _[_ any]() {
 	var _ func(grpc.ClientConnInterface) kvdpb.ShardAdminClient = kvdpb.NewShardAdminClient
@@ -2840,6 +4038,30 @@ func _[_ any]() {
 // NewStandbyAdminClient
 func _[_ any]() {
 	var _ func(grpc.ClientConnInterface) kvdpb.StandbyAdminClient = kvdpb.NewStandbyAdminClient
+}
+
+// NewTenantAdminClient
+func _[_ any]() {
+	var _ func(grpc.ClientConnInterface) kvdpb.TenantAdminClient = kvdpb.NewTenantAdminClient
+}
+
+// NewUndoClient
+func _[_ any]() {
+	var _ func(grpc.ClientConnInterface) kvdpb.UndoClient = kvdpb.NewUndoClient
+}
+
+// NoteBackup
+func _[_ any]() {
+	type _ = kvdpb.NoteBackup
+	var _ *int64 = &new(kvdpb.NoteBackup).Stored
+	var _ *int64 = &new(kvdpb.NoteBackup).Storing
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.NoteBackup)
+	var _ interface{ GetStored() int64 } = new(kvdpb.NoteBackup)
+	var _ interface{ GetStoring() int64 } = new(kvdpb.NoteBackup)
+	var _ interface{ ProtoMessage() } = new(kvdpb.NoteBackup)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.NoteBackup)
+	var _ interface{ Reset() } = new(kvdpb.NoteBackup)
+	var _ interface{ String() string } = new(kvdpb.NoteBackup)
 }
 
 // Ownership
@@ -2866,6 +4088,120 @@ func _[_ any]() {
 	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.Ownership)
 	var _ interface{ Reset() } = new(kvdpb.Ownership)
 	var _ interface{ String() string } = new(kvdpb.Ownership)
+}
+
+// PaceLines
+func _[_ any]() {
+	type _ = kvdpb.PaceLines
+	var _ *[]float32 = &new(kvdpb.PaceLines).Requests
+	var _ *[]float32 = &new(kvdpb.PaceLines).Writes
+	var _ *[]float32 = &new(kvdpb.PaceLines).Failed
+	var _ *[]float32 = &new(kvdpb.PaceLines).MedianMicros
+	var _ *[]float32 = &new(kvdpb.PaceLines).P99Micros
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.PaceLines)
+	var _ interface{ GetFailed() []float32 } = new(kvdpb.PaceLines)
+	var _ interface{ GetMedianMicros() []float32 } = new(kvdpb.PaceLines)
+	var _ interface{ GetP99Micros() []float32 } = new(kvdpb.PaceLines)
+	var _ interface{ GetRequests() []float32 } = new(kvdpb.PaceLines)
+	var _ interface{ GetWrites() []float32 } = new(kvdpb.PaceLines)
+	var _ interface{ ProtoMessage() } = new(kvdpb.PaceLines)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.PaceLines)
+	var _ interface{ Reset() } = new(kvdpb.PaceLines)
+	var _ interface{ String() string } = new(kvdpb.PaceLines)
+}
+
+// PaceMember
+func _[_ any]() {
+	type _ = kvdpb.PaceMember
+	var _ *uint64 = &new(kvdpb.PaceMember).MemberId
+	var _ *string = &new(kvdpb.PaceMember).Name
+	var _ **kvdpb.PaceLines = &new(kvdpb.PaceMember).Lines
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.PaceMember)
+	var _ interface{ GetLines() *kvdpb.PaceLines } = new(kvdpb.PaceMember)
+	var _ interface{ GetMemberId() uint64 } = new(kvdpb.PaceMember)
+	var _ interface{ GetName() string } = new(kvdpb.PaceMember)
+	var _ interface{ ProtoMessage() } = new(kvdpb.PaceMember)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.PaceMember)
+	var _ interface{ Reset() } = new(kvdpb.PaceMember)
+	var _ interface{ String() string } = new(kvdpb.PaceMember)
+}
+
+// PaceReport
+func _[_ any]() {
+	type _ = kvdpb.PaceReport
+	var _ *[]*kvdpb.PaceStep = &new(kvdpb.PaceReport).Steps
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.PaceReport)
+	var _ interface{ GetSteps() []*kvdpb.PaceStep } = new(kvdpb.PaceReport)
+	var _ interface{ ProtoMessage() } = new(kvdpb.PaceReport)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.PaceReport)
+	var _ interface{ Reset() } = new(kvdpb.PaceReport)
+	var _ interface{ String() string } = new(kvdpb.PaceReport)
+}
+
+// PaceReportRequest
+func _[_ any]() {
+	type _ = kvdpb.PaceReportRequest
+	var _ *uint32 = &new(kvdpb.PaceReportRequest).Seconds
+	var _ *uint32 = &new(kvdpb.PaceReportRequest).Columns
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.PaceReportRequest)
+	var _ interface{ GetColumns() uint32 } = new(kvdpb.PaceReportRequest)
+	var _ interface{ GetSeconds() uint32 } = new(kvdpb.PaceReportRequest)
+	var _ interface{ ProtoMessage() } = new(kvdpb.PaceReportRequest)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.PaceReportRequest)
+	var _ interface{ Reset() } = new(kvdpb.PaceReportRequest)
+	var _ interface{ String() string } = new(kvdpb.PaceReportRequest)
+}
+
+// PaceRequest
+func _[_ any]() {
+	type _ = kvdpb.PaceRequest
+	var _ *uint32 = &new(kvdpb.PaceRequest).Seconds
+	var _ *uint32 = &new(kvdpb.PaceRequest).Columns
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.PaceRequest)
+	var _ interface{ GetColumns() uint32 } = new(kvdpb.PaceRequest)
+	var _ interface{ GetSeconds() uint32 } = new(kvdpb.PaceRequest)
+	var _ interface{ ProtoMessage() } = new(kvdpb.PaceRequest)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.PaceRequest)
+	var _ interface{ Reset() } = new(kvdpb.PaceRequest)
+	var _ interface{ String() string } = new(kvdpb.PaceRequest)
+}
+
+// PaceResponse
+func _[_ any]() {
+	type _ = kvdpb.PaceResponse
+	var _ **kvdpb.PaceLines = &new(kvdpb.PaceResponse).All
+	var _ *[]*kvdpb.PaceMember = &new(kvdpb.PaceResponse).Members
+	var _ *float64 = &new(kvdpb.PaceResponse).ColumnSeconds
+	var _ *[]*kvdpb.SilentMember = &new(kvdpb.PaceResponse).Silent
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.PaceResponse)
+	var _ interface{ GetAll() *kvdpb.PaceLines } = new(kvdpb.PaceResponse)
+	var _ interface{ GetColumnSeconds() float64 } = new(kvdpb.PaceResponse)
+	var _ interface{ GetMembers() []*kvdpb.PaceMember } = new(kvdpb.PaceResponse)
+	var _ interface{ GetSilent() []*kvdpb.SilentMember } = new(kvdpb.PaceResponse)
+	var _ interface{ ProtoMessage() } = new(kvdpb.PaceResponse)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.PaceResponse)
+	var _ interface{ Reset() } = new(kvdpb.PaceResponse)
+	var _ interface{ String() string } = new(kvdpb.PaceResponse)
+}
+
+// PaceStep
+func _[_ any]() {
+	type _ = kvdpb.PaceStep
+	var _ *float64 = &new(kvdpb.PaceStep).Seconds
+	var _ *float64 = &new(kvdpb.PaceStep).Writes
+	var _ *float64 = &new(kvdpb.PaceStep).Failed
+	var _ *[]float64 = &new(kvdpb.PaceStep).Requests
+	var _ *[]int64 = &new(kvdpb.PaceStep).LimitsMicros
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.PaceStep)
+	var _ interface{ GetFailed() float64 } = new(kvdpb.PaceStep)
+	var _ interface{ GetLimitsMicros() []int64 } = new(kvdpb.PaceStep)
+	var _ interface{ GetRequests() []float64 } = new(kvdpb.PaceStep)
+	var _ interface{ GetSeconds() float64 } = new(kvdpb.PaceStep)
+	var _ interface{ GetWrites() float64 } = new(kvdpb.PaceStep)
+	var _ interface{ ProtoMessage() } = new(kvdpb.PaceStep)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.PaceStep)
+	var _ interface{ Reset() } = new(kvdpb.PaceStep)
+	var _ interface{ String() string } = new(kvdpb.PaceStep)
 }
 
 // PartCommit
@@ -3207,6 +4543,12 @@ func _[_ any]() {
 	var _ interface {
 		CaughtUp(context.Context, *kvdpb.CaughtUpRequest, ...grpc.CallOption) (*kvdpb.CaughtUpResponse, error)
 		Level(context.Context, *kvdpb.LevelRequest, ...grpc.CallOption) (*kvdpb.LevelReport, error)
+		Remove(context.Context, *kvdpb.RemoveMemberRequest, ...grpc.CallOption) (*kvdpb.PlacementResult, error)
+		Update(context.Context, *kvdpb.PlacementCommand, ...grpc.CallOption) (*kvdpb.PlacementResult, error)
+	} = kvdpb.PlacementClient(nil)
+	var _ interface {
+		CaughtUp(context.Context, *kvdpb.CaughtUpRequest, ...grpc.CallOption) (*kvdpb.CaughtUpResponse, error)
+		Level(context.Context, *kvdpb.LevelRequest, ...grpc.CallOption) (*kvdpb.LevelReport, error)
 		Update(context.Context, *kvdpb.PlacementCommand, ...grpc.CallOption) (*kvdpb.PlacementResult, error)
 	} = kvdpb.PlacementClient(nil)
 	var _ interface {
@@ -3228,6 +4570,8 @@ func _[_ any]() {
 	var _ interface{ GetAuth() *kvdpb.AuthCommand } = new(kvdpb.PlacementCommand)
 	var _ interface{ GetBeginMerge() *kvdpb.BeginMerge } = new(kvdpb.PlacementCommand)
 	var _ interface{ GetBeginSplit() *kvdpb.BeginSplit } = new(kvdpb.PlacementCommand)
+	var _ interface{ GetChangeLimit() *kvdpb.ChangeLimit } = new(kvdpb.PlacementCommand)
+	var _ interface{ GetChangeTenants() *kvdpb.ChangeTenants } = new(kvdpb.PlacementCommand)
 	var _ interface{ GetClaim() *kvdpb.Claim } = new(kvdpb.PlacementCommand)
 	var _ interface{ GetClearAlarm() *kvdpb.ClearAlarm } = new(kvdpb.PlacementCommand)
 	var _ = (*kvdpb.PlacementCommand).GetCommand
@@ -3240,11 +4584,13 @@ func _[_ any]() {
 	var _ interface{ GetForceNewCluster() *kvdpb.ForceNewCluster } = new(kvdpb.PlacementCommand)
 	var _ interface{ GetForgetMember() *kvdpb.ForgetMember } = new(kvdpb.PlacementCommand)
 	var _ interface{ GetInit() *kvdpb.PlacementInit } = new(kvdpb.PlacementCommand)
+	var _ interface{ GetKeepHistory() *kvdpb.KeepHistory } = new(kvdpb.PlacementCommand)
 	var _ interface{ GetMergeAborted() *kvdpb.MergeAborted } = new(kvdpb.PlacementCommand)
 	var _ interface{ GetMergeDone() *kvdpb.MergeDone } = new(kvdpb.PlacementCommand)
 	var _ interface {
 		GetMergeSurrendered() *kvdpb.MergeSurrendered
 	} = new(kvdpb.PlacementCommand)
+	var _ interface{ GetNoteBackup() *kvdpb.NoteBackup } = new(kvdpb.PlacementCommand)
 	var _ interface{ GetPreferOwner() *kvdpb.PreferOwner } = new(kvdpb.PlacementCommand)
 	var _ interface{ GetPromoteMember() *kvdpb.PromoteMember } = new(kvdpb.PlacementCommand)
 	var _ interface{ GetPromoteReplica() *kvdpb.PromoteReplica } = new(kvdpb.PlacementCommand)
@@ -3320,6 +4666,20 @@ func _[_ any]() {
 	var _ = *new(kvdpb.PlacementCommand_BeginSplit) == *new(kvdpb.PlacementCommand_BeginSplit)
 }
 
+// PlacementCommand_ChangeLimit
+func _[_ any]() {
+	type _ = kvdpb.PlacementCommand_ChangeLimit
+	var _ **kvdpb.ChangeLimit = &new(kvdpb.PlacementCommand_ChangeLimit).ChangeLimit
+	var _ = *new(kvdpb.PlacementCommand_ChangeLimit) == *new(kvdpb.PlacementCommand_ChangeLimit)
+}
+
+// PlacementCommand_ChangeTenants
+func _[_ any]() {
+	type _ = kvdpb.PlacementCommand_ChangeTenants
+	var _ **kvdpb.ChangeTenants = &new(kvdpb.PlacementCommand_ChangeTenants).ChangeTenants
+	var _ = *new(kvdpb.PlacementCommand_ChangeTenants) == *new(kvdpb.PlacementCommand_ChangeTenants)
+}
+
 // PlacementCommand_Claim
 func _[_ any]() {
 	type _ = kvdpb.PlacementCommand_Claim
@@ -3390,6 +4750,13 @@ func _[_ any]() {
 	var _ = *new(kvdpb.PlacementCommand_Init) == *new(kvdpb.PlacementCommand_Init)
 }
 
+// PlacementCommand_KeepHistory
+func _[_ any]() {
+	type _ = kvdpb.PlacementCommand_KeepHistory
+	var _ **kvdpb.KeepHistory = &new(kvdpb.PlacementCommand_KeepHistory).KeepHistory
+	var _ = *new(kvdpb.PlacementCommand_KeepHistory) == *new(kvdpb.PlacementCommand_KeepHistory)
+}
+
 // PlacementCommand_MergeAborted
 func _[_ any]() {
 	type _ = kvdpb.PlacementCommand_MergeAborted
@@ -3409,6 +4776,13 @@ func _[_ any]() {
 	type _ = kvdpb.PlacementCommand_MergeSurrendered
 	var _ **kvdpb.MergeSurrendered = &new(kvdpb.PlacementCommand_MergeSurrendered).MergeSurrendered
 	var _ = *new(kvdpb.PlacementCommand_MergeSurrendered) == *new(kvdpb.PlacementCommand_MergeSurrendered)
+}
+
+// PlacementCommand_NoteBackup
+func _[_ any]() {
+	type _ = kvdpb.PlacementCommand_NoteBackup
+	var _ **kvdpb.NoteBackup = &new(kvdpb.PlacementCommand_NoteBackup).NoteBackup
+	var _ = *new(kvdpb.PlacementCommand_NoteBackup) == *new(kvdpb.PlacementCommand_NoteBackup)
 }
 
 // PlacementCommand_PreferOwner
@@ -3518,10 +4892,12 @@ func _[_ any]() {
 	var _ *int64 = &new(kvdpb.PlacementInit).Revision
 	var _ *int64 = &new(kvdpb.PlacementInit).CompactRevision
 	var _ **kvdpb.AuthState = &new(kvdpb.PlacementInit).Auth
+	var _ *uint32 = &new(kvdpb.PlacementInit).Level
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.PlacementInit)
 	var _ interface{ GetAuth() *kvdpb.AuthState } = new(kvdpb.PlacementInit)
 	var _ interface{ GetClusterId() uint64 } = new(kvdpb.PlacementInit)
 	var _ interface{ GetCompactRevision() int64 } = new(kvdpb.PlacementInit)
+	var _ interface{ GetLevel() uint32 } = new(kvdpb.PlacementInit)
 	var _ interface{ GetMembers() []*kvdpb.Member } = new(kvdpb.PlacementInit)
 	var _ interface{ GetRevision() int64 } = new(kvdpb.PlacementInit)
 	var _ interface{ GetShards() []*kvdpb.Descriptor } = new(kvdpb.PlacementInit)
@@ -3559,7 +4935,9 @@ func _[_ any]() {
 	var _ *int64 = &new(kvdpb.PlacementResult).CompactRevision
 	var _ *[]*kvdpb.Member = &new(kvdpb.PlacementResult).Members
 	var _ **kvdpb.Standby = &new(kvdpb.PlacementResult).Standby
+	var _ **kvdpb.NoteBackup = &new(kvdpb.PlacementResult).Backup
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.PlacementResult)
+	var _ interface{ GetBackup() *kvdpb.NoteBackup } = new(kvdpb.PlacementResult)
 	var _ interface{ GetCompactRevision() int64 } = new(kvdpb.PlacementResult)
 	var _ interface{ GetDescriptor_() *kvdpb.Descriptor } = new(kvdpb.PlacementResult)
 	var _ interface{ GetMembers() []*kvdpb.Member } = new(kvdpb.PlacementResult)
@@ -3674,6 +5052,7 @@ func _[_ any]() {
 	type _ = kvdpb.PlacementServer
 	var _ = kvdpb.PlacementServer.CaughtUp
 	var _ = kvdpb.PlacementServer.Level
+	var _ = kvdpb.PlacementServer.Remove
 	var _ = kvdpb.PlacementServer.Update
 }
 
@@ -3716,16 +5095,26 @@ func _[_ any]() {
 	var _ *uint32 = &new(kvdpb.PlacementState).Level
 	var _ **kvdpb.Standby = &new(kvdpb.PlacementState).Standby
 	var _ **kvdpb.StandbyOrigin = &new(kvdpb.PlacementState).Origin
+	var _ *int64 = &new(kvdpb.PlacementState).HistoryFloor
+	var _ *[]*kvdpb.RevisionTimes = &new(kvdpb.PlacementState).Times
+	var _ **kvdpb.NoteBackup = &new(kvdpb.PlacementState).Backup
+	var _ *[]*kvdpb.Limit = &new(kvdpb.PlacementState).Limits
+	var _ *[]*kvdpb.Tenant = &new(kvdpb.PlacementState).Tenants
+	var _ *uint32 = &new(kvdpb.PlacementState).LastTenant
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.PlacementState)
 	var _ interface{ GetAlarms() []*kvdpb.Alarm } = new(kvdpb.PlacementState)
 	var _ interface{ GetAuth() *kvdpb.AuthState } = new(kvdpb.PlacementState)
+	var _ interface{ GetBackup() *kvdpb.NoteBackup } = new(kvdpb.PlacementState)
 	var _ interface{ GetClusterId() uint64 } = new(kvdpb.PlacementState)
 	var _ interface{ GetCompactRevision() int64 } = new(kvdpb.PlacementState)
 	var _ interface{ GetDead() []uint64 } = new(kvdpb.PlacementState)
 	var _ interface{ GetDeparting() []*kvdpb.Member } = new(kvdpb.PlacementState)
 	var _ interface{ GetDowngrade() *kvdpb.Downgrade } = new(kvdpb.PlacementState)
+	var _ interface{ GetHistoryFloor() int64 } = new(kvdpb.PlacementState)
 	var _ interface{ GetInitialized() bool } = new(kvdpb.PlacementState)
+	var _ interface{ GetLastTenant() uint32 } = new(kvdpb.PlacementState)
 	var _ interface{ GetLevel() uint32 } = new(kvdpb.PlacementState)
+	var _ interface{ GetLimits() []*kvdpb.Limit } = new(kvdpb.PlacementState)
 	var _ interface{ GetMembers() []*kvdpb.Member } = new(kvdpb.PlacementState)
 	var _ interface{ GetNextReplica() uint64 } = new(kvdpb.PlacementState)
 	var _ interface{ GetNextShard() uint64 } = new(kvdpb.PlacementState)
@@ -3739,6 +5128,8 @@ func _[_ any]() {
 	var _ interface{ GetSettingsVersion() uint64 } = new(kvdpb.PlacementState)
 	var _ interface{ GetShards() []*kvdpb.Descriptor } = new(kvdpb.PlacementState)
 	var _ interface{ GetStandby() *kvdpb.Standby } = new(kvdpb.PlacementState)
+	var _ interface{ GetTenants() []*kvdpb.Tenant } = new(kvdpb.PlacementState)
+	var _ interface{ GetTimes() []*kvdpb.RevisionTimes } = new(kvdpb.PlacementState)
 	var _ interface{ GetVersion() uint64 } = new(kvdpb.PlacementState)
 	var _ interface{ GetWindowEnd() int64 } = new(kvdpb.PlacementState)
 	var _ interface{ ProtoMessage() } = new(kvdpb.PlacementState)
@@ -3755,6 +5146,11 @@ func _[_ any]() {
 // Placement_Level_FullMethodName
 func _[_ any]() {
 	const _ = kvdpb.Placement_Level_FullMethodName
+}
+
+// Placement_Remove_FullMethodName
+func _[_ any]() {
+	const _ = kvdpb.Placement_Remove_FullMethodName
 }
 
 // Placement_ServiceDesc
@@ -3806,6 +5202,7 @@ func _[_ any]() {
 	var _ *[]*kvdpb.KeyEffect = &new(kvdpb.Prepared).Effects
 	var _ *[]*kvdpb.KeySpan = &new(kvdpb.Prepared).Participants
 	var _ *[]int64 = &new(kvdpb.Prepared).Leases
+	var _ *[]byte = &new(kvdpb.Prepared).Writer
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.Prepared)
 	var _ interface{ GetAnchor() []byte } = new(kvdpb.Prepared)
 	var _ interface{ GetEffects() []*kvdpb.KeyEffect } = new(kvdpb.Prepared)
@@ -3813,6 +5210,7 @@ func _[_ any]() {
 	var _ interface{ GetParticipants() []*kvdpb.KeySpan } = new(kvdpb.Prepared)
 	var _ interface{ GetSpans() []*kvdpb.KeySpan } = new(kvdpb.Prepared)
 	var _ interface{ GetTxn() []byte } = new(kvdpb.Prepared)
+	var _ interface{ GetWriter() []byte } = new(kvdpb.Prepared)
 	var _ interface{ ProtoMessage() } = new(kvdpb.Prepared)
 	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.Prepared)
 	var _ interface{ Reset() } = new(kvdpb.Prepared)
@@ -3851,6 +5249,11 @@ func _[_ any]() {
 // Problem_ALARM_NO_SPACE
 func _[_ any]() {
 	const _ kvdpb.Problem_Kind = kvdpb.Problem_ALARM_NO_SPACE
+}
+
+// Problem_BACKUP_BEHIND
+func _[_ any]() {
+	const _ kvdpb.Problem_Kind = kvdpb.Problem_BACKUP_BEHIND
 }
 
 // Problem_CERTIFICATE_ENDS
@@ -3905,9 +5308,19 @@ func _[_ any]() {
 	const _ kvdpb.Problem_Kind = kvdpb.Problem_MEMBER_NEVER_STARTED
 }
 
+// Problem_MEMBER_NOT_READY
+func _[_ any]() {
+	const _ kvdpb.Problem_Kind = kvdpb.Problem_MEMBER_NOT_READY
+}
+
 // Problem_MEMBER_SILENT
 func _[_ any]() {
 	const _ kvdpb.Problem_Kind = kvdpb.Problem_MEMBER_SILENT
+}
+
+// Problem_NOTHING_TO_SPARE
+func _[_ any]() {
+	const _ kvdpb.Problem_Kind = kvdpb.Problem_NOTHING_TO_SPARE
 }
 
 // Problem_NO_LEADER
@@ -3933,6 +5346,11 @@ func _[_ any]() {
 // Problem_SHARDS_LOST
 func _[_ any]() {
 	const _ kvdpb.Problem_Kind = kvdpb.Problem_SHARDS_LOST
+}
+
+// Problem_TENANT_IN_TROUBLE
+func _[_ any]() {
+	const _ kvdpb.Problem_Kind = kvdpb.Problem_TENANT_IN_TROUBLE
 }
 
 // Problem_UNDER_REPLICATED
@@ -3997,6 +5415,36 @@ func _[_ any]() {
 	var _ interface{ String() string } = new(kvdpb.RaiseLevel)
 }
 
+// ReachedRequest
+func _[_ any]() {
+	type _ = kvdpb.ReachedRequest
+	var _ *[]uint64 = &new(kvdpb.ReachedRequest).Groups
+	var _ *[]uint64 = &new(kvdpb.ReachedRequest).Indexes
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.ReachedRequest)
+	var _ interface{ GetGroups() []uint64 } = new(kvdpb.ReachedRequest)
+	var _ interface{ GetIndexes() []uint64 } = new(kvdpb.ReachedRequest)
+	var _ interface{ ProtoMessage() } = new(kvdpb.ReachedRequest)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.ReachedRequest)
+	var _ interface{ Reset() } = new(kvdpb.ReachedRequest)
+	var _ interface{ String() string } = new(kvdpb.ReachedRequest)
+}
+
+// ReachedResponse
+func _[_ any]() {
+	type _ = kvdpb.ReachedResponse
+	var _ *[]uint64 = &new(kvdpb.ReachedResponse).Behind
+	var _ *[]uint64 = &new(kvdpb.ReachedResponse).Unsound
+	var _ *bool = &new(kvdpb.ReachedResponse).Ready
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.ReachedResponse)
+	var _ interface{ GetBehind() []uint64 } = new(kvdpb.ReachedResponse)
+	var _ interface{ GetReady() bool } = new(kvdpb.ReachedResponse)
+	var _ interface{ GetUnsound() []uint64 } = new(kvdpb.ReachedResponse)
+	var _ interface{ ProtoMessage() } = new(kvdpb.ReachedResponse)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.ReachedResponse)
+	var _ interface{ Reset() } = new(kvdpb.ReachedResponse)
+	var _ interface{ String() string } = new(kvdpb.ReachedResponse)
+}
+
 // RebalanceRequest
 func _[_ any]() {
 	type _ = kvdpb.RebalanceRequest
@@ -4037,6 +5485,11 @@ func _[_ any]() {
 	var _ interface{ String() string } = new(kvdpb.RebuildReplica)
 }
 
+// RegisterArchiversServer
+func _[_ any]() {
+	var _ func(grpc.ServiceRegistrar, kvdpb.ArchiversServer) = kvdpb.RegisterArchiversServer
+}
+
 // RegisterBackupServer
 func _[_ any]() {
 	var _ func(grpc.ServiceRegistrar, kvdpb.BackupServer) = kvdpb.RegisterBackupServer
@@ -4057,6 +5510,11 @@ func _[_ any]() {
 	var _ func(grpc.ServiceRegistrar, kvdpb.HistoriesServer) = kvdpb.RegisterHistoriesServer
 }
 
+// RegisterHistoryServer
+func _[_ any]() {
+	var _ func(grpc.ServiceRegistrar, kvdpb.HistoryServer) = kvdpb.RegisterHistoryServer
+}
+
 // RegisterInsightsServer
 func _[_ any]() {
 	var _ func(grpc.ServiceRegistrar, kvdpb.InsightsServer) = kvdpb.RegisterInsightsServer
@@ -4070,6 +5528,11 @@ func _[_ any]() {
 // RegisterLeasesServer
 func _[_ any]() {
 	var _ func(grpc.ServiceRegistrar, kvdpb.LeasesServer) = kvdpb.RegisterLeasesServer
+}
+
+// RegisterLimitsServer
+func _[_ any]() {
+	var _ func(grpc.ServiceRegistrar, kvdpb.LimitsServer) = kvdpb.RegisterLimitsServer
 }
 
 // RegisterLoadsServer
@@ -4087,6 +5550,16 @@ func _[_ any]() {
 	var _ func(grpc.ServiceRegistrar, kvdpb.PlacementServer) = kvdpb.RegisterPlacementServer
 }
 
+// RegisterSafetyServer
+func _[_ any]() {
+	var _ func(grpc.ServiceRegistrar, kvdpb.SafetyServer) = kvdpb.RegisterSafetyServer
+}
+
+// RegisterSeatsServer
+func _[_ any]() {
+	var _ func(grpc.ServiceRegistrar, kvdpb.SeatsServer) = kvdpb.RegisterSeatsServer
+}
+
 // RegisterShardAdminServer
 func _[_ any]() {
 	var _ func(grpc.ServiceRegistrar, kvdpb.ShardAdminServer) = kvdpb.RegisterShardAdminServer
@@ -4100,6 +5573,16 @@ func _[_ any]() {
 // RegisterStandbyAdminServer
 func _[_ any]() {
 	var _ func(grpc.ServiceRegistrar, kvdpb.StandbyAdminServer) = kvdpb.RegisterStandbyAdminServer
+}
+
+// RegisterTenantAdminServer
+func _[_ any]() {
+	var _ func(grpc.ServiceRegistrar, kvdpb.TenantAdminServer) = kvdpb.RegisterTenantAdminServer
+}
+
+// RegisterUndoServer
+func _[_ any]() {
+	var _ func(grpc.ServiceRegistrar, kvdpb.UndoServer) = kvdpb.RegisterUndoServer
 }
 
 // Release
@@ -4124,6 +5607,32 @@ func _[_ any]() {
 	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.RemoveMember)
 	var _ interface{ Reset() } = new(kvdpb.RemoveMember)
 	var _ interface{ String() string } = new(kvdpb.RemoveMember)
+}
+
+// RemoveMemberRequest
+func _[_ any]() {
+	type _ = kvdpb.RemoveMemberRequest
+	var _ *uint64 = &new(kvdpb.RemoveMemberRequest).MemberId
+	var _ *bool = &new(kvdpb.RemoveMemberRequest).Force
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.RemoveMemberRequest)
+	var _ interface{ GetForce() bool } = new(kvdpb.RemoveMemberRequest)
+	var _ interface{ GetMemberId() uint64 } = new(kvdpb.RemoveMemberRequest)
+	var _ interface{ ProtoMessage() } = new(kvdpb.RemoveMemberRequest)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.RemoveMemberRequest)
+	var _ interface{ Reset() } = new(kvdpb.RemoveMemberRequest)
+	var _ interface{ String() string } = new(kvdpb.RemoveMemberRequest)
+}
+
+// RemoveMemberResponse
+func _[_ any]() {
+	type _ = kvdpb.RemoveMemberResponse
+	var _ *uint64 = &new(kvdpb.RemoveMemberResponse).ClusterId
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.RemoveMemberResponse)
+	var _ interface{ GetClusterId() uint64 } = new(kvdpb.RemoveMemberResponse)
+	var _ interface{ ProtoMessage() } = new(kvdpb.RemoveMemberResponse)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.RemoveMemberResponse)
+	var _ interface{ Reset() } = new(kvdpb.RemoveMemberResponse)
+	var _ interface{ String() string } = new(kvdpb.RemoveMemberResponse)
 }
 
 // RemoveReplica
@@ -4160,6 +5669,7 @@ func _[_ any]() {
 	var _ interface{ GetRebuild() bool } = new(kvdpb.Replica)
 	var _ interface{ GetReplaces() uint64 } = new(kvdpb.Replica)
 	var _ interface{ GetReplica() uint64 } = new(kvdpb.Replica)
+	var _ interface{ LastingVoter() bool } = new(kvdpb.Replica)
 	var _ interface{ ProtoMessage() } = new(kvdpb.Replica)
 	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.Replica)
 	var _ interface{ Reset() } = new(kvdpb.Replica)
@@ -4271,9 +5781,24 @@ func _[_ any]() {
 	const _ kvdpb.RequestPart_Kind = kvdpb.RequestPart_LATCHED
 }
 
+// RequestPart_OPERATION
+func _[_ any]() {
+	const _ kvdpb.RequestPart_Kind = kvdpb.RequestPart_OPERATION
+}
+
 // RequestPart_QUEUED
 func _[_ any]() {
 	const _ kvdpb.RequestPart_Kind = kvdpb.RequestPart_QUEUED
+}
+
+// RequestPart_SERVED
+func _[_ any]() {
+	const _ kvdpb.RequestPart_Kind = kvdpb.RequestPart_SERVED
+}
+
+// RequestPart_SEVERAL_SHARDS
+func _[_ any]() {
+	const _ kvdpb.RequestPart_Kind = kvdpb.RequestPart_SEVERAL_SHARDS
 }
 
 // RequestPart_UNKNOWN
@@ -4309,6 +5834,24 @@ func _[_ any]() {
 	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.RequestsResponse)
 	var _ interface{ Reset() } = new(kvdpb.RequestsResponse)
 	var _ interface{ String() string } = new(kvdpb.RequestsResponse)
+}
+
+// RevisionTimes
+func _[_ any]() {
+	type _ = kvdpb.RevisionTimes
+	var _ *int64 = &new(kvdpb.RevisionTimes).Revision
+	var _ *int64 = &new(kvdpb.RevisionTimes).UnixMillis
+	var _ *[]byte = &new(kvdpb.RevisionTimes).More
+	var _ *uint32 = &new(kvdpb.RevisionTimes).Count
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.RevisionTimes)
+	var _ interface{ GetCount() uint32 } = new(kvdpb.RevisionTimes)
+	var _ interface{ GetMore() []byte } = new(kvdpb.RevisionTimes)
+	var _ interface{ GetRevision() int64 } = new(kvdpb.RevisionTimes)
+	var _ interface{ GetUnixMillis() int64 } = new(kvdpb.RevisionTimes)
+	var _ interface{ ProtoMessage() } = new(kvdpb.RevisionTimes)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.RevisionTimes)
+	var _ interface{ Reset() } = new(kvdpb.RevisionTimes)
+	var _ interface{ String() string } = new(kvdpb.RevisionTimes)
 }
 
 // RoundTrip
@@ -4353,8 +5896,10 @@ func _[_ any]() {
 	var _ *uint64 = &new(kvdpb.RowsRequest).Applied
 	var _ *int64 = &new(kvdpb.RowsRequest).Revision
 	var _ *[]byte = &new(kvdpb.RowsRequest).Start
+	var _ *int64 = &new(kvdpb.RowsRequest).CompactRevision
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.RowsRequest)
 	var _ interface{ GetApplied() uint64 } = new(kvdpb.RowsRequest)
+	var _ interface{ GetCompactRevision() int64 } = new(kvdpb.RowsRequest)
 	var _ interface{ GetGeneration() uint64 } = new(kvdpb.RowsRequest)
 	var _ interface{ GetRevision() int64 } = new(kvdpb.RowsRequest)
 	var _ interface{ GetShard() uint64 } = new(kvdpb.RowsRequest)
@@ -4363,6 +5908,68 @@ func _[_ any]() {
 	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.RowsRequest)
 	var _ interface{ Reset() } = new(kvdpb.RowsRequest)
 	var _ interface{ String() string } = new(kvdpb.RowsRequest)
+}
+
+// SafeToStopRequest
+func _[_ any]() {
+	type _ = kvdpb.SafeToStopRequest
+	var _ *[]string = &new(kvdpb.SafeToStopRequest).Members
+	var _ *bool = &new(kvdpb.SafeToStopRequest).ForGood
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.SafeToStopRequest)
+	var _ interface{ GetForGood() bool } = new(kvdpb.SafeToStopRequest)
+	var _ interface{ GetMembers() []string } = new(kvdpb.SafeToStopRequest)
+	var _ interface{ ProtoMessage() } = new(kvdpb.SafeToStopRequest)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.SafeToStopRequest)
+	var _ interface{ Reset() } = new(kvdpb.SafeToStopRequest)
+	var _ interface{ String() string } = new(kvdpb.SafeToStopRequest)
+}
+
+// SafeToStopResponse
+func _[_ any]() {
+	type _ = kvdpb.SafeToStopResponse
+	var _ *bool = &new(kvdpb.SafeToStopResponse).Safe
+	var _ *string = &new(kvdpb.SafeToStopResponse).Why
+	var _ *bool = &new(kvdpb.SafeToStopResponse).Hopeless
+	var _ *[]uint64 = &new(kvdpb.SafeToStopResponse).MemberIds
+	var _ *[]uint64 = &new(kvdpb.SafeToStopResponse).Groups
+	var _ *uint32 = &new(kvdpb.SafeToStopResponse).GroupCount
+	var _ *bool = &new(kvdpb.SafeToStopResponse).Majority
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.SafeToStopResponse)
+	var _ interface{ GetGroupCount() uint32 } = new(kvdpb.SafeToStopResponse)
+	var _ interface{ GetGroups() []uint64 } = new(kvdpb.SafeToStopResponse)
+	var _ interface{ GetHopeless() bool } = new(kvdpb.SafeToStopResponse)
+	var _ interface{ GetMajority() bool } = new(kvdpb.SafeToStopResponse)
+	var _ interface{ GetMemberIds() []uint64 } = new(kvdpb.SafeToStopResponse)
+	var _ interface{ GetSafe() bool } = new(kvdpb.SafeToStopResponse)
+	var _ interface{ GetWhy() string } = new(kvdpb.SafeToStopResponse)
+	var _ interface{ ProtoMessage() } = new(kvdpb.SafeToStopResponse)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.SafeToStopResponse)
+	var _ interface{ Reset() } = new(kvdpb.SafeToStopResponse)
+	var _ interface{ String() string } = new(kvdpb.SafeToStopResponse)
+}
+
+// SafetyClient
+func _[_ any]() {
+	type _ = kvdpb.SafetyClient
+	var _ interface {
+		Reached(context.Context, *kvdpb.ReachedRequest, ...grpc.CallOption) (*kvdpb.ReachedResponse, error)
+	} = kvdpb.SafetyClient(nil)
+}
+
+// SafetyServer
+func _[_ any]() {
+	type _ = kvdpb.SafetyServer
+	var _ = kvdpb.SafetyServer.Reached
+}
+
+// Safety_Reached_FullMethodName
+func _[_ any]() {
+	const _ = kvdpb.Safety_Reached_FullMethodName
+}
+
+// Safety_ServiceDesc
+func _[_ any]() {
+	var _ *grpc.ServiceDesc = &kvdpb.Safety_ServiceDesc
 }
 
 // ScanChunk
@@ -4417,6 +6024,409 @@ func _[_ any]() {
 	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.SchedulerDecision)
 	var _ interface{ Reset() } = new(kvdpb.SchedulerDecision)
 	var _ interface{ String() string } = new(kvdpb.SchedulerDecision)
+}
+
+// Seat
+func _[_ any]() {
+	type _ = kvdpb.Seat
+	var _ *uint64 = &new(kvdpb.Seat).Host
+	var _ *kvdpb.Seat_State = &new(kvdpb.Seat).State
+	var _ *uint64 = &new(kvdpb.Seat).Replica
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.Seat)
+	var _ interface{ GetHost() uint64 } = new(kvdpb.Seat)
+	var _ interface{ GetReplica() uint64 } = new(kvdpb.Seat)
+	var _ interface{ GetState() kvdpb.Seat_State } = new(kvdpb.Seat)
+	var _ interface{ ProtoMessage() } = new(kvdpb.Seat)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.Seat)
+	var _ interface{ Reset() } = new(kvdpb.Seat)
+	var _ interface{ String() string } = new(kvdpb.Seat)
+}
+
+// SeatReport
+func _[_ any]() {
+	type _ = kvdpb.SeatReport
+	var _ *uint32 = &new(kvdpb.SeatReport).Number
+	var _ *uint64 = &new(kvdpb.SeatReport).MemberId
+	var _ *bool = &new(kvdpb.SeatReport).Serving
+	var _ *string = &new(kvdpb.SeatReport).Lacks
+	var _ *string = &new(kvdpb.SeatReport).Failure
+	var _ *uint64 = &new(kvdpb.SeatReport).Leader
+	var _ *int64 = &new(kvdpb.SeatReport).Bytes
+	var _ *int64 = &new(kvdpb.SeatReport).Revision
+	var _ *uint64 = &new(kvdpb.SeatReport).Requests
+	var _ *float64 = &new(kvdpb.SeatReport).RequestsPerSecond
+	var _ *uint64 = &new(kvdpb.SeatReport).Connections
+	var _ *uint64 = &new(kvdpb.SeatReport).Watches
+	var _ *uint64 = &new(kvdpb.SeatReport).Refused
+	var _ *bool = &new(kvdpb.SeatReport).NoSpace
+	var _ *bool = &new(kvdpb.SeatReport).Corrupt
+	var _ *[]string = &new(kvdpb.SeatReport).ClientUrls
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.SeatReport)
+	var _ interface{ GetBytes() int64 } = new(kvdpb.SeatReport)
+	var _ interface{ GetClientUrls() []string } = new(kvdpb.SeatReport)
+	var _ interface{ GetConnections() uint64 } = new(kvdpb.SeatReport)
+	var _ interface{ GetCorrupt() bool } = new(kvdpb.SeatReport)
+	var _ interface{ GetFailure() string } = new(kvdpb.SeatReport)
+	var _ interface{ GetLacks() string } = new(kvdpb.SeatReport)
+	var _ interface{ GetLeader() uint64 } = new(kvdpb.SeatReport)
+	var _ interface{ GetMemberId() uint64 } = new(kvdpb.SeatReport)
+	var _ interface{ GetNoSpace() bool } = new(kvdpb.SeatReport)
+	var _ interface{ GetNumber() uint32 } = new(kvdpb.SeatReport)
+	var _ interface{ GetRefused() uint64 } = new(kvdpb.SeatReport)
+	var _ interface{ GetRequests() uint64 } = new(kvdpb.SeatReport)
+	var _ interface{ GetRequestsPerSecond() float64 } = new(kvdpb.SeatReport)
+	var _ interface{ GetRevision() int64 } = new(kvdpb.SeatReport)
+	var _ interface{ GetServing() bool } = new(kvdpb.SeatReport)
+	var _ interface{ GetWatches() uint64 } = new(kvdpb.SeatReport)
+	var _ interface{ ProtoMessage() } = new(kvdpb.SeatReport)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.SeatReport)
+	var _ interface{ Reset() } = new(kvdpb.SeatReport)
+	var _ interface{ String() string } = new(kvdpb.SeatReport)
+}
+
+// SeatStatus
+func _[_ any]() {
+	type _ = kvdpb.SeatStatus
+	var _ *uint64 = &new(kvdpb.SeatStatus).MemberId
+	var _ *uint64 = &new(kvdpb.SeatStatus).Host
+	var _ *string = &new(kvdpb.SeatStatus).HostName
+	var _ *kvdpb.Seat_State = &new(kvdpb.SeatStatus).State
+	var _ **kvdpb.SeatReport = &new(kvdpb.SeatStatus).Report
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.SeatStatus)
+	var _ interface{ GetHost() uint64 } = new(kvdpb.SeatStatus)
+	var _ interface{ GetHostName() string } = new(kvdpb.SeatStatus)
+	var _ interface{ GetMemberId() uint64 } = new(kvdpb.SeatStatus)
+	var _ interface{ GetReport() *kvdpb.SeatReport } = new(kvdpb.SeatStatus)
+	var _ interface{ GetState() kvdpb.Seat_State } = new(kvdpb.SeatStatus)
+	var _ interface{ ProtoMessage() } = new(kvdpb.SeatStatus)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.SeatStatus)
+	var _ interface{ Reset() } = new(kvdpb.SeatStatus)
+	var _ interface{ String() string } = new(kvdpb.SeatStatus)
+}
+
+// Seat_GONE
+func _[_ any]() {
+	const _ kvdpb.Seat_State = kvdpb.Seat_GONE
+}
+
+// Seat_JOINING
+func _[_ any]() {
+	const _ kvdpb.Seat_State = kvdpb.Seat_JOINING
+}
+
+// Seat_LEAVING
+func _[_ any]() {
+	const _ kvdpb.Seat_State = kvdpb.Seat_LEAVING
+}
+
+// Seat_SEATED
+func _[_ any]() {
+	const _ kvdpb.Seat_State = kvdpb.Seat_SEATED
+}
+
+// Seat_State
+func _[_ any]() {
+	type _ = kvdpb.Seat_State
+	var _ = (*int32)(new(kvdpb.Seat_State))
+	var _ interface {
+		Descriptor() protoreflect.EnumDescriptor
+	} = new(kvdpb.Seat_State)
+	var _ = kvdpb.Seat_State.Descriptor
+	var _ interface{ Enum() *kvdpb.Seat_State } = new(kvdpb.Seat_State)
+	var _ = kvdpb.Seat_State.Enum
+	var _ interface{ EnumDescriptor() ([]byte, []int) } = new(kvdpb.Seat_State)
+	var _ = kvdpb.Seat_State.EnumDescriptor
+	var _ interface {
+		Number() protoreflect.EnumNumber
+	} = new(kvdpb.Seat_State)
+	var _ = kvdpb.Seat_State.Number
+	var _ interface{ String() string } = new(kvdpb.Seat_State)
+	var _ = kvdpb.Seat_State.String
+	var _ interface{ Type() protoreflect.EnumType } = new(kvdpb.Seat_State)
+	var _ = kvdpb.Seat_State.Type
+}
+
+// Seat_State_name
+func _[_ any]() {
+	var _ *map[int32]string = &kvdpb.Seat_State_name
+}
+
+// Seat_State_value
+func _[_ any]() {
+	var _ *map[string]int32 = &kvdpb.Seat_State_value
+}
+
+// SeatsCarryRequest
+func _[_ any]() {
+	type _ = kvdpb.SeatsCarryRequest
+	var _ *uint32 = &new(kvdpb.SeatsCarryRequest).Number
+	var _ *uint64 = &new(kvdpb.SeatsCarryRequest).DoorVersion
+	var _ *bool = &new(kvdpb.SeatsCarryRequest).Grpc
+	var _ *string = &new(kvdpb.SeatsCarryRequest).Address
+	var _ *bool = &new(kvdpb.SeatsCarryRequest).Secure
+	var _ *[]byte = &new(kvdpb.SeatsCarryRequest).Certificate
+	var _ *bool = &new(kvdpb.SeatsCarryRequest).Administrator
+	var _ *[]byte = &new(kvdpb.SeatsCarryRequest).Data
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.SeatsCarryRequest)
+	var _ interface{ GetAddress() string } = new(kvdpb.SeatsCarryRequest)
+	var _ interface{ GetAdministrator() bool } = new(kvdpb.SeatsCarryRequest)
+	var _ interface{ GetCertificate() []byte } = new(kvdpb.SeatsCarryRequest)
+	var _ interface{ GetData() []byte } = new(kvdpb.SeatsCarryRequest)
+	var _ interface{ GetDoorVersion() uint64 } = new(kvdpb.SeatsCarryRequest)
+	var _ interface{ GetGrpc() bool } = new(kvdpb.SeatsCarryRequest)
+	var _ interface{ GetNumber() uint32 } = new(kvdpb.SeatsCarryRequest)
+	var _ interface{ GetSecure() bool } = new(kvdpb.SeatsCarryRequest)
+	var _ interface{ ProtoMessage() } = new(kvdpb.SeatsCarryRequest)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.SeatsCarryRequest)
+	var _ interface{ Reset() } = new(kvdpb.SeatsCarryRequest)
+	var _ interface{ String() string } = new(kvdpb.SeatsCarryRequest)
+}
+
+// SeatsClient
+func _[_ any]() {
+	type _ = kvdpb.SeatsClient
+	var _ interface {
+		Carry(context.Context, ...grpc.CallOption) (grpc.BidiStreamingClient[kvdpb.SeatsCarryRequest, kvdpb.CarriedBytes], error)
+		Look(context.Context, *kvdpb.SeatsLookRequest, ...grpc.CallOption) (*kvdpb.SeatsLookResponse, error)
+		Report(context.Context, *kvdpb.SeatsReportRequest, ...grpc.CallOption) (*kvdpb.SeatsReportResponse, error)
+		Seed(context.Context, ...grpc.CallOption) (grpc.ClientStreamingClient[kvdpb.SeatsSeedRequest, kvdpb.SeatsSeedResponse], error)
+	} = kvdpb.SeatsClient(nil)
+}
+
+// SeatsLookRequest
+func _[_ any]() {
+	type _ = kvdpb.SeatsLookRequest
+	var _ *[]uint32 = &new(kvdpb.SeatsLookRequest).Numbers
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.SeatsLookRequest)
+	var _ interface{ GetNumbers() []uint32 } = new(kvdpb.SeatsLookRequest)
+	var _ interface{ ProtoMessage() } = new(kvdpb.SeatsLookRequest)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.SeatsLookRequest)
+	var _ interface{ Reset() } = new(kvdpb.SeatsLookRequest)
+	var _ interface{ String() string } = new(kvdpb.SeatsLookRequest)
+}
+
+// SeatsLookResponse
+func _[_ any]() {
+	type _ = kvdpb.SeatsLookResponse
+	var _ *[]*kvdpb.SeatsLookResponse_Group = &new(kvdpb.SeatsLookResponse).Groups
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.SeatsLookResponse)
+	var _ interface {
+		GetGroups() []*kvdpb.SeatsLookResponse_Group
+	} = new(kvdpb.SeatsLookResponse)
+	var _ interface{ ProtoMessage() } = new(kvdpb.SeatsLookResponse)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.SeatsLookResponse)
+	var _ interface{ Reset() } = new(kvdpb.SeatsLookResponse)
+	var _ interface{ String() string } = new(kvdpb.SeatsLookResponse)
+}
+
+// SeatsLookResponse_Group
+func _[_ any]() {
+	type _ = kvdpb.SeatsLookResponse_Group
+	var _ *uint32 = &new(kvdpb.SeatsLookResponse_Group).Number
+	var _ *uint64 = &new(kvdpb.SeatsLookResponse_Group).Id
+	var _ *uint32 = &new(kvdpb.SeatsLookResponse_Group).Wanted
+	var _ *[]*kvdpb.SeatsLookResponse_Voter = &new(kvdpb.SeatsLookResponse_Group).Voters
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.SeatsLookResponse_Group)
+	var _ interface{ GetId() uint64 } = new(kvdpb.SeatsLookResponse_Group)
+	var _ interface{ GetNumber() uint32 } = new(kvdpb.SeatsLookResponse_Group)
+	var _ interface {
+		GetVoters() []*kvdpb.SeatsLookResponse_Voter
+	} = new(kvdpb.SeatsLookResponse_Group)
+	var _ interface{ GetWanted() uint32 } = new(kvdpb.SeatsLookResponse_Group)
+	var _ interface{ ProtoMessage() } = new(kvdpb.SeatsLookResponse_Group)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.SeatsLookResponse_Group)
+	var _ interface{ Reset() } = new(kvdpb.SeatsLookResponse_Group)
+	var _ interface{ String() string } = new(kvdpb.SeatsLookResponse_Group)
+}
+
+// SeatsLookResponse_Voter
+func _[_ any]() {
+	type _ = kvdpb.SeatsLookResponse_Voter
+	var _ *uint64 = &new(kvdpb.SeatsLookResponse_Voter).Host
+	var _ *uint32 = &new(kvdpb.SeatsLookResponse_Voter).Standing
+	var _ *bool = &new(kvdpb.SeatsLookResponse_Voter).Moving
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.SeatsLookResponse_Voter)
+	var _ interface{ GetHost() uint64 } = new(kvdpb.SeatsLookResponse_Voter)
+	var _ interface{ GetMoving() bool } = new(kvdpb.SeatsLookResponse_Voter)
+	var _ interface{ GetStanding() uint32 } = new(kvdpb.SeatsLookResponse_Voter)
+	var _ interface{ ProtoMessage() } = new(kvdpb.SeatsLookResponse_Voter)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.SeatsLookResponse_Voter)
+	var _ interface{ Reset() } = new(kvdpb.SeatsLookResponse_Voter)
+	var _ interface{ String() string } = new(kvdpb.SeatsLookResponse_Voter)
+}
+
+// SeatsReportRequest
+func _[_ any]() {
+	type _ = kvdpb.SeatsReportRequest
+	var _ *[]uint32 = &new(kvdpb.SeatsReportRequest).Numbers
+	var _ *bool = &new(kvdpb.SeatsReportRequest).Newest
+	var _ *bool = &new(kvdpb.SeatsReportRequest).Brief
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.SeatsReportRequest)
+	var _ interface{ GetBrief() bool } = new(kvdpb.SeatsReportRequest)
+	var _ interface{ GetNewest() bool } = new(kvdpb.SeatsReportRequest)
+	var _ interface{ GetNumbers() []uint32 } = new(kvdpb.SeatsReportRequest)
+	var _ interface{ ProtoMessage() } = new(kvdpb.SeatsReportRequest)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.SeatsReportRequest)
+	var _ interface{ Reset() } = new(kvdpb.SeatsReportRequest)
+	var _ interface{ String() string } = new(kvdpb.SeatsReportRequest)
+}
+
+// SeatsReportResponse
+func _[_ any]() {
+	type _ = kvdpb.SeatsReportResponse
+	var _ *[]*kvdpb.SeatReport = &new(kvdpb.SeatsReportResponse).Seats
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.SeatsReportResponse)
+	var _ interface{ GetSeats() []*kvdpb.SeatReport } = new(kvdpb.SeatsReportResponse)
+	var _ interface{ ProtoMessage() } = new(kvdpb.SeatsReportResponse)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.SeatsReportResponse)
+	var _ interface{ Reset() } = new(kvdpb.SeatsReportResponse)
+	var _ interface{ String() string } = new(kvdpb.SeatsReportResponse)
+}
+
+// SeatsSeedRequest
+func _[_ any]() {
+	type _ = kvdpb.SeatsSeedRequest
+	var _ *uint32 = &new(kvdpb.SeatsSeedRequest).Number
+	var _ *uint64 = &new(kvdpb.SeatsSeedRequest).BumpRevision
+	var _ *bool = &new(kvdpb.SeatsSeedRequest).SkipHashCheck
+	var _ *uint64 = &new(kvdpb.SeatsSeedRequest).FileBytes
+	var _ *[]byte = &new(kvdpb.SeatsSeedRequest).Data
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.SeatsSeedRequest)
+	var _ interface{ GetBumpRevision() uint64 } = new(kvdpb.SeatsSeedRequest)
+	var _ interface{ GetData() []byte } = new(kvdpb.SeatsSeedRequest)
+	var _ interface{ GetFileBytes() uint64 } = new(kvdpb.SeatsSeedRequest)
+	var _ interface{ GetNumber() uint32 } = new(kvdpb.SeatsSeedRequest)
+	var _ interface{ GetSkipHashCheck() bool } = new(kvdpb.SeatsSeedRequest)
+	var _ interface{ ProtoMessage() } = new(kvdpb.SeatsSeedRequest)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.SeatsSeedRequest)
+	var _ interface{ Reset() } = new(kvdpb.SeatsSeedRequest)
+	var _ interface{ String() string } = new(kvdpb.SeatsSeedRequest)
+}
+
+// SeatsSeedResponse
+func _[_ any]() {
+	type _ = kvdpb.SeatsSeedResponse
+	var _ *int64 = &new(kvdpb.SeatsSeedResponse).Bytes
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.SeatsSeedResponse)
+	var _ interface{ GetBytes() int64 } = new(kvdpb.SeatsSeedResponse)
+	var _ interface{ ProtoMessage() } = new(kvdpb.SeatsSeedResponse)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.SeatsSeedResponse)
+	var _ interface{ Reset() } = new(kvdpb.SeatsSeedResponse)
+	var _ interface{ String() string } = new(kvdpb.SeatsSeedResponse)
+}
+
+// SeatsServer
+func _[_ any]() {
+	type _ = kvdpb.SeatsServer
+	var _ = kvdpb.SeatsServer.Carry
+	var _ = kvdpb.SeatsServer.Look
+	var _ = kvdpb.SeatsServer.Report
+	var _ = kvdpb.SeatsServer.Seed
+}
+
+// Seats_CarryClient
+func _[_ any]() {
+	type _ = kvdpb.Seats_CarryClient
+	var _ interface {
+		CloseSend() error
+		Context() context.Context
+		Header() (metadata.MD, error)
+		Recv() (*kvdpb.CarriedBytes, error)
+		RecvMsg(any) error
+		Send(*kvdpb.SeatsCarryRequest) error
+		SendMsg(any) error
+		Trailer() metadata.MD
+	} = kvdpb.Seats_CarryClient(nil)
+}
+
+// Seats_CarryServer
+func _[_ any]() {
+	type _ = kvdpb.Seats_CarryServer
+	var _ interface {
+		Context() context.Context
+		Recv() (*kvdpb.SeatsCarryRequest, error)
+		RecvMsg(any) error
+		Send(*kvdpb.CarriedBytes) error
+		SendHeader(metadata.MD) error
+		SendMsg(any) error
+		SetHeader(metadata.MD) error
+		SetTrailer(metadata.MD)
+	} = kvdpb.Seats_CarryServer(nil)
+	var _ kvdpb.Seats_CarryServer = interface {
+		Context() context.Context
+		Recv() (*kvdpb.SeatsCarryRequest, error)
+		RecvMsg(any) error
+		Send(*kvdpb.CarriedBytes) error
+		SendHeader(metadata.MD) error
+		SendMsg(any) error
+		SetHeader(metadata.MD) error
+		SetTrailer(metadata.MD)
+	}(nil)
+}
+
+// Seats_Carry_FullMethodName
+func _[_ any]() {
+	const _ = kvdpb.Seats_Carry_FullMethodName
+}
+
+// Seats_Look_FullMethodName
+func _[_ any]() {
+	const _ = kvdpb.Seats_Look_FullMethodName
+}
+
+// Seats_Report_FullMethodName
+func _[_ any]() {
+	const _ = kvdpb.Seats_Report_FullMethodName
+}
+
+// Seats_SeedClient
+func _[_ any]() {
+	type _ = kvdpb.Seats_SeedClient
+	var _ interface {
+		CloseAndRecv() (*kvdpb.SeatsSeedResponse, error)
+		CloseSend() error
+		Context() context.Context
+		Header() (metadata.MD, error)
+		RecvMsg(any) error
+		Send(*kvdpb.SeatsSeedRequest) error
+		SendMsg(any) error
+		Trailer() metadata.MD
+	} = kvdpb.Seats_SeedClient(nil)
+}
+
+// Seats_SeedServer
+func _[_ any]() {
+	type _ = kvdpb.Seats_SeedServer
+	var _ interface {
+		Context() context.Context
+		Recv() (*kvdpb.SeatsSeedRequest, error)
+		RecvMsg(any) error
+		SendAndClose(*kvdpb.SeatsSeedResponse) error
+		SendHeader(metadata.MD) error
+		SendMsg(any) error
+		SetHeader(metadata.MD) error
+		SetTrailer(metadata.MD)
+	} = kvdpb.Seats_SeedServer(nil)
+	var _ kvdpb.Seats_SeedServer = interface {
+		Context() context.Context
+		Recv() (*kvdpb.SeatsSeedRequest, error)
+		RecvMsg(any) error
+		SendAndClose(*kvdpb.SeatsSeedResponse) error
+		SendHeader(metadata.MD) error
+		SendMsg(any) error
+		SetHeader(metadata.MD) error
+		SetTrailer(metadata.MD)
+	}(nil)
+}
+
+// Seats_Seed_FullMethodName
+func _[_ any]() {
+	const _ = kvdpb.Seats_Seed_FullMethodName
+}
+
+// Seats_ServiceDesc
+func _[_ any]() {
+	var _ *grpc.ServiceDesc = &kvdpb.Seats_ServiceDesc
 }
 
 // SequencerAnswer
@@ -4655,6 +6665,34 @@ func _[_ any]() {
 		ChangeSetting(context.Context, *kvdpb.ChangeSettingRequest, ...grpc.CallOption) (*kvdpb.ChangeSettingResponse, error)
 		Heat(context.Context, *kvdpb.HeatRequest, ...grpc.CallOption) (*kvdpb.HeatResponse, error)
 		Leases(context.Context, *kvdpb.LeasesRequest, ...grpc.CallOption) (*kvdpb.LeasesResponse, error)
+		Limits(context.Context, *kvdpb.LimitsRequest, ...grpc.CallOption) (*kvdpb.LimitsResponse, error)
+		List(context.Context, *kvdpb.ShardListRequest, ...grpc.CallOption) (*kvdpb.ShardListResponse, error)
+		Merge(context.Context, *kvdpb.ShardMergeRequest, ...grpc.CallOption) (*kvdpb.ShardMergeResponse, error)
+		Move(context.Context, *kvdpb.ShardMoveRequest, ...grpc.CallOption) (*kvdpb.ShardMoveResponse, error)
+		MoveLeader(context.Context, *kvdpb.MoveLeaderRequest, ...grpc.CallOption) (*kvdpb.MoveLeaderResponse, error)
+		Pace(context.Context, *kvdpb.PaceRequest, ...grpc.CallOption) (*kvdpb.PaceResponse, error)
+		Rebalance(context.Context, *kvdpb.RebalanceRequest, ...grpc.CallOption) (*kvdpb.RebalanceResponse, error)
+		Rebuild(context.Context, *kvdpb.ShardRebuildRequest, ...grpc.CallOption) (*kvdpb.ShardRebuildResponse, error)
+		RemoveLimit(context.Context, *kvdpb.LimitRemoveRequest, ...grpc.CallOption) (*kvdpb.LimitRemoveResponse, error)
+		RemoveMember(context.Context, *kvdpb.RemoveMemberRequest, ...grpc.CallOption) (*kvdpb.RemoveMemberResponse, error)
+		Requests(context.Context, *kvdpb.RequestsRequest, ...grpc.CallOption) (*kvdpb.RequestsResponse, error)
+		SafeToStop(context.Context, *kvdpb.SafeToStopRequest, ...grpc.CallOption) (*kvdpb.SafeToStopResponse, error)
+		SetLimit(context.Context, *kvdpb.LimitSetRequest, ...grpc.CallOption) (*kvdpb.LimitSetResponse, error)
+		Settings(context.Context, *kvdpb.SettingsRequest, ...grpc.CallOption) (*kvdpb.SettingsResponse, error)
+		Show(context.Context, *kvdpb.ShardShowRequest, ...grpc.CallOption) (*kvdpb.ShardShowResponse, error)
+		Space(context.Context, *kvdpb.SpaceRequest, ...grpc.CallOption) (*kvdpb.SpaceResponse, error)
+		Split(context.Context, *kvdpb.ShardSplitRequest, ...grpc.CallOption) (*kvdpb.ShardSplitResponse, error)
+		Status(context.Context, *kvdpb.StatusRequest, ...grpc.CallOption) (*kvdpb.StatusResponse, error)
+		Transfer(context.Context, *kvdpb.ShardTransferRequest, ...grpc.CallOption) (*kvdpb.ShardTransferResponse, error)
+		Tree(context.Context, *kvdpb.TreeRequest, ...grpc.CallOption) (*kvdpb.TreeResponse, error)
+		Versions(context.Context, *kvdpb.VersionsRequest, ...grpc.CallOption) (*kvdpb.VersionsResponse, error)
+		Watches(context.Context, *kvdpb.WatchesRequest, ...grpc.CallOption) (*kvdpb.WatchesResponse, error)
+	} = kvdpb.ShardAdminClient(nil)
+	var _ interface {
+		Cancel(context.Context, *kvdpb.ShardCancelRequest, ...grpc.CallOption) (*kvdpb.ShardCancelResponse, error)
+		ChangeSetting(context.Context, *kvdpb.ChangeSettingRequest, ...grpc.CallOption) (*kvdpb.ChangeSettingResponse, error)
+		Heat(context.Context, *kvdpb.HeatRequest, ...grpc.CallOption) (*kvdpb.HeatResponse, error)
+		Leases(context.Context, *kvdpb.LeasesRequest, ...grpc.CallOption) (*kvdpb.LeasesResponse, error)
 		List(context.Context, *kvdpb.ShardListRequest, ...grpc.CallOption) (*kvdpb.ShardListResponse, error)
 		Merge(context.Context, *kvdpb.ShardMergeRequest, ...grpc.CallOption) (*kvdpb.ShardMergeResponse, error)
 		Move(context.Context, *kvdpb.ShardMoveRequest, ...grpc.CallOption) (*kvdpb.ShardMoveResponse, error)
@@ -4709,13 +6747,19 @@ func _[_ any]() {
 	var _ = kvdpb.ShardAdminServer.ChangeSetting
 	var _ = kvdpb.ShardAdminServer.Heat
 	var _ = kvdpb.ShardAdminServer.Leases
+	var _ = kvdpb.ShardAdminServer.Limits
 	var _ = kvdpb.ShardAdminServer.List
 	var _ = kvdpb.ShardAdminServer.Merge
 	var _ = kvdpb.ShardAdminServer.Move
 	var _ = kvdpb.ShardAdminServer.MoveLeader
+	var _ = kvdpb.ShardAdminServer.Pace
 	var _ = kvdpb.ShardAdminServer.Rebalance
 	var _ = kvdpb.ShardAdminServer.Rebuild
+	var _ = kvdpb.ShardAdminServer.RemoveLimit
+	var _ = kvdpb.ShardAdminServer.RemoveMember
 	var _ = kvdpb.ShardAdminServer.Requests
+	var _ = kvdpb.ShardAdminServer.SafeToStop
+	var _ = kvdpb.ShardAdminServer.SetLimit
 	var _ = kvdpb.ShardAdminServer.Settings
 	var _ = kvdpb.ShardAdminServer.Show
 	var _ = kvdpb.ShardAdminServer.Space
@@ -4747,6 +6791,11 @@ func _[_ any]() {
 	const _ = kvdpb.ShardAdmin_Leases_FullMethodName
 }
 
+// ShardAdmin_Limits_FullMethodName
+func _[_ any]() {
+	const _ = kvdpb.ShardAdmin_Limits_FullMethodName
+}
+
 // ShardAdmin_List_FullMethodName
 func _[_ any]() {
 	const _ = kvdpb.ShardAdmin_List_FullMethodName
@@ -4767,6 +6816,11 @@ func _[_ any]() {
 	const _ = kvdpb.ShardAdmin_Move_FullMethodName
 }
 
+// ShardAdmin_Pace_FullMethodName
+func _[_ any]() {
+	const _ = kvdpb.ShardAdmin_Pace_FullMethodName
+}
+
 // ShardAdmin_Rebalance_FullMethodName
 func _[_ any]() {
 	const _ = kvdpb.ShardAdmin_Rebalance_FullMethodName
@@ -4777,14 +6831,34 @@ func _[_ any]() {
 	const _ = kvdpb.ShardAdmin_Rebuild_FullMethodName
 }
 
+// ShardAdmin_RemoveLimit_FullMethodName
+func _[_ any]() {
+	const _ = kvdpb.ShardAdmin_RemoveLimit_FullMethodName
+}
+
+// ShardAdmin_RemoveMember_FullMethodName
+func _[_ any]() {
+	const _ = kvdpb.ShardAdmin_RemoveMember_FullMethodName
+}
+
 // ShardAdmin_Requests_FullMethodName
 func _[_ any]() {
 	const _ = kvdpb.ShardAdmin_Requests_FullMethodName
 }
 
+// ShardAdmin_SafeToStop_FullMethodName
+func _[_ any]() {
+	const _ = kvdpb.ShardAdmin_SafeToStop_FullMethodName
+}
+
 // ShardAdmin_ServiceDesc
 func _[_ any]() {
 	var _ *grpc.ServiceDesc = &kvdpb.ShardAdmin_ServiceDesc
+}
+
+// ShardAdmin_SetLimit_FullMethodName
+func _[_ any]() {
+	const _ = kvdpb.ShardAdmin_SetLimit_FullMethodName
 }
 
 // ShardAdmin_Settings_FullMethodName
@@ -5632,9 +7706,42 @@ func _[_ any]() {
 	var _ interface{ String() string } = new(kvdpb.ShardUnfreeze)
 }
 
+// ShardVersionsRequest
+func _[_ any]() {
+	type _ = kvdpb.ShardVersionsRequest
+	var _ *uint64 = &new(kvdpb.ShardVersionsRequest).Shard
+	var _ *uint64 = &new(kvdpb.ShardVersionsRequest).Generation
+	var _ *uint64 = &new(kvdpb.ShardVersionsRequest).Applied
+	var _ *int64 = &new(kvdpb.ShardVersionsRequest).Oldest
+	var _ *int64 = &new(kvdpb.ShardVersionsRequest).Newest
+	var _ **kvdpb.HistoryVersionsRequest = &new(kvdpb.ShardVersionsRequest).Versions
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.ShardVersionsRequest)
+	var _ interface{ GetApplied() uint64 } = new(kvdpb.ShardVersionsRequest)
+	var _ interface{ GetGeneration() uint64 } = new(kvdpb.ShardVersionsRequest)
+	var _ interface{ GetNewest() int64 } = new(kvdpb.ShardVersionsRequest)
+	var _ interface{ GetOldest() int64 } = new(kvdpb.ShardVersionsRequest)
+	var _ interface{ GetShard() uint64 } = new(kvdpb.ShardVersionsRequest)
+	var _ interface {
+		GetVersions() *kvdpb.HistoryVersionsRequest
+	} = new(kvdpb.ShardVersionsRequest)
+	var _ interface{ ProtoMessage() } = new(kvdpb.ShardVersionsRequest)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.ShardVersionsRequest)
+	var _ interface{ Reset() } = new(kvdpb.ShardVersionsRequest)
+	var _ interface{ String() string } = new(kvdpb.ShardVersionsRequest)
+}
+
 // ShardsClient
 func _[_ any]() {
 	type _ = kvdpb.ShardsClient
+	var _ interface {
+		CancelSplits(context.Context, *kvdpb.CancelSplitsRequest, ...grpc.CallOption) (*kvdpb.CancelSplitsResponse, error)
+		Children(context.Context, *kvdpb.ChildrenRequest, ...grpc.CallOption) (*kvdpb.ChildrenResponse, error)
+		Describe(context.Context, *kvdpb.DescribeRequest, ...grpc.CallOption) (*kvdpb.DescribeResponse, error)
+		Hash(context.Context, *kvdpb.HashRequest, ...grpc.CallOption) (*kvdpb.HashResponse, error)
+		Scan(context.Context, *kvdpb.ScanRequest, ...grpc.CallOption) (grpc.ServerStreamingClient[kvdpb.ScanChunk], error)
+		Split(context.Context, *kvdpb.SplitRequest, ...grpc.CallOption) (*kvdpb.SplitResponse, error)
+		Versions(context.Context, *kvdpb.ShardVersionsRequest, ...grpc.CallOption) (*kvdpb.HistoryVersionsResponse, error)
+	} = kvdpb.ShardsClient(nil)
 	var _ interface {
 		CancelSplits(context.Context, *kvdpb.CancelSplitsRequest, ...grpc.CallOption) (*kvdpb.CancelSplitsResponse, error)
 		Children(context.Context, *kvdpb.ChildrenRequest, ...grpc.CallOption) (*kvdpb.ChildrenResponse, error)
@@ -5661,6 +7768,7 @@ func _[_ any]() {
 	var _ = kvdpb.ShardsServer.Hash
 	var _ = kvdpb.ShardsServer.Scan
 	var _ = kvdpb.ShardsServer.Split
+	var _ = kvdpb.ShardsServer.Versions
 }
 
 // Shards_CancelSplits_FullMethodName
@@ -5733,6 +7841,11 @@ func _[_ any]() {
 // Shards_Split_FullMethodName
 func _[_ any]() {
 	const _ = kvdpb.Shards_Split_FullMethodName
+}
+
+// Shards_Versions_FullMethodName
+func _[_ any]() {
+	const _ = kvdpb.Shards_Versions_FullMethodName
 }
 
 // SilentMember
@@ -6448,6 +8561,9 @@ func _[_ any]() {
 	var _ *[]*kvdpb.PrefixTraffic = &new(kvdpb.StatusResponse).BusiestPrefixes
 	var _ *[]*kvdpb.ClientTraffic = &new(kvdpb.StatusResponse).BusiestClients
 	var _ *string = &new(kvdpb.StatusResponse).StandbyFor
+	var _ *uint32 = &new(kvdpb.StatusResponse).Groups
+	var _ **kvdpb.HistoryMoment = &new(kvdpb.StatusResponse).HistoryFrom
+	var _ **kvdpb.Zones = &new(kvdpb.StatusResponse).Zones
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.StatusResponse)
 	var _ interface{ GetAlarms() []*kvdpb.Alarm } = new(kvdpb.StatusResponse)
 	var _ interface{ GetBusiestClients() []*kvdpb.ClientTraffic } = new(kvdpb.StatusResponse)
@@ -6457,7 +8573,9 @@ func _[_ any]() {
 	var _ interface {
 		GetDecisions() []*kvdpb.SchedulerDecision
 	} = new(kvdpb.StatusResponse)
+	var _ interface{ GetGroups() uint32 } = new(kvdpb.StatusResponse)
 	var _ interface{ GetHeldBack() string } = new(kvdpb.StatusResponse)
+	var _ interface{ GetHistoryFrom() *kvdpb.HistoryMoment } = new(kvdpb.StatusResponse)
 	var _ interface{ GetLeaderMemberId() uint64 } = new(kvdpb.StatusResponse)
 	var _ interface{ GetLevel() uint32 } = new(kvdpb.StatusResponse)
 	var _ interface{ GetMemberId() uint64 } = new(kvdpb.StatusResponse)
@@ -6470,10 +8588,487 @@ func _[_ any]() {
 	var _ interface{ GetStandbyFor() string } = new(kvdpb.StatusResponse)
 	var _ interface{ GetVoters() uint32 } = new(kvdpb.StatusResponse)
 	var _ interface{ GetVotersUp() uint32 } = new(kvdpb.StatusResponse)
+	var _ interface{ GetZones() *kvdpb.Zones } = new(kvdpb.StatusResponse)
 	var _ interface{ ProtoMessage() } = new(kvdpb.StatusResponse)
 	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.StatusResponse)
 	var _ interface{ Reset() } = new(kvdpb.StatusResponse)
 	var _ interface{ String() string } = new(kvdpb.StatusResponse)
+}
+
+// Tenant
+func _[_ any]() {
+	type _ = kvdpb.Tenant
+	var _ *uint32 = &new(kvdpb.Tenant).Number
+	var _ *uint64 = &new(kvdpb.Tenant).Version
+	var _ *uint64 = &new(kvdpb.Tenant).ClusterId
+	var _ *string = &new(kvdpb.Tenant).Name
+	var _ *kvdpb.Tenant_State = &new(kvdpb.Tenant).State
+	var _ *int64 = &new(kvdpb.Tenant).CreatedUnix
+	var _ *int64 = &new(kvdpb.Tenant).PurgeUnix
+	var _ *uint32 = &new(kvdpb.Tenant).Port
+	var _ *[]byte = &new(kvdpb.Tenant).ClientCa
+	var _ *uint64 = &new(kvdpb.Tenant).DoorVersion
+	var _ **kvdpb.TenantLimits = &new(kvdpb.Tenant).Limits
+	var _ *[]*kvdpb.Seat = &new(kvdpb.Tenant).Seats
+	var _ *uint32 = &new(kvdpb.Tenant).Founders
+	var _ *uint32 = &new(kvdpb.Tenant).Level
+	var _ *bool = &new(kvdpb.Tenant).Restored
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.Tenant)
+	var _ interface{ GetClientCa() []byte } = new(kvdpb.Tenant)
+	var _ interface{ GetClusterId() uint64 } = new(kvdpb.Tenant)
+	var _ interface{ GetCreatedUnix() int64 } = new(kvdpb.Tenant)
+	var _ interface{ GetDoorVersion() uint64 } = new(kvdpb.Tenant)
+	var _ interface{ GetFounders() uint32 } = new(kvdpb.Tenant)
+	var _ interface{ GetLevel() uint32 } = new(kvdpb.Tenant)
+	var _ interface{ GetLimits() *kvdpb.TenantLimits } = new(kvdpb.Tenant)
+	var _ interface{ GetName() string } = new(kvdpb.Tenant)
+	var _ interface{ GetNumber() uint32 } = new(kvdpb.Tenant)
+	var _ interface{ GetPort() uint32 } = new(kvdpb.Tenant)
+	var _ interface{ GetPurgeUnix() int64 } = new(kvdpb.Tenant)
+	var _ interface{ GetRestored() bool } = new(kvdpb.Tenant)
+	var _ interface{ GetSeats() []*kvdpb.Seat } = new(kvdpb.Tenant)
+	var _ interface{ GetState() kvdpb.Tenant_State } = new(kvdpb.Tenant)
+	var _ interface{ GetVersion() uint64 } = new(kvdpb.Tenant)
+	var _ interface{ ProtoMessage() } = new(kvdpb.Tenant)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.Tenant)
+	var _ interface{ Reset() } = new(kvdpb.Tenant)
+	var _ interface{ String() string } = new(kvdpb.Tenant)
+}
+
+// TenantAdminClient
+func _[_ any]() {
+	type _ = kvdpb.TenantAdminClient
+	var _ interface {
+		Change(context.Context, *kvdpb.TenantChangeRequest, ...grpc.CallOption) (*kvdpb.TenantResponse, error)
+		Connect(context.Context, ...grpc.CallOption) (grpc.BidiStreamingClient[kvdpb.TenantConnectRequest, kvdpb.CarriedBytes], error)
+		Create(context.Context, *kvdpb.TenantCreateRequest, ...grpc.CallOption) (*kvdpb.TenantResponse, error)
+		Delete(context.Context, *kvdpb.TenantDeleteRequest, ...grpc.CallOption) (*kvdpb.TenantResponse, error)
+		List(context.Context, *kvdpb.TenantListRequest, ...grpc.CallOption) (*kvdpb.TenantListResponse, error)
+		Purge(context.Context, *kvdpb.TenantPurgeRequest, ...grpc.CallOption) (*kvdpb.TenantResponse, error)
+		Restore(context.Context, ...grpc.CallOption) (grpc.ClientStreamingClient[kvdpb.TenantRestoreRequest, kvdpb.TenantResponse], error)
+		Undelete(context.Context, *kvdpb.TenantUndeleteRequest, ...grpc.CallOption) (*kvdpb.TenantResponse, error)
+	} = kvdpb.TenantAdminClient(nil)
+}
+
+// TenantAdminServer
+func _[_ any]() {
+	type _ = kvdpb.TenantAdminServer
+	var _ = kvdpb.TenantAdminServer.Change
+	var _ = kvdpb.TenantAdminServer.Connect
+	var _ = kvdpb.TenantAdminServer.Create
+	var _ = kvdpb.TenantAdminServer.Delete
+	var _ = kvdpb.TenantAdminServer.List
+	var _ = kvdpb.TenantAdminServer.Purge
+	var _ = kvdpb.TenantAdminServer.Restore
+	var _ = kvdpb.TenantAdminServer.Undelete
+}
+
+// TenantAdmin_Change_FullMethodName
+func _[_ any]() {
+	const _ = kvdpb.TenantAdmin_Change_FullMethodName
+}
+
+// TenantAdmin_ConnectClient
+func _[_ any]() {
+	type _ = kvdpb.TenantAdmin_ConnectClient
+	var _ interface {
+		CloseSend() error
+		Context() context.Context
+		Header() (metadata.MD, error)
+		Recv() (*kvdpb.CarriedBytes, error)
+		RecvMsg(any) error
+		Send(*kvdpb.TenantConnectRequest) error
+		SendMsg(any) error
+		Trailer() metadata.MD
+	} = kvdpb.TenantAdmin_ConnectClient(nil)
+}
+
+// TenantAdmin_ConnectServer
+func _[_ any]() {
+	type _ = kvdpb.TenantAdmin_ConnectServer
+	var _ interface {
+		Context() context.Context
+		Recv() (*kvdpb.TenantConnectRequest, error)
+		RecvMsg(any) error
+		Send(*kvdpb.CarriedBytes) error
+		SendHeader(metadata.MD) error
+		SendMsg(any) error
+		SetHeader(metadata.MD) error
+		SetTrailer(metadata.MD)
+	} = kvdpb.TenantAdmin_ConnectServer(nil)
+	var _ kvdpb.TenantAdmin_ConnectServer = interface {
+		Context() context.Context
+		Recv() (*kvdpb.TenantConnectRequest, error)
+		RecvMsg(any) error
+		Send(*kvdpb.CarriedBytes) error
+		SendHeader(metadata.MD) error
+		SendMsg(any) error
+		SetHeader(metadata.MD) error
+		SetTrailer(metadata.MD)
+	}(nil)
+}
+
+// TenantAdmin_Connect_FullMethodName
+func _[_ any]() {
+	const _ = kvdpb.TenantAdmin_Connect_FullMethodName
+}
+
+// TenantAdmin_Create_FullMethodName
+func _[_ any]() {
+	const _ = kvdpb.TenantAdmin_Create_FullMethodName
+}
+
+// TenantAdmin_Delete_FullMethodName
+func _[_ any]() {
+	const _ = kvdpb.TenantAdmin_Delete_FullMethodName
+}
+
+// TenantAdmin_List_FullMethodName
+func _[_ any]() {
+	const _ = kvdpb.TenantAdmin_List_FullMethodName
+}
+
+// TenantAdmin_Purge_FullMethodName
+func _[_ any]() {
+	const _ = kvdpb.TenantAdmin_Purge_FullMethodName
+}
+
+// TenantAdmin_RestoreClient
+func _[_ any]() {
+	type _ = kvdpb.TenantAdmin_RestoreClient
+	var _ interface {
+		CloseAndRecv() (*kvdpb.TenantResponse, error)
+		CloseSend() error
+		Context() context.Context
+		Header() (metadata.MD, error)
+		RecvMsg(any) error
+		Send(*kvdpb.TenantRestoreRequest) error
+		SendMsg(any) error
+		Trailer() metadata.MD
+	} = kvdpb.TenantAdmin_RestoreClient(nil)
+}
+
+// TenantAdmin_RestoreServer
+func _[_ any]() {
+	type _ = kvdpb.TenantAdmin_RestoreServer
+	var _ interface {
+		Context() context.Context
+		Recv() (*kvdpb.TenantRestoreRequest, error)
+		RecvMsg(any) error
+		SendAndClose(*kvdpb.TenantResponse) error
+		SendHeader(metadata.MD) error
+		SendMsg(any) error
+		SetHeader(metadata.MD) error
+		SetTrailer(metadata.MD)
+	} = kvdpb.TenantAdmin_RestoreServer(nil)
+	var _ kvdpb.TenantAdmin_RestoreServer = interface {
+		Context() context.Context
+		Recv() (*kvdpb.TenantRestoreRequest, error)
+		RecvMsg(any) error
+		SendAndClose(*kvdpb.TenantResponse) error
+		SendHeader(metadata.MD) error
+		SendMsg(any) error
+		SetHeader(metadata.MD) error
+		SetTrailer(metadata.MD)
+	}(nil)
+}
+
+// TenantAdmin_Restore_FullMethodName
+func _[_ any]() {
+	const _ = kvdpb.TenantAdmin_Restore_FullMethodName
+}
+
+// TenantAdmin_ServiceDesc
+func _[_ any]() {
+	var _ *grpc.ServiceDesc = &kvdpb.TenantAdmin_ServiceDesc
+}
+
+// TenantAdmin_Undelete_FullMethodName
+func _[_ any]() {
+	const _ = kvdpb.TenantAdmin_Undelete_FullMethodName
+}
+
+// TenantChangeRequest
+func _[_ any]() {
+	type _ = kvdpb.TenantChangeRequest
+	var _ *string = &new(kvdpb.TenantChangeRequest).Name
+	var _ **kvdpb.TenantSettings = &new(kvdpb.TenantChangeRequest).Settings
+	var _ *string = &new(kvdpb.TenantChangeRequest).NewName
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.TenantChangeRequest)
+	var _ interface{ GetName() string } = new(kvdpb.TenantChangeRequest)
+	var _ interface{ GetNewName() string } = new(kvdpb.TenantChangeRequest)
+	var _ interface{ GetSettings() *kvdpb.TenantSettings } = new(kvdpb.TenantChangeRequest)
+	var _ interface{ ProtoMessage() } = new(kvdpb.TenantChangeRequest)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.TenantChangeRequest)
+	var _ interface{ Reset() } = new(kvdpb.TenantChangeRequest)
+	var _ interface{ String() string } = new(kvdpb.TenantChangeRequest)
+}
+
+// TenantConnectRequest
+func _[_ any]() {
+	type _ = kvdpb.TenantConnectRequest
+	var _ *string = &new(kvdpb.TenantConnectRequest).Name
+	var _ *[]byte = &new(kvdpb.TenantConnectRequest).Data
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.TenantConnectRequest)
+	var _ interface{ GetData() []byte } = new(kvdpb.TenantConnectRequest)
+	var _ interface{ GetName() string } = new(kvdpb.TenantConnectRequest)
+	var _ interface{ ProtoMessage() } = new(kvdpb.TenantConnectRequest)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.TenantConnectRequest)
+	var _ interface{ Reset() } = new(kvdpb.TenantConnectRequest)
+	var _ interface{ String() string } = new(kvdpb.TenantConnectRequest)
+}
+
+// TenantCreateRequest
+func _[_ any]() {
+	type _ = kvdpb.TenantCreateRequest
+	var _ *string = &new(kvdpb.TenantCreateRequest).Name
+	var _ **kvdpb.TenantSettings = &new(kvdpb.TenantCreateRequest).Settings
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.TenantCreateRequest)
+	var _ interface{ GetName() string } = new(kvdpb.TenantCreateRequest)
+	var _ interface{ GetSettings() *kvdpb.TenantSettings } = new(kvdpb.TenantCreateRequest)
+	var _ interface{ ProtoMessage() } = new(kvdpb.TenantCreateRequest)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.TenantCreateRequest)
+	var _ interface{ Reset() } = new(kvdpb.TenantCreateRequest)
+	var _ interface{ String() string } = new(kvdpb.TenantCreateRequest)
+}
+
+// TenantDeleteRequest
+func _[_ any]() {
+	type _ = kvdpb.TenantDeleteRequest
+	var _ *string = &new(kvdpb.TenantDeleteRequest).Name
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.TenantDeleteRequest)
+	var _ interface{ GetName() string } = new(kvdpb.TenantDeleteRequest)
+	var _ interface{ ProtoMessage() } = new(kvdpb.TenantDeleteRequest)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.TenantDeleteRequest)
+	var _ interface{ Reset() } = new(kvdpb.TenantDeleteRequest)
+	var _ interface{ String() string } = new(kvdpb.TenantDeleteRequest)
+}
+
+// TenantLimits
+func _[_ any]() {
+	type _ = kvdpb.TenantLimits
+	var _ *uint64 = &new(kvdpb.TenantLimits).Bytes
+	var _ *uint64 = &new(kvdpb.TenantLimits).Requests
+	var _ *uint64 = &new(kvdpb.TenantLimits).Writes
+	var _ *uint64 = &new(kvdpb.TenantLimits).Traffic
+	var _ *uint64 = &new(kvdpb.TenantLimits).Connections
+	var _ *uint64 = &new(kvdpb.TenantLimits).Watches
+	var _ *uint64 = &new(kvdpb.TenantLimits).Shards
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.TenantLimits)
+	var _ interface{ GetBytes() uint64 } = new(kvdpb.TenantLimits)
+	var _ interface{ GetConnections() uint64 } = new(kvdpb.TenantLimits)
+	var _ interface{ GetRequests() uint64 } = new(kvdpb.TenantLimits)
+	var _ interface{ GetShards() uint64 } = new(kvdpb.TenantLimits)
+	var _ interface{ GetTraffic() uint64 } = new(kvdpb.TenantLimits)
+	var _ interface{ GetWatches() uint64 } = new(kvdpb.TenantLimits)
+	var _ interface{ GetWrites() uint64 } = new(kvdpb.TenantLimits)
+	var _ interface{ ProtoMessage() } = new(kvdpb.TenantLimits)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.TenantLimits)
+	var _ interface{ Reset() } = new(kvdpb.TenantLimits)
+	var _ interface{ String() string } = new(kvdpb.TenantLimits)
+}
+
+// TenantListRequest
+func _[_ any]() {
+	type _ = kvdpb.TenantListRequest
+	var _ *string = &new(kvdpb.TenantListRequest).Name
+	var _ *bool = &new(kvdpb.TenantListRequest).Deleted
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.TenantListRequest)
+	var _ interface{ GetDeleted() bool } = new(kvdpb.TenantListRequest)
+	var _ interface{ GetName() string } = new(kvdpb.TenantListRequest)
+	var _ interface{ ProtoMessage() } = new(kvdpb.TenantListRequest)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.TenantListRequest)
+	var _ interface{ Reset() } = new(kvdpb.TenantListRequest)
+	var _ interface{ String() string } = new(kvdpb.TenantListRequest)
+}
+
+// TenantListResponse
+func _[_ any]() {
+	type _ = kvdpb.TenantListResponse
+	var _ *[]*kvdpb.TenantStatus = &new(kvdpb.TenantListResponse).Tenants
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.TenantListResponse)
+	var _ interface{ GetTenants() []*kvdpb.TenantStatus } = new(kvdpb.TenantListResponse)
+	var _ interface{ ProtoMessage() } = new(kvdpb.TenantListResponse)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.TenantListResponse)
+	var _ interface{ Reset() } = new(kvdpb.TenantListResponse)
+	var _ interface{ String() string } = new(kvdpb.TenantListResponse)
+}
+
+// TenantPurgeRequest
+func _[_ any]() {
+	type _ = kvdpb.TenantPurgeRequest
+	var _ *string = &new(kvdpb.TenantPurgeRequest).Name
+	var _ *uint32 = &new(kvdpb.TenantPurgeRequest).Number
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.TenantPurgeRequest)
+	var _ interface{ GetName() string } = new(kvdpb.TenantPurgeRequest)
+	var _ interface{ GetNumber() uint32 } = new(kvdpb.TenantPurgeRequest)
+	var _ interface{ ProtoMessage() } = new(kvdpb.TenantPurgeRequest)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.TenantPurgeRequest)
+	var _ interface{ Reset() } = new(kvdpb.TenantPurgeRequest)
+	var _ interface{ String() string } = new(kvdpb.TenantPurgeRequest)
+}
+
+// TenantResponse
+func _[_ any]() {
+	type _ = kvdpb.TenantResponse
+	var _ **kvdpb.TenantStatus = &new(kvdpb.TenantResponse).Tenant
+	var _ **kvdpb.Tenant = &new(kvdpb.TenantResponse).Replaced
+	var _ *[]string = &new(kvdpb.TenantResponse).Notes
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.TenantResponse)
+	var _ interface{ GetNotes() []string } = new(kvdpb.TenantResponse)
+	var _ interface{ GetReplaced() *kvdpb.Tenant } = new(kvdpb.TenantResponse)
+	var _ interface{ GetTenant() *kvdpb.TenantStatus } = new(kvdpb.TenantResponse)
+	var _ interface{ ProtoMessage() } = new(kvdpb.TenantResponse)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.TenantResponse)
+	var _ interface{ Reset() } = new(kvdpb.TenantResponse)
+	var _ interface{ String() string } = new(kvdpb.TenantResponse)
+}
+
+// TenantRestoreRequest
+func _[_ any]() {
+	type _ = kvdpb.TenantRestoreRequest
+	var _ *string = &new(kvdpb.TenantRestoreRequest).Name
+	var _ **kvdpb.TenantSettings = &new(kvdpb.TenantRestoreRequest).Settings
+	var _ *bool = &new(kvdpb.TenantRestoreRequest).Replace
+	var _ *uint64 = &new(kvdpb.TenantRestoreRequest).BumpRevision
+	var _ *bool = &new(kvdpb.TenantRestoreRequest).SkipHashCheck
+	var _ *uint64 = &new(kvdpb.TenantRestoreRequest).FileBytes
+	var _ *[]byte = &new(kvdpb.TenantRestoreRequest).Data
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.TenantRestoreRequest)
+	var _ interface{ GetBumpRevision() uint64 } = new(kvdpb.TenantRestoreRequest)
+	var _ interface{ GetData() []byte } = new(kvdpb.TenantRestoreRequest)
+	var _ interface{ GetFileBytes() uint64 } = new(kvdpb.TenantRestoreRequest)
+	var _ interface{ GetName() string } = new(kvdpb.TenantRestoreRequest)
+	var _ interface{ GetReplace() bool } = new(kvdpb.TenantRestoreRequest)
+	var _ interface{ GetSettings() *kvdpb.TenantSettings } = new(kvdpb.TenantRestoreRequest)
+	var _ interface{ GetSkipHashCheck() bool } = new(kvdpb.TenantRestoreRequest)
+	var _ interface{ ProtoMessage() } = new(kvdpb.TenantRestoreRequest)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.TenantRestoreRequest)
+	var _ interface{ Reset() } = new(kvdpb.TenantRestoreRequest)
+	var _ interface{ String() string } = new(kvdpb.TenantRestoreRequest)
+}
+
+// TenantSettings
+func _[_ any]() {
+	type _ = kvdpb.TenantSettings
+	var _ **bool = &new(kvdpb.TenantSettings).Port
+	var _ *[]byte = &new(kvdpb.TenantSettings).ClientCa
+	var _ **uint64 = &new(kvdpb.TenantSettings).Bytes
+	var _ **uint64 = &new(kvdpb.TenantSettings).Requests
+	var _ **uint64 = &new(kvdpb.TenantSettings).Writes
+	var _ **uint64 = &new(kvdpb.TenantSettings).Traffic
+	var _ **uint64 = &new(kvdpb.TenantSettings).Connections
+	var _ **uint64 = &new(kvdpb.TenantSettings).Watches
+	var _ **uint64 = &new(kvdpb.TenantSettings).Shards
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.TenantSettings)
+	var _ interface{ GetBytes() uint64 } = new(kvdpb.TenantSettings)
+	var _ interface{ GetClientCa() []byte } = new(kvdpb.TenantSettings)
+	var _ interface{ GetConnections() uint64 } = new(kvdpb.TenantSettings)
+	var _ interface{ GetPort() bool } = new(kvdpb.TenantSettings)
+	var _ interface{ GetRequests() uint64 } = new(kvdpb.TenantSettings)
+	var _ interface{ GetShards() uint64 } = new(kvdpb.TenantSettings)
+	var _ interface{ GetTraffic() uint64 } = new(kvdpb.TenantSettings)
+	var _ interface{ GetWatches() uint64 } = new(kvdpb.TenantSettings)
+	var _ interface{ GetWrites() uint64 } = new(kvdpb.TenantSettings)
+	var _ interface{ ProtoMessage() } = new(kvdpb.TenantSettings)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.TenantSettings)
+	var _ interface{ Reset() } = new(kvdpb.TenantSettings)
+	var _ interface{ String() string } = new(kvdpb.TenantSettings)
+}
+
+// TenantStatus
+func _[_ any]() {
+	type _ = kvdpb.TenantStatus
+	var _ **kvdpb.Tenant = &new(kvdpb.TenantStatus).Tenant
+	var _ *[]string = &new(kvdpb.TenantStatus).ClientUrls
+	var _ *int64 = &new(kvdpb.TenantStatus).Bytes
+	var _ *int64 = &new(kvdpb.TenantStatus).Revision
+	var _ *float64 = &new(kvdpb.TenantStatus).RequestsPerSecond
+	var _ *uint64 = &new(kvdpb.TenantStatus).Connections
+	var _ *uint64 = &new(kvdpb.TenantStatus).Watches
+	var _ *string = &new(kvdpb.TenantStatus).Trouble
+	var _ *string = &new(kvdpb.TenantStatus).Advice
+	var _ *[]*kvdpb.SeatStatus = &new(kvdpb.TenantStatus).Seats
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.TenantStatus)
+	var _ interface{ GetAdvice() string } = new(kvdpb.TenantStatus)
+	var _ interface{ GetBytes() int64 } = new(kvdpb.TenantStatus)
+	var _ interface{ GetClientUrls() []string } = new(kvdpb.TenantStatus)
+	var _ interface{ GetConnections() uint64 } = new(kvdpb.TenantStatus)
+	var _ interface{ GetRequestsPerSecond() float64 } = new(kvdpb.TenantStatus)
+	var _ interface{ GetRevision() int64 } = new(kvdpb.TenantStatus)
+	var _ interface{ GetSeats() []*kvdpb.SeatStatus } = new(kvdpb.TenantStatus)
+	var _ interface{ GetTenant() *kvdpb.Tenant } = new(kvdpb.TenantStatus)
+	var _ interface{ GetTrouble() string } = new(kvdpb.TenantStatus)
+	var _ interface{ GetWatches() uint64 } = new(kvdpb.TenantStatus)
+	var _ interface{ ProtoMessage() } = new(kvdpb.TenantStatus)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.TenantStatus)
+	var _ interface{ Reset() } = new(kvdpb.TenantStatus)
+	var _ interface{ String() string } = new(kvdpb.TenantStatus)
+}
+
+// TenantUndeleteRequest
+func _[_ any]() {
+	type _ = kvdpb.TenantUndeleteRequest
+	var _ *string = &new(kvdpb.TenantUndeleteRequest).Name
+	var _ *uint32 = &new(kvdpb.TenantUndeleteRequest).Number
+	var _ *string = &new(kvdpb.TenantUndeleteRequest).NewName
+	var _ **kvdpb.TenantSettings = &new(kvdpb.TenantUndeleteRequest).Settings
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.TenantUndeleteRequest)
+	var _ interface{ GetName() string } = new(kvdpb.TenantUndeleteRequest)
+	var _ interface{ GetNewName() string } = new(kvdpb.TenantUndeleteRequest)
+	var _ interface{ GetNumber() uint32 } = new(kvdpb.TenantUndeleteRequest)
+	var _ interface{ GetSettings() *kvdpb.TenantSettings } = new(kvdpb.TenantUndeleteRequest)
+	var _ interface{ ProtoMessage() } = new(kvdpb.TenantUndeleteRequest)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.TenantUndeleteRequest)
+	var _ interface{ Reset() } = new(kvdpb.TenantUndeleteRequest)
+	var _ interface{ String() string } = new(kvdpb.TenantUndeleteRequest)
+}
+
+// Tenant_DELETED
+func _[_ any]() {
+	const _ kvdpb.Tenant_State = kvdpb.Tenant_DELETED
+}
+
+// Tenant_RESTORING
+func _[_ any]() {
+	const _ kvdpb.Tenant_State = kvdpb.Tenant_RESTORING
+}
+
+// Tenant_SERVING
+func _[_ any]() {
+	const _ kvdpb.Tenant_State = kvdpb.Tenant_SERVING
+}
+
+// Tenant_State
+func _[_ any]() {
+	type _ = kvdpb.Tenant_State
+	var _ = (*int32)(new(kvdpb.Tenant_State))
+	var _ interface {
+		Descriptor() protoreflect.EnumDescriptor
+	} = new(kvdpb.Tenant_State)
+	var _ = kvdpb.Tenant_State.Descriptor
+	var _ interface{ Enum() *kvdpb.Tenant_State } = new(kvdpb.Tenant_State)
+	var _ = kvdpb.Tenant_State.Enum
+	var _ interface{ EnumDescriptor() ([]byte, []int) } = new(kvdpb.Tenant_State)
+	var _ = kvdpb.Tenant_State.EnumDescriptor
+	var _ interface {
+		Number() protoreflect.EnumNumber
+	} = new(kvdpb.Tenant_State)
+	var _ = kvdpb.Tenant_State.Number
+	var _ interface{ String() string } = new(kvdpb.Tenant_State)
+	var _ = kvdpb.Tenant_State.String
+	var _ interface{ Type() protoreflect.EnumType } = new(kvdpb.Tenant_State)
+	var _ = kvdpb.Tenant_State.Type
+}
+
+// Tenant_State_name
+func _[_ any]() {
+	var _ *map[int32]string = &kvdpb.Tenant_State_name
+}
+
+// Tenant_State_value
+func _[_ any]() {
+	var _ *map[string]int32 = &kvdpb.Tenant_State_value
 }
 
 // Traffic
@@ -6610,6 +9205,513 @@ func _[_ any]() {
 	var _ interface{ String() string } = new(kvdpb.TxnRecord)
 }
 
+// UndoClient
+func _[_ any]() {
+	type _ = kvdpb.UndoClient
+	var _ interface {
+		Differences(context.Context, *kvdpb.UndoRequest, ...grpc.CallOption) (grpc.ServerStreamingClient[kvdpb.UndoDifferences], error)
+		FromBackup(context.Context, ...grpc.CallOption) (grpc.BidiStreamingClient[kvdpb.UndoFromBackupRequest, kvdpb.UndoFromBackupResponse], error)
+		Plan(context.Context, *kvdpb.UndoRequest, ...grpc.CallOption) (*kvdpb.UndoPlan, error)
+		Write(context.Context, *kvdpb.UndoRequest, ...grpc.CallOption) (grpc.ServerStreamingClient[kvdpb.UndoProgress], error)
+	} = kvdpb.UndoClient(nil)
+}
+
+// UndoCount
+func _[_ any]() {
+	type _ = kvdpb.UndoCount
+	var _ *[]byte = &new(kvdpb.UndoCount).Directory
+	var _ *int64 = &new(kvdpb.UndoCount).Back
+	var _ *int64 = &new(kvdpb.UndoCount).Changed
+	var _ *int64 = &new(kvdpb.UndoCount).Deleted
+	var _ *int64 = &new(kvdpb.UndoCount).Further
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.UndoCount)
+	var _ interface{ GetBack() int64 } = new(kvdpb.UndoCount)
+	var _ interface{ GetChanged() int64 } = new(kvdpb.UndoCount)
+	var _ interface{ GetDeleted() int64 } = new(kvdpb.UndoCount)
+	var _ interface{ GetDirectory() []byte } = new(kvdpb.UndoCount)
+	var _ interface{ GetFurther() int64 } = new(kvdpb.UndoCount)
+	var _ interface{ ProtoMessage() } = new(kvdpb.UndoCount)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.UndoCount)
+	var _ interface{ Reset() } = new(kvdpb.UndoCount)
+	var _ interface{ String() string } = new(kvdpb.UndoCount)
+}
+
+// UndoDifference
+func _[_ any]() {
+	type _ = kvdpb.UndoDifference
+	var _ *[]byte = &new(kvdpb.UndoDifference).Key
+	var _ *kvdpb.UndoDifference_Change = &new(kvdpb.UndoDifference).Change
+	var _ *[]byte = &new(kvdpb.UndoDifference).Then
+	var _ *[]byte = &new(kvdpb.UndoDifference).Now
+	var _ *int64 = &new(kvdpb.UndoDifference).ThenBytes
+	var _ *int64 = &new(kvdpb.UndoDifference).NowBytes
+	var _ *int64 = &new(kvdpb.UndoDifference).Lease
+	var _ *string = &new(kvdpb.UndoDifference).Object
+	var _ *string = &new(kvdpb.UndoDifference).Left
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.UndoDifference)
+	var _ interface {
+		GetChange() kvdpb.UndoDifference_Change
+	} = new(kvdpb.UndoDifference)
+	var _ interface{ GetKey() []byte } = new(kvdpb.UndoDifference)
+	var _ interface{ GetLease() int64 } = new(kvdpb.UndoDifference)
+	var _ interface{ GetLeft() string } = new(kvdpb.UndoDifference)
+	var _ interface{ GetNow() []byte } = new(kvdpb.UndoDifference)
+	var _ interface{ GetNowBytes() int64 } = new(kvdpb.UndoDifference)
+	var _ interface{ GetObject() string } = new(kvdpb.UndoDifference)
+	var _ interface{ GetThen() []byte } = new(kvdpb.UndoDifference)
+	var _ interface{ GetThenBytes() int64 } = new(kvdpb.UndoDifference)
+	var _ interface{ ProtoMessage() } = new(kvdpb.UndoDifference)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.UndoDifference)
+	var _ interface{ Reset() } = new(kvdpb.UndoDifference)
+	var _ interface{ String() string } = new(kvdpb.UndoDifference)
+}
+
+// UndoDifference_BACK
+func _[_ any]() {
+	const _ kvdpb.UndoDifference_Change = kvdpb.UndoDifference_BACK
+}
+
+// UndoDifference_CHANGED
+func _[_ any]() {
+	const _ kvdpb.UndoDifference_Change = kvdpb.UndoDifference_CHANGED
+}
+
+// UndoDifference_Change
+func _[_ any]() {
+	type _ = kvdpb.UndoDifference_Change
+	var _ = (*int32)(new(kvdpb.UndoDifference_Change))
+	var _ interface {
+		Descriptor() protoreflect.EnumDescriptor
+	} = new(kvdpb.UndoDifference_Change)
+	var _ = kvdpb.UndoDifference_Change.Descriptor
+	var _ interface {
+		Enum() *kvdpb.UndoDifference_Change
+	} = new(kvdpb.UndoDifference_Change)
+	var _ = kvdpb.UndoDifference_Change.Enum
+	var _ interface{ EnumDescriptor() ([]byte, []int) } = new(kvdpb.UndoDifference_Change)
+	var _ = kvdpb.UndoDifference_Change.EnumDescriptor
+	var _ interface {
+		Number() protoreflect.EnumNumber
+	} = new(kvdpb.UndoDifference_Change)
+	var _ = kvdpb.UndoDifference_Change.Number
+	var _ interface{ String() string } = new(kvdpb.UndoDifference_Change)
+	var _ = kvdpb.UndoDifference_Change.String
+	var _ interface{ Type() protoreflect.EnumType } = new(kvdpb.UndoDifference_Change)
+	var _ = kvdpb.UndoDifference_Change.Type
+}
+
+// UndoDifference_Change_name
+func _[_ any]() {
+	var _ *map[int32]string = &kvdpb.UndoDifference_Change_name
+}
+
+// UndoDifference_Change_value
+func _[_ any]() {
+	var _ *map[string]int32 = &kvdpb.UndoDifference_Change_value
+}
+
+// UndoDifference_DELETED
+func _[_ any]() {
+	const _ kvdpb.UndoDifference_Change = kvdpb.UndoDifference_DELETED
+}
+
+// UndoDifference_UNKNOWN
+func _[_ any]() {
+	const _ kvdpb.UndoDifference_Change = kvdpb.UndoDifference_UNKNOWN
+}
+
+// UndoDifferences
+func _[_ any]() {
+	type _ = kvdpb.UndoDifferences
+	var _ *[]*kvdpb.UndoDifference = &new(kvdpb.UndoDifferences).Keys
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.UndoDifferences)
+	var _ interface {
+		GetKeys() []*kvdpb.UndoDifference
+	} = new(kvdpb.UndoDifferences)
+	var _ interface{ ProtoMessage() } = new(kvdpb.UndoDifferences)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.UndoDifferences)
+	var _ interface{ Reset() } = new(kvdpb.UndoDifferences)
+	var _ interface{ String() string } = new(kvdpb.UndoDifferences)
+}
+
+// UndoFromBackupRequest
+func _[_ any]() {
+	type _ = kvdpb.UndoFromBackupRequest
+	var _ *kvdpb.UndoFromBackupRequest_Step = &new(kvdpb.UndoFromBackupRequest).Step
+	var _ **kvdpb.UndoRequest = &new(kvdpb.UndoFromBackupRequest).Request
+	var _ *[]*kvdpb.HistoryKey = &new(kvdpb.UndoFromBackupRequest).Keys
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.UndoFromBackupRequest)
+	var _ interface{ GetKeys() []*kvdpb.HistoryKey } = new(kvdpb.UndoFromBackupRequest)
+	var _ interface{ GetRequest() *kvdpb.UndoRequest } = new(kvdpb.UndoFromBackupRequest)
+	var _ interface {
+		GetStep() kvdpb.UndoFromBackupRequest_Step
+	} = new(kvdpb.UndoFromBackupRequest)
+	var _ interface{ ProtoMessage() } = new(kvdpb.UndoFromBackupRequest)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.UndoFromBackupRequest)
+	var _ interface{ Reset() } = new(kvdpb.UndoFromBackupRequest)
+	var _ interface{ String() string } = new(kvdpb.UndoFromBackupRequest)
+}
+
+// UndoFromBackupRequest_DIFFERENCES
+func _[_ any]() {
+	const _ kvdpb.UndoFromBackupRequest_Step = kvdpb.UndoFromBackupRequest_DIFFERENCES
+}
+
+// UndoFromBackupRequest_PLAN
+func _[_ any]() {
+	const _ kvdpb.UndoFromBackupRequest_Step = kvdpb.UndoFromBackupRequest_PLAN
+}
+
+// UndoFromBackupRequest_Step
+func _[_ any]() {
+	type _ = kvdpb.UndoFromBackupRequest_Step
+	var _ = (*int32)(new(kvdpb.UndoFromBackupRequest_Step))
+	var _ interface {
+		Descriptor() protoreflect.EnumDescriptor
+	} = new(kvdpb.UndoFromBackupRequest_Step)
+	var _ = kvdpb.UndoFromBackupRequest_Step.Descriptor
+	var _ interface {
+		Enum() *kvdpb.UndoFromBackupRequest_Step
+	} = new(kvdpb.UndoFromBackupRequest_Step)
+	var _ = kvdpb.UndoFromBackupRequest_Step.Enum
+	var _ interface{ EnumDescriptor() ([]byte, []int) } = new(kvdpb.UndoFromBackupRequest_Step)
+	var _ = kvdpb.UndoFromBackupRequest_Step.EnumDescriptor
+	var _ interface {
+		Number() protoreflect.EnumNumber
+	} = new(kvdpb.UndoFromBackupRequest_Step)
+	var _ = kvdpb.UndoFromBackupRequest_Step.Number
+	var _ interface{ String() string } = new(kvdpb.UndoFromBackupRequest_Step)
+	var _ = kvdpb.UndoFromBackupRequest_Step.String
+	var _ interface{ Type() protoreflect.EnumType } = new(kvdpb.UndoFromBackupRequest_Step)
+	var _ = kvdpb.UndoFromBackupRequest_Step.Type
+}
+
+// UndoFromBackupRequest_Step_name
+func _[_ any]() {
+	var _ *map[int32]string = &kvdpb.UndoFromBackupRequest_Step_name
+}
+
+// UndoFromBackupRequest_Step_value
+func _[_ any]() {
+	var _ *map[string]int32 = &kvdpb.UndoFromBackupRequest_Step_value
+}
+
+// UndoFromBackupRequest_UNKNOWN
+func _[_ any]() {
+	const _ kvdpb.UndoFromBackupRequest_Step = kvdpb.UndoFromBackupRequest_UNKNOWN
+}
+
+// UndoFromBackupRequest_WRITE
+func _[_ any]() {
+	const _ kvdpb.UndoFromBackupRequest_Step = kvdpb.UndoFromBackupRequest_WRITE
+}
+
+// UndoFromBackupResponse
+func _[_ any]() {
+	type _ = kvdpb.UndoFromBackupResponse
+	var _ = &new(kvdpb.UndoFromBackupResponse).Answer
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.UndoFromBackupResponse)
+	var _ = (*kvdpb.UndoFromBackupResponse).GetAnswer
+	var _ interface{ GetDifferences() *kvdpb.UndoDifferences } = new(kvdpb.UndoFromBackupResponse)
+	var _ interface{ GetPlan() *kvdpb.UndoPlan } = new(kvdpb.UndoFromBackupResponse)
+	var _ interface{ GetProgress() *kvdpb.UndoProgress } = new(kvdpb.UndoFromBackupResponse)
+	var _ interface{ GetWanted() *kvdpb.UndoPageWanted } = new(kvdpb.UndoFromBackupResponse)
+	var _ interface{ ProtoMessage() } = new(kvdpb.UndoFromBackupResponse)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.UndoFromBackupResponse)
+	var _ interface{ Reset() } = new(kvdpb.UndoFromBackupResponse)
+	var _ interface{ String() string } = new(kvdpb.UndoFromBackupResponse)
+}
+
+// UndoFromBackupResponse_Differences
+func _[_ any]() {
+	type _ = kvdpb.UndoFromBackupResponse_Differences
+	var _ **kvdpb.UndoDifferences = &new(kvdpb.UndoFromBackupResponse_Differences).Differences
+	var _ = *new(kvdpb.UndoFromBackupResponse_Differences) == *new(kvdpb.UndoFromBackupResponse_Differences)
+}
+
+// UndoFromBackupResponse_Plan
+func _[_ any]() {
+	type _ = kvdpb.UndoFromBackupResponse_Plan
+	var _ **kvdpb.UndoPlan = &new(kvdpb.UndoFromBackupResponse_Plan).Plan
+	var _ = *new(kvdpb.UndoFromBackupResponse_Plan) == *new(kvdpb.UndoFromBackupResponse_Plan)
+}
+
+// UndoFromBackupResponse_Progress
+func _[_ any]() {
+	type _ = kvdpb.UndoFromBackupResponse_Progress
+	var _ **kvdpb.UndoProgress = &new(kvdpb.UndoFromBackupResponse_Progress).Progress
+	var _ = *new(kvdpb.UndoFromBackupResponse_Progress) == *new(kvdpb.UndoFromBackupResponse_Progress)
+}
+
+// UndoFromBackupResponse_Wanted
+func _[_ any]() {
+	type _ = kvdpb.UndoFromBackupResponse_Wanted
+	var _ **kvdpb.UndoPageWanted = &new(kvdpb.UndoFromBackupResponse_Wanted).Wanted
+	var _ = *new(kvdpb.UndoFromBackupResponse_Wanted) == *new(kvdpb.UndoFromBackupResponse_Wanted)
+}
+
+// UndoNote
+func _[_ any]() {
+	type _ = kvdpb.UndoNote
+	var _ *string = &new(kvdpb.UndoNote).Text
+	var _ *int64 = &new(kvdpb.UndoNote).Keys
+	var _ *[][]byte = &new(kvdpb.UndoNote).Examples
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.UndoNote)
+	var _ interface{ GetExamples() [][]byte } = new(kvdpb.UndoNote)
+	var _ interface{ GetKeys() int64 } = new(kvdpb.UndoNote)
+	var _ interface{ GetText() string } = new(kvdpb.UndoNote)
+	var _ interface{ ProtoMessage() } = new(kvdpb.UndoNote)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.UndoNote)
+	var _ interface{ Reset() } = new(kvdpb.UndoNote)
+	var _ interface{ String() string } = new(kvdpb.UndoNote)
+}
+
+// UndoPageWanted
+func _[_ any]() {
+	type _ = kvdpb.UndoPageWanted
+	var _ *bool = &new(kvdpb.UndoPageWanted).First
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.UndoPageWanted)
+	var _ interface{ GetFirst() bool } = new(kvdpb.UndoPageWanted)
+	var _ interface{ ProtoMessage() } = new(kvdpb.UndoPageWanted)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.UndoPageWanted)
+	var _ interface{ Reset() } = new(kvdpb.UndoPageWanted)
+	var _ interface{ String() string } = new(kvdpb.UndoPageWanted)
+}
+
+// UndoPlan
+func _[_ any]() {
+	type _ = kvdpb.UndoPlan
+	var _ *int64 = &new(kvdpb.UndoPlan).To
+	var _ *int64 = &new(kvdpb.UndoPlan).Until
+	var _ **kvdpb.UndoCount = &new(kvdpb.UndoPlan).Total
+	var _ *[]*kvdpb.UndoCount = &new(kvdpb.UndoPlan).Directories
+	var _ *int64 = &new(kvdpb.UndoPlan).Bytes
+	var _ *int64 = &new(kvdpb.UndoPlan).Revisions
+	var _ *[]*kvdpb.UndoNote = &new(kvdpb.UndoPlan).Warnings
+	var _ *[]*kvdpb.UndoNote = &new(kvdpb.UndoPlan).Left
+	var _ *[]*kvdpb.UndoDifference = &new(kvdpb.UndoPlan).Examples
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.UndoPlan)
+	var _ interface{ GetBytes() int64 } = new(kvdpb.UndoPlan)
+	var _ interface{ GetDirectories() []*kvdpb.UndoCount } = new(kvdpb.UndoPlan)
+	var _ interface {
+		GetExamples() []*kvdpb.UndoDifference
+	} = new(kvdpb.UndoPlan)
+	var _ interface{ GetLeft() []*kvdpb.UndoNote } = new(kvdpb.UndoPlan)
+	var _ interface{ GetRevisions() int64 } = new(kvdpb.UndoPlan)
+	var _ interface{ GetTo() int64 } = new(kvdpb.UndoPlan)
+	var _ interface{ GetTotal() *kvdpb.UndoCount } = new(kvdpb.UndoPlan)
+	var _ interface{ GetUntil() int64 } = new(kvdpb.UndoPlan)
+	var _ interface{ GetWarnings() []*kvdpb.UndoNote } = new(kvdpb.UndoPlan)
+	var _ interface{ ProtoMessage() } = new(kvdpb.UndoPlan)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.UndoPlan)
+	var _ interface{ Reset() } = new(kvdpb.UndoPlan)
+	var _ interface{ String() string } = new(kvdpb.UndoPlan)
+}
+
+// UndoProgress
+func _[_ any]() {
+	type _ = kvdpb.UndoProgress
+	var _ *int64 = &new(kvdpb.UndoProgress).Written
+	var _ *int64 = &new(kvdpb.UndoProgress).Total
+	var _ *int64 = &new(kvdpb.UndoProgress).First
+	var _ *int64 = &new(kvdpb.UndoProgress).Last
+	var _ *[]*kvdpb.UndoDifference = &new(kvdpb.UndoProgress).Left
+	var _ *bool = &new(kvdpb.UndoProgress).Done
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.UndoProgress)
+	var _ interface{ GetDone() bool } = new(kvdpb.UndoProgress)
+	var _ interface{ GetFirst() int64 } = new(kvdpb.UndoProgress)
+	var _ interface{ GetLast() int64 } = new(kvdpb.UndoProgress)
+	var _ interface {
+		GetLeft() []*kvdpb.UndoDifference
+	} = new(kvdpb.UndoProgress)
+	var _ interface{ GetTotal() int64 } = new(kvdpb.UndoProgress)
+	var _ interface{ GetWritten() int64 } = new(kvdpb.UndoProgress)
+	var _ interface{ ProtoMessage() } = new(kvdpb.UndoProgress)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.UndoProgress)
+	var _ interface{ Reset() } = new(kvdpb.UndoProgress)
+	var _ interface{ String() string } = new(kvdpb.UndoProgress)
+}
+
+// UndoRequest
+func _[_ any]() {
+	type _ = kvdpb.UndoRequest
+	var _ *[]byte = &new(kvdpb.UndoRequest).Prefix
+	var _ *int64 = &new(kvdpb.UndoRequest).To
+	var _ *int64 = &new(kvdpb.UndoRequest).Until
+	var _ *bool = &new(kvdpb.UndoRequest).DeletedOnly
+	var _ *bool = &new(kvdpb.UndoRequest).WithoutLease
+	var _ *string = &new(kvdpb.UndoRequest).Namespace
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.UndoRequest)
+	var _ interface{ GetDeletedOnly() bool } = new(kvdpb.UndoRequest)
+	var _ interface{ GetNamespace() string } = new(kvdpb.UndoRequest)
+	var _ interface{ GetPrefix() []byte } = new(kvdpb.UndoRequest)
+	var _ interface{ GetTo() int64 } = new(kvdpb.UndoRequest)
+	var _ interface{ GetUntil() int64 } = new(kvdpb.UndoRequest)
+	var _ interface{ GetWithoutLease() bool } = new(kvdpb.UndoRequest)
+	var _ interface{ ProtoMessage() } = new(kvdpb.UndoRequest)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.UndoRequest)
+	var _ interface{ Reset() } = new(kvdpb.UndoRequest)
+	var _ interface{ String() string } = new(kvdpb.UndoRequest)
+}
+
+// UndoServer
+func _[_ any]() {
+	type _ = kvdpb.UndoServer
+	var _ = kvdpb.UndoServer.Differences
+	var _ = kvdpb.UndoServer.FromBackup
+	var _ = kvdpb.UndoServer.Plan
+	var _ = kvdpb.UndoServer.Write
+}
+
+// Undo_DifferencesClient
+func _[_ any]() {
+	type _ = kvdpb.Undo_DifferencesClient
+	var _ interface {
+		CloseSend() error
+		Context() context.Context
+		Header() (metadata.MD, error)
+		Recv() (*kvdpb.UndoDifferences, error)
+		RecvMsg(any) error
+		SendMsg(any) error
+		Trailer() metadata.MD
+	} = kvdpb.Undo_DifferencesClient(nil)
+}
+
+// Undo_DifferencesServer
+func _[_ any]() {
+	type _ = kvdpb.Undo_DifferencesServer
+	var _ interface {
+		Context() context.Context
+		RecvMsg(any) error
+		Send(*kvdpb.UndoDifferences) error
+		SendHeader(metadata.MD) error
+		SendMsg(any) error
+		SetHeader(metadata.MD) error
+		SetTrailer(metadata.MD)
+	} = kvdpb.Undo_DifferencesServer(nil)
+	var _ kvdpb.Undo_DifferencesServer = interface {
+		Context() context.Context
+		RecvMsg(any) error
+		Send(*kvdpb.UndoDifferences) error
+		SendHeader(metadata.MD) error
+		SendMsg(any) error
+		SetHeader(metadata.MD) error
+		SetTrailer(metadata.MD)
+	}(nil)
+}
+
+// Undo_Differences_FullMethodName
+func _[_ any]() {
+	const _ = kvdpb.Undo_Differences_FullMethodName
+}
+
+// Undo_FromBackupClient
+func _[_ any]() {
+	type _ = kvdpb.Undo_FromBackupClient
+	var _ interface {
+		CloseSend() error
+		Context() context.Context
+		Header() (metadata.MD, error)
+		Recv() (*kvdpb.UndoFromBackupResponse, error)
+		RecvMsg(any) error
+		Send(*kvdpb.UndoFromBackupRequest) error
+		SendMsg(any) error
+		Trailer() metadata.MD
+	} = kvdpb.Undo_FromBackupClient(nil)
+}
+
+// Undo_FromBackupServer
+func _[_ any]() {
+	type _ = kvdpb.Undo_FromBackupServer
+	var _ interface {
+		Context() context.Context
+		Recv() (*kvdpb.UndoFromBackupRequest, error)
+		RecvMsg(any) error
+		Send(*kvdpb.UndoFromBackupResponse) error
+		SendHeader(metadata.MD) error
+		SendMsg(any) error
+		SetHeader(metadata.MD) error
+		SetTrailer(metadata.MD)
+	} = kvdpb.Undo_FromBackupServer(nil)
+	var _ kvdpb.Undo_FromBackupServer = interface {
+		Context() context.Context
+		Recv() (*kvdpb.UndoFromBackupRequest, error)
+		RecvMsg(any) error
+		Send(*kvdpb.UndoFromBackupResponse) error
+		SendHeader(metadata.MD) error
+		SendMsg(any) error
+		SetHeader(metadata.MD) error
+		SetTrailer(metadata.MD)
+	}(nil)
+}
+
+// Undo_FromBackup_FullMethodName
+func _[_ any]() {
+	const _ = kvdpb.Undo_FromBackup_FullMethodName
+}
+
+// Undo_Plan_FullMethodName
+func _[_ any]() {
+	const _ = kvdpb.Undo_Plan_FullMethodName
+}
+
+// Undo_ServiceDesc
+func _[_ any]() {
+	var _ *grpc.ServiceDesc = &kvdpb.Undo_ServiceDesc
+}
+
+// Undo_WriteClient
+func _[_ any]() {
+	type _ = kvdpb.Undo_WriteClient
+	var _ interface {
+		CloseSend() error
+		Context() context.Context
+		Header() (metadata.MD, error)
+		Recv() (*kvdpb.UndoProgress, error)
+		RecvMsg(any) error
+		SendMsg(any) error
+		Trailer() metadata.MD
+	} = kvdpb.Undo_WriteClient(nil)
+}
+
+// Undo_WriteServer
+func _[_ any]() {
+	type _ = kvdpb.Undo_WriteServer
+	var _ interface {
+		Context() context.Context
+		RecvMsg(any) error
+		Send(*kvdpb.UndoProgress) error
+		SendHeader(metadata.MD) error
+		SendMsg(any) error
+		SetHeader(metadata.MD) error
+		SetTrailer(metadata.MD)
+	} = kvdpb.Undo_WriteServer(nil)
+	var _ kvdpb.Undo_WriteServer = interface {
+		Context() context.Context
+		RecvMsg(any) error
+		Send(*kvdpb.UndoProgress) error
+		SendHeader(metadata.MD) error
+		SendMsg(any) error
+		SetHeader(metadata.MD) error
+		SetTrailer(metadata.MD)
+	}(nil)
+}
+
+// Undo_Write_FullMethodName
+func _[_ any]() {
+	const _ = kvdpb.Undo_Write_FullMethodName
+}
+
+// UnimplementedArchiversServer
+func _[_ any]() {
+	type _ = kvdpb.UnimplementedArchiversServer
+	var _ = *new(kvdpb.UnimplementedArchiversServer) == *new(kvdpb.UnimplementedArchiversServer)
+	var _ interface {
+		Report(context.Context, *kvdpb.ArchiverReportRequest) (*kvdpb.ArchiverReport, error)
+	} = new(kvdpb.UnimplementedArchiversServer)
+	var _ = kvdpb.UnimplementedArchiversServer.Report
+}
+
 // UnimplementedBackupServer
 func _[_ any]() {
 	type _ = kvdpb.UnimplementedBackupServer
@@ -6654,6 +9756,28 @@ func _[_ any]() {
 	var _ = kvdpb.UnimplementedHistoriesServer.Write
 }
 
+// UnimplementedHistoryServer
+func _[_ any]() {
+	type _ = kvdpb.UnimplementedHistoryServer
+	var _ = *new(kvdpb.UnimplementedHistoryServer) == *new(kvdpb.UnimplementedHistoryServer)
+	var _ interface {
+		Range(*kvdpb.HistoryRangeRequest, grpc.ServerStreamingServer[kvdpb.HistoryRangeResponse]) error
+	} = new(kvdpb.UnimplementedHistoryServer)
+	var _ = kvdpb.UnimplementedHistoryServer.Range
+	var _ interface {
+		Reach(context.Context, *kvdpb.HistoryReachRequest) (*kvdpb.HistoryReachResponse, error)
+	} = new(kvdpb.UnimplementedHistoryServer)
+	var _ = kvdpb.UnimplementedHistoryServer.Reach
+	var _ interface {
+		Resolve(context.Context, *kvdpb.HistoryResolveRequest) (*kvdpb.HistoryResolveResponse, error)
+	} = new(kvdpb.UnimplementedHistoryServer)
+	var _ = kvdpb.UnimplementedHistoryServer.Resolve
+	var _ interface {
+		Versions(context.Context, *kvdpb.HistoryVersionsRequest) (*kvdpb.HistoryVersionsResponse, error)
+	} = new(kvdpb.UnimplementedHistoryServer)
+	var _ = kvdpb.UnimplementedHistoryServer.Versions
+}
+
 // UnimplementedInsightsServer
 func _[_ any]() {
 	type _ = kvdpb.UnimplementedInsightsServer
@@ -6666,6 +9790,14 @@ func _[_ any]() {
 		Heat(context.Context, *kvdpb.HeatReportRequest) (*kvdpb.HeatReport, error)
 	} = new(kvdpb.UnimplementedInsightsServer)
 	var _ = kvdpb.UnimplementedInsightsServer.Heat
+	var _ interface {
+		Limits(context.Context, *kvdpb.LimitsRequest) (*kvdpb.LimitsResponse, error)
+	} = new(kvdpb.UnimplementedInsightsServer)
+	var _ = kvdpb.UnimplementedInsightsServer.Limits
+	var _ interface {
+		Pace(context.Context, *kvdpb.PaceReportRequest) (*kvdpb.PaceReport, error)
+	} = new(kvdpb.UnimplementedInsightsServer)
+	var _ = kvdpb.UnimplementedInsightsServer.Pace
 	var _ interface {
 		Space(context.Context, *kvdpb.SpaceSurveyRequest) (*kvdpb.SpaceResponse, error)
 	} = new(kvdpb.UnimplementedInsightsServer)
@@ -6698,6 +9830,16 @@ func _[_ any]() {
 		Call(context.Context, *kvdpb.LeaseCall) (*kvdpb.LeaseAnswer, error)
 	} = new(kvdpb.UnimplementedLeasesServer)
 	var _ = kvdpb.UnimplementedLeasesServer.Call
+}
+
+// UnimplementedLimitsServer
+func _[_ any]() {
+	type _ = kvdpb.UnimplementedLimitsServer
+	var _ = *new(kvdpb.UnimplementedLimitsServer) == *new(kvdpb.UnimplementedLimitsServer)
+	var _ interface {
+		Share(context.Context, *kvdpb.LimitShareRequest) (*kvdpb.LimitShareResponse, error)
+	} = new(kvdpb.UnimplementedLimitsServer)
+	var _ = kvdpb.UnimplementedLimitsServer.Share
 }
 
 // UnimplementedLoadsServer
@@ -6745,9 +9887,45 @@ func _[_ any]() {
 	} = new(kvdpb.UnimplementedPlacementServer)
 	var _ = kvdpb.UnimplementedPlacementServer.Level
 	var _ interface {
+		Remove(context.Context, *kvdpb.RemoveMemberRequest) (*kvdpb.PlacementResult, error)
+	} = new(kvdpb.UnimplementedPlacementServer)
+	var _ = kvdpb.UnimplementedPlacementServer.Remove
+	var _ interface {
 		Update(context.Context, *kvdpb.PlacementCommand) (*kvdpb.PlacementResult, error)
 	} = new(kvdpb.UnimplementedPlacementServer)
 	var _ = kvdpb.UnimplementedPlacementServer.Update
+}
+
+// UnimplementedSafetyServer
+func _[_ any]() {
+	type _ = kvdpb.UnimplementedSafetyServer
+	var _ = *new(kvdpb.UnimplementedSafetyServer) == *new(kvdpb.UnimplementedSafetyServer)
+	var _ interface {
+		Reached(context.Context, *kvdpb.ReachedRequest) (*kvdpb.ReachedResponse, error)
+	} = new(kvdpb.UnimplementedSafetyServer)
+	var _ = kvdpb.UnimplementedSafetyServer.Reached
+}
+
+// UnimplementedSeatsServer
+func _[_ any]() {
+	type _ = kvdpb.UnimplementedSeatsServer
+	var _ = *new(kvdpb.UnimplementedSeatsServer) == *new(kvdpb.UnimplementedSeatsServer)
+	var _ interface {
+		Carry(grpc.BidiStreamingServer[kvdpb.SeatsCarryRequest, kvdpb.CarriedBytes]) error
+	} = new(kvdpb.UnimplementedSeatsServer)
+	var _ = kvdpb.UnimplementedSeatsServer.Carry
+	var _ interface {
+		Look(context.Context, *kvdpb.SeatsLookRequest) (*kvdpb.SeatsLookResponse, error)
+	} = new(kvdpb.UnimplementedSeatsServer)
+	var _ = kvdpb.UnimplementedSeatsServer.Look
+	var _ interface {
+		Report(context.Context, *kvdpb.SeatsReportRequest) (*kvdpb.SeatsReportResponse, error)
+	} = new(kvdpb.UnimplementedSeatsServer)
+	var _ = kvdpb.UnimplementedSeatsServer.Report
+	var _ interface {
+		Seed(grpc.ClientStreamingServer[kvdpb.SeatsSeedRequest, kvdpb.SeatsSeedResponse]) error
+	} = new(kvdpb.UnimplementedSeatsServer)
+	var _ = kvdpb.UnimplementedSeatsServer.Seed
 }
 
 // UnimplementedShardAdminServer
@@ -6771,6 +9949,10 @@ func _[_ any]() {
 	} = new(kvdpb.UnimplementedShardAdminServer)
 	var _ = kvdpb.UnimplementedShardAdminServer.Leases
 	var _ interface {
+		Limits(context.Context, *kvdpb.LimitsRequest) (*kvdpb.LimitsResponse, error)
+	} = new(kvdpb.UnimplementedShardAdminServer)
+	var _ = kvdpb.UnimplementedShardAdminServer.Limits
+	var _ interface {
 		List(context.Context, *kvdpb.ShardListRequest) (*kvdpb.ShardListResponse, error)
 	} = new(kvdpb.UnimplementedShardAdminServer)
 	var _ = kvdpb.UnimplementedShardAdminServer.List
@@ -6787,6 +9969,10 @@ func _[_ any]() {
 	} = new(kvdpb.UnimplementedShardAdminServer)
 	var _ = kvdpb.UnimplementedShardAdminServer.MoveLeader
 	var _ interface {
+		Pace(context.Context, *kvdpb.PaceRequest) (*kvdpb.PaceResponse, error)
+	} = new(kvdpb.UnimplementedShardAdminServer)
+	var _ = kvdpb.UnimplementedShardAdminServer.Pace
+	var _ interface {
 		Rebalance(context.Context, *kvdpb.RebalanceRequest) (*kvdpb.RebalanceResponse, error)
 	} = new(kvdpb.UnimplementedShardAdminServer)
 	var _ = kvdpb.UnimplementedShardAdminServer.Rebalance
@@ -6795,9 +9981,25 @@ func _[_ any]() {
 	} = new(kvdpb.UnimplementedShardAdminServer)
 	var _ = kvdpb.UnimplementedShardAdminServer.Rebuild
 	var _ interface {
+		RemoveLimit(context.Context, *kvdpb.LimitRemoveRequest) (*kvdpb.LimitRemoveResponse, error)
+	} = new(kvdpb.UnimplementedShardAdminServer)
+	var _ = kvdpb.UnimplementedShardAdminServer.RemoveLimit
+	var _ interface {
+		RemoveMember(context.Context, *kvdpb.RemoveMemberRequest) (*kvdpb.RemoveMemberResponse, error)
+	} = new(kvdpb.UnimplementedShardAdminServer)
+	var _ = kvdpb.UnimplementedShardAdminServer.RemoveMember
+	var _ interface {
 		Requests(context.Context, *kvdpb.RequestsRequest) (*kvdpb.RequestsResponse, error)
 	} = new(kvdpb.UnimplementedShardAdminServer)
 	var _ = kvdpb.UnimplementedShardAdminServer.Requests
+	var _ interface {
+		SafeToStop(context.Context, *kvdpb.SafeToStopRequest) (*kvdpb.SafeToStopResponse, error)
+	} = new(kvdpb.UnimplementedShardAdminServer)
+	var _ = kvdpb.UnimplementedShardAdminServer.SafeToStop
+	var _ interface {
+		SetLimit(context.Context, *kvdpb.LimitSetRequest) (*kvdpb.LimitSetResponse, error)
+	} = new(kvdpb.UnimplementedShardAdminServer)
+	var _ = kvdpb.UnimplementedShardAdminServer.SetLimit
 	var _ interface {
 		Settings(context.Context, *kvdpb.SettingsRequest) (*kvdpb.SettingsResponse, error)
 	} = new(kvdpb.UnimplementedShardAdminServer)
@@ -6864,6 +10066,10 @@ func _[_ any]() {
 		Split(context.Context, *kvdpb.SplitRequest) (*kvdpb.SplitResponse, error)
 	} = new(kvdpb.UnimplementedShardsServer)
 	var _ = kvdpb.UnimplementedShardsServer.Split
+	var _ interface {
+		Versions(context.Context, *kvdpb.ShardVersionsRequest) (*kvdpb.HistoryVersionsResponse, error)
+	} = new(kvdpb.UnimplementedShardsServer)
+	var _ = kvdpb.UnimplementedShardsServer.Versions
 }
 
 // UnimplementedStandbyAdminServer
@@ -6904,6 +10110,71 @@ func _[_ any]() {
 	var _ = kvdpb.UnimplementedStandbyAdminServer.Write
 }
 
+// UnimplementedTenantAdminServer
+func _[_ any]() {
+	type _ = kvdpb.UnimplementedTenantAdminServer
+	var _ = *new(kvdpb.UnimplementedTenantAdminServer) == *new(kvdpb.UnimplementedTenantAdminServer)
+	var _ interface {
+		Change(context.Context, *kvdpb.TenantChangeRequest) (*kvdpb.TenantResponse, error)
+	} = new(kvdpb.UnimplementedTenantAdminServer)
+	var _ = kvdpb.UnimplementedTenantAdminServer.Change
+	var _ interface {
+		Connect(grpc.BidiStreamingServer[kvdpb.TenantConnectRequest, kvdpb.CarriedBytes]) error
+	} = new(kvdpb.UnimplementedTenantAdminServer)
+	var _ = kvdpb.UnimplementedTenantAdminServer.Connect
+	var _ interface {
+		Create(context.Context, *kvdpb.TenantCreateRequest) (*kvdpb.TenantResponse, error)
+	} = new(kvdpb.UnimplementedTenantAdminServer)
+	var _ = kvdpb.UnimplementedTenantAdminServer.Create
+	var _ interface {
+		Delete(context.Context, *kvdpb.TenantDeleteRequest) (*kvdpb.TenantResponse, error)
+	} = new(kvdpb.UnimplementedTenantAdminServer)
+	var _ = kvdpb.UnimplementedTenantAdminServer.Delete
+	var _ interface {
+		List(context.Context, *kvdpb.TenantListRequest) (*kvdpb.TenantListResponse, error)
+	} = new(kvdpb.UnimplementedTenantAdminServer)
+	var _ = kvdpb.UnimplementedTenantAdminServer.List
+	var _ interface {
+		Purge(context.Context, *kvdpb.TenantPurgeRequest) (*kvdpb.TenantResponse, error)
+	} = new(kvdpb.UnimplementedTenantAdminServer)
+	var _ = kvdpb.UnimplementedTenantAdminServer.Purge
+	var _ interface {
+		Restore(grpc.ClientStreamingServer[kvdpb.TenantRestoreRequest, kvdpb.TenantResponse]) error
+	} = new(kvdpb.UnimplementedTenantAdminServer)
+	var _ = kvdpb.UnimplementedTenantAdminServer.Restore
+	var _ interface {
+		Undelete(context.Context, *kvdpb.TenantUndeleteRequest) (*kvdpb.TenantResponse, error)
+	} = new(kvdpb.UnimplementedTenantAdminServer)
+	var _ = kvdpb.UnimplementedTenantAdminServer.Undelete
+}
+
+// UnimplementedUndoServer
+func _[_ any]() {
+	type _ = kvdpb.UnimplementedUndoServer
+	var _ = *new(kvdpb.UnimplementedUndoServer) == *new(kvdpb.UnimplementedUndoServer)
+	var _ interface {
+		Differences(*kvdpb.UndoRequest, grpc.ServerStreamingServer[kvdpb.UndoDifferences]) error
+	} = new(kvdpb.UnimplementedUndoServer)
+	var _ = kvdpb.UnimplementedUndoServer.Differences
+	var _ interface {
+		FromBackup(grpc.BidiStreamingServer[kvdpb.UndoFromBackupRequest, kvdpb.UndoFromBackupResponse]) error
+	} = new(kvdpb.UnimplementedUndoServer)
+	var _ = kvdpb.UnimplementedUndoServer.FromBackup
+	var _ interface {
+		Plan(context.Context, *kvdpb.UndoRequest) (*kvdpb.UndoPlan, error)
+	} = new(kvdpb.UnimplementedUndoServer)
+	var _ = kvdpb.UnimplementedUndoServer.Plan
+	var _ interface {
+		Write(*kvdpb.UndoRequest, grpc.ServerStreamingServer[kvdpb.UndoProgress]) error
+	} = new(kvdpb.UnimplementedUndoServer)
+	var _ = kvdpb.UnimplementedUndoServer.Write
+}
+
+// UnsafeArchiversServer
+func _[_ any]() {
+	type _ = kvdpb.UnsafeArchiversServer
+}
+
 // UnsafeBackupServer
 func _[_ any]() {
 	type _ = kvdpb.UnsafeBackupServer
@@ -6924,6 +10195,11 @@ func _[_ any]() {
 	type _ = kvdpb.UnsafeHistoriesServer
 }
 
+// UnsafeHistoryServer
+func _[_ any]() {
+	type _ = kvdpb.UnsafeHistoryServer
+}
+
 // UnsafeInsightsServer
 func _[_ any]() {
 	type _ = kvdpb.UnsafeInsightsServer
@@ -6937,6 +10213,11 @@ func _[_ any]() {
 // UnsafeLeasesServer
 func _[_ any]() {
 	type _ = kvdpb.UnsafeLeasesServer
+}
+
+// UnsafeLimitsServer
+func _[_ any]() {
+	type _ = kvdpb.UnsafeLimitsServer
 }
 
 // UnsafeLoadsServer
@@ -6954,6 +10235,16 @@ func _[_ any]() {
 	type _ = kvdpb.UnsafePlacementServer
 }
 
+// UnsafeSafetyServer
+func _[_ any]() {
+	type _ = kvdpb.UnsafeSafetyServer
+}
+
+// UnsafeSeatsServer
+func _[_ any]() {
+	type _ = kvdpb.UnsafeSeatsServer
+}
+
 // UnsafeShardAdminServer
 func _[_ any]() {
 	type _ = kvdpb.UnsafeShardAdminServer
@@ -6967,6 +10258,16 @@ func _[_ any]() {
 // UnsafeStandbyAdminServer
 func _[_ any]() {
 	type _ = kvdpb.UnsafeStandbyAdminServer
+}
+
+// UnsafeTenantAdminServer
+func _[_ any]() {
+	type _ = kvdpb.UnsafeTenantAdminServer
+}
+
+// UnsafeUndoServer
+func _[_ any]() {
+	type _ = kvdpb.UnsafeUndoServer
 }
 
 // UpdateMember
@@ -7166,4 +10467,38 @@ func _[_ any]() {
 	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.Work_Duration)
 	var _ interface{ Reset() } = new(kvdpb.Work_Duration)
 	var _ interface{ String() string } = new(kvdpb.Work_Duration)
+}
+
+// ZoneStatus
+func _[_ any]() {
+	type _ = kvdpb.ZoneStatus
+	var _ *string = &new(kvdpb.ZoneStatus).Name
+	var _ *[]uint64 = &new(kvdpb.ZoneStatus).MemberIds
+	var _ *bool = &new(kvdpb.ZoneStatus).StopsCluster
+	var _ *uint32 = &new(kvdpb.ZoneStatus).StopsShards
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.ZoneStatus)
+	var _ interface{ GetMemberIds() []uint64 } = new(kvdpb.ZoneStatus)
+	var _ interface{ GetName() string } = new(kvdpb.ZoneStatus)
+	var _ interface{ GetStopsCluster() bool } = new(kvdpb.ZoneStatus)
+	var _ interface{ GetStopsShards() uint32 } = new(kvdpb.ZoneStatus)
+	var _ interface{ ProtoMessage() } = new(kvdpb.ZoneStatus)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.ZoneStatus)
+	var _ interface{ Reset() } = new(kvdpb.ZoneStatus)
+	var _ interface{ String() string } = new(kvdpb.ZoneStatus)
+}
+
+// Zones
+func _[_ any]() {
+	type _ = kvdpb.Zones
+	var _ *[]*kvdpb.ZoneStatus = &new(kvdpb.Zones).Each
+	var _ *string = &new(kvdpb.Zones).Advice
+	var _ *string = &new(kvdpb.Zones).Command
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.Zones)
+	var _ interface{ GetAdvice() string } = new(kvdpb.Zones)
+	var _ interface{ GetCommand() string } = new(kvdpb.Zones)
+	var _ interface{ GetEach() []*kvdpb.ZoneStatus } = new(kvdpb.Zones)
+	var _ interface{ ProtoMessage() } = new(kvdpb.Zones)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.Zones)
+	var _ interface{ Reset() } = new(kvdpb.Zones)
+	var _ interface{ String() string } = new(kvdpb.Zones)
 }

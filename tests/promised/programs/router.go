@@ -43,15 +43,26 @@ func _[_ any]() {
 	var _ *router.Replicas = &new(router.Config).Replicas
 	var _ *router.Placement = &new(router.Config).Placement
 	var _ *router.Mesh = &new(router.Config).Mesh
+	var _ *func(uint64) bool = &new(router.Config).Connected
+	var _ *func(uint64) (grpc.ClientConnInterface, error) = &new(router.Config).Ask
 	var _ **zap.Logger = &new(router.Config).Logger
 	var _ *time.Duration = &new(router.Config).RequestTimeout
 	var _ *time.Duration = &new(router.Config).ResolveInterval
 	var _ *func() bool = &new(router.Config).AuthOff
 	var _ *func(uint64) bool = &new(router.Config).Fenced
+	var _ *func(*kvdpb.Descriptor) []uint64 = &new(router.Config).Near
 	var _ *func() string = &new(router.Config).NoRoom
 	var _ *func(int64) int64 = &new(router.Config).CompactedBefore
+	var _ *func() int64 = &new(router.Config).Oldest
+	var _ *func() int64 = &new(router.Config).Compacted
+	var _ *func(context.Context, int64) error = &new(router.Config).Forget
 	var _ *func() bool = &new(router.Config).Standby
 	var _ *func() version.Level = &new(router.Config).Level
+}
+
+// EmptySum
+func _[_ any]() {
+	const _ = router.EmptySum
 }
 
 // ErrStaleView
@@ -115,6 +126,24 @@ func _[_ any]() {
 // New
 func _[_ any]() {
 	var _ func(router.Config) (*router.Router, error) = router.New
+}
+
+// PastPage
+func _[_ any]() {
+	type _ = router.PastPage
+	var _ *int64 = &new(router.PastPage).Revision
+	var _ *[]*mvccpb.KeyValue = &new(router.PastPage).Kvs
+	var _ *[]byte = &new(router.PastPage).Next
+}
+
+// PastQuery
+func _[_ any]() {
+	type _ = router.PastQuery
+	var _ *[]byte = &new(router.PastQuery).Key
+	var _ *[]byte = &new(router.PastQuery).RangeEnd
+	var _ *int64 = &new(router.PastQuery).Revision
+	var _ *int64 = &new(router.PastQuery).Limit
+	var _ *bool = &new(router.PastQuery).KeysOnly
 }
 
 // Placement
@@ -232,7 +261,13 @@ func _[_ any]() {
 		Lease(context.Context, []byte, *kvdpb.LeaseCall) (*kvdpb.LeaseAnswer, bool, error)
 	} = new(router.Router)
 	var _ interface{ MapChanged() } = new(router.Router)
+	var _ interface {
+		Oldest(context.Context) (int64, ownership.Grant, error)
+	} = new(router.Router)
 	var _ interface{ OwnerChanged(uint64) } = new(router.Router)
+	var _ interface {
+		PastRange(context.Context, *etcdserverpb.RangeRequest, func(*etcdserverpb.RangeResponse) error) error
+	} = new(router.Router)
 	var _ interface{ PeerAccepted(uint64, peer.Channel) } = new(router.Router)
 	var _ interface{ PeerDown(uint64, peer.Channel) } = new(router.Router)
 	var _ interface {
@@ -245,6 +280,9 @@ func _[_ any]() {
 		RangeStream(context.Context, *etcdserverpb.RangeRequest, func(*etcdserverpb.RangeResponse) error) error
 	} = new(router.Router)
 	var _ interface{ Ranges() router.RangeStats } = new(router.Router)
+	var _ interface {
+		ReadPast(context.Context, router.PastQuery) (*router.PastPage, error)
+	} = new(router.Router)
 	var _ interface{ Register(grpc.ServiceRegistrar) } = new(router.Router)
 	var _ interface {
 		Resolve(context.Context, int64, []uint64, func(shard.Resolved))
@@ -275,6 +313,9 @@ func _[_ any]() {
 		Txn(context.Context, *etcdserverpb.TxnRequest) (*etcdserverpb.TxnResponse, error)
 	} = new(router.Router)
 	var _ interface {
+		Versions(context.Context, *kvdpb.HistoryVersionsRequest) (*kvdpb.HistoryVersionsResponse, error)
+	} = new(router.Router)
+	var _ interface {
 		WriteHistory(context.Context, *router.History) (int64, error)
 	} = new(router.Router)
 }
@@ -289,6 +330,17 @@ func _[_ any]() {
 	var _ **kvdpb.ReplicaStatus = &new(router.ShardInfo).Joining
 	var _ = *new(router.ShardInfo) == *new(router.ShardInfo)
 	var _ *placement.Operation = &new(router.ShardInfo).Operation
+}
+
+// VersionLister
+func _[_ any]() {
+	type _ = router.VersionLister
+	var _ interface {
+		Versions(context.Context, keyspace.Span, int64, int64, func(*mvcc.Version) error) error
+	} = router.VersionLister(nil)
+	var _ router.VersionLister = interface {
+		Versions(context.Context, keyspace.Span, int64, int64, func(*mvcc.Version) error) error
+	}(nil)
 }
 
 // View

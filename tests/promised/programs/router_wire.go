@@ -35,6 +35,11 @@ func _[_ any]() {
 	var _ func(any) *etcdserverpb.ResponseHeader = wire.Header
 }
 
+// Pieces
+func _[_ any]() {
+	var _ func(*etcdserverpb.RangeResponse, int) [][]byte = wire.Pieces
+}
+
 // SizeBody
 func _[_ any]() {
 	var _ func(any) (int, bool) = wire.SizeBody

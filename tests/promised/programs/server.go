@@ -10,10 +10,22 @@ import (
 	config "github.com/kvd-io/kvd/server/config"
 )
 
+// Cluster
+func _[_ any]() {
+	type _ = server.Cluster
+}
+
+// Host
+func _[_ any]() {
+	type _ = server.Host
+}
+
 // Member
 func _[_ any]() {
 	type _ = server.Member
+	var _ = *new(server.Member) == *new(server.Member)
 	var _ interface{ Close() } = new(server.Member)
+	var _ interface{ Retire(context.Context) } = new(server.Member)
 	var _ interface{ Stopped() <-chan error } = new(server.Member)
 }
 

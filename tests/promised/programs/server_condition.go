@@ -12,6 +12,7 @@ import (
 	kvdpb "github.com/kvd-io/kvd/proto/kvdpb"
 	router "github.com/kvd-io/kvd/router"
 	condition "github.com/kvd-io/kvd/server/condition"
+	safety "github.com/kvd-io/kvd/server/safety"
 	space "github.com/kvd-io/kvd/server/space"
 	zap "go.uber.org/zap"
 	grpc "google.golang.org/grpc"
@@ -53,6 +54,8 @@ func _[_ any]() {
 	var _ *condition.Space = &new(condition.Config).Space
 	var _ *[]string = &new(condition.Config).Dirs
 	var _ *func(context.Context) ([]router.ShardInfo, uint64, error) = &new(condition.Config).Shards
+	var _ *func(context.Context, []router.ShardInfo) *safety.Picture = &new(condition.Config).Safety
+	var _ *func() error = &new(condition.Config).Ready
 	var _ *func(uint64) bool = &new(condition.Config).Alive
 	var _ *func(uint64) (grpc.ClientConnInterface, error) = &new(condition.Config).Conn
 	var _ *func() int64 = &new(condition.Config).Size
@@ -62,6 +65,7 @@ func _[_ any]() {
 	var _ *func(int) ([]*kvdpb.PrefixTraffic, []*kvdpb.ClientTraffic) = &new(condition.Config).Busiest
 	var _ *func() *kvdpb.Work = &new(condition.Config).Work
 	var _ *func() []peer.Status = &new(condition.Config).Peers
+	var _ *func() *kvdpb.ArchiverReport = &new(condition.Config).Archiver
 	var _ **zap.Logger = &new(condition.Config).Logger
 }
 

@@ -66,6 +66,9 @@ func _[_ any]() {
 	var _ *time.Duration = &new(config.Config).GRPCKeepAliveTimeout
 	var _ *time.Duration = &new(config.Config).WatchProgressNotifyInterval
 	var _ *time.Duration = &new(config.Config).WarningUnaryRequestDuration
+	var _ *config.Tenants = &new(config.Config).Tenants
+	var _ *string = &new(config.Config).Zone
+	var _ *string = &new(config.Config).KubernetesStatefulSet
 	var _ *string = &new(config.Config).ReadMode
 	var _ *int64 = &new(config.Config).BlockCacheBytes
 	var _ *int64 = &new(config.Config).MemtableBytes
@@ -114,8 +117,12 @@ func _[_ any]() {
 	var _ interface{ ClientServerTLS() (*tls.Config, error) } = new(config.Config)
 	var _ interface{ Complete() } = new(config.Config)
 	var _ interface{ CorruptCheckPeriod() time.Duration } = new(config.Config)
+	var _ interface {
+		Doubt(config.Warning) *config.Problem
+	} = new(config.Config)
 	var _ interface{ Explicit(string) bool } = new(config.Config)
 	var _ interface{ InitialCorruptCheck() bool } = new(config.Config)
+	var _ interface{ InitialPeerURLs(string) []string } = new(config.Config)
 	var _ interface{ JoinsByItself() bool } = new(config.Config)
 	var _ interface {
 		ListenClientHTTP() ([]config.Listener, error)
@@ -130,6 +137,9 @@ func _[_ any]() {
 		ListenPeers() ([]config.Listener, error)
 	} = new(config.Config)
 	var _ interface {
+		ListenTenant(int) ([]config.Listener, error)
+	} = new(config.Config)
+	var _ interface {
 		NewLogger() (*zap.Logger, zap.AtomicLevel, error)
 	} = new(config.Config)
 	var _ interface{ PeerClientTLS() (*tls.Config, error) } = new(config.Config)
@@ -137,6 +147,7 @@ func _[_ any]() {
 	var _ interface{ RequestTimeout() time.Duration } = new(config.Config)
 	var _ interface{ Settings() []config.Setting } = new(config.Config)
 	var _ interface{ SetupTLS(*zap.Logger) error } = new(config.Config)
+	var _ interface{ TenantURLs(string, uint32) []string } = new(config.Config)
 	var _ interface{ Validate() error } = new(config.Config)
 }
 
@@ -217,6 +228,11 @@ func _[_ any]() {
 	var _ = *new(config.Invocation) == *new(config.Invocation)
 }
 
+// IsLabel
+func _[_ any]() {
+	var _ func(string) bool = config.IsLabel
+}
+
 // Listener
 func _[_ any]() {
 	type _ = config.Listener
@@ -225,6 +241,11 @@ func _[_ any]() {
 	var _ *bool = &new(config.Listener).Either
 	var _ = *new(config.Listener) == *new(config.Listener)
 	var _ interface{ Secure() bool } = new(config.Listener)
+}
+
+// MaxWriteBytes
+func _[_ any]() {
+	const _ = config.MaxWriteBytes
 }
 
 // Origin
@@ -294,6 +315,19 @@ func _[_ any]() {
 // StateNew
 func _[_ any]() {
 	const _ = config.StateNew
+}
+
+// Tenants
+func _[_ any]() {
+	type _ = config.Tenants
+	var _ *string = &new(config.Tenants).Domain
+	var _ *int = &new(config.Tenants).FirstPort
+	var _ *int = &new(config.Tenants).LastPort
+	var _ *[]string = &new(config.Tenants).ClientURLs
+	var _ *string = &new(config.Tenants).CertDir
+	var _ interface{ Below(string) (string, bool) } = new(config.Tenants)
+	var _ interface{ Port(uint32) int } = new(config.Tenants)
+	var _ interface{ Ports() int } = new(config.Tenants)
 }
 
 // Tracing

@@ -26,9 +26,11 @@ func _[_ any]() {
 	var _ interface{ Close() error } = new(datadir.Dir)
 	var _ interface{ EndRestore(datadir2.Stamp) error } = new(datadir.Dir)
 	var _ interface{ Join(...string) string } = new(datadir.Dir)
+	var _ interface{ Leave() error } = new(datadir.Dir)
 	var _ interface{ Level() version.Level } = new(datadir.Dir)
 	var _ interface{ Others() []string } = new(datadir.Dir)
 	var _ interface{ Raise(version.Level) error } = new(datadir.Dir)
+	var _ interface{ Renew() error } = new(datadir.Dir)
 	var _ interface{ Stamp() *datadir2.Stamp } = new(datadir.Dir)
 	var _ interface{ WriteStamp(datadir2.Stamp) error } = new(datadir.Dir)
 	var _ interface{ EndRestore(datadir.Stamp) error } = new(datadir.Dir)
@@ -83,6 +85,7 @@ func _[_ any]() {
 	var _ *uint64 = &new(datadir.Stamp).Replica
 	var _ *[]datadir2.Peer = &new(datadir.Stamp).Peers
 	var _ *version.Level = &new(datadir.Stamp).Level
+	var _ *bool = &new(datadir.Stamp).Left
 	var _ *datadir.ID = &new(datadir.Stamp).ClusterID
 	var _ *datadir.ID = &new(datadir.Stamp).MemberID
 	var _ *[]datadir.Peer = &new(datadir.Stamp).Peers

@@ -27,6 +27,8 @@ func _[_ any]() {
 	var _ = &new(insight.Config).Slowest
 	var _ *func(int) ([]watch.State, int) = &new(insight.Config).Watches
 	var _ *func(*kvdpb.HeatReportRequest) *kvdpb.HeatReport = &new(insight.Config).Heat
+	var _ *func(*kvdpb.PaceReportRequest) *kvdpb.PaceReport = &new(insight.Config).Pace
+	var _ *func() []*kvdpb.LimitState = &new(insight.Config).Limits
 }
 
 // Insight
@@ -34,6 +36,12 @@ func _[_ any]() {
 	type _ = insight.Insight
 	var _ interface {
 		Heat(context.Context, *kvdpb.HeatRequest) (*kvdpb.HeatResponse, error)
+	} = new(insight.Insight)
+	var _ interface {
+		Limits(context.Context, *kvdpb.LimitsRequest) (*kvdpb.LimitsResponse, error)
+	} = new(insight.Insight)
+	var _ interface {
+		Pace(context.Context, *kvdpb.PaceRequest) (*kvdpb.PaceResponse, error)
 	} = new(insight.Insight)
 	var _ interface{ Register(grpc.ServiceRegistrar) } = new(insight.Insight)
 	var _ interface {

@@ -46,6 +46,7 @@ func _[_ any]() {
 	var _ *func() []*kvdpb.Descriptor = &new(integrity.Config).Live
 	var _ *func(uint64) (grpc.ClientConnInterface, error) = &new(integrity.Config).Conn
 	var _ *integrity.Alarms = &new(integrity.Config).Alarms
+	var _ *func() int64 = &new(integrity.Config).Compacted
 	var _ *integrity.Placement = &new(integrity.Config).Placement
 	var _ *time.Duration = &new(integrity.Config).Period
 	var _ **zap.Logger = &new(integrity.Config).Logger

@@ -44,6 +44,11 @@ func _[_ any]() {
 	var _ func(metrics.Sources) *metrics.Collector = metrics.New
 }
 
+// NewOfTenant
+func _[_ any]() {
+	var _ func(metrics.Sources) *metrics.Collector = metrics.NewOfTenant
+}
+
 // Sources
 func _[_ any]() {
 	type _ = metrics.Sources
@@ -61,9 +66,12 @@ func _[_ any]() {
 	var _ *func() metrics.LeaseStats = &new(metrics.Sources).Leases
 	var _ *func() (uint64, uint64) = &new(metrics.Sources).Integrity
 	var _ *func() int = &new(metrics.Sources).Damaged
+	var _ *func() int = &new(metrics.Sources).Fragile
 	var _ *func() int64 = &new(metrics.Sources).Ballast
 	var _ *func() descriptors.Stats = &new(metrics.Sources).Descriptors
 	var _ *func() []*kvdpb.CertificateLife = &new(metrics.Sources).Certificates
+	var _ *func() *kvdpb.ArchiverReport = &new(metrics.Sources).Archiver
+	var _ *func() []*kvdpb.LimitState = &new(metrics.Sources).Limits
 	var _ *func() *placement.View = &new(metrics.Sources).View
 	var _ **placement.Counters = &new(metrics.Sources).Counters
 }

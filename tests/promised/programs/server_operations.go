@@ -14,6 +14,7 @@ import (
 	operations "github.com/kvd-io/kvd/server/operations"
 	manager "github.com/kvd-io/kvd/shard/manager"
 	zap "go.uber.org/zap"
+	grpc "google.golang.org/grpc"
 )
 
 // Balancer
@@ -40,6 +41,7 @@ func _[_ any]() {
 	var _ **placement.Node = &new(operations.Config).Placement
 	var _ **router.Router = &new(operations.Config).Router
 	var _ **manager.Manager = &new(operations.Config).Manager
+	var _ *func(uint64) (*grpc.ClientConn, error) = &new(operations.Config).Conn
 	var _ **peer.Mesh = &new(operations.Config).Mesh
 	var _ *func(uint64) bool = &new(operations.Config).Alive
 	var _ *func(context.Context, uint64, uint64) (*kvdpb.ReplicaStatus, error) = &new(operations.Config).AskReplica
@@ -87,7 +89,16 @@ func _[_ any]() {
 		Rebuild(context.Context, uint64, uint64, bool) (uint64, uint64, error)
 	} = new(operations.Operations)
 	var _ interface {
+		RemoveLimit(context.Context, string) error
+	} = new(operations.Operations)
+	var _ interface {
+		SetLimit(context.Context, *kvdpb.LimitSetRequest) (*kvdpb.Limit, error)
+	} = new(operations.Operations)
+	var _ interface {
 		Settings(context.Context) ([]clusterstate.Setting, error)
+	} = new(operations.Operations)
+	var _ interface {
+		Split(context.Context, []byte) (*kvdpb.Descriptor, *kvdpb.Descriptor, error)
 	} = new(operations.Operations)
 	var _ interface {
 		Transfer(context.Context, uint64, uint64) error

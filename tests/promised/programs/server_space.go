@@ -36,6 +36,7 @@ func _[_ any]() {
 	var _ interface{ Held() int64 } = new(space.Ballast)
 	var _ interface{ Ready() } = new(space.Ballast)
 	var _ interface{ Start(...*space.Ballast) } = new(space.Ballast)
+	var _ interface{ Waits() bool } = new(space.Ballast)
 }
 
 // Config
@@ -72,7 +73,9 @@ func _[_ any]() {
 	var _ interface {
 		Rooms() ([]space.Reserved, error)
 	} = new(space.Guard)
+	var _ interface{ SetQuota(int64) } = new(space.Guard)
 	var _ interface{ Start() } = new(space.Guard)
+	var _ interface{ Watch(context.Context) } = new(space.Guard)
 }
 
 // MemtableShare

@@ -9,6 +9,7 @@ import (
 	multiraft "github.com/kvd-io/kvd/multiraft"
 	mvcc "github.com/kvd-io/kvd/mvcc"
 	keyspace "github.com/kvd-io/kvd/mvcc/keyspace"
+	writers "github.com/kvd-io/kvd/mvcc/writers"
 	kvdpb "github.com/kvd-io/kvd/proto/kvdpb"
 	shard "github.com/kvd-io/kvd/shard"
 	ownership "github.com/kvd-io/kvd/shard/ownership"
@@ -117,6 +118,9 @@ func _[_ any]() {
 		Hash(context.Context, keyspace.Span, int64) (uint32, error)
 	} = new(shard.Copy)
 	var _ interface {
+		HashFrom(context.Context, keyspace.Span, int64, int64) (uint32, error)
+	} = new(shard.Copy)
+	var _ interface {
 		Head([]byte) (mvcc.Head, error)
 	} = new(shard.Copy)
 	var _ interface {
@@ -129,6 +133,9 @@ func _[_ any]() {
 	var _ interface{ Span() keyspace.Span } = new(shard.Copy)
 	var _ interface {
 		StateHash(context.Context, keyspace.Span, int64) (uint32, error)
+	} = new(shard.Copy)
+	var _ interface {
+		Versions(context.Context, keyspace.Span, int64, int64, func(*mvcc.Version) error) error
 	} = new(shard.Copy)
 }
 
@@ -477,6 +484,9 @@ func _[_ any]() {
 	} = new(shard.Replica)
 	var _ interface{ Applied() (uint64, int64) } = new(shard.Replica)
 	var _ interface{ Apply([]multiraft.Entry) error } = new(shard.Replica)
+	var _ interface {
+		AwaitApplied(context.Context, uint64) error
+	} = new(shard.Replica)
 	var _ interface{ Break(error) } = new(shard.Replica)
 	var _ interface{ Brief() *kvdpb.ReplicaStatus } = new(shard.Replica)
 	var _ interface{ Broken() error } = new(shard.Replica)
@@ -594,10 +604,12 @@ func _[_ any]() {
 	var _ **etcdserverpb.DeleteRangeRequest = &new(shard.Request).Delete
 	var _ **etcdserverpb.TxnRequest = &new(shard.Request).Txn
 	var _ **kvdpb.PartRequest = &new(shard.Request).Part
+	var _ *context.Context = &new(shard.Request).Session
 	var _ *bool = &new(shard.Request).Confirm
 	var _ *int64 = &new(shard.Request).ReadRev
 	var _ *ownership.Stamp = &new(shard.Request).ReadStamp
 	var _ *uint64 = &new(shard.Request).Auth
+	var _ *writers.Writer = &new(shard.Request).Writer
 	var _ *func(*shard.Reply, error) = &new(shard.Request).Done
 }
 

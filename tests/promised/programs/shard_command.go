@@ -43,6 +43,7 @@ func _[_ any]() {
 	var _ *[]mvcc.Effect = &new(command.Txn).Effects
 	var _ *[]byte = &new(command.Txn).Record
 	var _ *[]int64 = &new(command.Txn).Subs
+	var _ *[]byte = &new(command.Txn).Writer
 	var _ interface{ Sub(int) int64 } = new(command.Txn)
 }
 
@@ -64,4 +65,9 @@ func _[_ any]() {
 // Version3
 func _[_ any]() {
 	const _ = command.Version3
+}
+
+// Version4
+func _[_ any]() {
+	const _ = command.Version4
 }

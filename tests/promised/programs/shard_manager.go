@@ -36,6 +36,7 @@ func _[_ any]() {
 	var _ *shard.TxnResolver = &new(manager.Config).Txns
 	var _ *shard.Limits = &new(manager.Config).Limits
 	var _ *shard.Leases = &new(manager.Config).Leases
+	var _ **shard.Heads = &new(manager.Config).Heads
 	var _ *func() bool = &new(manager.Config).Standby
 	var _ *func() version.Level = &new(manager.Config).Level
 	var _ *func(uint64) bool = &new(manager.Config).Alive
@@ -54,6 +55,11 @@ func _[_ any]() {
 	const _ = manager.Dir
 }
 
+// HeadsFor
+func _[_ any]() {
+	var _ func(*mvcc.Engine) *shard.Heads = manager.HeadsFor
+}
+
 // Manager
 func _[_ any]() {
 	type _ = manager.Manager
@@ -67,6 +73,7 @@ func _[_ any]() {
 	} = new(manager.Manager)
 	var _ interface{ Fenced(uint64) bool } = new(manager.Manager)
 	var _ interface{ Harm(string, error) } = new(manager.Manager)
+	var _ interface{ Harmed(uint64) bool } = new(manager.Manager)
 	var _ interface{ OnLeader(multiraft.LeaderEvent) } = new(manager.Manager)
 	var _ interface {
 		Replica(uint64) (*shard.Replica, bool)

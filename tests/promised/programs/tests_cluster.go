@@ -11,6 +11,7 @@ import (
 	cluster "github.com/kvd-io/kvd/tests/cluster"
 	io_prometheus_client "github.com/prometheus/client_model/go"
 	clientv3 "go.etcd.io/etcd/client/v3"
+	net "net"
 	os "os"
 	time "time"
 )
@@ -74,6 +75,26 @@ func _[_ any]() {
 	var _ interface{ StartAll(context.Context) error } = new(cluster.Cluster)
 	var _ interface{ StopAll(context.Context) error } = new(cluster.Cluster)
 	var _ interface{ TLSConfig() (*tls.Config, error) } = new(cluster.Cluster)
+	var _ interface {
+		TenantClient(string, *tls.Config, ...*cluster.Member) (*clientv3.Client, error)
+	} = new(cluster.Cluster)
+}
+
+// DialAnyName
+func _[_ any]() {
+	var _ func(context.Context, string, string) (net.Conn, error) = cluster.DialAnyName
+}
+
+// Disk
+func _[_ any]() {
+	type _ = cluster.Disk
+	var _ *string = &new(cluster.Disk).Mount
+	var _ = *new(cluster.Disk) == *new(cluster.Disk)
+	var _ interface{ Close() error } = new(cluster.Disk)
+	var _ interface{ Empty() error } = new(cluster.Disk)
+	var _ interface{ Fill() error } = new(cluster.Disk)
+	var _ interface{ Freeze() error } = new(cluster.Disk)
+	var _ interface{ Thaw() error } = new(cluster.Disk)
 }
 
 // FDs
@@ -108,9 +129,14 @@ func _[_ any]() {
 	var _ interface {
 		Metrics(context.Context) (map[string]*io_prometheus_client.MetricFamily, error)
 	} = new(cluster.Member)
+	var _ interface{ Panic() string } = new(cluster.Member)
 	var _ interface{ Pause() error } = new(cluster.Member)
 	var _ interface{ Pid() int } = new(cluster.Member)
 	var _ interface{ Process() *cluster.Process } = new(cluster.Member)
+	var _ interface {
+		Profiles(context.Context, string, ...string) error
+	} = new(cluster.Member)
+	var _ interface{ Readiness(context.Context) error } = new(cluster.Member)
 	var _ interface{ Restart(context.Context) error } = new(cluster.Member)
 	var _ interface{ Resume() error } = new(cluster.Member)
 	var _ interface{ Running() bool } = new(cluster.Member)
@@ -118,6 +144,7 @@ func _[_ any]() {
 	var _ interface{ SetBinary(string) } = new(cluster.Member)
 	var _ interface{ Start() error } = new(cluster.Member)
 	var _ interface{ Stop(context.Context) error } = new(cluster.Member)
+	var _ interface{ TenantURL(int) string } = new(cluster.Member)
 	var _ interface{ WaitHealthy(context.Context) error } = new(cluster.Member)
 	var _ interface {
 		WaitLog(context.Context, string) error
@@ -148,6 +175,11 @@ func _[_ any]() {
 	var _ func(string) (*cluster.Certs, error) = cluster.NewCerts
 }
 
+// NewDisk
+func _[_ any]() {
+	var _ func(string) (*cluster.Disk, error) = cluster.NewDisk
+}
+
 // Options
 func _[_ any]() {
 	type _ = cluster.Options
@@ -160,6 +192,7 @@ func _[_ any]() {
 	var _ **cluster.Certs = &new(cluster.Options).ClientTLS
 	var _ **cluster.Certs = &new(cluster.Options).PeerTLS
 	var _ *bool = &new(cluster.Options).Network
+	var _ *int = &new(cluster.Options).TenantPorts
 }
 
 // Process
@@ -233,4 +266,9 @@ func _[_ any]() {
 	var _ *[]string = &new(cluster.Subject).Hosts
 	var _ *[]x509.ExtKeyUsage = &new(cluster.Subject).Usage
 	var _ *time.Time = &new(cluster.Subject).NotAfter
+}
+
+// TenantDomain
+func _[_ any]() {
+	const _ = cluster.TenantDomain
 }

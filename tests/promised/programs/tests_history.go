@@ -229,6 +229,11 @@ func _[_ any]() {
 	var _ *[]history.Validator = &history.Validators
 }
 
+// Verdict
+func _[_ any]() {
+	var _ func(error) error = history.Verdict
+}
+
 // Watch
 func _[_ any]() {
 	type _ = history.Watch

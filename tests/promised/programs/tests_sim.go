@@ -26,6 +26,7 @@ func _[_ any]() {
 	var _ *uint64 = &new(sim.Config).Seed
 	var _ *int = &new(sim.Config).Members
 	var _ *int = &new(sim.Config).Shards
+	var _ *int = &new(sim.Config).Zones
 	var _ **kvdpb.ClusterSettings = &new(sim.Config).Settings
 	var _ *func(time.Duration) sim.Load = &new(sim.Config).Load
 	var _ *float64 = &new(sim.Config).Skew

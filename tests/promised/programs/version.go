@@ -50,6 +50,16 @@ func _[_ any]() {
 	const _ version.Level = version.Level2
 }
 
+// Level3
+func _[_ any]() {
+	const _ version.Level = version.Level3
+}
+
+// Level4
+func _[_ any]() {
+	const _ version.Level = version.Level4
+}
+
 // Newest
 func _[_ any]() {
 	const _ version.Level = version.Newest

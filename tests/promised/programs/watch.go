@@ -83,6 +83,7 @@ func _[_ any]() {
 	var _ interface{ Close() } = new(watch.Hub)
 	var _ interface{ Closed(uint64) } = new(watch.Hub)
 	var _ interface{ MapChanged() } = new(watch.Hub)
+	var _ interface{ NewInnerStream() *watch.Stream } = new(watch.Hub)
 	var _ interface{ NewStream() *watch.Stream } = new(watch.Hub)
 	var _ interface {
 		Opened(uint64, *kvdpb.Descriptor, uint64, int64)
@@ -267,6 +268,9 @@ func _[_ any]() {
 	var _ interface{ Close() } = new(watch.Stream)
 	var _ interface {
 		Create(context.Context, *etcdserverpb.WatchCreateRequest) error
+	} = new(watch.Stream)
+	var _ interface {
+		CreatePast(context.Context, *etcdserverpb.WatchCreateRequest, int64) error
 	} = new(watch.Stream)
 	var _ interface{ Label(string, string) } = new(watch.Stream)
 	var _ interface{ Progress(context.Context) error } = new(watch.Stream)
