@@ -158,13 +158,7 @@ func (v survey) describe(ctx context.Context, ds []*kvdpb.Descriptor) []ShardInf
 }
 
 // ofOwner tells whether a replica reports as the owner of its shard, or is about to be.
-func ofOwner(s *kvdpb.ReplicaStatus) bool {
-	switch shard.Phase(s.GetPhase()) {
-	case shard.PhaseClaiming, shard.PhaseWaiting, shard.PhaseServing, shard.PhaseSplitting, shard.PhaseMerging:
-		return true
-	}
-	return false
-}
+func ofOwner(s *kvdpb.ReplicaStatus) bool { return shard.Phase(s.GetPhase()).Owns() }
 
 // tellsMore tells whether a replica knows more of its shard than another one.
 func tellsMore(a, b *kvdpb.ReplicaStatus) bool {

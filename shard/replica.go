@@ -155,6 +155,15 @@ const (
 	PhaseBroken Phase = "broken"
 )
 
+// Owns tells whether a replica in this phase is the owner of its shard, or is about to be.
+func (p Phase) Owns() bool {
+	switch p {
+	case PhaseClaiming, PhaseWaiting, PhaseServing, PhaseSplitting, PhaseMerging:
+		return true
+	}
+	return false
+}
+
 // Phase returns what the replica is doing about ownership.
 func (r *Replica) Phase() Phase {
 	t := r.tenure.Load()

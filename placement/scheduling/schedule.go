@@ -96,7 +96,7 @@ type Plan struct {
 
 // NewPlan takes the look.
 func NewPlan(v *clusterstate.View, alive, gone func(uint64) bool) *Plan {
-	s := &Plan{view: v, members: make(map[uint64]*holder, len(v.Members)+len(v.Departing))}
+	s := &Plan{view: v, target: v.WantedReplicas(), members: make(map[uint64]*holder, len(v.Members)+len(v.Departing))}
 	for _, m := range v.Departing {
 		s.members[m.Id] = &holder{id: m.Id, alive: alive(m.Id)}
 	}
@@ -117,14 +117,6 @@ func NewPlan(v *clusterstate.View, alive, gone func(uint64) bool) *Plan {
 		}
 		s.count(d)
 	}
-	// A founder of a tenant has its replicas before it has told its name. They are not too many.
-	places := len(s.takers)
-	for _, m := range v.Members {
-		if !m.Learner && m.Name == "" && s.members[m.Id].replicas > 0 {
-			places++
-		}
-	}
-	s.target = min(int(clusterstate.OrDefault(v.Settings.Replicas, clusterstate.DefaultReplicas)), places)
 	s.sortTakers()
 	return s
 }

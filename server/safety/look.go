@@ -210,24 +210,10 @@ func (p *Picture) shard(i router.ShardInfo) Group {
 }
 
 // owned tells whether a status is that of an owner, or of one that is about to be.
-func owned(s *kvdpb.ReplicaStatus) bool {
-	switch shard.Phase(s.GetPhase()) {
-	case shard.PhaseClaiming, shard.PhaseWaiting, shard.PhaseServing, shard.PhaseSplitting, shard.PhaseMerging:
-		return true
-	}
-	return false
-}
+func owned(s *kvdpb.ReplicaStatus) bool { return shard.Phase(s.GetPhase()).Owns() }
 
 // Wanted is how many replicas a shard should have.
-func Wanted(v *clusterstate.View) int {
-	takers := 0
-	for _, m := range v.Members {
-		if !m.Learner && m.Name != "" {
-			takers++
-		}
-	}
-	return min(int(clusterstate.OrDefault(v.Settings.Replicas, clusterstate.DefaultReplicas)), takers)
-}
+func Wanted(v *clusterstate.View) int { return v.WantedReplicas() }
 
 var errDown = errors.New("it is down")
 
