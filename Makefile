@@ -89,6 +89,7 @@ test-etcd: build ## etcd's own tests against kvd, e.g. make test-etcd ARGS='-mod
 test-etcd-gate: build ## etcd's own tests within about a quarter of an hour, for slow machines too.
 	cd tests/etcd && E2E_TEST_MINIMAL=true go run -buildvcs=false . -mode one -tries 4 -lenient -budget 8m
 	cd tests/etcd && E2E_TEST_MINIMAL=true go run -buildvcs=false . -mode split -half -tries 4 -lenient -budget 5m
+	cd tests/etcd && E2E_TEST_MINIMAL=true go run -buildvcs=false . -mode tenant -run '^Test(Alarm|AuthTxn|Compact|KVGet|LeaseGrantRevoke|TxnSucc|Watch)$$' -tries 4 -lenient -budget 2m
 
 # Tests of whole clusters run the binaries of `make build`.
 CLUSTER_ENV := KVD_TEST_BIN=$(CURDIR)/bin/kvd KVD_TEST_KVCTL=$(CURDIR)/bin/kvctl
@@ -106,15 +107,21 @@ test: $(if $(RACE),gcc) build ## Whether all is well with this clone: unit tests
 	$(CLUSTER_ENV) go test -vet=off -count=1 -timeout 5m $(ARGS) ./tests/firstday
 	$(CLUSTER_ENV) go test -vet=off -count=1 -timeout 5m $(ARGS) ./tests/e2e -run '$(CHOICE)'
 
-.PHONY: test-long
-test-long: build ## What make test RACE=1 leaves out: all other tests of whole clusters, beside etcd and with faults.
+.PHONY: test-long test-others test-e2e test-faults
+test-long: test-others test-e2e test-faults ## What make test RACE=1 leaves out: all other tests of whole clusters, beside etcd and with faults.
+
+test-others: build
 	go test -run Twin ./mvcc # with the race detector it has fewer rounds
 	go test -run Seats ./tests/sim -args -tenants=5000
 	cd tests/bench && go test .
 	cd tests/etcd && go test .
 	cd packaging/monitoring && go test .
 	cd tests/backup && $(CLUSTER_ENV) go test -count=1 .
+
+test-e2e: build
 	$(CLUSTER_ENV) go test -count=1 -timeout 25m ./tests/e2e/... -skip '$(CHOICE)'
+
+test-faults: build
 	$(CLUSTER_ENV) go test -count=1 -timeout 12m ./tests/chaos
 	$(CLUSTER_ENV) go test -count=1 -timeout 10m ./tests/damage
 
@@ -165,12 +172,20 @@ RELEASED := $(addprefix .tools/released/,$(addsuffix /kvd,$(shell cat tests/upgr
 
 UPGRADE_ENV := $(CLUSTER_ENV) KVD_TEST_RELEASED=$(CURDIR)/.tools/released
 
-.PHONY: test-upgrade
-test-upgrade: build $(RELEASED) $(TOOLS)/buf ## Members of released builds beside today's, up, down and up again; data that they wrote.
+.PHONY: test-upgrade released test-promised test-rolls test-operator
+test-upgrade: test-promised test-rolls test-operator ## Members of released builds beside today's, up, down and up again; data that they wrote.
+
+released: $(RELEASED)
+
+test-promised: build released $(TOOLS)/buf
 	cd proto && for released in $$(cat ../tests/upgrade/released.txt); do \
 	  git -C .. archive $$released:proto | ../$(TOOLS)/buf breaking --against "-#format=tar"; done
 	$(UPGRADE_ENV) go test -count=1 -timeout 5m ./tests/promised
+
+test-rolls: build released
 	$(UPGRADE_ENV) go test -count=1 -timeout 20m ./tests/upgrade
+
+test-operator: build released
 	$(OPERATOR_ENV) go test -count=1 -timeout 10m ./tests/operator
 
 .PHONY: promised
@@ -186,8 +201,8 @@ DURATION ?= 10m
 soak: build ## Rounds of faults with fresh seeds for DURATION; make soak ARGS='-seed N -v' does one again.
 	go run -buildvcs=false ./tests/soak -duration $(DURATION) $(ARGS)
 
-# The newest released build, from which some of the operator's rounds begin.
-FORMER := .tools/released/$(shell tail -n 1 tests/upgrade/released.txt)/kvd
+# A released build without tenants, from which some of the operator's rounds begin.
+FORMER := .tools/released/12144ee/kvd
 OPERATOR_ENV := $(CLUSTER_ENV) KVD_TEST_FORMER=$(CURDIR)/$(FORMER)
 
 .PHONY: operator
