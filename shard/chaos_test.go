@@ -16,6 +16,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
+	"github.com/kvd-io/kvd/internal/pause"
 	"github.com/kvd-io/kvd/multiraft"
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
@@ -99,7 +100,7 @@ func TestChaos(t *testing.T) {
 			continue
 		}
 		c.disturb(rng)
-		pause(context.Background(), time.Duration(rng.IntN(15))*time.Millisecond)
+		pause.For(context.Background(), time.Duration(rng.IntN(15))*time.Millisecond)
 	}
 	c.heal(rng)
 	close(c.stop)
@@ -128,7 +129,7 @@ func (c *chaos) disturb(rng *rand.Rand) {
 			c.g.lead(n)
 			for i := 0; i < 40 && !n.replica.Serving(); i++ {
 				c.seq.advance(30 * time.Millisecond)
-				pause(context.Background(), 3*time.Millisecond)
+				pause.For(context.Background(), 3*time.Millisecond)
 			}
 			c.probeDeposed(l, n)
 		}
@@ -222,7 +223,7 @@ func (c *chaos) calm(rng *rand.Rand) *fakeNode {
 		n = c.g.leading()
 		return n.replica.Serving()
 	})
-	pause(context.Background(), 10*time.Millisecond)
+	pause.For(context.Background(), 10*time.Millisecond)
 	return n
 }
 
@@ -268,7 +269,7 @@ func (c *chaos) client(rng *rand.Rand, id int) {
 		}
 		n := c.g.nodes[rng.IntN(len(c.g.nodes))]
 		if !n.replica.Serving() {
-			pause(context.Background(), time.Millisecond)
+			pause.For(context.Background(), time.Millisecond)
 			if rng.IntN(4) > 0 {
 				continue
 			}

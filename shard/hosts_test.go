@@ -16,6 +16,7 @@ import (
 	"go.uber.org/zap/zaptest"
 
 	"github.com/kvd-io/kvd/internal/loopback"
+	"github.com/kvd-io/kvd/internal/pause"
 	"github.com/kvd-io/kvd/multiraft"
 	"github.com/kvd-io/kvd/multiraft/peer"
 	"github.com/kvd-io/kvd/mvcc"
@@ -218,7 +219,7 @@ func (h *hosts) do(shard uint64, make func() *Request) (*Reply, error) {
 		if !errors.As(a.err, &notOwner) || time.Now().After(deadline) {
 			return a.reply, a.err
 		}
-		pause(context.Background(), time.Millisecond)
+		pause.For(context.Background(), time.Millisecond)
 	}
 }
 
