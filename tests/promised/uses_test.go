@@ -130,8 +130,13 @@ func (u *uses) function(spared *exceptions, name, full string, signature *types.
 }
 
 func (u *uses) typeName(spared *exceptions, name, full string, object *types.TypeName) {
-	u.add(spared, name, "", "type _ = %s", full)
 	t := object.Type()
+	if generic, ok := t.(*types.Named); ok && generic.TypeParams().Len() > 0 {
+		// Where string does not fit, the compiler says so.
+		t, _ = types.Instantiate(nil, generic, slices.Repeat([]types.Type{types.Typ[types.String]}, generic.TypeParams().Len()), false)
+		full = u.text(t)
+	}
+	u.add(spared, name, "", "type _ = %s", full)
 	switch under := t.Underlying().(type) {
 	case *types.Interface:
 		u.iface(spared, name, full, under)

@@ -115,12 +115,12 @@ func _[_ any]() {
 
 // KeyMap
 func _[_ any]() {
-	type _ = etcdfile.KeyMap
-	var _ interface{ Delete([]byte) } = new(etcdfile.KeyMap)
-	var _ interface{ Each(func(V)) } = new(etcdfile.KeyMap)
-	var _ interface{ Get([]byte) (V, bool) } = new(etcdfile.KeyMap)
-	var _ interface{ Len() int } = new(etcdfile.KeyMap)
-	var _ interface{ Set([]byte, V) } = new(etcdfile.KeyMap)
+	type _ = etcdfile.KeyMap[string]
+	var _ interface{ Delete([]byte) } = new(etcdfile.KeyMap[string])
+	var _ interface{ Each(func(string)) } = new(etcdfile.KeyMap[string])
+	var _ interface{ Get([]byte) (string, bool) } = new(etcdfile.KeyMap[string])
+	var _ interface{ Len() int } = new(etcdfile.KeyMap[string])
+	var _ interface{ Set([]byte, string) } = new(etcdfile.KeyMap[string])
 }
 
 // KeySet
