@@ -11,6 +11,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/kvd-io/kvd/multiraft/peer"
+	"github.com/kvd-io/kvd/mvcc/writers"
 )
 
 // putLater puts a key and tells how that ended.
@@ -133,6 +134,32 @@ func TestFarewellOnALaterConnection(t *testing.T) {
 	gateway.router.PeerDown(1, peer.ChannelRequest)
 	requireStatus(t, rpctypes.ErrGRPCTimeoutDueToConnectionLost, <-done)
 	require.Equal(t, 1, w.written(), "a write that was carried out was sent again")
+}
+
+// TestUndelivered: a write that comes back is tried again, and another one that is in flight to the
+// same member is neither given up nor sent twice.
+func TestUndelivered(t *testing.T) {
+	w := newWorld(t, 3)
+	owner, gateway := w.member(1), w.member(2)
+	kept := make(chan []byte, 2)
+	gateway.keepFrames(func(_ uint64, frame []byte) bool {
+		if frame[0] == frameRequest {
+			kept <- frame
+		}
+		return frame[0] == frameRequest
+	})
+	returned, head := putLater(gateway.router, "a"), <-kept
+	taken, frame := putLater(gateway.router, "b"), <-kept
+	gateway.keepFrames(nil)
+	// Ids of replies are the other member's, and may be the same.
+	gateway.router.Undelivered(1, append([]byte{frameReply}, frame[1:]...))
+	gateway.router.Undelivered(1, frame[:5])
+	gateway.router.Undelivered(1, append(appendWriter(nil, &writers.Writer{User: "ann"}), head[:9]...))
+	require.NoError(t, <-returned)
+	require.Equal(t, 1, inFlight(gateway.router.links.to(1)))
+	owner.deliver(func() { owner.router.HandleFrame(2, frame) })
+	require.NoError(t, <-taken)
+	require.Equal(t, 2, w.written())
 }
 
 // TestNoFarewellAfterADroppedAnswer: who did not answer cannot say that nothing was carried out.

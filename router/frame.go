@@ -127,6 +127,18 @@ func appendWriter(b []byte, w *writers.Writer) []byte {
 	return b
 }
 
+// callID tells which call a frame begins, if it does.
+func callID(head []byte) (id uint64, ok bool) {
+	r := frameReader{b: head}
+	kind := r.byte()
+	if kind == frameWritten {
+		r.bytes()
+		kind = r.byte()
+	}
+	id = r.fixed64()
+	return id, !r.bad && (kind == frameRequest || kind == frameResolve)
+}
+
 func decodeRequestFrame(b []byte) (f requestFrame, err error) {
 	r := frameReader{b: b}
 	if len(b) > 0 && b[0] == frameWritten {

@@ -86,6 +86,17 @@ func (r *Router) PeerDown(member uint64, ch peer.Channel) {
 	}
 }
 
+// Undelivered takes the beginning of a frame that was sent to a member and is known not to have
+// been shown to it. If that was a request, it is tried elsewhere.
+func (r *Router) Undelivered(member uint64, head []byte) {
+	l := r.links.all()[member]
+	if id, ok := callID(head); ok && l != nil {
+		if c := l.take(id); c != nil {
+			c.finish(errNoReplica)
+		}
+	}
+}
+
 // PeerAccepted must be called when a member has connected, before it can know that the
 // connection stands.
 func (r *Router) PeerAccepted(member uint64, ch peer.Channel) {

@@ -34,6 +34,14 @@ func (c *Cluster) peerDown(member uint64, ch peer.Channel) {
 	}
 }
 
+// returned takes the beginning of a frame that found no member. Of the router's requests only that
+// one is settled: the member may have taken others. For the rest it is a lost connection.
+func (c *Cluster) returned(member uint64, head []byte) {
+	c.router.Undelivered(member, head)
+	c.placement.PeerDown(member)
+	c.calls.peerDown(member)
+}
+
 // connected tells whether requests can be sent to a member, and has it dialled if not.
 func (c *Cluster) connected(member uint64) bool {
 	_, err := c.mesh.Connected(member, peer.ChannelRequest)

@@ -73,7 +73,7 @@ func (h *Host) openSeat(place tenants.Place) (_ tenants.Seat, err error) {
 	s.site = h.site(place.Dir, raft, way)
 	s.mark, s.ringBytes = seatMark{h}, seatRingBytes
 	listen := func(context.Context) error {
-		way.Listen(tunnel.Receiver{Frame: s.receive, Down: s.peerDown, Accepted: s.router.PeerAccepted})
+		way.Listen(tunnel.Receiver{Frame: s.receive, Returned: s.returned, Down: s.peerDown, Accepted: s.router.PeerAccepted})
 		s.onClose(way.Close)
 		return nil
 	}

@@ -18,12 +18,21 @@ import (
 // and then the seat's own frame, or nothing to say that the sender does not run.
 const Frame = 0xf2
 
-const headerBytes = 1 + 8 + 8
+const (
+	headerBytes = 1 + 8 + 8
+	// nobody is the receiver of a frame that brings another one back: who sent that one follows,
+	// and its beginning. A host that knows no such frames finds no such seat.
+	nobody = 0
+	// returnedBytes is the length of that beginning, enough to tell which request it was.
+	returnedBytes = 512
+)
 
 // Receiver is the seat at a tunnel's end. Its functions are called as those of a mesh are.
 type Receiver struct {
 	Frame          func(from uint64, frame []byte)
 	Down, Accepted func(member uint64, ch peer.Channel)
+	// Returned gets the beginning of a frame that was sent to a member and shown to nobody.
+	Returned func(member uint64, head []byte)
 }
 
 // Set is all tunnels of a host.
@@ -86,6 +95,10 @@ func (s *Set) Receive(host uint64, frame []byte) {
 		return
 	}
 	from, to, inner := binary.BigEndian.Uint64(frame[1:]), binary.BigEndian.Uint64(frame[9:]), frame[headerBytes:]
+	if to == nobody && len(inner) >= 8 {
+		s.with(binary.BigEndian.Uint64(inner), func(t *Tunnel) { t.takeBack(host, from, inner[8:]) })
+		return
+	}
 	taken := false
 	take := func(t *Tunnel) { taken = t.receive(host, from, inner) }
 	if s.with(to, take); taken || len(inner) == 0 {
@@ -95,6 +108,8 @@ func (s *Set) Receive(host uint64, frame []byte) {
 	defer s.opening.Unlock()
 	if s.with(to, take); !taken {
 		s.missed(to)
+		back := append(binary.BigEndian.AppendUint64(nil, from), inner[:min(len(inner), returnedBytes)]...)
+		_ = s.mesh.Send(host, peer.ChannelRequest, wrap(to, nobody, back)) // the next one says enough
 		s.tellAbsent(host, to, from)
 	}
 }
@@ -119,7 +134,8 @@ type Tunnel struct {
 	methods map[string]func(grpc.ServerStream) error
 	// conns maps members to their *grpc.ClientConn.
 	conns sync.Map
-	// absent has the members that were said not to run.
+	// absent has the members that were said not to run: true between a frame that came back and the
+	// word that follows it.
 	absent sync.Map
 
 	ctx    context.Context
@@ -150,8 +166,9 @@ func (t *Tunnel) receive(host, from uint64, frame []byte) bool {
 		return false
 	}
 	if len(frame) == 0 {
-		t.absent.Store(from, nil)
-		t.to.Down(from, peer.ChannelRequest)
+		if explained, _ := t.absent.Swap(from, false); explained != true {
+			t.to.Down(from, peer.ChannelRequest)
+		}
 		return true
 	}
 	if _, was := t.absent.Load(from); was {
@@ -159,6 +176,14 @@ func (t *Tunnel) receive(host, from uint64, frame []byte) bool {
 	}
 	t.to.Frame(from, frame)
 	return true
+}
+
+// takeBack takes the beginning of a frame that no seat was shown.
+func (t *Tunnel) takeBack(host, member uint64, head []byte) {
+	if clusterstate.SeatOf(t.record(), member).GetHost() == host {
+		t.absent.Store(member, true)
+		t.to.Returned(member, head)
+	}
 }
 
 // host is where a member is.
