@@ -1,0 +1,144 @@
+package manager
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+
+	"go.uber.org/zap"
+
+	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/multiraft"
+	"github.com/kvd-io/kvd/mvcc"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/shard"
+)
+
+// startsAtOnce bounds the replicas that are being started: that is mostly waiting for the disk.
+const startsAtOnce = 16
+
+// start starts a replica and publishes it.
+func (m *Manager) start(ctx context.Context, a action) error {
+	if a.first && a.join {
+		if err := m.awaitRoom(ctx); err != nil {
+			return err
+		}
+	}
+	select {
+	case m.starting <- struct{}{}:
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	defer func() { <-m.starting }()
+	if _, running := m.Replica(a.shard); running {
+		return nil // decided before the last step of the shard had ended
+	}
+	rc := multiraft.ReplicaConfig{Shard: a.shard, Replica: a.replica, QuickFirstElection: a.campaign}
+	desc := m.described(a.shard)
+	if len(desc.GetReplicas()) == 1 {
+		rc.QuickFirstElection = true
+	}
+	if a.first {
+		var err error
+		if desc, err = m.current(ctx, a.shard, a.replica); desc == nil || err != nil {
+			return err
+		}
+		if a.join {
+			// It was added as non-voting, and stays configured so for ever.
+			rc.Join, rc.NonVoting, rc.QuickFirstElection = true, true, false
+		} else {
+			rc.Initial = make(map[uint64]uint64, len(desc.Initial))
+			for _, r := range desc.Initial {
+				rc.Initial[r.Replica] = r.Member
+			}
+			// A group of the bootstrap has nobody to wait for but its first replica.
+			rc.QuickFirstElection = a.campaign || (desc.Parent == 0 && desc.Initial[0].Replica == a.replica)
+		}
+		// A directory without a store tells a crash in the first start, which is
+		// resumed, from a store that was lost.
+		if err := m.disk.makeStore(a.shard, a.replica); err != nil {
+			return err
+		}
+	}
+	r, err := m.replica(a, desc)
+	if err != nil {
+		return err
+	}
+	if err := r.Prepare(); errors.Is(err, mvcc.ErrCorrupt) {
+		m.lose(replicaID{a.shard, a.replica}, r, err)
+		return nil
+	} else if err != nil {
+		return err
+	}
+	if !a.first {
+		applied := r.Store().AppliedIndex()
+		rc.Contains = &applied
+	}
+	m.note(a.shard, func(known *record) { known.opening = r })
+	defer m.note(a.shard, func(known *record) { known.opening = nil })
+	if err := m.cfg.Raft.StartReplica(rc, func() multiraft.StateMachine { return r }); err != nil {
+		err = errors.Join(err, r.Withdraw())
+		if errors.Is(err, multiraft.ErrGap) {
+			m.lose(replicaID{a.shard, a.replica}, r, fmt.Errorf("%w: the store is older than the log: %w", mvcc.ErrCorrupt, err))
+			return nil
+		}
+		return fmt.Errorf("start replica: %w", err)
+	}
+	m.publish(a.shard, &local{Replica: r, replica: a.replica})
+	m.log.Info("started a replica", zap.Uint64("shard", a.shard), zap.Uint64("replica", a.replica), zap.Bool("first", a.first))
+	// Keys may wait for the replica, and until the mark is there the raft log tells the same.
+	if marked, err := m.disk.marked(a.shard, a.replica, markStarted); err != nil || marked {
+		return err
+	}
+	return m.disk.setMark(a.shard, a.replica, markStarted)
+}
+
+// replica makes a replica that is to be started.
+func (m *Manager) replica(a action, desc *kvdpb.Descriptor) (*shard.Replica, error) {
+	return shard.New(shard.Config{
+		Member: m.cfg.Member, Incarnation: m.cfg.Incarnation,
+		Shard: a.shard, Replica: a.replica, Descriptor: desc, Joined: !began(desc, a.replica),
+		Engine: m.cfg.Engine, Dir: m.disk.store(a.shard, a.replica),
+		Raft: m.cfg.Bind(a.shard), Sequencer: m.cfg.Sequencer, Sink: m.cfg.Sink, Workers: m.workers, Heads: m.heads, Txns: m.cfg.Txns, Leases: m.cfg.Leases,
+		OnPending:   func(uint64, *kvdpb.Descriptor) { m.Wake() },
+		OnSplitDone: func(uint64, uint64) { m.Wake() },
+		OnMerge:     func(uint64) { m.Wake() },
+		OnBroken:    func(_ uint64, err error) { m.harm(replicaID{a.shard, a.replica}, err) },
+		Spared:      m.spared,
+		OnOwner: func(id uint64, here bool) {
+			m.cfg.Changed(id)
+			if here {
+				m.Wake()
+			}
+		},
+		Standby: m.cfg.Standby, Level: m.cfg.Level, Limits: m.cfg.Limits, Logger: m.log,
+	})
+}
+
+// awaitRoom waits until this member can take a further shard, or ctx ends.
+func (m *Manager) awaitRoom(ctx context.Context) error {
+	for {
+		err := m.cfg.Room(ctx, []uint64{m.cfg.Member})
+		if err == nil || !pause.For(ctx, retryAfter) {
+			return err
+		}
+	}
+}
+
+// publish shows a replica to requests, and tells it the leader event that came
+// while it was being started.
+func (m *Manager) publish(id uint64, l *local) {
+	m.mu.Lock()
+	r := m.recordLocked(id)
+	r.prepared = false
+	next := maps.Clone(*m.replicas.Load())
+	next[id] = l
+	m.replicas.Store(&next)
+	e := r.event
+	r.event = nil
+	m.mu.Unlock()
+	if e != nil && e.Replica == l.replica {
+		l.LeaderChanged(*e)
+	}
+}

@@ -1,0 +1,222 @@
+package manager
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+)
+
+// run looks at what is to do whenever something may have changed. While all shards are at rest, it
+// sleeps.
+func (m *Manager) run() {
+	defer m.wg.Done()
+	for {
+		select {
+		case <-m.ctx.Done():
+			return
+		case <-m.wake:
+			m.step()
+			m.follow()
+		}
+	}
+}
+
+// step begins the next step of each shard that has one.
+func (m *Manager) step() {
+	v, err := m.look(0)
+	if err != nil {
+		m.log.Error("cannot look at the replicas' directories", zap.Error(err))
+		m.lookAgain()
+		return
+	}
+	actions := decide(v)
+	for _, a := range actions {
+		m.begin(a)
+	}
+	if len(actions) > 0 || m.Damaged() > 0 || !v.rests() {
+		m.lookAgain()
+	}
+	m.forget(v.shards)
+	m.repair(time.Now())
+	m.reshapeAll(v)
+	m.mergeAll()
+}
+
+// look gathers what decide needs for the steps of one shard, or of all with 0; then
+// shards that a step is under way for are left out, since they get none meanwhile.
+func (m *Manager) look(only uint64) (situation, error) {
+	v := situation{member: m.cfg.Member, shards: m.cfg.Placement.Shards(), local: map[uint64]observed{}}
+	if len(v.shards) == 0 {
+		return v, nil // nothing of placement is known yet
+	}
+	running := *m.replicas.Load()
+	busy := map[uint64]bool{}
+	m.mu.Lock()
+	if only == 0 {
+		for id, r := range m.mu.records {
+			busy[id] = r.busy
+		}
+	}
+	for p := range m.mu.found {
+		if l := running[p.shard]; (only == 0 || p.shard == only) && (l == nil || l.replica != p.replica) {
+			v.here = append(v.here, p)
+		}
+	}
+	m.mu.Unlock()
+	for id, l := range running {
+		if only == 0 || id == only {
+			v.here = append(v.here, replicaID{id, l.replica})
+		}
+	}
+	if only != 0 {
+		v.shards = related(v.shards, only)
+	}
+	for _, d := range v.shards {
+		mine := d.ReplicaOn(m.cfg.Member)
+		if mine == nil {
+			continue
+		}
+		replica := mine.Replica
+		l := running[d.Shard]
+		if l == nil && busy[d.Shard] {
+			v.local[d.Shard] = observed{busy: true}
+			continue
+		}
+		if l != nil && l.replica != replica {
+			v.local[d.Shard] = observed{other: true}
+			continue
+		}
+		if l != nil {
+			_, epoch := l.Owner()
+			o := observed{running: true, broken: l.Broken() != nil, hasSeed: true, hasLog: true, started: true, pending: l.Pending().GetShard(), serving: l.Serving(), epoch: epoch}
+			p := m.remembered(d.Shard).proposed
+			o.proposed, o.proposedIn = p.child, p.epoch
+			v.local[d.Shard] = o
+			continue
+		}
+		o := observed{hasLog: m.cfg.Raft.HasReplica(d.Shard, replica), prepared: m.remembered(d.Shard).prepared}
+		var err [3]error
+		o.hasSeed, err[0] = m.disk.hasStore(d.Shard, replica)
+		o.started, err[1] = m.disk.marked(d.Shard, replica, markStarted)
+		o.removed, err[2] = m.disk.marked(d.Shard, replica, markRemoved)
+		if err := errors.Join(err[:]...); err != nil {
+			return v, err
+		}
+		v.local[d.Shard] = o
+	}
+	return v, nil
+}
+
+// begin carries an action out in the background, unless the shard has one under
+// way. Afterwards everything is looked at again.
+func (m *Manager) begin(a action) {
+	m.background(a.shard, func(ctx context.Context) {
+		if !m.wanted(a) {
+			return
+		}
+		err := m.perform(ctx, a)
+		if err == nil || m.ctx.Err() != nil {
+			return
+		}
+		m.log.Warn("a step of a shard failed and is tried again",
+			zap.String("step", string(a.kind)), zap.Uint64("shard", a.shard), zap.Uint64("child", a.child), zap.Error(err))
+		pause.For(m.ctx, retryAfter)
+	})
+}
+
+// background runs a step of a shard, unless one is under way or the manager is
+// closed. Afterwards everything is looked at again.
+func (m *Manager) background(id uint64, run func(ctx context.Context)) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	r := m.recordLocked(id)
+	if m.mu.closed || r.busy {
+		return
+	}
+	r.busy = true
+	m.wg.Add(1)
+	go func() {
+		defer m.wg.Done()
+		ctx, cancel := context.WithTimeout(m.ctx, stepTimeout)
+		run(ctx)
+		cancel()
+		m.free(id)
+	}()
+}
+
+// free ends the reservation of a shard for one step.
+func (m *Manager) free(id uint64) {
+	m.note(id, func(r *record) { r.busy = false })
+	m.Wake()
+}
+
+// wanted decides a second time, now that the shard is reserved for this step:
+// between the first look and the reservation another step of the shard may have
+// come and gone. Aborting a split on the word of an old look would take the child
+// away from a split that was logged meanwhile.
+func (m *Manager) wanted(a action) bool {
+	v, err := m.look(a.shard)
+	return err == nil && slices.Contains(decide(v), a)
+}
+
+func (m *Manager) perform(ctx context.Context, a action) error {
+	switch a.kind {
+	case prepare:
+		m.prepare(a.shard)
+		return nil
+	case seed:
+		return m.seed(ctx, a)
+	case confirm:
+		return m.confirm(ctx, a.shard)
+	case start:
+		return m.start(ctx, a)
+	case retire:
+		return m.retire(ctx, a)
+	case done:
+		r, ok := m.Replica(a.shard)
+		if !ok {
+			return nil
+		}
+		return r.SplitDone(ctx, a.child)
+	case lost:
+		// Decided twice: a replica whose first start or removal came in between the two
+		// looks has half of what it should have.
+		r, err := m.replica(a, m.described(a.shard))
+		if err == nil {
+			m.lose(replicaID{a.shard, a.replica}, r, errLost)
+		}
+		return err
+	case abort:
+		m.log.Info("giving up a split that was never logged", zap.Uint64("shard", a.shard), zap.Uint64("child", a.child))
+		return m.update(ctx, &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_AbortSplit{AbortSplit: &kvdpb.AbortSplit{Child: a.child}}})
+	}
+	return fmt.Errorf("unknown step %q", a.kind)
+}
+
+func (m *Manager) update(ctx context.Context, cmd *kvdpb.PlacementCommand) error {
+	_, err := m.cfg.Placement.Update(ctx, cmd)
+	return err
+}
+
+// current reads placement linearizably and returns the shard's descriptor if it
+// still names this replica.
+func (m *Manager) current(ctx context.Context, id, replica uint64) (*kvdpb.Descriptor, error) {
+	if err := m.cfg.Placement.Barrier(ctx); err != nil {
+		return nil, fmt.Errorf("read placement: %w", err)
+	}
+	d := m.described(id)
+	if d == nil {
+		return nil, nil
+	}
+	if d.ReplicaOn(m.cfg.Member).GetReplica() != replica {
+		return nil, nil
+	}
+	return d, nil
+}
