@@ -19,8 +19,7 @@ const phases = 10
 // tick, and at the same moment. No replica gets more ticks than there was time for: read leases
 // rest on that. Some get fewer; see rest.go.
 type clock struct {
-	h    *Host
-	done chan struct{}
+	h *Host
 	// strikes counts the ticks that have begun.
 	strikes atomic.Uint64
 
@@ -40,7 +39,6 @@ func (c *clock) add(r *replica) {
 }
 
 func (c *clock) run() {
-	defer close(c.done)
 	tick := time.NewTicker(c.h.cfg.tick())
 	defer tick.Stop()
 	for {

@@ -121,6 +121,8 @@ type Config struct {
 	stepWorkers uint64
 	// idleAfter is after how long without news a group counts as idle; 0 means Election.
 	idleAfter time.Duration
+	// flushEvery is how often each Flusher is flushed; 0 means defaultFlushEvery.
+	flushEvery time.Duration
 }
 
 // LeaderEvent tells who leads a shard in the eyes of the local replica.
@@ -184,6 +186,9 @@ func (c *Config) fill() error {
 	}
 	if c.idleAfter == 0 {
 		c.idleAfter = c.Election
+	}
+	if c.flushEvery == 0 {
+		c.flushEvery = defaultFlushEvery
 	}
 	if c.stepWorkers == 0 {
 		c.stepWorkers = stepWorkersFor(runtime.GOMAXPROCS(0))

@@ -46,7 +46,6 @@ const (
 type succession struct {
 	h    *Host
 	wake chan struct{}
-	done chan struct{}
 	// lost tells whether there is no connection with a member.
 	lost func(member uint64) bool
 
@@ -75,7 +74,7 @@ type orphan struct {
 }
 
 func newSuccession(h *Host) *succession {
-	s := &succession{h: h, wake: make(chan struct{}, 1), done: make(chan struct{}), lost: h.transport.lost}
+	s := &succession{h: h, wake: make(chan struct{}, 1), lost: h.transport.lost}
 	s.mu.noticed = make(map[uint64]struct{})
 	return s
 }
@@ -95,7 +94,6 @@ func (s *succession) notice(member uint64) {
 }
 
 func (s *succession) run() {
-	defer close(s.done)
 	absent := make(map[uint64]*absence)
 	timer := time.NewTimer(0)
 	defer timer.Stop()

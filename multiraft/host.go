@@ -43,6 +43,8 @@ type Host struct {
 	// ctx ends when Close begins, and with it all calls that wait.
 	ctx    context.Context
 	cancel context.CancelFunc
+	// loops are the goroutines that end with it.
+	loops sync.WaitGroup
 	// gate is held for reading during every call of nh, which must not be called any more once it
 	// is being closed.
 	gate struct {
@@ -84,7 +86,7 @@ func NewHost(cfg Config) (h *Host, err error) {
 	h.transport = newTransport(&h.cfg, &h.counters, h.runs)
 	cfg.Mesh.Registrar().RegisterService(&chunkDesc, h.transport)
 	h.ctx, h.cancel = context.WithCancel(context.Background())
-	h.clock = &clock{h: h, done: make(chan struct{})}
+	h.clock = &clock{h: h}
 	h.shortener = newShortener(h)
 	h.succession = newSuccession(h)
 	h.backlog.limit, h.transport.bound, h.transport.hurry = maxBacklog, h.bound, h.hurry
@@ -99,9 +101,9 @@ func NewHost(cfg Config) (h *Host, err error) {
 		}
 		return nil, err
 	}
-	go h.clock.run()
-	go h.shortener.run()
-	go h.succession.run()
+	for _, loop := range []func(){h.clock.run, h.shortener.run, h.succession.run, h.flushInTurns} {
+		h.loops.Go(loop)
+	}
 	h.stamp.Complete = true
 	err = writeStamp(cfg.Dir, h.stamp)
 	if err == nil {
@@ -234,9 +236,7 @@ func (h *Host) Close() {
 	if closed {
 		return
 	}
-	<-h.clock.done
-	<-h.shortener.done
-	<-h.succession.done
+	h.loops.Wait()
 	h.nh.Close()
 	h.events.close()
 }

@@ -36,7 +36,7 @@ type StateMachine interface {
 	// Apply applies entries in index order. The slice is reused. A call that blocks delays every
 	// shard that shares the worker.
 	Apply(entries []Entry) error
-	// Sync makes everything applied durable.
+	// Sync makes everything applied durable. It comes before each snapshot.
 	Sync() error
 	// PrepareSnapshot captures the state of this moment, cheaply; SaveSnapshot is always called
 	// with what it returns.

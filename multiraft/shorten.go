@@ -8,6 +8,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/kvd-io/kvd/internal/pause"
 	"github.com/kvd-io/kvd/multiraft/logstore"
 )
 
@@ -38,7 +39,7 @@ const (
 
 // Flusher is a StateMachine that can make durable what it has applied while it goes on applying. It
 // is asked to ahead of Sync, during which nothing can be applied and which then has little left to
-// do.
+// do, and every few minutes in any case.
 type Flusher interface {
 	// Flush may be called at any time after Open, even after Close. It does not report: if it
 	// failed, Sync fails too.
@@ -52,13 +53,12 @@ type shortener struct {
 	// above is how many bytes there must be before the logs are looked at.
 	above atomic.Int64
 	poke  chan struct{}
-	done  chan struct{}
 	// flushes are those ahead of snapshots that Dragonboat takes by itself.
 	flushes chan func()
 }
 
 func newShortener(h *Host) *shortener {
-	s := &shortener{h: h, least: min(shortenLeast, h.cfg.SnapshotBytes), poke: make(chan struct{}, 1), done: make(chan struct{}),
+	s := &shortener{h: h, least: min(shortenLeast, h.cfg.SnapshotBytes), poke: make(chan struct{}, 1),
 		flushes: make(chan func(), snapshotWorkers)}
 	s.above.Store(h.cfg.SnapshotBytes)
 	return s
@@ -85,7 +85,6 @@ func (s *shortener) look() {
 
 // run shortens one log at a time until the host closes.
 func (s *shortener) run() {
-	defer close(s.done)
 	for {
 		select {
 		case <-s.h.ctx.Done():
@@ -149,9 +148,6 @@ func (s *shortener) shortenLongest() bool {
 		return false
 	}
 	s.h.log.Warn("a raft log could not be shortened", zap.Uint64("shard", r.shard), zap.Uint64("replica", r.id), zap.Error(err))
-	select {
-	case <-s.h.ctx.Done():
-	case <-time.After(shortenRest):
-	}
+	pause.For(s.h.ctx, shortenRest)
 	return false
 }

@@ -74,12 +74,21 @@ func (c *Cluster) openPlacement(context.Context) error {
 			return c.raft.StopReplica(ctx, placement.Shard, replica.Replica)
 		})
 	})
-	err = c.raft.StartReplica(replica, func() multiraft.StateMachine { return machine })
+	err = c.raft.StartReplica(replica, func() multiraft.StateMachine { return flushedMachine{machine, store} })
 	if errors.Is(err, multiraft.ErrGap) {
 		return &stateDamage{dir, err}
 	}
 	return err
 }
+
+// flushedMachine makes a state machine a multiraft.Flusher.
+type flushedMachine struct {
+	multiraft.StateMachine
+	store *mvcc.Store
+}
+
+// Flush does not report: a store that fails says so at the next entry.
+func (m flushedMachine) Flush() { _ = m.store.Flush() }
 
 // placementReplica says how this member's replica of the placement group starts.
 func (c *Cluster) placementReplica() (multiraft.ReplicaConfig, error) {

@@ -5,8 +5,8 @@
 // version of the library means something else. Where a name is gone, the clock and the queues
 // keep kvd from starting; without the others it runs on.
 //
-//	settings.go   sizes of queues and buffers, variables by their linker names: the defaults take
-//	              1.1 MiB of heap for each idle replica, and a file is the only other way to set them
+//	settings.go   sizes and intervals, variables by their linker names: the defaults take 1.1 MiB of
+//	              heap for each idle replica and stall writes, and a file is the only other way
 //	elsewhere     the folder that Dragonboat reads such files from, before any code of kvd's runs
 //	clock.go      ticks come from kvd: Dragonboat gives each one to all replicas at the same moment
 //	queues.go     the queues of a replica are as long as it needs them

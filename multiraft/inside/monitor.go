@@ -2,7 +2,6 @@ package inside
 
 import (
 	"reflect"
-	"unsafe"
 
 	"github.com/lni/dragonboat/v4"
 )
@@ -19,13 +18,10 @@ import (
 // replica leaves a token there, if there is none. So once there is room for another, the monitor
 // has taken one after the stop, and its next list is without the stopped replica.
 func MonitorTokens(nh *dragonboat.NodeHost) chan<- struct{} {
-	mu := reflect.ValueOf(nh).Elem().FieldByName("mu")
-	if mu.Kind() != reflect.Struct {
+	f, err := field(reflect.ValueOf(nh), "mu", "cciCh")
+	if err != nil {
 		return nil
 	}
-	f := mu.FieldByName("cciCh")
-	if !f.IsValid() || f.Type() != reflect.TypeFor[chan struct{}]() {
-		return nil
-	}
-	return *(*chan struct{})(unsafe.Pointer(f.UnsafeAddr()))
+	tokens, _ := f.Interface().(chan struct{})
+	return tokens
 }

@@ -1,6 +1,7 @@
 package inside
 
 import (
+	"math"
 	_ "unsafe" // for go:linkname
 
 	_ "github.com/kvd-io/kvd/multiraft/inside/elsewhere/home"
@@ -43,6 +44,9 @@ var maxEntrySize uint64
 //go:linkname nodeReloadInterval github.com/lni/dragonboat/v4.nodeReloadInterval
 var nodeReloadInterval uint64
 
+//go:linkname syncTaskInterval github.com/lni/dragonboat/v4.syncTaskInterval
+var syncTaskInterval uint64
+
 // Setting is a variable of Dragonboat.
 type Setting struct {
 	// Name is what it is called in the file of settings.
@@ -67,6 +71,9 @@ var Settings = []Setting{
 	// In nanoseconds here. That often each worker looks at all its groups, though everything that
 	// there is to do was announced to it: whoever writes meanwhile waits for that.
 	{"NodeReloadMillisecond", &nodeReloadInterval, 200_000_000, 10_000_000_000},
+	// That often, and at its start, a replica's store is synced by its apply worker, for which all
+	// groups of that worker wait. Nothing in Dragonboat rests on it.
+	{"SyncTaskInterval", &syncTaskInterval, 180_000, math.MaxUint64},
 	// What a group keeps of its log in memory is allocated anew after each applied entry, for this
 	// many entries. A shard has few on their way.
 	{"InMemEntrySliceSize", &entrySliceSize, 512, 8},

@@ -1,0 +1,47 @@
+package multiraft
+
+import (
+	"path/filepath"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+)
+
+// slowDisk is a state machine whose flushes last until they are let go.
+type slowDisk struct {
+	*memory
+	flushing, letGo chan struct{}
+	syncs           atomic.Int64
+}
+
+func (m *slowDisk) Flush() {
+	select {
+	case m.flushing <- struct{}{}:
+	case <-m.letGo:
+	}
+	<-m.letGo
+}
+
+func (m *slowDisk) Sync() error {
+	m.syncs.Add(1)
+	return m.memory.Sync()
+}
+
+func TestWritesDoNotWaitForTheFlushOfEachRound(t *testing.T) {
+	c := newTestCluster(t, 1, func(cfg *Config) { cfg.flushEvery = 10 * time.Millisecond })
+	n := c.nodes[0]
+	m := &slowDisk{memory: &memory{disk: &disk{filepath.Join(n.dir, "slow")}}, flushing: make(chan struct{}), letGo: make(chan struct{})}
+	defer close(m.letGo)
+	rc := ReplicaConfig{Shard: 1, Replica: n.id, Initial: map[uint64]uint64{n.id: n.id}, QuickFirstElection: true}
+	require.NoError(t, n.host.StartReplica(rc, func() StateMachine { return m }))
+	select {
+	case <-m.flushing:
+	case <-time.After(time.Minute):
+		t.Fatal("the state machine is not flushed")
+	}
+	c.propose(1, "meanwhile")
+	// Dragonboat's own rounds begin with a Sync at the start.
+	require.Zero(t, m.syncs.Load())
+}
