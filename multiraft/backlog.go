@@ -163,6 +163,7 @@ type countedLogs struct {
 // SaveRaftState implements raftio.ILogDB.
 func (l *countedLogs) SaveRaftState(updates []raftpb.Update, worker uint64) error {
 	l.h.engine.Stepping(worker)
+	l.h.clock.stepped(worker)
 	for i := range updates {
 		u := &updates[i]
 		if r := l.h.replica(u.ShardID); r != nil && r.id == u.ReplicaID {

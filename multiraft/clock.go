@@ -17,11 +17,13 @@ const phases = 10
 
 // clock lets time go by for the replicas, in place of Dragonboat's, which gives all of them each
 // tick, and at the same moment. No replica gets more ticks than there was time for: read leases
-// rest on that. Some get fewer; see rest.go.
+// rest on that. Some get fewer; see rest.go and strain.go.
 type clock struct {
 	h *Host
 	// strikes counts the ticks that have begun.
 	strikes atomic.Uint64
+	began   time.Time
+	strain  strain
 
 	mu struct {
 		sync.Mutex
@@ -39,40 +41,61 @@ func (c *clock) add(r *replica) {
 }
 
 func (c *clock) run() {
-	tick := time.NewTicker(c.h.cfg.tick())
+	cfg := &c.h.cfg
+	tick := time.NewTicker(cfg.tick())
 	defer tick.Stop()
-	for {
+	for awake := 0; ; {
 		select {
 		case <-c.h.ctx.Done():
 			return
 		case <-tick.C:
 		}
 		began, now := time.Now(), c.strikes.Add(1)
+		c.strain.look(now, cfg.electionTicks(), awake)
+		awake = 0
 		for phase := range time.Duration(phases) {
-			if due := c.due(phase, now); len(due) > 0 && pause.For(c.h.ctx, time.Until(began.Add(c.h.cfg.tick()*phase/phases))) {
-				c.h.engine.Tick(due, now)
+			due, ofPhase := c.due(phase, now)
+			awake += ofPhase
+			if len(due) > 0 && pause.For(c.h.ctx, time.Until(began.Add(cfg.tick()*phase/phases))) {
+				c.tick(due, now)
 			}
 		}
 	}
 }
 
-// due lists the replicas of a phase that get this tick.
-func (c *clock) due(phase time.Duration, now uint64) (due []*inside.Replica) {
+// due lists the replicas of a phase that get this tick, and counts those of further clusters that
+// do not rest.
+func (c *clock) due(phase time.Duration, now uint64) (due []*replica, awake int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.mu.replicas[phase] = slices.DeleteFunc(c.mu.replicas[phase], func(r *replica) bool { return r.ended.Load() })
-	election := c.h.cfg.electionTicks()
+	election, strained := c.h.cfg.electionTicks(), c.h.Strained()
 	for _, r := range c.mu.replicas[phase] {
-		every := r.pace(now, election)
+		every := r.pace(now, election, strained)
+		if clusterOf(r.shard) != 0 && !r.rest.rests {
+			awake++
+		}
 		// Groups of one phase take turns.
 		turn := now + clusterOf(r.shard)/phases
 		if turn%every == 0 {
-			due = append(due, r.inside.Load())
+			due = append(due, r)
 		}
 		if every == 1 && turn%election == 0 {
 			// An apply worker that has passed over a request for a snapshot leaves what follows it.
 			c.h.engine.Wake(r.shard)
 		}
 	}
-	return due
+	return due, awake
 }
+
+func (c *clock) tick(due []*replica, now uint64) {
+	all, at := make([]*inside.Replica, len(due)), time.Since(c.began)
+	for i, r := range due {
+		all[i] = r.inside.Load()
+		c.strain.tick(r.shard%c.h.cfg.stepWorkers, at)
+	}
+	c.h.engine.Tick(all, now)
+}
+
+// stepped is called by a step worker, which has its number from 1, in each of its rounds.
+func (c *clock) stepped(worker uint64) { c.strain.round(worker-1, time.Since(c.began), c.h.cfg.tick()) }

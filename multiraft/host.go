@@ -86,7 +86,7 @@ func NewHost(cfg Config) (h *Host, err error) {
 	h.transport = newTransport(&h.cfg, &h.counters, h.runs)
 	cfg.Mesh.Registrar().RegisterService(&chunkDesc, h.transport)
 	h.ctx, h.cancel = context.WithCancel(context.Background())
-	h.clock = &clock{h: h}
+	h.clock = &clock{h: h, began: time.Now()}
 	h.shortener = newShortener(h)
 	h.succession = newSuccession(h)
 	h.backlog.limit, h.transport.bound, h.transport.hurry = maxBacklog, h.bound, h.hurry

@@ -58,18 +58,19 @@ func plainBeat(m *raftpb.Message) bool {
 }
 
 // pace returns one of how many ticks the replica gets now. election is the timeout in ticks.
-func (r *replica) pace(now, election uint64) (every uint64) {
+func (r *replica) pace(now, election uint64, strained bool) (every uint64) {
 	beat := max(election*3/5, 1)
 	l := r.leader.Load()
-	rests := clusterOf(r.shard) != 0 && r.host.cfg.PreVote && l != nil && l.Leader != 0 &&
-		now <= r.rest.heard.Load()+beat+1 && now > r.rest.news.Load()+restAfter*election
+	// One that has just started is waited for, and there are few of them at a time.
+	may := clusterOf(r.shard) != 0 && r.host.cfg.PreVote && l != nil && r.elected.Load()
+	rests := may && l.Leader != 0 && now <= r.rest.heard.Load()+beat+1 && now > r.rest.news.Load()+restAfter*election
 	if rests && !r.rest.rests {
 		r.shortenQueues()
 	}
 	switch r.rest.rests = rests; {
-	case !rests:
+	case !rests && (!may || !strained):
 		return 1
-	case l.Leader == r.id:
+	case l.Leader == r.id, l.Leader == 0:
 		return beat
 	}
 	return election

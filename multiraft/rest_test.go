@@ -33,7 +33,7 @@ func TestPace(t *testing.T) {
 	const now, election = 100, 5
 	for name, c := range map[string]struct {
 		shard, leader, heard, news, every uint64
-		noPreVote                         bool
+		noPreVote, strained, started      bool
 	}{
 		"a leader":               {shard: further(1), leader: 1, heard: now - 4, every: 3},
 		"a follower":             {shard: further(1), leader: 2, heard: now - 4, every: 5},
@@ -43,14 +43,40 @@ func TestPace(t *testing.T) {
 		"a leader that is alone": {shard: further(1), leader: 1, heard: now - 5, every: 1},
 		"with news":              {shard: further(1), leader: 2, heard: now, news: now - 10, every: 1},
 		"without pre-votes":      {shard: further(1), leader: 2, heard: now, noPreVote: true, every: 1},
+		"a strained leader":      {shard: further(1), leader: 1, news: now, strained: true, every: 3},
+		"a strained follower":    {shard: further(1), leader: 2, news: now, strained: true, every: 5},
+		"a strained candidate":   {shard: further(1), news: now, strained: true, every: 3},
+		"strained, at its start": {shard: further(1), strained: true, started: true, every: 1},
+		"strained, of the first": {shard: 2, leader: 2, strained: true, every: 1},
 	} {
 		r := &replica{host: &Host{cfg: Config{PreVote: !c.noPreVote}}, shard: c.shard, id: 1}
 		r.leader.Store(&leadership{LeaderEvent: LeaderEvent{Leader: c.leader}})
+		r.elected.Store(!c.started)
 		r.rest.rests = true
 		r.rest.heard.Store(c.heard)
 		r.rest.news.Store(c.news)
-		require.Equal(t, c.every, r.pace(now, election), name)
+		require.Equal(t, c.every, r.pace(now, election, c.strained), name)
 	}
+}
+
+func TestStrain(t *testing.T) {
+	const tick, election = 200 * time.Millisecond, 5
+	var s strain
+	round := func(strike uint64, takes time.Duration, awake int) bool {
+		at := time.Duration(strike) * tick
+		s.tick(1, at)
+		s.round(0, at+time.Millisecond, tick) // another worker's says nothing
+		s.tick(1, at+takes-time.Millisecond)
+		s.round(1, at+takes, tick)
+		s.look(strike, election, awake)
+		return s.holds.Load()
+	}
+	require.False(t, round(1, tick/10, 2000), "it keeps up")
+	require.False(t, round(2, tick, manyAwake-1), "ticks are not what it is late with")
+	require.False(t, round(3, tick/10, 2000))
+	require.True(t, round(4, tick/2, manyAwake))
+	require.True(t, round(3+restAfter*election, tick/10, 0))
+	require.False(t, round(4+restAfter*election, tick/10, 2000))
 }
 
 // TestGroupsAtRest elect another leader when theirs falls silent, although its member goes on, and

@@ -54,7 +54,7 @@ func (c *Cluster) openShards(context.Context) error {
 		Member: c.id.member, Incarnation: c.id.incarnation, Dir: filepath.Join(c.dir, manager.Dir), Engine: c.engine,
 		Raft: c.raft, Bind: func(id uint64) shard.Raft { return shard.Bind(c.raft.host, c.raft.id(id)) },
 		Placement: placementView{c.placement}, Sequencer: c.placement, Sink: c.hub, Txns: txns{c}, Leases: lease.Shards{Manager: c.leases}, Standby: c.leasesStand,
-		Alive: c.alive, Leaves: c.placement.Leaves, Ask: c.askReplica, Level: c.level,
+		Alive: c.alive, Leaves: c.placement.Leaves, Strained: c.raft.host.Strained, Ask: c.askReplica, Level: c.level,
 		Fencing: func(uint64) { c.hub.MapChanged() },
 		Room:    c.room.on, Seeds: c.descriptors.Seeds, Heads: c.heads,
 		Changed: func(id uint64) {

@@ -32,7 +32,7 @@ func (m *Member) openTenants(context.Context) (err error) {
 	}
 	m.tenants = tenants.New(tenants.Config{
 		Host: h.id.member, First: first.placement, Dir: h.dir.Join(datadir.TenantsName), Flags: h.cfg, TLS: m.clientTLS,
-		Alive: first.alive, Conn: first.conn, Share: h.descriptors.Clients, Room: m.roomFor, Open: h.openSeat,
+		Alive: first.alive, Strained: h.raft.Strained, Conn: first.conn, Share: h.descriptors.Clients, Room: m.roomFor, Open: h.openSeat,
 		Read: func(ctx context.Context) error {
 			_, err := first.router.Range(auth.Exempt(ctx), &pb.RangeRequest{Key: []byte{0}, KeysOnly: true})
 			return err

@@ -73,6 +73,9 @@ type Config struct {
 	// Leaves tells whether another member has said that it is stopping: no shard is
 	// handed to it. Nil for never.
 	Leaves func(member uint64) bool
+	// Strained tells whether raft is so far behind that a hand-over would fail, and leave its shard
+	// without an owner for a while. Those that can wait do. Nil for never.
+	Strained func() bool
 	// Ask asks a member what its replica of a shard reports.
 	Ask func(ctx context.Context, member, shard uint64) (*kvdpb.ReplicaStatus, error)
 	// Fencing is told when a replica here is fenced because its data is damaged, and when it is no
@@ -100,6 +103,9 @@ func (cfg *Config) fill() {
 	}
 	if cfg.Leaves == nil {
 		cfg.Leaves = func(uint64) bool { return false }
+	}
+	if cfg.Strained == nil {
+		cfg.Strained = func() bool { return false }
 	}
 	if cfg.Fencing == nil {
 		cfg.Fencing = func(uint64) {}

@@ -104,7 +104,7 @@ func (m *Manager) away(l *local, d *kvdpb.Descriptor, now time.Time) (to *kvdpb.
 	if r.failed.to == to.Replica && now.Before(r.failed.again) {
 		return nil, false
 	}
-	if r.awayFrom.IsZero() {
+	if r.awayFrom.IsZero() || (!asked && m.cfg.Strained()) {
 		r.awayFrom = now
 	}
 	return to, now.Sub(r.awayFrom) >= wait

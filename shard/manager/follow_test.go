@@ -2,11 +2,14 @@ package manager
 
 import (
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard"
+	"github.com/kvd-io/kvd/shard/ownership"
 )
 
 // A compaction that waits for the collection of history meets a replica that has no store yet, as
@@ -55,6 +58,31 @@ func TestWhoLeavesIsHandedNothing(t *testing.T) {
 	all[1].Leaving = true
 	require.False(t, m.stays(2, all[1]))
 	require.False(t, m.stays(3, all[2]))
+}
+
+// TestOwnersStayWhileRaftIsBehind, unless somebody has asked for another one.
+func TestOwnersStayWhileRaftIsBehind(t *testing.T) {
+	strained := true
+	p := &fakePlacement{sequencer: 20}
+	m := &Manager{cfg: Config{Member: 10, Placement: p, Alive: func(uint64) bool { return true }, Leaves: none, Strained: func() bool { return strained }}}
+	d := &kvdpb.Descriptor{Shard: 2, Replicas: replicas(10, 20, 30)}
+	r, err := shard.New(shard.Config{
+		Member: 10, Incarnation: 1, Shard: 2, Replica: 1, Descriptor: d, Dir: t.TempDir(), Engine: &mvcc.Engine{}, Workers: &shard.Workers{},
+		Raft: struct{ shard.Raft }{}, Sequencer: struct{ ownership.Sequencer }{},
+	})
+	require.NoError(t, err)
+	now := time.Now()
+	moves := func() bool {
+		now = now.Add(handOverAfter)
+		_, move := m.away(&local{Replica: r}, d, now)
+		return move
+	}
+	require.False(t, moves())
+	require.False(t, moves())
+	strained = false
+	require.True(t, moves())
+	strained, d.PreferredOwner = true, 30
+	require.True(t, moves())
 }
 
 // none is stopping.

@@ -27,6 +27,8 @@ type Config struct {
 	Flags *config.Config
 	// TLS is that of the client port, if it has any.
 	TLS *tls.Config
+	// Strained tells whether raft is behind with its groups.
+	Strained func() bool
 	// Alive tells whether a host is connected with this one, Conn connects with another one.
 	Alive func(host uint64) bool
 	Conn  func(host uint64) (grpc.ClientConnInterface, error)

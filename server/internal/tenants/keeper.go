@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"maps"
 	"os"
+	"runtime"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -20,11 +21,15 @@ import (
 const (
 	// tickEvery is the one clock of all seats.
 	tickEvery = time.Second
-	// startsAtOnce bounds the seats that start in their turn, which lasts longestTurn at most, and
-	// opensAtOnce those that are being opened because somebody waits for them.
-	startsAtOnce = 8
-	longestTurn  = 10 * time.Second
-	opensAtOnce  = 4
+	// startsPerCore bounds the seats that start in their turn, which is mostly waiting for an
+	// election and lasts longestTurn at most. opensPerCore bounds those that are being opened
+	// because somebody waits for them.
+	startsPerCore = 12
+	longestTurn   = 10 * time.Second
+	opensPerCore  = 2
+	// strainedTurns is how many times as long a turn may last while raft is behind: further seats
+	// would keep those that have started from catching up.
+	strainedTurns = 6
 	// stopsAtOnce bounds those that are being stopped, which is mostly waiting.
 	stopsAtOnce = 256
 	// seedsAtOnce bounds the snapshots that are being made into stores.
@@ -60,8 +65,9 @@ type keeper struct {
 }
 
 func newKeeper(cfg *Config) *keeper {
+	cores := runtime.GOMAXPROCS(0)
 	k := &keeper{
-		cfg: cfg, turns: make(chan struct{}, startsAtOnce), hurried: make(chan struct{}, opensAtOnce),
+		cfg: cfg, turns: make(chan struct{}, startsPerCore*cores), hurried: make(chan struct{}, opensPerCore*cores),
 		stopping: make(chan struct{}, stopsAtOnce), seeding: make(chan struct{}, seedsAtOnce),
 	}
 	k.ctx, k.cancel = context.WithCancel(context.Background())
@@ -117,7 +123,7 @@ func (k *keeper) start() error {
 // letFirstGoFirst takes all turns until the first cluster serves, whose elections would otherwise
 // be a few among thousands. A seat that somebody waits for needs no turn.
 func (k *keeper) letFirstGoFirst() {
-	for range startsAtOnce {
+	for range cap(k.turns) {
 		k.turns <- struct{}{}
 	}
 	k.tasks.Go(func() {
@@ -126,7 +132,7 @@ func (k *keeper) letFirstGoFirst() {
 		for k.cfg.Read(ctx) != nil && ctx.Err() == nil {
 			pause.For(ctx, stepAgain)
 		}
-		for range startsAtOnce {
+		for range cap(k.turns) {
 			<-k.turns
 		}
 	})

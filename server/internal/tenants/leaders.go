@@ -20,7 +20,13 @@ const (
 // spreadLeaders hands tenants over to hosts that lead few: one that has restarted leads none, and
 // the leader does most of a tenant's work. Two hosts are compared by the tenants that both have a
 // seat of, of which each knows who leads them.
+//
+// Nothing is handed over while seats wait for their turn to start, since the count is not known
+// yet, nor while raft is so far behind that hand-overs fail, each with a pause for its tenant.
 func (k *keeper) spreadLeaders(all []*local) {
+	if len(k.turns) == cap(k.turns) || k.cfg.Strained() {
+		return
+	}
 	var led []*local
 	surplus := map[uint64]int{}
 	for _, l := range all {

@@ -223,10 +223,16 @@ func (l *local) endTurn(ctx context.Context, seat Seat) {
 	if seat == nil || 2*alive <= seatCount(t) {
 		return
 	}
-	select {
-	case <-ctx.Done():
-	case <-seat.CaughtUp():
-	case <-time.After(longestTurn):
+	for range strainedTurns {
+		select {
+		case <-ctx.Done():
+		case <-seat.CaughtUp():
+		case <-time.After(longestTurn):
+			if l.k.cfg.Strained() {
+				continue
+			}
+		}
+		return
 	}
 }
 
