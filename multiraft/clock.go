@@ -80,7 +80,7 @@ func (c *clock) due(phase time.Duration, now uint64) (due []*replica, awake int)
 		if turn%every == 0 {
 			due = append(due, r)
 		}
-		if every == 1 && turn%election == 0 {
+		if !r.rest.rests && turn%election == 0 {
 			// An apply worker that has passed over a request for a snapshot leaves what follows it.
 			c.h.engine.Wake(r.shard)
 		}
