@@ -98,10 +98,12 @@ type fakeMember struct {
 	without map[uint64]bool
 	// staleCopies makes every View fail.
 	staleCopies bool
-	views       int
-	server      *grpc.Server
-	listener    *bufconn.Listener
-	conns       map[uint64]*grpc.ClientConn
+	// closesAt is the number of the View whose replica goes while it is read; 0 for none.
+	closesAt int
+	views    int
+	server   *grpc.Server
+	listener *bufconn.Listener
+	conns    map[uint64]*grpc.ClientConn
 
 	link struct {
 		sync.Mutex
@@ -490,7 +492,17 @@ func (r *fakeReplica) View(_ context.Context, generation, applied uint64, rev in
 	if r.m.staleCopies || (generation != 0 && generation != r.s.desc.Generation) || applied > w.index || (rev > 0 && rev < w.heldLocked()) {
 		return nil, ErrStaleView
 	}
-	return &fakeView{fakeReader: fakeReader{w: w, at: w.rev}, desc: r.s.desc, compact: w.heldLocked(), applied: w.index}, nil
+	view := &fakeView{fakeReader: fakeReader{w: w, at: w.rev}, desc: r.s.desc, compact: w.heldLocked(), applied: w.index}
+	if r.m.views == r.m.closesAt {
+		return closedView{view}, nil
+	}
+	return view, nil
+}
+
+type closedView struct{ View }
+
+func (closedView) Range(context.Context, keyspace.Span, mvcc.RangeOptions, func(*mvccpb.KeyValue) bool) error {
+	return mvcc.ErrClosed
 }
 
 // Do implements Replica: like a shard, on a goroutine of its own.

@@ -314,6 +314,23 @@ func TestOwnCopyIsRead(t *testing.T) {
 	require.Equal(t, RangeStats{Copied: 1, Asked: 3}, w.member(2).router.Ranges())
 }
 
+// TestCopyGoesWhileItIsRead, as when its replica is moved: the client does not notice.
+func TestCopyGoesWhileItIsRead(t *testing.T) {
+	w := newWorld(t, 2)
+	w.fill(50, 10)
+	m, req := w.member(2), &pb.RangeRequest{Key: []byte("k"), RangeEnd: []byte("l")}
+	m.closesAt = 1
+	got, err := m.router.Range(context.Background(), req)
+	require.NoError(t, err)
+	require.True(t, proto.Equal(w.twin(req), got))
+	require.Equal(t, RangeStats{Asked: 1}, m.router.Ranges())
+
+	// A stream first looks whether the copy has caught up.
+	m.closesAt = m.views + 2
+	require.True(t, proto.Equal(w.twin(req), collect(t, m.router, req)))
+	require.Greater(t, m.views, m.closesAt)
+}
+
 // TestLimitReadsNoMoreThanItNeeds looks at which shards are asked for data.
 func TestLimitReadsNoMoreThanItNeeds(t *testing.T) {
 	w := newWorld(t, 1, "k0010", "k0020", "k0030")

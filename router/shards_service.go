@@ -44,10 +44,10 @@ func serveCopy[T any](c *copies, shard uint64, read func(Replica) (T, error)) (n
 	return answer, clientError(err)
 }
 
-// unreadable makes an error of a copy that is damaged, and that others can stand in for, an
-// ErrStaleView.
+// unreadable makes the error of a copy that others can stand in for an ErrStaleView: it has left
+// this member while it was read, or is damaged.
 func (c *copies) unreadable(shard uint64, err error) error {
-	if errors.Is(err, mvcc.ErrCorrupt) && c.cfg.Fenced(shard) {
+	if errors.Is(err, mvcc.ErrClosed) || (errors.Is(err, mvcc.ErrCorrupt) && c.cfg.Fenced(shard)) {
 		return errors.Join(ErrStaleView, err)
 	}
 	return err

@@ -12,6 +12,7 @@ import (
 
 	"github.com/kvd-io/kvd/auth"
 	"github.com/kvd-io/kvd/lease"
+	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/placement"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -193,7 +194,7 @@ type replica struct{ *shard.Replica }
 
 func (r replica) View(ctx context.Context, generation, applied uint64, rev int64) (router.View, error) {
 	c, err := r.Copy(ctx, generation, applied, rev)
-	if errors.Is(err, shard.ErrStaleCopy) {
+	if errors.Is(err, shard.ErrStaleCopy) || errors.Is(err, mvcc.ErrClosed) {
 		return nil, fmt.Errorf("%w: %w", router.ErrStaleView, err)
 	}
 	if err != nil {
