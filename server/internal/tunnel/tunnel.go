@@ -25,6 +25,8 @@ const (
 	nobody = 0
 	// returnedBytes is the length of that beginning, enough to tell which request it was.
 	returnedBytes = 512
+	// dialPatience bounds the wait for the connection that it goes back on.
+	dialPatience = time.Second
 )
 
 // Receiver is the seat at a tunnel's end. Its functions are called as those of a mesh are.
@@ -104,6 +106,7 @@ func (s *Set) Receive(host uint64, frame []byte) {
 	if s.with(to, take); taken || len(inner) == 0 {
 		return
 	}
+	s.awaitWayBack(host)
 	s.opening.Lock()
 	defer s.opening.Unlock()
 	if s.with(to, take); !taken {
@@ -112,6 +115,15 @@ func (s *Set) Receive(host uint64, frame []byte) {
 		_ = s.mesh.Send(host, peer.ChannelRequest, wrap(to, nobody, back)) // the next one says enough
 		s.tellAbsent(host, to, from)
 	}
+}
+
+// awaitWayBack returns when a host can be sent to. Each direction has its own connection, and right
+// after a start only the other one may stand. The frames behind wait meanwhile and keep their
+// order: none of them could be answered either.
+func (s *Set) awaitWayBack(host uint64) {
+	ctx, cancel := context.WithTimeout(context.Background(), dialPatience)
+	defer cancel()
+	_ = s.mesh.WaitConnected(ctx, host, peer.ChannelRequest) // without it the sender's deadline ends its wait
 }
 
 func (s *Set) tellAbsent(host, from, to uint64) {

@@ -20,7 +20,8 @@ func record() *kvdpb.Tenant {
 	return &kvdpb.Tenant{ClusterId: 100, Seats: []*kvdpb.Seat{{Host: 1}, {Host: 2}}}
 }
 
-// twoHosts are connected both ways. A host loses the frames that deaf, if any, picks.
+// twoHosts are as right after the second one's start: it has not dialled the first yet. A host
+// loses the frames that deaf, if any, picks.
 func twoHosts(t *testing.T, deaf func(frame []byte) bool) (a, b *Set) {
 	var ports [2]net.Listener
 	var sets [2]*Set
@@ -47,9 +48,7 @@ func twoHosts(t *testing.T, deaf func(frame []byte) bool) (a, b *Set) {
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	for i, set := range sets {
-		require.NoError(t, set.mesh.WaitConnected(ctx, uint64(2-i), peer.ChannelRequest))
-	}
+	require.NoError(t, sets[0].mesh.WaitConnected(ctx, 2, peer.ChannelRequest))
 	return sets[0], sets[1]
 }
 
@@ -66,7 +65,7 @@ func seatOn(t *testing.T, set *Set, member uint64) (*Tunnel, func() string) {
 		select {
 		case news := <-heard:
 			return news
-		case <-time.After(time.Minute):
+		case <-time.After(20 * time.Second):
 			t.Fatal("the seat hears nothing")
 			return ""
 		}
