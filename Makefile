@@ -111,7 +111,8 @@ test: $(if $(RACE),gcc) build ## Whether all is well with this clone: unit tests
 test-long: test-others test-e2e test-faults ## What make test RACE=1 leaves out: all other tests of whole clusters, beside etcd and with faults.
 
 test-others: build
-	go test -run Twin ./mvcc # with the race detector it has fewer rounds
+	go test -run Twin ./mvcc # with the race detector these have fewer rounds
+	go test -run 'Twin|ThroughCrashes' ./multiraft/logstore
 	go test -run Seats ./tests/sim -args -tenants=5000
 	cd tests/bench && go test .
 	cd tests/etcd && go test .

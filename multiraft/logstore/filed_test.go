@@ -151,10 +151,13 @@ func TestWhatIsFiled(t *testing.T) {
 	must(t, s.Close())
 }
 
+// crashSeeds also say how many thirds of what was not synced survive.
+var crashSeeds = []uint64{0, 1, 2, 3}
+
 // TestFiledThroughCrashes loses power in the middle of all that raft does to its log. Each log is
 // then as it was before that step, or after it.
 func TestFiledThroughCrashes(t *testing.T) {
-	for seed := range uint64(4) {
+	for _, seed := range crashSeeds {
 		rng := rand.New(rand.NewPCG(seed, 1))
 		mem := vfs.NewCrashableMem()
 		var countdown atomic.Int64
