@@ -17,7 +17,7 @@ const phases = 10
 
 // clock lets time go by for the replicas, in place of Dragonboat's, which gives all of them each
 // tick, and at the same moment. No replica gets more ticks than there was time for: read leases
-// rest on that. Some get fewer; see rest.go and strain.go.
+// rest on that. Some get fewer; see rest.go, sleep.go and strain.go.
 type clock struct {
 	h *Host
 	// strikes counts the ticks that have begun.
@@ -51,21 +51,34 @@ func (c *clock) run() {
 		case <-tick.C:
 		}
 		began, now := time.Now(), c.strikes.Add(1)
+		c.h.welcome()
 		c.strain.look(now, cfg.electionTicks(), awake)
 		awake = 0
 		for phase := range time.Duration(phases) {
-			due, ofPhase := c.due(phase, now)
-			awake += ofPhase
-			if len(due) > 0 && pause.For(c.h.ctx, time.Until(began.Add(cfg.tick()*phase/phases))) {
-				c.tick(due, now)
+			due := c.due(phase, now)
+			awake += due.awake
+			c.h.engine.WakeAll(due.wakes)
+			if len(due.ticks) > 0 && pause.For(c.h.ctx, time.Until(began.Add(cfg.tick()*phase/phases))) {
+				c.strain.tick(due.workers, time.Since(c.began))
+				c.h.engine.Tick(due.ticks, now)
 			}
 		}
 	}
 }
 
-// due lists the replicas of a phase that get this tick, and counts those of further clusters that
-// do not rest.
-func (c *clock) due(phase time.Duration, now uint64) (due []*replica, awake int) {
+// due is what a phase brings.
+type due struct {
+	// ticks are who gets this one, workers has a bit for each of their step workers.
+	ticks   []*inside.Replica
+	workers uint64
+	// wakes are shards for apply workers to look at: one that has passed over a request for a
+	// snapshot leaves what follows it.
+	wakes []uint64
+	// awake counts the replicas of further clusters that do not rest.
+	awake int
+}
+
+func (c *clock) due(phase time.Duration, now uint64) (d due) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.mu.replicas[phase] = slices.DeleteFunc(c.mu.replicas[phase], func(r *replica) bool { return r.ended.Load() })
@@ -73,29 +86,27 @@ func (c *clock) due(phase time.Duration, now uint64) (due []*replica, awake int)
 	for _, r := range c.mu.replicas[phase] {
 		every := r.pace(now, election, strained)
 		if clusterOf(r.shard) != 0 && !r.rest.rests {
-			awake++
+			d.awake++
 		}
 		// Groups of one phase take turns.
 		turn := now + clusterOf(r.shard)/phases
-		if turn%every == 0 {
-			due = append(due, r)
+		if every != 0 && turn%every == 0 {
+			if r.leading.Load() {
+				r.sleep.decide()
+			}
+			d.ticks = append(d.ticks, r.inside.Load())
+			d.workers |= 1 << (r.shard % c.h.cfg.stepWorkers)
 		}
 		if !r.rest.rests && turn%election == 0 {
-			// An apply worker that has passed over a request for a snapshot leaves what follows it.
-			c.h.engine.Wake(r.shard)
+			d.wakes = append(d.wakes, r.shard)
 		}
 	}
-	return due, awake
-}
-
-func (c *clock) tick(due []*replica, now uint64) {
-	all, at := make([]*inside.Replica, len(due)), time.Since(c.began)
-	for i, r := range due {
-		all[i] = r.inside.Load()
-		c.strain.tick(r.shard%c.h.cfg.stepWorkers, at)
-	}
-	c.h.engine.Tick(all, now)
+	return d
 }
 
 // stepped is called by a step worker, which has its number from 1, in each of its rounds.
-func (c *clock) stepped(worker uint64) { c.strain.round(worker-1, time.Since(c.began), c.h.cfg.tick()) }
+func (c *clock) stepped(worker uint64) {
+	if c.strain.awaits(worker - 1) {
+		c.strain.round(worker-1, time.Since(c.began), c.h.cfg.tick())
+	}
+}

@@ -31,7 +31,8 @@
 // Idle groups: a follower that has nothing new to learn is sent two or three heartbeats in an
 // election timeout instead of five, and members that fall silent are given the time back that this
 // takes from them. The argument is in heartbeat_idle.go; docs/design.md has what else an idle group
-// costs. Groups of further clusters also get fewer ticks: see rest.go, strain.go.
+// costs. Groups of further clusters also get fewer ticks: see rest.go, sleep.go and
+// strain.go; and restart.go for how thousands of them start.
 //
 // Lost members: groups whose leader's process has ended elect another one at once, all of them on
 // the same member; see type succession, and ties for two that stand at the same time. Nobody is

@@ -156,7 +156,7 @@ func (s *succession) take(member uint64, a *absence) bool {
 		}
 		rest = append(rest, o)
 		if (a.turn+int(clusterOf(o.shard)))%o.voters == o.place && !r.electing(r.leader.Load(), o.term) {
-			ticks = s.runOut(ticks, &o)
+			ticks = append(ticks, r.runOut()...)
 		}
 	}
 	a.groups = rest
@@ -167,9 +167,14 @@ func (s *succession) take(member uint64, a *absence) bool {
 	return len(rest) > 0
 }
 
-// runOut adds the ticks after which any election timeout is over.
-func (s *succession) runOut(ticks []raftpb.Message, o *orphan) []raftpb.Message {
-	return append(ticks, inside.Ticks(o.shard, o.replica, s.h.clock.strikes.Load(), int(2*s.h.cfg.electionTicks()-1))...)
+// runOut returns the ticks after which any election timeout of the replica is over.
+func (r *replica) runOut() []raftpb.Message {
+	in := r.inside.Load()
+	if in == nil {
+		return nil
+	}
+	asleep := in.Asleep.Load() // first, for it never exceeds the strikes
+	return inside.Ticks(r.shard, r.id, r.host.clock.strikes.Load()-asleep, int(2*r.host.cfg.electionTicks()-1))
 }
 
 // orphans lists the groups that a lost member leads in the eyes of local voters.

@@ -150,6 +150,9 @@ func (l *systemListener) NodeReady(i raftio.NodeInfo) {
 
 func (l *systemListener) NodeDeleted(i raftio.NodeInfo) {
 	l.replica(ReplicaRemoved, i.ShardID, i.ReplicaID)
+	if r := l.h.replica(i.ShardID); r != nil && r.id == i.ReplicaID {
+		go func() { _ = r.stop() }() // which fails only when the host closes
+	}
 }
 
 func (l *systemListener) MembershipChanged(i raftio.NodeInfo) {

@@ -40,6 +40,7 @@ type Host struct {
 	// shortener bounds the logs.
 	shortener  *shortener
 	succession *succession
+	returning  returning
 	// ctx ends when Close begins, and with it all calls that wait.
 	ctx    context.Context
 	cancel context.CancelFunc
@@ -91,7 +92,7 @@ func NewHost(cfg Config) (h *Host, err error) {
 	h.succession = newSuccession(h)
 	h.backlog.limit, h.transport.bound, h.transport.hurry = maxBacklog, h.bound, h.hurry
 	h.transport.onDown, h.transport.orphaned, h.transport.asked = h.succession.notice, h.succession.orphaned, h.asked
-	h.transport.note, h.transport.makeRoom = h.note, h.makeRoom
+	h.transport.note, h.transport.makeRoom, h.transport.mark = h.note, h.makeRoom, h.mark
 	h.events = newDispatcher(h.noteLeader, h.cfg.OnLeader, h.cfg.OnReplica)
 	if h.nh, h.engine, err = openNodeHost(h.nodeHostConfig()); err != nil {
 		h.cancel()

@@ -234,7 +234,6 @@ func (m *machine) Close() error {
 	if err := m.sm.Close(); err != nil {
 		return m.fail("close", err)
 	}
-	m.r.host.waitForMonitor()
 	return nil
 }
 

@@ -44,6 +44,9 @@ type ReplicaConfig struct {
 	// Broken is set for a replica whose state machine cannot be opened, and whose log is whole: it
 	// votes and acknowledges, and nothing reaches the state machine but Close. See StateMachine.
 	Broken bool
+	// Unattended, if not nil, tells whether this member has no clients of the group, which may then
+	// sleep. It is asked at each tick, and must not block.
+	Unattended func() bool
 }
 
 // replica is one local replica.
@@ -54,6 +57,9 @@ type replica struct {
 	// inside is there from its start on, until which it has no ticks.
 	inside atomic.Pointer[inside.Replica]
 	rest   rest
+	sleep  sleep
+	// returns: it is of a further cluster, and has run here before. See restart.go.
+	returns bool
 	// leading is what Propose looks at; leader is the last event.
 	leading atomic.Bool
 	leader  atomic.Pointer[leadership]
@@ -74,6 +80,8 @@ type replica struct {
 	flush func()
 	// changed is signalled after each leader event, and when the replica ends.
 	changed broadcast
+	// stop tells Dragonboat to stop it, once only: a second call could meet its successor.
+	stop func() error
 	// closed is closed once the state machine is closed.
 	closed    chan struct{}
 	closeOnce sync.Once
@@ -139,6 +147,8 @@ func (h *Host) StartReplica(rc ReplicaConfig, create func() StateMachine) error 
 	}
 	r := &replica{host: h, shard: rc.Shard, id: rc.Replica, session: h.nh.GetNoOPSession(rc.Shard), closed: make(chan struct{})}
 	r.skips.Store(rc.Broken)
+	r.sleep.unattended = rc.Unattended
+	r.stop, r.returns = sync.OnceValue(r.tellToStop), known && clusterOf(rc.Shard) != 0
 	if _, taken := h.replicas.LoadOrStore(rc.Shard, r); taken {
 		return ErrExists
 	}
@@ -147,7 +157,11 @@ func (h *Host) StartReplica(rc ReplicaConfig, create func() StateMachine) error 
 		r.finished()
 		return err
 	}
-	h.wakeUntilReady(r)
+	if r.returns {
+		h.returning.add(r)
+	} else {
+		h.wakeUntilReady(r)
+	}
 	if rc.QuickFirstElection {
 		h.campaignAtStart(r)
 	}
@@ -166,6 +180,9 @@ func (h *Host) start(rc ReplicaConfig, r *replica, initial map[uint64]dragonboat
 		}
 	}()
 	err = h.nh.StartOnDiskReplica(initial, join, func(uint64, uint64) sm.IOnDiskStateMachine {
+		if r.returns {
+			h.engine.HideStart()
+		}
 		return &machine{sm: create(), r: r, ahead: flushAhead{every: h.cfg.snapshotEntries(r.shard, r.id)}}
 	}, h.cfg.replicaConfig(rc.Shard, rc.Replica, nonVoting))
 	if err != nil {
@@ -214,13 +231,8 @@ func (h *Host) StopReplica(ctx context.Context, shard, replica uint64) error {
 	if err := h.known(ctx, r); err != nil {
 		return fmt.Errorf("multiraft: stopping replica %d of shard %d: %w", replica, shard, err)
 	}
-	if err := h.enter(); err != nil {
-		return err
-	}
-	err := h.nh.StopReplica(shard, replica)
-	h.leave()
-	if err != nil && !errors.Is(err, dragonboat.ErrShardNotFound) {
-		return fmt.Errorf("multiraft: stopping replica %d of shard %d: %w", replica, shard, translate(err))
+	if err := r.stop(); err != nil {
+		return fmt.Errorf("multiraft: stopping replica %d of shard %d: %w", replica, shard, err)
 	}
 	select {
 	case <-r.closed:
@@ -228,6 +240,18 @@ func (h *Host) StopReplica(ctx context.Context, shard, replica uint64) error {
 	case <-ctx.Done():
 		return fmt.Errorf("multiraft: stopping replica %d of shard %d: %w", replica, shard, ctx.Err())
 	}
+}
+
+// tellToStop is what stop does the first time.
+func (r *replica) tellToStop() error {
+	if err := r.host.enter(); err != nil {
+		return err
+	}
+	defer r.host.leave()
+	if err := r.host.nh.StopReplica(r.shard, r.id); err != nil && !errors.Is(err, dragonboat.ErrShardNotFound) {
+		return translate(err)
+	}
+	return nil
 }
 
 // known waits until each of Dragonboat's workers knows the replica. A state machine is closed once

@@ -45,7 +45,7 @@ func (h *Host) note(all []raftpb.Message) {
 			continue
 		}
 		if r := h.replica(m.ShardID); r != nil {
-			if r.rest.heard.Store(now); !plainBeat(m) {
+			if r.rest.heard.Store(now); !plainBeat(m) || r.sleep.hear(m) {
 				r.rest.news.Store(now)
 			}
 		}
@@ -57,18 +57,36 @@ func plainBeat(m *raftpb.Message) bool {
 	return (m.Type == raftpb.Heartbeat || m.Type == raftpb.HeartbeatResp) && m.Hint == 0 && m.HintHigh == 0
 }
 
-// pace returns one of how many ticks the replica gets now. election is the timeout in ticks.
+// pace returns one of how many ticks the replica gets now; 0 is none. election is the timeout in
+// ticks.
 func (r *replica) pace(now, election uint64, strained bool) (every uint64) {
 	beat := max(election*3/5, 1)
 	l := r.leader.Load()
 	// One that has just started is waited for, and there are few of them at a time.
 	may := clusterOf(r.shard) != 0 && r.host.cfg.PreVote && l != nil && r.elected.Load()
-	rests := may && l.Leader != 0 && now <= r.rest.heard.Load()+beat+1 && now > r.rest.news.Load()+restAfter*election
+	quiet := may && l.Leader != 0 && now > r.rest.news.Load()+restAfter*election
+	silence := now - min(r.rest.heard.Load(), now)
+	sleeps := quiet && r.sleep.said.Load() && silence <= (sleepBeats+1)*beat
+	rests := sleeps || quiet && silence <= beat+1
 	if rests && !r.rest.rests {
 		r.shortenQueues()
 	}
-	switch r.rest.rests = rests; {
-	case !rests && (!may || !strained):
+	r.rest.rests = rests
+	willing := rests && r.sleep.unattended != nil && r.sleep.unattended()
+	if r.sleep.willing.Store(willing); !willing {
+		r.sleep.said.Store(false)
+	}
+	switch {
+	case sleeps && willing:
+		r.inside.Load().Asleep.Add(1)
+		if l.Leader == r.id {
+			return sleepBeats * beat
+		}
+		return 0
+	case sleeps && l.Leader != r.id:
+		r.rouse(l)
+		return 0
+	case sleeps, !rests && (!may || !strained):
 		return 1
 	case l.Leader == r.id, l.Leader == 0:
 		return beat

@@ -64,9 +64,9 @@ func TestStrain(t *testing.T) {
 	var s strain
 	round := func(strike uint64, takes time.Duration, awake int) bool {
 		at := time.Duration(strike) * tick
-		s.tick(1, at)
+		s.tick(1<<1, at)
 		s.round(0, at+time.Millisecond, tick) // another worker's says nothing
-		s.tick(1, at+takes-time.Millisecond)
+		s.tick(1<<1, at+takes-time.Millisecond)
 		s.round(1, at+takes, tick)
 		s.look(strike, election, awake)
 		return s.holds.Load()

@@ -31,10 +31,17 @@ type strain struct {
 	holds atomic.Bool
 }
 
-// tick notes that a worker, counted from 0, is given ticks.
-func (s *strain) tick(worker uint64, now time.Duration) {
-	s.ticked[worker].CompareAndSwap(0, int64(now))
+// tick notes that workers are given ticks: each has a bit, counted from 0.
+func (s *strain) tick(workers uint64, now time.Duration) {
+	for worker := range s.ticked {
+		if workers>>worker&1 != 0 {
+			s.ticked[worker].CompareAndSwap(0, int64(now))
+		}
+	}
 }
+
+// awaits tells whether a worker was given ticks since its last round.
+func (s *strain) awaits(worker uint64) bool { return s.ticked[worker].Load() != 0 }
 
 // round notes that the worker has stepped its groups.
 func (s *strain) round(worker uint64, now, tick time.Duration) {

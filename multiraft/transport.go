@@ -53,8 +53,9 @@ type transport struct {
 	bound func([]raftpb.Message) []raftpb.Message
 	// hurry adds what has followers that lag served sooner.
 	hurry func([]raftpb.Message) []raftpb.Message
-	// note is told of what has come from a member, makeRoom of all that is about to be delivered.
-	note, makeRoom func([]raftpb.Message)
+	// note is told of what has come from a member, makeRoom of all that is about to be delivered,
+	// mark of all that is about to be sent.
+	note, makeRoom, mark func([]raftpb.Message)
 	// repeating runs from Start until stop is closed.
 	repeating sync.WaitGroup
 	stop      chan struct{}
@@ -218,6 +219,7 @@ func (c *connection) SendMessageBatch(batch raftpb.MessageBatch) error {
 	if c.t.closed() {
 		return ErrStopped
 	}
+	c.t.mark(batch.Requests)
 	since, err := c.t.mesh.Connected(c.to, peer.ChannelRaft)
 	if err != nil {
 		c.t.losses.add(c.to, batch.Requests)

@@ -1,9 +1,8 @@
 package multiraft
 
 import (
+	"slices"
 	"time"
-
-	"github.com/kvd-io/kvd/multiraft/inside"
 )
 
 const (
@@ -11,17 +10,26 @@ const (
 	wakeMost  = 100 * time.Millisecond
 )
 
-// wakeUntilReady has the apply worker of a replica that was just started look at it, until it is
-// open or has ended: one that is at work for another group may miss the start.
-func (h *Host) wakeUntilReady(r *replica) {
+// wakeUntilReady has the apply workers of replicas that were just started look at them, until they
+// are open or have ended: one that is at work for another group may miss a start.
+func (h *Host) wakeUntilReady(started ...*replica) {
 	repeat(wakeFirst, wakeMost, func() (again bool) {
-		if r.ready.Load() || h.replica(r.shard) != r || h.enter() != nil {
+		started = slices.DeleteFunc(started, func(r *replica) bool { return r.ready.Load() || r.ended.Load() })
+		if len(started) == 0 || h.enter() != nil {
 			return false
 		}
-		h.engine.Wake(r.shard)
+		h.engine.WakeAll(shardsOf(started))
 		h.leave()
 		return true
 	})
+}
+
+func shardsOf(all []*replica) []uint64 {
+	shards := make([]uint64, len(all))
+	for i, r := range all {
+		shards[i] = r.shard
+	}
+	return shards
 }
 
 // repeat calls step after a pause, and again after longer ones, up to most, as long as step asks
@@ -32,17 +40,4 @@ func repeat(pause, most time.Duration, step func() (again bool)) {
 			repeat(min(2*pause, most), most, step)
 		}
 	})
-}
-
-// waitForMonitor returns once Dragonboat's monitor has forgotten all replicas that were stopped
-// before the call, or the host closes.
-func (h *Host) waitForMonitor() {
-	tokens := inside.MonitorTokens(h.nh)
-	if tokens == nil {
-		return
-	}
-	select {
-	case tokens <- struct{}{}:
-	case <-h.ctx.Done():
-	}
 }

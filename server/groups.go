@@ -18,6 +18,8 @@ type groups struct {
 	cluster uint32
 	// record is that of a tenant; nil for the first cluster, whose members are the hosts.
 	record func() *kvdpb.Tenant
+	// unattended tells whether a tenant has no clients at this host.
+	unattended func() bool
 }
 
 // id is the host's for a shard. The first cluster's shards keep theirs. The number is in the lower
@@ -55,6 +57,7 @@ func (g groups) members(hosts map[uint64]uint64) map[uint64]uint64 {
 
 func (g groups) StartReplica(rc multiraft.ReplicaConfig, create func() multiraft.StateMachine) (err error) {
 	members := rc.Initial
+	rc.Unattended = g.unattended
 	rc.Shard, rc.Initial = g.id(rc.Shard), make(map[uint64]uint64, len(members))
 	for replica, member := range members {
 		if rc.Initial[replica], err = g.hostOf(member); err != nil {

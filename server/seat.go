@@ -55,7 +55,7 @@ type seat struct {
 // openSeat starts a seat by the same steps as the first cluster.
 func (h *Host) openSeat(place tenants.Place) (_ tenants.Seat, err error) {
 	t := place.Record()
-	raft := groups{host: h.raft, cluster: t.Number, record: place.Record}
+	raft := groups{host: h.raft, cluster: t.Number, record: place.Record, unattended: place.Unattended}
 	id, err := seatIdentity(place, raft)
 	if err == nil && id.fresh { // for the placement group, and a shard
 		err = errors.Join(h.descriptors.Shard(), h.descriptors.Shard())

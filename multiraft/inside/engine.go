@@ -24,6 +24,7 @@ type Engine struct {
 	replicas *sync.Map
 	// steps and applies have, for each worker, the list of its groups that have something to do.
 	steps, applies []unsafe.Pointer
+	changes        changes
 }
 
 var errOtherVersion = errors.New("this version of Dragonboat is not the one that kvd was written for")
@@ -61,7 +62,7 @@ func engineOf(nh *dragonboat.NodeHost) (*Engine, error) {
 			*to = append(*to, list.UnsafePointer())
 		}
 	}
-	return e, nil
+	return e, e.changes.find(nh)
 }
 
 // Wake has the apply worker of a shard look at it.
@@ -72,6 +73,23 @@ func engineOf(nh *dragonboat.NodeHost) (*Engine, error) {
 // when it next looks at all its groups (NodeReloadMillisecond in settings.go). Under load one start
 // in a few hundred was late that way, and with it the keys of a shard that had just been split off.
 func (e *Engine) Wake(shard uint64) { setApplyReady(e.engine, shard) }
+
+// WakeAll is Wake for many, which calls each worker once: see noShard for what a second call costs.
+func (e *Engine) WakeAll(shards []uint64) {
+	last := map[unsafe.Pointer]uint64{}
+	for _, shard := range shards {
+		list := e.applyList(shard)
+		setShardReady(list, shard)
+		last[list] = shard
+	}
+	for _, shard := range last {
+		e.Wake(shard)
+	}
+}
+
+func (e *Engine) applyList(shard uint64) unsafe.Pointer {
+	return e.applies[shard%uint64(len(e.applies))]
+}
 
 // Waker returns Engine.Wake of a node host; nil if this version of Dragonboat has its engine
 // elsewhere. Programs have been promised the name.

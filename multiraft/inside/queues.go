@@ -4,6 +4,7 @@ import (
 	"errors"
 	"reflect"
 	"sync"
+	"sync/atomic"
 	"unsafe"
 )
 
@@ -20,6 +21,9 @@ type Replica struct {
 	// Messages, Proposals and Reads hold what waits for the replica's next step. A message that
 	// does not fit is dropped, and raft sends it again; the others are refused.
 	Messages, Proposals, Reads Queue
+	// Asleep counts strikes that are no time for its requests. Their time runs from its last tick,
+	// and would be over at the next one if that came long after.
+	Asleep atomic.Uint64
 }
 
 // Replica returns the one of a shard; nil if none runs.
@@ -29,7 +33,7 @@ func (e *Engine) Replica(shard uint64) (*Replica, error) {
 		return nil, nil
 	}
 	v := reflect.ValueOf(node)
-	r := &Replica{node: v.UnsafePointer(), applies: e.applies[shard%uint64(len(e.applies))]}
+	r := &Replica{node: v.UnsafePointer(), applies: e.applyList(shard)}
 	return r, errors.Join(r.Messages.find(v, "mq"), r.Proposals.find(v, "incomingProposals"), r.Reads.find(v, "incomingReadIndexes"))
 }
 

@@ -51,6 +51,8 @@ type Place struct {
 	Record func() *kvdpb.Tenant
 	// Fail is told that the seat cannot go on. It does not block.
 	Fail func(error)
+	// Unattended tells whether the seat has no clients.
+	Unattended func() bool
 }
 
 // Seat is this host's member of a tenant.

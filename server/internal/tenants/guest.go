@@ -79,6 +79,11 @@ func (g *guests) endLocked() {
 	clear(g.open)
 }
 
+func (g *guests) none() bool {
+	open, _ := g.count()
+	return open == 0
+}
+
 func (g *guests) count() (open, refused uint64) {
 	g.mu.Lock()
 	defer g.mu.Unlock()

@@ -1,0 +1,80 @@
+package multiraft
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+)
+
+// TestLeadersReturn: after all have restarted each group is led where it was, before any timeout.
+func TestLeadersReturn(t *testing.T) {
+	t.Parallel()
+	const clusters = 12
+	c := newTestCluster(t, 3, func(cfg *Config) { cfg.Heartbeat, cfg.Election = 200*time.Millisecond, 4*time.Second })
+	home := func(cluster uint64) *testNode { return c.nodes[cluster%3] }
+	for cluster := uint64(1); cluster <= clusters; cluster++ {
+		for _, n := range c.nodes {
+			n.run(ReplicaConfig{Shard: further(cluster), Initial: map[uint64]uint64{1: 1, 2: 2, 3: 3}, QuickFirstElection: n == home(cluster)})
+		}
+		require.Equal(t, home(cluster).id, c.propose(further(cluster), "before").id)
+	}
+	for _, n := range c.nodes {
+		n.stop()
+	}
+	for _, n := range c.nodes {
+		n.start()
+	}
+	for cluster := uint64(1); cluster <= clusters; cluster++ {
+		for _, n := range c.nodes {
+			n.run(ReplicaConfig{Shard: further(cluster)})
+		}
+	}
+	for cluster := uint64(1); cluster <= clusters; cluster++ {
+		require.Equal(t, home(cluster).id, c.propose(further(cluster), "after").id, "cluster %d", cluster)
+		c.converged(further(cluster), []string{"before", "after"}, c.nodes...)
+	}
+}
+
+// TestStartsAreShownTogether: workers do not hear of a replica that returns before the clock tells
+// them, and lose none if some of them find it earlier.
+func TestStartsAreShownTogether(t *testing.T) {
+	c := newTestCluster(t, 1, nil)
+	n := c.nodes[0]
+	const clusters = 20
+	for cluster := uint64(1); cluster <= clusters; cluster++ {
+		c.group(further(cluster), 1)
+		require.NoError(t, n.host.StopReplica(c.ctx(), further(cluster), n.id))
+	}
+	n.stop()
+	n.start()
+	n.host.returning.mu.Lock()
+	started := make(chan struct{})
+	go func() {
+		defer close(started)
+		n.run(ReplicaConfig{Shard: further(1)})
+	}()
+	assert.Never(t, func() bool { r := n.host.replica(further(1)); return r != nil && r.ready.Load() }, 200*time.Millisecond, time.Millisecond)
+	n.host.returning.mu.Unlock()
+	<-started
+	for cluster := uint64(2); cluster <= clusters; cluster++ {
+		n.run(ReplicaConfig{Shard: further(cluster)})
+		c.group(cluster, 1) // of the first cluster, which is told at once
+	}
+	for cluster := uint64(1); cluster <= clusters; cluster++ {
+		c.propose(further(cluster), "open")
+	}
+}
+
+// TestARemovedReplicaEnds without anybody stopping it.
+func TestARemovedReplicaEnds(t *testing.T) {
+	c := newTestCluster(t, 3, nil)
+	c.group(1, 3)
+	leader := c.propose(1, "first")
+	m, err := leader.host.Membership(c.ctx(), 1)
+	require.NoError(t, err)
+	// A leader is sure to learn of its own removal; whether it can still answer is not.
+	_ = leader.host.RemoveReplica(c.ctx(), 1, leader.id, m.ConfigChangeID)
+	eventually(t, "it has ended", func() bool { return !leader.host.Running(1) })
+}

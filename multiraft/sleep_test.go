@@ -1,0 +1,130 @@
+package multiraft
+
+import (
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/lni/dragonboat/v4/raftpb"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/kvd-io/kvd/multiraft/inside"
+)
+
+func TestPaceOfSleep(t *testing.T) {
+	const now, election = 100, 5
+	for name, c := range map[string]struct {
+		leader, heard, news, every uint64
+		clients, sleeps            bool
+	}{
+		"a leader":              {leader: 1, heard: now - 18, every: 15, sleeps: true},
+		"a follower":            {leader: 2, heard: now - 18, every: 0, sleeps: true},
+		"that hears nothing":    {leader: 2, heard: now - 19, every: 1},
+		"with news":             {leader: 2, heard: now, news: now - 10, every: 1},
+		"a leader with clients": {leader: 1, heard: now, clients: true, every: 1},
+	} {
+		r := &replica{host: &Host{cfg: Config{PreVote: true}}, shard: further(1), id: 1}
+		r.inside.Store(&inside.Replica{})
+		r.leader.Store(&leadership{LeaderEvent: LeaderEvent{Leader: c.leader}})
+		r.elected.Store(true)
+		r.rest.rests, r.sleep.unattended = true, func() bool { return !c.clients }
+		r.rest.heard.Store(c.heard)
+		r.rest.news.Store(c.news)
+		r.sleep.said.Store(true)
+		require.Equal(t, c.every, r.pace(now, election, false), name)
+		require.Equal(t, c.sleeps, r.sleep.said.Load(), name)
+		require.Equal(t, c.sleeps, r.inside.Load().Asleep.Load() == 1, name)
+	}
+}
+
+func TestAllAgreeToSleep(t *testing.T) {
+	var s sleep
+	s.willing.Store(true)
+	round := func(answers ...raftpb.Message) bool {
+		s.asked.Store(bitOf(2) | bitOf(3))
+		for i := range answers {
+			answers[i].Type = raftpb.HeartbeatResp
+			s.hear(&answers[i])
+		}
+		s.decide()
+		return s.said.Load()
+	}
+	two, three := raftpb.Message{From: 2, LogIndex: sleepMark}, raftpb.Message{From: 3, LogIndex: sleepMark}
+	require.True(t, round(two, three))
+	require.False(t, round(two, two), "one does not answer")
+	require.False(t, round(two, raftpb.Message{From: 3}), "one has clients, or knows no marks")
+	s.willing.Store(false)
+	require.False(t, round(two, three), "the leader has clients")
+}
+
+// sleepers are a group on three members, whose clients come and go.
+type sleepers struct {
+	*cluster
+	shard   uint64
+	clients [3]atomic.Bool
+}
+
+func newSleepers(t *testing.T) *sleepers {
+	s := &sleepers{shard: further(1)}
+	s.cluster = newTestCluster(t, 3, func(cfg *Config) { cfg.Heartbeat, cfg.Election = 40*time.Millisecond, 400*time.Millisecond })
+	for i, n := range s.nodes {
+		n.run(ReplicaConfig{Shard: s.shard, Initial: map[uint64]uint64{1: 1, 2: 2, 3: 3}, Unattended: func() bool { return !s.clients[i].Load() }})
+	}
+	return s
+}
+
+func (s *sleepers) asleep() (count int) {
+	for _, n := range s.nodes {
+		if r := n.host.replica(s.shard); r != nil && r.sleep.said.Load() {
+			count++
+		}
+	}
+	return count
+}
+
+// await returns the leader once all sleep.
+func (s *sleepers) await() *testNode {
+	s.t.Helper()
+	eventually(s.t, "all sleep", func() bool { return s.asleep() == len(s.nodes) })
+	leader, _, _ := s.nodes[0].host.Leader(s.shard)
+	return s.nodes[leader-1]
+}
+
+func TestClientsWakeAGroup(t *testing.T) {
+	t.Parallel()
+	s := newSleepers(t)
+	for _, away := range []uint64{0, 1} { // at the leader, and at a follower
+		leader := s.await()
+		_, term, _ := leader.host.Leader(s.shard)
+		at := &s.clients[(leader.id-1+away)%3]
+		at.Store(true)
+		eventually(t, "all are awake", func() bool { return s.asleep() == 0 })
+		assert.Never(t, func() bool { return s.asleep() > 0 }, 4*leader.host.cfg.Election, 10*time.Millisecond)
+		at.Store(false)
+		_, after, _ := leader.host.Leader(s.shard)
+		require.Equal(t, term, after, "nobody was deposed")
+	}
+}
+
+func TestAGroupThatSleeps(t *testing.T) {
+	t.Parallel()
+	s := newSleepers(t)
+	leader := s.await()
+	// Its followers have had no ticks for longer than a request may take.
+	follower := s.nodes[leader.id%3].host
+	eventually(t, "it has slept for long", func() bool {
+		return follower.replica(s.shard).inside.Load().Asleep.Load() > 4*follower.cfg.electionTicks()
+	})
+	rs, err := follower.nh.ReadIndex(s.shard, 2*follower.cfg.Election)
+	require.NoError(t, err)
+	require.NoError(t, follower.transport.inject(follower.replica(s.shard).runOut()[0]))
+	read := <-rs.AppliedC()
+	require.True(t, read.Completed(), "its sleep is no time for requests")
+
+	// It elects another leader when its own falls silent, and stays awake without it.
+	leader = s.await()
+	require.NoError(t, leader.host.StopReplica(s.ctx(), s.shard, leader.id))
+	require.NotEqual(t, leader.id, s.propose(s.shard, "silent").id)
+	assert.Never(t, func() bool { return s.asleep() > 0 }, 4*follower.cfg.Election, 10*time.Millisecond)
+}
