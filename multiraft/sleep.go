@@ -79,6 +79,12 @@ func (s *sleep) decide() {
 	s.said.Store(s.willing.Load() && asked != 0 && asked == agreed)
 }
 
+// Sleeps tells whether the local replica of a shard does.
+func (h *Host) Sleeps(shard uint64) bool {
+	r := h.replica(shard)
+	return r != nil && r.sleep.said.Load()
+}
+
 // rouse has a follower answer the last heartbeat of its leader once more.
 func (r *replica) rouse(l *leadership) {
 	// Dragonboat refuses nothing but after its end.

@@ -76,7 +76,7 @@ func newSleepers(t *testing.T) *sleepers {
 
 func (s *sleepers) asleep() (count int) {
 	for _, n := range s.nodes {
-		if r := n.host.replica(s.shard); r != nil && r.sleep.said.Load() {
+		if n.host.Sleeps(s.shard) {
 			count++
 		}
 	}

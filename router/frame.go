@@ -127,23 +127,28 @@ func appendWriter(b []byte, w *writers.Writer) []byte {
 	return b
 }
 
+// writer reads what stands before a request to tell who writes, if there is such a thing.
+func (r *frameReader) writer() (encoded []byte, told bool) {
+	if len(r.b) == 0 || r.b[0] != frameWritten {
+		return nil, false
+	}
+	r.kind(frameWritten)
+	return r.bytes(), true
+}
+
 // callID tells which call a frame begins, if it does.
 func callID(head []byte) (id uint64, ok bool) {
 	r := frameReader{b: head}
+	r.writer()
 	kind := r.byte()
-	if kind == frameWritten {
-		r.bytes()
-		kind = r.byte()
-	}
 	id = r.fixed64()
 	return id, !r.bad && (kind == frameRequest || kind == frameResolve)
 }
 
 func decodeRequestFrame(b []byte) (f requestFrame, err error) {
 	r := frameReader{b: b}
-	if len(b) > 0 && b[0] == frameWritten {
-		r.kind(frameWritten)
-		f.writer = writers.Decode(r.bytes())
+	if writer, told := r.writer(); told {
+		f.writer = writers.Decode(writer)
 	}
 	r.kind(frameRequest)
 	f.id = r.fixed64()

@@ -29,17 +29,21 @@ func (c *Cluster) receive(from uint64, frame []byte) {
 func (c *Cluster) peerDown(member uint64, ch peer.Channel) {
 	c.router.PeerDown(member, ch)
 	if ch == peer.ChannelRequest {
-		c.placement.PeerDown(member)
-		c.calls.peerDown(member)
+		c.endCalls(member)
 	}
+}
+
+// endCalls ends all that waits for a member's answer, but the router's requests.
+func (c *Cluster) endCalls(member uint64) {
+	c.placement.PeerDown(member)
+	c.calls.peerDown(member)
 }
 
 // returned takes the beginning of a frame that found no member. Of the router's requests only that
 // one is settled: the member may have taken others. For the rest it is a lost connection.
 func (c *Cluster) returned(member uint64, head []byte) {
 	c.router.Undelivered(member, head)
-	c.placement.PeerDown(member)
-	c.calls.peerDown(member)
+	c.endCalls(member)
 }
 
 // connected tells whether requests can be sent to a member, and has it dialled if not.

@@ -222,6 +222,9 @@ func (s *seat) Report(r *kvdpb.SeatReport, brief bool) {
 	}
 }
 
+// Sleeps implements tenants.Seat.
+func (s *seat) Sleeps() bool { return s.raft.host.Sleeps(s.raft.id(placement.Shard)) }
+
 // Groups implements tenants.Seat.
 func (s *seat) Groups(ctx context.Context) []safety.Group { return s.safety.Look(ctx).Groups }
 

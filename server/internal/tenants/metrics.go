@@ -41,8 +41,12 @@ var allSeries = []series{
 		func(_ *kvdpb.Tenant, r *kvdpb.SeatReport) float64 { return float64(r.Watches) }),
 }
 
+// asleep is no part of a seat's report.
+var asleep = prometheus.NewDesc("kvd_tenant_asleep", "Whether the tenant has no clients, and its heartbeats are far apart.", []string{"tenant"}, nil)
+
 // Describe implements prometheus.Collector.
 func (t *Tenants) Describe(ch chan<- *prometheus.Desc) {
+	ch <- asleep
 	for _, s := range allSeries {
 		ch <- s.desc
 	}
@@ -60,5 +64,10 @@ func (t *Tenants) Collect(ch chan<- prometheus.Metric) {
 		for _, s := range allSeries {
 			ch <- prometheus.MustNewConstMetric(s.desc, s.kind, s.value(one, r), one.Name)
 		}
+		sleeps := 0.0
+		if seat := l.serving(); seat != nil && seat.Sleeps() {
+			sleeps = 1
+		}
+		ch <- prometheus.MustNewConstMetric(asleep, prometheus.GaugeValue, sleeps, one.Name)
 	}
 }

@@ -55,7 +55,7 @@ func NewSet(mesh *peer.Mesh, missed func(member uint64)) *Set {
 	s := &Set{mesh: mesh, missed: missed}
 	mesh.NotifyDown(func(host uint64, ch peer.Channel) {
 		s.each(host, func(t *Tunnel, member uint64) {
-			t.absent.Delete(member) // that it is back may have been lost
+			t.forgetAbsence(member) // that it is back may have been lost
 			t.to.Down(member, ch)
 		})
 	})
@@ -146,9 +146,9 @@ type Tunnel struct {
 	methods map[string]func(grpc.ServerStream) error
 	// conns maps members to their *grpc.ClientConn.
 	conns sync.Map
-	// absent has the members that were said not to run: true between a frame that came back and the
-	// word that follows it.
-	absent sync.Map
+	// absent has the members that were said not to run; returned those of which a frame has come
+	// back, until the word of their absence that follows it.
+	absent, returned sync.Map
 
 	ctx    context.Context
 	cancel context.CancelFunc
@@ -178,22 +178,29 @@ func (t *Tunnel) receive(host, from uint64, frame []byte) bool {
 		return false
 	}
 	if len(frame) == 0 {
-		if explained, _ := t.absent.Swap(from, false); explained != true {
+		t.absent.Store(from, true)
+		if _, explained := t.returned.LoadAndDelete(from); !explained {
 			t.to.Down(from, peer.ChannelRequest)
 		}
 		return true
 	}
 	if _, was := t.absent.Load(from); was {
-		t.absent.Delete(from)
+		t.forgetAbsence(from)
 	}
 	t.to.Frame(from, frame)
 	return true
+}
+
+func (t *Tunnel) forgetAbsence(member uint64) {
+	t.absent.Delete(member)
+	t.returned.Delete(member)
 }
 
 // takeBack takes the beginning of a frame that no seat was shown.
 func (t *Tunnel) takeBack(host, member uint64, head []byte) {
 	if clusterstate.SeatOf(t.record(), member).GetHost() == host {
 		t.absent.Store(member, true)
+		t.returned.Store(member, true)
 		t.to.Returned(member, head)
 	}
 }

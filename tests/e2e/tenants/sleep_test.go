@@ -1,0 +1,53 @@
+package tenants
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/kvd-io/kvd/tests/cluster"
+)
+
+// asleep waits until a member shows that so many tenants sleep.
+func (h *hosts) asleep(m *cluster.Member, count int) {
+	h.t.Helper()
+	h.until(func(t *assert.CollectT) {
+		families, err := m.Metrics(h.ctx)
+		require.NoError(t, err)
+		sum := 0.0
+		for _, series := range families["kvd_tenant_asleep"].GetMetric() {
+			sum += series.GetGauge().GetValue()
+		}
+		require.EqualValues(t, count, sum)
+	})
+}
+
+// TestTenantsWithoutClientsSleep, wake at all seats for a client at one, and take writes although
+// a host has come to a standstill meanwhile.
+func TestTenantsWithoutClientsSleep(t *testing.T) {
+	t.Parallel()
+	const tenants = 3 // so that each host leads one
+	h := start(t, cluster.Options{Members: 3})
+	for i := range tenants {
+		h.run(fmt.Sprint("tenant create t", i))
+	}
+	h.asleep(h.Members[0], tenants)
+
+	cli := h.client("t0", nil, h.Members[1])
+	h.put(cli, "k", "awake")
+	h.asleep(h.Members[0], tenants-1)
+	require.NoError(t, cli.Close())
+	h.asleep(h.Members[0], tenants)
+
+	require.NoError(t, h.Members[0].Pause())
+	defer func() { require.NoError(t, h.Members[0].Resume()) }()
+	for i := range tenants {
+		cli := h.client(fmt.Sprint("t", i), nil, h.Members[1])
+		h.until(func(t *assert.CollectT) {
+			_, err := cli.Put(h.ctx, "k", "without one")
+			require.NoError(t, err)
+		})
+	}
+}
