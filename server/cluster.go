@@ -135,9 +135,6 @@ func (c *Cluster) takePart(ctx context.Context) error {
 	if err := c.publish(ctx); err != nil {
 		return fmt.Errorf("publish this member: %w", err)
 	}
-	if err := c.placement.Barrier(ctx); err != nil {
-		return fmt.Errorf("catch up with the cluster: %w", err)
-	}
 	return nil
 }
 

@@ -3,6 +3,7 @@ package server
 import (
 	"context"
 	"os"
+	"slices"
 
 	"go.uber.org/zap"
 
@@ -29,11 +30,17 @@ func (c *Cluster) publish(ctx context.Context) error {
 			c.log.Warn("cannot tell the zone of this pod's node: the member keeps the one that it had", zap.String("zone", zone), zap.Error(err))
 		}
 	}
+	if me := v.Member(c.id.member); me != nil && me.Name == c.cfg.Name && slices.Equal(me.ClientUrls, c.clientURLs()) && me.Zone == zone {
+		return nil
+	}
 	tell := func(ctx context.Context) (whole bool, err error) {
 		return c.placement.Publish(ctx, c.cfg.Name, c.clientURLs(), zone)
 	}
 	whole, err := tell(ctx)
-	if err == nil && !whole {
+	if err != nil {
+		return err
+	}
+	if !whole {
 		c.untilClosed(func(ctx context.Context) {
 			if !c.awaitLevel(ctx, version.Level4) {
 				return
@@ -43,7 +50,7 @@ func (c *Cluster) publish(ctx context.Context) error {
 			}
 		})
 	}
-	return err
+	return c.placement.Barrier(ctx)
 }
 
 // awaitLevel waits until the cluster has a level; false if ctx ends before.
