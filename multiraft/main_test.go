@@ -354,3 +354,13 @@ func eventually(t testing.TB, what string, cond func() bool) {
 		<-tick.C
 	}
 }
+
+// never looks for some time, and has stopped looking when it returns.
+func never(t testing.TB, what string, lasting time.Duration, cond func() bool) {
+	t.Helper()
+	until := time.Now().Add(lasting)
+	eventually(t, "the time is over", func() bool {
+		require.False(t, cond(), what)
+		return time.Now().After(until)
+	})
+}

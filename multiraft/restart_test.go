@@ -1,16 +1,15 @@
 package multiraft
 
 import (
+	"sync"
 	"testing"
 	"time"
 
-	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 )
 
 // TestLeadersReturn: after all have restarted each group is led where it was, before any timeout.
 func TestLeadersReturn(t *testing.T) {
-	t.Parallel()
 	const clusters = 12
 	c := newTestCluster(t, 3, func(cfg *Config) { cfg.Heartbeat, cfg.Election = 200*time.Millisecond, 4*time.Second })
 	home := func(cluster uint64) *testNode { return c.nodes[cluster%3] }
@@ -50,13 +49,15 @@ func TestStartsAreShownTogether(t *testing.T) {
 	n.stop()
 	n.start()
 	n.host.returning.mu.Lock()
+	letGo := sync.OnceFunc(n.host.returning.mu.Unlock)
+	defer letGo()
 	started := make(chan struct{})
 	go func() {
 		defer close(started)
 		n.run(ReplicaConfig{Shard: further(1)})
 	}()
-	assert.Never(t, func() bool { r := n.host.replica(further(1)); return r != nil && r.ready.Load() }, 200*time.Millisecond, time.Millisecond)
-	n.host.returning.mu.Unlock()
+	never(t, "it is open", 200*time.Millisecond, func() bool { r := n.host.replica(further(1)); return r != nil && r.ready.Load() })
+	letGo()
 	<-started
 	for cluster := uint64(2); cluster <= clusters; cluster++ {
 		n.run(ReplicaConfig{Shard: further(cluster)})

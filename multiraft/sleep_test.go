@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/lni/dragonboat/v4/raftpb"
-	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvd-io/kvd/multiraft/inside"
@@ -92,7 +91,6 @@ func (s *sleepers) await() *testNode {
 }
 
 func TestClientsWakeAGroup(t *testing.T) {
-	t.Parallel()
 	s := newSleepers(t)
 	for _, away := range []uint64{0, 1} { // at the leader, and at a follower
 		leader := s.await()
@@ -100,7 +98,7 @@ func TestClientsWakeAGroup(t *testing.T) {
 		at := &s.clients[(leader.id-1+away)%3]
 		at.Store(true)
 		eventually(t, "all are awake", func() bool { return s.asleep() == 0 })
-		assert.Never(t, func() bool { return s.asleep() > 0 }, 4*leader.host.cfg.Election, 10*time.Millisecond)
+		never(t, "a replica sleeps", 4*leader.host.cfg.Election, func() bool { return s.asleep() > 0 })
 		at.Store(false)
 		_, after, _ := leader.host.Leader(s.shard)
 		require.Equal(t, term, after, "nobody was deposed")
@@ -108,7 +106,6 @@ func TestClientsWakeAGroup(t *testing.T) {
 }
 
 func TestAGroupThatSleeps(t *testing.T) {
-	t.Parallel()
 	s := newSleepers(t)
 	leader := s.await()
 	// Its followers have had no ticks for longer than a request may take.
@@ -126,5 +123,5 @@ func TestAGroupThatSleeps(t *testing.T) {
 	leader = s.await()
 	require.NoError(t, leader.host.StopReplica(s.ctx(), s.shard, leader.id))
 	require.NotEqual(t, leader.id, s.propose(s.shard, "silent").id)
-	assert.Never(t, func() bool { return s.asleep() > 0 }, 4*follower.cfg.Election, 10*time.Millisecond)
+	never(t, "a replica sleeps", 4*follower.cfg.Election, func() bool { return s.asleep() > 0 })
 }

@@ -4,13 +4,17 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
+	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
 	"go.uber.org/zap"
+	"go.uber.org/zap/zapcore"
 	"go.uber.org/zap/zaptest"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -47,6 +51,8 @@ type cluster struct {
 	incarnation uint64
 	wires       sync.WaitGroup
 	latency     time.Duration
+	// servings counts the lines of the logs by which members say that they are the sequencer.
+	servings atomic.Int64
 }
 
 func newCluster(t *testing.T, members int, mode ReadMode) *cluster {
@@ -70,6 +76,14 @@ func (c *cluster) boot(id uint64) *Node {
 	if testing.Verbose() {
 		level = zap.DebugLevel
 	}
+	count := func(e zapcore.Entry) error {
+		if strings.HasSuffix(e.Message, "is the sequencer") {
+			c.servings.Add(1)
+		}
+		return nil
+	}
+	all := zapcore.NewCore(zapcore.NewJSONEncoder(zapcore.EncoderConfig{}), zapcore.AddSync(io.Discard), zap.InfoLevel)
+	log := zap.New(zapcore.NewTee(zaptest.NewLogger(c.t, zaptest.Level(level)).Core(), zapcore.RegisterHooks(all, count)))
 	return c.log.attach(c.t, id, func(r Raft) *Node {
 		n, err := NewNode(Config{
 			Member: id, Replica: id, Incarnation: c.incarnation,
@@ -88,7 +102,7 @@ func (c *cluster) boot(id uint64) *Node {
 			Stamped: func() version.Level { return c.stamped(id) },
 			// Each member's clock has an origin of its own.
 			Clock:  func() time.Duration { return time.Since(c.start) + time.Duration(id)*1000*time.Hour },
-			Logger: zaptest.NewLogger(c.t, zaptest.Level(level)).With(zap.Uint64("member", id)),
+			Logger: log.With(zap.Uint64("member", id)),
 		})
 		require.NoError(c.t, err)
 		c.mu.Lock()

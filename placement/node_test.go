@@ -226,6 +226,8 @@ func TestOutcomesLost(t *testing.T) {
 		c.log.lead(1)
 		require.EqualValues(t, 2, c.allocate(ctx, 2, 1))
 		require.EqualValues(t, 1, c.node(1).View().Ownership.Epoch, "the lost claim was found applied")
+		synctest.Wait()
+		require.EqualValues(t, 1, c.servings.Load(), "the log tells of it, once")
 		c.log.mu.Lock()
 		c.log.mu.nodes[1].lose = 2
 		c.log.mu.Unlock()

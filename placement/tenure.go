@@ -51,6 +51,8 @@ type claimant struct {
 	takeOver atomic.Uint64
 	// standing is the tenure's proposal under way.
 	standing atomic.Pointer[standing]
+	// told is the last epoch of which the log says that it serves.
+	told uint64
 	// campaigns counts the tries to succeed a released epoch.
 	campaigns struct {
 		epoch uint64
@@ -103,6 +105,9 @@ func (c *claimant) step() (time.Duration, error) {
 			return remaining, nil
 		case ph == sequencer.Claimed:
 			return 0, c.serve(v)
+		case ph == sequencer.Serving:
+			c.tellServing(v) // its entry may have applied after the wait for it had ended
+			return 0, nil
 		case ph != sequencer.Closed:
 			return 0, nil
 		}
@@ -181,9 +186,18 @@ func (c *claimant) serve(v *clusterstate.View) error {
 		return c.failed("serving", out)
 	}
 	c.seq.Proposed(v.Ownership.Epoch, begin)
+	c.tellServing(v)
+	return nil
+}
+
+// tellServing says so in the log, once for each epoch.
+func (c *claimant) tellServing(v *clusterstate.View) {
+	if c.told == v.Ownership.Epoch {
+		return
+	}
+	c.told = v.Ownership.Epoch
 	c.log.Info("placement: this member is the sequencer",
 		zap.Uint64("epoch", v.Ownership.Epoch), zap.Int64("next_revision", v.WindowEnd), zap.Bool("waited", v.Ownership.MustWait))
-	return nil
 }
 
 // stand proposes a command of the tenure and waits for its fate as long as the
