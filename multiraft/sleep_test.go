@@ -93,35 +93,39 @@ func (s *sleepers) await() *testNode {
 func TestClientsWakeAGroup(t *testing.T) {
 	s := newSleepers(t)
 	for _, away := range []uint64{0, 1} { // at the leader, and at a follower
-		leader := s.await()
-		_, term, _ := leader.host.Leader(s.shard)
-		at := &s.clients[(leader.id-1+away)%3]
-		at.Store(true)
+		at := (s.await().id - 1 + away) % 3
+		host := s.nodes[at].host
+		before := host.replica(s.shard).leader.Load()
+		s.clients[at].Store(true)
 		eventually(t, "all are awake", func() bool { return s.asleep() == 0 })
-		never(t, "a replica sleeps", 4*leader.host.cfg.Election, func() bool { return s.asleep() > 0 })
-		at.Store(false)
-		_, after, _ := leader.host.Leader(s.shard)
-		require.Equal(t, term, after, "nobody was deposed")
+		never(t, "a replica sleeps", 4*host.cfg.Election, func() bool { return s.asleep() > 0 })
+		require.Same(t, before, host.replica(s.shard).leader.Load(), "it has never missed its leader")
+		s.clients[at].Store(false)
 	}
 }
 
-func TestAGroupThatSleeps(t *testing.T) {
+// TestALeaderFallsSilentInItsSleep: the group elects another one, and stays awake without it.
+func TestALeaderFallsSilentInItsSleep(t *testing.T) {
 	s := newSleepers(t)
 	leader := s.await()
-	// Its followers have had no ticks for longer than a request may take.
-	follower := s.nodes[leader.id%3].host
-	eventually(t, "it has slept for long", func() bool {
-		return follower.replica(s.shard).inside.Load().Asleep.Load() > 4*follower.cfg.electionTicks()
-	})
-	rs, err := follower.nh.ReadIndex(s.shard, 2*follower.cfg.Election)
-	require.NoError(t, err)
-	require.NoError(t, follower.transport.inject(follower.replica(s.shard).runOut()[0]))
-	read := <-rs.AppliedC()
-	require.True(t, read.Completed(), "its sleep is no time for requests")
-
-	// It elects another leader when its own falls silent, and stays awake without it.
-	leader = s.await()
 	require.NoError(t, leader.host.StopReplica(s.ctx(), s.shard, leader.id))
 	require.NotEqual(t, leader.id, s.propose(s.shard, "silent").id)
-	never(t, "a replica sleeps", 4*follower.cfg.Election, func() bool { return s.asleep() > 0 })
+	never(t, "a replica sleeps", 4*leader.host.cfg.Election, func() bool { return s.asleep() > 0 })
+}
+
+func TestSleepIsNoTimeForRequests(t *testing.T) {
+	s := newSleepers(t)
+	leader := s.await()
+	h := s.nodes[leader.id%3].host
+	r, patience := h.replica(s.shard), 3*h.cfg.Election
+	eventually(t, "it has slept for longer than a request may take", func() bool {
+		return r.inside.Load().Asleep.Load() > 4*h.cfg.electionTicks()
+	})
+	require.NoError(t, leader.host.StopReplica(s.ctx(), s.shard, leader.id)) // so nobody answers
+	began := time.Now()
+	rs, err := h.nh.ReadIndex(s.shard, patience)
+	require.NoError(t, err)
+	r.rest.news.Store(h.clock.strikes.Load())
+	<-rs.AppliedC()
+	require.Greater(t, time.Since(began), patience/4)
 }
