@@ -95,11 +95,13 @@ func TestClientsWakeAGroup(t *testing.T) {
 	for _, away := range []uint64{0, 1} { // at the leader, and at a follower
 		at := (s.await().id - 1 + away) % 3
 		host := s.nodes[at].host
-		before := host.replica(s.shard).leader.Load()
+		r := host.replica(s.shard)
+		before, heard := r.leader.Load(), r.rest.heard.Load()
+		eventually(t, "the next heartbeat is far", func() bool { return r.rest.heard.Load() > heard+1 })
 		s.clients[at].Store(true)
 		eventually(t, "all are awake", func() bool { return s.asleep() == 0 })
 		never(t, "a replica sleeps", 4*host.cfg.Election, func() bool { return s.asleep() > 0 })
-		require.Same(t, before, host.replica(s.shard).leader.Load(), "it has never missed its leader")
+		require.Same(t, before, r.leader.Load(), "it has never missed its leader")
 		s.clients[at].Store(false)
 	}
 }
