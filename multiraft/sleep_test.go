@@ -96,8 +96,10 @@ func TestClientsWakeAGroup(t *testing.T) {
 		at := (s.await().id - 1 + away) % 3
 		host := s.nodes[at].host
 		r := host.replica(s.shard)
-		before, heard := r.leader.Load(), r.rest.heard.Load()
-		eventually(t, "the next heartbeat is far", func() bool { return r.rest.heard.Load() > heard+1 })
+		before := r.leader.Load()
+		eventually(t, "the last heartbeat was repeated, and the next one is far", func() bool {
+			return host.clock.strikes.Load()-r.rest.heard.Load() == 2*silenceBeats
+		})
 		s.clients[at].Store(true)
 		eventually(t, "all are awake", func() bool { return s.asleep() == 0 })
 		never(t, "a replica sleeps", 4*host.cfg.Election, func() bool { return s.asleep() > 0 })
