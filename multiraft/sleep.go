@@ -6,9 +6,9 @@ import (
 	"github.com/lni/dragonboat/v4/raftpb"
 )
 
-// A thousand clusters at rest still take a third of a core, so that a lost leader is replaced within
-// two seconds. Without clients nobody waits for that. So a group that rests goes to sleep once none
-// of its members has clients: its leader gets a fifth of the ticks of rest, its followers none.
+// Groups at rest still have heartbeats, so that a lost leader is replaced within two seconds.
+// Without clients nobody waits for that. So a group that rests goes to sleep once none of its
+// members has clients: its leader gets a fifth of the ticks of rest, its followers none.
 //
 //   - Safety: as for rest.
 //   - All agree to it. A follower that is willing marks its answers to heartbeats. A leader that is
@@ -17,9 +17,9 @@ import (
 //     groups stay awake; so do those with a replica that does not answer.
 //   - News ends it, as it ends rest. So does a client, at any member: a follower answers its last
 //     heartbeat once more, without the mark.
-//   - A follower that has heard nothing for longer than it was told has all ticks again. So a leader
-//     that stands still is replaced three seconds later than otherwise, with the default timeouts.
-//     One whose process has ended is replaced at once.
+//   - A follower that has heard nothing for longer than it was told has all ticks again. So a
+//     leader that stands still is replaced three seconds later than otherwise, with the default
+//     timeouts. One whose process has ended is replaced at once.
 
 const (
 	// sleepBeats is how many times as long heartbeats lie apart as at rest.

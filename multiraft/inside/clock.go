@@ -16,7 +16,7 @@ func sendTickMessage(nh *dragonboat.NodeHost, nodes []unsafe.Pointer, tick uint6
 //go:linkname setAllStepReady github.com/lni/dragonboat/v4.(*engine).setAllStepReady
 func setAllStepReady(engine unsafe.Pointer, nodes []unsafe.Pointer)
 
-// never is the pace that Dragonboat's clock is given. It reads that once, when its goroutine begins.
+// never is the pace that Dragonboat's clock is given. It reads that once, when it begins.
 const never = 200 * 365 * 24 * time.Hour
 
 // setPace then puts the real one in its place, for all that counts in ticks.

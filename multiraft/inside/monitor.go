@@ -7,9 +7,9 @@ import (
 )
 
 // Dragonboat has a monitor, which stops replicas that have learned of their removal. It lists all
-// replicas anew at each start and stop. And when one is stopped and started again, a monitor that is
-// late takes the second one for the first and stops it, without a word to anybody. So Open leaves it
-// waiting with an empty list, and who hears NodeDeleted has to stop that replica.
+// replicas anew at each start and stop. And when one is stopped and started again, a monitor that
+// is late takes the second one for the first and stops it, without a word to anybody. So Open
+// leaves it waiting with an empty list, and who hears NodeDeleted has to stop that replica.
 
 // dismissMonitor takes away the channel by which a monitor that waits is told to list anew.
 func dismissMonitor(nh *dragonboat.NodeHost) error {
