@@ -66,7 +66,8 @@ func (r *replica) pace(now, election uint64, strained bool) (every uint64) {
 	may := clusterOf(r.shard) != 0 && r.host.cfg.PreVote && l != nil && r.elected.Load()
 	quiet := may && l.Leader != 0 && now > r.rest.news.Load()+restAfter*election
 	silence := now - min(r.rest.heard.Load(), now)
-	sleeps := quiet && r.sleep.said.Load() && silence <= (sleepBeats+1)*beat
+	slept := quiet && r.sleep.said.Load()
+	sleeps := slept && silence <= (sleepBeats+1)*beat
 	rests := sleeps || quiet && silence <= beat+1
 	if rests && !r.rest.rests {
 		r.shortenQueues()
@@ -83,7 +84,7 @@ func (r *replica) pace(now, election uint64, strained bool) (every uint64) {
 			return sleepBeats * beat
 		}
 		return 0
-	case sleeps && l.Leader != r.id:
+	case slept && l.Leader != r.id:
 		r.rouse(l)
 		return 0
 	case sleeps, !rests && (!may || !strained):

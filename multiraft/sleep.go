@@ -17,9 +17,9 @@ import (
 //     groups stay awake; so do those with a replica that does not answer.
 //   - News ends it, as it ends rest. So does a client, at any member: a follower answers its last
 //     heartbeat once more, without the mark.
-//   - A follower that has heard nothing for longer than it was told has all ticks again. So a
-//     leader that stands still is replaced three seconds later than otherwise, with the default
-//     timeouts. One whose process has ended is replaced at once.
+//   - A follower that has heard nothing for longer than it was told does the same, so that one
+//     lost heartbeat deposes nobody, and has all ticks again. A leader that stands still is
+//     replaced three seconds later than otherwise; one whose process has ended at once.
 
 const (
 	// sleepBeats is how many times as long heartbeats lie apart as at rest.

@@ -17,11 +17,11 @@ func TestPaceOfSleep(t *testing.T) {
 		leader, heard, news, every uint64
 		clients, sleeps            bool
 	}{
-		"a leader":              {leader: 1, heard: now - 18, every: 15, sleeps: true},
-		"a follower":            {leader: 2, heard: now - 18, every: 0, sleeps: true},
-		"that hears nothing":    {leader: 2, heard: now - 19, every: 1},
-		"with news":             {leader: 2, heard: now, news: now - 10, every: 1},
-		"a leader with clients": {leader: 1, heard: now, clients: true, every: 1},
+		"a leader":               {leader: 1, heard: now - 18, every: 15, sleeps: true},
+		"a follower":             {leader: 2, heard: now - 18, every: 0, sleeps: true},
+		"a leader that is alone": {leader: 1, heard: now - 19, every: 1},
+		"with news":              {leader: 2, heard: now, news: now - 10, every: 1},
+		"a leader with clients":  {leader: 1, heard: now, clients: true, every: 1},
 	} {
 		r := &replica{host: &Host{cfg: Config{PreVote: true}}, shard: further(1), id: 1}
 		r.inside.Store(&inside.Replica{})
@@ -90,6 +90,12 @@ func (s *sleepers) await() *testNode {
 	return s.nodes[leader-1]
 }
 
+// awaitFarHeartbeat returns when the last one has been repeated, and the next one is far.
+func (s *sleepers) awaitFarHeartbeat(r *replica) {
+	s.t.Helper()
+	eventually(s.t, "the next heartbeat is far", func() bool { return r.host.clock.strikes.Load()-r.rest.heard.Load() == 2*silenceBeats })
+}
+
 func TestClientsWakeAGroup(t *testing.T) {
 	s := newSleepers(t)
 	for _, away := range []uint64{0, 1} { // at the leader, and at a follower
@@ -97,15 +103,25 @@ func TestClientsWakeAGroup(t *testing.T) {
 		host := s.nodes[at].host
 		r := host.replica(s.shard)
 		before := r.leader.Load()
-		eventually(t, "the last heartbeat was repeated, and the next one is far", func() bool {
-			return host.clock.strikes.Load()-r.rest.heard.Load() == 2*silenceBeats
-		})
+		s.awaitFarHeartbeat(r)
 		s.clients[at].Store(true)
 		eventually(t, "all are awake", func() bool { return s.asleep() == 0 })
 		never(t, "a replica sleeps", 4*host.cfg.Election, func() bool { return s.asleep() > 0 })
 		require.Same(t, before, r.leader.Load(), "it has never missed its leader")
 		s.clients[at].Store(false)
 	}
+}
+
+// TestAHeartbeatIsLostInSleep: a follower that misses one wakes its leader.
+func TestAHeartbeatIsLostInSleep(t *testing.T) {
+	s := newSleepers(t)
+	h := s.nodes[s.await().id%3].host
+	r := h.replica(s.shard)
+	before := r.leader.Load()
+	s.awaitFarHeartbeat(r)
+	r.rest.heard.Store(0)
+	eventually(t, "all are awake", func() bool { return s.asleep() == 0 })
+	require.Same(t, before, r.leader.Load(), "it has never missed its leader")
 }
 
 // TestALeaderFallsSilentInItsSleep: the group elects another one, and stays awake without it.
