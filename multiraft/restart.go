@@ -10,7 +10,7 @@ import (
 //
 //   - Dragonboat's workers are told of them together, at the next strike of the clock.
 //   - The one that led its group last lets its election timeout run out at once. So leaders return
-//     to where they were, and nothing has to be handed over afterwards. That is safe, and disturbs
+//     to where they were, and little has to be handed over afterwards. That is safe, and disturbs
 //     no leader that lives, for the reasons given at type succession.
 
 // returning are the replicas that the workers have not been told of.
