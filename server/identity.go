@@ -105,25 +105,55 @@ func birthsBy(cfg *config.Config, b *config.Bootstrap) ([]*clusterstate.Cluster,
 
 // firstIdentity is the identity of a fresh directory, and the stamp for it.
 func firstIdentity(ctx context.Context, cfg *config.Config) (*identity, *datadir.Stamp, error) {
-	if !cfg.JoinsByItself() {
-		b, err := cfg.Bootstrap(ctx)
-		if err != nil {
-			return nil, nil, err
-		}
-		if !b.New {
-			j, err := join(ctx, cfg, b)
-			return j.identity(cfg.Name, err)
-		}
-		comesLate, err := bornWithout(ctx, cfg)
-		if err != nil {
-			return nil, nil, err
-		}
-		if !comesLate {
-			return bornIdentity(ctx, cfg, b)
-		}
+	if cfg.JoinsByItself() {
+		return joinByItself(ctx, cfg)
 	}
+	b, err := cfg.Bootstrap(ctx)
+	if err != nil {
+		return nil, nil, err
+	}
+	var j *joined
+	if b.New {
+		j, err = joinIfRunning(ctx, cfg)
+	} else {
+		j, err = join(ctx, cfg, b)
+	}
+	switch {
+	case err != nil:
+		return nil, nil, err
+	case j == nil:
+		return bornIdentity(ctx, cfg, b)
+	case j.awaitsFounder():
+		return lateIdentity(ctx, cfg, b, j)
+	}
+	id, stamp := j.identity(cfg.Name)
+	return id, stamp, nil
+}
+
+// joinByItself is firstIdentity for a member of which the flags know no cluster but that at --join.
+func joinByItself(ctx context.Context, cfg *config.Config) (*identity, *datadir.Stamp, error) {
 	j, err := askToJoin(ctx, cfg)
-	return j.identity(cfg.Name, err)
+	switch {
+	case err != nil:
+		return nil, nil, err
+	case j.awaitsFounder():
+		return nil, nil, j.errNotAsFounded()
+	}
+	id, stamp := j.identity(cfg.Name)
+	return id, stamp, nil
+}
+
+// lateIdentity is the identity of a founder that comes when the others have begun.
+func lateIdentity(ctx context.Context, cfg *config.Config, b *config.Bootstrap, j *joined) (*identity, *datadir.Stamp, error) {
+	births, err := birthsBy(cfg, b)
+	if err != nil {
+		return nil, nil, err
+	}
+	births = slices.DeleteFunc(births, func(birth *clusterstate.Cluster) bool { return birth.ID != j.id })
+	if len(births) == 0 {
+		return nil, nil, j.errNotAsFounded()
+	}
+	return founder(ctx, cfg, births)
 }
 
 // bornIdentity is the identity of a member that the cluster begins with.
@@ -132,6 +162,11 @@ func bornIdentity(ctx context.Context, cfg *config.Config, b *config.Bootstrap) 
 	if err != nil {
 		return nil, nil, err
 	}
+	return founder(ctx, cfg, births)
+}
+
+// founder is bornIdentity for the one of some births at which others expect this member.
+func founder(ctx context.Context, cfg *config.Config, births []*clusterstate.Cluster) (*identity, *datadir.Stamp, error) {
 	birth := births[0]
 	for _, possible := range births {
 		expected, err := refuseReborn(ctx, cfg, possible.ID, possible.Member(cfg.Name).Id, peersOf(possible.Members))
@@ -148,16 +183,13 @@ func bornIdentity(ctx context.Context, cfg *config.Config, b *config.Bootstrap) 
 		&datadir.Stamp{ClusterID: datadir.ID(birth.ID), MemberID: datadir.ID(me.Id), Name: cfg.Name}, nil
 }
 
-// identity is the identity in a cluster that runs, and the stamp for it, unless joining it failed.
-func (j *joined) identity(name string, err error) (*identity, *datadir.Stamp, error) {
-	if err != nil {
-		return nil, nil, err
-	}
+// identity is that of a member that was added to a running cluster, and the stamp for it.
+func (j *joined) identity(name string) (*identity, *datadir.Stamp) {
 	s := &datadir.Stamp{
 		ClusterID: datadir.ID(j.id), MemberID: datadir.ID(j.me.Id), Name: name, Replica: j.me.Replica, Peers: peersOf(j.members),
 		Level: j.level,
 	}
-	return &identity{cluster: j.id, member: j.me.Id, replica: j.me.Replica, peers: s.Peers}, s, nil
+	return &identity{cluster: j.id, member: j.me.Id, replica: j.me.Replica, peers: s.Peers}, s
 }
 
 // walDir is where the raft log's write-ahead log lies; empty for beside the log.

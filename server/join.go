@@ -39,13 +39,24 @@ const (
 // errRemoved tells that this member is no part of the cluster any more.
 var errRemoved = errors.New("the member has been permanently removed from the cluster; the data directory used by this member must be removed")
 
-// cluster is what a running cluster says of itself.
+// joined is what a running cluster says of itself.
 type joined struct {
 	id      uint64
 	members []*kvdpb.Member
 	me      *kvdpb.Member
 	// level is the cluster's.
 	level version.Level
+}
+
+// awaitsFounder tells whether the cluster began with this member: those that are added have no name
+// until they come.
+func (j *joined) awaitsFounder() bool { return j.me.Name != "" }
+
+// errNotAsFounded refuses a founder whose flags do not tell how its cluster began.
+func (j *joined) errNotAsFounded() error {
+	return fmt.Errorf("cluster %x began with member %q (%x), which has not run yet, and these flags do not describe that beginning: "+
+		"give the --initial-cluster and --initial-cluster-token that the others began with; if they were restored from a snapshot, restore that for this member as well",
+		j.id, j.me.Name, j.me.Id)
 }
 
 // join asks the peers in --initial-cluster who the cluster is, and finds this
@@ -152,26 +163,30 @@ func recognize(ctx context.Context, cfg *config.Config, b *config.Bootstrap, ans
 	if len(answer.Members) != len(b.Members) {
 		return nil, wrong(errors.New("member count is unequal"))
 	}
-	j := &joined{id: answer.ClusterId, members: answer.Members, level: version.Level(answer.Level)}
+	var me *kvdpb.Member
 	for name, urls := range b.Members {
 		m := memberAt(ctx, cfg.Logger, urls, answer.Members)
 		if m == nil {
 			return nil, wrong(fmt.Errorf("unmatched member while checking PeerURLs (%s of --initial-cluster has %s)", name, urls))
 		}
 		if name == cfg.Name {
-			j.me = m
+			me = m
 		}
 	}
-	return j, refuseBegun(j.me)
+	return joinedAs(me, answer)
 }
 
-// refuseBegun refuses the place of a member that has taken part.
-func refuseBegun(m *kvdpb.Member) error {
-	if m.Name == "" {
-		return nil
+// joinedAs takes the place of a member, unless that has taken part.
+func joinedAs(me *kvdpb.Member, answer *kvdpb.MembershipResponse) (*joined, error) {
+	if begun(me) {
+		return nil, errBegun(me.Id)
 	}
-	return errBegun(m.Id)
+	return &joined{id: answer.ClusterId, members: answer.Members, me: me, level: version.Level(answer.Level)}, nil
 }
+
+// begun tells whether a member has ever been ready. A name does not tell that: founders have theirs
+// from the cluster's birth on.
+func begun(m *kvdpb.Member) bool { return len(m.GetClientUrls()) > 0 }
 
 // errBegun says that a member has taken part: it may have voted, and acknowledged what it has lost.
 func errBegun(member uint64) error {

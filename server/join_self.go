@@ -51,26 +51,28 @@ func announced(members []*kvdpb.Member, urls []string) bool {
 	return slices.ContainsFunc(members, func(m *kvdpb.Member) bool { return sharesURL(m.PeerUrls, urls) })
 }
 
-// bornWithout tells whether the cluster at --join runs without this member, which is one of those
-// that began it: it was removed because its directory was lost, and comes back as another member.
-func bornWithout(ctx context.Context, cfg *config.Config) (bool, error) {
+// joinIfRunning is for a member that the flags call a founder. It finds the place of that member in
+// a cluster that runs at --join, and nil if none does. That is its place as a founder if it only
+// comes late, and a new one if it was removed because its directory was lost.
+func joinIfRunning(ctx context.Context, cfg *config.Config) (*joined, error) {
 	urls := joinURLs(cfg)
 	if len(urls) == 0 {
-		return false, nil
+		return nil, nil
 	}
 	clientTLS, err := cfg.PeerClientTLS()
 	if err != nil {
-		return false, err
+		return nil, err
 	}
+	// What a member knows by itself, for the cluster may have no majority without this one.
 	answer, err := askAny(ctx, urls, clientTLS, birthAskTimeout, true)
 	if err != nil {
-		return false, nil // nobody is there yet: the cluster begins
+		return nil, nil // nobody is there yet: the cluster begins
 	}
 	me := memberAt(ctx, cfg.Logger, cfg.AdvertisePeerURLs, answer.Members)
-	if me == nil {
-		return true, nil
+	if me == nil || me.Name == "" {
+		return askToJoin(ctx, cfg)
 	}
-	return false, refuseBegun(me)
+	return joinedAs(me, answer)
 }
 
 // joinURLs are the URLs of --join without this member's: all members may have the same list.
@@ -99,8 +101,7 @@ func askToJoin(ctx context.Context, cfg *config.Config) (*joined, error) {
 			if me == nil {
 				return nil, fmt.Errorf("another member has a peer URL of this one, %s: %s", cfg.AdvertisePeerURLs, describe(answer))
 			}
-			j := &joined{id: answer.ClusterId, members: answer.Members, me: me, level: version.Level(answer.Level)}
-			return j, refuseBegun(me)
+			return joinedAs(me, answer)
 		}
 		switch rpctypes.Error(err) {
 		case rpctypes.ErrTooManyLearners, rpctypes.ErrUnhealthy, rpctypes.ErrMemberNotEnoughStarted:

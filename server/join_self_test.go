@@ -92,6 +92,63 @@ func TestMembersJoinByThemselves(t *testing.T) {
 	require.Len(t, got.Kvs, 3)
 }
 
+// A founder may come when the others have begun without it, as the last pod of three does.
+func TestFounderComesLate(t *testing.T) {
+	t.Parallel()
+	for name, state := range map[string]string{"with the flags of the others": "new", "as to a cluster that exists": "existing"} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			c := newCluster(t, 3)
+			defer c.stop(0, 1, 2)
+			c.startSelf(t, 0, 1)
+			_, err := c.client(t, 0).Put(t.Context(), "k", "v")
+			require.NoError(t, err)
+
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			defer cancel()
+			start := func(more ...string) (*Member, error) {
+				return Start(ctx, c.config(t, 2, append(more, "--join="+strings.Join(c.peers, ","), "--initial-cluster-state="+state)...))
+			}
+			for _, wrong := range []string{"--initial-cluster-token=other", "--initial-cluster=m0=" + c.peers[0]} {
+				_, err = start(wrong)
+				require.ErrorContains(t, err, "has not run yet, and these flags do not describe that beginning", wrong)
+			}
+			for range 2 {
+				c.stop(2)
+				c.members[2], err = start()
+				require.NoError(t, err)
+			}
+			c.stop(0)
+			got, err := c.client(t, 2).Get(ctx, "k")
+			require.NoError(t, err, "it is part of the majority")
+			require.Len(t, got.Kvs, 1)
+		})
+	}
+}
+
+// A founder that was removed and announced again takes the new place, not its first one.
+func TestFounderIsAnnouncedAgain(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 3)
+	defer c.stop(0, 1, 2)
+	c.startSelf(t, 0, 1, 2)
+	lost, cli := c.members[2].host.id.member, c.client(t, 0)
+	c.stop(2)
+	require.NoError(t, os.RemoveAll(filepath.Join(c.dir, "m2")))
+	require.Eventually(t, func() bool {
+		_, err := cli.MemberRemove(t.Context(), lost)
+		return err == nil
+	}, time.Minute, 200*time.Millisecond)
+	var added *clientv3.MemberAddResponse
+	require.Eventually(t, func() (ok bool) {
+		var err error
+		added, err = cli.MemberAddAsLearner(t.Context(), c.peers[2:])
+		return err == nil
+	}, time.Minute, 200*time.Millisecond)
+	c.startSelf(t, 2)
+	require.Equal(t, added.Member.ID, c.members[2].host.id.member)
+}
+
 // A member whose --join names nobody else says so at once.
 func TestJoiningOnlyItself(t *testing.T) {
 	c := newCluster(t, 1)

@@ -79,6 +79,5 @@ func comeBack(ctx context.Context, cfg *config.Config, dir *datadir.Dir) (*ident
 	if err != nil {
 		return nil, nil, fmt.Errorf("empty the directory of the raft log: %w", err)
 	}
-	j, err := askToJoin(ctx, cfg)
-	return j.identity(cfg.Name, err)
+	return joinByItself(ctx, cfg)
 }

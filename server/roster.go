@@ -125,10 +125,6 @@ func (r *roster) allowed(member uint64) error {
 	return nil
 }
 
-// began tells whether a member has ever been ready.
-func (r *roster) began(member uint64) bool {
-	known := r.view().Peer(member)
-	return known != nil && len(known.ClientUrls) > 0
-}
+func (r *roster) began(member uint64) bool { return begun(r.view().Peer(member)) }
 
 func (r *roster) level() version.Level { return r.view().Level() }
