@@ -17,7 +17,7 @@ func (c *Cluster) openSafety() {
 	cfg := safety.Config{
 		Member: c.id.member, Placement: c.placement, Replicas: c.manager,
 		Voters: func() (map[uint64]uint64, error) { return c.raft.KnownVoters(placement.Shard) },
-		Shards: c.router.ShardsBriefly, Alive: c.alive,
+		Shards: c.settledShards, Alive: c.alive,
 		Conn:   c.ask,
 		Leads:  c.placement.Serving,
 		Logger: c.log.Named("safety"),

@@ -14,7 +14,7 @@ import (
 // openCondition makes what tells how the cluster is.
 func (c *Cluster) openCondition() {
 	c.condition = condition.New(condition.Config{
-		Member: c.id.member, Placement: c.placement, Space: c.space, Dirs: c.disks.dirs, Shards: c.router.ShardsBriefly, Safety: c.safety.LookAt, Ready: c.safety.Ready, Alive: c.alive,
+		Member: c.id.member, Placement: c.placement, Space: c.space, Dirs: c.disks.dirs, Shards: c.settledShards, Safety: c.safety.LookAt, Ready: c.safety.Ready, Alive: c.alive,
 		Conn:         c.conn,
 		Size:         c.storage.live,
 		Certificates: c.certificates, Damaged: c.manager.Damaged, Decisions: c.operations.Decisions,

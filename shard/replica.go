@@ -156,13 +156,10 @@ const (
 )
 
 // Owns tells whether a replica in this phase is the owner of its shard, or is about to be.
-func (p Phase) Owns() bool {
-	switch p {
-	case PhaseClaiming, PhaseWaiting, PhaseServing, PhaseSplitting, PhaseMerging:
-		return true
-	}
-	return false
-}
+func (p Phase) Owns() bool { return p == PhaseClaiming || p == PhaseWaiting || p.Serves() }
+
+// Serves tells whether it is that of an owner that has begun to serve.
+func (p Phase) Serves() bool { return p == PhaseServing || p == PhaseSplitting || p == PhaseMerging }
 
 // Phase returns what the replica is doing about ownership.
 func (r *Replica) Phase() Phase {

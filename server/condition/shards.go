@@ -69,7 +69,7 @@ func count(infos []router.ShardInfo, up map[uint64]bool, want int, name func(uin
 		case votersUp <= voters/2:
 			k.counts.Lost++
 			k.lost.add(d.Shard)
-		case serves(i.Status) && up[i.Status.OwnerMember]:
+		case shard.Phase(i.Status.GetPhase()).Serves() && up[i.Status.OwnerMember]:
 			k.counts.Serving++
 			k.owned[i.Status.OwnerMember]++
 		default:
@@ -90,15 +90,6 @@ func count(infos []router.ShardInfo, up map[uint64]bool, want int, name func(uin
 		}
 	}
 	return k
-}
-
-// serves tells whether a status is that of an owner that serves.
-func serves(s *kvdpb.ReplicaStatus) bool {
-	switch shard.Phase(s.GetPhase()) {
-	case shard.PhaseServing, shard.PhaseSplitting, shard.PhaseMerging:
-		return true
-	}
-	return false
 }
 
 // busiestShards are the n shards with the most requests.

@@ -213,7 +213,7 @@ func (o *Operations) Transfer(ctx context.Context, id, member uint64) error {
 // owns tells whether a member serves a shard.
 func (o *Operations) owns(ctx context.Context, id, member uint64) bool {
 	st, err := o.status(ctx, id, member)
-	return err == nil && st.OwnerMember == member && (st.Phase == string(shard.PhaseServing) || st.Phase == string(shard.PhaseSplitting) || st.Phase == string(shard.PhaseMerging))
+	return err == nil && st.OwnerMember == member && shard.Phase(st.Phase).Serves()
 }
 
 // status asks a member, which may be this one, what its replica reports.
