@@ -73,17 +73,10 @@ func (r *replica) pace(now, election uint64, strained bool) (every uint64) {
 		r.shortenQueues()
 	}
 	r.rest.rests = rests
-	willing := rests && r.sleep.unattended != nil && r.sleep.unattended()
-	if r.sleep.willing.Store(willing); !willing {
-		r.sleep.said.Store(false)
-	}
+	willing := r.sleep.consider(rests)
 	switch {
 	case sleeps && willing:
-		r.inside.Load().Asleep.Add(1)
-		if l.Leader == r.id {
-			return sleepBeats * beat
-		}
-		return 0
+		return r.sleepOn(l, beat)
 	case slept && l.Leader != r.id:
 		r.rouse(l)
 		return 0

@@ -73,6 +73,25 @@ func (s *sleep) hear(m *raftpb.Message) (ends bool) {
 	return s.said.Swap(marked) && !marked
 }
 
+// consider is called at each strike, and tells whether the replica is willing. One that is not
+// sleeps no longer.
+func (s *sleep) consider(rests bool) (willing bool) {
+	willing = rests && s.unattended != nil && s.unattended()
+	if s.willing.Store(willing); !willing {
+		s.said.Store(false)
+	}
+	return willing
+}
+
+// sleepOn counts a strike that the replica sleeps through, and returns its pace.
+func (r *replica) sleepOn(l *leadership, beat uint64) (every uint64) {
+	r.inside.Load().Asleep.Add(1)
+	if l.Leader == r.id {
+		return sleepBeats * beat
+	}
+	return 0
+}
+
 // decide is called before a leader is given a tick.
 func (s *sleep) decide() {
 	asked, agreed := s.asked.Swap(0), s.agreed.Swap(0)

@@ -13,19 +13,26 @@ import (
 
 // dismissMonitor takes away the channel by which a monitor that waits is told to list anew.
 func dismissMonitor(nh *dragonboat.NodeHost) error {
-	tokens, err := field(reflect.ValueOf(nh), "mu", "cciCh")
+	tokens, err := monitorTokens(nh)
 	if err == nil {
-		store(tokens.Addr().Interface().(*chan struct{}), nil)
+		store(tokens, nil)
 	}
 	return err
 }
 
 // MonitorTokens returns that channel; nil if there is none. Programs have been promised the name.
 func MonitorTokens(nh *dragonboat.NodeHost) chan<- struct{} {
-	f, err := field(reflect.ValueOf(nh), "mu", "cciCh")
+	tokens, err := monitorTokens(nh)
 	if err != nil {
 		return nil
 	}
-	tokens, _ := f.Interface().(chan struct{})
-	return tokens
+	return *tokens
+}
+
+func monitorTokens(nh *dragonboat.NodeHost) (*chan struct{}, error) {
+	f, err := field(reflect.ValueOf(nh), "mu", "cciCh")
+	if err != nil {
+		return nil, err
+	}
+	return f.Addr().Interface().(*chan struct{}), nil
 }
