@@ -13,7 +13,7 @@ var kvdScalars = []scalar{
 	{"kvd_shards", "The number of shards of the cluster.", gauge, func(s *snapshot) float64 { return float64(s.view.Map.Len()) }},
 	{"kvd_shards_seeding", "The number of shards that are being split off.", gauge, func(s *snapshot) float64 { return float64(len(s.view.Map.Seeding())) }},
 	{"kvd_shards_owned", "The number of shards that this member owns and serves.", gauge, func(s *snapshot) float64 {
-		return float64(s.replicas.phases[shard.PhaseServing] + s.replicas.phases[shard.PhaseSplitting])
+		return float64(s.replicas.phases[shard.PhaseServing] + s.replicas.phases[shard.PhaseSplitting] + s.replicas.phases[shard.PhaseMerging])
 	}},
 	{"kvd_shard_claims_total", "The ownerships that this member claimed.", counter, func(s *snapshot) float64 { return float64(s.replicas.stats.Claims) }},
 	{"kvd_shard_ownerships_ended_total", "The ownerships of this member that served and do so no more.", counter, func(s *snapshot) float64 { return float64(s.replicas.stats.Ended) }},
@@ -101,7 +101,7 @@ var kvdVectors = []vector{
 		}
 	}},
 	{"kvd_replicas", "The replicas of this member by what they do about ownership.", gauge, []string{"phase"}, func(s *snapshot, show func(float64, ...string)) {
-		for _, phase := range []shard.Phase{shard.PhaseFollowing, shard.PhaseClaiming, shard.PhaseWaiting, shard.PhaseServing, shard.PhaseSplitting} {
+		for _, phase := range []shard.Phase{shard.PhaseFollowing, shard.PhaseClaiming, shard.PhaseWaiting, shard.PhaseServing, shard.PhaseSplitting, shard.PhaseMerging} {
 			show(float64(s.replicas.phases[phase]), string(phase))
 		}
 	}},
