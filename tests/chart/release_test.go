@@ -67,8 +67,10 @@ func (r *release) remove() {
 	selector := "app.kubernetes.io/instance=" + r.name
 	if r.t.Failed() {
 		for _, args := range [][]string{
-			{"get", "pods,pvc,jobs", "-o", "wide"}, {"get", "events", "--field-selector=type=Warning"},
-			{"logs", "-l", selector, "--prefix", "--tail=30"},
+			{"logs", "-l", selector, "--prefix", "--tail=30"}, {"get", "events", "--field-selector=type=Warning"},
+			{"get", "pvc,jobs", "-o", "wide"},
+			// What says most comes last, where it is read: who has ended, and with which words.
+			{"logs", "-l", selector, "--prefix", "--previous", "--ignore-errors", "--tail=2"}, {"get", "pods", "-l", selector, "-o", "wide"},
 		} {
 			out, err := exec.Command("kubectl", args...).CombinedOutput()
 			r.t.Logf("kubectl %s: %v\n%s", strings.Join(args, " "), err, out)
