@@ -2,8 +2,8 @@ package server
 
 import (
 	"context"
+	"fmt"
 	"os"
-	"slices"
 
 	"go.uber.org/zap"
 
@@ -30,7 +30,7 @@ func (c *Cluster) publish(ctx context.Context) error {
 			c.log.Warn("cannot tell the zone of this pod's node: the member keeps the one that it had", zap.String("zone", zone), zap.Error(err))
 		}
 	}
-	if me := v.Member(c.id.member); me != nil && me.Name == c.cfg.Name && slices.Equal(me.ClientUrls, c.clientURLs()) && me.Zone == zone {
+	if me := v.Member(c.id.member); me != nil && me.Publishes(c.cfg.Name, c.clientURLs(), zone) {
 		return nil
 	}
 	tell := func(ctx context.Context) (whole bool, err error) {
@@ -50,7 +50,10 @@ func (c *Cluster) publish(ctx context.Context) error {
 			}
 		})
 	}
-	return c.placement.Barrier(ctx)
+	if err := c.placement.Barrier(ctx); err != nil {
+		return fmt.Errorf("catch up with it: %w", err)
+	}
+	return nil
 }
 
 // awaitLevel waits until the cluster has a level; false if ctx ends before.

@@ -297,7 +297,7 @@ func (s *State) UpdateMember(c *kvdpb.UpdateMember) *kvdpb.PlacementResult {
 	if s.Level >= version.Level4 {
 		zone = c.Member.Zone
 	}
-	if old.Name == c.Member.Name && slices.Equal(old.ClientUrls, c.Member.ClientUrls) && old.Zone == zone {
+	if old.Publishes(c.Member.Name, c.Member.ClientUrls, zone) {
 		return applied()
 	}
 	m := proto.CloneOf(old)
