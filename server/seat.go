@@ -199,7 +199,7 @@ func (s *seat) Report(r *kvdpb.SeatReport, brief bool) {
 	if err := s.safety.Ready(); err != nil {
 		r.Lacks = err.Error()
 	}
-	r.Leader = s.placement.SequencerMember()
+	r.Leader, r.Asleep = s.placement.SequencerMember(), s.raft.host.Sleeps(s.raft.id(placement.Shard))
 	for _, a := range s.placement.StandingAlarms() {
 		r.NoSpace, r.Corrupt = r.NoSpace || a.Type == kvdpb.Alarm_NO_SPACE, r.Corrupt || a.Type == kvdpb.Alarm_CORRUPT
 	}
@@ -221,9 +221,6 @@ func (s *seat) Report(r *kvdpb.SeatReport, brief bool) {
 		}
 	}
 }
-
-// Sleeps implements tenants.Seat.
-func (s *seat) Sleeps() bool { return s.raft.host.Sleeps(s.raft.id(placement.Shard)) }
 
 // Groups implements tenants.Seat.
 func (s *seat) Groups(ctx context.Context) []safety.Group { return s.safety.Look(ctx).Groups }

@@ -884,10 +884,12 @@ type SeatReport struct {
 	Connections       uint64  `protobuf:"varint,10,opt,name=connections,proto3" json:"connections,omitempty"`
 	Watches           uint64  `protobuf:"varint,11,opt,name=watches,proto3" json:"watches,omitempty"`
 	// refused counts the requests, connections and watches that the tenant's limits turned away.
-	Refused       uint64   `protobuf:"varint,12,opt,name=refused,proto3" json:"refused,omitempty"`
-	NoSpace       bool     `protobuf:"varint,13,opt,name=no_space,json=noSpace,proto3" json:"no_space,omitempty"`
-	Corrupt       bool     `protobuf:"varint,14,opt,name=corrupt,proto3" json:"corrupt,omitempty"`
-	ClientUrls    []string `protobuf:"bytes,15,rep,name=client_urls,json=clientUrls,proto3" json:"client_urls,omitempty"`
+	Refused    uint64   `protobuf:"varint,12,opt,name=refused,proto3" json:"refused,omitempty"`
+	NoSpace    bool     `protobuf:"varint,13,opt,name=no_space,json=noSpace,proto3" json:"no_space,omitempty"`
+	Corrupt    bool     `protobuf:"varint,14,opt,name=corrupt,proto3" json:"corrupt,omitempty"`
+	ClientUrls []string `protobuf:"bytes,15,rep,name=client_urls,json=clientUrls,proto3" json:"client_urls,omitempty"`
+	// asleep: the tenant has no clients, and its heartbeats are far apart.
+	Asleep        bool `protobuf:"varint,17,opt,name=asleep,proto3" json:"asleep,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1032,6 +1034,13 @@ func (x *SeatReport) GetClientUrls() []string {
 		return x.ClientUrls
 	}
 	return nil
+}
+
+func (x *SeatReport) GetAsleep() bool {
+	if x != nil {
+		return x.Asleep
+	}
+	return false
 }
 
 type TenantConnectRequest struct {
@@ -1211,7 +1220,7 @@ const file_kvdpb_tenantadmin_proto_rawDesc = "" +
 	"\x04host\x18\x02 \x01(\x04R\x04host\x12\x1b\n" +
 	"\thost_name\x18\x03 \x01(\tR\bhostName\x12'\n" +
 	"\x05state\x18\x04 \x01(\x0e2\x11.kvdpb.Seat.StateR\x05state\x12)\n" +
-	"\x06report\x18\x05 \x01(\v2\x11.kvdpb.SeatReportR\x06report\"\xcd\x03\n" +
+	"\x06report\x18\x05 \x01(\v2\x11.kvdpb.SeatReportR\x06report\"\xe5\x03\n" +
 	"\n" +
 	"SeatReport\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\rR\x06number\x12\x1b\n" +
@@ -1231,7 +1240,8 @@ const file_kvdpb_tenantadmin_proto_rawDesc = "" +
 	"\bno_space\x18\r \x01(\bR\anoSpace\x12\x18\n" +
 	"\acorrupt\x18\x0e \x01(\bR\acorrupt\x12\x1f\n" +
 	"\vclient_urls\x18\x0f \x03(\tR\n" +
-	"clientUrls\">\n" +
+	"clientUrls\x12\x16\n" +
+	"\x06asleep\x18\x11 \x01(\bR\x06asleep\">\n" +
 	"\x14TenantConnectRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04data\x18\x02 \x01(\fR\x04data\"\"\n" +

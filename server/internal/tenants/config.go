@@ -69,8 +69,6 @@ type Seat interface {
 	Tick()
 	// Report fills in what the seat knows of itself; with brief no figures.
 	Report(r *kvdpb.SeatReport, brief bool)
-	// Sleeps tells whether its placement group does, for want of clients.
-	Sleeps() bool
 	// Groups are the tenant's, with its own members.
 	Groups(ctx context.Context) []safety.Group
 	// Placement is its part of the tenant's placement group, and Votes tells whether a replica of

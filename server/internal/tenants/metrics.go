@@ -20,10 +20,7 @@ func newSeries(name, help string, kind prometheus.ValueType, value func(*kvdpb.T
 var allSeries = []series{
 	newSeries("kvd_tenant_writable", "Whether the tenant's seat here serves, knows a leader and has no alarm.", prometheus.GaugeValue,
 		func(_ *kvdpb.Tenant, r *kvdpb.SeatReport) float64 {
-			if r.Leader == 0 || r.NoSpace || r.Corrupt {
-				return 0
-			}
-			return 1
+			return oneIf(r.Leader != 0 && !r.NoSpace && !r.Corrupt)
 		}),
 	newSeries("kvd_tenant_bytes", "What the rows of the tenant's seat here take.", prometheus.GaugeValue,
 		func(_ *kvdpb.Tenant, r *kvdpb.SeatReport) float64 { return float64(r.Bytes) }),
@@ -39,14 +36,19 @@ var allSeries = []series{
 		func(_ *kvdpb.Tenant, r *kvdpb.SeatReport) float64 { return float64(r.Connections) }),
 	newSeries("kvd_tenant_watches", "The watches at the tenant's seat here.", prometheus.GaugeValue,
 		func(_ *kvdpb.Tenant, r *kvdpb.SeatReport) float64 { return float64(r.Watches) }),
+	newSeries("kvd_tenant_asleep", "Whether the tenant has no clients, and its heartbeats are far apart.", prometheus.GaugeValue,
+		func(_ *kvdpb.Tenant, r *kvdpb.SeatReport) float64 { return oneIf(r.Asleep) }),
 }
 
-// asleep is no part of a seat's report.
-var asleep = prometheus.NewDesc("kvd_tenant_asleep", "Whether the tenant has no clients, and its heartbeats are far apart.", []string{"tenant"}, nil)
+func oneIf(holds bool) float64 {
+	if holds {
+		return 1
+	}
+	return 0
+}
 
 // Describe implements prometheus.Collector.
 func (t *Tenants) Describe(ch chan<- *prometheus.Desc) {
-	ch <- asleep
 	for _, s := range allSeries {
 		ch <- s.desc
 	}
@@ -64,10 +66,5 @@ func (t *Tenants) Collect(ch chan<- prometheus.Metric) {
 		for _, s := range allSeries {
 			ch <- prometheus.MustNewConstMetric(s.desc, s.kind, s.value(one, r), one.Name)
 		}
-		sleeps := 0.0
-		if seat := l.serving(); seat != nil && seat.Sleeps() {
-			sleeps = 1
-		}
-		ch <- prometheus.MustNewConstMetric(asleep, prometheus.GaugeValue, sleeps, one.Name)
 	}
 }
