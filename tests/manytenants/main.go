@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"flag"
 	"fmt"
@@ -64,7 +65,7 @@ func (r *run) all(ctx context.Context, binary string) (err error) {
 	defer r.first.Close()
 	r.admin = kvdpb.NewTenantAdminClient(r.first.ActiveConnection())
 	fmt.Printf("| %d tenants on three members | |\n|---|---|\n", r.tenants)
-	for _, step := range []func(context.Context) error{r.create, r.rest, r.ask, r.neighbours, r.restartOne, r.killAll} {
+	for _, step := range []func(context.Context) error{r.create, r.alone, r.ask, r.watched, r.ask, r.neighbours, r.restartOne, r.killAll} {
 		if err := step(ctx); err != nil {
 			for _, m := range r.Members {
 				fmt.Fprintf(os.Stderr, "end of the log of %s:\n%s\n", m.Name, m.LogTail(4<<10))
@@ -134,8 +135,36 @@ func (r *run) create(ctx context.Context) error {
 	return nil
 }
 
+// alone measures members whose tenants have no clients.
+func (r *run) alone(ctx context.Context) error { return r.rest(ctx, "without clients") }
+
+// watched measures members whose tenants each have a client that watches, like an idle API server.
+func (r *run) watched(ctx context.Context) error {
+	clients := make([]*clientv3.Client, r.tenants)
+	defer func() {
+		for _, cli := range clients {
+			if cli != nil {
+				_ = cli.Close()
+			}
+		}
+	}()
+	err := each(r.tenants, 16, func(i int) (err error) {
+		if clients[i], err = r.TenantClient(name(i), nil, r.Members[i%len(r.Members)]); err != nil {
+			return err
+		}
+		if first := <-clients[i].Watch(ctx, "name", clientv3.WithCreatedNotify()); !first.Created {
+			return fmt.Errorf("tenant %s takes no watch: %w", name(i), cmp.Or(first.Err(), ctx.Err()))
+		}
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	return r.rest(ctx, "each with a client that watches")
+}
+
 // rest measures members whose tenants have nothing to do.
-func (r *run) rest(ctx context.Context) error {
+func (r *run) rest(ctx context.Context, how string) error {
 	pause.For(ctx, r.settle)
 	before, err := r.CPU()
 	if err != nil {
@@ -152,7 +181,7 @@ func (r *run) rest(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	row("CPU of an idle member", "%.2f cores", (after-before).Seconds()/time.Since(began).Seconds()/float64(len(r.Members)))
+	row("CPU of an idle member, "+how, "%.2f cores", (after-before).Seconds()/time.Since(began).Seconds()/float64(len(r.Members)))
 	var memory int64
 	var descriptors int
 	for _, m := range r.Members {
