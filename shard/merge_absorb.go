@@ -34,7 +34,8 @@ func (r *Replica) Discard(ctx context.Context, attempt uint64) error {
 // The entry takes its place in the pipeline like a Prepare: behind everything that
 // has asked for a revision. It is sent while nothing is prepared and undecided, and
 // from then on nobody asks, until it applied. New transactions over several shards
-// wait meanwhile, before they latch anything here, so that its turn comes.
+// wait meanwhile, before they latch anything here, so that its turn comes; and those that are
+// anchored in the neighbour, which answers no more, are aborted.
 func (r *Replica) Absorb(ctx context.Context, attempt uint64, spared bool) error {
 	t := r.tenure.Load()
 	fail := func(err error) error { return fmt.Errorf("absorb into shard %d: %w", r.cfg.Shard, err) }
@@ -46,6 +47,9 @@ func (r *Replica) Absorb(ctx context.Context, attempt uint64, spared bool) error
 		return nil
 	case m.Absorbing != attempt || !m.Sealed:
 		return fail(&RejectedError{Rejection: shardstate.NoSuchMerge})
+	}
+	if a := r.view.Load().Absorbing; a.GetBegin().GetAttempt() == attempt {
+		t.parts.neighbourSurrendered(absorbedSpan(a))
 	}
 	if !spared && !t.probeOut(ctx, ownership.NewWaitOut(true)) {
 		return fail(fmt.Errorf("wait for read leases to end: %w", errors.Join(r.notOwner(), ctx.Err())))

@@ -32,8 +32,10 @@ func init() {
 			m.Step = &kvdpb.PartRequest_Latch{Latch: l}
 		},
 		"prepare": func(s *story, m *kvdpb.PartRequest) {
+			anchor := "zz"
+			s.scan("anchor", &anchor)
 			m.Step = &kvdpb.PartRequest_Prepare{Prepare: &kvdpb.PartPrepare{Prepared: &kvdpb.Prepared{
-				Anchor: keyspace.User([]byte("zz")), Effects: s.effects(), Participants: []*kvdpb.KeySpan{keySpan([]byte("a"), false)},
+				Anchor: keyspace.User([]byte(anchor)), Effects: s.effects(), Participants: []*kvdpb.KeySpan{keySpan([]byte("a"), false)},
 			}}}
 		},
 		"commit-txn": func(s *story, m *kvdpb.PartRequest) {

@@ -58,6 +58,7 @@ func (x *txnParts) prepareApplied(p *txnPart) {
 	p.phase = partPrepared
 	p.floor = x.mu.learned
 	req := p.req
+	x.abortSurrenderedLocked()
 	x.mu.Unlock()
 	x.t.replyPart(req, &kvdpb.PartReply{})
 	x.recover()

@@ -51,6 +51,10 @@ import (
 //     only where the commit is not in the pipeline.
 //  6. A record is forgotten only when every participant has applied the outcome,
 //     as its own log says.
+//  7. A shard freezes without records (6), and once it has surrendered it commits nothing. So a
+//     part that is undecided then, and anchored there, has not committed and never will. The shard
+//     that is to absorb those keys aborts such parts itself, in spite of 5: nobody answers for the
+//     anchor until it has absorbed them, which it cannot while it has parts.
 //
 // Latches that nothing was prepared under belong to the coordinator as long as it
 // is heard of: they are given up when its member is lost, or after partPatience. A
@@ -75,6 +79,8 @@ type txnParts struct {
 		learned int64
 		// records are outcomes of transactions anchored here that are not forgotten.
 		records map[string]*settling
+		// surrendered are the keys that the right neighbour has given up; nil for none.
+		surrendered *keyspace.Span
 		// recovering: the goroutine of recover runs.
 		recovering bool
 	}

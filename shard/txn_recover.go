@@ -8,6 +8,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -119,6 +120,27 @@ func (x *txnParts) recoverOnce() {
 	_ = g.Wait()
 	// Forgetting alone does not wake the pipeline.
 	x.t.pipeline.Kick()
+}
+
+// neighbourSurrendered aborts the parts that are anchored in a span, now and from now on
+// (invariant 7).
+func (x *txnParts) neighbourSurrendered(span keyspace.Span) {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	x.mu.surrendered = &span
+	x.abortSurrenderedLocked()
+}
+
+func (x *txnParts) abortSurrenderedLocked() {
+	if x.mu.surrendered == nil || x.mu.closed {
+		return
+	}
+	for _, p := range x.mu.byID {
+		if p.phase == partPrepared && !p.decided && x.mu.surrendered.Contains(p.prepared.GetAnchor()) {
+			x.decideLocked(p, 0)
+		}
+	}
+	x.sendDueLocked()
 }
 
 // inquire asks the anchor for the outcome of a part.
