@@ -338,6 +338,10 @@ func TestPortsOfHTTP(t *testing.T) {
 		return resp.StatusCode
 	}
 	defer http.DefaultClient.CloseIdleConnections()
+	// It serves clients a moment before it is ready.
+	if err := m.WaitLog(ctx, "this member's replicas have caught up"); err != nil {
+		t.Fatal(err)
+	}
 	for url, want := range map[string]int{
 		urls[0] + "/version": 200, urls[0] + "/health": 200, urls[0] + "/debug/requests": 200, urls[1] + "/version": 404, urls[1] + "/readyz": 200, urls[1] + "/metrics": 200,
 		m.ClientURL + "/health": 0,
