@@ -85,11 +85,20 @@ bench-leases: build ## Ten thousand leases that end at once: none early, none mu
 test-etcd: build ## etcd's own tests against kvd, e.g. make test-etcd ARGS='-mode split -run TestKV'.
 	cd tests/etcd && go run -buildvcs=false . $(ARGS)
 
-.PHONY: test-etcd-gate
-test-etcd-gate: build ## etcd's own tests within about a quarter of an hour, for slow machines too.
-	cd tests/etcd && E2E_TEST_MINIMAL=true go run -buildvcs=false . -mode one -tries 4 -lenient -budget 8m
-	cd tests/etcd && E2E_TEST_MINIMAL=true go run -buildvcs=false . -mode split -half -tries 4 -lenient -budget 5m
-	cd tests/etcd && E2E_TEST_MINIMAL=true go run -buildvcs=false . -mode tenant -run '^Test(Alarm|AuthTxn|Compact|KVGet|LeaseGrantRevoke|TxnSucc|Watch)$$' -tries 4 -lenient -budget 2m
+# These tests mostly wait, so the further modes run beside the first where the machine allows it.
+ETCD_GATE := E2E_TEST_MINIMAL=true go -C tests/etcd run -buildvcs=false . -tries 4 -lenient
+ETCD_GATE_BESIDE := $(ETCD_GATE) -apart -dir ../../bin/etcd-suite-beside
+
+.PHONY: test-etcd-gate etcd-gate-first etcd-gate-further
+test-etcd-gate: build ## etcd's own tests within a quarter of an hour, or half of that as root; for slow machines too.
+	$(MAKE) -j2 etcd-gate-first etcd-gate-further
+
+etcd-gate-first:
+	$(ETCD_GATE) -mode one -budget 8m
+
+etcd-gate-further:
+	$(ETCD_GATE_BESIDE) -mode split -half -budget 5m
+	$(ETCD_GATE_BESIDE) -mode tenant -run '^Test(Alarm|AuthTxn|Compact|KVGet|LeaseGrantRevoke|TxnSucc|Watch)$$' -budget 2m
 
 # Tests of whole clusters run the binaries of `make build`.
 CLUSTER_ENV := KVD_TEST_BIN=$(CURDIR)/bin/kvd KVD_TEST_KVCTL=$(CURDIR)/bin/kvctl

@@ -6,11 +6,23 @@ import (
 	"fmt"
 	"net"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strconv"
 	"syscall"
 	"time"
 )
+
+// inOwnNetwork makes a command one that has a loopback, and so all ports, to itself.
+func inOwnNetwork(command ...string) []string {
+	return append([]string{"unshare", "--net", "sh", "-c", `ip link set lo up && exec "$@"`, "sh"}, command...)
+}
+
+// givesNetworks tells whether that works here: it takes Linux, root and iproute2.
+func givesNetworks(ctx context.Context) bool {
+	try := inOwnNetwork("true")
+	return exec.CommandContext(ctx, try[0], try[1:]...).Run() == nil
+}
 
 // lockPorts waits until no other run uses the ports that etcd's tests use (20000 and up).
 func lockPorts(ctx context.Context) (unlock func(), err error) {

@@ -55,7 +55,7 @@ var acrossShards = []string{
 
 type options struct {
 	kvd, dir, expected, mode, run string
-	half, lenient                 bool
+	half, lenient, apart          bool
 	tries                         int
 	budget, timeout               time.Duration
 }
@@ -71,6 +71,7 @@ func main() {
 	flag.IntVar(&o.tries, "tries", 2, "how often a test is tried until it passes")
 	flag.DurationVar(&o.budget, "budget", 0, "after how long no further test of a mode is begun; 0 for never. What is left is named")
 	flag.BoolVar(&o.lenient, "lenient", false, "excuse tests that end at their own limit while the machine is measured to be too slow for it")
+	flag.BoolVar(&o.apart, "apart", false, "give each test a network of its own where the machine allows it, so that this run waits for no other; it needs a -dir of its own")
 	flag.DurationVar(&o.timeout, "timeout", 30*time.Minute, "how long a mode may take")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
@@ -97,19 +98,23 @@ func run(ctx context.Context, o *options) error {
 	if err != nil {
 		return err
 	}
-	unlock, err := lockPorts(ctx)
-	if err != nil {
-		return err
-	}
-	defer unlock()
-	if err := awaitPorts(ctx); err != nil {
-		return err
+	apart := o.apart && givesNetworks(ctx)
+	if !apart {
+		unlock, err := lockPorts(ctx)
+		if err != nil {
+			return err
+		}
+		defer unlock()
+		if err := awaitPorts(ctx); err != nil {
+			return err
+		}
 	}
 	s, err := build(ctx, o)
 	if err != nil {
 		return err
 	}
 	defer s.close()
+	s.apart = apart
 	all, err := s.list(ctx)
 	if err != nil {
 		return err

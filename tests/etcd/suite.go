@@ -23,6 +23,8 @@ type suite struct {
 	// Members inherit it as their working directory, which tells them from all other processes of
 	// the machine.
 	work string
+	// apart: each test has a network of its own.
+	apart bool
 }
 
 // testTimeout ends a test that hangs. The longest take a few minutes where they have many parts.
@@ -116,8 +118,11 @@ func (s *suite) close() {
 }
 
 func (s *suite) command(ctx context.Context, args ...string) *exec.Cmd {
-	args = append([]string{"tool", "test2json", "-t", s.test(), "-test.v=test2json", "-bin-dir", s.bin, "-cert-dir", s.fixtures()}, args...)
-	cmd := exec.CommandContext(ctx, "go", args...)
+	args = append([]string{"go", "tool", "test2json", "-t", s.test(), "-test.v=test2json", "-bin-dir", s.bin, "-cert-dir", s.fixtures()}, args...)
+	if s.apart {
+		args = inOwnNetwork(args...)
+	}
+	cmd := exec.CommandContext(ctx, args[0], args[1:]...)
 	cmd.Dir = filepath.Join(s.work, "common")
 	// The tests and what they started end with the group.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
