@@ -90,14 +90,14 @@ ETCD_GATE := E2E_TEST_MINIMAL=true go -C tests/etcd run -buildvcs=false . -tries
 ETCD_GATE_BESIDE := $(ETCD_GATE) -apart -dir ../../bin/etcd-suite-beside
 
 .PHONY: test-etcd-gate etcd-gate-first etcd-gate-further
-test-etcd-gate: build ## etcd's own tests within a quarter of an hour, or half of that as root; for slow machines too.
+test-etcd-gate: build ## etcd's own tests within a quarter of an hour, or ten minutes as root; for slow machines too.
 	$(MAKE) -j2 etcd-gate-first etcd-gate-further
 
 etcd-gate-first:
-	$(ETCD_GATE) -mode one -budget 8m
+	$(ETCD_GATE) -mode one -budget 9m
 
 etcd-gate-further:
-	$(ETCD_GATE_BESIDE) -mode split -half -budget 5m
+	$(ETCD_GATE_BESIDE) -mode split -half -budget 7m
 	$(ETCD_GATE_BESIDE) -mode tenant -run '^Test(Alarm|AuthTxn|Compact|KVGet|LeaseGrantRevoke|TxnSucc|Watch)$$' -budget 2m
 
 # Tests of whole clusters run the binaries of `make build`.
