@@ -121,10 +121,8 @@ func firstIdentity(ctx context.Context, cfg *config.Config) (*identity, *datadir
 	switch {
 	case err != nil:
 		return nil, nil, err
-	case j == nil:
-		return bornIdentity(ctx, cfg, b)
-	case j.awaitsFounder():
-		return lateIdentity(ctx, cfg, b, j)
+	case j == nil || j.awaitsFounder():
+		return bornIdentity(ctx, cfg, b, j)
 	}
 	id, stamp := j.identity(cfg.Name)
 	return id, stamp, nil
@@ -143,30 +141,19 @@ func joinByItself(ctx context.Context, cfg *config.Config) (*identity, *datadir.
 	return id, stamp, nil
 }
 
-// lateIdentity is the identity of a founder that comes when the others have begun.
-func lateIdentity(ctx context.Context, cfg *config.Config, b *config.Bootstrap, j *joined) (*identity, *datadir.Stamp, error) {
+// bornIdentity is the identity of a member that the cluster begins with. running is that cluster if
+// it is known to have begun without this member, and else nil.
+func bornIdentity(ctx context.Context, cfg *config.Config, b *config.Bootstrap, running *joined) (*identity, *datadir.Stamp, error) {
 	births, err := birthsBy(cfg, b)
 	if err != nil {
 		return nil, nil, err
 	}
-	births = slices.DeleteFunc(births, func(birth *clusterstate.Cluster) bool { return birth.ID != j.id })
-	if len(births) == 0 {
-		return nil, nil, j.errNotAsFounded()
+	if running != nil {
+		births = slices.DeleteFunc(births, func(birth *clusterstate.Cluster) bool { return birth.ID != running.id })
+		if len(births) == 0 {
+			return nil, nil, running.errNotAsFounded()
+		}
 	}
-	return founder(ctx, cfg, births)
-}
-
-// bornIdentity is the identity of a member that the cluster begins with.
-func bornIdentity(ctx context.Context, cfg *config.Config, b *config.Bootstrap) (*identity, *datadir.Stamp, error) {
-	births, err := birthsBy(cfg, b)
-	if err != nil {
-		return nil, nil, err
-	}
-	return founder(ctx, cfg, births)
-}
-
-// founder is bornIdentity for the one of some births at which others expect this member.
-func founder(ctx context.Context, cfg *config.Config, births []*clusterstate.Cluster) (*identity, *datadir.Stamp, error) {
 	birth := births[0]
 	for _, possible := range births {
 		expected, err := refuseReborn(ctx, cfg, possible.ID, possible.Member(cfg.Name).Id, peersOf(possible.Members))
