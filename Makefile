@@ -90,7 +90,7 @@ ETCD_GATE := E2E_TEST_MINIMAL=true go -C tests/etcd run -buildvcs=false . -tries
 ETCD_GATE_BESIDE := $(ETCD_GATE) -apart -dir ../../bin/etcd-suite-beside
 
 .PHONY: test-etcd-gate etcd-gate-first etcd-gate-further
-test-etcd-gate: build ## etcd's own tests within a quarter of an hour, or ten minutes as root; for slow machines too.
+test-etcd-gate: build ## etcd's own tests within about a quarter of an hour, or ten minutes as root; for slow machines too.
 	$(MAKE) -j2 etcd-gate-first etcd-gate-further
 
 etcd-gate-first:
