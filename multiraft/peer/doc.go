@@ -24,7 +24,7 @@
 //	receipt  confirms that bytes have arrived      the target        outgoing, as for pong
 //
 // Payloads on the raft channel belong to package multiraft. On the request channel, the first byte
-// assigns a payload to package placement/sequencer or package router.
+// of a payload is its kind, which package internal/peerframe assigns to a handler.
 //
 // # Guarantees
 //

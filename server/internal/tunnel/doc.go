@@ -1,7 +1,7 @@
 // Package tunnel carries the traffic between a tenant's members (seats) over the connections
 // between their hosts. The host cluster uses the mesh directly.
 //
-// A frame is wrapped in a frame of kind [Frame], after the member ids of the sender and the
+// A frame is wrapped in a peerframe.TunnelEnvelope, after the member ids of the sender and the
 // receiver. A gRPC call has the receiver's id as a prefix of the service name, so a host that does
 // not know the seat finds no such service. Such a host would ignore metadata and pass the call to
 // the host cluster.

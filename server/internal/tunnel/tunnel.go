@@ -9,24 +9,26 @@ import (
 
 	"google.golang.org/grpc"
 
+	"github.com/kvd-io/kvd/internal/peerframe"
 	"github.com/kvd-io/kvd/multiraft/peer"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// Frame is the first byte of a tunnel's frames on the request channel. Sender and receiver follow,
-// and then the seat's own frame, or nothing to say that the sender does not run.
-const Frame = 0xf2
+// Frame is the kind of a tunnel's frames.
+const Frame = peerframe.TunnelEnvelope
 
 const (
+	// headerBytes covers the frame kind and the member IDs of sender and receiver. The seat's own
+	// frame follows. A header alone reports that the sender is not running.
 	headerBytes = 1 + 8 + 8
-	// nobody is the receiver of a frame that brings another one back: who sent that one follows,
-	// and its beginning. A host that knows no such frames finds no such seat.
-	nobody = 0
-	// returnedBytes is the length of that beginning, enough to tell which request it was.
+	// noReceiver marks a returned frame. The original sender and the start of its frame follow the
+	// header. A host of an older release finds no seat with this ID.
+	noReceiver = 0
+	// returnedBytes is how much of a frame is returned, enough to identify the request.
 	returnedBytes = 512
-	// dialPatience bounds the wait for the connection that it goes back on.
-	dialPatience = time.Second
+	// dialTimeout limits the wait for the connection on which a frame is returned.
+	dialTimeout = time.Second
 )
 
 // Receiver is the seat at a tunnel's end. Its functions are called as those of a mesh are.
@@ -91,13 +93,13 @@ func (s *Set) with(member uint64, use func(*Tunnel)) bool {
 	return true
 }
 
-// Receive takes a frame of kind Frame.
+// Receive takes a frame of kind peerframe.TunnelEnvelope.
 func (s *Set) Receive(host uint64, frame []byte) {
 	if len(frame) < headerBytes {
 		return
 	}
 	from, to, inner := binary.BigEndian.Uint64(frame[1:]), binary.BigEndian.Uint64(frame[9:]), frame[headerBytes:]
-	if to == nobody && len(inner) >= 8 {
+	if to == noReceiver && len(inner) >= 8 {
 		s.with(binary.BigEndian.Uint64(inner), func(t *Tunnel) { t.takeBack(host, from, inner[8:]) })
 		return
 	}
@@ -112,7 +114,7 @@ func (s *Set) Receive(host uint64, frame []byte) {
 	if s.with(to, take); !taken {
 		s.missed(to)
 		back := append(binary.BigEndian.AppendUint64(nil, from), inner[:min(len(inner), returnedBytes)]...)
-		_ = s.mesh.Send(host, peer.ChannelRequest, wrap(to, nobody, back)) // the next one says enough
+		_ = s.mesh.Send(host, peer.ChannelRequest, wrap(to, noReceiver, back)) // the next one says enough
 		s.tellAbsent(host, to, from)
 	}
 }
@@ -121,7 +123,7 @@ func (s *Set) Receive(host uint64, frame []byte) {
 // after a start only the other one may stand. The frames behind wait meanwhile and keep their
 // order: none of them could be answered either.
 func (s *Set) awaitWayBack(host uint64) {
-	ctx, cancel := context.WithTimeout(context.Background(), dialPatience)
+	ctx, cancel := context.WithTimeout(context.Background(), dialTimeout)
 	defer cancel()
 	_ = s.mesh.WaitConnected(ctx, host, peer.ChannelRequest) // without it the sender's deadline ends its wait
 }
@@ -132,7 +134,7 @@ func (s *Set) tellAbsent(host, from, to uint64) {
 }
 
 func wrap(from, to uint64, frame []byte) []byte {
-	whole := append(make([]byte, 0, headerBytes+len(frame)), Frame)
+	whole := append(make([]byte, 0, headerBytes+len(frame)), peerframe.TunnelEnvelope)
 	return append(binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(whole, from), to), frame...)
 }
 

@@ -107,9 +107,9 @@ func TestOnlyItsHostSpeaksForASeat(t *testing.T) {
 	a, _ := twoHosts(t, nil)
 	_, hears := seatOn(t, a, 101)
 	const toFirst = "\x00\x00\x00\x00\x00\x00\x00\x65"
-	a.Receive(3, wrap(102, nobody, []byte(toFirst+"forged")))
+	a.Receive(3, wrap(102, noReceiver, []byte(toFirst+"forged")))
 	a.Receive(3, wrap(102, 101, nil))
-	a.Receive(2, wrap(102, nobody, []byte(toFirst[:5])))
-	a.Receive(2, wrap(102, nobody, []byte(toFirst+"real")))
+	a.Receive(2, wrap(102, noReceiver, []byte(toFirst[:5])))
+	a.Receive(2, wrap(102, noReceiver, []byte(toFirst+"real")))
 	require.Equal(t, "102 never got real", hears())
 }

@@ -1,0 +1,61 @@
+package peerframe
+
+// The frame kinds. A kind exists since level 0 unless its comment names a later level.
+const (
+	// Layouts: placement/sequencer/frame.go.
+	SequencerAsk    = 0x01 // asks for revisions or a clock reading
+	SequencerAnswer = 0x02 // the result, or the member to ask instead
+	SequencerLeave  = 0x03 // the sender's shutdown progress
+	SequencerTake   = 0x04 // asks the receiver to lead the placement group
+
+	// Layouts: router/frame.go.
+	RouterRequest           = 0x10 // a client request or a step of a cross-shard transaction
+	RouterReply             = 0x11 // the response or an error
+	RouterCancel            = 0x12 // the reply is no longer needed
+	RouterResolve           = 0x13 // asks for the resolved revisions of shards
+	RouterResolveReply      = 0x14 // the resolved revisions
+	RouterFarewell          = 0x15 // requests without a reply were not executed
+	RouterRequestWithWriter = 0x16 // a request that names its writer; level 3
+
+	// Layouts: calls.go.
+	CallRequest = 0xf0 // a unary call of a gRPC method
+	CallReply   = 0xf1 // the response or an error
+
+	// Layout: server/internal/tunnel/tunnel.go.
+	TunnelEnvelope = 0xf2 // any other frame, between two members of a tenant; level 4
+)
+
+// The ranges that are reserved for the sequencer, starting at 0, and for the router.
+const (
+	LastSequencer = 0x0f
+	FirstRouter   = 0x10
+	LastRouter    = 0x1f
+)
+
+// Handler is a component that handles frames.
+type Handler uint8
+
+const (
+	None      Handler = iota // an empty frame is ignored
+	Sequencer                // placement.Node.HandleFrame
+	Router                   // router.Router.HandleFrame
+	Call                     // calls between members
+	Tunnel                   // tunnel.Set.Receive
+)
+
+// HandlerOf returns the component that handles a frame. A frame of an unassigned kind goes to the
+// sequencer if the kind is in its range, and otherwise to the router. Both log and drop it.
+func HandlerOf(frame []byte) Handler {
+	if len(frame) == 0 {
+		return None
+	}
+	switch kind := frame[0]; {
+	case kind <= LastSequencer:
+		return Sequencer
+	case kind == CallRequest, kind == CallReply:
+		return Call
+	case kind == TunnelEnvelope:
+		return Tunnel
+	}
+	return Router
+}
