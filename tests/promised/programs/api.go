@@ -81,6 +81,7 @@ func _[_ any]() {
 	var _ *api.Leases = &new(api.Config).Leases
 	var _ *api.Cluster = &new(api.Config).Cluster
 	var _ *func() api.Storage = &new(api.Config).Storage
+	var _ *func(context.Context) error = &new(api.Config).Defragment
 	var _ *api.Membership = &new(api.Config).Membership
 	var _ *api.Operations = &new(api.Config).Operations
 	var _ *func(context.Context, []byte) (*kvdpb.Descriptor, *kvdpb.Descriptor, error) = &new(api.Config).Split
@@ -92,6 +93,8 @@ func _[_ any]() {
 	var _ *func(context.Context, *kvdpb.SafeToStopRequest) (*kvdpb.SafeToStopResponse, error) = &new(api.Config).SafeToStop
 	var _ *func(context.Context, uint64) ([]*kvdpb.Member, error) = &new(api.Config).ForceRemove
 	var _ *func() error = &new(api.Config).Ready
+	var _ *func(context.Context) error = &new(api.Config).ShardsServed
+	var _ *func(context.Context) error = &new(api.Config).Sequenced
 	var _ *func(context.Context) error = &new(api.Config).ReadsHere
 	var _ *func(context.Context) error = &new(api.Config).Progresses
 	var _ *func(context.Context, *kvdpb.TreeRequest, []keyspace.Span) (*kvdpb.TreeResponse, error) = &new(api.Config).Tree
@@ -365,12 +368,15 @@ func _[_ any]() {
 		HeatReport(*kvdpb.HeatReportRequest) *kvdpb.HeatReport
 	} = new(api.Server)
 	var _ = api.Server.HeatReport
+	var _ interface{ MemoryBytes() int64 } = new(api.Server)
 	var _ interface {
 		PaceReport(*kvdpb.PaceReportRequest) *kvdpb.PaceReport
 	} = new(api.Server)
 	var _ = api.Server.PaceReport
+	var _ interface{ ResponseBytes() int64 } = new(api.Server)
 	var _ interface{ Run(context.Context) } = new(api.Server)
 	var _ = api.Server.Run
+	var _ interface{ SetCutOff(error) } = new(api.Server)
 	var _ interface{ Start() error } = new(api.Server)
 	var _ interface{ StartMetrics() error } = new(api.Server)
 	var _ interface{ Stop(time.Duration) } = new(api.Server)
@@ -405,11 +411,18 @@ func _[_ any]() {
 	type _ = api.Tenancy
 	var _ *kvdpb.TenantAdminServer = &new(api.Tenancy).Admin
 	var _ = &new(api.Tenancy).Divert
+	var _ *func() error = &new(api.Tenancy).CheckAuthDisable
 	var _ *bool = &new(api.Tenancy).Tenant
 	var _ *func(string) api.Name = &new(api.Tenancy).Whose
 	var _ *func() error = &new(api.Tenancy).AdmitWatch
+	var _ *func() error = &new(api.Tenancy).AdmitAuth
+	var _ *string = &new(api.Tenancy).Limit
+	var _ *func() string = &new(api.Tenancy).Name
+	var _ **zap.Logger = &new(api.Tenancy).Audit
 	var _ *func(context.Context) (func(), error) = &new(api.Tenancy).Turn
 	var _ = &new(api.Tenancy).Room
+	var _ = &new(api.Tenancy).Memory
+	var _ = &new(api.Tenancy).Bulk
 }
 
 // Undoer
@@ -423,6 +436,11 @@ func _[_ any]() {
 		ReadPast(context.Context, router.PastQuery) (*router.PastPage, error)
 		Txn(context.Context, *etcdserverpb.TxnRequest) (*etcdserverpb.TxnResponse, error)
 	}(nil)
+}
+
+// UnservedName
+func _[_ any]() {
+	const _ api.Name = api.UnservedName
 }
 
 // Watcher

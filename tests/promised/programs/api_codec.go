@@ -44,6 +44,8 @@ func _[_ any]() {
 	var _ *proto.Message = &new(codec.Reply).Message
 	var _ *mem.Buffer = &new(codec.Reply).Body
 	var _ *func() = &new(codec.Reply).Sent
+	var _ *func() = &new(codec.Reply).Progress
+	var _ *bool = &new(codec.Reply).Streamed
 	var _ interface{ Size() int } = new(codec.Reply)
 }
 
@@ -52,6 +54,14 @@ func _[_ any]() {
 	type _ = codec.Request
 	var _ *proto.Message = &new(codec.Request).Message
 	var _ *[]byte = &new(codec.Request).Raw
+}
+
+// Tracked
+func _[_ any]() {
+	type _ = codec.Tracked
+	var _ *any = &new(codec.Tracked).Message
+	var _ *func() = &new(codec.Tracked).Sent
+	var _ *func() = &new(codec.Tracked).Progress
 }
 
 // Watch

@@ -31,6 +31,8 @@ func _[_ any]() {
 	type _ = limit.Bill
 	var _ interface{ Or(limit.Bill) limit.Bill } = new(limit.Bill)
 	var _ = limit.Bill.Or
+	var _ interface{ Overdrawn() bool } = new(limit.Bill)
+	var _ = limit.Bill.Overdrawn
 	var _ interface{ Plus(limit.Bill) limit.Bill } = new(limit.Bill)
 	var _ = limit.Bill.Plus
 	var _ interface{ Read(int) } = new(limit.Bill)
@@ -81,6 +83,7 @@ func _[_ any]() {
 	var _ interface{ Set([]*kvdpb.Limit, int) } = new(limit.Limiter)
 	var _ interface{ SetShares([]*kvdpb.LimitAmount) } = new(limit.Limiter)
 	var _ interface{ States() []*kvdpb.LimitState } = new(limit.Limiter)
+	var _ interface{ Traffic(string, int) limit.Bill } = new(limit.Limiter)
 }
 
 // New

@@ -145,6 +145,7 @@ func _[_ any]() {
 	var _ *string = &new(backup.RestoreConfig).DataDir
 	var _ *string = &new(backup.RestoreConfig).WALDir
 	var _ *bool = &new(backup.RestoreConfig).Replace
+	var _ *bool = &new(backup.RestoreConfig).DiscardTenants
 	var _ *string = &new(backup.RestoreConfig).InitialCluster
 	var _ *string = &new(backup.RestoreConfig).InitialClusterToken
 	var _ *[]string = &new(backup.RestoreConfig).PeerURLs

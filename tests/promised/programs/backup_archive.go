@@ -9,6 +9,7 @@ import (
 	archive "github.com/kvd-io/kvd/backup/archive"
 	seal "github.com/kvd-io/kvd/backup/archive/seal"
 	store "github.com/kvd-io/kvd/backup/archive/store"
+	target "github.com/kvd-io/kvd/backup/archive/target"
 	etcdfile "github.com/kvd-io/kvd/backup/etcdfile"
 	kvdpb "github.com/kvd-io/kvd/proto/kvdpb"
 	io "io"
@@ -46,6 +47,7 @@ func _[_ any]() {
 	var _ interface{ Covered() []archive.Log } = new(archive.Catalog)
 	var _ interface{ Files() []string } = new(archive.Catalog)
 	var _ interface{ Gap() *archive.GapError } = new(archive.Catalog)
+	var _ interface{ Gaps() []archive.GapError } = new(archive.Catalog)
 	var _ interface{ Last() int64 } = new(archive.Catalog)
 	var _ interface{ Latest() time.Time } = new(archive.Catalog)
 	var _ interface {
@@ -53,7 +55,25 @@ func _[_ any]() {
 	} = new(archive.Catalog)
 	var _ interface{ Newest() int64 } = new(archive.Catalog)
 	var _ interface{ Obsolete(time.Time, int) []string } = new(archive.Catalog)
+	var _ interface {
+		ObsoleteAvoiding(func(name string) bool, time.Time, int) []string
+	} = new(archive.Catalog)
 	var _ interface{ Reach(int64) int64 } = new(archive.Catalog)
+	var _ interface {
+		Superseded(*archive.Catalog, time.Time, int) bool
+	} = new(archive.Catalog)
+	var _ interface{ Windows() []archive.Window } = new(archive.Catalog)
+	var _ interface {
+		With([]archive.Log, []archive.Base) *archive.Catalog
+	} = new(archive.Catalog)
+	var _ interface {
+		Without(func(name string) bool) *archive.Catalog
+	} = new(archive.Catalog)
+}
+
+// DescribeLines
+func _[_ any]() {
+	var _ func([]*archive.Catalog) string = archive.DescribeLines
 }
 
 // EncodeAuth
@@ -66,6 +86,26 @@ func _[_ any]() {
 	var _ *error = &archive.ErrDamaged
 }
 
+// ErrNoConfig
+func _[_ any]() {
+	var _ *error = &archive.ErrNoConfig
+}
+
+// FileError
+func _[_ any]() {
+	type _ = archive.FileError
+	var _ *string = &new(archive.FileError).Name
+	var _ *error = &new(archive.FileError).Err
+	var _ = *new(archive.FileError) == *new(archive.FileError)
+	var _ interface{ Error() string } = new(archive.FileError)
+	var _ interface{ Unwrap() error } = new(archive.FileError)
+}
+
+// FormerTenants
+func _[_ any]() {
+	var _ func(context.Context, store.Store, uint64, []*kvdpb.ArchiveTenant) (map[string][]*archive.Catalog, error) = archive.FormerTenants
+}
+
 // GapError
 func _[_ any]() {
 	type _ = archive.GapError
@@ -73,6 +113,11 @@ func _[_ any]() {
 	var _ *int64 = &new(archive.GapError).To
 	var _ = *new(archive.GapError) == *new(archive.GapError)
 	var _ interface{ Error() string } = new(archive.GapError)
+}
+
+// IsTenantTarget
+func _[_ any]() {
+	var _ func(string) bool = archive.IsTenantTarget
 }
 
 // Line
@@ -90,6 +135,11 @@ func _[_ any]() {
 // Lines
 func _[_ any]() {
 	var _ func(context.Context, store.Store) ([]*archive.Catalog, error) = archive.Lines
+}
+
+// LinesNamed
+func _[_ any]() {
+	var _ func(context.Context, store.Store, string) ([]*archive.Catalog, error) = archive.LinesNamed
 }
 
 // LinesOf
@@ -115,6 +165,11 @@ func _[_ any]() {
 // Merge
 func _[_ any]() {
 	var _ func(context.Context, store.Store, archive.Line, []archive.Log, uint32) (archive.Log, error) = archive.Merge
+}
+
+// MergedRun
+func _[_ any]() {
+	const _ = archive.MergedRun
 }
 
 // Moment
@@ -173,6 +228,19 @@ func _[_ any]() {
 	var _ = archive.Place.Remove
 }
 
+// Point
+func _[_ any]() {
+	type _ = archive.Point
+	var _ *time.Time = &new(archive.Point).Time
+	var _ *int64 = &new(archive.Point).Revision
+	var _ = *new(archive.Point) == *new(archive.Point)
+}
+
+// ReadConfig
+func _[_ any]() {
+	var _ func(context.Context, archive.Wanted) (*kvdpb.ArchiveConfig, error) = archive.ReadConfig
+}
+
 // ReadPast
 func _[_ any]() {
 	var _ func(context.Context, archive.Wanted, string) (*archive.Past, error) = archive.ReadPast
@@ -187,6 +255,11 @@ func _[_ any]() {
 	} = new(archive.Reader)
 }
 
+// Resolve
+func _[_ any]() {
+	var _ func(context.Context, archive.Place, []*archive.Catalog, archive.Point) (archive.Wanted, error) = archive.Resolve
+}
+
 // Restore
 func _[_ any]() {
 	var _ func(context.Context, archive.Restoring) (archive.Restored, error) = archive.Restore
@@ -199,6 +272,7 @@ func _[_ any]() {
 	var _ *int64 = &new(archive.Restored).Compacted
 	var _ *int64 = &new(archive.Restored).Versions
 	var _ *int64 = &new(archive.Restored).Bytes
+	var _ *string = &new(archive.Restored).Warnings
 	var _ = *new(archive.Restored) == *new(archive.Restored)
 }
 
@@ -207,6 +281,11 @@ func _[_ any]() {
 	type _ = archive.Restoring
 	var _ *archive.Wanted = &new(archive.Restoring).Wanted
 	var _ *string = &new(archive.Restoring).Output
+}
+
+// TenantTarget
+func _[_ any]() {
+	var _ func(target.Target, string, uint64) target.Target = archive.TenantTarget
 }
 
 // UnclearError
@@ -241,7 +320,18 @@ func _[_ any]() {
 	var _ *archive.Place = &new(archive.Wanted).From
 	var _ **archive.Catalog = &new(archive.Wanted).Catalog
 	var _ *int64 = &new(archive.Wanted).Revision
+	var _ *time.Time = &new(archive.Wanted).At
 	var _ *[]byte = &new(archive.Wanted).Prefix
+}
+
+// Window
+func _[_ any]() {
+	type _ = archive.Window
+	var _ *archive.Moment = &new(archive.Window).From
+	var _ *archive.Moment = &new(archive.Window).To
+	var _ = *new(archive.Window) == *new(archive.Window)
+	var _ interface{ String() string } = new(archive.Window)
+	var _ = archive.Window.String
 }
 
 // Writer
@@ -250,9 +340,16 @@ func _[_ any]() {
 	var _ interface {
 		Change(*kvdpb.ArchiveChange) error
 	} = new(archive.Writer)
+	var _ interface {
+		Config(*kvdpb.ArchiveConfig) error
+	} = new(archive.Writer)
 	var _ interface{ Finish(int64) ([]byte, error) } = new(archive.Writer)
+	var _ interface{ Link(int64, int64) } = new(archive.Writer)
 	var _ interface {
 		Moment(*kvdpb.ArchiveMoment) error
+	} = new(archive.Writer)
+	var _ interface {
+		Observed(*kvdpb.ArchiveObserved, *kvdpb.ArchiveLeases, *kvdpb.ArchiveAuth) error
 	} = new(archive.Writer)
 	var _ interface{ Size() int64 } = new(archive.Writer)
 	var _ interface {

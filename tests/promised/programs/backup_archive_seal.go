@@ -32,6 +32,11 @@ func _[_ any]() {
 	var _ func(string) (*seal.Recipients, error) = seal.ParseRecipients
 }
 
+// ParseRecipientsFile
+func _[_ any]() {
+	var _ func(string) (*seal.Recipients, error) = seal.ParseRecipientsFile
+}
+
 // ReadIdentities
 func _[_ any]() {
 	var _ func([]string, func(path string) ([]byte, error)) (*seal.Identities, error) = seal.ReadIdentities

@@ -48,3 +48,12 @@ func _[_ any]() {
 		Remove(context.Context, string) error
 	}(nil)
 }
+
+// UnreadableError
+func _[_ any]() {
+	type _ = store.UnreadableError
+	var _ *[]string = &new(store.UnreadableError).Directories
+	var _ *error = &new(store.UnreadableError).Err
+	var _ interface{ Error() string } = new(store.UnreadableError)
+	var _ interface{ Unwrap() error } = new(store.UnreadableError)
+}

@@ -13,6 +13,16 @@ func _[_ any]() {
 	var _ func(string) (target.Target, error) = target.Parse
 }
 
+// SSEKMS
+func _[_ any]() {
+	const _ = target.SSEKMS
+}
+
+// SSES3
+func _[_ any]() {
+	const _ = target.SSES3
+}
+
 // Schemes
 func _[_ any]() {
 	const _ = target.Schemes
@@ -26,7 +36,16 @@ func _[_ any]() {
 	var _ *string = &new(target.Target).Prefix
 	var _ *string = &new(target.Target).Endpoint
 	var _ *string = &new(target.Target).Region
+	var _ *string = &new(target.Target).Addressing
+	var _ *string = &new(target.Target).SSE
+	var _ *string = &new(target.Target).KMSKey
+	var _ *string = &new(target.Target).Credentials
 	var _ = *new(target.Target) == *new(target.Target)
 	var _ interface{ String() string } = new(target.Target)
 	var _ = target.Target.String
+}
+
+// WebIdentity
+func _[_ any]() {
+	const _ = target.WebIdentity
 }

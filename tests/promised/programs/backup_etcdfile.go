@@ -170,6 +170,11 @@ func _[_ any]() {
 	var _ func() *etcdfile.KeySet = etcdfile.NewKeySet
 }
 
+// NewStream
+func _[_ any]() {
+	var _ func(context.Context, etcdfile.Source, *etcdfile.Contents) (*etcdfile.Stream, error) = etcdfile.NewStream
+}
+
 // Open
 func _[_ any]() {
 	var _ func(string) (*etcdfile.Reader, error) = etcdfile.Open
@@ -217,6 +222,21 @@ func _[_ any]() {
 	var _ = *new(etcdfile.Revision) == *new(etcdfile.Revision)
 }
 
+// Source
+func _[_ any]() {
+	type _ = etcdfile.Source
+	var _ interface {
+		Leases(context.Context, func(etcdfile.Lease) error) error
+		RowSizes(context.Context, func(rev []byte, size int) error) error
+		Rows(context.Context, func(rev []byte, kv []byte) error) error
+	} = etcdfile.Source(nil)
+	var _ etcdfile.Source = interface {
+		Leases(context.Context, func(etcdfile.Lease) error) error
+		RowSizes(context.Context, func(rev []byte, size int) error) error
+		Rows(context.Context, func(rev []byte, kv []byte) error) error
+	}(nil)
+}
+
 // Status
 func _[_ any]() {
 	type _ = etcdfile.Status
@@ -231,6 +251,16 @@ func _[_ any]() {
 // StorageVersion
 func _[_ any]() {
 	const _ = etcdfile.StorageVersion
+}
+
+// Stream
+func _[_ any]() {
+	type _ = etcdfile.Stream
+	var _ = *new(etcdfile.Stream) == *new(etcdfile.Stream)
+	var _ interface{ Size() int64 } = new(etcdfile.Stream)
+	var _ interface {
+		WriteTo(context.Context, io.Writer) error
+	} = new(etcdfile.Stream)
 }
 
 // Writer

@@ -41,4 +41,7 @@ func _[_ any]() {
 	var _ interface {
 		Sort(context.Context, func(key []byte, value []byte) error) error
 	} = new(extsort.Sorter)
+	var _ interface {
+		SortSizes(context.Context, func(key []byte, size int) error) error
+	} = new(extsort.Sorter)
 }

@@ -18,10 +18,28 @@ import (
 func _[_ any]() {
 	type _ = lease.Config
 	var _ *lease.Router = &new(lease.Config).Router
+	var _ *lease.Deleter = &new(lease.Config).Deleter
+	var _ *interface{ LeasesChanged() } = &new(lease.Config).Observer
 	var _ *time.Duration = &new(lease.Config).MinTTL
 	var _ *time.Duration = &new(lease.Config).RequestTimeout
 	var _ **zap.Logger = &new(lease.Config).Logger
+	var _ = &new(lease.Config).Memory
 	var _ = *new(lease.Config) == *new(lease.Config)
+}
+
+// Deleter
+func _[_ any]() {
+	type _ = lease.Deleter
+	var _ interface {
+		CanDeleteLeased() bool
+		DeleteLeased(context.Context, int64, []keyspace.Span, func(context.Context) error) (int64, error)
+		TxnIf(context.Context, *etcdserverpb.TxnRequest, func(context.Context) error) (int64, error)
+	} = lease.Deleter(nil)
+	var _ lease.Deleter = interface {
+		CanDeleteLeased() bool
+		DeleteLeased(context.Context, int64, []keyspace.Span, func(context.Context) error) (int64, error)
+		TxnIf(context.Context, *etcdserverpb.TxnRequest, func(context.Context) error) (int64, error)
+	}(nil)
 }
 
 // Info
@@ -116,6 +134,7 @@ func _[_ any]() {
 		List(context.Context) ([]lease.Info, int64, error)
 	} = new(lease.Shards)
 	var _ = lease.Shards.List
+	var _ = lease.Shards.Memory
 	var _ interface {
 		Register(context.Context, int64, keyspace.Span) error
 	} = new(lease.Shards)

@@ -43,6 +43,8 @@ func _[_ any]() {
 	var _ *func(error) = &new(multiraft.Config).OnFatal
 	var _ *logstore.FS = &new(multiraft.Config).FS
 	var _ *func() = &new(multiraft.Config).Room
+	var _ *func() bool = &new(multiraft.Config).AwaitSpace
+	var _ *func() bool = &new(multiraft.Config).AwaitDescriptor
 	var _ *int64 = &new(multiraft.Config).LogMemtableBytes
 	var _ *int = &new(multiraft.Config).OpenLogTables
 	var _ **zap.Logger = &new(multiraft.Config).Logger
@@ -167,6 +169,7 @@ func _[_ any]() {
 	var _ interface {
 		Leader(uint64) (uint64, uint64, bool)
 	} = new(multiraft.Host)
+	var _ = (*multiraft.Host).LogLatency
 	var _ interface {
 		Membership(context.Context, uint64) (multiraft.Membership, error)
 	} = new(multiraft.Host)
@@ -187,6 +190,7 @@ func _[_ any]() {
 	} = new(multiraft.Host)
 	var _ interface{ Running(uint64) bool } = new(multiraft.Host)
 	var _ interface{ Sleeps(uint64) bool } = new(multiraft.Host)
+	var _ interface{ SnapshotAdvancedAt(uint64) time.Time } = new(multiraft.Host)
 	var _ interface {
 		Stands() (string, time.Duration)
 	} = new(multiraft.Host)
@@ -202,6 +206,11 @@ func _[_ any]() {
 	} = new(multiraft.Host)
 	var _ interface{ Strained() bool } = new(multiraft.Host)
 	var _ interface{ TransferLeader(uint64, uint64) error } = new(multiraft.Host)
+}
+
+// LastWrite
+func _[_ any]() {
+	var _ func(string, string) time.Time = multiraft.LastWrite
 }
 
 // LeaderEvent

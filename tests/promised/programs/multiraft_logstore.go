@@ -179,6 +179,10 @@ func _[_ any]() {
 	var _ interface{ Stands() time.Duration } = new(logstore.Store)
 	var _ interface{ Stats() logstore.Stats } = new(logstore.Store)
 	var _ interface{ UnsavedBytes() int64 } = new(logstore.Store)
+	var _ interface {
+		Unsynced(uint64, uint64, uint64, uint64) <-chan struct{}
+	} = new(logstore.Store)
+	var _ = (*logstore.Store).WriteLatency
 }
 
 // Unsaved

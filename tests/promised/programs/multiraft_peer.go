@@ -47,6 +47,7 @@ func _[_ any]() {
 	var _ *uint64 = &new(peer.Config).Incarnation
 	var _ *[]net.Listener = &new(peer.Config).Listeners
 	var _ **tls.Config = &new(peer.Config).ServerTLS
+	var _ **tls.Config = &new(peer.Config).RelayedTLS
 	var _ **tls.Config = &new(peer.Config).ClientTLS
 	var _ *func(uint64) []string = &new(peer.Config).Addresses
 	var _ *func() []string = &new(peer.Config).Reachable
@@ -151,6 +152,7 @@ func _[_ any]() {
 		SendWith(uint64, peer.Channel, int, func(b []byte) (int, error)) error
 	} = new(peer.Mesh)
 	var _ interface{ Start() error } = new(peer.Mesh)
+	var _ interface{ Via(uint64) uint64 } = new(peer.Mesh)
 	var _ interface {
 		WaitConnected(context.Context, uint64, peer.Channel) error
 	} = new(peer.Mesh)
@@ -200,6 +202,7 @@ func _[_ any]() {
 	type _ = peer.Status
 	var _ *uint64 = &new(peer.Status).Member
 	var _ *bool = &new(peer.Status).Connected
+	var _ *uint64 = &new(peer.Status).Via
 	var _ *time.Time = &new(peer.Status).Since
 	var _ *time.Duration = &new(peer.Status).RTT
 	var _ *int = &new(peer.Status).Incoming

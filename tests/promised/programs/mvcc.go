@@ -40,6 +40,19 @@ func _[_ any]() {
 	var _ interface{ Unstage() } = new(mvcc.Batch)
 }
 
+// BulkDelete
+func _[_ any]() {
+	type _ = mvcc.BulkDelete
+	var _ *[]byte = &new(mvcc.BulkDelete).End
+	var _ *int64 = &new(mvcc.BulkDelete).Count
+	var _ *int64 = &new(mvcc.BulkDelete).Lease
+}
+
+// BulkDeleteSize
+func _[_ any]() {
+	var _ func([]byte) int64 = mvcc.BulkDeleteSize
+}
+
 // Child
 func _[_ any]() {
 	type _ = mvcc.Child
@@ -116,6 +129,9 @@ func _[_ any]() {
 	var _ *bool = &new(mvcc.Effect).Tombstone
 	var _ *bool = &new(mvcc.Effect).Gap
 	var _ **mvcc.Put = &new(mvcc.Effect).Ended
+	var _ **mvcc.BulkDelete = &new(mvcc.Effect).Bulk
+	var _ interface{ BulkSpan() keyspace.Span } = new(mvcc.Effect)
+	var _ interface{ Changes() int64 } = new(mvcc.Effect)
 }
 
 // Engine
@@ -176,6 +192,11 @@ func _[_ any]() {
 	var _ *uint64 = &new(mvcc.EngineStats).CompactedBytes
 }
 
+// ErrBulkDeleteTooLarge
+func _[_ any]() {
+	var _ *error = &mvcc.ErrBulkDeleteTooLarge
+}
+
 // ErrClosed
 func _[_ any]() {
 	var _ *error = &mvcc.ErrClosed
@@ -227,6 +248,11 @@ func _[_ any]() {
 	var _ interface {
 		TrimLeases(func(lease int64) bool) error
 	} = new(mvcc.Import)
+}
+
+// MaxBulkDeleteBytes
+func _[_ any]() {
+	const _ = mvcc.MaxBulkDeleteBytes
 }
 
 // NewEngine
@@ -289,11 +315,17 @@ func _[_ any]() {
 	var _ interface{ Close() } = new(mvcc.Snapshot)
 	var _ interface{ CompactRevision() int64 } = new(mvcc.Snapshot)
 	var _ interface {
+		Condense(context.Context, []mvcc.Effect, []int64) ([]mvcc.Effect, []int64, error)
+	} = new(mvcc.Snapshot)
+	var _ interface {
 		Count(context.Context, keyspace.Span, int64) (int64, error)
 	} = new(mvcc.Snapshot)
 	var _ interface{ Err() error } = new(mvcc.Snapshot)
 	var _ interface {
 		Events(context.Context, keyspace.Span, int64, int64, int, mvcc.VisitEvent) (int64, error)
+	} = new(mvcc.Snapshot)
+	var _ interface {
+		Expand([]mvcc.Effect, *mvcc.Effect) ([]mvcc.Effect, bool, error)
 	} = new(mvcc.Snapshot)
 	var _ interface {
 		Get([]byte, int64) (*mvccpb.KeyValue, error)
@@ -314,6 +346,12 @@ func _[_ any]() {
 	var _ interface{ LastRevision() int64 } = new(mvcc.Snapshot)
 	var _ interface {
 		Leased(int64, keyspace.Span, func(key []byte) bool) error
+	} = new(mvcc.Snapshot)
+	var _ interface {
+		LiveKeys(context.Context, keyspace.Span, int64, func(key []byte, lease int64) bool) error
+	} = new(mvcc.Snapshot)
+	var _ interface {
+		PlanBulkDelete(context.Context, keyspace.Span, int64, *int64) (mvcc.Effect, error)
 	} = new(mvcc.Snapshot)
 	var _ interface {
 		Range(context.Context, keyspace.Span, mvcc.RangeOptions, func(*mvccpb.KeyValue) (more bool)) error
@@ -369,10 +407,14 @@ func _[_ any]() {
 	var _ interface {
 		ReadSnapshot(io.Reader, <-chan struct{}) error
 	} = new(mvcc.Store)
+	var _ interface{ Reclaim(context.Context) error } = new(mvcc.Store)
 	var _ interface {
 		ScanLocal([]byte, func(name []byte, value []byte) error) error
 	} = new(mvcc.Store)
 	var _ interface{ Sizes() mvcc.Sizes } = new(mvcc.Store)
+	var _ interface {
+		SizesWithin(keyspace.Span, bool) mvcc.Sizes
+	} = new(mvcc.Store)
 	var _ interface {
 		SpanBytes(keyspace.Span) (int64, error)
 	} = new(mvcc.Store)

@@ -87,10 +87,12 @@ func _[_ any]() {
 	var _ *func(uint64, []byte) error = &new(placement.Config).Send
 	var _ *func(uint64) (grpc.ClientConnInterface, error) = &new(placement.Config).Conn
 	var _ *func(uint64) bool = &new(placement.Config).Alive
+	var _ *func(context.Context, uint64) bool = &new(placement.Config).Accepts
 	var _ *func(context.Context, uint64) (*placement.Refusal, error) = &new(placement.Config).Removal
 	var _ *version.Level = &new(placement.Config).RaiseTo
 	var _ *func(version.Level) error = &new(placement.Config).Stamp
 	var _ *func() version.Level = &new(placement.Config).Stamped
+	var _ *time.Time = &new(placement.Config).LastWrite
 	var _ *placement.ReadMode = &new(placement.Config).ReadMode
 	var _ *time.Duration = &new(placement.Config).Election
 	var _ *func() time.Duration = &new(placement.Config).Clock
@@ -355,6 +357,7 @@ func _[_ any]() {
 		Allocate(context.Context, int, uint64) (placement.Grant, error)
 	} = new(placement.Node)
 	var _ interface{ Auth() *authstate.State } = new(placement.Node)
+	var _ interface{ AwaitFirstLevel(context.Context) } = new(placement.Node)
 	var _ interface{ Barrier(context.Context) error } = new(placement.Node)
 	var _ = placement.Node.Barrier
 	var _ interface {
@@ -382,6 +385,9 @@ func _[_ any]() {
 		Current(context.Context) (placement.Grant, error)
 	} = new(placement.Node)
 	var _ interface{ Downgrade() string } = new(placement.Node)
+	var _ interface {
+		FitToLead(context.Context, uint64) bool
+	} = new(placement.Node)
 	var _ interface {
 		ForceRemoveMember(context.Context, uint64) ([]*kvdpb.Member, error)
 	} = new(placement.Node)
@@ -460,6 +466,9 @@ func _[_ any]() {
 	} = new(placement.Node)
 	var _ interface {
 		Update(context.Context, *kvdpb.PlacementCommand) (*kvdpb.PlacementResult, error)
+	} = new(placement.Node)
+	var _ interface {
+		UpdateRepeated(context.Context, *kvdpb.PlacementCommand) (bool, error)
 	} = new(placement.Node)
 	var _ interface {
 		UpdateSelf(context.Context, string, []string) error
@@ -817,6 +826,8 @@ func _[_ any]() {
 	var _ *uint64 = &new(placement.View).ReplicaID
 	var _ *[]*kvdpb.Alarm = &new(placement.View).Alarms
 	var _ **kvdpb.Downgrade = &new(placement.View).Downgrade
+	var _ interface{ BackupID() uint64 } = new(placement.View)
+	var _ interface{ BackupStored() (int64, bool) } = new(placement.View)
 	var _ interface{ CompactedBefore(int64) int64 } = new(placement.View)
 	var _ interface{ Corrupt(uint64, uint64) bool } = new(placement.View)
 	var _ interface{ Crowding(*kvdpb.Descriptor) int } = new(placement.View)
@@ -845,6 +856,7 @@ func _[_ any]() {
 	var _ interface{ Standby() *kvdpb.Standby } = new(placement.View)
 	var _ interface{ Tenant(uint32) *kvdpb.Tenant } = new(placement.View)
 	var _ interface{ TenantNamed(string) *kvdpb.Tenant } = new(placement.View)
+	var _ interface{ TenantPortWasUsed(uint32) bool } = new(placement.View)
 	var _ interface{ Tenants() []*kvdpb.Tenant } = new(placement.View)
 	var _ interface{ Times() clusterstate.Times } = new(placement.View)
 	var _ interface{ WantedReplicas() int } = new(placement.View)

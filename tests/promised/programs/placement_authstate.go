@@ -70,6 +70,9 @@ func _[_ any]() {
 	var _ interface{ Enabled() bool } = new(authstate.State)
 	var _ interface{ Meta() *kvdpb.AuthState } = new(authstate.State)
 	var _ interface{ Proto() *kvdpb.AuthState } = new(authstate.State)
+	var _ interface {
+		Resendable(uint64) func(now *authstate.State) bool
+	} = new(authstate.State)
 	var _ interface{ Revision() uint64 } = new(authstate.State)
 	var _ interface{ Role(string) *kvdpb.AuthRole } = new(authstate.State)
 	var _ interface{ Roles() []string } = new(authstate.State)

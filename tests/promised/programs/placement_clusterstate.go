@@ -519,6 +519,8 @@ func _[_ any]() {
 	var _ *uint64 = &new(clusterstate.View).ReplicaID
 	var _ *[]*kvdpb.Alarm = &new(clusterstate.View).Alarms
 	var _ **kvdpb.Downgrade = &new(clusterstate.View).Downgrade
+	var _ interface{ BackupID() uint64 } = new(clusterstate.View)
+	var _ interface{ BackupStored() (int64, bool) } = new(clusterstate.View)
 	var _ interface{ CompactedBefore(int64) int64 } = new(clusterstate.View)
 	var _ interface{ Corrupt(uint64, uint64) bool } = new(clusterstate.View)
 	var _ interface{ Crowding(*kvdpb.Descriptor) int } = new(clusterstate.View)
@@ -547,6 +549,7 @@ func _[_ any]() {
 	var _ interface{ Standby() *kvdpb.Standby } = new(clusterstate.View)
 	var _ interface{ Tenant(uint32) *kvdpb.Tenant } = new(clusterstate.View)
 	var _ interface{ TenantNamed(string) *kvdpb.Tenant } = new(clusterstate.View)
+	var _ interface{ TenantPortWasUsed(uint32) bool } = new(clusterstate.View)
 	var _ interface{ Tenants() []*kvdpb.Tenant } = new(clusterstate.View)
 	var _ interface{ Times() clusterstate.Times } = new(clusterstate.View)
 	var _ interface{ WantedReplicas() int } = new(clusterstate.View)

@@ -271,6 +271,7 @@ func _[_ any]() {
 		Extension() (*kvdpb.ExtendWindow, bool)
 	} = new(sequencer.Sequencer)
 	var _ interface{ Handle(uint64, sequencer.Ask) } = new(sequencer.Sequencer)
+	var _ interface{ Inherited() int64 } = new(sequencer.Sequencer)
 	var _ interface{ Newest() (int64, bool) } = new(sequencer.Sequencer)
 	var _ interface{ Observe(*clusterstate.View) } = new(sequencer.Sequencer)
 	var _ interface{ Proposed(uint64, time.Duration) } = new(sequencer.Sequencer)

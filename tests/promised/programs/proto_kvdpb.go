@@ -321,12 +321,16 @@ func _[_ any]() {
 	var _ **kvdpb.ArchiveLeases = &new(kvdpb.ArchiveBlock).Leases
 	var _ **kvdpb.ArchiveAuth = &new(kvdpb.ArchiveBlock).Auth
 	var _ *[]*kvdpb.ArchiveHash = &new(kvdpb.ArchiveBlock).Hashes
+	var _ **kvdpb.ArchiveObserved = &new(kvdpb.ArchiveBlock).Observed
+	var _ **kvdpb.ArchiveConfig = &new(kvdpb.ArchiveBlock).Config
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.ArchiveBlock)
 	var _ interface{ GetAuth() *kvdpb.ArchiveAuth } = new(kvdpb.ArchiveBlock)
 	var _ interface{ GetChanges() []*kvdpb.ArchiveChange } = new(kvdpb.ArchiveBlock)
+	var _ interface{ GetConfig() *kvdpb.ArchiveConfig } = new(kvdpb.ArchiveBlock)
 	var _ interface{ GetHashes() []*kvdpb.ArchiveHash } = new(kvdpb.ArchiveBlock)
 	var _ interface{ GetLeases() *kvdpb.ArchiveLeases } = new(kvdpb.ArchiveBlock)
 	var _ interface{ GetMoments() []*kvdpb.ArchiveMoment } = new(kvdpb.ArchiveBlock)
+	var _ interface{ GetObserved() *kvdpb.ArchiveObserved } = new(kvdpb.ArchiveBlock)
 	var _ interface{ ProtoMessage() } = new(kvdpb.ArchiveBlock)
 	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.ArchiveBlock)
 	var _ interface{ Reset() } = new(kvdpb.ArchiveBlock)
@@ -357,13 +361,35 @@ func _[_ any]() {
 	var _ interface{ String() string } = new(kvdpb.ArchiveChange)
 }
 
+// ArchiveConfig
+func _[_ any]() {
+	type _ = kvdpb.ArchiveConfig
+	var _ *int64 = &new(kvdpb.ArchiveConfig).AtMs
+	var _ *map[string]string = &new(kvdpb.ArchiveConfig).Settings
+	var _ *[]*kvdpb.Limit = &new(kvdpb.ArchiveConfig).Limits
+	var _ *[]*kvdpb.ArchiveTenant = &new(kvdpb.ArchiveConfig).Tenants
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.ArchiveConfig)
+	var _ interface{ GetAtMs() int64 } = new(kvdpb.ArchiveConfig)
+	var _ interface{ GetLimits() []*kvdpb.Limit } = new(kvdpb.ArchiveConfig)
+	var _ interface{ GetSettings() map[string]string } = new(kvdpb.ArchiveConfig)
+	var _ interface{ GetTenants() []*kvdpb.ArchiveTenant } = new(kvdpb.ArchiveConfig)
+	var _ interface{ ProtoMessage() } = new(kvdpb.ArchiveConfig)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.ArchiveConfig)
+	var _ interface{ Reset() } = new(kvdpb.ArchiveConfig)
+	var _ interface{ String() string } = new(kvdpb.ArchiveConfig)
+}
+
 // ArchiveEnd
 func _[_ any]() {
 	type _ = kvdpb.ArchiveEnd
 	var _ *int64 = &new(kvdpb.ArchiveEnd).To
 	var _ *uint64 = &new(kvdpb.ArchiveEnd).Changes
+	var _ *int64 = &new(kvdpb.ArchiveEnd).StateMs
+	var _ *int64 = &new(kvdpb.ArchiveEnd).PreviousStateMs
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.ArchiveEnd)
 	var _ interface{ GetChanges() uint64 } = new(kvdpb.ArchiveEnd)
+	var _ interface{ GetPreviousStateMs() int64 } = new(kvdpb.ArchiveEnd)
+	var _ interface{ GetStateMs() int64 } = new(kvdpb.ArchiveEnd)
 	var _ interface{ GetTo() int64 } = new(kvdpb.ArchiveEnd)
 	var _ interface{ ProtoMessage() } = new(kvdpb.ArchiveEnd)
 	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.ArchiveEnd)
@@ -485,6 +511,46 @@ func _[_ any]() {
 	var _ interface{ String() string } = new(kvdpb.ArchiveMoment)
 }
 
+// ArchiveObserved
+func _[_ any]() {
+	type _ = kvdpb.ArchiveObserved
+	var _ *int64 = &new(kvdpb.ArchiveObserved).Revision
+	var _ *int64 = &new(kvdpb.ArchiveObserved).AtMs
+	var _ *bool = &new(kvdpb.ArchiveObserved).First
+	var _ *int64 = &new(kvdpb.ArchiveObserved).SinceMs
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.ArchiveObserved)
+	var _ interface{ GetAtMs() int64 } = new(kvdpb.ArchiveObserved)
+	var _ interface{ GetFirst() bool } = new(kvdpb.ArchiveObserved)
+	var _ interface{ GetRevision() int64 } = new(kvdpb.ArchiveObserved)
+	var _ interface{ GetSinceMs() int64 } = new(kvdpb.ArchiveObserved)
+	var _ interface{ ProtoMessage() } = new(kvdpb.ArchiveObserved)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.ArchiveObserved)
+	var _ interface{ Reset() } = new(kvdpb.ArchiveObserved)
+	var _ interface{ String() string } = new(kvdpb.ArchiveObserved)
+}
+
+// ArchiveTenant
+func _[_ any]() {
+	type _ = kvdpb.ArchiveTenant
+	var _ *string = &new(kvdpb.ArchiveTenant).Name
+	var _ *uint64 = &new(kvdpb.ArchiveTenant).ClusterId
+	var _ *uint32 = &new(kvdpb.ArchiveTenant).Port
+	var _ *[]byte = &new(kvdpb.ArchiveTenant).ClientCa
+	var _ **kvdpb.TenantLimits = &new(kvdpb.ArchiveTenant).Limits
+	var _ *uint32 = &new(kvdpb.ArchiveTenant).PortPosition
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.ArchiveTenant)
+	var _ interface{ GetClientCa() []byte } = new(kvdpb.ArchiveTenant)
+	var _ interface{ GetClusterId() uint64 } = new(kvdpb.ArchiveTenant)
+	var _ interface{ GetLimits() *kvdpb.TenantLimits } = new(kvdpb.ArchiveTenant)
+	var _ interface{ GetName() string } = new(kvdpb.ArchiveTenant)
+	var _ interface{ GetPort() uint32 } = new(kvdpb.ArchiveTenant)
+	var _ interface{ GetPortPosition() uint32 } = new(kvdpb.ArchiveTenant)
+	var _ interface{ ProtoMessage() } = new(kvdpb.ArchiveTenant)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.ArchiveTenant)
+	var _ interface{ Reset() } = new(kvdpb.ArchiveTenant)
+	var _ interface{ String() string } = new(kvdpb.ArchiveTenant)
+}
+
 // ArchiverReport
 func _[_ any]() {
 	type _ = kvdpb.ArchiverReport
@@ -499,17 +565,33 @@ func _[_ any]() {
 	var _ *uint32 = &new(kvdpb.ArchiverReport).Keys
 	var _ *int64 = &new(kvdpb.ArchiverReport).GapFrom
 	var _ *int64 = &new(kvdpb.ArchiverReport).GapTo
+	var _ *string = &new(kvdpb.ArchiverReport).Line
+	var _ *[]*kvdpb.ArchiverWindow = &new(kvdpb.ArchiverReport).Windows
+	var _ *string = &new(kvdpb.ArchiverReport).Problem
+	var _ *int64 = &new(kvdpb.ArchiverReport).StoredMs
+	var _ *uint32 = &new(kvdpb.ArchiverReport).KeepDays
+	var _ *bool = &new(kvdpb.ArchiverReport).Included
+	var _ **kvdpb.ArchiverReport = &new(kvdpb.ArchiverReport).AlsoIncluded
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.ArchiverReport)
+	var _ interface{ GetAlsoIncluded() *kvdpb.ArchiverReport } = new(kvdpb.ArchiverReport)
 	var _ interface{ GetBaseRevision() int64 } = new(kvdpb.ArchiverReport)
 	var _ interface{ GetBaseSeconds() int64 } = new(kvdpb.ArchiverReport)
 	var _ interface{ GetBehindSeconds() int64 } = new(kvdpb.ArchiverReport)
 	var _ interface{ GetError() string } = new(kvdpb.ArchiverReport)
 	var _ interface{ GetGapFrom() int64 } = new(kvdpb.ArchiverReport)
 	var _ interface{ GetGapTo() int64 } = new(kvdpb.ArchiverReport)
+	var _ interface{ GetIncluded() bool } = new(kvdpb.ArchiverReport)
+	var _ interface{ GetKeepDays() uint32 } = new(kvdpb.ArchiverReport)
 	var _ interface{ GetKeys() uint32 } = new(kvdpb.ArchiverReport)
+	var _ interface{ GetLine() string } = new(kvdpb.ArchiverReport)
 	var _ interface{ GetOldestMs() int64 } = new(kvdpb.ArchiverReport)
+	var _ interface{ GetProblem() string } = new(kvdpb.ArchiverReport)
 	var _ interface{ GetRevision() int64 } = new(kvdpb.ArchiverReport)
+	var _ interface{ GetStoredMs() int64 } = new(kvdpb.ArchiverReport)
 	var _ interface{ GetTarget() string } = new(kvdpb.ArchiverReport)
+	var _ interface {
+		GetWindows() []*kvdpb.ArchiverWindow
+	} = new(kvdpb.ArchiverReport)
 	var _ interface{ GetWriting() bool } = new(kvdpb.ArchiverReport)
 	var _ interface{ ProtoMessage() } = new(kvdpb.ArchiverReport)
 	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.ArchiverReport)
@@ -520,11 +602,35 @@ func _[_ any]() {
 // ArchiverReportRequest
 func _[_ any]() {
 	type _ = kvdpb.ArchiverReportRequest
+	var _ *bool = &new(kvdpb.ArchiverReportRequest).Included
+	var _ *int64 = &new(kvdpb.ArchiverReportRequest).FlushRevision
+	var _ *bool = &new(kvdpb.ArchiverReportRequest).LeasesChanged
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.ArchiverReportRequest)
+	var _ interface{ GetFlushRevision() int64 } = new(kvdpb.ArchiverReportRequest)
+	var _ interface{ GetIncluded() bool } = new(kvdpb.ArchiverReportRequest)
+	var _ interface{ GetLeasesChanged() bool } = new(kvdpb.ArchiverReportRequest)
 	var _ interface{ ProtoMessage() } = new(kvdpb.ArchiverReportRequest)
 	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.ArchiverReportRequest)
 	var _ interface{ Reset() } = new(kvdpb.ArchiverReportRequest)
 	var _ interface{ String() string } = new(kvdpb.ArchiverReportRequest)
+}
+
+// ArchiverWindow
+func _[_ any]() {
+	type _ = kvdpb.ArchiverWindow
+	var _ *int64 = &new(kvdpb.ArchiverWindow).FromRevision
+	var _ *int64 = &new(kvdpb.ArchiverWindow).FromMs
+	var _ *int64 = &new(kvdpb.ArchiverWindow).ToRevision
+	var _ *int64 = &new(kvdpb.ArchiverWindow).ToMs
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.ArchiverWindow)
+	var _ interface{ GetFromMs() int64 } = new(kvdpb.ArchiverWindow)
+	var _ interface{ GetFromRevision() int64 } = new(kvdpb.ArchiverWindow)
+	var _ interface{ GetToMs() int64 } = new(kvdpb.ArchiverWindow)
+	var _ interface{ GetToRevision() int64 } = new(kvdpb.ArchiverWindow)
+	var _ interface{ ProtoMessage() } = new(kvdpb.ArchiverWindow)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.ArchiverWindow)
+	var _ interface{ Reset() } = new(kvdpb.ArchiverWindow)
+	var _ interface{ String() string } = new(kvdpb.ArchiverWindow)
 }
 
 // ArchiversClient
@@ -971,6 +1077,22 @@ func _[_ any]() {
 	var _ interface{ String() string } = new(kvdpb.Birth)
 }
 
+// BulkDelete
+func _[_ any]() {
+	type _ = kvdpb.BulkDelete
+	var _ *[]byte = &new(kvdpb.BulkDelete).End
+	var _ *int64 = &new(kvdpb.BulkDelete).Count
+	var _ *int64 = &new(kvdpb.BulkDelete).Lease
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.BulkDelete)
+	var _ interface{ GetCount() int64 } = new(kvdpb.BulkDelete)
+	var _ interface{ GetEnd() []byte } = new(kvdpb.BulkDelete)
+	var _ interface{ GetLease() int64 } = new(kvdpb.BulkDelete)
+	var _ interface{ ProtoMessage() } = new(kvdpb.BulkDelete)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.BulkDelete)
+	var _ interface{ Reset() } = new(kvdpb.BulkDelete)
+	var _ interface{ String() string } = new(kvdpb.BulkDelete)
+}
+
 // CancelSplitsRequest
 func _[_ any]() {
 	type _ = kvdpb.CancelSplitsRequest
@@ -1153,11 +1275,13 @@ func _[_ any]() {
 	var _ *uint64 = &new(kvdpb.Claim).Replica
 	var _ *uint64 = &new(kvdpb.Claim).Incarnation
 	var _ *uint32 = &new(kvdpb.Claim).Level
+	var _ *uint32 = &new(kvdpb.Claim).ReadLeaseMillis
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.Claim)
 	var _ interface{ GetIncarnation() uint64 } = new(kvdpb.Claim)
 	var _ interface{ GetLevel() uint32 } = new(kvdpb.Claim)
 	var _ interface{ GetMember() uint64 } = new(kvdpb.Claim)
 	var _ interface{ GetPreviousEpoch() uint64 } = new(kvdpb.Claim)
+	var _ interface{ GetReadLeaseMillis() uint32 } = new(kvdpb.Claim)
 	var _ interface{ GetReplica() uint64 } = new(kvdpb.Claim)
 	var _ interface{ ProtoMessage() } = new(kvdpb.Claim)
 	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.Claim)
@@ -1219,10 +1343,12 @@ func _[_ any]() {
 	var _ **uint32 = &new(kvdpb.ClusterSettings).BackupKeepDays
 	var _ **uint32 = &new(kvdpb.ClusterSettings).HistorySeconds
 	var _ **string = &new(kvdpb.ClusterSettings).BackupEncryptTo
+	var _ **bool = &new(kvdpb.ClusterSettings).BackupTenants
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.ClusterSettings)
 	var _ interface{ GetBackupEncryptTo() string } = new(kvdpb.ClusterSettings)
 	var _ interface{ GetBackupKeepDays() uint32 } = new(kvdpb.ClusterSettings)
 	var _ interface{ GetBackupTarget() string } = new(kvdpb.ClusterSettings)
+	var _ interface{ GetBackupTenants() bool } = new(kvdpb.ClusterSettings)
 	var _ interface{ GetBalanceOwners() bool } = new(kvdpb.ClusterSettings)
 	var _ interface{ GetBalanceReplicas() bool } = new(kvdpb.ClusterSettings)
 	var _ interface{ GetHistorySeconds() uint32 } = new(kvdpb.ClusterSettings)
@@ -1718,6 +1844,11 @@ func _[_ any]() {
 	var _ *protoreflect.FileDescriptor = &kvdpb.File_kvdpb_elastic_proto
 }
 
+// File_kvdpb_fitness_proto
+func _[_ any]() {
+	var _ *protoreflect.FileDescriptor = &kvdpb.File_kvdpb_fitness_proto
+}
+
 // File_kvdpb_forced_proto
 func _[_ any]() {
 	var _ *protoreflect.FileDescriptor = &kvdpb.File_kvdpb_forced_proto
@@ -1858,6 +1989,58 @@ func _[_ any]() {
 	var _ *protoreflect.FileDescriptor = &kvdpb.File_kvdpb_watch_proto
 }
 
+// FitnessClient
+func _[_ any]() {
+	type _ = kvdpb.FitnessClient
+	var _ interface {
+		Check(context.Context, *kvdpb.FitnessRequest, ...grpc.CallOption) (*kvdpb.FitnessResponse, error)
+	} = kvdpb.FitnessClient(nil)
+}
+
+// FitnessRequest
+func _[_ any]() {
+	type _ = kvdpb.FitnessRequest
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.FitnessRequest)
+	var _ interface{ ProtoMessage() } = new(kvdpb.FitnessRequest)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.FitnessRequest)
+	var _ interface{ Reset() } = new(kvdpb.FitnessRequest)
+	var _ interface{ String() string } = new(kvdpb.FitnessRequest)
+}
+
+// FitnessResponse
+func _[_ any]() {
+	type _ = kvdpb.FitnessResponse
+	var _ *bool = &new(kvdpb.FitnessResponse).NoSequencer
+	var _ *bool = &new(kvdpb.FitnessResponse).SlowDisk
+	var _ *bool = &new(kvdpb.FitnessResponse).RecentSlowSync
+	var _ *[]*kvdpb.RelayedLink = &new(kvdpb.FitnessResponse).Relayed
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.FitnessResponse)
+	var _ interface{ GetNoSequencer() bool } = new(kvdpb.FitnessResponse)
+	var _ interface{ GetRecentSlowSync() bool } = new(kvdpb.FitnessResponse)
+	var _ interface{ GetRelayed() []*kvdpb.RelayedLink } = new(kvdpb.FitnessResponse)
+	var _ interface{ GetSlowDisk() bool } = new(kvdpb.FitnessResponse)
+	var _ interface{ ProtoMessage() } = new(kvdpb.FitnessResponse)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.FitnessResponse)
+	var _ interface{ Reset() } = new(kvdpb.FitnessResponse)
+	var _ interface{ String() string } = new(kvdpb.FitnessResponse)
+}
+
+// FitnessServer
+func _[_ any]() {
+	type _ = kvdpb.FitnessServer
+	var _ = kvdpb.FitnessServer.Check
+}
+
+// Fitness_Check_FullMethodName
+func _[_ any]() {
+	const _ = kvdpb.Fitness_Check_FullMethodName
+}
+
+// Fitness_ServiceDesc
+func _[_ any]() {
+	var _ *grpc.ServiceDesc = &kvdpb.Fitness_ServiceDesc
+}
+
 // FollowFrame
 func _[_ any]() {
 	type _ = kvdpb.FollowFrame
@@ -1902,8 +2085,10 @@ func _[_ any]() {
 	var _ *uint64 = &new(kvdpb.ForceNewCluster).Member
 	var _ *int64 = &new(kvdpb.ForceNewCluster).Revision
 	var _ *int64 = &new(kvdpb.ForceNewCluster).CompactRevision
+	var _ *bool = &new(kvdpb.ForceNewCluster).EmptyShard
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.ForceNewCluster)
 	var _ interface{ GetCompactRevision() int64 } = new(kvdpb.ForceNewCluster)
+	var _ interface{ GetEmptyShard() bool } = new(kvdpb.ForceNewCluster)
 	var _ interface{ GetMember() uint64 } = new(kvdpb.ForceNewCluster)
 	var _ interface{ GetRevision() int64 } = new(kvdpb.ForceNewCluster)
 	var _ interface{ ProtoMessage() } = new(kvdpb.ForceNewCluster)
@@ -2759,6 +2944,24 @@ func _[_ any]() {
 	const _ = kvdpb.History_Versions_FullMethodName
 }
 
+// HostFacts
+func _[_ any]() {
+	type _ = kvdpb.HostFacts
+	var _ *uint64 = &new(kvdpb.HostFacts).MemberId
+	var _ *string = &new(kvdpb.HostFacts).TenantDomain
+	var _ *uint32 = &new(kvdpb.HostFacts).TenantPorts
+	var _ *int64 = &new(kvdpb.HostFacts).NowUnix
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.HostFacts)
+	var _ interface{ GetMemberId() uint64 } = new(kvdpb.HostFacts)
+	var _ interface{ GetNowUnix() int64 } = new(kvdpb.HostFacts)
+	var _ interface{ GetTenantDomain() string } = new(kvdpb.HostFacts)
+	var _ interface{ GetTenantPorts() uint32 } = new(kvdpb.HostFacts)
+	var _ interface{ ProtoMessage() } = new(kvdpb.HostFacts)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.HostFacts)
+	var _ interface{ Reset() } = new(kvdpb.HostFacts)
+	var _ interface{ String() string } = new(kvdpb.HostFacts)
+}
+
 // InsightsClient
 func _[_ any]() {
 	type _ = kvdpb.InsightsClient
@@ -2900,7 +3103,9 @@ func _[_ any]() {
 	var _ *int64 = &new(kvdpb.KeyEffect).Sub
 	var _ *int64 = &new(kvdpb.KeyEffect).Detach
 	var _ **kvdpb.EndedPut = &new(kvdpb.KeyEffect).Ended
+	var _ **kvdpb.BulkDelete = &new(kvdpb.KeyEffect).Bulk
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.KeyEffect)
+	var _ interface{ GetBulk() *kvdpb.BulkDelete } = new(kvdpb.KeyEffect)
 	var _ interface{ GetCreate() int64 } = new(kvdpb.KeyEffect)
 	var _ interface{ GetDetach() int64 } = new(kvdpb.KeyEffect)
 	var _ interface{ GetEnded() *kvdpb.EndedPut } = new(kvdpb.KeyEffect)
@@ -2930,6 +3135,94 @@ func _[_ any]() {
 	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.KeySpan)
 	var _ interface{ Reset() } = new(kvdpb.KeySpan)
 	var _ interface{ String() string } = new(kvdpb.KeySpan)
+}
+
+// LargeHistoriesClient
+func _[_ any]() {
+	type _ = kvdpb.LargeHistoriesClient
+	var _ interface {
+		Write(context.Context, ...grpc.CallOption) (grpc.ClientStreamingClient[kvdpb.HistoryRequest, kvdpb.HistoryAnswer], error)
+	} = kvdpb.LargeHistoriesClient(nil)
+}
+
+// LargeHistoriesServer
+func _[_ any]() {
+	type _ = kvdpb.LargeHistoriesServer
+	var _ = kvdpb.LargeHistoriesServer.Write
+}
+
+// LargeHistories_ServiceDesc
+func _[_ any]() {
+	var _ *grpc.ServiceDesc = &kvdpb.LargeHistories_ServiceDesc
+}
+
+// LargeHistories_WriteClient
+func _[_ any]() {
+	type _ = kvdpb.LargeHistories_WriteClient
+	var _ interface {
+		CloseAndRecv() (*kvdpb.HistoryAnswer, error)
+		CloseSend() error
+		Context() context.Context
+		Header() (metadata.MD, error)
+		RecvMsg(any) error
+		Send(*kvdpb.HistoryRequest) error
+		SendMsg(any) error
+		Trailer() metadata.MD
+	} = kvdpb.LargeHistories_WriteClient(nil)
+}
+
+// LargeHistories_WriteServer
+func _[_ any]() {
+	type _ = kvdpb.LargeHistories_WriteServer
+	var _ interface {
+		Context() context.Context
+		Recv() (*kvdpb.HistoryRequest, error)
+		RecvMsg(any) error
+		SendAndClose(*kvdpb.HistoryAnswer) error
+		SendHeader(metadata.MD) error
+		SendMsg(any) error
+		SetHeader(metadata.MD) error
+		SetTrailer(metadata.MD)
+	} = kvdpb.LargeHistories_WriteServer(nil)
+	var _ kvdpb.LargeHistories_WriteServer = interface {
+		Context() context.Context
+		Recv() (*kvdpb.HistoryRequest, error)
+		RecvMsg(any) error
+		SendAndClose(*kvdpb.HistoryAnswer) error
+		SendHeader(metadata.MD) error
+		SendMsg(any) error
+		SetHeader(metadata.MD) error
+		SetTrailer(metadata.MD)
+	}(nil)
+}
+
+// LargeHistories_Write_FullMethodName
+func _[_ any]() {
+	const _ = kvdpb.LargeHistories_Write_FullMethodName
+}
+
+// LastWriteRequest
+func _[_ any]() {
+	type _ = kvdpb.LastWriteRequest
+	var _ *uint64 = &new(kvdpb.LastWriteRequest).Term
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.LastWriteRequest)
+	var _ interface{ GetTerm() uint64 } = new(kvdpb.LastWriteRequest)
+	var _ interface{ ProtoMessage() } = new(kvdpb.LastWriteRequest)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.LastWriteRequest)
+	var _ interface{ Reset() } = new(kvdpb.LastWriteRequest)
+	var _ interface{ String() string } = new(kvdpb.LastWriteRequest)
+}
+
+// LastWriteResponse
+func _[_ any]() {
+	type _ = kvdpb.LastWriteResponse
+	var _ *int64 = &new(kvdpb.LastWriteResponse).UnixMillis
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.LastWriteResponse)
+	var _ interface{ GetUnixMillis() int64 } = new(kvdpb.LastWriteResponse)
+	var _ interface{ ProtoMessage() } = new(kvdpb.LastWriteResponse)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.LastWriteResponse)
+	var _ interface{ Reset() } = new(kvdpb.LastWriteResponse)
+	var _ interface{ String() string } = new(kvdpb.LastWriteResponse)
 }
 
 // LeaseAnswer
@@ -2977,6 +3270,8 @@ func _[_ any]() {
 	var _ = &new(kvdpb.LeaseCall).Step
 	var _ *int64 = &new(kvdpb.LeaseCall).Deleted
 	var _ *[]byte = &new(kvdpb.LeaseCall).Revoker
+	var _ **uint64 = &new(kvdpb.LeaseCall).Nonce
+	var _ *bool = &new(kvdpb.LeaseCall).Repeated
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.LeaseCall)
 	var _ interface{ GetAttached() *kvdpb.LeaseAttached } = new(kvdpb.LeaseCall)
 	var _ interface{ GetDeleted() int64 } = new(kvdpb.LeaseCall)
@@ -2986,7 +3281,9 @@ func _[_ any]() {
 	var _ interface{ GetInspect() int64 } = new(kvdpb.LeaseCall)
 	var _ interface{ GetKeepAlive() int64 } = new(kvdpb.LeaseCall)
 	var _ interface{ GetList() *kvdpb.LeaseList } = new(kvdpb.LeaseCall)
+	var _ interface{ GetNonce() uint64 } = new(kvdpb.LeaseCall)
 	var _ interface{ GetRegister() *kvdpb.LeaseRegister } = new(kvdpb.LeaseCall)
+	var _ interface{ GetRepeated() bool } = new(kvdpb.LeaseCall)
 	var _ interface{ GetRevoke() int64 } = new(kvdpb.LeaseCall)
 	var _ interface{ GetRevoker() []byte } = new(kvdpb.LeaseCall)
 	var _ interface{ GetShard() uint64 } = new(kvdpb.LeaseCall)
@@ -3074,7 +3371,9 @@ func _[_ any]() {
 	var _ *int64 = &new(kvdpb.LeaseGrant).Id
 	var _ *int64 = &new(kvdpb.LeaseGrant).Ttl
 	var _ *uint64 = &new(kvdpb.LeaseGrant).Nonce
+	var _ *bool = &new(kvdpb.LeaseGrant).ClientId
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.LeaseGrant)
+	var _ interface{ GetClientId() bool } = new(kvdpb.LeaseGrant)
 	var _ interface{ GetId() int64 } = new(kvdpb.LeaseGrant)
 	var _ interface{ GetNonce() uint64 } = new(kvdpb.LeaseGrant)
 	var _ interface{ GetTtl() int64 } = new(kvdpb.LeaseGrant)
@@ -3652,6 +3951,9 @@ func _[_ any]() {
 	var _ *[]*kvdpb.RoundTrip = &new(kvdpb.MemberReport).RoundTrips
 	var _ *string = &new(kvdpb.MemberReport).NotReady
 	var _ **kvdpb.ArchiverReport = &new(kvdpb.MemberReport).Archiver
+	var _ *int64 = &new(kvdpb.MemberReport).ClockUnixMillis
+	var _ **int64 = &new(kvdpb.MemberReport).HistoryBytes
+	var _ *[]uint64 = &new(kvdpb.MemberReport).CopyingShards
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.MemberReport)
 	var _ interface{ GetAbsences() []*kvdpb.Absence } = new(kvdpb.MemberReport)
 	var _ interface{ GetArchiver() *kvdpb.ArchiverReport } = new(kvdpb.MemberReport)
@@ -3659,11 +3961,14 @@ func _[_ any]() {
 		GetCertificates() []*kvdpb.CertificateLife
 	} = new(kvdpb.MemberReport)
 	var _ interface{ GetClients() []*kvdpb.ClientTraffic } = new(kvdpb.MemberReport)
+	var _ interface{ GetClockUnixMillis() int64 } = new(kvdpb.MemberReport)
+	var _ interface{ GetCopyingShards() []uint64 } = new(kvdpb.MemberReport)
 	var _ interface{ GetDamagedReplicas() uint32 } = new(kvdpb.MemberReport)
 	var _ interface {
 		GetDecisions() []*kvdpb.SchedulerDecision
 	} = new(kvdpb.MemberReport)
 	var _ interface{ GetDisks() []*kvdpb.DiskRoom } = new(kvdpb.MemberReport)
+	var _ interface{ GetHistoryBytes() int64 } = new(kvdpb.MemberReport)
 	var _ interface{ GetNotReady() string } = new(kvdpb.MemberReport)
 	var _ interface{ GetPrefixes() []*kvdpb.PrefixTraffic } = new(kvdpb.MemberReport)
 	var _ interface{ GetQuotaBytes() int64 } = new(kvdpb.MemberReport)
@@ -3973,6 +4278,11 @@ func _[_ any]() {
 	var _ func(grpc.ClientConnInterface) kvdpb.FeedClient = kvdpb.NewFeedClient
 }
 
+// NewFitnessClient
+func _[_ any]() {
+	var _ func(grpc.ClientConnInterface) kvdpb.FitnessClient = kvdpb.NewFitnessClient
+}
+
 // NewHistoriesClient
 func _[_ any]() {
 	var _ func(grpc.ClientConnInterface) kvdpb.HistoriesClient = kvdpb.NewHistoriesClient
@@ -3991,6 +4301,11 @@ func _[_ any]() {
 // NewIntegrityClient
 func _[_ any]() {
 	var _ func(grpc.ClientConnInterface) kvdpb.IntegrityClient = kvdpb.NewIntegrityClient
+}
+
+// NewLargeHistoriesClient
+func _[_ any]() {
+	var _ func(grpc.ClientConnInterface) kvdpb.LargeHistoriesClient = kvdpb.NewLargeHistoriesClient
 }
 
 // NewLeasesClient
@@ -4058,7 +4373,13 @@ func _[_ any]() {
 	type _ = kvdpb.NoteBackup
 	var _ *int64 = &new(kvdpb.NoteBackup).Stored
 	var _ *int64 = &new(kvdpb.NoteBackup).Storing
+	var _ *uint64 = &new(kvdpb.NoteBackup).Id
+	var _ *uint32 = &new(kvdpb.NoteBackup).Lines
+	var _ **kvdpb.NoteBackup = &new(kvdpb.NoteBackup).Included
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.NoteBackup)
+	var _ interface{ GetId() uint64 } = new(kvdpb.NoteBackup)
+	var _ interface{ GetIncluded() *kvdpb.NoteBackup } = new(kvdpb.NoteBackup)
+	var _ interface{ GetLines() uint32 } = new(kvdpb.NoteBackup)
 	var _ interface{ GetStored() int64 } = new(kvdpb.NoteBackup)
 	var _ interface{ GetStoring() int64 } = new(kvdpb.NoteBackup)
 	var _ interface{ ProtoMessage() } = new(kvdpb.NoteBackup)
@@ -4078,12 +4399,16 @@ func _[_ any]() {
 	var _ *bool = &new(kvdpb.Ownership).Released
 	var _ *bool = &new(kvdpb.Ownership).MustWait
 	var _ *uint64 = &new(kvdpb.Ownership).NextSeq
+	var _ *uint32 = &new(kvdpb.Ownership).ReadLeaseMillis
+	var _ *uint32 = &new(kvdpb.Ownership).PriorLeaseMillis
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.Ownership)
 	var _ interface{ GetEpoch() uint64 } = new(kvdpb.Ownership)
 	var _ interface{ GetIncarnation() uint64 } = new(kvdpb.Ownership)
 	var _ interface{ GetMember() uint64 } = new(kvdpb.Ownership)
 	var _ interface{ GetMustWait() bool } = new(kvdpb.Ownership)
 	var _ interface{ GetNextSeq() uint64 } = new(kvdpb.Ownership)
+	var _ interface{ GetPriorLeaseMillis() uint32 } = new(kvdpb.Ownership)
+	var _ interface{ GetReadLeaseMillis() uint32 } = new(kvdpb.Ownership)
 	var _ interface{ GetReleased() bool } = new(kvdpb.Ownership)
 	var _ interface{ GetReplica() uint64 } = new(kvdpb.Ownership)
 	var _ interface{ GetServing() bool } = new(kvdpb.Ownership)
@@ -4323,9 +4648,13 @@ func _[_ any]() {
 	var _ *int64 = &new(kvdpb.PartReply).Revision
 	var _ *kvdpb.PartReply_Outcome = &new(kvdpb.PartReply).Outcome
 	var _ *[]int64 = &new(kvdpb.PartReply).Leases
+	var _ *int64 = &new(kvdpb.PartReply).Floor
+	var _ **int64 = &new(kvdpb.PartReply).Horizon
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.PartReply)
 	var _ interface{ GetCount() int64 } = new(kvdpb.PartReply)
 	var _ interface{ GetEpoch() uint64 } = new(kvdpb.PartReply)
+	var _ interface{ GetFloor() int64 } = new(kvdpb.PartReply)
+	var _ interface{ GetHorizon() int64 } = new(kvdpb.PartReply)
 	var _ interface{ GetLeases() []int64 } = new(kvdpb.PartReply)
 	var _ interface{ GetMore() bool } = new(kvdpb.PartReply)
 	var _ interface {
@@ -4494,11 +4823,15 @@ func _[_ any]() {
 	var _ *bool = &new(kvdpb.PartScan).KeysOnly
 	var _ *bool = &new(kvdpb.PartScan).Descending
 	var _ *bool = &new(kvdpb.PartScan).CountOnly
+	var _ *bool = &new(kvdpb.PartScan).BulkDelete
+	var _ *int64 = &new(kvdpb.PartScan).Lease
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.PartScan)
+	var _ interface{ GetBulkDelete() bool } = new(kvdpb.PartScan)
 	var _ interface{ GetCountOnly() bool } = new(kvdpb.PartScan)
 	var _ interface{ GetDescending() bool } = new(kvdpb.PartScan)
 	var _ interface{ GetEnd() []byte } = new(kvdpb.PartScan)
 	var _ interface{ GetKeysOnly() bool } = new(kvdpb.PartScan)
+	var _ interface{ GetLease() int64 } = new(kvdpb.PartScan)
 	var _ interface{ GetLimit() int64 } = new(kvdpb.PartScan)
 	var _ interface{ GetRevision() int64 } = new(kvdpb.PartScan)
 	var _ interface{ GetStart() []byte } = new(kvdpb.PartScan)
@@ -4527,11 +4860,13 @@ func _[_ any]() {
 	var _ *int64 = &new(kvdpb.PartValue).Mod
 	var _ *int64 = &new(kvdpb.PartValue).Version
 	var _ *int64 = &new(kvdpb.PartValue).Lease
+	var _ *bool = &new(kvdpb.PartValue).Omitted
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.PartValue)
 	var _ interface{ GetCreate() int64 } = new(kvdpb.PartValue)
 	var _ interface{ GetKey() []byte } = new(kvdpb.PartValue)
 	var _ interface{ GetLease() int64 } = new(kvdpb.PartValue)
 	var _ interface{ GetMod() int64 } = new(kvdpb.PartValue)
+	var _ interface{ GetOmitted() bool } = new(kvdpb.PartValue)
 	var _ interface{ GetValue() []byte } = new(kvdpb.PartValue)
 	var _ interface{ GetVersion() int64 } = new(kvdpb.PartValue)
 	var _ interface{ ProtoMessage() } = new(kvdpb.PartValue)
@@ -4543,6 +4878,13 @@ func _[_ any]() {
 // PlacementClient
 func _[_ any]() {
 	type _ = kvdpb.PlacementClient
+	var _ interface {
+		CaughtUp(context.Context, *kvdpb.CaughtUpRequest, ...grpc.CallOption) (*kvdpb.CaughtUpResponse, error)
+		LastWrite(context.Context, *kvdpb.LastWriteRequest, ...grpc.CallOption) (*kvdpb.LastWriteResponse, error)
+		Level(context.Context, *kvdpb.LevelRequest, ...grpc.CallOption) (*kvdpb.LevelReport, error)
+		Remove(context.Context, *kvdpb.RemoveMemberRequest, ...grpc.CallOption) (*kvdpb.PlacementResult, error)
+		Update(context.Context, *kvdpb.PlacementCommand, ...grpc.CallOption) (*kvdpb.PlacementResult, error)
+	} = kvdpb.PlacementClient(nil)
 	var _ interface {
 		CaughtUp(context.Context, *kvdpb.CaughtUpRequest, ...grpc.CallOption) (*kvdpb.CaughtUpResponse, error)
 		Level(context.Context, *kvdpb.LevelRequest, ...grpc.CallOption) (*kvdpb.LevelReport, error)
@@ -5054,6 +5396,7 @@ func _[_ any]() {
 func _[_ any]() {
 	type _ = kvdpb.PlacementServer
 	var _ = kvdpb.PlacementServer.CaughtUp
+	var _ = kvdpb.PlacementServer.LastWrite
 	var _ = kvdpb.PlacementServer.Level
 	var _ = kvdpb.PlacementServer.Remove
 	var _ = kvdpb.PlacementServer.Update
@@ -5104,6 +5447,7 @@ func _[_ any]() {
 	var _ *[]*kvdpb.Limit = &new(kvdpb.PlacementState).Limits
 	var _ *[]*kvdpb.Tenant = &new(kvdpb.PlacementState).Tenants
 	var _ *uint32 = &new(kvdpb.PlacementState).LastTenant
+	var _ *[]byte = &new(kvdpb.PlacementState).UsedTenantPorts
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.PlacementState)
 	var _ interface{ GetAlarms() []*kvdpb.Alarm } = new(kvdpb.PlacementState)
 	var _ interface{ GetAuth() *kvdpb.AuthState } = new(kvdpb.PlacementState)
@@ -5133,6 +5477,7 @@ func _[_ any]() {
 	var _ interface{ GetStandby() *kvdpb.Standby } = new(kvdpb.PlacementState)
 	var _ interface{ GetTenants() []*kvdpb.Tenant } = new(kvdpb.PlacementState)
 	var _ interface{ GetTimes() []*kvdpb.RevisionTimes } = new(kvdpb.PlacementState)
+	var _ interface{ GetUsedTenantPorts() []byte } = new(kvdpb.PlacementState)
 	var _ interface{ GetVersion() uint64 } = new(kvdpb.PlacementState)
 	var _ interface{ GetWindowEnd() int64 } = new(kvdpb.PlacementState)
 	var _ interface{ ProtoMessage() } = new(kvdpb.PlacementState)
@@ -5144,6 +5489,11 @@ func _[_ any]() {
 // Placement_CaughtUp_FullMethodName
 func _[_ any]() {
 	const _ = kvdpb.Placement_CaughtUp_FullMethodName
+}
+
+// Placement_LastWrite_FullMethodName
+func _[_ any]() {
+	const _ = kvdpb.Placement_LastWrite_FullMethodName
 }
 
 // Placement_Level_FullMethodName
@@ -5264,9 +5614,19 @@ func _[_ any]() {
 	const _ kvdpb.Problem_Kind = kvdpb.Problem_CERTIFICATE_ENDS
 }
 
+// Problem_CLOCK_SKEW
+func _[_ any]() {
+	const _ kvdpb.Problem_Kind = kvdpb.Problem_CLOCK_SKEW
+}
+
 // Problem_DISK_NEARLY_FULL
 func _[_ any]() {
 	const _ kvdpb.Problem_Kind = kvdpb.Problem_DISK_NEARLY_FULL
+}
+
+// Problem_DISK_SLOW
+func _[_ any]() {
+	const _ kvdpb.Problem_Kind = kvdpb.Problem_DISK_SLOW
 }
 
 // Problem_Kind
@@ -5299,6 +5659,11 @@ func _[_ any]() {
 // Problem_Kind_value
 func _[_ any]() {
 	var _ *map[string]int32 = &kvdpb.Problem_Kind_value
+}
+
+// Problem_LINK_BROKEN
+func _[_ any]() {
+	const _ kvdpb.Problem_Kind = kvdpb.Problem_LINK_BROKEN
 }
 
 // Problem_MEMBER_DOWN
@@ -5336,6 +5701,11 @@ func _[_ any]() {
 	const _ kvdpb.Problem_Kind = kvdpb.Problem_NO_MAJORITY
 }
 
+// Problem_OPERATION_STALLED
+func _[_ any]() {
+	const _ kvdpb.Problem_Kind = kvdpb.Problem_OPERATION_STALLED
+}
+
 // Problem_REPLICAS_DAMAGED
 func _[_ any]() {
 	const _ kvdpb.Problem_Kind = kvdpb.Problem_REPLICAS_DAMAGED
@@ -5349,6 +5719,11 @@ func _[_ any]() {
 // Problem_SHARDS_LOST
 func _[_ any]() {
 	const _ kvdpb.Problem_Kind = kvdpb.Problem_SHARDS_LOST
+}
+
+// Problem_TENANTS_NOT_ISOLATED
+func _[_ any]() {
+	const _ kvdpb.Problem_Kind = kvdpb.Problem_TENANTS_NOT_ISOLATED
 }
 
 // Problem_TENANT_IN_TROUBLE
@@ -5508,6 +5883,11 @@ func _[_ any]() {
 	var _ func(grpc.ServiceRegistrar, kvdpb.FeedServer) = kvdpb.RegisterFeedServer
 }
 
+// RegisterFitnessServer
+func _[_ any]() {
+	var _ func(grpc.ServiceRegistrar, kvdpb.FitnessServer) = kvdpb.RegisterFitnessServer
+}
+
 // RegisterHistoriesServer
 func _[_ any]() {
 	var _ func(grpc.ServiceRegistrar, kvdpb.HistoriesServer) = kvdpb.RegisterHistoriesServer
@@ -5526,6 +5906,11 @@ func _[_ any]() {
 // RegisterIntegrityServer
 func _[_ any]() {
 	var _ func(grpc.ServiceRegistrar, kvdpb.IntegrityServer) = kvdpb.RegisterIntegrityServer
+}
+
+// RegisterLargeHistoriesServer
+func _[_ any]() {
+	var _ func(grpc.ServiceRegistrar, kvdpb.LargeHistoriesServer) = kvdpb.RegisterLargeHistoriesServer
 }
 
 // RegisterLeasesServer
@@ -5586,6 +5971,20 @@ func _[_ any]() {
 // RegisterUndoServer
 func _[_ any]() {
 	var _ func(grpc.ServiceRegistrar, kvdpb.UndoServer) = kvdpb.RegisterUndoServer
+}
+
+// RelayedLink
+func _[_ any]() {
+	type _ = kvdpb.RelayedLink
+	var _ *uint64 = &new(kvdpb.RelayedLink).MemberId
+	var _ *uint64 = &new(kvdpb.RelayedLink).Via
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.RelayedLink)
+	var _ interface{ GetMemberId() uint64 } = new(kvdpb.RelayedLink)
+	var _ interface{ GetVia() uint64 } = new(kvdpb.RelayedLink)
+	var _ interface{ ProtoMessage() } = new(kvdpb.RelayedLink)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.RelayedLink)
+	var _ interface{ Reset() } = new(kvdpb.RelayedLink)
+	var _ interface{ String() string } = new(kvdpb.RelayedLink)
 }
 
 // Release
@@ -6065,8 +6464,17 @@ func _[_ any]() {
 	var _ *bool = &new(kvdpb.SeatReport).Corrupt
 	var _ *[]string = &new(kvdpb.SeatReport).ClientUrls
 	var _ *bool = &new(kvdpb.SeatReport).Asleep
+	var _ *bool = &new(kvdpb.SeatReport).BackupWriting
+	var _ *string = &new(kvdpb.SeatReport).BackupProblem
+	var _ **kvdpb.ArchiverReport = &new(kvdpb.SeatReport).Backup
+	var _ *bool = &new(kvdpb.SeatReport).Restoring
+	var _ *int64 = &new(kvdpb.SeatReport).ResponseMemoryBytes
+	var _ *int64 = &new(kvdpb.SeatReport).MemoryBytes
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.SeatReport)
 	var _ interface{ GetAsleep() bool } = new(kvdpb.SeatReport)
+	var _ interface{ GetBackup() *kvdpb.ArchiverReport } = new(kvdpb.SeatReport)
+	var _ interface{ GetBackupProblem() string } = new(kvdpb.SeatReport)
+	var _ interface{ GetBackupWriting() bool } = new(kvdpb.SeatReport)
 	var _ interface{ GetBytes() int64 } = new(kvdpb.SeatReport)
 	var _ interface{ GetClientUrls() []string } = new(kvdpb.SeatReport)
 	var _ interface{ GetConnections() uint64 } = new(kvdpb.SeatReport)
@@ -6075,11 +6483,14 @@ func _[_ any]() {
 	var _ interface{ GetLacks() string } = new(kvdpb.SeatReport)
 	var _ interface{ GetLeader() uint64 } = new(kvdpb.SeatReport)
 	var _ interface{ GetMemberId() uint64 } = new(kvdpb.SeatReport)
+	var _ interface{ GetMemoryBytes() int64 } = new(kvdpb.SeatReport)
 	var _ interface{ GetNoSpace() bool } = new(kvdpb.SeatReport)
 	var _ interface{ GetNumber() uint32 } = new(kvdpb.SeatReport)
 	var _ interface{ GetRefused() uint64 } = new(kvdpb.SeatReport)
 	var _ interface{ GetRequests() uint64 } = new(kvdpb.SeatReport)
 	var _ interface{ GetRequestsPerSecond() float64 } = new(kvdpb.SeatReport)
+	var _ interface{ GetResponseMemoryBytes() int64 } = new(kvdpb.SeatReport)
+	var _ interface{ GetRestoring() bool } = new(kvdpb.SeatReport)
 	var _ interface{ GetRevision() int64 } = new(kvdpb.SeatReport)
 	var _ interface{ GetServing() bool } = new(kvdpb.SeatReport)
 	var _ interface{ GetWatches() uint64 } = new(kvdpb.SeatReport)
@@ -6172,9 +6583,13 @@ func _[_ any]() {
 	var _ *[]byte = &new(kvdpb.SeatsCarryRequest).Certificate
 	var _ *bool = &new(kvdpb.SeatsCarryRequest).Administrator
 	var _ *[]byte = &new(kvdpb.SeatsCarryRequest).Data
+	var _ *string = &new(kvdpb.SeatsCarryRequest).AdministratorUser
+	var _ *string = &new(kvdpb.SeatsCarryRequest).AdministratorCertificate
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.SeatsCarryRequest)
 	var _ interface{ GetAddress() string } = new(kvdpb.SeatsCarryRequest)
 	var _ interface{ GetAdministrator() bool } = new(kvdpb.SeatsCarryRequest)
+	var _ interface{ GetAdministratorCertificate() string } = new(kvdpb.SeatsCarryRequest)
+	var _ interface{ GetAdministratorUser() string } = new(kvdpb.SeatsCarryRequest)
 	var _ interface{ GetCertificate() []byte } = new(kvdpb.SeatsCarryRequest)
 	var _ interface{ GetData() []byte } = new(kvdpb.SeatsCarryRequest)
 	var _ interface{ GetDoorVersion() uint64 } = new(kvdpb.SeatsCarryRequest)
@@ -6266,10 +6681,14 @@ func _[_ any]() {
 	var _ *[]uint32 = &new(kvdpb.SeatsReportRequest).Numbers
 	var _ *bool = &new(kvdpb.SeatsReportRequest).Newest
 	var _ *bool = &new(kvdpb.SeatsReportRequest).Brief
+	var _ **kvdpb.HostFacts = &new(kvdpb.SeatsReportRequest).Sender
+	var _ *bool = &new(kvdpb.SeatsReportRequest).CheckCertificates
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.SeatsReportRequest)
 	var _ interface{ GetBrief() bool } = new(kvdpb.SeatsReportRequest)
+	var _ interface{ GetCheckCertificates() bool } = new(kvdpb.SeatsReportRequest)
 	var _ interface{ GetNewest() bool } = new(kvdpb.SeatsReportRequest)
 	var _ interface{ GetNumbers() []uint32 } = new(kvdpb.SeatsReportRequest)
+	var _ interface{ GetSender() *kvdpb.HostFacts } = new(kvdpb.SeatsReportRequest)
 	var _ interface{ ProtoMessage() } = new(kvdpb.SeatsReportRequest)
 	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.SeatsReportRequest)
 	var _ interface{ Reset() } = new(kvdpb.SeatsReportRequest)
@@ -6280,7 +6699,13 @@ func _[_ any]() {
 func _[_ any]() {
 	type _ = kvdpb.SeatsReportResponse
 	var _ *[]*kvdpb.SeatReport = &new(kvdpb.SeatsReportResponse).Seats
+	var _ **kvdpb.HostFacts = &new(kvdpb.SeatsReportResponse).Host
+	var _ *map[uint32]string = &new(kvdpb.SeatsReportResponse).CertificateWarnings
+	var _ *[]uint32 = &new(kvdpb.SeatsReportResponse).Copying
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.SeatsReportResponse)
+	var _ interface{ GetCertificateWarnings() map[uint32]string } = new(kvdpb.SeatsReportResponse)
+	var _ interface{ GetCopying() []uint32 } = new(kvdpb.SeatsReportResponse)
+	var _ interface{ GetHost() *kvdpb.HostFacts } = new(kvdpb.SeatsReportResponse)
 	var _ interface{ GetSeats() []*kvdpb.SeatReport } = new(kvdpb.SeatsReportResponse)
 	var _ interface{ ProtoMessage() } = new(kvdpb.SeatsReportResponse)
 	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.SeatsReportResponse)
@@ -8494,8 +8919,10 @@ func _[_ any]() {
 	var _ *int64 = &new(kvdpb.StandbyWrite).Upto
 	var _ *[]*kvdpb.StandbyLease = &new(kvdpb.StandbyWrite).Leases
 	var _ *int64 = &new(kvdpb.StandbyWrite).After
+	var _ *int64 = &new(kvdpb.StandbyWrite).Compacted
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.StandbyWrite)
 	var _ interface{ GetAfter() int64 } = new(kvdpb.StandbyWrite)
+	var _ interface{ GetCompacted() int64 } = new(kvdpb.StandbyWrite)
 	var _ interface{ GetEvents() []*kvdpb.HistoryEvent } = new(kvdpb.StandbyWrite)
 	var _ interface{ GetLeases() []*kvdpb.StandbyLease } = new(kvdpb.StandbyWrite)
 	var _ interface{ GetSession() uint64 } = new(kvdpb.StandbyWrite)
@@ -8569,6 +8996,8 @@ func _[_ any]() {
 	var _ *uint32 = &new(kvdpb.StatusResponse).Groups
 	var _ **kvdpb.HistoryMoment = &new(kvdpb.StatusResponse).HistoryFrom
 	var _ **kvdpb.Zones = &new(kvdpb.StatusResponse).Zones
+	var _ *string = &new(kvdpb.StatusResponse).Tenant
+	var _ *[]*kvdpb.Problem = &new(kvdpb.StatusResponse).Warnings
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.StatusResponse)
 	var _ interface{ GetAlarms() []*kvdpb.Alarm } = new(kvdpb.StatusResponse)
 	var _ interface{ GetBusiestClients() []*kvdpb.ClientTraffic } = new(kvdpb.StatusResponse)
@@ -8591,8 +9020,10 @@ func _[_ any]() {
 	var _ interface{ GetProblems() []*kvdpb.Problem } = new(kvdpb.StatusResponse)
 	var _ interface{ GetShards() *kvdpb.ShardCounts } = new(kvdpb.StatusResponse)
 	var _ interface{ GetStandbyFor() string } = new(kvdpb.StatusResponse)
+	var _ interface{ GetTenant() string } = new(kvdpb.StatusResponse)
 	var _ interface{ GetVoters() uint32 } = new(kvdpb.StatusResponse)
 	var _ interface{ GetVotersUp() uint32 } = new(kvdpb.StatusResponse)
+	var _ interface{ GetWarnings() []*kvdpb.Problem } = new(kvdpb.StatusResponse)
 	var _ interface{ GetZones() *kvdpb.Zones } = new(kvdpb.StatusResponse)
 	var _ interface{ ProtoMessage() } = new(kvdpb.StatusResponse)
 	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.StatusResponse)
@@ -8618,6 +9049,7 @@ func _[_ any]() {
 	var _ *uint32 = &new(kvdpb.Tenant).Founders
 	var _ *uint32 = &new(kvdpb.Tenant).Level
 	var _ *bool = &new(kvdpb.Tenant).Restored
+	var _ *[][]byte = &new(kvdpb.Tenant).ReservedCaKeys
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.Tenant)
 	var _ interface{ GetClientCa() []byte } = new(kvdpb.Tenant)
 	var _ interface{ GetClusterId() uint64 } = new(kvdpb.Tenant)
@@ -8630,6 +9062,7 @@ func _[_ any]() {
 	var _ interface{ GetNumber() uint32 } = new(kvdpb.Tenant)
 	var _ interface{ GetPort() uint32 } = new(kvdpb.Tenant)
 	var _ interface{ GetPurgeUnix() int64 } = new(kvdpb.Tenant)
+	var _ interface{ GetReservedCaKeys() [][]byte } = new(kvdpb.Tenant)
 	var _ interface{ GetRestored() bool } = new(kvdpb.Tenant)
 	var _ interface{ GetSeats() []*kvdpb.Seat } = new(kvdpb.Tenant)
 	var _ interface{ GetState() kvdpb.Tenant_State } = new(kvdpb.Tenant)
@@ -8814,8 +9247,10 @@ func _[_ any]() {
 	type _ = kvdpb.TenantConnectRequest
 	var _ *string = &new(kvdpb.TenantConnectRequest).Name
 	var _ *[]byte = &new(kvdpb.TenantConnectRequest).Data
+	var _ *uint64 = &new(kvdpb.TenantConnectRequest).MemberId
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.TenantConnectRequest)
 	var _ interface{ GetData() []byte } = new(kvdpb.TenantConnectRequest)
+	var _ interface{ GetMemberId() uint64 } = new(kvdpb.TenantConnectRequest)
 	var _ interface{ GetName() string } = new(kvdpb.TenantConnectRequest)
 	var _ interface{ ProtoMessage() } = new(kvdpb.TenantConnectRequest)
 	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.TenantConnectRequest)
@@ -8965,11 +9400,15 @@ func _[_ any]() {
 	var _ **uint64 = &new(kvdpb.TenantSettings).Connections
 	var _ **uint64 = &new(kvdpb.TenantSettings).Watches
 	var _ **uint64 = &new(kvdpb.TenantSettings).Shards
+	var _ **uint32 = &new(kvdpb.TenantSettings).PortNumber
+	var _ *uint32 = &new(kvdpb.TenantSettings).PortPosition
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.TenantSettings)
 	var _ interface{ GetBytes() uint64 } = new(kvdpb.TenantSettings)
 	var _ interface{ GetClientCa() []byte } = new(kvdpb.TenantSettings)
 	var _ interface{ GetConnections() uint64 } = new(kvdpb.TenantSettings)
 	var _ interface{ GetPort() bool } = new(kvdpb.TenantSettings)
+	var _ interface{ GetPortNumber() uint32 } = new(kvdpb.TenantSettings)
+	var _ interface{ GetPortPosition() uint32 } = new(kvdpb.TenantSettings)
 	var _ interface{ GetRequests() uint64 } = new(kvdpb.TenantSettings)
 	var _ interface{ GetShards() uint64 } = new(kvdpb.TenantSettings)
 	var _ interface{ GetTraffic() uint64 } = new(kvdpb.TenantSettings)
@@ -8994,11 +9433,15 @@ func _[_ any]() {
 	var _ *string = &new(kvdpb.TenantStatus).Trouble
 	var _ *string = &new(kvdpb.TenantStatus).Advice
 	var _ *[]*kvdpb.SeatStatus = &new(kvdpb.TenantStatus).Seats
+	var _ *uint32 = &new(kvdpb.TenantStatus).PortNumber
+	var _ *int64 = &new(kvdpb.TenantStatus).MemoryBytes
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.TenantStatus)
 	var _ interface{ GetAdvice() string } = new(kvdpb.TenantStatus)
 	var _ interface{ GetBytes() int64 } = new(kvdpb.TenantStatus)
 	var _ interface{ GetClientUrls() []string } = new(kvdpb.TenantStatus)
 	var _ interface{ GetConnections() uint64 } = new(kvdpb.TenantStatus)
+	var _ interface{ GetMemoryBytes() int64 } = new(kvdpb.TenantStatus)
+	var _ interface{ GetPortNumber() uint32 } = new(kvdpb.TenantStatus)
 	var _ interface{ GetRequestsPerSecond() float64 } = new(kvdpb.TenantStatus)
 	var _ interface{ GetRevision() int64 } = new(kvdpb.TenantStatus)
 	var _ interface{ GetSeats() []*kvdpb.SeatStatus } = new(kvdpb.TenantStatus)
@@ -9495,6 +9938,8 @@ func _[_ any]() {
 	var _ *[]*kvdpb.UndoNote = &new(kvdpb.UndoPlan).Warnings
 	var _ *[]*kvdpb.UndoNote = &new(kvdpb.UndoPlan).Left
 	var _ *[]*kvdpb.UndoDifference = &new(kvdpb.UndoPlan).Examples
+	var _ *bool = &new(kvdpb.UndoPlan).WrittenByUndo
+	var _ *bool = &new(kvdpb.UndoPlan).NoKeys
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.UndoPlan)
 	var _ interface{ GetBytes() int64 } = new(kvdpb.UndoPlan)
 	var _ interface{ GetDirectories() []*kvdpb.UndoCount } = new(kvdpb.UndoPlan)
@@ -9502,11 +9947,13 @@ func _[_ any]() {
 		GetExamples() []*kvdpb.UndoDifference
 	} = new(kvdpb.UndoPlan)
 	var _ interface{ GetLeft() []*kvdpb.UndoNote } = new(kvdpb.UndoPlan)
+	var _ interface{ GetNoKeys() bool } = new(kvdpb.UndoPlan)
 	var _ interface{ GetRevisions() int64 } = new(kvdpb.UndoPlan)
 	var _ interface{ GetTo() int64 } = new(kvdpb.UndoPlan)
 	var _ interface{ GetTotal() *kvdpb.UndoCount } = new(kvdpb.UndoPlan)
 	var _ interface{ GetUntil() int64 } = new(kvdpb.UndoPlan)
 	var _ interface{ GetWarnings() []*kvdpb.UndoNote } = new(kvdpb.UndoPlan)
+	var _ interface{ GetWrittenByUndo() bool } = new(kvdpb.UndoPlan)
 	var _ interface{ ProtoMessage() } = new(kvdpb.UndoPlan)
 	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.UndoPlan)
 	var _ interface{ Reset() } = new(kvdpb.UndoPlan)
@@ -9546,6 +9993,7 @@ func _[_ any]() {
 	var _ *bool = &new(kvdpb.UndoRequest).DeletedOnly
 	var _ *bool = &new(kvdpb.UndoRequest).WithoutLease
 	var _ *string = &new(kvdpb.UndoRequest).Namespace
+	var _ *bool = &new(kvdpb.UndoRequest).WrittenByUndo
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.UndoRequest)
 	var _ interface{ GetDeletedOnly() bool } = new(kvdpb.UndoRequest)
 	var _ interface{ GetNamespace() string } = new(kvdpb.UndoRequest)
@@ -9553,6 +10001,7 @@ func _[_ any]() {
 	var _ interface{ GetTo() int64 } = new(kvdpb.UndoRequest)
 	var _ interface{ GetUntil() int64 } = new(kvdpb.UndoRequest)
 	var _ interface{ GetWithoutLease() bool } = new(kvdpb.UndoRequest)
+	var _ interface{ GetWrittenByUndo() bool } = new(kvdpb.UndoRequest)
 	var _ interface{ ProtoMessage() } = new(kvdpb.UndoRequest)
 	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.UndoRequest)
 	var _ interface{ Reset() } = new(kvdpb.UndoRequest)
@@ -9751,6 +10200,16 @@ func _[_ any]() {
 	var _ = kvdpb.UnimplementedFeedServer.Read
 }
 
+// UnimplementedFitnessServer
+func _[_ any]() {
+	type _ = kvdpb.UnimplementedFitnessServer
+	var _ = *new(kvdpb.UnimplementedFitnessServer) == *new(kvdpb.UnimplementedFitnessServer)
+	var _ interface {
+		Check(context.Context, *kvdpb.FitnessRequest) (*kvdpb.FitnessResponse, error)
+	} = new(kvdpb.UnimplementedFitnessServer)
+	var _ = kvdpb.UnimplementedFitnessServer.Check
+}
+
 // UnimplementedHistoriesServer
 func _[_ any]() {
 	type _ = kvdpb.UnimplementedHistoriesServer
@@ -9827,6 +10286,16 @@ func _[_ any]() {
 	var _ = kvdpb.UnimplementedIntegrityServer.State
 }
 
+// UnimplementedLargeHistoriesServer
+func _[_ any]() {
+	type _ = kvdpb.UnimplementedLargeHistoriesServer
+	var _ = *new(kvdpb.UnimplementedLargeHistoriesServer) == *new(kvdpb.UnimplementedLargeHistoriesServer)
+	var _ interface {
+		Write(grpc.ClientStreamingServer[kvdpb.HistoryRequest, kvdpb.HistoryAnswer]) error
+	} = new(kvdpb.UnimplementedLargeHistoriesServer)
+	var _ = kvdpb.UnimplementedLargeHistoriesServer.Write
+}
+
 // UnimplementedLeasesServer
 func _[_ any]() {
 	type _ = kvdpb.UnimplementedLeasesServer
@@ -9887,6 +10356,10 @@ func _[_ any]() {
 		CaughtUp(context.Context, *kvdpb.CaughtUpRequest) (*kvdpb.CaughtUpResponse, error)
 	} = new(kvdpb.UnimplementedPlacementServer)
 	var _ = kvdpb.UnimplementedPlacementServer.CaughtUp
+	var _ interface {
+		LastWrite(context.Context, *kvdpb.LastWriteRequest) (*kvdpb.LastWriteResponse, error)
+	} = new(kvdpb.UnimplementedPlacementServer)
+	var _ = kvdpb.UnimplementedPlacementServer.LastWrite
 	var _ interface {
 		Level(context.Context, *kvdpb.LevelRequest) (*kvdpb.LevelReport, error)
 	} = new(kvdpb.UnimplementedPlacementServer)
@@ -10195,6 +10668,11 @@ func _[_ any]() {
 	type _ = kvdpb.UnsafeFeedServer
 }
 
+// UnsafeFitnessServer
+func _[_ any]() {
+	type _ = kvdpb.UnsafeFitnessServer
+}
+
 // UnsafeHistoriesServer
 func _[_ any]() {
 	type _ = kvdpb.UnsafeHistoriesServer
@@ -10213,6 +10691,11 @@ func _[_ any]() {
 // UnsafeIntegrityServer
 func _[_ any]() {
 	type _ = kvdpb.UnsafeIntegrityServer
+}
+
+// UnsafeLargeHistoriesServer
+func _[_ any]() {
+	type _ = kvdpb.UnsafeLargeHistoriesServer
 }
 
 // UnsafeLeasesServer

@@ -47,6 +47,7 @@ func _[_ any]() {
 	var _ *func(uint64) (grpc.ClientConnInterface, error) = &new(router.Config).Ask
 	var _ **zap.Logger = &new(router.Config).Logger
 	var _ *time.Duration = &new(router.Config).RequestTimeout
+	var _ *time.Duration = &new(router.Config).Election
 	var _ *time.Duration = &new(router.Config).ResolveInterval
 	var _ *func() bool = &new(router.Config).AuthOff
 	var _ *func(uint64) bool = &new(router.Config).Fenced
@@ -56,6 +57,7 @@ func _[_ any]() {
 	var _ *func() int64 = &new(router.Config).Oldest
 	var _ *func() int64 = &new(router.Config).Compacted
 	var _ *func(context.Context, int64) error = &new(router.Config).Forget
+	var _ *func(context.Context) error = &new(router.Config).Reclaim
 	var _ *func() bool = &new(router.Config).Standby
 	var _ *func() version.Level = &new(router.Config).Level
 }
@@ -239,9 +241,13 @@ func _[_ any]() {
 // Router
 func _[_ any]() {
 	type _ = router.Router
+	var _ interface{ CanDeleteLeased() bool } = new(router.Router)
 	var _ interface{ Close() } = new(router.Router)
 	var _ interface {
 		Compact(context.Context, *etcdserverpb.CompactionRequest) (*etcdserverpb.CompactionResponse, error)
+	} = new(router.Router)
+	var _ interface {
+		DeleteLeased(context.Context, int64, []keyspace.Span, func(context.Context) error) (int64, error)
 	} = new(router.Router)
 	var _ interface {
 		DeleteRange(context.Context, *etcdserverpb.DeleteRangeRequest) (*etcdserverpb.DeleteRangeResponse, error)
@@ -311,6 +317,9 @@ func _[_ any]() {
 	} = new(router.Router)
 	var _ interface {
 		Txn(context.Context, *etcdserverpb.TxnRequest) (*etcdserverpb.TxnResponse, error)
+	} = new(router.Router)
+	var _ interface {
+		TxnIf(context.Context, *etcdserverpb.TxnRequest, func(context.Context) error) (int64, error)
 	} = new(router.Router)
 	var _ interface{ Undelivered(uint64, []byte) } = new(router.Router)
 	var _ interface {

@@ -41,6 +41,17 @@ func _[_ any]() {
 	var _ *error = &undo.ErrTooManyObjects
 }
 
+// History
+func _[_ any]() {
+	type _ = undo.History
+	var _ interface {
+		LastVersion(context.Context, []byte, int64) (*kvdpb.HistoryVersion, error)
+	} = undo.History(nil)
+	var _ undo.History = interface {
+		LastVersion(context.Context, []byte, int64) (*kvdpb.HistoryVersion, error)
+	}(nil)
+}
+
 // Look
 func _[_ any]() {
 	var _ func(context.Context, undo.Store, undo.Request) (*kvdpb.UndoPlan, error) = undo.Look
@@ -56,6 +67,7 @@ func _[_ any]() {
 	var _ *bool = &new(undo.Request).DeletedOnly
 	var _ *bool = &new(undo.Request).WithoutLease
 	var _ *string = &new(undo.Request).Namespace
+	var _ *bool = &new(undo.Request).WrittenByUndo
 }
 
 // Store

@@ -6,6 +6,7 @@ package programs
 
 import (
 	context "context"
+	kvdpb "github.com/kvd-io/kvd/proto/kvdpb"
 	undotest "github.com/kvd-io/kvd/router/undo/undotest"
 	etcdserverpb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	mvccpb "go.etcd.io/etcd/api/v3/mvccpb"
@@ -38,6 +39,9 @@ func _[_ any]() {
 		Change(...*etcdserverpb.RequestOp) int64
 	} = new(undotest.Store)
 	var _ interface{ Delete(...string) int64 } = new(undotest.Store)
+	var _ interface {
+		LastVersion(context.Context, []byte, int64) (*kvdpb.HistoryVersion, error)
+	} = new(undotest.Store)
 	var _ interface {
 		Leases(context.Context) (map[int64]struct{}, error)
 	} = new(undotest.Store)

@@ -24,7 +24,12 @@ import (
 func _[_ any]() {
 	type _ = archiver.Archiver
 	var _ *kvdpb.UnimplementedArchiversServer = &new(archiver.Archiver).UnimplementedArchiversServer
+	var _ interface {
+		AwaitStored(context.Context, int64) error
+	} = new(archiver.Archiver)
 	var _ interface{ Describe() *kvdpb.ArchiverReport } = new(archiver.Archiver)
+	var _ interface{ Flush(context.Context) } = new(archiver.Archiver)
+	var _ interface{ LeasesChanged() } = new(archiver.Archiver)
 	var _ interface{ Register(grpc.ServiceRegistrar) } = new(archiver.Archiver)
 	var _ interface {
 		Report(context.Context, *kvdpb.ArchiverReportRequest) (*kvdpb.ArchiverReport, error)
@@ -37,18 +42,22 @@ func _[_ any]() {
 	type _ = archiver.Config
 	var _ *uint64 = &new(archiver.Config).Member
 	var _ *func() *clusterstate.View = &new(archiver.Config).View
+	var _ *func() <-chan struct{} = &new(archiver.Config).Changed
 	var _ *func() uint64 = &new(archiver.Config).Sequencer
 	var _ *func(uint64) bool = &new(archiver.Config).Alive
 	var _ *func(uint64) (grpc.ClientConnInterface, error) = &new(archiver.Config).Conn
 	var _ *func(context.Context) (int64, error) = &new(archiver.Config).Current
 	var _ *func() int64 = &new(archiver.Config).Oldest
 	var _ *func(context.Context, int64, int64) (int64, error) = &new(archiver.Config).Note
+	var _ *func(context.Context, uint64, uint32) (*kvdpb.NoteBackup, error) = &new(archiver.Config).Claim
 	var _ *func(context.Context, int64, func(events []*mvccpb.Event, upto int64) error) error = &new(archiver.Config).Watch
 	var _ *func(context.Context) (*archiver.Snapshot, error) = &new(archiver.Config).Save
 	var _ *func(context.Context, int64) (uint32, error) = &new(archiver.Config).Hash
 	var _ *func(int64, int64) []archive.Moment = &new(archiver.Config).Moments
 	var _ *func() archive.Moment = &new(archiver.Config).Newest
 	var _ *func(context.Context) ([]lease.Info, error) = &new(archiver.Config).Leases
+	var _ *func() *kvdpb.ArchiveConfig = &new(archiver.Config).Configuration
+	var _ **archiver.Included = &new(archiver.Config).Included
 	var _ *func(context.Context, target.Target) (store.Store, error) = &new(archiver.Config).Open
 	var _ **zap.Logger = &new(archiver.Config).Logger
 }
@@ -61,6 +70,14 @@ func _[_ any]() {
 // FromHub
 func _[_ any]() {
 	var _ func(*watch.Hub, func() int64) func(context.Context, int64, func([]*mvccpb.Event, int64) error) error = archiver.FromHub
+}
+
+// Included
+func _[_ any]() {
+	type _ = archiver.Included
+	var _ *func() *kvdpb.ClusterSettings = &new(archiver.Included).Settings
+	var _ *func(context.Context, int64, int64) (int64, error) = &new(archiver.Included).Note
+	var _ *func(context.Context, uint64, uint32) (*kvdpb.NoteBackup, error) = &new(archiver.Included).Claim
 }
 
 // New

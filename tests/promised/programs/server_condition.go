@@ -52,6 +52,7 @@ func _[_ any]() {
 	var _ *uint64 = &new(condition.Config).Member
 	var _ *condition.Placement = &new(condition.Config).Placement
 	var _ *condition.Space = &new(condition.Config).Space
+	var _ *time.Duration = &new(condition.Config).Election
 	var _ *[]string = &new(condition.Config).Dirs
 	var _ *func(context.Context) ([]router.ShardInfo, uint64, error) = &new(condition.Config).Shards
 	var _ *func(context.Context, []router.ShardInfo) *safety.Picture = &new(condition.Config).Safety
@@ -59,6 +60,7 @@ func _[_ any]() {
 	var _ *func(uint64) bool = &new(condition.Config).Alive
 	var _ *func(uint64) (grpc.ClientConnInterface, error) = &new(condition.Config).Conn
 	var _ *func() int64 = &new(condition.Config).Size
+	var _ *func(context.Context) (float64, error) = &new(condition.Config).HistoryShare
 	var _ *func() []*kvdpb.CertificateLife = &new(condition.Config).Certificates
 	var _ *func() int = &new(condition.Config).Damaged
 	var _ *func() []*kvdpb.SchedulerDecision = &new(condition.Config).Decisions
@@ -66,6 +68,8 @@ func _[_ any]() {
 	var _ *func() *kvdpb.Work = &new(condition.Config).Work
 	var _ *func() []peer.Status = &new(condition.Config).Peers
 	var _ *func() *kvdpb.ArchiverReport = &new(condition.Config).Archiver
+	var _ *func() string = &new(condition.Config).Tenant
+	var _ *func() []uint64 = &new(condition.Config).Copying
 	var _ **zap.Logger = &new(condition.Config).Logger
 }
 

@@ -107,6 +107,7 @@ func _[_ any]() {
 	var _ *[]config.Warning = &new(config.Config).Warnings
 	var _ **zap.Logger = &new(config.Config).Logger
 	var _ **zap.AtomicLevel = &new(config.Config).LogLevelNow
+	var _ *func(string) (net.Listener, error) = &new(config.Config).Listen
 	var _ interface {
 		AutoCompaction() (time.Duration, int64, error)
 	} = new(config.Config)
@@ -325,6 +326,8 @@ func _[_ any]() {
 	var _ *int = &new(config.Tenants).LastPort
 	var _ *[]string = &new(config.Tenants).ClientURLs
 	var _ *string = &new(config.Tenants).CertDir
+	var _ *bool = &new(config.Tenants).AllowHostAccess
+	var _ *bool = &new(config.Tenants).DiscardHostKeys
 	var _ interface{ Below(string) (string, bool) } = new(config.Tenants)
 	var _ interface{ Port(uint32) int } = new(config.Tenants)
 	var _ interface{ Ports() int } = new(config.Tenants)

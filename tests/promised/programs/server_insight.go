@@ -41,6 +41,9 @@ func _[_ any]() {
 		Limits(context.Context, *kvdpb.LimitsRequest) (*kvdpb.LimitsResponse, error)
 	} = new(insight.Insight)
 	var _ interface {
+		LimitsWith(context.Context, *kvdpb.LimitsRequest, *kvdpb.Limit) (*kvdpb.LimitsResponse, error)
+	} = new(insight.Insight)
+	var _ interface {
 		Pace(context.Context, *kvdpb.PaceRequest) (*kvdpb.PaceResponse, error)
 	} = new(insight.Insight)
 	var _ interface{ Register(grpc.ServiceRegistrar) } = new(insight.Insight)

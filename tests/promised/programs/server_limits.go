@@ -28,6 +28,7 @@ func _[_ any]() {
 	var _ *kvdpb.UnimplementedLimitsServer = &new(limits.Limits).UnimplementedLimitsServer
 	var _ interface{ Changed(*clusterstate.View) } = new(limits.Limits)
 	var _ interface{ Impose(*kvdpb.Limit) } = new(limits.Limits)
+	var _ interface{ Imposed() *kvdpb.Limit } = new(limits.Limits)
 	var _ interface{ Limiter() *limit.Limiter } = new(limits.Limits)
 	var _ interface{ Run(context.Context) } = new(limits.Limits)
 	var _ interface {

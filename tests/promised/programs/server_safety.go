@@ -14,6 +14,7 @@ import (
 	shard "github.com/kvd-io/kvd/shard"
 	zap "go.uber.org/zap"
 	grpc "google.golang.org/grpc"
+	time "time"
 )
 
 // Absent
@@ -43,6 +44,8 @@ func _[_ any]() {
 	var _ *func(uint64) bool = &new(safety.Config).Alive
 	var _ *func(uint64) (grpc.ClientConnInterface, error) = &new(safety.Config).Conn
 	var _ *func() bool = &new(safety.Config).Leads
+	var _ *func(context.Context) map[uint64]*kvdpb.FitnessResponse = &new(safety.Config).Fitness
+	var _ *time.Duration = &new(safety.Config).Election
 	var _ **zap.Logger = &new(safety.Config).Logger
 }
 
@@ -120,6 +123,7 @@ func _[_ any]() {
 	var _ interface {
 		Costs() map[uint64]*safety.MemberCost
 	} = new(safety.Picture)
+	var _ interface{ Impairments() []*kvdpb.Problem } = new(safety.Picture)
 	var _ interface{ Shortage() *safety.Shortage } = new(safety.Picture)
 	var _ interface{ WayOut(uint64) string } = new(safety.Picture)
 }
@@ -167,6 +171,7 @@ func _[_ any]() {
 		Reached(context.Context, *kvdpb.ReachedRequest) (*kvdpb.ReachedResponse, error)
 	} = new(safety.Safety)
 	var _ interface{ Ready() error } = new(safety.Safety)
+	var _ interface{ RecheckWhenPromoted(context.Context) } = new(safety.Safety)
 	var _ interface{ Register(grpc.ServiceRegistrar) } = new(safety.Safety)
 	var _ interface {
 		Removal(context.Context, uint64) (*placement.Refusal, error)

@@ -48,6 +48,8 @@ func _[_ any]() {
 	var _ *func() ([]space.Disk, error) = &new(space.Config).Disks
 	var _ *func() int64 = &new(space.Config).Size
 	var _ *func() = &new(space.Config).Reclaim
+	var _ *func() = &new(space.Config).FreeGarbage
+	var _ *func(uint64) bool = &new(space.Config).Removed
 	var _ *space.Alarms = &new(space.Config).Alarms
 	var _ **zap.Logger = &new(space.Config).Logger
 }

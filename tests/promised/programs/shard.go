@@ -92,6 +92,7 @@ func _[_ any]() {
 	var _ *shard.Leases = &new(shard.Config).Leases
 	var _ *func() bool = &new(shard.Config).Standby
 	var _ *func(uint64, bool) = &new(shard.Config).OnOwner
+	var _ *time.Duration = &new(shard.Config).Election
 	var _ *shard.Limits = &new(shard.Config).Limits
 	var _ **zap.Logger = &new(shard.Config).Logger
 	var _ *shard.Sequencer = &new(shard.Config).Sequencer
@@ -516,8 +517,12 @@ func _[_ any]() {
 	var _ interface {
 		Freeze(context.Context, uint64, uint64, *kvdpb.Descriptor) error
 	} = new(shard.Replica)
+	var _ interface{ FrozenForMerge() bool } = new(shard.Replica)
 	var _ interface {
 		History(context.Context, *kvdpb.HistoryRequest) (*kvdpb.HistoryAnswer, error)
+	} = new(shard.Replica)
+	var _ interface {
+		HistoryShare(context.Context) (float64, error)
 	} = new(shard.Replica)
 	var _ interface{ ID() uint64 } = new(shard.Replica)
 	var _ interface{ LeaderChanged(multiraft.LeaderEvent) } = new(shard.Replica)
@@ -552,6 +557,9 @@ func _[_ any]() {
 		Release(context.Context, uint64, func(ctx context.Context, index uint64) bool) error
 	} = new(shard.Replica)
 	var _ interface {
+		Resign(context.Context, uint64) error
+	} = new(shard.Replica)
+	var _ interface {
 		Resolve(context.Context, int64) (shard.Resolved, error)
 	} = new(shard.Replica)
 	var _ interface {
@@ -560,6 +568,7 @@ func _[_ any]() {
 	var _ interface{ Seed(uint64, string) error } = new(shard.Replica)
 	var _ interface{ Serving() bool } = new(shard.Replica)
 	var _ interface{ Shard() uint64 } = new(shard.Replica)
+	var _ interface{ Sizes() mvcc.Sizes } = new(shard.Replica)
 	var _ = (*shard.Replica).Slowest
 	var _ interface {
 		Split(context.Context, *kvdpb.Descriptor, uint64, func() error) error

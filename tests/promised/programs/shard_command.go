@@ -31,6 +31,11 @@ func _[_ any]() {
 	var _ *error = &command.ErrMalformed
 }
 
+// HasBulkDeletes
+func _[_ any]() {
+	var _ func([]byte) bool = command.HasBulkDeletes
+}
+
 // IsBatch
 func _[_ any]() {
 	var _ func([]byte) bool = command.IsBatch
@@ -70,4 +75,9 @@ func _[_ any]() {
 // Version4
 func _[_ any]() {
 	const _ = command.Version4
+}
+
+// Version5
+func _[_ any]() {
+	const _ = command.Version5
 }

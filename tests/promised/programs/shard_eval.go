@@ -35,6 +35,19 @@ func _[_ any]() {
 	var _ = *new(eval.Bounds) == *new(eval.Bounds)
 }
 
+// BulkDeleter
+func _[_ any]() {
+	type _ = eval.BulkDeleter
+	var _ interface {
+		CanBulkDelete() bool
+		PlanBulkDelete(context.Context, keyspace.Span) ([]mvcc.Effect, error)
+	} = eval.BulkDeleter(nil)
+	var _ eval.BulkDeleter = interface {
+		CanBulkDelete() bool
+		PlanBulkDelete(context.Context, keyspace.Span) ([]mvcc.Effect, error)
+	}(nil)
+}
+
 // DeleteRange
 func _[_ any]() {
 	var _ func(context.Context, eval.Reader, *etcdserverpb.DeleteRangeRequest) (*eval.Result, error) = eval.DeleteRange

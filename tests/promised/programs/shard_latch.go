@@ -14,6 +14,22 @@ func _[_ any]() {
 	const _ latch.Status = latch.Closed
 }
 
+// Coverage
+func _[_ any]() {
+	type _ = latch.Coverage
+	var _ interface{ Covers(keyspace.Span) bool } = new(latch.Coverage)
+	var _ = latch.Coverage.Covers
+	var _ interface{ Writes(keyspace.Span) bool } = new(latch.Coverage)
+	var _ = latch.Coverage.Writes
+	var _ interface{ WritesKey([]byte) bool } = new(latch.Coverage)
+	var _ = latch.Coverage.WritesKey
+}
+
+// CoverageOf
+func _[_ any]() {
+	var _ func([]latch.Latch) latch.Coverage = latch.CoverageOf
+}
+
 // Granted
 func _[_ any]() {
 	const _ latch.Status = latch.Granted

@@ -14,6 +14,7 @@ import (
 	ownership "github.com/kvd-io/kvd/shard/ownership"
 	version "github.com/kvd-io/kvd/version"
 	zap "go.uber.org/zap"
+	time "time"
 )
 
 // AnyStarted
@@ -42,11 +43,13 @@ func _[_ any]() {
 	var _ *func(uint64) bool = &new(manager.Config).Alive
 	var _ *func(uint64) bool = &new(manager.Config).Leaves
 	var _ *func() bool = &new(manager.Config).Strained
+	var _ *manager.Fitness = &new(manager.Config).Fitness
 	var _ *func(context.Context, uint64, uint64) (*kvdpb.ReplicaStatus, error) = &new(manager.Config).Ask
 	var _ *func(uint64) = &new(manager.Config).Fencing
 	var _ *func(context.Context, []uint64) error = &new(manager.Config).Room
 	var _ *int = &new(manager.Config).Seeds
 	var _ *func(uint64) = &new(manager.Config).Changed
+	var _ *time.Duration = &new(manager.Config).Election
 	var _ **zap.Logger = &new(manager.Config).Logger
 	var _ *shard.Sequencer = &new(manager.Config).Sequencer
 }
@@ -54,6 +57,21 @@ func _[_ any]() {
 // Dir
 func _[_ any]() {
 	const _ = manager.Dir
+}
+
+// Fitness
+func _[_ any]() {
+	type _ = manager.Fitness
+	var _ interface {
+		Accepts(uint64) bool
+		Impaired() bool
+		Relieves(uint64) bool
+	} = manager.Fitness(nil)
+	var _ manager.Fitness = interface {
+		Accepts(uint64) bool
+		Impaired() bool
+		Relieves(uint64) bool
+	}(nil)
 }
 
 // HeadsFor

@@ -8,6 +8,7 @@ import (
 	context "context"
 	kvdpb "github.com/kvd-io/kvd/proto/kvdpb"
 	ownership "github.com/kvd-io/kvd/shard/ownership"
+	version "github.com/kvd-io/kvd/version"
 	time "time"
 )
 
@@ -58,6 +59,7 @@ func _[_ any]() {
 	var _ *uint64 = &new(ownership.Lease).Epoch
 	var _ *uint64 = &new(ownership.Lease).SeqEpoch
 	var _ *time.Duration = &new(ownership.Lease).Begin
+	var _ *time.Duration = &new(ownership.Lease).Duration
 	var _ = *new(ownership.Lease) == *new(ownership.Lease)
 	var _ interface{ Aged(ownership.Stamp) bool } = new(ownership.Lease)
 	var _ = ownership.Lease.Aged
@@ -72,6 +74,11 @@ func _[_ any]() {
 // LeaseDuration
 func _[_ any]() {
 	const _ time.Duration = ownership.LeaseDuration
+}
+
+// LeaseMillis
+func _[_ any]() {
+	var _ func(time.Duration, version.Level) uint32 = ownership.LeaseMillis
 }
 
 // NewWaitOut
@@ -148,6 +155,8 @@ func _[_ any]() {
 	var _ *bool = &new(ownership.State).Released
 	var _ *bool = &new(ownership.State).MustWait
 	var _ *uint64 = &new(ownership.State).NextSeq
+	var _ *uint32 = &new(ownership.State).ReadLeaseMillis
+	var _ *uint32 = &new(ownership.State).PriorLeaseMillis
 	var _ = *new(ownership.State) == *new(ownership.State)
 	var _ interface {
 		ApplyClaim(*kvdpb.Claim) (ownership.Rejection, bool)
@@ -169,9 +178,15 @@ func _[_ any]() {
 		IsOwner(uint64, uint64, uint64) bool
 	} = new(ownership.State)
 	var _ = ownership.State.IsOwner
+	var _ interface{ PriorLease() time.Duration } = new(ownership.State)
+	var _ = ownership.State.PriorLease
 	var _ interface{ Proto() *kvdpb.Ownership } = new(ownership.State)
 	var _ = ownership.State.Proto
+	var _ interface{ ReadLease() time.Duration } = new(ownership.State)
+	var _ = ownership.State.ReadLease
 	var _ interface{ Spares(uint64) bool } = new(ownership.State)
+	var _ interface{ WaitOut() *ownership.WaitOut } = new(ownership.State)
+	var _ = ownership.State.WaitOut
 }
 
 // WaitOut

@@ -74,6 +74,11 @@ func _[_ any]() {
 	const _ shardstate.Rejection = shardstate.Frozen
 }
 
+// KeyEffect
+func _[_ any]() {
+	var _ func(*mvcc.Effect, int64) *kvdpb.KeyEffect = shardstate.KeyEffect
+}
+
 // MergeOver
 func _[_ any]() {
 	const _ shardstate.Rejection = shardstate.MergeOver

@@ -159,6 +159,7 @@ func _[_ any]() {
 	var _ interface {
 		Delay(int, int, time.Duration, time.Duration)
 	} = new(cluster.Network)
+	var _ interface{ DelayAll(time.Duration) } = new(cluster.Network)
 	var _ interface{ Heal() } = new(cluster.Network)
 	var _ interface{ Isolate(int) } = new(cluster.Network)
 	var _ interface{ Lose(int, int, float64) } = new(cluster.Network)

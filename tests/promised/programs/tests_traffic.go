@@ -52,6 +52,9 @@ func _[_ any]() {
 	var _ interface {
 		Put([]byte) *etcdserverpb.PutRequest
 	} = new(traffic.Client)
+	var _ interface {
+		UseLeases(*clientv3.Client, <-chan struct{})
+	} = new(traffic.Client)
 	var _ interface{ Value() []byte } = new(traffic.Client)
 	var _ interface {
 		Work(<-chan struct{}, time.Duration)
@@ -105,6 +108,11 @@ func _[_ any]() {
 	const _ = traffic.Keys
 }
 
+// MaxLeaseTTL
+func _[_ any]() {
+	const _ = traffic.MaxLeaseTTL
+}
+
 // New
 func _[_ any]() {
 	var _ func() *traffic.Traffic = traffic.New
@@ -113,6 +121,11 @@ func _[_ any]() {
 // NewCargo
 func _[_ any]() {
 	var _ func(*clientv3.Client, uint64) *traffic.Cargo = traffic.NewCargo
+}
+
+// NoLeases
+func _[_ any]() {
+	var _ func(context.Context, *clientv3.Client) error = traffic.NoLeases
 }
 
 // Strike

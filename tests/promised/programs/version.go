@@ -60,6 +60,11 @@ func _[_ any]() {
 	const _ version.Level = version.Level4
 }
 
+// Level5
+func _[_ any]() {
+	const _ version.Level = version.Level5
+}
+
 // Newest
 func _[_ any]() {
 	const _ version.Level = version.Newest

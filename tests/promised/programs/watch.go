@@ -42,6 +42,7 @@ func _[_ any]() {
 	var _ *watch.Peers = &new(watch.Config).Peers
 	var _ *func(uint64) bool = &new(watch.Config).Leaves
 	var _ *func(uint64) bool = &new(watch.Config).Fenced
+	var _ *time.Duration = &new(watch.Config).Election
 	var _ **zap.Logger = &new(watch.Config).Logger
 	var _ *int = &new(watch.Config).RingBytes
 	var _ *int = &new(watch.Config).StreamBytes
@@ -50,6 +51,7 @@ func _[_ any]() {
 	var _ *int = &new(watch.Config).CatchUpWorkers
 	var _ *time.Duration = &new(watch.Config).ProgressInterval
 	var _ *int = &new(watch.Config).MaxResponseBytes
+	var _ = &new(watch.Config).Memory
 }
 
 // ErrNoReplica
