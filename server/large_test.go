@@ -2,7 +2,6 @@ package server
 
 import (
 	"fmt"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -77,13 +76,12 @@ func countKeys(t *testing.T, cli *clientv3.Client, prefix string) int {
 }
 
 // Range deletes and revocations that are logged as bulk deletes look like any others: in one shard
-// and across shards, in watches, after a restart and on a standby.
+// and across shards, in watches and after a restart.
 func TestBulkDeletes(t *testing.T) {
 	t.Parallel()
 	const n, length = 500, 10_000
-	c, standby := startAtLevel(t, 1, version.Level5, "b/000460", "d/000300"), startAtLevel(t, 1, version.Level5, "c")
+	c := startAtLevel(t, 1, version.Level5, "b/000460", "d/000300")
 	cli, ctx := c.client(t, 0), t.Context()
-	carry(t, cli, standby.client(t, 0))
 	leases := make([]clientv3.LeaseID, 2)
 	for i := range leases {
 		l, err := cli.Grant(ctx, 600)
@@ -127,11 +125,6 @@ func TestBulkDeletes(t *testing.T) {
 		require.Equal(t, n+2, countKeys(t, cli, ""))
 	}
 	check(cli)
-	follower := standby.client(t, 0)
-	reach(t, follower, revoked.Header.Revision)
-	for revision := range deleted {
-		require.True(t, slices.Equal(everything(t, cli, revision), everything(t, follower, revision)), "standby at revision %d", revision)
-	}
 	c.stop(0)
 	c.start(t, 0)
 	check(c.client(t, 0))

@@ -8,7 +8,7 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/internal/migrate/fence"
+	"github.com/kvd-io/kvd/internal/alarmid"
 	"github.com/kvd-io/kvd/placement/authstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/server/standby"
@@ -24,7 +24,7 @@ func (c *Cluster) standby() bool { return c.placement.View().Standby() != nil }
 // leasesStand tells whether no lease may end here: those of a standby are its source's, and those
 // of a cluster whose writes were stopped for a move go on where its clients go.
 func (c *Cluster) leasesStand() bool {
-	return c.standby() || slices.ContainsFunc(c.placement.View().Alarms, func(a *kvdpb.Alarm) bool { return a.Member == fence.Mark })
+	return c.standby() || slices.ContainsFunc(c.placement.View().Alarms, func(a *kvdpb.Alarm) bool { return a.Member == alarmid.Fence })
 }
 
 // standbyService is what tools feed a standby through; nil where the cluster does not rise to the

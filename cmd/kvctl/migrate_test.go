@@ -11,7 +11,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/kvd-io/kvd/internal/migrate/standby"
+	"github.com/kvd-io/kvd/cmd/internal/migrate/standby"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 

@@ -15,8 +15,9 @@ import (
 	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
 	"go.etcd.io/etcd/pkg/v3/cobrautl"
 
-	"github.com/kvd-io/kvd/internal/migrate/fence"
-	"github.com/kvd-io/kvd/internal/migrate/source"
+	"github.com/kvd-io/kvd/cmd/internal/migrate/fence"
+	"github.com/kvd-io/kvd/cmd/internal/migrate/source"
+	"github.com/kvd-io/kvd/internal/alarmid"
 	"github.com/kvd-io/kvd/internal/suggest"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/server/space"
@@ -125,7 +126,7 @@ func (m *move) lookAtSource(ctx context.Context, s *sourcePlan) error {
 		return err
 	}
 	for _, alarm := range alarms.Alarms {
-		if alarm.MemberID == fence.Mark {
+		if alarm.MemberID == alarmid.Fence {
 			s.Closed = true
 		} else if alarm.Alarm != etcdserverpb.AlarmType_NONE {
 			s.Alarms = append(s.Alarms, alarm.Alarm.String())

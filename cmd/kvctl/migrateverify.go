@@ -10,8 +10,8 @@ import (
 	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
 	"go.etcd.io/etcd/pkg/v3/cobrautl"
 
-	"github.com/kvd-io/kvd/internal/migrate/source"
-	"github.com/kvd-io/kvd/internal/migrate/standby"
+	"github.com/kvd-io/kvd/cmd/internal/migrate/source"
+	"github.com/kvd-io/kvd/cmd/internal/migrate/standby"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 

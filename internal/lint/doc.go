@@ -2,7 +2,8 @@
 // which `make lint` runs:
 //
 //   - Packages import each other only in layer order: cmd, server, api, router, watch, lease, then
-//     auth, placement and shard side by side, then mvcc and multiraft.
+//     auth, placement and shard side by side, then mvcc and multiraft, then the helpers in
+//     internal, which import only each other and proto.
 //   - Only multiraft imports Dragonboat.
 //   - Every package describes itself in doc.go.
 //   - No test sleeps.

@@ -1,19 +1,20 @@
 package lint
 
 import (
-	"slices"
+	"path"
 	"strings"
 	"testing"
 )
 
-// floors orders the packages: a package may import its own directory and those on a higher-numbered
-// floor. Neighbours on one floor do not know each other.
-var floors = map[string]int{
+// layers orders the packages. A package may import the packages of its own entry and those of a
+// higher-numbered layer. Two entries of the same layer must not import each other.
+var layers = map[string]int{
+	"cmd/internal/migrate/e2e": -1, // tests, which Go's rule for internal packages keeps out of tests/
+
 	"packaging":           0,
 	"tests":               0,
 	"cmd":                 1,
 	"embed":               1,
-	"internal/migrate":    5,
 	"direct":              1,
 	"server":              2,
 	"api":                 3,
@@ -25,58 +26,63 @@ var floors = map[string]int{
 	"auth":                8,
 	"placement":           8,
 	"shard":               8,
-	"placement/authstate": 9,  // what auth and placement share
-	"shard/ownership":     10, // what auth, placement and shard share
-	"lease/lessor":        9,  // what the owners of shards do for leases
+	"placement/authstate": 9,  // shared by auth and placement
+	"shard/ownership":     10, // shared by auth, placement and shard
+	"lease/lessor":        9,  // the lease work of shard owners
 	"mvcc":                9,
 	"multiraft":           9,
 	"server/config":       10,
 	"server/datadir":      9,
 	"backup/datadir":      10,
-	// The URL of a backup and its public keys are settings of the cluster.
+	// The URL of a backup and its public keys are cluster settings.
 	"backup/archive/seal":   11,
 	"backup/archive/target": 11,
 	"mvcc/keyspace":         11,
-	"internal/tenantspec":   11, // tenant definitions, which kvctl and the server share
-	"proto":                 12,
 	"version":               12,
-	"internal":              13,
+	"internal":              13, // small helpers
+	"proto":                 14,
 }
 
-// room finds the longest prefix of a directory that has a floor.
-func room(dir string) (name string, floor int, ok bool) {
-	for name = dir; ; {
-		if floor, ok = floors[name]; ok {
-			return name, floor, true
+// layerOf returns the entry of layers that is the longest prefix of dir.
+func layerOf(dir string) (name string, layer int, ok bool) {
+	for name = dir; name != "."; name = path.Dir(name) {
+		if layer, ok = layers[name]; ok {
+			return name, layer, true
 		}
-		cut := strings.LastIndexByte(name, '/')
-		if cut < 0 {
-			return "", 0, false
+	}
+	return "", 0, false
+}
+
+// Every package may import the helpers in internal, so none of them may have a higher layer.
+func TestHelpersStayInTheLowestLayer(t *testing.T) {
+	for name := range layers {
+		if strings.HasPrefix(name, "internal/") {
+			t.Errorf("%s must import only other helpers and proto: move it to the internal directory of the package that uses it", name)
 		}
-		name = name[:cut]
 	}
 }
 
 func TestImportsPointDown(t *testing.T) {
+	modules := otherModules(t)
 	for _, file := range goFiles(t) {
-		if slices.ContainsFunc([]string{"tests/bench", "tests/etcd", "tests/backup", "tests/kubernetes", "tests/sim/report"}, func(m string) bool { return strings.HasPrefix(file.dir, m) }) {
-			continue // modules of their own
-		}
-		from, floor, ok := room(file.dir)
-		if !ok {
-			t.Errorf("%s: the directory has no place in the house: give it a floor in internal/lint/imports_test.go", file.path)
+		if file.within(modules...) {
 			continue
 		}
-		for path, position := range file.imports(t) {
-			if !strings.HasPrefix(path, module+"/") {
+		from, layer, ok := layerOf(file.dir)
+		if !ok {
+			t.Errorf("%s: the directory has no layer: add it to internal/lint/imports_test.go", file.path)
+			continue
+		}
+		for imported, position := range file.imports(t) {
+			dir, ours := strings.CutPrefix(imported, module+"/")
+			if !ours {
 				continue
 			}
-			to, below, ok := room(strings.TrimPrefix(path, module+"/"))
-			switch {
+			switch to, below, ok := layerOf(dir); {
 			case !ok:
-				t.Errorf("%s: imports %s, which has no place in the house", position, path)
-			case to != from && below <= floor:
-				t.Errorf("%s: %s must not import %s: imports point down the house only", position, from, to)
+				t.Errorf("%s: imports %s, which has no layer", position, dir)
+			case to != from && below <= layer:
+				t.Errorf("%s: %s must not import %s, which is not in a lower layer", position, from, to)
 			}
 		}
 	}
@@ -101,7 +107,7 @@ func TestDependenciesStayInTheirPackage(t *testing.T) {
 				if !strings.HasPrefix(path, prefix) || file.test() {
 					continue
 				}
-				if !slices.ContainsFunc(owners, func(owner string) bool { return file.dir == owner || strings.HasPrefix(file.dir, owner+"/") }) {
+				if !file.within(owners...) {
 					t.Errorf("%s: only %s may import %s", position, strings.Join(owners, " and "), path)
 				}
 			}

@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -27,7 +28,22 @@ type goFile struct {
 
 func (f *goFile) test() bool { return strings.HasSuffix(f.path, "_test.go") }
 
-// imports answers the paths that the file imports, with their positions.
+// within reports whether the file is in one of the directories or below it.
+func (f *goFile) within(dirs ...string) bool {
+	return slices.ContainsFunc(dirs, func(dir string) bool { return strings.HasPrefix(f.path, dir+"/") })
+}
+
+// otherModules returns the directories below the root that have a go.mod.
+func otherModules(t *testing.T) (dirs []string) {
+	for _, path := range files(t) {
+		if dir, ok := strings.CutSuffix(path, "/go.mod"); ok {
+			dirs = append(dirs, dir)
+		}
+	}
+	return dirs
+}
+
+// imports returns the paths that the file imports, with their positions.
 func (f *goFile) imports(t *testing.T) map[string]token.Position {
 	found := make(map[string]token.Position)
 	for _, spec := range f.syntax.Imports {

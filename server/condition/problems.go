@@ -5,7 +5,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/kvd-io/kvd/internal/migrate/fence"
+	"github.com/kvd-io/kvd/internal/alarmid"
 	"github.com/kvd-io/kvd/internal/suggest"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
@@ -145,7 +145,7 @@ func (j *judgement) alarm(a *kvdpb.Alarm) {
 					j.to.Command("member safe-to-stop --for-good --wait %x", a.Member)
 			}
 			j.leaveToHosts(p)
-		case a.Member == fence.Mark:
+		case a.Member == alarmid.Fence:
 			p.What = "the cluster rejects writes: it is fenced because a migration to etcd has cut over or is about to"
 			p.Advice, p.Command = "leave the fence in place, or both clusters will accept writes; to check the migration, run",
 				j.to.Command("migrate status")

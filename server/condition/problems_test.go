@@ -7,7 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/kvd-io/kvd/internal/migrate/fence"
+	"github.com/kvd-io/kvd/internal/alarmid"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/router"
@@ -102,7 +102,7 @@ func TestProblems(t *testing.T) {
 		{"alarm by hand", func(s *kvdpb.StatusResponse, _ *census) { raise(s, &kvdpb.Alarm{Type: kvdpb.Alarm_CORRUPT}) },
 			kvdpb.Problem_ALARM_CORRUPT, "alarm CORRUPT of m2", "kvctl alarm disarm"},
 		{"returned to etcd", func(s *kvdpb.StatusResponse, _ *census) {
-			s.Alarms = append(s.Alarms, &kvdpb.Alarm{Type: kvdpb.Alarm_CORRUPT, Member: fence.Mark})
+			s.Alarms = append(s.Alarms, &kvdpb.Alarm{Type: kvdpb.Alarm_CORRUPT, Member: alarmid.Fence})
 		}, kvdpb.Problem_ALARM_CORRUPT, "a migration to etcd has cut over", "kvctl migrate status"},
 		{"one shard short", func(s *kvdpb.StatusResponse, _ *census) { down(s, 2, 150); s.Members[1].Replicas = 1 },
 			kvdpb.Problem_MEMBER_DOWN, "; 1 shard lacks its replica", "kvctl member remove"},

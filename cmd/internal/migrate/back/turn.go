@@ -1,0 +1,105 @@
+package back
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/kvd-io/kvd/cmd/internal/migrate/fence"
+	"github.com/kvd-io/kvd/cmd/internal/migrate/internal/patience"
+	"github.com/kvd-io/kvd/internal/alarmid"
+)
+
+// settle is how long kvd's revision has to stand still behind its alarm: a member gives up on a
+// request of a client before that.
+const settle = 8 * time.Second
+
+// errTurned ends the feeding once clients may go to the etcd.
+var errTurned = errors.New("the etcd has taken over")
+
+// Turn feeds the etcd as Run does, and once it has caught up gives it the place of kvd: it closes
+// kvd by the alarm that proxies know, waits until everything that was under way is carried over,
+// and lets proxies turn to the etcd. kvd stays closed. If it fails before that, or ctx ends, kvd is
+// opened again.
+func Turn(ctx context.Context, kvd *clientv3.Client, cfg Config) (revision int64, err error) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	var reached atomic.Int64
+	caught := make(chan struct{}, 1)
+	tell := cfg.OnProgress
+	cfg.OnProgress = func(p Progress) {
+		reached.Store(p.Reached)
+		if p.Reached >= p.Current {
+			select {
+			case caught <- struct{}{}:
+			default:
+			}
+		}
+		if tell != nil {
+			tell(p)
+		}
+	}
+	ended := make(chan error, 1)
+	go func() { ended <- Run(ctx, cfg) }()
+	select {
+	case <-caught:
+	case err := <-ended:
+		return 0, err
+	}
+
+	closed := false
+	defer func() {
+		if !closed {
+			opening, end := context.WithTimeout(context.WithoutCancel(ctx), patience.Attempt)
+			defer end()
+			err = errors.Join(err, alarm(opening, kvd, etcdserverpb.AlarmRequest_DEACTIVATE))
+		}
+	}()
+	if err := alarm(ctx, kvd, etcdserverpb.AlarmRequest_ACTIVATE); err != nil {
+		return 0, fmt.Errorf("fencing kvd: %w", err)
+	}
+	last, since := int64(0), time.Now()
+	ticker := time.NewTicker(100 * time.Millisecond)
+	defer ticker.Stop()
+	for {
+		current, err := cfg.From.Revision(ctx)
+		if err != nil {
+			return 0, err
+		}
+		if current != last {
+			last, since = current, time.Now()
+		}
+		if time.Since(since) >= settle && reached.Load() >= last {
+			break
+		}
+		select {
+		case <-ticker.C:
+		case err := <-ended:
+			return 0, err
+		}
+	}
+	cancel(errTurned)
+	if err := <-ended; !errors.Is(err, errTurned) {
+		return 0, err
+	}
+	// From here on clients may write to the etcd, so kvd must stay closed whatever the answer is.
+	closed = true
+	releasing, end := context.WithTimeout(context.WithoutCancel(ctx), patience.Attempt)
+	defer end()
+	return last, fence.Release(releasing, cfg.To)
+}
+
+// alarm raises or ends kvd's alarm.
+func alarm(ctx context.Context, kvd *clientv3.Client, action etcdserverpb.AlarmRequest_AlarmAction) error {
+	p := patience.Patience{Server: "kvd"}
+	return p.Do(ctx, "changing the alarm that fences kvd", func(ctx context.Context) error {
+		_, err := etcdserverpb.NewMaintenanceClient(kvd.ActiveConnection()).
+			Alarm(ctx, &etcdserverpb.AlarmRequest{Action: action, MemberID: alarmid.Fence, Alarm: etcdserverpb.AlarmType_CORRUPT})
+		return err
+	})
+}

@@ -1,0 +1,74 @@
+package proxy
+
+import (
+	"context"
+	"strings"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
+
+	"github.com/kvd-io/kvd/cmd/internal/migrate/internal/patience"
+	"github.com/kvd-io/kvd/cmd/internal/migrate/internal/verbatim"
+)
+
+// waiting are requests that may wait as long as somebody else holds something. Where that changes
+// sides, they are asked there anew, which finds the place in the queue that they had.
+var waiting = map[string]bool{
+	"/v3lockpb.Lock/Lock":             true,
+	"/v3electionpb.Election/Campaign": true,
+}
+
+// always tells requests that are about the side itself and do not wait for the move.
+func always(method string) bool {
+	return strings.HasPrefix(method, "/etcdserverpb.Maintenance/") || strings.HasPrefix(method, "/etcdserverpb.Cluster/") ||
+		strings.HasPrefix(method, "/grpc.health.v1.Health/")
+}
+
+// unary forwards a request that has one answer.
+func (p *Proxy) unary(ctx context.Context, stream grpc.ServerStream, method string) error {
+	in := new(verbatim.Frame)
+	if err := stream.RecvMsg(in); err != nil {
+		return err
+	}
+	for {
+		now := p.standing.Load()
+		if !always(method) {
+			var err error
+			if now, err = p.confirm(ctx); err != nil {
+				return err
+			}
+		}
+		out, header, trailer, err := p.invoke(ctx, now.side, method, in)
+		switch {
+		case err != nil && patience.Is(err, rpctypes.ErrGRPCCorrupt) && !always(method):
+			if p.refused(ctx, now) {
+				continue
+			}
+		case err != nil && waiting[method] && p.moved(now.side) && ctx.Err() == nil:
+			continue
+		}
+		if headerErr := stream.SetHeader(header); headerErr != nil {
+			return headerErr
+		}
+		stream.SetTrailer(trailer)
+		if err != nil {
+			return err
+		}
+		return stream.SendMsg(out)
+	}
+}
+
+// invoke sends a request once.
+func (p *Proxy) invoke(ctx context.Context, to *side, method string, in *verbatim.Frame) (out *verbatim.Frame, header, trailer metadata.MD, err error) {
+	if waiting[method] {
+		var cancel context.CancelFunc
+		ctx, cancel = p.whileAt(ctx, to)
+		defer cancel()
+	}
+	to.requests.Add(1)
+	out = new(verbatim.Frame)
+	opts := append([]grpc.CallOption{grpc.Header(&header), grpc.Trailer(&trailer)}, callOptions...)
+	err = to.forward.ActiveConnection().Invoke(ctx, method, in, out, opts...)
+	return out, header, trailer, err
+}

@@ -1,0 +1,306 @@
+package standby
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"sync"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/kvd-io/kvd/cmd/internal/migrate/source"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+)
+
+// Phase is what a Carrier does.
+type Phase string
+
+// The phases, in their order.
+const (
+	// Saving: the source's snapshot is downloaded. Done and Total are bytes.
+	Saving Phase = "saving"
+	// Copying: the snapshot goes to the standby. Done and Total are revisions.
+	Copying Phase = "copying"
+	// Following: what changes goes to the standby. Done is the revision that it has reached, Total
+	// the source's.
+	Following Phase = "following"
+)
+
+// Progress tells how far a Carrier is.
+type Progress struct {
+	Phase Phase
+	Done  int64
+	Total int64
+	// Elapsed is for how long the phase has lasted.
+	Elapsed time.Duration
+}
+
+// Left is how long the phase lasts yet, if it goes on as before; 0 if nobody knows.
+func (p Progress) Left() time.Duration {
+	if p.Phase == Following || p.Done <= 0 || p.Total <= p.Done {
+		return 0
+	}
+	return time.Duration(float64(p.Elapsed) * float64(p.Total-p.Done) / float64(p.Done))
+}
+
+// Config says what to carry where.
+type Config struct {
+	// Source is all keys of the source.
+	Source *source.Source
+	// Name is how people call the source. The standby tells it to clients.
+	Name string
+	// Standby is a client of the cluster that becomes the standby, or is one. Its user needs the
+	// role root there as soon as the source's users are.
+	Standby *clientv3.Client
+	// Dir is where the snapshot lies for a while; the directory for temporary files if it is empty.
+	Dir string
+	// Place says where the carrier runs, for those who ask the standby how far it is.
+	Place string
+	// OnProgress is told how far it is, from one goroutine after the other; nil for nobody.
+	OnProgress func(Progress)
+	// OnTrouble is told what failed and is tried again; nil for nobody.
+	OnTrouble func(error)
+}
+
+// Carrier feeds one standby.
+type Carrier struct {
+	cfg Config
+	// number tells the carrier from all others.
+	number uint64
+	source uint64
+	// telling is held while OnProgress runs. It guards progress, the last one that it was told, and
+	// began, the beginning of that phase.
+	telling  sync.Mutex
+	progress Progress
+	began    time.Time
+
+	mu struct {
+		sync.Mutex
+		session uint64
+		// users is the version of the users and roles that the standby has, known whether that is
+		// certain.
+		users source.AuthVersion
+		known bool
+	}
+}
+
+// feeding is the number of the carrier's session, 0 before it has one.
+func (c *Carrier) feeding() uint64 {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.mu.session
+}
+
+// usersAt is the version of the users and roles that the standby has, if it is known.
+func (c *Carrier) usersAt() (version source.AuthVersion, known bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.mu.users, c.mu.known
+}
+
+func (c *Carrier) setUsersAt(version source.AuthVersion) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.mu.users, c.mu.known = version, true
+}
+
+// New makes a Carrier. It does nothing before Run.
+func New(cfg Config) (*Carrier, error) {
+	if cfg.Source == nil || cfg.Standby == nil {
+		return nil, errors.New("standby: a source and a standby are needed")
+	}
+	return &Carrier{cfg: cfg, number: rand.Uint64()}, nil
+}
+
+// ErrTakenOver says that another Carrier feeds the standby by now.
+var ErrTakenOver = errors.New("another process has taken over replication to the standby, or the cutover is complete")
+
+const (
+	pauseFirst = 20 * time.Millisecond
+	pauseMost  = time.Second
+	// leasesEvery and usersEvery are how often it is looked whether those of the source have
+	// changed.
+	leasesEvery = time.Second
+	usersEvery  = 5 * time.Second
+	// reportEvery is how often the standby is told how far the carrier is.
+	reportEvery   = 2 * time.Second
+	reportTimeout = 5 * time.Second
+)
+
+func (c *Carrier) admin() kvdpb.StandbyAdminClient {
+	return kvdpb.NewStandbyAdminClient(c.cfg.Standby.ActiveConnection())
+}
+
+func (c *Carrier) tell(phase Phase, done, total int64) {
+	c.telling.Lock()
+	defer c.telling.Unlock()
+	now := time.Now()
+	if c.progress.Phase != phase || done < c.progress.Done {
+		c.began = now
+	}
+	c.progress = Progress{Phase: phase, Done: done, Total: total, Elapsed: now.Sub(c.began)}
+	if c.cfg.OnProgress != nil {
+		c.cfg.OnProgress(c.progress)
+	}
+}
+
+// report tells the standby every now and then how far the carrier is, until ctx ends. over is
+// called if another one feeds it by now: while nothing changes at the source, nobody else would
+// notice.
+func (c *Carrier) report(ctx context.Context, over func(error)) {
+	ticker := time.NewTicker(reportEvery)
+	defer ticker.Stop()
+	for {
+		c.telling.Lock()
+		p := c.progress
+		c.telling.Unlock()
+		if session := c.feeding(); session > 0 && p.Phase != "" {
+			attempt, cancel := context.WithTimeout(ctx, reportTimeout)
+			_, err := c.admin().Tell(attempt, &kvdpb.StandbyTellRequest{Session: session, Progress: &kvdpb.StandbyProgress{
+				Feeder: c.cfg.Place, Phase: string(p.Phase), Done: p.Done, Total: p.Total, ElapsedMs: p.Elapsed.Milliseconds()}})
+			if err != nil {
+				// What is lost is told again. A session of this carrier's own may have begun
+				// meanwhile.
+				now, err := c.admin().Status(attempt, &kvdpb.StandbyStatusRequest{})
+				if err == nil && now.GetStandby().GetFeeder() != c.number {
+					over(ErrTakenOver)
+				}
+			}
+			cancel()
+		}
+		select {
+		case <-ticker.C:
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// Run carries until ctx ends, or the standby cannot go on.
+func (c *Carrier) Run(ctx context.Context) error {
+	ctx, over := context.WithCancelCause(ctx)
+	var reports sync.WaitGroup
+	reports.Go(func() { c.report(ctx, over) })
+	defer reports.Wait()
+	defer over(nil)
+	state, err := c.cfg.Source.State(ctx)
+	if err != nil {
+		return err
+	}
+	c.source = state.ClusterID
+	var now *kvdpb.StandbyStatus
+	for pause := pauseFirst; now == nil; pause = min(2*pause, pauseMost) {
+		now, err = c.enter(ctx, false)
+		if err = c.judge(ctx, err, pause); err != nil {
+			return err
+		}
+	}
+	// A cluster that was never written to is at revision 1.
+	copies := now.Reached <= 1 || now.Copying
+	if !copies {
+		// It has users and roles of the source, of the version that it tells itself.
+		for pause, known := pauseFirst, false; !known; pause = min(2*pause, pauseMost) {
+			if err = c.judge(ctx, c.readUsers(ctx), pause); err != nil {
+				return err
+			}
+			_, known = c.usersAt()
+		}
+	}
+	for pause := pauseFirst; ; pause = min(2*pause, pauseMost) {
+		if copies {
+			err = c.copy(ctx)
+			copies = err != nil
+		} else {
+			err = c.follow(ctx)
+		}
+		var compacted *source.CompactedError
+		if errors.As(err, &compacted) {
+			copies, err = true, nil
+		}
+		if err == nil {
+			pause = pauseFirst
+		}
+		if err = c.judge(ctx, err, pause); err != nil {
+			return err
+		}
+	}
+}
+
+// readUsers reads which version of users and roles the standby has.
+func (c *Carrier) readUsers(ctx context.Context) error {
+	now, err := etcdserverpb.NewAuthClient(c.cfg.Standby.ActiveConnection()).AuthStatus(ctx, &etcdserverpb.AuthStatusRequest{})
+	if err != nil {
+		return err
+	}
+	c.setUsersAt(source.AuthVersion{Revision: now.AuthRevision, Enabled: now.Enabled})
+	return nil
+}
+
+// enter begins a session: the first one, which ends that of whoever fed the standby before, or
+// another one. Each call that writes has its own, so that nothing of an earlier one can come after
+// it.
+func (c *Carrier) enter(ctx context.Context, again bool) (*kvdpb.StandbyStatus, error) {
+	now, err := c.admin().Follow(ctx, &kvdpb.StandbyFollow{Source: c.source, Name: c.cfg.Name, Feeder: c.number, Again: again})
+	if err != nil {
+		return nil, err
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.mu.session = now.GetStandby().GetSession()
+	return now, nil
+}
+
+// judge waits where an error may be gone at another try, and returns any other one.
+func (c *Carrier) judge(ctx context.Context, err error, pause time.Duration) error {
+	if ctx.Err() != nil {
+		return context.Cause(ctx)
+	}
+	if err == nil {
+		return nil
+	}
+	var other interface{ GRPCStatus() *status.Status }
+	if !errors.As(err, &other) {
+		return err
+	}
+	switch other.GRPCStatus().Code() {
+	case codes.Aborted:
+		return fmt.Errorf("%w: %w", ErrTakenOver, err)
+	case codes.Unavailable, codes.DeadlineExceeded, codes.Canceled, codes.ResourceExhausted, codes.Unauthenticated, codes.Unknown:
+	default:
+		return err
+	}
+	if c.cfg.OnTrouble != nil {
+		c.cfg.OnTrouble(err)
+	}
+	timer := time.NewTimer(pause)
+	defer timer.Stop()
+	select {
+	case <-timer.C:
+		return nil
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+}
+
+// snapshot downloads the source's snapshot. remove is called when it is not needed any more.
+func (c *Carrier) snapshot(ctx context.Context) (path string, remove func(), err error) {
+	dir, err := os.MkdirTemp(c.cfg.Dir, "standby-copy-*")
+	if err != nil {
+		return "", nil, fmt.Errorf("create a temporary directory for the source's snapshot: %w", err)
+	}
+	remove = func() { _ = os.RemoveAll(dir) } // what stays is in the directory for temporary files
+	path = filepath.Join(dir, "snapshot")
+	err = c.cfg.Source.Save(ctx, path, func(done, total int64) { c.tell(Saving, done, total) })
+	if err != nil {
+		remove()
+		return "", nil, err
+	}
+	return path, remove, nil
+}

@@ -1,0 +1,7 @@
+// Package alarmid defines the member IDs of alarms that do not belong to a real member. The tool
+// that raises such an alarm and the server that reports it share these values, which never change.
+package alarmid
+
+// Fence is the member ID of the CORRUPT alarm that blocks writes during a migration. It
+// distinguishes the fence from a corrupt member. As bytes it reads "kvdfence".
+const Fence uint64 = 0x6b766466656e6365
