@@ -93,7 +93,7 @@ type Service struct {
 	hasher *hasher
 	// known are the rules of the last state that was looked at.
 	known atomic.Pointer[Rules]
-	// keys tells which keys are attached to a lease, nil if nothing does.
+	// keys returns which keys are attached to a lease, nil if nothing does.
 	keys atomic.Pointer[LeaseKeys]
 
 	mu struct {
@@ -112,12 +112,11 @@ type Service struct {
 	wg     sync.WaitGroup
 }
 
-// LeaseKeys tells which keys are attached to a lease; none for a lease that does
-// not exist.
+// LeaseKeys returns which keys are attached to a lease; none for a lease that does not exist.
 type LeaseKeys func(ctx context.Context, lease int64) ([][]byte, error)
 
-// NewService makes a service, which must be closed. Changed must be called
-// whenever Placement.Auth answers another state.
+// NewService returns a service, which must be closed. Changed must be called whenever
+// Placement.Auth answers another state.
 func NewService(cfg Config) (*Service, error) {
 	if err := cfg.fill(); err != nil {
 		return nil, err
@@ -143,10 +142,10 @@ func (s *Service) Close() {
 	s.wg.Wait()
 }
 
-// SetLeaseKeys tells how to find the keys of a lease.
+// SetLeaseKeys returns how to find the keys of a lease.
 func (s *Service) SetLeaseKeys(f LeaseKeys) { s.keys.Store(&f) }
 
-// Off tells whether there is nothing to check, as far as this member knows: auth is off, and the
+// Off reports whether there is nothing to check, as far as this member knows: auth is off, and the
 // cluster is no standby.
 func (s *Service) Off() bool { return s.cfg.Placement.Auth().Version() == 0 }
 
@@ -163,7 +162,7 @@ func (s *Service) Rules() *Rules {
 	return next
 }
 
-// Changed tells that there may be newer rules.
+// Changed means that there may be newer rules.
 func (s *Service) Changed() {
 	on := !s.Off()
 	s.mu.Lock()
@@ -188,9 +187,9 @@ func (s *Service) News() <-chan struct{} {
 // Check answers etcd's error if a caller may not do something.
 type Check func(c *Caller) error
 
-// Run carries out a request of a client: check says whether it is permitted, do
-// carries it out. do must pass its context on to whoever compares versions; where
-// it ends in shard.ErrOldAuth, the request is checked and carried out anew.
+// Run carries out a request of a client: check reports whether it is permitted, do carries it out.
+// do must pass its context on to whoever compares versions; where it ends in ownership.ErrOldAuth,
+// the request is checked and carried out again.
 func (s *Service) Run(ctx context.Context, check Check, do func(ctx context.Context) error) error {
 	return s.carryOut(ctx, check, do, false)
 }
@@ -262,8 +261,8 @@ func (s *Service) await(ctx context.Context, changed <-chan struct{}, wait time.
 	return nil
 }
 
-// confirm tells whether some rules are the present ones. While auth is off, as
-// far as is known here, a member that reaches no sequencer takes that for true.
+// confirm reports whether some rules are the present ones. While auth is off, as far as is known
+// here, a member that reaches no sequencer takes that for true.
 func (s *Service) confirm(ctx context.Context, rules *Rules) (current bool, err error) {
 	patience := s.cfg.RequestTimeout
 	if rules.Version() == 0 {
@@ -298,8 +297,8 @@ func (s *Service) heard(at time.Time) {
 	}
 }
 
-// Fresh answers an error if what asks nobody must not be served: auth is on, and
-// whether the rules are the present ones has not been heard for too long.
+// Fresh returns an error if what asks nobody must not be served: auth is on, and whether the rules
+// are the present ones has not been heard for too long.
 func (s *Service) Fresh() error {
 	if s.Off() {
 		return nil

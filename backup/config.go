@@ -15,7 +15,7 @@ import (
 
 // Cluster is what a save needs to know of the cluster.
 type Cluster interface {
-	// Current is the sequencer's; see shard.Sequencer.
+	// Current is the sequencer's; see ownership.Sequencer.
 	Current(ctx context.Context) (ownership.Grant, error)
 	// Barrier returns once this member has applied what placement had decided when
 	// it was called.
@@ -44,7 +44,7 @@ type Config struct {
 	Dir      string
 	Cluster  Cluster
 	Replicas Replicas
-	// Alone tells whether this member has lost the majority: then it saves what it has. It may be
+	// Alone reports whether this member has lost the majority: then it saves what it has. It may be
 	// nil.
 	Alone func() bool
 	// Alarms returns the alarms that are raised. It may be nil.

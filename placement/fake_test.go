@@ -216,7 +216,7 @@ func (r *fakeReplica) catchUp() {
 	l.mu.Unlock()
 	for _, cmd := range todo {
 		r.applied++
-		e := []Entry{{Index: uint64(r.applied), Cmd: cmd}}
+		e := []multiraft.Entry{{Index: uint64(r.applied), Cmd: cmd}}
 		if err := r.machine.Apply(e); err != nil {
 			panic(err)
 		}

@@ -9,6 +9,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/kvd-io/kvd/multiraft"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/version"
@@ -75,7 +76,7 @@ func (m *Machine) show(index uint64) {
 
 // Apply applies entries in order and fills in their results. An error means that
 // the member must stop.
-func (m *Machine) Apply(entries []Entry) error {
+func (m *Machine) Apply(entries []multiraft.Entry) error {
 	if m.closed {
 		return errors.New("placement machine is closed")
 	}

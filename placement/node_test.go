@@ -681,7 +681,7 @@ func chaos(t *testing.T, c *cluster, ctx context.Context, seed int64) {
 					// Half of the callers give up early, as deposed owners do.
 					ctx, cancel := context.WithTimeout(ctx, time.Duration(1+k)*200*time.Millisecond)
 					o := op{from: time.Now(), n: k}
-					var g Grant
+					var g ownership.Grant
 					var err error
 					if k == 0 {
 						g, err = n.Current(ctx)

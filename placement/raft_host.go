@@ -10,10 +10,6 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// Entry is one raft entry on its way through the state machine, which fills in
-// Result (a PlacementResult_Rejection) and Data (an encoded PlacementResult).
-type Entry = multiraft.Entry
-
 var _ multiraft.StateMachine = (*Machine)(nil)
 
 // hostRaft is the placement group's replica of a multiraft host.

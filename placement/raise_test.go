@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/kvd-io/kvd/multiraft"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/version"
@@ -122,10 +123,10 @@ func TestStampComesBeforeTheData(t *testing.T) {
 	_, err := m.Open(nil)
 	require.NoError(t, err)
 	own := &kvdpb.Claim{Member: 1, Replica: 1, Incarnation: 1}
-	entry := func(i uint64, c *kvdpb.PlacementCommand) []Entry {
+	entry := func(i uint64, c *kvdpb.PlacementCommand) []multiraft.Entry {
 		b, err := proto.Marshal(c)
 		require.NoError(t, err)
-		return []Entry{{Index: i, Cmd: b}}
+		return []multiraft.Entry{{Index: i, Cmd: b}}
 	}
 	require.NoError(t, m.Apply(entry(1, clusterstate.Command(testInit(t, 1)))))
 	require.NoError(t, m.Apply(entry(1, clusterstate.Command(own))))

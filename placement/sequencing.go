@@ -49,33 +49,35 @@ func newSequencing(l *local) *sequencing {
 	return s
 }
 
-// Allocate allots n consecutive revisions; Grant.First is the smallest. It waits
+// Allocate allots n consecutive revisions; ownership.Grant.First is the smallest. It waits
 // for a sequencer that serves. Ending ctx after the message has left loses the
 // revisions: only an owner that has been deposed may do so. auth is the auth
-// version under which the writers were checked, shard.AuthExempt for kvd's own:
-// shard.ErrOldAuth says that it is not the present one, and nothing is allotted.
-func (n *Node) Allocate(ctx context.Context, count int, auth uint64) (Grant, error) {
+// version under which the writers were checked, ownership.AuthExempt for kvd's own:
+// ownership.ErrOldAuth says that it is not the present one, and nothing is allotted.
+func (n *Node) Allocate(ctx context.Context, count int, auth uint64) (ownership.Grant, error) {
 	if count <= 0 {
-		return Grant{}, fmt.Errorf("placement: allocation of %d revisions", count)
+		return ownership.Grant{}, fmt.Errorf("placement: allocation of %d revisions", count)
 	}
 	return n.sequencing.ask(ctx, int64(count), auth)
 }
 
-// Current answers the largest revision that was allotted, from a message that
-// left after the call. It waits for a sequencer that serves.
-func (n *Node) Current(ctx context.Context) (Grant, error) { return n.sequencing.ask(ctx, 0, 0) }
+// Current returns the largest revision that was allotted, from a message that left after the call.
+// It waits for a sequencer that serves.
+func (n *Node) Current(ctx context.Context) (ownership.Grant, error) {
+	return n.sequencing.ask(ctx, 0, 0)
+}
 
 // TryCurrent is Current where it is a function call: on the sequencer's member,
 // inside its lease.
-func (n *Node) TryCurrent() (Grant, bool) {
+func (n *Node) TryCurrent() (ownership.Grant, bool) {
 	if n.sequencing.client.Waiting.Load() != 0 {
-		return Grant{}, false
+		return ownership.Grant{}, false
 	}
 	g, ok, _ := n.sequencing.seq.Try(0, 0)
 	return g, ok
 }
 
-func (s *sequencing) ask(ctx context.Context, count int64, auth uint64) (Grant, error) {
+func (s *sequencing) ask(ctx context.Context, count int64, auth uint64) (ownership.Grant, error) {
 	if count <= sequencer.MaxAllocate && s.client.Waiting.Load() == 0 {
 		if g, ok, err := s.seq.Try(count, auth); ok {
 			return g, err
@@ -84,9 +86,8 @@ func (s *sequencing) ask(ctx context.Context, count int64, auth uint64) (Grant, 
 	return s.client.Request(ctx, sequencer.MainLane, count, auth)
 }
 
-// Probe answers a reading of the sequencer's clock, or *ownership.ErrNotServing
-// from a sequencer that has claimed and does not serve yet. The message left
-// after the call.
+// Probe returns a reading of the sequencer's clock, or *ownership.ErrNotServing from a sequencer
+// that has claimed and does not serve yet. The message left after the call.
 func (n *Node) Probe(ctx context.Context) (ownership.Stamp, error) {
 	g, err := n.sequencing.client.Request(ctx, sequencer.ProbeLane, 0, 0)
 	return g.Stamp, err
@@ -211,3 +212,5 @@ func (s *sequencing) runWindow() {
 		}
 	}
 }
+
+var _ ownership.Sequencer = (*Node)(nil)

@@ -12,6 +12,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/kvd-io/kvd/internal/known"
+	"github.com/kvd-io/kvd/multiraft"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -189,7 +190,7 @@ func TestSplitsAgainstCells(t *testing.T) {
 			b, err := proto.Marshal(cmd)
 			require.NoError(rt, err)
 			index++
-			e := []Entry{{Index: index, Cmd: b}}
+			e := []multiraft.Entry{{Index: index, Cmd: b}}
 			require.NoError(rt, m.Apply(e))
 			res := &kvdpb.PlacementResult{}
 			require.NoError(rt, proto.Unmarshal(e[0].Data, res))
@@ -226,7 +227,7 @@ func TestSplitsAgainstCells(t *testing.T) {
 			"garbage": func(rt *rapid.T) {
 				index++
 				// No message begins with a field of wire type 7.
-				e := []Entry{{Index: index, Cmd: append([]byte{0x0f}, rapid.SliceOfN(rapid.Byte(), 0, 3).Draw(rt, "bytes")...)}}
+				e := []multiraft.Entry{{Index: index, Cmd: append([]byte{0x0f}, rapid.SliceOfN(rapid.Byte(), 0, 3).Draw(rt, "bytes")...)}}
 				require.NoError(rt, m.Apply(e))
 				require.NotZero(rt, e[0].Result)
 			},
@@ -289,7 +290,7 @@ func TestSnapshotRefusesGarbage(t *testing.T) {
 	require.NoError(t, err)
 	b, err := proto.Marshal(clusterstate.Command(testInit(t, 3)))
 	require.NoError(t, err)
-	require.NoError(t, m.Apply([]Entry{{Index: 5, Cmd: b}}))
+	require.NoError(t, m.Apply([]multiraft.Entry{{Index: 5, Cmd: b}}))
 	captured, err := m.PrepareSnapshot()
 	require.NoError(t, err)
 	good := captured.([]byte)
@@ -301,12 +302,12 @@ func TestSnapshotRefusesGarbage(t *testing.T) {
 		_, _, err = readSnapshot(bytes.NewReader(good[:i]))
 		require.Error(t, err, "cut at %d", i)
 	}
-	require.NoError(t, m.Apply([]Entry{{Index: 9, Cmd: nil}}))
+	require.NoError(t, m.Apply([]multiraft.Entry{{Index: 9, Cmd: nil}}))
 	require.ErrorContains(t, m.RecoverFromSnapshot(bytes.NewReader(good), nil), "behind")
 	require.Error(t, m.SaveSnapshot("x", &bytes.Buffer{}, nil))
 	require.NoError(t, m.Close())
 	require.NoError(t, m.Close())
-	require.Error(t, m.Apply([]Entry{{Index: 10}}))
+	require.Error(t, m.Apply([]multiraft.Entry{{Index: 10}}))
 }
 
 func FuzzReadSnapshot(f *testing.F) {
@@ -317,7 +318,7 @@ func FuzzReadSnapshot(f *testing.F) {
 		if in != nil {
 			b, err := proto.Marshal(clusterstate.Command(in))
 			require.NoError(f, err)
-			require.NoError(f, m.Apply([]Entry{{Index: 5, Cmd: b}}))
+			require.NoError(f, m.Apply([]multiraft.Entry{{Index: 5, Cmd: b}}))
 		}
 		captured, err := m.PrepareSnapshot()
 		require.NoError(f, err)
@@ -343,7 +344,7 @@ func FuzzApply(f *testing.F) {
 		first, err := proto.Marshal(clusterstate.Command(testInit(t, 3)))
 		require.NoError(t, err)
 		for i, cmd := range [][]byte{b, first, b, b} {
-			err := m.Apply([]Entry{{Index: uint64(i) + 1, Cmd: cmd}})
+			err := m.Apply([]multiraft.Entry{{Index: uint64(i) + 1, Cmd: cmd}})
 			if newer := (*known.Error)(nil); errors.As(err, &newer) {
 				break // the member ends, and applies nothing more until it is upgraded
 			}

@@ -20,9 +20,8 @@ import (
 
 // Stores opens snapshots of the local replicas' stores.
 type Stores interface {
-	// Snapshot answers the state of a local replica's store after everything
-	// that the hub was told of the shard before the call. ErrNoReplica, or any
-	// other error, if there is none here now.
+	// Snapshot returns the state of a local replica's store after everything that the hub was told
+	// of the shard before the call. ErrNoReplica, or any other error, if there is none here now.
 	Snapshot(shard uint64) (Snapshot, error)
 }
 
@@ -34,7 +33,7 @@ type Snapshot interface {
 	Close()
 }
 
-// ErrNoReplica says that this member holds no replica of a shard.
+// ErrNoReplica means that this member holds no replica of a shard.
 var ErrNoReplica = errors.New("watch: no replica of the shard here")
 
 // Resolver asks the owners of shards how far their shards are resolved.
@@ -56,13 +55,13 @@ type TryResolver interface {
 	TryResolve(revision int64, shards []uint64, answer func(shard.Resolved))
 }
 
-// Revisions tells the current revision; every shard.Sequencer does.
+// Revisions returns the current revision; every ownership.Sequencer does.
 type Revisions interface {
 	Current(ctx context.Context) (ownership.Grant, error)
 	TryCurrent() (ownership.Grant, bool)
 }
 
-// RangeMap says which shard holds which keys; *placement.Map is one.
+// RangeMap says which shard holds which keys; *clusterstate.Map is one.
 type RangeMap interface {
 	// Overlapping returns the descriptors of the shards that hold a part of the
 	// span, in key order.
@@ -81,16 +80,15 @@ type Config struct {
 	Stores    Stores
 	Resolver  Resolver
 	Revisions Revisions
-	// Map answers the range map that this member has followed to. Nil: keys
-	// without a local replica are not served.
+	// Map returns the range map that this member has followed to. Nil: keys without a local replica
+	// are not served.
 	Map func() RangeMap
 	// Peers carries feeds. Nil: keys without a local replica are not served.
 	Peers Peers
-	// Leaves tells whether another member has said that it is stopping. Nil for never.
+	// Leaves reports whether another member has said that it is stopping. Nil for never.
 	Leaves func(member uint64) bool
-	// Fenced tells whether this member's replica of a shard was found to differ from
-	// the others: its keys are followed elsewhere. MapChanged tells that it may have
-	// changed. Nil for never.
+	// Fenced reports whether this member's replica of a shard was found to differ from the others:
+	// its keys are followed elsewhere. MapChanged tells that it may have changed. Nil for never.
 	Fenced func(shard uint64) bool
 	// Election is raft's election timeout, which protocol timeouts grow with. Zero means the
 	// default.

@@ -94,11 +94,10 @@ func (h *Hub) newStream(stats *counters) *Stream {
 	return s
 }
 
-// Create begins a watch as the client's request says. Whatever is wrong with the
-// request is answered on the stream, as etcd does; the error says that the
-// stream is closed or ctx ended, or, as shard.ErrOldAuth, that the request was
-// checked under another version of auth (auth.Version of ctx) than the present
-// one: then there is no watch, and it may be checked and created anew.
+// Create begins a watch as the client's request says. Whatever is wrong with the request is
+// answered on the stream, as etcd does; the error says that the stream is closed or ctx ended, or,
+// as ownership.ErrOldAuth, that the request was checked under another version of auth (auth.Version
+// of ctx) than the present one: then there is no watch, and it may be checked and created again.
 //
 // A watch that is created without a revision sees every write that starts after
 // the response was sent.
@@ -204,7 +203,7 @@ func (s *Stream) admit(w *watcher, id, revision int64) error {
 	return nil
 }
 
-// refuse answers a request for a watch that cannot be.
+// refuse returns a request for a watch that cannot be.
 func (s *Stream) refuse(revision int64, reason string) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -215,8 +214,8 @@ func (s *Stream) refuse(revision int64, reason string) error {
 	return nil
 }
 
-// Refuse answers a request that the caller turned down before it got here, such
-// as for want of permission.
+// Refuse returns a request that the caller turned down before it got here, such as for want of
+// permission.
 func (s *Stream) Refuse(ctx context.Context, reason string) error {
 	if err := s.waitForRoom(ctx); err != nil {
 		return err
@@ -317,7 +316,7 @@ func (s *Stream) limitLocked(live bool) int64 {
 	return limit
 }
 
-// hasRoom tells whether the queue would take history.
+// hasRoom reports whether the queue would take history.
 func (s *Stream) hasRoom() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()

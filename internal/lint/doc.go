@@ -5,6 +5,7 @@
 //     auth, placement and shard side by side, then mvcc and multiraft, then the helpers in
 //     internal, which import only each other and proto.
 //   - Only multiraft imports Dragonboat.
+//   - Names kept for compatibility are marked as deprecated, declared in deprecated.go, and unused.
 //   - Every package describes itself in doc.go.
 //   - No test sleeps.
 //   - No comment marks unfinished work, and comments wrap at 100 columns.

@@ -63,11 +63,7 @@ func TestHelpersStayInTheLowestLayer(t *testing.T) {
 }
 
 func TestImportsPointDown(t *testing.T) {
-	modules := otherModules(t)
-	for _, file := range goFiles(t) {
-		if file.within(modules...) {
-			continue
-		}
+	for _, file := range ownFiles(t) {
 		from, layer, ok := layerOf(file.dir)
 		if !ok {
 			t.Errorf("%s: the directory has no layer: add it to internal/lint/imports_test.go", file.path)

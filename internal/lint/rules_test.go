@@ -101,14 +101,11 @@ func TestEveryDependencyHasItsReason(t *testing.T) {
 const commentWidth = 100
 
 func TestCommentsWrap(t *testing.T) {
-	top := root(t)
 	for _, file := range goFiles(t) {
 		if file.generated {
 			continue
 		}
-		source, err := os.ReadFile(filepath.Join(top, file.path))
-		require.NoError(t, err)
-		lines := strings.Split(string(source), "\n")
+		lines := strings.Split(file.source, "\n")
 		for _, group := range file.syntax.Comments {
 			for _, comment := range group.List {
 				first := file.positions.Position(comment.Pos()).Line

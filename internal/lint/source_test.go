@@ -6,6 +6,7 @@ import (
 	"go/token"
 	"io/fs"
 	"os"
+	"path"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -21,6 +22,7 @@ const module = "github.com/kvd-io/kvd"
 type goFile struct {
 	path      string // relative to the root, with slashes
 	dir       string // relative to the root, "." for the root
+	source    string
 	syntax    *ast.File
 	positions *token.FileSet
 	generated bool
@@ -31,16 +33,6 @@ func (f *goFile) test() bool { return strings.HasSuffix(f.path, "_test.go") }
 // within reports whether the file is in one of the directories or below it.
 func (f *goFile) within(dirs ...string) bool {
 	return slices.ContainsFunc(dirs, func(dir string) bool { return strings.HasPrefix(f.path, dir+"/") })
-}
-
-// otherModules returns the directories below the root that have a go.mod.
-func otherModules(t *testing.T) (dirs []string) {
-	for _, path := range files(t) {
-		if dir, ok := strings.CutSuffix(path, "/go.mod"); ok {
-			dirs = append(dirs, dir)
-		}
-	}
-	return dirs
 }
 
 // imports returns the paths that the file imports, with their positions.
@@ -99,22 +91,41 @@ func files(t *testing.T) []string {
 	return found
 }
 
-// goFiles parses all Go files of the repository, those of its other modules included.
+// parsed caches the result of goFiles. The tests of this package do not run in parallel.
+var parsed []*goFile
+
+// goFiles parses all Go files of the repository, including those of its other modules.
 func goFiles(t *testing.T) []*goFile {
-	top := root(t)
-	var parsed []*goFile
-	for _, path := range files(t) {
-		if !strings.HasSuffix(path, ".go") {
-			continue
+	if parsed == nil {
+		var all []*goFile
+		for _, path := range files(t) {
+			if strings.HasSuffix(path, ".go") {
+				all = append(all, parse(t, path, readFile(t, path)))
+			}
 		}
-		positions := token.NewFileSet()
-		syntax, err := parser.ParseFile(positions, filepath.Join(top, path), nil, parser.ParseComments)
-		require.NoError(t, err)
-		parsed = append(parsed, &goFile{
-			path: path, dir: filepath.ToSlash(filepath.Dir(path)),
-			syntax: syntax, positions: positions, generated: ast.IsGenerated(syntax),
-		})
+		require.NotEmpty(t, all)
+		parsed = all
 	}
-	require.NotEmpty(t, parsed)
 	return parsed
 }
+
+// ownFiles returns the Go files of the main module.
+func ownFiles(t *testing.T) []*goFile {
+	var modules []string
+	for _, path := range files(t) {
+		if dir, ok := strings.CutSuffix(path, "/go.mod"); ok {
+			modules = append(modules, dir)
+		}
+	}
+	return slices.DeleteFunc(slices.Clone(goFiles(t)), func(f *goFile) bool { return f.within(modules...) })
+}
+
+func parse(t *testing.T, name, source string) *goFile {
+	positions := token.NewFileSet()
+	syntax, err := parser.ParseFile(positions, name, source, parser.ParseComments|parser.SkipObjectResolution)
+	require.NoError(t, err)
+	return &goFile{path: name, dir: path.Dir(name), source: source, syntax: syntax, positions: positions, generated: ast.IsGenerated(syntax)}
+}
+
+// recordDir has one generated file for each released package. The file uses every exported name.
+const recordDir = "tests/promised/programs"

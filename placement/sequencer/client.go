@@ -12,10 +12,10 @@ import (
 	"github.com/kvd-io/kvd/shard/ownership"
 )
 
-// ErrBusy says that too many callers wait for the sequencer.
+// ErrBusy means that too many callers wait for the sequencer.
 var ErrBusy = errors.New("placement: too many requests wait for the sequencer")
 
-// ErrClosed says that the node was closed.
+// ErrClosed means that the node was closed.
 var ErrClosed = errors.New("placement: node is closed")
 
 const (
@@ -43,12 +43,12 @@ const (
 //     it is sent, so that the same sequencer, or the one it handed over to in
 //     order, gives the same revisions. A probe allots nothing and gets a new
 //     number each time, for all who wait by then.
-//  3. An answer counts if its number is that of the message under way. Late ones
-//     are dropped: the callers they were meant for have been served.
+//  3. An answer counts if its number is that of the message in progress. Late ones are dropped: the
+//     callers they were meant for have been served.
 //  4. Allocate and Current share the main lane in order of arrival: a caller's
 //     answer is as if each caller had been served alone, in that order.
 //  5. A message asks under one auth version. If the sequencer's is another one it
-//     allots nothing: those who wanted revisions get shard.ErrOldAuth, those who
+//     allots nothing: those who wanted revisions get ownership.ErrOldAuth, those who
 //     only wanted the current one get it.
 type Client struct {
 	Me          uint64
@@ -60,7 +60,7 @@ type Client struct {
 	Sequencer func() (member, epoch uint64)
 	// retryAfter is how long an answer may take before the message is sent again.
 	RetryAfter time.Duration
-	// newTimer makes a timer that is not running and calls f when it ends.
+	// newTimer returns a timer that is not running and calls f when it ends.
 	NewTimer func(f func()) timer
 	Stats    *Counters
 	Closed   chan struct{}
@@ -80,7 +80,7 @@ type Client struct {
 
 type laneState struct {
 	queue []*waiter
-	// flight holds the callers of the message under way, in order.
+	// flight holds the callers of the message in progress, in order.
 	flight []*waiter
 	busy   bool
 	ask    Ask
@@ -139,7 +139,7 @@ func (c *Client) Request(ctx context.Context, l Lane, n int64, auth uint64) (own
 	}
 }
 
-// enqueue puts a caller into the queue, and sends a message if none is under way.
+// enqueue puts a caller into the queue, and sends a message if none is in progress.
 func (c *Client) enqueue(l Lane, n int64, auth uint64) (*waiter, error) {
 	if n < 0 || n > MaxAllocate {
 		return nil, fmt.Errorf("placement: allocation of %d revisions", n)
@@ -192,8 +192,8 @@ func (c *Client) leave(l Lane, w *waiter, err error) (ownership.Grant, error) {
 	}
 }
 
-// nextLocked makes a message of the callers that wait, if none is under way. Those
-// that want revisions share the version under which they were checked.
+// nextLocked makes a message of the callers that wait, if none is in progress. Those that want
+// revisions share the version under which they were checked.
 func (c *Client) nextLocked(l Lane) bool {
 	ls := &c.mu.lanes[l]
 	if ls.busy || len(ls.queue) == 0 {
@@ -222,8 +222,7 @@ func (c *Client) nextLocked(l Lane) bool {
 	return true
 }
 
-// drive sends the message under way, and, as long as answers come at once, those
-// that follow it.
+// drive sends the message in progress, and, as long as answers come at once, those that follow it.
 func (c *Client) drive(l Lane) {
 	for {
 		target, epoch := c.target()
@@ -320,7 +319,7 @@ func (c *Client) armLocked(l Lane, d time.Duration) {
 	ls.timer.Reset(d)
 }
 
-// again sends the message under way once more.
+// again sends the message in progress once more.
 func (c *Client) again(l Lane) {
 	select {
 	case <-c.Closed:
@@ -335,7 +334,7 @@ func (c *Client) again(l Lane) {
 	}
 }
 
-// againLocked prepares the message under way to be sent once more.
+// againLocked prepares the message in progress to be sent once more.
 func (c *Client) againLocked(l Lane) bool {
 	ls := &c.mu.lanes[l]
 	if !ls.busy {
@@ -394,8 +393,8 @@ func (c *Client) Answer(a *Answer) {
 	}
 }
 
-// answerFrom takes in an answer. It tells whether there is a message to send now.
-// known is the epoch of which the present target is known.
+// answerFrom takes in an answer. It reports whether there is a message to send now. known is the
+// epoch of which the present target is known.
 func (c *Client) answerFrom(a *Answer, known uint64) bool {
 	c.mu.Lock()
 	ls := &c.mu.lanes[a.lane]

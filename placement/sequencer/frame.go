@@ -41,7 +41,7 @@ type Ask struct {
 	// count is how many revisions the callers want together.
 	Count int64
 	// auth is the auth version under which those of them that want revisions were
-	// checked; shard.AuthExempt if they need no check.
+	// checked; ownership.AuthExempt if they need no check.
 	auth uint64
 }
 

@@ -3,21 +3,24 @@ package shard
 import (
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/shard/ownership"
 	"github.com/kvd-io/kvd/shard/shardstate"
 )
 
-// What package shardstate has is also found under these names, for programs that import it from
-// here.
-
+// Deprecated: Use the names on the right.
 type (
+	Grant      = ownership.Grant
 	MergeState = shardstate.MergeState
 	Rejection  = shardstate.Rejection
+	Sequencer  = ownership.Sequencer
 	Survey     = shardstate.Survey
 )
 
+// Deprecated: Use the names on the right.
 const (
 	Accepted              = shardstate.Accepted
 	AlreadyInitialized    = shardstate.AlreadyInitialized
+	AuthExempt            = ownership.AuthExempt
 	BadMerge              = shardstate.BadMerge
 	BadSplit              = shardstate.BadSplit
 	Frozen                = shardstate.Frozen
@@ -37,18 +40,23 @@ const (
 	WrongEpoch            = shardstate.WrongEpoch
 )
 
-// EndedPut is shardstate.EndedPut.
+// Deprecated: Use the names on the right.
+var (
+	ErrOldAuth = ownership.ErrOldAuth
+)
+
+// Deprecated: Use [shardstate.EndedPut].
 func EndedPut(p *mvcc.Put) *kvdpb.EndedPut { return shardstate.EndedPut(p) }
 
-// RestoredLease is shardstate.RestoredLease.
+// Deprecated: Use [shardstate.RestoredLease].
 func RestoredLease(l *kvdpb.LeaseRecord) (name []byte, record []byte, err error) {
 	return shardstate.RestoredLease(l)
 }
 
-// RestoredRecords is shardstate.RestoredRecords.
+// Deprecated: Use [shardstate.RestoredRecords].
 func RestoredRecords(d *kvdpb.Descriptor, revision int64) (map[string][]byte, error) {
 	return shardstate.RestoredRecords(d, revision)
 }
 
-// SurveyStore is shardstate.SurveyStore.
+// Deprecated: Use [shardstate.SurveyStore].
 func SurveyStore(store *mvcc.Store) (*Survey, error) { return shardstate.SurveyStore(store) }

@@ -4,8 +4,7 @@ import (
 	"github.com/kvd-io/kvd/backup/datadir"
 )
 
-// What package datadir has is also found under these names, for programs that import it from here.
-
+// Deprecated: Use the names in package backup/datadir.
 type (
 	Dir   = datadir.Dir
 	ID    = datadir.ID
@@ -13,19 +12,20 @@ type (
 	Stamp = datadir.Stamp
 )
 
+// Deprecated: Use the names in package backup/datadir.
 const (
 	BallastName = datadir.BallastName
 	Format      = datadir.Format
 )
 
-// BeginRestore is datadir.BeginRestore.
+// Deprecated: Use [datadir.BeginRestore].
 func BeginRestore(path string) (*Dir, error) { return datadir.BeginRestore(path) }
 
-// NewIncarnation is datadir.NewIncarnation.
+// Deprecated: Use [datadir.NewIncarnation].
 func NewIncarnation() (uint64, error) { return datadir.NewIncarnation() }
 
-// Open is datadir.Open.
+// Deprecated: Use [datadir.Open].
 func Open(path string) (*Dir, error) { return datadir.Open(path) }
 
-// Owns is datadir.Owns.
+// Deprecated: Use [datadir.Owns].
 func Owns(name string) bool { return datadir.Owns(name) }
