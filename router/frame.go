@@ -7,6 +7,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/kvd-io/kvd/internal/peerframe"
 	"github.com/kvd-io/kvd/internal/tracing"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/mvcc/writers"
@@ -15,20 +16,19 @@ import (
 	"github.com/kvd-io/kvd/shard/ownership"
 )
 
-// Kinds of the router's frames on the mesh's request channel: the first byte of
-// each. 0x10 to 0x1f are the router's.
+// Kinds of the router's frames on the request channel. Number new kinds in package peerframe.
 const (
-	FirstFrameKind = 0x10
-	LastFrameKind  = 0x1f
+	FirstFrameKind = peerframe.FirstRouter
+	LastFrameKind  = peerframe.LastRouter
 
-	frameRequest      = 0x10
-	frameReply        = 0x11
-	frameCancel       = 0x12
-	frameResolve      = 0x13
-	frameResolveReply = 0x14
-	frameFarewell     = 0x15
+	frameRequest      = peerframe.RouterRequest
+	frameReply        = peerframe.RouterReply
+	frameCancel       = peerframe.RouterCancel
+	frameResolve      = peerframe.RouterResolve
+	frameResolveReply = peerframe.RouterResolveReply
+	frameFarewell     = peerframe.RouterFarewell
 	// frameWritten is a request with its writer. Since level 3.
-	frameWritten = 0x16
+	frameWritten = peerframe.RouterRequestWithWriter
 )
 
 // opKind is which of the four requests it is.

@@ -6,19 +6,19 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/kvd-io/kvd/internal/peerframe"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/shard/ownership"
 )
 
-// Kinds of frames on the members' request channel that are placement's. The
-// first byte of a frame is its kind; 0x01 to 0x0f belong to this package.
+// Kinds of placement's frames on the request channel between members.
 const (
-	FrameAsk    = 0x01
-	FrameAnswer = 0x02
-	FrameLeave  = 0x03
-	FrameTake   = 0x04
+	FrameAsk    = peerframe.SequencerAsk
+	FrameAnswer = peerframe.SequencerAnswer
+	FrameLeave  = peerframe.SequencerLeave
+	FrameTake   = peerframe.SequencerTake
 	// FrameKindMax is the largest kind that Node.HandleFrame takes.
-	FrameKindMax = 0x0f
+	FrameKindMax = peerframe.LastSequencer
 )
 
 // Lane tells two independent streams of messages of one member apart: the main
