@@ -80,6 +80,9 @@ func (m *mistake) apply(root, path string, o *overlay.Overlay) error {
 	if line := missedLine.FindSubmatch(patch); line != nil {
 		m.missed = string(line[1])
 	}
+	if guard := fmt.Sprintf("mistake(%q)", m.name); !strings.Contains(string(patch), guard) {
+		return fmt.Errorf("it does not guard its bug with %s", guard)
+	}
 	files, err := o.Patch(root, string(patch))
 	if err != nil {
 		return err
