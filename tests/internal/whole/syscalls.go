@@ -53,7 +53,7 @@ func (p *process) syscall(trap uintptr, a arguments) (int, syscall.Errno) {
 
 	// These succeed without an effect. A machine has one process, so file locks are always free.
 	case unix.SYS_GETRUSAGE, unix.SYS_SCHED_YIELD, unix.SYS_SYNC_FILE_RANGE, unix.SYS_FADVISE64, unix.SYS_READAHEAD,
-		unix.SYS_FLOCK, unix.SYS_FCHMOD, unix.SYS_FCHMODAT, unix.SYS_UTIMENSAT, unix.SYS_MADVISE, unix.SYS_MUNMAP:
+		unix.SYS_FLOCK, unix.SYS_FCHMOD, unix.SYS_FCHMODAT, unix.SYS_UTIMENSAT:
 		return 0, 0
 	case unix.SYS_FCNTL:
 		if a.n[1] == unix.F_GETFL {
@@ -75,10 +75,6 @@ func (p *process) syscall(trap uintptr, a arguments) (int, syscall.Errno) {
 			return 0, cmp.Or(errno, unix.ENOENT)
 		}
 		return 0, d.Resize(at.Node, int64(a.n[1]))
-	case unix.SYS_MMAP: // bbolt reads snapshot files this way, and keeps them open meanwhile
-		if f := p.files.open[a.n[4]]; f != nil && a.n[2] == unix.PROT_READ && a.n[5] == 0 {
-			return int(uintptr(unsafe.Pointer(&f.node.Map(int(a.n[1]))[0]))), 0
-		}
 	case unix.SYS_STATFS:
 		d, _, errno := p.resolve(0, a.text(0), true)
 		if errno == 0 {

@@ -26,8 +26,6 @@ type Node struct {
 	// writes counts all writes to the file, and unsynced has those that a power loss may undo.
 	writes   int
 	unsynced []write
-	// mappings are kept equal to the start of the file.
-	mappings [][]byte
 }
 
 // write records how to undo a write.
@@ -70,18 +68,7 @@ func (n *Node) writeAt(b []byte, offset int64) {
 	n.store(b, offset)
 }
 
-// Map returns a read-only shared mapping of the first size bytes. It lives as long as the node.
-func (n *Node) Map(size int) []byte {
-	mapping := make([]byte, size)
-	n.ReadAt(mapping, 0)
-	n.mappings = append(n.mappings, mapping)
-	return mapping
-}
-
 func (n *Node) store(b []byte, offset int64) {
-	for _, mapping := range n.mappings {
-		copy(mapping[min(offset, int64(len(mapping))):], b)
-	}
 	for len(b) > 0 {
 		page := int(offset / PageSize)
 		if page >= len(n.pages) {
