@@ -63,8 +63,11 @@ func run() (err error) {
 	next, end := freshSeeds(), time.Now().Add(*duration)
 	started := 0
 	return s.runAll(func() (uint64, bool) {
-		started++
-		return next(), started <= *seeds || *seeds == 0 && time.Now().Before(end)
+		seed := next()
+		if started++; started == 1 {
+			fmt.Printf("Running consecutive seeds from %d.\n", seed)
+		}
+		return seed, started <= *seeds || *seeds == 0 && time.Now().Before(end)
 	}, nil)
 }
 

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -15,10 +16,6 @@ import (
 
 	"github.com/kvd-io/kvd/tests/internal/whole/result"
 )
-
-// hangTimeout ends a seed in which virtual time has stopped, such as one with an endless loop. A
-// seed normally takes a few seconds.
-const hangTimeout = 5 * time.Minute
 
 // simulator runs seeds with one binary and one environment.
 type simulator struct {
@@ -41,8 +38,8 @@ var crash = regexp.MustCompile(`(?m)^(panic: |fatal error: |SIGQUIT: |--- FAIL)(
 // run runs a seed. A crash of the simulator is a failure of the seed, not an error.
 func (s simulator) run(seed uint64) (outcome, error) {
 	o := outcome{seed: seed}
-	ctx, cancel := context.WithTimeout(context.Background(), hangTimeout)
-	defer cancel()
+	ctx, cancel := context.WithCancelCause(context.Background())
+	defer cancel(nil)
 	cmd := exec.CommandContext(ctx, s.binary, "-test.run=^TestRound$")
 	cmd.Cancel, cmd.WaitDelay = func() error { return cmd.Process.Signal(syscall.SIGQUIT) }, 10*time.Second
 	// Arguments and environment are copied to the heap, so they must be the same in every run.
@@ -55,18 +52,24 @@ func (s simulator) run(seed uint64) (outcome, error) {
 	if s.stacks {
 		cmd.Env[len(cmd.Env)-1] = "KVD_SIM_STACKS=1"
 	}
-	var exit error
-	if o.log, exit = cmd.CombinedOutput(); cmd.ProcessState == nil {
+	var log bytes.Buffer
+	cmd.Stdout, cmd.Stderr = &log, &log
+	if err := cmd.Start(); err != nil {
+		return o, err
+	}
+	go watchForHang(ctx, cmd.Process.Pid, cancel)
+	exit := cmd.Wait()
+	if cmd.ProcessState == nil {
 		return o, exit
 	}
-	o.cpu = cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime()
+	o.log, o.cpu = log.Bytes(), cmd.ProcessState.UserTime()+cmd.ProcessState.SystemTime()
 	_, line, found := strings.Cut(string(o.log), "\n"+result.Prefix)
 	if found {
 		return o, json.Unmarshal([]byte(line), &o.Result)
 	}
 	o.Failure = fmt.Sprintf("the simulator crashed (%v): %s", exit, crash.Find(o.log))
 	if ctx.Err() != nil {
-		o.Failure = fmt.Sprintf("the seed did not end within %v of real time; the log has the stacks", hangTimeout)
+		o.Failure = fmt.Sprintf("%v; the log has the stacks", context.Cause(ctx))
 	}
 	return o, nil
 }
