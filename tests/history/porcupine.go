@@ -14,38 +14,45 @@ import (
 // thousands of operations take seconds.
 const porcupineTimeout = 2 * time.Minute
 
-// step is what porcupine's model needs of an operation: the request, the revision before it, and
-// its own if it wrote.
+// step is an operation as porcupine's model sees it.
 type step struct {
 	op     *Operation
-	before int64 // revision of the state that the operation met
-	rev    int64 // of a write; 0 for what only saw
+	before int64 // the revision of the state that the operation ran on
+	rev    int64 // the revision of a write; 0 for a read
+	reads  int   // for a write, the number of reads of the state that it replaces
 }
 
-// model is the whole of etcd. It starts empty and executes requests by itself; that operations name
-// their revisions only keeps it from trying orders that cannot be.
+// modelState is a state, and the number of reads of it that porcupine has ordered so far.
+type modelState struct {
+	*State
+	reads int
+}
+
+// model is the whole of etcd. It starts empty and executes the requests itself. The revisions of the
+// operations only prune the search: a state never returns, so all its reads precede the next write.
+// Without that rule, porcupine would try every subset of the concurrent reads before each write.
 var model = porcupine.Model{
-	Init: func() any { return newState() },
+	Init: func() any { return modelState{State: newState()} },
 	Step: func(state, input, output any) (bool, any) {
-		s, in := state.(*State), input.(step)
-		if s.Revision != in.before {
-			return false, s
+		s, in := state.(modelState), input.(step)
+		if s.Revision != in.before || in.rev > 0 && s.reads != in.reads {
+			return false, state
 		}
 		want, events := s.Apply(in.op.Request, max(in.rev, s.Revision+1))
 		if in.op.Outcome == Answered && !proto.Equal(withoutHeaders(want), withoutHeaders(in.op.Response)) || (len(events) > 0) != (in.rev > 0) {
-			return false, s
+			return false, state
 		}
 		if in.rev == 0 {
-			return true, s
+			return true, modelState{s.State, s.reads + 1}
 		}
-		return true, s.after(in.rev, events)
+		return true, modelState{State: s.after(in.rev, events)}
 	},
-	// A revision has one state: the model is deterministic, and so are the revisions of the
-	// operations.
-	Equal:             func(a, b any) bool { return a.(*State).Revision == b.(*State).Revision },
-	Hash:              func(s any) uint64 { return uint64(s.(*State).Revision) },
+	// A revision has one state, because the model is deterministic. Porcupine compares states only
+	// after the same set of operations, so their numbers of reads are equal too.
+	Equal:             func(a, b any) bool { return a.(modelState).Revision == b.(modelState).Revision },
+	Hash:              func(s any) uint64 { return uint64(s.(modelState).Revision) },
 	DescribeOperation: func(input, _ any) string { return input.(step).op.String() },
-	DescribeState:     func(s any) string { return fmt.Sprintf("revision %d", s.(*State).Revision) },
+	DescribeState:     func(s any) string { return fmt.Sprintf("revision %d", s.(modelState).Revision) },
 }
 
 // porcupine asks for the second opinion.
@@ -57,11 +64,18 @@ func (c *checker) porcupine() {
 }
 
 func (c *checker) porcupineHistory() []porcupine.Operation {
+	reads := map[int64]int{}
+	for _, p := range c.placed {
+		if !p.write() {
+			reads[c.log.At(p.revision()).Revision]++
+		}
+	}
 	var history []porcupine.Operation
 	for _, p := range c.placed {
 		in := step{op: p.op, before: c.log.At(p.revision()).Revision}
 		if p.write() {
 			in.before, in.rev = c.log.At(p.revision()-1).Revision, p.revision()
+			in.reads = reads[in.before]
 		}
 		op := porcupine.Operation{ClientId: p.op.Client, Input: in, Call: p.op.Call, Return: p.op.Return}
 		if p.op.Outcome == Unknown {
