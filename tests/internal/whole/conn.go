@@ -72,6 +72,48 @@ func (s *signal) wait(until int64, done <-chan struct{}) {
 	}
 }
 
+// alarm wakes the reader of a connection. Reads are the most frequent wait in a round, so unlike a
+// signal it allocates nothing, and data in flight wakes the reader only when the data arrives.
+type alarm struct {
+	raised chan struct{}
+	timer  *time.Timer
+	// due is the virtual time at which the timer fires. It is 0 unless the reader waits.
+	due int64
+}
+
+func (a *alarm) raise() {
+	if a.due != 0 {
+		a.due = 0
+		a.raised <- struct{}{}
+	}
+}
+
+// raiseAt ends the current wait no later than at a virtual time.
+func (a *alarm) raiseAt(due int64) {
+	if due < a.due {
+		a.due = due
+		a.timer.Reset(time.Duration(due - rt.now()))
+	}
+}
+
+// wait returns when the alarm is raised, or at a virtual time. Only one goroutine may wait.
+func (a *alarm) wait(until int64) {
+	if a.timer == nil {
+		a.raised, a.timer = make(chan struct{}, 1), time.NewTimer(time.Hour)
+	}
+	a.due = never
+	a.raiseAt(until)
+	select {
+	case <-a.raised:
+		a.timer.Stop()
+	case <-a.timer.C:
+		if a.due == 0 {
+			<-a.raised
+		}
+		a.due = 0
+	}
+}
+
 // segment is data in flight, or the end of the stream.
 type segment struct {
 	due  int64
@@ -93,9 +135,10 @@ type conn struct {
 	in     []segment
 	unread int
 	// closed is set when this end was closed, and broken when it has read the end of the stream.
-	closed, broken     bool
-	readBy, writeBy    int64
-	readable, writable signal
+	closed, broken  bool
+	readBy, writeBy int64
+	readable        alarm
+	writable        signal
 }
 
 func (c *conn) send(s segment) {
@@ -103,7 +146,7 @@ func (c *conn) send(s segment) {
 	s.due = rt.now() + int64(c.n.latency(c.p.machine, to.p.machine))
 	to.in, to.unread = append(to.in, s), to.unread+len(s.data)
 	if len(to.in) == 1 {
-		to.readable.raise()
+		to.readable.raiseAt(s.due)
 	}
 }
 
@@ -131,7 +174,7 @@ func (c *conn) Read(b []byte) (int, error) {
 		default:
 			return c.take(b, now), nil
 		}
-		c.readable.wait(until, nil)
+		c.readable.wait(until)
 	}
 }
 
