@@ -50,6 +50,7 @@ var scenarios = []scenario{
 	{name: "lease-owner-killed", members: 3, shards: 1, together: true, story: killLeaseOwner},
 	{name: "merge-owner-killed", members: 3, shards: 1, together: true, story: killDuringMerge},
 	{name: "blackout-after-move", members: 4, shards: 1, together: true, story: blackoutAfterMove},
+	{name: "stop-during-promotion", members: 3, shards: 1, together: true, story: stopDuringPromotion},
 }
 
 // spread is a scenario's cluster. Unless the scenario keeps the owners together, every member owns
