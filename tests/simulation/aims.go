@@ -26,6 +26,7 @@ func (a aim) String() string { return a.name }
 var aims = []aim{
 	{"lost-coordinator", loseCoordinator},
 	{"deposed-owner", deposeOwner},
+	{"lost-successor", loseSuccessor},
 }
 
 // keysOf returns the numbers of a shard's keys. Every shard has at least one.
@@ -129,4 +130,36 @@ func deposeOwner(r *round) {
 	stallRaft(r, victim, other)
 	victim.Resume()
 	time.Sleep(100 * time.Millisecond)
+}
+
+// loseSuccessor mutes an anchor's owner with a commit in flight, and kills its successor just after
+// the election. The commit is then gone from the raft log, but no other member has claimed the
+// shard. If the old owner is elected again, it proposes the commit again.
+func loseSuccessor(r *round) {
+	shards, _ := r.members[0].shards(callTimeout)
+	if len(shards) < 2 {
+		return
+	}
+	// A participant with another owner can still prepare its part.
+	i := r.rng.IntN(len(shards) - 1)
+	for tries := 0; tries < 4 && shards[i].OwnerMemberName == shards[i+1].OwnerMemberName; tries++ {
+		i = r.rng.IntN(len(shards) - 1)
+	}
+	victim, left, right := r.member(shards[i+1].OwnerMemberName), keysOf(shards[i]), keysOf(shards[i+1])
+	if victim == nil {
+		return
+	}
+	r.Note("FAULT the raft messages of %s (owner of shard %d) stall", victim.Name, shards[i+1].Id)
+	r.Counts["faults"]++
+	r.setLinks(victim, r.others(victim), stalled(whole.RaftConns), whole.Link{})
+	keys := func(rng *rand.Rand) []int { return []int{pick(rng, left), pick(rng, right)} }
+	r.transactions(pick(r.rng, r.gateways()), keys, between(r.rng, 50*time.Millisecond, 3*time.Second))
+	if successor := r.AwaitElection(5 * time.Second); successor != nil {
+		r.Note("FAULT kill: %s (new leader)", successor.Name)
+		r.Counts["faults"]++
+		r.Counts["lost successors"]++
+		successor.Kill()
+	}
+	r.setLinks(victim, r.others(victim), whole.Link{}, whole.Link{})
+	time.Sleep(between(r.rng, 100*time.Millisecond, 3*time.Second))
 }

@@ -135,10 +135,16 @@ func (r *round) mixedRequests(m *member, duration time.Duration) {
 // wideTransactions starts a client that sends cross-shard transactions. Most such clients wait
 // long enough for the coordinator to learn the outcome from a new owner; the others give up early.
 func (r *round) wideTransactions(m *member, keys func(*rand.Rand) []int) {
-	c, end, timeout := r.newClient(m), r.Now()+burstTime, 15*time.Second
+	timeout := 15 * time.Second
 	if r.rng.IntN(4) == 0 {
 		timeout = between(r.rng, 5*time.Millisecond, time.Second)
 	}
+	r.transactions(m, keys, timeout)
+}
+
+// transactions starts a client that sends transactions until one fails or the burst ends.
+func (r *round) transactions(m *member, keys func(*rand.Rand) []int, timeout time.Duration) {
+	c, end := r.newClient(m), r.Now()+burstTime
 	r.working.Go(func() {
 		for err := error(nil); err == nil && r.Now() < end; {
 			request := putAll(c, keys(c.Rand))

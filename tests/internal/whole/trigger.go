@@ -1,6 +1,11 @@
 package whole
 
-import "time"
+import (
+	"strings"
+	"time"
+
+	"go.uber.org/zap/zapcore"
+)
 
 // Event is something that a member does, and at which a fault can be aimed.
 type Event string
@@ -49,4 +54,40 @@ func (p *process) reach(event Event) {
 		time.Sleep(time.Microsecond)
 		p.gate()
 	}
+}
+
+// AwaitElection blocks until a member becomes the leader of any raft group, and returns its machine.
+// The leader has then sent its first entry and has no response yet. It returns nil after the timeout.
+func (w *World) AwaitElection(timeout time.Duration) *Machine {
+	w.elected = make(chan *Machine, 1)
+	select {
+	case m := <-w.elected:
+		settle()
+		return m
+	case <-time.After(timeout):
+		w.elected = nil
+		return nil
+	}
+}
+
+// electionCore is a [zapcore.Core] that looks for elections in Dragonboat's debug log.
+type electionCore struct{ w *World }
+
+func (c electionCore) Enabled(zapcore.Level) bool        { return c.w.elected != nil }
+func (c electionCore) With([]zapcore.Field) zapcore.Core { return c }
+func (c electionCore) Sync() error                       { return nil }
+
+func (c electionCore) Check(entry zapcore.Entry, checked *zapcore.CheckedEntry) *zapcore.CheckedEntry {
+	if !c.Enabled(entry.Level) {
+		return checked
+	}
+	return checked.AddCore(entry, c)
+}
+
+func (c electionCore) Write(entry zapcore.Entry, _ []zapcore.Field) error {
+	if c.w.elected != nil && strings.HasSuffix(entry.Message, " became leader") {
+		c.w.elected <- c.w.current().machine
+		c.w.elected = nil
+	}
+	return nil
 }

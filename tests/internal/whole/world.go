@@ -68,6 +68,8 @@ type World struct {
 	processes []*process
 	// traffic is a hash of all bytes sent, with their senders and times.
 	traffic uint64
+	// elected is set while AwaitElection waits.
+	elected chan *Machine
 }
 
 // Run plays a story and then exits the program, because the goroutines of killed members never end.
