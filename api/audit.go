@@ -14,16 +14,18 @@ import (
 	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
 
+	"github.com/kvd-io/kvd/internal/feature"
+	"github.com/kvd-io/kvd/internal/feature/admission"
 	"github.com/kvd-io/kvd/internal/remote"
-	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// auditor logs one line for each administrative call and each failed login, according to
-// methodClasses. A line contains names and a status code. It never contains a value, a password or
-// an error text, which could quote either.
+// auditor logs one line for each administrative call and each failed login, according to the
+// method's policy. A line contains names and a status code. It never contains a value, a password
+// or an error text, which could quote either.
 type auditor struct {
-	permits *permits
-	log     *zap.Logger
+	admit    *admission.Control
+	policies policies
+	log      *zap.Logger
 	// tenant returns the current name of this cluster; nil for the host cluster.
 	tenant func() string
 }
@@ -33,7 +35,7 @@ func (a *auditor) caller(ctx context.Context) remote.Caller {
 	if remote.IsAdministrator(ctx) {
 		return remote.CallerOf(ctx)
 	}
-	c := remote.Caller{User: a.permits.user(ctx)}
+	c := remote.Caller{User: a.admit.User(ctx)}
 	if p, ok := peer.FromContext(ctx); ok {
 		if info, ok := p.AuthInfo.(credentials.TLSInfo); ok && len(info.State.VerifiedChains) > 0 && len(info.State.VerifiedChains[0]) > 0 {
 			c.Certificate = info.State.VerifiedChains[0][0].Subject.CommonName
@@ -43,21 +45,21 @@ func (a *auditor) caller(ctx context.Context) remote.Caller {
 }
 
 func (a *auditor) interceptUnary(ctx context.Context, req any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
-	mode := methodClasses[info.FullMethod].audit
-	if mode == auditNone || readsOnly(req) {
+	mode := a.policies.of(info.FullMethod).Audit
+	if mode == 0 {
 		return handler(ctx, req)
 	}
 	caller := a.caller(ctx)
 	resp, err := handler(ctx, req)
-	if mode == auditAll || err != nil {
+	if mode == feature.AuditAll || err != nil {
 		a.record(ctx, info.FullMethod, caller, req, err)
 	}
 	return resp, err
 }
 
 func (a *auditor) interceptStream(srv any, ss grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler) error {
-	mode := methodClasses[info.FullMethod].audit
-	if mode == auditNone {
+	mode := a.policies.of(info.FullMethod).Audit
+	if mode == 0 {
 		return handler(srv, ss)
 	}
 	caller := a.caller(ss.Context())
@@ -67,7 +69,7 @@ func (a *auditor) interceptStream(srv any, ss grpc.ServerStream, info *grpc.Stre
 	if first := stream.first.Load(); first != nil {
 		req = *first
 	}
-	if (mode == auditAll || err != nil) && !readsOnly(req) {
+	if mode == feature.AuditAll || err != nil {
 		a.record(ss.Context(), info.FullMethod, caller, req, err)
 	}
 	return err
@@ -90,23 +92,16 @@ func (s *auditedStream) RecvMsg(m any) error {
 	return err
 }
 
-// readsOnly recognizes the requests of audited methods that change nothing.
-func readsOnly(req any) bool {
-	switch r := req.(type) {
-	case *pb.AlarmRequest:
-		return r.Action == pb.AlarmRequest_GET
-	case *kvdpb.UndoFromBackupRequest:
-		return r.Step != kvdpb.UndoFromBackupRequest_WRITE
-	}
-	return false
-}
-
 func (a *auditor) record(ctx context.Context, method string, caller remote.Caller, req any, err error) {
-	tenant, target := "", auditTarget(req)
+	line := feature.AuditLine{Target: auditTarget(req), Omit: listsAlarms(req)}
 	if a.tenant != nil {
-		tenant = a.tenant()
-	} else if named, ok := req.(interface{ GetName() string }); ok && strings.HasPrefix(method, "/kvdpb.TenantAdmin/") {
-		tenant = named.GetName()
+		line.Tenant = a.tenant()
+	}
+	if describe := a.policies.of(method).Describe; describe != nil {
+		describe(req, &line)
+	}
+	if line.Omit {
+		return
 	}
 	level := zap.InfoLevel
 	if status.Code(err) != codes.OK {
@@ -114,9 +109,10 @@ func (a *auditor) record(ctx context.Context, method string, caller remote.Calle
 	}
 	short := func(key, value string) zap.Field { return zap.String(key, fmt.Sprintf("%.256s", value)) }
 	a.log.Log(level, remote.AuditMessage,
-		zap.String("action", method[strings.LastIndexByte(method, '.')+1:]), short("target", target), zap.Stringer("result", status.Code(err)),
-		short("user", caller.User), short("certificate", caller.Certificate), zap.Bool("host-administrator", remote.IsAdministrator(ctx)),
-		short("remote-addr", remote.Of(ctx)), short("tenant", tenant))
+		zap.String("action", method[strings.LastIndexByte(method, '.')+1:]), short("target", line.Target),
+		zap.Stringer("result", status.Code(err)),
+		short("user", caller.User), short("certificate", caller.Certificate),
+		zap.Bool("host-administrator", remote.IsAdministrator(ctx)), short("remote-addr", remote.Of(ctx)), short("tenant", line.Tenant))
 }
 
 // auditTarget names what a request acts on.
@@ -132,10 +128,6 @@ func auditTarget(req any) string {
 		return fmt.Sprintf("%x", r.TargetID)
 	case *pb.AlarmRequest:
 		return r.Action.String() + " " + r.Alarm.String()
-	case *kvdpb.TenantChangeRequest:
-		return strings.TrimSpace(r.Name + " " + r.NewName)
-	case *kvdpb.UndoFromBackupRequest:
-		return string(r.Request.GetPrefix())
 	case interface{ GetName() string }:
 		return r.GetName()
 	case interface{ GetRole() string }:

@@ -14,6 +14,8 @@ import (
 	"github.com/kvd-io/kvd/api/codec"
 	"github.com/kvd-io/kvd/api/limit"
 	"github.com/kvd-io/kvd/internal/bulk"
+	"github.com/kvd-io/kvd/internal/feature"
+	"github.com/kvd-io/kvd/internal/feature/admission"
 	"github.com/kvd-io/kvd/internal/pause"
 	"github.com/kvd-io/kvd/internal/remote"
 )
@@ -21,11 +23,12 @@ import (
 // pacedTimeout is how long a stream waits for the traffic limit before it queues again.
 const pacedTimeout = time.Hour
 
-// budget charges a tenant for the calls that tolls does not cover, according to methodClasses.
+// budget charges a tenant for the calls whose handlers do not, according to the method's policy.
 // Administrators of the host cluster are not charged, so a low limit does not slow down their
 // backups.
 type budget struct {
-	tolls     *tolls
+	admit     *admission.Control
+	policies  policies
 	admitAuth func() error
 	stopping  context.Context
 	// bulk may be nil. storage is used with it.
@@ -36,33 +39,36 @@ type budget struct {
 	clientSnapshot, adminSnapshot chan struct{}
 }
 
-func newBudget(stopping context.Context, t *tolls, admitAuth func() error) *budget {
-	return &budget{tolls: t, admitAuth: admitAuth, stopping: stopping, clientSnapshot: make(chan struct{}, 1), adminSnapshot: make(chan struct{}, 1)}
+func newBudget(stopping context.Context, cfg *Config, p policies) *budget {
+	return &budget{
+		admit: cfg.admission(), policies: p, admitAuth: cfg.Tenancy.AdmitAuth, stopping: stopping, bulk: cfg.Tenancy.Bulk, storage: cfg.Storage,
+		clientSnapshot: make(chan struct{}, 1), adminSnapshot: make(chan struct{}, 1),
+	}
 }
 
 func (b *budget) interceptUnary(ctx context.Context, req any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
-	class := methodClasses[info.FullMethod]
-	if class.cost == byHandler || class.cost == free || remote.IsAdministrator(ctx) {
+	policy := b.policies.of(info.FullMethod)
+	if policy.Cost == feature.ByHandler || policy.Cost == feature.Free || remote.IsAdministrator(ctx) {
 		return handler(ctx, req)
 	}
-	if class.storage == storesAuth && b.admitAuth != nil {
+	if policy.Storage == feature.StoresAuth && b.admitAuth != nil {
 		if err := b.admitAuth(); err != nil {
 			return nil, err
 		}
 	}
-	if class.scans {
+	if policy.Scans {
 		done, err := b.scan(ctx)
 		if err != nil {
 			return nil, err
 		}
 		defer done()
 	}
-	bill := b.tolls.traffic(0)
+	bill := b.admit.Traffic(0)
 	if len(bill) == 0 {
 		return handler(ctx, req)
 	}
-	if class.cost == metered {
-		if err := b.tolls.wait(ctx, bill, messageSize(req), limit.Patience); err != nil {
+	if policy.Cost == feature.Metered {
+		if err := b.admit.Wait(ctx, bill, messageSize(req), limit.Patience); err != nil {
 			return nil, err
 		}
 	}
@@ -72,8 +78,8 @@ func (b *budget) interceptUnary(ctx context.Context, req any, info *grpc.UnarySe
 }
 
 func (b *budget) interceptStream(srv any, ss grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler) error {
-	class, admin := methodClasses[info.FullMethod], remote.IsAdministrator(ss.Context())
-	if class.storage == storesSnapshot {
+	policy, admin := b.policies.of(info.FullMethod), remote.IsAdministrator(ss.Context())
+	if policy.Storage == feature.StoresSnapshot {
 		slot := b.clientSnapshot
 		if admin {
 			slot = b.adminSnapshot
@@ -87,14 +93,14 @@ func (b *budget) interceptStream(srv any, ss grpc.ServerStream, info *grpc.Strea
 			return rpctypes.ErrGRPCStopped
 		}
 	}
-	if class.scans {
+	if policy.Scans {
 		done, err := b.scan(ss.Context())
 		if err != nil {
 			return err
 		}
 		defer done()
 	}
-	if class.cost == paced && !admin {
+	if policy.Cost == feature.Paced && !admin {
 		ss = &pacedStream{ss, b}
 	}
 	return handler(srv, ss)
@@ -102,14 +108,14 @@ func (b *budget) interceptStream(srv any, ss grpc.ServerStream, info *grpc.Strea
 
 // pace waits until the traffic limit allows more bytes, and charges them.
 func (b *budget) pace(ctx context.Context, bytes int) error {
-	if len(b.tolls.traffic(0)) == 0 {
+	if len(b.admit.Traffic(0)) == 0 {
 		return nil
 	}
 	waiting, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(b.stopping, cancel)()
 	for {
-		err := b.tolls.limiter.Enter(waiting, b.tolls.traffic(bytes), 0, pacedTimeout)
+		err := b.admit.Limiter.Enter(waiting, b.admit.Traffic(bytes), 0, pacedTimeout)
 		_, exceeded := errors.AsType[*limit.Exceeded](err)
 		switch {
 		case err == nil:
@@ -132,7 +138,7 @@ type pacedStream struct {
 
 func (s *pacedStream) SendMsg(m any) error {
 	if w, ok := m.(*codec.Watch); ok && len(w.Events) == 0 { // a watch was created or canceled, or reports progress
-		s.budget.tolls.traffic(0).Read(len(w.Envelope))
+		s.budget.admit.Traffic(0).Read(len(w.Envelope))
 	} else if err := s.budget.pace(s.Context(), messageSize(m)); err != nil {
 		return err
 	}
@@ -144,7 +150,7 @@ func (s *pacedStream) RecvMsg(m any) error {
 		return err
 	}
 	if _, ok := m.(*pb.WatchRequest); ok { // canceling a watch must not wait
-		s.budget.tolls.traffic(0).Read(messageSize(m))
+		s.budget.admit.Traffic(0).Read(messageSize(m))
 		return nil
 	}
 	return s.budget.pace(s.Context(), messageSize(m))

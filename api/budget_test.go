@@ -20,38 +20,44 @@ import (
 	"github.com/kvd-io/kvd/api/codec"
 	"github.com/kvd-io/kvd/api/limit"
 	"github.com/kvd-io/kvd/auth"
+	"github.com/kvd-io/kvd/internal/feature"
+	"github.com/kvd-io/kvd/internal/feature/admission"
+	"github.com/kvd-io/kvd/internal/feature/tenantadmin"
 	"github.com/kvd-io/kvd/internal/remote"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// TestEveryMethodIsClassified fails for a new method until methodClasses says how a tenant pays for
-// it and whether it is audited.
-func TestEveryMethodIsClassified(t *testing.T) {
+// withAllFeatures enables every optional service and route, with implementations that must not be
+// called.
+func withAllFeatures(t *testing.T) Config {
 	cfg := newFixture(t, nil).server.cfg
-	cfg.Ports, cfg.Auth, cfg.Past, cfg.Undoer = nil, &auth.Service{}, struct{ Past }{}, struct{ Undoer }{}
-	cfg.Standby, cfg.Tenancy = kvdpb.UnimplementedStandbyAdminServer{}, Tenancy{Admin: kvdpb.UnimplementedTenantAdminServer{}, Tenant: true}
-	s, err := New(cfg)
+	cfg.Ports, cfg.Features, cfg.Auth, cfg.Past, cfg.Undoer = nil, nil, &auth.Service{}, struct{ Past }{}, struct{ Undoer }{}
+	cfg.Standby, cfg.Tenancy.Admin = kvdpb.UnimplementedStandbyAdminServer{}, kvdpb.UnimplementedTenantAdminServer{}
+	cfg.Gateway, cfg.Console, cfg.Debug, cfg.EnablePprof = true, true, true, true
+	return cfg
+}
+
+// TestEveryMethodIsClassified fails for a method that has no valid policy.
+func TestEveryMethodIsClassified(t *testing.T) {
+	s, err := New(withAllFeatures(t))
 	require.NoError(t, err)
 	defer s.Stop(0)
 	var registered []string
 	for service, info := range s.grpc.GetServiceInfo() {
 		for _, m := range info.Methods {
-			name, streams := "/"+service+"/"+m.Name, m.IsClientStream || m.IsServerStream
+			name := "/" + service + "/" + m.Name
 			registered = append(registered, name)
-			class, ok := methodClasses[name]
-			require.True(t, ok, "add %s to methodClasses", name)
-			require.False(t, streams && (class.cost == metered || class.cost == essential), "%s is a stream", name)
-			require.False(t, !streams && class.cost == paced, "%s is not a stream", name)
+			require.NoError(t, checkPolicy(s.features.policies.of(name), m.IsClientStream || m.IsServerStream), name)
 		}
 	}
-	require.ElementsMatch(t, slices.Collect(maps.Keys(methodClasses)), registered)
+	require.ElementsMatch(t, slices.AppendSeq(slices.Collect(maps.Keys(etcdPolicies)), maps.Keys(s.features.policies)), registered)
 }
 
 // limitedTenant has a traffic limit of 100 KiB per second.
 func limitedTenant(ctx context.Context, admitAuth func() error) *budget {
 	l := limit.New()
 	l.Set([]*kvdpb.Limit{{Name: "tenant", Bytes: 100 << 10}}, 1)
-	return newBudget(ctx, &tolls{limiter: l, permits: &permits{}, imposed: "tenant"}, admitAuth)
+	return newBudget(ctx, &Config{Limiter: l, Tenancy: Tenancy{Limit: "tenant", AdmitAuth: admitAuth}}, nil)
 }
 
 type discardingStream struct {
@@ -69,8 +75,8 @@ func asAdministrator(ctx context.Context) context.Context {
 
 func TestStreamsKeepToTraffic(t *testing.T) {
 	for method, chunk := range map[string]any{
-		snapshotMethod:                &pb.SnapshotResponse{Blob: make([]byte, 100<<10)},
-		pb.Watch_Watch_FullMethodName: &codec.Watch{Events: [][]byte{make([]byte, 100<<10)}},
+		pb.Maintenance_Snapshot_FullMethodName: &pb.SnapshotResponse{Blob: make([]byte, 100<<10)},
+		pb.Watch_Watch_FullMethodName:          &codec.Watch{Events: [][]byte{make([]byte, 100<<10)}},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			b := limitedTenant(t.Context(), nil)
@@ -94,7 +100,7 @@ func TestOneSnapshotFileAtATime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b, files, finish := limitedTenant(t.Context(), nil), make(chan struct{}, 4), make(chan struct{})
 		for _, ctx := range []context.Context{t.Context(), t.Context(), t.Context(), asAdministrator(t.Context())} {
-			go b.interceptStream(nil, discardingStream{ctx: ctx}, &grpc.StreamServerInfo{FullMethod: snapshotMethod}, func(any, grpc.ServerStream) error {
+			go b.interceptStream(nil, discardingStream{ctx: ctx}, &grpc.StreamServerInfo{FullMethod: pb.Maintenance_Snapshot_FullMethodName}, func(any, grpc.ServerStream) error {
 				files <- struct{}{}
 				<-finish
 				return nil
@@ -118,7 +124,7 @@ func TestExhaustedTraffic(t *testing.T) {
 		del := []*pb.RequestOp{{Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: &pb.DeleteRangeRequest{Key: []byte("k")}}}}
 		get := []*pb.RequestOp{{Request: &pb.RequestOp_RequestRange{RequestRange: &pb.RangeRequest{Key: []byte("k")}}}}
 		deleteAndRead := func(bytes int) error {
-			bill, err := b.tolls.enter(t.Context(), &pb.TxnRequest{Success: del, Failure: get}, 0, limit.Patience)
+			bill, err := b.admit.Limit(t.Context(), &pb.TxnRequest{Success: del, Failure: get}, 0, limit.Patience)
 			bill.Read(bytes)
 			return err
 		}
@@ -128,14 +134,16 @@ func TestExhaustedTraffic(t *testing.T) {
 		require.NoError(t, call(pb.Maintenance_Status_FullMethodName))
 		require.NoError(t, deleteAndRead(10<<20), "a deletion passes an exhausted limit")
 		require.ErrorContains(t, deleteAndRead(0), "too many requests", "but cannot be used to read without bounds")
-		_, err := b.tolls.enter(t.Context(), &pb.TxnRequest{Success: del}, 0, limit.Patience)
+		_, err := b.admit.Limit(t.Context(), &pb.TxnRequest{Success: del}, 0, limit.Patience)
 		require.NoError(t, err)
 	})
 }
 
 func TestAuditLog(t *testing.T) {
 	core, logs := observer.New(zap.InfoLevel)
-	a := &auditor{permits: &permits{}, log: zap.New(core)}
+	features, err := combine([]feature.Feature{tenantadmin.New(kvdpb.UnimplementedTenantAdminServer{})})
+	require.NoError(t, err)
+	a := &auditor{admit: &admission.Control{}, policies: features.policies, log: zap.New(core)}
 	call := func(method string, req any, result error) []observer.LoggedEntry {
 		_, _ = a.interceptUnary(asAdministrator(t.Context()), req, &grpc.UnaryServerInfo{FullMethod: method}, func(context.Context, any) (any, error) { return nil, result })
 		return logs.TakeAll()

@@ -2,12 +2,12 @@ package api
 
 import (
 	"context"
-	"errors"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/status"
 
+	"github.com/kvd-io/kvd/internal/feature"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -46,7 +46,7 @@ func member(m *kvdpb.Member) *pb.Member {
 func (s *clusterServer) MemberAdd(ctx context.Context, req *pb.MemberAddRequest) (*pb.MemberAddResponse, error) {
 	added, all, err := s.membership.AddMember(ctx, req.PeerURLs, req.IsLearner)
 	if err != nil {
-		return nil, memberError(ctx, err)
+		return nil, feature.MembershipError(ctx, err)
 	}
 	return &pb.MemberAddResponse{
 		Header: s.header(0), Members: members(all),
@@ -58,7 +58,7 @@ func (s *clusterServer) MemberAdd(ctx context.Context, req *pb.MemberAddRequest)
 func (s *clusterServer) MemberRemove(ctx context.Context, req *pb.MemberRemoveRequest) (*pb.MemberRemoveResponse, error) {
 	all, err := s.membership.RemoveMember(ctx, req.ID)
 	if err != nil {
-		return nil, memberError(ctx, err)
+		return nil, feature.MembershipError(ctx, err)
 	}
 	return &pb.MemberRemoveResponse{Header: s.header(0), Members: members(all)}, nil
 }
@@ -67,7 +67,7 @@ func (s *clusterServer) MemberRemove(ctx context.Context, req *pb.MemberRemoveRe
 func (s *clusterServer) MemberUpdate(ctx context.Context, req *pb.MemberUpdateRequest) (*pb.MemberUpdateResponse, error) {
 	all, err := s.membership.UpdateMember(ctx, req.ID, req.PeerURLs)
 	if err != nil {
-		return nil, memberError(ctx, err)
+		return nil, feature.MembershipError(ctx, err)
 	}
 	return &pb.MemberUpdateResponse{Header: s.header(0), Members: members(all)}, nil
 }
@@ -76,7 +76,7 @@ func (s *clusterServer) MemberUpdate(ctx context.Context, req *pb.MemberUpdateRe
 func (s *clusterServer) MemberPromote(ctx context.Context, req *pb.MemberPromoteRequest) (*pb.MemberPromoteResponse, error) {
 	all, err := s.membership.PromoteMember(ctx, req.ID)
 	if err != nil {
-		return nil, memberError(ctx, err)
+		return nil, feature.MembershipError(ctx, err)
 	}
 	return &pb.MemberPromoteResponse{Header: s.header(0), Members: members(all)}, nil
 }
@@ -87,15 +87,4 @@ func members(all []*kvdpb.Member) []*pb.Member {
 		out[i] = member(m)
 	}
 	return out
-}
-
-// memberError answers a client whose change was not seen through.
-func memberError(ctx context.Context, err error) error {
-	if _, ok := status.FromError(err); ok {
-		return err
-	}
-	if errors.Is(ctx.Err(), context.Canceled) {
-		return ctx.Err()
-	}
-	return rpctypes.ErrGRPCTimeout
 }

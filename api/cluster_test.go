@@ -6,7 +6,6 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
@@ -57,7 +56,6 @@ func TestALearnerServesLittle(t *testing.T) {
 	require.NoError(t, err)
 	_, err = f.client.Status(ctx, f.addr)
 	require.NoError(t, err)
-	require.True(t, forLearner(&pb.StatusRequest{}))
 	f.cluster.learner.Store(false)
 	_, err = f.client.Put(ctx, "k", "v")
 	require.NoError(t, err)

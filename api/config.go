@@ -11,19 +11,21 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.uber.org/zap"
-	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/stats"
-	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/kvd-io/kvd/api/limit"
 	"github.com/kvd-io/kvd/api/usage"
 	"github.com/kvd-io/kvd/auth"
 	"github.com/kvd-io/kvd/backup"
+	"github.com/kvd-io/kvd/internal/feature"
+	"github.com/kvd-io/kvd/internal/feature/admission"
+	"github.com/kvd-io/kvd/internal/feature/history"
+	"github.com/kvd-io/kvd/internal/feature/shards"
+	"github.com/kvd-io/kvd/internal/feature/undo"
 	"github.com/kvd-io/kvd/lease"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/placement"
-	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/router"
 	"github.com/kvd-io/kvd/version"
@@ -106,29 +108,21 @@ type Membership interface {
 	PromoteMember(ctx context.Context, id uint64) (all []*kvdpb.Member, err error)
 }
 
-// Operations changes where shards live, and the settings of the cluster. Errors are
-// statuses of gRPC.
-type Operations interface {
-	// Transfer makes a member the owner of a shard and returns once it serves; member
-	// 0 lets any own it.
-	Transfer(ctx context.Context, shard, member uint64) error
-	// Move replaces the replica on one member by one on another.
-	Move(ctx context.Context, shard, from, to uint64, wait bool) (replica uint64, err error)
-	// Merge gives a shard the keys of its right neighbour, which has to be right unless
-	// that is 0, and names that.
-	Merge(ctx context.Context, shard, right uint64, wait bool) (absorbed uint64, err error)
-	// Rebuild makes the replica on a member anew from the others; member 0 is the one whose
-	// replica was found to differ. replica is the new one, if it was waited for.
-	Rebuild(ctx context.Context, shard, member uint64, wait bool) (rebuilt, replica uint64, err error)
-	// Cancel takes back what is under way with a shard, and says what it was.
-	Cancel(ctx context.Context, shard uint64) (what string, err error)
-	// Rebalance has the cluster look at itself now, and tells what it decided.
-	Rebalance(ctx context.Context) (decisions []string, err error)
-	// MoveLeader makes a member the leader, whoever that is at the moment.
-	MoveLeader(ctx context.Context, to uint64) error
-	Settings(ctx context.Context) ([]clusterstate.Setting, error)
-	ChangeSetting(ctx context.Context, name, value string, reset bool) (clusterstate.Setting, error)
-}
+// The types of the deprecated fields of Config.
+type (
+	// Operations changes the placement of shards and the cluster settings.
+	Operations = shards.Operations
+	// Past reads the history of the cluster.
+	Past = history.Store
+	// Undoer reads history and writes keys for an undo. *router.Router implements it.
+	Undoer = undo.Router
+	// Limits changes and lists the rate limits of the cluster.
+	Limits interface {
+		SetLimit(ctx context.Context, req *kvdpb.LimitSetRequest) (*kvdpb.Limit, error)
+		RemoveLimit(ctx context.Context, name string) error
+		Limits(ctx context.Context, req *kvdpb.LimitsRequest) (*kvdpb.LimitsResponse, error)
+	}
+)
 
 // Storage is what this member's replicas add up to.
 type Storage struct {
@@ -149,121 +143,123 @@ type Port struct {
 	GRPC, HTTP, Metrics bool
 }
 
-// Config is what a Server is made of.
+// Config configures a Server.
 type Config struct {
-	Member  uint64
-	Router  Router
-	Watcher Watcher
-	Leases  Leases
-	Cluster Cluster
-	Storage func() Storage
-	// Defragment, which may be nil, frees the disk space of what was compacted.
-	Defragment func(ctx context.Context) error
-	// Membership changes the members of Cluster.
+	// Member is the ID of this member. It is required, and so are the fields up to Storage.
+	Member     uint64
+	Router     Router
+	Watcher    Watcher
+	Leases     Leases
+	Cluster    Cluster
 	Membership Membership
-	Operations Operations
-	// Split cuts a shard in two; nil is the Router's.
-	Split func(ctx context.Context, key []byte) (left, right *kvdpb.Descriptor, err error)
-	// Standby is what tools feed a standby through; nil where the cluster cannot be one.
-	Standby kvdpb.StandbyAdminServer
-	// Versions asks all members which kvd they run, Level is the cluster's level; nil where nobody
-	// knows.
-	Versions func(ctx context.Context) placement.Levels
-	Level    func() version.Level
-	// Alive tells whether a member is connected with this one; nil is always.
-	Alive func(member uint64) bool
-	// Status tells how the whole cluster is; nil where nobody knows.
-	Status func(context.Context, *kvdpb.StatusRequest) (*kvdpb.StatusResponse, error)
-	// SafeToStop tells whether members may stop; nil where nobody knows.
-	SafeToStop func(context.Context, *kvdpb.SafeToStopRequest) (*kvdpb.SafeToStopResponse, error)
-	// ForceRemove removes a member whatever it costs; nil where that is not possible.
-	ForceRemove func(ctx context.Context, id uint64) (all []*kvdpb.Member, err error)
-	// Ready tells what the member's replicas lack until it can be counted on; nil is nothing. It
-	// must not block.
-	Ready func() error
+	Storage    func() Storage
+	// Features are all that the server provides in addition to etcd's API. Only kvd can set this
+	// field. If it is nil, the deprecated fields below describe the features.
+	Features []feature.Feature
+
+	// Auth checks permissions. If it is nil, the server has no authentication.
+	Auth *auth.Service
+	// CertificateNames reports whether the common name of a client certificate counts as a user.
+	// If it is nil, it never does.
+	CertificateNames func() bool
+	// Guard enforces alarms and the quota, and Limiter the rate limits. Both may be nil.
+	Guard   Guard
+	Limiter *limit.Limiter
+	// Snapshots and Defragment serve the methods of the Maintenance service. Both may be nil.
+	Snapshots  Snapshots
+	Defragment func(ctx context.Context) error
+	// Level, which may be nil, returns the cluster compatibility level for /version.
+	Level func() version.Level
 	// ShardsServed checks that every shard has a serving owner that this member reaches, and
 	// Sequenced that the sequencer responds. Nil skips the check.
 	ShardsServed, Sequenced func(context.Context) error
-	// ReadsHere and Progresses tell whether this process still reads its disk, and gets on with its
-	// work, whatever becomes of others; nil is yes.
-	ReadsHere, Progresses func(context.Context) error
-	// Tree lists the children of a prefix among the keys of some spans; nil where nobody does. See
-	// router.Router.
-	Tree func(ctx context.Context, req *kvdpb.TreeRequest, allowed []keyspace.Span) (*kvdpb.TreeResponse, error)
-	// Past reads the store as it was; nil where nobody does.
-	Past Past
-	// Undoer is for undos; nil where there are none.
-	Undoer Undoer
-	// Space tells what takes the room; nil where nobody knows.
-	Space func(context.Context, *kvdpb.SpaceRequest) (*kvdpb.SpaceResponse, error)
-	// Heat tells which keys the clients of all members have asked for when; nil where nobody knows.
-	Heat func(context.Context, *kvdpb.HeatRequest) (*kvdpb.HeatResponse, error)
-	// Pace tells how many requests there were when, and how long they took; nil where nobody knows.
-	Pace func(context.Context, *kvdpb.PaceRequest) (*kvdpb.PaceResponse, error)
-	// Usage is told what this member's clients do. Where it is nil the server makes one, which
-	// keeps hot keys in HeatFile unless that is empty.
+	// Alarms returns the alarms for health checks and metrics. The default is those of Cluster.
+	Alarms func() []*pb.AlarmMember
+	// Usage records the requests of this member's clients. If it is nil, the server creates a
+	// recorder, which saves hot keys in HeatFile unless that is empty.
 	Usage    *usage.Recorder
 	HeatFile string
-	// Requests tells of slow requests and busy clients of all members, and Watches of their
-	// watches; nil where nobody knows.
-	Requests func(context.Context, *kvdpb.RequestsRequest) (*kvdpb.RequestsResponse, error)
-	Watches  func(context.Context, *kvdpb.WatchesRequest) (*kvdpb.WatchesResponse, error)
-	// Limits changes and shows the limits of the cluster, Limiter keeps this member's clients to
-	// them; nil where there are none.
-	Limits  Limits
-	Limiter *limit.Limiter
-	// Snapshots may be nil: then there are none.
-	Snapshots Snapshots
-	Ports     []Port
-	// TLS is needed if a port is secure.
-	TLS    *tls.Config
-	Logger *zap.Logger
+	// Tenancy describes the cluster's role on a host with tenants.
+	Tenancy Tenancy
 
-	// MaxRequestBytes bounds writes, MaxTxnOps the operations of a transaction.
-	// Defaults are etcd's.
-	MaxRequestBytes, MaxTxnOps uint
-	MaxConcurrentStreams       uint32
-	// AnswerBytes is the memory for long answers to ranges, over all clients. Zero means half of
-	// what the process's heap may take.
-	AnswerBytes int64
-	// The keepalive settings are etcd's flags; 0 turns the server's pings off.
-	KeepAliveMinTime, KeepAliveInterval, KeepAliveTimeout time.Duration
-	// Guard keeps out what alarms and lack of space rule out; nil admits all.
-	Guard Guard
-	// ElectionTimeout is the tick of the watch on lost leaders.
-	ElectionTimeout time.Duration
-	// RequestTimeout bounds health checks.
-	RequestTimeout time.Duration
-	// SlowRequest is how long a KV request may take before the log mentions it; 0
-	// is any time.
-	SlowRequest time.Duration
-	EnablePprof bool
-
-	// Gateway serves the JSON gateway. CORS are the origins and HostWhitelist the
-	// host names that HTTP pages answer to; empty, or with "*", is all.
+	Ports []Port
+	// TLS is required if a port is secure.
+	TLS *tls.Config
+	// Gateway enables the JSON gateway. CORS lists the allowed origins and HostWhitelist the
+	// allowed host names of HTTP requests. A list that is empty or contains "*" allows all.
 	Gateway             bool
 	CORS, HostWhitelist []string
-	// Console serves the pages of package console, which need the gateway.
-	Console bool
-	// Auth checks permissions; nil is without users.
-	Auth *auth.Service
-	// Alarms are the alarms that health looks at; nil is those of the cluster.
-	Alarms func() []*pb.AlarmMember
-	// CertificateNames says whether names of client certificates count as users;
-	// nil is never.
-	CertificateNames func() bool
-	// LogLevel, if set, can be looked at and changed by HTTP.
-	LogLevel *zap.AtomicLevel
-	// Debug serves traces of requests at /debug/requests and /debug/events.
-	Debug bool
+	// MaxRequestBytes limits the size of a write, and MaxTxnOps the operations of a transaction.
+	// The defaults are etcd's.
+	MaxRequestBytes, MaxTxnOps uint
+	MaxConcurrentStreams       uint32
+	// AnswerBytes is the memory for large range responses, shared by all clients. The default is
+	// half of the process's heap limit.
+	AnswerBytes int64
+	// The keepalive settings are etcd's flags. Zero disables the server's pings.
+	KeepAliveMinTime, KeepAliveInterval, KeepAliveTimeout time.Duration
+	// ElectionTimeout is how often the server checks whether the cluster has a leader.
+	ElectionTimeout time.Duration
+	// RequestTimeout limits health checks.
+	RequestTimeout time.Duration
+
+	Logger *zap.Logger
+	// SlowRequest is how long a request may take before it is logged. Zero disables the warning.
+	SlowRequest time.Duration
 	// Histograms adds the durations of all gRPC methods to the metrics.
 	Histograms bool
-	// Calls, if set, is told of every call of gRPC: what traces them.
+	// Calls, if set, observes every gRPC call, for tracing.
 	Calls stats.Handler
-	// Collectors are the metrics of the other parts of the member.
+
+	// The remaining fields apply only if Features is nil. In that case, Operations is required, and
+	// a method whose field is nil returns Unimplemented.
+
+	// Deprecated: kvd uses the feature shards.
+	Operations Operations
+	// Deprecated: kvd uses the feature shards. The default is Router.Split.
+	Split func(ctx context.Context, key []byte) (left, right *kvdpb.Descriptor, err error)
+	// Deprecated: kvd uses the feature shards.
+	ForceRemove func(ctx context.Context, id uint64) (all []*kvdpb.Member, err error)
+	// Deprecated: kvd uses the feature shards. By default, all members count as connected.
+	Alive func(member uint64) bool
+	// Deprecated: kvd uses the feature status.
+	Status func(context.Context, *kvdpb.StatusRequest) (*kvdpb.StatusResponse, error)
+	// Deprecated: kvd uses the feature status.
+	SafeToStop func(context.Context, *kvdpb.SafeToStopRequest) (*kvdpb.SafeToStopResponse, error)
+	// Deprecated: kvd uses the feature status.
+	Versions func(ctx context.Context) placement.Levels
+	// Deprecated: kvd uses the feature status. This is the check caught_up of /readyz.
+	Ready func() error
+	// Deprecated: features add their own checks. These are the checks of /livez.
+	ReadsHere, Progresses func(context.Context) error
+	// Deprecated: kvd uses the feature diagnostics.
+	Tree func(ctx context.Context, req *kvdpb.TreeRequest, allowed []keyspace.Span) (*kvdpb.TreeResponse, error)
+	// Deprecated: kvd uses the feature diagnostics.
+	Space func(context.Context, *kvdpb.SpaceRequest) (*kvdpb.SpaceResponse, error)
+	// Deprecated: kvd uses the feature diagnostics.
+	Heat func(context.Context, *kvdpb.HeatRequest) (*kvdpb.HeatResponse, error)
+	// Deprecated: kvd uses the feature diagnostics.
+	Pace func(context.Context, *kvdpb.PaceRequest) (*kvdpb.PaceResponse, error)
+	// Deprecated: kvd uses the feature diagnostics.
+	Requests func(context.Context, *kvdpb.RequestsRequest) (*kvdpb.RequestsResponse, error)
+	// Deprecated: kvd uses the feature diagnostics.
+	Watches func(context.Context, *kvdpb.WatchesRequest) (*kvdpb.WatchesResponse, error)
+	// Deprecated: kvd uses the feature history.
+	Past Past
+	// Deprecated: kvd uses the feature undo.
+	Undoer Undoer
+	// Deprecated: kvd uses the feature ratelimits.
+	Limits Limits
+	// Deprecated: kvd uses the feature standby.
+	Standby kvdpb.StandbyAdminServer
+	// Deprecated: kvd uses the feature webconsole.
+	Console bool
+	// Deprecated: kvd uses the feature debug. These enable profiles and request traces.
+	EnablePprof, Debug bool
+	// Deprecated: kvd uses the feature debug. This enables /config/local/log.
+	LogLevel *zap.AtomicLevel
+	// Deprecated: features add their own metrics.
 	Collectors []prometheus.Collector
-	// Tenancy is the cluster's place among those of its host.
-	Tenancy Tenancy
 }
 
 const (
@@ -292,7 +288,8 @@ func (c *Config) fill() error {
 	if c.Member == 0 {
 		errs = append(errs, errors.New("api: member id is zero"))
 	}
-	if c.Router == nil || c.Watcher == nil || c.Leases == nil || c.Cluster == nil || c.Membership == nil || c.Operations == nil || c.Storage == nil {
+	if c.Router == nil || c.Watcher == nil || c.Leases == nil || c.Cluster == nil || c.Membership == nil || c.Storage == nil ||
+		(c.Operations == nil && c.Features == nil) {
 		errs = append(errs, errors.New("api: Router, Watcher, Leases, Cluster, Membership, Operations and Storage are needed"))
 	}
 	for _, p := range c.Ports {
@@ -308,17 +305,6 @@ func (c *Config) fill() error {
 	}
 	if c.MaxConcurrentStreams == 0 {
 		c.MaxConcurrentStreams = math.MaxUint32
-	}
-	if c.Alive == nil {
-		c.Alive = func(uint64) bool { return true }
-	}
-	if c.Ready == nil {
-		c.Ready = func() error { return nil }
-	}
-	for _, check := range []*func(context.Context) error{&c.ReadsHere, &c.Progresses} {
-		if *check == nil {
-			*check = func(context.Context) error { return nil }
-		}
 	}
 	if c.Guard == nil {
 		c.Guard = openDoor{}
@@ -341,24 +327,12 @@ func (c *Config) fill() error {
 	if c.Usage == nil {
 		c.Usage = usage.New(usage.Config{Member: c.Member, HeatFile: c.HeatFile, Logger: c.Logger})
 	}
-	if c.Split == nil && c.Router != nil {
-		c.Split = c.Router.Split
+	if c.Features == nil && len(errs) == 0 {
+		c.Features = c.deprecatedFeatures()
 	}
-	orUnknown(&c.Heat, "key heat maps")
-	orUnknown(&c.Pace, "request rates")
-	orUnknown(&c.Requests, "slow requests")
-	orUnknown(&c.Watches, "watch states")
-	orUnknown(&c.Space, "space usage figures")
-	orUnknown(&c.Status, "status reports")
-	orUnknown(&c.SafeToStop, "safe-to-stop checks")
 	return errors.Join(errs...)
 }
 
-// orUnknown has a question refused that nobody answers.
-func orUnknown[Q, A any](answer *func(context.Context, Q) (*A, error), what string) {
-	if *answer == nil {
-		*answer = func(context.Context, Q) (*A, error) {
-			return nil, status.Error(codes.Unimplemented, "kvd: "+what+" are not available on this member")
-		}
-	}
+func (c *Config) admission() *admission.Control {
+	return &admission.Control{Auth: c.Auth, Limiter: c.Limiter, TenantLimit: c.Tenancy.Limit, Guard: c.Guard}
 }

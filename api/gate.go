@@ -11,13 +11,10 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"go.uber.org/zap"
-	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc"
-	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/metadata"
-	"google.golang.org/grpc/status"
 
-	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/internal/feature"
 )
 
 // leaderlessTicks is how many election timeouts a stream outlives the last
@@ -34,15 +31,7 @@ var (
 		"quorum was lost: this member has lost the majority of the cluster, so the outcome of the request is unknown"+wayOut)
 )
 
-// advised is an error of etcd's that also tells people how to go on. etcd's clients know an error
-// by its whole text, so the words for people are a detail of the status, which kvctl shows.
-func advised(known error, words string) error {
-	s, err := status.Convert(known).WithDetails(&errdetails.LocalizedMessage{Locale: "en", Message: words})
-	if err != nil {
-		return known
-	}
-	return s.Err()
-}
+var advised = feature.WithAdvice
 
 // gate keeps requests from waiting for a leader that does not come.
 //
@@ -56,7 +45,8 @@ func advised(known error, words string) error {
 //
 // Requests of the KV service that are under way end by the router's own limit.
 type gate struct {
-	cluster Cluster
+	cluster  Cluster
+	policies policies
 	// lost tells that there has been no leader for so long.
 	lost atomic.Bool
 	mu   struct {
@@ -76,8 +66,8 @@ type tied struct {
 	cancel context.CancelCauseFunc
 }
 
-func newGate(cluster Cluster) *gate {
-	g := &gate{cluster: cluster}
+func newGate(cluster Cluster, p policies) *gate {
+	g := &gate{cluster: cluster, policies: p}
 	g.mu.tied = make(map[*tied]struct{})
 	g.mu.watches = make(map[*tied]struct{})
 	return g
@@ -91,36 +81,31 @@ func wantsLeader(ctx context.Context) bool {
 // alone tells whether this member has lost the majority.
 func (g *gate) alone() bool { return g.lost.Load() && g.cluster.SequencerMember() == 0 }
 
-// unary refuses a request that a learner does not serve, or that needs a leader where there is
-// none.
-func (g *gate) unary(ctx context.Context, req any) error {
-	if g.cluster.Learner() && !forLearner(req) {
-		return rpctypes.ErrGRPCNotSupportedForLearner
-	}
+// check rejects a call that a learner does not serve, or that needs a leader while there is none.
+func (g *gate) check(ctx context.Context, a feature.Availability) error {
 	switch {
+	case a != feature.OnLearners && g.cluster.Learner():
+		return rpctypes.ErrGRPCNotSupportedForLearner
 	case g.cluster.SequencerMember() != 0:
 		return nil
 	case wantsLeader(ctx):
 		return rpctypes.ErrGRPCNoLeader
-	case g.lost.Load() && !needsNobody(req):
+	case a == feature.WithQuorum && g.lost.Load():
 		return errNoMajority
 	}
 	return nil
 }
 
-// needsNobody tells whether a member answers a request by itself.
-func needsNobody(req any) bool {
-	switch r := req.(type) {
-	case *pb.RangeRequest:
-		return r.Serializable
-	case *pb.MemberListRequest:
-		return !r.Linearizable
-	case *pb.StatusRequest, *pb.DefragmentRequest, *healthpb.HealthCheckRequest, *healthpb.HealthListRequest,
-		*kvdpb.ShardListRequest, *kvdpb.ShardShowRequest, *kvdpb.VersionsRequest, *kvdpb.StatusRequest, *kvdpb.SafeToStopRequest,
-		*kvdpb.HeatRequest, *kvdpb.PaceRequest, *kvdpb.RequestsRequest, *kvdpb.WatchesRequest, *kvdpb.TenantListRequest:
-		return true
+// availability returns the availability of a request, which is that of its method unless the
+// client asks for a local read.
+func availability(req any, ofMethod feature.Availability) feature.Availability {
+	if r, ok := req.(*pb.RangeRequest); ok && r.Serializable {
+		return feature.OnLearners
 	}
-	return false
+	if r, ok := req.(*pb.MemberListRequest); ok && !r.Linearizable {
+		return feature.WithoutQuorum
+	}
+	return ofMethod
 }
 
 // tie makes a context that ends when the majority is lost, with cause.
@@ -144,10 +129,11 @@ func patient(method string) bool {
 }
 
 func (g *gate) interceptUnary(ctx context.Context, req any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
-	if err := g.unary(ctx, req); err != nil {
+	a := availability(req, g.policies.of(info.FullMethod).Availability)
+	if err := g.check(ctx, a); err != nil {
 		return nil, err
 	}
-	if needsNobody(req) || patient(info.FullMethod) {
+	if a != feature.WithQuorum || patient(info.FullMethod) {
 		return handler(ctx, req)
 	}
 	ctx, done := g.tie(ctx, errMajorityLost)
@@ -159,20 +145,6 @@ func (g *gate) interceptUnary(ctx context.Context, req any, info *grpc.UnaryServ
 	return resp, err
 }
 
-// forLearner tells whether a learner serves a request, as in etcd.
-func forLearner(req any) bool {
-	switch r := req.(type) {
-	case *pb.RangeRequest:
-		return r.Serializable
-	case *pb.StatusRequest, *healthpb.HealthCheckRequest, *kvdpb.StatusRequest, *kvdpb.SafeToStopRequest:
-		return true
-	}
-	return false
-}
-
-// snapshotMethod is the one stream of etcd's that a learner serves.
-const snapshotMethod = "/etcdserverpb.Maintenance/Snapshot"
-
 // tiedStream is a stream whose context ends with the leader.
 type tiedStream struct {
 	grpc.ServerStream
@@ -182,8 +154,8 @@ type tiedStream struct {
 func (s *tiedStream) Context() context.Context { return s.ctx }
 
 func (g *gate) interceptStream(srv any, ss grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler) error {
-	if g.cluster.Learner() && info.FullMethod != snapshotMethod && info.FullMethod != healthpb.Health_Watch_FullMethodName {
-		return rpctypes.ErrGRPCNotSupportedForLearner
+	if err := g.check(ss.Context(), g.policies.of(info.FullMethod).Availability); err != nil {
+		return err
 	}
 	if info.FullMethod == pb.Watch_Watch_FullMethodName {
 		ctx, done, err := g.admitWatch(ss.Context())
@@ -193,16 +165,11 @@ func (g *gate) interceptStream(srv any, ss grpc.ServerStream, info *grpc.StreamS
 		defer done()
 		ss = &tiedStream{ServerStream: ss, ctx: ctx}
 	}
-	wants, cause := wantsLeader(ss.Context()), rpctypes.ErrGRPCNoLeader
-	switch {
-	case wants && g.cluster.SequencerMember() == 0:
-		return cause
-	case wants:
-	case info.FullMethod != leaseService+"LeaseKeepAlive":
-		return handler(srv, ss)
-	case g.alone():
-		return errNoMajority
-	default:
+	cause := rpctypes.ErrGRPCNoLeader
+	if !wantsLeader(ss.Context()) {
+		if info.FullMethod != pb.Lease_LeaseKeepAlive_FullMethodName {
+			return handler(srv, ss)
+		}
 		cause = errNoMajority
 	}
 	ctx, done := g.tie(ss.Context(), cause)

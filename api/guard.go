@@ -3,11 +3,6 @@ package api
 import (
 	"context"
 	"math"
-
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"google.golang.org/protobuf/proto"
-
-	"github.com/kvd-io/kvd/api/check"
 )
 
 // Guard decides at the door which requests alarms and lack of space rule out. It
@@ -33,29 +28,3 @@ func (openDoor) Change() error                   { return nil }
 func (openDoor) Grow(context.Context, int) error { return nil }
 func (openDoor) Cleared()                        {}
 func (openDoor) Quota() int64                    { return math.MaxInt64 }
-
-// admit asks the guard about a request of the KV service. As in etcd, reads go on
-// whatever alarm stands, and deletions need no space.
-func (s *kvServer) admit(ctx context.Context, m proto.Message, size int) error {
-	switch m := m.(type) {
-	case *pb.PutRequest:
-		return s.admitGrowth(ctx, size)
-	case *pb.DeleteRangeRequest:
-		return s.guard.Change()
-	case *pb.TxnRequest:
-		switch {
-		case check.Puts(m):
-			return s.admitGrowth(ctx, size)
-		case !check.ReadOnly(m):
-			return s.guard.Change()
-		}
-	}
-	return nil
-}
-
-func (s *kvServer) admitGrowth(ctx context.Context, size int) error {
-	if err := s.guard.Change(); err != nil {
-		return err
-	}
-	return s.guard.Grow(ctx, size)
-}

@@ -14,6 +14,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/kvd-io/kvd/auth"
+	"github.com/kvd-io/kvd/internal/feature"
 )
 
 // The kinds of checks, and their results, as labels of metrics.
@@ -22,21 +23,19 @@ const (
 	checkOK, checkFailed = "success", "error"
 )
 
-type healthCheck func(ctx context.Context) error
-
 // healthPages installs /health, /livez and /readyz.
 func (s *Server) healthPages(mux *routes) {
 	mux.HandleFunc("/health", getOnly(s.healthPage))
-	// What is not alive is ended. So this looks at the process alone: others may be down, and
-	// shards without a majority.
-	s.checks(mux, livez, map[string]healthCheck{"serializable_read": s.cfg.ReadsHere, "progress": s.cfg.Progresses})
-	s.checks(mux, readyz, map[string]healthCheck{
+	// A member that fails /livez is restarted, so those checks must not depend on other members.
+	s.checks(mux, livez, s.features.Liveness)
+	ready := map[string]feature.Check{
 		"data_corruption":   s.corruptionCheck,
 		"serializable_read": s.readyCheck(true),
 		"linearizable_read": s.readyCheck(false),
 		"non_learner":       s.learnerCheck,
-		"caught_up":         s.caughtUpCheck,
-	})
+	}
+	maps.Copy(ready, s.features.Readiness)
+	s.checks(mux, readyz, ready)
 }
 
 // healthPage is etcd's older health page: alarms, then the leader, then a read. Because one read
@@ -90,7 +89,7 @@ func (s *Server) alarmReason(excluded []string) string {
 
 // readCheck reads the first key, as etcd's checks do. It asks the router, behind
 // whatever checks the permissions of clients.
-func (s *Server) readCheck(serializable bool) healthCheck {
+func (s *Server) readCheck(serializable bool) feature.Check {
 	return func(ctx context.Context) error {
 		if !serializable && s.gate.alone() {
 			return errNoMajority
@@ -111,7 +110,7 @@ const firstPatience = time.Second
 // readyCheck is readCheck for whoever sends clients elsewhere: if the shard of the first key has
 // lost its majority, all members would fail, and take the other shards with them. So it is enough
 // then that the cluster responds, which for a linearizable read includes the sequencer.
-func (s *Server) readyCheck(serializable bool) healthCheck {
+func (s *Server) readyCheck(serializable bool) feature.Check {
 	read, responds := s.readCheck(serializable), s.cfg.Sequenced
 	if serializable || responds == nil {
 		responds = func(ctx context.Context) error { return s.cfg.Cluster.Barrier(ctx) }
@@ -141,14 +140,6 @@ func (s *Server) corruptionCheck(context.Context) error {
 	return nil
 }
 
-// caughtUpCheck keeps whoever restarts one member after the other from the next one.
-func (s *Server) caughtUpCheck(context.Context) error {
-	if err := s.cfg.Ready(); err != nil {
-		return fmt.Errorf("%w. The member catches up automatically; if it makes no progress, run kvctl status", err)
-	}
-	return nil
-}
-
 func (s *Server) learnerCheck(context.Context) error {
 	if s.isLearner() {
 		return fmt.Errorf("not supported for learner")
@@ -166,7 +157,7 @@ func (s *Server) isLearner() bool {
 }
 
 // checks installs a page for all checks of a kind, and one for each.
-func (s *Server) checks(mux *routes, kind string, all map[string]healthCheck) {
+func (s *Server) checks(mux *routes, kind string, all map[string]feature.Check) {
 	path := "/" + kind
 	mux.HandleFunc(path, getOnly(func(w http.ResponseWriter, r *http.Request) {
 		var unknown []string
@@ -189,7 +180,7 @@ func (s *Server) checks(mux *routes, kind string, all map[string]healthCheck) {
 	}
 }
 
-func (s *Server) runChecks(w http.ResponseWriter, r *http.Request, kind string, names []string, all map[string]healthCheck) {
+func (s *Server) runChecks(w http.ResponseWriter, r *http.Request, kind string, names []string, all map[string]feature.Check) {
 	var report strings.Builder
 	failed := false
 	for _, name := range names {

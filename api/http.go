@@ -4,16 +4,13 @@ import (
 	"encoding/json"
 	"expvar"
 	"net/http"
-	"net/http/pprof"
 
 	etcd "go.etcd.io/etcd/api/v3/version"
-	"golang.org/x/net/trace"
 
-	"github.com/kvd-io/kvd/console"
 	"github.com/kvd-io/kvd/version"
 )
 
-// routes is a ServeMux that remembers its patterns, so that a test can check routeCosts.
+// routes is a ServeMux that remembers its patterns, so that a test can check their costs.
 type routes struct {
 	http.ServeMux
 	patterns []string
@@ -51,36 +48,13 @@ func (s *Server) routes(metricsOnly bool) *routes {
 	if !s.cfg.Tenancy.Tenant {
 		mux.Handle("/debug/vars", getOnly(expvar.Handler().ServeHTTP))
 	}
-	if s.cfg.Debug {
-		mux.HandleFunc("/debug/requests", trace.Traces)
-		mux.HandleFunc("/debug/events", trace.Events)
-	}
-	if s.cfg.EnablePprof {
-		mux.HandleFunc("/debug/pprof/", pprof.Index)
-		mux.HandleFunc("/debug/pprof/cmdline", pprof.Cmdline)
-		mux.HandleFunc("/debug/pprof/profile", pprof.Profile)
-		mux.HandleFunc("/debug/pprof/symbol", pprof.Symbol)
-		mux.HandleFunc("/debug/pprof/trace", pprof.Trace)
-	}
-	if s.cfg.LogLevel != nil {
-		mux.Handle("/config/local/log", logLevelPage(s.cfg.LogLevel, s.cfg.Logger, s.permits))
-	}
 	if s.gateway != nil {
 		mux.Handle("/v3/", s.gateway)
 	}
-	if s.cfg.Console {
-		pages := http.Handler(http.HandlerFunc(consoleWithoutGateway))
-		if s.gateway != nil {
-			pages = console.Handler()
-		}
-		mux.Handle("/console", pages)
-		mux.Handle("/console/", pages)
+	for _, r := range s.features.Routes {
+		mux.Handle(r.Pattern, r.Handler)
 	}
 	return mux
-}
-
-func consoleWithoutGateway(w http.ResponseWriter, _ *http.Request) {
-	http.Error(w, "The console requires the JSON gateway, which is disabled by --enable-grpc-gateway=false.", http.StatusNotFound)
 }
 
 func getOnly(f http.HandlerFunc) http.HandlerFunc {

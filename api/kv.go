@@ -7,6 +7,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/kvd-io/kvd/api/busy"
@@ -15,6 +16,8 @@ import (
 	"github.com/kvd-io/kvd/api/limit"
 	"github.com/kvd-io/kvd/auth"
 	"github.com/kvd-io/kvd/internal/bulk"
+	"github.com/kvd-io/kvd/internal/feature"
+	"github.com/kvd-io/kvd/internal/feature/admission"
 	"github.com/kvd-io/kvd/internal/room"
 	"github.com/kvd-io/kvd/proto/servedby"
 	"github.com/kvd-io/kvd/router"
@@ -23,11 +26,9 @@ import (
 // kvServer serves etcd's KV service.
 type kvServer struct {
 	headers
-	guard           Guard
 	router          Router
 	gate            *gate
-	permits         *permits
-	tolls           *tolls
+	admit           *admission.Control
 	stats           *callStats
 	meters          *meters
 	busy            *busy.Sampler
@@ -36,6 +37,8 @@ type kvServer struct {
 	bulk            *bulk.Bucket
 	maxTxnOps       int
 	maxRequestBytes int
+	// turn is Tenancy.Turn.
+	turn func(context.Context) (done func(), err error)
 }
 
 // kvDesc is pb.KV_ServiceDesc with handlers that see the bytes of requests and
@@ -102,23 +105,23 @@ func kvMethod[T any, M interface {
 }
 
 func (s *kvServer) serve(ctx context.Context, m proto.Message, raw []byte, reply *codec.Reply, by *carrier) error {
-	if err := s.gate.unary(ctx, m); err != nil {
+	if err := s.gate.check(ctx, availability(m, feature.WithQuorum)); err != nil {
 		return err
 	}
-	if err := s.admit(ctx, m, len(raw)); err != nil {
+	if err := s.admit.CheckAlarms(ctx, m, len(raw)); err != nil {
 		return err
 	}
 	s.busy.Note(ctx, m)
 	var res router.Response
 	var held *room.Answer
 	var err error
-	off := s.permits.off()
+	off := s.admit.AuthOff()
 	if off {
 		res, held, err = s.do(ctx, m, raw, by)
 	}
 	// That auth was turned on may be news, told by whoever refused the request.
 	if !off || (err != nil && auth.IsOld(err)) {
-		err = s.permits.kv(ctx, m, func(ctx context.Context) error {
+		err = s.admit.RunKV(ctx, m, func(ctx context.Context) error {
 			if held != nil {
 				held.Release()
 			}
@@ -150,14 +153,14 @@ func (s *kvServer) serve(ctx context.Context, m proto.Message, raw []byte, reply
 
 // do carries out a request within the limits of the cluster.
 func (s *kvServer) do(ctx context.Context, m proto.Message, raw []byte, by *carrier) (res router.Response, held *room.Answer, err error) {
-	if s.tolls.limiter.None() && s.tolls.turn == nil {
+	if s.admit.Limiter.None() && s.turn == nil {
 		return s.route(ctx, m, raw)
 	}
 	began := time.Now()
-	bill, err := s.tolls.enter(ctx, m, len(raw), limit.Patience)
+	bill, err := s.admit.Limit(ctx, m, len(raw), limit.Patience)
 	var done func()
 	if err == nil {
-		done, err = s.tolls.awaitTurn(ctx, m)
+		done, err = s.awaitTurn(ctx, m)
 	}
 	by.limited += time.Since(began)
 	if err != nil {
@@ -168,6 +171,20 @@ func (s *kvServer) do(ctx context.Context, m proto.Message, raw []byte, by *carr
 		bill.Read((&codec.Reply{Message: res.Message, Body: res.Body}).Size())
 	}
 	return res, held, err
+}
+
+// awaitTurn queues a tenant's request for fair scheduling. Deletions skip the queue.
+func (s *kvServer) awaitTurn(ctx context.Context, req any) (done func(), err error) {
+	if s.turn == nil || admission.FreesSpace(req) {
+		return func() {}, nil
+	}
+	switch done, err = s.turn(ctx); {
+	case err == nil:
+		return done, nil
+	case ctx.Err() != nil:
+		return nil, status.FromContextError(ctx.Err()).Err()
+	}
+	return nil, advised(rpctypes.ErrGRPCRequestTooManyRequests, err.Error())
 }
 
 func (s *kvServer) checkRange(m *pb.RangeRequest, _ int) error { return check.Range(m) }
@@ -222,10 +239,10 @@ func (s *kvServer) compact(ctx context.Context, req *pb.CompactionRequest, dec f
 	if err := dec(req); err != nil {
 		return nil, err
 	}
-	if err := s.gate.unary(ctx, req); err != nil {
+	if err := s.gate.check(ctx, availability(req, feature.WithQuorum)); err != nil {
 		return nil, err
 	}
-	if err := s.guard.Change(); err != nil {
+	if err := s.admit.Guard.Change(); err != nil {
 		return nil, err
 	}
 	var resp *pb.CompactionResponse
@@ -233,7 +250,7 @@ func (s *kvServer) compact(ctx context.Context, req *pb.CompactionRequest, dec f
 		resp, err = s.router.Compact(ctx, req)
 		return err
 	}
-	if err := s.permits.confirmed(ctx, (*auth.Caller).ChangeAsRoot, compact); err != nil {
+	if err := s.admit.RunConfirmed(ctx, (*auth.Caller).ChangeAsRoot, compact); err != nil {
 		return nil, err
 	}
 	s.fill(resp.Header, resp.Header.Revision)
@@ -257,24 +274,24 @@ func rangeStreamMethod(srv any, stream grpc.ServerStream) error {
 		}
 		return stream.SendMsg(reply)
 	}
-	if err := s.gate.unary(stream.Context(), req); err != nil {
+	if err := s.gate.check(stream.Context(), availability(req, feature.WithQuorum)); err != nil {
 		return err
 	}
 	var bill limit.Bill
 	send := func(m *pb.RangeResponse) error {
-		pay(bill, m)
+		admission.ChargeResponse(bill, m)
 		if m.Header != nil {
 			s.fill(m.Header, m.Header.Revision)
 		}
 		return stream.SendMsg(&pb.RangeStreamResponse{RangeResponse: m})
 	}
 	do := func(ctx context.Context) (err error) {
-		if bill, err = s.tolls.enter(ctx, req, 0, limit.Patience); err != nil {
+		if bill, err = s.admit.Limit(ctx, req, 0, limit.Patience); err != nil {
 			return err
 		}
 		return s.router.RangeStream(ctx, req, send)
 	}
-	off := s.permits.off()
+	off := s.admit.AuthOff()
 	var err error
 	if off {
 		err = do(stream.Context())
@@ -282,7 +299,7 @@ func rangeStreamMethod(srv any, stream grpc.ServerStream) error {
 	// The version of auth is compared before anything is sent, and not again: what
 	// is sent is the state of that moment.
 	if !off || (err != nil && auth.IsOld(err)) {
-		err = s.permits.kv(stream.Context(), req, do)
+		err = s.admit.RunKV(stream.Context(), req, do)
 	}
 	return err
 }

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/kvd-io/kvd/api/limit"
+	"github.com/kvd-io/kvd/internal/feature/admission"
 	"github.com/kvd-io/kvd/lease"
 )
 
@@ -20,7 +21,7 @@ type leaseServer struct {
 	headers
 	leases Leases
 	guard  Guard
-	tolls  *tolls
+	admit  *admission.Control
 	// stopping ends with the server.
 	stopping context.Context
 }
@@ -36,7 +37,7 @@ func (s *leaseServer) LeaseGrant(ctx context.Context, req *pb.LeaseGrantRequest)
 	if err := s.guard.Grow(ctx, leaseBytes); err != nil {
 		return nil, err
 	}
-	if _, err := s.tolls.enter(ctx, req, 0, limit.Patience); err != nil {
+	if _, err := s.admit.Limit(ctx, req, 0, limit.Patience); err != nil {
 		return nil, err
 	}
 	l, err := s.leases.Grant(ctx, req.ID, req.TTL)
@@ -61,7 +62,7 @@ func (s *leaseServer) LeaseRevoke(ctx context.Context, req *pb.LeaseRevokeReques
 // LeaseTimeToLive implements pb.LeaseServer. As in etcd, a lease that does not
 // exist has -1 seconds to live.
 func (s *leaseServer) LeaseTimeToLive(ctx context.Context, req *pb.LeaseTimeToLiveRequest) (*pb.LeaseTimeToLiveResponse, error) {
-	if _, err := s.tolls.enter(ctx, req, 0, limit.Patience); err != nil {
+	if _, err := s.admit.Limit(ctx, req, 0, limit.Patience); err != nil {
 		return nil, err
 	}
 	l, err := s.leases.Describe(ctx, req.ID)
@@ -82,7 +83,7 @@ func (s *leaseServer) LeaseTimeToLive(ctx context.Context, req *pb.LeaseTimeToLi
 
 // LeaseLeases implements pb.LeaseServer.
 func (s *leaseServer) LeaseLeases(ctx context.Context, req *pb.LeaseLeasesRequest) (*pb.LeaseLeasesResponse, error) {
-	if _, err := s.tolls.enter(ctx, req, 0, limit.Patience); err != nil {
+	if _, err := s.admit.Limit(ctx, req, 0, limit.Patience); err != nil {
 		return nil, err
 	}
 	all, revision, err := s.leases.List(ctx)

@@ -22,6 +22,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/kvd-io/kvd/api/limit"
+	"github.com/kvd-io/kvd/internal/feature/admission"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -137,8 +138,7 @@ func TestTransactionsCountTheirOperations(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			l := limit.New()
 			l.Set([]*kvdpb.Limit{{Name: "a", Prefix: []byte("a/"), Requests: 1000, Writes: 1000, Bytes: 1000}}, 1)
-			toll := &tolls{limiter: l, permits: &permits{}}
-			_, err := toll.enter(t.Context(), c.txn, 0, limit.Patience)
+			_, err := (&admission.Control{Limiter: l}).Limit(t.Context(), c.txn, 0, limit.Patience)
 			require.NoError(t, err)
 			for i, use := range l.States()[0].Uses {
 				require.Equal(t, c.used[i], use.Used, use.Measure)

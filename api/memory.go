@@ -3,6 +3,7 @@ package api
 import (
 	"context"
 	"net"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -15,6 +16,7 @@ import (
 	"github.com/kvd-io/kvd/api/codec"
 	"github.com/kvd-io/kvd/internal/bulk"
 	"github.com/kvd-io/kvd/internal/clientport"
+	"github.com/kvd-io/kvd/internal/feature"
 	"github.com/kvd-io/kvd/internal/remote"
 	"github.com/kvd-io/kvd/internal/room"
 )
@@ -48,7 +50,7 @@ const (
 )
 
 // tenantMemory charges the memory that a tenant's clients occupy to the tenant's budget, according
-// to methodClasses. This file handles unary calls.
+// to each policy. This file handles unary calls.
 //
 // A call may wait for request memory and then for response memory, but never the other way around,
 // and never for more of the kind that it holds. So calls cannot deadlock.
@@ -57,6 +59,7 @@ type tenantMemory struct {
 	responses  *room.Share
 	bulk       *bulk.Bucket
 	maxMessage int64
+	features   *featureSet
 	// receivers counts the calls that use one of the freeReceivers.
 	receivers atomic.Int32
 	// gatewayCalls maps IDs to the *httpCall of each request that the JSON gateway is serving.
@@ -138,51 +141,29 @@ type chargedRegistrar struct {
 	memory *tenantMemory
 }
 
-type chargedService struct {
-	impl   any
-	memory *tenantMemory
-}
-
-// chargedDescs caches the wrapped services by name, so that tenants share them.
-var chargedDescs sync.Map
-
 // RegisterService implements grpc.ServiceRegistrar.
 func (r chargedRegistrar) RegisterService(desc *grpc.ServiceDesc, impl any) {
-	wrapped, ok := chargedDescs.Load(desc.ServiceName)
-	if !ok {
-		wrapped, _ = chargedDescs.LoadOrStore(desc.ServiceName, chargedDesc(desc))
-	}
-	r.ServiceRegistrar.RegisterService(wrapped.(*grpc.ServiceDesc), &chargedService{impl, r.memory})
-}
-
-func chargedDesc(desc *grpc.ServiceDesc) *grpc.ServiceDesc {
-	out := &grpc.ServiceDesc{ServiceName: desc.ServiceName, HandlerType: (*any)(nil), Metadata: desc.Metadata}
-	for _, method := range desc.Methods {
-		handler, holds := method.Handler, methodClasses["/"+desc.ServiceName+"/"+method.MethodName].memory
-		method.Handler = func(srv any, ctx context.Context, dec func(any) error, interceptor grpc.UnaryServerInterceptor) (any, error) {
-			s := srv.(*chargedService)
-			c := &unaryCall{memory: s.memory, holds: holds, ctx: ctx, dec: dec}
+	charged := *desc
+	charged.Methods = slices.Clone(desc.Methods)
+	for i, method := range desc.Methods {
+		holds := r.memory.features.policies.of("/" + desc.ServiceName + "/" + method.MethodName).Memory
+		charged.Methods[i].Handler = func(srv any, ctx context.Context, dec func(any) error, next grpc.UnaryServerInterceptor) (any, error) {
+			c := &unaryCall{memory: r.memory, holds: holds, ctx: ctx, dec: dec}
 			defer c.end()
-			resp, err := handler(s.impl, ctx, c.receive, interceptor)
+			resp, err := method.Handler(srv, ctx, c.receive, next)
 			if err != nil {
 				return nil, err
 			}
 			return c.respond(resp), nil
 		}
-		out.Methods = append(out.Methods, method)
 	}
-	for _, stream := range desc.Streams {
-		handler := stream.Handler
-		stream.Handler = func(srv any, ss grpc.ServerStream) error { return handler(srv.(*chargedService).impl, ss) }
-		out.Streams = append(out.Streams, stream)
-	}
-	return out
+	r.ServiceRegistrar.RegisterService(&charged, impl)
 }
 
 // unaryCall is the memory of one unary call.
 type unaryCall struct {
 	memory *tenantMemory
-	holds  holding
+	holds  feature.Memory
 	ctx    context.Context
 	dec    func(any) error
 	// charged is the call's part of the sessions. request and response may be nil.
@@ -201,7 +182,7 @@ func (c *unaryCall) charge(bytes int64, use room.Use) error {
 // receive admits the call and decodes its request.
 func (c *unaryCall) receive(req any) error {
 	m, bytes, use := c.memory, int64(callBytes), room.ForCall
-	if c.holds == holdsWaiter {
+	if c.holds == feature.HoldsWaiter {
 		bytes, use = waiterBytes, room.ForConnection
 	}
 	if err := c.charge(bytes, use); err != nil {
@@ -212,7 +193,7 @@ func (c *unaryCall) receive(req any) error {
 	}
 	var err error
 	switch {
-	case c.holds == holdsList:
+	case c.holds == feature.HoldsList:
 		c.response, err = m.reserve(c.ctx, m.responses, listBytes)
 	case m.responses.Overdrawn() && !remote.IsAdministrator(c.ctx):
 		// Responses that could not be refused have piled up. Waiting evicts their clients.
@@ -247,7 +228,7 @@ func (c *unaryCall) decode(req any) error {
 	}
 	// A request exists at least twice: as it was received, and in the raft log or a peer's queue.
 	size := int64(messageSize(req))
-	if size <= tenantWindow/2 || c.holds != holdsKeys {
+	if size <= tenantWindow/2 || c.holds != feature.HoldsKeys {
 		if c.request != nil {
 			c.request.Release()
 			c.request = nil

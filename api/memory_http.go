@@ -16,6 +16,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/kvd-io/kvd/api/gateway"
+	"github.com/kvd-io/kvd/internal/feature"
+	"github.com/kvd-io/kvd/internal/feature/admission"
 	"github.com/kvd-io/kvd/internal/room"
 )
 
@@ -64,12 +66,12 @@ func copiesOf(ctx context.Context) int64 {
 	return 1
 }
 
-// serveHTTP charges a tenant for the requests that next serves, according to routeCosts.
-func (m *tenantMemory) serveHTTP(t *tolls, next http.Handler) http.Handler {
+// serveHTTP charges a tenant for the requests that next serves, according to the route's cost.
+func (m *tenantMemory) serveHTTP(admit *admission.Control, next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		price, _ := routeCost(r.URL.Path)
-		bill := t.traffic(0)
-		if price == essential && bill.Overdrawn() {
+		cost := m.features.routeCosts[firstSegment(r.URL.Path)]
+		bill := admit.Traffic(0)
+		if cost == feature.Essential && bill.Overdrawn() {
 			http.Error(w, "kvd: too many requests: the tenant has exceeded its limit --traffic", http.StatusTooManyRequests)
 			return
 		}
@@ -91,7 +93,7 @@ func (m *tenantMemory) serveHTTP(t *tolls, next http.Handler) http.Handler {
 		}
 		c.sender = m.Sender(c.abort)
 		defer c.sender.Close()
-		if price == byHandler {
+		if cost == feature.ByHandler {
 			c.id = strconv.FormatUint(m.lastCall.Add(1), 10)
 			m.gatewayCalls.Store(c.id, c)
 			defer m.gatewayCalls.Delete(c.id)
@@ -104,7 +106,7 @@ func (m *tenantMemory) serveHTTP(t *tolls, next http.Handler) http.Handler {
 			return
 		}
 		next.ServeHTTP(c, r)
-		if price == essential {
+		if cost == feature.Essential {
 			bill.Read(int(c.written.Load()))
 		}
 	})

@@ -8,6 +8,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/kvd-io/kvd/api/codec"
+	"github.com/kvd-io/kvd/internal/feature"
 	"github.com/kvd-io/kvd/internal/room"
 )
 
@@ -23,9 +24,9 @@ const (
 // time that a stream waits for its client.
 func (m *tenantMemory) interceptStream(srv any, ss grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler) error {
 	ctx := ss.Context()
-	s := &chargedStream{ServerStream: ss, memory: m, holds: methodClasses[info.FullMethod].memory, abort: abortOf(ctx)}
+	s := &chargedStream{ServerStream: ss, memory: m, holds: m.features.policies.of(info.FullMethod).Memory, abort: abortOf(ctx)}
 	bytes := int64(streamBytes)
-	if s.holds == holdsWaiter {
+	if s.holds == feature.HoldsWaiter {
 		bytes = waiterBytes
 	}
 	if err := m.charge(ctx, bytes, room.ForConnection); err != nil {
@@ -34,11 +35,11 @@ func (m *tenantMemory) interceptStream(srv any, ss grpc.ServerStream, info *grpc
 	defer m.Sessions.Add(-bytes)
 	s.request = m.Sessions.Hold()
 	defer s.request.Release()
-	if s.holds == holdsEvents || s.holds == holdsWaiter {
+	if s.holds == feature.HoldsEvents || s.holds == feature.HoldsWaiter {
 		s.sender = m.Sender(s.abort)
 		defer s.sender.Close()
 	}
-	if s.holds == holdsChunks {
+	if s.holds == feature.HoldsChunks {
 		defer func() {
 			if s.chunks != nil {
 				s.chunks.Release()
@@ -52,7 +53,7 @@ func (m *tenantMemory) interceptStream(srv any, ss grpc.ServerStream, info *grpc
 type chargedStream struct {
 	grpc.ServerStream
 	memory *tenantMemory
-	holds  holding
+	holds  feature.Memory
 	abort  func()
 	// request is the memory of the last message that was received.
 	request *room.Hold
@@ -78,7 +79,7 @@ func (s *chargedStream) RecvMsg(m any) error {
 		}
 	}
 	// A sorted range is built in one piece, and reserves its own memory.
-	if r, _ := m.(*pb.RangeRequest); s.holds != holdsChunks || s.chunks != nil || r.GetSortTarget() != pb.RangeRequest_KEY {
+	if r, _ := m.(*pb.RangeRequest); s.holds != feature.HoldsChunks || s.chunks != nil || r.GetSortTarget() != pb.RangeRequest_KEY {
 		return nil
 	}
 	var err error
@@ -114,7 +115,7 @@ func (s *chargedStream) SendMsg(m any) error {
 	case s.sender != nil:
 		tracked.Progress = s.sender.Progress
 	}
-	if s.chunks == nil && s.holds != holdsEvents {
+	if s.chunks == nil && s.holds != feature.HoldsEvents {
 		s.memory.Sessions.Add(int64(size))
 		defer s.memory.Sessions.Add(-int64(size))
 	}

@@ -24,9 +24,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/emptypb"
 
-	"github.com/kvd-io/kvd/auth"
 	"github.com/kvd-io/kvd/internal/room"
-	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/router"
 )
 
@@ -55,11 +53,8 @@ func isZero(bytes int64) bool { return bytes == 0 }
 // TestEveryMethodAndRouteIsCharged calls everything that is registered, with a budget that is used
 // up.
 func TestEveryMethodAndRouteIsCharged(t *testing.T) {
-	cfg := newFixture(t, nil).server.cfg
-	budget := room.NewPools(256 << 20).Open()
-	cfg.Ports, cfg.Auth, cfg.Past, cfg.Undoer = nil, &auth.Service{}, struct{ Past }{}, struct{ Undoer }{}
-	cfg.Standby, cfg.Gateway, cfg.Console, cfg.Debug, cfg.EnablePprof = kvdpb.UnimplementedStandbyAdminServer{}, true, true, true, true
-	cfg.Tenancy = Tenancy{Admin: kvdpb.UnimplementedTenantAdminServer{}, Memory: budget}
+	cfg, budget := withAllFeatures(t), room.NewPools(256<<20).Open()
+	cfg.Tenancy.Memory = budget
 	s, err := New(cfg)
 	require.NoError(t, err)
 	defer s.Stop(0)
@@ -72,14 +67,10 @@ func TestEveryMethodAndRouteIsCharged(t *testing.T) {
 			name := "/" + service + "/" + m.Name
 			err := s.gateway.conn.Invoke(t.Context(), name, &emptypb.Empty{}, &emptypb.Empty{})
 			require.ErrorContains(t, err, exhausted, name)
-			holds, streams := methodClasses[name].memory, m.IsClientStream || m.IsServerStream
-			require.False(t, streams && (holds == holdsKeys || holds == holdsList), "%s is a stream", name)
-			require.False(t, !streams && (holds == holdsChunks || holds == holdsEvents), "%s is not a stream", name)
 		}
 	}
 	for _, pattern := range s.routes(false).patterns {
-		_, known := routeCost(pattern)
-		require.True(t, known, "add %s to routeCosts", pattern)
+		require.Contains(t, s.features.routeCosts, firstSegment(pattern))
 		require.HTTPBodyContains(t, s.pagesSrv.Handler.ServeHTTP, http.MethodGet, pattern, nil, exhausted)
 	}
 	near, far := net.Pipe()

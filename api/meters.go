@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
@@ -51,13 +52,6 @@ const (
 	sendBuckets = 17
 )
 
-// Names of methods whose durations have metrics of their own.
-const (
-	methodHash     = "/etcdserverpb.Maintenance/Hash"
-	methodHashKV   = "/etcdserverpb.Maintenance/HashKV"
-	methodSnapshot = "/etcdserverpb.Maintenance/Snapshot"
-)
-
 func (m *meters) prepare() {
 	m.checks = prometheus.NewGaugeVec(prometheus.GaugeOpts{
 		Name: "etcd_server_healthcheck", Help: "The result of each kind of healthcheck.",
@@ -99,9 +93,9 @@ func (m *meters) request(ctx context.Context, stat callStat, took time.Duration,
 func (m *meters) interceptUnary(ctx context.Context, req any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
 	m.unary.count(ctx)
 	switch info.FullMethod {
-	case methodHash:
+	case pb.Maintenance_Hash_FullMethodName:
 		defer m.hash.Since(time.Now())
-	case methodHashKV:
+	case pb.Maintenance_HashKV_FullMethodName:
 		defer m.hashRev.Since(time.Now())
 	}
 	return handler(ctx, req)
@@ -109,7 +103,7 @@ func (m *meters) interceptUnary(ctx context.Context, req any, info *grpc.UnarySe
 
 func (m *meters) interceptStream(srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler) error {
 	m.stream.count(stream.Context())
-	if info.FullMethod == methodSnapshot {
+	if info.FullMethod == pb.Maintenance_Snapshot_FullMethodName {
 		defer m.snapshot.Since(time.Now())
 	}
 	return handler(srv, stream)

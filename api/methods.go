@@ -1,190 +1,138 @@
 package api
 
-import "strings"
+import (
+	"cmp"
+	"strings"
 
-// cost says how a method is charged to the traffic limit of a tenant.
-type cost uint8
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
-const (
-	// metered methods wait for the limit, and are charged for request and response.
-	metered cost = iota
-	// byHandler methods read or write keys. Their handlers apply all rate limits, through tolls.
-	byHandler
-	// paced streams are slowed down to the limit, message by message.
-	paced
-	// essential methods are charged but never wait. A client needs them to log in, to diagnose an
-	// exhausted limit, or to free space.
-	essential
-	// free methods keep leases and connections alive, with messages of a small, fixed size. The
-	// host cluster's own methods are free too, because no tenant serves them.
-	free
+	"github.com/kvd-io/kvd/auth"
+	"github.com/kvd-io/kvd/internal/feature"
 )
 
-// holding says which memory a method occupies. Every call of a tenant is charged for itself, for
-// its request, and for its response until the response is written.
-type holding uint8
+var (
+	// rootUnconfirmed is for methods that contact the sequencer anyway.
+	rootUnconfirmed = &feature.Permission{Check: func(c *auth.Caller, _ any) error { return c.Root() }}
+	// rootOnly applies to a method whose policy names no permission.
+	rootOnly = &feature.Permission{Check: rootUnconfirmed.Check, Confirm: true}
 
-const (
-	// The zero value needs no more than that.
-	_ holding = iota
-	// holdsKeys has large requests, which wait for memory. Its response reserves memory while the
-	// keys are read.
-	holdsKeys
-	// holdsList builds a response of unknown size, and waits for a fixed reservation first.
-	holdsList
-	// holdsChunks streams keys, and reserves memory for the chunks in flight.
-	holdsChunks
-	// holdsEvents has watches and queued events, which package watch charges.
-	holdsEvents
-	// holdsWaiter can wait for other clients indefinitely, with an internal client of its own.
-	holdsWaiter
+	alarmPermission = &feature.Permission{Confirm: true, Check: func(c *auth.Caller, req any) error {
+		if listsAlarms(req) {
+			return c.User()
+		}
+		return c.Root()
+	}}
+	grantPermission = &feature.Permission{Confirm: true, Check: func(c *auth.Caller, _ any) error {
+		if err := c.Change(); err != nil {
+			return err
+		}
+		return c.User()
+	}}
 )
 
-// storage says what bounds the disk space that a method makes a tenant's members use.
-type storage uint8
-
-const (
-	// The zero value stores nothing, or only state of a small, fixed size such as alarms.
-	_ storage = iota
-	// storesData counts toward the quota, which the handler checks. The limit of shards bounds
-	// splits.
-	storesData
-	// storesAuth adds users, roles or permissions, which Tenancy.AdmitAuth bounds.
-	storesAuth
-	// storesSnapshot keeps a copy of all data in a file while the call lasts.
-	storesSnapshot
-)
-
-// auditing says which calls of a method the audit log records.
-type auditing uint8
-
-const (
-	auditNone auditing = iota
-	auditAll
-	auditFailures
-)
-
-// methodClass is how the server accounts for a method.
-type methodClass struct {
-	cost    cost
-	memory  holding
-	storage storage
-	audit   auditing
-	// scans is set for methods that read or rewrite all of the data.
-	scans bool
+func listsAlarms(req any) bool {
+	r, ok := req.(*pb.AlarmRequest)
+	return ok && r.Action == pb.AlarmRequest_GET
 }
 
-// methodClasses lists every method of the client port. A test fails for a registered method that is
-// missing.
-var methodClasses = classify(map[string][]methodGroup{
+// selfChecking are the services whose handlers check permissions, or that are public. Locks and
+// elections call the other services on behalf of the client.
+var selfChecking = map[string]bool{
+	"etcdserverpb.Auth": true, "etcdserverpb.KV": true, "etcdserverpb.Watch": true,
+	"v3lockpb.Lock": true, "v3electionpb.Election": true, "grpc.health.v1.Health": true,
+}
+
+// etcdPolicies has the policy of every method of etcd's API. Features bring their own.
+var etcdPolicies = byFullName(map[string]feature.Policies{
 	"etcdserverpb.KV": {
-		{"Range", methodClass{cost: byHandler, memory: holdsKeys}},
-		{"RangeStream", methodClass{cost: byHandler, memory: holdsChunks}},
-		{"Put Txn DeleteRange", methodClass{cost: byHandler, memory: holdsKeys, storage: storesData}},
-		{"Compact", methodClass{cost: free}},
+		"Range":               {Cost: feature.ByHandler, Memory: feature.HoldsKeys},
+		"RangeStream":         {Cost: feature.ByHandler, Memory: feature.HoldsChunks, Availability: feature.WithoutQuorum},
+		"Put Txn DeleteRange": {Cost: feature.ByHandler, Memory: feature.HoldsKeys, Storage: feature.StoresData},
+		"Compact":             {Cost: feature.Free},
 	},
-	"etcdserverpb.Watch": {{"Watch", methodClass{cost: paced, memory: holdsEvents}}},
+	"etcdserverpb.Watch": {"Watch": {Cost: feature.Paced, Memory: feature.HoldsEvents, Availability: feature.WithoutQuorum}},
+	// Except for LeaseGrant, the authorizer checks the keys that are attached to the lease.
 	"etcdserverpb.Lease": {
-		{"LeaseGrant", methodClass{cost: byHandler, storage: storesData}},
-		{"LeaseTimeToLive LeaseLeases", methodClass{cost: metered, memory: holdsList}},
-		{"LeaseRevoke", methodClass{cost: essential}},
-		{"LeaseKeepAlive", methodClass{cost: free}},
+		"LeaseGrant":                  {Permission: grantPermission, Cost: feature.ByHandler, Storage: feature.StoresData},
+		"LeaseTimeToLive LeaseLeases": {Cost: feature.Metered, Memory: feature.HoldsList},
+		"LeaseRevoke":                 {Cost: feature.Essential},
+		"LeaseKeepAlive":              {Cost: feature.Free},
 	},
 	"etcdserverpb.Cluster": {
-		{"MemberList", methodClass{cost: essential}},
-		{"MemberAdd MemberRemove MemberUpdate MemberPromote", methodClass{cost: essential, audit: auditAll}},
+		"MemberList": {Permission: feature.AnyUser, Cost: feature.Essential},
+		"MemberAdd MemberRemove MemberUpdate MemberPromote": {Cost: feature.Essential, Audit: feature.AuditAll},
 	},
 	"etcdserverpb.Maintenance": {
-		{"Status", methodClass{cost: essential}},
-		{"Hash HashKV", methodClass{cost: metered, memory: holdsList, scans: true}},
-		{"Defragment", methodClass{cost: essential, audit: auditAll, scans: true}},
-		{"Alarm MoveLeader Downgrade", methodClass{cost: essential, audit: auditAll}},
-		{"Snapshot", methodClass{cost: paced, storage: storesSnapshot, audit: auditAll, scans: true}},
+		"Status":               {Permission: feature.AnyUser, Cost: feature.Essential, Availability: feature.OnLearners},
+		"Hash HashKV":          {Permission: rootUnconfirmed, Cost: feature.Metered, Memory: feature.HoldsList, Scans: true},
+		"Alarm":                {Permission: alarmPermission, Cost: feature.Essential, Audit: feature.AuditAll},
+		"Defragment":           {Cost: feature.Essential, Scans: true, Audit: feature.AuditAll, Availability: feature.WithoutQuorum},
+		"MoveLeader Downgrade": {Cost: feature.Essential, Audit: feature.AuditAll},
+		"Snapshot": {
+			Cost: feature.Paced, Storage: feature.StoresSnapshot, Scans: true, Audit: feature.AuditAll, Availability: feature.OnLearners,
+		},
 	},
 	"etcdserverpb.Auth": {
-		{"AuthStatus", methodClass{cost: essential}},
-		{"Authenticate", methodClass{cost: essential, audit: auditFailures}},
-		{"UserGet UserList RoleGet RoleList", methodClass{cost: metered, memory: holdsList}},
-		{"UserAdd UserGrantRole RoleAdd RoleGrantPermission", methodClass{cost: metered, storage: storesAuth, audit: auditAll}},
-		{"UserChangePassword", methodClass{cost: essential, storage: storesAuth, audit: auditAll}},
-		{"AuthEnable AuthDisable UserDelete UserRevokeRole RoleDelete RoleRevokePermission", methodClass{cost: essential, audit: auditAll}},
+		"AuthStatus":         {Cost: feature.Essential},
+		"Authenticate":       {Cost: feature.Essential, Audit: feature.AuditFailures},
+		"UserChangePassword": {Cost: feature.Essential, Storage: feature.StoresAuth, Audit: feature.AuditAll},
+
+		"UserGet UserList RoleGet RoleList":                 {Cost: feature.Metered, Memory: feature.HoldsList},
+		"UserAdd UserGrantRole RoleAdd RoleGrantPermission": {Cost: feature.Metered, Storage: feature.StoresAuth, Audit: feature.AuditAll},
+
+		"AuthEnable AuthDisable UserDelete UserRevokeRole RoleDelete RoleRevokePermission": {Cost: feature.Essential, Audit: feature.AuditAll},
 	},
 	// Locks and elections call the services above, and are charged there.
 	"v3lockpb.Lock": {
-		{"Lock", methodClass{cost: byHandler, memory: holdsWaiter, storage: storesData}},
-		{"Unlock", methodClass{cost: byHandler}},
+		"Lock":   {Cost: feature.ByHandler, Memory: feature.HoldsWaiter, Storage: feature.StoresData, Waits: true},
+		"Unlock": {Cost: feature.ByHandler},
 	},
 	"v3electionpb.Election": {
-		{"Campaign", methodClass{cost: byHandler, memory: holdsWaiter, storage: storesData}},
-		{"Observe", methodClass{cost: byHandler, memory: holdsWaiter}},
-		{"Proclaim Resign Leader", methodClass{cost: byHandler, storage: storesData}},
+		"Campaign":               {Cost: feature.ByHandler, Memory: feature.HoldsWaiter, Storage: feature.StoresData, Waits: true},
+		"Observe":                {Cost: feature.ByHandler, Memory: feature.HoldsWaiter, Availability: feature.WithoutQuorum},
+		"Proclaim Resign Leader": {Cost: feature.ByHandler, Storage: feature.StoresData},
 	},
-	"grpc.health.v1.Health": {{"Check List Watch", methodClass{cost: free}}},
-	"kvdpb.ShardAdmin": {
-		{"Status Versions SafeToStop Settings Limits", methodClass{cost: essential}},
-		{"List Show Tree Space Heat Pace Requests Watches Leases", methodClass{cost: metered, memory: holdsList}},
-		{"Split Move Rebuild", methodClass{cost: essential, storage: storesData, audit: auditAll}},
-		{"Transfer Merge Cancel Rebalance ChangeSetting MoveLeader RemoveMember SetLimit RemoveLimit", methodClass{cost: essential, audit: auditAll}},
-	},
-	"kvdpb.History": {
-		{"Reach Resolve", methodClass{cost: essential}},
-		{"Range", methodClass{cost: byHandler, memory: holdsChunks}},
-		{"Versions", methodClass{cost: byHandler, memory: holdsList}},
-	},
-	"kvdpb.Undo": {
-		{"Plan", methodClass{cost: byHandler, memory: holdsList}},
-		{"Differences", methodClass{cost: byHandler, memory: holdsChunks}},
-		{"Write FromBackup", methodClass{cost: byHandler, memory: holdsChunks, storage: storesData, audit: auditAll}},
-	},
-	"kvdpb.StandbyAdmin": {
-		{"Status Tell", methodClass{cost: essential}},
-		{"Keys", methodClass{cost: metered, memory: holdsList}},
-		{"Follow Copy Open", methodClass{cost: essential, audit: auditAll}},
-		{"Users", methodClass{cost: metered, storage: storesAuth, audit: auditAll}},
-		{"Write", methodClass{cost: paced, storage: storesData}},
-	},
-	"kvdpb.TenantAdmin": {
-		{"List", methodClass{cost: free}},
-		{"Connect", methodClass{cost: free, audit: auditFailures}},
-		{"Create Restore Change Delete Undelete Purge", methodClass{cost: free, audit: auditAll}},
+	"grpc.health.v1.Health": {
+		"Check Watch": {Cost: feature.Free, Availability: feature.OnLearners},
+		"List":        {Cost: feature.Free, Availability: feature.WithoutQuorum},
 	},
 })
 
-// routeCosts lists the HTTP routes of the client port by their first path segment. A test fails for
-// a registered route that is missing. No route stores anything by itself, and every request is
-// charged for its memory.
-var routeCosts = map[string]cost{
-	// The JSON gateway calls the methods above.
-	"v3": byHandler, "v3beta": byHandler,
-	// These fail only while the traffic limit is overdrawn.
-	"metrics": essential, "console": essential,
-	"health": free, "livez": free, "readyz": free, "version": free,
-	// No tenant serves these.
-	"debug": free, "config": free,
-}
-
-// routeCost returns the cost of an HTTP path. Other paths are gRPC methods, or are not found.
-func routeCost(path string) (c cost, known bool) {
-	first, _, _ := strings.Cut(strings.TrimPrefix(path, "/"), "/")
-	if c, known = routeCosts[first]; !known {
-		return free, false
-	}
-	return c, true
-}
-
-type methodGroup struct {
-	names string
-	class methodClass
-}
-
-func classify(services map[string][]methodGroup) map[string]methodClass {
-	all := map[string]methodClass{}
+func byFullName(services map[string]feature.Policies) policies {
+	all := policies{}
 	for service, groups := range services {
-		for _, g := range groups {
-			for name := range strings.FieldsSeq(g.names) {
-				all["/"+service+"/"+name] = g.class
+		for names, policy := range groups {
+			for name := range strings.FieldsSeq(names) {
+				all["/"+service+"/"+name] = policy
 			}
 		}
 	}
 	return all
+}
+
+// policies maps the full names of methods to their policies. It is not modified after New.
+type policies map[string]*feature.Policy
+
+// unknownPolicy applies to calls of methods that do not exist.
+var unknownPolicy = &feature.Policy{Availability: feature.WithoutQuorum}
+
+// of returns the policy of one of these methods, or of one of etcd's.
+func (all policies) of(method string) *feature.Policy {
+	return cmp.Or(etcdPolicies[method], all[method], unknownPolicy)
+}
+
+// serviceOf splits the full name of a method.
+func serviceOf(method string) (service, name string) {
+	service, name, _ = strings.Cut(strings.TrimPrefix(method, "/"), "/")
+	return service, name
+}
+
+// unimplemented answers the methods of services that are not registered.
+func unimplemented(_ any, stream grpc.ServerStream) error {
+	method, _ := grpc.MethodFromServerStream(stream)
+	service, _ := serviceOf(method)
+	return status.Errorf(codes.Unimplemented, "unknown service %s", service)
 }

@@ -14,7 +14,7 @@ import (
 
 // registerMetrics puts together what /metrics shows.
 func (s *Server) registerMetrics() error {
-	all := append([]prometheus.Collector{s.meters.checks, s.meters.checksTotal, collector{s}}, s.cfg.Collectors...)
+	all := append([]prometheus.Collector{s.meters.checks, s.meters.checksTotal, collector{s}}, s.features.Metrics...)
 	if !s.cfg.Tenancy.Tenant {
 		all = append(all, collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	}

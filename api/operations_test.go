@@ -13,7 +13,6 @@ import (
 
 	"github.com/kvd-io/kvd/placement"
 	"github.com/kvd-io/kvd/proto/kvdpb"
-	"github.com/kvd-io/kvd/router"
 	"github.com/kvd-io/kvd/version"
 )
 
@@ -94,22 +93,3 @@ func TestVersionsAreShown(t *testing.T) {
 }
 
 func second[T any](_ T, err error) error { return err }
-
-// TestOperationIsShown: how far a move is.
-func TestOperationIsShown(t *testing.T) {
-	s := &shardServer{cluster: &fakeCluster{}}
-	d := &kvdpb.Descriptor{Shard: 4, Replicas: []*kvdpb.Replica{{Member: 5, Replica: 1}, {Member: 6, Replica: 2, NonVoting: true, Joining: true, Replaces: 1}}}
-	i := s.info(router.ShardInfo{Descriptor: d, Operation: "move", Status: &kvdpb.ReplicaStatus{AppliedIndex: 340}, Joining: &kvdpb.ReplicaStatus{AppliedIndex: 12}})
-	require.Equal(t, "move five to six: copying (12 of 340)", i.Operation)
-	require.True(t, i.Replicas[1].Joining)
-	require.EqualValues(t, 5, i.Replicas[1].ReplacesMemberId)
-	child := &kvdpb.Descriptor{Shard: 9, Parent: 4, Replicas: []*kvdpb.Replica{{Member: 5, Replica: 1}, {Member: 6, Replica: 2}}, Seeded: []uint64{6}}
-	split := &kvdpb.Descriptor{Shard: 4, Replicas: []*kvdpb.Replica{{Member: 5, Replica: 1}, {Member: 6, Replica: 2}}}
-	require.Equal(t, "split: copying to shard 9 (1 of 2)", s.info(router.ShardInfo{Descriptor: split, Operation: "split", Child: child}).Operation)
-	d.Replicas[1] = &kvdpb.Replica{Member: 6, Replica: 2}
-	d.Replicas[0].Rebuild = true
-	require.Equal(t, "rebuild five: checking the others", s.info(router.ShardInfo{Descriptor: d, Operation: "rebuild"}).Operation)
-	d.Replicas[0].Rebuild = false
-	d.Replicas[0].Leaving = true
-	require.Equal(t, "remove five: leaving", s.info(router.ShardInfo{Descriptor: d, Operation: "remove"}).Operation)
-}

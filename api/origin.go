@@ -4,17 +4,16 @@ import (
 	"io"
 	"net/http"
 	"slices"
-	"strings"
 
 	"github.com/kvd-io/kvd/api/gateway"
 	"github.com/kvd-io/kvd/console"
 )
 
-// ours tells whether a path is one of kvd's own that can change the cluster or the member. With
-// --cors at its default, which is etcd's, any page that somebody has open may call the others.
+// ours reports whether a path is not part of etcd's API. The default of --cors, which is etcd's,
+// lets any web page call etcd's paths, but none of kvd's own.
 func ours(path string) bool {
-	return gateway.Own(path) || strings.HasPrefix(path, "/kvdpb.") ||
-		strings.HasPrefix(path, "/config/") || path == "/console" || strings.HasPrefix(path, "/console/")
+	etcd := path == "/" || etcdRouteCosts[firstSegment(path)] != 0 || etcdPolicies[path] != nil
+	return !etcd || gateway.Own(path)
 }
 
 // names tells whether a set has a name itself, and not as one of all.

@@ -116,7 +116,7 @@ func TestLogLevelChangesAtRunTime(t *testing.T) {
 	require.Equal(t, 200, code, body)
 	require.Equal(t, zap.DebugLevel, level.Level())
 	require.Equal(t, 1, logs.FilterMessage("changed the log level").Len())
-	for _, bad := range []string{`{"level":"loud"}`, "", strings.Repeat("x", 2*maxLevelBytes)} {
+	for _, bad := range []string{`{"level":"loud"}`, "", strings.Repeat("x", 2*1<<10)} {
 		code, _ = f.ask(http.MethodPut, "/config/local/log", bad)
 		require.Equal(t, 400, code, bad)
 	}

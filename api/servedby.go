@@ -4,10 +4,10 @@ import (
 	"bytes"
 	"context"
 
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/kvd-io/kvd/auth"
+	"github.com/kvd-io/kvd/internal/feature/admission"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/proto/servedby"
@@ -27,13 +27,13 @@ func (s *kvServer) tellServedBy(ctx context.Context, req proto.Message, res *rou
 		return
 	}
 	end, _ := keyspace.UserKey(res.Shard.End)
-	if !s.permits.off() {
+	if !s.admit.AuthOff() {
 		var from, to []byte
 		around := func(c *auth.Caller) error {
-			from, to = c.Around(firstKey(req))
+			from, to = c.Around(admission.FirstKey(req))
 			return nil
 		}
-		if s.permits.auth.Run(ctx, around, func(context.Context) error { return nil }) != nil {
+		if s.admit.Run(ctx, around, func(context.Context) error { return nil }) != nil {
 			return
 		}
 		start, end = common(start, end, from, to)
@@ -50,42 +50,4 @@ func common(start, end, from, to []byte) (first, behind []byte) {
 		end = to
 	}
 	return start, end
-}
-
-// firstKey is a key of a request; nil if it has none.
-func firstKey(req proto.Message) []byte {
-	switch m := req.(type) {
-	case *pb.RangeRequest:
-		return m.Key
-	case *pb.PutRequest:
-		return m.Key
-	case *pb.DeleteRangeRequest:
-		return m.Key
-	case *pb.TxnRequest:
-		if len(m.Compare) > 0 {
-			return m.Compare[0].Key
-		}
-		for _, ops := range [][]*pb.RequestOp{m.Success, m.Failure} {
-			for _, op := range ops {
-				if key := keyOf(op); key != nil {
-					return key
-				}
-			}
-		}
-	}
-	return nil
-}
-
-func keyOf(op *pb.RequestOp) []byte {
-	switch o := op.Request.(type) {
-	case *pb.RequestOp_RequestRange:
-		return firstKey(o.RequestRange)
-	case *pb.RequestOp_RequestPut:
-		return firstKey(o.RequestPut)
-	case *pb.RequestOp_RequestDeleteRange:
-		return firstKey(o.RequestDeleteRange)
-	case *pb.RequestOp_RequestTxn:
-		return firstKey(o.RequestTxn)
-	}
-	return nil
 }

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/kvd-io/kvd/internal/feature/admission"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/proto/servedby"
@@ -73,7 +74,7 @@ func TestFirstKey(t *testing.T) {
 		&pb.TxnRequest{Failure: []*pb.RequestOp{read}},
 		&pb.TxnRequest{Failure: []*pb.RequestOp{{Request: &pb.RequestOp_RequestTxn{RequestTxn: &pb.TxnRequest{Success: []*pb.RequestOp{drop}}}}}},
 	} {
-		require.Equal(t, key, firstKey(m), "%v", m)
+		require.Equal(t, key, admission.FirstKey(m), "%v", m)
 	}
-	require.Nil(t, firstKey(&pb.TxnRequest{}))
+	require.Nil(t, admission.FirstKey(&pb.TxnRequest{}))
 }

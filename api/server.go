@@ -26,8 +26,8 @@ import (
 	"github.com/kvd-io/kvd/api/inner"
 	"github.com/kvd-io/kvd/api/usage"
 	"github.com/kvd-io/kvd/internal/clientport"
+	"github.com/kvd-io/kvd/internal/feature/admission"
 	"github.com/kvd-io/kvd/internal/room"
-	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
 const (
@@ -46,21 +46,22 @@ const (
 // Server is the client side of a member.
 type Server struct {
 	*usage.Recorder
-	cfg      Config
-	stats    callStats
-	meters   meters
-	registry *prometheus.Registry
-	gate     *gate
-	permits  *permits
-	tolls    *tolls
-	budget   *budget
-	auditor  *auditor
-	watches  *guardedStreams
-	room     *room.Share
-	memory   *tenantMemory
-	gateway  *ownGateway
-	grpc     *grpc.Server
-	web      *webCalls
+	cfg        Config
+	stats      callStats
+	meters     meters
+	registry   *prometheus.Registry
+	gate       *gate
+	features   *featureSet
+	admit      *admission.Control
+	authorizer *authorizer
+	budget     *budget
+	auditor    *auditor
+	watches    *guardedStreams
+	room       *room.Share
+	memory     *tenantMemory
+	gateway    *ownGateway
+	grpc       *grpc.Server
+	web        *webCalls
 	// inner are the services that Lock and Election use.
 	inner    *inner.Services
 	health   *health.Server
@@ -80,19 +81,21 @@ type Server struct {
 
 // New makes a server. It owns the ports from here on, also if it fails.
 func New(cfg Config) (*Server, error) {
-	if err := cfg.fill(); err != nil {
-		for _, p := range cfg.Ports {
-			err = errors.Join(err, p.Listener.Close())
-		}
-		return nil, err
-	}
-	s := &Server{cfg: cfg, registry: prometheus.NewRegistry(), gate: newGate(cfg.Cluster), permits: &permits{auth: cfg.Auth}, health: health.NewServer()}
-	s.tolls = &tolls{limiter: cfg.Limiter, permits: s.permits, turn: cfg.Tenancy.Turn, imposed: cfg.Tenancy.Limit}
+	s := &Server{cfg: cfg, registry: prometheus.NewRegistry(), health: health.NewServer()}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
-	s.auditor = &auditor{permits: s.permits, log: cmp.Or(cfg.Tenancy.Audit, cfg.Logger), tenant: cfg.Tenancy.Name}
+	err := s.cfg.fill()
+	if err == nil {
+		s.features, err = combine(s.cfg.Features)
+	}
+	if err != nil {
+		return nil, errors.Join(err, s.abandon())
+	}
+	cfg, policies := s.cfg, s.features.policies
+	s.admit, s.gate = cfg.admission(), newGate(cfg.Cluster, policies)
+	s.authorizer = &authorizer{s.admit, policies}
+	s.auditor = &auditor{admit: s.admit, policies: policies, log: cmp.Or(cfg.Tenancy.Audit, cfg.Logger), tenant: cfg.Tenancy.Name}
 	if cfg.Tenancy.Tenant {
-		s.budget = newBudget(s.ctx, s.tolls, cfg.Tenancy.AdmitAuth)
-		s.budget.bulk, s.budget.storage = cfg.Tenancy.Bulk, cfg.Storage
+		s.budget = newBudget(s.ctx, &cfg, policies)
 	}
 	memory := cfg.Tenancy.Room
 	if memory == nil {
@@ -101,19 +104,21 @@ func New(cfg Config) (*Server, error) {
 	s.room = memory.Share()
 	context.AfterFunc(s.ctx, s.room.Close)
 	if b := cfg.Tenancy.Memory; b != nil {
-		s.memory = &tenantMemory{Budget: b, bulk: cfg.Tenancy.Bulk, responses: s.room, maxMessage: int64(cfg.maxMessageBytes())}
+		s.memory = &tenantMemory{
+			Budget: b, bulk: cfg.Tenancy.Bulk, responses: s.room, maxMessage: int64(cfg.maxMessageBytes()), features: s.features,
+		}
 	}
 	s.Recorder = cfg.Usage
-	s.stats.slow = &slowLog{log: cfg.Logger, after: cfg.SlowRequest, recent: s.Slow, user: s.permits.user}
+	s.stats.slow = &slowLog{log: cfg.Logger, after: cfg.SlowRequest, recent: s.Slow, user: s.admit.User}
 	if cfg.Auth != nil {
-		s.Busy.User = s.permits.user
+		s.Busy.User = s.admit.User
 	}
 	s.meters.prepare()
 	s.Count(s.meters.requests[:])
 	s.grpc = grpc.NewServer(s.options()...)
 	s.web = &webCalls{grpc: s.grpc, cors: cfg.CORS}
 	s.register()
-	s.stats.prepare(s.grpc.GetServiceInfo(), cfg.Histograms)
+	s.stats.prepare(s.grpc.GetServiceInfo(), policies, cfg.Histograms)
 	s.grpcConns, s.httpConns, s.metricsConns = clientport.NewConns(cfg.addr()), clientport.NewConns(cfg.addr()), clientport.NewConns(cfg.addr())
 	if !cfg.Tenancy.Tenant { // few tenants are ever asked for a page
 		if err := s.openPages(); err != nil {
@@ -161,7 +166,7 @@ func (s *Server) openPages() (err error) {
 		pages = s.web.or(pages)
 	}
 	if s.memory != nil {
-		pages = s.memory.serveHTTP(s.tolls, pages)
+		pages = s.memory.serveHTTP(s.admit, pages)
 	}
 	s.pagesSrv, s.metrics = s.newHTTPServer(s.cfg.Tenancy.directed(pages)), s.newHTTPServer(s.pages(true))
 	if s.cfg.Tenancy.Tenant {
@@ -267,41 +272,28 @@ func (s *Server) register() {
 	}
 	both := registrars{outer, s.inner}
 	both.RegisterService(kvDesc(), &kvServer{
-		headers: h, router: s.cfg.Router, guard: s.cfg.Guard, gate: s.gate, permits: s.permits, tolls: s.tolls, stats: &s.stats, meters: &s.meters, busy: &s.Busy,
-		room: s.room, tenant: s.memory != nil, bulk: s.cfg.Tenancy.Bulk,
+		headers: h, router: s.cfg.Router, gate: s.gate, admit: s.admit, stats: &s.stats, meters: &s.meters, busy: &s.Busy,
+		room: s.room, tenant: s.memory != nil, bulk: s.cfg.Tenancy.Bulk, turn: s.cfg.Tenancy.Turn,
 		maxTxnOps: int(s.cfg.MaxTxnOps), maxRequestBytes: int(s.cfg.MaxRequestBytes),
 	})
 	if s.cfg.Auth != nil {
 		s.watches = newGuardedStreams(s.cfg.Auth)
 		pb.RegisterAuthServer(outer, &authServer{headers: h, auth: s.cfg.Auth, storage: s.cfg.Storage, checkDisable: s.cfg.Tenancy.CheckAuthDisable})
 	}
-	watches := watchServer{headers: h, watcher: s.cfg.Watcher, meters: &s.meters.watches, permits: s.permits, streams: s.watches, admit: s.cfg.Tenancy.AdmitWatch}
+	watches := watchServer{headers: h, watcher: s.cfg.Watcher, meters: &s.meters.watches, admission: s.admit, streams: s.watches, admit: s.cfg.Tenancy.AdmitWatch}
 	// Locks and elections watch from inside, and end by themselves.
 	inside := watches
 	watches.stopping = s.ctx
 	pb.RegisterWatchServer(outer, &watches)
 	pb.RegisterWatchServer(s.inner, &inside)
-	pb.RegisterLeaseServer(both, &leaseServer{headers: h, leases: s.cfg.Leases, guard: s.cfg.Guard, tolls: s.tolls, stopping: s.ctx})
+	pb.RegisterLeaseServer(both, &leaseServer{headers: h, leases: s.cfg.Leases, guard: s.cfg.Guard, admit: s.admit, stopping: s.ctx})
 	pb.RegisterClusterServer(outer, &clusterServer{headers: h, membership: s.cfg.Membership})
 	pb.RegisterMaintenanceServer(outer, &maintenanceServer{
 		headers: h, router: s.cfg.Router, storage: s.cfg.Storage, snapshots: s.cfg.Snapshots, guard: s.cfg.Guard, timeout: s.cfg.RequestTimeout,
 		defragment: s.cfg.Defragment,
 	})
-	kvdpb.RegisterShardAdminServer(outer, &shardServer{
-		router: s.cfg.Router, cluster: s.cfg.Cluster, leases: s.cfg.Leases, keys: keyBrowser{permits: s.permits, tolls: s.tolls, tree: s.cfg.Tree},
-		operations: s.cfg.Operations, membership: s.cfg.Membership, alive: s.cfg.Alive, limits: s.cfg.Limits, cfg: &s.cfg,
-	})
-	if s.cfg.Past != nil {
-		kvdpb.RegisterHistoryServer(outer, &historyServer{past: s.cfg.Past, gate: s.gate, permits: s.permits, tolls: s.tolls})
-	}
-	if s.cfg.Undoer != nil {
-		kvdpb.RegisterUndoServer(outer, &undoServer{undoer: s.cfg.Undoer, leases: s.cfg.Leases, guard: s.cfg.Guard, gate: s.gate, permits: s.permits, tolls: s.tolls, turns: make(chan struct{}, undosAtATime)})
-	}
-	if s.cfg.Standby != nil {
-		kvdpb.RegisterStandbyAdminServer(outer, s.cfg.Standby)
-	}
-	if s.cfg.Tenancy.Admin != nil {
-		kvdpb.RegisterTenantAdminServer(outer, s.cfg.Tenancy.Admin)
+	for _, desc := range s.features.services {
+		outer.RegisterService(desc, nil)
 	}
 	concurrency := &concurrencyServer{inner: s.inner, stopping: s.ctx, grace: s.cfg.RequestTimeout}
 	v3lockpb.RegisterLockServer(outer, concurrency)
@@ -321,7 +313,7 @@ func (all registrars) RegisterService(desc *grpc.ServiceDesc, server any) {
 
 func (s *Server) unaryInterceptors() []grpc.UnaryServerInterceptor {
 	all := []grpc.UnaryServerInterceptor{
-		s.stats.interceptUnary, s.meters.interceptUnary, s.auditor.interceptUnary, s.gate.interceptUnary, s.permits.interceptUnary,
+		s.stats.interceptUnary, s.meters.interceptUnary, s.auditor.interceptUnary, s.gate.interceptUnary, s.authorizer.interceptUnary,
 	}
 	if s.budget != nil {
 		all = append(all, s.budget.interceptUnary, s.cfg.Tenancy.announce)
@@ -331,7 +323,7 @@ func (s *Server) unaryInterceptors() []grpc.UnaryServerInterceptor {
 
 func (s *Server) streamInterceptors() []grpc.StreamServerInterceptor {
 	all := []grpc.StreamServerInterceptor{
-		s.stats.interceptStream, s.meters.interceptStream, s.auditor.interceptStream, s.gate.interceptStream, s.permits.interceptStream,
+		s.stats.interceptStream, s.meters.interceptStream, s.auditor.interceptStream, s.gate.interceptStream, s.authorizer.interceptStream,
 	}
 	if s.budget != nil {
 		all = append(all, s.budget.interceptStream)
@@ -367,6 +359,9 @@ func (s *Server) Start() error {
 	s.spawn("record of what clients do", func() error { s.Recorder.Run(s.ctx); return nil })
 	if s.watches != nil {
 		s.spawn("watch on auth", func() error { s.watches.run(s.ctx); return nil })
+	}
+	for _, worker := range s.features.Workers {
+		s.wg.Go(func() { worker(s.ctx) })
 	}
 	s.spawn("gRPC server", func() error { return s.grpc.Serve(s.grpcConns) })
 	if s.pagesSrv != nil {

@@ -201,7 +201,7 @@ func TestRequireLeader(t *testing.T) {
 // for a lock goes on waiting.
 func TestMajorityLostMeanwhile(t *testing.T) {
 	cluster := &fakeCluster{leader: 5}
-	g := newGate(cluster)
+	g := newGate(cluster, nil)
 	began, block := make(chan struct{}), make(chan struct{})
 	call := func(method string) chan error {
 		ended := make(chan error, 1)
@@ -220,7 +220,7 @@ func TestMajorityLostMeanwhile(t *testing.T) {
 		<-began
 		return ended
 	}
-	lock, grant := call("/v3lockpb.Lock/Lock"), call(leaseService+"LeaseGrant")
+	lock, grant := call("/v3lockpb.Lock/Lock"), call(pb.Lease_LeaseGrant_FullMethodName)
 	g.end()
 	require.ErrorIs(t, <-grant, errMajorityLost)
 	close(block)

@@ -3,14 +3,18 @@ package api
 import (
 	"context"
 	"fmt"
+	"strings"
 	"sync/atomic"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.uber.org/zap"
 	"google.golang.org/grpc/peer"
+	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/kvd-io/kvd/api/busy"
+	"github.com/kvd-io/kvd/internal/feature/admission"
 	"github.com/kvd-io/kvd/internal/slowest"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
@@ -21,6 +25,8 @@ const (
 	slowPerSecond = 10
 	// contentBytes bounds what the log shows of one request.
 	contentBytes = 512
+	// maxKeyBytes limits the keys in the list of slow requests.
+	maxKeyBytes = 256
 )
 
 // slowLog mentions requests that took long, as etcd's
@@ -114,4 +120,35 @@ func (l *slowLog) admit(second int64) bool {
 		return false
 	}
 	return true
+}
+
+// describe tells of a slow request without its values.
+func (l *slowLog) describe(ctx context.Context, c slowCall) *kvdpb.SlowRequest {
+	s := &kvdpb.SlowRequest{
+		Method: strings.TrimPrefix(c.method.full(), "/"+kvServiceName+"/"), Seconds: c.took.Seconds(),
+		RequestBytes: int64(c.requestBytes), ResponseBytes: int64(c.responseBytes),
+		Shard: c.by.shard, OwnerMemberId: c.by.member, Revision: c.by.revision,
+	}
+	s.Key, s.RangeEnd = cutKey(admission.FirstKey(c.req)), cutKey(rangeEnd(c.req))
+	s.Client = busy.Remote(ctx)
+	if l.user != nil {
+		s.User = l.user(ctx)
+	}
+	if c.err != nil {
+		s.Error = strings.ToValidUTF8(status.Convert(c.err).Message(), "�")
+	}
+	return s
+}
+
+// cutKey copies the beginning of a key: requests are not ours to keep.
+func cutKey(key []byte) []byte { return append([]byte(nil), key[:min(len(key), maxKeyBytes)]...) }
+
+func rangeEnd(req proto.Message) []byte {
+	switch m := req.(type) {
+	case *pb.RangeRequest:
+		return m.RangeEnd
+	case *pb.DeleteRangeRequest:
+		return m.RangeEnd
+	}
+	return nil
 }

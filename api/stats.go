@@ -7,14 +7,11 @@ import (
 	"sync/atomic"
 	"time"
 
-	"go.etcd.io/etcd/server/v3/etcdserver/api/v3election/v3electionpb"
-	"go.etcd.io/etcd/server/v3/etcdserver/api/v3lock/v3lockpb"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
 	"github.com/kvd-io/kvd/internal/histogram"
-	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
 // callStat is a method of the fast path.
@@ -45,6 +42,8 @@ type methodStats struct {
 	ended                 [numCodes]atomic.Uint64
 	// durations is nil unless histograms are wanted.
 	durations *histogram.Histogram
+	// waits is feature.Policy.Waits.
+	waits bool
 }
 
 // full is the method's name as gRPC has it.
@@ -83,11 +82,12 @@ const (
 )
 
 // prepare makes room for the methods of the services that are registered.
-func (s *callStats) prepare(services map[string]grpc.ServiceInfo, histograms bool) {
+func (s *callStats) prepare(services map[string]grpc.ServiceInfo, p policies, histograms bool) {
 	s.all = make(map[string]*methodStats)
 	for service, info := range services {
 		for _, m := range info.Methods {
 			stats := &methodStats{service: service, name: m.Name, kind: methodKind(m)}
+			stats.waits = p.of(stats.full()).Waits
 			if histograms {
 				stats.durations = histogram.New(lowestCall, callBuckets)
 			}
@@ -123,15 +123,6 @@ func (s *callStats) methods() []*methodStats {
 	return all
 }
 
-// waits are methods that wait for other clients, or for members that may be down: how long they
-// take says nothing of this member.
-var waits = map[string]bool{
-	v3lockpb.Lock_Lock_FullMethodName: true, v3electionpb.Election_Campaign_FullMethodName: true, kvdpb.ShardAdmin_Status_FullMethodName: true,
-	kvdpb.ShardAdmin_Tree_FullMethodName: true, kvdpb.ShardAdmin_Space_FullMethodName: true, kvdpb.ShardAdmin_Heat_FullMethodName: true, kvdpb.ShardAdmin_Pace_FullMethodName: true,
-	kvdpb.ShardAdmin_Requests_FullMethodName: true, kvdpb.ShardAdmin_Watches_FullMethodName: true,
-	kvdpb.TenantAdmin_Create_FullMethodName: true, kvdpb.TenantAdmin_List_FullMethodName: true,
-}
-
 // interceptUnary counts what does not take the fast path.
 func (s *callStats) interceptUnary(ctx context.Context, req any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
 	began, m := time.Now(), s.all[info.FullMethod]
@@ -146,7 +137,7 @@ func (s *callStats) interceptUnary(ctx context.Context, req any, info *grpc.Unar
 	if err == nil {
 		m.sent.Add(1)
 	}
-	if !waits[info.FullMethod] {
+	if !m.waits {
 		s.slow.done(ctx, slowCall{method: m, began: began, took: took, err: err})
 	}
 	return resp, err

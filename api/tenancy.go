@@ -6,6 +6,7 @@ import (
 	"net"
 	"net/http"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -22,9 +23,9 @@ import (
 
 // Tenancy is a cluster's place among those of its host. The zero value is that of one alone.
 type Tenancy struct {
-	// Admin and Divert are the first cluster's: what changes tenants, and what gives them the
-	// connections that were made for them.
-	Admin  kvdpb.TenantAdminServer
+	// Deprecated: kvd uses the feature tenantadmin. Admin applies only if Config.Features is nil.
+	Admin kvdpb.TenantAdminServer
+	// Divert returns the tenant that takes over a connection to the host cluster's port.
 	Divert func(name string) clientport.Destination
 	// CheckAuthDisable returns why the host cluster must keep authentication enabled; may be nil.
 	CheckAuthDisable func() error
@@ -96,7 +97,7 @@ func (t Tenancy) tap(ctx context.Context, info *tap.Info) (context.Context, erro
 // announce adds the tenant's name to the member list, which every user may read, so that the
 // console and kvctl can tell which tenant they are connected to.
 func (t Tenancy) announce(ctx context.Context, req any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
-	if t.Name != nil && info.FullMethod == clusterService+"MemberList" {
+	if t.Name != nil && info.FullMethod == pb.Cluster_MemberList_FullMethodName {
 		_ = grpc.SetHeader(ctx, metadata.Pairs(suggest.TenantHeader, t.Name())) // fails only if the call has ended
 	}
 	return handler(ctx, req)

@@ -15,6 +15,7 @@ import (
 	"github.com/kvd-io/kvd/api/busy"
 	"github.com/kvd-io/kvd/api/codec"
 	"github.com/kvd-io/kvd/auth"
+	"github.com/kvd-io/kvd/internal/feature/admission"
 	"github.com/kvd-io/kvd/watch"
 )
 
@@ -22,9 +23,9 @@ import (
 type watchServer struct {
 	pb.UnsafeWatchServer
 	headers
-	watcher Watcher
-	meters  *watchMeters
-	permits *permits
+	watcher   Watcher
+	meters    *watchMeters
+	admission *admission.Control
 	// streams is nil where permits checks nothing.
 	streams *guardedStreams
 	// stopping ends the streams, which go on at other members while this one still has
@@ -130,9 +131,9 @@ func (s *watchServer) create(ctx context.Context, guarded *guardedStream, req *p
 			return guarded.stream.Refuse(ctx, err.Error())
 		}
 	}
-	off := s.permits.off()
+	off := s.admission.AuthOff()
 	if off {
-		if err := guarded.stream.Create(ctx, req); s.permits.auth == nil || !auth.IsOld(err) {
+		if err := guarded.stream.Create(ctx, req); s.admission.Auth == nil || !auth.IsOld(err) {
 			return err
 		}
 	}
@@ -144,15 +145,15 @@ func (s *watchServer) create(ctx context.Context, guarded *guardedStream, req *p
 		guarded.user(c.Name())
 		return nil
 	}
-	err := s.permits.auth.Run(ctx, check, func(ctx context.Context) error {
-		err := s.permits.auth.Fresh()
+	err := s.admission.Auth.Run(ctx, check, func(ctx context.Context) error {
+		err := s.admission.Auth.Fresh()
 		if err == nil {
 			begun = true
 			err = guarded.stream.Create(ctx, req)
 		}
 		return err
 	})
-	if err != nil && !begun && refusal(err) {
+	if err != nil && !begun && rejectsWatch(err) {
 		return guarded.stream.Refuse(ctx, err.Error())
 	}
 	return err

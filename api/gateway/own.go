@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/grpc-ecosystem/grpc-gateway/v2/runtime"
 	"google.golang.org/grpc"
@@ -20,13 +21,20 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// ownServices are those of kvd's own that the gateway translates.
-var ownServices = []protoreflect.ServiceDescriptor{
-	kvdpb.File_kvdpb_admin_proto.Services().ByName("ShardAdmin"),
-	kvdpb.File_kvdpb_history_proto.Services().ByName("History"),
-	kvdpb.File_kvdpb_undo_proto.Services().ByName("Undo"),
-	kvdpb.File_kvdpb_tenantadmin_proto.Services().ByName("TenantAdmin"),
-}
+// ownServices are the services of package kvdpb, so that a new one needs no change here. The client
+// port does not register those of the peer port, and answers Unimplemented for them. StandbyAdmin
+// is only for the migration tools, which use gRPC.
+var ownServices = sync.OnceValue(func() (all []protoreflect.ServiceDescriptor) {
+	protoregistry.GlobalFiles.RangeFilesByPackage(kvdpb.File_kvdpb_admin_proto.Package(), func(file protoreflect.FileDescriptor) bool {
+		for i := range file.Services().Len() {
+			if service := file.Services().Get(i); service.Name() != "StandbyAdmin" {
+				all = append(all, service)
+			}
+		}
+		return true
+	})
+	return all
+})
 
 func pathOf(service protoreflect.Descriptor) string {
 	return "/v3/" + strings.ToLower(string(service.Name())) + "/"
@@ -34,13 +42,13 @@ func pathOf(service protoreflect.Descriptor) string {
 
 // Own tells whether a path leads to a service of kvd's own, and not to one of etcd's.
 func Own(path string) bool {
-	return slices.ContainsFunc(ownServices, func(s protoreflect.ServiceDescriptor) bool { return strings.HasPrefix(path, pathOf(s)) })
+	return slices.ContainsFunc(ownServices(), func(s protoreflect.ServiceDescriptor) bool { return strings.HasPrefix(path, pathOf(s)) })
 }
 
 // registerOwn has the gateway translate their calls as etcd's are: ShardAdmin.ChangeSetting is a
 // POST to /v3/shardadmin/changesetting. Calls that take several requests are left to gRPC.
 func registerOwn(_ context.Context, mux *runtime.ServeMux, conn *grpc.ClientConn) error {
-	for _, service := range ownServices {
+	for _, service := range ownServices() {
 		for i := range service.Methods().Len() {
 			method := service.Methods().Get(i)
 			if method.IsStreamingClient() {

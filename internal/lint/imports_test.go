@@ -9,15 +9,18 @@ import (
 // layers orders the packages. A package may import the packages of its own entry and those of a
 // higher-numbered layer. Two entries of the same layer must not import each other.
 var layers = map[string]int{
-	"cmd/internal/migrate/e2e": -1, // tests, which Go's rule for internal packages keeps out of tests/
+	"cmd/internal/migrate/e2e": -2, // tests, which Go's rule for internal packages keeps out of tests/
 
-	"packaging":           0,
-	"tests":               0,
-	"cmd":                 1,
-	"embed":               1,
-	"direct":              1,
-	"server":              2,
-	"api":                 3,
+	"packaging":           -1,
+	"tests":               -1,
+	"cmd":                 0,
+	"embed":               0,
+	"direct":              0,
+	"server":              1,
+	"api":                 2,
+	"internal/feature":    3,
+	"api/check":           4,
+	"api/limit":           4,
 	"console":             4,
 	"router":              4,
 	"watch":               5,
@@ -53,10 +56,11 @@ func layerOf(dir string) (name string, layer int, ok bool) {
 	return "", 0, false
 }
 
-// Every package may import the helpers in internal, so none of them may have a higher layer.
+// Every package may import the helpers in internal, so none of them may have a higher layer. The
+// features are no helpers: they are there because both api and server must be able to import them.
 func TestHelpersStayInTheLowestLayer(t *testing.T) {
 	for name := range layers {
-		if strings.HasPrefix(name, "internal/") {
+		if strings.HasPrefix(name, "internal/") && name != "internal/feature" {
 			t.Errorf("%s must import only other helpers and proto: move it to the internal directory of the package that uses it", name)
 		}
 	}

@@ -1,4 +1,4 @@
-package api
+package undo
 
 import (
 	"bytes"
@@ -18,23 +18,23 @@ import (
 	"github.com/kvd-io/kvd/router/undo"
 )
 
-// pagePatience is how long a caller may take for a page of keys.
-const pagePatience = time.Minute
+// pageTimeout is how long the client may take to send a page of keys.
+const pageTimeout = time.Minute
 
 // FromBackup implements kvdpb.UndoServer.
-func (s *undoServer) FromBackup(stream grpc.BidiStreamingServer[kvdpb.UndoFromBackupRequest, kvdpb.UndoFromBackupResponse]) error {
+func (s *server) FromBackup(stream grpc.BidiStreamingServer[kvdpb.UndoFromBackupRequest, kvdpb.UndoFromBackupResponse]) error {
 	c := &backupCall{stream: stream}
-	asked, err := c.receive()
+	request, err := c.receive()
 	if err != nil {
 		return err
 	}
-	if asked.Request == nil {
+	if request.Request == nil {
 		return status.Error(codes.InvalidArgument, "kvd: the first message has no request")
 	}
-	c.prefix = asked.Request.Prefix
-	return s.serve(stream.Context(), asked.Request, func(store undo.Store, req undo.Request) error {
+	c.prefix = request.Request.Prefix
+	return s.serve(stream.Context(), request.Request, func(store undo.Store, req undo.Request) error {
 		req.Past = c.keys
-		switch asked.Step {
+		switch request.Step {
 		case kvdpb.UndoFromBackupRequest_PLAN:
 			plan, err := undo.Look(stream.Context(), store, req)
 			if err != nil {
@@ -42,7 +42,7 @@ func (s *undoServer) FromBackup(stream grpc.BidiStreamingServer[kvdpb.UndoFromBa
 			}
 			return c.send(&kvdpb.UndoFromBackupResponse{Answer: &kvdpb.UndoFromBackupResponse_Plan{Plan: plan}})
 		case kvdpb.UndoFromBackupRequest_DIFFERENCES:
-			return tellDifferences(stream.Context(), store, req, func(some *kvdpb.UndoDifferences) error {
+			return sendDifferences(stream.Context(), store, req, func(some *kvdpb.UndoDifferences) error {
 				return c.send(&kvdpb.UndoFromBackupResponse{Answer: &kvdpb.UndoFromBackupResponse_Differences{Differences: some}})
 			})
 		case kvdpb.UndoFromBackupRequest_WRITE:
@@ -50,15 +50,15 @@ func (s *undoServer) FromBackup(stream grpc.BidiStreamingServer[kvdpb.UndoFromBa
 				return c.send(&kvdpb.UndoFromBackupResponse{Answer: &kvdpb.UndoFromBackupResponse_Progress{Progress: p}})
 			})
 		}
-		return status.Errorf(codes.InvalidArgument, "kvd: there is no step %d of an undo", asked.Step)
+		return status.Errorf(codes.InvalidArgument, "kvd: there is no step %d of an undo", request.Step)
 	})
 }
 
-// backupCall reads the past from a caller, who has it from a backup.
+// backupCall reads the earlier state from the client, which reads it from a backup.
 type backupCall struct {
 	stream grpc.BidiStreamingServer[kvdpb.UndoFromBackupRequest, kvdpb.UndoFromBackupResponse]
 	prefix []byte
-	// sending: keys are asked for while progress is told.
+	// sending is held during Send, because pages are requested while progress is reported.
 	sending sync.Mutex
 }
 
@@ -68,7 +68,7 @@ func (c *backupCall) send(m *kvdpb.UndoFromBackupResponse) error {
 	return c.stream.Send(m)
 }
 
-// keys is undo.Request.Past.
+// keys implements undo.Request.Past.
 func (c *backupCall) keys(context.Context) iter.Seq2[*mvccpb.KeyValue, error] {
 	return func(yield func(*mvccpb.KeyValue, error) bool) {
 		var last []byte
@@ -80,12 +80,14 @@ func (c *backupCall) keys(context.Context) iter.Seq2[*mvccpb.KeyValue, error] {
 			}
 			for _, k := range page {
 				if bytes.Compare(k.Key, last) <= 0 || !bytes.HasPrefix(k.Key, c.prefix) {
-					yield(nil, status.Errorf(codes.InvalidArgument, "kvd: the key %q of the backup comes after %q, or has another prefix", k.Key, last))
+					yield(nil, status.Errorf(codes.InvalidArgument,
+						"kvd: the key %q of the backup comes after %q, or has another prefix", k.Key, last))
 					return
 				}
 				last = k.Key
 				kv := &mvccpb.KeyValue{
-					Key: k.Key, Value: k.Value, CreateRevision: k.CreateRevision, ModRevision: k.ModRevision, Version: k.Version, Lease: k.Lease,
+					Key: k.Key, Value: k.Value,
+					CreateRevision: k.CreateRevision, ModRevision: k.ModRevision, Version: k.Version, Lease: k.Lease,
 				}
 				if !yield(kv, nil) {
 					return
@@ -110,21 +112,21 @@ func (c *backupCall) page(first bool) ([]*kvdpb.HistoryKey, error) {
 	return m.Keys, nil
 }
 
-// receive waits for a message, but not for ever: others wait for their turn.
+// receive waits for a message. It has a timeout because other calls may be waiting for the slot.
 func (c *backupCall) receive() (*kvdpb.UndoFromBackupRequest, error) {
 	var m *kvdpb.UndoFromBackupRequest
 	var err error
 	received := make(chan struct{})
-	go func() { // which ends with the call at the latest
+	go func() { // returns when the call ends, at the latest
 		defer close(received)
 		m, err = c.stream.Recv()
 	}()
-	late := time.NewTimer(pagePatience)
+	late := time.NewTimer(pageTimeout)
 	defer late.Stop()
 	select {
 	case <-received:
 	case <-late.C:
-		return nil, status.Errorf(codes.DeadlineExceeded, "kvd: no keys of the backup came for %s", pagePatience)
+		return nil, status.Errorf(codes.DeadlineExceeded, "kvd: no keys of the backup came for %s", pageTimeout)
 	}
 	if errors.Is(err, io.EOF) {
 		return nil, status.Error(codes.InvalidArgument, "kvd: the caller has ended before it was done with the keys of the backup")

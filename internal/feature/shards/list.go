@@ -1,4 +1,4 @@
-package api
+package shards
 
 import (
 	"bytes"
@@ -14,17 +14,17 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// List implements kvdpb.ShardAdminServer. In the order of keys it asks the owners of those shards
-// alone that it answers.
-func (s *shardServer) List(ctx context.Context, req *kvdpb.ShardListRequest) (*kvdpb.ShardListResponse, error) {
+// List implements kvdpb.ShardAdminServer. If the list is sorted by key, it queries only the owners
+// of the requested page.
+func (s *server) List(ctx context.Context, req *kvdpb.ShardListRequest) (*kvdpb.ShardListResponse, error) {
 	order := orders[req.Order]
 	if order == nil && req.Order != kvdpb.ShardListRequest_KEY {
 		return nil, status.Errorf(codes.InvalidArgument, "kvd: unknown shard sort order %d", req.Order)
 	}
 	resp := &kvdpb.ShardListResponse{}
-	infos, version, err := s.router.ShardsAmong(ctx, func(live []*kvdpb.Descriptor) []*kvdpb.Descriptor {
+	infos, version, err := s.Router.ShardsAmong(ctx, func(live []*kvdpb.Descriptor) []*kvdpb.Descriptor {
 		if len(req.Find) > 0 {
-			live = slices.DeleteFunc(slices.Clone(live), func(d *kvdpb.Descriptor) bool { return !s.meant(d, req.Find) })
+			live = slices.DeleteFunc(slices.Clone(live), func(d *kvdpb.Descriptor) bool { return !s.matches(d, req.Find) })
 		}
 		resp.Total = uint32(len(live))
 		if order == nil {
@@ -46,7 +46,7 @@ func (s *shardServer) List(ctx context.Context, req *kvdpb.ShardListRequest) (*k
 	return resp, nil
 }
 
-// page cuts out what was asked for.
+// page applies the offset and limit of a request.
 func page[S any](all []S, req *kvdpb.ShardListRequest) []S {
 	all = all[min(int(req.Offset), len(all)):]
 	if req.Limit > 0 {
@@ -55,8 +55,8 @@ func page[S any](all []S, req *kvdpb.ShardListRequest) []S {
 	return all
 }
 
-// meant tells whether a shard holds a user's key, or has an id or a member of that name.
-func (s *shardServer) meant(d *kvdpb.Descriptor, find []byte) bool {
+// matches reports whether find is a key in the shard, its ID, or the name of one of its members.
+func (s *server) matches(d *kvdpb.Descriptor, find []byte) bool {
 	if key := keyspace.User(find); bytes.Compare(d.Start, key) <= 0 && bytes.Compare(key, d.End) < 0 {
 		return true
 	}
@@ -65,17 +65,17 @@ func (s *shardServer) meant(d *kvdpb.Descriptor, find []byte) bool {
 		slices.ContainsFunc(d.Replicas, func(r *kvdpb.Replica) bool { return s.name(r.Member) == name })
 }
 
-// orders are those that depend on what owners tell.
+// orders are the sort orders that need the owners' reports.
 var orders = map[kvdpb.ShardListRequest_Order]func(a, b *kvdpb.ShardInfo) int{
 	kvdpb.ShardListRequest_BUSIEST: func(a, b *kvdpb.ShardInfo) int {
 		return cmp.Compare(b.Traffic.GetReads()+b.Traffic.GetWrites(), a.Traffic.GetReads()+a.Traffic.GetWrites())
 	},
 	kvdpb.ShardListRequest_LARGEST:  func(a, b *kvdpb.ShardInfo) int { return cmp.Compare(b.SizeBytes, a.SizeBytes) },
-	kvdpb.ShardListRequest_TROUBLED: func(a, b *kvdpb.ShardInfo) int { return cmp.Compare(trouble(b), trouble(a)) },
+	kvdpb.ShardListRequest_TROUBLED: func(a, b *kvdpb.ShardInfo) int { return cmp.Compare(severity(b), severity(a)) },
 }
 
-// trouble is higher for what needs a look first.
-func trouble(s *kvdpb.ShardInfo) int {
+// severity ranks shards by how urgently they need attention.
+func severity(s *kvdpb.ShardInfo) int {
 	switch {
 	case s.OwnerMemberId == 0:
 		return 3

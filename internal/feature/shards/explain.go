@@ -1,4 +1,4 @@
-package api
+package shards
 
 import (
 	"fmt"
@@ -8,8 +8,8 @@ import (
 	"github.com/kvd-io/kvd/shard"
 )
 
-// phaseWords say what a phase means for who uses the shard.
-var phaseWords = map[shard.Phase]string{
+// phaseDescriptions explain what each phase means for clients.
+var phaseDescriptions = map[shard.Phase]string{
 	shard.PhaseClaiming:  "a replica is taking over ownership; requests wait",
 	shard.PhaseWaiting:   "the new owner is waiting for the previous owner's read lease to expire; requests wait",
 	shard.PhaseSplitting: "part of the shard is being split off; requests for that part wait briefly",
@@ -20,9 +20,9 @@ var phaseWords = map[shard.Phase]string{
 	"unknown":            "no member with a replica responds",
 }
 
-// explain says what is to be known of a shard besides its phase; empty if it is served and all of
-// its replicas run.
-func (s *shardServer) explain(shown *kvdpb.ShardInfo) string {
+// explain describes the state of a shard. It returns "" if the shard is served and all of its
+// replicas are up.
+func (s *server) explain(shown *kvdpb.ShardInfo) string {
 	var down []string
 	voters, up := 0, 0
 	for _, r := range shown.Replicas {
@@ -36,7 +36,7 @@ func (s *shardServer) explain(shown *kvdpb.ShardInfo) string {
 			}
 		}
 	}
-	words := phaseWords[shard.Phase(shown.Phase)]
+	words := phaseDescriptions[shard.Phase(shown.Phase)]
 	if len(down) == 0 {
 		return words
 	}

@@ -1,0 +1,194 @@
+package api
+
+import (
+	"cmp"
+	"context"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/kvd-io/kvd/auth"
+	"github.com/kvd-io/kvd/internal/feature"
+	"github.com/kvd-io/kvd/internal/feature/admission"
+)
+
+// authorizer enforces the permission in each method's policy.
+type authorizer struct {
+	*admission.Control
+	policies policies
+}
+
+func (a *authorizer) permissionOf(method string) *feature.Permission {
+	if service, _ := serviceOf(method); selfChecking[service] {
+		return feature.Unchecked
+	}
+	return cmp.Or(a.policies.of(method).Permission, rootOnly)
+}
+
+func (a *authorizer) interceptUnary(ctx context.Context, req any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (resp any, err error) {
+	r := a.permissionOf(info.FullMethod)
+	switch m := req.(type) {
+	case *pb.LeaseRevokeRequest:
+		r = &feature.Permission{Check: a.leaseCheck(ctx, m.ID), Confirm: true}
+	case *pb.LeaseTimeToLiveRequest:
+		return a.timeToLive(ctx, m, handler)
+	case *pb.LeaseLeasesRequest:
+		return a.leases(ctx, m, handler)
+	}
+	if a.Auth == nil || r.Check == nil || (a.Auth.Off() && !r.Confirm) {
+		return handler(ctx, req)
+	}
+	err = a.run(ctx, r, req, func(ctx context.Context) error {
+		resp, err = handler(ctx, req)
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	return resp, nil
+}
+
+func (a *authorizer) run(ctx context.Context, r *feature.Permission, req any, do func(ctx context.Context) error) error {
+	check := func(c *auth.Caller) error { return r.Check(c, req) }
+	if r.Confirm {
+		return a.Auth.RunConfirmed(ctx, check, do)
+	}
+	return a.Auth.Run(ctx, check, do)
+}
+
+// leaseCheck permits a caller who may write all keys of a lease.
+func (a *authorizer) leaseCheck(ctx context.Context, lease int64) func(*auth.Caller, any) error {
+	return func(c *auth.Caller, _ any) error {
+		if err := c.Change(); err != nil {
+			return err
+		}
+		if err := c.User(); err != nil || c.Root() == nil {
+			return err
+		}
+		keys := a.Auth.KeysOf(ctx)
+		if keys == nil {
+			return nil
+		}
+		attached, err := keys(lease)
+		if err != nil {
+			return err
+		}
+		return c.WriteAll(attached)
+	}
+}
+
+// timeToLive returns the keys of a lease only to a caller who may read all of them.
+func (a *authorizer) timeToLive(ctx context.Context, m *pb.LeaseTimeToLiveRequest, handler grpc.UnaryHandler) (resp any, err error) {
+	if a.AuthOff() && !m.Keys || a.Auth == nil {
+		return handler(ctx, m)
+	}
+	err = a.Auth.RunConfirmed(ctx, (*auth.Caller).User, func(ctx context.Context) error {
+		resp, err = handler(ctx, m)
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	if result, ok := resp.(*pb.LeaseTimeToLiveResponse); ok && len(result.Keys) > 0 {
+		check := func(c *auth.Caller) error { return c.ReadAll(result.Keys) }
+		if err := a.Auth.RunConfirmed(ctx, check, doNothing); err != nil {
+			return nil, err
+		}
+	}
+	return resp, nil
+}
+
+// leases lists leases only to a caller who may read the keys of all of them, as etcd does.
+func (a *authorizer) leases(ctx context.Context, m *pb.LeaseLeasesRequest, handler grpc.UnaryHandler) (resp any, err error) {
+	if a.Auth == nil {
+		return handler(ctx, m)
+	}
+	err = a.Auth.RunConfirmed(ctx, (*auth.Caller).User, func(ctx context.Context) error {
+		resp, err = handler(ctx, m)
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	result, ok := resp.(*pb.LeaseLeasesResponse)
+	if !ok {
+		return resp, nil
+	}
+	check := func(c *auth.Caller) error {
+		keys := a.Auth.KeysOf(ctx)
+		if keys == nil || c.Root() == nil {
+			return nil
+		}
+		for _, l := range result.Leases {
+			attached, err := keys(l.ID)
+			if err != nil {
+				return err
+			}
+			if err := c.ReadAll(attached); err != nil {
+				return err
+			}
+		}
+		return nil
+	}
+	if err := a.Auth.RunConfirmed(ctx, check, doNothing); err != nil {
+		return nil, err
+	}
+	return resp, nil
+}
+
+// errUnconfirmed rejects a snapshot for a user whose permission may have been revoked. Clients do
+// not retry after its code.
+var errUnconfirmed = status.Error(codes.FailedPrecondition,
+	"kvd: snapshot: cannot check your permissions: authentication is enabled and the cluster has no quorum"+wayOut)
+
+func (a *authorizer) interceptStream(srv any, ss grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler) error {
+	if a.Auth == nil {
+		return handler(srv, ss)
+	}
+	if info.FullMethod == pb.Lease_LeaseKeepAlive_FullMethodName {
+		return handler(srv, &keepAliveStream{ServerStream: ss, authorizer: a})
+	}
+	r := a.permissionOf(info.FullMethod)
+	if r.Check == nil {
+		return handler(srv, ss)
+	}
+	if err := a.run(ss.Context(), r, nil, doNothing); err != nil {
+		if info.FullMethod == pb.Maintenance_Snapshot_FullMethodName && status.Code(err) == codes.Unavailable {
+			return errUnconfirmed
+		}
+		return err
+	}
+	return handler(srv, ss)
+}
+
+// keepAliveStream checks each keep-alive. As in etcd, the caller must be allowed to write the keys
+// of the lease.
+type keepAliveStream struct {
+	grpc.ServerStream
+	authorizer *authorizer
+}
+
+func (s *keepAliveStream) RecvMsg(m any) error {
+	if err := s.ServerStream.RecvMsg(m); err != nil || s.authorizer.AuthOff() {
+		return err
+	}
+	req, ok := m.(*pb.LeaseKeepAliveRequest)
+	if !ok {
+		return nil
+	}
+	check := s.authorizer.leaseCheck(s.Context(), req.ID)
+	return s.authorizer.Run(s.Context(), func(c *auth.Caller) error { return check(c, nil) }, doNothing)
+}
+
+// rejectsWatch reports whether an error rejects one watch, as opposed to ending the stream.
+func rejectsWatch(err error) bool {
+	switch status.Code(err) {
+	case codes.PermissionDenied, codes.Unauthenticated, codes.InvalidArgument:
+		return true
+	}
+	return false
+}
+
+func doNothing(context.Context) error { return nil }

@@ -1,0 +1,95 @@
+package admission
+
+import (
+	"context"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/kvd-io/kvd/api/check"
+	"github.com/kvd-io/kvd/api/limit"
+	"github.com/kvd-io/kvd/auth"
+)
+
+// Control admits the requests of one cluster's clients. It has no state of its own.
+type Control struct {
+	// Auth is nil on a server without authentication, and Limiter on one without rate limits.
+	Auth    *auth.Service
+	Limiter *limit.Limiter
+	// TenantLimit is the name of the rate limit that the host cluster imposes on a tenant.
+	TenantLimit string
+	Guard       Guard
+}
+
+// Guard rejects the writes that an alarm or a lack of disk space rules out.
+type Guard interface {
+	Change() error
+	Grow(ctx context.Context, bytes int) error
+}
+
+// AuthOff reports whether authentication is disabled, as far as this member knows.
+func (c *Control) AuthOff() bool { return c.Auth == nil || c.Auth.Off() }
+
+// User returns the name of the caller, or "" if there is none. It is for logs and accounting; no
+// permission may depend on it.
+func (c *Control) User(ctx context.Context) string {
+	if c.AuthOff() {
+		return ""
+	}
+	name, _ := c.Auth.CallerName(ctx, c.Auth.Rules())
+	return name
+}
+
+// Run calls do if check permits the caller. See [auth.Service.Run].
+func (c *Control) Run(ctx context.Context, check auth.Check, do func(context.Context) error) error {
+	if c.Auth == nil {
+		return do(ctx)
+	}
+	return c.Auth.Run(ctx, check, do)
+}
+
+// RunConfirmed is Run for work that does not contact the sequencer. See
+// [auth.Service.RunConfirmed].
+func (c *Control) RunConfirmed(ctx context.Context, check auth.Check, do func(context.Context) error) error {
+	if c.Auth == nil {
+		return do(ctx)
+	}
+	return c.Auth.RunConfirmed(ctx, check, do)
+}
+
+// RunKV calls do if the caller may make a request of the KV service.
+func (c *Control) RunKV(ctx context.Context, req proto.Message, do func(context.Context) error) error {
+	if c.Auth == nil {
+		return do(ctx)
+	}
+	check := func(caller *auth.Caller) error { return caller.KV(req, c.Auth.KeysOf(ctx)) }
+	return c.Auth.Run(ctx, check, func(ctx context.Context) error {
+		if r, ok := req.(*pb.RangeRequest); ok && r.Serializable {
+			if err := c.Auth.Fresh(); err != nil {
+				return err
+			}
+		}
+		return do(ctx)
+	})
+}
+
+// CheckAlarms checks a request of the KV service, of the given size, with the guard. As in etcd,
+// reads continue during any alarm, and deletions need no space.
+func (c *Control) CheckAlarms(ctx context.Context, req proto.Message, size int) error {
+	var grows bool
+	switch r := req.(type) {
+	case *pb.PutRequest:
+		grows = true
+	case *pb.DeleteRangeRequest:
+	case *pb.TxnRequest:
+		if grows = check.Puts(r); !grows && check.ReadOnly(r) {
+			return nil
+		}
+	default:
+		return nil
+	}
+	if err := c.Guard.Change(); err != nil || !grows {
+		return err
+	}
+	return c.Guard.Grow(ctx, size)
+}

@@ -1,0 +1,170 @@
+package admission
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/kvd-io/kvd/api/check"
+	"github.com/kvd-io/kvd/api/limit"
+	"github.com/kvd-io/kvd/internal/feature"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+)
+
+// Traffic returns a bill for the traffic limit of a tenant, or nil if there is no such limit.
+func (c *Control) Traffic(bytes int) limit.Bill {
+	if c.TenantLimit == "" {
+		return nil
+	}
+	return c.Limiter.Traffic(c.TenantLimit, bytes)
+}
+
+// Limit waits until the rate limits admit a request, and returns the bill that its response is
+// charged to. Call it after the permission check. size is the memory that the request holds while
+// it waits.
+func (c *Control) Limit(ctx context.Context, req any, size int, timeout time.Duration) (limit.Bill, error) {
+	if c.Limiter.None() {
+		return nil, nil
+	}
+	bill := charge(c.Limiter.Payer(func() string { return c.User(ctx) }), req)
+	if FreesSpace(req) {
+		// A tenant pays for the response to a deletion too. The deletion waits only if it also
+		// reads and the tenant is far beyond its limit, so that deletions cannot be used to bypass
+		// the limit.
+		txn, _ := req.(*pb.TxnRequest)
+		if bill = c.Traffic(0); !bill.Overdrawn() || !contains(txn, (*pb.RequestOp).GetRequestRange) {
+			return bill, nil
+		}
+	}
+	if err := c.Wait(ctx, bill, size, timeout); err != nil {
+		return nil, err
+	}
+	return bill, nil
+}
+
+// Wait returns when the limits of a bill admit the request, or with the error for the client.
+func (c *Control) Wait(ctx context.Context, bill limit.Bill, size int, timeout time.Duration) error {
+	err := c.Limiter.Enter(ctx, bill, size, timeout)
+	if exceeded, ok := errors.AsType[*limit.Exceeded](err); ok {
+		return feature.WithAdvice(rpctypes.ErrGRPCRequestTooManyRequests, exceeded.Error())
+	}
+	return status.FromContextError(err).Err()
+}
+
+// FreesSpace reports whether a request deletes keys and adds none.
+func FreesSpace(req any) bool {
+	switch r := req.(type) {
+	case *pb.DeleteRangeRequest:
+		return true
+	case *pb.TxnRequest:
+		return contains(r, (*pb.RequestOp).GetRequestDeleteRange) && !check.Puts(r)
+	}
+	return false
+}
+
+// ChargeResponse charges a part of a response.
+func ChargeResponse(bill limit.Bill, m proto.Message) {
+	if len(bill) > 0 {
+		bill.Read(proto.Size(m))
+	}
+}
+
+// charge returns the cost of a request. Deletions and keep-alives are free.
+func charge(p limit.Payer, req any) limit.Bill {
+	switch r := req.(type) {
+	case *pb.TxnRequest:
+		return chargeTxn(p, r)
+	case *pb.RangeRequest:
+		return p.Charge(nil, r.Key, limit.Amount{1})
+	case *pb.PutRequest:
+		return p.Charge(nil, r.Key, limit.Amount{1, 1, float64(len(r.Key) + len(r.Value))})
+	case *kvdpb.TreeRequest:
+		return p.Charge(nil, r.Prefix, limit.Amount{1})
+	case *pb.LeaseGrantRequest:
+		return p.Charge(nil, nil, limit.Amount{1, 1})
+	case *pb.LeaseTimeToLiveRequest, *pb.LeaseLeasesRequest:
+		return p.Charge(nil, nil, limit.Amount{1})
+	}
+	return nil
+}
+
+func chargeTxn(p limit.Payer, r *pb.TxnRequest) limit.Bill {
+	switch {
+	case len(r.Success)+len(r.Failure) == 0:
+		return p.Charge(nil, FirstKey(r), limit.Amount{1})
+	case FreesSpace(r):
+		return nil
+	}
+	// Only one of the branches is executed.
+	return chargeOps(p, r.Success).Or(chargeOps(p, r.Failure))
+}
+
+func chargeOps(p limit.Payer, ops []*pb.RequestOp) (bill limit.Bill) {
+	for _, op := range ops {
+		switch o := op.Request.(type) {
+		case *pb.RequestOp_RequestRange:
+			bill = bill.Plus(charge(p, o.RequestRange))
+		case *pb.RequestOp_RequestPut:
+			bill = bill.Plus(charge(p, o.RequestPut))
+		case *pb.RequestOp_RequestTxn:
+			bill = bill.Plus(charge(p, o.RequestTxn))
+		}
+	}
+	return bill
+}
+
+// contains reports whether a branch of a transaction, at any depth, has the kind of operation that
+// get returns.
+func contains[Op any](r *pb.TxnRequest, get func(*pb.RequestOp) *Op) bool {
+	for _, ops := range [2][]*pb.RequestOp{r.GetSuccess(), r.GetFailure()} {
+		for _, op := range ops {
+			if get(op) != nil || contains(op.GetRequestTxn(), get) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// FirstKey returns the first key that a request names, or nil.
+func FirstKey(req proto.Message) []byte {
+	switch m := req.(type) {
+	case *pb.RangeRequest:
+		return m.Key
+	case *pb.PutRequest:
+		return m.Key
+	case *pb.DeleteRangeRequest:
+		return m.Key
+	case *pb.TxnRequest:
+		if len(m.Compare) > 0 {
+			return m.Compare[0].Key
+		}
+		for _, ops := range [][]*pb.RequestOp{m.Success, m.Failure} {
+			for _, op := range ops {
+				if key := keyOf(op); key != nil {
+					return key
+				}
+			}
+		}
+	}
+	return nil
+}
+
+func keyOf(op *pb.RequestOp) []byte {
+	switch o := op.Request.(type) {
+	case *pb.RequestOp_RequestRange:
+		return FirstKey(o.RequestRange)
+	case *pb.RequestOp_RequestPut:
+		return FirstKey(o.RequestPut)
+	case *pb.RequestOp_RequestDeleteRange:
+		return FirstKey(o.RequestDeleteRange)
+	case *pb.RequestOp_RequestTxn:
+		return FirstKey(o.RequestTxn)
+	}
+	return nil
+}

@@ -1,0 +1,31 @@
+package ratelimits
+
+import (
+	"context"
+
+	"github.com/kvd-io/kvd/internal/feature"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+)
+
+// Store changes the rate limits of the cluster. Errors are gRPC statuses.
+type Store interface {
+	SetLimit(ctx context.Context, req *kvdpb.LimitSetRequest) (*kvdpb.Limit, error)
+	RemoveLimit(ctx context.Context, name string) error
+}
+
+// New returns the feature. list reports all limits, and their usage on all members.
+func New(store Store, list func(context.Context, *kvdpb.LimitsRequest) (*kvdpb.LimitsResponse, error)) feature.Feature {
+	set := func(ctx context.Context, req *kvdpb.LimitSetRequest) (*kvdpb.LimitSetResponse, error) {
+		l, err := store.SetLimit(ctx, req)
+		return &kvdpb.LimitSetResponse{Limit: l}, err
+	}
+	remove := func(ctx context.Context, req *kvdpb.LimitRemoveRequest) (*kvdpb.LimitRemoveResponse, error) {
+		return &kvdpb.LimitRemoveResponse{}, store.RemoveLimit(ctx, req.Name)
+	}
+	changes := feature.Policy{Cost: feature.Essential, Audit: feature.AuditAll}
+	return feature.Feature{Methods: []feature.Method{
+		feature.Unary(kvdpb.ShardAdmin_Limits_FullMethodName, feature.Policy{Cost: feature.Essential}, list),
+		feature.Unary(kvdpb.ShardAdmin_SetLimit_FullMethodName, changes, set),
+		feature.Unary(kvdpb.ShardAdmin_RemoveLimit_FullMethodName, changes, remove),
+	}}
+}

@@ -1,0 +1,64 @@
+package status
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/kvd-io/kvd/internal/feature"
+	"github.com/kvd-io/kvd/placement"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+)
+
+// Sources provide the reports. A method whose source is nil returns Unimplemented.
+type Sources struct {
+	Status     func(context.Context, *kvdpb.StatusRequest) (*kvdpb.StatusResponse, error)
+	SafeToStop func(context.Context, *kvdpb.SafeToStopRequest) (*kvdpb.SafeToStopResponse, error)
+	Versions   func(context.Context) placement.Levels
+	// Ready returns an error until this member's replicas have caught up. It must not block.
+	Ready func() error
+}
+
+// New returns the feature.
+func New(s Sources) feature.Feature {
+	versions := s.versions
+	if s.Versions == nil {
+		versions = nil
+	}
+	return feature.Feature{
+		Methods: []feature.Method{
+			feature.Unary(kvdpb.ShardAdmin_Status_FullMethodName,
+				feature.Policy{Cost: feature.Essential, Availability: feature.OnLearners, Waits: true},
+				feature.Optional(s.Status, "status reports")),
+			feature.Unary(kvdpb.ShardAdmin_SafeToStop_FullMethodName,
+				feature.Policy{Cost: feature.Essential, Availability: feature.OnLearners},
+				feature.Optional(s.SafeToStop, "safe-to-stop checks")),
+			feature.Unary(kvdpb.ShardAdmin_Versions_FullMethodName,
+				feature.Policy{Cost: feature.Essential, Availability: feature.WithoutQuorum},
+				feature.Optional(versions, "member versions")),
+		},
+		Readiness: map[string]feature.Check{"caught_up": s.caughtUp},
+	}
+}
+
+func (s Sources) versions(ctx context.Context, _ *kvdpb.VersionsRequest) (*kvdpb.VersionsResponse, error) {
+	l := s.Versions(ctx)
+	resp := &kvdpb.VersionsResponse{Level: uint32(l.Level), HeldBack: l.HeldBack}
+	for _, m := range l.Members {
+		resp.Members = append(resp.Members, &kvdpb.MemberVersion{
+			MemberId: m.Member.Id, Name: m.Member.Name, Version: m.Version, Connected: m.Err == nil,
+			NewestLevel: uint32(m.Newest), StampedLevel: uint32(m.Stamped),
+		})
+	}
+	return resp, nil
+}
+
+// caughtUp keeps a rolling restart from moving on to the next member too early.
+func (s Sources) caughtUp(context.Context) error {
+	if s.Ready == nil {
+		return nil
+	}
+	if err := s.Ready(); err != nil {
+		return fmt.Errorf("%w. The member catches up automatically; if it makes no progress, run kvctl status", err)
+	}
+	return nil
+}

@@ -1,0 +1,140 @@
+package undo
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/kvd-io/kvd/internal/feature"
+	"github.com/kvd-io/kvd/internal/feature/admission"
+	"github.com/kvd-io/kvd/lease"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/router"
+	"github.com/kvd-io/kvd/router/undo"
+)
+
+const (
+	// maxCalls is how many calls a member serves concurrently. Further calls wait.
+	maxCalls = 2
+	// rateLimitTimeout is how long a step may wait for a rate limit. It is long because an aborted
+	// undo is worse than a slow one.
+	rateLimitTimeout = time.Minute
+	keysPerMessage   = 1000
+)
+
+// Router reads history and writes keys. *router.Router implements it.
+type Router interface {
+	ReadPast(ctx context.Context, q router.PastQuery) (*router.PastPage, error)
+	Txn(ctx context.Context, req *pb.TxnRequest) (*pb.TxnResponse, error)
+}
+
+// Leases lists the leases of the cluster. *lease.Manager implements it.
+type Leases interface {
+	List(ctx context.Context) (all []lease.Info, revision int64, err error)
+}
+
+type server struct {
+	kvdpb.UnimplementedUndoServer
+	router Router
+	leases Leases
+	admit  *admission.Control
+	slots  chan struct{}
+}
+
+var policies = feature.Policies{
+	"Plan":        {Permission: feature.Unchecked, Cost: feature.ByHandler, Memory: feature.HoldsList},
+	"Differences": {Permission: feature.Unchecked, Cost: feature.ByHandler, Memory: feature.HoldsChunks},
+	"Write FromBackup": {
+		Permission: feature.Unchecked, Cost: feature.ByHandler, Memory: feature.HoldsChunks, Storage: feature.StoresData,
+		Audit: feature.AuditAll, Describe: describe,
+	},
+}
+
+// describe omits the steps of an undo from a backup that only read.
+func describe(req any, line *feature.AuditLine) {
+	if r, ok := req.(*kvdpb.UndoFromBackupRequest); ok {
+		line.Target, line.Omit = string(r.Request.GetPrefix()), r.Step != kvdpb.UndoFromBackupRequest_WRITE
+	}
+}
+
+// New returns the feature.
+func New(r Router, leases Leases, admit *admission.Control) feature.Feature {
+	s := &server{router: r, leases: leases, admit: admit, slots: make(chan struct{}, maxCalls)}
+	return feature.Feature{Methods: feature.Service(&kvdpb.Undo_ServiceDesc, s, policies)}
+}
+
+// Plan implements kvdpb.UndoServer.
+func (s *server) Plan(ctx context.Context, req *kvdpb.UndoRequest) (plan *kvdpb.UndoPlan, err error) {
+	err = s.serve(ctx, req, func(store undo.Store, request undo.Request) error {
+		plan, err = undo.Look(ctx, store, request)
+		return err
+	})
+	return plan, err
+}
+
+// Differences implements kvdpb.UndoServer.
+func (s *server) Differences(req *kvdpb.UndoRequest, stream grpc.ServerStreamingServer[kvdpb.UndoDifferences]) error {
+	return s.serve(stream.Context(), req, func(store undo.Store, request undo.Request) error {
+		return sendDifferences(stream.Context(), store, request, stream.Send)
+	})
+}
+
+// sendDifferences sends every key that an undo would change, in batches.
+func sendDifferences(ctx context.Context, store undo.Store, request undo.Request, send func(*kvdpb.UndoDifferences) error) error {
+	some := &kvdpb.UndoDifferences{}
+	err := undo.Differences(ctx, store, request, func(d *undo.Difference) error {
+		if some.Keys = append(some.Keys, d.Message(0)); len(some.Keys) < keysPerMessage {
+			return nil
+		}
+		full := some
+		some = &kvdpb.UndoDifferences{}
+		return send(full)
+	})
+	if err != nil || len(some.Keys) == 0 {
+		return err
+	}
+	return send(some)
+}
+
+// Write implements kvdpb.UndoServer.
+func (s *server) Write(req *kvdpb.UndoRequest, stream grpc.ServerStreamingServer[kvdpb.UndoProgress]) error {
+	return s.serve(stream.Context(), req, func(store undo.Store, request undo.Request) error {
+		return undo.Write(stream.Context(), store, request, stream.Send)
+	})
+}
+
+// serve waits for a slot, and then calls do with a store that has the permissions of the caller.
+func (s *server) serve(ctx context.Context, req *kvdpb.UndoRequest, do func(undo.Store, undo.Request) error) error {
+	select {
+	case s.slots <- struct{}{}:
+		defer func() { <-s.slots }()
+	case <-ctx.Done():
+		return status.FromContextError(ctx.Err()).Err()
+	}
+	key, end := prefixRange(req.Prefix)
+	err := do(&callerStore{server: s, key: key, end: end}, undo.Request{
+		Prefix: req.Prefix, To: req.To, Until: req.Until,
+		DeletedOnly: req.DeletedOnly, WithoutLease: req.WithoutLease, Namespace: req.Namespace, WrittenByUndo: req.WrittenByUndo,
+	})
+	switch {
+	case errors.Is(err, undo.ErrRevisions):
+		return status.Errorf(codes.InvalidArgument, "kvd: undo from revision %d to %d: %v", req.Until, req.To, err)
+	case errors.Is(err, undo.ErrTooManyObjects):
+		return status.Errorf(codes.ResourceExhausted, "kvd: %v", err)
+	}
+	return err
+}
+
+// prefixRange returns the range of the keys that start with a prefix.
+func prefixRange(prefix []byte) (key, end []byte) {
+	if len(prefix) == 0 {
+		return []byte{0}, []byte{0}
+	}
+	return prefix, []byte(clientv3.GetPrefixRangeEnd(string(prefix)))
+}
