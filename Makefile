@@ -28,6 +28,7 @@ export CGO_ENABLED := 0
 endif
 # Passed on to make test, to the demo and to the benchmarks, e.g. make bench ARGS='-members 3 -pairs 5'.
 ARGS    ?=
+MEASURE := go run -buildvcs=false ./tests/measure
 
 .PHONY: help
 help: ## List the targets.
@@ -82,7 +83,7 @@ bench-snapshot: build ## Benchmark snapshot save and restore against etcd, e.g. 
 
 .PHONY: bench-leases
 bench-leases: build ## Expire 10,000 leases at once, and measure their timing and the effect on writes.
-	go run -buildvcs=false ./tests/leases $(ARGS)
+	$(MEASURE) leases $(ARGS)
 
 .PHONY: test-etcd
 test-etcd: build ## Run etcd's own tests against kvd, e.g. ARGS='-mode split -run TestKV'.
@@ -233,7 +234,7 @@ released-data: .tools/released/$(COMMIT)/kvd ## Save a data directory of a relea
 .PHONY: soak
 DURATION ?= 10m
 soak: build ## Inject random faults for DURATION. ARGS='-seed N -v' repeats one round.
-	go run -buildvcs=false ./tests/soak -duration $(DURATION) $(ARGS)
+	$(MEASURE) soak -duration $(DURATION) $(ARGS)
 
 # A released build without tenants, from which some of the operator's rounds begin.
 FORMER := .tools/released/12144ee/kvd
@@ -245,7 +246,7 @@ operator: build $(FORMER) ## Simulate an operator who follows only the tools' ad
 
 .PHONY: bystanders
 bystanders: build ## Measure how stalled transactions slow down other requests.
-	go run -buildvcs=false ./tests/bystanders $(ARGS)
+	$(MEASURE) bystanders $(ARGS)
 
 .PHONY: sim
 sim: ## Simulate the scheduler and the sequencer with 200 members and 100,000 shards; writes tests/sim/results.
@@ -253,11 +254,11 @@ sim: ## Simulate the scheduler and the sequencer with 200 members and 100,000 sh
 
 .PHONY: shards-1000
 shards-1000: build ## Measure start-up time, memory, file descriptors and idle CPU with 1,000 shards on three members.
-	go run -buildvcs=false ./tests/manyshards $(ARGS)
+	$(MEASURE) manyshards $(ARGS)
 
 .PHONY: tenants-1000
 tenants-1000: build ## Measure resource use, a noisy neighbor and restarts with 1,000 tenants on three members.
-	go run -buildvcs=false ./tests/manytenants $(ARGS)
+	$(MEASURE) manytenants $(ARGS)
 
 .PHONY: bigstore
 bigstore: build ## Grow a store to 5 GiB under load while it splits automatically (15 minutes, up to 40 GB of disk).
@@ -265,7 +266,11 @@ bigstore: build ## Grow a store to 5 GiB under load while it splits automaticall
 
 .PHONY: operations
 operations: build ## Run splits, merges, transfers, moves and a rolling restart under load; fail on any error or wait above 1 s.
-	go run -buildvcs=false ./tests/operations $(ARGS)
+	$(MEASURE) operations $(ARGS)
+
+.PHONY: splits
+splits: build ## Measure how long splits delay watch events.
+	$(MEASURE) splits $(ARGS)
 
 .PHONY: test-all
 test-all: ## Run every check, including those that CI runs only when their files change. Needs root.

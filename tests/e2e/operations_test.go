@@ -47,7 +47,7 @@ func (e *env) refused(t *testing.T, text string, args ...string) {
 }
 
 // TestOperationsUnderLoad: shards are split, merged, handed over and moved, and all members
-// restarted, and clients notice nothing but latency. It is the small form of tests/operations.
+// restarted, and clients notice nothing but latency. It is the small form of `make operations`.
 func TestOperationsUnderLoad(t *testing.T) {
 	onlyKvd(t)
 	c := startCluster(t, cluster.Options{Members: 4})

@@ -5,86 +5,82 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
-	"sync"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
-	"golang.org/x/sync/errgroup"
+
+	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/tests/internal/load"
 )
 
-// Options says what to measure.
+// Options configure a run.
 type Options struct {
-	// Leases is how many there are, each with one key. TTL is what each is granted,
-	// in seconds; it must leave the time to keep all of them alive once more.
+	// Leases is the number of leases, each with one key. TTL is their time to live in seconds. It
+	// must be long enough to renew all of them once.
 	Leases int
 	TTL    int64
-	// Writers is how many clients put, Pace the pause of each between two puts.
+	// Writers is the number of writing clients, and Pace is the pause between a client's puts.
 	Writers int
 	Pace    time.Duration
-	// Quiet is how long writes are measured before the leases end.
+	// Quiet is how long writes are measured before the leases expire.
 	Quiet time.Duration
-	// Log is told each step; nil for nobody.
+	// Log, if set, reports each step.
 	Log func(format string, args ...any)
 }
 
-// Report is what was seen.
+// Report is the result of a run. Its lists are in ascending order.
 type Report struct {
 	Leases int
-	// Early counts leases whose key went before their time.
+	// Early counts the leases whose key was deleted before the TTL had passed.
 	Early int
-	// Late is, of each lease, how long after its time its key was seen to go, in order.
+	// Late has the time from each lease's deadline to the deletion event of its key.
 	Late []time.Duration
-	// Quiet and Storm are how long writes took before and while leases ended, in
-	// order.
+	// Quiet and Storm are the write latencies before and while the leases expired.
 	Quiet, Storm []time.Duration
-	// Length is the time from the first key's end to the last one's.
+	// Length is the time from the first deletion to the last.
 	Length time.Duration
 }
 
-// prefix holds the keys of the leases, others those of the writers.
 const (
-	prefix = "expiry/lease/"
-	others = "expiry/writer/"
-	width  = 64
+	leasePrefix  = "expiry/lease/"
+	writerPrefix = "expiry/writer/"
+	// concurrency is the number of leases that are granted or renewed at a time.
+	concurrency = 64
 )
 
-// Quantile gives a quantile of durations that are in order.
+// Quantile returns the q-quantile of sorted durations.
 func Quantile(sorted []time.Duration, q float64) time.Duration {
-	if len(sorted) == 0 {
-		return 0
-	}
-	return sorted[min(int(float64(len(sorted))*q), len(sorted)-1)]
+	return load.Latencies(sorted).Quantile(q)
 }
 
-// LastLate is how late the last lease was.
+// LastLate returns the longest delay of an expiry.
 func (r *Report) LastLate() time.Duration { return Quantile(r.Late, 1) }
 
-// String shows the report for people.
+// String formats the report.
 func (r *Report) String() string {
-	var b strings.Builder
-	fmt.Fprintf(&b, "%d leases ended within %v, %d of them early\n", r.Leases, r.Length.Round(time.Millisecond), r.Early)
-	fmt.Fprintf(&b, "late: p50 %v, p99 %v, last %v\n", Quantile(r.Late, 0.5).Round(time.Millisecond), Quantile(r.Late, 0.99).Round(time.Millisecond), r.LastLate().Round(time.Millisecond))
-	for _, w := range []struct {
-		name string
-		took []time.Duration
-	}{{"quiet", r.Quiet}, {"while leases end", r.Storm}} {
-		fmt.Fprintf(&b, "%d writes %s: p50 %v, p99 %v, slowest %v\n", len(w.took), w.name,
-			Quantile(w.took, 0.5).Round(10*time.Microsecond), Quantile(w.took, 0.99).Round(10*time.Microsecond), Quantile(w.took, 1).Round(10*time.Microsecond))
+	summary := func(took load.Latencies, unit time.Duration) string {
+		at := func(q float64) time.Duration { return took.Quantile(q).Round(unit) }
+		return fmt.Sprintf("p50 %v, p99 %v, max %v", at(0.5), at(0.99), at(1))
 	}
+	var b strings.Builder
+	fmt.Fprintf(&b, "%d leases expired within %v, %d of them early\n", r.Leases, r.Length.Round(time.Millisecond), r.Early)
+	fmt.Fprintf(&b, "late: %s\n", summary(r.Late, time.Millisecond))
+	fmt.Fprintf(&b, "%d quiet writes: %s\n", len(r.Quiet), summary(r.Quiet, 10*time.Microsecond))
+	fmt.Fprintf(&b, "%d writes while leases expire: %s\n", len(r.Storm), summary(r.Storm, 10*time.Microsecond))
 	return b.String()
 }
 
-// lease is one of them. It ends no earlier than its time after asked, and is late
-// after answered.
+// lease has the times of its last renewal. An expiry before sent plus the TTL is early, and one
+// after acked plus the TTL is late.
 type lease struct {
-	id              clientv3.LeaseID
-	asked, answered time.Time
+	id          clientv3.LeaseID
+	sent, acked time.Time
 }
 
-// Run grants the leases, keeps all of them alive once more, at the same time, and
-// watches how they end.
+// Run grants the leases, renews all of them at the same time, and watches them expire.
 func Run(ctx context.Context, cli *clientv3.Client, o Options) (*Report, error) {
 	log := o.Log
 	if log == nil {
@@ -92,33 +88,39 @@ func Run(ctx context.Context, cli *clientv3.Client, o Options) (*Report, error) 
 	}
 	leases := make([]lease, o.Leases)
 	log("granting %d leases of %d s, each with a key", o.Leases, o.TTL)
-	if err := each(ctx, leases, func(ctx context.Context, i int, l *lease) error {
+	if err := load.Each(ctx, o.Leases, concurrency, func(ctx context.Context, i int) error {
 		g, err := cli.Grant(ctx, o.TTL)
 		if err != nil {
 			return fmt.Errorf("grant lease %d: %w", i, err)
 		}
-		l.id = g.ID
-		_, err = cli.Put(ctx, fmt.Sprintf("%s%06d", prefix, i), "x", clientv3.WithLease(g.ID))
+		leases[i].id = g.ID
+		_, err = cli.Put(ctx, fmt.Sprintf("%s%06d", leasePrefix, i), "x", clientv3.WithLease(g.ID))
 		return err
 	}); err != nil {
 		return nil, err
 	}
-	w := &writers{cli: cli, o: o}
-	stop := w.start(ctx)
+	running, stop := context.WithCancel(ctx)
 	defer stop()
+	var puts load.Recorder
+	writers := load.New(running)
+	writers.Loop(o.Writers, 0, func(writer, n int) error {
+		pause.For(running, o.Pace)
+		began := time.Now()
+		_, err := cli.Put(running, fmt.Sprintf("%s%d/%d", writerPrefix, writer, n%100), strings.Repeat("v", 256))
+		return puts.Done(began, err)
+	})
 	log("measuring quiet writes for %v", o.Quiet)
-	if err := sleep(ctx, o.Quiet); err != nil {
-		return nil, err
+	if !pause.For(ctx, o.Quiet) {
+		return nil, ctx.Err()
 	}
-	r := &Report{Leases: o.Leases, Quiet: w.take()}
-	watched, cancel := context.WithCancel(ctx)
-	defer cancel()
-	events := cli.Watch(watched, prefix, clientv3.WithPrefix(), clientv3.WithFilterPut())
-	log("keeping all alive once more")
-	if err := each(ctx, leases, func(ctx context.Context, i int, l *lease) error {
-		l.asked = time.Now()
+	r := &Report{Leases: o.Leases, Quiet: puts.Take()}
+	events := cli.Watch(running, leasePrefix, clientv3.WithPrefix(), clientv3.WithFilterPut())
+	log("renewing all leases")
+	if err := load.Each(ctx, o.Leases, concurrency, func(ctx context.Context, i int) error {
+		l := &leases[i]
+		l.sent = time.Now()
 		_, err := cli.KeepAliveOnce(ctx, l.id)
-		l.answered = time.Now()
+		l.acked = time.Now()
 		if err != nil {
 			return fmt.Errorf("keep lease %d alive: %w", i, err)
 		}
@@ -126,22 +128,21 @@ func Run(ctx context.Context, cli *clientv3.Client, o Options) (*Report, error) 
 	}); err != nil {
 		return nil, err
 	}
-	w.take()
-	log("waiting for the end of all")
+	log("waiting for all leases to expire")
 	first, err := r.watch(ctx, events, leases, o)
 	if err != nil {
 		return nil, err
 	}
 	stop()
-	r.Storm = w.since(first)
-	if w.failed != nil {
-		return nil, fmt.Errorf("a write while leases ended: %w", w.failed)
+	if err := writers.Stop(); err != nil {
+		return nil, fmt.Errorf("writes while leases expired: %w", err)
 	}
+	r.Storm = puts.TakeSince(first)
 	slices.Sort(r.Late)
 	return r, nil
 }
 
-// watch sees the keys go and returns when the first one went.
+// watch waits for the deletion of all leased keys, and returns the time of the first.
 func (r *Report) watch(ctx context.Context, events clientv3.WatchChan, leases []lease, o Options) (first time.Time, err error) {
 	ttl := time.Duration(o.TTL) * time.Second
 	gone := make([]bool, len(leases))
@@ -159,101 +160,19 @@ func (r *Report) watch(ctx context.Context, events clientv3.WatchChan, leases []
 		}
 		r.Length = now.Sub(first)
 		for _, ev := range resp.Events {
-			var i int
-			if _, err := fmt.Sscanf(strings.TrimPrefix(string(ev.Kv.Key), prefix), "%d", &i); err != nil || i < 0 || i >= len(leases) || ev.Type != mvccpb.DELETE {
-				return first, fmt.Errorf("an event of none of the leases: %v", ev)
+			i, err := strconv.Atoi(strings.TrimPrefix(string(ev.Kv.Key), leasePrefix))
+			if err != nil || i < 0 || i >= len(leases) || ev.Type != mvccpb.DELETE {
+				return first, fmt.Errorf("unexpected event: %v", ev)
 			}
 			if gone[i] {
-				return first, fmt.Errorf("key %d went twice", i)
+				return first, fmt.Errorf("key %d was deleted twice", i)
 			}
 			gone[i] = true
-			if now.Before(leases[i].asked.Add(ttl)) {
+			if now.Before(leases[i].sent.Add(ttl)) {
 				r.Early++
 			}
-			r.Late = append(r.Late, now.Sub(leases[i].answered.Add(ttl)))
+			r.Late = append(r.Late, now.Sub(leases[i].acked.Add(ttl)))
 		}
 	}
 	return first, nil
-}
-
-// each does something for all leases, a number of them at a time.
-func each(ctx context.Context, leases []lease, fn func(context.Context, int, *lease) error) error {
-	g, ctx := errgroup.WithContext(ctx)
-	g.SetLimit(width)
-	for i := range leases {
-		g.Go(func() error { return fn(ctx, i, &leases[i]) })
-	}
-	return g.Wait()
-}
-
-// writers put all the time.
-type writers struct {
-	cli *clientv3.Client
-	o   Options
-
-	mu     sync.Mutex
-	begun  []time.Time
-	took   []time.Duration
-	failed error
-}
-
-func (w *writers) start(ctx context.Context) (stop func()) {
-	ctx, cancel := context.WithCancel(ctx)
-	var wg sync.WaitGroup
-	for n := range w.o.Writers {
-		wg.Go(func() {
-			value := strings.Repeat("v", 256)
-			for i := 0; sleep(ctx, w.o.Pace) == nil; i++ {
-				begin := time.Now()
-				_, err := w.cli.Put(ctx, fmt.Sprintf("%s%d/%d", others, n, i%100), value)
-				took := time.Since(begin)
-				w.mu.Lock()
-				switch {
-				case err == nil:
-					w.begun, w.took = append(w.begun, begin), append(w.took, took)
-				case ctx.Err() == nil && w.failed == nil:
-					w.failed = err
-				}
-				w.mu.Unlock()
-			}
-		})
-	}
-	return sync.OnceFunc(func() {
-		cancel()
-		wg.Wait()
-	})
-}
-
-// take gives what was measured so far, in order, and begins anew.
-func (w *writers) take() []time.Duration {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	took := w.took
-	w.begun, w.took = nil, nil
-	slices.Sort(took)
-	return took
-}
-
-// since gives what was measured of writes that were under way after a time, in order.
-func (w *writers) since(at time.Time) (took []time.Duration) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	for i, b := range w.begun {
-		if b.Add(w.took[i]).After(at) {
-			took = append(took, w.took[i])
-		}
-	}
-	slices.Sort(took)
-	return took
-}
-
-func sleep(ctx context.Context, d time.Duration) error {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
 }

@@ -2,44 +2,56 @@ package steady
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"io"
 	"slices"
 	"strings"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/kvd-io/kvd/internal/pause"
 	"github.com/kvd-io/kvd/tests/cluster"
+	"github.com/kvd-io/kvd/tests/internal/load"
+	"github.com/kvd-io/kvd/tests/internal/probe"
 )
 
 const (
-	// replicas is how many each shard has.
+	// replicas is the number of replicas per shard.
 	replicas = 3
-	// opPatience bounds one operation, and the wait for one that must be over before.
-	opPatience = 3 * time.Minute
-	// stopPatience is how long a member that was asked to end may take.
-	stopPatience = time.Minute
+	// operationTimeout limits one operation, and the wait for the previous one to finish.
+	operationTimeout = 3 * time.Minute
+	// stopTimeout limits a member's graceful shutdown.
+	stopTimeout  = time.Minute
+	pollInterval = 50 * time.Millisecond
 )
 
-// Plan is what an administrator does to a cluster while it is in use.
+// Figures are the statistics of one phase of a Plan.
+type Figures = load.Figures
+
+// Print writes the statistics as a Markdown table.
+func Print(w io.Writer, all []Figures) { load.Print(w, all) }
+
+// Plan is a sequence of administrative operations to run under load.
 type Plan struct {
-	// Kvctl is its binary; unused where only members are restarted.
+	// Kvctl is the path of kvctl. Leave it empty to restart etcd members.
 	Kvctl string
-	// Splits, Merges, Transfers and Moves are how many there are of each. Merges takes at most one
-	// from each shard that Splits left, and Moves needs more members than replicas.
+	// Splits, Merges, Transfers and Moves are the numbers of each operation. Merges must not exceed
+	// Splits, and Moves needs more members than replicas.
 	Splits, Merges, Transfers, Moves int
-	// Restarts is how often every member is restarted, one after another.
+	// Restarts is the number of rolling restarts.
 	Restarts int
-	// Rolls are builds of kvd. Each is given to all members, one after another, and after each
-	// member the cluster is changed in every way that three members allow.
+	// Rolls are builds to roll out in turn. After each member's restart, every operation that is
+	// possible with three members runs once.
 	Rolls []Build
-	// Rolled is called once the first member runs the first of them.
+	// Rolled is called when the first member runs the first build.
 	Rolled func(ctx context.Context, first *cluster.Member) error
 	// Quiet is how long the load runs alone, at the beginning and at the end.
 	Quiet time.Duration
-	// Writers is how many clients of puts there are.
+	// Writers is the number of writing clients.
 	Writers int
-	// Log tells how far it is.
+	// Log reports progress.
 	Log func(format string, args ...any)
 }
 
@@ -48,34 +60,27 @@ type run struct {
 	Plan
 	ctx  context.Context
 	c    *cluster.Cluster
-	load *Load
-	// again counts operations that had to be asked for again, because they were refused or given
-	// up, as merges are when a disk stalls.
-	again int
+	load *load.Steady
+	// retries counts operations that were rejected or aborted, as merges are when a disk stalls.
+	retries int
 }
 
-// Run does everything, and returns the figures by kind of operation. The error tells what clients
-// should not have seen, or what could not be done.
+// Run executes the plan and returns statistics for each kind of operation. It fails if an operation
+// fails or a client sees an error.
 func (p Plan) Run(ctx context.Context, c *cluster.Cluster, clients []*clientv3.Client) ([]Figures, error) {
 	r := &run{Plan: p, ctx: ctx, c: c}
-	for i := range Keys {
-		if _, err := clients[0].Put(ctx, Key(i), strings.Repeat("x", 100)); err != nil {
+	for i := range load.Keys {
+		if _, err := clients[0].Put(ctx, load.Key(i), strings.Repeat("x", 100)); err != nil {
 			return nil, err
 		}
 	}
 	var err error
-	if r.load, err = Start(ctx, clients, p.Writers); err != nil {
+	if r.load, err = load.StartSteady(ctx, clients, load.SteadyOptions{Writers: p.Writers, Pairs: true, Lease: true}); err != nil {
 		return nil, err
 	}
 	acted := r.act()
 	figures, err := r.load.Finish()
-	if acted != nil && err != nil {
-		return figures, fmt.Errorf("%w; clients saw: %w", acted, err)
-	}
-	if acted != nil {
-		return figures, acted
-	}
-	return figures, err
+	return figures, errors.Join(acted, err)
 }
 
 func (r *run) act() error {
@@ -84,14 +89,14 @@ func (r *run) act() error {
 		name string
 		do   func(n int) error
 	}{
-		{1, "quiet", r.rest},
+		{1, "quiet", r.quiet},
 		{r.Splits, "splits", r.splits},
 		{r.Merges, "merges", r.merges},
 		{r.Transfers, "transfers of ownership", r.transfers},
 		{r.Moves, "moves of a replica", r.moves},
 		{r.Restarts, fmt.Sprintf("rolling restarts of %d members", len(r.c.Members)), r.restarts},
 		{len(r.Rolls), fmt.Sprintf("changes of the build of %d members", len(r.c.Members)), r.rolls},
-		{1, "quiet again", r.rest},
+		{1, "quiet again", r.quiet},
 	} {
 		if step.n == 0 {
 			continue
@@ -100,69 +105,48 @@ func (r *run) act() error {
 		if step.n > 1 || !strings.HasPrefix(name, "quiet") {
 			name = fmt.Sprint(step.n, " ", name)
 		}
-		r.again = 0
+		r.retries = 0
 		began := time.Now()
 		r.load.Phase(name)
 		if err := step.do(step.n); err != nil {
 			return fmt.Errorf("%s: %w", name, err)
 		}
-		r.Log("%s: %v, %d asked for again, %d errors so far", name, time.Since(began).Round(100*time.Millisecond), r.again, r.load.Errors())
+		took := time.Since(began).Round(100 * time.Millisecond)
+		r.Log("%s: %v, %d retries, %d errors so far", name, took, r.retries, r.load.Errors())
 	}
 	return nil
 }
 
-func (r *run) rest(int) error { return r.wait(r.Quiet) }
-
-func (r *run) wait(d time.Duration) error {
-	select {
-	case <-time.After(d):
-		return nil
-	case <-r.ctx.Done():
-		return r.ctx.Err()
-	}
+func (r *run) quiet(int) error {
+	pause.For(r.ctx, r.Quiet)
+	return r.ctx.Err()
 }
 
-// until repeats cond until it gives no error.
+// until calls cond until it succeeds, for operationTimeout at most.
 func (r *run) until(cond func(ctx context.Context) error) error {
-	ctx, cancel := context.WithTimeout(r.ctx, opPatience)
+	ctx, cancel := context.WithTimeout(r.ctx, operationTimeout)
 	defer cancel()
-	for {
-		err := cond(ctx)
-		if err == nil {
-			return nil
-		}
-		if ctx.Err() != nil {
-			return err
-		}
-		if err := r.wait(50 * time.Millisecond); err != nil {
-			return err
-		}
-	}
+	return probe.Until(ctx, pollInterval, cond)
 }
 
-// whole waits until nothing is under way and all replicas are there, and lists the shards.
-func (r *run) whole() (all []cluster.Shard, err error) {
-	err = r.until(func(ctx context.Context) error {
-		var err error
+// settled waits until all shards are fully replicated and idle, and returns them.
+func (r *run) settled() (all []cluster.Shard, err error) {
+	err = r.until(func(ctx context.Context) (err error) {
 		if all, err = r.c.Shards(ctx, r.Kvctl); err != nil {
 			return err
 		}
-		for _, s := range all {
-			if !s.Whole(min(replicas, len(r.c.Members))) {
-				return fmt.Errorf("shard %+v is not whole", s)
-			}
-		}
-		return nil
+		return probe.Settled(all, min(replicas, len(r.c.Members)))
 	})
 	return all, err
 }
 
-// ask has kvctl do something until reached says that it was done, whatever kvctl said.
-func (r *run) ask(args []string, reached func([]cluster.Shard) bool) error {
+// request repeats a `kvctl shard` command until reached reports the desired state, regardless of
+// kvctl's exit code.
+func (r *run) request(args []string, reached func([]cluster.Shard) bool) error {
 	first := true
 	return r.until(func(ctx context.Context) error {
 		if !first {
-			r.again++
+			r.retries++
 		}
 		first = false
 		_, failed := r.c.Kvctl(ctx, r.Kvctl, append([]string{"shard"}, args...)...)
@@ -173,7 +157,7 @@ func (r *run) ask(args []string, reached func([]cluster.Shard) bool) error {
 		if reached(all) {
 			return nil
 		}
-		return fmt.Errorf("kvctl shard %s did not do it: %w", strings.Join(args, " "), failed)
+		return fmt.Errorf("kvctl shard %s had no effect: %w", strings.Join(args, " "), failed)
 	})
 }
 
@@ -186,25 +170,40 @@ func find(all []cluster.Shard, id uint64) *cluster.Shard {
 	return nil
 }
 
-// splits cuts at keys that are spread evenly, in an order that is not theirs.
+func (r *run) split(key string) error {
+	return r.request([]string{"split", key}, func(all []cluster.Shard) bool {
+		return slices.ContainsFunc(all, func(s cluster.Shard) bool { return s.Start == key })
+	})
+}
+
+func (r *run) merge(left, right uint64) error {
+	return r.request([]string{"merge", fmt.Sprint(left), fmt.Sprint(right)}, func(all []cluster.Shard) bool {
+		return find(all, right) == nil && find(all, left) != nil
+	})
+}
+
+func (r *run) transfer(id uint64, to string) error {
+	return r.request([]string{"transfer", fmt.Sprint(id), to}, func(all []cluster.Shard) bool {
+		now := find(all, id)
+		return now != nil && now.Owner != nil && now.Owner.Name == to
+	})
+}
+
+// splits splits at n evenly spaced keys, in a shuffled order.
 func (r *run) splits(n int) error {
 	for i := range n {
-		// 7 shares no divisor with the numbers of splits in use; where it does, a key is met twice
-		// and split once.
-		key := Key((i*7%n)*Keys/n + Keys/n/2)
-		if err := r.ask([]string{"split", key}, func(all []cluster.Shard) bool {
-			return slices.ContainsFunc(all, func(s cluster.Shard) bool { return s.Start == key })
-		}); err != nil {
+		// If n is a multiple of 7, some keys repeat and are split only once.
+		if err := r.split(load.Key((i*7%n)*load.Keys/n + load.Keys/n/2)); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// merges takes every second shard into its left neighbour, over and over.
+// merges merges every second shard into its left neighbor, n times in all.
 func (r *run) merges(n int) error {
 	for i := range n {
-		all, err := r.whole()
+		all, err := r.settled()
 		if err != nil {
 			return err
 		}
@@ -212,20 +211,17 @@ func (r *run) merges(n int) error {
 			return fmt.Errorf("after %d merges there is nothing left to merge", i)
 		}
 		at := i % (len(all) - 1)
-		into, gone := all[at].ID, all[at+1].ID
-		if err := r.ask([]string{"merge", fmt.Sprint(into), fmt.Sprint(gone)}, func(all []cluster.Shard) bool {
-			return find(all, gone) == nil && find(all, into) != nil
-		}); err != nil {
+		if err := r.merge(all[at].ID, all[at+1].ID); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// inTurn does something to n shards, one after another, over and over. Each is listed anew before:
-// owners go their own ways too.
-func (r *run) inTurn(n int, do func(i int, s *cluster.Shard) error) error {
-	all, err := r.whole()
+// eachShard calls do n times, cycling through the shards. It lists them again before each call,
+// because the scheduler also moves owners.
+func (r *run) eachShard(n int, do func(i int, s *cluster.Shard) error) error {
+	all, err := r.settled()
 	if err != nil {
 		return err
 	}
@@ -246,23 +242,20 @@ func (r *run) inTurn(n int, do func(i int, s *cluster.Shard) error) error {
 }
 
 func (r *run) transfers(n int) error {
-	return r.inTurn(n, func(i int, s *cluster.Shard) error {
+	return r.eachShard(n, func(i int, s *cluster.Shard) error {
 		voters := s.Voters()
 		to := voters[i%len(voters)]
 		if s.Owner != nil && to == s.Owner.Name {
 			to = voters[(i+1)%len(voters)]
 		}
-		return r.ask([]string{"transfer", fmt.Sprint(s.ID), to}, func(all []cluster.Shard) bool {
-			now := find(all, s.ID)
-			return now != nil && now.Owner != nil && now.Owner.Name == to
-		})
+		return r.transfer(s.ID, to)
 	})
 }
 
-// moves moves a replica of each shard to the member that has none, that of the owner every fourth
-// time.
+// moves moves a replica of each shard to the member that has none. Every fourth move takes the
+// owner's replica.
 func (r *run) moves(n int) error {
-	return r.inTurn(n, func(i int, s *cluster.Shard) error {
+	return r.eachShard(n, func(i int, s *cluster.Shard) error {
 		from, to := s.Voters()[i/2%replicas], ""
 		if i%4 == 0 && s.Owner != nil {
 			from = s.Owner.Name
@@ -272,15 +265,15 @@ func (r *run) moves(n int) error {
 				to = m.Name
 			}
 		}
-		return r.ask([]string{"move", fmt.Sprint(s.ID), from, to}, func(all []cluster.Shard) bool {
+		return r.request([]string{"move", fmt.Sprint(s.ID), from, to}, func(all []cluster.Shard) bool {
 			now := find(all, s.ID)
 			return now != nil && now.Whole(replicas) && !slices.Contains(now.Voters(), from) && slices.Contains(now.Voters(), to)
 		})
 	})
 }
 
-// restarts restarts the members one after another as an administrator would: the next is stopped
-// once the one before is healthy and all shards are whole.
+// restarts runs n rolling restarts. The next member stops only after the previous one is healthy
+// and all shards have settled.
 func (r *run) restarts(n int) error {
 	for range n {
 		for _, m := range r.c.Members {
@@ -293,18 +286,18 @@ func (r *run) restarts(n int) error {
 }
 
 func (r *run) restart(m *cluster.Member) error {
-	ctx, cancel := context.WithTimeout(r.ctx, opPatience)
+	ctx, cancel := context.WithTimeout(r.ctx, operationTimeout)
 	defer cancel()
 	began := time.Now()
-	stopping, done := context.WithTimeout(ctx, stopPatience)
+	stopping, done := context.WithTimeout(ctx, stopTimeout)
 	err := m.Stop(stopping)
 	done()
 	if err != nil {
 		return err
 	}
 	if err := m.Process().Err(); err != nil && r.Kvctl != "" {
-		// etcd ends by the signal itself.
-		return fmt.Errorf("it ended with %w", err)
+		// etcd exits with the signal, so only kvd is checked.
+		return fmt.Errorf("it exited with %w", err)
 	}
 	stopped := time.Since(began)
 	if err := m.Start(); err != nil {
@@ -317,10 +310,11 @@ func (r *run) restart(m *cluster.Member) error {
 		return err
 	}
 	if r.Kvctl != "" {
-		if _, err := r.whole(); err != nil {
+		if _, err := r.settled(); err != nil {
 			return err
 		}
 	}
-	r.Log("%s: stopped within %v, whole again after %v, %d errors so far", m.Name, stopped.Round(time.Millisecond), time.Since(began).Round(time.Millisecond), r.load.Errors())
+	r.Log("%s: stopped within %v, recovered after %v, %d errors so far",
+		m.Name, stopped.Round(time.Millisecond), time.Since(began).Round(time.Millisecond), r.load.Errors())
 	return nil
 }

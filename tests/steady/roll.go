@@ -10,15 +10,16 @@ import (
 	"slices"
 
 	"github.com/kvd-io/kvd/tests/cluster"
+	"github.com/kvd-io/kvd/tests/internal/load"
 )
 
-// Build is kvd's binaries of one commit.
+// Build is the kvd and kvctl binaries of one commit.
 type Build struct {
 	Name, Kvd, Kvctl string
 }
 
-// rolls gives each build to all members, one after another, as an administrator would. Commands
-// come from the build that was given last, so that old and new ones meet old and new members.
+// rolls does a rolling upgrade to each build. It uses the kvctl of the latest build, so that old
+// and new clients meet old and new members.
 func (r *run) rolls(int) error {
 	changes := 0
 	for _, build := range r.Rolls {
@@ -43,7 +44,7 @@ func (r *run) rolls(int) error {
 	return nil
 }
 
-// change asks for one of each operation, the n-th time.
+// change runs each kind of operation once. n counts the calls.
 func (r *run) change(n int) error {
 	for _, step := range []struct {
 		name string
@@ -61,33 +62,25 @@ func (r *run) change(n int) error {
 	return nil
 }
 
-// changeShards cuts a shard in two, hands the new one over, and every second time merges it back.
+// changeShards splits a shard and transfers the new one. For odd n, it merges the two again.
 func (r *run) changeShards(n int) error {
-	key := Key(n * Keys / 32)
-	if err := r.ask([]string{"split", key}, func(all []cluster.Shard) bool {
-		return slices.ContainsFunc(all, func(s cluster.Shard) bool { return s.Start == key })
-	}); err != nil {
+	key := load.Key(n * load.Keys / 32)
+	if err := r.split(key); err != nil {
 		return err
 	}
-	all, err := r.whole()
+	all, err := r.settled()
 	if err != nil {
 		return err
 	}
 	at := slices.IndexFunc(all, func(s cluster.Shard) bool { return s.Start == key })
 	left, right := all[at-1].ID, all[at].ID
-	to := r.c.Members[n%len(r.c.Members)].Name
-	if err := r.ask([]string{"transfer", fmt.Sprint(right), to}, func(all []cluster.Shard) bool {
-		now := find(all, right)
-		return now != nil && now.Owner != nil && now.Owner.Name == to
-	}); err != nil || n%2 == 0 {
+	if err := r.transfer(right, r.c.Members[n%len(r.c.Members)].Name); err != nil || n%2 == 0 {
 		return err
 	}
-	return r.ask([]string{"merge", fmt.Sprint(left), fmt.Sprint(right)}, func(all []cluster.Shard) bool {
-		return find(all, right) == nil && find(all, left) != nil
-	})
+	return r.merge(left, right)
 }
 
-// changeSetting changes a setting and waits until every member tells the new value.
+// changeSetting changes a setting and waits until every member reports the new value.
 func (r *run) changeSetting(n int) error {
 	value := fmt.Sprint(1000 + n)
 	if _, err := r.c.Kvctl(r.ctx, r.Kvctl, "cluster", "settings", "set", "merge-after-seconds", value); err != nil {
@@ -107,13 +100,13 @@ func (r *run) changeSetting(n int) error {
 	})
 }
 
-// changeUsers adds a user with a role and takes both away again.
+// changeUsers adds a user with a role and deletes both.
 func (r *run) changeUsers(n int) error {
 	user, role := fmt.Sprint("user", n), fmt.Sprint("role", n)
 	for _, args := range [][]string{
 		{"user", "add", user + ":secret"},
 		{"role", "add", role},
-		{"role", "grant-permission", role, "readwrite", Prefix, "--prefix"},
+		{"role", "grant-permission", role, "readwrite", load.Prefix, "--prefix"},
 		{"user", "grant-role", user, role},
 		{"user", "get", user, "--detail"},
 		{"user", "delete", user},
@@ -126,7 +119,7 @@ func (r *run) changeUsers(n int) error {
 	return nil
 }
 
-// saveSnapshot saves the store at one member.
+// saveSnapshot saves a snapshot from one member.
 func (r *run) saveSnapshot(n int) error {
 	file := filepath.Join(r.c.Dir, fmt.Sprintf("snapshot-%d.db", n))
 	if _, err := r.c.Members[n%len(r.c.Members)].Kvctl(r.ctx, r.Kvctl, "snapshot", "save", file); err != nil {

@@ -9,7 +9,6 @@ import (
 	"io"
 	"net"
 	"net/http"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -22,6 +21,7 @@ import (
 
 	"github.com/kvd-io/kvd/internal/pause"
 	"github.com/kvd-io/kvd/tests/cluster"
+	"github.com/kvd-io/kvd/tests/internal/load"
 )
 
 const (
@@ -65,7 +65,7 @@ type noisy struct {
 	conn                *grpc.ClientConn
 	web                 *http.Client
 	host                string
-	clients             sync.WaitGroup
+	clients             *load.Generator
 	done, failed, bytes atomic.Int64
 	lastError           atomic.Pointer[error]
 }
@@ -78,7 +78,7 @@ func sendLoad(ctx context.Context, kind, address string, duration time.Duration)
 	}
 	ctx, cancel := context.WithTimeout(ctx, duration)
 	defer cancel()
-	n := &noisy{ctx: ctx, host: net.JoinHostPort(name(1)+"."+cluster.TenantDomain, port)}
+	n := &noisy{ctx: ctx, clients: load.New(ctx), host: net.JoinHostPort(tenantName(noisyTenant)+"."+cluster.TenantDomain, port)}
 	n.web = &http.Client{Transport: &http.Transport{DialContext: cluster.DialAnyName, MaxIdleConnsPerHost: 100}}
 	n.conn, err = grpc.NewClient("passthrough:///"+n.host, grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithContextDialer(func(ctx context.Context, to string) (net.Conn, error) { return cluster.DialAnyName(ctx, "tcp", to) }),
@@ -91,7 +91,8 @@ func sendLoad(ctx context.Context, kind, address string, duration time.Duration)
 	if err := n.start(kind); err != nil {
 		return err
 	}
-	n.clients.Wait()
+	<-ctx.Done()
+	_ = n.clients.Stop() // repeat counts the errors
 	fmt.Printf("%d done, %d failed, %.0f MiB/s", n.done.Load(), n.failed.Load(), float64(n.bytes.Load())/(1<<20)/duration.Seconds())
 	if err := n.lastError.Load(); err != nil {
 		fmt.Printf("; last error: %.80s", *err)
@@ -119,7 +120,8 @@ func (n *noisy) start(kind string) error {
 	case "watches": // each from a revision of its own, and one in 50 reads
 		n.repeat(500, func(i int) error {
 			create := &pb.WatchCreateRequest{Key: []byte{0}, RangeEnd: []byte{0}, PrevKv: true, StartRevision: int64(2 + i%170)}
-			return n.stream(pb.Watch_Watch_FullMethodName, &pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: create}}, i%50 == 0)
+			req := &pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: create}}
+			return n.stream(pb.Watch_Watch_FullMethodName, req, i%50 == 0)
 		})
 	case "snapshots":
 		n.repeat(8, func(int) error { return n.stream(pb.Maintenance_Snapshot_FullMethodName, &pb.SnapshotRequest{}, true) })
@@ -142,21 +144,20 @@ func (n *noisy) start(kind string) error {
 	return nil
 }
 
-// repeat starts clients that send requests until the load ends.
+// repeat starts clients that send requests until the load ends, and back off after an error.
 func (n *noisy) repeat(clients int, request func(client int) error) {
-	for i := range clients {
-		n.clients.Go(func() {
-			for err := request(i); n.ctx.Err() == nil; err = request(i) {
-				if err == nil {
-					n.done.Add(1)
-				} else {
-					n.failed.Add(1)
-					n.lastError.Store(new(err))
-					pause.For(n.ctx, time.Second)
-				}
-			}
-		})
-	}
+	n.clients.Loop(clients, 0, func(i, _ int) error {
+		switch err := request(i); {
+		case n.ctx.Err() != nil:
+		case err == nil:
+			n.done.Add(1)
+		default:
+			n.failed.Add(1)
+			n.lastError.Store(&err)
+			pause.For(n.ctx, time.Second)
+		}
+		return nil
+	})
 }
 
 func (n *noisy) stream(method string, req any, read bool) error {

@@ -1,0 +1,79 @@
+package probe
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/tests/cluster"
+)
+
+// Until calls cond, with a pause of interval between calls, until it returns nil or ctx ends. It
+// then returns the last error that the end of ctx did not cause.
+func Until(ctx context.Context, interval time.Duration, cond func(context.Context) error) error {
+	var last error
+	for {
+		err := cond(ctx)
+		if err == nil {
+			return nil
+		}
+		if last == nil || ctx.Err() == nil {
+			last = err
+		}
+		if !pause.For(ctx, interval) {
+			return last
+		}
+	}
+}
+
+// SameHashes checks that the members at urls have the same hash at a revision. Revision 0 means the
+// current revision of the first member.
+func SameHashes(ctx context.Context, cli *clientv3.Client, urls []string, revision int64) error {
+	byHash := map[uint32][]string{}
+	for _, url := range urls {
+		resp, err := cli.HashKV(ctx, url, revision)
+		if err != nil {
+			return fmt.Errorf("hash of %s at revision %d: %w", url, revision, err)
+		}
+		if revision == 0 {
+			revision = resp.Header.Revision
+		}
+		byHash[resp.Hash] = append(byHash[resp.Hash], url)
+	}
+	if len(byHash) > 1 {
+		return fmt.Errorf("members have different hashes at revision %d: %v", revision, byHash)
+	}
+	return nil
+}
+
+// Metric returns the sum of a counter or gauge over all its labels and the given members. It fails
+// if a member does not export the metric.
+func Metric(ctx context.Context, name string, members ...*cluster.Member) (sum float64, err error) {
+	for _, m := range members {
+		all, err := m.Metrics(ctx)
+		if err != nil {
+			return 0, err
+		}
+		if all[name] == nil {
+			return 0, fmt.Errorf("member %s has no metric %s", m.Name, name)
+		}
+		for _, series := range all[name].Metric {
+			sum += series.GetCounter().GetValue() + series.GetGauge().GetValue()
+		}
+	}
+	return sum, nil
+}
+
+// Settled checks that every shard has an owner, the given number of voting replicas, and no
+// operation in progress.
+func Settled(shards []cluster.Shard, replicas int) error {
+	for _, s := range shards {
+		if !s.Whole(replicas) {
+			return fmt.Errorf("shard %+v has not settled on %d replicas", s, replicas)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,90 @@
+package main
+
+import (
+	"context"
+	"flag"
+	"fmt"
+	"os"
+	"os/signal"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/kvd-io/kvd/tests/cluster"
+)
+
+// command is one measurement. Its setup function registers flags, and returns the function to run
+// after they are parsed. Both share the cluster options, in which main sets the binary.
+type command struct {
+	name, summary string
+	setup         func(*cluster.Options) func(context.Context) error
+}
+
+var commands = []command{
+	{"bystanders", "the effect of stalled transactions on other requests", bystanders},
+	{"leases", "many leases that expire at once", leases},
+	{"manyshards", "start-up time, resource use and failover with 1,000 shards", manyShards},
+	{"manytenants", "resource use, noisy neighbors and restarts with 1,000 tenants", manyTenants},
+	{"operations", "errors and latency during planned operations", operations},
+	{"soak", "rounds of random faults with a checked history", soak},
+	{"splits", "how long splits delay watch events", splits},
+}
+
+func main() {
+	i := slices.IndexFunc(commands, func(c command) bool { return len(os.Args) > 1 && c.name == os.Args[1] })
+	if i < 0 {
+		fmt.Fprintln(os.Stderr, "Usage: measure NAME [flags]\n\nMeasurements:")
+		for _, c := range commands {
+			fmt.Fprintf(os.Stderr, "  %-12s %s\n", c.name, c.summary)
+		}
+		os.Exit(2)
+	}
+	c, opts := commands[i], &cluster.Options{Members: 3}
+	flag.StringVar(&opts.Binary, "kvd", "bin/kvd", "the kvd `binary`")
+	flag.Func("args", "extra member `flags`, separated by spaces, e.g. --log-level=debug", func(args string) error {
+		opts.Args = strings.Fields(args)
+		return nil
+	})
+	run := c.setup(opts)
+	_ = flag.CommandLine.Parse(os.Args[2:]) // exits on an error
+	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
+	defer stop()
+	if err := run(ctx); err != nil {
+		fmt.Fprintf(os.Stderr, "%s: %v\n", c.name, err)
+		os.Exit(1)
+	}
+}
+
+// adminFlags registers the flags of measurements that change one cluster with kvctl.
+func adminFlags(opts *cluster.Options, members int) (kvctl *string) {
+	flag.StringVar(&opts.Dir, "dir", "", "`directory` in which to keep data and logs (default: a temporary one)")
+	flag.IntVar(&opts.Members, "members", members, "number of members")
+	return flag.String("kvctl", "bin/kvctl", "the kvctl `binary`")
+}
+
+func logf(format string, args ...any) {
+	fmt.Println(time.Now().UTC().Format(time.TimeOnly), fmt.Sprintf(format, args...))
+}
+
+// header starts a Markdown table, and row adds a line to it.
+func header(columns ...any) {
+	fmt.Println()
+	row(columns...)
+	fmt.Println(strings.Repeat("|---", len(columns)) + "|")
+}
+
+func row(cells ...any) { fmt.Printf(strings.Repeat("| %v ", len(cells))+"|\n", cells...) }
+
+// check prints whether a requirement holds, and returns an error if it does not.
+func check(holds bool, format string, args ...any) error {
+	what := fmt.Sprintf(format, args...)
+	if holds {
+		fmt.Println("yes ", what)
+		return nil
+	}
+	fmt.Println("NO  ", what)
+	return fmt.Errorf("not met: %s", what)
+}
+
+func since(began time.Time) time.Duration { return time.Since(began).Round(time.Millisecond) }
