@@ -29,6 +29,10 @@
 //     capacity.go has the search, kubeworld.go the stored objects, kubeapi.go the API servers'
 //     requests, and kubeload.go the workload.
 //   - keys-only: requests that need no values, over keys with large values.
+//   - large: grows a store of Kubernetes-like objects to -large-size, and then lists, restarts,
+//     replaces a member, saves, restores and compacts. The systems run one after the other, once.
+//     A step that does not fit on the disk is skipped. The cell fails if a request to kvd fails, an
+//     object or a watch event is missing, or a shard is not split.
 //
 // # Values
 //

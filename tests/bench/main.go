@@ -43,6 +43,8 @@ type options struct {
 	restartKeys      int   // of the list cells, too
 	snapshotKeys     int
 	snapshotRate     int
+	large            largeOptions
+	quota            int64 // of each member, in bytes
 	markdown         string
 	profileDir       string
 	gate             bool
@@ -67,6 +69,7 @@ var (
 		{"keys-only", measureKeysOnly},
 		{"idle", measureIdle},
 		{"kubernetes", measureKubernetes},
+		{"large", measureLarge},
 	}
 )
 
@@ -107,7 +110,7 @@ func main() {
 const leastKeys = 100
 
 func parseOptions(args []string) (*options, error) {
-	o := &options{}
+	o := &options{quota: 8 << 30}
 	fs := flag.NewFlagSet("bench", flag.ContinueOnError)
 	fs.StringVar(&o.kvd, "kvd", "../../bin/kvd", "kvd's `binary`")
 	fs.StringVar(&o.other, "other", "", "`binary` of another build of kvd, which is measured in the same rounds as \"other\"")
@@ -142,6 +145,9 @@ func parseOptions(args []string) (*options, error) {
 	})
 	fs.IntVar(&o.snapshotKeys, "snapshot-keys", 1_000_000, "keys in the store in the snapshot cell")
 	fs.IntVar(&o.snapshotRate, "snapshot-rate", 500, "puts per second of the steady load in the snapshot cell")
+	largeSize := fs.String("large-size", "5GB", "`size` of the values in the large cell, half live and half history")
+	largeStepList := fs.String("large-steps", "list,restart,replace,save,restore,compact", "`steps` of the large cell after the store has grown, in this order")
+	fs.Int64Var(&o.large.splitBytes, "split-bytes", 512<<20, "`size` at which kvd splits a shard in the large cell")
 	fs.StringVar(&o.markdown, "md", "", "Markdown `file` for the report")
 	fs.StringVar(&o.profileDir, "cpuprofile", "", "`directory` for a CPU profile of every etcd and kvd member in every cell, taken in one more run after the measured ones")
 	fs.DurationVar(&o.rtt, "rtt", 0, "round-trip `time` between members, added by a proxy on the peer links; client links stay fast")
@@ -181,6 +187,9 @@ func parseOptions(args []string) (*options, error) {
 		}
 	}
 	if o.sizes, err = valueSizes(*sizes); err != nil {
+		return nil, err
+	}
+	if err := o.large.parse(*largeSize, *largeStepList); err != nil {
 		return nil, err
 	}
 	if o.nodes < leastNodes || o.nodes > mostNodes {
@@ -316,7 +325,7 @@ func (o *options) prepare(ctx context.Context) error {
 		name, directory string
 		wanted          bool
 	}
-	snapshots := slices.Contains(o.ops, "snapshot")
+	snapshots := slices.Contains(o.ops, "snapshot") || slices.Contains(o.ops, "large")
 	for _, p := range []program{
 		{&o.etcd, "etcd", "server", slices.Contains(o.systems, kindEtcd)},
 		{&o.etcdctl, "etcdctl", "etcdctl", snapshots},

@@ -8,6 +8,10 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/kvd-io/kvd/tests/cluster"
 )
 
 // measureRestart loads many keys and measures how long a cluster takes from its start, after an
@@ -113,34 +117,49 @@ func (s *system) restart(ctx context.Context, keys int, orderly bool) (time.Dura
 		return 0, err
 	}
 	began := time.Now()
+	err := s.startMembers(ctx, func(ctx context.Context, cli *clientv3.Client) error {
+		return untilDone(ctx, func(ctx context.Context) error {
+			for n := range max(1, s.shards) { // one key of every shard
+				if _, err := cli.Get(ctx, string(benchKey(keys*n/max(1, s.shards)))); err != nil {
+					return err
+				}
+			}
+			return nil
+		})
+	})
+	return time.Since(began), err
+}
+
+// readCheck waits until a member that has just started serves reads.
+type readCheck func(context.Context, *clientv3.Client) error
+
+// startMembers starts all members, and waits until each has passed check and is healthy.
+func (s *system) startMembers(ctx context.Context, check readCheck) error {
 	for _, m := range s.cluster.Members {
 		if err := m.Start(); err != nil {
-			return 0, err
+			return err
 		}
 	}
 	errs := make([]error, len(s.cluster.Members))
 	var wg sync.WaitGroup
 	for i, m := range s.cluster.Members {
-		wg.Go(func() {
-			if errs[i] = m.WaitReady(ctx); errs[i] != nil {
-				return
-			}
-			cli, err := s.cluster.Client(m)
-			if err != nil {
-				errs[i] = err
-				return
-			}
-			defer cli.Close()
-			errs[i] = untilDone(ctx, func(ctx context.Context) error {
-				for n := range max(1, s.shards) { // one key of every shard
-					if _, err := cli.Get(ctx, string(benchKey(keys*n/max(1, s.shards)))); err != nil {
-						return err
-					}
-				}
-				return m.Health(ctx)
-			})
-		})
+		wg.Go(func() { errs[i] = s.waitForMember(ctx, m, check) })
 	}
 	wg.Wait()
-	return time.Since(began), errors.Join(errs...)
+	return errors.Join(errs...)
+}
+
+func (s *system) waitForMember(ctx context.Context, m *cluster.Member, check readCheck) error {
+	if err := m.WaitReady(ctx); err != nil {
+		return err
+	}
+	cli, err := s.cluster.Client(m)
+	if err != nil {
+		return err
+	}
+	defer cli.Close()
+	if err := check(ctx, cli); err != nil {
+		return err
+	}
+	return untilDone(ctx, m.Health)
 }

@@ -89,11 +89,7 @@ func (s *system) snapshot(ctx context.Context, o *options) (out snapshotSample, 
 	}
 	out.bytes = info.Size()
 
-	tool, args := o.etcdutl, []string{"snapshot", "restore", file, "--data-dir", filepath.Join(dir, "data")}
-	if s.kind == kindKvd {
-		tool = o.kvctl
-	}
-	cmd := exec.CommandContext(ctx, tool, args...)
+	cmd := exec.CommandContext(ctx, s.restoreTool(o), "snapshot", "restore", file, "--data-dir", filepath.Join(dir, "data"))
 	began := time.Now()
 	if said, err := cmd.CombinedOutput(); err != nil {
 		return out, fmt.Errorf("restoring: %w: %s", err, said)
@@ -120,6 +116,14 @@ func (s *system) snapshot(ctx context.Context, o *options) (out snapshotSample, 
 		}
 	})
 	return out, err
+}
+
+// restoreTool returns the program that restores a snapshot for the system.
+func (s *system) restoreTool(o *options) string {
+	if s.kind == kindKvd {
+		return o.kvctl
+	}
+	return o.etcdutl
 }
 
 // save saves a snapshot of a system with stock etcdctl.

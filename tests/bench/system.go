@@ -59,7 +59,7 @@ func startSystem(ctx context.Context, o *options, name, kind string, shards, mem
 		if kind == kindKvd {
 			opts.Binary = o.kvd
 		}
-		opts.Args = append(opts.Args, "--quota-backend-bytes=8589934592")
+		opts.Args = append(opts.Args, fmt.Sprintf("--quota-backend-bytes=%d", o.quota))
 		if o.profileDir != "" {
 			opts.Args = append(opts.Args, "--enable-pprof")
 		}
@@ -260,17 +260,23 @@ func (s *system) thaw(ctx context.Context) error {
 
 // untilDone tries fn with short deadlines until it succeeds or ctx ends.
 func untilDone(ctx context.Context, fn func(context.Context) error) error {
-	tick := time.NewTicker(10 * time.Millisecond)
-	defer tick.Stop()
-	for {
+	return poll(ctx, 10*time.Millisecond, func() error {
 		try, cancel := context.WithTimeout(ctx, 3*time.Second)
-		err := fn(try)
-		cancel()
+		defer cancel()
+		return fn(try)
+	})
+}
+
+// poll calls fn until it succeeds, with a pause after each failure. If ctx ends first, poll returns
+// the last error.
+func poll(ctx context.Context, pause time.Duration, fn func() error) error {
+	for {
+		err := fn()
 		if err == nil {
 			return nil
 		}
 		select {
-		case <-tick.C:
+		case <-time.After(pause):
 		case <-ctx.Done():
 			return err
 		}
