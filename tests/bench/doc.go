@@ -28,7 +28,10 @@
 //   - kubernetes: searches for the number of simulated Kubernetes nodes that a store can support.
 //     capacity.go has the search, kubeworld.go the stored objects, kubeapi.go the API servers'
 //     requests, and kubeload.go the workload.
-//   - keys-only: requests that need no values, over keys with large values.
+//   - keys-only: requests that need no values, over keys with large values: a keys-only range, a
+//     count, a compare, a range delete, and the revocation and expiry of a lease.
+//   - save: the time to save a snapshot of keys with large values.
+//   - memory: the memory of fresh members under puts from 1,000 clients.
 //   - large: grows a store of Kubernetes-like objects to -large-size, and then lists, restarts,
 //     replaces a member, saves, restores and compacts. The systems run one after the other, once.
 //     A step that does not fit on the disk is skipped. The cell fails if a request to kvd fails, an

@@ -2,7 +2,9 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -16,11 +18,14 @@ const (
 	// leasedShare.
 	deletedShare = 5
 	leasedShare  = 50
+	leasedPrefix = "leased/"
+	// expiryTTL is the shortest TTL that etcd grants, in seconds.
+	expiryTTL = 2
 )
 
 // keysOnlySample holds the latencies of one system in one round.
 type keysOnlySample struct {
-	list, count, compare, remove, revoke time.Duration
+	list, count, compare, remove, revoke, expiry time.Duration
 }
 
 // measureKeysOnly measures requests that need no values, over keys with large values.
@@ -38,20 +43,18 @@ func measureKeysOnly(ctx context.Context, o *options, r *report, members int) er
 	if err != nil {
 		return err
 	}
-	ms := func(d time.Duration) float64 { return float64(d) / float64(time.Millisecond) }
 	keys := big.load.keys
-	text := fmt.Sprintf("%d keys with values of %d bytes on %d members: a keys-only range, a count and a compare over all keys, "+
-		"a range delete of %d keys, and the revocation of a lease with %d keys; medians of %d.\n\n",
+	title := fmt.Sprintf("%d keys with values of %d bytes on %d members: a keys-only range, a count and a compare over all keys, "+
+		"a range delete of %d keys, the revocation of a lease with %d keys, and how late such a lease expires; medians of %d.",
 		keys, keysOnlyValueBytes, members, keys/deletedShare, keys/leasedShare, o.pairs)
-	text += table(systems, took, []column[keysOnlySample]{
-		{"keys-only, ms", func(s keysOnlySample) float64 { return ms(s.list) }, true},
-		{"count, ms", func(s keysOnlySample) float64 { return ms(s.count) }, true},
-		{"compare, ms", func(s keysOnlySample) float64 { return ms(s.compare) }, true},
-		{"delete, ms", func(s keysOnlySample) float64 { return ms(s.remove) }, true},
-		{"revoke, ms", func(s keysOnlySample) float64 { return ms(s.revoke) }, true},
+	addTable(r, title, systems, took, []column[keysOnlySample]{
+		{"keys-only, ms", func(s keysOnlySample) float64 { return milliseconds(s.list) }, true},
+		{"count, ms", func(s keysOnlySample) float64 { return milliseconds(s.count) }, true},
+		{"compare, ms", func(s keysOnlySample) float64 { return milliseconds(s.compare) }, true},
+		{"delete, ms", func(s keysOnlySample) float64 { return milliseconds(s.remove) }, true},
+		{"revoke, ms", func(s keysOnlySample) float64 { return milliseconds(s.revoke) }, true},
+		{"expiry, ms", func(s keysOnlySample) float64 { return milliseconds(s.expiry) }, true},
 	})
-	fmt.Println(text)
-	r.more = append(r.more, text)
 	return nil
 }
 
@@ -62,14 +65,12 @@ func (s *system) keysOnly(ctx context.Context, cfg loadConfig) (out keysOnlySamp
 		return out, err
 	}
 	defer cli.Close()
-	lease, err := cli.Grant(ctx, 3600)
+	if out.expiry, err = expiryDelay(ctx, cli, cfg); err != nil {
+		return out, fmt.Errorf("lease expiry: %w", err)
+	}
+	lease, err := leaseWithKeys(ctx, cli, cfg, 3600)
 	if err != nil {
 		return out, err
-	}
-	for i := range cfg.keys / leasedShare {
-		if _, err := cli.Put(ctx, fmt.Sprint("leased/", i), string(cfg.values[i%len(cfg.values)]), clientv3.WithLease(lease.ID)); err != nil {
-			return out, err
-		}
 	}
 	if err := s.settle(ctx); err != nil {
 		return out, err
@@ -101,10 +102,51 @@ func (s *system) keysOnly(ctx context.Context, cfg loadConfig) (out keysOnlySamp
 		}
 	}
 	began := time.Now()
-	if _, err := cli.Revoke(ctx, lease.ID); err != nil {
+	if _, err := cli.Revoke(ctx, lease); err != nil {
 		return out, fmt.Errorf("revoke: %w", err)
 	}
 	out.revoke = time.Since(began)
 	cfg.keys, cfg.versions = deleted, 1
 	return out, s.preload(ctx, cfg)
+}
+
+// leaseWithKeys grants a lease and attaches keys with large values to it, while it keeps the lease alive.
+func leaseWithKeys(ctx context.Context, cli *clientv3.Client, cfg loadConfig, ttl int64) (clientv3.LeaseID, error) {
+	lease, err := cli.Grant(ctx, ttl)
+	if err != nil {
+		return 0, err
+	}
+	var ops []clientv3.Op
+	for i := range cfg.keys / leasedShare {
+		ops = append(ops, clientv3.OpPut(fmt.Sprint(leasedPrefix, i), string(cfg.values[i%len(cfg.values)]), clientv3.WithLease(lease.ID)))
+	}
+	for batch := range slices.Chunk(ops, bulkBytes/(2*keysOnlyValueBytes)) {
+		if _, err := cli.Txn(ctx).Then(batch...).Commit(); err != nil {
+			return 0, err
+		}
+		if _, err := cli.KeepAliveOnce(ctx, lease.ID); err != nil {
+			return 0, err
+		}
+	}
+	return lease.ID, nil
+}
+
+// expiryDelay measures the time from the end of a lease's TTL until a watcher sees its keys deleted.
+func expiryDelay(ctx context.Context, cli *clientv3.Client, cfg loadConfig) (time.Duration, error) {
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	deletes := cli.Watch(ctx, leasedPrefix, clientv3.WithPrefix(), clientv3.WithFilterPut())
+	lease, err := leaseWithKeys(ctx, cli, cfg, expiryTTL)
+	if err != nil {
+		return 0, err
+	}
+	renewed := time.Now()
+	resp, err := cli.KeepAliveOnce(ctx, lease)
+	if err != nil {
+		return 0, err
+	}
+	if first := <-deletes; len(first.Events) == 0 {
+		return 0, errors.Join(errors.New("the watch ended"), first.Err())
+	}
+	return time.Since(renewed) - time.Duration(resp.TTL)*time.Second, nil
 }

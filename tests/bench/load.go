@@ -35,10 +35,16 @@ type cell struct {
 	conns   int    // connections (HTTP/2) that the clients share, spread evenly over the members
 	members int
 	size    string // of the values, where that is what cells differ in
+	memory  bool   // the cell is judged by its memory
 }
 
 // name is what a cell measures.
-func (c cell) name() string { return strings.TrimSpace(c.op + " " + c.size) }
+func (c cell) name() string {
+	if c.memory {
+		return "memory"
+	}
+	return strings.TrimSpace(c.op + " " + c.size)
+}
 
 func (c cell) String() string {
 	return fmt.Sprintf("%s, %d clients on %d connections, %d members", c.name(), c.clients, c.conns, c.members)

@@ -67,6 +67,8 @@ var (
 		{"snapshot", measureSnapshot},
 		{"list", measureList},
 		{"keys-only", measureKeysOnly},
+		{"save", measureSave},
+		{"memory", measureMemory},
 		{"idle", measureIdle},
 		{"kubernetes", measureKubernetes},
 		{"large", measureLarge},
@@ -119,7 +121,7 @@ func parseOptions(args []string) (*options, error) {
 	fs.StringVar(&o.etcdctl, "etcdctl", "", "etcdctl's `binary`, for the snapshot cell; empty builds it from this module")
 	fs.StringVar(&o.etcdutl, "etcdutl", "", "etcdutl's `binary`, as etcdctl's")
 	fs.StringVar(&o.dir, "dir", "../../.bench", "`directory` for data and for the built etcd; put it on the disk to be measured")
-	ops := fs.String("cells", "get,range,put,watch,sizes,restart", "operations to measure, of "+strings.Join(cellNames(), ", "))
+	ops := fs.String("cells", "get,range,put,watch,sizes,restart,keys-only,save,memory", "operations to measure, of "+strings.Join(cellNames(), ", "))
 	clients := fs.String("clients", "1,100,1000", "numbers of clients")
 	conns := fs.String("conns", "auto", "numbers of connections, each combined with each number of clients; auto: 1, 10, 100 for 1, 100, 1000 clients")
 	members := fs.String("members", "1,3", "numbers of members")
@@ -149,7 +151,7 @@ func parseOptions(args []string) (*options, error) {
 	largeStepList := fs.String("large-steps", "list,restart,replace,save,restore,compact", "`steps` of the large cell after the store has grown, in this order")
 	fs.Int64Var(&o.large.splitBytes, "split-bytes", 512<<20, "`size` at which kvd splits a shard in the large cell")
 	fs.StringVar(&o.markdown, "md", "", "Markdown `file` for the report")
-	fs.StringVar(&o.profileDir, "cpuprofile", "", "`directory` for a CPU profile of every etcd and kvd member in every cell, taken in one more run after the measured ones")
+	fs.StringVar(&o.profileDir, "cpuprofile", "", "`directory` for a CPU and a heap profile of every etcd and kvd member in every cell, taken in one more run after the measured ones")
 	fs.DurationVar(&o.rtt, "rtt", 0, "round-trip `time` between members, added by a proxy on the peer links; client links stay fast")
 	fs.BoolVar(&o.gate, "gate", false, "fail when kvd misses its floor in any cell")
 	if err := fs.Parse(args); err != nil {
@@ -325,7 +327,7 @@ func (o *options) prepare(ctx context.Context) error {
 		name, directory string
 		wanted          bool
 	}
-	snapshots := slices.Contains(o.ops, "snapshot") || slices.Contains(o.ops, "large")
+	snapshots := slices.ContainsFunc(o.ops, func(op string) bool { return op == "snapshot" || op == "save" || op == "large" })
 	for _, p := range []program{
 		{&o.etcd, "etcd", "server", slices.Contains(o.systems, kindEtcd)},
 		{&o.etcdctl, "etcdctl", "etcdctl", snapshots},
@@ -435,6 +437,13 @@ func measureMembers(ctx context.Context, o *options, r *report, members int) err
 		o = &past
 	}
 	return measureCells(ctx, o, r, members, cells)
+}
+
+// measureMemory measures the memory of fresh members under puts from 1,000 clients.
+func measureMemory(ctx context.Context, o *options, r *report, members int) error {
+	stores := *o
+	stores.systems = o.stores()
+	return measureCells(ctx, &stores, r, members, []cell{{op: "put", clients: 1000, conns: 100, members: members, memory: true}})
 }
 
 // measureCells measures cells one after the other on the same members.

@@ -161,6 +161,7 @@ type line struct {
 	toEtcd       float64 // throughput; median of the ratios within each round; 0 without etcd
 	p50ToEtcd    float64
 	cpuToEtcd    float64
+	rssToEtcd    float64
 	ceiling      float64 // share of the empty server's throughput; 0 without it
 }
 
@@ -204,6 +205,7 @@ func summarize(systems []*system, c cell, rounds []round) []line {
 			toEtcd:       ratio(at, etcd, ops),
 			p50ToEtcd:    ratio(at, etcd, p50),
 			cpuToEtcd:    ratio(at, etcd, cpu),
+			rssToEtcd:    ratio(at, etcd, func(s sample) float64 { return float64(s.rss) }),
 			ceiling:      ratio(at, empty, ops),
 		}
 		for _, r := range rounds {
@@ -216,22 +218,4 @@ func summarize(systems []*system, c cell, rounds []round) []line {
 		lines = append(lines, l)
 	}
 	return lines
-}
-
-// floor tells whether kvd's line keeps what is promised of it: etcd's throughput at 100 clients and
-// more, largeFloor of it with the largest values, etcd's p50 at one client, at 1 and at 8 shards.
-// checked is false for lines that nothing is promised of.
-func (l line) floor() (checked, kept bool) {
-	if l.system != "kvd/1" && l.system != "kvd/8" || l.toEtcd == 0 {
-		return false, false
-	}
-	switch {
-	case l.cell.clients == 1:
-		return true, l.p50ToEtcd <= 1.0
-	case l.cell.size != "" && l.cell.clients == largeClients:
-		return true, l.toEtcd >= largeFloor
-	case l.cell.clients >= 100:
-		return true, l.toEtcd >= 1.0
-	}
-	return false, false
 }

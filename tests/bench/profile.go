@@ -14,8 +14,8 @@ import (
 	"github.com/kvd-io/kvd/tests/cluster"
 )
 
-// profileCell runs a cell once more on every system and takes a CPU profile of each member while
-// the load is on. Of kvd's puts it shows the serial stages.
+// profileCell runs a cell once more on every system and takes a CPU profile and then a heap
+// profile of each member. For kvd's puts, it also prints the serial stages.
 func profileCell(ctx context.Context, o *options, systems []*system, c cell) error {
 	if err := os.MkdirAll(o.profileDir, 0o755); err != nil {
 		return fmt.Errorf("making the directory of the profiles: %w", err)
@@ -35,7 +35,10 @@ func profileCell(ctx context.Context, o *options, systems []*system, c cell) err
 			for i, m := range s.cluster.Members {
 				file := fmt.Sprintf("%s-%d-%d-%dm-%s-%s.pb.gz", strings.ReplaceAll(c.name(), " ", "-"), c.clients, c.conns, c.members, strings.NewReplacer("/", "-", " ", "-").Replace(s.name), m.Name)
 				files[i] = filepath.Join(o.profileDir, file)
-				wg.Go(func() { errs[i] = fetchProfile(ctx, m, seconds, files[i]) })
+				wg.Go(func() {
+					errs[i] = errors.Join(fetchProfile(ctx, m, fmt.Sprint("profile?seconds=", seconds), files[i]),
+						fetchProfile(ctx, m, "heap", strings.TrimSuffix(files[i], ".pb.gz")+"-heap.pb.gz"))
+				})
 			}
 			return nil
 		}
@@ -44,7 +47,7 @@ func profileCell(ctx context.Context, o *options, systems []*system, c cell) err
 		if err := errors.Join(append(errs, err, s.freeze())...); err != nil {
 			return fmt.Errorf("profile of %s: %w", s.name, err)
 		}
-		if s.kind == kindKvd && c.op == "put" {
+		if s.kind == kindKvd && c.op == "put" && !c.memory {
 			if err := showStages(ctx, fmt.Sprintf("%s, %v", s.name, c), files, res.ops); err != nil {
 				return err
 			}
@@ -53,8 +56,8 @@ func profileCell(ctx context.Context, o *options, systems []*system, c cell) err
 	return nil
 }
 
-func fetchProfile(ctx context.Context, m *cluster.Member, seconds int, path string) error {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, fmt.Sprintf("%s/debug/pprof/profile?seconds=%d", m.ClientURL, seconds), nil)
+func fetchProfile(ctx context.Context, m *cluster.Member, page, path string) error {
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, m.ClientURL+"/debug/pprof/"+page, nil)
 	if err != nil {
 		return err
 	}

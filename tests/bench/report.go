@@ -19,6 +19,8 @@ type report struct {
 	lines []line
 	notes []string
 	more  []string // cells that have a table of their own, in Markdown
+	// missed is set if one of those tables misses a floor.
+	missed bool
 }
 
 func newReport(out io.Writer, o *options) *report {
@@ -51,7 +53,8 @@ func cpuModel() string {
 	return runtime.GOARCH
 }
 
-var columns = []string{"operation", "members", "clients", "conns", "system", "ops/s", "p50 ms", "p99 ms", "CPU us/op", "busiest %", "RSS MB", "x etcd", "CPU x etcd", "p50 x etcd", "% of ceiling", "floor", "foreign %"}
+var columns = []string{"operation", "members", "clients", "conns", "system", "ops/s", "p50 ms", "p99 ms", "CPU us/op", "busiest %", "RSS MB", "x etcd", "CPU x etcd", "p50 x etcd",
+	"RSS x etcd", "% of ceiling", "floor", "foreign %"}
 
 func (l line) row() []string {
 	ms := func(d time.Duration) string { return fmt.Sprintf("%.2f", float64(d)/float64(time.Millisecond)) }
@@ -81,7 +84,7 @@ func (l line) row() []string {
 	return []string{
 		l.cell.name(), fmt.Sprint(l.cell.members), fmt.Sprint(l.cell.clients), fmt.Sprint(l.cell.conns), l.system,
 		fmt.Sprintf("%.0f", l.opsPerSecond), ms(l.p50), ms(l.p99), fmt.Sprintf("%.1f", float64(l.cpuPerOp)/1000), fmt.Sprintf("%.0f", 100*l.busiest), fmt.Sprintf("%.0f", float64(l.rss)/(1<<20)),
-		ratio(l.toEtcd), ratio(l.cpuToEtcd), ratio(l.p50ToEtcd), ceiling, floor, foreign,
+		ratio(l.toEtcd), ratio(l.cpuToEtcd), ratio(l.p50ToEtcd), ratio(l.rssToEtcd), ceiling, floor, foreign,
 	}
 }
 
@@ -149,5 +152,5 @@ func (r *report) floorKept() bool {
 			return false
 		}
 	}
-	return true
+	return !r.missed
 }

@@ -64,6 +64,32 @@ func measureSnapshot(ctx context.Context, o *options, r *report, members int) er
 	return nil
 }
 
+// measureSave measures only how long it takes to save a snapshot of keys with large values.
+func measureSave(ctx context.Context, o *options, r *report, members int) error {
+	big := *o
+	big.load.valueBytes, big.load.values = keysOnlyValueBytes, objects(keysOnlyValueBytes)
+	big.systems = o.stores()
+	systems, err := startAll(ctx, &big, members)
+	if err != nil {
+		return err
+	}
+	defer closeAll(systems)
+	file := filepath.Join(o.dir, "save.db")
+	took, err := sampleRounds(ctx, systems, o.pairs, func(_ int, s *system) (time.Duration, error) {
+		took, err := s.save(ctx, o, file)
+		if err != nil {
+			return 0, err
+		}
+		return took, os.Remove(file)
+	})
+	if err != nil {
+		return err
+	}
+	title := fmt.Sprintf("Snapshot of %d keys with values of %d bytes on %d members, medians of %d.", o.load.keys, keysOnlyValueBytes, members, o.pairs)
+	addTable(r, title, systems, took, []column[time.Duration]{{"snapshot save, s", time.Duration.Seconds, true}})
+	return nil
+}
+
 // snapshot takes one sample of a system.
 func (s *system) snapshot(ctx context.Context, o *options) (out snapshotSample, err error) {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Minute)

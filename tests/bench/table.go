@@ -14,6 +14,15 @@ type column[S any] struct {
 	ratio bool
 }
 
+// medianRatio is the median of the ratios within each round.
+func (c column[S]) medianRatio(rounds, base []S) float64 {
+	var ratios []float64
+	for n, sample := range rounds {
+		ratios = append(ratios, c.value(sample)/c.value(base[n]))
+	}
+	return median(ratios)
+}
+
 // table writes the medians of what each system did in every round, and the medians of the ratios to
 // etcd within the rounds, in Markdown. took has the rounds of each system, in their order.
 func table[S any](systems []*system, took [][]S, columns []column[S]) string {
@@ -33,17 +42,14 @@ func table[S any](systems []*system, took [][]S, columns []column[S]) string {
 	for i, s := range systems {
 		fmt.Fprintf(&b, "| %s |", s.name)
 		for _, c := range columns {
-			var values, ratios []float64
-			for n, sample := range took[i] {
+			var values []float64
+			for _, sample := range took[i] {
 				values = append(values, c.value(sample))
-				if etcd >= 0 {
-					ratios = append(ratios, c.value(sample)/c.value(took[etcd][n]))
-				}
 			}
 			fmt.Fprintf(&b, " %.2f |", median(values))
 			switch {
 			case c.ratio && etcd >= 0:
-				fmt.Fprintf(&b, " %.2f |", median(ratios))
+				fmt.Fprintf(&b, " %.2f |", c.medianRatio(took[i], took[etcd]))
 			case c.ratio:
 				b.WriteString(" - |")
 			}

@@ -1,0 +1,70 @@
+package main
+
+import (
+	"fmt"
+	"slices"
+)
+
+// The floors that -gate enforces. Each is a ratio to etcd, with a margin for noise below what
+// docs/performance.md reports.
+
+// sizeFloors are the lowest throughputs of puts by value size, where they differ from etcd's.
+var sizeFloors = map[string]float64{}
+
+// memoryFloors are the highest memory ratios in the memory cell, by system.
+var memoryFloors = map[string]float64{}
+
+// timeFloors are the highest time ratios, by the name of the column.
+var timeFloors = map[string]float64{"keys-only, ms": 1, "count, ms": 1, "compare, ms": 1}
+
+// hasFloors reports whether a system's speed is enforced.
+func hasFloors(system string) bool { return system == "kvd/1" || system == "kvd/8" }
+
+// floor reports whether a line has a floor, and whether it keeps that floor. Unless a table above
+// says otherwise, kvd needs etcd's throughput with 100 clients or more, and etcd's p50 with one client.
+func (l line) floor() (checked, kept bool) {
+	if limit, ok := memoryFloors[l.system]; l.cell.memory {
+		return ok && l.rssToEtcd > 0, l.rssToEtcd <= limit
+	}
+	if !hasFloors(l.system) || l.toEtcd == 0 {
+		return false, false
+	}
+	if limit, ok := sizeFloors[l.cell.size]; ok {
+		return true, l.toEtcd >= limit
+	}
+	switch {
+	case l.cell.clients == 1:
+		return true, l.p50ToEtcd <= 1
+	case l.cell.size != "" && l.cell.clients == largeClients:
+		return true, l.toEtcd >= largeFloor
+	case l.cell.clients >= 100:
+		return true, l.toEtcd >= 1
+	}
+	return false, false
+}
+
+// missedFloors describes each column of a table in which kvd is above its entry in timeFloors.
+func missedFloors[S any](systems []*system, took [][]S, columns []column[S]) (missed []string) {
+	etcd := slices.IndexFunc(systems, func(s *system) bool { return s.kind == kindEtcd })
+	for i, s := range systems {
+		for _, c := range columns {
+			if limit, ok := timeFloors[c.name]; ok && etcd >= 0 && hasFloors(s.name) {
+				if ratio := c.medianRatio(took[i], took[etcd]); ratio > limit {
+					missed = append(missed, fmt.Sprintf("%s MISSED its floor in %q: %.2f x etcd, and the limit is %.2f", s.name, c.name, ratio, limit))
+				}
+			}
+		}
+	}
+	return missed
+}
+
+// addTable prints a table, keeps it for the Markdown file, and checks its floors.
+func addTable[S any](r *report, title string, systems []*system, took [][]S, columns []column[S]) {
+	text := title + "\n\n" + table(systems, took, columns)
+	fmt.Fprintln(r.out, text)
+	r.more = append(r.more, text)
+	for _, note := range missedFloors(systems, took, columns) {
+		fmt.Fprintln(r.out, note)
+		r.notes, r.missed = append(r.notes, note), true
+	}
+}
