@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"go.uber.org/zap"
+
+	"github.com/kvd-io/kvd/server/internal/joining"
 )
 
 // Members move: to a new lease of DHCP, in a new pod, to another host. A member that comes back
@@ -57,7 +59,7 @@ func (a *address) verdict() addressVerdict {
 		return listFollows
 	case slices.ContainsFunc(a.reached, a.byList):
 		return listStands
-	case sharesURL(a.reached, a.own):
+	case joining.SharesURL(a.reached, a.own):
 		return listFollows
 	}
 	return nobodyKnows
@@ -76,12 +78,12 @@ func sameURLs(a, b []string) bool {
 
 // moveInList brings this member's peer URLs in the member list up to date if it has moved.
 func (m *Member) moveInList(ctx context.Context) {
-	a := address{own: m.host.cfg.AdvertisePeerURLs.StringSlice(), former: m.host.runs.PeerURLs()}
+	a := address{own: m.host.Config.AdvertisePeerURLs.StringSlice(), former: m.host.Runs.PeerURLs()}
 	told := false
 	for first := true; ; first = false {
-		changed := m.cluster.placement.Changed()
-		v := m.cluster.placement.View()
-		me := v.Member(m.host.id.member)
+		changed := m.cluster.Placement.Changed()
+		v := m.cluster.Placement.View()
+		me := v.Member(m.host.Identity.Member)
 		if me == nil {
 			return
 		}
@@ -96,9 +98,9 @@ func (m *Member) moveInList(ctx context.Context) {
 		var retry <-chan time.Time
 		switch verdict {
 		case listFollows:
-			_, err := m.cluster.placement.SetPeerURLs(ctx, m.host.id.member, a.own)
+			_, err := m.cluster.Placement.SetPeerURLs(ctx, m.host.Identity.Member, a.own)
 			if err == nil {
-				m.host.log.Info("this member has moved: changed its peer URLs in the member list",
+				m.host.Log.Info("this member has moved: changed its peer URLs in the member list",
 					zap.Strings("peer-urls", a.own), zap.Strings("former-peer-urls", a.listed))
 				m.notePeerURLs(a.own)
 				return
@@ -108,13 +110,13 @@ func (m *Member) moveInList(ctx context.Context) {
 			}
 			// Most likely another member has moved as well, and the list still has it there.
 			if !told {
-				m.host.log.Warn("this member has moved, but its peer URLs in the member list could not be updated yet",
+				m.host.Log.Warn("this member has moved, but its peer URLs in the member list could not be updated yet",
 					zap.Strings("peer-urls", a.own), zap.Error(err))
 			}
 			told = true
 		case listStands:
 			if !sameURLs(a.own, me.PeerUrls) {
-				m.host.log.Info(
+				m.host.Log.Info(
 					"--initial-advertise-peer-urls differs from this member's peer URLs in the member list; keeping the member list",
 					zap.Strings("peer-urls", me.PeerUrls), zap.Strings("initial-advertise-peer-urls", a.own))
 			}
@@ -133,12 +135,12 @@ func (m *Member) moveInList(ctx context.Context) {
 }
 
 func (m *Member) notePeerURLs(urls []string) {
-	m.host.logError("record this member's peer URLs", m.host.runs.NotePeerURLs(urls))
+	m.host.LogError("record this member's peer URLs", m.host.Runs.NotePeerURLs(urls))
 }
 
 // reachedAt are the URLs at which other members have connected to this one.
 func (m *Member) reachedAt() (urls []string) {
-	for _, p := range m.host.mesh.Peers() {
+	for _, p := range m.host.Mesh.Peers() {
 		if p.Incoming > 0 {
 			urls = append(urls, p.ReachedAt)
 		}
@@ -152,23 +154,23 @@ func (m *Member) tellWhenUnreached(ctx context.Context) {
 	for {
 		select {
 		case <-time.After(unreachedAfter):
-		case <-m.host.roster.found:
+		case <-m.host.Roster.Confirmed():
 			return
 		case <-ctx.Done():
 			return
 		}
 		if by := m.unreachedBy(); len(by) > 0 {
-			m.host.log.Warn("this member can reach other members, but they cannot reach it: "+
+			m.host.Log.Warn("this member can reach other members, but they cannot reach it: "+
 				"check its peer URLs, the names in its certificate, and firewalls; "+
 				"if the other members run an older release, update the peer URLs with `kvctl member update`",
-				zap.Strings("members", by), zap.Strings("peer-urls", m.host.roster.reachable()))
+				zap.Strings("members", by), zap.Strings("peer-urls", m.host.Roster.OwnURLs()))
 			return
 		}
 	}
 }
 
 func (m *Member) unreachedBy() (members []string) {
-	for _, p := range m.host.mesh.Peers() {
+	for _, p := range m.host.Mesh.Peers() {
 		if p.Connected && p.Incoming == 0 && time.Since(p.Since) >= unreachedAfter/2 {
 			members = append(members, fmt.Sprintf("%x", p.Member))
 		}

@@ -48,19 +48,19 @@ func TestWhoseWordCountsOnAnAddress(t *testing.T) {
 func quickly(cfg *config.Config) { cfg.ElectionTimeout = time.Second }
 
 // move gives members addresses where nobody has been.
-func (c *cluster) move(t *testing.T, which ...int) {
+func (c *testCluster) move(t *testing.T, which ...int) {
 	for _, i := range which {
 		c.peers[i], c.clients[i] = freeURL(t), freeURL(t)
 	}
 }
 
 // listed waits until all members that run have the member list as it should be.
-func (c *cluster) listed(t *testing.T, member uint64, peerURLs, clientURLs string) {
+func (c *testCluster) listed(t *testing.T, member uint64, peerURLs, clientURLs string) {
 	t.Helper()
 	for _, m := range c.members {
 		if m != nil {
 			require.Eventually(t, func() bool {
-				known := m.cluster.placement.View().Member(member)
+				known := m.cluster.Placement.View().Member(member)
 				return slices.Equal(known.PeerUrls, []string{peerURLs}) && slices.Equal(known.ClientUrls, []string{clientURLs})
 			}, time.Minute, 10*time.Millisecond)
 		}
@@ -74,7 +74,7 @@ func TestMembersMove(t *testing.T) {
 	c := newCluster(t, 3)
 	c.startWith(t, quickly, 0, 1, 2)
 	defer c.stop(0, 1, 2)
-	moved := c.members[1].host.id.member
+	moved := c.members[1].host.Identity.Member
 	c.stop(1)
 	c.move(t, 1)
 	c.startWith(t, quickly, 1)
@@ -85,7 +85,7 @@ func TestMembersMove(t *testing.T) {
 	c.startWith(t, quickly, 0)
 
 	elsewhere := freeURL(t)
-	_, err = membership{c.members[0].cluster}.UpdateMember(t.Context(), moved, []string{elsewhere})
+	_, err = c.members[0].cluster.Membership.UpdateMember(t.Context(), moved, []string{elsewhere})
 	require.NoError(t, err)
 	c.stop(1)
 	c.startWith(t, quickly, 1)
@@ -102,7 +102,7 @@ func TestAllMembersMove(t *testing.T) {
 	defer c.stop(0, 1, 2)
 	var ids []uint64
 	for _, m := range c.members {
-		ids = append(ids, m.host.id.member)
+		ids = append(ids, m.host.Identity.Member)
 	}
 	_, err := c.client(t, 0).Put(t.Context(), "key", "value")
 	require.NoError(t, err)

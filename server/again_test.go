@@ -32,12 +32,12 @@ func TestRepeatedChangesSurviveReshaping(t *testing.T) {
 		_, err := cli.Put(ctx, k, "old")
 		require.NoError(t, err)
 	}
-	left, _, err := c.members[0].cluster.router.Split(ctx, []byte("m"))
+	left, _, err := c.members[0].cluster.Router.Split(ctx, []byte("m"))
 	require.NoError(t, err)
 	for _, m := range c.members {
 		require.Eventually(t, func() bool {
 			raised := true
-			m.cluster.manager.Each(func(r *shard.Replica) bool {
+			m.cluster.Manager.Each(func(r *shard.Replica) bool {
 				raised = raised && r.Level() == version.Level1
 				return true
 			})
@@ -81,7 +81,7 @@ func TestRepeatedChangesSurviveReshaping(t *testing.T) {
 			var h router.Hash
 			require.Eventually(t, func() bool {
 				// It wants every shard to have an owner.
-				h, err = c.members[i].cluster.router.HashKV(ctx, 0)
+				h, err = c.members[i].cluster.Router.HashKV(ctx, 0)
 				return err == nil
 			}, time.Minute, 10*time.Millisecond)
 			require.True(t, i == 0 || h.Sum == sum)
@@ -90,7 +90,7 @@ func TestRepeatedChangesSurviveReshaping(t *testing.T) {
 	}
 	check()
 	require.Eventually(t, func() bool {
-		_, err = c.members[2].cluster.operations.Merge(ctx, left.Shard, 0, true)
+		_, err = c.members[2].cluster.Operations.Merge(ctx, left.Shard, 0, true)
 		return err == nil
 	}, 3*time.Minute, 20*time.Millisecond)
 	check()

@@ -110,12 +110,12 @@ func TestPeersAreWhoTheirCertificatesSay(t *testing.T) {
 
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	id := c.members[0].host.id
+	id := c.members[0].host.Identity
 	for i, want := range []string{"is that of member", "taken part in the cluster already"} {
-		config, err := c.members[i].host.cfg.PeerClientTLS()
+		config, err := c.members[i].host.Config.PeerClientTLS()
 		require.NoError(t, err)
 		var refused *peer.RefusedError
-		require.ErrorAs(t, peer.Probe(ctx, urls["m0"], config, id.cluster, c.members[1].host.id.member, id.member), &refused)
+		require.ErrorAs(t, peer.Probe(ctx, urls["m0"], config, id.Cluster, c.members[1].host.Identity.Member, id.Member), &refused)
 		require.Contains(t, refused.Reason, want)
 	}
 }

@@ -19,7 +19,7 @@ import (
 
 // grow adds a member to the cluster through member via, and returns its id. It
 // does not start it.
-func (c *cluster) grow(t *testing.T, via int, learner bool) (id uint64) {
+func (c *testCluster) grow(t *testing.T, via int, learner bool) (id uint64) {
 	t.Helper()
 	i := len(c.members)
 	c.peers = append(c.peers, freeURL(t))
@@ -57,7 +57,7 @@ func TestMembersComeAndGo(t *testing.T) {
 		_, err := cli.Put(t.Context(), fmt.Sprint("k", i), "v")
 		require.NoError(t, err)
 	}
-	_, err := cli.MemberRemove(t.Context(), c.members[0].host.id.member)
+	_, err := cli.MemberRemove(t.Context(), c.members[0].host.Identity.Member)
 	require.ErrorIs(t, err, rpctypes.ErrMemberNotEnoughStarted, "the last member stays")
 	_, err = cli.MemberAdd(t.Context(), []string{c.peers[0]})
 	require.ErrorIs(t, err, rpctypes.ErrPeerURLExist)
@@ -111,7 +111,7 @@ func TestMembersComeAndGo(t *testing.T) {
 	// The first one goes: it holds the sequencer and everything else.
 	gone := c.members[0]
 	require.Eventually(t, func() bool {
-		_, err = c.client(t, 2).MemberRemove(t.Context(), gone.host.id.member)
+		_, err = c.client(t, 2).MemberRemove(t.Context(), gone.host.Identity.Member)
 		// The member that has just restarted is needed until its replica has caught up.
 		if err != nil && !strings.Contains(err.Error(), "m0 must not be removed") {
 			require.ErrorIs(t, err, rpctypes.ErrUnhealthy)
@@ -148,7 +148,7 @@ func TestMembersComeAndGo(t *testing.T) {
 }
 
 // startJoining starts a member that was added before.
-func (c *cluster) startJoining(t *testing.T, i int) {
+func (c *testCluster) startJoining(t *testing.T, i int) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
@@ -158,19 +158,19 @@ func (c *cluster) startJoining(t *testing.T, i int) {
 }
 
 // awaitVoters waits until so many members vote in the placement group.
-func (c *cluster) awaitVoters(t *testing.T, i, want int) {
+func (c *testCluster) awaitVoters(t *testing.T, i, want int) {
 	t.Helper()
 	require.Eventually(t, func() bool {
-		g, err := c.members[i].host.raft.Membership(t.Context(), 1)
+		g, err := c.members[i].host.Raft.Membership(t.Context(), 1)
 		return err == nil && len(g.Voters) == want
 	}, time.Minute, 50*time.Millisecond)
 }
 
 // awaitReplicas waits until every shard has want replicas, none of which is joining or leaving.
-func (c *cluster) awaitReplicas(t *testing.T, i, want int) {
+func (c *testCluster) awaitReplicas(t *testing.T, i, want int) {
 	t.Helper()
 	require.Eventually(t, func() bool {
-		return !slices.ContainsFunc(c.members[i].cluster.placement.Map().Live(), func(d *kvdpb.Descriptor) bool {
+		return !slices.ContainsFunc(c.members[i].cluster.Placement.Map().Live(), func(d *kvdpb.Descriptor) bool {
 			return len(d.Replicas) != want || d.Changing() != nil
 		})
 	}, time.Minute, 50*time.Millisecond)
@@ -188,13 +188,13 @@ func TestReplaceTheHighestMember(t *testing.T) {
 	}()
 	highest := 0
 	for i, m := range c.members {
-		if m.host.id.member > c.members[highest].host.id.member {
+		if m.host.Identity.Member > c.members[highest].host.Identity.Member {
 			highest = i
 		}
 	}
 	gone, stays := c.members[highest], (highest+1)%3
 	require.Eventually(t, func() bool {
-		_, err := c.client(t, stays).MemberRemove(t.Context(), gone.host.id.member)
+		_, err := c.client(t, stays).MemberRemove(t.Context(), gone.host.Identity.Member)
 		return err == nil
 	}, time.Minute, 200*time.Millisecond)
 	select {

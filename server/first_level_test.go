@@ -15,5 +15,5 @@ func TestNewClusterServesAtItsLevel(t *testing.T) {
 	c := newCluster(t, 1)
 	defer c.stop(0)
 	c.startWith(t, func(cfg *config.Config) { cfg.RaiseTo = version.Settled }, 0)
-	require.Equal(t, version.Settled, c.members[0].cluster.level())
+	require.Equal(t, version.Settled, c.members[0].cluster.Level())
 }

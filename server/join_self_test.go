@@ -16,7 +16,7 @@ import (
 )
 
 // startSelf starts members whose flags differ by name and addresses only.
-func (c *cluster) startSelf(t *testing.T, which ...int) {
+func (c *testCluster) startSelf(t *testing.T, which ...int) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
@@ -73,7 +73,7 @@ func TestMembersJoinByThemselves(t *testing.T) {
 	c.startSelf(t, 2)
 
 	// The first one loses its directory.
-	lost := c.members[0].host.id.member
+	lost := c.members[0].host.Identity.Member
 	c.stop(0)
 	require.NoError(t, os.RemoveAll(filepath.Join(c.dir, "m0")))
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -133,7 +133,7 @@ func TestFounderIsAnnouncedAgain(t *testing.T) {
 	c := newCluster(t, 3)
 	defer c.stop(0, 1, 2)
 	c.startSelf(t, 0, 1, 2)
-	lost, cli := c.members[2].host.id.member, c.client(t, 0)
+	lost, cli := c.members[2].host.Identity.Member, c.client(t, 0)
 	c.stop(2)
 	require.NoError(t, os.RemoveAll(filepath.Join(c.dir, "m2")))
 	require.Eventually(t, func() bool {
@@ -147,7 +147,7 @@ func TestFounderIsAnnouncedAgain(t *testing.T) {
 		return err == nil
 	}, time.Minute, 200*time.Millisecond)
 	c.startSelf(t, 2)
-	require.Equal(t, added.Member.ID, c.members[2].host.id.member)
+	require.Equal(t, added.Member.ID, c.members[2].host.Identity.Member)
 }
 
 // A member whose --join names nobody else says so at once.

@@ -16,7 +16,7 @@ import (
 )
 
 // startAtLevel starts a cluster of n members, splits it at the given keys, and waits for a level.
-func startAtLevel(t *testing.T, n int, level version.Level, splits ...string) *cluster {
+func startAtLevel(t *testing.T, n int, level version.Level, splits ...string) *testCluster {
 	c := newCluster(t, n)
 	all := make([]int, n)
 	for i := range all {
@@ -25,7 +25,7 @@ func startAtLevel(t *testing.T, n int, level version.Level, splits ...string) *c
 	c.startWith(t, func(cfg *config.Config) { cfg.RaiseTo = level }, all...)
 	t.Cleanup(func() { c.stop(all...) })
 	for _, m := range c.members {
-		require.Eventually(t, func() bool { return m.cluster.level() == level }, time.Minute, 10*time.Millisecond)
+		require.Eventually(t, func() bool { return m.cluster.Level() == level }, time.Minute, 10*time.Millisecond)
 	}
 	admin := kvdpb.NewShardAdminClient(c.client(t, 0).ActiveConnection())
 	for _, key := range splits {

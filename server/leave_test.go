@@ -11,6 +11,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 	"golang.org/x/sync/errgroup"
+
+	"github.com/kvd-io/kvd/server/internal/joining"
 )
 
 // Three members become one and three again, as after `kubectl scale`: those that go leave at the
@@ -25,7 +27,7 @@ func TestMembersLeaveAndComeBack(t *testing.T) {
 		_, err := c.client(t, i%3).Put(t.Context(), fmt.Sprint("k", i), "v")
 		require.NoError(t, err)
 	}
-	before := []uint64{c.members[1].host.id.member, c.members[2].host.id.member}
+	before := []uint64{c.members[1].host.Identity.Member, c.members[2].host.Identity.Member}
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
 	left := make(chan error, 2)
@@ -91,10 +93,10 @@ func TestRemovedMemberSendsClientsAway(t *testing.T) {
 	}
 	removed := c.members[2]
 	require.Eventually(t, func() bool {
-		_, err := c.client(t, 0).MemberRemove(t.Context(), removed.host.id.member)
+		_, err := c.client(t, 0).MemberRemove(t.Context(), removed.host.Identity.Member)
 		return err == nil
 	}, time.Minute, 200*time.Millisecond)
-	require.ErrorIs(t, <-removed.Stopped(), errRemoved)
+	require.ErrorIs(t, <-removed.Stopped(), joining.ErrRemoved)
 	c.stop(2)
 	close(done)
 	require.NoError(t, clients.Wait())
@@ -112,10 +114,10 @@ func TestMemberTellsOfItsOwnRemoval(t *testing.T) {
 	var err error
 	// It is refused until the others have its data.
 	require.Eventually(t, func() bool {
-		left, err = c.client(t, 2).MemberRemove(t.Context(), removed.host.id.member)
+		left, err = c.client(t, 2).MemberRemove(t.Context(), removed.host.Identity.Member)
 		return err == nil || !strings.Contains(err.Error(), "must not be removed") && !strings.Contains(err.Error(), "unhealthy cluster")
 	}, time.Minute, 200*time.Millisecond)
 	require.NoError(t, err)
 	require.Len(t, left.Members, 2)
-	require.ErrorIs(t, <-removed.Stopped(), errRemoved)
+	require.ErrorIs(t, <-removed.Stopped(), joining.ErrRemoved)
 }

@@ -33,12 +33,12 @@ func TestClusterRisesToLevel1(t *testing.T) {
 	c.startWith(t, raise, 0, 1)
 	set := func(value string) {
 		t.Helper()
-		_, err := c.members[1].cluster.operations.ChangeSetting(t.Context(), "raise-level", value, false)
+		_, err := c.members[1].cluster.Operations.ChangeSetting(t.Context(), "raise-level", value, false)
 		require.NoError(t, err)
 	}
 	set("off")
 	c.startWith(t, raise, 2)
-	levels := c.members[2].cluster.placement.Levels(t.Context())
+	levels := c.members[2].cluster.Placement.Levels(t.Context())
 	require.Equal(t, "the setting raise-level is off", levels.HeldBack)
 	for _, m := range levels.Members {
 		require.NoError(t, m.Err)
@@ -51,21 +51,21 @@ func TestClusterRisesToLevel1(t *testing.T) {
 	cli := c.client(t, 0)
 	for _, m := range c.members {
 		require.Eventually(t, func() bool {
-			all := m.cluster.level() == version.Level1
-			m.cluster.manager.Each(func(r *shard.Replica) bool {
+			all := m.cluster.Level() == version.Level1
+			m.cluster.Manager.Each(func(r *shard.Replica) bool {
 				all = all && r.Level() == version.Level1
 				return true
 			})
 			return all
 		}, time.Minute, 10*time.Millisecond)
-		require.Equal(t, version.Level1, m.host.dir.Level())
+		require.Equal(t, version.Level1, m.host.Dir.Level())
 	}
 	// Their replicas of the placement group are the same, whatever they went through.
 	require.Eventually(t, func() bool {
 		for _, m := range c.members[1:] {
-			index, hash, err := m.cluster.placement.StateHash(c.members[0].cluster.placement.StateIndexes())
+			index, hash, err := m.cluster.Placement.StateHash(c.members[0].cluster.Placement.StateIndexes())
 			require.NoError(t, err)
-			own, want, err := c.members[0].cluster.placement.StateHash([]uint64{index})
+			own, want, err := c.members[0].cluster.Placement.StateHash([]uint64{index})
 			require.NoError(t, err)
 			if index == 0 || own != index {
 				return false
@@ -87,13 +87,13 @@ func TestClusterRisesToLevel1(t *testing.T) {
 	require.Equal(t, codes.FailedPrecondition, status.Code(err))
 	require.ErrorContains(t, err, "this cluster is at level 1")
 	c.startJoining(t, 3)
-	require.Equal(t, id, c.members[3].host.id.member)
-	require.Equal(t, version.Level1, c.members[3].host.dir.Level())
+	require.Equal(t, id, c.members[3].host.Identity.Member)
+	require.Equal(t, version.Level1, c.members[3].host.Dir.Level())
 
 	// What the directory holds is found again.
 	c.stop(1)
 	c.start(t, 1)
-	require.Equal(t, version.Level1, c.members[1].cluster.level())
+	require.Equal(t, version.Level1, c.members[1].cluster.Level())
 }
 
 // probe is the channel of a hello that only asks.
@@ -101,15 +101,15 @@ const probe = 0xff
 
 // firstHello connects to member i as the first release does in the name of another one, and returns
 // why it is refused.
-func (c *cluster) firstHello(t *testing.T, i, as int, channel byte) (reason string) {
+func (c *testCluster) firstHello(t *testing.T, i, as int, channel byte) (reason string) {
 	t.Helper()
 	conn, err := net.Dial("tcp", strings.TrimPrefix(c.peers[i], "http://"))
 	require.NoError(t, err)
 	defer conn.Close()
 	require.NoError(t, conn.SetDeadline(time.Now().Add(time.Minute)))
-	to, from := c.members[i].host.id, c.members[as].host.id
+	to, from := c.members[i].host.Identity, c.members[as].host.Identity
 	b := append([]byte("KVDmesh\x01"), 0, 36, 0, 1, channel, 0)
-	for _, n := range []uint64{to.cluster, from.member, to.member, from.incarnation} {
+	for _, n := range []uint64{to.Cluster, from.Member, to.Member, from.Incarnation} {
 		b = binary.BigEndian.AppendUint64(b, n)
 	}
 	_, err = conn.Write(b)

@@ -2,38 +2,46 @@ package server
 
 import (
 	"context"
-	"crypto/tls"
-	"fmt"
 	"sync"
 
 	"go.uber.org/zap"
 
+	"github.com/kvd-io/kvd/internal/room"
 	"github.com/kvd-io/kvd/server/config"
+	"github.com/kvd-io/kvd/server/internal/cluster"
+	"github.com/kvd-io/kvd/server/internal/fair"
+	"github.com/kvd-io/kvd/server/internal/host"
+	"github.com/kvd-io/kvd/server/internal/monitor"
+	"github.com/kvd-io/kvd/server/internal/seat"
+	"github.com/kvd-io/kvd/server/internal/serving"
 	"github.com/kvd-io/kvd/server/internal/tenants"
+	"github.com/kvd-io/kvd/server/internal/tunnel"
 	"github.com/kvd-io/kvd/server/pods"
 )
 
-// Member is one running member: a host, the cluster on it that keeps the list of the hosts, and the
-// seats that tenants have on it.
+// Member is one running member: a host, its part of the host cluster, and its seats of tenants.
 type Member struct {
-	host    *Host
-	cluster *Cluster
+	host    *host.Host
+	cluster *cluster.Cluster
+	server  *serving.Server
 	tenants *tenants.Tenants
-	// clientTLS is that of the client port, if it has any.
-	clientTLS *tls.Config
-	// pods is nil unless a stateful set of Kubernetes runs this member.
+	// pods is nil unless a Kubernetes StatefulSet runs this member.
 	pods      *pods.Keeper
 	closeOnce sync.Once
 }
 
-// Start starts a member and returns when it is ready: a sequencer answered it and
-// it has published its client URLs. It gives up when ctx ends.
+// Start starts a member and returns when it is ready: the sequencer has responded, and the member
+// has published its client URLs. Start gives up when ctx ends.
 func Start(ctx context.Context, cfg *config.Config) (*Member, error) {
-	starting, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-	m := &Member{host: newHost(cfg, cancel)}
-	if err := m.start(starting); err != nil {
-		m.undo()
+	starting, abort := context.WithCancelCause(ctx)
+	defer abort(nil)
+	m := &Member{}
+	err := m.open(starting, cfg, abort)
+	if err == nil {
+		err = m.becomeReady(starting)
+	}
+	if err != nil {
+		m.close()
 		if cause := context.Cause(starting); cause != nil && ctx.Err() == nil {
 			err = cause
 		}
@@ -42,107 +50,105 @@ func Start(ctx context.Context, cfg *config.Config) (*Member, error) {
 	return m, nil
 }
 
-func (m *Member) start(ctx context.Context) error {
-	if err := m.open(ctx); err != nil {
+// open builds the components in the order of their dependencies, lets peers connect and starts the
+// host cluster.
+func (m *Member) open(ctx context.Context, cfg *config.Config, abort context.CancelCauseFunc) (err error) {
+	if m.host, err = host.Open(ctx, cfg, abort); err != nil {
 		return err
 	}
-	if err := m.host.start(ctx, m.cluster, m.openTenants, m.host.talk); err != nil {
+	opts := cluster.HostOptions(m.host)
+	opts.FindZone = zoneOfNode(cfg)
+	if m.cluster, err = cluster.Open(m.host, opts); err != nil {
 		return err
 	}
-	if err := m.becomeReady(ctx); err != nil {
+	hosted, err := newTenants(m.cluster)
+	if err != nil {
 		return err
 	}
-	if len(m.host.cfg.Join) > 0 {
-		m.cluster.untilClosed(m.voteWhenReady)
-	}
-	if err := m.openPods(); err != nil {
+	m.tenants = hosted.Tenants
+	if m.server, err = serving.Open(m.cluster, hosted); err != nil {
 		return err
 	}
-	if !m.host.started() {
-		return context.Cause(ctx)
+	watcher := monitor.New(m.cluster)
+	seats := &seat.Factory{
+		HostCluster: m.cluster, Tunnels: tunnel.NewSet(m.host.Mesh, m.tenants.Missed), Monitor: watcher,
+		Fair: fair.New(watcher.ActiveClusters(), m.host.Raft.LogLatency), Memory: room.NewPools(0),
 	}
-	return nil
-}
-
-// open opens the host, and makes the cluster that tells it who the others are.
-func (m *Member) open(ctx context.Context) error {
-	h := m.host
-	if err := h.openDirectory(ctx); err != nil {
+	m.tenants.Register(m.host.Mesh.Registrar(), tenants.Runtime{Open: seats.Open, CheckSpace: spaceCheck(m.server.Space)})
+	if err := m.host.Listen(m.cluster.Receiver(), seats.Tunnels); err != nil {
 		return err
 	}
-	m.cluster = clusterOf(h.cfg, h.id, m, h.log, h.fail)
-	m.cluster.findZone = zoneOfNode(h.cfg)
-	if err := h.open(ctx, m.cluster); err != nil {
-		return err
-	}
-	m.cluster.site = h.site(h.dir.Join(), groups{host: h.raft, cluster: firstCluster}, wholeMesh{h.mesh})
+	m.server.Start()
+	watcher.Add(m.server)
+	m.cluster.Go(watcher.Run)
+	m.cluster.Go(seats.Fair.Run)
 	return nil
 }
 
 // becomeReady waits for the cluster, publishes this member, starts its seats and serves clients.
 func (m *Member) becomeReady(ctx context.Context) error {
 	c := m.cluster
-	c.space.Start()
-	// Probes may look at a member that is not ready yet.
-	if err := c.api.StartMetrics(); err != nil {
+	if err := m.server.StartProbes(); err != nil {
 		return err
 	}
 	if err := m.arrive(ctx); err != nil {
 		return err
 	}
-	if err := c.takePart(ctx); err != nil {
+	if err := c.Join(ctx); err != nil {
 		return err
 	}
 	m.settled()
-	c.placement.AwaitFirstLevel(ctx)
-	if c.cfg.InitialCorruptCheck() {
-		if err := c.integrity.Verify(ctx); err != nil {
-			return fmt.Errorf("check this member's data: %w", err)
-		}
+	c.Placement.AwaitFirstLevel(ctx)
+	if err := m.server.Verify(ctx); err != nil {
+		return err
 	}
 	if err := m.tenants.Start(); err != nil {
 		return err
 	}
-	if err := c.api.Start(); err != nil {
-		return fmt.Errorf("serve clients: %w", err)
+	if err := m.server.Serve(); err != nil {
+		return err
 	}
-	ready := func(ctx context.Context) {
-		c.safety.BecomeReady(ctx)
-		c.safety.RecheckWhenPromoted(ctx)
+	c.Log.Info("ready to serve client requests", zap.String("name", c.Config.Name), zap.Strings("client-urls", c.ClientURLs()))
+	if len(c.Config.Join) > 0 {
+		c.Go(m.voteWhenReady)
 	}
-	for _, loop := range append(c.loops(), ready, c.safety.Watch, m.watchOperations) {
-		c.untilClosed(loop)
+	if err := m.openPods(); err != nil {
+		return err
 	}
-	c.log.Info("ready to serve client requests", zap.String("name", c.cfg.Name), zap.Strings("client-urls", c.clientURLs()))
+	if !m.host.Started() {
+		return context.Cause(ctx)
+	}
 	return nil
 }
 
-// Stopped yields an error when the member broke down by itself. Close must still
-// be called.
-func (m *Member) Stopped() <-chan error { return m.host.stopped }
+// Stopped delivers an error if the member fails or is removed. The caller must still call Close.
+func (m *Member) Stopped() <-chan error { return m.host.Failed() }
 
 // Close stops the member gracefully and returns when it has stopped.
 func (m *Member) Close() {
 	m.closeOnce.Do(func() {
-		m.host.log.Info("stopping")
-		m.host.stopping.Store(true)
-		told := m.cluster.tellStopCost()
-		if len(m.cluster.placement.View().Tenants()) > 0 {
-			<-told // before its seats go
+		m.host.Log.Info("stopping")
+		m.host.BeginShutdown()
+		logged := m.server.LogStopCost()
+		if len(m.cluster.Placement.View().Tenants()) > 0 {
+			<-logged // the check needs the seats
 		}
 		m.tenants.Stop(true)
-		m.cluster.handOver(func() { <-told })
-		m.undo()
+		m.server.HandOver(func() { <-logged })
+		m.close()
 	})
 }
 
-func (m *Member) undo() {
-	m.host.stopping.Store(true)
+// close closes the components that were opened, without a handover.
+func (m *Member) close() {
 	if m.tenants != nil {
+		m.host.BeginShutdown()
 		m.tenants.Stop(false)
 	}
 	if m.cluster != nil {
-		m.cluster.undo()
+		m.cluster.Close()
 	}
-	m.host.undo()
+	if m.host != nil {
+		m.host.Close()
+	}
 }

@@ -25,10 +25,12 @@ import (
 	"github.com/kvd-io/kvd/multiraft/peer"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/server/config"
+	"github.com/kvd-io/kvd/server/internal/cluster"
+	"github.com/kvd-io/kvd/server/internal/host"
 )
 
-// cluster is the members of one cluster in this process.
-type cluster struct {
+// testCluster is the members of one cluster in this process.
+type testCluster struct {
 	dir, initial   string
 	peers, clients []string
 	members        []*Member
@@ -37,8 +39,8 @@ type cluster struct {
 // freeURL finds a port nobody listens on.
 func freeURL(t testing.TB) string { return "http://" + loopback.Address(t) }
 
-func newCluster(t testing.TB, n int) *cluster {
-	c := &cluster{dir: t.TempDir(), members: make([]*Member, n)}
+func newCluster(t testing.TB, n int) *testCluster {
+	c := &testCluster{dir: t.TempDir(), members: make([]*Member, n)}
 	var initial []string
 	for i := range n {
 		c.peers = append(c.peers, freeURL(t))
@@ -49,7 +51,7 @@ func newCluster(t testing.TB, n int) *cluster {
 	return c
 }
 
-func (c *cluster) config(t testing.TB, i int, more ...string) *config.Config {
+func (c *testCluster) config(t testing.TB, i int, more ...string) *config.Config {
 	name := fmt.Sprintf("m%d", i)
 	args := []string{
 		"--name", name, "--data-dir", filepath.Join(c.dir, name), "--initial-cluster", c.initial,
@@ -67,12 +69,12 @@ func (c *cluster) config(t testing.TB, i int, more ...string) *config.Config {
 }
 
 // start starts the given members at once.
-func (c *cluster) start(t *testing.T, which ...int) {
+func (c *testCluster) start(t *testing.T, which ...int) {
 	c.startWith(t, func(*config.Config) {}, which...)
 }
 
 // startWith is start with members that are told more than flags can say.
-func (c *cluster) startWith(t *testing.T, adjust func(*config.Config), which ...int) {
+func (c *testCluster) startWith(t *testing.T, adjust func(*config.Config), which ...int) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	var wg sync.WaitGroup
@@ -95,7 +97,7 @@ func (c *cluster) startWith(t *testing.T, adjust func(*config.Config), which ...
 }
 
 // stop stops the given members at once.
-func (c *cluster) stop(which ...int) {
+func (c *testCluster) stop(which ...int) {
 	var wg sync.WaitGroup
 	for _, i := range which {
 		if c.members[i] == nil {
@@ -111,7 +113,7 @@ func (c *cluster) stop(which ...int) {
 	wg.Wait()
 }
 
-func (c *cluster) client(t *testing.T, i int) *clientv3.Client {
+func (c *testCluster) client(t *testing.T, i int) *clientv3.Client {
 	cli, err := clientv3.New(clientv3.Config{Endpoints: []string{c.clients[i]}, Logger: zap.NewNop()})
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = cli.Close() })
@@ -169,7 +171,7 @@ func TestThreeMembersAreOneStore(t *testing.T) {
 		put(i%3, fmt.Sprintf("k%d", i), "before")
 	}
 	for _, key := range []string{"k3", "k6"} {
-		_, right, err := c.members[0].cluster.router.Split(t.Context(), []byte(key))
+		_, right, err := c.members[0].cluster.Router.Split(t.Context(), []byte(key))
 		require.NoError(t, err)
 		require.Equal(t, keyspace.User([]byte(key)), right.Start)
 	}
@@ -210,7 +212,7 @@ func TestThreeMembersAreOneStore(t *testing.T) {
 	got, err := c.client(t, 0).Get(t.Context(), "", clientv3.WithPrefix(), clientv3.WithCountOnly())
 	require.NoError(t, err)
 	require.EqualValues(t, 9, got.Count)
-	infos, _, err := c.members[1].cluster.router.Shards(t.Context())
+	infos, _, err := c.members[1].cluster.Router.Shards(t.Context())
 	require.NoError(t, err)
 	require.Len(t, infos, 3)
 }
@@ -247,7 +249,7 @@ func TestStartRefuses(t *testing.T) {
 func TestCloseEndsRequests(t *testing.T) {
 	c := newCluster(t, 1)
 	c.start(t, 0)
-	r := c.members[0].cluster.router
+	r := c.members[0].cluster.Router
 	c.stop(0)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
@@ -260,24 +262,27 @@ func TestCloseEndsRequests(t *testing.T) {
 // connection.
 func TestConnectionLostWhileStarting(t *testing.T) {
 	c := newCluster(t, 2)
-	var ms []*Member
+	var hosts []*host.Host
 	for i := range 2 {
-		m := &Member{host: newHost(c.config(t, i), func(error) {})}
-		t.Cleanup(m.undo)
-		require.NoError(t, m.open(t.Context()))
-		require.NoError(t, m.cluster.openPlacement(t.Context()))
-		ms = append(ms, m)
+		h, err := host.Open(t.Context(), c.config(t, i), func(error) {})
+		require.NoError(t, err)
+		t.Cleanup(h.Close)
+		opened, err := cluster.Open(h, cluster.HostOptions(h))
+		require.NoError(t, err)
+		t.Cleanup(opened.Close)
+		hosts = append(hosts, h)
 	}
-	other := ms[0].host.id.member
+	other := hosts[0].Identity.Member
 	connected := func() bool {
-		return slices.ContainsFunc(ms[1].host.mesh.Peers(), func(p peer.Status) bool { return p.Member == other && p.Connected })
+		return slices.ContainsFunc(hosts[1].Mesh.Peers(), func(p peer.Status) bool { return p.Member == other && p.Connected })
 	}
-	require.NoError(t, ms[0].host.mesh.Start())
+	hosts[0].Mesh.Handle(peer.ChannelRequest, func(uint64, []byte) {})
+	require.NoError(t, hosts[0].Mesh.Start())
 	require.Eventually(t, func() bool {
-		_ = ms[1].host.mesh.Send(other, peer.ChannelRequest, []byte{frameCallReply})
+		_ = hosts[1].Mesh.Send(other, peer.ChannelRequest, []byte{0})
 		return connected()
 	}, time.Minute, 10*time.Millisecond)
-	ms[0].host.mesh.Close()
+	hosts[0].Mesh.Close()
 	require.Eventually(t, func() bool { return !connected() }, time.Minute, 10*time.Millisecond)
 }
 
@@ -290,7 +295,7 @@ func TestRenamedMember(t *testing.T) {
 	c.start(t, 0)
 	_, err := c.client(t, 0).Put(t.Context(), "k", "v")
 	require.NoError(t, err)
-	entries, err := os.ReadDir(c.members[0].host.cfg.DataDir)
+	entries, err := os.ReadDir(c.members[0].host.Config.DataDir)
 	require.NoError(t, err)
 	for _, e := range entries {
 		require.True(t, datadir.Owns(e.Name()), e.Name())

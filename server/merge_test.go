@@ -72,9 +72,9 @@ func TestShardsAreMergedUnderLoad(t *testing.T) {
 			}
 		})
 	}
-	operate := c.members[2].cluster.operations
+	operate := c.members[2].cluster.Operations
 	for _, key := range []string{"k45", "k70", "k20"} {
-		left, right, err := c.members[0].cluster.router.Split(ctx, []byte(key))
+		left, right, err := c.members[0].cluster.Router.Split(ctx, []byte(key))
 		require.NoError(t, err)
 		var absorbed uint64
 		// The split is done once every member has its seed.
@@ -85,7 +85,7 @@ func TestShardsAreMergedUnderLoad(t *testing.T) {
 		}, 3*time.Minute, 20*time.Millisecond)
 		require.NoError(t, err)
 		require.Equal(t, right.Shard, absorbed)
-		infos, _, err := c.members[2].cluster.router.Shards(ctx)
+		infos, _, err := c.members[2].cluster.Router.Shards(ctx)
 		require.NoError(t, err)
 		require.Len(t, infos, 1)
 		require.Equal(t, keyspace.Max(), infos[0].Descriptor.End)

@@ -7,12 +7,18 @@ import (
 	"time"
 
 	"github.com/kvd-io/kvd/placement/clusterstate"
+	"github.com/kvd-io/kvd/server/internal/joining"
+	"github.com/kvd-io/kvd/server/internal/serving"
+	"github.com/kvd-io/kvd/shard"
 )
 
 const (
 	// removalFirst and removalMost are the pauses between questions whether this member is removed.
 	removalFirst = 100 * time.Millisecond
 	removalMost  = 5 * time.Second
+	// farewell is how long the others still talk to a member that was removed: it stops
+	// gracefully, and needs them for the last requests of its clients.
+	farewell = 2 * serving.ClientGrace
 )
 
 // awaitRemoval asks the others whether this member is removed, once it has departed and its last
@@ -21,14 +27,14 @@ const (
 func (m *Member) awaitRemoval(ctx context.Context) {
 	pause := removalFirst
 	for {
-		changed := m.cluster.placement.Changed()
-		v := m.cluster.placement.View()
+		changed := m.cluster.Placement.Changed()
+		v := m.cluster.Placement.View()
 		var again <-chan time.Time
-		if v.Departs(m.host.id.member) {
-			if !m.cluster.hasShards() {
+		if v.Departs(m.host.Identity.Member) {
+			if !m.hasShards() {
 				// They refuse whoever was removed, and one that has taken part for another reason.
-				if _, err := refuseReborn(ctx, m.host.cfg, m.host.id.cluster, m.host.id.member, peersOf(v.Members)); errors.Is(err, errRemoved) {
-					m.cluster.removed()
+				if _, err := joining.ProbePeers(ctx, m.host.Config, m.host.Identity.Cluster, m.host.Identity.Member, joining.PeersOf(v.Members)); errors.Is(err, joining.ErrRemoved) {
+					m.cluster.Membership.MarkRemoved()
 					return
 				}
 				pause = min(2*pause, removalMost)
@@ -38,7 +44,7 @@ func (m *Member) awaitRemoval(ctx context.Context) {
 		select {
 		case <-again:
 		case <-changed:
-		case <-m.cluster.gone:
+		case <-m.cluster.Membership.Removed():
 			return
 		case <-ctx.Done():
 			return
@@ -46,11 +52,19 @@ func (m *Member) awaitRemoval(ctx context.Context) {
 	}
 }
 
+func (m *Member) hasShards() (has bool) {
+	m.cluster.Manager.Each(func(*shard.Replica) bool {
+		has = true
+		return false
+	})
+	return has
+}
+
 // forsake breaks the connections with members that have departed, after their farewell, so that
 // those that have not noticed connect again and are told.
 func (m *Member) forsake(ctx context.Context) {
 	changed := make(chan struct{}, 1)
-	defer m.cluster.placement.Subscribe(func(*clusterstate.View) {
+	defer m.cluster.Placement.Subscribe(func(*clusterstate.View) {
 		select {
 		case changed <- struct{}{}:
 		default:
@@ -65,7 +79,7 @@ func (m *Member) forsake(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
-		v := m.cluster.placement.View()
+		v := m.cluster.Placement.View()
 		for _, id := range departing {
 			if v.Removed(id) {
 				farewells.Go(func() { m.disconnect(ctx, id) })
@@ -81,11 +95,11 @@ func (m *Member) forsake(ctx context.Context) {
 func (m *Member) disconnect(ctx context.Context, member uint64) {
 	select {
 	case <-time.After(farewell):
-		m.host.mesh.Disconnect(member)
+		m.host.Mesh.Disconnect(member)
 	case <-ctx.Done():
 	}
 }
 
 // Removed tells whether an error of a member says that it was removed from its
 // cluster, which is an orderly end.
-func Removed(err error) bool { return errors.Is(err, errRemoved) }
+func Removed(err error) bool { return errors.Is(err, joining.ErrRemoved) }

@@ -20,19 +20,17 @@ func TestMembersServeWhatOthersAsk(t *testing.T) {
 	c.start(t, 0, 1, 2)
 	defer c.stop(0, 1, 2)
 	for _, m := range c.members {
-		require.Eventually(t, func() bool { return m.cluster.placement.AllCaughtUp(t.Context()) == nil }, time.Minute, 10*time.Millisecond)
+		require.Eventually(t, func() bool { return m.cluster.Placement.AllCaughtUp(t.Context()) == nil }, time.Minute, 10*time.Millisecond)
 	}
 	m := c.members[0]
-	served := m.host.mesh.Registrar().(*grpc.Server).GetServiceInfo()
-	for _, s := range m.cluster.calls.services {
-		served[s.desc.ServiceName] = grpc.ServiceInfo{}
-	}
+	served := m.host.Mesh.Registrar().(*grpc.Server).GetServiceInfo()
 	services := 0
 	protoregistry.GlobalFiles.RangeFilesByPackage(kvdpb.File_kvdpb_placement_proto.Package(), func(file protoreflect.FileDescriptor) bool {
 		for i := range file.Services().Len() {
 			name := string(file.Services().Get(i).FullName())
 			if !strings.HasSuffix(name, "Admin") && name != "kvdpb.History" && name != "kvdpb.Undo" {
-				require.Contains(t, served, name)
+				_, overGRPC := served[name]
+				require.True(t, overGRPC || m.cluster.Calls.Serves(name), name)
 				services++
 			}
 		}

@@ -34,10 +34,6 @@ type Config struct {
 	Conn  func(host uint64) (grpc.ClientConnInterface, error)
 	// Share turns away the connections that there are no file descriptors for.
 	Share func(net.Listener) net.Listener
-	// Room returns an error if the disk cannot take so many bytes more.
-	Room func(bytes int64) error
-	// Open starts a seat, and does not wait for the others.
-	Open func(Place) (Seat, error)
 	// Forget throws away the raft logs of a tenant whose seat here is closed.
 	Forget func(ctx context.Context, number uint32) error
 	Logger *zap.Logger
@@ -108,8 +104,18 @@ func New(cfg Config) *Tenants {
 	return &Tenants{Admin: admin, Door: d, keeper: k, survey: s, steward: &steward{cfg: &cfg, survey: s}}
 }
 
-// Register serves what other hosts ask of this one.
-func (t *Tenants) Register(r grpc.ServiceRegistrar) {
+// Runtime holds the dependencies that are built after Tenants, because they depend on it.
+type Runtime struct {
+	// Open starts a seat. It does not wait for the other seats.
+	Open func(Place) (Seat, error)
+	// CheckSpace returns an error if the disk cannot take that many more bytes.
+	CheckSpace func(bytes int64) error
+}
+
+// Register completes the construction and registers the service for other hosts. It must be called
+// before Start and before peers can connect.
+func (t *Tenants) Register(r grpc.ServiceRegistrar, runtime Runtime) {
+	t.keeper.runtime = runtime
 	kvdpb.RegisterSeatsServer(r, &seatsServer{keeper: t.keeper, door: t.Door})
 }
 

@@ -41,8 +41,10 @@ const (
 
 // keeper has the seats run that the records put on this host.
 type keeper struct {
-	cfg   *Config
-	ports *ports
+	cfg *Config
+	// runtime is set by Tenants.Register.
+	runtime Runtime
+	ports   *ports
 
 	ctx    context.Context
 	cancel context.CancelFunc

@@ -210,7 +210,7 @@ func (l *local) open(ctx context.Context, fail func(error)) (seat Seat, err erro
 	if err := l.makeDir(); err != nil {
 		return nil, err
 	}
-	return l.k.cfg.Open(Place{Member: l.member, Dir: l.dir, Record: l.record.Load, Fail: fail, Unattended: l.guests.none})
+	return l.k.runtime.Open(Place{Member: l.member, Dir: l.dir, Record: l.record.Load, Fail: fail, Unattended: l.guests.none})
 }
 
 // endTurn lets the next seat start once this one has caught up, unless it has no majority to do so

@@ -41,7 +41,7 @@ func (s *seatsServer) Seed(stream grpc.ClientStreamingServer[kvdpb.SeatsSeedRequ
 // fails goes with the record.
 func (k *keeper) seed(ctx context.Context, head *kvdpb.SeatsSeedRequest, file io.Reader) (size int64, err error) {
 	fileBytes := int64(min(head.FileBytes, maxLimit))
-	if err := errors.Join(k.catchUp(ctx), k.cfg.Room(seedRoom*fileBytes)); err != nil {
+	if err := errors.Join(k.catchUp(ctx), k.runtime.CheckSpace(seedRoom*fileBytes)); err != nil {
 		return 0, err
 	}
 	l := k.seat(head.Number)
@@ -72,7 +72,7 @@ func (k *keeper) seed(ctx context.Context, head *kvdpb.SeatsSeedRequest, file io
 	case <-ctx.Done():
 		return 0, ctx.Err()
 	}
-	if err := k.cfg.Room((seedRoom - 1) * fileBytes); err != nil {
+	if err := k.runtime.CheckSpace((seedRoom - 1) * fileBytes); err != nil {
 		return 0, err
 	}
 	restored, err := backup.RestoreSeat(ctx, backup.RestoreConfig{

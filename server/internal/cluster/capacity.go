@@ -1,0 +1,74 @@
+package cluster
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/kvd-io/kvd/placement/clusterstate"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/server/descriptors"
+	"github.com/kvd-io/kvd/server/safety"
+)
+
+// capacityTimeout bounds the question to another member whether it can take a shard.
+const capacityTimeout = time.Second
+
+// capacity tells whether members have the file descriptors for a further shard.
+type capacity struct {
+	member uint64
+	budget *descriptors.Budget
+	alive  func(member uint64) bool
+	conn   func(member uint64) (grpc.ClientConnInterface, error)
+	view   func() *clusterstate.View
+}
+
+// check fails if one of the members cannot take another shard. A member that does not respond is
+// ignored, because the shard can run without it until it is back.
+func (r *capacity) check(ctx context.Context, members []uint64) error {
+	ctx, cancel := context.WithTimeout(ctx, capacityTimeout)
+	defer cancel()
+	var wg sync.WaitGroup
+	refusals := make([]string, len(members))
+	for i, id := range members {
+		wg.Go(func() { refusals[i] = r.ask(ctx, id) })
+	}
+	wg.Wait()
+	for i, reason := range refusals {
+		if reason != "" {
+			return status.Errorf(codes.FailedPrecondition, "kvd: member %s cannot take another shard: %s", safety.Name(r.view(), members[i]), reason)
+		}
+	}
+	return nil
+}
+
+// ask asks a member why it cannot take another shard; empty if it can, or does not say.
+func (r *capacity) ask(ctx context.Context, member uint64) string {
+	if member == r.member {
+		return r.localRefusal()
+	}
+	if !r.alive(member) {
+		return ""
+	}
+	conn, err := r.conn(member)
+	if err != nil {
+		return ""
+	}
+	resp, err := kvdpb.NewShardsClient(conn).Describe(ctx, &kvdpb.DescribeRequest{})
+	if err != nil {
+		return ""
+	}
+	return resp.NoRoom
+}
+
+// localRefusal says why there is no room on this member; empty if there is.
+func (r *capacity) localRefusal() string {
+	if err := r.budget.Shard(); err != nil {
+		return err.Error()
+	}
+	return ""
+}

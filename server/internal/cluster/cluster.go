@@ -1,0 +1,119 @@
+package cluster
+
+import (
+	"time"
+
+	"github.com/kvd-io/kvd/auth"
+	"github.com/kvd-io/kvd/lease"
+	"github.com/kvd-io/kvd/placement"
+	"github.com/kvd-io/kvd/placement/clusterstate"
+	"github.com/kvd-io/kvd/router"
+	"github.com/kvd-io/kvd/server/config"
+	"github.com/kvd-io/kvd/server/internal/fitness"
+	"github.com/kvd-io/kvd/server/internal/host"
+	"github.com/kvd-io/kvd/server/internal/lifecycle"
+	"github.com/kvd-io/kvd/server/operations"
+	"github.com/kvd-io/kvd/shard"
+	"github.com/kvd-io/kvd/shard/manager"
+	"github.com/kvd-io/kvd/version"
+	"github.com/kvd-io/kvd/watch"
+)
+
+// Timeouts of the shutdown.
+const (
+	// drainTimeout limits the release of the shards, and then the release of the sequencer.
+	drainTimeout = 5 * time.Second
+	// farewellTimeout limits the wait for the requests of other members.
+	farewellTimeout = time.Second
+	// stopTimeout limits the stop of the replicas. A restartable cluster then waits up to
+	// lastStopTimeout for those that are still running.
+	stopTimeout     = 5 * time.Second
+	lastStopTimeout = time.Minute
+)
+
+// Cluster is this member's part of the data path of one cluster. Its exported fields do not change
+// after Open. Components that are built on a Cluster add their shutdown steps to its Stack.
+type Cluster struct {
+	lifecycle.Stack
+	Options
+	Host *host.Host
+	// Config is the host's configuration. Where Options has a setting, that one applies.
+	Config *config.Config
+
+	// The components, in the order of their construction.
+	Calls      *calls
+	Placement  *placement.Node
+	Membership *Membership
+	Auth       *auth.Service
+	Fitness    *fitness.Member
+	Router     *router.Router
+	Hub        *watch.Hub
+	Leases     *lease.Manager
+	Manager    *manager.Manager
+	Operations *operations.Operations
+
+	replicas   replicaTable
+	hooks      hooks
+	leadership leadership
+}
+
+// Open builds the data path and starts the local replica of the placement group. It does not wait
+// for other members.
+func Open(h *host.Host, opts Options) (*Cluster, error) {
+	c := &Cluster{Stack: lifecycle.Stack{Log: opts.Logger}, Options: opts, Host: h, Config: h.Config}
+	for _, step := range []func() error{c.openPlacement, c.openAuth, c.openShards} {
+		if err := step(); err != nil {
+			c.Close()
+			return nil, err
+		}
+	}
+	return c, nil
+}
+
+func (c *Cluster) openAuth() (err error) {
+	c.Auth, err = auth.NewService(auth.Config{
+		Placement: c.Placement, Token: c.AuthToken, TokenTTL: time.Duration(c.Config.AuthTokenTTL) * time.Second,
+		BcryptCost: int(c.Config.BcryptCost), ClientCertAuth: c.ClientCertAuth,
+		RequestTimeout: c.Config.RequestTimeout(), Logger: c.Log.Named("auth"),
+	})
+	if err == nil {
+		c.OnClose(c.Auth.Close)
+	}
+	return err
+}
+
+// Start starts the placement node and the shard replicas.
+func (c *Cluster) Start() {
+	c.Placement.Start()
+	var level version.Level
+	c.OnClose(c.Placement.Subscribe(func(v *clusterstate.View) {
+		c.Manager.Wake()
+		c.Router.MapChanged()
+		c.Hub.MapChanged()
+		c.Auth.Changed()
+		if v.Level() != level {
+			level = v.Level()
+			c.Manager.Each(func(r *shard.Replica) bool {
+				r.LevelRaised()
+				return true
+			})
+		}
+	}))
+	c.Manager.Start()
+}
+
+// Level returns the cluster's compatibility level as this member has applied it.
+func (c *Cluster) Level() version.Level { return c.Placement.View().Level() }
+
+// HandOver transfers this member's shards and the sequencer to other members, as far as they take
+// them. It calls stopClients after it has announced the shutdown and before it transfers anything.
+func (c *Cluster) HandOver(stopClients func()) {
+	c.Placement.Stopping()
+	c.Hub.StopFeeding()
+	stopClients()
+	c.WithTimeout(drainTimeout, "release this member's shards", c.Manager.Drain)
+	c.WithTimeout(drainTimeout, "release the sequencer", c.Placement.Release)
+	// A transfer to this member may have been in flight when it announced the shutdown.
+	c.WithTimeout(drainTimeout, "release this member's shards", c.Manager.Drain)
+	c.WithTimeout(farewellTimeout, "take leave of the other members", c.Router.Farewell)
+}

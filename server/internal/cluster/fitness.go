@@ -1,0 +1,45 @@
+package cluster
+
+import (
+	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/server/internal/fitness"
+)
+
+// openFitness creates the tracker that decides whether this member should own shards.
+func (c *Cluster) openFitness() {
+	c.Fitness = fitness.New(fitness.Config{
+		Election: c.Config.ElectionTimeout, Disk: &c.Host.Disks.Health, Link: c.sequencerLink, Relayed: c.relayedLinks,
+		Conn: c.Calls.To, Changed: c.replicas.wake,
+	})
+	c.hooks.accepts = c.Fitness.AcceptsNow
+	kvdpb.RegisterFitnessServer(c.Calls, c.Fitness)
+}
+
+func (c *Cluster) sequencerLink() fitness.Link {
+	sequencer := c.Placement.SequencerMember()
+	if sequencer == 0 || !c.Alive(sequencer) {
+		return fitness.Missing
+	}
+	if host, err := c.Groups.HostOf(sequencer); err == nil && c.Host.Mesh.Via(host) != 0 {
+		return fitness.Relayed
+	}
+	return fitness.Direct
+}
+
+// sequencerUnreachable reports whether this member knows a sequencer but has no connection to it.
+func (c *Cluster) sequencerUnreachable() bool {
+	sequencer := placementView{Node: c.Placement}.Sequencer()
+	return sequencer != 0 && !c.Alive(sequencer)
+}
+
+func (c *Cluster) relayedLinks() (all []*kvdpb.RelayedLink) {
+	if c.Tenant != nil { // the links belong to the hosts
+		return nil
+	}
+	for _, member := range c.Placement.View().Everybody() {
+		if via := c.Host.Mesh.Via(member); via != 0 {
+			all = append(all, &kvdpb.RelayedLink{MemberId: member, Via: via})
+		}
+	}
+	return all
+}

@@ -1,0 +1,58 @@
+package cluster
+
+import (
+	"context"
+
+	"github.com/kvd-io/kvd/placement"
+)
+
+// hooks are the calls from the data path to components that are built after it. They are registered
+// before Start and before peers can connect, and are read without a lock afterward.
+type hooks struct {
+	// accepts reports whether a member would keep the sequencer.
+	accepts       func(ctx context.Context, member uint64) bool
+	removal       func(ctx context.Context, member uint64) (*placement.Refusal, error)
+	beforeForget  []func(ctx context.Context, revision int64) error
+	leasesChanged []func()
+}
+
+// CheckRemovalWith registers the check whether the cluster still needs a member that is about to be
+// removed. It must be called before Start.
+func (c *Cluster) CheckRemovalWith(f func(ctx context.Context, member uint64) (*placement.Refusal, error)) {
+	c.hooks.removal = f
+}
+
+// BeforeForget registers a function that runs before a physical compaction discards the history
+// below a revision. If it fails, the history is kept. Call BeforeForget before Start.
+func (c *Cluster) BeforeForget(f func(ctx context.Context, revision int64) error) {
+	c.hooks.beforeForget = append(c.hooks.beforeForget, f)
+}
+
+// OnLeasesChanged registers a function that runs after this member has granted or ended a lease. It
+// must not block. Call OnLeasesChanged before Start.
+func (c *Cluster) OnLeasesChanged(f func()) { c.hooks.leasesChanged = append(c.hooks.leasesChanged, f) }
+
+func (h *hooks) acceptsSequencer(ctx context.Context, member uint64) bool {
+	return h.accepts(ctx, member)
+}
+
+func (h *hooks) checkRemoval(ctx context.Context, member uint64) (*placement.Refusal, error) {
+	return h.removal(ctx, member)
+}
+
+// LeasesChanged implements lease.Config.Observer.
+func (h *hooks) LeasesChanged() {
+	for _, f := range h.leasesChanged {
+		f()
+	}
+}
+
+// forget implements router.Config.Forget.
+func (c *Cluster) forget(ctx context.Context, revision int64) error {
+	for _, f := range c.hooks.beforeForget {
+		if err := f(ctx, revision); err != nil {
+			return err
+		}
+	}
+	return c.Placement.Forget(ctx, revision)
+}

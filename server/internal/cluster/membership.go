@@ -1,0 +1,203 @@
+package cluster
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"go.etcd.io/etcd/client/pkg/v3/types"
+	"go.uber.org/zap"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/kvd-io/kvd/placement"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/server/config"
+	"github.com/kvd-io/kvd/server/internal/joining"
+)
+
+// healthInterval is how long a member must have been connected to count as healthy for a membership
+// change. It is the same as in etcd.
+const healthInterval = 5 * time.Second
+
+// Membership changes the members as etcd does. This member first checks what it can see locally,
+// and the replicated state may still reject the change. It implements api.Membership.
+type Membership struct {
+	self      uint64
+	cfg       *config.Config
+	mesh      Mesh
+	placement *placement.Node
+	hooks     *hooks
+	log       *zap.Logger
+	fail      func(error)
+	// started is when this run of the member began.
+	started time.Time
+
+	removeOnce sync.Once
+	removed    chan struct{}
+}
+
+func newMembership(c *Cluster) *Membership {
+	return &Membership{
+		self: c.Identity.Member, cfg: c.Config, mesh: c.Mesh, placement: c.Placement, hooks: &c.hooks,
+		log: c.Log, fail: c.Fail, started: time.Now(), removed: make(chan struct{}),
+	}
+}
+
+// MarkRemoved stops this member, which has learned that it is no longer part of the cluster.
+func (s *Membership) MarkRemoved() {
+	s.removeOnce.Do(func() {
+		close(s.removed)
+		s.log.Warn("this member was removed from the cluster; shutting down")
+		s.fail(joining.ErrRemoved)
+	})
+}
+
+// Removed is closed by MarkRemoved.
+func (s *Membership) Removed() <-chan struct{} { return s.removed }
+
+// connections returns who is connected and since when, this member included.
+func (s *Membership) connections() map[uint64]time.Time {
+	since := map[uint64]time.Time{s.self: {}}
+	for _, p := range s.mesh.Peers() {
+		if p.Connected {
+			since[p.Member] = p.Since
+		}
+	}
+	return since
+}
+
+// health tells who counts as healthy: whoever has been connected for a while, as in etcd; and, once
+// this member has run for as long, whoever is connected and has caught up. A member that has just
+// taken another one's place is as good as any.
+func (s *Membership) health(ctx context.Context) placement.Health {
+	h := placement.Health{Self: s.self, Connected: s.connections(), HealthyBefore: time.Now().Add(-healthInterval)}
+	if s.started.After(h.HealthyBefore) {
+		return h
+	}
+	var mu sync.Mutex
+	var wg sync.WaitGroup
+	for id, since := range maps.Clone(h.Connected) {
+		if since.Before(h.HealthyBefore) {
+			continue
+		}
+		wg.Go(func() {
+			if s.placement.Ready(ctx, id) {
+				mu.Lock()
+				defer mu.Unlock()
+				h.Connected[id] = s.started
+			}
+		})
+	}
+	wg.Wait()
+	return h
+}
+
+// AddMember implements api.Membership.
+func (s *Membership) AddMember(ctx context.Context, peerURLs []string, learner bool) (*kvdpb.Member, []*kvdpb.Member, error) {
+	urls, err := types.NewURLs(peerURLs)
+	if err != nil {
+		return nil, nil, rpctypes.ErrGRPCMemberBadURLs
+	}
+	if s.cfg.StrictReconfigCheck {
+		if err := s.health(ctx).MayAdd(s.placement.Members(), learner); err != nil {
+			return nil, nil, s.refused("add", 0, err)
+		}
+	}
+	added := &kvdpb.Member{Id: placement.MemberID(urls.StringSlice(), time.Now()), PeerUrls: urls.StringSlice(), Learner: learner}
+	all, err := s.placement.AddMember(ctx, added, uint64(s.cfg.MaxLearners))
+	return added, all, err
+}
+
+// RemoveMember implements api.Membership.
+func (s *Membership) RemoveMember(ctx context.Context, id uint64) ([]*kvdpb.Member, error) {
+	if !s.cfg.StrictReconfigCheck {
+		return s.remove(ctx, id, s.placement.ForceRemoveMember)
+	}
+	if err := s.health(ctx).MayRemove(s.placement.Members(), id); err != nil {
+		// Where shards need the member, that says more.
+		if refusal, failed := s.hooks.checkRemoval(ctx, id); failed == nil && refusal != nil {
+			err = status.Error(codes.FailedPrecondition, "kvd: "+refusal.Why)
+		}
+		return nil, s.refused("remove", id, err)
+	}
+	all, err := s.remove(ctx, id, s.placement.RemoveMember)
+	if status.Code(err) == codes.FailedPrecondition {
+		return nil, s.refused("remove", id, err)
+	}
+	return all, err
+}
+
+// remove has a member removed. If it is this one, its end may be all that it hears of that.
+func (s *Membership) remove(ctx context.Context, id uint64, remove func(context.Context, uint64) ([]*kvdpb.Member, error)) (all []*kvdpb.Member, err error) {
+	if id != s.self {
+		return remove(ctx, id)
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		all, err = remove(ctx, id)
+	}()
+	select {
+	case <-done:
+		if err == nil {
+			return all, nil
+		}
+	case <-s.removed:
+		cancel()
+		<-done
+	}
+	select {
+	case <-s.removed:
+		others := slices.DeleteFunc(slices.Clone(s.placement.Members()), func(m *kvdpb.Member) bool { return m.Id == id })
+		return others, nil
+	default:
+		return nil, err
+	}
+}
+
+// UpdateMember implements api.Membership.
+func (s *Membership) UpdateMember(ctx context.Context, id uint64, peerURLs []string) ([]*kvdpb.Member, error) {
+	urls, err := types.NewURLs(peerURLs)
+	if err != nil {
+		return nil, rpctypes.ErrGRPCMemberBadURLs
+	}
+	return s.placement.SetPeerURLs(ctx, id, urls.StringSlice())
+}
+
+// PromoteMember implements api.Membership.
+func (s *Membership) PromoteMember(ctx context.Context, id uint64) ([]*kvdpb.Member, error) {
+	known := s.placement.View().Member(id)
+	switch {
+	case known == nil:
+		if err := s.placement.Barrier(ctx); err != nil {
+			return nil, err
+		}
+		if known = s.placement.View().Member(id); known == nil {
+			return nil, rpctypes.ErrGRPCMemberNotFound
+		}
+	case !known.Learner:
+		return nil, rpctypes.ErrGRPCMemberNotLearner
+	}
+	if known.Learner && !s.placement.Ready(ctx, id) {
+		return nil, rpctypes.ErrGRPCLearnerNotReady
+	}
+	if s.cfg.StrictReconfigCheck {
+		if err := s.health(ctx).MayPromote(s.placement.Members()); err != nil {
+			return nil, s.refused("promote", id, err)
+		}
+	}
+	return s.placement.PromoteMember(ctx, id)
+}
+
+func (s *Membership) refused(what string, id uint64, err error) error {
+	s.log.Warn("rejecting member "+what+" request", zap.String("local-member-id", fmt.Sprintf("%x", s.self)),
+		zap.String("requested-member-"+what+"-id", fmt.Sprintf("%x", id)), zap.Error(err))
+	return err
+}

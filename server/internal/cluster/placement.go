@@ -1,0 +1,147 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+
+	"google.golang.org/grpc"
+
+	"github.com/kvd-io/kvd/multiraft"
+	"github.com/kvd-io/kvd/mvcc"
+	"github.com/kvd-io/kvd/placement"
+	"github.com/kvd-io/kvd/placement/clusterstate"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/server/config"
+	"github.com/kvd-io/kvd/server/internal/groups"
+	"github.com/kvd-io/kvd/server/internal/joining"
+)
+
+// openPlacement creates the placement node, attaches the cluster to its host and starts the local
+// replica of the placement group.
+func (c *Cluster) openPlacement() error {
+	var detach func()
+	c.OnClose(func() {
+		if detach == nil {
+			return
+		}
+		detach()
+		// A replica that did not stop in time would keep the next run from starting.
+		if c.Restartable && !c.Host.ShuttingDown() {
+			c.WithTimeout(lastStopTimeout, "stop the replicas", c.Groups.StopAll)
+		}
+	})
+	replica, err := c.placementReplica()
+	if err != nil {
+		return err
+	}
+	dir := filepath.Join(c.Dir, joining.PlacementDir)
+	corrupt := func(err error) error { return &CorruptStateError{dir, err} }
+	c.OnClose(c.Host.OnCorruption(dir, func(_ string, err error) { c.Fail(corrupt(err)) }))
+	store, err := c.Host.Engine.Open(dir)
+	if errors.Is(err, mvcc.ErrCorrupt) {
+		return corrupt(err)
+	} else if err != nil {
+		return err
+	}
+	c.OnClose(func() { _ = store.Close() }) // a replica that has started closes it first
+	replica.Contains = new(store.AppliedIndex())
+	if err := c.openNode(store, replica.Replica); err != nil {
+		return err
+	}
+	var machine multiraft.StateMachine = c.Placement.Machine()
+	if c.Restartable {
+		// Raft ends the process if it cannot load the state, so the state is checked here first.
+		if _, err := clusterstate.LoadState(placement.NewStorage(store)); err != nil {
+			return corrupt(err)
+		}
+		machine = containedMachine{machine, func(err error) { c.Fail(corrupt(err)) }}
+	}
+	if detach, err = c.Host.Attach(c.Groups.Cluster, c.resident()); err != nil {
+		return err
+	}
+	c.OnClose(func() {
+		c.WithTimeout(stopTimeout, "stop the placement replica", func(ctx context.Context) error {
+			return c.Groups.StopReplica(ctx, placement.Shard, replica.Replica)
+		})
+	})
+	err = c.Groups.StartReplica(replica, func() multiraft.StateMachine { return flushedMachine{machine, store} })
+	if errors.Is(err, multiraft.ErrGap) {
+		return corrupt(err)
+	}
+	return err
+}
+
+// openNode creates the placement node and the services that only need that node.
+func (c *Cluster) openNode(store *mvcc.Store, replica uint64) (err error) {
+	c.Calls = newCalls(c.send)
+	cfg := placement.Config{
+		Member: c.Identity.Member, Replica: replica, Incarnation: c.Identity.Incarnation,
+		Raft: c.Groups.Placement(), ReadMode: placement.ReadLease, Election: c.Config.ElectionTimeout,
+		Open: func() (clusterstate.Storage, error) { return placement.NewStorage(store), nil },
+		Conn: func(to uint64) (grpc.ClientConnInterface, error) { return c.Calls.To(to), nil },
+		Send: c.send, Alive: c.Alive, Accepts: c.hooks.acceptsSequencer, Removal: c.hooks.checkRemoval,
+		RaiseTo: c.Config.RaiseTo, Stamp: c.LevelMark.Raise, Stamped: c.LevelMark.Level,
+		LastWrite: c.Host.Disks.LastWrite.Take(c.Groups.Cluster), Logger: c.Log.Named("placement"),
+	}
+	if c.Config.ReadMode == config.ReadModeQuorum {
+		cfg.ReadMode = placement.ReadQuorum
+	}
+	if birth := c.Identity.Birth; birth != nil {
+		cfg.Init = birth.Init
+	}
+	if c.Placement, err = placement.NewNode(cfg); err != nil {
+		return err
+	}
+	c.OnClose(c.Placement.Close)
+	c.Calls.RegisterService(&kvdpb.Placement_ServiceDesc, c.Placement.Service())
+	c.OnClose(c.Calls.close)
+	c.Membership = newMembership(c)
+	kvdpb.RegisterMembershipServer(c.Mesh.Registrar(), joining.NewService(c.Placement.MembershipService(), c.Membership.AddMember))
+	return nil
+}
+
+// flushedMachine makes a state machine a multiraft.Flusher.
+type flushedMachine struct {
+	multiraft.StateMachine
+	store *mvcc.Store
+}
+
+// Flush drops the error, because a failed store reports it again at the next entry.
+func (m flushedMachine) Flush() { _ = m.store.Flush() }
+
+// placementReplica returns how the local replica of the placement group starts.
+func (c *Cluster) placementReplica() (multiraft.ReplicaConfig, error) {
+	rc, id := multiraft.ReplicaConfig{Shard: placement.Shard}, c.Identity
+	if id.Replica != 0 {
+		// The replica becomes a voter once it has caught up.
+		rc.Replica, rc.Join, rc.NonVoting = id.Replica, true, true
+		return rc, nil
+	}
+	if id.Birth != nil {
+		rc.Replica = id.InitialMember(id.Member).GetReplica()
+		voters := id.Birth.Voters()
+		if _, votes := voters[rc.Replica]; votes {
+			rc.Initial = voters
+		} else {
+			// The voters add the replica as soon as there is a sequencer.
+			rc.Join, rc.NonVoting = true, true
+		}
+		// A single member has no peer to wait for, and a new cluster has no leader that an early
+		// election could disturb.
+		rc.QuickFirstElection = len(id.Birth.Members) == 1 || (id.Fresh && rc.Replica == 1)
+		return rc, nil
+	}
+	// The flags no longer describe the bootstrap, but the Raft log has the replica ID.
+	for replica := uint64(1); replica <= groups.MaxPlacementReplica; replica++ {
+		if c.Groups.HasReplica(placement.Shard, replica) {
+			rc.Replica = replica
+			return rc, nil
+		}
+	}
+	return rc, fmt.Errorf("the data directory %q was initialized for a different cluster than the flags describe, "+
+		"and never joined that cluster: use the --initial-cluster and --initial-cluster-token of its first start, "+
+		"or another --data-dir",
+		c.Config.DataDir)
+}

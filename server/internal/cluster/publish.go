@@ -1,0 +1,85 @@
+package cluster
+
+import (
+	"context"
+	"fmt"
+
+	"go.uber.org/zap"
+
+	"github.com/kvd-io/kvd/version"
+)
+
+// Join returns once this member has caught up with the cluster and has published its name and
+// client URLs.
+func (c *Cluster) Join(ctx context.Context) error {
+	if _, err := c.Placement.Current(ctx); err != nil {
+		return fmt.Errorf("wait for the sequencer: %w", err)
+	}
+	// The cluster takes a published member to be caught up, and may make it a voter.
+	if err := c.Placement.Barrier(ctx); err != nil {
+		return fmt.Errorf("catch up with the cluster: %w", err)
+	}
+	if err := c.publish(ctx); err != nil {
+		return fmt.Errorf("publish this member: %w", err)
+	}
+	return nil
+}
+
+// publish tells the others this member's name, client URLs and zone. One that was removed has
+// nothing to tell, and runs on as long as its replicas are needed: they may be the last.
+func (c *Cluster) publish(ctx context.Context) error {
+	v := c.Placement.View()
+	if v.Departs(c.Identity.Member) {
+		c.Log.Warn("this member was removed, but the cluster still needs its replicas: keep it running until it exits")
+		return nil
+	}
+	zone := c.Config.Zone
+	if zone == "" && c.FindZone != nil {
+		var err error
+		if zone, err = c.FindZone(ctx); err != nil {
+			// A pod stays with its volume, and that in its zone.
+			zone = v.Zone(c.Identity.Member)
+			c.Log.Warn("cannot determine the zone of this pod's node; keeping the previous zone",
+				zap.String("zone", zone), zap.Error(err))
+		}
+	}
+	if me := v.Member(c.Identity.Member); me != nil && me.Publishes(c.Config.Name, c.ClientURLs(), zone) {
+		return nil
+	}
+	tell := func(ctx context.Context) (whole bool, err error) {
+		return c.Placement.Publish(ctx, c.Config.Name, c.ClientURLs(), zone)
+	}
+	whole, err := tell(ctx)
+	if err != nil {
+		return err
+	}
+	if !whole {
+		c.Go(func(ctx context.Context) {
+			if !c.awaitLevel(ctx, version.Level4) {
+				return
+			}
+			if _, err := tell(ctx); ctx.Err() == nil {
+				c.LogError("publish this member's zone", err)
+			}
+		})
+	}
+	if err := c.Placement.Barrier(ctx); err != nil {
+		return fmt.Errorf("catch up with it: %w", err)
+	}
+	return nil
+}
+
+// awaitLevel waits until the cluster has a level; false if ctx ends before.
+func (c *Cluster) awaitLevel(ctx context.Context, level version.Level) bool {
+	for {
+		changed := c.Placement.Changed()
+		if c.Level() >= level {
+			return true
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return false
+		}
+	}
+}

@@ -1,0 +1,145 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync/atomic"
+
+	"github.com/kvd-io/kvd/mvcc"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/router"
+	"github.com/kvd-io/kvd/shard"
+	"github.com/kvd-io/kvd/shard/manager"
+	"github.com/kvd-io/kvd/watch"
+)
+
+// replicaTable gives access to the local replicas to the components that are built before the
+// manager. Until the manager is stored in it, the member has no replicas.
+type replicaTable struct {
+	manager atomic.Pointer[manager.Manager]
+}
+
+// Snapshot implements watch.Stores.
+func (t *replicaTable) Snapshot(id uint64) (watch.Snapshot, error) {
+	var store *mvcc.Store
+	if m := t.manager.Load(); m != nil {
+		store = m.Store(id)
+	}
+	if store == nil {
+		return nil, watch.ErrNoReplica
+	}
+	sn := store.NewSnapshot()
+	if err := sn.Err(); err != nil {
+		sn.Close()
+		return nil, err
+	}
+	return sn, nil
+}
+
+func (t *replicaTable) wake() {
+	if m := t.manager.Load(); m != nil {
+		m.Wake()
+	}
+}
+
+// Fenced reports whether the local replica of a shard must not serve: it has diverged from the
+// other replicas, or it is corrupt and the others can serve in its place.
+func (c *Cluster) Fenced(id uint64) bool {
+	m := c.replicas.manager.Load()
+	return c.Placement.View().Corrupt(id, c.Identity.Member) || m != nil && m.Fenced(id)
+}
+
+// Stores returns the stores of the local replicas that are applying their log.
+func (c *Cluster) Stores() (all []*mvcc.Store) {
+	if m := c.replicas.manager.Load(); m != nil {
+		m.Each(func(r *shard.Replica) bool {
+			if store := r.Store(); store != nil && r.Broken() == nil {
+				all = append(all, store)
+			}
+			return true
+		})
+	}
+	return all
+}
+
+// Reclaim frees the disk space of what this member's replicas have compacted. It visits every
+// replica even after ctx has ended, so that each finishes the work in the background.
+func (c *Cluster) Reclaim(ctx context.Context) (first error) {
+	for _, store := range c.Stores() {
+		// A replica may be removed meanwhile, and a corrupt one is going to be replaced.
+		if err := store.Reclaim(ctx); err != nil && first == nil && !errors.Is(err, mvcc.ErrClosed) && store.Damage() == nil {
+			first = fmt.Errorf("kvd: could not reclaim disk space: %w", err)
+		}
+	}
+	if first != nil && ctx.Err() != nil {
+		return ctx.Err()
+	}
+	return first
+}
+
+// routerReplicas implements router.Replicas.
+type routerReplicas struct {
+	*replicaTable
+	sequencerUnreachable func() bool
+}
+
+func (t routerReplicas) Replica(id uint64) (router.Replica, bool) {
+	if m := t.manager.Load(); m != nil {
+		if found, ok := m.Replica(id); ok {
+			return replica{found, t.sequencerUnreachable}, true
+		}
+	}
+	return nil, false
+}
+
+// The router calls the next three methods only for requests, which arrive after Open has returned.
+
+func (t routerReplicas) Split(ctx context.Context, key []byte) (left, right *kvdpb.Descriptor, err error) {
+	return t.manager.Load().Split(ctx, key)
+}
+
+func (t routerReplicas) CancelSplits(id uint64) [][]byte { return t.manager.Load().CancelSplits(id) }
+
+func (t routerReplicas) CollectedRevision() int64 { return t.manager.Load().CollectedRevision() }
+
+// replica implements router.Replica.
+type replica struct {
+	*shard.Replica
+	sequencerUnreachable func() bool
+}
+
+func (r replica) Status() *kvdpb.ReplicaStatus { return r.report(r.Replica.Status()) }
+
+func (r replica) Brief() *kvdpb.ReplicaStatus { return r.report(r.Replica.Brief()) }
+
+// report shows an owner without a connection to the sequencer as waiting, because it serves
+// nothing.
+func (r replica) report(s *kvdpb.ReplicaStatus) *kvdpb.ReplicaStatus {
+	if shard.Phase(s.Phase).Serves() && r.sequencerUnreachable() {
+		s.Phase = string(shard.PhaseWaiting)
+	}
+	return s
+}
+
+func (r replica) View(ctx context.Context, generation, applied uint64, rev int64) (router.View, error) {
+	c, err := r.Copy(ctx, generation, applied, rev)
+	if errors.Is(err, shard.ErrStaleCopy) || errors.Is(err, mvcc.ErrClosed) {
+		return nil, fmt.Errorf("%w: %w", router.ErrStaleView, err)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return c, nil
+}
+
+// Applied returns the total number of entries that the local replicas have applied.
+func (c *Cluster) Applied() uint64 {
+	sum := c.Placement.View().Index
+	c.Manager.Each(func(r *shard.Replica) bool {
+		index, _ := r.Applied()
+		sum += index
+		return true
+	})
+	return sum
+}

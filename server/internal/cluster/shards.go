@@ -1,0 +1,139 @@
+package cluster
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"github.com/kvd-io/kvd/internal/alarmid"
+	"github.com/kvd-io/kvd/lease"
+	"github.com/kvd-io/kvd/placement"
+	"github.com/kvd-io/kvd/placement/clusterstate"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/router"
+	"github.com/kvd-io/kvd/server/operations"
+	"github.com/kvd-io/kvd/shard"
+	"github.com/kvd-io/kvd/shard/manager"
+	"github.com/kvd-io/kvd/watch"
+)
+
+// openShards creates the components that serve key requests.
+func (c *Cluster) openShards() (err error) {
+	dir := filepath.Join(c.Dir, manager.Dir)
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return fmt.Errorf("create directory of the shards: %w", err)
+	}
+	self, state := c.Identity.Member, placementView{c.Placement, c.Identity.Member}
+	capacity := &capacity{member: self, budget: c.Host.Descriptors, view: c.Placement.View, alive: c.Alive, conn: c.Conn}
+	c.openFitness()
+	c.Router, err = router.New(router.Config{
+		Member: self, Replicas: routerReplicas{&c.replicas, c.sequencerUnreachable}, Placement: c.Placement,
+		Mesh: c.Mesh, Ask: c.Ask, Connected: c.connected, Near: state.zoneReplicas, Fenced: c.Fenced,
+		AuthOff: c.Auth.Off, NoRoom: capacity.localRefusal, Standby: state.standby, Level: c.Level,
+		Compacted: state.compactRevision, CompactedBefore: state.compactedBefore, Oldest: state.Compacted,
+		Forget: c.forget, Reclaim: c.Reclaim,
+		RequestTimeout: c.Config.RequestTimeout(), Election: c.Config.ElectionTimeout, Logger: c.Log.Named("router"),
+	})
+	if err != nil {
+		return err
+	}
+	defer c.OnClose(c.Router.Close) // the router closes before the components that it calls
+	c.Router.Register(c.Mesh.Registrar())
+	c.Router.Register(c.Calls)
+	c.Hub = watch.NewHub(watch.Config{
+		MemberID: self, Stores: &c.replicas, Resolver: c.Router, Revisions: c.Placement, Peers: c.Mesh,
+		Map: func() watch.RangeMap { return c.Placement.Map() }, Leaves: c.Placement.Leaves, Fenced: c.Fenced,
+		ProgressInterval: c.Config.WatchProgressNotifyInterval, RingBytes: c.WatchRingBytes, Memory: c.Memory,
+		Election: c.Config.ElectionTimeout, Logger: c.Log.Named("watch"),
+	})
+	c.OnClose(c.Hub.Close)
+	c.Hub.RegisterFeed(c.Mesh.Registrar())
+	c.openLeases()
+	c.Manager, err = manager.New(manager.Config{
+		Member: self, Incarnation: c.Identity.Incarnation, Dir: dir, Engine: c.Host.Engine, Heads: c.Host.Heads,
+		Raft: c.Groups, Bind: func(id uint64) shard.Raft { return shard.Bind(c.Host.Raft, c.Groups.ID(id)) },
+		Placement: state, Sequencer: c.Placement, Sink: c.Hub, Txns: c.Router, Level: c.Level,
+		Leases: lease.Shards{Manager: c.Leases}, Standby: state.leasesFrozen,
+		Alive: c.Alive, Leaves: c.Placement.Leaves, Strained: c.Host.Raft.Strained, Ask: c.replicaStatus,
+		Room: capacity.check, Seeds: c.Host.Descriptors.Seeds, Fitness: c.Fitness,
+		Fencing: func(uint64) { c.Hub.MapChanged() },
+		Changed: func(id uint64) {
+			c.Router.OwnerChanged(id)
+			c.Hub.OwnerChanged(id)
+		},
+		Election: c.Config.ElectionTimeout, Logger: c.Log.Named("shard"),
+	})
+	if err != nil {
+		return err
+	}
+	c.replicas.manager.Store(c.Manager)
+	c.OnClose(c.Host.OnCorruption(dir, c.Manager.Harm))
+	c.OnClose(func() { c.WithTimeout(stopTimeout, "stop the replicas", c.Manager.Close) })
+	c.Operations = operations.New(operations.Config{
+		Member: self, Incarnation: c.Identity.Incarnation, Tenant: c.Tenant != nil,
+		Placement: c.Placement, Router: c.Router, Manager: c.Manager, Conn: c.Mesh.Conn,
+		Alive: c.Alive, AskReplica: c.replicaStatus, Room: capacity.check, Logger: c.Log,
+	})
+	kvdpb.RegisterLoadsServer(c.Mesh.Registrar(), c.Operations.Balancer())
+	return nil
+}
+
+// placementView answers the questions of the manager and the router from the cluster state, as this
+// member has applied it. It implements manager.Placement.
+type placementView struct {
+	*placement.Node
+	self uint64
+}
+
+func (p placementView) Shards() []*kvdpb.Descriptor {
+	m := p.Map()
+	if len(m.Seeding()) == 0 {
+		return m.Live()
+	}
+	return slices.Concat(m.Live(), m.Seeding())
+}
+
+func (p placementView) Sequencer() uint64 {
+	if own := p.View().Ownership; own.Serving && !own.Released {
+		return own.Member
+	}
+	return 0
+}
+
+func (p placementView) OwnersFollow() bool { return clusterstate.OwnersFollow(p.View().Settings) }
+
+func (p placementView) Corrupt(id, member uint64) bool { return p.View().Corrupt(id, member) }
+
+// Compacted returns the oldest revision that the replicas keep. Because of the history retention,
+// it may be lower than the compact revision that clients see.
+func (p placementView) Compacted() int64 { return p.View().HistoryFloor() }
+
+func (p placementView) compactRevision() int64 { return p.View().CompactRevision }
+
+func (p placementView) compactedBefore(revision int64) int64 {
+	return p.View().CompactedBefore(revision)
+}
+
+func (p placementView) standby() bool { return p.View().Standby() != nil }
+
+// leasesFrozen reports whether leases must not expire. The leases of a standby belong to its
+// source, and those of a cluster that is fenced for a migration continue in the destination.
+func (p placementView) leasesFrozen() bool {
+	return p.standby() || slices.ContainsFunc(p.View().Alarms, func(a *kvdpb.Alarm) bool { return a.Member == alarmid.Fence })
+}
+
+// zoneReplicas lists the other members of this zone that have a readable replica of a shard.
+func (p placementView) zoneReplicas(d *kvdpb.Descriptor) (members []uint64) {
+	v := p.View()
+	zone := v.Zone(p.self)
+	if zone == "" {
+		return nil
+	}
+	for _, r := range d.Replicas {
+		if m := r.Member; m != p.self && v.Zone(m) == zone && !r.Joining && !r.Leaving && !r.Rebuild && !v.Corrupt(d.Shard, m) {
+			members = append(members, m)
+		}
+	}
+	return members
+}

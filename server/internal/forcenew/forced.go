@@ -1,0 +1,324 @@
+package forcenew
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"go.uber.org/zap"
+
+	"github.com/kvd-io/kvd/backup/datadir"
+	"github.com/kvd-io/kvd/multiraft"
+	"github.com/kvd-io/kvd/mvcc"
+	"github.com/kvd-io/kvd/placement"
+	"github.com/kvd-io/kvd/placement/clusterstate"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/server/config"
+	"github.com/kvd-io/kvd/server/internal/groups"
+	"github.com/kvd-io/kvd/server/internal/joining"
+	"github.com/kvd-io/kvd/server/internal/tenants"
+	"github.com/kvd-io/kvd/server/operations"
+	"github.com/kvd-io/kvd/shard/manager"
+	"github.com/kvd-io/kvd/shard/shardstate"
+	"github.com/kvd-io/kvd/version"
+)
+
+// Config holds the parts of a host on which Raft has not started.
+type Config struct {
+	Flags    *config.Config
+	Identity *joining.Identity
+	// Dir is the data directory.
+	Dir    string
+	Engine *mvcc.Engine
+	Logs   *multiraft.Logs
+	Logger *zap.Logger
+}
+
+// Run makes this member the only member of its cluster. After an error, nothing has changed.
+func Run(ctx context.Context, cfg Config) error {
+	first := &forcing{cfg: &cfg, cluster: groups.HostCluster, dir: cfg.Dir, member: cfg.Identity.Member, replica: cfg.Identity.Replica}
+	if err := first.foresee(); err != nil {
+		return err
+	}
+	if first.aloneAlready() {
+		cfg.Logger.Info("--force-new-cluster: this member is already the only member")
+		return nil
+	}
+	if err := first.refuseRunning(ctx); err != nil {
+		return err
+	}
+	if err := first.prepare(); err != nil {
+		return err
+	}
+	if err := cfg.Logs.Survive(append(first.survivors, first.tenants()...)); err != nil {
+		return err
+	}
+	if first.emptyShard {
+		cfg.Logger.Warn("--force-new-cluster: the host cluster's own shard is lost; continuing with an empty one to recover the tenants")
+	}
+	var gone []string
+	for _, other := range first.state.Members {
+		if other.Id != first.member {
+			gone = append(gone, fmt.Sprintf("%x", other.Id))
+		}
+	}
+	cfg.Logger.Warn("forced a new cluster of this member alone: writes that only the other members had are lost, "+
+		"and those members must never be started again",
+		zap.Strings("removed-members", gone), zap.Int("shards", len(first.state.Shards)), zap.Int64("revision", first.revision))
+	return nil
+}
+
+// tenants returns what has the tenants go on with their seats here. One that cannot does not keep
+// the others from it.
+func (f *forcing) tenants() (survivors []multiraft.Survivor) {
+	for _, t := range f.state.Tenants {
+		member, seat := clusterstate.SeatOn(t, f.member)
+		one := &forcing{
+			cfg: f.cfg, cluster: t.Number, member: member, replica: seat.GetReplica(),
+			dir: filepath.Join(f.cfg.Dir, datadir.TenantsName, tenants.DirName(t.Number, member)),
+		}
+		err := errors.New("it has no member on this host: restore a snapshot")
+		if one.replica != 0 {
+			if err = one.foresee(); err == nil && !one.aloneAlready() {
+				err = one.prepare()
+			}
+		}
+		if err != nil {
+			f.cfg.Logger.Warn("--force-new-cluster: cannot recover a tenant", zap.String("tenant", t.Name), zap.Error(err))
+			continue
+		}
+		survivors = append(survivors, one.survivors...)
+	}
+	return survivors
+}
+
+// forcing is a new cluster of one member in the making.
+type forcing struct {
+	cfg *Config
+	// raft, dir and member are the cluster's here: the first one's, or a tenant's.
+	cluster uint32
+	dir     string
+	member  uint64
+	// placement is the log of this member's replica of the placement group, whose id is looked for
+	// if it is 0.
+	placement *multiraft.Log
+	replica   uint64
+	foreseen  *placement.Foreseen
+	state     *kvdpb.PlacementState
+	survivors []multiraft.Survivor
+	// revision and compacted are the largest that the shards tell of.
+	revision, compacted int64
+	// emptyShard is set if the host cluster continues with an empty shard in place of its lost one.
+	emptyShard bool
+}
+
+// foresee computes the placement state at the end of the log.
+func (f *forcing) foresee() error {
+	for id, last := max(f.replica, 1), cmp.Or(f.replica, groups.MaxPlacementReplica); id <= last && f.placement == nil; id++ {
+		log, err := f.cfg.Logs.Log(groups.ID(f.cluster, placement.Shard), id)
+		if err != nil {
+			return err
+		}
+		if log.Last > 0 {
+			f.replica, f.placement = id, log
+		}
+	}
+	dir := filepath.Join(f.dir, joining.PlacementDir)
+	there, err := joining.Exists(dir)
+	if err != nil {
+		return err
+	}
+	if f.placement == nil || !there {
+		return errors.New("this member has no data of the cluster: restore a snapshot")
+	}
+	store, err := f.cfg.Engine.Open(dir)
+	if err != nil {
+		return err
+	}
+	defer func() {
+		if err := store.Close(); err != nil {
+			f.cfg.Logger.Warn("could not close the store of the placement group", zap.Error(err))
+		}
+	}()
+	f.foreseen, err = placement.Foresee(placement.NewStorage(store), func(after uint64, fn func([]byte) error) error {
+		return f.cfg.Logs.Commands(groups.ID(f.cluster, placement.Shard), f.replica, after, fn)
+	})
+	if err != nil {
+		return err
+	}
+	f.state = f.foreseen.State()
+	me := slices.ContainsFunc(f.state.Members, func(m *kvdpb.Member) bool { return m.Id == f.member })
+	switch {
+	case !f.state.Initialized:
+		return errors.New("this member never received the cluster's initial state: restore a snapshot")
+	case !me || !f.placement.Member:
+		return joining.ErrRemoved
+	}
+	return nil
+}
+
+// aloneAlready tells whether there is nobody else. As everything is written at
+// once, this member's groups tell it alike.
+func (f *forcing) aloneAlready() bool {
+	return len(f.state.Members) == 1 && len(f.state.Departing) == 0 && !f.placement.Others
+}
+
+// refuseRunning refuses while another member answers: what is forced would be one
+// of two clusters with one past.
+func (f *forcing) refuseRunning(ctx context.Context) error {
+	var urls []string
+	for _, list := range [][]*kvdpb.Member{f.state.Members, f.state.Departing} {
+		for _, other := range list {
+			if other.Id != f.member {
+				urls = append(urls, other.PeerUrls...)
+			}
+		}
+	}
+	if len(urls) == 0 {
+		return nil
+	}
+	running, err := joining.IsRunning(ctx, f.cfg.Flags, f.cfg.Identity.Cluster, urls)
+	if running {
+		return fmt.Errorf("another member of the cluster is running at one of %s: "+
+			"stop it permanently first, or start this member without --force-new-cluster", strings.Join(urls, ", "))
+	}
+	return err
+}
+
+// surveyShards looks whether every shard has a replica here, and how far they
+// have come.
+func (f *forcing) surveyShards() error {
+	var missing []string
+	var children []uint64
+	known := map[uint64]bool{}
+	for _, id := range f.state.Dead {
+		known[id] = true
+	}
+	for _, d := range f.state.Shards {
+		known[d.Shard] = true
+		s, err := f.surveyShard(d)
+		if err != nil {
+			return fmt.Errorf("shard %d: %w", d.Shard, err)
+		}
+		if s == nil {
+			missing = append(missing, fmt.Sprint(d.Shard))
+			continue
+		}
+		// Whether the left neighbour's replica here has all of the copy, nobody can be
+		// asked any more.
+		if s.Surrendered || d.Merge.GetPhase() == kvdpb.Merge_SURRENDERED {
+			return fmt.Errorf("shard %d was in the middle of a merge that can no longer be canceled: restore a snapshot", d.Shard)
+		}
+		f.revision = max(f.revision, s.Revision)
+		f.compacted = max(f.compacted, s.Compacted)
+		children = append(children, s.Children...)
+	}
+	if len(missing) > 0 {
+		return f.replaceMissing(missing)
+	}
+	for _, id := range children {
+		if !known[id] {
+			return fmt.Errorf("this member's replica of the placement group does not know shard %d, "+
+				"which was split from one of its shards: restore a snapshot", id)
+		}
+	}
+	f.revision = max(f.revision, f.compacted)
+	return nil
+}
+
+// replaceMissing decides what happens when this member has no data of some shards. A host cluster
+// that exists only to run tenants may continue without its one shard, because the tenants cannot be
+// recovered otherwise.
+func (f *forcing) replaceMissing(missing []string) error {
+	lost := fmt.Sprintf("this member has no data of %d of the %d shards (%s)", len(missing), len(f.state.Shards), strings.Join(missing, ", "))
+	switch {
+	case len(f.state.Tenants) == 0 || len(f.state.Shards) != 1 || version.Level(f.state.Level) < version.Level5:
+		return errors.New(lost + ": restore a snapshot")
+	case !neverWritten(f.state) && !f.cfg.Flags.Tenants.DiscardHostKeys:
+		return errors.New(lost + ", and the host cluster may have had keys of its own: " +
+			"use a member that has the shard, or add --force-discard-host-keys to recover the tenants without those keys")
+	}
+	f.emptyShard, f.revision, f.compacted = true, f.state.CompactRevision, f.state.CompactRevision
+	return nil
+}
+
+// neverWritten reports whether the placement state shows that the cluster is still at its first
+// revision.
+func neverWritten(s *kvdpb.PlacementState) bool {
+	later := func(b *kvdpb.RevisionTimes) bool { return b.Revision > clusterstate.FirstRevision || len(b.More) > 0 }
+	return s.CompactRevision <= clusterstate.FirstRevision && !slices.ContainsFunc(s.Times, later) &&
+		!s.Shards[0].Restored && s.Standby == nil && s.Origin == nil
+}
+
+// surveyShard looks at this member's replica of a shard; nil if it holds no data.
+func (f *forcing) surveyShard(d *kvdpb.Descriptor) (*shardstate.Survey, error) {
+	mine, ok := operations.MemberOf(d, f.member)
+	if !ok {
+		return nil, nil
+	}
+	replica := mine.Replica
+	dir := manager.StoreDir(filepath.Join(f.dir, manager.Dir), d.Shard, replica)
+	there, err := joining.Exists(dir)
+	if err != nil {
+		return nil, err
+	}
+	log, err := f.cfg.Logs.Log(groups.ID(f.cluster, d.Shard), replica)
+	if err != nil {
+		return nil, err
+	}
+	began := slices.ContainsFunc(d.Initial, func(r *kvdpb.Replica) bool { return r.Replica == replica })
+	switch {
+	case !there && d.Phase == kvdpb.Descriptor_SEEDING:
+		// Its data is the parent's still: the split goes on, or is given up.
+		return &shardstate.Survey{}, nil
+	case !there, log.Last > 0 && !log.Member:
+		return nil, nil
+	}
+	s, err := f.surveyStore(d.Shard, replica, dir)
+	if err != nil {
+		return nil, err
+	}
+	// What a replica of a group that began with nothing has is in its log; one that
+	// began with a seed, or joined, has it in its store.
+	seeded := d.Parent != 0 || d.Restored
+	if !s.Begun && (seeded || !log.Whole) {
+		return nil, nil
+	}
+	if log.Last > 0 {
+		f.survivors = append(f.survivors, multiraft.Survivor{Shard: groups.ID(f.cluster, d.Shard), Replica: replica})
+		return s, nil
+	}
+	// A seed that was not started yet begins the group; a log that was lost may have
+	// held more than there is.
+	started, err := manager.WasStarted(filepath.Join(f.dir, manager.Dir), d.Shard, replica)
+	if err != nil || started || !began {
+		return nil, err
+	}
+	return s, nil
+}
+
+func (f *forcing) surveyStore(id, replica uint64, dir string) (s *shardstate.Survey, err error) {
+	store, err := f.cfg.Engine.Open(dir)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { err = errors.Join(err, store.Close()) }()
+	if s, err = shardstate.SurveyStore(store); err != nil {
+		return nil, err
+	}
+	return s, f.cfg.Logs.Commands(groups.ID(f.cluster, id), replica, store.AppliedIndex(), s.Add)
+}
+
+// prepare finds all that has to be written to make this member the only one.
+func (f *forcing) prepare() error {
+	if err := f.surveyShards(); err != nil {
+		return err
+	}
+	cmd, err := f.foreseen.ForceNewCluster(&kvdpb.ForceNewCluster{Member: f.member, Revision: f.revision, CompactRevision: f.compacted, EmptyShard: f.emptyShard})
+	f.survivors = append(f.survivors, multiraft.Survivor{Shard: groups.ID(f.cluster, placement.Shard), Replica: f.replica, Command: cmd})
+	return err
+}

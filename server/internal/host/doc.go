@@ -1,0 +1,8 @@
+// Package host owns what a process has only once, however many clusters run in it: the data
+// directory and its disks, the file descriptor budget, the storage engine, the peer port and the
+// Raft log.
+//
+// The host does not import the clusters. A cluster registers for the events that concern it
+// ([Host.Attach], [Host.OnCorruption]), and the host drops events for which nothing is registered.
+// Peers can connect only after [Host.Listen].
+package host

@@ -1,0 +1,158 @@
+package host
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
+
+	"go.uber.org/zap"
+	"google.golang.org/grpc/stats"
+
+	"github.com/kvd-io/kvd/backup/datadir"
+	"github.com/kvd-io/kvd/internal/room"
+	"github.com/kvd-io/kvd/multiraft"
+	"github.com/kvd-io/kvd/multiraft/peer"
+	"github.com/kvd-io/kvd/mvcc"
+	"github.com/kvd-io/kvd/server/config"
+	"github.com/kvd-io/kvd/server/descriptors"
+	"github.com/kvd-io/kvd/server/internal/joining"
+	"github.com/kvd-io/kvd/server/internal/lifecycle"
+	"github.com/kvd-io/kvd/server/internal/tunnel"
+	"github.com/kvd-io/kvd/server/space"
+	"github.com/kvd-io/kvd/shard"
+	"github.com/kvd-io/kvd/shard/manager"
+)
+
+// runsFile counts the runs of the members.
+const runsFile = "runs.json"
+
+// Host holds the resources that all clusters of a process share. Its exported fields do not change
+// after Open.
+type Host struct {
+	lifecycle.Stack
+	Config *config.Config
+	// Identity is that of this process in the host cluster.
+	Identity    *joining.Identity
+	Dir         *datadir.Dir
+	Runs        *peer.Runs
+	Disks       *Disks
+	Roster      *Roster
+	Descriptors *descriptors.Budget
+	Engine      *mvcc.Engine
+	Mesh        *peer.Mesh
+	Raft        *multiraft.Host
+	// Heads is the cache of newest key versions, and Responses the memory for large responses.
+	Heads     *shard.Heads
+	Responses *room.Room
+	// Tracing creates the spans of gRPC calls. It is nil if tracing is off.
+	Tracing stats.Handler
+
+	residents residents
+	// tunnels is registered by Listen, before the mesh accepts calls.
+	tunnels *tunnel.Set
+	status  status
+}
+
+// status tracks the failure and the shutdown of a host.
+type status struct {
+	stopping atomic.Bool
+	failed   chan error
+	failOnce sync.Once
+	// abort cancels the startup.
+	abort context.CancelCauseFunc
+}
+
+// Open opens the host. A failure of the host calls abort, which has to cancel ctx. Until Started
+// is called, the end of ctx also fails the writes that wait for disk space.
+func Open(ctx context.Context, cfg *config.Config, abort context.CancelCauseFunc) (*Host, error) {
+	h := &Host{Config: cfg, status: status{failed: make(chan error, 1), abort: abort}}
+	h.Log = cmp.Or(cfg.Logger, zap.NewNop())
+	// The peer port opens before the Raft log, so that a port conflict is reported early.
+	for _, step := range []func(context.Context) error{
+		h.openDirectory, h.openEngine, h.forceNewCluster, h.openMesh, h.openRaft, h.openTracing,
+	} {
+		if err := step(ctx); err != nil {
+			h.Close()
+			return nil, err
+		}
+	}
+	return h, nil
+}
+
+// Started detaches the host from the context of Open. It returns false if that context has ended.
+func (h *Host) Started() bool { return h.Disks.detach() }
+
+// Fail reports that this process cannot continue. Only the first call has an effect.
+func (h *Host) Fail(err error) {
+	h.status.failOnce.Do(func() {
+		err = h.explain(err)
+		h.status.failed <- err
+		h.status.abort(err)
+	})
+}
+
+// Failed delivers the error of Fail.
+func (h *Host) Failed() <-chan error { return h.status.failed }
+
+// BeginShutdown records that all clusters are about to stop, and Raft with them.
+func (h *Host) BeginShutdown() { h.status.stopping.Store(true) }
+
+// ShuttingDown reports whether BeginShutdown was called.
+func (h *Host) ShuttingDown() bool { return h.status.stopping.Load() }
+
+func (h *Host) openDirectory(ctx context.Context) (err error) {
+	if h.Dir, err = datadir.Open(h.Config.DataDir); err != nil {
+		return err
+	}
+	h.OnClose(func() { h.LogError("close data directory", h.Dir.Close()) })
+	if err := h.openDisks(ctx); err != nil {
+		return err
+	}
+	id, err := joining.Identify(ctx, h.Config, h.Dir)
+	if err != nil {
+		return err
+	}
+	h.Identity, h.Roster = id, newRoster(h.Config, id)
+	// A forced new cluster continues without the other members, even if they know a newer run.
+	h.Runs, err = peer.OpenRuns(h.Dir.Join(runsFile))
+	if err != nil && !(h.Config.ForceNewCluster && errors.Is(err, peer.ErrOutlived)) {
+		return h.explain(err)
+	}
+	id.Incarnation = h.Runs.Incarnation(id.Incarnation)
+	dir := zap.String("data-dir", h.Config.DataDir)
+	if others := h.Dir.Others(); len(others) > 0 {
+		h.Log.Info("left alone what lies in the new data directory", dir, zap.Strings("names", others))
+	}
+	h.Log.Info("opened the data directory", dir,
+		zap.String("cluster-id", fmt.Sprintf("%x", id.Cluster)), zap.String("local-member-id", fmt.Sprintf("%x", id.Member)))
+	return nil
+}
+
+func (h *Host) openEngine(context.Context) error {
+	// The descriptor budget limits the engine, and counts the engine's stores once it exists.
+	var opened atomic.Pointer[mvcc.Engine]
+	err := h.openDescriptors(func() int {
+		if engine := opened.Load(); engine != nil {
+			return engine.OpenStores()
+		}
+		return 0
+	})
+	if err != nil {
+		return err
+	}
+	engine, err := mvcc.NewEngine(mvcc.EngineOptions{
+		CacheBytes: h.Config.BlockCacheBytes, MemtableBudget: space.MemtableShare(h.Config.DataDir, h.Config.MemtableBytes),
+		FS: h.Disks.storeFS(h.Descriptors), OpenTables: h.Descriptors.Tables,
+		Logger: h.Log.Named("mvcc"), OnFailure: h.Fail, OnDamage: h.residents.storeCorrupt,
+	})
+	if err != nil {
+		return fmt.Errorf("open storage engine: %w", err)
+	}
+	opened.Store(engine)
+	h.Engine, h.Heads, h.Responses = engine, manager.HeadsFor(engine), room.New(0)
+	h.OnClose(func() { h.LogError("close storage engine", engine.Close()) })
+	return nil
+}

@@ -1,0 +1,82 @@
+package host
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/kvd-io/kvd/multiraft"
+	"github.com/kvd-io/kvd/multiraft/peer"
+	"github.com/kvd-io/kvd/placement"
+	"github.com/kvd-io/kvd/server/internal/joining"
+)
+
+// A member's raft log holds what it has voted and acknowledged. Without it, or with an older one,
+// it would vote twice and bring back a past. So it does not start then, and says what to do.
+
+// explain adds to an error about a raft log that is lost or damaged, or about a directory that is
+// not the newest, what the operator can do.
+func (h *Host) explain(err error) error {
+	if errors.Is(err, peer.ErrOutlived) {
+		return fmt.Errorf("%w. It is missing writes that the member has acknowledged and must not be used: "+
+			"stop this process, and start the member on its newest data directory; %s", err, h.rejoin())
+	}
+	if !errors.Is(err, multiraft.ErrLogLost) && !errors.Is(err, multiraft.ErrLogCorrupt) {
+		return err
+	}
+	var ways []string
+	if errors.Is(err, multiraft.ErrLogLost) {
+		where := "if its directory was moved or is not mounted, restore it and start again"
+		if h.Config.WALDir != "" {
+			where = fmt.Sprintf("if --wal-dir %s is not mounted or is the wrong directory, mount the correct one and start again",
+				h.Config.WALDir)
+		}
+		ways = append(ways, where)
+	}
+	others, known := h.others()
+	if others > 0 || !known {
+		ways = append(ways, h.rejoin())
+	}
+	if others == 0 {
+		ways = append(ways, fmt.Sprintf("if this is the only member, restore the whole data directory from a copy, "+
+			"or restore a snapshot into a new directory (kvctl snapshot restore FILE --name %s --data-dir NEW ...)", h.Config.Name))
+	}
+	return fmt.Errorf(
+		"%w. The member cannot start safely, because only its raft log records its votes and the writes that it acknowledged: %s",
+		err, strings.Join(ways, "; "))
+}
+
+// rejoin says how this member is replaced by a new one.
+func (h *Host) rejoin() string {
+	flags := "an empty --data-dir"
+	if h.Config.WALDir != "" {
+		flags += " and --wal-dir"
+	}
+	return fmt.Sprintf("if other members are running, replace this member: kvctl member remove %x, "+
+		"then kvctl member add %s --peer-urls=%s, then start it with %s and --initial-cluster-state existing",
+		h.Identity.Member, h.Config.Name, strings.Join(h.Config.AdvertisePeerURLs.StringSlice(), ","), flags)
+}
+
+// others counts the other members, as far as this one has stored them.
+func (h *Host) others() (n int, known bool) {
+	if h.Roster.hostCluster.Load() != nil {
+		if v := h.Roster.view(); v.Initialized() {
+			return len(v.Members) - 1, true
+		}
+		return 0, false
+	}
+	dir := h.Dir.Join(joining.PlacementDir)
+	if there, err := joining.Exists(dir); err != nil || !there || h.Engine == nil {
+		return 0, false
+	}
+	store, err := h.Engine.Open(dir)
+	if err != nil {
+		return 0, false
+	}
+	defer func() { h.LogError("close the store of the placement group", store.Close()) }()
+	stored, err := placement.Foresee(placement.NewStorage(store), func(uint64, func([]byte) error) error { return nil })
+	if err != nil || !stored.State().Initialized {
+		return 0, false
+	}
+	return len(stored.State().Members) - 1, true
+}

@@ -1,0 +1,71 @@
+package host
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+
+	"google.golang.org/grpc"
+
+	"github.com/kvd-io/kvd/multiraft/peer"
+	"github.com/kvd-io/kvd/placement"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/server/internal/tunnel"
+)
+
+// openMesh opens the peer port, but accepts no connections yet.
+func (h *Host) openMesh(context.Context) error {
+	opened, err := h.Config.ListenPeers()
+	if err != nil {
+		return err
+	}
+	ports := make([]net.Listener, len(opened))
+	for i, l := range opened {
+		ports[i] = l.Listener
+	}
+	clientTLS, err := h.Config.PeerClientTLS()
+	relayedTLS, relayedErr := h.Config.PeerServerTLS()
+	if err = errors.Join(err, relayedErr); err == nil {
+		h.Mesh, err = peer.New(peer.Config{
+			ClusterID: h.Identity.Cluster, MemberID: h.Identity.Member, Incarnation: h.Identity.Incarnation,
+			Listeners: ports, Admit: h.Descriptors.Peer, ClientTLS: clientTLS, RelayedTLS: relayedTLS,
+			Addresses: h.Roster.peerURLs, Reachable: h.Roster.OwnURLs, Allowed: h.Roster.allowed,
+			Members: h.Roster.certificateHolders(), Began: h.Roster.hasServed, Level: h.Roster.level,
+			Open: []string{placement.DescribeMethod, kvdpb.Membership_Join_FullMethodName},
+			Runs: h.Runs, OnOutlived: h.Fail, OnRemoved: h.residents.hostRemoved,
+			Unknown:   func(_ any, call grpc.ServerStream) error { return h.tunnels.Serve(call) },
+			Heartbeat: h.Config.HeartbeatInterval, Logger: h.Log.Named("peer"),
+		})
+	}
+	if err != nil {
+		for _, l := range ports {
+			err = errors.Join(err, l.Close())
+		}
+		return fmt.Errorf("open peer port: %w", err)
+	}
+	h.OnClose(h.Mesh.Close)
+	return nil
+}
+
+// Listen accepts peer connections. It passes the tenants' frames and calls to tunnels, and all
+// other frames to the host cluster. All gRPC services must be registered before.
+func (h *Host) Listen(hostCluster tunnel.Receiver, tunnels *tunnel.Set) error {
+	h.tunnels = tunnels
+	h.Mesh.Handle(peer.ChannelRequest, func(from uint64, frame []byte) {
+		if len(frame) > 0 && frame[0] == tunnel.Frame {
+			tunnels.Receive(from, frame)
+		} else {
+			hostCluster.Frame(from, frame)
+		}
+	})
+	// Raft has been dialing peers since its first replica started. No request was waiting on the
+	// connections that were lost until now.
+	h.Mesh.NotifyDown(hostCluster.Down)
+	h.Mesh.NotifyAccepted(hostCluster.Accepted)
+	if err := h.Mesh.Start(); err != nil {
+		return fmt.Errorf("start peer port: %w", err)
+	}
+	h.Disks.reserveBallast()
+	return nil
+}

@@ -1,0 +1,65 @@
+package host
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/kvd-io/kvd/multiraft"
+	"github.com/kvd-io/kvd/server/internal/forcenew"
+	"github.com/kvd-io/kvd/server/internal/joining"
+)
+
+// logConfig returns the part of the Raft configuration that locates and identifies the log.
+func (h *Host) logConfig() multiraft.Config {
+	return multiraft.Config{
+		Dir: h.Dir.Join(joining.RaftDir), WALDir: h.Disks.wal, Used: h.Identity.LogUsed,
+		MemberID: h.Identity.Member, DeploymentID: h.Identity.Cluster,
+		FS: h.Disks.logFS(h.Descriptors), LogMemtableBytes: h.Disks.logMemtableBytes(),
+		OnFatal: h.Fail, Logger: h.Log.Named("raft"),
+	}
+}
+
+func (h *Host) openRaft(context.Context) (err error) {
+	cfg := h.logConfig()
+	h.Disks.LastWrite.at = multiraft.LastWrite(cfg.Dir, cfg.WALDir)
+	cfg.Mesh, cfg.Level, cfg.UnsafeNoFsync = h.Mesh, h.Dir.Level, h.Config.UnsafeNoFsync
+	cfg.Heartbeat, cfg.Election, cfg.PreVote = h.Config.HeartbeatInterval, h.Config.ElectionTimeout, h.Config.PreVote
+	cfg.SnapshotEntries, cfg.CompactionOverhead = h.Config.SnapshotCount, h.Config.SnapshotCatchUpEntries
+	cfg.Home, cfg.OnLeader, cfg.OnReplica = h.residents.home, h.residents.onLeader, h.residents.onReplica
+	cfg.Room, cfg.AwaitSpace = h.Disks.awaitStartupSpace, h.Disks.awaitSpace
+	cfg.OpenLogTables, cfg.AwaitDescriptor = h.Descriptors.LogTables, h.Descriptors.Crowded
+	if h.Raft, err = multiraft.NewHost(cfg); err != nil {
+		return h.explain(fmt.Errorf("open raft log: %w", err))
+	}
+	h.OnClose(h.Raft.Close)
+	h.OnClose(h.Disks.stopWaiting)
+	return nil
+}
+
+// forceNewCluster carries out --force-new-cluster, if it is set.
+func (h *Host) forceNewCluster(ctx context.Context) error {
+	if !h.Config.ForceNewCluster {
+		return nil
+	}
+	logs, err := multiraft.OpenLogs(h.logConfig())
+	switch {
+	case err != nil:
+		err = h.explain(fmt.Errorf("open raft log: %w", err))
+	case logs == nil:
+		h.Log.Info("--force-new-cluster: there is no existing cluster in this data directory")
+	default:
+		err = forcenew.Run(ctx, forcenew.Config{
+			Flags: h.Config, Identity: h.Identity, Dir: h.Dir.Join(), Engine: h.Engine, Logs: logs, Logger: h.Log,
+		})
+		err = errors.Join(err, logs.Close())
+	}
+	if errors.Is(err, multiraft.ErrUnrecovered) {
+		err = fmt.Errorf("%w: start this member briefly without the flag so that it installs the snapshot, "+
+			"then force the new cluster again", err)
+	}
+	if err != nil {
+		return fmt.Errorf("--force-new-cluster: %w; nothing was changed", err)
+	}
+	return h.Runs.Renew()
+}

@@ -1,0 +1,138 @@
+package host
+
+import (
+	"fmt"
+	"iter"
+	"slices"
+	"sync/atomic"
+
+	"github.com/kvd-io/kvd/multiraft/peer"
+	"github.com/kvd-io/kvd/placement/clusterstate"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/server/config"
+	"github.com/kvd-io/kvd/server/internal/joining"
+	"github.com/kvd-io/kvd/version"
+)
+
+// Roster tells the mesh which hosts exist and where they are. It uses the member list of the host
+// cluster, and the flags and the data directory until that list is available.
+type Roster struct {
+	cfg *config.Config
+	id  *joining.Identity
+	// hostCluster is registered by Host.Attach.
+	hostCluster atomic.Pointer[Resident]
+	confirmed   chan struct{}
+}
+
+func newRoster(cfg *config.Config, id *joining.Identity) *Roster {
+	return &Roster{cfg: cfg, id: id, confirmed: make(chan struct{})}
+}
+
+// Confirm records that this member has caught up, so that the member list is current. Call it once.
+func (r *Roster) Confirm() { close(r.confirmed) }
+
+// Confirmed is closed by Confirm.
+func (r *Roster) Confirmed() <-chan struct{} { return r.confirmed }
+
+// view returns the state of the host cluster, which is empty until that cluster is attached.
+func (r *Roster) view() *clusterstate.View {
+	if c := r.hostCluster.Load(); c != nil {
+		return (*c).View()
+	}
+	return &clusterstate.View{}
+}
+
+// peerURLs are where the mesh may find a member. As long as the cluster has not answered, that is
+// also where --initial-cluster has it: all members may have moved while none ran.
+func (r *Roster) peerURLs(member uint64) []string {
+	v := r.view()
+	if known := v.Peer(member); known != nil {
+		select {
+		case <-r.confirmed:
+			return known.PeerUrls
+		default:
+		}
+		if known.Name == "" {
+			return known.PeerUrls
+		}
+		return union(known.PeerUrls, r.cfg.InitialPeerURLs(known.Name))
+	}
+	if v.Initialized() {
+		return nil
+	}
+	for _, p := range r.id.Peers {
+		if uint64(p.MemberID) == member {
+			return p.PeerURLs
+		}
+	}
+	return r.id.InitialMember(member).GetPeerUrls()
+}
+
+// OwnURLs are the peer URLs that this member tells the others: those of the member list, and
+// those that it was given.
+func (r *Roster) OwnURLs() []string {
+	own := r.cfg.AdvertisePeerURLs.StringSlice()
+	if me := r.view().Member(r.id.Member); me != nil {
+		return union(me.PeerUrls, own)
+	}
+	return own
+}
+
+func union(a, b []string) []string {
+	all := slices.Clone(a)
+	for _, url := range b {
+		if !slices.Contains(all, url) {
+			all = append(all, url)
+		}
+	}
+	return all
+}
+
+// peerCount is how many other members there are, as far as is known.
+func (r *Roster) peerCount() int {
+	n := len(r.id.Peers)
+	if r.id.Birth != nil {
+		n = len(r.id.Birth.Members) - 1
+	}
+	if v := r.view(); v.Initialized() {
+		// Members that are leaving are connected until they are gone; this one may be leaving.
+		n = len(v.Members) + len(v.Departing) - 1
+	}
+	return max(n, 0)
+}
+
+// certificateHolders returns what tells the mesh whose certificates are whose; nil where
+// --peer-skip-client-san-verification says not to look.
+func (r *Roster) certificateHolders() func() iter.Seq2[uint64, []string] {
+	if r.cfg.PeerTLS.SkipClientSANVerify {
+		return nil
+	}
+	return func() iter.Seq2[uint64, []string] {
+		return func(yield func(uint64, []string) bool) {
+			v := r.view()
+			for _, members := range [2][]*kvdpb.Member{v.Members, v.Departing} {
+				for _, member := range members {
+					if !yield(member.Id, member.PeerUrls) {
+						return
+					}
+				}
+			}
+		}
+	}
+}
+
+// allowed refuses members that the cluster does not know.
+func (r *Roster) allowed(member uint64) error {
+	v := r.view()
+	switch {
+	case v.Removed(member):
+		return peer.ErrRemoved
+	case v.Initialized() && v.Peer(member) == nil:
+		return fmt.Errorf("member %x is not part of the cluster", member)
+	}
+	return nil
+}
+
+func (r *Roster) hasServed(member uint64) bool { return joining.HasServed(r.view().Peer(member)) }
+
+func (r *Roster) level() version.Level { return r.view().Level() }

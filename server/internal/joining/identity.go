@@ -1,0 +1,219 @@
+package joining
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/kvd-io/kvd/backup/datadir"
+	"github.com/kvd-io/kvd/placement/clusterstate"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/server/config"
+	"github.com/kvd-io/kvd/shard/manager"
+)
+
+// Identity says which member of which cluster a process or seat is.
+type Identity struct {
+	Cluster, Member, Incarnation uint64
+	// Birth is the bootstrap configuration. It is nil if the flags no longer match the data
+	// directory, which is normal because members and URLs change.
+	Birth *clusterstate.Cluster
+	// Fresh is set at the first start of the directory, and LogUsed if its Raft log has been used.
+	Fresh, LogUsed bool
+	// Unverified is set if neither the name nor the bootstrap flags match the directory. The caller
+	// then has to compare the peer URLs with the member list.
+	Unverified bool
+	// Replica is the ID of the local placement replica if the member joined a running cluster, and
+	// otherwise zero. Peers are the members that the cluster had then.
+	Replica uint64
+	Peers   []datadir.Peer
+}
+
+// InitialMember returns a member of the bootstrap configuration, or nil.
+func (id *Identity) InitialMember(member uint64) *kvdpb.Member {
+	if id.Birth != nil {
+		for _, m := range id.Birth.Members {
+			if m.Id == member {
+				return m
+			}
+		}
+	}
+	return nil
+}
+
+// Identify returns the identity of this process. It reads the stamp of the data directory. For a
+// new directory, it uses the flags or asks a running cluster, and writes the stamp.
+func Identify(ctx context.Context, cfg *config.Config, dir *datadir.Dir) (*Identity, error) {
+	id, err := identify(ctx, cfg, dir)
+	if err != nil {
+		return nil, err
+	}
+	// The stores are created after the Raft log, so they show whether the log has been used.
+	stores, err := Exists(dir.Join(PlacementDir))
+	started, startedErr := manager.AnyStarted(dir.Join(manager.Dir))
+	log, logErr := Exists(dir.Join(RaftDir))
+	if err := errors.Join(err, startedErr, logErr); err != nil {
+		return nil, fmt.Errorf("read the data directory: %w", err)
+	}
+	if id.LogUsed = stores || started; id.LogUsed || id.Fresh || log {
+		return id, nil
+	}
+	// Either the first start ended early, or only the stamp is left. The peers know which.
+	peers := id.Peers
+	if id.Birth != nil {
+		peers = PeersOf(id.Birth.Members)
+	}
+	_, err = ProbePeers(ctx, cfg, id.Cluster, id.Member, peers)
+	return id, err
+}
+
+func identify(ctx context.Context, cfg *config.Config, dir *datadir.Dir) (*Identity, error) {
+	incarnation, err := datadir.NewIncarnation()
+	if err != nil {
+		return nil, err
+	}
+	stamp := dir.Stamp()
+	if stamp == nil || stamp.Left {
+		first := firstIdentity
+		if stamp != nil {
+			first = func(ctx context.Context, cfg *config.Config) (*Identity, *datadir.Stamp, error) {
+				return comeBack(ctx, cfg, dir)
+			}
+		}
+		id, s, err := first(ctx, cfg)
+		if err != nil {
+			return nil, err
+		}
+		id.Incarnation, id.Fresh = incarnation, true
+		return id, dir.WriteStamp(*s)
+	}
+	if id, err := restoredIdentity(cfg, dir, stamp, incarnation); id != nil || err != nil {
+		return id, err
+	}
+	id := &Identity{Cluster: uint64(stamp.ClusterID), Member: uint64(stamp.MemberID), Incarnation: incarnation, Replica: stamp.Replica, Peers: stamp.Peers}
+	// A member that was renamed since may still have its first name in --initial-cluster.
+	for _, name := range []string{cfg.Name, stamp.Name} {
+		for _, birth := range birthsOf(ctx, cfg, name) {
+			if birth.ID == id.Cluster {
+				id.Birth = birth
+				return id, nil
+			}
+		}
+	}
+	id.Unverified = stamp.Name != cfg.Name
+	return id, nil
+}
+
+// birthsOf are the clusters that the flags may describe for a member of some name; none if they
+// describe none that is being born.
+func birthsOf(ctx context.Context, cfg *config.Config, name string) []*clusterstate.Cluster {
+	named := *cfg
+	named.Name = name
+	b, err := named.Bootstrap(ctx)
+	if err != nil || !b.New {
+		return nil
+	}
+	births, err := birthsBy(cfg, b)
+	if err != nil {
+		return nil
+	}
+	return births
+}
+
+// birthsBy are the cluster that is being born and, if the first release read its token as another
+// one, the cluster that members of that release take it for.
+func birthsBy(cfg *config.Config, b *config.Bootstrap) ([]*clusterstate.Cluster, error) {
+	tokens := []string{b.Token}
+	if b.FormerToken != "" {
+		tokens = append(tokens, b.FormerToken)
+	}
+	births := make([]*clusterstate.Cluster, len(tokens))
+	for i, token := range tokens {
+		var err error
+		if births[i], err = clusterstate.Bootstrap(b.Members.String(), token, cfg.InitialSplitKeys); err != nil {
+			return nil, err
+		}
+	}
+	return births, nil
+}
+
+// firstIdentity is the identity of a fresh directory, and the stamp for it.
+func firstIdentity(ctx context.Context, cfg *config.Config) (*Identity, *datadir.Stamp, error) {
+	if cfg.JoinsByItself() {
+		return joinByItself(ctx, cfg)
+	}
+	b, err := cfg.Bootstrap(ctx)
+	if err != nil {
+		return nil, nil, err
+	}
+	var j *joined
+	if b.New {
+		j, err = joinIfRunning(ctx, cfg)
+	} else {
+		j, err = join(ctx, cfg, b)
+	}
+	switch {
+	case err != nil:
+		return nil, nil, err
+	case j == nil || j.awaitsFounder():
+		return bornIdentity(ctx, cfg, b, j)
+	}
+	id, stamp := j.identity(cfg.Name)
+	return id, stamp, nil
+}
+
+// joinByItself is firstIdentity for a member of which the flags know no cluster but that at --join.
+func joinByItself(ctx context.Context, cfg *config.Config) (*Identity, *datadir.Stamp, error) {
+	j, err := askToJoin(ctx, cfg)
+	switch {
+	case err != nil:
+		return nil, nil, err
+	case j.awaitsFounder():
+		return nil, nil, j.errNotAsFounded()
+	}
+	id, stamp := j.identity(cfg.Name)
+	return id, stamp, nil
+}
+
+// bornIdentity is the identity of a member that the cluster begins with. running is that cluster if
+// it is known to have begun without this member, and else nil.
+func bornIdentity(ctx context.Context, cfg *config.Config, b *config.Bootstrap, running *joined) (*Identity, *datadir.Stamp, error) {
+	births, err := birthsBy(cfg, b)
+	if err != nil {
+		return nil, nil, err
+	}
+	if running != nil {
+		births = slices.DeleteFunc(births, func(birth *clusterstate.Cluster) bool { return birth.ID != running.id })
+		if len(births) == 0 {
+			return nil, nil, running.errNotAsFounded()
+		}
+	}
+	birth := births[0]
+	for _, possible := range births {
+		expected, err := ProbePeers(ctx, cfg, possible.ID, possible.Member(cfg.Name).Id, PeersOf(possible.Members))
+		if err != nil {
+			return nil, nil, err
+		}
+		if expected {
+			birth = possible
+			break
+		}
+	}
+	me := birth.Member(cfg.Name)
+	return &Identity{Cluster: birth.ID, Member: me.Id, Birth: birth},
+		&datadir.Stamp{ClusterID: datadir.ID(birth.ID), MemberID: datadir.ID(me.Id), Name: cfg.Name}, nil
+}
+
+// identity is that of a member that was added to a running cluster, and the stamp for it.
+func (j *joined) identity(name string) (*Identity, *datadir.Stamp) {
+	s := &datadir.Stamp{
+		ClusterID: datadir.ID(j.id), MemberID: datadir.ID(j.me.Id), Name: name, Replica: j.me.Replica, Peers: PeersOf(j.members),
+		Level: j.level,
+	}
+	return &Identity{Cluster: j.id, Member: j.me.Id, Replica: j.me.Replica, Peers: s.Peers}, s
+}
+
+func SharesURL(a, b []string) bool {
+	return slices.ContainsFunc(a, func(url string) bool { return slices.Contains(b, url) })
+}

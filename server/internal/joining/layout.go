@@ -1,0 +1,38 @@
+package joining
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"github.com/kvd-io/kvd/server/config"
+)
+
+// Directories in the data directory. Each tenant's directory also has a PlacementDir.
+const (
+	RaftDir      = "raft"
+	PlacementDir = "placement"
+)
+
+// WALDir is where the raft log's write-ahead log lies; empty for beside the log.
+func WALDir(cfg *config.Config) (string, error) {
+	if cfg.WALDir == "" {
+		return "", nil
+	}
+	dir, err := filepath.Abs(cfg.WALDir)
+	if err != nil {
+		return "", fmt.Errorf("--wal-dir: %w", err)
+	}
+	return dir, nil
+}
+
+// Exists reports whether a file or directory exists.
+func Exists(path string) (bool, error) {
+	_, err := os.Lstat(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return false, nil
+	}
+	return err == nil, err
+}

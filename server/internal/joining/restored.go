@@ -1,0 +1,37 @@
+package joining
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+
+	"github.com/kvd-io/kvd/backup"
+	"github.com/kvd-io/kvd/backup/datadir"
+	"github.com/kvd-io/kvd/server/config"
+)
+
+// restoredIdentity is who this process is if its directory was made from a
+// snapshot file; nil if it was not. How such a cluster begins stands in the
+// directory, not in the flags, which do not know the file.
+func restoredIdentity(cfg *config.Config, dir *datadir.Dir, stamp *datadir.Stamp, incarnation uint64) (*Identity, error) {
+	birth, err := backup.ReadBirth(dir.Join())
+	if birth == nil || err != nil {
+		return nil, err
+	}
+	switch {
+	case birth.Cluster.ID != uint64(stamp.ClusterID):
+		return nil, fmt.Errorf("data directory %q was restored for cluster %x but belongs to cluster %x",
+			cfg.DataDir, birth.Cluster.ID, uint64(stamp.ClusterID))
+	case birth.SeparateWAL != (cfg.WALDir != ""):
+		return nil, fmt.Errorf("data directory %q: --wal-dir must be given to both the restore and the member, or to neither", cfg.DataDir)
+	}
+	_, err = os.Lstat(dir.Join(RaftDir))
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, fmt.Errorf("look for the raft log: %w", err)
+	}
+	return &Identity{
+		Cluster: birth.Cluster.ID, Member: uint64(stamp.MemberID), Incarnation: incarnation,
+		Birth: birth.Cluster, Fresh: err != nil, Unverified: stamp.Name != cfg.Name,
+	}, nil
+}

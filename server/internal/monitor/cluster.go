@@ -1,0 +1,87 @@
+package monitor
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+
+	"go.uber.org/zap"
+
+	"github.com/kvd-io/kvd/placement"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/server/internal/cluster"
+	"github.com/kvd-io/kvd/shard"
+)
+
+// leadsShards reports whether this member leads the raft group of any shard.
+func leadsShards(c *cluster.Cluster) (leads bool) {
+	c.Manager.Each(func(r *shard.Replica) bool {
+		leads = r.Leads()
+		return !leads
+	})
+	return leads
+}
+
+// sequencerHeir returns the voter with the lowest id that relieves this member, or 0.
+func sequencerHeir(c *cluster.Cluster) uint64 {
+	voters, _ := c.Groups.KnownVoters(placement.Shard) // after an error there are none
+	for _, id := range slices.Sorted(maps.Values(voters)) {
+		stays := c.Placement.View().Member(id) != nil && !c.Placement.Leaves(id)
+		if id != c.Identity.Member && stays && c.Alive(id) && c.Fitness.Relieves(id) {
+			return id
+		}
+	}
+	return 0
+}
+
+// giveUpSequencer hands the sequencer to another member, if that member has caught up.
+func giveUpSequencer(ctx context.Context, c *cluster.Cluster, to uint64) {
+	ctx, cancel := context.WithTimeout(ctx, c.Config.RequestTimeout())
+	defer cancel()
+	// Unlike placement.Ready, this needs no quorum round through the slow disk.
+	question := &kvdpb.ReachedRequest{Groups: []uint64{placement.Shard}, Indexes: []uint64{c.Placement.View().Index}}
+	if reached, err := kvdpb.NewSafetyClient(c.Calls.To(to)).Reached(ctx, question); err != nil || len(reached.Behind) > 0 {
+		return
+	}
+	heir := zap.String("member", fmt.Sprintf("%016x", to))
+	if err := c.Placement.HandOver(ctx, to); err != nil {
+		c.Log.Warn("could not hand over the sequencer from this member, whose disk is slow", heir, zap.Error(err))
+		return
+	}
+	c.Log.Warn("handed over the sequencer because this member's disk is slow", heir)
+}
+
+// cutOff returns an error if a shard's owner is on one of the given hosts, which are running but
+// unreachable from this member.
+func cutOff(ctx context.Context, c *cluster.Cluster, hosts []uint64) error {
+	if len(hosts) == 0 {
+		return nil
+	}
+	infos, _, _ := c.Router.ShardsBriefly(ctx) // without a range map there are no owners
+	for _, i := range infos {
+		owner := i.Status.GetOwnerMember()
+		if host, err := c.Groups.HostOf(owner); err == nil && slices.Contains(hosts, host) {
+			return fmt.Errorf("this member cannot reach %s, which is running and owns shard %d; use another member, and check the network between the two",
+				c.Operations.Name(owner), i.Descriptor.Shard)
+		}
+	}
+	return nil
+}
+
+// ActiveClusters returns a function that counts the clusters that have applied or served anything
+// on this host since its previous call. That function is not safe for concurrent use.
+func (m *Monitor) ActiveClusters() func() int {
+	var before map[uint32]uint64
+	return func() (active int) {
+		now := make(map[uint32]uint64, len(before))
+		for c := range m.all {
+			number := c.Groups.Cluster
+			if now[number] = c.Applied() + c.Requests() + c.Bulk.Uses(); now[number] != before[number] {
+				active++
+			}
+		}
+		before = now
+		return active
+	}
+}

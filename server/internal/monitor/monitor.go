@@ -1,0 +1,142 @@
+package monitor
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/timeouts"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/server/internal/cluster"
+	"github.com/kvd-io/kvd/server/internal/fitness"
+	"github.com/kvd-io/kvd/server/internal/serving"
+)
+
+const (
+	// sampleEvery is how often the disk and the links to the sequencers are sampled.
+	sampleEvery = 500 * time.Millisecond
+	// cutCheckEvery is how often another member is asked about the members that are unreachable.
+	cutCheckEvery   = 2 * time.Second
+	cutCheckTimeout = time.Second
+)
+
+// Monitor watches the running clusters of one host.
+type Monitor struct {
+	hostCluster *cluster.Cluster
+	// clusters is a set of *serving.Server.
+	clusters sync.Map
+	// handingOver is the set of those whose sequencer is being handed over.
+	handingOver sync.Map
+	wg          sync.WaitGroup
+}
+
+// New returns a monitor without clusters.
+func New(hostCluster *cluster.Cluster) *Monitor { return &Monitor{hostCluster: hostCluster} }
+
+// Add watches a cluster that has started, until it is closed.
+func (m *Monitor) Add(c *serving.Server) {
+	m.clusters.Store(c, nil)
+	c.OnClose(func() { m.clusters.Delete(c) })
+}
+
+// Run runs the monitor until ctx ends.
+func (m *Monitor) Run(ctx context.Context) {
+	m.wg.Go(func() { m.watchCuts(ctx) })
+	for pause.For(ctx, sampleEvery) {
+		m.sample(ctx, time.Now())
+	}
+	m.wg.Wait()
+}
+
+func (m *Monitor) all(yield func(*serving.Server) bool) {
+	for c := range m.clusters.Range {
+		if !yield(c.(*serving.Server)) {
+			return
+		}
+	}
+}
+
+// sample makes each cluster in which this member is impaired give up its shards and its sequencer.
+func (m *Monitor) sample(ctx context.Context, now time.Time) {
+	h := m.hostCluster.Host
+	h.Disks.Health.Observe(h.Raft.LogLatency(), now)
+	slow, _ := h.Disks.Health.State()
+	for c := range m.all {
+		if c.Fitness.Observe(now); !c.Fitness.Impaired() {
+			continue
+		}
+		if leadsShards(c.Cluster) {
+			c.Manager.Wake()
+		}
+		if !slow || !c.Placement.Serving() {
+			continue
+		}
+		if to := sequencerHeir(c.Cluster); to != 0 {
+			if _, busy := m.handingOver.LoadOrStore(c, true); !busy {
+				m.wg.Go(func() {
+					defer m.handingOver.Delete(c)
+					giveUpSequencer(ctx, c.Cluster, to)
+				})
+			}
+		}
+	}
+}
+
+// watchCuts takes this member out of service in each cluster that has an owner on a host which is
+// running but unreachable from here, even through a relay.
+func (m *Monitor) watchCuts(ctx context.Context) {
+	cuts := fitness.Cuts{Election: m.hostCluster.Config.ElectionTimeout}
+	for pause.For(ctx, cutCheckEvery) {
+		cut := cuts.Observe(m.reachedByOthersOnly(ctx), time.Now())
+		for c := range m.all {
+			c.API.SetCutOff(cutOff(ctx, c.Cluster, cut))
+		}
+	}
+}
+
+// reachedByOthersOnly returns the hosts that are not connected to this host but to another one. It
+// uses the status report, which the releases without relays also provide.
+func (m *Monitor) reachedByOthersOnly(ctx context.Context) (found []uint64) {
+	c := m.hostCluster
+	var witnesses, unreachable []uint64
+	for _, member := range c.Placement.Members() {
+		switch {
+		case member.Id == c.Identity.Member:
+		case c.Alive(member.Id):
+			witnesses = append(witnesses, member.Id)
+		default:
+			unreachable = append(unreachable, member.Id)
+		}
+	}
+	if len(unreachable) == 0 {
+		return nil
+	}
+	for _, witness := range witnesses[:min(len(witnesses), maxWitnesses)] {
+		report, err := m.askWitness(ctx, witness)
+		if err != nil {
+			continue
+		}
+		for _, host := range unreachable {
+			absent := slices.ContainsFunc(report.Absences, func(a *kvdpb.Absence) bool { return a.MemberId == host })
+			if !absent && !slices.Contains(found, host) {
+				found = append(found, host)
+			}
+		}
+	}
+	return found
+}
+
+// maxWitnesses limits the members that are asked in one round.
+const maxWitnesses = 3
+
+func (m *Monitor) askWitness(ctx context.Context, member uint64) (*kvdpb.MemberReport, error) {
+	conn, err := m.hostCluster.Conn(member)
+	if err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeouts.Scale(cutCheckTimeout, m.hostCluster.Config.ElectionTimeout))
+	defer cancel()
+	return kvdpb.NewConditionsClient(conn).Report(ctx, &kvdpb.ReportRequest{})
+}

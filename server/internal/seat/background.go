@@ -1,0 +1,62 @@
+package seat
+
+import (
+	"context"
+	"sync"
+	"time"
+)
+
+// idleAfter is how long a seat must have applied nothing before its background loops stop. The work
+// that the last write has triggered is finished by then.
+const idleAfter = 15 * time.Second
+
+// background runs the loops of a seat only while the seat is active, so that idle seats cost their
+// host no timers.
+type background struct {
+	mu sync.Mutex
+	// applied is the last observed count of applied entries, and activeAt is when it last changed.
+	applied  uint64
+	activeAt time.Time
+	// stop is nil while the loops are stopped. running counts the loops that have not returned.
+	stop    context.CancelFunc
+	running int
+	closed  bool
+	done    sync.WaitGroup
+}
+
+// update starts the loops if the seat is active, and stops them once it has been idle for
+// idleAfter. If needed is set, the seat counts as active.
+func (b *background) update(applied uint64, needed bool, loops func() []func(context.Context)) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.applied != 0 && b.applied != applied || needed {
+		b.activeAt = time.Now()
+	}
+	b.applied = applied
+	switch active := time.Since(b.activeAt) < idleAfter; {
+	case !active && b.stop != nil:
+		b.stop()
+		b.stop = nil
+	case active && b.stop == nil && b.running == 0 && !b.closed:
+		var ctx context.Context
+		ctx, b.stop = context.WithCancel(context.Background())
+		for _, loop := range loops() {
+			b.running++
+			b.done.Go(func() {
+				loop(ctx)
+				b.mu.Lock()
+				defer b.mu.Unlock()
+				b.running--
+			})
+		}
+	}
+}
+
+func (b *background) close() {
+	b.mu.Lock()
+	if b.closed = true; b.stop != nil {
+		b.stop()
+	}
+	b.mu.Unlock()
+	b.done.Wait()
+}

@@ -1,0 +1,217 @@
+package seat
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"sync"
+
+	"go.uber.org/zap"
+
+	"github.com/kvd-io/kvd/backup"
+	"github.com/kvd-io/kvd/backup/datadir"
+	"github.com/kvd-io/kvd/internal/room"
+	"github.com/kvd-io/kvd/multiraft"
+	"github.com/kvd-io/kvd/placement"
+	"github.com/kvd-io/kvd/placement/clusterstate"
+	"github.com/kvd-io/kvd/server/internal/cluster"
+	"github.com/kvd-io/kvd/server/internal/fair"
+	"github.com/kvd-io/kvd/server/internal/groups"
+	"github.com/kvd-io/kvd/server/internal/joining"
+	"github.com/kvd-io/kvd/server/internal/monitor"
+	"github.com/kvd-io/kvd/server/internal/serving"
+	"github.com/kvd-io/kvd/server/internal/tenants"
+	"github.com/kvd-io/kvd/server/internal/tunnel"
+	"github.com/kvd-io/kvd/server/safety"
+	"github.com/kvd-io/kvd/version"
+)
+
+// watchRingBytes limits the recent events that a seat keeps in memory for watches.
+const watchRingBytes = 2 << 20
+
+// Factory opens the seats of one host.
+type Factory struct {
+	HostCluster *cluster.Cluster
+	Tunnels     *tunnel.Set
+	Monitor     *monitor.Monitor
+	Fair        *fair.Host
+	// Memory is shared by all tenants.
+	Memory *room.Pools
+}
+
+// seat implements tenants.Seat.
+type seat struct {
+	*serving.Server
+	background background
+	caughtUp   chan struct{}
+	// startAPI and stopAPI act only on their first call.
+	startAPI, stopAPI func()
+}
+
+// Open implements tenants.Runtime.Open.
+func (f *Factory) Open(place tenants.Place) (tenants.Seat, error) {
+	s, err := f.open(place)
+	if err != nil {
+		return nil, markPermanent(err)
+	}
+	return s, nil
+}
+
+func (f *Factory) open(place tenants.Place) (*seat, error) {
+	h, t := f.HostCluster.Host, place.Record()
+	raft := groups.Set{Raft: h.Raft, Cluster: t.Number, Record: place.Record, Unattended: place.Unattended}
+	id, err := identify(place, raft)
+	if err == nil && id.Fresh { // a new seat needs descriptors for the placement group and one shard
+		err = errors.Join(h.Descriptors.Shard(), h.Descriptors.Shard())
+	}
+	if err != nil {
+		return nil, err
+	}
+	mesh, memory := f.Tunnels.New(place.Member, place.Record), f.Memory.Open()
+	c, err := cluster.Open(h, cluster.Options{
+		Identity: id, Dir: place.Dir, LevelMark: hostLevel{h.Dir}, Groups: raft, Mesh: mesh,
+		Logger:     h.Log.With(zap.String("tenant", t.Name), zap.Uint32("tenant-number", t.Number)),
+		Fail:       func(err error) { place.Fail(markPermanent(err)) },
+		ClientURLs: func() []string { return h.Config.TenantURLs(place.Record().Name, place.Record().Port) },
+		FindZone: func(context.Context) (string, error) {
+			return f.HostCluster.Placement.View().Zone(h.Identity.Member), nil
+		},
+		// Simple tokens are signed with the tenant's own secret, whereas all tenants would share a
+		// JWT key. A seat only sees client certificates that the tenant's own CA has signed.
+		AuthToken: "simple", ClientCertAuth: true,
+		Tenant: place.Record, HostCluster: f.HostCluster.Placement, Restartable: true,
+		WatchRingBytes: watchRingBytes, Memory: memory, Bulk: f.Fair.Bulk.Bucket(), Admit: f.Fair.Line().Enter,
+	})
+	if err != nil {
+		memory.Close()
+		return nil, err
+	}
+	server, err := serving.Open(c, serving.Hosted{})
+	if err != nil {
+		c.Close()
+		memory.Close()
+		return nil, err
+	}
+	mesh.Listen(c.Receiver())
+	c.OnClose(mesh.Close)
+	server.Start()
+	f.Monitor.Add(server)
+	return &seat{
+		Server: server, caughtUp: make(chan struct{}),
+		startAPI: sync.OnceFunc(func() { c.LogError("serve clients", server.API.Start()) }),
+		stopAPI:  sync.OnceFunc(func() { server.API.Stop(serving.ClientGrace) }),
+	}, nil
+}
+
+// identify derives the identity of a seat from the tenant's record and, for a restored tenant, from
+// the restored data.
+func identify(place tenants.Place, raft groups.Set) (id *joining.Identity, err error) {
+	t := place.Record()
+	replica := clusterstate.SeatOf(t, place.Member).Replica
+	id = &joining.Identity{Cluster: t.ClusterId, Member: place.Member, Fresh: !raft.HasReplica(placement.Shard, replica)}
+	if id.Incarnation, err = datadir.NewIncarnation(); err != nil {
+		return nil, err
+	}
+	switch {
+	case place.Member > t.ClusterId+uint64(t.Founders):
+		id.Replica = replica
+	case !t.Restored:
+		id.Birth, err = clusterstate.TenantBirth(t, nil)
+	default:
+		birth, err := backup.ReadBirth(place.Dir)
+		if birth == nil || birth.Cluster.ID != t.ClusterId {
+			return nil, errors.Join(&cluster.CorruptStateError{Dir: place.Dir, Err: errors.New("the restored data is missing")}, err)
+		}
+		id.Birth = birth.Cluster
+	}
+	return id, err
+}
+
+// markPermanent marks the errors after which a seat can never run again.
+func markPermanent(err error) error {
+	if corrupt, ok := errors.AsType[*cluster.CorruptStateError](err); ok {
+		return tenants.NewUnfit(fmt.Errorf("its state in %s is corrupt: %w", corrupt.Dir, corrupt.Err))
+	}
+	if errors.Is(err, joining.ErrRemoved) || errors.Is(err, multiraft.ErrRemoved) {
+		return tenants.NewUnfit(errors.New("it was removed from the tenant"))
+	}
+	return err
+}
+
+// hostLevel limits a tenant's level to that of the host cluster, which marks the data directory.
+type hostLevel struct{ *datadir.Dir }
+
+func (m hostLevel) Raise(level version.Level) error {
+	if level > m.Level() {
+		return fmt.Errorf("the host cluster is at level %d", m.Level())
+	}
+	return nil
+}
+
+// Join implements tenants.Seat.
+func (s *seat) Join(ctx context.Context) error {
+	if err := s.Cluster.Join(ctx); err != nil {
+		return err
+	}
+	s.Go(func(ctx context.Context) {
+		defer close(s.caughtUp)
+		s.Safety.BecomeReady(ctx)
+	})
+	s.OnClose(s.background.close)
+	return s.Follow(ctx)
+}
+
+// CaughtUp implements tenants.Seat.
+func (s *seat) CaughtUp() <-chan struct{} { return s.caughtUp }
+
+// Follow implements tenants.Seat.
+func (s *seat) Follow(ctx context.Context) error {
+	s.ApplyLimits()
+	me, urls := s.Placement().View().Member(s.Identity.Member), s.ClientURLs()
+	if me == nil || slices.Equal(me.ClientUrls, urls) {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, s.Config.RequestTimeout())
+	defer cancel()
+	_, err := s.Placement().Publish(ctx, me.Name, urls, me.Zone)
+	return err
+}
+
+// Take implements tenants.Seat.
+func (s *seat) Take(conn net.Conn, grpc bool) {
+	s.startAPI()
+	s.API.Take(conn, grpc)
+}
+
+// Tick implements tenants.Seat.
+func (s *seat) Tick() {
+	if s.Placement().View().Departs(s.Identity.Member) {
+		go s.stopAPI() // the clients move to other seats while this one can still respond
+	}
+	s.background.update(s.Applied(), s.TenantTick(), s.TenantLoops)
+}
+
+// Groups implements tenants.Seat.
+func (s *seat) Groups(ctx context.Context) []safety.Group { return s.Safety.Look(ctx).Groups }
+
+// Placement implements tenants.Seat.
+func (s *seat) Placement() *placement.Node { return s.Cluster.Placement }
+
+// Votes implements tenants.Seat.
+func (s *seat) Votes(replica uint64) bool {
+	voters, _ := s.Cluster.Groups.KnownVoters(placement.Shard) // after an error there are none
+	_, votes := voters[replica]
+	return votes
+}
+
+// HandOver implements tenants.Seat.
+func (s *seat) HandOver() { s.Server.HandOver(func() {}) }
+
+// Close implements tenants.Seat.
+func (s *seat) Close() {
+	s.stopAPI() // a removed seat skips HandOver and may still have clients
+	s.Cluster.Close()
+	s.Memory.Close()
+}

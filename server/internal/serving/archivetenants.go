@@ -1,0 +1,126 @@
+package serving
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/kvd-io/kvd/backup/archive"
+	"github.com/kvd-io/kvd/backup/archive/target"
+	"github.com/kvd-io/kvd/placement/clusterstate"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/version"
+)
+
+// A backup includes the tenants if the host cluster's setting backup-tenants is on. The host
+// cluster's backup then lists the tenants, and each tenant writes its part below the host
+// cluster's target, with the same keys and retention period. That does not affect a backup that the
+// tenant has itself.
+
+// backupConfiguration implements archiver.Config.Configuration.
+func (c *Server) backupConfiguration() func() *kvdpb.ArchiveConfig {
+	var mu sync.Mutex
+	var seen *clusterstate.View
+	var config *kvdpb.ArchiveConfig
+	return func() *kvdpb.ArchiveConfig {
+		mu.Lock()
+		defer mu.Unlock()
+		v := c.Placement.View()
+		if seen == nil || v.SettingsVersion != seen.SettingsVersion || !clusterstate.SameLimits(v, seen) || !slices.Equal(v.Tenants(), seen.Tenants()) {
+			if next := c.configurationOf(v); !proto.Equal(next, config) {
+				config = next
+			}
+		}
+		seen = v
+		return config
+	}
+}
+
+func (c *Server) configurationOf(v *clusterstate.View) *kvdpb.ArchiveConfig {
+	config := &kvdpb.ArchiveConfig{Settings: map[string]string{}, Limits: v.Limits()}
+	for _, s := range clusterstate.Settings(v.Settings) {
+		if s.Set {
+			config.Settings[s.Name] = s.Value
+		}
+	}
+	for _, t := range v.Tenants() {
+		if t.State == kvdpb.Tenant_SERVING {
+			config.Tenants = append(config.Tenants, &kvdpb.ArchiveTenant{
+				Name: t.Name, ClusterId: t.ClusterId, ClientCa: t.ClientCa, Limits: t.Limits,
+				Port: uint32(c.Config.Tenants.Port(t.Port)), PortPosition: t.Port,
+			})
+		}
+	}
+	return config
+}
+
+// includedSettings implements archiver.Included.Settings.
+func (s *tenant) includedSettings() *kvdpb.ClusterSettings {
+	return tenantBackupSettings(s.HostCluster.View().Settings, s.Tenant())
+}
+
+// tenantBackupSettings returns the settings of a tenant's part of its host cluster's backup. The
+// keys remain when the target goes, so that the last changes can be stored.
+func tenantBackupSettings(host *kvdpb.ClusterSettings, t *kvdpb.Tenant) *kvdpb.ClusterSettings {
+	settings := &kvdpb.ClusterSettings{BackupEncryptTo: host.BackupEncryptTo, BackupKeepDays: host.BackupKeepDays}
+	if !host.GetBackupTenants() || host.GetBackupTarget() == "" || t.State != kvdpb.Tenant_SERVING {
+		return settings
+	}
+	if where, err := target.Parse(host.GetBackupTarget()); err == nil {
+		settings.BackupTarget = new(archive.TenantTarget(where, t.Name, t.ClusterId).String())
+	}
+	return settings
+}
+
+// hasBackup reports whether the tenant has its own backup or is part of its host cluster's.
+func (s *tenant) hasBackup() bool {
+	return s.Placement.View().Settings.GetBackupTarget() != "" || s.includedSettings().GetBackupTarget() != ""
+}
+
+// updateIncluded notes the progress of the tenant's part of its host cluster's backup.
+func (s *tenant) updateIncluded(ctx context.Context, progress *kvdpb.NoteBackup) (*kvdpb.NoteBackup, error) {
+	if level := s.Placement.View().Level(); level < version.Level5 {
+		return nil, fmt.Errorf("the tenant is still at level %d, and needs level %d", level, version.Level5)
+	}
+	res, err := s.Placement.Update(ctx, clusterstate.Command(&kvdpb.NoteBackup{Included: progress}))
+	return res.GetBackup().GetIncluded(), err
+}
+
+// noteIncluded implements archiver.Included.Note.
+func (s *tenant) noteIncluded(ctx context.Context, stored, storing int64) (int64, error) {
+	noted, err := s.updateIncluded(ctx, &kvdpb.NoteBackup{Stored: stored, Storing: storing})
+	return noted.GetStoring(), err
+}
+
+// claimIncluded implements archiver.Included.Claim. The id is always that of the host cluster.
+func (s *tenant) claimIncluded(ctx context.Context, _ uint64, lines uint32) (*kvdpb.NoteBackup, error) {
+	id := s.HostCluster.View().BackupID()
+	if id == 0 {
+		return nil, errors.New("the host cluster's backup has not started yet")
+	}
+	noted, err := s.updateIncluded(ctx, &kvdpb.NoteBackup{Lines: lines})
+	return &kvdpb.NoteBackup{Id: id, Lines: noted.GetLines(), Storing: noted.GetStoring()}, err
+}
+
+// reportBackup tells the host cluster whether this member writes a backup of the tenant, and what
+// is wrong with it.
+func (s *tenant) reportBackup(report *kvdpb.SeatReport, brief bool) {
+	first := s.archiver.Describe()
+	if !brief {
+		report.Backup = first
+	}
+	for r := first; r != nil && report.BackupProblem == ""; r = r.AlsoIncluded {
+		report.BackupWriting, report.BackupProblem = report.BackupWriting || r.Writing, r.Problem
+		if behind := time.Duration(r.BehindSeconds) * time.Second; behind >= time.Minute {
+			report.BackupProblem = fmt.Sprintf("nothing was stored for %s", behind)
+			if r.Error != "" {
+				report.BackupProblem += ": " + r.Error
+			}
+		}
+	}
+}

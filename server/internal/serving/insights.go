@@ -1,0 +1,38 @@
+package serving
+
+import (
+	"path/filepath"
+	"time"
+
+	"github.com/kvd-io/kvd/api/usage"
+	"github.com/kvd-io/kvd/backup/datadir"
+	"github.com/kvd-io/kvd/internal/slowest"
+	"github.com/kvd-io/kvd/server/insight"
+	"github.com/kvd-io/kvd/shard"
+)
+
+// openInsight makes what tells how the cluster is used.
+func (c *Server) openInsight() {
+	cfg := usage.Config{Member: c.Identity.Member, Logger: c.Log.Named("api")}
+	if c.Tenant == nil { // a thousand tenants would write a thousand files each minute
+		cfg.HeatFile, cfg.SlowFile = filepath.Join(c.Dir, datadir.HeatName), filepath.Join(c.Dir, datadir.SlowName)
+	}
+	c.usage = usage.New(cfg)
+	c.insight = insight.New(insight.Config{
+		Member: c.Identity.Member, View: c.Placement.View, Alive: c.Alive,
+		Conn:  c.Conn,
+		Store: c.Manager.Store, Fenced: c.Fenced,
+		Watches: c.Hub.States, Slowest: c.slowest,
+		Activity: c.usage.Activity, Heat: c.usage.HeatReport, Pace: c.usage.PaceReport, Limits: c.limits.Limiter().States,
+	})
+	c.insight.Register(c.Mesh.Registrar())
+}
+
+// slowest are the slowest writes of late that this member has served as the owner of shards.
+func (c *Server) slowest(now time.Time) (all []slowest.Entry[shard.SlowWrite]) {
+	c.Manager.Each(func(r *shard.Replica) bool {
+		all = append(all, r.Slowest(now)...)
+		return true
+	})
+	return all
+}

@@ -1,0 +1,65 @@
+package serving
+
+import (
+	"context"
+	"slices"
+
+	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/server/compactor"
+	"github.com/kvd-io/kvd/server/integrity"
+	"github.com/kvd-io/kvd/server/space"
+	"github.com/kvd-io/kvd/version"
+)
+
+// openMaintenance makes what looks after the store: its space, and its history.
+func (c *Server) openMaintenance() error {
+	room := space.Config{
+		Member: c.Identity.Member, Quota: c.QuotaBytes, Reserve: c.Config.DiskReserveBytes,
+		Size: c.storage.live, Reclaim: c.briefly(c.shrink), FreeGarbage: c.briefly(c.Reclaim),
+		Alarms: c.Placement, Logger: c.Log.Named("space"),
+		Removed: func(member uint64) bool { return !slices.Contains(c.Placement.View().Everybody(), member) },
+	}
+	if c.tenant != nil {
+		room.Alarms = seatPlacement{c.Placement, c.tenant}
+	} else {
+		room.Disks = c.Host.Disks.Space
+	}
+	c.Space = space.New(room)
+	c.OnClose(c.Space.Close)
+	period, revisions, err := c.Config.AutoCompaction()
+	if err != nil {
+		return err
+	}
+	c.compactor = compactor.New(compactor.Config{
+		Period: period, Revisions: revisions, Owner: c.Placement.Serving,
+		Current: func(ctx context.Context) (int64, error) {
+			g, err := c.Placement.Current(ctx)
+			return g.First, err
+		},
+		Compact: func(ctx context.Context, revision int64) error {
+			err := c.Space.Change()
+			if err == nil {
+				_, err = c.Placement.Compact(ctx, revision)
+			}
+			return err
+		},
+		Logger: c.Log.Named("compactor"),
+	})
+	c.OnClose(c.compactor.Close)
+	c.integrity = integrity.New(integrity.Config{
+		Member: c.Identity.Member, Replicas: c.Manager,
+		Descriptor: func(id uint64) *kvdpb.Descriptor { return c.Placement.Map().ByID(id) },
+		Live:       func() []*kvdpb.Descriptor { return c.Placement.Map().Live() },
+		Conn:       c.Conn,
+		Compacted: func() int64 {
+			if v := c.Placement.View(); v.Level() >= version.Level3 {
+				return v.CompactRevision
+			}
+			return 0
+		},
+		Alarms: c.Placement, Placement: c.Placement, Period: c.Config.CorruptCheckPeriod(), Logger: c.Log.Named("integrity"),
+	})
+	c.integrity.Register(c.Mesh.Registrar())
+	c.OnClose(c.integrity.Close)
+	return nil
+}

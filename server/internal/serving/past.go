@@ -1,0 +1,110 @@
+package serving
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/kvd-io/kvd/placement/clusterstate"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/router"
+)
+
+// past is what this member tells of history: the router reads it, and the placement group knows its
+// times.
+type past struct {
+	*router.Router
+	view func() *clusterstate.View
+}
+
+// moment adds to a revision when it came into being. One that is newer than all that was noted is
+// of this very second.
+func (p past) moment(revision int64) *kvdpb.HistoryMoment {
+	times := p.view().Times()
+	if m, ok := times.Of(revision); ok {
+		return &kvdpb.HistoryMoment{Revision: revision, UnixMillis: m.UnixMillis}
+	}
+	if newest, ok := times.Newest(); ok && revision > newest.Revision {
+		return &kvdpb.HistoryMoment{Revision: revision, UnixMillis: time.Now().UnixMilli()}
+	}
+	return &kvdpb.HistoryMoment{Revision: revision}
+}
+
+// Reach implements api.Past.
+func (p past) Reach(ctx context.Context) (*kvdpb.HistoryReachResponse, error) {
+	oldest, g, err := p.Oldest(ctx)
+	if err != nil {
+		return nil, err
+	}
+	resp := &kvdpb.HistoryReachResponse{Oldest: p.moment(oldest), Newest: p.moment(g.First), CompactRevision: g.Stamp.CompactRevision}
+	for m := range p.view().Times().All() {
+		if m.Revision >= oldest {
+			resp.Timed = &kvdpb.HistoryMoment{Revision: m.Revision, UnixMillis: m.UnixMillis}
+			break
+		}
+	}
+	return resp, nil
+}
+
+// Versions implements api.Past.
+func (p past) Versions(ctx context.Context, req *kvdpb.HistoryVersionsRequest) (*kvdpb.HistoryVersionsResponse, error) {
+	resp, err := p.Router.Versions(ctx, req)
+	if err != nil {
+		return nil, err
+	}
+	for _, v := range resp.Versions {
+		v.Moment = p.moment(v.Moment.GetRevision())
+	}
+	return resp, nil
+}
+
+// Resolve implements api.Past.
+func (p past) Resolve(ctx context.Context, req *kvdpb.HistoryResolveRequest) (*kvdpb.HistoryResolveResponse, error) {
+	oldest, g, err := p.Oldest(ctx)
+	if err != nil {
+		return nil, err
+	}
+	revision := req.GetRevision()
+	if revision == 0 {
+		return p.resolveTime(time.UnixMilli(req.GetUnixMillis()), oldest, g.First)
+	}
+	switch {
+	case revision > g.First:
+		return nil, rpctypes.ErrGRPCFutureRev
+	case revision < oldest:
+		return nil, rpctypes.ErrGRPCCompacted
+	}
+	return &kvdpb.HistoryResolveResponse{Moments: []*kvdpb.HistoryMoment{p.moment(revision)}}, nil
+}
+
+// skew is how much the clock of who asks may be ahead of this member's.
+const skew = 2 * time.Second
+
+func (p past) resolveTime(at time.Time, oldest, newest int64) (*kvdpb.HistoryResolveResponse, error) {
+	switch ago := time.Since(at); {
+	case ago < -skew:
+		return nil, status.Error(codes.OutOfRange, "kvd: the requested time is in the future")
+	case ago <= 0:
+		return &kvdpb.HistoryResolveResponse{Moments: []*kvdpb.HistoryMoment{{Revision: newest, UnixMillis: at.UnixMilli()}}}, nil
+	}
+	resp := &kvdpb.HistoryResolveResponse{}
+	for _, m := range p.view().Times().At(at.UnixMilli()) {
+		if m.Revision >= oldest {
+			resp.Moments = append(resp.Moments, &kvdpb.HistoryMoment{Revision: m.Revision, UnixMillis: m.UnixMillis})
+		}
+	}
+	if len(resp.Moments) > 0 {
+		return resp, nil
+	}
+	for m := range p.view().Times().All() {
+		if m.Revision >= oldest {
+			return nil, status.Errorf(codes.OutOfRange, "kvd: history reaches back to %s, revision %d", time.UnixMilli(m.UnixMillis).UTC().Format(time.RFC3339), m.Revision)
+		}
+	}
+	return nil, status.Error(codes.OutOfRange, fmt.Sprintf(
+		"kvd: no revision timestamps have been recorded yet; the oldest readable revision is %d", oldest))
+}

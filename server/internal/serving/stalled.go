@@ -1,0 +1,136 @@
+package serving
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/suggest"
+	"github.com/kvd-io/kvd/placement"
+	"github.com/kvd-io/kvd/placement/clusterstate"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/server/internal/lasting"
+	"github.com/kvd-io/kvd/server/safety"
+)
+
+const (
+	// pendingEvery limits how often the pending operations are sampled.
+	pendingEvery = 5 * time.Second
+	// maxStalled is how many stalled operations the status names.
+	maxStalled = 5
+)
+
+// pendingStep is the removal of a member or an operation on a shard, at one step of its progress.
+type pendingStep struct {
+	member, shard uint64
+	progress      [2]uint64
+}
+
+func pendingSteps(v *clusterstate.View) (all []pendingStep) {
+	for _, m := range v.Departing {
+		left := [2]uint64{uint64(clusterstate.ReplicasOn(v.Map.All(), m.Id)), uint64(v.SeatsOn(m.Id))}
+		all = append(all, pendingStep{member: m.Id, progress: left})
+	}
+	return append(all, shardSteps(v)...)
+}
+
+func shardSteps(v *clusterstate.View) (all []pendingStep) {
+	for _, d := range v.Map.Live() {
+		if clusterstate.Doing(v.Map, d) != "" {
+			all = append(all, pendingStep{shard: d.Shard, progress: [2]uint64{d.Config, d.Generation}})
+		}
+	}
+	return all
+}
+
+// watchOperations samples the pending operations after each change of the cluster state.
+func (c *Server) watchOperations(ctx context.Context) {
+	for ctx.Err() == nil {
+		changed := c.Placement.Changed()
+		c.pending.Observe(time.Now(), pendingSteps(c.Placement.View()))
+		select {
+		case <-ctx.Done():
+		case <-changed:
+			pause.For(ctx, pendingEvery)
+		}
+	}
+}
+
+// copyingShards lists the groups whose incoming snapshot has advanced recently.
+func (c *Server) copyingShards() (all []uint64) {
+	for _, shard := range append(slices.Sorted(maps.Keys(c.Placement.Map().All())), placement.Shard) {
+		if time.Since(c.Host.Raft.SnapshotAdvancedAt(c.Groups.ID(shard))) < lasting.StalledAfter {
+			all = append(all, shard)
+		}
+	}
+	return all
+}
+
+// Copying implements tenants.Seat.
+func (c *Server) Copying() bool { return len(c.copyingShards()) > 0 }
+
+// stalledOperations reports the steps that have made no progress for some minutes. status has the
+// members' reports, and tenantCopies holds the hosts of the tenants that are being copied.
+func (c *Server) stalledOperations(
+	steps func(*clusterstate.View) []pendingStep, status *kvdpb.StatusResponse, tenantCopies map[uint64]bool,
+) (problems []*kvdpb.Problem) {
+	v, now := c.Placement.View(), time.Now()
+	var copying []uint64
+	for _, m := range status.Members {
+		copying = append(copying, m.Report.GetCopyingShards()...)
+	}
+	for _, step := range steps(v) {
+		age := c.pending.Age(now, step)
+		if age < lasting.StalledAfter || tenantCopies[step.member] || step.waitsFor(v.Map.All(), copying) || len(problems) == maxStalled {
+			continue
+		}
+		problems = append(problems, step.problem(v, suggest.Cluster(status.Tenant), age, c.Alive))
+	}
+	return problems
+}
+
+// waitsFor reports whether the step depends on one of some shards.
+func (step pendingStep) waitsFor(all map[uint64]*kvdpb.Descriptor, shards []uint64) bool {
+	if step.member == 0 {
+		return slices.Contains(shards, step.shard)
+	}
+	return slices.ContainsFunc(shards, func(shard uint64) bool {
+		return slices.ContainsFunc(all[shard].GetReplicas(), func(r *kvdpb.Replica) bool { return r.Member == step.member })
+	})
+}
+
+func (step pendingStep) problem(v *clusterstate.View, to suggest.Cluster, age time.Duration, alive func(member uint64) bool) *kvdpb.Problem {
+	name := func(member uint64) string { return safety.Name(v, member) }
+	p := &kvdpb.Problem{Kind: kvdpb.Problem_OPERATION_STALLED, MemberId: step.member}
+	if step.member == 0 {
+		d := v.Map.All()[step.shard]
+		p.Shards, p.ShardCount, p.Command = []uint64{d.Shard}, 1, to.Command("shard show %d", d.Shard)
+		p.What = fmt.Sprintf("an operation on shard %d (%s) has not finished after %d minutes",
+			d.Shard, clusterstate.Doing(v.Map, d).Words(d, name), int(age.Minutes()))
+		p.Advice = "check the disks and the network of the shard's members; to see the state of each replica, run"
+		if i := slices.IndexFunc(d.Replicas, func(r *kvdpb.Replica) bool { return !alive(r.Member) }); i >= 0 {
+			p.What += fmt.Sprintf(": %s is down", name(d.Replicas[i].Member))
+			p.Advice = "start that member; to see the state of each replica, run"
+		}
+		return p
+	}
+	p.What = fmt.Sprintf("the removal of %s has made no progress for %d minutes: ", name(step.member), int(age.Minutes()))
+	switch replicas, seats := step.progress[0], step.progress[1]; {
+	case replicas > 0 && !clusterstate.OrDefault(v.Settings.Repair, true):
+		p.What += fmt.Sprintf("it still holds %d shard replicas, and the setting repair is off", replicas)
+		p.Advice, p.Command = "keep its data, and turn repair on with", to.Command("cluster settings reset repair")
+	case replicas > 0:
+		p.What += fmt.Sprintf("it still holds %d shard replicas", replicas)
+		p.Advice, p.Command = "keep its data and start any members that are down; to find the shards, run", to.Command("shard list")
+	case seats > 0:
+		p.What += fmt.Sprintf("it still holds members of %d tenants", seats)
+		p.Advice, p.Command = "keep its data and start any members that are down; to find the tenants, run", to.Command("tenant list --deleted")
+	default:
+		p.What += "it is still a member of the placement group"
+		p.Advice, p.Command = "start any members that are down; to check them, run", to.Command("endpoint health --cluster")
+	}
+	return p
+}

@@ -1,0 +1,96 @@
+package serving
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/kvd-io/kvd/internal/room"
+	"github.com/kvd-io/kvd/placement"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+)
+
+// imposedLimit is the name under which a tenant sees the rate limit that its hosts impose.
+const imposedLimit = "tenant"
+
+// tenant holds the state with which a Server enforces the limits of a tenant.
+type tenant struct {
+	*Server
+	// splitting is held from the check of the shard limit until the split is done.
+	splitting      chan struct{}
+	refusedWatches atomic.Uint64
+	// authMemory is the part of the budget that users and roles occupy.
+	authMemory *room.Hold
+
+	applied struct {
+		sync.Mutex
+		limits *kvdpb.TenantLimits
+	}
+}
+
+func newTenant(c *Server) *tenant {
+	t := &tenant{Server: c, splitting: make(chan struct{}, 1), authMemory: c.Memory.Sessions.Hold()}
+	c.OnClose(t.authMemory.Release)
+	return t
+}
+
+// ApplyLimits applies the quota and the rate limit in a tenant's record.
+func (c *Server) ApplyLimits() {
+	applied := &c.tenant.applied
+	applied.Lock()
+	defer applied.Unlock()
+	if l := c.Tenant().Limits; applied.limits == nil || !proto.Equal(l, applied.limits) {
+		applied.limits = l
+		c.Space.SetQuota(int64(l.GetBytes()))
+		imposed := &kvdpb.Limit{Name: imposedLimit, Requests: l.GetRequests(), Writes: l.GetWrites(), Bytes: l.GetTraffic()}
+		if imposed.Requests|imposed.Writes|imposed.Bytes == 0 {
+			imposed = nil
+		}
+		c.limits.Impose(imposed)
+	}
+}
+
+// TenantLoops returns the background loops of a tenant, which run only while it is active.
+func (c *Server) TenantLoops() []func(context.Context) { return append(c.loops(), c.Space.Watch) }
+
+// TenantTick samples the pending operations of a tenant. It reports whether the background loops
+// are needed even without writes: idle shards are merged, alarms expire and backups continue.
+func (c *Server) TenantTick() (needsLoops bool) {
+	v := c.Placement.View()
+	c.pending.Observe(time.Now(), shardSteps(v))
+	return v.Map.Len() > 1 || len(v.Alarms) > 0 || c.tenant.hasBackup()
+}
+
+// Report implements tenants.Seat.
+func (c *Server) Report(r *kvdpb.SeatReport, brief bool) {
+	if err := c.Safety.Ready(); err != nil {
+		r.Lacks = err.Error()
+	}
+	r.Leader, r.Asleep = c.Placement.SequencerMember(), c.Host.Raft.Sleeps(c.Groups.ID(placement.Shard))
+	for _, a := range c.Placement.StandingAlarms() {
+		r.NoSpace, r.Corrupt = r.NoSpace || a.Type == kvdpb.Alarm_NO_SPACE, r.Corrupt || a.Type == kvdpb.Alarm_CORRUPT
+	}
+	c.tenant.reportBackup(r, brief)
+	if brief {
+		return
+	}
+	stored := c.storage.sum()
+	r.Bytes, r.Revision, r.Requests, r.Watches = stored.LiveBytes, stored.Revision, c.usage.Work().Requests, uint64(c.Hub.Stats().Watchers)
+	c.tenant.chargeAuth()
+	r.ResponseMemoryBytes, r.MemoryBytes = c.API.ResponseBytes(), c.API.MemoryBytes()
+	prefixes, _ := c.usage.Busiest(1000)
+	for _, p := range prefixes {
+		r.RequestsPerSecond += p.Traffic.Reads + p.Traffic.Writes
+	}
+	r.Refused += c.tenant.refusedWatches.Load() + c.Memory.Sessions.Rejected() + c.Memory.Events.Rejected()
+	for _, l := range c.limits.Limiter().States() {
+		for _, use := range l.Uses {
+			if l.Limit.Name == imposedLimit {
+				r.Refused += use.Refused
+			}
+		}
+	}
+}

@@ -1,0 +1,74 @@
+package server
+
+import (
+	"context"
+	"fmt"
+	"os"
+
+	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/server/config"
+	"github.com/kvd-io/kvd/server/pods"
+)
+
+// openPods makes what has the members follow their stateful set, if they have one.
+func (m *Member) openPods() error {
+	if m.host.Config.KubernetesStatefulSet == "" {
+		return nil
+	}
+	set, err := pods.Open(m.host.Config.KubernetesStatefulSet, os.Getenv)
+	if err != nil {
+		return fmt.Errorf("--kubernetes-stateful-set=%s: %w", m.host.Config.KubernetesStatefulSet, err)
+	}
+	m.pods = pods.New(pods.Config{
+		Set: set, Linger: pods.Linger, Pod: m.host.Config.Name, Joins: m.host.Config.JoinsByItself(),
+		Members: func() []*kvdpb.Member { return m.cluster.Placement.View().Members }, Absences: m.cluster.Placement.Absences,
+		Owner: m.cluster.Placement.Serving, Leave: m.leave, Needed: m.server.Safety.Awaited,
+		Remove: func(ctx context.Context, id uint64) error {
+			_, err := m.cluster.Membership.RemoveMember(ctx, id)
+			return err
+		},
+		Logger: m.host.Log.Named("pods"),
+	})
+	m.cluster.OnClose(m.pods.Close)
+	m.pods.Start()
+	return nil
+}
+
+// Retire is called before Close. A member whose pod will not come back leaves the cluster; for any
+// other there is nothing to do. It may take as long as moving the member's data, and ends with ctx.
+func (m *Member) Retire(ctx context.Context) {
+	if m.pods != nil {
+		m.pods.Retire(ctx)
+	}
+}
+
+// leave takes this member out of the cluster and returns once its data is on others.
+func (m *Member) leave(ctx context.Context) error {
+	if m.cluster.Placement.View().Member(m.host.Identity.Member) != nil { // otherwise it departs already
+		if _, err := m.cluster.Membership.RemoveMember(ctx, m.host.Identity.Member); err != nil {
+			return err
+		}
+	}
+	select {
+	case <-m.cluster.Membership.Removed(): // of which this member's own view may never hear
+		return m.host.Dir.Leave()
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// zoneOfNode returns what asks Kubernetes for the zone of this member's node; nil unless the member
+// runs in a pod that names its node.
+func zoneOfNode(cfg *config.Config) func(context.Context) (string, error) {
+	node := os.Getenv(pods.NodeVariable)
+	if cfg.KubernetesStatefulSet == "" || node == "" {
+		return nil
+	}
+	return func(ctx context.Context) (string, error) {
+		set, err := pods.Open(cfg.KubernetesStatefulSet, os.Getenv)
+		if err != nil {
+			return "", err
+		}
+		return set.Zone(ctx, node)
+	}
+}

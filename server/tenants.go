@@ -1,0 +1,56 @@
+package server
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/dustin/go-humanize"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/kvd-io/kvd/auth"
+	"github.com/kvd-io/kvd/backup/datadir"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/server/internal/cluster"
+	"github.com/kvd-io/kvd/server/internal/groups"
+	"github.com/kvd-io/kvd/server/internal/serving"
+	"github.com/kvd-io/kvd/server/internal/tenants"
+	"github.com/kvd-io/kvd/server/space"
+)
+
+// newTenants creates the tenant manager of this host, and the TLS configuration of the client port.
+func newTenants(c *cluster.Cluster) (serving.Hosted, error) {
+	h := c.Host
+	clientTLS, err := h.Config.ClientServerTLS()
+	if err != nil {
+		return serving.Hosted{}, fmt.Errorf("TLS of the client port: %w", err)
+	}
+	clientTLS = tenants.RejectTenantCAs(clientTLS, func() []*kvdpb.Tenant { return c.Placement.View().Tenants() })
+	return serving.Hosted{TLS: clientTLS, Tenants: tenants.New(tenants.Config{
+		Host: h.Identity.Member, First: c.Placement, Dir: h.Dir.Join(datadir.TenantsName), Flags: h.Config, TLS: clientTLS,
+		Alive: c.Alive, Strained: h.Raft.Strained, Conn: c.Conn, Share: h.Descriptors.Clients,
+		Read: func(ctx context.Context) error {
+			_, err := c.Router.Range(auth.Exempt(ctx), &pb.RangeRequest{Key: []byte{0}, KeysOnly: true})
+			return err
+		},
+		Forget: func(ctx context.Context, number uint32) error {
+			return groups.Set{Raft: h.Raft, Cluster: number}.RemoveAll(ctx)
+		},
+		Logger: h.Log.Named("tenants"),
+	})}, nil
+}
+
+// spaceCheck returns a function that fails if the disk of the data directory cannot take a restore
+// of the given size.
+func spaceCheck(guard *space.Guard) func(bytes int64) error {
+	return func(bytes int64) error {
+		disks, err := guard.Rooms()
+		if err != nil {
+			return err
+		}
+		if free := max(disks[0].Free-disks[0].Reserve, 0); free < bytes {
+			return fmt.Errorf("the restore needs up to %s of disk space, but only %s is available",
+				humanize.IBytes(uint64(bytes)), humanize.IBytes(uint64(free)))
+		}
+		return nil
+	}
+}
