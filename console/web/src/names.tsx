@@ -42,3 +42,7 @@ export function condition(replica: Replica): string {
 export function word(text: string): string {
   return /^[\w@%+=:,./-]+$/.test(text) ? text : `'${text.replaceAll("'", `'\\''`)}'`
 }
+
+export function byName(a: MemberStatus, b: MemberStatus): number {
+  return memberName(a.name, a.member_id).localeCompare(memberName(b.name, b.member_id), 'en', { numeric: true })
+}

@@ -24,6 +24,11 @@ export function Notice({ tone, title, children }: { tone: Tone, title: Component
   )
 }
 
+/** Search is the field that filters the list on a page. */
+export function Search({ label, hint, value, change }: { label: string, hint: string, value: string, change: (to: string) => void }) {
+  return <input type="search" class="find" aria-label={label} placeholder={hint} value={value} onInput={event => change(event.currentTarget.value)} />
+}
+
 /** Command is a line for a terminal, with a button that copies it. */
 export function Command({ text: plain }: { text: string }) {
   const text = forTenant(plain)

@@ -13,7 +13,7 @@ export function tenantName(): string {
   return name
 }
 
-/** forTenant makes a kvctl command apply to this tenant. Commands in the status already name it. */
+/** forTenant makes a kvctl command apply to this tenant. Only Command calls it. Commands in the status already name the tenant. */
 export function forTenant(command: string): string {
   return name ? command.replace(/^kvctl (?!--tenant )/, `kvctl --tenant ${name} `) : command
 }

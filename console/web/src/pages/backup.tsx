@@ -5,7 +5,7 @@ import { printable } from '../bytes.ts'
 import { count, many, moment, span } from '../format.ts'
 import { go, href, usePoll } from '../hooks.ts'
 import { memberName, word } from '../names.tsx'
-import { Answered, Aside, Badge, Command, Facts, Heading, Notice, Rows, type Tone } from '../parts.tsx'
+import { Answered, Aside, Badge, Command, Facts, Heading, Notice, Rows, Search, type Tone } from '../parts.tsx'
 import { inTenant, tenantName } from '../tenancy.ts'
 import type { BackupWindow, Status, TenantStatus } from '../types.ts'
 import { listTenants } from './tenants.tsx'
@@ -51,10 +51,7 @@ export function Backups({ query }: { query: URLSearchParams }) {
   return (
     <>
       <Heading title="Backup" polled={polled}>
-        {(polled.data?.length ?? 0) > 1 && (
-          <input type="search" class="find" aria-label="Find a cluster by name or state" placeholder="Name or state" value={typed}
-            onInput={event => setTyped(event.currentTarget.value)} />
-        )}
+        {(polled.data?.length ?? 0) > 1 && <Search label="Find a cluster by name or state" hint="Name or state" value={typed} change={setTyped} />}
       </Heading>
       <Answered polled={polled}>
         {all => {

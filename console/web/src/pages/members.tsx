@@ -4,7 +4,7 @@ import { printable } from '../bytes.ts'
 import { brief, count, id, many, percent, rate, size, span } from '../format.ts'
 import { href, usePoll } from '../hooks.ts'
 import { load, type Load } from '../load.ts'
-import { memberName, nameIn, word } from '../names.tsx'
+import { byName, memberName, nameIn, word } from '../names.tsx'
 import { Answered, Aside, Badge, Command, Dialog, Doing, Empty, Facts, Field, Heading, Notice } from '../parts.tsx'
 import { inTenant } from '../tenancy.ts'
 import type { Certificate, Member, MemberStatus, Status } from '../types.ts'
@@ -62,10 +62,6 @@ export function Members({ query }: { query: URLSearchParams }) {
       </Answered>
     </>
   )
-}
-
-export function byName(a: MemberStatus, b: MemberStatus): number {
-  return memberName(a.name, a.member_id).localeCompare(memberName(b.name, b.member_id), 'en', { numeric: true })
 }
 
 function Row({ member, work, status, chosen }: { member: MemberStatus, work: Load | undefined, status: Status, chosen: boolean }) {

@@ -3,10 +3,9 @@ import { fromBase64, printable, show } from '../bytes.ts'
 import { brief, count, many, rate, size, span } from '../format.ts'
 import { href, usePoll } from '../hooks.ts'
 import { load, type Load } from '../load.ts'
-import { bound, memberName, nameIn } from '../names.tsx'
+import { bound, byName, memberName, nameIn } from '../names.tsx'
 import { Answered, Badge, Command, Empty, Heading, Meter, Ranking, type Ranked, type Tone } from '../parts.tsx'
-import { forTenant, inTenant } from '../tenancy.ts'
-import { byName } from './members.tsx'
+import { inTenant } from '../tenancy.ts'
 import { Pace } from './pace.tsx'
 import type { Disk, MemberStatus, Problem, Status } from '../types.ts'
 
@@ -43,7 +42,12 @@ function Condition({ status, work }: { status: Status, work: Load | undefined })
           <div class="more"><p>{sentence(printable(warning.advice ?? ''), '.')}</p></div>
         </article>
       ))}
-      {status.standby_for && <p class="standby">The cluster is a standby of {printable(status.standby_for)} and rejects writes until the cutover. See <code>{forTenant('kvctl migrate status')}</code></p>}
+      {status.standby_for && (
+        <div class="standby">
+          <p>The cluster is a standby of {printable(status.standby_for)} and rejects writes until the cutover. See:</p>
+          <Command text="kvctl migrate status" />
+        </div>
+      )}
       <dl class="tiles">
         <Tile name="Members" tone={up < members.length ? 'bad' : 'plain'} value={`${up} of ${members.length}`} note={`up; ${status.voters_up ?? 0} of ${status.voters ?? 0} voters`} />
         <Tile name="Leader" tone={status.leader_member_id ? 'plain' : 'bad'} value={status.leader_member_id ? nameIn(members, status.leader_member_id) : 'none'}

@@ -3,11 +3,10 @@ import { ApiError, byKvctl, call, codes, explain } from '../api.ts'
 import { compare, encode, fromBase64, printable, read, show, toBase64, type Bytes } from '../bytes.ts'
 import { count, many, rate, size } from '../format.ts'
 import { go, href, usePoll } from '../hooks.ts'
-import { bound, condition, Key, memberName, nameIn, word } from '../names.tsx'
-import { Answered, Aside, Badge, Doing, Empty, Facts, Field, Heading, Notice, Rows } from '../parts.tsx'
+import { bound, byName, condition, Key, memberName, nameIn, word } from '../names.tsx'
+import { Answered, Aside, Badge, Doing, Empty, Facts, Field, Heading, Notice, Rows, Search } from '../parts.tsx'
 import { inTenant } from '../tenancy.ts'
 import type { Member, MemberStatus, Shard } from '../types.ts'
-import { byName } from './members.tsx'
 
 interface Both { shard: Shard, members: MemberStatus[] }
 
@@ -59,8 +58,7 @@ export function Shards({ query }: { query: URLSearchParams }) {
   return (
     <>
       <Heading title="Shards" polled={polled}>
-        <input type="search" class="find" aria-label="Find a shard by key, ID or member" placeholder="Key, ID or member" value={find}
-          onInput={event => { setFind(event.currentTarget.value); want({ find: event.currentTarget.value }) }} />
+        <Search label="Find a shard by key, ID or member" hint="Key, ID or member" value={find} change={to => { setFind(to); want({ find: to }) }} />
         <select aria-label="Order" value={order} onChange={event => { const to = event.currentTarget.value as Order; setOrder(to); want({ order: to }) }}>
           {Object.entries(orders).map(([value, name]) => <option key={value} value={value}>{name}</option>)}
         </select>

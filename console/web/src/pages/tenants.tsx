@@ -4,7 +4,7 @@ import { printable } from '../bytes.ts'
 import { count, many, moment, rate, size } from '../format.ts'
 import { go, href, usePoll } from '../hooks.ts'
 import { memberName, word } from '../names.tsx'
-import { Answered, Aside, Badge, Command, Empty, Facts, Heading, Notice, Quota, Rows } from '../parts.tsx'
+import { Answered, Aside, Badge, Command, Empty, Facts, Heading, Notice, Quota, Rows, Search } from '../parts.tsx'
 import { consoleAt } from '../tenancy.ts'
 import type { SeatStatus, TenantLimits, TenantStatus } from '../types.ts'
 
@@ -24,8 +24,7 @@ export function Tenants({ query }: { query: URLSearchParams }) {
   return (
     <>
       <Heading title="Tenants" polled={polled}>
-        <input type="search" class="find" aria-label="Find a tenant by name, host or state" placeholder="Name, host or state" value={typed}
-          onInput={event => setTyped(event.currentTarget.value)} />
+        <Search label="Find a tenant by name, host or state" hint="Name, host or state" value={typed} change={setTyped} />
       </Heading>
       <Answered polled={polled}>
         {all => {
