@@ -14,20 +14,20 @@ import (
 	"github.com/kvd-io/kvd/internal/clientport"
 )
 
-// access guards the HTTP pages of the client port, as etcd does: it rewrites
-// paths of old clients, refuses foreign host names, and answers CORS.
-type access struct {
+// httpGuard protects the HTTP endpoints of the client port, as etcd does. It rewrites the paths of
+// old clients, rejects unknown host names, and handles CORS.
+type httpGuard struct {
 	next    http.Handler
 	log     *zap.Logger
 	cors    nameSet
 	hosts   nameSet
 	tenancy Tenancy
-	// nameless says that calls of the gateway run without the name in the client's
-	// certificate, which would surprise who relies on it.
-	nameless func() bool
+	// ignoresCertificate reports whether gateway calls would ignore a user name in the client's
+	// certificate.
+	ignoresCertificate func() bool
 }
 
-// nameSet is a set of names; an empty one and one with "*" hold everything.
+// nameSet is a set of names. A set that is empty or contains "*" matches every name.
 type nameSet []string
 
 func (s nameSet) everything() bool { return len(s) == 0 || slices.Contains(s, "*") }
@@ -35,27 +35,27 @@ func (s nameSet) everything() bool { return len(s) == 0 || slices.Contains(s, "*
 func (s nameSet) has(name string) bool { return s.everything() || slices.Contains(s, name) }
 
 // ServeHTTP implements http.Handler.
-func (a *access) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (a *httpGuard) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if strings.HasPrefix(r.URL.Path, "/v3beta/") {
 		r.URL.Path = strings.Replace(r.URL.Path, "/v3beta/", "/v3/", 1)
 	}
 	if r.TLS == nil {
-		// A page in a browser can make a name of its own resolve to this member
-		// (CVE-2018-5702). Over TLS it would need the member's certificate.
+		// A web page can make its own host name resolve to this member (CVE-2018-5702). Over TLS,
+		// it would also need the member's certificate.
 		if host := httputil.GetHostname(r); !a.hosts.has(host) && a.tenancy.whose(host) != OwnName {
 			a.log.Warn("rejecting HTTP request to prevent DNS rebinding attacks", zap.String("host", host))
-			http.Error(w, foreignHost(host), http.StatusMisdirectedRequest)
+			http.Error(w, unknownHostMessage(host), http.StatusMisdirectedRequest)
 			return
 		}
-	} else if strings.HasPrefix(r.URL.Path, "/v3/") && named(r) && a.nameless() {
+	} else if strings.HasPrefix(r.URL.Path, "/v3/") && hasCommonName(r) && a.ignoresCertificate() {
 		http.Error(w, "CommonName of client sending a request against gateway will be ignored and not used as expected", http.StatusBadRequest)
 		return
 	}
-	if foreign(r, a.cors) {
-		refuseForeign(w)
+	if crossOrigin(r, a.cors) {
+		rejectCrossOrigin(w)
 		return
 	}
-	if origin := a.shares(r); origin != "" {
+	if origin := a.allowedOrigin(r); origin != "" {
 		h := w.Header()
 		h.Add("Access-Control-Allow-Methods", "POST, GET, OPTIONS, PUT, DELETE")
 		h.Add("Access-Control-Allow-Origin", origin)
@@ -68,11 +68,11 @@ func (a *access) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	a.next.ServeHTTP(w, r)
 }
 
-// shares is the origin whose pages may read the answer, "*" for all; empty for none but our own.
-func (a *access) shares(r *http.Request) string {
+// allowedOrigin returns the origin that may read the response: "*" for any, or "" for none.
+func (a *httpGuard) allowedOrigin(r *http.Request) string {
 	origin := r.Header.Get("Origin")
 	switch {
-	case ours(r.URL.Path):
+	case ownPath(r.URL.Path):
 		if !a.cors.names(origin) {
 			return ""
 		}
@@ -87,8 +87,8 @@ func (a *access) shares(r *http.Request) string {
 // tlsStateKey is the key of a connection's *tls.ConnectionState.
 type tlsStateKey struct{}
 
-// withTLSState is for connections whose first bytes were read already: net/http
-// does not see that there is TLS beneath.
+// withTLSState is the ConnContext of the HTTP servers. net/http cannot detect TLS itself, because
+// the connection was wrapped after its first bytes were read.
 func withTLSState(ctx context.Context, conn net.Conn) context.Context {
 	if state := clientport.State(conn); state != nil {
 		return context.WithValue(ctx, tlsStateKey{}, state)
@@ -96,8 +96,8 @@ func withTLSState(ctx context.Context, conn net.Conn) context.Context {
 	return ctx
 }
 
-// named says whether the client showed a certificate with a common name.
-func named(r *http.Request) bool {
+// hasCommonName reports whether the client presented a certificate with a common name.
+func hasCommonName(r *http.Request) bool {
 	for _, chain := range r.TLS.VerifiedChains {
 		if len(chain) > 0 && chain[0].Subject.CommonName != "" {
 			return true
@@ -106,7 +106,7 @@ func named(r *http.Request) bool {
 	return false
 }
 
-func foreignHost(host string) string {
+func unknownHostMessage(host string) string {
 	return fmt.Sprintf(`
 kvd received your request, but the Host header was unrecognized.
 

@@ -14,14 +14,14 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// alarmTypes are etcd's alarms in kvd's words.
+// alarmTypes maps etcd's alarm types to kvd's.
 var alarmTypes = map[pb.AlarmType]kvdpb.Alarm_Type{
 	pb.AlarmType_NOSPACE: kvdpb.Alarm_NO_SPACE,
 	pb.AlarmType_CORRUPT: kvdpb.Alarm_CORRUPT,
 }
 
-// AlarmMembers shows alarms as etcd's clients know them: those of one member and
-// type are one, whatever their causes.
+// AlarmMembers converts alarms to etcd's form. Alarms of the same member and type are merged,
+// whatever their causes.
 func AlarmMembers(standing []*kvdpb.Alarm) []*pb.AlarmMember {
 	var shown []*pb.AlarmMember
 	for _, a := range standing {
@@ -65,7 +65,7 @@ func (s *maintenanceServer) Alarm(ctx context.Context, req *pb.AlarmRequest) (*p
 			resp.Alarms = append(resp.Alarms, &pb.AlarmMember{MemberID: req.MemberID, Alarm: req.Alarm})
 		}
 	case pb.AlarmRequest_DEACTIVATE:
-		if err = s.cluster.Barrier(wait); err != nil || !s.stands(alarm) {
+		if err = s.cluster.Barrier(wait); err != nil || !s.isActive(alarm) {
 			break
 		}
 		if err = s.cluster.ClearAlarm(wait, alarm, true); err == nil {
@@ -81,7 +81,7 @@ func (s *maintenanceServer) Alarm(ctx context.Context, req *pb.AlarmRequest) (*p
 	return resp, nil
 }
 
-func (s *maintenanceServer) stands(alarm *kvdpb.Alarm) bool {
+func (s *maintenanceServer) isActive(alarm *kvdpb.Alarm) bool {
 	for _, a := range s.cluster.StandingAlarms() {
 		if a.Member == alarm.Member && a.Type == alarm.Type {
 			return true
@@ -90,8 +90,8 @@ func (s *maintenanceServer) stands(alarm *kvdpb.Alarm) bool {
 	return false
 }
 
-// clusterError gives an error of a change of the cluster the code and text that a
-// client of etcd knows. ctx is the client's.
+// clusterError converts the error of a cluster change to the code and text that etcd's clients
+// expect. ctx is the context of the client's call.
 func clusterError(ctx context.Context, err error) error {
 	var rejected *placement.RejectedError
 	switch {

@@ -66,7 +66,8 @@ func TestGuardAtTheDoor(t *testing.T) {
 	require.Positive(t, g.asked)
 	require.Empty(t, refused())
 	g.grow = rpctypes.ErrGRPCNoSpace
-	require.Equal(t, map[string]codes.Code{"put": codes.ResourceExhausted, "txn put": codes.ResourceExhausted, "txn nested": codes.ResourceExhausted}, refused())
+	require.Equal(t, map[string]codes.Code{"put": codes.ResourceExhausted, "txn put": codes.ResourceExhausted,
+		"txn nested": codes.ResourceExhausted}, refused())
 	g.change = rpctypes.ErrGRPCCorrupt
 	require.Equal(t, map[string]codes.Code{
 		"put": codes.DataLoss, "txn put": codes.DataLoss, "txn nested": codes.DataLoss,

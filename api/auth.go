@@ -22,10 +22,10 @@ type authServer struct {
 	checkDisable func() error
 }
 
-// head is a response's header: as in etcd it tells the newest revision here.
+// head returns a response header. As in etcd, it has this member's newest revision.
 func (s *authServer) head() *pb.ResponseHeader { return s.header(s.storage().Revision) }
 
-// change has an administrator's change applied.
+// change applies an administrator's change.
 func (s *authServer) change(ctx context.Context, cmd *kvdpb.AuthCommand) (*pb.ResponseHeader, error) {
 	if err := s.auth.Change(ctx, cmd); err != nil {
 		return nil, err

@@ -141,7 +141,7 @@ func (a *authorizer) leases(ctx context.Context, m *pb.LeaseLeasesRequest, handl
 // errUnconfirmed rejects a snapshot for a user whose permission may have been revoked. Clients do
 // not retry after its code.
 var errUnconfirmed = status.Error(codes.FailedPrecondition,
-	"kvd: snapshot: cannot check your permissions: authentication is enabled and the cluster has no quorum"+wayOut)
+	"kvd: snapshot: cannot check your permissions: authentication is enabled and the cluster has no quorum"+recoveryHint)
 
 func (a *authorizer) interceptStream(srv any, ss grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler) error {
 	if a.Auth == nil {

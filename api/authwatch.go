@@ -9,13 +9,12 @@ import (
 	"github.com/kvd-io/kvd/watch"
 )
 
-// staleStreams is how often streams are looked at for whether this member may
-// still serve them.
-const staleStreams = time.Second
+// authCheckInterval is how often the member checks that its users and roles are still current.
+const authCheckInterval = time.Second
 
-// guardedStreams are the streams of watches that are open. A watch asks nobody for
-// each event, so it is looked at again when auth changes, and ended with all
-// others when this member has not heard for too long whether it did.
+// guardedStreams tracks the open watch streams. Permissions are not checked for each event.
+// Instead, all watches are checked again when users or roles change, and all streams end if the
+// member has been unable to confirm its users and roles for too long.
 type guardedStreams struct {
 	auth *auth.Service
 	mu   struct {
@@ -24,14 +23,14 @@ type guardedStreams struct {
 	}
 }
 
-// guardedStream is one stream and who opened it.
+// guardedStream is a watch stream and its user.
 type guardedStream struct {
 	stream *watch.Stream
 	ctx    context.Context
 	end    context.CancelCauseFunc
 	client string
-	// known says that name is the user of the stream. It is established by its first
-	// watch under auth, since tokens end before watches do.
+	// known is set once name is the user of the stream. The first watch with authentication sets
+	// it, because a token can expire while its watches continue.
 	mu    sync.Mutex
 	known bool
 	name  string
@@ -65,7 +64,7 @@ func (g *guardedStreams) all() []*guardedStream {
 	return out
 }
 
-// run looks at the streams until ctx ends.
+// run checks the streams until ctx is canceled.
 func (g *guardedStreams) run(ctx context.Context) {
 	var seen *auth.Rules
 	for {
@@ -83,7 +82,7 @@ func (g *guardedStreams) run(ctx context.Context) {
 		}
 		var stale <-chan time.Time
 		if !g.auth.Off() {
-			stale = time.After(staleStreams)
+			stale = time.After(authCheckInterval)
 		}
 		select {
 		case <-ctx.Done():
@@ -94,8 +93,7 @@ func (g *guardedStreams) run(ctx context.Context) {
 	}
 }
 
-// user establishes who opened the stream, as the caller of a watch that is
-// permitted.
+// user records the user of the stream. create calls it after a watch was permitted.
 func (s *guardedStream) user(name string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -82,12 +82,13 @@ func TestStreamsKeepToTraffic(t *testing.T) {
 			b := limitedTenant(t.Context(), nil)
 			sendTen := func(ctx context.Context) time.Duration {
 				began := time.Now()
-				require.NoError(t, b.interceptStream(nil, discardingStream{ctx: ctx}, &grpc.StreamServerInfo{FullMethod: method}, func(_ any, ss grpc.ServerStream) error {
-					for range 10 {
-						require.NoError(t, ss.SendMsg(chunk))
-					}
-					return nil
-				}))
+				require.NoError(t, b.interceptStream(nil, discardingStream{ctx: ctx}, &grpc.StreamServerInfo{FullMethod: method},
+					func(_ any, ss grpc.ServerStream) error {
+						for range 10 {
+							require.NoError(t, ss.SendMsg(chunk))
+						}
+						return nil
+					}))
 				return time.Since(began)
 			}
 			require.InDelta(t, 9, sendTen(t.Context()).Seconds(), 0.5, method)
@@ -100,11 +101,12 @@ func TestOneSnapshotFileAtATime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b, files, finish := limitedTenant(t.Context(), nil), make(chan struct{}, 4), make(chan struct{})
 		for _, ctx := range []context.Context{t.Context(), t.Context(), t.Context(), asAdministrator(t.Context())} {
-			go b.interceptStream(nil, discardingStream{ctx: ctx}, &grpc.StreamServerInfo{FullMethod: pb.Maintenance_Snapshot_FullMethodName}, func(any, grpc.ServerStream) error {
-				files <- struct{}{}
-				<-finish
-				return nil
-			})
+			go b.interceptStream(nil, discardingStream{ctx: ctx}, &grpc.StreamServerInfo{FullMethod: pb.Maintenance_Snapshot_FullMethodName},
+				func(any, grpc.ServerStream) error {
+					files <- struct{}{}
+					<-finish
+					return nil
+				})
 		}
 		synctest.Wait()
 		require.Len(t, files, 2, "one for the clients and one for the administrator")
@@ -145,7 +147,8 @@ func TestAuditLog(t *testing.T) {
 	require.NoError(t, err)
 	a := &auditor{admit: &admission.Control{}, policies: features.policies, log: zap.New(core)}
 	call := func(method string, req any, result error) []observer.LoggedEntry {
-		_, _ = a.interceptUnary(asAdministrator(t.Context()), req, &grpc.UnaryServerInfo{FullMethod: method}, func(context.Context, any) (any, error) { return nil, result })
+		_, _ = a.interceptUnary(asAdministrator(t.Context()), req, &grpc.UnaryServerInfo{FullMethod: method},
+			func(context.Context, any) (any, error) { return nil, result })
 		return logs.TakeAll()
 	}
 	require.Equal(t, "a", call(kvdpb.TenantAdmin_Delete_FullMethodName, &kvdpb.TenantDeleteRequest{Name: "a"}, nil)[0].ContextMap()["tenant"])

@@ -20,24 +20,22 @@ import (
 	"github.com/kvd-io/kvd/api/inner"
 )
 
-// concurrencyServer serves etcd's Lock and Election services by etcd's own code,
-// which puts, watches and deletes keys through a client as any program could.
+// concurrencyServer serves etcd's Lock and Election services with etcd's own code, which puts,
+// watches and deletes keys through an ordinary client.
 //
-// Each call has a client of its own, whose requests come from the call's caller:
-// a shared one would let a caller's watch run on a stream that another one opened.
-// It ends with the call.
+// Each call gets its own client, which acts as the calling user. With a shared client, one user's
+// watch could run on a stream that another user opened.
 type concurrencyServer struct {
 	v3lockpb.UnsafeLockServer
 	v3electionpb.UnsafeElectionServer
 	inner *inner.Services
-	// stopping ends with the server.
+	// stopping is canceled when the server stops.
 	stopping context.Context
-	// grace is how long a call whose caller went away may clean up, which is to
-	// delete the key that waits for the lock.
+	// grace is how long a canceled call may take to delete the key that waits for the lock.
 	grace time.Duration
 }
 
-// advisedConn remembers the last error that came with words for people: etcd's client drops them.
+// advisedConn keeps the last error that had advice attached, because etcd's client drops it.
 type advisedConn struct {
 	*inner.Conn
 	last atomic.Pointer[status.Status]
@@ -52,11 +50,10 @@ func (c *advisedConn) Invoke(ctx context.Context, method string, args, reply any
 	return err
 }
 
-// connKey is the key of a call's *advisedConn in the context that it waits with.
+// connKey is the context key of a call's *advisedConn.
 type connKey struct{}
 
-// client returns a client for a call, the context that it waits with, and what must
-// be called at its end.
+// client returns the client for a call, the context for its requests, and a cleanup function.
 func (s *concurrencyServer) client(ctx context.Context) (*clientv3.Client, context.Context, func()) {
 	conn := &advisedConn{Conn: s.inner.As(ctx)}
 	ctx = context.WithValue(ctx, connKey{}, conn)
@@ -74,23 +71,26 @@ func (s *concurrencyServer) client(ctx context.Context) (*clientv3.Client, conte
 	return c, wait, func() {
 		leaving()
 		stopping()
-		// It only says that its context has ended.
+		// Close only returns the error of its context.
 		_ = c.Close()
 		end()
 		cancel(nil)
 	}
 }
 
-// call carries out a method of etcd's servers.
-func call[Req, Resp any](ctx context.Context, s *concurrencyServer, req Req, do func(context.Context, *clientv3.Client, Req) (Resp, error)) (Resp, error) {
+// call runs a method of one of etcd's servers.
+func call[Server, Req, Resp any](
+	ctx context.Context, s *concurrencyServer, newServer func(*clientv3.Client) Server,
+	method func(Server, context.Context, Req) (Resp, error), req Req,
+) (Resp, error) {
 	c, wait, done := s.client(ctx)
 	defer done()
-	resp, err := do(wait, c, req)
-	return resp, outward(wait, err)
+	resp, err := method(newServer(c), wait, req)
+	return resp, restoreStatus(wait, err)
 }
 
-// outward gives an error of the client the code that it had before.
-func outward(wait context.Context, err error) error {
+// restoreStatus converts an error of the internal client back to a gRPC status.
+func restoreStatus(wait context.Context, err error) error {
 	if err == nil {
 		return nil
 	}
@@ -111,61 +111,49 @@ func outward(wait context.Context, err error) error {
 
 // Lock implements v3lockpb.LockServer.
 func (s *concurrencyServer) Lock(ctx context.Context, req *v3lockpb.LockRequest) (*v3lockpb.LockResponse, error) {
-	return call(ctx, s, req, func(ctx context.Context, c *clientv3.Client, req *v3lockpb.LockRequest) (*v3lockpb.LockResponse, error) {
-		return v3lock.NewLockServer(c).Lock(ctx, req)
-	})
+	return call(ctx, s, v3lock.NewLockServer, v3lockpb.LockServer.Lock, req)
 }
 
 // Unlock implements v3lockpb.LockServer.
 func (s *concurrencyServer) Unlock(ctx context.Context, req *v3lockpb.UnlockRequest) (*v3lockpb.UnlockResponse, error) {
-	return call(ctx, s, req, func(ctx context.Context, c *clientv3.Client, req *v3lockpb.UnlockRequest) (*v3lockpb.UnlockResponse, error) {
-		return v3lock.NewLockServer(c).Unlock(ctx, req)
-	})
+	return call(ctx, s, v3lock.NewLockServer, v3lockpb.LockServer.Unlock, req)
 }
 
 // Campaign implements v3electionpb.ElectionServer.
 func (s *concurrencyServer) Campaign(ctx context.Context, req *v3electionpb.CampaignRequest) (*v3electionpb.CampaignResponse, error) {
-	return call(ctx, s, req, func(ctx context.Context, c *clientv3.Client, req *v3electionpb.CampaignRequest) (*v3electionpb.CampaignResponse, error) {
-		return v3election.NewElectionServer(c).Campaign(ctx, req)
-	})
+	return call(ctx, s, v3election.NewElectionServer, v3electionpb.ElectionServer.Campaign, req)
 }
 
 // Proclaim implements v3electionpb.ElectionServer.
 func (s *concurrencyServer) Proclaim(ctx context.Context, req *v3electionpb.ProclaimRequest) (*v3electionpb.ProclaimResponse, error) {
-	return call(ctx, s, req, func(ctx context.Context, c *clientv3.Client, req *v3electionpb.ProclaimRequest) (*v3electionpb.ProclaimResponse, error) {
-		return v3election.NewElectionServer(c).Proclaim(ctx, req)
-	})
+	return call(ctx, s, v3election.NewElectionServer, v3electionpb.ElectionServer.Proclaim, req)
 }
 
 // Leader implements v3electionpb.ElectionServer.
 func (s *concurrencyServer) Leader(ctx context.Context, req *v3electionpb.LeaderRequest) (*v3electionpb.LeaderResponse, error) {
-	return call(ctx, s, req, func(ctx context.Context, c *clientv3.Client, req *v3electionpb.LeaderRequest) (*v3electionpb.LeaderResponse, error) {
-		return v3election.NewElectionServer(c).Leader(ctx, req)
-	})
+	return call(ctx, s, v3election.NewElectionServer, v3electionpb.ElectionServer.Leader, req)
 }
 
 // Resign implements v3electionpb.ElectionServer.
 func (s *concurrencyServer) Resign(ctx context.Context, req *v3electionpb.ResignRequest) (*v3electionpb.ResignResponse, error) {
-	return call(ctx, s, req, func(ctx context.Context, c *clientv3.Client, req *v3electionpb.ResignRequest) (*v3electionpb.ResignResponse, error) {
-		return v3election.NewElectionServer(c).Resign(ctx, req)
-	})
+	return call(ctx, s, v3election.NewElectionServer, v3electionpb.ElectionServer.Resign, req)
 }
 
 // Observe implements v3electionpb.ElectionServer.
 func (s *concurrencyServer) Observe(req *v3electionpb.LeaderRequest, stream grpc.ServerStreamingServer[v3electionpb.LeaderResponse]) error {
 	c, wait, done := s.client(stream.Context())
 	defer done()
-	// etcd's code ends the stream without a word if it may not read.
+	// etcd's code ends the stream without an error if the user may not read.
 	if _, err := c.Get(wait, string(req.Name)+"/", clientv3.WithFirstCreate()...); err != nil {
-		return outward(wait, err)
+		return restoreStatus(wait, err)
 	}
 	err := v3election.NewElectionServer(c).Observe(req, observeStream{ServerStreamingServer: stream, ctx: wait})
 	if err == nil {
-		// etcd's code has none where it finds that the watch has ended before it finds
-		// that the context has, which both end with the server.
+		// When the server stops, etcd's code returns no error if it sees the end of the watch
+		// before the end of the context.
 		err = wait.Err()
 	}
-	return outward(wait, err)
+	return restoreStatus(wait, err)
 }
 
 // observeStream is a stream that also ends with the server.

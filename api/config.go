@@ -32,21 +32,21 @@ import (
 	"github.com/kvd-io/kvd/watch"
 )
 
-// Router is what the services need of the router. *router.Router is one.
+// Router is the part of the router that the services use. *router.Router implements it.
 type Router interface {
 	Do(ctx context.Context, req proto.Message, raw []byte) (router.Response, error)
 	Range(ctx context.Context, req *pb.RangeRequest) (*pb.RangeResponse, error)
 	RangeStream(ctx context.Context, req *pb.RangeRequest, send func(*pb.RangeResponse) error) error
 	Compact(ctx context.Context, req *pb.CompactionRequest) (*pb.CompactionResponse, error)
 	HashKV(ctx context.Context, rev int64) (router.Hash, error)
-	// Shards are all shards, ShardsAmong those of the live ones that choose returns.
+	// Shards describes all shards. ShardsAmong describes the live shards that choose selects.
 	Shards(ctx context.Context) (infos []router.ShardInfo, version uint64, err error)
 	ShardsAmong(ctx context.Context, choose func(live []*kvdpb.Descriptor) []*kvdpb.Descriptor) (infos []router.ShardInfo, version uint64, err error)
 	Shard(ctx context.Context, id uint64) (router.ShardInfo, error)
 	Split(ctx context.Context, key []byte) (left, right *kvdpb.Descriptor, err error)
 }
 
-// Leases is the member's part in the cluster's leases. *lease.Manager is one.
+// Leases manages the leases of the cluster. *lease.Manager implements it.
 type Leases interface {
 	Grant(ctx context.Context, id, ttl int64) (lease.Info, error)
 	KeepAlive(ctx context.Context, id int64) (lease.Info, error)
@@ -56,51 +56,48 @@ type Leases interface {
 	Revoke(ctx context.Context, id int64) (revision int64, err error)
 }
 
-// Watcher is the watch hub. *watch.Hub is one.
+// Watcher creates watch streams. *watch.Hub implements it.
 type Watcher interface {
 	NewStream() *watch.Stream
 }
 
-// Cluster is what the services need to know of the cluster.
+// Cluster is this member's view of the cluster.
 type Cluster interface {
 	ClusterID() uint64
 	Members() []*kvdpb.Member
-	// SequencerMember is the member that clients are told to be the leader; 0
-	// while there is none.
+	// SequencerMember returns the member that is reported to clients as the leader, or 0.
 	SequencerMember() uint64
-	// Term never falls.
+	// Term never decreases.
 	Term() uint64
-	// Learner tells whether this member is a learner, which serves little.
+	// Learner reports whether this member is a learner.
 	Learner() bool
-	// Barrier is a linearizable read of the members and of all else that the
-	// methods here answer.
+	// Barrier waits until the other methods reflect all changes that completed before the call.
 	Barrier(ctx context.Context) error
-	// MoveSequencer makes another member the leader that clients are told of, from
-	// this one. It returns once that is so.
+	// MoveSequencer transfers leadership from this member to another, and waits for the transfer.
 	MoveSequencer(ctx context.Context, to uint64) error
-	// StandingAlarms must not be changed.
+	// StandingAlarms returns the active alarms. The caller must not modify them.
 	StandingAlarms() []*kvdpb.Alarm
 	RaiseAlarm(ctx context.Context, a *kvdpb.Alarm) error
 	ClearAlarm(ctx context.Context, a *kvdpb.Alarm, anyCause bool) error
-	// Downgrade is the version that the cluster was told to go back to.
+	// Downgrade returns the target version of a requested downgrade.
 	Downgrade() string
 	SetDowngrade(ctx context.Context, target string) error
 }
 
-// Snapshots saves snapshots of the whole store. *backup.Saver is one.
+// Snapshots saves snapshots of the whole store. *backup.Saver implements it.
 type Snapshots interface {
 	Save(ctx context.Context) (*backup.File, error)
 }
 
-// EarlySnapshots are Snapshots that tell what the file will be before it is built. With them a
-// client has its first byte at once.
+// EarlySnapshots can describe a snapshot before it is built, so that the client receives its first
+// byte immediately.
 type EarlySnapshots interface {
 	Snapshots
 	Begin(ctx context.Context) (*backup.Begun, error)
 }
 
-// Membership changes the members of the cluster. Errors are etcd's. all are the
-// members after the change.
+// Membership changes the members of the cluster. Errors are etcd's. Each method returns all members
+// after the change.
 type Membership interface {
 	AddMember(ctx context.Context, peerURLs []string, learner bool) (added *kvdpb.Member, all []*kvdpb.Member, err error)
 	RemoveMember(ctx context.Context, id uint64) (all []*kvdpb.Member, err error)
@@ -124,22 +121,21 @@ type (
 	}
 )
 
-// Storage is what this member's replicas add up to.
+// Storage is the sum over this member's replicas.
 type Storage struct {
-	// DiskBytes is the space on disk, LiveBytes what of it is in use.
+	// DiskBytes is the allocated disk space, and LiveBytes the part that is in use.
 	DiskBytes, LiveBytes int64
-	// Applied is a count of applied raft entries, Revision the largest revision
-	// that is applied here.
+	// Applied counts the applied Raft entries. Revision is the largest applied revision.
 	Applied  uint64
 	Revision int64
 }
 
-// Port is a listener of the client side.
+// Port is a listener for clients.
 type Port struct {
 	net.Listener
-	// Secure: connections speak TLS, as Config.TLS says. With Plain, they may do without.
+	// Secure enables TLS, with Config.TLS. Plain also accepts connections without TLS.
 	Secure, Plain bool
-	// GRPC and HTTP say what is served. Metrics: only metrics and health are.
+	// GRPC and HTTP select the protocols. A Metrics port serves only metrics and health checks.
 	GRPC, HTTP, Metrics bool
 }
 
@@ -265,8 +261,7 @@ type Config struct {
 const (
 	defaultMaxRequestBytes = 1536 << 10
 	defaultMaxTxnOps       = 128
-	// overheadBytes is how much larger than a request its message may be, as in
-	// etcd.
+	// overheadBytes is how much a message may exceed the request size limit, as in etcd.
 	overheadBytes = 512 << 10
 )
 
@@ -275,7 +270,7 @@ func (c *Config) maxMessageBytes() int {
 	return int(min(uint64(c.MaxRequestBytes)+overheadBytes, math.MaxInt32))
 }
 
-// addr is what the server says to listen on.
+// addr returns the address of the first port.
 func (c *Config) addr() net.Addr {
 	if len(c.Ports) == 0 {
 		return &net.TCPAddr{}
@@ -307,7 +302,7 @@ func (c *Config) fill() error {
 		c.MaxConcurrentStreams = math.MaxUint32
 	}
 	if c.Guard == nil {
-		c.Guard = openDoor{}
+		c.Guard = noGuard{}
 	}
 	if c.ElectionTimeout == 0 {
 		c.ElectionTimeout = time.Second

@@ -47,7 +47,7 @@ func (g *gate) admitWatch(ctx context.Context) (_ context.Context, done func(), 
 		return nil, nil, g.mu.cutOff
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
-	w := &tied{cancel: cancel}
+	w := &pendingCall{cancel: cancel}
 	g.mu.watches[w] = struct{}{}
 	return ctx, func() {
 		g.mu.Lock()

@@ -2,6 +2,12 @@
 // layer: it validates requests as etcd does (package check), passes them to the router and the
 // watch hub, and fills in response headers.
 //
+// # Features
+//
+// All that kvd adds to etcd's API is in Config.Features (package feature). One chain of
+// interceptors applies each method's policy, whether the method is etcd's or a feature's: metrics,
+// audit log, quorum, permission, and a tenant's budget.
+//
 // # The fast path
 //
 // Range, Put, DeleteRange and Txn make up most of a server's load, so their handlers are written by
@@ -23,6 +29,6 @@
 // # What it must never do
 //
 //   - Contain logic that could be in the router.
-//   - Modify a request.
+//   - Modify a request of etcd's API.
 //   - Reject an invalid request with a code or text that differs from etcd's.
 package api

@@ -17,59 +17,59 @@ import (
 	"github.com/kvd-io/kvd/internal/feature"
 )
 
-// leaderlessTicks is how many election timeouts a stream outlives the last
-// leader; new requests are refused at once. As in etcd.
+// leaderlessTicks is how many election timeouts without a leader count as loss of quorum, as in
+// etcd.
 const leaderlessTicks = 3
 
-const wayOut = "; see \"When a majority is lost\" in docs/recovery.md"
+const recoveryHint = "; see \"When a majority is lost\" in docs/recovery.md"
 
 var (
-	// errNoMajority refuses what needs the other members.
-	errNoMajority = advised(rpctypes.ErrGRPCNoLeader, "quorum is lost: this member reaches no majority of the cluster"+wayOut)
-	// errMajorityLost ends what was under way.
+	// errNoMajority rejects a new request, and errMajorityLost ends one that is in progress.
+	errNoMajority   = advised(rpctypes.ErrGRPCNoLeader, "quorum is lost: this member reaches no majority of the cluster"+recoveryHint)
 	errMajorityLost = advised(rpctypes.ErrGRPCTimeout,
-		"quorum was lost: this member has lost the majority of the cluster, so the outcome of the request is unknown"+wayOut)
+		"quorum was lost: this member has lost the majority of the cluster, so the outcome of the request is unknown"+recoveryHint)
 )
 
+// advised is short for feature.WithAdvice.
 var advised = feature.WithAdvice
 
-// gate keeps requests from waiting for a leader that does not come.
+// gate keeps requests from waiting indefinitely for a leader.
 //
-//   - Those that ask for one (clientv3.WithRequireLeader) are refused while there is none.
-//   - Once there has been none for leaderlessTicks, so is all that needs other members, and what is
-//     under way ends: requests, the streams of those that asked for a leader, and keep-alives.
-//   - What this member can answer alone it answers. Watches that asked for no leader, and who waits
-//     for a lock or an election, go on waiting, as in etcd: they go on when a leader comes back.
+//   - Calls that require a leader (clientv3.WithRequireLeader) are rejected while there is none.
+//   - After leaderlessTicks, so are all calls that need quorum. Those in progress are canceled:
+//     unary calls, streams that require a leader, and keep-alives.
+//   - Calls that need no other member are served. As in etcd, other watches and waiters for a lock
+//     or an election keep waiting, and continue when there is a leader again.
 //   - While the member is cut off from the owner of a shard, its watch streams fail with
 //     Unavailable, so that clients resume them on another member.
 //
-// Requests of the KV service that are under way end by the router's own limit.
+// KV requests that are in progress end at the router's own timeout.
 type gate struct {
 	cluster  Cluster
 	policies policies
-	// lost tells that there has been no leader for so long.
+	// lost is set after leaderlessTicks without a leader.
 	lost atomic.Bool
 	mu   struct {
 		sync.Mutex
-		tied map[*tied]struct{}
+		calls map[*pendingCall]struct{}
 		// cutOff is why this member cannot reach a shard's owner, or nil. watches are the open
 		// watch streams.
 		cutOff  error
-		watches map[*tied]struct{}
+		watches map[*pendingCall]struct{}
 	}
 }
 
-// tied is a call that ends with the leader.
-type tied struct {
-	// cause is its error then.
+// pendingCall is a call that the gate can cancel.
+type pendingCall struct {
+	// cause is the error that it fails with when quorum is lost.
 	cause  error
 	cancel context.CancelCauseFunc
 }
 
 func newGate(cluster Cluster, p policies) *gate {
 	g := &gate{cluster: cluster, policies: p}
-	g.mu.tied = make(map[*tied]struct{})
-	g.mu.watches = make(map[*tied]struct{})
+	g.mu.calls = make(map[*pendingCall]struct{})
+	g.mu.watches = make(map[*pendingCall]struct{})
 	return g
 }
 
@@ -78,7 +78,7 @@ func wantsLeader(ctx context.Context) bool {
 	return len(v) > 0 && v[0] == rpctypes.MetadataHasLeader
 }
 
-// alone tells whether this member has lost the majority.
+// alone reports whether this member has lost quorum.
 func (g *gate) alone() bool { return g.lost.Load() && g.cluster.SequencerMember() == 0 }
 
 // check rejects a call that a learner does not serve, or that needs a leader while there is none.
@@ -108,23 +108,23 @@ func availability(req any, ofMethod feature.Availability) feature.Availability {
 	return ofMethod
 }
 
-// tie makes a context that ends when the majority is lost, with cause.
-func (g *gate) tie(ctx context.Context, cause error) (context.Context, func()) {
+// track returns a context that is canceled with cause when quorum is lost.
+func (g *gate) track(ctx context.Context, cause error) (context.Context, func()) {
 	ctx, cancel := context.WithCancelCause(ctx)
-	b := &tied{cause: cause, cancel: cancel}
+	b := &pendingCall{cause: cause, cancel: cancel}
 	g.mu.Lock()
-	g.mu.tied[b] = struct{}{}
+	g.mu.calls[b] = struct{}{}
 	g.mu.Unlock()
 	return ctx, func() {
 		g.mu.Lock()
-		delete(g.mu.tied, b)
+		delete(g.mu.calls, b)
 		g.mu.Unlock()
 		cancel(nil)
 	}
 }
 
-// patient tells whether a method waits for other clients, as long as it takes.
-func patient(method string) bool {
+// waitsForClients reports whether a method can wait for other clients indefinitely.
+func waitsForClients(method string) bool {
 	return strings.HasPrefix(method, "/v3lockpb.") || strings.HasPrefix(method, "/v3electionpb.")
 }
 
@@ -133,10 +133,10 @@ func (g *gate) interceptUnary(ctx context.Context, req any, info *grpc.UnaryServ
 	if err := g.check(ctx, a); err != nil {
 		return nil, err
 	}
-	if a != feature.WithQuorum || patient(info.FullMethod) {
+	if a != feature.WithQuorum || waitsForClients(info.FullMethod) {
 		return handler(ctx, req)
 	}
-	ctx, done := g.tie(ctx, errMajorityLost)
+	ctx, done := g.track(ctx, errMajorityLost)
 	defer done()
 	resp, err := handler(ctx, req)
 	if err != nil && errors.Is(context.Cause(ctx), errMajorityLost) {
@@ -145,13 +145,13 @@ func (g *gate) interceptUnary(ctx context.Context, req any, info *grpc.UnaryServ
 	return resp, err
 }
 
-// tiedStream is a stream whose context ends with the leader.
-type tiedStream struct {
+// trackedStream is a stream whose context the gate can cancel.
+type trackedStream struct {
 	grpc.ServerStream
 	ctx context.Context
 }
 
-func (s *tiedStream) Context() context.Context { return s.ctx }
+func (s *trackedStream) Context() context.Context { return s.ctx }
 
 func (g *gate) interceptStream(srv any, ss grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler) error {
 	if err := g.check(ss.Context(), g.policies.of(info.FullMethod).Availability); err != nil {
@@ -163,7 +163,7 @@ func (g *gate) interceptStream(srv any, ss grpc.ServerStream, info *grpc.StreamS
 			return err
 		}
 		defer done()
-		ss = &tiedStream{ServerStream: ss, ctx: ctx}
+		ss = &trackedStream{ServerStream: ss, ctx: ctx}
 	}
 	cause := rpctypes.ErrGRPCNoLeader
 	if !wantsLeader(ss.Context()) {
@@ -172,12 +172,12 @@ func (g *gate) interceptStream(srv any, ss grpc.ServerStream, info *grpc.StreamS
 		}
 		cause = errNoMajority
 	}
-	ctx, done := g.tie(ss.Context(), cause)
+	ctx, done := g.track(ss.Context(), cause)
 	defer done()
-	return handler(srv, &tiedStream{ServerStream: ss, ctx: ctx})
+	return handler(srv, &trackedStream{ServerStream: ss, ctx: ctx})
 }
 
-// run looks for a leader every tick until ctx ends.
+// run checks for a leader at every tick, until ctx is canceled.
 func (g *gate) run(ctx context.Context, every time.Duration, log *zap.Logger) {
 	tick := time.NewTicker(every)
 	defer tick.Stop()
@@ -199,17 +199,17 @@ func (g *gate) run(ctx context.Context, every time.Duration, log *zap.Logger) {
 		}
 		if !g.lost.Swap(true) {
 			log.Warn("quorum is lost: this member reaches no majority of the cluster, and serves only requests that need no quorum" +
-				wayOut)
+				recoveryHint)
 		}
 		g.end()
 	}
 }
 
-// end ends all that is tied to a leader.
+// end cancels all calls that need a leader.
 func (g *gate) end() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	for b := range g.mu.tied {
+	for b := range g.mu.calls {
 		b.cancel(b.cause)
 	}
 }

@@ -13,20 +13,18 @@ import (
 	"github.com/kvd-io/kvd/api/gateway"
 )
 
-// gatewayBuffer is how many bytes lie between gateway and gRPC server at most,
-// in each direction.
+// gatewayBuffer is the buffer between the gateway and the gRPC server, in each direction.
 const gatewayBuffer = 32 << 10
 
-// ownGateway is the JSON gateway before this member's gRPC server. It calls it over a
-// connection in memory, so that a request by JSON takes the same way, through
-// the same checks and counters, as any other, without a detour over the network.
+// ownGateway is the JSON gateway of this member. It calls the gRPC server over an in-memory
+// connection, so JSON requests pass the same checks and counters as all others.
 type ownGateway struct {
 	*gateway.Gateway
 	conn *grpc.ClientConn
 	pipe *bufconn.Listener
 }
 
-// newGateway makes a gateway for messages of at most so many bytes.
+// newGateway returns a gateway for messages of up to maxMessage bytes.
 func newGateway(maxMessage int, options []grpc.DialOption) (*ownGateway, error) {
 	g := &ownGateway{pipe: bufconn.Listen(gatewayBuffer)}
 	var err error
@@ -48,7 +46,7 @@ func newGateway(maxMessage int, options []grpc.DialOption) (*ownGateway, error) 
 
 // close ends the gateway's calls.
 func (g *ownGateway) close() {
-	// Both only fail when they are closed twice.
+	// Both fail only if they are closed twice.
 	_ = g.conn.Close()
 	_ = g.pipe.Close()
 }

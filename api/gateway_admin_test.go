@@ -54,7 +54,8 @@ func TestGatewayBoundsTheAdminService(t *testing.T) {
 			return http.Post("http://"+f.addr+"/v3/shardadmin/split", "application/json", &endless{})
 		},
 		func() (*http.Response, error) {
-			return http.Post("http://"+f.addr+"/v3/shardadmin/split", "application/json", strings.NewReader(`{}`+strings.Repeat(" ", gateway.Factor*(1+overheadBytes))))
+			return http.Post("http://"+f.addr+"/v3/shardadmin/split", "application/json",
+				strings.NewReader(`{}`+strings.Repeat(" ", gateway.Factor*(1+overheadBytes))))
 		},
 	} {
 		resp, err := body()

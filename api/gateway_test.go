@@ -55,7 +55,8 @@ func TestGatewaySpeaksEtcdsJSON(t *testing.T) {
 	for _, path := range []string{"/v3/kv/range", "/v3beta/kv/range"} {
 		code, body, _ = f.post(path, `{"key":"Zm9v"}`)
 		require.Equal(t, 200, code, body)
-		require.Equal(t, squeeze(`{`+header+`,"kvs":[{"key":"Zm9v","create_revision":"2","mod_revision":"2","version":"1","value":"YmFy"}],"count":"1"}`), squeeze(body))
+		require.Equal(t, squeeze(`{`+header+`,"kvs":[{"key":"Zm9v","create_revision":"2","mod_revision":"2","version":"1","value":"YmFy"}],"count":"1"}`),
+			squeeze(body))
 	}
 	code, body, _ = f.post("/v3/kv/put", `{"value":"YmFy"}`)
 	require.Equal(t, http.StatusBadRequest, code)
@@ -161,7 +162,8 @@ func TestCertificateNamesAreNotForTheGateway(t *testing.T) {
 	f := newFixture(t, func(c *Config) {
 		c.Gateway, c.CertificateNames = true, func() bool { return names }
 		c.Ports[0].Secure = true
-		c.TLS = &tls.Config{Certificates: []tls.Certificate{serverCert}, ClientAuth: tls.RequireAndVerifyClientCert, ClientCAs: clientPool, MinVersion: tls.VersionTLS12}
+		c.TLS = &tls.Config{Certificates: []tls.Certificate{serverCert}, ClientAuth: tls.RequireAndVerifyClientCert,
+			ClientCAs: clientPool, MinVersion: tls.VersionTLS12}
 	})
 	client := &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: serverPool, Certificates: []tls.Certificate{clientCert}}}}
 	defer client.CloseIdleConnections()

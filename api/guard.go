@@ -5,26 +5,25 @@ import (
 	"math"
 )
 
-// Guard decides at the door which requests alarms and lack of space rule out. It
-// is asked for every request that changes something, so it must not block unless
-// something is wrong.
+// Guard rejects the requests that an alarm or a lack of disk space rules out. It is called for
+// every write, so it must not block in a healthy cluster.
 type Guard interface {
-	// Change admits a request that changes data or history; with the alarm CORRUPT
-	// it fails with etcd's ErrCorrupt.
+	// Change admits a request that changes data or history. It returns etcd's ErrCorrupt while the
+	// alarm CORRUPT is active.
 	Change() error
-	// Grow admits a request that stores about so many bytes; without space for
-	// them it fails with etcd's ErrNoSpace.
+	// Grow admits a request that stores about the given number of bytes. It returns etcd's
+	// ErrNoSpace if there is no space.
 	Grow(ctx context.Context, bytes int) error
-	// Cleared is called when a client has disarmed an alarm, before it is told.
+	// Cleared is called after a client has disarmed an alarm, before the response is sent.
 	Cleared()
-	// Quota is the size in bytes that the store may have.
+	// Quota returns the maximum size of the store in bytes.
 	Quota() int64
 }
 
-// openDoor is the guard of a server without one.
-type openDoor struct{}
+// noGuard is the default Guard, which admits everything.
+type noGuard struct{}
 
-func (openDoor) Change() error                   { return nil }
-func (openDoor) Grow(context.Context, int) error { return nil }
-func (openDoor) Cleared()                        {}
-func (openDoor) Quota() int64                    { return math.MaxInt64 }
+func (noGuard) Change() error                   { return nil }
+func (noGuard) Grow(context.Context, int) error { return nil }
+func (noGuard) Cleared()                        {}
+func (noGuard) Quota() int64                    { return math.MaxInt64 }

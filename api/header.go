@@ -2,13 +2,13 @@ package api
 
 import pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-// headers fills in what every response says of the member that gave it.
+// headers creates the response headers of a member.
 type headers struct {
 	member  uint64
 	cluster Cluster
 }
 
-// fill fills in a header. revision is 0 for answers that tell none.
+// fill sets the fields of a header. revision is 0 for a response without a revision.
 func (h headers) fill(to *pb.ResponseHeader, revision int64) {
 	to.ClusterId, to.MemberId, to.RaftTerm = h.cluster.ClusterID(), h.member, h.cluster.Term()
 	to.Revision = revision

@@ -17,15 +17,15 @@ import (
 	"github.com/kvd-io/kvd/internal/feature"
 )
 
-// The kinds of checks, and their results, as labels of metrics.
+// The kinds of checks and their results, as metric labels.
 const (
 	livez, readyz        = "livez", "readyz"
 	checkOK, checkFailed = "success", "error"
 )
 
-// healthPages installs /health, /livez and /readyz.
-func (s *Server) healthPages(mux *routes) {
-	mux.HandleFunc("/health", getOnly(s.healthPage))
+// healthRoutes registers /health, /livez and /readyz.
+func (s *Server) healthRoutes(mux *routes) {
+	mux.HandleFunc("/health", getOnly(s.serveHealth))
 	// A member that fails /livez is restarted, so those checks must not depend on other members.
 	s.checks(mux, livez, s.features.Liveness)
 	ready := map[string]feature.Check{
@@ -38,9 +38,9 @@ func (s *Server) healthPages(mux *routes) {
 	s.checks(mux, readyz, ready)
 }
 
-// healthPage is etcd's older health page: alarms, then the leader, then a read. Because one read
-// covers only one shard, the owners of all shards are checked as well.
-func (s *Server) healthPage(w http.ResponseWriter, r *http.Request) {
+// serveHealth is etcd's older health endpoint. It checks alarms, the leader, and a read. Because
+// one read covers only one shard, it checks the owners of all shards as well.
+func (s *Server) serveHealth(w http.ResponseWriter, r *http.Request) {
 	serializable := r.URL.Query().Get("serializable") == "true"
 	reason := s.alarmReason(r.URL.Query()["exclude"])
 	if reason == "" && !serializable && s.cfg.Cluster.SequencerMember() == 0 {
@@ -67,7 +67,7 @@ func (s *Server) healthPage(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	s.meters.healthy.Add(1)
-	// A client that is gone need not be told.
+	// The client may have disconnected.
 	_, _ = w.Write(b)
 }
 
@@ -87,8 +87,7 @@ func (s *Server) alarmReason(excluded []string) string {
 	return ""
 }
 
-// readCheck reads the first key, as etcd's checks do. It asks the router, behind
-// whatever checks the permissions of clients.
+// readCheck reads the first key, as etcd's checks do. It bypasses authentication.
 func (s *Server) readCheck(serializable bool) feature.Check {
 	return func(ctx context.Context) error {
 		if !serializable && s.gate.alone() {
@@ -104,25 +103,25 @@ func (s *Server) readCheck(serializable bool) feature.Check {
 	}
 }
 
-// firstPatience is how long the shard of the first key has to answer until the cluster is asked.
-const firstPatience = time.Second
+// firstKeyTimeout is how long readyCheck waits for the shard of the first key.
+const firstKeyTimeout = time.Second
 
-// readyCheck is readCheck for whoever sends clients elsewhere: if the shard of the first key has
-// lost its majority, all members would fail, and take the other shards with them. So it is enough
-// then that the cluster responds, which for a linearizable read includes the sequencer.
+// readyCheck is readCheck for load balancers. If the shard of the first key has lost quorum, all
+// members would fail readCheck, which would make the other shards unreachable too. In that case it
+// is enough that the cluster responds, which for a linearizable read includes the sequencer.
 func (s *Server) readyCheck(serializable bool) feature.Check {
 	read, responds := s.readCheck(serializable), s.cfg.Sequenced
 	if serializable || responds == nil {
 		responds = func(ctx context.Context) error { return s.cfg.Cluster.Barrier(ctx) }
 	}
 	return func(ctx context.Context) error {
-		first, cancel := context.WithTimeout(ctx, firstPatience)
+		first, cancel := context.WithTimeout(ctx, firstKeyTimeout)
 		defer cancel()
 		err := read(first)
 		if err == nil || first.Err() == nil {
 			return err
 		}
-		rest, cancel := context.WithTimeout(ctx, s.cfg.RequestTimeout-firstPatience)
+		rest, cancel := context.WithTimeout(ctx, s.cfg.RequestTimeout-firstKeyTimeout)
 		defer cancel()
 		if responds(rest) == nil {
 			return nil
@@ -156,7 +155,7 @@ func (s *Server) isLearner() bool {
 	return false
 }
 
-// checks installs a page for all checks of a kind, and one for each.
+// checks registers one endpoint for all checks of a kind, and one for each check.
 func (s *Server) checks(mux *routes, kind string, all map[string]feature.Check) {
 	path := "/" + kind
 	mux.HandleFunc(path, getOnly(func(w http.ResponseWriter, r *http.Request) {

@@ -25,26 +25,26 @@ func (r *routes) Handle(pattern string, h http.Handler) {
 // HandleFunc registers a function.
 func (r *routes) HandleFunc(pattern string, f http.HandlerFunc) { r.Handle(pattern, f) }
 
-// pages serves the HTTP endpoints of the client port, or those of a metrics port.
-func (s *Server) pages(metricsOnly bool) http.Handler {
+// httpHandler returns the HTTP endpoints of the client port, or those of a metrics port.
+func (s *Server) httpHandler(metricsOnly bool) http.Handler {
 	mux := s.routes(metricsOnly)
 	if metricsOnly {
 		return mux
 	}
-	return &access{
+	return &httpGuard{
 		next: mux, log: s.cfg.Logger, cors: s.cfg.CORS, hosts: s.cfg.HostWhitelist, tenancy: s.cfg.Tenancy,
-		nameless: func() bool { return s.gateway != nil && s.cfg.CertificateNames() },
+		ignoresCertificate: func() bool { return s.gateway != nil && s.cfg.CertificateNames() },
 	}
 }
 
 func (s *Server) routes(metricsOnly bool) *routes {
 	mux := &routes{}
-	mux.Handle("/metrics", s.metricsPage())
-	s.healthPages(mux)
+	mux.Handle("/metrics", s.metricsHandler())
+	s.healthRoutes(mux)
 	if metricsOnly {
 		return mux
 	}
-	mux.HandleFunc("/version", getOnly(s.versionPage))
+	mux.HandleFunc("/version", getOnly(s.serveVersion))
 	if !s.cfg.Tenancy.Tenant {
 		mux.Handle("/debug/vars", getOnly(expvar.Handler().ServeHTTP))
 	}
@@ -68,7 +68,7 @@ func getOnly(f http.HandlerFunc) http.HandlerFunc {
 	}
 }
 
-func (s *Server) versionPage(w http.ResponseWriter, _ *http.Request) {
+func (s *Server) serveVersion(w http.ResponseWriter, _ *http.Request) {
 	v := struct {
 		etcd.Versions
 		// KVD and Level are kvd's own version and the cluster's level.
@@ -80,7 +80,7 @@ func (s *Server) versionPage(w http.ResponseWriter, _ *http.Request) {
 		v.KVD, v.Level = version.Version, &level
 	}
 	w.Header().Set("Content-Type", "application/json")
-	// Strings always marshal, and a client that is gone need not be told.
+	// Strings always marshal, and the client may have disconnected.
 	b, _ := json.Marshal(&v)
 	_, _ = w.Write(b)
 }

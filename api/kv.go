@@ -41,35 +41,33 @@ type kvServer struct {
 	turn func(context.Context) (done func(), err error)
 }
 
-// kvDesc is pb.KV_ServiceDesc with handlers that see the bytes of requests and
-// answer with bytes where they have them. Its interceptor is not called: what it
-// does for other services, serve does itself.
+// kvDesc is pb.KV_ServiceDesc with handlers that keep the encoded request and can respond with
+// encoded bytes. They bypass the interceptors; serve does the same checks itself.
 func kvDesc() *grpc.ServiceDesc {
 	desc := pb.KV_ServiceDesc
 	desc.HandlerType = (*kvService)(nil)
 	desc.Methods = []grpc.MethodDesc{
-		{MethodName: "Range", Handler: kvMethod(statRange, func() *kvCall[pb.RangeRequest] { return &kvCall[pb.RangeRequest]{} }, (*kvServer).checkRange)},
-		{MethodName: "Put", Handler: kvMethod(statPut, func() *kvCall[pb.PutRequest] { return &kvCall[pb.PutRequest]{} }, (*kvServer).checkPut)},
-		{MethodName: "DeleteRange", Handler: kvMethod(statDelete, func() *kvCall[pb.DeleteRangeRequest] { return &kvCall[pb.DeleteRangeRequest]{} }, (*kvServer).checkDelete)},
-		{MethodName: "Txn", Handler: kvMethod(statTxn, func() *kvCall[pb.TxnRequest] { return &kvCall[pb.TxnRequest]{} }, (*kvServer).checkTxn)},
+		{MethodName: "Range", Handler: kvMethod(statRange, (*kvServer).checkRange)},
+		{MethodName: "Put", Handler: kvMethod(statPut, (*kvServer).checkPut)},
+		{MethodName: "DeleteRange", Handler: kvMethod(statDelete, (*kvServer).checkDelete)},
+		{MethodName: "Txn", Handler: kvMethod(statTxn, (*kvServer).checkTxn)},
 		{MethodName: "Compact", Handler: compactMethod},
 	}
 	desc.Streams = []grpc.StreamDesc{{StreamName: "RangeStream", Handler: rangeStreamMethod, ServerStreams: true}}
 	return &desc
 }
 
-// kvService is what gRPC wants to know of the server's type.
+// kvService is the handler type that gRPC requires.
 type kvService interface{ serveKV() }
 
 func (s *kvServer) serveKV() {}
 
-// kvCall is a request's message with all that the call needs, in one piece of
-// memory.
+// kvCall holds a request and the state of its call in one allocation.
 type kvCall[T any] struct {
 	req   codec.Request
 	msg   T
 	reply codec.Reply
-	by    carrier
+	by    execution
 }
 
 type methodHandler = func(srv any, ctx context.Context, dec func(any) error, interceptor grpc.UnaryServerInterceptor) (any, error)
@@ -77,12 +75,12 @@ type methodHandler = func(srv any, ctx context.Context, dec func(any) error, int
 func kvMethod[T any, M interface {
 	*T
 	proto.Message
-}](stat callStat, newCall func() *kvCall[T], check func(*kvServer, M, int) error) methodHandler {
+}](stat callStat, check func(*kvServer, M, int) error) methodHandler {
 	return func(srv any, ctx context.Context, dec func(any) error, _ grpc.UnaryServerInterceptor) (any, error) {
 		s, began := srv.(*kvServer), time.Now()
 		stats := s.stats.kv[stat]
 		stats.started()
-		c := newCall()
+		c := &kvCall[T]{}
 		m := M(&c.msg)
 		c.req.Message = m
 		err := dec(&c.req)
@@ -96,7 +94,10 @@ func kvMethod[T any, M interface {
 		stats.handled(err, took)
 		took -= c.by.limited
 		s.meters.request(ctx, stat, took, err)
-		s.stats.slow.done(ctx, slowCall{method: stats, began: began.Add(c.by.limited), took: took, req: m, requestBytes: len(c.req.Raw), responseBytes: c.reply.Size(), err: err, by: c.by})
+		s.stats.slow.done(ctx, slowCall{
+			method: stats, began: began.Add(c.by.limited), took: took, req: m,
+			requestBytes: len(c.req.Raw), responseBytes: c.reply.Size(), err: err, by: c.by,
+		})
 		if err != nil {
 			return nil, err
 		}
@@ -104,7 +105,7 @@ func kvMethod[T any, M interface {
 	}
 }
 
-func (s *kvServer) serve(ctx context.Context, m proto.Message, raw []byte, reply *codec.Reply, by *carrier) error {
+func (s *kvServer) serve(ctx context.Context, m proto.Message, raw []byte, reply *codec.Reply, by *execution) error {
 	if err := s.gate.check(ctx, availability(m, feature.WithQuorum)); err != nil {
 		return err
 	}
@@ -119,7 +120,7 @@ func (s *kvServer) serve(ctx context.Context, m proto.Message, raw []byte, reply
 	if off {
 		res, held, err = s.do(ctx, m, raw, by)
 	}
-	// That auth was turned on may be news, told by whoever refused the request.
+	// The owner may know that authentication was enabled before this member does.
 	if !off || (err != nil && auth.IsOld(err)) {
 		err = s.admit.RunKV(ctx, m, func(ctx context.Context) error {
 			if held != nil {
@@ -140,7 +141,7 @@ func (s *kvServer) serve(ctx context.Context, m proto.Message, raw []byte, reply
 		reply.Progress, reply.Sent = hold(ctx, held)
 	}
 	if servedby.Asked(ctx) {
-		s.tellServedBy(ctx, m, &res)
+		s.reportServedBy(ctx, m, &res)
 	}
 	by.revision = res.Revision
 	if res.Shard != nil {
@@ -151,8 +152,8 @@ func (s *kvServer) serve(ctx context.Context, m proto.Message, raw []byte, reply
 	return nil
 }
 
-// do carries out a request within the limits of the cluster.
-func (s *kvServer) do(ctx context.Context, m proto.Message, raw []byte, by *carrier) (res router.Response, held *room.Answer, err error) {
+// do executes a request within the rate limits.
+func (s *kvServer) do(ctx context.Context, m proto.Message, raw []byte, by *execution) (res router.Response, held *room.Answer, err error) {
 	if s.admit.Limiter.None() && s.turn == nil {
 		return s.route(ctx, m, raw)
 	}
@@ -269,7 +270,7 @@ func rangeStreamMethod(srv any, stream grpc.ServerStream) error {
 	if req.SortTarget != pb.RangeRequest_KEY {
 		// The keys have to be sorted in memory, like those of a plain range.
 		reply := &codec.Reply{Streamed: true}
-		if err := s.serve(stream.Context(), req, nil, reply, &carrier{}); err != nil {
+		if err := s.serve(stream.Context(), req, nil, reply, &execution{}); err != nil {
 			return err
 		}
 		return stream.SendMsg(reply)
@@ -296,8 +297,8 @@ func rangeStreamMethod(srv any, stream grpc.ServerStream) error {
 	if off {
 		err = do(stream.Context())
 	}
-	// The version of auth is compared before anything is sent, and not again: what
-	// is sent is the state of that moment.
+	// The auth version is checked once, before anything is sent. The stream returns the state at
+	// that time.
 	if !off || (err != nil && auth.IsOld(err)) {
 		err = s.admit.RunKV(stream.Context(), req, do)
 	}

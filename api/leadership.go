@@ -13,8 +13,7 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// MoveLeader implements pb.MaintenanceServer: the leader of the cluster is the
-// member that holds the sequencer.
+// MoveLeader implements pb.MaintenanceServer. The leader is the member that runs the sequencer.
 func (s *maintenanceServer) MoveLeader(ctx context.Context, req *pb.MoveLeaderRequest) (*pb.MoveLeaderResponse, error) {
 	if s.cluster.SequencerMember() != s.member {
 		return nil, rpctypes.ErrGRPCNotLeader
@@ -29,9 +28,9 @@ func (s *maintenanceServer) MoveLeader(ctx context.Context, req *pb.MoveLeaderRe
 	return &pb.MoveLeaderResponse{Header: s.header(s.storage().Revision)}, nil
 }
 
-// Downgrade implements pb.MaintenanceServer. What kvd keeps on disk has a version
-// of its own, so that nothing has to change for an older etcd's API: it checks
-// and remembers what is asked for as etcd does, and shows it in Status.
+// Downgrade implements pb.MaintenanceServer. kvd's storage is versioned separately, so nothing has
+// to change for an older etcd API. The request is validated and recorded as in etcd, and Status
+// reports it.
 func (s *maintenanceServer) Downgrade(ctx context.Context, req *pb.DowngradeRequest) (*pb.DowngradeResponse, error) {
 	wait, cancel := context.WithTimeout(ctx, s.timeout)
 	defer cancel()
@@ -56,7 +55,7 @@ func (s *maintenanceServer) Downgrade(ctx context.Context, req *pb.DowngradeRequ
 		}
 	case pb.DowngradeRequest_CANCEL:
 		if standing == "" {
-			break // as in etcd, which takes the wish for the deed
+			break // as in etcd, this succeeds
 		}
 		if err := s.cluster.SetDowngrade(wait, ""); err != nil {
 			return nil, clusterError(ctx, err)
@@ -67,8 +66,8 @@ func (s *maintenanceServer) Downgrade(ctx context.Context, req *pb.DowngradeRequ
 	return &pb.DowngradeResponse{Header: s.header(s.storage().Revision), Version: majorMinor(version.Cluster())}, nil
 }
 
-// downgradeTarget checks a version to go back to, "3.6" or "3.6.0": only the one
-// right before this is allowed, as in etcd. It answers the long form.
+// downgradeTarget validates a version such as "3.6" or "3.6.0", and returns its long form. As in
+// etcd, only the previous minor version is allowed.
 func downgradeTarget(v string) (string, error) {
 	major, minor, ok := parseVersion(v)
 	if !ok {

@@ -22,7 +22,7 @@ type leaseServer struct {
 	leases Leases
 	guard  Guard
 	admit  *admission.Control
-	// stopping ends with the server.
+	// stopping is canceled when the server stops.
 	stopping context.Context
 }
 
@@ -59,8 +59,8 @@ func (s *leaseServer) LeaseRevoke(ctx context.Context, req *pb.LeaseRevokeReques
 	return &pb.LeaseRevokeResponse{Header: s.header(revision)}, nil
 }
 
-// LeaseTimeToLive implements pb.LeaseServer. As in etcd, a lease that does not
-// exist has -1 seconds to live.
+// LeaseTimeToLive implements pb.LeaseServer. As in etcd, a lease that does not exist has a TTL of
+// -1.
 func (s *leaseServer) LeaseTimeToLive(ctx context.Context, req *pb.LeaseTimeToLiveRequest) (*pb.LeaseTimeToLiveResponse, error) {
 	if _, err := s.admit.Limit(ctx, req, 0, limit.Patience); err != nil {
 		return nil, err
@@ -97,12 +97,11 @@ func (s *leaseServer) LeaseLeases(ctx context.Context, req *pb.LeaseLeasesReques
 	return resp, nil
 }
 
-// keepAliveWidth is how many keep-alives of one stream are under way at a time:
-// one whose owner cannot be reached does not hold up the others.
-const keepAliveWidth = 64
+// maxKeepAlives is how many keep-alives of one stream run concurrently, so that an unreachable
+// owner does not block the others.
+const maxKeepAlives = 64
 
-// LeaseKeepAlive implements pb.LeaseServer. Answers come in any order, each names
-// its lease.
+// LeaseKeepAlive implements pb.LeaseServer. Responses can be out of order; each names its lease.
 func (s *leaseServer) LeaseKeepAlive(stream grpc.BidiStreamingServer[pb.LeaseKeepAliveRequest, pb.LeaseKeepAliveResponse]) error {
 	ctx, cancel := context.WithCancelCause(stream.Context())
 	defer cancel(nil)
@@ -110,7 +109,7 @@ func (s *leaseServer) LeaseKeepAlive(stream grpc.BidiStreamingServer[pb.LeaseKee
 	var sending sync.Mutex
 	var wg sync.WaitGroup
 	defer wg.Wait()
-	slots := make(chan struct{}, keepAliveWidth)
+	slots := make(chan struct{}, maxKeepAlives)
 	requests := make(chan *pb.LeaseKeepAliveRequest)
 	go func() {
 		defer close(requests)
@@ -162,7 +161,7 @@ func (s *leaseServer) LeaseKeepAlive(stream grpc.BidiStreamingServer[pb.LeaseKee
 	}
 }
 
-// keepAlive answers with no time to live where there is no such lease.
+// keepAlive responds with a TTL of 0 if the lease does not exist.
 func (s *leaseServer) keepAlive(ctx context.Context, id int64) (*pb.LeaseKeepAliveResponse, error) {
 	l, err := s.leases.KeepAlive(ctx, id)
 	if errors.Is(err, rpctypes.ErrGRPCLeaseNotFound) {

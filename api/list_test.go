@@ -19,7 +19,8 @@ import (
 // manyShards are n shards of a hundred keys each.
 func manyShards(n int) (all []router.ShardInfo) {
 	for i := range n {
-		d := &kvdpb.Descriptor{Shard: uint64(i + 10), Start: keyspace.User(fmt.Appendf(nil, "k%06d", i*100)), End: keyspace.User(fmt.Appendf(nil, "k%06d", i*100+100))}
+		d := &kvdpb.Descriptor{Shard: uint64(i + 10), Start: keyspace.User(fmt.Appendf(nil, "k%06d", i*100)),
+			End: keyspace.User(fmt.Appendf(nil, "k%06d", i*100+100))}
 		for r := range uint64(3) {
 			d.Replicas = append(d.Replicas, &kvdpb.Replica{Replica: r + 1, Member: 5 + r})
 		}

@@ -23,13 +23,12 @@ type maintenanceServer struct {
 	defragment func(context.Context) error
 	// timeout bounds changes of the cluster.
 	timeout time.Duration
-	// index is the largest raft index that was reported. What is reported adds up
-	// the shards of this member, and must not fall when one leaves.
+	// index is the largest Raft index that was reported. It is a sum over this member's shards, and
+	// must not decrease when a shard leaves.
 	index atomic.Uint64
 }
 
-// Status implements pb.MaintenanceServer. It asks nobody, so that it works
-// without a quorum.
+// Status implements pb.MaintenanceServer. It contacts no other member, so it works without quorum.
 func (s *maintenanceServer) Status(context.Context, *pb.StatusRequest) (*pb.StatusResponse, error) {
 	st := s.storage()
 	index := s.raise(st.Applied)

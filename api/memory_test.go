@@ -58,7 +58,7 @@ func TestEveryMethodAndRouteIsCharged(t *testing.T) {
 	s, err := New(cfg)
 	require.NoError(t, err)
 	defer s.Stop(0)
-	s.servePages()
+	s.serveHTTP()
 	budget.Sessions.Add(1 << 30)
 	exhausted := status.Convert(room.ErrExhausted).Message()
 
@@ -71,7 +71,7 @@ func TestEveryMethodAndRouteIsCharged(t *testing.T) {
 	}
 	for _, pattern := range s.routes(false).patterns {
 		require.Contains(t, s.features.routeCosts, firstSegment(pattern))
-		require.HTTPBodyContains(t, s.pagesSrv.Handler.ServeHTTP, http.MethodGet, pattern, nil, exhausted)
+		require.HTTPBodyContains(t, s.httpServer.Handler.ServeHTTP, http.MethodGet, pattern, nil, exhausted)
 	}
 	near, far := net.Pipe()
 	s.Take(far, true)

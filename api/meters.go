@@ -17,15 +17,14 @@ import (
 	"github.com/kvd-io/kvd/watch"
 )
 
-// meters count what is not a matter of one gRPC method.
+// meters holds the metrics that are not kept per gRPC method.
 type meters struct {
 	bytes              codec.Bytes
 	healthy, unhealthy atomic.Uint64
 	checks             *prometheus.GaugeVec
 	checksTotal        *prometheus.CounterVec
 	unary, stream      versionCounts
-	// requests are the durations of the fast path's methods, of failed calls and of
-	// successful ones.
+	// requests are the durations of the fast path's methods, for failed and successful calls.
 	requests [numStats][2]*histogram.Histogram
 	// hash and hashRev are the durations of Maintenance.Hash and HashKV.
 	hash, hashRev *histogram.Histogram
@@ -34,8 +33,8 @@ type meters struct {
 	watches  watchMeters
 }
 
-// watchMeters are the durations of sending to watching clients: responses with
-// events, the same per event, answers to requests, progress notifications.
+// watchMeters are the durations of sending watch responses: those with events, the same per event,
+// responses to requests, and progress notifications.
 type watchMeters struct {
 	events, perEvent, control, progress *histogram.Histogram
 }
@@ -64,7 +63,9 @@ func (m *meters) prepare() {
 			m.requests[stat][i] = histogram.New(lowestRequest, requestBuckets)
 		}
 	}
-	m.hash, m.hashRev, m.snapshot = histogram.New(lowestHash, hashBuckets), histogram.New(lowestHash, hashBuckets), histogram.New(lowestHash, hashBuckets)
+	for _, h := range []**histogram.Histogram{&m.hash, &m.hashRev, &m.snapshot} {
+		*h = histogram.New(lowestHash, hashBuckets)
+	}
 	for _, h := range []**histogram.Histogram{&m.watches.events, &m.watches.perEvent, &m.watches.control, &m.watches.progress} {
 		*h = histogram.New(lowestSend, sendBuckets)
 	}
@@ -123,13 +124,13 @@ func (w *watchMeters) sent(r *watch.Response, took time.Duration) {
 	}
 }
 
-// maxVersions bounds the versions of clients that are told apart. A client may
-// say anything; what comes later counts as "other".
+// maxVersions limits the distinct client versions, which clients can choose freely. Further
+// versions count as "other".
 const maxVersions = 32
 
-// versionCounts counts requests by what clients say is their version of the API.
+// versionCounts counts requests by the API version that the client reports.
 type versionCounts struct {
-	// last is the version that was counted last: most clients are the same.
+	// last caches the most recent version, because most clients have the same.
 	last atomic.Pointer[versionCount]
 	mu   struct {
 		sync.Mutex
@@ -162,7 +163,7 @@ func (v *versionCounts) find(version string) *versionCount {
 	}
 	c := v.mu.all[version]
 	if c == nil {
-		if len(v.mu.all) >= maxVersions || !plausible(version) {
+		if len(v.mu.all) >= maxVersions || !validLabel(version) {
 			version = "other"
 			c = v.mu.all[version]
 		}
@@ -175,8 +176,8 @@ func (v *versionCounts) find(version string) *versionCount {
 	return c
 }
 
-// plausible says whether a version can be a label.
-func plausible(version string) bool {
+// validLabel reports whether a version can be used as a label.
+func validLabel(version string) bool {
 	if len(version) > 32 {
 		return false
 	}
@@ -188,7 +189,7 @@ func plausible(version string) bool {
 	return true
 }
 
-// each shows what was counted.
+// each calls show for every version.
 func (v *versionCounts) each(show func(version string, n uint64)) {
 	v.mu.Lock()
 	defer v.mu.Unlock()

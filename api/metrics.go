@@ -12,7 +12,7 @@ import (
 	"github.com/kvd-io/kvd/internal/histogram"
 )
 
-// registerMetrics puts together what /metrics shows.
+// registerMetrics registers the collectors of /metrics.
 func (s *Server) registerMetrics() error {
 	all := append([]prometheus.Collector{s.meters.checks, s.meters.checksTotal, collector{s}}, s.features.Metrics...)
 	if !s.cfg.Tenancy.Tenant {
@@ -26,8 +26,8 @@ func (s *Server) registerMetrics() error {
 	return nil
 }
 
-// metricsPage shows them.
-func (s *Server) metricsPage() http.Handler {
+// metricsHandler serves /metrics.
+func (s *Server) metricsHandler() http.Handler {
 	return promhttp.InstrumentMetricHandler(s.registry, promhttp.HandlerFor(s.registry, promhttp.HandlerOpts{}))
 }
 
@@ -38,50 +38,63 @@ func describe(name, help string, labels ...string) *prometheus.Desc {
 var (
 	methodLabels = []string{"grpc_type", "grpc_service", "grpc_method"}
 
-	responseBytesDesc    = describe("kvd_response_memory_bytes", "Memory held by large responses that are being built or sent.")
-	clientMemoryDesc     = describe("kvd_client_memory_bytes", "Memory charged to the cluster's clients on this member, including responses.")
+	responseBytesDesc = describe("kvd_response_memory_bytes", "Memory held by large responses that are being built or sent.")
+	clientMemoryDesc  = describe("kvd_client_memory_bytes",
+		"Memory charged to the cluster's clients on this member, including responses.")
 	responsesWaitingDesc = describe("kvd_responses_waiting", "Requests that are waiting for response memory.")
-	responsesAbortedDesc = describe("kvd_responses_aborted_total", "Responses aborted to free memory because the client did not read them.")
+	responsesAbortedDesc = describe("kvd_responses_aborted_total",
+		"Responses aborted to free memory because the client did not read them.")
 
-	startedDesc   = describe("grpc_server_started_total", "Total number of RPCs started on the server.", methodLabels...)
-	handledDesc   = describe("grpc_server_handled_total", "Total number of RPCs completed on the server, regardless of success or failure.", append(methodLabels, "grpc_code")...)
-	receivedDesc  = describe("grpc_server_msg_received_total", "Total number of RPC stream messages received on the server.", methodLabels...)
-	sentDesc      = describe("grpc_server_msg_sent_total", "Total number of gRPC stream messages sent by the server.", methodLabels...)
-	handlingDesc  = describe("grpc_server_handling_seconds", "Histogram of response latency (seconds) of gRPC that had been application-level handled by the server.", methodLabels...)
-	bytesOutDesc  = describe("etcd_network_client_grpc_sent_bytes_total", "The total number of bytes sent to grpc clients.")
-	bytesInDesc   = describe("etcd_network_client_grpc_received_bytes_total", "The total number of bytes received from grpc clients.")
-	requestsDesc  = describe("etcd_server_client_requests_total", "The total number of client requests per client version.", "type", "client_api_version")
+	startedDesc = describe("grpc_server_started_total", "Total number of RPCs started on the server.", methodLabels...)
+	handledDesc = describe("grpc_server_handled_total",
+		"Total number of RPCs completed on the server, regardless of success or failure.", append(methodLabels, "grpc_code")...)
+	receivedDesc = describe("grpc_server_msg_received_total",
+		"Total number of RPC stream messages received on the server.", methodLabels...)
+	sentDesc     = describe("grpc_server_msg_sent_total", "Total number of gRPC stream messages sent by the server.", methodLabels...)
+	handlingDesc = describe("grpc_server_handling_seconds",
+		"Histogram of response latency (seconds) of gRPC that had been application-level handled by the server.", methodLabels...)
+	bytesOutDesc = describe("etcd_network_client_grpc_sent_bytes_total", "The total number of bytes sent to grpc clients.")
+	bytesInDesc  = describe("etcd_network_client_grpc_received_bytes_total", "The total number of bytes received from grpc clients.")
+	requestsDesc = describe("etcd_server_client_requests_total",
+		"The total number of client requests per client version.", "type", "client_api_version")
 	healthyDesc   = describe("etcd_server_health_success", "The total number of successful health checks")
 	unhealthyDesc = describe("etcd_server_health_failures", "The total number of failed health checks")
-	requestDesc   = describe("etcd_server_request_duration_seconds", "Response latency distribution in seconds for each type.", "type", "success")
-	rangeDesc     = describe("etcd_server_range_duration_seconds",
+	requestDesc   = describe("etcd_server_request_duration_seconds",
+		"Response latency distribution in seconds for each type.", "type", "success")
+	rangeDesc = describe("etcd_server_range_duration_seconds",
 		"The latency distribution of range requests, measured on the member that the client is connected to.", "success")
 	hashDesc     = describe("etcd_mvcc_hash_duration_seconds", "The latency distribution of storage hash operation.")
 	hashRevDesc  = describe("etcd_mvcc_hash_rev_duration_seconds", "The latency distribution of storage hash by revision operation.")
 	snapshotDesc = describe("etcd_disk_backend_snapshot_duration_seconds",
 		"The latency distribution of snapshots requested by clients.")
-	sendDesc      = describe("etcd_debugging_server_watch_send_loop_watch_stream_duration_seconds", "The total duration in seconds of sending a watch response with events.")
-	sendEventDesc = describe("etcd_debugging_server_watch_send_loop_watch_stream_duration_per_event_seconds", "The average duration in seconds of sending a watch response, per event.")
-	sendCtlDesc   = describe("etcd_debugging_server_watch_send_loop_control_stream_duration_seconds",
+	sendDesc = describe("etcd_debugging_server_watch_send_loop_watch_stream_duration_seconds",
+		"The total duration in seconds of sending a watch response with events.")
+	sendEventDesc = describe("etcd_debugging_server_watch_send_loop_watch_stream_duration_per_event_seconds",
+		"The average duration in seconds of sending a watch response, per event.")
+	sendCtlDesc = describe("etcd_debugging_server_watch_send_loop_control_stream_duration_seconds",
 		"The total duration in seconds of sending a response to a watch request.")
-	sendIdleDesc = describe("etcd_debugging_server_watch_send_loop_progress_duration_seconds", "The total duration in seconds of sending a progress notification.")
-	rangesDesc   = describe("etcd_mvcc_range_total",
+	sendIdleDesc = describe("etcd_debugging_server_watch_send_loop_progress_duration_seconds",
+		"The total duration in seconds of sending a progress notification.")
+	rangesDesc = describe("etcd_mvcc_range_total",
 		"Total number of ranges received from this member's clients, excluding ranges inside txns.")
-	txnsDesc      = describe("etcd_mvcc_txn_total", "Total number of txns received from this member's clients.")
-	alarmsDesc    = describe("etcd_debugging_server_alarms", "Alarms for every member in cluster. 1 for 'server_id' label with current ID. 2 for 'alarm_type' label with type of this alarm", "server_id", "alarm_type")
+	txnsDesc   = describe("etcd_mvcc_txn_total", "Total number of txns received from this member's clients.")
+	alarmsDesc = describe("etcd_debugging_server_alarms",
+		"Alarms for every member in cluster. 1 for 'server_id' label with current ID. "+
+			"2 for 'alarm_type' label with type of this alarm", "server_id", "alarm_type")
 	hasLeaderDesc = describe("etcd_server_has_leader", "Whether or not a leader exists. 1 is existence, 0 is not.")
 	isLeaderDesc  = describe("etcd_server_is_leader", "Whether or not this member is a leader. 1 if is, 0 otherwise.")
 	isLearnerDesc = describe("etcd_server_is_learner", "Whether or not this member is a learner. 1 if is, 0 otherwise.")
 	dbSizeDesc    = describe("etcd_mvcc_db_total_size_in_bytes", "Total size of the underlying database physically allocated in bytes.")
-	dbInUseDesc   = describe("etcd_mvcc_db_total_size_in_use_in_bytes", "Total size of the underlying database logically in use in bytes.")
-	quotaDesc     = describe("etcd_server_quota_backend_bytes", "Current backend storage quota size in bytes.")
-	revisionDesc  = describe("etcd_debugging_mvcc_current_revision", "The current revision of store.")
+	dbInUseDesc   = describe("etcd_mvcc_db_total_size_in_use_in_bytes",
+		"Total size of the underlying database logically in use in bytes.")
+	quotaDesc    = describe("etcd_server_quota_backend_bytes", "Current backend storage quota size in bytes.")
+	revisionDesc = describe("etcd_debugging_mvcc_current_revision", "The current revision of store.")
 )
 
 // requestTypes are the types of requests in etcd's metrics.
 var requestTypes = [numStats]string{"Range", "Put", "DeleteRange", "Txn", "Compaction"}
 
-// collector shows what the client side counts.
+// collector exports the server's own metrics.
 type collector struct {
 	s *Server
 }
@@ -91,7 +104,8 @@ func (c collector) Describe(ch chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{
 		startedDesc, handledDesc, receivedDesc, sentDesc, handlingDesc, bytesOutDesc, bytesInDesc, requestsDesc, healthyDesc, unhealthyDesc,
 		responseBytesDesc, clientMemoryDesc, responsesWaitingDesc, responsesAbortedDesc,
-		requestDesc, rangeDesc, hashDesc, hashRevDesc, snapshotDesc, sendDesc, sendEventDesc, sendCtlDesc, sendIdleDesc, rangesDesc, txnsDesc, alarmsDesc, hasLeaderDesc, isLeaderDesc, isLearnerDesc, dbSizeDesc, dbInUseDesc, quotaDesc, revisionDesc,
+		requestDesc, rangeDesc, hashDesc, hashRevDesc, snapshotDesc, sendDesc, sendEventDesc, sendCtlDesc, sendIdleDesc,
+		rangesDesc, txnsDesc, alarmsDesc, hasLeaderDesc, isLeaderDesc, isLearnerDesc, dbSizeDesc, dbInUseDesc, quotaDesc, revisionDesc,
 	} {
 		ch <- d
 	}
@@ -131,14 +145,14 @@ func (c collector) collectMethods(ch chan<- prometheus.Metric) {
 		}
 		received, sent := m.received.Load(), m.sent.Load()
 		if kv[m] {
-			// The fast path need not count what follows from the rest.
+			// The fast path does not count messages; they follow from the other counters.
 			received, sent = m.begun.Load(), m.ended[codes.OK].Load()
 		}
 		count(startedDesc, m.begun.Load())
 		count(receivedDesc, received)
 		count(sentDesc, sent)
-		// Every series is there from the beginning, as in etcd: the first error of a kind is an
-		// increase that alerts see.
+		// As in etcd, every series exists from the start, so that alerts see the first error as an
+		// increase.
 		for code := range numCodes {
 			count(handledDesc, m.ended[code].Load(), codes.Code(code).String())
 		}
@@ -189,7 +203,7 @@ func (c collector) collectRequests(ch chan<- prometheus.Metric) {
 	}
 }
 
-// Histogram makes a metric, in seconds, of what a histogram has counted.
+// Histogram converts a snapshot of a histogram to a metric in seconds.
 func Histogram(d *prometheus.Desc, s histogram.Snapshot, labels ...string) prometheus.Metric {
 	buckets := make(map[float64]uint64, len(s.Bounds))
 	for i, bound := range s.Bounds {

@@ -55,7 +55,8 @@ func TestSecurePort(t *testing.T) {
 	clientCert, clientPool := certificate(t, "client")
 	f := newFixture(t, func(c *Config) {
 		c.Ports[0].Secure = true
-		c.TLS = &tls.Config{Certificates: []tls.Certificate{serverCert}, ClientAuth: tls.RequireAndVerifyClientCert, ClientCAs: clientPool, MinVersion: tls.VersionTLS12}
+		c.TLS = &tls.Config{Certificates: []tls.Certificate{serverCert}, ClientAuth: tls.RequireAndVerifyClientCert,
+			ClientCAs: clientPool, MinVersion: tls.VersionTLS12}
 	})
 	secure := func() *tls.Config {
 		return &tls.Config{RootCAs: serverPool, Certificates: []tls.Certificate{clientCert}}

@@ -14,9 +14,9 @@ import (
 	"github.com/kvd-io/kvd/router"
 )
 
-// tellServedBy tells a client who carried out its request, and for which keys that is so. Where a
-// shard begins is no secret to who may read it from there; others see their own part of it.
-func (s *kvServer) tellServedBy(ctx context.Context, req proto.Message, res *router.Response) {
+// reportServedBy tells a client which member executed its request, and which key range that member
+// owns. The range is cut to the keys that the user may read.
+func (s *kvServer) reportServedBy(ctx context.Context, req proto.Message, res *router.Response) {
 	m := &kvdpb.ServedBy{GatewayMemberId: s.member}
 	defer func() { servedby.Answer(ctx, m) }()
 	if res.Shard == nil || res.Owner == 0 {
@@ -36,13 +36,13 @@ func (s *kvServer) tellServedBy(ctx context.Context, req proto.Message, res *rou
 		if s.admit.Run(ctx, around, func(context.Context) error { return nil }) != nil {
 			return
 		}
-		start, end = common(start, end, from, to)
+		start, end = intersect(start, end, from, to)
 	}
 	m.OwnerMemberId, m.Start, m.End = res.Owner, start, end
 }
 
-// common returns what two ranges of keys share. An empty end is behind all keys.
-func common(start, end, from, to []byte) (first, behind []byte) {
+// intersect returns the intersection of two key ranges. An empty end means no upper bound.
+func intersect(start, end, from, to []byte) (first, behind []byte) {
 	if bytes.Compare(from, start) > 0 {
 		start = from
 	}

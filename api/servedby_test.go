@@ -34,8 +34,10 @@ func TestWhoAsksLearnsWhoServed(t *testing.T) {
 	}{
 		{nil, &kvdpb.ServedBy{GatewayMemberId: 5}},
 		{&kvdpb.Descriptor{Start: keyspace.Min(), End: keyspace.User([]byte("m"))}, &kvdpb.ServedBy{GatewayMemberId: 5, OwnerMemberId: 6, End: []byte("m")}},
-		{&kvdpb.Descriptor{Start: keyspace.User([]byte("\x00\xff")), End: keyspace.Max()}, &kvdpb.ServedBy{GatewayMemberId: 5, OwnerMemberId: 6, Start: []byte("\x00\xff")}},
-		{&kvdpb.Descriptor{Start: keyspace.User([]byte("b")), End: keyspace.UserEnd()}, &kvdpb.ServedBy{GatewayMemberId: 5, OwnerMemberId: 6, Start: []byte("b")}},
+		{&kvdpb.Descriptor{Start: keyspace.User([]byte("\x00\xff")), End: keyspace.Max()},
+			&kvdpb.ServedBy{GatewayMemberId: 5, OwnerMemberId: 6, Start: []byte("\x00\xff")}},
+		{&kvdpb.Descriptor{Start: keyspace.User([]byte("b")), End: keyspace.UserEnd()},
+			&kvdpb.ServedBy{GatewayMemberId: 5, OwnerMemberId: 6, Start: []byte("b")}},
 		{&kvdpb.Descriptor{Start: keyspace.User(bytes.Repeat([]byte("b"), 1<<20)), End: keyspace.UserEnd()}, &kvdpb.ServedBy{GatewayMemberId: 5}},
 		{&kvdpb.Descriptor{Start: keyspace.UserEnd(), End: keyspace.Max()}, &kvdpb.ServedBy{GatewayMemberId: 5}},
 	} {
@@ -57,7 +59,7 @@ func TestCommonKeys(t *testing.T) {
 		{"b", "m", "c", "z", "c", "m"},
 		{"b", "", "c", "", "c", ""},
 	} {
-		first, behind := common([]byte(c[0]), []byte(c[1]), []byte(c[2]), []byte(c[3]))
+		first, behind := intersect([]byte(c[0]), []byte(c[1]), []byte(c[2]), []byte(c[3]))
 		require.Equal(t, c[4:], []string{string(first), string(behind)}, "%q", c)
 	}
 }

@@ -31,19 +31,19 @@ import (
 )
 
 const (
-	// streamWorkers is how many goroutines stand ready for requests; their stacks
-	// have grown already. Requests beyond get goroutines of their own.
+	// streamWorkers is how many goroutines are kept for requests, so that their stacks are already
+	// grown. Further requests get new goroutines.
 	streamWorkers = 256
 	// Flow control windows for what clients send.
 	streamWindow = 1 << 20
 	connWindow   = 4 << 20
-	// readHeaderTimeout bounds how slowly an HTTP request may begin.
+	// readHeaderTimeout limits the time to receive the headers of an HTTP request.
 	readHeaderTimeout = 30 * time.Second
-	// maxHeaderBytes bounds what comes before a request, by whatever protocol.
+	// maxHeaderBytes limits the headers of a request, for every protocol.
 	maxHeaderBytes = 1 << 20
 )
 
-// Server is the client side of a member.
+// Server serves the clients of one cluster on one member.
 type Server struct {
 	*usage.Recorder
 	cfg        Config
@@ -63,10 +63,10 @@ type Server struct {
 	grpc       *grpc.Server
 	web        *webCalls
 	// inner are the services that Lock and Election use.
-	inner    *inner.Services
-	health   *health.Server
-	pagesSrv *http.Server
-	metrics  *http.Server
+	inner      *inner.Services
+	health     *health.Server
+	httpServer *http.Server
+	metrics    *http.Server
 
 	grpcConns, httpConns, metricsConns *clientport.Conns
 	ports                              []*clientport.Port
@@ -75,11 +75,11 @@ type Server struct {
 	cancel context.CancelFunc
 	wg     sync.WaitGroup
 	stop   sync.Once
-	// opening is held while a tenant's pages are made, and while the server begins to stop.
+	// opening is held while a tenant's HTTP server is created, and while Stop cancels ctx.
 	opening sync.Mutex
 }
 
-// New makes a server. It owns the ports from here on, also if it fails.
+// New returns a server. It takes ownership of the ports, even if it fails.
 func New(cfg Config) (*Server, error) {
 	s := &Server{cfg: cfg, registry: prometheus.NewRegistry(), health: health.NewServer()}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
@@ -120,8 +120,8 @@ func New(cfg Config) (*Server, error) {
 	s.register()
 	s.stats.prepare(s.grpc.GetServiceInfo(), policies, cfg.Histograms)
 	s.grpcConns, s.httpConns, s.metricsConns = clientport.NewConns(cfg.addr()), clientport.NewConns(cfg.addr()), clientport.NewConns(cfg.addr())
-	if !cfg.Tenancy.Tenant { // few tenants are ever asked for a page
-		if err := s.openPages(); err != nil {
+	if !cfg.Tenancy.Tenant { // most tenants never get an HTTP request
+		if err := s.openHTTP(); err != nil {
 			return nil, errors.Join(err, s.abandon())
 		}
 	}
@@ -147,8 +147,8 @@ func New(cfg Config) (*Server, error) {
 	return s, nil
 }
 
-// openPages makes all that is served by HTTP.
-func (s *Server) openPages() (err error) {
+// openHTTP creates the HTTP servers. New calls it for the host cluster, and Take for a tenant.
+func (s *Server) openHTTP() (err error) {
 	if err := s.registerMetrics(); err != nil {
 		return err
 	}
@@ -161,48 +161,48 @@ func (s *Server) openPages() (err error) {
 			return err
 		}
 	}
-	pages := s.pages(false)
+	pages := s.httpHandler(false)
 	if s.cfg.Tenancy.Tenant || slices.ContainsFunc(s.cfg.Ports, func(p Port) bool { return p.GRPC && p.HTTP }) {
 		pages = s.web.or(pages)
 	}
 	if s.memory != nil {
 		pages = s.memory.serveHTTP(s.admit, pages)
 	}
-	s.pagesSrv, s.metrics = s.newHTTPServer(s.cfg.Tenancy.directed(pages)), s.newHTTPServer(s.pages(true))
+	s.httpServer, s.metrics = s.newHTTPServer(s.cfg.Tenancy.checkHost(pages)), s.newHTTPServer(s.httpHandler(true))
 	if s.cfg.Tenancy.Tenant {
-		// Its TLS has ended elsewhere.
-		s.pagesSrv.Protocols = &http.Protocols{}
-		s.pagesSrv.Protocols.SetHTTP1(true)
-		s.pagesSrv.Protocols.SetUnencryptedHTTP2(true)
+		// The host has already terminated TLS.
+		s.httpServer.Protocols = &http.Protocols{}
+		s.httpServer.Protocols.SetHTTP1(true)
+		s.httpServer.Protocols.SetUnencryptedHTTP2(true)
 	}
 	return nil
 }
 
-// servePages serves what openPages has made.
-func (s *Server) servePages() {
+// serveHTTP starts the servers that openHTTP created.
+func (s *Server) serveHTTP() {
 	if s.gateway != nil {
 		s.spawn("JSON gateway", func() error { return s.grpc.Serve(s.gateway.pipe) })
 	}
-	s.spawn("HTTP server", func() error { return ignoreClosed(s.pagesSrv.Serve(s.httpConns)) })
+	s.spawn("HTTP server", func() error { return ignoreClosed(s.httpServer.Serve(s.httpConns)) })
 }
 
 func (s *Server) newHTTPServer(pages http.Handler) *http.Server {
-	// Errors of clients are no news.
+	// Errors of clients are not worth logging.
 	quiet := zap.NewStdLog(zap.NewNop())
 	return &http.Server{
 		HTTP2: &http.HTTP2Config{
-			// net/http takes more for nothing.
+			// net/http ignores larger values.
 			MaxConcurrentStreams:      int(min(s.cfg.MaxConcurrentStreams, math.MaxInt32)),
 			MaxReceiveBufferPerStream: int(s.streamWindow()),
 			SendPingTimeout:           s.cfg.KeepAliveInterval, PingTimeout: s.cfg.KeepAliveTimeout,
-			// --cipher-suites says what is permitted.
+			// --cipher-suites decides which suites are permitted.
 			PermitProhibitedCipherSuites: true,
 		},
 		Handler: pages, ReadHeaderTimeout: readHeaderTimeout, MaxHeaderBytes: maxHeaderBytes, ErrorLog: quiet, ConnContext: withTLSState,
 	}
 }
 
-// abandon closes what New was given.
+// abandon closes the ports after New has failed.
 func (s *Server) abandon() error {
 	s.cancel()
 	var errs []error
@@ -280,8 +280,11 @@ func (s *Server) register() {
 		s.watches = newGuardedStreams(s.cfg.Auth)
 		pb.RegisterAuthServer(outer, &authServer{headers: h, auth: s.cfg.Auth, storage: s.cfg.Storage, checkDisable: s.cfg.Tenancy.CheckAuthDisable})
 	}
-	watches := watchServer{headers: h, watcher: s.cfg.Watcher, meters: &s.meters.watches, admission: s.admit, streams: s.watches, admit: s.cfg.Tenancy.AdmitWatch}
-	// Locks and elections watch from inside, and end by themselves.
+	watches := watchServer{
+		headers: h, watcher: s.cfg.Watcher, meters: &s.meters.watches, admission: s.admit, streams: s.watches,
+		admit: s.cfg.Tenancy.AdmitWatch,
+	}
+	// The internal watches of locks and elections end with their calls.
 	inside := watches
 	watches.stopping = s.ctx
 	pb.RegisterWatchServer(outer, &watches)
@@ -301,7 +304,7 @@ func (s *Server) register() {
 	healthpb.RegisterHealthServer(outer, s.health)
 }
 
-// registrars registers services in several places.
+// registrars registers each service with several servers.
 type registrars []grpc.ServiceRegistrar
 
 // RegisterService implements grpc.ServiceRegistrar.
@@ -331,11 +334,11 @@ func (s *Server) streamInterceptors() []grpc.StreamServerInterceptor {
 	return all
 }
 
-// Alone tells whether this member has lost the majority of the cluster.
+// Alone reports whether this member has lost quorum.
 func (s *Server) Alone() bool { return s.gate.alone() }
 
-// StartMetrics serves the ports for metrics and health alone, until Stop. It may
-// be called before Start, when the member is not ready yet.
+// StartMetrics serves the metrics ports until Stop. It may be called before Start, while the member
+// is not ready.
 func (s *Server) StartMetrics() error {
 	if s.ctx.Err() != nil {
 		return errStopped
@@ -364,8 +367,8 @@ func (s *Server) Start() error {
 		s.wg.Go(func() { worker(s.ctx) })
 	}
 	s.spawn("gRPC server", func() error { return s.grpc.Serve(s.grpcConns) })
-	if s.pagesSrv != nil {
-		s.servePages()
+	if s.httpServer != nil {
+		s.serveHTTP()
 	}
 	s.startPorts(func(p Port) bool { return !p.Metrics })
 	return nil
@@ -425,11 +428,11 @@ func (s *Server) spawn(what string, f func() error) {
 	}()
 }
 
-// flushTimeout is how long a server that stops lets connections send what has been answered.
+// flushTimeout is how long Stop waits for HTTP responses to be written.
 const flushTimeout = time.Second
 
-// Stop refuses new connections and requests, lets those under way finish for at
-// most grace, and returns when everything has ended.
+// Stop rejects new connections and requests, waits up to grace for those in progress, and returns
+// when all goroutines have ended.
 func (s *Server) Stop(grace time.Duration) {
 	s.stop.Do(func() {
 		s.health.Shutdown()
@@ -455,8 +458,8 @@ func (s *Server) Stop(grace time.Duration) {
 			s.grpc.Stop()
 			<-stopped
 		}
-		if s.pagesSrv != nil {
-			s.closePages()
+		if s.httpServer != nil {
+			s.closeHTTP()
 		}
 		for _, h := range []*clientport.Conns{s.grpcConns, s.httpConns, s.metricsConns} {
 			_ = h.Close()
@@ -465,16 +468,16 @@ func (s *Server) Stop(grace time.Duration) {
 	s.wg.Wait()
 }
 
-func (s *Server) closePages() {
+func (s *Server) closeHTTP() {
 	if s.gateway != nil {
 		s.gateway.close()
 	}
-	// The answers of web calls that have ended may be on their way still.
+	// Responses to completed calls may still be buffered.
 	flush, cancel := context.WithTimeout(context.Background(), flushTimeout)
 	defer cancel()
-	_ = s.pagesSrv.Shutdown(flush)
-	for _, h := range []*http.Server{s.pagesSrv, s.metrics} {
-		// Pages are not worth waiting for.
+	_ = s.httpServer.Shutdown(flush)
+	for _, h := range []*http.Server{s.httpServer, s.metrics} {
+		// Other HTTP requests are not worth waiting for.
 		_ = h.Close()
 	}
 }

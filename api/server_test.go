@@ -150,7 +150,8 @@ func TestWatch(t *testing.T) {
 	large := strings.Repeat("v", 10000)
 	for rev, value := range []string{"small", large} {
 		key := keyspace.User([]byte("k"))
-		f.hub.Applied(1, uint64(rev+2), []shard.Event{{Revision: int64(rev + 2), KV: &mvccpb.KeyValue{Key: key, Value: []byte(value), ModRevision: int64(rev + 2), CreateRevision: 2, Version: 1}}})
+		f.hub.Applied(1, uint64(rev+2), []shard.Event{{Revision: int64(rev + 2),
+			KV: &mvccpb.KeyValue{Key: key, Value: []byte(value), ModRevision: int64(rev + 2), CreateRevision: 2, Version: 1}}})
 		got := <-events
 		require.Len(t, got.Events, 1)
 		require.Equal(t, value, string(got.Events[0].Kv.Value))
@@ -206,15 +207,16 @@ func TestMajorityLostMeanwhile(t *testing.T) {
 	call := func(method string) chan error {
 		ended := make(chan error, 1)
 		go func() {
-			_, err := g.interceptUnary(t.Context(), &pb.LeaseGrantRequest{}, &grpc.UnaryServerInfo{FullMethod: method}, func(ctx context.Context, _ any) (any, error) {
-				began <- struct{}{}
-				select {
-				case <-ctx.Done():
-					return nil, ctx.Err()
-				case <-block:
-					return nil, nil
-				}
-			})
+			_, err := g.interceptUnary(t.Context(), &pb.LeaseGrantRequest{}, &grpc.UnaryServerInfo{FullMethod: method},
+				func(ctx context.Context, _ any) (any, error) {
+					began <- struct{}{}
+					select {
+					case <-ctx.Done():
+						return nil, ctx.Err()
+					case <-block:
+						return nil, nil
+					}
+				})
 			ended <- err
 		}()
 		<-began
@@ -225,7 +227,7 @@ func TestMajorityLostMeanwhile(t *testing.T) {
 	require.ErrorIs(t, <-grant, errMajorityLost)
 	close(block)
 	require.NoError(t, <-lock)
-	require.Empty(t, g.mu.tied)
+	require.Empty(t, g.mu.calls)
 }
 
 func TestClusterAndMaintenance(t *testing.T) {
@@ -330,7 +332,8 @@ func TestPages(t *testing.T) {
 	}
 	code, body := get("/metrics")
 	require.Equal(t, 200, code)
-	for _, name := range []string{"etcd_server_has_leader 1", "etcd_mvcc_db_total_size_in_bytes 100", `grpc_server_started_total{grpc_method="Put"`, "go_goroutines"} {
+	for _, name := range []string{"etcd_server_has_leader 1", "etcd_mvcc_db_total_size_in_bytes 100",
+		`grpc_server_started_total{grpc_method="Put"`, "go_goroutines"} {
 		require.Contains(t, body, name)
 	}
 	code, _ = get("/debug/pprof/goroutine?debug=1")

@@ -20,22 +20,21 @@ import (
 )
 
 const (
-	// slowPerSecond bounds the log of slow requests: an overloaded member has better
-	// things to do than to write about it.
+	// slowPerSecond limits the warnings, so that logging does not add to an overload.
 	slowPerSecond = 10
-	// contentBytes bounds what the log shows of one request.
+	// contentBytes limits the logged content of a request.
 	contentBytes = 512
 	// maxKeyBytes limits the keys in the list of slow requests.
 	maxKeyBytes = 256
 )
 
-// slowLog mentions requests that took long, as etcd's
-// --warning-unary-request-duration says, and all of them at the debug level.
+// slowLog logs requests that take longer than --warning-unary-request-duration. At the debug level,
+// it logs all requests.
 type slowLog struct {
 	log *zap.Logger
-	// after is the duration that is not mentioned yet; 0 turns the warnings off.
+	// after is the threshold; 0 disables the warnings.
 	after time.Duration
-	// recent keeps the slowest of late, and user tells who sent one.
+	// recent keeps the slowest recent requests, and user returns the user of a request.
 	recent *slowest.List[*kvdpb.SlowRequest]
 	user   func(ctx context.Context) string
 	// second is the Unix second that count belongs to.
@@ -47,21 +46,19 @@ type slowCall struct {
 	method *methodStats
 	began  time.Time
 	took   time.Duration
-	// req is nil, and the sizes zero, for what is not of the KV service.
+	// req is nil, and the sizes are zero, for services other than KV.
 	req                         proto.Message
 	requestBytes, responseBytes int
 	err                         error
-	// by is who carried it out.
-	by carrier
+	by                          execution
 }
 
-// carrier is the member that carried a request out, on the one shard that has all of its keys, and
-// the revision that it was answered with. What is not known is 0.
-type carrier struct {
+// execution says which shard and member executed a single-shard request, and at which revision.
+// Unknown values are 0.
+type execution struct {
 	shard, member uint64
 	revision      int64
-	// limited is how long the request waited for limits of the cluster. That counts for nobody's
-	// slowness.
+	// limited is how long the request waited for rate limits, which does not count as slow.
 	limited time.Duration
 }
 
@@ -94,7 +91,7 @@ func (l *slowLog) done(ctx context.Context, c slowCall) {
 	l.log.Log(level, "request stats", fields...)
 }
 
-// content shows a request without its values, which may be secret.
+// content formats a request without its values, which may be secret.
 func content(req proto.Message) string {
 	var text string
 	switch r := req.(type) {
@@ -122,14 +119,14 @@ func (l *slowLog) admit(second int64) bool {
 	return true
 }
 
-// describe tells of a slow request without its values.
+// describe summarizes a slow request without its values.
 func (l *slowLog) describe(ctx context.Context, c slowCall) *kvdpb.SlowRequest {
 	s := &kvdpb.SlowRequest{
 		Method: strings.TrimPrefix(c.method.full(), "/"+kvServiceName+"/"), Seconds: c.took.Seconds(),
 		RequestBytes: int64(c.requestBytes), ResponseBytes: int64(c.responseBytes),
 		Shard: c.by.shard, OwnerMemberId: c.by.member, Revision: c.by.revision,
 	}
-	s.Key, s.RangeEnd = cutKey(admission.FirstKey(c.req)), cutKey(rangeEnd(c.req))
+	s.Key, s.RangeEnd = truncateKey(admission.FirstKey(c.req)), truncateKey(rangeEnd(c.req))
 	s.Client = busy.Remote(ctx)
 	if l.user != nil {
 		s.User = l.user(ctx)
@@ -140,8 +137,8 @@ func (l *slowLog) describe(ctx context.Context, c slowCall) *kvdpb.SlowRequest {
 	return s
 }
 
-// cutKey copies the beginning of a key: requests are not ours to keep.
-func cutKey(key []byte) []byte { return append([]byte(nil), key[:min(len(key), maxKeyBytes)]...) }
+// truncateKey copies the start of a key, because the request's memory is reused.
+func truncateKey(key []byte) []byte { return append([]byte(nil), key[:min(len(key), maxKeyBytes)]...) }
 
 func rangeEnd(req proto.Message) []byte {
 	switch m := req.(type) {

@@ -16,11 +16,10 @@ import (
 	"github.com/kvd-io/kvd/backup/etcdfile"
 )
 
-// snapshotChunk is what one message of a snapshot carries, as in etcd.
+// snapshotChunk is the size of one message, as in etcd.
 const snapshotChunk = 32 << 10
 
-// Snapshot implements pb.MaintenanceServer: the file in pieces, and its SHA-256
-// as the last one.
+// Snapshot implements pb.MaintenanceServer. It sends the file in chunks, and then its SHA-256.
 func (s *maintenanceServer) Snapshot(_ *pb.SnapshotRequest, stream grpc.ServerStreamingServer[pb.SnapshotResponse]) error {
 	if s.snapshots == nil {
 		return status.Error(codes.Unimplemented, "kvd: this member does not support saving snapshots")
@@ -48,7 +47,7 @@ func (s *maintenanceServer) Snapshot(_ *pb.SnapshotRequest, stream grpc.ServerSt
 	return stream.Send(&pb.SnapshotResponse{Blob: w.sum.Sum(nil), Version: f.Version()})
 }
 
-// save builds the file. Meanwhile the client gets what every file begins with, slowly.
+// save builds the file. Meanwhile, it slowly sends the first page, which is the same in every file.
 func (s *maintenanceServer) save(ctx context.Context, w *snapshotWriter) (*backup.File, error) {
 	early, ok := s.snapshots.(EarlySnapshots)
 	if !ok {
@@ -85,15 +84,15 @@ func (s *maintenanceServer) save(ctx context.Context, w *snapshotWriter) (*backu
 }
 
 const (
-	// trickleEvery is how often a client gets a byte of a file that is being built. What reads and
-	// forwards the answer on the way would take a longer silence for the end.
+	// trickleEvery is how often the client gets a byte while the file is built, so that proxies do
+	// not close the connection as idle.
 	trickleEvery = 2 * time.Second
-	// trickleShare is the part of the time so far that it may also wait for the next byte, so that
-	// the first page lasts for twelve hours.
+	// The interval grows to the elapsed time divided by trickleShare, so that the first page lasts
+	// for twelve hours.
 	trickleShare = 1000
 )
 
-// trickle sends a page byte by byte until ctx ends. A last byte stays for the time after.
+// trickle sends a page byte by byte until ctx is canceled. It never sends the last byte.
 func (w *snapshotWriter) trickle(ctx context.Context, page []byte) error {
 	began := time.Now()
 	for ; len(page) > 1; page = page[1:] {
@@ -113,7 +112,7 @@ func (w *snapshotWriter) trickle(ctx context.Context, page []byte) error {
 	return nil
 }
 
-// snapshotError leaves a status and the end of a context as they are.
+// snapshotError converts an error to a gRPC status.
 func snapshotError(err error) error {
 	var st interface{ GRPCStatus() *status.Status }
 	switch {
@@ -132,7 +131,7 @@ type snapshotWriter struct {
 	left    int64
 	sum     hash.Hash
 	buf     []byte
-	// ahead is how many bytes of what comes next the client has.
+	// ahead is how many of the next bytes trickle has already sent.
 	ahead int
 }
 
@@ -154,8 +153,7 @@ func (w *snapshotWriter) Write(b []byte) (int, error) {
 	return n, nil
 }
 
-// flush sends what was gathered. gRPC may hold it for longer, so that it is never
-// used again.
+// flush sends the buffer. gRPC may keep it, so it is not reused.
 func (w *snapshotWriter) flush() error {
 	if len(w.buf) == 0 {
 		return nil

@@ -33,9 +33,8 @@ var statNames = [numStats]string{"Range", "Put", "DeleteRange", "Txn", "Compact"
 // numCodes is how many gRPC codes there are; others count as Unknown.
 const numCodes = int(codes.Unauthenticated) + 1
 
-// methodStats counts the calls of one method, as go-grpc-middleware's
-// interceptor, which etcd uses, would: under the same names, at the price of a
-// few additions.
+// methodStats counts the calls of one method. It exports the same metrics as go-grpc-middleware,
+// which etcd uses, but costs only a few additions.
 type methodStats struct {
 	service, name, kind   string
 	begun, received, sent atomic.Uint64
@@ -46,7 +45,7 @@ type methodStats struct {
 	waits bool
 }
 
-// full is the method's name as gRPC has it.
+// full returns the full gRPC name of the method.
 func (m *methodStats) full() string { return "/" + m.service + "/" + m.name }
 
 func (m *methodStats) started() { m.begun.Add(1) }
@@ -69,19 +68,19 @@ func (m *methodStats) handled(err error, took time.Duration) {
 type callStats struct {
 	// kv are the methods of the fast path, which count themselves.
 	kv [numStats]*methodStats
-	// all is not changed any more once the server serves.
+	// all is not modified after prepare.
 	all  map[string]*methodStats
 	slow *slowLog
 }
 
-// Bounds of the histogram of gRPC methods: Prometheus's default ones begin at 5
-// ms, which is more than most requests take here.
+// The buckets of the method histograms. Prometheus's default buckets start at 5 ms, which is longer
+// than most requests take.
 const (
 	lowestCall  = 250 * time.Microsecond
 	callBuckets = 16
 )
 
-// prepare makes room for the methods of the services that are registered.
+// prepare creates the counters of the registered methods.
 func (s *callStats) prepare(services map[string]grpc.ServiceInfo, p policies, histograms bool) {
 	s.all = make(map[string]*methodStats)
 	for service, info := range services {
@@ -111,7 +110,7 @@ func methodKind(m grpc.MethodInfo) string {
 	return "unary"
 }
 
-// methods are all methods in the order of their names.
+// methods returns all methods, sorted by name.
 func (s *callStats) methods() []*methodStats {
 	all := make([]*methodStats, 0, len(s.all))
 	for _, m := range s.all {
@@ -123,7 +122,7 @@ func (s *callStats) methods() []*methodStats {
 	return all
 }
 
-// interceptUnary counts what does not take the fast path.
+// interceptUnary counts the calls that do not take the fast path.
 func (s *callStats) interceptUnary(ctx context.Context, req any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
 	began, m := time.Now(), s.all[info.FullMethod]
 	if m == nil {

@@ -21,7 +21,8 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// Tenancy is a cluster's place among those of its host. The zero value is that of one alone.
+// Tenancy describes a cluster's role on a host with tenants. The zero value is a cluster without
+// tenants.
 type Tenancy struct {
 	// Deprecated: kvd uses the feature tenantadmin. Admin applies only if Config.Features is nil.
 	Admin kvdpb.TenantAdminServer
@@ -29,12 +30,13 @@ type Tenancy struct {
 	Divert func(name string) clientport.Destination
 	// CheckAuthDisable returns why the host cluster must keep authentication enabled; may be nil.
 	CheckAuthDisable func() error
-	// Tenant: the cluster is one. It has no ports, is given connections by Take, and shows nothing
-	// of the process.
+	// Tenant is set for a tenant. A tenant has no ports, receives its connections through Take, and
+	// exposes nothing about the process.
 	Tenant bool
-	// Whose tells whose the name of a host is, with or without a port; nil is anybody's.
+	// Whose classifies a host name, with or without a port. If it is nil, every name is
+	// AnybodysName.
 	Whose func(host string) Name
-	// AdmitWatch returns why there can be no further watch; nil admits all.
+	// AdmitWatch returns why a watch cannot be created; nil admits all.
 	AdmitWatch func() error
 	// AdmitAuth returns why a tenant cannot add users, roles or permissions; nil admits all.
 	AdmitAuth func() error
@@ -44,10 +46,10 @@ type Tenancy struct {
 	// suitable, because it has the name that the tenant had at the start.
 	Name  func() string
 	Audit *zap.Logger
-	// Turn returns when a request for keys may be carried out beside those of other tenants, and
-	// what is to be called after it; nil lets all go at once.
+	// Turn waits until a request for keys is scheduled fairly among the tenants. The caller must
+	// call done afterward. If Turn is nil, requests are not queued.
 	Turn func(context.Context) (done func(), err error)
-	// Room is the memory for long answers, if clusters share it.
+	// Room is the memory for large responses, if several clusters share it.
 	Room *room.Room
 	// Memory is the budget of a tenant for all other memory that its clients occupy.
 	Memory *room.Budget
@@ -55,21 +57,21 @@ type Tenancy struct {
 	Bulk *bulk.Bucket
 }
 
-// Name says whose the name of a host is.
+// Name says which cluster a host name refers to.
 type Name uint8
 
 const (
-	// AnybodysName says nothing of which cluster is meant, as an address does not.
+	// AnybodysName, such as an IP address, does not identify a cluster.
 	AnybodysName Name = iota
 	OwnName
-	// ForeignName is that of another tenant, or of none that there is.
+	// ForeignName is the name of another tenant, or of a tenant that does not exist.
 	ForeignName
 	// UnservedName is below the tenant domain of other members, which this member was not given.
 	UnservedName
 )
 
-// A connection belongs to one cluster. A proxy or a browser may use it for another name all the
-// same, and such a request must not be taken for one of this cluster.
+// A connection belongs to one cluster. A proxy or a browser may reuse it for another name, and this
+// cluster must not serve such a request.
 const misdirected = "kvd: this connection was not made for the name in the request: use a separate connection for each tenant"
 
 // rejections are the responses to requests for names that this cluster must not serve.
@@ -103,8 +105,8 @@ func (t Tenancy) announce(ctx context.Context, req any, info *grpc.UnaryServerIn
 	return handler(ctx, req)
 }
 
-// directed lets through the requests that may be meant for this cluster, with their TLS.
-func (t Tenancy) directed(next http.Handler) http.Handler {
+// checkHost rejects HTTP requests for other clusters, and restores the TLS state of the rest.
+func (t Tenancy) checkHost(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if why := rejections[t.whose(r.Host)]; why != "" {
 			w.Header().Set("Connection", "close")
@@ -118,29 +120,29 @@ func (t Tenancy) directed(next http.Handler) http.Handler {
 	})
 }
 
-// Take serves a connection of a tenant's client, between Start and Stop; otherwise it ends it.
-// grpc: the connection speaks nothing else.
+// Take serves a connection of a tenant's client. It closes the connection unless the server is
+// running. grpc is set if the connection carries only gRPC.
 func (s *Server) Take(conn net.Conn, grpc bool) {
 	conn, err := s.memory.admit(conn)
 	to := s.grpcConns
 	if !grpc {
 		to = s.httpConns
 	}
-	if err != nil || (!grpc && !s.hasPages()) || !to.Hand(conn) {
+	if err != nil || (!grpc && !s.ensureHTTP()) || !to.Hand(conn) {
 		_ = conn.Close()
 	}
 }
 
-// hasPages makes the pages of a tenant when they are first asked for.
-func (s *Server) hasPages() bool {
+// ensureHTTP starts a tenant's HTTP server at the first request.
+func (s *Server) ensureHTTP() bool {
 	s.opening.Lock()
 	defer s.opening.Unlock()
-	if s.pagesSrv == nil && s.ctx.Err() == nil {
-		if err := s.openPages(); err != nil {
+	if s.httpServer == nil && s.ctx.Err() == nil {
+		if err := s.openHTTP(); err != nil {
 			s.cfg.Logger.Error("there are no pages", zap.Error(err))
 			return false
 		}
-		s.servePages()
+		s.serveHTTP()
 	}
-	return s.pagesSrv != nil
+	return s.httpServer != nil
 }

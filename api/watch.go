@@ -26,17 +26,17 @@ type watchServer struct {
 	watcher   Watcher
 	meters    *watchMeters
 	admission *admission.Control
-	// streams is nil where permits checks nothing.
+	// streams is nil on a server without authentication.
 	streams *guardedStreams
-	// stopping ends the streams, which go on at other members while this one still has
-	// all to give that they come for; nil is never.
+	// stopping, which may be nil, ends the streams early in a shutdown, so that clients resume them
+	// on other members while this member can still feed those.
 	stopping context.Context
 	// admit is Tenancy.AdmitWatch.
 	admit func() error
 }
 
-// Watch implements pb.WatchServer. This goroutine sends, another receives, since
-// a stream's Recv does not return before the call has ended.
+// Watch implements pb.WatchServer. This goroutine sends and another one receives, because Recv does
+// not return before the call has ended.
 func (s *watchServer) Watch(stream grpc.BidiStreamingServer[pb.WatchRequest, pb.WatchResponse]) error {
 	ctx, cancel := context.WithCancelCause(stream.Context())
 	defer cancel(nil)
@@ -52,7 +52,7 @@ func (s *watchServer) Watch(stream grpc.BidiStreamingServer[pb.WatchRequest, pb.
 		defer s.streams.remove(guarded)
 	}
 	go func() {
-		// A client that has nothing more to ask for still wants its events.
+		// A client that has closed its side of the stream still receives events.
 		if err := s.receive(ctx, stream, guarded); !errors.Is(err, io.EOF) {
 			cancel(err)
 		}
@@ -98,7 +98,7 @@ func (s *sender) send(r *watch.Response) error {
 	return nil
 }
 
-// receive passes on what the client asks for and returns why it ended.
+// receive handles the client's requests, and returns why the stream ended.
 func (s *watchServer) receive(ctx context.Context, stream grpc.BidiStreamingServer[pb.WatchRequest, pb.WatchResponse], guarded *guardedStream) error {
 	ws := guarded.stream
 	for {
@@ -124,7 +124,7 @@ func (s *watchServer) receive(ctx context.Context, stream grpc.BidiStreamingServ
 	}
 }
 
-// create begins a watch, or tells the client why it may not have it.
+// create starts a watch, or tells the client why it was rejected.
 func (s *watchServer) create(ctx context.Context, guarded *guardedStream, req *pb.WatchCreateRequest) error {
 	if s.admit != nil {
 		if err := s.admit(); err != nil {

@@ -8,26 +8,26 @@ import (
 	"google.golang.org/grpc"
 )
 
-// webCalls are calls of gRPC that come to the HTTP server: over TLS, from clients and reverse
-// proxies that offer HTTP/1.1 beside HTTP/2, so that any request of their connection may be a call
-// or one for a page.
+// webCalls serves the gRPC calls that arrive at the HTTP server. They come over TLS from clients
+// and reverse proxies that offer both HTTP/1.1 and HTTP/2, so one connection can carry both gRPC
+// and plain HTTP.
 type webCalls struct {
 	grpc *grpc.Server
 	// cors are the origins whose pages may call kvd's own services.
 	cors nameSet
-	// running is held for reading by each call, and for good by finish.
+	// running is read-locked by each call, and locked permanently by finish.
 	running sync.RWMutex
 }
 
-// or answers calls, and leaves all else to the pages.
+// or serves gRPC calls, and passes all other requests to pages.
 func (c *webCalls) or(pages http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if !isGRPC(r) {
 			pages.ServeHTTP(w, r)
 			return
 		}
-		if foreign(r, c.cors) {
-			refuseForeign(w)
+		if crossOrigin(r, c.cors) {
+			rejectCrossOrigin(w)
 			return
 		}
 		if !c.running.TryRLock() {
@@ -43,6 +43,5 @@ func isGRPC(r *http.Request) bool {
 	return r.ProtoMajor == 2 && strings.HasPrefix(r.Header.Get("Content-Type"), "application/grpc")
 }
 
-// finish refuses new calls and returns when the others have ended: gRPC's own graceful stop would
-// break them off.
+// finish rejects new calls and waits for the others, which gRPC's own graceful stop would abort.
 func (c *webCalls) finish() { c.running.Lock() }

@@ -20,35 +20,34 @@ import (
 const (
 	// tickEvery is how often rates are computed.
 	tickEvery = 2 * time.Second
-	// wantedNotes is about how many requests are looked at between two ticks.
-	wantedNotes = 500
+	// targetSamples is about how many requests are sampled between two ticks.
+	targetSamples = 500
 	// maxEntries is how many prefixes, and how many clients, are remembered.
 	maxEntries = 512
-	// leastRate is the rate a second at which an entry is forgotten.
-	leastRate = 0.05
+	// minRate is the rate per second below which an entry is dropped.
+	minRate = 0.05
 )
 
-// Sampler counts who sends requests. The zero value looks at all requests.
+// Sampler counts requests by prefix, client and user. The zero value samples all requests.
 type Sampler struct {
-	// Seen, if set, is told of every request that is looked at: its first key, and how many
-	// requests it stands for. It must be set before the first request, and must not keep the key.
+	// Seen, if set, is called with the first key of each sampled request, and the number of
+	// requests that the sample represents. It must be set before the first request, and must not
+	// keep the key.
 	Seen func(key []byte, write bool, weight float64)
-	// SeenFrom is the same with the machine and the user that the request came from. They are empty
-	// where nobody knows them.
+	// SeenFrom is like Seen, with the client's host and user. They are empty if unknown.
 	SeenFrom func(key []byte, write bool, weight float64, client, user string)
 
-	// User, if set, tells who sent a request that is looked at; empty for nobody. It must be set
-	// before the first request.
+	// User, if set, returns the user of a sampled request, or "". It must be set before the first
+	// request.
 	User func(ctx context.Context) string
 
-	// mask says which requests are looked at: those whose random number has none of its bits. Each
-	// of them stands for mask+1.
+	// A request is sampled if its random number has no bit of mask. It represents mask+1 requests.
 	mask atomic.Uint32
 
 	mu struct {
 		sync.Mutex
 		prefixes, clients, users tally
-		// notes is how many requests were looked at since the last tick, which was at last.
+		// notes counts the samples since the last tick, which was at last.
 		notes int
 		last  time.Time
 	}
@@ -61,7 +60,7 @@ func (r *rates) weight() float64 { return r.now[0] + r.now[1] + r.before[0] + r.
 
 type tally map[string]*rates
 
-// Note takes note of a request of the KV service, now and then.
+// Note samples a request of the KV service.
 func (s *Sampler) Note(ctx context.Context, req any) {
 	mask := s.mask.Load()
 	if mask != 0 && rand.Uint32()&mask != 0 {
@@ -86,7 +85,7 @@ func (s *Sampler) Note(ctx context.Context, req any) {
 	}
 }
 
-// subject is the first key that a request is about, and whether it writes.
+// subject returns the first key of a request, and whether the request writes.
 func subject(req any) (key []byte, write bool) {
 	switch r := req.(type) {
 	case *pb.RangeRequest:
@@ -114,7 +113,7 @@ func subject(req any) (key []byte, write bool) {
 	return nil, false
 }
 
-// client names the machine that a request comes from; empty for one of this member itself.
+// client returns the host of a request, or "" for a request from this member.
 func client(ctx context.Context) string {
 	from := Remote(ctx)
 	if host, _, err := net.SplitHostPort(from); err == nil {
@@ -143,7 +142,7 @@ func (s *Sampler) note(prefix []byte, client, user string, write bool, weight fl
 	if user != "" {
 		s.mu.users.add(user, column, weight)
 	}
-	if s.mu.notes++; s.mu.notes >= 2*wantedNotes {
+	if s.mu.notes++; s.mu.notes >= 2*targetSamples {
 		s.mu.notes = 0
 		s.mask.Store(s.mask.Load()<<1 | 1)
 	}
@@ -195,25 +194,25 @@ func (s *Sampler) tick(now time.Time) {
 	if first || past <= 0 {
 		return
 	}
-	if mask := s.mask.Load(); s.mu.notes < wantedNotes/4 && mask > 0 {
+	if mask := s.mask.Load(); s.mu.notes < targetSamples/4 && mask > 0 {
 		s.mask.Store(mask >> 1)
 	}
 	s.mu.notes = 0
 	for _, t := range []tally{s.mu.prefixes, s.mu.clients, s.mu.users} {
 		for name, r := range t {
 			for i := range r.now {
-				// Half of the old rate smooths what few samples make uneven.
+				// Averaging with the old rate smooths the noise of a small sample.
 				r.before[i] = (r.before[i] + r.now[i]/past) / 2
 				r.now[i] = 0
 			}
-			if r.weight() < leastRate {
+			if r.weight() < minRate {
 				delete(t, name)
 			}
 		}
 	}
 }
 
-// Busiest returns the n busiest prefixes and clients of late.
+// Busiest returns the n prefixes and clients with the most recent requests.
 func (s *Sampler) Busiest(n int) (prefixes []*kvdpb.PrefixTraffic, clients []*kvdpb.ClientTraffic) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -226,7 +225,7 @@ func (s *Sampler) Busiest(n int) (prefixes []*kvdpb.PrefixTraffic, clients []*kv
 	return prefixes, clients
 }
 
-// Users returns the n busiest users of late.
+// Users returns the n users with the most recent requests.
 func (s *Sampler) Users(n int) (users []*kvdpb.UserTraffic) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -240,7 +239,7 @@ func (r *rates) traffic() *kvdpb.Traffic {
 	return &kvdpb.Traffic{Reads: r.before[0], Writes: r.before[1]}
 }
 
-// first are the n names with the highest rates.
+// first returns the n names with the highest rates.
 func (t tally) first(n int) []string {
 	names := make([]string, 0, len(t))
 	for name, r := range t {

@@ -2,12 +2,12 @@ package busy
 
 import "bytes"
 
-// maxPrefix is the longest prefix that is told, in bytes.
+// maxPrefix is the maximum length of a prefix in bytes.
 const maxPrefix = 64
 
-// Prefix is what keys are counted under. That has to be the same on all members, so it follows from
-// the key alone: all up to its second separator (a slash or a colon; one at the beginning does not
-// count), else up to its only one, else what stands before its first digit, else the whole key.
+// Prefix returns the prefix that a key is counted under. It depends only on the key, so all members
+// agree. It ends at the second separator (a slash or colon, ignoring a leading one), or else at the
+// only separator, or else before the first digit. Otherwise it is the whole key.
 func Prefix(key []byte) []byte {
 	end, separators := 0, 0
 	for i, c := range key[:min(len(key), maxPrefix)] {

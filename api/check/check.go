@@ -19,8 +19,7 @@ func Range(r *pb.RangeRequest) error {
 	return nil
 }
 
-// RangeStream checks a range whose answer is to be streamed: in key order,
-// without revision filters.
+// RangeStream checks a streamed range, which must be in key order and have no revision filters.
 func RangeStream(r *pb.RangeRequest) error {
 	if err := Range(r); err != nil {
 		return err
@@ -62,7 +61,7 @@ func Txn(r *pb.TxnRequest, maxOps int) error {
 	if err := txnOps(r, maxOps); err != nil {
 		return err
 	}
-	// One put needs no look for overlaps.
+	// A single put cannot overlap.
 	if len(r.Success) > 1 || nests(r.Success) {
 		if _, err := branch(r.Success); err != nil {
 			return err
@@ -123,8 +122,8 @@ func requestOp(op *pb.RequestOp, maxOps int) error {
 	return rpctypes.ErrGRPCKeyNotFound
 }
 
-// ReadOnly tells whether a transaction consists of nothing but ranges, which
-// etcd does not hold to the size limit of writes.
+// ReadOnly reports whether a transaction has only range requests. etcd exempts such a transaction
+// from the size limit of writes.
 func ReadOnly(r *pb.TxnRequest) bool {
 	for _, branch := range [2][]*pb.RequestOp{r.Success, r.Failure} {
 		for _, op := range branch {
@@ -136,7 +135,7 @@ func ReadOnly(r *pb.TxnRequest) bool {
 	return true
 }
 
-// Puts tells whether a transaction puts a key, in whichever branch.
+// Puts reports whether any branch of a transaction puts a key.
 func Puts(r *pb.TxnRequest) bool { return anyPut(r.GetSuccess()) || anyPut(r.GetFailure()) }
 
 func anyPut(ops []*pb.RequestOp) bool {

@@ -76,9 +76,8 @@ func (e *effects) put(key string) error {
 	return nil
 }
 
-// intervals is a set of deleted ranges. It is a few sorted lists, each at least
-// twice as long as the next, so that adding n ranges one by one or in lists costs
-// n log n however a request nests them, and a question the square of log n.
+// intervals is a set of deleted ranges. It consists of sorted lists, each at least twice as long as
+// the next. Adding n ranges costs O(n log n) however they are nested, and a lookup O(log² n).
 type intervals struct {
 	lists [][]interval
 }
@@ -127,7 +126,7 @@ func (s *intervals) holds(key string) bool {
 	return false
 }
 
-// merge unites two sorted lists of disjoint intervals into a third.
+// merge merges two sorted lists of disjoint intervals.
 func merge(a, b []interval) []interval {
 	out := make([]interval, 0, len(a)+len(b))
 	for len(a) > 0 || len(b) > 0 {

@@ -70,7 +70,7 @@ type Watch struct {
 // cheaper than a buffer of its own.
 const joinBelow = 4 << 10
 
-// longReply is the size from which on an answer to a range is encoded in pieces.
+// longReply is the size from which a range response is encoded in pieces.
 const longReply = 1 << 20
 
 // rangeResponseField is the field number of RangeStreamResponse.range_response.
@@ -189,8 +189,8 @@ func marshalGoogle(m proto.Message) (mem.BufferSlice, error) {
 	return mem.BufferSlice{done(b)}, nil
 }
 
-// buffer returns an empty slice with room for size bytes, and what makes a
-// gRPC buffer of it once it is filled.
+// buffer returns an empty slice with capacity for size bytes, and a function that turns the filled
+// slice into a gRPC buffer.
 func buffer(size int) (b *[]byte, done func(*[]byte) mem.Buffer) {
 	if mem.IsBelowBufferPoolingThreshold(size) {
 		s := make([]byte, 0, size)
@@ -224,8 +224,8 @@ func (c Codec) Unmarshal(data mem.BufferSlice, v any) error {
 	return fmt.Errorf("cannot decode a %T", v)
 }
 
-// own returns the bytes of data as memory that is never used again by others. A
-// small message lies in memory of its own already.
+// own returns the bytes of data in memory that gRPC does not reuse. It copies unless the message is
+// small.
 func own(data mem.BufferSlice) []byte {
 	if len(data) == 1 {
 		if b, ok := data[0].(mem.SliceBuffer); ok {

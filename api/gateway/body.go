@@ -14,42 +14,41 @@ import (
 
 var errJSONTooLarge = errors.New("JSON value is too large")
 
-// jsonBody is the body of a request to the gateway: one JSON value, or any number of them where the
-// request is a stream. It ends with an error before a value has outgrown the limit, so that no more
-// than that is ever in memory.
+// jsonBody is the body of a gateway request: one JSON value, or several for a stream. Read fails
+// when a value exceeds the limit, so no more than the limit is ever in memory.
 type jsonBody struct {
 	io.ReadCloser
 	limit int64
 	// left is what may still be read; only the reader of the body uses it.
 	left     int64
 	exceeded atomic.Bool
-	// giveUp ends the call that the body feeds, which else would take it for whole.
-	giveUp context.CancelFunc
+	// cancel cancels the call, which would otherwise treat a truncated body as complete.
+	cancel context.CancelFunc
 }
 
 type jsonBodyKey struct{}
 
-// boundBody returns the request with a bounded body, which the context knows, too. The caller calls
-// the function when the request has ended.
+// boundBody returns the request with a size-limited body, which is also stored in its context, and
+// a function to call when the request has ended.
 func boundBody(r *http.Request, limit int64) (*http.Request, context.CancelFunc) {
 	b := &jsonBody{ReadCloser: r.Body, limit: limit}
 	b.renew()
 	ctx, cancel := context.WithCancel(context.WithValue(r.Context(), jsonBodyKey{}, b))
-	b.giveUp = cancel
+	b.cancel = cancel
 	r = r.WithContext(ctx)
 	r.Body = b
 	return r, cancel
 }
 
-// renew lets another value come. The one more byte tells a value of exactly the limit from a larger
-// one.
+// renew resets the limit for the next value. The extra byte distinguishes a value of exactly the
+// limit from a larger one.
 func (b *jsonBody) renew() { b.left = b.limit + 1 }
 
 // Read implements io.Reader.
 func (b *jsonBody) Read(p []byte) (int, error) {
 	if b.left == 0 {
 		b.exceeded.Store(true)
-		b.giveUp()
+		b.cancel()
 		return 0, errJSONTooLarge
 	}
 	n, err := b.ReadCloser.Read(p[:min(int64(len(p)), b.left)])
@@ -61,7 +60,7 @@ func jsonTooLarge(limit int64) error {
 	return status.Errorf(codes.ResourceExhausted, "kvd: request is too large: --max-request-bytes allows %d bytes of JSON", limit)
 }
 
-// tooLarge replaces the error of a request by its cause, where that was its size.
+// tooLarge replaces the error of a request that failed because of its size.
 func tooLarge(ctx context.Context, err error) error {
 	if b, ok := ctx.Value(jsonBodyKey{}).(*jsonBody); ok && b.exceeded.Load() {
 		return jsonTooLarge(b.limit)

@@ -15,19 +15,19 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 )
 
-// Factor is how many times its message's size a request may take in JSON: base64 adds a third to
-// keys and values, names and braces add to small operations.
+// Factor is how much larger a request may be in JSON than in protobuf. Base64 adds a third to keys
+// and values, and field names add to small operations.
 const Factor = 2
 
 // Gateway serves paths below /v3/.
 type Gateway struct {
 	mux *runtime.ServeMux
-	// maxJSON bounds a request, which is read before anybody knows whose it is.
+	// maxJSON limits the size of a request, which is read before authentication.
 	maxJSON int64
 }
 
-// New makes a gateway for messages of at most so many bytes, which calls what is behind the
-// connection. The caller closes that.
+// New returns a gateway that forwards messages of up to maxMessage bytes to conn. The caller closes
+// conn.
 func New(conn *grpc.ClientConn, maxMessage int) (*Gateway, error) {
 	g := &Gateway{maxJSON: Factor * int64(maxMessage)}
 	// etcd's settings: names as in the .proto files, unknown fields ignored. Numbers
@@ -76,7 +76,7 @@ func (g *Gateway) serveJSON(w http.ResponseWriter, r *http.Request) {
 	r, end := boundBody(r, g.maxJSON)
 	defer end()
 	if announced > g.maxJSON && !streams[r.URL.Path] {
-		// Not a byte of it needs to be read.
+		// Reject the request without reading its body.
 		_, out := runtime.MarshalerForRequest(g.mux, r)
 		runtime.HTTPError(r.Context(), g.mux, out, w, r, jsonTooLarge(g.maxJSON))
 		return

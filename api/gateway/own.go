@@ -40,13 +40,13 @@ func pathOf(service protoreflect.Descriptor) string {
 	return "/v3/" + strings.ToLower(string(service.Name())) + "/"
 }
 
-// Own tells whether a path leads to a service of kvd's own, and not to one of etcd's.
+// Own reports whether a path belongs to one of kvd's services, as opposed to etcd's.
 func Own(path string) bool {
 	return slices.ContainsFunc(ownServices(), func(s protoreflect.ServiceDescriptor) bool { return strings.HasPrefix(path, pathOf(s)) })
 }
 
-// registerOwn has the gateway translate their calls as etcd's are: ShardAdmin.ChangeSetting is a
-// POST to /v3/shardadmin/changesetting. Calls that take several requests are left to gRPC.
+// registerOwn translates kvd's methods like etcd's: ShardAdmin.ChangeSetting is a POST to
+// /v3/shardadmin/changesetting. Client streams are available only over gRPC.
 func registerOwn(_ context.Context, mux *runtime.ServeMux, conn *grpc.ClientConn) error {
 	for _, service := range ownServices() {
 		for i := range service.Methods().Len() {
@@ -72,7 +72,7 @@ type ownCall struct {
 	conn            *grpc.ClientConn
 	method, path    string
 	request, answer protoreflect.MessageType
-	// streams: there are several answers, a line each.
+	// streams is set if there are several responses, one per line.
 	streams bool
 }
 

@@ -11,15 +11,15 @@ import (
 )
 
 const (
-	// bearer opens the subprotocols of a client that sends a token: "Bearer, TOKEN".
+	// bearer is the first subprotocol of a client that sends a token: "Bearer, TOKEN".
 	bearer = "Bearer"
-	// tokenCookie is where the token may come, too.
+	// tokenCookie is the cookie that can carry the token instead.
 	tokenCookie = "token"
 )
 
 var upgrader = websocket.Upgrader{
 	ReadBufferSize: 4 << 10, WriteBufferSize: 4 << 10,
-	// CORS is for the headers that access adds; etcd lets any page open a websocket.
+	// Package api handles CORS. As in etcd, any page may open a WebSocket.
 	CheckOrigin: func(*http.Request) bool { return true },
 }
 
@@ -32,7 +32,7 @@ func (g *Gateway) serveWebsocket(w http.ResponseWriter, r *http.Request) {
 	}
 	conn, err := upgrader.Upgrade(w, r, answer)
 	if err != nil {
-		return // the client was told
+		return // Upgrade has sent the error
 	}
 	conn.SetReadLimit(g.maxJSON)
 	ctx, cancel := context.WithCancel(r.Context())
@@ -41,7 +41,7 @@ func (g *Gateway) serveWebsocket(w http.ResponseWriter, r *http.Request) {
 	go func() {
 		defer close(read)
 		readMessages(conn, messages, !streams[r.URL.Path])
-		// Without its client a call has no purpose.
+		// The call ends when the client disconnects.
 		cancel()
 	}()
 	defer func() {
@@ -60,15 +60,15 @@ func (g *Gateway) serveWebsocket(w http.ResponseWriter, r *http.Request) {
 	out.end()
 }
 
-// readMessages writes the client's messages as lines until it leaves. A call that is no stream has
-// one message; what comes later is for nobody.
+// readMessages writes the client's messages as lines until it disconnects. A unary call uses only
+// the first message.
 func readMessages(conn *websocket.Conn, to *io.PipeWriter, single bool) {
 	for {
 		_, message, err := conn.ReadMessage()
 		if err != nil {
 			break
 		}
-		// It only fails once the call takes no more.
+		// This fails only once the call has stopped reading.
 		if _, err := to.Write(append(message, '\n')); err == nil && single {
 			_ = to.Close()
 		}
@@ -76,8 +76,8 @@ func readMessages(conn *websocket.Conn, to *io.PipeWriter, single bool) {
 	_ = to.Close()
 }
 
-// callHeader is what the call has of the headers that came with the websocket. A script in a
-// browser cannot set Authorization; its token comes as a subprotocol or as a cookie.
+// callHeader returns the headers of the call. A script in a browser cannot set Authorization, so
+// the token can also be a subprotocol or a cookie.
 func callHeader(r *http.Request) http.Header {
 	h := make(http.Header)
 	for _, name := range []string{"Origin", "Referer"} {
@@ -94,7 +94,7 @@ func callHeader(r *http.Request) http.Header {
 	return h
 }
 
-// messageWriter is the answer to a call: each line becomes a message.
+// messageWriter sends each line of a response as a message.
 type messageWriter struct {
 	conn   *websocket.Conn
 	header http.Header
@@ -135,7 +135,7 @@ func (w *messageWriter) send() error {
 	return err
 }
 
-// end sends what is left and takes leave. The client may be gone already.
+// end sends the rest and closes the WebSocket. The client may have disconnected.
 func (w *messageWriter) end() {
 	if w.send() == nil {
 		_ = w.conn.WriteMessage(websocket.CloseMessage, websocket.FormatCloseMessage(websocket.CloseNormalClosure, ""))

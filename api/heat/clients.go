@@ -8,17 +8,17 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// maxClients is how many clients a range of the present step remembers, and pastClients one of a
-// step that has ended.
+// maxClients is how many clients are kept per range in the current step, and pastClients in a
+// completed step.
 const (
 	maxClients  = 8
 	pastClients = 4
 )
 
-// Client is who sent a request: the host that it came from, and the user, if there are any.
+// Client is the host and, with authentication, the user that sent a request.
 type Client struct{ Address, User string }
 
-// share is what a client had of the requests for a range. Shares are in slices that never change.
+// share is a client's part of the requests for a range. Slices of shares are never modified.
 type share struct {
 	client        unique.Handle[Client]
 	reads, writes float32
@@ -26,10 +26,10 @@ type share struct {
 
 func (s *share) weight() float32 { return s.reads + s.writes }
 
-// together adds up the shares of two ranges and keeps no more than limit. Whoever has more than one
-// part of limit+1 of all requests is among them, whatever the order: what the last one has is taken
-// from each, so that small clients cannot keep out a large one that comes later.
-func together(a, b []share, limit int) []share {
+// mergeShares adds the shares of two ranges and keeps at most limit. A client with more than
+// 1/(limit+1) of all requests is always kept, because the share of the first dropped client is
+// subtracted from each (the Misra-Gries algorithm).
+func mergeShares(a, b []share, limit int) []share {
 	if len(b) == 0 && len(a) <= limit {
 		return a
 	}
@@ -57,7 +57,7 @@ func together(a, b []share, limit int) []share {
 	return slices.Clone(slices.DeleteFunc(all, func(s share) bool { return s.weight() <= 0 }))
 }
 
-// tally adds up what clients had over several steps.
+// tally sums the shares of clients over several steps.
 type tally map[unique.Handle[Client]]*kvdpb.Traffic
 
 // add counts a part of the requests for a range.
@@ -83,10 +83,11 @@ func (t tally) busiest(n int) []*kvdpb.HeatClient {
 	return Busiest(all, n)
 }
 
-// Busiest are the n clients with the most requests. The order of all may change.
+// Busiest returns the n clients with the most requests. It may reorder all.
 func Busiest(all []*kvdpb.HeatClient, n int) []*kvdpb.HeatClient {
 	slices.SortFunc(all, func(a, b *kvdpb.HeatClient) int {
-		return cmp.Or(cmp.Compare(b.Traffic.Reads+b.Traffic.Writes, a.Traffic.Reads+a.Traffic.Writes), cmp.Compare(a.Address, b.Address), cmp.Compare(a.User, b.User))
+		return cmp.Or(cmp.Compare(b.Traffic.Reads+b.Traffic.Writes, a.Traffic.Reads+a.Traffic.Writes),
+			cmp.Compare(a.Address, b.Address), cmp.Compare(a.User, b.User))
 	})
 	return all[:min(n, len(all))]
 }

@@ -21,8 +21,8 @@ import (
 const (
 	// maxRecord bounds a step, packed and unpacked. One with the longest keys takes a tenth of it.
 	maxRecord = 1 << 20
-	// maxAdded is how many steps are added to the file before it is written anew, without those
-	// that were joined. There are 800 in all.
+	// maxAdded is how many steps are appended before the file is rewritten without the merged ones.
+	// A full history has 800 steps.
 	maxAdded = 2000
 )
 
@@ -33,25 +33,23 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 type journal struct {
 	path string
 	file *os.File
-	// size is where the next record goes, and added how many there are, or came since the file was
-	// written anew.
+	// size is the offset of the next record. added counts the records since the last rewrite.
 	size   int64
 	added  int
 	packer *flate.Writer
-	// complain is told of the first failure of a row.
-	complain func(error)
-	failing  bool
+	// onError is called for the first of consecutive failures.
+	onError func(error)
+	failing bool
 }
 
-// Keep has Run read what a file has, and add to it what is recorded. A file that is missing or
-// damaged is no error. Other failures are told to complain, once each time that writing begins to
-// fail.
-func (r *Recorder) Keep(path string, complain func(error)) {
-	r.journal = &journal{path: path, complain: complain}
+// Keep makes Run load a file and append new steps to it. A missing or corrupt file is not an error.
+// onError is called whenever writes start to fail.
+func (r *Recorder) Keep(path string, onError func(error)) {
+	r.journal = &journal{path: path, onError: onError}
 }
 
-// recall takes in what the journal has.
-func (r *Recorder) recall() {
+// load restores the steps in the journal.
+func (r *Recorder) load() {
 	past, err := r.journal.open(r.mu.since)
 	r.journal.report(err)
 	r.mu.Lock()
@@ -66,7 +64,7 @@ func (r *Recorder) recall() {
 	}
 }
 
-// open reads the file, and cuts off what is damaged.
+// open reads the file, and truncates it at the first corrupt record.
 func (j *journal) open(now time.Time) ([][]column, error) {
 	past := make([][]column, len(tiers))
 	var err error
@@ -77,8 +75,8 @@ func (j *journal) open(now time.Time) ([][]column, error) {
 	return past, j.file.Truncate(j.size)
 }
 
-// read takes steps up to the first that is damaged, and leaves out those of the future: the clock
-// may have been set back.
+// read returns the steps before the first corrupt one. It skips steps in the future, because the
+// clock may have been set back.
 func (j *journal) read(from io.Reader, past [][]column, now time.Time) [][]column {
 	for {
 		step, length, err := readRecord(from)
@@ -109,10 +107,10 @@ func (j *journal) read(from io.Reader, past [][]column, now time.Time) [][]colum
 	}
 }
 
-// add writes a step that has ended. All of the past is written anew now and then.
+// add appends a completed step, and occasionally rewrites the file.
 func (j *journal) add(c column, past [][]column) {
 	if j.file == nil || j.added >= maxAdded {
-		j.report(j.renew(past))
+		j.report(j.rewrite(past))
 		return
 	}
 	record := j.pack(c, 0)
@@ -124,8 +122,8 @@ func (j *journal) add(c column, past [][]column) {
 	j.report(err)
 }
 
-// renew writes the file anew.
-func (j *journal) renew(past [][]column) error {
+// rewrite replaces the file.
+func (j *journal) rewrite(past [][]column) error {
 	j.close()
 	var all []byte
 	for tier := len(past) - 1; tier >= 0; tier-- {
@@ -144,14 +142,14 @@ func (j *journal) renew(past [][]column) error {
 
 func (j *journal) report(err error) {
 	if err != nil && !j.failing {
-		j.complain(err)
+		j.onError(err)
 	}
 	j.failing = err != nil
 }
 
 func (j *journal) close() {
 	if j.file != nil {
-		_ = j.file.Close() // what is lost of it is dropped by who reads it
+		_ = j.file.Close() // a partial record is dropped by the next read
 		j.file = nil
 	}
 }
@@ -169,7 +167,7 @@ func (j *journal) pack(c column, tier int) []byte {
 		}
 		step.Spots = append(step.Spots, one)
 	}
-	// The parts of a message of our own making, and a writer to memory, do not fail.
+	// Marshaling our own message and writing to memory cannot fail.
 	plain, _ := proto.Marshal(step)
 	record := bytes.NewBuffer(make([]byte, 8, 1024))
 	if j.packer == nil { // it is large

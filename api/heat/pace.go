@@ -8,11 +8,11 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// Count has the recorder remember how many requests there were and how long they took as well, from
-// what sums says has happened since the process began. It must be called before Run.
+// Count makes the recorder also track the number and duration of requests. sums returns the totals
+// since the process started. Count must be called before Run.
 func (r *Recorder) Count(sums func() *kvdpb.Work) { r.sums = sums }
 
-// work is what all requests have come to until now; nil if nobody counts them.
+// work returns the current totals, or nil if Count was not called.
 func (r *Recorder) work() *kvdpb.Work {
 	if r.sums == nil {
 		return nil
@@ -20,7 +20,7 @@ func (r *Recorder) work() *kvdpb.Work {
 	return r.sums()
 }
 
-// between is what requests have come to in a step of time, but for what the spots tell.
+// between returns the totals of a step, except for those that the spots provide.
 func between(before, after *kvdpb.Work, took time.Duration) *kvdpb.PaceStep {
 	if after == nil {
 		return nil
@@ -43,10 +43,10 @@ func between(before, after *kvdpb.Work, took time.Duration) *kvdpb.PaceStep {
 	return step
 }
 
-// Pace adds up what requests have come to. The zero value is that of no time.
+// Pace sums the number and duration of requests. The zero value is empty.
 type Pace struct {
 	Seconds, Writes, Failed float64
-	// byLimit has the requests that took no longer than so many micros.
+	// byLimit counts requests by the upper bound of their duration in microseconds.
 	byLimit map[int64]float64
 }
 
@@ -66,7 +66,7 @@ func (p *Pace) Add(s *kvdpb.PaceStep, part float64) {
 	}
 }
 
-// Step is the sum as members tell each other.
+// Step returns the sum in the form that members exchange.
 func (p *Pace) Step() *kvdpb.PaceStep {
 	s := &kvdpb.PaceStep{Seconds: p.Seconds, Writes: p.Writes, Failed: p.Failed, LimitsMicros: slices.Sorted(maps.Keys(p.byLimit))}
 	for _, limit := range s.LimitsMicros {
@@ -75,7 +75,7 @@ func (p *Pace) Step() *kvdpb.PaceStep {
 	return s
 }
 
-// Requests is how many there were.
+// Requests returns the number of requests.
 func (p *Pace) Requests() (all float64) {
 	for _, n := range p.byLimit {
 		all += n
@@ -83,8 +83,8 @@ func (p *Pace) Requests() (all float64) {
 	return all
 }
 
-// Quantile is the time in micros that a share of the requests did not exceed, 0 if there were none.
-// Each limit is twice the one before it, and requests are taken to lie evenly in between.
+// Quantile returns a quantile of the durations in microseconds, or 0 without requests. It
+// interpolates linearly within a bucket.
 func (p *Pace) Quantile(share float64) float64 {
 	wanted, longest := share*p.Requests(), 0.0
 	for _, limit := range slices.Sorted(maps.Keys(p.byLimit)) {
@@ -98,7 +98,7 @@ func (p *Pace) Quantile(share float64) float64 {
 	return longest
 }
 
-// PaceReport tells how many requests there were in steps of equal length up to now.
+// PaceReport returns the request counts in steps of equal length, up to now.
 func (r *Recorder) PaceReport(req *kvdpb.PaceReportRequest, now time.Time) *kvdpb.PaceReport {
 	r.mu.Lock()
 	past, before := r.mu.past, r.mu.before

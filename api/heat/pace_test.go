@@ -45,7 +45,7 @@ func TestPace(t *testing.T) {
 		r, c := New(now), newCounter()
 		r.Count(c.sums)
 		r.Keep(path, func(err error) { t.Error(err) })
-		r.recall()
+		r.load()
 		return r, c
 	}
 	minute := func(r *Recorder, c *counter, slow time.Duration) {
@@ -67,7 +67,7 @@ func TestPace(t *testing.T) {
 		}
 		minute(r, c, slow)
 		now = now.Add(time.Minute)
-		r.settle(now, false)
+		r.flush(now, false)
 	}
 	r.journal.close()
 
@@ -98,7 +98,7 @@ func TestPace(t *testing.T) {
 	for range 24 * 60 {
 		minute(r, c, time.Minute*5) // longer than any limit
 		now = now.Add(time.Minute)
-		r.settle(now, false)
+		r.flush(now, false)
 	}
 	for i, one := range paces(r, now, 20*3600, 20)[:19] {
 		require.InDelta(t, 6000, one.Requests(), 1, i)

@@ -15,15 +15,14 @@ const (
 	maxKey = 96
 	// maxSpots is how many ranges a step of time keeps.
 	maxSpots = 96
-	// maxPresent is how many the present step has, and maxFresh how many requests are kept until
-	// they are taken in, which happens that often.
+	// maxPresent is the number of ranges in the current step. maxFresh is how many samples are
+	// buffered between two flushes.
 	maxPresent  = 1024
 	maxFresh    = 8192
 	settleEvery = 5 * time.Second
 )
 
-// tier is how long steps are, and how many of them are kept before they are joined to one of the
-// next tier.
+// tier is a step length, and how many such steps are merged into one of the next tier.
 type tier struct {
 	step time.Duration
 	keep int
@@ -31,22 +30,22 @@ type tier struct {
 
 var tiers = []tier{{time.Minute, 180}, {5 * time.Minute, 288}, {time.Hour, 14 * 24}}
 
-// Recorder remembers requests. New makes one.
+// Recorder keeps the history of requests by key range.
 type Recorder struct {
 	// journal is nil if nothing is kept on disk. It belongs to Run.
 	journal *journal
-	// sums is nil if nobody counts all requests.
+	// sums is nil unless Count was called.
 	sums func() *kvdpb.Work
 
-	// What mu guards is replaced and not changed, but for appending to fresh: whoever has taken a
-	// slice may read it without the lock, which requests wait for.
+	// Except for appends to fresh, the slices that mu guards are replaced and never modified. A
+	// reader can therefore use them after releasing mu, which requests wait for.
 	mu struct {
 		sync.Mutex
-		// fresh are requests that nobody has looked at, moving those that are being looked at, and
-		// present is the rest of the present step, which began at since.
+		// fresh are the buffered samples, moving those that are being merged, and present the rest
+		// of the current step, which started at since.
 		fresh, moving, present []spot
 		since                  time.Time
-		// before is what all requests had come to when the present step began.
+		// before are the totals at the start of the current step.
 		before *kvdpb.Work
 		// past are the steps that have ended, by tier, the oldest first.
 		past [][]column
@@ -60,7 +59,7 @@ type column struct {
 	from, to time.Time
 	// spots are in the order of their keys.
 	spots []spot
-	// pace is what all requests came to, but for what the spots tell; nil where nobody counted.
+	// pace has the totals that the spots do not provide; nil unless Count was called.
 	pace *kvdpb.PaceStep
 }
 
@@ -71,12 +70,12 @@ func New(now time.Time) *Recorder {
 	return r
 }
 
-// Add takes note of a request about a key that stands for several, of nobody knows whom.
+// Add records a weighted sample without a client.
 func (r *Recorder) Add(key []byte, write bool, weight float64) {
 	r.AddFrom(key, write, weight, Client{})
 }
 
-// AddFrom takes note of a client's request about a key that stands for several.
+// AddFrom records a weighted sample of a client.
 func (r *Recorder) AddFrom(key []byte, write bool, weight float64, client Client) {
 	name := string(key[:min(len(key), maxKey)])
 	one := spot{first: name, last: name}
@@ -90,42 +89,42 @@ func (r *Recorder) AddFrom(key []byte, write bool, weight float64, client Client
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	// That many come in only if the sampler has not yet seen how many there are.
+	// This happens only until the sampler has adapted to a higher rate.
 	if len(r.mu.fresh) < maxFresh {
 		r.mu.fresh = append(r.mu.fresh, one)
 	}
 }
 
-// Run takes in what was noted, until ctx ends.
+// Run merges the buffered samples until ctx is canceled.
 func (r *Recorder) Run(ctx context.Context) {
 	if r.journal != nil {
-		r.recall()
+		r.load()
 	}
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for {
 		select {
 		case <-ctx.Done():
-			r.settle(time.Now(), true)
+			r.flush(time.Now(), true)
 			if r.journal != nil {
 				r.journal.close()
 			}
 			return
 		case now := <-timer.C:
-			r.settle(now, false)
+			r.flush(now, false)
 			timer.Reset(settleEvery - now.Sub(whole(now, settleEvery)))
 		}
 	}
 }
 
-// whole is when the clock last had a multiple of a step. So the steps of all members are the same.
+// whole rounds a time down to a multiple of a step, so that the steps of all members align.
 func whole(now time.Time, step time.Duration) time.Time {
 	return now.Add(-time.Duration(now.UnixNano()) % step)
 }
 
-// settle takes in what was noted, and ends the present step when its time has come, or at the end
-// of all. Nobody else changes the steps.
-func (r *Recorder) settle(now time.Time, last bool) {
+// flush merges the buffered samples. It completes the current step if that is due, or if the
+// recorder is stopping. Only Run's goroutine modifies the steps.
+func (r *Recorder) flush(now time.Time, last bool) {
 	r.mu.Lock()
 	r.mu.moving, r.mu.fresh = r.mu.fresh, nil
 	present, since, past, before := slices.Concat(r.mu.present, r.mu.moving), r.mu.since, r.mu.past, r.mu.before
@@ -133,7 +132,7 @@ func (r *Recorder) settle(now time.Time, last bool) {
 	// A clock that is set back must not make a step endless.
 	if last || whole(now, tiers[0].step).After(since) || now.Sub(since) >= tiers[0].step {
 		after := r.work()
-		ended := column{from: since, to: now, spots: settled(present), pace: between(before, after, now.Sub(since))}
+		ended := column{from: since, to: now, spots: condensed(present), pace: between(before, after, now.Sub(since))}
 		past = advance(past, ended)
 		present, since, before = nil, now, after
 		if r.journal != nil {
@@ -166,8 +165,7 @@ func advance(past [][]column, c column) [][]column {
 	return past
 }
 
-// unbroken is how many steps there are up to the first gap, which is there because the member did
-// not run.
+// unbroken counts the steps before the first gap, during which the member was not running.
 func unbroken(all []column, step time.Duration) int {
 	for i := 1; i < len(all); i++ {
 		if all[i].from.Sub(all[i-1].to) > step {
@@ -186,25 +184,25 @@ func join(all []column) column {
 		spots = append(spots, c.spots...)
 		pace.Add(c.pace, 1)
 	}
-	one.spots = settled(spots)
+	one.spots = condensed(spots)
 	if pace.Seconds > 0 {
 		one.pace = pace.Step()
 	}
 	return one
 }
 
-// settled is what is kept of a step that has ended.
-func settled(spots []spot) []spot {
+// condensed returns the part of a completed step that is kept.
+func condensed(spots []spot) []spot {
 	spots = condense(spots, maxSpots)
 	for i := range spots {
-		spots[i].clients = together(spots[i].clients, nil, pastClients)
+		spots[i].clients = mergeShares(spots[i].clients, nil, pastClients)
 	}
 	return spots
 }
 
-// borders are where the columns of a report begin, and its end. All but the newest begin at a whole
-// step of the clock, so that a peak keeps its height and its place from one look to the next. The
-// newest is what there is of the present step, with the step before while that is next to nothing.
+// borders returns the start of each column of a report, and the end of the last. All but the newest
+// column are aligned to the clock, so that a peak keeps its height and position between reports.
+// The newest is the current step, plus the previous one if the current step has only just started.
 func borders(end time.Time, step time.Duration, n int) []time.Time {
 	all := make([]time.Time, n+1)
 	all[0], all[n] = end.Add(-step), end
@@ -232,8 +230,8 @@ func (c *column) part(from, to time.Time) float64 {
 	return max(0, float64(to.Sub(from))/float64(max(c.to.Sub(c.from), 1)))
 }
 
-// Report tells the requests of a time in steps of equal length, for keys from start to end; an
-// empty end is that of the key space. Of clients it tells the least that they may have had.
+// Report returns the requests for the keys from start to end, in steps of equal length. An empty
+// end means no upper bound. The counts of clients are lower bounds.
 func (r *Recorder) Report(req *kvdpb.HeatReportRequest, now time.Time) *kvdpb.HeatReport {
 	r.mu.Lock()
 	began, past, present := r.mu.began, r.mu.past, column{from: r.mu.since, to: now, spots: slices.Concat(r.mu.present, r.mu.moving, r.mu.fresh)}

@@ -50,7 +50,7 @@ func TestHotKeysStandOut(t *testing.T) {
 			require.Greater(t, string(s.First), string(spots[i].Last))
 			require.LessOrEqual(t, string(s.First), string(s.Last))
 		}
-		r.settle(now, false)
+		r.flush(now, false)
 	}
 	rep := r.Report(&kvdpb.HeatReportRequest{Start: []byte("k5"), End: []byte("k6"), Seconds: 60, Columns: 1, Spots: maxSpots}, now)
 	sum := 0.0
@@ -68,7 +68,7 @@ func TestTimeThinsOut(t *testing.T) {
 	for minute := range 15 * 24 * 60 {
 		r.Add(fmt.Appendf(nil, "k%d", minute%10), false, 60)
 		now = now.Add(time.Minute)
-		r.settle(now, false)
+		r.flush(now, false)
 	}
 	total := 0
 	for i, columns := range r.mu.past {
@@ -101,7 +101,7 @@ func TestClientsOfARange(t *testing.T) {
 			}
 		}
 		now = now.Add(time.Minute)
-		r.settle(now, false)
+		r.flush(now, false)
 	}
 	ask := func(start, end string, ago uint32) []*kvdpb.HeatClient {
 		rep := r.Report(&kvdpb.HeatReportRequest{Start: []byte(start), End: []byte(end), Seconds: 600, Columns: 1, Spots: 1, SecondsAgo: ago, Clients: 2}, now)
@@ -148,7 +148,7 @@ func TestPeakStandsStill(t *testing.T) {
 	r.Add([]byte("k"), true, 600)
 	for second := 5; second <= 300; second += 5 {
 		now := begin.Add(time.Duration(second) * time.Second)
-		r.settle(now, false)
+		r.flush(now, false)
 		if _, sums := report(r, now, 600, 10); second >= 75 {
 			require.InDelta(t, 600, slices.Max(sums), 0.01, "after %d s: %v", second, sums)
 		}
@@ -166,7 +166,7 @@ func TestKept(t *testing.T) {
 		}
 		r := New(now)
 		r.Keep(path, func(err error) { t.Error(err) })
-		r.recall()
+		r.load()
 		rep, found := report(r, now, 3600, 60)
 		if minutes > 0 && found[58] > 0 {
 			require.Positive(t, rep.ObservedSeconds)
@@ -178,7 +178,7 @@ func TestKept(t *testing.T) {
 				r.AddFrom(fmt.Appendf(nil, "/registry/pods/%d", i), true, 12, Client{Address: "10.0.0.1"})
 			}
 			now = now.Add(time.Minute)
-			r.settle(now, false)
+			r.flush(now, false)
 		}
 		r.journal.close()
 		return found

@@ -52,5 +52,5 @@ func (s *spot) take(o spot) {
 	s.last = max(s.last, o.last)
 	s.reads += o.reads
 	s.writes += o.writes
-	s.clients = together(s.clients, o.clients, maxClients)
+	s.clients = mergeShares(s.clients, o.clients, maxClients)
 }

@@ -13,7 +13,7 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// Services are what can be called. They are registered before the first call.
+// Services is a registry of services. They must be registered before the first call.
 type Services struct {
 	codec   encoding.CodecV2
 	unary   grpc.UnaryServerInterceptor
@@ -70,8 +70,8 @@ func (s *Services) RegisterService(desc *grpc.ServiceDesc, server any) {
 	}
 }
 
-// As returns a connection whose calls come from whom the request of ctx comes from.
-// It holds nothing that must be closed.
+// As returns a connection whose calls have the identity of the caller in ctx. It does not need to
+// be closed.
 func (s *Services) As(ctx context.Context) *Conn {
 	c := &Conn{services: s}
 	c.metadata, _ = metadata.FromIncomingContext(ctx)
@@ -87,7 +87,7 @@ type Conn struct {
 	peer *peer.Peer
 }
 
-// as gives a context the caller's identity instead of any other that it has.
+// as replaces the identity in a context with the caller's.
 func (c *Conn) as(ctx context.Context) context.Context {
 	ctx = metadata.NewIncomingContext(ctx, c.metadata)
 	p := c.peer
@@ -125,7 +125,7 @@ func (c *Conn) Invoke(ctx context.Context, name string, args, reply any, _ ...gr
 	return nil
 }
 
-// asStatus makes an error one that gRPC would have sent.
+// asStatus converts an error as gRPC would.
 func asStatus(err error) error {
 	if s, ok := status.FromError(err); ok {
 		return s.Err()
@@ -146,7 +146,7 @@ func (c *Conn) NewStream(ctx context.Context, _ *grpc.StreamDesc, name string, _
 	return clientSide{p}, nil
 }
 
-// copyOf encodes a message into memory that nobody else uses.
+// copyOf encodes a message into newly allocated memory.
 func copyOf(codec encoding.CodecV2, v any) (mem.BufferSlice, error) {
 	data, err := codec.Marshal(v)
 	if err != nil {

@@ -95,7 +95,8 @@ func newWorld() *world {
 			return next(server, s)
 		}
 	}
-	services := New(codec.Codec{}, []grpc.UnaryServerInterceptor{unary("first"), unary("second")}, []grpc.StreamServerInterceptor{stream("first"), stream("second")})
+	services := New(codec.Codec{}, []grpc.UnaryServerInterceptor{unary("first"), unary("second")},
+		[]grpc.StreamServerInterceptor{stream("first"), stream("second")})
 	pb.RegisterLeaseServer(services, w.server)
 	pb.RegisterWatchServer(services, w.server)
 	ctx := metadata.NewIncomingContext(context.Background(), metadata.Pairs("token", "alice"))

@@ -11,8 +11,8 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// pipe is a stream. Its channels have no buffer, so nothing is on its way when the
-// handler has returned.
+// pipe is a stream. Its channels are unbuffered, so no message is in flight when the handler
+// returns.
 type pipe struct {
 	ctx    context.Context
 	cancel context.CancelFunc
@@ -36,7 +36,7 @@ func newPipe(ctx context.Context, codec encoding.CodecV2) *pipe {
 	return p
 }
 
-// end tells the client what the handler returned.
+// end passes the handler's result to the client.
 func (p *pipe) end(err error) {
 	p.err = io.EOF
 	if err != nil {
@@ -88,7 +88,7 @@ func (p clientSide) RecvMsg(v any) error {
 		return p.err
 	case <-p.ctx.Done():
 	}
-	// The handler's own words are better, if it has spoken.
+	// Prefer the handler's error if it has returned.
 	select {
 	case <-p.ended:
 		return p.err
@@ -103,7 +103,7 @@ type serverSide struct{ *pipe }
 // Context implements grpc.ServerStream.
 func (p serverSide) Context() context.Context { return p.ctx }
 
-// SetHeader implements grpc.ServerStream: nobody asks for headers.
+// SetHeader implements grpc.ServerStream. Headers are dropped.
 func (p serverSide) SetHeader(metadata.MD) error { return nil }
 
 // SendHeader implements grpc.ServerStream, as SetHeader.

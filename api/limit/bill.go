@@ -10,7 +10,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// Bill is what one request uses of each limit that it is under; nil for none.
+// Bill is the cost of one request under each limit that applies to it; nil if none applies.
 type Bill []item
 
 type item struct {
@@ -18,13 +18,13 @@ type item struct {
 	amount Amount
 }
 
-// Payer is who pays for a request: the limits that were in force when it came, and its user.
+// Payer is the user of a request, and the limits that were in force when it arrived.
 type Payer struct {
 	table *table
 	user  string
 }
 
-// Payer returns who pays for a request. user is asked only where there are limits of users.
+// Payer returns the payer of a request. It calls user only if there are limits for users.
 func (l *Limiter) Payer(user func() string) Payer {
 	p := Payer{table: l.table.Load()}
 	if p.table != nil && len(p.table.users) > 0 {
@@ -69,7 +69,7 @@ func (b Bill) Plus(other Bill) Bill {
 	return b
 }
 
-// Or is the bill of a request that does one of two things: the larger number of each.
+// Or returns the bill of a request that does one of two things: the maximum of each amount.
 func (b Bill) Or(other Bill) Bill {
 	for _, one := range other {
 		b = b.add(one.limit, Amount{})
@@ -84,8 +84,8 @@ func (b Bill) Or(other Bill) Bill {
 	return b
 }
 
-// lanes yields the lanes that a request has to pass. All pass that of bytes, since nobody knows
-// how large an answer will be.
+// lanes yields the lanes that a request must pass. Every request passes the lane of bytes, because
+// the size of its response is not known yet.
 func (b Bill) lanes() iter.Seq2[*lane, float64] {
 	return func(yield func(*lane, float64) bool) {
 		for i := range b {
@@ -98,7 +98,7 @@ func (b Bill) lanes() iter.Seq2[*lane, float64] {
 	}
 }
 
-// Read pays for an answer of so many bytes.
+// Read charges a response of the given size.
 func (b Bill) Read(bytes int) {
 	for i := range b {
 		if at := b[i].limit.lanes[kvdpb.LimitUse_BYTES]; at != nil {
@@ -107,18 +107,18 @@ func (b Bill) Read(bytes int) {
 	}
 }
 
-// giveBack takes back what was taken of the first n lanes.
-func (b Bill) giveBack(n int) {
+// refund returns what was taken from the first n lanes.
+func (b Bill) refund(n int) {
 	for at, amount := range b.lanes() {
 		if n == 0 {
 			return
 		}
-		at.giveBack(amount)
+		at.refund(amount)
 		n--
 	}
 }
 
-// Exceeded refuses a request because of a limit.
+// Exceeded is the error of a request that a limit rejects.
 type Exceeded struct {
 	Limit   *kvdpb.Limit
 	Measure kvdpb.LimitUse_Measure
@@ -135,7 +135,7 @@ func (b Bill) exceeded(at *lane) error {
 	return nil // the lane is one of the bill's
 }
 
-// Error says it to who has sent the request.
+// Error returns the message for the client.
 func (e *Exceeded) Error() string {
 	number := map[kvdpb.LimitUse_Measure]string{
 		kvdpb.LimitUse_REQUESTS: fmt.Sprint(e.Limit.Requests, " requests"),
@@ -145,7 +145,7 @@ func (e *Exceeded) Error() string {
 	return fmt.Sprintf("the limit %s allows %s per second %s, and that rate was exceeded", e.Limit.Name, number, Subject(e.Limit))
 }
 
-// Subject says what a limit is for.
+// Subject describes what a limit applies to.
 func Subject(l *kvdpb.Limit) string {
 	var words []string
 	if l.User != "" {

@@ -9,11 +9,10 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// forgetAfter is when a member that says nothing more counts as one that needs nothing.
+// forgetAfter is how long a member's demand is kept without a new report.
 const forgetAfter = 2 * time.Second
 
-// Division shares limits out among the members that use them, by what they need. It is for one
-// goroutine at a time.
+// Division divides limits among the members by demand. It is not safe for concurrent use.
 type Division struct {
 	// claims are by limit and member.
 	claims map[string]map[uint64]claim
@@ -25,7 +24,7 @@ type claim struct {
 	at    time.Time
 }
 
-// Share takes note of what a member needs of a limit, and returns what it may use from now on.
+// Share records a member's demand for a limit, and returns the member's new share.
 func (d *Division) Share(now time.Time, member uint64, l *kvdpb.Limit, needs Amount) (share Amount) {
 	d.sweep(now)
 	claims := d.claims[l.Name]
@@ -49,7 +48,7 @@ func (d *Division) Share(now time.Time, member uint64, l *kvdpb.Limit, needs Amo
 	return share
 }
 
-// sweep forgets members that have fallen silent, and limits that nobody uses.
+// sweep drops members that have stopped reporting, and unused limits.
 func (d *Division) sweep(now time.Time) {
 	if d.claims == nil {
 		d.claims = map[string]map[uint64]claim{}
@@ -64,9 +63,8 @@ func (d *Division) sweep(now time.Time) {
 	})
 }
 
-// Divide shares out an amount. Who needs less than an equal part gets what they need, and the
-// others have equal parts of the rest. What is left when all have what they need is added in equal
-// parts, so that nobody has to ask before they use a little more.
+// Divide divides an amount with max-min fairness. Any remainder is added in equal parts, so that a
+// member can use slightly more without asking first.
 func Divide(amount float64, needs []float64) (shares []float64) {
 	order := make([]int, len(needs))
 	for i := range order {

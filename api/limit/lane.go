@@ -9,39 +9,38 @@ import (
 )
 
 const (
-	// maxPlaces bounds what waits on a member, and maxLanePlaces what waits in one lane: a request
-	// takes one place, and one more for every placeBytes of it.
+	// maxPlaces limits the queue of a member, and maxLanePlaces that of one lane. A request takes
+	// one place, plus one for every placeBytes of its size.
 	maxPlaces     = 8192
 	maxLanePlaces = 1024
 	placeBytes    = 16 << 10
 )
 
-// lane is one number of a limit on this member, with those who wait for it.
+// lane is one measure of a limit on this member, with its queue.
 type lane struct {
-	// turn is held by the first of those who wait. Go wakes up the others in the order in which
-	// they came.
+	// turn is held by the first waiter. Go wakes the others in order of arrival.
 	turn   chan struct{}
 	places atomic.Int64
 
 	mu sync.Mutex
-	// allowed is the number for the whole cluster, and the bucket's rate this member's share of it.
+	// allowed is the rate for the whole cluster. The bucket's rate is this member's share.
 	allowed float64
 	bucket  bucket
-	// queued is what those want who wait.
+	// queued is the sum that the waiters need.
 	queued                float64
 	used, waited, refused uint64
-	// returned is what was taken for nothing. It is not counted when it is taken again, so that
-	// used never falls.
+	// returned is what was refunded. It is not counted when it is taken again, so that used never
+	// decreases.
 	returned float64
 	pace     pace
 }
 
-// newLane makes one that has a share of its own until somebody tells another one.
+// newLane returns a lane with a default share, which applies until the sequencer assigns one.
 func newLane(allowed, share float64, now time.Time) *lane {
 	return &lane{turn: make(chan struct{}, 1), allowed: allowed, bucket: newBucket(share, now)}
 }
 
-// allow changes the number. The share changes with it until it is told anew.
+// allow changes the rate of the cluster, and scales the share until a new one is assigned.
 func (n *lane) allow(allowed float64, now time.Time) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -57,7 +56,7 @@ func (n *lane) setShare(share float64, now time.Time) {
 	n.bucket.setRate(share, now)
 }
 
-// take takes an amount, or says when to look again.
+// take takes an amount, or returns when to try again.
 func (n *lane) take(amount float64, now time.Time) (again time.Duration) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -67,14 +66,14 @@ func (n *lane) take(amount float64, now time.Time) (again time.Duration) {
 	return again
 }
 
-// count takes note of what was taken. The lock is held.
+// count records an amount that was taken. The caller holds mu.
 func (n *lane) count(amount float64) {
 	again := min(amount, n.returned)
 	n.returned -= again
 	n.used += uint64(amount - again)
 }
 
-// owe takes what is used already.
+// owe charges an amount that was already used.
 func (n *lane) owe(amount float64) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -82,26 +81,25 @@ func (n *lane) owe(amount float64) {
 	n.count(amount)
 }
 
-// giveBack takes back what was taken for nothing.
-func (n *lane) giveBack(amount float64) {
+// refund returns an amount that was not used.
+func (n *lane) refund(amount float64) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.bucket.balance += amount
 	n.returned += amount
 }
 
-// errPatience is why a wait ends that has taken long enough.
-var errPatience = errors.New("waited for long enough")
+// errTimeout is the cause of a wait that took too long.
+var errTimeout = errors.New("waited for long enough")
 
-// wait takes an amount when its turn has come. It returns false if ctx has ended, or if there is
-// no place left.
+// wait queues for an amount and takes it. It returns false if ctx is canceled or the queue is full.
 func (n *lane) wait(ctx context.Context, amount float64, places int64, everywhere *atomic.Int64) (served bool) {
 	here, all := n.places.Add(places), everywhere.Add(places)
 	n.join(amount)
 	defer func() {
 		n.places.Add(-places)
 		everywhere.Add(-places)
-		n.leave(amount, served, !served && (ctx.Err() == nil || errors.Is(context.Cause(ctx), errPatience)))
+		n.leave(amount, served, !served && (ctx.Err() == nil || errors.Is(context.Cause(ctx), errTimeout)))
 	}()
 	if here > maxLanePlaces || all > maxPlaces {
 		return false

@@ -14,16 +14,16 @@ import (
 // Every is how often a member measures what its clients need, while they use limits.
 const Every = 250 * time.Millisecond
 
-// Patience is how long a request waits before it is refused.
+// Patience is how long a request waits before it is rejected.
 const Patience = time.Second
 
 // measures is how many numbers a limit has: one for each kvdpb.LimitUse_Measure.
 const measures = 3
 
-// Amount is so much of each measure.
+// Amount has a quantity for each measure.
 type Amount [measures]float64
 
-// allowed are the numbers of a limit; 0 for those that it does not have.
+// allowed returns the rates of a limit, with 0 for a measure that it does not limit.
 func allowed(l *kvdpb.Limit) Amount {
 	return Amount{float64(l.Requests), float64(l.Writes), float64(l.Bytes)}
 }
@@ -32,9 +32,9 @@ func allowed(l *kvdpb.Limit) Amount {
 type Limiter struct {
 	// table is nil while there are no limits.
 	table atomic.Pointer[table]
-	// places are those that requests take that wait.
+	// places counts the queue places that are in use.
 	places atomic.Int64
-	// busy is set by the first request after a pause, which rings begun.
+	// busy is set by the first request after an idle period, which signals begun.
 	busy  atomic.Bool
 	begun chan struct{}
 
@@ -46,20 +46,20 @@ type Limiter struct {
 	}
 }
 
-// limit is one limit at work.
+// limit is the state of one limit.
 type limit struct {
 	spec *kvdpb.Limit
-	// lanes are nil where the limit has no number.
+	// A lane is nil if its measure is not limited.
 	lanes [measures]*lane
-	// told: the member that shares the limit out has heard of needs.
+	// told is set once a demand was reported to the sequencer.
 	told bool
 }
 
 // New makes a limiter without limits.
 func New() *Limiter { return &Limiter{begun: make(chan struct{}, 1)} }
 
-// Set replaces the limits of the cluster, which has so many members. Who is known by name goes on
-// with what was counted and what is owed.
+// Set replaces the limits of a cluster with the given number of members. A limit with an unchanged
+// name keeps its counters and its debt.
 func (l *Limiter) Set(limits []*kvdpb.Limit, members int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -90,7 +90,7 @@ func (l *Limiter) Set(limits []*kvdpb.Limit, members int) {
 	l.table.Store(newTable(next))
 }
 
-// find returns the limit of a name; nil if there is none. The lock is held.
+// find returns the limit with a name, or nil. The caller holds mu.
 func (l *Limiter) find(name string) *limit {
 	i, found := slices.BinarySearchFunc(l.mu.limits, name, func(one *limit, name string) int { return cmp.Compare(one.spec.Name, name) })
 	if !found {
@@ -99,13 +99,12 @@ func (l *Limiter) find(name string) *limit {
 	return l.mu.limits[i]
 }
 
-// None tells whether there are no limits.
+// None reports whether there are no limits.
 func (l *Limiter) None() bool { return l == nil || l.table.Load() == nil }
 
-// Enter lets a request pass that has a bill, and takes what it uses. It waits for as long as
-// patience says. The error is an *Exceeded then, or that of ctx. size is what the request takes in
-// memory.
-func (l *Limiter) Enter(ctx context.Context, b Bill, size int, patience time.Duration) error {
+// Enter admits a request and charges its bill. It waits for up to timeout, and then returns an
+// *Exceeded, unless ctx is canceled first. size is the memory that the request holds.
+func (l *Limiter) Enter(ctx context.Context, b Bill, size int, timeout time.Duration) error {
 	if len(b) == 0 {
 		return nil
 	}
@@ -116,14 +115,14 @@ func (l *Limiter) Enter(ctx context.Context, b Bill, size int, patience time.Dur
 		}
 	}
 	now, taken := time.Now(), 0
-	until := now.Add(patience)
+	until := now.Add(timeout)
 	for at, amount := range b.lanes() {
 		if at.places.Load() > 0 || at.take(amount, now) > 0 {
-			waits, end := context.WithDeadlineCause(ctx, until, errPatience)
+			waits, end := context.WithDeadlineCause(ctx, until, errTimeout)
 			served := at.wait(waits, amount, int64(1+size/placeBytes), &l.places)
 			end()
 			if !served {
-				b.giveBack(taken)
+				b.refund(taken)
 				if err := ctx.Err(); err != nil {
 					return err
 				}
@@ -136,15 +135,15 @@ func (l *Limiter) Enter(ctx context.Context, b Bill, size int, patience time.Dur
 	return nil
 }
 
-// Begun yields when a limit is used after a pause.
+// Begun receives when a limit is used after an idle period.
 func (l *Limiter) Begun() <-chan struct{} { return l.begun }
 
-// Measure tells what this member needs of limits from now on. It is to be called every so often
-// after Begun, until it says that everything rests.
+// Measure returns this member's demand. Call it at every interval Every after Begun, until it
+// reports that all limits are idle.
 func (l *Limiter) Measure(now time.Time) (needs []*kvdpb.LimitAmount, rests bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	// Who comes from now on rings again.
+	// The next request signals begun again.
 	l.busy.Store(false)
 	past := min(max(now.Sub(l.mu.last), Every/2), 4*Every)
 	l.mu.last, rests = now, true
@@ -160,7 +159,7 @@ func (l *Limiter) Measure(now time.Time) (needs []*kvdpb.LimitAmount, rests bool
 		if one.told || need != (Amount{}) {
 			needs = append(needs, need.Message(one.spec.Name))
 		}
-		// One that needs nothing more says so once.
+		// A demand of zero is reported once.
 		one.told = need != (Amount{})
 	}
 	return needs, rests
@@ -182,7 +181,7 @@ func (l *Limiter) SetShares(shares []*kvdpb.LimitAmount) {
 	}
 }
 
-// States tells of all limits and what was counted, in the order of their names.
+// States returns all limits with their counters, sorted by name.
 func (l *Limiter) States() []*kvdpb.LimitState {
 	l.mu.Lock()
 	defer l.mu.Unlock()

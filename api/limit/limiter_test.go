@@ -219,7 +219,8 @@ func TestALimitHoldsOverAllMembers(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				members := cluster(t, 3, &kvdpb.Limit{Name: "loud", Prefix: []byte("loud/"), Writes: 500}, &kvdpb.Limit{Name: "quiet", Prefix: []byte("quiet/"), Writes: 500})
+				members := cluster(t, 3, &kvdpb.Limit{Name: "loud", Prefix: []byte("loud/"), Writes: 500},
+					&kvdpb.Limit{Name: "quiet", Prefix: []byte("quiet/"), Writes: 500})
 				var all sync.WaitGroup
 				var sum atomic.Int64
 				for i, n := range c.loud {

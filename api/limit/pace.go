@@ -7,55 +7,55 @@ import (
 )
 
 const (
-	// headroom is how much more a member asks for than it uses, so that little changes make nobody
-	// wait. Who has made somebody wait needs more, and nobody knows how much: it asks for hungry
-	// times as much, until nobody waits any more.
+	// headroom is how much more a member requests than it uses, so that small changes cause no
+	// waiting. If clients had to wait, the demand is unknown, and the member multiplies its request
+	// by growth until they no longer wait.
 	headroom = 1.1
-	hungry   = 4
-	// smooth is the weight of the last measurement in the rates that people see.
+	growth   = 4
+	// smooth is the weight of the last measurement in the reported rates.
 	smooth = 0.25
-	// trifle is the part of a number below which nothing is said of it.
-	trifle = 0.001
+	// negligible is the fraction of a limit below which a rate counts as zero.
+	negligible = 0.001
 )
 
-// pace is how fast a lane is used, as it was measured last.
+// pace is the last measurement of a lane's usage.
 type pace struct {
 	// used and refused are the lane's totals then.
 	used, refused uint64
-	// usedRate and refusedRate are what comes in a second, need is what was asked for.
+	// usedRate and refusedRate are per second. need is the demand that was reported.
 	usedRate, refusedRate, need float64
 }
 
-// measure returns what is needed in a second from now on, after some time has passed. rests:
-// nothing has happened for so long that there is no need to measure again before somebody comes.
+// measure returns the demand per second, and whether the lane has been idle for so long that it
+// needs no measurement before the next request.
 func (n *lane) measure(now time.Time, past time.Duration) (need float64, rests bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.bucket.flow(now)
+	n.bucket.refill(now)
 	p := &n.pace
 	used, refused := float64(n.used-p.used)/past.Seconds(), float64(n.refused-p.refused)/past.Seconds()
 	p.used, p.refused = n.used, n.refused
 	need = headroom * used
 	if n.queued > 0 || refused > 0 {
-		need = hungry*used + n.queued
+		need = growth*used + n.queued
 	}
 	need += max(0, -n.bucket.balance)
-	// Who pauses keeps their share for a moment.
-	p.need = settle(min(max(need, p.need/2), n.allowed), need, n.allowed)
-	p.usedRate = settle(p.usedRate+smooth*(used-p.usedRate), used, n.allowed)
-	p.refusedRate = settle(p.refusedRate+smooth*(refused-p.refusedRate), refused, n.allowed)
+	// An idle member keeps its share for a moment.
+	p.need = roundToZero(min(max(need, p.need/2), n.allowed), need, n.allowed)
+	p.usedRate = roundToZero(p.usedRate+smooth*(used-p.usedRate), used, n.allowed)
+	p.refusedRate = roundToZero(p.refusedRate+smooth*(refused-p.refusedRate), refused, n.allowed)
 	return p.need, p.need == 0 && p.usedRate == 0 && p.refusedRate == 0
 }
 
-// settle ends what fades out.
-func settle(rate, last, allowed float64) float64 {
-	if last == 0 && rate < trifle*allowed {
+// roundToZero cuts off a decaying rate.
+func roundToZero(rate, last, allowed float64) float64 {
+	if last == 0 && rate < negligible*allowed {
 		return 0
 	}
 	return rate
 }
 
-// use tells what was counted.
+// use returns the counters.
 func (n *lane) use(m kvdpb.LimitUse_Measure) *kvdpb.LimitUse {
 	n.mu.Lock()
 	defer n.mu.Unlock()

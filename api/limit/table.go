@@ -7,7 +7,7 @@ import (
 	"sort"
 )
 
-// table finds the limits that a request is under. It is never changed.
+// table finds the limits that apply to a request. It is immutable.
 type table struct {
 	// everybody's limits, and those of each user.
 	everybody prefixes
@@ -30,11 +30,11 @@ func newTable(limits []*limit) *table {
 	return t
 }
 
-// prefixes are limits in the order of their prefixes. Prefixes of one key lie inside of each other
-// like shells: from the innermost, outer leads to all others.
+// prefixes are limits, sorted by prefix. The prefixes of a key are nested, so outer leads from the
+// longest to all others.
 type prefixes struct {
 	limits []*limit
-	// outer is, for each limit, the next one whose prefix its own begins with; -1 if there is none.
+	// outer has, for each limit, the index of the next limit whose prefix contains its own, or -1.
 	outer []int
 }
 
@@ -47,7 +47,7 @@ func newPrefixes(limits []*limit) prefixes {
 	return p
 }
 
-// around goes outwards from a limit to the first one that holds a key.
+// around follows outer from a limit to the first limit that covers a key.
 func (p *prefixes) around(key []byte, i int) int {
 	for i >= 0 && !bytes.HasPrefix(key, p.limits[i].spec.Prefix) {
 		i = p.outer[i]
@@ -58,7 +58,7 @@ func (p *prefixes) around(key []byte, i int) int {
 // of yields the limits whose prefix a key begins with.
 func (p *prefixes) of(key []byte) iter.Seq[*limit] {
 	return func(yield func(*limit) bool) {
-		// The innermost of them is the last one at or before the key, or lies around that one.
+		// The longest match is the last prefix at or before the key, or contains that prefix.
 		last := sort.Search(len(p.limits), func(i int) bool { return bytes.Compare(p.limits[i].spec.Prefix, key) > 0 }) - 1
 		for i := p.around(key, last); i >= 0; i = p.outer[i] {
 			if !yield(p.limits[i]) {

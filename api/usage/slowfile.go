@@ -16,26 +16,26 @@ import (
 )
 
 const (
-	// slowWriteEvery is how often the slowest requests are written down.
+	// slowWriteEvery is how often the slowest requests are saved.
 	slowWriteEvery = time.Minute
-	// maxSlowFile bounds the file. Full of requests with the longest keys it has half of that.
+	// maxSlowFile is twice the size of a full file with the longest keys.
 	maxSlowFile = 1 << 20
 )
 
-// slowFile keeps the slowest requests of late over a restart. It holds a kvdpb.ActivityResponse,
-// whose times count back from the moment at which the file was written.
+// slowFile saves the recent slow requests across restarts. It holds a kvdpb.ActivityResponse, whose
+// times are relative to when the file was written.
 type slowFile struct {
 	path string
 	list *slowest.List[*kvdpb.SlowRequest]
-	// complain is told of the first failure of a row.
-	complain func(error)
-	failing  bool
-	// newest is when the newest request ended that was written.
+	// onError is called for the first of consecutive failures.
+	onError func(error)
+	failing bool
+	// newest is the end of the newest saved request.
 	newest time.Time
 }
 
-// run takes in what the file has, and keeps it up to date until ctx ends. A file that is missing or
-// damaged is no error.
+// run loads the file, and updates it until ctx is canceled. A missing or corrupt file is not an
+// error.
 func (f *slowFile) run(ctx context.Context) {
 	f.report(f.read(time.Now()))
 	tick := time.NewTicker(slowWriteEvery)
@@ -51,7 +51,7 @@ func (f *slowFile) run(ctx context.Context) {
 
 func (f *slowFile) report(err error) {
 	if err != nil && !f.failing {
-		f.complain(err)
+		f.onError(err)
 	}
 	f.failing = err != nil
 }
@@ -90,7 +90,7 @@ func (f *slowFile) read(now time.Time) error {
 
 func seconds(n float64) time.Duration { return time.Duration(n * float64(time.Second)) }
 
-// write writes the file anew if there is something new.
+// write rewrites the file if there are new requests.
 func (f *slowFile) write(now time.Time) error {
 	all, newest := &kvdpb.ActivityResponse{}, f.newest
 	for _, e := range f.list.Entries(now) {

@@ -15,7 +15,7 @@ import (
 func TestSlowRequestsOutliveARestart(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "requests")
 	open := func() *slowFile {
-		return &slowFile{path: path, list: slowest.New[*kvdpb.SlowRequest](slowKept, slowSpan), complain: func(err error) { require.NoError(t, err) }}
+		return &slowFile{path: path, list: slowest.New[*kvdpb.SlowRequest](slowKept, slowSpan), onError: func(err error) { require.NoError(t, err) }}
 	}
 	now := time.Now()
 	before := open()

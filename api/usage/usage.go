@@ -21,18 +21,17 @@ const (
 	slowSpan = 5 * time.Minute
 )
 
-// Config is what a Recorder is made of.
+// Config configures a Recorder.
 type Config struct {
 	Member uint64
-	// HeatFile and SlowFile are where hot keys and slow requests outlive a restart; empty for
-	// nowhere.
+	// HeatFile and SlowFile save hot keys and slow requests across restarts. Both may be empty.
 	HeatFile, SlowFile string
 	Logger             *zap.Logger
 }
 
-// Recorder keeps what the clients of one member do.
+// Recorder records the requests of one member's clients.
 type Recorder struct {
-	// Busy is told of each request, Slow of those that it wants.
+	// Busy samples all requests, and Slow keeps the slowest.
 	Busy busy.Sampler
 	Slow *slowest.List[*kvdpb.SlowRequest]
 
@@ -41,7 +40,7 @@ type Recorder struct {
 	durations [][2]*histogram.Histogram
 }
 
-// New makes one, which has to be Run.
+// New returns a recorder. The caller must call Run.
 func New(cfg Config) *Recorder {
 	r := &Recorder{cfg: cfg, heat: heat.New(time.Now()), Slow: slowest.New[*kvdpb.SlowRequest](slowKept, slowSpan)}
 	if cfg.HeatFile != "" {
@@ -56,8 +55,8 @@ func New(cfg Config) *Recorder {
 	return r
 }
 
-// Count names, before anybody asks, the durations of each method: of calls that failed, and of the
-// others.
+// Count sets the duration histograms of each method, for failed and successful calls. It must be
+// called before the first report.
 func (r *Recorder) Count(durations [][2]*histogram.Histogram) { r.durations = durations }
 
 // Run keeps the records until ctx ends.
@@ -66,7 +65,7 @@ func (r *Recorder) Run(ctx context.Context) {
 	wg.Go(func() { r.Busy.Run(ctx) })
 	wg.Go(func() { r.heat.Run(ctx) })
 	if r.cfg.SlowFile != "" {
-		kept := &slowFile{path: r.cfg.SlowFile, list: r.Slow, complain: func(err error) {
+		kept := &slowFile{path: r.cfg.SlowFile, list: r.Slow, onError: func(err error) {
 			r.cfg.Logger.Warn("cannot persist slow requests; they will be lost when this member stops", zap.Error(err))
 		}}
 		kept.run(ctx)
@@ -74,18 +73,17 @@ func (r *Recorder) Run(ctx context.Context) {
 	wg.Wait()
 }
 
-// HeatReport tells which keys the clients of this member have asked for when.
+// HeatReport returns the requests of this member's clients by key range and time.
 func (r *Recorder) HeatReport(req *kvdpb.HeatReportRequest) *kvdpb.HeatReport {
 	return r.heat.Report(req, time.Now())
 }
 
-// PaceReport tells how many requests the clients of this member have sent when, and how long those
-// took.
+// PaceReport returns the number and duration of the requests of this member's clients over time.
 func (r *Recorder) PaceReport(req *kvdpb.PaceReportRequest) *kvdpb.PaceReport {
 	return r.heat.PaceReport(req, time.Now())
 }
 
-// Activity tells what the clients of this member did of late.
+// Activity returns the busiest users and clients, and the slowest recent requests.
 func (r *Recorder) Activity(limit int) *kvdpb.ActivityResponse {
 	now := time.Now()
 	a := &kvdpb.ActivityResponse{Users: r.Busy.Users(limit)}
@@ -101,8 +99,7 @@ func (r *Recorder) Activity(limit int) *kvdpb.ActivityResponse {
 	return a
 }
 
-// Busiest names the n prefixes of keys, and the n clients, that this member has had the most
-// requests of late for, and from.
+// Busiest returns the n key prefixes and the n clients with the most recent requests.
 func (r *Recorder) Busiest(n int) ([]*kvdpb.PrefixTraffic, []*kvdpb.ClientTraffic) {
 	return r.Busy.Busiest(n)
 }

@@ -37,7 +37,8 @@ func TestExplainShard(t *testing.T) {
 func TestOperationIsShown(t *testing.T) {
 	s := &server{Config: Config{Cluster: twoMembers{}}}
 	d := &kvdpb.Descriptor{Shard: 4, Replicas: []*kvdpb.Replica{{Member: 5, Replica: 1}, {Member: 6, Replica: 2, NonVoting: true, Joining: true, Replaces: 1}}}
-	i := s.info(router.ShardInfo{Descriptor: d, Operation: "move", Status: &kvdpb.ReplicaStatus{AppliedIndex: 340}, Joining: &kvdpb.ReplicaStatus{AppliedIndex: 12}})
+	i := s.info(router.ShardInfo{Descriptor: d, Operation: "move", Status: &kvdpb.ReplicaStatus{AppliedIndex: 340},
+		Joining: &kvdpb.ReplicaStatus{AppliedIndex: 12}})
 	require.Equal(t, "move five to six: copying (12 of 340)", i.Operation)
 	require.True(t, i.Replicas[1].Joining)
 	require.EqualValues(t, 5, i.Replicas[1].ReplacesMemberId)
