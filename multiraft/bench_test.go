@@ -160,10 +160,10 @@ func benchmarkIdle(b *testing.B, all bool) {
 	}
 	led.Wait()
 	beats := func() int {
-		k := &c.nodes[0].host.counters
-		return int(k.withheld.Load()+k.heartbeats.Load()) / (2 * groups)
+		k := c.nodes[0].host.filters
+		return int(k.Withheld.Load()+k.Heartbeats.Load()) / (2 * groups)
 	}
-	eventually(b, "they count as idle", func() bool { return all || c.nodes[0].host.counters.withheld.Load() > 10*groups })
+	eventually(b, "they count as idle", func() bool { return all || c.nodes[0].host.filters.Withheld.Load() > 10*groups })
 	b.ResetTimer()
 	begin, first := cpu(), beats()
 	tick := time.NewTicker(10 * time.Millisecond)

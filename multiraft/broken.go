@@ -44,9 +44,17 @@ func (l *brokenLogs) SaveSnapshots(updates []raftpb.Update) error {
 	return l.written(l.Store.SaveSnapshots(updates))
 }
 
-// SaveRaftState implements raftio.ILogDB.
+// SaveRaftState implements raftio.ILogDB. Each step worker calls it in each of its rounds.
 func (l *brokenLogs) SaveRaftState(updates []raftpb.Update, worker uint64) error {
-	return l.written(l.Store.SaveRaftState(updates, worker))
+	l.h.engine.Stepping(worker)
+	l.h.clock.stepped(worker)
+	for i := range updates {
+		u := &updates[i]
+		if r := l.h.replica(u.ShardID); r != nil && r.id == u.ReplicaID {
+			l.h.filters.Backlog.Stepped(&r.filters, u, r.leading.Load())
+		}
+	}
+	return l.Store.SaveRaftState(updates, worker)
 }
 
 // RemoveEntriesTo implements raftio.ILogDB.

@@ -6,36 +6,30 @@ import (
 	"github.com/kvd-io/kvd/multiraft/inside"
 )
 
-// A new group elects its first leader after one to two election timeouts, which is far too long for
-// a split. So a replica is made to campaign at once, as for a hand-over: that skips the pre-vote
-// and is answered even by replicas that have heard of a leader recently.
+// A new group elects its first leader after one to two election timeouts, which is too slow for a
+// split. So one replica campaigns immediately, as in a leadership transfer. That skips the
+// pre-vote, and replicas respond even if they have recently heard from a leader.
 //
-// It is lost, however, while the replica applies its first entries, and votes are lost while the
-// other replicas are not yet running. So it is repeated until there is a leader, less and less
-// often, because a campaign that is repeated before the votes are back defeats itself.
-//
-// In a group whose replicas run, votes come back, on a busy machine after tens of milliseconds. To
-// stand again before costs two terms and the election, so there nobody is made to stand while one
-// is under way: see electing.
+// The request is lost while the replica applies its first entries, and votes are lost until the
+// other replicas run. It is therefore retried with backoff until there is a leader. A campaign that
+// starts before the votes of the previous one have arrived discards those votes.
 
 const (
-	campaignPoll  = time.Millisecond
-	campaignFirst = 5 * time.Millisecond
-	// votesPatience is how long the votes of an election may take, as a part of the election
-	// timeout.
-	votesPatience = 8
+	campaignPoll       = time.Millisecond
+	minCampaignBackoff = 5 * time.Millisecond
+	// votesTimeoutDivisor: the votes of an election may take this fraction of the election timeout.
+	votesTimeoutDivisor = 8
 )
 
-// Campaign makes the local replica of a shard stand for election at once, once, which it may lose
-// or not be ready for; unless an election is under way already. Another replica that leads loses
-// its place: it is for groups without a leader.
+// Campaign makes the local replica of a shard campaign once, unless an election is in progress. The
+// replica may lose, or not be ready. Use it for groups without a leader: it deposes a live one.
 func (h *Host) Campaign(shard uint64) error {
 	r := h.replica(shard)
 	if r == nil {
 		return ErrNotFound
 	}
-	// One look for both: a candidate that is taken for a follower is left alone by raft, but one
-	// that began between two looks would be made to stand again.
+	// Both calls must see the same state. Otherwise a campaign that began between them would be
+	// restarted.
 	l := r.leader.Load()
 	if r.electing(l, 0) {
 		return nil
@@ -43,13 +37,13 @@ func (h *Host) Campaign(shard uint64) error {
 	return r.campaign(l)
 }
 
-// electing tells whether the local replica has just left its leader for an election in a later term
-// than that, its own or another one's, so that votes may still be on their way.
+// electing reports whether an election in a term above after has just begun, so that votes may
+// still be in flight.
 func (r *replica) electing(l *leadership, after uint64) bool {
-	return l != nil && l.Leader == 0 && l.Term > after && time.Since(l.at) < r.host.cfg.Election/votesPatience
+	return l != nil && l.Leader == 0 && l.Term > after && time.Since(l.at) < r.host.cfg.Election/votesTimeoutDivisor
 }
 
-// campaign makes a replica stand that has last seen that leader.
+// campaign starts an election. l is the last leader event that the caller has seen.
 func (r *replica) campaign(l *leadership) error {
 	if r.leading.Load() {
 		return nil
@@ -61,15 +55,14 @@ func (r *replica) campaign(l *leadership) error {
 	return r.host.transport.inject(inside.Stand(r.shard, r.id, candidate)...)
 }
 
-// campaignAtStart campaigns until there has been a leader, the replica ends, or the usual elections
-// have taken over. A leader that is gone again has been deposed by somebody who is not to be
-// disturbed.
+// campaignAtStart campaigns until the group has had a leader, the replica stops, or ten election
+// timeouts have passed. It does not resume if that leader is deposed.
 func (h *Host) campaignAtStart(r *replica) {
-	give := time.Now().Add(10 * h.cfg.Election)
-	pause := campaignFirst
+	deadline := time.Now().Add(10 * h.cfg.Election)
+	pause := minCampaignBackoff
 	var step func()
 	step = func() {
-		if r.elected.Load() || h.ctx.Err() != nil || h.replica(r.shard) != r || time.Now().After(give) {
+		if r.elected.Load() || h.ctx.Err() != nil || h.replica(r.shard) != r || time.Now().After(deadline) {
 			return
 		}
 		wait := campaignPoll
@@ -82,11 +75,10 @@ func (h *Host) campaignAtStart(r *replica) {
 	step()
 }
 
-// asked follows up on a leader's request to take its place. Raft ignores one that comes while the
-// replica has not applied all that it knows to be committed, and the leader then takes no proposals
-// and asks nobody else for an election timeout. So the request is made again, from here, until the
-// replica has left its leader; for half of that time, behind which the leader may lead on.
-func (h *Host) asked(shard uint64) {
+// retryTransfer repeats a leader's request to take over. Raft ignores the request while the replica
+// has committed entries to apply, and the leader then rejects proposals for an election timeout.
+// The retries end when the replica leaves its leader, or after half an election timeout.
+func (h *Host) retryTransfer(shard uint64) {
 	r := h.replica(shard)
 	if r == nil {
 		return
@@ -95,8 +87,9 @@ func (h *Host) asked(shard uint64) {
 	if before == nil || before.Leader == 0 {
 		return
 	}
-	give := time.Now().Add(h.cfg.Election / 2)
-	repeat(campaignFirst, h.cfg.Election, func() (again bool) {
-		return r.leader.Load() == before && h.ctx.Err() == nil && h.replica(shard) == r && time.Now().Before(give) && r.campaign(before) == nil
+	deadline := time.Now().Add(h.cfg.Election / 2)
+	retry(minCampaignBackoff, h.cfg.Election, func() (again bool) {
+		return r.leader.Load() == before && h.ctx.Err() == nil && h.replica(shard) == r &&
+			time.Now().Before(deadline) && r.campaign(before) == nil
 	})
 }

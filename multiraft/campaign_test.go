@@ -44,27 +44,21 @@ func TestRepeatedCampaignsAreOne(t *testing.T) {
 func TestARequestToLeadIsNotLost(t *testing.T) {
 	c := newTestCluster(t, 3, slowElections)
 	initial := map[uint64]uint64{1: 1, 2: 2, 3: 3}
-	last := c.nodes[2]
+	last, shard := c.nodes[2], further(1) // only a tenant's replica records when it hears a message
 	m := &slow{memory: &memory{disk: &disk{path: filepath.Join(t.TempDir(), "slow")}}, applying: make(chan struct{}), goOn: make(chan struct{})}
 	for _, n := range c.nodes[:2] {
-		n.run(ReplicaConfig{Shard: 1, Initial: initial, QuickFirstElection: n.id == 1})
+		n.run(ReplicaConfig{Shard: shard, Initial: initial, QuickFirstElection: n.id == 1})
 	}
-	require.NoError(t, last.host.StartReplica(ReplicaConfig{Shard: 1, Replica: 3, Initial: initial}, func() StateMachine { return m }))
-	leader := c.propose(1, "before")
+	require.NoError(t, last.host.StartReplica(ReplicaConfig{Shard: shard, Replica: 3, Initial: initial}, func() StateMachine { return m }))
+	leader := c.propose(shard, "before")
 	require.NotSame(t, last, leader)
 	<-m.applying
-	require.NoError(t, leader.host.TransferLeader(1, 3))
+	require.NoError(t, leader.host.TransferLeader(shard, 3))
 	// What is heard later was sent behind the request.
-	sent := time.Now().Add(3 * leader.host.cfg.Heartbeat)
-	eventually(t, "the request has come", func() bool {
-		e := &last.host.transport.echoes
-		e.mu.Lock()
-		defer e.mu.Unlock()
-		l := e.mu.members[leader.id]
-		return l != nil && l.heard.After(sent)
-	})
+	sent := last.host.clock.ticks.Load() + 2
+	eventually(t, "the request has arrived", func() bool { return last.host.replica(shard).quiescence.LastHeard() > sent })
 	began := time.Now()
 	m.goOn <- struct{}{}
-	eventually(t, "it leads", func() bool { return last.host.replica(1).leading.Load() })
+	eventually(t, "it leads", func() bool { return last.host.replica(shard).leading.Load() })
 	require.Less(t, time.Since(began), last.host.cfg.Election)
 }

@@ -6,24 +6,27 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/lni/dragonboat/v4/raftpb"
+
 	"github.com/kvd-io/kvd/internal/pause"
 	"github.com/kvd-io/kvd/multiraft/inside"
+	"github.com/kvd-io/kvd/multiraft/internal/quiesce"
 )
 
-// phases is into how many parts a tick is cut. Groups of the first cluster have their tick at its
-// beginning, those of the others in the part that follows from their cluster's number: the step
-// worker takes 40 ms for the ticks of two thousand, and whoever writes would wait for all of them.
+// phases is the number of parts of a tick. The host cluster's groups get their tick in the first
+// part, and a tenant's groups in the part that follows from its number. Ticking 2,000 groups at
+// once would occupy the step worker, and delay writes, for 40 ms.
 const phases = 10
 
-// clock lets time go by for the replicas, in place of Dragonboat's, which gives all of them each
-// tick, and at the same moment. No replica gets more ticks than there was time for: read leases
-// rest on that. Some get fewer; see rest.go, sleep.go and strain.go.
+// clock delivers ticks to the replicas. It replaces Dragonboat's clock, which gives every tick to
+// all replicas at the same instant. It never delivers ticks faster than time passes, because read
+// leases depend on that. Package quiesce decides which replicas get fewer ticks.
 type clock struct {
 	h *Host
-	// strikes counts the ticks that have begun.
-	strikes atomic.Uint64
-	began   time.Time
-	strain  strain
+	// ticks is the number of the current tick.
+	ticks    atomic.Uint64
+	began    time.Time
+	overload quiesce.Overload
 
 	mu struct {
 		sync.Mutex
@@ -31,9 +34,12 @@ type clock struct {
 	}
 }
 
+// clusterOf returns the number of a group's tenant, or 0 for the host cluster.
+func clusterOf(shard uint64) uint64 { return shard >> 32 }
+
 func phaseOf(shard uint64) uint64 { return clusterOf(shard) % phases }
 
-// add has a replica tick, until it has ended.
+// add delivers ticks to a replica until it has stopped.
 func (c *clock) add(r *replica) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -44,69 +50,122 @@ func (c *clock) run() {
 	cfg := &c.h.cfg
 	tick := time.NewTicker(cfg.tick())
 	defer tick.Stop()
-	for awake := 0; ; {
+	for active := 0; ; {
 		select {
 		case <-c.h.ctx.Done():
 			return
 		case <-tick.C:
 		}
-		began, now := time.Now(), c.strikes.Add(1)
-		c.h.welcome()
-		c.strain.look(now, cfg.electionTicks(), awake)
-		awake = 0
+		began, now := time.Now(), c.ticks.Add(1)
+		c.h.announceRestarts()
+		c.overload.Update(now, cfg.electionTicks(), active)
+		active = 0
 		for phase := range time.Duration(phases) {
 			due := c.due(phase, now)
-			awake += due.awake
+			active += due.active
 			c.h.engine.WakeAll(due.wakes)
 			if len(due.ticks) > 0 && pause.For(c.h.ctx, time.Until(began.Add(cfg.tick()*phase/phases))) {
-				c.strain.tick(due.workers, time.Since(c.began))
+				c.overload.Ticked(due.workers, time.Since(c.began))
 				c.h.engine.Tick(due.ticks, now)
 			}
 		}
 	}
 }
 
-// due is what a phase brings.
+// due is the work of one phase.
 type due struct {
-	// ticks are who gets this one, workers has a bit for each of their step workers.
+	// ticks are the replicas that get this tick. workers has a bit for each of their step workers.
 	ticks   []*inside.Replica
 	workers uint64
-	// wakes are shards for apply workers to look at: one that has passed over a request for a
-	// snapshot leaves what follows it.
+	// wakes are the shards that apply workers must check. A worker that has skipped a snapshot
+	// request does not process the tasks behind it until it is woken.
 	wakes []uint64
-	// awake counts the replicas of further clusters that do not rest.
-	awake int
+	// active counts the tenants' replicas that are not quiescent.
+	active int
 }
 
 func (c *clock) due(phase time.Duration, now uint64) (d due) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.mu.replicas[phase] = slices.DeleteFunc(c.mu.replicas[phase], func(r *replica) bool { return r.ended.Load() })
-	election, strained := c.h.cfg.electionTicks(), c.h.Strained()
+	election, overloaded := c.h.cfg.electionTicks(), c.h.Strained()
 	for _, r := range c.mu.replicas[phase] {
-		every := r.pace(now, election, strained)
-		if clusterOf(r.shard) != 0 && !r.rest.rests {
-			d.awake++
+		step := r.step(now, election, overloaded)
+		if clusterOf(r.shard) != 0 && !step.State.Quiescent() {
+			d.active++
 		}
-		// Groups of one phase take turns.
+		// The offset spreads the groups of one phase over the ticks.
 		turn := now + clusterOf(r.shard)/phases
-		if every != 0 && turn%every == 0 {
+		if step.Interval != 0 && turn%step.Interval == 0 {
 			if r.leading.Load() {
-				r.sleep.decide()
+				r.quiescence.BeforeLeaderTick()
 			}
 			d.ticks = append(d.ticks, r.inside.Load())
 			d.workers |= 1 << (r.shard % c.h.cfg.stepWorkers)
 		}
-		if !r.rest.rests && turn%election == 0 {
+		if !step.State.Quiescent() && turn%election == 0 {
 			d.wakes = append(d.wakes, r.shard)
 		}
 	}
 	return d
 }
 
-// stepped is called by a step worker, which has its number from 1, in each of its rounds.
+// step advances the replica's quiescence and takes the resulting actions. The caller holds
+// clock.mu.
+func (r *replica) step(now, election uint64, overloaded bool) quiesce.Decision {
+	l := r.leader.Load()
+	d := r.quiescence.Step(now, election, r.role(l), overloaded)
+	if d.ShrinkQueues {
+		r.shrinkQueues()
+	}
+	if d.State == quiesce.Asleep {
+		r.inside.Load().Asleep.Add(1)
+	}
+	if d.WakeLeader {
+		// This fails only while the host closes.
+		_ = r.host.transport.inject(raftpb.Message{Type: raftpb.Heartbeat, ShardID: r.shard, To: r.id, From: l.Leader, Term: l.Term})
+	}
+	return d
+}
+
+// role exempts the host cluster, hosts without pre-votes, and replicas that have not seen a leader
+// since they started. Clients wait for those replicas, and there are few of them at a time.
+func (r *replica) role(l *leadership) quiesce.Role {
+	switch {
+	case clusterOf(r.shard) == 0 || !r.host.cfg.PreVote || l == nil || !r.elected.Load():
+		return quiesce.Exempt
+	case l.Leader == 0:
+		return quiesce.Leaderless
+	case l.Leader == r.id:
+		return quiesce.Leader
+	}
+	return quiesce.Follower
+}
+
+// stepped is called by each step worker in each of its rounds. Workers are numbered from 1.
 func (c *clock) stepped(worker uint64) {
-	if c.strain.awaits(worker - 1) {
-		c.strain.round(worker-1, time.Since(c.began), c.h.cfg.tick())
+	if c.overload.Pending(worker - 1) {
+		c.overload.Stepped(worker-1, time.Since(c.began), c.h.cfg.tick())
 	}
 }
+
+// tracker returns the quiescence state of a tenant's local replica, or nil.
+func (h *Host) tracker(shard uint64) *quiesce.Tracker {
+	if clusterOf(shard) != 0 {
+		if r := h.replica(shard); r != nil {
+			return &r.quiescence
+		}
+	}
+	return nil
+}
+
+// Sleeps reports whether the local replica of a shard is asleep: its group is idle, and none of the
+// group's members has clients.
+func (h *Host) Sleeps(shard uint64) bool {
+	t := h.tracker(shard)
+	return t != nil && t.Asleep()
+}
+
+// Strained reports whether the host is overloaded with active groups. Callers should then postpone
+// optional work.
+func (h *Host) Strained() bool { return h.clock.overload.Overloaded() }

@@ -12,6 +12,7 @@ import (
 	"github.com/lni/vfs"
 	"go.uber.org/zap"
 
+	"github.com/kvd-io/kvd/multiraft/internal/quiesce"
 	"github.com/kvd-io/kvd/multiraft/logstore"
 	"github.com/kvd-io/kvd/multiraft/peer"
 	"github.com/kvd-io/kvd/version"
@@ -25,8 +26,6 @@ const (
 	// Dragonboat's sixteen about twofold. But all that one worker does is done in turn, which on
 	// many cores is less than the rest of the member could use.
 	coresPerStepWorker = 4
-	// mostStepWorkers is Dragonboat's own number.
-	mostStepWorkers = 16
 
 	// applyWorkersPerCore: what the shards of a member apply at the same moment takes a wake-up for
 	// each worker, so more of them cost more; fewer would let a store that waits for the disk hold
@@ -161,7 +160,7 @@ type ReplicaEvent struct {
 }
 
 func stepWorkersFor(cores int) uint64 {
-	return uint64(min(max(cores/coresPerStepWorker, 1), mostStepWorkers))
+	return uint64(min(max(cores/coresPerStepWorker, 1), quiesce.MaxWorkers))
 }
 
 func applyWorkersFor(cores int) uint64 {
@@ -183,6 +182,9 @@ func (c *Config) fill() error {
 	}
 	if c.SnapshotBytes == 0 {
 		c.SnapshotBytes = defaultSnapshotBytes
+	}
+	if c.Home == nil {
+		c.Home = func(uint64, uint64) (uint64, bool) { return 0, false }
 	}
 	if c.Room == nil {
 		c.Room = func() {}
@@ -261,7 +263,7 @@ func (c *Config) replicaConfig(shard, replica uint64, nonVoting bool) config.Con
 		SnapshotEntries:     c.snapshotEntries(shard, replica),
 		CompactionOverhead:  c.CompactionOverhead,
 		OrderedConfigChange: true,
-		// MaxInMemLogSize would have leaders wait for their slowest follower; see backlog.
+		// MaxInMemLogSize would have leaders wait for their slowest follower; see filter.Backlog.
 		IsNonVoting: nonVoting,
 	}
 }

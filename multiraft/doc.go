@@ -32,27 +32,16 @@
 //   - At most one replica of a shard exists on this member at any time. A replica exists until its
 //     state machine is closed.
 //
-// # Idle groups
+// # Changes to raft's behavior
 //
-// An up-to-date follower gets two or three heartbeats per election timeout instead of five. Members
-// that fall silent are credited the time that this costs them. heartbeat_idle.go explains why this
-// is safe, and docs/design.md lists the other costs of an idle group. Tenants' groups also get
-// fewer ticks: see rest.go, sleep.go and strain.go. restart.go explains how thousands of them
-// start.
-//
-// # Failed members
-//
-// When a leader's process exits, its groups elect a new leader immediately, all on the same member.
-// See type succession, and type ties for two candidates that campaign at the same time. No replica
-// is made to campaign while votes may be in flight, so the term increases by one or two.
-//
-// # Slow members
-//
-// A leader never waits for its slowest follower. Its memory holds entries that are proposed but not
-// applied, which the proposer bounds, and entries in flight to each member, which are bounded per
-// member. A member with a slow disk bounds its own memory by dropping entries from incoming
-// appends. The leader sends them again later, each chunk as soon as the previous one is
-// acknowledged. Type backlog explains why this is safe.
+//   - Package internal/filter has the ordered list of everything that drops, adds or changes raft
+//     messages between members, with the reasons.
+//   - Package internal/quiesce has the state machine that gives idle tenants, and active tenants on
+//     an overloaded host, fewer ticks. clock.go delivers the ticks.
+//   - When a leader's process exits, its groups elect a new leader immediately (failover.go). A new
+//     group (campaign.go) and a restarted tenant (restart.go) do not wait for a timeout either.
+//   - A leader never waits for its slowest follower. A member with a slow disk limits its own
+//     memory by dropping entries, which the leader sends again later (filter.Backlog).
 //
 // # What it must never do
 //

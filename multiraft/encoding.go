@@ -15,7 +15,7 @@ var errBatch = errors.New("multiraft: malformed raft messages")
 
 // decodeBatch decodes the messages of one frame and checks what can be checked without knowing a
 // group's state. The result shares no memory with the frame.
-func decodeBatch(frame []byte, deployment uint64, preVote bool) (batch raftpb.MessageBatch, err error) {
+func decodeBatch(frame []byte, deployment uint64) (batch raftpb.MessageBatch, err error) {
 	// The generated decoders check most lengths; what they miss must not end the process.
 	defer func() {
 		if r := recover(); r != nil {
@@ -33,23 +33,7 @@ func decodeBatch(frame []byte, deployment uint64, preVote bool) (batch raftpb.Me
 			return raftpb.MessageBatch{}, err
 		}
 	}
-	if !preVote {
-		batch.Requests = withoutPreVotes(batch.Requests)
-	}
 	return batch, nil
-}
-
-// withoutPreVotes drops pre-vote messages, on which a replica that does not take part in them would
-// panic. Members should agree on the option; while they do not, those with it are elected only by
-// those with it.
-func withoutPreVotes(all []raftpb.Message) []raftpb.Message {
-	kept := all[:0]
-	for _, m := range all {
-		if m.Type != raftpb.RequestPreVote && m.Type != raftpb.RequestPreVoteResp {
-			kept = append(kept, m)
-		}
-	}
-	return kept
 }
 
 func checkMessage(m *raftpb.Message) error {

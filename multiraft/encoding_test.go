@@ -28,18 +28,13 @@ func TestGoodMessagesPass(t *testing.T) {
 	b := goodBatch()
 	frame, err := b.Marshal()
 	require.NoError(t, err)
-	got, err := decodeBatch(frame, testClusterID, true)
+	got, err := decodeBatch(frame, testClusterID)
 	require.NoError(t, err)
 	require.Len(t, got.Requests, 3)
 	require.Equal(t, b.Requests[0].Entries[1].Cmd, got.Requests[0].Entries[1].Cmd)
 	// The frame is reused.
 	clear(frame)
 	require.Equal(t, byte('x'), got.Requests[0].Entries[1].Cmd[1])
-	frame, err = b.Marshal()
-	require.NoError(t, err)
-	got, err = decodeBatch(frame, testClusterID, false)
-	require.NoError(t, err)
-	require.Len(t, got.Requests, 2)
 }
 
 func TestBadMessagesAreRefused(t *testing.T) {
@@ -83,7 +78,7 @@ func TestBadMessagesAreRefused(t *testing.T) {
 			spoil(&b)
 			frame, err := b.Marshal()
 			require.NoError(t, err)
-			_, err = decodeBatch(frame, testClusterID, true)
+			_, err = decodeBatch(frame, testClusterID)
 			require.ErrorIs(t, err, errBatch)
 		})
 	}
@@ -190,57 +185,10 @@ func TestHostilePeer(t *testing.T) {
 		err = stream.SendChunk(bad)
 	}
 	require.Contains(t, err.Error(), ErrNotFound.Error())
-	_, heard := victim.host.transport.sender(1, 50)
+	_, heard := victim.host.filters.MemberOf(1, 50)
 	require.False(t, heard, "a replica that does not exist yet has no member")
 	c.propose(1, "after")
 	c.converged(1, []string{"before", "after"}, c.nodes...)
-}
-
-// TestReplicasSpeakFromTheirMembers: whoever speaks for a replica before its own member does is not
-// believed where the replica's home is known, and found out as soon as it is.
-func TestReplicasSpeakFromTheirMembers(t *testing.T) {
-	homes := map[uint64]uint64{}
-	cfg := Config{Home: func(_, replica uint64) (uint64, bool) {
-		member, known := homes[replica]
-		return member, known
-	}}
-	tr := newTransport(&cfg, &counters{}, func(_, replica uint64) bool { return replica <= 1 })
-	from := func(replica uint64) []raftpb.Message {
-		return []raftpb.Message{{ShardID: 7, From: replica}, {ShardID: 7, From: replica}}
-	}
-	heard := func(member, replica uint64) (int, error) {
-		left, _, err := tr.checkSenders(member, from(replica))
-		return len(left), err
-	}
-	_, err := heard(8, 1)
-	require.ErrorContains(t, err, "this member's own")
-
-	homes[2] = 20
-	_, err = heard(30, 2)
-	require.ErrorContains(t, err, "is on member")
-	n, err := heard(20, 2)
-	require.NoError(t, err)
-	require.Equal(t, 2, n)
-
-	homes[3] = 0
-	n, err = heard(30, 3)
-	require.NoError(t, err)
-	require.Zero(t, n, "it does not exist yet")
-	homes[3] = 40
-	n, err = heard(40, 3)
-	require.NoError(t, err)
-	require.Equal(t, 2, n)
-
-	// Nobody knows yet: the first one is believed until somebody does.
-	_, err = heard(30, 4)
-	require.NoError(t, err)
-	_, err = heard(50, 4)
-	require.ErrorContains(t, err, "is on member")
-	homes[4] = 50
-	_, err = heard(50, 4)
-	require.NoError(t, err)
-	_, err = heard(30, 4)
-	require.ErrorContains(t, err, "is on member")
 }
 
 func FuzzBatch(f *testing.F) {
@@ -253,7 +201,7 @@ func FuzzBatch(f *testing.F) {
 	f.Add([]byte{0x0a, 0xff, 0xff, 0xff, 0xff, 0x0f})
 	f.Add([]byte{0x0a, 0x02, 0x6a, 0x00})
 	f.Fuzz(func(t *testing.T, b []byte) {
-		got, err := decodeBatch(b, testClusterID, true)
+		got, err := decodeBatch(b, testClusterID)
 		if err != nil {
 			if !errors.Is(err, errBatch) {
 				t.Fatal(err)

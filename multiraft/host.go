@@ -19,6 +19,7 @@ import (
 	"github.com/kvd-io/kvd/internal/histogram"
 	"github.com/kvd-io/kvd/internal/process"
 	"github.com/kvd-io/kvd/multiraft/inside"
+	"github.com/kvd-io/kvd/multiraft/internal/filter"
 	"github.com/kvd-io/kvd/multiraft/logstore"
 )
 
@@ -30,17 +31,17 @@ type Host struct {
 	engine    *inside.Engine
 	clock     *clock
 	transport *transport
+	filters   *filter.Chain
 	events    *dispatcher
 	// logs is the raft log, once it is open; logsErr is why it could not be opened.
 	logs     atomic.Pointer[logstore.Store]
 	logsErr  error
 	counters counters
-	backlog  backlog
 	voters   listedVoters
 	// shortener bounds the logs.
-	shortener  *shortener
-	succession *succession
-	returning  returning
+	shortener *shortener
+	failover  *failover
+	restarts  restartQueue
 	// ctx ends when Close begins, and with it all calls that wait.
 	ctx    context.Context
 	cancel context.CancelFunc
@@ -84,16 +85,13 @@ func NewHost(cfg Config) (h *Host, err error) {
 		return nil, err
 	}
 	routeLogs(cfg.Logger.Named("raft"))
-	h.transport = newTransport(&h.cfg, &h.counters, h.runs)
+	h.transport = &transport{h: h, stop: make(chan struct{})}
 	cfg.Mesh.Registrar().RegisterService(&chunkDesc, h.transport)
 	h.ctx, h.cancel = context.WithCancel(context.Background())
 	h.clock = &clock{h: h, began: time.Now()}
 	h.shortener = newShortener(h)
-	h.succession = newSuccession(h)
-	h.backlog.limit, h.transport.bound, h.transport.hurry = maxBacklog, h.bound, h.hurry
-	h.transport.onDown, h.transport.orphaned, h.transport.asked = h.succession.notice, h.succession.orphaned, h.asked
-	h.transport.note, h.transport.makeRoom, h.transport.mark = h.note, h.makeRoom, h.mark
-	h.transport.awaitSynced = h.awaitSynced
+	h.failover = newFailover(h)
+	h.filters = h.newFilters()
 	h.events = newDispatcher(h.noteLeader, h.cfg.OnLeader, h.cfg.OnReplica)
 	files := &retryingFS{FS: cfg.files, host: h}
 	if h.nh, h.engine, err = openNodeHost(h.nodeHostConfig(files)); err != nil {
@@ -104,7 +102,7 @@ func NewHost(cfg Config) (h *Host, err error) {
 		}
 		return nil, err
 	}
-	for _, loop := range []func(){h.clock.run, h.shortener.run, h.succession.run, h.flushInTurns} {
+	for _, loop := range []func(){h.clock.run, h.shortener.run, h.failover.run, h.flushInTurns} {
 		h.loops.Go(loop)
 	}
 	h.stamp.Complete = true
@@ -209,7 +207,7 @@ func (f *logFactory) Create(_ config.NodeHostConfig, busy config.LogDBCallback, 
 		return nil, err
 	}
 	f.h.logs.Store(store)
-	return &countedLogs{&brokenLogs{store, f.h}}, nil
+	return &brokenLogs{store, f.h}, nil
 }
 
 // openNodeHost turns Dragonboat's panics about a bad directory into errors.

@@ -142,8 +142,8 @@ func TestAMemberThatIsBackHears(t *testing.T) {
 		return err == nil
 	}
 	send()
-	first := way.(*connection).since
-	require.NotZero(t, first)
+	first, err := here.mesh.Connected(other.id, peer.ChannelRaft)
+	require.NoError(t, err)
 	other.stop()
 	eventually(t, "the connection is lost", func() bool { return !connected() })
 	send()
@@ -152,7 +152,8 @@ func TestAMemberThatIsBackHears(t *testing.T) {
 	other.start()
 	eventually(t, "the member is back", connected)
 	send()
-	require.NotEqual(t, first, way.(*connection).since, "what is withheld begins anew")
+	second, _ := here.mesh.Connected(other.id, peer.ChannelRaft)
+	require.NotEqual(t, first, second, "the filters can detect the reconnect")
 }
 
 func TestMembersComeAndGo(t *testing.T) {

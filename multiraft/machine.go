@@ -119,7 +119,7 @@ func (m *machine) refuseOlderLog(applied uint64) error {
 }
 
 func (m *machine) Update(in []sm.Entry) ([]sm.Entry, error) {
-	defer m.r.host.backlog.applied(&m.r.held, in[len(in)-1].Index)
+	defer m.r.host.filters.Backlog.Applied(&m.r.filters, in[len(in)-1].Index)
 	if opened := m.r.inside.Load(); opened != nil {
 		opened.Applying()
 	}

@@ -1,6 +1,7 @@
 package multiraft
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -10,6 +11,8 @@ import (
 	sm "github.com/lni/dragonboat/v4/statemachine"
 	"github.com/stretchr/testify/require"
 	"go.uber.org/zap"
+
+	"github.com/kvd-io/kvd/multiraft/internal/filter"
 )
 
 // failing is a state machine all of whose methods return an error.
@@ -35,9 +38,8 @@ func (brokenWriter) Write([]byte) (int, error) { return 0, errors.New("connectio
 
 func adapted(f *failing) (*machine, *[]error) {
 	var fatal []error
-	var cfg Config
 	h := &Host{log: zap.NewNop(), end: func(err error) { fatal = append(fatal, err) }}
-	h.transport = newTransport(&cfg, &h.counters, h.runs)
+	h.filters = filter.NewChain(context.Background(), filter.Config{})
 	h.shortener = newShortener(h)
 	return &machine{sm: f, r: &replica{host: h, shard: 4, id: 2, closed: make(chan struct{})}}, &fatal
 }
@@ -48,7 +50,8 @@ func TestFailuresOfAStateMachineAreTold(t *testing.T) {
 	_, openErr := m.Open(nil)
 	_, updateErr := m.Update([]sm.Entry{{Index: 1}})
 	_, prepareErr := m.PrepareSnapshot()
-	all := []error{openErr, updateErr, prepareErr, m.Sync(), m.SaveSnapshot(nil, io.Discard, nil), m.RecoverFromSnapshot(strings.NewReader(""), nil), m.Close()}
+	all := []error{openErr, updateErr, prepareErr, m.Sync(), m.SaveSnapshot(nil, io.Discard, nil),
+		m.RecoverFromSnapshot(strings.NewReader(""), nil), m.Close()}
 	for _, err := range all {
 		require.ErrorIs(t, err, disk)
 		require.ErrorContains(t, err, "shard 4 replica 2")

@@ -120,7 +120,9 @@ func (h *Host) Propose(shard uint64, cmd []byte) (Proposal, error) {
 	if err := h.enter(); err != nil {
 		return Proposal{}, err
 	}
-	rs, err := r.withRoom(moreProposals, func() (*dragonboat.RequestState, error) { return h.nh.Propose(r.session, cmd, proposeTimeout) })
+	rs, err := r.submit(growProposals, func() (*dragonboat.RequestState, error) {
+		return h.nh.Propose(r.session, cmd, proposeTimeout)
+	})
 	h.leave()
 	if err != nil {
 		h.counters.failed.Add(1)

@@ -9,30 +9,30 @@ import (
 	"github.com/kvd-io/kvd/multiraft/inside"
 )
 
-// How much may wait for the next step of a replica. Those of the first cluster have room for that
-// from their start. The others get it as they need it, and give it back when they rest.
+// The limits of the queues that wait for a replica's next step. The host cluster's replicas start
+// with these lengths. A tenant's queues grow on demand, and shrink when the replica is quiescent.
 const (
-	mostMessages  = 256
-	mostProposals = 512
-	mostReads     = 1024
+	maxMessages  = 256
+	maxProposals = 512
+	maxReads     = 1024
 )
 
-func lengthenQueues(in *inside.Replica) {
-	in.Messages.Reserve(mostMessages, mostMessages)
-	in.Proposals.Reserve(mostProposals, mostProposals)
-	in.Reads.Reserve(mostReads, mostReads)
+func reserveQueues(in *inside.Replica) {
+	in.Messages.Reserve(maxMessages, maxMessages)
+	in.Proposals.Reserve(maxProposals, maxProposals)
+	in.Reads.Reserve(maxReads, maxReads)
 }
 
-func (r *replica) shortenQueues() {
+func (r *replica) shrinkQueues() {
 	in := r.inside.Load()
 	in.Messages.Shorten()
 	in.Proposals.Shorten()
 	in.Reads.Shorten()
 }
 
-// makeRoom lengthens the queues that messages are about to be put into. It leaves room for ticks,
-// and for what other members send at the same moment.
-func (h *Host) makeRoom(all []raftpb.Message) {
+// growMessageQueues makes the queues long enough for messages that are about to be delivered, plus
+// ticks and concurrent messages from other members.
+func (h *Host) growMessageQueues(all []raftpb.Message) {
 	var coming map[uint64]uint64
 	for i := range all {
 		if shard := all[i].ShardID; clusterOf(shard) != 0 {
@@ -45,22 +45,24 @@ func (h *Host) makeRoom(all []raftpb.Message) {
 	for shard, n := range coming {
 		if r := h.replica(shard); r != nil {
 			if in := r.inside.Load(); in != nil {
-				in.Messages.Reserve(2*n+inside.ShortQueue/4, mostMessages)
+				in.Messages.Reserve(2*n+inside.ShortQueue/4, maxMessages)
 			}
 		}
 	}
 }
 
-// withRoom makes a request, and again with a longer queue while that may be what it fails for.
-func (r *replica) withRoom(lengthen func(*inside.Replica) bool, request func() (*dragonboat.RequestState, error)) (*dragonboat.RequestState, error) {
+// submit makes a request. While the request fails on a full queue, it grows the queue and retries.
+func (r *replica) submit(
+	grow func(*inside.Replica) bool, request func() (*dragonboat.RequestState, error),
+) (*dragonboat.RequestState, error) {
 	rs, err := request()
 	for in, longer := r.inside.Load(), true; in != nil && longer && errors.Is(err, dragonboat.ErrSystemBusy); {
-		longer = lengthen(in) // if not, somebody else may just have done it
+		longer = grow(in) // even if it is false, another goroutine may just have grown the queue
 		rs, err = request()
 	}
 	return rs, err
 }
 
-func moreProposals(in *inside.Replica) bool { return in.Proposals.Double(mostProposals) }
+func growProposals(in *inside.Replica) bool { return in.Proposals.Double(maxProposals) }
 
-func moreReads(in *inside.Replica) bool { return in.Reads.Double(mostReads) }
+func growReads(in *inside.Replica) bool { return in.Reads.Double(maxReads) }

@@ -30,9 +30,11 @@ func TestReadIndexOutlivesTheLastOtherVoter(t *testing.T) {
 	leader, follower := c.nodes[0], c.nodes[1]
 	var removed, roundStarted atomic.Bool
 	var confirmed sync.Map
-	mark := leader.host.transport.mark
-	leader.host.transport.mark = func(all []raftpb.Message) {
-		for _, m := range all {
+	transport := follower.host.transport
+	transport.gate.Lock()
+	deliver := transport.messages
+	transport.messages = func(batch raftpb.MessageBatch) {
+		for _, m := range batch.Requests {
 			// A heartbeat carries the ID of a round as its hint.
 			if m.Type == raftpb.Heartbeat && m.Hint != 0 {
 				if _, old := confirmed.LoadOrStore(m.Hint, true); !old && removed.Load() {
@@ -40,8 +42,9 @@ func TestReadIndexOutlivesTheLastOtherVoter(t *testing.T) {
 				}
 			}
 		}
-		mark(all)
+		deliver(batch)
 	}
+	transport.gate.Unlock()
 	var hold sync.Mutex
 	initial := map[uint64]uint64{1: 1, 2: 2}
 	follower.run(ReplicaConfig{Shard: 1, Initial: initial})

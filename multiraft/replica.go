@@ -19,6 +19,8 @@ import (
 	"github.com/kvd-io/kvd/internal/durable"
 	"github.com/kvd-io/kvd/internal/progress"
 	"github.com/kvd-io/kvd/multiraft/inside"
+	"github.com/kvd-io/kvd/multiraft/internal/filter"
+	"github.com/kvd-io/kvd/multiraft/internal/quiesce"
 )
 
 // ReplicaConfig says which replica to start and how.
@@ -55,11 +57,11 @@ type replica struct {
 	shard, id uint64
 	session   *client.Session
 	// inside is there from its start on, until which it has no ticks.
-	inside atomic.Pointer[inside.Replica]
-	rest   rest
-	sleep  sleep
-	// returns: it is of a further cluster, and has run here before. See restart.go.
-	returns bool
+	inside     atomic.Pointer[inside.Replica]
+	quiescence quiesce.Tracker
+	filters    filter.Replica
+	// restarted is set for a tenant's replica that has run here before. See restart.go.
+	restarted bool
 	// leading is what Propose looks at; leader is the last event.
 	leading atomic.Bool
 	leader  atomic.Pointer[leadership]
@@ -72,10 +74,6 @@ type replica struct {
 	skips atomic.Bool
 	// broken: it could not be opened, and waits to be stopped.
 	broken atomic.Bool
-	// held is what raft holds of entries from other members.
-	held held
-	// lagging are its followers that lag.
-	lagging laggards
 	// flush makes the state machine's Flush, if it has one. It is there once the replica is ready.
 	flush func()
 	// changed is signaled after each change of leader or membership, and when the replica ends.
@@ -99,9 +97,9 @@ func (r *replica) finished() {
 	r.closeOnce.Do(func() {
 		r.ended.Store(true)
 		r.leading.Store(false)
-		r.host.backlog.end(&r.held)
+		r.host.filters.Backlog.Stopped(&r.filters)
 		r.host.replicas.CompareAndDelete(r.shard, r)
-		r.host.transport.forget(r.shard)
+		r.host.filters.Forget(r.shard)
 		close(r.closed)
 		r.changed.signal()
 	})
@@ -147,8 +145,9 @@ func (h *Host) StartReplica(rc ReplicaConfig, create func() StateMachine) error 
 	}
 	r := &replica{host: h, shard: rc.Shard, id: rc.Replica, session: h.nh.GetNoOPSession(rc.Shard), closed: make(chan struct{})}
 	r.skips.Store(rc.Broken)
-	r.sleep.unattended = rc.Unattended
-	r.stop, r.returns = sync.OnceValue(r.tellToStop), known && clusterOf(rc.Shard) != 0
+	r.quiescence.Unattended = rc.Unattended
+	r.filters.ID, r.filters.Leading = r.id, r.leading.Load
+	r.stop, r.restarted = sync.OnceValue(r.tellToStop), known && clusterOf(rc.Shard) != 0
 	if _, taken := h.replicas.LoadOrStore(rc.Shard, r); taken {
 		return ErrExists
 	}
@@ -157,8 +156,8 @@ func (h *Host) StartReplica(rc ReplicaConfig, create func() StateMachine) error 
 		r.finished()
 		return err
 	}
-	if r.returns {
-		h.returning.add(r)
+	if r.restarted {
+		h.restarts.add(r)
 	} else {
 		h.wakeUntilReady(r)
 	}
@@ -180,7 +179,7 @@ func (h *Host) start(rc ReplicaConfig, r *replica, initial map[uint64]dragonboat
 		}
 	}()
 	err = h.nh.StartOnDiskReplica(initial, join, func(uint64, uint64) sm.IOnDiskStateMachine {
-		if r.returns {
+		if r.restarted {
 			h.engine.HideStart()
 		}
 		return &machine{sm: create(), r: r, ahead: flushAhead{every: h.cfg.snapshotEntries(r.shard, r.id)}}
@@ -193,7 +192,7 @@ func (h *Host) start(rc ReplicaConfig, r *replica, initial map[uint64]dragonboat
 		return err
 	}
 	if clusterOf(rc.Shard) == 0 {
-		lengthenQueues(in)
+		reserveQueues(in)
 	}
 	r.inside.Store(in)
 	h.clock.add(r)
@@ -368,8 +367,8 @@ func (h *Host) TransferLeader(shard, toReplica uint64) error {
 		return err
 	}
 	defer h.leave()
-	if r := h.replica(shard); r != nil { // an attempt ends by its ticks, and the other one may not answer
-		r.rest.news.Store(h.clock.strikes.Load())
+	if r := h.replica(shard); r != nil { // a transfer needs ticks to time out if the target does not respond
+		r.quiescence.Activate(h.clock.ticks.Load())
 	}
 	if err := h.nh.RequestLeaderTransfer(shard, toReplica); err != nil {
 		return translate(err)

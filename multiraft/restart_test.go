@@ -48,8 +48,8 @@ func TestStartsAreShownTogether(t *testing.T) {
 	}
 	n.stop()
 	n.start()
-	n.host.returning.mu.Lock()
-	letGo := sync.OnceFunc(n.host.returning.mu.Unlock)
+	n.host.restarts.mu.Lock()
+	letGo := sync.OnceFunc(n.host.restarts.mu.Unlock)
 	defer letGo()
 	started := make(chan struct{})
 	go func() {

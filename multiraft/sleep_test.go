@@ -8,54 +8,8 @@ import (
 	"github.com/lni/dragonboat/v4/raftpb"
 	"github.com/stretchr/testify/require"
 
-	"github.com/kvd-io/kvd/multiraft/inside"
+	"github.com/kvd-io/kvd/multiraft/internal/quiesce"
 )
-
-func TestPaceOfSleep(t *testing.T) {
-	const now, election = 100, 5
-	for name, c := range map[string]struct {
-		leader, heard, news, every uint64
-		clients, sleeps            bool
-	}{
-		"a leader":               {leader: 1, heard: now - 18, every: 15, sleeps: true},
-		"a follower":             {leader: 2, heard: now - 18, every: 0, sleeps: true},
-		"a leader that is alone": {leader: 1, heard: now - 19, every: 1},
-		"with news":              {leader: 2, heard: now, news: now - 10, every: 1},
-		"a leader with clients":  {leader: 1, heard: now, clients: true, every: 1},
-	} {
-		r := &replica{host: &Host{cfg: Config{PreVote: true}}, shard: further(1), id: 1}
-		r.inside.Store(&inside.Replica{})
-		r.leader.Store(&leadership{LeaderEvent: LeaderEvent{Leader: c.leader}})
-		r.elected.Store(true)
-		r.rest.rests, r.sleep.unattended = true, func() bool { return !c.clients }
-		r.rest.heard.Store(c.heard)
-		r.rest.news.Store(c.news)
-		r.sleep.said.Store(true)
-		require.Equal(t, c.every, r.pace(now, election, false), name)
-		require.Equal(t, c.sleeps, r.sleep.said.Load(), name)
-		require.Equal(t, c.sleeps, r.inside.Load().Asleep.Load() == 1, name)
-	}
-}
-
-func TestAllAgreeToSleep(t *testing.T) {
-	var s sleep
-	s.willing.Store(true)
-	round := func(answers ...raftpb.Message) bool {
-		s.asked.Store(bitOf(2) | bitOf(3))
-		for i := range answers {
-			answers[i].Type = raftpb.HeartbeatResp
-			s.hear(&answers[i])
-		}
-		s.decide()
-		return s.said.Load()
-	}
-	two, three := raftpb.Message{From: 2, LogIndex: sleepMark}, raftpb.Message{From: 3, LogIndex: sleepMark}
-	require.True(t, round(two, three))
-	require.False(t, round(two, two), "one does not answer")
-	require.False(t, round(two, raftpb.Message{From: 3}), "one has clients, or knows no marks")
-	s.willing.Store(false)
-	require.False(t, round(two, three), "the leader has clients")
-}
 
 // sleepers are a group on three members, whose clients come and go.
 type sleepers struct {
@@ -68,7 +22,8 @@ func newSleepers(t *testing.T) *sleepers {
 	s := &sleepers{shard: further(1)}
 	s.cluster = newTestCluster(t, 3, func(cfg *Config) { cfg.Heartbeat, cfg.Election = 40*time.Millisecond, 400*time.Millisecond })
 	for i, n := range s.nodes {
-		n.run(ReplicaConfig{Shard: s.shard, Initial: map[uint64]uint64{1: 1, 2: 2, 3: 3}, Unattended: func() bool { return !s.clients[i].Load() }})
+		unattended := func() bool { return !s.clients[i].Load() }
+		n.run(ReplicaConfig{Shard: s.shard, Initial: map[uint64]uint64{1: 1, 2: 2, 3: 3}, Unattended: unattended})
 	}
 	return s
 }
@@ -90,10 +45,10 @@ func (s *sleepers) await() *testNode {
 	return s.nodes[leader-1]
 }
 
-// awaitFarHeartbeat returns when the last one has been repeated, and the next one is far.
+// awaitFarHeartbeat returns when the last heartbeat has been replayed and the next one is far off.
 func (s *sleepers) awaitFarHeartbeat(r *replica) {
 	s.t.Helper()
-	eventually(s.t, "the next heartbeat is far", func() bool { return r.host.clock.strikes.Load()-r.rest.heard.Load() == 2*silenceBeats })
+	eventually(s.t, "the next heartbeat is far", func() bool { return r.host.clock.ticks.Load()-r.quiescence.LastHeard() == 4 })
 }
 
 func TestClientsWakeAGroup(t *testing.T) {
@@ -119,7 +74,7 @@ func TestAHeartbeatIsLostInSleep(t *testing.T) {
 	r := h.replica(s.shard)
 	before := r.leader.Load()
 	s.awaitFarHeartbeat(r)
-	r.rest.heard.Store(0)
+	r.quiescence.Received(&raftpb.Message{Type: raftpb.Heartbeat, LogIndex: quiesce.SleepMark}, 0) // as if long ago
 	eventually(t, "all are awake", func() bool { return s.asleep() == 0 })
 	require.Same(t, before, r.leader.Load(), "it has never missed its leader")
 }
@@ -137,15 +92,15 @@ func TestSleepIsNoTimeForRequests(t *testing.T) {
 	s := newSleepers(t)
 	leader := s.await()
 	h := s.nodes[leader.id%3].host
-	r, patience := h.replica(s.shard), 3*h.cfg.Election
+	r, timeout := h.replica(s.shard), 3*h.cfg.Election
 	eventually(t, "it has slept for longer than a request may take", func() bool {
 		return r.inside.Load().Asleep.Load() > 4*h.cfg.electionTicks()
 	})
 	require.NoError(t, leader.host.StopReplica(s.ctx(), s.shard, leader.id)) // so nobody answers
 	began := time.Now()
-	rs, err := h.nh.ReadIndex(s.shard, patience)
+	rs, err := h.nh.ReadIndex(s.shard, timeout)
 	require.NoError(t, err)
-	r.rest.news.Store(h.clock.strikes.Load())
+	r.quiescence.Activate(h.clock.ticks.Load())
 	<-rs.AppliedC()
-	require.Greater(t, time.Since(began), patience/4)
+	require.Greater(t, time.Since(began), timeout/4)
 }

@@ -29,6 +29,8 @@ const (
 	chunkPatience = 60 * time.Second
 )
 
+var errChunkRefused = errors.New("multiraft: snapshot chunk refused by the receiver")
+
 var chunkDesc = grpc.ServiceDesc{
 	ServiceName: chunkService,
 	HandlerType: (*chunkServer)(nil),
@@ -44,7 +46,7 @@ func (t *transport) GetSnapshotConnection(ctx context.Context, target string) (r
 	if err != nil {
 		return nil, err
 	}
-	cc, err := t.mesh.Conn(to)
+	cc, err := t.h.cfg.Mesh.Conn(to)
 	if err != nil {
 		return nil, err
 	}
@@ -107,13 +109,13 @@ func (t *transport) install(s grpc.ServerStream) error {
 		if err != nil {
 			return err
 		}
-		chunk, err := decodeChunk(m.Value, t.deployment)
+		chunk, err := decodeChunk(m.Value, t.h.cfg.DeploymentID)
 		if err != nil {
-			t.complain(from, err)
+			t.logDropped(from, err)
 			return status.Error(codes.InvalidArgument, err.Error())
 		}
 		if err := t.takeChunk(chunk); err != nil {
-			t.log.Warn("snapshot chunk refused", zap.String("member", fmt.Sprintf("%016x", from)), zap.Uint64("shard", chunk.ShardID),
+			t.h.log.Warn("snapshot chunk refused", zap.String("member", fmt.Sprintf("%016x", from)), zap.Uint64("shard", chunk.ShardID),
 				zap.Uint64("replica", chunk.ReplicaID), zap.Uint64("chunk", chunk.ChunkId), zap.Error(err))
 			return status.Error(codes.Aborted, err.Error())
 		}
@@ -126,7 +128,7 @@ func (t *transport) takeChunk(chunk raftpb.Chunk) (err error) {
 	if t.gate.closed {
 		return ErrStopped
 	}
-	if !t.running(chunk.ShardID, chunk.ReplicaID) {
+	if !t.h.runs(chunk.ShardID, chunk.ReplicaID) {
 		return ErrNotFound
 	}
 	defer func() {

@@ -32,7 +32,7 @@ type Stats struct {
 	// Withheld counts the messages of idle groups that were not sent, Repeated those that
 	// were delivered here once more because their sender had fallen silent.
 	Withheld, Repeated uint64
-	// Deferred counts the appends whose entries found no room here and were sent again later.
+	// Deferred counts the appends whose entries exceeded the backlog limit and were dropped.
 	Deferred uint64
 	// Restoring counts the replicas that are taking over a snapshot now, Restored
 	// the snapshots that were taken over.
@@ -52,8 +52,6 @@ type counters struct {
 	applied, slowApplies              atomic.Uint64
 	applies                           *histogram.Histogram
 	reads, readsFailed, readsRepeated atomic.Uint64
-	heartbeats, withheld, repeated    atomic.Uint64
-	deferred                          atomic.Uint64
 	restoring                         atomic.Int64
 	restored                          atomic.Uint64
 }
@@ -64,7 +62,7 @@ func (h *Host) Stats() Stats {
 	s := Stats{
 		Failed: c.failed.Load(), Applied: c.applied.Load(), SlowApplies: c.slowApplies.Load(), Applies: c.applies.Snapshot(),
 		ReadIndexes: c.reads.Load(), ReadIndexesFailed: c.readsFailed.Load(), ReadIndexesRepeated: c.readsRepeated.Load(),
-		Withheld: c.withheld.Load(), Repeated: c.repeated.Load(), Deferred: c.deferred.Load(),
+		Withheld: h.filters.Withheld.Load(), Repeated: h.filters.Injected.Load(), Deferred: h.filters.Deferred.Load(),
 		Restoring: c.restoring.Load(), Restored: c.restored.Load(),
 	}
 	// Settled is read first so that it never seems to be ahead.

@@ -1,11 +1,9 @@
 package multiraft
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"sync"
 	"time"
 
@@ -14,70 +12,34 @@ import (
 	"github.com/lni/dragonboat/v4/raftpb"
 	"go.uber.org/zap"
 
+	"github.com/kvd-io/kvd/multiraft/internal/filter"
 	"github.com/kvd-io/kvd/multiraft/peer"
 )
 
-// connectPatience is how long the first raft messages to a member wait for a connection: it covers
-// a dial.
-const connectPatience = 500 * time.Millisecond
+// connectTimeout is how long the first raft messages to a member wait for the dial.
+const connectTimeout = 500 * time.Millisecond
 
-// transport carries Dragonboat's messages over the mesh. It is both the factory and the one product
-// of it.
+// transport carries Dragonboat's messages through the filters and over the mesh. It is also its own
+// factory.
 type transport struct {
-	mesh       *peer.Mesh
-	deployment uint64
-	preVote    bool
-	counters   *counters
-	log        *zap.Logger
-	// running tells whether a replica, or with 0 any replica of a shard, runs here.
-	running func(shard, replica uint64) bool
-	home    func(shard, replica uint64) (member uint64, known bool)
+	h *Host
 
 	messages raftio.MessageHandler
 	chunks   raftio.ChunkHandler
 	progress snapshotProgress
 
-	// repeats, acks and beats are what each connection of the mesh begins with.
-	repeats entryRepeats
-	acks    repeatedAcks
-	beats   idleHeartbeats
-	echoes  heartbeatRepeats
-	losses  lostEntries
-	ties    electionTies
-	// onDown is told of members with which a connection has ended, orphaned tells whether the
-	// leader of a shard is on one that is lost.
-	onDown   func(member uint64)
-	orphaned func(shard uint64) bool
-	// asked is told of shards whose leader wants the local replica to take its place.
-	asked func(shard uint64)
-	// bound takes out of what has come what there is no room for.
-	bound func([]raftpb.Message) []raftpb.Message
-	// awaitSynced delays outgoing appends until what they call committed is on disk.
-	awaitSynced func([]raftpb.Message) []raftpb.Message
-	// hurry adds what has followers that lag served sooner.
-	hurry func([]raftpb.Message) []raftpb.Message
-	// note is told of what has come from a member, makeRoom of all that is about to be delivered,
-	// mark of all that is about to be sent.
-	note, makeRoom, mark func([]raftpb.Message)
-	// repeating runs from Start until stop is closed.
-	repeating sync.WaitGroup
-	stop      chan struct{}
+	// injector runs injectDue from Start until stop is closed.
+	injector sync.WaitGroup
+	stop     chan struct{}
 
-	// gate is held for reading while something is handed to Dragonboat, which takes its parts away
-	// once the transport is closed.
+	// gate is held for reading during each call of messages and chunks, because Dragonboat releases
+	// what they use once the transport is closed.
 	gate struct {
 		sync.RWMutex
 		closed bool
 	}
-
-	mu struct {
-		sync.Mutex
-		// senders remembers, for the shards that run here, which member a replica was seen on.
-		// Dragonboat panics when that changes.
-		senders map[uint64]map[uint64]uint64
-		// complained limits log lines about malformed frames to one per member.
-		complained map[uint64]bool
-	}
+	// warned is the set of members whose dropped messages have been logged as an error.
+	warned sync.Map
 }
 
 var (
@@ -85,21 +47,18 @@ var (
 	_ raftio.ITransport       = (*transport)(nil)
 )
 
-func newTransport(cfg *Config, counters *counters, running func(shard, replica uint64) bool) *transport {
-	t := &transport{mesh: cfg.Mesh, deployment: cfg.DeploymentID, preVote: cfg.PreVote, counters: counters, log: cfg.Logger, running: running,
-		home: cfg.Home, stop: make(chan struct{})}
-	if t.home == nil {
-		t.home = func(uint64, uint64) (uint64, bool) { return 0, false }
-	}
-	t.repeats = entryRepeats{after: repeatHeartbeats * cfg.Heartbeat}
-	t.acks = repeatedAcks{after: cfg.tick() / 2}
-	t.beats = idleHeartbeats{heartbeat: cfg.tick(), election: cfg.Election, idleAfter: cfg.idleAfter}
-	t.echoes.heartbeat, t.echoes.election = cfg.tick(), cfg.Election
-	t.ties.window = cfg.tick() / 2
-	t.echoes.runs = func(shard uint64) bool { return running(shard, 0) }
-	t.mu.senders = make(map[uint64]map[uint64]uint64)
-	t.mu.complained = make(map[uint64]bool)
-	return t
+func (h *Host) newFilters() *filter.Chain {
+	return filter.NewChain(h.ctx, filter.Config{
+		Heartbeat: h.cfg.Heartbeat, Tick: h.cfg.tick(), Election: h.cfg.Election, IdleAfter: h.cfg.idleAfter, PreVote: h.cfg.PreVote,
+		Mesh: h.cfg.Mesh, Ticks: h.clock.ticks.Load, Tracker: h.tracker, Leader: h.Leader, Home: h.cfg.Home, OnTransfer: h.retryTransfer,
+		Log: func() filter.Log { return h.logs.Load() },
+		Replica: func(shard uint64) *filter.Replica {
+			if r := h.replica(shard); r != nil {
+				return &r.filters
+			}
+			return nil
+		},
+	})
 }
 
 // Create implements config.TransportFactory.
@@ -119,18 +78,18 @@ func (t *transport) Name() string { return "kvd-peer-mesh" }
 
 // Start implements raftio.ITransport.
 func (t *transport) Start() error {
-	t.mesh.Handle(peer.ChannelRaft, t.receive)
-	t.mesh.NotifyDown(func(member uint64, ch peer.Channel) {
+	t.h.cfg.Mesh.Handle(peer.ChannelRaft, t.receive)
+	t.h.cfg.Mesh.NotifyDown(func(member uint64, ch peer.Channel) {
 		if ch == peer.ChannelRaft {
-			t.echoes.lose(member)
-			t.onDown(member)
+			t.h.filters.ConnectionLost(member)
+			t.h.failover.connectionLost(member)
 		}
 	})
-	t.repeating.Go(t.repeatEchoes)
+	t.injector.Go(t.injectDue)
 	return nil
 }
 
-// Close implements raftio.ITransport. The mesh is not the transport's to close.
+// Close implements raftio.ITransport. It leaves the mesh open.
 func (t *transport) Close() error {
 	t.gate.Lock()
 	closed := t.gate.closed
@@ -139,27 +98,23 @@ func (t *transport) Close() error {
 	if !closed {
 		close(t.stop)
 	}
-	t.repeating.Wait()
+	t.injector.Wait()
 	return nil
 }
 
-// repeatEchoes looks at each heartbeat for members that have fallen silent, and for those that are
-// back.
-func (t *transport) repeatEchoes() {
-	tick := time.NewTicker(t.echoes.heartbeat)
+// injectDue delivers the messages that the filters generate, once per tick.
+func (t *transport) injectDue() {
+	tick := time.NewTicker(t.h.cfg.tick())
 	defer tick.Stop()
 	for {
 		select {
 		case <-t.stop:
 			return
 		case <-tick.C:
-			all := append(t.echoes.due(time.Now()), t.losses.due(func(member uint64) bool { return !t.lost(member) })...)
-			if len(all) == 0 {
-				continue
-			}
-			t.counters.repeated.Add(uint64(len(all)))
+		}
+		if all := t.h.filters.Due(time.Now()); len(all) > 0 {
 			if err := t.inject(all...); err != nil && !errors.Is(err, ErrStopped) {
-				t.log.Error("heartbeats could not be repeated", zap.Error(err))
+				t.h.log.Error("heartbeats could not be repeated", zap.Error(err))
 			}
 		}
 	}
@@ -171,22 +126,20 @@ func (t *transport) closed() bool {
 	return t.gate.closed
 }
 
-// GetConnection implements raftio.ITransport. It does not fail because the member is not connected,
-// and neither do the sends: Dragonboat would then throw away all that it has for the member during
-// half a second to a second and a half, however soon that is back. A member that had restarted was
-// ready for clients while its replicas still stood where they had been, and held up whoever came to
-// it.
+// GetConnection implements raftio.ITransport. Neither it nor a send fails because the member is not
+// connected. After such an error, Dragonboat drops all messages to the member for 0.5 to 1.5
+// seconds, so a restarted member would accept clients before its replicas could catch up.
 func (t *transport) GetConnection(ctx context.Context, target string) (raftio.IConnection, error) {
 	to, err := t.member(target)
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, connectPatience)
+	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
 	defer cancel()
-	if err := t.mesh.WaitConnected(ctx, to, peer.ChannelRaft); errors.Is(err, peer.ErrClosed) {
+	if err := t.h.cfg.Mesh.WaitConnected(ctx, to, peer.ChannelRaft); errors.Is(err, peer.ErrClosed) {
 		return nil, err
 	}
-	return &connection{t: t, to: to, repeats: t.repeats, acks: t.acks, beats: t.beats}, nil
+	return &connection{t: t, to: to, filters: t.h.filters.NewLink()}, nil
 }
 
 func (t *transport) member(target string) (uint64, error) {
@@ -200,132 +153,69 @@ func (t *transport) member(target string) (uint64, error) {
 	return to, nil
 }
 
-// connection sends one group of shards' messages to one member. All of them share the member's raft
-// channel. One goroutine at a time uses it.
+// connection sends the messages of a subset of the shards to one member. All connections to a
+// member share its raft channel. Dragonboat uses a connection from one goroutine at a time.
 type connection struct {
-	t  *transport
-	to uint64
-	// since is when the mesh's connection began that repeats, acks and beats know of.
-	since   time.Time
-	repeats entryRepeats
-	acks    repeatedAcks
-	beats   idleHeartbeats
+	t       *transport
+	to      uint64
+	filters *filter.Link
 }
 
 // Close implements raftio.IConnection.
 func (c *connection) Close() {}
 
-// SendMessageBatch implements raftio.IConnection. The batch is encoded straight into the
-// connection's buffer before it returns, because its entries are reused afterwards. What cannot be
-// sent for want of a connection is lost, as any message may be.
+// SendMessageBatch implements raftio.IConnection. It encodes the batch before it returns, because
+// Dragonboat reuses the entries. Without a connection the messages are lost, which raft tolerates.
 func (c *connection) SendMessageBatch(batch raftpb.MessageBatch) error {
 	if c.t.closed() {
 		return ErrStopped
 	}
-	batch.Requests = c.t.awaitSynced(batch.Requests)
-	c.t.mark(batch.Requests)
-	since, err := c.t.mesh.Connected(c.to, peer.ChannelRaft)
-	if err != nil {
-		c.t.losses.add(c.to, batch.Requests)
-		return unlessLost(err)
+	out := c.filters.Send(filter.Batch{Messages: batch.Requests, Member: c.to, Now: time.Now()})
+	if out.Err == nil && len(out.Messages) > 0 {
+		// The receiver takes the source from the handshake.
+		batch.Requests, batch.SourceAddress = out.Messages, ""
+		if out.Err = c.t.h.cfg.Mesh.SendWith(c.to, peer.ChannelRaft, batch.Size(), batch.MarshalTo); out.Err != nil {
+			c.filters.SendFailed(out)
+		}
 	}
-	if since != c.since {
-		c.since, c.repeats, c.acks, c.beats = since, c.t.repeats, c.t.acks, c.t.beats
-	}
-	// The receiver knows who we are better than we could say.
-	batch.SourceAddress = ""
-	now := time.Now()
-	batch.Requests = c.acks.drop(c.repeats.drop(batch.Requests, now), now)
-	before := len(batch.Requests)
-	var heartbeats int
-	batch.Requests, heartbeats = c.beats.drop(batch.Requests, now)
-	c.t.ties.ask(batch.Requests, now)
-	c.t.counters.heartbeats.Add(uint64(heartbeats))
-	c.t.counters.withheld.Add(uint64(before - len(batch.Requests)))
-	if len(batch.Requests) == 0 {
+	if errors.Is(out.Err, peer.ErrNotConnected) {
 		return nil
 	}
-	err = c.t.mesh.SendWith(c.to, peer.ChannelRaft, batch.Size(), batch.MarshalTo)
-	if err != nil {
-		c.t.losses.add(c.to, batch.Requests)
-	}
-	return unlessLost(err)
+	return out.Err
 }
 
-// unlessLost is err, unless that is the want of a connection.
-func unlessLost(err error) error {
-	if errors.Is(err, peer.ErrNotConnected) {
-		return nil
-	}
-	return err
-}
-
-// receive takes one frame of raft messages.
+// receive handles one frame of raft messages. The mesh calls it on the connection's reader.
 func (t *transport) receive(from uint64, frame []byte) {
-	batch, err := decodeBatch(frame, t.deployment, t.preVote)
+	batch, err := decodeBatch(frame, t.h.cfg.DeploymentID)
 	if err != nil {
-		t.complain(from, err)
+		t.logDropped(from, err)
 		return
 	}
-	var seen bool
-	if batch.Requests, seen, err = t.checkSenders(from, batch.Requests); err != nil {
-		t.complain(from, err)
+	in := t.h.filters.Receive(filter.Batch{Messages: batch.Requests, Member: from, Now: time.Now()})
+	if in.Err != nil {
+		t.logDropped(from, in.Err)
 	}
-	if batch.Requests = t.bound(t.elections(batch.Requests, time.Now())); len(batch.Requests) == 0 {
+	if len(in.Messages) == 0 {
 		return
 	}
-	t.echoes.hear(from, batch.Requests, time.Now())
-	t.note(batch.Requests)
-	batch.Requests = t.hurry(batch.Requests)
-	// Dragonboat enters it into its address book for each message.
-	batch.SourceAddress = ""
-	if !seen {
+	// Dragonboat updates its address registry for each message of a batch that has an address.
+	batch.Requests, batch.SourceAddress = in.Messages, ""
+	if in.NewSender {
 		batch.SourceAddress = address(from)
 	}
 	if err := t.deliver(batch); err != nil && !errors.Is(err, ErrStopped) {
-		t.complain(from, err)
+		t.logDropped(from, err)
 	}
 }
 
-// elections sees to it that groups which have lost their leader agree on another one soon; see
-// succession and ties.
-func (t *transport) elections(all []raftpb.Message, now time.Time) []raftpb.Message {
-	tied := false
-	for i := range all {
-		m := &all[i]
-		if m.Type == raftpb.TimeoutNow {
-			t.asked(m.ShardID)
-		}
-		if m.Type != raftpb.RequestPreVote && m.Type != raftpb.RequestVote {
-			continue
-		}
-		tied = tied || t.ties.wins(m, now)
-		if t.orphaned(m.ShardID) {
-			// That is how raft is told that the candidate need not wait until this replica, too,
-			// has been without its leader for long.
-			m.Hint = m.From
-		}
-	}
-	if !tied {
-		return all
-	}
-	return slices.DeleteFunc(all, func(m raftpb.Message) bool { return t.ties.wins(&m, now) })
+// inject delivers messages to local replicas as if they had arrived. It bypasses the filters.
+func (t *transport) inject(all ...raftpb.Message) error {
+	return t.deliver(raftpb.MessageBatch{DeploymentId: t.h.cfg.DeploymentID, BinVer: raftio.TransportBinVersion, Requests: all})
 }
 
-// lost tells whether there is no connection with a member.
-func (t *transport) lost(member uint64) bool { return t.mesh.Lost(member, peer.ChannelRaft) }
-
-// sender returns the member that a replica was seen on.
-func (t *transport) sender(shard, replica uint64) (member uint64, known bool) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	member, known = t.mu.senders[shard][replica]
-	return member, known
-}
-
-// deliver hands messages to Dragonboat. Its address book panics when told two members for one
-// replica; checkSenders and the membership that the log brings could disagree only about a member
-// that lies, and then its messages are dropped.
+// deliver passes messages to Dragonboat. Its address registry panics if a replica has two members.
+// That can happen only if a member has lied before the log said otherwise, and deliver then drops
+// the messages.
 func (t *transport) deliver(batch raftpb.MessageBatch) (err error) {
 	defer func() {
 		if r := recover(); r != nil {
@@ -337,88 +227,16 @@ func (t *transport) deliver(batch raftpb.MessageBatch) (err error) {
 	if t.gate.closed {
 		return ErrStopped
 	}
-	t.makeRoom(batch.Requests)
+	t.h.growMessageQueues(batch.Requests)
 	t.messages(batch)
 	return nil
 }
 
-// checkSenders leaves out messages that do not come from their replica's member, and those of
-// replicas that do not exist yet: whoever spoke for one now would be taken for its member later.
-// The others of the frame stay, for they may be those of another cluster. allSeen tells whether
-// messages of all those replicas came before; err is about the first that was wrong.
-func (t *transport) checkSenders(from uint64, all []raftpb.Message) (checked []raftpb.Message, allSeen bool, err error) {
-	var last raftio.NodeInfo
-	taken := false
-	allSeen = true
-	checked = slices.DeleteFunc(all, func(m raftpb.Message) bool {
-		if key := (raftio.NodeInfo{ShardID: m.ShardID, ReplicaID: m.From}); key != last {
-			var seen bool
-			var wrong error
-			taken, seen, wrong = t.checkSender(from, key)
-			last, allSeen, err = key, allSeen && (seen || !taken), cmp.Or(err, wrong)
-		}
-		return !taken
-	})
-	return checked, allSeen, err
-}
-
-// checkSender tells whether a member may speak for a replica, and whether it has before.
-func (t *transport) checkSender(from uint64, key raftio.NodeInfo) (taken, seen bool, err error) {
-	if t.running(key.ShardID, key.ReplicaID) {
-		return false, false, fmt.Errorf("multiraft: replica %d of shard %d is this member's own", key.ReplicaID, key.ShardID)
-	}
-	first, spoke := t.sender(key.ShardID, key.ReplicaID)
-	if spoke && first == from {
-		return true, true, nil
-	}
-	member, known := t.home(key.ShardID, key.ReplicaID)
-	if !known {
-		member = from
-		if spoke {
-			member = first
-		}
-	}
-	switch {
-	case member == 0:
-		return false, false, nil
-	case member != from:
-		return false, false, fmt.Errorf("multiraft: replica %d of shard %d is on member %016x", key.ReplicaID, key.ShardID, member)
-	}
-	if t.running(key.ShardID, 0) {
-		t.mu.Lock()
-		defer t.mu.Unlock()
-		if t.mu.senders[key.ShardID] == nil {
-			t.mu.senders[key.ShardID] = map[uint64]uint64{}
-		}
-		t.mu.senders[key.ShardID][key.ReplicaID] = from
-	}
-	return true, false, nil
-}
-
-// forget drops what was learned about a shard whose replica here has ended.
-func (t *transport) forget(shard uint64) {
-	t.echoes.forget(shard)
-	t.ties.forget(shard)
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	delete(t.mu.senders, shard)
-}
-
-func (t *transport) complain(from uint64, err error) {
-	t.mu.Lock()
-	again := t.mu.complained[from]
-	t.mu.complained[from] = true
-	t.mu.Unlock()
+// logDropped logs an error the first time for each member, and at the debug level afterward.
+func (t *transport) logDropped(from uint64, err error) {
 	level := zap.ErrorLevel
-	if again {
+	if _, again := t.warned.LoadOrStore(from, true); again {
 		level = zap.DebugLevel
 	}
-	t.log.Log(level, "raft messages of a peer dropped", zap.String("member", fmt.Sprintf("%016x", from)), zap.Error(err))
+	t.h.log.Log(level, "raft messages of a peer dropped", zap.String("member", fmt.Sprintf("%016x", from)), zap.Error(err))
 }
-
-// inject hands messages to local replicas as if they had come from outside.
-func (t *transport) inject(all ...raftpb.Message) error {
-	return t.deliver(raftpb.MessageBatch{DeploymentId: t.deployment, BinVer: raftio.TransportBinVersion, Requests: all})
-}
-
-var errChunkRefused = errors.New("multiraft: snapshot chunk refused by the receiver")

@@ -6,14 +6,14 @@ import (
 )
 
 const (
-	wakeFirst = time.Millisecond
-	wakeMost  = 100 * time.Millisecond
+	minWakeInterval = time.Millisecond
+	maxWakeInterval = 100 * time.Millisecond
 )
 
-// wakeUntilReady has the apply workers of replicas that were just started look at them, until they
-// are open or have ended: one that is at work for another group may miss a start.
+// wakeUntilReady wakes the apply workers of new replicas until the replicas are open or have
+// stopped. A worker that is busy with another group can miss a start.
 func (h *Host) wakeUntilReady(started ...*replica) {
-	repeat(wakeFirst, wakeMost, func() (again bool) {
+	retry(minWakeInterval, maxWakeInterval, func() (again bool) {
 		started = slices.DeleteFunc(started, func(r *replica) bool { return r.ready.Load() || r.ended.Load() })
 		if len(started) == 0 || h.enter() != nil {
 			return false
@@ -32,12 +32,11 @@ func shardsOf(all []*replica) []uint64 {
 	return shards
 }
 
-// repeat calls step after a pause, and again after longer ones, up to most, as long as step asks
-// for that.
-func repeat(pause, most time.Duration, step func() (again bool)) {
+// retry calls step after a pause, and again with exponential backoff while step returns true.
+func retry(pause, maxPause time.Duration, step func() (again bool)) {
 	time.AfterFunc(pause, func() {
 		if step() {
-			repeat(min(2*pause, most), most, step)
+			retry(min(2*pause, maxPause), maxPause, step)
 		}
 	})
 }

@@ -19,8 +19,8 @@
 //	              knows that a leader is needed instead of when a timer expires
 //	hostname.go   removes the host name from paths and a flag file, because containers change it
 //
-// The tests need running groups, so they are in package multiraft: the tests of settings, rest,
-// waking, restarts, campaigns, succession and the host name.
+// The tests need running groups, so they are in package multiraft: the tests of settings, the
+// clock, waking, restarts, campaigns, failover and the host name.
 //
 // The package must never decide when to act. It provides mechanisms, and each caller explains why
 // its use is safe.

@@ -1,14 +1,13 @@
-package multiraft
+package filter
 
 import (
 	"context"
-	"slices"
+	"time"
 
 	"github.com/lni/dragonboat/v4/raftpb"
 )
 
-// awaitSynced holds back appends that call an entry committed before the leader has synced it. A
-// connection's sender calls it, and sends the messages that it returns.
+// awaitSync holds back appends that call an entry committed before the leader has synced it.
 //
 // Dragonboat sends appends while it writes the same entries to its own log. With several voters
 // that is safe, because the leader sees the followers' responses only after its own write. A sole
@@ -18,14 +17,20 @@ import (
 //
 // Groups with several voters never wait here. If the sync takes longer than an election timeout,
 // the append is dropped, and raft sends it again.
-func (h *Host) awaitSynced(all []raftpb.Message) []raftpb.Message {
-	if !slices.ContainsFunc(all, func(m raftpb.Message) bool { return h.unsynced(&m) != nil }) {
-		return all
+func (l *Link) awaitSync(b Batch) Batch {
+	for i := range b.Messages {
+		if l.chain.unsynced(&b.Messages[i]) != nil {
+			return l.chain.waitOrDrop(b)
+		}
 	}
-	ctx, cancel := context.WithTimeout(h.ctx, h.cfg.Election)
+	return b
+}
+
+func (c *Chain) waitOrDrop(b Batch) Batch {
+	ctx, cancel := context.WithTimeout(c.ctx, c.cfg.Election)
 	defer cancel()
-	return slices.DeleteFunc(all, func(m raftpb.Message) bool {
-		for synced := h.unsynced(&m); synced != nil; synced = h.unsynced(&m) {
+	b = b.without(func(m *raftpb.Message) bool {
+		for synced := c.unsynced(m); synced != nil; synced = c.unsynced(m) {
 			select {
 			case <-synced:
 			case <-ctx.Done():
@@ -34,13 +39,15 @@ func (h *Host) awaitSynced(all []raftpb.Message) []raftpb.Message {
 		}
 		return false
 	})
+	b.Now = time.Now()
+	return b
 }
 
 // unsynced returns nil if m can be sent, or else a channel that is closed by the leader's next
 // sync.
-func (h *Host) unsynced(m *raftpb.Message) <-chan struct{} {
+func (c *Chain) unsynced(m *raftpb.Message) <-chan struct{} {
 	if m.Type != raftpb.Replicate {
 		return nil
 	}
-	return h.logs.Load().Unsynced(m.ShardID, m.From, m.Term, m.Commit)
+	return c.cfg.Log().Unsynced(m.ShardID, m.From, m.Term, m.Commit)
 }

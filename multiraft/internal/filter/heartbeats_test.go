@@ -1,4 +1,4 @@
-package multiraft
+package filter
 
 import (
 	"testing"
@@ -8,19 +8,13 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-const (
-	beatEvery  = 100 * time.Millisecond
-	beatExpiry = time.Second
-)
-
 func heartbeatOf(shard, term, commit uint64) raftpb.Message {
 	return raftpb.Message{Type: raftpb.Heartbeat, ShardID: shard, From: 1, To: 2, Term: term, Commit: commit}
 }
 
-// TestBeats walks through what is withheld from one follower, with another group that always has
-// something to say.
-func TestBeats(t *testing.T) {
-	b := idleHeartbeats{heartbeat: beatEvery, election: beatExpiry, idleAfter: beatExpiry}
+// TestWithholdHeartbeats follows one follower while another group keeps the link busy.
+func TestWithholdHeartbeats(t *testing.T) {
+	l := newTestHost(t).NewLink()
 	start := time.Now()
 	entries := raftpb.Message{Type: raftpb.Replicate, ShardID: 1, From: 1, To: 2, Term: 5}
 	hinted := heartbeatOf(1, 5, 10)
@@ -43,16 +37,15 @@ func TestBeats(t *testing.T) {
 	} {
 		sent := 0
 		for at := step.from; at <= step.to; at++ {
-			got, _ := b.drop([]raftpb.Message{{Type: raftpb.ReplicateResp, ShardID: 9, To: 2}, step.m}, start.Add(time.Duration(at)*beatEvery))
-			sent += len(got) - 1
+			other := raftpb.Message{Type: raftpb.ReplicateResp, ShardID: 9, To: 2}
+			sent += len(l.Send(batch(start.Add(time.Duration(at)*tick), other, step.m)).Messages) - 1
 		}
 		require.Equal(t, step.sent, sent, step.name)
 	}
 	// Where nothing else goes out, each heartbeat does: silence would mean something.
-	b = idleHeartbeats{heartbeat: beatEvery, election: beatExpiry, idleAfter: beatExpiry}
+	l = newTestHost(t).NewLink()
 	for i := range 50 {
-		_, heartbeats := b.drop([]raftpb.Message{heartbeatOf(1, 5, 10)}, start.Add(time.Duration(i)*beatEvery))
-		require.Equal(t, 1, heartbeats)
+		require.Len(t, l.Send(batch(start.Add(time.Duration(i)*tick), heartbeatOf(1, 5, 10))).Messages, 1)
 	}
 }
 
@@ -60,7 +53,7 @@ func TestBeats(t *testing.T) {
 // by the clock of a machine.
 func TestIdleGroupsSendFewMessages(t *testing.T) {
 	const groups, seconds = 1000, 20
-	b := idleHeartbeats{heartbeat: beatEvery, election: beatExpiry, idleAfter: beatExpiry}
+	l := newTestHost(t).NewLink()
 	now := time.Now()
 	sent := 0
 	for i := range (seconds + 1) * 10 {
@@ -68,49 +61,52 @@ func TestIdleGroupsSendFewMessages(t *testing.T) {
 		for shard := range uint64(groups) {
 			all = append(all, heartbeatOf(shard+1, 5, 10))
 		}
-		if got, _ := b.drop(all, now); i >= 10 {
+		if got := l.Send(batch(now, all...)).Messages; i >= 10 {
 			sent += len(got)
 		}
-		now = now.Add(beatEvery)
+		now = now.Add(tick)
 	}
-	require.LessOrEqual(t, sent, groups*seconds*21/10, "messages in %d seconds to one follower of each of %d groups", seconds, groups)
-	require.Len(t, b.sent, groups)
+	require.LessOrEqual(t, sent, groups*seconds*21/10, "messages in %d seconds for %d groups", seconds, groups)
+	require.Len(t, l.heartbeats, groups)
 	// What is remembered of groups that are gone goes, too.
 	for range sweepElections + 1 {
-		now = now.Add(beatExpiry)
-		b.drop([]raftpb.Message{heartbeatOf(1, 5, 10)}, now)
+		now = now.Add(election)
+		l.Send(batch(now, heartbeatOf(1, 5, 10)))
 	}
-	require.Len(t, b.sent, 1)
+	require.Len(t, l.heartbeats, 1)
 }
 
-// TestEchoes walks through what a member's silence means.
-func TestEchoes(t *testing.T) {
+// TestReplayHeartbeats walks through what a member's silence means.
+func TestReplayHeartbeats(t *testing.T) {
 	start := time.Now()
-	at := func(tenths int) time.Time { return start.Add(time.Duration(tenths) * beatEvery) }
-	e := heartbeatRepeats{heartbeat: beatEvery, election: beatExpiry, runs: func(shard uint64) bool { return shard < 100 }}
+	at := func(tenths int) time.Time { return start.Add(time.Duration(tenths) * tick) }
+	h := newTestHost(t)
+	hear := func(member uint64, all []raftpb.Message, now time.Time) {
+		h.recordHeartbeats(Batch{Messages: all, Member: member, Now: now})
+	}
 	hinted := heartbeatOf(9, 4, 10)
 	hinted.Hint = 1
 	answer := raftpb.Message{Type: raftpb.HeartbeatResp, ShardID: 2, From: 7, To: 8, Term: 3}
-	e.hear(5, []raftpb.Message{heartbeatOf(1, 4, 10), answer, hinted, heartbeatOf(100, 4, 10),
+	hear(5, []raftpb.Message{heartbeatOf(1, 4, 10), answer, hinted, heartbeatOf(100, 4, 10),
 		{Type: raftpb.ReplicateResp, ShardID: 3, From: 1, To: 2, Term: 3}}, at(0))
-	e.hear(6, []raftpb.Message{heartbeatOf(4, 5, 10)}, at(1))
-	require.Empty(t, e.due(at(1)))
-	require.ElementsMatch(t, []raftpb.Message{heartbeatOf(1, 4, 0), answer}, e.due(at(2)),
+	hear(6, []raftpb.Message{heartbeatOf(4, 5, 10)}, at(1))
+	require.Empty(t, h.Due(at(1)))
+	require.ElementsMatch(t, []raftpb.Message{heartbeatOf(1, 4, 0), answer}, h.Due(at(2)),
 		"both, without a commit index; nothing else, and of no shard that does not run here")
-	require.Equal(t, []raftpb.Message{heartbeatOf(4, 5, 0)}, e.due(at(3)), "the other member's")
-	require.Empty(t, e.due(at(4)), "once in a silence")
-	e.hear(5, []raftpb.Message{heartbeatOf(1, 4, 11)}, at(9))
-	require.Len(t, e.due(at(11)), 2, "both again")
-	e.hear(5, []raftpb.Message{heartbeatOf(1, 4, 11)}, at(12))
-	require.Equal(t, []raftpb.Message{heartbeatOf(1, 4, 0)}, e.due(at(14)), "the answer is too old")
-	e.hear(5, []raftpb.Message{answer}, at(15))
-	e.forget(2)
-	require.Equal(t, []raftpb.Message{heartbeatOf(1, 4, 0)}, e.due(at(17)), "that replica has ended")
-	e.hear(5, nil, at(18))
-	require.Empty(t, e.due(at(28)), "after a pause of this process there is nothing to make good")
-	e.hear(5, []raftpb.Message{answer}, at(29))
-	e.lose(5)
-	require.Empty(t, e.due(at(31)), "the member is lost")
+	require.Equal(t, []raftpb.Message{heartbeatOf(4, 5, 0)}, h.Due(at(3)), "the other member's")
+	require.Empty(t, h.Due(at(4)), "once in a silence")
+	hear(5, []raftpb.Message{heartbeatOf(1, 4, 11)}, at(9))
+	require.Len(t, h.Due(at(11)), 2, "both again")
+	hear(5, []raftpb.Message{heartbeatOf(1, 4, 11)}, at(12))
+	require.Equal(t, []raftpb.Message{heartbeatOf(1, 4, 0)}, h.Due(at(14)), "the answer is too old")
+	hear(5, []raftpb.Message{answer}, at(15))
+	h.Forget(2)
+	require.Equal(t, []raftpb.Message{heartbeatOf(1, 4, 0)}, h.Due(at(17)), "that replica has ended")
+	hear(5, nil, at(18))
+	require.Empty(t, h.Due(at(28)), "after a pause of this process there is nothing to make good")
+	hear(5, []raftpb.Message{answer}, at(29))
+	h.ConnectionLost(5)
+	require.Empty(t, h.Due(at(31)), "the member is lost")
 }
 
 // TestStallsOfIdleGroups compares an idle group with a busy one when the leader's member stands
@@ -119,7 +115,7 @@ func TestEchoes(t *testing.T) {
 func TestStallsOfIdleGroups(t *testing.T) {
 	const stallAt = 5000
 	idleTicks := func(stall, phase, shift int, repeat bool) (most int) {
-		b, e := idleHeartbeats{heartbeat: beatEvery, election: beatExpiry, idleAfter: beatExpiry}, heartbeatRepeats{heartbeat: beatEvery, election: beatExpiry, runs: func(uint64) bool { return true }}
+		l, h := newTestHost(t).NewLink(), newTestHost(t)
 		base := time.Now()
 		ticks := 0 // of the follower of group 2 since a heartbeat
 		begin := stallAt + phase
@@ -127,13 +123,13 @@ func TestStallsOfIdleGroups(t *testing.T) {
 			now := base.Add(time.Duration(ms) * time.Millisecond)
 			var got []raftpb.Message
 			if ms%100 == 0 && (ms < begin || ms > begin+stall) {
-				got, _ = b.drop([]raftpb.Message{heartbeatOf(1, 5, 10), heartbeatOf(2, 5, 10)}, now)
+				got = l.Send(batch(now, heartbeatOf(1, 5, 10), heartbeatOf(2, 5, 10))).Messages
 				require.NotEmpty(t, got, "a heartbeat without any message")
-				e.hear(1, got, now)
+				h.recordHeartbeats(batch(now, got...))
 			}
 			if ms%100 == shift {
 				if repeat {
-					got = append(got, e.due(now)...)
+					got = append(got, h.Due(now)...)
 				}
 				ticks++
 				most = max(most, ticks)
@@ -150,7 +146,8 @@ func TestStallsOfIdleGroups(t *testing.T) {
 	for _, stall := range []int{50, 150, 250, 350, 500, 650, 800} {
 		for phase := 0; phase < 600; phase += 35 { // of the stall, in the rhythm of what is withheld
 			for _, shift := range []int{0, 30, 60, 90} { // of the follower's ticks
-				require.Less(t, idleTicks(stall, phase, shift, true), 10, "stall of %d ms after %d, ticks at %d", stall, stallAt+phase, shift)
+				require.Less(t, idleTicks(stall, phase, shift, true), 10,
+					"stall of %d ms after %d, ticks at %d", stall, stallAt+phase, shift)
 				if idleTicks(stall, phase, shift, false) >= 10 {
 					lost++
 				}

@@ -1,0 +1,200 @@
+package multiraft
+
+import (
+	"sync"
+	"time"
+
+	"github.com/lni/dragonboat/v4"
+	"github.com/lni/dragonboat/v4/raftpb"
+
+	"github.com/kvd-io/kvd/multiraft/inside"
+	"github.com/kvd-io/kvd/multiraft/peer"
+)
+
+// Followers need one to two election timeouts to tell a failed leader from a slow one. But when a
+// process exits, its connections close immediately. So if a member has lost all raft connections to
+// another member and cannot reconnect, it expires the election timers of that member's followers.
+//
+//   - Safety does not depend on when elections happen. Read leases limit what a former owner can
+//     still serve (package shard/ownership).
+//   - A live leader that a quorum can reach stays. An expired follower requests pre-votes, and only
+//     members that have also lost the leader's member grant them (allowFailoverVotes in package
+//     filter). Without pre-votes, fast failover is therefore disabled.
+//   - The remaining voters take turns in the order of their member IDs. They do not split the vote,
+//     and a replica with an outdated log does not block the others. All groups of a cluster start
+//     with the same member, which keeps the sequencer and the shards together. Different tenants
+//     start with different members.
+//   - No replica campaigns while votes may be in flight, because it would discard them.
+//   - After an election timeout, raft's own timers take over.
+//
+// A frozen member or a dead machine closes no connections, so raft's own timers handle those.
+
+const (
+	// redialDivisor: a member has this fraction of the election timeout to reconnect.
+	redialDivisor = 20
+	// failoverTurns is the number of turns in an election timeout.
+	failoverTurns = 8
+)
+
+// failover starts elections in the groups whose leader's member is unreachable.
+type failover struct {
+	h    *Host
+	wake chan struct{}
+
+	mu struct {
+		sync.Mutex
+		// suspects are the members that have lost a connection since run last checked.
+		suspects map[uint64]struct{}
+	}
+}
+
+// outage is the progress of the failover from one member.
+type outage struct {
+	turn   int
+	next   time.Time
+	groups []orphan
+}
+
+// orphan is a local voter whose leader is on the unreachable member.
+type orphan struct {
+	shard, replica, leader uint64
+	// term is the lost leader's term.
+	term uint64
+	// position is the local replica's index among the remaining voters. Unreachable voters count
+	// too, so that all members compute the same order.
+	position, voters int
+}
+
+func newFailover(h *Host) *failover {
+	f := &failover{h: h, wake: make(chan struct{}, 1)}
+	f.mu.suspects = make(map[uint64]struct{})
+	return f
+}
+
+// connectionLost is called by the mesh when a raft connection has closed. It does not block.
+func (f *failover) connectionLost(member uint64) {
+	if !f.h.cfg.PreVote {
+		return
+	}
+	f.mu.Lock()
+	f.mu.suspects[member] = struct{}{}
+	f.mu.Unlock()
+	select {
+	case f.wake <- struct{}{}:
+	default:
+	}
+}
+
+func (f *failover) run() {
+	outages := make(map[uint64]*outage)
+	timer := time.NewTimer(0)
+	defer timer.Stop()
+	for {
+		select {
+		case <-f.h.ctx.Done():
+			return
+		case <-f.wake:
+		case <-timer.C:
+		}
+		now := time.Now()
+		f.mu.Lock()
+		for member := range f.mu.suspects {
+			if outages[member] == nil {
+				outages[member] = &outage{next: now.Add(f.h.cfg.Election / redialDivisor)}
+			}
+		}
+		clear(f.mu.suspects)
+		f.mu.Unlock()
+		wait := time.Duration(-1)
+		for member, a := range outages {
+			if left := a.next.Sub(now); left > 0 {
+				wait = shorter(wait, left)
+				continue
+			}
+			if a.turn == failoverTurns || !f.h.cfg.Mesh.Lost(member, peer.ChannelRaft) || !f.takeTurn(member, a) {
+				delete(outages, member)
+				continue
+			}
+			turn := f.h.cfg.Election / failoverTurns
+			a.turn, a.next = a.turn+1, now.Add(turn)
+			wait = shorter(wait, turn)
+		}
+		if wait >= 0 {
+			timer.Reset(wait)
+		}
+	}
+}
+
+// shorter returns the shorter of two waits. A negative a means no wait yet.
+func shorter(a, b time.Duration) time.Duration {
+	if a < 0 {
+		return b
+	}
+	return min(a, b)
+}
+
+// takeTurn starts elections in the groups in which it is the local replica's turn. It returns false
+// once all groups have new leaders.
+func (f *failover) takeTurn(member uint64, a *outage) bool {
+	if a.turn == 0 {
+		a.groups = f.orphans(member)
+	}
+	var ticks []raftpb.Message
+	pending := a.groups[:0]
+	for _, o := range a.groups {
+		r := f.h.replica(o.shard)
+		if leader, _, known := f.h.Leader(o.shard); (known && leader != o.leader) || r == nil || r.id != o.replica {
+			continue
+		}
+		pending = append(pending, o)
+		if (a.turn+int(clusterOf(o.shard)))%o.voters == o.position && !r.electing(r.leader.Load(), o.term) {
+			ticks = append(ticks, r.timeoutTicks()...)
+		}
+	}
+	a.groups = pending
+	if len(ticks) > 0 {
+		// This fails only while the host closes.
+		_ = f.h.transport.inject(ticks...)
+	}
+	return len(pending) > 0
+}
+
+// timeoutTicks returns enough ticks to expire the replica's election timer.
+func (r *replica) timeoutTicks() []raftpb.Message {
+	in := r.inside.Load()
+	if in == nil {
+		return nil
+	}
+	asleep := in.Asleep.Load() // read first, so that it cannot exceed ticks
+	return inside.Ticks(r.shard, r.id, r.host.clock.ticks.Load()-asleep, int(2*r.host.cfg.electionTicks()-1))
+}
+
+// orphans lists the local voters whose leader is on the given member.
+func (f *failover) orphans(member uint64) []orphan {
+	if f.h.enter() != nil {
+		return nil
+	}
+	info := f.h.nh.GetNodeHostInfo(dragonboat.NodeHostInfoOption{SkipLogInfo: true})
+	f.h.leave()
+	if info == nil {
+		return nil
+	}
+	var all []orphan
+	gone, here := address(member), address(f.h.cfg.MemberID)
+	for i := range info.ShardInfoList {
+		g := &info.ShardInfoList[i]
+		leader, term, known := f.h.Leader(g.ShardID)
+		if g.Pending || g.IsNonVoting || !known || g.Replicas[leader] != gone {
+			continue
+		}
+		o := orphan{shard: g.ShardID, replica: g.ReplicaID, leader: leader, term: term, voters: len(g.Replicas) - 1}
+		for _, addr := range g.Replicas {
+			// Addresses have a fixed length, so they sort like member IDs.
+			if addr != gone && addr < here {
+				o.position++
+			}
+		}
+		all = append(all, o)
+	}
+	return all
+}

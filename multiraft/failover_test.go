@@ -1,0 +1,68 @@
+package multiraft
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+)
+
+// slowElections makes raft take ten seconds and more to miss a leader by itself.
+func slowElections(cfg *Config) {
+	cfg.Heartbeat, cfg.Election = 100*time.Millisecond, 10*time.Second
+}
+
+// TestALostMemberIsSucceeded: the groups of a member whose process has ended have other leaders
+// long before an election timeout is over, all of them on one member.
+func TestALostMemberIsSucceeded(t *testing.T) {
+	const groups = 20
+	c := newTestCluster(t, 3, slowElections)
+	initial := map[uint64]uint64{1: 1, 2: 2, 3: 3}
+	for shard := uint64(1); shard <= groups; shard++ {
+		for i, n := range c.nodes {
+			n.run(ReplicaConfig{Shard: shard, Initial: initial, QuickFirstElection: i == 0})
+		}
+		require.Equal(t, c.nodes[0], c.propose(shard, "before"))
+	}
+	began := time.Now()
+	c.nodes[0].stop()
+	for shard := uint64(1); shard <= groups; shard++ {
+		c.propose(shard, "after")
+	}
+	require.Less(t, time.Since(began), 9*time.Second)
+	t.Logf("all groups went on after %v", time.Since(began))
+}
+
+// TestALeaderThatOthersSeeStays: a follower that has lost its leader's member alone deposes nobody.
+func TestALeaderThatOthersSeeStays(t *testing.T) {
+	c := newTestCluster(t, 3, slowElections)
+	initial := map[uint64]uint64{1: 1, 2: 2, 3: 3}
+	for i, n := range c.nodes {
+		n.run(ReplicaConfig{Shard: 1, Initial: initial, QuickFirstElection: i == 2})
+	}
+	leader := c.propose(1, "before")
+	_, term, _ := leader.host.Leader(1)
+	lonely := c.nodes[0]
+	if lonely == leader {
+		lonely = c.nodes[1]
+	}
+	f := newFailover(lonely.host)
+	a := &outage{}
+	eventually(t, "it leads in the eyes of the follower", func() bool { return f.takeTurn(leader.id, a) })
+	require.Len(t, a.groups, 1)
+	require.Equal(t, 2, a.groups[0].voters)
+	following := lonely.host.replica(1).leader.Load()
+	for a.turn = 1; a.turn <= failoverTurns; a.turn++ {
+		f.takeTurn(leader.id, a)
+	}
+	eventually(t, "it has left its leader to request pre-votes", func() bool {
+		// Raft does not stand while it has something to apply.
+		f.takeTurn(leader.id, a)
+		a.turn++
+		return lonely.host.replica(1).leader.Load() != following
+	})
+	require.Equal(t, leader, c.propose(1, "after"))
+	_, now, _ := leader.host.Leader(1)
+	require.Equal(t, term, now)
+	c.converged(1, []string{"before", "after"}, c.nodes...)
+}

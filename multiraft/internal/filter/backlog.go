@@ -1,0 +1,151 @@
+package filter
+
+import (
+	"sync"
+	"sync/atomic"
+
+	"github.com/lni/dragonboat/v4/raftpb"
+)
+
+// maxBacklog is the default of Backlog.Limit.
+const maxBacklog = 128 << 20
+
+// Backlog limits the memory of entries that local followers have received and not yet applied. It
+// matters when the disk is stalled or slower than the leaders' disks.
+//
+// Dragonboat limits only each replica's queue separately. Its limit for the in-memory log makes a
+// leader reject proposals for at least ten election timeouts, so one slow member would stop all
+// writes. Instead, a member removes the entries from incoming appends while its backlog is full.
+//
+//   - The result is a valid empty append. The follower still votes, confirms reads and keeps its
+//     leader. Its response shows the leader which entries to send again.
+//   - A quorum without this member commits at full speed.
+//   - A replica that holds no entries accepts an append of any size, until the backlog is twice the
+//     limit. A stuck replica therefore does not starve the others.
+//   - Entries count until they are applied, overwritten or replaced by a snapshot. Entries that
+//     raft rejects count until its next step.
+//
+// Leaders need no such limit. shard.Limits bounds their unapplied proposals, and multiraft bounds
+// the send queue per member. Followers that are further behind are served from disk.
+type Backlog struct {
+	// Limit is for all replicas together, in bytes.
+	Limit int64
+	total atomic.Int64
+}
+
+// held is one replica's share of the backlog.
+type held struct {
+	sync.Mutex
+	// queued is the bytes that have arrived since raft's last step. logged is the unapplied entries
+	// from earlier steps, in log order.
+	queued  int64
+	logged  []heldEntries
+	stopped bool
+}
+
+// heldEntries is a run of entries that ends at the index last.
+type heldEntries struct {
+	last  uint64
+	bytes int64
+}
+
+func entryBytes(entries []raftpb.Entry) (bytes int64) {
+	for i := range entries {
+		bytes += int64(len(entries[i].Cmd))
+	}
+	return bytes
+}
+
+// limitBacklog removes the entries from appends that exceed the backlog. It also drops the memory
+// reports that followers of older releases send, which would make the local leader stop proposing.
+func (c *Chain) limitBacklog(b Batch) Batch {
+	return b.without(func(m *raftpb.Message) bool {
+		if m.Type == raftpb.Replicate && len(m.Entries) > 0 {
+			if r := c.cfg.Replica(m.ShardID); r != nil && r.ID == m.To && !c.Backlog.admit(r, entryBytes(m.Entries)) {
+				m.Entries = nil
+				c.Deferred.Add(1)
+			}
+		}
+		return m.Type == raftpb.RateLimit
+	})
+}
+
+// Bytes returns the current size of the backlog.
+func (b *Backlog) Bytes() int64 { return b.total.Load() }
+
+// admit counts incoming entries if they fit.
+func (b *Backlog) admit(r *Replica, bytes int64) bool {
+	h := &r.held
+	h.Lock()
+	defer h.Unlock()
+	total := b.total.Load()
+	fits := total+bytes <= b.Limit
+	if h.queued == 0 && len(h.logged) == 0 {
+		fits = total < 2*b.Limit
+	}
+	if h.stopped || !fits {
+		return false
+	}
+	h.queued += bytes
+	b.total.Add(bytes)
+	return true
+}
+
+// Stepped records what raft appends to a replica's log after it has processed its queue. The step
+// worker calls it. A leader's own entries do not count.
+func (b *Backlog) Stepped(r *Replica, u *raftpb.Update, leading bool) {
+	h := &r.held
+	h.Lock()
+	defer h.Unlock()
+	b.total.Add(-h.queued)
+	h.queued = 0
+	if !raftpb.IsEmptySnapshot(u.Snapshot) {
+		b.dropLocked(h, 0, len(h.logged))
+	}
+	if len(u.EntriesToSave) == 0 {
+		return
+	}
+	first := len(h.logged)
+	for first > 0 && h.logged[first-1].last >= u.EntriesToSave[0].Index {
+		first--
+	}
+	b.dropLocked(h, first, len(h.logged))
+	if bytes := entryBytes(u.EntriesToSave); !leading && !h.stopped && bytes > 0 {
+		last := len(u.EntriesToSave) - 1
+		for len(u.EntriesToSave[last].Cmd) == 0 {
+			last-- // state machines do not see empty entries
+		}
+		h.logged = append(h.logged, heldEntries{u.EntriesToSave[last].Index, bytes})
+		b.total.Add(bytes)
+	}
+}
+
+// Applied releases a replica's entries up to an index. The apply worker calls it.
+func (b *Backlog) Applied(r *Replica, index uint64) {
+	h := &r.held
+	h.Lock()
+	defer h.Unlock()
+	n := 0
+	for n < len(h.logged) && h.logged[n].last <= index {
+		n++
+	}
+	b.dropLocked(h, 0, n)
+}
+
+// Stopped releases all entries of a replica, and admits no more for it.
+func (b *Backlog) Stopped(r *Replica) {
+	h := &r.held
+	h.Lock()
+	defer h.Unlock()
+	h.stopped = true
+	b.total.Add(-h.queued)
+	h.queued = 0
+	b.dropLocked(h, 0, len(h.logged))
+}
+
+func (b *Backlog) dropLocked(h *held, from, to int) {
+	for _, e := range h.logged[from:to] {
+		b.total.Add(-e.bytes)
+	}
+	h.logged = append(h.logged[:from], h.logged[to:]...)
+}

@@ -1,0 +1,177 @@
+package filter
+
+import (
+	"context"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/lni/dragonboat/v4/raftpb"
+
+	"github.com/kvd-io/kvd/multiraft/internal/quiesce"
+	"github.com/kvd-io/kvd/multiraft/peer"
+)
+
+// Config is what the filters need from their host. No function may block.
+type Config struct {
+	// Heartbeat is the configured interval, and Tick the interval at which leaders send heartbeats.
+	// IdleAfter is how long a group's heartbeats must stay the same before some are withheld.
+	Heartbeat, Tick, Election, IdleAfter time.Duration
+	PreVote                              bool
+
+	Mesh Mesh
+	Log  func() Log
+	// Ticks returns the number of the current tick.
+	Ticks func() uint64
+	// Replica returns the local replica of a shard, or nil. Tracker returns its quiescence state,
+	// or nil if there is no replica or the shard belongs to the host cluster.
+	Replica func(shard uint64) *Replica
+	Tracker func(shard uint64) *quiesce.Tracker
+	// Leader and Home are multiraft's Host.Leader and Config.Home.
+	Leader func(shard uint64) (replica, term uint64, known bool)
+	Home   func(shard, replica uint64) (member uint64, known bool)
+	// OnTransfer is called when a leader asks the local replica of a shard to take over.
+	OnTransfer func(shard uint64)
+}
+
+// Mesh is the part of peer.Mesh that the filters use.
+type Mesh interface {
+	Connected(member uint64, ch peer.Channel) (since time.Time, err error)
+	Lost(member uint64, ch peer.Channel) bool
+}
+
+// Log is the part of logstore.Store that the filters use.
+type Log interface {
+	Last(shard, replica uint64) (uint64, error)
+	Unsynced(shard, replica, term, index uint64) <-chan struct{}
+}
+
+// Replica is the filters' state of one local replica.
+type Replica struct {
+	ID      uint64
+	Leading func() bool
+
+	held    held
+	lagging laggingFollowers
+}
+
+// Batch is the messages of one frame to or from a member. Filters pass it by value, because a
+// pointer would escape to the heap.
+type Batch struct {
+	Messages []raftpb.Message
+	Member   uint64
+	Now      time.Time
+	// NewSender is set if an incoming message is the first from its replica.
+	NewSender bool
+	// Err is why an outgoing batch cannot be sent, or why an incoming message was rejected.
+	Err error
+}
+
+// without removes messages in place. It calls drop once for each message, in order.
+func (b Batch) without(drop func(*raftpb.Message) bool) Batch {
+	kept := 0
+	for i := range b.Messages {
+		if drop(&b.Messages[i]) {
+			continue
+		}
+		if kept != i {
+			b.Messages[kept] = b.Messages[i]
+		}
+		kept++
+	}
+	clear(b.Messages[kept:])
+	b.Messages = b.Messages[:kept]
+	return b
+}
+
+// Chain holds the filter state of one host. It is safe for concurrent use.
+type Chain struct {
+	Backlog Backlog
+	// Heartbeats counts the heartbeats that were sent, Withheld those that were not, Injected the
+	// messages that Due returned, and Deferred the appends whose entries were removed.
+	Heartbeats, Withheld, Injected, Deferred atomic.Uint64
+
+	ctx        context.Context
+	cfg        Config
+	lost       lostAppends
+	heartbeats receivedHeartbeats
+	preVotes   sentPreVotes
+	senders    senders
+}
+
+// NewChain returns the filters of a host. Filters stop waiting when ctx ends.
+func NewChain(ctx context.Context, cfg Config) *Chain {
+	c := &Chain{ctx: ctx, cfg: cfg, Backlog: Backlog{Limit: maxBacklog}}
+	c.lost.members = map[uint64]map[replicaKey]lostAppend{}
+	c.heartbeats.members = map[uint64]*memberHeartbeats{}
+	c.preVotes.shards = map[uint64]preVote{}
+	c.senders.shards = map[uint64]map[uint64]uint64{}
+	return c
+}
+
+// Receive filters incoming messages. The connection's reader calls it, and delivers the remaining
+// messages even if Err is set.
+func (c *Chain) Receive(b Batch) Batch {
+	for i := len(filters) - 1; i >= 0 && len(b.Messages) > 0; i-- {
+		if receive := filters[i].receive; receive != nil {
+			b = receive(c, b)
+		}
+	}
+	return b
+}
+
+// Due returns the messages to deliver to local replicas now. The transport calls it once per tick.
+func (c *Chain) Due(now time.Time) (all []raftpb.Message) {
+	for _, f := range slices.Backward(filters[:]) {
+		if f.inject != nil {
+			all = append(all, f.inject(c, now)...)
+		}
+	}
+	c.Injected.Add(uint64(len(all)))
+	return all
+}
+
+// Forget releases the state of a shard. Config.Replica must no longer return its replica.
+func (c *Chain) Forget(shard uint64) {
+	c.heartbeats.forgetShard(shard)
+	c.preVotes.forget(shard)
+	c.senders.forget(shard)
+}
+
+// ConnectionLost must be called when a raft connection to or from a member has closed.
+func (c *Chain) ConnectionLost(member uint64) { c.heartbeats.forgetMember(member) }
+
+// unreachable reports whether there is no raft connection to or from a member.
+func (c *Chain) unreachable(member uint64) bool { return c.cfg.Mesh.Lost(member, peer.ChannelRaft) }
+
+// Link holds the filter state of one of Dragonboat's connections to a member. Only that
+// connection's sender goroutine uses it.
+type Link struct {
+	chain *Chain
+	// since is when the mesh established the connection that the other fields describe.
+	since      time.Time
+	appends    map[uint64]sentAppend
+	acks       map[replicaKey]sentAck
+	heartbeats map[replicaKey]sentHeartbeat
+	// lastSent is when any message was last sent, and lastSweep when heartbeats was last pruned.
+	lastSent, lastSweep time.Time
+}
+
+type replicaKey struct{ shard, replica uint64 }
+
+// NewLink returns the filters for a new connection.
+func (c *Chain) NewLink() *Link {
+	return &Link{
+		chain: c, appends: map[uint64]sentAppend{}, acks: map[replicaKey]sentAck{}, heartbeats: map[replicaKey]sentHeartbeat{},
+	}
+}
+
+// Send filters outgoing messages. If Err is set in the result, the caller must send nothing.
+func (l *Link) Send(b Batch) Batch {
+	for i := 0; i < len(filters) && b.Err == nil; i++ {
+		if send := filters[i].send; send != nil {
+			b = send(l, b)
+		}
+	}
+	return b
+}

@@ -1,0 +1,168 @@
+package filter
+
+import (
+	"maps"
+	"sync"
+	"time"
+
+	"github.com/lni/dragonboat/v4/raftpb"
+
+	"github.com/kvd-io/kvd/multiraft/internal/quiesce"
+)
+
+// A follower of an idle group gets two or three heartbeats per election timeout instead of five.
+//
+//   - A heartbeat that confirms a read is never withheld or replayed. Read leases use only those.
+//   - A group is idle toward a follower after Config.IdleAfter without appends and without a change
+//     of leader, term or commit index. A lagging follower therefore gets all heartbeats.
+//   - Two heartbeats per election timeout keep a follower from campaigning, and two responses keep
+//     the leader from stepping down.
+//   - A failed member is detected as quickly as without the filter. Its connections close, nothing
+//     is replayed, and followers campaign one to two election timeouts after the last heartbeat.
+//   - A member that stalls must not lose its idle groups sooner than its busy ones. So at least one
+//     message per tick passes, and silence indicates a stall. After silenceTicks of silence, the
+//     receiver replays that member's last heartbeats and responses once. Timers then run as if
+//     nothing had been withheld, and expire at most silenceTicks+1 ticks late.
+//
+// kvd does not use Dragonboat's own quiescence, in which an idle group sends nothing. There,
+// followers do not detect a failed leader, a follower that wakes up deposes the leader, and a
+// proposal whose first message is lost wakes no replica.
+
+const (
+	// silenceTicks is after how many ticks without a message a member counts as stalled. A busy
+	// member is sometimes one tick late. A false alarm costs one message per group.
+	silenceTicks = 2
+	// sweepElections is after how many election timeouts a link forgets the groups that are gone.
+	sweepElections = 60
+)
+
+// sentHeartbeat is the last heartbeat to a follower on a link.
+type sentHeartbeat struct {
+	from, term, commit uint64
+	// since is when the leader first sent these values, and at when it last sent them.
+	since, at time.Time
+}
+
+// withholdHeartbeats drops some of the heartbeats of idle groups.
+func (l *Link) withholdHeartbeats(b Batch) Batch {
+	if election := l.chain.cfg.Election; b.Now.Sub(l.lastSweep) >= sweepElections*election {
+		l.lastSweep = b.Now
+		maps.DeleteFunc(l.heartbeats, func(_ replicaKey, s sentHeartbeat) bool { return b.Now.Sub(s.at) >= election })
+	}
+	var sent uint64
+	rest := b.without(func(m *raftpb.Message) bool {
+		switch m.Type {
+		case raftpb.Replicate:
+			delete(l.heartbeats, replicaKey{m.ShardID, m.To})
+		case raftpb.Heartbeat:
+			if quiesce.PlainHeartbeat(m) && l.redundant(m, b.Now) {
+				return true
+			}
+			sent++
+		}
+		l.lastSent = b.Now
+		return false
+	})
+	l.chain.Heartbeats.Add(sent)
+	l.chain.Withheld.Add(uint64(len(b.Messages) - len(rest.Messages)))
+	return rest
+}
+
+// redundant reports whether a heartbeat can be withheld, and otherwise records it as sent.
+func (l *Link) redundant(m *raftpb.Message, now time.Time) bool {
+	cfg, follower := &l.chain.cfg, replicaKey{m.ShardID, m.To}
+	s, known := l.heartbeats[follower]
+	if !known || s.from != m.From || s.term != m.Term || s.commit != m.Commit {
+		l.heartbeats[follower] = sentHeartbeat{from: m.From, term: m.Term, commit: m.Commit, since: now, at: now}
+		return false
+	}
+	jitter := cfg.Tick / 2 // a tick can be early
+	if now.Sub(s.since) >= cfg.IdleAfter && now.Sub(s.at) < cfg.Election/2-jitter && now.Sub(l.lastSent) < cfg.Tick-jitter {
+		return true
+	}
+	s.at = now
+	l.heartbeats[follower] = s
+	return false
+}
+
+// receivedHeartbeats holds the last heartbeats and heartbeat responses from each member.
+type receivedHeartbeats struct {
+	mu      sync.Mutex
+	members map[uint64]*memberHeartbeats
+}
+
+type memberHeartbeats struct {
+	// heard is when the member's last message arrived. replayed is set if a replay followed it.
+	heard    time.Time
+	replayed bool
+	shards   map[uint64]receivedHeartbeat
+}
+
+// receivedHeartbeat omits the commit index, so that a replay is valid for any state of the log.
+type receivedHeartbeat struct {
+	at             time.Time
+	kind           raftpb.MessageType
+	to, from, term uint64
+}
+
+// recordHeartbeats keeps what replayHeartbeats needs, only for shards that have a local replica.
+func (c *Chain) recordHeartbeats(b Batch) Batch {
+	c.heartbeats.mu.Lock()
+	defer c.heartbeats.mu.Unlock()
+	member := c.heartbeats.members[b.Member]
+	if member == nil {
+		member = &memberHeartbeats{shards: make(map[uint64]receivedHeartbeat)}
+		c.heartbeats.members[b.Member] = member
+	}
+	member.heard, member.replayed = b.Now, false
+	for i := range b.Messages {
+		m := &b.Messages[i]
+		if !quiesce.PlainHeartbeat(m) {
+			continue
+		}
+		if _, known := member.shards[m.ShardID]; known || c.cfg.Replica(m.ShardID) != nil {
+			member.shards[m.ShardID] = receivedHeartbeat{at: b.Now, kind: m.Type, to: m.To, from: m.From, term: m.Term}
+		}
+	}
+	return b
+}
+
+// replayHeartbeats returns the last heartbeats and responses of members that have just stalled. It
+// skips a message that the member had already stopped sending an election timeout before the stall.
+// It replays nothing once the stall itself has lasted for an election timeout.
+func (c *Chain) replayHeartbeats(now time.Time) (all []raftpb.Message) {
+	c.heartbeats.mu.Lock()
+	defer c.heartbeats.mu.Unlock()
+	for _, member := range c.heartbeats.members {
+		silence := now.Sub(member.heard)
+		if member.replayed || silence < silenceTicks*c.cfg.Tick {
+			continue
+		}
+		member.replayed = true
+		if silence >= c.cfg.Election {
+			clear(member.shards)
+		}
+		for shard, last := range member.shards {
+			if member.heard.Sub(last.at) >= c.cfg.Election {
+				delete(member.shards, shard)
+				continue
+			}
+			all = append(all, raftpb.Message{Type: last.kind, ShardID: shard, To: last.to, From: last.from, Term: last.term})
+		}
+	}
+	return all
+}
+
+func (r *receivedHeartbeats) forgetMember(member uint64) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	delete(r.members, member)
+}
+
+func (r *receivedHeartbeats) forgetShard(shard uint64) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, member := range r.members {
+		delete(member.shards, shard)
+	}
+}

@@ -1,0 +1,74 @@
+package filter
+
+import (
+	"sync"
+	"time"
+
+	"github.com/lni/dragonboat/v4/raftpb"
+
+	"github.com/kvd-io/kvd/multiraft/peer"
+)
+
+// maxLostAppends limits the records per member, because a removed member never reconnects.
+const maxLostAppends = 1 << 16
+
+// lostAppends records the appends that could not be sent, by member and receiving replica.
+type lostAppends struct {
+	mu      sync.Mutex
+	members map[uint64]map[replicaKey]lostAppend
+}
+
+type lostAppend struct{ leader, term uint64 }
+
+// requireConnection fails the batch if the member is not connected. After a reconnect it resets the
+// link, because the messages on the previous connection may have been lost.
+func (l *Link) requireConnection(b Batch) Batch {
+	since, err := l.chain.cfg.Mesh.Connected(b.Member, peer.ChannelRaft)
+	if b.Err = err; err != nil {
+		l.SendFailed(b)
+	} else if since != l.since {
+		*l = *l.chain.NewLink()
+		l.since = since
+	}
+	return b
+}
+
+// SendFailed must be called with a result of Send that the mesh has rejected.
+func (l *Link) SendFailed(b Batch) {
+	lost := &l.chain.lost
+	lost.mu.Lock()
+	defer lost.mu.Unlock()
+	for i := range b.Messages {
+		m := &b.Messages[i]
+		if m.Type != raftpb.Replicate || len(lost.members[b.Member]) >= maxLostAppends {
+			continue
+		}
+		if lost.members[b.Member] == nil {
+			lost.members[b.Member] = make(map[replicaKey]lostAppend)
+		}
+		lost.members[b.Member][replicaKey{m.ShardID, m.To}] = lostAppend{m.From, m.Term}
+	}
+}
+
+// retryLostAppends gives a leader one heartbeat response from each follower that has missed an
+// append and is connected again. The leader then resends the entries.
+//
+// Normally a real response does that. But while a leader has a read to confirm, it sends heartbeats
+// only to voters, and a read that was pending when the last other voter left is never confirmed. A
+// learner that joins such a group and misses the first append would never hear from the leader.
+func (c *Chain) retryLostAppends(time.Time) (responses []raftpb.Message) {
+	c.lost.mu.Lock()
+	defer c.lost.mu.Unlock()
+	for member, all := range c.lost.members {
+		if c.unreachable(member) {
+			continue
+		}
+		for to, lost := range all {
+			responses = append(responses, raftpb.Message{
+				Type: raftpb.HeartbeatResp, ShardID: to.shard, From: to.replica, To: lost.leader, Term: lost.term,
+			})
+		}
+		delete(c.lost.members, member)
+	}
+	return responses
+}

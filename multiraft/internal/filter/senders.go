@@ -1,0 +1,76 @@
+package filter
+
+import (
+	"cmp"
+	"fmt"
+	"sync"
+
+	"github.com/lni/dragonboat/v4/raftpb"
+)
+
+// senders maps the remote replicas of local shards to the members that their messages came from.
+type senders struct {
+	mu     sync.Mutex
+	shards map[uint64]map[uint64]uint64
+}
+
+// MemberOf returns the member from which a replica's messages have arrived.
+func (c *Chain) MemberOf(shard, replica uint64) (member uint64, seen bool) {
+	c.senders.mu.Lock()
+	defer c.senders.mu.Unlock()
+	member, seen = c.senders.shards[shard][replica]
+	return member, seen
+}
+
+// checkSenders drops messages that do not come from their replica's member. It also drops those of
+// replicas that do not exist yet, whose sender would later be mistaken for their member. The other
+// messages of the batch pass, because they may belong to another tenant.
+func (c *Chain) checkSenders(b Batch) Batch {
+	var last replicaKey
+	var accepted bool
+	rest := b.without(func(m *raftpb.Message) bool {
+		if from := (replicaKey{m.ShardID, m.From}); from != last {
+			ok, first, err := c.checkSender(b.Member, from)
+			last, accepted, b.NewSender, b.Err = from, ok, b.NewSender || first, cmp.Or(b.Err, err)
+		}
+		return !accepted
+	})
+	b.Messages = rest.Messages
+	return b
+}
+
+// checkSender reports whether a member may send for a replica, and whether that is its first time.
+func (c *Chain) checkSender(member uint64, from replicaKey) (accepted, first bool, err error) {
+	if local := c.cfg.Replica(from.shard); local != nil && local.ID == from.replica {
+		return false, false, fmt.Errorf("multiraft: replica %d of shard %d is this member's own", from.replica, from.shard)
+	}
+	previous, seen := c.MemberOf(from.shard, from.replica)
+	if seen && previous == member {
+		return true, false, nil
+	}
+	home, known := c.cfg.Home(from.shard, from.replica)
+	if !known {
+		home = cmp.Or(previous, member)
+	}
+	switch {
+	case home == 0:
+		return false, false, nil
+	case home != member:
+		return false, false, fmt.Errorf("multiraft: replica %d of shard %d is on member %016x", from.replica, from.shard, home)
+	}
+	if c.cfg.Replica(from.shard) != nil {
+		c.senders.mu.Lock()
+		defer c.senders.mu.Unlock()
+		if c.senders.shards[from.shard] == nil {
+			c.senders.shards[from.shard] = map[uint64]uint64{}
+		}
+		c.senders.shards[from.shard][from.replica] = member
+	}
+	return true, true, nil
+}
+
+func (s *senders) forget(shard uint64) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	delete(s.shards, shard)
+}

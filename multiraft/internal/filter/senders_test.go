@@ -1,0 +1,51 @@
+package filter
+
+import (
+	"testing"
+
+	"github.com/lni/dragonboat/v4/raftpb"
+	"github.com/stretchr/testify/require"
+)
+
+// A replica's messages are accepted only from its member, as soon as that member is known.
+func TestReplicasSpeakFromTheirMembers(t *testing.T) {
+	homes := map[uint64]uint64{}
+	h := newTestHost(t)
+	h.cfg.Home = func(_, replica uint64) (uint64, bool) {
+		member, known := homes[replica]
+		return member, known
+	}
+	heard := func(member, replica uint64) (int, error) {
+		b := h.Receive(Batch{Member: member, Messages: []raftpb.Message{{ShardID: 7, From: replica}, {ShardID: 7, From: replica}}})
+		return len(b.Messages), b.Err
+	}
+	_, err := heard(8, 1)
+	require.ErrorContains(t, err, "this member's own")
+
+	homes[2] = 20
+	_, err = heard(30, 2)
+	require.ErrorContains(t, err, "is on member")
+	n, err := heard(20, 2)
+	require.NoError(t, err)
+	require.Equal(t, 2, n)
+
+	homes[3] = 0
+	n, err = heard(30, 3)
+	require.NoError(t, err)
+	require.Zero(t, n, "it does not exist yet")
+	homes[3] = 40
+	n, err = heard(40, 3)
+	require.NoError(t, err)
+	require.Equal(t, 2, n)
+
+	// While the home is unknown, the first sender is accepted.
+	_, err = heard(30, 4)
+	require.NoError(t, err)
+	_, err = heard(50, 4)
+	require.ErrorContains(t, err, "is on member")
+	homes[4] = 50
+	_, err = heard(50, 4)
+	require.NoError(t, err)
+	_, err = heard(30, 4)
+	require.ErrorContains(t, err, "is on member")
+}

@@ -1,0 +1,46 @@
+// Package quiesce decides how many raft ticks a tenant's replica gets. Most groups on a host with a
+// thousand tenants have no work, and their ticks would be most of the host's load. The host
+// cluster's groups get every tick.
+//
+// A replica is in one [State]. At each tick, [Tracker.Step] looks the state up in the table in
+// states.go. With the default timeouts, a tick is 200 ms and the states have these effects:
+//
+//	state      meaning                                       leader ticks  follower ticks
+//	-----      -------                                       ------------  --------------
+//	Active     none of the others                            every tick    every tick
+//	Throttled  active on an overloaded host                  1 in 3        1 in 5
+//	Idle       only heartbeats for two election timeouts     1 in 3        1 in 5
+//	Asleep     idle, and no member of the group has clients  1 in 15       none
+//	Waking     asleep, but a client has connected here       every tick    none; wakes the leader
+//	Overdue    asleep, but the leader's heartbeat is late    -             none; wakes the leader
+//
+// Waking and Overdue last for one tick. [Overload] decides when the host is overloaded. The package
+// has no clock, goroutine or network access.
+//
+// # Safety
+//
+// A replica with fewer ticks campaigns later and keeps its leader for longer. Safety depends on
+// neither. No replica gets additional ticks here, which read leases do depend on.
+//
+// # Liveness
+//
+//   - An idle or throttled leader sends a heartbeat every 3/5 of an election timeout, so it keeps
+//     followers that get every tick, including those of older releases.
+//   - Any request causes messages other than plain heartbeats, which make all replicas active.
+//   - A replica that hears nothing for longer than expected becomes active. Replacing a frozen
+//     leader therefore takes one or two ticks longer if the group is idle, 3 seconds longer if it
+//     is asleep, and five times as long while the host is overloaded. A leader whose process has
+//     exited is replaced immediately in every state.
+//   - Without pre-votes all replicas stay active, because a replica that starts must hear from its
+//     leader in time.
+//
+// # Falling asleep
+//
+// All replicas must agree. An idle follower without clients marks its heartbeat responses. An idle
+// leader without clients that has a marked response to each of its last heartbeats marks the next
+// ones, which announces the longer interval. Older releases ignore marks and send none, so their
+// groups stay awake, and so does a group with a replica that does not respond.
+//
+// A follower wakes the leader by responding to the last heartbeat again, without the mark. It does
+// that before it gets ticks again, so one lost heartbeat does not cause an election.
+package quiesce

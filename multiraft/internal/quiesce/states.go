@@ -1,0 +1,88 @@
+package quiesce
+
+// State is a replica's level of activity. The package documentation describes the states.
+type State uint8
+
+const (
+	Active State = iota
+	Throttled
+	Idle
+	Asleep
+	Waking
+	Overdue
+)
+
+// Quiescent reports whether a replica in this state has no work, and therefore has short queues.
+func (s State) Quiescent() bool { return s == Idle || s == Asleep || s == Waking }
+
+// conditions is a set of facts about a replica at one tick.
+type conditions uint8
+
+const (
+	// quiet: the replica knows its leader, and has had no activity for quietElections.
+	quiet conditions = 1 << iota
+	// sleepAnnounced: the leader's heartbeats are marked.
+	sleepAnnounced
+	// onTimeForIdle and onTimeForSleep: the last message is as recent as that state expects.
+	onTimeForIdle
+	onTimeForSleep
+	// noClients: this member has no clients of the group.
+	noClients
+	follower
+	overloaded
+)
+
+// rate is how often a replica gets a tick.
+type rate uint8
+
+const (
+	noTicks rate = iota
+	everyTick
+	idleHeartbeat  // once in 3/5 of an election timeout
+	sleepHeartbeat // once in sleepFactor idle heartbeats
+	everyElection  // once in an election timeout
+)
+
+const (
+	// quietElections is after how many election timeouts without activity a replica is idle.
+	quietElections = 2
+	// sleepFactor is the ratio of the heartbeat intervals of a sleeping and an idle leader.
+	sleepFactor = 5
+)
+
+// rule is one row of the table.
+type rule struct {
+	state State
+	when  conditions
+	// leader also applies to a replica that knows no leader.
+	leader, follower rate
+	// wakeLeader makes a follower respond to the last heartbeat again.
+	wakeLeader bool
+}
+
+// table defines the state machine. The first rule whose conditions all hold applies.
+var table = [...]rule{
+	{Asleep, quiet | sleepAnnounced | onTimeForSleep | noClients, sleepHeartbeat, noTicks, false},
+	{Waking, quiet | sleepAnnounced | onTimeForSleep, everyTick, noTicks, true},
+	{Overdue, quiet | sleepAnnounced | follower, noTicks, noTicks, true},
+	{Idle, quiet | onTimeForIdle, idleHeartbeat, everyElection, false},
+	{Throttled, overloaded, idleHeartbeat, everyElection, false},
+	{Active, 0, everyTick, everyTick, false},
+}
+
+func (c conditions) rule() *rule {
+	i := 0
+	for c&table[i].when != table[i].when {
+		i++
+	}
+	return &table[i]
+}
+
+// interval returns the number of ticks from one delivered tick to the next, or 0 for noTicks.
+// election is the election timeout in ticks.
+func (r rate) interval(election uint64) uint64 {
+	heartbeat := max(election*3/5, 1)
+	return [...]uint64{
+		noTicks: 0, everyTick: 1, idleHeartbeat: heartbeat, sleepHeartbeat: sleepFactor * heartbeat, everyElection: election,
+	}[r]
+}
