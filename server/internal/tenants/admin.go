@@ -41,9 +41,9 @@ type Admin struct {
 	keeper *keeper
 	door   *Door
 	survey *survey
-	// creating is a queue of one for new records. Concurrent ones would all take the same number,
-	// and all but one would have to be proposed again.
-	creating chan struct{}
+	// creations staggers new records. Concurrent ones would all take the same number, and all but
+	// one would have to be proposed again.
+	creations stagger
 }
 
 // Create implements kvdpb.TenantAdminServer.
@@ -69,12 +69,11 @@ func (a *Admin) found(ctx context.Context, name string, shape func(*clusterstate
 		return nil, err
 	}
 	a.awaitLevel(ctx)
-	select {
-	case a.creating <- struct{}{}:
-		defer func() { <-a.creating }()
-	case <-ctx.Done():
-		return nil, status.FromContextError(ctx.Err()).Err()
+	done, err := a.creations.wait(ctx)
+	if err != nil {
+		return nil, status.FromContextError(err).Err()
 	}
+	defer done()
 	// Room for the ids of its members.
 	id := 1 + rand.Uint64N(math.MaxInt64-math.MaxUint32)
 	err = change(ctx, a.cfg.First, func(v *clusterstate.View) (*kvdpb.ChangeTenants, error) {

@@ -100,7 +100,7 @@ func New(cfg Config) *Tenants {
 	d := newDoor(&cfg, k)
 	k.ports = d.ports
 	s := &survey{cfg: &cfg, keeper: k}
-	admin := &Admin{cfg: &cfg, keeper: k, door: d, survey: s, creating: make(chan struct{}, 1)}
+	admin := &Admin{cfg: &cfg, keeper: k, door: d, survey: s, creations: newStagger()}
 	return &Tenants{Admin: admin, Door: d, keeper: k, survey: s, steward: &steward{cfg: &cfg, survey: s}}
 }
 

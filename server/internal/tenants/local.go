@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"go.uber.org/zap"
+	"golang.org/x/sync/semaphore"
 
 	"github.com/kvd-io/kvd/internal/durable"
 	"github.com/kvd-io/kvd/internal/pause"
@@ -43,9 +44,9 @@ type local struct {
 	// news is rung when the record has changed, urgent when somebody waits for the seat.
 	news, urgent chan struct{}
 	// writing is held by who makes the directory of a snapshot, and by who throws it away.
-	writing sync.Mutex
+	writing *semaphore.Weighted
 	// working is held by the one task that uses the seat in the background.
-	working sync.Mutex
+	working *semaphore.Weighted
 
 	mu struct {
 		sync.Mutex
@@ -65,6 +66,7 @@ type run struct {
 
 func newLocal(k *keeper, t *kvdpb.Tenant, member uint64) *local {
 	l := &local{k: k, member: member, dir: filepath.Join(k.cfg.Dir, DirName(t.Number, member)), news: make(chan struct{}, 1), urgent: make(chan struct{}, 1)}
+	l.writing, l.working = semaphore.NewWeighted(1), semaphore.NewWeighted(1)
 	l.ctx, l.cancel = context.WithCancel(k.ctx)
 	l.record.Store(t)
 	l.guests.admitUnder(t.DoorVersion)
@@ -266,22 +268,23 @@ func (l *local) serve(r *run) {
 		}
 	}
 	l.set(nil, nil)
-	l.working.Lock() // for the task that may still use it
-	defer l.working.Unlock()
+	// A background task may still use the seat. Its context has ended, so the wait is short.
+	_ = l.working.Acquire(context.Background(), 1)
+	l.working.Release(1)
 }
 
 // background runs a task with the seat, unless that does not serve or has one.
 func (l *local) background(task func(context.Context, Seat)) bool {
-	if !l.working.TryLock() {
+	if !l.working.TryAcquire(1) {
 		return false
 	}
 	r := l.serving()
 	if r == nil {
-		l.working.Unlock()
+		l.working.Release(1)
 		return false
 	}
 	go func() {
-		defer l.working.Unlock()
+		defer l.working.Release(1)
 		task(r.ctx, r.Seat)
 	}()
 	return true
@@ -360,8 +363,10 @@ func (l *local) giveUp(why error) {
 }
 
 func (l *local) throwAway() error {
-	l.writing.Lock()
-	defer l.writing.Unlock()
+	if err := l.writing.Acquire(l.k.ctx, 1); err != nil {
+		return err
+	}
+	defer l.writing.Release(1)
 	ctx, cancel := context.WithTimeout(l.k.ctx, time.Minute)
 	defer cancel()
 	if err := l.k.cfg.Forget(ctx, l.record.Load().Number); err != nil {

@@ -45,10 +45,10 @@ func (k *keeper) seed(ctx context.Context, head *kvdpb.SeatsSeedRequest, file io
 		return 0, err
 	}
 	l := k.seat(head.Number)
-	if l == nil || l.record.Load().State != kvdpb.Tenant_RESTORING || !l.writing.TryLock() {
+	if l == nil || l.record.Load().State != kvdpb.Tenant_RESTORING || !l.writing.TryAcquire(1) {
 		return 0, errors.New("this host is not restoring the tenant")
 	}
-	defer l.writing.Unlock()
+	defer l.writing.Release(1)
 	l.restoring.Store(true)
 	defer l.restoring.Store(false)
 	ctx, cancel := context.WithCancel(ctx)
