@@ -11,32 +11,30 @@ import (
 	"github.com/kvd-io/kvd/server/internal/joining"
 )
 
-// Members move: to a new lease of DHCP, in a new pod, to another host. A member that comes back
-// says in the handshake where it is, and the others call it there at once (multiraft/peer). The
-// member list follows, so that the next run of each member and those that join find it as well:
+// A member's address can change, for example with a new DHCP lease or pod. A restarted member sends
+// its peer URLs in the handshake, and the others dial it there at once (multiraft/peer). The member
+// then updates the member list, so that restarted and joining members find it too:
 //
-//   - The member itself changes it, once it is part of the cluster again, and only to peer URLs at
-//     which another member has reached it.
-//   - Only new flags are news. A run with those of the run before leaves the list alone, and so
-//     does one that others reach by the list: `member update` is never taken back by a process that
-//     was not told of it.
-//   - It does so once in a run. Whoever changes the list meanwhile knows better.
+// It updates the list only after it has rejoined the cluster, and only to URLs at which another
+// member has reached it. It leaves the list unchanged if its flags are those of its previous run,
+// or if the others reach it at the listed URLs, so that a restart never reverts `member update`. It
+// updates the list at most once per run, and not if the list has changed in the meantime.
 
 const (
-	// unreachedAfter is how long a member that starts waits for others that it reaches to connect,
-	// until it says so.
-	unreachedAfter = 5 * time.Second
-	// addressPause is how often a member looks at which URLs others have reached it.
-	addressPause = time.Second
+	// unreachableTimeout is how long a starting member waits for its peers to connect before it
+	// logs a warning.
+	unreachableTimeout = 5 * time.Second
+	// addressInterval is how often a member checks at which URLs its peers have reached it.
+	addressInterval = time.Second
 )
 
-// address is what decides whether a member changes its peer URLs in the member list.
+// address holds the facts that decide whether a member updates its peer URLs in the member list.
 type address struct {
-	// listed are those in the list, own those that the member was given in this run, and former in
-	// the run before; that is empty where nobody knows.
+	// listed are the URLs in the member list, and own those in the flags. former are those in the
+	// flags of the previous run, if they are known.
 	listed, own, former []string
-	// reached are those at which others have connected, with "" for a member that does not say and
-	// so goes by the list. alone: there are no others.
+	// reached are the URLs at which peers have connected. "" stands for a peer that does not report
+	// the URL, and therefore uses the list. alone means that there are no peers.
 	reached []string
 	alone   bool
 }
@@ -44,42 +42,42 @@ type address struct {
 type addressVerdict int
 
 const (
-	listStands addressVerdict = iota
-	listFollows
-	nobodyKnows
+	keepList addressVerdict = iota
+	updateList
+	undecided
 )
 
 func (a *address) verdict() addressVerdict {
 	switch {
 	case sameURLs(a.own, a.listed), sameURLs(a.own, a.former):
-		return listStands
+		return keepList
 	case a.alone && len(a.former) == 0:
-		return listStands
+		return keepList
 	case a.alone:
-		return listFollows
-	case slices.ContainsFunc(a.reached, a.byList):
-		return listStands
+		return updateList
+	case slices.ContainsFunc(a.reached, a.confirmsList):
+		return keepList
 	case joining.SharesURL(a.reached, a.own):
-		return listFollows
+		return updateList
 	}
-	return nobodyKnows
+	return undecided
 }
 
-// byList tells whether a member that came by a URL shows that the list is right. One that is among
-// new flags, too, shows nothing.
-func (a *address) byList(url string) bool {
-	isNews := len(a.former) > 0 && slices.Contains(a.own, url)
-	return url == "" || slices.Contains(a.listed, url) && !isNews
+// confirmsList reports whether a connection to a URL shows that the list is correct. A URL that is
+// also in changed flags shows nothing.
+func (a *address) confirmsList(url string) bool {
+	isNew := len(a.former) > 0 && slices.Contains(a.own, url)
+	return url == "" || slices.Contains(a.listed, url) && !isNew
 }
 
 func sameURLs(a, b []string) bool {
 	return slices.Equal(slices.Sorted(slices.Values(a)), slices.Sorted(slices.Values(b)))
 }
 
-// moveInList brings this member's peer URLs in the member list up to date if it has moved.
-func (m *Member) moveInList(ctx context.Context) {
+// updatePeerURLs updates this member's peer URLs in the member list if the member has moved.
+func (m *Member) updatePeerURLs(ctx context.Context) {
 	a := address{own: m.host.Config.AdvertisePeerURLs.StringSlice(), former: m.host.Runs.PeerURLs()}
-	told := false
+	logged := false
 	for first := true; ; first = false {
 		changed := m.cluster.Placement.Changed()
 		v := m.cluster.Placement.View()
@@ -93,37 +91,37 @@ func (m *Member) moveInList(ctx context.Context) {
 		a.reached, a.alone = m.reachedAt(), len(v.Members) == 1
 		verdict := a.verdict()
 		if !slices.Equal(a.listed, me.PeerUrls) {
-			verdict = listStands
+			verdict = keepList
 		}
 		var retry <-chan time.Time
 		switch verdict {
-		case listFollows:
+		case updateList:
 			_, err := m.cluster.Placement.SetPeerURLs(ctx, m.host.Identity.Member, a.own)
 			if err == nil {
 				m.host.Log.Info("this member has moved: changed its peer URLs in the member list",
 					zap.Strings("peer-urls", a.own), zap.Strings("former-peer-urls", a.listed))
-				m.notePeerURLs(a.own)
+				m.recordPeerURLs(a.own)
 				return
 			}
 			if ctx.Err() != nil {
 				return
 			}
-			// Most likely another member has moved as well, and the list still has it there.
-			if !told {
+			// Most likely another member has moved too, and the list still has it at this address.
+			if !logged {
 				m.host.Log.Warn("this member has moved, but its peer URLs in the member list could not be updated yet",
 					zap.Strings("peer-urls", a.own), zap.Error(err))
 			}
-			told = true
-		case listStands:
+			logged = true
+		case keepList:
 			if !sameURLs(a.own, me.PeerUrls) {
 				m.host.Log.Info(
 					"--initial-advertise-peer-urls differs from this member's peer URLs in the member list; keeping the member list",
 					zap.Strings("peer-urls", me.PeerUrls), zap.Strings("initial-advertise-peer-urls", a.own))
 			}
-			m.notePeerURLs(a.own)
+			m.recordPeerURLs(a.own)
 			return
-		case nobodyKnows:
-			retry = time.After(addressPause)
+		case undecided:
+			retry = time.After(addressInterval)
 		}
 		select {
 		case <-changed:
@@ -134,11 +132,11 @@ func (m *Member) moveInList(ctx context.Context) {
 	}
 }
 
-func (m *Member) notePeerURLs(urls []string) {
+func (m *Member) recordPeerURLs(urls []string) {
 	m.host.LogError("record this member's peer URLs", m.host.Runs.NotePeerURLs(urls))
 }
 
-// reachedAt are the URLs at which other members have connected to this one.
+// reachedAt returns the URLs at which other members have connected to this one.
 func (m *Member) reachedAt() (urls []string) {
 	for _, p := range m.host.Mesh.Peers() {
 		if p.Incoming > 0 {
@@ -148,12 +146,12 @@ func (m *Member) reachedAt() (urls []string) {
 	return urls
 }
 
-// tellWhenUnreached says in the log if members that this one reaches do not connect to it, which
-// then waits for the cluster in vain. It looks until the cluster has answered.
-func (m *Member) tellWhenUnreached(ctx context.Context) {
+// warnIfUnreachable logs a warning if members that this one reaches do not connect back, because
+// the startup then cannot finish. It stops once this member has caught up.
+func (m *Member) warnIfUnreachable(ctx context.Context) {
 	for {
 		select {
-		case <-time.After(unreachedAfter):
+		case <-time.After(unreachableTimeout):
 		case <-m.host.Roster.Confirmed():
 			return
 		case <-ctx.Done():
@@ -171,7 +169,7 @@ func (m *Member) tellWhenUnreached(ctx context.Context) {
 
 func (m *Member) unreachedBy() (members []string) {
 	for _, p := range m.host.Mesh.Peers() {
-		if p.Connected && p.Incoming == 0 && time.Since(p.Since) >= unreachedAfter/2 {
+		if p.Connected && p.Incoming == 0 && time.Since(p.Since) >= unreachableTimeout/2 {
 			members = append(members, fmt.Sprintf("%x", p.Member))
 		}
 	}

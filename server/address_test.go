@@ -12,28 +12,28 @@ import (
 	"github.com/kvd-io/kvd/server/config"
 )
 
-func TestWhoseWordCountsOnAnAddress(t *testing.T) {
+func TestAddressVerdict(t *testing.T) {
 	for _, row := range []struct {
 		what                         string
 		listed, own, former, reached string
 		alone                        bool
 		want                         addressVerdict
 	}{
-		{what: "nothing has changed", listed: "a", own: "a", former: "a", reached: "a", want: listStands},
-		{what: "moved", listed: "a", own: "b", former: "a", reached: "b", want: listFollows},
-		{what: "moved, and nobody was there yet", listed: "a", own: "b", former: "a", want: nobodyKnows},
-		{what: "moved, and was found by other means", listed: "a", own: "b", former: "a", reached: "c", want: nobodyKnows},
-		{what: "moved with its last release", listed: "a", own: "b", reached: "b", want: listFollows},
-		{what: "member update, and flags that stayed", listed: "b", own: "a", former: "a", reached: "a", want: listStands},
-		{what: "member update under the last release, and flags that stayed", listed: "b", own: "a", reached: "b", want: listStands},
-		{what: "two addresses", listed: "a", own: "b", former: "a", reached: "b a", want: listStands},
-		{what: "one of two addresses moved, and the other one is used", listed: "a b", own: "c b", former: "a b", reached: "b", want: listFollows},
-		{what: "one of two addresses is given up, and is used", listed: "a b", own: "c b", former: "a b", reached: "a b", want: listStands},
-		{what: "two addresses with another release before", listed: "a b", own: "c b", reached: "b", want: listStands},
-		{what: "members that do not say", listed: "a", own: "b", former: "a", reached: "-", want: listStands},
-		{what: "in another order", listed: "a b", own: "b a", reached: "c", want: listStands},
-		{what: "alone", listed: "a", own: "b", former: "a", alone: true, want: listFollows},
-		{what: "alone with another release before", listed: "a", own: "b", alone: true, want: listStands},
+		{what: "nothing has changed", listed: "a", own: "a", former: "a", reached: "a", want: keepList},
+		{what: "moved", listed: "a", own: "b", former: "a", reached: "b", want: updateList},
+		{what: "moved, and nobody was there yet", listed: "a", own: "b", former: "a", want: undecided},
+		{what: "moved, and was found by other means", listed: "a", own: "b", former: "a", reached: "c", want: undecided},
+		{what: "moved with its last release", listed: "a", own: "b", reached: "b", want: updateList},
+		{what: "member update, and flags that stayed", listed: "b", own: "a", former: "a", reached: "a", want: keepList},
+		{what: "member update under the last release, and flags that stayed", listed: "b", own: "a", reached: "b", want: keepList},
+		{what: "two addresses", listed: "a", own: "b", former: "a", reached: "b a", want: keepList},
+		{what: "one of two addresses moved, and the other one is used", listed: "a b", own: "c b", former: "a b", reached: "b", want: updateList},
+		{what: "one of two addresses is given up, and is used", listed: "a b", own: "c b", former: "a b", reached: "a b", want: keepList},
+		{what: "two addresses with another release before", listed: "a b", own: "c b", reached: "b", want: keepList},
+		{what: "members that do not say", listed: "a", own: "b", former: "a", reached: "-", want: keepList},
+		{what: "in another order", listed: "a b", own: "b a", reached: "c", want: keepList},
+		{what: "alone", listed: "a", own: "b", former: "a", alone: true, want: updateList},
+		{what: "alone with another release before", listed: "a", own: "b", alone: true, want: keepList},
 	} {
 		reached := strings.Fields(row.reached)
 		if row.reached == "-" {

@@ -91,13 +91,17 @@ func (m *Member) becomeReady(ctx context.Context) error {
 	if err := m.server.StartProbes(); err != nil {
 		return err
 	}
-	if err := m.arrive(ctx); err != nil {
+	c.Go(m.disconnectRemoved)
+	c.Go(m.awaitRemoval)
+	c.Go(m.warnIfUnreachable)
+	if err := m.verifyIdentity(ctx); err != nil {
 		return err
 	}
 	if err := c.Join(ctx); err != nil {
 		return err
 	}
-	m.settled()
+	m.host.Roster.Confirm()
+	c.Go(m.updatePeerURLs)
 	c.Placement.AwaitFirstLevel(ctx)
 	if err := m.server.Verify(ctx); err != nil {
 		return err
@@ -110,7 +114,7 @@ func (m *Member) becomeReady(ctx context.Context) error {
 	}
 	c.Log.Info("ready to serve client requests", zap.String("name", c.Config.Name), zap.Strings("client-urls", c.ClientURLs()))
 	if len(c.Config.Join) > 0 {
-		c.Go(m.voteWhenReady)
+		c.Go(m.promoteWhenReady)
 	}
 	if err := m.openPods(); err != nil {
 		return err

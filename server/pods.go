@@ -10,7 +10,7 @@ import (
 	"github.com/kvd-io/kvd/server/pods"
 )
 
-// openPods makes what has the members follow their stateful set, if they have one.
+// openPods makes the membership follow the Kubernetes StatefulSet, if there is one.
 func (m *Member) openPods() error {
 	if m.host.Config.KubernetesStatefulSet == "" {
 		return nil
@@ -34,31 +34,32 @@ func (m *Member) openPods() error {
 	return nil
 }
 
-// Retire is called before Close. A member whose pod will not come back leaves the cluster; for any
-// other there is nothing to do. It may take as long as moving the member's data, and ends with ctx.
+// Retire is called before Close. If the member's pod will not come back, the member leaves the
+// cluster; otherwise Retire does nothing. It may take as long as moving the member's data, and
+// returns when ctx ends.
 func (m *Member) Retire(ctx context.Context) {
 	if m.pods != nil {
 		m.pods.Retire(ctx)
 	}
 }
 
-// leave takes this member out of the cluster and returns once its data is on others.
+// leave removes this member from the cluster and returns once its data has moved.
 func (m *Member) leave(ctx context.Context) error {
-	if m.cluster.Placement.View().Member(m.host.Identity.Member) != nil { // otherwise it departs already
+	if m.cluster.Placement.View().Member(m.host.Identity.Member) != nil { // otherwise it is already leaving
 		if _, err := m.cluster.Membership.RemoveMember(ctx, m.host.Identity.Member); err != nil {
 			return err
 		}
 	}
 	select {
-	case <-m.cluster.Membership.Removed(): // of which this member's own view may never hear
+	case <-m.cluster.Membership.Removed(): // the local view may never show the removal
 		return m.host.Dir.Leave()
 	case <-ctx.Done():
 		return ctx.Err()
 	}
 }
 
-// zoneOfNode returns what asks Kubernetes for the zone of this member's node; nil unless the member
-// runs in a pod that names its node.
+// zoneOfNode returns a function that asks Kubernetes for the zone of this member's node. It returns
+// nil unless the member runs in a pod that names its node.
 func zoneOfNode(cfg *config.Config) func(context.Context) (string, error) {
 	node := os.Getenv(pods.NodeVariable)
 	if cfg.KubernetesStatefulSet == "" || node == "" {

@@ -6,8 +6,8 @@ import (
 	"github.com/kvd-io/kvd/server/config"
 )
 
-// Prepare is what comes before Start wherever a member runs: it logs what is unwise about the
-// configuration, and reads or makes the certificates.
+// Prepare must be called before Start. It logs the configuration warnings, and loads or creates the
+// certificates.
 func Prepare(cfg *config.Config) error {
 	logger := cfg.Logger
 	if logger == nil {

@@ -7,25 +7,25 @@ import (
 	"go.uber.org/zap"
 )
 
-// voteRetry is how often a learner asks whether it may vote.
-const voteRetry = time.Second
+// promoteRetry is how often a learner asks to be promoted.
+const promoteRetry = time.Second
 
 // promoteTimeout limits one promotion request.
 const promoteTimeout = 5 * time.Second
 
-// voteWhenReady has the cluster make a voter of this member, which came by itself.
-func (m *Member) voteWhenReady(ctx context.Context) {
-	for m.mustWait(ctx) {
+// promoteWhenReady has the cluster promote this member, which joined with --join, to a voter.
+func (m *Member) promoteWhenReady(ctx context.Context) {
+	for m.tryPromote(ctx) {
 		select {
-		case <-time.After(voteRetry):
+		case <-time.After(promoteRetry):
 		case <-ctx.Done():
 			return
 		}
 	}
 }
 
-// mustWait asks whether this learner may vote, and tells whether to ask again.
-func (m *Member) mustWait(ctx context.Context) bool {
+// tryPromote asks for this learner's promotion, and reports whether to ask again.
+func (m *Member) tryPromote(ctx context.Context) (retry bool) {
 	me := m.cluster.Placement.View().Member(m.host.Identity.Member)
 	if me == nil || !me.Learner {
 		return false

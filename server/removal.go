@@ -13,31 +13,32 @@ import (
 )
 
 const (
-	// removalFirst and removalMost are the pauses between questions whether this member is removed.
-	removalFirst = 100 * time.Millisecond
-	removalMost  = 5 * time.Second
-	// farewell is how long the others still talk to a member that was removed: it stops
-	// gracefully, and needs them for the last requests of its clients.
-	farewell = 2 * serving.ClientGrace
+	// minRemovalRetry and maxRemovalRetry bound the pause between checks for this member's removal.
+	minRemovalRetry = 100 * time.Millisecond
+	maxRemovalRetry = 5 * time.Second
+	// disconnectDelay is how long a removed member stays connected. It stops gracefully, and needs
+	// its peers for the last requests of its clients.
+	disconnectDelay = 2 * serving.ClientGrace
 )
 
-// awaitRemoval asks the others whether this member is removed, once it has departed and its last
-// shard is with them. Raft tells that those who stay: the entry that removes a member need not
-// reach it, and what clients ask of it meanwhile waits in vain.
+// awaitRemoval asks the peers whether this member's removal is complete, once it is leaving and has
+// no shards left. Raft does not always deliver the final entry to the removed member, whose clients
+// would then wait in vain.
 func (m *Member) awaitRemoval(ctx context.Context) {
-	pause := removalFirst
+	id, pause := m.host.Identity, minRemovalRetry
 	for {
 		changed := m.cluster.Placement.Changed()
 		v := m.cluster.Placement.View()
 		var again <-chan time.Time
-		if v.Departs(m.host.Identity.Member) {
+		if v.Departs(id.Member) {
 			if !m.hasShards() {
-				// They refuse whoever was removed, and one that has taken part for another reason.
-				if _, err := joining.ProbePeers(ctx, m.host.Config, m.host.Identity.Cluster, m.host.Identity.Member, joining.PeersOf(v.Members)); errors.Is(err, joining.ErrRemoved) {
+				// The peers reject the probe in either case, but with a different reason.
+				_, err := joining.ProbePeers(ctx, m.host.Config, id.Cluster, id.Member, joining.PeersOf(v.Members))
+				if errors.Is(err, joining.ErrRemoved) {
 					m.cluster.Membership.MarkRemoved()
 					return
 				}
-				pause = min(2*pause, removalMost)
+				pause = min(2*pause, maxRemovalRetry)
 			}
 			again = time.After(pause)
 		}
@@ -60,9 +61,9 @@ func (m *Member) hasShards() (has bool) {
 	return has
 }
 
-// forsake breaks the connections with members that have departed, after their farewell, so that
-// those that have not noticed connect again and are told.
-func (m *Member) forsake(ctx context.Context) {
+// disconnectRemoved closes the connections to removed members after disconnectDelay. A member that
+// has not noticed its removal then reconnects and is told.
+func (m *Member) disconnectRemoved(ctx context.Context) {
 	changed := make(chan struct{}, 1)
 	defer m.cluster.Placement.Subscribe(func(*clusterstate.View) {
 		select {
@@ -70,8 +71,8 @@ func (m *Member) forsake(ctx context.Context) {
 		default:
 		}
 	})()
-	var farewells sync.WaitGroup
-	defer farewells.Wait()
+	var pending sync.WaitGroup
+	defer pending.Wait()
 	var departing []uint64
 	for {
 		select {
@@ -82,7 +83,7 @@ func (m *Member) forsake(ctx context.Context) {
 		v := m.cluster.Placement.View()
 		for _, id := range departing {
 			if v.Removed(id) {
-				farewells.Go(func() { m.disconnect(ctx, id) })
+				pending.Go(func() { m.disconnect(ctx, id) })
 			}
 		}
 		departing = departing[:0]
@@ -94,12 +95,12 @@ func (m *Member) forsake(ctx context.Context) {
 
 func (m *Member) disconnect(ctx context.Context, member uint64) {
 	select {
-	case <-time.After(farewell):
+	case <-time.After(disconnectDelay):
 		m.host.Mesh.Disconnect(member)
 	case <-ctx.Done():
 	}
 }
 
-// Removed tells whether an error of a member says that it was removed from its
-// cluster, which is an orderly end.
+// Removed reports whether a member's error means that the member was removed from its cluster,
+// which is a normal exit.
 func Removed(err error) bool { return errors.Is(err, joining.ErrRemoved) }

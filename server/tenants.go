@@ -26,13 +26,13 @@ func newTenants(c *cluster.Cluster) (serving.Hosted, error) {
 	}
 	clientTLS = tenants.RejectTenantCAs(clientTLS, func() []*kvdpb.Tenant { return c.Placement.View().Tenants() })
 	return serving.Hosted{TLS: clientTLS, Tenants: tenants.New(tenants.Config{
-		Host: h.Identity.Member, First: c.Placement, Dir: h.Dir.Join(datadir.TenantsName), Flags: h.Config, TLS: clientTLS,
-		Alive: c.Alive, Strained: h.Raft.Strained, Conn: c.Conn, Share: h.Descriptors.Clients,
+		Host: h.Identity.Member, HostCluster: c.Placement, Dir: h.Dir.Join(datadir.TenantsName), Flags: h.Config, TLS: clientTLS,
+		Alive: c.Alive, Overloaded: h.Raft.Strained, Conn: c.Conn, LimitListener: h.Descriptors.Clients,
 		Read: func(ctx context.Context) error {
 			_, err := c.Router.Range(auth.Exempt(ctx), &pb.RangeRequest{Key: []byte{0}, KeysOnly: true})
 			return err
 		},
-		Forget: func(ctx context.Context, number uint32) error {
+		DeleteLogs: func(ctx context.Context, number uint32) error {
 			return groups.Set{Raft: h.Raft, Cluster: number}.RemoveAll(ctx)
 		},
 		Logger: h.Log.Named("tenants"),

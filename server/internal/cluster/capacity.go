@@ -15,10 +15,10 @@ import (
 	"github.com/kvd-io/kvd/server/safety"
 )
 
-// capacityTimeout bounds the question to another member whether it can take a shard.
+// capacityTimeout limits the wait for another member to report whether it can take a shard.
 const capacityTimeout = time.Second
 
-// capacity tells whether members have the file descriptors for a further shard.
+// capacity checks whether members have the file descriptors for another shard.
 type capacity struct {
 	member uint64
 	budget *descriptors.Budget
@@ -40,13 +40,15 @@ func (r *capacity) check(ctx context.Context, members []uint64) error {
 	wg.Wait()
 	for i, reason := range refusals {
 		if reason != "" {
-			return status.Errorf(codes.FailedPrecondition, "kvd: member %s cannot take another shard: %s", safety.Name(r.view(), members[i]), reason)
+			return status.Errorf(codes.FailedPrecondition, "kvd: member %s cannot take another shard: %s",
+				safety.Name(r.view(), members[i]), reason)
 		}
 	}
 	return nil
 }
 
-// ask asks a member why it cannot take another shard; empty if it can, or does not say.
+// ask returns why a member cannot take another shard. It is empty if the member can, or does not
+// respond.
 func (r *capacity) ask(ctx context.Context, member uint64) string {
 	if member == r.member {
 		return r.localRefusal()
@@ -65,7 +67,7 @@ func (r *capacity) ask(ctx context.Context, member uint64) string {
 	return resp.NoRoom
 }
 
-// localRefusal says why there is no room on this member; empty if there is.
+// localRefusal returns why this member cannot take another shard, or an empty string.
 func (r *capacity) localRefusal() string {
 	if err := r.budget.Shard(); err != nil {
 		return err.Error()

@@ -60,7 +60,7 @@ func (s *Membership) MarkRemoved() {
 // Removed is closed by MarkRemoved.
 func (s *Membership) Removed() <-chan struct{} { return s.removed }
 
-// connections returns who is connected and since when, this member included.
+// connections returns since when each member has been connected, including this member.
 func (s *Membership) connections() map[uint64]time.Time {
 	since := map[uint64]time.Time{s.self: {}}
 	for _, p := range s.mesh.Peers() {
@@ -71,9 +71,9 @@ func (s *Membership) connections() map[uint64]time.Time {
 	return since
 }
 
-// health tells who counts as healthy: whoever has been connected for a while, as in etcd; and, once
-// this member has run for as long, whoever is connected and has caught up. A member that has just
-// taken another one's place is as good as any.
+// health determines which members count as healthy. As in etcd, those are the members that have
+// been connected for healthInterval. Once this member has run that long, a connected member that
+// has caught up also counts, so that a replacement member is usable at once.
 func (s *Membership) health(ctx context.Context) placement.Health {
 	h := placement.Health{Self: s.self, Connected: s.connections(), HealthyBefore: time.Now().Add(-healthInterval)}
 	if s.started.After(h.HealthyBefore) {
@@ -105,7 +105,7 @@ func (s *Membership) AddMember(ctx context.Context, peerURLs []string, learner b
 	}
 	if s.cfg.StrictReconfigCheck {
 		if err := s.health(ctx).MayAdd(s.placement.Members(), learner); err != nil {
-			return nil, nil, s.refused("add", 0, err)
+			return nil, nil, s.reject("add", 0, err)
 		}
 	}
 	added := &kvdpb.Member{Id: placement.MemberID(urls.StringSlice(), time.Now()), PeerUrls: urls.StringSlice(), Learner: learner}
@@ -119,21 +119,24 @@ func (s *Membership) RemoveMember(ctx context.Context, id uint64) ([]*kvdpb.Memb
 		return s.remove(ctx, id, s.placement.ForceRemoveMember)
 	}
 	if err := s.health(ctx).MayRemove(s.placement.Members(), id); err != nil {
-		// Where shards need the member, that says more.
+		// If shards need the member, that is the more useful reason.
 		if refusal, failed := s.hooks.checkRemoval(ctx, id); failed == nil && refusal != nil {
 			err = status.Error(codes.FailedPrecondition, "kvd: "+refusal.Why)
 		}
-		return nil, s.refused("remove", id, err)
+		return nil, s.reject("remove", id, err)
 	}
 	all, err := s.remove(ctx, id, s.placement.RemoveMember)
 	if status.Code(err) == codes.FailedPrecondition {
-		return nil, s.refused("remove", id, err)
+		return nil, s.reject("remove", id, err)
 	}
 	return all, err
 }
 
-// remove has a member removed. If it is this one, its end may be all that it hears of that.
-func (s *Membership) remove(ctx context.Context, id uint64, remove func(context.Context, uint64) ([]*kvdpb.Member, error)) (all []*kvdpb.Member, err error) {
+// remove removes a member. A member that removes itself may get no response, and only learn that it
+// was removed.
+func (s *Membership) remove(
+	ctx context.Context, id uint64, remove func(context.Context, uint64) ([]*kvdpb.Member, error),
+) (all []*kvdpb.Member, err error) {
 	if id != s.self {
 		return remove(ctx, id)
 	}
@@ -190,13 +193,13 @@ func (s *Membership) PromoteMember(ctx context.Context, id uint64) ([]*kvdpb.Mem
 	}
 	if s.cfg.StrictReconfigCheck {
 		if err := s.health(ctx).MayPromote(s.placement.Members()); err != nil {
-			return nil, s.refused("promote", id, err)
+			return nil, s.reject("promote", id, err)
 		}
 	}
 	return s.placement.PromoteMember(ctx, id)
 }
 
-func (s *Membership) refused(what string, id uint64, err error) error {
+func (s *Membership) reject(what string, id uint64, err error) error {
 	s.log.Warn("rejecting member "+what+" request", zap.String("local-member-id", fmt.Sprintf("%x", s.self)),
 		zap.String("requested-member-"+what+"-id", fmt.Sprintf("%x", id)), zap.Error(err))
 	return err

@@ -25,8 +25,8 @@ func (c *Cluster) Join(ctx context.Context) error {
 	return nil
 }
 
-// publish tells the others this member's name, client URLs and zone. One that was removed has
-// nothing to tell, and runs on as long as its replicas are needed: they may be the last.
+// publish stores this member's name, client URLs and zone in the member list. A removed member
+// publishes nothing, but keeps running while its replicas are needed, because they may be the last.
 func (c *Cluster) publish(ctx context.Context) error {
 	v := c.Placement.View()
 	if v.Departs(c.Identity.Member) {
@@ -37,7 +37,7 @@ func (c *Cluster) publish(ctx context.Context) error {
 	if zone == "" && c.FindZone != nil {
 		var err error
 		if zone, err = c.FindZone(ctx); err != nil {
-			// A pod stays with its volume, and that in its zone.
+			// A pod stays with its volume, and the volume stays in its zone.
 			zone = v.Zone(c.Identity.Member)
 			c.Log.Warn("cannot determine the zone of this pod's node; keeping the previous zone",
 				zap.String("zone", zone), zap.Error(err))
@@ -46,19 +46,19 @@ func (c *Cluster) publish(ctx context.Context) error {
 	if me := v.Member(c.Identity.Member); me != nil && me.Publishes(c.Config.Name, c.ClientURLs(), zone) {
 		return nil
 	}
-	tell := func(ctx context.Context) (whole bool, err error) {
+	send := func(ctx context.Context) (withZone bool, err error) {
 		return c.Placement.Publish(ctx, c.Config.Name, c.ClientURLs(), zone)
 	}
-	whole, err := tell(ctx)
+	withZone, err := send(ctx)
 	if err != nil {
 		return err
 	}
-	if !whole {
+	if !withZone {
 		c.Go(func(ctx context.Context) {
 			if !c.awaitLevel(ctx, version.Level4) {
 				return
 			}
-			if _, err := tell(ctx); ctx.Err() == nil {
+			if _, err := send(ctx); ctx.Err() == nil {
 				c.LogError("publish this member's zone", err)
 			}
 		})
@@ -69,7 +69,7 @@ func (c *Cluster) publish(ctx context.Context) error {
 	return nil
 }
 
-// awaitLevel waits until the cluster has a level; false if ctx ends before.
+// awaitLevel waits until the cluster reaches a level. It returns false if ctx ends first.
 func (c *Cluster) awaitLevel(ctx context.Context, level version.Level) bool {
 	for {
 		changed := c.Placement.Changed()

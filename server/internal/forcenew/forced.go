@@ -40,50 +40,54 @@ type Config struct {
 
 // Run makes this member the only member of its cluster. After an error, nothing has changed.
 func Run(ctx context.Context, cfg Config) error {
-	first := &forcing{cfg: &cfg, cluster: groups.HostCluster, dir: cfg.Dir, member: cfg.Identity.Member, replica: cfg.Identity.Replica}
-	if err := first.foresee(); err != nil {
+	hostCluster := &plan{
+		cfg: &cfg, cluster: groups.HostCluster, dir: cfg.Dir, member: cfg.Identity.Member, replica: cfg.Identity.Replica,
+	}
+	if err := hostCluster.replayPlacement(); err != nil {
 		return err
 	}
-	if first.aloneAlready() {
+	if hostCluster.alreadyAlone() {
 		cfg.Logger.Info("--force-new-cluster: this member is already the only member")
 		return nil
 	}
-	if err := first.refuseRunning(ctx); err != nil {
+	if err := hostCluster.checkPeersStopped(ctx); err != nil {
 		return err
 	}
-	if err := first.prepare(); err != nil {
+	if err := hostCluster.prepare(); err != nil {
 		return err
 	}
-	if err := cfg.Logs.Survive(append(first.survivors, first.tenants()...)); err != nil {
+	if err := cfg.Logs.Survive(append(hostCluster.survivors, hostCluster.tenants()...)); err != nil {
 		return err
 	}
-	if first.emptyShard {
-		cfg.Logger.Warn("--force-new-cluster: the host cluster's own shard is lost; continuing with an empty one to recover the tenants")
+	if hostCluster.emptyShard {
+		cfg.Logger.Warn("--force-new-cluster: the host cluster's own shard is lost; " +
+			"continuing with an empty one to recover the tenants")
 	}
 	var gone []string
-	for _, other := range first.state.Members {
-		if other.Id != first.member {
+	for _, other := range hostCluster.state.Members {
+		if other.Id != hostCluster.member {
 			gone = append(gone, fmt.Sprintf("%x", other.Id))
 		}
 	}
 	cfg.Logger.Warn("forced a new cluster of this member alone: writes that only the other members had are lost, "+
 		"and those members must never be started again",
-		zap.Strings("removed-members", gone), zap.Int("shards", len(first.state.Shards)), zap.Int64("revision", first.revision))
+		zap.Strings("removed-members", gone), zap.Int("shards", len(hostCluster.state.Shards)),
+		zap.Int64("revision", hostCluster.revision))
 	return nil
 }
 
-// tenants returns what has the tenants go on with their seats here. One that cannot does not keep
-// the others from it.
-func (f *forcing) tenants() (survivors []multiraft.Survivor) {
+// tenants returns the replicas with which the tenants continue on this host. It skips a tenant that
+// cannot be recovered.
+func (f *plan) tenants() (survivors []multiraft.Survivor) {
 	for _, t := range f.state.Tenants {
 		member, seat := clusterstate.SeatOn(t, f.member)
-		one := &forcing{
+		one := &plan{
 			cfg: f.cfg, cluster: t.Number, member: member, replica: seat.GetReplica(),
 			dir: filepath.Join(f.cfg.Dir, datadir.TenantsName, tenants.DirName(t.Number, member)),
 		}
 		err := errors.New("it has no member on this host: restore a snapshot")
 		if one.replica != 0 {
-			if err = one.foresee(); err == nil && !one.aloneAlready() {
+			if err = one.replayPlacement(); err == nil && !one.alreadyAlone() {
 				err = one.prepare()
 			}
 		}
@@ -96,28 +100,28 @@ func (f *forcing) tenants() (survivors []multiraft.Survivor) {
 	return survivors
 }
 
-// forcing is a new cluster of one member in the making.
-type forcing struct {
+// plan collects the log entries that make this member the only member of one cluster.
+type plan struct {
 	cfg *Config
-	// raft, dir and member are the cluster's here: the first one's, or a tenant's.
+	// cluster, dir and member identify the host cluster or a tenant on this host.
 	cluster uint32
 	dir     string
 	member  uint64
-	// placement is the log of this member's replica of the placement group, whose id is looked for
-	// if it is 0.
+	// placement is the log of the local placement replica. If replica is 0, replayPlacement
+	// searches for it.
 	placement *multiraft.Log
 	replica   uint64
-	foreseen  *placement.Foreseen
+	replayed  *placement.Foreseen
 	state     *kvdpb.PlacementState
 	survivors []multiraft.Survivor
-	// revision and compacted are the largest that the shards tell of.
+	// revision and compacted are the highest values that the shards report.
 	revision, compacted int64
 	// emptyShard is set if the host cluster continues with an empty shard in place of its lost one.
 	emptyShard bool
 }
 
-// foresee computes the placement state at the end of the log.
-func (f *forcing) foresee() error {
+// replayPlacement computes the placement state at the end of the log.
+func (f *plan) replayPlacement() error {
 	for id, last := max(f.replica, 1), cmp.Or(f.replica, groups.MaxPlacementReplica); id <= last && f.placement == nil; id++ {
 		log, err := f.cfg.Logs.Log(groups.ID(f.cluster, placement.Shard), id)
 		if err != nil {
@@ -144,13 +148,13 @@ func (f *forcing) foresee() error {
 			f.cfg.Logger.Warn("could not close the store of the placement group", zap.Error(err))
 		}
 	}()
-	f.foreseen, err = placement.Foresee(placement.NewStorage(store), func(after uint64, fn func([]byte) error) error {
+	f.replayed, err = placement.Foresee(placement.NewStorage(store), func(after uint64, fn func([]byte) error) error {
 		return f.cfg.Logs.Commands(groups.ID(f.cluster, placement.Shard), f.replica, after, fn)
 	})
 	if err != nil {
 		return err
 	}
-	f.state = f.foreseen.State()
+	f.state = f.replayed.State()
 	me := slices.ContainsFunc(f.state.Members, func(m *kvdpb.Member) bool { return m.Id == f.member })
 	switch {
 	case !f.state.Initialized:
@@ -161,15 +165,15 @@ func (f *forcing) foresee() error {
 	return nil
 }
 
-// aloneAlready tells whether there is nobody else. As everything is written at
-// once, this member's groups tell it alike.
-func (f *forcing) aloneAlready() bool {
+// alreadyAlone reports whether there is no other member. Checking the placement group is enough,
+// because Run changes all groups in one write.
+func (f *plan) alreadyAlone() bool {
 	return len(f.state.Members) == 1 && len(f.state.Departing) == 0 && !f.placement.Others
 }
 
-// refuseRunning refuses while another member answers: what is forced would be one
-// of two clusters with one past.
-func (f *forcing) refuseRunning(ctx context.Context) error {
+// checkPeersStopped fails if another member responds, because two clusters would then continue the
+// same history.
+func (f *plan) checkPeersStopped(ctx context.Context) error {
 	var urls []string
 	for _, list := range [][]*kvdpb.Member{f.state.Members, f.state.Departing} {
 		for _, other := range list {
@@ -189,9 +193,8 @@ func (f *forcing) refuseRunning(ctx context.Context) error {
 	return err
 }
 
-// surveyShards looks whether every shard has a replica here, and how far they
-// have come.
-func (f *forcing) surveyShards() error {
+// surveyShards checks that every shard has a local replica, and finds their highest revisions.
+func (f *plan) surveyShards() error {
 	var missing []string
 	var children []uint64
 	known := map[uint64]bool{}
@@ -208,8 +211,8 @@ func (f *forcing) surveyShards() error {
 			missing = append(missing, fmt.Sprint(d.Shard))
 			continue
 		}
-		// Whether the left neighbour's replica here has all of the copy, nobody can be
-		// asked any more.
+		// It is no longer possible to check whether the left neighbor's replica has the complete
+		// copy.
 		if s.Surrendered || d.Merge.GetPhase() == kvdpb.Merge_SURRENDERED {
 			return fmt.Errorf("shard %d was in the middle of a merge that can no longer be canceled: restore a snapshot", d.Shard)
 		}
@@ -233,8 +236,9 @@ func (f *forcing) surveyShards() error {
 // replaceMissing decides what happens when this member has no data of some shards. A host cluster
 // that exists only to run tenants may continue without its one shard, because the tenants cannot be
 // recovered otherwise.
-func (f *forcing) replaceMissing(missing []string) error {
-	lost := fmt.Sprintf("this member has no data of %d of the %d shards (%s)", len(missing), len(f.state.Shards), strings.Join(missing, ", "))
+func (f *plan) replaceMissing(missing []string) error {
+	lost := fmt.Sprintf("this member has no data of %d of the %d shards (%s)", len(missing), len(f.state.Shards),
+		strings.Join(missing, ", "))
 	switch {
 	case len(f.state.Tenants) == 0 || len(f.state.Shards) != 1 || version.Level(f.state.Level) < version.Level5:
 		return errors.New(lost + ": restore a snapshot")
@@ -254,8 +258,8 @@ func neverWritten(s *kvdpb.PlacementState) bool {
 		!s.Shards[0].Restored && s.Standby == nil && s.Origin == nil
 }
 
-// surveyShard looks at this member's replica of a shard; nil if it holds no data.
-func (f *forcing) surveyShard(d *kvdpb.Descriptor) (*shardstate.Survey, error) {
+// surveyShard examines the local replica of a shard. It returns nil if there is none with data.
+func (f *plan) surveyShard(d *kvdpb.Descriptor) (*shardstate.Survey, error) {
 	mine, ok := operations.MemberOf(d, f.member)
 	if !ok {
 		return nil, nil
@@ -273,7 +277,7 @@ func (f *forcing) surveyShard(d *kvdpb.Descriptor) (*shardstate.Survey, error) {
 	began := slices.ContainsFunc(d.Initial, func(r *kvdpb.Replica) bool { return r.Replica == replica })
 	switch {
 	case !there && d.Phase == kvdpb.Descriptor_SEEDING:
-		// Its data is the parent's still: the split goes on, or is given up.
+		// The parent still has the data. The split will continue or be canceled.
 		return &shardstate.Survey{}, nil
 	case !there, log.Last > 0 && !log.Member:
 		return nil, nil
@@ -282,8 +286,8 @@ func (f *forcing) surveyShard(d *kvdpb.Descriptor) (*shardstate.Survey, error) {
 	if err != nil {
 		return nil, err
 	}
-	// What a replica of a group that began with nothing has is in its log; one that
-	// began with a seed, or joined, has it in its store.
+	// A replica of a group that started empty has its data in its log. A seeded or joined replica
+	// has its data in its store.
 	seeded := d.Parent != 0 || d.Restored
 	if !s.Begun && (seeded || !log.Whole) {
 		return nil, nil
@@ -292,8 +296,8 @@ func (f *forcing) surveyShard(d *kvdpb.Descriptor) (*shardstate.Survey, error) {
 		f.survivors = append(f.survivors, multiraft.Survivor{Shard: groups.ID(f.cluster, d.Shard), Replica: replica})
 		return s, nil
 	}
-	// A seed that was not started yet begins the group; a log that was lost may have
-	// held more than there is.
+	// A seed that has never been started can start the group. If it was started, its log is lost,
+	// and may have held more than the store.
 	started, err := manager.WasStarted(filepath.Join(f.dir, manager.Dir), d.Shard, replica)
 	if err != nil || started || !began {
 		return nil, err
@@ -301,7 +305,7 @@ func (f *forcing) surveyShard(d *kvdpb.Descriptor) (*shardstate.Survey, error) {
 	return s, nil
 }
 
-func (f *forcing) surveyStore(id, replica uint64, dir string) (s *shardstate.Survey, err error) {
+func (f *plan) surveyStore(id, replica uint64, dir string) (s *shardstate.Survey, err error) {
 	store, err := f.cfg.Engine.Open(dir)
 	if err != nil {
 		return nil, err
@@ -313,12 +317,16 @@ func (f *forcing) surveyStore(id, replica uint64, dir string) (s *shardstate.Sur
 	return s, f.cfg.Logs.Commands(groups.ID(f.cluster, id), replica, store.AppliedIndex(), s.Add)
 }
 
-// prepare finds all that has to be written to make this member the only one.
-func (f *forcing) prepare() error {
+// prepare collects the entries that make this member the only one.
+func (f *plan) prepare() error {
 	if err := f.surveyShards(); err != nil {
 		return err
 	}
-	cmd, err := f.foreseen.ForceNewCluster(&kvdpb.ForceNewCluster{Member: f.member, Revision: f.revision, CompactRevision: f.compacted, EmptyShard: f.emptyShard})
-	f.survivors = append(f.survivors, multiraft.Survivor{Shard: groups.ID(f.cluster, placement.Shard), Replica: f.replica, Command: cmd})
+	cmd, err := f.replayed.ForceNewCluster(&kvdpb.ForceNewCluster{
+		Member: f.member, Revision: f.revision, CompactRevision: f.compacted, EmptyShard: f.emptyShard,
+	})
+	f.survivors = append(f.survivors, multiraft.Survivor{
+		Shard: groups.ID(f.cluster, placement.Shard), Replica: f.replica, Command: cmd,
+	})
 	return err
 }

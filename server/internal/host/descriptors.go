@@ -12,7 +12,7 @@ import (
 	"github.com/kvd-io/kvd/shard/manager"
 )
 
-// openDescriptors shares out the file descriptors that this process may have.
+// openDescriptors divides the file descriptor limit of this process into budgets.
 func (h *Host) openDescriptors(openStores func() int) error {
 	limit, err := descriptors.Limit()
 	if err != nil {
@@ -35,8 +35,8 @@ func (h *Host) openDescriptors(openStores func() int) error {
 	return nil
 }
 
-// expectedStores is how many stores this member will open: the placement group's, and those of the
-// replicas that it has, or will have once its new cluster has begun.
+// expectedStores returns how many stores this member will open: one for the placement group, and
+// one for each replica that it has or will have after the bootstrap.
 func (h *Host) expectedStores() (int, error) {
 	replicas, err := os.ReadDir(h.Dir.Join(manager.Dir))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {

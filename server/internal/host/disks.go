@@ -14,11 +14,11 @@ import (
 	"github.com/kvd-io/kvd/server/space"
 )
 
-// disks are where the data directory lies and, if it has a directory of its own, the raft log.
+// Disks holds the disk of the data directory and, with --wal-dir, that of the write-ahead log.
 type Disks struct {
-	// wal is the raft log's own directory; empty for none.
+	// wal is the path of --wal-dir, or empty.
 	wal string
-	// dirs are the directories, and ballasts hold room back on their disks.
+	// Dirs lists the directories, and ballasts reserve space on their disks.
 	Dirs     []string
 	ballasts []*space.Ballast
 	// gaveUp is set once writes no longer wait for space.
@@ -30,8 +30,8 @@ type Disks struct {
 	Health fitness.Disk
 }
 
-// openDisks finds the ballast of the disks. A member that was here before gives some of it up if it
-// finds no room to start with, or waits for room, until ctx ends.
+// openDisks finds the ballast files. If the disk of an existing member is too full to start, it
+// releases ballast or waits for space until ctx ends.
 func (h *Host) openDisks(ctx context.Context) error {
 	wal, err := joining.WALDir(h.Config)
 	if err != nil {
@@ -54,7 +54,7 @@ func (h *Host) openDisks(ctx context.Context) error {
 	return context.Cause(ctx)
 }
 
-// awaitStartupSpace returns when there is room in the data directory for what must be written.
+// awaitStartupSpace returns when the data directory has space for the writes of the startup.
 func (d *Disks) awaitStartupSpace() { d.ballasts[0].Ready() }
 
 // awaitSpace waits for space after a write to the data directory has failed. It returns false once
@@ -64,14 +64,15 @@ func (d *Disks) awaitSpace() bool {
 	return !d.gaveUp.Load()
 }
 
-// reserveBallast holds ballast from now on: the directories are this member's.
+// reserveBallast starts to maintain the ballast files. The directories must be known to belong to
+// this member.
 func (d *Disks) reserveBallast() {
 	for i, b := range d.ballasts {
 		b.Start(d.ballasts[:i]...)
 	}
 }
 
-// stopWaiting has writes fail that wait for room.
+// stopWaiting fails the writes that wait for space.
 func (d *Disks) stopWaiting() {
 	d.gaveUp.Store(true)
 	for _, b := range d.ballasts {
@@ -79,9 +80,10 @@ func (d *Disks) stopWaiting() {
 	}
 }
 
-// Waiting tells whether writes wait for room.
+// Waiting reports whether writes are waiting for space.
 func (d *Disks) Waiting() bool { return slices.ContainsFunc(d.ballasts, (*space.Ballast).Waits) }
 
+// BallastBytes returns the total size of the ballast files.
 func (d *Disks) BallastBytes() int64 {
 	sum := int64(0)
 	for _, b := range d.ballasts {
@@ -90,12 +92,13 @@ func (d *Disks) BallastBytes() int64 {
 	return sum
 }
 
+// Space returns the size and the free space of each disk.
 func (d *Disks) Space() ([]space.Disk, error) { return space.RoomWith(d.ballasts) }
 
-// storeFS is the file system of the stores in the data directory.
+// storeFS returns the file system of the stores.
 func (d *Disks) storeFS(files *descriptors.Budget) logstore.FS { return relieved(d.ballasts[0], files) }
 
-// logFS is the file system of the raft log, part of which may lie on a disk of its own.
+// logFS returns the file system of the Raft log, part of which may be on another disk.
 func (d *Disks) logFS(files *descriptors.Budget) logstore.FS {
 	if d.wal == "" {
 		return d.storeFS(files)

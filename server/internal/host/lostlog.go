@@ -11,43 +11,43 @@ import (
 	"github.com/kvd-io/kvd/server/internal/joining"
 )
 
-// A member's raft log holds what it has voted and acknowledged. Without it, or with an older one,
-// it would vote twice and bring back a past. So it does not start then, and says what to do.
+// A member's Raft log records its votes and the writes that it has acknowledged. With a missing or
+// outdated log, the member could vote twice or bring back old data, so it refuses to start.
 
-// explain adds to an error about a raft log that is lost or damaged, or about a directory that is
-// not the newest, what the operator can do.
+// explain adds advice for the operator to an error about a lost or corrupt Raft log, or about an
+// outdated data directory.
 func (h *Host) explain(err error) error {
 	if errors.Is(err, peer.ErrOutlived) {
 		return fmt.Errorf("%w. It is missing writes that the member has acknowledged and must not be used: "+
-			"stop this process, and start the member on its newest data directory; %s", err, h.rejoin())
+			"stop this process, and start the member on its newest data directory; %s", err, h.replaceAdvice())
 	}
 	if !errors.Is(err, multiraft.ErrLogLost) && !errors.Is(err, multiraft.ErrLogCorrupt) {
 		return err
 	}
-	var ways []string
+	var advice []string
 	if errors.Is(err, multiraft.ErrLogLost) {
 		where := "if its directory was moved or is not mounted, restore it and start again"
 		if h.Config.WALDir != "" {
 			where = fmt.Sprintf("if --wal-dir %s is not mounted or is the wrong directory, mount the correct one and start again",
 				h.Config.WALDir)
 		}
-		ways = append(ways, where)
+		advice = append(advice, where)
 	}
-	others, known := h.others()
-	if others > 0 || !known {
-		ways = append(ways, h.rejoin())
+	storedPeers, known := h.storedPeers()
+	if storedPeers > 0 || !known {
+		advice = append(advice, h.replaceAdvice())
 	}
-	if others == 0 {
-		ways = append(ways, fmt.Sprintf("if this is the only member, restore the whole data directory from a copy, "+
+	if storedPeers == 0 {
+		advice = append(advice, fmt.Sprintf("if this is the only member, restore the whole data directory from a copy, "+
 			"or restore a snapshot into a new directory (kvctl snapshot restore FILE --name %s --data-dir NEW ...)", h.Config.Name))
 	}
 	return fmt.Errorf(
 		"%w. The member cannot start safely, because only its raft log records its votes and the writes that it acknowledged: %s",
-		err, strings.Join(ways, "; "))
+		err, strings.Join(advice, "; "))
 }
 
-// rejoin says how this member is replaced by a new one.
-func (h *Host) rejoin() string {
+// replaceAdvice explains how to replace this member.
+func (h *Host) replaceAdvice() string {
 	flags := "an empty --data-dir"
 	if h.Config.WALDir != "" {
 		flags += " and --wal-dir"
@@ -57,8 +57,8 @@ func (h *Host) rejoin() string {
 		h.Identity.Member, h.Config.Name, strings.Join(h.Config.AdvertisePeerURLs.StringSlice(), ","), flags)
 }
 
-// others counts the other members, as far as this one has stored them.
-func (h *Host) others() (n int, known bool) {
+// storedPeers counts the other members in the local copy of the cluster state.
+func (h *Host) storedPeers() (n int, known bool) {
 	if h.Roster.hostCluster.Load() != nil {
 		if v := h.Roster.view(); v.Initialized() {
 			return len(v.Members) - 1, true

@@ -42,8 +42,8 @@ func (r *Roster) view() *clusterstate.View {
 	return &clusterstate.View{}
 }
 
-// peerURLs are where the mesh may find a member. As long as the cluster has not answered, that is
-// also where --initial-cluster has it: all members may have moved while none ran.
+// peerURLs returns where the mesh may find a member. Until the roster is confirmed, that includes
+// the URLs in --initial-cluster, because all members may have moved while they were stopped.
 func (r *Roster) peerURLs(member uint64) []string {
 	v := r.view()
 	if known := v.Peer(member); known != nil {
@@ -68,8 +68,8 @@ func (r *Roster) peerURLs(member uint64) []string {
 	return r.id.InitialMember(member).GetPeerUrls()
 }
 
-// OwnURLs are the peer URLs that this member tells the others: those of the member list, and
-// those that it was given.
+// OwnURLs returns the peer URLs that this member advertises: those in the member list and those in
+// its flags.
 func (r *Roster) OwnURLs() []string {
 	own := r.cfg.AdvertisePeerURLs.StringSlice()
 	if me := r.view().Member(r.id.Member); me != nil {
@@ -88,21 +88,21 @@ func union(a, b []string) []string {
 	return all
 }
 
-// peerCount is how many other members there are, as far as is known.
+// peerCount returns the number of other members, as far as it is known.
 func (r *Roster) peerCount() int {
 	n := len(r.id.Peers)
 	if r.id.Birth != nil {
 		n = len(r.id.Birth.Members) - 1
 	}
 	if v := r.view(); v.Initialized() {
-		// Members that are leaving are connected until they are gone; this one may be leaving.
+		// Leaving members stay connected until they are gone. This member may be one of them.
 		n = len(v.Members) + len(v.Departing) - 1
 	}
 	return max(n, 0)
 }
 
-// certificateHolders returns what tells the mesh whose certificates are whose; nil where
-// --peer-skip-client-san-verification says not to look.
+// certificateHolders returns the function that lists the members and their URLs for the mesh's
+// certificate check. It returns nil with --peer-skip-client-san-verification.
 func (r *Roster) certificateHolders() func() iter.Seq2[uint64, []string] {
 	if r.cfg.PeerTLS.SkipClientSANVerify {
 		return nil
@@ -121,7 +121,7 @@ func (r *Roster) certificateHolders() func() iter.Seq2[uint64, []string] {
 	}
 }
 
-// allowed refuses members that the cluster does not know.
+// allowed rejects members that the cluster does not know.
 func (r *Roster) allowed(member uint64) error {
 	v := r.view()
 	switch {

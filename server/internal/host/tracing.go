@@ -20,8 +20,8 @@ import (
 // spanFlushTimeout limits the export of the last spans at shutdown.
 const spanFlushTimeout = 5 * time.Second
 
-// openTracing makes what sends spans to a collector, if that is asked for. A collector that is out
-// of reach does no harm: spans are dropped.
+// openTracing starts to export spans, if tracing is enabled. While the collector is unreachable,
+// spans are dropped.
 func (h *Host) openTracing(ctx context.Context) error {
 	c := h.Config.Tracing
 	if !c.Enabled {
@@ -32,21 +32,23 @@ func (h *Host) openTracing(ctx context.Context) error {
 		return fmt.Errorf("distributed tracing: %w", err)
 	}
 	otel.SetErrorHandler(otel.ErrorHandlerFunc(func(err error) { h.Log.Warn("could not send spans", zap.Error(err)) }))
-	who := []attribute.KeyValue{attribute.String("service.name", c.Service)}
+	service := []attribute.KeyValue{attribute.String("service.name", c.Service)}
 	if c.Instance != "" {
-		who = append(who, attribute.String("service.instance.id", c.Instance))
+		service = append(service, attribute.String("service.instance.id", c.Instance))
 	}
 	sampler := sdk.NeverSample()
 	if c.PerMillion > 0 {
 		sampler = sdk.TraceIDRatioBased(float64(c.PerMillion) / 1e6)
 	}
-	provider := sdk.NewTracerProvider(sdk.WithBatcher(exporter), sdk.WithResource(resource.NewSchemaless(who...)), sdk.WithSampler(sdk.ParentBased(sampler)))
+	provider := sdk.NewTracerProvider(sdk.WithBatcher(exporter), sdk.WithResource(resource.NewSchemaless(service...)),
+		sdk.WithSampler(sdk.ParentBased(sampler)))
 	tracing.Enable(provider.Tracer("github.com/kvd-io/kvd"))
 	h.OnClose(func() {
 		tracing.Enable(nil)
 		h.WithTimeout(spanFlushTimeout, "send the last spans", provider.Shutdown)
 	})
-	h.Log.Info("tracing requests", zap.String("collector", c.Address), zap.String("service", c.Service), zap.Int("per-million", c.PerMillion))
+	h.Log.Info("tracing requests", zap.String("collector", c.Address), zap.String("service", c.Service),
+		zap.Int("per-million", c.PerMillion))
 	h.Tracing = otelgrpc.NewServerHandler(otelgrpc.WithTracerProvider(provider),
 		otelgrpc.WithPropagators(propagation.NewCompositeTextMapPropagator(propagation.TraceContext{}, propagation.Baggage{})))
 	return nil

@@ -78,7 +78,7 @@ func identify(ctx context.Context, cfg *config.Config, dir *datadir.Dir) (*Ident
 		first := firstIdentity
 		if stamp != nil {
 			first = func(ctx context.Context, cfg *config.Config) (*Identity, *datadir.Stamp, error) {
-				return comeBack(ctx, cfg, dir)
+				return rejoin(ctx, cfg, dir)
 			}
 		}
 		id, s, err := first(ctx, cfg)
@@ -91,10 +91,13 @@ func identify(ctx context.Context, cfg *config.Config, dir *datadir.Dir) (*Ident
 	if id, err := restoredIdentity(cfg, dir, stamp, incarnation); id != nil || err != nil {
 		return id, err
 	}
-	id := &Identity{Cluster: uint64(stamp.ClusterID), Member: uint64(stamp.MemberID), Incarnation: incarnation, Replica: stamp.Replica, Peers: stamp.Peers}
-	// A member that was renamed since may still have its first name in --initial-cluster.
+	id := &Identity{
+		Cluster: uint64(stamp.ClusterID), Member: uint64(stamp.MemberID), Incarnation: incarnation, Replica: stamp.Replica,
+		Peers: stamp.Peers,
+	}
+	// A renamed member may still have its original name in --initial-cluster.
 	for _, name := range []string{cfg.Name, stamp.Name} {
-		for _, birth := range birthsOf(ctx, cfg, name) {
+		for _, birth := range bootstrapsFor(ctx, cfg, name) {
 			if birth.ID == id.Cluster {
 				id.Birth = birth
 				return id, nil
@@ -105,25 +108,25 @@ func identify(ctx context.Context, cfg *config.Config, dir *datadir.Dir) (*Ident
 	return id, nil
 }
 
-// birthsOf are the clusters that the flags may describe for a member of some name; none if they
-// describe none that is being born.
-func birthsOf(ctx context.Context, cfg *config.Config, name string) []*clusterstate.Cluster {
+// bootstrapsFor returns the bootstrap configurations that the flags may describe for a member name.
+// It returns none if the flags do not describe a new cluster.
+func bootstrapsFor(ctx context.Context, cfg *config.Config, name string) []*clusterstate.Cluster {
 	named := *cfg
 	named.Name = name
 	b, err := named.Bootstrap(ctx)
 	if err != nil || !b.New {
 		return nil
 	}
-	births, err := birthsBy(cfg, b)
+	births, err := bootstraps(cfg, b)
 	if err != nil {
 		return nil
 	}
 	return births
 }
 
-// birthsBy are the cluster that is being born and, if the first release read its token as another
-// one, the cluster that members of that release take it for.
-func birthsBy(cfg *config.Config, b *config.Bootstrap) ([]*clusterstate.Cluster, error) {
+// bootstraps returns the configuration of a new cluster. If the first release parsed the token
+// differently, it also returns the configuration that members of that release compute.
+func bootstraps(cfg *config.Config, b *config.Bootstrap) ([]*clusterstate.Cluster, error) {
 	tokens := []string{b.Token}
 	if b.FormerToken != "" {
 		tokens = append(tokens, b.FormerToken)
@@ -138,7 +141,7 @@ func birthsBy(cfg *config.Config, b *config.Bootstrap) ([]*clusterstate.Cluster,
 	return births, nil
 }
 
-// firstIdentity is the identity of a fresh directory, and the stamp for it.
+// firstIdentity returns the identity and the stamp for a new data directory.
 func firstIdentity(ctx context.Context, cfg *config.Config) (*Identity, *datadir.Stamp, error) {
 	if cfg.JoinsByItself() {
 		return joinByItself(ctx, cfg)
@@ -147,7 +150,7 @@ func firstIdentity(ctx context.Context, cfg *config.Config) (*Identity, *datadir
 	if err != nil {
 		return nil, nil, err
 	}
-	var j *joined
+	var j *runningCluster
 	if b.New {
 		j, err = joinIfRunning(ctx, cfg)
 	} else {
@@ -156,37 +159,39 @@ func firstIdentity(ctx context.Context, cfg *config.Config) (*Identity, *datadir
 	switch {
 	case err != nil:
 		return nil, nil, err
-	case j == nil || j.awaitsFounder():
-		return bornIdentity(ctx, cfg, b, j)
+	case j == nil || j.isInitialMember():
+		return bootstrapIdentity(ctx, cfg, b, j)
 	}
 	id, stamp := j.identity(cfg.Name)
 	return id, stamp, nil
 }
 
-// joinByItself is firstIdentity for a member of which the flags know no cluster but that at --join.
+// joinByItself is firstIdentity for a member whose flags name no cluster except through --join.
 func joinByItself(ctx context.Context, cfg *config.Config) (*Identity, *datadir.Stamp, error) {
-	j, err := askToJoin(ctx, cfg)
+	j, err := requestJoin(ctx, cfg)
 	switch {
 	case err != nil:
 		return nil, nil, err
-	case j.awaitsFounder():
-		return nil, nil, j.errNotAsFounded()
+	case j.isInitialMember():
+		return nil, nil, j.errBootstrapMismatch()
 	}
 	id, stamp := j.identity(cfg.Name)
 	return id, stamp, nil
 }
 
-// bornIdentity is the identity of a member that the cluster begins with. running is that cluster if
-// it is known to have begun without this member, and else nil.
-func bornIdentity(ctx context.Context, cfg *config.Config, b *config.Bootstrap, running *joined) (*Identity, *datadir.Stamp, error) {
-	births, err := birthsBy(cfg, b)
+// bootstrapIdentity returns the identity of an initial member. running is the cluster if it is
+// known to have started without this member, and otherwise nil.
+func bootstrapIdentity(
+	ctx context.Context, cfg *config.Config, b *config.Bootstrap, running *runningCluster,
+) (*Identity, *datadir.Stamp, error) {
+	births, err := bootstraps(cfg, b)
 	if err != nil {
 		return nil, nil, err
 	}
 	if running != nil {
 		births = slices.DeleteFunc(births, func(birth *clusterstate.Cluster) bool { return birth.ID != running.id })
 		if len(births) == 0 {
-			return nil, nil, running.errNotAsFounded()
+			return nil, nil, running.errBootstrapMismatch()
 		}
 	}
 	birth := births[0]
@@ -205,8 +210,8 @@ func bornIdentity(ctx context.Context, cfg *config.Config, b *config.Bootstrap, 
 		&datadir.Stamp{ClusterID: datadir.ID(birth.ID), MemberID: datadir.ID(me.Id), Name: cfg.Name}, nil
 }
 
-// identity is that of a member that was added to a running cluster, and the stamp for it.
-func (j *joined) identity(name string) (*Identity, *datadir.Stamp) {
+// identity returns the identity and the stamp of a member that was added to a running cluster.
+func (j *runningCluster) identity(name string) (*Identity, *datadir.Stamp) {
 	s := &datadir.Stamp{
 		ClusterID: datadir.ID(j.id), MemberID: datadir.ID(j.me.Id), Name: name, Replica: j.me.Replica, Peers: PeersOf(j.members),
 		Level: j.level,
@@ -214,6 +219,7 @@ func (j *joined) identity(name string) (*Identity, *datadir.Stamp) {
 	return &Identity{Cluster: j.id, Member: j.me.Id, Replica: j.me.Replica, Peers: s.Peers}, s
 }
 
+// SharesURL reports whether two lists have a URL in common.
 func SharesURL(a, b []string) bool {
 	return slices.ContainsFunc(a, func(url string) bool { return slices.Contains(b, url) })
 }

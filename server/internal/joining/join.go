@@ -25,59 +25,56 @@ import (
 )
 
 const (
-	// joinPatience is how long a joining process looks for a member that can tell
-	// who the cluster is.
-	joinPatience = 15 * time.Second
-	// askTimeout bounds one such question, birthAskTimeout the one that a process
-	// asks before it founds a cluster or forces a new one: usually nobody is there
-	// to answer.
-	askTimeout      = 5 * time.Second
-	birthAskTimeout = time.Second
-	joinRetry       = 250 * time.Millisecond
+	// joinTimeout limits the search for a member that can describe the cluster.
+	joinTimeout = 15 * time.Second
+	// requestTimeout limits one such request. probeTimeout limits the request before a bootstrap or
+	// a forced new cluster, when usually no member is running.
+	requestTimeout = 5 * time.Second
+	probeTimeout   = time.Second
+	joinRetry      = 250 * time.Millisecond
 )
 
-// ErrRemoved tells that this member is no part of the cluster any more.
-var ErrRemoved = errors.New("the member has been permanently removed from the cluster; the data directory used by this member must be removed")
+// ErrRemoved reports that this member is no longer part of the cluster.
+var ErrRemoved = errors.New("the member has been permanently removed from the cluster; " +
+	"the data directory used by this member must be removed")
 
-// joined is what a running cluster says of itself.
-type joined struct {
+// runningCluster describes the cluster that this member joins.
+type runningCluster struct {
 	id      uint64
 	members []*kvdpb.Member
 	me      *kvdpb.Member
-	// level is the cluster's.
-	level version.Level
+	level   version.Level
 }
 
-// awaitsFounder tells whether the cluster began with this Member: those that are added have no name
-// until they come.
-func (j *joined) awaitsFounder() bool { return j.me.Name != "" }
+// isInitialMember reports whether this member is part of the bootstrap configuration. A member that
+// was added later has no name until it starts.
+func (j *runningCluster) isInitialMember() bool { return j.me.Name != "" }
 
-// errNotAsFounded refuses a founder whose flags do not tell how its cluster began.
-func (j *joined) errNotAsFounded() error {
+// errBootstrapMismatch rejects an initial member whose flags do not match the cluster's bootstrap.
+func (j *runningCluster) errBootstrapMismatch() error {
 	return fmt.Errorf("cluster %x was bootstrapped with member %q (%x), which has never run, "+
 		"but these flags do not match that bootstrap: use the same --initial-cluster and --initial-cluster-token as the other "+
 		"members; if they were restored from a snapshot, restore that snapshot for this member too",
 		j.id, j.me.Name, j.me.Id)
 }
 
-// join asks the peers in --initial-cluster who the cluster is, and finds this
-// member in it by its peer URLs. Nothing of it is believed that the flags do not
-// say as well.
-func join(ctx context.Context, cfg *config.Config, b *config.Bootstrap) (*joined, error) {
+// join asks the peers in --initial-cluster to describe the cluster, and finds this member by its
+// peer URLs. It accepts the response only if the flags agree with it.
+func join(ctx context.Context, cfg *config.Config, b *config.Bootstrap) (*runningCluster, error) {
 	clientTLS, err := cfg.PeerClientTLS()
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, joinPatience)
+	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()
 	urls := othersURLs(cfg.Name, b)
 	if len(urls) == 0 {
 		return nil, errors.New("cannot fetch cluster info from peer urls: --initial-cluster names no other member")
 	}
 	for {
-		answer, err := askAny(ctx, urls, clientTLS, askTimeout, false)
+		resp, err := describeAny(ctx, urls, clientTLS, requestTimeout, false)
 		if err == nil {
-			return recognize(ctx, cfg, b, answer)
+			return matchFlags(ctx, cfg, b, resp)
 		}
 		if old := (*tooOldError)(nil); errors.As(err, &old) {
 			return nil, old
@@ -85,17 +82,18 @@ func join(ctx context.Context, cfg *config.Config, b *config.Bootstrap) (*joined
 		select {
 		case <-time.After(joinRetry):
 		case <-ctx.Done():
-			return nil, fmt.Errorf("cannot fetch cluster info from peer urls: could not retrieve cluster information from the given URLs: %w", err)
+			return nil, fmt.Errorf("cannot fetch cluster info from peer urls: "+
+				"could not retrieve cluster information from the given URLs: %w", err)
 		}
 	}
 }
 
-// tooOldError says that the cluster does not take a member of this version.
+// tooOldError reports that the cluster does not accept a member of this version.
 type tooOldError struct{ text string }
 
 func (e *tooOldError) Error() string { return e.text }
 
-// othersURLs are the peer URLs of the other members.
+// othersURLs returns the peer URLs of the other members.
 func othersURLs(name string, b *config.Bootstrap) []string {
 	var urls []string
 	for other, its := range b.Members {
@@ -107,22 +105,24 @@ func othersURLs(name string, b *config.Bootstrap) []string {
 	return urls
 }
 
-// askAny asks all URLs at once and returns the first answer.
-func askAny(ctx context.Context, urls []string, clientTLS *tls.Config, timeout time.Duration, local bool) (*kvdpb.MembershipResponse, error) {
+// describeAny asks all URLs concurrently and returns the first response.
+func describeAny(
+	ctx context.Context, urls []string, clientTLS *tls.Config, timeout time.Duration, local bool,
+) (*kvdpb.MembershipResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	type answer struct {
+	type result struct {
 		resp *kvdpb.MembershipResponse
 		err  error
 	}
-	answers := make(chan answer, len(urls))
+	answers := make(chan result, len(urls))
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer cancel()
 	for _, u := range urls {
 		wg.Go(func() {
-			resp, err := ask(ctx, u, clientTLS, local)
-			answers <- answer{resp, err}
+			resp, err := describeAt(ctx, u, clientTLS, local)
+			answers <- result{resp, err}
 		})
 	}
 	var errs []error
@@ -136,7 +136,7 @@ func askAny(ctx context.Context, urls []string, clientTLS *tls.Config, timeout t
 	return nil, errors.Join(errs...)
 }
 
-func ask(ctx context.Context, url string, clientTLS *tls.Config, local bool) (*kvdpb.MembershipResponse, error) {
+func describeAt(ctx context.Context, url string, clientTLS *tls.Config, local bool) (*kvdpb.MembershipResponse, error) {
 	conn, err := peer.Ask(url, clientTLS)
 	if err != nil {
 		return nil, err
@@ -155,18 +155,17 @@ func ask(ctx context.Context, url string, clientTLS *tls.Config, local bool) (*k
 	return resp, nil
 }
 
-// recognize compares the cluster with what the flags say, as etcd does, and
-// finds this member in it.
-func recognize(ctx context.Context, cfg *config.Config, b *config.Bootstrap, answer *kvdpb.MembershipResponse) (*joined, error) {
+// matchFlags compares the cluster's members with the flags, as etcd does, and finds this member.
+func matchFlags(ctx context.Context, cfg *config.Config, b *config.Bootstrap, resp *kvdpb.MembershipResponse) (*runningCluster, error) {
 	wrong := func(err error) error {
-		return fmt.Errorf("error validating peerURLs %s: %w", describe(answer), err)
+		return fmt.Errorf("error validating peerURLs %s: %w", formatMembers(resp), err)
 	}
-	if len(answer.Members) != len(b.Members) {
+	if len(resp.Members) != len(b.Members) {
 		return nil, wrong(errors.New("member count is unequal"))
 	}
 	var me *kvdpb.Member
 	for name, urls := range b.Members {
-		m := memberAt(ctx, cfg.Logger, urls, answer.Members)
+		m := memberAt(ctx, cfg.Logger, urls, resp.Members)
 		if m == nil {
 			return nil, wrong(fmt.Errorf("unmatched member while checking PeerURLs (%s of --initial-cluster has %s)", name, urls))
 		}
@@ -174,24 +173,26 @@ func recognize(ctx context.Context, cfg *config.Config, b *config.Bootstrap, ans
 			me = m
 		}
 	}
-	return joinedAs(me, answer)
+	return joinedAs(me, resp)
 }
 
-// joinedAs takes the place of a member, unless that has taken part.
-func joinedAs(me *kvdpb.Member, answer *kvdpb.MembershipResponse) (*joined, error) {
+// joinedAs takes the identity of a member, unless that member has served before.
+func joinedAs(me *kvdpb.Member, resp *kvdpb.MembershipResponse) (*runningCluster, error) {
 	if HasServed(me) {
-		return nil, errBegun(me.Id)
+		return nil, errAlreadyBootstrapped(me.Id)
 	}
-	return &joined{id: answer.ClusterId, members: answer.Members, me: me, level: version.Level(answer.Level)}, nil
+	return &runningCluster{id: resp.ClusterId, members: resp.Members, me: me, level: version.Level(resp.Level)}, nil
 }
 
-// begun tells whether a member has ever been ready. A name does not tell that: founders have theirs
-// from the cluster's birth on.
+// HasServed reports whether a member has ever been ready. Its name does not show that, because
+// initial members have a name from the bootstrap on.
 func HasServed(m *kvdpb.Member) bool { return len(m.GetClientUrls()) > 0 }
 
-// errBegun says that a member has taken part: it may have voted, and acknowledged what it has lost.
-func errBegun(member uint64) error {
-	return fmt.Errorf("member %x has already been bootstrapped and its data directory is gone: remove the member from the cluster and add it again", member)
+// errAlreadyBootstrapped rejects a member that has lost its data. It may have voted and
+// acknowledged writes.
+func errAlreadyBootstrapped(member uint64) error {
+	return fmt.Errorf("member %x has already been bootstrapped and its data directory is gone: "+
+		"remove the member from the cluster and add it again", member)
 }
 
 func memberAt(ctx context.Context, lg *zap.Logger, urls types.URLs, members []*kvdpb.Member) *kvdpb.Member {
@@ -201,7 +202,7 @@ func memberAt(ctx context.Context, lg *zap.Logger, urls types.URLs, members []*k
 			return m
 		}
 	}
-	// Two spellings of one address.
+	// The URLs may be two spellings of one address.
 	if lg == nil {
 		lg = zap.NewNop()
 	}
@@ -213,24 +214,24 @@ func memberAt(ctx context.Context, lg *zap.Logger, urls types.URLs, members []*k
 	return nil
 }
 
-func describe(answer *kvdpb.MembershipResponse) string {
+func formatMembers(resp *kvdpb.MembershipResponse) string {
 	var all []string
-	for _, m := range answer.Members {
+	for _, m := range resp.Members {
 		all = append(all, cmp.Or(m.Name, fmt.Sprintf("%x", m.Id))+"="+strings.Join(m.PeerUrls, "+"))
 	}
 	slices.Sort(all)
 	return strings.Join(all, ",")
 }
 
-// ProbePeers refuses to begin as a member of a cluster that knows that member as one
-// that has taken part: its directory was lost. Expected says that another member is there already,
-// and waits for this one to begin.
+// ProbePeers asks the peers whether this member may start without data. It fails if a peer knows
+// that the member has served before or was removed. expected reports that a peer is running and
+// waiting for this member.
 func ProbePeers(ctx context.Context, cfg *config.Config, cluster, me uint64, members []datadir.Peer) (expected bool, err error) {
 	clientTLS, err := cfg.PeerClientTLS()
 	if err != nil {
 		return false, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, birthAskTimeout)
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	var wg sync.WaitGroup
 	var mu sync.Mutex
@@ -239,7 +240,8 @@ func ProbePeers(ctx context.Context, cfg *config.Config, cluster, me uint64, mem
 		if uint64(other.MemberID) == me {
 			continue
 		}
-		// At once: somebody else may answer at one of the URLs, or nobody.
+		// The URLs are probed concurrently, because any of them may hang or lead to another
+		// process.
 		for _, url := range other.PeerURLs {
 			wg.Go(func() {
 				err := peer.Probe(ctx, url, clientTLS, cluster, me, uint64(other.MemberID))
@@ -251,7 +253,7 @@ func ProbePeers(ctx context.Context, cfg *config.Config, cluster, me uint64, mem
 	}
 	wg.Wait()
 	for _, err := range answers {
-		// Nobody is there, or somebody else: the handshake will tell.
+		// If the peer is down or is another process, the handshake checks again later.
 		var refused *peer.RefusedError
 		if !errors.As(err, &refused) {
 			expected = expected || err == nil
@@ -263,13 +265,13 @@ func ProbePeers(ctx context.Context, cfg *config.Config, cluster, me uint64, mem
 		case refused.TooOld():
 			return false, &tooOldError{refused.Reason}
 		case refused.Began():
-			return false, errBegun(me)
+			return false, errAlreadyBootstrapped(me)
 		}
 	}
 	return expected, nil
 }
 
-// PeersOf are members as the stamp of a directory has them.
+// PeersOf converts members to the form in which the directory stamp stores them.
 func PeersOf(members []*kvdpb.Member) []datadir.Peer {
 	peers := make([]datadir.Peer, len(members))
 	for i, m := range members {
@@ -284,6 +286,6 @@ func IsRunning(ctx context.Context, cfg *config.Config, cluster uint64, urls []s
 	if err != nil {
 		return false, err
 	}
-	resp, err := askAny(ctx, urls, clientTLS, birthAskTimeout, true)
+	resp, err := describeAny(ctx, urls, clientTLS, probeTimeout, true)
 	return err == nil && resp.ClusterId == cluster, nil
 }

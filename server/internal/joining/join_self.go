@@ -21,12 +21,12 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// A member with --join needs nobody who announces it: it asks a running cluster to take it in, as a
-// learner, and to let it vote once it has caught up. Asking again is harmless: a cluster that knows
-// its peer URLs answers with the member that it is. One that has taken part and lost its directory
-// is refused like every other.
+// A member with --join does not have to be added beforehand. It asks a running cluster to add it as
+// a learner, and to promote it once it has caught up. The request is idempotent: a cluster that
+// knows the peer URLs returns the existing member. A member that has served and lost its directory
+// is rejected as usual.
 
-// joinService answers processes that are about to join.
+// joinService serves the processes that are about to join.
 type joinService struct {
 	kvdpb.MembershipServer
 	add AddMember
@@ -42,8 +42,8 @@ func NewService(base kvdpb.MembershipServer, add AddMember) kvdpb.MembershipServ
 
 // Join implements kvdpb.MembershipServer.
 func (s *joinService) Join(ctx context.Context, req *kvdpb.JoinRequest) (*kvdpb.MembershipResponse, error) {
-	question := &kvdpb.MembershipRequest{Level: req.Level}
-	cluster, err := s.Describe(ctx, question)
+	request := &kvdpb.MembershipRequest{Level: req.Level}
+	cluster, err := s.Describe(ctx, request)
 	if err != nil || announced(cluster.Members, req.PeerUrls) {
 		return cluster, err
 	}
@@ -51,17 +51,17 @@ func (s *joinService) Join(ctx context.Context, req *kvdpb.JoinRequest) (*kvdpb.
 	if err != nil && !errors.Is(err, rpctypes.ErrGRPCPeerURLExist) {
 		return nil, err
 	}
-	return s.Describe(ctx, question)
+	return s.Describe(ctx, request)
 }
 
 func announced(members []*kvdpb.Member, urls []string) bool {
 	return slices.ContainsFunc(members, func(m *kvdpb.Member) bool { return SharesURL(m.PeerUrls, urls) })
 }
 
-// joinIfRunning is for a member that the flags call a founder. It finds the place of that member in
-// a cluster that runs at --join, and nil if none does. That is its place as a founder if it only
-// comes late, and a new one if it was removed because its directory was lost.
-func joinIfRunning(ctx context.Context, cfg *config.Config) (*joined, error) {
+// joinIfRunning is called for an initial member. It finds that member in a cluster that is running
+// at --join, and returns nil if there is none. A member that merely starts late keeps its initial
+// identity. A member that was removed after it lost its directory gets a new one.
+func joinIfRunning(ctx context.Context, cfg *config.Config) (*runningCluster, error) {
 	urls := joinURLs(cfg)
 	if len(urls) == 0 {
 		return nil, nil
@@ -70,27 +70,27 @@ func joinIfRunning(ctx context.Context, cfg *config.Config) (*joined, error) {
 	if err != nil {
 		return nil, err
 	}
-	// What a member knows by itself, for the cluster may have no majority without this one.
-	answer, err := askAny(ctx, urls, clientTLS, birthAskTimeout, true)
+	// Ask for the peer's local view, because the cluster may have no quorum without this member.
+	resp, err := describeAny(ctx, urls, clientTLS, probeTimeout, true)
 	if err != nil {
-		return nil, nil // nobody is there yet: the cluster begins
+		return nil, nil // no member is running yet, so the cluster is new
 	}
-	me := memberAt(ctx, cfg.Logger, cfg.AdvertisePeerURLs, answer.Members)
+	me := memberAt(ctx, cfg.Logger, cfg.AdvertisePeerURLs, resp.Members)
 	if me == nil || me.Name == "" {
-		return askToJoin(ctx, cfg)
+		return requestJoin(ctx, cfg)
 	}
-	return joinedAs(me, answer)
+	return joinedAs(me, resp)
 }
 
-// joinURLs are the URLs of --join without this member's: all members may have the same list.
+// joinURLs returns the URLs of --join without this member's, so that all members can use one list.
 func joinURLs(cfg *config.Config) []string {
 	own := cfg.AdvertisePeerURLs.StringSlice()
 	return slices.DeleteFunc(cfg.Join.StringSlice(), func(url string) bool { return slices.Contains(own, url) })
 }
 
-// askToJoin has a running cluster take this process in. It waits as long as the cluster has no room
-// for one more learner, or is not well, and gives up when nobody answers.
-func askToJoin(ctx context.Context, cfg *config.Config) (*joined, error) {
+// requestJoin asks a running cluster to add this process. It keeps waiting while the cluster has
+// too many learners or is unhealthy, and gives up if no member responds.
+func requestJoin(ctx context.Context, cfg *config.Config) (*runningCluster, error) {
 	clientTLS, err := cfg.PeerClientTLS()
 	if err != nil {
 		return nil, err
@@ -100,26 +100,27 @@ func askToJoin(ctx context.Context, cfg *config.Config) (*joined, error) {
 		return nil, errors.New("--join lists only this member's own URLs")
 	}
 	var waitsFor string
-	heard := time.Now()
+	respondedAt := time.Now()
 	for {
-		answer, err := joinAny(ctx, urls, cfg.AdvertisePeerURLs.StringSlice(), clientTLS)
+		resp, err := joinAny(ctx, urls, cfg.AdvertisePeerURLs.StringSlice(), clientTLS)
 		if err == nil {
-			me := memberAt(ctx, cfg.Logger, cfg.AdvertisePeerURLs, answer.Members)
+			me := memberAt(ctx, cfg.Logger, cfg.AdvertisePeerURLs, resp.Members)
 			if me == nil {
 				return nil, fmt.Errorf("another member already uses one of this member's peer URLs, %s: %s",
-					cfg.AdvertisePeerURLs, describe(answer))
+					cfg.AdvertisePeerURLs, formatMembers(resp))
 			}
-			return joinedAs(me, answer)
+			return joinedAs(me, resp)
 		}
 		switch rpctypes.Error(err) {
 		case rpctypes.ErrTooManyLearners, rpctypes.ErrUnhealthy, rpctypes.ErrMemberNotEnoughStarted:
-			heard = time.Now()
+			respondedAt = time.Now()
 			if waitsFor != err.Error() {
 				waitsFor = err.Error()
 				cfg.Logger.Info("waiting for the cluster to add this member", zap.Error(err))
 			}
 		default:
-			if time.Since(heard) > joinPatience || status.Code(err) == codes.FailedPrecondition || status.Code(err) == codes.InvalidArgument {
+			if time.Since(respondedAt) > joinTimeout || status.Code(err) == codes.FailedPrecondition ||
+				status.Code(err) == codes.InvalidArgument {
 				return nil, fmt.Errorf("cannot join the cluster at %s: %w", cfg.Join, err)
 			}
 		}
@@ -131,16 +132,16 @@ func askToJoin(ctx context.Context, cfg *config.Config) (*joined, error) {
 	}
 }
 
-// joinAny asks one URL after the other until one answers, and returns the last refusal, or why
-// nobody could be asked.
+// joinAny tries the URLs in order until one succeeds. Otherwise it returns the last rejection, or
+// the reasons why no member could be reached.
 func joinAny(ctx context.Context, urls, own []string, clientTLS *tls.Config) (*kvdpb.MembershipResponse, error) {
 	var refusal error
 	var failures []error
 	for _, url := range urls {
-		answer, err := askToTakeIn(ctx, url, own, clientTLS)
+		resp, err := joinAt(ctx, url, own, clientTLS)
 		switch status.Code(err) {
 		case codes.OK:
-			return answer, nil
+			return resp, nil
 		case codes.Unimplemented, codes.Unauthenticated:
 			failures = append(failures, fmt.Errorf(
 				"%s runs a version that does not support --join: use kvctl member add and --initial-cluster-state=existing", url))
@@ -159,20 +160,19 @@ func joinAny(ctx context.Context, urls, own []string, clientTLS *tls.Config) (*k
 	return nil, errors.Join(failures...)
 }
 
-func askToTakeIn(ctx context.Context, url string, own []string, clientTLS *tls.Config) (*kvdpb.MembershipResponse, error) {
+func joinAt(ctx context.Context, url string, own []string, clientTLS *tls.Config) (*kvdpb.MembershipResponse, error) {
 	conn, err := peer.Ask(url, clientTLS)
 	if err != nil {
 		return nil, err
 	}
 	defer conn.Close()
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	return kvdpb.NewMembershipClient(conn).Join(ctx, &kvdpb.JoinRequest{PeerUrls: own, Level: uint32(version.Newest)})
 }
 
-// comeBack is the identity of a process in a directory whose member has left the cluster. It joins
-// as another one.
-func comeBack(ctx context.Context, cfg *config.Config, dir *datadir.Dir) (*Identity, *datadir.Stamp, error) {
+// rejoin returns a new identity for a directory whose member has left the cluster.
+func rejoin(ctx context.Context, cfg *config.Config, dir *datadir.Dir) (*Identity, *datadir.Stamp, error) {
 	if len(cfg.Join) == 0 {
 		return nil, nil, errors.New("the member of this data directory has left its cluster, " +
 			"and its data has moved to other members: start it with --join, or empty the directory")

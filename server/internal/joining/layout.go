@@ -16,7 +16,8 @@ const (
 	PlacementDir = "placement"
 )
 
-// WALDir is where the raft log's write-ahead log lies; empty for beside the log.
+// WALDir returns the absolute path of --wal-dir. It is empty if the write-ahead log is stored with
+// the Raft log.
 func WALDir(cfg *config.Config) (string, error) {
 	if cfg.WALDir == "" {
 		return "", nil

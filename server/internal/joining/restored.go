@@ -11,9 +11,9 @@ import (
 	"github.com/kvd-io/kvd/server/config"
 )
 
-// restoredIdentity is who this process is if its directory was made from a
-// snapshot file; nil if it was not. How such a cluster begins stands in the
-// directory, not in the flags, which do not know the file.
+// restoredIdentity returns the identity of a directory that was restored from a snapshot, or nil
+// for any other directory. The restore stores the bootstrap configuration in the directory, because
+// the flags do not describe it.
 func restoredIdentity(cfg *config.Config, dir *datadir.Dir, stamp *datadir.Stamp, incarnation uint64) (*Identity, error) {
 	birth, err := backup.ReadBirth(dir.Join())
 	if birth == nil || err != nil {
@@ -24,7 +24,8 @@ func restoredIdentity(cfg *config.Config, dir *datadir.Dir, stamp *datadir.Stamp
 		return nil, fmt.Errorf("data directory %q was restored for cluster %x but belongs to cluster %x",
 			cfg.DataDir, birth.Cluster.ID, uint64(stamp.ClusterID))
 	case birth.SeparateWAL != (cfg.WALDir != ""):
-		return nil, fmt.Errorf("data directory %q: --wal-dir must be given to both the restore and the member, or to neither", cfg.DataDir)
+		return nil, fmt.Errorf("data directory %q: --wal-dir must be given to both the restore and the member, or to neither",
+			cfg.DataDir)
 	}
 	_, err = os.Lstat(dir.Join(RaftDir))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {

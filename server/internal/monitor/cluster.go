@@ -23,8 +23,8 @@ func leadsShards(c *cluster.Cluster) (leads bool) {
 	return leads
 }
 
-// sequencerHeir returns the voter with the lowest id that relieves this member, or 0.
-func sequencerHeir(c *cluster.Cluster) uint64 {
+// sequencerSuccessor returns the voter with the lowest id that relieves this member, or 0.
+func sequencerSuccessor(c *cluster.Cluster) uint64 {
 	voters, _ := c.Groups.KnownVoters(placement.Shard) // after an error there are none
 	for _, id := range slices.Sorted(maps.Values(voters)) {
 		stays := c.Placement.View().Member(id) != nil && !c.Placement.Leaves(id)
@@ -44,12 +44,12 @@ func giveUpSequencer(ctx context.Context, c *cluster.Cluster, to uint64) {
 	if reached, err := kvdpb.NewSafetyClient(c.Calls.To(to)).Reached(ctx, question); err != nil || len(reached.Behind) > 0 {
 		return
 	}
-	heir := zap.String("member", fmt.Sprintf("%016x", to))
+	successor := zap.String("member", fmt.Sprintf("%016x", to))
 	if err := c.Placement.HandOver(ctx, to); err != nil {
-		c.Log.Warn("could not hand over the sequencer from this member, whose disk is slow", heir, zap.Error(err))
+		c.Log.Warn("could not hand over the sequencer from this member, whose disk is slow", successor, zap.Error(err))
 		return
 	}
-	c.Log.Warn("handed over the sequencer because this member's disk is slow", heir)
+	c.Log.Warn("handed over the sequencer because this member's disk is slow", successor)
 }
 
 // cutOff returns an error if a shard's owner is on one of the given hosts, which are running but
@@ -62,7 +62,8 @@ func cutOff(ctx context.Context, c *cluster.Cluster, hosts []uint64) error {
 	for _, i := range infos {
 		owner := i.Status.GetOwnerMember()
 		if host, err := c.Groups.HostOf(owner); err == nil && slices.Contains(hosts, host) {
-			return fmt.Errorf("this member cannot reach %s, which is running and owns shard %d; use another member, and check the network between the two",
+			return fmt.Errorf("this member cannot reach %s, which is running and owns shard %d; use another member, "+
+				"and check the network between the two",
 				c.Operations.Name(owner), i.Descriptor.Shard)
 		}
 	}

@@ -15,11 +15,11 @@ import (
 )
 
 const (
-	// sampleEvery is how often the disk and the links to the sequencers are sampled.
-	sampleEvery = 500 * time.Millisecond
-	// cutCheckEvery is how often another member is asked about the members that are unreachable.
-	cutCheckEvery   = 2 * time.Second
-	cutCheckTimeout = time.Second
+	// sampleInterval is how often the disk and the links to the sequencers are sampled.
+	sampleInterval = 500 * time.Millisecond
+	// cutCheckInterval is how often another member is asked about the members that are unreachable.
+	cutCheckInterval = 2 * time.Second
+	cutCheckTimeout  = time.Second
 )
 
 // Monitor watches the running clusters of one host.
@@ -44,7 +44,7 @@ func (m *Monitor) Add(c *serving.Server) {
 // Run runs the monitor until ctx ends.
 func (m *Monitor) Run(ctx context.Context) {
 	m.wg.Go(func() { m.watchCuts(ctx) })
-	for pause.For(ctx, sampleEvery) {
+	for pause.For(ctx, sampleInterval) {
 		m.sample(ctx, time.Now())
 	}
 	m.wg.Wait()
@@ -73,7 +73,7 @@ func (m *Monitor) sample(ctx context.Context, now time.Time) {
 		if !slow || !c.Placement.Serving() {
 			continue
 		}
-		if to := sequencerHeir(c.Cluster); to != 0 {
+		if to := sequencerSuccessor(c.Cluster); to != 0 {
 			if _, busy := m.handingOver.LoadOrStore(c, true); !busy {
 				m.wg.Go(func() {
 					defer m.handingOver.Delete(c)
@@ -88,7 +88,7 @@ func (m *Monitor) sample(ctx context.Context, now time.Time) {
 // running but unreachable from here, even through a relay.
 func (m *Monitor) watchCuts(ctx context.Context) {
 	cuts := fitness.Cuts{Election: m.hostCluster.Config.ElectionTimeout}
-	for pause.For(ctx, cutCheckEvery) {
+	for pause.For(ctx, cutCheckInterval) {
 		cut := cuts.Observe(m.reachedByOthersOnly(ctx), time.Now())
 		for c := range m.all {
 			c.API.SetCutOff(cutOff(ctx, c.Cluster, cut))

@@ -132,10 +132,10 @@ func identify(place tenants.Place, raft groups.Set) (id *joining.Identity, err e
 // markPermanent marks the errors after which a seat can never run again.
 func markPermanent(err error) error {
 	if corrupt, ok := errors.AsType[*cluster.CorruptStateError](err); ok {
-		return tenants.NewUnfit(fmt.Errorf("its state in %s is corrupt: %w", corrupt.Dir, corrupt.Err))
+		return tenants.Permanent(fmt.Errorf("its state in %s is corrupt: %w", corrupt.Dir, corrupt.Err))
 	}
 	if errors.Is(err, joining.ErrRemoved) || errors.Is(err, multiraft.ErrRemoved) {
-		return tenants.NewUnfit(errors.New("it was removed from the tenant"))
+		return tenants.Permanent(errors.New("it was removed from the tenant"))
 	}
 	return err
 }

@@ -24,23 +24,23 @@ import (
 )
 
 const (
-	// keptFor is how long a tenant can be undeleted.
-	keptFor = 7 * 24 * time.Hour
-	// levelPatience is how long a cluster that has just begun, or was just upgraded, may take to
-	// rise to the level of tenants.
-	levelPatience = 3 * time.Second
-	// serveSpare is how long before the caller's patience ends it is told that a tenant does not
-	// serve yet.
-	serveSpare = askTimeout + time.Second/2
+	// retention is how long a deleted tenant can be undeleted.
+	retention = 7 * 24 * time.Hour
+	// levelTimeout limits the wait for a new or just upgraded cluster to reach the compatibility
+	// level that tenants need.
+	levelTimeout = 3 * time.Second
+	// deadlineMargin is how long before the caller's deadline a request reports that the tenant is
+	// not serving yet.
+	deadlineMargin = hostTimeout + time.Second/2
 )
 
-// Admin serves what root of the first cluster asks about tenants.
+// Admin serves the tenant API to the root user of the host cluster.
 type Admin struct {
 	kvdpb.UnimplementedTenantAdminServer
-	cfg    *Config
-	keeper *keeper
-	door   *Door
-	survey *survey
+	cfg        *Config
+	supervisor *supervisor
+	door       *Door
+	survey     *survey
 	// creations staggers new records. Concurrent ones would all take the same number, and all but
 	// one would have to be proposed again.
 	creations stagger
@@ -48,11 +48,11 @@ type Admin struct {
 
 // Create implements kvdpb.TenantAdminServer.
 func (a *Admin) Create(ctx context.Context, req *kvdpb.TenantCreateRequest) (*kvdpb.TenantResponse, error) {
-	t, err := a.found(ctx, req.Name, func(v *clusterstate.View, t *kvdpb.Tenant) error {
-		if err := free(v, t.Name); err != nil {
+	t, err := a.create(ctx, req.Name, func(v *clusterstate.View, t *kvdpb.Tenant) error {
+		if err := checkNameFree(v, t.Name); err != nil {
 			return err
 		}
-		if err := a.settleNew(v, t, req.Settings); err != nil {
+		if err := a.applyNewSettings(v, t, req.Settings); err != nil {
 			return err
 		}
 		return a.cfg.checkAccess(ctx, v, t, 0, req.Settings)
@@ -60,11 +60,13 @@ func (a *Admin) Create(ctx context.Context, req *kvdpb.TenantCreateRequest) (*kv
 	if err != nil {
 		return nil, err
 	}
-	return a.done(ctx, "created", t)
+	return a.respond(ctx, "created", t)
 }
 
-// found puts a new record, which shape completes.
-func (a *Admin) found(ctx context.Context, name string, shape func(*clusterstate.View, *kvdpb.Tenant) error) (t *kvdpb.Tenant, err error) {
+// create adds a new record. complete fills in the request's settings, and may be called repeatedly.
+func (a *Admin) create(
+	ctx context.Context, name string, complete func(*clusterstate.View, *kvdpb.Tenant) error,
+) (t *kvdpb.Tenant, err error) {
 	if err := checkName(name); err != nil {
 		return nil, err
 	}
@@ -74,21 +76,24 @@ func (a *Admin) found(ctx context.Context, name string, shape func(*clusterstate
 		return nil, status.FromContextError(err).Err()
 	}
 	defer done()
-	// Room for the ids of its members.
+	// The IDs above the cluster ID are reserved for the members.
 	id := 1 + rand.Uint64N(math.MaxInt64-math.MaxUint32)
-	err = change(ctx, a.cfg.First, func(v *clusterstate.View) (*kvdpb.ChangeTenants, error) {
+	err = change(ctx, a.cfg.HostCluster, func(v *clusterstate.View) (*kvdpb.ChangeTenants, error) {
 		switch {
-		case v.Level() < version.Level4: // a sequencer of an older release could not say why
-			return nil, refused("tenants require cluster compatibility level %d, but the cluster is at level %d: run `kvctl cluster versions` to see why", version.Level4, v.Level())
-		case v.Tenant(t.GetNumber()).GetClusterId() == id: // a try of unknown fate has applied
+		case v.Level() < version.Level4: // a sequencer of an older release could not explain this
+			return nil, refused("tenants require cluster compatibility level %d, but the cluster is at level %d: "+
+				"run `kvctl cluster versions` to see why", version.Level4, v.Level())
+		case v.Tenant(t.GetNumber()).GetClusterId() == id: // an earlier attempt was applied
 			return nil, nil
 		case len(v.Tenants()) >= maxTenants:
-			return nil, refused("the cluster already has the maximum of %d tenants, including deleted ones: purge deleted tenants first", maxTenants)
+			return nil, refused("the cluster already has the maximum of %d tenants, including deleted ones: "+
+				"purge deleted tenants first", maxTenants)
 		}
 		t = &kvdpb.Tenant{
-			Number: v.LastTenant() + 1, Version: 1, ClusterId: id, Name: name, CreatedUnix: time.Now().Unix(), Limits: tenantspec.DefaultLimits(), Level: uint32(v.Level()),
+			Number: v.LastTenant() + 1, Version: 1, ClusterId: id, Name: name, CreatedUnix: time.Now().Unix(),
+			Limits: tenantspec.DefaultLimits(), Level: uint32(v.Level()),
 		}
-		if err := shape(v, t); err != nil {
+		if err := complete(v, t); err != nil {
 			return nil, err
 		}
 		t.Seats = a.cfg.plan(v).Founders(t.Number, !t.Restored)
@@ -99,12 +104,13 @@ func (a *Admin) found(ctx context.Context, name string, shape func(*clusterstate
 }
 
 func (a *Admin) awaitLevel(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, levelPatience)
+	ctx, cancel := context.WithTimeout(ctx, levelTimeout)
 	defer cancel()
 	rises := func(v *clusterstate.View) bool {
 		return v.Level() < version.Level4 && clusterstate.RaisesLevel(v.Settings)
 	}
-	for changed := a.cfg.First.Changed(); rises(a.cfg.First.View()) && ctx.Err() == nil; changed = a.cfg.First.Changed() {
+	node := a.cfg.HostCluster
+	for changed := node.Changed(); rises(node.View()) && ctx.Err() == nil; changed = node.Changed() {
 		select {
 		case <-changed:
 		case <-ctx.Done():
@@ -112,43 +118,48 @@ func (a *Admin) awaitLevel(ctx context.Context) {
 	}
 }
 
-// settleNew is settle for a new tenant, which has a port where it would have no address otherwise.
-func (a *Admin) settleNew(v *clusterstate.View, t *kvdpb.Tenant, s *kvdpb.TenantSettings) error {
+// applyNewSettings is applySettings for a new tenant, which gets a port if it would otherwise have
+// no address.
+func (a *Admin) applyNewSettings(v *clusterstate.View, t *kvdpb.Tenant, s *kvdpb.TenantSettings) error {
 	if flags := &a.cfg.Flags.Tenants; (s == nil || s.Port == nil && s.PortNumber == nil) && flags.Domain == "" && flags.Ports() > 0 {
-		if err := a.cfg.settle(v, t, &kvdpb.TenantSettings{Port: new(true)}); err != nil {
+		if err := a.cfg.applySettings(v, t, &kvdpb.TenantSettings{Port: new(true)}); err != nil {
 			return err
 		}
 	}
-	return a.cfg.settle(v, t, s)
+	return a.cfg.applySettings(v, t, s)
 }
 
-// done answers once the hosts have acted on a record, and a tenant that should serve does.
-func (a *Admin) done(ctx context.Context, what string, t *kvdpb.Tenant) (*kvdpb.TenantResponse, error) {
+// respond returns the response once the hosts have acted on a record and, if the tenant should
+// serve, one of its seats does.
+func (a *Admin) respond(ctx context.Context, what string, t *kvdpb.Tenant) (*kvdpb.TenantResponse, error) {
 	a.cfg.Logger.Info("a tenant was "+what, zap.String("tenant", t.Name), zap.Uint32("number", t.Number))
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
 	deadline, _ := ctx.Deadline()
 	for {
-		told := a.survey.ask(ctx, &kvdpb.SeatsReportRequest{Numbers: []uint32{t.Number}, Newest: true, CheckCertificates: true})
-		d := a.cfg.describe(a.cfg.First.View(), t, told)
+		reports := a.survey.ask(ctx, &kvdpb.SeatsReportRequest{Numbers: []uint32{t.Number}, Newest: true, CheckCertificates: true})
+		d := a.cfg.describe(a.cfg.HostCluster.View(), t, reports)
 		some := func(is func(*kvdpb.SeatReport) bool) bool {
 			return slices.ContainsFunc(d.Seats, func(s *kvdpb.SeatStatus) bool { return is(s.Report) })
 		}
 		if t.State != kvdpb.Tenant_SERVING || some((*kvdpb.SeatReport).GetServing) {
 			return &kvdpb.TenantResponse{Tenant: d.TenantStatus, Notes: a.cfg.notes(t)}, nil
 		}
-		if time.Until(deadline) < serveSpare || some(func(r *kvdpb.SeatReport) bool { return r.GetFailure() != "" }) {
+		if time.Until(deadline) < deadlineMargin || some(func(r *kvdpb.SeatReport) bool { return r.GetFailure() != "" }) {
 			return nil, refused("tenant %s was %s but is not serving yet: %s", t.Name, what, d.Trouble)
 		}
-		if !pause.For(ctx, seatAgain) {
+		if !pause.For(ctx, routeRetry) {
 			return nil, status.FromContextError(ctx.Err()).Err()
 		}
 	}
 }
 
-// alter changes one tenant, which find chooses once. Connections end if what lets them in changes.
-func (a *Admin) alter(ctx context.Context, find func(*clusterstate.View) (*kvdpb.Tenant, error), edit func(*clusterstate.View, *kvdpb.Tenant) error) (next *kvdpb.Tenant, err error) {
-	err = change(ctx, a.cfg.First, func(v *clusterstate.View) (*kvdpb.ChangeTenants, error) {
+// update changes the tenant that find selects. All retries apply to that same tenant. A change of
+// its name, state, port or CA closes its connections.
+func (a *Admin) update(
+	ctx context.Context, find func(*clusterstate.View) (*kvdpb.Tenant, error), edit func(*clusterstate.View, *kvdpb.Tenant) error,
+) (next *kvdpb.Tenant, err error) {
+	err = change(ctx, a.cfg.HostCluster, func(v *clusterstate.View) (*kvdpb.ChangeTenants, error) {
 		t, err := find(v)
 		if err != nil {
 			return nil, err
@@ -168,7 +179,7 @@ func (a *Admin) alter(ctx context.Context, find func(*clusterstate.View) (*kvdpb
 	return next, err
 }
 
-// serving finds the tenant that serves under a name.
+// serving returns a function that finds the tenant in service with a name.
 func serving(name string) func(*clusterstate.View) (*kvdpb.Tenant, error) {
 	return func(v *clusterstate.View) (*kvdpb.Tenant, error) {
 		if t := v.TenantNamed(name); t != nil {
@@ -182,9 +193,9 @@ func notFound(name string) error {
 	return status.Errorf(codes.NotFound, "kvd: there is no tenant %.80q; list all tenants with `kvctl tenant list --deleted`", name)
 }
 
-// resting are the tenants of a name that do not serve, the one that goes last first. A number other
-// than 0 chooses one.
-func resting(v *clusterstate.View, name string, number uint32) []*kvdpb.Tenant {
+// inactive returns the deleted and restoring tenants with a name, latest purge time first. A
+// nonzero number selects one of them.
+func inactive(v *clusterstate.View, name string, number uint32) []*kvdpb.Tenant {
 	all := slices.DeleteFunc(slices.Clone(v.Tenants()), func(t *kvdpb.Tenant) bool {
 		return t.State == kvdpb.Tenant_SERVING || t.Name != name || (number != 0 && t.Number != number)
 	})
@@ -195,14 +206,14 @@ func resting(v *clusterstate.View, name string, number uint32) []*kvdpb.Tenant {
 
 // Change implements kvdpb.TenantAdminServer.
 func (a *Admin) Change(ctx context.Context, req *kvdpb.TenantChangeRequest) (*kvdpb.TenantResponse, error) {
-	t, err := a.alter(ctx, serving(req.Name), func(v *clusterstate.View, t *kvdpb.Tenant) error {
+	t, err := a.update(ctx, serving(req.Name), func(v *clusterstate.View, t *kvdpb.Tenant) error {
 		if req.NewName != "" && req.NewName != t.Name {
-			if err := free(v, req.NewName); err != nil {
+			if err := checkNameFree(v, req.NewName); err != nil {
 				return err
 			}
 			t.Name = req.NewName
 		}
-		if err := a.cfg.settle(v, t, req.Settings); err != nil || req.Settings.GetClientCa() == nil {
+		if err := a.cfg.applySettings(v, t, req.Settings); err != nil || req.Settings.GetClientCa() == nil {
 			return err
 		}
 		return a.cfg.checkAccess(ctx, v, t, 0, req.Settings)
@@ -210,20 +221,20 @@ func (a *Admin) Change(ctx context.Context, req *kvdpb.TenantChangeRequest) (*kv
 	if err != nil {
 		return nil, err
 	}
-	return a.done(ctx, "changed", t)
+	return a.respond(ctx, "changed", t)
 }
 
 // Delete implements kvdpb.TenantAdminServer.
 func (a *Admin) Delete(ctx context.Context, req *kvdpb.TenantDeleteRequest) (*kvdpb.TenantResponse, error) {
 	purgeUnix := a.retentionEnd(ctx)
-	t, err := a.alter(ctx, serving(req.Name), func(_ *clusterstate.View, t *kvdpb.Tenant) error {
+	t, err := a.update(ctx, serving(req.Name), func(_ *clusterstate.View, t *kvdpb.Tenant) error {
 		t.State, t.PurgeUnix = kvdpb.Tenant_DELETED, purgeUnix
 		return nil
 	})
 	if err != nil {
 		return nil, err
 	}
-	return a.done(ctx, "deleted", t)
+	return a.respond(ctx, "deleted", t)
 }
 
 // retentionEnd returns when a tenant that is deleted now may be purged. It uses the latest of the
@@ -235,30 +246,32 @@ func (a *Admin) retentionEnd(ctx context.Context) (unix int64) {
 	for _, h := range a.survey.facts(ctx) {
 		now = max(now, h.NowUnix)
 	}
-	return now + int64(keptFor.Seconds())
+	return now + int64(retention.Seconds())
 }
 
 // Undelete implements kvdpb.TenantAdminServer.
 func (a *Admin) Undelete(ctx context.Context, req *kvdpb.TenantUndeleteRequest) (*kvdpb.TenantResponse, error) {
 	find := func(v *clusterstate.View) (*kvdpb.Tenant, error) {
-		for _, t := range resting(v, req.Name, req.Number) {
+		for _, t := range inactive(v, req.Name, req.Number) {
 			if t.State == kvdpb.Tenant_DELETED {
 				return t, nil
 			}
 		}
-		return nil, status.Errorf(codes.NotFound, "kvd: there is no deleted tenant %.80q; list all tenants with `kvctl tenant list --deleted`", req.Name)
+		return nil, status.Errorf(codes.NotFound,
+			"kvd: there is no deleted tenant %.80q; list all tenants with `kvctl tenant list --deleted`", req.Name)
 	}
-	t, err := a.alter(ctx, find, func(v *clusterstate.View, t *kvdpb.Tenant) error {
+	t, err := a.update(ctx, find, func(v *clusterstate.View, t *kvdpb.Tenant) error {
 		if req.NewName != "" {
 			t.Name = req.NewName
 		} else if v.TenantNamed(t.Name) != nil {
-			return status.Errorf(codes.AlreadyExists, "kvd: another tenant is now named %s: rename or delete that tenant, or choose a new name with --as", t.Name)
+			return status.Errorf(codes.AlreadyExists,
+				"kvd: another tenant is now named %s: rename or delete that tenant, or choose a new name with --as", t.Name)
 		}
-		if err := free(v, t.Name); err != nil {
+		if err := checkNameFree(v, t.Name); err != nil {
 			return err
 		}
 		t.State, t.PurgeUnix = kvdpb.Tenant_SERVING, 0
-		if err := a.cfg.settle(v, t, req.Settings); err != nil {
+		if err := a.cfg.applySettings(v, t, req.Settings); err != nil {
 			return err
 		}
 		return a.cfg.checkAccess(ctx, v, t, 0, req.Settings)
@@ -266,16 +279,17 @@ func (a *Admin) Undelete(ctx context.Context, req *kvdpb.TenantUndeleteRequest) 
 	if err != nil {
 		return nil, err
 	}
-	return a.done(ctx, "undeleted", t)
+	return a.respond(ctx, "undeleted", t)
 }
 
 // Purge implements kvdpb.TenantAdminServer.
 func (a *Admin) Purge(ctx context.Context, req *kvdpb.TenantPurgeRequest) (*kvdpb.TenantResponse, error) {
 	var t *kvdpb.Tenant
-	err := change(ctx, a.cfg.First, func(v *clusterstate.View) (*kvdpb.ChangeTenants, error) {
-		switch all := resting(v, req.Name, req.Number); {
+	err := change(ctx, a.cfg.HostCluster, func(v *clusterstate.View) (*kvdpb.ChangeTenants, error) {
+		switch all := inactive(v, req.Name, req.Number); {
 		case len(all) > 1:
-			return nil, invalid("%d deleted or restoring tenants are named %s: select one with --number (see `kvctl tenant list --deleted`)", len(all), req.Name)
+			return nil, invalid("%d deleted or restoring tenants are named %s: "+
+				"select one with --number (see `kvctl tenant list --deleted`)", len(all), req.Name)
 		case len(all) == 1:
 			t = all[0]
 			return drop(t), nil
@@ -287,14 +301,14 @@ func (a *Admin) Purge(ctx context.Context, req *kvdpb.TenantPurgeRequest) (*kvdp
 	if err != nil {
 		return nil, err
 	}
-	return a.done(ctx, "purged", t)
+	return a.respond(ctx, "purged", t)
 }
 
 // List implements kvdpb.TenantAdminServer.
 func (a *Admin) List(ctx context.Context, req *kvdpb.TenantListRequest) (*kvdpb.TenantListResponse, error) {
-	fresh, cancel := context.WithTimeout(ctx, newsPatience)
+	fresh, cancel := context.WithTimeout(ctx, lookupTimeout)
 	defer cancel()
-	_ = a.cfg.First.Barrier(fresh) // without a majority nothing is newer than what is known here
+	_ = a.cfg.HostCluster.Barrier(fresh) // without quorum, the local view is the best available
 	resp := &kvdpb.TenantListResponse{}
 	all, _ := a.survey.list(ctx, func(t *kvdpb.Tenant) bool {
 		return (req.Name == "" || t.Name == req.Name) && (req.Deleted || t.State != kvdpb.Tenant_DELETED)
@@ -318,13 +332,15 @@ func (a *Admin) Connect(stream grpc.BidiStreamingServer[kvdpb.TenantConnectReque
 	if t == nil {
 		return notFound(req.Name)
 	}
-	head := &kvdpb.SeatsCarryRequest{Number: t.Number, DoorVersion: t.DoorVersion, Grpc: true, Administrator: true, Address: remote.Of(stream.Context())}
+	head := &kvdpb.SeatsCarryRequest{
+		Number: t.Number, DoorVersion: t.DoorVersion, Grpc: true, Administrator: true, Address: remote.Of(stream.Context()),
+	}
 	caller := remote.CallerOf(stream.Context())
 	head.AdministratorUser, head.AdministratorCertificate = caller.User, strings.ToValidUTF8(caller.Certificate, "?")
 	return serveCarried(stream, func(conn net.Conn) error {
 		if req.MemberId != 0 {
-			return a.door.leadToHost(clusterstate.SeatOf(t, req.MemberId).GetHost(), head, conn)
+			return a.door.routeToHost(clusterstate.SeatOf(t, req.MemberId).GetHost(), head, conn)
 		}
-		return a.door.lead(stream.Context(), head, conn)
+		return a.door.route(stream.Context(), head, conn)
 	})
 }

@@ -22,30 +22,30 @@ import (
 )
 
 const (
-	// seatPatience is for how long a connection waits for a seat that serves, looking so often, and
-	// answerPatience for the answer of one host.
-	seatPatience   = 10 * time.Second
-	seatAgain      = 100 * time.Millisecond
-	answerPatience = time.Second
-	// startPatience is for how long it waits for the seat of this host while that starts. Carried,
-	// it would stay so, and break when this host next stops.
-	startPatience = time.Second
+	// routeTimeout limits how long a connection waits for a seat that serves, and routeRetry is the
+	// pause between attempts. forwardTimeout limits the wait for one host's response.
+	routeTimeout   = 10 * time.Second
+	routeRetry     = 100 * time.Millisecond
+	forwardTimeout = time.Second
+	// localStartTimeout limits the wait for a local seat that is starting. A forwarded connection
+	// stays forwarded, and breaks when either host stops.
+	localStartTimeout = time.Second
 )
 
 var errNoSeat = status.Error(codes.Unavailable, "kvd: no member of the tenant is available")
 
-// lead brings a connection that was let in to a seat: the one here if it serves, or else any other.
-// The connection is the caller's to end if that fails.
-func (d *Door) lead(ctx context.Context, head *kvdpb.SeatsCarryRequest, conn net.Conn) error {
-	ctx, cancel := context.WithTimeout(ctx, seatPatience)
+// route passes an authenticated connection to the local seat if that serves, and otherwise to
+// another seat. After an error, the caller closes the connection.
+func (d *Door) route(ctx context.Context, head *kvdpb.SeatsCarryRequest, conn net.Conn) error {
+	ctx, cancel := context.WithTimeout(ctx, routeTimeout)
 	defer cancel()
-	for began := time.Now(); ctx.Err() == nil; pause.For(ctx, seatAgain) {
-		t := d.cfg.First.View().Tenant(head.Number)
+	for began := time.Now(); ctx.Err() == nil; pause.For(ctx, routeRetry) {
+		t := d.cfg.HostCluster.View().Tenant(head.Number)
 		if t == nil || t.DoorVersion != head.DoorVersion {
 			break
 		}
-		waits := time.Since(began) < startPatience && d.starts(t)
-		if d.seatHere(head, conn) {
+		waits := time.Since(began) < localStartTimeout && d.localSeatStarting(t)
+		if d.serveLocally(head, conn) {
 			return nil
 		}
 		if waits {
@@ -58,7 +58,7 @@ func (d *Door) lead(ctx context.Context, head *kvdpb.SeatsCarryRequest, conn net
 			}
 		}
 		for _, i := range rand.Perm(len(hosts)) {
-			if d.carryTo(hosts[i], head, conn) {
+			if d.forwardTo(hosts[i], head, conn) {
 				return nil
 			}
 		}
@@ -66,17 +66,17 @@ func (d *Door) lead(ctx context.Context, head *kvdpb.SeatsCarryRequest, conn net
 	return errNoSeat
 }
 
-// leadToHost is lead for the seat on one specific host. It tries once.
-func (d *Door) leadToHost(host uint64, head *kvdpb.SeatsCarryRequest, conn net.Conn) error {
-	if host == d.cfg.Host && d.seatHere(head, conn) || host != d.cfg.Host && d.cfg.Alive(host) && d.carryTo(host, head, conn) {
+// routeToHost is route for the seat on one specific host. It tries once.
+func (d *Door) routeToHost(host uint64, head *kvdpb.SeatsCarryRequest, conn net.Conn) error {
+	if host == d.cfg.Host && d.serveLocally(head, conn) || host != d.cfg.Host && d.cfg.Alive(host) && d.forwardTo(host, head, conn) {
 		return nil
 	}
 	return status.Error(codes.Unavailable, "kvd: this member of the tenant is not available")
 }
 
-// starts tells whether a tenant has a seat here that stays, and does not serve yet.
-func (d *Door) starts(t *kvdpb.Tenant) bool {
-	l := d.keeper.seat(t.Number)
+// localSeatStarting reports whether a tenant has a local seat that is starting and is not moving.
+func (d *Door) localSeatStarting(t *kvdpb.Tenant) bool {
+	l := d.supervisor.seat(t.Number)
 	if l == nil {
 		return false
 	}
@@ -85,32 +85,32 @@ func (d *Door) starts(t *kvdpb.Tenant) bool {
 	return r == nil && failure == nil && seat != nil && seat.State == kvdpb.Seat_SEATED
 }
 
-// seatHere gives a connection to the seat of this host, if that can take it.
-func (d *Door) seatHere(head *kvdpb.SeatsCarryRequest, conn net.Conn) bool {
-	l := d.keeper.seat(head.Number)
+// serveLocally passes a connection to the local seat, and reports whether the connection was taken.
+func (d *Door) serveLocally(head *kvdpb.SeatsCarryRequest, conn net.Conn) bool {
+	l := d.supervisor.seat(head.Number)
 	if l == nil {
 		return false
 	}
 	r := l.serving()
-	if r == nil || r.Placement().View().Member(l.member) == nil { // it starts, or departs
-		l.hurry()
+	if r == nil || r.Placement().View().Member(l.member) == nil { // the seat is starting or leaving
+		l.prioritize()
 		return false
 	}
-	most := l.record.Load().Limits.GetConnections()
+	limit := l.record.Load().Limits.GetConnections()
 	if head.Administrator {
-		most = 0
+		limit = 0
 	}
-	counted, outcome := l.guests.admit(conn, head.DoorVersion, most)
+	counted, outcome := l.clientConns.admit(conn, head.DoorVersion, limit)
 	switch outcome {
 	case admitted:
 		r.Take(vouched(counted, head), head.Grpc)
-	case crowded:
-		d.crowded.take(conn, head.Grpc)
+	case overLimit:
+		d.overLimit.take(conn, head.Grpc)
 	}
 	return outcome != outdated
 }
 
-// vouched is a connection with what the host that let it in has found out.
+// vouched attaches to a connection what the accepting host has learned about the client.
 func vouched(conn net.Conn, head *kvdpb.SeatsCarryRequest) net.Conn {
 	c := &clientport.Vouched{Conn: conn, Administrator: head.Administrator, From: &net.UnixAddr{Net: "unix"}}
 	c.Caller = remote.Caller{User: head.AdministratorUser, Certificate: head.AdministratorCertificate}
@@ -126,8 +126,9 @@ func vouched(conn net.Conn, head *kvdpb.SeatsCarryRequest) net.Conn {
 	return c
 }
 
-// carryTo has the seat on another host take a connection, and tells whether it did.
-func (d *Door) carryTo(host uint64, head *kvdpb.SeatsCarryRequest, conn net.Conn) (taken bool) {
+// forwardTo forwards a connection to the seat on another host, and reports whether that seat took
+// it.
+func (d *Door) forwardTo(host uint64, head *kvdpb.SeatsCarryRequest, conn net.Conn) (taken bool) {
 	ctx, cancel := context.WithCancel(d.ctx)
 	defer func() {
 		if !taken {
@@ -138,7 +139,7 @@ func (d *Door) carryTo(host uint64, head *kvdpb.SeatsCarryRequest, conn net.Conn
 	if err != nil {
 		return false
 	}
-	late := time.AfterFunc(answerPatience, cancel)
+	late := time.AfterFunc(forwardTimeout, cancel)
 	stream, err := kvdpb.NewSeatsClient(peer).Carry(ctx)
 	if err == nil {
 		err = stream.Send(head)
@@ -160,14 +161,15 @@ func (s *seatsServer) Carry(stream grpc.BidiStreamingServer[kvdpb.SeatsCarryRequ
 		return err
 	}
 	return serveCarried(stream, func(conn net.Conn) error {
-		if !s.door.seatHere(head, conn) {
+		if !s.door.serveLocally(head, conn) {
 			return errNoSeat
 		}
 		return nil
 	})
 }
 
-// serveCarried has a connection taken whose bytes come and go by a stream.
+// serveCarried turns a stream into a connection, passes that to take, and copies bytes until one
+// side closes.
 func serveCarried[Q any, M interface {
 	*Q
 	GetData() []byte

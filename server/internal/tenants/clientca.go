@@ -24,7 +24,8 @@ func parseBundle(text []byte) (all []*x509.Certificate) {
 }
 
 func issuedBy(c, parent *x509.Certificate) bool {
-	return bytes.Equal(c.RawIssuer, parent.RawSubject) && parent.CheckSignature(c.SignatureAlgorithm, c.RawTBSCertificate, c.Signature) == nil
+	return bytes.Equal(c.RawIssuer, parent.RawSubject) &&
+		parent.CheckSignature(c.SignatureAlgorithm, c.RawTBSCertificate, c.Signature) == nil
 }
 
 // selfIssued recognizes root certificates without the cost of verifying a signature.
@@ -96,7 +97,9 @@ func overlap(own []*x509.Certificate, other trust, identicalOnly bool) string {
 
 // checkAccess rejects a record whose clients could reach another cluster. replaced is a tenant that
 // does not count, and given holds the settings of the request.
-func (c *Config) checkAccess(ctx context.Context, v *clusterstate.View, t *kvdpb.Tenant, replaced uint32, given *kvdpb.TenantSettings) error {
+func (c *Config) checkAccess(
+	ctx context.Context, v *clusterstate.View, t *kvdpb.Tenant, replaced uint32, given *kvdpb.TenantSettings,
+) error {
 	if err := c.checkHostAccess(v, t); err != nil {
 		return err
 	}
@@ -108,7 +111,9 @@ func (c *Config) checkAccess(ctx context.Context, v *clusterstate.View, t *kvdpb
 //
 // A CA that the request does not set may have been accepted by an older release. Undeleting or
 // restoring its tenant must keep working, so the status reports such an overlap instead.
-func (c *Config) checkCA(ctx context.Context, v *clusterstate.View, t *kvdpb.Tenant, replaced uint32, given *kvdpb.TenantSettings) error {
+func (c *Config) checkCA(
+	ctx context.Context, v *clusterstate.View, t *kvdpb.Tenant, replaced uint32, given *kvdpb.TenantSettings,
+) error {
 	own := parseBundle(t.ClientCa)
 	if len(own) == 0 {
 		return nil
@@ -136,9 +141,11 @@ func (c *Config) overlappingCAProblems(v *clusterstate.View) (problems []*kvdpb.
 		for _, earlier := range all[:i] {
 			if why := overlap(one.bundle, earlier, false); why != "" {
 				problems = append(problems, &kvdpb.Problem{
-					Kind:   kvdpb.Problem_TENANTS_NOT_ISOLATED,
-					What:   fmt.Sprintf("tenant %s: its client CA %s, so one certificate could be valid for both", one.tenant.Name, why),
-					Advice: "issue the tenant's client certificates from an independent CA, and set that CA with kvctl tenant set --client-ca",
+					Kind: kvdpb.Problem_TENANTS_NOT_ISOLATED,
+					What: fmt.Sprintf("tenant %s: its client CA %s, so one certificate could be valid for both", one.tenant.Name,
+						why),
+					Advice: "issue the tenant's client certificates from an independent CA, " +
+						"and set that CA with kvctl tenant set --client-ca",
 				})
 				break
 			}

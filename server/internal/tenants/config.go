@@ -14,94 +14,94 @@ import (
 	"github.com/kvd-io/kvd/server/safety"
 )
 
-// Config is what the tenants of one host are made of. All is needed but TLS.
+// Config holds the dependencies of Tenants. All fields except TLS are required.
 type Config struct {
-	// Host is this member's id in the first cluster, and First its part of that one's placement
-	// group.
-	Host  uint64
-	First *placement.Node
-	// Read returns once the first cluster has answered a read, or has failed to.
+	// Host is this member's ID in the host cluster, and HostCluster its placement node there.
+	Host        uint64
+	HostCluster *placement.Node
+	// Read makes one linearizable read in the host cluster.
 	Read func(ctx context.Context) error
-	// Dir has a directory for each seat.
+	// Dir contains one directory per seat.
 	Dir   string
 	Flags *config.Config
-	// TLS is that of the client port, if it has any.
+	// TLS configures the client port.
 	TLS *tls.Config
-	// Strained tells whether raft is behind with its groups.
-	Strained func() bool
-	// Alive tells whether a host is connected with this one, Conn connects with another one.
+	// Overloaded reports whether Raft is falling behind.
+	Overloaded func() bool
+	// Alive reports whether a host is connected. Conn returns a connection to another host.
 	Alive func(host uint64) bool
 	Conn  func(host uint64) (grpc.ClientConnInterface, error)
-	// Share turns away the connections that there are no file descriptors for.
-	Share func(net.Listener) net.Listener
-	// Forget throws away the raft logs of a tenant whose seat here is closed.
-	Forget func(ctx context.Context, number uint32) error
-	Logger *zap.Logger
+	// LimitListener makes a listener reject the connections that exceed the file descriptor budget.
+	LimitListener func(net.Listener) net.Listener
+	// DeleteLogs deletes the Raft logs of a tenant whose local seat is closed.
+	DeleteLogs func(ctx context.Context, number uint32) error
+	Logger     *zap.Logger
 }
 
-// Place is what a seat is told when it starts.
+// Place describes a seat that is about to start.
 type Place struct {
 	Member uint64
 	Dir    string
-	// Record is the newest that there is, or was, of the tenant.
+	// Record returns the newest record of the tenant, or the last one if the tenant was purged.
 	Record func() *kvdpb.Tenant
-	// Fail is told that the seat cannot go on. It does not block.
+	// Fail reports that the seat cannot continue. It does not block.
 	Fail func(error)
-	// Unattended tells whether the seat has no clients.
+	// Unattended reports whether the seat has no clients.
 	Unattended func() bool
 }
 
 // Seat is this host's member of a tenant.
 type Seat interface {
-	// Join returns once it has caught up with the tenant, and can take connections.
+	// Join returns once the seat has caught up with the cluster state and can take connections.
 	Join(ctx context.Context) error
-	// CaughtUp is closed once its replicas have.
+	// CaughtUp is closed once the seat's shard replicas have caught up too.
 	CaughtUp() <-chan struct{}
-	// Follow takes over what the record says.
+	// Follow applies the limits and the client URLs of the newest record.
 	Follow(ctx context.Context) error
-	// Take serves a connection, and ends it. grpc: it speaks nothing else.
+	// Take serves a connection and closes it. grpc means that the connection carries only gRPC.
 	Take(conn net.Conn, grpc bool)
-	// Tick is called each second, and must not block.
+	// Tick is called by the supervisor every second, and must not block.
 	Tick()
-	// Report fills in what the seat knows of itself; with brief no figures.
+	// Report fills in the seat's status. A brief report has no usage statistics.
 	Report(r *kvdpb.SeatReport, brief bool)
 	// Copying reports whether a snapshot that the seat receives has advanced in the last minutes.
 	Copying() bool
-	// Groups are the tenant's, with its own members.
+	// Groups returns the tenant's Raft groups, with the tenant's own member IDs.
 	Groups(ctx context.Context) []safety.Group
-	// Placement is its part of the tenant's placement group, and Votes tells whether a replica of
-	// that votes.
+	// Placement returns the seat's placement node. Votes reports whether a replica of the placement
+	// group is a voter.
 	Placement() *placement.Node
 	Votes(replica uint64) bool
-	// HandOver ends the clients' calls, and gives to others what the seat does for the tenant.
+	// HandOver ends the client requests and transfers the seat's work to the other seats.
 	HandOver()
 	Close()
 }
 
-// Unfit is the error of a seat that can never run again: its data is lost, or it was removed.
-type Unfit struct{ error }
+// PermanentError is the error of a seat that can never run again, because its data is lost or it
+// was removed.
+type PermanentError struct{ error }
 
-// NewUnfit wraps an error.
-func NewUnfit(err error) error { return Unfit{err} }
+// Permanent wraps an error in a PermanentError.
+func Permanent(err error) error { return PermanentError{err} }
 
-// Tenants is all that one host does for them.
+// Tenants manages the tenants on one host.
 type Tenants struct {
 	Admin *Admin
 	Door  *Door
 
-	keeper  *keeper
-	survey  *survey
-	steward *steward
+	supervisor *supervisor
+	survey     *survey
+	scheduler  *scheduler
 }
 
-// New makes what does nothing until it runs. Register has to be called before other hosts ask.
+// New returns a Tenants that does nothing until Register and Start are called.
 func New(cfg Config) *Tenants {
-	k := newKeeper(&cfg)
+	k := newSupervisor(&cfg)
 	d := newDoor(&cfg, k)
 	k.ports = d.ports
-	s := &survey{cfg: &cfg, keeper: k}
-	admin := &Admin{cfg: &cfg, keeper: k, door: d, survey: s, creations: newStagger()}
-	return &Tenants{Admin: admin, Door: d, keeper: k, survey: s, steward: &steward{cfg: &cfg, survey: s}}
+	s := &survey{cfg: &cfg, supervisor: k}
+	admin := &Admin{cfg: &cfg, supervisor: k, door: d, survey: s, creations: newStagger()}
+	return &Tenants{Admin: admin, Door: d, supervisor: k, survey: s, scheduler: &scheduler{cfg: &cfg, survey: s}}
 }
 
 // Runtime holds the dependencies that are built after Tenants, because they depend on it.
@@ -115,32 +115,32 @@ type Runtime struct {
 // Register completes the construction and registers the service for other hosts. It must be called
 // before Start and before peers can connect.
 func (t *Tenants) Register(r grpc.ServiceRegistrar, runtime Runtime) {
-	t.keeper.runtime = runtime
-	kvdpb.RegisterSeatsServer(r, &seatsServer{keeper: t.keeper, door: t.Door})
+	t.supervisor.runtime = runtime
+	kvdpb.RegisterSeatsServer(r, &seatsServer{supervisor: t.supervisor, door: t.Door})
 }
 
-// Start starts the seats of this host, which must have caught up with the first cluster.
+// Start starts the local seats. The host must have caught up with the host cluster.
 func (t *Tenants) Start() error {
-	if err := t.keeper.start(); err != nil {
+	if err := t.supervisor.start(); err != nil {
 		return err
 	}
-	if len(t.keeper.cfg.First.View().Tenants()) > 0 {
-		t.survey.facts(t.keeper.ctx) // to learn the other hosts' domains before clients connect
+	if len(t.supervisor.cfg.HostCluster.View().Tenants()) > 0 {
+		t.survey.facts(t.supervisor.ctx) // to learn the other hosts' domains before clients connect
 	}
 	for _, p := range t.Warnings() { // the flags or the CA files may have changed since the last start
-		t.keeper.cfg.Logger.Warn("tenants are not isolated", zap.String("problem", p.What), zap.String("advice", p.Advice))
+		t.supervisor.cfg.Logger.Warn("tenants are not isolated", zap.String("problem", p.What), zap.String("advice", p.Advice))
 	}
-	t.keeper.tasks.Go(func() { t.steward.run(t.keeper.ctx) })
+	t.supervisor.tasks.Go(func() { t.scheduler.run(t.supervisor.ctx) })
 	return nil
 }
 
-// Missed tells that another host has something for a seat that does not run here yet. It does not
-// block.
-func (t *Tenants) Missed(member uint64) { t.keeper.missed(member) }
+// Missed is called by the tunnels when another host has sent a frame to a local seat that is not
+// running yet. It does not block.
+func (t *Tenants) Missed(member uint64) { t.supervisor.missed(member) }
 
-// Stop stops all seats, in good order if handOver is set, and may be called again.
+// Stop stops all seats, gracefully if handOver is set. It may be called repeatedly.
 func (t *Tenants) Stop(handOver bool) {
 	t.Door.shut()
-	t.keeper.stop(handOver)
+	t.supervisor.stop(handOver)
 	t.Door.close()
 }

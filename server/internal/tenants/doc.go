@@ -1,16 +1,16 @@
 // Package tenants runs additional, isolated clusters (tenants) on the members of the host cluster.
 // A tenant is a complete cluster, and its members are called seats. This package manages the
-// relation between tenants and hosts. Package server assembles the seats themselves.
+// relation between tenants and hosts. Package seat assembles the seats themselves.
 //
 //	admin.go, settings.go    the TenantAdmin API
 //	clientca.go, expiry.go   validation and expiry of the tenants' certificates
 //	hostaccess.go            keeping a tenant's clients from becoming root of the host cluster
 //	reservedca.go            keeping a tenant's CA from being valid in other clusters
 //	restore.go, seed.go      restoring a tenant from a snapshot: the coordinator and each initial member
-//	steward.go               on the host cluster's sequencer: seat placement and purging
+//	scheduler.go             on the host cluster's sequencer: seat placement and purging
 //	members.go               on a tenant's sequencer: membership changes that follow the record
-//	keeper.go, local.go      on each host: starting, stopping and removing local seats
-//	door.go, guest.go        on each host: routing client connections to seats
+//	supervisor.go, local.go  on each host: starting, stopping and removing local seats
+//	door.go, conns.go        on each host: routing client connections to seats
 //	domains.go               detecting hosts whose tenant flags differ
 //	survey.go, status.go     tenant health; stalled.go: operations without progress
 //	safety.go                how stopping a host affects the tenants

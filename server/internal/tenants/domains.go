@@ -19,7 +19,9 @@ import (
 
 func (c *Config) facts() *kvdpb.HostFacts {
 	flags := &c.Flags.Tenants
-	return &kvdpb.HostFacts{MemberId: c.Host, TenantDomain: flags.Domain, TenantPorts: uint32(flags.Ports()), NowUnix: time.Now().Unix()}
+	return &kvdpb.HostFacts{
+		MemberId: c.Host, TenantDomain: flags.Domain, TenantPorts: uint32(flags.Ports()), NowUnix: time.Now().Unix(),
+	}
 }
 
 // domains holds the --tenant-domain of each host that has one. Hosts exchange their domains when a
@@ -55,14 +57,15 @@ func (d *domains) learn(h *kvdpb.HostFacts) {
 // not of this one. The host cluster must not serve it: all tenants would share the host cluster's
 // keys.
 func (t *Tenants) BelowOtherDomain(name string) bool {
-	cfg := t.keeper.cfg
-	for host, domain := range t.keeper.domains.all() {
+	cfg := t.supervisor.cfg
+	for host, domain := range t.supervisor.domains.all() {
 		if domain == cfg.Flags.Tenants.Domain {
 			continue
 		}
-		if _, below := (&config.Tenants{Domain: domain}).Below(name); below && cfg.First.View().Member(host) != nil {
+		if _, below := (&config.Tenants{Domain: domain}).Below(name); below && cfg.HostCluster.View().Member(host) != nil {
 			name, _, _ := strings.Cut(name, ":")
-			return !slices.ContainsFunc(cfg.Flags.AdvertiseClientURLs, func(own url.URL) bool { return strings.EqualFold(own.Hostname(), name) })
+			return !slices.ContainsFunc(cfg.Flags.AdvertiseClientURLs,
+				func(own url.URL) bool { return strings.EqualFold(own.Hostname(), name) })
 		}
 	}
 	return false
@@ -93,13 +96,15 @@ func flagProblems(v *clusterstate.View, hosts []*kvdpb.HostFacts) (problems []*k
 		}
 		problems = append(problems, &kvdpb.Problem{
 			Kind: kvdpb.Problem_TENANT_IN_TROUBLE, Advice: "restart the members, one at a time, with the same --tenant-domain",
-			What: fmt.Sprintf("--tenant-domain differs between members (%s), so some members reject the tenants' names", strings.Join(groups, "; ")),
+			What: fmt.Sprintf("--tenant-domain differs between members (%s), so some members reject the tenants' names",
+				strings.Join(groups, "; ")),
 		})
 	}
 	if len(fewPorts) > 0 {
 		problems = append(problems, &kvdpb.Problem{
-			Kind: kvdpb.Problem_TENANT_IN_TROUBLE, Advice: fmt.Sprintf("restart these members, one at a time, with at least %d ports in --tenant-ports", lastPort),
-			What: fmt.Sprintf("--tenant-ports on %s does not cover the ports of all tenants", list(fewPorts)),
+			Kind:   kvdpb.Problem_TENANT_IN_TROUBLE,
+			Advice: fmt.Sprintf("restart these members, one at a time, with at least %d ports in --tenant-ports", lastPort),
+			What:   fmt.Sprintf("--tenant-ports on %s does not cover the ports of all tenants", list(fewPorts)),
 		})
 	}
 	return problems

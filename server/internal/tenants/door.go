@@ -18,18 +18,19 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// newsPatience bounds the question whether a name is that of a tenant which was just made.
-const newsPatience = time.Second
+// lookupTimeout limits the wait to learn whether an unknown name is a newly created tenant.
+const lookupTimeout = time.Second
 
-// Door decides whose a client's connection is and whether it gets in, and leads it to a seat.
+// Door finds the tenant of a client connection, authenticates the client and routes the connection
+// to a seat.
 type Door struct {
-	cfg    *Config
-	keeper *keeper
-	ports  *ports
-	// unknown and crowded tell clients why they are not served.
-	unknown, crowded *refusal
+	cfg        *Config
+	supervisor *supervisor
+	ports      *ports
+	// unknown and overLimit tell rejected clients the reason.
+	unknown, overLimit *rejecter
 
-	// ctx ends the connections that are carried to other hosts.
+	// Canceling ctx closes the connections that are forwarded to other hosts.
 	ctx    context.Context
 	cancel context.CancelFunc
 	tasks  sync.WaitGroup
@@ -39,14 +40,15 @@ type Door struct {
 	}
 }
 
-func newDoor(cfg *Config, k *keeper) *Door {
-	d := &Door{cfg: cfg, keeper: k, unknown: &refusal{why: errUnknown}, crowded: &refusal{why: errCrowded}}
+func newDoor(cfg *Config, k *supervisor) *Door {
+	d := &Door{cfg: cfg, supervisor: k, unknown: &rejecter{why: errUnknown}, overLimit: &rejecter{why: errOverLimit}}
 	d.ctx, d.cancel = context.WithCancel(context.Background())
 	d.ports = &ports{door: d}
 	return d
 }
 
-// Divert takes the connections that were made for a name below the domain, whatever the name is.
+// Divert claims every connection for a name below the tenant domain, even if no tenant has that
+// name.
 func (d *Door) Divert(host string) clientport.Destination {
 	name, below := d.cfg.Flags.Tenants.Below(host)
 	if !below {
@@ -55,18 +57,18 @@ func (d *Door) Divert(host string) clientport.Destination {
 	return &entrance{d, d.find(name)}
 }
 
-// find returns the tenant that serves under a name; nil if there is none.
+// find returns the tenant in service with a name, or nil.
 func (d *Door) find(name string) *kvdpb.Tenant {
-	if t := d.keeper.named(name); t != nil {
+	if t := d.supervisor.named(name); t != nil {
 		return t
 	}
-	ctx, cancel := context.WithTimeout(d.ctx, newsPatience)
+	ctx, cancel := context.WithTimeout(d.ctx, lookupTimeout)
 	defer cancel()
-	_ = d.keeper.catchUp(ctx) // without a majority nothing is newer than what is known here
-	return d.keeper.named(name)
+	_ = d.supervisor.catchUp(ctx) // without quorum, the local view is the best available
+	return d.supervisor.named(name)
 }
 
-// begin runs a task that close waits for, unless the door is shut.
+// begin starts a task that close waits for. It returns false after shut.
 func (d *Door) begin(task func()) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -76,7 +78,7 @@ func (d *Door) begin(task func()) bool {
 	return !d.mu.shut
 }
 
-// shut lets nobody in any more.
+// shut stops accepting connections.
 func (d *Door) shut() {
 	d.mu.Lock()
 	d.mu.shut = true
@@ -84,25 +86,25 @@ func (d *Door) shut() {
 	d.ports.close()
 }
 
-// close ends what was let in and is not at a seat here.
+// close closes the forwarded and the rejected connections.
 func (d *Door) close() {
 	d.cancel()
 	d.unknown.close()
-	d.crowded.close()
+	d.overLimit.close()
 	d.tasks.Wait()
 }
 
-// entrance is the door for one connection. tenant is nil if its name is nobody's.
+// entrance handles one connection. tenant is nil if no tenant has the requested name.
 type entrance struct {
 	door   *Door
 	tenant *kvdpb.Tenant
 }
 
-// TLS implements clientport.Destination. A certificate of the tenant's CA is looked at after the
-// handshake, which so is the same as for a name that is nobody's, and names no CA.
+// TLS implements clientport.Destination. A certificate from the tenant's CA is verified after the
+// handshake, so that the handshake reveals neither the CA nor whether the tenant exists.
 func (e *entrance) TLS(port *tls.Config) (*tls.Config, error) {
 	c := port.Clone()
-	// A ticket would bring along what another CA has vouched for.
+	// A resumed session would carry a certificate that another CA has verified.
 	c.SessionTicketsDisabled = true
 	if e.tenant == nil || len(e.tenant.ClientCa) > 0 {
 		c.ClientAuth, c.ClientCAs, c.VerifyPeerCertificate, c.VerifyConnection = tls.RequestClientCert, nil, nil, nil
@@ -121,11 +123,11 @@ func (e *entrance) TLS(port *tls.Config) (*tls.Config, error) {
 func (e *entrance) Take(conn net.Conn, grpc bool) {
 	d := e.door
 	begun := d.begin(func() {
-		head, err := e.vouch(conn, grpc)
+		head, err := e.authenticate(conn, grpc)
 		if err != nil {
 			e.logRejection(conn, err)
 			d.unknown.take(conn, grpc)
-		} else if err := d.lead(d.ctx, head, conn); err != nil {
+		} else if err := d.route(d.ctx, head, conn); err != nil {
 			_ = conn.Close()
 		}
 	})
@@ -146,27 +148,31 @@ func (e *entrance) logRejection(conn net.Conn, why error) {
 	}
 }
 
-// vouch says who the client is, or why it does not get in.
-func (e *entrance) vouch(conn net.Conn, grpc bool) (*kvdpb.SeatsCarryRequest, error) {
+// authenticate verifies the client's certificate and describes the connection for the seat.
+func (e *entrance) authenticate(conn net.Conn, grpc bool) (*kvdpb.SeatsCarryRequest, error) {
 	t, state := e.tenant, clientport.State(conn)
 	if t == nil {
 		return nil, errors.New("unknown tenant name")
 	}
-	head := &kvdpb.SeatsCarryRequest{Number: t.Number, DoorVersion: t.DoorVersion, Grpc: grpc, Address: conn.RemoteAddr().String(), Secure: state != nil}
+	head := &kvdpb.SeatsCarryRequest{
+		Number: t.Number, DoorVersion: t.DoorVersion, Grpc: grpc, Address: conn.RemoteAddr().String(), Secure: state != nil,
+	}
 	if len(t.ClientCa) == 0 {
 		return head, nil
 	}
 	if state == nil || len(state.PeerCertificates) == 0 {
 		return nil, errors.New("the client has no certificate")
 	}
-	trusted := x509.VerifyOptions{Roots: x509.NewCertPool(), Intermediates: x509.NewCertPool(), KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}}
+	trusted := x509.VerifyOptions{
+		Roots: x509.NewCertPool(), Intermediates: x509.NewCertPool(), KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth},
+	}
 	trusted.Roots.AppendCertsFromPEM(t.ClientCa)
 	for _, between := range state.PeerCertificates[1:] {
 		trusted.Intermediates.AddCert(between)
 	}
 	chains, err := state.PeerCertificates[0].Verify(trusted)
 	if err == nil {
-		err = checkChains(e.door.cfg.First.View().Tenants(), chains)
+		err = checkChains(e.door.cfg.HostCluster.View().Tenants(), chains)
 	}
 	if err != nil {
 		return nil, err

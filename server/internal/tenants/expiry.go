@@ -70,7 +70,7 @@ func (c *Config) serverCertificate(tenant string) (*tls.Certificate, error) {
 // serverCertificateWarnings checks this host's certificates for some tenants.
 func (c *Config) serverCertificateWarnings(numbers []uint32, now time.Time) map[uint32]string {
 	warnings := map[uint32]string{}
-	v := c.First.View()
+	v := c.HostCluster.View()
 	for _, number := range numbers {
 		t := v.Tenant(number)
 		if t == nil || t.State != kvdpb.Tenant_SERVING {

@@ -52,7 +52,7 @@ func (c *Config) checkHostAccess(v *clusterstate.View, t *kvdpb.Tenant) error {
 // CheckAuthDisable rejects disabling the host cluster's authentication if that would make the
 // clients of a tenant root of the host cluster.
 func (t *Tenants) CheckAuthDisable() error {
-	return t.survey.cfg.checkAuthDisable(t.survey.cfg.First.View())
+	return t.survey.cfg.checkAuthDisable(t.survey.cfg.HostCluster.View())
 }
 
 func (c *Config) checkAuthDisable(v *clusterstate.View) error {
@@ -73,7 +73,8 @@ func (c *Config) hostAccessProblems(v *clusterstate.View) []*kvdpb.Problem {
 	}
 	return []*kvdpb.Problem{{
 		Kind: kvdpb.Problem_TENANTS_NOT_ISOLATED, Advice: hostAccessAdvice,
-		What: fmt.Sprintf("%d tenants (for example, %s) have no client CA, so their clients hold certificates that the host cluster accepts "+
+		What: fmt.Sprintf("%d tenants (for example, %s) have no client CA, "+
+			"so their clients hold certificates that the host cluster accepts "+
 			"and are root of every tenant", len(exposed), exposed[0].Name),
 	}}
 }

@@ -10,24 +10,25 @@ import (
 )
 
 const (
-	// handOversATick bounds the tenants whose lead a host gives away in a tick.
-	handOversATick = 4
-	// leadSlack is how many tenants more a host may lead than another one with which it shares
-	// them, or a fifth of its own if that is more. So a few stay where somebody has put them.
+	// maxTransfersPerTick limits the leadership transfers that a host starts in one tick.
+	maxTransfersPerTick = 4
+	// leadSlack is how many more of their shared tenants one host may lead than another. The slack
+	// is a fifth of the tenants that the host leads if that is more. It lets a few leaders stay
+	// where an operator has put them.
 	leadSlack = 4
 )
 
-// spreadLeaders hands tenants over to hosts that lead few: one that has restarted leads none, and
-// the leader does most of a tenant's work. Two hosts are compared by the tenants that both have a
-// seat of, of which each knows who leads them.
+// spreadLeaders transfers leaderships to hosts that have few. A restarted host has none, and the
+// leader does most of a tenant's work. Two hosts are compared by the tenants that have a seat on
+// both, because both know the leaders of those.
 //
-// Nothing is handed over while seats wait for their turn to start, since the count is not known
-// yet, nor while raft is so far behind that hand-overs fail, each with a pause for its tenant.
-func (k *keeper) spreadLeaders(all []*local) {
-	if len(k.turns) == cap(k.turns) || k.cfg.Strained() {
+// Nothing is transferred while seats wait for a start slot, because the counts are not known yet.
+// Nothing is transferred while Raft is overloaded, because each failed transfer pauses its tenant.
+func (k *supervisor) spreadLeaders(all []*localSeat) {
+	if len(k.startSlots) == cap(k.startSlots) || k.cfg.Overloaded() {
 		return
 	}
-	var led []*local
+	var led []*localSeat
 	surplus := map[uint64]int{}
 	for _, l := range all {
 		seat := l.serving()
@@ -49,10 +50,11 @@ func (k *keeper) spreadLeaders(all []*local) {
 	handed := 0
 	for _, l := range led {
 		for member, other := range clusterstate.Seats(l.record.Load()) {
-			if handed == handOversATick {
+			if handed == maxTransfersPerTick {
 				return
 			}
-			if other.State == kvdpb.Seat_SEATED && surplus[other.Host] > max(leadSlack, len(led)/5) && k.cfg.Alive(other.Host) && l.handLead(member) {
+			if other.State == kvdpb.Seat_SEATED && surplus[other.Host] > max(leadSlack, len(led)/5) && k.cfg.Alive(other.Host) &&
+				l.transferLeader(member) {
 				surplus[other.Host] -= 2
 				handed++
 				break
@@ -61,9 +63,9 @@ func (k *keeper) spreadLeaders(all []*local) {
 	}
 }
 
-// handLead begins to hand the tenant's lead to another seat, if that is ready for it by then. It
-// returns false if the seat is busy.
-func (l *local) handLead(to uint64) bool {
+// transferLeader transfers the tenant's leadership in the background, if the other seat is ready.
+// It returns false if this seat is busy.
+func (l *localSeat) transferLeader(to uint64) bool {
 	return l.background(func(ctx context.Context, seat Seat) {
 		ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 		defer cancel()

@@ -20,61 +20,67 @@ import (
 )
 
 const (
-	// retryAfter is the pause before what has failed is tried again.
-	retryAfter = 5 * time.Second
-	// stepAgain is how often a tenant whose seats change looks whether it can take the next step.
-	stepAgain = 50 * time.Millisecond
+	// retryInterval is the pause before a failed start or deletion is retried.
+	retryInterval = 5 * time.Second
+	// stepRetry is the first pause between the steps of a membership change.
+	stepRetry = 50 * time.Millisecond
 )
 
-// local is a seat of this host from its record on until its data is gone, whether it runs or not.
-type local struct {
-	k      *keeper
-	member uint64
-	dir    string
-	record atomic.Pointer[kvdpb.Tenant]
-	guests guests
+// localSeat represents a seat on this host, running or not, from the time that its record appears
+// until its data is deleted.
+type localSeat struct {
+	k           *supervisor
+	member      uint64
+	dir         string
+	record      atomic.Pointer[kvdpb.Tenant]
+	clientConns clientConns
 
-	// ctx ends when the host stops, or the seat is retired: the record has it no more.
+	// ctx ends when the host stops, or when the seat is retired because its record no longer has
+	// it.
 	ctx     context.Context
 	cancel  context.CancelFunc
 	retired atomic.Bool
 	// restoring is set while a snapshot is received or loaded for the seat.
 	restoring atomic.Bool
 	upload    upload
-	// news is rung when the record has changed, urgent when somebody waits for the seat.
-	news, urgent chan struct{}
-	// writing is held by who makes the directory of a snapshot, and by who throws it away.
+	// recordChanged is signaled when the record changes, and urgent when a client or a peer is
+	// waiting for the seat.
+	recordChanged, urgent chan struct{}
+	// writing is held while a snapshot is restored into the directory, or the directory is deleted.
 	writing *semaphore.Weighted
 	// working is held by the one task that uses the seat in the background.
 	working *semaphore.Weighted
 
 	mu struct {
 		sync.Mutex
-		// run is nil unless the seat serves; failure says why, unless it is only starting.
+		// run is nil unless the seat serves. failure is the reason, or nil while the seat starts.
 		run     *run
 		failure error
-		// changed is closed and replaced when one of the two changes.
+		// changed is closed and replaced when run or failure changes.
 		changed chan struct{}
 	}
 }
 
-// run is a seat while it serves.
+// run is a seat that serves, with the context that ends when it stops.
 type run struct {
 	Seat
 	ctx context.Context
 }
 
-func newLocal(k *keeper, t *kvdpb.Tenant, member uint64) *local {
-	l := &local{k: k, member: member, dir: filepath.Join(k.cfg.Dir, DirName(t.Number, member)), news: make(chan struct{}, 1), urgent: make(chan struct{}, 1)}
+func newLocalSeat(k *supervisor, t *kvdpb.Tenant, member uint64) *localSeat {
+	l := &localSeat{
+		k: k, member: member, dir: filepath.Join(k.cfg.Dir, DirName(t.Number, member)), recordChanged: make(chan struct{}, 1),
+		urgent: make(chan struct{}, 1),
+	}
 	l.writing, l.working = semaphore.NewWeighted(1), semaphore.NewWeighted(1)
 	l.ctx, l.cancel = context.WithCancel(k.ctx)
 	l.record.Store(t)
-	l.guests.admitUnder(t.DoorVersion)
+	l.clientConns.admitUnder(t.DoorVersion)
 	l.mu.changed = make(chan struct{})
 	return l
 }
 
-func (l *local) log() *zap.Logger {
+func (l *localSeat) log() *zap.Logger {
 	t := l.record.Load()
 	return l.k.cfg.Logger.With(zap.String("tenant", t.Name), zap.Uint32("number", t.Number))
 }
@@ -86,35 +92,36 @@ func ring(bell chan struct{}) {
 	}
 }
 
-func (l *local) hurry() { ring(l.urgent) }
+func (l *localSeat) prioritize() { ring(l.urgent) }
 
-// follow takes the newest record. Connections that were let in under another one end at once.
-func (l *local) follow(t *kvdpb.Tenant) {
+// follow stores the newest record, and closes the connections that were admitted under another door
+// version. The supervisor calls it with its lock held.
+func (l *localSeat) follow(t *kvdpb.Tenant) {
 	if l.record.Swap(t) != t {
-		l.guests.admitUnder(t.DoorVersion)
-		ring(l.news)
+		l.clientConns.admitUnder(t.DoorVersion)
+		ring(l.recordChanged)
 	}
 }
 
-func (l *local) retire() {
+func (l *localSeat) retire() {
 	l.retired.Store(true)
 	l.cancel()
 }
 
-// state tells how the seat is, and returns a channel that is closed when that changes.
-func (l *local) state() (r *run, changed <-chan struct{}, failure error) {
+// state returns the state of the seat, and a channel that is closed when that state changes.
+func (l *localSeat) state() (r *run, changed <-chan struct{}, failure error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.mu.run, l.mu.changed, l.mu.failure
 }
 
-// serving is nil unless the seat serves.
-func (l *local) serving() *run {
+// serving returns nil unless the seat serves.
+func (l *localSeat) serving() *run {
 	r, _, _ := l.state()
 	return r
 }
 
-func (l *local) set(r *run, failure error) {
+func (l *localSeat) set(r *run, failure error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.mu.run, l.mu.failure = r, failure
@@ -122,39 +129,41 @@ func (l *local) set(r *run, failure error) {
 	l.mu.changed = make(chan struct{})
 }
 
-// live runs the seat until the host stops, or throws it away in the end and returns true.
-func (l *local) live() (gone bool) {
+// live runs the seat until the host stops or the seat is retired. It then deletes the data of a
+// retired seat, and reports whether it has done so.
+func (l *localSeat) live() (gone bool) {
 	for l.awaitRecord() {
 		err := l.runOnce()
 		if l.ctx.Err() != nil {
 			break
 		}
-		_, unfit := errors.AsType[Unfit](err)
-		if unfit && clusterstate.SeatOf(l.record.Load(), l.member).State == kvdpb.Seat_LEAVING {
-			break // as it was planned
+		_, permanent := errors.AsType[PermanentError](err)
+		if permanent && clusterstate.SeatOf(l.record.Load(), l.member).State == kvdpb.Seat_LEAVING {
+			break // the seat was leaving anyway
 		}
 		l.set(nil, err)
-		if unfit {
-			l.giveUp(err)
+		if permanent {
+			l.requestReplacement(err)
 			break
 		}
 		l.log().Warn("a tenant member is not running; retrying", zap.Error(err))
-		pause.For(l.ctx, retryAfter)
+		pause.For(l.ctx, retryInterval)
 	}
 	<-l.ctx.Done()
 	for l.retired.Load() && l.k.ctx.Err() == nil {
-		err := l.throwAway()
+		err := l.deleteData()
 		if err == nil {
 			return true
 		}
 		l.log().Warn("failed to remove the data of a tenant member", zap.Error(err))
-		pause.For(l.k.ctx, retryAfter)
+		pause.For(l.k.ctx, retryInterval)
 	}
 	return false
 }
 
-// awaitRecord returns true once the record says all that the seat needs to start.
-func (l *local) awaitRecord() bool {
+// awaitRecord waits until the record has everything that the seat needs to start. It returns false
+// if the seat's context ends first.
+func (l *localSeat) awaitRecord() bool {
 	for l.ctx.Err() == nil {
 		t := l.record.Load()
 		if t.State != kvdpb.Tenant_RESTORING && clusterstate.SeatOf(t, l.member).GetReplica() != 0 {
@@ -162,14 +171,14 @@ func (l *local) awaitRecord() bool {
 		}
 		select {
 		case <-l.ctx.Done():
-		case <-l.news:
+		case <-l.recordChanged:
 		}
 	}
 	return false
 }
 
-// runOnce starts the seat, and returns why it has ended.
-func (l *local) runOnce() error {
+// runOnce runs the seat and returns the reason why it stopped.
+func (l *localSeat) runOnce() error {
 	ctx, fail := context.WithCancelCause(l.ctx)
 	defer fail(nil)
 	seat, err := l.open(ctx, fail)
@@ -182,43 +191,44 @@ func (l *local) runOnce() error {
 	if ctx.Err() != nil {
 		err = context.Cause(ctx)
 	}
-	l.k.stopping <- struct{}{}
-	defer func() { <-l.k.stopping }()
-	if l.k.orderly.Load() {
+	l.k.stopSlots <- struct{}{}
+	defer func() { <-l.k.stopSlots }()
+	if l.k.graceful.Load() {
 		seat.HandOver()
 	}
 	seat.Close()
-	l.guests.endAll()
+	l.clientConns.endAll()
 	return err
 }
 
-// open opens the seat in its turn, or before that if somebody waits for it.
-func (l *local) open(ctx context.Context, fail func(error)) (seat Seat, err error) {
-	var hurried chan struct{}
+// open opens the seat when it gets a start slot, or earlier if the seat becomes urgent.
+func (l *localSeat) open(ctx context.Context, fail func(error)) (seat Seat, err error) {
+	var urgentSlots chan struct{}
 	for turn := false; !turn; {
 		select {
 		case <-ctx.Done():
 			return nil, ctx.Err()
 		case <-l.urgent:
-			hurried = l.k.hurried
-		case l.k.turns <- struct{}{}:
+			urgentSlots = l.k.urgentSlots
+		case l.k.startSlots <- struct{}{}:
 			turn = true
-			defer func() { go l.endTurn(ctx, seat) }()
-		case hurried <- struct{}{}:
+			defer func() { go l.releaseStartSlot(ctx, seat) }()
+		case urgentSlots <- struct{}{}:
 			turn = true
-			defer func() { <-hurried }()
+			defer func() { <-urgentSlots }()
 		}
 	}
 	if err := l.makeDir(); err != nil {
 		return nil, err
 	}
-	return l.k.runtime.Open(Place{Member: l.member, Dir: l.dir, Record: l.record.Load, Fail: fail, Unattended: l.guests.none})
+	return l.k.runtime.Open(Place{Member: l.member, Dir: l.dir, Record: l.record.Load, Fail: fail, Unattended: l.clientConns.none})
 }
 
-// endTurn lets the next seat start once this one has caught up, unless it has no majority to do so
-// with. Opening is quicker than electing, and hundreds of elections at once time each other out.
-func (l *local) endTurn(ctx context.Context, seat Seat) {
-	defer func() { <-l.k.turns }()
+// releaseStartSlot lets the next seat start once this one has caught up, or at once if its tenant
+// has no quorum. Opening is faster than an election, and hundreds of concurrent elections make each
+// other time out.
+func (l *localSeat) releaseStartSlot(ctx context.Context, seat Seat) {
+	defer func() { <-l.k.startSlots }()
 	t, alive := l.record.Load(), 0
 	for _, s := range clusterstate.Seats(t) {
 		if l.k.cfg.Alive(s.Host) {
@@ -228,12 +238,12 @@ func (l *local) endTurn(ctx context.Context, seat Seat) {
 	if seat == nil || 2*alive <= seatCount(t) {
 		return
 	}
-	for range strainedTurns {
+	for range overloadFactor {
 		select {
 		case <-ctx.Done():
 		case <-seat.CaughtUp():
-		case <-time.After(longestTurn):
-			if l.k.cfg.Strained() {
+		case <-time.After(startSlotTimeout):
+			if l.k.cfg.Overloaded() {
 				continue
 			}
 		}
@@ -241,8 +251,8 @@ func (l *local) endTurn(ctx context.Context, seat Seat) {
 	}
 }
 
-// makeDir comes before anything of the seat is in the raft log.
-func (l *local) makeDir() error {
+// makeDir creates the seat's directory. It must exist before the seat writes to the Raft log.
+func (l *localSeat) makeDir() error {
 	if _, err := os.Stat(l.dir); err == nil {
 		return nil
 	}
@@ -252,18 +262,18 @@ func (l *local) makeDir() error {
 	return errors.Join(durable.SyncDir(l.k.cfg.Dir), durable.SyncDir(filepath.Dir(l.k.cfg.Dir)))
 }
 
-// serve has the seat follow the record until its run ends.
-func (l *local) serve(r *run) {
+// serve applies record changes to the seat until the run ends.
+func (l *localSeat) serve(r *run) {
 	l.set(r, nil)
 	for r.ctx.Err() == nil {
-		l.tend(r)
+		l.reconcileMembers(r)
 		var again <-chan time.Time
 		if err := r.Follow(r.ctx); err != nil {
-			again = time.After(tickEvery)
+			again = time.After(tickInterval)
 		}
 		select {
 		case <-r.ctx.Done():
-		case <-l.news:
+		case <-l.recordChanged:
 		case <-again:
 		}
 	}
@@ -273,8 +283,9 @@ func (l *local) serve(r *run) {
 	l.working.Release(1)
 }
 
-// background runs a task with the seat, unless that does not serve or has one.
-func (l *local) background(task func(context.Context, Seat)) bool {
+// background starts a task that uses the seat. It returns false if the seat does not serve or
+// already has a task.
+func (l *localSeat) background(task func(context.Context, Seat)) bool {
 	if !l.working.TryAcquire(1) {
 		return false
 	}
@@ -290,15 +301,16 @@ func (l *local) background(task func(context.Context, Seat)) bool {
 	return true
 }
 
-func (l *local) tick() {
+func (l *localSeat) tick() {
 	if r := l.serving(); r != nil {
 		r.Tick()
-		l.tend(r)
+		l.reconcileMembers(r)
 	}
 }
 
-// tend has the tenant's members follow its seats, while this one is its sequencer.
-func (l *local) tend(r *run) {
+// reconcileMembers changes the tenant's members to match the seats in its record, for as long as
+// this seat is the tenant's sequencer.
+func (l *localSeat) reconcileMembers(r *run) {
 	own := r.Placement()
 	due := func() bool {
 		t := l.record.Load()
@@ -309,13 +321,13 @@ func (l *local) tend(r *run) {
 	}
 	l.background(func(ctx context.Context, seat Seat) {
 		var refused uint64
-		for wait := stepAgain; ctx.Err() == nil && due(); {
+		for wait := stepRetry; ctx.Err() == nil && due(); {
 			t := l.record.Load()
 			step, id := nextStep(t, own.View(), seat.Votes, refused)
 			if refused = 0; step != stepNone {
-				err := step.take(ctx, l.k.cfg.First, own, t, id)
+				err := step.take(ctx, l.k.cfg.HostCluster, own, t, id)
 				if l.k.follow(false); err == nil {
-					wait = stepAgain
+					wait = stepRetry
 				} else {
 					l.log().Debug("retrying a membership change of a tenant", zap.Error(err))
 				}
@@ -324,12 +336,12 @@ func (l *local) tend(r *run) {
 				}
 			}
 			pause.For(ctx, wait)
-			wait = min(wait*3/2, tickEvery)
+			wait = min(wait*3/2, tickInterval)
 		}
 	})
 }
 
-// changing tells whether a seat joins or leaves.
+// changing reports whether a seat is joining or leaving.
 func changing(t *kvdpb.Tenant) bool {
 	for _, seat := range clusterstate.Seats(t) {
 		if seat.State != kvdpb.Seat_SEATED {
@@ -346,8 +358,9 @@ func seatCount(t *kvdpb.Tenant) (n int) {
 	return n
 }
 
-// giveUp has a seat replaced that can never run again. The only one of a tenant stays as it is.
-func (l *local) giveUp(why error) {
+// requestReplacement marks a seat that can never run again as leaving, so that the scheduler
+// replaces it. A tenant's only seat is left unchanged.
+func (l *localSeat) requestReplacement(why error) {
 	t := l.record.Load()
 	l.log().Error("a tenant member cannot run; it will be rebuilt from the other members if they have quorum", zap.Error(why))
 	leave := func(seat *kvdpb.Seat) bool {
@@ -357,19 +370,19 @@ func (l *local) giveUp(why error) {
 		}
 		return stays
 	}
-	for seatCount(t) > 1 && l.ctx.Err() == nil && changeSeat(l.ctx, l.k.cfg.First, t.Number, l.member, leave) != nil {
-		pause.For(l.ctx, retryAfter)
+	for seatCount(t) > 1 && l.ctx.Err() == nil && changeSeat(l.ctx, l.k.cfg.HostCluster, t.Number, l.member, leave) != nil {
+		pause.For(l.ctx, retryInterval)
 	}
 }
 
-func (l *local) throwAway() error {
+func (l *localSeat) deleteData() error {
 	if err := l.writing.Acquire(l.k.ctx, 1); err != nil {
 		return err
 	}
 	defer l.writing.Release(1)
 	ctx, cancel := context.WithTimeout(l.k.ctx, time.Minute)
 	defer cancel()
-	if err := l.k.cfg.Forget(ctx, l.record.Load().Number); err != nil {
+	if err := l.k.cfg.DeleteLogs(ctx, l.record.Load().Number); err != nil {
 		return err
 	}
 	return os.RemoveAll(l.dir)

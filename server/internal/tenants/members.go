@@ -12,15 +12,15 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// stepTimeout bounds one change of a tenant's members.
+// stepTimeout limits one change of a tenant's members.
 const stepTimeout = 10 * time.Second
 
-// memberStep is what brings a tenant's members and its seats closer to each other.
+// memberStep is one step toward matching a tenant's members and the seats in its record.
 type memberStep uint8
 
 const (
 	stepNone memberStep = iota
-	// stepAdd and stepRemove change the tenant's members, the others its record.
+	// stepAdd and stepRemove change the tenant's members. The other steps change its record.
 	stepAdd
 	stepRemove
 	stepNoteReplica
@@ -44,7 +44,7 @@ func nextStep(t *kvdpb.Tenant, v *clusterstate.View, votes func(replica uint64) 
 		id := t.ClusterId + uint64(i) + 1
 		m, leaves := v.Member(id), seat.State == kvdpb.Seat_LEAVING || seat.State == kvdpb.Seat_GONE
 		switch {
-		case leaves && m != nil && (!joins || m.Name == ""): // one that never began may be in the way
+		case leaves && m != nil && (!joins || m.Name == ""): // a member that never started may block the join
 			if id > refused {
 				return stepRemove, id
 			}
@@ -67,8 +67,8 @@ func nextStep(t *kvdpb.Tenant, v *clusterstate.View, votes func(replica uint64) 
 	return stepNone, 0
 }
 
-// take takes a step, as the tenant's sequencer.
-func (step memberStep) take(ctx context.Context, first, own *placement.Node, t *kvdpb.Tenant, id uint64) (err error) {
+// take carries out a step. It runs on the tenant's sequencer.
+func (step memberStep) take(ctx context.Context, hostCluster, own *placement.Node, t *kvdpb.Tenant, id uint64) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
 	switch step {
@@ -79,7 +79,7 @@ func (step memberStep) take(ctx context.Context, first, own *placement.Node, t *
 		_, err = own.RemoveMember(ctx, id)
 		return err
 	}
-	// A sequencer that was deposed may not know of the last change of members.
+	// A deposed sequencer may have missed the last membership change.
 	if err := own.Barrier(ctx); err != nil {
 		return err
 	}
@@ -87,7 +87,7 @@ func (step memberStep) take(ctx context.Context, first, own *placement.Node, t *
 	if step == stepSeated && !v.Member(id).GetVotes() && !own.Ready(ctx, id) {
 		return errors.New("the new member has not caught up")
 	}
-	return changeSeat(ctx, first, t.Number, id, func(seat *kvdpb.Seat) bool {
+	return changeSeat(ctx, hostCluster, t.Number, id, func(seat *kvdpb.Seat) bool {
 		switch {
 		case step == stepGone && v.Peer(id) == nil:
 			seat.State = kvdpb.Seat_GONE

@@ -6,7 +6,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// series is a figure that the host shows of each seat.
+// series is a metric that the host exports for each seat.
 type series struct {
 	desc  *prometheus.Desc
 	kind  prometheus.ValueType
@@ -18,7 +18,8 @@ func newSeries(name, help string, kind prometheus.ValueType, value func(*kvdpb.T
 }
 
 var allSeries = []series{
-	newSeries("kvd_tenant_writable", "Whether the tenant's member on this host is serving, has a leader and has no active alarm.", prometheus.GaugeValue,
+	newSeries("kvd_tenant_writable", "Whether the tenant's member on this host is serving, has a leader and has no active alarm.",
+		prometheus.GaugeValue,
 		func(_ *kvdpb.Tenant, r *kvdpb.SeatReport) float64 {
 			return oneIf(r.Leader != 0 && !r.NoSpace && !r.Corrupt)
 		}),
@@ -28,9 +29,11 @@ var allSeries = []series{
 		func(t *kvdpb.Tenant, _ *kvdpb.SeatReport) float64 { return float64(t.Limits.GetBytes()) }),
 	newSeries("kvd_tenant_revision", "Latest revision of the tenant that this host has applied.", prometheus.GaugeValue,
 		func(_ *kvdpb.Tenant, r *kvdpb.SeatReport) float64 { return float64(r.Revision) }),
-	newSeries("kvd_tenant_requests_total", "Key-value requests that the tenant's member on this host has received.", prometheus.CounterValue,
+	newSeries("kvd_tenant_requests_total", "Key-value requests that the tenant's member on this host has received.",
+		prometheus.CounterValue,
 		func(_ *kvdpb.Tenant, r *kvdpb.SeatReport) float64 { return float64(r.Requests) }),
-	newSeries("kvd_tenant_refused_total", "Requests, connections and watches that the tenant's limits have rejected on this host.", prometheus.CounterValue,
+	newSeries("kvd_tenant_refused_total", "Requests, connections and watches that the tenant's limits have rejected on this host.",
+		prometheus.CounterValue,
 		func(_ *kvdpb.Tenant, r *kvdpb.SeatReport) float64 { return float64(r.Refused) }),
 	newSeries("kvd_tenant_connections", "Client connections to the tenant's member on this host.", prometheus.GaugeValue,
 		func(_ *kvdpb.Tenant, r *kvdpb.SeatReport) float64 { return float64(r.Connections) }),
@@ -38,11 +41,13 @@ var allSeries = []series{
 		func(_ *kvdpb.Tenant, r *kvdpb.SeatReport) float64 { return float64(r.Watches) }),
 	newSeries("kvd_tenant_backup_failing", "1 if this member writes the tenant's continuous backup, and it is behind or has a problem.",
 		prometheus.GaugeValue, func(_ *kvdpb.Tenant, r *kvdpb.SeatReport) float64 { return oneIf(r.BackupProblem != "") }),
-	newSeries("kvd_tenant_memory_bytes", "Memory charged to the tenant's clients on this host, including responses.", prometheus.GaugeValue,
+	newSeries("kvd_tenant_memory_bytes", "Memory charged to the tenant's clients on this host, including responses.",
+		prometheus.GaugeValue,
 		func(_ *kvdpb.Tenant, r *kvdpb.SeatReport) float64 { return float64(r.MemoryBytes) }),
 	newSeries("kvd_tenant_response_memory_bytes", "Memory held by the tenant's large responses on this host.", prometheus.GaugeValue,
 		func(_ *kvdpb.Tenant, r *kvdpb.SeatReport) float64 { return float64(r.ResponseMemoryBytes) }),
-	newSeries("kvd_tenant_asleep", "Whether the tenant has no clients and sends heartbeats at the slower idle rate.", prometheus.GaugeValue,
+	newSeries("kvd_tenant_asleep", "Whether the tenant has no clients and sends heartbeats at the slower idle rate.",
+		prometheus.GaugeValue,
 		func(_ *kvdpb.Tenant, r *kvdpb.SeatReport) float64 { return oneIf(r.Asleep) }),
 }
 
@@ -58,7 +63,8 @@ func (c *Config) collectCertificates(ch chan<- prometheus.Metric, t *kvdpb.Tenan
 	case err != nil:
 		ch <- prometheus.MustNewConstMetric(certificateExpiry, prometheus.GaugeValue, 0, t.Name, "server")
 	case own != nil:
-		ch <- prometheus.MustNewConstMetric(certificateExpiry, prometheus.GaugeValue, float64(own.Leaf.NotAfter.Unix()), t.Name, "server")
+		ch <- prometheus.MustNewConstMetric(certificateExpiry, prometheus.GaugeValue, float64(own.Leaf.NotAfter.Unix()), t.Name,
+			"server")
 	}
 }
 
@@ -79,13 +85,13 @@ func (t *Tenants) Describe(ch chan<- *prometheus.Desc) {
 
 // Collect implements prometheus.Collector.
 func (t *Tenants) Collect(ch chan<- prometheus.Metric) {
-	// By one view, in which no name comes twice.
-	for _, one := range t.keeper.cfg.First.View().Tenants() {
+	// One view never has the same name twice.
+	for _, one := range t.supervisor.cfg.HostCluster.View().Tenants() {
 		if one.State != kvdpb.Tenant_SERVING {
 			continue
 		}
-		t.keeper.cfg.collectCertificates(ch, one)
-		l := t.keeper.seat(one.Number)
+		t.supervisor.cfg.collectCertificates(ch, one)
+		l := t.supervisor.seat(one.Number)
 		if l == nil {
 			continue
 		}

@@ -10,26 +10,26 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// ports are those that tenants have for their own. Every host listens on all of them.
+// ports holds the dedicated ports of the tenants. Every host listens on all of them.
 type ports struct {
 	door *Door
 
 	mu     sync.Mutex
 	closed bool
-	// open are by their places in the range.
+	// open is keyed by the position in --tenant-ports.
 	open map[uint32]*port
 }
 
-// port is one of them, at all addresses.
+// port is the dedicated port of one tenant, on all listen addresses.
 type port struct {
-	// tenant is whose it is; ports.mu guards it.
+	// tenant owns the port. It is guarded by ports.mu.
 	tenant    *kvdpb.Tenant
 	listening []*clientport.Port
-	// failure says why there are none.
+	// failure is why the port is not open.
 	failure error
 }
 
-// follow opens and closes ports as the records say.
+// follow opens and closes ports to match the records. The supervisor calls it with its lock held.
 func (p *ports) follow(tenants []*kvdpb.Tenant) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -54,13 +54,13 @@ func (p *ports) follow(tenants []*kvdpb.Tenant) {
 	closePorts(before)
 }
 
-// retry opens those that could not be opened.
+// retry opens the ports that have failed to open.
 func (p *ports) retry() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, one := range p.open {
 		if one.failure != nil {
-			_ = p.listenLocked(one) // it was told
+			_ = p.listenLocked(one) // follow has logged the error
 		}
 	}
 }
@@ -69,16 +69,17 @@ func (p *ports) listenLocked(one *port) error {
 	cfg := p.door.cfg
 	number := cfg.Flags.Tenants.Port(one.tenant.Port)
 	if number == 0 {
-		one.failure = fmt.Errorf("the tenant needs position %d in --tenant-ports, but this member has only %d ports", one.tenant.Port, cfg.Flags.Tenants.Ports())
+		one.failure = fmt.Errorf("the tenant needs position %d in --tenant-ports, but this member has only %d ports",
+			one.tenant.Port, cfg.Flags.Tenants.Ports())
 		return one.failure
 	}
 	listeners, err := cfg.Flags.ListenTenant(number)
 	one.failure = err
 	for _, l := range listeners {
 		c := clientport.Config{
-			// Nobody gets these: they tell what a connection speaks.
+			// These receive no connections. They only enable protocol detection.
 			GRPC: clientport.NewConns(l.Addr()), HTTP: clientport.NewConns(l.Addr()),
-			Listener: cfg.Share(l.Listener), Plain: l.Either, Logger: cfg.Logger,
+			Listener: cfg.LimitListener(l.Listener), Plain: l.Either, Logger: cfg.Logger,
 			Divert: func(string) clientport.Destination {
 				p.mu.Lock()
 				defer p.mu.Unlock()
@@ -99,7 +100,7 @@ func (p *ports) listenLocked(one *port) error {
 	return err
 }
 
-// failure says why a tenant's port is not open; nil if it is, or there is none.
+// failure returns why a tenant's port is not open. It is nil if the port is open or there is none.
 func (p *ports) failure(t *kvdpb.Tenant) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -119,7 +120,7 @@ func (p *ports) close() {
 func closePorts(all map[uint32]*port) {
 	for _, one := range all {
 		for _, listening := range one.listening {
-			_ = listening.Close() // it is not used again
+			_ = listening.Close() // the listener is discarded
 		}
 	}
 }

@@ -15,24 +15,24 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// changeTimeout bounds a change of records.
+// changeTimeout limits one change of the records, including its retries.
 const changeTimeout = 30 * time.Second
 
 // change applies the change that decide derives from the newest view, and calls decide again if
 // another change came first. A nil change means that there is nothing to do. This host has applied
 // the change when it returns. Errors are gRPC statuses.
-func change(ctx context.Context, first *placement.Node, decide func(*clusterstate.View) (*kvdpb.ChangeTenants, error)) error {
+func change(ctx context.Context, hostCluster *placement.Node, decide func(*clusterstate.View) (*kvdpb.ChangeTenants, error)) error {
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
-	if err := first.Barrier(ctx); err != nil {
+	if err := hostCluster.Barrier(ctx); err != nil {
 		return unanswered(err)
 	}
 	for {
-		c, err := decide(first.View())
+		c, err := decide(hostCluster.View())
 		if c == nil || err != nil {
 			return err
 		}
-		if stale, err := propose(ctx, first, c); !stale {
+		if stale, err := propose(ctx, hostCluster, c); !stale {
 			return err
 		}
 	}
@@ -40,13 +40,13 @@ func change(ctx context.Context, first *placement.Node, decide func(*clusterstat
 
 // propose tries one change, and then brings this host's view up to date. stale reports that the
 // change was not applied because it was derived from an older view.
-func propose(ctx context.Context, first *placement.Node, c *kvdpb.ChangeTenants) (stale bool, err error) {
-	repeated, err := first.UpdateRepeated(ctx, clusterstate.Command(c))
+func propose(ctx context.Context, hostCluster *placement.Node, c *kvdpb.ChangeTenants) (stale bool, err error) {
+	repeated, err := hostCluster.UpdateRepeated(ctx, clusterstate.Command(c))
 	rejected, isRejection := errors.AsType[*placement.RejectedError](err)
 	if err != nil && !isRejection {
 		return false, unanswered(err)
 	}
-	if err := first.Barrier(ctx); err != nil {
+	if err := hostCluster.Barrier(ctx); err != nil {
 		return false, unanswered(err)
 	}
 	if !isRejection {
@@ -55,7 +55,7 @@ func propose(ctx context.Context, first *placement.Node, c *kvdpb.ChangeTenants)
 	if repeated {
 		// The rejection may be the result of this change's own earlier attempt. Deciding again
 		// could then apply it twice, or to another tenant of the same name.
-		switch fateOf(first.View(), c) {
+		switch fateOf(hostCluster.View(), c) {
 		case placement.Applied:
 			return false, nil
 		case placement.Unknown:
@@ -89,9 +89,10 @@ func fateOf(v *clusterstate.View, c *kvdpb.ChangeTenants) placement.Fate {
 	return fate
 }
 
-// unanswered is no error on which clients ask again by themselves.
+// unanswered returns the error for a change with an unknown outcome. Clients do not retry its code.
 func unanswered(err error) error {
-	return status.Errorf(codes.DeadlineExceeded, "kvd: the cluster did not respond; check with `kvctl tenant list --deleted` whether the change was applied: %v", err)
+	return status.Errorf(codes.DeadlineExceeded,
+		"kvd: the cluster did not respond; check with `kvctl tenant list --deleted` whether the change was applied: %v", err)
 }
 
 func put(all ...*kvdpb.Tenant) *kvdpb.ChangeTenants { return &kvdpb.ChangeTenants{Put: all} }
@@ -100,9 +101,9 @@ func drop(t *kvdpb.Tenant) *kvdpb.ChangeTenants {
 	return &kvdpb.ChangeTenants{Drop: []*kvdpb.Tenant{{Number: t.Number, Version: t.Version}}}
 }
 
-// changeSeat has a seat changed by a function that tells whether there was something to change.
-func changeSeat(ctx context.Context, first *placement.Node, number uint32, member uint64, fn func(*kvdpb.Seat) bool) error {
-	return change(ctx, first, func(v *clusterstate.View) (*kvdpb.ChangeTenants, error) {
+// changeSeat changes the record of one seat. fn reports whether it has changed anything.
+func changeSeat(ctx context.Context, hostCluster *placement.Node, number uint32, member uint64, fn func(*kvdpb.Seat) bool) error {
+	return change(ctx, hostCluster, func(v *clusterstate.View) (*kvdpb.ChangeTenants, error) {
 		if clusterstate.SeatOf(v.Tenant(number), member) == nil {
 			return nil, nil
 		}
@@ -114,9 +115,9 @@ func changeSeat(ctx context.Context, first *placement.Node, number uint32, membe
 	})
 }
 
-// plan is the seats of a view, on the hosts as this one sees them.
+// plan returns the seating plan for a view, with the hosts' health as this host sees it.
 func (c *Config) plan(v *clusterstate.View) *seating.Plan {
-	absences := c.First.Absences()
+	absences := c.HostCluster.Absences()
 	repairs := clusterstate.OrDefault(v.Settings.Repair, true)
 	var hosts []seating.Host
 	for _, m := range v.Members {

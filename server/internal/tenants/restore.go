@@ -19,11 +19,11 @@ import (
 	"github.com/kvd-io/kvd/server/safety"
 )
 
-// restoreFor is when what a restore has left is purged if its host was lost.
-const restoreFor = 24 * time.Hour
+// restoreExpiry is when what a restore has left is purged if its host was lost.
+const restoreExpiry = 24 * time.Hour
 
-// Restore implements kvdpb.TenantAdminServer. The new tenant has its record from the beginning, so
-// that whatever is left of it has an owner, and gets its name with the last step.
+// Restore implements kvdpb.TenantAdminServer. The new tenant has a record from the start, so that
+// leftover files have an owner. It takes its name in the last step.
 func (a *Admin) Restore(stream grpc.ClientStreamingServer[kvdpb.TenantRestoreRequest, kvdpb.TenantResponse]) error {
 	ctx := stream.Context()
 	req, err := stream.Recv()
@@ -34,11 +34,11 @@ func (a *Admin) Restore(stream grpc.ClientStreamingServer[kvdpb.TenantRestoreReq
 		return invalid("invalid snapshot size: %d bytes", req.FileBytes)
 	}
 	var quota uint64
-	t, err := a.found(ctx, req.Name, func(v *clusterstate.View, t *kvdpb.Tenant) error {
-		// What would be refused in the end is refused now.
-		final, _, err := a.opened(ctx, v, t, req, 0)
+	t, err := a.create(ctx, req.Name, func(v *clusterstate.View, t *kvdpb.Tenant) error {
+		// Reject now what the last step would reject.
+		final, _, err := a.servingRecord(ctx, v, t, req, 0)
 		quota = final.GetLimits().GetBytes()
-		t.State, t.Restored, t.PurgeUnix = kvdpb.Tenant_RESTORING, true, time.Now().Add(restoreFor).Unix()
+		t.State, t.Restored, t.PurgeUnix = kvdpb.Tenant_RESTORING, true, time.Now().Add(restoreExpiry).Unix()
 		return err
 	})
 	if err != nil {
@@ -50,19 +50,20 @@ func (a *Admin) Restore(stream grpc.ClientStreamingServer[kvdpb.TenantRestoreReq
 		return err
 	}
 	if quota != 0 && uint64(size) > quota {
-		return refused("the snapshot contains %s, but the tenant's quota is %s: raise the quota with --bytes", humanize.IBytes(uint64(size)), humanize.IBytes(quota))
+		return refused("the snapshot contains %s, but the tenant's quota is %s: raise the quota with --bytes",
+			humanize.IBytes(uint64(size)), humanize.IBytes(quota))
 	}
 	var replaced *kvdpb.Tenant
 	purgeUnix := a.retentionEnd(ctx)
-	err = change(ctx, a.cfg.First, func(v *clusterstate.View) (*kvdpb.ChangeTenants, error) {
+	err = change(ctx, a.cfg.HostCluster, func(v *clusterstate.View) (*kvdpb.ChangeTenants, error) {
 		now := v.Tenant(t.Number)
 		switch {
 		case now == nil:
 			return nil, refused("the restore was canceled because the tenant was purged or one of its hosts was removed: run it again")
-		case now.State != kvdpb.Tenant_RESTORING: // a try of unknown fate has applied
+		case now.State != kvdpb.Tenant_RESTORING: // an earlier attempt was applied
 			return nil, nil
 		}
-		next, old, err := a.opened(ctx, v, clusterstate.NextVersion(now), req, purgeUnix)
+		next, old, err := a.servingRecord(ctx, v, clusterstate.NextVersion(now), req, purgeUnix)
 		if err != nil {
 			return nil, err
 		}
@@ -74,25 +75,29 @@ func (a *Admin) Restore(stream grpc.ClientStreamingServer[kvdpb.TenantRestoreReq
 	if err != nil {
 		return err
 	}
-	resp, err := a.done(ctx, "restored", t)
+	resp, err := a.respond(ctx, "restored", t)
 	if err != nil {
 		return err
 	}
 	resp.Replaced = replaced
 	if s := req.Settings; !req.Replace && t.Port != 0 && s.GetPortNumber() == 0 && s.GetPortPosition() == 0 {
-		resp.Notes = append(resp.Notes, "the port was chosen automatically: if existing clients expect another port, set it with --port=NUMBER")
+		resp.Notes = append(resp.Notes, "the port was chosen automatically: if existing clients expect another port, "+
+			"set it with --port=NUMBER")
 	}
 	return stream.SendAndClose(resp)
 }
 
-// opened is the record of a restored tenant once it serves, and that of the one that it replaces.
-func (a *Admin) opened(ctx context.Context, v *clusterstate.View, t *kvdpb.Tenant, req *kvdpb.TenantRestoreRequest, purgeUnix int64) (next, replaced *kvdpb.Tenant, err error) {
+// servingRecord returns the record that puts a restored tenant in service, and the record of the
+// tenant that it replaces.
+func (a *Admin) servingRecord(
+	ctx context.Context, v *clusterstate.View, t *kvdpb.Tenant, req *kvdpb.TenantRestoreRequest, purgeUnix int64,
+) (next, replaced *kvdpb.Tenant, err error) {
 	next = proto.CloneOf(t)
 	next.State, next.PurgeUnix = kvdpb.Tenant_SERVING, 0
 	next.DoorVersion++
 	if !req.Replace {
-		if err = free(v, req.Name); err == nil {
-			err = a.settleNew(v, next, req.Settings)
+		if err = checkNameFree(v, req.Name); err == nil {
+			err = a.applyNewSettings(v, next, req.Settings)
 		}
 	} else if replaced, err = serving(req.Name)(v); err == nil {
 		replaced = clusterstate.NextVersion(replaced)
@@ -100,7 +105,7 @@ func (a *Admin) opened(ctx context.Context, v *clusterstate.View, t *kvdpb.Tenan
 		next.Limits, next.Port = proto.CloneOf(replaced.Limits), replaced.Port
 		replaced.State, replaced.PurgeUnix, replaced.Port = kvdpb.Tenant_DELETED, purgeUnix, 0
 		replaced.DoorVersion++
-		err = a.cfg.settle(v, next, req.Settings)
+		err = a.cfg.applySettings(v, next, req.Settings)
 	}
 	if err == nil {
 		err = a.cfg.checkAccess(ctx, v, next, replaced.GetNumber(), req.Settings)
@@ -110,23 +115,27 @@ func (a *Admin) opened(ctx context.Context, v *clusterstate.View, t *kvdpb.Tenan
 
 // abandon purges a tenant that is still being restored.
 func (a *Admin) abandon(ctx context.Context, number uint32) {
-	// The host's stop waits for this.
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), askTimeout)
+	// The timeout is short because the host's shutdown waits for this.
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), hostTimeout)
 	defer cancel()
-	err := change(ctx, a.cfg.First, func(v *clusterstate.View) (*kvdpb.ChangeTenants, error) {
+	err := change(ctx, a.cfg.HostCluster, func(v *clusterstate.View) (*kvdpb.ChangeTenants, error) {
 		if t := v.Tenant(number); t.GetState() == kvdpb.Tenant_RESTORING {
 			return drop(t), nil
 		}
 		return nil, nil
 	})
 	if err != nil {
-		a.cfg.Logger.Warn("failed to clean up after a restore; its files stay for about a day, or until `kvctl tenant purge`", zap.Uint32("number", number), zap.Error(err))
+		a.cfg.Logger.Warn("failed to clean up after a restore; its files stay for about a day, or until `kvctl tenant purge`",
+			zap.Uint32("number", number), zap.Error(err))
 	}
 }
 
-// seedAll sends a file to all founders at once, and returns about how large the tenant is.
+// seedAll sends a snapshot to all initial members concurrently, and returns the approximate size of
+// the tenant.
 func (a *Admin) seedAll(ctx context.Context, t *kvdpb.Tenant, req *kvdpb.TenantRestoreRequest, file io.Reader) (size int64, err error) {
-	head := &kvdpb.SeatsSeedRequest{Number: t.Number, BumpRevision: req.BumpRevision, SkipHashCheck: req.SkipHashCheck, FileBytes: req.FileBytes}
+	head := &kvdpb.SeatsSeedRequest{
+		Number: t.Number, BumpRevision: req.BumpRevision, SkipHashCheck: req.SkipHashCheck, FileBytes: req.FileBytes,
+	}
 	group, ctx := errgroup.WithContext(ctx)
 	sizes := make([]int64, len(t.Seats))
 	var pipes []io.Writer
@@ -138,15 +147,15 @@ func (a *Admin) seedAll(ctx context.Context, t *kvdpb.Tenant, req *kvdpb.TenantR
 			defer r.Close()
 			if sizes[i], err = a.seedAt(ctx, seat.Host, head, r); err != nil {
 				s := status.Convert(err)
-				return refused("nothing was restored: on %s: %s", safety.Name(a.cfg.First.View(), seat.Host), s.Message())
+				return refused("nothing was restored: on %s: %s", safety.Name(a.cfg.HostCluster.View(), seat.Host), s.Message())
 			}
 			return nil
 		})
 	}
-	go func() { // it may wait for the caller until the call ends
+	go func() { // the copy may block on the client until the call ends
 		_, err := io.Copy(io.MultiWriter(pipes...), file)
 		if errors.Is(err, io.ErrClosedPipe) {
-			return // a founder has failed, and tells why
+			return // a host has failed and returns the reason
 		}
 		for _, w := range pipes {
 			_ = w.(*io.PipeWriter).CloseWithError(err)
@@ -162,13 +171,13 @@ func (a *Admin) seedAt(ctx context.Context, host uint64, head *kvdpb.SeatsSeedRe
 		return 0, err
 	}
 	if other == nil {
-		return a.keeper.seed(ctx, head, file)
+		return a.supervisor.seed(ctx, head, file)
 	}
 	stream, err := other.Seed(ctx)
 	if err != nil {
 		return 0, err
 	}
-	// Why the stream takes no more is told with its answer.
+	// If Send fails, CloseAndRecv returns the reason.
 	for m, chunk := head, make([]byte, seedChunk); stream.Send(m) == nil; {
 		n, err := file.Read(chunk)
 		if errors.Is(err, io.EOF) {
@@ -183,7 +192,7 @@ func (a *Admin) seedAt(ctx context.Context, host uint64, head *kvdpb.SeatsSeedRe
 	return resp.GetBytes(), err
 }
 
-// received reads the data of messages.
+// received is an io.Reader over the data of a message stream.
 type received[M interface{ GetData() []byte }] struct {
 	next func() (M, error)
 	rest []byte

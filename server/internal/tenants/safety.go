@@ -13,17 +13,17 @@ import (
 	"github.com/kvd-io/kvd/server/safety"
 )
 
-// Groups implements safety.Tenants. One seat of each tenant looks, and the next one if that cannot.
-// A tenant of which nobody tells counts as one group without a voter that runs.
+// Groups implements safety.Tenants. It asks one seat of each tenant, and the next seat if that one
+// does not respond. A tenant without any report counts as one group with no running voter.
 func (t *Tenants) Groups(ctx context.Context, answering safety.Members) (all []safety.Group) {
-	v := t.survey.cfg.First.View()
+	v := t.survey.cfg.HostCluster.View()
 	tenants := slices.DeleteFunc(slices.Clone(v.Tenants()), func(t *kvdpb.Tenant) bool { return t.State == kvdpb.Tenant_RESTORING })
-	told := map[uint32][]*kvdpb.SeatsLookResponse_Group{}
+	reports := map[uint32][]*kvdpb.SeatsLookResponse_Group{}
 	var mu sync.Mutex
 	for try := 0; ctx.Err() == nil; try++ {
 		asked := map[uint64]*kvdpb.SeatsLookRequest{}
 		for _, one := range tenants {
-			if host, ok := looker(one, answering, try); ok && told[one.Number] == nil {
+			if host, ok := reporter(one, answering, try); ok && reports[one.Number] == nil {
 				asked[host] = &kvdpb.SeatsLookRequest{Numbers: append(asked[host].GetNumbers(), one.Number)}
 			}
 		}
@@ -33,25 +33,25 @@ func (t *Tenants) Groups(ctx context.Context, answering safety.Members) (all []s
 		t.survey.each(ctx, slices.Collect(maps.Keys(asked)), func(ctx context.Context, host uint64, other kvdpb.SeatsClient) {
 			var resp *kvdpb.SeatsLookResponse
 			if other == nil {
-				resp = t.keeper.look(ctx, asked[host])
+				resp = t.supervisor.look(ctx, asked[host])
 			} else {
 				resp, _ = other.Look(ctx, asked[host])
 			}
 			mu.Lock()
 			defer mu.Unlock()
 			for _, g := range resp.GetGroups() {
-				told[g.Number] = append(told[g.Number], g)
+				reports[g.Number] = append(reports[g.Number], g)
 			}
 		})
 	}
 	for _, one := range tenants {
-		all = append(all, groupsOf(one, told[one.Number])...)
+		all = append(all, groupsOf(one, reports[one.Number])...)
 	}
 	return all
 }
 
-// looker is the host that is asked about a tenant at a try.
-func looker(t *kvdpb.Tenant, answering safety.Members, try int) (host uint64, ok bool) {
+// reporter returns the host to ask about a tenant in the given attempt.
+func reporter(t *kvdpb.Tenant, answering safety.Members, try int) (host uint64, ok bool) {
 	for _, seat := range clusterstate.Seats(t) {
 		if answering[seat.Host] {
 			if try--; try < 0 {
@@ -62,12 +62,12 @@ func looker(t *kvdpb.Tenant, answering safety.Members, try int) (host uint64, ok
 	return 0, false
 }
 
-func groupsOf(t *kvdpb.Tenant, told []*kvdpb.SeatsLookResponse_Group) (all []safety.Group) {
+func groupsOf(t *kvdpb.Tenant, reports []*kvdpb.SeatsLookResponse_Group) (all []safety.Group) {
 	name := t.Name
 	if t.State == kvdpb.Tenant_DELETED {
 		name += " (deleted)"
 	}
-	for _, one := range told {
+	for _, one := range reports {
 		g := safety.Group{ID: one.Id, Tenant: name, Wanted: int(one.Wanted)}
 		for _, v := range one.Voters {
 			g.Voters = append(g.Voters, safety.Voter{Member: v.Host, Standing: safety.Standing(v.Standing), Moving: v.Moving})
@@ -86,18 +86,18 @@ func groupsOf(t *kvdpb.Tenant, told []*kvdpb.SeatsLookResponse_Group) (all []saf
 
 // Look implements kvdpb.SeatsServer.
 func (s *seatsServer) Look(ctx context.Context, req *kvdpb.SeatsLookRequest) (*kvdpb.SeatsLookResponse, error) {
-	return s.keeper.look(ctx, req), nil
+	return s.supervisor.look(ctx, req), nil
 }
 
-func (k *keeper) look(ctx context.Context, req *kvdpb.SeatsLookRequest) *kvdpb.SeatsLookResponse {
+func (k *supervisor) look(ctx context.Context, req *kvdpb.SeatsLookRequest) *kvdpb.SeatsLookResponse {
 	resp := &kvdpb.SeatsLookResponse{}
 	var mu sync.Mutex
-	// All at once: each may have to wait for the same host.
+	// The seats run concurrently, because each may have to wait for the same host.
 	var looking sync.WaitGroup
-	wanted := k.cfg.plan(k.cfg.First.View()).Wanted()
+	wanted := k.cfg.plan(k.cfg.HostCluster.View()).Wanted()
 	for _, l := range k.some(req.Numbers) {
 		r := l.serving()
-		if r == nil || r.Placement().View().Member(l.member) == nil { // who departs is not told everything
+		if r == nil || r.Placement().View().Member(l.member) == nil { // a leaving seat has an incomplete view
 			continue
 		}
 		looking.Go(func() {
@@ -105,7 +105,7 @@ func (k *keeper) look(ctx context.Context, req *kvdpb.SeatsLookRequest) *kvdpb.S
 			mu.Lock()
 			defer mu.Unlock()
 			for _, g := range groups {
-				// The tenant goes by the members that it has, and may be about to get more.
+				// The tenant counts only its current members, and may be about to get more.
 				one := &kvdpb.SeatsLookResponse_Group{Number: t.Number, Id: g.ID, Wanted: uint32(max(g.Wanted, wanted))}
 				for _, v := range g.Voters {
 					one.Voters = append(one.Voters, &kvdpb.SeatsLookResponse_Voter{
@@ -120,11 +120,11 @@ func (k *keeper) look(ctx context.Context, req *kvdpb.SeatsLookRequest) *kvdpb.S
 	return resp
 }
 
-// Lacks implements safety.Tenants. Tenants without a majority are no reason to wait, nor are seats
-// that have failed: time does not help them.
+// Lacks implements safety.Tenants. It ignores tenants without quorum and failed seats, because
+// waiting does not help them.
 func (t *Tenants) Lacks() error {
-	k := t.keeper
-	v := k.cfg.First.View()
+	k := t.supervisor
+	v := k.cfg.HostCluster.View()
 	me, wanted := v.Member(k.cfg.Host), k.cfg.plan(v).Wanted()
 	var names []string
 	for _, one := range v.Tenants() {
@@ -162,7 +162,7 @@ func rebalancing(v *clusterstate.View, t *kvdpb.Tenant) bool {
 
 // awaits reports whether a seat that belongs on this host is not ready yet. With needsData, the
 // seat must also hold a replica of every shard of its tenant.
-func (k *keeper) awaits(number uint32, needsData bool) bool {
+func (k *supervisor) awaits(number uint32, needsData bool) bool {
 	l := k.seat(number)
 	if l == nil || l.report(true).Lacks != "" {
 		return true

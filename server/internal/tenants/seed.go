@@ -16,11 +16,11 @@ import (
 )
 
 const (
-	// seedChunk bounds one message of a snapshot between hosts.
+	// seedChunk limits one message of a snapshot between hosts.
 	seedChunk = 256 << 10
-	// seedRoom is how many times its size a snapshot may take of the disk while stores are made.
-	seedRoom = 3
-	// seedName is that of the snapshot in the seat's directory, until then.
+	// seedSpaceFactor is the disk space that a restore needs, as a multiple of the snapshot's size.
+	seedSpaceFactor = 3
+	// seedName is the snapshot file in the seat's directory during a restore.
 	seedName = "snapshot.db"
 )
 
@@ -30,18 +30,18 @@ func (s *seatsServer) Seed(stream grpc.ClientStreamingServer[kvdpb.SeatsSeedRequ
 	if err != nil {
 		return err
 	}
-	size, err := s.keeper.seed(stream.Context(), head, &received[*kvdpb.SeatsSeedRequest]{next: stream.Recv})
+	size, err := s.supervisor.seed(stream.Context(), head, &received[*kvdpb.SeatsSeedRequest]{next: stream.Recv})
 	if err != nil {
 		return err
 	}
 	return stream.SendAndClose(&kvdpb.SeatsSeedResponse{Bytes: size})
 }
 
-// seed makes the stores of a founder here, and returns about how large they are. What is left if it
-// fails goes with the record.
-func (k *keeper) seed(ctx context.Context, head *kvdpb.SeatsSeedRequest, file io.Reader) (size int64, err error) {
+// seed creates the stores of a local initial member from a snapshot, and returns their approximate
+// size. After a failure, the leftover files are deleted with the record.
+func (k *supervisor) seed(ctx context.Context, head *kvdpb.SeatsSeedRequest, file io.Reader) (size int64, err error) {
 	fileBytes := int64(min(head.FileBytes, maxLimit))
-	if err := errors.Join(k.catchUp(ctx), k.runtime.CheckSpace(seedRoom*fileBytes)); err != nil {
+	if err := errors.Join(k.catchUp(ctx), k.runtime.CheckSpace(seedSpaceFactor*fileBytes)); err != nil {
 		return 0, err
 	}
 	l := k.seat(head.Number)
@@ -56,7 +56,7 @@ func (k *keeper) seed(ctx context.Context, head *kvdpb.SeatsSeedRequest, file io
 	defer context.AfterFunc(l.ctx, cancel)()
 	path := filepath.Join(l.dir, seedName)
 	if err := l.ctx.Err(); err != nil {
-		return 0, err // it may have been thrown away
+		return 0, err // the directory may have been deleted
 	}
 	if err := l.makeDir(); err != nil {
 		return 0, err
@@ -67,12 +67,12 @@ func (k *keeper) seed(ctx context.Context, head *kvdpb.SeatsSeedRequest, file io
 	}
 	// All hosts receive the file in lockstep, so waiting before that could deadlock two restores.
 	select {
-	case k.seeding <- struct{}{}:
-		defer func() { <-k.seeding }()
+	case k.seedSlots <- struct{}{}:
+		defer func() { <-k.seedSlots }()
 	case <-ctx.Done():
 		return 0, ctx.Err()
 	}
-	if err := k.runtime.CheckSpace((seedRoom - 1) * fileBytes); err != nil {
+	if err := k.runtime.CheckSpace((seedSpaceFactor - 1) * fileBytes); err != nil {
 		return 0, err
 	}
 	restored, err := backup.RestoreSeat(ctx, backup.RestoreConfig{

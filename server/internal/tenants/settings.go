@@ -15,7 +15,7 @@ import (
 const (
 	// maxTenants limits the number of records.
 	maxTenants = 20000
-	// maxLimit is far from where sums of limits overflow.
+	// maxLimit keeps sums of limits from overflowing.
 	maxLimit = math.MaxInt64 >> 8
 )
 
@@ -34,8 +34,8 @@ func checkName(name string) error {
 	return nil
 }
 
-// free refuses a name that a tenant has.
-func free(v *clusterstate.View, name string) error {
+// checkNameFree rejects a name that is invalid or belongs to a tenant in service.
+func checkNameFree(v *clusterstate.View, name string) error {
 	if err := checkName(name); err != nil {
 		return err
 	}
@@ -45,8 +45,8 @@ func free(v *clusterstate.View, name string) error {
 	return nil
 }
 
-// settle changes a record as settings say.
-func (c *Config) settle(v *clusterstate.View, t *kvdpb.Tenant, s *kvdpb.TenantSettings) (err error) {
+// applySettings applies the settings of a request to a record.
+func (c *Config) applySettings(v *clusterstate.View, t *kvdpb.Tenant, s *kvdpb.TenantSettings) (err error) {
 	if s == nil {
 		return nil
 	}
@@ -94,7 +94,8 @@ func (c *Config) chosenPort(v *clusterstate.View, t *kvdpb.Tenant, port uint32) 
 		switch {
 		case other.Port != position || other.Number == t.Number || t.Port == position:
 		case other.State == kvdpb.Tenant_DELETED:
-			return 0, refused("port %d belongs to the deleted tenant %s: undelete or purge that tenant, or choose another port", port, other.Name)
+			return 0, refused("port %d belongs to the deleted tenant %s: undelete or purge that tenant, or choose another port",
+				port, other.Name)
 		default:
 			return 0, refused("port %d belongs to tenant %s: choose another port", port, other.Name)
 		}
@@ -137,24 +138,29 @@ func (c *Config) notes(t *kvdpb.Tenant) (notes []string) {
 		return nil
 	}
 	if t.Port == 0 && c.Flags.Tenants.Domain == "" {
-		notes = append(notes, "the tenant has no port and the members have no --tenant-domain, so only kvctl --tenant "+t.Name+" can reach it")
+		notes = append(notes, "the tenant has no port and the members have no --tenant-domain, "+
+			"so only kvctl --tenant "+t.Name+" can reach it")
 	}
 	if len(t.ClientCa) > 0 && c.TLS == nil {
-		notes = append(notes, "the tenant has a client CA, but this member serves clients without TLS, so no client can connect through it")
+		notes = append(notes, "the tenant has a client CA, but this member serves clients without TLS, "+
+			"so no client can connect through it")
 	}
 	if issuer := missingIssuer(t.ClientCa); issuer != "" {
 		risk := "the peer CA, or this tenant's certificates are valid on the peer port"
 		if len(t.ReservedCaKeys) == 0 {
 			risk = "the members' CA or to another tenant's CA, or this tenant's certificates are valid there too"
 		}
-		notes = append(notes, "the client CA was issued by "+issuer+", which is not in the file: make sure that it does not chain to "+risk)
+		notes = append(notes, "the client CA was issued by "+issuer+", which is not in the file: "+
+			"make sure that it does not chain to "+risk)
 	}
 	switch {
-	case c.First.Auth().Enabled():
+	case c.HostCluster.Auth().Enabled():
 	case !c.requiresCertificates():
-		notes = append(notes, "the host cluster has neither authentication nor client certificates: any client that reaches it is root of every tenant")
+		notes = append(notes, "the host cluster has neither authentication nor client certificates: "+
+			"any client that reaches it is root of every tenant")
 	case len(t.ClientCa) == 0:
-		notes = append(notes, "WARNING: this tenant's clients need a certificate that the host cluster accepts too, which makes them root of every tenant: "+
+		notes = append(notes, "WARNING: this tenant's clients need a certificate that the host cluster accepts too, "+
+			"which makes them root of every tenant: "+
 			hostAccessAdvice)
 	}
 	return notes

@@ -39,10 +39,10 @@ func TestStuckProposalDoesNotBlockOthers(t *testing.T) {
 // A restore whose client has stalled must not keep the host from stopping.
 func TestDeletionDoesNotWaitForAStalledRestoreAtShutdown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		k := newKeeper(&Config{})
-		l := newLocal(k, &kvdpb.Tenant{Number: 1}, 2)
+		k := newSupervisor(&Config{})
+		l := newLocalSeat(k, &kvdpb.Tenant{Number: 1}, 2)
 		require.True(t, l.writing.TryAcquire(1))
 		time.AfterFunc(time.Second, k.cancel)
-		require.ErrorIs(t, l.throwAway(), context.Canceled)
+		require.ErrorIs(t, l.deleteData(), context.Canceled)
 	})
 }

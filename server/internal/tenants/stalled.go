@@ -46,7 +46,8 @@ func stalledProblem(s *kvdpb.TenantStatus, age time.Duration, copying bool) *kvd
 		if find(func(s *kvdpb.SeatStatus) bool { return s.Report.GetRestoring() }) != nil {
 			return nil
 		}
-		p.What = fmt.Sprintf("tenant %s: a restore that started at least %d minutes ago was interrupted or receives no data", t.Name, int(age.Minutes()))
+		p.What = fmt.Sprintf("tenant %s: a restore that started at least %d minutes ago was interrupted or receives no data",
+			t.Name, int(age.Minutes()))
 		p.Advice = "run the restore again, and remove the incomplete copy with"
 		p.Command = suggest.Host.Command("tenant purge %s --number %d", t.Name, t.Number)
 		return p
@@ -64,9 +65,11 @@ func stalledProblem(s *kvdpb.TenantStatus, age time.Duration, copying bool) *kvd
 	case failed != nil:
 		p.What, p.Advice = p.What+"on "+failed.HostName+": "+failed.Report.Failure, "check the log of that host; for details, run"
 	case joining != nil:
-		p.What, p.Advice = p.What+"the new member on "+joining.HostName+" has not caught up", "check the log of that host; for details, run"
+		p.What += "the new member on " + joining.HostName + " has not caught up"
+		p.Advice = "check the log of that host; for details, run"
 	default:
-		p.What, p.Advice = p.What+"copying its shards has stopped", "keep all of its hosts running and check their logs; for details, run"
+		p.What += "copying its shards has stopped"
+		p.Advice = "keep all of its hosts running and check their logs; for details, run"
 		if t.State == kvdpb.Tenant_SERVING {
 			p.Command = suggest.Cluster(t.Name).Command("shard list")
 		}

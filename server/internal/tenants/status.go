@@ -14,29 +14,31 @@ import (
 	"github.com/kvd-io/kvd/server/safety"
 )
 
-// gravity orders what can be wrong with a tenant.
-type gravity uint8
+// severity ranks the problems of a tenant.
+type severity uint8
 
 const (
-	well gravity = iota
-	// weakened: it has a seat less than it should, which is told of the host as well.
-	weakened
+	healthy severity = iota
+	// degraded means that a seat is missing. The host cluster's status reports that host too.
+	degraded
 	failing
 	stopped
 )
 
-// described is a tenant's status with how grave its trouble is.
+// described is a tenant's status and the severity of its problem.
 type described struct {
 	*kvdpb.TenantStatus
-	gravity gravity
+	severity severity
 }
 
-// describe sums up what the seats of a tenant tell.
-func (c *Config) describe(v *clusterstate.View, t *kvdpb.Tenant, told answers) described {
+// describe combines the reports of a tenant's seats.
+func (c *Config) describe(v *clusterstate.View, t *kvdpb.Tenant, reports answers) described {
 	d := described{TenantStatus: &kvdpb.TenantStatus{Tenant: t, PortNumber: uint32(c.Flags.Tenants.Port(t.Port))}}
 	for member, seat := range clusterstate.Seats(t) {
-		r := told.seats[member]
-		d.Seats = append(d.Seats, &kvdpb.SeatStatus{MemberId: member, Host: seat.Host, HostName: safety.Name(v, seat.Host), State: seat.State, Report: r})
+		r := reports.seats[member]
+		d.Seats = append(d.Seats, &kvdpb.SeatStatus{
+			MemberId: member, Host: seat.Host, HostName: safety.Name(v, seat.Host), State: seat.State, Report: r,
+		})
 		d.Bytes, d.Revision = max(d.Bytes, r.GetBytes()), max(d.Revision, r.GetRevision())
 		d.RequestsPerSecond += r.GetRequestsPerSecond()
 		d.Connections += r.GetConnections()
@@ -49,9 +51,9 @@ func (c *Config) describe(v *clusterstate.View, t *kvdpb.Tenant, told answers) d
 	slices.Sort(d.ClientUrls)
 	d.ClientUrls = slices.Compact(d.ClientUrls)
 	if t.State == kvdpb.Tenant_SERVING {
-		d.gravity, d.Trouble, d.Advice = judge(t, d.Seats)
-		if warning := cmp.Or(told.warnings[t.Number], clientCAWarning(t, time.Now())); warning != "" && d.gravity < failing {
-			d.gravity, d.Advice = failing, showCommand(t)
+		d.severity, d.Trouble, d.Advice = diagnose(t, d.Seats)
+		if warning := cmp.Or(reports.warnings[t.Number], clientCAWarning(t, time.Now())); warning != "" && d.severity < failing {
+			d.severity, d.Advice = failing, showCommand(t)
 			d.Trouble = strings.TrimSuffix(warning+"; "+d.Trouble, "; ")
 		}
 	}
@@ -60,8 +62,8 @@ func (c *Config) describe(v *clusterstate.View, t *kvdpb.Tenant, told answers) d
 
 func showCommand(t *kvdpb.Tenant) string { return suggest.Host.Command("tenant show %s", t.Name) }
 
-// judge finds the worst that is wrong with a tenant that should serve. advice is a command.
-func judge(t *kvdpb.Tenant, seats []*kvdpb.SeatStatus) (g gravity, trouble, advice string) {
+// diagnose returns the worst problem of a tenant that should serve. advice is a command.
+func diagnose(t *kvdpb.Tenant, seats []*kvdpb.SeatStatus) (g severity, trouble, advice string) {
 	inside := suggest.Cluster(t.Name).Command("status")
 	var weak []string
 	led, noSpace, corrupt := false, false, false
@@ -89,30 +91,31 @@ func judge(t *kvdpb.Tenant, seats []*kvdpb.SeatStatus) (g gravity, trouble, advi
 		trouble = strings.Join(append([]string{"its continuous backup is failing: " + backupProblem(seats)}, weak...), "; ")
 		return failing, trouble, suggest.Cluster(t.Name).Command("backup status")
 	case len(weak) > 0:
-		return max(g, weakened), strings.Join(weak, "; "), showCommand(t)
+		return max(g, degraded), strings.Join(weak, "; "), showCommand(t)
 	}
-	return well, "", ""
+	return healthy, "", ""
 }
 
-// list describes tenants, those in trouble first.
-func (s *survey) list(ctx context.Context, wanted func(*kvdpb.Tenant) bool, brief bool) (all []described, told answers) {
-	v := s.cfg.First.View()
+// list describes the wanted tenants, unhealthy ones first.
+func (s *survey) list(ctx context.Context, wanted func(*kvdpb.Tenant) bool, brief bool) (all []described, reports answers) {
+	v := s.cfg.HostCluster.View()
 	tenants := slices.DeleteFunc(slices.Clone(v.Tenants()), func(t *kvdpb.Tenant) bool { return !wanted(t) })
 	if len(tenants) == 0 {
-		return nil, told
+		return nil, reports
 	}
 	req := &kvdpb.SeatsReportRequest{Brief: brief, CheckCertificates: true}
 	for _, t := range tenants {
 		req.Numbers = append(req.Numbers, t.Number)
 	}
-	told = s.ask(ctx, req)
+	reports = s.ask(ctx, req)
 	for _, t := range tenants {
-		all = append(all, s.cfg.describe(v, t, told))
+		all = append(all, s.cfg.describe(v, t, reports))
 	}
 	slices.SortStableFunc(all, func(a, b described) int {
-		return cmp.Or(cmp.Compare(b.gravity, a.gravity), cmp.Compare(a.Tenant.State, b.Tenant.State), cmp.Compare(a.Tenant.Name, b.Tenant.Name))
+		return cmp.Or(cmp.Compare(b.severity, a.severity), cmp.Compare(a.Tenant.State, b.Tenant.State),
+			cmp.Compare(a.Tenant.Name, b.Tenant.Name))
 	})
-	return all, told
+	return all, reports
 }
 
 // maxProblems is how many tenants the host cluster's status names for each kind of problem.
@@ -122,35 +125,36 @@ const maxProblems = 5
 // copies holds the hosts of the tenants whose data is being copied to a new seat.
 func (t *Tenants) Problems(ctx context.Context) (problems []*kvdpb.Problem, copies map[uint64]bool) {
 	cfg := t.survey.cfg
-	all, told := t.survey.list(ctx, func(*kvdpb.Tenant) bool { return true }, true)
+	all, reports := t.survey.list(ctx, func(*kvdpb.Tenant) bool { return true }, true)
 	var unhealthy, stalled []*kvdpb.Problem
 	copies = map[uint64]bool{}
 	for _, d := range all {
-		copying := told.copying[d.Tenant.Number]
+		copying := reports.copying[d.Tenant.Number]
 		if copying {
 			for _, s := range d.Seats {
 				copies[s.Host] = true
 			}
 		}
-		if d.gravity >= failing {
+		if d.severity >= failing {
 			unhealthy = append(unhealthy, &kvdpb.Problem{
 				Kind: kvdpb.Problem_TENANT_IN_TROUBLE, What: fmt.Sprintf("tenant %s: %s", d.Tenant.Name, d.Trouble),
 				Advice: "for details, run", Command: d.Advice,
 			})
 		}
-		if p := stalledProblem(d.TenantStatus, t.keeper.pending.Age(time.Now(), pendingStepOf(d.Tenant)), copying); p != nil {
+		if p := stalledProblem(d.TenantStatus, t.supervisor.pending.Age(time.Now(), pendingStepOf(d.Tenant)), copying); p != nil {
 			stalled = append(stalled, p)
 		}
 	}
 	return slices.Concat(
-		firstProblems(unhealthy, "have problems"), firstProblems(stalled, "have stalled operations"), flagProblems(cfg.First.View(), told.hosts),
+		firstProblems(unhealthy, "have problems"), firstProblems(stalled, "have stalled operations"),
+		flagProblems(cfg.HostCluster.View(), reports.hosts),
 	), copies
 }
 
 // Warnings returns the ways in which one tenant's credentials reach another cluster.
 func (t *Tenants) Warnings() []*kvdpb.Problem {
 	cfg := t.survey.cfg
-	v := cfg.First.View()
+	v := cfg.HostCluster.View()
 	if len(v.Tenants()) == 0 {
 		return nil
 	}
@@ -168,7 +172,8 @@ func firstProblems(all []*kvdpb.Problem, what string) []*kvdpb.Problem {
 	})
 }
 
-// backupProblem returns what is wrong with a tenant's backup, unless some member writes it well.
+// backupProblem returns the problem of a tenant's backup. It is empty if any member writes the
+// backup without a problem.
 func backupProblem(seats []*kvdpb.SeatStatus) (problem string) {
 	for _, s := range seats {
 		if !s.Report.GetBackupWriting() {

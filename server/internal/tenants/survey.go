@@ -10,30 +10,30 @@ import (
 )
 
 const (
-	// servePatience is how long a host waits for a seat to serve when it is asked to, and
-	// askTimeout bounds a question to a host.
-	servePatience = 2 * time.Second
-	askTimeout    = 3 * time.Second
-	factsTimeout  = time.Second
+	// serveTimeout limits how long a report waits for a seat to serve. hostTimeout limits a request
+	// to another host.
+	serveTimeout = 2 * time.Second
+	hostTimeout  = 3 * time.Second
+	factsTimeout = time.Second
 )
 
-// seatsServer is what other hosts ask of this one.
+// seatsServer serves the requests of other hosts.
 type seatsServer struct {
 	kvdpb.UnimplementedSeatsServer
-	keeper *keeper
-	door   *Door
+	supervisor *supervisor
+	door       *Door
 }
 
 // Report implements kvdpb.SeatsServer.
 func (s *seatsServer) Report(ctx context.Context, req *kvdpb.SeatsReportRequest) (*kvdpb.SeatsReportResponse, error) {
-	return s.keeper.report(ctx, req), nil
+	return s.supervisor.report(ctx, req), nil
 }
 
-func (k *keeper) report(ctx context.Context, req *kvdpb.SeatsReportRequest) *kvdpb.SeatsReportResponse {
-	ctx, cancel := context.WithTimeout(ctx, servePatience)
+func (k *supervisor) report(ctx context.Context, req *kvdpb.SeatsReportRequest) *kvdpb.SeatsReportResponse {
+	ctx, cancel := context.WithTimeout(ctx, serveTimeout)
 	defer cancel()
 	if req.Newest {
-		_ = k.catchUp(ctx) // then it tells what it has
+		_ = k.catchUp(ctx) // on failure, the report uses the local view
 	}
 	seats := k.all()
 	if len(req.Numbers) > 0 {
@@ -56,8 +56,8 @@ func (k *keeper) report(ctx context.Context, req *kvdpb.SeatsReportRequest) *kvd
 	return resp
 }
 
-// some are the seats that some tenants have here.
-func (k *keeper) some(numbers []uint32) (seats []*local) {
+// some returns the local seats of the given tenants.
+func (k *supervisor) some(numbers []uint32) (seats []*localSeat) {
 	for _, number := range numbers {
 		if l := k.seat(number); l != nil {
 			seats = append(seats, l)
@@ -66,13 +66,13 @@ func (k *keeper) some(numbers []uint32) (seats []*local) {
 	return seats
 }
 
-// awaitSettled returns when the seat of a tenant that serves does so as the record says, has
-// failed, or ctx ends.
-func (l *local) awaitSettled(ctx context.Context) {
+// awaitSettled waits until the seat of a tenant in service has applied the record and caught up, or
+// has failed, or ctx ends.
+func (l *localSeat) awaitSettled(ctx context.Context) {
 	for l.record.Load().State == kvdpb.Tenant_SERVING {
 		r, changed, failure := l.state()
 		if r != nil {
-			_ = r.Follow(ctx) // what is left is tried again
+			_ = r.Follow(ctx) // serve retries after an error
 			select {
 			case <-r.CaughtUp():
 			case <-ctx.Done():
@@ -81,7 +81,7 @@ func (l *local) awaitSettled(ctx context.Context) {
 		if r != nil || failure != nil {
 			return
 		}
-		l.hurry()
+		l.prioritize()
 		select {
 		case <-changed:
 		case <-ctx.Done():
@@ -90,11 +90,11 @@ func (l *local) awaitSettled(ctx context.Context) {
 	}
 }
 
-func (l *local) report(brief bool) *kvdpb.SeatReport {
+func (l *localSeat) report(brief bool) *kvdpb.SeatReport {
 	t := l.record.Load()
 	report := &kvdpb.SeatReport{Number: t.Number, MemberId: l.member, Lacks: "it is starting"}
 	report.Restoring = l.restoring.Load() && !l.upload.stalled()
-	report.Connections, report.Refused = l.guests.count()
+	report.Connections, report.Refused = l.clientConns.count()
 	r, _, failure := l.state()
 	if r != nil {
 		report.Serving, report.Lacks, failure = true, "", l.k.ports.failure(t)
@@ -109,13 +109,13 @@ func (l *local) report(brief bool) *kvdpb.SeatReport {
 	return report
 }
 
-// survey asks all hosts.
+// survey collects reports from all hosts.
 type survey struct {
-	cfg    *Config
-	keeper *keeper
+	cfg        *Config
+	supervisor *supervisor
 }
 
-// answers is what the hosts have reported.
+// answers holds what the hosts have reported.
 type answers struct {
 	// seats are keyed by member id.
 	seats map[uint64]*kvdpb.SeatReport
@@ -129,17 +129,17 @@ type answers struct {
 // ask collects the reports of all hosts that respond.
 func (s *survey) ask(ctx context.Context, req *kvdpb.SeatsReportRequest) answers {
 	all := answers{seats: map[uint64]*kvdpb.SeatReport{}, warnings: map[uint32]string{}, copying: map[uint32]bool{}}
-	v := s.cfg.First.View()
+	v := s.cfg.HostCluster.View()
 	req.Sender = s.cfg.facts()
 	var mu sync.Mutex
 	s.each(ctx, v.Everybody(), func(ctx context.Context, host uint64, other kvdpb.SeatsClient) {
 		var resp *kvdpb.SeatsReportResponse
 		if other == nil {
-			resp = s.keeper.report(ctx, req)
+			resp = s.supervisor.report(ctx, req)
 		} else {
 			resp, _ = other.Report(ctx, req)
 		}
-		s.keeper.domains.learn(resp.GetHost())
+		s.supervisor.domains.learn(resp.GetHost())
 		mu.Lock()
 		defer mu.Unlock()
 		for _, r := range resp.GetSeats() {
@@ -165,9 +165,10 @@ func (s *survey) facts(ctx context.Context) []*kvdpb.HostFacts {
 	return s.ask(ctx, &kvdpb.SeatsReportRequest{Numbers: []uint32{0}, Brief: true}).hosts // no tenant has the number 0
 }
 
-// each asks those of some hosts that are connected, all at once. other is nil for this one.
+// each calls ask concurrently for those of the hosts that are connected. other is nil for this
+// host.
 func (s *survey) each(ctx context.Context, hosts []uint64, ask func(ctx context.Context, host uint64, other kvdpb.SeatsClient)) {
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	ctx, cancel := context.WithTimeout(ctx, hostTimeout)
 	defer cancel()
 	var asking sync.WaitGroup
 	for _, host := range hosts {
@@ -178,7 +179,7 @@ func (s *survey) each(ctx context.Context, hosts []uint64, ask func(ctx context.
 	asking.Wait()
 }
 
-// client asks a host; nil for this one.
+// client returns a client for another host, or nil for this host.
 func (c *Config) client(host uint64) (kvdpb.SeatsClient, error) {
 	if host == c.Host {
 		return nil, nil

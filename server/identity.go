@@ -8,26 +8,9 @@ import (
 	"github.com/kvd-io/kvd/server/internal/joining"
 )
 
-// arrive has this member found by the others, and returns once it is certain that it is who the
-// flags say.
-func (m *Member) arrive(ctx context.Context) error {
-	c := m.cluster
-	c.Go(m.forsake)
-	c.Go(m.awaitRemoval)
-	c.Go(m.tellWhenUnreached)
-	return m.recognize(ctx)
-}
-
-// settled is called when the cluster has answered.
-func (m *Member) settled() {
-	m.host.Roster.Confirm()
-	m.cluster.Go(m.moveInList)
-}
-
-// recognize refuses the directory of another member, whose data clients would find here. Members
-// are renamed, and the flags of a cluster's beginning go stale; a member whose peer URL has changed
-// as well is a mix-up of directories.
-func (m *Member) recognize(ctx context.Context) error {
+// verifyIdentity rejects the data directory of another member. A changed name and outdated
+// bootstrap flags are normal. If the peer URLs have changed too, the directories were mixed up.
+func (m *Member) verifyIdentity(ctx context.Context) error {
 	id, cfg := m.host.Identity, m.host.Config
 	if !id.Unverified {
 		return nil
@@ -36,7 +19,8 @@ func (m *Member) recognize(ctx context.Context) error {
 		changed := m.cluster.Placement.Changed()
 		me := m.cluster.Placement.View().Member(id.Member)
 		if me == nil {
-			// It has not heard of the cluster's beginning yet, which is in its directory.
+			// The member has not applied the bootstrap yet, but its directory has the
+			// configuration.
 			me = id.InitialMember(id.Member)
 		}
 		if me != nil {

@@ -16,7 +16,7 @@ import (
 func TestWrongClockPurgesNothing(t *testing.T) {
 	const before, after = 999, 1001
 	tenants := []*kvdpb.Tenant{{Number: 1}, {Number: 2, State: kvdpb.Tenant_DELETED, PurgeUnix: 1000}}
-	s, now := &steward{}, time.Now()
+	s, now := &scheduler{}, time.Now()
 	look := func(elapsed time.Duration, wall int64) []*kvdpb.Tenant {
 		now = now.Add(elapsed)
 		return s.expired(tenants, now, wall)

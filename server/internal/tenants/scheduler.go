@@ -12,32 +12,32 @@ import (
 	"github.com/kvd-io/kvd/server/internal/lasting"
 )
 
-// stewardEvery is how often the seats are looked at while there are tenants. After a look that has
-// found nothing to do there is lookLasts more for each tenant.
+// scheduleInterval is the pause between scheduling rounds. After a round with nothing to do, the
+// pause grows by idleIntervalPerTenant for each tenant.
 const (
-	stewardEvery = 250 * time.Millisecond
-	lookLasts    = time.Millisecond
+	scheduleInterval      = 250 * time.Millisecond
+	idleIntervalPerTenant = time.Millisecond
 )
 
 // purgeGrace is how long a tenant must have been overdue, measured by the monotonic clock, before
 // it is purged. A wall clock that is wrong for less time destroys nothing.
 const purgeGrace = 6 * time.Hour
 
-// steward moves seats and purges tenants while this host is the sequencer of the host cluster.
-type steward struct {
+// scheduler moves seats and purges tenants while this host is the sequencer of the host cluster.
+type scheduler struct {
 	cfg    *Config
 	survey *survey
 	// overdue holds the numbers of the tenants whose retention has ended by this host's wall clock.
 	overdue lasting.Set[uint32]
 }
 
-func (s *steward) run(ctx context.Context) {
+func (s *scheduler) run(ctx context.Context) {
 	for {
-		changed, again := s.cfg.First.Changed(), (<-chan time.Time)(nil)
-		if v := s.cfg.First.View(); len(v.Tenants()) > 0 && s.cfg.First.Serving() {
-			next := stewardEvery
+		changed, again := s.cfg.HostCluster.Changed(), (<-chan time.Time)(nil)
+		if v := s.cfg.HostCluster.View(); len(v.Tenants()) > 0 && s.cfg.HostCluster.Serving() {
+			next := scheduleInterval
 			if !s.step(ctx, v) {
-				next += time.Duration(len(v.Tenants())) * lookLasts
+				next += time.Duration(len(v.Tenants())) * idleIntervalPerTenant
 			}
 			changed, again = nil, time.After(next)
 		}
@@ -50,9 +50,9 @@ func (s *steward) run(ctx context.Context) {
 	}
 }
 
-// step takes one look, and tells whether there was something to do. What somebody else was quicker
-// with is decided anew at the next one.
-func (s *steward) step(ctx context.Context, v *clusterstate.View) bool {
+// step runs one round and reports whether there was something to do. If a concurrent change makes
+// its proposal stale, the next round decides again.
+func (s *scheduler) step(ctx context.Context, v *clusterstate.View) bool {
 	purge := func(t *kvdpb.Tenant, message string) bool {
 		s.propose(ctx, drop(t), message, zap.String("tenant", t.Name), zap.Uint32("number", t.Number))
 		return true
@@ -78,7 +78,7 @@ func (s *steward) step(ctx context.Context, v *clusterstate.View) bool {
 }
 
 // expired returns the tenants that have been overdue for purgeGrace without interruption.
-func (s *steward) expired(tenants []*kvdpb.Tenant, now time.Time, wallUnix int64) []*kvdpb.Tenant {
+func (s *scheduler) expired(tenants []*kvdpb.Tenant, now time.Time, wallUnix int64) []*kvdpb.Tenant {
 	var overdue []*kvdpb.Tenant
 	var numbers []uint32
 	for _, t := range tenants {
@@ -104,13 +104,14 @@ func mostClocksPassed(answered []*kvdpb.HostFacts, hosts int, unix int64) bool {
 // holdsRemovedHost reports whether an unfinished restore has a seat on a removed host. Such a seat
 // cannot move, and the host would keep its vote for as long as the record exists.
 func holdsRemovedHost(v *clusterstate.View, t *kvdpb.Tenant) bool {
-	return t.State == kvdpb.Tenant_RESTORING && slices.ContainsFunc(t.Seats, func(s *kvdpb.Seat) bool { return v.Member(s.Host) == nil })
+	return t.State == kvdpb.Tenant_RESTORING &&
+		slices.ContainsFunc(t.Seats, func(s *kvdpb.Seat) bool { return v.Member(s.Host) == nil })
 }
 
-func (s *steward) propose(ctx context.Context, c *kvdpb.ChangeTenants, done string, fields ...zap.Field) {
+func (s *scheduler) propose(ctx context.Context, c *kvdpb.ChangeTenants, done string, fields ...zap.Field) {
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
-	if _, err := s.cfg.First.Update(ctx, clusterstate.Command(c)); err != nil {
+	if _, err := s.cfg.HostCluster.Update(ctx, clusterstate.Command(c)); err != nil {
 		s.cfg.Logger.Debug("failed to change tenant records", zap.Error(err))
 		return
 	}

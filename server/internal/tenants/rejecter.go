@@ -16,19 +16,19 @@ import (
 )
 
 var (
-	// errUnknown is the one answer for names that are nobody's, were deleted, or are somebody
-	// else's.
-	errUnknown = status.New(codes.PermissionDenied, "kvd: there is no tenant of this name that lets this client in")
-	errCrowded = status.New(codes.ResourceExhausted, "kvd: too many connections: the tenant has reached its limit --connections on this member")
+	// errUnknown does not reveal whether a tenant is unknown, deleted, or rejects the client.
+	errUnknown   = status.New(codes.PermissionDenied, "kvd: there is no tenant of this name that lets this client in")
+	errOverLimit = status.New(codes.ResourceExhausted,
+		"kvd: too many connections: the tenant has reached its limit --connections on this member")
 )
 
-// refusedFor is how long a connection that is refused lasts. Its client then makes another one,
-// which may get in.
-const refusedFor = time.Second
+// rejectedConnAge is how long a rejected connection stays open. The client then reconnects, and may
+// be admitted.
+const rejectedConnAge = time.Second
 
-// refusal answers all requests of connections with one error. It has no servers until it needs
-// them.
-type refusal struct {
+// rejecter responds to every request of its connections with one error. It starts its servers on
+// first use.
+type rejecter struct {
 	why *status.Status
 
 	mu           sync.Mutex
@@ -37,7 +37,7 @@ type refusal struct {
 	stop         func()
 }
 
-func (r *refusal) take(conn net.Conn, grpc bool) {
+func (r *rejecter) take(conn net.Conn, grpc bool) {
 	r.mu.Lock()
 	if r.stop == nil && !r.closed {
 		r.serve(conn.LocalAddr())
@@ -47,16 +47,17 @@ func (r *refusal) take(conn net.Conn, grpc bool) {
 		to = r.calls
 	}
 	r.mu.Unlock()
-	// Wrapped, it is the same to net/http with TLS and without.
+	// The wrapper makes net/http treat connections with and without TLS alike.
 	if to == nil || !to.Hand(&clientport.Vouched{Conn: conn, From: conn.RemoteAddr()}) {
 		_ = conn.Close()
 	}
 }
 
-func (r *refusal) serve(addr net.Addr) {
+func (r *rejecter) serve(addr net.Addr) {
 	calls := grpc.NewServer(
 		grpc.UnknownServiceHandler(func(any, grpc.ServerStream) error { return r.why.Err() }),
-		grpc.ConnectionTimeout(refusedFor), grpc.KeepaliveParams(keepalive.ServerParameters{MaxConnectionAge: refusedFor, MaxConnectionAgeGrace: refusedFor}),
+		grpc.ConnectionTimeout(rejectedConnAge),
+		grpc.KeepaliveParams(keepalive.ServerParameters{MaxConnectionAge: rejectedConnAge, MaxConnectionAgeGrace: rejectedConnAge}),
 	)
 	code := http.StatusMisdirectedRequest
 	if r.why.Code() == codes.ResourceExhausted {
@@ -67,13 +68,14 @@ func (r *refusal) serve(addr net.Addr) {
 			w.Header().Set("Connection", "close")
 			http.Error(w, r.why.Message(), code)
 		}),
-		ReadTimeout: 10 * refusedFor, IdleTimeout: refusedFor, Protocols: &http.Protocols{}, ErrorLog: zap.NewStdLog(zap.NewNop()),
+		ReadTimeout: 10 * rejectedConnAge, IdleTimeout: rejectedConnAge, Protocols: &http.Protocols{},
+		ErrorLog: zap.NewStdLog(zap.NewNop()),
 	}
 	pages.Protocols.SetHTTP1(true)
 	pages.Protocols.SetUnencryptedHTTP2(true)
 	r.calls, r.pages = clientport.NewConns(addr), clientport.NewConns(addr)
 	var serving sync.WaitGroup
-	// Both end only by stop.
+	// Both return only when stop is called.
 	serving.Go(func() { _ = calls.Serve(r.calls) })
 	serving.Go(func() { _ = pages.Serve(r.pages) })
 	r.stop = func() {
@@ -83,7 +85,7 @@ func (r *refusal) serve(addr net.Addr) {
 	}
 }
 
-func (r *refusal) close() {
+func (r *rejecter) close() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.closed = true; r.stop != nil {

@@ -1,0 +1,91 @@
+package tenants
+
+import (
+	"net"
+	"sync"
+)
+
+// clientConns tracks the client connections of one seat.
+type clientConns struct {
+	mu sync.Mutex
+	// doorVersion is the version under which all open connections were admitted.
+	doorVersion uint64
+	open        map[*clientConn]struct{}
+	refused     uint64
+}
+
+// clientConn is a connection that is counted while it is open.
+type clientConn struct {
+	net.Conn
+	of *clientConns
+}
+
+// Close implements net.Conn.
+func (g *clientConn) Close() error {
+	g.of.mu.Lock()
+	delete(g.of.open, g)
+	g.of.mu.Unlock()
+	return g.Conn.Close()
+}
+
+// admission is the result of admit.
+type admission uint8
+
+const (
+	admitted admission = iota
+	// outdated means that the connection was authenticated under another door version.
+	outdated
+	overLimit
+)
+
+// admit counts a connection unless the limit is reached. A limit of 0 means no limit.
+func (g *clientConns) admit(conn net.Conn, doorVersion, limit uint64) (net.Conn, admission) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	switch {
+	case doorVersion != g.doorVersion:
+		return nil, outdated
+	case limit != 0 && uint64(len(g.open)) >= limit:
+		g.refused++
+		return nil, overLimit
+	case g.open == nil:
+		g.open = map[*clientConn]struct{}{}
+	}
+	one := &clientConn{conn, g}
+	g.open[one] = struct{}{}
+	return one, admitted
+}
+
+// admitUnder sets the door version. A change closes all connections.
+func (g *clientConns) admitUnder(doorVersion uint64) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.doorVersion != doorVersion {
+		g.doorVersion = doorVersion
+		g.endLocked()
+	}
+}
+
+func (g *clientConns) endAll() {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.endLocked()
+}
+
+func (g *clientConns) endLocked() {
+	for one := range g.open {
+		go one.Conn.Close() // closing a TLS connection writes, and may block
+	}
+	clear(g.open)
+}
+
+func (g *clientConns) none() bool {
+	open, _ := g.count()
+	return open == 0
+}
+
+func (g *clientConns) count() (open, refused uint64) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return uint64(len(g.open)), g.refused
+}
