@@ -1,0 +1,37 @@
+package lint
+
+import (
+	"slices"
+	"strings"
+	"testing"
+)
+
+// serverLayers orders the packages that assemble a member, from the top. A package may import only
+// those after it.
+var serverLayers = []string{
+	"server/internal/seat",
+	"server/internal/monitor",
+	"server/internal/serving",
+	"server/internal/cluster",
+	"server/internal/host",
+	"server/internal/forcenew",
+	"server/internal/tenants",
+	"server/internal/joining",
+	"server/internal/groups",
+	"server/internal/lifecycle",
+}
+
+// TestServerLayers also keeps the public packages below server from importing the layers, because
+// they receive their dependencies through their Config.
+func TestServerLayers(t *testing.T) {
+	for _, file := range goFiles(t) {
+		from := slices.Index(serverLayers, file.dir)
+		public := strings.HasPrefix(file.dir, "server/") && !strings.HasPrefix(file.dir, "server/internal/")
+		for path, position := range file.imports(t) {
+			to := slices.Index(serverLayers, strings.TrimPrefix(path, module+"/"))
+			if to >= 0 && (to < from || public) {
+				t.Errorf("%s: %s must not import %s, which is in a higher layer", position, file.dir, serverLayers[to])
+			}
+		}
+	}
+}
