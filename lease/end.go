@@ -17,13 +17,13 @@ import (
 )
 
 const (
-	// maxWorkers is how many leases a member ends at a time. Each waits for the log
-	// about three times, so it takes many to end a thousand in a second where the log
-	// is slow; where it is not, the rate at which their owners mark leases limits them.
+	// maxWorkers limits how many leases a member ends concurrently. Ending one takes about three
+	// raft round trips, so 1,000 leases per second need many workers if the log is slow. If it is
+	// fast, the limit is the rate at which owners mark leases.
 	maxWorkers = 128
-	// endRetryFirst and endRetryMost are the pauses after attempts that failed.
+	// endRetryFirst and endRetryMax bound the backoff after a failed attempt.
 	endRetryFirst = 20 * time.Millisecond
-	endRetryMost  = time.Second
+	endRetryMax   = time.Second
 	// warnAfter is how long a lease fails to end before a warning is logged, and warnInterval the
 	// least time between warnings.
 	warnAfter    = 5 * time.Second
@@ -48,16 +48,16 @@ func (m *Manager) revoke(id int64) {
 // Shards is the manager as package shard knows it (shard.Leases).
 type Shards struct{ *Manager }
 
-// Revoke is told of a lease whose record was marked at this member.
+// Revoke is called by a local shard owner after it has marked a lease as revoking.
 func (s Shards) Revoke(id int64) { s.revoke(id) }
 
-// Expired counts a lease whose time was over.
+// Expired counts an expired lease.
 func (s Shards) Expired() { s.stats.expired.Add(1) }
 
-// Memory returns Config.Memory, for package lessor.
+// Memory returns Config.Memory, which package shard passes to the lessor.
 func (s Shards) Memory() *room.Budget { return s.cfg.Memory }
 
-// work ends leases until none waits.
+// work ends leases until the queue is empty.
 func (m *Manager) work() {
 	for {
 		m.mu.Lock()
@@ -70,7 +70,7 @@ func (m *Manager) work() {
 		id := m.mu.queue[0]
 		m.mu.queue = m.mu.queue[1:]
 		m.mu.Unlock()
-		m.endSurely(id)
+		m.endWithRetries(id)
 		m.notifyObserver()
 		m.mu.Lock()
 		delete(m.mu.ending, id)
@@ -78,11 +78,11 @@ func (m *Manager) work() {
 	}
 }
 
-// endSurely ends a lease, and retries until it succeeds or the manager is closed.
-func (m *Manager) endSurely(id int64) {
-	// deleted outlives an attempt that got no further than to delete the keys.
+// endWithRetries ends a lease. It retries until it succeeds or the manager is closed.
+func (m *Manager) endWithRetries(id int64) {
+	// deleted carries the revision over from an attempt that failed after deleting the keys.
 	deleted, began := int64(0), time.Now()
-	for attempt, delay := 1, endRetryFirst; ; attempt, delay = attempt+1, min(2*delay, endRetryMost) {
+	for attempt, delay := 1, endRetryFirst; ; attempt, delay = attempt+1, min(2*delay, endRetryMax) {
 		ctx, cancel := context.WithTimeout(m.ctx, m.cfg.RequestTimeout)
 		err := m.end(ctx, id, &deleted)
 		cancel()

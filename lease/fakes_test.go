@@ -39,8 +39,8 @@ type fakeRouter struct {
 	// fail is asked before each step and each transaction ("txn"), which then
 	// fails with what it answers; lose afterwards.
 	fail, lose func(step string) error
-	// working counts the transactions that are under way, most is how many were at
-	// a time; they wait for gate if it is not nil.
+	// working counts the transactions that are in progress, most is how many were at a time; they
+	// wait for gate if it is not nil.
 	working, most int
 	gate          chan struct{}
 }

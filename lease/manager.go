@@ -21,19 +21,19 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// MaxTTL is the largest time of a lease, in seconds, as in etcd.
+// MaxTTL is the largest TTL in seconds, as in etcd.
 const MaxTTL = 9_000_000_000
 
 // Router is what the manager needs of the router.
 type Router interface {
-	// Lease carries a step to the owner of the shard that holds an encoded key,
-	// again if need be. unsure: an earlier try may have been carried out.
+	// Lease sends a call to the owner of the shard that holds an encoded key, with retries. unsure
+	// means that an earlier attempt may have been applied.
 	Lease(ctx context.Context, key []byte, call *kvdpb.LeaseCall) (answer *kvdpb.LeaseAnswer, unsure bool, err error)
-	// Txn carries out a transaction over any shards.
+	// Txn runs a transaction, which may span shards.
 	Txn(ctx context.Context, req *pb.TxnRequest) (*pb.TxnResponse, error)
 }
 
-// Config is what a Manager is made of.
+// Config configures a Manager.
 type Config struct {
 	Router Router
 	// Deleter is optional. Without it, all keys of a lease must fit into one transaction.
@@ -41,7 +41,7 @@ type Config struct {
 	// Observer is optional. It is called after this member has granted or ended a lease, and must
 	// not block.
 	Observer interface{ LeasesChanged() }
-	// MinTTL is what shorter leases get. etcd: one and a half election timeouts.
+	// MinTTL is the TTL that shorter leases are raised to. etcd uses 1.5 election timeouts.
 	MinTTL time.Duration
 	// RequestTimeout bounds one attempt to end a lease.
 	RequestTimeout time.Duration
@@ -51,8 +51,7 @@ type Config struct {
 	Memory *room.Budget
 }
 
-// Manager is a member's part in the cluster's leases. Methods are safe for
-// concurrent use.
+// Manager serves the lease API on one member. Its methods are safe for concurrent use.
 type Manager struct {
 	cfg    Config
 	minTTL int64
@@ -65,17 +64,17 @@ type Manager struct {
 	mu struct {
 		sync.Mutex
 		closed bool
-		// ending holds the leases that wait to be ended or are in work.
+		// ending holds the leases that are queued or being ended.
 		ending map[int64]bool
 		queue  []int64
-		// workers is how many run.
+		// workers is the number of running workers.
 		workers int
 		// warned is when a failure was last logged as a warning.
 		warned time.Time
 	}
 }
 
-// New makes a manager.
+// New returns a manager.
 func New(cfg Config) *Manager {
 	if cfg.Logger == nil {
 		cfg.Logger = zap.NewNop()
@@ -89,7 +88,7 @@ func New(cfg Config) *Manager {
 	return m
 }
 
-// Close ends the manager's work and returns when it has ended.
+// Close stops the workers and waits for them.
 func (m *Manager) Close() {
 	m.mu.Lock()
 	m.mu.closed = true
@@ -101,23 +100,23 @@ func (m *Manager) Close() {
 // Info is a lease as its owner sees it.
 type Info struct {
 	ID int64
-	// TTL is what was granted, in seconds.
+	// TTL is the granted TTL in seconds.
 	TTL int64
-	// Remaining is what is left of that, negative if it is over.
+	// Remaining is negative if the lease has expired.
 	Remaining time.Duration
-	// Revision is a current one.
+	// Revision was current during the call.
 	Revision int64
 	// spans are where keys may be attached.
 	spans    []*kvdpb.LeaseSpan
 	revoking bool
 	// nonce distinguishes leases that have had the same id.
 	nonce uint64
-	// revoker is who revokes it, in the encoding of package writers; nil if its time was over.
+	// revoker is the revoking client, encoded by package writers, or nil if the lease expired.
 	revoker []byte
 }
 
-// Grant makes a lease; id 0 has one chosen. It fails with
-// rpctypes.ErrGRPCLeaseExist and ErrGRPCLeaseTTLTooLarge.
+// Grant creates a lease, with a random ID if id is 0. It fails with rpctypes.ErrGRPCLeaseExist and
+// ErrGRPCLeaseTTLTooLarge.
 func (m *Manager) Grant(ctx context.Context, id, ttl int64) (Info, error) {
 	if ttl > MaxTTL {
 		return Info{}, rpctypes.ErrGRPCLeaseTTLTooLarge
@@ -143,8 +142,7 @@ func (m *Manager) Grant(ctx context.Context, id, ttl int64) (Info, error) {
 	}
 }
 
-// KeepAlive lets a lease live for its whole time again. It fails with
-// rpctypes.ErrGRPCLeaseNotFound.
+// KeepAlive renews a lease for its full TTL. It fails with rpctypes.ErrGRPCLeaseNotFound.
 func (m *Manager) KeepAlive(ctx context.Context, id int64) (Info, error) {
 	answer, _, err := m.cfg.Router.Lease(ctx, keyspace.Lease(id), &kvdpb.LeaseCall{Step: &kvdpb.LeaseCall_KeepAlive{KeepAlive: id}})
 	if err != nil {
@@ -154,8 +152,7 @@ func (m *Manager) KeepAlive(ctx context.Context, id int64) (Info, error) {
 	return oneInfo(id, answer)
 }
 
-// Describe tells what is left of a lease. It fails with
-// rpctypes.ErrGRPCLeaseNotFound.
+// Describe returns a lease's TTL and remaining time. It fails with rpctypes.ErrGRPCLeaseNotFound.
 func (m *Manager) Describe(ctx context.Context, id int64) (Info, error) {
 	answer, _, err := m.cfg.Router.Lease(ctx, keyspace.Lease(id), &kvdpb.LeaseCall{Step: &kvdpb.LeaseCall_Describe{Describe: id}})
 	if err != nil {
@@ -198,8 +195,7 @@ func (m *Manager) Keys(ctx context.Context, id int64) ([][]byte, error) {
 	return keys, nil
 }
 
-// List lists all leases, those that end first at the beginning, as etcd does, with
-// a current revision.
+// List returns all leases in order of expiry, as etcd does, and the current revision.
 func (m *Manager) List(ctx context.Context) (all []Info, revision int64, err error) {
 	span := keyspace.Leases()
 	for at, after := span.Start, []byte(nil); span.Contains(at); {
@@ -225,8 +221,8 @@ func (m *Manager) List(ctx context.Context) (all []Info, revision int64, err err
 	return all, revision, nil
 }
 
-// Revoke ends a lease before its time and returns when its keys are deleted, with the revision at
-// which they were, or a current one where it had none. It fails with rpctypes.ErrGRPCLeaseNotFound.
+// Revoke ends a lease and waits until its keys are deleted. It returns the revision of the
+// deletion, or the current one if there were no keys. It fails with rpctypes.ErrGRPCLeaseNotFound.
 func (m *Manager) Revoke(ctx context.Context, id int64) (revision int64, err error) {
 	// The revocation may be sent twice, so it names this lease and not a later one with the same
 	// id.
@@ -243,7 +239,7 @@ func (m *Manager) Revoke(ctx context.Context, id int64) (revision int64, err err
 	answer, unsure, err := m.cfg.Router.Lease(ctx, keyspace.Lease(id), &kvdpb.LeaseCall{
 		Step: &kvdpb.LeaseCall_Revoke{Revoke: id}, Revoker: revoker.Append(nil), Nonce: &info.nonce})
 	if unsure && errors.Is(err, rpctypes.ErrGRPCLeaseNotFound) {
-		// The try before was carried out.
+		// The earlier attempt was applied.
 		err = nil
 	}
 	if err == nil {
@@ -252,7 +248,7 @@ func (m *Manager) Revoke(ctx context.Context, id int64) (revision int64, err err
 	return answer.GetRevision(), err
 }
 
-// Register notes that keys of a span may be attached to a lease.
+// Register records that keys of a span may be attached to a lease.
 func (m *Manager) Register(ctx context.Context, id int64, span keyspace.Span) error {
 	_, _, err := m.cfg.Router.Lease(ctx, keyspace.Lease(id), &kvdpb.LeaseCall{Step: &kvdpb.LeaseCall_Register{Register: &kvdpb.LeaseRegister{
 		Id: id, Span: &kvdpb.LeaseSpan{Start: span.Start, End: span.End}}}})

@@ -12,8 +12,7 @@ const ttlBuckets = 24
 type counters struct {
 	granted, renewed, revoked, expired atomic.Uint64
 	ttlSum                             atomic.Int64
-	// ttl counts granted leases by the power of two that holds their TTL, the last
-	// those above all.
+	// ttl is a histogram of granted TTLs by powers of two. The last bucket is the overflow.
 	ttl [ttlBuckets + 1]atomic.Uint64
 }
 
@@ -27,13 +26,12 @@ func (c *counters) observe(ttl int64) {
 	c.ttl[bucket].Add(1)
 }
 
-// Stats are counts since the member started: Granted, Renewed and Revoked of what
-// its clients asked for, Expired of the leases that it ended because their time
-// was over.
+// Stats counts operations since the member started. Granted, Renewed and Revoked count its clients'
+// requests, and Expired the leases that expired on its shards.
 type Stats struct {
 	Granted, Renewed, Revoked, Expired uint64
-	// TTLSum adds up the granted TTLs in seconds. TTL counts them cumulatively, as in
-	// a histogram: those of at most 1, 2, 4 … 2^23 seconds, and at last all.
+	// TTLSum is the sum of the granted TTLs in seconds. TTL is their cumulative histogram, with the
+	// bounds 1, 2, 4 … 2^23 seconds and infinity.
 	TTLSum int64
 	TTL    []uint64
 }

@@ -10,6 +10,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"go.uber.org/zap"
 
+	"github.com/kvd-io/kvd/internal/room"
 	"github.com/kvd-io/kvd/internal/timeouts"
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
@@ -18,15 +19,14 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// Config is what a Replica is made of.
+// Config configures a Replica.
 type Config struct {
-	// Member is this process's member, Incarnation its run: no two processes of
-	// a member ever have the same.
+	// Member identifies this member, and Incarnation this run of its process.
 	Member, Incarnation uint64
 	// Shard and Replica name this replica.
 	Shard, Replica uint64
-	// Descriptor is what a group's first Init says. It is needed only where the
-	// store may be empty and the replica is one of the group's first members.
+	// Descriptor is proposed in the group's Init. It is needed only if the replica is an initial
+	// member of the group and its store may be empty.
 	Descriptor *kvdpb.Descriptor
 	// Joined says that the replica was added to a running group: it gets its data
 	// from others.
@@ -38,45 +38,43 @@ type Config struct {
 
 	Raft      Raft
 	Sequencer ownership.Sequencer
-	// Sink takes in what is applied; nil for none.
+	// Sink receives the applied events. It may be nil.
 	Sink Sink
-	// Workers runs what may take long.
+	// Workers runs slow tasks.
 	Workers *Workers
-	// Heads is where all replicas of a member keep what they know of their keys; nil for room of
-	// the replica's own, for Limits.Heads keys.
+	// Heads is the key metadata cache that a member's replicas share. If nil, the replica has its
+	// own, for Limits.Heads keys.
 	Heads *Heads
-	// Txns finishes transactions over several shards whose coordinator does not;
-	// nil for nobody.
+	// Txns finishes cross-shard transactions whose coordinator has failed. It may be nil.
 	Txns TxnResolver
-	// OnPending is called when a split applied here and after every start or
-	// snapshot that finds one pending, and OnSplitDone when it is no more. They
-	// are called from the apply goroutine and must not block.
+	// OnPending is called when a split is applied, and after every start or snapshot that finds one
+	// pending. OnSplitDone is called when it is done. Both run on the apply goroutine and must not
+	// block.
 	OnPending   func(parent uint64, child *kvdpb.Descriptor)
 	OnSplitDone func(parent, child uint64)
 	// OnMerge is called when a step of a merge applied here, from the apply
 	// goroutine. It must not block.
 	OnMerge func(shard uint64)
 
-	// OnBroken is called, once and from the apply goroutine, when the replica's data is so damaged
-	// that it cannot apply its log any more. The replica is to be replaced.
+	// OnBroken is called once, on the apply goroutine, if corruption prevents the replica from
+	// applying its log. The replica must then be replaced.
 	OnBroken func(shard uint64, err error)
-	// Spared tells whether other replicas can serve the shard instead of this one, whose data is
-	// damaged; nil for never.
+	// Spared reports whether other replicas can serve the shard while this one is corrupt. It may
+	// be nil.
 	Spared func(shard uint64) bool
 
-	// Level is the cluster's level as this member has applied it; nil for the newest
-	// that this build knows.
+	// Level returns the cluster compatibility level as applied by this member. The default is the
+	// newest level of this build.
 	Level func() version.Level
 
-	// Leases is the rest of the cluster as client leases need it; nil where there
-	// are none.
+	// Leases reaches the lease records on other shards. If nil, there are no leases.
 	Leases Leases
-	// Standby tells whether the cluster is a standby, or was closed for one, as far as this member
-	// has applied it, so that no lease may end here; nil for never.
+	// Standby reports whether lease expiry is suspended, because the cluster is a standby or is
+	// fenced for a migration, as applied by this member. It may be nil.
 	Standby func() bool
 
-	// OnOwner is called when the replica begins or ends to serve (here), and when it
-	// learns that another one has begun. It must not block.
+	// OnOwner is called when the replica starts or stops serving (here), and when it learns that
+	// another replica has started. It must not block.
 	OnOwner func(shard uint64, here bool)
 
 	// Election is raft's election timeout. The read lease and the protocol timeouts grow with it.
@@ -86,34 +84,33 @@ type Config struct {
 	Limits Limits
 	Logger *zap.Logger
 
-	// now is the clock that leases end by, and gates close by; stories move one by hand.
+	// now is the clock for lease expiry and the pipeline's gate. Data-driven tests advance it
+	// manually.
 	now func() time.Time
-	// waits bounds what is tried again or given up after a while; stories wait as long as
-	// it takes, and say when something is given up.
+	// waits holds timeouts that data-driven tests override.
 	waits waits
 }
 
-// waits bounds waits. Zero values mean the defaults.
+// waits holds timeouts. Zero values select the defaults.
 type waits struct {
-	// propose is the wait for one proposal, freeze and quiet are those of Freeze. held is how
-	// long a release is left to others to claim, latch how long latches are held for a
-	// coordinator that is not heard of.
+	// propose limits one proposal, and freeze and quiet the phases of Freeze. held is how long a
+	// released shard is left for others to claim. latch is how long latches are kept for a silent
+	// coordinator.
 	propose, freeze, quiet, held, latch time.Duration
 }
 
 func (w *waits) fill(election time.Duration) {
-	w.propose = cmp.Or(w.propose, timeouts.Scale(proposePatience, election))
-	w.freeze = cmp.Or(w.freeze, timeouts.Scale(freezePatience, election))
-	w.quiet = cmp.Or(w.quiet, timeouts.Scale(quietPatience, election))
-	w.held = cmp.Or(w.held, timeouts.Scale(handOverPatience, election))
+	w.propose = cmp.Or(w.propose, timeouts.Scale(proposeTimeout, election))
+	w.freeze = cmp.Or(w.freeze, timeouts.Scale(freezeTimeout, election))
+	w.quiet = cmp.Or(w.quiet, timeouts.Scale(quietTimeout, election))
+	w.held = cmp.Or(w.held, timeouts.Scale(handOverTimeout, election))
 	w.latch = cmp.Or(w.latch, timeouts.Scale(partPatience, election))
 }
 
 // Limits bound what a replica holds. Zero values mean the defaults.
 type Limits struct {
-	// Writes and WriteBytes bound the writes that are between arrival and apply,
-	// by number and by the size of their requests; Reads the linearizable reads
-	// that wait.
+	// Writes and WriteBytes limit the number and request size of admitted writes that are not yet
+	// applied. Reads limits the waiting linearizable reads.
 	Writes     int
 	WriteBytes int
 	Reads      int
@@ -123,7 +120,7 @@ type Limits struct {
 	BatchBytes  int
 	// Depth is how many full batches may be in flight.
 	Depth int
-	// Heads is how many keys' heads an owner remembers, about, if Config.Heads does not say where.
+	// Heads is the approximate number of keys that an owner caches if Config.Heads is nil.
 	Heads int
 }
 
@@ -208,6 +205,15 @@ func (c *Config) fill() error {
 	}
 	if err := errors.Join(errs...); err != nil {
 		return fmt.Errorf("shard %d: configuration: %w", c.Shard, err)
+	}
+	return nil
+}
+
+// leaseMemory returns the tenant's budget for leases, or nil. The method is optional because Leases
+// is a released interface, which cannot gain one.
+func (c *Config) leaseMemory() *room.Budget {
+	if l, ok := c.Leases.(interface{ Memory() *room.Budget }); ok {
+		return l.Memory()
 	}
 	return nil
 }

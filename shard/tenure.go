@@ -102,6 +102,7 @@ func newTenure(r *Replica, o ownership.State) *tenure {
 	t.readings.t = t
 	t.lessor = lessor.New(lessor.Env{
 		Tenure: t, Ctx: t.ctx, Records: &leaseRecords{t: t}, Endings: r.cfg.Leases, Standby: r.cfg.Standby, Now: r.cfg.now, Log: r.log,
+		Memory: r.cfg.leaseMemory(),
 	})
 	t.attachments.t = t
 	l := &r.cfg.Limits

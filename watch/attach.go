@@ -2,16 +2,16 @@ package watch
 
 import (
 	"math"
+	"slices"
 
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
-// cohortSlack is how many revisions ahead of a cohort a watcher may be to wait
-// for it rather than begin one of its own.
+// cohortSlack is how many revisions a watcher may be ahead of a cohort and still join it.
 const cohortSlack = 1000
 
-// attach puts a watcher that is nowhere where its position belongs: into the
-// live group of its extent if that is not past it, else into a cohort.
+// attach places an unattached watcher in the live group of its extent, or in a cohort if that group
+// is already past the watcher's position.
 func (h *Hub) attach(w *watcher) {
 	if h.attachLive(w) {
 		if w.stream.asked.Load() {
@@ -40,16 +40,16 @@ func (h *Hub) attachLive(w *watcher) bool {
 	return true
 }
 
-// liveGroupLocked returns the live group of the span's extent. Where there is none
-// it begins one for a watcher at next, if memory has all events from there on,
-// and returns nil if not. Hub.groups is held.
+// liveGroupLocked returns the live group of the span's extent. If there is none, it creates one for
+// a watcher at next, or returns nil if memory lacks some events from there on. The caller holds
+// Hub.groups.
 func (h *Hub) liveGroupLocked(span keyspace.Span, next int64) *group {
 	t := h.topology.Load()
 	extent := t.extent(span)
 	if g := h.groups.live[keyOf(extent)]; g != nil {
 		return g
 	}
-	// From here on rings keep what they get, so the look at them holds.
+	// Once the group exists, the ring buffers keep new events, so the check below stays valid.
 	g := h.newGroup(true, extent)
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -64,8 +64,7 @@ func (h *Hub) liveGroupLocked(span keyspace.Span, next int64) *group {
 	}
 	switch {
 	case next-1 >= floor:
-		// A floor above the position, of a segment that is not covered, would have
-		// been above next-1 too.
+		// If a segment did not cover the position, its floor would be above next-1.
 		g.pos.Store(min(next-1, resolved))
 	case next > resolved:
 		g.pos.Store(resolved)
@@ -82,9 +81,8 @@ func (h *Hub) liveGroupLocked(span keyspace.Span, next int64) *group {
 	return g
 }
 
-// attachCohort puts a watcher into a cohort of its span that is at or a little
-// before its position, or begins one. blind says that the live group could not
-// read previous values for it.
+// attachCohort adds a watcher to a cohort of its span that is at or slightly behind its position,
+// or starts a new cohort. blind means that the live group could not read its previous values.
 func (h *Hub) attachCohort(w *watcher, blind bool) {
 	h.groups.Lock()
 	defer h.groups.Unlock()
@@ -115,13 +113,7 @@ func (g *group) admit(w *watcher, blind bool) bool {
 }
 
 func (h *Hub) dropCohortLocked(key spanKey, g *group) {
-	cs := h.groups.cohorts[key]
-	for i, c := range cs {
-		if c == g {
-			cs = append(cs[:i:i], cs[i+1:]...)
-			break
-		}
-	}
+	cs := slices.DeleteFunc(h.groups.cohorts[key], func(c *group) bool { return c == g })
 	if len(cs) == 0 {
 		delete(h.groups.cohorts, key)
 	} else {
@@ -129,7 +121,7 @@ func (h *Hub) dropCohortLocked(key spanKey, g *group) {
 	}
 }
 
-// wakeGroups makes every group look at the topology again.
+// wakeGroups makes every group reload the topology.
 func (h *Hub) wakeGroups() {
 	h.groups.Lock()
 	defer h.groups.Unlock()

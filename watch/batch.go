@@ -9,14 +9,13 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// Batch is a run of events, of whole revisions and in their order, that is
-// delivered to many watches alike. It is immutable.
+// Batch is an immutable list of events that many watches share. It holds whole revisions, in order.
 type Batch struct {
 	Events []*mvccpb.Event
 	// first and last are the revisions of the first and the last event.
 	first, last int64
 	bytes       int
-	// queued counts the places in the queues of a tenant's streams.
+	// queued counts the references from the queues of a tenant's streams.
 	queued atomic.Int32
 
 	encode  sync.Once
@@ -26,8 +25,8 @@ type Batch struct {
 // eventsField is the number of WatchResponse.events.
 const eventsField = 11
 
-// Encoded returns the events as they stand in an encoded WatchResponse, field
-// tags included. It is computed once, whoever asks, and must not be changed.
+// Encoded returns the events as encoded in a WatchResponse, including field tags. The result is
+// computed once and shared, so the caller must not modify it.
 func (b *Batch) Encoded() []byte {
 	b.encode.Do(func() {
 		b.encoded = appendEvents(make([]byte, 0, b.bytes+b.bytes/8+64*len(b.Events)), b.Events)
@@ -47,7 +46,7 @@ func appendEvents(dst []byte, events []*mvccpb.Event) []byte {
 	return dst
 }
 
-// What a watch wants to see of the events in its span.
+// Bits of a watch's event filter.
 const (
 	noPut = 1 << iota
 	noDelete
@@ -55,17 +54,16 @@ const (
 	variants
 )
 
-// batches makes the batches of one delivery to the watchers of one span: the
-// watchers that want to see the same share one.
+// batches builds the batches of one delivery to one span. Watchers with the same filter share one.
 type batches struct {
 	entries []*entry
-	// compacted is the compaction revision: what was valid before it is not shown.
+	// compacted is the compaction revision. Older previous values are omitted.
 	compacted int64
 	made      [variants]*Batch
 	done      [variants]bool
 }
 
-// of returns the batch for a kind of watcher; nil if nothing is left of it.
+// of returns the batch for a filter, or nil if the filter removes all events.
 func (b *batches) of(mask uint8) *Batch {
 	if !b.done[mask] {
 		b.done[mask] = true

@@ -115,7 +115,8 @@ func fanout(b *testing.B, watches, streams, shards int) {
 		r.mu.Unlock()
 		events.Add(watches)
 		key := append([]byte{1, byte('a' + i%shards)}, "/key"...)
-		h.Applied(id, applied, []shard.Event{{Revision: rev, Sole: true, KV: &mvccpb.KeyValue{Key: key, Value: value, ModRevision: rev, CreateRevision: rev, Version: 1}}})
+		h.Applied(id, applied,
+			[]shard.Event{{Revision: rev, Sole: true, KV: &mvccpb.KeyValue{Key: key, Value: value, ModRevision: rev, CreateRevision: rev, Version: 1}}})
 		events.Wait()
 	}
 	b.StopTimer()

@@ -335,7 +335,8 @@ func (cl *client) take(r *Response) {
 		cl.last = rev
 		cl.got = append(cl.got, fmt.Sprintf("%d:%s", rev, key))
 		old := cl.known[key]
-		if cl.prev && old != nil && cl.err == nil && (ev.PrevKv == nil || ev.PrevKv.ModRevision != old.ModRevision || string(ev.PrevKv.Value) != string(old.Value)) {
+		if cl.prev && old != nil && cl.err == nil &&
+			(ev.PrevKv == nil || ev.PrevKv.ModRevision != old.ModRevision || string(ev.PrevKv.Value) != string(old.Value)) {
 			cl.err = fmt.Errorf("at %d the previous value of %s is %v, was %v", rev, key, ev.PrevKv, old)
 		}
 		if cl.known[key] = ev.Kv; ev.Type == mvccpb.Event_DELETE {

@@ -12,25 +12,23 @@ import (
 )
 
 const (
-	// cohortRetry is how soon a cohort tries again what failed, where no change
-	// will announce that it might work.
+	// cohortRetry is the delay before a cohort retries after a failure that no wakeup will follow.
 	cohortRetry = 100 * time.Millisecond
-	// bornPatience is how long a cohort waits for the word of owners before it begins to read.
-	bornPatience = 20 * time.Millisecond
-	// joinBytes bounds what is delivered in one go, under the live group's lock, to
-	// close the last gap.
+	// cohortResolveWait is how long a cohort waits for shard owners before it starts reading.
+	cohortResolveWait = 20 * time.Millisecond
+	// joinBytes limits the final delivery that closes the gap under the live group's lock.
 	joinBytes = 256 << 10
 )
 
-// runCohort reads and delivers one portion of history, or hands the watchers over
-// to the live group once the cohort has got as far.
+// runCohort reads and delivers one chunk of history, or hands the watchers over to the live group
+// once the cohort has caught up.
 func (g *group) runCohort() {
 	h := g.hub
 	var out outcome
 	if left, blind := g.prepareCohort(&out); left && (blind || !g.handOver(&out)) {
 		g.readOn(&out)
 	}
-	h.settle(&out)
+	h.dispatch(&out)
 	g.mu.Lock()
 	empty := g.emptyLocked() && !g.mu.dead
 	g.mu.Unlock()
@@ -39,9 +37,8 @@ func (g *group) runCohort() {
 	}
 }
 
-// prepareCohort follows the topology, skips what only future watchers are beyond,
-// and sets aside the watchers whose streams have no room, before anything is read
-// for them. It tells whether anybody is left.
+// prepareCohort follows the topology, removes the watchers whose streams are full, and skips ahead
+// if only future watchers remain. It reports whether any watcher is left.
 func (g *group) prepareCohort(out *outcome) (left, blind bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -50,12 +47,12 @@ func (g *group) prepareCohort(out *outcome) (left, blind bool) {
 	}
 	g.followLocked(g.hub.topology.Load())
 	var full []*watcher
-	room := map[*Stream]bool{}
+	accepts := map[*Stream]bool{}
 	g.mu.active.each(func(w *watcher) {
-		ok, asked := room[w.stream]
+		ok, asked := accepts[w.stream]
 		if !asked {
-			ok = w.stream.hasRoom()
-			room[w.stream] = ok
+			ok = w.stream.acceptsHistory()
+			accepts[w.stream] = ok
 		}
 		if !ok {
 			full = append(full, w)
@@ -71,10 +68,9 @@ func (g *group) prepareCohort(out *outcome) (left, blind bool) {
 	return !g.emptyLocked(), g.mu.blind
 }
 
-// handOver moves the watchers to the live group of their extent if the cohort is
-// not behind it. Where the rest of the way is short and in memory it is delivered
-// here and now, under the lock of the live group, so that a busy group is joined
-// however fast it goes.
+// handOver moves the watchers to the live group of their extent if the cohort has caught up. A
+// short gap that is in memory is delivered under the live group's lock, so that the cohort can join
+// even a very busy group.
 func (g *group) handOver(out *outcome) bool {
 	h := g.hub
 	h.groups.Lock()
@@ -97,7 +93,7 @@ func (g *group) handOver(out *outcome) bool {
 	g.eachLocked(func(w *watcher) { ws = append(ws, w) })
 	for _, w := range ws {
 		if g.takeLocked(w); w.next <= l.pos.Load() {
-			// A future one that the live group is past already.
+			// The live group has already passed this future watcher.
 			out.movers = append(out.movers, w)
 			continue
 		}
@@ -110,8 +106,8 @@ func (g *group) handOver(out *outcome) bool {
 	return true
 }
 
-// closeGapLocked delivers everything up to the live group's position out of
-// memory; false if memory does not have it or it is much.
+// closeGapLocked delivers the events up to the live group's position from memory. It returns false
+// if they are not in memory or exceed joinBytes.
 func (g *group) closeGapLocked(to int64, out *outcome) bool {
 	for pos := g.pos.Load(); pos < to; pos = g.pos.Load() {
 		held := make([]contents, len(g.mu.segments))
@@ -137,8 +133,8 @@ func (g *group) closeGapLocked(to int64, out *outcome) bool {
 	return true
 }
 
-// readOn reads the next portion without the group's lock and delivers it. The
-// position cannot move meanwhile, since only this task moves it.
+// readOn reads the next chunk without the group's lock and delivers it. Only this task moves the
+// position, so it cannot change meanwhile.
 func (g *group) readOn(out *outcome) {
 	h := g.hub
 	g.mu.Lock()
@@ -146,14 +142,14 @@ func (g *group) readOn(out *outcome) {
 	born, known := g.mu.born, g.mu.known
 	g.mu.known = true
 	g.mu.Unlock()
-	frontier := resolved(segs)
+	frontier := minResolved(segs)
 	if frontier < born && !known {
-		// A shard that is seldom written does not say by itself that it has no more. With its
-		// owner's word the events come with a revision that is not below what the client was told
-		// before. If there is none in time, they come without.
+		// An idle shard does not advance its resolved revision unless its owner is queried. The
+		// query keeps the header revision from falling below what the client has already seen. If
+		// it times out, the events are sent anyway.
 		h.resolve.want(segs, born)
-		if frontier = resolved(segs); frontier < born {
-			h.after(bornPatience, g.task)
+		if frontier = minResolved(segs); frontier < born {
+			h.after(cohortResolveWait, g.task)
 			return
 		}
 	}
@@ -176,21 +172,20 @@ func (g *group) readOn(out *outcome) {
 	case err != nil:
 		if h.ctx.Err() == nil {
 			h.log.Debug("cannot read history for watches; trying again", zap.Stringer("span", g.span),
-				zap.Int64("from-revision", pos+1), errField(err))
+				zap.Int64("from-revision", pos+1), zap.Error(err))
 		}
 		h.after(cohortRetry, g.task)
 		return
 	case upto <= pos:
-		// A source lags behind what another one fed before it. It wakes the cohort
-		// when it has applied more, or when its owner tells that there is no more;
-		// one that is elsewhere does not.
+		// A source lags behind the segment's previous source. A local source wakes the cohort when
+		// it applies more or its owner responds, but a remote one does not, so also set a timer.
 		h.resolve.want(segs, to)
 		h.after(cohortRetry, g.task)
 		return
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	// A watcher that joined meanwhile may begin inside the portion.
+	// A watcher that joined meanwhile may start inside the chunk.
 	if n := g.nearestLocked() - 1; n < upto {
 		upto = n
 		entries = upTo(entries, upto)
@@ -208,7 +203,7 @@ func (g *group) readOn(out *outcome) {
 	case rest != 0:
 		upto = rest - 1
 	case err != nil:
-		h.log.Debug("cannot read previous values for watches; trying again", errField(err))
+		h.log.Debug("cannot read previous values for watches; trying again", zap.Error(err))
 		h.after(cohortRetry, g.task)
 		return
 	}
@@ -219,8 +214,8 @@ func (g *group) readOn(out *outcome) {
 	g.task.wake()
 }
 
-// resolved returns the revision up to which all segments are.
-func resolved(segs []*segment) int64 {
+// minResolved returns the lowest resolved revision of the segments.
+func minResolved(segs []*segment) int64 {
 	upto := int64(math.MaxInt64)
 	for _, s := range segs {
 		upto = min(upto, s.resolved())
@@ -228,8 +223,8 @@ func resolved(segs []*segment) int64 {
 	return upto
 }
 
-// compactTo ends the watchers whose next events are below the compaction
-// revision; false if there are none.
+// compactTo cancels the watchers whose next events were compacted. It returns false if there are
+// none.
 func (g *group) compactTo(compacted int64) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()

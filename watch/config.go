@@ -20,8 +20,8 @@ import (
 
 // Stores opens snapshots of the local replicas' stores.
 type Stores interface {
-	// Snapshot returns the state of a local replica's store after everything that the hub was told
-	// of the shard before the call. ErrNoReplica, or any other error, if there is none here now.
+	// Snapshot returns a view of a local replica's store that includes everything passed to the hub
+	// before the call. It fails, usually with ErrNoReplica, if there is no local replica.
 	Snapshot(shard uint64) (Snapshot, error)
 }
 
@@ -38,30 +38,28 @@ var ErrNoReplica = errors.New("watch: no replica of the shard here")
 
 // Resolver asks the owners of shards how far their shards are resolved.
 type Resolver interface {
-	// Resolve asks for at least revision, which is allotted already, of every
-	// shard named, with one message per member. It calls answer, from any
-	// goroutine, for each shard whose owner can tell, and returns when no more
-	// answers will come or ctx ends. An answer of revision 0 says that the shard's
-	// owner cannot tell now, or cannot be reached: it is asked again.
+	// Resolve asks the owners of the shards to resolve at least revision, which is already
+	// assigned. It sends one message per member, calls answer from any goroutine, and returns when
+	// all responses are in or ctx ends. A response with revision 0 means that the owner is
+	// unreachable or not ready, and the hub retries.
 	Resolve(ctx context.Context, revision int64, shards []uint64, answer func(shard.Resolved))
 }
 
-// TryResolver is a Resolver that can tell at once what needs no message and no
-// waiting, which is so for idle shards that this member owns.
+// TryResolver is a Resolver with a non-blocking fast path for idle shards that this member owns.
 type TryResolver interface {
 	Resolver
-	// TryResolve calls answer, before it returns, for those of the shards of which
-	// it knows that they are resolved up to revision. It never blocks.
+	// TryResolve calls answer synchronously for each shard that is known to be resolved up to
+	// revision. It never blocks.
 	TryResolve(revision int64, shards []uint64, answer func(shard.Resolved))
 }
 
-// Revisions returns the current revision; every ownership.Sequencer does.
+// Revisions provides the current revision. Every ownership.Sequencer implements it.
 type Revisions interface {
 	Current(ctx context.Context) (ownership.Grant, error)
 	TryCurrent() (ownership.Grant, bool)
 }
 
-// RangeMap says which shard holds which keys; *clusterstate.Map is one.
+// RangeMap maps keys to shards. *clusterstate.Map implements it.
 type RangeMap interface {
 	// Overlapping returns the descriptors of the shards that hold a part of the
 	// span, in key order.
@@ -73,43 +71,42 @@ type Peers interface {
 	Conn(member uint64) (*grpc.ClientConn, error)
 }
 
-// Config is what a Hub is made of. Stores, Resolver and Revisions are required.
+// Config configures a Hub. Stores, Resolver and Revisions are required.
 type Config struct {
 	// MemberID is this member: feeds are never opened to it.
 	MemberID  uint64
 	Stores    Stores
 	Resolver  Resolver
 	Revisions Revisions
-	// Map returns the range map that this member has followed to. Nil: keys without a local replica
-	// are not served.
+	// Map returns this member's current range map. If nil, only keys with a local replica are
+	// served.
 	Map func() RangeMap
-	// Peers carries feeds. Nil: keys without a local replica are not served.
+	// Peers carries feeds. If nil, only keys with a local replica are served.
 	Peers Peers
-	// Leaves reports whether another member has said that it is stopping. Nil for never.
+	// Leaves reports whether another member has announced that it is stopping. It may be nil.
 	Leaves func(member uint64) bool
-	// Fenced reports whether this member's replica of a shard was found to differ from the others:
-	// its keys are followed elsewhere. MapChanged tells that it may have changed. Nil for never.
+	// Fenced reports whether the local replica of a shard has diverged, so that its keys must be
+	// followed on another member. Call MapChanged when the result changes. It may be nil.
 	Fenced func(shard uint64) bool
 	// Election is raft's election timeout, which protocol timeouts grow with. Zero means the
 	// default.
 	Election time.Duration
 	Logger   *zap.Logger
 
-	// RingBytes bounds the memory of recent events of all shards together, by
-	// keys and values and a flat amount per event. Default 64 MiB.
+	// RingBytes limits the memory of all ring buffers together, counting keys, values and a fixed
+	// overhead per event. Default 64 MiB.
 	RingBytes int
-	// StreamBytes bounds what waits to be sent on one stream, before its watches
-	// fall back to reading from disk. Default 4 MiB.
+	// StreamBytes limits the send queue of one stream. Beyond it, the stream's watches stall and
+	// later catch up from disk. Default 4 MiB.
 	StreamBytes int
-	// WindowBytes bounds one step of a catch-up, by keys and values. A revision
-	// is never cut, so it may be exceeded by one transaction. Default 512 KiB.
+	// WindowBytes limits the keys and values of one catch-up step. A revision is never split, so
+	// one transaction may exceed it. Default 512 KiB.
 	WindowBytes int
 	// Workers run live delivery, CatchUpWorkers the reading of history. Defaults:
 	// GOMAXPROCS, and 2 to 4.
 	Workers, CatchUpWorkers int
-	// ProgressInterval is etcd's --watch-progress-notify-interval: how long a
-	// watch that asked for it is idle before it is told its progress. Default 10
-	// minutes, at least 100 ms.
+	// ProgressInterval is etcd's --watch-progress-notify-interval: how long a watch with
+	// progress_notify is idle before it gets a notification. Default 10 minutes, at least 100 ms.
 	ProgressInterval time.Duration
 	// MaxResponseBytes is where a response is cut into fragments for a client
 	// that asked for it. Default etcd's 1.5 MiB + 512 KiB.
@@ -118,16 +115,15 @@ type Config struct {
 	// Memory is the budget of a tenant, which pays for watches and queued events. It may be nil.
 	Memory *room.Budget
 
-	// manual leaves all work to the test's own drain, goroutines to its spawn, and
-	// sets no timers.
+	// manual is for tests: no timers are set, tasks run in drain, and goroutines go through spawn.
 	manual bool
 	spawn  func(f func())
 }
 
 const (
 	minProgressInterval = 100 * time.Millisecond
-	// currentTimeout is how long the creation of a watch waits for the sequencer
-	// before it makes do with the largest revision known here.
+	// currentTimeout is how long a new watch waits for the sequencer before it falls back to the
+	// largest revision known locally.
 	currentTimeout = time.Second
 )
 

@@ -9,37 +9,36 @@ import (
 	"github.com/kvd-io/kvd/shard/ownership"
 )
 
-// moment is what the sequencer says when a watch begins.
-type moment struct {
-	// revision: no write that starts from now on gets it or a smaller one.
+// reading is the sequencer's state when a watch starts.
+type reading struct {
+	// revision is below the revision of every write that starts later.
 	revision int64
 	// compacted is the compaction revision; 0 if it is not known.
 	compacted int64
-	// asked: the sequencer answered, and auth is the auth version that it told.
+	// asked means that the sequencer responded. auth is the auth version in its response.
 	asked bool
 	auth  uint64
 }
 
-// heard takes in what the sequencer said. A watch that begins after a compaction is not shown what
-// was valid before it, though replicas may still have that and entries may carry it.
-func (h *Hub) heard(g ownership.Grant) moment {
+// heard records a sequencer response. A watch that starts after a compaction must not see compacted
+// values, even though replicas and entries may still hold them.
+func (h *Hub) heard(g ownership.Grant) reading {
 	h.saw(g.First)
 	raise(&h.compacted, g.Stamp.CompactRevision)
-	return moment{revision: g.First, compacted: g.Stamp.CompactRevision, asked: true, auth: g.Stamp.AuthVersion}
+	return reading{revision: g.First, compacted: g.Stamp.CompactRevision, asked: true, auth: g.Stamp.AuthVersion}
 }
 
-// resolvedCurrent remembers that the sequencer did not answer, so that not every
-// new watch waits for it.
-type resolvedCurrent struct {
+// sequencerFailure records when the sequencer last timed out, so that new watches do not all wait.
+type sequencerFailure struct {
 	sync.Mutex
 	failed time.Time
 }
 
-// now asks the sequencer for the current revision. Where it cannot be reached
-// the largest revision known here does as well: a write that starts later gets a
-// larger one, so a watch only sees more of the past than it would have. Then, as
-// in etcd, watches work on a member that is cut off. An error is that of ctx.
-func (h *Hub) now(ctx context.Context) (moment, error) {
+// now asks the sequencer for the current revision. If the sequencer is unreachable, it uses the
+// largest revision known locally. That is safe, because later writes get larger revisions and the
+// watch only sees more of the past. So, as in etcd, watches work on a partitioned member. The only
+// error is that of ctx.
+func (h *Hub) now(ctx context.Context) (reading, error) {
 	if g, ok := h.cfg.Revisions.TryCurrent(); ok {
 		return h.heard(g), nil
 	}
@@ -58,7 +57,7 @@ func (h *Hub) now(ctx context.Context) (moment, error) {
 		h.current.Unlock()
 	}
 	if err := ctx.Err(); err != nil {
-		return moment{}, err
+		return reading{}, err
 	}
-	return moment{revision: h.seen.Load()}, nil
+	return reading{revision: h.seen.Load()}, nil
 }

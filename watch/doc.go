@@ -25,7 +25,7 @@
 //     applied. For several segments, events are merged by revision. There is no global sorter.
 //   - Revisions are dense, and each belongs to one transaction. So if this member has replicas of
 //     all shards, the applied revisions alone prove that no older event can still arrive
-//     ([ledger]).
+//     ([revisionTracker]).
 //   - The remaining cases are resolved on demand by querying the shard's owner ([resolver]). The
 //     response counts for the span that the owner named, if the generations match, and only after
 //     the replica that feeds the segment has applied what the owner had applied. Owners are queried

@@ -9,9 +9,8 @@ import (
 	"github.com/kvd-io/kvd/shard"
 )
 
-// entry is one event as the hub holds it, built once and shared by the ring of
-// its segment and by every watch that it is delivered to. Nothing but prev
-// changes after it was built.
+// entry is one event, shared by the ring buffer of its segment and by every watch that receives it.
+// All fields except prev are immutable.
 type entry struct {
 	rev, sub int64
 	// key is the encoded key.
@@ -19,11 +18,12 @@ type entry struct {
 	// event and kv carry the user key; event.Kv points at kv.
 	event mvccpb.Event
 	kv    mvccpb.KeyValue
-	// prev is the event with its previous value, once somebody has asked for it.
+	// prev is the event with its previous value. It is set when a watch with prev_kv first needs
+	// it.
 	prev atomic.Pointer[mvccpb.Event]
 }
 
-// entryOverhead is what an event costs in memory beside key and value, roughly.
+// entryOverhead is the approximate memory of an event without its key and value.
 const entryOverhead = 256
 
 // newEntry builds an entry from what a replica applied or a store holds. ok is
@@ -54,14 +54,13 @@ func entryOf(ev *shard.Event) (*entry, bool) {
 
 func (e *entry) isDelete() bool { return e.event.Type == mvccpb.Event_DELETE }
 
-// isCreate tells whether the key did not exist before, so that there is no
-// previous value to look for.
+// isCreate reports whether the key did not exist before, so that there is no previous value to look
+// for.
 func (e *entry) isCreate() bool { return !e.isDelete() && e.kv.CreateRevision == e.rev }
 
 func (e *entry) size() int { return len(e.key) + len(e.kv.Value) }
 
-// setPrev notes what the key held before; nil where that is compacted or the key
-// did not exist.
+// setPrev records the key's previous value, which is nil if it was compacted or did not exist.
 func (e *entry) setPrev(prev *mvccpb.KeyValue) {
 	if prev == nil {
 		e.prev.Store(&e.event)

@@ -18,22 +18,21 @@ import (
 )
 
 const (
-	// feedPatience is how long a member that is to hold a replica itself waits for
-	// it before it follows another member.
-	feedPatience = 3 * time.Second
-	// feedMinDelay and feedMaxDelay bound the pause after a feed that failed. Each is a
-	// quarter longer than the one before: whoever is to be followed may come at any moment, as a
-	// replica of a child does, and its watches wait.
+	// localReplicaWait is how long a member waits for its own pending replica before it follows
+	// another member.
+	localReplicaWait = 3 * time.Second
+	// feedMinDelay and feedMaxDelay bound the backoff after a failed feed. It grows by only 25% per
+	// attempt, because the replica may appear at any moment, as after a split, and watches are
+	// waiting.
 	feedMinDelay = 50 * time.Millisecond
 	feedMaxDelay = 2 * time.Second
 )
 
-// errNoPeer says that nobody is known to hold a replica of the keys.
+// errNoPeer means that the range map lists no other member for the keys.
 var errNoPeer = errors.New("watch: no other member is known to hold the keys")
 
-// feeds follows, on other members, the segments that no local replica feeds while
-// somebody here watches them. There is one feed per segment, for all watches. A
-// feed that was lost goes on where it was, on the same member or another.
+// feeds follows watched segments that have no local replica on other members. All watches of a
+// segment share one feed. A broken feed resumes at its position, possibly on another member.
 type feeds struct {
 	hub *Hub
 	mu  struct {
@@ -53,7 +52,7 @@ func (f *feeds) init(h *Hub) {
 	f.mu.open = map[*segment]*feed{}
 }
 
-// want keeps a segment fed until unwant was called as often.
+// want adds a reference to a segment's feed and starts it if necessary. unwant drops the reference.
 func (f *feeds) want(s *segment) {
 	if !f.needed(s) {
 		return
@@ -104,7 +103,7 @@ func (f *feeds) dropFrozen(ended map[*segment]contents) {
 // run follows a segment until ctx ends.
 func (f *feeds) run(ctx context.Context, s *segment) {
 	delay := feedMinDelay
-	for waited := time.Duration(0); f.isReplica(s) && waited < feedPatience; waited += feedMinDelay {
+	for waited := time.Duration(0); f.isReplica(s) && waited < localReplicaWait; waited += feedMinDelay {
 		if !pause.For(ctx, feedMinDelay) {
 			return
 		}
@@ -122,8 +121,8 @@ func (f *feeds) run(ctx context.Context, s *segment) {
 			delay = feedMinDelay
 		}
 		f.hub.log.Debug("a watch feed ended; following again", zap.Uint64("shard", s.source.shard),
-			zap.Uint64("member", member), zap.Int64("from-revision", s.resolved()+1), errField(err))
-		// The range map may know better by now which shard holds the keys.
+			zap.Uint64("member", member), zap.Int64("from-revision", s.resolved()+1), zap.Error(err))
+		// The keys may have moved to another shard.
 		f.hub.MapChanged()
 		if !pause.For(ctx, delay) {
 			return
@@ -132,20 +131,20 @@ func (f *feeds) run(ctx context.Context, s *segment) {
 	}
 }
 
-// isReplica tells whether this member is to hold a replica of the segment's keys. One that
-// leaves is gone from here before the range map says so.
+// isReplica reports whether this member should have a replica of the segment's keys. A leaving
+// replica does not count, because it is deleted before the range map changes.
 func (f *feeds) isReplica(s *segment) bool {
 	return slices.ContainsFunc(f.hub.cfg.Map().Overlapping(s.span), f.hub.holds)
 }
 
-// holds tells whether this member is to hold a replica of a shard, and to keep it and use it.
+// holds reports whether this member should have a replica of a shard that is neither leaving nor
+// fenced.
 func (h *Hub) holds(d *kvdpb.Descriptor) bool {
 	return !h.cfg.Fenced(d.Shard) && slices.ContainsFunc(d.Replicas, func(r *kvdpb.Replica) bool { return r.Member == h.cfg.MemberID && !r.Leaving })
 }
 
-// pick chooses a member that holds the segment's shard, another one with each
-// attempt. Replicas that vote and stay come first: one that leaves, or whose member is
-// stopping, may be gone, one that joins may not be fed yet.
+// pick returns a member with a replica of the segment's shard, a different one for each attempt. It
+// prefers voters that are staying: a leaving replica may be gone, and a joining one may be empty.
 func (f *feeds) pick(s *segment, attempt int) (member uint64, err error) {
 	for _, d := range f.hub.cfg.Map().Overlapping(s.span) {
 		if d.Shard != s.source.shard {
@@ -168,7 +167,7 @@ func (f *feeds) pick(s *segment, attempt int) (member uint64, err error) {
 	return 0, errNoPeer
 }
 
-// follow takes in what a member sends until that ends.
+// follow consumes a member's feed until the stream ends.
 func (f *feeds) follow(ctx context.Context, s *segment, member uint64) error {
 	conn, err := f.hub.cfg.Peers.Conn(member)
 	if err != nil {
@@ -196,8 +195,7 @@ func (f *feeds) follow(ctx context.Context, s *segment, member uint64) error {
 	}
 }
 
-// take takes in one frame. Nothing in it is believed that contradicts what is
-// known already.
+// take applies one frame. It rejects a frame that contradicts the segment's state.
 func (f *feeds) take(s *segment, frame *kvdpb.FollowFrame, first bool) error {
 	entries, err := entriesFromFeed(frame.Events, s.span)
 	if err != nil {
@@ -207,7 +205,7 @@ func (f *feeds) take(s *segment, frame *kvdpb.FollowFrame, first bool) error {
 	src.mu.Lock()
 	defer src.mu.Unlock()
 	if first {
-		// Another member may be behind the last one, or of another generation.
+		// The new member may be behind the previous one, or at another generation.
 		src.mu.generation, src.mu.applied, src.mu.span = frame.Generation, frame.Applied, s.span
 		src.mu.answers = nil
 	}
@@ -249,7 +247,9 @@ func (f *feeds) read(ctx context.Context, s *segment, span keyspace.Span, from, 
 	return nil, from, last
 }
 
-func (f *feeds) readFrom(ctx context.Context, member uint64, s *segment, span keyspace.Span, from, to int64, maxBytes int) (entries []*entry, next int64, err error) {
+func (f *feeds) readFrom(
+	ctx context.Context, member uint64, s *segment, span keyspace.Span, from, to int64, maxBytes int,
+) (entries []*entry, next int64, err error) {
 	conn, err := f.hub.cfg.Peers.Conn(member)
 	if err != nil {
 		return nil, from, err

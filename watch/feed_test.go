@@ -111,7 +111,8 @@ func TestFeedOfAReplicaThatComes(t *testing.T) {
 	s := c.mu.world.addShard(2, "m", "")
 	c.mu.Unlock()
 	follow := func() (*kvdpb.FollowFrame, error) {
-		stream, err := kvdpb.NewFeedClient(c.conn).Follow(context.Background(), &kvdpb.FollowRequest{Shard: 2, Start: []byte("\x01m"), End: []byte("\x01z"), From: 1})
+		stream, err := kvdpb.NewFeedClient(c.conn).Follow(context.Background(),
+			&kvdpb.FollowRequest{Shard: 2, Start: []byte("\x01m"), End: []byte("\x01z"), From: 1})
 		require.NoError(t, err)
 		return stream.Recv()
 	}

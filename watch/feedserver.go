@@ -10,13 +10,13 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/kvd-io/kvd/internal/notify"
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// chunkBytes bounds the keys and values of one message of a feed, but for those of
-// a single revision.
+// chunkBytes limits the keys and values of one feed message. A single revision may exceed it.
 const chunkBytes = 256 << 10
 
 // maxFrameBytes bounds a frame that holds one large revision, such as that of a range delete.
@@ -55,12 +55,11 @@ func (f *feedServer) serving(id uint64, start, end []byte) (*segment, uint64, ke
 	return segs[0], src.mu.generation, span, nil
 }
 
-// errStopping ends what other members follow here.
+// errStopping ends the feeds that this member serves.
 var errStopping = status.Error(codes.Unavailable, "watch: the member is stopping")
 
-// StopFeeding ends the feeds that other members follow here, and refuses further ones:
-// they go on at other members, before this one falls behind. Call it when the member
-// begins to stop.
+// StopFeeding ends the feeds that this member serves and rejects new ones, so that followers switch
+// to other members before this one falls behind. Call it at the start of a shutdown.
 func (h *Hub) StopFeeding() { h.stopFeeding() }
 
 // Follow implements kvdpb.FeedServer.
@@ -75,12 +74,7 @@ func (f *feedServer) Follow(req *kvdpb.FollowRequest, stream grpc.ServerStreamin
 		return err
 	}
 	changed := make(chan struct{}, 1)
-	t := f.hub.live.newTask(func() {
-		select {
-		case changed <- struct{}{}:
-		default:
-		}
-	})
+	t := f.hub.live.newTask(func() { notify.Wake(changed) })
 	s.subscribe(t)
 	defer s.unsubscribe(t)
 	s.source.follow(t)
@@ -111,16 +105,16 @@ func (f *feedServer) Follow(req *kvdpb.FollowRequest, stream grpc.ServerStreamin
 	}
 }
 
-// comingPatience is how long a follower is kept waiting for a replica that is to come here.
-const comingPatience = time.Second
+// pendingReplicaWait is how long a follower waits for a replica that is being created here.
+const pendingReplicaWait = time.Second
 
-// await is serving, once the replica that the range map promises here is there: that of a
-// child comes some moments after it.
+// await is like serving, but waits for a replica that the range map already assigns to this member.
+// After a split, the child's replica appears shortly after the map changes.
 func (f *feedServer) await(ctx context.Context, req *kvdpb.FollowRequest) (*segment, uint64, keyspace.Span, error) {
-	ctx, cancel := context.WithTimeout(ctx, comingPatience)
+	ctx, cancel := context.WithTimeout(ctx, pendingReplicaWait)
 	defer cancel()
 	for {
-		// In this order: a replica that comes in between is found.
+		// Take the channel first, so that a replica that appears in between is not missed.
 		rebuilt := f.hub.nextTopology()
 		coming := f.coming(req.Shard, keyspace.Span{Start: req.Start, End: req.End})
 		s, generation, span, err := f.serving(req.Shard, req.Start, req.End)
@@ -137,7 +131,7 @@ func (f *feedServer) await(ctx context.Context, req *kvdpb.FollowRequest) (*segm
 	}
 }
 
-// coming tells whether this member is to hold a replica of a shard that it has not yet.
+// coming reports whether this member should have a replica of a shard but does not have it yet.
 func (f *feedServer) coming(id uint64, span keyspace.Span) bool {
 	if span.Empty() || f.hub.cfg.Map == nil || f.hub.local(id) != nil {
 		return false
@@ -150,17 +144,16 @@ func (f *feedServer) coming(id uint64, span keyspace.Span) bool {
 	return false
 }
 
-// cursor is what a follower was told: all events up to a revision, and that a raft index
-// was applied.
+// cursor is what a follower was sent: all events up to a revision, and an applied raft index.
 type cursor struct {
 	rev     int64
 	applied uint64
 }
 
-// frame builds what follows told and moves it; nil if there is nothing now. ended
-// says that there never will be.
+// frame builds the frame that follows told and advances told. It returns nil if there is nothing to
+// send, and sets ended if there never will be.
 func (f *feedServer) frame(s *segment, span keyspace.Span, told *cursor, first bool) (frame *kvdpb.FollowFrame, ended bool, err error) {
-	// What is applied by now is in the segment when it is looked at next.
+	// Read the index first, so that the segment's contents include everything up to it.
 	s.source.mu.Lock()
 	applied := s.source.mu.applied
 	s.source.mu.Unlock()

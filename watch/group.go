@@ -7,6 +7,8 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"go.uber.org/zap"
+
 	"github.com/kvd-io/kvd/internal/invariants"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
@@ -15,13 +17,12 @@ import (
 // watchers have been handed exactly the events up to the group's position. There
 // are two kinds.
 //
-// A live group has the watchers whose ranges touch the same segments. It takes
-// events out of memory, in the order of revisions, as far as all its segments
-// are resolved; there is one per extent (the span of those segments).
+// A live group has the watchers whose ranges touch the same segments. It delivers events from
+// memory in revision order, as far as all its segments are resolved. There is one live group per
+// extent (the span of those segments).
 //
-// A cohort has watchers of one span that are behind. It reads history, from
-// memory or disk, one portion at a time, and hands its watchers over to the live
-// group of their extent when it has got as far.
+// A cohort has the lagging watchers of one span. It reads history from memory or disk in chunks,
+// and hands its watchers over to the live group of their extent once it has caught up.
 //
 // Invariants, under mu:
 //
@@ -35,9 +36,8 @@ import (
 // Every build checks 1 (Hub.broken), and assertions check the bounds of 2. That no event is missing
 // (2, 3) is covered by TestHubAgainstTwin and by the story slow in testdata.
 //
-// An earlier idea was one position per watch and a sorter over all shards in
-// front of them. It made every watch wait for every shard, and every event pay
-// for every watch.
+// One position per watch behind a global sorter was rejected: every watch would wait for every
+// shard, and the cost of an event would grow with the number of watches.
 type group struct {
 	hub  *Hub
 	live bool
@@ -54,20 +54,18 @@ type group struct {
 		segments []*segment
 		active   *index
 		futures  futures
-		// scanned says, for each segment, up to where events beyond the position
-		// were looked at; pending is the largest revision among those that somebody
-		// here watches.
+		// scanned is, for each segment, the revision up to which events beyond the position were
+		// examined. pending is the largest such revision that matches a watcher of the group.
 		scanned []int64
 		pending int64
-		// awaited is the last revision that the group has waited for the ledger to get.
+		// awaited is the last revision that the group waited for in the revision tracker.
 		awaited int64
 		waiters []waiter
-		// blind, of a cohort, says that it must get ahead by itself before it hands
-		// its watchers over: some of them come from a live group that could not read
-		// previous values, and would come back at once.
+		// blind means that a cohort must advance before it hands its watchers over. Some came from
+		// a live group that could not read their previous values, and would return immediately.
 		blind bool
-		// born, of a cohort, is the largest revision that the store had when a watcher of it was
-		// created. known says that the owners were asked whether anything is to come up to there.
+		// born is the largest creation revision of a cohort's watchers. known means that the owners
+		// were asked to resolve up to it.
 		born  int64
 		known bool
 		// touched is scratch space of a delivery.
@@ -75,7 +73,7 @@ type group struct {
 	}
 }
 
-// waiter is a stream that wants to hear when the group has got to a revision.
+// waiter is a stream that waits for the group to reach a revision.
 type waiter struct {
 	rev    int64
 	stream *Stream
@@ -93,8 +91,8 @@ func (h *Hub) newGroup(live bool, span keyspace.Span) *group {
 	return g
 }
 
-// followLocked makes the group follow a topology. It returns the active watchers
-// and futures of a live group whose extent is another one now; they were taken out.
+// followLocked switches the group to a topology. For a live group, it removes and returns the
+// watchers whose extent has changed.
 func (g *group) followLocked(t *topology) (movers []*watcher) {
 	if g.mu.topology == t {
 		return nil
@@ -138,8 +136,7 @@ func (g *group) eachLocked(fn func(*watcher)) {
 
 func (g *group) emptyLocked() bool { return g.mu.active.size == 0 && len(g.mu.futures) == 0 }
 
-// joinLocked puts a watcher in whose next lies above the group's position. The
-// watcher is dropped if it was canceled meanwhile.
+// joinLocked adds a watcher whose next is above the group's position, unless it was canceled.
 func (g *group) joinLocked(w *watcher) {
 	if w.next <= g.pos.Load() {
 		g.hub.broken(fmt.Errorf("watch %d at revision %d joins a group at %d", w.id, w.next, g.pos.Load()))
@@ -155,7 +152,7 @@ func (g *group) joinLocked(w *watcher) {
 		g.mu.futures.add(w)
 	}
 	g.mu.born = max(g.mu.born, w.born)
-	// What was found to concern nobody may concern this one.
+	// Events that matched no watcher so far may match this one.
 	clear(g.mu.scanned)
 }
 
@@ -174,12 +171,12 @@ func (g *group) takeLocked(w *watcher) bool {
 	return true
 }
 
-// detach takes a canceled watcher out of wherever it is.
+// detach removes a canceled watcher from its group.
 func (h *Hub) detach(w *watcher) {
 	for {
 		g := w.group.Load()
 		if g == nil {
-			// Stalled, or in transit: whoever holds it sees that it was canceled.
+			// The watcher is stalled or in transit. The stream or task that holds it will drop it.
 			return
 		}
 		g.mu.Lock()
@@ -195,7 +192,7 @@ func (h *Hub) detach(w *watcher) {
 	}
 }
 
-// activateLocked makes the futures active that the group has come to.
+// activateLocked activates the future watchers whose start the group has reached.
 func (g *group) activateLocked() {
 	pos := g.pos.Load()
 	for len(g.mu.futures) > 0 && g.mu.futures[0].next <= pos+1 {
@@ -235,8 +232,8 @@ func (g *group) advanceLocked(rev int64) (reached []*Stream) {
 	return reached
 }
 
-// await has the stream's checkProgress called once the group has got to rev. It
-// returns false if it is there already or lives no more.
+// await arranges a call of the stream's checkProgress when the group reaches rev. It returns false
+// if the group has already reached rev or is dead.
 func (g *group) await(rev int64, s *Stream) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -255,9 +252,9 @@ func (g *group) await(rev int64, s *Stream) bool {
 	return true
 }
 
-// deliverLocked hands entries, whole revisions in their order, to the active watchers; there are no
-// others up to upto. Those whose streams have no room leave the group first and are returned as
-// refused; so are, as blind, those that want previous values which cannot be read now.
+// deliverLocked passes entries to the active watchers. The entries are all events up to upto, in
+// order. Watchers that cannot take them leave the group first. They are returned as refused if
+// their stream is full, and as blind if their previous values cannot be read.
 func (g *group) deliverLocked(entries []*entry, upto int64) (refused, blind []*watcher) {
 	if invariants.Enabled {
 		g.checkDeliveryLocked(entries, upto)
@@ -275,7 +272,7 @@ func (g *group) deliverLocked(entries []*entry, upto int64) (refused, blind []*w
 	defer reader.close()
 	for _, n := range touched {
 		if err := reader.fill(n); err != nil {
-			g.hub.log.Debug("cannot read previous values for watches; trying again from history", errField(err))
+			g.hub.log.Debug("cannot read previous values for watches; trying again from history", zap.Error(err))
 			n.each(func(w *watcher) {
 				if w.mask&withPrev != 0 {
 					blind = append(blind, w)
@@ -302,7 +299,7 @@ func (g *group) deliverLocked(entries []*entry, upto int64) (refused, blind []*w
 	return refused, blind
 }
 
-// stallAll gives refused watchers to their streams to keep.
+// stallAll parks refused watchers on their streams.
 func stallAll(refused []*watcher) {
 	for len(refused) > 0 {
 		s, n := refused[0].stream, 1

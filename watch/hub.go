@@ -2,6 +2,8 @@ package watch
 
 import (
 	"context"
+	"maps"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -13,15 +15,14 @@ import (
 	"github.com/kvd-io/kvd/shard"
 )
 
-// maxRingShares bounds into how many rings the memory for them is divided: many
-// shards are rarely busy all at once.
+// maxRingShares caps the divisor of RingBytes, because many shards are rarely all busy at once.
 const maxRingShares = 256
 
-// firstRevision is that of a store in which nothing was written, as in etcd.
+// firstRevision is the revision of an empty store, as in etcd.
 const firstRevision = 1
 
-// Hub is one member's watch service: it takes in what the local replicas apply
-// (it is their shard.Sink) and delivers it to the watches of all client streams.
+// Hub is one member's watch service. As the shard.Sink of the local replicas, it receives the
+// events that they apply and delivers them to the watches of all client streams.
 type Hub struct {
 	cfg Config
 	log *zap.Logger
@@ -31,13 +32,12 @@ type Hub struct {
 
 	topology  atomic.Pointer[topology]
 	ringLimit atomic.Int64
-	// interest counts groups, cohorts and followers: without any, nobody will
-	// ever look at a ring.
+	// interest counts groups, cohorts and followers. While it is zero, the ring buffers stay empty.
 	interest atomic.Int64
 	// seen is the largest revision that this member has heard of, compacted the largest compaction
 	// revision.
 	seen, compacted atomic.Int64
-	// feeding ends when no other member is fed any more, with the hub at the latest.
+	// feeding is canceled by StopFeeding or Close.
 	feeding     context.Context
 	stopFeeding context.CancelFunc
 	// sourceSerial numbers sources.
@@ -46,7 +46,7 @@ type Hub struct {
 	mu struct {
 		sync.Mutex
 		locals map[uint64]*source
-		// rebuilt is closed when the next topology stands.
+		// rebuilt is closed when the topology is replaced.
 		rebuilt chan struct{}
 		closed  bool
 	}
@@ -66,12 +66,12 @@ type Hub struct {
 		sync.Mutex
 		open map[*Stream]struct{}
 	}
-	current resolvedCurrent
-	resolve resolver
-	ledger  ledger
-	feeds   feeds
-	stats   counters
-	// inner counts what is not for clients.
+	current   sequencerFailure
+	resolve   resolver
+	revisions revisionTracker
+	feeds     feeds
+	stats     counters
+	// inner counts the streams of internal users (NewInnerStream).
 	inner counters
 
 	ctx    context.Context
@@ -92,7 +92,7 @@ func NewHub(cfg Config) *Hub {
 	h.groups.cohorts = map[spanKey][]*group{}
 	h.streams.open = map[*Stream]struct{}{}
 	h.resolve.init(h)
-	h.ledger.init(cfg.manual)
+	h.revisions.init(cfg.manual)
 	h.feeds.init(h)
 	workers, readers := cfg.Workers, cfg.CatchUpWorkers
 	if cfg.manual {
@@ -105,8 +105,8 @@ func NewHub(cfg Config) *Hub {
 	return h
 }
 
-// Close ends all streams and waits for everything that the hub has under way. No
-// Sink call may come after it.
+// Close ends all streams and waits for everything that the hub has in progress. No Sink call may
+// come after it.
 func (h *Hub) Close() {
 	h.mu.Lock()
 	h.mu.closed = true
@@ -116,10 +116,7 @@ func (h *Hub) Close() {
 	h.background.Unlock()
 	h.cancel()
 	h.streams.Lock()
-	open := make([]*Stream, 0, len(h.streams.open))
-	for s := range h.streams.open {
-		open = append(open, s)
-	}
+	open := slices.Collect(maps.Keys(h.streams.open))
 	h.streams.Unlock()
 	for _, s := range open {
 		s.Close()
@@ -130,8 +127,7 @@ func (h *Hub) Close() {
 	h.background.Wait()
 }
 
-// spawn runs f on a goroutine of its own that Close waits for; not once Close
-// has begun.
+// spawn runs f on a goroutine that Close waits for. It does nothing once Close has started.
 func (h *Hub) spawn(f func()) {
 	if h.cfg.manual {
 		h.cfg.spawn(f)
@@ -139,17 +135,12 @@ func (h *Hub) spawn(f func()) {
 	}
 	h.background.Lock()
 	defer h.background.Unlock()
-	if h.background.closed {
-		return
+	if !h.background.closed {
+		h.background.Go(f)
 	}
-	h.background.Add(1)
-	go func() {
-		defer h.background.Done()
-		f()
-	}()
 }
 
-// after wakes a task once some time has passed, for what no change announces.
+// after wakes a task after a delay, for conditions that trigger no wakeup.
 func (h *Hub) after(d time.Duration, t *task) {
 	if h.cfg.manual {
 		return
@@ -173,8 +164,8 @@ func raise(n *atomic.Int64, rev int64) {
 	}
 }
 
-// broken reports an event or an answer that contradicts what watches were
-// promised. To go on would be to deliver out of order, so the member stops.
+// broken panics because an event or response violates the watch guarantees. Continuing would
+// deliver events out of order.
 func (h *Hub) broken(err error, fields ...zap.Field) {
 	h.log.Panic("watch invariant is broken", append(fields, zap.Error(err))...)
 }
@@ -192,7 +183,7 @@ func (h *Hub) Restored(id uint64, desc *kvdpb.Descriptor, applied uint64, lastRe
 
 func (h *Hub) open(id uint64, desc *kvdpb.Descriptor, applied uint64, lastRevision int64) {
 	h.saw(lastRevision)
-	raise(&h.ledger.passed, lastRevision)
+	raise(&h.revisions.passed, lastRevision)
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	src := h.mu.locals[id]
@@ -204,7 +195,7 @@ func (h *Hub) open(id uint64, desc *kvdpb.Descriptor, applied uint64, lastRevisi
 	src.mu.generation, src.mu.span = desc.Generation, spanOf(desc)
 	src.mu.last = max(src.mu.last, lastRevision)
 	for _, seg := range src.mu.segments {
-		// A replica that jumped over a split speaks for its half only.
+		// A replica whose snapshot skipped a split covers only its own half.
 		if src.mu.span.ContainsSpan(seg.span) {
 			seg.jump(lastRevision)
 		}
@@ -240,16 +231,17 @@ func (h *Hub) Applied(id uint64, applied uint64, events []shard.Event) {
 				h.broken(err, zap.Uint64("shard", id), zap.Uint64("applied", applied))
 			}
 			taken += len(entries)
-			// All keys of the source up to last were handed over, so the segment is
-			// resolved up to there even where none of them lies in it.
+			// The source has delivered all events up to last, so even a segment without events is
+			// resolved up to there.
 			seg.credit(src.mu.last)
 		}
 		if !keep {
-			raise(&h.ledger.passed, src.mu.last)
+			raise(&h.revisions.passed, src.mu.last)
 		} else {
 			if taken == len(events) {
-				// Before anybody is woken, who would ask owners otherwise.
-				h.ledger.note(events)
+				// Record the revisions before waking the groups, which would otherwise query the
+				// owners.
+				h.revisions.note(events)
 			}
 			for _, seg := range src.mu.segments {
 				seg.wake()
@@ -264,16 +256,15 @@ func (h *Hub) Split(parent, _ *kvdpb.Descriptor, applied uint64, revision int64)
 	h.reshaped(parent, applied, revision)
 }
 
-// Absorbed implements shard.Sink. The keys that came go on from where their former
-// shard had got to; what that had not handed over is read from the store. Nothing of
-// the shard's own keys is missing up to revision: its owner had asked for none beyond
-// what was applied, and asks for larger ones from now on.
+// Absorbed implements shard.Sink. The absorbed keys continue from their former shard's position,
+// and missing events are read from the store. The shard's own keys are complete up to revision: its
+// owner had no unapplied revision, and requests only larger ones from now on.
 func (h *Hub) Absorbed(desc *kvdpb.Descriptor, applied uint64, revision int64) {
 	h.reshaped(desc, applied, revision)
 }
 
-// reshaped takes in that a shard holds other keys from index applied on, and that all
-// events of its former ones up to revision were handed over.
+// reshaped records that a shard's span changed at index applied, and that all events of its former
+// span up to revision were delivered.
 func (h *Hub) reshaped(desc *kvdpb.Descriptor, applied uint64, revision int64) {
 	h.saw(revision)
 	h.mu.Lock()
@@ -306,8 +297,7 @@ func (h *Hub) Closed(id uint64) {
 	h.rebuildLocked()
 }
 
-// MapChanged tells the hub that the range map has changed. It matters for keys
-// without a local replica only.
+// MapChanged notifies the hub of a new range map. It matters only for keys without a local replica.
 func (h *Hub) MapChanged() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -316,8 +306,8 @@ func (h *Hub) MapChanged() {
 	}
 }
 
-// OwnerChanged tells the hub that a shard has another owner. Calling it is optional and
-// shortens the time for which watches over several shards stand then. It does not block.
+// OwnerChanged notifies the hub that a shard has a new owner. The call is optional, does not block,
+// and shortens the stall of watches that span several shards.
 func (h *Hub) OwnerChanged(id uint64) { h.resolve.ownerChanged(id) }
 
 func (h *Hub) local(id uint64) *source {

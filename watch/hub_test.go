@@ -38,7 +38,7 @@ func TestWatchJoinsCohortThatReads(t *testing.T) {
 		}
 	}
 	require.NoError(t, w.stream("a").s.Create(context.Background(), createRequest(1, "k", "", 2)))
-	w.settle()
+	w.dispatch()
 	require.True(t, joined)
 	for name, first := range map[string]int64{"a": 2, "b": 4} {
 		next := first
@@ -68,7 +68,7 @@ func TestWatchOfThePast(t *testing.T) {
 	require.NoError(t, w.stream("client").s.Create(t.Context(), createRequest(1, "k", "", 3)))
 	require.NoError(t, w.stream("past").s.CreatePast(t.Context(), createRequest(1, "k", "", 3), 3))
 	require.NoError(t, w.stream("gone").s.CreatePast(t.Context(), createRequest(1, "k", "", 2), 3))
-	w.settle()
+	w.dispatch()
 	for _, name := range []string{"client", "gone"} {
 		got := w.streams[name].got
 		require.EqualValues(t, 5, got[len(got)-1].CompactRevision, name)
@@ -160,7 +160,7 @@ func TestClientThatDoesNotRead(t *testing.T) {
 	require.ErrorIs(t, err, context.DeadlineExceeded)
 	require.Less(t, n, 25)
 	st.blocked = false
-	w.settle()
+	w.dispatch()
 	require.NoError(t, st.s.Refuse(context.Background(), "no"))
 	st.s.Close()
 	st.s.Close()
@@ -223,12 +223,12 @@ func TestSequencerOutOfReach(t *testing.T) {
 	defer h.Close()
 	m, err := h.now(context.Background())
 	require.NoError(t, err)
-	require.Equal(t, moment{revision: 1}, m, "of a store in which nothing was written, as in etcd")
+	require.Equal(t, reading{revision: 1}, m, "of a store in which nothing was written, as in etcd")
 	h.Opened(1, &kvdpb.Descriptor{Shard: 1, Start: keyspace.Min(), End: keyspace.Max(), Generation: 1}, 0, 7)
 	for range 20 {
 		m, err := h.now(context.Background())
 		require.NoError(t, err)
-		require.Equal(t, moment{revision: 7}, m)
+		require.Equal(t, reading{revision: 7}, m)
 	}
 	require.Equal(t, 1, r.asked)
 	ctx, cancel := context.WithCancel(context.Background())
@@ -254,7 +254,7 @@ func TestBrokenPromiseStopsTheMember(t *testing.T) {
 	w.addShard(1, "", "")
 	w.openReplica(1, 0)
 	require.NoError(t, w.stream("x").s.Create(context.Background(), createRequest(1, "a", "", 0)))
-	w.settle()
+	w.dispatch()
 	w.hub.local(1).answer(shard.Resolved{Shard: 1, Generation: 1, Span: keyspace.All(), Revision: 9})
 	v := "v"
 	w.write(5, map[string]*string{"a": &v})
@@ -300,18 +300,18 @@ func TestStatsOfSlowWatches(t *testing.T) {
 	w.openReplica(1, 0)
 	st := w.stream("x")
 	require.NoError(t, st.s.Create(context.Background(), &pb.WatchCreateRequest{Key: []byte("a")}))
-	w.settle()
+	w.dispatch()
 	st.blocked = true
 	v := "v"
 	for rev := int64(2); rev < 8; rev++ {
 		w.write(rev, map[string]*string{"a": &v})
 		w.apply(1, 1)
-		w.settle()
+		w.dispatch()
 	}
 	require.Equal(t, int64(1), w.hub.Stats().Slow)
 	require.Positive(t, w.hub.Stats().PendingEvents)
 	st.blocked = false
-	w.settle()
+	w.dispatch()
 	require.Zero(t, w.hub.Stats().Slow)
 	require.Zero(t, w.hub.Stats().PendingEvents)
 	require.Equal(t, int64(6), w.hub.Stats().Events)

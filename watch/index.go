@@ -7,11 +7,10 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
-// index finds the watchers of a key. Watchers of the same span share a node:
-// what is delivered to one of them is delivered to all. A node of one key is
-// found through a map, the others through an interval tree (a treap in the order
-// of the spans, in which every branch knows the largest end below it), so that
-// the cost of an event does not depend on the watchers that it does not concern.
+// index finds the watchers of a key. Watchers of the same span share a node. Single keys are found
+// in a map, and ranges in an interval tree (a treap ordered by span, where each branch stores the
+// largest end in its subtree). The cost of an event therefore does not depend on unrelated
+// watchers.
 type index struct {
 	keys map[string]*node
 	root *branch
@@ -33,7 +32,7 @@ type node struct {
 	at   map[*Stream]*streamSet
 	// prevs counts the watchers that want previous values.
 	prevs int
-	// pending are the entries that the delivery under way has for the node.
+	// pending are the entries that the delivery in progress has for the node.
 	pending []*entry
 }
 
@@ -135,7 +134,7 @@ func (x *index) visit(key []byte, fn func(*node)) {
 	stab(x.root, key, fn)
 }
 
-// concerns tells whether anybody watches key.
+// concerns reports whether any watcher's span contains key.
 func (x *index) concerns(key []byte) bool {
 	return x.keys[string(key)] != nil || hit(x.root, key)
 }
@@ -165,7 +164,7 @@ func compareSpans(a, b keyspace.Span) int {
 	return bytes.Compare(a.End, b.End)
 }
 
-// fix recomputes what a branch knows of those below it.
+// fix recomputes maxEnd from the branch's children.
 func (b *branch) fix() *branch {
 	b.maxEnd = b.node.span.End
 	for _, c := range [...]*branch{b.left, b.right} {

@@ -1,16 +1,16 @@
 package watch
 
 import (
+	"cmp"
 	"math"
 	"slices"
 )
 
-// liveRounds bounds how many portions a live group delivers before it lets others
-// have their turn.
+// liveRounds limits how many chunks a live group delivers before it yields its worker.
 const liveRounds = 16
 
-// runLive delivers what has become deliverable, and asks for the resolution of
-// segments that hold up what somebody watches.
+// runLive delivers the resolved events, and requests resolution of the segments that hold up a
+// watcher.
 func (g *group) runLive() {
 	var out outcome
 	g.mu.Lock()
@@ -32,17 +32,16 @@ func (g *group) runLive() {
 		g.wantMoreLocked(&out)
 	}
 	g.mu.Unlock()
-	g.hub.settle(&out)
+	g.hub.dispatch(&out)
 	if empty {
 		g.retire()
 	}
 }
 
-// outcome is what a run leaves to be done without the group's lock.
+// outcome is the work that a run defers until it has released the group's lock (Hub.dispatch).
 type outcome struct {
-	// movers go to the group that their position belongs to now, behind to a
-	// cohort, and so do blind, for want of previous values; refused go to their
-	// streams.
+	// movers are attached again. behind and blind (previous values unreadable) go to a cohort, and
+	// refused stall on their streams.
 	movers, behind, blind, refused []*watcher
 	// tooLarge are canceled because their next events do not fit in memory.
 	tooLarge []*watcher
@@ -53,7 +52,7 @@ type outcome struct {
 	want     int64
 }
 
-func (h *Hub) settle(out *outcome) {
+func (h *Hub) dispatch(out *outcome) {
 	for _, w := range out.movers {
 		h.attach(w)
 	}
@@ -77,7 +76,7 @@ func (h *Hub) settle(out *outcome) {
 	}
 }
 
-// stepLiveLocked delivers one portion. more says that there may be another.
+// stepLiveLocked delivers one chunk, and reports whether there may be more.
 func (g *group) stepLiveLocked(out *outcome) (more bool) {
 	held, resolved := g.lookLocked()
 	pos, nearest := g.pos.Load(), g.nearestLocked()
@@ -91,8 +90,8 @@ func (g *group) stepLiveLocked(out *outcome) (more bool) {
 	}
 	for _, v := range held {
 		if !v.covers(pos) {
-			// Memory has lost what the active watchers need. They read it from disk,
-			// each span on its own; the group goes on without them.
+			// The ring buffer no longer has the events that the active watchers need. They catch up
+			// from disk in cohorts, and the group continues without them.
 			out.behind = append(out.behind, g.takeActiveLocked()...)
 			out.reached = append(out.reached, g.advanceLocked(to)...)
 			return true
@@ -110,12 +109,8 @@ func (g *group) stepLiveLocked(out *outcome) (more bool) {
 func (g *group) lookLocked() (held []contents, resolved int64) {
 	upto := int64(0)
 	if len(g.mu.segments) > 1 || len(g.mu.waiters) > 0 {
-		upto = math.MaxInt64
-		for _, s := range g.mu.segments {
-			upto = min(upto, s.resolved())
-		}
-		// In this order: what the ledger knows of is in the segments when they are looked at.
-		upto = g.hub.ledger.end(upto)
+		// Query the tracker first, so that the contents read below include all that it reports.
+		upto = g.hub.revisions.end(minResolved(g.mu.segments))
 	}
 	held, resolved = make([]contents, len(g.mu.segments)), math.MaxInt64
 	for i, s := range g.mu.segments {
@@ -125,8 +120,8 @@ func (g *group) lookLocked() (held []contents, resolved int64) {
 	return held, resolved
 }
 
-// wantMoreLocked sees to it that what holds up the group is resolved: by the events that come
-// next, or else by the owners.
+// wantMoreLocked arranges for the segments that block the group to be resolved, either by the next
+// events or by their owners.
 func (g *group) wantMoreLocked(out *outcome) {
 	want := g.wantLocked()
 	if want == 0 {
@@ -134,12 +129,12 @@ func (g *group) wantMoreLocked(out *outcome) {
 	}
 	if g.mu.topology.local {
 		missing := g.pos.Load() + 1
-		switch g.hub.ledger.await(missing, g.task, g.mu.awaited == missing) {
+		switch g.hub.revisions.await(missing, g.task, g.mu.awaited == missing) {
 		case coming:
 			g.mu.awaited = missing
 			return
 		case here:
-			// A segment that cannot make use of it needs its owner's word.
+			// A segment that cannot use the tracker's result needs a response from its owner.
 			if _, resolved := g.lookLocked(); resolved >= missing {
 				g.task.wake()
 				return
@@ -158,9 +153,8 @@ func (g *group) takeActiveLocked() []*watcher {
 	return ws
 }
 
-// nextEntries takes the entries of revisions in (pos, to] out of segments, merged by
-// revision. It ends early, at upto, behind the revision with which keys and
-// values reach maxBytes.
+// nextEntries merges the segments' entries in (pos, to] by revision. It stops early, at upto, after
+// the revision in which keys and values reach maxBytes.
 func nextEntries(held []contents, pos, to int64, maxBytes int) (entries []*entry, upto int64) {
 	lists := make([][]*entry, 0, len(held))
 	for _, v := range held {
@@ -193,30 +187,14 @@ func merge(lists [][]*entry) []*entry {
 	case 1:
 		return lists[0]
 	}
-	n := 0
-	for _, l := range lists {
-		n += len(l)
-	}
-	out := make([]*entry, 0, n)
-	for _, l := range lists {
-		out = append(out, l...)
-	}
+	out := slices.Concat(lists...)
 	// A stable sort of few runs, which is what the standard library's does best.
-	slices.SortStableFunc(out, func(a, b *entry) int {
-		switch {
-		case a.before(b):
-			return -1
-		case b.before(a):
-			return 1
-		}
-		return 0
-	})
+	slices.SortStableFunc(out, func(a, b *entry) int { return cmp.Or(cmp.Compare(a.rev, b.rev), cmp.Compare(a.sub, b.sub)) })
 	return out
 }
 
-// wantLocked returns the revision up to which the segments have to be resolved
-// because of an event that somebody here watches, or of a stream that waits for
-// it; 0 if nothing is held up.
+// wantLocked returns the revision up to which the segments must be resolved for a watched event or
+// a waiting stream, or 0 if nothing is blocked.
 func (g *group) wantLocked() int64 {
 	want := int64(0)
 	if len(g.mu.segments) > 1 {
@@ -231,8 +209,8 @@ func (g *group) wantLocked() int64 {
 	return want
 }
 
-// pendingLocked returns the largest revision beyond the position that concerns
-// somebody here. What was looked at is not looked at again.
+// pendingLocked returns the largest revision beyond the position that matches a watcher of the
+// group. It examines each event only once.
 func (g *group) pendingLocked() int64 {
 	pos := g.pos.Load()
 	for i, s := range g.mu.segments {
@@ -242,11 +220,11 @@ func (g *group) pendingLocked() int64 {
 			continue
 		}
 		if !v.covers(from) {
-			// Memory has lost some of it; it may concern anybody.
+			// Some events have left the ring buffer, so assume that they match.
 			g.mu.pending = max(g.mu.pending, v.resolved)
 		}
 		for _, e := range v.between(from, v.resolved) {
-			// The futures' spans are not indexed. There are some for a moment only.
+			// Future watchers are not indexed, but they exist only briefly.
 			if len(g.mu.futures) > 0 || g.mu.active.concerns(e.key) {
 				g.mu.pending = max(g.mu.pending, e.rev)
 			}

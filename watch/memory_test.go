@@ -33,7 +33,7 @@ func TestQueuedEventsKeepToTheBudget(t *testing.T) {
 		st := w.stream(fmt.Sprint(i))
 		st.blocked = true
 		require.NoError(t, st.s.Create(t.Context(), createRequest(1, "k", "", 2+i)))
-		w.settle()
+		w.dispatch()
 	}
 	require.Greater(t, budget.Events.Bytes(), int64(1<<20))
 	require.Less(t, budget.Events.Bytes(), int64(4<<20))
@@ -42,7 +42,7 @@ func TestQueuedEventsKeepToTheBudget(t *testing.T) {
 	for _, st := range w.streams {
 		st.blocked = false
 	}
-	w.settle()
+	w.dispatch()
 	for i := int64(1); i < streams; i++ {
 		next := 2 + i
 		for _, r := range w.stream(fmt.Sprint(i)).got {
@@ -62,7 +62,7 @@ func TestWatchesKeepToTheBudget(t *testing.T) {
 	for id := range int64(20) {
 		require.NoError(t, st.s.Create(t.Context(), createRequest(id+1, key, "", 0)))
 	}
-	w.settle()
+	w.dispatch()
 	require.False(t, st.got[0].Canceled)
 	require.Contains(t, st.got[19].CancelReason, "share of this member's memory")
 	before := budget.Sessions.Bytes()
@@ -89,7 +89,7 @@ func TestPreviousValuesKeepToTheBudget(t *testing.T) {
 		require.NoError(t, without.s.Create(t.Context(), req))
 		req.PrevKv = true
 		require.NoError(t, with.s.Create(t.Context(), req))
-		w.settle()
+		w.dispatch()
 		if oneRevision {
 			w.write(rev+1, all)
 		} else {
@@ -99,10 +99,10 @@ func TestPreviousValuesKeepToTheBudget(t *testing.T) {
 		}
 		w.apply(1, 2*keys)
 		with.blocked = true
-		w.settle()
+		w.dispatch()
 		require.Less(t, budget.Events.Bytes(), int64(8<<20))
 		with.blocked = false
-		w.settle()
+		w.dispatch()
 
 		events := func(st *simStream) (all []*mvccpb.Event) {
 			for _, r := range st.got {

@@ -5,17 +5,16 @@ import (
 	"math"
 )
 
-// maxRaises bounds how often the revision of a progress report to all watches is
-// raised because some of them ran ahead meanwhile. Then each is told its own.
+// maxRaises limits how often a stream-wide progress revision is raised because some watches ran
+// ahead. After that, each watch gets its own notification.
 const maxRaises = 8
 
-// Progress answers the client's request for progress: once every watch of the
-// stream was handed all events up to the revision that is current now, one
-// response says so for all. Requests that are not answered yet are answered
-// together. Like etcd, it says nothing where there is no watch, or one that
-// begins in the future.
+// Progress handles a client's progress request. Once every watch of the stream has all events up to
+// the current revision, one response reports that for all of them. Pending requests share a
+// response. As in etcd, there is none if the stream has no watch, or a watch that starts in the
+// future.
 func (s *Stream) Progress(ctx context.Context) error {
-	if err := s.waitForRoom(ctx); err != nil {
+	if err := s.waitForQueue(ctx); err != nil {
 		return err
 	}
 	now, err := s.hub.now(ctx)
@@ -72,9 +71,8 @@ func (s *Stream) wantsTick() bool {
 	return false
 }
 
-// checkProgress reports what can be reported by now, and has itself called again
-// by the groups that are not there yet. Watches that catch up call it when they
-// join a group. No lock of a group may be held.
+// checkProgress queues the notifications that are due, and registers with the groups that are still
+// behind. A watch that has caught up triggers it again. The caller must not hold a group's lock.
 func (s *Stream) checkProgress() {
 	for again := true; again && s.asked.Load(); {
 		again = false
@@ -138,9 +136,9 @@ func (s *Stream) report() map[*group]int64 {
 	return waits
 }
 
-// broadcastLocked tells all watches at once that they have seen everything up to
-// lowest, unless one of them has been handed a later event: a client would take
-// the report for that watch's position and go back.
+// broadcastLocked notifies all watches at once of progress up to lowest, unless one of them has
+// received a later event. A client would take the notification as that watch's position and go
+// back.
 func (s *Stream) broadcastLocked(lowest int64, waits map[*group]int64) {
 	if lowest >= s.mu.newest {
 		s.enqueueLocked(item{kind: itemProgress, id: InvalidWatchID, revision: lowest})
@@ -167,9 +165,8 @@ func (s *Stream) broadcastLocked(lowest int64, waits map[*group]int64) {
 	}
 }
 
-// tellLocked reports one watch's progress. The watch may be ahead of the group that
-// it is in, for instance after it moved to another one: what it was told once is
-// not taken back.
+// tellLocked reports one watch's progress. The reported revision never falls, even if the watch has
+// moved to a group that is further behind.
 func (s *Stream) tellLocked(w *watcher, pos int64) {
 	w.last = max(w.last, pos)
 	s.mu.newest = max(s.mu.newest, w.last)
@@ -192,18 +189,17 @@ func (w *watcher) position() (*group, int64) {
 	return g, pos
 }
 
-// waitForRoom holds up a client that asks for more and more but does not read
-// the answers.
-func (s *Stream) waitForRoom(ctx context.Context) error {
+// waitForQueue applies backpressure to a client that sends requests but does not read responses.
+func (s *Stream) waitForQueue(ctx context.Context) error {
 	for {
 		s.mu.Lock()
-		room := s.cost.Load() < 2*s.limitLocked(true) && (s.cost.Load() < smallBacklog || s.hasMemory(nil))
+		accepts := s.cost.Load() < 2*s.limitLocked(true) && (s.cost.Load() < smallBacklog || s.hasMemory(nil))
 		s.mu.Unlock()
-		if room {
+		if accepts {
 			return nil
 		}
 		select {
-		case <-s.roomc:
+		case <-s.drainedc:
 		case <-s.done:
 			return ErrStreamClosed
 		case <-ctx.Done():

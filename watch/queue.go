@@ -1,7 +1,7 @@
 package watch
 
-// itemCost is what an item weighs beside its events, in bytes, roughly;
-// mergeCost the same for events that join an item.
+// itemCost is the approximate size of an item without its events, in bytes. mergeCost is the same
+// for a batch that is merged into an item.
 const (
 	itemCost  = 128
 	mergeCost = 16
@@ -33,7 +33,7 @@ type item struct {
 	compacted int64
 	reason    string
 	batch     *Batch
-	// more holds what piled up behind batch.
+	// more holds the batches that were merged in after batch.
 	more   []*Batch
 	bytes  int
 	events int
@@ -48,8 +48,8 @@ type queue struct {
 	spare []item
 	// first is the number of items[0].
 	first uint64
-	// barrier is the number of the last item that no events may be merged across:
-	// a progress report of all watches says what was sent before it.
+	// barrier is the number of the last progress notification. Events must not be merged across it,
+	// because it covers exactly the events before it.
 	barrier uint64
 }
 
@@ -97,7 +97,7 @@ func (q *queue) take() []item {
 	q.items = q.spare[:0]
 	q.spare = out
 	if cap(out) > keepItems && len(out) < cap(out)/4 {
-		// A burst is over; its array goes once it is sent.
+		// After a burst, free the large array once it is sent.
 		q.spare = nil
 	}
 	return out

@@ -9,28 +9,25 @@ import (
 	"time"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
-	"go.uber.org/zap"
 
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
 const (
-	// readTimeout bounds one portion of history.
+	// readTimeout limits the read of one chunk of history.
 	readTimeout = 10 * time.Second
 	// minRead is what is read from each segment at a time, however many there are.
 	minRead = 32 << 10
 )
 
-// errMoved says that a segment has ended, so that its source's disk may no longer
-// hold what it did. The newer topology knows who does.
+// errMoved means that a segment has ended, so its source's store may no longer hold its keys. The
+// current topology has the new source.
 var errMoved = errors.New("watch: the keys have moved")
 
-func errField(err error) zap.Field { return zap.Error(err) }
-
-// readMerged reads the events of span in [from, to] from memory, disk or another
-// member, merged by revision. It returns whole revisions up to upto, which is
-// below to where maxBytes or a source that lags ended it.
+// readMerged reads the events of span in [from, to] from memory, disk or another member, merged by
+// revision. It returns whole revisions up to upto, which is below to if maxBytes or a lagging
+// source stopped the read.
 func (h *Hub) readMerged(ctx context.Context, segs []*segment, span keyspace.Span, from, to int64, maxBytes int) (entries []*entry, upto int64, err error) {
 	if len(segs) == 0 {
 		return nil, from - 1, errMoved
@@ -52,7 +49,7 @@ func (h *Hub) readMerged(ctx context.Context, segs []*segment, span keyspace.Spa
 	return merge(lists), upto, nil
 }
 
-// upTo cuts a list in the order of revisions behind rev.
+// upTo returns the entries of a sorted list up to and including rev.
 func upTo(es []*entry, rev int64) []*entry {
 	if n := len(es); n == 0 || es[n-1].rev <= rev {
 		return es
@@ -65,8 +62,7 @@ func (h *Hub) readSegment(ctx context.Context, s *segment, span keyspace.Span, f
 	v := s.contents()
 	if v.covers(from - 1) {
 		es, upto := nextEntries([]contents{v}, from-1, min(to, v.resolved), maxBytes)
-		// What a replica that has left handed over lacks the previous values that
-		// its store would have; a feed brings them along.
+		// Entries from a removed local replica may lack previous values. A feed includes them.
 		if s.source.local || complete(es) {
 			return within(es, span, s.span), upto + 1, nil
 		}
@@ -152,7 +148,7 @@ type bounded struct {
 	have int64
 }
 
-// errLags says that a source has yet to apply what another one fed before it.
+// errLags means that a source has not yet applied the events that the previous source delivered.
 var errLags = errors.New("watch: the replica lags behind what watches have seen")
 
 func (r *prevReader) close() {
@@ -161,8 +157,7 @@ func (r *prevReader) close() {
 	}
 }
 
-// fill completes the pending entries of a node that somebody wants the previous
-// values of.
+// fill reads the previous values of a node's pending entries if one of its watchers wants them.
 func (r *prevReader) fill(n *node) error {
 	if n.prevs == 0 {
 		return nil
@@ -177,7 +172,7 @@ func (r *prevReader) fill(n *node) error {
 	return nil
 }
 
-// read completes one entry. What was compacted counts as nothing, as in etcd.
+// read loads one entry's previous value. As in etcd, a compacted value counts as absent.
 func (r *prevReader) read(e *entry) error {
 	if e.prev.Load() != nil {
 		return nil

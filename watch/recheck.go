@@ -2,9 +2,8 @@ package watch
 
 import "github.com/kvd-io/kvd/mvcc/keyspace"
 
-// Recheck ends those watches of the stream that the client may not go on with.
-// permit is called for each with its key and range end as etcd's requests have
-// them, and answers why not.
+// Recheck cancels the watches of the stream that the client is no longer permitted to have. It
+// calls permit with each watch's key and range end, in etcd's form. The error is the cancel reason.
 func (s *Stream) Recheck(permit func(key, rangeEnd []byte) error) {
 	type judged struct {
 		id   int64

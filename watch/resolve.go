@@ -11,24 +11,20 @@ import (
 )
 
 const (
-	// roundTimeout bounds a round of questions.
+	// roundTimeout limits a round of queries.
 	roundTimeout = 2 * time.Second
-	// roundPatience is how long a round keeps the next one from leaving. After
-	// that it lingers: only the shards that have not answered wait for its end, so
-	// that a member that is gone does not hold up watches on other shards.
-	roundPatience = 20 * time.Millisecond
-	// A question without a usable answer is put again after a while, because its
-	// shard is changing hands, or its owner is gone. Each pause is a quarter longer than
-	// the one before, and at least minAgain longer, up to maxAgain: so a watch stands
-	// for about a quarter longer than its shard has no owner.
-	minAgain = 2 * time.Millisecond
-	maxAgain = 250 * time.Millisecond
+	// roundOverlapAfter is how long a round blocks the next one. After that, only the shards that
+	// have not responded wait for it, so that a dead member does not delay watches on other shards.
+	roundOverlapAfter = 20 * time.Millisecond
+	// A query without a usable response is retried, because the shard's ownership is changing. Each
+	// delay is 25% longer than the last, and at least minRetryStep longer, up to maxRetryDelay. A
+	// watch therefore stalls about 25% longer than its shard has no owner.
+	minRetryStep  = 2 * time.Millisecond
+	maxRetryDelay = 250 * time.Millisecond
 )
 
-// resolver asks the owners of shards that hold up a watch how far they are
-// resolved. It works in rounds: what is wanted while a round is under way is
-// asked for in the next, all of it together. Nothing is asked while nothing is
-// wanted.
+// resolver queries the owners of shards that block a watch for their resolved revision. Requests
+// that arrive during a round are batched into the next round. An idle resolver sends nothing.
 type resolver struct {
 	hub *Hub
 	mu  struct {
@@ -44,9 +40,9 @@ type resolver struct {
 // want is a segment that has to be resolved up to rev.
 type want struct {
 	rev int64
-	// asked is the round that has the question.
+	// asked is the round that is querying the segment.
 	asked *round
-	// again is when it may be asked next, delay the last pause.
+	// again is the earliest time of the next query, and delay the last backoff.
 	again time.Time
 	delay time.Duration
 }
@@ -56,15 +52,14 @@ type round struct {
 	// rev is what it asks for.
 	rev      int64
 	segments []*segment
-	// byShard finds the segments of a shard. It is one, but while the shard comes
-	// or goes.
-	byShard  map[uint64][]*segment
-	patience *time.Timer
+	// byShard maps a shard to its segments. There is only one, except while the topology changes.
+	byShard map[uint64][]*segment
+	overlap *time.Timer
 }
 
 func (rd *round) stop() {
-	if rd.patience != nil {
-		rd.patience.Stop()
+	if rd.overlap != nil {
+		rd.overlap.Stop()
 	}
 }
 
@@ -86,8 +81,8 @@ func (r *resolver) close() {
 	}
 }
 
-// want asks for the resolution of segments up to rev, which is allotted. It never
-// blocks: the answers show in the segments.
+// want requests that segments be resolved up to rev, which is already assigned. It never blocks.
+// The responses advance the segments.
 func (r *resolver) want(segments []*segment, rev int64) {
 	segments = r.try(segments, rev)
 	if len(segments) == 0 {
@@ -106,8 +101,8 @@ func (r *resolver) want(segments []*segment, rev int64) {
 	r.startLocked()
 }
 
-// try credits what can be told at once and returns the segments that are not
-// resolved up to rev then.
+// try uses the non-blocking fast path, and returns the segments that are still not resolved up to
+// rev.
 func (r *resolver) try(segments []*segment, rev int64) (left []*segment) {
 	var shards []uint64
 	for _, s := range segments {
@@ -124,7 +119,8 @@ func (r *resolver) try(segments []*segment, rev int64) (left []*segment) {
 		return left
 	}
 	at.TryResolve(rev, shards, func(res shard.Resolved) {
-		// What this member owns it has a replica of, unless that is just leaving.
+		// A shard owned by this member has a local replica, unless the replica is just being
+		// removed.
 		if src := r.hub.local(res.Shard); src != nil {
 			src.answer(res)
 		}
@@ -132,9 +128,8 @@ func (r *resolver) try(segments []*segment, rev int64) (left []*segment) {
 	return slices.DeleteFunc(left, func(s *segment) bool { return s.readable() >= rev || s.source.awaits(s, rev) })
 }
 
-// startLocked begins a round if anything is wanted, unless one is under way. What
-// it asks is gathered when it runs, so that groups which find out at the same time
-// what they want share it.
+// startLocked starts a round if one is needed and none is in progress. The round collects its
+// queries when it runs, so that concurrent groups share it.
 func (r *resolver) startLocked() {
 	if r.mu.current != nil || r.mu.closed || len(r.mu.wanted) == 0 {
 		return
@@ -158,8 +153,8 @@ func (r *resolver) gather(rd *round) (rev int64, shards []uint64) {
 		case w.asked != nil:
 			continue
 		case s.source.shard == 0, s.source.awaits(s, w.rev):
-			// Nobody to ask yet, or the answer is here and waits for the replica.
-			// Whatever changes that wakes the groups, and they want anew.
+			// The shard is unknown, or a response is waiting for the replica to apply its index. A
+			// change in either wakes the groups, which call want again.
 			delete(r.mu.wanted, s)
 			continue
 		case now.Before(w.again):
@@ -176,7 +171,7 @@ func (r *resolver) gather(rd *round) (rev int64, shards []uint64) {
 	}
 	rd.rev = rev
 	if len(shards) > 0 && !r.hub.cfg.manual {
-		rd.patience = time.AfterFunc(roundPatience, func() { r.release(rd) })
+		rd.overlap = time.AfterFunc(roundOverlapAfter, func() { r.release(rd) })
 	}
 	return rev, shards
 }
@@ -195,7 +190,7 @@ func (r *resolver) startAtLocked(d time.Duration) {
 	})
 }
 
-// release lets the next round leave.
+// release allows the next round to start.
 func (r *resolver) release(rd *round) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -216,7 +211,7 @@ func (r *resolver) run(rd *round) {
 	r.finish(rd)
 }
 
-// answer takes in what an owner said, or that it could not tell.
+// answer processes an owner's response, which has revision 0 if the query failed.
 func (r *resolver) answer(rd *round, res shard.Resolved) {
 	r.hub.saw(res.Revision)
 	segments := rd.byShard[res.Shard]
@@ -236,8 +231,7 @@ func (r *resolver) answer(rd *round, res shard.Resolved) {
 	}
 }
 
-// answeredLocked ends a round's question about a segment. again says that there is to
-// be another.
+// answeredLocked completes a round's query for a segment, and reports whether another is needed.
 func (r *resolver) answeredLocked(rd *round, s *segment) (again bool) {
 	w := r.mu.wanted[s]
 	if w == nil || w.asked != rd {
@@ -250,17 +244,16 @@ func (r *resolver) answeredLocked(rd *round, s *segment) (again bool) {
 		delete(r.mu.wanted, s)
 		return false
 	case reaches(rd.rev):
-		// More is wanted since it was asked.
+		// A higher revision was requested during the round.
 		w.delay, w.again = 0, time.Time{}
 	case !r.hub.cfg.manual:
-		w.delay = min(w.delay+max(w.delay/4, minAgain), maxAgain)
+		w.delay = min(w.delay+max(w.delay/4, minRetryStep), maxRetryDelay)
 		w.again = time.Now().Add(w.delay)
 	}
 	return true
 }
 
-// finish ends a round: what it did not bring is asked again later, and what was
-// wanted meanwhile at once.
+// finish ends a round. Failed queries are retried after a delay, and new ones start immediately.
 func (r *resolver) finish(rd *round) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -274,8 +267,8 @@ func (r *resolver) finish(rd *round) {
 	r.nextLocked()
 }
 
-// nextLocked begins the next round, at once or when something may be asked again. While
-// a round keeps it waiting, that one's end sees to it.
+// nextLocked starts the next round now or when the earliest backoff ends. If a round is current,
+// its end calls nextLocked again.
 func (r *resolver) nextLocked() {
 	if r.mu.current != nil {
 		return
@@ -296,7 +289,7 @@ func (r *resolver) nextLocked() {
 	}
 }
 
-// ownerChanged asks again at once what the former owner of a shard could not tell.
+// ownerChanged cancels the backoff for a shard that has a new owner.
 func (r *resolver) ownerChanged(id uint64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -107,12 +107,11 @@ func uintSize(v uint64) int {
 	return 1 + protowire.SizeVarint(v)
 }
 
-// envelopeSize is room for everything in a response but its events.
+// envelopeSize is an upper estimate of a response's size without its events.
 const envelopeSize = 96
 
-// fragments cuts a response that reaches maxBytes into several, none of which
-// but those of a single event reaches it, and sends them. All but the last are
-// marked.
+// fragments sends a response, split into fragments below maxBytes if necessary. A single event may
+// exceed the limit. All fragments except the last have Fragment set.
 func (r *Response) fragments(maxBytes int, send func(*Response) error) error {
 	total := envelopeSize
 	for _, b := range r.Batches {

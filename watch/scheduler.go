@@ -2,9 +2,8 @@ package watch
 
 import "sync"
 
-// task is a piece of work that is woken whenever something it looks at has
-// changed, and that runs on one worker at a time. A wake while it runs makes it
-// run once more, so that no change is missed and none is counted.
+// task is a function that runs on one worker at a time, whenever one of its inputs changes. Any
+// number of wakeups during a run cause exactly one more run.
 type task struct {
 	run   func()
 	sched *scheduler
@@ -37,8 +36,8 @@ type scheduler struct {
 	wg sync.WaitGroup
 }
 
-// newScheduler starts the given number of workers. With none, nothing runs until
-// drain is called, which is how tests make the order of things their own.
+// newScheduler starts the given number of workers. With none, tasks run only in drain, which lets
+// tests control the order.
 func newScheduler(workers int) *scheduler {
 	s := &scheduler{}
 	s.mu.cond = sync.NewCond(&s.mu)

@@ -29,16 +29,16 @@ type segment struct {
 		entries []*entry
 		bytes   int
 		floor   int64
-		// resolved bounds what watches may have seen.
+		// resolved is the highest revision that watches may have seen.
 		resolved int64
-		// have bounds what the source's disk holds in full. It is below resolved
-		// while a source lags behind what another one fed before.
+		// have is the revision up to which the source's store is complete. It is below resolved
+		// while the source lags behind the previous source.
 		have int64
 		// inherited is the resolved revision that the segment began with. What a
 		// lagging source hands over at or below it is known already.
 		inherited int64
-		// since is the largest revision that any former segment of some of the keys was resolved
-		// up to. Events up to there may be handed over again, whatever the ledger says.
+		// since is the highest resolved revision of any former segment of these keys. Events up to
+		// it may be delivered again, so the revision tracker does not apply below it.
 		since  int64
 		frozen bool
 		subs   map[*task]struct{}
@@ -71,9 +71,9 @@ func (s *segment) contentsLocked() contents {
 	return contents{entries: s.mu.entries, floor: s.mu.floor, resolved: s.mu.resolved, have: s.mu.have, since: s.mu.since, frozen: s.mu.frozen}
 }
 
-// contentsUpTo is contents once the ledger has said that all revisions above one that the
-// segment is resolved up to are whole, up to rev. Whoever waits for the segment asks the ledger
-// as well, so nobody is woken.
+// contentsUpTo is like contents, but first advances the segment to rev, up to which the revision
+// tracker has found all revisions complete. It wakes no task, because each waiting group consults
+// the tracker itself.
 func (s *segment) contentsUpTo(rev int64) contents {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -89,7 +89,7 @@ func (s *segment) contentsUpTo(rev int64) contents {
 	return s.contentsLocked()
 }
 
-// covers tells whether all events above pos, up to resolved, are in memory.
+// covers reports whether all events above pos, up to resolved, are in memory.
 func (v contents) covers(pos int64) bool { return v.floor <= pos || v.resolved <= pos }
 
 // between returns the entries of revisions in (pos, to].
@@ -102,12 +102,11 @@ func (v contents) between(pos, to int64) []*entry {
 	return es[:sort.Search(len(es), func(i int) bool { return es[i].rev > to })]
 }
 
-// append takes in events that the source handed over, all of one or more whole
-// revisions. limit bounds the ring in bytes. The caller wakes who follows the segment.
+// append adds the events of whole revisions from the source. limit is the ring buffer's size in
+// bytes. The caller wakes the subscribers.
 //
-// An event that is neither new nor known is a broken promise of an owner that
-// said "resolved" too early, or of the source: it is answered with an error, and
-// nothing after it is taken in.
+// An event at or below the resolved revision that was not inherited means that an owner resolved
+// too early or the source is faulty. append then returns an error and ignores the remaining events.
 func (s *segment) append(entries []*entry, limit int) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -144,8 +143,7 @@ func (s *segment) append(entries []*entry, limit int) error {
 	return nil
 }
 
-// pass notes that the source handed over everything up to rev while nobody
-// wanted events, and empties the ring.
+// pass advances the segment to rev while there are no watchers, and empties the ring buffer.
 func (s *segment) pass(rev int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -204,8 +202,7 @@ func (s *segment) credit(rev int64) {
 	s.wakeLocked()
 }
 
-// jump notes that the source's disk is complete up to rev, and that some of what
-// lies between was never handed over.
+// jump records that the source's store is complete up to rev, but that some events were skipped.
 func (s *segment) jump(rev int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

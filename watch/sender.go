@@ -4,6 +4,8 @@ import (
 	"context"
 	"math/rand/v2"
 	"time"
+
+	"github.com/kvd-io/kvd/internal/notify"
 )
 
 // Run sends the stream's responses by way of send, one at a time and in order,
@@ -11,7 +13,7 @@ import (
 // stream was closed.
 func (s *Stream) Run(ctx context.Context, send func(*Response) error) error {
 	interval := s.hub.cfg.ProgressInterval
-	// Streams that began together, as after a restart, do not tick together.
+	// Add jitter, so that streams that started together, as after a restart, do not tick together.
 	interval += time.Duration(rand.Int64N(int64(interval)/10 + 1))
 	ticker := time.NewTicker(interval)
 	defer ticker.Stop()
@@ -36,7 +38,7 @@ func (s *Stream) Run(ctx context.Context, send func(*Response) error) error {
 	}
 }
 
-// flush sends what is queued, and lets stalled watches go on once that is gone.
+// flush sends the queued responses, and resumes stalled watches once the queue has drained.
 func (s *Stream) flush(send func(*Response) error) (sent bool, err error) {
 	s.mu.Lock()
 	if s.mu.closed {
@@ -58,7 +60,7 @@ func (s *Stream) flush(send func(*Response) error) (sent bool, err error) {
 	r := &s.response
 	for i := range items {
 		it := &items[i]
-		// What follows a failure or the end is dropped, but counted.
+		// After a failure or Close, items are dropped but still released.
 		if err == nil && !s.isClosed() {
 			err = it.send(r, s.hub.cfg.MaxResponseBytes, send)
 			s.stats.events.Add(int64(it.events))
@@ -70,10 +72,7 @@ func (s *Stream) flush(send func(*Response) error) (sent bool, err error) {
 		*it = item{}
 	}
 	if len(items) > 0 {
-		select {
-		case s.roomc <- struct{}{}:
-		default:
-		}
+		notify.Wake(s.drainedc)
 	}
 	return len(items) > 0 || len(resume) > 0, err
 }
@@ -108,8 +107,7 @@ func (it *item) send(r *Response, maxBytes int, send func(*Response) error) erro
 	return send(r)
 }
 
-// stall keeps watchers that the queue had no room for until it has drained. Their
-// next is set.
+// stall parks watchers that the full queue rejected until it has drained. Their next is set.
 func (s *Stream) stall(ws []*watcher) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

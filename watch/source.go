@@ -8,8 +8,7 @@ import (
 	"github.com/kvd-io/kvd/shard"
 )
 
-// source is what segments are fed by: the log of a shard as a local replica
-// applies it, or as a feed brings it from another member.
+// source feeds segments with a shard's log, from a local replica or from another member's feed.
 type source struct {
 	shard uint64
 	// local says that the replica is here, so that its store can be read.
@@ -30,8 +29,8 @@ type source struct {
 		last int64
 		// answers wait for their raft index to be applied.
 		answers []shard.Resolved
-		// followers are woken when applied moves: other members wait for what they
-		// follow here to reach an index, though it may bring no event.
+		// followers are woken when applied advances, even without events, because other members
+		// wait for raft indexes.
 		followers map[*task]struct{}
 	}
 }
@@ -39,10 +38,9 @@ type source struct {
 // maxAnswers bounds the answers that wait; a newer one replaces the oldest.
 const maxAnswers = 4
 
-// answer takes in what the shard's owner resolved. It counts only for the span
-// that the owner named, only if owner and source speak of the same generation,
-// and only once the source has applied what the owner had. waiting says that
-// this may still come about.
+// answer processes an owner's resolved revision. It counts only for the span that the owner named,
+// only if owner and source have the same generation, and only once the source has applied the
+// owner's index. waiting means that the response was queued for that index.
 func (s *source) answer(r shard.Resolved) (waiting bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -65,7 +63,8 @@ func (s *source) creditLocked(r shard.Resolved) {
 		invariants.Assert(r.Applied <= s.mu.applied, "watch: a response for index %d is used at index %d", r.Applied, s.mu.applied)
 	}
 	if r.Generation != s.mu.generation {
-		// It speaks of another cut of the keys. Who needed it asks again.
+		// The response is for a different span of the shard. Wake the groups so that they query
+		// again.
 		for _, seg := range s.mu.segments {
 			seg.wake()
 		}
@@ -115,9 +114,8 @@ func (s *source) reachLocked(applied uint64) {
 	s.mu.answers = waiting
 }
 
-// awaits tells whether an answer of at least rev waits to count for the segment,
-// or for those that will take its place once the source has applied a split that
-// its owner has seen.
+// awaits reports whether an answer of at least rev waits to count for the segment, or for those
+// that will take its place once the source has applied a split that its owner has seen.
 func (s *source) awaits(seg *segment, rev int64) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()

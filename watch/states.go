@@ -10,15 +10,15 @@ import (
 type Phase int
 
 const (
-	// Live: it is told of everything at once.
+	// Live watches receive events as they are applied.
 	Live Phase = iota
-	// CatchingUp: it is told of history first.
+	// CatchingUp watches are reading history.
 	CatchingUp
-	// Stalled: its client reads too slowly.
+	// Stalled watches wait for their client to read.
 	Stalled
 )
 
-// State tells how far a watch is.
+// State describes the progress of a watch.
 type State struct {
 	// Client and User are what the stream was labelled with.
 	Client, User string
@@ -26,23 +26,21 @@ type State struct {
 	// Key and RangeEnd are as in the client's request.
 	Key, RangeEnd []byte
 	Phase         Phase
-	// Behind is how many revisions are between what it was handed and the newest; 0 for one that is
-	// live.
+	// Behind is the number of revisions that the watch lags by, or 0 if it is live.
 	Behind int64
-	// Queued is what waits to be sent on its stream, in bytes, and Open for how long that is open.
+	// Queued is the size of the stream's send queue in bytes, and Open the age of the stream.
 	Queued int64
 	Open   time.Duration
 }
 
-// Label says who has opened the stream, for people who look at it.
+// Label records the client and user of the stream, for diagnostics.
 func (s *Stream) Label(client, user string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.mu.client, s.mu.user = client, user
 }
 
-// States returns up to limit watches, those first that are the furthest behind, and how many there
-// are. Limit must be positive.
+// States returns up to limit watches, furthest behind first, and the total. limit must be positive.
 func (h *Hub) States(limit int) (states []State, total int) {
 	h.streams.Lock()
 	open := make([]*Stream, 0, len(h.streams.open))
@@ -66,7 +64,8 @@ func (h *Hub) States(limit int) (states []State, total int) {
 
 func furthest(states []State, limit int) []State {
 	slices.SortStableFunc(states, func(a, b State) int {
-		return cmp.Or(cmp.Compare(b.Behind, a.Behind), cmp.Compare(b.Phase, a.Phase), cmp.Compare(b.Queued, a.Queued), cmp.Compare(a.Client, b.Client), cmp.Compare(a.ID, b.ID))
+		return cmp.Or(cmp.Compare(b.Behind, a.Behind), cmp.Compare(b.Phase, a.Phase),
+			cmp.Compare(b.Queued, a.Queued), cmp.Compare(a.Client, b.Client), cmp.Compare(a.ID, b.ID))
 	})
 	return states[:min(limit, len(states))]
 }

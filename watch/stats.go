@@ -7,14 +7,14 @@ type counters struct {
 	rounds                                   atomic.Int64
 }
 
-// Stats is what the hub reports of itself, at one moment.
+// Stats is a snapshot of the hub's counters.
 type Stats struct {
 	// Streams and Watchers are open now; Slow counts the watches among them that
 	// wait for their client to read.
 	Streams, Watchers, Slow int64
 	// PendingEvents wait on streams to be sent; an event counts once per watch.
 	PendingEvents int64
-	// Cohorts are the catch-ups under way.
+	// Cohorts are the catch-ups in progress.
 	Cohorts int64
 	// Events counts the events delivered so far, once per watch; Rounds the rounds
 	// of questions to shard owners.

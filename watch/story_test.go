@@ -141,15 +141,15 @@ func (st *story) run(t *testing.T, d *datadriven.TestData) string {
 		st.owner = true
 	case "sole":
 		st.sole = true
-		st.hub.ledger.patience = time.Minute
+		st.hub.revisions.timeout = time.Minute
 	case "late":
-		st.hub.ledger.expire(time.Now().Add(time.Hour))
+		st.hub.revisions.expire(time.Now().Add(time.Hour))
 	case "state":
 		return st.state()
 	default:
 		t.Fatalf("unknown command %s", d.Cmd)
 	}
-	st.settle()
+	st.dispatch()
 	return st.news()
 }
 

@@ -16,6 +16,7 @@ import (
 
 	"github.com/kvd-io/kvd/auth"
 	"github.com/kvd-io/kvd/internal/invariants"
+	"github.com/kvd-io/kvd/internal/notify"
 	"github.com/kvd-io/kvd/internal/room"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/shard/ownership"
@@ -27,7 +28,7 @@ var (
 	errDuplicateID = errors.New("mvcc: duplicate watch ID provided on the WatchStream")
 )
 
-// ErrStreamClosed is what a closed stream answers.
+// ErrStreamClosed is returned by the methods of a closed stream.
 var ErrStreamClosed = errors.New("watch: stream is closed")
 
 // Stream is one client's Watch call: any number of watches that share an
@@ -44,41 +45,40 @@ type Stream struct {
 
 	mu struct {
 		sync.Mutex
-		// client and user are who has opened it.
+		// client and user are set by Label.
 		client, user string
 		watchers     map[int64]*watcher
 		nextID       int64
 		out          queue
-		// stalled watchers were refused by the full queue. They go on once it has
-		// drained.
+		// stalled holds the watchers that the full queue rejected. They resume once it has drained.
 		stalled []*watcher
 		// newest is the largest revision of an event handed to the stream.
 		newest int64
-		// progress is the revision that the client asked all its watches to be told;
-		// 0 for none. raised counts how often it had to be raised.
+		// progress is the revision of the pending progress request, or 0. raised counts how often
+		// it was raised.
 		progress int64
 		raised   int
 		closed   bool
 	}
-	// cost is what the queued items weigh, and those that are being sent.
+	// cost is the size of the items that are queued or being sent.
 	cost atomic.Int64
 	// asked says that progress or told of some watcher is set.
 	asked atomic.Bool
 	// response is what the sender fills over and over.
 	response Response
-	// wakec wakes the sender, roomc the receiver that waits for room.
-	wakec, roomc chan struct{}
-	done         chan struct{}
+	// wakec wakes the sender, and drainedc the receiver in waitForQueue.
+	wakec, drainedc chan struct{}
+	done            chan struct{}
 }
 
 // NewStream begins a stream. It must be closed.
 func (h *Hub) NewStream() *Stream { return h.newStream(&h.stats) }
 
-// NewInnerStream is NewStream for parts of the member. Stats and States tell of clients alone.
+// NewInnerStream is NewStream for internal users, which Stats and States do not report.
 func (h *Hub) NewInnerStream() *Stream { return h.newStream(&h.inner) }
 
 func (h *Hub) newStream(stats *counters) *Stream {
-	s := &Stream{hub: h, stats: stats, opened: time.Now(), wakec: make(chan struct{}, 1), roomc: make(chan struct{}, 1), done: make(chan struct{})}
+	s := &Stream{hub: h, stats: stats, opened: time.Now(), wakec: make(chan struct{}, 1), drainedc: make(chan struct{}, 1), done: make(chan struct{})}
 	if stats == &h.stats {
 		s.budget = h.cfg.Memory
 	}
@@ -94,10 +94,10 @@ func (h *Hub) newStream(stats *counters) *Stream {
 	return s
 }
 
-// Create begins a watch as the client's request says. Whatever is wrong with the request is
-// answered on the stream, as etcd does; the error says that the stream is closed or ctx ended, or,
-// as ownership.ErrOldAuth, that the request was checked under another version of auth (auth.Version
-// of ctx) than the present one: then there is no watch, and it may be checked and created again.
+// Create starts a watch. As in etcd, an invalid request is rejected by a response on the stream.
+// Create returns an error only if the stream is closed, ctx ends, or the request was authorized
+// under an outdated auth version (auth.Version of ctx). In the last case it returns
+// ownership.ErrOldAuth without creating a watch, and the caller may authorize the request again.
 //
 // A watch that is created without a revision sees every write that starts after
 // the response was sent.
@@ -105,14 +105,14 @@ func (s *Stream) Create(ctx context.Context, req *pb.WatchCreateRequest) error {
 	return s.create(ctx, req, math.MaxInt64)
 }
 
-// CreatePast is Create for parts of the member that may see what replicas still have though it was
-// compacted: changes from revision oldest on.
+// CreatePast is Create for internal users, which may read compacted history that the replicas still
+// retain, from revision oldest on.
 func (s *Stream) CreatePast(ctx context.Context, req *pb.WatchCreateRequest, oldest int64) error {
 	return s.create(ctx, req, oldest)
 }
 
 func (s *Stream) create(ctx context.Context, req *pb.WatchCreateRequest, oldest int64) error {
-	if err := s.waitForRoom(ctx); err != nil {
+	if err := s.waitForQueue(ctx); err != nil {
 		return err
 	}
 	now, err := s.hub.now(ctx)
@@ -203,7 +203,7 @@ func (s *Stream) admit(w *watcher, id, revision int64) error {
 	return nil
 }
 
-// refuse returns a request for a watch that cannot be.
+// refuse queues the response that rejects a create request.
 func (s *Stream) refuse(revision int64, reason string) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -214,10 +214,9 @@ func (s *Stream) refuse(revision int64, reason string) error {
 	return nil
 }
 
-// Refuse returns a request that the caller turned down before it got here, such as for want of
-// permission.
+// Refuse rejects a create request that the caller has denied, for example for lack of permission.
 func (s *Stream) Refuse(ctx context.Context, reason string) error {
-	if err := s.waitForRoom(ctx); err != nil {
+	if err := s.waitForQueue(ctx); err != nil {
 		return err
 	}
 	return s.refuse(s.hub.seen.Load(), reason)
@@ -225,13 +224,13 @@ func (s *Stream) Refuse(ctx context.Context, reason string) error {
 
 // Cancel ends a watch. An id that is not there is ignored, as in etcd.
 func (s *Stream) Cancel(ctx context.Context, id int64) error {
-	if err := s.waitForRoom(ctx); err != nil {
+	if err := s.waitForQueue(ctx); err != nil {
 		return err
 	}
 	return s.cancel(id, "")
 }
 
-// cancel ends a watch and tells the client why; no reason is its own wish.
+// cancel ends a watch and notifies the client. reason is empty if the client requested it.
 func (s *Stream) cancel(id int64, reason string) error {
 	s.mu.Lock()
 	if s.mu.closed {
@@ -305,8 +304,8 @@ func (s *Stream) Close() {
 	s.stats.streams.Add(-1)
 }
 
-// limit is what may be queued on a stream. Every watch has room for one shared
-// event, however many there are.
+// limitLocked returns the size limit of the queue. It grows with the number of watches, so that
+// each watch can queue one shared event.
 func (s *Stream) limitLocked(live bool) int64 {
 	limit := int64(s.hub.cfg.StreamBytes) + int64(len(s.mu.watchers))*itemCost
 	if !live {
@@ -316,16 +315,15 @@ func (s *Stream) limitLocked(live bool) int64 {
 	return limit
 }
 
-// hasRoom reports whether the queue would take history.
-func (s *Stream) hasRoom() bool {
+// acceptsHistory reports whether the queue has capacity for catch-up events.
+func (s *Stream) acceptsHistory() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.cost.Load() < s.limitLocked(false) && s.hasMemory(nil)
 }
 
-// deliver queues a delivery for watchers of one span, who will have seen everything up to upto with
-// it. It returns those that the
-// queue has no room for; they have been handed nothing of it.
+// deliver queues a delivery that brings the watchers of one span up to upto. It returns the
+// watchers that the full queue rejected, which received none of it.
 func (s *Stream) deliver(ws []*watcher, b *batches, upto int64, live bool) (refused []*watcher) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -352,8 +350,9 @@ func (s *Stream) deliver(ws []*watcher, b *batches, upto int64, live bool) (refu
 		if batch.first <= w.last {
 			s.hub.broken(fmt.Errorf("watch %d over %v would go back from revision %d to %d", w.id, w.span, w.last, batch.first))
 		}
-		// As in etcd, what is new comes with its own revision, and what comes late with that which
-		// the store has reached. But unlike there, nothing up to it is still to come.
+		// As in etcd, a live event's header has the event's revision, and a late event's header has
+		// the revision that the store has reached. Unlike in etcd, all events up to the header have
+		// been sent.
 		revision := batch.last
 		if !live || revision <= w.born {
 			revision = upto
@@ -391,9 +390,4 @@ func (s *Stream) enqueueLocked(it item) (seq uint64) {
 	return seq
 }
 
-func (s *Stream) signal() {
-	select {
-	case s.wakec <- struct{}{}:
-	default:
-	}
-}
+func (s *Stream) signal() { notify.Wake(s.wakec) }

@@ -3,6 +3,7 @@ package watch
 import (
 	"bytes"
 	"cmp"
+	"maps"
 	"math"
 	"slices"
 	"sort"
@@ -11,8 +12,8 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
-// topology is an immutable cut of the user key space into segments, in key
-// order, without gaps. Every change of who feeds which keys makes a new one.
+// topology is an immutable partition of the user key space into segments, in key order. It is
+// replaced whenever the source of some keys changes.
 type topology struct {
 	version  uint64
 	segments []*segment
@@ -40,8 +41,8 @@ func (t *topology) extent(span keyspace.Span) keyspace.Span {
 	return keyspace.Span{Start: segs[0].span.Start, End: segs[len(segs)-1].span.End}
 }
 
-// claim says who is to feed a span. Of two local sources that cover a key, the
-// one of the higher generation knows more: the other has yet to apply the split.
+// claim names a candidate source for a span. If two local sources cover a key, the higher
+// generation wins, because the other has not applied the split yet.
 type claim struct {
 	span       keyspace.Span
 	generation uint64
@@ -51,8 +52,8 @@ type claim struct {
 
 func (c claim) sameFeeder(o claim) bool { return c.local == o.local && c.remote == o.remote }
 
-// cut lays out who feeds which keys of the user space: locals where they cover
-// it, the range map's shards elsewhere, nobody where neither knows.
+// cut assigns the user key space to sources: a local replica if there is one, otherwise the shard
+// in the range map, otherwise none.
 func cut(locals []claim, remotes []claim) []claim {
 	users := keyspace.Users()
 	bounds := [][]byte{users.Start, users.End}
@@ -99,10 +100,7 @@ func best(locals, remotes []claim) claim {
 	for _, list := range [][]claim{locals, remotes} {
 		if len(list) > 0 {
 			return slices.MaxFunc(list, func(a, b claim) int {
-				if c := cmp.Compare(a.generation, b.generation); c != 0 {
-					return c
-				}
-				return cmp.Compare(a.shard(), b.shard())
+				return cmp.Or(cmp.Compare(a.generation, b.generation), cmp.Compare(a.shard(), b.shard()))
 			})
 		}
 	}
@@ -116,8 +114,8 @@ func (c claim) shard() uint64 {
 	return c.remote
 }
 
-// rebuildLocked makes the topology follow the local sources and the range map,
-// and wakes everybody if anything changed. Hub.mu is held.
+// rebuildLocked updates the topology from the local sources and the range map, and wakes all groups
+// if it changed. The caller holds Hub.mu.
 func (h *Hub) rebuildLocked() {
 	old := h.topology.Load()
 	claims := cut(h.localClaimsLocked(), h.remoteClaims())
@@ -142,8 +140,8 @@ func (h *Hub) rebuildLocked() {
 		return
 	}
 
-	// The sources that are touched stand still until the new segments have taken
-	// over: what one hands over meanwhile would be lost between the two.
+	// Lock the affected sources until the new segments are in place, or events delivered in between
+	// would be lost.
 	sources := touched(old.segments, fresh, kept)
 	for _, src := range sources {
 		src.mu.Lock()
@@ -180,14 +178,14 @@ func (h *Hub) rebuildLocked() {
 	h.mu.rebuilt = make(chan struct{})
 }
 
-// nextTopology returns a channel that is closed when another topology stands.
+// nextTopology returns a channel that is closed when the topology is replaced.
 func (h *Hub) nextTopology() <-chan struct{} {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.mu.rebuilt
 }
 
-// exactly returns the segment that a claim would make anew, if it is there.
+// exactly returns the segment that a claim would make again, if it is there.
 func (t *topology) exactly(c claim) *segment {
 	covering := t.covering(c.span)
 	if len(covering) == 0 {
@@ -201,8 +199,7 @@ func (t *topology) exactly(c claim) *segment {
 	return nil
 }
 
-// touched lists the sources of the segments that end or begin, in the order in
-// which they are locked. Those of fresh feeds are known to nobody else yet.
+// touched returns the sources of the segments that end or begin, in lock order.
 func touched(old, fresh []*segment, kept map[*segment]bool) []*source {
 	set := map[*source]bool{}
 	for _, seg := range old {
@@ -213,17 +210,9 @@ func touched(old, fresh []*segment, kept map[*segment]bool) []*source {
 	for _, seg := range fresh {
 		set[seg.source] = true
 	}
-	out := make([]*source, 0, len(set))
-	for src := range set {
-		out = append(out, src)
-	}
-	slices.SortFunc(out, func(a, b *source) int {
-		if c := cmp.Compare(a.shard, b.shard); c != 0 {
-			return c
-		}
-		return cmp.Compare(a.serial, b.serial)
+	return slices.SortedFunc(maps.Keys(set), func(a, b *source) int {
+		return cmp.Or(cmp.Compare(a.shard, b.shard), cmp.Compare(a.serial, b.serial))
 	})
-	return out
 }
 
 // inherit makes a new segment begin where those before it in its span ended. The
@@ -251,7 +240,7 @@ func (s *segment) inherit(before []*segment, ended map[*segment]contents) {
 		}
 	}
 	if !s.source.local {
-		// How far the disk of a feed's member goes is its own to tell.
+		// The member that serves the feed checks how far its own store is complete.
 		s.mu.have = math.MaxInt64
 		return
 	}

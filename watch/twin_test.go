@@ -384,7 +384,7 @@ func (tw *twin) again(x *twinWatch) *twinWatch {
 }
 
 func (tw *twin) step() {
-	tw.w.settle()
+	tw.w.dispatch()
 	for _, name := range tw.w.streamNames() {
 		tw.check(name)
 	}
@@ -442,7 +442,7 @@ func TestHubAgainstTwin(t *testing.T) {
 		tw.w.owner = rapid.Bool().Draw(t, "owner")
 		tw.w.sole, tw.dense = rapid.Bool().Draw(t, "sole"), rapid.Bool().Draw(t, "dense")
 		if rapid.Bool().Draw(t, "patient") {
-			tw.w.hub.ledger.patience, tw.w.hub.ledger.rest = time.Minute, 0
+			tw.w.hub.revisions.timeout, tw.w.hub.revisions.cooldown = time.Minute, 0
 		}
 		tw.w.addShard(1, "", "f")
 		tw.w.addShard(2, "f", "k")
@@ -547,7 +547,7 @@ func TestHubAgainstTwin(t *testing.T) {
 			},
 			"late": func(t *rapid.T) {
 				tw.t = t
-				tw.w.hub.ledger.expire(time.Now().Add(time.Hour))
+				tw.w.hub.revisions.expire(time.Now().Add(time.Hour))
 			},
 			"answer":  func(t *rapid.T) { tw.t = t; tw.answer() },
 			"answer2": func(t *rapid.T) { tw.t = t; tw.answer() },
@@ -587,7 +587,7 @@ func (tw *twin) heal() {
 	}
 	tw.w.hub.wakeGroups()
 	for range 100 {
-		tw.w.hub.ledger.expire(time.Now().Add(time.Hour))
+		tw.w.hub.revisions.expire(time.Now().Add(time.Hour))
 		tw.step()
 		for len(tw.w.open) > 0 {
 			r := tw.w.open[0]
@@ -613,7 +613,7 @@ func (tw *twin) heal() {
 	}
 	for range 20 {
 		tw.step()
-		tw.w.hub.ledger.expire(time.Now().Add(time.Hour))
+		tw.w.hub.revisions.expire(time.Now().Add(time.Hour))
 		tw.step()
 		for len(tw.w.open) > 0 {
 			r := tw.w.open[0]

@@ -9,10 +9,9 @@ import (
 
 // watcher is one watch of a stream.
 //
-// It is in exactly one place: in a group (live, or a cohort that reads history),
-// stalled on its stream until what waits there is sent, or in the hands of the
-// task that moves it from one place to the next. next is its position in all of
-// them: everything below it was handed to the stream, and nothing else was.
+// A watcher is in exactly one place: in a live group, in a cohort, stalled on its stream, or with
+// the task that moves it between them. next is its position: the stream has received exactly the
+// events below it.
 type watcher struct {
 	stream *Stream
 	id     int64
@@ -26,13 +25,13 @@ type watcher struct {
 	fragment bool
 	progress bool
 
-	// group is where it is, nil in transit and while stalled. canceled is set
-	// before it is taken out, so that who moves it meanwhile drops it.
+	// group is nil while the watcher is in transit or stalled. canceled is set before the watcher
+	// is removed, so that a task that is moving it drops it.
 	group    atomic.Pointer[group]
 	canceled atomic.Bool
 
-	// next belongs to whoever holds the watcher. While it is active in a group it
-	// is not kept up: the group's position stands for it.
+	// next is owned by the group, stream or task that holds the watcher. It is not updated while
+	// the watcher is active in a group, whose position replaces it.
 	next int64
 	// slot is its place in its index, future its place in the heap of a group.
 	// Both belong to the group's lock.
@@ -47,7 +46,7 @@ type watcher struct {
 	tail uint64
 	// quiet says that there were no events since the last tick of progress.
 	quiet bool
-	// told is the revision up to which it is to be told its progress; 0 for none.
+	// told is the revision of the pending progress notification, or 0.
 	told int64
 	// compacted says that it was canceled by a compaction. Its id stays taken
 	// until the client cancels it, as in etcd.

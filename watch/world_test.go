@@ -148,9 +148,9 @@ func (w *world) TryCurrent() (ownership.Grant, bool) {
 	return ownership.Grant{First: w.rev, Stamp: ownership.Stamp{CompactRevision: w.compacted}}, !w.down
 }
 
-// settle lets the hub do all that it can do without answers from owners. It
+// dispatch lets the hub do all that it can do without answers from owners. It
 // collects the rounds that begin.
-func (w *world) settle() {
+func (w *world) dispatch() {
 	for {
 		for n := 0; w.hub.live.drain(100000) || w.hub.history.drain(100000); n++ {
 			require.Less(w.t, n, 1000, "the hub goes in circles:\n%s", w.hub.dump())
@@ -357,8 +357,8 @@ func (w *world) split(key string, child uint64) {
 	w.shards[child] = cs
 }
 
-// merge makes the shard that holds key part of its left neighbour, if there is one
-// and nothing is under way in either.
+// merge makes the shard that holds key part of its left neighbour, if there is one and nothing is
+// in progress in either.
 func (w *world) merge(key string) {
 	right := w.ownerOf(key)
 	for _, left := range w.shards {
@@ -448,8 +448,8 @@ func (w *world) resolved(id uint64) shard.Resolved {
 	return w.resolvedIn(id, spanOf(w.shards[id].desc))
 }
 
-// resolvedIn is what it would say if it served a part of its span only, as it does
-// while a split of the rest is under way. Only of that part it is true.
+// resolvedIn is what it would say if it served a part of its span only, as it does while a split of
+// the rest is in progress. Only of that part it is true.
 func (w *world) resolvedIn(id uint64, span keyspace.Span) shard.Resolved {
 	s := w.shards[id]
 	rev := w.rev

@@ -21,7 +21,7 @@ const (
 	maxLeaseSpans = 1 << 14
 )
 
-// Do carries out one step about a lease, which may be repeated whatever it ended in.
+// Do executes one lease call. The caller may retry it after any result.
 func (s *Lessor) Do(ctx context.Context, call *kvdpb.LeaseCall) (*kvdpb.LeaseAnswer, error) {
 	switch step := call.GetStep().(type) {
 	case *kvdpb.LeaseCall_List:
@@ -47,7 +47,7 @@ func (s *Lessor) Do(ctx context.Context, call *kvdpb.LeaseCall) (*kvdpb.LeaseAns
 			return nil, err
 		})
 		if err == nil && deleted != 0 {
-			// As in etcd, the answer has the revision of what the call did.
+			// As in etcd, the response has the revision of the deletion.
 			answer.Revision = deleted
 		}
 		return answer, err
@@ -73,7 +73,7 @@ func (s *Lessor) Ready(ctx context.Context) error {
 	}
 }
 
-// at carries out a step about one lease and confirms it.
+// at runs a step on one lease and confirms the result.
 func (s *Lessor) at(ctx context.Context, id int64, step func() (*kvdpb.LeaseAnswer, error)) (*kvdpb.LeaseAnswer, error) {
 	if id == 0 {
 		return nil, rpctypes.ErrGRPCLeaseNotFound
@@ -89,7 +89,7 @@ func (s *Lessor) at(ctx context.Context, id int64, step func() (*kvdpb.LeaseAnsw
 	if failure != nil && status.Code(failure) == codes.Unknown {
 		return nil, failure
 	}
-	// That there is no such lease has to be confirmed like anything else.
+	// "Lease not found" must be confirmed like any other result.
 	if answer == nil {
 		answer = &kvdpb.LeaseAnswer{}
 	}
@@ -99,8 +99,8 @@ func (s *Lessor) at(ctx context.Context, id int64, step func() (*kvdpb.LeaseAnsw
 	return answer, failure
 }
 
-// changing is at for a step whose effect shows when it is taken again: if it was taken and cannot
-// be confirmed, the caller is told that it may have been.
+// changing is like at, for a step that is not idempotent. If the step ran but cannot be confirmed,
+// the error is ambiguous.
 func (s *Lessor) changing(ctx context.Context, id int64, step func() (*kvdpb.LeaseAnswer, error)) (*kvdpb.LeaseAnswer, error) {
 	done := false
 	answer, err := s.at(ctx, id, func() (*kvdpb.LeaseAnswer, error) {
@@ -114,7 +114,7 @@ func (s *Lessor) changing(ctx context.Context, id int64, step func() (*kvdpb.Lea
 	return answer, err
 }
 
-// Confirm makes sure that nobody else served the shard when the answer was made.
+// Confirm checks that no other replica owned the shard when the response was built.
 func (s *Lessor) Confirm(ctx context.Context, spans []keyspace.Span, answer *kvdpb.LeaseAnswer) error {
 	g, err := s.env.Confirmed(ctx)
 	if err != nil {
@@ -124,7 +124,7 @@ func (s *Lessor) Confirm(ctx context.Context, spans []keyspace.Span, answer *kvd
 	return s.env.Serveable(spans)
 }
 
-// decideNow submits a decision and waits for it.
+// decideNow submits a change and waits for it.
 func (s *Lessor) decideNow(ctx context.Context, d *leaseChange) error {
 	done := make(chan error, 1)
 	d.done = func(err error) { done <- err }
@@ -132,8 +132,7 @@ func (s *Lessor) decideNow(ctx context.Context, d *leaseChange) error {
 	return s.await(ctx, done)
 }
 
-// await waits for the end of a decision, which the tenure's end brings at the
-// latest.
+// await waits for the result of a change. It arrives at the latest when the tenure ends.
 func (s *Lessor) await(ctx context.Context, done <-chan error) error {
 	select {
 	case err := <-done:
@@ -182,8 +181,8 @@ func (s *Lessor) keepAlive(ctx context.Context, id int64) (*kvdpb.LeaseAnswer, e
 	case l == nil:
 		return nil, rpctypes.ErrGRPCLeaseNotFound
 	case over:
-		// As in etcd, what has ended is not kept alive, and that is told once its
-		// keys are gone.
+		// As in etcd, an expired lease is not renewed, and the error waits until its keys are
+		// deleted.
 		return nil, s.awaitGone(ctx, l)
 	case answer != nil:
 		return answer, nil
@@ -209,14 +208,14 @@ func (s *Lessor) keepAlive(ctx context.Context, id int64) (*kvdpb.LeaseAnswer, e
 		},
 	})
 	if err == nil && answer == nil {
-		// Its end came first.
+		// The lease expired first.
 		return nil, s.awaitGone(ctx, l)
 	}
 	return answer, err
 }
 
-// alive makes sure that a lease which was kept alive was not marked before the
-// revision that its owner is told: that would come after the keys' deletion.
+// alive checks that a renewed lease was not marked before the revision in the response. Otherwise
+// the client could see a renewal that follows the deletion of its keys.
 func (s *Lessor) alive(ctx context.Context, id int64) error {
 	s.mu.Lock()
 	l := s.mu.leases[id]
@@ -274,7 +273,7 @@ func (s *Lessor) inspect(id int64) (*kvdpb.LeaseAnswer, error) {
 	return s.infoLocked(l), nil
 }
 
-// register looks at the mark and waits for nothing but the log.
+// register adds a span to a lease that is not marked. It waits only for the raft log.
 func (s *Lessor) register(ctx context.Context, c *kvdpb.LeaseRegister) (*kvdpb.LeaseAnswer, error) {
 	span := keyspace.Span{Start: c.GetSpan().GetStart(), End: c.GetSpan().GetEnd()}
 	if span.Empty() || !keyspace.Users().ContainsSpan(span) {
@@ -308,15 +307,14 @@ func (s *Lessor) register(ctx context.Context, c *kvdpb.LeaseRegister) (*kvdpb.L
 	})
 }
 
-// registered tells whether a span is registered already and the lease is not
-// being revoked.
+// registered reports whether a span is registered already and the lease is not being revoked.
 func (s *Lessor) registered(l *lease, span keyspace.Span) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return !l.record.Revoking && covered(l.record.Spans, span)
 }
 
-// covered tells whether one of spans contains span.
+// covered reports whether one of spans contains span.
 func covered(spans []*kvdpb.LeaseSpan, span keyspace.Span) bool {
 	return slices.ContainsFunc(spans, func(o *kvdpb.LeaseSpan) bool {
 		return keyspace.Span{Start: o.Start, End: o.End}.ContainsSpan(span)
@@ -379,7 +377,7 @@ func (s *Lessor) drop(ctx context.Context, id int64, call *kvdpb.LeaseCall) (*kv
 	})
 }
 
-// list answers a page of the leases whose records the shard holds.
+// list returns a page of the leases whose records the shard holds.
 func (s *Lessor) list(ctx context.Context, after []byte) (*kvdpb.LeaseAnswer, error) {
 	span := s.env.Served().Intersect(keyspace.Leases())
 	if span.Empty() {
@@ -413,19 +411,19 @@ func (s *Lessor) list(ctx context.Context, after []byte) (*kvdpb.LeaseAnswer, er
 type State struct {
 	Record *kvdpb.LeaseRecord
 	Left   time.Duration
-	// Due: the lessor has yet to look at it. Checkpointing: what is left is on its way into the
-	// record. Ending: it is not kept alive any more.
+	// Due means that an expiry or checkpoint is due, Checkpointing that the remaining time is being
+	// written to the record, and Ending that the lease can no longer be renewed.
 	Due, Checkpointing, Ending bool
 }
 
-// Leases returns all of them, in no order.
+// Leases returns all leases, in no particular order.
 func (s *Lessor) Leases() []State {
 	now, standby := s.now(), s.env.Standby()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	all := make([]State, 0, len(s.mu.leases))
 	for _, l := range s.mu.leases {
-		due := s.mu.standby != standby || l.place >= 0 && !l.look.After(now)
+		due := s.mu.standby != standby || l.heapIndex >= 0 && !l.look.After(now)
 		all = append(all, State{Record: l.record, Left: l.end.Sub(now), Due: due, Checkpointing: l.checkpointing, Ending: l.ending})
 	}
 	return all

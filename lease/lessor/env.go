@@ -6,20 +6,24 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/kvd-io/kvd/internal/room"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard/ownership"
 	"github.com/kvd-io/kvd/version"
 )
 
-// Env is all that a lessor uses.
+// Env holds a lessor's dependencies.
 type Env struct {
 	Tenure
 	// Ctx ends with the tenure.
 	Ctx     context.Context
 	Records Records
 	Endings Endings
-	// Standby tells whether no lease may end here.
+	// Memory is the tenant's budget, to which the leases are charged. It is nil in the host
+	// cluster.
+	Memory *room.Budget
+	// Standby reports whether lease expiry is suspended.
 	Standby func() bool
 	Now     func() time.Time
 	Log     *zap.Logger
@@ -27,33 +31,34 @@ type Env struct {
 
 // Tenure is the ownership of the shard.
 type Tenure interface {
-	// Served is what it serves; Serveable tells why it does not serve some spans.
+	// Served returns the span that the tenure serves. Serveable returns an error unless it serves
+	// all of the spans.
 	Served() keyspace.Span
 	Serveable([]keyspace.Span) error
-	// Confirm gets a reading of the sequencer, asked for now, at which nobody else served the
-	// shard. Confirmed waits for one.
+	// Confirm requests a new sequencer reading, which proves that no other replica owned the shard
+	// at that time. Confirmed does the same synchronously.
 	Confirm(ctx context.Context, done func(ownership.Grant, error))
 	Confirmed(ctx context.Context) (ownership.Grant, error)
-	// Exclude waits until nobody else uses a span, and keeps them out until release.
+	// Exclude latches a span exclusively until release is called.
 	Exclude(ctx context.Context, span keyspace.Span) (release func(), err error)
-	// Level is the one that the log has.
+	// Level returns the compatibility level of the shard's log.
 	Level() version.Level
-	// NotOwner is the error of what did not happen, Ambiguous of what may have, and ReadError of
-	// what could not be read.
+	// NotOwner returns the error for an operation that had no effect, Ambiguous for one that may
+	// have had one, and ReadError for a failed read.
 	NotOwner() error
 	Ambiguous(cause error) error
 	ReadError(cause error) error
 }
 
-// Records are the leases as the shard's log has them. One goroutine uses them.
+// Records stores the leases in the shard's log. Only the lessor's goroutine calls it.
 type Records interface {
 	Scan(each func(record []byte) error) error
-	// Change returns once the records are applied; nil drops one.
+	// Change returns once the records are applied. A nil record deletes the lease.
 	Change(map[int64]*kvdpb.LeaseRecord) error
 }
 
-// Endings is told of each lease that was marked, so that its keys are deleted, and of each whose
-// time was over. It must not block.
+// Endings is notified of each marked lease, so that its keys are deleted, and of each expiry. Its
+// methods must not block.
 type Endings interface {
 	Revoke(lease int64)
 	Expired()

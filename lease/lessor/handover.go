@@ -11,8 +11,8 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// Drain takes in nothing more, and logs what is left of each lease (note), so that
-// the next owner counts from there.
+// Drain checkpoints the leases as Note does, so that the next owner continues their countdown, and
+// then rejects further changes.
 func (s *Lessor) Drain(ctx context.Context, slack time.Duration) (tooMuch time.Duration, err error) {
 	if tooMuch, err = s.Note(ctx, slack); err != nil {
 		return tooMuch, err
@@ -28,9 +28,8 @@ func (s *Lessor) Drain(ctx context.Context, slack time.Duration) (tooMuch time.D
 	return tooMuch, s.awaitIdle(ctx)
 }
 
-// Note logs what is left of each lease, but for those of which the log says less than
-// slack too much: so much longer they may live. tooMuch is the most that it says too
-// much of one of those.
+// Note checkpoints the remaining time of each lease. It skips leases whose record overstates that
+// time by less than slack, and returns the largest such overstatement as tooMuch.
 func (s *Lessor) Note(ctx context.Context, slack time.Duration) (tooMuch time.Duration, err error) {
 	select {
 	case <-s.loaded:
@@ -38,7 +37,7 @@ func (s *Lessor) Note(ctx context.Context, slack time.Duration) (tooMuch time.Du
 		return 0, nil
 	}
 	if s.hold(s.now()) {
-		// The records say that everything is left.
+		// On a standby, the records already have the full TTL.
 		return 0, nil
 	}
 	var all []*lease
@@ -55,7 +54,7 @@ func (s *Lessor) Note(ctx context.Context, slack time.Duration) (tooMuch time.Du
 	}
 	s.mu.Unlock()
 	for some := range slices.Chunk(all, MaxChanges) {
-		// Only those that are on their way: the tenure may go on after an error.
+		// Mark only this chunk, because the tenure may continue after an error.
 		s.mu.Lock()
 		for _, l := range some {
 			l.checkpointing = true
@@ -69,7 +68,7 @@ func (s *Lessor) Note(ctx context.Context, slack time.Duration) (tooMuch time.Du
 	return tooMuch, nil
 }
 
-// awaitIdle waits until nothing is in line.
+// awaitIdle waits until the queue of changes is empty.
 func (s *Lessor) awaitIdle(ctx context.Context) error {
 	s.mu.Lock()
 	if len(s.mu.queue) == 0 && !s.mu.busy {

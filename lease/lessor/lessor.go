@@ -12,6 +12,7 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/kvd-io/kvd/internal/notify"
 	"github.com/kvd-io/kvd/internal/room"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -24,9 +25,9 @@ type Lessor struct {
 	env Env
 	// memory is nil unless the cluster is a tenant.
 	memory *room.Hold
-	// begun is closed when the tenure serves, loaded when the records are read.
+	// begun is closed when the tenure starts serving, and loaded when the records have been read.
 	begun, loaded chan struct{}
-	// lost is closed instead of loaded when the records cannot be read, because of lostBy.
+	// lost is closed instead of loaded if reading the records fails. lostBy is the error.
 	lost   chan struct{}
 	lostBy error
 	wake   chan struct{}
@@ -35,95 +36,87 @@ type Lessor struct {
 		sync.Mutex
 		stopped bool
 		leases  map[int64]*lease
-		agenda  agenda
+		dueHeap dueHeap
 		queue   []*leaseChange
-		// marked counts leases whose end was marked and that are not gone yet.
+		// marked counts the leases that are marked as revoking and not yet dropped.
 		marked int
-		// standby: the cluster was one at the last look. heldAt is when leases last began anew for
-		// it.
+		// standby is the last result of Env.Standby. heldAt is when hold last renewed all leases.
 		standby bool
 		heldAt  time.Time
-		// idle is not nil while somebody waits for the queue to be empty.
+		// idle is not nil while awaitIdle waits for the queue to drain.
 		idle chan struct{}
 		busy bool
 	}
 }
 
-// lease is one lease in memory. All but gone is guarded by Lessor.mu.
+// lease is one lease in memory. All fields except gone are guarded by Lessor.mu.
 type lease struct {
 	id int64
-	// record is as it is in the log. It is never changed, only replaced.
+	// record is the applied record. It is replaced, never modified.
 	record *kvdpb.LeaseRecord
 	end    time.Time
-	// look is when there is something to do about the lease: it ends, or what
-	// is left of it is to be logged.
-	look  time.Time
-	place int
-	// checkpointing: a checkpoint is on its way into the record. ending: its end
-	// was noticed, and it is not kept alive any more.
+	// look is the time of the next expiry or checkpoint.
+	look      time.Time
+	heapIndex int
+	// checkpointing means that a checkpoint is in flight. ending means that the lease has expired
+	// or is being revoked, and can no longer be renewed.
 	checkpointing, ending bool
 	// deleted is the revision at which the lease's keys were deleted, 0 for none.
 	deleted int64
-	// gone is closed when the lease is.
+	// gone is closed when the record is dropped.
 	gone chan struct{}
 }
 
-// leaseChange is a change of a record on its way through run.
+// leaseChange is a queued change of a record, which Run executes.
 type leaseChange struct {
 	id int64
-	// change makes the new record of the present one, which is nil where there
-	// is none and must not be changed. The same record means no change, nil that
-	// it is dropped.
+	// change computes the new record from the current one, which may be nil and must not be
+	// modified. It returns the same record for no change, and nil to drop the lease.
 	change func(*kvdpb.LeaseRecord) (*kvdpb.LeaseRecord, error)
-	// applied is called under the lessor's lock once that is in force, with the
-	// lease as it is in memory, nil if there is none.
+	// applied is called with Lessor.mu held after the change was applied. The lease may be nil.
 	applied func(*lease)
-	// done is called without locks, last.
+	// done is called last, without locks.
 	done func(error)
 }
 
 const (
-	// maxDecisions bounds what waits, MaxChanges what one command takes.
-	maxDecisions = 16384
-	MaxChanges   = 512
-	// agendaPace is how often leases are looked at that have something to do.
-	agendaPace = 100 * time.Millisecond
-	// maxEndings bounds the leases that are marked as ended in one look, and
-	// maxMarked those that are being revoked at a time. So no more than 1,500 end in
-	// a second: none is late by more than a second per thousand, and other writes
-	// have room beside them.
+	// maxQueuedChanges limits the queue, and MaxChanges the changes in one raft command.
+	maxQueuedChanges = 16384
+	MaxChanges       = 512
+	// tickInterval is how often the lessor checks for due leases.
+	tickInterval = 100 * time.Millisecond
+	// maxEndings limits the leases that expire in one tick, and maxMarked those that are being
+	// revoked at a time. At most 1,500 leases expire per second, which delays expiry by under a
+	// second per 1,000 leases and leaves capacity for other writes.
 	maxEndings = 150
 	maxMarked  = 1024
-	// maxCheckpoints bounds what is checkpointed in one look, as in etcd 1000.
+	// maxCheckpoints limits the checkpoints in one tick, as in etcd.
 	maxCheckpoints = 1000
-	// A lease that is not kept alive is checkpointed each checkpointFraction of its
-	// time, within these bounds; one that is, after half of it.
-	checkpointFraction = 8
-	checkpointLeast    = 2 * time.Second
-	checkpointMost     = 5 * time.Minute
-	// confirmPatience bounds the wait for a reading before leases are ended.
-	confirmPatience = 2 * time.Second
+	// A lease that is not renewed is checkpointed every TTL/checkpointFraction, within these
+	// bounds. A renewed lease is checkpointed after half of its TTL.
+	checkpointFraction    = 8
+	minCheckpointInterval = 2 * time.Second
+	maxCheckpointInterval = 5 * time.Minute
+	// confirmTimeout limits the wait for the sequencer reading that precedes an expiry.
+	confirmTimeout = 2 * time.Second
 )
 
-// New makes a lessor, which does nothing before Run and Begin.
+// New returns a lessor, which does nothing before Run and Begin.
 func New(env Env) *Lessor {
 	s := &Lessor{env: env, begun: make(chan struct{}), loaded: make(chan struct{}), lost: make(chan struct{}), wake: make(chan struct{}, 1)}
-	s.memory = memoryOf(env.Endings)
+	if env.Memory != nil {
+		s.memory = env.Memory.Sessions.Hold()
+	}
 	s.mu.leases = make(map[int64]*lease)
 	return s
 }
 
-// Begin tells that the tenure serves.
+// Begin is called when the tenure starts serving.
 func (s *Lessor) Begin() { close(s.begun) }
 
 func (s *Lessor) now() time.Time { return s.env.Now() }
 
-func (s *Lessor) kick() {
-	select {
-	case s.wake <- struct{}{}:
-	default:
-	}
-}
+func (s *Lessor) kick() { notify.Wake(s.wake) }
 
 // Run is the lessor's goroutine; it ends with the tenure.
 func (s *Lessor) Run() {
@@ -145,12 +138,12 @@ func (s *Lessor) Run() {
 		return
 	}
 	close(s.loaded)
-	tick := time.NewTimer(agendaPace)
+	tick := time.NewTimer(tickInterval)
 	defer tick.Stop()
 	for {
-		s.settleMemory()
-		// Without leases nothing is ever due, and the timer of a shard that has none is not started
-		// again: most shards never hold one. Only this goroutine adds leases, woken by a decision.
+		s.syncMemory()
+		// Most shards never hold a lease, so the timer runs only while there is one. Only this
+		// goroutine adds leases, after submit has woken it.
 		due := tick.C
 		if !s.holdsAny() {
 			due = nil
@@ -160,31 +153,31 @@ func (s *Lessor) Run() {
 			return
 		case <-s.wake:
 		case <-due:
-			s.consult(s.now())
-			tick.Reset(agendaPace)
+			s.processDue(s.now())
+			tick.Reset(tickInterval)
 		}
 		for s.next() {
-			s.settleMemory()
+			s.syncMemory()
 			select {
 			case <-s.env.Ctx.Done():
 				return
 			case <-tick.C:
-				s.consult(s.now())
-				tick.Reset(agendaPace)
+				s.processDue(s.now())
+				tick.Reset(tickInterval)
 			default:
 			}
 		}
 	}
 }
 
-// holdsAny tells whether there is a lease.
+// holdsAny reports whether there is a lease.
 func (s *Lessor) holdsAny() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return len(s.mu.leases) > 0
 }
 
-// load reads the records that the log left.
+// load reads the stored records and resumes unfinished revocations.
 func (s *Lessor) load() error {
 	now := s.now()
 	var marked []int64
@@ -209,7 +202,7 @@ func (s *Lessor) load() error {
 	return err
 }
 
-// remaining is what a record leaves to a lease.
+// remaining returns the remaining time according to a record.
 func remaining(l *kvdpb.LeaseRecord) time.Duration {
 	if l.RemainingMs > 0 {
 		return time.Duration(l.RemainingMs) * time.Millisecond
@@ -217,67 +210,66 @@ func remaining(l *kvdpb.LeaseRecord) time.Duration {
 	return ttlOf(l)
 }
 
-// ttlOf is what was granted, at most etcd's largest TTL, which a Duration just
-// holds.
+// ttlOf returns the granted TTL, capped at etcd's maximum, which just fits into a Duration.
 func ttlOf(l *kvdpb.LeaseRecord) time.Duration {
 	const most = 9_000_000_000
 	return time.Duration(min(l.Ttl, most)) * time.Second
 }
 
-// checkpointAfter is how long after the last one a lease is checkpointed.
+// checkpointAfter returns the interval between checkpoints for a TTL.
 func checkpointAfter(ttl time.Duration) time.Duration {
-	return min(max(ttl/checkpointFraction, checkpointLeast), checkpointMost)
+	return min(max(ttl/checkpointFraction, minCheckpointInterval), maxCheckpointInterval)
 }
 
 func (s *Lessor) addLocked(record *kvdpb.LeaseRecord, end time.Time) *lease {
-	l := &lease{id: record.Id, record: record, end: end, place: -1, gone: make(chan struct{})}
+	l := &lease{id: record.Id, record: record, end: end, heapIndex: -1, gone: make(chan struct{})}
 	s.mu.leases[l.id] = l
 	s.planLocked(l, checkpointAfter(ttlOf(record)))
 	return l
 }
 
-// planLocked puts a lease on the agenda, for its end or for a checkpoint.
+// planLocked schedules a lease's expiry or its next checkpoint, whichever comes first.
 func (s *Lessor) planLocked(l *lease, checkpoint time.Duration) {
 	l.look = l.end
 	if at := s.now().Add(checkpoint); at.Before(l.end) {
 		l.look = at
 	}
-	if l.place < 0 {
-		heap.Push(&s.mu.agenda, l)
+	if l.heapIndex < 0 {
+		heap.Push(&s.mu.dueHeap, l)
 	} else {
-		heap.Fix(&s.mu.agenda, l.place)
+		heap.Fix(&s.mu.dueHeap, l.heapIndex)
 	}
 }
 
-// extendLocked lets a lease live for its whole time from now on. Whoever keeps
-// it alive does so about three times within it, so it is not checkpointed soon.
+// extendLocked renews a lease for its full TTL. Clients renew about three times per TTL, so a
+// checkpoint after half of it is rarely reached.
 func (s *Lessor) extendLocked(l *lease) {
 	ttl := ttlOf(l.record)
 	l.end = s.now().Add(ttl)
 	s.planLocked(l, ttl/2)
 }
 
-// consult does what the agenda says.
-func (s *Lessor) consult(now time.Time) {
+// processDue expires or checkpoints the leases that are due.
+func (s *Lessor) processDue(now time.Time) {
 	if s.hold(now) {
 		return
 	}
 	var ended, checkpoints []*lease
 	s.mu.Lock()
-	for len(s.mu.agenda) > 0 && len(ended) < maxEndings && len(checkpoints) < maxCheckpoints {
-		l := s.mu.agenda[0]
+	for len(s.mu.dueHeap) > 0 && len(ended) < maxEndings && len(checkpoints) < maxCheckpoints {
+		l := s.mu.dueHeap[0]
 		if l.look.After(now) {
 			break
 		}
-		heap.Pop(&s.mu.agenda)
+		heap.Pop(&s.mu.dueHeap)
 		switch {
 		case l.ending || !s.env.Served().Contains(keyspace.Lease(l.id)):
-			// It is on its way out, or another shard's by now.
+			// The lease is already ending, or has moved to another shard.
 		case l.end.After(now):
 			l.checkpointing = true
 			checkpoints = append(checkpoints, l)
 		case s.mu.marked+len(ended) >= maxMarked:
-			heap.Push(&s.mu.agenda, l)
+			heap.Push(&s.mu.dueHeap, l)
 			s.mu.Unlock()
 			s.checkpoint(checkpoints)
 			s.finish(ended)
@@ -292,7 +284,7 @@ func (s *Lessor) consult(now time.Time) {
 	s.finish(ended)
 }
 
-// checkpoint logs what is left of leases.
+// checkpoint writes the remaining time of leases to their records.
 func (s *Lessor) checkpoint(leases []*lease) {
 	for _, l := range leases {
 		s.submit(&leaseChange{
@@ -317,7 +309,7 @@ func (s *Lessor) checkpoint(leases []*lease) {
 			done: func(err error) {
 				if err != nil {
 					s.mu.Lock()
-					// The record may have it or not.
+					// The checkpoint may or may not have been applied.
 					s.planLocked(l, checkpointAfter(ttlOf(l.record)))
 					s.mu.Unlock()
 				}
@@ -326,12 +318,12 @@ func (s *Lessor) checkpoint(leases []*lease) {
 	}
 }
 
-// finish marks leases as ended, after a look at the read lease.
+// finish marks expired leases as revoking, after confirming the read lease.
 func (s *Lessor) finish(leases []*lease) {
 	if len(leases) == 0 {
 		return
 	}
-	ctx, cancel := context.WithTimeout(s.env.Ctx, confirmPatience)
+	ctx, cancel := context.WithTimeout(s.env.Ctx, confirmTimeout)
 	s.env.Confirm(ctx, func(g ownership.Grant, err error) {
 		cancel()
 		for _, l := range leases {
@@ -350,18 +342,18 @@ func (s *Lessor) finish(leases []*lease) {
 	})
 }
 
-// resume looks at an ended lease again later.
+// resume reschedules a lease whose expiry failed.
 func (s *Lessor) resume(l *lease) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.mu.leases[l.id] == l && !l.record.Revoking {
 		l.ending = false
-		s.planLocked(l, checkpointMost)
+		s.planLocked(l, maxCheckpointInterval)
 	}
 }
 
-// marking is the decision to revoke a lease, whose time is over if there is no revoker. Where no
-// key was ever attached there is nothing more to do about it.
+// marking returns the change that revokes a lease. revoker is nil for an expiry. A lease that never
+// had keys is dropped immediately.
 func (s *Lessor) marking(id int64, revoker []byte, done func(error)) *leaseChange {
 	return &leaseChange{
 		id: id,
@@ -395,14 +387,14 @@ func (s *Lessor) find(id int64) *lease {
 	return s.mu.leases[id]
 }
 
-// submit puts a decision in line. Its done is called in any case.
+// submit queues a change. Its done function is always called.
 func (s *Lessor) submit(d *leaseChange) {
 	s.mu.Lock()
 	var err error
 	switch {
 	case s.mu.stopped:
 		err = s.env.NotOwner()
-	case len(s.mu.queue) >= maxDecisions:
+	case len(s.mu.queue) >= maxQueuedChanges:
 		err = rpctypes.ErrGRPCRequestTooManyRequests
 	default:
 		s.mu.queue = append(s.mu.queue, d)
@@ -421,7 +413,7 @@ func (d *leaseChange) end(err error) {
 	}
 }
 
-// next takes what is in line through the log and tells whether there was any.
+// next proposes and applies one batch of queued changes. It returns false if the queue was empty.
 func (s *Lessor) next() bool {
 	s.mu.Lock()
 	n := min(len(s.mu.queue), MaxChanges)
@@ -461,8 +453,8 @@ func (s *Lessor) next() bool {
 	return true
 }
 
-// decide lets each decision see what those before it in the batch made of its
-// record. Nobody else changes records.
+// decide evaluates a batch in order, so each change sees the result of the earlier ones. Only the
+// lessor's goroutine changes records.
 func (s *Lessor) decide(batch []*leaseChange) (changed map[int64]*kvdpb.LeaseRecord, errs []error) {
 	changed = make(map[int64]*kvdpb.LeaseRecord)
 	errs = make([]error, len(batch))
@@ -486,7 +478,7 @@ func (s *Lessor) decide(batch []*leaseChange) (changed map[int64]*kvdpb.LeaseRec
 	return changed, errs
 }
 
-// installLocked shows a record that is in the log.
+// installLocked updates the in-memory state from an applied record.
 func (s *Lessor) installLocked(id int64, record *kvdpb.LeaseRecord) {
 	l := s.mu.leases[id]
 	switch {
@@ -496,8 +488,8 @@ func (s *Lessor) installLocked(id int64, record *kvdpb.LeaseRecord) {
 			s.mu.marked--
 		}
 		delete(s.mu.leases, id)
-		if l.place >= 0 {
-			heap.Remove(&s.mu.agenda, l.place)
+		if l.heapIndex >= 0 {
+			heap.Remove(&s.mu.dueHeap, l.heapIndex)
 		}
 		close(l.gone)
 	case l == nil:
@@ -511,7 +503,7 @@ func (s *Lessor) installLocked(id int64, record *kvdpb.LeaseRecord) {
 	}
 }
 
-// abandon ends what is in line with the tenure.
+// abandon fails the queued changes when the tenure ends.
 func (s *Lessor) abandon() {
 	s.mu.Lock()
 	s.mu.stopped = true

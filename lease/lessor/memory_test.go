@@ -10,25 +10,18 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-type tenantEndings struct {
-	Endings
-	budget *room.Budget
-}
-
-func (e tenantEndings) Memory() *room.Budget { return e.budget }
-
 func TestLeasesKeepToTheBudget(t *testing.T) {
 	budget := room.NewPools(1 << 20).Open() // the minimum: 1 MiB for leases
-	s := New(Env{Endings: tenantEndings{budget: budget}, Now: time.Now})
+	s := New(Env{Memory: budget, Now: time.Now})
 	var id int64
 	for s.admit() == nil {
 		id++
 		s.installLocked(id, &kvdpb.LeaseRecord{Id: id, Ttl: 60})
-		s.settleMemory()
+		s.syncMemory()
 	}
 	require.EqualValues(t, 1<<20/leaseBytes, id)
 	s.installLocked(id, nil)
-	s.settleMemory()
+	s.syncMemory()
 	require.NoError(t, s.admit(), "a revoked lease frees its memory")
-	require.NoError(t, New(Env{Endings: tenantEndings{}}).admit(), "the host cluster has no budget")
+	require.NoError(t, New(Env{}).admit(), "the host cluster has no budget")
 }

@@ -9,20 +9,19 @@ import (
 	"github.com/kvd-io/kvd/shard/ownership"
 )
 
-// While the cluster is a standby its leases are the source's, which ends them and deletes their
-// keys. Here their time stands still, and begins anew when the cluster is opened: so none ends
-// earlier than it would have at the source.
+// On a standby, the source cluster expires leases and deletes their keys. Their countdown is
+// suspended here and restarts at the cutover, so no lease expires earlier than on the source.
 
-// holdPace is how often the leases of a standby begin anew, so that they look as they are.
-const holdPace = time.Second
+// holdInterval is how often a standby renews all leases, so that their reported TTL stays
+// plausible.
+const holdInterval = time.Second
 
-// hold tells whether the cluster is a standby. If it is, or was one at the last look, all leases
-// begin anew.
+// hold reports whether the cluster is a standby. If it is or just was one, hold renews all leases.
 func (s *Lessor) hold(now time.Time) bool {
 	standby := s.env.Standby()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.mu.standby && (!standby || now.Sub(s.mu.heldAt) >= holdPace) || standby && !s.mu.standby {
+	if s.mu.standby && (!standby || now.Sub(s.mu.heldAt) >= holdInterval) || standby && !s.mu.standby {
 		for _, l := range s.mu.leases {
 			if !l.record.Revoking {
 				l.ending = false
@@ -36,8 +35,8 @@ func (s *Lessor) hold(now time.Time) bool {
 	return standby
 }
 
-// take makes a lease what it is at the source. Like the history of its keys (Replica.History) it
-// belongs to a session, whose end waits for it: it holds a latch of the shard until it applied.
+// take copies a lease from the source. Like Replica.History it belongs to a standby session, so it
+// holds a latch until it is applied, which makes the end of the session wait for it.
 func (s *Lessor) take(ctx context.Context, c *kvdpb.LeaseTake) error {
 	release, err := s.env.Exclude(ctx, keyspace.Key(keyspace.Lease(c.Id)))
 	if err != nil {
@@ -54,7 +53,7 @@ func (s *Lessor) take(ctx context.Context, c *kvdpb.LeaseTake) error {
 	done := make(chan error, 1)
 	s.submit(&leaseChange{
 		id: c.Id,
-		// Whoever asked may have gone by then.
+		// The caller may have given up by then.
 		done: func(err error) {
 			release()
 			done <- err
@@ -66,7 +65,7 @@ func (s *Lessor) take(ctx context.Context, c *kvdpb.LeaseTake) error {
 			case record != nil && record.Ttl == c.Ttl && !record.Revoking:
 				return record, nil
 			}
-			// Its keys come without registering, and may lie anywhere.
+			// Copied keys are not registered, so they may be in any span.
 			users := keyspace.Users()
 			return &kvdpb.LeaseRecord{Id: c.Id, Ttl: c.Ttl, Spans: []*kvdpb.LeaseSpan{{Start: users.Start, End: users.End}}}, nil
 		},

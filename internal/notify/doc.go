@@ -1,0 +1,10 @@
+// Package notify wakes a goroutine that waits on a channel, without ever blocking the caller.
+package notify
+
+// Wake sends on c, which must have a buffer of one, unless a wakeup is already pending.
+func Wake(c chan<- struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
+}

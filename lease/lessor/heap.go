@@ -1,0 +1,29 @@
+package lessor
+
+// dueHeap orders leases by their next expiry or checkpoint.
+type dueHeap []*lease
+
+func (a dueHeap) Len() int           { return len(a) }
+func (a dueHeap) Less(i, j int) bool { return a[i].look.Before(a[j].look) }
+func (a dueHeap) Swap(i, j int) {
+	a[i], a[j] = a[j], a[i]
+	a[i].heapIndex, a[j].heapIndex = i, j
+}
+
+// Push implements heap.Interface.
+func (a *dueHeap) Push(x any) {
+	l := x.(*lease)
+	l.heapIndex = len(*a)
+	*a = append(*a, l)
+}
+
+// Pop implements heap.Interface.
+func (a *dueHeap) Pop() any {
+	old := *a
+	n := len(old) - 1
+	l := old[n]
+	l.heapIndex = -1
+	old[n] = nil
+	*a = old[:n]
+	return l
+}
