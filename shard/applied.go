@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 )
 
-// appliedIndex is how far a replica has applied its log, with those who wait for more.
+// appliedIndex is a replica's applied raft index, with the goroutines that wait for a higher one.
 type appliedIndex struct {
 	atomic.Uint64
 	// waiters tells the apply goroutine that mu.waiting is not empty.
@@ -37,7 +37,7 @@ func (a *appliedIndex) wait(ctx context.Context, index uint64) error {
 	a.mu.waiting = append(a.mu.waiting, appliedWaiter{index: index, done: done})
 	a.waiters.Store(int32(len(a.mu.waiting)))
 	a.mu.Unlock()
-	// It may have been applied before the apply goroutine could see the waiter.
+	// The index may have been applied before the apply goroutine saw this waiter.
 	if a.Load() >= index {
 		a.wake()
 	}
@@ -53,7 +53,7 @@ func (a *appliedIndex) wait(ctx context.Context, index uint64) error {
 	return nil
 }
 
-// wake wakes those whose index has been applied.
+// wake releases the waiters whose index has been applied.
 func (a *appliedIndex) wake() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -83,7 +83,7 @@ func (a *appliedIndex) forget(done chan struct{}) {
 	}
 }
 
-// close ends all waits: nothing is applied any more.
+// close fails all waiters, because the replica has stopped applying.
 func (a *appliedIndex) close() {
 	a.mu.Lock()
 	a.mu.closed = true

@@ -42,7 +42,7 @@ type chaos struct {
 	done    atomic.Int64 // largest revision of anything that ended
 	stop    chan struct{}
 	clients sync.WaitGroup
-	// releases are those under way.
+	// releases are those in progress.
 	releases sync.WaitGroup
 	// probes counts the attempts of probeDeposed, probed those that got to read.
 	probes, probed int
@@ -203,8 +203,8 @@ func (c *chaos) probeDeposed(old, successor *fakeNode) {
 	}
 }
 
-// calm ends all disturbance and waits until the leader serves. That is who calm has made
-// it, or whom a release that was under way has handed over to since.
+// calm ends all disturbance and waits until the leader serves. That is who calm has made it, or
+// whom a release that was in progress has handed over to since.
 func (c *chaos) calm(rng *rand.Rand) *fakeNode {
 	c.g.do(func() { c.g.mu.lose = 0 })
 	c.g.commitAll()

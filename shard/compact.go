@@ -7,8 +7,8 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// Compact tells the group that history below rev may be collected. Only the
-// owner does; elsewhere it returns nil. It is harmless to repeat.
+// Compact proposes that history below rev may be garbage collected. It is idempotent, and does
+// nothing on a replica that is not the owner.
 func (r *Replica) Compact(ctx context.Context, rev int64) error {
 	if !r.Serving() || r.Store().CompactRevision() >= rev {
 		return nil
@@ -21,7 +21,7 @@ func (r *Replica) Compact(ctx context.Context, rev int64) error {
 	return nil
 }
 
-// Nudge puts an entry without effect into the log and waits until it is applied.
+// Nudge proposes a no-op entry and waits until it is applied.
 func (r *Replica) Nudge(ctx context.Context) error {
 	err := r.proposer.propose(ctx, &kvdpb.ShardCommand{Command: &kvdpb.ShardCommand_Compact{
 		Compact: &kvdpb.ShardCompact{Revision: r.Store().CompactRevision()}}})

@@ -12,17 +12,17 @@ import (
 	"github.com/kvd-io/kvd/shard/ownership"
 )
 
-// Part of a replica's store may turn out to be lost: a block that cannot be read, a file that is
-// gone. That is this replica's trouble alone.
+// Corruption in a replica's store, such as an unreadable block or a missing file, affects only that
+// replica.
 //
-// Most requests, and nearly all that is applied, never touch what is lost. So the replica goes on,
-// votes, and answers what it can, until package manager has had it replaced. What does need it ends
-// in damaged. Only where apply needs it the replica breaks down: it applies nothing from there on,
-// so that its store stays at an index from which the log could go on.
+// Most requests and nearly all log entries never touch the corrupt data. So the replica keeps
+// voting and serving until package manager has replaced it, and requests that need the data fail
+// (damaged). If apply needs the data, the replica stops applying, so that its store stays at a
+// valid log index.
 
-// Prepare opens the replica's store ahead of Open, which finds it open. It tells damage that keeps
-// the replica from starting (mvcc.ErrCorrupt), and what the member lacks to open it. If the replica
-// is not started then, Withdraw must follow.
+// Prepare opens the replica's store ahead of Open. It reports corruption that prevents a start
+// (mvcc.ErrCorrupt), and a lack of resources. If the caller does not start the replica afterward,
+// it must call Withdraw.
 func (r *Replica) Prepare() error {
 	store, err := r.cfg.Engine.Open(r.cfg.Dir)
 	if err != nil {
@@ -33,7 +33,7 @@ func (r *Replica) Prepare() error {
 	if errors.Is(err, mvcc.ErrCorrupt) {
 		return errors.Join(fmt.Errorf("shard %d: open: %w", r.cfg.Shard, err), r.Withdraw())
 	}
-	// Other errors are Open's to tell.
+	// Open reports all other errors.
 	r.loaded = err == nil
 	return nil
 }
@@ -46,7 +46,7 @@ func (r *Replica) Withdraw() error {
 	return nil
 }
 
-// closeStore closes a store. What goes wrong in a damaged one says nothing new.
+// closeStore closes a store, ignoring errors that only repeat known corruption.
 func (r *Replica) closeStore(store *mvcc.Store) error {
 	err := store.Close()
 	if err == nil {
@@ -60,7 +60,7 @@ func (r *Replica) closeStore(store *mvcc.Store) error {
 	return err
 }
 
-// Broken returns why the replica cannot apply its log any more; nil if it can. One that is broken
+// Broken returns the error that stopped the replica from applying its log, or nil. A broken replica
 // still votes.
 func (r *Replica) Broken() error {
 	if p := r.broken.Load(); p != nil {
@@ -69,20 +69,20 @@ func (r *Replica) Broken() error {
 	return nil
 }
 
-// Leads tells whether the replica leads its group.
+// Leads reports whether the replica leads its group.
 func (r *Replica) Leads() bool { return r.driver.leading() }
 
-// StepDown has another replica lead the group, if this one does.
+// StepDown transfers raft leadership to another replica, if this one is the leader.
 func (r *Replica) StepDown(ctx context.Context, to uint64) error { return r.driver.transfer(ctx, to) }
 
-// Break makes a replica that could not be started one that says why.
+// Break marks a replica that failed to start as broken.
 func (r *Replica) Break(err error) {
 	r.broken.CompareAndSwap(nil, &err)
 	r.disown()
 }
 
-// breakDown ends the replica's service if an error of apply is from damage. It passes the
-// error on, as one that does not end the process then.
+// breakDown stops the replica if an apply error was caused by corruption, and marks the error as
+// not fatal to the process.
 func (r *Replica) breakDown(err error) error {
 	if !errors.Is(err, mvcc.ErrCorrupt) {
 		return err
@@ -99,16 +99,15 @@ func (r *Replica) breakDown(err error) error {
 	return fmt.Errorf("%w: %w", multiraft.ErrBroken, err)
 }
 
-// disown forgets who owns the shard: the replica does not learn any more who does, so that whoever
-// asks it is to ask others.
+// disown clears the known owner. The replica no longer sees ownership changes, so the router must
+// ask other replicas.
 func (r *Replica) disown() {
 	v := *r.view.Load()
 	v.Ownership = ownership.State{Epoch: v.Ownership.Epoch}
 	r.view.Store(&v)
 }
 
-// unreadable keeps the process from ending because a snapshot could not be read: the replica may
-// well apply on.
+// unreadable marks a failure to read a snapshot as not fatal, because the replica can still apply.
 func unreadable(err error) error {
 	if errors.Is(err, mvcc.ErrCorrupt) {
 		return fmt.Errorf("%w: %w", multiraft.ErrStopped, err)
@@ -116,10 +115,10 @@ func unreadable(err error) error {
 	return err
 }
 
-// damaged is the error for a request that needs what is lost. Nothing was written.
+// damaged returns the error for a request that needs corrupt data. Nothing was written.
 func (r *Replica) damaged(cause error) error {
 	if r.cfg.Spared(r.cfg.Shard) {
-		// Another replica takes over: the request is to wait for that.
+		// Another replica will take over, so the router should retry.
 		return fmt.Errorf("%w: its data is damaged: %w", ErrClosed, cause)
 	}
 	return &DamagedError{Shard: r.cfg.Shard, Dir: r.cfg.Dir, Cause: cause}

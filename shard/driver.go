@@ -16,11 +16,10 @@ import (
 	"github.com/kvd-io/kvd/shard/shardstate"
 )
 
-// driver makes the raft leader the owner. It runs while the local replica
-// leads and compares what is with what should be, again at every change: the
-// group is initialized, its ownership is this process's and its tenure lives,
-// the tenure serves. So whatever installs another owner, such as a late claim of
-// a former leader that was forwarded, is answered by the next claim.
+// driver makes the raft leader the owner. While the local replica leads, it reconciles after every
+// change: the group must be initialized, this process must own it with a live tenure, and the
+// tenure must serve. If anything installs another owner, such as a former leader's late claim, the
+// driver claims again.
 type driver struct {
 	r   *Replica
 	cfg *Config
@@ -29,12 +28,12 @@ type driver struct {
 	mu struct {
 		sync.Mutex
 		closed bool
-		// leading is true while the local replica is the raft leader; stopDriving
-		// ends the goroutine that runs then.
+		// leading is true while the local replica is the raft leader. stopDriving stops the drive
+		// goroutine.
 		leading     bool
 		stopDriving context.CancelFunc
-		// held is true while it must not claim, because another replica is about to take over, at
-		// most until holdEnds.
+		// held suspends claims, at most until holdEnds, because another replica is about to take
+		// over.
 		held     bool
 		holdEnds *time.Timer
 	}
@@ -43,24 +42,23 @@ type driver struct {
 
 const (
 	driveRetryFirst = 5 * time.Millisecond
-	driveRetryMost  = 500 * time.Millisecond
-	// catchUpFirst is shorter: a replica that was just elected cannot tell before the first entry
-	// of its term is committed, and requests wait meanwhile.
+	driveRetryMax   = 500 * time.Millisecond
+	// catchUpFirst is shorter, because ReadIndex fails until a new leader has committed an entry of
+	// its term, and requests are waiting.
 	catchUpFirst = time.Millisecond
-	// catchUpPatience bounds one attempt to see the present state of the group.
-	catchUpPatience = 2 * time.Second
-	// proposePatience limits the wait for one proposal; a late command is rejected or harmless. It
+	// catchUpTimeout limits one ReadIndex of catchUp.
+	catchUpTimeout = 2 * time.Second
+	// proposeTimeout limits the wait for one proposal; a late command is rejected or harmless. It
 	// must outlast two slow syncs, or a caller that retries would never see a result.
-	proposePatience = 2 * time.Second
-	// probePatience bounds one question of the wait-out, probeRetry is the pause
-	// after one that brought nothing.
-	// probeMost bounds the pause in any case: the sequencer may be replaced.
+	proposeTimeout = 2 * time.Second
+	// probeTimeout limits one sequencer probe of the wait-out, and probeRetry is the delay after a
+	// failed probe. maxProbeDelay caps every delay, because the sequencer may be replaced.
 	probePatience = 2 * time.Second
 	probeRetry    = 10 * time.Millisecond
 	probeMost     = 50 * time.Millisecond
 )
 
-// LeaderChanged tells the replica who leads its group. It does not block.
+// LeaderChanged notifies the replica of its group's leader. It does not block.
 func (r *Replica) LeaderChanged(e multiraft.LeaderEvent) { r.driver.leaderChanged(e) }
 
 func (d *driver) leaderChanged(e multiraft.LeaderEvent) {
@@ -74,7 +72,7 @@ func (d *driver) leaderChanged(e multiraft.LeaderEvent) {
 	d.mu.leading = leads
 	switch {
 	case d.r.broken.Load() != nil:
-		// It claims nothing. Package manager gives the lead away.
+		// A broken replica never claims. Package manager transfers its leadership.
 	case leads && !led:
 		d.startDrivingLocked()
 	case led && !leads:
@@ -89,7 +87,7 @@ func (d *driver) leaderChanged(e multiraft.LeaderEvent) {
 	case !leads:
 		t.End()
 	case led:
-		// Another term: what was proposed in between may have been lost.
+		// The term changed, so proposals may have been lost.
 		t.pipeline.Resend()
 	}
 }
@@ -103,7 +101,7 @@ func (d *driver) startDrivingLocked() {
 	})
 }
 
-// stop ends the driver for good; running tells when it has.
+// stop ends the driver permanently. Wait on running for its goroutine.
 func (d *driver) stop() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -125,7 +123,7 @@ func (d *driver) drive(ctx context.Context) {
 		if err != nil {
 			d.log.Debug("ownership", zap.Error(err))
 			pause.For(ctx, delay)
-			delay = min(2*delay, driveRetryMost)
+			delay = min(2*delay, driveRetryMax)
 			continue
 		}
 		delay = driveRetryFirst
@@ -139,11 +137,11 @@ func (d *driver) drive(ctx context.Context) {
 	}
 }
 
-// catchUp waits until this replica has applied what its group has committed, so
-// that a claim names the epoch that stands.
+// catchUp waits until this replica has applied all committed entries, so that its claim names the
+// current epoch.
 func (d *driver) catchUp(ctx context.Context) bool {
-	for delay := catchUpFirst; ctx.Err() == nil; delay = min(2*delay, driveRetryMost) {
-		attempt, cancel := context.WithTimeout(ctx, d.cfg.scaled(catchUpPatience))
+	for delay := catchUpFirst; ctx.Err() == nil; delay = min(2*delay, driveRetryMax) {
+		attempt, cancel := context.WithTimeout(ctx, d.cfg.scaled(catchUpTimeout))
 		err := d.cfg.Raft.ReadIndex(attempt)
 		cancel()
 		if err == nil {
@@ -155,7 +153,7 @@ func (d *driver) catchUp(ctx context.Context) bool {
 	return false
 }
 
-// step does the next thing towards serving and tells whether there was one.
+// step takes the next step toward serving, and reports whether there was one.
 func (d *driver) step(ctx context.Context) (acted bool, err error) {
 	v := d.r.view.Load()
 	o := v.Ownership
@@ -184,7 +182,7 @@ func (d *driver) step(ctx context.Context) (acted bool, err error) {
 	return true, d.r.proposer.propose(ctx, d.claim(o)...)
 }
 
-// init is the first entry of the group.
+// init builds the group's first entry.
 func (d *driver) init(desc *kvdpb.Descriptor) (*kvdpb.ShardCommand, error) {
 	if desc == nil {
 		desc = d.cfg.Descriptor
@@ -195,8 +193,8 @@ func (d *driver) init(desc *kvdpb.Descriptor) (*kvdpb.ShardCommand, error) {
 	return &kvdpb.ShardCommand{Command: &kvdpb.ShardCommand_Init{Init: &kvdpb.ShardInit{Descriptor_: desc}}}, nil
 }
 
-// claim makes this process the owner of the next epoch, a serving one where that needs no
-// wait: keys wait for both.
+// claim builds the commands that make this process the owner of the next epoch. If no wait-out is
+// needed, Serving follows immediately, which saves a round trip.
 func (d *driver) claim(o ownership.State) []*kvdpb.ShardCommand {
 	level := d.cfg.Level()
 	all := []*kvdpb.ShardCommand{{Command: &kvdpb.ShardCommand_Claim{Claim: &kvdpb.Claim{
@@ -227,8 +225,7 @@ func (d *driver) waitOut(ctx context.Context, t *tenure) error {
 	return d.r.proposer.propose(ctx, servingOf(t.epoch))
 }
 
-// holdBack keeps the driver from claiming until leadership changes, or for a
-// while.
+// holdBack suspends claims until leadership changes or a timeout passes.
 func (d *driver) holdBack() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -255,11 +252,11 @@ func (d *driver) heldBack() bool {
 	return d.mu.held
 }
 
-// raise tells the log of a higher level, once, while this process owns the shard.
+// raise logs a higher compatibility level, once, while this process owns the shard.
 func (d *driver) raise(ctx context.Context, v *shardstate.View) (acted bool, err error) {
 	level := d.cfg.Level()
-	// A frozen shard logs nothing but its merge. If that comes to nothing, there is a change to
-	// look at again.
+	// A frozen shard logs only its merge. If the merge is aborted, that change triggers another
+	// step.
 	if level <= v.Level || v.Frozen != nil {
 		return false, nil
 	}
@@ -272,9 +269,9 @@ func (d *driver) leading() bool {
 	return d.mu.leading
 }
 
-// transfer asks a replica to lead until this one leads no more.
+// transfer requests a leadership transfer repeatedly until this replica is no longer the leader.
 func (d *driver) transfer(ctx context.Context, to uint64) error {
-	ctx, cancel := context.WithTimeout(ctx, d.cfg.scaled(handOverPatience))
+	ctx, cancel := context.WithTimeout(ctx, d.cfg.scaled(handOverTimeout))
 	defer cancel()
 	for d.leading() {
 		err := d.cfg.Raft.TransferLeader(to)

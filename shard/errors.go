@@ -11,15 +11,13 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// Errors that a Request may end in, beside etcd's own (package rpctypes) and
-// context errors. All but AmbiguousError mean that nothing was written: the
-// request may be sent again.
+// A Request fails with one of these errors, an etcd error (package rpctypes) or a context error.
+// All except AmbiguousError mean that nothing was written, so the request may be retried.
 
-// NotOwnerError says that this replica does not own the shard now.
+// NotOwnerError means that this replica does not own the shard now.
 type NotOwnerError struct {
 	Shard uint64
-	// Owner is the member that owns the shard as far as this replica knows; it
-	// may be this member itself, not serving yet. Zero: unknown.
+	// Owner is the last known owner, or zero. It may be this member, if it does not serve yet.
 	Owner uint64
 	Epoch uint64
 }
@@ -31,8 +29,8 @@ func (e *NotOwnerError) Error() string {
 	return fmt.Sprintf("shard %d is owned by member %016x (epoch %d)", e.Shard, e.Owner, e.Epoch)
 }
 
-// WrongRangeError says that the request's keys do not all lie in the shard. It
-// teaches the route: Descriptors replace cached ones of a lower generation.
+// WrongRangeError means that some of the request's keys are not in the shard. The router uses
+// Descriptors to replace cached ones of a lower generation.
 type WrongRangeError struct {
 	Shard       uint64
 	Descriptors []*kvdpb.Descriptor
@@ -42,8 +40,8 @@ func (e *WrongRangeError) Error() string {
 	return fmt.Sprintf("shard %d does not hold all keys of the request", e.Shard)
 }
 
-// AmbiguousError says that the fate of a write is not known: it may be applied
-// now, later, or never. The server never retries it.
+// AmbiguousError means that the fate of a write is not known: it may be applied now, later, or
+// never. The server never retries it.
 type AmbiguousError struct {
 	Shard uint64
 	Cause error
@@ -55,11 +53,11 @@ func (e *AmbiguousError) Error() string {
 
 func (e *AmbiguousError) Unwrap() error { return e.Cause }
 
-// DamagedError says that the shard's data on this member is damaged where the request needs it, and
-// that no other replicas can serve instead.
+// DamagedError means that the request needs data that is corrupt on this member, and that no other
+// replica can serve it.
 type DamagedError struct {
 	Shard uint64
-	// Dir is where the data lies.
+	// Dir is the store's directory.
 	Dir   string
 	Cause error
 }
@@ -71,25 +69,23 @@ func (e *DamagedError) Error() string {
 
 func (e *DamagedError) Unwrap() error { return e.Cause }
 
-// ErrSpanMoving says that the keys lie in a span that is between two shards: its
-// split has begun and the child does not serve yet. The router waits for a
-// newer range map.
+// ErrSpanMoving means that the keys lie in a span that is between two shards: its split has begun
+// and the child does not serve yet. The router waits for a newer range map.
 var ErrSpanMoving = errors.New("the keys are moving to another shard")
 
-// ErrLatchLost says that a step of a transaction over several shards came without
-// the latches that it needs: they were given up, or belonged to an ownership that
-// is over. Nothing was written.
+// ErrLatchLost means that a step of a cross-shard transaction arrived after its latches had expired
+// or their ownership had ended. Nothing was written.
 var ErrLatchLost = errors.New("the transaction's latches are not held any more")
 
-// ErrPutAndDeleted refuses a transaction that deletes what it has put itself, where members may not
-// know of that.
+// ErrPutAndDeleted rejects a transaction that deletes a key that it has put, below the
+// compatibility level that supports this.
 var ErrPutAndDeleted = status.Error(codes.InvalidArgument, rpctypes.ErrorDesc(rpctypes.ErrGRPCDuplicateKey)+
 	": a transaction can delete a key that it has put once the cluster's level is 1: upgrade all members")
 
-// errNotAllotted says that a revision to be resolved does not exist yet.
+// errNotAllotted means that a revision to be resolved does not exist yet.
 var errNotAllotted = errors.New("the revision has not been allotted yet")
 
-// ErrClosed says that the replica was closed.
+// ErrClosed means that the replica was closed.
 var ErrClosed = errors.New("shard replica is closed")
 
 // ErrSplitAborted wraps the reason why a split was given up before it was

@@ -374,7 +374,7 @@ func (n *fakeNode) applyLoop() {
 	}
 }
 
-// applyNew applies what the node has not applied yet, and tells whether there was any.
+// applyNew applies what the node has not applied yet, and reports whether there was any.
 func (n *fakeNode) applyNew(entries []fakeEntry) bool {
 	n.applying.Lock()
 	defer n.applying.Unlock()

@@ -11,39 +11,39 @@ import (
 	"github.com/kvd-io/kvd/shard/latch"
 )
 
-// holder is a request that the pipeline has admitted, that takes latches, and that is answered
-// once: what a client's write, a transaction's part and a standby's write have in common.
+// holder is an admitted request that takes latches and gets exactly one response. It is the common
+// part of a client's write, a transaction's part and a standby's write.
 type holder struct {
-	// first is the tenure that admitted it. It never changes, so any goroutine may ask it what all
-	// tenures of a replica answer alike.
+	// first is the tenure that admitted the request. It never changes, so any goroutine may use it
+	// for what is the same in all tenures of a replica.
 	first *tenure
 	// t changes when another tenure takes it over.
 	t     *tenure
 	req   *Request
 	guard latch.Guard
-	// spans are what the request touches, latches how.
+	// spans are the keys that the request touches, and latches its latches on them.
 	spans   []keyspace.Span
 	latches []latch.Latch
 	// covered caches coverage.
 	covered atomic.Pointer[latch.Coverage]
 	// bulkBytes is the size of the bulk deletes that a coordinator has planned under the latches.
 	bulkBytes atomic.Int64
-	// leases are those that keys may be attached to, see attachments. refused:
-	// some of them does not exist.
+	// leases are the leases that keys may be attached to (see attachments). refused means that one
+	// of them does not exist.
 	leases  []int64
 	refused bool
 	// out is what goes into the pipeline.
 	out pipeline.Write
 
-	// unwatch ends the watching of the client's cancellation.
+	// unwatch stops watching for the client's cancellation.
 	unwatch atomic.Pointer[func() bool]
 	// trace is nil unless the request is traced.
 	trace *writeTrace
-	// answered is set by whoever calls Done.
+	// answered is set by the goroutine that calls Done.
 	answered atomic.Bool
 }
 
-// sender is one of the three while it is in the pipeline.
+// sender is a holder's outer type while it is in the pipeline.
 type sender interface {
 	pipeline.Sender
 	moveTo(*tenure) error
@@ -60,7 +60,7 @@ func (w *holder) coverage() *latch.Coverage {
 	return &c
 }
 
-// send hands what was evaluated to the pipeline, which tells s what became of it.
+// send passes the evaluated write to the pipeline, which reports the outcome to s.
 func (w *holder) send(s sender) {
 	if invariants.Enabled {
 		w.checkLatched()
@@ -82,7 +82,7 @@ func (w *holder) Applied() {
 	w.t.latches.Release(&w.guard)
 }
 
-// moveTo has a write in flight hold the latches of the next tenure.
+// moveTo acquires the latches of a write in flight in the next tenure.
 func (w *holder) moveTo(t *tenure) error {
 	w.t, w.guard = t, latch.Guard{}
 	if t.latches.Acquire(&w.guard, w.latches, make(waitChan, 1)) != latch.Granted {
@@ -91,13 +91,13 @@ func (w *holder) moveTo(t *tenure) error {
 	return nil
 }
 
-// letGo releases the latches of what has nothing to write.
+// letGo releases the latches of a request that has nothing to write.
 func (w *holder) letGo() {
 	w.t.latches.Release(&w.guard)
 	w.t.pipeline.Discharge(w.out.Size)
 }
 
-// firstAnswer tells whether the caller is the one who answers.
+// firstAnswer reports whether the caller won the right to send the response.
 func (w *holder) firstAnswer() bool {
 	if !w.answered.CompareAndSwap(false, true) {
 		return false
@@ -140,8 +140,8 @@ func (w *holder) answer(err error) {
 	}
 }
 
-// Unsettled answers a write in flight whose client goes away or runs out of
-// time. The write itself goes on.
+// Unsettled makes a write in flight fail as ambiguous when its client cancels or times out. The
+// write itself continues.
 func (w *holder) Unsettled() {
 	if w.req.Ctx.Done() == nil {
 		return

@@ -9,9 +9,8 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
-// Heads is the memory for what the owners of a member's shards know of their keys. It is bounded,
-// grows as it is needed, and forgets by the clock algorithm what was not looked up lately,
-// whichever shard it belongs to.
+// Heads caches key metadata for the owners of all shards of a member. It grows on demand up to a
+// limit, and evicts with the clock algorithm across shards.
 type Heads struct {
 	seed    maphash.Seed
 	stripes []headStripe
@@ -25,7 +24,7 @@ type headStripe struct {
 	// free are the slots that hold nothing.
 	free []int32
 	hand int
-	// bytes is about what the stripe takes; limit bounds it.
+	// bytes is the approximate size of the stripe.
 	bytes, limit int
 	_            [16]byte // keeps the stripes' locks on different cache lines
 }
@@ -44,21 +43,20 @@ type headSlot struct {
 }
 
 const (
-	// headBytes is what a key takes in Heads without its own bytes: its slot, and its place in the
-	// index.
+	// headBytes is the size of a key's slot and index entry, without the key itself.
 	headBytes = 144
-	// usualKey is how long keys are, where their number is given instead of bytes.
+	// usualKey is the assumed key length when the cache is sized by a number of keys.
 	usualKey = 48
-	// stripeBytes is the size from which another stripe pays; mostStripes are enough for any number
-	// of cores. Both are powers of two.
+	// stripeBytes is the smallest useful stripe, and maxStripes is enough for any number of cores.
+	// Both are powers of two.
 	stripeBytes = 64 << 10
-	mostStripes = 64
+	maxStripes  = 64
 )
 
-// NewHeads returns room of about so many bytes.
+// NewHeads returns a cache of about the given size.
 func NewHeads(bytes int64) *Heads {
 	n := 1
-	for n < mostStripes && int64(n)*stripeBytes < bytes {
+	for n < maxStripes && int64(n)*stripeBytes < bytes {
 		n *= 2
 	}
 	m := &Heads{seed: maphash.MakeSeed(), stripes: make([]headStripe, n)}
@@ -76,15 +74,14 @@ func (m *Heads) lock(key []byte) *headStripe {
 	return s
 }
 
-// keyHeads remembers the newest version's metadata of a shard's keys that were written or looked up
-// lately, so that a put usually reads nothing from the store. It is exact for the keys it holds: a
-// key enters or changes only while a latch on it is held, by evaluation or by the tenure's own
-// apply, and only the tenure's own writes apply during it.
+// keyHeads caches the metadata of the newest version of a shard's recently used keys, so that a put
+// usually reads nothing from the store. The cache is exact: a key is added or changed only while it
+// is latched, by evaluation or by the tenure's own apply, and only the tenure's own writes apply
+// during a tenure.
 //
-// It also knows which keys have changed since the present round began: a key
-// that it holds without that mark, or does not hold at all, has not. See
-// keySnapshots for the use of that. To keep it true, a round ends before one of its
-// changed keys is forgotten.
+// It also marks the keys that have changed in the current round (see keySnapshots). A key that is
+// unmarked or absent has not changed. To keep that true, the round ends before a marked key is
+// evicted.
 type keyHeads struct {
 	in *Heads
 	// round numbers the present round; changed counts its changed keys.
@@ -92,14 +89,13 @@ type keyHeads struct {
 	changed atomic.Int64
 }
 
-// roundKeys bounds the keys that change in a round: reads of them open snapshots of their own.
+// roundKeys limits the changed keys of a round, because each read of one opens its own snapshot.
 const roundKeys = 4096
 
 // headState is what is known of a key.
 type headState struct {
 	head mvcc.Head
-	// known says that head is the key's newest version; it may say that the key
-	// does not exist.
+	// known means that head is the key's newest version, which may say that the key does not exist.
 	known bool
 	// unchanged says that the key has not changed since the given round began.
 	unchanged bool
@@ -135,8 +131,8 @@ func (h *keyHeads) put(key []byte, head mvcc.Head) {
 	}
 }
 
-// slotLocked returns the slot of a key, taking one for it if it has none; nil for a key that is too
-// large to be remembered.
+// slotLocked returns a key's slot, allocating one if necessary. It returns nil if the key is too
+// large to cache.
 func (m *headStripe) slotLocked(h *keyHeads, key []byte) *headSlot {
 	if i, ok := m.index[headKey{h, string(key)}]; ok {
 		return &m.slots[i]
@@ -161,8 +157,8 @@ func (m *headStripe) slotLocked(h *keyHeads, key []byte) *headSlot {
 	return s
 }
 
-// forgetLocked empties the next slot that was not used since the hand last passed it. There must be
-// one that holds something.
+// forgetLocked evicts the next slot that was not used since the clock hand last passed it. The
+// stripe must not be empty.
 func (m *headStripe) forgetLocked() {
 	for {
 		i := m.hand
@@ -183,9 +179,8 @@ func (m *headStripe) forgetLocked() {
 	}
 }
 
-// applied takes in the effects of a revision that applied, before its latches
-// are released. A deletion changes what is known and adds nothing, so that a
-// delete of a large range does not wash everything else out.
+// applied updates the cache with an applied revision, before its latches are released. A deletion
+// updates cached keys but adds none, so that a large range delete does not flush the cache.
 func (h *keyHeads) applied(rev int64, effects []mvcc.Effect) {
 	unmarked := false
 	// Bulk deletes come first: they only remove keys that existed before the revision.
@@ -220,7 +215,7 @@ func (h *keyHeads) deleted(span keyspace.Span, lease int64) {
 	}
 }
 
-// change takes in one effect, and tells whether the key is marked as changed.
+// change applies one effect, and reports whether the key is marked as changed.
 func (h *keyHeads) change(rev int64, e *mvcc.Effect) bool {
 	m := h.in.lock(e.Key)
 	defer m.Unlock()
@@ -244,8 +239,8 @@ func (h *keyHeads) change(rev int64, e *mvcc.Effect) bool {
 	return true
 }
 
-// mark notes that a key changed. The store contains the change already, and so does every snapshot
-// of a later round: a round that ends meanwhile does no harm.
+// mark records that a key changed. The store already has the change, and so will every snapshot of
+// a later round, so it is harmless if the round ends concurrently.
 func (h *keyHeads) mark(s *headSlot) {
 	round := h.round.Load()
 	if s.round == round {

@@ -13,15 +13,13 @@ import (
 // keySnapshots serves reads of single keys from snapshots that are kept open, since
 // opening one costs more than the read itself.
 //
-// A round begins at some moment of a tenure; its snapshots are taken after that.
-// A key that has not changed since the round began (keyHeads knows) reads the same
-// from any of them, whenever it was taken, as from a snapshot taken now. What is
-// being applied at this very moment may be in a snapshot and not yet be marked
-// as changed; then the snapshot's own revision says so, and as with any snapshot
-// the answer is given at that revision if it is above the one asked for.
+// A round's snapshots are taken after the round began. A key that has not changed since then (see
+// keyHeads) has its current value in all of them. A write that is being applied may be in a
+// snapshot before it is marked. The snapshot's revision then includes it, and as with any snapshot,
+// the read is served at that revision if it is above the requested one.
 //
-// A round ends when too many keys have changed, and after roundAge in any
-// case, so that it does not keep much memory and disk from being given back.
+// A round ends when too many keys have changed, or after roundAge, so that it does not pin much
+// memory or disk space.
 type keySnapshots struct {
 	t       *tenure
 	current atomic.Pointer[snapshotRound]
@@ -49,8 +47,8 @@ func newSnapshotRound(number uint64) *snapshotRound {
 	return &snapshotRound{number: number, slots: make([]snapshotSlot, runtime.GOMAXPROCS(0))}
 }
 
-// borrow returns a snapshot on which a key is what it is now, nil if there is
-// none at hand. The slot has to be given back by Unlock.
+// borrow returns a locked slot whose snapshot has the key's current value, or nil if there is none.
+// The caller must unlock it.
 func (v *keySnapshots) borrow(s headState) *snapshotSlot {
 	w := v.current.Load()
 	if !s.unchanged || w == nil || v.t.Over() {
@@ -100,7 +98,7 @@ func (v *keySnapshots) follow(number uint64) {
 	}
 }
 
-// close ends the rounds for good.
+// close ends the rounds permanently.
 func (v *keySnapshots) close() {
 	if w := v.current.Swap(nil); w != nil {
 		w.close()

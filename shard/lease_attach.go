@@ -17,16 +17,14 @@ import (
 
 // Leases is what a shard needs of the rest of the cluster for client leases.
 type Leases interface {
-	// Register notes at a lease's record, wherever that is, that keys of span may
-	// be attached to it from now on. rpctypes.ErrGRPCLeaseNotFound: there is no
-	// such lease, or it is being revoked.
+	// Register records in a lease's record, on whichever shard holds it, that keys of span may be
+	// attached to it. It returns rpctypes.ErrGRPCLeaseNotFound if the lease does not exist or is
+	// being revoked.
 	Register(ctx context.Context, lease int64, span keyspace.Span) error
-	// Revoke is told of a lease that this member's owner of its record has
-	// marked: its keys are to be deleted, then its record (LeaseCall, drop). It
-	// must not block, and may be told twice.
+	// Revoke is called when a local owner has marked a lease as revoking. It must arrange to delete
+	// the keys and then drop the record. It must not block, and may be called twice for a lease.
 	Revoke(lease int64)
-	// Expired is told of each lease that this member's owner of its record ended
-	// because its time was over.
+	// Expired is called for each lease that expired on a local owner.
 	Expired()
 }
 
@@ -36,23 +34,19 @@ type Leases interface {
 //
 //  1. Before the first put that attaches a key to lease L, the span is registered
 //     at L's record. That fails once L is marked as being revoked.
-//  2. The put takes a shared latch on (shard, L) at once with those of its keys,
-//     and holds it until it applied. Evaluated under it, it attaches only if the
-//     registration is still here.
-//  3. Revoking marks the record first. Then, in every registered span, the fence
-//     takes (shard, L) exclusively, so that puts under way end, and forgets the
-//     registration. From there on no put of this shard attaches to L: it would
-//     have to register again. So what the fence finds attached, and nothing
-//     else, is left to be deleted.
+//  2. The put takes a shared latch on (shard, L) together with the latches of its keys, and holds
+//     it until it is applied. Under that latch, it attaches only if the registration still exists.
+//  3. A revocation marks the record first. Then, in every registered span, the fence takes (shard,
+//     L) exclusively, which waits for puts in progress, and drops the registration. After that no
+//     put of this shard can attach to L, because it would have to register again. So the keys that
+//     the fence finds are exactly the keys to delete.
 //
-// All latches of a put are taken at once and the fence takes no other one, so
-// neither ever waits for the other in a circle. The fence's answer is confirmed by
-// the read lease: nobody else served the shard then, and a later owner begins
-// with no registrations.
+// A put takes all its latches at once and the fence takes only one, so they cannot deadlock. The
+// read lease confirms the fence's response: no other replica served the shard then, and a later
+// owner starts without registrations.
 //
-// A registration that was under way when the fence passed is void, because its
-// entry is gone. One is good for the span that it was made for, however far the
-// shard reaches later.
+// A registration that was in progress when the fence passed is void, because its entry is gone. A
+// registration covers only its original span, even if the shard grows later.
 type attachments struct {
 	t  *tenure
 	mu struct {
@@ -72,11 +66,11 @@ type attachment struct {
 const (
 	// maxAttachments bounds the registrations that a tenure remembers.
 	maxAttachments = 1 << 16
-	// maxAttaching is how often a put begins again because what it had registered
-	// was forgotten before it held its latches.
+	// maxAttaching limits how often a put restarts because its registration was dropped before it
+	// held its latches.
 	maxAttaching = 3
-	// registerPatience bounds a registration.
-	registerPatience = 5 * time.Second
+	// registerTimeout bounds a registration.
+	registerTimeout = 5 * time.Second
 )
 
 // leasesOf lists the leases that a transaction may attach keys to, each once.
@@ -108,8 +102,7 @@ func leaseLatches(latches []latch.Latch, leases []int64) []latch.Latch {
 	return latches
 }
 
-// attachable tells whether key may be attached to a lease: it is asked under the
-// lease's latch.
+// attachable reports whether key may be attached to a lease. The caller holds the lease's latch.
 func (a *attachments) attachable(lease int64, key []byte) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -117,8 +110,8 @@ func (a *attachments) attachable(lease int64, key []byte) bool {
 	return e != nil && e.ready && e.span.Contains(key)
 }
 
-// ensure registers leases for spans of the shard and calls done. refused: some
-// lease does not exist, which may not matter. It does not block.
+// ensure registers leases for spans of the shard and then calls done. It does not block. refused
+// means that a lease does not exist, which matters only if its branch runs.
 func (a *attachments) ensure(leases []int64, spans []keyspace.Span, done func(refused bool, err error)) {
 	a.step(leases, hullOf(spans), false, done)
 }
@@ -199,7 +192,7 @@ func (a *attachments) addLocked(id int64, e *attachment) {
 }
 
 func (a *attachments) register(id int64, e *attachment) {
-	ctx, cancel := context.WithTimeout(a.t.ctx, registerPatience)
+	ctx, cancel := context.WithTimeout(a.t.ctx, registerTimeout)
 	defer cancel()
 	err := a.t.cfg.Leases.Register(ctx, id, e.span)
 	if err != nil && a.t.Over() {
@@ -210,7 +203,7 @@ func (a *attachments) register(id int64, e *attachment) {
 	e.waiting = nil
 	switch {
 	case a.mu.known[id] != e:
-		// The fence passed. Evaluation finds that out.
+		// The fence has passed, which evaluation will detect.
 	case err != nil:
 		delete(a.mu.known, id)
 	default:

@@ -38,7 +38,7 @@ func TestRegistrationCoversWhatItWasMadeFor(t *testing.T) {
 	require.True(t, a.covers(1, hullOf([]keyspace.Span{span("a", "b"), span("l", "m")})))
 	require.False(t, a.covers(1, hullOf([]keyspace.Span{span("a", "b"), span("l", "n")})))
 
-	// Asked for more, it registers anew, for all that the shard serves.
+	// Asked for more, it registers again, for all that the shard serves.
 	done := make(chan error, 1)
 	require.True(t, a.ready(1, span("b", "c"), nil))
 	require.False(t, a.ready(1, hullOf([]keyspace.Span{span("b", "c"), span("n", "o")}), func(err error) { done <- err }))
@@ -46,7 +46,7 @@ func TestRegistrationCoversWhatItWasMadeFor(t *testing.T) {
 	require.NoError(t, <-done)
 	require.True(t, a.attachable(1, user("n")))
 
-	// One whose fence passed while it was under way is void.
+	// One whose fence passed while it was in progress is void.
 	a.forget(1)
 	require.False(t, a.ready(1, span("b", "c"), func(err error) { done <- err }))
 	a.forget(1)

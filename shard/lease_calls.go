@@ -19,8 +19,8 @@ const (
 	maxKeyPageBytes = 1 << 20
 )
 
-// Lease carries out one step about a client lease, on the owner. The errors are
-// those of a Request; every step may be repeated, whatever it ended in.
+// Lease executes one lease call on the owner. It returns the same errors as a Request, and the
+// caller may retry after any of them.
 func (r *Replica) Lease(ctx context.Context, call *kvdpb.LeaseCall) (*kvdpb.LeaseAnswer, error) {
 	t := r.tenure.Load()
 	if t == nil || !t.Serves() {
@@ -32,14 +32,14 @@ func (r *Replica) Lease(ctx context.Context, call *kvdpb.LeaseCall) (*kvdpb.Leas
 	return t.lessor.Do(ctx, call)
 }
 
-// attached lists keys that are attached to a lease, after the fence if that was
-// asked for; see attachments.
+// attached lists the keys that are attached to a lease, after the fence if the call requests one
+// (see attachments).
 func (t *tenure) attached(ctx context.Context, c *kvdpb.LeaseAttached) (*kvdpb.LeaseAnswer, error) {
 	span := keyspace.Span{Start: c.GetSpan().GetStart(), End: c.GetSpan().GetEnd()}
 	if span.Empty() || !keyspace.Users().ContainsSpan(span) {
 		return nil, status.Error(codes.InvalidArgument, "kvd: question about no span of user keys")
 	}
-	// What lies in other shards they are asked for.
+	// The caller queries other shards for the rest of the span.
 	if served := *t.served.Load(); served.Contains(span.Start) {
 		span = span.Intersect(served)
 	}
@@ -73,9 +73,8 @@ func (t *tenure) attached(ctx context.Context, c *kvdpb.LeaseAttached) (*kvdpb.L
 	return answer, t.lessor.Confirm(ctx, spans, answer)
 }
 
-// awaitWrites waits, as a linearizable read does (see read), until all writes up to the
-// present revision have applied: a transaction over several shards is answered
-// before that.
+// awaitWrites waits, like a linearizable read, until all writes up to the current revision are
+// applied. A cross-shard transaction may be acknowledged before it is applied.
 func (t *tenure) awaitWrites(ctx context.Context, spans []keyspace.Span, answer *kvdpb.LeaseAnswer) error {
 	if err := t.lessor.Confirm(ctx, spans, answer); err != nil {
 		return err
@@ -99,8 +98,8 @@ func (t *tenure) awaitWrites(ctx context.Context, spans []keyspace.Span, answer 
 	}
 }
 
-// fence waits until no put that may attach a key to the lease is under way, and
-// forgets that the lease was registered.
+// fence waits until no put that may attach a key to the lease is in progress, and forgets that the
+// lease was registered.
 func (t *tenure) fence(ctx context.Context, id int64) error {
 	guard, err := t.latchSpan(ctx, keyspace.LeaseLatch(id))
 	if err != nil {

@@ -13,7 +13,7 @@ import (
 // leaseRecords are the records of leases that the shard holds, for the lessor of one tenure.
 type leaseRecords struct {
 	t *tenure
-	// seq is the place of the next command.
+	// seq is the sequence number of the next command.
 	seq uint64
 }
 
@@ -22,12 +22,11 @@ func (s *leaseRecords) Scan(each func(record []byte) error) error {
 	return shardstate.ScanLeases(s.t.store(), s.t.Served(), func(_, b []byte) error { return each(b) })
 }
 
-// Change takes changes of records through the log and returns once they are applied
-// here, or never will be, or the tenure is over: then their fate is unknown.
+// Change proposes changes of records. It returns when they are applied, can no longer apply, or the
+// tenure has ended, in which case the outcome is unknown.
 //
-// The command is proposed again until it is applied. Its place in the epoch's
-// sequence makes that harmless: as only this goroutine takes places, a copy that
-// finds the place taken finds it taken by an earlier copy of itself.
+// The command is proposed again until it is applied. Its sequence number makes that safe: only this
+// goroutine assigns them, so if the number is used, an earlier copy of the same command applied.
 func (s *leaseRecords) Change(changed map[int64]*kvdpb.LeaseRecord) error {
 	if len(changed) == 0 {
 		return nil
@@ -41,7 +40,7 @@ func (s *leaseRecords) Change(changed map[int64]*kvdpb.LeaseRecord) error {
 		}
 	}
 	unsure := false
-	for delay := driveRetryFirst; ; delay = min(2*delay, driveRetryMost) {
+	for delay := driveRetryFirst; ; delay = min(2*delay, driveRetryMax) {
 		err := s.t.proposer.propose(s.t.ctx, &kvdpb.ShardCommand{Command: &kvdpb.ShardCommand_Leases{Leases: c}})
 		var rejected *RejectedError
 		var notAppended *notAppendedError
@@ -53,7 +52,7 @@ func (s *leaseRecords) Change(changed map[int64]*kvdpb.LeaseRecord) error {
 			s.seq++
 			return nil
 		case errors.As(err, &rejected) && rejected.Rejection == shardstate.OutsideSpan:
-			// A split came first: the records are another shard's.
+			// A split applied first and moved the records to another shard.
 			return ErrSpanMoving
 		case errors.As(err, &rejected):
 			return s.over(unsure, err)

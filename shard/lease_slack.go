@@ -5,19 +5,17 @@ import (
 	"time"
 )
 
-// leaseSlack is how much longer the leases of a shard may live by an attempt to merge
-// it away, beside the time in which nobody serves them.
+// leaseSlack limits how much one merge attempt may extend the leases of the merged shard, in
+// addition to the time during which the shard is not served.
 //
-// What is left of each lease is logged before the shard stops for a Freeze, and whoever
-// serves next counts from there. What passes between is given to the lease, so that
-// the stop need not wait for all of them to be logged once more. This is safe: a lease
-// never ends earlier than was promised. It must not add up, though. A try that fails
-// before the stop gives nothing: the tenure goes on and counts from its memory. One that
-// fails after it gives at most what was left of the slack, which is less by that much
-// for the next try of the same attempt; once nothing is left of it, all leases are
-// logged after the stop. So all tries of an attempt by one owner give a lease less than
-// leaseSlack together. An owner that is lost takes the count along, and gives leases
-// what any lost owner does.
+// The remaining time of each lease is checkpointed before the shard stops for a Freeze, and the
+// next owner counts from there. The time between checkpoint and stop is added to the lease, so that
+// the stop need not wait for a second checkpoint. This is safe, because no lease expires early, but
+// it must not accumulate. A try that fails before the stop adds nothing, because the tenure keeps
+// counting in memory. A try that fails after the stop reduces the slack for the next try. Once the
+// slack is used up, all leases are checkpointed after the stop. So all tries of one attempt by one
+// owner add less than leaseSlack. If the owner fails, the count is lost and leases are extended as
+// after any failover.
 const leaseSlack = 3 * time.Second
 
 // slackBudget is what is left of leaseSlack for an attempt.
@@ -27,7 +25,7 @@ type slackBudget struct {
 	spent   time.Duration
 }
 
-// left is how much the log may say too much of a lease when the shard stops.
+// left returns by how much a record may overstate a lease's remaining time when the shard stops.
 func (b *slackBudget) left(attempt uint64) time.Duration {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -37,7 +35,7 @@ func (b *slackBudget) left(attempt uint64) time.Duration {
 	return max(leaseSlack-b.spent, 0)
 }
 
-// spend notes that the shard stopped while the log said so much too much of a lease.
+// spend records that the shard stopped while a record overstated a lease by tooMuch.
 func (b *slackBudget) spend(attempt uint64, tooMuch time.Duration) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

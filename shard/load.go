@@ -12,13 +12,13 @@ import (
 )
 
 const (
-	// sampleEvery is one in how many writes is sampled: rarely enough to cost
-	// nothing, often enough for a thousand writes per second to be seen.
+	// One in sampleEvery writes is sampled. That is nearly free, and still detects 1,000 writes per
+	// second.
 	sampleEvery = 64
 	// sampleKeys is how many samples are kept, the newest ones.
 	sampleKeys = 256
-	// balancedSamples is how few samples say nothing, and balancedShare what part of
-	// them each side of a boundary must have.
+	// balancedSamples is the minimum number of samples for a split key, and balancedShare the
+	// minimum share of them on each side.
 	balancedSamples = 64
 	balancedShare   = 0.25
 )
@@ -33,7 +33,7 @@ type samples struct {
 	}
 }
 
-// wrote notes a write, now and then.
+// wrote counts a write, and samples some.
 func (s *samples) wrote(key []byte) {
 	if rand.Uint32()%sampleEvery != 0 {
 		return
@@ -60,9 +60,8 @@ func (s *samples) writes() int64 {
 	return s.mu.total * sampleEvery
 }
 
-// balanced returns a key of span that has about as many writes below it as from it
-// on; nil if there are too few samples, or if one key has so many of them that no
-// boundary would spread the load.
+// balanced returns a key that divides the sampled writes of span about evenly. It returns nil if
+// there are too few samples, or if one key is so hot that no split would spread the load.
 func (s *samples) balanced(span keyspace.Span) []byte {
 	s.mu.Lock()
 	var keys [][]byte
@@ -79,7 +78,7 @@ func (s *samples) balanced(span keyspace.Span) []byte {
 	var best []byte
 	distance := len(keys)
 	for i, k := range keys {
-		// i keys lie below k if it is the first of its like.
+		// If k is the first of its duplicates, i keys are below it.
 		if bytes.Equal(k, keys[max(i-1, 0)]) || bytes.Equal(k, span.Start) {
 			continue
 		}
@@ -93,18 +92,19 @@ func (s *samples) balanced(span keyspace.Span) []byte {
 
 func abs(n int) int { return max(n, -n) }
 
-// Load is what the owner of a shard tells of how much it has to do and holds.
+// Load is an owner's report of a shard's size and traffic.
 type Load struct {
-	// Bytes is the size of its span on disk, without history where that would be more than it may
-	// be: a split does not make history smaller, and time does. Reads are those that this replica
-	// has served since it started, Writes an estimate of the writes.
+	// Bytes is the size of the span on disk. If it exceeds the split size, history is excluded,
+	// because a split does not shrink history. Reads counts the reads since this replica started,
+	// and Writes estimates the writes.
 	Bytes, Reads, Writes int64
-	// Balanced halves the writes of late, Middle the size; nil if no key does.
+	// Balanced is the key that halves the recent writes, and Middle the key that halves the size.
+	// Each is nil if there is no such key.
 	Balanced, Middle []byte
 }
 
-// Load reports how much the shard holds and has to do. The middle is looked for
-// only where there are more than splitBytes. It is of use at the owner.
+// Load reports the shard's size and traffic, and is meant for the owner. It computes Middle only if
+// the shard is larger than splitBytes.
 func (r *Replica) Load(ctx context.Context, splitBytes int64) (Load, error) {
 	store, d := r.Store(), r.Descriptor()
 	if store == nil || d == nil {
@@ -125,7 +125,7 @@ func (r *Replica) Load(ctx context.Context, splitBytes int64) (Load, error) {
 }
 
 const (
-	// surveyRows and surveyBytes are about how much is read to know how much of a shard is history.
+	// surveyRows and surveyBytes limit the sample that estimates a shard's share of history.
 	surveyRows  = 2000
 	surveyBytes = 1 << 20
 )

@@ -29,13 +29,12 @@ import (
 //     rejected, with its rejection as the entry's result, or staged;
 //  2. the store commits effects, state and applied index as a whole;
 //  3. state, applied index and revision are published to readers;
-//  4. the tenure is told, which completes the waiting writes;
-//  5. the sink is told.
+//  4. the tenure is notified, which completes the waiting writes;
+//  5. the sink is notified.
 //
-// Nothing here depends on a clock, on chance, or on who owns the shard. A
-// rejection is part of the replicated history; every error is a failure of this
-// replica alone. It stops the process, unless it comes from damage of the store: then it stops the
-// replica (Replica.breakDown).
+// Nothing here depends on a clock, on randomness, or on which replica owns the shard. A rejection
+// is part of the replicated history, while an error is a failure of this replica alone. An error
+// stops the process, or only the replica if its store is corrupt (Replica.breakDown).
 type machine struct {
 	r *Replica
 	shardstate.State
@@ -44,7 +43,7 @@ type machine struct {
 	// forgotten remembers the commits whose records were removed recently.
 	forgotten forgottenCommits
 
-	// Used again from group to group.
+	// Buffers that are reused for each group.
 	batches  []command.Batch
 	progress []byte
 	// began is when the present group's apply began, if the process traces.
@@ -120,7 +119,7 @@ func (m *machine) reload() error {
 	return nil
 }
 
-// publish shows the state to readers; the store has committed it.
+// publish makes the committed state visible to readers.
 func (m *machine) publish(applied uint64) {
 	m.r.view.Store(m.State.View(applied))
 	m.publishProgress(applied)
@@ -242,8 +241,8 @@ func (m *machine) applyWriteGroup(entries []multiraft.Entry) error {
 	return nil
 }
 
-// noteRejection logs what should not happen. Writes of a deposed
-// owner and repeated batches are ordinary.
+// noteRejection logs unexpected rejections. Writes of a deposed owner and repeated batches are
+// normal.
 func (m *machine) noteRejection(rejection shardstate.Rejection, epoch uint64) {
 	switch rejection {
 	case shardstate.RevisionNotIncreasing:
@@ -279,8 +278,8 @@ func eventsOf(count int, sets ...[]command.Txn) []Event {
 	for _, txns := range sets {
 		for i := range txns {
 			t := &txns[i]
-			// Parts of transactions over several shards number their effects, and so do those of
-			// another store's history, which other shards may share.
+			// Effects are numbered in cross-shard transactions and in a standby's history. In both
+			// cases other shards may have events of the same revision.
 			sole := t.Record == nil && t.Subs == nil
 			for j := range t.Effects {
 				e, kv := &t.Effects[j], &kvs[len(events)]
@@ -357,7 +356,7 @@ func (m *machine) applyOther(e *multiraft.Entry) error {
 	return nil
 }
 
-// skip takes note of an entry without effect.
+// skip records the index of an entry that has no effect.
 func (m *machine) skip(staged *mvcc.Batch, index uint64) error {
 	if err := staged.Commit(); err != nil {
 		return err
@@ -367,11 +366,10 @@ func (m *machine) skip(staged *mvcc.Batch, index uint64) error {
 	return nil
 }
 
-// errUnfed says that a replica which joined was fed from the log of a group that
-// began with seeds.
+// errUnfed means that a joining replica received only the log of a group that started from seeds.
 var errUnfed = errors.New("a replica that joined has no seed")
 
-// stage adds to the store's batch what a command does beside the state.
+// stage adds a command's effects, other than the state record, to the store's batch.
 func (m *machine) stage(staged *mvcc.Batch, c *kvdpb.ShardCommand) error {
 	switch cmd := c.GetCommand().(type) {
 	case *kvdpb.ShardCommand_Init:
@@ -381,12 +379,11 @@ func (m *machine) stage(staged *mvcc.Batch, c *kvdpb.ShardCommand) error {
 		}
 		if (d.GetParent() != 0 || d.GetRestored()) && m.Desc == nil {
 			if m.r.cfg.Joined {
-				// It was fed from the log where it needed a snapshot. It never becomes
-				// initialized, so that it applies nothing, and is replaced.
+				// The replica received the log but needed a snapshot. It stays uninitialized,
+				// applies nothing, and is replaced.
 				return errUnfed
 			}
-			// Going on would silently miss the data of before the split, or of the
-			// snapshot file.
+			// Continuing would silently lose the data from before the split or restore.
 			return fmt.Errorf("%w: replica %d of split-born or restored shard %d has no seed", mvcc.ErrCorrupt, m.r.cfg.Replica, m.r.cfg.Shard)
 		}
 		if s := shardstate.SpanOf(d); s.Empty() || !keyspace.All().ContainsSpan(s) {
@@ -410,7 +407,7 @@ func (m *machine) stage(staged *mvcc.Batch, c *kvdpb.ShardCommand) error {
 	return nil
 }
 
-// announce tells tenure, sink and manager what a command changed.
+// announce notifies the tenure, the sink and the manager of a command's changes.
 func (m *machine) announce(c *kvdpb.ShardCommand, before *shardstate.State, direct bool, index uint64) {
 	r := m.r
 	switch c.GetCommand().(type) {
@@ -421,8 +418,8 @@ func (m *machine) announce(c *kvdpb.ShardCommand, before *shardstate.State, dire
 	case *kvdpb.ShardCommand_Claim:
 		r.claimed(m.Ownership, direct)
 	case *kvdpb.ShardCommand_Serving:
-		// One that leads no more would serve what it cannot write. Should it lead again,
-		// it logs another one.
+		// A replica that is no longer the leader must not serve, because it cannot write. If it
+		// leads again, it logs Serving again.
 		if t := r.tenure.Load(); t != nil && t.epoch == m.Ownership.Epoch && r.Leads() {
 			t.serve()
 		} else {

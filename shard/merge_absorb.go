@@ -11,8 +11,8 @@ import (
 	"github.com/kvd-io/kvd/shard/shardstate"
 )
 
-// AbsorbBegin makes the shard, on its owner, ready to take over its right neighbour,
-// whose descriptor is the one that the merge was decided on.
+// AbsorbBegin prepares the shard to absorb its right neighbor. It must be called on the owner, with
+// the neighbor's descriptor from when the merge was decided.
 func (r *Replica) AbsorbBegin(ctx context.Context, attempt, generation uint64, right *kvdpb.Descriptor) error {
 	return r.proposeMerge(ctx, "begin to merge into", &kvdpb.ShardCommand{Command: &kvdpb.ShardCommand_AbsorbBegin{AbsorbBegin: &kvdpb.ShardAbsorbBegin{
 		Attempt: attempt, Right: right.GetShard(), Start: right.GetStart(), End: right.GetEnd(), Generation: generation}}}, func(m shardstate.MergeState) bool {
@@ -27,15 +27,14 @@ func (r *Replica) Discard(ctx context.Context, attempt uint64) error {
 		AbsorbDiscard: &kvdpb.ShardAbsorbDiscard{Attempt: attempt}}}, func(m shardstate.MergeState) bool { return m.Over >= attempt })
 }
 
-// Absorb makes the sealed copy of the right neighbour part of the shard, on its
-// owner, and returns once that is applied. The caller knows that the neighbour has
-// surrendered; spared says that nobody can serve its keys from a read lease.
+// Absorb makes the sealed copy of the right neighbor part of the shard, and returns once that is
+// applied. It must be called on the owner, after the neighbor has surrendered. spared means that no
+// replica can still serve the neighbor's keys under a read lease.
 //
-// The entry takes its place in the pipeline like a Prepare: behind everything that
-// has asked for a revision. It is sent while nothing is prepared and undecided, and
-// from then on nobody asks, until it applied. New transactions over several shards
-// wait meanwhile, before they latch anything here, so that its turn comes; and those that are
-// anchored in the neighbour, which answers no more, are aborted.
+// Like a Prepare, the entry follows every write that has requested a revision. It is sent while no
+// transaction is prepared and undecided, and no write requests a revision until it is applied.
+// Meanwhile new cross-shard transactions wait before they take latches here, so that the entry is
+// not starved. Transactions anchored in the neighbor, which no longer responds, are aborted.
 func (r *Replica) Absorb(ctx context.Context, attempt uint64, spared bool) error {
 	t := r.tenure.Load()
 	fail := func(err error) error { return fmt.Errorf("absorb into shard %d: %w", r.cfg.Shard, err) }
@@ -55,8 +54,8 @@ func (r *Replica) Absorb(ctx context.Context, attempt uint64, spared bool) error
 		return fail(fmt.Errorf("wait for read leases to end: %w", errors.Join(r.notOwner(), ctx.Err())))
 	}
 	if t.served.Load().Overlaps(keyspace.Leases()) {
-		// They go on in a new tenure, from what is left of them now. From here on there
-		// is no way back into this one.
+		// The leases continue in a new tenure with their current remaining time. This tenure cannot
+		// resume after the drain.
 		if _, err := t.lessor.Drain(ctx, 0); err != nil {
 			t.End()
 			return fail(err)
@@ -78,7 +77,7 @@ func (r *Replica) Absorb(ctx context.Context, attempt uint64, spared bool) error
 		select {
 		case <-changed:
 		case <-ctx.Done():
-			// Whatever is in the log or not, another tenure finds out.
+			// The next tenure finds out whether the entry applied.
 			t.End()
 			return fail(ctx.Err())
 		}

@@ -12,18 +12,18 @@ import (
 	"github.com/kvd-io/kvd/shard/shardstate"
 )
 
-// What a left shard has copied so far is staged in its store, where it is part of
-// snapshots and seen by nobody (mvcc.Batch.Stage). The leases in a chunk are a local record.
+// The left shard stages its copy in its store, where it is part of snapshots but invisible to reads
+// (mvcc.Batch.Stage). The leases of each chunk are a local record.
 
-// chunkRecords begins the names of the leases of chunks.
+// chunkRecords is the name prefix of the records that hold the chunks' leases.
 var chunkRecords = []byte("absorb/")
 
 func chunkRecord(index uint64) []byte {
 	return binary.BigEndian.AppendUint64(append(make([]byte, 0, len(chunkRecords)+8), chunkRecords...), index)
 }
 
-// stageChunk adds a chunk to the store's batch. The first one of a pass drops the leases of the
-// pass before, and all that was copied where it goes on from nothing.
+// stageChunk adds a chunk to the store's batch. The first chunk of a pass drops the previous pass's
+// leases, and the whole copy if the pass starts from scratch.
 func (m *machine) stageChunk(staged *mvcc.Batch, c *kvdpb.ShardAbsorbChunk) error {
 	if c.GetIndex() == 0 {
 		if err := m.dropChunks(staged); err != nil {
@@ -88,20 +88,19 @@ func (m *machine) stageAbsorb(staged *mvcc.Batch) error {
 	return nil
 }
 
-// announceMerge tells tenure, sink and manager of a step of a merge.
+// announceMerge notifies the tenure, the sink and the manager of a merge step.
 func (m *machine) announceMerge(c *kvdpb.ShardCommand, index uint64) {
 	r := m.r
 	switch cmd := c.GetCommand().(type) {
 	case *kvdpb.ShardCommand_Freeze, *kvdpb.ShardCommand_Surrender, *kvdpb.ShardCommand_AbsorbBegin,
 		*kvdpb.ShardCommand_AbsorbChunk, *kvdpb.ShardCommand_AbsorbDiscard:
 	case *kvdpb.ShardCommand_Unfreeze:
-		// The owner begins anew: what it stopped serving stays stopped in its epoch.
+		// The owner needs a new epoch, because a tenure never resumes serving a span.
 		if t := r.tenure.Load(); t != nil {
 			t.End()
 		}
 	case *kvdpb.ShardCommand_Absorb:
-		// Everything that an owner knows in memory was made for the keys that it had.
-		// A new tenure makes it anew from the state.
+		// The owner's in-memory state is for the old span. A new tenure rebuilds it.
 		m.tellAbsorb(cmd.Absorb, shardstate.Accepted, index)
 		if t := r.tenure.Load(); t != nil {
 			t.End()
@@ -113,7 +112,7 @@ func (m *machine) announceMerge(c *kvdpb.ShardCommand, index uint64) {
 	r.cfg.OnMerge(r.cfg.Shard)
 }
 
-// tellAbsorb tells the tenure what became of an Absorb of its epoch.
+// tellAbsorb reports the outcome of an Absorb to the tenure of its epoch.
 func (m *machine) tellAbsorb(c *kvdpb.ShardAbsorb, rejection shardstate.Rejection, index uint64) {
 	m.r.tenure.Load().entryApplied(c.GetEpoch(), c.GetSeq(), rejection, index)
 }

@@ -20,40 +20,39 @@ import (
 
 // The copy that a left shard makes of its right neighbour
 //
-// It is made in passes, each of one snapshot of this member's replica of the right shard.
-// Most of it is copied while that is served still (CopyAhead); what is left once it is
-// frozen, and holds up its requests, is what was written of late, and the leases (CopyFrom).
+// The copy is made in passes, each from one snapshot of this member's replica of the right shard.
+// Most data is copied while that shard is still served (CopyAhead). Only the recent writes and the
+// leases are copied while it is frozen and its requests wait (CopyFrom).
 //
-//  1. The first pass brings the history from the shard's compaction revision C on, in the
-//     order of keys. Its mark is the last revision B that the snapshot had applied: a shard
-//     applies revisions in rising order, so that what it applies later is above B.
-//  2. A pass that goes on from a mark brings all events above it, in their order. They are all
-//     there as long as the shard's compaction revision is at most B, or nothing was written since.
-//     Else what was written and superseded since B may be collected, the deletion of a key in the
-//     copy for one, and the copy begins again: while the shard is served, unless a compaction above
-//     B comes in the few milliseconds before the freeze.
-//  3. So what a sealed copy holds is the shard's whole history from C on, whoever made which pass.
-//     The compaction revision of the seal may be above C: what lies between is history that was not
-//     collected yet, and is collected where it is absorbed.
+//  1. The first pass copies the history from the shard's compaction revision C on, in key order.
+//     Its mark is the last revision B in the snapshot. A shard applies revisions in order, so all
+//     later writes are above B.
+//  2. A pass that continues from a mark copies all events above it, in order. They all exist if the
+//     shard's compaction revision is at most B, or if nothing was written since. Otherwise some may
+//     have been garbage collected, such as the deletion of a copied key, and the copy restarts.
+//     That happens while the shard is served, unless a compaction above B falls into the few
+//     milliseconds before the freeze.
+//  3. So a sealed copy holds the shard's whole history from C on, whichever owner made each pass.
+//     The seal's compaction revision may be above C. The history in between is garbage collected by
+//     the absorbing shard.
 //
-// Passes are numbered, and a chunk applies as the next one of its pass only, in the epoch of who
-// sent it. A pass that ends in the middle leaves what it has sent in the copy. Whoever goes on from
-// the mark sends that again, with all that followed, so that nothing of it is wrong or in a wrong
-// order.
+// Passes are numbered. A chunk applies only as the next one of its pass, and only in its sender's
+// epoch. An interrupted pass leaves its chunks in the copy. The next pass starts from the mark and
+// sends them again with all later events, so the copy stays correct and in order.
 
 var (
-	// ErrTooLargeToMerge says that a shard holds more than goes through a log.
+	// ErrTooLargeToMerge means that a shard is too large to be copied through a raft log.
 	ErrTooLargeToMerge = errors.New("the shard is too large to be merged")
-	// errCopyStopped says that a copy is not wanted any more.
+	// errCopyStopped means that the caller canceled the copy.
 	errCopyStopped = errors.New("the copy is not wanted any more")
-	// errReplicaLags says that this member's replica is behind what was copied before.
+	// errReplicaLags means that this member's replica is behind what was copied before.
 	errReplicaLags = errors.New("this member's replica of the shard lags")
 )
 
-// CopyAhead copies the right neighbour, of which right is this member's replica, into the shard, on
-// its owner, while it is served: until little is left, or for aheadPasses passes. It fails with
-// ErrTooLargeToMerge where the copy takes more than limit bytes. Before each chunk it asks whether
-// the copy is still wanted.
+// CopyAhead copies the right neighbor into the shard while the neighbor is still served. It must be
+// called on the owner, and right is this member's replica of the neighbor. It stops when little is
+// left or after shardstate.AheadPasses passes, and calls wanted before each chunk. It fails with
+// ErrTooLargeToMerge if the copy exceeds limit bytes.
 func (r *Replica) CopyAhead(ctx context.Context, right *Replica, attempt uint64, limit int64, wanted func() bool) error {
 	for n := 1; ; n++ {
 		m := r.Merge()
@@ -73,8 +72,8 @@ func (r *Replica) CopyAhead(ctx context.Context, right *Replica, attempt uint64,
 	}
 }
 
-// CopyFrom copies what is left to be copied of the frozen right neighbour, and seals the copy. It
-// fails with ErrTooLargeToMerge like CopyAhead.
+// CopyFrom copies the rest of the frozen right neighbor and seals the copy. Like CopyAhead, it may
+// fail with ErrTooLargeToMerge.
 func (r *Replica) CopyFrom(ctx context.Context, right *Replica, attempt uint64, limit int64) error {
 	if m := r.Merge(); m.Absorbing == attempt && m.Sealed {
 		return nil
@@ -100,17 +99,17 @@ type copier struct {
 	limit  int64
 	wanted func() bool
 	begin  *kvdpb.ShardAbsorbBegin
-	// named: the log knows writers.
+	// named means that the log's level supports writers.
 	named bool
-	// mark is what the pass goes on from, unless nil.
+	// mark is where the pass continues from. If nil, it starts from scratch.
 	mark *kvdpb.AbsorbMark
-	// bytes is what the copy takes, sent what the pass has added to it.
+	// bytes is the size of the copy, and sent the part that this pass added.
 	bytes, sent int64
 	chunk       *kvdpb.ShardAbsorbChunk
 	size        int
 }
 
-// newCopier begins a pass of an attempt, of which the shard has a copy that is not whole.
+// newCopier starts a pass. The shard must have an unsealed copy for the attempt.
 func newCopier(r *Replica, attempt uint64, limit int64) (*copier, error) {
 	t := r.tenure.Load()
 	if t == nil || !t.Serves() {
@@ -129,8 +128,7 @@ func newCopier(r *Replica, attempt uint64, limit int64) (*copier, error) {
 // passCounter numbers the passes that a process begins.
 type passCounter struct{ used atomic.Uint64 }
 
-// next returns a number above that of the last pass that applied, which no pass of
-// this process had.
+// next returns a pass number that is above last and that this process has not used.
 func (c *passCounter) next(last uint64) uint64 {
 	for {
 		used := c.used.Load()
@@ -140,8 +138,8 @@ func (c *passCounter) next(last uint64) uint64 {
 	}
 }
 
-// copy makes the pass. end tells from the state in the snapshot what its last chunk carries; the
-// copier fills the seal in, and says in the mark whether the copy is ready, as it is if must.
+// copy runs the pass. end builds the last chunk's mark or seal from the state in the snapshot. The
+// copier completes the seal, and records in the mark whether the copy is ready for the freeze.
 func (c *copier) copy(ctx context.Context, right *Replica, end func(*shardstate.State) (*kvdpb.AbsorbSeal, *kvdpb.AbsorbMark, error), must bool) error {
 	store := right.store.Load()
 	if store == nil {
@@ -193,7 +191,7 @@ func (c *copier) copy(ctx context.Context, right *Replica, end func(*shardstate.
 
 // all copies the history of the shard up to a revision.
 func (c *copier) all(ctx context.Context, sn *mvcc.Snapshot, span keyspace.Span, to int64) error {
-	// last is the last one that its revision did not replace.
+	// last is the last version that its own revision did not replace.
 	var last *kvdpb.AbsorbedVersion
 	return sn.Versions(ctx, span, c.chunk.Begin, to, func(v *mvcc.Version) error {
 		copied := &kvdpb.AbsorbedVersion{
@@ -204,7 +202,7 @@ func (c *copier) all(ctx context.Context, sn *mvcc.Snapshot, span keyspace.Span,
 			copied.Writer = bytes.Clone(v.Writer)
 		}
 		if v.Passing {
-			// The last one of a revision is to come last.
+			// Keep the final version of a revision last.
 			return errors.Join(c.add(ctx, copied), c.add(ctx, last))
 		}
 		if copied.Ended = shardstate.EndedPut(v.Ended); copied.Ended != nil {
@@ -262,7 +260,7 @@ func (c *copier) leases(ctx context.Context, sn *mvcc.Snapshot, span keyspace.Sp
 		if err := proto.Unmarshal(record, l); err != nil {
 			return fmt.Errorf("decode lease: %w", err)
 		}
-		if err := c.room(ctx, len(record)); err != nil {
+		if err := c.reserve(ctx, len(record)); err != nil {
 			return err
 		}
 		c.chunk.Leases = append(c.chunk.Leases, l)
@@ -271,16 +269,16 @@ func (c *copier) leases(ctx context.Context, sn *mvcc.Snapshot, span keyspace.Sp
 }
 
 func (c *copier) add(ctx context.Context, v *kvdpb.AbsorbedVersion) error {
-	if err := c.room(ctx, shardstate.VersionBytes(v)); err != nil {
+	if err := c.reserve(ctx, shardstate.VersionBytes(v)); err != nil {
 		return err
 	}
 	c.chunk.Versions = append(c.chunk.Versions, v)
 	return nil
 }
 
-// room counts what is about to be added to the chunk. A chunk that would get too large
-// by it is sent before: what fits into a command alone may not with others.
-func (c *copier) room(ctx context.Context, size int) error {
+// reserve accounts for data that is about to be added to the chunk. If the chunk would grow too
+// large, it is sent first, because a version may fit into a command only on its own.
+func (c *copier) reserve(ctx context.Context, size int) error {
 	c.sent += int64(size)
 	if c.bytes+c.sent > c.limit {
 		return fmt.Errorf("%w: it holds more than %d bytes with its history", ErrTooLargeToMerge, c.limit)
@@ -294,8 +292,8 @@ func (c *copier) room(ctx context.Context, size int) error {
 	return nil
 }
 
-// send proposes the chunk until it applied, and begins the next one. Another pass
-// that was begun meanwhile ends this one.
+// send proposes the chunk until it is applied, and starts the next chunk. It fails if another pass
+// has started meanwhile.
 func (c *copier) send(ctx context.Context) error {
 	cmd := &kvdpb.ShardCommand{Command: &kvdpb.ShardCommand_AbsorbChunk{AbsorbChunk: c.chunk}}
 	for {
@@ -319,7 +317,7 @@ func (c *copier) send(ctx context.Context) error {
 	}
 }
 
-// applied tells whether the chunk is part of the copy.
+// applied reports whether the chunk is part of the copy.
 func (c *copier) applied() bool {
 	a := c.r.view.Load().Absorbing
 	return a.GetBegin().GetAttempt() == c.chunk.Attempt && a.GetPass() == c.chunk.Pass && a.GetNext() > c.chunk.Index

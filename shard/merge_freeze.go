@@ -13,31 +13,29 @@ import (
 )
 
 const (
-	// freezePatience bounds how long requests of the shard are held up by a freeze
-	// that does not come about: the wait for the latch, and for transactions over
-	// several shards to be settled.
-	freezePatience = 300 * time.Millisecond
-	// quietPatience bounds what comes after the owner has stopped serving.
-	quietPatience = time.Second
-	settlePace    = 2 * time.Millisecond
+	// freezeTimeout limits how long a failing freeze blocks the shard's requests. It covers the
+	// wait for the latch and for cross-shard transactions to finish.
+	freezeTimeout = 300 * time.Millisecond
+	// quietTimeout limits the steps after the owner has stopped serving.
+	quietTimeout = time.Second
+	settlePace   = 2 * time.Millisecond
 )
 
-// ErrFreezeAborted wraps the reason why a freeze was given up before it was
-// proposed: the shard is served as before, in a later epoch if it had been stopped.
+// ErrFreezeAborted wraps the reason why a freeze was aborted before it was proposed. The shard is
+// served as before, in a later epoch if it had already stopped.
 var ErrFreezeAborted = errors.New("freeze was given up before it was proposed")
 
-// Freeze makes the shard, on its owner, ready to be absorbed by its left neighbour.
-// right is its descriptor as the merge was decided on.
+// Freeze prepares the shard to be absorbed by its left neighbor. It must be called on the owner.
+// right is the shard's descriptor from when the merge was decided.
 //
-//  1. What is left of each lease is checkpointed while the shard is served still, which
-//     takes its time where there are many.
-//  2. The whole span is latched for writing: whatever was using it ends first.
-//     Transactions over several shards that are anchored here are settled.
-//  3. The tenure stops serving. From here on it never serves again, whatever comes
-//     of the freeze.
-//  4. What is left in the pipeline and with the leases goes into the log: of the leases,
-//     those of which it says too much by now (leaseSlack).
-//  5. Freeze is proposed, again if need be: in one epoch it applies once.
+//  1. The leases are checkpointed while the shard is still served, because that is slow if there
+//     are many.
+//  2. The whole span is latched for writing, which waits for current requests. Cross-shard
+//     transactions that are anchored here are finished.
+//  3. The tenure stops serving permanently, whatever the outcome of the freeze.
+//  4. The pipeline is drained, and leases whose records overstate their time by more than the slack
+//     are checkpointed again (leaseSlack).
+//  5. Freeze is proposed, with retries. It applies at most once per epoch.
 //
 // After an error that does not wrap ErrFreezeAborted the freeze may have applied or
 // may apply yet; then a later epoch finds the shard frozen, or serves all of it.
@@ -66,7 +64,7 @@ func (r *Replica) Freeze(ctx context.Context, attempt, left uint64, right *kvdpb
 	if err == nil {
 		err = t.stopServing(c)
 	}
-	// Who comes now, or waited, finds the shard frozen, or served as before.
+	// Waiting and new requests find the shard either frozen or served as before.
 	t.latches.Release(guard)
 	if err != nil {
 		return abort(err)
@@ -79,7 +77,7 @@ func (r *Replica) Freeze(ctx context.Context, attempt, left uint64, right *kvdpb
 		func() bool { return r.Merge().Frozen == attempt })
 }
 
-// stopServing stops serving the shard, if the freeze fits it as it is.
+// stopServing stops serving the shard if the freeze is valid in its current state.
 func (t *tenure) stopServing(c *kvdpb.ShardFreeze) error {
 	t.freezing.Lock()
 	defer t.freezing.Unlock()
@@ -98,12 +96,12 @@ func (t *tenure) stopServing(c *kvdpb.ShardFreeze) error {
 	return nil
 }
 
-// nothingOf is the empty span at the beginning of one.
+// nothingOf returns the empty span at the start of span.
 func nothingOf(span keyspace.Span) keyspace.Span {
 	return keyspace.Span{Start: span.Start, End: span.Start}
 }
 
-// quiet brings what the tenure has taken in before it stopped serving into the log.
+// quiet logs everything that the tenure accepted before it stopped serving.
 func (t *tenure) quiet(ctx context.Context, attempt uint64) error {
 	ctx, cancel := context.WithTimeout(ctx, t.cfg.waits.quiet)
 	defer cancel()
@@ -125,8 +123,8 @@ func (t *tenure) quiet(ctx context.Context, attempt uint64) error {
 	return nil
 }
 
-// Surrender gives the frozen shard's keys up for ever, on its owner. The caller has
-// seen that the left neighbour's copy is sealed.
+// Surrender gives up the frozen shard's keys irrevocably. It must be called on the owner, after the
+// left neighbor's copy is sealed.
 func (r *Replica) Surrender(ctx context.Context, attempt uint64) error {
 	_, epoch := r.Owner()
 	return r.proposeMerge(ctx, "surrender", &kvdpb.ShardCommand{Command: &kvdpb.ShardCommand_Surrender{
@@ -135,9 +133,8 @@ func (r *Replica) Surrender(ctx context.Context, attempt uint64) error {
 	})
 }
 
-// Unfreeze ends an attempt to merge the shard away, on its owner. It returns nil
-// also where that is over already, and fails with a *RejectedError of Surrendered
-// where it is too late.
+// Unfreeze aborts an attempt to merge the shard away. It must be called on the owner, and is
+// idempotent. If it is too late, it fails with a *RejectedError for Surrendered.
 func (r *Replica) Unfreeze(ctx context.Context, attempt uint64) error {
 	return r.proposeMerge(ctx, "unfreeze", &kvdpb.ShardCommand{Command: &kvdpb.ShardCommand_Unfreeze{
 		Unfreeze: &kvdpb.ShardUnfreeze{Attempt: attempt}}}, func(m shardstate.MergeState) bool { return m.Over >= attempt })

@@ -40,7 +40,7 @@ func (s *fakeSequencer) questions() (n int) {
 	return n
 }
 
-// One question serves the writes of all shards that came while another one was under way.
+// One question serves the writes of all shards that came while another one was in progress.
 func TestConvoyAsksOnce(t *testing.T) {
 	seq, _, replicas := convoyed(t, 5)
 	release := seq.hold()

@@ -17,9 +17,8 @@ import (
 // proposer puts commands other than writes into the log.
 type proposer struct{ cfg *Config }
 
-// propose proposes commands one after another, and waits until
-// they are applied here. What follows one that was not proposed is not proposed either. A
-// rejection is an error of type *RejectedError; the first error ends the wait.
+// propose proposes commands in order and waits until they are applied locally. It stops at the
+// first error. A rejection is returned as a *RejectedError.
 func (q proposer) propose(ctx context.Context, all ...*kvdpb.ShardCommand) error {
 	ctx, cancel := context.WithTimeout(ctx, q.cfg.waits.propose)
 	defer cancel()
@@ -68,9 +67,9 @@ func awaitProposal(ctx context.Context, p Proposal) error {
 	}
 }
 
-// proposeFrozen proposes what the tenure has stopped serving a span for, until it
-// applied, or its epoch is over. After an error the tenure is over: another one decides
-// what becomes of the span, which stays frozen until then.
+// proposeFrozen proposes the command for which the tenure has frozen a span, until it applies or
+// the epoch ends. After an error the tenure is over, and the span stays frozen until the next
+// tenure finds out what happened.
 func (t *tenure) proposeFrozen(ctx context.Context, what string, c *kvdpb.ShardCommand, applied func() bool) error {
 	for {
 		err := t.proposer.propose(ctx, c)
@@ -91,8 +90,8 @@ func (t *tenure) proposeFrozen(ctx context.Context, what string, c *kvdpb.ShardC
 	}
 }
 
-// proposeMerge proposes a step of a merge, and goes by whether its effect is to be
-// seen, whatever became of this proposal of it.
+// proposeMerge proposes a merge step. It succeeds if the step's effect is visible, whatever the
+// outcome of this particular proposal.
 func (r *Replica) proposeMerge(ctx context.Context, what string, c *kvdpb.ShardCommand, applied func(shardstate.MergeState) bool) error {
 	err := r.proposer.propose(ctx, c)
 	if applied(r.Merge()) {
@@ -104,12 +103,12 @@ func (r *Replica) proposeMerge(ctx context.Context, what string, c *kvdpb.ShardC
 	return fmt.Errorf("%s shard %d: %w", what, r.cfg.Shard, err)
 }
 
-// RejectedError says that a command was applied and had no effect.
+// RejectedError means that a command was applied and had no effect.
 type RejectedError struct{ Rejection shardstate.Rejection }
 
 func (e *RejectedError) Error() string { return "command was rejected: " + e.Rejection.String() }
 
-// notAppendedError says that a command never reached the log.
+// notAppendedError means that a command never reached the log.
 type notAppendedError struct{ err error }
 
 func (e *notAppendedError) Error() string { return "not proposed: " + e.err.Error() }

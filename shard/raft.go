@@ -7,9 +7,8 @@ import (
 	"github.com/kvd-io/kvd/shard/internal/pipeline"
 )
 
-// Raft is the shard's group as its replica sees it. The members of the interface
-// have the meaning that *multiraft.Host gives them; [Bind] makes one of it. The
-// state machine never calls it.
+// Raft is the shard's raft group. Its methods match those of *multiraft.Host, which [Bind] adapts.
+// The state machine never calls it.
 type Raft interface {
 	// Propose appends a command to the log if this replica is the raft leader. An
 	// error means that it was not appended. The command may be reused.
@@ -17,11 +16,11 @@ type Raft interface {
 	// ReadIndex returns once this replica has applied what was committed when the
 	// call began.
 	ReadIndex(ctx context.Context) error
-	// TransferLeader asks another replica to take over; it may not happen.
+	// TransferLeader requests a leadership transfer, which may not happen.
 	TransferLeader(to uint64) error
 }
 
-// Proposal is a command on its way.
+// Proposal is a proposed command whose outcome is pending.
 type Proposal = pipeline.Proposal
 
 // Bind returns a shard's group on a host.

@@ -11,10 +11,9 @@ import (
 	"github.com/kvd-io/kvd/shard/ownership"
 )
 
-// readings gets current revisions for a tenure's reads. Where the sequencer is
-// this process that is a function call. Otherwise those that wait together share
-// one answer, and those that come while it is under way share the next: an
-// answer serves only who was waiting when it was asked for.
+// readings gets current revisions for a tenure's reads. With a local sequencer, that is a function
+// call. Otherwise waiting reads share one request, and reads that arrive during it share the next,
+// because a response is valid only for reads that arrived before it was requested.
 type readings struct {
 	t *tenure
 
@@ -31,10 +30,10 @@ type reading struct {
 }
 
 const (
-	// readingPatience limits one request to the sequencer, whose response may need a quorum round
+	// readingTimeout limits one request to the sequencer, whose response may need a quorum round
 	// on a slow disk. After a timeout, canceled reads are dropped and the request is retried.
-	readingPatience = 3 * time.Second
-	readingRetry    = 10 * time.Millisecond
+	readingTimeout = 3 * time.Second
+	readingRetry   = 10 * time.Millisecond
 )
 
 // get calls done with the current revision, asked for after this call began.
@@ -59,7 +58,7 @@ func (q *readings) get(ctx context.Context, done func(ownership.Grant, error)) {
 	}
 }
 
-// run asks until nobody waits.
+// run sends requests until no read is waiting.
 func (q *readings) run() {
 	for {
 		q.mu.Lock()
@@ -70,7 +69,7 @@ func (q *readings) run() {
 		if len(waiting) == 0 {
 			return
 		}
-		ctx, cancel := context.WithTimeout(q.t.ctx, q.t.cfg.scaled(readingPatience))
+		ctx, cancel := context.WithTimeout(q.t.ctx, q.t.cfg.scaled(readingTimeout))
 		g, err := q.t.cfg.Sequencer.Current(ctx)
 		cancel()
 		if err == nil {
@@ -84,7 +83,7 @@ func (q *readings) run() {
 	}
 }
 
-// again puts back those who still want an answer, after a while.
+// again requeues the reads that are not canceled, after a delay.
 func (q *readings) again(waiting []reading) {
 	if q.t.Over() {
 		for _, w := range waiting {

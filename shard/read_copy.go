@@ -15,8 +15,8 @@ import (
 	"github.com/kvd-io/kvd/shard/shardstate"
 )
 
-// ErrStaleCopy says that this replica's copy cannot stand in for the owner:
-// its generation is another one, or it no longer has the history asked for.
+// ErrStaleCopy means that this replica cannot serve the read in place of the owner, because it has
+// a different generation or lacks the requested history.
 var ErrStaleCopy = errors.New("the replica's copy cannot vouch for the read")
 
 // Copy is this replica's state at one instant, owner or not. It is a snapshot: to
@@ -27,17 +27,15 @@ type Copy struct {
 	revision int64
 }
 
-// maxCopyAttempts bounds how often Copy tries to catch a moment between two
-// changes of the descriptor, which are rare.
+// maxCopyAttempts limits Copy's retries when the descriptor changes concurrently, which is rare.
 const maxCopyAttempts = 8
 
-// Copy opens the replica's copy for reading at revision rev, zero meaning the
-// copy's own revision, once it has applied raft index applied. It fails with
-// ErrStaleCopy if in the very snapshot that it opens the generation is not the
-// given one (zero: any) or what rev needs has been compacted.
+// Copy waits until raft index applied is applied, and opens a snapshot for reading at revision rev,
+// or at the replica's own revision if rev is zero. It fails with ErrStaleCopy if the snapshot has a
+// different generation (zero matches any) or rev has been compacted.
 //
-// What the owner confirmed (Request.Confirm) as revision, applied index and
-// generation makes a linearizable read of it.
+// The read is linearizable if revision, applied index and generation come from the owner
+// (Request.Confirm).
 func (r *Replica) Copy(ctx context.Context, generation, applied uint64, rev int64) (*Copy, error) {
 	sn, v, err := capture(ctx, r, generation, applied, rev, func(store *mvcc.Store) (*mvcc.Snapshot, error) {
 		sn := store.NewSnapshot()
@@ -69,9 +67,9 @@ type instant interface {
 	Close()
 }
 
-// capture takes an instant of a replica's store with the checks that Copy tells of, and finds the
-// state that it belongs to.
-func capture[T instant](ctx context.Context, r *Replica, generation, applied uint64, rev int64, take func(*mvcc.Store) (T, error)) (none T, _ *shardstate.View, _ error) {
+// capture takes a snapshot or pin with the checks described at Copy, and finds the matching state.
+func capture[T instant](ctx context.Context, r *Replica, generation, applied uint64,
+	rev int64, take func(*mvcc.Store) (T, error)) (none T, _ *shardstate.View, _ error) {
 	if r.store.Load() == nil {
 		return none, nil, ErrClosed
 	}
@@ -83,7 +81,7 @@ func capture[T instant](ctx context.Context, r *Replica, generation, applied uin
 		if err != nil {
 			return none, nil, fmt.Errorf("shard %d: snapshot: %w", r.cfg.Shard, err)
 		}
-		// What it contains may have been committed and not yet published.
+		// The snapshot may contain entries that are committed but not yet published.
 		err = r.AwaitApplied(ctx, in.AppliedIndex())
 		switch v := r.view.Load(); {
 		case err != nil:
@@ -116,7 +114,7 @@ func (c *Copy) CompactRevision() int64 { return c.sn.CompactRevision() }
 // Applied returns the raft index that the copy contains.
 func (c *Copy) Applied() uint64 { return c.sn.AppliedIndex() }
 
-// Generation returns that of the copy's descriptor.
+// Generation returns the generation of the copy's descriptor.
 func (c *Copy) Generation() uint64 { return c.view.Generation() }
 
 // Span returns the keys that the shard holds in the copy.
@@ -160,11 +158,10 @@ func (c *Copy) Count(ctx context.Context, span keyspace.Span, rev int64) (int64,
 	return c.sn.Count(ctx, span, rev)
 }
 
-// Leases returns a checksum of the lease records in the copy, and one of the
-// state that they belong to. Records of leases have no revision, but they change
-// with the state's record only: it counts the decisions about leases of an epoch,
-// and tells of splits. So copies of one state have the same records, however far
-// each has applied the log beyond.
+// Leases returns a checksum of the copy's lease records, and one of the state that they belong to.
+// Lease records have no revision, but they change only together with the state record, which counts
+// an epoch's lease commands and records splits. So copies with equal states have equal lease
+// records, even at different applied indexes.
 func (c *Copy) Leases() (state, sum uint64, err error) {
 	record, err := c.sn.GetLocal(shardstate.StateRecord)
 	if err != nil {
@@ -172,7 +169,7 @@ func (c *Copy) Leases() (state, sum uint64, err error) {
 	}
 	d := xxhash.New()
 	err = shardstate.ScanLeases(c.sn, c.Span(), func(name, record []byte) error {
-		// Names have one length. Writing to a digest cannot fail.
+		// All names have the same length. Writing to a digest cannot fail.
 		_, _ = d.Write(name)
 		_, _ = d.Write(binary.LittleEndian.AppendUint64(nil, uint64(len(record))))
 		_, _ = d.Write(record)

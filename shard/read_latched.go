@@ -11,10 +11,9 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
-// latchedReader reads the newest state of keys that the reader's request holds
-// latches on: heads from memory where they are known, the rest from a snapshot
-// that is taken when first needed. Under the latches it does not matter when
-// that is: every earlier write of those keys has applied, and no later one can.
+// latchedReader reads the newest state of keys that its request has latched. It uses cached heads
+// if possible, and otherwise a lazily opened snapshot. The time of that snapshot does not matter:
+// all earlier writes of the keys have applied, and the latches block later ones.
 type latchedReader struct {
 	t  *tenure
 	sn *mvcc.Snapshot
@@ -71,7 +70,7 @@ func (r *latchedReader) Get(key []byte, rev int64) (*mvccpb.KeyValue, error) {
 	return r.snapshot().Get(key, 0)
 }
 
-// borrow returns a snapshot that is at hand, unless the reader has its own.
+// borrow returns a shared snapshot, unless the reader already has its own.
 func (r *latchedReader) borrow(s headState) *snapshotSlot {
 	if r.sn != nil {
 		return nil
@@ -87,7 +86,7 @@ func (r *latchedReader) Count(ctx context.Context, span keyspace.Span, rev int64
 	return r.snapshot().Count(ctx, span, rev)
 }
 
-// readError turns the store's errors into what a client is told.
+// readError converts a store error to a client error.
 func (r *Replica) readError(err error) error {
 	switch {
 	case err == nil:

@@ -15,16 +15,13 @@ import (
 
 // readLease keeps a tenure's read lease (package ownership).
 //
-// A lease is a fact about the past that stays true: a ReadIndex that began after
-// the reading Begin was seen found the epoch standing, so no successor serves
-// before the sequencer's clock shows Begin + Duration. A reading that the
-// lease covers proves that nobody else served when the reading was taken. It
-// does not matter whether the lease began before or after that reading, nor
-// what the owner's own clock did.
+// A lease is a permanent fact about the past: a ReadIndex that began after the reading Begin found
+// the epoch current, so no successor serves before the sequencer's clock shows Begin + Duration. A
+// reading that the lease covers proves that no other replica served when it was taken. It does not
+// matter whether the lease began before or after that reading, nor what the owner's own clock did.
 //
-// The lease is renewed by one ReadIndex that all waiting requests share. While
-// there is traffic that happens in the background, before it runs out; an idle
-// owner does nothing.
+// All waiting requests share one ReadIndex to renew the lease. Under traffic it is renewed in the
+// background before it expires. An idle owner does not renew.
 type readLease struct {
 	t       *tenure
 	current atomic.Pointer[ownership.Lease]
@@ -45,16 +42,16 @@ type readLeaseWaiter struct {
 }
 
 const (
-	// seenStep is by how much a reading must be newer to be remembered. A lease
-	// begins that much too early at worst.
+	// seenStep is how much newer a reading must be to replace seen. At worst, a lease starts that
+	// much too early.
 	seenStep = time.Millisecond
-	// renewPatience bounds one ReadIndex.
-	renewPatience = 2 * time.Second
-	renewRetry    = 5 * time.Millisecond
+	// renewTimeout bounds one ReadIndex.
+	renewTimeout = 2 * time.Second
+	renewRetry   = 5 * time.Millisecond
 )
 
-// errOldReading says that a reading came from a sequencer that has been
-// replaced, so that no lease will ever cover it.
+// errOldReading means that a reading came from a sequencer that has been replaced, so that no lease
+// will ever cover it.
 var errOldReading = errors.New("reading of a former sequencer")
 
 // observe remembers a reading.
@@ -70,7 +67,7 @@ func (k *readLease) observe(s ownership.Stamp) {
 	}
 }
 
-// covers tells whether the lease covers a reading, and sees to its renewal.
+// covers reports whether the lease covers a reading, and starts a renewal if it is aging.
 func (k *readLease) covers(s ownership.Stamp) bool {
 	l := k.current.Load()
 	if l == nil || !l.Covers(s, k.t.view().Ownership.Epoch) {
@@ -94,7 +91,7 @@ func (k *readLease) ensure(ctx context.Context, s ownership.Stamp, done func(err
 	k.renew()
 }
 
-// renew starts a renewal unless one is under way.
+// renew starts a renewal unless one is in progress.
 func (k *readLease) renew() {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -104,7 +101,7 @@ func (k *readLease) renew() {
 	}
 }
 
-// run renews the lease until nobody waits for it.
+// run renews the lease until no request waits for it.
 func (k *readLease) run() {
 	for {
 		err := k.readIndex()
@@ -126,7 +123,7 @@ func (k *readLease) readIndex() error {
 	if seen == nil {
 		return errors.New("no reading has been seen")
 	}
-	ctx, cancel := context.WithTimeout(k.t.ctx, k.t.cfg.scaled(renewPatience))
+	ctx, cancel := context.WithTimeout(k.t.ctx, k.t.cfg.scaled(renewTimeout))
 	defer cancel()
 	k.t.counters.leaseRenewals.Add(1)
 	if err := k.t.cfg.Raft.ReadIndex(ctx); err != nil {
@@ -143,8 +140,8 @@ func (k *readLease) readIndex() error {
 	return nil
 }
 
-// release lets those go on who have what they wait for, or will never get it,
-// and tells whether that is all of them; then the renewal has ended.
+// release completes the waiters that are covered or can never be. It reports whether none is left,
+// which ends the renewal.
 func (k *readLease) release() (all bool) {
 	type verdict struct {
 		done func(error)
@@ -181,10 +178,9 @@ func (k *readLease) release() (all bool) {
 	return all
 }
 
-// Confirm calls done with a current revision R, asked for after this call began,
-// whose reading the lease covers: when R was given, nobody else served the shard.
-// Then every revision up to R that changed the shard is this epoch's, or was
-// applied before the epoch began.
+// Confirm calls done with a current revision R that was requested after this call began, and whose
+// reading the lease covers. No other replica served the shard when R was read. So every write of
+// the shard up to R belongs to this epoch or was applied before it.
 func (t *tenure) Confirm(ctx context.Context, done func(ownership.Grant, error)) {
 	t.readings.get(ctx, func(g ownership.Grant, err error) {
 		if err != nil {

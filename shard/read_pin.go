@@ -35,7 +35,7 @@ func (r *Replica) Pin(ctx context.Context, generation, applied uint64, rev int64
 // Span returns the keys that the shard holds in the pin.
 func (p *Pinned) Span() keyspace.Span { return p.span }
 
-// Generation returns that of the pin's descriptor.
+// Generation returns the generation of the pin's descriptor.
 func (p *Pinned) Generation() uint64 { return p.desc.GetGeneration() }
 
 // Leases calls fn with the records of the leases that the shard holds in the pin,

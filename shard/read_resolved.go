@@ -6,18 +6,15 @@ import (
 	"github.com/kvd-io/kvd/shard/ownership"
 )
 
-// Resolve tells up to which revision every write of the shard is applied, for
-// the watch hubs. rev must have been allotted already; the answer's revision is
-// at least that.
+// Resolve returns a revision up to which every write of the shard is applied, for the watch hubs.
+// rev must already be assigned, and the result is at least rev.
 //
-// The steps are those of a linearizable read (type read) of the whole span: R is
-// asked for and its reading must be inside the read lease, so that no other
-// owner had served by then. Then everything of this tenure that had asked for a
-// revision by the time R came back must end. After that every revision of
-// the span up to R is applied at the answer's index, and none can appear later:
-// this tenure's later ones are above R, as are those of any later owner. A
-// deposed owner that resumes from a pause gets an R of today, which no lease of
-// its own covers.
+// The steps are those of a linearizable read (type read) of the whole span. Resolve requests R,
+// whose reading must be inside the read lease, so no other owner had served by then. It then waits
+// for every write of this tenure that had requested a revision when R arrived. After that, all
+// revisions of the span up to R are applied at the returned index, and later ones are above R,
+// under this or any later owner. A deposed owner that resumes from a pause gets a fresh R, which
+// its lease does not cover.
 func (r *Replica) Resolve(ctx context.Context, rev int64) (Resolved, error) {
 	t := r.tenure.Load()
 	if t == nil || !t.Serves() {

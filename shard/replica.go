@@ -23,9 +23,9 @@ type Replica struct {
 	fsm machine
 
 	store atomic.Pointer[mvcc.Store]
-	// loaded: Prepare has read the state.
+	// loaded means that Prepare has read the state.
 	loaded bool
-	// broken is why nothing can be applied any more, if so.
+	// broken is the error that stopped apply, if any.
 	broken  atomic.Pointer[error]
 	view    atomic.Pointer[shardstate.View]
 	applied appliedIndex
@@ -36,7 +36,7 @@ type Replica struct {
 	samples  samples
 	traffic  traffic
 	slow     *slowest.List[SlowWrite]
-	// slack is what merges may let leases live longer.
+	// slack limits how much merges extend leases.
 	slack  slackBudget
 	passes passCounter
 
@@ -47,7 +47,7 @@ type Replica struct {
 	changed atomic.Pointer[chan struct{}]
 }
 
-// counters count what should never happen and what operators like to see.
+// counters backs Stats.
 type counters struct {
 	revisionAlarms atomic.Uint64
 	rejected       atomic.Uint64
@@ -59,17 +59,17 @@ type counters struct {
 	expired        atomic.Uint64
 }
 
-// Stats are counts since the replica was made.
+// Stats holds counts since the replica was created.
 type Stats struct {
 	// RevisionAlarms counts writes that were rejected because their revision was
 	// not above the shard's last one. Anything but zero is a defect.
 	RevisionAlarms uint64
-	// Rejected counts all rejected commands, Resent the batches that were
-	// proposed again, Claims the ownerships of this process, Ended those of them
-	// that served and do so no more, LeaseRenewals the ReadIndexes for read leases.
+	// Rejected counts rejected commands, Resent batches that were proposed again, Claims the
+	// ownerships of this process, Ended those that served and have ended, and LeaseRenewals the
+	// ReadIndex calls for read leases.
 	Rejected, Resent, Claims, Ended, LeaseRenewals uint64
-	// RecoveredTxns counts outcomes of transactions over several shards that had to
-	// be asked for, ExpiredLatches the latches of coordinators that went silent.
+	// RecoveredTxns counts cross-shard transactions whose outcome had to be queried, and
+	// ExpiredLatches the latches of coordinators that stopped responding.
 	RecoveredTxns, ExpiredLatches uint64
 }
 
@@ -112,8 +112,7 @@ func (r *Replica) Shard() uint64 { return r.cfg.Shard }
 // ID returns the replica's id.
 func (r *Replica) ID() uint64 { return r.cfg.Replica }
 
-// Store returns the replica's store; nil before Open. After Close it answers
-// mvcc.ErrClosed.
+// Store returns the replica's store; nil before Open. After Close it returns mvcc.ErrClosed.
 func (r *Replica) Store() *mvcc.Store { return r.store.Load() }
 
 // Descriptor returns the shard's descriptor as far as this replica applied; nil
@@ -136,7 +135,7 @@ func (r *Replica) Owner() (member, epoch uint64) {
 	return o.Member, o.Epoch
 }
 
-// Phase names what the replica is doing about ownership, for people.
+// Phase is the replica's ownership state, as shown to operators.
 type Phase string
 
 // Phases of a replica.
@@ -151,17 +150,17 @@ const (
 	// PhaseUnfed: the replica joined and was fed from a log that does not hold all
 	// of the shard's data. It must be replaced.
 	PhaseUnfed Phase = "unfed"
-	// PhaseBroken: the replica's data is so damaged that it only votes.
+	// PhaseBroken: the replica's store is corrupt, so it only votes.
 	PhaseBroken Phase = "broken"
 )
 
-// Owns tells whether a replica in this phase is the owner of its shard, or is about to be.
+// Owns reports whether a replica in this phase is the owner of its shard, or is about to be.
 func (p Phase) Owns() bool { return p == PhaseClaiming || p == PhaseWaiting || p.Serves() }
 
-// Serves tells whether it is that of an owner that has begun to serve.
+// Serves reports whether a replica in this phase is an owner that has started serving.
 func (p Phase) Serves() bool { return p == PhaseServing || p == PhaseSplitting || p == PhaseMerging }
 
-// Phase returns what the replica is doing about ownership.
+// Phase returns the replica's ownership state.
 func (r *Replica) Phase() Phase {
 	t := r.tenure.Load()
 	switch {
@@ -194,8 +193,7 @@ func (r *Replica) Status() *kvdpb.ReplicaStatus {
 	return s
 }
 
-// Brief is Status without sizes and the number of keys, which take longer to find out than all
-// else.
+// Brief is Status without the sizes and the key count, which are slow to compute.
 func (r *Replica) Brief() *kvdpb.ReplicaStatus {
 	owner, epoch := r.Owner()
 	index, revision := r.Applied()
@@ -211,7 +209,7 @@ func (r *Replica) Brief() *kvdpb.ReplicaStatus {
 	}
 }
 
-// Serving tells whether this replica owns the shard and serves it.
+// Serving reports whether this replica owns the shard and serves it.
 func (r *Replica) Serving() bool {
 	t := r.tenure.Load()
 	return t != nil && t.Serves()
@@ -223,8 +221,8 @@ func (r *Replica) Applied() (index uint64, revision int64) {
 	return r.applied.Load(), r.fsm.published.Load()
 }
 
-// Do serves a request. It does not block for long: what may take long runs on
-// the workers. Done is called exactly once, possibly before Do returns.
+// Do serves a request. It does not block, because slow work runs on the workers. Done is called
+// exactly once, possibly before Do returns.
 func (r *Replica) Do(req *Request) {
 	t := r.tenure.Load()
 	if t == nil || !t.Serves() {

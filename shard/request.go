@@ -13,41 +13,39 @@ import (
 
 // Request is one etcd KV request whose keys all lie in one shard.
 type Request struct {
-	// Ctx carries the client's deadline and cancellation. They are obeyed until
-	// a write has asked for its revision, never after.
+	// Ctx carries the client's deadline and cancellation, which are honored only until a write has
+	// requested its revision.
 	Ctx context.Context
 
-	// Exactly one of these is set, with user keys, already checked as etcd checks
-	// them (package api/check). The request is not changed and must not be until Done.
+	// Exactly one of these is set. It has user keys and has passed package api/check. Neither the
+	// replica nor the caller may modify it until Done.
 	Range  *pb.RangeRequest
 	Put    *pb.PutRequest
 	Delete *pb.DeleteRangeRequest
 	Txn    *pb.TxnRequest
 	// Part is a step of a transaction over several shards.
 	Part *kvdpb.PartRequest
-	// Session, with a Part, ends when the member of its coordinator is lost; nil: that is this one.
+	// Session, for a Part, ends when the coordinator's member is lost. It is nil for a local
+	// coordinator.
 	Session context.Context
 
-	// Confirm, with Range, asks for everything but the data: the reply's Revision,
-	// Generation and Applied let a gateway read its own replica
-	// (Replica.Copy).
+	// Confirm, for a Range, requests only the reply's Revision, Generation and Applied, with which
+	// a gateway can read its own replica (Replica.Copy).
 	Confirm bool
 
-	// ReadRev, of a Range, is the current revision that the router obtained after
-	// the client's request arrived, to read at: the request is a part of a read
-	// over several shards. Zero: the owner obtains one itself.
+	// ReadRev is the revision at which to read a Range that is part of a cross-shard read. The
+	// router obtained it after the client's request arrived. If zero, the owner obtains one.
 	ReadRev int64
 	// ReadStamp is the stamp that came with ReadRev. The zero value makes the
 	// owner ask for a reading of its own, a round trip more.
 	ReadStamp ownership.Stamp
 
-	// Auth is the auth version (ownership.Stamp.AuthVersion) under which the gateway
-	// found the request to be permitted; zero: auth was off. AuthExempt is for
-	// requests that no client made. In any other version the request ends in
-	// ErrOldAuth, before it is answered or gets a revision.
+	// Auth is the auth version (ownership.Stamp.AuthVersion) under which the gateway authorized the
+	// request. It is zero if auth was off, and AuthExempt for internal requests. If the current
+	// version differs, the request fails with ErrOldAuth before it reads or gets a revision.
 	Auth uint64
 
-	// Writer is who made the request. With a Part it is who asked for the transaction.
+	// Writer identifies the client that sent the request or transaction.
 	Writer writers.Writer
 
 	// Done is called exactly once, possibly before Do returns, on whatever
@@ -55,12 +53,12 @@ type Request struct {
 	Done func(*Reply, error)
 }
 
-// checked tells whether the request was checked under the version of a stamp.
+// checked reports whether the request was checked under the version of a stamp.
 func (r *Request) checked(version uint64) bool {
 	return r.Auth == version || r.Auth == ownership.AuthExempt
 }
 
-// Reply answers a Request.
+// Reply is the result of a Request.
 type Reply struct {
 	// Exactly the response to the request's kind is set, none with Confirm.
 	// Header.Revision is set, the rest of the header is left to package api.
@@ -70,7 +68,7 @@ type Reply struct {
 	Txn    *pb.TxnResponse
 	Part   *kvdpb.PartReply
 
-	// Revision is Header.Revision: what the write got, or what was read.
+	// Revision is Header.Revision: the revision of the write or read.
 	Revision int64
 	// Applied is the raft index up to which the owner had applied when the
 	// answer was taken.

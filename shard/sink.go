@@ -17,15 +17,13 @@ type Event struct {
 	KV *mvccpb.KeyValue
 	// Tombstone says that the key was deleted.
 	Tombstone bool
-	// Sole says that no other shard has, or ever gets, a change of this revision.
+	// Sole means that no other shard has a change in this revision.
 	Sole bool
 }
 
-// Sink takes in what the replicas of a member apply (package watch implements
-// it). All calls for one shard come from one goroutine at a time, in the order
-// of the shard's log, after the batch is committed: what an event names can be
-// read from the store. A sink must not block and must not call the replica's
-// store to write.
+// Sink receives the events that a member's replicas apply. Package watch implements it. The calls
+// for one shard are serialized, in log order, and come after the batch is committed, so the events
+// can be read from the store. A sink must not block or write to the store.
 type Sink interface {
 	// Opened begins the calls for a shard, once its first entry gave it a
 	// descriptor. lastRevision is the largest revision
@@ -42,10 +40,9 @@ type Sink interface {
 	// every event of the child's span up to revision has been handed over, and
 	// later ones come from the child.
 	Split(parent, child *kvdpb.Descriptor, applied uint64, revision int64)
-	// Absorbed says that from index applied on the shard, whose descriptor is desc,
-	// holds the keys of its former right neighbour too. Every event of both up to
-	// revision is in its store; those of the neighbour were handed over for that, as
-	// far as they were.
+	// Absorbed reports that from index applied on, the shard desc also holds the keys of its former
+	// right neighbor. Its store has all events of both shards up to revision. The neighbor's events
+	// may or may not have been delivered under the neighbor's ID.
 	Absorbed(desc *kvdpb.Descriptor, applied uint64, revision int64)
 	// Closed ends the calls for a shard.
 	Closed(shard uint64)

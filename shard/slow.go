@@ -7,20 +7,19 @@ import (
 )
 
 const (
-	// slowWrites is how many slow writes a replica remembers, of the present slowSpan and of the
-	// one before. Members remember 256 of their clients' requests.
+	// slowWrites is how many slow writes a replica keeps for the current and the previous slowSpan.
 	slowWrites = 64
 	slowSpan   = 5 * time.Minute
 )
 
-// SlowWrite tells what the owner of a shard spent the time of a write on.
+// SlowWrite breaks down the latency of a write on the shard's owner.
 type SlowWrite struct {
 	Shard uint64
-	// Revision is the one that the write got: no other write of the cluster has it.
+	// Revision identifies the write in the cluster.
 	Revision int64
-	// Latched is the time until it was evaluated, which is spent on waiting for other writes of the
-	// same keys. Queued is the time until it had its revision and was proposed, and Committed the
-	// rest: a majority stored it and this replica applied it.
+	// Latched is the time until evaluation, spent waiting for other writes of the same keys. Queued
+	// is the time until the write had a revision and was proposed. Committed is the time until a
+	// quorum stored it and this replica applied it.
 	Latched, Queued, Committed time.Duration
 }
 
@@ -28,7 +27,7 @@ func newSlowWrites() *slowest.List[SlowWrite] {
 	return slowest.New[SlowWrite](slowWrites, slowSpan)
 }
 
-// noteSlow remembers the write if it is among the slowest of late.
+// noteSlow records the write if it is among the slowest recent ones.
 func (w *write) noteSlow(proposed, now time.Time) {
 	took := now.Sub(w.began)
 	if !w.first.slowWrites().Wants(took, now) {
@@ -40,5 +39,5 @@ func (w *write) noteSlow(proposed, now time.Time) {
 	}})
 }
 
-// Slowest returns the slowest writes of late that this replica has served as the owner.
+// Slowest returns the slowest recent writes that this replica served as the owner.
 func (r *Replica) Slowest(now time.Time) []slowest.Entry[SlowWrite] { return r.slow.Entries(now) }

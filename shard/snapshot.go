@@ -74,7 +74,7 @@ func (r *Replica) RecoverFromSnapshot(src io.Reader, stop <-chan struct{}) error
 	return nil
 }
 
-// restored follows a snapshot that replaced the state.
+// restored updates the in-memory state after a snapshot was installed.
 func (r *Replica) restored() {
 	t := r.tenure.Load()
 	if t == nil {
@@ -85,7 +85,7 @@ func (r *Replica) restored() {
 		t.inSnapshot(o.NextSeq, r.applied.Load())
 		return
 	}
-	// They may be part of the snapshot.
+	// The writes in flight may or may not be in the snapshot.
 	t.forsake(r.ambiguous(fmt.Errorf("ownership ended within a snapshot")))
 }
 

@@ -11,19 +11,17 @@ import (
 	"github.com/kvd-io/kvd/shard/shardstate"
 )
 
-// Split cuts the child's span off this shard, on the owner. generation is what
-// parent and child have afterwards.
+// Split splits the child's span off this shard. It must be called on the owner. generation is the
+// new generation of parent and child.
 //
-//  1. The right span is latched for writing, as a whole: whatever was using it
-//     ends first.
-//  2. The tenure freezes it: from here on it never serves it again, whatever
-//     comes of the split. Only a claim that follows directly on its own epoch
-//     and finds the split not applied shows that it never will be; then the new
-//     tenure serves the whole span.
-//  3. Split is proposed, again if need be: in one epoch it applies once.
+//  1. The whole right span is latched for writing, which waits for current requests.
+//  2. The tenure freezes that span and never serves it again. If the split did not apply before a
+//     claim that directly follows this epoch, it never will, and the new tenure serves the whole
+//     span.
+//  3. Split is proposed, with retries. It applies at most once per epoch.
 //
-// begin, which may be nil, is called between the two first steps: with an error it gives
-// the split up, from then on that goes forward.
+// begin, which may be nil, is called between steps 1 and 2. It is the last chance to abort the
+// split, by returning an error.
 //
 // An error that wraps ErrSplitAborted means that nothing was proposed and the
 // span is served as before. After any other error the split may have applied or
@@ -48,13 +46,13 @@ func (r *Replica) Split(ctx context.Context, child *kvdpb.Descriptor, generation
 			return abort(err)
 		}
 	}
-	// Under the latch of the right span no other split of this shard is under
-	// way, unless it froze another part.
+	// Under the latch of the right span no other split of this shard is in progress, unless it
+	// froze another part.
 	if err := t.freeze(c, right); err != nil {
 		t.latches.Release(guard)
 		return abort(err)
 	}
-	// Who comes now, or waited, finds the span frozen.
+	// Waiting and new requests find the span frozen.
 	t.latches.Release(guard)
 	// Without the split only a new claim thaws the span.
 	return t.proposeFrozen(ctx, "split", &kvdpb.ShardCommand{Command: &kvdpb.ShardCommand_Split{Split: c}}, func() bool {
@@ -63,7 +61,7 @@ func (r *Replica) Split(ctx context.Context, child *kvdpb.Descriptor, generation
 	})
 }
 
-// freeze stops serving the right span, if the split fits the shard as it is.
+// freeze stops serving the right span if the split is valid in the shard's current state.
 func (t *tenure) freeze(c *kvdpb.ShardSplit, right keyspace.Span) error {
 	t.freezing.Lock()
 	defer t.freezing.Unlock()
@@ -83,8 +81,8 @@ func (t *tenure) freeze(c *kvdpb.ShardSplit, right keyspace.Span) error {
 	return nil
 }
 
-// SplitDone drops the frozen span of a child that lives on its own, on the owner.
-// It returns nil also where the split is done already.
+// SplitDone drops the frozen span once the child no longer needs it. It must be called on the
+// owner, and is idempotent.
 func (r *Replica) SplitDone(ctx context.Context, child uint64) error {
 	_, epoch := r.Owner()
 	err := r.proposer.propose(ctx, &kvdpb.ShardCommand{Command: &kvdpb.ShardCommand_SplitDone{
@@ -99,11 +97,9 @@ func (r *Replica) SplitDone(ctx context.Context, child uint64) error {
 	return nil
 }
 
-// Seed makes dir the store that the pending child's replica on this member begins
-// with, durably. It does nothing where dir exists, and may be repeated at any
-// time while the split is pending: what the seed holds is a function of the
-// Split entry and of the frozen span alone. It is an error if that child's
-// split is not pending here.
+// Seed durably creates the initial store of the pending child's local replica in dir, unless dir
+// exists. It may be repeated at any time while the split is pending, because the seed depends only
+// on the Split entry and the frozen span. It fails if that child's split is not pending here.
 func (r *Replica) Seed(child uint64, dir string) error {
 	parent := r.store.Load()
 	record, err := parent.GetLocal(shardstate.StateRecord)

@@ -18,22 +18,22 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// History writes what another store did, under its revisions, while the cluster is a standby.
+// History applies the source cluster's events, with their revisions, while this cluster is a
+// standby.
 //
 // # Invariants
 //
-//  1. The shard has all that the source did to its keys up to the shard's last revision. So what is
-//     at or below that is left out, and whoever does not know what became of a request sends it
-//     again.
-//  2. To keep that true a request holds whole revisions, and all that they did to the keys of the
-//     shard. So it must cover the shard's span, and the owner must serve all of it: what is being
-//     split off would inherit the last revision without the events.
-//  3. One request is at work at a time. It has the write latch of the whole shard until it applied,
-//     so splits, hand-overs and reads wait for it as for any write.
-//  4. Under the latch the owner asks the sequencer for the present auth version, which is another
-//     one in each session of the standby, and none of those once the cluster is open. A request
-//     without events that has returned therefore proves that nothing of an earlier session can be
-//     written any more: what had begun has applied, and what begins is refused.
+//  1. The shard has all of the source's events for its keys up to its last revision. Events at or
+//     below that revision are skipped, so the caller may repeat a request whose outcome is unknown.
+//  2. To keep that true, a request holds whole revisions with all their events for the shard. So it
+//     must cover the shard's span, and the owner must serve all of it. A span that is being split
+//     off would inherit the last revision without the events.
+//  3. Only one request runs at a time. It holds the write latch of the whole shard until it is
+//     applied, so splits, hand-overs and reads wait for it as for any write.
+//  4. Under the latch, the owner checks the auth version with the sequencer. The version differs
+//     for each standby session, and again after the cutover. So an empty request that has returned
+//     proves that no earlier session can still write: its started requests have applied, and new
+//     ones are rejected.
 //
 // holder.checkLatched asserts the latch of 3. The others depend on the source, and are covered by
 // TestHistoryIsTakenOver (1), TestHistoryMustFit (2) and TestHistoryNeedsItsSession (4).
@@ -69,11 +69,11 @@ func (r *Replica) History(ctx context.Context, req *kvdpb.HistoryRequest) (*kvdp
 	return &kvdpb.HistoryAnswer{Start: w.span.Start, End: w.span.End, Revision: revision}, nil
 }
 
-// standbyWrite is what the source of a standby did to the shard's keys, on its way into the log.
+// standbyWrite is a History request in the pipeline.
 type standbyWrite struct {
 	holder
 	source *kvdpb.HistoryRequest
-	// span is the shard's when the request came.
+	// span is the shard's span when the request arrived.
 	span keyspace.Span
 }
 
@@ -140,7 +140,7 @@ func (w *standbyWrite) evaluate(ctx context.Context) error {
 	return nil
 }
 
-// fits tells why the events cannot be written to the shard as it is now.
+// fits returns an error unless the events can be written to the shard in its current state.
 func (w *standbyWrite) fits() error {
 	complete := keyspace.Span{Start: w.source.GetStart(), End: w.source.GetEnd()}
 	v := w.first.view()
@@ -148,8 +148,8 @@ func (w *standbyWrite) fits() error {
 	case !w.t.Serves():
 		return w.first.NotOwner()
 	case !v.Span.Equal(w.span) || !served.Equal(v.Span) || w.first.Level() < version.Level2:
-		// A split is under way, or was when the request came; or the log has not heard yet of the
-		// level that the cluster has.
+		// A split is or was in progress, or the shard's log has not reached the cluster's level
+		// yet.
 		return ErrSpanMoving
 	case !complete.ContainsSpan(v.Span):
 		return &WrongRangeError{Shard: w.first.cfg.Shard, Descriptors: []*kvdpb.Descriptor{v.Desc}}

@@ -119,7 +119,8 @@ func (s *historyStandby) feed(events []*kvdpb.HistoryEvent) {
 func (s *historyStandby) feedOne(i int, events []*kvdpb.HistoryEvent) {
 	all := keyspace.All()
 	for {
-		answer, err := s.nodes[i].replica.History(context.Background(), &kvdpb.HistoryRequest{Start: all.Start, End: all.End, Auth: sessionAuth, Exact: s.exact, Events: events})
+		answer, err := s.nodes[i].replica.History(context.Background(),
+			&kvdpb.HistoryRequest{Start: all.Start, End: all.End, Auth: sessionAuth, Exact: s.exact, Events: events})
 		var notOwner *NotOwnerError
 		if errors.As(err, &notOwner) || errors.Is(err, ErrSpanMoving) {
 			until(s.tb, "an owner", s.nodes[i].replica.Serving)
@@ -317,23 +318,29 @@ func TestHistoryMustFit(t *testing.T) {
 		events []*kvdpb.HistoryEvent
 		why    string
 	}{
-		"no key":                {0, []*kvdpb.HistoryEvent{{Revision: 9}}, "is empty"},
-		"revision zero":         {0, []*kvdpb.HistoryEvent{{Key: []byte("b")}}, "out of order"},
-		"backwards":             {0, []*kvdpb.HistoryEvent{{Revision: 9, Key: []byte("b"), Create: 9, Version: 1}, {Revision: 8, Key: []byte("c"), Create: 8, Version: 1}}, "out of order"},
-		"same place":            {0, []*kvdpb.HistoryEvent{{Revision: 9, Key: []byte("b"), Create: 9, Version: 1}, {Revision: 9, Key: []byte("c"), Create: 9, Version: 1}}, "out of order within"},
-		"created later":         {9, []*kvdpb.HistoryEvent{{Revision: 9, Key: []byte("b"), Create: 10, Version: 1}}, "is version 1, created at 10"},
-		"no version":            {9, []*kvdpb.HistoryEvent{{Revision: 9, Key: []byte("b"), Create: 9}}, "is version 0"},
-		"deletion of nothing":   {0, []*kvdpb.HistoryEvent{{Revision: 9, Key: []byte("b"), Deleted: true}}, "was not there"},
-		"a version is missing":  {0, []*kvdpb.HistoryEvent{{Revision: 9, Key: []byte("a"), Create: 5, Version: 3}}, "is version 3, created at 5, after version 1"},
+		"no key":        {0, []*kvdpb.HistoryEvent{{Revision: 9}}, "is empty"},
+		"revision zero": {0, []*kvdpb.HistoryEvent{{Key: []byte("b")}}, "out of order"},
+		"backwards": {0, []*kvdpb.HistoryEvent{{Revision: 9, Key: []byte("b"), Create: 9, Version: 1},
+			{Revision: 8, Key: []byte("c"), Create: 8, Version: 1}}, "out of order"},
+		"same place": {0, []*kvdpb.HistoryEvent{{Revision: 9, Key: []byte("b"), Create: 9, Version: 1},
+			{Revision: 9, Key: []byte("c"), Create: 9, Version: 1}}, "out of order within"},
+		"created later":       {9, []*kvdpb.HistoryEvent{{Revision: 9, Key: []byte("b"), Create: 10, Version: 1}}, "is version 1, created at 10"},
+		"no version":          {9, []*kvdpb.HistoryEvent{{Revision: 9, Key: []byte("b"), Create: 9}}, "is version 0"},
+		"deletion of nothing": {0, []*kvdpb.HistoryEvent{{Revision: 9, Key: []byte("b"), Deleted: true}}, "was not there"},
+		"a version is missing": {0, []*kvdpb.HistoryEvent{{Revision: 9, Key: []byte("a"), Create: 5, Version: 3}},
+			"is version 3, created at 5, after version 1"},
 		"a deletion is missing": {0, []*kvdpb.HistoryEvent{{Revision: 9, Key: []byte("a"), Create: 9, Version: 1}}, "after version 1, created at 5"},
 		"a creation is missing": {0, []*kvdpb.HistoryEvent{{Revision: 9, Key: []byte("b"), Create: 7, Version: 2}}, "was not there"},
-		"two puts":              {9, []*kvdpb.HistoryEvent{{Revision: 9, Key: []byte("b"), Create: 9, Version: 1}, {Revision: 9, Sub: 1, Key: []byte("b"), Create: 9, Version: 2}}, "is put twice"},
+		"two puts": {9, []*kvdpb.HistoryEvent{{Revision: 9, Key: []byte("b"), Create: 9, Version: 1},
+			{Revision: 9, Sub: 1, Key: []byte("b"), Create: 9, Version: 2}}, "is put twice"},
 	} {
 		_, err := eval.History(sn, c.events, c.exact)
 		var fault *eval.HistoryError
 		require.ErrorAs(t, err, &fault, name)
 		require.Contains(t, fault.Error(), c.why, name)
 	}
-	_, err = eval.History(sn, []*kvdpb.HistoryEvent{{Revision: 9, Key: []byte("b"), Create: 7, Version: 2}, {Revision: 9, Sub: 4, Key: []byte("c"), Deleted: true}}, 9)
+	_, err = eval.History(sn, []*kvdpb.HistoryEvent{
+		{Revision: 9, Key: []byte("b"), Create: 7, Version: 2}, {Revision: 9, Sub: 4, Key: []byte("c"), Deleted: true},
+	}, 9)
 	require.NoError(t, err, "where the source was compacted there are gaps")
 }

@@ -86,8 +86,8 @@ func (l *storyLeases) Expired() {
 	l.expired++
 }
 
-// The commands of stories about leases. "id" names a lease; every step is under
-// way until "result" shows its end.
+// The commands of stories about leases. "id" names a lease; every step is in progress until
+// "result" shows its end.
 func init() {
 	id := func(s *story) (id int64) { s.d.ScanArgs(s.t, "id", &id); return id }
 	for name, f := range map[string]func(*story, *kvdpb.LeaseCall){
@@ -228,7 +228,7 @@ func init() {
 	}
 }
 
-// caughtUp tells whether a node has applied all that is committed.
+// caughtUp reports whether a node has applied all that is committed.
 func (n *fakeNode) caughtUp() bool {
 	n.g.mu.Lock()
 	committed := n.g.mu.committed

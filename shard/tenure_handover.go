@@ -11,35 +11,32 @@ import (
 )
 
 const (
-	// transferRetry is how long a request to lead may take before it is made
-	// again; it is not guaranteed to arrive. handOverPatience bounds the whole.
-	transferRetry    = 300 * time.Millisecond
-	handOverPatience = 2 * time.Second
-	// txnGrace is how long a hand-over waits for coordinators that hold latches here and have
-	// nothing prepared. They begin anew, which costs them less than a shard that stands still for
-	// one of them costs the others.
+	// transferRetry is the interval between leadership transfer requests, which may be lost.
+	// handOverTimeout limits the whole hand-over.
+	transferRetry   = 300 * time.Millisecond
+	handOverTimeout = 2 * time.Second
+	// txnGrace is how long a hand-over waits for coordinators that hold latches here but have not
+	// prepared. Restarting those transactions is cheaper than stalling the shard for them.
 	txnGrace = 100 * time.Millisecond
 )
 
-// Release hands the shard over in an orderly way, so that the next owner need
-// not wait: the tenure takes in nothing new, what it has admitted is finished,
-// reads stop, and only then Release is proposed. Whatever comes of it, this
-// process never serves again in the epoch. Then replica to is asked to lead. If
-// leadership does not move in a while, this replica claims again and Release
-// fails. With to zero it returns once Release has applied, and leaves the shard
-// to whoever claims it. It does nothing where this replica does not serve.
+// Release hands the shard over gracefully, so that the next owner needs no wait-out. The tenure
+// stops admitting requests, finishes the admitted ones, stops reads, and only then proposes
+// Release. Whatever the outcome, this process never serves again in the epoch. Leadership is then
+// transferred to replica to. If that times out, this replica claims again and Release fails. If to
+// is zero, Release returns once it is applied, and any replica may claim the shard. It does nothing
+// unless this replica serves.
 //
-// A replica that has not applied what it knows to be committed ignores the request
-// to lead, and its leader then refuses to make another one for an election
-// timeout. So before it is made, caughtUp, unless it is nil, waits until replica to
-// has applied a raft index; if it returns false, the request is made all the same.
+// A replica ignores a leadership transfer while it has unapplied committed entries, and the leader
+// then rejects another transfer for an election timeout. So caughtUp, if not nil, first waits until
+// replica to has applied a raft index. The transfer is attempted even if it returns false.
 func (r *Replica) Release(ctx context.Context, to uint64, caughtUp func(ctx context.Context, index uint64) bool) error {
 	t := r.tenure.Load()
 	if t == nil || !t.Serves() {
 		return nil
 	}
 	if _, err := t.lessor.Drain(ctx, 0); err != nil {
-		// Their next owner counts from the checkpoints before.
+		// The next owner will count from the earlier checkpoints.
 		r.log.Info("leases could not be checkpointed before the hand-over", zap.Error(err))
 	}
 	hurry := time.AfterFunc(r.cfg.scaled(txnGrace), t.parts.dismiss)

@@ -12,7 +12,7 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// What a tenure is to its parts. pipeline.Tenure and lessor.Tenure say what the methods mean.
+// These methods implement pipeline.Tenure and lessor.Tenure, which document them.
 
 func (t *tenure) Level() version.Level                 { return t.r.Level() }
 func (t *tenure) Served() keyspace.Span                { return *t.served.Load() }
@@ -22,7 +22,7 @@ func (t *tenure) Propose(cmd []byte) (Proposal, error) { return t.cfg.Raft.Propo
 func (t *tenure) Observe(s ownership.Stamp)            { t.readLease.observe(s) }
 func (t *tenure) Resent()                              { t.counters.resent.Add(1) }
 
-// What its parts may know of the replica.
+// Accessors of the replica, for the tenure's components.
 
 func (t *tenure) store() *mvcc.Store                   { return t.r.store.Load() }
 func (t *tenure) view() *shardstate.View               { return t.r.view.Load() }

@@ -9,17 +9,15 @@ import (
 	"github.com/kvd-io/kvd/internal/tracing"
 )
 
-// writeTrace notes when a sampled write passed its stations. Its spans are made
-// when it is answered, which may happen on another goroutine and before the write
-// has come to its end.
+// writeTrace records when a sampled write passed each stage. Its spans are created with the
+// response, which may be sent on another goroutine and before the write has finished.
 type writeTrace struct {
 	began time.Time
 	// evaluating, queued and applying are in nanoseconds after began; 0 is not yet.
 	evaluating, queued, applying atomic.Int64
 }
 
-// newWriteTrace returns nil, on which everything is without effect, for a write
-// whose spans are not wanted.
+// newWriteTrace returns nil for a write that is not traced. All methods accept a nil receiver.
 func newWriteTrace(req *Request) *writeTrace {
 	if !tracing.Sampled(req.Ctx) {
 		return nil

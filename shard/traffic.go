@@ -8,11 +8,11 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// leastMeasured is the shortest time that rates are computed over.
-const leastMeasured = time.Second
+// minRateInterval is the shortest interval over which rates are computed.
+const minRateInterval = time.Second
 
-// traffic counts the requests that a replica serves as the owner. No request reads a clock: rates
-// come from the counts that Measure takes note of now and then.
+// traffic counts the requests that a replica serves as the owner. Requests do not read a clock.
+// Rates come from the periodic samples of Measure.
 type traffic struct {
 	reads, writes atomic.Int64
 	rates         atomic.Pointer[kvdpb.Traffic]
@@ -24,14 +24,14 @@ type traffic struct {
 	}
 }
 
-// Measure takes note of what the replica has served up to now, which Traffic is computed from.
+// Measure samples the request counters for Traffic.
 func (r *Replica) Measure(now time.Time) { r.traffic.measure(now) }
 
 func (t *traffic) measure(now time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	past := now.Sub(t.mu.at)
-	if past < leastMeasured {
+	if past < minRateInterval {
 		return
 	}
 	reads, writes := t.reads.Load(), t.writes.Load()
@@ -43,6 +43,6 @@ func (t *traffic) measure(now time.Time) {
 	t.mu.at, t.mu.reads, t.mu.writes = now, reads, writes
 }
 
-// Traffic is how many requests a second the replica served as the owner between the last two
-// measures; nil before the second. It must not be changed.
+// Traffic returns the requests per second that the replica served as the owner between the last two
+// calls of Measure, or nil before the second call. The caller must not modify the result.
 func (r *Replica) Traffic() *kvdpb.Traffic { return r.traffic.rates.Load() }

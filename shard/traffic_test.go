@@ -15,7 +15,7 @@ func TestTraffic(t *testing.T) {
 	require.Nil(t, x.rates.Load(), "one count is no rate")
 	x.reads.Add(30)
 	x.writes.Add(10)
-	x.measure(begin.Add(leastMeasured / 2))
+	x.measure(begin.Add(minRateInterval / 2))
 	require.Nil(t, x.rates.Load(), "too short to tell")
 	x.measure(begin.Add(2 * time.Second))
 	require.InDelta(t, 15, x.rates.Load().Reads, 0.001)

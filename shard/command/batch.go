@@ -9,11 +9,10 @@ import (
 	"github.com/kvd-io/kvd/mvcc"
 )
 
-// Version1 is the first byte of a batch, Version2 of one that holds commits of
-// transactions over several shards, Version3 of one that holds the history of another
-// store. Version4 says who wrote, and then holds a batch of one of the earlier versions. Version5
-// precedes a batch of an earlier version that holds bulk deletes. As protobuf tags they would be
-// field 0, which does not exist.
+// Version1 is the first byte of a batch, Version2 of one that holds commits of transactions over
+// several shards, Version3 of one that holds a standby's history. Version4 lists the writers, and
+// then holds a batch of one of the earlier versions. Version5 precedes a batch of an earlier
+// version that holds bulk deletes. As protobuf tags they would be field 0, which does not exist.
 const (
 	Version1 = 0x01
 	Version2 = 0x02
@@ -35,14 +34,14 @@ type Batch struct {
 	Epoch, Seq uint64
 	// Txns in increasing order of their revisions.
 	Txns []Txn
-	// History says that the writes are those of another store, under its revisions: all effects
-	// have numbers, and there may be gaps before them.
+	// History means that the writes come from a standby's source, with its revisions. All effects
+	// are numbered, and the numbers may have gaps.
 	History bool
 
 	// effects backs the Effects of decoded transactions.
 	effects []mvcc.Effect
 	subs    []int64
-	// runs are who wrote the transactions, one after another.
+	// runs holds the writers of the transactions, run-length encoded.
 	runs []run
 }
 
@@ -55,7 +54,7 @@ type Txn struct {
 	// within the whole transaction, and in a history; elsewhere they are numbered from 0.
 	Record []byte
 	Subs   []int64
-	// Writer names who wrote it, in the encoding of package writers; nil if that is not known.
+	// Writer identifies the client, encoded by package writers. It is nil if unknown.
 	Writer []byte
 }
 
@@ -74,7 +73,7 @@ const (
 	flagDetach
 	// flagEnded: the put that a deletion ends follows. Since level 1.
 	flagEnded
-	// flagGap stands in histories only.
+	// flagGap is allowed only in a history.
 	flagGap
 	// flagBulk marks a bulk delete. It is allowed after Version5 only.
 	flagBulk
@@ -82,7 +81,7 @@ const (
 	flagsKnown = flagTombstone | flagCreate | flagLease | flagDetach | flagEnded
 )
 
-// Sizes from below, which bound what a decoder allocates.
+// Minimum encoded sizes, which limit what a decoder allocates.
 const (
 	minTxnSize    = 2
 	minEffectSize = 3
@@ -266,7 +265,7 @@ func (b *Batch) Decode(cmd []byte) error {
 				b.subs = append(b.subs, d.int64())
 			}
 		}
-		// b.effects may still move: only the length is meant here.
+		// b.effects may still be reallocated, so only the length matters here.
 		b.Txns = append(b.Txns, Txn{Revision: last, Effects: b.effects[first:], Record: record})
 	}
 	if d.err == nil && len(d.rest) > 0 {
@@ -292,7 +291,7 @@ func (b *Batch) Decode(cmd []byte) error {
 	return nil
 }
 
-// Forget drops what the batch points to and keeps its slices for use again.
+// Forget clears the batch's references and keeps its slices for reuse.
 func (b *Batch) Forget() {
 	clear(b.Txns)
 	clear(b.effects)
@@ -300,7 +299,7 @@ func (b *Batch) Forget() {
 	b.Txns, b.effects, b.subs, b.runs = b.Txns[:0], b.effects[:0], b.subs[:0], b.runs[:0]
 }
 
-// decoder takes a command apart; after the first error it yields zeros.
+// decoder parses a command. After the first error it returns zeros.
 type decoder struct {
 	rest []byte
 	// gaps and bulk allow flagGap and flagBulk.

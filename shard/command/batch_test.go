@@ -215,8 +215,9 @@ func TestWritersSurviveEncoding(t *testing.T) {
 			require.ErrorIs(t, got.Decode(cmd[:n]), ErrMalformed, "cut at %d", n)
 		}
 		for name, runs := range map[string][]byte{
-			"too few": {1, 2, 1, 'w'}, "too many": {1, 4, 1, 'w'}, "none": {2, 3, 0, 0, 0}, "overflow": {1, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 1, 0},
-			"twice": {0, Version4, 0},
+			"too few": {1, 2, 1, 'w'}, "too many": {1, 4, 1, 'w'}, "none": {2, 3, 0, 0, 0},
+			"overflow": {1, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 1, 0},
+			"twice":    {0, Version4, 0},
 		} {
 			require.ErrorIs(t, got.Decode(append(append([]byte{Version4}, runs...), plain...)), ErrMalformed, name)
 		}

@@ -15,7 +15,7 @@ type run struct {
 // minRunSize is the least that a run takes.
 const minRunSize = 2
 
-// findRuns notes who wrote the transactions; nothing if that is not known of any.
+// findRuns computes the runs of writers. There are none if no writer is known.
 func (b *Batch) findRuns() {
 	b.runs = b.runs[:0]
 	known := false
@@ -73,8 +73,8 @@ func (b *Batch) decodeRuns(cmd []byte) (rest []byte, err error) {
 	return d.rest, d.err
 }
 
-// nameWriters gives the transactions their writers. It tells whether there is one for each, where
-// there are any.
+// nameWriters assigns the writers to the transactions. It returns false if there are runs but they
+// do not match the transactions.
 func (b *Batch) nameWriters() bool {
 	at := 0
 	for _, r := range b.runs {

@@ -25,7 +25,7 @@ type Reader interface {
 // Attacher is a Reader that knows the leases that keys can be attached to now.
 // Without it there are none.
 type Attacher interface {
-	// Attachable tells whether a put may attach key to the lease.
+	// Attachable reports whether a put may attach key to the lease.
 	Attachable(lease int64, key []byte) bool
 }
 
@@ -50,7 +50,7 @@ func (b Bounds) check(rev int64) error {
 	return nil
 }
 
-// Result is an evaluated request: what it does and what it answers.
+// Result is an evaluated request: its effects and its response.
 type Result struct {
 	// Effects in the order in which the request makes them; none means that
 	// the request is a read.
@@ -69,9 +69,8 @@ type Result struct {
 	own []*mvccpb.KeyValue
 }
 
-// pending stands for the revision that the request will get, in values that it
-// wrote itself. It is larger than any, as that revision is larger than those of
-// all other values that the request sees, so filters and sorting come out right.
+// pending is a placeholder for the request's revision in the values that it wrote. Like the real
+// revision, it is larger than any other that the request sees, so filters and sorting work.
 const pending = math.MaxInt64
 
 // Finish fills in the revisions: rev is the one allotted to the effects or,
@@ -140,8 +139,8 @@ func DeleteRange(ctx context.Context, r Reader, req *pb.DeleteRangeRequest) (*Re
 	return res, nil
 }
 
-// NeedsBounds tells whether a transaction names revisions, so that its
-// evaluation depends on the current and the compaction revision.
+// NeedsBounds reports whether a transaction names revisions, so that its evaluation depends on the
+// current and the compaction revision.
 func NeedsBounds(req *pb.TxnRequest) bool {
 	for _, ops := range [][]*pb.RequestOp{req.Success, req.Failure} {
 		for _, op := range ops {

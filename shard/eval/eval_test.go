@@ -253,7 +253,8 @@ func TestCompares(t *testing.T) {
 		{versionIs("nokey", 0), true},
 		{versionIs("a", 2), false},
 		{&pb.Compare{Key: []byte("b"), Target: pb.Compare_MOD, Result: pb.Compare_GREATER, TargetUnion: &pb.Compare_ModRevision{ModRevision: 2}}, true},
-		{&pb.Compare{Key: []byte("b"), Target: pb.Compare_CREATE, Result: pb.Compare_NOT_EQUAL, TargetUnion: &pb.Compare_CreateRevision{CreateRevision: 3}}, false},
+		{&pb.Compare{Key: []byte("b"), Target: pb.Compare_CREATE, Result: pb.Compare_NOT_EQUAL,
+			TargetUnion: &pb.Compare_CreateRevision{CreateRevision: 3}}, false},
 		{&pb.Compare{Key: []byte("b"), Target: pb.Compare_LEASE, TargetUnion: &pb.Compare_Lease{}}, true},
 	} {
 		resp := mustTxn(t, h, &pb.TxnRequest{Compare: []*pb.Compare{c.compare}})
@@ -277,7 +278,8 @@ func TestTxnChecksComeFirst(t *testing.T) {
 		_, err := Txn(t.Context(), h, req, Bounds{Current: h.rev(), Compact: 2})
 		require.Equal(t, c.want, err)
 	}
-	require.True(t, NeedsBounds(&pb.TxnRequest{Failure: []*pb.RequestOp{opTxn(&pb.TxnRequest{Success: []*pb.RequestOp{opRange(&pb.RangeRequest{Revision: 1})}})}}))
+	require.True(t,
+		NeedsBounds(&pb.TxnRequest{Failure: []*pb.RequestOp{opTxn(&pb.TxnRequest{Success: []*pb.RequestOp{opRange(&pb.RangeRequest{Revision: 1})}})}}))
 	require.False(t, NeedsBounds(&pb.TxnRequest{Success: []*pb.RequestOp{opRange(&pb.RangeRequest{})}}))
 }
 
@@ -380,7 +382,8 @@ func TestRangeAgainstTwin(t *testing.T) {
 		var want []*mvccpb.KeyValue
 		for _, kv := range all {
 			if (req.MinModRevision == 0 || kv.ModRevision >= req.MinModRevision) && (req.MaxModRevision == 0 || kv.ModRevision <= req.MaxModRevision) &&
-				(req.MinCreateRevision == 0 || kv.CreateRevision >= req.MinCreateRevision) && (req.MaxCreateRevision == 0 || kv.CreateRevision <= req.MaxCreateRevision) {
+				(req.MinCreateRevision == 0 || kv.CreateRevision >= req.MinCreateRevision) &&
+				(req.MaxCreateRevision == 0 || kv.CreateRevision <= req.MaxCreateRevision) {
 				want = append(want, kv)
 			}
 		}

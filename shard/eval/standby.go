@@ -12,7 +12,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// Past is what one revision of another store did.
+// Past is one revision of a standby's source.
 type Past struct {
 	Revision int64
 	Effects  []mvcc.Effect
@@ -20,8 +20,8 @@ type Past struct {
 	Subs []int64
 }
 
-// HistoryError says that an event of another store cannot have happened to the state that it meets:
-// something before it is missing or differs, or the event itself is malformed.
+// HistoryError means that an event from a standby's source does not match the local state. An
+// earlier event is missing or different, or the event is malformed.
 type HistoryError struct {
 	Revision int64
 	Key      []byte
@@ -33,14 +33,14 @@ func (e *HistoryError) Error() string {
 		e.Revision, e.Key[:min(len(e.Key), 256)], e.Why)
 }
 
-// GRPCStatus is what a client is told.
+// GRPCStatus returns the status for the client.
 func (e *HistoryError) GRPCStatus() *status.Status {
 	return status.New(codes.FailedPrecondition, "kvd: "+e.Error())
 }
 
-// History turns what another store did, in its order, into effects on the newest state of r. Up to
-// revision exact the history may have gaps, since it was compacted there. After that each event
-// must follow from the state before it, which makes taking a history over a check of what is here.
+// History converts the ordered events of a standby's source into effects on the newest state of r.
+// Up to revision exact, the history may have gaps from compaction. Each later event must follow
+// from the state before it, which also verifies the local data.
 func History(r Reader, events []*kvdpb.HistoryEvent, exact int64) ([]Past, error) {
 	h := pastRun{reader: r, exact: exact, heads: make(map[string]pastHead, len(events))}
 	for _, e := range events {
@@ -51,7 +51,7 @@ func History(r Reader, events []*kvdpb.HistoryEvent, exact int64) ([]Past, error
 	return h.past, nil
 }
 
-// pastRun is the run of a History.
+// pastRun is the state of one call of History.
 type pastRun struct {
 	reader Reader
 	exact  int64

@@ -1,6 +1,6 @@
 package latch
 
-// Status is what an attempt to acquire or to wait came to.
+// Status is the result of Acquire or WaitWriters.
 type Status uint8
 
 const (
@@ -58,8 +58,7 @@ type point struct {
 	refs int
 	// holder is the guard that holds the key for writing.
 	holder *Guard
-	// last is the writer that came last, held or waiting; readers are the
-	// unreleased readers that came after it.
+	// last is the most recent writer, held or waiting. readers are the unreleased readers after it.
 	last    *Guard
 	readers []*Guard
 }

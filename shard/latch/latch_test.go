@@ -193,7 +193,7 @@ func (t *twin) remove(r *twinRequest) {
 	}
 }
 
-// twinWait is a WaitWriters under way.
+// twinWait is a WaitWriters in progress.
 type twinWait struct {
 	recorder
 	holders map[*twinRequest]bool

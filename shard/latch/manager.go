@@ -42,7 +42,7 @@ type Manager struct {
 
 const (
 	treeDegree = 16
-	// maxFree bounds the points kept for use again.
+	// maxFree limits the points that are kept for reuse.
 	maxFree = 1024
 )
 
@@ -124,8 +124,8 @@ func (m *Manager) WaitWriters(g *Guard, spans []keyspace.Span, w Waiter) Status 
 	return Queued
 }
 
-// HasWriter tells whether some guard holds a write latch that overlaps span. A
-// closed manager does not know any more and says yes.
+// HasWriter reports whether some guard holds a write latch that overlaps span. A closed manager
+// returns true.
 func (m *Manager) HasWriter(span keyspace.Span) bool {
 	if m.writers.Load() == 0 {
 		return false
@@ -140,10 +140,9 @@ func (m *Manager) HasWriter(span keyspace.Span) bool {
 	return found
 }
 
-// Cancel gives up a guard that is waiting and tells whether it was: then the
-// waiter is not called any more, and g must not be used again. Otherwise
-// nothing changes: the guard holds its latches, its waiter being called or
-// about to be, or it was closed.
+// Cancel removes a waiting guard and reports whether it was waiting. If so, its waiter is not
+// called, and g must not be reused. Otherwise nothing changes: the guard holds its latches and its
+// waiter is called, or the manager was closed.
 func (m *Manager) Cancel(g *Guard) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -15,12 +15,12 @@ import (
 type split struct {
 	shard uint64
 	key   []byte
-	// ctx is the call's, until the point of no return also CancelSplits ends it.
+	// ctx is the caller's context. Until the point of no return, CancelSplits also cancels it.
 	ctx    context.Context
 	cancel context.CancelCauseFunc
 }
 
-// reason is why a split failed with an error: because it was cancelled, if it was.
+// reason returns the cancellation cause if the split was canceled, and otherwise err.
 func (s *split) reason(err error) error {
 	if cause := context.Cause(s.ctx); status.Code(cause) == codes.FailedPrecondition {
 		return cause
@@ -44,8 +44,7 @@ func (m *Manager) endSplit(s *split) {
 	s.cancel(nil)
 }
 
-// passSplit takes a split past the point from which on it goes forward. It fails if the
-// split was cancelled before.
+// passSplit moves a split past the point of no return. It fails if the split was canceled.
 func (m *Manager) passSplit(s *split) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -56,10 +55,9 @@ func (m *Manager) passSplit(s *split) error {
 	return nil
 }
 
-// CancelSplits ends the splits of a shard that this process has begun, or that wait for
-// an earlier one, as long as nothing of them was logged, and returns the encoded
-// keys at which the shard is not split any more, in order. What was reserved for them is
-// given up as after a crash.
+// CancelSplits cancels this process's running and queued splits of a shard that have not been
+// logged yet. It returns their encoded split keys, in order. Their reservations are released as
+// after a crash.
 func (m *Manager) CancelSplits(shard uint64) (keys [][]byte) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -34,21 +34,20 @@ type Placement interface {
 	Shards() []*kvdpb.Descriptor
 	// Sequencer is the member that is the sequencer, zero if unknown.
 	Sequencer() uint64
-	// OwnersFollow tells whether ownerships move to the sequencer's member.
+	// OwnersFollow reports whether ownerships move to the sequencer's member.
 	OwnersFollow() bool
-	// Corrupt tells whether a member's replica of a shard was found to differ from the
-	// others. It is cheap where none was.
+	// Corrupt reports whether a member's replica of a shard has diverged. It is cheap if none has.
 	Corrupt(shard, member uint64) bool
 	// Compacted is the cluster's compaction revision.
 	Compacted() int64
-	// Update has a command applied. It fails with the rejection's reason.
+	// Update proposes a command and waits until it is applied. A rejection is returned as an error.
 	Update(ctx context.Context, cmd *kvdpb.PlacementCommand) (*kvdpb.PlacementResult, error)
 	// Barrier returns once this member has applied every change that was
 	// finished when it was called.
 	Barrier(ctx context.Context) error
 }
 
-// Config is what a Manager is made of.
+// Config configures a Manager.
 type Config struct {
 	Member, Incarnation uint64
 	// Dir holds the replicas' stores.
@@ -59,38 +58,38 @@ type Config struct {
 	Placement Placement
 	Sequencer ownership.Sequencer
 	Sink      shard.Sink
-	// Txns finishes transactions over several shards whose coordinator does not.
+	// Txns finishes cross-shard transactions whose coordinator has failed.
 	Txns   shard.TxnResolver
 	Limits shard.Limits
 	Leases shard.Leases
-	// Heads is where owners remember their keys, if several managers share that.
+	// Heads is the key metadata cache, if several managers share one.
 	Heads *shard.Heads
-	// Standby tells whether the cluster is a standby, or was closed for one, so that no lease may
-	// end here; nil for never.
+	// Standby reports whether lease expiry is suspended (see shard.Config). It may be nil.
 	Standby func() bool
 	// Level is the cluster's level; nil for the newest that this build knows.
 	Level func() version.Level
-	// Alive tells whether another member is connected; nil for always.
+	// Alive reports whether another member is connected. If nil, all are.
 	Alive func(member uint64) bool
-	// Leaves tells whether another member has said that it is stopping: no shard is
-	// handed to it. Nil for never.
+	// Leaves reports whether another member has announced that it is stopping, so that no shard is
+	// handed to it. It may be nil.
 	Leaves func(member uint64) bool
-	// Strained tells whether raft is so far behind that a hand-over would fail, and leave its shard
-	// without an owner for a while. Those that can wait do. Nil for never.
+	// Strained reports whether raft is so overloaded that a hand-over would fail and leave the
+	// shard without an owner. Hand-overs that are not urgent wait. It may be nil.
 	Strained func() bool
 	// Fitness reports which members are able to own shards; nil for all.
 	Fitness Fitness
 	// Ask asks a member what its replica of a shard reports.
 	Ask func(ctx context.Context, member, shard uint64) (*kvdpb.ReplicaStatus, error)
-	// Fencing is told when a replica here is fenced because its data is damaged, and when it is no
-	// more; nil for nobody. It must not block.
+	// Fencing is called when a local replica is fenced because of corruption, and when the fence
+	// ends. It may be nil and must not block.
 	Fencing func(shard uint64)
-	// Room returns an error if one of some members cannot take a further shard; nil for never.
+	// Room returns an error if one of the members lacks the capacity for another shard. It may be
+	// nil.
 	Room func(ctx context.Context, members []uint64) error
-	// Seeds bounds the stores of new shards that are made at a time; defaultSeeds when zero.
+	// Seeds limits how many stores of new shards are created concurrently. Zero means defaultSeeds.
 	Seeds int
-	// Changed is told of each shard with a replica here that has another owner, or none.
-	// It must not block.
+	// Changed is called when a shard with a local replica changes or loses its owner. It must not
+	// block.
 	Changed func(shard uint64)
 	// Election is raft's election timeout, which protocol timeouts grow with. Zero means the
 	// default.
@@ -98,7 +97,7 @@ type Config struct {
 	Logger   *zap.Logger
 }
 
-// defaultSeeds is more than are ever made at a time in earnest.
+// defaultSeeds is above the concurrency seen in practice.
 const defaultSeeds = 64
 
 // scaled adapts a timeout to the election timeout.

@@ -10,48 +10,46 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/kvd-io/kvd/internal/notify"
 	"github.com/kvd-io/kvd/multiraft"
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard"
 )
 
-// A replica whose store is damaged is replaced without being asked for: this member has placement
-// rebuild it, which takes a majority of the others that is alive. Until the others can do without
-// it the replica goes on as far as it can. One that cannot apply its log (shard.Replica.Broken)
-// still votes, for the log is whole, and gives the lead away: so damage costs no group its quorum.
+// A corrupt replica is replaced automatically: this member asks placement to rebuild it, which
+// needs a quorum of the other replicas. Until then the replica keeps working as far as it can. A
+// replica that cannot apply its log (shard.Replica.Broken) transfers its leadership but still
+// votes, because its log is intact. So corruption never costs a group its quorum.
 //
-// Nothing about damage is kept on the disk. A member that starts again opens the store anew, and
-// finds what is wrong with it anew.
+// Corruption is not recorded on disk. After a restart, the member detects it again.
 
-// damage is what is known of a damaged replica.
+// damage is the state of a corrupt replica.
 type damage struct {
 	err error
-	// seen: others were told that the replica is fenced. It belongs to the goroutine that looks at
-	// all shards.
+	// seen means that Config.Fencing was called. Only the manager's main goroutine uses it.
 	seen bool
 	// again is when the next step may begin, in Unix nanoseconds.
 	again atomic.Int64
-	// said is what was logged last: trying goes on for as long as it takes. It belongs to the step
-	// that is under way.
+	// said is the last logged reason, which avoids repeats while the step is retried. Only the
+	// running step uses it.
 	said string
-	// tries counts the replicas that were asked to lead instead, likewise.
+	// tries counts leadership transfer attempts. Only the running step uses it.
 	tries int
 }
 
 func (d *damage) pause(wait time.Duration) { d.again.Store(time.Now().Add(wait).UnixNano()) }
 
 const (
-	// repairPause is the pause after a try to have a replica replaced that was refused.
+	// repairPause is the delay after placement has rejected a replacement.
 	repairPause = 200 * time.Millisecond
-	// repairFirst and repairMost are how long a replica has to wait to be replaced if its
-	// predecessor on this member was, too: a disk that loses one store after the other must not
-	// keep the others busy.
-	repairFirst = 10 * time.Second
-	repairMost  = 10 * time.Minute
+	// repairFirst and maxRepairDelay bound the backoff between replacements of a shard's replica on
+	// this member, so that a failing disk does not keep the other members busy.
+	repairFirst    = 10 * time.Second
+	maxRepairDelay = 10 * time.Minute
 )
 
-// Harm takes in that the store in a directory below Config.Dir is damaged. It does not block, and
+// Harm reports that the store in a directory below Config.Dir is corrupt. It does not block, and
 // may be called with any lock held.
 func (m *Manager) Harm(dir string, err error) {
 	if p, ok := replicaOf(filepath.Base(dir)); ok && m.disk.store(p.shard, p.replica) == dir {
@@ -64,13 +62,10 @@ func (m *Manager) harm(p replicaID, err error) {
 		return
 	}
 	m.anyDamage.Store(true)
-	select {
-	case m.wake <- struct{}{}:
-	default:
-	}
+	notify.Wake(m.wake)
 }
 
-// Harmed tells whether this member's replica of a shard is known to be damaged.
+// Harmed reports whether this member's replica of a shard is known to be damaged.
 func (m *Manager) Harmed(id uint64) bool {
 	if !m.anyDamage.Load() {
 		return false
@@ -92,11 +87,11 @@ func (m *Manager) Damaged() int {
 	return n
 }
 
-// Fenced tells whether this member's replica of a shard is damaged, and others can serve in its
+// Fenced reports whether this member's replica of a shard is damaged, and others can serve in its
 // place.
 func (m *Manager) Fenced(id uint64) bool { return m.Harmed(id) && m.spared(id) }
 
-// spared tells whether more than half of the other voters of a shard are there.
+// spared reports whether more than half of a shard's other voters are alive.
 func (m *Manager) spared(id uint64) bool {
 	rest, up := 0, 0
 	for _, r := range m.described(id).GetReplicas() {
@@ -111,7 +106,7 @@ func (m *Manager) spared(id uint64) bool {
 	return up > rest/2
 }
 
-// repair has damaged replicas replaced.
+// repair starts the replacement of corrupt replicas.
 func (m *Manager) repair(now time.Time) {
 	if !m.anyDamage.Load() {
 		return
@@ -136,17 +131,17 @@ func (m *Manager) repair(now time.Time) {
 	})
 }
 
-// leaves tells whether a replica is on its way out, and needs no more help.
+// leaves reports whether a replica is already being removed or rebuilt.
 func leaves(r *kvdpb.Replica) bool { return r.Leaving || r.Rebuild && !r.Joining }
 
-// leadsBroken tells whether a replica that applies nothing any more leads its group.
+// leadsBroken reports whether a broken replica is its group's leader.
 func (m *Manager) leadsBroken(p replicaID) bool {
 	l := (*m.replicas.Load())[p.shard]
 	return l != nil && l.replica == p.replica && l.Broken() != nil && l.Leads()
 }
 
-// replace gives the lead of a broken replica away, and has placement replace one that is damaged,
-// if that is not under way.
+// replace transfers a broken replica's leadership, and asks placement to replace a corrupt replica
+// unless that is in progress.
 func (m *Manager) replace(ctx context.Context, p replicaID, d *damage) {
 	d.pause(repairPause)
 	desc := m.described(p.shard)
@@ -154,7 +149,7 @@ func (m *Manager) replace(ctx context.Context, p replicaID, d *damage) {
 	if r == nil {
 		return
 	}
-	if all := m.heirs(desc); m.leadsBroken(p) && len(all) > 0 {
+	if all := m.successors(desc); m.leadsBroken(p) && len(all) > 0 {
 		d.tries++
 		to := all[d.tries%len(all)]
 		if err := (*m.replicas.Load())[p.shard].StepDown(ctx, to.Replica); err != nil {
@@ -175,7 +170,7 @@ func (m *Manager) replace(ctx context.Context, p replicaID, d *damage) {
 		return
 	}
 	if desc.PreferredOwner == m.cfg.Member {
-		// Others would hand the shard over to this member again and again.
+		// Otherwise the other members would keep handing the shard back to this one.
 		if err := m.update(ctx, &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_PreferOwner{
 			PreferOwner: &kvdpb.PreferOwner{Shard: p.shard}}}); err != nil {
 			m.say(p, d, "a damaged replica is still the preferred owner of its shard", err)
@@ -191,8 +186,8 @@ func (m *Manager) replace(ctx context.Context, p replicaID, d *damage) {
 		zap.String("dir", m.disk.store(p.shard, p.replica)), zap.NamedError("damage", d.err))
 }
 
-// replacement is the command that gets rid of a replica. One that just joins, or that never got its
-// share of a split, cannot be rebuilt: it leaves, and the shard is given another one as always.
+// replacement returns the command that replaces a replica. A replica that is still joining, or that
+// never got its seed, cannot be rebuilt. It is removed, and the scheduler adds a new one.
 func replacement(d *kvdpb.Descriptor, r *kvdpb.Replica, member uint64) *kvdpb.PlacementCommand {
 	if r.Joining || d.Parent != 0 && !slices.Contains(d.Seeded, member) {
 		return &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_RemoveReplica{
@@ -202,7 +197,7 @@ func replacement(d *kvdpb.Descriptor, r *kvdpb.Replica, member uint64) *kvdpb.Pl
 		RebuildReplica: &kvdpb.RebuildReplica{Shard: d.Shard, Config: d.Config, Replica: r.Replica}}}
 }
 
-// say logs what keeps a damaged replica from being replaced, when that changes.
+// say logs why a corrupt replica cannot be replaced, when the reason changes.
 func (m *Manager) say(p replicaID, d *damage, what string, err error) {
 	said := what
 	if err != nil {
@@ -226,22 +221,22 @@ func (m *Manager) noteRepair(id uint64, now time.Time) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	r := &m.recordLocked(id).repaired
-	if now.Sub(r.last) > 2*repairMost {
+	if now.Sub(r.last) > 2*maxRepairDelay {
 		r.n = 0
 	}
 	r.n, r.last = r.n+1, now
 }
 
-// waitsFor is how long a shard's replica has to wait until it may be replaced once more.
+// waitsFor returns the remaining backoff before a shard's replica may be replaced again.
 func (m *Manager) waitsFor(id uint64, now time.Time) time.Duration {
 	r := m.remembered(id).repaired
 	if r.n == 0 {
 		return 0
 	}
-	return r.last.Add(min(repairFirst<<min(r.n-1, 16), repairMost)).Sub(now)
+	return r.last.Add(min(repairFirst<<min(r.n-1, 16), maxRepairDelay)).Sub(now)
 }
 
-// lose publishes a replica that cannot be started, so that it says why.
+// lose publishes a replica that failed to start, so that its status shows the error.
 func (m *Manager) lose(p replicaID, r *shard.Replica, err error) {
 	r.Break(err)
 	if m.cfg.Raft.HasReplica(p.shard, p.replica) {
@@ -256,5 +251,5 @@ func (m *Manager) lose(p replicaID, r *shard.Replica, err error) {
 	m.harm(p, err)
 }
 
-// errLost says that a replica lacks half of what it consists of.
+// errLost means that a replica's raft log or store is missing.
 var errLost = fmt.Errorf("%w: the raft log or the store of the replica is gone", mvcc.ErrCorrupt)

@@ -76,7 +76,7 @@ func TestADamagedReplicaStays(t *testing.T) {
 	for range 30 {
 		m.noteRepair(2, now)
 	}
-	require.Equal(t, repairMost, m.waitsFor(2, now))
+	require.Equal(t, maxRepairDelay, m.waitsFor(2, now))
 	require.Zero(t, m.waitsFor(3, now))
 	require.NoError(t, m.Close(t.Context()))
 }

@@ -6,7 +6,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// observed is what the member knows of one shard's replica of its own.
+// observed is the state of this member's replica of a shard.
 type observed struct {
 	// running: the replica is started.
 	running bool
@@ -20,7 +20,7 @@ type observed struct {
 	started, removed bool
 	// other: another replica of the shard is still running here.
 	other bool
-	// busy: a step of the shard is under way, and nothing else is known.
+	// busy: a step of the shard is in progress, and nothing else is known.
 	busy bool
 
 	// prepared: the parent's replica here was made ready for the split (prepare).
@@ -57,8 +57,8 @@ const (
 	abort kind = "abort"
 	// retire: stop a replica that placement names no more, and remove its data.
 	retire kind = "retire"
-	// lost: the replica cannot start, because its raft log, its store, or what its store is to be
-	// made from is gone. It is to be replaced.
+	// lost: the replica cannot start, because its raft log, its store or the source of its seed is
+	// gone. It must be replaced.
 	lost kind = "lost"
 )
 
@@ -78,7 +78,7 @@ type action struct {
 	campaign bool
 }
 
-// situation is one look at placement and at the member.
+// situation is a snapshot of the placement state and the local replicas.
 type situation struct {
 	member uint64
 	shards []*kvdpb.Descriptor
@@ -87,7 +87,7 @@ type situation struct {
 	here []replicaID
 }
 
-// rests tells whether nothing is under way with any shard, and this member's replicas all run.
+// rests reports whether no shard has a change in progress and all local replicas are running.
 func (v situation) rests() bool {
 	return !slices.ContainsFunc(v.shards, func(d *kvdpb.Descriptor) bool {
 		o, here := v.local[d.Shard]
@@ -102,7 +102,7 @@ type replicaID struct{ shard, replica uint64 }
 func decide(v situation) []action {
 	var actions []action
 	byID := make(map[uint64]*kvdpb.Descriptor, len(v.shards))
-	// orphans are the children that nobody holds a seed of, by their parents.
+	// orphans are the reserved children for which no member has a seed, by parent.
 	orphans := map[uint64][]uint64{}
 	for _, d := range v.shards {
 		byID[d.Shard] = d
@@ -151,13 +151,12 @@ func related(all []*kvdpb.Descriptor, shard uint64) []*kvdpb.Descriptor {
 	return some
 }
 
-// began tells whether a replica is one that the group began with; the others
-// joined it.
+// began reports whether a replica is one that the group began with; the others joined it.
 func began(d *kvdpb.Descriptor, replica uint64) bool {
 	return slices.ContainsFunc(d.Initial, func(r *kvdpb.Replica) bool { return r.Replica == replica })
 }
 
-// decideReplica brings this member's replica of a shard to life.
+// decideReplica returns the next step toward starting this member's replica of a shard.
 func decideReplica(v situation, d *kvdpb.Descriptor, replica uint64) (action, bool) {
 	o := v.local[d.Shard]
 	joined := !began(d, replica)
@@ -172,10 +171,10 @@ func decideReplica(v situation, d *kvdpb.Descriptor, replica uint64) (action, bo
 	case o.started || o.hasLog:
 		return action{kind: lost, shard: d.Shard, replica: replica}, true
 	case d.Restored && !o.hasSeed && slices.ContainsFunc(d.Initial, func(r *kvdpb.Replica) bool { return r.Replica == replica }):
-		// What the snapshot file held is not here, and nobody else has to give it.
+		// The restored data is missing here, and the log does not contain it.
 		return action{kind: lost, shard: d.Shard, replica: replica}, true
 	case joined:
-		// A replica that was given up before it came is not brought to life.
+		// A replica that was removed before it started is not started.
 		return action{kind: start, shard: d.Shard, replica: replica, first: true, join: true}, !d.ReplicaByID(replica).Leaving
 	case d.Parent != 0 && !o.hasSeed:
 		switch parent := v.local[d.Parent]; {
@@ -199,8 +198,7 @@ func decideReplica(v situation, d *kvdpb.Descriptor, replica uint64) (action, bo
 	}, true
 }
 
-// decideSplit moves a split of a shard on that this member owns, or clears away
-// one that never was.
+// decideSplit advances a split of a shard that this member owns, or cleans up an aborted one.
 func decideSplit(v situation, parent *kvdpb.Descriptor, byID map[uint64]*kvdpb.Descriptor, orphans []uint64) (action, bool) {
 	o := v.local[parent.Shard]
 	if !o.running || !o.serving {

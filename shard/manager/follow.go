@@ -9,13 +9,14 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/kvd-io/kvd/internal/pause"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard"
 )
 
-// follow does what the owners of this member owe to placement: they live with
-// the sequencer, so that asking for revisions and readings is a function call,
-// and they log compactions, so that their replicas collect history.
+// follow does the periodic work of this member's owners. They move to the sequencer's member, so
+// that getting a revision is a function call. They also log compactions, so that their replicas
+// garbage collect history.
 func (m *Manager) follow() {
 	described := map[uint64]*kvdpb.Descriptor{}
 	for _, d := range m.cfg.Placement.Shards() {
@@ -39,13 +40,13 @@ func (m *Manager) follow() {
 			m.handOver(id, l.Replica, to)
 		}
 		if m.mayGo(described[id]) {
-			m.lookAgain()
+			m.schedulePoll()
 		}
 	}
 }
 
-// mayGo tells whether a shard that is owned here would go to another member once that is there, or
-// once some time has passed.
+// mayGo reports whether a locally owned shard would move to another member once that member is
+// available or a delay has passed.
 func (m *Manager) mayGo(d *kvdpb.Descriptor) bool {
 	p := m.cfg.Placement
 	if p.Corrupt(d.GetShard(), m.cfg.Member) {
@@ -57,11 +58,9 @@ func (m *Manager) mayGo(d *kvdpb.Descriptor) bool {
 	return p.OwnersFollow() && p.Sequencer() != m.cfg.Member && d.VoterOn(p.Sequencer()) != nil
 }
 
-// home is the member that a shard should be owned by, zero for any: the one that
-// it prefers, if that is there, or else the sequencer's. It is asked for when a
-// preference has to be followed at once. A member whose replica differs from the others
-// must not own the shard, if a sound one can; one that is stopping is nobody's home: it
-// has just given its shards away.
+// home returns the member that should own a shard, or zero for any: the preferred owner if it is
+// alive, otherwise the sequencer's member. asked means that the preference must be followed
+// immediately. A member whose replica has diverged is avoided, and so is a member that is stopping.
 func (m *Manager) home(d *kvdpb.Descriptor) (member uint64, asked bool) {
 	sound := func(member uint64) bool {
 		return !m.cfg.Placement.Corrupt(d.GetShard(), member) && !m.cfg.Leaves(member) && (member != m.cfg.Member || !m.Harmed(d.GetShard()))
@@ -87,8 +86,8 @@ func (m *Manager) home(d *kvdpb.Descriptor) (member uint64, asked bool) {
 	return 0, false
 }
 
-// away tells whether a shard's ownership should move, and to which replica. While
-// its replicas change, or it is merged, it stays where it is, unless it is the owner's that leaves.
+// away reports whether a shard's ownership should move, and to which replica. It stays during a
+// replica change or merge, unless the owner's own replica is being removed.
 func (m *Manager) away(l *local, d *kvdpb.Descriptor, now time.Time) (to *kvdpb.Replica, move bool) {
 	home, asked := m.home(d)
 	wait := handOverAfter
@@ -114,22 +113,22 @@ func (m *Manager) away(l *local, d *kvdpb.Descriptor, now time.Time) (to *kvdpb.
 	return to, now.Sub(r.awayFrom) >= wait
 }
 
-// stays tells whether a replica still votes, and is to go on doing so.
+// stays reports whether a replica is a voter that is not being removed.
 func (m *Manager) stays(id uint64, r *kvdpb.Replica) bool {
 	return m.described(id).VoterOn(r.Member).GetReplica() == r.Replica
 }
 
 const (
-	// handOverFirst and handOverMost are how long a hand-over that failed is not
-	// tried again: each try stops the shard for a moment.
-	handOverFirst = time.Second
-	handOverMost  = time.Minute
+	// handOverFirst and maxHandOverDelay bound the backoff after a failed hand-over, because each
+	// attempt stalls the shard briefly.
+	handOverFirst    = time.Second
+	maxHandOverDelay = time.Minute
 )
 
-// failedHandOver is the memory of hand-overs to one replica that came to nothing.
+// failedHandOver records the failed hand-overs to one replica.
 type failedHandOver struct {
 	to    uint64
-	pause time.Duration
+	delay time.Duration
 	again time.Time
 }
 
@@ -138,7 +137,7 @@ type failedHandOver struct {
 func (m *Manager) handOver(id uint64, r *shard.Replica, to *kvdpb.Replica) {
 	m.background(id, func(ctx context.Context) {
 		err := fmt.Errorf("replica %d on member %016x is leaving", to.Replica, to.Member)
-		// The step before this one may have taken that replica out.
+		// The previous step may have removed that replica.
 		if m.stays(id, to) {
 			err = m.giveTo(ctx, r, to)
 		}
@@ -151,8 +150,8 @@ func (m *Manager) handOver(id uint64, r *shard.Replica, to *kvdpb.Replica) {
 			if f.to != to.Replica {
 				*f = failedHandOver{to: to.Replica}
 			}
-			f.pause = min(max(2*f.pause, handOverFirst), handOverMost)
-			f.again = time.Now().Add(f.pause)
+			f.delay = min(max(2*f.delay, handOverFirst), maxHandOverDelay)
+			f.again = time.Now().Add(f.delay)
 		})
 		if err != nil {
 			m.log.Warn("could not hand a shard over", zap.Uint64("shard", id), zap.Error(err))
@@ -173,16 +172,16 @@ func (m *Manager) giveTo(ctx context.Context, r *shard.Replica, to *kvdpb.Replic
 	return m.release(ctx, r, to)
 }
 
-// releasePatience bounds the wait for the next owner to apply the Release.
-const releasePatience = 300 * time.Millisecond
+// releaseTimeout bounds the wait for the next owner to apply the Release.
+const releaseTimeout = 300 * time.Millisecond
 
-// release releases a shard to a replica; nil is to whoever takes it.
+// release releases a shard to a replica, or to any replica if to is nil.
 func (m *Manager) release(ctx context.Context, r *shard.Replica, to *kvdpb.Replica) error {
 	if to == nil {
 		return r.Release(ctx, 0, nil)
 	}
 	return r.Release(ctx, to.Replica, func(ctx context.Context, index uint64) bool {
-		ctx, cancel := context.WithTimeout(ctx, m.cfg.scaled(releasePatience))
+		ctx, cancel := context.WithTimeout(ctx, m.cfg.scaled(releaseTimeout))
 		defer cancel()
 		return m.reaches(ctx, r.Shard(), to, index) == caughtUp
 	})
@@ -214,17 +213,16 @@ func (m *Manager) CollectedRevision() int64 {
 }
 
 const (
-	// drainAsk is how long a replica may take to show that it has caught up, before
-	// another one is asked whether it can take a shard over.
-	drainAsk = 300 * time.Millisecond
-	// drainAgain is how often Drain looks for shards that came meanwhile.
-	drainAgain = 10 * time.Millisecond
+	// drainAskTimeout is how long Drain waits for a replica to catch up before it tries another
+	// one.
+	drainAskTimeout = 300 * time.Millisecond
+	// drainInterval is how often Drain checks for newly acquired shards.
+	drainInterval = 10 * time.Millisecond
 )
 
-// Drain gives every shard that this member owns, or leads, to another member before
-// this one stops. Another member may have begun to hand one over to this one before it
-// heard of the stop, so Drain returns only when no replica of this member leads a group
-// that another one could lead, or with ctx's error. It may be called again.
+// Drain hands over every shard that this member owns or leads, before the member stops. Another
+// member may still be handing a shard to this one, so Drain returns only when no local replica
+// leads a group that another could lead, or when ctx ends. It may be called repeatedly.
 func (m *Manager) Drain(ctx context.Context) error {
 	m.mu.Lock()
 	m.mu.closed = true
@@ -235,16 +233,14 @@ func (m *Manager) Drain(ctx context.Context) error {
 		if err != nil || !again {
 			return err
 		}
-		select {
-		case <-ctx.Done():
+		if !pause.For(ctx, drainInterval) {
 			return fmt.Errorf("shards are still owned here: %w", ctx.Err())
-		case <-time.After(drainAgain):
 		}
 	}
 }
 
-// drainOnce releases what this member owns now. again is whether there is, or may be,
-// more. given are the shards that were released with nobody there to take them.
+// drainOnce releases the shards that this member owns now, and reports whether more may remain.
+// given holds the shards that were released without a successor.
 func (m *Manager) drainOnce(ctx context.Context, given map[uint64]bool) (again bool, err error) {
 	described := map[uint64]*kvdpb.Descriptor{}
 	for _, d := range m.cfg.Placement.Shards() {
@@ -257,8 +253,9 @@ func (m *Manager) drainOnce(ctx context.Context, given map[uint64]bool) (again b
 			continue
 		}
 		if !l.Serving() {
-			// It claims, or waits until it may serve. If nobody else could, it stays.
-			again = again || len(m.heirs(described[id])) > 0
+			// The replica is claiming or in its wait-out. It keeps the shard if no other replica
+			// can take it.
+			again = again || len(m.successors(described[id])) > 0
 			continue
 		}
 		owned[id] = l.Replica
@@ -270,7 +267,7 @@ func (m *Manager) drainOnce(ctx context.Context, given map[uint64]bool) (again b
 	)
 	for id, r := range owned {
 		wg.Go(func() {
-			to := m.heir(ctx, r, described[id])
+			to := m.bestSuccessor(ctx, r, described[id])
 			err := m.release(ctx, r, to)
 			mu.Lock()
 			defer mu.Unlock()
@@ -288,8 +285,8 @@ func (m *Manager) drainOnce(ctx context.Context, given map[uint64]bool) (again b
 	return again, errors.Join(errs...)
 }
 
-// heirs are the replicas that could own a shard instead of this member's.
-func (m *Manager) heirs(d *kvdpb.Descriptor) (all []*kvdpb.Replica) {
+// successors returns the other replicas that could own a shard.
+func (m *Manager) successors(d *kvdpb.Descriptor) (all []*kvdpb.Replica) {
 	for _, r := range d.GetReplicas() {
 		if r.Member != m.cfg.Member && r.LastingVoter() && m.cfg.Alive(r.Member) && !m.cfg.Leaves(r.Member) {
 			all = append(all, r)
@@ -298,17 +295,16 @@ func (m *Manager) heirs(d *kvdpb.Descriptor) (all []*kvdpb.Replica) {
 	return all
 }
 
-// heir is one that has caught up, or else the one that lacks the least; nil if there is
-// none.
-func (m *Manager) heir(ctx context.Context, owner *shard.Replica, d *kvdpb.Descriptor) *kvdpb.Replica {
-	all := m.heirs(d)
+// bestSuccessor returns a replica that has caught up, or else the one that lags least, or nil.
+func (m *Manager) bestSuccessor(ctx context.Context, owner *shard.Replica, d *kvdpb.Descriptor) *kvdpb.Replica {
+	all := m.successors(d)
 	switch len(all) {
 	case 0:
 		return nil
 	case 1:
 		return all[0]
 	}
-	ctx, cancel := context.WithTimeout(ctx, m.cfg.scaled(drainAsk))
+	ctx, cancel := context.WithTimeout(ctx, m.cfg.scaled(drainAskTimeout))
 	defer cancel()
 	index, _ := owner.Applied()
 	applied := make([]uint64, len(all))
@@ -330,9 +326,9 @@ func (m *Manager) heir(ctx context.Context, owner *shard.Replica, d *kvdpb.Descr
 	return all[best]
 }
 
-// applies returns how far a replica has come when it reaches an index, or when ctx ends.
+// applies waits until a replica reaches an index or ctx ends, and returns its applied index.
 func (m *Manager) applies(ctx context.Context, id uint64, r *kvdpb.Replica, index uint64) (applied uint64) {
-	for pause := askAgainFirst; ; pause = min(2*pause, askAgainMost) {
+	for delay := askRetryFirst; ; delay = min(2*delay, askRetryMax) {
 		status, err := m.cfg.Ask(ctx, r.Member, id)
 		if err != nil || status.GetReplica() != r.Replica {
 			return applied
@@ -340,10 +336,8 @@ func (m *Manager) applies(ctx context.Context, id uint64, r *kvdpb.Replica, inde
 		if applied = status.GetAppliedIndex(); applied >= index {
 			return applied
 		}
-		select {
-		case <-ctx.Done():
+		if !pause.For(ctx, delay) {
 			return applied
-		case <-time.After(pause):
 		}
 	}
 }

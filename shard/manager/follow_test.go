@@ -96,8 +96,8 @@ func TestWhoStopsIsHandedNothing(t *testing.T) {
 	m := &Manager{cfg: Config{Member: 10, Placement: p, Alive: func(member uint64) bool { return !dead[member] },
 		Leaves: func(member uint64) bool { return leaves[member] }}}
 	d := &kvdpb.Descriptor{Shard: 2, Replicas: replicas(10, 20, 30), PreferredOwner: 30}
-	heirs := func() (all []uint64) {
-		for _, r := range m.heirs(d) {
+	successors := func() (all []uint64) {
+		for _, r := range m.successors(d) {
 			all = append(all, r.Member)
 		}
 		return all
@@ -107,22 +107,22 @@ func TestWhoStopsIsHandedNothing(t *testing.T) {
 		return member
 	}
 	require.EqualValues(t, 30, home())
-	require.Equal(t, []uint64{20, 30}, heirs())
+	require.Equal(t, []uint64{20, 30}, successors())
 	leaves[30] = true
 	require.EqualValues(t, 20, home())
-	require.Equal(t, []uint64{20}, heirs())
+	require.Equal(t, []uint64{20}, successors())
 	dead[20] = true
-	require.Empty(t, heirs())
+	require.Empty(t, successors())
 	dead[20] = false
 	leaves[20] = true
 	require.Zero(t, home(), "it stays where it is")
-	require.Empty(t, heirs())
+	require.Empty(t, successors())
 	leaves = map[uint64]bool{}
 	d.Replicas[1].NonVoting, d.Replicas[2].Leaving = true, true
-	require.Empty(t, heirs(), "neither a replica that joins nor one that goes can own the shard")
+	require.Empty(t, successors(), "neither a replica that joins nor one that goes can own the shard")
 }
 
 // TestADescriptorThatIsGone: a shard that a merge has ended has no heirs.
 func TestADescriptorThatIsGone(t *testing.T) {
-	require.Empty(t, (&Manager{cfg: Config{Leaves: none}}).heirs(nil))
+	require.Empty(t, (&Manager{cfg: Config{Leaves: none}}).successors(nil))
 }

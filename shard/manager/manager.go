@@ -11,6 +11,7 @@ import (
 	"go.uber.org/zap"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/kvd-io/kvd/internal/notify"
 	"github.com/kvd-io/kvd/multiraft"
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/shard"
@@ -22,7 +23,7 @@ type Manager struct {
 	log     *zap.Logger
 	disk    *disk
 	workers *shard.Workers
-	// heads is nil where each replica has room of its own.
+	// heads is nil if each replica has its own cache.
 	heads *shard.Heads
 
 	// replicas is copied on write, so that requests find a replica without a lock.
@@ -35,8 +36,8 @@ type Manager struct {
 	// starting bounds the replicas that are opened and started at once, seeding the seeds that are
 	// made.
 	starting, seeding chan struct{}
-	// damaged holds the *damage of each replicaID whose store is damaged; anyDamage: it ever held
-	// one. It is written to with any lock held.
+	// damaged maps the replicaID of each corrupt store to its *damage. anyDamage means that it ever
+	// had an entry. It may be written with any lock held.
 	damaged   sync.Map
 	anyDamage atomic.Bool
 
@@ -51,7 +52,7 @@ type Manager struct {
 		found map[replicaID]bool
 		// changed is closed and replaced by Wake.
 		changed chan struct{}
-		// again will call Wake; nil while nothing waits for that.
+		// again is a timer that calls Wake, or nil if none is needed.
 		again *time.Timer
 	}
 }
@@ -66,23 +67,21 @@ type local struct {
 type proposal struct{ child, epoch uint64 }
 
 const (
-	// retryAfter is when a failed step is tried again.
+	// retryAfter is when a failed step is retried.
 	retryAfter = 500 * time.Millisecond
-	// handOverAfter is how long owner and sequencer stay apart before the
-	// ownership follows: long enough that a flapping sequencer drags nothing
-	// behind it.
+	// handOverAfter is how long ownership waits before it follows the sequencer, so that a flapping
+	// sequencer does not move shards.
 	handOverAfter = 2 * time.Second
-	// lookAfter is the pace of looks while something waits for what no event announces: that time
-	// has passed, that a member is back, or who owns a shard elsewhere.
-	lookAfter = 500 * time.Millisecond
+	// pollInterval is the interval for conditions that trigger no wakeup: a timeout, a member's
+	// return, or an ownership change on another member.
+	pollInterval = 500 * time.Millisecond
 	// stepTimeout bounds one step of one shard.
 	stepTimeout = 30 * time.Second
-	// headsShare is the part of the block cache's size that the owners here may take to remember
-	// their keys.
+	// The key metadata cache may use 1/headsShare of the block cache's size.
 	headsShare = 16
 )
 
-// New makes a manager that does nothing until Start.
+// New returns a manager that does nothing until Start.
 func New(cfg Config) (*Manager, error) {
 	cfg.fill()
 	d, err := openDisk(cfg.Dir)
@@ -93,7 +92,7 @@ func New(cfg Config) (*Manager, error) {
 		cfg: cfg, log: cfg.Logger, disk: d,
 		workers:  shard.NewWorkers(16 * runtime.GOMAXPROCS(0)),
 		wake:     make(chan struct{}, 1),
-		starting: make(chan struct{}, startsAtOnce),
+		starting: make(chan struct{}, maxConcurrentStarts),
 		seeding:  make(chan struct{}, cfg.Seeds),
 	}
 	if m.heads = cfg.Heads; m.heads == nil && cfg.Limits.Heads == 0 {
@@ -109,7 +108,7 @@ func New(cfg Config) (*Manager, error) {
 	return m, nil
 }
 
-// HeadsFor makes room for the keys of all owners whose stores an engine has.
+// HeadsFor returns a key metadata cache for all owners that use an engine.
 func HeadsFor(e *mvcc.Engine) *shard.Heads { return shard.NewHeads(e.CacheBytes() / headsShare) }
 
 // Start begins the manager's work.
@@ -119,20 +118,17 @@ func (m *Manager) Start() {
 	m.Wake()
 }
 
-// Wake makes the manager look again. Call it when placement changed.
+// Wake makes the manager reconcile again. Call it when the placement state changes.
 func (m *Manager) Wake() {
 	m.mu.Lock()
 	close(m.mu.changed)
 	m.mu.changed = make(chan struct{})
 	m.mu.Unlock()
-	select {
-	case m.wake <- struct{}{}:
-	default:
-	}
+	notify.Wake(m.wake)
 }
 
-// next returns a channel that is closed when something has changed. Take it
-// before looking. It is closed after lookAfter at the latest.
+// next returns a channel that is closed at the next change, or after pollInterval. Call it before
+// reading the state.
 func (m *Manager) next() <-chan struct{} {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -140,8 +136,8 @@ func (m *Manager) next() <-chan struct{} {
 	return m.mu.changed
 }
 
-// lookAgain sees to it that the manager looks within lookAfter, whether or not anything changes.
-func (m *Manager) lookAgain() {
+// schedulePoll ensures a wakeup within pollInterval.
+func (m *Manager) schedulePoll() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.lookAgainLocked()
@@ -151,7 +147,7 @@ func (m *Manager) lookAgainLocked() {
 	if m.mu.again != nil {
 		return
 	}
-	m.mu.again = time.AfterFunc(lookAfter, func() {
+	m.mu.again = time.AfterFunc(pollInterval, func() {
 		m.mu.Lock()
 		m.mu.again = nil
 		m.mu.Unlock()
@@ -177,12 +173,12 @@ func (m *Manager) Each(fn func(*shard.Replica) bool) {
 	}
 }
 
-// OnLeader takes in a leader event of a local replica; see multiraft.Config.
+// OnLeader receives the leader events of local replicas (see multiraft.Config).
 func (m *Manager) OnLeader(e multiraft.LeaderEvent) {
 	m.mu.Lock()
 	l := (*m.replicas.Load())[e.Shard]
 	if l == nil {
-		// The replica is being started; it is told once it is published.
+		// The replica is starting. publish delivers the event.
 		m.recordLocked(e.Shard).event = &e
 	}
 	m.mu.Unlock()
@@ -194,8 +190,8 @@ func (m *Manager) OnLeader(e multiraft.LeaderEvent) {
 	}
 }
 
-// Store returns the store of a local replica, from the moment on that its sink
-// was told of it; nil if there is none.
+// Store returns the store of a local replica, or nil. It is available from the first call of the
+// sink on.
 func (m *Manager) Store(id uint64) *mvcc.Store {
 	if r, ok := m.Replica(id); ok {
 		return r.Store()
@@ -218,9 +214,9 @@ func (m *Manager) Close(ctx context.Context) error {
 	m.mu.Unlock()
 	m.cancel()
 	m.wg.Wait()
-	// Side by side: each may have to wait until raft has noticed that the leader is gone.
+	// Stop them concurrently, because each may wait until raft notices that the leader is gone.
 	var stops errgroup.Group
-	stops.SetLimit(stopsAtOnce)
+	stops.SetLimit(maxConcurrentStops)
 	for id, l := range *m.replicas.Load() {
 		stops.Go(func() error {
 			if err := m.cfg.Raft.StopReplica(ctx, id, l.replica); err != nil {
@@ -232,5 +228,5 @@ func (m *Manager) Close(ctx context.Context) error {
 	return stops.Wait()
 }
 
-// stopsAtOnce bounds the replicas that are being stopped.
-const stopsAtOnce = 128
+// maxConcurrentStops bounds the replicas that are being stopped.
+const maxConcurrentStops = 128

@@ -11,11 +11,11 @@ import (
 	"github.com/kvd-io/kvd/internal/durable"
 )
 
-// disk is where the replicas of a member lie: one directory of a store for each,
-// and durable marks that outlive it.
+// disk is the directory of a member's replicas. It has one store per replica, and durable marks
+// that outlive the stores.
 type disk struct{ dir string }
 
-// Dir is where a member's replicas lie, in its data directory.
+// Dir is the subdirectory of the data directory that holds the replicas.
 const Dir = "shards"
 
 const (
@@ -36,7 +36,7 @@ func openDisk(dir string) (*disk, error) {
 
 func (d *disk) marks() string { return filepath.Join(d.dir, "marks") }
 
-// store is the directory of a replica's store. A seed lies there once it is whole.
+// store returns the directory of a replica's store. A seed is moved there when it is complete.
 func (d *disk) store(shard, replica uint64) string { return StoreDir(d.dir, shard, replica) }
 
 // StoreDir is the directory of a replica's store below Config.Dir.
@@ -44,12 +44,12 @@ func StoreDir(dir string, shard, replica uint64) string {
 	return filepath.Join(dir, fmt.Sprintf("%d-%d", shard, replica))
 }
 
-// WasStarted tells whether a replica below Config.Dir was ever started.
+// WasStarted reports whether a replica below Config.Dir was ever started.
 func WasStarted(dir string, shard, replica uint64) (bool, error) {
 	return (&disk{dir: dir}).marked(shard, replica, markStarted)
 }
 
-// AnyStarted tells whether any replica below Config.Dir was ever started.
+// AnyStarted reports whether any replica below Config.Dir was ever started.
 func AnyStarted(dir string) (bool, error) {
 	marks, err := os.ReadDir((&disk{dir: dir}).marks())
 	if errors.Is(err, fs.ErrNotExist) {
@@ -73,7 +73,7 @@ func (d *disk) stores() (map[replicaID]bool, error) {
 	return found, nil
 }
 
-// replicaOf tells of which replica a directory of a name is the store.
+// replicaOf parses the name of a store directory.
 func replicaOf(name string) (p replicaID, ok bool) {
 	n, err := fmt.Sscanf(name, "%d-%d", &p.shard, &p.replica)
 	return p, err == nil && n == 2 && filepath.Base(StoreDir("", p.shard, p.replica)) == name
@@ -92,8 +92,8 @@ func (d *disk) hasStore(shard, replica uint64) (bool, error) {
 	return exists(d.store(shard, replica))
 }
 
-// makeStore makes the directory of a store that is to begin empty; a seed stays
-// as it is, and is durable already: keys wait for it.
+// makeStore creates the directory of an empty store. An existing seed is already durable, so it is
+// not synced again while requests wait.
 func (d *disk) makeStore(shard, replica uint64) error {
 	if seed, err := os.ReadDir(d.store(shard, replica)); err == nil && len(seed) > 0 {
 		return nil

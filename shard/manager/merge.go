@@ -8,22 +8,22 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/kvd-io/kvd/internal/pause"
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard"
 	"github.com/kvd-io/kvd/shard/shardstate"
 )
 
-// A merge is driven by the owners of both shards, each for its own log (package
-// shard). What comes next follows from the phase in the descriptors, and from what
-// this member's replicas of both have applied: so whoever owns one of them goes on
-// where the last one stopped, and a step that is done twice changes nothing.
+// The owners of both shards drive a merge, each in its own log (package shard). The next step
+// follows from the phase in the descriptors and from what this member's replicas have applied. So a
+// new owner continues where the previous one stopped, and every step is idempotent.
 
 // mergeStep is the next step of a merge.
 type mergeStep string
 
 const (
-	// mergeBegin: the left shard makes room for a copy.
+	// mergeBegin: the left shard starts an empty copy.
 	mergeBegin mergeStep = "begin"
 	// mergeCopyAhead: the left shard copies the right one, which is served meanwhile.
 	mergeCopyAhead mergeStep = "copy ahead"
@@ -56,9 +56,8 @@ type mergeSituation struct {
 	left, right shardstate.MergeState
 }
 
-// decideMerge returns the next step that this member has to make, none if there is
-// nothing to do, or to wait. What a replica that lags shows of the other shard may
-// be old, never wrong.
+// decideMerge returns this member's next step, if any. A lagging replica's view of the other shard
+// may be stale, but is never wrong.
 func decideMerge(v mergeSituation) mergeStep {
 	attempt := v.merge.Attempt
 	surrendered := v.right.Frozen == attempt && v.right.Surrendered
@@ -69,7 +68,8 @@ func decideMerge(v mergeSituation) mergeStep {
 			return mergeTellSurrendered
 		case v.ownsLeft && v.left.Absorbing == 0 && v.left.Over < attempt && !v.left.Splitting:
 			return mergeBegin
-		case v.ownsLeft && v.left.Absorbing == attempt && !v.left.Sealed && !v.left.Ready && v.right.Frozen == 0 && v.right.Over < attempt && !v.right.Splitting:
+		case v.ownsLeft && v.left.Absorbing == attempt && !v.left.Sealed && !v.left.Ready &&
+			v.right.Frozen == 0 && v.right.Over < attempt && !v.right.Splitting:
 			return mergeCopyAhead
 		case v.ownsRight && v.left.Absorbing == attempt && v.left.Ready && v.right.Frozen == 0 && v.right.Over < attempt && !v.right.Splitting:
 			return mergeFreeze
@@ -105,22 +105,20 @@ const (
 	// MergeLimit bounds what a merge copies, in bytes: it goes through the log of the
 	// left shard.
 	MergeLimit = 1 << 30
-	// aheadPatience is how long a merge may take to copy the right shard while that is
-	// served, mergePatience how long to freeze it then, and frozenPatience how long that may stay
-	// frozen, before the merge is given up.
-	aheadPatience  = 10 * time.Minute
-	mergePatience  = 30 * time.Second
-	frozenPatience = 3 * time.Second
+	// A merge is aborted if copying ahead takes longer than copyAheadTimeout, freezing longer than
+	// mergeFreezeTimeout, or the shard stays frozen for longer than frozenTimeout.
+	copyAheadTimeout   = 10 * time.Minute
+	mergeFreezeTimeout = 30 * time.Second
+	frozenTimeout      = 3 * time.Second
 )
 
-// mergeTime is since when this member has seen a merge under way, ready for the freeze, and
-// frozen.
+// mergeTime records when this member first saw a merge in progress, ready to freeze, and frozen.
 type mergeTime struct {
 	attempt             uint64
 	began, ready, froze time.Time
 }
 
-// merges lists the merges that this member has something to do with.
+// merges lists the merges that involve this member.
 func (m *Manager) merges() []*kvdpb.Merge {
 	var all []*kvdpb.Merge
 	for _, d := range m.cfg.Placement.Shards() {
@@ -131,7 +129,7 @@ func (m *Manager) merges() []*kvdpb.Merge {
 	return all
 }
 
-// mergeAll begins the next step of each merge that this member has one of.
+// mergeAll starts the next step of each merge that involves this member.
 func (m *Manager) mergeAll() {
 	all := m.merges()
 	for _, g := range all {
@@ -141,8 +139,8 @@ func (m *Manager) mergeAll() {
 	}
 }
 
-// mergeSituation looks at a merge. Of a shard that has no running replica here nothing is
-// known.
+// mergeSituation collects the local state of a merge. A shard without a running local replica has
+// the zero state.
 func (m *Manager) mergeSituation(g *kvdpb.Merge) mergeSituation {
 	v := mergeSituation{merge: g}
 	if left, ok := m.Replica(g.Left); ok {
@@ -154,8 +152,8 @@ func (m *Manager) mergeSituation(g *kvdpb.Merge) mergeSituation {
 	return v
 }
 
-// merge makes steps of the merge into a shard, in the background, unless that is under
-// way already.
+// merge runs the steps of the merge into a shard in the background, unless they are already
+// running.
 func (m *Manager) merge(left uint64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -164,21 +162,16 @@ func (m *Manager) merge(left uint64) {
 		return
 	}
 	r.merging = true
-	m.wg.Add(1)
-	go func() {
-		defer m.wg.Done()
+	m.wg.Go(func() {
 		for {
 			changed := m.next()
 			acted, err := m.mergeOnce(left)
 			if err != nil && m.ctx.Err() == nil {
 				m.log.Info("retrying a merge step", zap.Uint64("shard", left), zap.Error(err))
-				select {
-				case <-m.ctx.Done():
-				case <-time.After(mergeRetry(err)):
-				}
+				pause.For(m.ctx, mergeRetry(err))
 			}
 			m.mu.Lock()
-			// Whoever woke the manager meanwhile has found this under way.
+			// A wakeup that came meanwhile was ignored, because this goroutine was running.
 			if again := acted || err != nil || changed != (<-chan struct{})(m.mu.changed); !again || m.ctx.Err() != nil {
 				r.merging = false
 				m.mu.Unlock()
@@ -186,20 +179,19 @@ func (m *Manager) merge(left uint64) {
 			}
 			m.mu.Unlock()
 		}
-	}()
+	})
 }
 
 const (
-	// mergePause is how long a step that failed is left alone, freezePause a freeze: each
-	// try holds up the requests of the shard.
+	// mergePause is the delay after a failed step, and freezePause after a failed freeze, because
+	// each attempt blocks the shard's requests.
 	mergePause  = 50 * time.Millisecond
 	freezePause = 2 * time.Second
 )
 
-// mergeRetry is how long to leave a step alone that failed. A freeze that was given up
-// held requests up in vain, whether the shard had stopped by then or not, and would
-// again. One whose fate is not known is looked at soon: if it applied, the shard is
-// frozen.
+// mergeRetry returns the delay after a failed step. An aborted freeze blocked requests and would do
+// so again, so it waits longer. A freeze with an unknown outcome is checked soon, because the shard
+// may be frozen.
 func mergeRetry(err error) time.Duration {
 	if errors.Is(err, shard.ErrFreezeAborted) {
 		return freezePause
@@ -218,17 +210,17 @@ func (m *Manager) mergeOnce(left uint64) (acted bool, err error) {
 		return false, nil
 	}
 	step := decideMerge(v)
-	patience := stepTimeout
+	timeout := stepTimeout
 	switch {
 	case step == mergeCopyAhead:
-		patience = aheadPatience
+		timeout = copyAheadTimeout
 	case g.Phase == kvdpb.Merge_COPYING:
 		// The right shard may be frozen meanwhile, or become so.
-		patience = m.cfg.scaled(frozenPatience)
+		timeout = m.cfg.scaled(frozenTimeout)
 	}
-	ctx, cancel := context.WithTimeout(m.ctx, patience)
+	ctx, cancel := context.WithTimeout(m.ctx, timeout)
 	defer cancel()
-	if reason := m.impatient(v, time.Now()); reason != "" {
+	if reason := m.abortReason(v, time.Now()); reason != "" {
 		return true, m.abortMerge(ctx, g, reason)
 	}
 	if step == "" {
@@ -242,13 +234,13 @@ func (m *Manager) mergeOnce(left uint64) (acted bool, err error) {
 		return false, fmt.Errorf("%s, to merge shard %d into shard %d: %w", step, g.Right, g.Left, err)
 	}
 	m.log.Info("completed a merge step", zap.String("step", string(step)), zap.Uint64("left", g.Left), zap.Uint64("right", g.Right))
-	// What was told to placement shows once this member has applied it.
+	// A placement update becomes visible only after this member has applied it.
 	told := step == mergeTellSurrendered || step == mergeTellDone || step == mergeTellAborted
 	return !told, nil
 }
 
-// impatient tells why a merge should be given up, if it should.
-func (m *Manager) impatient(v mergeSituation, now time.Time) string {
+// abortReason returns why a merge should be aborted, or an empty string.
+func (m *Manager) abortReason(v mergeSituation, now time.Time) string {
 	if v.merge.Phase != kvdpb.Merge_COPYING {
 		return ""
 	}
@@ -268,12 +260,12 @@ func (m *Manager) impatient(v mergeSituation, now time.Time) string {
 	}
 	switch {
 	case v.right.Surrendered:
-	case frozen && now.Sub(t.froze) > m.cfg.scaled(frozenPatience):
-		return fmt.Sprintf("shard %d was not copied within %v", v.merge.Right, m.cfg.scaled(frozenPatience))
-	case !frozen && !ready && now.Sub(t.began) > aheadPatience:
-		return fmt.Sprintf("shard %d could not be copied while it was served within %v", v.merge.Right, aheadPatience)
-	case !frozen && ready && now.Sub(t.ready) > mergePatience:
-		return fmt.Sprintf("shard %d did not come to rest within %v", v.merge.Right, mergePatience)
+	case frozen && now.Sub(t.froze) > m.cfg.scaled(frozenTimeout):
+		return fmt.Sprintf("shard %d was not copied within %v", v.merge.Right, m.cfg.scaled(frozenTimeout))
+	case !frozen && !ready && now.Sub(t.began) > copyAheadTimeout:
+		return fmt.Sprintf("shard %d could not be copied while it was served within %v", v.merge.Right, copyAheadTimeout)
+	case !frozen && ready && now.Sub(t.ready) > mergeFreezeTimeout:
+		return fmt.Sprintf("shard %d did not come to rest within %v", v.merge.Right, mergeFreezeTimeout)
 	}
 	return ""
 }

@@ -8,13 +8,11 @@ import (
 	"github.com/kvd-io/kvd/shard"
 )
 
-// record is what this process remembers of a shard. What has to outlive it is on the disk
-// (marks.go).
+// record is the in-memory state of a shard. Durable state is in marks.go.
 type record struct {
 	// resignAgain is the earliest time of the next attempt to give the shard up.
 	resignAgain time.Time
-	// busy: a step of the shard is under way. reshaping: one that changes its replicas, and
-	// merging: one of the merge into it.
+	// busy, reshaping and merging mean that a step, a replica change or a merge step is running.
 	busy, reshaping, merging bool
 	// proposed is the last split of the shard that this process has begun.
 	proposed proposal
@@ -26,7 +24,7 @@ type record struct {
 	repaired repairs
 	// awayFrom is when the shard was first seen to be owned here while the sequencer is elsewhere.
 	awayFrom time.Time
-	// failed are the hand-overs that came to nothing, since the last that did not.
+	// failed records the failed hand-overs since the last successful one.
 	failed failedHandOver
 	// opening is a replica that is started and not published yet: its sink may ask for its store.
 	opening *shard.Replica
@@ -54,7 +52,7 @@ func (m *Manager) note(id uint64, change func(r *record)) {
 	change(m.recordLocked(id))
 }
 
-// remembered is a copy of the record of a shard.
+// remembered returns a copy of a shard's record.
 func (m *Manager) remembered(id uint64) record {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -64,7 +62,7 @@ func (m *Manager) remembered(id uint64) record {
 	return record{}
 }
 
-// forget drops the records of shards that are no more.
+// forget drops the records of shards that no longer exist.
 func (m *Manager) forget(all []*kvdpb.Descriptor) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

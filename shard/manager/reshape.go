@@ -10,16 +10,15 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/kvd-io/kvd/internal/pause"
 	"github.com/kvd-io/kvd/multiraft"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard"
 )
 
-// The owner of a shard changes its replicas as placement's descriptor says. What
-// is to be done next follows from the descriptor and from raft's membership, both
-// read linearizably before each step; so whoever owns the shard goes on where the
-// last one stopped, and a step that is done twice is refused by raft or changes
-// nothing.
+// A shard's owner changes its replicas to match placement's descriptor. The next step follows from
+// the descriptor and raft's membership, both read linearizably before each step. So a new owner
+// continues where the previous one stopped, and a repeated step is rejected or has no effect.
 
 // change is the next step towards what the descriptor says of a shard's replicas.
 type change string
@@ -63,10 +62,9 @@ type reshapeStep struct {
 	replica *kvdpb.Replica
 }
 
-// decideChange returns the next step for the shard of a serving owner whose
-// replica is self; false where there is nothing to do, or to wait. home is the
-// member that should own the shard, zero for any. A member is sound if it is alive and
-// its replica was not found to differ from the others.
+// decideChange returns the next step for a shard whose serving owner is replica self, or false if
+// there is none now. home is the member that should own the shard, or zero for any. A member is
+// sound if it is alive and its replica has not diverged.
 func decideChange(d *kvdpb.Descriptor, g multiraft.Membership, self, home uint64, p progress, alive, sound func(member uint64) bool) (reshapeStep, bool) {
 	for _, r := range d.Replicas {
 		_, votes := g.Voters[r.Replica]
@@ -104,8 +102,8 @@ func decideChange(d *kvdpb.Descriptor, g multiraft.Membership, self, home uint64
 	return reshapeStep{}, false
 }
 
-// successor is a voter that can own the shard instead of self: the one at
-// home, or else the newest, which in a move takes the place of self.
+// successor returns a voter that can own the shard instead of self: the one on home, or else the
+// newest, which in a move replaces self.
 func successor(d *kvdpb.Descriptor, g multiraft.Membership, self, home uint64, alive func(uint64) bool) *kvdpb.Replica {
 	var best *kvdpb.Replica
 	for _, r := range d.Replicas {
@@ -122,7 +120,7 @@ func successor(d *kvdpb.Descriptor, g multiraft.Membership, self, home uint64, a
 	return best
 }
 
-// survives tells whether a majority of the voters without r is alive.
+// survives reports whether a majority of the voters without r is alive.
 func survives(g multiraft.Membership, r *kvdpb.Replica, alive func(uint64) bool) bool {
 	rest, up := 0, 0
 	for replica, member := range g.Voters {
@@ -137,7 +135,7 @@ func survives(g multiraft.Membership, r *kvdpb.Replica, alive func(uint64) bool)
 	return up > rest/2
 }
 
-// reshapePause is how long a shard whose change has to wait is left alone.
+// reshapePause is the delay before a blocked replica change is checked again.
 const reshapePause = 250 * time.Millisecond
 
 // reshapeAll begins a step for each shard that is served here and whose replicas
@@ -150,7 +148,7 @@ func (m *Manager) reshapeAll(v situation) {
 	}
 }
 
-// reshape makes one step in the background, unless one is under way.
+// reshape makes one step in the background, unless one is in progress.
 func (m *Manager) reshape(id uint64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -159,9 +157,7 @@ func (m *Manager) reshape(id uint64) {
 		return
 	}
 	r.reshaping = true
-	m.wg.Add(1)
-	go func() {
-		defer m.wg.Done()
+	m.wg.Go(func() {
 		ctx, cancel := context.WithTimeout(m.ctx, stepTimeout)
 		acted, err := m.reshapeOnce(ctx, id)
 		cancel()
@@ -169,14 +165,11 @@ func (m *Manager) reshape(id uint64) {
 			m.log.Info("retrying a replica change", zap.Uint64("shard", id), zap.Error(err))
 		}
 		if !acted || err != nil {
-			select {
-			case <-m.ctx.Done():
-			case <-time.After(reshapePause):
-			}
+			pause.For(m.ctx, reshapePause)
 		}
 		m.note(id, func(r *record) { r.reshaping = false })
 		m.Wake()
-	}()
+	})
 }
 
 // reshapeOnce makes the next step of a shard's change.
@@ -202,7 +195,7 @@ func (m *Manager) reshapeOnce(ctx context.Context, id uint64) (acted bool, err e
 		step, ok = decideChange(d, g, r.ID(), home, p, m.cfg.Alive, sound)
 	}
 	if to := successor(d, g, r.ID(), home, sound); to != nil && m.Harmed(id) {
-		// Neither can it feed others, nor is it to stay.
+		// This replica cannot send snapshots, and is going to be replaced.
 		step, ok = reshapeStep{changeHandOver, to}, true
 	}
 	if !ok {
@@ -226,7 +219,7 @@ func (m *Manager) ask(ctx context.Context, owner *shard.Replica, r *kvdpb.Replic
 
 // reaches waits until a replica has applied a raft index.
 func (m *Manager) reaches(ctx context.Context, id uint64, r *kvdpb.Replica, index uint64) progress {
-	for pause := askAgainFirst; ; pause = min(2*pause, askAgainMost) {
+	for delay := askRetryFirst; ; delay = min(2*delay, askRetryMax) {
 		status, err := m.cfg.Ask(ctx, r.Member, id)
 		switch {
 		case err != nil:
@@ -238,23 +231,23 @@ func (m *Manager) reaches(ctx context.Context, id uint64, r *kvdpb.Replica, inde
 		case status.GetAppliedIndex() >= index:
 			return caughtUp
 		}
-		select {
-		case <-ctx.Done():
+		if !pause.For(ctx, delay) {
 			return behind
-		case <-time.After(pause):
 		}
 	}
 }
 
 const (
-	// askTimeout is how long a replica may take to reach what the owner had
-	// applied when it was asked; then the owner asks with a new mark.
+	// askTimeout is how long a replica may take to reach the owner's applied index. After that, the
+	// owner asks again with a newer index.
 	askTimeout    = 2 * time.Second
-	askAgainFirst = time.Millisecond
-	askAgainMost  = 20 * time.Millisecond
+	askRetryFirst = time.Millisecond
+	askRetryMax   = 20 * time.Millisecond
 )
 
-func (m *Manager) change(ctx context.Context, r *shard.Replica, d *kvdpb.Descriptor, g multiraft.Membership, step reshapeStep, sound func(member uint64) bool) error {
+func (m *Manager) change(
+	ctx context.Context, r *shard.Replica, d *kvdpb.Descriptor, g multiraft.Membership, step reshapeStep, sound func(member uint64) bool,
+) error {
 	id, to := d.Shard, step.replica
 	switch step.change {
 	case changeAdd:
@@ -281,8 +274,8 @@ func (m *Manager) change(ctx context.Context, r *shard.Replica, d *kvdpb.Descrip
 		return m.giveTo(ctx, r, to)
 	case changeRemove:
 		if _, votes := g.Voters[to.Replica]; votes && m.cfg.Alive(to.Member) {
-			// While it runs the group may need its vote: without it, writes would wait for those
-			// that lag.
+			// While the replica runs, the group may need its vote. Without it, writes would wait
+			// for lagging replicas.
 			applied, _ := r.Applied()
 			if err := m.canSpare(ctx, replicaID{id, r.ID()}, applied, g, to, m.cfg.Alive); err != nil {
 				return err
@@ -296,9 +289,11 @@ func (m *Manager) change(ctx context.Context, r *shard.Replica, d *kvdpb.Descrip
 	return fmt.Errorf("unknown change %q", step.change)
 }
 
-// canSpare returns an error unless a majority of the voters besides one replica is
-// sound and has applied what the owner has: from then on it is the whole group.
-func (m *Manager) canSpare(ctx context.Context, owner replicaID, applied uint64, g multiraft.Membership, out *kvdpb.Replica, sound func(member uint64) bool) error {
+// canSpare returns an error unless a majority of the remaining voters is sound and has reached the
+// owner's applied index.
+func (m *Manager) canSpare(
+	ctx context.Context, owner replicaID, applied uint64, g multiraft.Membership, out *kvdpb.Replica, sound func(member uint64) bool,
+) error {
 	ctx, cancel := context.WithTimeout(ctx, m.cfg.scaled(askTimeout))
 	defer cancel()
 	var wg sync.WaitGroup
@@ -328,11 +323,10 @@ func (m *Manager) canSpare(ctx context.Context, owner replicaID, applied uint64,
 	return nil
 }
 
-// trim cuts the log before a replica joins, so that it begins with a snapshot. A
-// group that was born by a split does not have all of its data in its log; and a
-// snapshot is the shorter way anyway. Should another replica lead before the
-// joiner has begun, which has not cut its log, the joiner notices (PhaseUnfed) and
-// another one takes its place.
+// trim truncates the log before a replica joins, so that the replica starts from a snapshot. A
+// group that was created by a split does not have all its data in its log, and a snapshot is faster
+// anyway. If a replica with an untruncated log becomes leader first, the joiner detects that
+// (PhaseUnfed) and is replaced.
 func (m *Manager) trim(ctx context.Context, r *shard.Replica) error {
 	err := m.cfg.Raft.RequestSnapshot(ctx, r.Shard(), true, 0)
 	if errors.Is(err, multiraft.ErrRejected) {

@@ -94,7 +94,8 @@ func TestDecideChange(t *testing.T) {
 
 func TestDecideJoiners(t *testing.T) {
 	d := descriptor(2, 1, live, 10, 20, 30)
-	d.Replicas = append([]*kvdpb.Replica{{Member: 10, Replica: 1}, {Member: 30, Replica: 3}}, &kvdpb.Replica{Member: 20, Replica: 4, NonVoting: true, Joining: true})
+	d.Replicas = append([]*kvdpb.Replica{{Member: 10, Replica: 1}, {Member: 30, Replica: 3}},
+		&kvdpb.Replica{Member: 20, Replica: 4, NonVoting: true, Joining: true})
 	join := action{kind: start, shard: 2, replica: 4, first: true, join: true}
 	look := func(o observed, here ...replicaID) []action {
 		return decide(situation{member: 20, shards: []*kvdpb.Descriptor{d}, local: map[uint64]observed{2: o}, here: here})

@@ -34,10 +34,10 @@ func (alwaysFit) Accepts(uint64) bool  { return true }
 // resign gives up a shard that this impaired member leads. It returns false if no member relieves
 // it.
 func (m *Manager) resign(r *shard.Replica, d *kvdpb.Descriptor) bool {
-	heirs := slices.DeleteFunc(m.heirs(d), func(h *kvdpb.Replica) bool {
+	successors := slices.DeleteFunc(m.successors(d), func(h *kvdpb.Replica) bool {
 		return m.cfg.Placement.Corrupt(d.Shard, h.Member) || !m.cfg.Fitness.Relieves(h.Member)
 	})
-	if len(heirs) == 0 {
+	if len(successors) == 0 {
 		return false
 	}
 	if time.Now().Before(m.remembered(d.Shard).resignAgain) {
@@ -51,10 +51,10 @@ func (m *Manager) resign(r *shard.Replica, d *kvdpb.Descriptor) bool {
 		}
 		return h.Member
 	}
-	slices.SortFunc(heirs, func(a, b *kvdpb.Replica) int { return cmp.Compare(rank(a), rank(b)) })
+	slices.SortFunc(successors, func(a, b *kvdpb.Replica) int { return cmp.Compare(rank(a), rank(b)) })
 	m.background(d.Shard, func(ctx context.Context) {
 		defer m.note(d.Shard, func(r *record) { r.resignAgain = time.Now().Add(m.cfg.scaled(handOverFirst)) })
-		for _, to := range heirs {
+		for _, to := range successors {
 			if m.ask(ctx, r, to) != caughtUp {
 				continue
 			}

@@ -22,7 +22,8 @@ func TestMergesResumeFromEveryPhase(t *testing.T) {
 		// never.
 		abortAt int
 	}{{name: "merge"}, {"merge that is cancelled before the copy", 2}, {"merge that is cancelled in the copy", 4},
-		{"merge that is cancelled when it is ready", 5}, {"merge that is cancelled when the shard is frozen", 6}, {"merge that is cancelled when the copy is sealed", 7}} {
+		{"merge that is cancelled when it is ready", 5}, {"merge that is cancelled when the shard is frozen", 6},
+		{"merge that is cancelled when the copy is sealed", 7}} {
 		t.Run(op.name, func(t *testing.T) {
 			for _, owners := range [][2]int{{0, 0}, {0, 1}, {1, 0}} {
 				whole := newMergeWorld(t, fmt.Sprintf("%s, owners %v", op.name, owners), owners)
@@ -237,7 +238,7 @@ func (w *mergeWorld) perform(member int, step mergeStep) {
 	}
 }
 
-// check tells what must be so at rest.
+// check reports what must be so at rest.
 func (w *mergeWorld) check() {
 	before := w.acked
 	w.write()

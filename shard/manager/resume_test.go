@@ -24,8 +24,8 @@ func TestOperationsResumeFromEveryPhase(t *testing.T) {
 	for _, op := range []struct {
 		name  string
 		begin func(*world)
-		// done tells whether the operation has come to its end; lost is the member that
-		// counted as lost, zero for none.
+		// done reports whether the operation has come to its end; lost is the member that counted
+		// as lost, zero for none.
 		done func(w *world, lost uint64) bool
 	}{
 		{"move of a follower's replica", func(w *world) { w.ask(func() { w.placed.add(2, 40, 2) }) },
@@ -274,7 +274,8 @@ func (w *world) perform(member uint64, a action) {
 	case done:
 		w.effect(member, func() {
 			for _, r := range w.placed.shards[a.child].Replicas {
-				require.True(w.t, w.machines[r.Member].stores[replicaID{a.child, r.Replica}], "%s: the frozen span goes and member %d has nothing of it", w.name, r.Member)
+				require.True(w.t, w.machines[r.Member].stores[replicaID{a.child, r.Replica}],
+					"%s: the frozen span goes and member %d has nothing of it", w.name, r.Member)
 			}
 			w.groups[a.shard].pending = 0
 		})
@@ -409,12 +410,12 @@ func (w *world) giveUps() (acted bool) {
 	return acted
 }
 
-// rebuilt tells whether a member has another replica of the shard than it had.
+// rebuilt reports whether a member has another replica of the shard than it had.
 func (w *world) rebuilt(member, former uint64) bool {
 	return w.placed.shards[2].ReplicaOn(member).GetReplica() > former
 }
 
-// check tells what must be so at rest: placement, raft and all disks say the same, and all that
+// check reports what must be so at rest: placement, raft and all disks say the same, and all that
 // should run does.
 func (w *world) check() {
 	for id, d := range w.placed.shards {

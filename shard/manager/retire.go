@@ -14,7 +14,7 @@ import (
 //
 // Placement drops a replica only once it is out of its raft group, or its shard never lived or has
 // given its keys to a neighbour; what this member has applied of placement may be older than the
-// replica, so that is read anew.
+// replica, so that is read again.
 func (m *Manager) retire(ctx context.Context, a action) error {
 	d, err := m.current(ctx, a.shard, a.replica)
 	if err != nil || d != nil {
@@ -24,7 +24,7 @@ func (m *Manager) retire(ctx context.Context, a action) error {
 		return err
 	}
 	m.mu.Lock()
-	m.mu.found[replicaID{a.shard, a.replica}] = true // so that a failure is tried again
+	m.mu.found[replicaID{a.shard, a.replica}] = true // so that a failure is retried
 	if l := (*m.replicas.Load())[a.shard]; l != nil && l.replica == a.replica {
 		next := maps.Clone(*m.replicas.Load())
 		delete(next, a.shard)

@@ -85,8 +85,8 @@ func (m *Manager) described(id uint64) *kvdpb.Descriptor {
 	return nil
 }
 
-// reserve waits until no step and no split of the shard is under way, and keeps
-// others out until the returned function is called.
+// reserve waits until no step and no split of the shard is in progress, and keeps others out until
+// the returned function is called.
 func (m *Manager) reserve(ctx context.Context, id uint64, r *shard.Replica) (release func(), err error) {
 	for {
 		changed := m.next()
@@ -119,7 +119,7 @@ func (m *Manager) reserve(ctx context.Context, id uint64, r *shard.Replica) (rel
 	}
 }
 
-// reshaped tells whether replicas of a shard are being added or removed.
+// reshaped reports whether replicas of a shard are being added or removed.
 func (m *Manager) reshaped(id uint64) bool {
 	d := m.described(id)
 	return d != nil && d.Changing() != nil
@@ -138,12 +138,11 @@ func (m *Manager) split(s *split, r *shard.Replica) (*kvdpb.Descriptor, error) {
 	}
 	child := res.GetDescriptor_()
 	m.note(r.Shard(), func(known *record) { known.proposed = proposal{child: child.Shard, epoch: epoch} })
-	// The others do the same, since they have seen the reservation.
+	// The other replicas flush too, when they see the reservation.
 	r.Flush()
 	err = r.Split(ctx, child, child.Generation, func() error { return m.passSplit(s) })
 	if errors.Is(err, shard.ErrSplitAborted) {
-		// It was not proposed and this process will not propose it again: the
-		// next look aborts the reservation.
+		// The split was not proposed and never will be, so the next step aborts the reservation.
 		m.note(r.Shard(), func(known *record) { known.proposed = proposal{} })
 	}
 	if err != nil {
@@ -178,7 +177,7 @@ func (m *Manager) awaitLive(ctx context.Context, parent, child uint64) (left, ri
 	}
 }
 
-// owned tells whether the shard has a serving owner as far as this member knows.
+// owned reports whether the shard has a serving owner as far as this member knows.
 func (m *Manager) owned(id uint64) bool {
 	r, ok := m.Replica(id)
 	if !ok {
@@ -191,8 +190,8 @@ func (m *Manager) owned(id uint64) bool {
 	return owner != 0 && owner != m.cfg.Member
 }
 
-// prepare flushes the store of a child's parent, ahead of the split. What is not flushed by
-// then is flushed as a part of the seed: the split works without, but keys wait longer.
+// prepare flushes the parent's store ahead of a split. This is only an optimization: the seed
+// flushes the rest, while requests wait.
 func (m *Manager) prepare(child uint64) {
 	if r, ok := m.Replica(m.described(child).GetParent()); ok {
 		r.Flush()

@@ -15,13 +15,13 @@ import (
 	"github.com/kvd-io/kvd/shard"
 )
 
-// startsAtOnce bounds the replicas that are being started: that is mostly waiting for the disk.
-const startsAtOnce = 16
+// maxConcurrentStarts limits the replicas that start at a time. They mostly wait for the disk.
+const maxConcurrentStarts = 16
 
 // start starts a replica and publishes it.
 func (m *Manager) start(ctx context.Context, a action) error {
 	if a.first && a.join {
-		if err := m.awaitRoom(ctx); err != nil {
+		if err := m.awaitCapacity(ctx); err != nil {
 			return err
 		}
 	}
@@ -45,18 +45,19 @@ func (m *Manager) start(ctx context.Context, a action) error {
 			return err
 		}
 		if a.join {
-			// It was added as non-voting, and stays configured so for ever.
+			// The replica was added as non-voting, and must always be started with that
+			// configuration.
 			rc.Join, rc.NonVoting, rc.QuickFirstElection = true, true, false
 		} else {
 			rc.Initial = make(map[uint64]uint64, len(desc.Initial))
 			for _, r := range desc.Initial {
 				rc.Initial[r.Replica] = r.Member
 			}
-			// A group of the bootstrap has nobody to wait for but its first replica.
+			// In a bootstrap group, the first replica campaigns immediately.
 			rc.QuickFirstElection = a.campaign || (desc.Parent == 0 && desc.Initial[0].Replica == a.replica)
 		}
-		// A directory without a store tells a crash in the first start, which is
-		// resumed, from a store that was lost.
+		// The empty directory distinguishes a crash during the first start, which is resumed, from
+		// a lost store.
 		if err := m.disk.makeStore(a.shard, a.replica); err != nil {
 			return err
 		}
@@ -87,7 +88,8 @@ func (m *Manager) start(ctx context.Context, a action) error {
 	}
 	m.publish(a.shard, &local{Replica: r, replica: a.replica})
 	m.log.Info("started a replica", zap.Uint64("shard", a.shard), zap.Uint64("replica", a.replica), zap.Bool("first", a.first))
-	// Keys may wait for the replica, and until the mark is there the raft log tells the same.
+	// The mark is written last, because requests may be waiting. Until then, the raft log shows
+	// that the replica was started.
 	if marked, err := m.disk.marked(a.shard, a.replica, markStarted); err != nil || marked {
 		return err
 	}
@@ -116,8 +118,8 @@ func (m *Manager) replica(a action, desc *kvdpb.Descriptor) (*shard.Replica, err
 	})
 }
 
-// awaitRoom waits until this member can take a further shard, or ctx ends.
-func (m *Manager) awaitRoom(ctx context.Context) error {
+// awaitCapacity waits until this member can take another shard, or ctx ends.
+func (m *Manager) awaitCapacity(ctx context.Context) error {
 	for {
 		err := m.cfg.Room(ctx, []uint64{m.cfg.Member})
 		if err == nil || !pause.For(ctx, retryAfter) {
@@ -126,8 +128,8 @@ func (m *Manager) awaitRoom(ctx context.Context) error {
 	}
 }
 
-// publish shows a replica to requests, and tells it the leader event that came
-// while it was being started.
+// publish makes a replica visible to requests, and delivers the leader event that arrived during
+// its start.
 func (m *Manager) publish(id uint64, l *local) {
 	m.mu.Lock()
 	r := m.recordLocked(id)

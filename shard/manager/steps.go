@@ -13,8 +13,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// run looks at what is to do whenever something may have changed. While all shards are at rest, it
-// sleeps.
+// run reconciles after every change. It sleeps while no shard has work.
 func (m *Manager) run() {
 	defer m.wg.Done()
 	for {
@@ -33,7 +32,7 @@ func (m *Manager) step() {
 	v, err := m.look(0)
 	if err != nil {
 		m.log.Error("cannot look at the replicas' directories", zap.Error(err))
-		m.lookAgain()
+		m.schedulePoll()
 		return
 	}
 	actions := decide(v)
@@ -41,7 +40,7 @@ func (m *Manager) step() {
 		m.begin(a)
 	}
 	if len(actions) > 0 || m.Damaged() > 0 || !v.rests() {
-		m.lookAgain()
+		m.schedulePoll()
 	}
 	m.forget(v.shards)
 	m.repair(time.Now())
@@ -49,8 +48,8 @@ func (m *Manager) step() {
 	m.mergeAll()
 }
 
-// look gathers what decide needs for the steps of one shard, or of all with 0; then
-// shards that a step is under way for are left out, since they get none meanwhile.
+// look collects the input of decide for one shard, or for all if only is 0. In that case it skips
+// shards with a running step.
 func (m *Manager) look(only uint64) (situation, error) {
 	v := situation{member: m.cfg.Member, shards: m.cfg.Placement.Shards(), local: map[uint64]observed{}}
 	if len(v.shards) == 0 {
@@ -95,7 +94,8 @@ func (m *Manager) look(only uint64) (situation, error) {
 		}
 		if l != nil {
 			_, epoch := l.Owner()
-			o := observed{running: true, broken: l.Broken() != nil, hasSeed: true, hasLog: true, started: true, pending: l.Pending().GetShard(), serving: l.Serving(), epoch: epoch}
+			o := observed{running: true, broken: l.Broken() != nil, hasSeed: true, hasLog: true,
+				started: true, pending: l.Pending().GetShard(), serving: l.Serving(), epoch: epoch}
 			p := m.remembered(d.Shard).proposed
 			o.proposed, o.proposedIn = p.child, p.epoch
 			v.local[d.Shard] = o
@@ -114,8 +114,7 @@ func (m *Manager) look(only uint64) (situation, error) {
 	return v, nil
 }
 
-// begin carries an action out in the background, unless the shard has one under
-// way. Afterwards everything is looked at again.
+// begin runs an action in the background unless the shard is busy, and then wakes the manager.
 func (m *Manager) begin(a action) {
 	m.background(a.shard, func(ctx context.Context) {
 		if !m.wanted(a) {
@@ -131,8 +130,8 @@ func (m *Manager) begin(a action) {
 	})
 }
 
-// background runs a step of a shard, unless one is under way or the manager is
-// closed. Afterwards everything is looked at again.
+// background runs a step unless the shard is busy or the manager is closed, and then wakes the
+// manager.
 func (m *Manager) background(id uint64, run func(ctx context.Context)) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -141,14 +140,12 @@ func (m *Manager) background(id uint64, run func(ctx context.Context)) {
 		return
 	}
 	r.busy = true
-	m.wg.Add(1)
-	go func() {
-		defer m.wg.Done()
+	m.wg.Go(func() {
 		ctx, cancel := context.WithTimeout(m.ctx, stepTimeout)
 		run(ctx)
 		cancel()
 		m.free(id)
-	}()
+	})
 }
 
 // free ends the reservation of a shard for one step.
@@ -157,10 +154,9 @@ func (m *Manager) free(id uint64) {
 	m.Wake()
 }
 
-// wanted decides a second time, now that the shard is reserved for this step:
-// between the first look and the reservation another step of the shard may have
-// come and gone. Aborting a split on the word of an old look would take the child
-// away from a split that was logged meanwhile.
+// wanted repeats the decision now that the shard is reserved, because another step may have run
+// since the first one. Aborting a split on a stale decision could remove the child of a split that
+// was logged meanwhile.
 func (m *Manager) wanted(a action) bool {
 	v, err := m.look(a.shard)
 	return err == nil && slices.Contains(decide(v), a)
@@ -186,8 +182,8 @@ func (m *Manager) perform(ctx context.Context, a action) error {
 		}
 		return r.SplitDone(ctx, a.child)
 	case lost:
-		// Decided twice: a replica whose first start or removal came in between the two
-		// looks has half of what it should have.
+		// This was decided twice, because a concurrent first start or removal can make a replica
+		// look incomplete.
 		r, err := m.replica(a, m.described(a.shard))
 		if err == nil {
 			m.lose(replicaID{a.shard, a.replica}, r, errLost)

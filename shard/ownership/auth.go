@@ -13,10 +13,10 @@ const AuthExempt = math.MaxUint64
 // then (package authstate).
 const AuthStandby = 1 << 62
 
-// Standby tells whether the cluster was a standby when the stamp was made.
+// Standby reports whether the cluster was a standby when the stamp was made.
 func (s Stamp) Standby() bool { return s.AuthVersion&AuthStandby != 0 }
 
-// ErrOldAuth says that users, roles or permissions have changed since the request
-// was checked against them: nothing was written or answered. The gateway checks
-// again and sends the request anew. It is etcd's error of that meaning.
+// ErrOldAuth means that users, roles or permissions have changed since the request was authorized.
+// Nothing was written or returned, and the gateway authorizes and sends the request again. It is
+// etcd's error for this case.
 var ErrOldAuth = rpctypes.ErrGRPCAuthOldRevision

@@ -34,7 +34,7 @@ func leaseOf(millis uint32) time.Duration {
 	return max(LeaseDuration, time.Duration(millis)*time.Millisecond)
 }
 
-// Stamp is what every answer of the sequencer carries.
+// Stamp is part of every sequencer response.
 type Stamp struct {
 	// SeqEpoch is the sequencer's epoch in the placement group.
 	SeqEpoch uint64
@@ -48,16 +48,15 @@ type Stamp struct {
 	CompactRevision int64
 }
 
-// ErrNotServing is the answer of a sequencer that has claimed but does not serve
-// yet. Its epoch is proof for waiting owners.
+// ErrNotServing is returned by a sequencer that has claimed but does not serve yet. Waiting owners
+// use its epoch (WaitOut.NotYetServing).
 type ErrNotServing struct{ SeqEpoch uint64 }
 
 func (e *ErrNotServing) Error() string {
 	return fmt.Sprintf("sequencer of epoch %d does not serve yet", e.SeqEpoch)
 }
 
-// ErrNoSequencer says that no sequencer is known or reachable; a client may try
-// again.
+// ErrNoSequencer means that no sequencer is known or reachable; a client may try again.
 var ErrNoSequencer = errors.New("no sequencer is known: the placement group has no owner in reach")
 
 // Lease covers linearizable reads of one ownership. The zero value covers nothing.
@@ -74,20 +73,19 @@ type Lease struct {
 
 func (l Lease) duration() time.Duration { return max(l.Duration, LeaseDuration) }
 
-// Covers tells whether a look at the state of the given ownership epoch was
-// inside the lease. s must have been asked for after the look was taken, and
-// epoch must have been read after s arrived.
+// Covers reports whether a look at the state of the given ownership epoch was inside the lease. s
+// must have been asked for after the look was taken, and epoch must have been read after s arrived.
 func (l Lease) Covers(s Stamp, epoch uint64) bool {
 	return l.Epoch != 0 && l.Epoch == epoch && l.SeqEpoch == s.SeqEpoch && s.Reading < l.Begin+l.duration()
 }
 
-// Aged tells whether the lease is old enough at s to be renewed in the background.
+// Aged reports whether the lease is old enough at s to be renewed in the background.
 func (l Lease) Aged(s Stamp) bool {
 	return l.SeqEpoch != s.SeqEpoch || s.Reading >= l.Begin+l.duration()/3
 }
 
-// Newer tells whether l extends beyond other. Leases of a higher ownership or
-// sequencer epoch are newer whatever their readings.
+// Newer reports whether l extends beyond other. Leases of a higher ownership or sequencer epoch are
+// newer whatever their readings.
 func (l Lease) Newer(other Lease) bool {
 	if l.Epoch != other.Epoch {
 		return l.Epoch > other.Epoch
@@ -117,11 +115,11 @@ func NewWaitOut(mustWait bool) *WaitOut { return State{MustWait: mustWait}.WaitO
 // WaitOut begins the wait of the claim that produced this state.
 func (s State) WaitOut() *WaitOut { return &WaitOut{lease: s.PriorLease(), ready: !s.MustWait} }
 
-// Ready tells whether the owner may log Serving.
+// Ready reports whether the owner may log Serving.
 func (w *WaitOut) Ready() bool { return w.ready }
 
-// Answer takes in a reading and returns Ready. Late readings of lower sequencer
-// epochs are ignored: they are no change of the sequencer.
+// Answer processes a reading and returns Ready. It ignores late readings from lower sequencer
+// epochs.
 func (w *WaitOut) Answer(s Stamp) bool {
 	switch {
 	case w.ready:
@@ -144,7 +142,7 @@ func (w *WaitOut) Answer(s Stamp) bool {
 	return w.ready
 }
 
-// NotYetServing takes in the answer of a sequencer that does not serve yet.
+// NotYetServing processes the response of a sequencer that does not serve yet.
 func (w *WaitOut) NotYetServing(seqEpoch uint64) {
 	if seqEpoch > w.provenEpoch {
 		w.provenEpoch = seqEpoch

@@ -13,7 +13,7 @@ type Rejection uint8
 const (
 	// None: the command applies.
 	None Rejection = iota
-	// WrongEpoch: another ownership stands.
+	// WrongEpoch: the command's epoch is not the current one.
 	WrongEpoch
 	// OutOfSequence: an earlier command of the epoch is missing, or this one
 	// was applied before.
@@ -49,7 +49,7 @@ type State struct {
 	Member, Replica, Incarnation uint64
 	// Serving is set once the owner has waited out its predecessors.
 	Serving bool
-	// Released is set once the owner has stopped for good.
+	// Released is set once the owner has stopped permanently.
 	Released bool
 	// MustWait tells the owner that it may log Serving only after a WaitOut.
 	MustWait bool
@@ -95,16 +95,16 @@ func (s State) Proto() *kvdpb.Ownership {
 	}
 }
 
-// IsOwner tells whether the given process owns the current epoch, serving or not.
+// IsOwner reports whether the given process owns the current epoch, serving or not.
 func (s State) IsOwner(member, replica, incarnation uint64) bool {
 	return s.Epoch != 0 && s.Member == member && s.Replica == replica && s.Incarnation == incarnation
 }
 
-// ApplyClaim makes the claimant the owner if the epoch it succeeds still stands.
+// ApplyClaim makes the claimant the owner if the epoch that it succeeds is still current.
 //
-// directSuccessor is true when the claim follows directly on an epoch of the
-// same process: whatever of that epoch has not applied by now never will, so
-// its owner may propose it anew in the new epoch with the same revisions.
+// directSuccessor is true when the claim follows directly on an epoch of the same process: whatever
+// of that epoch has not applied by now never will, so its owner may propose it again in the new
+// epoch with the same revisions.
 func (s *State) ApplyClaim(c *kvdpb.Claim) (rejection Rejection, directSuccessor bool) {
 	if c.GetPreviousEpoch() != s.Epoch {
 		return WrongEpoch, false
@@ -130,15 +130,14 @@ func (s *State) ApplyClaim(c *kvdpb.Claim) (rejection Rejection, directSuccessor
 	return None, prev.IsOwner(c.GetMember(), c.GetReplica(), c.GetIncarnation())
 }
 
-// Spares tells whether a member need not wait if it claims the next epoch. A
-// predecessor that served had itself waited out everything before it. Its own lease
-// is over if it released, and harmless if it was this member: an earlier incarnation
-// is gone, and this one claims only once it has stopped.
+// Spares reports whether a member can claim the next epoch without a wait-out. A predecessor that
+// served had already waited out all earlier leases. Its own lease is over if it released, and
+// harmless if it was this member: an earlier incarnation is gone, and this one claims only after it
+// has stopped.
 //
-// What spares a member does so whatever applies before its claim. So its Serving may
-// follow the claim into the log at once. Should another member's claim have come
-// first, that Serving makes the other one serve, which is as true: nobody else can
-// hold a lease by then.
+// The result stays true whatever applies before the claim, so Serving may follow the claim
+// immediately. If another member's claim applies first, that Serving makes the other member serve.
+// That is equally safe, because no other replica can hold a lease by then.
 func (s *State) Spares(member uint64) bool {
 	return s.Epoch == 0 || (s.Serving && (s.Released || s.Member == member))
 }
@@ -155,8 +154,8 @@ func (s *State) ApplyServing(epoch uint64) Rejection {
 	return None
 }
 
-// ApplyRelease records that the owner of the epoch stopped for good. An owner
-// that never served has nothing to release, and its successor inherits its wait.
+// ApplyRelease records that the owner of the epoch stopped permanently. An owner that never served
+// has nothing to release, and its successor inherits its wait.
 func (s *State) ApplyRelease(epoch uint64) Rejection {
 	if r := s.CheckServing(epoch); r != None {
 		return r
