@@ -5,6 +5,7 @@
 //     auth, placement and shard side by side, then mvcc and multiraft, then the helpers in
 //     internal, which import only each other and proto.
 //   - Only multiraft imports Dragonboat.
+//   - New exported API is under an internal directory or in a package meant for outside programs.
 //   - Names kept for compatibility are marked as deprecated, declared in deprecated.go, and unused.
 //   - Every package describes itself in doc.go.
 //   - No test sleeps.

@@ -1,0 +1,168 @@
+package lint
+
+import (
+	"fmt"
+	"go/ast"
+	"path"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// publicPackages are meant for outside programs, so their API may grow. See docs/promises.md.
+var publicPackages = []string{"embed", "direct", "proto/kvdpb", "backup/etcdfile"}
+
+// apiExceptions lists new exported names that could not be put under internal, each with the
+// reason. A key is "directory.Name" or "directory.Type.Member". The next release promises them.
+var apiExceptions = map[string]string{
+	"api.Config.Features":     "package server passes the features that register their own services",
+	"lease/lessor.Env.Memory": "package shard passes the tenant's memory budget to the lessor",
+}
+
+func TestNewAPIIsInternal(t *testing.T) {
+	for _, problem := range checkAPI(ownFiles(t), apiExceptions) {
+		t.Error(problem)
+	}
+}
+
+// checkAPI reports the exported names that neither a release nor exceptions has, and the exceptions
+// that are not needed.
+func checkAPI(files []*goFile, exceptions map[string]string) (problems []string) {
+	released, members, needed := releasedNames(files), exportedMembers(files), map[string]bool{}
+	isNew := func(file *goFile, d declaration, name string) bool {
+		if released[strings.ReplaceAll(file.dir, "/", "_")+"."+name] {
+			return false
+		}
+		name = file.dir + "." + name
+		if needed[name] = true; exceptions[name] == "" {
+			problems = append(problems, fmt.Sprintf("%s: %s is new exported API, which the next release would promise forever: "+
+				"unexport it, move it to a package under an internal directory, or list it with a reason in apiExceptions "+
+				"(internal/lint/api_test.go)", file.positions.Position(d.pos), name))
+		}
+		return true
+	}
+	for _, file := range files {
+		if !file.importable() || file.generated || slices.Contains(publicPackages, file.dir) {
+			continue
+		}
+		for _, d := range file.declarations() {
+			if d.receiver != "" || !ast.IsExported(d.name) || isNew(file, d, d.name) {
+				continue
+			}
+			owner := file.dir + "." + d.name
+			if dir, name := file.resolve(d.target); isInternal(dir) {
+				owner = dir + "." + name // an alias publishes the members of an internal type
+			}
+			for _, member := range members[owner] {
+				isNew(file, d, d.name+"."+member)
+			}
+		}
+	}
+	for name := range exceptions {
+		if !needed[name] {
+			problems = append(problems, fmt.Sprintf("%s is released or gone: remove it from apiExceptions", name))
+		}
+	}
+	return problems
+}
+
+// releasedNames reads recordDir. A key is "file.Name" or "file.Type.Member", where file is the
+// package's directory with underscores for slashes.
+func releasedNames(files []*goFile) map[string]bool {
+	names := map[string]bool{}
+	for _, file := range files {
+		if file.dir != recordDir {
+			continue
+		}
+		for _, decl := range file.syntax.Decls {
+			uses, ok := decl.(*ast.FuncDecl)
+			if !ok {
+				continue
+			}
+			name := strings.TrimSuffix(path.Base(file.path), "go") + strings.TrimSpace(uses.Doc.Text())
+			names[name] = true
+			for node := range ast.Preorder(uses) {
+				switch node := node.(type) {
+				case *ast.SelectorExpr:
+					if _, isPackage := node.X.(*ast.Ident); !isPackage {
+						names[name+"."+node.Sel.Name] = true
+					}
+				case *ast.InterfaceType:
+					for _, method := range fieldNames(node) {
+						names[name+"."+method] = true
+					}
+				}
+			}
+		}
+	}
+	return names
+}
+
+// exportedMembers returns the exported fields and methods of each type, by "directory.Type".
+func exportedMembers(files []*goFile) map[string][]string {
+	members := map[string][]string{}
+	for _, file := range files {
+		if file.test() {
+			continue
+		}
+		for _, d := range file.declarations() {
+			owner, names := d.name, fieldNames(d.typ)
+			if d.receiver != "" {
+				owner, names = d.receiver, []string{d.name}
+			}
+			owner = file.dir + "." + owner
+			members[owner] = append(members[owner], slices.DeleteFunc(names, func(name string) bool { return !ast.IsExported(name) })...)
+		}
+	}
+	return members
+}
+
+// fieldNames returns the fields of a struct type or the explicit methods of an interface type.
+func fieldNames(typ ast.Expr) (names []string) {
+	var fields []*ast.Field
+	switch typ := typ.(type) {
+	case *ast.InterfaceType:
+		fields = typ.Methods.List
+	case *ast.StructType:
+		fields = typ.Fields.List
+		for _, field := range fields {
+			if len(field.Names) == 0 {
+				names = append(names, typeName(field.Type))
+			}
+		}
+	}
+	for _, field := range fields {
+		for _, name := range field.Names {
+			names = append(names, name.Name)
+		}
+	}
+	return names
+}
+
+func TestCheckAPI(t *testing.T) {
+	files := parseSources(t, map[string]string{
+		recordDir + "/a_b.go": `package programs
+			// Old
+			func _() { var _ *zap.Logger = &new(b.Old).Field; var _ interface{ Method() } = new(b.Old) }
+			// Moved
+			func _() { var _ = b.Moved.Method }`,
+		"a/b/b.go": `package b
+			import "` + module + `/a/internal/c"
+			type Old struct { Field, Logger, hidden int; *sync.Mutex }
+			func (*Old) Method() {}
+			func (Old) Added() {}
+			type Moved = c.Type
+			func Func() {}
+			const Needed, hidden = 1, 2
+			func (hidden) Method() {}`,
+		"a/b/b_test.go":     "package b; func TestX() {}",
+		"a/b/b.pb.go":       "// Code generated by a tool. DO NOT EDIT.\npackage b; func Generated() {}",
+		"a/internal/c/c.go": "package c; type Type interface { Method(); Leaked() }",
+		"fresh/fresh.go":    "package fresh; var Var int",
+		"embed/embed.go":    "package embed; func Func() {}",
+		"cmd/x/main.go":     "package main; func Func() {}",
+	})
+	requireProblems(t, checkAPI(files, map[string]string{"a/b.Needed": "a reason", "a/b.Old": "a reason"}),
+		"a/b.Old.Logger is new", "a/b.Old.Mutex is new", "a/b.Old.Added is new", "a/b.Moved.Leaked is new", "a/b.Func is new",
+		"fresh.Var is new", "a/b.Old is released or gone")
+}
