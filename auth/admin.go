@@ -15,10 +15,11 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// Change has an administrator's change applied.
+// Change applies an administrator's change of users or roles.
 func (s *Service) Change(ctx context.Context, cmd *kvdpb.AuthCommand) error {
 	err := s.Run(ctx, (*Caller).ChangeAsRoot, func(marked context.Context) error {
-		// Each try is another command: one that was refused as old stays refused.
+		// Each attempt gets a new ID, because a command that was rejected as outdated stays
+		// rejected.
 		var id [8]byte
 		if _, err := rand.Read(id[:]); err != nil {
 			return fmt.Errorf("generate a command ID: %w", err)
@@ -29,13 +30,13 @@ func (s *Service) Change(ctx context.Context, cmd *kvdpb.AuthCommand) error {
 		return s.own(ctx, s.cfg.Placement.ChangeAuth(wait, cmd))
 	})
 	if err == nil {
-		// Names are no secrets; what the change holds beside them may be.
+		// Log only the names. The rest of the change may be secret.
 		s.log.Info("changed users and roles", zap.String("change", nameOf(cmd)), zap.Uint64("auth-revision", s.cfg.Placement.Auth().Revision()))
 	}
 	return err
 }
 
-// own turns the end of the server's own time into etcd's error.
+// own converts the server's own timeout into etcd's error.
 func (s *Service) own(ctx context.Context, err error) error {
 	if err == nil {
 		return nil
@@ -95,7 +96,8 @@ func (s *Service) Turn(ctx context.Context, on bool) error {
 func (s *Service) AddUser(ctx context.Context, r *pb.AuthUserAddRequest) error {
 	u := &kvdpb.AuthPutUser{Name: r.Name, NoPassword: r.Options.GetNoPassword()}
 	if !u.NoPassword {
-		// Whoever may not add users shall not make this member hash.
+		// Check the permission first, so that an unauthorized client cannot make this member
+		// compute hashes.
 		if err := s.Run(ctx, (*Caller).ChangeAsRoot, func(context.Context) error { return nil }); err != nil {
 			return err
 		}
@@ -122,8 +124,7 @@ func (s *Service) ChangePassword(ctx context.Context, r *pb.AuthUserChangePasswo
 	return s.Change(ctx, &kvdpb.AuthCommand{Change: &kvdpb.AuthCommand_ChangePassword{ChangePassword: u}})
 }
 
-// Look shows the state to a caller that check permits: what every change that had
-// finished left.
+// Look calls look with the linearizable auth state, if check permits the caller.
 func (s *Service) Look(ctx context.Context, check Check, look func(*authstate.State) error) error {
 	wait, cancel := context.WithTimeout(ctx, s.cfg.RequestTimeout)
 	defer cancel()
@@ -158,7 +159,7 @@ func (s *Service) Authenticate(ctx context.Context, name, password string) (stri
 		if err != nil {
 			return "", s.own(ctx, err)
 		}
-		// The password that was compared must be the present one.
+		// The password may have changed since it was compared.
 		current, err := s.confirm(wait, rules)
 		switch {
 		case err != nil:
@@ -169,7 +170,7 @@ func (s *Service) Authenticate(ctx context.Context, name, password string) (stri
 		case current:
 			return s.tokens.assign(rules.state, name)
 		}
-		if err := s.await(wait, changed, recheckMost); err != nil {
+		if err := s.await(wait, changed, recheckMax); err != nil {
 			return "", s.own(ctx, err)
 		}
 	}

@@ -1,7 +1,7 @@
 package auth
 
-// Around returns the keys around one, as far as the caller may read them all, or else write them
-// all, and just the key where it may do neither. A nil end is above all keys.
+// Around returns the largest range around key that the caller may read, or else write. If it may do
+// neither, the range is only the key. A nil end is above all keys.
 func (c *Caller) Around(key []byte) (start, end []byte) {
 	if c.Root() == nil {
 		return nil, nil

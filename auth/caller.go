@@ -14,11 +14,11 @@ import (
 	"github.com/kvd-io/kvd/placement/authstate"
 )
 
-// gatewayMark is a header that only requests of the JSON gateway have. The
-// certificate that they come with is not their client's.
+// gatewayMark is a header that only the JSON gateway sets. Such requests carry the gateway's
+// certificate, not the client's.
 const gatewayMark = "grpcgateway-accept"
 
-// caller finds out who a request comes from.
+// caller identifies the user of a request.
 func (s *Service) caller(ctx context.Context, rules *Rules) (*Caller, error) {
 	if !rules.state.Enabled() {
 		return rules.Named(""), nil
@@ -53,8 +53,7 @@ func tokenOf(ctx context.Context) (string, bool) {
 	return "", false
 }
 
-// commonName returns that of the verified certificate of a client; empty if there
-// is none.
+// commonName returns the common name of the client's verified certificate, or an empty string.
 func commonName(ctx context.Context) string {
 	p, ok := peer.FromContext(ctx)
 	if !ok {
@@ -72,8 +71,8 @@ func commonName(ctx context.Context) string {
 	return ""
 }
 
-// CallerName tells who a request comes from under rules, without asking whether they
-// are the present ones. It is empty for one without user.
+// CallerName returns the user of a request under rules, or an empty string. It does not check
+// whether the rules are current.
 func (s *Service) CallerName(ctx context.Context, rules *Rules) (string, error) {
 	c, err := s.caller(ctx, rules)
 	if err != nil {
@@ -82,7 +81,7 @@ func (s *Service) CallerName(ctx context.Context, rules *Rules) (string, error) 
 	return c.name, nil
 }
 
-// KeysOf tells the keys of a lease, for the checks of Caller.KV.
+// KeysOf returns the function that lists a lease's keys, for Caller.KV.
 func (s *Service) KeysOf(ctx context.Context) func(lease int64) ([][]byte, error) {
 	f := s.keys.Load()
 	if f == nil {

@@ -14,7 +14,7 @@ import (
 
 // The checks answer nil or etcd's error. All permit everything while auth is off.
 
-// off tells whether auth is off.
+// off reports whether auth is off.
 func (c *Caller) off() bool { return !c.rules.state.Enabled() }
 
 // Root permits what only administrators may do.
@@ -45,7 +45,7 @@ func (c *Caller) User() error {
 // Anybody permits what needs no user.
 func (c *Caller) Anybody() error { return nil }
 
-// Self permits asking for what concerns the caller's own user.
+// Self permits a query about the caller's own user.
 func (c *Caller) Self(user string) error {
 	if err := c.Root(); err != nil && (c.name == "" || c.name != user) {
 		return err
@@ -53,7 +53,7 @@ func (c *Caller) Self(user string) error {
 	return nil
 }
 
-// Has permits asking for a role that the caller has.
+// Has permits a query about a role that the caller has.
 func (c *Caller) Has(role string) error {
 	if err := c.Root(); err != nil && !authstate.HasRole(c.rules.state.User(c.name), role) {
 		return err
@@ -88,7 +88,7 @@ func (c *Caller) permit(key, rangeEnd []byte, write bool) error {
 	return rpctypes.ErrGRPCPermissionDenied
 }
 
-// known refuses who has no user, or a token of before a change of the rules.
+// known rejects a caller without a user, or with a token from before the last change of the rules.
 func (c *Caller) known() error {
 	switch {
 	case c.revision == 0:
@@ -103,7 +103,7 @@ func (c *Caller) known() error {
 // they are attached to.
 func (c *Caller) WriteAll(keys [][]byte) error { return c.all(keys, true) }
 
-// ReadAll permits what tells all of some keys.
+// ReadAll permits an operation that reveals all of the keys.
 func (c *Caller) ReadAll(keys [][]byte) error { return c.all(keys, false) }
 
 func (c *Caller) all(keys [][]byte, write bool) error {
@@ -129,9 +129,9 @@ func (c *Caller) Watch(key, rangeEnd []byte) error {
 	return c.permit(key, rangeEnd, false)
 }
 
-// KV permits a Range, Put, DeleteRange or Txn. keys tells which keys are attached
-// to a lease: a put may attach a key only to a lease whose keys its caller might
-// all write, because the lease's end deletes them together.
+// KV permits a Range, Put, DeleteRange or Txn. keys lists the keys of a lease. A put may attach a
+// key to a lease only if the caller may write all of the lease's keys, because they are deleted
+// together.
 func (c *Caller) KV(m proto.Message, keys func(lease int64) ([][]byte, error)) error {
 	if err := c.admitted(m); err != nil || c.off() {
 		return err
@@ -152,9 +152,9 @@ func (c *Caller) KV(m proto.Message, keys func(lease int64) ([][]byte, error)) e
 	return rpctypes.ErrGRPCPermissionDenied
 }
 
-// present refuses a token for any other revision than the present one. As in etcd, that holds for
-// reads; writes and watches take one whose revision lies ahead, which only somebody else who has
-// the key can have signed.
+// present rejects a token for any auth revision but the current one. As in etcd, this applies only
+// to reads. Writes and watches accept a future revision, which only another holder of the signing
+// key can issue.
 func (c *Caller) present() error {
 	if c.revision != 0 && c.revision != c.rules.state.Revision() {
 		return rpctypes.ErrGRPCAuthOldRevision
@@ -162,7 +162,7 @@ func (c *Caller) present() error {
 	return nil
 }
 
-// reads says whether a transaction consists of nothing but ranges.
+// reads reports whether a transaction consists of nothing but ranges.
 func reads(m *pb.TxnRequest) bool {
 	write := func(op *pb.RequestOp) bool { return op.GetRequestRange() == nil }
 	return !slices.ContainsFunc(m.Success, write) && !slices.ContainsFunc(m.Failure, write)
@@ -197,8 +197,8 @@ func (c *Caller) delete(m *pb.DeleteRangeRequest) error {
 	return nil
 }
 
-// txn permits all that a transaction could do: both branches, whatever the
-// compares say, and the compares, which tell something about values.
+// txn checks everything that a transaction could do: both branches, and the compares, which reveal
+// values.
 func (c *Caller) txn(m *pb.TxnRequest, keys func(int64) ([][]byte, error)) error {
 	for _, cmp := range m.Compare {
 		if err := c.Read(cmp.Key, cmp.RangeEnd); err != nil {
@@ -237,8 +237,7 @@ func (c *Caller) op(op *pb.RequestOp, keys func(int64) ([][]byte, error)) error 
 	return nil
 }
 
-// Readable are the keys that the caller may read, as encoded spans in order that neither overlap
-// nor touch.
+// Readable returns the keys that the caller may read, as sorted, disjoint encoded spans.
 func (c *Caller) Readable() ([]keyspace.Span, error) {
 	if c.off() {
 		return []keyspace.Span{keyspace.Users()}, nil

@@ -22,7 +22,7 @@
 //  2. Denials are as current as grants: before a request is denied, the version is compared with
 //     the sequencer's.
 //  3. Serializable reads and watches do not contact the sequencer. While authentication is enabled,
-//     they are served only if the sequencer has confirmed this member's rules within [newsLimit].
+//     they are served only if the sequencer has confirmed this member's rules within [maxRulesAge].
 //  4. While authentication is disabled, the cost per request is one pointer load.
 //  5. Passwords, hashes, tokens and the token signing secret never appear in logs, errors or
 //     metrics.

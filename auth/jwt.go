@@ -19,17 +19,15 @@ import (
 	"github.com/kvd-io/kvd/placement/authstate"
 )
 
-// defaultJWTTTL is how long a JSON web token is good where no ttl is given, as in
-// etcd.
+// defaultJWTTTL is the default lifetime of a JSON web token, as in etcd.
 const defaultJWTTTL = 5 * time.Minute
 
-// jwtTokens are JSON web tokens with etcd's claims: username, revision, exp. One
-// is good for the auth revision that it was made at; clients get a new one after
-// each change.
+// jwtTokens are JSON web tokens with etcd's claims: username, revision and exp. A token is valid
+// only for its auth revision, so clients get a new one after each change.
 type jwtTokens struct {
 	method jwt.SigningMethod
-	// private is nil where only the public key was given: such a member knows
-	// tokens and makes none.
+	// private is nil if only the public key was given. The member then verifies tokens but issues
+	// none.
 	private, public any
 	ttl             time.Duration
 	now             func() time.Time

@@ -15,14 +15,13 @@ import (
 // maxPasswords bounds the hashes that are computed or waited for.
 const maxPasswords = 256
 
-// hasher computes bcrypt hashes. They are dear on purpose, so only some of the
-// machine's cores do that at a time, and requests that need none never wait for
-// it.
+// hasher computes bcrypt hashes. They are deliberately expensive, so it limits how many cores they
+// use, and other requests never wait for them.
 type hasher struct {
 	cost int
-	// turns has room for those that compute, waiting for all.
+	// turns and waiting are semaphores for running and for admitted computations.
 	turns, waiting chan struct{}
-	// decoy is compared where there is no user, so that the answer takes as long.
+	// decoy is compared for an unknown user, so that the response time does not reveal that.
 	decoy []byte
 }
 
@@ -38,8 +37,8 @@ func newHasher(cost int) (*hasher, error) {
 	return &hasher{cost: cost, turns: make(chan struct{}, cap(cores)), waiting: make(chan struct{}, maxPasswords), decoy: decoy.([]byte)}, nil
 }
 
-// What the clusters of a process share: the decoy of each cost, and the cores that hash. Each
-// cluster stands in line for these with its own turns only, so none waits behind all of another's.
+// The clusters of a process share the decoy of each cost and the cores that hash. Each cluster
+// competes for the cores only with its own turns, so none queues behind another's backlog.
 var (
 	decoys sync.Map
 	cores  = make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2))
@@ -76,7 +75,7 @@ func (h *hasher) hash(ctx context.Context, password string) (hash []byte, err er
 	return hash, err
 }
 
-// fits tells whether a password has a hash; a nil one fits none.
+// fits reports whether a password matches a hash. A nil hash matches nothing.
 func (h *hasher) fits(ctx context.Context, hash []byte, password string) (ok bool, err error) {
 	compared := hash
 	if hash == nil {

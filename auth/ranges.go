@@ -68,8 +68,7 @@ func (r ranges) around(key []byte) (in interval, ok bool) {
 	return r[i], true
 }
 
-// cover tells whether all keys from key on are in the set: the one key, or those
-// before rangeEnd.
+// cover reports whether all keys from key on are in the set: the one key, or those before rangeEnd.
 func (r ranges) cover(key, rangeEnd []byte) bool {
 	in, ok := r.around(key)
 	switch {

@@ -57,17 +57,17 @@ func (r *Rules) compile(u *kvdpb.AuthUser) *permissions {
 	return p
 }
 
-// Caller is who a request comes from, under the rules of one version.
+// Caller is the user of a request, under one version of the rules.
 type Caller struct {
 	rules *Rules
 	name  string
-	// revision is the auth revision that the caller's token is good for; zero for
-	// a caller without user.
+	// revision is the auth revision that the caller's token is valid for, or zero if there is no
+	// user.
 	revision uint64
 }
 
-// Named is the caller of a name that was established before, such as that of a
-// watch. An empty name is a caller without user.
+// Named returns the caller for an already authenticated name, such as a watch's. An empty name is a
+// caller without a user.
 func (r *Rules) Named(name string) *Caller {
 	if name == "" {
 		return &Caller{rules: r}

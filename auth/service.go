@@ -17,27 +17,27 @@ import (
 )
 
 const (
-	// newsLimit is how long ago this member may have heard that its rules are the
-	// present ones, for serializable reads and watches.
-	newsLimit = 3 * time.Second
-	// newsEvery is how often it asks, while auth is on.
-	newsEvery = time.Second
-	// sweepEvery is how often ended tokens are forgotten.
+	// maxRulesAge is how old the last confirmation of the rules may be for serializable reads and
+	// watches.
+	maxRulesAge = 3 * time.Second
+	// confirmInterval is how often the rules are confirmed while auth is on.
+	confirmInterval = time.Second
+	// sweepEvery is how often expired tokens are dropped.
 	sweepEvery = time.Minute
-	// recheckFirst and recheckMost are how long a request waits for newer rules
-	// before it is checked again, if it hears of none.
+	// recheckFirst and recheckMax bound how long a request waits for newer rules before it is
+	// checked again.
 	recheckFirst = time.Millisecond
-	recheckMost  = 50 * time.Millisecond
-	// offPatience is how long a confirmation may take while auth is off as far as
-	// is known here. A member that reaches no sequencer then goes on.
-	offPatience = 500 * time.Millisecond
+	recheckMax   = 50 * time.Millisecond
+	// authOffTimeout limits a confirmation while auth is off locally. A member that cannot reach
+	// the sequencer then serves the request.
+	authOffTimeout = 500 * time.Millisecond
 )
 
 // Placement is what a Service needs of the placement node.
 type Placement interface {
 	// Auth is the state as this member has applied it.
 	Auth() *authstate.State
-	// Current is the sequencer's: its stamp tells the present auth version.
+	// Current asks the sequencer, whose stamp has the current auth version.
 	Current(ctx context.Context) (ownership.Grant, error)
 	// Barrier returns once every change that had finished is applied here.
 	Barrier(ctx context.Context) error
@@ -45,7 +45,7 @@ type Placement interface {
 	ChangeAuth(ctx context.Context, cmd *kvdpb.AuthCommand) error
 }
 
-// Config is what a Service is made of.
+// Config configures a Service.
 type Config struct {
 	Placement Placement
 	// Token is --auth-token, TokenTTL --auth-token-ttl: 5 minutes if zero.
@@ -56,10 +56,10 @@ type Config struct {
 	// ClientCertAuth: without a token, the common name of a client's certificate
 	// names the user.
 	ClientCertAuth bool
-	// RequestTimeout bounds how long a request is checked again and again.
+	// RequestTimeout limits how long a request is rechecked.
 	RequestTimeout time.Duration
 	Logger         *zap.Logger
-	// Now is the clock of tokens and news, time.Now if nil.
+	// Now is the clock for tokens and confirmations. The default is time.Now.
 	Now func() time.Time
 }
 
@@ -91,19 +91,18 @@ type Service struct {
 	log    *zap.Logger
 	tokens tokens
 	hasher *hasher
-	// known are the rules of the last state that was looked at.
+	// known caches the rules of the last state that was read.
 	known atomic.Pointer[Rules]
-	// keys returns which keys are attached to a lease, nil if nothing does.
+	// keys lists the keys of a lease. It is nil until SetLeaseKeys is called.
 	keys atomic.Pointer[LeaseKeys]
 
 	mu struct {
 		sync.Mutex
 		// changed is closed and replaced when there may be newer rules.
 		changed chan struct{}
-		// news is when it was last asked whether the rules are the present ones, of
-		// those times that they were.
-		news time.Time
-		// on is whether auth was on when last looked.
+		// confirmed is the start of the last successful confirmation of the rules.
+		confirmed time.Time
+		// on is whether auth was on at the last call of Changed.
 		on bool
 	}
 
@@ -112,11 +111,11 @@ type Service struct {
 	wg     sync.WaitGroup
 }
 
-// LeaseKeys returns which keys are attached to a lease; none for a lease that does not exist.
+// LeaseKeys returns the keys that are attached to a lease, or none if the lease does not exist.
 type LeaseKeys func(ctx context.Context, lease int64) ([][]byte, error)
 
 // NewService returns a service, which must be closed. Changed must be called whenever
-// Placement.Auth answers another state.
+// Placement.Auth returns a new state.
 func NewService(cfg Config) (*Service, error) {
 	if err := cfg.fill(); err != nil {
 		return nil, err
@@ -142,7 +141,7 @@ func (s *Service) Close() {
 	s.wg.Wait()
 }
 
-// SetLeaseKeys returns how to find the keys of a lease.
+// SetLeaseKeys sets the function that lists a lease's keys.
 func (s *Service) SetLeaseKeys(f LeaseKeys) { s.keys.Store(&f) }
 
 // Off reports whether there is nothing to check, as far as this member knows: auth is off, and the
@@ -157,19 +156,19 @@ func (s *Service) Rules() *Rules {
 		return r
 	}
 	next := NewRules(state)
-	// Whoever is slower must not put back older rules; that would only cost time.
+	// A slower goroutine must not put back older rules, which would then be rebuilt.
 	s.known.CompareAndSwap(r, next)
 	return next
 }
 
-// Changed means that there may be newer rules.
+// Changed notifies the service that there may be newer rules.
 func (s *Service) Changed() {
 	on := !s.Off()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if on && !s.mu.on {
-		// That auth is on was heard just now.
-		s.mu.news = s.cfg.Now()
+		// The member has just learned that auth is on, which counts as a confirmation.
+		s.mu.confirmed = s.cfg.Now()
 	}
 	s.mu.on = on
 	close(s.mu.changed)
@@ -184,25 +183,25 @@ func (s *Service) News() <-chan struct{} {
 	return s.mu.changed
 }
 
-// Check answers etcd's error if a caller may not do something.
+// Check returns etcd's error if the caller lacks a permission.
 type Check func(c *Caller) error
 
-// Run carries out a request of a client: check reports whether it is permitted, do carries it out.
-// do must pass its context on to whoever compares versions; where it ends in ownership.ErrOldAuth,
-// the request is checked and carried out again.
+// Run authorizes a client's request with check and executes it with do. do must pass its context
+// on, because the shard compares the auth version in it. If do returns ownership.ErrOldAuth, the
+// request is checked and executed again.
 func (s *Service) Run(ctx context.Context, check Check, do func(ctx context.Context) error) error {
 	return s.carryOut(ctx, check, do, false)
 }
 
-// RunConfirmed is Run for what does not reach anybody who compares versions: the
-// version is compared with the sequencer's before do is called.
+// RunConfirmed is Run for requests that never reach a shard. It compares the auth version with the
+// sequencer's before it calls do.
 func (s *Service) RunConfirmed(ctx context.Context, check Check, do func(ctx context.Context) error) error {
 	return s.carryOut(ctx, check, do, true)
 }
 
 func (s *Service) carryOut(ctx context.Context, check Check, do func(ctx context.Context) error, confirm bool) error {
 	until := s.cfg.Now().Add(s.cfg.RequestTimeout)
-	for wait := recheckFirst; ; wait = min(2*wait, recheckMost) {
+	for wait := recheckFirst; ; wait = min(2*wait, recheckMax) {
 		changed := s.News()
 		rules := s.Rules()
 		user, err := s.permit(ctx, rules, check)
@@ -234,7 +233,7 @@ func (s *Service) carryOut(ctx context.Context, check Check, do func(ctx context
 	}
 }
 
-// permit checks a request under some rules, and tells who sent it.
+// permit checks a request against rules and returns its user.
 func (s *Service) permit(ctx context.Context, rules *Rules, check Check) (user string, err error) {
 	if rules.Version() == 0 {
 		return "", nil
@@ -246,7 +245,7 @@ func (s *Service) permit(ctx context.Context, rules *Rules, check Check) (user s
 	return c.name, check(c)
 }
 
-// await waits for newer rules, not for ever.
+// await waits for newer rules, for at most wait.
 func (s *Service) await(ctx context.Context, changed <-chan struct{}, wait time.Duration) error {
 	timer := time.NewTimer(wait)
 	defer timer.Stop()
@@ -261,12 +260,12 @@ func (s *Service) await(ctx context.Context, changed <-chan struct{}, wait time.
 	return nil
 }
 
-// confirm reports whether some rules are the present ones. While auth is off, as far as is known
-// here, a member that reaches no sequencer takes that for true.
+// confirm reports whether rules are current. If auth is off locally and the sequencer is
+// unreachable, it assumes that they are.
 func (s *Service) confirm(ctx context.Context, rules *Rules) (current bool, err error) {
 	patience := s.cfg.RequestTimeout
 	if rules.Version() == 0 {
-		patience = offPatience
+		patience = authOffTimeout
 	}
 	wait, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
@@ -288,31 +287,31 @@ func (s *Service) confirm(ctx context.Context, rules *Rules) (current bool, err 
 	return true, nil
 }
 
-// heard notes that the rules were the present ones at some time.
+// heard records that the rules were current at a time.
 func (s *Service) heard(at time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if at.After(s.mu.news) {
-		s.mu.news = at
+	if at.After(s.mu.confirmed) {
+		s.mu.confirmed = at
 	}
 }
 
-// Fresh returns an error if what asks nobody must not be served: auth is on, and whether the rules
-// are the present ones has not been heard for too long.
+// Fresh returns an error if auth is on and the rules have not been confirmed recently. Requests
+// that are served locally must then be rejected.
 func (s *Service) Fresh() error {
 	if s.Off() {
 		return nil
 	}
 	s.mu.Lock()
-	age := s.cfg.Now().Sub(s.mu.news)
+	age := s.cfg.Now().Sub(s.mu.confirmed)
 	s.mu.Unlock()
-	if age > newsLimit {
+	if age > maxRulesAge {
 		return rpctypes.ErrGRPCNoLeader
 	}
 	return nil
 }
 
-// run asks for news while auth is on, and forgets ended tokens.
+// run confirms the rules periodically while auth is on, and drops expired tokens.
 func (s *Service) run(ctx context.Context) {
 	sweep := time.NewTicker(sweepEvery)
 	defer sweep.Stop()
@@ -320,9 +319,9 @@ func (s *Service) run(ctx context.Context) {
 		changed := s.News()
 		var ask <-chan time.Time
 		if !s.Off() {
-			ask = time.After(newsEvery)
-			wait, cancel := context.WithTimeout(ctx, newsEvery)
-			// Without an answer there are no news: Fresh tells.
+			ask = time.After(confirmInterval)
+			wait, cancel := context.WithTimeout(ctx, confirmInterval)
+			// Fresh reports a lasting failure.
 			_, _ = s.confirm(wait, s.Rules())
 			cancel()
 		}
@@ -337,14 +336,14 @@ func (s *Service) run(ctx context.Context) {
 	}
 }
 
-// Stats is what the service tells of itself.
+// Stats holds the service's metrics.
 type Stats struct {
 	// Revision is the auth revision that this member has applied.
 	Revision uint64
 	Enabled  bool
 }
 
-// Stats returns what there is for metrics.
+// Stats returns the current metrics.
 func (s *Service) Stats() Stats {
 	state := s.cfg.Placement.Auth()
 	return Stats{Revision: state.Revision(), Enabled: state.Enabled()}

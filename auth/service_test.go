@@ -104,16 +104,16 @@ func TestNews(t *testing.T) {
 		time.Sleep(time.Minute)
 		require.NoError(t, w.s.Fresh(), "news come by themselves")
 		w.f.setCut(true)
-		time.Sleep(newsLimit - newsEvery)
+		time.Sleep(maxRulesAge - confirmInterval)
 		require.NoError(t, w.s.Fresh())
-		time.Sleep(2 * newsEvery)
+		time.Sleep(2 * confirmInterval)
 		require.Equal(t, rpctypes.ErrGRPCNoLeader, w.s.Fresh())
 		w.f.setCut(false)
-		time.Sleep(2 * newsEvery)
+		time.Sleep(2 * confirmInterval)
 		require.NoError(t, w.s.Fresh())
 		// Behind is as bad as cut off.
 		w.revoke("r", "k", "")
-		time.Sleep(newsLimit + 2*newsEvery)
+		time.Sleep(maxRulesAge + 2*confirmInterval)
 		require.Equal(t, rpctypes.ErrGRPCNoLeader, w.s.Fresh())
 	})
 }
@@ -190,7 +190,8 @@ func TestCommonName(t *testing.T) {
 	w := newWorld(t, func(c *Config) { c.ClientCertAuth = true })
 	w.usual()
 	chain := []*x509.Certificate{{Subject: pkix.Name{CommonName: "alice"}}}
-	ctx := peer.NewContext(context.Background(), &peer.Peer{AuthInfo: credentials.TLSInfo{State: tls.ConnectionState{VerifiedChains: [][]*x509.Certificate{chain}}}})
+	ctx := peer.NewContext(context.Background(),
+		&peer.Peer{AuthInfo: credentials.TLSInfo{State: tls.ConnectionState{VerifiedChains: [][]*x509.Certificate{chain}}}})
 	_, err := w.ask(ctx, read)
 	require.NoError(t, err)
 	_, err = w.ask(ctx, (*Caller).Root)

@@ -21,26 +21,24 @@ import (
 const (
 	macBytes   = 16
 	nonceBytes = 8
-	// maxInUse bounds the tokens whose use is remembered. One that is forgotten is
-	// good for its time to live from its issue on.
+	// maxInUse limits the tokens whose last use is tracked. An untracked token is valid for its TTL
+	// from when it was issued.
 	maxInUse = 1 << 16
-	// extendStep is by how much the end of a token moves at a time.
+	// extendStep is the granularity by which a token's expiry is extended.
 	extendStep = time.Second
 	// maxTokenBytes bounds what is decoded.
 	maxTokenBytes = 4096
 )
 
-// simpleTokens are signed with a secret that all members hold, so that any of them
-// knows a token that another one made, without being told:
+// simpleTokens are signed with a secret that all members share, so any member can verify any token:
 //
 //	base64url( mac[16] | generation | issued_ms | nonce[8] | user ) "." revision
 //
-// The secret changes whenever auth is turned on, and a user's generation with its
-// password, its deletion and its being added again: tokens of before are void.
+// The secret changes whenever auth is turned on. A user's generation changes with its password, and
+// when it is deleted and added again. Both invalidate older tokens.
 //
-// A token is good for its time to live from its issue on, by the clocks of the
-// members. As in etcd, each use makes it good for as long again on the member
-// where it is used; that is remembered in memory.
+// A token is valid for its TTL from when it was issued, by the members' clocks. As in etcd, each
+// use renews it on the member where it is used, in memory only.
 type simpleTokens struct {
 	ttl time.Duration
 	now func() time.Time
@@ -55,7 +53,7 @@ type simpleToken struct {
 	generation uint64
 	// secret is the one that signed it.
 	secret [authstate.SecretBytes]byte
-	// end is when it ends, as nanoseconds of Unix time.
+	// end is the expiry in Unix nanoseconds.
 	end atomic.Int64
 }
 

@@ -7,8 +7,8 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// A standby (package clusterstate) answers ranges, and refuses whatever changes something or waits
-// for changes: that belongs to its source.
+// A standby (package clusterstate) serves ranges and rejects writes and watches, which belong on
+// its source.
 
 // Change refuses, on a standby, what changes data, leases, users or roles.
 func (c *Caller) Change() error {
@@ -28,7 +28,7 @@ func (c *Caller) ChangeAsRoot() error {
 	return c.Root()
 }
 
-// admitted refuses what a standby does not answer.
+// admitted rejects the requests that a standby does not serve.
 func (c *Caller) admitted(m proto.Message) error {
 	b := c.rules.state.Standby()
 	if _, reads := m.(*pb.RangeRequest); b == nil || (reads && !b.Copying) {

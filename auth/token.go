@@ -23,18 +23,18 @@ var (
 	ErrVerifyOnly        = errors.New("auth: token signing attempted with verify-only key")
 )
 
-// tokens makes and knows tokens of one kind.
+// tokens issues and verifies tokens of one kind.
 type tokens interface {
 	// assign makes a token for a user of the state.
 	assign(state *authstate.State, user string) (string, error)
-	// user tells whose token it is, and the auth revision that it is good for. ok is
-	// false for a token that is not known or not good any more.
+	// user returns a token's user and the auth revision that it is valid for. ok is false for an
+	// unknown or expired token.
 	user(state *authstate.State, token string) (name string, revision uint64, ok bool)
-	// sweep forgets what is not needed any more.
+	// sweep drops expired state.
 	sweep()
 }
 
-// newTokens makes what --auth-token says. ttl is that of simple tokens.
+// newTokens returns what --auth-token says. ttl is that of simple tokens.
 func newTokens(option string, ttl time.Duration, now func() time.Time, log *zap.Logger) (tokens, error) {
 	kind, options, err := decompose(option)
 	if err != nil {
@@ -54,8 +54,8 @@ func newTokens(option string, ttl time.Duration, now func() time.Time, log *zap.
 	return nil, fmt.Errorf("%w: --auth-token of type %q", ErrInvalidAuthOpts, kind)
 }
 
-// CheckTokenOption tells what is wrong with a value of --auth-token. It reads the
-// key files that the value names.
+// CheckTokenOption reports what is wrong with a value of --auth-token. It reads the key files that
+// the value names.
 func CheckTokenOption(option string) error {
 	_, err := newTokens(option, time.Second, time.Now, zap.NewNop())
 	return err
@@ -75,7 +75,7 @@ func decompose(s string) (kind string, options map[string]string, err error) {
 	return parts[0], options, nil
 }
 
-// noTokens is --auth-token="": nobody gets one.
+// noTokens implements --auth-token="", which issues no tokens.
 type noTokens struct{}
 
 func (noTokens) assign(*authstate.State, string) (string, error) {

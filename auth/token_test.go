@@ -178,7 +178,8 @@ func TestJWT(t *testing.T) {
 	require.NoError(t, err)
 	_, _, ok := s.user(state, unsigned)
 	require.False(t, ok)
-	for _, claims := range []jwt.MapClaims{{}, {"username": 7, "revision": 1}, {"username": "root"}, {"username": "root", "revision": "1"}, {"username": "root", "revision": -1}} {
+	for _, claims := range []jwt.MapClaims{{}, {"username": 7, "revision": 1}, {"username": "root"},
+		{"username": "root", "revision": "1"}, {"username": "root", "revision": -1}} {
 		odd, err := jwt.NewWithClaims(jwt.SigningMethodHS256, claims).SignedString([]byte("top secret"))
 		require.NoError(t, err)
 		_, _, ok := s.user(state, odd)

@@ -10,11 +10,11 @@ import (
 
 type markKey struct{}
 
-// mark is what is known of a request that was checked.
+// mark is the context value of an authorized request.
 type mark struct {
-	// version is that of auth, under which it was checked.
+	// version is the auth version under which it was checked.
 	version uint64
-	// user is who sent it, if they have a name.
+	// user is empty for a request without a user.
 	user string
 }
 
@@ -36,8 +36,8 @@ func Exempt(ctx context.Context) context.Context {
 // shard.Request.Auth wants it: zero if auth was off.
 func Version(ctx context.Context) uint64 { return markOf(ctx).version }
 
-// IsOld tells whether an error says that a request was checked under another
-// version than the present one, and was not carried out.
+// IsOld reports whether an error means that a request was not executed because it was authorized
+// under an outdated auth version.
 func IsOld(err error) bool {
 	if err == nil {
 		return false

@@ -11,9 +11,9 @@ import (
 	"github.com/kvd-io/kvd/mvcc/writers"
 )
 
-// Writer names who brings about the changes that are made under a context: the user that the
-// request was permitted to, or else the common name of the client's certificate, and the client's
-// address. For what kvd does by itself it is who the context was marked with (writers.As).
+// Writer identifies the author of the changes made under a context: the authorized user, or else
+// the common name of the client's certificate, and the client's address. For kvd's own writes it is
+// the value set by writers.As.
 func Writer(ctx context.Context) writers.Writer {
 	w := writers.Of(ctx)
 	p, ok := peer.FromContext(ctx)
@@ -30,7 +30,7 @@ func Writer(ctx context.Context) writers.Writer {
 	case *net.UnixAddr:
 		w.Socket = true
 	default:
-		// Of who comes by the JSON gateway the address may be unknown.
+		// The address of a JSON gateway client may be unknown.
 		w.Address, _ = netip.ParseAddr(remote.Of(ctx))
 	}
 	return w

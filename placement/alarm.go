@@ -7,8 +7,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// RaiseAlarm makes an alarm stand on all members. When it returns, this member
-// has applied it.
+// RaiseAlarm activates an alarm on all members. When it returns, this member has applied it.
 func (n *Node) RaiseAlarm(ctx context.Context, a *kvdpb.Alarm) error {
 	return n.updates.updateAndFollow(ctx, &kvdpb.RaiseAlarm{Alarm: a})
 }
@@ -19,12 +18,12 @@ func (n *Node) ClearAlarm(ctx context.Context, a *kvdpb.Alarm, anyCause bool) er
 	return n.updates.updateAndFollow(ctx, &kvdpb.ClearAlarm{Alarm: a, AnyCause: anyCause})
 }
 
-// SetDowngrade takes note of the version to go back to; empty ends that.
+// SetDowngrade records the downgrade target version. An empty target cancels the downgrade.
 func (n *Node) SetDowngrade(ctx context.Context, target string) error {
 	return n.updates.updateAndFollow(ctx, &kvdpb.Downgrade{Target: target})
 }
 
-// updateAndFollow applies a change everywhere, and returns once it shows here.
+// updateAndFollow commits a change and waits until this member has applied it.
 func (u *updater) updateAndFollow(ctx context.Context, change any) error {
 	if _, _, err := u.update(ctx, clusterstate.Command(change)); err != nil {
 		return err
@@ -32,10 +31,9 @@ func (u *updater) updateAndFollow(ctx context.Context, change any) error {
 	return u.Barrier(ctx)
 }
 
-// StandingAlarms lists the alarms that stand, as this member has applied them.
-// The caller must not change them.
+// StandingAlarms returns the active alarms as applied by this member. The caller must not modify
+// them.
 func (n *Node) StandingAlarms() []*kvdpb.Alarm { return n.View().Alarms }
 
-// Downgrade is the version that the cluster was told to go back to, empty if
-// none.
+// Downgrade returns the downgrade target version, or an empty string.
 func (n *Node) Downgrade() string { return n.View().Downgrade.GetTarget() }

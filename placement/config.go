@@ -19,14 +19,14 @@ import (
 type ReadMode uint8
 
 const (
-	// ReadLease rests on the sequencer's clock: answers come from memory.
+	// ReadLease relies on the sequencer's clock and responds from memory.
 	ReadLease ReadMode = iota
-	// ReadQuorum asks a majority once per batch of requests and rests on no
-	// clock. It is for machines whose clocks stop while they are paused.
+	// ReadQuorum asks a quorum once per batch of requests and relies on no clock. It is for
+	// machines whose clocks stop while they are paused.
 	ReadQuorum
 )
 
-// Config is what a node is made of.
+// Config configures a Node.
 type Config struct {
 	// Member, Replica (in the placement group) and Incarnation name this process.
 	// The incarnation is different in each run of the member.
@@ -43,20 +43,18 @@ type Config struct {
 	Send func(to uint64, frame []byte) error
 	// Conn gives a connection to another member's Placement service.
 	Conn func(to uint64) (grpc.ClientConnInterface, error)
-	// Alive tells whether another member is connected. The scheduler is off without
-	// it.
+	// Alive reports whether another member is connected. The scheduler is off without it.
 	Alive func(member uint64) bool
 	// Accepts reports whether another member is fit to become the sequencer; nil for always.
 	Accepts func(ctx context.Context, member uint64) bool
-	// Removal tells why a member must not be removed now; nil if it may be. It may take some
-	// seconds. Nil where nobody is asked.
+	// Removal returns the reason why a member must not be removed now, or nil. It may take several
+	// seconds. If nil, removals are not checked.
 	Removal func(ctx context.Context, member uint64) (*Refusal, error)
-	// RaiseTo is the highest level that the cluster rises to by itself while this member is the
+	// RaiseTo is the highest level that the cluster rises to automatically while this member is the
 	// sequencer.
 	RaiseTo version.Level
-	// Stamp marks the member's data directory with a level, durably, so that a kvd that does not
-	// know the level refuses it. Stamped is the level that it is marked with. Nil where there is no
-	// directory.
+	// Stamp durably marks the member's data directory with a level, so that older builds refuse to
+	// open it. Stamped returns that level. Both are nil if there is no directory.
 	Stamp   func(version.Level) error
 	Stamped func() version.Level
 	// LastWrite is when this member's previous run last wrote to its raft log; zero if unknown.

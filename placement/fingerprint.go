@@ -7,9 +7,9 @@ import (
 	"github.com/kvd-io/kvd/placement/clusterstate"
 )
 
-// Replicas of the group are compared by checksums of their whole states at one raft index. State
-// changes all the time, and replicas are not quite in step, so each remembers its last few views:
-// the largest index that two of them remember is where they can be compared.
+// Replicas of the group are compared by checksums of their whole state at one raft index. The state
+// changes constantly and replicas lag differently, so each keeps its last few views. Two replicas
+// are compared at the largest index that both still have.
 
 // remembered is how many views a node keeps for that. They share what did not change between them.
 const remembered = 8
@@ -62,6 +62,6 @@ func (n *Node) StateHash(indexes []uint64) (index, hash uint64, err error) {
 	return found.Index, hash, err
 }
 
-// HashScheme numbers what the checksum covers, and how. It rises with every change of hash, so that
-// members of different builds do not take that for a difference of their replicas.
+// HashScheme is the version of the checksum. Raise it with every change of the hash, so that
+// different builds do not mistake that for divergence.
 const HashScheme = 1

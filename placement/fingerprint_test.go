@@ -23,7 +23,8 @@ func TestReplicasHaveOneChecksum(t *testing.T) {
 		_, err := c.node(1).BeginSplit(ctx, shard.Shard, shard.Generation, append(shard.Start[:1:1], 'k'))
 		require.NoError(t, err)
 		require.NoError(t, c.node(3).RaiseAlarm(ctx, &kvdpb.Alarm{Member: 2, Type: kvdpb.Alarm_NO_SPACE}))
-		require.Error(t, c.node(1).ChangeAuth(ctx, &kvdpb.AuthCommand{Id: 7, Change: &kvdpb.AuthCommand_DeleteUser{DeleteUser: &kvdpb.AuthName{Name: "nobody"}}}))
+		require.Error(t, c.node(1).ChangeAuth(ctx,
+			&kvdpb.AuthCommand{Id: 7, Change: &kvdpb.AuthCommand_DeleteUser{DeleteUser: &kvdpb.AuthName{Name: "nobody"}}}))
 		require.NoError(t, c.disks[3].Sync())
 		c.kill(3)
 		c.boot(3)
@@ -67,9 +68,12 @@ func TestReplicasHaveOneChecksum(t *testing.T) {
 			require.Equal(t, i == 0, hash == want)
 		}
 		for what, change := range map[string]func(s *clusterstate.State){
-			"level": func(s *clusterstate.State) { s.Level++ }, "next shard": func(s *clusterstate.State) { s.NextShard++ }, "next replica": func(s *clusterstate.State) { s.Elastic.NextReplica = 99 },
-			"window": func(s *clusterstate.State) { s.WindowEnd++ }, "alarms": func(s *clusterstate.State) { s.Alarms = nil }, "dead": func(s *clusterstate.State) { s.Dead[99] = struct{}{} },
-			"descriptor": func(s *clusterstate.State) { s.Shards[shard.Shard] = clusterstate.Alone(s.Shards[shard.Shard], 1) }, "owner": func(s *clusterstate.State) { s.Own.Epoch++ },
+			"level": func(s *clusterstate.State) { s.Level++ }, "next shard": func(s *clusterstate.State) { s.NextShard++ },
+			"next replica": func(s *clusterstate.State) { s.Elastic.NextReplica = 99 },
+			"window":       func(s *clusterstate.State) { s.WindowEnd++ },
+			"alarms":       func(s *clusterstate.State) { s.Alarms = nil }, "dead": func(s *clusterstate.State) { s.Dead[99] = struct{}{} },
+			"descriptor": func(s *clusterstate.State) { s.Shards[shard.Shard] = clusterstate.Alone(s.Shards[shard.Shard], 1) },
+			"owner":      func(s *clusterstate.State) { s.Own.Epoch++ },
 		} {
 			other, err := clusterstate.StateFromProto(state.Proto())
 			require.NoError(t, err)

@@ -9,15 +9,13 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// A cluster that lost a majority for good can be made anew of one member that is
-// left, as with etcd's --force-new-cluster: while it does not run, the last
-// entry that is written into its log of this group is a ForceNewCluster, behind
-// the removal of all other replicas, and in the same moment the logs of its
-// shards get theirs. The state after it is a function of the log alone, as
-// always, so that it does not matter when it is applied.
+// A cluster that has permanently lost its quorum can be recreated from one surviving member, as
+// with etcd's --force-new-cluster. While the member is stopped, the removal of all other replicas
+// and a ForceNewCluster entry are appended to this group's log, and matching entries to its shards'
+// logs. As always, the resulting state depends only on the log, so it does not matter when they are
+// applied.
 
-// Foreseen is the state that a member's replica of the group comes to once it has
-// applied all of its log.
+// Foreseen is the state that a replica of the group will have once it has applied its whole log.
 type Foreseen struct{ state *clusterstate.State }
 
 // Foresee reads the state from a storage that no replica uses, without changing

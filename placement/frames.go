@@ -8,8 +8,8 @@ import (
 	"github.com/kvd-io/kvd/placement/sequencer"
 )
 
-// HandleFrame takes in a frame of another member whose first byte is at most
-// FrameKindMax. The frame is used only during the call.
+// HandleFrame processes a frame from another member whose first byte is at most FrameKindMax. It
+// does not keep the frame.
 func (n *Node) HandleFrame(from uint64, frame []byte) {
 	if err := n.handleFrame(from, frame); err != nil {
 		n.stats.Malformed.Add(1)
@@ -42,7 +42,7 @@ func (n *Node) handleFrame(from uint64, frame []byte) error {
 		}
 		n.leaving.heard(from, l)
 		if l.Stage == sequencer.Drained {
-			n.claimant.yields.ring()
+			n.claimant.yields.signal()
 		}
 	case sequencer.FrameTake:
 		t, err := sequencer.DecodeTake(frame)
@@ -50,16 +50,15 @@ func (n *Node) handleFrame(from uint64, frame []byte) error {
 			return err
 		}
 		n.claimant.takeOver.Store(t.Epoch)
-		n.claimant.tend.ring()
+		n.claimant.tend.signal()
 	default:
 		return fmt.Errorf("%w: kind %#x", sequencer.ErrFrame, frame[0])
 	}
 	return nil
 }
 
-// PeerDown tells that the request connection to a member was lost: what was on
-// its way is of unknown fate and is sent again.
+// PeerDown reports that the request connection to a member was lost. Messages in flight are resent.
 func (n *Node) PeerDown(member uint64) {
 	n.sequencing.client.PeerDown(member)
-	n.scheduler.lost.ring()
+	n.scheduler.lost.signal()
 }

@@ -13,12 +13,11 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// The group's raft membership follows the members of its state. Every member has
-// a replica, so that it follows the range map through raft; clusterstate says which of
-// them vote. A new one begins as non-voting and votes only once it has answered
-// that it has caught up, so that no quorum ever counts a process that was not
-// started. A removed one is taken out last, when no shard has a replica on it any
-// more, because until then it needs the range map.
+// The group's raft membership follows the members in its state. Every member has a replica, through
+// which it receives the range map. Package clusterstate decides which replicas vote. A new replica
+// starts as non-voting and is promoted only after it reports that it has caught up, so no quorum
+// counts a process that never started. A removed member's replica is removed last, because the
+// member needs the range map until all shards have left it.
 
 // groupAction is what is to be done next about the group's membership.
 type groupAction string
@@ -41,9 +40,8 @@ type groupStep struct {
 	member *kvdpb.Member
 }
 
-// nextGroupStep decides the next change of the group's membership. waiting tells
-// that there is more to do once a member is ready. ready is asked only about
-// members that would be made to vote.
+// nextGroupStep decides the next membership change. waiting means that there is more to do once a
+// member is ready. ready is called only for members that would be promoted.
 func nextGroupStep(v *clusterstate.View, self uint64, g multiraft.Membership, ready func(*kvdpb.Member) bool) (step *groupStep, waiting bool) {
 	var refused *groupStep
 	for _, m := range v.Members {
@@ -71,10 +69,10 @@ func nextGroupStep(v *clusterstate.View, self uint64, g multiraft.Membership, re
 	}
 	for _, m := range v.Departing {
 		if clusterstate.ReplicasOn(v.Map.All(), m.Id) > 0 {
-			continue // its last replica's DropReplica is news
+			continue // the DropReplica of its last replica triggers another step
 		}
 		if v.SeatsOn(m.Id) > 0 {
-			waiting = true // it follows the records of tenants until they have left it
+			waiting = true // it needs the tenant records until all tenants have left it
 			continue
 		}
 		_, votes := g.Voters[m.Replica]
@@ -104,7 +102,7 @@ type groupKeeper struct {
 // run brings the group's membership to what the state says, while this
 // member is the sequencer.
 func (k *groupKeeper) run() {
-	p := newPause(sequencer.Later, time.Second)
+	p := newBackoff(sequencer.Later, time.Second)
 	defer p.stop()
 	var done *clusterstate.Map
 	var again <-chan time.Time
@@ -127,7 +125,7 @@ func (k *groupKeeper) run() {
 			again = p.after()
 		case acted:
 			p.reset()
-			k.follow.ring()
+			k.follow.signal()
 		case waiting:
 			again = p.after()
 		default:

@@ -21,11 +21,10 @@ import (
 // which then claims without a wait.
 func (n *Node) HandOver(ctx context.Context, to uint64) error { return n.claimant.handOver(ctx, to) }
 
-// MoveSequencer hands the sequencer from this member to another one, and returns
-// once that serves. It fails with etcd's errors: ErrGRPCNotLeader if this member
-// does not hold the sequencer, and ErrGRPCBadLeaderTransferee if the other cannot
-// hold it: there is none, it is a learner, or it does not vote in the placement
-// group.
+// MoveSequencer hands the sequencer over to another member and returns once that member serves. It
+// fails with etcd's errors: ErrGRPCNotLeader if this member is not the sequencer, and
+// ErrGRPCBadLeaderTransferee if the target does not exist, is a learner, or does not vote in the
+// placement group.
 func (n *Node) MoveSequencer(ctx context.Context, to uint64) error {
 	if !n.owns(n.View().Ownership) {
 		return rpctypes.ErrGRPCNotLeader
@@ -47,8 +46,8 @@ func (n *Node) MoveSequencer(ctx context.Context, to uint64) error {
 	return nil
 }
 
-// awaitReleased waits until the sequencer has released, because the majority goes
-// with this member: without it not even that could be logged.
+// awaitReleased waits until the sequencer has released. The quorum is lost when this member stops,
+// so the release could not be logged afterward.
 func (c *claimant) awaitReleased(ctx context.Context) error {
 	short, cancel := context.WithTimeout(ctx, 2*c.cfg.Election)
 	defer cancel()
@@ -59,9 +58,8 @@ func (c *claimant) awaitReleased(ctx context.Context) error {
 	return nil
 }
 
-// yield releases the sequencer when the majority leaves: it could not go on, and
-// must not lose the rest of its window. It claims again after a while, if raft
-// still finds a majority.
+// yield releases the sequencer when a majority is stopping, so that the rest of its window is not
+// lost. It claims again later if raft still has a quorum.
 func (c *claimant) yield() {
 	if c.leaving.stage() != sequencer.Staying || c.leaving.majorityStays() || !c.Serving() || c.hold.Swap(true) {
 		return
@@ -74,7 +72,7 @@ func (c *claimant) yield() {
 	}
 	<-ctx.Done()
 	c.hold.Store(false)
-	c.tend.ring()
+	c.tend.signal()
 }
 
 func (c *claimant) runYield() {
@@ -90,7 +88,7 @@ func (c *claimant) runYield() {
 
 // release logs the end of this process's epoch.
 func (c *claimant) release(ctx context.Context) error {
-	// However long the rest of the stop took, this is worth a try.
+	// Try the release even if the shutdown has used up its time.
 	if deadline, ok := ctx.Deadline(); ok && time.Until(deadline) < c.cfg.Election {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(context.WithoutCancel(ctx), c.cfg.Election)
@@ -115,10 +113,9 @@ func (c *claimant) release(ctx context.Context) error {
 	})
 }
 
-// moveOn hands raft leadership to a member that stays, so that the others need
-// not wait for an election.
+// moveOn transfers raft leadership to a member that stays, so that the others need no election.
 func (c *claimant) moveOn(ctx context.Context) {
-	for _, m := range heirs(c.Members(), func(id uint64) bool { return id != c.cfg.Member && !c.leaving.leaves(id) }) {
+	for _, m := range successors(c.Members(), func(id uint64) bool { return id != c.cfg.Member && !c.leaving.leaves(id) }) {
 		short, cancel := context.WithTimeout(ctx, c.cfg.Election)
 		err := c.pass(short, m)
 		cancel()
@@ -129,9 +126,9 @@ func (c *claimant) moveOn(ctx context.Context) {
 	}
 }
 
-// heirs are the members that could lead, the newest last: one that has just joined cannot yet, and
-// requests would wait until that shows. Those without a vote are left out where others have one.
-func heirs(members []*kvdpb.Member, stays func(uint64) bool) []*kvdpb.Member {
+// successors returns the members that could lead, with the newest last, because a member that has
+// just joined may not be ready. Non-voting members are omitted if there are voters.
+func successors(members []*kvdpb.Member, stays func(uint64) bool) []*kvdpb.Member {
 	all := slices.DeleteFunc(slices.Clone(members), func(m *kvdpb.Member) bool { return m.Learner || !stays(m.Id) })
 	if slices.ContainsFunc(all, (*kvdpb.Member).GetVotes) {
 		all = slices.DeleteFunc(all, func(m *kvdpb.Member) bool { return !m.Votes })
@@ -148,9 +145,9 @@ func (c *claimant) pass(ctx context.Context, to *kvdpb.Member) error {
 		if leader, _ := c.cfg.Raft.Leader(); leader != c.cfg.Replica {
 			return true, nil
 		}
-		// Raft's own hand-over is lost if the other replica has not applied all that
-		// is committed, as is likely right behind the release. So the other member
-		// is asked to campaign when it has.
+		// Raft's leadership transfer is ignored if the target has unapplied committed entries,
+		// which is likely right after the release. So ask the target to campaign once it has
+		// applied them.
 		if err := c.cfg.Send(to.Id, sequencer.AppendTake(nil, sequencer.Take{Epoch: epoch})); err != nil {
 			return false, errors.Join(err, c.cfg.Raft.TransferLeader(to.Replica))
 		}
@@ -168,12 +165,12 @@ func (c *claimant) handOver(ctx context.Context, to uint64) error {
 	}
 	defer func() {
 		c.hold.Store(false)
-		c.tend.ring()
+		c.tend.signal()
 	}()
 	if err := c.release(ctx); err != nil {
 		return fmt.Errorf("placement: hand over: %w", err)
 	}
-	// Leadership may end elsewhere: whoever leads claims.
+	// Another member may win the election, and then claims the group.
 	if err := c.pass(ctx, m); err != nil {
 		return fmt.Errorf("placement: hand over: %w", err)
 	}

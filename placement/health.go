@@ -18,8 +18,8 @@ type Health struct {
 	HealthyBefore time.Time
 }
 
-// started counts the voting members and those of them that were ever started,
-// which is when a member has a name. except is left out.
+// started counts the voting members, and those of them that have ever started and so have a name.
+// It omits except.
 func started(members []*kvdpb.Member, except uint64) (voters, begun int) {
 	for _, m := range members {
 		if m.Learner || m.Id == except {
@@ -45,7 +45,7 @@ func (h Health) healthy(members []*kvdpb.Member) int {
 	return n
 }
 
-// MayAdd refuses a member whose coming would leave too few that run.
+// MayAdd rejects a new member if too few voters would be running afterward.
 func (h Health) MayAdd(members []*kvdpb.Member, learner bool) error {
 	voters, begun := started(members, 0)
 	// A second member beside the only one is always let in.

@@ -12,14 +12,14 @@ import (
 )
 
 const (
-	// noteEvery is how often it is looked whether there are revisions whose time nobody knows.
+	// noteEvery is how often the sequencer's member checks for revisions without a timestamp.
 	noteEvery = time.Second
 	// forgetEvery is how often the floor of history rises.
 	forgetEvery = time.Minute
 )
 
-// historyKeeper takes note of when revisions come into being, and lets go of history that is old,
-// while this member is the sequencer. It logs nothing where nobody writes.
+// historyKeeper records when revisions were created and releases old history, while this member is
+// the sequencer. It logs nothing in an idle cluster.
 type historyKeeper struct {
 	*local
 	updates    *updater
@@ -31,9 +31,9 @@ type historyKeeper struct {
 	term uint64
 }
 
-// run looks each second while revisions may be given, and else when the floor is due.
+// run works every second while revisions may be assigned, and otherwise when the floor is due.
 func (h *historyKeeper) run() {
-	timer := newPause(noteEvery, noteEvery)
+	timer := newBackoff(noteEvery, noteEvery)
 	defer timer.stop()
 	active := func(v *clusterstate.View) bool {
 		return v.Level() >= version.Level3 && v.Standby() == nil && h.Serving()
@@ -52,7 +52,7 @@ func (h *historyKeeper) run() {
 		if v := h.View(); !active(v) || h.keep(v) {
 			continue
 		}
-		// The last renewal that was heard of is a second ago, so its lease is over.
+		// The last renewal was a second ago, so its lease has expired.
 		select {
 		case <-h.ctx.Done():
 			return
@@ -63,7 +63,7 @@ func (h *historyKeeper) run() {
 	}
 }
 
-// keep logs what is due, and tells whether there were revisions whose time nobody knew.
+// keep logs what is due, and reports whether some revisions had no timestamp.
 func (h *historyKeeper) keep(v *clusterstate.View) (unknown bool) {
 	cmd := &kvdpb.KeepHistory{}
 	revision, ok := h.sequencing.seq.Newest()
@@ -104,8 +104,8 @@ func (n *Node) noteLastRevision(ctx context.Context) {
 	}
 }
 
-// Forget has the replicas throw away what lies below a revision, which must be compacted. Below
-// level 3 they do anyway.
+// Forget lets the replicas garbage collect history below a compacted revision. Below level 3 they
+// always do.
 func (n *Node) Forget(ctx context.Context, revision int64) error {
 	if n.View().Level() < version.Level3 {
 		return nil
@@ -114,8 +114,8 @@ func (n *Node) Forget(ctx context.Context, revision int64) error {
 	return err
 }
 
-// NoteBackup has the cluster remember up to where the continuous backup is stored, and up to where
-// it is about to be; 0 says nothing. It returns up to where that was ever said.
+// NoteBackup records the revision up to which the continuous backup is stored, and the one that it
+// is about to store. 0 leaves a value unchanged. It returns the highest revision ever recorded.
 func (n *Node) NoteBackup(ctx context.Context, stored, storing int64) (most int64, err error) {
 	res, err := n.Update(ctx, clusterstate.Command(&kvdpb.NoteBackup{Stored: stored, Storing: storing}))
 	return res.GetBackup().GetStoring(), err

@@ -6,23 +6,22 @@ import (
 	"time"
 )
 
-// leaderWatch knows whether this member hears of a leader.
+// leaderWatch tracks whether this member is in contact with a leader.
 //
-// A member that has lost the majority still knows who owned the group last, and nobody tells it
-// otherwise. Raft does: a replica that votes hears within an election timeout that there is no
-// leader. One that does not vote is never told, since it would elect nobody; it goes by its
-// connection to the owner.
+// A member that has lost the quorum still has the last owner in its applied state. A voting replica
+// learns from raft within an election timeout that there is no leader. A non-voting replica never
+// does, so it uses its connection to the owner instead.
 type leaderWatch struct {
 	*local
 	leaderless atomic.Bool
-	// noting is held to find out.
+	// noting serializes note.
 	noting sync.Mutex
 	// outage is guarded by noting.
 	outage outage
 }
 
-// SequencerMember returns the member that owns the placement group, as far as this member knows;
-// zero if there is none, or none whom this member hears.
+// SequencerMember returns the member that owns the placement group, or zero if there is none or
+// this member is not in contact with it.
 func (n *Node) SequencerMember() uint64 {
 	if n.leader.leaderless.Load() {
 		return 0
@@ -31,9 +30,9 @@ func (n *Node) SequencerMember() uint64 {
 	return member
 }
 
-// note looks whether this member hears of a leader.
+// note checks whether this member hears of a leader.
 func (w *leaderWatch) note() {
-	// Whoever looks last must be the last to tell.
+	// The lock keeps an older result from overwriting a newer one.
 	w.noting.Lock()
 	defer w.noting.Unlock()
 	leader, term := w.cfg.Raft.Leader()
@@ -44,9 +43,9 @@ func (w *leaderWatch) note() {
 	w.outage.observe(!w.leaderless.Load(), term, time.Now())
 }
 
-// run looks whenever the view has changed. Only a member that does not vote has to look by itself.
+// run checks after every view change. A non-voting member also checks periodically.
 func (w *leaderWatch) run() {
-	again := newPause(w.cfg.Election, w.cfg.Election)
+	again := newBackoff(w.cfg.Election, w.cfg.Election)
 	defer again.stop()
 	for {
 		changed := w.Changed()

@@ -17,24 +17,22 @@ import (
 
 // leaving follows which members are stopping.
 //
-// When all members stop at once, each of them must stay until the others have
-// finished what they began: a majority is needed to commit that, and to log the
-// exact next revision (a clean restart skips none). When members stop one after
-// another, the one with which the majority goes must stay until the sequencer,
-// which cannot go on without it, has released. When one member stops alone,
-// nobody waits.
+// When all members stop at once, each must wait until the others have finished their work, because
+// committing it and logging the exact next revision need a quorum. That is why a clean restart
+// skips no revision. When members stop one at a time, the member whose stop loses the quorum must
+// wait until the sequencer has released. A single stopping member does not wait.
 //
-// What is known here may be wrong: messages get lost, members crash. It costs at
-// most a bounded wait or a gap in the revisions.
+// This information may be wrong, because messages get lost and members crash. That costs at most a
+// bounded wait or a gap in the revisions.
 type leaving struct {
 	*local
 	sync.Mutex
-	// count is the number of others, to be looked at without the lock.
+	// count is len(others), for reads without the lock.
 	count atomic.Int64
 	own   sequencer.LeaveStage
 	// since is when this member began to stop.
 	since time.Time
-	// others holds what members said that are not staying.
+	// others holds the announcements of the members that are stopping.
 	others map[uint64]sequencer.Leave
 	// changed is closed and replaced with each change.
 	changed chan struct{}
@@ -49,8 +47,8 @@ func (l *leaving) changedLocked() {
 	l.changed = make(chan struct{})
 }
 
-// heard takes in what a member says of itself. A message that is about to be
-// overtaken by a new run of the member does no harm: that one says so first.
+// heard records a member's announcement. A stale one is harmless, because the member's next run
+// announces itself first.
 func (l *leaving) heard(from uint64, m sequencer.Leave) {
 	l.Lock()
 	defer l.Unlock()
@@ -66,8 +64,7 @@ func (l *leaving) heard(from uint64, m sequencer.Leave) {
 	l.changedLocked()
 }
 
-// alive takes note of a sign of life: a member that has said that it stops, and
-// now runs under another incarnation, is back.
+// alive records a message from a member. A stopping member with a new incarnation has restarted.
 func (l *leaving) alive(from, incarnation uint64) {
 	if l.count.Load() == 0 {
 		return
@@ -80,8 +77,7 @@ func (l *leaving) alive(from, incarnation uint64) {
 	}
 }
 
-// majorityStays tells whether a majority of the voters has not said that it
-// stops.
+// majorityStays reports whether a majority of the voters has not said that it stops.
 func (l *leaving) majorityStays() bool {
 	l.Lock()
 	defer l.Unlock()
@@ -130,14 +126,14 @@ func (l *leaving) pending() (members []uint64, changed <-chan struct{}) {
 	return members, l.changed
 }
 
-// leaves tells whether a member is stopping.
+// leaves reports whether a member is stopping.
 func (l *leaving) leaves(member uint64) bool {
 	l.Lock()
 	defer l.Unlock()
 	return l.others[member].Stage != sequencer.Staying
 }
 
-// began tells when this member began to stop.
+// began reports when this member began to stop.
 func (l *leaving) began() time.Time {
 	l.Lock()
 	defer l.Unlock()
@@ -145,12 +141,12 @@ func (l *leaving) began() time.Time {
 }
 
 const (
-	// announceGrace is how long after Stopping the announcements of members that
-	// are stopped at the same moment are let arrive.
+	// announceGrace is how long a stopping member waits for the announcements of members that stop
+	// at the same time.
 	announceGrace = 150 * time.Millisecond
-	// drainPatience is how long Release waits for others that stop, if its context
-	// has no deadline.
-	drainPatience = 5 * time.Second
+	// drainTimeout is how long Release waits for other stopping members if its context has no
+	// deadline.
+	drainTimeout = 5 * time.Second
 )
 
 // Stopping announces that this member begins no new work: it claims the group no
@@ -159,7 +155,7 @@ func (n *Node) Stopping() {
 	n.leaving.announce(sequencer.Stopping)
 }
 
-// Leaves tells whether another member has announced that it is stopping.
+// Leaves reports whether another member has announced that it is stopping.
 func (n *Node) Leaves(member uint64) bool { return n.leaving.leaves(member) }
 
 // announce moves this member on, and tells all others how far it is.
@@ -170,29 +166,28 @@ func (l *leaving) announce(s sequencer.LeaveStage) {
 		if m.Id == l.cfg.Member {
 			continue
 		}
-		// A member that cannot be reached needs nobody to wait for it.
+		// An unreachable member is not waiting for this one.
 		if err := l.cfg.Send(m.Id, frame); err != nil {
 			l.log.Debug("placement: could not tell a member of the stop", zap.Uint64("member", m.Id), zap.Error(err))
 		}
 	}
 }
 
-// Release ends this member's part in order, after its shards have drained and
-// released: a sequencer logs the exact next revision and hands over. It returns
-// when this member may stop its raft replicas, which is when all members that
-// are stopping too have drained; or with ctx's error, after which stopping is
-// still safe but may skip revisions.
+// Release ends this member's role gracefully, after its shards have been drained and released. A
+// sequencer logs the exact next revision and hands over. Release returns when all other stopping
+// members have drained, so that this member may stop its raft replicas. If ctx ends first, stopping
+// is still safe but may skip revisions.
 func (n *Node) Release(ctx context.Context) error {
 	n.Stopping()
 	var errs []error
 	if n.owns(n.View().Ownership) {
-		// Members that stop at the same moment still need revisions and readings
-		// for what they have begun. Whoever hangs must not cost the release.
-		patience := drainPatience
+		// Other stopping members still need the sequencer to finish their work. One that hangs must
+		// not prevent the release.
+		timeout := drainTimeout
 		if deadline, ok := ctx.Deadline(); ok {
-			patience = time.Until(deadline) / 2
+			timeout = time.Until(deadline) / 2
 		}
-		short, cancel := context.WithTimeout(ctx, patience)
+		short, cancel := context.WithTimeout(ctx, timeout)
 		if err := n.leaving.awaitDrained(short); err != nil {
 			errs = append(errs, err)
 		}
@@ -214,12 +209,12 @@ func (n *Node) Release(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// runGreeting tells each other member once that this one is back, for those who
-// remember that its former self stopped.
+// runGreeting tells each other member once that this one is running, which clears the announcement
+// of its previous run.
 func (l *leaving) runGreeting() {
 	frame := sequencer.AppendLeave(nil, sequencer.Leave{Stage: sequencer.Staying, Incarnation: l.cfg.Incarnation})
 	greeted := map[uint64]bool{l.cfg.Member: true}
-	p := newPause(sequencer.Soon, time.Second)
+	p := newBackoff(sequencer.Soon, time.Second)
 	defer p.stop()
 	for {
 		changed := l.Changed()
@@ -240,8 +235,8 @@ func (l *leaving) runGreeting() {
 		case <-l.ctx.Done():
 			return
 		case <-changed:
-			// A member that was added is greeted too: every member keeps a connection
-			// to every other one, and knows how long it has had it.
+			// New members are greeted too, so that every pair of members has a connection of known
+			// age.
 		case <-again:
 		}
 	}

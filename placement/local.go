@@ -15,21 +15,21 @@ import (
 	"github.com/kvd-io/kvd/shard/ownership"
 )
 
-// local is this member's replica of the group, as all parts of a Node see it: what it has applied,
-// and how to propose to it.
+// local is this member's replica of the group, shared by all parts of a Node. It provides the
+// applied view and proposes commands.
 type local struct {
 	cfg Config
 	log *zap.Logger
 	// ctx ends with the node.
-	ctx   context.Context
-	view  atomic.Pointer[clusterstate.View]
-	news  news
-	stats sequencer.Counters
+	ctx      context.Context
+	view     atomic.Pointer[clusterstate.View]
+	notifier viewNotifier
+	stats    sequencer.Counters
 }
 
 // Changed returns a channel that is closed with the next change of members,
 // descriptors, settings or ownership. Take it before looking.
-func (l *local) Changed() <-chan struct{} { return l.news.next() }
+func (l *local) Changed() <-chan struct{} { return l.notifier.next() }
 
 // View returns what this member has applied. It may lag behind; see Barrier.
 func (l *local) View() *clusterstate.View { return l.view.Load() }
@@ -52,31 +52,30 @@ func (l *local) sequencer() (member, epoch uint64) {
 	return own.Member, own.Epoch
 }
 
-// Serving tells whether this member is the sequencer and serves.
+// Serving reports whether this member is the sequencer and serves.
 func (l *local) Serving() bool {
 	own := l.View().Ownership
 	return l.owns(own) && own.Serving
 }
 
-// owns tells whether this very process owns the placement group.
+// owns reports whether this very process owns the placement group.
 func (l *local) owns(own ownership.State) bool {
 	return own.IsOwner(l.cfg.Member, l.cfg.Replica, l.cfg.Incarnation) && !own.Released
 }
 
-// Subscribe calls fn with the newest view after each change of members,
-// descriptors, ownership, alarms or compaction revision, and once at the beginning. Calls
-// come one after another on one goroutine for all subscribers, outside any lock;
-// views that follow fast are told as one. The returned function ends the
-// subscription; a call that is under way may still end after it.
+// Subscribe calls fn once with the current view, and again after each change of members,
+// descriptors, ownership, alarms or the compaction revision. One goroutine calls all subscribers,
+// without locks, and coalesces views that follow quickly. The returned function cancels the
+// subscription but does not wait for a call in progress.
 func (l *local) Subscribe(fn func(*clusterstate.View)) (cancel func()) {
-	return l.news.subscribe(fn)
+	return l.notifier.subscribe(fn)
 }
 
 // Barrier returns once this member has applied every change that was finished
 // when it was called.
 func (l *local) Barrier(ctx context.Context) error {
 	return l.retry(ctx, func(ctx context.Context) (bool, error) {
-		// A read that is lost in a change of leader never ends by itself.
+		// A ReadIndex that is lost in a leader change never returns.
 		ctx, cancel := context.WithTimeout(ctx, l.cfg.Election)
 		defer cancel()
 		err := l.cfg.Raft.ReadIndex(ctx)
@@ -87,8 +86,8 @@ func (l *local) Barrier(ctx context.Context) error {
 // retry calls try until it is done, with growing pauses. It ends with the
 // context's error, joined with the last one of try.
 func (l *local) retry(ctx context.Context, try func(context.Context) (done bool, err error)) error {
-	pause := newPause(sequencer.Soon, sequencer.Later)
-	defer pause.stop()
+	delay := newBackoff(sequencer.Soon, sequencer.Later)
+	defer delay.stop()
 	for {
 		changed := l.Changed()
 		done, err := try(ctx)
@@ -101,12 +100,12 @@ func (l *local) retry(ctx context.Context, try func(context.Context) (done bool,
 		case <-l.ctx.Done():
 			return sequencer.ErrClosed
 		case <-changed:
-		case <-pause.after():
+		case <-delay.after():
 		}
 	}
 }
 
-// propose proposes a command and waits for its fate, but not for ever.
+// propose proposes a command and waits a bounded time for the outcome.
 func (l *local) propose(cmd *kvdpb.PlacementCommand) Proposed {
 	ctx, cancel := context.WithTimeout(l.ctx, 2*l.cfg.Election)
 	defer cancel()
@@ -155,7 +154,7 @@ func (l *local) askCaughtUp(ctx context.Context, member uint64) error {
 	return nil
 }
 
-// await waits until something holds of the view. It ends with ctx, or with the node.
+// await waits until the view satisfies a condition, ctx ends or the node is closed.
 func (l *local) await(ctx context.Context, holds func(*clusterstate.View) bool) error {
 	for {
 		changed := l.Changed()

@@ -20,8 +20,7 @@ import (
 // SaveSnapshot runs beside the others.
 type Machine struct {
 	open func() (clusterstate.Storage, error)
-	// publish is told of every new view, after it has been written. It must not
-	// block, nor call raft.
+	// publish is called with every new view after it was written. It must not block or call raft.
 	publish func(*clusterstate.View)
 	// markDir, if set, marks the member's directory with a level before anything of that is
 	// written.
@@ -56,8 +55,8 @@ func (m *Machine) Open(<-chan struct{}) (uint64, error) {
 	return st.AppliedIndex(), nil
 }
 
-// markDirFor marks the member's directory with the level of a state. All members are marked before
-// the cluster's level rises, so there is something to do only for one whose disk was set back.
+// markDirFor marks the member's directory with the state's level. All members are marked before the
+// level rises, so this matters only for a disk that was restored from an older image.
 func (m *Machine) markDirFor(s *clusterstate.State) error {
 	if m.markDir == nil || s.Level == version.Level0 {
 		return nil
@@ -115,10 +114,9 @@ func (m *Machine) Apply(entries []multiraft.Entry) error {
 	return nil
 }
 
-// applyOne decodes and applies one command. Bytes that are no command are
-// rejected on all replicas alike: they must not stop each of them at each replay.
-// What a newer build has written stops the replicas that do not know it, before they
-// differ from the others.
+// applyOne decodes and applies one command. All replicas reject undecodable bytes, because failing
+// would stop each of them at every replay. A command from a newer build stops the replicas that do
+// not understand it, before they diverge.
 func (m *Machine) applyOne(cmd []byte) (*kvdpb.PlacementResult, error) {
 	c := &kvdpb.PlacementCommand{}
 	if err := proto.Unmarshal(cmd, c); err != nil {
@@ -234,7 +232,7 @@ func readSnapshot(r io.Reader) (index uint64, state *clusterstate.State, err err
 	if size > snapshotLimit {
 		return 0, nil, fmt.Errorf("state of %d bytes is too large", size)
 	}
-	// What the header says is not believed: memory grows with what arrives.
+	// Do not trust the header's size. Allocate only for the bytes that arrive.
 	body, err := io.ReadAll(io.LimitReader(in, int64(size)))
 	if err != nil || uint64(len(body)) != size {
 		return 0, nil, fmt.Errorf("state: %d of %d bytes: %w", len(body), size, errors.Join(err, io.ErrUnexpectedEOF))

@@ -21,8 +21,7 @@ func MemberID(peerURLs []string, now time.Time) uint64 {
 	return clusterstate.MemberID(peerURLs, fmt.Sprint(now.Unix()))
 }
 
-// AddMember takes a process into the cluster and returns the members after it.
-// Errors are etcd's.
+// AddMember adds a member and returns the new member list. It fails with etcd's errors.
 func (n *Node) AddMember(ctx context.Context, m *kvdpb.Member, maxLearners uint64) ([]*kvdpb.Member, error) {
 	if err := n.updates.passSpent(ctx); err != nil {
 		return nil, err
@@ -52,7 +51,7 @@ func (n *Node) RemoveMember(ctx context.Context, id uint64) ([]*kvdpb.Member, er
 	return n.updates.removeMember(ctx, id, false)
 }
 
-// ForceRemoveMember is RemoveMember that nothing is asked before.
+// ForceRemoveMember is RemoveMember without the safety check.
 func (n *Node) ForceRemoveMember(ctx context.Context, id uint64) ([]*kvdpb.Member, error) {
 	return n.updates.removeMember(ctx, id, true)
 }
@@ -68,15 +67,16 @@ func (u *updater) removeMember(ctx context.Context, id uint64, force bool) ([]*k
 	return members, nil
 }
 
-// changeMembers has a change of members applied. satisfied is the rejection that
-// a repeated command meets whose first try has applied.
+// changeMembers applies a membership change. satisfied is the rejection that a retry gets if the
+// first attempt was applied.
 func (u *updater) changeMembers(ctx context.Context, satisfied kvdpb.PlacementResult_Rejection, cmd *kvdpb.PlacementCommand) ([]*kvdpb.Member, error) {
 	res, repeated, err := u.update(ctx, cmd)
 	return u.changedMembers(ctx, satisfied, res, repeated, err)
 }
 
-// changedMembers answers what came of a change of members.
-func (u *updater) changedMembers(ctx context.Context, satisfied kvdpb.PlacementResult_Rejection, res *kvdpb.PlacementResult, repeated bool, err error) ([]*kvdpb.Member, error) {
+// changedMembers returns what came of a change of members.
+func (u *updater) changedMembers(ctx context.Context, satisfied kvdpb.PlacementResult_Rejection,
+	res *kvdpb.PlacementResult, repeated bool, err error) ([]*kvdpb.Member, error) {
 	var rejected *RejectedError
 	if errors.As(err, &rejected) && !(repeated && rejected.Rejection == satisfied) {
 		return nil, memberError(rejected)
@@ -111,8 +111,7 @@ func memberError(e *RejectedError) error {
 	return status.Error(codes.FailedPrecondition, "kvd: "+e.Reason)
 }
 
-// Ready tells whether a member is running and its replica of the placement group
-// has caught up.
+// Ready reports whether a member is running and its replica of the placement group has caught up.
 func (n *Node) Ready(ctx context.Context, member uint64) bool {
 	m := n.View().Member(member)
 	return m != nil && n.ready(ctx, m)
@@ -143,14 +142,14 @@ type membershipService struct {
 // before it is a member.
 const DescribeMethod = kvdpb.Membership_Describe_FullMethodName
 
-// MembershipService is the gRPC service to register on the peer port, but for Join, which is up to
-// whoever may change members.
+// MembershipService returns the gRPC service for the peer port. The caller must add Join, which
+// changes the membership.
 func (n *Node) MembershipService() kvdpb.MembershipServer { return &membershipService{n: n} }
 
 // Describe implements kvdpb.MembershipServer.
 func (s *membershipService) Describe(ctx context.Context, req *kvdpb.MembershipRequest) (*kvdpb.MembershipResponse, error) {
 	if !req.Local {
-		// Whoever joins was added a moment ago, perhaps through another member.
+		// The joining member was added a moment ago, perhaps through another member.
 		short, cancel := context.WithTimeout(ctx, 2*s.n.cfg.Election)
 		defer cancel()
 		if err := s.n.Barrier(short); err != nil {

@@ -32,9 +32,9 @@ type Node struct {
 
 	// recent are the last views.
 	recent recentViews
-	// learner tells whether this member is one.
+	// learner reports whether this member is one.
 	learner atomic.Bool
-	// term is the largest term that was told.
+	// term is the largest term that Term has returned.
 	term atomic.Uint64
 
 	cancel context.CancelFunc
@@ -42,8 +42,7 @@ type Node struct {
 	close  sync.Once
 }
 
-// NewNode makes a node that does nothing until its replica applies entries and
-// Start is called.
+// NewNode returns a node that does nothing until its replica applies entries and Start is called.
 func NewNode(cfg Config) (*Node, error) {
 	if err := cfg.fill(); err != nil {
 		return nil, err
@@ -52,7 +51,7 @@ func NewNode(cfg Config) (*Node, error) {
 	n := &Node{local: l, sequencing: newSequencing(l), leaving: newLeaving(l), leader: &leaderWatch{local: l}}
 	n.leader.outage.began = cfg.LastWrite
 	l.ctx, n.cancel = context.WithCancel(context.Background())
-	l.news.init()
+	l.notifier.init()
 	l.view.Store(clusterstate.NewState().View(nil, 0))
 	n.machine = NewMachine(cfg.Open, n.applied)
 	n.machine.markDir = cfg.Stamp
@@ -72,12 +71,12 @@ func (n *Node) Start() {
 	history := &historyKeeper{local: n.local, updates: n.updates, sequencing: n.sequencing, leader: n.leader}
 	for _, run := range []func(){
 		n.claimant.runTenure, n.claimant.runYield, n.sequencing.runRenewal, n.sequencing.runWindow,
-		func() { n.news.run(n.ctx, n.View, n.sequencing.client.Kick) },
+		func() { n.notifier.run(n.ctx, n.View, n.sequencing.client.Kick) },
 		n.leaving.runGreeting, n.group.run, n.leader.run, n.scheduler.run, n.raiser.run, history.run,
 	} {
 		n.wg.Go(run)
 	}
-	n.claimant.tend.ring()
+	n.claimant.tend.signal()
 }
 
 // Close ends all waits and stops the node's work. It releases nothing: see
@@ -90,8 +89,8 @@ func (n *Node) Close() {
 	})
 }
 
-// applied takes in a view that the state machine has written. It runs on the
-// goroutine that applies, and neither blocks nor calls raft.
+// applied receives each view that the state machine has written. It runs on the apply goroutine,
+// and must not block or call raft.
 func (n *Node) applied(v *clusterstate.View) {
 	if m := v.Member(n.cfg.Member); m != nil {
 		n.learner.Store(m.Learner)
@@ -102,16 +101,16 @@ func (n *Node) applied(v *clusterstate.View) {
 	if v.SameNews(old) {
 		return
 	}
-	n.claimant.tend.ring()
-	n.group.follow.ring()
-	n.news.announce()
+	n.claimant.tend.signal()
+	n.group.follow.signal()
+	n.notifier.announce()
 }
 
-// Learner tells whether this member is a learner.
+// Learner reports whether this member is a learner.
 func (n *Node) Learner() bool { return n.learner.Load() }
 
-// Term returns the raft term of the placement group, which answers clients as
-// the term of the cluster. It never falls, and stays while there is no leader.
+// Term returns the placement group's raft term, which clients see as the cluster's term. It never
+// falls, and stays the same while there is no leader.
 func (n *Node) Term() uint64 {
 	_, term := n.cfg.Raft.Leader()
 	for {

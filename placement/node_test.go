@@ -284,8 +284,7 @@ func TestIsolatedSequencerStops(t *testing.T) {
 	})
 }
 
-// Pitfall 22: all members are told to stop at once, while each still has something
-// under way.
+// Pitfall 22: all members are told to stop at once, while each still has something in progress.
 func TestCleanRestartSkipsNothing(t *testing.T) {
 	bubble(t, 3, ReadLease, func(t *testing.T, c *cluster, ctx context.Context) {
 		c.log.lead(2)

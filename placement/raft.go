@@ -18,14 +18,12 @@ type Raft interface {
 	// ReadIndex returns once the local state machine has applied everything that
 	// was committed when it was called.
 	ReadIndex(ctx context.Context) error
-	// Leader tells the local replica's view: the leading replica (zero if none is
-	// known) and the term.
+	// Leader returns the leading replica (zero if unknown) and the term, as seen by the local
+	// replica.
 	Leader() (replica, term uint64)
-	// TransferLeader asks the local leader to hand over to another replica. It may
-	// come to nothing.
+	// TransferLeader asks the local leader to transfer leadership, which may not happen.
 	TransferLeader(replica uint64) error
-	// Campaign makes the local replica stand for election at once, even against a
-	// leader. It may come to nothing.
+	// Campaign starts an election immediately, even if there is a leader. It may fail silently.
 	Campaign() error
 	// Group returns the group's membership as of a linearizable read.
 	Group(ctx context.Context) (multiraft.Membership, error)
@@ -58,7 +56,7 @@ type Proposed struct {
 	Err error
 }
 
-// ok tells whether the command applied and had its effect.
+// ok reports whether the command applied and had its effect.
 func (p Proposed) ok() bool {
 	return p.Fate == Applied && p.Result.GetRejection() == kvdpb.PlacementResult_NONE
 }

@@ -15,18 +15,18 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// The cluster's level rises by itself, in three steps that the sequencer's member takes:
+// The cluster's level rises automatically. The sequencer's member takes three steps:
 //
-//  1. It asks every member which levels its kvd knows. If one does not know the next level, does
-//     not answer, or was never started, or if the setting raise-level is off, everything stays as
-//     it is, and each member could go back to the former release.
-//  2. It has every member mark its data directory with the level. From then on a kvd that does
-//     not know the level refuses that directory, so no member can go back below what it said.
-//  3. It proposes the level, for exactly the members that it asked. Apply refuses it if there are
-//     others by then.
+//  1. It asks every member which levels its build supports. If a member does not support the next
+//     level, does not respond or was never started, or if the setting raise-level is off, nothing
+//     changes and every member can still be downgraded.
+//  2. It has every member mark its data directory with the level. Builds that do not support the
+//     level refuse that directory, so no member can be downgraded below what it reported.
+//  3. It proposes the level for exactly the members that it asked. Apply rejects the command if the
+//     membership has changed.
 //
-// Whoever joins later is told the level before it writes anything, and one that does not know it is
-// turned away. So no member of a cluster is ever below the cluster's level.
+// A member that joins later learns the level before it writes anything, and is rejected if it does
+// not support it. So no member is ever below the cluster's level.
 
 // raiseEvery is how often the sequencer's member checks whether the level can rise. The first
 // checks come sooner, starting after raiseFirst, because the members of a new cluster wait for
@@ -35,16 +35,16 @@ const raiseFirst, raiseEvery = 10 * time.Millisecond, time.Second
 
 const raiseOff = "the setting raise-level is off"
 
-// raiser takes these steps, and answers for this member.
+// raiser takes these steps, and responds to them for this member.
 type raiser struct {
 	*local
 	updates *updater
 }
 
-// MemberLevel is what a member says of itself.
+// MemberLevel is a member's report of its version and levels.
 type MemberLevel struct {
 	Member *kvdpb.Member
-	// Version is that of its kvd; empty if it did not answer, or is of the first release.
+	// Version is empty if the member did not respond or runs the first release.
 	Version string
 	// Newest is the highest level that it knows, Stamped the one that its data directory is marked
 	// with.
@@ -120,7 +120,7 @@ func (r *raiser) askLevels(ctx context.Context, v *clusterstate.View, stamp vers
 	return answers
 }
 
-// askLevel asks one member. One of the first release does not know the question, and is at level 0.
+// askLevel queries one member. The first release lacks this RPC, and is at level 0.
 func (r *raiser) askLevel(ctx context.Context, m *kvdpb.Member, req *kvdpb.LevelRequest) (*kvdpb.LevelReport, error) {
 	if m.Id == r.cfg.Member {
 		return r.reportLevel(req)
@@ -155,11 +155,10 @@ func (r *raiser) reportLevel(req *kvdpb.LevelRequest) (*kvdpb.LevelReport, error
 
 // run raises the cluster's level when it can, while this member is the sequencer.
 func (r *raiser) run() {
-	again := newPause(raiseFirst, raiseEvery)
+	again := newBackoff(raiseFirst, raiseEvery)
 	defer again.stop()
 	held := ""
-	// due: the level has risen, or it is worth asking the members. With raise-level off that is
-	// once, for the log.
+	// Wake when the level has risen or may rise. With raise-level off, ask once, to log the reason.
 	due := func(v *clusterstate.View) bool {
 		if !r.Serving() {
 			held = ""

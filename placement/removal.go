@@ -13,28 +13,27 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// A member is removed only if no group needs it. The sequencer's member decides that, because it
-// proposes the command: it judges one removal at a time, in its epoch, by a state that has all
-// removals before. If it is succeeded meanwhile, the command is rejected for its epoch.
+// A member is removed only if no group needs it. The sequencer's member checks that, because it
+// proposes the command. It checks one removal at a time, against a state that includes all earlier
+// ones. If the sequencer changes meanwhile, the command is rejected for its epoch.
 
 // Refusal is why a member is not removed.
 type Refusal struct {
 	Why string
-	// Passing: it ends by itself, soon.
+	// Passing means that the reason is temporary.
 	Passing bool
 }
 
 const (
-	// removalTimeout bounds one try to have a member removed: those who are asked how far they are
-	// may have to catch up.
+	// removalTimeout limits one removal attempt, in which the queried members may have to catch up.
 	removalTimeout = 10 * time.Second
-	// removalAgain is how often a removal is judged anew that is refused for the moment, and
-	// removalSpare how long before the caller's patience ends that is given up.
-	removalAgain = 500 * time.Millisecond
+	// removalRetry is the delay before a temporarily rejected removal is checked again. Retries
+	// stop removalSpare before the caller's deadline.
+	removalRetry = 500 * time.Millisecond
 	removalSpare = time.Second
 )
 
-// removes returns the member that a command removes, if that has to be judged.
+// removes returns the member that a command removes, if the removal needs a check.
 func (u *updater) removes(cmd *kvdpb.PlacementCommand) (id uint64, ok bool) {
 	c, ok := cmd.GetCommand().(*kvdpb.PlacementCommand_RemoveMember)
 	if !ok || u.cfg.Removal == nil {
@@ -44,8 +43,9 @@ func (u *updater) removes(cmd *kvdpb.PlacementCommand) (id uint64, ok bool) {
 	return m.GetId(), m != nil && !isPlaceholder(m)
 }
 
-// judged proposes a command for which nobody but the judge of removals has to be asked.
-func (u *updater) judged(ctx context.Context, cmd *kvdpb.PlacementCommand, propose func() (*kvdpb.PlacementResult, bool, error)) (res *kvdpb.PlacementResult, doubt bool, err error) {
+// judged runs the removal check for a command, if it needs one, and then proposes it.
+func (u *updater) judged(ctx context.Context, cmd *kvdpb.PlacementCommand,
+	propose func() (*kvdpb.PlacementResult, bool, error)) (res *kvdpb.PlacementResult, doubt bool, err error) {
 	id, ok := u.removes(cmd)
 	if !ok {
 		return propose()
@@ -74,7 +74,7 @@ func (u *updater) judged(ctx context.Context, cmd *kvdpb.PlacementCommand, propo
 		return &kvdpb.PlacementResult{Rejection: kind, Reason: refusal.Why}, false, nil
 	}
 	if err := ctx.Err(); err != nil {
-		return nil, false, err // nobody waits for it any more
+		return nil, false, err // the caller has given up
 	}
 	return propose()
 }
@@ -100,7 +100,7 @@ func (u *updater) removeOnce(ctx context.Context, id uint64, force bool) (res *k
 	case status.Code(err) == codes.Unimplemented && force:
 		return u.updateAt(ctx, member, cmd)
 	case status.Code(err) == codes.Unimplemented:
-		// The owner is of an older release, which removes whom it is told to.
+		// The owner runs an older release, which removes members without a check.
 		return u.judged(ctx, cmd, func() (*kvdpb.PlacementResult, bool, error) { return u.updateAt(ctx, member, cmd) })
 	case err != nil:
 		return nil, true, fmt.Errorf("ask the owner on member %016x: %w", member, err)
@@ -110,8 +110,7 @@ func (u *updater) removeOnce(ctx context.Context, id uint64, force bool) (res *k
 	return res, false, nil
 }
 
-// remove has a member depart, and returns the members after that. What stands against it for the
-// moment is waited for.
+// remove removes a member and returns the new member list. It waits out temporary obstacles.
 func (u *updater) remove(ctx context.Context, id uint64, force bool) ([]*kvdpb.Member, error) {
 	for repeated := false; ; {
 		changed := u.Changed()
@@ -121,12 +120,12 @@ func (u *updater) remove(ctx context.Context, id uint64, force bool) ([]*kvdpb.M
 		repeated = repeated || doubt
 		members, err := u.changedMembers(ctx, kvdpb.PlacementResult_NOT_FOUND, res, repeated, err)
 		deadline, limited := ctx.Deadline()
-		if res.GetRejection() != kvdpb.PlacementResult_BUSY || (limited && time.Until(deadline) < removalSpare+removalAgain) {
+		if res.GetRejection() != kvdpb.PlacementResult_BUSY || (limited && time.Until(deadline) < removalSpare+removalRetry) {
 			return members, err
 		}
 		select {
 		case <-changed:
-		case <-time.After(removalAgain):
+		case <-time.After(removalRetry):
 		case <-u.ctx.Done():
 			return nil, errors.Join(sequencer.ErrClosed, err)
 		case <-ctx.Done():

@@ -43,7 +43,8 @@ func TestGiveUps(t *testing.T) {
 	require.False(t, clusterstate.FindReplica(s.Shards[clusterstate.FirstShard], 3).Leaving)
 
 	lost[4] = false
-	require.Equal(t, kvdpb.PlacementResult_NONE, s.AddReplica(&kvdpb.AddReplica{Shard: clusterstate.FirstShard, Config: s.Shards[clusterstate.FirstShard].Config, Member: 4, Replaces: 3}).Rejection)
+	require.Equal(t, kvdpb.PlacementResult_NONE, s.AddReplica(&kvdpb.AddReplica{Shard: clusterstate.FirstShard,
+		Config: s.Shards[clusterstate.FirstShard].Config, Member: 4, Replaces: 3}).Rejection)
 	joined := s.Shards[clusterstate.FirstShard].Replicas[3].Replica
 	require.Greater(t, joined, uint64(4), "ids never come back")
 	require.Equal(t, kvdpb.PlacementResult_NONE, s.PromoteReplica(&kvdpb.PromoteReplica{Shard: clusterstate.FirstShard, Replica: joined}).Rejection)

@@ -13,26 +13,27 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// scheduleEvery is how often the scheduler looks for what no news announces: members that come
-// back, or have been away for long.
+// scheduleEvery is how often the scheduler checks for members that have returned or stayed away too
+// long.
 const scheduleEvery = 500 * time.Millisecond
 
-// lostSettles is how long after the loss of a connection its member may still count as alive.
-const lostSettles = 5 * time.Second
+// lostGrace is how long a member may still count as alive after its connection was lost.
+const lostGrace = 5 * time.Second
 
-// attendance is what a member remembers of the others' absences, and since when they
-// have had unequally many replicas.
+// attendance records since when members have been absent, and since when replicas have been
+// unbalanced.
 type attendance struct {
 	sync.Mutex
 	absences absences
 	uneven   time.Time
 }
 
-// unevenAfter is how long members must have had unequally many replicas, or replicas have shared a
-// zone, until some are moved. Otherwise the moves of a merge would be taken back at once.
+// unevenAfter is how long replicas must be unbalanced over members or zones before some are moved.
+// Without the delay, the moves that prepare a merge would be undone immediately.
 const unevenAfter = 10 * time.Second
 
-// lasting takes note of whether they have, and tells whether that lasts.
+// lasting records whether replicas are unbalanced, and reports whether that has lasted for
+// unevenAfter.
 func (a *attendance) lasting(uneven bool, now time.Time) bool {
 	switch {
 	case !uneven:
@@ -43,23 +44,23 @@ func (a *attendance) lasting(uneven bool, now time.Time) bool {
 	return uneven && now.Sub(a.uneven) >= unevenAfter
 }
 
-// scheduler begins the changes of replicas that package scheduling decides, while this member is
-// the sequencer. On every member it knows who is absent.
+// scheduler starts the replica changes that package scheduling decides, while this member is the
+// sequencer. On every member it tracks absences.
 type scheduler struct {
 	*local
 	updates    *updater
 	attendance attendance
-	// lost is rung when a connection was.
+	// lost is signaled when a connection is lost.
 	lost wake
 }
 
-// run looks at each change of the view and each loss of a connection, and again and again only
-// while time alone can change what it decides.
+// run schedules after each view change and each lost connection. It polls only while the passing of
+// time could change the decision.
 func (s *scheduler) run() {
 	if s.cfg.Alive == nil {
 		return
 	}
-	again := newPause(scheduleEvery, scheduleEvery)
+	again := newBackoff(scheduleEvery, scheduleEvery)
 	defer again.stop()
 	var lostAt time.Time
 	for {
@@ -68,7 +69,7 @@ func (s *scheduler) run() {
 		s.carryOut(giveUps)
 		s.carryOut(changes)
 		var tick <-chan time.Time
-		if waits || len(giveUps)+len(changes) > 0 || time.Since(lostAt) < lostSettles {
+		if waits || len(giveUps)+len(changes) > 0 || time.Since(lostAt) < lostGrace {
 			tick = again.after()
 		}
 		select {
@@ -82,9 +83,9 @@ func (s *scheduler) run() {
 	}
 }
 
-// schedule takes note of who is there, and decides what to do; nothing if this
-// member is not the sequencer. If somebody asked, unevenness need not have lasted. waits tells that
-// a later look may decide more on the same view.
+// schedule records which members are present and, on the sequencer's member, decides the changes.
+// asked skips the delay for unbalanced replicas. waits means that a later call may decide more for
+// the same view.
 func (s *scheduler) schedule(now time.Time, asked bool) (giveUps, changes []*kvdpb.PlacementCommand, waits bool) {
 	s.attendance.Lock()
 	defer s.attendance.Unlock()
@@ -103,9 +104,8 @@ func (s *scheduler) schedule(now time.Time, asked bool) (giveUps, changes []*kvd
 	return giveUps, plan.Decide(lasts || asked), waits || uneven && !lasts || len(v.Departing) > 0
 }
 
-// ScheduleNow decides and begins as the scheduler does, and tells what in words;
-// name says how a member is called. It does nothing unless this member is the
-// sequencer.
+// ScheduleNow runs the scheduler immediately and describes the changes that it started. name
+// formats a member. It does nothing unless this member is the sequencer.
 func (n *Node) ScheduleNow(name func(member uint64) string) []string {
 	if n.cfg.Alive == nil {
 		return nil
@@ -130,7 +130,7 @@ func (s *scheduler) carryOut(commands []*kvdpb.PlacementCommand) (begun []*kvdpb
 		_, _, err := s.updates.update(ctx, cmd)
 		cancel()
 		if err != nil {
-			// Decided on a view that has passed; the next one decides again.
+			// The view was outdated. The next one triggers a new decision.
 			s.log.Debug("placement: a change of replicas was not begun", zap.Error(err))
 			return begun
 		}

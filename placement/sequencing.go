@@ -13,14 +13,14 @@ import (
 	"github.com/kvd-io/kvd/shard/ownership"
 )
 
-// sequencing joins the sequencer and this member's client of it to raft and to the other members.
+// sequencing connects the sequencer and its client to raft and to the other members.
 type sequencing struct {
 	*local
 	seq    *sequencer.Sequencer
 	client *sequencer.Client
-	// renew and extend are rung by the sequencer for a lease and for a window.
+	// The sequencer signals renew when it needs a lease, and extend when it needs a window.
 	renew, extend wake
-	// renewed is rung after each renewal. Any revision that is allotted a second or more after
+	// renewed is signaled after each renewal. Any revision that is assigned a second or more after
 	// a renewal causes another one.
 	renewed wake
 }
@@ -32,8 +32,8 @@ func newSequencing(l *local) *sequencing {
 		Clock:      cfg.Clock,
 		Quorum:     cfg.ReadMode == ReadQuorum,
 		Reply:      s.reply,
-		WakeRenew:  s.renew.ring,
-		WakeWindow: s.extend.ring,
+		WakeRenew:  s.renew.signal,
+		WakeWindow: s.extend.signal,
 		Stats:      &l.stats,
 	}
 	s.client = &sequencer.Client{
@@ -49,11 +49,8 @@ func newSequencing(l *local) *sequencing {
 	return s
 }
 
-// Allocate allots n consecutive revisions; ownership.Grant.First is the smallest. It waits
-// for a sequencer that serves. Ending ctx after the message has left loses the
-// revisions: only an owner that has been deposed may do so. auth is the auth
-// version under which the writers were checked, ownership.AuthExempt for kvd's own:
-// ownership.ErrOldAuth says that it is not the present one, and nothing is allotted.
+// Allocate implements ownership.Sequencer. It waits for a serving sequencer. Canceling ctx after
+// the message was sent loses the revisions, so only a deposed owner may do that.
 func (n *Node) Allocate(ctx context.Context, count int, auth uint64) (ownership.Grant, error) {
 	if count <= 0 {
 		return ownership.Grant{}, fmt.Errorf("placement: allocation of %d revisions", count)
@@ -93,7 +90,7 @@ func (n *Node) Probe(ctx context.Context) (ownership.Stamp, error) {
 	return g.Stamp, err
 }
 
-// post gives an ask to a member. The own member answers at once where it can.
+// post sends a request to a member. The local member responds synchronously if it can.
 func (s *sequencing) post(to uint64, a sequencer.Ask) (sequencer.Answer, bool, error) {
 	if to == s.cfg.Member {
 		out, now := s.seq.Take(to, a)
@@ -107,7 +104,7 @@ func (s *sequencing) post(to uint64, a sequencer.Ask) (sequencer.Answer, bool, e
 
 var frames = sync.Pool{New: func() any { b := make([]byte, 0, 64); return &b }}
 
-// reply sends an answer. One that does not arrive is asked for again.
+// reply sends a response. If it is lost, the client repeats the request.
 func (s *sequencing) reply(to uint64, a sequencer.Answer) {
 	if to == s.cfg.Member {
 		s.client.Answer(&a)
@@ -123,7 +120,7 @@ func (s *sequencing) reply(to uint64, a sequencer.Answer) {
 
 // runRenewal performs the ReadIndexes that the sequencer asks for.
 func (s *sequencing) runRenewal() {
-	p := newPause(sequencer.Soon, sequencer.Later)
+	p := newBackoff(sequencer.Soon, sequencer.Later)
 	defer p.stop()
 	for {
 		select {
@@ -139,7 +136,8 @@ func (s *sequencing) runRenewal() {
 			err := s.readIndex()
 			if err != nil {
 				s.stats.RenewalFailures.Add(1)
-				// The next caller would try at once; this bounds how often.
+				// Limit the retry rate, because the next caller would trigger another attempt
+				// immediately.
 				select {
 				case <-s.ctx.Done():
 					return
@@ -149,7 +147,7 @@ func (s *sequencing) runRenewal() {
 				p.reset()
 			}
 			again := s.seq.RenewEnd(r, err == nil)
-			s.renewed.ring()
+			s.renewed.signal()
 			if !again {
 				break
 			}
@@ -168,9 +166,9 @@ func (s *sequencing) readIndex() error {
 // runWindow proposes the window entries that the sequencer asks for, and gives
 // back windows that have become too large.
 func (s *sequencing) runWindow() {
-	p := newPause(sequencer.Soon, sequencer.Later)
+	p := newBackoff(sequencer.Soon, sequencer.Later)
 	defer p.stop()
-	idle := newPause(sequencer.WindowIdle, sequencer.WindowIdle)
+	idle := newBackoff(sequencer.WindowIdle, sequencer.WindowIdle)
 	defer idle.stop()
 	// relook is set while the window is larger than an idle sequencer's.
 	var relook <-chan time.Time

@@ -13,13 +13,12 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// Raft never takes a replica back that was removed, so a member that was given the id of such a one
-// could not join. Below level 1 the state gives it all the same, if nobody ever had a higher id
-// than a member that was forgotten. What an entry does cannot be changed there; but an id is given
-// once, so before a member is added the spent ones are given to placeholders, learners that no
-// process belongs to and that are removed at once.
+// Raft never accepts the ID of a removed replica again, so a member that is given such an ID cannot
+// join. Below level 1, the state reuses the ID of a forgotten member if that ID was the highest.
+// Apply cannot be changed at that level. Instead, before a member is added, the spent IDs are used
+// up by placeholders: learners without a process, which are removed immediately.
 
-// placeholderURL begins the peer URL of a placeholder. Nobody dials a URL of that scheme.
+// placeholderURL is the prefix of a placeholder's peer URL. Members never dial that scheme.
 const placeholderURL = "spent://replica:"
 
 // placeholder is the member that takes a spent replica id.
@@ -32,8 +31,8 @@ func isPlaceholder(m *kvdpb.Member) bool {
 	return len(m.PeerUrls) == 1 && strings.HasPrefix(m.PeerUrls[0], placeholderURL)
 }
 
-// spentStep is the next command on the way to a replica id that raft takes; nil if the next member
-// gets one.
+// spentStep returns the next command that skips a spent replica ID, or nil if the next ID is
+// usable.
 func spentStep(v *clusterstate.View, g multiraft.Membership) *kvdpb.PlacementCommand {
 	if i := slices.IndexFunc(v.Members, isPlaceholder); i >= 0 {
 		return &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_RemoveMember{RemoveMember: &kvdpb.RemoveMember{Id: v.Members[i].Id}}}
@@ -47,8 +46,8 @@ func spentStep(v *clusterstate.View, g multiraft.Membership) *kvdpb.PlacementCom
 	return nil
 }
 
-// passSpent sees to it that the next member gets a replica id that raft takes. Others may do the
-// same at this moment, for the same ids: each step follows from what there is.
+// passSpent ensures that the next member gets a replica ID that raft accepts. Other members may do
+// so concurrently, because each step follows from the current state.
 func (u *updater) passSpent(ctx context.Context) error {
 	for {
 		g, err := u.cfg.Raft.Group(ctx)
@@ -67,7 +66,7 @@ func (u *updater) passSpent(ctx context.Context) error {
 	}
 }
 
-// othersDid tells whether a step was refused because somebody else has taken it.
+// othersDid reports whether a step was rejected because another member has already taken it.
 func othersDid(e *RejectedError) bool {
 	switch e.Rejection {
 	case kvdpb.PlacementResult_NOT_FOUND, kvdpb.PlacementResult_MEMBER_EXISTS, kvdpb.PlacementResult_PEER_URL_EXISTS:

@@ -332,7 +332,8 @@ func FuzzReadSnapshot(f *testing.F) {
 }
 
 func FuzzApply(f *testing.F) {
-	for _, c := range []any{testInit(f, 3), &kvdpb.Claim{Member: 1, Replica: 1, Incarnation: 1}, &kvdpb.BeginSplit{Parent: 2, Generation: 1, Key: []byte{1, 5}}} {
+	for _, c := range []any{testInit(f, 3), &kvdpb.Claim{Member: 1, Replica: 1, Incarnation: 1},
+		&kvdpb.BeginSplit{Parent: 2, Generation: 1, Key: []byte{1, 5}}} {
 		b, err := proto.Marshal(clusterstate.Command(c))
 		require.NoError(f, err)
 		f.Add(b)

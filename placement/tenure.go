@@ -15,8 +15,7 @@ import (
 	"github.com/kvd-io/kvd/shard/ownership"
 )
 
-// OnLeader tells that the local replica's view of who leads the group may have
-// changed. It does not block.
+// OnLeader reports that the group's leader may have changed. It does not block.
 func (n *Node) OnLeader() {
 	n.leader.note()
 	n.claimant.leaderChanged()
@@ -24,35 +23,36 @@ func (n *Node) OnLeader() {
 
 // leaderChanged ends the wait for a proposal whose term is over.
 func (c *claimant) leaderChanged() {
-	if st := c.standing.Load(); st != nil {
+	if st := c.pending.Load(); st != nil {
 		if leader, term := c.cfg.Raft.Leader(); leader != c.cfg.Replica || term != st.term {
 			st.cancel()
 		}
 	}
-	c.tend.ring()
+	c.tend.signal()
 }
 
-// standing is a proposal that was made as the leader of a term. When the term is
-// over its fate may stay unknown for long, and nobody should wait for that.
-type standing struct {
+// termProposal is a proposal made as the leader of a term. Once the term is over, its outcome may
+// stay unknown for long, so the wait is canceled.
+type termProposal struct {
 	term   uint64
 	cancel context.CancelFunc
 }
 
-// claimant makes this member the sequencer when it is its turn, and gives that up in order.
+// claimant makes this member the sequencer when it is the raft leader, and releases the role
+// gracefully.
 type claimant struct {
 	*local
 	seq     *sequencer.Sequencer
 	leaving *leaving
-	// tend has it look at the ownership, yields at whether the majority leaves.
+	// tend triggers a check of the ownership, and yields a check of whether a majority is stopping.
 	tend, yields wake
 	// hold suspends claims while leadership is being handed to another member.
 	hold atomic.Bool
 	// takeOver is the released epoch that this member was asked to succeed.
 	takeOver atomic.Uint64
-	// standing is the tenure's proposal under way.
-	standing atomic.Pointer[standing]
-	// told is the last epoch of which the log says that it serves.
+	// pending is the tenure's proposal in progress.
+	pending atomic.Pointer[termProposal]
+	// told is the last epoch for which tellServing has logged a message.
 	told uint64
 	// campaigns counts the tries to succeed a released epoch.
 	campaigns struct {
@@ -64,11 +64,10 @@ type claimant struct {
 // runTenure makes this member the owner of the group whenever its replica leads
 // it, and takes an ownership from its claim to Serving.
 //
-// It looks at the applied state and at raft's leader anew at each step, so that
-// it does not matter how it came to be where it is: a claim of unknown fate, one
-// that a former leader got through late, or one that lost against another.
+// Each step rereads the applied state and raft's leader, so the history does not matter: a claim
+// with an unknown outcome, a former leader's late claim, or a claim that lost to another.
 func (c *claimant) runTenure() {
-	p := newPause(sequencer.Soon, sequencer.Later)
+	p := newBackoff(sequencer.Soon, sequencer.Later)
 	defer p.stop()
 	var again <-chan time.Time
 	last := ""
@@ -94,8 +93,8 @@ func (c *claimant) runTenure() {
 	}
 }
 
-// step does the next thing that the ownership needs. It returns how long to wait
-// before the next step; zero means until there is news.
+// step takes the next step of the ownership. It returns the delay before the next one, or zero to
+// wait for a change.
 func (c *claimant) step() (time.Duration, error) {
 	v := c.View()
 	own := v.Ownership
@@ -128,8 +127,8 @@ func (c *claimant) step() (time.Duration, error) {
 	case leader == c.cfg.Replica:
 		return 0, c.claim(v)
 	case own.Released && own.Epoch != 0 && c.takeOver.Load() == own.Epoch:
-		// The one who released asked this member to lead, and its release is
-		// applied here. A leader's own hand-over would be lost if it came before.
+		// The releasing member asked this one to lead, and the release is applied here. A
+		// leadership transfer would have been ignored before that.
 		if err := c.cfg.Raft.Campaign(); err != nil {
 			return 0, fmt.Errorf("campaign: %w", err)
 		}
@@ -150,10 +149,9 @@ func (c *claimant) leaseMillis(v *clusterstate.View) uint32 {
 }
 
 const (
-	// firstCampaign is how long the first campaign has: raft ignores one that comes
-	// before it knows that the state machine has applied all that is committed.
-	// Later ones have longer, because a campaign that is repeated before the votes
-	// are back defeats itself.
+	// firstCampaign is the timeout of the first campaign, which raft ignores until it knows that
+	// all committed entries are applied. Later campaigns get longer, because one that is repeated
+	// before the votes arrive cancels itself.
 	firstCampaign = 3 * time.Millisecond
 	maxCampaigns  = 7
 )
@@ -209,7 +207,7 @@ func (c *claimant) serve(v *clusterstate.View) error {
 	return nil
 }
 
-// tellServing says so in the log, once for each epoch.
+// tellServing logs a message when the sequencer starts serving, once per epoch.
 func (c *claimant) tellServing(v *clusterstate.View) {
 	if c.told == v.Ownership.Epoch {
 		return
@@ -219,14 +217,13 @@ func (c *claimant) tellServing(v *clusterstate.View) {
 		zap.Uint64("epoch", v.Ownership.Epoch), zap.Int64("next_revision", v.WindowEnd), zap.Bool("waited", v.Ownership.MustWait))
 }
 
-// stand proposes a command of the tenure and waits for its fate as long as the
-// term lasts.
+// stand proposes a command of the tenure, and waits for its outcome until the term ends.
 func (c *claimant) stand(cmd *kvdpb.PlacementCommand) Proposed {
 	ctx, cancel := context.WithTimeout(c.ctx, 2*c.cfg.Election)
 	defer cancel()
 	_, term := c.cfg.Raft.Leader()
-	c.standing.Store(&standing{term, cancel})
-	defer c.standing.Store(nil)
+	c.pending.Store(&termProposal{term, cancel})
+	defer c.pending.Store(nil)
 	// The term may have ended before it was noted.
 	if leader, now := c.cfg.Raft.Leader(); leader != c.cfg.Replica || now != term {
 		return Proposed{Fate: NotAppended, Err: errors.New("the term has ended")}

@@ -14,8 +14,7 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// RejectedError says that a command was refused by the replicated state, on all
-// replicas alike.
+// RejectedError means that a command was refused by the replicated state, on all replicas alike.
 type RejectedError struct {
 	Rejection kvdpb.PlacementResult_Rejection
 	Reason    string
@@ -25,20 +24,19 @@ func (e *RejectedError) Error() string {
 	return fmt.Sprintf("placement rejected the change (%s): %s", e.Rejection, e.Reason)
 }
 
-// updater has commands applied by the owner of the group, wherever that is.
+// updater sends commands to the owner of the group, which may be another member.
 type updater struct {
 	*local
-	// removing is held by whoever removes a member.
+	// removing is a lock that serializes member removals.
 	removing chan struct{}
 }
 
-// Update has the owner of the placement group, wherever it is, apply a change of
-// descriptors, members or settings, and returns what came of it; a rejection is
-// a *RejectedError, together with the result. When it returns, the change is in
-// force for every answer of the sequencer to a message sent after that.
+// Update has the owner of the placement group apply a change of descriptors, members or settings,
+// and returns the result. A rejection returns both the result and a *RejectedError. After Update
+// returns, the change is in force for every new request to the sequencer.
 //
-// It tries until ctx ends. All commands that it takes may be sent twice: a split
-// is known by its parent, generation and key. The outcome is unknown if ctx ends.
+// It retries until ctx ends, in which case the outcome is unknown. All its commands are idempotent:
+// a split, for example, is identified by its parent, generation and key.
 func (n *Node) Update(ctx context.Context, cmd *kvdpb.PlacementCommand) (*kvdpb.PlacementResult, error) {
 	res, _, err := n.updates.update(ctx, cmd)
 	return res, err
@@ -52,8 +50,8 @@ func (n *Node) UpdateRepeated(ctx context.Context, cmd *kvdpb.PlacementCommand) 
 	return repeated, err
 }
 
-// update is Update that also tells whether the command may have applied before
-// the try whose result it returns.
+// update is Update that also reports whether the command may have applied before the try whose
+// result it returns.
 func (u *updater) update(ctx context.Context, cmd *kvdpb.PlacementCommand) (res *kvdpb.PlacementResult, repeated bool, err error) {
 	if err := updatable(cmd); err != nil {
 		return nil, false, err
@@ -61,8 +59,10 @@ func (u *updater) update(ctx context.Context, cmd *kvdpb.PlacementCommand) (res 
 	return u.tryUntil(ctx, func(ctx context.Context) (*kvdpb.PlacementResult, bool, error) { return u.updateOnce(ctx, cmd) })
 }
 
-// tryUntil has a command applied by once, which tells whether it may apply although it failed.
-func (u *updater) tryUntil(ctx context.Context, once func(context.Context) (res *kvdpb.PlacementResult, doubt bool, err error)) (res *kvdpb.PlacementResult, repeated bool, err error) {
+// tryUntil retries once until the command is applied. once reports whether a failed attempt may
+// still apply.
+func (u *updater) tryUntil(ctx context.Context,
+	once func(context.Context) (res *kvdpb.PlacementResult, doubt bool, err error)) (res *kvdpb.PlacementResult, repeated bool, err error) {
 	var doubt bool
 	err = u.retry(ctx, func(ctx context.Context) (bool, error) {
 		repeated = doubt
@@ -100,8 +100,8 @@ func updatable(cmd *kvdpb.PlacementCommand) error {
 	return &RejectedError{kvdpb.PlacementResult_INVALID, "not a command that a member may ask for"}
 }
 
-// updateOnce tries once, here or at the owner's member. On an error, doubt tells
-// whether the command may still apply.
+// updateOnce tries once, here or at the owner's member. On an error, doubt reports whether the
+// command may still apply.
 func (u *updater) updateOnce(ctx context.Context, cmd *kvdpb.PlacementCommand) (res *kvdpb.PlacementResult, doubt bool, err error) {
 	member, _ := u.sequencer()
 	switch member {
@@ -133,7 +133,7 @@ func (u *updater) updateAt(ctx context.Context, member uint64, cmd *kvdpb.Placem
 
 var errDeposed = errors.New("the local replica does not own the placement group or does not serve")
 
-// updateHere proposes a command as the owner, if it may be.
+// updateHere checks a command and proposes it as the owner.
 func (u *updater) updateHere(ctx context.Context, cmd *kvdpb.PlacementCommand) (res *kvdpb.PlacementResult, doubt bool, err error) {
 	own := u.View().Ownership
 	if !u.owns(own) || !own.Serving {
@@ -172,9 +172,8 @@ func (u *updater) proposeAs(ctx context.Context, epoch uint64, cmd *kvdpb.Placem
 	return out.Result, false, nil
 }
 
-// Compact makes revision the lowest that can be read. It answers the current
-// revision, or etcd's errors for a revision that is compacted or in the future.
-// When it returns, no request that starts later reads below revision.
+// Compact makes revision the oldest readable one. It returns the current revision, or etcd's errors
+// for a compacted or future revision. After it returns, no new request reads below revision.
 func (n *Node) Compact(ctx context.Context, revision int64) (current int64, err error) {
 	g, err := n.Current(ctx)
 	if err != nil {
@@ -203,8 +202,8 @@ func (n *Node) UpdateSelf(ctx context.Context, name string, clientURLs []string)
 	return err
 }
 
-// Publish tells the cluster this member's name, client URLs and zone. Below level 4 the zone is
-// left out, since replicas stop at what they do not know; whole tells that nothing was.
+// Publish records this member's name, client URLs and zone. Below level 4 the zone is omitted,
+// because older replicas stop at unknown fields. whole means that nothing was omitted.
 func (n *Node) Publish(ctx context.Context, name string, clientURLs []string, zone string) (whole bool, err error) {
 	m := &kvdpb.Member{Id: n.cfg.Member, Name: name, ClientUrls: clientURLs}
 	if n.View().Level() >= version.Level4 {

@@ -59,7 +59,7 @@ func Error(text string) error {
 	return status.Error(status.Code(rpctypes.ErrGRPCInvalidAuthMgmt), text)
 }
 
-// refusals are all errors that Apply answers.
+// refusals are all errors that Apply returns.
 var refusals = []error{
 	rpctypes.ErrGRPCRootUserNotExist, rpctypes.ErrGRPCRootRoleNotExist, rpctypes.ErrGRPCUserAlreadyExist,
 	rpctypes.ErrGRPCUserEmpty, rpctypes.ErrGRPCUserNotFound, rpctypes.ErrGRPCRoleAlreadyExist,
@@ -68,7 +68,7 @@ var refusals = []error{
 	rpctypes.ErrGRPCAuthOldRevision,
 }
 
-// edit is a state in the making. Maps are copied before they are changed.
+// edit is a state under construction. Maps are copied before they are changed.
 type edit struct {
 	old    *State
 	next   State
@@ -312,11 +312,11 @@ func sameRange(a, b *kvdpb.AuthPermission) bool {
 	return bytes.Equal(a.GetKey(), b.GetKey()) && bytes.Equal(a.GetRangeEnd(), b.GetRangeEnd())
 }
 
-// validRange tells whether a permission's range holds a key: one key, a range, or
-// all from a key on.
+// validRange reports whether a permission's range holds a key: one key, a range, or all from a key
+// on.
 func validRange(key, end []byte) bool {
 	return len(key) > 0 && (len(end) == 0 || bytes.Compare(key, end) < 0 || OpenEnd(end))
 }
 
-// OpenEnd tells whether a range end means "all keys from the first one on".
+// OpenEnd reports whether a range end means "all keys from the first one on".
 func OpenEnd(end []byte) bool { return len(end) == 1 && end[0] == 0 }

@@ -2,20 +2,20 @@ package authstate
 
 import "github.com/kvd-io/kvd/shard/ownership"
 
-// Standby is what a cluster that follows another one says to requests. Nobody may write to it, and
-// nobody may read it while it copies.
+// Standby describes a cluster that follows another one. It rejects writes, and also reads during
+// the initial copy.
 type Standby struct {
-	// Source is the cluster id of the one that it follows, Name what people call that.
+	// Source is the source's cluster ID, and Name its display name.
 	Source uint64
 	Name   string
-	// Session numbers those that feed the cluster.
+	// Session numbers the runs of the tool that feeds the cluster.
 	Session uint64
-	// Copying: what is here is the state of no revision yet.
+	// Copying means that the data is not yet the state of any revision.
 	Copying bool
 }
 
-// The version of a standby, from the top: one bit that no other version has, whether it copies, the
-// end of the session's number, the version of auth.
+// A standby's version consists of, from the top: a bit that no other version has, the copying flag,
+// the low bits of the session, and the auth version.
 const (
 	standbyBit   = ownership.AuthStandby
 	copyingBit   = 1 << 61
@@ -23,7 +23,7 @@ const (
 	sessionShift = 61 - sessionBits
 )
 
-// mark makes the version of a standby of that of auth.
+// mark converts an auth version to the standby's version.
 func (b *Standby) mark(version uint64) uint64 {
 	if b == nil {
 		return version

@@ -11,8 +11,7 @@ import (
 )
 
 const (
-	// Root is the name of the user that auth cannot be on without, and of the role
-	// that may do everything.
+	// Root is the name of the user that auth requires, and of the role that may do everything.
 	Root = "root"
 	// SecretBytes is the size of the secret that signs simple tokens.
 	SecretBytes = 32
@@ -39,13 +38,13 @@ var empty = &State{revision: firstRevision}
 // New returns the state of a new cluster: no users, no roles, auth off.
 func New() *State { return empty }
 
-// Enabled tells whether auth is on.
+// Enabled reports whether auth is on.
 func (s *State) Enabled() bool { return s.enabled }
 
 // Revision is etcd's auth revision.
 func (s *State) Revision() uint64 { return s.revision }
 
-// Version is zero while auth is off, and else the revision. That of a standby is another one in
+// Version is zero while auth is off, and otherwise the revision. A standby's version differs in
 // each session.
 func (s *State) Version() uint64 {
 	version := uint64(0)
@@ -119,7 +118,7 @@ func FromProto(p *kvdpb.AuthState) (*State, error) {
 	return s, nil
 }
 
-// checkRoot tells whether there is somebody who could turn auth off again.
+// checkRoot returns an error unless the root user exists and could turn auth off again.
 func (s *State) checkRoot() error {
 	u := s.users[Root]
 	switch {
@@ -131,7 +130,7 @@ func (s *State) checkRoot() error {
 	return nil
 }
 
-// HasRole tells whether a user has a role.
+// HasRole reports whether a user has a role.
 func HasRole(u *kvdpb.AuthUser, role string) bool {
 	_, ok := slices.BinarySearch(u.GetRoles(), role)
 	return ok

@@ -16,7 +16,7 @@ type Shard struct {
 	Voters []uint64
 	// Crowding counts the pairs of its replicas that share a zone.
 	Crowding int
-	// Busy: an operation is under way with it.
+	// Busy: an operation is in progress with it.
 	Busy bool
 	// Preferred is the member that shall own it; zero for any. Automatic: the
 	// preference was decided here.
@@ -38,9 +38,9 @@ type Member struct {
 	CPU float64
 }
 
-// Observation is one look at the cluster.
+// Observation is a snapshot of the cluster's load.
 type Observation struct {
-	// Now only rises.
+	// Now is monotonic.
 	Now       time.Duration
 	Sequencer uint64
 	Members   []Member
@@ -71,7 +71,7 @@ type Kind string
 const (
 	Split    Kind = "split"
 	HandOver Kind = "transfer"
-	// Forget takes a preference back that was decided here.
+	// Forget removes an owner preference that the balancer has set.
 	Forget Kind = "forget"
 	// Merge gives a shard the keys of its right neighbour.
 	Merge Kind = "merge"
@@ -87,42 +87,41 @@ type Decision struct {
 	Member uint64
 	// Right is the shard that is absorbed.
 	Right uint64
-	// Why is for people.
+	// Why is the reason, for operators.
 	Why string
 }
 
 const (
 	// hotFor is how long a load must last until its shard is split.
 	hotFor = 30 * time.Second
-	// restAfter is how long a shard is left alone after something was done with it.
+	// restAfter is the cooldown of a shard after a change.
 	restAfter = 2 * time.Minute
-	// strainedFor is how long the sequencer's member must be short of CPU until
-	// owners leave it, and relaxedFor how long it must have been idle until they
-	// come back.
+	// strainedFor is how long the sequencer's member must be short of CPU before owners leave it,
+	// and relaxedFor how long it must be idle before they return.
 	strainedFor = 30 * time.Second
 	relaxedFor  = 10 * time.Minute
 	// relaxedBelow is the part of the threshold below which it counts as idle, and
 	// margin how much less CPU a receiver must use.
 	relaxedBelow = 0.5
 	margin       = 0.25
-	// idleWeight is what an idle shard weighs beside writes per second, for its timers.
+	// idleWeight is the cost of an idle shard's timers, in writes per second.
 	idleWeight = 10
-	// readWeight is what a read costs its owner beside a write, which others help with.
+	// readWeight is the cost of a read for the owner, relative to a write.
 	readWeight = 0.5
-	// unevenFrom is how far, as a share of the mean, a member's load must be from it
-	// for unevenFor until owners are spread, and evenFrom how near all are brought.
+	// Owners are spread when a member's load deviates from the mean by unevenFrom for unevenFor,
+	// until all loads are within evenFrom. Both are fractions of the mean.
 	unevenFrom = 0.08
 	unevenFor  = 30 * time.Second
 	evenFrom   = 0.04
-	// better is what the receiver of an owner may have to do at most, as a share of
-	// what the giver had.
+	// better is the highest load that the receiver of an owner may have afterward, relative to the
+	// donor's load before.
 	better = 0.98
-	// looksPMin is about how often a cluster is looked at in a minute: what may be
-	// spread in a minute is spread over them.
-	looksPMin = 12
+	// runsPerMinute is about how often the balancer runs. The per-minute limit on moves is divided
+	// among the runs.
+	runsPerMinute = 12
 )
 
-// Balancer remembers what must last, and what was done lately.
+// Balancer tracks how long conditions have lasted, and its recent decisions.
 type Balancer struct {
 	// seen are the shards of the last look; nil before the first.
 	seen   map[uint64]bool
@@ -130,13 +129,12 @@ type Balancer struct {
 	rest   map[uint64]time.Duration
 	splits []time.Duration
 	handed []time.Duration
-	// cold is since when shards are, merges when some were begun.
+	// cold is since when each shard has been cold, and merges when recent merges were started.
 	cold     map[uint64]time.Duration
 	merges   []time.Duration
 	strained *time.Duration
 	relaxed  *time.Duration
-	// uneven is since when loads differ, spreads tells that owners are being spread
-	// because of that.
+	// uneven is since when loads have been uneven. spreads means that owners are being spread.
 	uneven  *time.Duration
 	spreads bool
 }
@@ -146,7 +144,7 @@ func New() *Balancer {
 	return &Balancer{hot: map[uint64]time.Duration{}, rest: map[uint64]time.Duration{}}
 }
 
-// Decide looks at an observation. What it decides counts as done.
+// Decide returns the decisions for an observation, and assumes that the caller carries them out.
 func (b *Balancer) Decide(o Observation) []Decision {
 	b.remember(o)
 	var decisions []Decision
@@ -163,8 +161,7 @@ func (b *Balancer) Decide(o Observation) []Decision {
 	return decisions
 }
 
-// remember notes since when things are as they are, and forgets shards that are no
-// more.
+// remember records since when each condition has held, and drops shards that no longer exist.
 func (b *Balancer) remember(o Observation) {
 	hot, rest := map[uint64]time.Duration{}, map[uint64]time.Duration{}
 	seen := map[uint64]bool{}
@@ -172,7 +169,7 @@ func (b *Balancer) remember(o Observation) {
 		seen[s.ID] = true
 		at, rests := b.rest[s.ID]
 		if !rests && b.seen != nil && !b.seen[s.ID] {
-			// It was just split off. Its size and load are not what they will be.
+			// The shard was just split off, so its size and load have not stabilized.
 			at, rests = o.Now, true
 		}
 		if rests && o.Now-at < restAfter {
@@ -221,13 +218,13 @@ func cpuOf(o Observation, member uint64) float64 {
 	return -1
 }
 
-// idle tells whether something may be done with a shard now.
+// idle reports whether something may be done with a shard now.
 func (b *Balancer) idle(s Shard) bool {
 	_, rests := b.rest[s.ID]
 	return !s.Busy && s.Owner != 0 && !rests
 }
 
-// split decides which shards are split: those first that exceed their bound most.
+// split decides which shards to split, starting with those that exceed their limit the most.
 func (b *Balancer) split(o Observation) []Decision {
 	type candidate struct {
 		Decision

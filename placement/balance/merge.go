@@ -57,8 +57,8 @@ func (b *Balancer) coldLong(s Shard, o Observation) bool {
 	return cold && o.Now-since >= o.Settings.MergeAfter && b.idle(s)
 }
 
-// canMeet tells whether the replicas of two shards are on the same members, or those of
-// the right one can be moved to those of the left one, and then share no more zones than now.
+// canMeet reports whether the replicas of two shards are on the same members, or those of the right
+// one can be moved to those of the left one, and then share no more zones than now.
 func canMeet(o Observation, left, right Shard) bool {
 	return len(left.Voters) == len(right.Voters) && left.Crowding <= right.Crowding && !slices.ContainsFunc(left.Voters, func(v uint64) bool {
 		return !slices.Contains(right.Voters, v) && !slices.ContainsFunc(o.Members, func(m Member) bool { return m.ID == v && m.Alive })

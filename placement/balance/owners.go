@@ -10,14 +10,11 @@ import (
 
 // owners decides which owners are handed over.
 //
-// Where owners follow the sequencer, so that asking for revisions is a function
-// call, its member keeps them as long as its CPU allows. When it has been short of
-// CPU for a while, as many owners as that takes go to members that have much more
-// left, and stay there; once it has been idle for long, they come back. Shards of
-// which it has no replica are spread over the other members.
+// If owners follow the sequencer, its member keeps them while it has enough CPU. After it has been
+// short of CPU for a while, enough owners move to members with much more spare CPU. They return
+// once it has been idle for long. Shards without a replica on it are spread over the other members.
 //
-// Where they do not follow, owners are spread so that no member has much more to do
-// than another.
+// If owners do not follow the sequencer, they are spread to equalize the members' loads.
 func (b *Balancer) owners(o Observation) []Decision {
 	left := o.Settings.HandOverPMin - len(b.handed)
 	if !o.Settings.BalanceOwners || left <= 0 {
@@ -29,27 +26,26 @@ func (b *Balancer) owners(o Observation) []Decision {
 			decisions = b.gather(o, left)
 		}
 	}
-	decisions = append(decisions, b.spread(o, min(left-len(decisions), max(o.Settings.HandOverPMin/looksPMin, 1)))...)
+	decisions = append(decisions, b.spread(o, min(left-len(decisions), max(o.Settings.HandOverPMin/runsPerMinute, 1)))...)
 	for range decisions {
 		b.handed = append(b.handed, o.Now)
 	}
 	return decisions
 }
 
-// weight is what a shard gives its owner to do.
+// weight is the load that a shard puts on its owner.
 func weight(s Shard) float64 { return s.Writes + readWeight*s.Reads + idleWeight }
 
-// near tells whether the sequencer's member can own the shard.
+// near reports whether the sequencer's member can own the shard.
 func near(o Observation, s Shard) bool { return slices.Contains(s.Voters, o.Sequencer) }
 
-// relieve takes owners away from the sequencer's member: of those that fit into
-// what the receivers have left the heaviest, until it should use less of its CPUs
-// than it may.
+// relieve moves owners off the sequencer's member, heaviest first as far as the receivers have
+// capacity, until its expected CPU use is below the threshold.
 func (b *Balancer) relieve(o Observation, most int) []Decision {
 	if !lasts(b.strained, o.Now, strainedFor) {
 		return nil
 	}
-	// cpu is what the members should use after what is decided.
+	// cpu is each member's expected CPU use after the decisions so far.
 	cpu := map[uint64]float64{}
 	for _, m := range o.Members {
 		if m.Alive && m.CPU >= 0 {
@@ -75,8 +71,7 @@ func (b *Balancer) relieve(o Observation, most int) []Decision {
 		if len(decisions) == most || giver < o.Settings.SpreadCPU {
 			break
 		}
-		// Its share of the work must leave the receiver better off than the giver is
-		// then.
+		// The receiver must end up less loaded than the donor.
 		share := perWeight * weight(s)
 		to := uint64(0)
 		for _, m := range s.Voters {
@@ -94,14 +89,13 @@ func (b *Balancer) relieve(o Observation, most int) []Decision {
 		cpu[to] += share
 	}
 	if len(decisions) > 0 {
-		// What it looks like now says nothing about afterwards.
+		// The current measurement says nothing about the load after these moves.
 		b.strained = nil
 	}
 	return decisions
 }
 
-// gather gives up preferences that relieved the sequencer's member, as many as
-// leave it idle.
+// gather returns owners to the sequencer's member, as long as it stays idle.
 func (b *Balancer) gather(o Observation, most int) []Decision {
 	if !lasts(b.relaxed, o.Now, relaxedFor) {
 		return nil
@@ -121,7 +115,7 @@ func (b *Balancer) gather(o Observation, most int) []Decision {
 		if s.Automatic && s.Preferred != 0 && near(o, s) && b.idle(s) {
 			decisions = append(decisions, Decision{Kind: Forget, Shard: s.ID, Why: "the sequencer's member has been idle " +
 				"for a long time"})
-			// What its own shards take is the measure; other work makes it a safe one.
+			// Attribute all of its CPU use to its shards, which errs on the safe side.
 			cpu += cpuOf(o, o.Sequencer) / max(total, 1) * weight(s)
 		}
 	}
@@ -131,12 +125,12 @@ func (b *Balancer) gather(o Observation, most int) []Decision {
 	return decisions
 }
 
-// movable tells whether an owner may be handed over: nobody asked for where it is.
+// movable reports whether an owner may be moved, which requires that no operator has pinned it.
 func (b *Balancer) movable(s Shard) bool {
 	return b.idle(s) && (s.Preferred == 0 || s.Automatic)
 }
 
-// spreading is one look at the members among which owners are spread.
+// spreading is the state of one run of spread.
 type spreading struct {
 	shards []Shard
 	load   map[uint64]float64
@@ -178,8 +172,7 @@ func (p spreading) deviation() float64 {
 	return d
 }
 
-// donors lists the members that have more to do than the mean, those with the most
-// first.
+// donors lists the members whose load is above the mean, highest first.
 func (p spreading) donors() []uint64 {
 	var ids []uint64
 	for _, m := range slices.Sorted(maps.Keys(p.load)) {
@@ -191,9 +184,9 @@ func (p spreading) donors() []uint64 {
 	return ids
 }
 
-// spread moves owners from the members with the most to do to ones with less, where
-// both are nearer to each other afterwards. It begins when the loads have been
-// uneven for a while, and goes on until they are nearly even or nothing helps.
+// spread moves owners from the most loaded members to less loaded ones, if that narrows the
+// difference. It starts when loads have been uneven for a while, and continues until they are
+// nearly even or no move helps.
 func (b *Balancer) spread(o Observation, most int) []Decision {
 	if most <= 0 {
 		return nil
@@ -231,8 +224,8 @@ func (p spreading) best() (Decision, bool) {
 			w := weight(s)
 			for _, m := range s.Voters {
 				to, alive := p.load[m]
-				// One of the two must be out of line, or owners would be carried about for
-				// what is good enough.
+				// One of the two must be outside the tolerance, or owners would move for no real
+				// gain.
 				if !alive || m == from || to+w >= p.load[from]*better ||
 					(p.load[from] <= p.mean*(1+evenFrom) && to >= p.mean*(1-evenFrom)) {
 					continue

@@ -13,7 +13,7 @@ func compareAlarms(a, b *kvdpb.Alarm) int {
 	return cmp.Or(cmp.Compare(a.Member, b.Member), cmp.Compare(a.Type, b.Type), cmp.Compare(a.Cause, b.Cause))
 }
 
-// raiseAlarm makes an alarm stand. The list is never changed in place.
+// raiseAlarm activates an alarm. The list is never changed in place.
 func (s *State) raiseAlarm(c *kvdpb.RaiseAlarm) *kvdpb.PlacementResult {
 	a := c.GetAlarm()
 	if !raisable(a.GetType()) {
@@ -38,8 +38,7 @@ func (s *State) raiseAlarm(c *kvdpb.RaiseAlarm) *kvdpb.PlacementResult {
 	return applied()
 }
 
-// held returns, in order, those of the shards of which a member has a replica that does
-// not just join.
+// held returns, in order, the given shards of which a member has a replica that is not joining.
 func (s *State) held(member uint64, shards []uint64) (held []uint64) {
 	for _, id := range shards {
 		if r := replicaOn(s.Shards[id], member); r != nil && !r.Joining {
@@ -50,7 +49,7 @@ func (s *State) held(member uint64, shards []uint64) (held []uint64) {
 	return slices.Compact(held)
 }
 
-// addShards has the alarm at a place of the list name more shards.
+// addShards adds shards to the alarm at an index of the list.
 func (s *State) addShards(at int, shards []uint64) {
 	all := slices.Concat(s.Alarms[at].Shards, shards)
 	slices.Sort(all)
@@ -77,7 +76,7 @@ func (s *State) clearAlarm(c *kvdpb.ClearAlarm) *kvdpb.PlacementResult {
 	return applied()
 }
 
-// setDowngrade takes note of the version to go back to.
+// setDowngrade records the downgrade target version.
 func (s *State) setDowngrade(c *kvdpb.Downgrade) *kvdpb.PlacementResult {
 	s.downgrade = proto.CloneOf(c)
 	s.dirty.meta = true

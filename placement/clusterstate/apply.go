@@ -5,7 +5,7 @@ import (
 	"github.com/kvd-io/kvd/shard/ownership"
 )
 
-// claim makes the claimant the owner if the epoch that it succeeds stands.
+// claim makes the claimant the owner if the epoch that it succeeds is still current.
 func (s *State) claim(c *kvdpb.Claim) *kvdpb.PlacementResult {
 	if c.GetMember() == 0 || c.GetReplica() == 0 || c.GetIncarnation() == 0 {
 		return Reject(kvdpb.PlacementResult_INVALID, "claim without member, replica or incarnation")
@@ -17,9 +17,8 @@ func (s *State) claim(c *kvdpb.Claim) *kvdpb.PlacementResult {
 	return applied()
 }
 
-// serving opens the first window of an epoch. Until then the end of the window
-// stays where the predecessor left it, which is where the successor goes on: so
-// an epoch that never served skips no revision.
+// serving opens the first window of an epoch. Until then the window ends where the predecessor left
+// it, which is where the successor continues. So an epoch that never served skips no revision.
 func (s *State) serving(c *kvdpb.PlacementServing) *kvdpb.PlacementResult {
 	if c.GetWindowEnd() < s.WindowEnd {
 		return Reject(kvdpb.PlacementResult_INVALID, "window end %d is below %d", c.GetWindowEnd(), s.WindowEnd)
@@ -58,9 +57,8 @@ func (s *State) release(c *kvdpb.PlacementRelease) *kvdpb.PlacementResult {
 	return applied()
 }
 
-// extendWindow moves the end of the window, in the order in which the owner
-// proposed. Whether a lower end is above all that was handed out only the owner
-// can know.
+// extendWindow moves the end of the window, in the order of the owner's proposals. Only the owner
+// can know whether a lower end is above all assigned revisions.
 func (s *State) extendWindow(c *kvdpb.ExtendWindow) *kvdpb.PlacementResult {
 	if c.GetEnd() <= s.compactRevision || c.GetEnd() <= FirstRevision {
 		return Reject(kvdpb.PlacementResult_INVALID, "window end %d is not above the compaction revision %d", c.GetEnd(), s.compactRevision)
@@ -77,9 +75,8 @@ func (s *State) extendWindow(c *kvdpb.ExtendWindow) *kvdpb.PlacementResult {
 	return applied()
 }
 
-// compact raises the compaction revision. That the revision is not in the future
-// is checked by the owner, which alone knows the current one; the end of the
-// window bounds it here.
+// compact raises the compaction revision. The owner checks that it is not in the future, because
+// only the owner knows the current revision. Here it is bounded by the end of the window.
 func (s *State) compact(c *kvdpb.CompactHistory) *kvdpb.PlacementResult {
 	switch {
 	case c.GetRevision() <= s.compactRevision:

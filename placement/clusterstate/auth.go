@@ -12,8 +12,8 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// changeAuth applies a change of users and roles. What etcd would refuse is
-// remembered as refused, so it too changes the state.
+// changeAuth applies a change of users and roles. A rejection is recorded, so it also changes the
+// state.
 func (s *State) changeAuth(c *kvdpb.AuthCommand) *kvdpb.PlacementResult {
 	if refused := s.refuseToStandby("change users and roles in the source cluster"); refused != nil {
 		return refused
@@ -37,7 +37,7 @@ const (
 	roleKind = RecordPrefix + "auth/role/"
 )
 
-// loadAuth takes in a record of auth. known is false if it is none.
+// loadAuth loads an auth record. known is false for any other record.
 func loadAuth(p *kvdpb.PlacementState, name, value []byte) (known bool, err error) {
 	var into proto.Message
 	auth := func() *kvdpb.AuthState {

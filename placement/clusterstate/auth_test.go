@@ -17,7 +17,8 @@ func TestAuthIsNews(t *testing.T) {
 	v2 := s.View(v1, 2)
 	require.False(t, v2.SameNews(v1))
 	require.Nil(t, v1.Auth.Role("r"), "old views stay as they were")
-	res := want(t, kvdpb.PlacementResult_AUTH_REFUSED, do(s, &kvdpb.AuthCommand{Id: 2, Change: &kvdpb.AuthCommand_AddRole{AddRole: &kvdpb.AuthName{Name: "r"}}}))
+	res := want(t, kvdpb.PlacementResult_AUTH_REFUSED,
+		do(s, &kvdpb.AuthCommand{Id: 2, Change: &kvdpb.AuthCommand_AddRole{AddRole: &kvdpb.AuthName{Name: "r"}}}))
 	require.Equal(t, "etcdserver: role name already exists", res.Reason)
 	require.Equal(t, v2.Auth.Version(), s.Auth.Version())
 }

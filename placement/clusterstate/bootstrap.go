@@ -20,8 +20,8 @@ import (
 // enough.
 const maxReplicas = 3
 
-// Cluster is what etcd's flags say of a cluster that is to begin. It is the same
-// on every member that was given the same flags.
+// Cluster describes a new cluster as defined by etcd's flags. It is the same on every member that
+// has the same flags.
 type Cluster struct {
 	ID uint64
 	// Members is sorted by id.

@@ -8,14 +8,13 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// What an entry does must be the same on every build that runs in one cluster. There are two kinds
-// of numbers about commands, and they are kept apart:
+// An entry must have the same effect on every build in a cluster. So there are two separate kinds
+// of limits on commands:
 //
-//   - Those that apply itself goes by are part of what the log means. They stand here, and never
-//     change: another value gets a name of its own and comes with a level, and apply chooses by the
-//     level of the state.
-//   - Bounds that keep people from mistakes belong to the build and may change with it. Whoever
-//     proposes checks them ([checkProposal]), and apply does not look at them.
+//   - Limits that apply uses are part of the log's meaning. They are defined here and never change.
+//     A new value needs a new name and a new level, and apply selects it by the state's level.
+//   - Limits that protect operators from mistakes may change with the build. The proposer checks
+//     them ([CheckProposal]), and apply ignores them.
 const (
 	// MaxVoters bounds the voters of the placement group; further members follow
 	// it with non-voting replicas.
@@ -23,24 +22,24 @@ const (
 	// maxAlarms bounds what clients can make the state hold: an alarm may name any
 	// member.
 	maxAlarms = 1024
-	// forcedWindow is the least that a forced new cluster takes the unused part of the revision
-	// window for.
+	// forcedWindow is the minimum size that a forced new cluster assumes for the unused part of the
+	// revision window.
 	forcedWindow = 256
 	// momentsInBlock is how many moments lie in one record, beside its first one; maxTimeBlocks
 	// bounds the records.
 	momentsInBlock = 255
 	maxTimeBlocks  = 2048
-	// levelledMillis is how much a clock may go back without being noticed.
+	// levelledMillis is the largest backward clock step that is smoothed over.
 	levelledMillis = 2000
 )
 
-// raisable tells whether an alarm of a type can stand.
+// raisable reports whether alarms of a type can be raised.
 func raisable(t kvdpb.Alarm_Type) bool {
 	return t == kvdpb.Alarm_NO_SPACE || t == kvdpb.Alarm_CORRUPT
 }
 
-// checkSettings is what apply refuses of settings. At level 0 it refuses what the first release
-// refuses, which checked them here. From level 1 on it takes what was proposed.
+// checkSettings is apply's check of settings. At level 0 it matches the first release, which
+// checked them here. From level 1 on it accepts what was proposed.
 func (s *State) checkSettings(c *kvdpb.ClusterSettings) error {
 	if c == nil {
 		return errors.New("no settings")
@@ -86,8 +85,8 @@ func outOfLevel0[N uint32 | uint64](name string, value *N, low, high N) error {
 	return fmt.Errorf("%s: %d is not between %d and %d, as a cluster at level 0 has it", name, *value, low, high)
 }
 
-// CheckProposal is the owner's look at a command before it proposes it: the bounds of this build.
-// What stands already may stay as it is, whoever set it.
+// CheckProposal checks a command against this build's limits before the owner proposes it. Existing
+// values may stay as they are, even outside the limits.
 func CheckProposal(v *View, cmd *kvdpb.PlacementCommand) error {
 	switch c := cmd.GetCommand().(type) {
 	case *kvdpb.PlacementCommand_SetClusterSettings:

@@ -42,8 +42,8 @@ func (v *View) Hash() (uint64, error) {
 	return binary.BigEndian.Uint64(sum.Sum(nil)), err
 }
 
-// wordless replaces the texts of refusals that a state of auth remembers: they are those of etcd's
-// module, and may change with it.
+// wordless strips the texts of recorded auth rejections. They come from etcd's module and may
+// change with it.
 func wordless(s *kvdpb.AuthState) *kvdpb.AuthState {
 	s.Recent = slices.Clone(s.Recent)
 	for i, o := range s.Recent {

@@ -11,10 +11,10 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// forcedWindows is how many times the unused part of the revision window is
-// skipped. The lost sequencer may have extended the window once more than this
-// log knows, by at most four times its size, and what it handed out must not be
-// handed out again. It is part of what the log means, as the numbers of bounds.go are.
+// forcedWindows is the multiple of the unused revision window that a forced new cluster skips. The
+// lost sequencer may have extended the window once more than this log shows, by at most four times
+// its size, and its revisions must not be reused. Like the limits in bounds.go, it is part of the
+// log's meaning.
 const forcedWindows = 4
 
 // forceNewCluster leaves one member, with one replica of every shard: its own.
@@ -45,8 +45,8 @@ func (s *State) forceNewCluster(c *kvdpb.ForceNewCluster) *kvdpb.PlacementResult
 	for _, d := range s.Shards {
 		s.setShard(Alone(d, me.Id))
 	}
-	// Only now are parents what their children are to be compared with. No two
-	// children have one parent, so the order does not matter.
+	// The parents are final only now. No two children have the same parent, so the order does not
+	// matter.
 	for _, d := range s.Shards {
 		s.bringToLife(d)
 	}
@@ -78,8 +78,8 @@ func emptyOn(d *kvdpb.Descriptor, member uint64) *kvdpb.Descriptor {
 	}
 }
 
-// abortCopies gives merges up that have a copy, or may come to one: it may hold what the only
-// replica that is left of the right shard never got.
+// abortCopies aborts the merges that have or may get a copy. The copy may hold writes that the
+// right shard's only surviving replica never got.
 func (s *State) abortCopies() {
 	for _, id := range slices.Sorted(maps.Keys(s.Shards)) {
 		if m := s.Shards[id].Merge; m.GetLeft() == id && m.GetPhase() == kvdpb.Merge_COPYING {
@@ -122,7 +122,7 @@ func replicaOn(d *kvdpb.Descriptor, member uint64) *kvdpb.Replica {
 	return d.Replicas[i]
 }
 
-// Alone returns a descriptor with one replica, whatever was under way with it.
+// Alone returns a descriptor with one replica, whatever was in progress with it.
 func Alone(d *kvdpb.Descriptor, member uint64) *kvdpb.Descriptor {
 	next := reshaped(d)
 	next.NextReplica = nextReplica(d)

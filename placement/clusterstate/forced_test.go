@@ -31,7 +31,8 @@ func forced(s *State, c *kvdpb.ForceNewCluster) *kvdpb.PlacementResult {
 func TestForceNewCluster(t *testing.T) {
 	s, members := threeMembers(t)
 	me, other := members[1], members[0]
-	require.Equal(t, kvdpb.PlacementResult_NONE, s.AddMember(&kvdpb.AddMember{Member: &kvdpb.Member{Id: 99, PeerUrls: []string{"http://127.0.0.1:9"}}}).Rejection)
+	require.Equal(t, kvdpb.PlacementResult_NONE,
+		s.AddMember(&kvdpb.AddMember{Member: &kvdpb.Member{Id: 99, PeerUrls: []string{"http://127.0.0.1:9"}}}).Rejection)
 	for _, id := range []uint64{other.Id, me.Id} {
 		s.raiseAlarm(&kvdpb.RaiseAlarm{Alarm: &kvdpb.Alarm{Member: id, Type: kvdpb.Alarm_NO_SPACE}})
 	}
@@ -73,7 +74,7 @@ func TestForceNewCluster(t *testing.T) {
 	require.Len(t, s.Members, 1)
 }
 
-// Splits that were under way go on if this member has a seed, or wait for one.
+// Splits that were in progress go on if this member has a seed, or wait for one.
 func TestForceNewClusterDuringASplit(t *testing.T) {
 	for _, seeded := range []bool{true, false} {
 		s, members := threeMembers(t)

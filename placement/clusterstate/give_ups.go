@@ -6,9 +6,9 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// GiveUps decides which replicas that join are given up, because their members are
-// lost: gone for so long, or removed, that they would hold their shards up. A shard
-// whose replicas change can be neither repaired nor split.
+// GiveUps returns the commands that give up joining replicas whose members are lost: removed, or
+// gone for too long. Such a replica blocks its shard, which can be neither repaired nor split
+// during a replica change.
 func GiveUps(v *View, lost func(member uint64) bool) []*kvdpb.PlacementCommand {
 	var commands []*kvdpb.PlacementCommand
 	for _, d := range v.Map.Live() {

@@ -8,16 +8,16 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// Two revisions say what is left of the past:
+// Two revisions define the retained history:
 //
-//   - The compaction revision is the oldest that clients read by etcd's calls. All that answers
-//     them goes by it, whatever the replicas hold.
-//   - The floor of history, at or below it, is the oldest that replicas keep, and the one that the
-//     shards' logs are told. kvdpb's service History reads down to it.
+//   - The compaction revision is the oldest that clients can read through etcd's API, whatever the
+//     replicas still hold.
+//   - The history floor, at or below it, is the oldest that replicas keep, and the one that is
+//     logged in the shards. kvdpb's History service reads down to it.
 //
-// Below level 3 both are one. They are also one on a standby, while an alarm for lack of space
-// stands, and where the setting history-seconds is 0: history gives way to everything else. From
-// level 5 on, that setting does not discard changes that the continuous backup has not stored.
+// Below level 3 they are equal. They are also equal on a standby, while a NOSPACE alarm is active,
+// and if the setting history-seconds is 0. From level 5 on, that setting does not discard changes
+// that the continuous backup has not stored.
 
 // HistoryFloor is the oldest revision that replicas keep, which is at or below CompactRevision.
 func (v *View) HistoryFloor() int64 {
@@ -27,7 +27,7 @@ func (v *View) HistoryFloor() int64 {
 	return v.historyFloor
 }
 
-// Times says when revisions came into being, as far back as history reaches.
+// Times returns the timestamps of the retained revisions.
 func (v *View) Times() Times { return v.times }
 
 // HistoryKept is how long history is kept below the compaction revision.
@@ -35,8 +35,8 @@ func HistoryKept(s *kvdpb.ClusterSettings) time.Duration {
 	return time.Duration(OrDefault(s.HistorySeconds, defaultHistory)) * time.Second
 }
 
-// MomentsApart is how much time lies between two moments that are noted: little, but not so little
-// that a long history has too many.
+// MomentsApart returns the interval between recorded timestamps. It grows with the retention
+// window, to limit their number.
 func MomentsApart(s *kvdpb.ClusterSettings) time.Duration {
 	return max(time.Second, HistoryKept(s)/momentsKept)
 }
@@ -44,17 +44,17 @@ func MomentsApart(s *kvdpb.ClusterSettings) time.Duration {
 const (
 	// momentsKept is about how many moments the longest history has.
 	momentsKept = 3 * 24 * 60 * 60
-	// A step of the floor takes stepMoments moments, or a stepShare-th of all: throwing history
-	// away costs more than it cost to write it.
+	// The floor rises by at least stepMoments timestamps, or 1/stepShare of all, because garbage
+	// collection costs more than the writes did.
 	stepMoments = 120
 	stepShare   = 64
 )
 
-// NextFloor is where the floor of history is to rise to; it is HistoryFloor if it is to stay.
+// NextFloor returns the next history floor, which is HistoryFloor if it should stay.
 //
-// Age is counted from moment to moment, so that a clock that was set back makes nothing younger or
-// older. One that was set forward makes all before look old, and the size of a step keeps most of
-// it for about as long as it would have been kept anyway.
+// Age is the sum of the intervals between timestamps, so setting a clock back does not change it.
+// Setting a clock forward makes all earlier history look old, but the limited step size keeps most
+// of it for about the normal time.
 func (v *View) NextFloor(now time.Time) int64 {
 	floor := v.HistoryFloor()
 	if floor >= v.CompactRevision {
@@ -87,7 +87,7 @@ func (v *View) floorAfter(kept time.Duration, now time.Time) int64 {
 	return floor
 }
 
-// keepHistory raises the floor of history, and takes note of a moment.
+// keepHistory raises the history floor and records a timestamp.
 func (s *State) keepHistory(c *kvdpb.KeepHistory) *kvdpb.PlacementResult {
 	switch {
 	case s.Level < version.Level3:
@@ -120,7 +120,7 @@ func (s *State) trimTimes() {
 	}
 }
 
-// giveWay ends history where it has to, after each command.
+// giveWay runs after each command and drops the retained history if it must not be kept.
 func (s *State) giveWay() {
 	if s.Level < version.Level3 || s.historyFloor >= s.compactRevision {
 		return

@@ -22,7 +22,7 @@ type pastStory struct {
 	revision int64
 }
 
-// TestHistoryStory tells how far back history reaches while a clock is moved by hand.
+// TestHistoryStory reports how far back history reaches while a clock is moved by hand.
 //
 //	write minutes=M per-second=N   goes on for M minutes with N revisions a second
 //	idle minutes=M                 goes on without writes
@@ -60,7 +60,8 @@ func (p *pastStory) run(d *datadriven.TestData) string {
 		want(p.t, none, do(p.s, &kvdpb.CompactHistory{Revision: p.revision - number("back", 0)}))
 	case "keep":
 		want(p.t, none, p.s.Apply(&kvdpb.PlacementCommand{Epoch: p.s.Own.Epoch, Command: &kvdpb.PlacementCommand_SetClusterSettings{
-			SetClusterSettings: &kvdpb.SetClusterSettings{Version: p.s.Elastic.settingsVersion, Settings: &kvdpb.ClusterSettings{HistorySeconds: proto.Uint32(uint32(number("seconds", 0)))}}}}))
+			SetClusterSettings: &kvdpb.SetClusterSettings{Version: p.s.Elastic.settingsVersion,
+				Settings: &kvdpb.ClusterSettings{HistorySeconds: proto.Uint32(uint32(number("seconds", 0)))}}}}))
 	case "full":
 		want(p.t, none, do(p.s, &kvdpb.RaiseAlarm{Alarm: alarm}))
 	case "room":
@@ -86,5 +87,6 @@ func (p *pastStory) reach() string {
 	if m, ok := v.Times().Of(v.HistoryFloor()); ok {
 		since = time.UnixMilli(m.UnixMillis).UTC().Format(time.TimeOnly)
 	}
-	return fmt.Sprintf("%s: revision %d, compacted at %d, kept from %d of %s\n", p.clock.Format(time.TimeOnly), p.revision, v.CompactRevision, v.HistoryFloor(), since)
+	return fmt.Sprintf("%s: revision %d, compacted at %d, kept from %d of %s\n",
+		p.clock.Format(time.TimeOnly), p.revision, v.CompactRevision, v.HistoryFloor(), since)
 }

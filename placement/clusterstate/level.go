@@ -11,8 +11,7 @@ import (
 // Level is the cluster's level (package version): what may be used among its members.
 func (v *View) Level() version.Level { return v.level }
 
-// raiseLevel makes a level the cluster's. Whoever was asked whether it knows the level must still
-// be all there are.
+// raiseLevel sets the cluster's level, if the members are still exactly those that confirmed it.
 func (s *State) raiseLevel(c *kvdpb.RaiseLevel) *kvdpb.PlacementResult {
 	level := version.Level(c.GetLevel())
 	switch {
@@ -31,8 +30,7 @@ func (s *State) raiseLevel(c *kvdpb.RaiseLevel) *kvdpb.PlacementResult {
 	return applied()
 }
 
-// Understood refuses a command that this build would apply otherwise than the one that made it, or
-// not at all.
+// Understood rejects a command that this build cannot apply exactly as its author would.
 func Understood(c *kvdpb.PlacementCommand) error {
 	if max(c.GetRaiseLevel().GetLevel(), c.GetInit().GetLevel()) > uint32(version.Newest) {
 		return &known.Error{What: "the rise of the cluster's level"}

@@ -15,7 +15,7 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// Bounds of limits. Who proposes goes by them, never apply.
+// Bounds of rate limits. Only the proposer checks them, never apply.
 const (
 	maxLimits      = 1000
 	maxLimitName   = 64
@@ -23,11 +23,11 @@ const (
 	maxLimitUser   = 256
 )
 
-// limitKind begins the names of the records of limits; theirs follow.
+// limitKind is the prefix of a rate limit's record name.
 const limitKind = RecordPrefix + "limit/"
 
-// Limits bound what clients do, in the order of their names. They must not be changed, and are
-// others once one of them has changed.
+// Limits returns the rate limits, sorted by name. The caller must not modify them. Any change
+// replaces the slice.
 func (v *View) Limits() []*kvdpb.Limit { return v.limits }
 
 // Limit returns the limit of a name; nil if there is none.
@@ -38,7 +38,7 @@ func (v *View) Limit(name string) *kvdpb.Limit {
 	return nil
 }
 
-// SameLimits tells whether two views have the same limits for as many members.
+// SameLimits reports whether two views have the same limits for as many members.
 func SameLimits(a, b *View) bool {
 	return len(a.Members) == len(b.Members) && slices.Equal(a.limits, b.limits)
 }
@@ -47,7 +47,7 @@ func searchLimit(limits []*kvdpb.Limit, name string) (int, bool) {
 	return slices.BinarySearchFunc(limits, name, func(l *kvdpb.Limit, name string) int { return cmp.Compare(l.GetName(), name) })
 }
 
-// changeLimit puts one limit in the place of another one, which must still stand.
+// changeLimit replaces a rate limit, if it still has the expected value.
 func (s *State) changeLimit(c *kvdpb.ChangeLimit) *kvdpb.PlacementResult {
 	name := cmp.Or(c.GetBefore().GetName(), c.GetAfter().GetName())
 	i, found := searchLimit(s.limits, name)
@@ -79,7 +79,7 @@ func (s *State) changeLimit(c *kvdpb.ChangeLimit) *kvdpb.PlacementResult {
 	return applied()
 }
 
-// checkLimits looks at the order of limits.
+// checkLimits checks that the limits are sorted.
 func (s *State) checkLimits() error {
 	for i, l := range s.limits {
 		if l.GetName() == "" || (i > 0 && s.limits[i-1].Name >= l.Name) {
@@ -103,7 +103,7 @@ func (s *State) takeLimits(add func(name []byte, m proto.Message) error) (gone [
 	return gone, err
 }
 
-// loadLimit takes in the record of a limit. known is false if it is none.
+// loadLimit loads a rate limit's record. known is false for any other record.
 func loadLimit(p *kvdpb.PlacementState, name, value []byte) (known bool, err error) {
 	if !strings.HasPrefix(string(name), limitKind) {
 		return false, nil
@@ -116,7 +116,7 @@ func loadLimit(p *kvdpb.PlacementState, name, value []byte) (known bool, err err
 	return true, nil
 }
 
-// proposedLimit is the owner's look at a change of a limit.
+// proposedLimit is the proposer's check of a change of a rate limit.
 func proposedLimit(v *View, c *kvdpb.ChangeLimit) error {
 	switch {
 	case v.Level() < version.Level3:
@@ -130,7 +130,7 @@ func proposedLimit(v *View, c *kvdpb.ChangeLimit) error {
 	return CheckLimit(c.After)
 }
 
-// CheckLimit refuses limits that nobody can mean.
+// CheckLimit validates a rate limit.
 func CheckLimit(l *kvdpb.Limit) error {
 	printable := func(text string) bool {
 		return utf8.ValidString(text) && strings.IndexFunc(text, func(r rune) bool { return !unicode.IsPrint(r) }) < 0

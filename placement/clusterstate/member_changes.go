@@ -10,12 +10,10 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// elastic is the part of the state that says who belongs to the cluster, beside
-// the members themselves.
+// elastic is the membership state other than the member list.
 //
-// A member that is removed departs first: the others still talk to it, until no
-// group has a replica of it. Then it is forgotten, and its id is refused for
-// ever.
+// A removed member first departs: the others still talk to it until no group has a replica on it.
+// Then it is forgotten, and its ID is rejected forever.
 type elastic struct {
 	departing map[uint64]*kvdpb.Member
 	removed   map[uint64]struct{}
@@ -64,7 +62,8 @@ func (s *State) ApplyElastic(cmd *kvdpb.PlacementCommand) (res *kvdpb.PlacementR
 	return res, true
 }
 
-// ElasticCommand tells whether a member may ask for a command of this file.
+// ElasticCommand reports whether cmd is a membership or replica command that any member may
+// request.
 func ElasticCommand(cmd *kvdpb.PlacementCommand) bool {
 	switch cmd.GetCommand().(type) {
 	case *kvdpb.PlacementCommand_AddMember, *kvdpb.PlacementCommand_PromoteMember, *kvdpb.PlacementCommand_RemoveMember,
@@ -119,7 +118,7 @@ func (s *State) takeReplicaID() uint64 {
 	return next
 }
 
-// memberList answers a change of members.
+// memberList returns the result of a membership change.
 func (s *State) memberList() *kvdpb.PlacementResult {
 	res := &kvdpb.PlacementResult{}
 	for _, id := range slices.Sorted(maps.Keys(s.Members)) {
@@ -202,7 +201,7 @@ func (s *State) promoteMember(c *kvdpb.PromoteMember) *kvdpb.PlacementResult {
 	return s.memberList()
 }
 
-// RemoveMember lets a member depart. From here on it only goes forward.
+// RemoveMember starts a member's departure, which cannot be undone.
 func (s *State) RemoveMember(c *kvdpb.RemoveMember) *kvdpb.PlacementResult {
 	if r := s.refuseRemoved(c.GetId()); r != nil {
 		return r
@@ -228,8 +227,8 @@ func (s *State) RemoveMember(c *kvdpb.RemoveMember) *kvdpb.PlacementResult {
 	return s.memberList()
 }
 
-// ForgetMember ends a departure. The placement group's replica cannot be seen
-// here: the owner asks for this only once it has taken that out.
+// ForgetMember ends a departure. The state does not show the member's replica of the placement
+// group, so the owner proposes this only after it has removed that replica.
 func (s *State) ForgetMember(c *kvdpb.ForgetMember) *kvdpb.PlacementResult {
 	if _, gone := s.Elastic.removed[c.GetId()]; gone {
 		return applied()
@@ -288,7 +287,7 @@ func (s *State) setPeerURLs(c *kvdpb.SetPeerURLs) *kvdpb.PlacementResult {
 	return s.memberList()
 }
 
-// UpdateMember takes in what a member says of itself.
+// UpdateMember applies the attributes that a member publishes about itself.
 func (s *State) UpdateMember(c *kvdpb.UpdateMember) *kvdpb.PlacementResult {
 	old := s.Members[c.GetMember().GetId()]
 	if old == nil {

@@ -5,9 +5,8 @@ import (
 	"slices"
 )
 
-// Needs tells whether the cluster could lose a quorum, or data, if a departing
-// member stopped now. Others that depart may stop as well, so only members that
-// stay are counted on.
+// Needs reports whether the cluster could lose a quorum or data if a departing member stopped now.
+// Other departing members may stop too, so only members that stay are counted.
 func (v *View) Needs(member uint64) bool {
 	if v.Member(member) != nil {
 		return true // the removal has not been applied here
@@ -57,7 +56,7 @@ func (v *View) Everybody() []uint64 {
 	return all
 }
 
-// Everybody is that of a view.
+// Everybody is like View.Everybody.
 func (s *State) Everybody() []uint64 {
 	all := slices.AppendSeq(slices.Collect(maps.Keys(s.Members)), maps.Keys(s.Elastic.departing))
 	slices.Sort(all)

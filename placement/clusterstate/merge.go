@@ -10,9 +10,8 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// A merge of two neighbours is a phase machine whose phase stands in the descriptors
-// of both. What happens in their logs is told in package shard; here is what the
-// cluster remembers of it:
+// A merge of two neighbors is a state machine whose phase is in both descriptors. Package shard
+// describes what happens in their logs. The cluster state records these phases:
 //
 //	COPYING       BeginMerge applied. The right shard freezes, the left one copies it.
 //	              Both serve what they did until the right one freezes.
@@ -24,8 +23,8 @@ import (
 //	(no merge)    MergeDone applied: the left shard holds the keys of both, in the range
 //	              map too. The right one is dead, for ever.
 //
-// While a merge is under way neither shard is split, takes part in another merge, or
-// changes its replicas. Owners may change as they like.
+// During a merge, neither shard splits, joins another merge or changes its replicas. Their owners
+// may change.
 
 // busyMerging refuses what cannot be done to a shard that is being merged.
 func busyMerging(d *kvdpb.Descriptor) *kvdpb.PlacementResult {
@@ -55,7 +54,7 @@ func (s *State) applyMerge(cmd *kvdpb.PlacementCommand) (res *kvdpb.PlacementRes
 	return res, true
 }
 
-// beginMerge begins a merge. Asked for again, while it copies, it names the same one.
+// beginMerge starts a merge. A repeated command during the copy returns the same merge.
 func (s *State) beginMerge(c *kvdpb.BeginMerge) *kvdpb.PlacementResult {
 	if refused := s.refuseToStandby("a standby's shards cannot be merged"); refused != nil {
 		return refused
@@ -103,7 +102,7 @@ func (s *State) beginMerge(c *kvdpb.BeginMerge) *kvdpb.PlacementResult {
 	return &kvdpb.PlacementResult{Descriptor_: proto.CloneOf(s.Shards[left.Shard])}
 }
 
-// busy refuses what needs a shard with which nothing is under way.
+// busy rejects a command if the shard has an operation in progress.
 func (s *State) busy(d *kvdpb.Descriptor) *kvdpb.PlacementResult {
 	if refused := busyMerging(d); refused != nil {
 		return refused
@@ -215,7 +214,7 @@ func (s *State) mergeDone(c *kvdpb.MergeDone) *kvdpb.PlacementResult {
 	left.End, left.Generation = bytes.Clone(s.Shards[m.Right].End), m.Generation
 	left.Merge, left.MergeFailure = nil, nil
 	s.setShard(left)
-	// The left shard has what the right one's owner had; the others' copies are gone.
+	// The left shard has the data of the right shard's owner. The other replicas' data is gone.
 	for _, r := range s.Shards[m.Right].Replicas {
 		s.clearCorrupt(m.Right, r.Member)
 	}
@@ -227,8 +226,8 @@ func (s *State) mergeDone(c *kvdpb.MergeDone) *kvdpb.PlacementResult {
 	return &kvdpb.PlacementResult{Descriptor_: proto.CloneOf(left)}
 }
 
-// checkMerge is the invariant of a merge: both sides carry it, and are neighbours that
-// nothing else is under way with.
+// checkMerge is the invariant of a merge: both sides carry it, and are neighbours that nothing else
+// is in progress with.
 func (s *State) checkMerge(d *kvdpb.Descriptor) error {
 	m := d.Merge
 	if m == nil {

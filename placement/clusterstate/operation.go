@@ -7,8 +7,8 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// Operation is what is under way with a shard, as its descriptor and those of its
-// children tell; empty for nothing. A shard has one at a time.
+// Operation is what is in progress with a shard, as its descriptor and those of its children tell;
+// empty for nothing. A shard has one at a time.
 type Operation string
 
 const (
@@ -18,7 +18,7 @@ const (
 	Moving Operation = "move"
 	// Adding: a replica joins.
 	Adding Operation = "add"
-	// Rebuilding: a replica is made anew from the others.
+	// Rebuilding: a replica is made again from the others.
 	Rebuilding Operation = "rebuild"
 	// Removing: a replica leaves. It only goes forward.
 	Removing Operation = "remove"
@@ -26,7 +26,7 @@ const (
 	Merging Operation = "merge"
 )
 
-// Doing tells what is under way with a shard.
+// Doing reports what is in progress with a shard.
 func Doing(m *Map, d *kvdpb.Descriptor) Operation {
 	if d.GetMerge() != nil {
 		return Merging
@@ -86,8 +86,7 @@ func (o Operation) Words(d *kvdpb.Descriptor, name func(member uint64) string) s
 	return ""
 }
 
-// SplitProgress tells how many of the replicas of a split's child hold its data, and of
-// how many.
+// SplitProgress reports how many of the replicas of a split's child hold its data, and of how many.
 func SplitProgress(child *kvdpb.Descriptor) (seeded, replicas int) {
 	for _, r := range child.GetReplicas() {
 		if r.Joining {
@@ -101,8 +100,7 @@ func SplitProgress(child *kvdpb.Descriptor) (seeded, replicas int) {
 	return seeded, replicas
 }
 
-// Pursues tells whether a descriptor still goes the way on which replica takes the
-// place of old.
+// Pursues reports whether a descriptor still goes the way on which replica takes the place of old.
 func Pursues(d *kvdpb.Descriptor, replica, old uint64) bool {
 	r, o := d.ReplicaByID(replica), d.ReplicaByID(old)
 	return r != nil && !r.Leaving && (r.Replaces == old || o.GetLeaving())

@@ -9,16 +9,13 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// order keeps the live descriptors of a state in key order from one look to the next,
-// so that a change of a few among very many costs a copy and not a sort, on every
-// member.
+// order keeps the live descriptors sorted between calls, so that changing a few of many costs a
+// copy instead of a sort.
 type order struct {
-	// live is nil before the first look. A list that was given away is never changed
-	// in place.
+	// live is nil before the first call. It is never changed in place, because views share it.
 	live []*kvdpb.Descriptor
-	// count is how many descriptors there were then, of every phase; set are those
-	// that were set since. What is written to the storage counts as set, whoever
-	// changed it: no view shows what is not stored.
+	// count is the number of descriptors at the last call, in any phase, and set those that were
+	// set since. Every descriptor that is written to storage counts as set.
 	count int
 	set   map[uint64]struct{}
 }
@@ -44,7 +41,7 @@ func (s *State) inOrder() []*kvdpb.Descriptor {
 	return o.live
 }
 
-// reordered merges what was set since the last look into what is left of that.
+// reordered merges the descriptors that were set since the last call into the sorted list.
 func (s *State) reordered() []*kvdpb.Descriptor {
 	var set []*kvdpb.Descriptor
 	for id := range s.order.set {
@@ -67,7 +64,7 @@ func (s *State) reordered() []*kvdpb.Descriptor {
 	return append(merged, set...)
 }
 
-// CheckOrder compares with a dumb twin.
+// CheckOrder compares the cached order with a full sort.
 func (s *State) CheckOrder() error {
 	if !slices.Equal(s.inOrder(), sortedLive(s.Shards)) {
 		return fmt.Errorf("the live shards are out of order")

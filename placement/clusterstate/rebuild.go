@@ -8,9 +8,9 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// A rebuild makes the replica of a member anew from the others, because its data is
-// not what theirs is. It goes through phases of its own and then those of any
-// change of replicas (see [changing]), so that it resumes wherever it stopped:
+// A rebuild recreates a member's replica from the others because it is corrupt or has diverged. It
+// has phases of its own, followed by those of any replica change (see [Changing]), so it resumes
+// wherever it stopped:
 //
 //	rebuild           RebuildReplica applied. The replica still votes, but owns the
 //	                  shard no more: if it does, it hands over. The owner waits until a
@@ -24,10 +24,10 @@ import (
 //	(no flag)         PromoteReplica applied: it votes, and what the alarm said of the
 //	                  old one is taken back in the same entry.
 //
-// It ends without a new replica if its member is removed or lost meanwhile: a member
-// that is gone for good is repaired as always.
+// It ends without a new replica if its member is removed or lost meanwhile: a member that is gone
+// permanently is repaired as always.
 
-// rebuildReplica begins a rebuild, or takes it back.
+// rebuildReplica starts or cancels a rebuild.
 func (s *State) rebuildReplica(c *kvdpb.RebuildReplica) *kvdpb.PlacementResult {
 	d, refused := s.live(c.GetShard())
 	if refused != nil {
@@ -77,8 +77,8 @@ func (s *State) refuseRebuild(d *kvdpb.Descriptor, r *kvdpb.Replica) *kvdpb.Plac
 	return nil
 }
 
-// SoundMajority tells whether more than half of the voting replicas of a shard
-// besides one are on members of which sound says so.
+// SoundMajority reports whether sound holds for more than half of a shard's voters other than
+// replica.
 func SoundMajority(d *kvdpb.Descriptor, replica uint64, sound func(member uint64) bool) bool {
 	rest, good := 0, 0
 	for _, o := range d.Replicas {
@@ -93,8 +93,8 @@ func SoundMajority(d *kvdpb.Descriptor, replica uint64, sound func(member uint64
 	return good > rest/2
 }
 
-// Corrupt tells whether one of the alarms says that a member's replica of a shard was
-// found to differ from the others, and has not been rebuilt since.
+// Corrupt reports whether an alarm says that a member's replica of a shard has diverged and has not
+// been rebuilt since.
 func Corrupt(alarms []*kvdpb.Alarm, shard, member uint64) bool {
 	for _, a := range alarms {
 		if a.Member != member || a.Type != kvdpb.Alarm_CORRUPT {
@@ -107,11 +107,11 @@ func Corrupt(alarms []*kvdpb.Alarm, shard, member uint64) bool {
 	return false
 }
 
-// Corrupt is [Corrupt] of the alarms that stand. It is cheap where none does.
+// Corrupt is [Corrupt] for the active alarms. It is cheap if there are none.
 func (v *View) Corrupt(shard, member uint64) bool { return Corrupt(v.Alarms, shard, member) }
 
-// refuseCorrupt refuses what would hand the data of a replica that differs on to
-// another shard, where nobody would know of it.
+// refuseCorrupt rejects an operation that would pass a diverged replica's data to another shard,
+// which no alarm would cover.
 func (s *State) refuseCorrupt(d *kvdpb.Descriptor) *kvdpb.PlacementResult {
 	for _, r := range d.Replicas {
 		if Corrupt(s.Alarms, d.Shard, r.Member) {
@@ -121,8 +121,8 @@ func (s *State) refuseCorrupt(d *kvdpb.Descriptor) *kvdpb.PlacementResult {
 	return nil
 }
 
-// clearCorrupt ends what alarms say of a member's replica of a shard, because it is gone or
-// was made anew. An alarm that names no other replica ends with it.
+// clearCorrupt removes a replica that is gone or rebuilt from the alarms. An alarm that names no
+// other replica is cleared.
 func (s *State) clearCorrupt(shard, member uint64) {
 	if !Corrupt(s.Alarms, shard, member) {
 		return
@@ -152,8 +152,8 @@ func (s *State) rejoin(d *kvdpb.Descriptor, old *kvdpb.Replica) *kvdpb.Replica {
 	return &kvdpb.Replica{Member: old.Member, Replica: nextReplica(d), NonVoting: true, Joining: true, Rebuild: true}
 }
 
-// Rebuilds tells how far the rebuild of a replica on a member is: the new replica, once
-// it votes; going is whether it is under way. old is the replica that is rebuilt.
+// Rebuilds reports how far the rebuild of a replica on a member is: the new replica, once it votes;
+// going is whether it is in progress. old is the replica that is rebuilt.
 func Rebuilds(d *kvdpb.Descriptor, member, old uint64) (replica uint64, going bool) {
 	r := replicaOn(d, member)
 	switch {

@@ -147,7 +147,8 @@ func TestRebuildIsRefused(t *testing.T) {
 	want(t, stale, do(s, &kvdpb.RebuildReplica{Shard: shard, Config: 9, Replica: 1}))
 	want(t, none, do(s, found(2, shard)))
 	require.Contains(t, want(t, invalid, ask(3)).Reason, "intact")
-	require.Contains(t, want(t, busy, do(s, &kvdpb.BeginSplit{Parent: shard, Generation: s.Shards[shard].Generation, Key: keyspace.User([]byte("m"))})).Reason, "corrupt")
+	require.Contains(t, want(t, busy,
+		do(s, &kvdpb.BeginSplit{Parent: shard, Generation: s.Shards[shard].Generation, Key: keyspace.User([]byte("m"))})).Reason, "corrupt")
 	want(t, none, do(s, &kvdpb.ClearAlarm{Alarm: alarm(2, kvdpb.Alarm_CORRUPT, kvdpb.Alarm_REQUESTED), AnyCause: true}))
 	// A child waits for its seeds, which only the present replicas can make.
 	split := want(t, none, do(s, &kvdpb.BeginSplit{Parent: shard, Generation: s.Shards[shard].Generation, Key: keyspace.User([]byte("m"))}))

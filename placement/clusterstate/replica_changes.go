@@ -9,9 +9,9 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// A change of a shard's replicas is a phase machine whose phases are the flags of
-// the replica in the descriptor. The shard's owner drives it; raft's membership
-// is the other half of what it looks at, so that it resumes wherever it stopped:
+// A replica change is a state machine whose phases are the replica's flags in the descriptor. The
+// shard's owner drives it from these flags and raft's membership, so it resumes wherever it
+// stopped:
 //
 //	joining           AddReplica applied. The owner adds the replica to the raft
 //	                  group as non-voting, waits until it has caught up, and makes
@@ -25,14 +25,13 @@ import (
 //
 // A rebuild (see rebuildReplica) goes through leaving and joining, of one member.
 //
-// One change of a shard is under way at a time, and none while a split or a merge of
-// it is.
+// One change of a shard is in progress at a time, and none while a split or a merge of it is.
 
-// Changing returns the replica whose change is under way; nil if none is.
+// Changing returns the replica whose change is in progress; nil if none is.
 func Changing(d *kvdpb.Descriptor) *kvdpb.Replica { return d.Changing() }
 
-// splitting tells whether a child of the shard waits for seeds that only the
-// shard's present replicas can make.
+// splitting reports whether a child of the shard waits for seeds that only the shard's present
+// replicas can make.
 func (s *State) splitting(shard uint64) bool {
 	for _, d := range s.Shards {
 		if d.Parent == shard && (d.Phase == kvdpb.Descriptor_SEEDING || !s.seeded(d)) {
@@ -42,7 +41,7 @@ func (s *State) splitting(shard uint64) bool {
 	return false
 }
 
-// seeded tells whether every replica of a split-born shard holds the data.
+// seeded reports whether every replica of a split-born shard holds the data.
 func (s *State) seeded(d *kvdpb.Descriptor) bool {
 	return d.Parent == 0 || !slices.ContainsFunc(d.Replicas, func(r *kvdpb.Replica) bool {
 		return !r.Joining && !slices.Contains(d.Seeded, r.Member)
@@ -82,8 +81,8 @@ func (s *State) live(shard uint64) (*kvdpb.Descriptor, *kvdpb.PlacementResult) {
 	return d, nil
 }
 
-// refuseChange says what is under way that keeps a shard's replicas from changing, but for the
-// change of one replica; nil if nothing is.
+// refuseChange rejects a replica change if another operation is in progress, ignoring the change of
+// replica but.
 func (s *State) refuseChange(d *kvdpb.Descriptor, but *kvdpb.Replica) *kvdpb.PlacementResult {
 	if r := d.Changing(); r != nil && r != but {
 		return busyChanging(d, r)
@@ -154,7 +153,7 @@ func (s *State) PromoteReplica(c *kvdpb.PromoteReplica) *kvdpb.PlacementResult {
 		old.Leaving = true
 	}
 	r.Joining, r.NonVoting, r.Replaces, r.Rebuild = false, false, 0, false
-	// Whatever was found of a former replica of the member: this one is new.
+	// The replica is new, so alarms about the member's former replica no longer apply.
 	s.clearCorrupt(d.Shard, r.Member)
 	if next.Parent != 0 && !slices.Contains(next.Seeded, r.Member) {
 		next.Seeded = append(next.Seeded, r.Member)
@@ -188,8 +187,8 @@ func (s *State) RemoveReplica(c *kvdpb.RemoveReplica) *kvdpb.PlacementResult {
 	}
 	next := reshaped(d)
 	r = next.ReplicaByID(c.Replica)
-	// The old replica of a rebuild makes room for the new one; that one, given up,
-	// leaves for good.
+	// A rebuild's old replica is replaced by a new one. If the new one is given up, it is not
+	// replaced.
 	r.Rebuild = r.Rebuild && !r.Joining
 	r.Joining, r.Leaving, r.Replaces = false, true, 0
 	s.setShard(next)

@@ -26,8 +26,8 @@ const (
 	defaultSpreadCPU   = 80
 	defaultMaxSplits   = 6
 	defaultMaxHandOver = 12
-	// defaultRepairAfter is in seconds. It is longer than a restart takes, a new
-	// machine included: what is rebuilt is copied for nothing if the member returns.
+	// defaultRepairAfter is in seconds. It is longer than a restart, even on a new machine, because
+	// the rebuild is wasted if the member returns.
 	defaultRepairAfter = 30 * 60
 	// defaultMergeAfter is in seconds.
 	defaultMergeAfter = 10 * 60
@@ -38,7 +38,7 @@ const (
 	defaultHistory = 60 * 60
 )
 
-// Bounds of the cluster's settings. Who proposes goes by them, never apply: see bounds.go.
+// Bounds of the cluster settings. Only the proposer checks them, never apply (see bounds.go).
 const (
 	maxReplicasSetting = 7
 	minSplitBytes      = 1 << 20
@@ -59,29 +59,29 @@ const (
 	maxHistory         = 30 * 24 * 60 * 60
 )
 
-// Setting is one setting of the cluster, as people see and change it.
+// Setting is a cluster setting as shown to operators.
 type Setting struct {
 	Name, Value, Default, Description string
 	// Set: it has been set, to whatever value.
 	Set bool
 }
 
-// ErrNoSetting says that there is no setting of a name.
+// ErrNoSetting means that there is no setting of a name.
 var ErrNoSetting = errors.New("no such setting")
 
 // setting is a field of kvdpb.ClusterSettings.
 //
-// A new one comes with a level, as every field of a command does: it is offered only where the
-// cluster has reached that. The exception is raise-level, which has to be there before the level
-// rises. Members of the first release carry a field of the settings that they do not know along, in
-// their states, records and snapshots, and when they change another setting; so the replicated
-// state is the same everywhere. Nobody refuses any value of it, and nothing that apply does depends
-// on it. Later builds stop at fields that they do not know, so no other setting can come this way.
+// Like every field of a command, a new setting needs a level, and is offered only once the cluster
+// has reached it. The exception is raise-level, which must exist before the level rises. The first
+// release preserves unknown settings fields in its state, records and snapshots, and when it
+// changes another setting, so the replicated state is the same everywhere. No build rejects any
+// value of raise-level, and apply does not depend on it. Later builds stop at unknown fields, so no
+// other setting can be added this way.
 type setting struct {
 	name, description string
-	// value is what holds, set tells whether it was set.
+	// value returns the effective value, and whether it was set explicitly.
 	value func(c *kvdpb.ClusterSettings) (value string, set bool)
-	// change sets the field to what a text says; reset takes it back.
+	// change parses text into the field, and reset restores the default.
 	change func(c *kvdpb.ClusterSettings, text string) error
 	reset  func(c *kvdpb.ClusterSettings)
 	// check refuses values out of bounds.
@@ -300,8 +300,8 @@ func (s setting) shown(c *kvdpb.ClusterSettings) Setting {
 	return out
 }
 
-// ChangeSetting returns the settings with one changed, as that is shown then: to
-// the value of a text, or to its default where reset is asked for.
+// ChangeSetting returns a copy of the settings with one set to text, or to its default if reset is
+// true. It also returns that setting's new display form.
 func ChangeSetting(c *kvdpb.ClusterSettings, name, text string, reset bool) (*kvdpb.ClusterSettings, Setting, error) {
 	i := slices.IndexFunc(settings, func(s setting) bool { return s.name == name })
 	if i < 0 {
@@ -333,10 +333,10 @@ func OrDefault[T any](set *T, def T) T {
 	return def
 }
 
-// RaisesLevel tells whether the cluster's level may rise.
+// RaisesLevel reports whether the cluster's level may rise.
 func RaisesLevel(s *kvdpb.ClusterSettings) bool { return OrDefault(s.RaiseLevel, true) }
 
-// OwnersFollow tells whether ownerships move to the sequencer's member.
+// OwnersFollow reports whether ownerships move to the sequencer's member.
 func OwnersFollow(s *kvdpb.ClusterSettings) bool { return OrDefault(s.OwnersFollowSequencer, true) }
 
 // RepairAfter is how long a member is away until its replicas are rebuilt elsewhere.

@@ -11,8 +11,8 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// BeginSplit reserves a child for the right part of a shard. Asked for again
-// while the child is being seeded, it names the same child.
+// BeginSplit reserves a child for the right part of a shard. A repeated command during seeding
+// returns the same child.
 func (s *State) BeginSplit(c *kvdpb.BeginSplit) *kvdpb.PlacementResult {
 	parent := s.Shards[c.GetParent()]
 	switch {
@@ -98,8 +98,8 @@ func (s *State) ConfirmSeed(c *kvdpb.ConfirmSeed) *kvdpb.PlacementResult {
 	return &kvdpb.PlacementResult{Descriptor_: proto.CloneOf(next)}
 }
 
-// bringToLife hands the span of a child that a majority holds seeds of over to
-// it. The child is a descriptor that was just made: it may be changed.
+// bringToLife gives a child its span once a majority has seeds. It modifies child, which must be a
+// fresh copy.
 func (s *State) bringToLife(child *kvdpb.Descriptor) {
 	if child.Phase != kvdpb.Descriptor_SEEDING || !seededMajority(child) {
 		return
@@ -112,7 +112,7 @@ func (s *State) bringToLife(child *kvdpb.Descriptor) {
 	s.setShard(parent)
 }
 
-// seededMajority tells whether a majority of the first voters holds a seed.
+// seededMajority reports whether a majority of the first voters holds a seed.
 func seededMajority(d *kvdpb.Descriptor) bool {
 	voters, seeded := 0, 0
 	for _, r := range d.Initial {
@@ -127,8 +127,7 @@ func seededMajority(d *kvdpb.Descriptor) bool {
 	return seeded > voters/2
 }
 
-// AbortSplit gives up a child that nobody holds a seed of. Its id is never used
-// again.
+// AbortSplit gives up a child of which no member has a seed. Its ID is never reused.
 func (s *State) AbortSplit(c *kvdpb.AbortSplit) *kvdpb.PlacementResult {
 	if _, ok := s.Dead[c.GetChild()]; ok {
 		return applied()

@@ -11,9 +11,9 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// A standby is a cluster that takes over the history of another one, its source, revision by
-// revision and under the same numbers. While it is one, the window is empty and ends behind the
-// revision that it has reached, so that the sequencer hands out nothing and tells what was reached.
+// A standby copies the history of another cluster, its source, with the same revisions. Its window
+// is empty and ends just after the revision that it has reached, so the sequencer assigns nothing
+// and reports that revision.
 //
 //	(ordinary)   follow    only where no revision was ever handed out
 //	standby      follow    begins another session; the one before may do nothing more
@@ -24,8 +24,8 @@ import (
 //	             progress, comparison: what people want to know
 //	(ordinary)   open      goes on behind what was reached
 //
-// What a shard has of a source is known by its last revision (package shard). So shards may split,
-// but not merge: the one that lives on would have the last revision of both.
+// A shard's last revision shows how much of the source it has (package shard). So shards may split
+// but not merge, because the merged shard would have the larger of both last revisions.
 
 // applyStandby applies a command about the standby.
 func (s *State) applyStandby(c *kvdpb.StandbyCommand) *kvdpb.PlacementResult {
@@ -78,7 +78,7 @@ func (s *State) applyStandby(c *kvdpb.StandbyCommand) *kvdpb.PlacementResult {
 	return s.standbyResult()
 }
 
-// tell remembers what people want to know. No request is told anything else by it.
+// tell records progress for operators. It does not affect requests.
 func (s *State) tell(progress *kvdpb.StandbyProgress, comparison *kvdpb.StandbyComparison) *kvdpb.PlacementResult {
 	next := proto.CloneOf(s.standby)
 	next.Progress, next.Comparison = progress, comparison
@@ -95,7 +95,7 @@ func incomplete() *kvdpb.PlacementResult {
 // reached is the revision that a standby has reached.
 func (s *State) reached() int64 { return s.WindowEnd - 1 }
 
-// copying tells whether a standby is the state of no revision.
+// copying reports whether a standby is the state of no revision.
 func (s *State) copying(b *kvdpb.Standby) bool {
 	return b.GetIncomplete() || s.reached() < b.GetExact()
 }
@@ -104,7 +104,7 @@ func (s *State) standbyResult() *kvdpb.PlacementResult {
 	return &kvdpb.PlacementResult{Standby: s.standby}
 }
 
-// setStandby replaces the standby's record, and with it what requests are told.
+// setStandby replaces the standby's record and updates the auth state, which requests check.
 func (s *State) setStandby(b *kvdpb.Standby) {
 	s.standby = b
 	s.Auth = s.withStandby(s.Auth)
@@ -143,7 +143,7 @@ func (s *State) followSource(c *kvdpb.StandbyFollow) *kvdpb.PlacementResult {
 	return s.standbyResult()
 }
 
-// advanceStandby moves on to a revision. Asked for again it changes nothing.
+// advanceStandby advances to a revision. It is idempotent.
 func (s *State) advanceStandby(c *kvdpb.StandbyAdvance) *kvdpb.PlacementResult {
 	reached := s.reached()
 	switch {
@@ -171,7 +171,7 @@ func (s *State) takeUsers(p *kvdpb.AuthState) *kvdpb.PlacementResult {
 	if err != nil {
 		return Reject(kvdpb.PlacementResult_INVALID, "users and roles of the source: %v", err)
 	}
-	// Records of those who are no more go as well.
+	// Also delete the records of users and roles that no longer exist.
 	s.dirty.auth.markAll(s.Auth)
 	s.dirty.auth.markAll(next)
 	s.Auth = s.withStandby(next)
@@ -182,8 +182,8 @@ func (s *State) takeUsers(p *kvdpb.AuthState) *kvdpb.PlacementResult {
 // not be changed.
 func (v *View) Standby() *kvdpb.Standby { return v.standby }
 
-// Origin is whose place the cluster has taken; nil if it never was a standby. It must not be
-// changed.
+// Origin describes the source that this cluster has replaced, or is nil if it never was a standby.
+// The caller must not modify it.
 func (v *View) Origin() *kvdpb.StandbyOrigin { return v.origin }
 
 // refuseToStandby refuses what a standby does not do.

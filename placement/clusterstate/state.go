@@ -59,12 +59,12 @@ type State struct {
 	released *kvdpb.PlacementRelease
 	// auth is never nil.
 	Auth *authstate.State
-	// alarms that stand, sorted by compareAlarms; replaced, never changed.
+	// Alarms are the active alarms, sorted by compareAlarms. The slice is replaced, never changed.
 	Alarms    []*kvdpb.Alarm
 	downgrade *kvdpb.Downgrade
 	// standby is replaced, never changed; setStandby keeps Auth in step with it.
 	standby *kvdpb.Standby
-	// origin is whose place the cluster has taken.
+	// origin is the source that this cluster has replaced.
 	origin  *kvdpb.StandbyOrigin
 	Elastic elastic
 	order   order
@@ -131,9 +131,8 @@ func (s *State) apply(cmd *kvdpb.PlacementCommand) *kvdpb.PlacementResult {
 	case *kvdpb.PlacementCommand_ForceNewCluster:
 		return s.forceNewCluster(c.ForceNewCluster)
 	}
-	// Everything else is proposed by a serving owner on behalf of whoever asked:
-	// so that no owner that has been deposed can bring a change into force that
-	// its successor's answers do not carry.
+	// All other commands are proposed by a serving owner on a member's behalf. So a deposed owner
+	// cannot commit a change that its successor's responses do not reflect.
 	if r := s.Own.CheckServing(cmd.GetEpoch()); r != ownership.None {
 		return Reject(kvdpb.PlacementResult_DEPOSED, "proposed in epoch %d: %v", cmd.GetEpoch(), r)
 	}
@@ -182,7 +181,7 @@ func Reject(r kvdpb.PlacementResult_Rejection, format string, args ...any) *kvdp
 
 func applied() *kvdpb.PlacementResult { return &kvdpb.PlacementResult{} }
 
-// init takes in the first entry. Every member may propose it; the first wins.
+// init applies the first entry. Every member may propose it, and the first one wins.
 func (s *State) init(c *kvdpb.PlacementInit) *kvdpb.PlacementResult {
 	if s.initialized {
 		if c.GetClusterId() != s.clusterID {
@@ -406,7 +405,7 @@ func (s *State) setMeta(p *kvdpb.PlacementState) {
 	s.setElasticMeta(p)
 }
 
-// Check looks at every invariant of the state.
+// Check verifies every invariant of the state.
 func (s *State) Check() error {
 	if !s.initialized {
 		if len(s.Members)+len(s.Shards)+len(s.Dead) > 0 || s.version != 0 {
@@ -448,8 +447,8 @@ func (s *State) Check() error {
 	return checkTiling(s.inOrder())
 }
 
-// checkCheap looks at the invariants that an entry can break and that cost
-// nothing to look at: the tiling only where descriptors changed.
+// checkCheap verifies the cheap invariants that an entry can break. It checks the tiling only if
+// descriptors changed.
 func (s *State) checkCheap() error {
 	if !s.initialized {
 		return nil

@@ -14,20 +14,19 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// The first cluster keeps the records of its tenants. Apply holds these invariants, whoever
-// proposes:
+// The host cluster stores the records of its tenants. Apply enforces these invariants:
 //
-//   - A number is given once. Seats are appended and never taken out, keep their host, and stay
-//     gone: so a member id of a tenant means one host for ever.
-//   - A host has one seat of a tenant at most that is not gone, and gets one only while it is a
-//     member. It is not forgotten while it has one.
-//   - No two tenants that serve have one name, and no two records one port.
+//   - A number is never reused. Seats are only appended, keep their host, and stay gone once
+//     removed. So a tenant's member ID always means the same host.
+//   - A host has at most one active seat of a tenant, and gets one only while it is a member. It is
+//     not forgotten while it has one.
+//   - No two serving tenants have the same name, and no two records the same port.
 
 // tenantKind is followed by the number.
 const tenantKind = RecordPrefix + "tenant/"
 
-// Tenants are the records of all tenants, by number. They must not be changed, and a record is
-// another one once it has changed.
+// Tenants returns the records of all tenants, by number. The caller must not modify them. A changed
+// record is a new pointer.
 func (v *View) Tenants() []*kvdpb.Tenant { return v.tenants }
 
 // LastTenant is the largest number that a tenant ever had.
@@ -176,7 +175,7 @@ func (s *State) changeTenants(c *kvdpb.ChangeTenants) *kvdpb.PlacementResult {
 	return applied()
 }
 
-// rival is a record that has what only t may have; nil if there is none.
+// rival returns another record with t's name or port, or nil.
 func rival(all []*kvdpb.Tenant, t *kvdpb.Tenant) *kvdpb.Tenant {
 	for _, other := range all {
 		named := other.State == kvdpb.Tenant_SERVING && t.State == kvdpb.Tenant_SERVING && other.Name == t.Name
@@ -187,7 +186,7 @@ func rival(all []*kvdpb.Tenant, t *kvdpb.Tenant) *kvdpb.Tenant {
 	return nil
 }
 
-// checkTenant looks at what holds for each record by itself.
+// checkTenant validates a single record.
 func checkTenant(t *kvdpb.Tenant) error {
 	switch {
 	case t.GetNumber() == 0 || t.Name == "" || t.ClusterId == 0 || t.ClusterId > math.MaxInt64:
@@ -203,7 +202,7 @@ func checkTenant(t *kvdpb.Tenant) error {
 	return nil
 }
 
-// checkSuccession refuses a record that changes what the tenant's members have built on.
+// checkSuccession rejects a change of the fields that the tenant's members depend on.
 func checkSuccession(before, after *kvdpb.Tenant) error {
 	if before == nil {
 		return nil
@@ -221,7 +220,7 @@ func checkSuccession(before, after *kvdpb.Tenant) error {
 	return nil
 }
 
-// checkTenants looks at the records of a state that was read.
+// checkTenants validates the records of a loaded state.
 func (s *State) checkTenants() error {
 	for i, t := range s.tenants {
 		if err := checkTenant(t); err != nil {

@@ -6,14 +6,13 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// SeatURL is the peer URL of a tenant's member. Tools expect one, and members have different ones;
-// it leads nowhere, since seats talk through their hosts.
+// SeatURL returns the peer URL of a tenant's member. Tools expect a unique one, but it cannot be
+// dialed, because tenant members communicate through their hosts.
 func SeatURL(t *kvdpb.Tenant, member uint64) string {
 	return fmt.Sprintf("http://seat-%d.invalid:2380", member-t.ClusterId)
 }
 
-// TenantBirth is Bootstrap for a tenant: how it begins follows from its record, and from the user
-// keys at which its key space is cut.
+// TenantBirth is Bootstrap for a tenant, from its record and the initial split keys.
 func TenantBirth(t *kvdpb.Tenant, splitKeys [][]byte) (*Cluster, error) {
 	c := &Cluster{ID: t.ClusterId}
 	for replica := uint64(1); replica <= uint64(t.Founders); replica++ {

@@ -9,7 +9,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// Moment says that a revision was the newest at a time, by the clock of the sequencer of then.
+// Moment records that a revision was the newest at a time, by the sequencer's clock.
 type Moment struct{ Revision, UnixMillis int64 }
 
 // Times are moments in the order of revisions. Their times rise as well, except where the
@@ -30,7 +30,7 @@ func (t Times) All() iter.Seq[Moment] {
 	}
 }
 
-// momentsOf decodes a block. What is no number ends it.
+// momentsOf decodes a block, up to the first malformed number.
 func momentsOf(b *kvdpb.RevisionTimes) iter.Seq[Moment] {
 	return func(yield func(Moment) bool) {
 		m, rest := Moment{b.GetRevision(), b.GetUnixMillis()}, b.GetMore()
@@ -59,8 +59,8 @@ func (t Times) Newest() (newest Moment, ok bool) {
 	return newest, true
 }
 
-// Of returns the first moment at or above a revision, which is when the revision came into being.
-// False where nobody has taken note: before the first moment and after the last.
+// Of returns the first moment at or above a revision, which is when the revision was created. It
+// returns false before the first and after the last recorded moment.
 func (t Times) Of(revision int64) (first Moment, ok bool) {
 	i := sort.Search(len(t.blocks), func(i int) bool { return t.blocks[i].Revision > revision })
 	if i == 0 {
@@ -105,7 +105,8 @@ func (t Times) with(m Moment) (Times, *kvdpb.RevisionTimes) {
 	}
 	old := t.blocks[last]
 	more := binary.AppendUvarint(slices.Clip(old.More), uint64(m.Revision-newest.Revision))
-	b := &kvdpb.RevisionTimes{Revision: old.Revision, UnixMillis: old.UnixMillis, Count: old.Count + 1, More: binary.AppendVarint(more, m.UnixMillis-newest.UnixMillis)}
+	b := &kvdpb.RevisionTimes{Revision: old.Revision, UnixMillis: old.UnixMillis,
+		Count: old.Count + 1, More: binary.AppendVarint(more, m.UnixMillis-newest.UnixMillis)}
 	next := slices.Clone(t.blocks)
 	next[last] = b
 	return Times{next}, b

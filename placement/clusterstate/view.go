@@ -22,7 +22,7 @@ type View struct {
 	Map *Map
 	// Members is sorted by id.
 	Members []*kvdpb.Member
-	// Ownership is the ownership of the placement group: who is the sequencer.
+	// Ownership identifies the owner of the placement group, which is the sequencer.
 	Ownership ownership.State
 	// WindowEnd is the first revision that no sequencer may hand out yet.
 	WindowEnd int64
@@ -66,7 +66,7 @@ type View struct {
 	origin    *kvdpb.StandbyOrigin
 }
 
-// Initialized tells whether the first entry has been applied.
+// Initialized reports whether the first entry has been applied.
 func (v *View) Initialized() bool { return v.ClusterID != 0 }
 
 // Member returns a member by id; nil if there is none.
@@ -91,11 +91,10 @@ func (v *View) Peer(id uint64) *kvdpb.Member {
 	return nil
 }
 
-// Departs tells whether a member was removed and still has replicas.
+// Departs reports whether a member was removed and still has replicas.
 func (v *View) Departs(member uint64) bool { return v.Member(member) == nil && v.Peer(member) != nil }
 
-// Removed tells whether a member was removed and has departed. Its id never
-// comes back.
+// Removed reports whether a member was removed and has departed. Its id never comes back.
 func (v *View) Removed(member uint64) bool {
 	_, ok := v.removed[member]
 	return ok
@@ -104,14 +103,14 @@ func (v *View) Removed(member uint64) bool {
 // RemovedMembers lists the members that were removed and have departed, by id.
 func (v *View) RemovedMembers() []uint64 { return slices.Sorted(maps.Keys(v.removed)) }
 
-// Dead tells whether a shard id was given up or absorbed.
+// Dead reports whether a shard id was given up or absorbed.
 func (v *View) Dead(shard uint64) bool {
 	_, ok := v.dead[shard]
 	return ok
 }
 
-// CompactedBefore returns the compaction revision that stood before rev did, or rev where this
-// process has not seen that: it is kept in memory only, as in etcd.
+// CompactedBefore returns the compaction revision that preceded rev, or rev if this process has not
+// seen it. As in etcd, it is kept only in memory.
 func (v *View) CompactedBefore(rev int64) int64 {
 	switch {
 	case v.CompactRevision < rev: // The view is a moment behind.
@@ -122,8 +121,8 @@ func (v *View) CompactedBefore(rev int64) int64 {
 	return rev
 }
 
-// SameNews tells whether subscribers would learn nothing from v after old: only
-// the window or the applied index moved.
+// SameNews reports whether subscribers would learn nothing from v after old: only the window or the
+// applied index moved.
 func (v *View) SameNews(old *View) bool {
 	return old != nil && v.Map == old.Map && v.Auth == old.Auth && v.CompactRevision == old.CompactRevision && v.HistoryFloor() == old.HistoryFloor() &&
 		v.Ownership.Epoch == old.Ownership.Epoch && v.Ownership.Serving == old.Ownership.Serving &&
@@ -132,8 +131,8 @@ func (v *View) SameNews(old *View) bool {
 		slices.Equal(v.tenants, old.tenants)
 }
 
-// View returns the state as a view. old, the view before, lends what has not
-// changed; nil for none. index is that of the last entry that the state applied.
+// View returns the state as a view that shares unchanged parts with old, which may be nil. index is
+// the last applied entry.
 func (s *State) View(old *View, index uint64) *View {
 	v := &View{
 		ClusterID:       s.clusterID,

@@ -9,17 +9,16 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// Who votes in the placement group is decided when members come, go, or say in which zone they are.
-// A vote is never taken back from a member that stays, since raft cannot make a voter a non-voting
-// replica. So the voters are spread over zones by the choice of who gets a vote, by holding votes
-// back, and by giving more than MaxVoters. Members have zones from level 4 on only.
+// The voters of the placement group are chosen when members join, leave or publish their zone. A
+// member never loses its vote, because raft cannot demote a voter. So voters are spread over zones
+// by choosing which members get a vote, by withholding votes, and by exceeding MaxVoters. Zones
+// exist from level 4 on.
 
-// maxZoneVoters bounds the voters where one zone has too many: so many outvote MaxVoters in one
-// zone. Apply goes by it, so it never changes (bounds.go).
+// maxZoneVoters limits the voters if one zone has too many. It is enough to outvote MaxVoters in
+// one zone. Apply uses it, so it never changes (bounds.go).
 const maxZoneVoters = 11
 
-// seatVoters gives the placement group's free votes to members that are no learners, those first
-// that came first.
+// seatVoters gives the placement group's free votes to members that are not learners, oldest first.
 func (s *State) seatVoters() {
 	var voters, waiting []*kvdpb.Member
 	for _, m := range s.Members {
@@ -42,7 +41,7 @@ func (s *State) seatVoters() {
 	}
 }
 
-// zoned tells whether any member has a zone.
+// zoned reports whether any member has a zone.
 func (s *State) zoned() bool {
 	for _, m := range s.Members {
 		if m.Zone != "" {
@@ -52,12 +51,11 @@ func (s *State) zoned() bool {
 	return false
 }
 
-// chooseByZone returns those of the waiting members that get a vote, each from a zone that has the
-// fewest. They are as many as make the largest group of up to MaxVoters that keeps a majority
-// without any one zone, or else the smallest such group above that. Where there is none, they fill
-// the group up to MaxVoters.
+// chooseByZone returns the waiting members that get a vote, each from a zone with the fewest
+// voters. It builds the largest group of up to MaxVoters that survives the loss of any zone, or
+// else the smallest larger one. If there is none, it fills the group up to MaxVoters.
 func chooseByZone(voters, waiting []*kvdpb.Member) []*kvdpb.Member {
-	// One that was never started has not said where it is.
+	// A member that was never started has not published its zone.
 	waiting = slices.DeleteFunc(slices.Clone(waiting), func(m *kvdpb.Member) bool { return m.Name == "" })
 	// in counts the voters of each zone. A member without a zone is alone in one.
 	in, most := map[string]int{}, 1

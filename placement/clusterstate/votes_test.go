@@ -12,8 +12,8 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// zonedState is a cluster at level 4 whose members, of which the first five vote, have said one
-// after the other that they are in these zones; "-" is none.
+// zonedState is a cluster at level 4 whose members, of which the first five vote, have said one at
+// a time that they are in these zones; "-" is none.
 func zonedState(t *testing.T, zones string) *State {
 	s := servingState(t, len(zones))
 	s.Level = version.Level4

@@ -1,8 +1,7 @@
 package clusterstate
 
-// WantedReplicas is how many replicas a shard should have: as many as the setting says, where there
-// are members for them. One that has not told its name takes none, but a tenant's founder has its
-// replicas before that.
+// WantedReplicas returns the replication factor, limited by the number of members. A member that
+// has not published its name does not count, except for a tenant's initial members.
 func (v *View) WantedReplicas() int {
 	places := 0
 	for _, m := range v.Members {

@@ -7,21 +7,20 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// Replicas of shards that lack nothing are moved for two reasons: so that fewer pairs of a shard's
-// replicas share a zone, and so that members have equally many. A move of the first kind lowers the
-// number of such pairs. One of the second kind does not raise it, and narrows a difference of two
-// or more. So no sequence of moves comes back to where it began.
+// Replicas of healthy shards are moved for two reasons: so that fewer pairs of a shard's replicas
+// share a zone, and to equalize the replica counts of members. The first kind of move lowers the
+// number of such pairs. The second does not raise it, and narrows a difference of two or more. So
+// moves never form a cycle.
 //
-// A member without a zone counts as alone in one, but no replica moves there for the sake of zones:
-// it may only not have said yet where it is.
+// A member without a zone counts as its own zone. No replica moves there to improve zones, because
+// the member may just not have published its zone yet.
 
 // mover finds a move of one of a shard's replicas to a member that may take it; to is nil for none.
 type mover func(d *kvdpb.Descriptor, may func(*holder) bool) (from *kvdpb.Replica, to *holder)
 
 // moveAll begins the moves that find finds.
 func (s *Plan) moveAll(find mover) {
-	// Each version begins elsewhere. From one end, the first shards would be moved
-	// again and again.
+	// Start at a different shard for each version, or the first shards would be moved repeatedly.
 	live := s.view.Map.Live()
 	start := int(s.view.Map.Version() * 0x9e3779b97f4a7c15 >> 1 % uint64(max(len(live), 1)))
 	free := func(st *holder) bool { return st.alive && st.incoming < maxIncoming }
@@ -36,7 +35,7 @@ func (s *Plan) moveAll(find mover) {
 	}
 }
 
-// whole tells whether a shard has the replicas that it should, all on members that run and stay.
+// whole reports whether a shard has the replicas that it should, all on members that run and stay.
 func (s *Plan) whole(d *kvdpb.Descriptor) bool {
 	return len(d.Replicas) == s.target && s.target > 0 && !slices.ContainsFunc(d.Replicas, func(r *kvdpb.Replica) bool {
 		st := s.of(r.Member)
@@ -95,8 +94,8 @@ func (s *Plan) evener(d *kvdpb.Descriptor, may func(*holder) bool) (from *kvdpb.
 	return from, to
 }
 
-// Even tells whether there is nothing to even out: no two members differ by two or, where there are
-// zones, no move would make anything better.
+// Even reports whether there is nothing to even out: no two members differ by two or, where there
+// are zones, no move would make anything better.
 func (s *Plan) Even() bool {
 	same := s.sameCounts()
 	if !s.zoned {
@@ -112,7 +111,7 @@ func (s *Plan) Even() bool {
 	})
 }
 
-// sameCounts tells whether no two members differ by two.
+// sameCounts reports whether no two members differ by two.
 func (s *Plan) sameCounts() bool {
 	most := 0
 	for _, st := range s.members {

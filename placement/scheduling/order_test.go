@@ -11,8 +11,8 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// TestOrder splits, aborts and changes at random, and compares the order with one
-// that is sorted anew; views that were given away stay as they were.
+// TestOrder splits, aborts and changes at random, and compares the order with one that is sorted
+// again; views that were given away stay as they were.
 func TestOrder(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		s := evenState(t, 3, rapid.IntRange(1, 40).Draw(rt, "shards"))

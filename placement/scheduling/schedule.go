@@ -8,9 +8,9 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// Schedule decides which changes of replicas to begin now. It is pure: what it is
-// shown decides. alive tells whether a member is connected, gone whether it has been
-// away for so long that its replicas are rebuilt elsewhere.
+// Schedule decides which replica changes to start now. It is a pure function. alive reports whether
+// a member is connected, and gone whether it has been away for so long that its replicas are
+// rebuilt elsewhere.
 //
 // In this order: a replica on a departed member that is dead is taken out, if a
 // majority of the others is alive, and so is one on a member that is gone, if there
@@ -20,21 +20,20 @@ import (
 // replicas that share a zone move apart, or else replicas move from members that have two more than
 // others. Shards that have the fewest replicas to count on come first.
 //
-// A dead replica is taken out before a new one comes, because a group of three
-// with one dead survives no more losses than a group of two; and it could not
-// vouch for the newcomer's snapshot.
+// A dead replica is removed before a new one is added, because a group of three with one dead
+// replica tolerates no more failures than a group of two, and the dead replica could not vouch for
+// the new one's snapshot.
 //
-// Each shard has one change at a time, each member is given [maxIncoming] replicas
-// at a time, and the cluster has at most Settings.MaxChanges for every
-// [changesMembers] members. Balancing needs a difference of two, counted as if what
-// is under way were done, so that it never undoes what it did.
+// Each shard has one change at a time, each member receives [maxIncoming] replicas at a time, and
+// the cluster has at most Settings.MaxChanges changes per [changesMembers] members. Balancing needs
+// a difference of two, counting changes in progress as done, so it never undoes its own moves.
 //
 // It looks at each shard a bounded number of times, whatever the number of members.
 func Schedule(v *clusterstate.View, alive, gone func(member uint64) bool) []*kvdpb.PlacementCommand {
 	return NewPlan(v, alive, gone).Decide(true)
 }
 
-// Decide is Schedule; balance says whether replicas may be moved merely to even them out over
+// Decide is Schedule; balance reports whether replicas may be moved merely to even them out over
 // members and zones.
 func (s *Plan) Decide(balance bool) []*kvdpb.PlacementCommand {
 	if s.budget <= 0 {
@@ -59,9 +58,9 @@ const (
 	// maxIncoming is how many replicas one member is given at a time: each is a copy
 	// of a shard that it receives and writes.
 	maxIncoming = 4
-	// changesMembers is for how many members Settings.MaxChanges holds. Changes of
-	// different members do not hinder each other, and without more of them a member
-	// of a large cluster would take the longer to rebuild the larger the cluster is.
+	// changesMembers is the number of members that Settings.MaxChanges applies to. Changes on
+	// different members are independent, and a fixed limit would make a rebuild slower the larger
+	// the cluster is.
 	changesMembers = 8
 )
 
@@ -72,13 +71,13 @@ type holder struct {
 	zone string
 	// belongs: it was not removed.
 	belongs, alive, gone bool
-	// replicas counts as if what is under way were done.
+	// replicas counts as if what is in progress were done.
 	replicas int
 	// incoming counts the replicas that it is being given.
 	incoming int
 }
 
-// Plan is one look at a cluster, and what is decided by it.
+// Plan is one snapshot of a cluster and the decisions made from it.
 type Plan struct {
 	view    *clusterstate.View
 	members map[uint64]*holder
@@ -88,13 +87,13 @@ type Plan struct {
 	zoned bool
 	// target is how many replicas a shard shall have.
 	target int
-	// repairing: a change is under way that does not merely balance.
+	// repairing: a change is in progress that does not merely balance.
 	repairing bool
 	budget    int
 	commands  []*kvdpb.PlacementCommand
 }
 
-// NewPlan takes the look.
+// NewPlan builds a plan from a view.
 func NewPlan(v *clusterstate.View, alive, gone func(uint64) bool) *Plan {
 	s := &Plan{view: v, target: v.WantedReplicas(), members: make(map[uint64]*holder, len(v.Members)+len(v.Departing))}
 	for _, m := range v.Departing {
@@ -121,7 +120,7 @@ func NewPlan(v *clusterstate.View, alive, gone func(uint64) bool) *Plan {
 	return s
 }
 
-// count takes in the change of a shard that is under way.
+// count accounts for a shard's change in progress.
 func (s *Plan) count(d *kvdpb.Descriptor) {
 	r := d.Changing()
 	if r == nil {
@@ -144,7 +143,7 @@ func (s *Plan) count(d *kvdpb.Descriptor) {
 	}
 }
 
-// of returns what is known of a member; one that nobody knows is dead.
+// of returns the state of a member. An unknown member counts as dead.
 func (s *Plan) of(member uint64) *holder {
 	st := s.members[member]
 	if st == nil {
@@ -160,8 +159,8 @@ func (s *Plan) sortTakers() {
 	})
 }
 
-// patient is a shard whose replicas are not what they should be.
-type patient struct {
+// repairCandidate is a shard with missing, surplus or misplaced replicas.
+type repairCandidate struct {
 	*kvdpb.Descriptor
 	// staying counts the replicas on members that were not removed, sound those of
 	// them that can be counted on.
@@ -172,7 +171,7 @@ type patient struct {
 }
 
 // examine looks at a shard. ok is false if there is nothing to repair.
-func (s *Plan) examine(d *kvdpb.Descriptor) (p patient, ok bool) {
+func (s *Plan) examine(d *kvdpb.Descriptor) (p repairCandidate, ok bool) {
 	p.Descriptor = d
 	for _, r := range d.Replicas {
 		st := s.of(r.Member)
@@ -195,13 +194,13 @@ func (s *Plan) examine(d *kvdpb.Descriptor) (p patient, ok bool) {
 // repair begins repairs, those first whose shards have the fewest replicas that can
 // be counted on.
 func (s *Plan) repair() {
-	var patients []patient
+	var patients []repairCandidate
 	for _, d := range s.view.Map.Live() {
 		if p, ok := s.examine(d); ok && clusterstate.Doing(s.view.Map, d) == "" {
 			patients = append(patients, p)
 		}
 	}
-	slices.SortFunc(patients, func(a, b patient) int {
+	slices.SortFunc(patients, func(a, b repairCandidate) int {
 		return cmp.Or(cmp.Compare(a.sound, b.sound), cmp.Compare(a.Shard, b.Shard))
 	})
 	for i := range patients {
@@ -212,7 +211,7 @@ func (s *Plan) repair() {
 	}
 }
 
-func (s *Plan) repairShard(p *patient) {
+func (s *Plan) repairShard(p *repairCandidate) {
 	if p.departing != nil && !s.of(p.departing.Member).alive {
 		if s.survives(p.Descriptor, p.departing) {
 			s.remove(p.Descriptor, p.departing)
@@ -222,7 +221,7 @@ func (s *Plan) repairShard(p *patient) {
 	to := s.taker(p.Descriptor, cmp.Or(p.departing, p.gone))
 	switch {
 	case p.departing == nil && p.gone != nil:
-		// It stays where nobody else can hold it: it may come back.
+		// Keep the replica if no other member can take it, because its member may return.
 		if to != nil && s.survives(p.Descriptor, p.gone) {
 			s.remove(p.Descriptor, p.gone)
 		}
@@ -236,9 +235,8 @@ func (s *Plan) repairShard(p *patient) {
 	}
 }
 
-// survives tells whether the shard can let r go, whose member is not there: a majority of its
-// replicas, r included, has to be alive to agree on that. Otherwise r is needed, and has to come
-// back.
+// survives reports whether the shard can remove r, whose member is absent. That needs a live
+// majority of all its replicas, counting r. Otherwise r must return.
 func (s *Plan) survives(d *kvdpb.Descriptor, r *kvdpb.Replica) bool {
 	up := 0
 	for _, o := range d.Replicas {
@@ -249,9 +247,9 @@ func (s *Plan) survives(d *kvdpb.Descriptor, r *kvdpb.Replica) bool {
 	return up > len(d.Replicas)/2
 }
 
-// taker is the member that gets a replica of the shard in place of out, which may be nil: of those
-// in the zones with the fewest of its replicas, the one that has the fewest replicas. It is nil
-// while all of them are being given as many as they may, since that passes.
+// taker returns the member that gets a replica of the shard in place of out, which may be nil: the
+// least loaded member in the zones with the fewest of the shard's replicas. It returns nil while
+// all of those are at maxIncoming, because that is temporary.
 func (s *Plan) taker(d *kvdpb.Descriptor, out *kvdpb.Replica) (to *holder) {
 	fewest := len(d.Replicas) + 1
 	for _, st := range s.takers {
@@ -271,14 +269,13 @@ func (s *Plan) taker(d *kvdpb.Descriptor, out *kvdpb.Replica) (to *holder) {
 	return to
 }
 
-// hasTaker tells whether a member could take a replica of the shard, once it has
-// got what it is being given.
+// hasTaker reports whether a member could take a replica of the shard, ignoring maxIncoming.
 func (s *Plan) hasTaker(d *kvdpb.Descriptor) bool {
 	return slices.ContainsFunc(s.takers, func(st *holder) bool { return st.alive && d.ReplicaOn(st.id) == nil })
 }
 
-// surplus is the replica that the shard misses least: a dead member's, or else the one whose member
-// has the most replicas in a zone that has the most of the shard's.
+// surplus returns the best replica to remove: one on a dead member, or else the one on the most
+// loaded member in a zone with the most of the shard's replicas.
 func (s *Plan) surplus(d *kvdpb.Descriptor) *kvdpb.Replica {
 	for _, r := range d.Replicas {
 		if !s.of(r.Member).alive {

@@ -103,8 +103,8 @@ func TestScheduleLimits(t *testing.T) {
 	require.Len(t, begun, maxIncoming)
 	begin(t, s, begun)
 	require.Empty(t, Schedule(s.View(nil, 1), everybody, nobody))
-	// What is under way counts as done: more members are served meanwhile, and nothing
-	// moves back.
+	// What is in progress counts as done: more members are served meanwhile, and nothing moves
+	// back.
 	var more []uint64
 	for id := uint64(34); id <= 40; id++ {
 		more = append(more, id)
@@ -127,7 +127,7 @@ func TestScheduleCountsWhatIsUnderWay(t *testing.T) {
 		begun := Schedule(s.View(nil, 1), everybody, nobody)
 		begin(t, s, begun)
 		moves += len(begun)
-		// One of those that are under way ends.
+		// One of those that are in progress ends.
 		for id := uint64(clusterstate.FirstShard); id < clusterstate.FirstShard+8; id++ {
 			if clusterstate.Changing(s.Shards[id]) != nil {
 				carryOut(s, s.Shards[id])

@@ -9,11 +9,11 @@ import (
 )
 
 const (
-	// Seats is how many a tenant has, where there are hosts enough.
+	// Seats is the number of members of a tenant, if there are enough hosts.
 	Seats = 3
-	// atATime bounds the tenants whose seats change.
-	atATime = 32
-	// unevenShare: hosts are even as long as they differ by less than one of so many seats.
+	// maxConcurrentChanges limits the tenants whose seats change at a time.
+	maxConcurrentChanges = 32
+	// Hosts count as balanced while they differ by less than 1/unevenShare of their seats.
 	unevenShare = 10
 )
 
@@ -21,7 +21,7 @@ const (
 type Host struct {
 	ID   uint64
 	Zone string
-	// Alive: it runs. Lost: it has not for so long that others shall take its seats.
+	// Lost means that the host has been down for so long that its seats are moved.
 	Alive, Lost bool
 }
 
@@ -49,8 +49,9 @@ func New(hosts []Host, tenants []*kvdpb.Tenant) *Plan {
 // Wanted is how many seats each tenant should have.
 func (p *Plan) Wanted() int { return min(Seats, len(p.hosts)) }
 
-// Founders chooses the seats that a new tenant begins with: on hosts that run, and with all on
-// others too where those are too few. The first one will lead, so numbers take turns at that.
+// Founders chooses a new tenant's initial seats on running hosts. If there are too few and all is
+// set, it also uses other hosts. The first seat will be the leader, so it rotates with the tenant's
+// number.
 func (p *Plan) Founders(number uint32, all bool) []*kvdpb.Seat {
 	var chosen []Host
 	choose := func(may func(Host) bool) {
@@ -76,7 +77,8 @@ func (p *Plan) Founders(number uint32, all bool) []*kvdpb.Seat {
 	return seats
 }
 
-// best is the host that suits a further seat beside some others best, of those that may have it.
+// best returns the best host for another seat next to the hosts in beside, among those that may
+// allows.
 func (p *Plan) best(beside []Host, may func(Host) bool) (best Host, found bool) {
 	for _, h := range p.hosts {
 		if may(h) && (!found || cmp.Or(cmp.Compare(inZone(beside, h), inZone(beside, best)), cmp.Compare(p.load[h.ID], p.load[best.ID])) < 0) {
@@ -86,7 +88,7 @@ func (p *Plan) best(beside []Host, may func(Host) bool) (best Host, found bool) 
 	return best, found
 }
 
-// inZone counts those that fail together with a host.
+// inZone counts the hosts that share a zone with h.
 func inZone(others []Host, h Host) (n int) {
 	for _, other := range others {
 		if h.Zone != "" && other.Zone == h.Zone {
@@ -106,17 +108,18 @@ func (p *Plan) host(id uint64) (Host, bool) {
 // Decide returns the next versions of the records that should change. even allows moves that only
 // even out the hosts.
 func (p *Plan) Decide(even bool) (next []*kvdpb.Tenant) {
-	room := atATime
+	room := maxConcurrentChanges
 	for _, t := range p.tenants {
 		if changes(t) && p.runs(t) {
 			room--
 		}
 	}
-	for _, step := range []func(*kvdpb.Tenant) *kvdpb.Tenant{p.mend, func(t *kvdpb.Tenant) *kvdpb.Tenant { return p.improve(t, even) }} {
+	for _, step := range []func(*kvdpb.Tenant) *kvdpb.Tenant{p.repair, func(t *kvdpb.Tenant) *kvdpb.Tenant { return p.improve(t, even) }} {
 		for _, t := range p.tenants {
-			// What is under way goes on, and what cannot get on takes nobody's place.
+			// Changes in progress continue. A blocked change does not count against the limit.
 			counts := !changes(t) && p.runs(t)
-			if t.State == kvdpb.Tenant_RESTORING || (counts && room <= 0) || slices.ContainsFunc(next, func(n *kvdpb.Tenant) bool { return n.Number == t.Number }) {
+			if t.State == kvdpb.Tenant_RESTORING || (counts && room <= 0) ||
+				slices.ContainsFunc(next, func(n *kvdpb.Tenant) bool { return n.Number == t.Number }) {
 				continue
 			}
 			if after := step(t); after != nil {
@@ -129,12 +132,12 @@ func (p *Plan) Decide(even bool) (next []*kvdpb.Tenant) {
 	return next
 }
 
-// changes tells whether a seat joins or leaves.
+// changes reports whether a seat joins or leaves.
 func changes(t *kvdpb.Tenant) bool {
 	return slices.ContainsFunc(t.Seats, func(s *kvdpb.Seat) bool { return s.State == kvdpb.Seat_JOINING || s.State == kvdpb.Seat_LEAVING })
 }
 
-// runs tells whether a tenant may have a majority. Hosts that depart count as running.
+// runs reports whether a tenant may have a majority. Hosts that depart count as running.
 func (p *Plan) runs(t *kvdpb.Tenant) bool {
 	seats, down := 0, 0
 	for _, seat := range clusterstate.Seats(t) {
@@ -157,8 +160,9 @@ func (p *Plan) spare(t *kvdpb.Tenant, beside []Host) (Host, bool) {
 	})
 }
 
-// mend takes seats off hosts that go, and adds those that are missing; nil if there is no need.
-func (p *Plan) mend(t *kvdpb.Tenant) (next *kvdpb.Tenant) {
+// repair removes seats from departing hosts and adds missing ones. It returns nil if nothing
+// changes.
+func (p *Plan) repair(t *kvdpb.Tenant) (next *kvdpb.Tenant) {
 	change := func() *kvdpb.Tenant {
 		if next == nil {
 			next = clusterstate.NextVersion(t)

@@ -84,7 +84,7 @@ func TestFewChangeAtATime(t *testing.T) {
 	hosts := hostsOf("1 2 3 4")
 	require.Empty(t, New(hosts, tenants).Decide(false))
 	next := New(hosts, tenants).Decide(true)
-	require.Len(t, next, atATime)
+	require.Len(t, next, maxConcurrentChanges)
 	for _, one := range next {
 		require.Equal(t, kvdpb.Tenant_SERVING, one.State)
 		tenants[one.Number-1] = one

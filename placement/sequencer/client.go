@@ -31,49 +31,47 @@ const (
 	Later = 160 * time.Millisecond
 )
 
-// Client is one member's way to the sequencer. It gathers what the member's
-// callers want while a message is on its way, and sends that as the next one: so
-// there is one message at a time, and none waits when nothing is on its way.
+// Client is one member's connection to the sequencer. It has at most one message in flight per
+// lane, and batches the requests that arrive meanwhile into the next. An idle client sends
+// immediately.
 //
 // Rules:
 //
-//  1. Which callers a message serves is fixed when it first leaves. Whoever comes
-//     later waits for the next one.
-//  2. A message of the main lane keeps its number however often and to whomever
-//     it is sent, so that the same sequencer, or the one it handed over to in
-//     order, gives the same revisions. A probe allots nothing and gets a new
-//     number each time, for all who wait by then.
-//  3. An answer counts if its number is that of the message in progress. Late ones are dropped: the
-//     callers they were meant for have been served.
+//  1. The callers of a message are fixed when it is first sent. Later callers wait for the next
+//     one.
+//  2. A message on the main lane keeps its number when it is resent, so the same sequencer, or its
+//     successor after a graceful hand-over, returns the same revisions. A probe assigns nothing and
+//     gets a new number each time, for all callers that are waiting by then.
+//  3. A response counts only if it has the number of the message in flight. Late responses are
+//     dropped, because their callers have been served.
 //  4. Allocate and Current share the main lane in order of arrival: a caller's
 //     answer is as if each caller had been served alone, in that order.
-//  5. A message asks under one auth version. If the sequencer's is another one it
-//     allots nothing: those who wanted revisions get ownership.ErrOldAuth, those who
-//     only wanted the current one get it.
+//  5. A message carries one auth version. If it is outdated, the sequencer assigns nothing. Callers
+//     of Allocate then get ownership.ErrOldAuth, while callers of Current succeed.
 type Client struct {
 	Me          uint64
 	Incarnation uint64
-	// post gives an ask to a member. For the own member it answers at once where
-	// it can. An error means that the ask was not sent.
+	// Post sends a request to a member. The local member responds synchronously if it can. An error
+	// means that the request was not sent.
 	Post func(to uint64, a Ask) (out Answer, now bool, err error)
-	// sequencer names the member to ask, and the epoch of which that is known.
+	// Sequencer returns the member to ask, and the epoch in which it is known to be the sequencer.
 	Sequencer func() (member, epoch uint64)
-	// retryAfter is how long an answer may take before the message is sent again.
+	// RetryAfter is how long to wait for a response before resending.
 	RetryAfter time.Duration
-	// newTimer returns a timer that is not running and calls f when it ends.
+	// NewTimer returns a stopped timer that calls f when it fires.
 	NewTimer func(f func()) timer
 	Stats    *Counters
 	Closed   chan struct{}
-	// waiters keeps waiters for the next callers.
+	// waiters is a free list.
 	waiters sync.Pool
-	// waiting counts the callers on the main lane that have no answer, so that a
-	// function call does not overtake them.
+	// Waiting counts the unanswered callers on the main lane, so that the local fast path does not
+	// overtake them.
 	Waiting atomic.Int64
 
 	mu struct {
 		sync.Mutex
 		lanes [lanes]laneState
-		// hint is what a member that is no sequencer said about who is.
+		// hint is the sequencer according to a member that is not the sequencer.
 		hint struct{ member, epoch uint64 }
 	}
 }
@@ -84,9 +82,9 @@ type laneState struct {
 	flight []*waiter
 	busy   bool
 	ask    Ask
-	// target is whom the message was last sent to, as the sequencer of epoch.
+	// target is the member that the message was last sent to, as the sequencer of epoch.
 	target, epoch uint64
-	// tries counts the sendings of the message that came to nothing.
+	// tries counts the failed sends of the message.
 	tries int
 	// patient is set while the message is believed to be on its way to a serving
 	// sequencer.
@@ -100,7 +98,7 @@ type timer interface {
 	Stop() bool
 }
 
-// NewTimer is client.newTimer in earnest.
+// NewTimer is the production value of Client.NewTimer.
 func NewTimer(f func()) timer {
 	t := time.AfterFunc(time.Hour, f)
 	t.Stop()
@@ -165,17 +163,16 @@ func (c *Client) enqueue(l Lane, n int64, auth uint64) (*waiter, error) {
 	return w, nil
 }
 
-// countLocked counts the callers that have no answer yet. Those that have one and
-// have not run since do not count, or a crowd would keep itself from the short
-// way for ever.
+// countLocked updates Waiting. Callers that have a response but have not run yet do not count, or
+// heavy load would disable the local fast path permanently.
 func (c *Client) countLocked(l Lane, n int) {
 	if l == MainLane {
 		c.Waiting.Add(int64(n))
 	}
 }
 
-// leave takes a caller out of the queue. A caller whose message has left gets its
-// answer if it is here already; if not, what will be allotted to it is lost.
+// leave removes a canceled caller. If its message was already sent, it takes the response if that
+// has arrived. Otherwise its revisions are lost.
 func (c *Client) leave(l Lane, w *waiter, err error) (ownership.Grant, error) {
 	c.mu.Lock()
 	ls := &c.mu.lanes[l]
@@ -342,8 +339,8 @@ func (c *Client) againLocked(l Lane) bool {
 	}
 	c.Stats.Resent.Add(1)
 	if l == ProbeLane {
-		// A probe leaves its answer to nobody in particular: whoever waits by now
-		// may join, under a number of its own.
+		// A probe is not tied to its callers, so those that are waiting by now join it under a new
+		// number.
 		ls.ask.Number++
 		ls.flight = append(ls.flight, ls.queue...)
 		clear(ls.queue)
@@ -352,7 +349,7 @@ func (c *Client) againLocked(l Lane) bool {
 	return true
 }
 
-// Kick sends again what waits for a sequencer, after news about who that is.
+// Kick resends waiting messages after the sequencer has changed.
 func (c *Client) Kick() {
 	target, epoch := c.target()
 	for l := range lanes {
@@ -385,7 +382,7 @@ func (c *Client) PeerDown(member uint64) {
 	}
 }
 
-// Answer takes in an answer that did not come at once.
+// Answer processes an asynchronous response.
 func (c *Client) Answer(a *Answer) {
 	_, epoch := c.target()
 	if c.answerFrom(a, epoch) {
@@ -393,8 +390,8 @@ func (c *Client) Answer(a *Answer) {
 	}
 }
 
-// answerFrom takes in an answer. It reports whether there is a message to send now. known is the
-// epoch of which the present target is known.
+// answerFrom processes a response and reports whether there is a message to send now. known is the
+// epoch in which the current target is known to be the sequencer.
 func (c *Client) answerFrom(a *Answer, known uint64) bool {
 	c.mu.Lock()
 	ls := &c.mu.lanes[a.lane]
@@ -413,7 +410,7 @@ func (c *Client) answerFrom(a *Answer, known uint64) bool {
 		c.backOffLocked(a.lane)
 		return false
 	case a.verdict == notServing && a.lane == MainLane:
-		// Callers of this lane wait until somebody serves.
+		// Callers on this lane wait until a sequencer serves.
 		defer c.mu.Unlock()
 		c.backOffLocked(a.lane)
 		return false

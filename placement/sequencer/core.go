@@ -8,10 +8,9 @@ import (
 	"github.com/kvd-io/kvd/shard/ownership"
 )
 
-// SequencerCore is the sequencer's decision core without a node, raft group or
-// network around it, for whoever drives it in a time of his own: simulations of
-// clusters that are larger than any machine. Its methods are the steps that [Node]
-// takes, and asks and answers are encoded and decoded as on the wire.
+// SequencerCore is the sequencer's decision core without a node, raft group or network, for
+// simulations of very large clusters on a virtual clock. Its methods are the steps that [Node]
+// takes. Requests and responses are encoded and decoded as on the wire.
 //
 // It must be used by one goroutine.
 type SequencerCore struct {
@@ -57,11 +56,11 @@ func (c *SequencerCore) reply(to uint64, a Answer) {
 	c.host.Reply(to, a.number, got.first, err == nil && got.verdict == answered)
 }
 
-// Observe takes in a view that was just applied.
+// Observe processes a view that was just applied.
 func (c *SequencerCore) Observe(v *clusterstate.View) { c.seq.Observe(v) }
 
-// Ask takes in a member's message, which wants so many revisions; none to be told
-// the current one. The answer comes by SequencerHost.Reply, now or later.
+// Ask processes a member's request for count revisions, or for the current revision if count is
+// zero. SequencerHost.Reply delivers the response, now or later.
 func (c *SequencerCore) Ask(member, number uint64, count int64) error {
 	c.buf = AppendAsk(c.buf[:0], &Ask{Incarnation: coreIncarnation, Number: number, Count: count, auth: ownership.AuthExempt})
 	c.AskBytes += uint64(len(c.buf))
@@ -73,16 +72,14 @@ func (c *SequencerCore) Ask(member, number uint64, count int64) error {
 	return nil
 }
 
-// Try is how callers on the sequencer's own member ask: a function call. ok is false
-// if there is no answer at once.
+// Try is the fast path for callers on the sequencer's own member. ok is false if they must wait.
 func (c *SequencerCore) Try(count int64) (first int64, ok bool) {
 	g, ok, err := c.seq.Try(count, ownership.AuthExempt)
 	return g.First, ok && err == nil
 }
 
-// Renewal is called before a ReadIndex; end after it, with whether it succeeded, and
-// tells whether another one is needed at once. ok is false if there is nothing to
-// renew.
+// Renewal is called before a ReadIndex; end after it, with whether it succeeded, and reports
+// whether another one is needed at once. ok is false if there is nothing to renew.
 func (c *SequencerCore) Renewal() (end func(proven bool) (again bool), ok bool) {
 	r, ok := c.seq.RenewBegin()
 	return func(proven bool) bool { return c.seq.RenewEnd(r, proven) }, ok
@@ -94,15 +91,15 @@ func (c *SequencerCore) Extension() (cmd *kvdpb.PlacementCommand, ok bool) {
 	return clusterstate.Command(w), ok
 }
 
-// Retreat plans to give back the end of a window that is larger than its use
-// deserves. watchful tells whether to look again later where it may stay.
+// Retreat plans to give back the end of a window that is larger than its use deserves. watchful
+// reports whether to look again later where it may stay.
 func (c *SequencerCore) Retreat() (cmd *kvdpb.PlacementCommand, ok, watchful bool) {
 	w, ok := c.seq.Retreat()
 	return clusterstate.Command(w), ok, c.seq.Watchful()
 }
 
-// WindowEnd is called once a window entry is applied and observed. It tells whether
-// to look at Extension again at once, and whether to look at Retreat later.
+// WindowEnd is called once a window entry is applied and observed. It reports whether to look at
+// Extension again at once, and whether to look at Retreat later.
 func (c *SequencerCore) WindowEnd(cmd *kvdpb.PlacementCommand) (again, later bool) {
 	return c.seq.WindowEnd(cmd.GetExtendWindow(), false)
 }

@@ -21,9 +21,8 @@ const (
 	FrameKindMax = peerframe.LastSequencer
 )
 
-// Lane tells two independent streams of messages of one member apart: the main
-// one, whose messages may allot revisions, and that of probes, which never wait
-// for a sequencer that does not serve yet.
+// Lane distinguishes a member's two independent message streams. The main lane may assign
+// revisions. The probe lane never waits for a sequencer that does not serve yet.
 type Lane uint8
 
 const (
@@ -38,7 +37,7 @@ type Ask struct {
 	lane        Lane
 	Incarnation uint64
 	Number      uint64
-	// count is how many revisions the callers want together.
+	// Count is the total number of revisions that the callers want.
 	Count int64
 	// auth is the auth version under which those of them that want revisions were
 	// checked; ownership.AuthExempt if they need no check.
@@ -104,7 +103,7 @@ var ErrFrame = errors.New("malformed placement frame")
 // revisions.
 const maxCount = 1 << 24
 
-// AppendAsk encodes a question to the sequencer.
+// AppendAsk encodes a request to the sequencer.
 func AppendAsk(b []byte, a *Ask) []byte {
 	b = append(b, FrameAsk, byte(a.lane))
 	b = binary.AppendUvarint(b, a.Incarnation)
@@ -113,7 +112,7 @@ func AppendAsk(b []byte, a *Ask) []byte {
 	return binary.AppendUvarint(b, a.auth)
 }
 
-// DecodeAsk decodes a question to the sequencer.
+// DecodeAsk decodes a request to the sequencer.
 func DecodeAsk(b []byte) (Ask, error) {
 	r := reader{b: b}
 	r.kind(FrameAsk)
@@ -205,7 +204,7 @@ func DecodeTake(b []byte) (Take, error) {
 	return t, r.end()
 }
 
-// reader takes fields off a frame. After a fault it gives zeros, and end tells.
+// reader parses a frame. After an error it returns zeros, and end reports the error.
 type reader struct {
 	b   []byte
 	bad bool

@@ -24,49 +24,45 @@ const maxRenewAfter = 500 * time.Millisecond
 // Identity names one run of one member.
 type Identity struct{ Member, Replica, Incarnation uint64 }
 
-// Sequencer hands out revisions while this process owns the placement group. It
-// is a decision core: it has a lock and a clock that is given to it, but no
-// goroutine, timer or socket.
+// Sequencer assigns revisions while this process owns the placement group. It is a decision core
+// with a lock and an injected clock, but no goroutine, timer or socket.
 //
-// What happens to it, in order:
+// Its life cycle:
 //
-//  1. observe sees a claim of this very process applied. The phase is claimed:
-//     every ask is answered "not yet serving", which proves to waiting owners
-//     that their claims applied before this epoch's first reading.
-//  2. observe sees Serving applied. The next revision is the window end that the
-//     predecessor left, and the window is empty: it is opened for the first
-//     revision that is asked for. So an epoch that allots nothing, as they come
-//     and go while a cluster starts on a slow machine, costs no revision however
-//     it ends, and one that does pays a single entry for it.
-//  3. An ask is answered when the clock, read under the lock that guards the
-//     next revision, is inside the lease. If it is not, or the window is used
-//     up, the ask is parked and the renewal or the extension is woken.
-//     renewBegin and renewEnd enclose a ReadIndex: the lease begins at the clock
-//     before it, and belongs to the epoch that stood before it. A ReadIndex
-//     also proves the ownership for every ask that arrived before it began, so
-//     those asks are answered even if the ReadIndex took longer than the lease.
-//  4. close ends the epoch before a release is proposed; or observe sees another
-//     owner. Parked asks are sent away.
+//  1. Observe sees this process's claim applied. In the phase Claimed, every request gets "not yet
+//     serving", which proves to waiting owners that their claims applied before this epoch's first
+//     reading.
+//  2. Observe sees Serving applied. The next revision is the window end that the predecessor left,
+//     and the window stays empty until the first revision is requested. So an epoch that assigns
+//     nothing, which is common while a cluster starts on a slow machine, skips no revision however
+//     it ends. An epoch that does assign some pays one extra entry.
+//  3. A request is answered if the clock, read under the lock that guards the next revision, is
+//     inside the lease. Otherwise, or if the window is used up, the request is parked and a renewal
+//     or extension is triggered. RenewBegin and RenewEnd enclose a ReadIndex. The lease begins at
+//     the time before it and belongs to the epoch before it. A ReadIndex also proves the ownership
+//     for every request that arrived before it began, so those are answered even if it took longer
+//     than the lease.
+//  4. Close ends the epoch before a release is proposed, or Observe sees another owner. Parked
+//     requests are redirected.
 //
-// Invariants: next <= limit <= the applied window end. A lease never outlives its
-// epoch: each claim resets it, so that a process which hands over and comes back
-// finds no lease of its former self. Within an epoch next never falls, and
-// nothing is handed out in the phases idle, claimed and closed.
+// Invariants: next <= limit <= the applied window end. A lease never outlives its epoch: each claim
+// resets it, so a process that hands over and returns cannot use its old lease. Within an epoch
+// next never falls, and nothing is assigned in the phases Idle, Claimed and Closed.
 //
-// While the cluster is a standby (package clusterstate), nothing is allotted: the window is empty,
-// and the next revision is its end, which the placement group moves. Whoever wants a revision is
-// refused like one who was checked under old permissions, and finds out at the door.
+// On a standby (package clusterstate), nothing is assigned. The window is empty, and the next
+// revision is its end, which the placement group moves. A request for revisions is rejected as if
+// its auth version were outdated, and the gateway's recheck then reports the standby.
 //
-// Reading the clock once per batch of waiting asks is enough, because all of them
-// had arrived before. Reading it before taking the lock would not be: a pause
-// between the two would hand out a stale "next" under a fresh-looking reading.
+// Reading the clock once per batch of waiting requests is enough, because all of them arrived
+// before. Reading it before taking the lock would be wrong: a pause between the two would pair a
+// stale next with a reading that looks fresh.
 type Sequencer struct {
 	Me     Identity
 	Clock  func() time.Duration
 	Quorum bool
-	// reply sends an answer; it is called without the lock.
+	// Reply sends a response. It is called without the lock.
 	Reply func(to uint64, a Answer)
-	// wakeRenew, wakeWindow ask the driver for work. They must not block.
+	// WakeRenew and WakeWindow ask the driver for work. They must not block.
 	WakeRenew, WakeWindow func()
 	Stats                 *Counters
 
@@ -82,9 +78,9 @@ type Sequencer struct {
 		limit   int64
 		// inherited is the last revision that earlier sequencers may have assigned.
 		inherited int64
-		// used tells that the epoch has allotted a revision.
+		// used means that the epoch has allotted a revision.
 		used bool
-		// leased tells whether there is a lease, which began at begin and lasts for lease.
+		// leased reports whether there is a lease, which began at begin and lasts for lease.
 		leased       bool
 		begin, lease time.Duration
 
@@ -96,9 +92,8 @@ type Sequencer struct {
 		extending bool
 
 		window window
-		// shrinking is a proposed lower end of the window that may yet apply: it
-		// binds from before it is proposed until the window of that sequence
-		// number is applied.
+		// shrinking is a proposed lower end of the window that may still apply. It is binding from
+		// before the proposal until the window with that sequence number is applied.
 		shrinking bool
 		shrinkSeq uint64
 		shrinkEnd int64
@@ -147,8 +142,7 @@ type outgoing struct {
 	answer Answer
 }
 
-// Observe takes in a view that has just been applied. It is called in order, by
-// the goroutine that applies.
+// Observe processes a view that has just been applied. The apply goroutine calls it, in order.
 func (s *Sequencer) Observe(v *clusterstate.View) {
 	now := s.Clock()
 	s.mu.Lock()
@@ -198,8 +192,8 @@ func (s *Sequencer) Observe(v *clusterstate.View) {
 // claimedLocked begins an epoch of this process.
 func (s *Sequencer) claimedLocked(v *clusterstate.View, now time.Duration) {
 	own := v.Ownership
-	// A process that claims directly on its own epoch remembers what it handed
-	// out: nobody else can have handed out anything since.
+	// A process that directly succeeds its own epoch keeps its position, because no other sequencer
+	// can have assigned revisions in between.
 	direct := s.mu.phase == Closed && own.Epoch == s.mu.epoch+1
 	if !direct {
 		s.mu.next, s.mu.inherited = v.WindowEnd, v.WindowEnd-1
@@ -228,9 +222,8 @@ func (s *Sequencer) setLimitLocked() {
 	}
 }
 
-// Try hands out n revisions, or reports the current one where n is zero, if that
-// is possible at once. It is the way of callers on the sequencer's own member. An
-// error says that auth is not at the version under which the caller was checked.
+// Try is the non-blocking fast path for callers on the sequencer's own member. It assigns n
+// revisions, or returns the current one if n is zero. An error means that auth is outdated.
 func (s *Sequencer) Try(n int64, auth uint64) (ownership.Grant, bool, error) {
 	if s.Quorum {
 		return ownership.Grant{}, false, nil
@@ -259,8 +252,8 @@ func (s *Sequencer) Try(n int64, auth uint64) (ownership.Grant, bool, error) {
 	return g, true, nil
 }
 
-// Newest is the newest revision that was handed out. Other than with Try, a successor may have
-// handed out more: it is for who only takes note of it. ok is false if this is no sequencer.
+// Newest returns the newest revision that this sequencer assigned. Unlike with Try, a successor may
+// have assigned more, so use it only for bookkeeping. ok is false if this is not the sequencer.
 func (s *Sequencer) Newest() (revision int64, ok bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -274,7 +267,7 @@ func (s *Sequencer) Inherited() int64 {
 	return s.mu.inherited
 }
 
-// refusesLocked tells whether nobody who was checked under a version of auth gets revisions.
+// refusesLocked reports whether requests with an auth version get no revisions.
 func (s *Sequencer) refusesLocked(auth uint64) bool {
 	return s.mu.standby || (auth != s.mu.authVersion && auth != ownership.AuthExempt)
 }
@@ -285,10 +278,10 @@ func (s *Sequencer) advanceLocked(n int64) {
 	s.mu.used = s.mu.used || n > 0
 }
 
-// lowLocked tells whether it is time to extend the window ahead of need.
+// lowLocked reports whether it is time to extend the window ahead of need.
 func (s *Sequencer) lowLocked() bool { return s.mu.used && s.mu.window.low(s.mu.limit-s.mu.next) }
 
-// leasedLocked tells whether the lease holds at now.
+// leasedLocked reports whether the lease holds at now.
 func (s *Sequencer) leasedLocked(now time.Duration) bool {
 	return s.mu.leased && now < s.mu.begin+s.mu.lease
 }
@@ -316,9 +309,8 @@ func (s *Sequencer) noticeLocked(now time.Duration) {
 	}
 }
 
-// Take takes in an ask. ok is false where there is no answer now: the ask is
-// parked and will be answered through reply, or it is the late copy of one whose
-// successor has been answered.
+// Take processes a request. ok is false if there is no response now: the request is parked and will
+// be answered through Reply, or it is a late duplicate whose successor has been answered.
 func (s *Sequencer) Take(from uint64, a Ask) (out Answer, ok bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -347,7 +339,7 @@ func (s *Sequencer) Take(from uint64, a Ask) (out Answer, ok bool) {
 	return Answer{}, false
 }
 
-// Handle takes in an ask and sends its answer.
+// Handle processes a request and sends its response.
 func (s *Sequencer) Handle(from uint64, a Ask) {
 	if out, ok := s.Take(from, a); ok {
 		s.Reply(from, out)
@@ -364,8 +356,8 @@ func (s *Sequencer) strangerLocked(a Ask) Answer {
 	return out
 }
 
-// answerLocked answers an ask, if the window allows. The caller has made sure of
-// the lease.
+// answerLocked builds the response to a request, if the window allows. The caller has checked the
+// lease.
 func (s *Sequencer) answerLocked(from uint64, a Ask, now time.Duration) (Answer, bool) {
 	out := Answer{lane: a.lane, verdict: answered, incarnation: a.Incarnation, number: a.Number, stamp: s.stampLocked(now)}
 	if a.lane == ProbeLane {
@@ -437,8 +429,8 @@ func (s *Sequencer) needLocked() (n int64) {
 	return n
 }
 
-// serveLocked answers the parked asks that arrived up to upTo, if the lease
-// holds. With quorum reads the caller has just proven the ownership for them.
+// serveLocked answers the parked requests up to upTo, if the lease holds. With quorum reads, the
+// caller has just proven the ownership for them.
 func (s *Sequencer) serveLocked(now time.Duration, upTo uint64) (out []outgoing) {
 	if len(s.mu.parked) == 0 || s.Quorum || !s.leasedLocked(now) {
 		return nil
@@ -460,7 +452,7 @@ func (s *Sequencer) answerParkedLocked(now time.Duration, upTo uint64) (out []ou
 	return out
 }
 
-// sendAwayLocked ends every parked ask.
+// sendAwayLocked redirects all parked requests.
 func (s *Sequencer) sendAwayLocked() (out []outgoing) {
 	for _, p := range s.mu.parked {
 		out = append(out, outgoing{p.from, s.strangerLocked(p.ask)})
@@ -495,8 +487,8 @@ func (s *Sequencer) RenewBegin() (r renewal, ok bool) {
 	return renewal{epoch: s.mu.epoch, begin: s.Clock(), upTo: s.mu.arrivals}, true
 }
 
-// RenewEnd is called after a ReadIndex, once everything up to it is applied. It
-// tells whether another one is needed at once.
+// RenewEnd is called after a ReadIndex, once everything up to it is applied. It reports whether
+// another one is needed at once.
 func (s *Sequencer) RenewEnd(r renewal, proven bool) (again bool) {
 	s.mu.Lock()
 	// An epoch that has changed, even to a later one of this same process, makes
@@ -520,7 +512,7 @@ func (s *Sequencer) RenewEnd(r renewal, proven bool) (again bool) {
 		out = s.answerParkedLocked(now, upTo)
 	}
 	if s.Quorum {
-		// Asks that wait for the window are proven anew once it is there.
+		// Asks that wait for the window are proven again once it is there.
 		again = slices.ContainsFunc(s.mu.parked, func(p parked) bool { return p.arrival > r.upTo || !proven })
 	} else {
 		again = len(s.mu.parked) > 0 && !s.leasedLocked(now)
@@ -541,9 +533,8 @@ func (s *Sequencer) leaseLocked(begin time.Duration) {
 	}
 }
 
-// Proposed begins a lease at a reading taken before a command of the epoch was
-// proposed that has now applied: like a ReadIndex it proves that no later claim
-// had been committed at that reading.
+// Proposed starts a lease at begin, the time before a now applied command of the epoch was
+// proposed. Like a ReadIndex, the command proves that no later claim was committed at that time.
 func (s *Sequencer) Proposed(epoch uint64, begin time.Duration) {
 	s.mu.Lock()
 	var out []outgoing
@@ -569,9 +560,8 @@ func (s *Sequencer) Extension() (cmd *kvdpb.ExtendWindow, ok bool) {
 	return &kvdpb.ExtendWindow{Epoch: s.mu.epoch, Seq: s.mu.seq, End: max(end, s.mu.applied)}, true
 }
 
-// Retreat plans to give back the end of a window that is larger than its use
-// deserves. From here on nothing above the lower end is handed out. ok is false
-// if the window may stay.
+// Retreat plans to shrink a window that is larger than recent use justifies. From now on nothing
+// above the lower end is assigned. ok is false if the window may stay.
 func (s *Sequencer) Retreat() (cmd *kvdpb.ExtendWindow, ok bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -588,10 +578,9 @@ func (s *Sequencer) Retreat() (cmd *kvdpb.ExtendWindow, ok bool) {
 	return &kvdpb.ExtendWindow{Epoch: s.mu.epoch, Seq: s.mu.seq, End: s.mu.shrinkEnd}, true
 }
 
-// WindowEnd is called when the fate of a window entry is known, or will not be
-// known. never means that it was not appended and never will be. It tells
-// whether to look at the window again at once, and whether it is large enough
-// to be looked at later.
+// WindowEnd is called when a window entry's proposal has ended. never means that it was not
+// appended. It reports whether to check the window again immediately, and whether it is large
+// enough to be checked later.
 func (s *Sequencer) WindowEnd(cmd *kvdpb.ExtendWindow, never bool) (again, later bool) {
 	s.mu.Lock()
 	var out []outgoing
@@ -616,7 +605,7 @@ func (s *Sequencer) WindowEnd(cmd *kvdpb.ExtendWindow, never bool) (again, later
 	return again, later
 }
 
-// Watchful tells whether the window is worth looking at once traffic stops.
+// Watchful reports whether the window may need to shrink once traffic stops.
 func (s *Sequencer) Watchful() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()

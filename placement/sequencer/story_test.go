@@ -216,7 +216,7 @@ func (s *story) frameString(f storyFrame, to uint64) string {
 	return "?"
 }
 
-// collect tells which callers have got their answers.
+// collect reports which callers have got their answers.
 func (s *story) collect() {
 	for _, m := range s.members {
 		m.callers = slices.DeleteFunc(m.callers, func(c *storyCaller) bool {

@@ -10,7 +10,7 @@ const (
 	MinWindow = 128
 	// maxWindow bounds a window whatever the load.
 	maxWindow = 1 << 20
-	// WindowIdle is how often a window that is larger than it need be is looked at.
+	// WindowIdle is how often an oversized window is checked.
 	WindowIdle = 500 * time.Millisecond
 	// windowSpan is the time whose use the window holds, windowMarks how many parts it is cut into.
 	windowSpan  = 500 * time.Millisecond
@@ -20,12 +20,11 @@ const (
 // window sizes the revision window to what was used within the last half second. It is pure: the
 // sequencer tells it what happens.
 //
-// Whatever the window reaches beyond the next revision is skipped by a crash. So it never holds
-// more than was used of late, or minWindow where that is more, or twice what callers wait for: a
-// guess at what is to come would skip more whenever it is wrong, as after a burst, or while several
-// sequencers are lost in a row. The window is extended when half of it is used, which leaves a
-// quarter of a second for that. While use grows faster, callers wait for a few extensions, each of
-// which is half as large again as the one before.
+// A crash skips the unused part of the window. So the window never holds more than the largest of
+// recent use, MinWindow, and twice what callers are waiting for. Predicting future use would skip
+// more whenever the prediction is wrong, as after a burst or several failovers in a row. The window
+// is extended when half of it is used, which leaves a quarter of a second. If use grows faster,
+// callers wait for a few extensions, each 50% larger than the last.
 type window struct {
 	size int64
 	// marks say what the next revision was at some moments of the last windowSpan, in order.
@@ -42,7 +41,7 @@ func (w *window) reset(now time.Duration, next int64) {
 	*w = window{size: MinWindow, marks: append(w.marks[:0], windowMark{now, next})}
 }
 
-// low tells whether it is time to extend.
+// low reports whether it is time to extend.
 func (w *window) low(remaining int64) bool { return remaining < w.size/2 }
 
 // used returns how many revisions were allotted within the last windowSpan, or a little less.
@@ -76,5 +75,6 @@ func (w *window) shrink(now time.Duration, next, remaining int64) (keep int64, o
 	return keep, true
 }
 
-// watchful tells whether the window is large enough for shrink to be of use, if traffic stops now.
+// watchful reports whether the window is large enough for shrink to be of use, if traffic stops
+// now.
 func watchful(remaining int64) bool { return remaining > MinWindow+MinWindow/4 }

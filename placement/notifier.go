@@ -8,10 +8,9 @@ import (
 	"github.com/kvd-io/kvd/placement/clusterstate"
 )
 
-// news tells who waits, and who has subscribed, that there is a new view.
-type news struct {
-	// changed is closed and replaced with every view that tells subscribers
-	// something.
+// viewNotifier notifies waiters and subscribers of new views.
+type viewNotifier struct {
+	// changed is closed and replaced for every view that matters to subscribers.
 	changed struct {
 		sync.Mutex
 		ch chan struct{}
@@ -24,32 +23,32 @@ type news struct {
 	publish wake
 }
 
-func (n *news) init() {
+func (n *viewNotifier) init() {
 	n.changed.ch, n.subs.fns, n.publish = make(chan struct{}), map[int]func(*clusterstate.View){}, newWake()
 }
 
 // announce does not block.
-func (n *news) announce() {
-	n.publish.ring()
+func (n *viewNotifier) announce() {
+	n.publish.signal()
 	n.changed.Lock()
 	defer n.changed.Unlock()
 	close(n.changed.ch)
 	n.changed.ch = make(chan struct{})
 }
 
-func (n *news) next() <-chan struct{} {
+func (n *viewNotifier) next() <-chan struct{} {
 	n.changed.Lock()
 	defer n.changed.Unlock()
 	return n.changed.ch
 }
 
-func (n *news) subscribe(fn func(*clusterstate.View)) (cancel func()) {
+func (n *viewNotifier) subscribe(fn func(*clusterstate.View)) (cancel func()) {
 	n.subs.Lock()
 	defer n.subs.Unlock()
 	id := n.subs.next
 	n.subs.next++
 	n.subs.fns[id] = fn
-	n.publish.ring()
+	n.publish.signal()
 	return func() {
 		n.subs.Lock()
 		defer n.subs.Unlock()
@@ -57,8 +56,8 @@ func (n *news) subscribe(fn func(*clusterstate.View)) (cancel func()) {
 	}
 }
 
-// run tells subscribers of new views until ctx ends, each time after first.
-func (n *news) run(ctx context.Context, view func() *clusterstate.View, first func()) {
+// run delivers new views until ctx ends. It calls first before the subscribers.
+func (n *viewNotifier) run(ctx context.Context, view func() *clusterstate.View, first func()) {
 	told := map[int]*clusterstate.View{}
 	for {
 		select {
@@ -81,7 +80,7 @@ func (n *news) run(ctx context.Context, view func() *clusterstate.View, first fu
 
 // subscribers returns the present subscribers, so that they are called without
 // the lock.
-func (n *news) subscribers() map[int]func(*clusterstate.View) {
+func (n *viewNotifier) subscribers() map[int]func(*clusterstate.View) {
 	n.subs.Lock()
 	defer n.subs.Unlock()
 	return maps.Clone(n.subs.fns)
