@@ -1,6 +1,8 @@
 package server
 
 import (
+	"cmp"
+
 	"go.uber.org/zap"
 
 	"github.com/kvd-io/kvd/server/config"
@@ -9,10 +11,7 @@ import (
 // Prepare must be called before Start. It logs the configuration warnings, and loads or creates the
 // certificates.
 func Prepare(cfg *config.Config) error {
-	logger := cfg.Logger
-	if logger == nil {
-		logger = zap.NewNop()
-	}
+	logger := cmp.Or(cfg.Logger, zap.NewNop())
 	for _, warning := range cfg.Warnings {
 		logger.Warn("check the configuration", zap.String("setting", warning.Flag), zap.String("reason", warning.Reason))
 	}

@@ -5,38 +5,31 @@ import (
 	"time"
 
 	"go.uber.org/zap"
+
+	"github.com/kvd-io/kvd/internal/pause"
 )
 
-// promoteRetry is how often a learner asks to be promoted.
-const promoteRetry = time.Second
-
-// promoteTimeout limits one promotion request.
-const promoteTimeout = 5 * time.Second
+const (
+	// promoteRetry is how often a learner asks to be promoted.
+	promoteRetry = time.Second
+	// promoteTimeout limits one promotion request.
+	promoteTimeout = 5 * time.Second
+)
 
 // promoteWhenReady has the cluster promote this member, which joined with --join, to a voter.
 func (m *Member) promoteWhenReady(ctx context.Context) {
-	for m.tryPromote(ctx) {
-		select {
-		case <-time.After(promoteRetry):
-		case <-ctx.Done():
+	c := m.cluster
+	for c.Placement.View().Member(c.Identity.Member).GetLearner() {
+		attempt, cancel := context.WithTimeout(ctx, promoteTimeout)
+		_, err := c.Membership.PromoteMember(attempt, c.Identity.Member)
+		cancel()
+		if err == nil {
+			c.Log.Info("this member is now a voter")
+			return
+		}
+		c.Log.Debug("not a voter yet", zap.Error(err))
+		if !pause.For(ctx, promoteRetry) {
 			return
 		}
 	}
-}
-
-// tryPromote asks for this learner's promotion, and reports whether to ask again.
-func (m *Member) tryPromote(ctx context.Context) (retry bool) {
-	me := m.cluster.Placement.View().Member(m.host.Identity.Member)
-	if me == nil || !me.Learner {
-		return false
-	}
-	asking, cancel := context.WithTimeout(ctx, promoteTimeout)
-	defer cancel()
-	_, err := m.cluster.Membership.PromoteMember(asking, m.host.Identity.Member)
-	if err != nil {
-		m.host.Log.Debug("not a voter yet", zap.Error(err))
-		return true
-	}
-	m.host.Log.Info("this member is now a voter")
-	return false
 }

@@ -6,7 +6,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/kvd-io/kvd/placement/clusterstate"
+	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/server/internal/joining"
 	"github.com/kvd-io/kvd/server/internal/serving"
 	"github.com/kvd-io/kvd/shard"
@@ -25,7 +26,7 @@ const (
 // no shards left. Raft does not always deliver the final entry to the removed member, whose clients
 // would then wait in vain.
 func (m *Member) awaitRemoval(ctx context.Context) {
-	id, pause := m.host.Identity, minRemovalRetry
+	id, wait := m.host.Identity, minRemovalRetry
 	for {
 		changed := m.cluster.Placement.Changed()
 		v := m.cluster.Placement.View()
@@ -38,9 +39,9 @@ func (m *Member) awaitRemoval(ctx context.Context) {
 					m.cluster.Membership.MarkRemoved()
 					return
 				}
-				pause = min(2*pause, maxRemovalRetry)
+				wait = min(2*wait, maxRemovalRetry)
 			}
-			again = time.After(pause)
+			again = time.After(wait)
 		}
 		select {
 		case <-again:
@@ -64,40 +65,27 @@ func (m *Member) hasShards() (has bool) {
 // disconnectRemoved closes the connections to removed members after disconnectDelay. A member that
 // has not noticed its removal then reconnects and is told.
 func (m *Member) disconnectRemoved(ctx context.Context) {
-	changed := make(chan struct{}, 1)
-	defer m.cluster.Placement.Subscribe(func(*clusterstate.View) {
-		select {
-		case changed <- struct{}{}:
-		default:
-		}
-	})()
 	var pending sync.WaitGroup
 	defer pending.Wait()
-	var departing []uint64
+	var leaving []*kvdpb.Member
 	for {
+		changed := m.cluster.Placement.Changed()
+		v := m.cluster.Placement.View()
+		for _, other := range leaving {
+			if v.Removed(other.Id) {
+				pending.Go(func() {
+					if pause.For(ctx, disconnectDelay) {
+						m.host.Mesh.Disconnect(other.Id)
+					}
+				})
+			}
+		}
+		leaving = v.Departing
 		select {
 		case <-changed:
 		case <-ctx.Done():
 			return
 		}
-		v := m.cluster.Placement.View()
-		for _, id := range departing {
-			if v.Removed(id) {
-				pending.Go(func() { m.disconnect(ctx, id) })
-			}
-		}
-		departing = departing[:0]
-		for _, d := range v.Departing {
-			departing = append(departing, d.Id)
-		}
-	}
-}
-
-func (m *Member) disconnect(ctx context.Context, member uint64) {
-	select {
-	case <-time.After(disconnectDelay):
-		m.host.Mesh.Disconnect(member)
-	case <-ctx.Done():
 	}
 }
 

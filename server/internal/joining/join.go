@@ -18,6 +18,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/kvd-io/kvd/backup/datadir"
+	"github.com/kvd-io/kvd/internal/pause"
 	"github.com/kvd-io/kvd/multiraft/peer"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/server/config"
@@ -76,12 +77,10 @@ func join(ctx context.Context, cfg *config.Config, b *config.Bootstrap) (*runnin
 		if err == nil {
 			return matchFlags(ctx, cfg, b, resp)
 		}
-		if old := (*tooOldError)(nil); errors.As(err, &old) {
+		if old, ok := errors.AsType[*tooOldError](err); ok {
 			return nil, old
 		}
-		select {
-		case <-time.After(joinRetry):
-		case <-ctx.Done():
+		if !pause.For(ctx, joinRetry) {
 			return nil, fmt.Errorf("cannot fetch cluster info from peer urls: "+
 				"could not retrieve cluster information from the given URLs: %w", err)
 		}
@@ -203,11 +202,8 @@ func memberAt(ctx context.Context, lg *zap.Logger, urls types.URLs, members []*k
 		}
 	}
 	// The URLs may be two spellings of one address.
-	if lg == nil {
-		lg = zap.NewNop()
-	}
 	for _, m := range members {
-		if equal, _ := netutil.URLStringsEqual(ctx, lg, want, m.PeerUrls); equal {
+		if equal, _ := netutil.URLStringsEqual(ctx, cmp.Or(lg, zap.NewNop()), want, m.PeerUrls); equal {
 			return m
 		}
 	}

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/kvd-io/kvd/backup/datadir"
+	"github.com/kvd-io/kvd/internal/pause"
 	"github.com/kvd-io/kvd/multiraft"
 	"github.com/kvd-io/kvd/multiraft/peer"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -124,9 +125,7 @@ func requestJoin(ctx context.Context, cfg *config.Config) (*runningCluster, erro
 				return nil, fmt.Errorf("cannot join the cluster at %s: %w", cfg.Join, err)
 			}
 		}
-		select {
-		case <-time.After(joinRetry):
-		case <-ctx.Done():
+		if !pause.For(ctx, joinRetry) {
 			return nil, fmt.Errorf("cannot join the cluster at %s: %w", cfg.Join, err)
 		}
 	}
