@@ -246,7 +246,7 @@ type Config struct {
 	Undoer Undoer
 	// Deprecated: kvd uses the feature ratelimits.
 	Limits Limits
-	// Deprecated: kvd uses the feature standby.
+	// Deprecated: kvd uses the feature standbyadmin.
 	Standby kvdpb.StandbyAdminServer
 	// Deprecated: kvd uses the feature webconsole.
 	Console bool

@@ -13,8 +13,11 @@ type Store interface {
 	RemoveLimit(ctx context.Context, name string) error
 }
 
-// New returns the feature. list reports all limits, and their usage on all members.
-func New(store Store, list func(context.Context, *kvdpb.LimitsRequest) (*kvdpb.LimitsResponse, error)) feature.Feature {
+// ListFunc returns all limits, and their usage on all members.
+type ListFunc = func(context.Context, *kvdpb.LimitsRequest) (*kvdpb.LimitsResponse, error)
+
+// New returns the feature. workers keep this member's share of each limit up to date.
+func New(store Store, list ListFunc, workers ...feature.Loop) feature.Feature {
 	set := func(ctx context.Context, req *kvdpb.LimitSetRequest) (*kvdpb.LimitSetResponse, error) {
 		l, err := store.SetLimit(ctx, req)
 		return &kvdpb.LimitSetResponse{Limit: l}, err
@@ -23,7 +26,7 @@ func New(store Store, list func(context.Context, *kvdpb.LimitsRequest) (*kvdpb.L
 		return &kvdpb.LimitRemoveResponse{}, store.RemoveLimit(ctx, req.Name)
 	}
 	changes := feature.Policy{Cost: feature.Essential, Audit: feature.AuditAll}
-	return feature.Feature{Methods: []feature.Method{
+	return feature.Feature{Workers: workers, Methods: []feature.Method{
 		feature.Unary(kvdpb.ShardAdmin_Limits_FullMethodName, feature.Policy{Cost: feature.Essential}, list),
 		feature.Unary(kvdpb.ShardAdmin_SetLimit_FullMethodName, changes, set),
 		feature.Unary(kvdpb.ShardAdmin_RemoveLimit_FullMethodName, changes, remove),

@@ -53,9 +53,9 @@ var policies = feature.Policies{
 	"Transfer Merge Cancel Rebalance ChangeSetting MoveLeader RemoveMember": {Cost: feature.Essential, Audit: feature.AuditAll},
 }
 
-// New returns the feature.
-func New(cfg Config) feature.Feature {
-	return feature.Feature{Methods: feature.Service(&kvdpb.ShardAdmin_ServiceDesc, &server{Config: cfg}, policies)}
+// New returns the feature. periodic are the loops that measure and balance the shards.
+func New(cfg Config, periodic ...feature.Loop) feature.Feature {
+	return feature.Feature{Methods: feature.Service(&kvdpb.ShardAdmin_ServiceDesc, &server{Config: cfg}, policies), Periodic: periodic}
 }
 
 // Show implements kvdpb.ShardAdminServer.

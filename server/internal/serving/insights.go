@@ -1,6 +1,7 @@
 package serving
 
 import (
+	"context"
 	"path/filepath"
 	"time"
 
@@ -11,7 +12,7 @@ import (
 	"github.com/kvd-io/kvd/shard"
 )
 
-// openInsight makes what tells how the cluster is used.
+// openInsight builds the components that record and report how the cluster is used.
 func (c *Server) openInsight() {
 	cfg := usage.Config{Member: c.Identity.Member, Logger: c.Log.Named("api")}
 	if c.Tenant == nil { // a thousand tenants would write a thousand files each minute
@@ -19,8 +20,7 @@ func (c *Server) openInsight() {
 	}
 	c.usage = usage.New(cfg)
 	c.insight = insight.New(insight.Config{
-		Member: c.Identity.Member, View: c.Placement.View, Alive: c.Alive,
-		Conn:  c.Conn,
+		Member: c.Identity.Member, View: c.Placement.View, Alive: c.Alive, Conn: c.Conn,
 		Store: c.Manager.Store, Fenced: c.Fenced,
 		Watches: c.Hub.States, Slowest: c.slowest,
 		Activity: c.usage.Activity, Heat: c.usage.HeatReport, Pace: c.usage.PaceReport, Limits: c.limits.Limiter().States,
@@ -28,11 +28,32 @@ func (c *Server) openInsight() {
 	c.insight.Register(c.Mesh.Registrar())
 }
 
-// slowest are the slowest writes of late that this member has served as the owner of shards.
+// slowest returns the slowest recent writes of the shards that this member owns.
 func (c *Server) slowest(now time.Time) (all []slowest.Entry[shard.SlowWrite]) {
 	c.Manager.Each(func(r *shard.Replica) bool {
 		all = append(all, r.Slowest(now)...)
 		return true
 	})
 	return all
+}
+
+// measureEvery is how often the request counters of the replicas are sampled.
+const measureEvery = 2 * time.Second
+
+// measureTraffic updates the request rates of the replicas until ctx is canceled.
+func (c *Server) measureTraffic(ctx context.Context) {
+	tick := time.NewTicker(measureEvery)
+	defer tick.Stop()
+	for {
+		now := time.Now()
+		c.Manager.Each(func(r *shard.Replica) bool {
+			r.Measure(now)
+			return true
+		})
+		select {
+		case <-ctx.Done():
+			return
+		case <-tick.C:
+		}
+	}
 }

@@ -1,15 +1,15 @@
 package serving
 
 import (
+	"context"
+
 	"google.golang.org/grpc"
 
 	"github.com/kvd-io/kvd/proto/kvdpb"
-	"github.com/kvd-io/kvd/server/insight"
 	"github.com/kvd-io/kvd/server/limits"
-	"github.com/kvd-io/kvd/server/operations"
 )
 
-// openLimits makes what has the limits of clients hold over all members.
+// openLimits builds the component that divides the rate limits among the members.
 func (c *Server) openLimits() {
 	c.limits = limits.New(limits.Config{
 		Member: c.Identity.Member, View: c.Placement.View, Sequencer: c.Placement.SequencerMember,
@@ -17,11 +17,9 @@ func (c *Server) openLimits() {
 	})
 	c.Calls.RegisterService(&kvdpb.Limits_ServiceDesc, c.limits)
 	c.OnClose(c.Placement.Subscribe(c.limits.Changed))
-	c.Go(c.limits.Run)
 }
 
-// limitService is api.Limits.
-type limitService struct {
-	*operations.Operations
-	*insight.Insight
+// listLimits lists the cluster's rate limits, and for a tenant the limit that its hosts impose.
+func (c *Server) listLimits(ctx context.Context, req *kvdpb.LimitsRequest) (*kvdpb.LimitsResponse, error) {
+	return c.insight.LimitsWith(ctx, req, c.limits.Imposed())
 }

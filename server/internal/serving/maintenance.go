@@ -2,30 +2,15 @@ package serving
 
 import (
 	"context"
-	"slices"
 
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/server/compactor"
 	"github.com/kvd-io/kvd/server/integrity"
-	"github.com/kvd-io/kvd/server/space"
 	"github.com/kvd-io/kvd/version"
 )
 
-// openMaintenance makes what looks after the store: its space, and its history.
+// openMaintenance builds automatic compaction and the corruption checks.
 func (c *Server) openMaintenance() error {
-	room := space.Config{
-		Member: c.Identity.Member, Quota: c.QuotaBytes, Reserve: c.Config.DiskReserveBytes,
-		Size: c.storage.live, Reclaim: c.briefly(c.shrink), FreeGarbage: c.briefly(c.Reclaim),
-		Alarms: c.Placement, Logger: c.Log.Named("space"),
-		Removed: func(member uint64) bool { return !slices.Contains(c.Placement.View().Everybody(), member) },
-	}
-	if c.tenant != nil {
-		room.Alarms = seatPlacement{c.Placement, c.tenant}
-	} else {
-		room.Disks = c.Host.Disks.Space
-	}
-	c.Space = space.New(room)
-	c.OnClose(c.Space.Close)
 	period, revisions, err := c.Config.AutoCompaction()
 	if err != nil {
 		return err

@@ -8,17 +8,16 @@ import (
 
 	"github.com/kvd-io/kvd/api"
 	"github.com/kvd-io/kvd/api/usage"
-	"github.com/kvd-io/kvd/backup"
-	"github.com/kvd-io/kvd/server/archiver"
+	"github.com/kvd-io/kvd/internal/feature"
 	"github.com/kvd-io/kvd/server/compactor"
-	"github.com/kvd-io/kvd/server/condition"
 	"github.com/kvd-io/kvd/server/insight"
 	"github.com/kvd-io/kvd/server/integrity"
 	"github.com/kvd-io/kvd/server/internal/cluster"
-	"github.com/kvd-io/kvd/server/internal/lasting"
+	"github.com/kvd-io/kvd/server/internal/features/backups"
+	"github.com/kvd-io/kvd/server/internal/features/health"
+	"github.com/kvd-io/kvd/server/internal/features/storage"
 	"github.com/kvd-io/kvd/server/internal/tenants"
 	"github.com/kvd-io/kvd/server/limits"
-	"github.com/kvd-io/kvd/server/safety"
 	"github.com/kvd-io/kvd/server/space"
 )
 
@@ -35,38 +34,50 @@ type Hosted struct {
 // Server is a cluster with its client API and operator features. Closing the cluster closes them.
 type Server struct {
 	*cluster.Cluster
-	API    *api.Server
-	Safety *safety.Safety
-	Space  *space.Guard
+	*health.Health
+	API   *api.Server
+	Space *space.Guard
 
-	hosted Hosted
 	// tenant is nil for the host cluster.
-	tenant *tenant
-	// pending records how long each operation has been at its current step.
-	pending   lasting.Set[pendingStep]
-	backup    *backup.Saver
-	archiver  *archiver.Archiver
+	tenant    *tenant
+	storage   *storage.Storage
+	backups   *backups.Backups
 	compactor *compactor.Compactor
 	integrity *integrity.Checker
-	condition *condition.Condition
 	usage     *usage.Recorder
 	insight   *insight.Insight
 	limits    *limits.Limits
-	storage   *storage
+	// periodic are the periodic loops of all features.
+	periodic []feature.Loop
 }
 
 // Open builds the API and the features of a cluster that has not started. After an error, the
 // caller closes the cluster.
-func Open(of *cluster.Cluster, hosted Hosted) (*Server, error) {
-	c := &Server{Cluster: of, hosted: hosted, storage: &storage{replicas: of.Manager, stores: of.Stores}}
-	if c.Tenant != nil {
-		c.tenant = newTenant(c)
+func Open(of *cluster.Cluster, hosted Hosted) (c *Server, err error) {
+	c = &Server{Cluster: of}
+	var r role
+	if of.Tenant != nil {
+		c.tenant = newTenant(of)
+		r = c.tenant.role()
+	} else if r, err = hostRole(of, hosted); err != nil {
+		return nil, err
 	}
-	c.openSafety()
-	for _, step := range []func() error{c.openBackup, c.openMaintenance, c.openAPI} {
-		if err := step(); err != nil {
-			return nil, err
-		}
+	// Snapshots are saved only after Open has returned.
+	if c.backups, err = backups.Open(of, func() bool { return c.API.Alone() }); err != nil {
+		return nil, err
+	}
+	c.storage = storage.Open(of, r.cluster)
+	c.Space = c.storage.Guard
+	if err := c.openMaintenance(); err != nil {
+		return nil, err
+	}
+	c.openLimits()
+	c.openInsight()
+	c.Health = health.Open(of, health.Sources{
+		Storage: c.storage, Usage: c.usage, Backup: c.backups.Archiver.Describe, Tenants: hosted.Tenants, HostAlarms: r.hostAlarms,
+	})
+	if err := c.openAPI(r); err != nil {
+		return nil, err
 	}
 	return c, nil
 }
@@ -100,19 +111,10 @@ func (c *Server) Serve() error {
 	if err := c.API.Start(); err != nil {
 		return fmt.Errorf("serve clients: %w", err)
 	}
-	ready := func(ctx context.Context) {
-		c.Safety.BecomeReady(ctx)
-		c.Safety.RecheckWhenPromoted(ctx)
-	}
-	for _, loop := range append(c.loops(), ready, c.Safety.Watch, c.watchOperations) {
+	for _, loop := range c.periodic {
 		c.Go(loop)
 	}
 	return nil
-}
-
-// loops returns the background loops that every cluster has. Each runs until its context ends.
-func (c *Server) loops() []func(context.Context) {
-	return []func(context.Context){c.Operations.Balancer().Run, c.measure, c.archiver.Run, c.yieldHistory}
 }
 
 // Requests returns the number of client requests that this member has served.
@@ -123,6 +125,6 @@ func (c *Server) HandOver(clientsGone func()) {
 	c.Cluster.HandOver(func() {
 		c.API.Stop(ClientGrace)
 		clientsGone()
-		c.archiver.Flush(context.Background())
+		c.backups.Archiver.Flush(context.Background())
 	})
 }

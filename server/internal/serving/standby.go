@@ -7,22 +7,23 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/kvd-io/kvd/internal/feature"
+	"github.com/kvd-io/kvd/internal/feature/standbyadmin"
 	"github.com/kvd-io/kvd/placement/authstate"
-	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/server/standby"
 	"github.com/kvd-io/kvd/version"
 )
 
-// caughtUpTimeout is how long who opens a standby waits for members to hear of it.
+// caughtUpTimeout is how long a cutover waits for the members to apply it.
 const caughtUpTimeout = 2 * time.Second
 
-// standbyService is what tools feed a standby through; nil where the cluster does not rise to the
-// level that standbys need.
-func (c *Server) standbyService() kvdpb.StandbyAdminServer {
+// standby returns the standby feature, which is empty if the cluster is held below the level that a
+// standby needs.
+func (c *Server) standby() feature.Feature {
 	if c.Config.RaiseTo < version.Level2 {
-		return nil
+		return feature.Feature{}
 	}
-	return standby.New(standby.Config{
+	return standbyadmin.New(standby.New(standby.Config{
 		Placement: c.Placement, Router: c.Router, Take: c.Leases.Take, Room: c.Space.Grow, CaughtUp: c.allCaughtUp,
 		Secret: func() ([]byte, error) {
 			secret := make([]byte, authstate.SecretBytes)
@@ -30,11 +31,11 @@ func (c *Server) standbyService() kvdpb.StandbyAdminServer {
 			return secret, err
 		},
 		Logger: c.Log.Named("standby"),
-	})
+	}))
 }
 
-// allCaughtUp returns when all members have applied what was decided, but for those that do not
-// answer in time: they hear of it later.
+// allCaughtUp waits until all members have applied the cluster state. Members that do not respond
+// in time apply it later.
 func (c *Server) allCaughtUp(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, caughtUpTimeout)
 	defer cancel()

@@ -4,13 +4,13 @@ import (
 	"context"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"google.golang.org/protobuf/proto"
 
 	"github.com/kvd-io/kvd/internal/room"
 	"github.com/kvd-io/kvd/placement"
 	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/server/internal/cluster"
 )
 
 // imposedLimit is the name under which a tenant sees the rate limit that its hosts impose.
@@ -18,7 +18,7 @@ const imposedLimit = "tenant"
 
 // tenant holds the state with which a Server enforces the limits of a tenant.
 type tenant struct {
-	*Server
+	*cluster.Cluster
 	// splitting is held from the check of the shard limit until the split is done.
 	splitting      chan struct{}
 	refusedWatches atomic.Uint64
@@ -31,8 +31,8 @@ type tenant struct {
 	}
 }
 
-func newTenant(c *Server) *tenant {
-	t := &tenant{Server: c, splitting: make(chan struct{}, 1), authMemory: c.Memory.Sessions.Hold()}
+func newTenant(c *cluster.Cluster) *tenant {
+	t := &tenant{Cluster: c, splitting: make(chan struct{}, 1), authMemory: c.Memory.Sessions.Hold()}
 	c.OnClose(t.authMemory.Release)
 	return t
 }
@@ -54,14 +54,14 @@ func (c *Server) ApplyLimits() {
 }
 
 // TenantLoops returns the background loops of a tenant, which run only while it is active.
-func (c *Server) TenantLoops() []func(context.Context) { return append(c.loops(), c.Space.Watch) }
+func (c *Server) TenantLoops() []func(context.Context) { return c.periodic }
 
 // TenantTick samples the pending operations of a tenant. It reports whether the background loops
 // are needed even without writes: idle shards are merged, alarms expire and backups continue.
 func (c *Server) TenantTick() (needsLoops bool) {
 	v := c.Placement.View()
-	c.pending.Observe(time.Now(), shardSteps(v))
-	return v.Map.Len() > 1 || len(v.Alarms) > 0 || c.tenant.hasBackup()
+	c.SampleOperations(v)
+	return v.Map.Len() > 1 || len(v.Alarms) > 0 || c.backups.Enabled()
 }
 
 // Report implements tenants.Seat.
@@ -73,11 +73,11 @@ func (c *Server) Report(r *kvdpb.SeatReport, brief bool) {
 	for _, a := range c.Placement.StandingAlarms() {
 		r.NoSpace, r.Corrupt = r.NoSpace || a.Type == kvdpb.Alarm_NO_SPACE, r.Corrupt || a.Type == kvdpb.Alarm_CORRUPT
 	}
-	c.tenant.reportBackup(r, brief)
+	c.backups.Report(r, brief)
 	if brief {
 		return
 	}
-	stored := c.storage.sum()
+	stored := c.storage.Sum()
 	r.Bytes, r.Revision, r.Requests, r.Watches = stored.LiveBytes, stored.Revision, c.usage.Work().Requests, uint64(c.Hub.Stats().Watchers)
 	c.tenant.chargeAuth()
 	r.ResponseMemoryBytes, r.MemoryBytes = c.API.ResponseBytes(), c.API.MemoryBytes()

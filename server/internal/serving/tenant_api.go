@@ -10,50 +10,51 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/kvd-io/kvd/api"
+	"github.com/kvd-io/kvd/internal/feature/shards"
 	"github.com/kvd-io/kvd/internal/remote"
 	"github.com/kvd-io/kvd/internal/room"
 	"github.com/kvd-io/kvd/placement"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
-	"github.com/kvd-io/kvd/server/config"
+	"github.com/kvd-io/kvd/server/internal/features/health"
 	"github.com/kvd-io/kvd/server/metrics"
 )
 
-// Root of a tenant is no friend of its hosts. It can do all that concerns the tenant alone, and
-// nothing by which it would take more than its limits, reach the hosts' files, or keep a host from
-// stopping. Of the hosts it learns their names and zones.
-
-func (s *tenant) restrictAPI(cfg *api.Config) {
-	cfg.Cluster, cfg.Membership, cfg.ForceRemove, cfg.Operations = seatPlacement{s.Placement, s}, fixedMembers{}, nil, seatOperations{cfg.Operations}
-	cfg.Split, cfg.Status, cfg.SafeToStop, cfg.Progresses, cfg.Debug = s.split, s.status, nil, nil, false
-	cfg.Limits = seatLimits{limitService{s.Operations, s.insight}, s}
-	cfg.CertificateNames = func() bool { return len(s.Tenant().ClientCa) > 0 && s.Placement.Auth().Enabled() }
-	cfg.Collectors = append(cfg.Collectors, metrics.NewOfTenant(s.metricSources()))
-	cfg.Tenancy.Tenant, cfg.Tenancy.AdmitWatch, cfg.Tenancy.Turn = true, s.admitWatch, s.Admit
-	cfg.Tenancy.Limit, cfg.Tenancy.AdmitAuth = imposedLimit, s.admitAuth
-	cfg.Tenancy.Name, cfg.Tenancy.Audit = func() string { return s.Tenant().Name }, s.Host.Log.Named("api")
-	if names := &s.Config.Tenants; names.Domain != "" {
-		cfg.Tenancy.Whose = whose(names, func(name string) bool { return name == s.Tenant().Name })
+// role returns the role of a tenant. Its root user is not trusted by the hosts. That user can do
+// anything that affects only the tenant, but cannot exceed its limits, reach the hosts' files, or
+// keep a host from stopping. The tenant learns only the names and zones of its hosts.
+func (s *tenant) role() role {
+	view, name := seatPlacement{s.Placement, s}, func() string { return s.Tenant().Name }
+	r := role{
+		cluster: view, membership: fixedMembers{}, hostAlarms: s.hostAlarms, newCollector: metrics.NewOfTenant,
+		certificateNames: func() bool { return len(s.Tenant().ClientCa) > 0 && s.Placement.Auth().Enabled() },
+		shards: shards.Config{
+			Router: s.Router, Cluster: view, Alive: s.Alive,
+			Operations: seatOperations{s.Operations}, SplitAt: s.split, Remove: fixedMembers{}.RemoveMember,
+		},
+		tenancy: api.Tenancy{
+			Tenant: true, Name: name, Audit: s.Host.Log.Named("api"), Limit: imposedLimit,
+			AdmitWatch: s.admitWatch, AdmitAuth: s.admitAuth, Turn: s.Admit, Room: s.Host.Responses, Memory: s.Memory, Bulk: s.Bulk,
+		},
 	}
-}
-
-// whose tells whose the name of a host is, for a cluster that knows its own.
-func whose(names *config.Tenants, own func(name string) bool) func(host string) api.Name {
-	return func(host string) api.Name {
-		switch name, below := names.Below(host); {
-		case !below:
-			return api.AnybodysName
-		case own(name):
-			return api.OwnName
+	if s.Config.Tenants.Domain != "" {
+		r.tenancy.Whose = func(host string) api.Name {
+			switch requested, below := s.Config.Tenants.Below(host); {
+			case !below:
+				return api.AnybodysName
+			case requested == name():
+				return api.OwnName
+			}
+			return api.ForeignName
 		}
-		return api.ForeignName
 	}
+	return r
 }
 
 func (s *tenant) admitWatch() error {
-	if most := s.Tenant().Limits.GetWatches(); most != 0 && uint64(s.Hub.Stats().Watchers) >= most {
+	if limit := s.Tenant().Limits.GetWatches(); limit != 0 && uint64(s.Hub.Stats().Watchers) >= limit {
 		s.refusedWatches.Add(1)
-		return fmt.Errorf("kvd: too many watches: the tenant has reached its limit --watches of %d on this member", most)
+		return fmt.Errorf("kvd: too many watches: the tenant has reached its limit --watches of %d on this member", limit)
 	}
 	return nil
 }
@@ -72,7 +73,7 @@ func (s *tenant) chargeAuth() (bytes int) {
 	return bytes
 }
 
-// smallAuthBytes is what a tenant may store of users and roles however little memory it has left.
+// smallAuthBytes is the size of users and roles that a tenant may always store.
 const smallAuthBytes = 64 << 10
 
 func (s *tenant) admitAuth() error {
@@ -81,12 +82,13 @@ func (s *tenant) admitAuth() error {
 		return room.ErrExhausted
 	}
 	if bytes >= maxAuthBytes {
-		return status.Errorf(codes.FailedPrecondition, "kvd: the tenant's users, roles and permissions have reached the limit of %d MiB: delete some first", maxAuthBytes>>20)
+		return status.Errorf(codes.FailedPrecondition,
+			"kvd: the tenant's users, roles and permissions have reached the limit of %d MiB: delete some first", maxAuthBytes>>20)
 	}
 	return nil
 }
 
-// split keeps the tenant's users to its limit of shards.
+// split enforces the tenant's limit of shards.
 func (s *tenant) split(ctx context.Context, key []byte) (left, right *kvdpb.Descriptor, err error) {
 	select {
 	case s.splitting <- struct{}{}:
@@ -95,14 +97,14 @@ func (s *tenant) split(ctx context.Context, key []byte) (left, right *kvdpb.Desc
 		return nil, nil, status.FromContextError(ctx.Err()).Err()
 	}
 	m := s.Placement.Map()
-	if most := s.Tenant().Limits.GetShards(); most != 0 && uint64(m.Len()+len(m.Seeding())) >= most {
-		return nil, nil, status.Errorf(codes.FailedPrecondition, "kvd: cannot split: the tenant has reached its limit --shards of %d", most)
+	if limit := s.Tenant().Limits.GetShards(); limit != 0 && uint64(m.Len()+len(m.Seeding())) >= limit {
+		return nil, nil, status.Errorf(codes.FailedPrecondition, "kvd: cannot split: the tenant has reached its limit --shards of %d", limit)
 	}
 	return s.Operations.Split(ctx, key)
 }
 
-// seatPlacement is a tenant's placement node, which shows the full disks of its hosts as alarms of
-// its own: they are not written into a thousand logs.
+// seatPlacement is a tenant's placement node. It adds the disk alarms of the hosts to the tenant's
+// own, so that they need not be written to the log of every tenant.
 type seatPlacement struct {
 	*placement.Node
 	s *tenant
@@ -118,7 +120,8 @@ func (p seatPlacement) ClearAlarm(ctx context.Context, a *kvdpb.Alarm, anyCause 
 	if err := p.Node.ClearAlarm(ctx, a, anyCause); err != nil || !imposed || !anyCause {
 		return err
 	}
-	return status.Error(codes.FailedPrecondition, "kvd: cannot disarm the alarm: the disk of a host is nearly full; the alarm ends when the host has free space")
+	return status.Error(codes.FailedPrecondition,
+		"kvd: cannot disarm the alarm: the disk of a host is nearly full; the alarm ends when the host has free space")
 }
 
 // hostAlarms returns the disk alarms of the tenant's hosts as alarms of the tenant's members.
@@ -131,9 +134,10 @@ func (s *tenant) hostAlarms() (all []*kvdpb.Alarm) {
 	return all
 }
 
-var errFixedMembers = status.Error(codes.FailedPrecondition, "kvd: cannot change the members of a tenant, whose members follow its hosts: change the members of the host cluster")
+var errFixedMembers = status.Error(codes.FailedPrecondition,
+	"kvd: cannot change the members of a tenant, whose members follow its hosts: change the members of the host cluster")
 
-// fixedMembers is api.Membership for who cannot change them.
+// fixedMembers is an api.Membership that rejects all changes.
 type fixedMembers struct{}
 
 func (fixedMembers) AddMember(context.Context, []string, bool) (*kvdpb.Member, []*kvdpb.Member, error) {
@@ -152,11 +156,11 @@ func (fixedMembers) PromoteMember(context.Context, uint64) ([]*kvdpb.Member, err
 	return nil, errFixedMembers
 }
 
-// seatOperations leaves to root of the first cluster what takes a replica away, or changes how
-// much the tenant takes of its hosts.
-type seatOperations struct{ api.Operations }
+// seatOperations reserves for administrators of the host cluster the operations that remove a
+// replica or change the tenant's use of its hosts.
+type seatOperations struct{ shards.Operations }
 
-func forAdministrators(ctx context.Context, what string) error {
+func requireAdministrator(ctx context.Context, what string) error {
 	if remote.IsAdministrator(ctx) {
 		return nil
 	}
@@ -164,14 +168,14 @@ func forAdministrators(ctx context.Context, what string) error {
 }
 
 func (o seatOperations) Move(ctx context.Context, shard, from, to uint64, wait bool) (uint64, error) {
-	if err := forAdministrators(ctx, "move a replica"); err != nil {
+	if err := requireAdministrator(ctx, "move a replica"); err != nil {
 		return 0, err
 	}
 	return o.Operations.Move(ctx, shard, from, to, wait)
 }
 
 func (o seatOperations) Rebuild(ctx context.Context, shard, member uint64, wait bool) (rebuilt, replica uint64, err error) {
-	if err := forAdministrators(ctx, "rebuild a replica"); err != nil {
+	if err := requireAdministrator(ctx, "rebuild a replica"); err != nil {
 		return 0, 0, err
 	}
 	return o.Operations.Rebuild(ctx, shard, member, wait)
@@ -182,7 +186,7 @@ func (o seatOperations) Settings(ctx context.Context) ([]clusterstate.Setting, e
 	all, err := o.Operations.Settings(ctx)
 	for i, one := range all {
 		if one.Name == "backup-target" && one.Value != "" && !remote.IsAdministrator(ctx) {
-			all[i].Value = hidden
+			all[i].Value = health.Hidden
 		}
 	}
 	return all, err
@@ -191,10 +195,11 @@ func (o seatOperations) Settings(ctx context.Context) ([]clusterstate.Setting, e
 func (o seatOperations) ChangeSetting(ctx context.Context, name, value string, reset bool) (clusterstate.Setting, error) {
 	switch name {
 	case "replicas", "repair":
-		return clusterstate.Setting{}, status.Errorf(codes.FailedPrecondition, "kvd: %s cannot be set in a tenant: every member of a tenant holds a replica of every shard", name)
+		return clusterstate.Setting{}, status.Errorf(codes.FailedPrecondition,
+			"kvd: %s cannot be set in a tenant: every member of a tenant holds a replica of every shard", name)
 	case "history-seconds": // history counts for the quota
 	default:
-		if err := forAdministrators(ctx, "change this setting"); err != nil {
+		if err := requireAdministrator(ctx, "change this setting"); err != nil {
 			return clusterstate.Setting{}, err
 		}
 	}

@@ -1,4 +1,4 @@
-package serving
+package health
 
 import (
 	"context"
@@ -24,7 +24,7 @@ func TestLookAwaitsOwners(t *testing.T) {
 	}{
 		"served":           {up, 0, 0, shard.PhaseServing},
 		"handed over":      {up, 25 * time.Millisecond, 30 * time.Millisecond, shard.PhaseServing},
-		"without an owner": {up, time.Hour, handOverIn, shard.PhaseFollowing},
+		"without an owner": {up, time.Hour, handoverTimeout, shard.PhaseFollowing},
 		"a member is down": {down, 25 * time.Millisecond, 0, shard.PhaseFollowing},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -41,7 +41,7 @@ func TestLookAwaitsOwners(t *testing.T) {
 					}
 				}
 				infos := []router.ShardInfo{describe(2), describe(3)}
-				ctx, cancel := context.WithTimeout(t.Context(), handOverIn)
+				ctx, cancel := context.WithTimeout(t.Context(), handoverTimeout)
 				defer cancel()
 				awaitOwners(ctx, infos, func(member uint64) bool { return member == up }, func(these []*kvdpb.Descriptor) []router.ShardInfo {
 					require.Len(t, these, 1, "who serves is not asked again")

@@ -1,4 +1,4 @@
-package standby
+package standbyadmin
 
 import (
 	"github.com/kvd-io/kvd/internal/feature"

@@ -1,4 +1,4 @@
-package serving
+package backups
 
 import (
 	"cmp"
@@ -27,49 +27,49 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// openArchiver makes what writes the continuous backup.
-func (c *Server) openArchiver() {
+func (b *Backups) openArchiver() {
 	var included *archiver.Included
-	if s := c.tenant; s != nil {
-		included = &archiver.Included{Settings: s.includedSettings, Note: s.noteIncluded, Claim: s.claimIncluded}
+	if b.c.Tenant != nil {
+		included = &archiver.Included{Settings: b.includedSettings, Note: b.noteIncluded, Claim: b.claimIncluded}
 	}
-	c.archiver = archiver.New(archiver.Config{
-		Member: c.Identity.Member, View: c.Placement.View, Changed: c.Placement.Changed, Sequencer: c.Placement.SequencerMember, Alive: c.Alive,
-		Conn: c.Conn,
+	b.Archiver = archiver.New(archiver.Config{
+		Member: b.c.Identity.Member, View: b.c.Placement.View, Changed: b.c.Placement.Changed,
+		Sequencer: b.c.Placement.SequencerMember, Alive: b.c.Alive, Conn: b.c.Conn,
 		Current: func(ctx context.Context) (int64, error) {
-			g, err := c.Placement.Current(ctx)
+			g, err := b.c.Placement.Current(ctx)
 			return g.First, err
 		},
-		Oldest: c.oldestKept, Note: c.Placement.NoteBackup, Claim: c.claimBackup,
-		Watch: archiver.FromHub(c.Hub, c.oldestKept), Save: c.saveBase, Hash: c.stateHash, Moments: c.momentsOf, Newest: c.newestMoment,
+		Oldest: b.oldestKept, Note: b.c.Placement.NoteBackup, Claim: b.claimBackup,
+		Watch: archiver.FromHub(b.c.Hub, b.oldestKept), Save: b.saveBase, Hash: b.stateHash,
+		Moments: b.momentsOf, Newest: b.newestMoment,
 		Leases: func(ctx context.Context) ([]lease.Info, error) {
-			all, _, err := c.Leases.List(ctx)
+			all, _, err := b.c.Leases.List(ctx)
 			return all, err
 		},
-		Configuration: c.backupConfiguration(), Included: included, Open: c.openArchive, Logger: c.Log.Named("archiver"),
+		Configuration: b.backupConfiguration(), Included: included, Open: b.openArchive, Logger: b.c.Log.Named("archiver"),
 	})
-	c.BeforeForget(c.archiveHistory)
-	c.OnLeasesChanged(c.archiver.LeasesChanged)
-	c.archiver.Register(c.Mesh.Registrar())
+	b.c.BeforeForget(b.archiveHistory)
+	b.c.OnLeasesChanged(b.Archiver.LeasesChanged)
+	b.Archiver.Register(b.c.Mesh.Registrar())
 }
 
 // claimBackup implements archiver.Config.Claim.
-func (c *Server) claimBackup(ctx context.Context, id uint64, lines uint32) (*kvdpb.NoteBackup, error) {
-	if c.Placement.View().Level() < version.Level5 {
+func (b *Backups) claimBackup(ctx context.Context, id uint64, lines uint32) (*kvdpb.NoteBackup, error) {
+	if b.c.Placement.View().Level() < version.Level5 {
 		return nil, nil
 	}
-	res, err := c.Placement.Update(ctx, clusterstate.Command(&kvdpb.NoteBackup{Id: id, Lines: lines}))
+	res, err := b.c.Placement.Update(ctx, clusterstate.Command(&kvdpb.NoteBackup{Id: id, Lines: lines}))
 	return cmp.Or(res.GetBackup(), &kvdpb.NoteBackup{}), err
 }
 
 // archiveHistory has the continuous backup store the history below a revision before a physical
 // compaction discards it, because the backup would otherwise have a gap.
-func (c *Server) archiveHistory(ctx context.Context, revision int64) error {
-	v := c.Placement.View()
+func (b *Backups) archiveHistory(ctx context.Context, revision int64) error {
+	v := b.c.Placement.View()
 	if stored, held := v.BackupStored(); held && stored < revision && v.HistoryFloor() < revision {
-		wait, cancel := context.WithTimeout(ctx, c.Config.RequestTimeout())
+		wait, cancel := context.WithTimeout(ctx, b.c.Config.RequestTimeout())
 		defer cancel()
-		if err := c.archiver.AwaitStored(wait, revision); err != nil {
+		if err := b.Archiver.AwaitStored(wait, revision); err != nil {
 			return status.Errorf(codes.FailedPrecondition, "kvd: revision %d is compacted, but its history was not discarded: %v "+
 				"and would have a gap. Repeat the command when `kvctl backup status` shows no problem, or stop the backup first", revision, err)
 		}
@@ -77,9 +77,9 @@ func (c *Server) archiveHistory(ctx context.Context, revision int64) error {
 	return nil
 }
 
-// momentsOf are those that the cluster has noted of some revisions.
-func (c *Server) momentsOf(first, last int64) (some []archive.Moment) {
-	for at := range c.Placement.View().Times().All() {
+// momentsOf returns the recorded times of a range of revisions.
+func (b *Backups) momentsOf(first, last int64) (some []archive.Moment) {
+	for at := range b.c.Placement.View().Times().All() {
 		if at.Revision >= first && at.Revision <= last {
 			some = append(some, momentOf(at))
 		}
@@ -87,8 +87,8 @@ func (c *Server) momentsOf(first, last int64) (some []archive.Moment) {
 	return some
 }
 
-func (c *Server) newestMoment() archive.Moment {
-	newest, _ := c.Placement.View().Times().Newest()
+func (b *Backups) newestMoment() archive.Moment {
+	newest, _ := b.c.Placement.View().Times().Newest()
 	return momentOf(newest)
 }
 
@@ -96,8 +96,8 @@ func momentOf(m clusterstate.Moment) archive.Moment {
 	return archive.Moment{Revision: m.Revision, Time: time.UnixMilli(m.UnixMillis)}
 }
 
-func (c *Server) saveBase(ctx context.Context) (*archiver.Snapshot, error) {
-	f, err := c.backup.Save(ctx)
+func (b *Backups) saveBase(ctx context.Context) (*archiver.Snapshot, error) {
+	f, err := b.Saver.Save(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -107,20 +107,20 @@ func (c *Server) saveBase(ctx context.Context) (*archiver.Snapshot, error) {
 	}, nil
 }
 
-// stateHash is the plain sum, without the number that stands for an empty store.
-func (c *Server) stateHash(ctx context.Context, revision int64) (uint32, error) {
-	h, err := c.Router.HashKV(ctx, revision)
+// stateHash returns the hash of the keys at a revision, which is 0 for an empty store.
+func (b *Backups) stateHash(ctx context.Context, revision int64) (uint32, error) {
+	h, err := b.c.Router.HashKV(ctx, revision)
 	if h.Sum == router.EmptySum {
 		return 0, err
 	}
 	return h.Sum, err
 }
 
-// openArchive opens the storage of the backup. A copy on the disk that it shall replace is none,
-// and what lies in the data directory is the member's own.
-func (c *Server) openArchive(ctx context.Context, t target.Target) (store.Store, error) {
+// openArchive opens the backup target. It rejects a target inside the data directory, which would
+// be lost together with the data.
+func (b *Backups) openArchive(ctx context.Context, t target.Target) (store.Store, error) {
 	if t.Directory != "" {
-		data, err := filepath.Abs(c.Config.DataDir)
+		data, err := filepath.Abs(b.c.Config.DataDir)
 		if err != nil {
 			return nil, err
 		}
@@ -142,5 +142,5 @@ func (c *Server) openArchive(ctx context.Context, t target.Target) (store.Store,
 	return store.Open(ctx, t)
 }
 
-// oldestKept is the first revision whose changes replicas still have.
-func (c *Server) oldestKept() int64 { return c.Placement.View().HistoryFloor() }
+// oldestKept returns the first revision whose changes the replicas still have.
+func (b *Backups) oldestKept() int64 { return b.c.Placement.View().HistoryFloor() }

@@ -1,4 +1,4 @@
-package serving
+package health
 
 import (
 	"testing"

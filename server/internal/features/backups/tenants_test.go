@@ -1,4 +1,4 @@
-package serving
+package backups
 
 import (
 	"testing"

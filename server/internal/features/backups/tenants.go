@@ -1,4 +1,4 @@
-package serving
+package backups
 
 import (
 	"context"
@@ -23,16 +23,17 @@ import (
 // tenant has itself.
 
 // backupConfiguration implements archiver.Config.Configuration.
-func (c *Server) backupConfiguration() func() *kvdpb.ArchiveConfig {
+func (b *Backups) backupConfiguration() func() *kvdpb.ArchiveConfig {
 	var mu sync.Mutex
 	var seen *clusterstate.View
 	var config *kvdpb.ArchiveConfig
 	return func() *kvdpb.ArchiveConfig {
 		mu.Lock()
 		defer mu.Unlock()
-		v := c.Placement.View()
-		if seen == nil || v.SettingsVersion != seen.SettingsVersion || !clusterstate.SameLimits(v, seen) || !slices.Equal(v.Tenants(), seen.Tenants()) {
-			if next := c.configurationOf(v); !proto.Equal(next, config) {
+		v := b.c.Placement.View()
+		if seen == nil || v.SettingsVersion != seen.SettingsVersion || !clusterstate.SameLimits(v, seen) ||
+			!slices.Equal(v.Tenants(), seen.Tenants()) {
+			if next := b.configurationOf(v); !proto.Equal(next, config) {
 				config = next
 			}
 		}
@@ -41,7 +42,7 @@ func (c *Server) backupConfiguration() func() *kvdpb.ArchiveConfig {
 	}
 }
 
-func (c *Server) configurationOf(v *clusterstate.View) *kvdpb.ArchiveConfig {
+func (b *Backups) configurationOf(v *clusterstate.View) *kvdpb.ArchiveConfig {
 	config := &kvdpb.ArchiveConfig{Settings: map[string]string{}, Limits: v.Limits()}
 	for _, s := range clusterstate.Settings(v.Settings) {
 		if s.Set {
@@ -52,7 +53,7 @@ func (c *Server) configurationOf(v *clusterstate.View) *kvdpb.ArchiveConfig {
 		if t.State == kvdpb.Tenant_SERVING {
 			config.Tenants = append(config.Tenants, &kvdpb.ArchiveTenant{
 				Name: t.Name, ClusterId: t.ClusterId, ClientCa: t.ClientCa, Limits: t.Limits,
-				Port: uint32(c.Config.Tenants.Port(t.Port)), PortPosition: t.Port,
+				Port: uint32(b.c.Config.Tenants.Port(t.Port)), PortPosition: t.Port,
 			})
 		}
 	}
@@ -60,8 +61,8 @@ func (c *Server) configurationOf(v *clusterstate.View) *kvdpb.ArchiveConfig {
 }
 
 // includedSettings implements archiver.Included.Settings.
-func (s *tenant) includedSettings() *kvdpb.ClusterSettings {
-	return tenantBackupSettings(s.HostCluster.View().Settings, s.Tenant())
+func (b *Backups) includedSettings() *kvdpb.ClusterSettings {
+	return tenantBackupSettings(b.c.HostCluster.View().Settings, b.c.Tenant())
 }
 
 // tenantBackupSettings returns the settings of a tenant's part of its host cluster's backup. The
@@ -77,40 +78,40 @@ func tenantBackupSettings(host *kvdpb.ClusterSettings, t *kvdpb.Tenant) *kvdpb.C
 	return settings
 }
 
-// hasBackup reports whether the tenant has its own backup or is part of its host cluster's.
-func (s *tenant) hasBackup() bool {
-	return s.Placement.View().Settings.GetBackupTarget() != "" || s.includedSettings().GetBackupTarget() != ""
+// Enabled reports whether the tenant has its own backup or is part of its host cluster's.
+func (b *Backups) Enabled() bool {
+	return b.c.Placement.View().Settings.GetBackupTarget() != "" || b.includedSettings().GetBackupTarget() != ""
 }
 
 // updateIncluded notes the progress of the tenant's part of its host cluster's backup.
-func (s *tenant) updateIncluded(ctx context.Context, progress *kvdpb.NoteBackup) (*kvdpb.NoteBackup, error) {
-	if level := s.Placement.View().Level(); level < version.Level5 {
+func (b *Backups) updateIncluded(ctx context.Context, progress *kvdpb.NoteBackup) (*kvdpb.NoteBackup, error) {
+	if level := b.c.Placement.View().Level(); level < version.Level5 {
 		return nil, fmt.Errorf("the tenant is still at level %d, and needs level %d", level, version.Level5)
 	}
-	res, err := s.Placement.Update(ctx, clusterstate.Command(&kvdpb.NoteBackup{Included: progress}))
+	res, err := b.c.Placement.Update(ctx, clusterstate.Command(&kvdpb.NoteBackup{Included: progress}))
 	return res.GetBackup().GetIncluded(), err
 }
 
 // noteIncluded implements archiver.Included.Note.
-func (s *tenant) noteIncluded(ctx context.Context, stored, storing int64) (int64, error) {
-	noted, err := s.updateIncluded(ctx, &kvdpb.NoteBackup{Stored: stored, Storing: storing})
+func (b *Backups) noteIncluded(ctx context.Context, stored, storing int64) (int64, error) {
+	noted, err := b.updateIncluded(ctx, &kvdpb.NoteBackup{Stored: stored, Storing: storing})
 	return noted.GetStoring(), err
 }
 
 // claimIncluded implements archiver.Included.Claim. The id is always that of the host cluster.
-func (s *tenant) claimIncluded(ctx context.Context, _ uint64, lines uint32) (*kvdpb.NoteBackup, error) {
-	id := s.HostCluster.View().BackupID()
+func (b *Backups) claimIncluded(ctx context.Context, _ uint64, lines uint32) (*kvdpb.NoteBackup, error) {
+	id := b.c.HostCluster.View().BackupID()
 	if id == 0 {
 		return nil, errors.New("the host cluster's backup has not started yet")
 	}
-	noted, err := s.updateIncluded(ctx, &kvdpb.NoteBackup{Lines: lines})
+	noted, err := b.updateIncluded(ctx, &kvdpb.NoteBackup{Lines: lines})
 	return &kvdpb.NoteBackup{Id: id, Lines: noted.GetLines(), Storing: noted.GetStoring()}, err
 }
 
-// reportBackup tells the host cluster whether this member writes a backup of the tenant, and what
+// Report tells the host cluster whether this member writes a backup of the tenant, and what
 // is wrong with it.
-func (s *tenant) reportBackup(report *kvdpb.SeatReport, brief bool) {
-	first := s.archiver.Describe()
+func (b *Backups) Report(report *kvdpb.SeatReport, brief bool) {
+	first := b.Archiver.Describe()
 	if !brief {
 		report.Backup = first
 	}

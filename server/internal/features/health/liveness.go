@@ -1,4 +1,4 @@
-package serving
+package health
 
 import (
 	"context"
@@ -14,19 +14,18 @@ import (
 	"github.com/kvd-io/kvd/shard/manager"
 )
 
-// Whoever asks whether a member is alive ends it if it is not. So that looks at this process alone,
-// at what a new start could mend: whether it still reads its disk, writes its log, and applies what
-// it should. Lost majorities, other members and a full disk are no reason.
+// A member that fails a liveness check is restarted. The checks therefore cover only what a restart
+// could fix: whether this process still reads its disk, writes its log and applies entries. Lost
+// quorum, other members and a full disk do not count.
 
 const (
-	// standstill is for how long one piece of work must have stood still.
-	standstill = time.Minute
-	// readPatience is how long a question waits for a read. One that takes longer is slow, not
-	// stuck.
-	readPatience = 500 * time.Millisecond
+	// stuckAfter is how long an operation must make no progress to count as stuck.
+	stuckAfter = time.Minute
+	// readTimeout is how long a check waits for a read. A read that takes longer is only slow.
+	readTimeout = 500 * time.Millisecond
 )
 
-// liveness answers such questions.
+// liveness implements the checks of /livez.
 type liveness struct {
 	replicas *manager.Manager
 	raft     *multiraft.Host
@@ -35,8 +34,8 @@ type liveness struct {
 	reading localRead
 }
 
-// localRead is a read of a store here. There is one at a time, so that a disk that hangs does not
-// gather goroutines.
+// localRead is a read of a local store. Only one runs at a time, so that a hanging disk does not
+// accumulate goroutines.
 type localRead struct {
 	sync.Mutex
 	// done is closed when the read has ended; nil while there is none.
@@ -45,14 +44,14 @@ type localRead struct {
 	err   error
 }
 
-// readsHere tells whether this member can read what it has stored.
-func (l *liveness) readsHere(ctx context.Context) error {
+// checkRead checks that this member can read its data.
+func (l *liveness) checkRead(ctx context.Context) error {
 	r := &l.reading
 	r.Lock()
 	if r.done == nil {
 		r.done, r.began = make(chan struct{}), time.Now()
 		go func(done chan struct{}) {
-			err := l.readHere()
+			err := l.readStore()
 			r.Lock()
 			defer r.Unlock()
 			r.done, r.err = nil, err
@@ -61,7 +60,7 @@ func (l *liveness) readsHere(ctx context.Context) error {
 	}
 	done, began := r.done, r.began
 	r.Unlock()
-	wait := time.NewTimer(readPatience)
+	wait := time.NewTimer(readTimeout)
 	defer wait.Stop()
 	select {
 	case <-done:
@@ -71,14 +70,14 @@ func (l *liveness) readsHere(ctx context.Context) error {
 	case <-wait.C:
 	case <-ctx.Done():
 	}
-	if long := time.Since(began); long > standstill {
+	if long := time.Since(began); long > stuckAfter {
 		return fmt.Errorf("a disk read has been blocked for %v", long.Round(time.Second))
 	}
 	return nil
 }
 
-// readHere looks into the store of one of the shards here. Damage is mended by other means.
-func (l *liveness) readHere() error {
+// readStore reads from one local replica. It ignores corruption, which a restart would not fix.
+func (l *liveness) readStore() error {
 	var store *mvcc.Store
 	l.replicas.Each(func(r *shard.Replica) bool {
 		if r.Broken() == nil && r.Store() != nil && r.Store().Damage() == nil {
@@ -92,7 +91,7 @@ func (l *liveness) readHere() error {
 	sn := store.NewSnapshot()
 	defer sn.Close()
 	if sn.Err() != nil {
-		return nil // it is just being closed
+		return nil // the store is being closed
 	}
 	if _, err := sn.GetLocal([]byte("liveness")); !errors.Is(err, mvcc.ErrCorrupt) {
 		return err
@@ -100,12 +99,12 @@ func (l *liveness) readHere() error {
 	return nil
 }
 
-// progresses tells whether what this process works at gets on.
-func (l *liveness) progresses(context.Context) error {
+// checkProgress checks that Raft's workers are not stuck.
+func (l *liveness) checkProgress(context.Context) error {
 	if l.disks.Waiting() {
-		return nil // a new start would make no room on the disk
+		return nil // a restart would not free disk space
 	}
-	if what, long := l.raft.Stands(); long > standstill {
+	if what, long := l.raft.Stands(); long > stuckAfter {
 		return fmt.Errorf("%s has made no progress for %v", what, long.Round(time.Second))
 	}
 	return nil

@@ -1,4 +1,4 @@
-package serving
+package health
 
 import (
 	"context"
@@ -47,10 +47,10 @@ func shardSteps(v *clusterstate.View) (all []pendingStep) {
 }
 
 // watchOperations samples the pending operations after each change of the cluster state.
-func (c *Server) watchOperations(ctx context.Context) {
+func (h *Health) watchOperations(ctx context.Context) {
 	for ctx.Err() == nil {
-		changed := c.Placement.Changed()
-		c.pending.Observe(time.Now(), pendingSteps(c.Placement.View()))
+		changed := h.c.Placement.Changed()
+		h.pending.Observe(time.Now(), pendingSteps(h.c.Placement.View()))
 		select {
 		case <-ctx.Done():
 		case <-changed:
@@ -59,10 +59,13 @@ func (c *Server) watchOperations(ctx context.Context) {
 	}
 }
 
+// SampleOperations samples the pending operations of a tenant, which has no loop for that.
+func (h *Health) SampleOperations(v *clusterstate.View) { h.pending.Observe(time.Now(), shardSteps(v)) }
+
 // copyingShards lists the groups whose incoming snapshot has advanced recently.
-func (c *Server) copyingShards() (all []uint64) {
-	for _, shard := range append(slices.Sorted(maps.Keys(c.Placement.Map().All())), placement.Shard) {
-		if time.Since(c.Host.Raft.SnapshotAdvancedAt(c.Groups.ID(shard))) < lasting.StalledAfter {
+func (h *Health) copyingShards() (all []uint64) {
+	for _, shard := range append(slices.Sorted(maps.Keys(h.c.Placement.Map().All())), placement.Shard) {
+		if time.Since(h.c.Host.Raft.SnapshotAdvancedAt(h.c.Groups.ID(shard))) < lasting.StalledAfter {
 			all = append(all, shard)
 		}
 	}
@@ -70,24 +73,24 @@ func (c *Server) copyingShards() (all []uint64) {
 }
 
 // Copying implements tenants.Seat.
-func (c *Server) Copying() bool { return len(c.copyingShards()) > 0 }
+func (h *Health) Copying() bool { return len(h.copyingShards()) > 0 }
 
 // stalledOperations reports the steps that have made no progress for some minutes. status has the
 // members' reports, and tenantCopies holds the hosts of the tenants that are being copied.
-func (c *Server) stalledOperations(
+func (h *Health) stalledOperations(
 	steps func(*clusterstate.View) []pendingStep, status *kvdpb.StatusResponse, tenantCopies map[uint64]bool,
 ) (problems []*kvdpb.Problem) {
-	v, now := c.Placement.View(), time.Now()
+	v, now := h.c.Placement.View(), time.Now()
 	var copying []uint64
 	for _, m := range status.Members {
 		copying = append(copying, m.Report.GetCopyingShards()...)
 	}
 	for _, step := range steps(v) {
-		age := c.pending.Age(now, step)
+		age := h.pending.Age(now, step)
 		if age < lasting.StalledAfter || tenantCopies[step.member] || step.waitsFor(v.Map.All(), copying) || len(problems) == maxStalled {
 			continue
 		}
-		problems = append(problems, step.problem(v, suggest.Cluster(status.Tenant), age, c.Alive))
+		problems = append(problems, step.problem(v, suggest.Cluster(status.Tenant), age, h.c.Alive))
 	}
 	return problems
 }

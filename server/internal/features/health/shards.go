@@ -1,12 +1,10 @@
-package serving
+package health
 
 import (
 	"context"
 	"fmt"
 	"slices"
 	"time"
-
-	"golang.org/x/sync/singleflight"
 
 	"github.com/kvd-io/kvd/internal/pause"
 	"github.com/kvd-io/kvd/router"
@@ -16,29 +14,24 @@ import (
 // healthRetry is the pause before a health check looks again at shards without an owner.
 const healthRetry = 100 * time.Millisecond
 
-// shardHealth checks that every shard has a serving owner that this member can reach. A check costs
+// CheckShards checks that every shard has a serving owner that this member can reach. A check costs
 // one message per member regardless of the number of shards, and concurrent checks share it.
-type shardHealth struct {
-	c      *Server
-	flight singleflight.Group
-}
-
-func (h *shardHealth) check(ctx context.Context) error {
+func (h *Health) CheckShards(ctx context.Context) error {
 	select {
-	case result := <-h.flight.DoChan("", func() (any, error) { return nil, h.await() }):
+	case result := <-h.shardCheck.DoChan("", func() (any, error) { return nil, h.awaitShards() }):
 		return result.Err
 	case <-ctx.Done():
 		return ctx.Err()
 	}
 }
 
-// await waits for as long as a failover takes, as a read of the shard would.
-func (h *shardHealth) await() error {
+// awaitShards waits for as long as a failover takes, as a read of the shard would.
+func (h *Health) awaitShards() error {
 	ctx, cancel := context.WithTimeout(context.Background(), 3*h.c.Config.ElectionTimeout+time.Second)
 	defer cancel()
 	var verdict error
 	for {
-		infos, _, err := h.c.settledShards(ctx)
+		infos, _, err := h.settledShards(ctx)
 		if verdict != nil && ctx.Err() != nil {
 			return verdict // the last survey was cut short
 		}

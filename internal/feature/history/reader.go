@@ -1,8 +1,7 @@
-package serving
+package history
 
 import (
 	"context"
-	"fmt"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -14,17 +13,16 @@ import (
 	"github.com/kvd-io/kvd/router"
 )
 
-// past is what this member tells of history: the router reads it, and the placement group knows its
-// times.
-type past struct {
+// Reader implements Store. The router reads the keys, and the cluster state has their times.
+type Reader struct {
 	*router.Router
-	view func() *clusterstate.View
+	View func() *clusterstate.View
 }
 
-// moment adds to a revision when it came into being. One that is newer than all that was noted is
-// of this very second.
-func (p past) moment(revision int64) *kvdpb.HistoryMoment {
-	times := p.view().Times()
+// moment returns a revision with its time. A revision that is newer than all recorded times was
+// created within the last second.
+func (p Reader) moment(revision int64) *kvdpb.HistoryMoment {
+	times := p.View().Times()
 	if m, ok := times.Of(revision); ok {
 		return &kvdpb.HistoryMoment{Revision: revision, UnixMillis: m.UnixMillis}
 	}
@@ -34,14 +32,14 @@ func (p past) moment(revision int64) *kvdpb.HistoryMoment {
 	return &kvdpb.HistoryMoment{Revision: revision}
 }
 
-// Reach implements api.Past.
-func (p past) Reach(ctx context.Context) (*kvdpb.HistoryReachResponse, error) {
+// Reach implements Store.
+func (p Reader) Reach(ctx context.Context) (*kvdpb.HistoryReachResponse, error) {
 	oldest, g, err := p.Oldest(ctx)
 	if err != nil {
 		return nil, err
 	}
 	resp := &kvdpb.HistoryReachResponse{Oldest: p.moment(oldest), Newest: p.moment(g.First), CompactRevision: g.Stamp.CompactRevision}
-	for m := range p.view().Times().All() {
+	for m := range p.View().Times().All() {
 		if m.Revision >= oldest {
 			resp.Timed = &kvdpb.HistoryMoment{Revision: m.Revision, UnixMillis: m.UnixMillis}
 			break
@@ -50,8 +48,8 @@ func (p past) Reach(ctx context.Context) (*kvdpb.HistoryReachResponse, error) {
 	return resp, nil
 }
 
-// Versions implements api.Past.
-func (p past) Versions(ctx context.Context, req *kvdpb.HistoryVersionsRequest) (*kvdpb.HistoryVersionsResponse, error) {
+// Versions implements Store.
+func (p Reader) Versions(ctx context.Context, req *kvdpb.HistoryVersionsRequest) (*kvdpb.HistoryVersionsResponse, error) {
 	resp, err := p.Router.Versions(ctx, req)
 	if err != nil {
 		return nil, err
@@ -62,8 +60,8 @@ func (p past) Versions(ctx context.Context, req *kvdpb.HistoryVersionsRequest) (
 	return resp, nil
 }
 
-// Resolve implements api.Past.
-func (p past) Resolve(ctx context.Context, req *kvdpb.HistoryResolveRequest) (*kvdpb.HistoryResolveResponse, error) {
+// Resolve implements Store.
+func (p Reader) Resolve(ctx context.Context, req *kvdpb.HistoryResolveRequest) (*kvdpb.HistoryResolveResponse, error) {
 	oldest, g, err := p.Oldest(ctx)
 	if err != nil {
 		return nil, err
@@ -81,18 +79,18 @@ func (p past) Resolve(ctx context.Context, req *kvdpb.HistoryResolveRequest) (*k
 	return &kvdpb.HistoryResolveResponse{Moments: []*kvdpb.HistoryMoment{p.moment(revision)}}, nil
 }
 
-// skew is how much the clock of who asks may be ahead of this member's.
-const skew = 2 * time.Second
+// maxClockSkew is how far the client's clock may be ahead of this member's.
+const maxClockSkew = 2 * time.Second
 
-func (p past) resolveTime(at time.Time, oldest, newest int64) (*kvdpb.HistoryResolveResponse, error) {
+func (p Reader) resolveTime(at time.Time, oldest, newest int64) (*kvdpb.HistoryResolveResponse, error) {
 	switch ago := time.Since(at); {
-	case ago < -skew:
+	case ago < -maxClockSkew:
 		return nil, status.Error(codes.OutOfRange, "kvd: the requested time is in the future")
 	case ago <= 0:
 		return &kvdpb.HistoryResolveResponse{Moments: []*kvdpb.HistoryMoment{{Revision: newest, UnixMillis: at.UnixMilli()}}}, nil
 	}
 	resp := &kvdpb.HistoryResolveResponse{}
-	for _, m := range p.view().Times().At(at.UnixMilli()) {
+	for _, m := range p.View().Times().At(at.UnixMilli()) {
 		if m.Revision >= oldest {
 			resp.Moments = append(resp.Moments, &kvdpb.HistoryMoment{Revision: m.Revision, UnixMillis: m.UnixMillis})
 		}
@@ -100,11 +98,12 @@ func (p past) resolveTime(at time.Time, oldest, newest int64) (*kvdpb.HistoryRes
 	if len(resp.Moments) > 0 {
 		return resp, nil
 	}
-	for m := range p.view().Times().All() {
+	for m := range p.View().Times().All() {
 		if m.Revision >= oldest {
-			return nil, status.Errorf(codes.OutOfRange, "kvd: history reaches back to %s, revision %d", time.UnixMilli(m.UnixMillis).UTC().Format(time.RFC3339), m.Revision)
+			return nil, status.Errorf(codes.OutOfRange, "kvd: history reaches back to %s, revision %d",
+				time.UnixMilli(m.UnixMillis).UTC().Format(time.RFC3339), m.Revision)
 		}
 	}
-	return nil, status.Error(codes.OutOfRange, fmt.Sprintf(
-		"kvd: no revision timestamps have been recorded yet; the oldest readable revision is %d", oldest))
+	return nil, status.Errorf(codes.OutOfRange,
+		"kvd: no revision timestamps have been recorded yet; the oldest readable revision is %d", oldest)
 }

@@ -1,0 +1,67 @@
+package backups
+
+import (
+	"context"
+	"path/filepath"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
+
+	"github.com/kvd-io/kvd/api"
+	"github.com/kvd-io/kvd/backup"
+	"github.com/kvd-io/kvd/internal/feature"
+	"github.com/kvd-io/kvd/placement"
+	"github.com/kvd-io/kvd/server/archiver"
+	"github.com/kvd-io/kvd/server/internal/cluster"
+	"github.com/kvd-io/kvd/shard"
+	"github.com/kvd-io/kvd/version"
+)
+
+// Backups saves snapshots and writes the continuous backup.
+type Backups struct {
+	Saver    *backup.Saver
+	Archiver *archiver.Archiver
+	c        *cluster.Cluster
+}
+
+// Open must be called before the cluster starts. quorumLost reports whether a snapshot has to be
+// made from this member's replicas alone.
+func Open(c *cluster.Cluster, quorumLost func() bool) (*Backups, error) {
+	saver, err := backup.New(backup.Config{
+		Member: c.Identity.Member, Dir: filepath.Join(c.Dir, "backup"), Cluster: source{c.Placement, c}, Replicas: source{c.Placement, c},
+		Alarms: func() []*pb.AlarmMember { return api.AlarmMembers(c.Placement.StandingAlarms()) },
+		Alone:  quorumLost, ClusterVersion: version.Cluster(), Logger: c.Log.Named("backup"),
+	})
+	if err != nil {
+		return nil, err
+	}
+	saver.Register(c.Mesh.Registrar())
+	b := &Backups{Saver: saver, c: c}
+	b.openArchiver()
+	return b, nil
+}
+
+// Feature returns the background work of the continuous backup.
+func (b *Backups) Feature() feature.Feature {
+	return feature.Feature{Periodic: []feature.Loop{b.Archiver.Run}}
+}
+
+// source implements backup.Cluster and backup.Replicas.
+type source struct {
+	*placement.Node
+	c *cluster.Cluster
+}
+
+// Replica hides the replicas that have diverged, so that their data cannot get into a snapshot.
+func (s source) Replica(id uint64) (*shard.Replica, bool) {
+	if s.c.Fenced(id) {
+		return nil, false
+	}
+	return s.c.Manager.Replica(id)
+}
+
+func (s source) Resolve(ctx context.Context, rev int64, shards []uint64, answer func(shard.Resolved)) {
+	s.c.Router.Resolve(ctx, rev, shards, answer)
+}
+
+func (s source) Conn(member uint64) (grpc.ClientConnInterface, error) { return s.c.Conn(member) }

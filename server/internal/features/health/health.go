@@ -1,0 +1,116 @@
+package health
+
+import (
+	"context"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"golang.org/x/sync/singleflight"
+
+	"github.com/kvd-io/kvd/api/usage"
+	"github.com/kvd-io/kvd/internal/feature"
+	"github.com/kvd-io/kvd/internal/feature/status"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/server/condition"
+	"github.com/kvd-io/kvd/server/config"
+	"github.com/kvd-io/kvd/server/internal/cluster"
+	"github.com/kvd-io/kvd/server/internal/features/storage"
+	"github.com/kvd-io/kvd/server/internal/lasting"
+	"github.com/kvd-io/kvd/server/internal/tenants"
+	"github.com/kvd-io/kvd/server/safety"
+)
+
+// Sources are the other features that the status reports on.
+type Sources struct {
+	Storage *storage.Storage
+	Usage   *usage.Recorder
+	Backup  func() *kvdpb.ArchiverReport
+	// Tenants is set for the host cluster. HostAlarms is set for a tenant, and returns the alarms
+	// that its hosts impose.
+	Tenants    *tenants.Tenants
+	HostAlarms func() []*kvdpb.Alarm
+}
+
+// Health judges one cluster from the view of this member.
+type Health struct {
+	Safety    *safety.Safety
+	c         *cluster.Cluster
+	sources   Sources
+	condition *condition.Condition
+	// pending records how long each operation has been at its current step.
+	pending lasting.Set[pendingStep]
+	// shardCheck lets concurrent health checks share one survey of the shards.
+	shardCheck singleflight.Group
+}
+
+// Open must be called before the cluster starts.
+func Open(c *cluster.Cluster, s Sources) *Health {
+	h := &Health{c: c, sources: s}
+	h.openSafety()
+	h.condition = condition.New(condition.Config{
+		Member: c.Identity.Member, Placement: c.Placement, Alive: c.Alive, Conn: c.Conn, Peers: c.Mesh.Peers, Tenant: h.tenantName,
+		Space: s.Storage.Guard, Dirs: c.Host.Disks.Dirs, Size: s.Storage.LiveBytes, HistoryShare: s.Storage.HistoryShare,
+		Shards: h.settledShards, Safety: h.Safety.LookAt, Ready: h.Safety.Ready, Copying: h.copyingShards,
+		Certificates: h.Certificates, Damaged: c.Manager.Damaged, Decisions: c.Operations.Decisions,
+		Busiest: s.Usage.Busiest, Work: s.Usage.Work, Archiver: s.Backup,
+		Election: c.Config.ElectionTimeout, Logger: c.Log.Named("condition"),
+	})
+	h.condition.Register(c.Mesh.Registrar())
+	return h
+}
+
+// Feature returns the methods, the checks and the background work.
+func (h *Health) Feature() feature.Feature {
+	live := &liveness{replicas: h.c.Manager, raft: h.c.Host.Raft, disks: h.c.Host.Disks}
+	if h.c.Tenant != nil {
+		// A tenant does not learn about the host process, and its seat checks readiness.
+		f := status.New(status.Sources{Status: h.tenantStatus, Versions: h.c.Placement.Levels, Ready: h.Safety.Ready})
+		f.Liveness = map[string]feature.Check{"serializable_read": live.checkRead, "progress": func(context.Context) error { return nil }}
+		return f
+	}
+	f := status.New(status.Sources{Status: h.hostStatus, Versions: h.c.Placement.Levels, Ready: h.Safety.Ready, SafeToStop: h.Safety.SafeToStop})
+	f.Liveness = map[string]feature.Check{"serializable_read": live.checkRead, "progress": live.checkProgress}
+	f.Periodic = []feature.Loop{h.Safety.Watch, h.watchOperations, func(ctx context.Context) {
+		h.Safety.BecomeReady(ctx)
+		h.Safety.RecheckWhenPromoted(ctx)
+	}}
+	return f
+}
+
+// tenantName returns the current name of a tenant; empty for the host cluster.
+func (h *Health) tenantName() string {
+	if h.c.Tenant == nil {
+		return ""
+	}
+	return h.c.Tenant().Name
+}
+
+// Certificates returns the remaining validity of the certificates on the ports that use TLS.
+func (h *Health) Certificates() []*kvdpb.CertificateLife {
+	if h.c.Tenant != nil { // a tenant has no ports
+		return condition.Certificates(nil, time.Now())
+	}
+	generated := filepath.Join(h.c.Config.DataDir, "fixtures") + string(filepath.Separator)
+	named := func(setting, auto, path string) condition.CertificateFile {
+		if strings.HasPrefix(path, generated) {
+			setting = auto
+		}
+		return condition.CertificateFile{Setting: setting, Path: path}
+	}
+	var files []condition.CertificateFile
+	if config.Secure(slices.Concat(h.c.Config.ListenClientURLs, h.c.Config.ListenClientHTTPURLs, h.c.Config.ListenMetricsURLs)) {
+		port := &h.c.Config.ClientTLS
+		files = append(files, named("cert-file", "auto-tls", port.CertFile),
+			condition.CertificateFile{Setting: "client-cert-file", Path: port.ClientCertFile},
+			condition.CertificateFile{Setting: "trusted-ca-file", Path: port.TrustedCAFile, Authorities: true})
+	}
+	if config.Secure(h.c.Config.ListenPeerURLs) {
+		port := &h.c.Config.PeerTLS
+		files = append(files, named("peer-cert-file", "peer-auto-tls", port.CertFile),
+			condition.CertificateFile{Setting: "peer-client-cert-file", Path: port.ClientCertFile},
+			condition.CertificateFile{Setting: "peer-trusted-ca-file", Path: port.TrustedCAFile, Authorities: true})
+	}
+	return condition.Certificates(files, time.Now())
+}

@@ -1,0 +1,58 @@
+package health
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/router"
+	"github.com/kvd-io/kvd/shard"
+)
+
+const (
+	// handoverTimeout is how long a survey waits for shards that are between two owners.
+	handoverTimeout = 500 * time.Millisecond
+	// firstRetry is the first pause before those shards are queried again.
+	firstRetry = 10 * time.Millisecond
+)
+
+// settledShards describes all shards for health checks. A handover leaves a shard without an owner
+// for a moment. That is not a problem, and among thousands of shards it is common.
+func (h *Health) settledShards(ctx context.Context) ([]router.ShardInfo, uint64, error) {
+	waiting, cancel := context.WithTimeout(ctx, handoverTimeout)
+	defer cancel()
+	infos, version, err := h.c.Router.ShardsBriefly(ctx)
+	awaitOwners(waiting, infos, h.c.Alive, func(these []*kvdpb.Descriptor) []router.ShardInfo {
+		newer, _, _ := h.c.Router.ShardsAmong(waiting, func([]*kvdpb.Descriptor) []*kvdpb.Descriptor { return these })
+		return newer
+	})
+	return infos, version, err
+}
+
+// awaitOwners queries the shards again that have no owner although all their members are up, and
+// updates infos with the reports of the new owners, until ctx is canceled.
+func awaitOwners(
+	ctx context.Context, infos []router.ShardInfo, alive func(member uint64) bool, ask func([]*kvdpb.Descriptor) []router.ShardInfo,
+) {
+	served := func(info router.ShardInfo) bool { return shard.Phase(info.Status.GetPhase()).Serves() }
+	down := func(r *kvdpb.Replica) bool { return !alive(r.Member) }
+	for wait := firstRetry; ; wait *= 2 {
+		var at []int
+		var again []*kvdpb.Descriptor
+		for i, info := range infos {
+			if !served(info) && !slices.ContainsFunc(info.Descriptor.Replicas, down) {
+				at, again = append(at, i), append(again, info.Descriptor)
+			}
+		}
+		if len(again) == 0 || !pause.For(ctx, min(wait, handoverTimeout/5)) {
+			return
+		}
+		for i, info := range ask(again) {
+			if served(info) {
+				infos[at[i]].Status = info.Status
+			}
+		}
+	}
+}

@@ -1,0 +1,78 @@
+package health
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+
+	"github.com/kvd-io/kvd/internal/remote"
+	"github.com/kvd-io/kvd/internal/suggest"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/server/safety"
+)
+
+// Hidden replaces text that could reveal a path or a backup target of the hosts.
+const Hidden = "(visible to host administrators only)"
+
+// hostStatus returns the host cluster's status, followed by the problems of its tenants.
+func (h *Health) hostStatus(ctx context.Context, req *kvdpb.StatusRequest) (*kvdpb.StatusResponse, error) {
+	var ofTenants []*kvdpb.Problem
+	var copies map[uint64]bool
+	var asking sync.WaitGroup
+	asking.Go(func() { ofTenants, copies = h.sources.Tenants.Problems(ctx) })
+	resp, err := h.condition.Status(ctx, req)
+	asking.Wait()
+	if err != nil {
+		return nil, err
+	}
+	resp.Problems = slices.Concat(resp.Problems, h.stalledOperations(pendingSteps, resp, copies), ofTenants)
+	resp.Warnings = append(resp.Warnings, h.sources.Tenants.Warnings()...)
+	return resp, nil
+}
+
+// tenantStatus returns the tenant's status. It includes the conditions that the hosts impose, omits
+// facts about the host processes, and suggests only commands that apply to the tenant.
+func (h *Health) tenantStatus(ctx context.Context, req *kvdpb.StatusRequest) (*kvdpb.StatusResponse, error) {
+	resp, err := h.condition.Status(ctx, req)
+	if err != nil {
+		return nil, err
+	}
+	for _, a := range h.sources.HostAlarms() {
+		resp.Alarms = append(slices.Clip(resp.Alarms), a)
+		resp.Problems = slices.Insert(resp.Problems, 0, &kvdpb.Problem{
+			Kind: kvdpb.Problem_ALARM_NO_SPACE, MemberId: a.Member,
+			Advice: suggest.AskHostAdministrator + "; the alarm ends when the host has free disk space",
+			What: fmt.Sprintf("alarm NOSPACE of %s: writes are rejected because the host's disk is nearly full",
+				safety.Name(h.c.Placement.View(), a.Member)),
+		})
+	}
+	resp.Problems = append(resp.Problems, h.stalledOperations(shardSteps, resp, nil)...)
+	for _, m := range resp.Members {
+		if w := m.Report.GetWork(); w != nil {
+			w.CpuMicros, w.Cpus, w.MemoryBytes = 0, 0, 0
+		}
+	}
+	if !remote.IsAdministrator(ctx) {
+		hideHostDetails(resp)
+	}
+	return resp, nil
+}
+
+// hideHostDetails removes the backup target, and backup errors, which usually quote the target.
+func hideHostDetails(resp *kvdpb.StatusResponse) {
+	for _, m := range resp.Members {
+		for r := m.Report.GetArchiver(); r != nil; r = r.AlsoIncluded {
+			for _, text := range []*string{&r.Target, &r.Error, &r.Problem} {
+				if *text != "" {
+					*text = Hidden
+				}
+			}
+		}
+	}
+	for _, p := range resp.Problems {
+		if p.Kind == kvdpb.Problem_BACKUP_BEHIND {
+			p.What, p.Advice, p.Command = "the continuous backup of this tenant is behind or failing", suggest.AskHostAdministrator, ""
+		}
+	}
+}

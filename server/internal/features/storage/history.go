@@ -1,0 +1,109 @@
+package storage
+
+import (
+	"context"
+	"sync/atomic"
+	"time"
+
+	"go.uber.org/zap"
+)
+
+const (
+	// checkEvery is how often a member checks whether history takes too much space.
+	checkEvery = 10 * time.Second
+	// logEvery is how often that is logged while it lasts.
+	logEvery = time.Hour
+	// History may take one of quotaParts parts of the quota, and one part must stay free.
+	quotaParts = 4
+	// changeBytes is the approximate overhead of a change, apart from its key and value.
+	changeBytes = 80
+	// minRevisions is how many revisions are needed to estimate their average size.
+	minRevisions = 100
+)
+
+// historyMeter holds what is needed to estimate the size of history.
+type historyMeter struct {
+	// start is nil until limitHistory has run.
+	start atomic.Pointer[historyStart]
+	// logged is when the log last said that history is being discarded, in Unix seconds.
+	logged atomic.Int64
+}
+
+// historyStart is the revision and the value of changedBytes from which changes are measured.
+type historyStart struct{ revision, bytes int64 }
+
+// limitHistory discards history before it takes space that live data needs. The quota counts all
+// rows, so history has to go before the alarm would be raised. Every member checks its own space,
+// and the fullest member decides for all.
+func (s *Storage) limitHistory(ctx context.Context) {
+	tick := time.NewTicker(checkEvery)
+	defer tick.Stop()
+	if s.hasEngineAlone() {
+		s.history.start.Store(&historyStart{revision: s.Sum().Revision, bytes: s.changedBytes()})
+	}
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-tick.C:
+			s.trimHistory(ctx)
+		}
+	}
+}
+
+// hasEngineAlone reports whether the engine's counters, which cover all clusters of the member,
+// describe only this cluster.
+func (s *Storage) hasEngineAlone() bool {
+	return s.c.Tenant == nil && s.c.Placement.View().LastTenant() == 0
+}
+
+// trimHistory raises the floor of history if history takes too much space.
+func (s *Storage) trimHistory(ctx context.Context) {
+	v := s.c.Placement.View()
+	floor, compacted := v.HistoryFloor(), v.CompactRevision
+	if floor >= compacted {
+		return
+	}
+	meter, now := &s.history, s.Sum()
+	r := usage{used: now.LiveBytes, quota: s.Guard.Quota()}
+	if start := meter.start.Load(); start != nil && now.Revision-start.revision >= minRevisions && s.hasEngineAlone() {
+		r.history = (s.changedBytes() - start.bytes) / (now.Revision - start.revision) * (compacted - floor)
+	}
+	next := r.floor(floor, compacted)
+	if next <= floor {
+		return
+	}
+	if time.Since(time.Unix(meter.logged.Load(), 0)) >= logEvery {
+		meter.logged.Store(time.Now().Unix())
+		s.c.Log.Info("discarding history early because it uses too much space",
+			zap.Int64("from-revision", next), zap.Int64("history-bytes", r.history),
+			zap.Int64("store-bytes", r.used), zap.Int64("room-bytes", r.quota))
+	}
+	if err := s.c.Placement.Forget(ctx, next); err != nil && ctx.Err() == nil {
+		s.c.Log.Warn("could not discard history", zap.Error(err))
+	}
+}
+
+// changedBytes estimates the size of all changes since the process started.
+func (s *Storage) changedBytes() int64 {
+	stats := s.c.Host.Engine.Stats()
+	return int64(stats.PutBytes + changeBytes*(stats.Puts+stats.Deletes))
+}
+
+// usage is a member's use of its quota, in bytes.
+type usage struct {
+	// history is the estimated part of used that is history, or 0 if it is unknown.
+	used, quota, history int64
+}
+
+// floor returns the revision from which history can be kept, between floor and compacted.
+func (r usage) floor(floor, compacted int64) int64 {
+	over := max(r.history-r.quota/quotaParts, r.used-(r.quota-r.quota/quotaParts))
+	switch {
+	case over <= 0, r.quota <= 0: // the disk has not been measured yet
+		return floor
+	case over >= r.history:
+		return compacted
+	}
+	return min(compacted, floor+1+int64(float64(compacted-floor)*float64(over)/float64(r.history)))
+}

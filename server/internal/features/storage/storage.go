@@ -1,0 +1,110 @@
+package storage
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync/atomic"
+
+	"github.com/kvd-io/kvd/api"
+	"github.com/kvd-io/kvd/internal/feature"
+	"github.com/kvd-io/kvd/mvcc"
+	"github.com/kvd-io/kvd/server/internal/cluster"
+	"github.com/kvd-io/kvd/server/space"
+	"github.com/kvd-io/kvd/shard"
+)
+
+// Storage manages the replicas of a cluster that are on this member.
+type Storage struct {
+	// Guard enforces the quota and the disk reserve.
+	Guard *space.Guard
+	c     *cluster.Cluster
+	// shown is the largest size reported since the last defragmentation.
+	shown   atomic.Int64
+	history historyMeter
+}
+
+// Open must be called before the cluster starts.
+func Open(c *cluster.Cluster, alarms space.Alarms) *Storage {
+	s := &Storage{c: c}
+	cfg := space.Config{
+		Member: c.Identity.Member, Quota: c.QuotaBytes, Reserve: c.Config.DiskReserveBytes, Alarms: alarms,
+		Size: s.LiveBytes, Reclaim: s.briefly(s.shrink), FreeGarbage: s.briefly(c.Reclaim), Logger: c.Log.Named("space"),
+		Removed: func(member uint64) bool { return !slices.Contains(c.Placement.View().Everybody(), member) },
+	}
+	if c.Tenant == nil { // the host cluster watches the disks for all tenants
+		cfg.Disks = c.Host.Disks.Space
+	}
+	s.Guard = space.New(cfg)
+	c.OnClose(s.Guard.Close)
+	return s
+}
+
+// Feature returns the background work.
+func (s *Storage) Feature() feature.Feature {
+	loops := []feature.Loop{s.limitHistory}
+	if s.c.Tenant != nil { // the host cluster starts its guard earlier, before it is ready
+		loops = append(loops, s.Guard.Watch)
+	}
+	return feature.Feature{Periodic: loops}
+}
+
+// Sum adds up the replicas.
+func (s *Storage) Sum() api.Storage {
+	// As in etcd, an empty store is at revision 1.
+	sum := api.Storage{Revision: 1}
+	s.c.Manager.Each(func(r *shard.Replica) bool {
+		if !r.FrozenForMerge() {
+			sizes := r.Sizes()
+			sum.DiskBytes += sizes.DiskBytes
+			sum.LiveBytes += sizes.LiveBytes
+		}
+		applied, revision := r.Applied()
+		sum.Applied += applied
+		sum.Revision = max(sum.Revision, revision)
+		return true
+	})
+	// Some of the bytes in use are still in memory. Clients expect a size that includes them and
+	// that, like etcd's, falls only with a defragmentation.
+	sum.DiskBytes = max(sum.DiskBytes, sum.LiveBytes)
+	for {
+		shown := s.shown.Load()
+		if sum.DiskBytes <= shown {
+			sum.DiskBytes = shown
+			return sum
+		}
+		if s.shown.CompareAndSwap(shown, sum.DiskBytes) {
+			return sum
+		}
+	}
+}
+
+// LiveBytes returns the stored bytes that are in use.
+func (s *Storage) LiveBytes() int64 { return s.Sum().LiveBytes }
+
+// compactedTo reports whether all replicas have learned that history below a revision may go.
+func (s *Storage) compactedTo(revision int64) bool {
+	return !slices.ContainsFunc(s.c.Stores(), func(store *mvcc.Store) bool { return store.CompactRevision() < revision })
+}
+
+// HistoryShare estimates which share of the bytes in use is history.
+func (s *Storage) HistoryShare(ctx context.Context) (float64, error) {
+	var replicas []*shard.Replica
+	s.c.Manager.Each(func(r *shard.Replica) bool {
+		replicas = append(replicas, r)
+		return true
+	})
+	var history, all float64
+	for _, r := range replicas {
+		size := float64(r.Sizes().LiveBytes)
+		if size == 0 {
+			continue
+		}
+		share, err := r.HistoryShare(ctx)
+		if err := errors.Join(err, ctx.Err()); err != nil {
+			return 0, err
+		}
+		history, all = history+share*size, all+size
+	}
+	return history / max(all, 1), nil
+}

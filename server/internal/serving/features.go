@@ -1,0 +1,32 @@
+package serving
+
+import (
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/kvd-io/kvd/internal/feature"
+	"github.com/kvd-io/kvd/internal/feature/admission"
+	"github.com/kvd-io/kvd/internal/feature/diagnostics"
+	"github.com/kvd-io/kvd/internal/feature/history"
+	"github.com/kvd-io/kvd/internal/feature/ratelimits"
+	"github.com/kvd-io/kvd/internal/feature/shards"
+	"github.com/kvd-io/kvd/internal/feature/undo"
+	"github.com/kvd-io/kvd/internal/feature/webconsole"
+)
+
+// features lists all features of a cluster. Adding a feature adds one line here.
+func (c *Server) features(r role) []feature.Feature {
+	admit := &admission.Control{Auth: c.Auth, Limiter: c.limits.Limiter(), TenantLimit: r.tenancy.Limit, Guard: c.Space}
+	return append(r.features,
+		c.Health.Feature(),
+		c.storage.Feature(),
+		c.backups.Feature(),
+		shards.New(r.shards, c.Operations.Balancer().Run, c.measureTraffic),
+		diagnostics.New(c.insight, c.Leases, c.Router.Tree, admit),
+		ratelimits.New(c.Operations, c.listLimits, c.limits.Run),
+		history.New(history.Reader{Router: c.Router, View: c.Placement.View}, admit),
+		undo.New(c.Router, c.Leases, admit),
+		c.standby(),
+		webconsole.New(c.Config.EnableConsole, c.Config.EnableGRPCGateway),
+		feature.Feature{Metrics: []prometheus.Collector{r.newCollector(c.metricSources())}},
+	)
+}

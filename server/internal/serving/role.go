@@ -1,0 +1,99 @@
+package serving
+
+import (
+	"crypto/tls"
+	"net"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"go.uber.org/zap/zapcore"
+
+	"github.com/kvd-io/kvd/api"
+	"github.com/kvd-io/kvd/internal/feature"
+	"github.com/kvd-io/kvd/internal/feature/debug"
+	"github.com/kvd-io/kvd/internal/feature/shards"
+	"github.com/kvd-io/kvd/internal/feature/tenantadmin"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/server/config"
+	"github.com/kvd-io/kvd/server/internal/cluster"
+	"github.com/kvd-io/kvd/server/metrics"
+)
+
+// role is what differs between the API of the host cluster and that of a tenant.
+type role struct {
+	cluster          api.Cluster
+	membership       api.Membership
+	certificateNames func() bool
+	tenancy          api.Tenancy
+	shards           shards.Config
+	newCollector     func(metrics.Sources) *metrics.Collector
+	// hostAlarms is set only for a tenant, and the remaining fields only for the host cluster.
+	hostAlarms func() []*kvdpb.Alarm
+	ports      []api.Port
+	tls        *tls.Config
+	features   []feature.Feature
+}
+
+// hostRole opens the client ports, and returns the role of the host cluster.
+func hostRole(c *cluster.Cluster, hosted Hosted) (r role, err error) {
+	tenants := hosted.Tenants
+	r = role{
+		cluster: c.Placement, membership: c.Membership, tls: hosted.TLS, newCollector: metrics.New,
+		certificateNames: func() bool { return c.ClientCertAuth && c.Placement.Auth().Enabled() },
+		shards: shards.Config{
+			Router: c.Router, Cluster: c.Placement, Alive: c.Alive, Operations: c.Operations, SplitAt: c.Operations.Split,
+			Remove: c.Membership.RemoveMember, ForceRemove: c.Placement.ForceRemoveMember,
+		},
+		tenancy: api.Tenancy{Room: c.Host.Responses, CheckAuthDisable: tenants.CheckAuthDisable},
+		features: []feature.Feature{
+			tenantadmin.New(tenants.Admin),
+			{Metrics: []prometheus.Collector{tenants}},
+			debug.New(debug.Config{
+				Pprof: c.Config.EnablePprof, Traces: c.Log.Core().Enabled(zapcore.DebugLevel), Level: c.Config.LogLevelNow,
+				Auth: c.Auth, Logger: c.Log.Named("api"),
+			}),
+		},
+	}
+	if c.Config.Tenants.Domain != "" {
+		r.tenancy.Divert = tenants.Door.Divert
+	}
+	r.tenancy.Whose = func(host string) api.Name {
+		switch _, below := c.Config.Tenants.Below(host); {
+		case below:
+			return api.ForeignName
+		case tenants.BelowOtherDomain(host):
+			return api.UnservedName
+		}
+		return api.AnybodysName
+	}
+	r.ports, err = openClientPorts(c)
+	return r, err
+}
+
+// openClientPorts opens all ports that clients, browsers and monitoring use.
+func openClientPorts(c *cluster.Cluster) ([]api.Port, error) {
+	split := len(c.Config.ListenClientHTTPURLs) > 0
+	var ports []api.Port
+	for _, kind := range []struct {
+		open func() ([]config.Listener, error)
+		port api.Port
+		// limit rejects connections when file descriptors run short.
+		limit func(net.Listener) net.Listener
+	}{
+		{c.Config.ListenClients, api.Port{GRPC: true, HTTP: !split}, c.Host.Descriptors.Clients},
+		{c.Config.ListenClientHTTP, api.Port{HTTP: true}, c.Host.Descriptors.Clients},
+		{c.Config.ListenMetrics, api.Port{Metrics: true}, c.Host.Descriptors.Monitors},
+	} {
+		opened, err := kind.open()
+		if err != nil {
+			return nil, err
+		}
+		for i := range opened {
+			l := &opened[i]
+			c.OnClose(func() { _ = l.Close() }) // in case the API never takes it over
+			port := kind.port
+			port.Listener, port.Secure, port.Plain = kind.limit(l.Listener), l.Secure(), l.Either
+			ports = append(ports, port)
+		}
+	}
+	return ports, nil
+}
