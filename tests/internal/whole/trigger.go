@@ -56,8 +56,8 @@ func (p *process) reach(event Event) {
 	}
 }
 
-// AwaitElection blocks until a member becomes the leader of any raft group, and returns its machine.
-// The leader has then sent its first entry and has no response yet. It returns nil after the timeout.
+// AwaitElection blocks until a member becomes the leader of any raft group, and returns its
+// machine, or nil after the timeout. The leader has then sent its first entry, but has no response.
 func (w *World) AwaitElection(timeout time.Duration) *Machine {
 	w.elected = make(chan *Machine, 1)
 	select {
