@@ -12,9 +12,9 @@ import (
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
-	"go.uber.org/zap"
 
 	"github.com/kvd-io/kvd/tests/cluster"
+	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
 // Leases of the round trip. The short one lives for as long as somebody keeps it alive.
@@ -31,30 +31,6 @@ const (
 	root, rootPassword   = "root", "geheim"
 	alice, alicePassword = "alice", "pass:word"
 )
-
-// as connects a stock client as a user.
-func as(t *testing.T, c *cluster.Cluster, user, password string, members ...*cluster.Member) *clientv3.Client {
-	t.Helper()
-	cl, err := dial(c, user, password, members...)
-	require.NoError(t, err)
-	t.Cleanup(func() { _ = cl.Close() })
-	return cl
-}
-
-func dial(c *cluster.Cluster, user, password string, members ...*cluster.Member) (*clientv3.Client, error) {
-	if len(members) == 0 {
-		members = c.Members
-	}
-	conf := clientv3.Config{Username: user, Password: password, DialTimeout: time.Minute, Logger: zap.NewNop()}
-	for _, m := range members {
-		conf.Endpoints = append(conf.Endpoints, m.ClientURL)
-	}
-	var err error
-	if conf.TLS, err = c.TLSConfig(); err != nil {
-		return nil, err
-	}
-	return clientv3.New(conf)
-}
 
 func leasedKey(i, n int) string { return fmt.Sprintf("key/%06d/leased", i*n/60) }
 
@@ -178,7 +154,7 @@ func besideOf(ctx context.Context, t *testing.T, c *clientv3.Client) beside {
 // requireLogins logs in, and looks whether permissions are in force.
 func requireLogins(ctx context.Context, t *testing.T, c *cluster.Cluster, n int) {
 	t.Helper()
-	a := as(t, c, alice, alicePassword)
+	a := testcluster.As(t, c, alice, alicePassword)
 	_, err := a.Get(ctx, leasedKey(0, n))
 	require.NoError(t, err)
 	_, err = a.Put(ctx, leasedKey(0, n), "x")
@@ -186,7 +162,7 @@ func requireLogins(ctx context.Context, t *testing.T, c *cluster.Cluster, n int)
 	_, err = a.Get(ctx, "zzz")
 	require.ErrorIs(t, err, rpctypes.ErrPermissionDenied)
 	for user, password := range map[string]string{alice: "wrong", "certificate": "", "gone": "x"} {
-		_, err = as(t, c, root, rootPassword).Authenticate(ctx, user, password)
+		_, err = testcluster.As(t, c, root, rootPassword).Authenticate(ctx, user, password)
 		require.Error(t, err, user)
 	}
 }

@@ -19,6 +19,8 @@ import (
 
 	"github.com/kvd-io/kvd/backup/etcdfile"
 	"github.com/kvd-io/kvd/tests/cluster"
+	"github.com/kvd-io/kvd/tests/internal/probe"
+	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
 // TestJoin restores a cluster of one member and lets two others join it: what they get of a
@@ -27,27 +29,18 @@ import (
 func TestJoin(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
-	kvctl := bin(t, "KVD_TEST_KVCTL", "github.com/kvd-io/kvd/cmd/kvctl")
-	c, err := cluster.New(cluster.Options{Binary: bin(t, "KVD_TEST_BIN", "github.com/kvd-io/kvd/cmd/kvd"), Members: 3})
-	require.NoError(t, err)
-	defer c.Close()
-	defer func() {
-		if t.Failed() {
-			for _, m := range c.Members {
-				t.Log(m.Name, m.LogTail(6000))
-			}
-		}
-	}()
+	kvctl := testcluster.Kvctl.Path(t)
+	c := testcluster.New(t, cluster.Options{Members: 3})
 	const rows, lease = 900, 7
 	file := snapshotFile(t, rows, lease)
-	all := strings.Split(initial(c), ",")
+	all := strings.Split(testcluster.InitialCluster(c.Members...), ",")
 	m1 := c.Members[0]
 	run(t, kvctl, "snapshot", "restore", file, "--name", m1.Name, "--data-dir", m1.DataDir, "--initial-cluster", all[0],
 		"--initial-advertise-peer-urls", m1.PeerURL, "--shard-bytes", "20000")
 	m1.SetArgs("--initial-cluster=" + all[0])
 	require.NoError(t, m1.Start())
 	require.NoError(t, m1.WaitReady(ctx))
-	c1 := client(t, c, m1)
+	c1 := testcluster.Client(t, c, m1)
 	// A write on top of the restored state, so that it is not all that there is.
 	put, err := c1.Put(ctx, "after", "1", clientv3.WithLease(lease))
 	require.NoError(t, err)
@@ -88,7 +81,7 @@ func TestJoin(t *testing.T) {
 	})
 	require.NoError(t, m1.Kill())
 
-	rest := client(t, c, c.Members[1], c.Members[2])
+	rest := testcluster.Client(t, c, c.Members[1], c.Members[2])
 	for _, rev := range []int64{2, rows / 2, rows + 1} {
 		var got *clientv3.GetResponse
 		until(ctx, t, func(ctx context.Context) (err error) {
@@ -119,22 +112,14 @@ func TestJoin(t *testing.T) {
 	require.EqualValues(t, rows/2-rows/2/10, left.Count)
 }
 
-// until tries until it succeeds.
+// until calls try, with 10 seconds per attempt, until it succeeds.
 func until(ctx context.Context, t *testing.T, try func(context.Context) error) {
 	t.Helper()
-	for {
-		attempt, cancel := context.WithTimeout(ctx, 10*time.Second)
-		err := try(attempt)
-		cancel()
-		if err == nil {
-			return
-		}
-		select {
-		case <-time.After(200 * time.Millisecond):
-		case <-ctx.Done():
-			t.Fatalf("%v: %v", ctx.Err(), err)
-		}
-	}
+	require.NoError(t, probe.Until(ctx, 200*time.Millisecond, func(ctx context.Context) error {
+		ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+		defer cancel()
+		return try(ctx)
+	}))
 }
 
 // snapshotFile writes a file of puts to half as many keys, from revision 2 on. Each tenth key is

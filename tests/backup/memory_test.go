@@ -13,9 +13,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvd-io/kvd/tests/cluster"
+	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
 // memoryBound is what a save and a restore may take, whatever the size of the store.
@@ -29,14 +31,12 @@ func TestMemory(t *testing.T) {
 	if err != nil {
 		t.Skip("set KVD_BACKUP_MB to the size of the store")
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
-	kvctl := bin(t, "KVD_TEST_KVCTL", "github.com/kvd-io/kvd/cmd/kvctl")
-	c, err := cluster.Start(ctx, cluster.Options{Binary: bin(t, "KVD_TEST_BIN", "github.com/kvd-io/kvd/cmd/kvd")})
-	require.NoError(t, err)
-	defer c.Close()
+	kvctl := testcluster.Kvctl.Path(t)
+	c := testcluster.Start(t, cluster.Options{})
 	m := c.Members[0]
-	cl := client(t, c)
+	cl := testcluster.Client(t, c)
 	const valueBytes, parallel = 16 << 10, 32
 	var wg sync.WaitGroup
 	for p := range parallel {
@@ -48,7 +48,7 @@ func TestMemory(t *testing.T) {
 					value[j] = byte(rng.Uint32())
 				}
 				_, err := cl.Put(ctx, fmt.Sprintf("key/%d/%08d", rng.Uint32()%1000, i), string(value))
-				if !check(t, err) {
+				if !assert.NoError(t, err) {
 					return
 				}
 			}
@@ -96,12 +96,4 @@ func TestMemory(t *testing.T) {
 		info.Size()>>20, saved.Round(time.Millisecond), (peak-idle)>>20, idle>>20, time.Since(began).Round(time.Millisecond), restore>>20)
 	require.Less(t, peak-idle, int64(memoryBound))
 	require.Less(t, restore, int64(memoryBound))
-}
-
-// check is require.NoError for other goroutines than the test's.
-func check(t *testing.T, err error) bool {
-	if err != nil {
-		t.Error(err)
-	}
-	return err == nil
 }

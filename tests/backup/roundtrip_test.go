@@ -22,32 +22,16 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/kvd-io/kvd/tests/cluster"
+	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
 // keys is how many keys the round trip has, unless KVD_BACKUP_KEYS says otherwise.
 const keys = 4000
 
 const (
-	batch    = 100
-	patience = 18 * time.Minute
+	batch       = 100
+	testTimeout = 18 * time.Minute
 )
-
-// bin builds a program, unless an environment variable names one.
-func bin(t *testing.T, variable, path string) string {
-	t.Helper()
-	if given := os.Getenv(variable); given != "" {
-		return given
-	}
-	out := filepath.Join(t.TempDir(), filepath.Base(path))
-	build := exec.Command("go", "build", "-buildvcs=false", "-o", out, path)
-	if strings.HasPrefix(path, "github.com/kvd-io/kvd/") {
-		// kvd's own module names what its programs are built of.
-		build.Dir = "../.."
-	}
-	b, err := build.CombinedOutput()
-	require.NoError(t, err, "%s", b)
-	return out
-}
 
 func run(t *testing.T, path string, args ...string) string {
 	t.Helper()
@@ -147,22 +131,6 @@ func requireSame(ctx context.Context, t *testing.T, want, got *clientv3.Client, 
 	}
 }
 
-func initial(c *cluster.Cluster) string {
-	var parts []string
-	for _, m := range c.Members {
-		parts = append(parts, m.Name+"="+m.PeerURL)
-	}
-	return strings.Join(parts, ",")
-}
-
-func client(t *testing.T, c *cluster.Cluster, members ...*cluster.Member) *clientv3.Client {
-	t.Helper()
-	cl, err := c.Client(members...)
-	require.NoError(t, err)
-	t.Cleanup(func() { _ = cl.Close() })
-	return cl
-}
-
 // TestRoundTrip takes a store from kvd over etcd to kvd, with leases, users and roles. It is saved
 // over TLS and with auth on, while one of three members is down, while writes go on and while
 // shards are split.
@@ -173,26 +141,23 @@ func TestRoundTrip(t *testing.T) {
 		n, err = strconv.Atoi(s)
 		require.NoError(t, err)
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
-	kvd := bin(t, "KVD_TEST_BIN", "github.com/kvd-io/kvd/cmd/kvd")
-	kvctl := bin(t, "KVD_TEST_KVCTL", "github.com/kvd-io/kvd/cmd/kvctl")
-	etcd := bin(t, "KVD_TEST_ETCD", "go.etcd.io/etcd/server/v3")
-	etcdctl := bin(t, "KVD_TEST_ETCDCTL", "go.etcd.io/etcd/etcdctl/v3")
-	etcdutl := bin(t, "KVD_TEST_ETCDUTL", "go.etcd.io/etcd/etcdutl/v3")
+	kvctl := testcluster.Kvctl.Path(t)
+	etcd := testcluster.Etcd.Path(t)
+	etcdctl := testcluster.Etcdctl.Path(t)
+	etcdutl := testcluster.Etcdutl.Path(t)
 	dir := t.TempDir()
 
 	certs, err := cluster.NewCerts(t.TempDir())
 	require.NoError(t, err)
-	first, err := cluster.Start(ctx, cluster.Options{Binary: kvd, Members: 3, ClientTLS: certs, PeerTLS: certs})
-	require.NoError(t, err)
-	defer first.Close()
+	first := testcluster.Start(t, cluster.Options{Members: 3, ClientTLS: certs, PeerTLS: certs})
 	m1 := first.Members[0]
 	tls := []string{"--endpoints", m1.ClientURL, "--cacert", certs.CA, "--cert", certs.ClientCert, "--key", certs.ClientKey}
 	// Logging in takes as long as --dial-timeout says.
 	asRoot := []string{"--dial-timeout", "1m", "--user", root, "--password", rootPassword}
 	asAlice := []string{"--dial-timeout", "1m", "--user", alice + ":" + alicePassword}
-	c1 := client(t, first, m1)
+	c1 := testcluster.Client(t, first, m1)
 	split := func(i int) {
 		run(t, kvctl, slices.Concat(tls, []string{"shard", "split", fmt.Sprintf("key/%06d", i)})...)
 	}
@@ -205,7 +170,7 @@ func TestRoundTrip(t *testing.T) {
 	require.NoError(t, err)
 	low := load(ctx, t, c1, n, 17)
 	makeUsers(ctx, t, c1)
-	c1 = as(t, first, root, rootPassword, m1)
+	c1 = testcluster.As(t, first, root, rootPassword, m1)
 	makeLeases(ctx, t, c1, n)
 	file1 := filepath.Join(dir, "kvd.db")
 	save := []string{"snapshot", "save", file1}
@@ -244,14 +209,12 @@ func TestRoundTrip(t *testing.T) {
 	require.GreaterOrEqual(t, st.Revision, low)
 	t.Logf("saved revision %d with %d keys, compacted at %d", st.Revision, st.TotalKey, compacted)
 
-	second, err := cluster.New(cluster.Options{Binary: etcd})
-	require.NoError(t, err)
-	defer second.Close()
+	second := testcluster.New(t, cluster.Options{Binary: etcd})
 	e := second.Members[0]
 	run(t, etcdutl, "snapshot", "restore", file1, "--name", e.Name, "--data-dir", e.DataDir,
-		"--initial-cluster", initial(second), "--initial-advertise-peer-urls", e.PeerURL)
+		"--initial-cluster", testcluster.InitialCluster(second.Members...), "--initial-advertise-peer-urls", e.PeerURL)
 	require.NoError(t, second.StartAll(ctx))
-	c2 := as(t, second, root, rootPassword)
+	c2 := testcluster.As(t, second, root, rootPassword)
 	keepAlive(ctx, t, c2)
 	require.Equal(t, want, besideOf(ctx, t, c2))
 	requireLogins(ctx, t, second, n)
@@ -263,15 +226,14 @@ func TestRoundTrip(t *testing.T) {
 	require.Equal(t, notRoot, refused(t, kvctl, slices.Concat(asAlice, save)...), "kvd refuses as etcd does")
 	require.Contains(t, runWith(t, rootPassword+"\n", kvctl, slices.Concat([]string{"--dial-timeout", "1m", "--user", root}, save)...), "Password: ")
 
-	third, err := cluster.New(cluster.Options{Binary: kvd, Members: 3})
-	require.NoError(t, err)
-	defer third.Close()
+	third := testcluster.New(t, cluster.Options{Members: 3})
 	for _, m := range third.Members {
-		run(t, kvctl, "snapshot", "restore", file2, "--name", m.Name, "--data-dir", m.DataDir, "--initial-cluster", initial(third),
+		run(t, kvctl, "snapshot", "restore", file2, "--name", m.Name, "--data-dir", m.DataDir,
+			"--initial-cluster", testcluster.InitialCluster(third.Members...),
 			"--initial-advertise-peer-urls", m.PeerURL, "--shard-bytes", strconv.Itoa(n*100))
 	}
 	require.NoError(t, third.StartAll(ctx))
-	c3 := as(t, third, root, rootPassword)
+	c3 := testcluster.As(t, third, root, rootPassword)
 	letGo := keepAlive(ctx, t, c3)
 	require.Equal(t, want, besideOf(ctx, t, c3))
 	requireLogins(ctx, t, third, n)
@@ -288,7 +250,7 @@ func TestRoundTrip(t *testing.T) {
 	// is not seeded twice.
 	require.NoError(t, third.KillAll())
 	require.NoError(t, third.StartAll(ctx))
-	c3 = as(t, third, root, rootPassword)
+	c3 = testcluster.As(t, third, root, rootPassword)
 	requireSame(ctx, t, c2, c3, compacted, st.Revision)
 	letGo()
 	requireExpiry(ctx, t, c3, n, want)

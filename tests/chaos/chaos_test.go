@@ -6,18 +6,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/kvd-io/kvd/tests/cluster"
-)
+	"github.com/stretchr/testify/require"
 
-// server finds or builds the member.
-func server(t *testing.T) string {
-	t.Helper()
-	path, err := cluster.Binary(t.TempDir(), "KVD_TEST_BIN", "kvd")
-	if err != nil {
-		t.Fatal(err)
-	}
-	return path
-}
+	"github.com/kvd-io/kvd/tests/internal/testcluster"
+)
 
 // TestSeeds runs a few rounds whose plans cover each kind of fault; make soak runs as many as there
 // is time for.
@@ -25,7 +17,7 @@ func TestSeeds(t *testing.T) {
 	if testing.Short() {
 		t.Skip("rounds take half a minute each")
 	}
-	bin := server(t)
+	bin := testcluster.Kvd.Path(t)
 	for _, c := range []struct {
 		name   string
 		seed   uint64
@@ -46,9 +38,7 @@ func TestSeeds(t *testing.T) {
 			if err == nil && result.Report.Answered < 100 {
 				result, err = Run(t.Context(), cfg)
 			}
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			if result.Report.Answered < 100 || result.Watches < 20 || len(result.Held) == 0 {
 				t.Errorf("the round says little: %+v", result)
 			}
@@ -61,9 +51,7 @@ func TestSeeds(t *testing.T) {
 func TestPlansFollowFromSeeds(t *testing.T) {
 	plan := func(seed uint64) (names []string) {
 		p, err := makePlan(Config{Faults: time.Minute}, rand.New(rand.NewPCG(seed, 1)))
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		for _, s := range p {
 			names = append(names, s.fault.name+s.hold.String()+s.calm.String())
 		}

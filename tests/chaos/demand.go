@@ -13,29 +13,21 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/kvd-io/kvd/tests/history"
+	"github.com/kvd-io/kvd/tests/internal/probe"
 	"github.com/kvd-io/kvd/tests/traffic"
 )
 
-// pollInterval is how often a condition that nobody signals is looked at.
+// pollInterval is the pause between two checks of a condition.
 const pollInterval = 50 * time.Millisecond
 
 // until repeats cond until it holds, or the deadline is past.
 func until(ctx context.Context, deadline time.Time, what string, cond func(context.Context) error) error {
 	ctx, cancel := context.WithDeadline(ctx, deadline)
 	defer cancel()
-	var why error
-	for {
-		err := cond(ctx)
-		if err == nil {
-			return nil
-		}
-		if why == nil || ctx.Err() == nil {
-			why = err // the last try, which the deadline cut short, says nothing
-		}
-		if pause(ctx, pollInterval) != nil {
-			return fmt.Errorf("%s: not in time after the end of all faults: %w", what, why)
-		}
+	if err := probe.Until(ctx, pollInterval, cond); err != nil {
+		return fmt.Errorf("%s: no recovery in time after all faults ended: %w", what, err)
 	}
+	return nil
 }
 
 // demandService demands that every member serves reads and writes on every shard again.
@@ -59,7 +51,8 @@ func (r *round) demandService(ctx context.Context, healed time.Time) error {
 					}
 				}
 				for _, serializable := range []bool{false, true} {
-					if _, err := checker.Do(ctx, history.Request{Range: &pb.RangeRequest{Key: []byte(traffic.Begin), RangeEnd: []byte(traffic.End), Serializable: serializable}}); err != nil {
+					all := &pb.RangeRequest{Key: []byte(traffic.Begin), RangeEnd: []byte(traffic.End), Serializable: serializable}
+					if _, err := checker.Do(ctx, history.Request{Range: all}); err != nil {
 						return err
 					}
 				}

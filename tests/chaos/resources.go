@@ -4,11 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
-	"net/http"
 	"time"
 
 	"github.com/kvd-io/kvd/tests/cluster"
+	"github.com/kvd-io/kvd/tests/internal/probe"
 )
 
 // resources are what a member has in use.
@@ -60,7 +59,7 @@ func measure(ctx context.Context, m *cluster.Member) (resources, error) {
 	if u.fds, err = cluster.FDs(m.Pid()); err != nil {
 		return u, err
 	}
-	if err := collect(ctx, m); err != nil {
+	if err := probe.CollectGarbage(ctx, m); err != nil {
 		return u, err
 	}
 	families, err := m.Metrics(ctx)
@@ -79,26 +78,6 @@ func measure(ctx context.Context, m *cluster.Member) (resources, error) {
 		return u, errors.New("its metrics do not tell goroutines and memory")
 	}
 	return u, nil
-}
-
-// collect makes a member collect garbage: asking for a profile of its heap does.
-func collect(ctx context.Context, m *cluster.Member) error {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, m.ClientURL+"/debug/pprof/heap?gc=1", nil)
-	if err != nil {
-		return err
-	}
-	resp, err := http.DefaultClient.Do(req)
-	if err != nil {
-		return err
-	}
-	defer resp.Body.Close()
-	if _, err := io.Copy(io.Discard, resp.Body); err != nil {
-		return err
-	}
-	if resp.StatusCode != http.StatusOK {
-		return fmt.Errorf("%s: %s", req.URL, resp.Status)
-	}
-	return nil
 }
 
 // demandResources demands that what members have in use is back near where it was.

@@ -15,6 +15,9 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 // The test binary plays the members: TestMain turns it into one when the variable is set.
@@ -97,9 +100,7 @@ func TestLifecycle(t *testing.T) {
 	o := memberOptions()
 	o.Members = 3
 	c, err := Start(within(t), o)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer c.Close()
 	if n := len(c.Pids()); n != 3 {
 		t.Errorf("%d processes", n)
@@ -122,33 +123,21 @@ func TestLifecycle(t *testing.T) {
 		t.Errorf("memory %d, %v", rss, err)
 	}
 	old := m.Pid()
-	if err := m.Restart(within(t)); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, m.Restart(within(t)))
 	if m.Pid() == old {
 		t.Error("the process is the same after a restart")
 	}
-	if err := m.Kill(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, m.Kill())
 	if m.Running() || len(c.Pids()) != 2 {
 		t.Error("a killed member runs")
 	}
 	if err := m.Health(within(t)); err == nil {
 		t.Error("a killed member is healthy")
 	}
-	if err := c.StartAll(within(t)); err != nil {
-		t.Fatal(err)
-	}
-	if err := c.StopAll(within(t)); err != nil {
-		t.Fatal(err)
-	}
-	if err := m.Process().Err(); err != nil {
-		t.Errorf("the member did not end in an orderly way: %v", err)
-	}
-	if err := c.Close(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, c.StartAll(within(t)))
+	require.NoError(t, c.StopAll(within(t)))
+	assert.NoError(t, m.Process().Err(), "the member did not end in an orderly way")
+	require.NoError(t, c.Close())
 	if _, err := os.Stat(c.Dir); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("the directory is left: %v", err)
 	}
@@ -156,25 +145,17 @@ func TestLifecycle(t *testing.T) {
 
 func TestPausedMemberDoesNotStop(t *testing.T) {
 	c, err := Start(within(t), memberOptions())
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer c.Close()
 	m := c.Members[0]
-	if err := m.Pause(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, m.Pause())
 	short, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
 	if err := m.Stop(short); !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("stopping a frozen member: %v", err)
 	}
-	if err := m.Resume(); err != nil {
-		t.Fatal(err)
-	}
-	if err := m.Stop(within(t)); err != nil {
-		t.Error(err)
-	}
+	require.NoError(t, m.Resume())
+	assert.NoError(t, m.Stop(within(t)))
 }
 
 func TestEarlyEndIsExplained(t *testing.T) {
@@ -200,9 +181,7 @@ func TestMembersDieWithTheirParent(t *testing.T) {
 	}
 	defer os.RemoveAll(f[2])
 	pid, err := strconv.Atoi(f[1])
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	tick := time.NewTicker(pollInterval)
 	defer tick.Stop()
 	for ctx := within(t); ; {
@@ -222,23 +201,16 @@ func TestMembersDieWithTheirParent(t *testing.T) {
 
 func TestLogReaderAcrossReads(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "log")
-	if err := os.WriteFile(path, []byte("an old needle\n"), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.WriteFile(path, []byte("an old needle\n"), 0o600))
 	r, err := openLog(path, 14)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer r.close()
 	f, err := os.OpenFile(path, os.O_APPEND|os.O_WRONLY, 0)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer f.Close()
 	for i, part := range []string{"", "some nee", strings.Repeat("x", 100<<10) + "need", "le\n"} {
-		if _, err := f.WriteString(part); err != nil {
-			t.Fatal(err)
-		}
+		_, err := f.WriteString(part)
+		require.NoError(t, err)
 		found, err := r.find([]byte("needle"))
 		if err != nil || found != (i == 3) {
 			t.Errorf("after part %d: %v, %v", i, found, err)
@@ -248,9 +220,7 @@ func TestLogReaderAcrossReads(t *testing.T) {
 
 func TestCPUTime(t *testing.T) {
 	before, err := CPUTime(os.Getpid())
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	busy, total, err := MachineCPU()
 	if err != nil || busy > total || total == 0 {
 		t.Fatalf("machine: %v of %v, %v", busy, total, err)
@@ -261,9 +231,7 @@ func TestCPUTime(t *testing.T) {
 			x += i * x
 		}
 		now, err := CPUTime(os.Getpid())
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		if now > before {
 			break
 		}
@@ -278,9 +246,7 @@ func TestCPUTime(t *testing.T) {
 
 func TestCertificates(t *testing.T) {
 	c, err := NewCerts(t.TempDir())
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	conf, err := c.ClientConfig()
 	if err != nil || len(conf.Certificates) != 1 {
 		t.Fatalf("%v, %v", conf, err)

@@ -14,33 +14,17 @@ import (
 	"strconv"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"golang.org/x/sync/errgroup"
 
 	"github.com/kvd-io/kvd/tests/cluster"
+	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
-
-// patience bounds what must happen; only a failing test waits so long.
-const patience = 2 * time.Minute
 
 // front is where the front end and its tests lie.
 const front = "../../console/web"
-
-func within(t *testing.T) context.Context {
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
-	t.Cleanup(cancel)
-	return ctx
-}
-
-func binary(t *testing.T, env, name string) string {
-	t.Helper()
-	path, err := cluster.Binary(t.TempDir(), env, name)
-	require.NoError(t, err)
-	return path
-}
 
 func start(t *testing.T, certs *cluster.Certs, args ...string) *cluster.Cluster {
 	t.Helper()
@@ -50,19 +34,8 @@ func start(t *testing.T, certs *cluster.Certs, args ...string) *cluster.Cluster 
 // startWith starts three members.
 func startWith(t *testing.T, opts cluster.Options) *cluster.Cluster {
 	t.Helper()
-	opts.Binary, opts.Members = binary(t, "KVD_TEST_BIN", "kvd"), 3
-	c, err := cluster.New(opts)
-	require.NoError(t, err)
-	t.Cleanup(func() {
-		if t.Failed() {
-			for _, m := range c.Members {
-				t.Logf("end of the log of %s:\n%s", m.Name, m.LogTail(4<<10))
-			}
-		}
-		require.NoError(t, c.Close())
-	})
-	require.NoError(t, c.StartAll(within(t)))
-	return c
+	opts.Members = 3
+	return testcluster.Start(t, opts)
 }
 
 // browse has a browser go through the pages as the file says.
@@ -75,7 +48,7 @@ func browse(t *testing.T, file string, c *cluster.Cluster, env ...string) {
 	}
 	deeds := httptest.NewServer(deeds(c))
 	defer deeds.Close()
-	ctx, cancel := context.WithTimeout(t.Context(), 2*patience)
+	ctx, cancel := context.WithTimeout(t.Context(), 2*testcluster.Timeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "node", "--test", "--test-reporter=spec", filepath.Join("browser", file))
 	cmd.Dir = front
@@ -134,15 +107,16 @@ func deeds(c *cluster.Cluster) http.Handler {
 
 // join starts one more member as the page says to.
 func join(ctx context.Context, c *cluster.Cluster) error {
-	var peers, born []string
+	var peers []string
 	for _, m := range c.Members {
-		peers, born = append(peers, m.PeerURL), append(born, m.Name+"="+m.PeerURL)
+		peers = append(peers, m.PeerURL)
 	}
+	initial := testcluster.InitialCluster(c.Members...)
 	m, err := c.Add()
 	if err != nil {
 		return err
 	}
-	m.SetArgs("--initial-cluster="+strings.Join(born, ","), "--initial-cluster-state=new", "--join="+strings.Join(peers, ","))
+	m.SetArgs("--initial-cluster="+initial, "--initial-cluster-state=new", "--join="+strings.Join(peers, ","))
 	if err := m.Start(); err != nil {
 		return err
 	}
@@ -184,11 +158,9 @@ func pods(ctx context.Context, client *clientv3.Client) error {
 // TestCluster: what people see and do while shards change and members come, die and return.
 func TestCluster(t *testing.T) {
 	c := start(t, nil, "--initial-split-keys=g,p")
-	client, err := c.Client()
-	require.NoError(t, err)
-	defer client.Close()
-	require.NoError(t, many(within(t), client, "many/", 2000))
-	require.NoError(t, pods(within(t), client))
+	client := testcluster.Client(t, c)
+	require.NoError(t, many(testcluster.Context(t), client, "many/", 2000))
+	require.NoError(t, pods(testcluster.Context(t), client))
 	browse(t, "cluster.mjs", c)
 }
 
@@ -208,12 +180,10 @@ func TestKeys(t *testing.T) {
 		borders = append(borders, fmt.Sprintf("shards/%03d", i))
 	}
 	c := start(t, nil, "--unsafe-no-fsync", "--initial-split-keys="+strings.Join(borders, ","))
-	client, err := c.Client()
-	require.NoError(t, err)
-	defer client.Close()
-	require.NoError(t, many(within(t), client, "many/", 100_000))
+	client := testcluster.Client(t, c)
+	require.NoError(t, many(testcluster.Context(t), client, "many/", 100_000))
 	for key, value := range hostile {
-		_, err := client.Put(within(t), "hostile/"+key, value)
+		_, err := client.Put(testcluster.Context(t), "hostile/"+key, value)
 		require.NoError(t, err)
 	}
 	browse(t, "keys.mjs", c)
@@ -228,18 +198,9 @@ func TestByKvctl(t *testing.T) {
 	certs, err := cluster.NewCerts(t.TempDir())
 	require.NoError(t, err)
 	c := start(t, certs, "--unsafe-no-fsync")
-	client, err := c.Client()
-	require.NoError(t, err)
-	defer client.Close()
-	ctx := within(t)
-	_, err = client.UserAdd(ctx, "root", "all")
-	require.NoError(t, err)
-	_, err = client.UserGrantRole(ctx, "root", "root")
-	require.NoError(t, err)
-	_, err = client.AuthEnable(ctx)
-	require.NoError(t, err)
+	testcluster.EnableAuth(t, testcluster.Client(t, c), "all")
 
-	kvctl := exec.CommandContext(ctx, binary(t, "KVD_TEST_KVCTL", "kvctl"), "--endpoints="+strings.Join(c.Endpoints(), ","),
+	kvctl := exec.CommandContext(testcluster.Context(t), testcluster.Kvctl.Path(t), "--endpoints="+strings.Join(c.Endpoints(), ","),
 		"--cacert="+certs.CA, "--cert="+certs.ClientCert, "--key="+certs.ClientKey, "--user=root:all", "console")
 	out, err := kvctl.StdoutPipe()
 	require.NoError(t, err)

@@ -8,6 +8,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
 // TestPace measures how long each page takes with a hundred thousand keys and as many shards as
@@ -25,9 +27,7 @@ func TestPace(t *testing.T) {
 		borders = append(borders, fmt.Sprintf("shards/%06d", i))
 	}
 	c := start(t, nil, "--unsafe-no-fsync", "--initial-split-keys="+strings.Join(borders, ","))
-	client, err := c.Client()
-	require.NoError(t, err)
-	defer client.Close()
-	require.NoError(t, many(within(t), client, "many/", 100_000))
+	client := testcluster.Client(t, c)
+	require.NoError(t, many(testcluster.Context(t), client, "many/", 100_000))
 	browse(t, "pace.mjs", c)
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"strings"
 	"sync"
@@ -15,58 +16,41 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvd-io/kvd/tests/cluster"
+	"github.com/kvd-io/kvd/tests/internal/load"
+	"github.com/kvd-io/kvd/tests/internal/probe"
+	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
 var (
-	seed   = flag.Uint64("seed", 1, "what is spoiled, and where, follows from it")
-	rounds = flag.Int("rounds", len(Kinds), "how often something is spoiled")
+	seed   = flag.Uint64("seed", 1, "determines what is corrupted, and where")
+	rounds = flag.Int("rounds", len(Kinds), "number of corruptions")
 )
 
-// patience bounds what must happen; only a failing test waits so long.
-const patience = 2 * time.Minute
-
-func binary(t *testing.T, env, name string) string {
-	path, err := cluster.Binary(t.TempDir(), env, name)
-	require.NoError(t, err)
-	return path
-}
-
-// TestDamagedStores spoils the store of one replica after the other, under members that run and
-// under ones that are stopped, while a client writes. No member ends, nothing that was acknowledged
-// is lost, each member answers everything at any time, and in the end all replicas are whole and
-// equal.
+// TestDamagedStores corrupts one replica's store after another, on running and on stopped members,
+// while a client writes. No member may exit, no acknowledged write may be lost, and each member
+// must keep serving all keys. In the end all replicas must be intact and identical.
 func TestDamagedStores(t *testing.T) {
 	if testing.Short() {
 		t.Skip("a cluster of three for half a minute")
 	}
-	kvctl := binary(t, "KVD_TEST_KVCTL", "kvctl")
-	c, err := cluster.Start(t.Context(), cluster.Options{Binary: binary(t, "KVD_TEST_BIN", "kvd"), Members: 3,
-		// Tables are made often.
-		Args: []string{"--initial-split-keys=g,n,t", "--snapshot-count=50"}})
-	require.NoError(t, err)
-	defer c.Close()
-	defer func() {
-		for _, m := range c.Members {
-			if t.Failed() {
-				t.Logf("end of the log of %s:\n%s", m.Name, m.LogTail(16<<10))
-			}
-		}
-	}()
+	kvctl := testcluster.Kvctl.Path(t)
+	// A low snapshot count makes members write tables often.
+	c := testcluster.Start(t, cluster.Options{Members: 3, Args: []string{"--initial-split-keys=g,n,t", "--snapshot-count=50"}})
 	w := newWriter(t, c)
 	w.write(t, 600)
 	writing, stop := context.WithCancel(t.Context())
 	defer stop()
-	done := make(chan struct{})
-	go func() { defer close(done); w.run(writing) }()
+	background := load.New(writing)
+	background.Loop(1, 10*time.Millisecond, func(_, _ int) error { return w.put(writing) })
 	rng := rand.New(rand.NewPCG(*seed, 0))
-	// What nobody has read yet may stay damaged for long: a second member must have no such day.
+	// Corruption can go undetected until it is read, so only one member may have a bad disk.
 	m := c.Members[rng.IntN(len(c.Members))]
 	t.Logf("-seed=%d -rounds=%d: %s has a bad disk", *seed, *rounds, m.Name)
 	for i, at := range rng.Perm(*rounds) {
 		k, began := Kinds[at%len(Kinds)], time.Now()
 		running, owns := rng.IntN(3) == 0, rng.IntN(2) == 0
 		if !running {
-			require.NoError(t, m.Stop(within(t)))
+			require.NoError(t, m.Stop(testcluster.Context(t)))
 		}
 		stores, err := Shards(m.DataDir)
 		require.NoError(t, err)
@@ -75,11 +59,11 @@ func TestDamagedStores(t *testing.T) {
 		require.NoError(t, s.Spoil(k, rng))
 		if running {
 			w.check(t, m)
-			// What was in memory has been read so far.
-			require.NoError(t, m.Stop(within(t)))
+			// So far, reads may have come from memory.
+			require.NoError(t, m.Stop(testcluster.Context(t)))
 		}
 		require.NoError(t, m.Start())
-		require.NoError(t, m.WaitReady(within(t)))
+		require.NoError(t, m.WaitReady(testcluster.Context(t)))
 		if owns {
 			// It may own the shard by the time at which the damage is found, or never.
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
@@ -89,103 +73,59 @@ func TestDamagedStores(t *testing.T) {
 		}
 		w.check(t, m)
 		// It has tried to open the store, or that of a successor.
-		require.NoError(t, m.WaitLog(within(t), fmt.Sprintf(`"shard":%d,"replica":`, s.Shard)))
-		mended(t, m)
-		whole(t, c, kvctl)
+		require.NoError(t, m.WaitLog(testcluster.Context(t), fmt.Sprintf(`"shard":%d,"replica":`, s.Shard)))
+		waitRepaired(t, m)
+		waitSettled(t, c, kvctl)
 		t.Logf("%d: %s, shard %d, running %v: %v", i, k.Name, s.Shard, running, time.Since(began).Round(time.Millisecond))
 	}
 	stop()
-	<-done
+	_ = background.Stop() // a write may fail while an owner changes
 	for _, m := range c.Members {
 		w.check(t, m)
 	}
-	equal(t, c, w.cli)
-	mended(t, m)
-	whole(t, c, kvctl)
+	waitConsistent(t, c, w.cli)
+	waitRepaired(t, m)
+	waitSettled(t, c, kvctl)
 }
 
-// mended waits until a member has no replica any more that it knows to be damaged.
-func mended(t *testing.T, m *cluster.Member) {
+// waitRepaired waits until a member reports no damaged replica.
+func waitRepaired(t *testing.T, m *cluster.Member) {
 	t.Helper()
-	eventually(t, func(ctx context.Context) error {
-		all, err := m.Metrics(ctx)
-		if err != nil {
-			return err
-		}
-		if n := all["kvd_damaged_replicas"].GetMetric()[0].GetGauge().GetValue(); n != 0 {
+	testcluster.Eventually(t, func(ctx context.Context) error {
+		n, err := probe.Metric(ctx, "kvd_damaged_replicas", m)
+		if n != 0 {
 			return fmt.Errorf("%v damaged replicas on %s", n, m.Name)
-		}
-		return nil
-	})
-}
-
-func within(t *testing.T) context.Context {
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
-	t.Cleanup(cancel)
-	return ctx
-}
-
-// eventually waits until fn has no complaint.
-func eventually(t *testing.T, fn func(ctx context.Context) error) {
-	t.Helper()
-	ctx := within(t)
-	tick := time.NewTicker(50 * time.Millisecond)
-	defer tick.Stop()
-	for {
-		err := fn(ctx)
-		if err == nil {
-			return
-		}
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			t.Fatal(errors.Join(err, ctx.Err()))
-		}
-	}
-}
-
-// whole waits until each shard has three replicas that vote, and nothing is under way.
-func whole(t *testing.T, c *cluster.Cluster, kvctl string) {
-	t.Helper()
-	eventually(t, func(ctx context.Context) error {
-		shards, err := c.Shards(ctx, kvctl)
-		for _, s := range shards {
-			if !s.Whole(3) {
-				err = errors.Join(err, fmt.Errorf("%+v", s))
-			}
 		}
 		return err
 	})
 }
 
-// equal waits until all members hash alike: what nobody had read yet may be found damaged only by
-// that.
-func equal(t *testing.T, c *cluster.Cluster, cli *clientv3.Client) {
+// waitSettled waits until each shard has three voting replicas and no operation in progress.
+func waitSettled(t *testing.T, c *cluster.Cluster, kvctl string) {
 	t.Helper()
-	eventually(t, func(ctx context.Context) error {
+	testcluster.Eventually(t, func(ctx context.Context) error {
+		shards, err := c.Shards(ctx, kvctl)
+		return errors.Join(err, probe.Settled(shards, 3))
+	})
+}
+
+// waitConsistent waits until all members have the same hash. Hashing also finds corruption in data
+// that no request has read.
+func waitConsistent(t *testing.T, c *cluster.Cluster, cli *clientv3.Client) {
+	t.Helper()
+	testcluster.Eventually(t, func(ctx context.Context) error {
 		r, err := cli.Get(ctx, "a")
 		if err != nil {
 			return err
 		}
-		hashes := map[uint32]string{}
-		for _, url := range c.Endpoints() {
-			h, err := cli.HashKV(ctx, url, r.Header.Revision)
-			if err != nil {
-				return err
-			}
-			hashes[h.Hash] += url + " "
-		}
-		if len(hashes) != 1 {
-			return fmt.Errorf("members differ: %v", hashes)
-		}
-		return nil
+		return probe.SameHashes(ctx, cli, c.Endpoints(), r.Header.Revision)
 	})
-	alarms, err := cli.AlarmList(within(t))
+	alarms, err := cli.AlarmList(testcluster.Context(t))
 	require.NoError(t, err)
 	require.Empty(t, alarms.Alarms)
 }
 
-// writer knows what was acknowledged.
+// writer records the acknowledged writes.
 type writer struct {
 	cli   *clientv3.Client
 	each  map[*cluster.Member]*clientv3.Client
@@ -196,15 +136,9 @@ type writer struct {
 
 func newWriter(t *testing.T, c *cluster.Cluster) *writer {
 	w := &writer{acked: map[string]string{}, each: map[*cluster.Member]*clientv3.Client{}}
-	connect := func(members ...*cluster.Member) *clientv3.Client {
-		cli, err := c.Client(members...)
-		require.NoError(t, err)
-		t.Cleanup(func() { cli.Close() })
-		return cli
-	}
-	w.cli = connect(c.Members...)
+	w.cli = testcluster.Client(t, c)
 	for _, m := range c.Members {
-		w.each[m] = connect(m)
+		w.each[m] = testcluster.Client(t, c, m)
 	}
 	return w
 }
@@ -225,35 +159,19 @@ func (w *writer) put(ctx context.Context) error {
 
 func (w *writer) write(t *testing.T, n int) {
 	for range n {
-		require.NoError(t, w.put(within(t)))
+		require.NoError(t, w.put(testcluster.Context(t)))
 	}
 }
 
-// run writes until ctx ends. A write may fail while an owner changes.
-func (w *writer) run(ctx context.Context) {
-	tick := time.NewTicker(10 * time.Millisecond)
-	defer tick.Stop()
-	for ctx.Err() == nil {
-		_ = w.put(ctx)
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-		}
-	}
-}
-
-// check reads everything at a member, from its own replicas and from the owners: all that was
-// acknowledged before is there, and the member lives.
+// check reads all keys through a member, both from its own replicas and from the owners. The member
+// must be running, and must return every acknowledged write.
 func (w *writer) check(t *testing.T, m *cluster.Member) {
 	t.Helper()
-	want := map[string]string{}
 	w.mu.Lock()
-	for k, v := range w.acked {
-		want[k] = v
-	}
+	want := maps.Clone(w.acked)
 	w.mu.Unlock()
 	for _, options := range [][]clientv3.OpOption{{clientv3.WithSerializable()}, nil} {
-		eventually(t, func(ctx context.Context) error {
+		testcluster.Eventually(t, func(ctx context.Context) error {
 			if !m.Running() {
 				t.Fatalf("%s has ended", m.Name)
 			}

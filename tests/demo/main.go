@@ -41,7 +41,8 @@ func main() {
 	flag.IntVar(&o.workers, "clients", 64, "puts under way at a time")
 	flag.IntVar(&o.limit, "packages", 0, "take only so many stanzas; 0 means all")
 	flag.DurationVar(&o.calm, "calm", 2*time.Second, "time of updates before the kill, with two members, and with all three again")
-	flag.Int64Var(&o.gapBound, "gap-bound", 0, "how many revisions may be lost with the member; 0 means two seconds of use at the peak rate and what was under way")
+	flag.Int64Var(&o.gapBound, "gap-bound", 0,
+		"how many revisions may be lost with the member; 0 means two seconds of use at the peak rate and what was under way")
 	flag.Uint64Var(&o.seed, "seed", rand.Uint64(), "seed of the random order")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
@@ -147,7 +148,8 @@ func (d *demo) start(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
 	var err error
-	if d.cluster, err = cluster.Start(ctx, cluster.Options{Binary: d.o.kvd, Members: 3, Dir: d.o.dir, Args: []string{"--quota-backend-bytes=8589934592"}}); err != nil {
+	if d.cluster, err = cluster.Start(ctx, cluster.Options{Binary: d.o.kvd, Members: 3,
+		Dir: d.o.dir, Args: []string{"--quota-backend-bytes=8589934592"}}); err != nil {
 		return err
 	}
 	members := d.cluster.Members
@@ -197,7 +199,8 @@ func (d *demo) progress(ctx context.Context, done chan<- struct{}) {
 			return
 		}
 		answered, lost, rev, _ := d.model.counts()
-		line := fmt.Sprintf("     %6.1f s  %7d puts answered (%6d/s), %d of unknown fate, revision %d, watches at", d.model.now().Seconds(), answered, answered-last, lost, rev)
+		line := fmt.Sprintf("     %6.1f s  %7d puts answered (%6d/s), %d of unknown fate, revision %d, watches at",
+			d.model.now().Seconds(), answered, answered-last, lost, rev)
 		last = answered
 		for _, f := range d.followers {
 			at, _, _ := f.position()
@@ -413,7 +416,8 @@ func (d *demo) verify(ctx context.Context) error {
 	h := &history{model: d.model, puts: d.model.snapshot(), events: events, first: d.first}
 	answered, lost, _, _ := d.model.counts()
 	resolved, err := h.checkAnswered()
-	d.checks.report(fmt.Sprintf("each of %d answered puts happened once, at its revision; of %d puts of unknown fate %d happened, once", answered, lost, resolved), err)
+	d.checks.report(fmt.Sprintf("each of %d answered puts happened once, at its revision; of %d puts of unknown fate %d happened, once",
+		answered, lost, resolved), err)
 	d.checks.report("a put that began after another was answered has the larger revision", h.checkRealTime())
 	for _, f := range d.followers {
 		_, _, werr := f.position()
@@ -435,7 +439,8 @@ func (d *demo) verify(ctx context.Context) error {
 		if err == nil {
 			err = h.checkState(kvs, want)
 		}
-		d.checks.report(fmt.Sprintf("range at revision %d (%s), %d keys %s through %s, equals the model", mk.revision, mk.when, len(want), way.name, d.cluster.Members[m].Name), err)
+		d.checks.report(fmt.Sprintf("range at revision %d (%s), %d keys %s through %s, equals the model",
+			mk.revision, mk.when, len(want), way.name, d.cluster.Members[m].Name), err)
 	}
 	final := h.at(end)
 	for i, cli := range d.pinned {
@@ -492,6 +497,7 @@ func (d *demo) checkDensity(h *history) {
 	if most := l.most * int64(1+len(changes)); missing > most {
 		misplaced = errors.Join(misplaced, fmt.Errorf("%d revisions are missing", missing))
 	}
-	d.checks.report(fmt.Sprintf("revisions %d to %d are dense but for %d in %d gaps; only %d to %d may be lost with the member, at most %d (peak rate %d/s), and some with each of %d other changes of ownership",
+	d.checks.report(fmt.Sprintf("revisions %d to %d are dense but for %d in %d gaps; only %d to %d may be lost "+
+		"with the member, at most %d (peak rate %d/s), and some with each of %d other changes of ownership",
 		h.first, h.events[len(h.events)-1].revision, missing, len(gaps), l.after+1, l.before-1, l.most, rate, len(changes)), misplaced)
 }

@@ -5,13 +5,13 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/stretchr/testify/require"
 )
 
 func TestExcerptIsUsable(t *testing.T) {
 	stanzas, err := parseIndex(bytes.NewReader(excerpt))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	var keys []string
 	for _, s := range stanzas {
 		if !strings.HasPrefix(s.key, prefix) || strings.Count(s.key, "/") < 3 || len(s.text) < 100 {
@@ -32,9 +32,7 @@ func TestExcerptIsUsable(t *testing.T) {
 
 func TestParseIndexEdges(t *testing.T) {
 	got, err := parseIndex(strings.NewReader("\n\nPackage: a\nSection: x/y\n\n\nPackage: b\nDescription: c\n more"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	if len(got) != 2 || got[0].key != "/debian/x/y/a" || got[1].key != "/debian/unknown/b" || got[1].text != "Package: b\nDescription: c\n more\n" {
 		t.Errorf("got %q", got)
 	}

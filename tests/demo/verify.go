@@ -84,7 +84,8 @@ func (h *history) checkSame(f *follower) error {
 		n := min(len(events), len(h.events))
 		for i := range n {
 			if events[i] != h.events[i] {
-				return fmt.Errorf("event %d is put %d at revision %d, another watch saw put %d at revision %d", i, events[i].put, events[i].revision, h.events[i].put, h.events[i].revision)
+				return fmt.Errorf("event %d is put %d at revision %d, another watch saw put %d at revision %d",
+					i, events[i].put, events[i].revision, h.events[i].put, h.events[i].revision)
 			}
 		}
 		return fmt.Errorf("%d events, another watch saw %d", len(events), len(h.events))

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
@@ -30,16 +31,12 @@ func TestChecksTakeWhatHappened(t *testing.T) {
 	if n, err := h.checkAnswered(); err != nil || n != 1 {
 		t.Errorf("%d resolved, %v", n, err)
 	}
-	if err := h.checkRealTime(); err != nil {
-		t.Error(err)
-	}
+	assert.NoError(t, h.checkRealTime())
 	kvs := []*mvccpb.KeyValue{
 		{Key: []byte(prefix + "x/a"), Value: []byte(m.value(0, 4)), CreateRevision: 2, ModRevision: 6, Version: 2},
 		{Key: []byte(prefix + "x/b"), Value: []byte(m.value(1, 3)), CreateRevision: 3, ModRevision: 4, Version: 2},
 	}
-	if err := h.checkState(kvs, h.at(6)); err != nil {
-		t.Error(err)
-	}
+	assert.NoError(t, h.checkState(kvs, h.at(6)))
 	if err := h.checkState(kvs, h.at(5)); err == nil {
 		t.Error("the state at 6 was taken for the state at 5")
 	}
@@ -82,9 +79,7 @@ func TestFollowerRefuses(t *testing.T) {
 	}
 	key := prefix + "x/a"
 	f := &follower{model: m}
-	if err := f.take(event(5, key, m.value(0, 0)), 5); err != nil {
-		t.Errorf("a good event: %v", err)
-	}
+	assert.NoError(t, f.take(event(5, key, m.value(0, 0)), 5), "a good event")
 	deleted := event(5, key, "")
 	deleted.Type = mvccpb.Event_DELETE
 	for name, ev := range map[string]*clientv3.Event{

@@ -6,14 +6,16 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"strconv"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvd-io/kvd/tests/cluster"
+	"github.com/kvd-io/kvd/tests/internal/load"
+	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
 // testTxnOverRanges: a transaction whose keys lie far from each other is one transaction, with one
@@ -22,7 +24,7 @@ func testTxnOverRanges(t *testing.T, e *env, p string) {
 	keys := []string{p + "a", p + "g", p + "p", p + "z"}
 	e.split(t, p+"d", p+"k", p+"s")
 	base := e.put(t, keys[0], "0")
-	ctx := within(t, patience)
+	ctx := testcluster.Context(t)
 	events := e.cli.Watch(ctx, p, clientv3.WithPrefix(), clientv3.WithRev(base+1), clientv3.WithPrevKV())
 
 	// A failed compare somewhere else does nothing and takes no revision.
@@ -100,7 +102,8 @@ func testTxnOverRanges(t *testing.T, e *env, p string) {
 	if _, err := e.cli.Txn(ctx).Then(clientv3.OpGet(keys[0], clientv3.WithRev(base+1000)), clientv3.OpPut(keys[3], "x")).Commit(); err == nil {
 		t.Error("a future revision inside a transaction was accepted")
 	}
-	old := e.commit(t, e.cli.Txn(ctx).Then(clientv3.OpGet(p, clientv3.WithPrefix(), clientv3.WithRev(base+1)), clientv3.OpPut(keys[3], "4"), clientv3.OpGet(keys[0])))
+	old := e.commit(t, e.cli.Txn(ctx).Then(clientv3.OpGet(p, clientv3.WithPrefix(), clientv3.WithRev(base+1)),
+		clientv3.OpPut(keys[3], "4"), clientv3.OpGet(keys[0])))
 	if got := values(old.Responses[0].GetResponseRange().Kvs); got != "a=00 g=1 p=2 z=3" {
 		t.Errorf("old revision inside: %q", got)
 	}
@@ -128,8 +131,8 @@ func TestBank(t *testing.T) {
 	onlyKvd(t)
 	seed := rand.Uint64()
 	t.Logf("seed %d", seed)
-	c := startCluster(t, cluster.Options{Members: 3})
-	e := &env{cluster: c, cli: client(t, c), sharded: true}
+	c := testcluster.Start(t, cluster.Options{Members: 3})
+	e := &env{cluster: c, cli: testcluster.Client(t, c), sharded: true}
 	for i := range bankAccounts {
 		e.put(t, bankKey(i), strconv.Itoa(bankStart))
 	}
@@ -140,94 +143,50 @@ func TestBank(t *testing.T) {
 
 	var pinned []*clientv3.Client
 	for _, m := range c.Members {
-		pinned = append(pinned, client(t, c, m))
+		pinned = append(pinned, testcluster.Client(t, c, m))
 	}
-	stop := make(chan struct{})
-	var wg sync.WaitGroup
 	var moved, refused, sums atomic.Int64
+	clients := load.New(t.Context())
 	for id := range 6 {
-		wg.Go(func() {
-			rng := rand.New(rand.NewPCG(seed, uint64(id)))
-			pace := time.NewTicker(4 * time.Millisecond)
-			defer pace.Stop()
-			for {
-				select {
-				case <-stop:
-					return
-				case <-pace.C:
-				}
-				ok, err := transfer(pinned[id%3], rng)
-				switch {
-				case err != nil:
-					refused.Add(1)
-				case ok:
-					moved.Add(1)
-				}
+		rng := rand.New(rand.NewPCG(seed, uint64(id)))
+		clients.Loop(1, 4*time.Millisecond, func(_, _ int) error {
+			if ok, err := transfer(pinned[id%3], rng); err != nil {
+				refused.Add(1)
+			} else if ok {
+				moved.Add(1)
 			}
+			return nil
 		})
 	}
-	for id := range 3 {
-		wg.Go(func() {
-			pace := time.NewTicker(10 * time.Millisecond)
-			defer pace.Stop()
-			for {
-				select {
-				case <-stop:
-					return
-				case <-pace.C:
-				}
-				switch err := checkSum(pinned[id]); {
-				case err == nil:
-					sums.Add(1)
-				case errors.Is(err, errBank):
-					t.Error(err)
-				}
-			}
-		})
-	}
+	clients.Loop(3, 10*time.Millisecond, func(id, _ int) error {
+		switch err := checkSum(pinned[id]); {
+		case err == nil:
+			sums.Add(1)
+		case errors.Is(err, errBank):
+			return err
+		}
+		return nil
+	})
 	e.disturb(t, rand.New(rand.NewPCG(seed, 1000)))
 	for _, cli := range pinned {
 		waitFor(t, cli)
 	}
 	// Everything moves again: transactions between all shards are carried out.
 	at := moved.Load()
-	eventually(t, patience, func(context.Context) error {
+	testcluster.Eventually(t, func(context.Context) error {
 		if moved.Load() < max(at+50, bankMoves) || sums.Load() < bankSums {
 			return fmt.Errorf("%d transfers since the last fault, %d in all, %d sums", moved.Load()-at, moved.Load(), sums.Load())
 		}
 		return nil
 	})
-	close(stop)
-	wg.Wait()
+	assert.NoError(t, clients.Stop())
 	for _, cli := range pinned {
-		eventually(t, patience, func(context.Context) error { return checkSum(cli) })
+		testcluster.Eventually(t, func(context.Context) error { return checkSum(cli) })
 	}
-	eventually(t, patience, func(ctx context.Context) error { return e.bankHashes(ctx) })
+	e.sameHashes(t)
 	stopWatch()
-	if err := <-watched; err != nil {
-		t.Error(err)
-	}
+	assert.NoError(t, <-watched)
 	t.Logf("%d transfers, %d failed, %d sums", moved.Load(), refused.Load(), sums.Load())
-}
-
-// bankHashes compares the members' hashes of the store.
-func (e *env) bankHashes(ctx context.Context) error {
-	rev := int64(0)
-	hashes := map[uint32]bool{}
-	for _, m := range e.cluster.Members {
-		h, err := e.cli.HashKV(ctx, m.ClientURL, rev)
-		if err != nil {
-			return err
-		}
-		if rev == 0 {
-			rev = h.Header.Revision
-		}
-		hashes[h.Hash] = true
-	}
-	if len(hashes) != 1 && rev != 0 {
-		return fmt.Errorf("%d different hashes at revision %d", len(hashes), rev)
-	}
-	return nil
 }
 
 var errBank = errors.New("money was made or lost")

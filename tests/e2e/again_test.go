@@ -9,11 +9,13 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/require"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/kvd-io/kvd/tests/internal/testcluster"
 	"github.com/kvd-io/kvd/version"
 )
 
@@ -122,7 +124,7 @@ func (a *again) txn(r *rand.Rand, ended bool) (ops []clientv3.Op, answers []stri
 // nothing.
 func deletesItsPuts(t *testing.T, e *env, p string) (accepted bool) {
 	before := e.put(t, p+"x", "1")
-	eventually(t, patience, func(ctx context.Context) error {
+	testcluster.Eventually(t, func(ctx context.Context) error {
 		_, err := e.cli.Txn(ctx).Then(clientv3.OpPut(p+"x", "2"), clientv3.OpDelete(p+"x", clientv3.WithFromKey())).Commit()
 		if accepted = err == nil; accepted {
 			return nil
@@ -151,7 +153,7 @@ func testTxnAgain(t *testing.T, e *env, p string) {
 	ended := deletesItsPuts(t, e, p)
 	t.Logf("seed %d; deletions of what was put: %v", seed, ended)
 	e.split(t, p+"c", p+"f")
-	ctx := within(t, patience)
+	ctx := testcluster.Context(t)
 	r := rand.New(rand.NewPCG(seed, 0))
 	m := &again{p: p, keys: map[string]*mvccpb.KeyValue{}, rev: e.revision(t)}
 	first := m.rev + 1
@@ -210,9 +212,8 @@ func testTxnAgain(t *testing.T, e *env, p string) {
 	}
 	check("from the past", past(2, "", first), func(againEvent) bool { return true })
 	middle := (first + m.rev) / 2
-	if _, err := e.cli.Compact(ctx, middle); err != nil {
-		t.Fatal(err)
-	}
+	_, err := e.cli.Compact(ctx, middle)
+	require.NoError(t, err)
 	check("above the compaction revision", past(0, "", middle+2), func(ev againEvent) bool { return ev.rev >= middle+2 })
 }
 

@@ -7,17 +7,19 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 	"go.etcd.io/etcd/api/v3/authpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
-	"go.uber.org/zap"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
 	"github.com/kvd-io/kvd/tests/cluster"
+	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
 // authEnv is a cluster with auth: root, and alice who may read and write a/, and
@@ -29,31 +31,9 @@ type authEnv struct {
 	through []*clientv3.Client
 }
 
-// as connects as a user.
-func as(t *testing.T, c *cluster.Cluster, user, password string, members ...*cluster.Member) *clientv3.Client {
-	t.Helper()
-	if len(members) == 0 {
-		members = c.Members
-	}
-	var endpoints []string
-	for _, m := range members {
-		endpoints = append(endpoints, m.ClientURL)
-	}
-	cli, err := clientv3.New(clientv3.Config{
-		Endpoints: endpoints, DialTimeout: patience, Username: user, Password: password, Logger: zap.NewNop(),
-	})
-	if err != nil {
-		t.Fatalf("connect as %s: %v", user, err)
-	}
-	t.Cleanup(func() { cli.Close() })
-	return cli
-}
-
 func must(t *testing.T, what string, err error) {
 	t.Helper()
-	if err != nil {
-		t.Fatalf("%s: %v", what, err)
-	}
+	require.NoError(t, err, "%s", what)
 }
 
 // refused wants one of etcd's errors.
@@ -65,32 +45,18 @@ func refused(t *testing.T, what string, err, want error) {
 }
 
 func startAuth(t *testing.T, many bool, args ...string) *authEnv {
-	c := startCluster(t, cluster.Options{Members: 3, Args: append([]string{"--bcrypt-cost=4"}, args...)})
-	e := &authEnv{env: &env{cluster: c, cli: client(t, c)}}
+	c := testcluster.Start(t, cluster.Options{Members: 3, Args: append([]string{"--bcrypt-cost=4"}, args...)})
+	e := &authEnv{env: &env{cluster: c, cli: testcluster.Client(t, c)}}
 	if many {
 		e.sharded = true
 		e.split(t, "a/m", "b/", "shared/")
 	}
-	ctx := within(t, patience)
-	_, err := e.cli.UserAdd(ctx, "root", "rootpw")
-	must(t, "add root", err)
-	_, err = e.cli.UserGrantRole(ctx, "root", "root")
-	must(t, "grant root", err)
-	_, err = e.cli.RoleAdd(ctx, "r")
-	must(t, "add role", err)
-	_, err = e.cli.RoleGrantPermission(ctx, "r", "a/", "a0", clientv3.PermissionType(clientv3.PermReadWrite))
-	must(t, "grant a/", err)
-	_, err = e.cli.RoleGrantPermission(ctx, "r", "shared/", "shared0", clientv3.PermissionType(clientv3.PermRead))
-	must(t, "grant shared/", err)
-	_, err = e.cli.UserAdd(ctx, "alice", "alicepw")
-	must(t, "add alice", err)
-	_, err = e.cli.UserGrantRole(ctx, "alice", "r")
-	must(t, "grant r", err)
-	_, err = e.cli.AuthEnable(ctx)
-	must(t, "enable", err)
-	e.root, e.alice = as(t, c, "root", "rootpw"), as(t, c, "alice", "alicepw")
+	testcluster.EnableAuth(t, e.cli, "rootpw", testcluster.User{
+		Name: "alice", Password: "alicepw", Role: "r", ReadWrite: [2]string{"a/", "a0"}, Read: [2]string{"shared/", "shared0"},
+	})
+	e.root, e.alice = testcluster.As(t, c, "root", "rootpw"), testcluster.As(t, c, "alice", "alicepw")
 	for _, m := range c.Members {
-		e.through = append(e.through, as(t, c, "alice", "alicepw", m))
+		e.through = append(e.through, testcluster.As(t, c, "alice", "alicepw", m))
 	}
 	return e
 }
@@ -106,7 +72,7 @@ func TestAuth(t *testing.T) {
 
 func testAuth(t *testing.T, many bool) {
 	e := startAuth(t, many)
-	ctx := within(t, patience)
+	ctx := testcluster.Context(t)
 	for _, step := range []struct {
 		name string
 		run  func(t *testing.T, ctx context.Context, e *authEnv)
@@ -204,7 +170,8 @@ func authTxn(t *testing.T, ctx context.Context, e *authEnv) {
 		_, err := txn.Commit()
 		refused(t, name, err, rpctypes.ErrPermissionDenied)
 	}
-	resp, err := e.alice.Txn(ctx).If(clientv3.Compare(clientv3.Version("shared/x"), ">", 0)).Then(own, clientv3.OpPut("a/u", "1"), clientv3.OpGet("shared/", clientv3.WithPrefix())).Commit()
+	resp, err := e.alice.Txn(ctx).If(clientv3.Compare(clientv3.Version("shared/x"), ">", 0)).
+		Then(own, clientv3.OpPut("a/u", "1"), clientv3.OpGet("shared/", clientv3.WithPrefix())).Commit()
 	if err != nil || !resp.Succeeded {
 		t.Errorf("permitted transaction: %v, %v", resp, err)
 	}
@@ -245,7 +212,8 @@ func authAdministration(t *testing.T, ctx context.Context, e *authEnv) {
 		t.Errorf("user get of oneself: %v, %v", u, err)
 	}
 	r, err := e.alice.RoleGet(ctx, "r")
-	if err != nil || len(r.Perm) != 2 || r.Perm[0].PermType != authpb.Permission_READWRITE || string(r.Perm[0].Key) != "a/" || string(r.Perm[0].RangeEnd) != "a0" {
+	if err != nil || len(r.Perm) != 2 || r.Perm[0].PermType != authpb.Permission_READWRITE ||
+		string(r.Perm[0].Key) != "a/" || string(r.Perm[0].RangeEnd) != "a0" {
 		t.Errorf("role get of one's own: %v, %v", r, err)
 	}
 	_, err = e.alice.Compact(ctx, 1)
@@ -289,7 +257,7 @@ func authChanges(t *testing.T, ctx context.Context, e *authEnv) {
 		t.Skip("etcd's members learn of changes a little later")
 	}
 	for round := range 20 {
-		admin := as(t, e.cluster, "root", "rootpw", e.cluster.Members[round%3])
+		admin := testcluster.As(t, e.cluster, "root", "rootpw", e.cluster.Members[round%3])
 		_, err := admin.RoleGrantPermission(ctx, "r", "c", "", clientv3.PermissionType(clientv3.PermReadWrite))
 		must(t, "grant", err)
 		for _, cli := range e.through {
@@ -341,9 +309,7 @@ func authPasswords(t *testing.T, ctx context.Context, e *authEnv) {
 	resp, err := e.cli.Authenticate(ctx, "alice", "alicepw")
 	must(t, "authenticate", err)
 	for _, m := range e.cluster.Members {
-		if err := withToken(ctx, t, m, resp.Token); err != nil {
-			t.Errorf("token through %s: %v", m.Name, err)
-		}
+		assert.NoError(t, withToken(ctx, t, m, resp.Token), "token through %s", m.Name)
 		if err := withToken(ctx, t, m, resp.Token+"0"); !errors.Is(rpctypes.Error(err), rpctypes.ErrInvalidAuthToken) {
 			t.Errorf("forged token through %s: %v", m.Name, err)
 		}
@@ -376,7 +342,7 @@ func authDisable(t *testing.T, ctx context.Context, e *authEnv) {
 	_, err = e.root.AuthDisable(ctx)
 	must(t, "disable", err)
 	for _, m := range e.cluster.Members {
-		cli := client(t, e.cluster, m)
+		cli := testcluster.Client(t, e.cluster, m)
 		_, err := cli.Put(ctx, "b/y", "1")
 		must(t, "put after disable", err)
 	}
@@ -385,12 +351,12 @@ func authDisable(t *testing.T, ctx context.Context, e *authEnv) {
 	_, err = e.cli.AuthEnable(ctx)
 	must(t, "enable again", err)
 	for _, m := range e.cluster.Members {
-		_, err := client(t, e.cluster, m).Put(ctx, "b/y", "2")
+		_, err := testcluster.Client(t, e.cluster, m).Put(ctx, "b/y", "2")
 		refused(t, "put after enable", err, rpctypes.ErrUserEmpty)
 		if err := withToken(ctx, t, m, resp.Token); !errors.Is(rpctypes.Error(err), rpctypes.ErrInvalidAuthToken) {
 			t.Errorf("token of before through %s: %v", m.Name, err)
 		}
 	}
-	_, err = as(t, e.cluster, "root", "rootpw").AuthDisable(ctx)
+	_, err = testcluster.As(t, e.cluster, "root", "rootpw").AuthDisable(ctx)
 	must(t, "disable", err)
 }

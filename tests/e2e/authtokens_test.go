@@ -8,19 +8,22 @@ import (
 	"encoding/pem"
 	"errors"
 	"fmt"
-	"io"
 	"net/http"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3lock/v3lockpb"
 	"go.uber.org/zap"
 
 	"github.com/kvd-io/kvd/tests/cluster"
+	"github.com/kvd-io/kvd/tests/internal/probe"
+	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
 // edKeys writes a pair of keys.
@@ -39,35 +42,18 @@ func edKeys(t *testing.T) (private, public string) {
 	return private, public
 }
 
-// addUsers makes root, and alice who may read and write a/, and turns auth on.
-func addUsers(t *testing.T, c *clientv3.Client, alice *clientv3.UserAddOptions) {
+// addUsers creates root, and alice who may read and write a/, and enables authentication.
+func addUsers(t *testing.T, c *cluster.Cluster, alicePassword string) {
 	t.Helper()
-	ctx := within(t, patience)
-	_, err := c.UserAdd(ctx, "root", "rootpw")
-	must(t, "add root", err)
-	_, err = c.UserGrantRole(ctx, "root", "root")
-	must(t, "grant root", err)
-	_, err = c.RoleAdd(ctx, "r")
-	must(t, "add role", err)
-	_, err = c.RoleGrantPermission(ctx, "r", "a/", "a0", clientv3.PermissionType(clientv3.PermReadWrite))
-	must(t, "grant a/", err)
-	password := "alicepw"
-	if alice.NoPassword {
-		password = ""
-	}
-	_, err = c.UserAddWithOptions(ctx, "alice", password, alice)
-	must(t, "add alice", err)
-	_, err = c.UserGrantRole(ctx, "alice", "r")
-	must(t, "grant r", err)
-	_, err = c.AuthEnable(ctx)
-	must(t, "enable", err)
+	alice := testcluster.User{Name: "alice", Password: alicePassword, Role: "r", ReadWrite: [2]string{"a/", "a0"}}
+	testcluster.EnableAuth(t, testcluster.Client(t, c), "rootpw", alice)
 }
 
 // TestJWTAmongMembers: a token that one member signed is good on all, also on one that can only
 // verify; after a change of auth it is old news, and a client of etcd gets itself another.
 func TestJWTAmongMembers(t *testing.T) {
 	private, public := edKeys(t)
-	c := newCluster(t, cluster.Options{Members: 3})
+	c := testcluster.New(t, cluster.Options{Members: 3})
 	for i, m := range c.Members {
 		keys := ",priv-key=" + private
 		if i == 2 {
@@ -75,23 +61,23 @@ func TestJWTAmongMembers(t *testing.T) {
 		}
 		m.SetArgs("--bcrypt-cost=4", "--auth-token=jwt,sign-method=EdDSA,ttl=1m"+keys)
 	}
-	must(t, "start", c.StartAll(within(t, patience)))
-	addUsers(t, client(t, c), &clientv3.UserAddOptions{})
-	ctx := within(t, patience)
-	alice := as(t, c, "alice", "alicepw", c.Members[0])
+	must(t, "start", c.StartAll(testcluster.Context(t)))
+	addUsers(t, c, "alicepw")
+	ctx := testcluster.Context(t)
+	alice := testcluster.As(t, c, "alice", "alicepw", c.Members[0])
 	_, err := alice.Put(ctx, "a/x", "1")
 	must(t, "put", err)
-	resp, err := client(t, c, c.Members[1]).Authenticate(ctx, "alice", "alicepw")
+	resp, err := testcluster.Client(t, c, c.Members[1]).Authenticate(ctx, "alice", "alicepw")
 	must(t, "authenticate", err)
 	for _, m := range c.Members {
 		must(t, "token through "+m.Name, withToken(ctx, t, m, resp.Token))
 		refused(t, "forged token", withToken(ctx, t, m, resp.Token[:len(resp.Token)-3]), rpctypes.ErrInvalidAuthToken)
 	}
-	_, err = client(t, c, c.Members[2]).Authenticate(ctx, "alice", "alicepw")
+	_, err = testcluster.Client(t, c, c.Members[2]).Authenticate(ctx, "alice", "alicepw")
 	if err == nil {
 		t.Error("a member without private key signed a token")
 	}
-	_, err = as(t, c, "root", "rootpw", c.Members[1]).RoleGrantPermission(ctx, "r", "b", "", clientv3.PermissionType(clientv3.PermRead))
+	_, err = testcluster.As(t, c, "root", "rootpw", c.Members[1]).RoleGrantPermission(ctx, "r", "b", "", clientv3.PermissionType(clientv3.PermRead))
 	must(t, "grant", err)
 	for _, m := range c.Members {
 		refused(t, "old token through "+m.Name, withToken(ctx, t, m, resp.Token), rpctypes.ErrAuthOldRevision)
@@ -106,8 +92,8 @@ func TestAuthByCommonName(t *testing.T) {
 	dir := t.TempDir()
 	certs, err := cluster.NewCerts(dir)
 	must(t, "certificates", err)
-	c := startCluster(t, cluster.Options{Members: 3, ClientTLS: certs, Args: []string{"--bcrypt-cost=4"}})
-	addUsers(t, client(t, c), &clientv3.UserAddOptions{NoPassword: true})
+	c := testcluster.Start(t, cluster.Options{Members: 3, ClientTLS: certs, Args: []string{"--bcrypt-cost=4"}})
+	addUsers(t, c, "")
 	named := func(name, user string, member int) *clientv3.Client {
 		t.Helper()
 		own := *certs
@@ -116,7 +102,7 @@ func TestAuthByCommonName(t *testing.T) {
 		must(t, "certificate", err)
 		conf, err := own.ClientConfig()
 		must(t, "certificate", err)
-		cfg := clientv3.Config{Endpoints: []string{c.Members[member].ClientURL}, TLS: conf, DialTimeout: patience, Logger: zap.NewNop()}
+		cfg := clientv3.Config{Endpoints: []string{c.Members[member].ClientURL}, TLS: conf, DialTimeout: testcluster.Timeout, Logger: zap.NewNop()}
 		if user != "" {
 			cfg.Username, cfg.Password = user, user+"pw"
 		}
@@ -125,7 +111,7 @@ func TestAuthByCommonName(t *testing.T) {
 		t.Cleanup(func() { cli.Close() })
 		return cli
 	}
-	ctx := within(t, patience)
+	ctx := testcluster.Context(t)
 	for member := range c.Members {
 		alice := named("alice", "", member)
 		_, err = alice.Put(ctx, "a/x", "1")
@@ -168,7 +154,7 @@ func TestAuthByCommonName(t *testing.T) {
 // logged, whichever tool they come from.
 func TestSecretsStaySecret(t *testing.T) {
 	onlyKvd(t) // etcd logs its simple tokens
-	c := startCluster(t, cluster.Options{Args: []string{"--bcrypt-cost=4", "--log-level=debug", "--enable-pprof"}})
+	c := testcluster.Start(t, cluster.Options{Args: []string{"--bcrypt-cost=4", "--log-level=debug", "--enable-pprof"}})
 	m := c.Members[0]
 	tools := []string{binaries.etcdctl, binaries.kvctl}
 	secrets := []string{"root-s3cret", "mistyped-s3cret"}
@@ -184,7 +170,7 @@ func TestSecretsStaySecret(t *testing.T) {
 	ctl(tools[0], "", "user", "grant-role", "root", "root")
 	ctl(tools[0], "", "auth", "enable")
 	root := "--user=root:root-s3cret"
-	ctx := within(t, patience)
+	ctx := testcluster.Context(t)
 	for i, tool := range tools {
 		user, role, password, next := fmt.Sprint("u", i), fmt.Sprint("r", i), fmt.Sprintf("first%d-s3cret", i), fmt.Sprintf("next%d-s3cret", i)
 		secrets = append(secrets, password, next)
@@ -200,7 +186,7 @@ func TestSecretsStaySecret(t *testing.T) {
 		if out, err := run(t, tool, "--endpoints="+m.ClientURL, "--user="+user+":mistyped-s3cret", "get", "a/x"); err == nil {
 			t.Errorf("a wrong password was let in:\n%s", out)
 		}
-		resp, err := client(t, c).Authenticate(ctx, user, next)
+		resp, err := testcluster.Client(t, c).Authenticate(ctx, user, next)
 		must(t, "authenticate", err)
 		must(t, "token", withToken(ctx, t, m, resp.Token))
 		if err := withToken(ctx, t, m, resp.Token+"0"); !errors.Is(rpctypes.Error(err), rpctypes.ErrInvalidAuthToken) {
@@ -210,7 +196,8 @@ func TestSecretsStaySecret(t *testing.T) {
 	}
 	defer http.DefaultClient.CloseIdleConnections()
 	places := map[string]string{"the log": m.Log()}
-	for _, path := range []string{"/metrics", "/debug/vars", "/debug/requests?fam=grpc.Recv.Auth&b=0&exp=1", "/debug/requests", "/debug/events", "/debug/pprof/goroutine?debug=2"} {
+	for _, path := range []string{"/metrics", "/debug/vars", "/debug/requests?fam=grpc.Recv.Auth&b=0&exp=1",
+		"/debug/requests", "/debug/events", "/debug/pprof/goroutine?debug=2"} {
 		places[path] = page(ctx, t, m.ClientURL+path)
 	}
 	for place, text := range places {
@@ -230,15 +217,8 @@ func TestSecretsStaySecret(t *testing.T) {
 
 func page(ctx context.Context, t *testing.T, url string) string {
 	t.Helper()
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
-	must(t, "request", err)
-	resp, err := http.DefaultClient.Do(req)
-	must(t, url, err)
-	defer resp.Body.Close()
-	body, err := io.ReadAll(resp.Body)
-	must(t, url, err)
-	if resp.StatusCode != http.StatusOK {
-		t.Errorf("%s: %s", url, resp.Status)
-	}
-	return string(body)
+	code, body, err := probe.Get(ctx, http.DefaultClient, url)
+	require.NoError(t, err)
+	assert.Equal(t, http.StatusOK, code, url)
+	return body
 }

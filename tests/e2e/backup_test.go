@@ -18,6 +18,7 @@ import (
 
 	"github.com/kvd-io/kvd/backup/etcdfile"
 	"github.com/kvd-io/kvd/tests/cluster"
+	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
 // TestContinuousBackup writes to two shards while the member that writes the backup is killed, and
@@ -25,8 +26,8 @@ import (
 // encrypted, and brings back what the cluster has lost.
 func TestContinuousBackup(t *testing.T) {
 	onlyKvd(t)
-	c := startCluster(t, cluster.Options{Members: 3, Args: unhurried("--initial-split-keys=m")})
-	cli := client(t, c)
+	c := testcluster.Start(t, cluster.Options{Members: 3, Args: noFsync("--initial-split-keys=m")})
+	cli := testcluster.Client(t, c)
 	place, key := "file://"+t.TempDir(), filepath.Join(t.TempDir(), "key.txt")
 	pair, err := age.GenerateX25519Identity()
 	must(t, "make a key", err)
@@ -39,14 +40,14 @@ func TestContinuousBackup(t *testing.T) {
 		return string(out), err
 	}
 	// Until the level has risen, it is refused.
-	eventually(t, patience, func(ctx context.Context) error {
+	testcluster.Eventually(t, func(ctx context.Context) error {
 		_, err := kvctl(ctx, "backup", "start", place, "--encrypt-to", pair.Recipient().String())
 		return err
 	})
 	rng := rand.New(rand.NewPCG(1, 1))
 	var written []int64
 	writeSome := func(n int) (last int64) {
-		lease, err := cli.Grant(within(t, patience), 300)
+		lease, err := cli.Grant(testcluster.Context(t), 300)
 		must(t, "grant", err)
 		for range n {
 			a, b := fmt.Sprintf("a%02d", rng.IntN(30)), fmt.Sprintf("z%02d", rng.IntN(30))
@@ -55,7 +56,7 @@ func TestContinuousBackup(t *testing.T) {
 				ops = []clientv3.Op{clientv3.OpDelete(a), clientv3.OpPut(b, fmt.Sprint(rng.Uint64()), clientv3.WithLease(lease.ID))}
 			}
 			// A try whose answer was lost may have been carried out: that is history as well.
-			eventually(t, patience, func(ctx context.Context) error {
+			testcluster.Eventually(t, func(ctx context.Context) error {
 				resp, err := cli.Txn(ctx).Then(ops...).Commit()
 				if err == nil {
 					last = resp.Header.Revision
@@ -94,7 +95,7 @@ func TestContinuousBackup(t *testing.T) {
 	}
 	awaitStored := func(revision int64) {
 		t.Helper()
-		eventually(t, patience, func(ctx context.Context) error {
+		testcluster.Eventually(t, func(ctx context.Context) error {
 			if _, stored, err := writer(ctx); err != nil || stored < revision {
 				return fmt.Errorf("stored up to %d of %d: %w", stored, revision, err)
 			}
@@ -102,7 +103,7 @@ func TestContinuousBackup(t *testing.T) {
 		})
 	}
 	first := ""
-	eventually(t, patience, func(ctx context.Context) (err error) {
+	testcluster.Eventually(t, func(ctx context.Context) (err error) {
 		first, _, err = writer(ctx)
 		return err
 	})
@@ -126,42 +127,42 @@ func TestContinuousBackup(t *testing.T) {
 	}
 	for _, rev := range chosen {
 		out := filepath.Join(t.TempDir(), "restored.db")
-		_, err := kvctl(within(t, patience), "backup", "restore", place, "--rev", fmt.Sprint(rev), "-o", out, "--identity", key)
+		_, err := kvctl(testcluster.Context(t), "backup", "restore", place, "--rev", fmt.Sprint(rev), "-o", out, "--identity", key)
 		must(t, "restore", err)
-		want, err := cli.Get(within(t, patience), "\x00", clientv3.WithFromKey(), clientv3.WithRev(rev))
+		want, err := cli.Get(testcluster.Context(t), "\x00", clientv3.WithFromKey(), clientv3.WithRev(rev))
 		must(t, "get", err)
 		sameState(t, out, rev, want.Kvs)
 		if len(want.Kvs) == 0 {
 			t.Error("there is nothing to compare")
 		}
 	}
-	said, err := kvctl(within(t, patience), "backup", "verify")
+	said, err := kvctl(testcluster.Context(t), "backup", "verify")
 	if err == nil || !strings.Contains(err.Error(), "--identity") {
 		t.Errorf("without a key it says %v: %s", err, said)
 	}
-	said, err = kvctl(within(t, patience), "backup", "verify", "--identity", key)
+	said, err = kvctl(testcluster.Context(t), "backup", "verify", "--identity", key)
 	must(t, "verify", err)
 	wantTexts(t, said, "can be restored", "The cluster has the same state")
 
 	// The cluster loses its past, and the backup has it.
 	to := last - 30
-	was, err := cli.Get(within(t, patience), "a", clientv3.WithPrefix(), clientv3.WithRev(to))
+	was, err := cli.Get(testcluster.Context(t), "a", clientv3.WithPrefix(), clientv3.WithRev(to))
 	must(t, "get", err)
-	_, err = kvctl(within(t, patience), "compaction", "--physical", fmt.Sprint(writeSome(1)))
+	_, err = kvctl(testcluster.Context(t), "compaction", "--physical", fmt.Sprint(writeSome(1)))
 	must(t, "compact", err)
 	undo := []string{"undo", "a", "--to-rev", fmt.Sprint(to), "--yes", "--without-lease"}
-	if said, err := kvctl(within(t, patience), undo...); err == nil {
+	if said, err := kvctl(testcluster.Context(t), undo...); err == nil {
 		t.Errorf("the past is still there: %s", said)
 	}
-	said, err = kvctl(within(t, patience), append(undo, "--from", place, "--identity", key)...)
+	said, err = kvctl(testcluster.Context(t), append(undo, "--from", place, "--identity", key)...)
 	must(t, "undo from the backup", err)
 	wantTexts(t, said, "This takes it back")
-	is, err := cli.Get(within(t, patience), "a", clientv3.WithPrefix())
+	is, err := cli.Get(testcluster.Context(t), "a", clientv3.WithPrefix())
 	must(t, "get", err)
 	if values(is.Kvs) != values(was.Kvs) || len(was.Kvs) == 0 {
 		t.Errorf("there is %s, and there was %s", values(is.Kvs), values(was.Kvs))
 	}
-	_, err = kvctl(within(t, patience), "backup", "stop")
+	_, err = kvctl(testcluster.Context(t), "backup", "stop")
 	must(t, "stop", err)
 }
 

@@ -8,10 +8,13 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/kvd-io/kvd/tests/cluster"
+	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
 // TestVersion: the first line is etcd's, for scripts that read it.
@@ -40,30 +43,26 @@ func TestRefusedSettings(t *testing.T) {
 		{"ElectionShorterThanHeartbeat", []string{"--heartbeat-interval=1000", "--election-timeout=1000"}, []string{"election-timeout"}},
 		{"NameNotInCluster", []string{"--name=one", "--initial-cluster=two=http://127.0.0.1:2380"}, []string{"one"}},
 		{"UnknownClusterState", []string{"--initial-cluster-state=odd"}, []string{"odd"}},
-		{"MissingCertificate", []string{"--listen-client-urls=https://127.0.0.1:2379", "--advertise-client-urls=https://127.0.0.1:2379", "--cert-file=/nonexistent/cert", "--key-file=/nonexistent/key"}, []string{"/nonexistent/"}},
+		{"MissingCertificate", []string{"--listen-client-urls=https://127.0.0.1:2379", "--advertise-client-urls=https://127.0.0.1:2379",
+			"--cert-file=/nonexistent/cert", "--key-file=/nonexistent/key"}, []string{"/nonexistent/"}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			dir := t.TempDir()
 			log, err := os.Create(filepath.Join(dir, "log"))
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			defer log.Close()
-			p, err := cluster.StartProcess(cluster.ProcessOptions{Path: binaries.server, Args: append(c.args, "--data-dir="+filepath.Join(dir, "data")), Dir: dir, Log: log})
-			if err != nil {
-				t.Fatal(err)
-			}
+			p, err := cluster.StartProcess(cluster.ProcessOptions{Path: binaries.server,
+				Args: append(c.args, "--data-dir="+filepath.Join(dir, "data")), Dir: dir, Log: log})
+			require.NoError(t, err)
 			select {
 			case <-p.Exited():
-			case <-within(t, patience).Done():
+			case <-testcluster.Context(t).Done():
 				p.Signal(os.Kill)
 				<-p.Exited()
 				t.Error("it did not end by itself")
 			}
 			b, err := os.ReadFile(log.Name())
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			out := string(b)
 			if p.Err() == nil {
 				t.Errorf("it ended without an error:\n%s", out)
@@ -83,50 +82,22 @@ func TestRefusedSettings(t *testing.T) {
 // TestWrongToken: a member of another cluster (by its token) is not let in, says why, and does not
 // harm the others.
 func TestWrongToken(t *testing.T) {
-	c := newCluster(t, cluster.Options{Members: 3})
+	c := testcluster.New(t, cluster.Options{Members: 3})
 	stray := c.Members[2]
 	stray.SetArgs("--initial-cluster-token=another")
 	for _, m := range c.Members {
-		if err := m.Start(); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, m.Start())
 	}
 	for _, m := range c.Members[:2] {
-		if err := m.WaitHealthy(within(t, patience)); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, m.WaitHealthy(testcluster.Context(t)))
 	}
-	if err := stray.WaitLog(within(t, patience), "cluster ID mismatch"); err != nil {
-		t.Error(err)
-	}
-	if err := stray.Health(within(t, 5*time.Second)); err == nil {
+	assert.NoError(t, stray.WaitLog(testcluster.Context(t), "cluster ID mismatch"))
+	if err := stray.Health(testcluster.Within(t, 5*time.Second)); err == nil {
 		t.Error("the stray member calls itself healthy")
 	}
-	cli := client(t, c, c.Members[:2]...)
-	if _, err := cli.Put(within(t, patience), "k", "v"); err != nil {
+	cli := testcluster.Client(t, c, c.Members[:2]...)
+	if _, err := cli.Put(testcluster.Context(t), "k", "v"); err != nil {
 		t.Errorf("with two members: %v", err)
-	}
-}
-
-// refusesToStart waits until a member has ended by itself, with an error that holds the texts.
-func refusesToStart(t *testing.T, m *cluster.Member, wants ...string) {
-	t.Helper()
-	if err := m.Start(); err != nil {
-		t.Fatal(err)
-	}
-	select {
-	case <-m.Process().Exited():
-	case <-within(t, patience).Done():
-		t.Fatalf("it runs on; end of its log:\n%s", m.LogTail(4096))
-	}
-	if m.Process().Err() == nil {
-		t.Errorf("it ended without an error:\n%s", m.LogTail(4096))
-	}
-	log := strings.ToLower(m.LogTail(16 << 10))
-	for _, want := range wants {
-		if !strings.Contains(log, strings.ToLower(want)) {
-			t.Errorf("its log does not say %q:\n%s", want, log)
-		}
 	}
 }
 
@@ -134,31 +105,24 @@ func refusesToStart(t *testing.T, m *cluster.Member, wants ...string) {
 // is refused, and files that are nobody's store are left alone.
 func TestForeignDirectory(t *testing.T) {
 	onlyKvd(t)
-	mine := startCluster(t, cluster.Options{})
-	cli := client(t, mine)
-	if _, err := cli.Put(within(t, patience), "k", "v"); err != nil {
-		t.Fatal(err)
-	}
+	mine := testcluster.Start(t, cluster.Options{})
+	cli := testcluster.Client(t, mine)
+	_, err := cli.Put(testcluster.Context(t), "k", "v")
+	require.NoError(t, err)
 	m := mine.Members[0]
-	if err := m.Stop(within(t, patience)); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, m.Stop(testcluster.Context(t)))
 	t.Run("AnotherMember", func(t *testing.T) {
-		other := newCluster(t, cluster.Options{Members: 2})
+		other := testcluster.New(t, cluster.Options{Members: 2})
 		o := other.Members[1]
 		o.SetArgs("--data-dir=" + m.DataDir)
-		refusesToStart(t, o, m.DataDir)
+		startRefused(t, o, m.DataDir)
 	})
 	m.SetArgs()
 	foreign := func(t *testing.T, file string) (*cluster.Member, string) {
-		o := newCluster(t, cluster.Options{}).Members[0]
+		o := testcluster.New(t, cluster.Options{}).Members[0]
 		path := filepath.Join(o.DataDir, file)
-		if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
-			t.Fatal(err)
-		}
-		if err := os.WriteFile(path, []byte("not kvd's"), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, os.MkdirAll(filepath.Dir(path), 0o700))
+		require.NoError(t, os.WriteFile(path, []byte("not kvd's"), 0o600))
 		return o, path
 	}
 	untouched := func(t *testing.T, path string) {
@@ -168,27 +132,19 @@ func TestForeignDirectory(t *testing.T) {
 	}
 	t.Run("Etcds", func(t *testing.T) {
 		o, path := foreign(t, "member/snap/db")
-		refusesToStart(t, o, o.DataDir)
+		startRefused(t, o, o.DataDir)
 		untouched(t, path)
 	})
 	t.Run("Unknown", func(t *testing.T) {
 		o, path := foreign(t, "some/file")
-		if err := o.Start(); err != nil {
-			t.Fatal(err)
-		}
-		if err := o.WaitHealthy(within(t, patience)); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, o.Start())
+		require.NoError(t, o.WaitHealthy(testcluster.Context(t)))
 		untouched(t, path)
 	})
 	// After all that the owner finds its data.
-	if err := m.Start(); err != nil {
-		t.Fatal(err)
-	}
-	if err := m.WaitHealthy(within(t, patience)); err != nil {
-		t.Fatal(err)
-	}
-	got, err := cli.Get(within(t, patience), "k")
+	require.NoError(t, m.Start())
+	require.NoError(t, m.WaitHealthy(testcluster.Context(t)))
+	got, err := cli.Get(testcluster.Context(t), "k")
 	if err != nil || len(got.Kvs) != 1 {
 		t.Errorf("after refusals: %v, %v", got, err)
 	}
@@ -197,12 +153,12 @@ func TestForeignDirectory(t *testing.T) {
 // TestDirectoryInUse: a second process on the same directory is refused and the first goes on.
 func TestDirectoryInUse(t *testing.T) {
 	onlyKvd(t)
-	first := startCluster(t, cluster.Options{Token: "same"})
-	second := newCluster(t, cluster.Options{Token: "same"})
+	first := testcluster.Start(t, cluster.Options{Token: "same"})
+	second := testcluster.New(t, cluster.Options{Token: "same"})
 	m := second.Members[0]
 	m.SetArgs("--data-dir=" + first.Members[0].DataDir)
-	refusesToStart(t, m, first.Members[0].DataDir, "in use")
-	if _, err := client(t, first).Put(within(t, patience), "k", "v"); err != nil {
+	startRefused(t, m, first.Members[0].DataDir, "in use")
+	if _, err := testcluster.Client(t, first).Put(testcluster.Context(t), "k", "v"); err != nil {
 		t.Error(err)
 	}
 }
@@ -210,18 +166,16 @@ func TestDirectoryInUse(t *testing.T) {
 // TestEnvironmentAndRepeatedFlags: flags may come from ETCD_ variables, a repeated flag counts the
 // last time, and both ways to write one work.
 func TestEnvironmentAndRepeatedFlags(t *testing.T) {
-	c := newCluster(t, cluster.Options{
+	c := testcluster.New(t, cluster.Options{
 		Env:  []string{"ETCD_MAX_TXN_OPS=3"},
 		Args: []string{"--max-request-bytes=100000", "--max-request-bytes", "2000000", "--log-level=info", "--pre-vote", "--strict-reconfig-check=false"},
 	})
-	if err := c.StartAll(within(t, patience)); err != nil {
-		t.Fatal(err)
-	}
-	cli := client(t, c)
-	if _, err := cli.Put(within(t, patience), "k", strings.Repeat("v", 1900000)); err != nil {
+	require.NoError(t, c.StartAll(testcluster.Context(t)))
+	cli := testcluster.Client(t, c)
+	if _, err := cli.Put(testcluster.Context(t), "k", strings.Repeat("v", 1900000)); err != nil {
 		t.Errorf("the repeated flag did not count the last time: %v", err)
 	}
 	e := &env{cluster: c, cli: cli}
-	_, err := e.kv().Txn(within(t, patience), &pb.TxnRequest{Success: many(4, func(i int) *pb.RequestOp { return opPut(fmt.Sprint(i), "v") })})
+	_, err := e.kv().Txn(testcluster.Context(t), &pb.TxnRequest{Success: many(4, func(i int) *pb.RequestOp { return opPut(fmt.Sprint(i), "v") })})
 	wantStatus(t, "four operations, three allowed by the environment", err, rpctypes.ErrGRPCTooManyOps)
 }

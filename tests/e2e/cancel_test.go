@@ -8,15 +8,15 @@ import (
 	"time"
 
 	"github.com/kvd-io/kvd/tests/cluster"
+	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
 // TestCancelSplit: while a member is down that has to copy its part of a split, the next split of
 // the shard waits, and can be cancelled; the first one only goes forward. Nothing is left of the
 // cancelled one.
 func TestCancelSplit(t *testing.T) {
-	onlyKvd(t)
-	c := startCluster(t, cluster.Options{Members: 3})
-	e := &env{cluster: c, cli: client(t, c), sharded: true}
+	e := startKvd(t, cluster.Options{Members: 3})
+	c := e.cluster
 	for i := range 100 {
 		e.put(t, fmt.Sprintf("k%02d", i), "v")
 	}
@@ -24,14 +24,14 @@ func TestCancelSplit(t *testing.T) {
 	e.must(t, "shard", "transfer", id, c.Members[0].Name)
 	// Not the sequencer, whose loss would hold the split up as well.
 	down := c.Members[2]
-	status, err := e.cli.Status(within(t, patience), down.ClientURL)
+	status, err := e.cli.Status(testcluster.Context(t), down.ClientURL)
 	must(t, "status", err)
 	if status.Leader == status.Header.MemberId {
 		down = c.Members[1]
 	}
 	must(t, "kill", down.Kill())
 	e.must(t, "shard", "split", "k50")
-	eventually(t, patience, func(context.Context) error {
+	testcluster.Eventually(t, func(context.Context) error {
 		if s := e.shards(t)[0]; !strings.Contains(s.Operation, "(2 of 3)") {
 			return fmt.Errorf("the split that waits for a member is shown as %q", s.Operation)
 		}
@@ -46,7 +46,7 @@ func TestCancelSplit(t *testing.T) {
 		out, err := e.kvctl(t, "shard", "split", "k25")
 		second <- answer{out, err}
 	}()
-	eventually(t, patience, func(context.Context) error {
+	testcluster.Eventually(t, func(context.Context) error {
 		out, err := e.kvctl(t, "shard", "cancel", id)
 		switch {
 		case err == nil && strings.Contains(out, `split at "k25"`):
@@ -61,7 +61,7 @@ func TestCancelSplit(t *testing.T) {
 		if a.err == nil || !strings.Contains(a.out, "was cancelled") {
 			t.Errorf("the cancelled split: %v\n%s", a.err, a.out)
 		}
-	case <-time.After(patience):
+	case <-time.After(testcluster.Timeout):
 		t.Fatal("the cancelled split goes on")
 	}
 	e.refused(t, "can no longer be canceled", "shard", "cancel", id)

@@ -6,24 +6,25 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/require"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvd-io/kvd/tests/cluster"
+	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
 // TestCancelMerge holds a merge up before its point of no return: the owner of the right shard
 // stands still, and nobody takes its place for as long as the election timeout lasts. It is
 // cancelled then, both shards serve as before, and a watch over both has missed nothing.
 func TestCancelMerge(t *testing.T) {
-	onlyKvd(t)
-	c := startCluster(t, cluster.Options{Members: 3, Args: []string{"--election-timeout=50000", "--heartbeat-interval=500", "--initial-split-keys=m"}})
-	e := &env{cluster: c, cli: client(t, c), sharded: true}
+	e := startKvd(t, cluster.Options{Members: 3, Args: []string{"--election-timeout=50000", "--heartbeat-interval=500", "--initial-split-keys=m"}})
+	c := e.cluster
 	for _, name := range []string{"owners-follow-sequencer", "balance-owners", "balance-replicas"} {
 		e.must(t, "cluster", "settings", "set", name, "off")
 	}
 	shards := e.settled(t, 3)
 	left, right := shards[0].ID, shards[1].ID
-	st, err := e.cli.Status(within(t, patience), c.Members[0].ClientURL)
+	st, err := e.cli.Status(testcluster.Context(t), c.Members[0].ClientURL)
 	must(t, "status", err)
 	sequencer, away := c.Members[0], c.Members[1]
 	if e.memberID(t, sequencer.Name) != st.Leader {
@@ -36,12 +37,12 @@ func TestCancelMerge(t *testing.T) {
 	e.must(t, "shard", "transfer", fmt.Sprint(right), away.Name)
 	first := e.put(t, "a", "before")
 	e.put(t, "z", "before")
-	watch := e.cli.Watch(within(t, patience), "a", clientv3.WithRange("zz"), clientv3.WithRev(first))
+	watch := e.cli.Watch(testcluster.Context(t), "a", clientv3.WithRange("zz"), clientv3.WithRev(first))
 
 	must(t, "pause", away.Pause())
-	near := &env{cluster: &cluster.Cluster{Members: []*cluster.Member{sequencer}}, cli: client(t, c, sequencer), sharded: true}
+	near := &env{cluster: &cluster.Cluster{Members: []*cluster.Member{sequencer}}, cli: testcluster.Client(t, c, sequencer), sharded: true}
 	near.must(t, "shard", "merge", "--no-wait", fmt.Sprint(left))
-	must(t, "log", sequencer.WaitLog(within(t, patience), `"begin"`))
+	must(t, "log", sequencer.WaitLog(testcluster.Context(t), `"begin"`))
 	near.put(t, "b", "meanwhile")
 	cancelled := make(chan error, 1)
 	go func() {
@@ -54,7 +55,7 @@ func TestCancelMerge(t *testing.T) {
 		}
 		cancelled <- err
 	}()
-	eventually(t, patience, func(context.Context) error {
+	testcluster.Eventually(t, func(context.Context) error {
 		out, err := near.kvctl(t, "shard", "list", "-w", "json")
 		if err == nil && !strings.Contains(out, "giving up") {
 			err = fmt.Errorf("not given up yet:\n%s", out)
@@ -62,9 +63,7 @@ func TestCancelMerge(t *testing.T) {
 		return err
 	})
 	must(t, "resume", away.Resume())
-	if err := <-cancelled; err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, <-cancelled)
 	now := e.settled(t, 3)
 	if len(now) != 2 || now[0].ID != left || now[1].ID != right || now[1].Start != "m" {
 		t.Errorf("after the cancelled merge: %+v", now)

@@ -5,7 +5,6 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"io"
 	"net/http"
 	"os/exec"
 	"regexp"
@@ -14,9 +13,13 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc/health/grpc_health_v1"
+
+	"github.com/kvd-io/kvd/tests/internal/probe"
+	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
 // testMemberListAndStatus: all members tell the same story about the cluster.
@@ -25,10 +28,8 @@ func testMemberListAndStatus(t *testing.T, e *env, p string) {
 	ids := map[uint64]string{}
 	var first string
 	for m, cli := range e.pinned {
-		list, err := cli.MemberList(within(t, patience))
-		if err != nil {
-			t.Fatal(err)
-		}
+		list, err := cli.MemberList(testcluster.Context(t))
+		require.NoError(t, err)
 		slices.SortFunc(list.Members, func(a, b *etcdserverpb.Member) int { return strings.Compare(a.Name, b.Name) })
 		var lines []string
 		for i, lm := range list.Members {
@@ -37,7 +38,8 @@ func testMemberListAndStatus(t *testing.T, e *env, p string) {
 			}
 			cm, url := e.cluster.Members[i], e.endpoints()[i]
 			peer := regexp.MustCompile(`^\[` + e.peerURL(cm) + `\]$`)
-			if lm.Name != cm.Name || fmt.Sprint(lm.ClientURLs) != fmt.Sprint([]string{url}) || !peer.MatchString(fmt.Sprint(lm.PeerURLs)) || lm.IsLearner || lm.ID == 0 {
+			if lm.Name != cm.Name || fmt.Sprint(lm.ClientURLs) != fmt.Sprint([]string{url}) ||
+				!peer.MatchString(fmt.Sprint(lm.PeerURLs)) || lm.IsLearner || lm.ID == 0 {
 				t.Errorf("member %v, want %s with %s and %s", lm, cm.Name, url, peer)
 			}
 			ids[lm.ID] = lm.Name
@@ -60,15 +62,14 @@ func testMemberListAndStatus(t *testing.T, e *env, p string) {
 	for range 3 {
 		var leader uint64
 		for m, cli := range e.pinned {
-			st, err := cli.Status(within(t, patience), e.endpoints()[m])
-			if err != nil {
-				t.Fatal(err)
-			}
+			st, err := cli.Status(testcluster.Context(t), e.endpoints()[m])
+			require.NoError(t, err)
 			if ids[st.Leader] == "" || leader != 0 && st.Leader != leader {
 				t.Errorf("member %d names leader %x, another %x", m+1, st.Leader, leader)
 			}
 			leader = st.Leader
-			if !strings.HasPrefix(st.Version, "3.7.") || st.DbSize <= 0 || st.DbSizeInUse <= 0 || st.DbSizeInUse > st.DbSize || st.RaftTerm == 0 || st.IsLearner || len(st.Errors) > 0 {
+			if !strings.HasPrefix(st.Version, "3.7.") || st.DbSize <= 0 || st.DbSizeInUse <= 0 ||
+				st.DbSizeInUse > st.DbSize || st.RaftTerm == 0 || st.IsLearner || len(st.Errors) > 0 {
 				t.Errorf("status of member %d: %v", m+1, st)
 			}
 			if st.RaftAppliedIndex > st.RaftIndex || st.RaftAppliedIndex < lastIndex[m] || st.RaftAppliedIndex == 0 {
@@ -91,24 +92,15 @@ func testMemberListAndStatus(t *testing.T, e *env, p string) {
 // testHealth: over gRPC and over HTTP.
 func testHealth(t *testing.T, e *env, _ string) {
 	for m, cli := range e.pinned {
-		resp, err := grpc_health_v1.NewHealthClient(cli.ActiveConnection()).Check(within(t, patience), &grpc_health_v1.HealthCheckRequest{})
+		resp, err := grpc_health_v1.NewHealthClient(cli.ActiveConnection()).Check(testcluster.Context(t), &grpc_health_v1.HealthCheckRequest{})
 		if err != nil || resp.Status != grpc_health_v1.HealthCheckResponse_SERVING {
 			t.Errorf("member %d: %v, %v", m+1, resp, err)
 		}
 	}
 	for _, url := range e.endpoints() {
-		req, err := http.NewRequestWithContext(within(t, patience), http.MethodGet, url+"/health", nil)
-		if err != nil {
-			t.Fatal(err)
-		}
-		resp, err := http.DefaultClient.Do(req)
-		if err != nil {
-			t.Fatal(err)
-		}
-		body, err := io.ReadAll(resp.Body)
-		resp.Body.Close()
-		if err != nil || resp.StatusCode != http.StatusOK || strings.TrimSpace(string(body)) != `{"health":"true","reason":""}` {
-			t.Errorf("health of %s: %s %s %v", url, resp.Status, body, err)
+		code, body, err := probe.Get(testcluster.Context(t), http.DefaultClient, url+"/health")
+		if err != nil || code != http.StatusOK || strings.TrimSpace(body) != `{"health":"true","reason":""}` {
+			t.Errorf("health of %s: %d %s %v", url, code, body, err)
 		}
 	}
 }
@@ -153,7 +145,8 @@ func testEtcdctl(t *testing.T, e *env, p string) {
 		Count int64
 	}
 	e.put(t, p+"c", "c")
-	if err := json.Unmarshal([]byte(ctl("", "get", p, "--prefix", "-w", "json")), &js); err != nil || js.Count != 1 || len(js.Kvs) != 1 || string(js.Kvs[0].Value) != "c" {
+	if err := json.Unmarshal([]byte(ctl("", "get", p, "--prefix", "-w", "json")), &js); err != nil ||
+		js.Count != 1 || len(js.Kvs) != 1 || string(js.Kvs[0].Value) != "c" {
 		t.Errorf("get -w json: %+v, %v", js, err)
 	}
 	members := ctl("", "member", "list")
@@ -174,7 +167,8 @@ func testEtcdctl(t *testing.T, e *env, p string) {
 			Leader  uint64
 		}
 	}
-	if err := json.Unmarshal([]byte(status), &sts); err != nil || len(sts) != 3 || !strings.HasPrefix(sts[0].Status.Version, "3.7.") || sts[0].Status.Leader == 0 {
+	if err := json.Unmarshal([]byte(status), &sts); err != nil || len(sts) != 3 ||
+		!strings.HasPrefix(sts[0].Status.Version, "3.7.") || sts[0].Status.Leader == 0 {
 		t.Errorf("endpoint status: %v\n%s", err, status)
 	}
 	out, err := run(t, binaries.etcdctl, "--endpoints="+e.endpoints()[0], "get", "")
@@ -188,7 +182,8 @@ func testEtcdctl(t *testing.T, e *env, p string) {
 	expect("watch", watchUntil(t, e, p+"w", start, 9), "PUT\n"+p+"w\n1\nPUT\n"+p+"w\n2\nDELETE\n"+p+"w\n\n")
 	rev = e.revision(t)
 	expect("compaction", ctl("", "compaction", fmt.Sprint(rev)), fmt.Sprintf("compacted revision %d\n", rev))
-	if out, err := run(t, binaries.etcdctl, "--endpoints="+e.endpoints()[0], "get", p, "--rev", fmt.Sprint(rev-1)); err == nil || !strings.Contains(out, "required revision has been compacted") {
+	if out, err := run(t, binaries.etcdctl, "--endpoints="+e.endpoints()[0], "get", p, "--rev", fmt.Sprint(rev-1)); err == nil ||
+		!strings.Contains(out, "required revision has been compacted") {
 		t.Errorf("get of a compacted revision: %v\n%s", err, out)
 	}
 }
@@ -196,14 +191,11 @@ func testEtcdctl(t *testing.T, e *env, p string) {
 // watchUntil runs etcdctl watch and gives what it printed when that is so many lines.
 func watchUntil(t *testing.T, e *env, key string, rev int64, lines int) string {
 	t.Helper()
-	cmd := exec.CommandContext(within(t, patience), binaries.etcdctl, "--endpoints="+strings.Join(e.endpoints(), ","), "watch", key, "--rev", fmt.Sprint(rev))
+	cmd := exec.CommandContext(testcluster.Context(t), binaries.etcdctl,
+		"--endpoints="+strings.Join(e.endpoints(), ","), "watch", key, "--rev", fmt.Sprint(rev))
 	pipe, err := cmd.StdoutPipe()
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
+	require.NoError(t, cmd.Start())
 	defer func() {
 		cmd.Process.Kill()
 		cmd.Wait()
@@ -222,7 +214,7 @@ func watchUntil(t *testing.T, e *env, key string, rev int64, lines int) string {
 // waitFor repeats a linearizable read through a client until it is answered.
 func waitFor(t *testing.T, cli *clientv3.Client) {
 	t.Helper()
-	eventually(t, patience, func(ctx context.Context) error {
+	testcluster.Eventually(t, func(ctx context.Context) error {
 		ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
 		defer cancel()
 		_, err := cli.Get(ctx, "no such key")

@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"context"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -10,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -18,6 +20,8 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/shard/manager"
 	"github.com/kvd-io/kvd/tests/cluster"
+	"github.com/kvd-io/kvd/tests/internal/probe"
+	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
 // TestCorruption takes a key out of a stopped member's store. The replicas are found to differ, the
@@ -25,20 +29,19 @@ import (
 // to look at its data first.
 func TestCorruption(t *testing.T) {
 	onlyKvd(t)
-	c := startCluster(t, cluster.Options{Members: 3, Args: []string{"--corrupt-check-time=500ms", "--initial-split-keys=m"}})
-	cli := client(t, c)
+	c := testcluster.Start(t, cluster.Options{Members: 3, Args: []string{"--corrupt-check-time=500ms", "--initial-split-keys=m"}})
+	cli := testcluster.Client(t, c)
 	for i := range 20 {
 		for _, k := range []string{"b", "y"} {
-			if _, err := cli.Put(within(t, patience), fmt.Sprint(k, i), "v"); err != nil {
-				t.Fatal(err)
-			}
+			_, err := cli.Put(testcluster.Context(t), fmt.Sprint(k, i), "v")
+			require.NoError(t, err)
 		}
 	}
 	// Healthy replicas are compared, and nobody complains.
-	reach(t, patience, "comparisons of healthy replicas", func() (bool, error) {
+	reach(t, "comparisons of healthy replicas", func() (bool, error) {
 		sum := 0.0
 		for _, m := range c.Members {
-			n, err := gauge(t, m, "kvd_integrity_comparisons_total")
+			n, err := probe.Metric(testcluster.Context(t), "kvd_integrity_comparisons_total", m)
 			if err != nil {
 				return false, err
 			}
@@ -46,24 +49,18 @@ func TestCorruption(t *testing.T) {
 		}
 		return sum >= 6, nil
 	})
-	if r, err := cli.AlarmList(within(t, patience)); err != nil || len(r.Alarms) != 0 {
+	if r, err := cli.AlarmList(testcluster.Context(t)); err != nil || len(r.Alarms) != 0 {
 		t.Fatalf("alarms of healthy replicas: %v, %v", r, err)
 	}
 
 	bad := c.Members[2]
-	st, err := cli.Status(within(t, patience), bad.ClientURL)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := bad.Stop(within(t, patience)); err != nil {
-		t.Fatal(err)
-	}
+	st, err := cli.Status(testcluster.Context(t), bad.ClientURL)
+	require.NoError(t, err)
+	require.NoError(t, bad.Stop(testcluster.Context(t)))
 	loseKey(t, bad, "b7")
 
 	bad.SetArgs("--corrupt-check-time=500ms", "--initial-split-keys=m", "--feature-gates=InitialCorruptCheck=true")
-	if err := bad.Start(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, bad.Start())
 	select {
 	case <-bad.Process().Exited():
 	case <-time.After(time.Minute):
@@ -74,12 +71,10 @@ func TestCorruption(t *testing.T) {
 	}
 
 	bad.SetArgs("--corrupt-check-time=500ms", "--initial-split-keys=m")
-	if err := bad.Start(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, bad.Start())
 	var alarms []*etcdserverpb.AlarmMember
-	reach(t, patience, "the alarm CORRUPT", func() (bool, error) {
-		r, err := cli.AlarmList(within(t, patience))
+	reach(t, "the alarm CORRUPT", func() (bool, error) {
+		r, err := cli.AlarmList(testcluster.Context(t))
 		if err != nil {
 			return false, err
 		}
@@ -90,15 +85,15 @@ func TestCorruption(t *testing.T) {
 		t.Errorf("alarms %v, want CORRUPT of %x alone", alarms, st.Header.MemberId)
 	}
 	for _, m := range c.Members[:2] {
-		one := client(t, c, m)
-		reach(t, patience, "refused writes", func() (bool, error) {
-			_, err := one.Put(within(t, patience), "c", "v")
+		one := testcluster.Client(t, c, m)
+		reach(t, "refused writes", func() (bool, error) {
+			_, err := one.Put(testcluster.Context(t), "c", "v")
 			if err != nil && !errors.Is(err, rpctypes.ErrCorrupt) {
 				return false, fmt.Errorf("a write while data is corrupt: %w", err)
 			}
 			return err != nil, nil
 		})
-		if _, err := one.Get(within(t, patience), "b7", clientv3.WithSerializable()); err != nil {
+		if _, err := one.Get(testcluster.Context(t), "b7", clientv3.WithSerializable()); err != nil {
 			t.Errorf("a read while data is corrupt: %v", err)
 		}
 	}
@@ -108,16 +103,16 @@ func TestCorruption(t *testing.T) {
 // shows. The replicas are found to differ.
 func TestLeaseCorruption(t *testing.T) {
 	onlyKvd(t)
-	c := startCluster(t, cluster.Options{Members: 3, Args: []string{"--corrupt-check-time=500ms"}})
-	cli := client(t, c)
-	lease, err := cli.Grant(within(t, patience), 36000)
+	c := testcluster.Start(t, cluster.Options{Members: 3, Args: []string{"--corrupt-check-time=500ms"}})
+	cli := testcluster.Client(t, c)
+	lease, err := cli.Grant(testcluster.Context(t), 36000)
 	must(t, "grant", err)
-	_, err = cli.Put(within(t, patience), "k", "v", clientv3.WithLease(lease.ID))
+	_, err = cli.Put(testcluster.Context(t), "k", "v", clientv3.WithLease(lease.ID))
 	must(t, "put", err)
 	bad := c.Members[1]
-	st, err := cli.Status(within(t, patience), bad.ClientURL)
+	st, err := cli.Status(testcluster.Context(t), bad.ClientURL)
 	must(t, "status", err)
-	must(t, "stop", bad.Stop(within(t, patience)))
+	must(t, "stop", bad.Stop(testcluster.Context(t)))
 	record := binary.BigEndian.AppendUint64([]byte("lease/"), uint64(lease.ID))
 	lose(t, bad, "the record of the lease", func(store *mvcc.Store) (bool, error) {
 		value, err := store.GetLocal(record)
@@ -129,8 +124,8 @@ func TestLeaseCorruption(t *testing.T) {
 		return true, b.Commit()
 	})
 	must(t, "start", bad.Start())
-	reach(t, patience, "the alarm CORRUPT", func() (bool, error) {
-		r, err := cli.AlarmList(within(t, patience))
+	reach(t, "the alarm CORRUPT", func() (bool, error) {
+		r, err := cli.AlarmList(testcluster.Context(t))
 		if err != nil || len(r.Alarms) == 0 {
 			return false, err
 		}
@@ -162,13 +157,9 @@ func loseKey(t *testing.T, m *cluster.Member, key string) {
 func lose(t *testing.T, m *cluster.Member, what string, take func(*mvcc.Store) (taken bool, err error)) {
 	t.Helper()
 	dirs, err := filepath.Glob(filepath.Join(m.DataDir, manager.Dir, "*"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	engine, err := mvcc.NewEngine(mvcc.EngineOptions{CacheBytes: 8 << 20, MemtableBudget: 16 << 20})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer engine.Close()
 	lost := 0
 	for _, dir := range dirs {
@@ -176,9 +167,7 @@ func lose(t *testing.T, m *cluster.Member, what string, take func(*mvcc.Store) (
 			continue
 		}
 		store, err := engine.Open(dir)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		taken, err := take(store)
 		if taken {
 			lost++
@@ -186,34 +175,22 @@ func lose(t *testing.T, m *cluster.Member, what string, take func(*mvcc.Store) (
 		if err == nil {
 			err = store.Flush()
 		}
-		if err := errors.Join(err, store.Close()); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, errors.Join(err, store.Close()))
 	}
 	if lost != 1 {
 		t.Fatalf("%s was in %d stores of %v", what, lost, dirs)
 	}
 }
 
-// reach waits for a condition. An error ends the test.
-func reach(t *testing.T, limit time.Duration, what string, ok func() (bool, error)) {
+// reach waits until ok reports true. An error from ok fails the test at once.
+func reach(t *testing.T, what string, ok func() (bool, error)) {
 	t.Helper()
-	deadline := time.NewTimer(limit)
-	defer deadline.Stop()
-	tick := time.NewTicker(100 * time.Millisecond)
-	defer tick.Stop()
-	for {
+	require.NoError(t, probe.Until(testcluster.Context(t), 100*time.Millisecond, func(context.Context) error {
 		done, err := ok()
-		switch {
-		case err != nil:
-			t.Fatal(err)
-		case done:
-			return
+		require.NoError(t, err)
+		if !done {
+			return errors.New("timed out waiting for " + what)
 		}
-		select {
-		case <-tick.C:
-		case <-deadline.C:
-			t.Fatalf("it never came to this: %s", what)
-		}
-	}
+		return nil
+	}))
 }

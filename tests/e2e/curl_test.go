@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/kvd-io/kvd/tests/cluster"
+	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
 // TestCurl: curl itself, with the certificates of an authority and a token, puts, gets, watches,
@@ -21,8 +22,8 @@ func TestCurl(t *testing.T) {
 	}
 	certs, err := cluster.NewCerts(t.TempDir())
 	must(t, "certificates", err)
-	c := startCluster(t, cluster.Options{ClientTLS: certs, Args: []string{"--bcrypt-cost=4", "--client-cert-auth=false"}})
-	ctx := within(t, patience)
+	c := testcluster.Start(t, cluster.Options{ClientTLS: certs, Args: []string{"--bcrypt-cost=4", "--client-cert-auth=false"}})
+	ctx := testcluster.Context(t)
 	url, token := c.Members[0].ClientURL, ""
 	command := func(path, body string) *exec.Cmd {
 		args := []string{"--silent", "--show-error", "--no-buffer", "--cacert", certs.CA, "--cert", certs.ClientCert,

@@ -10,7 +10,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/kvd-io/kvd/tests/cluster"
+	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
 // TestFewDescriptors: clients and splits beyond what the limit of open files allows are refused.
@@ -21,15 +24,14 @@ func TestFewDescriptors(t *testing.T) {
 	if err := os.WriteFile(limited, fmt.Appendf(nil, "#!/bin/sh\nulimit -n 256 && exec '%s' \"$@\"\n", binaries.server), 0o700); err != nil {
 		t.Fatal(err)
 	}
-	c := startCluster(t, cluster.Options{Binary: limited, Args: unhurried()})
+	c := testcluster.New(t, cluster.Options{Args: noFsync()})
+	c.Members[0].SetBinary(limited)
+	require.NoError(t, c.StartAll(testcluster.Context(t)))
 	cli, err := c.Client()
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer cli.Close()
-	if _, err := cli.Put(within(t, patience), "key", "value"); err != nil {
-		t.Fatal(err)
-	}
+	_, err = cli.Put(testcluster.Context(t), "key", "value")
+	require.NoError(t, err)
 
 	var refused string
 	for i := range 30 {
@@ -51,16 +53,13 @@ func TestFewDescriptors(t *testing.T) {
 		}
 		defer last.Close()
 	}
-	if err := last.SetReadDeadline(time.Now().Add(patience)); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, last.SetReadDeadline(time.Now().Add(testcluster.Timeout)))
 	if _, err := last.Read(make([]byte, 1)); err == nil || errors.Is(err, os.ErrDeadlineExceeded) {
 		t.Errorf("300 clients were let in: %v", err)
 	}
 	for i := range 30 {
-		if _, err := cli.Put(within(t, patience), fmt.Sprintf("key%02d", i), string(make([]byte, 1_000_000))); err != nil {
-			t.Fatalf("a client that was there before: %v", err)
-		}
+		_, err := cli.Put(testcluster.Context(t), fmt.Sprintf("key%02d", i), string(make([]byte, 1_000_000)))
+		require.NoError(t, err, "a client that was there before")
 	}
 	if n := strings.Count(c.Members[0].Log(), "rejected a connection from a client"); n != 1 {
 		t.Errorf("%d lines in the log say that clients are turned away", n)

@@ -8,19 +8,20 @@ import (
 	"path/filepath"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"golang.org/x/sys/unix"
 
 	"github.com/kvd-io/kvd/tests/cluster"
+	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
 // fillDisk leaves no room on the disk of a directory.
 func fillDisk(t *testing.T, file string) {
 	t.Helper()
 	f, err := os.OpenFile(file, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer f.Close()
 	for size := 1 << 20; size >= 512; size /= 2 {
 		for err = nil; err == nil; _, err = f.Write(make([]byte, size)) {
@@ -40,17 +41,13 @@ func TestFullDisk(t *testing.T) {
 		t.Skipf("no file system can be mounted here: %v", err)
 	}
 	t.Cleanup(func() {
-		if err := unix.Unmount(disk, 0); err != nil {
-			t.Error(err)
-		}
+		assert.NoError(t, unix.Unmount(disk, 0))
 	})
 	data, filler := filepath.Join(disk, "data"), filepath.Join(disk, "filler")
-	c := startCluster(t, cluster.Options{Args: []string{"--data-dir", data}})
+	c := testcluster.Start(t, cluster.Options{Args: []string{"--data-dir", data}})
 	m := c.Members[0]
 	cli, err := c.Client()
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	t.Cleanup(func() { cli.Close() })
 	ballast := func(ctx context.Context) error {
 		if st, err := os.Stat(filepath.Join(data, "ballast")); err != nil || st.Size() != 8<<20 {
@@ -58,15 +55,14 @@ func TestFullDisk(t *testing.T) {
 		}
 		return nil
 	}
-	eventually(t, patience, ballast)
+	testcluster.Eventually(t, ballast)
 	for i := range 100 {
-		if _, err := cli.Put(within(t, patience), fmt.Sprint("key", i), string(make([]byte, 10_000))); err != nil {
-			t.Fatal(err)
-		}
+		_, err := cli.Put(testcluster.Context(t), fmt.Sprint("key", i), string(make([]byte, 10_000)))
+		require.NoError(t, err)
 	}
 
 	fillDisk(t, filler)
-	eventually(t, patience, func(ctx context.Context) error {
+	testcluster.Eventually(t, func(ctx context.Context) error {
 		if _, err := cli.Put(ctx, "key", "value"); err == nil {
 			return errors.New("writes go on")
 		}
@@ -75,32 +71,26 @@ func TestFullDisk(t *testing.T) {
 	if !m.Running() {
 		t.Fatal("the member did not outlive a full disk")
 	}
-	if err := m.Kill(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, m.Kill())
 	fillDisk(t, filler)
-	if err := m.Start(); err != nil {
-		t.Fatal(err)
-	}
-	eventually(t, patience, func(ctx context.Context) error {
+	require.NoError(t, m.Start())
+	testcluster.Eventually(t, func(ctx context.Context) error {
 		got, err := cli.Get(ctx, "key", clientv3.WithPrefix(), clientv3.WithCountOnly())
 		if err == nil && got.Count < 100 {
 			t.Fatalf("%d of 100 keys are left", got.Count)
 		}
 		return err
 	})
-	if _, err := cli.Delete(within(t, patience), "key1", clientv3.WithPrefix()); err != nil {
+	if _, err := cli.Delete(testcluster.Context(t), "key1", clientv3.WithPrefix()); err != nil {
 		t.Errorf("a delete on a full disk: %v", err)
 	}
 
-	if err := os.Remove(filler); err != nil {
-		t.Fatal(err)
-	}
-	eventually(t, patience, func(ctx context.Context) error {
+	require.NoError(t, os.Remove(filler))
+	testcluster.Eventually(t, func(ctx context.Context) error {
 		_, err := cli.Put(ctx, "key", "value")
 		return err
 	})
-	eventually(t, patience, ballast)
+	testcluster.Eventually(t, ballast)
 	if !m.Running() {
 		t.Error("the member has ended")
 	}

@@ -7,22 +7,24 @@ import (
 	"strconv"
 	"strings"
 	"testing"
-	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc/status"
 
 	"github.com/kvd-io/kvd/tests/cluster"
+	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// env is the cluster that the tests of the shared surface use one after the other.
+// env is a cluster and its clients. The tests in surfaceTests share one.
 type env struct {
 	cluster *cluster.Cluster
-	cli     *clientv3.Client   // through any member
-	pinned  []*clientv3.Client // through one each
+	cli     *clientv3.Client   // connected to all members
+	pinned  []*clientv3.Client // one per member
 	sharded bool
-	tenant  string // empty for the first cluster; a tenant has the first of the ports too
+	tenant  string // empty for the host cluster; a tenant also listens on the first tenant port
 	tests   int
 }
 
@@ -89,7 +91,7 @@ var surfaceTests = []struct {
 }
 
 func TestSurface(t *testing.T) {
-	c := startCluster(t, cluster.Options{Members: 3, Args: unhurried("--watch-progress-notify-interval=1s")})
+	c := testcluster.Start(t, cluster.Options{Members: 3, Args: noFsync("--watch-progress-notify-interval=1s")})
 	e := &env{cluster: c}
 	e.connect(t, c.Client)
 	t.Run("OneShard", e.surface)
@@ -99,13 +101,19 @@ func TestSurface(t *testing.T) {
 	}
 }
 
-// connect makes the clients.
+// startKvd starts a cluster for a test of kvd's own features, which is skipped on etcd.
+func startKvd(t *testing.T, o cluster.Options) *env {
+	t.Helper()
+	onlyKvd(t)
+	c := testcluster.Start(t, o)
+	return &env{cluster: c, cli: testcluster.Client(t, c), sharded: true}
+}
+
+// connect creates the clients.
 func (e *env) connect(t *testing.T, client func(...*cluster.Member) (*clientv3.Client, error)) {
 	connect := func(members ...*cluster.Member) *clientv3.Client {
 		cli, err := client(members...)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		t.Cleanup(func() { cli.Close() })
 		return cli
 	}
@@ -125,7 +133,7 @@ func (e *env) surface(t *testing.T) {
 	}
 }
 
-// endpoints are where the members serve the store under test, at addresses that need no DNS.
+// endpoints returns the client URLs of the store under test, which need no DNS.
 func (e *env) endpoints() (urls []string) {
 	if e.tenant == "" {
 		return e.cluster.Endpoints()
@@ -136,7 +144,7 @@ func (e *env) endpoints() (urls []string) {
 	return urls
 }
 
-// peerURL matches what the store under test tells as that of a member.
+// peerURL returns a pattern for the peer URL that the store under test reports for a member.
 func (e *env) peerURL(m *cluster.Member) string {
 	if e.tenant == "" {
 		return regexp.QuoteMeta(m.PeerURL)
@@ -144,8 +152,7 @@ func (e *env) peerURL(m *cluster.Member) string {
 	return `http://seat-[123]\.invalid:2380`
 }
 
-// revive fails a test that a member did not survive and starts the member again, so that the tests
-// that follow say something.
+// revive fails the test if a member has exited, and restarts the member for the tests that follow.
 func (e *env) revive(t *testing.T) {
 	for _, m := range e.cluster.Members {
 		if m.Running() {
@@ -156,16 +163,13 @@ func (e *env) revive(t *testing.T) {
 			t.Error(err)
 			continue
 		}
-		ctx, cancel := context.WithTimeout(context.Background(), patience)
-		if err := m.WaitHealthy(ctx); err != nil {
-			t.Error(err)
-		}
+		ctx, cancel := context.WithTimeout(context.Background(), testcluster.Timeout)
+		assert.NoError(t, m.WaitHealthy(ctx))
 		cancel()
 	}
 }
 
-// split cuts shards at keys in the half of TestSurface that is about many shards, and does nothing
-// in the other.
+// split splits shards at the given keys. It does nothing unless e.sharded is set.
 func (e *env) split(t *testing.T, keys ...string) {
 	t.Helper()
 	if !e.sharded {
@@ -178,8 +182,7 @@ func (e *env) split(t *testing.T, keys ...string) {
 	}
 }
 
-// argument writes a key as kvctl reads it: as it is, or as a quoted Go string where an argument
-// cannot hold it.
+// argument formats a key for kvctl, as a quoted Go string if it has special bytes.
 func argument(key string) string {
 	if q := strconv.Quote(key); q != `"`+key+`"` {
 		return q
@@ -195,44 +198,36 @@ func (e *env) kvctl(t *testing.T, args ...string) (string, error) {
 	return run(t, binaries.kvctl, append([]string{"--endpoints=" + strings.Join(e.cluster.Endpoints(), ",")}, args...)...)
 }
 
-// kv is the raw service, for requests that the client library would not send.
+// kv returns the raw gRPC client, for requests that the client library would not send.
 func (e *env) kv() etcdserverpb.KVClient {
 	return etcdserverpb.NewKVClient(e.cli.ActiveConnection())
 }
 
 func (e *env) put(t *testing.T, key, value string, opts ...clientv3.OpOption) int64 {
 	t.Helper()
-	resp, err := e.cli.Put(within(t, patience), key, value, opts...)
-	if err != nil {
-		t.Fatalf("put %q: %v", key, err)
-	}
+	resp, err := e.cli.Put(testcluster.Context(t), key, value, opts...)
+	require.NoError(t, err, "put %q", key)
 	return resp.Header.Revision
 }
 
 func (e *env) get(t *testing.T, key string, opts ...clientv3.OpOption) *clientv3.GetResponse {
 	t.Helper()
-	resp, err := e.cli.Get(within(t, patience), key, opts...)
-	if err != nil {
-		t.Fatalf("get %q: %v", key, err)
-	}
+	resp, err := e.cli.Get(testcluster.Context(t), key, opts...)
+	require.NoError(t, err, "get %q", key)
 	return resp
 }
 
 func (e *env) del(t *testing.T, key string, opts ...clientv3.OpOption) *clientv3.DeleteResponse {
 	t.Helper()
-	resp, err := e.cli.Delete(within(t, patience), key, opts...)
-	if err != nil {
-		t.Fatalf("delete %q: %v", key, err)
-	}
+	resp, err := e.cli.Delete(testcluster.Context(t), key, opts...)
+	require.NoError(t, err, "delete %q", key)
 	return resp
 }
 
 func (e *env) commit(t *testing.T, txn clientv3.Txn) *clientv3.TxnResponse {
 	t.Helper()
 	resp, err := txn.Commit()
-	if err != nil {
-		t.Fatalf("txn: %v", err)
-	}
+	require.NoError(t, err, "txn")
 	return resp
 }
 
@@ -248,24 +243,5 @@ func wantStatus(t *testing.T, what string, err, want error) {
 	got, w := status.Convert(err), status.Convert(want)
 	if err == nil || got.Code() != w.Code() || got.Message() != w.Message() {
 		t.Errorf("%s: got %v, want %v", what, err, want)
-	}
-}
-
-// eventually repeats cond until it gives no error.
-func eventually(t *testing.T, d time.Duration, cond func(ctx context.Context) error) {
-	t.Helper()
-	ctx := within(t, d)
-	tick := time.NewTicker(10 * time.Millisecond)
-	defer tick.Stop()
-	for {
-		err := cond(ctx)
-		if err == nil {
-			return
-		}
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			t.Fatal(err)
-		}
 	}
 }

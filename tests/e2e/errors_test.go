@@ -6,11 +6,14 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+
+	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
 // testRequestErrors sends what etcd refuses and expects etcd's own codes and texts.
@@ -18,7 +21,7 @@ func testRequestErrors(t *testing.T, e *env, p string) {
 	e.put(t, p+"a", "1")
 	rev := e.revision(t)
 	key := []byte(p + "a")
-	ctx := within(t, patience)
+	ctx := testcluster.Context(t)
 	put := func(r *pb.PutRequest) func(context.Context) error {
 		return func(ctx context.Context) error { _, err := e.kv().Put(ctx, r); return err }
 	}
@@ -75,8 +78,18 @@ func testRequestErrors(t *testing.T, e *env, p string) {
 	}
 }
 
+func then(ops ...*pb.RequestOp) *pb.TxnRequest { return &pb.TxnRequest{Success: ops} }
+
+func rawPut(r *pb.PutRequest) *pb.RequestOp {
+	return &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: r}}
+}
+
+func rawGet(r *pb.RangeRequest) *pb.RequestOp {
+	return &pb.RequestOp{Request: &pb.RequestOp_RequestRange{RequestRange: r}}
+}
+
 func opPut(key, value string) *pb.RequestOp {
-	return &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: []byte(key), Value: []byte(value)}}}
+	return rawPut(&pb.PutRequest{Key: []byte(key), Value: []byte(value)})
 }
 
 func opDelete(key, end string) *pb.RequestOp {
@@ -84,7 +97,7 @@ func opDelete(key, end string) *pb.RequestOp {
 }
 
 func opGet(key, end string) *pb.RequestOp {
-	return &pb.RequestOp{Request: &pb.RequestOp_RequestRange{RequestRange: &pb.RangeRequest{Key: []byte(key), RangeEnd: []byte(end)}}}
+	return rawGet(&pb.RangeRequest{Key: []byte(key), RangeEnd: []byte(end)})
 }
 
 func opTxn(t *pb.TxnRequest) *pb.RequestOp {
@@ -99,7 +112,7 @@ func many(n int, f func(i int) *pb.RequestOp) []*pb.RequestOp {
 	return ops
 }
 
-// testTxnErrors sends transactions that etcd refuses, and neighbours of them that it takes.
+// testTxnErrors sends transactions that etcd rejects, and similar ones that it accepts.
 func testTxnErrors(t *testing.T, e *env, p string) {
 	k := func(s string) string { return p + s }
 	numbered := func(i int) *pb.RequestOp { return opPut(k(fmt.Sprintf("n%03d", i)), "v") }
@@ -116,6 +129,14 @@ func testTxnErrors(t *testing.T, e *env, p string) {
 		}
 		return r
 	}
+	branches := func(success, failure *pb.RequestOp) *pb.TxnRequest {
+		r := &pb.TxnRequest{Failure: []*pb.RequestOp{failure}}
+		if success != nil {
+			r.Success = []*pb.RequestOp{success}
+		}
+		return r
+	}
+	putA1, putA2, deleteAC := opPut(k("a"), "1"), opPut(k("a"), "2"), opDelete(k("a"), k("c"))
 	for _, c := range []struct {
 		name string
 		req  *pb.TxnRequest
@@ -130,32 +151,30 @@ func testTxnErrors(t *testing.T, e *env, p string) {
 		{"nested: more than the outer leaves over", nest(1, many(128, numbered)), rpctypes.ErrGRPCTooManyOps},
 		{"nested deeply: more than is left", nest(3, many(126, numbered)), rpctypes.ErrGRPCTooManyOps},
 		{"compare without key", &pb.TxnRequest{Compare: []*pb.Compare{{}}}, rpctypes.ErrGRPCEmptyKey},
-		{"put without key", &pb.TxnRequest{Success: []*pb.RequestOp{opPut("", "v")}}, rpctypes.ErrGRPCEmptyKey},
-		{"put without key in the branch not taken", &pb.TxnRequest{Failure: []*pb.RequestOp{opPut("", "v")}}, rpctypes.ErrGRPCEmptyKey},
+		{"put without key", then(opPut("", "v")), rpctypes.ErrGRPCEmptyKey},
+		{"put without key in the branch not taken", branches(nil, opPut("", "v")), rpctypes.ErrGRPCEmptyKey},
 		{"range without key, nested", nest(2, []*pb.RequestOp{opGet("", "")}), rpctypes.ErrGRPCEmptyKey},
-		{"delete without key", &pb.TxnRequest{Success: []*pb.RequestOp{opDelete("", "")}}, rpctypes.ErrGRPCEmptyKey},
-		{"an empty operation", &pb.TxnRequest{Success: []*pb.RequestOp{{}}}, rpctypes.ErrGRPCKeyNotFound},
-		{"ignore value of no key", &pb.TxnRequest{Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: []byte(k("none")), IgnoreValue: true}}}}}, rpctypes.ErrGRPCKeyNotFound},
-		{"one key put twice", &pb.TxnRequest{Success: []*pb.RequestOp{opPut(k("a"), "1"), opPut(k("a"), "2")}}, rpctypes.ErrGRPCDuplicateKey},
-		{"one key put in both branches", &pb.TxnRequest{Success: []*pb.RequestOp{opPut(k("a"), "1")}, Failure: []*pb.RequestOp{opPut(k("a"), "2")}}, nil},
-		{"put in a deleted interval", &pb.TxnRequest{Success: []*pb.RequestOp{opDelete(k("a"), k("c")), opPut(k("b"), "1")}}, rpctypes.ErrGRPCDuplicateKey},
-		{"put at the end of a deleted interval", &pb.TxnRequest{Success: []*pb.RequestOp{opDelete(k("a"), k("c")), opPut(k("c"), "1")}}, nil},
-		{"put of a deleted key", &pb.TxnRequest{Success: []*pb.RequestOp{opPut(k("a"), "1"), opDelete(k("a"), "")}}, rpctypes.ErrGRPCDuplicateKey},
-		{"overlapping deletes", &pb.TxnRequest{Success: []*pb.RequestOp{opDelete(k("a"), k("c")), opDelete(k("b"), k("d"))}}, nil},
-		{"put outside and nested", &pb.TxnRequest{Success: []*pb.RequestOp{opPut(k("a"), "1"), opTxn(&pb.TxnRequest{Success: []*pb.RequestOp{opPut(k("a"), "2")}})}}, rpctypes.ErrGRPCDuplicateKey},
-		{"put in two nested", &pb.TxnRequest{Success: []*pb.RequestOp{opTxn(&pb.TxnRequest{Success: []*pb.RequestOp{opPut(k("a"), "1")}}), opTxn(&pb.TxnRequest{Failure: []*pb.RequestOp{opPut(k("a"), "2")}})}}, rpctypes.ErrGRPCDuplicateKey},
-		{"put in both branches of one nested", &pb.TxnRequest{Success: []*pb.RequestOp{opTxn(&pb.TxnRequest{Success: []*pb.RequestOp{opPut(k("a"), "1")}, Failure: []*pb.RequestOp{opPut(k("a"), "2")}})}}, nil},
-		{"delete outside, put nested", &pb.TxnRequest{Success: []*pb.RequestOp{opDelete(k("a"), k("c")), opTxn(&pb.TxnRequest{Success: []*pb.RequestOp{opPut(k("b"), "2")}})}}, rpctypes.ErrGRPCDuplicateKey},
-		{"delete nested, put outside", &pb.TxnRequest{Success: []*pb.RequestOp{opTxn(&pb.TxnRequest{Success: []*pb.RequestOp{opDelete(k("a"), k("c"))}}), opPut(k("b"), "2")}}, rpctypes.ErrGRPCDuplicateKey},
-		{"range of the future", &pb.TxnRequest{Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestRange{RequestRange: &pb.RangeRequest{Key: []byte(k("a")), Revision: 1 << 40}}}}}, rpctypes.ErrGRPCFutureRev},
-		{"lease that is not there", &pb.TxnRequest{Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: []byte(k("a")), Lease: 123456}}}}}, rpctypes.ErrGRPCLeaseNotFound},
+		{"delete without key", then(opDelete("", "")), rpctypes.ErrGRPCEmptyKey},
+		{"an empty operation", then(&pb.RequestOp{}), rpctypes.ErrGRPCKeyNotFound},
+		{"ignore value of no key", then(rawPut(&pb.PutRequest{Key: []byte(k("none")), IgnoreValue: true})), rpctypes.ErrGRPCKeyNotFound},
+		{"one key put twice", then(putA1, putA2), rpctypes.ErrGRPCDuplicateKey},
+		{"one key put in both branches", branches(putA1, putA2), nil},
+		{"put in a deleted interval", then(deleteAC, opPut(k("b"), "1")), rpctypes.ErrGRPCDuplicateKey},
+		{"put at the end of a deleted interval", then(deleteAC, opPut(k("c"), "1")), nil},
+		{"put of a deleted key", then(putA1, opDelete(k("a"), "")), rpctypes.ErrGRPCDuplicateKey},
+		{"overlapping deletes", then(deleteAC, opDelete(k("b"), k("d"))), nil},
+		{"put outside and nested", then(putA1, opTxn(then(putA2))), rpctypes.ErrGRPCDuplicateKey},
+		{"put in two nested", then(opTxn(then(putA1)), opTxn(branches(nil, putA2))), rpctypes.ErrGRPCDuplicateKey},
+		{"put in both branches of one nested", then(opTxn(branches(putA1, putA2))), nil},
+		{"delete outside, put nested", then(deleteAC, opTxn(then(opPut(k("b"), "2")))), rpctypes.ErrGRPCDuplicateKey},
+		{"delete nested, put outside", then(opTxn(then(deleteAC)), opPut(k("b"), "2")), rpctypes.ErrGRPCDuplicateKey},
+		{"range of the future", then(rawGet(&pb.RangeRequest{Key: []byte(k("a")), Revision: 1 << 40})), rpctypes.ErrGRPCFutureRev},
+		{"lease that is not there", then(rawPut(&pb.PutRequest{Key: []byte(k("a")), Lease: 123456})), rpctypes.ErrGRPCLeaseNotFound},
 	} {
 		before := e.revision(t)
-		_, err := e.kv().Txn(within(t, patience), c.req)
+		_, err := e.kv().Txn(testcluster.Context(t), c.req)
 		if c.want == nil {
-			if err != nil {
-				t.Errorf("%s: %v", c.name, err)
-			}
+			assert.NoError(t, err, "%s", c.name)
 			continue
 		}
 		wantStatus(t, c.name, err, c.want)
@@ -173,7 +192,7 @@ func testTxnErrors(t *testing.T, e *env, p string) {
 func testOversizedRequests(t *testing.T, e *env, p string) {
 	key := []byte(p + "big")
 	value := func(n int) []byte { return []byte(strings.Repeat("x", n)) }
-	ctx := within(t, patience)
+	ctx := testcluster.Context(t)
 	if _, err := e.kv().Put(ctx, &pb.PutRequest{Key: key, Value: value(1500 << 10)}); err != nil {
 		t.Errorf("a value of 1500 KiB: %v", err)
 	}

@@ -5,17 +5,18 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/stretchr/testify/require"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvd-io/kvd/tests/cluster"
+	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
 // TestWatchFarFromIdleShards: a watch on a member without replicas shows what is written to one
 // shard, though another one that it watches is idle and its log goes on without events.
 func TestWatchFarFromIdleShards(t *testing.T) {
-	onlyKvd(t)
-	c := startCluster(t, cluster.Options{Members: 4, Args: []string{"--initial-split-keys=m"}})
-	e := &env{cluster: c, cli: client(t, c), sharded: true}
+	e := startKvd(t, cluster.Options{Members: 4, Args: []string{"--initial-split-keys=m"}})
+	c := e.cluster
 	e.must(t, "cluster", "settings", "set", "balance-replicas", "off")
 	idle := e.settled(t, 3)[1]
 	var far *cluster.Member
@@ -24,12 +25,10 @@ func TestWatchFarFromIdleShards(t *testing.T) {
 			far = m
 		}
 	}
-	ctx := within(t, patience)
+	ctx := testcluster.Context(t)
 	e.put(t, "z", "0")
 	cli, err := clientv3.New(clientv3.Config{Endpoints: []string{far.ClientURL}})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer cli.Close()
 	events := cli.Watch(ctx, "a", clientv3.WithFromKey(), clientv3.WithCreatedNotify())
 	if resp := <-events; !resp.Created {

@@ -11,6 +11,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvd-io/kvd/tests/cluster"
+	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
 // TestForceNewCluster: all three members are killed, two of them for good. The third goes on alone
@@ -18,10 +19,10 @@ import (
 // grows to three members again.
 func TestForceNewCluster(t *testing.T) {
 	onlyKvd(t)
-	c := startCluster(t, cluster.Options{Members: 3, Args: []string{"--initial-split-keys=g,p", "--bcrypt-cost=4"}})
+	c := testcluster.Start(t, cluster.Options{Members: 3, Args: []string{"--initial-split-keys=g,p", "--bcrypt-cost=4"}})
 	last := c.Members[2]
-	cli := client(t, c)
-	ctx := within(t, patience)
+	cli := testcluster.Client(t, c)
+	ctx := testcluster.Context(t)
 	prefixes := []string{"a/", "h/", "q/"}
 	for i := range 100 {
 		var ops []clientv3.Op
@@ -45,9 +46,9 @@ func TestForceNewCluster(t *testing.T) {
 	must(t, "user", err)
 	before, err := cli.Get(ctx, "", clientv3.WithFromKey())
 	must(t, "get", err)
-	follower := client(t, c, last)
+	follower := testcluster.Client(t, c, last)
 	expectOwnCopy(t, last, follower, "", before.Count)
-	eventually(t, time.Minute, func(ctx context.Context) error {
+	testcluster.EventuallyWithin(t, time.Minute, func(ctx context.Context) error {
 		own, err := follower.Get(ctx, "", clientv3.WithFromKey(), clientv3.WithSerializable(), clientv3.WithCountOnly())
 		if err == nil && own.Header.Revision < before.Header.Revision {
 			err = fmt.Errorf("the member that is to stay is at revision %d of %d", own.Header.Revision, before.Header.Revision)
@@ -58,15 +59,15 @@ func TestForceNewCluster(t *testing.T) {
 
 	// Not while another member runs.
 	last.SetArgs("--force-new-cluster")
-	wantRefusal(t, last, "another member of the cluster is running", "nothing was changed")
+	startRefused(t, last, "another member of the cluster is running", "nothing was changed")
 	must(t, "kill", c.Members[0].Kill())
 
 	must(t, "start", last.Start())
-	must(t, "start alone", last.WaitReady(within(t, patience)))
-	alone := client(t, c, last)
+	must(t, "start alone", last.WaitReady(testcluster.Context(t)))
+	alone := testcluster.Client(t, c, last)
 	check := func() {
 		t.Helper()
-		ctx := within(t, patience)
+		ctx := testcluster.Context(t)
 		after, err := alone.Get(ctx, "", clientv3.WithFromKey())
 		must(t, "get", err)
 		if len(after.Kvs) < len(before.Kvs) {
@@ -119,7 +120,7 @@ func TestForceNewCluster(t *testing.T) {
 		last.SetArgs(args...)
 		must(t, "restart", last.Kill())
 		must(t, "restart", last.Start())
-		must(t, "restart", last.WaitReady(within(t, patience)))
+		must(t, "restart", last.WaitReady(testcluster.Context(t)))
 		check()
 	}
 
@@ -129,17 +130,17 @@ func TestForceNewCluster(t *testing.T) {
 		m, err := c.Add(grown...)
 		must(t, "add", err)
 		changed(t, func() error {
-			_, err := alone.MemberAdd(within(t, patience), []string{m.PeerURL})
+			_, err := alone.MemberAdd(testcluster.Context(t), []string{m.PeerURL})
 			return err
 		})
 		must(t, "start", m.Start())
-		must(t, "start", m.WaitReady(within(t, patience)))
+		must(t, "start", m.WaitReady(testcluster.Context(t)))
 		grown = append(grown, m)
 		e.settled(t, len(grown))
 	}
 	must(t, "kill", last.Kill())
-	alone = client(t, c, grown[1:]...)
-	eventually(t, time.Minute, func(ctx context.Context) error {
+	alone = testcluster.Client(t, c, grown[1:]...)
+	testcluster.EventuallyWithin(t, time.Minute, func(ctx context.Context) error {
 		_, err := alone.Put(ctx, "h/last", "1")
 		return err
 	})
@@ -150,13 +151,13 @@ func TestForceNewCluster(t *testing.T) {
 	must(t, "kill", errors.Join(grown[1].Kill(), joined.Kill()))
 	joined.SetArgs("--initial-cluster-state=existing", "--force-new-cluster")
 	must(t, "start", joined.Start())
-	must(t, "start alone", joined.WaitReady(within(t, patience)))
-	alone = client(t, c, joined)
+	must(t, "start alone", joined.WaitReady(testcluster.Context(t)))
+	alone = testcluster.Client(t, c, joined)
 	check()
-	_, err = alone.Revoke(within(t, patience), lease.ID)
+	_, err = alone.Revoke(testcluster.Context(t), lease.ID)
 	must(t, "revoke", err)
 	for _, p := range prefixes {
-		if got, err := alone.Get(within(t, patience), p+"leased"); err != nil || len(got.Kvs) != 0 {
+		if got, err := alone.Get(testcluster.Context(t), p+"leased"); err != nil || len(got.Kvs) != 0 {
 			t.Errorf("%sleased outlives its lease: %v, %v", p, got, err)
 		}
 	}
@@ -166,37 +167,21 @@ func TestForceNewCluster(t *testing.T) {
 // anything is changed, so that the cluster can still be started as it was.
 func TestForceNewClusterNeedsAllShards(t *testing.T) {
 	onlyKvd(t)
-	c := startCluster(t, cluster.Options{Members: 4, Args: []string{"--initial-split-keys=d,h,m,q"}})
-	cli := client(t, c)
+	c := testcluster.Start(t, cluster.Options{Members: 4, Args: []string{"--initial-split-keys=d,h,m,q"}})
+	cli := testcluster.Client(t, c)
 	for _, k := range []string{"a", "e", "i", "n", "r"} {
-		_, err := cli.Put(within(t, patience), k, "v")
+		_, err := cli.Put(testcluster.Context(t), k, "v")
 		must(t, "put", err)
 	}
 	must(t, "kill", c.KillAll())
 	m := c.Members[0]
 	m.SetArgs("--force-new-cluster")
-	wantRefusal(t, m, "this member has no data of ", "restore a snapshot", "nothing was changed")
+	startRefused(t, m, "this member has no data of ", "restore a snapshot", "nothing was changed")
 	m.SetArgs()
-	must(t, "start", c.StartAll(within(t, patience)))
-	got, err := client(t, c).Get(within(t, patience), "", clientv3.WithFromKey())
+	must(t, "start", c.StartAll(testcluster.Context(t)))
+	got, err := testcluster.Client(t, c).Get(testcluster.Context(t), "", clientv3.WithFromKey())
 	must(t, "get", err)
 	if len(got.Kvs) != 5 {
 		t.Errorf("%d of 5 keys are left", len(got.Kvs))
-	}
-}
-
-// wantRefusal starts a member that is to end by itself, with an error that says all of these.
-func wantRefusal(t *testing.T, m *cluster.Member, texts ...string) {
-	t.Helper()
-	must(t, "start", m.Start())
-	select {
-	case <-m.Process().Exited():
-	case <-time.After(time.Minute):
-		t.Fatal("the member goes on")
-	}
-	for _, text := range texts {
-		if log := m.LogTail(4 << 10); !strings.Contains(log, text) {
-			t.Errorf("the log does not say %q:\n%s", text, log)
-		}
 	}
 }

@@ -7,7 +7,6 @@ import (
 	"encoding/base64"
 	"encoding/json"
 	"fmt"
-	"io"
 	"net"
 	"net/http"
 	"path/filepath"
@@ -16,9 +15,13 @@ import (
 	"time"
 
 	"github.com/gorilla/websocket"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/kvd-io/kvd/internal/loopback"
 	"github.com/kvd-io/kvd/tests/cluster"
+	"github.com/kvd-io/kvd/tests/internal/probe"
+	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
 func b64(s string) string { return base64.StdEncoding.EncodeToString([]byte(s)) }
@@ -60,9 +63,7 @@ func TestGateway(t *testing.T) {
 			var conf *tls.Config
 			if secure {
 				certs, err := cluster.NewCerts(t.TempDir())
-				if err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, err)
 				// The common name of a certificate means nothing at the gateway, so a member that
 				// goes by it refuses such clients once there are users: see TestAuthByCommonName.
 				o.ClientTLS, o.Args = certs, append(o.Args, "--client-cert-auth=false")
@@ -70,10 +71,10 @@ func TestGateway(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			c := startCluster(t, o)
+			c := testcluster.Start(t, o)
 			browser := &http.Client{Transport: &http.Transport{TLSClientConfig: conf}}
 			testGateway(t, c.Members[0].ClientURL, browser, conf)
-			testGatewayLocks(t, within(t, patience), c.Members[0].ClientURL, browser)
+			testGatewayLocks(t, testcluster.Context(t), c.Members[0].ClientURL, browser)
 			testGatewayToken(t, c.Members[0].ClientURL, browser)
 		})
 	}
@@ -81,20 +82,17 @@ func TestGateway(t *testing.T) {
 
 func testGateway(t *testing.T, url string, c *http.Client, conf *tls.Config) {
 	defer c.CloseIdleConnections()
-	ctx := within(t, patience)
+	ctx := testcluster.Context(t)
 	put, err := post(ctx, c, url+"/v3/kv/put", fmt.Sprintf(`{"key":%q,"value":%q}`, b64("k"), b64("v")))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	rev := put["header"].(map[string]any)["revision"].(string)
 	got, err := post(ctx, c, url+"/v3/kv/range", fmt.Sprintf(`{"key":%q}`, b64("k")))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	if kv := got["kvs"].([]any)[0].(map[string]any); kv["value"] != b64("v") || kv["mod_revision"] != rev || got["count"] != "1" {
 		t.Errorf("got %v", got)
 	}
-	txn := fmt.Sprintf(`{"compare":[{"key":%[1]q,"target":"VALUE","value":%[2]q}],"success":[{"request_put":{"key":%[1]q,"value":%[3]q}}]}`, b64("k"), b64("v"), b64("w"))
+	txn := fmt.Sprintf(`{"compare":[{"key":%[1]q,"target":"VALUE","value":%[2]q}],"success":[{"request_put":{"key":%[1]q,"value":%[3]q}}]}`,
+		b64("k"), b64("v"), b64("w"))
 	if got, err = post(ctx, c, url+"/v3/kv/txn", txn); err != nil || got["succeeded"] != true {
 		t.Errorf("txn: %v, %v", got, err)
 	}
@@ -105,26 +103,18 @@ func testGateway(t *testing.T, url string, c *http.Client, conf *tls.Config) {
 	// Both watches begin in the past and see both writes.
 	create := fmt.Sprintf(`{"create_request":{"key":%q,"start_revision":%q}}`, b64("k"), rev)
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, url+"/v3/watch", strings.NewReader(create))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	resp, err := c.Do(req)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer resp.Body.Close()
 	lines := bufio.NewReader(resp.Body)
 	wantEvents(t, "stream", func() ([]byte, error) { return lines.ReadBytes('\n') })
 
 	conn, answer, err := (&websocket.Dialer{TLSClientConfig: conf}).DialContext(ctx, strings.Replace(url, "http", "ws", 1)+"/v3/watch", nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	answer.Body.Close()
 	defer conn.Close()
-	if err := conn.WriteMessage(websocket.TextMessage, []byte(create)); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, conn.WriteMessage(websocket.TextMessage, []byte(create)))
 	wantEvents(t, "websocket", func() ([]byte, error) { _, m, err := conn.ReadMessage(); return m, err })
 }
 
@@ -134,9 +124,7 @@ func testGatewayLocks(t *testing.T, ctx context.Context, url string, c *http.Cli
 	call := func(path, format string, args ...any) map[string]any {
 		t.Helper()
 		got, err := post(ctx, c, url+path, fmt.Sprintf(format, args...))
-		if err != nil {
-			t.Fatalf("%s: %v", path, err)
-		}
+		require.NoError(t, err, "%s", path)
 		return got
 	}
 	lease := call("/v3/lease/grant", `{"TTL":60}`)["ID"].(string)
@@ -164,23 +152,17 @@ func testGatewayLocks(t *testing.T, ctx context.Context, url string, c *http.Cli
 
 	leader := call("/v3/election/campaign", `{"name":%q,"value":%q,"lease":%q}`, b64("el"), b64("v"), lease)["leader"]
 	told, err := json.Marshal(leader)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	if got := call("/v3/election/leader", `{"name":%q}`, b64("el")); got["kv"].(map[string]any)["value"] != b64("v") {
 		t.Errorf("leader: %v", got)
 	}
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, url+"/v3/election/observe", strings.NewReader(fmt.Sprintf(`{"name":%q}`, b64("el"))))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	if token, ok := ctx.Value(gatewayToken{}).(string); ok {
 		req.Header.Set("Authorization", token)
 	}
 	resp, err := c.Do(req)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer resp.Body.Close()
 	lines := bufio.NewReader(resp.Body)
 	for _, value := range []string{"v", "w"} {
@@ -202,7 +184,7 @@ func testGatewayLocks(t *testing.T, ctx context.Context, url string, c *http.Cli
 // testGatewayToken: users are made, and used, with JSON alone.
 func testGatewayToken(t *testing.T, url string, c *http.Client) {
 	defer c.CloseIdleConnections()
-	ctx := within(t, patience)
+	ctx := testcluster.Context(t)
 	for _, call := range [][2]string{
 		{"user/add", `{"name":"root","password":"rootpw"}`}, {"user/grant", `{"user":"root","role":"root"}`},
 		{"user/add", `{"name":"alice","password":"alicepw"}`}, {"role/add", `{"name":"r"}`},
@@ -215,9 +197,7 @@ func testGatewayToken(t *testing.T, url string, c *http.Client) {
 	}
 	as := func(user string) context.Context {
 		got, err := post(ctx, c, url+"/v3/auth/authenticate", fmt.Sprintf(`{"name":%q,"password":"%spw"}`, user, user))
-		if err != nil {
-			t.Fatalf("authenticate: %v", err)
-		}
+		require.NoError(t, err, "authenticate")
 		return context.WithValue(ctx, gatewayToken{}, got["token"])
 	}
 	testGatewayLocks(t, as("root"), url, c)
@@ -244,9 +224,8 @@ func testGatewayToken(t *testing.T, url string, c *http.Client) {
 		t.Run(what, func(t *testing.T) {
 			if what == "leader" {
 				// Somebody must campaign first.
-				if _, err := post(alice, c, url+"/v3/election/campaign", fmt.Sprintf(`{"name":%q}`, b64("a/leader"))); err != nil {
-					t.Fatal(err)
-				}
+				_, err := post(alice, c, url+"/v3/election/campaign", fmt.Sprintf(`{"name":%q}`, b64("a/leader")))
+				require.NoError(t, err)
 			}
 			got, err := post(want.ctx, c, url+"/v3/"+want.path, fmt.Sprintf(want.body, b64("a/"+what)))
 			if want.code == 0 && err != nil || want.code != 0 && !refusedBy(got, want.code) {
@@ -285,9 +264,7 @@ func wantEvents(t *testing.T, what string, next func() ([]byte, error)) {
 	var values []string
 	for len(values) < 2 {
 		line, err := next()
-		if err != nil {
-			t.Fatalf("%s: %v", what, err)
-		}
+		require.NoError(t, err, "%s", what)
 		var message struct {
 			Result struct {
 				Events []struct{ KV struct{ Value []byte } }
@@ -309,41 +286,28 @@ func wantEvents(t *testing.T, what string, next func() ([]byte, error)) {
 // socket.
 func TestPortsOfHTTP(t *testing.T) {
 	onlyKvd(t)
-	c := newCluster(t, cluster.Options{})
+	c := testcluster.New(t, cluster.Options{})
 	m := c.Members[0]
 	var urls []string
 	for range 2 {
 		urls = append(urls, "http://"+loopback.Address(t))
 	}
 	socket := filepath.Join(t.TempDir(), "client.sock")
-	m.SetArgs("--listen-client-http-urls="+urls[0], "--listen-metrics-urls="+urls[1], "--listen-client-urls="+m.ClientURL+",unix://"+socket, "--log-level=debug")
-	if err := m.Start(); err != nil {
-		t.Fatal(err)
-	}
-	ctx := within(t, patience)
-	if err := m.WaitReady(ctx); err != nil {
-		t.Fatal(err)
-	}
+	m.SetArgs("--listen-client-http-urls="+urls[0], "--listen-metrics-urls="+urls[1],
+		"--listen-client-urls="+m.ClientURL+",unix://"+socket, "--log-level=debug")
+	require.NoError(t, m.Start())
+	ctx := testcluster.Context(t)
+	require.NoError(t, m.WaitReady(ctx))
 	get := func(c *http.Client, url string) int {
-		req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
-		if err != nil {
-			t.Fatal(err)
-		}
-		resp, err := c.Do(req)
-		if err != nil {
-			return 0
-		}
-		defer resp.Body.Close()
-		_, _ = io.Copy(io.Discard, resp.Body)
-		return resp.StatusCode
+		code, _, _ := probe.Get(ctx, c, url) // 0 if the request fails
+		return code
 	}
 	defer http.DefaultClient.CloseIdleConnections()
 	// It serves clients a moment before it is ready.
-	if err := m.WaitLog(ctx, "this member's replicas have caught up"); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, m.WaitLog(ctx, "this member's replicas have caught up"))
 	for url, want := range map[string]int{
-		urls[0] + "/version": 200, urls[0] + "/health": 200, urls[0] + "/debug/requests": 200, urls[1] + "/version": 404, urls[1] + "/readyz": 200, urls[1] + "/metrics": 200,
+		urls[0] + "/version": 200, urls[0] + "/health": 200, urls[0] + "/debug/requests": 200,
+		urls[1] + "/version": 404, urls[1] + "/readyz": 200, urls[1] + "/metrics": 200,
 		m.ClientURL + "/health": 0,
 	} {
 		if code := get(http.DefaultClient, url); code != want {
@@ -354,9 +318,7 @@ func TestPortsOfHTTP(t *testing.T) {
 		t.Error(err)
 	}
 	out, err := run(t, binaries.etcdctl, "--endpoints=unix://"+socket, "get", "k", "--print-value-only")
-	if err != nil {
-		t.Errorf("etcdctl over a unix socket: %v\n%s", err, out)
-	}
+	assert.NoError(t, err, "etcdctl over a unix socket:\n%s", out)
 	if conn, err := net.Dial("unix", socket); err != nil {
 		t.Error(err)
 	} else {

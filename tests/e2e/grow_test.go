@@ -10,10 +10,15 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/kvd-io/kvd/internal/pause"
 	"github.com/kvd-io/kvd/tests/cluster"
+	"github.com/kvd-io/kvd/tests/internal/load"
+	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
 // grown is to how many members TestGrowAndShrink grows: go test ./tests/e2e -run TestGrowAndShrink
@@ -24,32 +29,24 @@ var grown = flag.Int("members", 3, "members that a cluster grows to")
 // whose clients talk to the member that stays and see no error.
 func TestGrowAndShrink(t *testing.T) {
 	onlyKvd(t)
-	c := startCluster(t, cluster.Options{Members: 1})
+	c := testcluster.Start(t, cluster.Options{Members: 1})
 	stays := c.Members[0]
-	e := &env{cluster: &cluster.Cluster{Members: []*cluster.Member{stays}}, cli: client(t, c, stays), sharded: true}
-	for i := range steadyKeys {
-		e.put(t, steadyKey(i), "v")
-	}
-	e.split(t, steadyKey(500))
-	load := startSteady(t, e.cli, 2)
+	e := &env{cluster: &cluster.Cluster{Members: []*cluster.Member{stays}}, cli: testcluster.Client(t, c, stays), sharded: true}
+	e.putSteadyKeys(t, "v")
+	e.split(t, load.Key(500))
+	steady, finish := e.startSteady(t, load.SteadyOptions{Writers: 2})
 	members := []*cluster.Member{stays}
 	grow := func() {
 		t.Helper()
 		m, err := c.Add(members...)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		changed(t, func() error {
-			_, err := e.cli.MemberAdd(within(t, patience), []string{m.PeerURL})
+			_, err := e.cli.MemberAdd(testcluster.Context(t), []string{m.PeerURL})
 			return err
 		})
-		if err := m.Start(); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, m.Start())
 		members = append(members, m)
-		if err := m.WaitReady(within(t, patience)); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, m.WaitReady(testcluster.Context(t)))
 		e.settled(t, min(len(members), 3))
 	}
 	shrink := func() {
@@ -57,7 +54,7 @@ func TestGrowAndShrink(t *testing.T) {
 		m := members[len(members)-1]
 		id := e.memberID(t, m.Name)
 		changed(t, func() error {
-			_, err := e.cli.MemberRemove(within(t, patience), id)
+			_, err := e.cli.MemberRemove(testcluster.Context(t), id)
 			if errors.Is(err, rpctypes.ErrMemberNotFound) {
 				return nil // an earlier try
 			}
@@ -75,9 +72,7 @@ func TestGrowAndShrink(t *testing.T) {
 			}
 		}
 		ends()
-		if err := m.Start(); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, m.Start())
 		ends()
 		members = members[:len(members)-1]
 		e.settled(t, min(len(members), 3))
@@ -85,28 +80,26 @@ func TestGrowAndShrink(t *testing.T) {
 	for range *grown - 1 {
 		grow()
 	}
-	t.Logf("while growing: %s", load.lap())
+	steady.Phase("shrinking")
 	for range *grown - 1 {
 		shrink()
 	}
-	t.Logf("while shrinking: %s", load.lap())
-	load.finish()
-	if got := e.get(t, steadyPrefix, clientv3.WithPrefix(), clientv3.WithCountOnly()); got.Count != steadyKeys {
-		t.Errorf("%d of %d keys are left", got.Count, steadyKeys)
-	}
+	finish()
+	assert.Equal(t, load.Keys, e.count(t, load.Prefix))
 }
 
 // changed repeats a change of members while the cluster says that it is not healthy enough for one,
 // as it does for five seconds after each member that came.
 func changed(t *testing.T, change func() error) {
 	t.Helper()
-	eventually(t, time.Minute, func(context.Context) error {
+	testcluster.EventuallyWithin(t, time.Minute, func(context.Context) error {
 		err := change()
-		if err != nil && !errors.Is(err, rpctypes.ErrUnhealthy) && !errors.Is(err, rpctypes.ErrMemberNotEnoughStarted) && !strings.Contains(err.Error(), "unhealthy") {
+		if err != nil && !errors.Is(err, rpctypes.ErrUnhealthy) &&
+			!errors.Is(err, rpctypes.ErrMemberNotEnoughStarted) && !strings.Contains(err.Error(), "unhealthy") {
 			t.Fatal(err)
 		}
 		if err != nil {
-			await(t, 200*time.Millisecond)
+			pause.For(t.Context(), 200*time.Millisecond)
 		}
 		return err
 	})
@@ -114,10 +107,8 @@ func changed(t *testing.T, change func() error) {
 
 func (e *env) memberID(t *testing.T, name string) uint64 {
 	t.Helper()
-	list, err := e.cli.MemberList(within(t, patience))
-	if err != nil {
-		t.Fatal(err)
-	}
+	list, err := e.cli.MemberList(testcluster.Context(t))
+	require.NoError(t, err)
 	for _, m := range list.Members {
 		if m.Name == name {
 			return m.ID
@@ -130,9 +121,8 @@ func (e *env) memberID(t *testing.T, name string) uint64 {
 // TestMoveOutlivesKills: whoever takes part in a move is killed while it is under way; it goes on
 // or can be cancelled, and nothing that was acknowledged is lost.
 func TestMoveOutlivesKills(t *testing.T) {
-	onlyKvd(t)
-	c := startCluster(t, cluster.Options{Members: 4})
-	e := &env{cluster: c, cli: client(t, c), sharded: true}
+	e := startKvd(t, cluster.Options{Members: 4})
+	c := e.cluster
 	e.must(t, "cluster", "settings", "set", "balance-replicas", "off")
 	value := noise(32 << 10)
 	for i := range 200 {
@@ -155,19 +145,13 @@ func TestMoveOutlivesKills(t *testing.T) {
 		}
 		e.must(t, "shard", "move", "--no-wait", fmt.Sprint(id), from, to)
 		m := member(c, map[string]string{"target": to, "owner": s.Owner.Name, "source": from}[victim])
-		if err := m.Kill(); err != nil {
-			t.Fatal(err)
-		}
-		eventually(t, patience, func(ctx context.Context) error {
+		require.NoError(t, m.Kill())
+		testcluster.Eventually(t, func(ctx context.Context) error {
 			_, err := e.cli.Put(ctx, "key/alive", victim)
 			return err
 		})
-		if err := m.Start(); err != nil {
-			t.Fatal(err)
-		}
-		if err := m.WaitHealthy(within(t, patience)); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, m.Start())
+		require.NoError(t, m.WaitHealthy(testcluster.Context(t)))
 		now := e.settled(t, 3)[0]
 		if !slices.Contains(now.Voters(), to) || slices.Contains(now.Voters(), from) {
 			t.Errorf("after the %s (%s) was killed the move from %s to %s did not go on: %+v", victim, m.Name, from, to, now)
@@ -192,9 +176,7 @@ func TestMoveOutlivesKills(t *testing.T) {
 		}
 	}
 	m := member(c, to)
-	if err := m.Pause(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, m.Pause())
 	defer m.Resume()
 	out, err := e.kvctl(t, "shard", "move", "--no-wait", fmt.Sprint(id), from, to)
 	if err != nil {

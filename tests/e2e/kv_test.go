@@ -10,8 +10,11 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/stretchr/testify/require"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
 // clientRange is a half-open range for the client.
@@ -28,14 +31,12 @@ func testPutGetDelete(t *testing.T, e *env, p string) {
 	if string(kv.Key) != k || string(kv.Value) != "two" || kv.CreateRevision != first || kv.ModRevision != second || kv.Version != 2 || kv.Lease != 0 {
 		t.Errorf("got %v", kv)
 	}
-	resp, err := e.cli.Put(within(t, patience), k, "three", clientv3.WithPrevKV())
-	if err != nil {
-		t.Fatal(err)
-	}
+	resp, err := e.cli.Put(testcluster.Context(t), k, "three", clientv3.WithPrevKV())
+	require.NoError(t, err)
 	if resp.PrevKv == nil || string(resp.PrevKv.Value) != "two" || resp.PrevKv.Version != 2 {
 		t.Errorf("prev_kv %v", resp.PrevKv)
 	}
-	if resp, err = e.cli.Put(within(t, patience), p+"new", "", clientv3.WithPrevKV()); err != nil || resp.PrevKv != nil {
+	if resp, err = e.cli.Put(testcluster.Context(t), p+"new", "", clientv3.WithPrevKV()); err != nil || resp.PrevKv != nil {
 		t.Errorf("prev_kv of a new key %v, %v", resp.PrevKv, err)
 	}
 	e.put(t, k, "", clientv3.WithIgnoreValue())
@@ -92,7 +93,7 @@ func testRevisionsAreDense(t *testing.T, e *env, p string) {
 	step("get", e.get(t, p+"a").Header.Revision, 0)
 	step("delete", e.del(t, p+"a").Header.Revision, 1)
 	step("delete of nothing", e.del(t, p+"a").Header.Revision, 0)
-	txn := func() clientv3.Txn { return e.cli.Txn(within(t, patience)) }
+	txn := func() clientv3.Txn { return e.cli.Txn(testcluster.Context(t)) }
 	missing := clientv3.Compare(clientv3.Version(p+"b"), "=", 0)
 	step("txn that fails", e.commit(t, txn().If(missing).Then(clientv3.OpPut(p+"b", "x"))).Header.Revision, 0)
 	step("txn of several puts", e.commit(t, txn().Then(clientv3.OpPut(p+"b", "x"), clientv3.OpPut(p+"c", "x"), clientv3.OpDelete(p+"d"))).Header.Revision, 1)
@@ -124,9 +125,7 @@ func testEveryByteInKeys(t *testing.T, e *env, p string) {
 		})
 	}
 	wg.Wait()
-	if err := errors.Join(errs...); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, errors.Join(errs...))
 	slices.Sort(keys)
 	keys = slices.Compact(keys)
 	got := e.get(t, p, clientv3.WithPrefix())
@@ -167,15 +166,15 @@ func testEmptyRanges(t *testing.T, e *env, p string) {
 	}
 	rev := e.revision(t)
 	for _, c := range []struct{ key, end string }{{"b", "b"}, {"c", "a"}, {"b", "a"}, {"d", "e"}, {"b\x00", "c"}} {
-		got, err := e.kv().Range(within(t, patience), &pb.RangeRequest{Key: []byte(p + c.key), RangeEnd: []byte(p + c.end)})
+		got, err := e.kv().Range(testcluster.Context(t), &pb.RangeRequest{Key: []byte(p + c.key), RangeEnd: []byte(p + c.end)})
 		if err != nil || len(got.Kvs) != 0 || got.Count != 0 || got.More || got.Header.Revision != rev {
 			t.Errorf("range %q to %q: %v, %v", c.key, c.end, got, err)
 		}
-		del, err := e.kv().DeleteRange(within(t, patience), &pb.DeleteRangeRequest{Key: []byte(p + c.key), RangeEnd: []byte(p + c.end)})
+		del, err := e.kv().DeleteRange(testcluster.Context(t), &pb.DeleteRangeRequest{Key: []byte(p + c.key), RangeEnd: []byte(p + c.end)})
 		if err != nil || del.Deleted != 0 || del.Header.Revision != rev {
 			t.Errorf("delete %q to %q: %v, %v", c.key, c.end, del, err)
 		}
-		txn, err := e.kv().Txn(within(t, patience), &pb.TxnRequest{Success: []*pb.RequestOp{opGet(p+c.key, p+c.end), opDelete(p+c.key, p+c.end)}})
+		txn, err := e.kv().Txn(testcluster.Context(t), &pb.TxnRequest{Success: []*pb.RequestOp{opGet(p+c.key, p+c.end), opDelete(p+c.key, p+c.end)}})
 		if err != nil || txn.Header.Revision != rev || txn.Responses[0].GetResponseRange().Count != 0 {
 			t.Errorf("txn over %q to %q: %v, %v", c.key, c.end, txn, err)
 		}
@@ -194,7 +193,7 @@ func testConcurrentCounters(t *testing.T, e *env, p string) {
 		e.put(t, fmt.Sprintf("%s%d", p, i), "0")
 	}
 	before := e.revision(t)
-	ctx := within(t, patience)
+	ctx := testcluster.Context(t)
 	var mu sync.Mutex
 	var revisions []int64
 	var wg sync.WaitGroup
@@ -229,9 +228,7 @@ func testConcurrentCounters(t *testing.T, e *env, p string) {
 		})
 	}
 	wg.Wait()
-	if err := errors.Join(errs...); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, errors.Join(errs...))
 	var versions int64
 	for i := range keys {
 		kv := e.get(t, fmt.Sprintf("%s%d", p, i)).Kvs[0]
@@ -257,16 +254,13 @@ func testReadYourWrites(t *testing.T, e *env, p string) {
 	rng := rand.New(rand.NewPCG(5, 5))
 	for i := range 60 {
 		key := fmt.Sprintf("%sk%02d", p, rng.IntN(15))
-		put, err := e.pinned[i%3].Put(within(t, patience), key, fmt.Sprint(i))
-		if err != nil {
-			t.Fatal(err)
-		}
+		put, err := e.pinned[i%3].Put(testcluster.Context(t), key, fmt.Sprint(i))
+		require.NoError(t, err)
 		for m, cli := range e.pinned {
-			got, err := cli.Get(within(t, patience), key)
-			if err != nil {
-				t.Fatal(err)
-			}
-			if len(got.Kvs) != 1 || string(got.Kvs[0].Value) != fmt.Sprint(i) || got.Kvs[0].ModRevision != put.Header.Revision || got.Header.Revision != put.Header.Revision {
+			got, err := cli.Get(testcluster.Context(t), key)
+			require.NoError(t, err)
+			if len(got.Kvs) != 1 || string(got.Kvs[0].Value) != fmt.Sprint(i) ||
+				got.Kvs[0].ModRevision != put.Header.Revision || got.Header.Revision != put.Header.Revision {
 				t.Fatalf("put %d through member %d at revision %d, member %d shows %v", i, i%3+1, put.Header.Revision, m+1, got)
 			}
 		}
@@ -282,10 +276,8 @@ func testSerializable(t *testing.T, e *env, p string) {
 		e.put(t, p+"a", fmt.Sprint(i))
 		last = e.put(t, p+"b", fmt.Sprint(i))
 		for _, cli := range e.pinned {
-			got, err := cli.Get(within(t, patience), p, clientv3.WithPrefix(), clientv3.WithSerializable())
-			if err != nil {
-				t.Fatal(err)
-			}
+			got, err := cli.Get(testcluster.Context(t), p, clientv3.WithPrefix(), clientv3.WithSerializable())
+			require.NoError(t, err)
 			exact := e.get(t, p, clientv3.WithPrefix(), clientv3.WithRev(got.Header.Revision))
 			if fmt.Sprint(got.Kvs) != fmt.Sprint(exact.Kvs) {
 				t.Fatalf("serializable at %d: %v, exactly %v", got.Header.Revision, got.Kvs, exact.Kvs)
@@ -293,7 +285,7 @@ func testSerializable(t *testing.T, e *env, p string) {
 		}
 	}
 	for m, cli := range e.pinned {
-		eventually(t, patience, func(ctx context.Context) error {
+		testcluster.Eventually(t, func(ctx context.Context) error {
 			got, err := cli.Get(ctx, p, clientv3.WithPrefix(), clientv3.WithSerializable())
 			if err != nil {
 				return err

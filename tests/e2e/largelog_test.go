@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/kvd-io/kvd/tests/cluster"
+	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
 // TestLargeValuesOutliveKills: members are killed amid writes whose commands lie in files of their
@@ -18,8 +19,8 @@ import (
 func TestLargeValuesOutliveKills(t *testing.T) {
 	onlyKvd(t)
 	const writers, eachStep = 4, 20
-	c := startCluster(t, cluster.Options{Members: 3, Args: []string{"--initial-split-keys=2"}})
-	cli := client(t, c)
+	c := testcluster.Start(t, cluster.Options{Members: 3, Args: []string{"--initial-split-keys=2"}})
+	cli := testcluster.Client(t, c)
 	value := func(key string) string {
 		var seed [32]byte
 		copy(seed[:], key)
@@ -31,7 +32,7 @@ func TestLargeValuesOutliveKills(t *testing.T) {
 	var count, next atomic.Int64
 	// amid calls kill while writes go on, after enough of them.
 	amid := func(kill func() error) {
-		ctx, stop := context.WithCancel(within(t, patience))
+		ctx, stop := context.WithCancel(testcluster.Context(t))
 		var wg sync.WaitGroup
 		defer wg.Wait()
 		defer stop()
@@ -47,7 +48,7 @@ func TestLargeValuesOutliveKills(t *testing.T) {
 				}
 			})
 		}
-		eventually(t, patience, func(context.Context) error {
+		testcluster.Eventually(t, func(context.Context) error {
 			if count.Load() < enough {
 				return errors.New("few writes were acknowledged")
 			}
@@ -57,12 +58,12 @@ func TestLargeValuesOutliveKills(t *testing.T) {
 	}
 	amid(c.Members[0].Kill)
 	amid(func() error { return errors.Join(c.Members[1].Kill(), c.Members[2].Kill()) })
-	must(t, "start", c.StartAll(within(t, patience)))
+	must(t, "start", c.StartAll(testcluster.Context(t)))
 	amid(c.KillAll)
-	must(t, "start", c.StartAll(within(t, patience)))
+	must(t, "start", c.StartAll(testcluster.Context(t)))
 
 	acked.Range(func(k, _ any) bool {
-		eventually(t, patience, func(ctx context.Context) error {
+		testcluster.Eventually(t, func(ctx context.Context) error {
 			got, err := cli.Get(ctx, k.(string))
 			if err == nil && (len(got.Kvs) != 1 || string(got.Kvs[0].Value) != value(k.(string))) {
 				t.Fatalf("%s is not what was acknowledged", k)
@@ -71,11 +72,11 @@ func TestLargeValuesOutliveKills(t *testing.T) {
 		})
 		return true
 	})
-	last, err := cli.Put(within(t, patience), "last", "")
+	last, err := cli.Put(testcluster.Context(t), "last", "")
 	must(t, "put", err)
 	hashes := map[uint32]bool{}
 	for _, m := range c.Members {
-		eventually(t, patience, func(ctx context.Context) error {
+		testcluster.Eventually(t, func(ctx context.Context) error {
 			h, err := cli.HashKV(ctx, m.ClientURL, last.Header.Revision)
 			if err == nil {
 				hashes[h.Hash] = true

@@ -10,19 +10,21 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
 // grant makes a lease that ends with the test.
 func (e *env) grant(t *testing.T, ttl int64) clientv3.LeaseID {
 	t.Helper()
-	r, err := e.cli.Grant(within(t, patience), ttl)
-	if err != nil {
-		t.Fatal(err)
-	}
+	r, err := e.cli.Grant(testcluster.Context(t), ttl)
+	require.NoError(t, err)
 	return r.ID
 }
 
@@ -31,15 +33,14 @@ func (e *env) left(t *testing.T, id clientv3.LeaseID) *clientv3.LeaseTimeToLiveR
 	t.Helper()
 	var first *clientv3.LeaseTimeToLiveResponse
 	for _, cli := range e.pinned {
-		r, err := cli.TimeToLive(within(t, patience), id, clientv3.WithAttachedKeys())
-		if err != nil {
-			t.Fatal(err)
-		}
+		r, err := cli.TimeToLive(testcluster.Context(t), id, clientv3.WithAttachedKeys())
+		require.NoError(t, err)
 		if first == nil {
 			first = r
 		}
 		if (r.TTL < 0) != (first.TTL < 0) || r.GrantedTTL != first.GrantedTTL || fmt.Sprintf("%q", r.Keys) != fmt.Sprintf("%q", first.Keys) {
-			t.Fatalf("members tell different things: %d of %d s with %q, and %d of %d s with %q", first.TTL, first.GrantedTTL, first.Keys, r.TTL, r.GrantedTTL, r.Keys)
+			t.Fatalf("members tell different things: %d of %d s with %q, and %d of %d s with %q",
+				first.TTL, first.GrantedTTL, first.Keys, r.TTL, r.GrantedTTL, r.Keys)
 		}
 	}
 	return first
@@ -47,14 +48,10 @@ func (e *env) left(t *testing.T, id clientv3.LeaseID) *clientv3.LeaseTimeToLiveR
 
 func testLeaseLife(t *testing.T, e *env, p string) {
 	e.split(t, p+"b")
-	before, err := e.cli.Get(within(t, patience), p)
-	if err != nil {
-		t.Fatal(err)
-	}
-	g, err := e.cli.Grant(within(t, patience), 60)
-	if err != nil {
-		t.Fatal(err)
-	}
+	before, err := e.cli.Get(testcluster.Context(t), p)
+	require.NoError(t, err)
+	g, err := e.cli.Grant(testcluster.Context(t), 60)
+	require.NoError(t, err)
 	if g.TTL != 60 || g.ID == 0 || g.Revision != before.Header.Revision {
 		t.Fatalf("granted %+v at revision %d", g, before.Header.Revision)
 	}
@@ -64,10 +61,8 @@ func testLeaseLife(t *testing.T, e *env, p string) {
 	if l.TTL < 50 || l.TTL > 60 || l.GrantedTTL != 60 || fmt.Sprintf("%s", l.Keys) != fmt.Sprintf("[%sa %sb]", p, p) {
 		t.Fatalf("left %+v, keys %q", l, l.Keys)
 	}
-	listed, err := e.cli.Leases(within(t, patience))
-	if err != nil {
-		t.Fatal(err)
-	}
+	listed, err := e.cli.Leases(testcluster.Context(t))
+	require.NoError(t, err)
 	found := 0
 	for _, s := range listed.Leases {
 		if s.ID == g.ID {
@@ -77,23 +72,22 @@ func testLeaseLife(t *testing.T, e *env, p string) {
 	if found != 1 {
 		t.Fatalf("lease %x is listed %d times", g.ID, found)
 	}
-	ka, err := e.pinned[1].KeepAliveOnce(within(t, patience), g.ID)
+	ka, err := e.pinned[1].KeepAliveOnce(testcluster.Context(t), g.ID)
 	if err != nil || ka.TTL != 60 {
 		t.Fatalf("kept alive: %+v, %v", ka, err)
 	}
-	if _, err := e.pinned[2].Revoke(within(t, patience), g.ID); err != nil {
-		t.Fatal(err)
-	}
+	_, err = e.pinned[2].Revoke(testcluster.Context(t), g.ID)
+	require.NoError(t, err)
 	if l := e.left(t, g.ID); l.TTL != -1 || len(l.Keys) != 0 {
 		t.Fatalf("left of a revoked lease: %+v", l)
 	}
-	if r, err := e.cli.Get(within(t, patience), p, clientv3.WithPrefix()); err != nil || r.Count != 0 {
+	if r, err := e.cli.Get(testcluster.Context(t), p, clientv3.WithPrefix()); err != nil || r.Count != 0 {
 		t.Fatalf("keys of a revoked lease: %+v, %v", r, err)
 	}
 }
 
 func testLeaseErrors(t *testing.T, e *env, p string) {
-	ctx := within(t, patience)
+	ctx := testcluster.Context(t)
 	id := e.grant(t, 60)
 	lease := clientv3.NewLease(e.cli)
 	wants := func(what string, err, want error) {
@@ -115,9 +109,7 @@ func testLeaseErrors(t *testing.T, e *env, p string) {
 	// A branch that is not taken may name anything.
 	_, err = e.cli.Txn(ctx).If(clientv3.Compare(clientv3.Version(p+"k"), "=", 0)).
 		Then(clientv3.OpPut(p+"k", "v", clientv3.WithLease(id))).Else(clientv3.OpPut(p+"k", "v", clientv3.WithLease(id+1))).Commit()
-	if err != nil {
-		t.Error(err)
-	}
+	assert.NoError(t, err)
 	r, err := lease.Grant(ctx, 1)
 	if err != nil || r.TTL != 2 {
 		t.Errorf("grant for a second: %+v, %v; want the least there is, 2", r, err)
@@ -135,7 +127,7 @@ func testLeaseErrors(t *testing.T, e *env, p string) {
 
 func testLeaseAttachAndDetach(t *testing.T, e *env, p string) {
 	e.split(t, p+"b", p+"d")
-	ctx := within(t, patience)
+	ctx := testcluster.Context(t)
 	one, two := e.grant(t, 60), e.grant(t, 60)
 	keys := func(id clientv3.LeaseID) string {
 		var names []string
@@ -160,38 +152,30 @@ func testLeaseAttachAndDetach(t *testing.T, e *env, p string) {
 	check("c to none", "a d e", "b")
 	e.put(t, p+"d", "2", clientv3.WithIgnoreLease())
 	check("d stays where it is", "a d e", "b")
-	if _, err := e.cli.Delete(ctx, p+"e"); err != nil {
-		t.Fatal(err)
-	}
+	_, err := e.cli.Delete(ctx, p+"e")
+	require.NoError(t, err)
 	check("e deleted", "a d", "b")
-	if _, err := e.cli.Txn(ctx).Then(clientv3.OpPut(p+"a", "3", clientv3.WithLease(two)), clientv3.OpDelete(p+"b")).Commit(); err != nil {
-		t.Fatal(err)
-	}
+	_, err = e.cli.Txn(ctx).Then(clientv3.OpPut(p+"a", "3", clientv3.WithLease(two)), clientv3.OpDelete(p+"b")).Commit()
+	require.NoError(t, err)
 	check("a to the other, b deleted", "d", "a")
-	if _, err := e.cli.Revoke(ctx, one); err != nil {
-		t.Fatal(err)
-	}
+	_, err = e.cli.Revoke(ctx, one)
+	require.NoError(t, err)
 	r, err := e.cli.Get(ctx, p, clientv3.WithPrefix(), clientv3.WithKeysOnly())
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	if len(r.Kvs) != 2 || string(r.Kvs[0].Key) != p+"a" || r.Kvs[0].Lease != int64(two) || string(r.Kvs[1].Key) != p+"c" || r.Kvs[1].Lease != 0 {
 		t.Fatalf("after the revoke: %v", r.Kvs)
 	}
-	if _, err := e.cli.Revoke(ctx, two); err != nil {
-		t.Fatal(err)
-	}
+	_, err = e.cli.Revoke(ctx, two)
+	require.NoError(t, err)
 }
 
 // testLeaseOfKeysOnly: a range without values tells the lease of each key, in whatever way it is
 // read. etcd 3.7 does not; Vitess finds out by it who holds a lock.
 func testLeaseOfKeysOnly(t *testing.T, e *env, p string) {
 	onlyKvd(t)
-	ctx := within(t, patience)
+	ctx := testcluster.Context(t)
 	lease, err := e.cli.Grant(ctx, 60)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	e.split(t, p+"m")
 	for _, k := range []string{"a", "b", "x"} {
 		e.put(t, p+k, "value", clientv3.WithLease(lease.ID))
@@ -214,18 +198,14 @@ func testLeaseOfKeysOnly(t *testing.T, e *env, p string) {
 	txn := e.commit(t, e.cli.Txn(ctx).Then(clientv3.OpGet(p, clientv3.WithPrefix(), clientv3.WithKeysOnly())))
 	check("transaction", txn.Responses[0].GetResponseRange().Kvs, 3)
 	stream, err := e.kv().RangeStream(ctx, &etcdserverpb.RangeRequest{Key: []byte(p), RangeEnd: []byte(clientv3.GetPrefixRangeEnd(p)), KeysOnly: true})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	var kvs []*mvccpb.KeyValue
 	for {
 		m, err := stream.Recv()
 		if errors.Is(err, io.EOF) {
 			break
 		}
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		kvs = append(kvs, m.RangeResponse.Kvs...)
 	}
 	check("stream", kvs, 3)
@@ -235,7 +215,7 @@ func testLeaseOfKeysOnly(t *testing.T, e *env, p string) {
 // else is written meanwhile.
 func testLeaseRevokeRevision(t *testing.T, e *env, p string) {
 	e.split(t, p+"b", p+"c")
-	ctx := within(t, patience)
+	ctx := testcluster.Context(t)
 	busy, stop := context.WithCancel(ctx)
 	var writers sync.WaitGroup
 	for i := range 4 {
@@ -253,9 +233,7 @@ func testLeaseRevokeRevision(t *testing.T, e *env, p string) {
 		e.put(t, p+"a", "1", clientv3.WithLease(id))
 		last := e.put(t, p+"b", "1", clientv3.WithLease(id))
 		r, err := e.pinned[i%3].Revoke(ctx, id)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		want := fmt.Sprintf("delete a@%d, delete b@%[1]d", r.Header.Revision)
 		deletes := e.cli.Watch(ctx, p, clientv3.WithRange(p+"c"), clientv3.WithRev(last+1), clientv3.WithFilterPut())
 		if got := collect(t, deletes, 2); got != want {
@@ -268,7 +246,7 @@ func testLeaseRevokeRevision(t *testing.T, e *env, p string) {
 // revision.
 func testLeaseExpiry(t *testing.T, e *env, p string) {
 	e.split(t, p+"b", p+"c")
-	ctx := within(t, patience)
+	ctx := testcluster.Context(t)
 	began := time.Now()
 	id := e.grant(t, 8)
 	first := e.put(t, p+"a", "1", clientv3.WithLease(id))
@@ -300,7 +278,7 @@ func testLeaseExpiry(t *testing.T, e *env, p string) {
 
 // testLeaseKeepAlive keeps leases alive through all members for longer than they would live.
 func testLeaseKeepAlive(t *testing.T, e *env, p string) {
-	ctx := within(t, patience)
+	ctx := testcluster.Context(t)
 	var ids []clientv3.LeaseID
 	began := time.Now()
 	for i, cli := range e.pinned {
@@ -308,9 +286,7 @@ func testLeaseKeepAlive(t *testing.T, e *env, p string) {
 		ids = append(ids, id)
 		e.put(t, fmt.Sprint(p, i), "1", clientv3.WithLease(id))
 		answers, err := cli.KeepAlive(ctx, id)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		go func() {
 			for range answers {
 			}
@@ -329,8 +305,7 @@ func testLeaseKeepAlive(t *testing.T, e *env, p string) {
 		}
 	}
 	for _, id := range ids {
-		if _, err := e.cli.Revoke(ctx, id); err != nil {
-			t.Fatal(err)
-		}
+		_, err := e.cli.Revoke(ctx, id)
+		require.NoError(t, err)
 	}
 }

@@ -12,21 +12,12 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvd-io/kvd/tests/cluster"
+	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
-
-// client connects to members of a cluster for the length of a test.
-func client(t *testing.T, c *cluster.Cluster, members ...*cluster.Member) *clientv3.Client {
-	t.Helper()
-	cli, err := c.Client(members...)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { cli.Close() })
-	return cli
-}
 
 // fill puts n keys, some twice and some deleted, and gives what must be there: "key=value@mod" of
 // every key.
@@ -63,19 +54,15 @@ func fill(t *testing.T, cli *clientv3.Client, p string, n int) map[string]string
 		})
 	}
 	wg.Wait()
-	if err := errors.Join(errs...); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, errors.Join(errs...))
 	return want
 }
 
 // expectFilled checks that exactly what fill told of is there.
 func expectFilled(t *testing.T, cli *clientv3.Client, p string, want map[string]string, opts ...clientv3.OpOption) {
 	t.Helper()
-	got, err := cli.Get(within(t, patience), p, append(opts, clientv3.WithPrefix())...)
-	if err != nil {
-		t.Fatal(err)
-	}
+	got, err := cli.Get(testcluster.Context(t), p, append(opts, clientv3.WithPrefix())...)
+	require.NoError(t, err)
 	if len(got.Kvs) != len(want) {
 		t.Errorf("%d keys, want %d", len(got.Kvs), len(want))
 	}
@@ -99,29 +86,25 @@ func splitSome(t *testing.T, c *cluster.Cluster, p string) {
 // TestRestart: members that stop and start, one after the other and all at once, in an orderly way
 // and killed, lose nothing; a clean stop does not even skip a revision; watches go on.
 func TestRestart(t *testing.T) {
-	c := startCluster(t, cluster.Options{Members: 3})
-	cli := client(t, c)
+	c := testcluster.Start(t, cluster.Options{Members: 3})
+	cli := testcluster.Client(t, c)
 	splitSome(t, c, "fill/")
 	want := fill(t, cli, "fill/", 400)
 	get := func(t *testing.T) int64 {
 		t.Helper()
 		waitFor(t, cli)
-		got, err := cli.Get(within(t, patience), "fill/", clientv3.WithPrefix(), clientv3.WithCountOnly())
-		if err != nil {
-			t.Fatal(err)
-		}
+		got, err := cli.Get(testcluster.Context(t), "fill/", clientv3.WithPrefix(), clientv3.WithCountOnly())
+		require.NoError(t, err)
 		return got.Header.Revision
 	}
 	rev := get(t)
-	watch := cli.Watch(within(t, 2*time.Minute), "marker", clientv3.WithRev(rev+1))
+	watch := cli.Watch(testcluster.Within(t, 2*time.Minute), "marker", clientv3.WithRev(rev+1))
 	var markers []string
 	marker := func(t *testing.T, exact bool) {
 		t.Helper()
 		before := get(t)
-		resp, err := cli.Put(within(t, patience), "marker", fmt.Sprint(len(markers)))
-		if err != nil {
-			t.Fatal(err)
-		}
+		resp, err := cli.Put(testcluster.Context(t), "marker", fmt.Sprint(len(markers)))
+		require.NoError(t, err)
 		if exact && resp.Header.Revision != rev+1 {
 			t.Errorf("the first put after a clean restart has revision %d, the last before it had %d", resp.Header.Revision, rev)
 		}
@@ -134,38 +117,26 @@ func TestRestart(t *testing.T) {
 
 	for _, m := range c.Members {
 		t.Run("One/"+m.Name, func(t *testing.T) {
-			if err := m.Restart(within(t, patience)); err != nil {
-				t.Fatal(err)
-			}
-			if err := m.WaitHealthy(within(t, patience)); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, m.Restart(testcluster.Context(t)))
+			require.NoError(t, m.WaitHealthy(testcluster.Context(t)))
 			marker(t, true)
-			expectFilled(t, client(t, c, m), "fill/", want)
+			expectFilled(t, testcluster.Client(t, c, m), "fill/", want)
 		})
 	}
 	t.Run("AllStopped", func(t *testing.T) {
-		if err := c.StopAll(within(t, patience)); err != nil {
-			t.Fatal(err)
-		}
-		if err := c.StartAll(within(t, patience)); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, c.StopAll(testcluster.Context(t)))
+		require.NoError(t, c.StartAll(testcluster.Context(t)))
 		marker(t, true)
 		for _, m := range c.Members {
-			expectFilled(t, client(t, c, m), "fill/", want)
+			expectFilled(t, testcluster.Client(t, c, m), "fill/", want)
 		}
 	})
 	t.Run("AllKilled", func(t *testing.T) {
-		if err := c.KillAll(); err != nil {
-			t.Fatal(err)
-		}
-		if err := c.StartAll(within(t, patience)); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, c.KillAll())
+		require.NoError(t, c.StartAll(testcluster.Context(t)))
 		marker(t, false)
 		for _, m := range c.Members {
-			expectFilled(t, client(t, c, m), "fill/", want)
+			expectFilled(t, testcluster.Client(t, c, m), "fill/", want)
 		}
 	})
 	t.Run("WatchWentOn", func(t *testing.T) {
@@ -177,27 +148,21 @@ func TestRestart(t *testing.T) {
 
 // TestMemberCatchesUp: a member that was away takes part again and has what was written meanwhile.
 func TestMemberCatchesUp(t *testing.T) {
-	c := startCluster(t, cluster.Options{Members: 3})
+	c := testcluster.Start(t, cluster.Options{Members: 3})
 	away := c.Members[2]
-	cli := client(t, c, c.Members[:2]...)
+	cli := testcluster.Client(t, c, c.Members[:2]...)
 	first := fill(t, cli, "before/", 100)
-	if err := away.Kill(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, away.Kill())
 	waitFor(t, cli)
 	splitSome(t, c, "fill/")
 	second := fill(t, cli, "fill/", 400)
-	if err := away.Start(); err != nil {
-		t.Fatal(err)
-	}
-	if err := away.WaitHealthy(within(t, patience)); err != nil {
-		t.Fatal(err)
-	}
-	back := client(t, c, away)
+	require.NoError(t, away.Start())
+	require.NoError(t, away.WaitHealthy(testcluster.Context(t)))
+	back := testcluster.Client(t, c, away)
 	expectFilled(t, back, "before/", first)
 	expectFilled(t, back, "fill/", second)
 	// Its own copy catches up as well.
-	eventually(t, patience, func(ctx context.Context) error {
+	testcluster.Eventually(t, func(ctx context.Context) error {
 		got, err := back.Get(ctx, "fill/", clientv3.WithPrefix(), clientv3.WithSerializable(), clientv3.WithCountOnly())
 		if err == nil && got.Count != int64(len(second)) {
 			err = fmt.Errorf("the member's own copy has %d of %d keys", got.Count, len(second))
@@ -217,14 +182,10 @@ func TestNoFlags(t *testing.T) {
 	}
 	dir := t.TempDir()
 	log, err := os.Create(filepath.Join(dir, "log"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer log.Close()
 	p, err := cluster.StartProcess(cluster.ProcessOptions{Path: binaries.server, Dir: dir, Log: log})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	t.Cleanup(func() {
 		p.Signal(os.Kill)
 		<-p.Exited()
@@ -232,25 +193,21 @@ func TestNoFlags(t *testing.T) {
 			t.Logf("%v\n%s", err, b)
 		}
 	})
-	cli, err := clientv3.New(clientv3.Config{Endpoints: []string{"http://127.0.0.1:2379"}, DialTimeout: patience})
-	if err != nil {
-		t.Fatal(err)
-	}
+	cli, err := clientv3.New(clientv3.Config{Endpoints: []string{"http://127.0.0.1:2379"}, DialTimeout: testcluster.Timeout})
+	require.NoError(t, err)
 	defer cli.Close()
 	waitFor(t, cli)
-	resp, err := cli.Put(within(t, patience), "first", "put")
+	resp, err := cli.Put(testcluster.Context(t), "first", "put")
 	if err != nil || resp.Header.Revision != 2 {
 		t.Errorf("the first put of a fresh store: %v, %v", resp, err)
 	}
 	if _, err := os.Stat(filepath.Join(dir, "default.etcd")); err != nil {
 		t.Errorf("the data directory: %v", err)
 	}
-	if err := p.Signal(os.Interrupt); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, p.Signal(os.Interrupt))
 	select {
 	case <-p.Exited():
-	case <-within(t, patience).Done():
+	case <-testcluster.Context(t).Done():
 		t.Error("the member did not end on SIGINT")
 	}
 }

@@ -11,10 +11,12 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvd-io/kvd/tests/cluster"
+	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
 const (
@@ -30,8 +32,8 @@ const (
 // refusals and lists name the limit; a user has one of their own; limits survive restarts.
 func TestLimits(t *testing.T) {
 	onlyKvd(t)
-	c := startCluster(t, cluster.Options{Members: 3, Args: unhurried("--bcrypt-cost=4")})
-	e := &env{cluster: c, cli: client(t, c)}
+	c := testcluster.Start(t, cluster.Options{Members: 3, Args: noFsync("--bcrypt-cost=4")})
+	e := &env{cluster: c, cli: testcluster.Client(t, c)}
 	kvctl := func(args ...string) string {
 		t.Helper()
 		out, err := e.kvctl(t, args...)
@@ -41,7 +43,7 @@ func TestLimits(t *testing.T) {
 		return out
 	}
 	// The cluster's level has yet to rise.
-	eventually(t, patience, func(context.Context) error {
+	testcluster.Eventually(t, func(context.Context) error {
 		out, err := e.kvctl(t, "limit", "set", "loud", "--prefix", "loud/", "--writes", fmt.Sprint(limitWrites))
 		if err != nil {
 			return fmt.Errorf("%w: %s", err, out)
@@ -52,22 +54,22 @@ func TestLimits(t *testing.T) {
 	if out := kvctl("limit", "set", "loud", "--prefix", "loud/"); out != shown {
 		t.Errorf("limit set printed %q, want %q", out, shown)
 	}
-	eventually(t, patience, func(context.Context) error {
+	testcluster.Eventually(t, func(context.Context) error {
 		for _, m := range c.Members {
-			if families, err := m.Metrics(within(t, patience)); err != nil || families["kvd_limit_used_total"] == nil {
+			if families, err := m.Metrics(testcluster.Context(t)); err != nil || families["kvd_limit_used_total"] == nil {
 				return fmt.Errorf("%s does not know the limit: %w", m.Name, err)
 			}
 		}
 		return nil
 	})
 
-	ctx, stop := context.WithCancel(within(t, patience))
+	ctx, stop := context.WithCancel(testcluster.Context(t))
 	defer stop()
 	var written, refused atomic.Int64
 	var loud sync.WaitGroup
 	began := time.Now()
 	for i, clients := range []int{100, 20, 0} { // not as many at each member
-		cli := client(t, c, c.Members[i])
+		cli := testcluster.Client(t, c, c.Members[i])
 		for n := range clients {
 			loud.Go(func() {
 				for ctx.Err() == nil {
@@ -84,19 +86,19 @@ func TestLimits(t *testing.T) {
 			})
 		}
 	}
-	quiet := client(t, c, c.Members[0])
+	quiet := testcluster.Client(t, c, c.Members[0])
 	for n := 0; n < limitQuiet || time.Since(began) < limitSpan || refused.Load() == 0; n++ {
-		if _, err := quiet.Put(within(t, patience), "quiet", fmt.Sprint(n)); err != nil {
-			t.Fatalf("the quiet client: %v", err)
-		}
+		_, err := quiet.Put(testcluster.Context(t), "quiet", fmt.Sprint(n))
+		require.NoError(t, err, "the quiet client")
 	}
 	// Somebody in the longest line is told why.
-	eventually(t, patience, func(context.Context) error {
+	testcluster.Eventually(t, func(context.Context) error {
 		out, err := c.Members[0].Kvctl(ctx, binaries.kvctl, "put", "loud/x", "")
 		if err == nil {
 			return fmt.Errorf("not refused: %s", out)
 		}
-		if want := fmt.Sprintf("Note: the limit loud allows %d writes per second for keys that begin with \"loud/\"", limitWrites); !strings.Contains(err.Error()+string(out), want) {
+		want := fmt.Sprintf("Note: the limit loud allows %d writes per second for keys that begin with \"loud/\"", limitWrites)
+		if !strings.Contains(err.Error()+string(out), want) {
 			t.Fatalf("kvctl put printed %s (%v), want %s", out, err, want)
 		}
 		return nil
@@ -133,12 +135,8 @@ func TestLimits(t *testing.T) {
 	}
 
 	testUserLimit(t, e, kvctl)
-	if err := c.StopAll(within(t, patience)); err != nil {
-		t.Fatal(err)
-	}
-	if err := c.StartAll(within(t, patience)); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, c.StopAll(testcluster.Context(t)))
+	require.NoError(t, c.StartAll(testcluster.Context(t)))
 	if out := kvctl("--user", "root:root", "limit", "list"); !strings.Contains(out, "keys loud/") || !strings.Contains(out, "user batch") {
 		t.Errorf("after a restart limit list printed\n%s", out)
 	}
@@ -160,8 +158,8 @@ func testUserLimit(t *testing.T, e *env, kvctl func(...string) string) {
 		t.Errorf("somebody lists limits: %v\n%s", err, out)
 	}
 	kvctl("--user", "root:root", "limit", "set", "batch", "--for-user", "batch", "--writes", "1")
-	batch := as(t, e.cluster, "batch", "batch", e.cluster.Members[1])
-	eventually(t, patience, func(ctx context.Context) error {
+	batch := testcluster.As(t, e.cluster, "batch", "batch", e.cluster.Members[1])
+	testcluster.Eventually(t, func(ctx context.Context) error {
 		var puts []clientv3.Op
 		for i := range 20 {
 			puts = append(puts, clientv3.OpPut(fmt.Sprint("batch/", i), ""))
@@ -171,12 +169,12 @@ func testUserLimit(t *testing.T, e *env, kvctl func(...string) string) {
 		}
 		return nil
 	})
-	if _, err := batch.Delete(within(t, patience), "batch/", clientv3.WithPrefix()); err != nil {
+	if _, err := batch.Delete(testcluster.Context(t), "batch/", clientv3.WithPrefix()); err != nil {
 		t.Errorf("a deletion: %v", err)
 	}
-	root := as(t, e.cluster, "root", "root", e.cluster.Members[1])
+	root := testcluster.As(t, e.cluster, "root", "root", e.cluster.Members[1])
 	for range 10 {
-		if _, err := root.Put(within(t, patience), "batch/x", ""); err != nil {
+		if _, err := root.Put(testcluster.Context(t), "batch/x", ""); err != nil {
 			t.Errorf("another user: %v", err)
 		}
 	}

@@ -10,9 +10,12 @@ import (
 	"time"
 
 	"github.com/anishathalye/porcupine"
+	"github.com/stretchr/testify/require"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvd-io/kvd/tests/cluster"
+	"github.com/kvd-io/kvd/tests/internal/load"
+	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
 // register is what the linearizability checker knows of one key.
@@ -65,15 +68,22 @@ func TestRegisterModelFindsAnomalies(t *testing.T) {
 		return porcupine.Operation{ClientId: client, Input: in, Call: call, Output: out, Return: ret}
 	}
 	put := op(0, 0, 10, registerInput{op: "put", value: "1"}, registerOutput{})
+	unknownPut := op(0, 0, 1000, registerInput{op: "put", value: "1"}, registerOutput{unknown: true})
+	get := func(value string) porcupine.Operation {
+		return op(1, 20, 30, registerInput{op: "get"}, registerOutput{value: value})
+	}
+	swap := func(expect string) porcupine.Operation {
+		return op(1, 20, 30, registerInput{op: "cas", expect: expect, value: "2"}, registerOutput{swapped: true})
+	}
 	for name, c := range map[string]struct {
 		history []porcupine.Operation
 		want    bool
 	}{
-		"a fresh read":            {[]porcupine.Operation{put, op(1, 20, 30, registerInput{op: "get"}, registerOutput{value: "1"})}, true},
-		"a stale read":            {[]porcupine.Operation{put, op(1, 20, 30, registerInput{op: "get"}, registerOutput{})}, false},
-		"a lost swap":             {[]porcupine.Operation{put, op(1, 20, 30, registerInput{op: "cas", expect: "1", value: "2"}, registerOutput{swapped: true}), op(1, 40, 50, registerInput{op: "get"}, registerOutput{value: "1"})}, false},
-		"a swap of what was not":  {[]porcupine.Operation{put, op(1, 20, 30, registerInput{op: "cas", expect: "9", value: "2"}, registerOutput{swapped: true})}, false},
-		"an unknown put happened": {[]porcupine.Operation{op(0, 0, 1000, registerInput{op: "put", value: "1"}, registerOutput{unknown: true}), op(1, 20, 30, registerInput{op: "get"}, registerOutput{value: "1"})}, true},
+		"a fresh read":            {[]porcupine.Operation{put, get("1")}, true},
+		"a stale read":            {[]porcupine.Operation{put, get("")}, false},
+		"a lost swap":             {[]porcupine.Operation{put, swap("1"), op(1, 40, 50, registerInput{op: "get"}, registerOutput{value: "1"})}, false},
+		"a swap of what was not":  {[]porcupine.Operation{put, swap("9")}, false},
+		"an unknown put happened": {[]porcupine.Operation{unknownPut, get("1")}, true},
 	} {
 		if got := porcupine.CheckOperations(registerModel, c.history); got != c.want {
 			t.Errorf("%s: %v", name, got)
@@ -88,52 +98,43 @@ func TestRegisterModelFindsAnomalies(t *testing.T) {
 func TestLinearizable(t *testing.T) {
 	seed := rand.Uint64()
 	t.Logf("seed %d", seed)
-	c := startCluster(t, cluster.Options{Members: 3})
-	e := &env{cluster: c, cli: client(t, c), sharded: binaries.kvd}
+	c := testcluster.Start(t, cluster.Options{Members: 3})
+	e := &env{cluster: c, cli: testcluster.Client(t, c), sharded: binaries.kvd}
 	var pinned []*clientv3.Client
 	for _, m := range c.Members {
-		pinned = append(pinned, client(t, c, m))
+		pinned = append(pinned, testcluster.Client(t, c, m))
 	}
 	const clients, keys = 9, 6
 	var mu sync.Mutex
 	var history []porcupine.Operation
 	base := time.Now()
-	stop := make(chan struct{})
-	var wg sync.WaitGroup
+	requests := load.New(t.Context())
 	var values, done atomic.Int64
 	for id := range clients {
-		wg.Go(func() {
-			rng := rand.New(rand.NewPCG(seed, uint64(id)))
-			known := map[string]string{}
-			pace := time.NewTicker(5 * time.Millisecond)
-			defer pace.Stop()
-			for {
-				select {
-				case <-stop:
-					return
-				case <-pace.C:
-				}
-				in := registerInput{key: fmt.Sprintf("reg/%d", rng.IntN(keys)), op: []string{"get", "get", "put", "cas"}[rng.IntN(4)]}
-				in.expect, in.value = known[in.key], fmt.Sprint(values.Add(1))
-				op := porcupine.Operation{ClientId: id, Input: in, Call: int64(time.Since(base))}
-				out, err := doRegister(pinned[id%3], in)
-				op.Return, op.Output = int64(time.Since(base)), out
-				if err != nil {
-					if in.op == "get" {
-						continue
-					}
-					// It may take effect at any time from its call on.
-					op.Return = 1 << 62
-				} else {
-					done.Add(1)
-				}
+		rng := rand.New(rand.NewPCG(seed, uint64(id)))
+		known := map[string]string{}
+		requests.Loop(1, 5*time.Millisecond, func(_, _ int) error {
+			in := registerInput{key: fmt.Sprintf("reg/%d", rng.IntN(keys)), op: []string{"get", "get", "put", "cas"}[rng.IntN(4)]}
+			in.expect, in.value = known[in.key], fmt.Sprint(values.Add(1))
+			op := porcupine.Operation{ClientId: id, Input: in, Call: int64(time.Since(base))}
+			out, err := doRegister(pinned[id%3], in)
+			op.Return, op.Output = int64(time.Since(base)), out
+			if err != nil {
 				if in.op == "get" {
-					known[in.key] = out.value
+					return nil
 				}
-				mu.Lock()
-				history = append(history, op)
-				mu.Unlock()
+				// It may take effect at any time from its call on.
+				op.Return = 1 << 62
+			} else {
+				done.Add(1)
 			}
+			if in.op == "get" {
+				known[in.key] = out.value
+			}
+			mu.Lock()
+			history = append(history, op)
+			mu.Unlock()
+			return nil
 		})
 	}
 	e.disturb(t, rand.New(rand.NewPCG(seed, 1000)))
@@ -141,14 +142,13 @@ func TestLinearizable(t *testing.T) {
 		waitFor(t, cli)
 	}
 	// However slow the machine is, the history shall say something.
-	eventually(t, patience, func(context.Context) error {
+	testcluster.Eventually(t, func(context.Context) error {
 		if n := done.Load(); n < 500 {
 			return fmt.Errorf("%d operations were answered", n)
 		}
 		return nil
 	})
-	close(stop)
-	wg.Wait()
+	require.NoError(t, requests.Stop())
 	result := porcupine.CheckOperationsTimeout(registerModel, history, 3*time.Minute)
 	var answered int
 	for _, op := range history {
@@ -176,25 +176,15 @@ func (e *env) disturb(t *testing.T, rng *rand.Rand) {
 	calm(300 * time.Millisecond)
 	for round := range 3 {
 		m := e.cluster.Members[(round+rng.IntN(2))%3]
-		if err := m.Pause(); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, m.Pause())
 		calm(time.Duration(300+rng.IntN(1500)) * time.Millisecond)
-		if err := m.Resume(); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, m.Resume())
 		calm(500 * time.Millisecond)
 		m = e.cluster.Members[rng.IntN(3)]
-		if err := m.Kill(); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, m.Kill())
 		calm(time.Duration(rng.IntN(1500)) * time.Millisecond)
-		if err := m.Start(); err != nil {
-			t.Fatal(err)
-		}
-		if err := m.WaitHealthy(within(t, patience)); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, m.Start())
+		require.NoError(t, m.WaitHealthy(testcluster.Context(t)))
 		if round == 0 {
 			e.split(t, "reg/4")
 		}

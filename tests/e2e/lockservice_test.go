@@ -13,13 +13,15 @@ import (
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3lock/v3lockpb"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+
+	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
 // testLockService: a lock is taken, waited for, given up by who goes away, and freed, through any
 // member.
 func testLockService(t *testing.T, e *env, p string) {
 	e.split(t, p+"l/5")
-	ctx := within(t, patience)
+	ctx := testcluster.Context(t)
 	through := func(m int) v3lockpb.LockClient { return v3lockpb.NewLockClient(e.pinned[m].ActiveConnection()) }
 	lease := func() int64 {
 		l, err := e.cli.Grant(ctx, 60)
@@ -34,7 +36,7 @@ func testLockService(t *testing.T, e *env, p string) {
 	}
 	waiters := func(want int64) {
 		t.Helper()
-		eventually(t, patience, func(ctx context.Context) error {
+		testcluster.Eventually(t, func(ctx context.Context) error {
 			got, err := e.cli.Get(ctx, p+"l/", clientv3.WithPrefix(), clientv3.WithCountOnly())
 			if err == nil && got.Count != want {
 				err = fmt.Errorf("%d keys of the lock, want %d", got.Count, want)
@@ -94,7 +96,7 @@ func wantText(t *testing.T, what string, err error, text string) {
 // testElectionService: as the recipe, over gRPC.
 func testElectionService(t *testing.T, e *env, p string) {
 	e.split(t, p+"e/5")
-	ctx := within(t, patience)
+	ctx := testcluster.Context(t)
 	through := func(m int) v3electionpb.ElectionClient {
 		return v3electionpb.NewElectionClient(e.pinned[m].ActiveConnection())
 	}

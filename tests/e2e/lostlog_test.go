@@ -8,21 +8,26 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvd-io/kvd/tests/cluster"
+	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// startRefused starts a member that must end by itself, and checks that its log has all the texts.
+// startRefused starts a member that must exit with an error, and checks that this run logged all
+// the texts.
 func startRefused(t *testing.T, m *cluster.Member, texts ...string) {
 	t.Helper()
 	before := len(m.Log())
 	must(t, "start", m.Start())
 	select {
 	case <-m.Process().Exited():
-	case <-within(t, patience).Done():
+	case <-testcluster.Context(t).Done():
 		t.Fatalf("the member runs; end of its log:\n%s", m.LogTail(4<<10))
 	}
+	assert.Error(t, m.Process().Err(), "the member must not exit with code 0")
 	wantTexts(t, m.Log()[before:], texts...)
 }
 
@@ -39,24 +44,23 @@ func wantTexts(t *testing.T, log string, texts ...string) {
 // what is missing and what to do, and harms nothing: with everything back it has all keys.
 func TestLostRaftLog(t *testing.T) {
 	onlyKvd(t)
-	c := newCluster(t, cluster.Options{Members: 1})
+	c := testcluster.New(t, cluster.Options{Members: 1})
 	m := c.Members[0]
 	wal, older := filepath.Join(m.Dir, "wal"), filepath.Join(m.Dir, "older")
 	withWAL := "--wal-dir=" + wal
 	m.SetArgs(withWAL)
-	must(t, "start", c.StartAll(within(t, patience)))
-	cli := client(t, c)
+	must(t, "start", c.StartAll(testcluster.Context(t)))
+	cli := testcluster.Client(t, c)
 	put := func(from, to int) {
 		for i := from; i < to; i++ {
-			if _, err := cli.Put(within(t, patience), fmt.Sprintf("k%02d", i), "v"); err != nil {
-				t.Fatal(err)
-			}
+			_, err := cli.Put(testcluster.Context(t), fmt.Sprintf("k%02d", i), "v")
+			require.NoError(t, err)
 		}
 	}
 	put(0, 10)
 	must(t, "kill", m.Kill())
 	must(t, "copy", os.CopyFS(older, os.DirFS(wal)))
-	must(t, "start", c.StartAll(within(t, patience)))
+	must(t, "start", c.StartAll(testcluster.Context(t)))
 	put(10, 20)
 	must(t, "kill", m.Kill())
 
@@ -92,8 +96,8 @@ func TestLostRaftLog(t *testing.T) {
 	elsewhere := filepath.Join(m.Dir, "elsewhere")
 	must(t, "move", os.Rename(wal, elsewhere))
 	m.SetArgs("--wal-dir=" + elsewhere)
-	must(t, "start", c.StartAll(within(t, patience)))
-	got, err := cli.Get(within(t, patience), "k", clientv3.WithPrefix())
+	must(t, "start", c.StartAll(testcluster.Context(t)))
+	got, err := cli.Get(testcluster.Context(t), "k", clientv3.WithPrefix())
 	must(t, "get", err)
 	if len(got.Kvs) != 20 {
 		t.Errorf("%d keys of 20", len(got.Kvs))
@@ -104,13 +108,12 @@ func TestLostRaftLog(t *testing.T) {
 // place, and what was logged before that can still be had in the way that docs/recovery.md tells.
 func TestDamagedRaftLog(t *testing.T) {
 	onlyKvd(t)
-	c := startCluster(t, cluster.Options{Members: 1})
+	c := testcluster.Start(t, cluster.Options{Members: 1})
 	m := c.Members[0]
-	cli := client(t, c)
+	cli := testcluster.Client(t, c)
 	for i := range 20 {
-		if _, err := cli.Put(within(t, patience), fmt.Sprintf("k%02d", i), fmt.Sprintf("value %02d", i)); err != nil {
-			t.Fatal(err)
-		}
+		_, err := cli.Put(testcluster.Context(t), fmt.Sprintf("k%02d", i), fmt.Sprintf("value %02d", i))
+		require.NoError(t, err)
 	}
 	must(t, "kill", m.Kill())
 	log := filepath.Join(m.DataDir, "raft", "log")
@@ -129,8 +132,8 @@ func TestDamagedRaftLog(t *testing.T) {
 	must(t, "read the place", err)
 	must(t, "cut", os.Truncate(path, at))
 	must(t, "remove", os.Remove(filepath.Join(log, "synced")))
-	must(t, "start", c.StartAll(within(t, patience)))
-	got, err := cli.Get(within(t, patience), "k", clientv3.WithPrefix())
+	must(t, "start", c.StartAll(testcluster.Context(t)))
+	got, err := cli.Get(testcluster.Context(t), "k", clientv3.WithPrefix())
 	must(t, "get", err)
 	if len(got.Kvs) != 12 {
 		t.Errorf("%d keys, want the 12 before the damage", len(got.Kvs))

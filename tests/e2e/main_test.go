@@ -1,17 +1,14 @@
 package e2e
 
 import (
-	"context"
-	"errors"
 	"flag"
 	"fmt"
 	"os"
 	"os/exec"
 	"strings"
 	"testing"
-	"time"
 
-	"github.com/kvd-io/kvd/tests/cluster"
+	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
 // binaries are the programs under test.
@@ -22,26 +19,18 @@ var binaries struct {
 
 func TestMain(m *testing.M) {
 	if flag.Parse(); testing.Short() {
-		fmt.Println("tests of whole clusters are not short")
+		fmt.Println("cluster tests do not run with -short")
 		return
 	}
-	dir, err := os.MkdirTemp("", "kvd-e2e-bin-")
-	if err == nil {
-		err = prepare(dir)
-	}
-	if err != nil {
+	if err := findBinaries(); err != nil {
 		fmt.Fprintln(os.Stderr, "e2e:", err)
 		os.Exit(1)
 	}
-	code := m.Run()
-	os.RemoveAll(dir)
-	os.Exit(code)
+	m.Run()
 }
 
-// prepare finds or builds the binaries.
-func prepare(dir string) error {
-	var err error
-	if binaries.server, err = cluster.Binary(dir, "KVD_TEST_BIN", "kvd"); err != nil {
+func findBinaries() (err error) {
+	if binaries.server, err = testcluster.Kvd(); err != nil {
 		return err
 	}
 	out, err := exec.Command(binaries.server, "--version").CombinedOutput()
@@ -50,15 +39,15 @@ func prepare(dir string) error {
 	}
 	binaries.kvd = strings.Contains(string(out), "kvd")
 	if binaries.kvd {
-		if binaries.kvctl, err = cluster.Binary(dir, "KVD_TEST_KVCTL", "kvctl"); err != nil {
+		if binaries.kvctl, err = testcluster.Kvctl(); err != nil {
 			return err
 		}
 	}
-	binaries.etcdctl, err = cluster.Program(dir, "KVD_TEST_ETCDCTL", "etcdctl", "go.etcd.io/etcd/etcdctl/v3")
+	binaries.etcdctl, err = testcluster.Etcdctl()
 	return err
 }
 
-// onlyKvd skips a test that says nothing about etcd.
+// onlyKvd skips a test when the server is etcd.
 func onlyKvd(t *testing.T) {
 	t.Helper()
 	if !binaries.kvd {
@@ -66,76 +55,11 @@ func onlyKvd(t *testing.T) {
 	}
 }
 
-// patience is how long whatever must happen may take: the disks of a busy machine stall for ten
-// seconds and more, and so do its processes.
-const patience = 2 * time.Minute
+// noFsync returns flags for members that do not wait for the disk. Use it in tests that kill no
+// member, so that a stalled disk cannot make a request time out.
+func noFsync(more ...string) []string { return append([]string{"--unsafe-no-fsync"}, more...) }
 
-// unhurried are the flags of members that do not wait for the disk, for tests of what is answered
-// that kill no member: a request that a stalled disk holds up for longer than the server allows
-// fails as it should, but not for what they test.
-func unhurried(more ...string) []string { return append([]string{"--unsafe-no-fsync"}, more...) }
-
-// within gives a context for one step of a test.
-func within(t *testing.T, d time.Duration) context.Context {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), d)
-	t.Cleanup(cancel)
-	return ctx
-}
-
-// startCluster starts a cluster for one test and prints the ends of its logs if the test fails.
-func startCluster(t *testing.T, o cluster.Options) *cluster.Cluster {
-	t.Helper()
-	c := newCluster(t, o)
-	if err := c.StartAll(within(t, patience)); err != nil {
-		t.Fatal(err)
-	}
-	return c
-}
-
-// newCluster lays out a cluster but starts nothing.
-func newCluster(t *testing.T, o cluster.Options) *cluster.Cluster {
-	t.Helper()
-	if o.Binary == "" {
-		o.Binary = binaries.server
-	}
-	c, err := cluster.New(o)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if t.Failed() {
-			for _, m := range c.Members {
-				t.Logf("end of the log of %s:\n%s", m.Name, m.LogTail(8<<10))
-			}
-		}
-		checkNoPanic(t, c)
-		if err := c.Close(); err != nil {
-			t.Error(err)
-		}
-	})
-	return c
-}
-
-// checkNoPanic fails a test whose members printed a goroutine trace: nothing that a test does may
-// cause one.
-func checkNoPanic(t *testing.T, c *cluster.Cluster) {
-	t.Helper()
-	for _, m := range c.Members {
-		if _, err := os.Stat(m.LogPath); errors.Is(err, os.ErrNotExist) {
-			continue
-		}
-		log := m.Log()
-		for _, sign := range []string{"\npanic: ", "\nfatal error: ", "DATA RACE", "\ngoroutine "} {
-			if i := strings.Index(log, sign); i >= 0 {
-				t.Errorf("member %s printed %q:\n%.4000s", m.Name, sign, log[i:])
-				break
-			}
-		}
-	}
-}
-
-// run runs a program to its end and gives what it printed.
+// run runs a program and returns its output.
 func run(t *testing.T, path string, args ...string) (string, error) {
 	t.Helper()
 	return runInput(t, "", path, args...)
@@ -143,7 +67,7 @@ func run(t *testing.T, path string, args ...string) (string, error) {
 
 func runInput(t *testing.T, input, path string, args ...string) (string, error) {
 	t.Helper()
-	cmd := exec.CommandContext(within(t, patience), path, args...)
+	cmd := exec.CommandContext(testcluster.Context(t), path, args...)
 	if input != "" {
 		cmd.Stdin = strings.NewReader(input)
 	}

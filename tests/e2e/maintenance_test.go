@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/require"
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -15,6 +16,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/kvd-io/kvd/tests/cluster"
+	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
 // testAlarms: an alarm that a client raises rules out the same requests through every member, until
@@ -23,7 +25,7 @@ func testAlarms(t *testing.T, e *env, p string) {
 	e.split(t, p+"m")
 	e.put(t, p+"a", "1")
 	e.put(t, p+"z", "1")
-	ctx := within(t, patience)
+	ctx := testcluster.Context(t)
 	maintenance := etcdserverpb.NewMaintenanceClient(e.cli.ActiveConnection())
 	change := func(action etcdserverpb.AlarmRequest_AlarmAction, kind etcdserverpb.AlarmType) {
 		t.Helper()
@@ -49,7 +51,7 @@ func testAlarms(t *testing.T, e *env, p string) {
 	for _, kind := range []etcdserverpb.AlarmType{etcdserverpb.AlarmType_NOSPACE, etcdserverpb.AlarmType_CORRUPT} {
 		change(etcdserverpb.AlarmRequest_ACTIVATE, kind)
 		for i, cli := range e.pinned {
-			eventually(t, patience, func(ctx context.Context) error {
+			testcluster.Eventually(t, func(ctx context.Context) error {
 				st, err := cli.Status(ctx, e.endpoints()[i])
 				if err == nil && !strings.Contains(strings.Join(st.Errors, " "), kind.String()) {
 					err = fmt.Errorf("status of member %d tells of no alarm: %v", i+1, st.Errors)
@@ -75,7 +77,7 @@ func testAlarms(t *testing.T, e *env, p string) {
 		}
 		change(etcdserverpb.AlarmRequest_DEACTIVATE, kind)
 		for i, cli := range e.pinned {
-			eventually(t, patience, func(ctx context.Context) error {
+			testcluster.Eventually(t, func(ctx context.Context) error {
 				_, err := cli.Put(ctx, p+"a", fmt.Sprint(i))
 				return err
 			})
@@ -104,13 +106,13 @@ func testHashKV(t *testing.T, e *env, p string) {
 		}
 	}
 	last := e.revision(t)
-	ctx := within(t, patience)
+	ctx := testcluster.Context(t)
 	hashes := func(rev int64) uint32 {
 		t.Helper()
 		var sum uint32
 		for i, cli := range e.pinned {
 			var h *clientv3.HashKVResponse
-			eventually(t, patience, func(ctx context.Context) (err error) {
+			testcluster.Eventually(t, func(ctx context.Context) (err error) {
 				h, err = cli.HashKV(ctx, e.endpoints()[i], rev)
 				return err
 			})
@@ -130,14 +132,11 @@ func testHashKV(t *testing.T, e *env, p string) {
 		before[rev] = hashes(rev)
 	}
 	compacted, err := e.cli.HashKV(ctx, e.endpoints()[0], middle)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := e.cli.Compact(ctx, middle, clientv3.WithCompactPhysical()); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
+	_, err = e.cli.Compact(ctx, middle, clientv3.WithCompactPhysical())
+	require.NoError(t, err)
 	for _, endpoint := range e.endpoints() {
-		eventually(t, patience, func(ctx context.Context) error {
+		testcluster.Eventually(t, func(ctx context.Context) error {
 			h, err := e.cli.HashKV(ctx, endpoint, middle)
 			if err == nil && (h.Hash != compacted.Hash || h.CompactRevision != compacted.CompactRevision) {
 				err = fmt.Errorf("%v before the compaction, %v after it", compacted, h)
@@ -169,11 +168,11 @@ func testHashKV(t *testing.T, e *env, p string) {
 // and writes going on.
 func testMoveLeader(t *testing.T, e *env, p string) {
 	e.split(t, p+"m")
-	ctx := within(t, patience)
+	ctx := testcluster.Context(t)
 	ids := make([]uint64, len(e.pinned))
 	leader := func() (at int) {
 		t.Helper()
-		eventually(t, patience, func(ctx context.Context) error {
+		testcluster.Eventually(t, func(ctx context.Context) error {
 			seen := map[uint64]bool{}
 			for i, cli := range e.pinned {
 				st, err := cli.Status(ctx, e.endpoints()[i])
@@ -201,9 +200,8 @@ func testMoveLeader(t *testing.T, e *env, p string) {
 		_, err = e.pinned[from].MoveLeader(ctx, 4711)
 		wantStatus(t, "moving to an unknown member", unwrapped(err), rpctypes.ErrGRPCBadLeaderTransferee)
 		before := e.put(t, p+"a", "before")
-		if _, err := e.pinned[from].MoveLeader(ctx, ids[to]); err != nil {
-			t.Fatalf("moving the leader: %v", err)
-		}
+		_, err = e.pinned[from].MoveLeader(ctx, ids[to])
+		require.NoError(t, err, "moving the leader")
 		if now := leader(); now != to {
 			t.Errorf("the leader went to member %d, not %d", now+1, to+1)
 		}
@@ -214,7 +212,7 @@ func testMoveLeader(t *testing.T, e *env, p string) {
 }
 
 func testDowngrade(t *testing.T, e *env, _ string) {
-	ctx := within(t, patience)
+	ctx := testcluster.Context(t)
 	if resp, err := e.cli.Downgrade(ctx, clientv3.DowngradeCancel, ""); err != nil || resp.Version != "3.7" {
 		t.Errorf("cancel of nothing: %v, %v", resp, err)
 	}
@@ -231,15 +229,13 @@ func testDowngrade(t *testing.T, e *env, _ string) {
 // out; compacting, defragmenting and disarming makes room.
 func TestQuota(t *testing.T) {
 	const page = 4096
-	c := startCluster(t, cluster.Options{Members: 1, Args: []string{fmt.Sprintf("--quota-backend-bytes=%d", 13*page)}})
+	c := testcluster.Start(t, cluster.Options{Members: 1, Args: []string{fmt.Sprintf("--quota-backend-bytes=%d", 13*page)}})
 	cli, err := c.Client()
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer cli.Close()
 	endpoint := c.Endpoints()[0]
 	for round := range 2 {
-		ctx := within(t, patience)
+		ctx := testcluster.Context(t)
 		value := strings.Repeat("b", page)
 		puts := 0
 		for err = error(nil); err == nil && puts < 1000; puts++ {
@@ -260,18 +256,13 @@ func TestQuota(t *testing.T) {
 			t.Errorf("a delete while the alarm stood: %v", err)
 		}
 		got, err := cli.Get(ctx, "key")
-		if err != nil {
-			t.Fatal(err)
-		}
-		if _, err := cli.Compact(ctx, got.Header.Revision, clientv3.WithCompactPhysical()); err != nil {
-			t.Fatal(err)
-		}
-		if _, err := cli.Defragment(ctx, endpoint); err != nil {
-			t.Fatal(err)
-		}
-		if _, err := cli.AlarmDisarm(ctx, &clientv3.AlarmMember{}); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
+		_, err = cli.Compact(ctx, got.Header.Revision, clientv3.WithCompactPhysical())
+		require.NoError(t, err)
+		_, err = cli.Defragment(ctx, endpoint)
+		require.NoError(t, err)
+		_, err = cli.AlarmDisarm(ctx, &clientv3.AlarmMember{})
+		require.NoError(t, err)
 		if _, err := cli.Put(ctx, "small", strings.Repeat("a", 64)); err != nil {
 			t.Errorf("a small put after compaction, defragmentation and disarming: %v", err)
 		}
@@ -280,20 +271,18 @@ func TestQuota(t *testing.T) {
 
 // TestAutoCompaction: history goes by itself, by time.
 func TestAutoCompaction(t *testing.T) {
-	c := startCluster(t, cluster.Options{Members: 1, Args: []string{"--auto-compaction-mode=periodic", "--auto-compaction-retention=1s"}})
+	c := testcluster.Start(t, cluster.Options{Members: 1, Args: []string{"--auto-compaction-mode=periodic", "--auto-compaction-retention=1s"}})
 	cli, err := c.Client()
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer cli.Close()
-	ctx := within(t, patience)
+	ctx := testcluster.Context(t)
 	var last *clientv3.PutResponse
 	for i := range 20 {
 		if last, err = cli.Put(ctx, "key", fmt.Sprint(i)); err != nil {
 			t.Fatal(err)
 		}
 	}
-	eventually(t, patience, func(ctx context.Context) error {
+	testcluster.Eventually(t, func(ctx context.Context) error {
 		_, err := cli.Get(ctx, "key", clientv3.WithRev(last.Header.Revision-1))
 		if err == nil {
 			return errors.New("nothing was compacted")
@@ -311,34 +300,27 @@ func TestDiskReserve(t *testing.T) {
 	onlyKvd(t)
 	dir := t.TempDir()
 	var fs unix.Statfs_t
-	if err := unix.Statfs(dir, &fs); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, unix.Statfs(dir, &fs))
 	const filler = 8 << 30
 	free := int64(fs.Bavail) * fs.Frsize
 	if free < 3*filler {
 		t.Skipf("only %d MiB of room here: other programs would decide this test", free>>20)
 	}
-	c := startCluster(t, cluster.Options{Members: 1, Dir: dir, Args: []string{fmt.Sprintf("--disk-reserve-bytes=%d", (free-filler/2)*4/5)}})
+	c := testcluster.Start(t, cluster.Options{Members: 1, Dir: dir, Args: []string{fmt.Sprintf("--disk-reserve-bytes=%d", (free-filler/2)*4/5)}})
 	cli, err := c.Client()
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer cli.Close()
-	ctx := within(t, patience)
-	if _, err := cli.Put(ctx, "key", "1"); err != nil {
-		t.Fatal(err)
-	}
+	ctx := testcluster.Context(t)
+	_, err = cli.Put(ctx, "key", "1")
+	require.NoError(t, err)
 	file := filepath.Join(dir, "filler")
 	fd, err := unix.Open(file, unix.O_CREAT|unix.O_RDWR, 0o600)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer unix.Close(fd)
 	if err := unix.Fallocate(fd, 0, 0, free-(free-filler/2)*4/5+filler/4); err != nil {
 		t.Skipf("no room can be taken in one step here: %v", err)
 	}
-	eventually(t, patience, func(ctx context.Context) error {
+	testcluster.Eventually(t, func(ctx context.Context) error {
 		if _, err := cli.Put(ctx, "key", "2"); err == nil {
 			return errors.New("writes go on")
 		}
@@ -351,10 +333,8 @@ func TestDiskReserve(t *testing.T) {
 	if _, err := cli.Delete(ctx, "key"); err != nil {
 		t.Errorf("a delete while the disk is nearly full: %v", err)
 	}
-	if err := unix.Ftruncate(fd, 0); err != nil {
-		t.Fatal(err)
-	}
-	eventually(t, patience, func(ctx context.Context) error {
+	require.NoError(t, unix.Ftruncate(fd, 0))
+	testcluster.Eventually(t, func(ctx context.Context) error {
 		if _, err := cli.Put(ctx, "key", "3"); err != nil {
 			return err
 		}
@@ -369,7 +349,7 @@ func TestDiskReserve(t *testing.T) {
 // TestKvctlMaintenance: the commands of etcdctl for maintenance work in kvctl.
 func TestKvctlMaintenance(t *testing.T) {
 	onlyKvd(t)
-	c := startCluster(t, cluster.Options{Members: 2})
+	c := testcluster.Start(t, cluster.Options{Members: 2})
 	ctl := func(want string, args ...string) string {
 		t.Helper()
 		out, err := run(t, binaries.kvctl, append([]string{"--endpoints=" + strings.Join(c.Endpoints(), ",")}, args...)...)
@@ -391,19 +371,13 @@ func TestKvctlMaintenance(t *testing.T) {
 	ctl("Downgrade enable success", "downgrade", "enable", "3.6.0")
 	ctl("Downgrade cancel success", "downgrade", "cancel")
 	cli, err := c.Client()
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer cli.Close()
-	ctx := within(t, patience)
+	ctx := testcluster.Context(t)
 	st, err := cli.Status(ctx, c.Endpoints()[0])
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	members, err := cli.MemberList(ctx)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for _, m := range members.Members {
 		if m.ID != st.Leader {
 			ctl("Leadership transferred", "move-leader", fmt.Sprintf("%x", m.ID))

@@ -25,6 +25,8 @@ import (
 
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/tests/cluster"
+	"github.com/kvd-io/kvd/tests/internal/probe"
+	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
 // aloneServices are all that a client may call.
@@ -117,7 +119,7 @@ func expectOwnCopy(t *testing.T, m *cluster.Member, cli *clientv3.Client, prefix
 		}
 		return sum, err
 	}
-	eventually(t, patience, func(ctx context.Context) error {
+	testcluster.Eventually(t, func(ctx context.Context) error {
 		before, err := calls(ctx)
 		if err != nil {
 			return err
@@ -138,18 +140,18 @@ func expectOwnCopy(t *testing.T, m *cluster.Member, cli *clientv3.Client, prefix
 // and refuses the rest, each method of each service; and when they are back, all goes on by itself.
 func TestAloneWithoutMajority(t *testing.T) {
 	onlyKvd(t)
-	c := startCluster(t, cluster.Options{Members: 3, Args: []string{"--initial-split-keys=m"}})
+	c := testcluster.Start(t, cluster.Options{Members: 3, Args: []string{"--initial-split-keys=m"}})
 	alone, others := c.Members[0], c.Members[1:]
-	cli := client(t, c, alone)
+	cli := testcluster.Client(t, c, alone)
 	for _, key := range []string{"a", "n", "z"} {
-		_, err := cli.Put(within(t, patience), key, "v")
+		_, err := cli.Put(testcluster.Context(t), key, "v")
 		must(t, "put", err)
 	}
 	expectOwnCopy(t, alone, cli, "", 3)
-	lease, err := cli.Grant(within(t, patience), 3600)
+	lease, err := cli.Grant(testcluster.Context(t), 3600)
 	must(t, "grant", err)
-	patient := cli.Watch(within(t, patience), "w", clientv3.WithPrefix(), clientv3.WithCreatedNotify())
-	led := cli.Watch(clientv3.WithRequireLeader(within(t, patience)), "w", clientv3.WithPrefix(), clientv3.WithCreatedNotify())
+	patient := cli.Watch(testcluster.Context(t), "w", clientv3.WithPrefix(), clientv3.WithCreatedNotify())
+	led := cli.Watch(clientv3.WithRequireLeader(testcluster.Context(t)), "w", clientv3.WithPrefix(), clientv3.WithCreatedNotify())
 	<-patient
 	<-led
 	for _, m := range others {
@@ -161,33 +163,30 @@ func TestAloneWithoutMajority(t *testing.T) {
 	}
 	hasLeader := func(want float64) {
 		t.Helper()
-		eventually(t, patience, func(ctx context.Context) error {
-			all, err := alone.Metrics(ctx)
-			if err != nil {
-				return err
-			}
-			if got := all["etcd_server_has_leader"].GetMetric()[0].GetGauge().GetValue(); got != want {
+		testcluster.Eventually(t, func(ctx context.Context) error {
+			got, err := probe.Metric(ctx, "etcd_server_has_leader", alone)
+			if err == nil && got != want {
 				return fmt.Errorf("etcd_server_has_leader is %v", got)
 			}
-			return nil
+			return err
 		})
 	}
 	hasLeader(0)
-	if err := alone.Health(within(t, patience)); err == nil || !strings.Contains(err.Error(), "RAFT NO LEADER") {
+	if err := alone.Health(testcluster.Context(t)); err == nil || !strings.Contains(err.Error(), "RAFT NO LEADER") {
 		t.Errorf("health: %v", err)
 	}
-	eventually(t, patience, func(ctx context.Context) error {
+	testcluster.Eventually(t, func(ctx context.Context) error {
 		if _, err := cli.Put(ctx, "a", "refused"); err != rpctypes.ErrNoLeader { // as programs compare it
 			return fmt.Errorf("put: %v", err)
 		}
 		return nil
 	})
 	for _, args := range [][]string{{"put", "a", "refused"}, {"get", "a"}, {"shard", "split", "b"}} {
-		if _, err := alone.Kvctl(within(t, patience), binaries.kvctl, args...); !strings.Contains(fmt.Sprint(err), "docs/recovery.md") {
+		if _, err := alone.Kvctl(testcluster.Context(t), binaries.kvctl, args...); !strings.Contains(fmt.Sprint(err), "docs/recovery.md") {
 			t.Errorf("kvctl does not say what to do: %v", err)
 		}
 	}
-	for name, err := range callAll(within(t, patience), cli.ActiveConnection()) {
+	for name, err := range callAll(testcluster.Context(t), cli.ActiveConnection()) {
 		want := codes.Unavailable
 		if answeredAlone[name] {
 			want = codes.OK
@@ -196,7 +195,7 @@ func TestAloneWithoutMajority(t *testing.T) {
 			t.Errorf("%s ended with %v, not with %v", name, err, want)
 		}
 	}
-	got, err := cli.Get(within(t, patience), "", clientv3.WithFromKey(), clientv3.WithSerializable())
+	got, err := cli.Get(testcluster.Context(t), "", clientv3.WithFromKey(), clientv3.WithSerializable())
 	must(t, "serializable read", err)
 	if len(got.Kvs) != 3 {
 		t.Errorf("%d of 3 keys in a serializable read", len(got.Kvs))
@@ -207,7 +206,7 @@ func TestAloneWithoutMajority(t *testing.T) {
 		must(t, "resume", m.Resume())
 	}
 	hasLeader(1)
-	eventually(t, patience, func(ctx context.Context) error {
+	testcluster.Eventually(t, func(ctx context.Context) error {
 		_, err := cli.Put(ctx, "w", "back")
 		return err
 	})
@@ -217,16 +216,16 @@ func TestAloneWithoutMajority(t *testing.T) {
 			break
 		}
 	}
-	ttl, err := cli.TimeToLive(within(t, patience), lease.ID)
+	ttl, err := cli.TimeToLive(testcluster.Context(t), lease.ID)
 	must(t, "time to live", err)
 	if ttl.TTL <= 0 {
 		t.Errorf("the lease is gone: %+v", ttl)
 	}
-	must(t, "health", alone.WaitHealthy(within(t, patience)))
-	saved, err := cli.Snapshot(within(t, patience))
+	must(t, "health", alone.WaitHealthy(testcluster.Context(t)))
+	saved, err := cli.Snapshot(testcluster.Context(t))
 	must(t, "snapshot", err)
 	must(t, "snapshot", saved.Close())
-	all, err := cli.Leases(within(t, patience))
+	all, err := cli.Leases(testcluster.Context(t))
 	must(t, "leases", err)
 	if len(all.Leases) != 1 {
 		t.Errorf("leases: %+v", all)
@@ -237,11 +236,11 @@ func TestAloneWithoutMajority(t *testing.T) {
 func saveAlone(t *testing.T, m *cluster.Member) {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "alone.db")
-	out, err := exec.CommandContext(within(t, patience), binaries.etcdctl, "--endpoints", m.ClientURL, "snapshot", "save", file).CombinedOutput()
+	out, err := exec.CommandContext(testcluster.Context(t), binaries.etcdctl, "--endpoints", m.ClientURL, "snapshot", "save", file).CombinedOutput()
 	if err != nil || !strings.Contains(string(out), "+one-member-without-majority") {
 		t.Fatalf("snapshot save: %v\n%s", err, out)
 	}
-	out, err = exec.CommandContext(within(t, patience), binaries.kvctl, "snapshot", "status", file, "-w", "json").Output()
+	out, err = exec.CommandContext(testcluster.Context(t), binaries.kvctl, "snapshot", "status", file, "-w", "json").Output()
 	must(t, "snapshot status", err)
 	var told struct {
 		TotalKey int `json:"totalKey"`

@@ -9,9 +9,13 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/kvd-io/kvd/internal/pause"
 	"github.com/kvd-io/kvd/tests/cluster"
+	"github.com/kvd-io/kvd/tests/internal/load"
+	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
 // merges is how many merges TestMergeUnderLoad makes: go test ./tests/e2e -run TestMergeUnderLoad
@@ -23,23 +27,15 @@ var merges = flag.Int("merges", 6, "merges under load")
 // transaction, nor watches, nor leases. Old revisions read as before. Then members are killed amid
 // merges.
 func TestMergeUnderLoad(t *testing.T) {
-	onlyKvd(t)
-	c := startCluster(t, cluster.Options{Members: 3})
-	e := &env{cluster: c, cli: client(t, c), sharded: true}
-	for i := range steadyKeys {
-		e.put(t, steadyKey(i), strings.Repeat("x", 100))
-	}
+	e := startKvd(t, cluster.Options{Members: 3})
+	e.putSteadyKeys(t, strings.Repeat("x", 100))
 	old := e.revision(t)
 
 	// A lease with keys in what will be both shards, kept alive throughout.
 	lease, err := e.cli.Grant(t.Context(), 60)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	alive, err := e.cli.KeepAlive(t.Context(), lease.ID)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
@@ -47,46 +43,41 @@ func TestMergeUnderLoad(t *testing.T) {
 		}
 	}()
 	for _, key := range []string{"lease/a", "steady/leased", "zz/leased"} {
-		if _, err := e.cli.Put(t.Context(), key, "v", clientv3.WithLease(lease.ID)); err != nil {
-			t.Fatal(err)
-		}
+		_, err := e.cli.Put(t.Context(), key, "v", clientv3.WithLease(lease.ID))
+		require.NoError(t, err)
 	}
 
-	load := startSteady(t, e.cli, 4)
-	pairs := startPairs(t, e.cli)
-	await(t, time.Second)
-	quiet := load.lap()
+	steady, finish := e.startSteady(t, load.SteadyOptions{Writers: 4, Pairs: true})
+	pause.For(t.Context(), time.Second)
+	steady.Phase(fmt.Sprint(*merges, " splits and merges"))
 	for i := range *merges {
-		key := steadyKey(100 + i*137%800)
+		key := load.Key(100 + i*137%800)
 		e.split(t, key)
 		e.merge(t, e.holding(t, key, -1))
 		if n := len(e.shards(t)); n != 1 {
 			t.Fatalf("after merge %d there are %d shards", i, n)
 		}
 	}
-	merged := load.lap()
+	steady.Phase("merges of three shards")
 
 	// Three shards become one from the left, and from the right.
-	e.split(t, steadyKey(300), steadyKey(600))
+	e.split(t, load.Key(300), load.Key(600))
 	e.merge(t, e.shards(t)[0].ID)
 	e.merge(t, e.shards(t)[0].ID)
-	e.split(t, steadyKey(300), steadyKey(600))
+	e.split(t, load.Key(300), load.Key(600))
 	e.merge(t, e.shards(t)[1].ID)
 	e.merge(t, e.shards(t)[0].ID)
 
-	pairs.finish()
-	load.finish()
-	t.Logf("quiet: %s", quiet)
-	t.Logf("%d splits and merges: %s", *merges, merged)
+	finish()
 
 	// What was there before is there at its revision.
-	got := e.get(t, steadyPrefix, clientv3.WithPrefix(), clientv3.WithRev(old))
-	if got.Count != steadyKeys || string(got.Kvs[7].Value) != strings.Repeat("x", 100) {
-		t.Errorf("at revision %d there were %d keys, now %d", old, steadyKeys, got.Count)
+	got := e.get(t, load.Prefix, clientv3.WithPrefix(), clientv3.WithRev(old))
+	if got.Count != load.Keys || string(got.Kvs[7].Value) != strings.Repeat("x", 100) {
+		t.Errorf("at revision %d there were %d keys, now %d", old, load.Keys, got.Count)
 	}
-	ctx := within(t, patience)
+	ctx := testcluster.Context(t)
 	events, last := 0, int64(0)
-	for resp := range e.cli.Watch(ctx, steadyPrefix, clientv3.WithPrefix(), clientv3.WithRev(old-steadyKeys+1)) {
+	for resp := range e.cli.Watch(ctx, load.Prefix, clientv3.WithPrefix(), clientv3.WithRev(old-load.Keys+1)) {
 		if resp.Err() != nil {
 			t.Fatal(resp.Err())
 		}
@@ -103,8 +94,8 @@ func TestMergeUnderLoad(t *testing.T) {
 			break
 		}
 	}
-	if events != steadyKeys {
-		t.Errorf("%d events up to revision %d, want %d", events, old, steadyKeys)
+	if events != load.Keys {
+		t.Errorf("%d events up to revision %d, want %d", events, old, load.Keys)
 	}
 
 	// The lease lives, with its keys; revoked, it takes all of them along.
@@ -117,9 +108,8 @@ func TestMergeUnderLoad(t *testing.T) {
 	if err != nil || ttl.TTL < 1 || len(ttl.Keys) != 3 {
 		t.Errorf("the lease after the merges: %+v, %v", ttl, err)
 	}
-	if _, err := e.cli.Revoke(t.Context(), lease.ID); err != nil {
-		t.Fatal(err)
-	}
+	_, err = e.cli.Revoke(t.Context(), lease.ID)
+	require.NoError(t, err)
 	for _, key := range []string{"lease/a", "steady/leased", "zz/leased"} {
 		if e.get(t, key).Count != 0 {
 			t.Errorf("%s outlived its lease", key)
@@ -128,7 +118,7 @@ func TestMergeUnderLoad(t *testing.T) {
 
 	e.refused(t, "it has no right neighbor", "shard", "merge", fmt.Sprint(e.shards(t)[0].ID))
 	e.refused(t, "no shard 999", "shard", "merge", "999")
-	e.split(t, steadyKey(500))
+	e.split(t, load.Key(500))
 	e.refused(t, "is shard", "shard", "merge", fmt.Sprint(e.shards(t)[0].ID), "999")
 	e.refused(t, "has no operation in progress", "shard", "cancel", fmt.Sprint(e.shards(t)[0].ID))
 }
@@ -144,7 +134,7 @@ func (e *env) merge(t *testing.T, left uint64) {
 		t.Fatalf("shard %d has no right neighbour: %+v", left, all)
 	}
 	right := all[i+1].ID
-	eventually(t, 3*time.Minute, func(context.Context) error {
+	testcluster.EventuallyWithin(t, 3*time.Minute, func(context.Context) error {
 		out, err := e.kvctl(t, "shard", "merge", fmt.Sprint(left), fmt.Sprint(right))
 		gone := !slices.ContainsFunc(e.shards(t), func(s cluster.Shard) bool { return s.ID == right })
 		switch {
@@ -171,50 +161,4 @@ func (e *env) holding(t *testing.T, key string, side int) uint64 {
 	}
 	t.Fatalf("no shard begins at %s: %+v", key, all)
 	return 0
-}
-
-// pairs writes two keys, left and right of all that is split, in one transaction each time, and
-// reads them back together.
-type pairs struct {
-	t    *testing.T
-	stop chan struct{}
-	done chan error
-}
-
-func startPairs(t *testing.T, cli *clientv3.Client) *pairs {
-	p := &pairs{t: t, stop: make(chan struct{}), done: make(chan error, 1)}
-	go func() { p.done <- p.work(cli) }()
-	return p
-}
-
-func (p *pairs) work(cli *clientv3.Client) error {
-	pace := time.NewTicker(5 * time.Millisecond)
-	defer pace.Stop()
-	for i := 0; ; i++ {
-		select {
-		case <-p.stop:
-			return nil
-		case <-pace.C:
-		}
-		v := fmt.Sprint(i)
-		if _, err := cli.Txn(p.t.Context()).Then(clientv3.OpPut("pair/left", v), clientv3.OpPut("steady~/right", v)).Commit(); err != nil {
-			return fmt.Errorf("transaction %d: %w", i, err)
-		}
-		got, err := cli.Txn(p.t.Context()).Then(clientv3.OpGet("pair/left"), clientv3.OpGet("steady~/right")).Commit()
-		if err != nil {
-			return fmt.Errorf("read %d: %w", i, err)
-		}
-		left, right := got.Responses[0].GetResponseRange().Kvs, got.Responses[1].GetResponseRange().Kvs
-		if len(left) != 1 || len(right) != 1 || string(left[0].Value) != v || string(right[0].Value) != v || left[0].ModRevision != right[0].ModRevision {
-			return fmt.Errorf("after transaction %d: %v and %v", i, left, right)
-		}
-	}
-}
-
-func (p *pairs) finish() {
-	p.t.Helper()
-	close(p.stop)
-	if err := <-p.done; err != nil {
-		p.t.Fatal(err)
-	}
 }

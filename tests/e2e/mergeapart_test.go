@@ -6,18 +6,16 @@ import (
 	"testing"
 
 	"github.com/kvd-io/kvd/tests/cluster"
+	"github.com/kvd-io/kvd/tests/internal/load"
 )
 
 // TestMergeOfShardsApart: shards with replicas on different members are merged all the same, while
 // clients use them: the replicas move first.
 func TestMergeOfShardsApart(t *testing.T) {
-	onlyKvd(t)
-	c := startCluster(t, cluster.Options{Members: 4, Args: unhurried()})
-	e := &env{cluster: c, cli: client(t, c), sharded: true}
-	for i := range steadyKeys {
-		e.put(t, steadyKey(i), "v")
-	}
-	middle := steadyKey(steadyKeys / 2)
+	e := startKvd(t, cluster.Options{Members: 4, Args: noFsync()})
+	c := e.cluster
+	e.putSteadyKeys(t, "v")
+	middle := load.Key(load.Keys / 2)
 	e.split(t, middle)
 	before := e.settled(t, 3)
 	left, right := before[0], before[1]
@@ -29,9 +27,9 @@ func TestMergeOfShardsApart(t *testing.T) {
 	}
 	e.must(t, "shard", "move", fmt.Sprint(right.ID), right.Voters()[0], away)
 
-	load := startSteady(t, e.cli, 3)
+	_, finish := e.startSteady(t, load.SteadyOptions{Writers: 3})
 	e.merge(t, left.ID)
-	load.finish()
+	finish()
 	after := e.settled(t, 3)
 	if len(after) != 1 || after[0].ID != left.ID {
 		t.Fatalf("after the merge there are %+v", after)

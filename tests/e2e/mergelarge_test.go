@@ -7,10 +7,13 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
 	clientv3 "go.etcd.io/etcd/client/v3"
-	"golang.org/x/sync/errgroup"
 
+	"github.com/kvd-io/kvd/internal/pause"
 	"github.com/kvd-io/kvd/tests/cluster"
+	"github.com/kvd-io/kvd/tests/internal/load"
+	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
 // What TestMergeLarge merges: go test ./tests/e2e -run TestMergeLarge -v -args -merge-mib=60
@@ -24,18 +27,16 @@ var (
 // it is there afterwards, clients have noticed nothing but latency, and the leases still take their
 // keys along.
 func TestMergeLarge(t *testing.T) {
-	onlyKvd(t)
-	c := startCluster(t, cluster.Options{Members: 3})
-	e := &env{cluster: c, cli: client(t, c), sharded: true}
+	e := startKvd(t, cluster.Options{Members: 3})
 	e.split(t, "large/")
 	const valueBytes = 64 << 10
 	values := *mergeMiB << 20 / valueBytes
-	sideBySide(t, values, func(ctx context.Context, i int) error {
+	inParallel(t, values, func(ctx context.Context, i int) error {
 		_, err := e.cli.Put(ctx, fmt.Sprintf("large/data/%05d", i), noise(valueBytes+i))
 		return err
 	})
 	leases := make([]clientv3.LeaseID, *mergeLeases)
-	sideBySide(t, len(leases), func(ctx context.Context, i int) error {
+	inParallel(t, len(leases), func(ctx context.Context, i int) error {
 		lease, err := e.cli.Grant(ctx, 3600)
 		if err != nil {
 			return err
@@ -45,21 +46,15 @@ func TestMergeLarge(t *testing.T) {
 		return err
 	})
 
-	load := startSteady(t, e.cli, 2)
-	await(t, time.Second)
-	quiet := load.lap()
+	steady, finish := e.startSteady(t, load.SteadyOptions{Writers: 2})
+	pause.For(t.Context(), time.Second)
+	steady.Phase("merge")
 	began := time.Now()
 	e.merge(t, e.holding(t, "large/", -1))
-	took := time.Since(began)
-	merged := load.lap()
-	load.finish()
-	t.Logf("quiet: %s", quiet)
-	t.Logf("%d MiB and %d leases merged in %v: %s", *mergeMiB, len(leases), took.Round(time.Millisecond), merged)
+	t.Logf("%d MiB and %d leases merged in %v", *mergeMiB, len(leases), time.Since(began).Round(time.Millisecond))
+	finish()
 
-	count := func(prefix string) int64 {
-		return e.get(t, prefix, clientv3.WithPrefix(), clientv3.WithCountOnly()).Count
-	}
-	if n := count("large/data/"); n != int64(values) {
+	if n := e.count(t, "large/data/"); n != values {
 		t.Errorf("%d values after the merge, want %d", n, values)
 	}
 	for i := 0; i < values; i += 1 + values/10 {
@@ -68,32 +63,23 @@ func TestMergeLarge(t *testing.T) {
 			t.Errorf("%s is not what it was", key)
 		}
 	}
-	all, err := e.cli.Leases(within(t, 20*time.Second))
-	if err != nil {
-		t.Fatal(err)
-	}
+	all, err := e.cli.Leases(testcluster.Within(t, 20*time.Second))
+	require.NoError(t, err)
 	if len(all.Leases) != len(leases) {
 		t.Errorf("%d leases after the merge, want %d", len(all.Leases), len(leases))
 	}
 	revoked := len(leases) / 10
-	sideBySide(t, revoked, func(ctx context.Context, i int) error {
+	inParallel(t, revoked, func(ctx context.Context, i int) error {
 		_, err := e.cli.Revoke(ctx, leases[i])
 		return err
 	})
-	if n := count("large/lease/"); n != int64(len(leases)-revoked) {
+	if n := e.count(t, "large/lease/"); n != len(leases)-revoked {
 		t.Errorf("%d keys of leases, want %d of %d", n, len(leases)-revoked, len(leases))
 	}
 }
 
-// sideBySide calls f for each number below n, several at a time.
-func sideBySide(t *testing.T, n int, f func(ctx context.Context, i int) error) {
+// inParallel calls f for each number below n, several at a time.
+func inParallel(t *testing.T, n int, f func(ctx context.Context, i int) error) {
 	t.Helper()
-	calls, ctx := errgroup.WithContext(within(t, 5*time.Minute))
-	calls.SetLimit(16)
-	for i := range n {
-		calls.Go(func() error { return f(ctx, i) })
-	}
-	if err := calls.Wait(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, load.Each(testcluster.Within(t, 5*time.Minute), n, 16, f))
 }

@@ -10,18 +10,18 @@ import (
 	"testing"
 
 	dto "github.com/prometheus/client_model/go"
+	"github.com/stretchr/testify/require"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvd-io/kvd/tests/cluster"
+	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
 // names reads a list of metrics.
 func names(t *testing.T, path string) []string {
 	t.Helper()
 	file, err := os.Open(path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer file.Close()
 	var all []string
 	for lines := bufio.NewScanner(file); lines.Scan(); {
@@ -45,23 +45,20 @@ func live(f *dto.MetricFamily) bool {
 // TestMonitoring: a dashboard made for etcd finds every name it reads, with data behind it where
 // there is something to show.
 func TestMonitoring(t *testing.T) {
-	c := startCluster(t, cluster.Options{Members: 3, Args: []string{"--metrics=extensive"}})
-	cli := client(t, c, c.Members[0])
-	ctx := within(t, patience)
+	c := testcluster.Start(t, cluster.Options{Members: 3, Args: []string{"--metrics=extensive"}})
+	cli := testcluster.Client(t, c, c.Members[0])
+	ctx := testcluster.Context(t)
 	watched := cli.Watch(ctx, "k", clientv3.WithPrefix(), clientv3.WithCreatedNotify())
 	<-watched
 	for i := range 50 {
-		if _, err := cli.Put(ctx, fmt.Sprint("k", i), strings.Repeat("v", 100)); err != nil {
-			t.Fatal(err)
-		}
+		_, err := cli.Put(ctx, fmt.Sprint("k", i), strings.Repeat("v", 100))
+		require.NoError(t, err)
 	}
-	if _, err := cli.Delete(ctx, "k0"); err != nil {
-		t.Fatal(err)
-	}
+	_, err := cli.Delete(ctx, "k0")
+	require.NoError(t, err)
 	for _, m := range c.Members {
-		if _, err := client(t, c, m).Get(ctx, "k1"); err != nil {
-			t.Fatal(err)
-		}
+		_, err := testcluster.Client(t, c, m).Get(ctx, "k1")
+		require.NoError(t, err)
 	}
 
 	asserted, panels := names(t, "testdata/etcd-metrics.txt"), names(t, "testdata/mixin-metrics.txt")
@@ -69,7 +66,7 @@ func TestMonitoring(t *testing.T) {
 	quiet := []string{"etcd_server_proposals_failed_total", "etcd_server_proposals_pending", "etcd_network_peer_sent_failures_total"}
 	for _, m := range c.Members {
 		var missing, dead []string
-		eventually(t, patience, func(ctx context.Context) error {
+		testcluster.Eventually(t, func(ctx context.Context) error {
 			families, err := m.Metrics(ctx)
 			if err != nil {
 				return err
@@ -99,9 +96,7 @@ func TestMonitoring(t *testing.T) {
 		return
 	}
 	families, err := c.Members[0].Metrics(ctx)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for _, name := range []string{"etcd_mvcc_put_total", "etcd_mvcc_delete_total", "etcd_debugging_mvcc_events_total", "etcd_debugging_mvcc_watcher_total",
 		"kvd_shards", "kvd_sequencer_epoch", "kvd_replicas", "kvd_raft_entries_applied_total", "kvd_peer_rtt_seconds"} {
 		if f := families[name]; f == nil || !live(f) {
@@ -109,9 +104,7 @@ func TestMonitoring(t *testing.T) {
 		}
 	}
 	page, err := os.ReadFile("../../docs/monitoring.md")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for name := range families {
 		if (strings.HasPrefix(name, "kvd_") || strings.HasPrefix(name, "etcd_")) && !strings.Contains(string(page), "`"+name+"`") {
 			t.Errorf("docs/monitoring.md does not mention %s", name)
@@ -122,13 +115,12 @@ func TestMonitoring(t *testing.T) {
 // TestNormalLifeLogsNoError: start, load, a split, a change of owner and a stop leave no line of
 // level error.
 func TestNormalLifeLogsNoError(t *testing.T) {
-	c := startCluster(t, cluster.Options{Members: 3})
-	cli := client(t, c, c.Members[0])
-	ctx := within(t, patience)
+	c := testcluster.Start(t, cluster.Options{Members: 3})
+	cli := testcluster.Client(t, c, c.Members[0])
+	ctx := testcluster.Context(t)
 	for i := range 20 {
-		if _, err := cli.Put(ctx, fmt.Sprint("k", i), "v"); err != nil {
-			t.Fatal(err)
-		}
+		_, err := cli.Put(ctx, fmt.Sprint("k", i), "v")
+		require.NoError(t, err)
 	}
 	if binaries.kvd {
 		if out, err := run(t, binaries.kvctl, "--endpoints="+c.Endpoints()[0], "shard", "split", "k5"); err != nil {
@@ -136,16 +128,12 @@ func TestNormalLifeLogsNoError(t *testing.T) {
 		}
 	}
 	// Owners move away from a member that stops, and come back.
-	if err := c.Members[0].Restart(ctx); err != nil {
-		t.Fatal(err)
-	}
-	eventually(t, patience, func(ctx context.Context) error {
-		_, err := client(t, c, c.Members[1]).Put(ctx, "k9", "w")
+	require.NoError(t, c.Members[0].Restart(ctx))
+	testcluster.Eventually(t, func(ctx context.Context) error {
+		_, err := testcluster.Client(t, c, c.Members[1]).Put(ctx, "k9", "w")
 		return err
 	})
-	if err := c.StopAll(ctx); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, c.StopAll(ctx))
 	for _, m := range c.Members {
 		for _, line := range strings.Split(m.Log(), "\n") {
 			for _, level := range []string{"error", "dpanic", "panic", "fatal"} {

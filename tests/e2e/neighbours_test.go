@@ -15,14 +15,15 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/kvd-io/kvd/tests/cluster"
+	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
 // TestSurfaceOfTenant is TestSurface on a tenant, beside one that is loud and others that come and
 // go. Its clients find it by its name; etcdctl and calls for one endpoint by its port.
 func TestSurfaceOfTenant(t *testing.T) {
 	onlyKvd(t)
-	c := startCluster(t, cluster.Options{
-		Members: 3, TenantPorts: 1, Args: unhurried("--watch-progress-notify-interval=1s", "--tenant-domain="+cluster.TenantDomain),
+	c := testcluster.Start(t, cluster.Options{
+		Members: 3, TenantPorts: 1, Args: noFsync("--watch-progress-notify-interval=1s", "--tenant-domain="+cluster.TenantDomain),
 	})
 	n := &neighbours{cluster: c}
 	require.NoError(t, n.tenant(t.Context(), "create quiet --port"))
@@ -54,7 +55,7 @@ func repeat[T any](ctx context.Context, stop <-chan struct{}, pace time.Duration
 	tick := time.NewTicker(pace)
 	defer tick.Stop()
 	for {
-		one, cancel := context.WithTimeout(ctx, patience)
+		one, cancel := context.WithTimeout(ctx, testcluster.Timeout)
 		err := step(one, with)
 		if cancel(); err != nil {
 			return err

@@ -6,10 +6,12 @@ import (
 	"path/filepath"
 	"testing"
 
+	"github.com/stretchr/testify/require"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvd-io/kvd/internal/loopback"
 	"github.com/kvd-io/kvd/tests/cluster"
+	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
 // TestOlderImage starts a member on an older image of its data directory, and another process on a
@@ -17,24 +19,23 @@ import (
 // others go on.
 func TestOlderImage(t *testing.T) {
 	onlyKvd(t)
-	c := startCluster(t, cluster.Options{Members: 3})
+	c := testcluster.Start(t, cluster.Options{Members: 3})
 	m := c.Members[2]
-	healthy := client(t, c, c.Members[:2]...)
+	healthy := testcluster.Client(t, c, c.Members[:2]...)
 	keys := 0
 	put := func(cli *clientv3.Client) {
 		t.Helper()
 		keys++
-		if _, err := cli.Put(within(t, patience), fmt.Sprintf("k%d", keys), "v"); err != nil {
-			t.Fatal(err)
-		}
+		_, err := cli.Put(testcluster.Context(t), fmt.Sprintf("k%d", keys), "v")
+		require.NoError(t, err)
 	}
 	put(healthy)
-	must(t, "stop", m.Stop(within(t, patience)))
+	must(t, "stop", m.Stop(testcluster.Context(t)))
 	image, twin, newest := filepath.Join(m.Dir, "image"), filepath.Join(m.Dir, "twin"), filepath.Join(m.Dir, "newest")
 	must(t, "copy", os.CopyFS(image, os.DirFS(m.DataDir)))
 	must(t, "copy", os.CopyFS(twin, os.DirFS(m.DataDir)))
-	must(t, "start", c.StartAll(within(t, patience)))
-	put(client(t, c, m))
+	must(t, "start", c.StartAll(testcluster.Context(t)))
+	put(testcluster.Client(t, c, m))
 
 	t.Run("Twin", func(t *testing.T) {
 		args := append(m.Args(), "--data-dir="+twin)
@@ -49,11 +50,11 @@ func TestOlderImage(t *testing.T) {
 			t.Error("the copy ended without an error")
 		}
 		wantTexts(t, out, "this data directory is not the newest one of its member", "kvctl member remove")
-		put(client(t, c, m))
+		put(testcluster.Client(t, c, m))
 	})
 
 	t.Run("Older", func(t *testing.T) {
-		must(t, "stop", c.StopAll(within(t, patience)))
+		must(t, "stop", c.StopAll(testcluster.Context(t)))
 		must(t, "move", os.Rename(m.DataDir, newest))
 		must(t, "move", os.Rename(image, m.DataDir))
 		for _, other := range c.Members[:2] {
@@ -66,8 +67,8 @@ func TestOlderImage(t *testing.T) {
 
 		must(t, "remove", os.RemoveAll(m.DataDir))
 		must(t, "move back", os.Rename(newest, m.DataDir))
-		must(t, "start", c.StartAll(within(t, patience)))
-		got, err := client(t, c, m).Get(within(t, patience), "k", clientv3.WithPrefix())
+		must(t, "start", c.StartAll(testcluster.Context(t)))
+		got, err := testcluster.Client(t, c, m).Get(testcluster.Context(t), "k", clientv3.WithPrefix())
 		must(t, "get", err)
 		if len(got.Kvs) != keys {
 			t.Errorf("%d keys of %d", len(got.Kvs), keys)

@@ -9,9 +9,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvd-io/kvd/tests/cluster"
+	"github.com/kvd-io/kvd/tests/internal/testcluster"
 	"github.com/kvd-io/kvd/tests/steady"
 )
 
@@ -22,9 +24,7 @@ func (e *env) shards(t *testing.T) []cluster.Shard {
 	if err == nil {
 		err = json.Unmarshal([]byte(out), &all)
 	}
-	if err != nil {
-		t.Fatalf("shard list: %v\n%s", err, out)
-	}
+	require.NoError(t, err, "shard list:\n%s", out)
 	return all
 }
 
@@ -49,18 +49,13 @@ func (e *env) refused(t *testing.T, text string, args ...string) {
 // TestOperationsUnderLoad: shards are split, merged, handed over and moved, and all members
 // restarted, and clients notice nothing but latency. It is the small form of `make operations`.
 func TestOperationsUnderLoad(t *testing.T) {
-	onlyKvd(t)
-	c := startCluster(t, cluster.Options{Members: 4})
-	e := &env{cluster: c, cli: client(t, c), sharded: true}
+	e := startKvd(t, cluster.Options{Members: 4})
+	c := e.cluster
 	e.must(t, "cluster", "settings", "set", "balance-replicas", "off")
 	plan := steady.Plan{Kvctl: binaries.kvctl, Splits: 3, Merges: 2, Transfers: 3, Moves: 3, Restarts: 1, Quiet: time.Second, Writers: 4, Log: t.Logf}
-	figures, err := plan.Run(t.Context(), c, []*clientv3.Client{e.cli, client(t, c)})
-	var table strings.Builder
-	steady.Print(&table, figures)
-	t.Log(table.String())
-	if err != nil {
-		t.Fatal(err)
-	}
+	figures, err := plan.Run(t.Context(), c, []*clientv3.Client{e.cli, testcluster.Client(t, c)})
+	steady.Print(t.Output(), figures)
+	require.NoError(t, err)
 	for _, f := range figures {
 		if f.Requests == 0 {
 			t.Errorf("%s: no request", f.Name)
@@ -96,10 +91,8 @@ func TestOperationsUnderLoad(t *testing.T) {
 	// A move to a member that is not there cannot begin; one whose target goes away is cancelled,
 	// or goes on once it is back.
 	gone := member(c, missing)
-	if err := gone.Kill(); err != nil {
-		t.Fatal(err)
-	}
-	eventually(t, patience, func(context.Context) error {
+	require.NoError(t, gone.Kill())
+	testcluster.Eventually(t, func(context.Context) error {
 		out, err := e.kvctl(t, "shard", "move", "--no-wait", id, s.Voters()[0], missing)
 		if err == nil {
 			return fmt.Errorf("a move to a dead member began")
@@ -109,18 +102,14 @@ func TestOperationsUnderLoad(t *testing.T) {
 		}
 		return nil
 	})
-	if err := gone.Start(); err != nil {
-		t.Fatal(err)
-	}
-	if err := gone.WaitHealthy(within(t, patience)); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, gone.Start())
+	require.NoError(t, gone.WaitHealthy(testcluster.Context(t)))
 }
 
 // find waits until a shard is listed with an owner.
 func (e *env) find(t *testing.T, id uint64) (found cluster.Shard) {
 	t.Helper()
-	eventually(t, patience, func(context.Context) error {
+	testcluster.Eventually(t, func(context.Context) error {
 		for _, s := range e.shards(t) {
 			if s.ID == id && s.Owner != nil {
 				found = s
@@ -130,13 +119,4 @@ func (e *env) find(t *testing.T, id uint64) (found cluster.Shard) {
 		return fmt.Errorf("no shard %d with an owner", id)
 	})
 	return found
-}
-
-// await lets a load run for a while.
-func await(t *testing.T, d time.Duration) {
-	t.Helper()
-	select {
-	case <-time.After(d):
-	case <-t.Context().Done():
-	}
 }

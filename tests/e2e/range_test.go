@@ -11,10 +11,13 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/require"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
 // twin is the dumb model of a key space: a sorted slice.
@@ -127,10 +130,8 @@ func testRangeAgainstTwin(t *testing.T, e *env, p string) {
 		r.KeysOnly, r.CountOnly = rng.IntN(5) == 0, rng.IntN(8) == 0
 		r.MinModRevision, r.MaxModRevision = bound(), bound()
 		r.MinCreateRevision, r.MaxCreateRevision = bound(), bound()
-		got, err := pb.NewKVClient(e.pinned[i%3].ActiveConnection()).Range(within(t, patience), r)
-		if err != nil {
-			t.Fatalf("%v: %v", r, err)
-		}
+		got, err := pb.NewKVClient(e.pinned[i%3].ActiveConnection()).Range(testcluster.Context(t), r)
+		require.NoError(t, err, "%v", r)
 		kvs, count, more := tw.answer(r)
 		same := len(got.Kvs) == len(kvs) && got.Count == count && got.More == more && got.Header.Revision == last
 		tied := r.SortTarget == pb.RangeRequest_VERSION || r.SortTarget == pb.RangeRequest_VALUE
@@ -194,18 +195,14 @@ func testOldRevisions(t *testing.T, e *env, p string) {
 		if rev%2 == 0 {
 			r.Limit, r.SortOrder = 3, pb.RangeRequest_DESCEND
 		}
-		got, err := pb.NewKVClient(cli.ActiveConnection()).Range(within(t, patience), r)
-		if err != nil {
-			t.Fatalf("range at %d: %v", rev, err)
-		}
+		got, err := pb.NewKVClient(cli.ActiveConnection()).Range(testcluster.Context(t), r)
+		require.NoError(t, err, "range at %d", rev)
 		kvs, count, more := state.answer(r)
 		if fmt.Sprint(got.Kvs) != fmt.Sprint(kvs) || got.Count != count || got.More != more || got.Header.Revision != last {
 			t.Fatalf("range at %d:\n got %v\nwant %v, count %d, more %v, header revision %d", rev, got, kvs, count, more, last)
 		}
-		one, err := cli.Get(within(t, patience), p+"3", clientv3.WithRev(rev), clientv3.WithSerializable())
-		if err != nil {
-			t.Fatalf("get at %d: %v", rev, err)
-		}
+		one, err := cli.Get(testcluster.Context(t), p+"3", clientv3.WithRev(rev), clientv3.WithSerializable())
+		require.NoError(t, err, "get at %d", rev)
 		if want, _, _ := state.answer(&pb.RangeRequest{Key: []byte(p + "3")}); fmt.Sprint(one.Kvs) != fmt.Sprint(want) {
 			t.Fatalf("get at %d: %v, want %v", rev, one.Kvs, want)
 		}
@@ -222,7 +219,7 @@ func testRangeStream(t *testing.T, e *env, p string) {
 	for i := range keys {
 		batch = append(batch, clientv3.OpPut(fmt.Sprintf("%s%04d", p, i), value))
 		if len(batch) == 100 {
-			e.commit(t, e.cli.Txn(within(t, patience)).Then(batch...))
+			e.commit(t, e.cli.Txn(testcluster.Context(t)).Then(batch...))
 			ops, batch = ops+100, nil
 		}
 	}
@@ -244,14 +241,10 @@ func testRangeStream(t *testing.T, e *env, p string) {
 		{"nothing", &pb.RangeRequest{Key: []byte(p + "none")}},
 		{"ascending, told so", &pb.RangeRequest{Key: []byte(p), RangeEnd: []byte(clientv3.GetPrefixRangeEnd(p)), SortOrder: pb.RangeRequest_ASCEND}},
 	} {
-		want, err := e.kv().Range(within(t, patience), c.req)
-		if err != nil {
-			t.Fatalf("%s: %v", c.name, err)
-		}
-		stream, err := e.kv().RangeStream(within(t, patience), c.req)
-		if err != nil {
-			t.Fatalf("%s: %v", c.name, err)
-		}
+		want, err := e.kv().Range(testcluster.Context(t), c.req)
+		require.NoError(t, err, "%s", c.name)
+		stream, err := e.kv().RangeStream(testcluster.Context(t), c.req)
+		require.NoError(t, err, "%s", c.name)
 		got := &pb.RangeResponse{}
 		chunks := 0
 		for {
@@ -259,9 +252,7 @@ func testRangeStream(t *testing.T, e *env, p string) {
 			if err == io.EOF {
 				break
 			}
-			if err != nil {
-				t.Fatalf("%s: %v", c.name, err)
-			}
+			require.NoError(t, err, "%s", c.name)
 			if got.Header != nil {
 				t.Errorf("%s: a chunk after the one with the header", c.name)
 			}
@@ -292,31 +283,25 @@ func testCompaction(t *testing.T, e *env, p string) {
 	last := e.put(t, p+"a", "3")
 	e.del(t, p+"b")
 	compact := func(rev int64, physical bool) error {
-		_, err := e.kv().Compact(within(t, patience), &pb.CompactionRequest{Revision: rev, Physical: physical})
+		_, err := e.kv().Compact(testcluster.Context(t), &pb.CompactionRequest{Revision: rev, Physical: physical})
 		return err
 	}
-	if err := compact(at, true); err != nil {
-		t.Fatalf("compacting at %d: %v", at, err)
-	}
+	require.NoError(t, compact(at, true), "compacting at %d", at)
 	for m, cli := range e.pinned {
 		kv := pb.NewKVClient(cli.ActiveConnection())
 		for _, rev := range []int64{old, at - 1} {
-			_, err := kv.Range(within(t, patience), &pb.RangeRequest{Key: []byte(p), RangeEnd: []byte(clientv3.GetPrefixRangeEnd(p)), Revision: rev})
+			_, err := kv.Range(testcluster.Context(t), &pb.RangeRequest{Key: []byte(p), RangeEnd: []byte(clientv3.GetPrefixRangeEnd(p)), Revision: rev})
 			wantStatus(t, fmt.Sprintf("range at %d through member %d", rev, m+1), err, errCompacted)
-			_, err = kv.Txn(within(t, patience), &pb.TxnRequest{Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestRange{RequestRange: &pb.RangeRequest{Key: []byte(p + "a"), Revision: rev}}}}})
+			_, err = kv.Txn(testcluster.Context(t), then(rawGet(&pb.RangeRequest{Key: []byte(p + "a"), Revision: rev})))
 			wantStatus(t, fmt.Sprintf("txn that reads at %d through member %d", rev, m+1), err, errCompacted)
 		}
-		got, err := cli.Get(within(t, patience), p, clientv3.WithPrefix(), clientv3.WithRev(at))
-		if err != nil {
-			t.Fatal(err)
-		}
+		got, err := cli.Get(testcluster.Context(t), p, clientv3.WithPrefix(), clientv3.WithRev(at))
+		require.NoError(t, err)
 		if s := values(got.Kvs); s != "a=2 b=2" {
 			t.Errorf("at the compacted revision: %s", strings.ReplaceAll(s, p, ""))
 		}
-		got, err = cli.Get(within(t, patience), p, clientv3.WithPrefix(), clientv3.WithRev(last))
-		if err != nil {
-			t.Fatal(err)
-		}
+		got, err = cli.Get(testcluster.Context(t), p, clientv3.WithPrefix(), clientv3.WithRev(last))
+		require.NoError(t, err)
 		if s := values(got.Kvs); s != "a=3 b=2" {
 			t.Errorf("above the compacted revision: %s", s)
 		}
@@ -336,11 +321,11 @@ func testCompaction(t *testing.T, e *env, p string) {
 	if !resp.Canceled || resp.CompactRevision != at {
 		t.Errorf("a watch from %d, compacted to %d: %v", old, at, resp)
 	}
-	ch := e.cli.Watch(within(t, patience), p, clientv3.WithPrefix(), clientv3.WithRev(at))
+	ch := e.cli.Watch(testcluster.Context(t), p, clientv3.WithPrefix(), clientv3.WithRev(at))
 	if got := collect(t, ch, 3); got != fmt.Sprintf("put b=2@%d, put a=3@%d, delete b@%d", at, last, last+1) {
 		t.Errorf("a watch from the compacted revision saw %s", got)
 	}
-	eventually(t, patience, func(ctx context.Context) error { return compact(last, false) })
+	testcluster.Eventually(t, func(ctx context.Context) error { return compact(last, false) })
 }
 
 // values writes pairs without the test's prefix.

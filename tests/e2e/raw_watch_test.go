@@ -6,10 +6,14 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc"
+
+	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
 // rawWatch is one watch stream without the client library, which hides fragments, creation and
@@ -22,11 +26,9 @@ type rawWatch struct {
 
 func openRaw(t *testing.T, cli *clientv3.Client, opts ...grpc.CallOption) *rawWatch {
 	t.Helper()
-	ctx := within(t, patience)
+	ctx := testcluster.Context(t)
 	stream, err := pb.NewWatchClient(cli.ActiveConnection()).Watch(ctx, append(opts, grpc.MaxCallRecvMsgSize(64<<20))...)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	w := &rawWatch{t: t, stream: stream, in: make(chan *pb.WatchResponse, 1)}
 	go func() {
 		defer close(w.in)
@@ -47,9 +49,7 @@ func openRaw(t *testing.T, cli *clientv3.Client, opts ...grpc.CallOption) *rawWa
 
 func (w *rawWatch) create(r *pb.WatchCreateRequest) {
 	w.t.Helper()
-	if err := w.stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: r}}); err != nil {
-		w.t.Error(err)
-	}
+	assert.NoError(w.t, w.stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: r}}))
 }
 
 func (w *rawWatch) cancel(id int64) {
@@ -75,7 +75,7 @@ func (w *rawWatch) next() *pb.WatchResponse {
 			w.t.Fatal("the watch stream ended")
 		}
 		return m
-	case <-time.After(patience):
+	case <-time.After(testcluster.Timeout):
 		w.t.Fatal("no response on the watch stream")
 	}
 	return nil
@@ -112,16 +112,14 @@ func story(events []*mvccpb.Event) []string {
 func collect(t *testing.T, ch clientv3.WatchChan, n int) string {
 	t.Helper()
 	var s []string
-	deadline := time.After(patience)
+	deadline := time.After(testcluster.Timeout)
 	for len(s) < n {
 		select {
 		case resp, ok := <-ch:
 			if !ok {
 				t.Fatalf("the watch ended after %v", s)
 			}
-			if err := resp.Err(); err != nil {
-				t.Fatalf("after %v: %v", s, err)
-			}
+			require.NoError(t, resp.Err(), "after %v", s)
 			var events []*mvccpb.Event
 			for _, ev := range resp.Events {
 				events = append(events, (*mvccpb.Event)(ev))

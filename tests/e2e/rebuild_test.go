@@ -11,6 +11,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvd-io/kvd/tests/cluster"
+	"github.com/kvd-io/kvd/tests/internal/probe"
+	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
 // corrupt lists the members whose replicas of the shard were found to differ.
@@ -30,8 +32,8 @@ func corrupt(s cluster.Shard) (names []string) {
 func TestRebuild(t *testing.T) {
 	onlyKvd(t)
 	args := []string{"--corrupt-check-time=500ms", "--initial-split-keys=m"}
-	c := startCluster(t, cluster.Options{Members: 3, Args: args})
-	e := &env{cluster: c, cli: client(t, c), sharded: true}
+	c := testcluster.Start(t, cluster.Options{Members: 3, Args: args})
+	e := &env{cluster: c, cli: testcluster.Client(t, c), sharded: true}
 	first := e.revision(t) + 1
 	for i := range 50 {
 		e.put(t, fmt.Sprint("b", i), "v")
@@ -42,12 +44,12 @@ func TestRebuild(t *testing.T) {
 	bad := c.Members[2]
 	// Whoever owns the shards when their data is lost must give them away.
 	e.must(t, "shard", "transfer", left, bad.Name)
-	must(t, "stop", bad.Stop(within(t, patience)))
+	must(t, "stop", bad.Stop(testcluster.Context(t)))
 	loseKey(t, bad, "b7")
 	loseKey(t, bad, "y7")
 	must(t, "start", bad.Start())
-	must(t, "health", bad.WaitReady(within(t, patience)))
-	eventually(t, time.Minute, func(context.Context) error {
+	must(t, "health", bad.WaitReady(testcluster.Context(t)))
+	testcluster.EventuallyWithin(t, time.Minute, func(context.Context) error {
 		for _, s := range e.shards(t) {
 			if names := corrupt(s); len(names) != 1 || names[0] != bad.Name {
 				return fmt.Errorf("shard %d: %v are known to be corrupt", s.ID, names)
@@ -58,11 +60,11 @@ func TestRebuild(t *testing.T) {
 		}
 		return nil
 	})
-	atBad := client(t, c, bad)
+	atBad := testcluster.Client(t, c, bad)
 	for _, key := range []string{"b7", "y7"} {
 		for _, option := range [][]clientv3.OpOption{nil, {clientv3.WithSerializable()}} {
 			// That member may be the last one to hear of the alarm.
-			eventually(t, patience, func(ctx context.Context) error {
+			testcluster.Eventually(t, func(ctx context.Context) error {
 				r, err := atBad.Get(ctx, key, option...)
 				if err == nil && len(r.Kvs) != 1 {
 					err = fmt.Errorf("the member whose replica has lost %s answers %v", key, r)
@@ -73,7 +75,7 @@ func TestRebuild(t *testing.T) {
 	}
 	for prefix, key := range map[string]string{"b": "b7", "y": "y7"} {
 		// The first events are read from a store, and not from that one.
-		ctx, stop := context.WithCancel(within(t, patience))
+		ctx, stop := context.WithCancel(testcluster.Context(t))
 		events := map[string]int{}
 		for r := range atBad.Watch(ctx, prefix, clientv3.WithPrefix(), clientv3.WithRev(first)) {
 			must(t, "watch", r.Err())
@@ -99,10 +101,10 @@ func TestRebuild(t *testing.T) {
 	if !strings.Contains(out, "is rebuilt on "+bad.Name) {
 		t.Errorf("shard rebuild says %q", out)
 	}
-	if r, err := e.cli.AlarmList(within(t, patience)); err != nil || len(r.Alarms) != 1 || r.Alarms[0].Alarm != etcdserverpb.AlarmType_CORRUPT {
+	if r, err := e.cli.AlarmList(testcluster.Context(t)); err != nil || len(r.Alarms) != 1 || r.Alarms[0].Alarm != etcdserverpb.AlarmType_CORRUPT {
 		t.Errorf("alarms with one replica left that differs: %v, %v", r, err)
 	}
-	eventually(t, patience, func(context.Context) error {
+	testcluster.Eventually(t, func(context.Context) error {
 		if names := corrupt(e.find(t, shards[0].ID)); len(names) != 0 {
 			return fmt.Errorf("%v are still said to be corrupt", names)
 		}
@@ -113,7 +115,7 @@ func TestRebuild(t *testing.T) {
 	e.must(t, "shard", "rebuild", right, "--member", bad.Name, "--no-wait")
 	must(t, "kill", bad.Kill())
 	must(t, "start", bad.Start())
-	eventually(t, 2*time.Minute, func(ctx context.Context) error {
+	testcluster.Eventually(t, func(ctx context.Context) error {
 		r, err := e.cli.AlarmList(ctx)
 		if err == nil && len(r.Alarms) > 0 {
 			err = fmt.Errorf("alarms %v", r.Alarms)
@@ -122,7 +124,7 @@ func TestRebuild(t *testing.T) {
 	})
 	e.settled(t, 3)
 	for _, key := range []string{"c", "z"} {
-		eventually(t, patience, func(ctx context.Context) error {
+		testcluster.Eventually(t, func(ctx context.Context) error {
 			_, err := e.cli.Put(ctx, key, "v") // some member may hear later that the alarm has ended
 			return err
 		})
@@ -130,15 +132,14 @@ func TestRebuild(t *testing.T) {
 	e.sameHashes(t)
 	e.must(t, "shard", "transfer", left, bad.Name)
 	e.must(t, "shard", "transfer", right, bad.Name)
-	if r, err := atBad.Get(within(t, patience), "y7"); err != nil || len(r.Kvs) != 1 {
+	if r, err := atBad.Get(testcluster.Context(t), "y7"); err != nil || len(r.Kvs) != 1 {
 		t.Errorf("the rebuilt member answers %v, %v", r, err)
 	}
 	e.refused(t, "has no operation in progress", "shard", "cancel", right)
 }
 
-// sameHashes waits until all members hash alike at one revision, as they do at once where nothing
-// is wrong.
+// sameHashes waits until all members have the same hash at one revision.
 func (e *env) sameHashes(t *testing.T) {
 	t.Helper()
-	eventually(t, patience, e.bankHashes)
+	testcluster.Eventually(t, func(ctx context.Context) error { return probe.SameHashes(ctx, e.cli, e.cluster.Endpoints(), 0) })
 }

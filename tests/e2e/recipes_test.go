@@ -8,10 +8,13 @@ import (
 	"strconv"
 	"testing"
 
+	"github.com/stretchr/testify/require"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/client/v3/concurrency"
 	recipe "go.etcd.io/etcd/client/v3/experimental/recipes"
 	"golang.org/x/sync/errgroup"
+
+	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
 // The recipes of etcd's client make their keys below a name, each with a lease or a random number
@@ -21,9 +24,7 @@ import (
 func (e *env) session(t *testing.T, member int) *concurrency.Session {
 	t.Helper()
 	s, err := concurrency.NewSession(e.pinned[member%len(e.pinned)], concurrency.WithTTL(60), concurrency.WithContext(t.Context()))
-	if err != nil {
-		t.Fatalf("session: %v", err)
-	}
+	require.NoError(t, err, "session")
 	t.Cleanup(s.Orphan)
 	return s
 }
@@ -36,7 +37,7 @@ func done(t *testing.T, what string, do func() error) {
 	select {
 	case err := <-ended:
 		must(t, what, err)
-	case <-within(t, patience).Done():
+	case <-testcluster.Context(t).Done():
 		t.Fatalf("%s does not end", what)
 	}
 }
@@ -44,7 +45,7 @@ func done(t *testing.T, what string, do func() error) {
 // testMutex: what is done under a lock is done by one at a time, and a lock ends with its session.
 func testMutex(t *testing.T, e *env, p string) {
 	e.split(t, p+"lock/5", p+"n")
-	ctx := within(t, patience)
+	ctx := testcluster.Context(t)
 	const clients, rounds = 4, 4
 	var g errgroup.Group
 	for i := range clients {
@@ -96,7 +97,7 @@ func testMutex(t *testing.T, e *env, p string) {
 // testElection: one leader at a time, told to who watches, in order.
 func testElection(t *testing.T, e *env, p string) {
 	e.split(t, p+"el/5")
-	ctx := within(t, patience)
+	ctx := testcluster.Context(t)
 	first, second := concurrency.NewElection(e.session(t, 0), p+"el"), concurrency.NewElection(e.session(t, 1), p+"el")
 	if _, err := first.Leader(ctx); !errors.Is(err, concurrency.ErrElectionNoLeader) {
 		t.Errorf("leader before there is one: %v", err)
@@ -131,7 +132,7 @@ func testElection(t *testing.T, e *env, p string) {
 // promises it.
 func testSTM(t *testing.T, e *env, p string) {
 	e.split(t, p+"2", p+"4")
-	ctx := within(t, patience)
+	ctx := testcluster.Context(t)
 	const accounts, start = 6, 100
 	for i := range accounts {
 		e.put(t, p+strconv.Itoa(i), strconv.Itoa(start))
@@ -268,7 +269,7 @@ func testBarriers(t *testing.T, e *env, p string) {
 	w := recipe.NewRWMutex(e.session(t, 2), p+"rw")
 	written := make(chan error, 1)
 	go func() { written <- w.Lock() }()
-	eventually(t, patience, func(ctx context.Context) error {
+	testcluster.Eventually(t, func(ctx context.Context) error {
 		got, err := e.cli.Get(ctx, p+"rw/write", clientv3.WithPrefix(), clientv3.WithCountOnly())
 		if err == nil && got.Count == 0 {
 			err = errors.New("the writer does not wait")

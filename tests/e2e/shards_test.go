@@ -9,16 +9,16 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvd-io/kvd/tests/cluster"
+	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
 // TestShardCommands: kvctl shows and splits shards, and refuses what cannot be split.
 func TestShardCommands(t *testing.T) {
-	onlyKvd(t)
-	c := startCluster(t, cluster.Options{Members: 3})
-	e := &env{cluster: c, cli: client(t, c), sharded: true}
+	e := startKvd(t, cluster.Options{Members: 3})
 	list := func() []map[string]any {
 		t.Helper()
 		out, err := e.kvctl(t, "shard", "list", "-w", "json")
@@ -89,12 +89,11 @@ func TestShardCommands(t *testing.T) {
 // skipped, and a watch over all of it sees every event once, in order. Afterwards a restart of all
 // members finds everything.
 func TestSplitUnderLoad(t *testing.T) {
-	onlyKvd(t)
-	c := startCluster(t, cluster.Options{Members: 3})
-	e := &env{cluster: c, cli: client(t, c), sharded: true}
+	e := startKvd(t, cluster.Options{Members: 3})
+	c := e.cluster
 	const p = "load/"
 	start := e.revision(t) + 1
-	watch := e.cli.Watch(within(t, 2*time.Minute), p, clientv3.WithPrefix(), clientv3.WithRev(start))
+	watch := e.cli.Watch(testcluster.Within(t, 2*time.Minute), p, clientv3.WithPrefix(), clientv3.WithRev(start))
 	stop := make(chan struct{})
 	var mu sync.Mutex
 	acked := map[int64]string{}
@@ -132,9 +131,7 @@ func TestSplitUnderLoad(t *testing.T) {
 	}
 	close(stop)
 	wg.Wait()
-	if err := errors.Join(errs...); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, errors.Join(errs...))
 	next := start
 	for next < start+int64(len(acked)) {
 		resp, ok := <-watch
@@ -149,12 +146,8 @@ func TestSplitUnderLoad(t *testing.T) {
 		}
 	}
 	want := e.get(t, p, clientv3.WithPrefix())
-	if err := c.KillAll(); err != nil {
-		t.Fatal(err)
-	}
-	if err := c.StartAll(within(t, patience)); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, c.KillAll())
+	require.NoError(t, c.StartAll(testcluster.Context(t)))
 	waitFor(t, e.cli)
 	if got := e.get(t, p, clientv3.WithPrefix()); fmt.Sprint(got.Kvs) != fmt.Sprint(want.Kvs) {
 		t.Errorf("after all were killed: %d keys, were %d", len(got.Kvs), len(want.Kvs))

@@ -12,9 +12,12 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvd-io/kvd/tests/cluster"
+	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
 var slowMiB = flag.Int("slow-mib", 220, "TestOneSlowMember: how much is written while the disk of a member stands still")
@@ -94,7 +97,7 @@ func (l *largePuts) count() int {
 // bystander is a member that neither leads nor owns a shard.
 func bystander(t *testing.T, c *cluster.Cluster) (member *cluster.Member) {
 	t.Helper()
-	eventually(t, patience, func(ctx context.Context) error {
+	testcluster.Eventually(t, func(ctx context.Context) error {
 		shards, err := c.Shards(ctx, binaries.kvctl)
 		if err != nil {
 			return err
@@ -129,10 +132,9 @@ func bystander(t *testing.T, c *cluster.Cluster) (member *cluster.Member) {
 // catchUp waits until a member has applied what is written now.
 func catchUp(t *testing.T, cli, there *clientv3.Client, mark string) {
 	t.Helper()
-	if _, err := cli.Put(within(t, patience), mark, ""); err != nil {
-		t.Fatal(err)
-	}
-	eventually(t, patience, func(ctx context.Context) error {
+	_, err := cli.Put(testcluster.Context(t), mark, "")
+	require.NoError(t, err)
+	testcluster.Eventually(t, func(ctx context.Context) error {
 		got, err := there.Get(ctx, mark, clientv3.WithSerializable())
 		if err == nil && got.Count == 0 {
 			err = errors.New("the member has not caught up")
@@ -145,7 +147,7 @@ func catchUp(t *testing.T, cli, there *clientv3.Client, mark string) {
 // back as well; it catches up, and no member's memory grows without bound.
 func TestOneSlowMember(t *testing.T) {
 	onlyKvd(t)
-	c := newCluster(t, cluster.Options{Members: 3, Network: true})
+	c := testcluster.New(t, cluster.Options{Members: 3, Network: true})
 	// Who leads is known only once they run.
 	disks := make(map[*cluster.Member]*cluster.Disk)
 	var noDisk error
@@ -157,25 +159,17 @@ func TestOneSlowMember(t *testing.T) {
 		}
 		disks[m], m.DataDir = disk, filepath.Join(disk.Mount, "data")
 		t.Cleanup(func() {
-			if err := errors.Join(disk.Thaw(), m.Kill(), disk.Close()); err != nil {
-				t.Error(err)
-			}
+			assert.NoError(t, errors.Join(disk.Thaw(), m.Kill(), disk.Close()))
 		})
 	}
-	if err := c.StartAll(within(t, patience)); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, c.StartAll(testcluster.Context(t)))
 	slow := bystander(t, c)
 	others := slices.DeleteFunc(slices.Clone(c.Members), func(m *cluster.Member) bool { return m == slow })
 	cli, err := c.Client(others...)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	t.Cleanup(func() { cli.Close() })
 	there, err := c.Client(slow)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	t.Cleanup(func() { there.Close() })
 
 	ctx, stop := context.WithCancel(t.Context())
@@ -192,7 +186,7 @@ func TestOneSlowMember(t *testing.T) {
 	}
 	write := func(mib int) {
 		t.Helper()
-		eventually(t, patience, func(context.Context) error {
+		testcluster.Eventually(t, func(context.Context) error {
 			if n := load.count(); n < mib {
 				return fmt.Errorf("%d MiB of %d are written", n, mib)
 			}
@@ -203,9 +197,7 @@ func TestOneSlowMember(t *testing.T) {
 	memory := func() (all []int64) {
 		for _, m := range c.Members {
 			n, err := cluster.RSS(m.Pid())
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			all = append(all, n>>20)
 		}
 		return all
@@ -216,9 +208,7 @@ func TestOneSlowMember(t *testing.T) {
 		written, longest, err := load.lap()
 		now := memory()
 		t.Logf("%s: %d MiB written, the longest wait %v, MiB of memory %v", when, written, longest, now)
-		if err != nil {
-			t.Fatalf("%s: %v", when, err)
-		}
+		require.NoError(t, err, "%s", when)
 		if longest > slowWait {
 			t.Errorf("%s a write waited for %v", when, longest)
 		}
@@ -249,14 +239,10 @@ func TestOneSlowMember(t *testing.T) {
 			t.Logf("no disk can be frozen here: %v", noDisk)
 			continue
 		}
-		if err := trouble.begin(); err != nil {
-			t.Fatalf("%s: %v", trouble.name, err)
-		}
+		require.NoError(t, trouble.begin(), "%s", trouble.name)
 		write(trouble.mib)
 		judge("while " + trouble.name)
-		if err := trouble.end(); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, trouble.end())
 		began := time.Now()
 		write(slowAfter)
 		judge("after " + trouble.name)

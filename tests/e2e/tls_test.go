@@ -10,10 +10,13 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 
 	"github.com/kvd-io/kvd/tests/cluster"
+	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
 // TestTLS: with certificates for clients and among members, who has one is served and nobody else
@@ -21,58 +24,45 @@ import (
 func TestTLS(t *testing.T) {
 	dir := t.TempDir()
 	certs, err := cluster.NewCerts(dir)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	foreignDir := t.TempDir()
 	foreign, err := cluster.NewCerts(foreignDir)
-	if err != nil {
-		t.Fatal(err)
-	}
-	c := startCluster(t, cluster.Options{Members: 3, ClientTLS: certs, PeerTLS: certs})
+	require.NoError(t, err)
+	c := testcluster.Start(t, cluster.Options{Members: 3, ClientTLS: certs, PeerTLS: certs})
 	for _, m := range c.Members {
-		cli := client(t, c, m)
-		if _, err := cli.Put(within(t, patience), "k", m.Name); err != nil {
+		cli := testcluster.Client(t, c, m)
+		if _, err := cli.Put(testcluster.Context(t), "k", m.Name); err != nil {
 			t.Errorf("through %s: %v", m.Name, err)
 		}
-		w := cli.Watch(within(t, patience), "k", clientv3.WithCreatedNotify())
+		w := cli.Watch(testcluster.Context(t), "k", clientv3.WithCreatedNotify())
 		if resp := <-w; !resp.Created {
 			t.Errorf("watch through %s: %v", m.Name, resp)
 		}
 	}
-	out, err := run(t, binaries.etcdctl, "--endpoints="+strings.Join(c.Endpoints(), ","), "--cacert="+certs.CA, "--cert="+certs.ClientCert, "--key="+certs.ClientKey, "get", "k", "--print-value-only")
+	out, err := run(t, binaries.etcdctl, "--endpoints="+strings.Join(c.Endpoints(), ","), "--cacert="+certs.CA,
+		"--cert="+certs.ClientCert, "--key="+certs.ClientKey, "get", "k", "--print-value-only")
 	if err != nil || out != "m3\n" {
 		t.Errorf("etcdctl: %v\n%s", err, out)
 	}
 	anonymous, err := certs.AnonymousConfig()
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	wrong, err := foreign.ClientConfig()
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	trusted, err := certs.AnonymousConfig()
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	wrong.RootCAs = trusted.RootCAs
 	for name, conf := range map[string]*tls.Config{"no certificate": anonymous, "a foreign certificate": wrong, "plain text": nil} {
 		url := c.Members[0].ClientURL
 		if conf == nil {
 			url = "http://" + c.Members[0].Address
 		}
-		if err := tryGet(within(t, 3*time.Second), url, conf); err == nil {
+		if err := tryGet(testcluster.Within(t, 3*time.Second), url, conf); err == nil {
 			t.Errorf("a client with %s was served", name)
 		}
 	}
 	own, err := certs.ClientConfig()
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := tryGet(within(t, patience), c.Members[0].ClientURL, own); err != nil {
-		t.Errorf("a client with a certificate after those without: %v", err)
-	}
+	require.NoError(t, err)
+	assert.NoError(t, tryGet(testcluster.Context(t), c.Members[0].ClientURL, own), "a client with a certificate after those without")
 }
 
 // tryGet sends one read with a TLS configuration of its own.
@@ -100,11 +90,9 @@ func knock(t *testing.T, address string, conf *tls.Config) error {
 	t.Helper()
 	conf = conf.Clone()
 	conf.NextProtos = []string{"h2"}
-	ctx := within(t, patience)
+	ctx := testcluster.Context(t)
 	plain, err := new(net.Dialer).DialContext(ctx, "tcp", address)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer plain.Close()
 	if deadline, ok := ctx.Deadline(); ok {
 		must(t, "deadline", plain.SetDeadline(deadline))

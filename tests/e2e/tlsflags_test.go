@@ -9,7 +9,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/kvd-io/kvd/tests/cluster"
+	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
 // TestClientTLSFlags asks one member that has most of etcd's TLS flags for the client port, with
@@ -18,16 +22,12 @@ import (
 func TestClientTLSFlags(t *testing.T) {
 	dir := t.TempDir()
 	certs, err := cluster.NewCerts(dir)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	hosts := []string{"good.example"}
 	issue := func(name string, s cluster.Subject) (cert, key string) {
 		t.Helper()
 		cert, key, err := certs.Issue(dir, name, s)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		return cert, key
 	}
 	good, _ := issue("good", cluster.Subject{CommonName: "good", Hosts: hosts})
@@ -35,12 +35,10 @@ func TestClientTLSFlags(t *testing.T) {
 	issue("expired", cluster.Subject{CommonName: "good", Hosts: hosts, NotAfter: time.Now().Add(-time.Minute)})
 	issue("stranger", cluster.Subject{CommonName: "good", Hosts: []string{"other.example"}})
 	crl := filepath.Join(dir, "clients.crl")
-	if err := certs.Revoke(crl, revoked); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, certs.Revoke(crl, revoked))
 	serverCert, serverKey := issue("renewed", cluster.Subject{CommonName: "first"})
 	const suite = tls.TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384
-	c := newCluster(t, cluster.Options{ClientTLS: certs, Args: []string{
+	c := testcluster.New(t, cluster.Options{ClientTLS: certs, Args: []string{
 		"--cert-file=" + serverCert, "--key-file=" + serverKey, "--client-crl-file=" + crl,
 		"--client-cert-allowed-hostname=good.example", "--tls-max-version=TLS1.2", "--tls-min-version=TLS1.2",
 		"--cipher-suites=" + tls.CipherSuiteName(suite),
@@ -48,20 +46,14 @@ func TestClientTLSFlags(t *testing.T) {
 		"--client-cert-file=" + good, "--client-key-file=" + strings.TrimSuffix(good, ".crt") + ".key",
 	}})
 	m := c.Members[0]
-	if err := errors.Join(m.Start(), m.WaitReady(within(t, patience))); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, errors.Join(m.Start(), m.WaitReady(testcluster.Context(t))))
 	with := func(name string, change func(*tls.Config)) *tls.Config {
 		t.Helper()
 		conf, err := certs.AnonymousConfig()
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		if name != "" {
 			pair, err := tls.LoadX509KeyPair(filepath.Join(dir, name+".crt"), filepath.Join(dir, name+".key"))
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			conf.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &pair, nil }
 		}
 		if change != nil {
@@ -86,9 +78,7 @@ func TestClientTLSFlags(t *testing.T) {
 	} {
 		if tc.served {
 			conf := with(tc.cert, tc.change)
-			if err := errors.Join(tryGet(within(t, patience), m.ClientURL, conf), knock(t, m.Address, conf)); err != nil {
-				t.Errorf("%s: %v", tc.name, err)
-			}
+			assert.NoError(t, errors.Join(tryGet(testcluster.Context(t), m.ClientURL, conf), knock(t, m.Address, conf)), "%s", tc.name)
 			continue
 		}
 		refusesTLS(t, tc.name, m.Address, with(tc.cert, tc.change))
@@ -97,9 +87,7 @@ func TestClientTLSFlags(t *testing.T) {
 	handshake := func() (serial string) {
 		t.Helper()
 		conn, err := tls.Dial("tcp", m.Address, with("good", nil))
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		defer conn.Close()
 		state := conn.ConnectionState()
 		if state.Version != tls.VersionTLS12 || state.CipherSuite != suite {
@@ -112,9 +100,7 @@ func TestClientTLSFlags(t *testing.T) {
 	if after := handshake(); before == after {
 		t.Errorf("a renewed certificate is not shown: still serial %s", after)
 	}
-	if err := certs.Revoke(crl, revoked, good); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, certs.Revoke(crl, revoked, good))
 	refusesTLS(t, "revoked meanwhile", m.Address, with("good", nil))
 	if log := m.Log(); !strings.Contains(log, "rejected connection on client endpoint") {
 		t.Error("the log says nothing about refused connections")
@@ -126,36 +112,22 @@ func TestClientTLSFlags(t *testing.T) {
 func TestPeerTLSFlags(t *testing.T) {
 	dir := t.TempDir()
 	certs, err := cluster.NewCerts(dir)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	foreign, err := cluster.NewCerts(t.TempDir())
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	revoked, revokedKey, err := certs.Issue(dir, "revoked", cluster.Subject{CommonName: "server"})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	stranger, strangerKey, err := certs.Issue(dir, "stranger", cluster.Subject{CommonName: "stranger"})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	crl := filepath.Join(dir, "peers.crl")
-	if err := certs.Revoke(crl, revoked); err != nil {
-		t.Fatal(err)
-	}
-	c := newCluster(t, cluster.Options{Members: 3, PeerTLS: certs, Args: []string{"--peer-cert-allowed-cn=server", "--peer-crl-file=" + crl}})
+	require.NoError(t, certs.Revoke(crl, revoked))
+	c := testcluster.New(t, cluster.Options{Members: 3, PeerTLS: certs, Args: []string{"--peer-cert-allowed-cn=server", "--peer-crl-file=" + crl}})
 	inside, outside := c.Members[:2], c.Members[2]
 	for _, m := range inside {
-		if err := m.Start(); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, m.Start())
 	}
 	for _, m := range inside {
-		if err := m.WaitReady(within(t, patience)); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, m.WaitReady(testcluster.Context(t)))
 	}
 	const line = "rejected connection on peer endpoint"
 	// Each case has words of its own, so that a late line of the case before is not taken for one
@@ -179,27 +151,19 @@ func TestPeerTLSFlags(t *testing.T) {
 			t.Fatalf("%s: refused before it came", tc.name)
 		}
 		outside.SetArgs("--peer-cert-file="+tc.cert, "--peer-key-file="+tc.key, "--peer-trusted-ca-file="+tc.ca)
-		if err := outside.Start(); err != nil {
-			t.Fatal(err)
-		}
-		reach(t, patience, "a refusal of "+tc.name+" that says "+tc.why, func() (bool, error) { return refused(tc.why), nil })
-		if err := outside.Kill(); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, outside.Start())
+		reach(t, "a refusal of "+tc.name+" that says "+tc.why, func() (bool, error) { return refused(tc.why), nil })
+		require.NoError(t, outside.Kill())
 	}
 	outside.SetArgs()
-	if err := outside.Start(); err != nil {
-		t.Fatal(err)
-	}
-	if err := outside.WaitReady(within(t, patience)); err != nil {
-		t.Fatalf("a member with a good certificate: %v", err)
-	}
+	require.NoError(t, outside.Start())
+	require.NoError(t, outside.WaitReady(testcluster.Context(t)), "a member with a good certificate")
 }
 
 // TestAutoTLS: members that make their own certificates find each other, and keep them over a
 // restart.
 func TestAutoTLS(t *testing.T) {
-	c := newCluster(t, cluster.Options{Members: 3})
+	c := testcluster.New(t, cluster.Options{Members: 3})
 	for _, m := range c.Members {
 		m.ClientURL = strings.Replace(m.ClientURL, "http:", "https:", 1)
 		plain := m.PeerURL
@@ -207,18 +171,14 @@ func TestAutoTLS(t *testing.T) {
 		m.SetArgs("--auto-tls", "--peer-auto-tls", "--listen-peer-urls="+strings.Replace(plain, "http:", "https:", 1))
 	}
 	for _, m := range c.Members {
-		if err := m.Start(); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, m.Start())
 	}
 	for _, m := range c.Members {
-		if err := m.WaitReady(within(t, patience)); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, m.WaitReady(testcluster.Context(t)))
 	}
 	serial := func(m *cluster.Member) (string, error) {
 		dialer := tls.Dialer{Config: &tls.Config{InsecureSkipVerify: true}}
-		conn, err := dialer.DialContext(within(t, patience), "tcp", m.Address)
+		conn, err := dialer.DialContext(testcluster.Context(t), "tcp", m.Address)
 		if err != nil {
 			return "", err
 		}
@@ -227,21 +187,13 @@ func TestAutoTLS(t *testing.T) {
 	}
 	m := c.Members[0]
 	before, err := serial(m)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := tryGet(within(t, patience), m.ClientURL, &tls.Config{InsecureSkipVerify: true}); err != nil {
-		t.Fatal(err)
-	}
-	if err := tryGet(within(t, 3*time.Second), "http://"+m.Address, nil); err == nil {
+	require.NoError(t, err)
+	require.NoError(t, tryGet(testcluster.Context(t), m.ClientURL, &tls.Config{InsecureSkipVerify: true}))
+	if err := tryGet(testcluster.Within(t, 3*time.Second), "http://"+m.Address, nil); err == nil {
 		t.Error("plain text is served")
 	}
-	if err := errors.Join(m.Kill(), m.Start()); err != nil {
-		t.Fatal(err)
-	}
-	if err := m.WaitReady(within(t, patience)); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, errors.Join(m.Kill(), m.Start()))
+	require.NoError(t, m.WaitReady(testcluster.Context(t)))
 	after, err := serial(m)
 	if err != nil || after != before {
 		t.Errorf("the certificate is another one after a restart: serial %s, then %s (%v)", before, after, err)

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/kvd-io/kvd/tests/cluster"
+	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
 // TestPeerAllowedHostname: with --peer-cert-allowed-hostname the others take a member only if its
@@ -19,7 +20,7 @@ func TestPeerAllowedHostname(t *testing.T) {
 	must(t, "certificate", err)
 	strange, strangeKey, err := certs.Issue(dir, "strange", cluster.Subject{CommonName: "member", Hosts: []string{"localhost", "third.example"}})
 	must(t, "certificate", err)
-	c := newCluster(t, cluster.Options{Members: 3, PeerTLS: certs, Args: []string{
+	c := testcluster.New(t, cluster.Options{Members: 3, PeerTLS: certs, Args: []string{
 		"--peer-cert-file=" + cert, "--peer-key-file=" + key, "--peer-cert-allowed-hostname=first.example,second.example",
 	}})
 	inside, outside := c.Members[:2], c.Members[2]
@@ -27,11 +28,11 @@ func TestPeerAllowedHostname(t *testing.T) {
 		must(t, "start", m.Start())
 	}
 	for _, m := range inside {
-		must(t, "start", m.WaitReady(within(t, patience)))
+		must(t, "start", m.WaitReady(testcluster.Context(t)))
 	}
 	outside.SetArgs("--peer-cert-file="+strange, "--peer-key-file="+strangeKey)
 	must(t, "start", outside.Start())
-	reach(t, patience, "a refusal", func() (bool, error) {
+	reach(t, "a refusal", func() (bool, error) {
 		return strings.Contains(inside[0].Log()+inside[1].Log(), "rejected connection on peer endpoint"), nil
 	})
 	if strings.Contains(outside.Log(), "ready to serve client requests") {
@@ -40,7 +41,7 @@ func TestPeerAllowedHostname(t *testing.T) {
 	must(t, "kill", outside.Kill())
 	outside.SetArgs()
 	must(t, "start", outside.Start())
-	must(t, "a member with a certificate for an allowed name", outside.WaitReady(within(t, patience)))
+	must(t, "a member with a certificate for an allowed name", outside.WaitReady(testcluster.Context(t)))
 }
 
 // TestClientAllowedCommonName: clients are told apart by the common names of their certificates
@@ -49,7 +50,7 @@ func TestClientAllowedCommonName(t *testing.T) {
 	dir := t.TempDir()
 	certs, err := cluster.NewCerts(dir)
 	must(t, "authority", err)
-	c := newCluster(t, cluster.Options{})
+	c := testcluster.New(t, cluster.Options{})
 	m := c.Members[0]
 	m.ClientURL = strings.Replace(m.ClientURL, "http:", "https:", 1)
 	config := filepath.Join(dir, "config.yaml")
@@ -71,7 +72,7 @@ client-transport-security:
 	must(t, "configuration", os.WriteFile(config, []byte(text), 0o600))
 	m.SetArgs("--config-file=" + config)
 	must(t, "start", m.Start())
-	must(t, "start", m.WaitReady(within(t, patience)))
+	must(t, "start", m.WaitReady(testcluster.Context(t)))
 	for name, served := range map[string]bool{"alice": true, "bob": false} {
 		own := *certs
 		own.ClientCert, own.ClientKey, err = certs.Client(dir, name)
@@ -80,7 +81,7 @@ client-transport-security:
 		must(t, "certificate", err)
 		if !served {
 			refusesTLS(t, name, m.Address, conf)
-		} else if err := tryGet(within(t, patience), m.ClientURL, conf); err != nil {
+		} else if err := tryGet(testcluster.Context(t), m.ClientURL, conf); err != nil {
 			t.Errorf("%s: %v", name, err)
 		}
 	}

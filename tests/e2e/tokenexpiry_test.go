@@ -8,7 +8,9 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/kvd-io/kvd/internal/pause"
 	"github.com/kvd-io/kvd/tests/cluster"
+	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
 // TestExpiredTokens: a token is good for its time on every member, then it is etcd's "invalid auth
@@ -22,20 +24,20 @@ func TestExpiredTokens(t *testing.T) {
 		"JWT": {Args: []string{"--bcrypt-cost=4", "--auth-token=jwt,sign-method=EdDSA,ttl=2s,priv-key=" + private}},
 	} {
 		t.Run(kind, func(t *testing.T) {
-			c := startCluster(t, o)
-			addUsers(t, client(t, c), &clientv3.UserAddOptions{})
-			ctx := within(t, patience)
-			alice := as(t, c, "alice", "alicepw", c.Members[0])
+			c := testcluster.Start(t, o)
+			addUsers(t, c, "alicepw")
+			ctx := testcluster.Context(t)
+			alice := testcluster.As(t, c, "alice", "alicepw", c.Members[0])
 			_, err := alice.Put(ctx, "a/x", "0")
 			must(t, "put", err)
 			watched := alice.Watch(ctx, "a/", clientv3.WithPrefix(), clientv3.WithCreatedNotify())
 			<-watched
 			through := c.Members[len(c.Members)-1]
-			resp, err := client(t, c, through).Authenticate(ctx, "alice", "alicepw")
+			resp, err := testcluster.Client(t, c, through).Authenticate(ctx, "alice", "alicepw")
 			must(t, "authenticate", err)
 			must(t, "a new token", withToken(ctx, t, through, resp.Token))
 			// Twice the time, because etcd looks for ended simple tokens once a second.
-			await(t, 4*time.Second)
+			pause.For(t.Context(), 4*time.Second)
 			for _, m := range c.Members {
 				refused(t, "ended token through "+m.Name, withToken(ctx, t, m, resp.Token), rpctypes.ErrInvalidAuthToken)
 			}

@@ -7,10 +7,12 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/stretchr/testify/require"
 	collector "go.opentelemetry.io/proto/otlp/collector/trace/v1"
 	"google.golang.org/grpc"
 
 	"github.com/kvd-io/kvd/tests/cluster"
+	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
 // spans is a collector that keeps the names of spans by trace.
@@ -64,25 +66,22 @@ trace:
 func TestTracing(t *testing.T) {
 	onlyKvd(t)
 	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	got := &spans{traces: make(map[string]map[string]bool), names: make(map[string]bool)}
 	srv := grpc.NewServer()
 	collector.RegisterTraceServiceServer(srv, got)
 	go func() { _ = srv.Serve(l) }()
 	defer srv.Stop()
-	c := startCluster(t, cluster.Options{Members: 3, Env: []string{"OTEL_BSP_SCHEDULE_DELAY=50"}, Args: []string{
+	c := testcluster.Start(t, cluster.Options{Members: 3, Env: []string{"OTEL_BSP_SCHEDULE_DELAY=50"}, Args: []string{
 		"--enable-distributed-tracing", "--distributed-tracing-address=" + l.Addr().String(), "--distributed-tracing-sampling-rate=1000000",
 		"--distributed-tracing-instance-id=one",
 	}})
 	for _, m := range c.Members {
-		if _, err := client(t, c, m).Put(within(t, patience), "secret-key", "secret-value"); err != nil {
-			t.Fatal(err)
-		}
+		_, err := testcluster.Client(t, c, m).Put(testcluster.Context(t), "secret-key", "secret-value")
+		require.NoError(t, err)
 	}
 	for _, way := range []string{"router.local", "router.forward"} {
-		eventually(t, patience, func(context.Context) error {
+		testcluster.Eventually(t, func(context.Context) error {
 			return got.complete("etcdserverpb.KV/Put", way, "shard.latch", "shard.evaluate", "shard.propose", "shard.apply")
 		})
 	}

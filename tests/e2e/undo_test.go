@@ -8,20 +8,20 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/stretchr/testify/require"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/tests/cluster"
+	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
 // TestUndo: a prefix over several shards is deleted and undone, in parts and in one revision, while
 // a shard is split and somebody else writes.
 func TestUndo(t *testing.T) {
-	onlyKvd(t)
-	c := startCluster(t, cluster.Options{Members: 3, Args: unhurried()})
-	e := &env{cluster: c, cli: client(t, c), sharded: true}
+	e := startKvd(t, cluster.Options{Members: 3, Args: noFsync()})
 	admin := kvdpb.NewShardAdminClient(e.cli.ActiveConnection())
-	eventually(t, patience, func(ctx context.Context) error {
+	testcluster.Eventually(t, func(ctx context.Context) error {
 		resp, err := admin.Status(ctx, &kvdpb.StatusRequest{})
 		if err == nil && resp.HistoryFrom == nil {
 			err = errors.New("what is compacted now is gone: the cluster's level has yet to rise")
@@ -34,7 +34,7 @@ func TestUndo(t *testing.T) {
 		for i := range 100 {
 			puts = append(puts, clientv3.OpPut(fmt.Sprintf("app/%04d", from+i), fmt.Sprint("value ", from+i)))
 		}
-		e.commit(t, e.cli.Txn(within(t, patience)).Then(puts...))
+		e.commit(t, e.cli.Txn(testcluster.Context(t)).Then(puts...))
 	}
 	e.split(t, "app/1500", "app/3000")
 	state := func() string { return values(e.get(t, "app/", clientv3.WithPrefix()).Kvs) }
@@ -42,11 +42,10 @@ func TestUndo(t *testing.T) {
 	e.del(t, "app/", clientv3.WithPrefix())
 	mistake := e.put(t, "app/new", "by mistake")
 	// What was compacted can be undone as well.
-	if _, err := e.cli.Compact(within(t, patience), mistake); err != nil {
-		t.Fatalf("compact: %v", err)
-	}
+	_, err := e.cli.Compact(testcluster.Context(t), mistake)
+	require.NoError(t, err, "compact")
 
-	ctx, stop := context.WithCancel(within(t, patience))
+	ctx, stop := context.WithCancel(testcluster.Context(t))
 	var others sync.WaitGroup
 	defer others.Wait()
 	defer stop()
@@ -68,9 +67,7 @@ func TestUndo(t *testing.T) {
 	undo := func(args ...string) string {
 		t.Helper()
 		out, err := e.kvctl(t, append([]string{"undo"}, args...)...)
-		if err != nil {
-			t.Fatalf("undo %v: %v\n%s", args, err, out)
-		}
+		require.NoError(t, err, "undo %v:\n%s", args, out)
 		return out
 	}
 	out := undo("app/", "--to-rev", fmt.Sprint(to), "--yes")
@@ -114,28 +111,9 @@ func TestUndo(t *testing.T) {
 
 // testUndoPermissions: an undo needs the permission to read and write all of its prefix.
 func testUndoPermissions(t *testing.T, e *env, to string) {
-	ctx := within(t, patience)
-	steps := []func() error{
-		func() error { _, err := e.cli.RoleAdd(ctx, "app1"); return err },
-		func() error {
-			_, err := e.cli.RoleGrantPermission(ctx, "app1", "app/1", "app/2", clientv3.PermissionType(clientv3.PermReadWrite))
-			return err
-		},
-		func() error {
-			_, err := e.cli.RoleGrantPermission(ctx, "app1", "app/2", "app/3", clientv3.PermissionType(clientv3.PermRead))
-			return err
-		},
-		func() error { _, err := e.cli.UserAdd(ctx, "root", "r"); return err },
-		func() error { _, err := e.cli.UserAdd(ctx, "alice", "a"); return err },
-		func() error { _, err := e.cli.UserGrantRole(ctx, "root", "root"); return err },
-		func() error { _, err := e.cli.UserGrantRole(ctx, "alice", "app1"); return err },
-		func() error { _, err := e.cli.AuthEnable(ctx); return err },
-	}
-	for i, step := range steps {
-		if err := step(); err != nil {
-			t.Fatalf("step %d of turning auth on: %v", i, err)
-		}
-	}
+	testcluster.EnableAuth(t, e.cli, "r", testcluster.User{
+		Name: "alice", Password: "a", Role: "app1", ReadWrite: [2]string{"app/1", "app/2"}, Read: [2]string{"app/2", "app/3"},
+	})
 	for _, test := range []struct {
 		user, prefix string
 		may          bool

@@ -11,9 +11,12 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
 func prefixEnd(p string) []byte { return []byte(clientv3.GetPrefixRangeEnd(p)) }
@@ -22,7 +25,7 @@ func prefixEnd(p string) []byte { return []byte(clientv3.GetPrefixRangeEnd(p)) }
 // theirs, in order.
 func testWatchOrderAndKinds(t *testing.T, e *env, p string) {
 	e.split(t, p+"b", p+"c")
-	ctx := within(t, patience)
+	ctx := testcluster.Context(t)
 	watches := map[string]clientv3.WatchChan{
 		"key":    e.cli.Watch(ctx, p+"b", clientv3.WithCreatedNotify()),
 		"range":  e.cli.Watch(ctx, p+"a", clientv3.WithRange(p+"c"), clientv3.WithCreatedNotify()),
@@ -60,14 +63,16 @@ func testWatchPrevKVAndFilters(t *testing.T, e *env, p string) {
 	r3 := e.put(t, p+"b", "3")
 	r4 := e.del(t, p+"a").Header.Revision
 	r5 := e.put(t, p+"a", "5")
-	ctx := within(t, patience)
+	ctx := testcluster.Context(t)
 	for _, c := range []struct {
 		name string
 		opts []clientv3.OpOption
 		want string
 	}{
 		{"plain", nil, fmt.Sprintf("put a=1@%d, put a=2@%d, put b=3@%d, delete a@%d, put a=5@%d", start, r2, r3, r4, r5)},
-		{"prev_kv", []clientv3.OpOption{clientv3.WithPrevKV()}, fmt.Sprintf("put a=1@%d, put a=2@%d (was 1@%d), put b=3@%d, delete a@%d (was 2@%d), put a=5@%d", start, r2, start, r3, r4, r2, r5)},
+		{"prev_kv", []clientv3.OpOption{clientv3.WithPrevKV()},
+			fmt.Sprintf("put a=1@%d, put a=2@%d (was 1@%d), put b=3@%d, delete a@%d (was 2@%d), put a=5@%d",
+				start, r2, start, r3, r4, r2, r5)},
 		{"no puts", []clientv3.OpOption{clientv3.WithFilterPut()}, fmt.Sprintf("delete a@%d", r4)},
 		{"no deletes", []clientv3.OpOption{clientv3.WithFilterDelete()}, fmt.Sprintf("put a=1@%d, put a=2@%d, put b=3@%d, put a=5@%d", start, r2, r3, r5)},
 	} {
@@ -104,7 +109,7 @@ func testWatchFromThePast(t *testing.T, e *env, p string) {
 		}
 		put(i)
 	}
-	ctx := within(t, patience)
+	ctx := testcluster.Context(t)
 	starts := []int{0, 1, before / 2, before - 1}
 	var chans []clientv3.WatchChan
 	for n, s := range starts {
@@ -133,7 +138,7 @@ func testWatchLateRevision(t *testing.T, e *env, p string) {
 	}
 	for i, cli := range e.pinned {
 		now := e.revision(t)
-		ch := cli.Watch(within(t, patience), p+"a", clientv3.WithRev(first), clientv3.WithCreatedNotify())
+		ch := cli.Watch(testcluster.Context(t), p+"a", clientv3.WithRev(first), clientv3.WithCreatedNotify())
 		told := (<-ch).Header.Revision
 		if told < now {
 			t.Errorf("member %d: created at %d, and the store was at %d", i, told, now)
@@ -155,7 +160,7 @@ func testWatchLateRevision(t *testing.T, e *env, p string) {
 // testWatchFromCompacted: a watch can begin at the compaction revision, and is not shown what was
 // valid before it, though another watch was shown that when it happened.
 func testWatchFromCompacted(t *testing.T, e *env, p string) {
-	ctx := within(t, patience)
+	ctx := testcluster.Context(t)
 	for i := range 12 {
 		cli := e.pinned[i%3]
 		key := fmt.Sprintf("%s%02d", p, i)
@@ -170,9 +175,8 @@ func testWatchFromCompacted(t *testing.T, e *env, p string) {
 		if got, want := collect(t, live, 2), fmt.Sprintf("put %[1]s=1@%[2]d, put %[1]s=2@%[3]d (was 1@%[2]d)", name, first, last); got != want {
 			t.Errorf("live:\n got %s\nwant %s", got, want)
 		}
-		if _, err := cli.Compact(ctx, last); err != nil {
-			t.Fatal(err)
-		}
+		_, err := cli.Compact(ctx, last)
+		require.NoError(t, err)
 		ch := cli.Watch(ctx, key, clientv3.WithPrevKV(), clientv3.WithRev(last))
 		if got, want := collect(t, ch, 1), fmt.Sprintf("put %s=2@%d", name, last); got != want {
 			t.Errorf("from the compaction revision:\n got %s\nwant %s", got, want)
@@ -184,7 +188,7 @@ func testWatchFromCompacted(t *testing.T, e *env, p string) {
 func testWatchFutureRevision(t *testing.T, e *env, p string) {
 	e.split(t, p+"b")
 	now := e.revision(t)
-	ctx := within(t, patience)
+	ctx := testcluster.Context(t)
 	ch := e.cli.Watch(ctx, p, clientv3.WithPrefix(), clientv3.WithRev(now+4), clientv3.WithCreatedNotify())
 	if resp := <-ch; !resp.Created {
 		t.Fatalf("first response %v", resp)
@@ -209,7 +213,7 @@ func testWatchAtomic(t *testing.T, e *env, p string) {
 		for k := range 5 {
 			ops = append(ops, clientv3.OpPut(fmt.Sprintf("%s%d", p, k), fmt.Sprint(i)))
 		}
-		e.commit(t, e.cli.Txn(within(t, patience)).Then(ops...))
+		e.commit(t, e.cli.Txn(testcluster.Context(t)).Then(ops...))
 	}
 	past := openRaw(t, e.cli)
 	past.created(&pb.WatchCreateRequest{Key: []byte(p), RangeEnd: prefixEnd(p), StartRevision: start})
@@ -243,8 +247,8 @@ func testWatchFragments(t *testing.T, e *env, p string) {
 	for i := range 14 {
 		ops = append(ops, clientv3.OpPut(fmt.Sprintf("%s%02d", p, i), value))
 	}
-	e.commit(t, e.cli.Txn(within(t, patience)).Then(ops...))
-	rev := e.commit(t, e.cli.Txn(within(t, patience)).Then(ops...)).Header.Revision
+	e.commit(t, e.cli.Txn(testcluster.Context(t)).Then(ops...))
+	rev := e.commit(t, e.cli.Txn(testcluster.Context(t)).Then(ops...)).Header.Revision
 	for _, fragment := range []bool{true, false} {
 		w := openRaw(t, e.cli)
 		w.created(&pb.WatchCreateRequest{Key: []byte(p), RangeEnd: prefixEnd(p), StartRevision: rev, PrevKv: true, Fragment: fragment})
@@ -271,7 +275,7 @@ func testWatchFragments(t *testing.T, e *env, p string) {
 		}
 	}
 	// The stock client puts fragments together.
-	ch := e.cli.Watch(within(t, patience), p, clientv3.WithPrefix(), clientv3.WithRev(rev), clientv3.WithPrevKV(), clientv3.WithFragment())
+	ch := e.cli.Watch(testcluster.Context(t), p, clientv3.WithPrefix(), clientv3.WithRev(rev), clientv3.WithPrevKV(), clientv3.WithFragment())
 	if resp := <-ch; len(resp.Events) != 14 {
 		t.Errorf("the stock client got %d events, %v", len(resp.Events), resp.Err())
 	}
@@ -300,7 +304,7 @@ func testWatchProgress(t *testing.T, e *env, p string) {
 	// On request, again and again, while puts go on: never ahead of what was delivered.
 	r := openRaw(t, e.pinned[2])
 	r.created(&pb.WatchCreateRequest{Key: []byte(p), RangeEnd: prefixEnd(p)})
-	ctx := within(t, patience)
+	ctx := testcluster.Context(t)
 	const puts = 60
 	revs := make(chan int64, puts)
 	putErr := make(chan error, 1)
@@ -353,12 +357,10 @@ func testWatchProgress(t *testing.T, e *env, p string) {
 			}
 		}
 	}
-	if err := <-putErr; err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, <-putErr)
 	// An idle watch: the request resolves to the current revision.
 	last = e.put(t, "elsewhere", "2")
-	eventually(t, patience, func(context.Context) error {
+	testcluster.Eventually(t, func(context.Context) error {
 		r.progress()
 		if resp := r.next(); resp.Header.Revision < last {
 			return fmt.Errorf("progress is at %d, the revision is %d", resp.Header.Revision, last)
@@ -396,9 +398,9 @@ func testWatchCancel(t *testing.T, e *env, p string) {
 		t.Errorf("an id in use: %v", resp)
 	}
 	// The stock client: cancelling one watch leaves the others.
-	ctx, cancel := context.WithCancel(within(t, patience))
+	ctx, cancel := context.WithCancel(testcluster.Context(t))
 	a := e.cli.Watch(ctx, p+"a", clientv3.WithCreatedNotify())
-	b := e.cli.Watch(within(t, patience), p+"a", clientv3.WithCreatedNotify())
+	b := e.cli.Watch(testcluster.Context(t), p+"a", clientv3.WithCreatedNotify())
 	<-a
 	<-b
 	cancel()
@@ -453,9 +455,7 @@ func testWatchManyPerStream(t *testing.T, e *env, p string) {
 		}
 	}
 	wg.Wait()
-	if err := errors.Join(errs...); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, errors.Join(errs...))
 	if len(got) != watches {
 		t.Errorf("%d of %d watches saw their event", len(got), watches)
 	}
@@ -490,7 +490,7 @@ func testWatchRefusals(t *testing.T, e *env, p string) {
 // order while many clients write and shards are split.
 func testWatchThroughAllMembers(t *testing.T, e *env, p string) {
 	e.split(t, p+"20")
-	ctx := within(t, patience)
+	ctx := testcluster.Context(t)
 	start := e.revision(t) + 1
 	var chans []clientv3.WatchChan
 	for _, cli := range e.pinned {
@@ -519,9 +519,7 @@ func testWatchThroughAllMembers(t *testing.T, e *env, p string) {
 	}
 	e.split(t, p+"40", p+"10", p+"30")
 	wg.Wait()
-	if err := errors.Join(errs...); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, errors.Join(errs...))
 	if len(acked) != writers*each {
 		t.Fatalf("%d revisions for %d puts", len(acked), writers*each)
 	}
@@ -573,7 +571,7 @@ func testWatchSlowReader(t *testing.T, e *env, p string) {
 // every informer relies on.
 func testListThenWatch(t *testing.T, e *env, p string) {
 	e.split(t, p+"3", p+"6")
-	ctx := within(t, patience)
+	ctx := testcluster.Context(t)
 	stop := make(chan struct{})
 	var wg sync.WaitGroup
 	errs := make([]error, 4)
@@ -603,9 +601,7 @@ func testListThenWatch(t *testing.T, e *env, p string) {
 			opts = append(opts, clientv3.WithSerializable())
 		}
 		list, err := e.pinned[i%3].Get(ctx, p, opts...)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		inf := informer{state: map[string]int64{}}
 		for _, kv := range list.Kvs {
 			inf.state[string(kv.Key)] = kv.Version
@@ -615,9 +611,7 @@ func testListThenWatch(t *testing.T, e *env, p string) {
 	}
 	close(stop)
 	wg.Wait()
-	if err := errors.Join(errs...); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, errors.Join(errs...))
 	final := e.put(t, p+"9", "final")
 	for i, inf := range informers {
 		for at := int64(0); at < final; {

@@ -1,6 +1,7 @@
 package firstday
 
 import (
+	"context"
 	"errors"
 	"net/http"
 	"os"
@@ -12,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvd-io/kvd/tests/cluster"
+	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
 // TestDemo does what kvd demo and the README's first screen say next, word by word.
@@ -32,7 +34,7 @@ func TestDemo(t *testing.T) {
 	}()
 
 	var text string
-	eventually(t, func() error {
+	testcluster.Eventually(t, func(context.Context) error {
 		select {
 		case <-demo.Exited():
 			t.Fatalf("the demo ended: %s", text)
@@ -79,7 +81,7 @@ func TestDemo(t *testing.T) {
 	select {
 	case <-demo.Exited():
 		require.NoError(t, demo.Err())
-	case <-within(t).Done():
+	case <-testcluster.Context(t).Done():
 		t.Fatal("the demo does not end")
 	}
 	require.NoDirExists(t, data[1])

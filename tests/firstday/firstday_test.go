@@ -1,9 +1,9 @@
 package firstday
 
 import (
+	"context"
 	"crypto/tls"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -14,6 +14,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvd-io/kvd/tests/cluster"
+	"github.com/kvd-io/kvd/tests/internal/probe"
+	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
 // TestFirstDay runs three members with certificates through what an operator does first.
@@ -24,8 +26,8 @@ func TestFirstDay(t *testing.T) {
 	programs, pki := install(t), t.TempDir()
 	certs, err := cluster.NewCerts(pki)
 	require.NoError(t, err)
-	c := startCluster(t, cluster.Options{Binary: filepath.Join(programs, "kvd"), Members: 3, ClientTLS: certs, PeerTLS: certs})
-	require.NoError(t, c.StartAll(within(t)))
+	c := testcluster.New(t, cluster.Options{Binary: filepath.Join(programs, "kvd"), Members: 3, ClientTLS: certs, PeerTLS: certs})
+	require.NoError(t, c.StartAll(testcluster.Context(t)))
 	sh := newShell(t, programs, "ETCDCTL_ENDPOINTS="+strings.Join(c.Endpoints(), ","),
 		"ETCDCTL_CACERT="+certs.CA, "ETCDCTL_CERT="+certs.ClientCert, "ETCDCTL_KEY="+certs.ClientKey)
 	began := time.Now()
@@ -54,13 +56,13 @@ kvctl del hello`)
 	require.NoError(t, os.RemoveAll(lost.DataDir))
 	sh.run(t, "kvctl put hello again")
 	sh.run(t, "kvctl member remove "+lost.Name)
-	eventually(t, func() error { // members count as healthy once they have been connected for 5 s
+	testcluster.Eventually(t, func(context.Context) error { // members count as healthy once they have been connected for 5 s
 		_, err := sh.try(t, "kvctl member add "+lost.Name+" --peer-urls="+lost.PeerURL)
 		return err
 	})
 	lost.SetArgs("--initial-cluster-state=existing")
 	require.NoError(t, lost.Start())
-	require.NoError(t, lost.WaitReady(within(t)))
+	require.NoError(t, lost.WaitReady(testcluster.Context(t)))
 	awaitWhole(t, sh)
 	done("lost and replaced a member")
 
@@ -82,11 +84,11 @@ kvctl del hello`)
 kvctl endpoint health --cluster
 kvctl snapshot save before-upgrade.db`)
 	for _, m := range c.Members {
-		require.NoError(t, m.Stop(within(t)))
+		require.NoError(t, m.Stop(testcluster.Context(t)))
 		sh.run(t, "kvctl put hello 'without "+m.Name+"'")
 		m.SetBinary(next)
 		require.NoError(t, m.Start())
-		require.NoError(t, m.WaitReady(within(t)))
+		require.NoError(t, m.WaitReady(testcluster.Context(t)))
 		runs, err := os.Readlink(fmt.Sprintf("/proc/%d/exe", m.Pid()))
 		require.NoError(t, err)
 		require.Equal(t, next, runs)
@@ -97,44 +99,25 @@ kvctl snapshot save before-upgrade.db`)
 	done("upgraded")
 }
 
-// startCluster lays out a cluster that ends with the test.
-func startCluster(t *testing.T, o cluster.Options) *cluster.Cluster {
-	t.Helper()
-	c, err := cluster.New(o)
-	require.NoError(t, err)
-	t.Cleanup(func() {
-		if t.Failed() {
-			for _, m := range c.Members {
-				t.Logf("end of the log of %s:\n%s", m.Name, m.LogTail(8<<10))
-			}
-		}
-		require.NoError(t, c.Close())
-	})
-	return c
-}
-
 // restore makes a second cluster out of a snapshot, and finds in it what the first has lost.
 func restore(t *testing.T, programs, snapshot string) {
 	t.Helper()
-	c := startCluster(t, cluster.Options{Binary: filepath.Join(programs, "kvd"), Members: 3, Token: "restored"})
-	var initial []string
-	for _, m := range c.Members {
-		initial = append(initial, m.Name+"="+m.PeerURL)
-	}
-	sh := newShell(t, programs, "ETCDCTL_ENDPOINTS="+strings.Join(c.Endpoints(), ","), "CLUSTER="+strings.Join(initial, ","))
+	c := testcluster.New(t, cluster.Options{Binary: filepath.Join(programs, "kvd"), Members: 3, Token: "restored"})
+	initial := testcluster.InitialCluster(c.Members...)
+	sh := newShell(t, programs, "ETCDCTL_ENDPOINTS="+strings.Join(c.Endpoints(), ","), "CLUSTER="+initial)
 	for _, m := range c.Members {
 		sh.run(t, fmt.Sprintf(`kvctl snapshot restore %s --name %s --data-dir %s --initial-cluster "$CLUSTER" \
   --initial-cluster-token restored --initial-advertise-peer-urls %s`, snapshot, m.Name, m.DataDir, m.PeerURL))
 	}
-	require.NoError(t, c.StartAll(within(t)))
+	require.NoError(t, c.StartAll(testcluster.Context(t)))
 	require.Equal(t, "hello\nworld\nzoo\nopen\n", sh.run(t, "kvctl get --prefix ''"))
-	require.NoError(t, c.StopAll(within(t)))
+	require.NoError(t, c.StopAll(testcluster.Context(t)))
 }
 
 // awaitWhole waits until each shard has three replicas again.
 func awaitWhole(t *testing.T, sh *shell) {
 	t.Helper()
-	eventually(t, func() error {
+	testcluster.Eventually(t, func(context.Context) error {
 		out, err := sh.try(t, "kvctl shard list -w json")
 		if err != nil {
 			return err
@@ -146,12 +129,7 @@ func awaitWhole(t *testing.T, sh *shell) {
 		if len(shards) != 2 {
 			return fmt.Errorf("there are %d shards", len(shards))
 		}
-		for _, s := range shards {
-			if !s.Whole(3) {
-				err = errors.Join(err, fmt.Errorf("%+v", s))
-			}
-		}
-		return err
+		return probe.Settled(shards, 3)
 	})
 }
 

@@ -12,6 +12,7 @@ import (
 
 	"github.com/kvd-io/kvd/internal/loopback"
 	"github.com/kvd-io/kvd/tests/cluster"
+	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
 // TestGuides runs the commands of the how-to guides. Pages that can share a cluster do.
@@ -47,8 +48,8 @@ func localCluster(t *testing.T, programs string) (sh *shell, replacements []stri
 
 // runningCluster starts a cluster, and returns a shell whose endpoints are its members.
 func runningCluster(t *testing.T, programs string, members int) (*cluster.Cluster, *shell) {
-	c := startCluster(t, cluster.Options{Binary: filepath.Join(programs, "kvd"), Members: members})
-	require.NoError(t, c.StartAll(within(t)))
+	c := testcluster.New(t, cluster.Options{Binary: filepath.Join(programs, "kvd"), Members: members})
+	require.NoError(t, c.StartAll(testcluster.Context(t)))
 	sh := newShell(t, programs, "ETCDCTL_ENDPOINTS="+strings.Join(c.Endpoints(), ","))
 	// The setting can be changed once the new cluster has raised its level.
 	sh.retry(t, "kvctl cluster settings set history-seconds 3600 && kvctl status")
@@ -158,7 +159,7 @@ func topologyGuides(t *testing.T, programs string) {
 	follow(t, "upgrades.md", sh, nil, func(t *testing.T, g *guide) {
 		g.retry("snapshot save")
 		g.run("safe-to-stop")
-		require.NoError(t, c.Members[0].Restart(within(t)))
+		require.NoError(t, c.Members[0].Restart(testcluster.Context(t)))
 		g.retry("raise-level off")
 		require.Contains(t, g.run("cluster versions"), "m3")
 		g.run("reset raise-level")

@@ -1,6 +1,7 @@
 package firstday
 
 import (
+	"context"
 	"errors"
 	"os"
 	"os/exec"
@@ -13,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvd-io/kvd/tests/cluster"
+	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
 // page holds the command blocks of a Markdown file.
@@ -106,7 +108,7 @@ func (g *guide) retry(text string) string {
 
 func (s *shell) retry(t *testing.T, commands string) (out string) {
 	t.Helper()
-	eventually(t, func() (err error) {
+	testcluster.Eventually(t, func(context.Context) (err error) {
 		out, err = s.try(t, commands)
 		return err
 	})
@@ -163,7 +165,7 @@ func (j *job) screen() string {
 // await waits until the job has printed text the given number of times.
 func (j *job) await(t *testing.T, text string, times int) {
 	t.Helper()
-	eventually(t, func() error {
+	testcluster.Eventually(t, func(context.Context) error {
 		if strings.Count(j.screen(), text) < times {
 			return errors.New("the command has not printed " + text)
 		}

@@ -1,59 +1,24 @@
 package firstday
 
 import (
-	"context"
 	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/kvd-io/kvd/tests/cluster"
+	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
-
-// patience bounds what must happen; only a failing test waits so long.
-const patience = time.Minute
-
-func within(t *testing.T) context.Context {
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
-	t.Cleanup(cancel)
-	return ctx
-}
-
-// eventually waits until fn has no complaint.
-func eventually(t *testing.T, fn func() error) {
-	t.Helper()
-	ctx := within(t)
-	tick := time.NewTicker(50 * time.Millisecond)
-	defer tick.Stop()
-	for {
-		err := fn()
-		if err == nil {
-			return
-		}
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			t.Fatal(err)
-		}
-	}
-}
 
 // install puts kvd and kvctl into a directory, as a package does.
 func install(t *testing.T) (dir string) {
 	t.Helper()
 	dir = t.TempDir()
-	for name, env := range map[string]string{"kvd": "KVD_TEST_BIN", "kvctl": "KVD_TEST_KVCTL"} {
-		path, err := cluster.Binary(dir, env, name)
-		require.NoError(t, err)
-		if installed := filepath.Join(dir, name); path != installed {
-			copyProgram(t, path, installed)
-		}
-	}
+	copyProgram(t, testcluster.Kvd.Path(t), filepath.Join(dir, "kvd"))
+	copyProgram(t, testcluster.Kvctl.Path(t), filepath.Join(dir, "kvctl"))
 	return dir
 }
 
@@ -83,7 +48,7 @@ func newShell(t *testing.T, programs string, exports ...string) *shell {
 
 // try types commands and answers what they print on standard output. The error has all the rest.
 func (s *shell) try(t *testing.T, commands string) (string, error) {
-	cmd := exec.CommandContext(within(t), "bash", "-eu", "-o", "pipefail", "-c", s.exports+commands)
+	cmd := exec.CommandContext(testcluster.Context(t), "bash", "-eu", "-o", "pipefail", "-c", s.exports+commands)
 	cmd.Dir = s.dir
 	for _, entry := range os.Environ() {
 		if !strings.HasPrefix(entry, "ETCD") && !strings.HasPrefix(entry, "KVD") {

@@ -103,7 +103,8 @@ func (c *checker) answered(op *Operation) {
 		want, events := c.log.At(rev-1).Apply(op.Request, rev)
 		slices.SortFunc(events, byKey)
 		if !sameEvents(events, c.log.Events(rev)) {
-			c.violate("revision %d has the events %s, and the write that it was given to makes %s: %s", rev, describeEvents(c.log.Events(rev)), describeEvents(events), op)
+			c.violate("revision %d has the events %s, and the write that it was given to makes %s: %s",
+				rev, describeEvents(c.log.Events(rev)), describeEvents(events), op)
 		}
 		c.same(op, want)
 	default:
@@ -174,7 +175,8 @@ func (c *checker) realTime() {
 			next++
 		}
 		if last.op != nil && p.place < last.place {
-			c.violate("what was asked later lies before what was answered earlier, at revision %d after revision %d:\n  %s\n  %s", p.revision(), last.revision(), last.op, p.op)
+			c.violate("what was asked later lies before what was answered earlier, at revision %d after revision %d:\n  %s\n  %s",
+				p.revision(), last.revision(), last.op, p.op)
 		}
 	}
 }

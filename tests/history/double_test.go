@@ -6,6 +6,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/stretchr/testify/require"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"google.golang.org/protobuf/proto"
@@ -100,9 +101,7 @@ func (d *double) watch(req WatchRequest) *Watch {
 func (d *double) log() *Log {
 	d.t.Helper()
 	l, err := NewLog([]*Watch{d.watch(WatchRequest{Key: "\x00", End: "\x00", Revision: 1})})
-	if err != nil {
-		d.t.Fatal(err)
-	}
+	require.NoError(d.t, err)
 	return l
 }
 
@@ -162,9 +161,7 @@ func (d *double) run(seed uint64, n int) {
 func mustPass(t *testing.T, operations []*Operation, log *Log) Report {
 	t.Helper()
 	report, err := Check(operations, nil, log)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return report
 }
 

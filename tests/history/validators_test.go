@@ -5,6 +5,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 )
@@ -31,9 +32,7 @@ func TestValidatorsPassGoodWatches(t *testing.T) {
 			{Key: "k2", End: "k5", Revision: 7, PrevKV: true, NoDelete: true},
 			{Key: "k3", NoPut: true, ProgressNotify: true},
 		} {
-			if err := CheckWatch(ev, d.watch(req)); err != nil {
-				t.Error(err)
-			}
+			assert.NoError(t, CheckWatch(ev, d.watch(req)))
 		}
 	}
 }
@@ -55,7 +54,8 @@ func TestValidatorsFindPlantedBugs(t *testing.T) {
 		plant          func(d *double, w *Watch)
 		also           []string // validators that must find it as well
 	}{
-		{"filter", "an event of a key outside of the range", WatchRequest{Key: "k1", End: "k4", Revision: 2}, func(_ *double, w *Watch) { w.Request.End = "k3" }, nil},
+		{"filter", "an event of a key outside of the range", WatchRequest{Key: "k1", End: "k4", Revision: 2},
+			func(_ *double, w *Watch) { w.Request.End = "k3" }, nil},
 		{"filter", "a deletion in spite of the filter", everything, func(_ *double, w *Watch) { w.Request.NoDelete = true }, nil},
 		{"ordered", "two responses change places", everything, func(_ *double, w *Watch) {
 			at := events(w)
@@ -95,10 +95,11 @@ func TestValidatorsFindPlantedBugs(t *testing.T) {
 		{"resumable", "ended without a reason", everything, func(_ *double, w *Watch) {
 			w.Responses = append(w.Responses, WatchResponse{Canceled: true, Error: "overloaded"})
 		}, nil},
-		{"bookmarkable", "a progress notification overtakes an event", WatchRequest{Key: "\x00", End: "\x00", Revision: 2, ProgressNotify: true}, func(_ *double, w *Watch) {
-			i := slices.IndexFunc(w.Responses, func(r WatchResponse) bool { return r.Progress })
-			w.Responses[i-1], w.Responses[i] = w.Responses[i], w.Responses[i-1]
-		}, nil},
+		{"bookmarkable", "a progress notification overtakes an event",
+			WatchRequest{Key: "\x00", End: "\x00", Revision: 2, ProgressNotify: true}, func(_ *double, w *Watch) {
+				i := slices.IndexFunc(w.Responses, func(r WatchResponse) bool { return r.Progress })
+				w.Responses[i-1], w.Responses[i] = w.Responses[i], w.Responses[i-1]
+			}, nil},
 		{"bookmarkable", "progress goes back", WatchRequest{Key: "\x00", End: "\x00", Revision: 2, ProgressNotify: true}, func(_ *double, w *Watch) {
 			w.Responses = append(w.Responses, WatchResponse{Revision: 5, Progress: true})
 		}, nil},
@@ -148,9 +149,7 @@ func TestCompactedWatchIsGood(t *testing.T) {
 	}
 	d.do(Request{Compact: &pb.CompactionRequest{Revision: 8}})
 	w := &Watch{Request: WatchRequest{Key: "a", Revision: 3}, Responses: []WatchResponse{{Time: d.now, Canceled: true, CompactRevision: 8, Error: "compacted"}}}
-	if err := CheckWatch(&Evidence{Log: d.log(), Operations: d.operations, Complete: true}, w); err != nil {
-		t.Error(err)
-	}
+	assert.NoError(t, CheckWatch(&Evidence{Log: d.log(), Operations: d.operations, Complete: true}, w))
 	w.Request.Revision = 8
 	if err := CheckWatch(&Evidence{Log: d.log(), Operations: d.operations, Complete: true}, w); err == nil {
 		t.Error("a watch from the compact revision on lacks nothing, and was ended")
@@ -171,9 +170,7 @@ func TestWatchAheadOfTheLog(t *testing.T) {
 		t.Error("the log has nothing of the last event, and nobody noticed")
 	}
 	cut := w.Until(ev.Log.Last())
-	if err := CheckWatch(ev, cut); err != nil {
-		t.Error(err)
-	}
+	assert.NoError(t, CheckWatch(ev, cut))
 	var events int
 	for _, r := range cut.Responses {
 		events += len(r.Events)

@@ -102,7 +102,10 @@ func write(ctx context.Context, t *testing.T, to storage.Interface, writer int, 
 		case <-ctx.Done():
 			return
 		}
-		object := &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: fmt.Sprintf("writer-%d-%02d", writer, random.IntN(20))}, Data: map[string]string{"value": strconv.Itoa(n)}}
+		object := &corev1.ConfigMap{
+			ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: fmt.Sprintf("writer-%d-%02d", writer, random.IntN(20))},
+			Data:       map[string]string{"value": strconv.Itoa(n)},
+		}
 		key, _ := keyOf(object)
 		attempt, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Minute)
 		out, kind := new(corev1.ConfigMap), watch.Modified
@@ -169,10 +172,12 @@ func newest(all []change) (version int64) {
 func lister(from storage.Interface, asked *atomic.Int64) *cache.ListWatch {
 	options := func(o metav1.ListOptions) storage.ListOptions {
 		predicate := storage.SelectionPredicate{
-			Label: labels.Everything(), Field: fields.Everything(), GetAttrs: attributes, Limit: o.Limit, Continue: o.Continue, AllowWatchBookmarks: o.AllowWatchBookmarks,
+			Label: labels.Everything(), Field: fields.Everything(), GetAttrs: attributes,
+			Limit: o.Limit, Continue: o.Continue, AllowWatchBookmarks: o.AllowWatchBookmarks,
 		}
 		return storage.ListOptions{
-			ResourceVersion: o.ResourceVersion, ResourceVersionMatch: o.ResourceVersionMatch, Predicate: predicate, Recursive: true, SendInitialEvents: o.SendInitialEvents,
+			ResourceVersion: o.ResourceVersion, ResourceVersionMatch: o.ResourceVersionMatch,
+			Predicate: predicate, Recursive: true, SendInitialEvents: o.SendInitialEvents,
 		}
 	}
 	return &cache.ListWatch{

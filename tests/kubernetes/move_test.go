@@ -4,10 +4,10 @@ import (
 	"bufio"
 	"context"
 	"encoding/json"
+	"fmt"
 	"net/http"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -16,35 +16,9 @@ import (
 
 	"github.com/kvd-io/kvd/internal/loopback"
 	"github.com/kvd-io/kvd/tests/cluster"
+	"github.com/kvd-io/kvd/tests/internal/probe"
+	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
-
-// program builds a program in the module that pins what it is made of, unless an environment
-// variable names one.
-func program(t *testing.T, variable, module, pkg string) string {
-	t.Helper()
-	if path := os.Getenv(variable); path != "" {
-		return path
-	}
-	path := filepath.Join(t.TempDir(), "program")
-	build := exec.CommandContext(t.Context(), "go", "build", "-buildvcs=false", "-o", path, pkg)
-	build.Dir = module
-	out, err := build.CombinedOutput()
-	require.NoError(t, err, "%s", out)
-	return path
-}
-
-func start(ctx context.Context, t *testing.T, binary string) *cluster.Cluster {
-	t.Helper()
-	c, err := cluster.Start(ctx, cluster.Options{Binary: binary})
-	require.NoError(t, err)
-	t.Cleanup(func() {
-		if t.Failed() {
-			t.Logf("end of the log of %s:\n%s", binary, c.Members[0].LogTail(4<<10))
-		}
-		require.NoError(t, c.Close())
-	})
-	return c
-}
 
 // move is an etcd that is moved to kvd behind a proxy.
 type move struct {
@@ -56,10 +30,10 @@ type move struct {
 
 func newMove(ctx context.Context, t *testing.T) *move {
 	t.Helper()
-	kvd := program(t, "KVD_TEST_BIN", "../..", "./cmd/kvd")
-	m := &move{kvctl: program(t, "KVD_TEST_KVCTL", "../..", "./cmd/kvctl")}
-	old := start(ctx, t, program(t, "KVD_TEST_ETCD", "../backup", "go.etcd.io/etcd/server/v3"))
-	next := start(ctx, t, kvd)
+	kvd := testcluster.Kvd.Path(t)
+	m := &move{kvctl: testcluster.Kvctl.Path(t)}
+	old := testcluster.Start(t, cluster.Options{Binary: testcluster.Etcd.Path(t)})
+	next := testcluster.Start(t, cluster.Options{})
 	require.NoError(t, next.Members[0].WaitLog(ctx, "level has risen"))
 	m.sides = []string{"--from", old.Endpoints()[0], "--endpoints", next.Endpoints()[0]}
 	m.URL = "http://" + loopback.Address(t)
@@ -79,26 +53,17 @@ func newMove(ctx context.Context, t *testing.T) *move {
 // await returns when the proxy sends requests to a side.
 func (m *move) await(ctx context.Context, t *testing.T, side string) {
 	t.Helper()
-	tick := time.NewTicker(20 * time.Millisecond)
-	defer tick.Stop()
-	for {
+	require.NoError(t, probe.Until(ctx, 20*time.Millisecond, func(ctx context.Context) error {
 		var now struct {
 			Side   string
 			Paused bool
 		}
-		if resp, err := http.Get(m.URL + "/proxy?format=json"); err == nil {
-			err = json.NewDecoder(resp.Body).Decode(&now)
-			_ = resp.Body.Close()
-			if err == nil && now.Side == side && !now.Paused {
-				return
-			}
+		_, body, err := probe.Get(ctx, http.DefaultClient, m.URL+"/proxy?format=json")
+		if err == nil && (json.Unmarshal([]byte(body), &now) != nil || now.Side != side || now.Paused) {
+			return fmt.Errorf("the proxy does not send requests to side %q: %s", side, body)
 		}
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			t.Fatalf("the proxy never sent requests to side %q", side)
-		}
-	}
+		return err
+	}))
 }
 
 // prepare has kvd follow the etcd until the move is carried out, and returns when it does.

@@ -15,6 +15,9 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/watch"
 	"k8s.io/apiserver/pkg/storage"
+
+	"github.com/kvd-io/kvd/tests/cluster"
+	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
 // TestUndo deletes the objects of a namespace and undoes that. Informers see each of them come
@@ -22,8 +25,8 @@ import (
 func TestUndo(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 80*time.Second)
 	defer cancel()
-	kvctl := program(t, "KVD_TEST_KVCTL", "../..", "./cmd/kvctl")
-	store := start(ctx, t, program(t, "KVD_TEST_BIN", "../..", "./cmd/kvd"))
+	kvctl := testcluster.Kvctl.Path(t)
+	store := testcluster.Start(t, cluster.Options{})
 	server, below := apiServer(t, store.Endpoints()[0])
 
 	// Those that come first in the order of keys belong to those that come last.
@@ -33,7 +36,10 @@ func TestUndo(t *testing.T) {
 	for i := range objects {
 		for _, namespace := range []string{"blog", "shop"} {
 			name := fmt.Sprintf("%s-%02d", namespace, i)
-			object := &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: name, UID: types.UID("uid-" + name)}, Data: map[string]string{"value": name}}
+			object := &corev1.ConfigMap{
+				ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: name, UID: types.UID("uid-" + name)},
+				Data:       map[string]string{"value": name},
+			}
 			if i < objects/2 {
 				owner := fmt.Sprintf("%s-%02d", namespace, objects-1-i)
 				object.OwnerReferences = []metav1.OwnerReference{{APIVersion: "v1", Kind: "ConfigMap", Name: owner, UID: types.UID("uid-" + owner)}}

@@ -76,7 +76,8 @@ func sendLoad(ctx context.Context, kind, address string, duration time.Duration)
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, duration)
+	// With a deadline, the member could end the last requests first, which counts as a failure.
+	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	n := &noisy{ctx: ctx, clients: load.New(ctx), host: net.JoinHostPort(tenantName(noisyTenant)+"."+cluster.TenantDomain, port)}
 	n.web = &http.Client{Transport: &http.Transport{DialContext: cluster.DialAnyName, MaxIdleConnsPerHost: 100}}
@@ -91,7 +92,8 @@ func sendLoad(ctx context.Context, kind, address string, duration time.Duration)
 	if err := n.start(kind); err != nil {
 		return err
 	}
-	<-ctx.Done()
+	pause.For(ctx, duration)
+	cancel()
 	_ = n.clients.Stop() // repeat counts the errors
 	fmt.Printf("%d done, %d failed, %.0f MiB/s", n.done.Load(), n.failed.Load(), float64(n.bytes.Load())/(1<<20)/duration.Seconds())
 	if err := n.lastError.Load(); err != nil {

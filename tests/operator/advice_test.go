@@ -11,6 +11,7 @@ import (
 
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/tests/cluster"
+	"github.com/kvd-io/kvd/tests/internal/testcluster"
 	"github.com/kvd-io/kvd/tests/traffic"
 )
 
@@ -87,7 +88,7 @@ func (g *game) await(what string, cond func() error) error {
 			told = said
 			g.note("not yet: %s: %s", what, said)
 		}
-		if time.Since(began) > patience {
+		if time.Since(began) > adviceTimeout {
 			return fmt.Errorf("the operator waits in vain for this: %s: %w", what, err)
 		}
 		if err := g.follow(); err != nil {
@@ -197,7 +198,7 @@ func (g *game) startJoining(p *kvdpb.Problem) error {
 			continue
 		}
 		g.note("! %s: %s\n%13s%s starts, with another list of members", p.What, p.Advice, "", m.Name)
-		g.seats[m].args = []string{"--initial-cluster=" + g.roster(g.taken()), "--initial-cluster-state=existing"}
+		g.seats[m].args = []string{"--initial-cluster=" + testcluster.InitialCluster(g.taken()...), "--initial-cluster-state=existing"}
 		if err := g.start(m); err != nil {
 			return err
 		}
@@ -210,7 +211,7 @@ func (g *game) stop(m *cluster.Member) error {
 	g.intend(m)
 	g.note("%s is stopped", m.Name)
 	defer g.breakCarried().over(traffic.Election)
-	ctx, cancel := context.WithTimeout(g.ctx, patience)
+	ctx, cancel := context.WithTimeout(g.ctx, adviceTimeout)
 	defer cancel()
 	if err := m.Stop(ctx); err != nil {
 		return err

@@ -15,6 +15,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/tests/cluster"
 	"github.com/kvd-io/kvd/tests/history"
+	"github.com/kvd-io/kvd/tests/internal/probe"
 	"github.com/kvd-io/kvd/tests/traffic"
 )
 
@@ -84,7 +85,7 @@ func (g *game) judgeTenant(t *tenant, complete bool) error {
 	if !complete || behind != nil {
 		return errors.Join(behind, err)
 	}
-	ctx, cancel := context.WithTimeout(g.ctx, patience)
+	ctx, cancel := context.WithTimeout(g.ctx, adviceTimeout)
 	defer cancel()
 	return errors.Join(err, t.cargo.Check(ctx, t.conns[0], t.cargo.Loaded()), g.equal(t.conns[0], t.urls, t.company.Seen()))
 }
@@ -105,20 +106,9 @@ func (g *game) members() error {
 // equal waits until the replicas at some URLs are equal.
 func (g *game) equal(cli *clientv3.Client, urls []string, revision int64) error {
 	return g.await("replicas are equal", func() error {
-		sums := map[uint32][]string{}
-		for _, url := range urls {
-			ctx, cancel := context.WithTimeout(g.ctx, 30*time.Second)
-			sum, err := cli.HashKV(ctx, url, revision)
-			cancel()
-			if err != nil {
-				return err
-			}
-			sums[sum.Hash] = append(sums[sum.Hash], url)
-		}
-		if len(sums) > 1 {
-			return fmt.Errorf("they differ at revision %d: %v", revision, sums)
-		}
-		return nil
+		ctx, cancel := context.WithTimeout(g.ctx, time.Duration(len(urls))*30*time.Second)
+		defer cancel()
+		return probe.SameHashes(ctx, cli, urls, revision)
 	})
 }
 

@@ -8,9 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/stretchr/testify/require"
-
-	"github.com/kvd-io/kvd/tests/cluster"
+	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
 var (
@@ -31,10 +29,9 @@ func TestGame(t *testing.T) {
 	if released() == "" {
 		t.Skip("needs the builds that `make operator` makes")
 	}
-	dir := t.TempDir()
 	play := func(seed uint64) bool {
 		return t.Run(name(seed), func(t *testing.T) {
-			g := newGame(t, seed, program(t, dir, "KVD_TEST_BIN", "kvd"), program(t, dir, "KVD_TEST_KVCTL", "kvctl"))
+			g := newGame(t, seed, testcluster.Kvd.Path(t), testcluster.Kvctl.Path(t))
 			if err := g.play(); err != nil {
 				t.Fatalf("%v\nto play it again: make operator ARGS='%s'", err, g.again())
 			}
@@ -51,13 +48,6 @@ func TestGame(t *testing.T) {
 			play(seed)
 		}
 	}
-}
-
-func program(t *testing.T, dir, variable, name string) string {
-	t.Helper()
-	path, err := cluster.Binary(dir, variable, name)
-	require.NoError(t, err)
-	return path
 }
 
 // released is the newest released build, if `make operator` has made it.

@@ -13,18 +13,20 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvd-io/kvd/internal/loopback"
 	"github.com/kvd-io/kvd/tests/cluster"
+	"github.com/kvd-io/kvd/tests/internal/testcluster"
 	"github.com/kvd-io/kvd/tests/traffic"
 )
 
 const (
 	// least and most are how many members there are.
 	least, most = 3, 5
-	// patience bounds everything that has to happen in the end.
-	patience = 2 * time.Minute
+	// adviceTimeout bounds everything that has to happen in the end.
+	adviceTimeout = 2 * time.Minute
 	// pollEvery is how often the operator looks again.
 	pollEvery = 200 * time.Millisecond
 	// clients send a request in each pace.
@@ -149,7 +151,7 @@ func (g *game) run() error {
 			return err
 		}
 	}
-	ready, cancel := context.WithTimeout(g.ctx, patience)
+	ready, cancel := context.WithTimeout(g.ctx, adviceTimeout)
 	defer cancel()
 	for _, m := range g.taken() {
 		if err := m.WaitReady(ready); err != nil {
@@ -222,7 +224,7 @@ func (g *game) lay() error {
 		g.seats[m] = &seat{taken: i < least, former: g.former, ports: ports}
 	}
 	for _, m := range g.taken() {
-		g.seats[m].args = []string{"--initial-cluster=" + g.roster(g.taken())}
+		g.seats[m].args = []string{"--initial-cluster=" + testcluster.InitialCluster(g.taken()...)}
 	}
 	if g.rng.IntN(2) == 0 && *cargoFlag < 200 { // its disk is small
 		if g.disk, err = cluster.NewDisk(g.t.TempDir()); err != nil {
@@ -233,15 +235,6 @@ func (g *game) lay() error {
 		c.Members[0].DataDir = filepath.Join(g.disk.Mount, "data")
 	}
 	return nil
-}
-
-// roster lists members as --initial-cluster does.
-func (g *game) roster(members []*cluster.Member) string {
-	var parts []string
-	for _, m := range members {
-		parts = append(parts, m.Name+"="+m.PeerURL)
-	}
-	return strings.Join(parts, ",")
 }
 
 // connect starts the clients.
@@ -311,9 +304,7 @@ func (g *game) close() {
 		for _, m := range g.cluster.Members {
 			g.intend(m)
 		}
-		if err := g.cluster.Close(); err != nil {
-			g.t.Error(err)
-		}
+		assert.NoError(g.t, g.cluster.Close())
 	}
 	for _, seat := range g.seats {
 		for _, port := range seat.ports {
@@ -321,9 +312,7 @@ func (g *game) close() {
 		}
 	}
 	if g.disk != nil {
-		if err := g.disk.Close(); err != nil {
-			g.t.Error(err)
-		}
+		assert.NoError(g.t, g.disk.Close())
 	}
 }
 

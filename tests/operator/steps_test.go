@@ -11,6 +11,7 @@ import (
 
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/tests/cluster"
+	"github.com/kvd-io/kvd/tests/internal/testcluster"
 	"github.com/kvd-io/kvd/tests/traffic"
 )
 
@@ -158,12 +159,12 @@ func (g *game) admit(m *cluster.Member, bySelf bool) error {
 		for _, other := range others {
 			urls = append(urls, other.PeerURL)
 		}
-		seat.args = []string{"--join=" + strings.Join(urls, ","), "--initial-cluster=" + g.roster(others)}
+		seat.args = []string{"--join=" + strings.Join(urls, ","), "--initial-cluster=" + testcluster.InitialCluster(others...)}
 	} else {
 		if err := g.insist(fmt.Sprintf("kvctl member add %s --peer-urls=%s", m.Name, m.PeerURL)); err != nil {
 			return err
 		}
-		seat.args = []string{"--initial-cluster=" + g.roster(append(others, m)), "--initial-cluster-state=existing"}
+		seat.args = []string{"--initial-cluster=" + testcluster.InitialCluster(append(others, m)...), "--initial-cluster-state=existing"}
 	}
 	g.note("%s starts with an empty directory, by itself %t", m.Name, bySelf)
 	seat.taken, seat.wiped, seat.former = true, false, false
@@ -287,7 +288,8 @@ func (g *game) restore(*rand.Rand) error {
 	}
 	defer c.Close()
 	m := c.Members[0]
-	if err := g.desk.try(g.ctx, fmt.Sprintf("kvctl snapshot restore store.db --name %s --data-dir %s --initial-cluster %s=%s --initial-cluster-token restored --initial-advertise-peer-urls %s",
+	if err := g.desk.try(g.ctx, fmt.Sprintf("kvctl snapshot restore store.db --name %s --data-dir %s "+
+		"--initial-cluster %s=%s --initial-cluster-token restored --initial-advertise-peer-urls %s",
 		m.Name, m.DataDir, m.Name, m.PeerURL, m.PeerURL)); err != nil {
 		return err
 	}

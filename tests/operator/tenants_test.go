@@ -84,7 +84,7 @@ func (g *game) createTenant(rng *rand.Rand) error {
 
 // loadTenant puts a megabyte more of its cargo.
 func (g *game) loadTenant(t *tenant) error {
-	ctx, cancel := context.WithTimeout(g.ctx, patience)
+	ctx, cancel := context.WithTimeout(g.ctx, adviceTimeout)
 	defer cancel()
 	if err := t.cargo.Load(ctx, 1); err != nil {
 		return fmt.Errorf("tenant %s: %w", t.name, err)

@@ -87,7 +87,8 @@ func growing(seed uint64, full bool) Scenario {
 	members, bytes, hours := pick(full, 30, 6), pick(full, 1024.0*gib, 24.0*gib), pick(full, 150*time.Minute, 40*time.Minute)
 	s := Scenario{
 		Name: "growing", Title: "One shard becomes many",
-		Story: fmt.Sprintf("Three members with one shard. Data grows to %.0f GiB in %v and the write rate grows with it, skewed by a factor of e. Members join in threes until there "+
+		Story: fmt.Sprintf("Three members with one shard. Data grows to %.0f GiB in %v and the write rate grows "+
+			"with it, skewed by a factor of e. Members join in threes until there "+
 			"are %d. Owners do not follow the sequencer.", bytes/gib, hours, members),
 		Config: Config{Seed: seed, Members: 3, Shards: 1, Skew: 1, Bandwidth: 200 * mib, Sample: 10 * time.Second, Noise: 0.05,
 			Settings: &kvdpb.ClusterSettings{MaxSplitsPerMinute: proto.Uint32(60), MaxTransfersPerMinute: proto.Uint32(120),
@@ -136,11 +137,14 @@ func losing(seed uint64, full bool) Scenario {
 	last := uint64(members)
 	return Scenario{
 		Name: "losing", Title: "Members fail",
-		Story: fmt.Sprintf("%d members with %d shards of 64 MiB. One restarts within two minutes; the leader fails permanently; three are down at once for three "+
-			"minutes, which leaves shards without quorum; another member fails; and a healthy member is removed. A member's replicas are rebuilt once it has been "+
+		Story: fmt.Sprintf("%d members with %d shards of 64 MiB. One restarts within two minutes; the leader "+
+			"fails permanently; three are down at once for three "+
+			"minutes, which leaves shards without quorum; another member fails; and a healthy member is removed. A "+
+			"member's replicas are rebuilt once it has been "+
 			"down for %v, which the repair times exclude.", members, shards, wait),
 		Config: Config{Seed: seed, Members: members, Shards: shards, Bandwidth: 200 * mib, Sample: 5 * time.Second, Noise: 0.05,
-			Settings: &kvdpb.ClusterSettings{OwnersFollowSequencer: proto.Bool(false), RepairAfterSeconds: proto.Uint32(300), MaxTransfersPerMinute: proto.Uint32(600)},
+			Settings: &kvdpb.ClusterSettings{OwnersFollowSequencer: proto.Bool(false),
+				RepairAfterSeconds: proto.Uint32(300), MaxTransfersPerMinute: proto.Uint32(600)},
 			Load: func(time.Duration) Load {
 				return Load{Bytes: float64(shards) * 64 * mib, Writes: 10 * float64(shards)}
 			}},
@@ -200,7 +204,8 @@ func joining(seed uint64, full bool) Scenario {
 		Check: func(r Result) []Claim {
 			fewest := float64(3*shards) * float64(join) / float64(members+join)
 			return []Claim{
-				atMost("minutes until replica counts are within 10 percent", (r.EvenAt(2*time.Minute, func(s Sample) Spread { return s.Replicas }) - 2*time.Minute).Minutes(), 30, "%.1f"),
+				atMost("minutes until replica counts are within 10 percent",
+					(r.EvenAt(2*time.Minute, func(s Sample) Spread { return s.Replicas }) - 2*time.Minute).Minutes(), 30, "%.1f"),
 				atMost("moves, relative to the minimum", float64(r.Counts.Moves)/fewest, 1.25, "%.2f"),
 				atMost("most copies of one shard", float64(r.Most.Added), 3, "%.0f"),
 				atMost("most transfers of one shard", float64(r.Most.Handed), 4, "%.0f"),
@@ -226,7 +231,8 @@ func heated(seed uint64, full bool) Scenario {
 	places := []float64{0.1, 0.55, 0.8}
 	return Scenario{
 		Name: "heated", Title: "A moving hot spot",
-		Story: fmt.Sprintf("%d members with %d initial shards, whose write rates differ by a factor of e and are measured with an error of 10 percent. A fifth of all writes "+
+		Story: fmt.Sprintf("%d members with %d initial shards, whose write rates differ by a factor of e and are "+
+			"measured with an error of 10 percent. A fifth of all writes "+
 			"goes to one percent of the keys, and that hot spot moves every %v. Shards with more than 500 writes/s are split.", members, shards, every),
 		Config: Config{Seed: seed, Members: members, Shards: shards, Skew: 1, Bandwidth: 200 * mib, Sample: 10 * time.Second, Noise: 0.1,
 			Settings: &kvdpb.ClusterSettings{OwnersFollowSequencer: proto.Bool(false), SplitByLoad: proto.Bool(true),
@@ -238,8 +244,9 @@ func heated(seed uint64, full bool) Scenario {
 				}
 				return l
 			}},
-		Until:   10*time.Minute + 4*every,
-		Marks:   []Mark{{10 * time.Minute, "a hot spot"}, {10*time.Minute + every, "it moves"}, {10*time.Minute + 2*every, "it moves"}, {10*time.Minute + 3*every, "it is gone"}},
+		Until: 10*time.Minute + 4*every,
+		Marks: []Mark{{10 * time.Minute, "a hot spot"}, {10*time.Minute + every, "it moves"},
+			{10*time.Minute + 2*every, "it moves"}, {10*time.Minute + 3*every, "it is gone"}},
 		Prepare: func(*World, func(error)) {},
 		Check: func(r Result) []Claim {
 			var claims []Claim

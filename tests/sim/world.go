@@ -331,7 +331,8 @@ func (w *World) Join(n int) error {
 // Remove removes members for ever, dead or alive.
 func (w *World) Remove(ids ...uint64) error {
 	for _, id := range ids {
-		if res := w.apply(&kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_RemoveMember{RemoveMember: &kvdpb.RemoveMember{Id: id}}}); res.Rejection != kvdpb.PlacementResult_NONE {
+		remove := &kvdpb.PlacementCommand_RemoveMember{RemoveMember: &kvdpb.RemoveMember{Id: id}}
+		if res := w.apply(&kvdpb.PlacementCommand{Command: remove}); res.Rejection != kvdpb.PlacementResult_NONE {
 			return fmt.Errorf("member %d could not be removed: %s", id, res.Reason)
 		}
 	}

@@ -271,7 +271,8 @@ func (t *txnMaker) compare() *pb.Compare {
 	c := &pb.Compare{Key: []byte(key), Target: pb.Compare_VERSION, Result: pb.Compare_GREATER, TargetUnion: &pb.Compare_Version{Version: t.Rand.Int64N(3)}}
 	if t.Rand.IntN(3) == 0 {
 		// A compare of a range: all of its keys are older than some revision.
-		c = &pb.Compare{Key: []byte(key), RangeEnd: []byte(Key(to)), Target: pb.Compare_MOD, Result: pb.Compare_LESS, TargetUnion: &pb.Compare_ModRevision{ModRevision: t.t.seen.Load() - t.Rand.Int64N(20)}}
+		c = &pb.Compare{Key: []byte(key), RangeEnd: []byte(Key(to)), Target: pb.Compare_MOD, Result: pb.Compare_LESS,
+			TargetUnion: &pb.Compare_ModRevision{ModRevision: t.t.seen.Load() - t.Rand.Int64N(20)}}
 	}
 	return c
 }

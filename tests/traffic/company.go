@@ -71,8 +71,10 @@ type Verdict struct {
 }
 
 func (v Verdict) String() string {
-	return fmt.Sprintf("%d operations (%d refused, %d unknown), %d revisions, %d watches; the longest wait was %v (%s), while the control was %v late; without the machine's share it was %v",
-		v.Operations, v.Refused, v.Unknown, v.Revisions, v.Watches, v.Seen.Round(time.Millisecond), v.Slowest, v.Late.Round(time.Millisecond), v.Longest.Round(time.Millisecond))
+	return fmt.Sprintf("%d operations (%d refused, %d unknown), %d revisions, %d watches; the longest wait was "+
+		"%v (%s), while the control was %v late; without the machine's share it was %v",
+		v.Operations, v.Refused, v.Unknown, v.Revisions, v.Watches, v.Seen.Round(time.Millisecond),
+		v.Slowest, v.Late.Round(time.Millisecond), v.Longest.Round(time.Millisecond))
 }
 
 // Judge judges everything, once the clients rest; complete is as in Watchers.Judge.

@@ -73,7 +73,8 @@ func (c *Company) waits(v *Verdict) error {
 		case from == call && op.Outcome != history.Answered && !isAnswer(op.Error):
 			errs = append(errs, fmt.Errorf("a request failed, and nothing had happened that was not planned: %s", op))
 		case wait > longestWait:
-			errs = append(errs, fmt.Errorf("a request waited for %v, of which the machine explains %v: %s", (end-from).Round(time.Millisecond), machine.Round(time.Millisecond), op))
+			errs = append(errs, fmt.Errorf("a request waited for %v, of which the machine explains %v: %s",
+				(end-from).Round(time.Millisecond), machine.Round(time.Millisecond), op))
 		}
 	}
 	if n := len(errs); n > maxTold {

@@ -9,7 +9,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"google.golang.org/grpc"
 
 	"github.com/kvd-io/kvd/tests/history"
 )
@@ -39,7 +38,8 @@ func TestWaits(t *testing.T) {
 		{name: "Quick", kv: slowKV{after: 900 * time.Millisecond}},
 		{name: "Slow", kv: slowKV{after: 1100 * time.Millisecond}, want: "a request waited for 1.1s"},
 		{name: "SlowMachine", kv: slowKV{after: 1900 * time.Millisecond}, late: 400 * time.Millisecond},
-		{name: "SlowerThanTheMachine", kv: slowKV{after: 2900 * time.Millisecond}, late: 400 * time.Millisecond, want: "a request waited for 2.9s, of which the machine explains 1.2s"},
+		{name: "SlowerThanTheMachine", kv: slowKV{after: 2900 * time.Millisecond}, late: 400 * time.Millisecond,
+			want: "a request waited for 2.9s, of which the machine explains 1.2s"},
 		{name: "Failed", kv: slowKV{err: errors.New("no")}, want: "a request failed"},
 		{name: "FailedAfterStrike", kv: slowKV{err: errors.New("no")}, strike: time.Second},
 		{name: "FailedLongAfterStrike", kv: slowKV{err: errors.New("no")}, strike: 3 * time.Second, want: "a request failed"},

@@ -13,6 +13,7 @@ import (
 
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/tests/cluster"
+	"github.com/kvd-io/kvd/tests/internal/testcluster"
 	"github.com/kvd-io/kvd/version"
 )
 
@@ -22,9 +23,7 @@ const leaseTTL = 30 * 365 * 24 * 3600
 // fill writes something of every kind that is stored at a level.
 func fill(t *testing.T, c *cluster.Cluster, kvctl string, level version.Level) {
 	ctx := t.Context()
-	cli, err := c.Client()
-	require.NoError(t, err)
-	defer cli.Close()
+	cli := testcluster.Client(t, c)
 	put := func(key, value string, opts ...clientv3.OpOption) int64 {
 		resp, err := cli.Put(ctx, key, value, opts...)
 		require.NoError(t, err)
@@ -43,7 +42,7 @@ func fill(t *testing.T, c *cluster.Cluster, kvctl string, level version.Level) {
 		fillTenant(t, c, kvctl)
 	}
 	for _, key := range []string{"key10", "key25"} {
-		_, err = c.Kvctl(ctx, kvctl, "shard", "split", key)
+		_, err := c.Kvctl(ctx, kvctl, "shard", "split", key)
 		require.NoError(t, err)
 	}
 	lease, err := cli.Grant(ctx, leaseTTL)
@@ -66,7 +65,8 @@ func fill(t *testing.T, c *cluster.Cluster, kvctl string, level version.Level) {
 	}
 	put("key06", "made again")
 	if level >= version.Level1 {
-		_, err = cli.Txn(ctx).Then(clientv3.OpPut("key31", "put and deleted"), clientv3.OpDelete("key31", clientv3.WithFromKey()), clientv3.OpPut("key38", "deleted and put")).Commit()
+		_, err = cli.Txn(ctx).Then(clientv3.OpPut("key31", "put and deleted"),
+			clientv3.OpDelete("key31", clientv3.WithFromKey()), clientv3.OpPut("key38", "deleted and put")).Commit()
 		require.NoError(t, err)
 	}
 	_, err = c.Kvctl(ctx, kvctl, "shard", "split", "key35")
@@ -121,7 +121,8 @@ func dump(t *testing.T, c *cluster.Cluster, cli *clientv3.Client, kvctl string) 
 	ctx := t.Context()
 	var b strings.Builder
 	show := func(what string, kv *mvccpb.KeyValue) {
-		fmt.Fprintf(&b, "%s%q = %q created %d modified %d version %d leased %t\n", what, kv.Key, kv.Value, kv.CreateRevision, kv.ModRevision, kv.Version, kv.Lease != 0)
+		fmt.Fprintf(&b, "%s%q = %q created %d modified %d version %d leased %t\n", what,
+			kv.Key, kv.Value, kv.CreateRevision, kv.ModRevision, kv.Version, kv.Lease != 0)
 	}
 	everything := []clientv3.OpOption{clientv3.WithFromKey()}
 	all, err := cli.Get(ctx, "\x00", everything...)

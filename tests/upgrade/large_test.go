@@ -10,6 +10,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/kvd-io/kvd/tests/internal/load"
 )
 
 const (
@@ -26,34 +28,18 @@ var largeSizes = []int{2 << 10, 15 << 10, 4 << 10, 200 << 10, 3 << 10, 40 << 10,
 // largeValues puts values of many sizes, one after another, through clients in turn.
 type largeValues struct {
 	clients []*clientv3.Client
-	cancel  context.CancelFunc
-	ended   chan error
+	puts    *load.Generator
 	written int
 }
 
 func putLargeValues(ctx context.Context, clients []*clientv3.Client) *largeValues {
-	l := &largeValues{clients: clients, ended: make(chan error, 1)}
-	running, cancel := context.WithCancel(ctx)
-	l.cancel = cancel
-	go func() { l.ended <- l.put(ctx, running) }()
-	return l
-}
-
-// put goes on until running ends; what is under way then is still waited for.
-func (l *largeValues) put(ctx, running context.Context) error {
-	tick := time.NewTicker(largePause)
-	defer tick.Stop()
-	for {
-		select {
-		case <-running.Done():
-			return nil
-		case <-tick.C:
-		}
-		if _, err := l.clients[l.written%len(l.clients)].Put(ctx, largeKey(l.written), string(largeValue(l.written))); err != nil {
-			return fmt.Errorf("large value %d: %w", l.written, err)
-		}
+	l := &largeValues{clients: clients, puts: load.New(ctx)}
+	l.puts.Loop(1, largePause, func(_, n int) error {
 		l.written++
-	}
+		_, err := clients[n%len(clients)].Put(ctx, largeKey(n), string(largeValue(n)))
+		return err
+	})
+	return l
 }
 
 // largeKey lies outside of what the watches of the steady load see.
@@ -70,8 +56,7 @@ func largeValue(i int) []byte {
 
 // finish ends the writing and checks that each key has the value that was put last.
 func (l *largeValues) finish(t *testing.T) {
-	l.cancel()
-	require.NoError(t, <-l.ended)
+	require.NoError(t, l.puts.Stop())
 	require.Greater(t, l.written, largeKeys)
 	for i := l.written - largeKeys; i < l.written; i++ {
 		got, err := l.clients[i%len(l.clients)].Get(t.Context(), largeKey(i))

@@ -9,6 +9,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvd-io/kvd/tests/cluster"
+	"github.com/kvd-io/kvd/tests/internal/testcluster"
 	"github.com/kvd-io/kvd/tests/traffic"
 )
 
@@ -19,18 +20,10 @@ var shardMB = flag.Int("shard", 200, "the `megabytes` of the shard of TestLargeS
 // sees an error, or waits for more than a second, and nothing is lost.
 func TestLargeShard(t *testing.T) {
 	build := today(t)
-	c, err := cluster.Start(t.Context(), cluster.Options{Binary: build.Kvd, Members: 3})
-	require.NoError(t, err)
-	defer c.Close()
-	var conns []*clientv3.Client
-	for range 2 {
-		cli, err := c.Client()
-		require.NoError(t, err)
-		defer cli.Close()
-		conns = append(conns, cli)
-	}
+	c := testcluster.Start(t, cluster.Options{Binary: build.Kvd, Members: 3})
+	conns := []*clientv3.Client{testcluster.Client(t, c), testcluster.Client(t, c)}
 	// It stays one shard, however large.
-	_, err = c.Kvctl(t.Context(), build.Kvctl, "cluster", "settings", "set", "split-by-size", "off")
+	_, err := c.Kvctl(t.Context(), build.Kvctl, "cluster", "settings", "set", "split-by-size", "off")
 	require.NoError(t, err)
 	cargo := traffic.NewCargo(conns[0], 1)
 	require.NoError(t, cargo.Load(t.Context(), *shardMB))

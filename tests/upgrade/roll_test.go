@@ -3,7 +3,6 @@ package upgrade
 import (
 	"context"
 	"encoding/json"
-	"strings"
 	"testing"
 	"time"
 
@@ -11,6 +10,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvd-io/kvd/tests/cluster"
+	"github.com/kvd-io/kvd/tests/internal/probe"
+	"github.com/kvd-io/kvd/tests/internal/testcluster"
 	"github.com/kvd-io/kvd/tests/steady"
 	"github.com/kvd-io/kvd/version"
 )
@@ -27,16 +28,9 @@ func TestRoll(t *testing.T) {
 }
 
 func roll(t *testing.T, before, after steady.Build) {
-	c, err := cluster.Start(t.Context(), cluster.Options{Binary: before.Kvd, Members: 3})
-	require.NoError(t, err)
-	defer c.Close()
-	var clients []*clientv3.Client
-	for range 2 {
-		cli, err := clientv3.New(clientv3.Config{Endpoints: c.Endpoints()})
-		require.NoError(t, err)
-		defer cli.Close()
-		clients = append(clients, cli)
-	}
+	c := testcluster.Start(t, cluster.Options{Binary: before.Kvd, Members: 3})
+	stock := clientv3.Config{Endpoints: c.Endpoints()}
+	clients := []*clientv3.Client{testcluster.Dial(t, stock), testcluster.Dial(t, stock)}
 	plan := steady.Plan{Kvctl: before.Kvctl, Rolls: []steady.Build{after, before, after}, Quiet: time.Second, Writers: 2, Log: t.Logf}
 	plan.Rolled = func(ctx context.Context, first *cluster.Member) error {
 		_, err := first.Kvctl(ctx, after.Kvctl, "cluster", "settings", "set", "raise-level", "off")
@@ -47,17 +41,9 @@ func roll(t *testing.T, before, after steady.Build) {
 	}
 	older, checkOlder := writeToOldTenant(t, c, before.Kvctl)
 	large := putLargeValues(t.Context(), clients)
-	defer large.cancel()
 	figures, err := plan.Run(t.Context(), c, clients)
-	var table strings.Builder
-	steady.Print(&table, figures)
-	t.Log(table.String())
-	if err != nil {
-		for _, m := range c.Members {
-			t.Logf("end of the log of %s:\n%s", m.Name, m.LogTail(8192))
-		}
-		t.Fatal(err)
-	}
+	steady.Print(t.Output(), figures)
+	require.NoError(t, err)
 	large.finish(t)
 	checkOlder()
 	equal(t, c, clients[0])
@@ -125,13 +111,7 @@ func rises(t *testing.T, c *cluster.Cluster, before, after steady.Build) {
 func equal(t *testing.T, c *cluster.Cluster, cli *clientv3.Client) {
 	at, err := cli.Get(t.Context(), "k")
 	require.NoError(t, err)
-	hashes := map[uint32]string{}
-	for _, url := range c.Endpoints() {
-		hash, err := cli.HashKV(t.Context(), url, at.Header.Revision)
-		require.NoError(t, err)
-		hashes[hash.Hash] += url + " "
-	}
-	require.Len(t, hashes, 1, "members whose keys differ")
+	require.NoError(t, probe.SameHashes(t.Context(), cli, c.Endpoints(), at.Header.Revision))
 	alarms, err := cli.AlarmList(t.Context())
 	require.NoError(t, err)
 	require.Empty(t, alarms.Alarms)

@@ -6,13 +6,11 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
-	clientv3 "go.etcd.io/etcd/client/v3"
-	"go.uber.org/zap"
 
 	"github.com/kvd-io/kvd/tests/cluster"
+	"github.com/kvd-io/kvd/tests/internal/testcluster"
 	"github.com/kvd-io/kvd/tests/steady"
 	"github.com/kvd-io/kvd/version"
 )
@@ -34,7 +32,7 @@ func TestStored(t *testing.T) {
 			require.NoError(t, err)
 			for range 2 { // what is opened may be written anew, and must open again
 				require.NoError(t, c.StartAll(t.Context()))
-				cli := root(t, c)
+				cli := testcluster.As(t, c, "root", "secret")
 				require.Equal(t, string(want), dump(t, c, cli, build.Kvctl))
 				_, err := cli.Put(t.Context(), "~after", "v")
 				require.NoError(t, err)
@@ -61,7 +59,7 @@ func TestWriteStored(t *testing.T) {
 		awaitLevel(t, c, build.Kvctl, level)
 	}
 	fill(t, c, build.Kvctl, level)
-	require.NoError(t, os.WriteFile(text, []byte(dump(t, c, root(t, c), build.Kvctl)), 0o644))
+	require.NoError(t, os.WriteFile(text, []byte(dump(t, c, testcluster.As(t, c, "root", "secret"), build.Kvctl)), 0o644))
 	require.NoError(t, c.KillAll())
 	run(t, "tar", "--exclude=ballast", "-czf", archive, "-C", c.Members[0].Dir, filepath.Base(c.Members[0].DataDir))
 }
@@ -69,19 +67,7 @@ func TestWriteStored(t *testing.T) {
 // single lays out a cluster of one member.
 func single(t *testing.T, build steady.Build) *cluster.Cluster {
 	t.Helper()
-	c, err := cluster.New(cluster.Options{Binary: build.Kvd, Token: "stored"})
-	require.NoError(t, err)
-	t.Cleanup(func() { c.Close() })
-	return c
-}
-
-// root is a client with the rights of root.
-func root(t *testing.T, c *cluster.Cluster) *clientv3.Client {
-	t.Helper()
-	cli, err := clientv3.New(clientv3.Config{Endpoints: c.Endpoints(), Username: "root", Password: "secret", DialTimeout: time.Minute, Logger: zap.NewNop()})
-	require.NoError(t, err)
-	t.Cleanup(func() { cli.Close() })
-	return cli
+	return testcluster.New(t, cluster.Options{Binary: build.Kvd, Token: "stored"})
 }
 
 func run(t *testing.T, name string, args ...string) {

@@ -132,7 +132,8 @@ func dumpTenants(t *testing.T, c *cluster.Cluster, cli *clientv3.Client, kvctl s
 		r := one.Tenant
 		keys, err := c.Kvctl(t.Context(), kvctl, "--user=root:secret", "--tenant", r.Name, "get", "", "--from-key")
 		require.NoError(t, err)
-		text += fmt.Sprintf("\ntenant %d, %s, of %d bytes and %d writes: keys of %d bytes, %x\n", r.Number, r.Name, r.Limits.Bytes, r.Limits.Writes, len(keys), sha256.Sum256(keys))
+		text += fmt.Sprintf("\ntenant %d, %s, of %d bytes and %d writes: keys of %d bytes, %x\n",
+			r.Number, r.Name, r.Limits.Bytes, r.Limits.Writes, len(keys), sha256.Sum256(keys))
 	}
 	return text
 }

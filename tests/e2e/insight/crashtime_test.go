@@ -1,7 +1,6 @@
 package insight
 
 import (
-	"context"
 	"testing"
 	"time"
 
@@ -9,18 +8,18 @@ import (
 
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/tests/cluster"
+	"github.com/kvd-io/kvd/tests/internal/testcluster"
 	"github.com/kvd-io/kvd/version"
 )
 
 // A write just before a crash belongs to the state during the outage.
 func TestWriteBeforeCrashIsDated(t *testing.T) {
 	o := start(t, cluster.Options{Members: 1})
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
-	defer cancel()
+	ctx := testcluster.Context(t)
 	require.Eventually(t, func() bool {
 		resp, err := o.admin.Status(ctx, &kvdpb.StatusRequest{})
 		return err == nil && version.Level(resp.Level) >= version.Level5
-	}, patience, 50*time.Millisecond)
+	}, testcluster.Timeout, 50*time.Millisecond)
 	put, err := o.cli.Put(ctx, "k", "v")
 	require.NoError(t, err)
 	require.NoError(t, o.Members[0].Kill())
@@ -31,5 +30,5 @@ func TestWriteBeforeCrashIsDated(t *testing.T) {
 	require.Eventually(t, func() bool {
 		resp, err := history.Resolve(ctx, &kvdpb.HistoryResolveRequest{Moment: outage})
 		return err == nil && len(resp.Moments) == 1 && resp.Moments[0].Revision >= put.Header.Revision
-	}, patience, 50*time.Millisecond)
+	}, testcluster.Timeout, 50*time.Millisecond)
 }

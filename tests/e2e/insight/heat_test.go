@@ -11,6 +11,7 @@ import (
 
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/tests/cluster"
+	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
 // TestHeat: what clients ask several members for is one picture, in which the hot keys stand out.
@@ -57,7 +58,8 @@ func TestHeat(t *testing.T) {
 	require.NoError(t, err)
 	require.Empty(t, resp.Clients)
 
-	for _, bad := range []*kvdpb.HeatRequest{{Columns: 241}, {Rows: 257}, {Seconds: 15 * 24 * 3600}, {SecondsAgo: 15 * 24 * 3600}, {Clients: 101}, {Start: []byte("b"), End: []byte("a")}} {
+	for _, bad := range []*kvdpb.HeatRequest{{Columns: 241}, {Rows: 257}, {Seconds: 15 * 24 * 3600},
+		{SecondsAgo: 15 * 24 * 3600}, {Clients: 101}, {Start: []byte("b"), End: []byte("a")}} {
 		_, err = o.admin.Heat(ctx, bad)
 		require.Equal(t, codes.InvalidArgument, status.Code(err), err)
 	}
@@ -66,5 +68,5 @@ func TestHeat(t *testing.T) {
 	require.Eventually(t, func() bool {
 		resp, err = o.admin.Heat(ctx, &kvdpb.HeatRequest{})
 		return err == nil && len(resp.Silent) == 1 && resp.Silent[0].Name == o.Members[2].Name
-	}, patience, 100*time.Millisecond)
+	}, testcluster.Timeout, 100*time.Millisecond)
 }

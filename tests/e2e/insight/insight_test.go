@@ -1,20 +1,16 @@
 package insight
 
 import (
-	"context"
 	"fmt"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/tests/cluster"
+	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
-
-// patience bounds what must happen; only a failing test waits so long.
-const patience = time.Minute
 
 // observed is a cluster, a client of its first member, and kvctl.
 type observed struct {
@@ -25,35 +21,15 @@ type observed struct {
 }
 
 func start(t *testing.T, o cluster.Options) *observed {
-	var err error
-	o.Binary, err = cluster.Binary(t.TempDir(), "KVD_TEST_BIN", "kvd")
-	require.NoError(t, err)
-	kvctl, err := cluster.Binary(t.TempDir(), "KVD_TEST_KVCTL", "kvctl")
-	require.NoError(t, err)
-	c, err := cluster.New(o)
-	require.NoError(t, err)
-	t.Cleanup(func() {
-		if t.Failed() {
-			for _, m := range c.Members {
-				t.Logf("end of the log of %s:\n%s", m.Name, m.LogTail(4<<10))
-			}
-		}
-		require.NoError(t, c.Close())
-	})
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
-	defer cancel()
-	require.NoError(t, c.StartAll(ctx))
-	cli, err := c.Client(c.Members[0])
-	require.NoError(t, err)
-	t.Cleanup(func() { require.NoError(t, cli.Close()) })
-	return &observed{c, kvctl, cli, kvdpb.NewShardAdminClient(cli.ActiveConnection())}
+	c := testcluster.Start(t, o)
+	cli := testcluster.Client(t, c, c.Members[0])
+	return &observed{c, testcluster.Kvctl.Path(t), cli, kvdpb.NewShardAdminClient(cli.ActiveConnection())}
 }
 
 // run runs kvctl and returns what it prints.
 func (o *observed) run(t *testing.T, args ...string) string {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
-	defer cancel()
+	ctx := testcluster.Context(t)
 	out, err := o.Kvctl(ctx, o.kvctl, args...)
 	require.NoError(t, err, string(out))
 	return string(out)
@@ -68,10 +44,7 @@ func (o *observed) as(t *testing.T, user string) kvdpb.ShardAdminClient {
 // connectAs connects as a user with a password that is the name.
 func (o *observed) connectAs(t *testing.T, user string) *clientv3.Client {
 	t.Helper()
-	cli, err := clientv3.New(clientv3.Config{Endpoints: o.Endpoints()[:1], Username: user, Password: user, DialTimeout: patience})
-	require.NoError(t, err)
-	t.Cleanup(func() { require.NoError(t, cli.Close()) })
-	return cli
+	return testcluster.As(t, o.Cluster, user, user, o.Members[0])
 }
 
 // fill writes objects as a cluster of Kubernetes has them, and some that nobody expects.

@@ -11,6 +11,7 @@ import (
 
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/tests/cluster"
+	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
 // TestPace: how many requests each member had, how long they took and how many failed outlives a
@@ -73,7 +74,7 @@ func TestPace(t *testing.T) {
 		// It reads what it remembers while it serves already.
 		again, _ := rates(byName(resp, o.Members[1].Name))
 		return again > 0
-	}, patience, 100*time.Millisecond, "the requests before the restart are forgotten")
+	}, testcluster.Timeout, 100*time.Millisecond, "the requests before the restart are forgotten")
 
 	for _, bad := range []*kvdpb.PaceRequest{{Columns: 241}, {Seconds: 15 * 24 * 3600}} {
 		_, err := o.admin.Pace(ctx, bad)
@@ -82,7 +83,7 @@ func TestPace(t *testing.T) {
 	for _, m := range o.Members[1:] {
 		require.NoError(t, m.Kill())
 	}
-	require.Eventually(t, func() bool { return len(look().Silent) == 2 }, patience, 100*time.Millisecond)
+	require.Eventually(t, func() bool { return len(look().Silent) == 2 }, testcluster.Timeout, 100*time.Millisecond)
 	alone, _ := rates(look().All)
 	require.Positive(t, alone)
 }

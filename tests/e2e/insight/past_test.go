@@ -15,6 +15,7 @@ import (
 
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/tests/cluster"
+	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
 // TestPast: what was deleted and compacted is read as it was, over all shards, and etcd's calls see
@@ -26,7 +27,7 @@ func TestPast(t *testing.T) {
 	require.Eventually(t, func() bool { // it begins with the level
 		resp, err := o.admin.Status(ctx, &kvdpb.StatusRequest{})
 		return err == nil && resp.HistoryFrom != nil
-	}, patience, 50*time.Millisecond)
+	}, testcluster.Timeout, 50*time.Millisecond)
 	_, err := o.cli.Put(ctx, "/apps/a", "1")
 	require.NoError(t, err)
 	_, err = o.cli.Put(ctx, "/apps/a", "2")
@@ -39,7 +40,7 @@ func TestPast(t *testing.T) {
 		before = time.Now().Truncate(time.Second)
 		resp, err := history.Resolve(ctx, &kvdpb.HistoryResolveRequest{Moment: &kvdpb.HistoryResolveRequest_UnixMillis{UnixMillis: before.UnixMilli()}})
 		return err == nil && len(resp.Moments) == 1 && resp.Moments[0].Revision == good
-	}, patience, 50*time.Millisecond)
+	}, testcluster.Timeout, 50*time.Millisecond)
 
 	gone, err := o.cli.Delete(ctx, "/apps/", clientv3.WithPrefix())
 	require.NoError(t, err)
@@ -53,7 +54,7 @@ func TestPast(t *testing.T) {
 			require.Eventually(t, func() bool { // a serializable read may be behind
 				_, err := cli.Get(ctx, "/apps/", append(opts, clientv3.WithRev(good))...)
 				return errors.Is(err, rpctypes.ErrCompacted)
-			}, patience, 20*time.Millisecond)
+			}, testcluster.Timeout, 20*time.Millisecond)
 		}
 		require.NoError(t, cli.Close())
 	}
@@ -89,20 +90,9 @@ func TestPast(t *testing.T) {
 	require.Equal(t, codes.OutOfRange, status.Code(read("/apps/a")), "that data is gone")
 }
 
-// restrict turns users on: root, and reader, who may read one key. Passwords are the names.
+// restrict enables authentication with root, and reader who may read one key. Each password is the
+// user's name.
 func (o *observed) restrict(t *testing.T, key string) {
 	t.Helper()
-	ctx := t.Context()
-	_, err := o.cli.RoleAdd(ctx, "reader")
-	require.NoError(t, err)
-	_, err = o.cli.RoleGrantPermission(ctx, "reader", key, "", clientv3.PermissionType(clientv3.PermRead))
-	require.NoError(t, err)
-	for user, role := range map[string]string{"root": "root", "reader": "reader"} {
-		_, err = o.cli.UserAdd(ctx, user, user)
-		require.NoError(t, err)
-		_, err = o.cli.UserGrantRole(ctx, user, role)
-		require.NoError(t, err)
-	}
-	_, err = o.cli.AuthEnable(ctx)
-	require.NoError(t, err)
+	testcluster.EnableAuth(t, o.cli, "root", testcluster.User{Name: "reader", Password: "reader", Role: "reader", Read: [2]string{key}})
 }

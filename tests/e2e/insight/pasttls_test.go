@@ -9,6 +9,7 @@ import (
 
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/tests/cluster"
+	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
 func TestPastWithClientCertificate(t *testing.T) {
@@ -18,7 +19,7 @@ func TestPastWithClientCertificate(t *testing.T) {
 	require.Eventually(t, func() bool {
 		resp, err := o.admin.Status(t.Context(), &kvdpb.StatusRequest{})
 		return err == nil && resp.HistoryFrom != nil
-	}, patience, 50*time.Millisecond)
+	}, testcluster.Timeout, 50*time.Millisecond)
 	put, err := o.cli.Put(t.Context(), "k", "earlier")
 	require.NoError(t, err)
 	gone, err := o.cli.Delete(t.Context(), "k")

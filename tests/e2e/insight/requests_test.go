@@ -14,6 +14,7 @@ import (
 
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/tests/cluster"
+	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
 // TestRequests: a slow write is told with its key, its client and what its time was spent on, and
@@ -104,5 +105,5 @@ func TestRequests(t *testing.T) {
 		o.run(t, "--user=root:root", "put", "a", "b")
 		resp, err = root.Requests(ctx, &kvdpb.RequestsRequest{})
 		return err == nil && len(resp.BusiestUsers) == 1 && resp.BusiestUsers[0].User == "root"
-	}, patience, 100*time.Millisecond)
+	}, testcluster.Timeout, 100*time.Millisecond)
 }

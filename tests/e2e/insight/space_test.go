@@ -11,6 +11,7 @@ import (
 
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/tests/cluster"
+	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
 // TestSpace: room is added up over shards of which the member that is asked has no replica, and
@@ -39,7 +40,7 @@ func TestSpace(t *testing.T) {
 	// Members tell what they have applied, which may be less than the owners have.
 	soon := func(look func(c *assert.CollectT)) {
 		t.Helper()
-		require.EventuallyWithT(t, look, patience, 10*time.Millisecond)
+		require.EventuallyWithT(t, look, testcluster.Timeout, 10*time.Millisecond)
 	}
 	soon(func(c *assert.CollectT) {
 		resp, err := o.admin.Space(ctx, &kvdpb.SpaceRequest{})

@@ -11,6 +11,7 @@ import (
 
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/tests/cluster"
+	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
 // names are those of children, in order, and how many keys each has.
@@ -128,7 +129,7 @@ func TestTree(t *testing.T) {
 			}
 		}
 		return true
-	}, patience, 100*time.Millisecond)
+	}, testcluster.Timeout, 100*time.Millisecond)
 	require.NotEmpty(t, resp.Gaps)
 	require.Equal(t, "the shard does not answer", resp.Gaps[0].Why)
 	require.Contains(t, o.run(t, "--user=root:root", "tree", "/registry/pods/"), "(not read from ")

@@ -14,21 +14,19 @@ import (
 
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/tests/cluster"
+	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
 // from connects to a member from an address of this machine, as a user unless that is empty.
 func (o *observed) from(t *testing.T, address string, m *cluster.Member, user string) *clientv3.Client {
 	t.Helper()
 	dialer := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(address)}}
-	cli, err := clientv3.New(clientv3.Config{
-		Endpoints: []string{m.ClientURL}, Username: user, Password: user, DialTimeout: patience,
+	return testcluster.Dial(t, clientv3.Config{
+		Endpoints: []string{m.ClientURL}, Username: user, Password: user, DialTimeout: testcluster.Timeout,
 		DialOptions: []grpc.DialOption{grpc.WithContextDialer(func(ctx context.Context, to string) (net.Conn, error) {
 			return dialer.DialContext(ctx, "tcp", to)
 		})},
 	})
-	require.NoError(t, err)
-	t.Cleanup(func() { require.NoError(t, cli.Close()) })
-	return cli
 }
 
 // TestWhoChangedIt: history names the client of each change, whichever member it asked and however
@@ -50,7 +48,7 @@ func TestWhoChangedIt(t *testing.T) {
 		require.Eventually(t, func() bool {
 			_, err := o.cli.Put(ctx, key, "0")
 			return err == nil && newest(key) == "CLIENT  127.0.0.1"
-		}, patience, 50*time.Millisecond)
+		}, testcluster.Timeout, 50*time.Millisecond)
 	}
 	for i, m := range o.Members {
 		address := fmt.Sprintf("127.0.0.%d", i+2)
@@ -78,7 +76,7 @@ func TestWhoChangedIt(t *testing.T) {
 	_, err := far.Revoke(ctx, leased("/apps/revoked", 60))
 	require.NoError(t, err)
 	require.Equal(t, "LEASE_REVOKED  127.0.0.9", newest("/apps/revoked"))
-	require.Eventually(t, func() bool { return versions("/apps/ends")[0].Deleted }, patience, 50*time.Millisecond)
+	require.Eventually(t, func() bool { return versions("/apps/ends")[0].Deleted }, testcluster.Timeout, 50*time.Millisecond)
 	require.Equal(t, "LEASE_ENDED  ", newest("/apps/ends"))
 
 	o.restrict(t, "/apps/a")
@@ -115,7 +113,7 @@ func TestWhoChangedIt(t *testing.T) {
 				t.Logf("%v: %s", err, out)
 			}
 			return err == nil
-		}, patience, time.Second)
+		}, testcluster.Timeout, time.Second)
 		require.Equal(t, before, all(), "after a merge")
 	}
 	require.NoError(t, o.KillAll())
@@ -125,6 +123,6 @@ func TestWhoChangedIt(t *testing.T) {
 	for _, m := range o.Members {
 		require.NoError(t, m.WaitReady(ctx))
 	}
-	require.Eventually(t, func() bool { _, err := root.Get(ctx, "/apps/a"); return err == nil }, patience, 50*time.Millisecond)
+	require.Eventually(t, func() bool { _, err := root.Get(ctx, "/apps/a"); return err == nil }, testcluster.Timeout, 50*time.Millisecond)
 	require.Equal(t, before, all(), "after a crash")
 }

@@ -2,61 +2,31 @@ package status
 
 import (
 	"bytes"
-	"context"
-	"errors"
-	"io"
 	"net/http"
-	"os/exec"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvd-io/kvd/tests/cluster"
+	"github.com/kvd-io/kvd/tests/internal/probe"
+	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// run runs kvctl at some members and returns all that it printed, and its exit code.
-func (p *patient) run(t *testing.T, at []*cluster.Member, args ...string) (printed string, code int) {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
-	defer cancel()
-	var endpoints []string
-	for _, m := range at {
-		endpoints = append(endpoints, m.ClientURL)
-	}
-	cmd := exec.CommandContext(ctx, p.kvctl, append([]string{"--endpoints=" + strings.Join(endpoints, ",")}, args...)...)
-	out, err := cmd.CombinedOutput()
-	var ended *exec.ExitError
-	if err != nil && !errors.As(err, &ended) {
-		t.Fatalf("kvctl %v: %v", args, err)
-	}
-	require.NoError(t, ctx.Err(), "kvctl %v takes too long", args)
-	return string(out), cmd.ProcessState.ExitCode()
-}
-
+// page returns the status code and body of an HTTP endpoint, or 0 if the request fails.
 func page(t *testing.T, m *cluster.Member, path string) (code int, body string) {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
-	defer cancel()
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, m.ClientURL+path, nil)
-	require.NoError(t, err)
-	resp, err := http.DefaultClient.Do(req)
+	code, body, err := probe.Get(testcluster.Within(t, 5*time.Second), http.DefaultClient, m.ClientURL+path)
 	if err != nil {
 		return 0, err.Error()
 	}
-	defer resp.Body.Close()
-	text, err := io.ReadAll(resp.Body)
-	require.NoError(t, err)
-	return resp.StatusCode, string(text)
+	return code, body
 }
 
 // TestWhoMayGo: safe-to-stop, the status, the removal of members and their readiness say the same,
 // and what they say holds.
 func TestWhoMayGo(t *testing.T) {
-	server, kvctl := binary(t, "KVD_TEST_BIN", "kvd"), binary(t, "KVD_TEST_KVCTL", "kvctl")
-	p := start(t, kvctl, cluster.Options{Binary: server, Members: 3, Args: []string{"--initial-split-keys=m"}})
+	p := start(t, cluster.Options{Members: 3, Args: []string{"--initial-split-keys=m"}})
 	m1, m2, m3 := p.Members[0], p.Members[1], p.Members[2]
 	both := []*cluster.Member{m1, m2}
 	p.well(t)
@@ -85,9 +55,7 @@ func TestWhoMayGo(t *testing.T) {
 
 	// What is written now, m3 has to catch up with.
 	value := bytes.Repeat([]byte("0123456789abcdef"), 60<<10)
-	cli, err := p.Client(both...)
-	require.NoError(t, err)
-	defer cli.Close()
+	cli := testcluster.Client(t, p.Cluster, both...)
 	for i := range 60 {
 		_, err := cli.Put(t.Context(), string(rune('a'+i%26)), string(value))
 		require.NoError(t, err)
@@ -101,7 +69,7 @@ func TestWhoMayGo(t *testing.T) {
 	require.Eventually(t, func() bool {
 		code, _ := page(t, m3, "/readyz")
 		return code == http.StatusOK
-	}, patience, 10*time.Millisecond)
+	}, testcluster.Timeout, 10*time.Millisecond)
 	said, code = p.run(t, both, "member", "safe-to-stop", m2.Name)
 	require.Zero(t, code, "once %s is ready, the next one may stop: %s", m3.Name, said)
 	require.Zero(t, <-waits)
@@ -112,7 +80,7 @@ func TestWhoMayGo(t *testing.T) {
 	require.Eventually(t, func() bool {
 		code, _ := page(t, m1, "/readyz")
 		return code == http.StatusServiceUnavailable
-	}, patience, 100*time.Millisecond)
+	}, testcluster.Timeout, 100*time.Millisecond)
 	code, body := page(t, m1, "/livez?verbose")
 	require.Equal(t, http.StatusOK, code, "the process is alive, whatever became of the others: %s", body)
 	require.Contains(t, body, "[+]serializable_read ok\n")
@@ -123,21 +91,18 @@ func TestWhoMayGo(t *testing.T) {
 // TestRemovedAllTheSame: a member that has half of some shards' replicas is removed by force while
 // it is down. It can be started again, hands over what it has, and ends by itself; nothing is lost.
 func TestRemovedAllTheSame(t *testing.T) {
-	server, kvctl := binary(t, "KVD_TEST_BIN", "kvd"), binary(t, "KVD_TEST_KVCTL", "kvctl")
-	p := start(t, kvctl, cluster.Options{Binary: server, Members: 3, Args: []string{"--initial-split-keys=c,f,i,l,o,r,u,x"}})
+	p := start(t, cluster.Options{Members: 3, Args: []string{"--initial-split-keys=c,f,i,l,o,r,u,x"}})
 	m3, rest := p.Members[2], p.Members[:2]
-	cli, err := p.Client(rest...)
-	require.NoError(t, err)
-	defer cli.Close()
+	cli := testcluster.Client(t, p.Cluster, rest...)
 	for key := 'a'; key <= 'z'; key++ {
 		_, err := cli.Put(t.Context(), string(key), "kept")
 		require.NoError(t, err)
 	}
 	p.do(t, "cluster", "settings", "set", "replicas", "2")
 	require.Eventually(t, func() bool {
-		shards, err := p.Shards(t.Context(), kvctl)
+		shards, err := p.Shards(t.Context(), p.kvctl)
 		return err == nil && !slices.ContainsFunc(shards, func(s cluster.Shard) bool { return !s.Whole(2) })
-	}, patience, 100*time.Millisecond)
+	}, testcluster.Timeout, 100*time.Millisecond)
 	p.well(t)
 
 	require.NoError(t, m3.Kill())
@@ -154,7 +119,7 @@ func TestRemovedAllTheSame(t *testing.T) {
 	require.NoError(t, m3.Start())
 	select {
 	case <-m3.Process().Exited():
-	case <-time.After(patience):
+	case <-time.After(testcluster.Timeout):
 		t.Fatalf("%s does not leave", m3.Name)
 	}
 	p.shows(t, 0, "The cluster is well.", "2 of 2 voting members")

@@ -1,8 +1,6 @@
 package status
 
 import (
-	"context"
-	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -15,64 +13,54 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/kvd-io/kvd/tests/cluster"
+	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
 const (
-	// patience bounds what must happen; only a failing test waits so long.
-	patience = time.Minute
-	// answerIn is how long one look may take on a busy machine, whoever is down.
-	answerIn = 10 * time.Second
+	// reportTimeout is how soon kvctl status must report a fault or a recovery.
+	reportTimeout = time.Minute
+	// statusTimeout limits one run of kvctl status on a busy machine, whichever members are down.
+	statusTimeout = 10 * time.Second
 )
 
-func binary(t *testing.T, env, name string) string {
-	path, err := cluster.Binary(t.TempDir(), env, name)
-	require.NoError(t, err)
-	return path
-}
-
-// patient is a cluster with faults, and kvctl.
-type patient struct {
+// inspected is a cluster with faults, and kvctl.
+type inspected struct {
 	*cluster.Cluster
 	kvctl string
 	certs *cluster.Certs
 }
 
-func start(t *testing.T, kvctl string, o cluster.Options) *patient {
-	c, err := cluster.New(o)
-	require.NoError(t, err)
-	t.Cleanup(func() {
-		if t.Failed() {
-			for _, m := range c.Members {
-				t.Logf("end of the log of %s:\n%s", m.Name, m.LogTail(4<<10))
-			}
-		}
-		require.NoError(t, c.Close())
-	})
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
-	defer cancel()
-	require.NoError(t, c.StartAll(ctx))
-	return &patient{c, kvctl, o.ClientTLS}
+func start(t *testing.T, o cluster.Options) *inspected {
+	return &inspected{testcluster.Start(t, o), testcluster.Kvctl.Path(t), o.ClientTLS}
 }
 
-// look runs kvctl status and returns the screen and the exit code.
-func (p *patient) look(t *testing.T) (screen string, code int) {
-	ctx, cancel := context.WithTimeout(t.Context(), answerIn)
-	defer cancel()
-	cmd := exec.CommandContext(ctx, p.kvctl, "--endpoints="+strings.Join(p.Endpoints(), ","), "status")
+// run runs kvctl against some members, and returns its output and exit code.
+func (p *inspected) run(t *testing.T, at []*cluster.Member, args ...string) (printed string, code int) {
+	t.Helper()
+	return p.runWithin(t, reportTimeout, at, args...)
+}
+
+func (p *inspected) runWithin(t *testing.T, timeout time.Duration, at []*cluster.Member, args ...string) (string, int) {
+	t.Helper()
+	ctx := testcluster.Within(t, timeout)
+	flags := []string{"--endpoints=" + strings.Join((&cluster.Cluster{Members: at}).Endpoints(), ",")}
 	if p.certs != nil {
-		cmd.Args = append(cmd.Args, "--cacert="+p.certs.CA, "--cert="+p.certs.ClientCert, "--key="+p.certs.ClientKey)
+		flags = append(flags, "--cacert="+p.certs.CA, "--cert="+p.certs.ClientCert, "--key="+p.certs.ClientKey)
 	}
+	cmd := exec.CommandContext(ctx, p.kvctl, append(flags, args...)...)
 	out, err := cmd.CombinedOutput()
-	var ended *exec.ExitError
-	if err != nil && !errors.As(err, &ended) {
-		t.Fatalf("kvctl status: %v", err)
-	}
-	require.NoError(t, ctx.Err(), "one look takes too long")
+	require.NotNil(t, cmd.ProcessState, "kvctl %v: %v", args, err)
+	require.NoError(t, ctx.Err(), "kvctl %v takes too long", args)
 	return string(out), cmd.ProcessState.ExitCode()
 }
 
+// look runs kvctl status, and returns its output and exit code.
+func (p *inspected) look(t *testing.T) (screen string, code int) {
+	return p.runWithin(t, statusTimeout, p.Members, "status")
+}
+
 // shows waits until the screen has all texts, and notes how long that took.
-func (p *patient) shows(t *testing.T, code int, texts ...string) {
+func (p *inspected) shows(t *testing.T, code int, texts ...string) {
 	t.Helper()
 	began := time.Now()
 	for {
@@ -82,31 +70,28 @@ func (p *patient) shows(t *testing.T, code int, texts ...string) {
 			t.Logf("%5.1f s until the screen said: %s", time.Since(began).Seconds(), texts[0])
 			return
 		}
-		if time.Since(began) > patience {
+		if time.Since(began) > reportTimeout {
 			t.Fatalf("exit code %d instead of %d, and no %q on the screen:\n%s", got, code, missing, screen)
 		}
 	}
 }
 
-func (p *patient) well(t *testing.T) {
+func (p *inspected) well(t *testing.T) {
 	t.Helper()
 	p.shows(t, 0, "The cluster is well.")
 }
 
 // do runs kvctl as the screen says to.
-func (p *patient) do(t *testing.T, args ...string) {
+func (p *inspected) do(t *testing.T, args ...string) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
-	defer cancel()
+	ctx := testcluster.Context(t)
 	_, err := p.Kvctl(ctx, p.kvctl, args...)
 	require.NoError(t, err)
 }
 
 // id is a member's id as etcdctl writes it.
-func (p *patient) id(t *testing.T, name string) string {
-	cli, err := p.Client()
-	require.NoError(t, err)
-	defer cli.Close()
+func (p *inspected) id(t *testing.T, name string) string {
+	cli := testcluster.Client(t, p.Cluster)
 	list, err := cli.MemberList(t.Context())
 	require.NoError(t, err)
 	for _, m := range list.Members {
@@ -120,22 +105,19 @@ func (p *patient) id(t *testing.T, name string) string {
 
 // TestFirstScreen: whatever is wrong, one look names it and the next command.
 func TestFirstScreen(t *testing.T) {
-	server, kvctl := binary(t, "KVD_TEST_BIN", "kvd"), binary(t, "KVD_TEST_KVCTL", "kvctl")
-	p := start(t, kvctl, cluster.Options{Binary: server, Members: 5, Args: []string{"--unsafe-no-fsync", "--initial-split-keys=b,c,d,e", "--strict-reconfig-check=false"}})
+	p := start(t, cluster.Options{Members: 5, Args: []string{"--unsafe-no-fsync", "--initial-split-keys=b,c,d,e", "--strict-reconfig-check=false"}})
 	p.well(t)
 	restart := func(m *cluster.Member, args ...string) {
 		m.SetArgs(args...)
-		ctx, cancel := context.WithTimeout(t.Context(), patience)
-		defer cancel()
+		ctx := testcluster.Context(t)
 		require.NoError(t, m.Restart(ctx))
 	}
 	last := p.Members[4]
 
 	t.Run("AlarmRaised", func(t *testing.T) {
-		cli, err := p.Client()
-		require.NoError(t, err)
-		defer cli.Close()
-		_, err = pb.NewMaintenanceClient(cli.ActiveConnection()).Alarm(t.Context(), &pb.AlarmRequest{Action: pb.AlarmRequest_ACTIVATE, Alarm: pb.AlarmType_NOSPACE})
+		cli := testcluster.Client(t, p.Cluster)
+		_, err := pb.NewMaintenanceClient(cli.ActiveConnection()).Alarm(t.Context(),
+			&pb.AlarmRequest{Action: pb.AlarmRequest_ACTIVATE, Alarm: pb.AlarmType_NOSPACE})
 		require.NoError(t, err)
 		p.shows(t, 1, "alarm NOSPACE", "kvctl alarm disarm")
 		p.do(t, "alarm", "disarm")
@@ -149,8 +131,7 @@ func TestFirstScreen(t *testing.T) {
 	})
 	t.Run("QuotaUsedUp", func(t *testing.T) {
 		restart(last, "--quota-backend-bytes=4096")
-		ctx, cancel := context.WithTimeout(t.Context(), patience)
-		defer cancel()
+		ctx := testcluster.Context(t)
 		for _, key := range []string{"a", "b", "c", "d", "e"} { // one in each shard; those too many may be refused
 			_, _ = p.Kvctl(ctx, p.kvctl, "put", key, strings.Repeat("x", 8192))
 		}
@@ -174,7 +155,7 @@ func TestFirstScreen(t *testing.T) {
 		p.well(t)
 	})
 
-	shards, err := p.Shards(t.Context(), kvctl)
+	shards, err := p.Shards(t.Context(), p.kvctl)
 	require.NoError(t, err)
 	lost := shards[0].Voters()
 	member := func(name string) *cluster.Member {
@@ -201,11 +182,10 @@ func TestFirstScreen(t *testing.T) {
 
 // TestCertificateEnds: a certificate is named before it ends, on the screen and in the metrics.
 func TestCertificateEnds(t *testing.T) {
-	server, kvctl := binary(t, "KVD_TEST_BIN", "kvd"), binary(t, "KVD_TEST_KVCTL", "kvctl")
 	dir := t.TempDir()
 	certs, err := cluster.NewCerts(dir)
 	require.NoError(t, err)
-	p := start(t, kvctl, cluster.Options{Binary: server, ClientTLS: certs, Args: []string{"--unsafe-no-fsync"}})
+	p := start(t, cluster.Options{ClientTLS: certs, Args: []string{"--unsafe-no-fsync"}})
 	p.well(t)
 	cert, key, err := certs.Issue(dir, "short", cluster.Subject{CommonName: "short", NotAfter: time.Now().Add(10 * time.Minute)})
 	require.NoError(t, err)

@@ -1,7 +1,6 @@
 package status
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -13,24 +12,22 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvd-io/kvd/tests/cluster"
+	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
 // TestZones: a new cluster learns its members' zones once its level has risen, spreads its replicas
 // over them, and then outlives the loss of one.
 func TestZones(t *testing.T) {
-	server, kvctl := binary(t, "KVD_TEST_BIN", "kvd"), binary(t, "KVD_TEST_KVCTL", "kvctl")
-	c, err := cluster.New(cluster.Options{Binary: server, Members: 5, Args: []string{"--unsafe-no-fsync", "--initial-split-keys=b,c,d,e"}})
-	require.NoError(t, err)
-	t.Cleanup(func() { require.NoError(t, c.Close()) })
+	c := testcluster.New(t, cluster.Options{Members: 5, Args: []string{"--unsafe-no-fsync", "--initial-split-keys=b,c,d,e"}})
 	zone := map[string]string{}
 	for i, m := range c.Members {
 		zone[m.Name] = "aabbc"[i : i+1]
 		m.SetArgs("--zone=" + zone[m.Name])
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
-	defer cancel()
+	ctx := testcluster.Context(t)
 	require.NoError(t, c.StartAll(ctx))
-	p := &patient{Cluster: c, kvctl: kvctl}
+	kvctl := testcluster.Kvctl.Path(t)
+	p := &inspected{Cluster: c, kvctl: kvctl}
 	require.Eventually(t, func() bool {
 		// Unasked, the scheduler would wait for ten seconds.
 		_, _ = c.Kvctl(ctx, kvctl, "shard", "rebalance")
@@ -42,7 +39,7 @@ func TestZones(t *testing.T) {
 			}
 			return !s.Whole(3) || len(in) < 3
 		})
-	}, patience, 200*time.Millisecond)
+	}, testcluster.Timeout, 200*time.Millisecond)
 	row := func(zone string, members []*cluster.Member, stops string) string {
 		names := make([]string, len(members))
 		for i, m := range members {

@@ -12,15 +12,12 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	clientv3 "go.etcd.io/etcd/client/v3"
-	"go.uber.org/zap"
 	"google.golang.org/protobuf/encoding/protojson"
 
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/tests/cluster"
+	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
-
-// patience bounds what must happen; only a failing test waits so long.
-const patience = time.Minute
 
 // hosts is a cluster that may have tenants, and kvctl.
 type hosts struct {
@@ -32,29 +29,10 @@ type hosts struct {
 	flags []string
 }
 
-func binary(t *testing.T, env, name string) string {
-	path, err := cluster.Binary(t.TempDir(), env, name)
-	require.NoError(t, err)
-	return path
-}
-
 func start(t *testing.T, o cluster.Options) *hosts {
-	o.Binary, o.Args = binary(t, "KVD_TEST_BIN", "kvd"), append(o.Args, "--tenant-domain="+cluster.TenantDomain, "--bcrypt-cost=4")
-	c, err := cluster.New(o)
-	require.NoError(t, err)
-	t.Cleanup(func() {
-		for _, m := range c.Members {
-			if t.Failed() {
-				t.Logf("end of the log of %s:\n%s", m.Name, m.LogTail(6<<10))
-			}
-			assert.Empty(t, m.Panic())
-		}
-		require.NoError(t, c.Close())
-	})
-	ctx, cancel := context.WithTimeout(t.Context(), 3*patience)
-	t.Cleanup(cancel)
-	require.NoError(t, c.StartAll(ctx))
-	h := &hosts{Cluster: c, t: t, ctx: ctx, kvctl: binary(t, "KVD_TEST_KVCTL", "kvctl"), flags: []string{"--command-timeout=30s"}}
+	o.Args = append(o.Args, "--tenant-domain="+cluster.TenantDomain, "--bcrypt-cost=4")
+	h := &hosts{Cluster: testcluster.Start(t, o), t: t, kvctl: testcluster.Kvctl.Path(t), flags: []string{"--command-timeout=30s"}}
+	h.ctx = testcluster.Within(t, 3*time.Minute)
 	if certs := o.ClientTLS; certs != nil {
 		h.flags = append(h.flags, "--cacert="+certs.CA, "--cert="+certs.ClientCert, "--key="+certs.ClientKey)
 	}
@@ -83,7 +61,7 @@ func (h *hosts) fails(line, why string) {
 // until waits for checks to hold.
 func (h *hosts) until(checks func(t *assert.CollectT)) {
 	h.t.Helper()
-	require.EventuallyWithT(h.t, checks, patience, 50*time.Millisecond)
+	require.EventuallyWithT(h.t, checks, testcluster.Timeout, 50*time.Millisecond)
 }
 
 // runs waits until a line succeeds.
@@ -123,15 +101,6 @@ func (h *hosts) seated(seats int) (all []*kvdpb.TenantStatus) {
 // client is one of a tenant by its name.
 func (h *hosts) client(name string, secure *tls.Config, at ...*cluster.Member) *clientv3.Client {
 	cli, err := h.TenantClient(name, secure, at...)
-	require.NoError(h.t, err)
-	h.t.Cleanup(func() { _ = cli.Close() })
-	return cli
-}
-
-// dial is a client of a URL.
-func (h *hosts) dial(config clientv3.Config) *clientv3.Client {
-	config.Logger = zap.NewNop()
-	cli, err := clientv3.New(config)
 	require.NoError(h.t, err)
 	h.t.Cleanup(func() { _ = cli.Close() })
 	return cli

@@ -27,6 +27,7 @@ import (
 
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/tests/cluster"
+	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
 const nobody = "there is no tenant of this name that lets this client in"
@@ -62,7 +63,7 @@ func TestEachIsAnEtcd(t *testing.T) {
 	}
 	require.Len(t, ids, 2)
 	for _, m := range h.Members {
-		require.Equal(t, "marked", h.value(h.dial(clientv3.Config{Endpoints: []string{m.TenantURL(1)}}), "marked/key"))
+		require.Equal(t, "marked", h.value(testcluster.Dial(h.t, clientv3.Config{Endpoints: []string{m.TenantURL(1)}}), "marked/key"))
 	}
 
 	marked, plain := h.client("marked", nil), h.client("plain", nil)
@@ -91,7 +92,8 @@ func TestEachIsAnEtcd(t *testing.T) {
 		} {
 			code, text := h.page(web, url(m, "plain", path), "", body)
 			require.Equal(t, http.StatusOK, code, "%s: %s", path, text)
-			for _, secret := range []string{"marked", "bWFya2Vk", m.DataDir, "go_goroutines", "process_", "kvd_store_", "etcd_disk_wal", "cpu_micros", "kvd_tenant_"} {
+			for _, secret := range []string{"marked", "bWFya2Vk", m.DataDir, "go_goroutines",
+				"process_", "kvd_store_", "etcd_disk_wal", "cpu_micros", "kvd_tenant_"} {
 				require.NotContains(t, text, secret, path)
 			}
 		}

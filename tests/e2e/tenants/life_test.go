@@ -16,6 +16,7 @@ import (
 
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/tests/cluster"
+	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
 // seatDirs are the directories of a member's seats.
@@ -67,7 +68,7 @@ func TestRenameDeleteRestore(t *testing.T) {
 	h.run("tenant delete b")
 	h.refused(h.client("b", nil))
 	h.run("tenant undelete b --as a")
-	a := h.dial(clientv3.Config{Endpoints: []string{h.Members[1].TenantURL(1)}})
+	a := testcluster.Dial(h.t, clientv3.Config{Endpoints: []string{h.Members[1].TenantURL(1)}})
 	require.Equal(t, "today", h.value(a, "k"))
 
 	// Files that are not whole leave nothing behind.

@@ -3,6 +3,8 @@ package probe
 import (
 	"context"
 	"fmt"
+	"io"
+	"net/http"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -76,4 +78,28 @@ func Settled(shards []cluster.Shard, replicas int) error {
 		}
 	}
 	return nil
+}
+
+// Get requests a URL and returns the response's status code and body.
+func Get(ctx context.Context, client *http.Client, url string) (code int, body string, err error) {
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
+	if err != nil {
+		return 0, "", err
+	}
+	resp, err := client.Do(req)
+	if err != nil {
+		return 0, "", err
+	}
+	defer resp.Body.Close()
+	text, err := io.ReadAll(resp.Body)
+	return resp.StatusCode, string(text), err
+}
+
+// CollectGarbage runs the garbage collector of a member that has --enable-pprof.
+func CollectGarbage(ctx context.Context, m *cluster.Member) error {
+	code, _, err := Get(ctx, http.DefaultClient, m.ClientURL+"/debug/pprof/heap?gc=1")
+	if err == nil && code != http.StatusOK {
+		return fmt.Errorf("heap profile of %s: status %d", m.Name, code)
+	}
+	return err
 }

@@ -54,12 +54,15 @@ func (rep *report) costs(say func(string, ...any)) {
 	say("\n## Cost per member\n")
 	say("*State* is the cluster state, which every member stores. *Entries* counts the placement group's log entries over the whole run.")
 	say("*Report* is the size of the largest load report that a member sends to the leader every 5 seconds.\n")
-	say("| run | members | shards | most replicas per member | state, MiB | time | entries | entry size, MiB | report, KiB | copied, GiB | splits | moves | repairs | removals | transfers | elections |")
+	say("| run | members | shards | most replicas per member | state, MiB | time | entries | entry size, MiB | " +
+		"report, KiB | copied, GiB | splits | moves | repairs | removals | transfers | elections |")
 	say("|---|---|---|---|---|---|---|---|---|---|---|---|---|---|---|---|")
 	for _, r := range rep.results {
 		last, c, n := r.Last(), r.Cost, r.Counts
-		say("| %s | %d | %d | %d | %.1f | %v | %d | %.2f | %.1f | %.0f | %d | %d | %d | %d | %d | %d |", r.Name, last.Members, last.Shards, c.ReplicasMost, mebi(c.StateBytes),
-			r.Until, c.Entries, mebi(c.EntryBytes), float64(c.ReportBytes)/1024, n.Copied/(1<<30), n.Splits, n.Moves, n.Repairs, n.Removals, n.Transfers, n.Elections)
+		say("| %s | %d | %d | %d | %.1f | %v | %d | %.2f | %.1f | %.0f | %d | %d | %d | %d | %d | %d |",
+			r.Name, last.Members, last.Shards, c.ReplicasMost, mebi(c.StateBytes),
+			r.Until, c.Entries, mebi(c.EntryBytes), float64(c.ReportBytes)/1024, n.Copied/(1<<30),
+			n.Splits, n.Moves, n.Repairs, n.Removals, n.Transfers, n.Elections)
 	}
 }
 
@@ -74,14 +77,16 @@ func (rep *report) sequencing(say func(string, ...any)) {
 	say("allocate a revision, and half read the current one. A message takes 0.25 ms each way, a ReadIndex 1 ms, and a placement log entry")
 	say("3 ms. The sequencer remembers its last response to %d members. *Wait* is the request latency. *Skipped* is the most revisions that a", rep.remembers)
 	say("crash would have skipped after the step's first second. The last column converts that to seconds at the step's rate.\n")
-	say("| requests/s | messages/s per member | requests per message | bytes per round trip | window entries/s | renewals/s | parked | wait p50 | p99 | longest | skipped | skipped, seconds |")
+	say("| requests/s | messages/s per member | requests per message | bytes per round trip | window entries/s " +
+		"| renewals/s | parked | wait p50 | p99 | longest | skipped | skipped, seconds |")
 	say("|---|---|---|---|---|---|---|---|---|---|---|---|")
 	for _, s := range rep.steps {
 		used := "-"
 		if s.Rate > 0 {
 			used = fmt.Sprintf("%.2f", s.SkippedTime)
 		}
-		say("| %.0f | %.1f | %.1f | %.0f | %.1f | %.1f | %.2f %% | %v | %v | %v | %d | %s |", s.Rate, s.Messages, s.Wishes, s.Bytes, s.Windows, s.Renewals, 100*s.Parked,
+		say("| %.0f | %.1f | %.1f | %.0f | %.1f | %.1f | %.2f %% | %v | %v | %v | %d | %s |",
+			s.Rate, s.Messages, s.Wishes, s.Bytes, s.Windows, s.Renewals, 100*s.Parked,
 			round(s.P50), round(s.P99), round(s.Max), s.Skipped, used)
 	}
 	say("\n![%s](%s)", rep.window().title, rep.window().file)
