@@ -261,8 +261,8 @@ tenants-1000: build ## Measure resource use, a noisy neighbor and restarts with 
 	$(MEASURE) manytenants $(ARGS)
 
 .PHONY: bigstore
-bigstore: build ## Grow a store to 5 GiB under load while it splits automatically (15 minutes, up to 40 GB of disk).
-	go run -buildvcs=false ./tests/bigstore $(ARGS)
+bigstore: build ## Grow a store to 5 GB next to etcd, then list, restart, replace a member, save, restore and compact (35 GB of disk).
+	cd tests/bench && go run -buildvcs=false . -cells large -members 3 $(ARGS)
 
 .PHONY: operations
 operations: build ## Run splits, merges, transfers, moves and a rolling restart under load; fail on any error or wait above 1 s.
