@@ -17,7 +17,7 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// Leases of the round trip. The short one lives for as long as somebody keeps it alive.
+// The leases of the round trip. The short one expires unless a client keeps it alive.
 const (
 	longLease clientv3.LeaseID = 0x1001 + iota
 	otherLease
@@ -34,8 +34,8 @@ const (
 
 func leasedKey(i, n int) string { return fmt.Sprintf("key/%06d/leased", i*n/60) }
 
-// makeLeases grants leases, attaches keys of all shards to them, takes some away again, and revokes
-// one.
+// makeLeases grants leases, attaches keys of all shards to them, detaches some, and revokes one
+// lease.
 func makeLeases(ctx context.Context, t *testing.T, c *clientv3.Client, n int) {
 	t.Helper()
 	for id, ttl := range map[clientv3.LeaseID]int64{longLease: 3600, otherLease: 7200, emptyLease: 600, shortLease: 20, revokedLease: 600} {
@@ -72,7 +72,7 @@ func keepAlive(ctx context.Context, t *testing.T, c *clientv3.Client) (stop func
 	return cancel
 }
 
-// makeUsers makes users and roles, and turns auth on.
+// makeUsers creates users and roles, and enables authentication.
 func makeUsers(ctx context.Context, t *testing.T, c *clientv3.Client) {
 	t.Helper()
 	must := func(_ any, err error) {
@@ -97,13 +97,13 @@ func makeUsers(ctx context.Context, t *testing.T, c *clientv3.Client) {
 	must(c.AuthEnable(ctx))
 }
 
-// beside is what a store holds beside its keys.
+// beside is a store's state other than its keys.
 type beside struct {
 	Auth    bool
 	AuthRev uint64
 	Users   map[string][]string
 	Roles   map[string][]string
-	// Granted is the time of each lease, Keys what is attached to it.
+	// Granted has the TTL of each lease, and Keys has its attached keys.
 	Granted map[clientv3.LeaseID]int64
 	Keys    map[clientv3.LeaseID][]string
 }
@@ -167,8 +167,8 @@ func requireLogins(ctx context.Context, t *testing.T, c *cluster.Cluster, n int)
 	}
 }
 
-// requireExpiry waits until the short lease, which nobody keeps alive any more, is gone with its
-// keys, and revokes another one.
+// requireExpiry waits until the short lease, which is no longer renewed, has expired with its keys.
+// It also revokes another lease.
 func requireExpiry(ctx context.Context, t *testing.T, c *clientv3.Client, n int, before beside) {
 	t.Helper()
 	for {

@@ -23,9 +23,8 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// TestJoin restores a cluster of one member and lets two others join it: what they get of a
-// restored shard they cannot have from its log, which begins empty. Then the member that was
-// restored is lost.
+// TestJoin restores a single-member cluster and adds two members. A restored shard's log starts
+// empty, so they must receive its data as a snapshot. Then the restored member is lost.
 func TestJoin(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()

@@ -20,7 +20,7 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// memoryBound is what a save and a restore may take, whatever the size of the store.
+// memoryBound is the memory that a save or a restore may use, for a store of any size.
 const memoryBound = 256 << 20
 
 // TestMemory saves a store of KVD_BACKUP_MB megabytes on a member that has just been started, with

@@ -25,7 +25,7 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// keys is how many keys the round trip has, unless KVD_BACKUP_KEYS says otherwise.
+// keys is the number of keys in the round trip, unless KVD_BACKUP_KEYS is set.
 const keys = 4000
 
 const (
@@ -49,7 +49,7 @@ func runWith(t *testing.T, input, path string, args ...string) string {
 	return string(out)
 }
 
-// refused runs a program that must fail, and returns what it says.
+// refused runs a program that must fail, and returns its output.
 func refused(t *testing.T, path string, args ...string) string {
 	t.Helper()
 	out, err := exec.Command(path, args...).CombinedOutput()
@@ -75,7 +75,7 @@ func load(ctx context.Context, t *testing.T, c *clientv3.Client, n, from int) (r
 	for at := 0; at < n; at += batch {
 		var ops []clientv3.Op
 		for i := at; i < min(at+batch, n); i++ {
-			// Neighbours lie in different shards.
+			// Consecutive keys go to different shards.
 			key := fmt.Sprintf("key/%06d", (from+i)*7919%n)
 			if (from+i)%11 == 3 {
 				ops = append(ops, clientv3.OpDelete(key))
@@ -131,9 +131,9 @@ func requireSame(ctx context.Context, t *testing.T, want, got *clientv3.Client, 
 	}
 }
 
-// TestRoundTrip takes a store from kvd over etcd to kvd, with leases, users and roles. It is saved
-// over TLS and with auth on, while one of three members is down, while writes go on and while
-// shards are split.
+// TestRoundTrip moves a store with leases, users and roles from kvd to etcd and back. The snapshot
+// is saved over TLS with authentication, while one of three members is down, clients write and
+// shards split.
 func TestRoundTrip(t *testing.T) {
 	n := keys
 	if s := os.Getenv("KVD_BACKUP_KEYS"); s != "" {
@@ -154,7 +154,7 @@ func TestRoundTrip(t *testing.T) {
 	first := testcluster.Start(t, cluster.Options{Members: 3, ClientTLS: certs, PeerTLS: certs})
 	m1 := first.Members[0]
 	tls := []string{"--endpoints", m1.ClientURL, "--cacert", certs.CA, "--cert", certs.ClientCert, "--key", certs.ClientKey}
-	// Logging in takes as long as --dial-timeout says.
+	// --dial-timeout also limits authentication.
 	asRoot := []string{"--dial-timeout", "1m", "--user", root, "--password", rootPassword}
 	asAlice := []string{"--dial-timeout", "1m", "--user", alice + ":" + alicePassword}
 	c1 := testcluster.Client(t, first, m1)
@@ -177,7 +177,7 @@ func TestRoundTrip(t *testing.T) {
 	notRoot := refused(t, kvctl, slices.Concat(tls, asAlice, save)...)
 	require.NoFileExists(t, file1)
 
-	// Writes, splits and a lost member beside the save.
+	// Write, split and lose a member during the save.
 	require.NoError(t, first.Members[2].Kill())
 	stop := make(chan struct{})
 	var busy sync.WaitGroup
@@ -195,7 +195,7 @@ func TestRoundTrip(t *testing.T) {
 	busy.Go(func() {
 		ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 		defer cancel()
-		// Not every one can end while a member is down.
+		// Not every split can finish while a member is down.
 		_ = exec.CommandContext(ctx, kvctl, slices.Concat(tls, asRoot, []string{"shard", "split", fmt.Sprintf("key/%06d", n/10)})...).Run()
 	})
 	run(t, etcdctl, slices.Concat(tls, asRoot, save)...)
@@ -246,8 +246,8 @@ func TestRoundTrip(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, st.Revision+1, put.Header.Revision)
 
-	// Everything is still there after all members were killed: what a restore made is durable, and
-	// is not seeded twice.
+	// The restored data must be durable, and must not be loaded a second time after all members are
+	// killed.
 	require.NoError(t, third.KillAll())
 	require.NoError(t, third.StartAll(ctx))
 	c3 = testcluster.As(t, third, root, rootPassword)

@@ -13,7 +13,7 @@ import (
 	"github.com/kvd-io/kvd/tests/cluster"
 )
 
-// ask calls fn with the client of one member after the other until one answers.
+// ask calls fn with each member's client in turn until a call succeeds.
 func (r *round) ask(ctx context.Context, fn func(context.Context, *clientv3.Client) error) error {
 	var errs []error
 	for i, m := range r.cluster.Members {
@@ -42,7 +42,7 @@ func (r *round) shards(ctx context.Context) ([]*kvdpb.ShardInfo, error) {
 	return shards, err
 }
 
-// shardOf finds the shard of a key; nil where nobody can tell.
+// shardOf returns the shard of a key, or nil if no member responds.
 func (r *round) shardOf(ctx context.Context, key string) *kvdpb.ShardInfo {
 	shards, err := r.shards(ctx)
 	if err != nil {
@@ -56,7 +56,7 @@ func (r *round) shardOf(ctx context.Context, key string) *kvdpb.ShardInfo {
 	return nil
 }
 
-// ownerOf finds who owns the shard of a key; where nobody can tell, it is the first member.
+// ownerOf returns the owner of a key's shard, or the first member if the owner is unknown.
 func (r *round) ownerOf(ctx context.Context, key string) (*cluster.Member, error) {
 	if m := r.ids[r.shardOf(ctx, key).GetOwnerMemberId()]; m != nil {
 		return m, nil
@@ -76,7 +76,7 @@ func (r *round) sequencer(ctx context.Context) (*cluster.Member, error) {
 	return m, nil
 }
 
-// takeSplit tells whether another split is allowed: each one leaves a shard behind.
+// takeSplit reports whether another split is allowed, because each adds a shard.
 func (r *round) takeSplit() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -89,7 +89,8 @@ func (r *round) split(ctx context.Context, key string) error {
 	return err
 }
 
-// merge merges the shard of a key with its right neighbour, or cancels that after a while.
+// merge merges a key's shard with its right neighbor, and optionally cancels the merge after a
+// delay.
 func (r *round) merge(ctx context.Context, key string, cancels bool, after time.Duration) error {
 	shard := r.shardOf(ctx, key)
 	if shard == nil {
@@ -122,8 +123,7 @@ func (r *round) transfer(ctx context.Context, key string, to *cluster.Member) er
 	return fmt.Errorf("the id of %s is not known", to.Name)
 }
 
-// move takes a replica of the shard of a key to a member that has none; which ones follows from
-// pick.
+// move moves a replica of a key's shard to a member that has none. pick selects the replica.
 func (r *round) move(ctx context.Context, key string, pick uint64) error {
 	shard := r.shardOf(ctx, key)
 	if shard == nil {
@@ -145,7 +145,7 @@ func (r *round) move(ctx context.Context, key string, pick uint64) error {
 	return err
 }
 
-// rebuild makes a replica of the shard of a key anew; which one follows from pick.
+// rebuild rebuilds a replica of a key's shard. pick selects the replica.
 func (r *round) rebuild(ctx context.Context, key string, pick uint64) error {
 	shard := r.shardOf(ctx, key)
 	if shard == nil || len(shard.Replicas) == 0 {

@@ -11,8 +11,7 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// TestSeeds runs a few rounds whose plans cover each kind of fault; make soak runs as many as there
-// is time for.
+// TestSeeds runs a few rounds whose plans cover each kind of fault. `make soak` runs many more.
 func TestSeeds(t *testing.T) {
 	if testing.Short() {
 		t.Skip("rounds take half a minute each")
@@ -30,9 +29,9 @@ func TestSeeds(t *testing.T) {
 		{"HandOvers", 8, []string{"restart-owner", "restart-sequencer", "transfer", "split", "merge", "move", "rebuild", "compact"}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			// How soon all works again is what soaking asks on a quiet machine; here it must work
-			// again at all. And where the machine stood still through most of a round, another one
-			// has to say something.
+			// `make soak` checks the recovery time on an idle machine; here the cluster only has to
+			// recover. A round in which the machine mostly stalled proves little, so another one is
+			// run.
 			cfg := Config{Binary: bin, Seed: c.seed, Only: c.faults, Faults: 8 * time.Second, Recovery: time.Minute, Log: t.Logf}
 			result, err := Run(t.Context(), cfg)
 			if err == nil && result.Report.Answered < 100 {
@@ -46,8 +45,7 @@ func TestSeeds(t *testing.T) {
 	}
 }
 
-// TestPlansFollowFromSeeds: the same seed makes the same plan, whatever was planned before, and
-// another seed another.
+// TestPlansFollowFromSeeds checks that a plan depends on its seed and on nothing else.
 func TestPlansFollowFromSeeds(t *testing.T) {
 	plan := func(seed uint64) (names []string) {
 		p, err := makePlan(Config{Faults: time.Minute}, rand.New(rand.NewPCG(seed, 1)))

@@ -30,7 +30,7 @@ func until(ctx context.Context, deadline time.Time, what string, cond func(conte
 	return nil
 }
 
-// demandService demands that every member serves reads and writes on every shard again.
+// demandService checks that every member serves reads and writes on every shard again.
 func (r *round) demandService(ctx context.Context, healed time.Time) error {
 	errs := make([]error, len(r.cluster.Members))
 	var wg sync.WaitGroup
@@ -38,10 +38,9 @@ func (r *round) demandService(ctx context.Context, healed time.Time) error {
 		c := r.clients[3*i]
 		checker := r.traffic.Client(400+i, m.Name, r.plain[i], c.Rand)
 		wg.Go(func() {
-			// All of it in one go, so that what answers once answers again.
+			// All requests must succeed in one attempt, to show that the recovery is stable.
 			errs[i] = until(ctx, healed.Add(r.cfg.Recovery), "service through "+m.Name, func(ctx context.Context) error {
-				// One that a full disk ends may do so only now, and then whoever supervises
-				// it starts it again.
+				// A member may exit late because of a full disk. Restart it, as a supervisor would.
 				if err := r.start(m); err != nil {
 					return err
 				}
@@ -68,7 +67,7 @@ func (r *round) demandService(ctx context.Context, healed time.Time) error {
 	return nil
 }
 
-// demandQuiet demands that every watch sees the end of what was written.
+// demandQuiet checks that every watch delivers the last write.
 func (r *round) demandQuiet(ctx context.Context, healed time.Time) error {
 	deadline := healed.Add(r.cfg.Recovery)
 	if soon := time.Now().Add(r.cfg.Recovery / 2); soon.After(deadline) {
@@ -77,7 +76,7 @@ func (r *round) demandQuiet(ctx context.Context, healed time.Time) error {
 	return until(ctx, deadline, "watches", func(context.Context) error { return r.watchers.CaughtUp() })
 }
 
-// judge applies all checks to what was recorded.
+// judge runs all checks on the recorded history.
 func (r *round) judge(result *Result, complete bool) error {
 	errs := r.members()
 	var err error
@@ -86,7 +85,7 @@ func (r *round) judge(result *Result, complete bool) error {
 	return errors.Join(append(errs, err)...)
 }
 
-// members tells of members that ended by themselves, or panicked.
+// members returns an error for each member that exited unexpectedly or panicked.
 func (r *round) members() []error {
 	r.mu.Lock()
 	errs := append([]error(nil), r.mu.ended...)
@@ -102,7 +101,7 @@ func (r *round) members() []error {
 	return errs
 }
 
-// demandHashes demands that the replicas of all members are equal.
+// demandHashes checks that all members have the same hash.
 func (r *round) demandHashes(ctx context.Context) error {
 	rev := r.watchers.Position()
 	return until(ctx, time.Now().Add(r.cfg.Recovery), "hashes", func(ctx context.Context) error {
@@ -121,7 +120,7 @@ func (r *round) demandHashes(ctx context.Context) error {
 	})
 }
 
-// keep writes down the evidence of a failure and adds to the error where it lies.
+// keep saves the evidence of a failure, and adds its location to the error.
 func (r *round) keep(err error) error {
 	dir, mkErr := os.MkdirTemp("", fmt.Sprintf("kvd-chaos-%d-", r.cfg.Seed))
 	if mkErr != nil {

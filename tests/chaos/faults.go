@@ -12,24 +12,24 @@ import (
 	"github.com/kvd-io/kvd/tests/traffic"
 )
 
-// fault is one way to break a cluster. strike breaks it and gives what heals it; a fault that heals
-// by itself gives nil.
+// fault is one way to break a cluster. strike injects it and returns the function that heals it, or
+// nil if it heals automatically.
 type fault struct {
 	name   string
 	hold   [2]time.Duration // how long it lasts, from and to
 	strike func(ctx context.Context, r *round, rng *rand.Rand) (heal func(context.Context) error, err error)
-	// disk tells that it needs a disk of the member's own.
+	// disk is set if the fault needs a member with its own disk.
 	disk bool
 }
 
 const second = time.Second
 
-// moveFault needs a member that has no replica of every shard, so a round that has it in its plan
-// has four members.
+// moveFault needs a member without a replica of some shard, so a round that plans it has four
+// members.
 const moveFault = "move"
 
-// faults are all that there are. Holds are around the election timeout of a second: shorter ones
-// test what survives, longer ones what takes over.
+// faults lists all faults. Their durations are around the election timeout of one second, so that
+// shorter ones test survival and longer ones test failover.
 var faults = []fault{
 	{"kill-owner", [2]time.Duration{0, 2 * second}, killing(owner), false},
 	{"kill-sequencer", [2]time.Duration{0, 2 * second}, killing(sequencer), false},
@@ -72,7 +72,7 @@ func anybody(_ context.Context, r *round, rng *rand.Rand) (*cluster.Member, erro
 	return r.cluster.Members[rng.IntN(len(r.cluster.Members))], nil
 }
 
-// owner is the member that owns the shard of some key, so that who owns more is hit more often.
+// owner picks the owner of a random key's shard, so members that own more are hit more often.
 func owner(ctx context.Context, r *round, rng *rand.Rand) (*cluster.Member, error) {
 	return r.ownerOf(ctx, traffic.Key(rng.IntN(traffic.Keys)))
 }
@@ -117,8 +117,8 @@ func killAll(_ context.Context, r *round, _ *rand.Rand) (func(context.Context) e
 	}, nil
 }
 
-// restarting is a graceful hand-over: the member drains, hands over what it owns, ends, and comes
-// back.
+// restarting is a graceful restart: the member drains, transfers its shards, exits and starts
+// again.
 func restarting(who role) strike {
 	return func(ctx context.Context, r *round, rng *rand.Rand) (func(context.Context) error, error) {
 		m, err := who(ctx, r, rng)
@@ -174,7 +174,7 @@ func oneWay(_ context.Context, r *round, rng *rand.Rand) (func(context.Context) 
 	return r.mend(rng), nil
 }
 
-// deafOrMute lets a member hear nothing, or say nothing.
+// deafOrMute cuts all incoming or all outgoing links of a member.
 func deafOrMute(deaf bool) strike {
 	return func(_ context.Context, r *round, rng *rand.Rand) (func(context.Context) error, error) {
 		m := rng.IntN(len(r.cluster.Members))
@@ -219,7 +219,7 @@ func reset(_ context.Context, r *round, _ *rand.Rand) (func(context.Context) err
 	return nil, nil
 }
 
-// mend heals the network, half of the time with the loss of what was held back.
+// mend heals the network. Half of the time it also drops the delayed data.
 func (r *round) mend(rng *rand.Rand) func(context.Context) error {
 	breaks := rng.IntN(2) == 0
 	return func(context.Context) error {
@@ -231,8 +231,8 @@ func (r *round) mend(rng *rand.Rand) func(context.Context) error {
 	}
 }
 
-// unattended carries out what an administrator asks for, beside the faults that follow: it may end
-// in an error, which is only told.
+// unattended runs an administrative operation in the background, during later faults. Its error is
+// only logged.
 func (r *round) unattended(ctx context.Context, what string, do func(context.Context) error) {
 	r.background.Go(func() {
 		ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
@@ -243,8 +243,8 @@ func (r *round) unattended(ctx context.Context, what string, do func(context.Con
 	})
 }
 
-// split cuts a shard in two while clients use it. It may take as long as a fault that overlaps it
-// lasts, so nobody waits for it here.
+// split splits a shard under load. It runs in the background, because an overlapping fault may
+// block it.
 func split(ctx context.Context, r *round, rng *rand.Rand) (func(context.Context) error, error) {
 	at := traffic.Key(1 + rng.IntN(traffic.Keys-1))
 	if !r.takeSplit() {
@@ -254,8 +254,8 @@ func split(ctx context.Context, r *round, rng *rand.Rand) (func(context.Context)
 	return nil, nil
 }
 
-// merge gives a shard the keys of its right neighbour, and sometimes thinks better of it. Nobody
-// waits for that either. The last shard has no such neighbour, so the key is among the first ones.
+// merge merges a shard with its right neighbor in the background, and sometimes cancels the merge.
+// The last shard has no such neighbor, so it picks one of the first keys.
 func merge(ctx context.Context, r *round, rng *rand.Rand) (func(context.Context) error, error) {
 	key, cancels := traffic.Key(rng.IntN(traffic.Keys/2)), rng.IntN(4) == 0
 	after := time.Duration(rng.IntN(60)) * time.Millisecond
@@ -269,24 +269,23 @@ func merge(ctx context.Context, r *round, rng *rand.Rand) (func(context.Context)
 	return nil, nil
 }
 
-// transfer asks for another owner of a shard, as an administrator does, and nobody waits for that
-// either.
+// transfer requests an ownership transfer in the background.
 func transfer(ctx context.Context, r *round, rng *rand.Rand) (func(context.Context) error, error) {
 	key, member := traffic.Key(rng.IntN(traffic.Keys)), r.cluster.Members[rng.IntN(len(r.cluster.Members))]
 	r.unattended(ctx, "transfer of the shard of "+key+" to "+member.Name, func(ctx context.Context) error { return r.transfer(ctx, key, member) })
 	return nil, nil
 }
 
-// move takes a replica to the member that has none of its shard. It outlives the member that it was
-// asked of, so again nobody waits.
+// move moves a replica to the member that has none of its shard. It runs in the background, and
+// must survive the loss of the member that received the request.
 func move(ctx context.Context, r *round, rng *rand.Rand) (func(context.Context) error, error) {
 	key, pick := traffic.Key(rng.IntN(traffic.Keys)), rng.Uint64()
 	r.unattended(ctx, "move of a replica of the shard of "+key, func(ctx context.Context) error { return r.move(ctx, key, pick) })
 	return nil, nil
 }
 
-// rebuild makes the replica that a member has of a shard anew from the others, though nothing is
-// wrong with it. It outlives the member that it was asked of, as a move does.
+// rebuild rebuilds a healthy replica from the others. Like a move, it must survive the loss of the
+// member that received the request.
 func rebuild(ctx context.Context, r *round, rng *rand.Rand) (func(context.Context) error, error) {
 	key, pick := traffic.Key(rng.IntN(traffic.Keys)), rng.Uint64()
 	r.unattended(ctx, "rebuild of a replica of the shard of "+key, func(ctx context.Context) error { return r.rebuild(ctx, key, pick) })
@@ -367,8 +366,8 @@ func stutter(ctx context.Context, r *round, rng *rand.Rand) (func(context.Contex
 	}, nil
 }
 
-// spoil damages a shard's store on a member that was killed. It is always the same member: what a
-// majority has lost is lost.
+// spoil corrupts a shard's store on a killed member. It always picks the same member, because data
+// that a quorum has lost cannot be recovered.
 func spoil(_ context.Context, r *round, rng *rand.Rand) (func(context.Context) error, error) {
 	m := r.cluster.Members[r.cfg.Seed%uint64(len(r.cluster.Members))]
 	if err := r.kill(m); err != nil {

@@ -9,7 +9,7 @@ import (
 	"github.com/kvd-io/kvd/tests/cluster"
 )
 
-// start runs a member that does not run, and watches over its end.
+// start starts a member unless it is running, and records an unexpected exit.
 func (r *round) start(m *cluster.Member) error {
 	if m.Running() {
 		return nil
@@ -35,7 +35,7 @@ func (r *round) intend(m *cluster.Member) {
 	r.mu.intended[m.Pid()] = true
 }
 
-// mayEnd says that a member may give up from now on: its disk fails it.
+// mayEnd allows a member to exit from now on, because its disk is failing.
 func (r *round) mayEnd(m *cluster.Member) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -45,7 +45,7 @@ func (r *round) mayEnd(m *cluster.Member) {
 func (r *round) kill(m *cluster.Member) error {
 	r.intend(m)
 	if p := m.Process(); p != nil && r.disk != nil {
-		// A process that waits for a frozen disk ends only when the disk thaws.
+		// A process that is blocked on a frozen disk exits only after the disk thaws.
 		_ = p.Signal(syscall.SIGKILL)
 		_ = r.disk.Thaw()
 	}
@@ -64,7 +64,7 @@ func (r *round) stop(ctx context.Context, m *cluster.Member) error {
 	if err := m.Resume(); err != nil {
 		return err
 	}
-	// A member without a majority may need all of its stop timeout.
+	// A member without quorum may need its full shutdown timeout.
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
 	return m.Stop(ctx)

@@ -19,12 +19,12 @@ type step struct {
 	over *step
 }
 
-// has tells whether a fault of this name is part of the step.
+// has reports whether the step includes the named fault.
 func (s *step) has(name string) bool {
 	return s != nil && (s.fault.name == name || s.over.has(name))
 }
 
-// makePlan chooses faults for about as long as was asked.
+// makePlan chooses faults for about the configured duration.
 func makePlan(cfg Config, rng *rand.Rand) ([]step, error) {
 	var from []*fault
 	for i := range faults {
@@ -56,7 +56,7 @@ func makePlan(cfg Config, rng *rand.Rand) ([]step, error) {
 	return plan, nil
 }
 
-// execute goes through the plan. In the end everything is healed, whatever happened.
+// execute runs the plan. It heals all faults before it returns, even after an error.
 func (r *round) execute(ctx context.Context, plan []step, result *Result) error {
 	var errs []error
 	for i := range plan {

@@ -10,15 +10,15 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/probe"
 )
 
-// resources are what a member has in use.
+// resources is a member's resource use.
 type resources struct {
 	goroutines, fds int
 	heap            int64 // bytes in use after a collection
 	replicas        int
 }
 
-// What a member may have more after a round than before. A replica more has goroutines, files and
-// buffers of its own, so splits and moves of the round are counted in.
+// These are the allowed increases over a round. Each replica has its own goroutines, files and
+// buffers, so the allowance grows with the round's splits and moves.
 const (
 	tolerance            = 1.05
 	slackGoroutines      = 24 // streams of clients and watches of the round, which come and go
@@ -80,7 +80,7 @@ func measure(ctx context.Context, m *cluster.Member) (resources, error) {
 	return u, nil
 }
 
-// demandResources demands that what members have in use is back near where it was.
+// demandResources checks that the members' resource use returns to about its earlier level.
 func (r *round) demandResources(ctx context.Context, before []resources, healed time.Time) error {
 	deadline := healed.Add(r.cfg.Recovery)
 	if soon := time.Now().Add(r.cfg.Recovery / 2); soon.After(deadline) {

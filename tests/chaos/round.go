@@ -26,23 +26,22 @@ const (
 	snapshotEntries = 200
 	catchUpEntries  = 20
 	maxSplits       = 5
-	// pace is that of each client: a few hundred requests a second for all together.
+	// pace is the interval between a client's requests, for a few hundred requests per second in
+	// all.
 	pace = 10 * time.Millisecond
-	// defaultRecovery is how long everything may take to work again once all faults are healed, on
-	// a machine that does nothing else.
+	// defaultRecovery is the allowed recovery time on an idle machine after all faults are healed.
 	defaultRecovery = 10 * time.Second
 )
 
-// Config says what a round does.
+// Config configures a round.
 type Config struct {
 	// Binary is the server to test.
 	Binary string
 	// Seed decides everything that is up to chance.
 	Seed uint64
-	// Faults is how long faults go on; the round takes about 15 s more.
+	// Faults is how long faults are injected. The round takes about 15 s longer.
 	Faults time.Duration
-	// Recovery is how long everything may take to work again once all faults are healed; 0 means 10
-	// s.
+	// Recovery is the allowed recovery time after all faults are healed. 0 means 10 s.
 	Recovery time.Duration
 	// Only are the names of the faults to choose from; empty means all.
 	Only []string
@@ -51,19 +50,19 @@ type Config struct {
 	// Connect opens the clients whose requests are judged, each to all members; nil means stock
 	// clients, each to one.
 	Connect func(endpoints []string) (*clientv3.Client, error)
-	// Log is told what happens.
+	// Log reports each event.
 	Log func(format string, args ...any)
 }
 
-// Result says what a round that passed was made of.
+// Result summarizes a round that passed.
 type Result struct {
 	Report  history.Report
 	Watches int
-	// OneShard tells that the server refused transactions over several shards.
+	// OneShard is set if the server rejected cross-shard transactions.
 	OneShard bool
 	// Held is how long each fault was in force.
 	Held map[string]time.Duration
-	// Missing says why faults of disks could not be tried; empty if they could.
+	// Missing is the reason why disk faults were unavailable, or empty.
 	Missing string
 }
 
@@ -76,7 +75,7 @@ func Names() []string {
 	return names
 }
 
-// round is a run under way.
+// round is the state of a running round.
 type round struct {
 	cfg        Config
 	cluster    *cluster.Cluster
@@ -101,7 +100,7 @@ type round struct {
 	}
 }
 
-// Run does one round. The error tells every promise that was broken, and where the evidence lies.
+// Run runs one round. The error lists every violated guarantee, and the location of the evidence.
 func Run(ctx context.Context, cfg Config) (Result, error) {
 	if cfg.Log == nil {
 		cfg.Log = func(string, ...any) {}
@@ -117,7 +116,7 @@ func Run(ctx context.Context, cfg Config) (Result, error) {
 		return Result{}, err
 	}
 	result := Result{Held: map[string]time.Duration{}}
-	// Nothing in a round waits for ever; if something does all the same, its goroutines say where.
+	// Nothing in a round should hang. If something does, the goroutine dump shows where.
 	watchdog := time.AfterFunc(cfg.Faults+2*time.Minute+6*cfg.Recovery, func() {
 		if r.disk != nil {
 			_ = r.disk.Thaw()
@@ -135,7 +134,7 @@ func Run(ctx context.Context, cfg Config) (Result, error) {
 	return result, errors.Join(err, r.close())
 }
 
-// lay makes the cluster, without starting it.
+// lay creates the cluster without starting it.
 func (r *round) lay(rng *rand.Rand, plan []step, result *Result) error {
 	args := []string{
 		fmt.Sprintf("--snapshot-count=%d", snapshotEntries), fmt.Sprintf("--snapshot-catchup-entries=%d", catchUpEntries),
@@ -307,7 +306,7 @@ func (r *round) compact(ctx context.Context, c *traffic.Client, rev int64, physi
 	_, _ = r.traffic.Recorder.Do(ctx, c.KV, c.ID, c.Member, history.Request{Compact: &pb.CompactionRequest{Revision: rev, Physical: physical}})
 }
 
-// close ends everything.
+// close stops the members and clients, and removes their files.
 func (r *round) close() error {
 	var errs []error
 	if r.certs != "" {

@@ -17,8 +17,8 @@ import (
 	"time"
 )
 
-// Certs are the files of one certificate authority and what it signed: a certificate for members
-// (client and server use, for loopback) and one for clients.
+// Certs are the files of a certificate authority and two certificates that it signed: one for
+// members (client and server use, for loopback) and one for clients.
 type Certs struct {
 	CA                    string
 	ServerCert, ServerKey string
@@ -29,7 +29,7 @@ type Certs struct {
 	notBefore, notAfter   time.Time
 }
 
-// NewCerts makes an authority with fresh keys and writes all files to dir, which must exist.
+// NewCerts creates a certificate authority and writes all files to dir, which must exist.
 func NewCerts(dir string) (*Certs, error) {
 	now := time.Now()
 	c := &Certs{CA: filepath.Join(dir, "ca.crt"), notBefore: now.Add(-time.Hour), notAfter: now.Add(24 * time.Hour)}
@@ -63,8 +63,8 @@ func NewCerts(dir string) (*Certs, error) {
 	return c, nil
 }
 
-// Client makes one more certificate for a client and writes it, with its key, to dir under the
-// common name.
+// Client creates another client certificate, and writes it and its key to dir under the common
+// name.
 func (c *Certs) Client(dir, commonName string) (certPath, keyPath string, err error) {
 	return c.sign(dir, commonName, []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth})
 }
@@ -73,8 +73,8 @@ func (c *Certs) sign(dir, name string, usage []x509.ExtKeyUsage) (certPath, keyP
 	return c.Issue(dir, name, Subject{CommonName: name, Usage: usage})
 }
 
-// Subject is what a certificate says. Zero values stand for localhost, for both usages and for as
-// long as the authority lives.
+// Subject describes a certificate. The defaults are localhost, both usages, and the lifetime of the
+// certificate authority.
 type Subject struct {
 	CommonName string
 	Hosts      []string

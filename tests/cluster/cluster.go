@@ -17,10 +17,10 @@ import (
 	"google.golang.org/grpc/backoff"
 )
 
-// Cluster is a set of members that were told of each other.
+// Cluster is a set of members that are configured as one cluster.
 type Cluster struct {
 	Members []*Member
-	// Network lies between the members if Options.Network asked for it; nil otherwise.
+	// Network carries the traffic between members if Options.Network is set. Otherwise it is nil.
 	Network *Network
 	// Dir is the base directory of all members.
 	Dir string
@@ -31,7 +31,7 @@ type Cluster struct {
 	closeOnce sync.Once
 }
 
-// New lays out a cluster: directories, ports and names, but starts no process.
+// New allocates a cluster's directories, ports and names, but starts no process.
 func New(opts Options) (*Cluster, error) {
 	if err := opts.validate(); err != nil {
 		return nil, err
@@ -75,8 +75,7 @@ func New(opts Options) (*Cluster, error) {
 	return c, nil
 }
 
-// Start lays out a cluster, starts all its members and waits until each serves clients and calls
-// itself healthy.
+// Start creates a cluster, starts all its members, and waits until each is ready and healthy.
 func Start(ctx context.Context, opts Options) (*Cluster, error) {
 	c, err := New(opts)
 	if err != nil {
@@ -107,18 +106,18 @@ func (c *Cluster) StartAll(ctx context.Context) error {
 	})
 }
 
-// StopAll asks every member to end, all at once, and waits until they are gone.
+// StopAll sends SIGTERM to all members at once, and waits until they have exited.
 func (c *Cluster) StopAll(ctx context.Context) error {
 	return c.each(func(m *Member) error { return m.Stop(ctx) })
 }
 
-// KillAll ends every member with SIGKILL.
+// KillAll kills every member with SIGKILL.
 func (c *Cluster) KillAll() error { return c.each((*Member).Kill) }
 
-// PauseAll freezes every member, ResumeAll lets them go on.
+// PauseAll pauses every member with SIGSTOP.
 func (c *Cluster) PauseAll() error { return c.each((*Member).Pause) }
 
-// ResumeAll lets paused members go on.
+// ResumeAll resumes paused members.
 func (c *Cluster) ResumeAll() error { return c.each((*Member).Resume) }
 
 func (c *Cluster) each(fn func(*Member) error) error {
@@ -131,8 +130,8 @@ func (c *Cluster) each(fn func(*Member) error) error {
 	return errors.Join(errs...)
 }
 
-// Close kills what still runs and removes the base directory if New made it, unless KVD_TEST_KEEP
-// is set. It may be called twice.
+// Close kills all members. It removes the base directory if New created it, unless KVD_TEST_KEEP is
+// set. It may be called more than once.
 func (c *Cluster) Close() error {
 	var err error
 	c.closeOnce.Do(func() {
@@ -196,7 +195,7 @@ func (c *Cluster) RSS() (int64, error) {
 	return sum, nil
 }
 
-// TLSConfig is what a client needs to talk to the members; nil when they serve plain text.
+// TLSConfig returns the TLS configuration for clients, or nil if the members do not use TLS.
 func (c *Cluster) TLSConfig() (*tls.Config, error) {
 	if c.opts.ClientTLS == nil {
 		return nil, nil

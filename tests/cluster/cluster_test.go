@@ -185,8 +185,7 @@ func TestMembersDieWithTheirParent(t *testing.T) {
 	tick := time.NewTicker(pollInterval)
 	defer tick.Stop()
 	for ctx := within(t); ; {
-		// A process that ended but was not reaped (its parent is gone, init takes its time) runs no
-		// longer.
+		// A zombie process, which init has not reaped yet, does not count as running.
 		stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 		if err != nil || strings.Contains(string(stat), ") Z ") {
 			return

@@ -25,8 +25,8 @@ const (
 	fiThaw   = 0xc0045878
 )
 
-// NewDisk mounts an ext4 image below dir. It needs root and loop devices; the error tells what was
-// missing.
+// NewDisk mounts an ext4 image below dir. It needs root and loop devices, and its error says which
+// is missing.
 func NewDisk(dir string) (*Disk, error) {
 	d := &Disk{Mount: filepath.Join(dir, "disk"), image: filepath.Join(dir, "disk.img")}
 	d.ballast = filepath.Join(d.Mount, "ballast")
@@ -72,13 +72,13 @@ func (d *Disk) Fill() error {
 	return nil
 }
 
-// Empty makes room again.
+// Empty frees the space that Fill used.
 func (d *Disk) Empty() error { return os.Remove(d.ballast) }
 
-// Freeze makes every write wait until Thaw.
+// Freeze blocks all writes until Thaw.
 func (d *Disk) Freeze() error { return d.control(fiFreeze) }
 
-// Thaw lets writes go on. A disk that is not frozen stays as it is.
+// Thaw unblocks writes. It does nothing if the disk is not frozen.
 func (d *Disk) Thaw() error {
 	if err := d.control(fiThaw); !errors.Is(err, syscall.EINVAL) {
 		return err

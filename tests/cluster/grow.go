@@ -2,8 +2,8 @@ package cluster
 
 import "strings"
 
-// Add lays out one more member, which is to join a running cluster: once the cluster was told of
-// it, start it. join are the members that it is told of, itself included.
+// Add allocates a member that will join a running cluster. Add it to the cluster's membership
+// before you start it. join lists the existing members.
 func (c *Cluster) Add(join ...*Member) (*Member, error) {
 	m, err := newMember(c, len(c.Members))
 	if err != nil {

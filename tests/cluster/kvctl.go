@@ -8,8 +8,8 @@ import (
 	"strings"
 )
 
-// Kvctl runs kvctl's binary against all members and returns what it printed. The error of one that
-// failed holds all that it said.
+// Kvctl runs kvctl against all members and returns its standard output. If kvctl fails, the error
+// includes all its output.
 func (c *Cluster) Kvctl(ctx context.Context, binary string, args ...string) ([]byte, error) {
 	return kvctl(ctx, binary, c.Endpoints(), args)
 }
@@ -30,7 +30,7 @@ func kvctl(ctx context.Context, binary string, endpoints, args []string) ([]byte
 	return out, nil
 }
 
-// Shard is what kvctl shard list tells of a shard, as far as it is asked for.
+// Shard has the fields of `kvctl shard list` that tests use.
 type Shard struct {
 	ID    uint64 `json:"id"`
 	Start string `json:"start"`
@@ -61,8 +61,8 @@ func (s Shard) Voters() []string {
 	return names
 }
 
-// Whole tells whether a shard has n replicas, all of which vote, an owner that serves it, and
-// nothing under way.
+// Whole reports whether a shard has exactly n replicas, all voting, a serving owner, and no
+// operation in progress.
 func (s Shard) Whole(n int) bool {
 	return len(s.Voters()) == n && len(s.Replicas) == n && s.Operation == "" && s.Owner != nil && s.Phase == "serving"
 }

@@ -25,7 +25,7 @@ func openLog(path string, offset int64) (*logReader, error) {
 
 func (r *logReader) close() { r.file.Close() }
 
-// find reads what was appended and tells whether text occurred since the offset given at the start.
+// find reads new log output and reports whether text has occurred since the initial offset.
 func (r *logReader) find(text []byte) (bool, error) {
 	buf := make([]byte, 64<<10)
 	for {
@@ -47,7 +47,7 @@ func (r *logReader) find(text []byte) (bool, error) {
 	}
 }
 
-// tail gives the last part of a log for an error message.
+// tail returns the last part of a log, for an error message.
 func tail(path string, limit int64) string {
 	f, err := os.Open(path)
 	if err != nil {

@@ -21,8 +21,7 @@ import (
 // readyText is what a member logs once it serves clients; etcd's own suites wait for the same text.
 const readyText = "ready to serve client requests"
 
-// pollInterval is how often a condition that nobody signals (a line in a file, an answer over HTTP)
-// is looked at.
+// pollInterval is the time between two checks of a log file or an HTTP endpoint.
 const pollInterval = 5 * time.Millisecond
 
 // Member is one member of a cluster, running or not. Its methods may be called from several
@@ -34,7 +33,7 @@ type Member struct {
 	// ClientURL is where it listens for clients, Address is its host and port; PeerURL is what it
 	// advertises to the other members.
 	ClientURL, PeerURL, Address string
-	// DataDir and LogPath lie below Dir. The log is appended to over all runs.
+	// DataDir and LogPath are below Dir. All runs append to the same log.
 	Dir, DataDir, LogPath string
 
 	cluster         *Cluster
@@ -139,7 +138,7 @@ func (m *Member) Process() *Process {
 	return m.mu.proc
 }
 
-// Running tells whether the process lives.
+// Running reports whether the process is alive.
 func (m *Member) Running() bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -166,11 +165,10 @@ func (m *Member) Pid() int {
 	return 0
 }
 
-// Kill ends the process with SIGKILL, as a power cut of that process would, and waits until it is
-// gone.
+// Kill sends SIGKILL and waits until the process has exited.
 func (m *Member) Kill() error { return m.end(context.Background(), syscall.SIGKILL) }
 
-// Stop asks the process to end with SIGTERM and waits until it is gone or ctx ends.
+// Stop sends SIGTERM and waits until the process has exited or ctx ends.
 func (m *Member) Stop(ctx context.Context) error { return m.end(ctx, syscall.SIGTERM) }
 
 func (m *Member) end(ctx context.Context, sig os.Signal) error {
@@ -189,10 +187,10 @@ func (m *Member) end(ctx context.Context, sig os.Signal) error {
 	}
 }
 
-// Pause freezes the process with SIGSTOP; Resume lets it go on.
+// Pause freezes the process with SIGSTOP.
 func (m *Member) Pause() error { return m.signal(syscall.SIGSTOP) }
 
-// Resume lets a paused process go on.
+// Resume resumes a paused process.
 func (m *Member) Resume() error { return m.signal(syscall.SIGCONT) }
 
 func (m *Member) signal(sig os.Signal) error {
@@ -220,8 +218,8 @@ func (m *Member) Restart(ctx context.Context) error {
 // WaitReady waits until the current run has logged that it serves clients.
 func (m *Member) WaitReady(ctx context.Context) error { return m.WaitLog(ctx, readyText) }
 
-// WaitLog waits until the current run has logged text. The error tells the end of the log if the
-// process ended first.
+// WaitLog waits until the current run has logged text. If the process exits first, the error
+// includes the end of its log.
 func (m *Member) WaitLog(ctx context.Context, text string) error {
 	m.mu.Lock()
 	p, offset := m.mu.proc, m.mu.logOffset
@@ -259,7 +257,7 @@ func (m *Member) WaitLog(ctx context.Context, text string) error {
 	}
 }
 
-// Health asks the member's health endpoint once; nil means that it calls itself healthy.
+// Health queries /health once, and returns nil if the member reports that it is healthy.
 func (m *Member) Health(ctx context.Context) error {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, m.ClientURL+"/health", nil)
 	if err != nil {
@@ -283,8 +281,7 @@ func (m *Member) Health(ctx context.Context) error {
 	return nil
 }
 
-// Readiness asks the member's page for those that restart one member after another; nil means that
-// it is ready.
+// Readiness queries /readyz once, and returns nil if the member reports that it is ready.
 func (m *Member) Readiness(ctx context.Context) error {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, m.ClientURL+"/readyz", nil)
 	if err != nil {
@@ -311,7 +308,7 @@ func (m *Member) WaitHealthy(ctx context.Context) error {
 	})
 }
 
-// wait repeats cond until it gives no error, the process is gone or ctx ends.
+// wait calls cond until it succeeds, the process exits or ctx ends.
 func (m *Member) wait(ctx context.Context, cond func(context.Context) error) error {
 	p := m.Process()
 	if p == nil {
@@ -334,7 +331,7 @@ func (m *Member) wait(ctx context.Context, cond func(context.Context) error) err
 	}
 }
 
-// Log is the whole log of all runs.
+// Log returns the log of all runs.
 func (m *Member) Log() string {
 	b, err := os.ReadFile(m.LogPath)
 	if err != nil {
@@ -343,8 +340,7 @@ func (m *Member) Log() string {
 	return string(b)
 }
 
-// Panic is what the member printed when it broke down in one of its runs, or when its race detector
-// found something; empty if it never did.
+// Panic returns the output of a crash or of the race detector in any run, or "" if there is none.
 func (m *Member) Panic() string {
 	log := m.Log()
 	for _, sign := range []string{"\npanic: ", "\nfatal error: ", "WARNING: DATA RACE"} {
@@ -355,7 +351,7 @@ func (m *Member) Panic() string {
 	return ""
 }
 
-// LogTail is the end of the log, at most limit bytes.
+// LogTail returns the last limit bytes of the log.
 func (m *Member) LogTail(limit int64) string { return tail(m.LogPath, limit) }
 
 func newMember(c *Cluster, index int) (*Member, error) {

@@ -31,15 +31,15 @@ type Network struct {
 
 type direction struct{ from, to int }
 
-// rule is what happens to the bytes of one direction.
+// rule describes the faults of one direction of a link.
 type rule struct {
 	cut           bool
 	delay, jitter time.Duration
 	loss          float64
 }
 
-// retransmission is how long a lost packet holds up what follows it: the least that Linux waits
-// before it sends again.
+// retransmission is how long a lost packet delays the stream: Linux's minimum retransmission
+// timeout.
 const retransmission = 200 * time.Millisecond
 
 func newNetwork(c *Cluster) *Network {
@@ -63,7 +63,7 @@ func (n *Network) Isolate(member int) {
 	}
 }
 
-// Delay holds back what from sends to to by delay and up to jitter more. The order of bytes stays.
+// Delay delays one direction of a link by delay plus up to jitter. Bytes stay in order.
 func (n *Network) Delay(from, to int, delay, jitter time.Duration) {
 	n.change(from, to, func(r *rule) { r.delay, r.jitter = delay, jitter })
 }
@@ -77,12 +77,12 @@ func (n *Network) DelayAll(delay time.Duration) {
 	}
 }
 
-// Lose makes a share of what from sends to to arrive only after it was sent again.
+// Lose delays a share of one direction's data as if it had been lost and retransmitted.
 func (n *Network) Lose(from, to int, share float64) {
 	n.change(from, to, func(r *rule) { r.loss = share })
 }
 
-// Heal lets everything pass at once again. What was held back arrives.
+// Heal removes all faults. Delayed data is delivered.
 func (n *Network) Heal() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -91,7 +91,7 @@ func (n *Network) Heal() {
 	n.mu.changed = make(chan struct{})
 }
 
-// Reset breaks all connections between members; what was held back is lost.
+// Reset closes all connections between members. Delayed data is lost.
 func (n *Network) Reset() {
 	n.mu.Lock()
 	conns := make([]*conduit, 0, len(n.mu.conns))
@@ -159,7 +159,7 @@ func (n *Network) listen(m *Member, front, behind string) error {
 	return nil
 }
 
-// proxy takes the connections to one member.
+// proxy accepts the connections to one member.
 type proxy struct {
 	network  *Network
 	member   *Member
@@ -240,14 +240,14 @@ func (c *conduit) close() {
 	})
 }
 
-// parcel is what was read at once.
+// parcel is the data of one read.
 type parcel struct {
 	bytes []byte
 	at    time.Time
 }
 
-// pump carries the bytes of one direction, in order. What is under way is bounded by the queue, as
-// by the buffers of a line.
+// pump copies one direction's bytes in order. The queue bounds the data in flight, like the buffers
+// of a real link.
 func (c *conduit) pump(from, to net.Conn, d direction) {
 	defer c.close()
 	queue := make(chan parcel, 256)

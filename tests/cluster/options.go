@@ -21,10 +21,10 @@ type Options struct {
 	// Env is appended to every member's environment, from which ETCD_* and KVD_* of this process
 	// are removed.
 	Env []string
-	// ClientTLS, if set, makes members serve their clients over TLS and demand client certificates
-	// signed by the same authority.
+	// ClientTLS, if set, makes members serve clients over TLS and require client certificates from
+	// the same certificate authority.
 	ClientTLS *Certs
-	// PeerTLS, if set, makes members speak mutual TLS among each other.
+	// PeerTLS, if set, makes members use mutual TLS with each other.
 	PeerTLS *Certs
 	// Network puts proxies between the members, which tests can cut, slow down and make lossy.
 	Network bool

@@ -17,7 +17,7 @@ type Process struct {
 	err    error // result of Wait, set before exited is closed
 }
 
-// ProcessOptions say how a program is run.
+// ProcessOptions configure a process.
 type ProcessOptions struct {
 	Path string
 	Args []string
@@ -49,7 +49,7 @@ func spawn(fn func()) {
 	<-done
 }
 
-// StartProcess starts a program that the kernel kills when this process ends, however it ends.
+// StartProcess starts a program that the kernel kills when this process exits for any reason.
 func StartProcess(o ProcessOptions) (*Process, error) {
 	cmd := exec.Command(o.Path, o.Args...)
 	cmd.Dir = o.Dir
@@ -69,17 +69,16 @@ func StartProcess(o ProcessOptions) (*Process, error) {
 	return p, nil
 }
 
-// Pid is the process id; it stays the same after the process ended.
+// Pid returns the process ID, even after the process has exited.
 func (p *Process) Pid() int { return p.cmd.Process.Pid }
 
-// Exited is closed when the process has ended and was reaped.
+// Exited returns a channel that is closed when the process has exited and been reaped.
 func (p *Process) Exited() <-chan struct{} { return p.exited }
 
-// Err is the result of the process, as exec.Cmd.Wait gives it. Call it only after Exited was
-// closed.
+// Err returns the result of exec.Cmd.Wait. Call it only after Exited is closed.
 func (p *Process) Err() error { return p.err }
 
-// Signal sends sig to this very process; os.ErrProcessDone tells that it has ended.
+// Signal sends sig to the process. It returns os.ErrProcessDone if the process has exited.
 func (p *Process) Signal(sig os.Signal) error { return p.cmd.Process.Signal(sig) }
 
 // cleanEnvironment is this process's environment without settings of either server, which would

@@ -59,8 +59,8 @@ func RSS(pid int) (int64, error) {
 	return 0, fmt.Errorf("reading memory: no VmRSS for process %d", pid)
 }
 
-// MachineCPU is the CPU time that the whole machine has spent: busy is everything but idle and
-// waiting for disks, and includes what a hypervisor took away (source: /proc/stat).
+// MachineCPU returns the CPU time of the whole machine from /proc/stat. busy excludes idle and I/O
+// wait time, and includes steal time.
 func MachineCPU() (busy, total time.Duration, err error) {
 	b, err := os.ReadFile("/proc/stat")
 	if err != nil {
@@ -110,7 +110,7 @@ func socketInode(local, remote int) (string, error) {
 	return "", fmt.Errorf("no socket from port %d to port %d", local, remote)
 }
 
-// holdsSocket tells whether a process has a socket open (source: /proc/<pid>/fd).
+// holdsSocket reports whether a process has a socket open (source: /proc/<pid>/fd).
 func holdsSocket(pid int, inode string) bool {
 	dir := fmt.Sprintf("/proc/%d/fd", pid)
 	entries, err := os.ReadDir(dir)

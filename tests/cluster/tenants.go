@@ -13,10 +13,10 @@ import (
 	"github.com/kvd-io/kvd/internal/loopback"
 )
 
-// TenantDomain is what to give members as --tenant-domain. Nobody looks it up.
+// TenantDomain is the value for --tenant-domain. It is never resolved through DNS.
 const TenantDomain = "kvd.test"
 
-// reserveTenantPorts finds those of Options.TenantPorts.
+// reserveTenantPorts reserves Options.TenantPorts consecutive ports.
 func (m *Member) reserveTenantPorts() error {
 	n := m.cluster.opts.TenantPorts
 	if n == 0 {
@@ -29,8 +29,8 @@ func (m *Member) reserveTenantPorts() error {
 	return err
 }
 
-// TenantURL is where the member serves the tenant with a place among the ports, from 1: the first
-// tenant that is made has that.
+// TenantURL returns the URL of the member's n-th tenant port, counting from 1. The first tenant
+// that is created gets the first port.
 func (m *Member) TenantURL(place int) string {
 	return fmt.Sprintf("%s://127.0.0.1:%d", m.cluster.opts.clientScheme(), m.firstTenantPort+place-1)
 }

@@ -23,7 +23,7 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// front is where the front end and its tests lie.
+// front is the directory of the front end and its tests.
 const front = "../../console/web"
 
 func start(t *testing.T, certs *cluster.Certs, args ...string) *cluster.Cluster {
@@ -38,7 +38,7 @@ func startWith(t *testing.T, opts cluster.Options) *cluster.Cluster {
 	return testcluster.Start(t, opts)
 }
 
-// browse has a browser go through the pages as the file says.
+// browse runs a browser test file against the cluster.
 func browse(t *testing.T, file string, c *cluster.Cluster, env ...string) {
 	t.Helper()
 	chromium, err := exec.LookPath("chromium")
@@ -60,8 +60,8 @@ func browse(t *testing.T, file string, c *cluster.Cluster, env ...string) {
 	require.NoError(t, err)
 }
 
-// deeds does to the cluster what no page can: a POST to /kill/2 kills the third member. One to /cpu
-// tells how many seconds of CPU each has used.
+// deeds lets browser tests control the cluster. For example, POST /kill/2 kills the third member,
+// and POST /cpu returns each member's CPU time in seconds.
 func deeds(c *cluster.Cluster) http.Handler {
 	mux := http.NewServeMux()
 	handle := func(name string, do func(context.Context, *cluster.Member) error) {
@@ -105,7 +105,7 @@ func deeds(c *cluster.Cluster) http.Handler {
 	return mux
 }
 
-// join starts one more member as the page says to.
+// join starts another member as the console's instructions describe.
 func join(ctx context.Context, c *cluster.Cluster) error {
 	var peers []string
 	for _, m := range c.Members {
@@ -141,7 +141,7 @@ func many(ctx context.Context, client *clientv3.Client, prefix string, n int) er
 	return group.Wait()
 }
 
-// pods puts keys as Kubernetes has them: long names that differ at their ends.
+// pods puts keys like those of Kubernetes: long names that differ only at the end.
 func pods(ctx context.Context, client *clientv3.Client) error {
 	for _, namespace := range []string{"kube-system", "payments-production"} {
 		for i := range 20 {
@@ -155,7 +155,7 @@ func pods(ctx context.Context, client *clientv3.Client) error {
 	return nil
 }
 
-// TestCluster: what people see and do while shards change and members come, die and return.
+// TestCluster tests the console while shards change and members join, crash and return.
 func TestCluster(t *testing.T) {
 	c := start(t, nil, "--initial-split-keys=g,p")
 	client := testcluster.Client(t, c)
@@ -173,7 +173,7 @@ var hostile = map[string]string{
 	"a\x00b\xff\x1b[31m/":          "\x00\x01\xfe",
 }
 
-// TestKeys: what people see of keys and change about them, as anybody and as a user.
+// TestKeys tests browsing and editing keys, with and without authentication.
 func TestKeys(t *testing.T) {
 	borders := []string{"many/050000"}
 	for i := range 160 {
@@ -189,11 +189,11 @@ func TestKeys(t *testing.T) {
 	browse(t, "keys.mjs", c)
 }
 
-// announced is what kvctl console prints.
+// announced matches the output of kvctl console.
 var announced = regexp.MustCompile(`at +(http://\S+/console/)\n.* code +(\S+)\n`)
 
-// TestByKvctl: who needs a certificate gets the pages from kvctl, which shows its own and speaks
-// for its user.
+// TestByKvctl checks that kvctl serves the console for a cluster that requires client certificates,
+// using its own certificate and user.
 func TestByKvctl(t *testing.T) {
 	certs, err := cluster.NewCerts(t.TempDir())
 	require.NoError(t, err)

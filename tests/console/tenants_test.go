@@ -6,7 +6,7 @@ import (
 	"github.com/kvd-io/kvd/tests/cluster"
 )
 
-// TestTenants: the list of tenants, and what the console of one leaves out.
+// TestTenants tests the list of tenants, and the pages that a tenant's console omits.
 func TestTenants(t *testing.T) {
 	browse(t, "tenants.mjs", startWith(t, cluster.Options{TenantPorts: 2, Args: []string{"--unsafe-no-fsync"}}))
 }

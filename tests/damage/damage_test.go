@@ -72,7 +72,7 @@ func TestDamagedStores(t *testing.T) {
 			t.Logf("transfer of shard %d: %v", s.Shard, err)
 		}
 		w.check(t, m)
-		// It has tried to open the store, or that of a successor.
+		// Wait until the member has tried to open the store or its replacement.
 		require.NoError(t, m.WaitLog(testcluster.Context(t), fmt.Sprintf(`"shard":%d,"replica":`, s.Shard)))
 		waitRepaired(t, m)
 		waitSettled(t, c, kvctl)

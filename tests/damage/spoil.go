@@ -13,7 +13,7 @@ import (
 // Store is the database of one replica.
 type Store struct {
 	Shard, Replica uint64
-	// Dir is where the files lie.
+	// Dir is the directory of the store's files.
 	Dir string
 }
 
@@ -141,8 +141,7 @@ func (s Store) remove(rng *rand.Rand, part string) error {
 	return os.Remove(path)
 }
 
-// swap gives a table the place of another one, of this store or, where it has only one, of a
-// neighbour.
+// swap replaces a table with another table of this store or, if it has only one, of another store.
 func swap(s Store, rng *rand.Rand) error {
 	path, err := s.pick(rng, table)
 	if err != nil {

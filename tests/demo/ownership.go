@@ -9,10 +9,10 @@ import (
 	"github.com/kvd-io/kvd/tests/cluster"
 )
 
-// lookEvery is the pause between two looks at a member's counters, lookPatience bounds one look.
+// lookEvery is the pause between two looks at a member's counters, metricsTimeout bounds one look.
 const (
-	lookEvery    = 250 * time.Millisecond
-	lookPatience = 5 * time.Second
+	lookEvery      = 250 * time.Millisecond
+	metricsTimeout = 5 * time.Second
 )
 
 // change is a time in which an ownership, of a shard or of the revisions, ended without having been
@@ -64,7 +64,7 @@ func (o *observer) see(count float64, began, ended time.Duration) {
 // count reads the sum of the counters. A server that has none of them counts as one where nothing
 // changes.
 func (o *observer) count(ctx context.Context) (float64, error) {
-	ctx, cancel := context.WithTimeout(ctx, lookPatience)
+	ctx, cancel := context.WithTimeout(ctx, metricsTimeout)
 	defer cancel()
 	families, err := o.member.Metrics(ctx)
 	if err != nil {

@@ -18,8 +18,8 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// testTxnOverRanges: a transaction whose keys lie far from each other is one transaction, with one
-// revision and one response of a watch.
+// testTxnOverRanges checks that a transaction over distant keys has one revision and produces one
+// watch response.
 func testTxnOverRanges(t *testing.T, e *env, p string) {
 	keys := []string{p + "a", p + "g", p + "p", p + "z"}
 	e.split(t, p+"d", p+"k", p+"s")
@@ -27,7 +27,7 @@ func testTxnOverRanges(t *testing.T, e *env, p string) {
 	ctx := testcluster.Context(t)
 	events := e.cli.Watch(ctx, p, clientv3.WithPrefix(), clientv3.WithRev(base+1), clientv3.WithPrevKV())
 
-	// A failed compare somewhere else does nothing and takes no revision.
+	// A failed comparison on another shard changes nothing and uses no revision.
 	no := e.commit(t, e.cli.Txn(ctx).If(clientv3.Compare(clientv3.Version(keys[3]), ">", 0)).Then(clientv3.OpPut(keys[1], "x")).
 		Else(clientv3.OpGet(keys[0]), clientv3.OpGet(p, clientv3.WithPrefix(), clientv3.WithCountOnly())))
 	if no.Succeeded || no.Header.Revision != base || values(no.Responses[0].GetResponseRange().Kvs) != "a=0" || no.Responses[1].GetResponseRange().Count != 1 {
@@ -117,16 +117,16 @@ func testTxnOverRanges(t *testing.T, e *env, p string) {
 const (
 	bankAccounts = 12
 	bankStart    = 100
-	// bankMoves and bankSums are how many transfers and sums are made at least.
+	// bankMoves and bankSums are the minimum numbers of transfers and balance checks.
 	bankMoves = 200
 	bankSums  = 100
 )
 
 func bankKey(i int) string { return fmt.Sprintf("bank/%02d", i) }
 
-// TestBank moves money between accounts in different shards while members are killed, frozen and
-// brought back and shards are split. The sum is the same at every revision that anybody reads, in
-// every watch response, and at the end; nothing waits for ever.
+// TestBank moves money between accounts in different shards while members are killed, paused and
+// restarted, and shards are split. The total must be the same in every read, in every watch
+// response and at the end, and no request may hang.
 func TestBank(t *testing.T) {
 	onlyKvd(t)
 	seed := rand.Uint64()
@@ -171,7 +171,7 @@ func TestBank(t *testing.T) {
 	for _, cli := range pinned {
 		waitFor(t, cli)
 	}
-	// Everything moves again: transactions between all shards are carried out.
+	// Transactions between all shards must succeed again.
 	at := moved.Load()
 	testcluster.Eventually(t, func(context.Context) error {
 		if moved.Load() < max(at+50, bankMoves) || sums.Load() < bankSums {

@@ -19,10 +19,10 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// again is a plain model of what etcd makes of transactions that change keys more than once.
+// again is a simple model of how etcd handles transactions that change a key more than once.
 type again struct {
 	p string
-	// keys are the live ones, before those at the revision before the present transaction.
+	// keys holds the live keys, and before holds the keys before the current transaction.
 	keys, before map[string]*mvccpb.KeyValue
 	rev          int64
 	events       []againEvent
@@ -33,8 +33,8 @@ type againEvent struct {
 	key, line string
 }
 
-// change notes an event as a watch with prev_kv shows it: what was before is what the revision
-// before had, whatever the same revision did to the key.
+// change records an event as a watch with prev_kv reports it. The previous value comes from the
+// previous revision, even if this revision has already changed the key.
 func (a *again) change(key string, kv *mvccpb.KeyValue) {
 	line := fmt.Sprintf("delete %s@%d", key, a.rev)
 	if kv != nil {
@@ -57,9 +57,9 @@ func (a *again) list() string {
 	return strings.Join(s, " ")
 }
 
-// txn makes up a transaction that etcd takes, and plays it. Deletions to the end of the key space
-// may come before and after puts of the same keys; others only after those of nested transactions.
-// ended allows for deletions of what the transaction has put.
+// txn generates a transaction that etcd accepts, and applies it to the model. Deletions to the end
+// of the key space may precede or follow puts of the same keys; other deletions may only follow
+// puts in nested transactions. ended allows deleting keys that the transaction has put.
 func (a *again) txn(r *rand.Rand, ended bool) (ops []clientv3.Op, answers []string) {
 	a.before = maps.Clone(a.keys)
 	a.rev++
@@ -91,7 +91,7 @@ func (a *again) txn(r *rand.Rand, ended bool) (ops []clientv3.Op, answers []stri
 			ops = append(ops, clientv3.OpPut(a.p+k, string(kv.Value)))
 			answers = append(answers, "put")
 		case 2:
-			// What nothing is left of is not there to be deleted.
+			// A key that is already deleted cannot be deleted again.
 			if !ended && slices.ContainsFunc(slices.Collect(maps.Keys(put)), func(o string) bool { return o >= k }) {
 				continue
 			}
@@ -112,16 +112,15 @@ func (a *again) txn(r *rand.Rand, ended bool) (ops []clientv3.Op, answers []stri
 	if len(put) == 0 && !(deleted && len(a.events) > 0 && a.events[len(a.events)-1].rev == a.rev) {
 		a.rev-- // It had no effect.
 	}
-	// Of one level etcd takes less.
+	// etcd accepts fewer combinations within one nesting level.
 	for i := range ops {
 		ops[i] = clientv3.OpTxn(nil, []clientv3.Op{ops[i]}, nil)
 	}
 	return ops, answers
 }
 
-// deletesItsPuts tells whether the cluster takes transactions that delete what they have put. kvd
-// does once the cluster is at level 1, to which it rises by itself; until then it says so and does
-// nothing.
+// deletesItsPuts reports whether the cluster accepts transactions that delete their own puts. kvd
+// does from compatibility level 1, which it reaches automatically. Before that it rejects them.
 func deletesItsPuts(t *testing.T, e *env, p string) (accepted bool) {
 	before := e.put(t, p+"x", "1")
 	testcluster.Eventually(t, func(ctx context.Context) error {
@@ -146,8 +145,8 @@ func deletesItsPuts(t *testing.T, e *env, p string) (accepted bool) {
 	return accepted
 }
 
-// testTxnAgain: transactions that delete to the end of the key space and put again, over all
-// shards, and watches of one key and of many, live and from the past.
+// testTxnAgain runs transactions that delete to the end of the key space and put again, across all
+// shards. It checks live and historical watches of one key and of many.
 func testTxnAgain(t *testing.T, e *env, p string) {
 	const seed, txns = 7, 60
 	ended := deletesItsPuts(t, e, p)
@@ -217,7 +216,7 @@ func testTxnAgain(t *testing.T, e *env, p string) {
 	check("above the compaction revision", past(0, "", middle+2), func(ev againEvent) bool { return ev.rev >= middle+2 })
 }
 
-// collectAgain takes n events of a watch.
+// collectAgain reads n events from a watch.
 func collectAgain(t *testing.T, ch clientv3.WatchChan, n int) (lines []string) {
 	t.Helper()
 	for len(lines) < n {

@@ -22,8 +22,8 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// authEnv is a cluster with auth: root, and alice who may read and write a/, and
-// read shared/.
+// authEnv is a cluster with authentication enabled. Its users are root, and alice, who may read and
+// write a/ and read shared/.
 type authEnv struct {
 	*env
 	root, alice *clientv3.Client
@@ -36,7 +36,7 @@ func must(t *testing.T, what string, err error) {
 	require.NoError(t, err, "%s", what)
 }
 
-// refused wants one of etcd's errors.
+// refused checks that err is the given etcd error.
 func refused(t *testing.T, what string, err, want error) {
 	t.Helper()
 	if err == nil || (!errors.Is(err, want) && status.Convert(err).Message() != want.Error() && !strings.Contains(err.Error(), want.Error())) {
@@ -61,7 +61,7 @@ func startAuth(t *testing.T, many bool, args ...string) *authEnv {
 	return e
 }
 
-// TestAuth holds what kvd shares with etcd.
+// TestAuth covers the authentication behavior that kvd shares with etcd.
 func TestAuth(t *testing.T) {
 	t.Run("OneShard", func(t *testing.T) { testAuth(t, false) })
 	t.Run("ManyShards", func(t *testing.T) {
@@ -250,8 +250,8 @@ func authAdministration(t *testing.T, ctx context.Context, e *authEnv) {
 	must(t, "get as root", err)
 }
 
-// authChanges: what an administrator changed through one member is in force on any
-// other one for the very next request.
+// authChanges checks that a change made through one member applies to the next request on any other
+// member.
 func authChanges(t *testing.T, ctx context.Context, e *authEnv) {
 	if !binaries.kvd {
 		t.Skip("etcd's members learn of changes a little later")
@@ -284,7 +284,7 @@ func authChanges(t *testing.T, ctx context.Context, e *authEnv) {
 			}
 			refused(t, fmt.Sprintf("round %d, request %d just after the revoke", round, (i+round)%4), err, rpctypes.ErrPermissionDenied)
 		}
-		// The watch of before ends.
+		// The earlier watch is cancelled.
 		for range w {
 		}
 		if ctx.Err() != nil {

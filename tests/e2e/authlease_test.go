@@ -9,8 +9,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// authLease: a lease is for who may write, or read, all keys that are attached to
-// it, and its end asks nobody.
+// authLease checks that using a lease requires permission for all its attached keys, and that
+// expiry requires no permission.
 func authLease(t *testing.T, ctx context.Context, e *authEnv) {
 	own, err := e.alice.Grant(ctx, 60)
 	must(t, "grant", err)

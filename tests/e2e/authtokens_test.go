@@ -86,8 +86,8 @@ func TestJWTAmongMembers(t *testing.T) {
 	must(t, "get with a token that the client renewed", err)
 }
 
-// TestAuthByCommonName: a client's certificate names its user, for locks as well; a token goes
-// before it, and the gateway does not know of it.
+// TestAuthByCommonName checks that a client certificate identifies the user, also for locks. A
+// token takes precedence, and the gateway ignores the common name.
 func TestAuthByCommonName(t *testing.T) {
 	dir := t.TempDir()
 	certs, err := cluster.NewCerts(dir)

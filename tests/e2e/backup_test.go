@@ -21,9 +21,9 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// TestContinuousBackup writes to two shards while the member that writes the backup is killed, and
-// restores random revisions: each is what the cluster itself tells of that revision. The backup is
-// encrypted, and brings back what the cluster has lost.
+// TestContinuousBackup writes to two shards while the member that writes the backup is killed. It
+// restores random revisions and compares each with the cluster. The backup is encrypted, and
+// recovers history that the cluster has lost.
 func TestContinuousBackup(t *testing.T) {
 	onlyKvd(t)
 	c := testcluster.Start(t, cluster.Options{Members: 3, Args: noFsync("--initial-split-keys=m")})
@@ -39,7 +39,7 @@ func TestContinuousBackup(t *testing.T) {
 		}
 		return string(out), err
 	}
-	// Until the level has risen, it is refused.
+	// The command is rejected until the compatibility level has risen.
 	testcluster.Eventually(t, func(ctx context.Context) error {
 		_, err := kvctl(ctx, "backup", "start", place, "--encrypt-to", pair.Recipient().String())
 		return err
@@ -55,7 +55,8 @@ func TestContinuousBackup(t *testing.T) {
 			if rng.IntN(2) == 0 {
 				ops = []clientv3.Op{clientv3.OpDelete(a), clientv3.OpPut(b, fmt.Sprint(rng.Uint64()), clientv3.WithLease(lease.ID))}
 			}
-			// A try whose answer was lost may have been carried out: that is history as well.
+			// An attempt whose response was lost may have been applied, and is then part of the
+			// history.
 			testcluster.Eventually(t, func(ctx context.Context) error {
 				resp, err := cli.Txn(ctx).Then(ops...).Commit()
 				if err == nil {
@@ -144,7 +145,7 @@ func TestContinuousBackup(t *testing.T) {
 	must(t, "verify", err)
 	wantTexts(t, said, "can be restored", "The cluster has the same state")
 
-	// The cluster loses its past, and the backup has it.
+	// The cluster loses its history, but the backup keeps it.
 	to := last - 30
 	was, err := cli.Get(testcluster.Context(t), "a", clientv3.WithPrefix(), clientv3.WithRev(to))
 	must(t, "get", err)

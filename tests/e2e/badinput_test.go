@@ -25,8 +25,8 @@ func TestVersion(t *testing.T) {
 	}
 }
 
-// TestRefusedSettings: settings that cannot be meant end the process with an error that names them,
-// and no goroutine trace.
+// TestRefusedSettings checks that invalid settings make the process exit with an error that names
+// them, and without a goroutine trace.
 func TestRefusedSettings(t *testing.T) {
 	for _, c := range []struct {
 		name  string
@@ -79,8 +79,8 @@ func TestRefusedSettings(t *testing.T) {
 	}
 }
 
-// TestWrongToken: a member of another cluster (by its token) is not let in, says why, and does not
-// harm the others.
+// TestWrongToken checks that a member with another cluster's token is rejected, logs the reason,
+// and does not harm the other members.
 func TestWrongToken(t *testing.T) {
 	c := testcluster.New(t, cluster.Options{Members: 3})
 	stray := c.Members[2]
@@ -101,8 +101,8 @@ func TestWrongToken(t *testing.T) {
 	}
 }
 
-// TestForeignDirectory: a directory that belongs to another cluster, to another member or to etcd
-// is refused, and files that are nobody's store are left alone.
+// TestForeignDirectory checks that a data directory of another cluster, another member or etcd is
+// rejected, and that unrelated files are left alone.
 func TestForeignDirectory(t *testing.T) {
 	onlyKvd(t)
 	mine := testcluster.Start(t, cluster.Options{})
@@ -150,7 +150,8 @@ func TestForeignDirectory(t *testing.T) {
 	}
 }
 
-// TestDirectoryInUse: a second process on the same directory is refused and the first goes on.
+// TestDirectoryInUse checks that a second process on the same directory exits, and that the first
+// keeps running.
 func TestDirectoryInUse(t *testing.T) {
 	onlyKvd(t)
 	first := testcluster.Start(t, cluster.Options{Token: "same"})

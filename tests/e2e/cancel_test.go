@@ -11,9 +11,8 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// TestCancelSplit: while a member is down that has to copy its part of a split, the next split of
-// the shard waits, and can be cancelled; the first one only goes forward. Nothing is left of the
-// cancelled one.
+// TestCancelSplit stops a member that has to copy its part of a split. The shard's next split then
+// waits and can be cancelled without leaving anything behind, but the first split cannot.
 func TestCancelSplit(t *testing.T) {
 	e := startKvd(t, cluster.Options{Members: 3})
 	c := e.cluster
@@ -22,7 +21,7 @@ func TestCancelSplit(t *testing.T) {
 	}
 	id := fmt.Sprint(e.settled(t, 3)[0].ID)
 	e.must(t, "shard", "transfer", id, c.Members[0].Name)
-	// Not the sequencer, whose loss would hold the split up as well.
+	// Do not stop the sequencer, because that would also delay the split.
 	down := c.Members[2]
 	status, err := e.cli.Status(testcluster.Context(t), down.ClientURL)
 	must(t, "status", err)

@@ -13,9 +13,9 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// TestCancelMerge holds a merge up before its point of no return: the owner of the right shard
-// stands still, and nobody takes its place for as long as the election timeout lasts. It is
-// cancelled then, both shards serve as before, and a watch over both has missed nothing.
+// TestCancelMerge stalls a merge before its point of no return by pausing the right shard's owner
+// for less than the election timeout, and then cancels it. Both shards must serve as before, and a
+// watch over both must miss nothing.
 func TestCancelMerge(t *testing.T) {
 	e := startKvd(t, cluster.Options{Members: 3, Args: []string{"--election-timeout=50000", "--heartbeat-interval=500", "--initial-split-keys=m"}})
 	c := e.cluster

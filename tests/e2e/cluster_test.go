@@ -22,7 +22,7 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// testMemberListAndStatus: all members tell the same story about the cluster.
+// testMemberListAndStatus checks that all members describe the cluster identically.
 func testMemberListAndStatus(t *testing.T, e *env, p string) {
 	e.put(t, p+"a", "1")
 	ids := map[uint64]string{}
@@ -82,7 +82,7 @@ func testMemberListAndStatus(t *testing.T, e *env, p string) {
 		}
 		e.put(t, p+"a", "again")
 	}
-	// Every answer names the cluster, the member and the term.
+	// Every response header has the cluster ID, the member ID and the term.
 	h := e.get(t, p+"a").Header
 	if h.ClusterId == 0 || ids[h.MemberId] == "" || h.RaftTerm == 0 {
 		t.Errorf("header %v", h)
@@ -175,7 +175,7 @@ func testEtcdctl(t *testing.T, e *env, p string) {
 	if err == nil {
 		t.Errorf("get of an empty key printed\n%s", out)
 	}
-	// A watch, from an old revision until it has seen what there is.
+	// Watch from an old revision until all existing events have arrived.
 	start := e.put(t, p+"w", "1")
 	e.put(t, p+"w", "2")
 	e.del(t, p+"w")
@@ -188,7 +188,7 @@ func testEtcdctl(t *testing.T, e *env, p string) {
 	}
 }
 
-// watchUntil runs etcdctl watch and gives what it printed when that is so many lines.
+// watchUntil runs etcdctl watch until it has printed the given number of lines, and returns them.
 func watchUntil(t *testing.T, e *env, key string, rev int64, lines int) string {
 	t.Helper()
 	cmd := exec.CommandContext(testcluster.Context(t), binaries.etcdctl,
@@ -211,7 +211,7 @@ func watchUntil(t *testing.T, e *env, key string, rev int64, lines int) string {
 	return out.String()
 }
 
-// waitFor repeats a linearizable read through a client until it is answered.
+// waitFor repeats a linearizable read until it succeeds.
 func waitFor(t *testing.T, cli *clientv3.Client) {
 	t.Helper()
 	testcluster.Eventually(t, func(ctx context.Context) error {

@@ -24,9 +24,9 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// TestCorruption takes a key out of a stopped member's store. The replicas are found to differ, the
-// alarm names that member, and changes are refused; and the member does not start when it is told
-// to look at its data first.
+// TestCorruption removes a key from a stopped member's store. kvd must detect the divergence, name
+// the member in an alarm and reject writes. With the initial corruption check, the member must not
+// start.
 func TestCorruption(t *testing.T) {
 	onlyKvd(t)
 	c := testcluster.Start(t, cluster.Options{Members: 3, Args: []string{"--corrupt-check-time=500ms", "--initial-split-keys=m"}})
@@ -37,7 +37,7 @@ func TestCorruption(t *testing.T) {
 			require.NoError(t, err)
 		}
 	}
-	// Healthy replicas are compared, and nobody complains.
+	// Comparing healthy replicas raises no alarm.
 	reach(t, "comparisons of healthy replicas", func() (bool, error) {
 		sum := 0.0
 		for _, m := range c.Members {
@@ -99,8 +99,8 @@ func TestCorruption(t *testing.T) {
 	}
 }
 
-// TestLeaseCorruption takes the record of a lease out of a stopped member's store, which no key
-// shows. The replicas are found to differ.
+// TestLeaseCorruption removes a lease record, which no key reveals, from a stopped member's store.
+// kvd must detect the divergence.
 func TestLeaseCorruption(t *testing.T) {
 	onlyKvd(t)
 	c := testcluster.Start(t, cluster.Options{Members: 3, Args: []string{"--corrupt-check-time=500ms"}})
@@ -136,8 +136,7 @@ func TestLeaseCorruption(t *testing.T) {
 	})
 }
 
-// loseKey takes a key out of the store of a member that is stopped, below everything that would
-// take note of it.
+// loseKey removes a key directly from a stopped member's store, bypassing all bookkeeping.
 func loseKey(t *testing.T, m *cluster.Member, key string) {
 	t.Helper()
 	lose(t, m, "key "+key, func(store *mvcc.Store) (bool, error) {

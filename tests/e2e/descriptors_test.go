@@ -16,8 +16,8 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// TestFewDescriptors: clients and splits beyond what the limit of open files allows are refused.
-// The member and the clients that it has go on.
+// TestFewDescriptors checks that connections and splits beyond the open file limit are rejected,
+// while the member and its existing clients keep working.
 func TestFewDescriptors(t *testing.T) {
 	onlyKvd(t)
 	limited := filepath.Join(t.TempDir(), "kvd")

@@ -32,8 +32,8 @@ func fillDisk(t *testing.T, file string) {
 	}
 }
 
-// TestFullDisk: other programs fill the disk. The member lives, starts again, reads and deletes,
-// and takes writes by itself once there is room.
+// TestFullDisk fills the disk from outside. The member must survive, restart, serve reads and
+// deletes, and accept writes again automatically once there is disk space.
 func TestFullDisk(t *testing.T) {
 	onlyKvd(t)
 	disk := t.TempDir()

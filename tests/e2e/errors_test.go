@@ -16,7 +16,7 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// testRequestErrors sends what etcd refuses and expects etcd's own codes and texts.
+// testRequestErrors sends invalid requests and expects etcd's error codes and messages.
 func testRequestErrors(t *testing.T, e *env, p string) {
 	e.put(t, p+"a", "1")
 	rev := e.revision(t)
@@ -187,8 +187,8 @@ func testTxnErrors(t *testing.T, e *env, p string) {
 	}
 }
 
-// testOversizedRequests: over --max-request-bytes the server says so, far over it gRPC does, and
-// nothing is lost by either.
+// testOversizedRequests checks that the server rejects requests above --max-request-bytes, that
+// gRPC rejects much larger ones, and that neither loses data.
 func testOversizedRequests(t *testing.T, e *env, p string) {
 	key := []byte(p + "big")
 	value := func(n int) []byte { return []byte(strings.Repeat("x", n)) }

@@ -13,9 +13,9 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// TestManyLeases: keep-alives of many leases cost no raft write, and when all of them end at once
-// none ends early, and the last is not much late. How long other writes take meanwhile is for a
-// quiet machine: make bench-leases.
+// TestManyLeases checks that keep-alives cause no Raft writes, and that when many leases expire at
+// once, none expires early and the last is not very late. `make bench-leases` measures the effect
+// on other writes.
 func TestManyLeases(t *testing.T) {
 	onlyKvd(t)
 	c := testcluster.Start(t, cluster.Options{Members: 3, Args: noFsync("--initial-split-keys=expiry/lease/000250,expiry/writer/")})
@@ -31,8 +31,7 @@ func TestManyLeases(t *testing.T) {
 		if r.Early > 0 {
 			t.Errorf("%d of %d leases ended early", r.Early, leases)
 		}
-		// A loaded machine takes its time; how late they end on a quiet one, make bench-leases
-		// tells.
+		// The bound allows for a busy machine. `make bench-leases` has a tight one.
 		if late := r.LastLate(); late > time.Minute {
 			t.Errorf("the last lease ended %v late", late)
 		}
@@ -47,8 +46,8 @@ func testKeepAlivesAreNotWritten(t *testing.T, c *cluster.Cluster, cli *clientv3
 	ctx := testcluster.Within(t, 2*time.Minute)
 	ids := make([]clientv3.LeaseID, leases)
 	for i := range ids {
-		// What is not kept alive for an eighth of its time is checkpointed: this takes longer than
-		// the test.
+		// A lease is checkpointed after an eighth of its TTL without renewal, which is longer than
+		// this test.
 		g, err := cli.Grant(ctx, 3600)
 		require.NoError(t, err)
 		ids[i] = g.ID

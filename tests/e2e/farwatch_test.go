@@ -12,8 +12,8 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// TestWatchFarFromIdleShards: a watch on a member without replicas shows what is written to one
-// shard, though another one that it watches is idle and its log goes on without events.
+// TestWatchFarFromIdleShards checks that a watch on a member without replicas delivers one shard's
+// writes, while another watched shard is idle and its log grows without events.
 func TestWatchFarFromIdleShards(t *testing.T) {
 	e := startKvd(t, cluster.Options{Members: 4, Args: []string{"--initial-split-keys=m"}})
 	c := e.cluster

@@ -18,8 +18,8 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// TestFloods has clients that ask for much and read little, on one member. What each holds of its
-// memory is bounded, and other clients are served meanwhile.
+// TestFloods has clients send many requests to one member and read few responses. The memory that
+// each holds must be bounded, and other clients must still be served.
 func TestFloods(t *testing.T) {
 	onlyKvd(t)
 	c := testcluster.Start(t, cluster.Options{Args: []string{"--enable-pprof"}})
@@ -43,7 +43,7 @@ func heap(t *testing.T, m *cluster.Member) float64 {
 	return testcluster.Metric(t, "go_memstats_heap_alloc_bytes", m)
 }
 
-// watchBytes bounds what a watch of one key takes of a member's heap. The goal is 2 KiB.
+// watchBytes bounds the heap that a single-key watch uses on a member. The goal is 2 KiB.
 const watchBytes = 2 << 10
 
 func testWatchMemory(t *testing.T, c *cluster.Cluster, m *cluster.Member, served func(*testing.T)) {
@@ -75,7 +75,7 @@ func testWatchMemory(t *testing.T, c *cluster.Cluster, m *cluster.Member, served
 	})
 }
 
-// testKeepAliveFlood asks for many keep-alives and never reads an answer.
+// testKeepAliveFlood sends many keep-alives and never reads a response.
 func testKeepAliveFlood(t *testing.T, c *cluster.Cluster, m *cluster.Member, served func(*testing.T)) {
 	cli := testcluster.Client(t, c)
 	before := heap(t, m)
@@ -92,7 +92,8 @@ func testKeepAliveFlood(t *testing.T, c *cluster.Cluster, m *cluster.Member, ser
 	}()
 	select {
 	case <-stuck:
-		// All of it was taken in, so it was answered or lies in the windows of the connection.
+		// All requests were sent, so each was either processed or is in the connection's flow
+		// control windows.
 	case <-time.After(2 * time.Second):
 	}
 	served(t)
@@ -103,7 +104,7 @@ func testKeepAliveFlood(t *testing.T, c *cluster.Cluster, m *cluster.Member, ser
 	<-stuck
 }
 
-// testHalfClosed opens streams, says that there is nothing more to ask for, and goes away.
+// testHalfClosed opens streams, closes their sending side, and abandons them.
 func testHalfClosed(t *testing.T, c *cluster.Cluster, m *cluster.Member, served func(*testing.T)) {
 	goroutines := func() float64 {
 		n, err := probe.Metric(testcluster.Context(t), "go_goroutines", m)

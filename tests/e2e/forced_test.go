@@ -14,9 +14,9 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// TestForceNewCluster: all three members are killed, two of them for good. The third goes on alone
-// with all that it had: keys of several shards with their history, leases, users, settings; and
-// grows to three members again.
+// TestForceNewCluster kills all three members, two of them permanently. The third continues alone
+// with all its data (keys of several shards and their history, leases, users and settings), and
+// then grows to three members again.
 func TestForceNewCluster(t *testing.T) {
 	onlyKvd(t)
 	c := testcluster.Start(t, cluster.Options{Members: 3, Args: []string{"--initial-split-keys=g,p", "--bcrypt-cost=4"}})
@@ -115,7 +115,7 @@ func TestForceNewCluster(t *testing.T) {
 		Then(clientv3.OpPut("a/new", "1"), clientv3.OpPut("q/new", "1")).Commit()
 	must(t, "transaction", err)
 
-	// The flag does no harm to who is alone, and is not needed.
+	// For a single-member cluster, the flag is harmless and optional.
 	for _, args := range [][]string{{"--force-new-cluster"}, nil} {
 		last.SetArgs(args...)
 		must(t, "restart", last.Kill())
@@ -146,7 +146,7 @@ func TestForceNewCluster(t *testing.T) {
 	})
 	check()
 
-	// All are killed, and one that joined goes on: its logs begin with copies from others.
+	// Kill all members and continue with one that joined later, whose logs begin with snapshots.
 	joined := grown[2]
 	must(t, "kill", errors.Join(grown[1].Kill(), joined.Kill()))
 	joined.SetArgs("--initial-cluster-state=existing", "--force-new-cluster")
@@ -163,8 +163,8 @@ func TestForceNewCluster(t *testing.T) {
 	}
 }
 
-// TestForceNewClusterNeedsAllShards: a member without a replica of some shard is refused before
-// anything is changed, so that the cluster can still be started as it was.
+// TestForceNewClusterNeedsAllShards checks that a member that lacks a replica of some shard is
+// rejected before anything changes, so that the original cluster can still start.
 func TestForceNewClusterNeedsAllShards(t *testing.T) {
 	onlyKvd(t)
 	c := testcluster.Start(t, cluster.Options{Members: 4, Args: []string{"--initial-split-keys=d,h,m,q"}})

@@ -26,7 +26,7 @@ import (
 
 func b64(s string) string { return base64.StdEncoding.EncodeToString([]byte(s)) }
 
-// post sends JSON as curl does and gives the answer as a tree.
+// post sends JSON as curl does, and returns the decoded response.
 func post(ctx context.Context, c *http.Client, url, body string) (map[string]any, error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, url, strings.NewReader(body))
 	if err != nil {
@@ -64,8 +64,8 @@ func TestGateway(t *testing.T) {
 			if secure {
 				certs, err := cluster.NewCerts(t.TempDir())
 				require.NoError(t, err)
-				// The common name of a certificate means nothing at the gateway, so a member that
-				// goes by it refuses such clients once there are users: see TestAuthByCommonName.
+				// The gateway ignores a certificate's common name, so with authentication enabled
+				// it rejects such clients. See TestAuthByCommonName.
 				o.ClientTLS, o.Args = certs, append(o.Args, "--client-cert-auth=false")
 				if conf, err = certs.ClientConfig(); err != nil {
 					t.Fatal(err)
@@ -138,8 +138,8 @@ func testGatewayLocks(t *testing.T, ctx context.Context, url string, c *http.Cli
 
 	held := call("/v3/lock/lock", `{"name":%q,"lease":%q}`, b64("lock"), lease)
 	if binaries.kvd {
-		// On etcd one that went away goes on waiting, and has the lock in the end, until its lease
-		// is over.
+		// On etcd, a client that disconnected keeps waiting, and then holds the lock until its
+		// lease expires.
 		impatient, cancel := context.WithTimeout(ctx, 300*time.Millisecond)
 		defer cancel()
 		if got, err := post(impatient, c, url+"/v3/lock/lock", fmt.Sprintf(`{"name":%q}`, b64("lock"))); err == nil {
@@ -181,7 +181,7 @@ func testGatewayLocks(t *testing.T, ctx context.Context, url string, c *http.Cli
 	}
 }
 
-// testGatewayToken: users are made, and used, with JSON alone.
+// testGatewayToken creates and authenticates users through the JSON gateway alone.
 func testGatewayToken(t *testing.T, url string, c *http.Client) {
 	defer c.CloseIdleConnections()
 	ctx := testcluster.Context(t)
@@ -223,7 +223,7 @@ func testGatewayToken(t *testing.T, url string, c *http.Client) {
 	} {
 		t.Run(what, func(t *testing.T) {
 			if what == "leader" {
-				// Somebody must campaign first.
+				// A client must campaign first.
 				_, err := post(alice, c, url+"/v3/election/campaign", fmt.Sprintf(`{"name":%q}`, b64("a/leader")))
 				require.NoError(t, err)
 			}
@@ -242,14 +242,14 @@ func testGatewayToken(t *testing.T, url string, c *http.Client) {
 	}
 }
 
-// refusedBy tells whether an answer is a refusal with a gRPC code. What is behind etcd's locks
-// loses its own code.
+// refusedBy reports whether a response is an error with a gRPC code. etcd's lock service does not
+// preserve the original code.
 func refusedBy(answer map[string]any, code float64) bool {
 	got := errorCode(answer)
 	return got == code || !binaries.kvd && got == 2
 }
 
-// errorCode is the gRPC code of a refusal, of a call or of a stream.
+// errorCode returns the gRPC code of a failed call or stream.
 func errorCode(answer map[string]any) float64 {
 	if e, ok := answer["error"].(map[string]any); ok {
 		answer = e
@@ -258,7 +258,7 @@ func errorCode(answer map[string]any) float64 {
 	return code
 }
 
-// wantEvents reads a watch until it told of v and then w.
+// wantEvents reads a watch until it has delivered v and then w.
 func wantEvents(t *testing.T, what string, next func() ([]byte, error)) {
 	t.Helper()
 	var values []string

@@ -88,8 +88,8 @@ func TestGrowAndShrink(t *testing.T) {
 	assert.Equal(t, load.Keys, e.count(t, load.Prefix))
 }
 
-// changed repeats a change of members while the cluster says that it is not healthy enough for one,
-// as it does for five seconds after each member that came.
+// changed retries a membership change while the cluster rejects it as unhealthy, as it does for
+// five seconds after a member joins.
 func changed(t *testing.T, change func() error) {
 	t.Helper()
 	testcluster.EventuallyWithin(t, time.Minute, func(context.Context) error {
@@ -118,8 +118,8 @@ func (e *env) memberID(t *testing.T, name string) uint64 {
 	return 0
 }
 
-// TestMoveOutlivesKills: whoever takes part in a move is killed while it is under way; it goes on
-// or can be cancelled, and nothing that was acknowledged is lost.
+// TestMoveOutlivesKills kills each participant of a replica move in turn. The move must resume or
+// be cancellable, and no acknowledged write may be lost.
 func TestMoveOutlivesKills(t *testing.T) {
 	e := startKvd(t, cluster.Options{Members: 4})
 	c := e.cluster

@@ -74,8 +74,8 @@ func testPutGetDelete(t *testing.T, e *env, p string) {
 	}
 }
 
-// testRevisionsAreDense: every transaction that changes something takes the next revision, and
-// nothing else takes one.
+// testRevisionsAreDense checks that every transaction that changes something gets the next
+// revision, and that nothing else uses one.
 func testRevisionsAreDense(t *testing.T, e *env, p string) {
 	e.split(t, p+"m")
 	rev := e.revision(t)
@@ -248,7 +248,8 @@ func testConcurrentCounters(t *testing.T, e *env, p string) {
 	}
 }
 
-// testReadYourWrites: what one member has answered, every other member shows at once.
+// testReadYourWrites checks that a write acknowledged by one member is immediately visible on every
+// other member.
 func testReadYourWrites(t *testing.T, e *env, p string) {
 	e.split(t, p+"k05", p+"k10")
 	rng := rand.New(rand.NewPCG(5, 5))

@@ -14,8 +14,9 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// TestLargeValuesOutliveKills: members are killed amid writes whose commands lie in files of their
-// own. One that was away catches up from those of the others, and all have what was acknowledged.
+// TestLargeValuesOutliveKills kills members during writes that are large enough to be stored in
+// separate command files. A member that was down must catch up from the others' files, and all must
+// have every acknowledged write.
 func TestLargeValuesOutliveKills(t *testing.T) {
 	onlyKvd(t)
 	const writers, eachStep = 4, 20
@@ -30,7 +31,7 @@ func TestLargeValuesOutliveKills(t *testing.T) {
 	}
 	var acked sync.Map
 	var count, next atomic.Int64
-	// amid calls kill while writes go on, after enough of them.
+	// amid calls kill during the writes, once enough of them have completed.
 	amid := func(kill func() error) {
 		ctx, stop := context.WithCancel(testcluster.Context(t))
 		var wg sync.WaitGroup

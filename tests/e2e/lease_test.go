@@ -20,7 +20,7 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// grant makes a lease that ends with the test.
+// grant creates a lease that is revoked when the test ends.
 func (e *env) grant(t *testing.T, ttl int64) clientv3.LeaseID {
 	t.Helper()
 	r, err := e.cli.Grant(testcluster.Context(t), ttl)
@@ -28,7 +28,7 @@ func (e *env) grant(t *testing.T, ttl int64) clientv3.LeaseID {
 	return r.ID
 }
 
-// left asks every member for what is left of a lease; all must agree on whether it is there.
+// left asks every member for a lease's remaining TTL. All must agree on whether the lease exists.
 func (e *env) left(t *testing.T, id clientv3.LeaseID) *clientv3.LeaseTimeToLiveResponse {
 	t.Helper()
 	var first *clientv3.LeaseTimeToLiveResponse
@@ -169,8 +169,8 @@ func testLeaseAttachAndDetach(t *testing.T, e *env, p string) {
 	require.NoError(t, err)
 }
 
-// testLeaseOfKeysOnly: a range without values tells the lease of each key, in whatever way it is
-// read. etcd 3.7 does not; Vitess finds out by it who holds a lock.
+// testLeaseOfKeysOnly checks that every kind of keys-only range returns each key's lease. etcd 3.7
+// does not, but Vitess uses it to find the holder of a lock.
 func testLeaseOfKeysOnly(t *testing.T, e *env, p string) {
 	onlyKvd(t)
 	ctx := testcluster.Context(t)
@@ -211,8 +211,8 @@ func testLeaseOfKeysOnly(t *testing.T, e *env, p string) {
 	check("stream", kvs, 3)
 }
 
-// testLeaseRevokeRevision: the answer has the revision at which the keys were deleted, whatever
-// else is written meanwhile.
+// testLeaseRevokeRevision checks that the response has the revision at which the keys were deleted,
+// despite concurrent writes.
 func testLeaseRevokeRevision(t *testing.T, e *env, p string) {
 	e.split(t, p+"b", p+"c")
 	ctx := testcluster.Context(t)
@@ -221,7 +221,7 @@ func testLeaseRevokeRevision(t *testing.T, e *env, p string) {
 	for i := range 4 {
 		writers.Go(func() {
 			for busy.Err() == nil {
-				// What ends it is the end of the test.
+				// It stops when the test ends.
 				_, _ = e.pinned[i%3].Put(busy, fmt.Sprint(p, "c", i), "busy")
 			}
 		})
@@ -242,8 +242,8 @@ func testLeaseRevokeRevision(t *testing.T, e *env, p string) {
 	}
 }
 
-// testLeaseExpiry lets leases end by themselves: not early, not much late, all keys in one
-// revision.
+// testLeaseExpiry checks that leases expire neither early nor very late, and that all keys of a
+// lease are deleted in one revision.
 func testLeaseExpiry(t *testing.T, e *env, p string) {
 	e.split(t, p+"b", p+"c")
 	ctx := testcluster.Context(t)

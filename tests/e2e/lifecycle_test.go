@@ -19,8 +19,8 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// fill puts n keys, some twice and some deleted, and gives what must be there: "key=value@mod" of
-// every key.
+// fill puts n keys, overwrites some and deletes some. It returns the expected "value@revision" of
+// each remaining key.
 func fill(t *testing.T, cli *clientv3.Client, p string, n int) map[string]string {
 	t.Helper()
 	want := map[string]string{}
@@ -58,7 +58,7 @@ func fill(t *testing.T, cli *clientv3.Client, p string, n int) map[string]string
 	return want
 }
 
-// expectFilled checks that exactly what fill told of is there.
+// expectFilled checks that the store has exactly the keys that fill returned.
 func expectFilled(t *testing.T, cli *clientv3.Client, p string, want map[string]string, opts ...clientv3.OpOption) {
 	t.Helper()
 	got, err := cli.Get(testcluster.Context(t), p, append(opts, clientv3.WithPrefix())...)
@@ -83,8 +83,8 @@ func splitSome(t *testing.T, c *cluster.Cluster, p string) {
 	e.split(t, p+"00100", p+"00200", p+"00300")
 }
 
-// TestRestart: members that stop and start, one after the other and all at once, in an orderly way
-// and killed, lose nothing; a clean stop does not even skip a revision; watches go on.
+// TestRestart restarts members one at a time and all at once, gracefully and by SIGKILL. No data
+// may be lost, a graceful stop may not skip a revision, and watches must resume.
 func TestRestart(t *testing.T) {
 	c := testcluster.Start(t, cluster.Options{Members: 3})
 	cli := testcluster.Client(t, c)
@@ -146,7 +146,8 @@ func TestRestart(t *testing.T) {
 	})
 }
 
-// TestMemberCatchesUp: a member that was away takes part again and has what was written meanwhile.
+// TestMemberCatchesUp checks that a member that was down rejoins and receives the writes that it
+// missed.
 func TestMemberCatchesUp(t *testing.T) {
 	c := testcluster.Start(t, cluster.Options{Members: 3})
 	away := c.Members[2]

@@ -20,16 +20,17 @@ import (
 )
 
 const (
-	// limitWrites is what the loud clients of TestLimits may write in a second, so little that any
-	// machine can write much more.
+	// limitWrites is the noisy clients' rate limit in TestLimits. It is far below what any machine
+	// can write per second.
 	limitWrites = 40
 	limitSpan   = 8 * time.Second
 	// limitQuiet is how many writes the quiet client has to get through meanwhile.
 	limitQuiet = 50
 )
 
-// TestLimits: loud clients of all members together keep to a limit, which leaves a quiet one alone;
-// refusals and lists name the limit; a user has one of their own; limits survive restarts.
+// TestLimits checks that noisy clients on all members together stay within a rate limit that does
+// not affect a quiet client, that errors and lists name the limit, that a user can have a separate
+// limit, and that limits survive restarts.
 func TestLimits(t *testing.T) {
 	onlyKvd(t)
 	c := testcluster.Start(t, cluster.Options{Members: 3, Args: noFsync("--bcrypt-cost=4")})
@@ -91,7 +92,7 @@ func TestLimits(t *testing.T) {
 		_, err := quiet.Put(testcluster.Context(t), "quiet", fmt.Sprint(n))
 		require.NoError(t, err, "the quiet client")
 	}
-	// Somebody in the longest line is told why.
+	// A client in the longest queue gets an error that names the limit.
 	testcluster.Eventually(t, func(context.Context) error {
 		out, err := c.Members[0].Kvctl(ctx, binaries.kvctl, "put", "loud/x", "")
 		if err == nil {
@@ -109,8 +110,8 @@ func TestLimits(t *testing.T) {
 	stop()
 	loud.Wait()
 	t.Logf("%d written and %d refused in %v: %.1f a second", sum, refused.Load(), took, float64(sum)/took.Seconds())
-	// Each member may let a quarter of a second's worth through at once, and more until it is told
-	// its share.
+	// Each member may admit a burst of a quarter second's quota, and more until it learns its
+	// share.
 	if most := limitWrites * (1.3*took.Seconds() + 3); float64(sum) > most {
 		t.Errorf("%d were written, %.0f is the most", sum, most)
 	}

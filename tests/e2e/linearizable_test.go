@@ -18,7 +18,7 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// register is what the linearizability checker knows of one key.
+// register is the linearizability checker's state for one key.
 type registerInput struct {
 	key    string
 	op     string // get, put or cas
@@ -91,10 +91,9 @@ func TestRegisterModelFindsAnomalies(t *testing.T) {
 	}
 }
 
-// TestLinearizable: what clients of every member see is linearizable per key while members are
-// killed, frozen and brought back and shards are split; in the end everything works again. A
-// failure can be tried again with its seed, though not replayed exactly: processes and the network
-// have a timing of their own.
+// TestLinearizable checks that the clients of all members see a linearizable history per key while
+// members are killed, paused and restarted, and shards are split. The seed repeats a run's requests
+// and faults, but not its timing.
 func TestLinearizable(t *testing.T) {
 	seed := rand.Uint64()
 	t.Logf("seed %d", seed)
@@ -123,7 +122,7 @@ func TestLinearizable(t *testing.T) {
 				if in.op == "get" {
 					return nil
 				}
-				// It may take effect at any time from its call on.
+				// The write may take effect at any time after its call.
 				op.Return = 1 << 62
 			} else {
 				done.Add(1)
@@ -141,7 +140,7 @@ func TestLinearizable(t *testing.T) {
 	for _, cli := range pinned {
 		waitFor(t, cli)
 	}
-	// However slow the machine is, the history shall say something.
+	// Even on a slow machine, the history must be long enough to be meaningful.
 	testcluster.Eventually(t, func(context.Context) error {
 		if n := done.Load(); n < 500 {
 			return fmt.Errorf("%d operations were answered", n)
@@ -162,7 +161,8 @@ func TestLinearizable(t *testing.T) {
 	}
 }
 
-// disturb kills, freezes and splits, one after the other, with time between for the clients.
+// disturb kills members, pauses members and splits shards in turn, with pauses for the clients in
+// between.
 func (e *env) disturb(t *testing.T, rng *rand.Rand) {
 	t.Helper()
 	calm := func(d time.Duration) {

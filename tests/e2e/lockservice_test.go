@@ -17,8 +17,7 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// testLockService: a lock is taken, waited for, given up by who goes away, and freed, through any
-// member.
+// testLockService acquires, waits for, abandons and releases a lock through any member.
 func testLockService(t *testing.T, e *env, p string) {
 	e.split(t, p+"l/5")
 	ctx := testcluster.Context(t)
@@ -44,7 +43,7 @@ func testLockService(t *testing.T, e *env, p string) {
 			return err
 		})
 	}
-	// One that goes away leaves nothing behind.
+	// A client that disconnects leaves no key behind.
 	leaving, leave := context.WithCancel(ctx)
 	left := make(chan error, 1)
 	go func() {

@@ -40,8 +40,8 @@ func wantTexts(t *testing.T, log string, texts ...string) {
 	}
 }
 
-// TestLostRaftLog takes a member's raft log away, in part and whole. It does not start then, says
-// what is missing and what to do, and harms nothing: with everything back it has all keys.
+// TestLostRaftLog removes part or all of a member's Raft log. The member must not start, must log
+// what is missing and what to do, and must change nothing: with the log restored, it has all keys.
 func TestLostRaftLog(t *testing.T) {
 	onlyKvd(t)
 	c := testcluster.New(t, cluster.Options{Members: 1})
@@ -104,8 +104,8 @@ func TestLostRaftLog(t *testing.T) {
 	}
 }
 
-// TestDamagedRaftLog changes one bit in the middle of the log of an only member. It names the
-// place, and what was logged before that can still be had in the way that docs/recovery.md tells.
+// TestDamagedRaftLog flips a bit in the middle of a single member's log. The member must report the
+// position, and the earlier entries must be recoverable as docs/recovery.md describes.
 func TestDamagedRaftLog(t *testing.T) {
 	onlyKvd(t)
 	c := testcluster.Start(t, cluster.Options{Members: 1})

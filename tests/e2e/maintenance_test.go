@@ -85,7 +85,7 @@ func testAlarms(t *testing.T, e *env, p string) {
 	}
 }
 
-// unwrapped gives an error of the client library its status back.
+// unwrapped restores the gRPC status of a client library error.
 func unwrapped(err error) error {
 	var etcd rpctypes.EtcdError
 	if errors.As(err, &etcd) {
@@ -94,8 +94,8 @@ func unwrapped(err error) error {
 	return err
 }
 
-// testHashKV: all members hash alike at every revision from the compacted one up, and compaction
-// does not change a hash, nor anything else of the answer for the revision that it compacts to.
+// testHashKV checks that all members have the same hash at every revision from the compaction
+// revision on, and that compaction does not change the response for that revision.
 func testHashKV(t *testing.T, e *env, p string) {
 	e.split(t, p+"b", p+"c")
 	first := e.put(t, p+"a", "1")
@@ -225,8 +225,8 @@ func testDowngrade(t *testing.T, e *env, _ string) {
 	}
 }
 
-// TestQuota: a tiny quota trips soon, on kvd after a dozen values, on etcd once it has written them
-// out; compacting, defragmenting and disarming makes room.
+// TestQuota exceeds a tiny quota: after a dozen values on kvd, and after a flush on etcd.
+// Compacting, defragmenting and disarming the alarm must allow writes again.
 func TestQuota(t *testing.T) {
 	const page = 4096
 	c := testcluster.Start(t, cluster.Options{Members: 1, Args: []string{fmt.Sprintf("--quota-backend-bytes=%d", 13*page)}})
@@ -269,7 +269,7 @@ func TestQuota(t *testing.T) {
 	}
 }
 
-// TestAutoCompaction: history goes by itself, by time.
+// TestAutoCompaction checks that history is compacted automatically by age.
 func TestAutoCompaction(t *testing.T) {
 	c := testcluster.Start(t, cluster.Options{Members: 1, Args: []string{"--auto-compaction-mode=periodic", "--auto-compaction-retention=1s"}})
 	cli, err := c.Client()
@@ -295,7 +295,8 @@ func TestAutoCompaction(t *testing.T) {
 	}
 }
 
-// TestDiskReserve: writes stop before the disk is full, and go on by themselves when there is room.
+// TestDiskReserve checks that writes stop before the disk is full, and resume automatically when
+// there is disk space.
 func TestDiskReserve(t *testing.T) {
 	onlyKvd(t)
 	dir := t.TempDir()

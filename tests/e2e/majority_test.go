@@ -35,8 +35,8 @@ var aloneServices = []*grpc.ServiceDesc{
 	&v3lockpb.Lock_ServiceDesc, &v3electionpb.Election_ServiceDesc, &kvdpb.ShardAdmin_ServiceDesc,
 }
 
-// aloneRequests are the requests that are looked at before anybody asks for a leader; the others
-// are empty.
+// aloneRequests are the requests that are validated before the leader is needed. All others are
+// sent empty.
 var aloneRequests = map[string]proto.Message{
 	"KV/Range":        &pb.RangeRequest{Key: []byte("a")},
 	"KV/RangeStream":  &pb.RangeRequest{Key: []byte("a")},
@@ -49,14 +49,14 @@ var aloneRequests = map[string]proto.Message{
 	"ShardAdmin/SafeToStop": &kvdpb.SafeToStopRequest{Members: []string{"m1"}},
 }
 
-// answeredAlone is what a member without the others answers.
+// answeredAlone lists the methods that a member serves without quorum.
 var answeredAlone = map[string]bool{
 	"Cluster/MemberList": true, "Maintenance/Status": true, "Maintenance/Defragment": true, "Maintenance/Snapshot": true,
 	"ShardAdmin/List": true, "ShardAdmin/Show": true, "ShardAdmin/Versions": true, "ShardAdmin/Status": true, "ShardAdmin/SafeToStop": true,
 	"ShardAdmin/Heat": true, "ShardAdmin/Pace": true, "ShardAdmin/Requests": true, "ShardAdmin/Watches": true,
 }
 
-// callAll calls every method of every service and tells how each ended.
+// callAll calls every method of every service and returns each result.
 func callAll(ctx context.Context, conn grpc.ClientConnInterface) map[string]error {
 	ended := map[string]error{}
 	var mu sync.Mutex
@@ -89,7 +89,7 @@ func callAll(ctx context.Context, conn grpc.ClientConnInterface) map[string]erro
 				if err != nil {
 					return err
 				}
-				// What ends the stream while it is written to is told by RecvMsg.
+				// If the stream fails during a send, RecvMsg returns the error.
 				if err := stream.SendMsg(req); err != nil && !errors.Is(err, io.EOF) {
 					return err
 				}
@@ -107,9 +107,9 @@ func callAll(ctx context.Context, conn grpc.ClientConnInterface) map[string]erro
 	return ended
 }
 
-// expectOwnCopy waits until a member answers a serializable read of at least so many keys from its
-// own copy. Members hear from time to time how far shards have come, and their replicas start a
-// little after them. Until then this one asks the others, which its count of calls shows.
+// expectOwnCopy waits until a member serves a serializable read of at least the given number of
+// keys from its own replicas. Members learn the shards' progress periodically, and replicas start
+// shortly after the member. Until then it forwards the read, which its call counter shows.
 func expectOwnCopy(t *testing.T, m *cluster.Member, cli *clientv3.Client, prefix string, keys int64) {
 	t.Helper()
 	calls := func(ctx context.Context) (sum float64, err error) {
@@ -136,8 +136,8 @@ func expectOwnCopy(t *testing.T, m *cluster.Member, cli *clientv3.Client, prefix
 	})
 }
 
-// TestAloneWithoutMajority: a member whose two others are frozen notices, answers what it can alone
-// and refuses the rest, each method of each service; and when they are back, all goes on by itself.
+// TestAloneWithoutMajority pauses two of three members. The third must notice, serve each method
+// that needs no quorum, and reject the rest. It must recover automatically when the others resume.
 func TestAloneWithoutMajority(t *testing.T) {
 	onlyKvd(t)
 	c := testcluster.Start(t, cluster.Options{Members: 3, Args: []string{"--initial-split-keys=m"}})

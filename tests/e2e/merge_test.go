@@ -18,20 +18,19 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// merges is how many merges TestMergeUnderLoad makes: go test ./tests/e2e -run TestMergeUnderLoad
+// merges is the number of merges in TestMergeUnderLoad: go test ./tests/e2e -run TestMergeUnderLoad
 // -args -merges=50.
 var merges = flag.Int("merges", 6, "merges under load")
 
-// TestMergeUnderLoad: shards are split and merged again and again, and clients notice nothing but
-// latency: not those that write, read and count, nor those that write two shards in one
-// transaction, nor watches, nor leases. Old revisions read as before. Then members are killed amid
-// merges.
+// TestMergeUnderLoad splits and merges shards repeatedly. Writes, reads, counts, cross-shard
+// transactions, watches and leases must see nothing but latency, and old revisions must read as
+// before.
 func TestMergeUnderLoad(t *testing.T) {
 	e := startKvd(t, cluster.Options{Members: 3})
 	e.putSteadyKeys(t, strings.Repeat("x", 100))
 	old := e.revision(t)
 
-	// A lease with keys in what will be both shards, kept alive throughout.
+	// This lease has keys in both future shards, and is kept alive throughout.
 	lease, err := e.cli.Grant(t.Context(), 60)
 	require.NoError(t, err)
 	alive, err := e.cli.KeepAlive(t.Context(), lease.ID)
@@ -70,7 +69,7 @@ func TestMergeUnderLoad(t *testing.T) {
 
 	finish()
 
-	// What was there before is there at its revision.
+	// The old revision is unchanged.
 	got := e.get(t, load.Prefix, clientv3.WithPrefix(), clientv3.WithRev(old))
 	if got.Count != load.Keys || string(got.Kvs[7].Value) != strings.Repeat("x", 100) {
 		t.Errorf("at revision %d there were %d keys, now %d", old, load.Keys, got.Count)
@@ -98,7 +97,7 @@ func TestMergeUnderLoad(t *testing.T) {
 		t.Errorf("%d events up to revision %d, want %d", events, old, load.Keys)
 	}
 
-	// The lease lives, with its keys; revoked, it takes all of them along.
+	// The lease is alive with all its keys, and revoking it deletes them.
 	select {
 	case <-ended:
 		t.Error("the lease was not kept alive")
@@ -123,9 +122,9 @@ func TestMergeUnderLoad(t *testing.T) {
 	e.refused(t, "has no operation in progress", "shard", "cancel", fmt.Sprint(e.shards(t)[0].ID))
 }
 
-// merge merges a shard with its right neighbour. It is tried again where it was refused because a
-// split is not done on every member, where it was given up because it would have held requests up
-// for long, as a disk that stalls makes it, and where kvctl did not wait long enough.
+// merge merges a shard with its right neighbor. It retries if a split has not finished on every
+// member, if the merge was aborted because it would have blocked requests for too long, or if kvctl
+// timed out.
 func (e *env) merge(t *testing.T, left uint64) {
 	t.Helper()
 	all := e.shards(t)

@@ -16,16 +16,15 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// What TestMergeLarge merges: go test ./tests/e2e -run TestMergeLarge -v -args -merge-mib=60
+// The size of TestMergeLarge: go test ./tests/e2e -run TestMergeLarge -v -args -merge-mib=60
 // -merge-leases=5000.
 var (
 	mergeMiB    = flag.Int("merge-mib", 4, "MiB of values in the shard that TestMergeLarge merges away")
 	mergeLeases = flag.Int("merge-leases", 300, "leases with a key in that shard")
 )
 
-// TestMergeLarge: a shard with much data and many leases is merged away while it is in use. All of
-// it is there afterwards, clients have noticed nothing but latency, and the leases still take their
-// keys along.
+// TestMergeLarge merges a shard with much data and many leases under load. All data must survive,
+// clients must see nothing but latency, and revoking a lease must still delete its keys.
 func TestMergeLarge(t *testing.T) {
 	e := startKvd(t, cluster.Options{Members: 3})
 	e.split(t, "large/")

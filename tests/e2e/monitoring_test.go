@@ -35,15 +35,15 @@ func names(t *testing.T, path string) []string {
 	return all
 }
 
-// live says whether any series of a family is not zero.
+// live reports whether any series of a family is non-zero.
 func live(f *dto.MetricFamily) bool {
 	return slices.ContainsFunc(f.GetMetric(), func(m *dto.Metric) bool {
 		return m.GetCounter().GetValue()+m.GetGauge().GetValue()+float64(m.GetHistogram().GetSampleCount()) > 0
 	})
 }
 
-// TestMonitoring: a dashboard made for etcd finds every name it reads, with data behind it where
-// there is something to show.
+// TestMonitoring checks that kvd exports every metric that etcd's dashboard reads, with non-zero
+// values where there is activity.
 func TestMonitoring(t *testing.T) {
 	c := testcluster.Start(t, cluster.Options{Members: 3, Args: []string{"--metrics=extensive"}})
 	cli := testcluster.Client(t, c, c.Members[0])
@@ -62,7 +62,7 @@ func TestMonitoring(t *testing.T) {
 	}
 
 	asserted, panels := names(t, "testdata/etcd-metrics.txt"), names(t, "testdata/mixin-metrics.txt")
-	// What is zero while all is well.
+	// These metrics are zero in a healthy cluster.
 	quiet := []string{"etcd_server_proposals_failed_total", "etcd_server_proposals_pending", "etcd_network_peer_sent_failures_total"}
 	for _, m := range c.Members {
 		var missing, dead []string

@@ -15,8 +15,8 @@ import (
 )
 
 // TestOlderImage starts a member on an older image of its data directory, and another process on a
-// copy of it. The others know of its later run, restarted or not: both end and say why, and all
-// others go on.
+// copy. The other members know of its later run, even after a restart, so both processes must exit
+// and log why, while the other members keep running.
 func TestOlderImage(t *testing.T) {
 	onlyKvd(t)
 	c := testcluster.Start(t, cluster.Options{Members: 3})

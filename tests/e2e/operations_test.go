@@ -46,8 +46,8 @@ func (e *env) refused(t *testing.T, text string, args ...string) {
 	}
 }
 
-// TestOperationsUnderLoad: shards are split, merged, handed over and moved, and all members
-// restarted, and clients notice nothing but latency. It is the small form of `make operations`.
+// TestOperationsUnderLoad splits, merges, transfers and moves shards, and restarts all members.
+// Clients must see nothing but latency. It is the small form of `make operations`.
 func TestOperationsUnderLoad(t *testing.T) {
 	e := startKvd(t, cluster.Options{Members: 4})
 	c := e.cluster
@@ -88,8 +88,7 @@ func TestOperationsUnderLoad(t *testing.T) {
 	}
 	e.must(t, "cluster", "settings", "reset", "balance-replicas")
 
-	// A move to a member that is not there cannot begin; one whose target goes away is cancelled,
-	// or goes on once it is back.
+	// A move to a member that is down must not begin.
 	gone := member(c, missing)
 	require.NoError(t, gone.Kill())
 	testcluster.Eventually(t, func(context.Context) error {

@@ -36,8 +36,8 @@ func (tw *twin) delete(key string) {
 	*tw = slices.DeleteFunc(*tw, func(kv *mvccpb.KeyValue) bool { return string(kv.Key) == key })
 }
 
-// answer is what etcd answers to a range request: the range, then the filters, then the order, then
-// the limit; count ignores all of that.
+// answer computes etcd's response to a range request: the range, then the filters, the order and
+// the limit. The count ignores the last three.
 func (tw twin) answer(r *pb.RangeRequest) (kvs []*mvccpb.KeyValue, count int64, more bool) {
 	for _, kv := range tw {
 		in := bytes.Equal(kv.Key, r.Key)
@@ -80,8 +80,8 @@ func (tw twin) answer(r *pb.RangeRequest) (kvs []*mvccpb.KeyValue, count int64, 
 	return kvs, count, more
 }
 
-// testRangeAgainstTwin asks for ranges in random combinations of bounds, limit, order and filters,
-// and compares with the twin.
+// testRangeAgainstTwin sends random combinations of bounds, limit, order and filters, and compares
+// the responses with the model.
 func testRangeAgainstTwin(t *testing.T, e *env, p string) {
 	e.split(t, p+"k08", p+"k16", p+"k24", p+"k24\x00")
 	rng := rand.New(rand.NewPCG(11, 7))
@@ -156,7 +156,7 @@ func testRangeAgainstTwin(t *testing.T, e *env, p string) {
 	}
 }
 
-// testOldRevisions reads every revision of a short history, whole and in parts, through every
+// testOldRevisions reads every revision of a short history, in full and in parts, through every
 // member.
 func testOldRevisions(t *testing.T, e *env, p string) {
 	rng := rand.New(rand.NewPCG(3, 1))
@@ -209,8 +209,8 @@ func testOldRevisions(t *testing.T, e *env, p string) {
 	}
 }
 
-// testRangeStream: a stream carries what Range answers, in several chunks when it is large; header,
-// count and more come last.
+// testRangeStream checks that a stream returns the same as Range, in several chunks if it is large,
+// with header, count and more in the last.
 func testRangeStream(t *testing.T, e *env, p string) {
 	const keys = 700
 	value := strings.Repeat("v", 4<<10)
@@ -270,8 +270,8 @@ func testRangeStream(t *testing.T, e *env, p string) {
 	}
 }
 
-// testCompaction: what is below the compacted revision is gone for everybody who asks after the
-// compaction was answered.
+// testCompaction checks that once a compaction is acknowledged, no request can read below its
+// revision.
 func testCompaction(t *testing.T, e *env, p string) {
 	e.split(t, p+"b")
 	e.put(t, p+"a", "1")
@@ -311,7 +311,8 @@ func testCompaction(t *testing.T, e *env, p string) {
 	if rev := e.revision(t); rev != last+1 {
 		t.Errorf("compacting moved the revision from %d to %d", last+1, rev)
 	}
-	// A watch from below is cancelled and told the compacted revision; one from it is not.
+	// A watch from an earlier revision is cancelled with the compaction revision. A watch from that
+	// revision is not.
 	w := openRaw(t, e.cli)
 	w.create(&pb.WatchCreateRequest{Key: []byte(p), RangeEnd: []byte(clientv3.GetPrefixRangeEnd(p)), StartRevision: old})
 	resp := w.next()

@@ -81,7 +81,7 @@ func (w *rawWatch) next() *pb.WatchResponse {
 	return nil
 }
 
-// created creates a watch and takes the response that says so.
+// created creates a watch and reads its confirmation.
 func (w *rawWatch) created(r *pb.WatchCreateRequest) *pb.WatchResponse {
 	w.t.Helper()
 	w.create(r)
@@ -108,7 +108,7 @@ func story(events []*mvccpb.Event) []string {
 	return s
 }
 
-// collect takes n events of a stock watch.
+// collect reads n events from a client library watch.
 func collect(t *testing.T, ch clientv3.WatchChan, n int) string {
 	t.Helper()
 	var s []string

@@ -25,10 +25,10 @@ func corrupt(s cluster.Shard) (names []string) {
 	return names
 }
 
-// TestRebuild takes keys of two shards out of a stopped member's stores. The replicas are named and
-// fenced: the member answers from the others, and owns neither shard. One command makes each anew,
-// although the member is killed amid the second; with the last one the alarm ends, all members hash
-// alike, and the member owns shards again.
+// TestRebuild removes keys of two shards from a stopped member's stores. kvd must name and fence
+// those replicas: the member forwards requests and owns neither shard. One command rebuilds each,
+// although the member is killed during the second. Then the alarm clears, all hashes match, and the
+// member owns shards again.
 func TestRebuild(t *testing.T) {
 	onlyKvd(t)
 	args := []string{"--corrupt-check-time=500ms", "--initial-split-keys=m"}
@@ -42,7 +42,7 @@ func TestRebuild(t *testing.T) {
 	shards := e.settled(t, 3)
 	left, right := fmt.Sprint(shards[0].ID), fmt.Sprint(shards[1].ID)
 	bad := c.Members[2]
-	// Whoever owns the shards when their data is lost must give them away.
+	// If the member owns these shards when their data is lost, it must transfer them.
 	e.must(t, "shard", "transfer", left, bad.Name)
 	must(t, "stop", bad.Stop(testcluster.Context(t)))
 	loseKey(t, bad, "b7")

@@ -17,8 +17,8 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// The recipes of etcd's client make their keys below a name, each with a lease or a random number
-// at its end. The tests cut shards there, so that the keys of one lock lie in several.
+// The recipes of etcd's client create keys below a name, each ending in a lease ID or a random
+// number. The tests split there, so that one lock's keys are in several shards.
 
 // session is a lease that is kept alive, through one member.
 func (e *env) session(t *testing.T, member int) *concurrency.Session {
@@ -42,7 +42,7 @@ func done(t *testing.T, what string, do func() error) {
 	}
 }
 
-// testMutex: what is done under a lock is done by one at a time, and a lock ends with its session.
+// testMutex checks mutual exclusion, and that a lock is released when its session ends.
 func testMutex(t *testing.T, e *env, p string) {
 	e.split(t, p+"lock/5", p+"n")
 	ctx := testcluster.Context(t)
@@ -94,7 +94,8 @@ func testMutex(t *testing.T, e *env, p string) {
 	must(t, "unlock", second.Unlock(ctx))
 }
 
-// testElection: one leader at a time, told to who watches, in order.
+// testElection checks that there is one leader at a time, and that observers see the leaders in
+// order.
 func testElection(t *testing.T, e *env, p string) {
 	e.split(t, p+"el/5")
 	ctx := testcluster.Context(t)
@@ -190,7 +191,7 @@ func testSTM(t *testing.T, e *env, p string) {
 	}
 }
 
-// testQueues: what was queued comes out once, by its order.
+// testQueues checks that each item is dequeued once and in order.
 func testQueues(t *testing.T, e *env, p string) {
 	e.split(t, p+"p/00002", p+"q/", p+"q/17")
 	const n = 6
@@ -218,7 +219,7 @@ func testQueues(t *testing.T, e *env, p string) {
 	if fmt.Sprint(order) != "[5 4 3 2 1 0]" {
 		t.Errorf("the priority queue gave %v", order)
 	}
-	// Whoever finds it empty waits.
+	// Dequeuing from an empty queue blocks.
 	waiting := make(chan string, 1)
 	go func() {
 		if v, err := recipe.NewQueue(e.pinned[1], p+"q").Dequeue(); err == nil {
@@ -234,7 +235,7 @@ func testQueues(t *testing.T, e *env, p string) {
 	})
 }
 
-// testBarriers: nobody passes before it is time.
+// testBarriers checks that no client passes a barrier early.
 func testBarriers(t *testing.T, e *env, p string) {
 	e.split(t, p+"d/waiters/5", p+"rw/write")
 	b := recipe.NewBarrier(e.pinned[0], p+"b")

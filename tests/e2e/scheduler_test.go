@@ -16,9 +16,8 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// TestClusterMergesItself: of five neighbours the middle one is written to. The scheduler merges
-// the two left of it and the two right of it, while they are read, and leaves alone the one that is
-// in use.
+// TestClusterMergesItself writes to the middle one of five shards. The scheduler must merge the two
+// on its left and the two on its right, and leave the busy shard alone.
 func TestClusterMergesItself(t *testing.T) {
 	e := startKvd(t, cluster.Options{Members: 3, Args: noFsync("--initial-split-keys=k2,k3,k4,k5")})
 	const keys = 40
@@ -65,14 +64,13 @@ func TestClusterMergesItself(t *testing.T) {
 	e.sameHashes(t)
 }
 
-// TestRepair: a member is lost for good. Once it has been away for as long as the settings say its
-// replicas are rebuilt on the one that is left over, without a word from anybody and while clients
-// write and read.
+// TestRepair loses a member permanently. After the configured delay, its replicas must be rebuilt
+// automatically on the spare member while clients write and read.
 func TestRepair(t *testing.T) {
 	e := startKvd(t, cluster.Options{Members: 4, Args: []string{"--initial-split-keys=" + load.Key(300) + "," + load.Key(600)}})
 	c := e.cluster
 	e.putSteadyKeys(t, "v")
-	// What merely moves is not what this is about.
+	// Rebalancing would obscure the repair.
 	e.must(t, "cluster", "settings", "set", "balance-replicas", "off")
 	shards := e.settled(t, 3)
 	names := shards[0].Voters()
@@ -81,7 +79,7 @@ func TestRepair(t *testing.T) {
 	require.NoError(t, lost.Kill())
 	stay := slices.DeleteFunc(slices.Clone(c.Members), func(m *cluster.Member) bool { return m == lost })
 	rest := &env{cluster: &cluster.Cluster{Members: stay}, cli: testcluster.Client(t, c, stay...), sharded: true}
-	// The loss itself may cost requests that were under way.
+	// Requests in flight during the loss may fail.
 	for i := 0; i < load.Keys; i += 100 {
 		testcluster.Eventually(t, func(ctx context.Context) error {
 			_, err := rest.cli.Put(ctx, load.Key(i), "v")

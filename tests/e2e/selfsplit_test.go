@@ -34,7 +34,7 @@ func TestClusterSplitsItself(t *testing.T) {
 		e.put(t, fmt.Sprintf("big/%04d", i), string(value))
 	}
 	testcluster.Eventually(t, func(context.Context) error {
-		// It happens by itself too; this only spares the wait.
+		// The scheduler would also do this on its own, but later.
 		e.must(t, "shard", "rebalance")
 		if n := len(e.shards(t)); n < 2 {
 			return fmt.Errorf("%d shards", n)

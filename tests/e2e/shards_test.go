@@ -16,7 +16,7 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// TestShardCommands: kvctl shows and splits shards, and refuses what cannot be split.
+// TestShardCommands checks that kvctl lists and splits shards, and rejects invalid splits.
 func TestShardCommands(t *testing.T) {
 	e := startKvd(t, cluster.Options{Members: 3})
 	list := func() []map[string]any {
@@ -79,7 +79,7 @@ func TestShardCommands(t *testing.T) {
 	if got.Count != 100 || got.Header.Revision != rev {
 		t.Errorf("after the splits: %d keys at revision %d, were 100 at %d", got.Count, got.Header.Revision, rev)
 	}
-	// kvctl is etcdctl as well.
+	// kvctl also has etcdctl's commands.
 	if out, err := e.kvctl(t, "get", "k07", "--print-value-only"); err != nil || out != "v\n" {
 		t.Errorf("kvctl get: %v\n%s", err, out)
 	}

@@ -31,11 +31,11 @@ const (
 	// slowWait is the longest that a write may wait because of one member: far more than it does on
 	// a quiet machine, less than an election or two on a busy one.
 	slowWait = 6 * time.Second
-	// slowMemory bounds what a member holds more at the end than at the beginning.
+	// slowMemory bounds how much a member's memory may grow during the test.
 	slowMemory = 3 << 29
 )
 
-// largePuts writes large values and watches how long a write takes.
+// largePuts writes large values and records their latency.
 type largePuts struct {
 	// going is held for reading during each put.
 	going sync.RWMutex
@@ -66,7 +66,7 @@ func (l *largePuts) put(ctx context.Context, cli *clientv3.Client, writer int, v
 	return err == nil
 }
 
-// lap returns what was written since the last one, and the longest wait in it.
+// lap returns the number of writes and the longest wait since the previous call.
 func (l *largePuts) lap() (written int, longest time.Duration, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -129,7 +129,7 @@ func bystander(t *testing.T, c *cluster.Cluster) (member *cluster.Member) {
 	return member
 }
 
-// catchUp waits until a member has applied what is written now.
+// catchUp waits until a member has applied all current writes.
 func catchUp(t *testing.T, cli, there *clientv3.Client, mark string) {
 	t.Helper()
 	_, err := cli.Put(testcluster.Context(t), mark, "")
@@ -143,12 +143,12 @@ func catchUp(t *testing.T, cli, there *clientv3.Client, mark string) {
 	})
 }
 
-// TestOneSlowMember: whatever one of three members waits for, large writes go on, when it comes
-// back as well; it catches up, and no member's memory grows without bound.
+// TestOneSlowMember stalls one of three members in several ways. Large writes must continue, also
+// while the member catches up, and no member's memory may grow without bound.
 func TestOneSlowMember(t *testing.T) {
 	onlyKvd(t)
 	c := testcluster.New(t, cluster.Options{Members: 3, Network: true})
-	// Who leads is known only once they run.
+	// The leader is not known before the members run, so each gets its own disk.
 	disks := make(map[*cluster.Member]*cluster.Disk)
 	var noDisk error
 	for _, m := range c.Members {

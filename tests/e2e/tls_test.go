@@ -19,8 +19,7 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// TestTLS: with certificates for clients and among members, who has one is served and nobody else
-// is.
+// TestTLS checks that with client and peer TLS, only clients with a certificate are served.
 func TestTLS(t *testing.T) {
 	dir := t.TempDir()
 	certs, err := cluster.NewCerts(dir)
@@ -84,8 +83,8 @@ func refusesTLS(t *testing.T, what, address string, conf *tls.Config) {
 	}
 }
 
-// knock connects. The error is that of a handshake that was refused, or of a connection that was
-// closed right after it; that nothing came in time says nothing and fails the test.
+// knock connects, and returns an error if the handshake is rejected or the connection is closed
+// right after it. A timeout is inconclusive and fails the test.
 func knock(t *testing.T, address string, conf *tls.Config) error {
 	t.Helper()
 	conf = conf.Clone()
@@ -101,7 +100,7 @@ func knock(t *testing.T, address string, conf *tls.Config) error {
 		conf.ServerName = "127.0.0.1"
 	}
 	conn := tls.Client(plain, conf)
-	// Who is let in is answered with the settings of HTTP/2.
+	// An accepted client receives the HTTP/2 settings frame.
 	_, err = conn.Write([]byte("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\x00\x00\x00\x04\x00\x00\x00\x00\x00"))
 	if err == nil {
 		_, err = conn.Read(make([]byte, 1))

@@ -16,9 +16,8 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// TestClientTLSFlags asks one member that has most of etcd's TLS flags for the client port, with
-// one certificate after the other. Certificates and revocation lists are read anew for each
-// connection.
+// TestClientTLSFlags connects with various certificates to a member that has most of etcd's client
+// TLS flags. Certificates and revocation lists must be reloaded for each connection.
 func TestClientTLSFlags(t *testing.T) {
 	dir := t.TempDir()
 	certs, err := cluster.NewCerts(dir)
@@ -107,8 +106,8 @@ func TestClientTLSFlags(t *testing.T) {
 	}
 }
 
-// TestPeerTLSFlags: a member whose certificate the others do not take stays outside, with a line in
-// their logs that says why, and comes in once it shows a good one.
+// TestPeerTLSFlags checks that members reject a peer with an unacceptable certificate and log why,
+// and accept the peer once it presents a valid one.
 func TestPeerTLSFlags(t *testing.T) {
 	dir := t.TempDir()
 	certs, err := cluster.NewCerts(dir)
@@ -160,8 +159,8 @@ func TestPeerTLSFlags(t *testing.T) {
 	require.NoError(t, outside.WaitReady(testcluster.Context(t)), "a member with a good certificate")
 }
 
-// TestAutoTLS: members that make their own certificates find each other, and keep them over a
-// restart.
+// TestAutoTLS checks that members with self-generated certificates connect, and keep those
+// certificates across a restart.
 func TestAutoTLS(t *testing.T) {
 	c := testcluster.New(t, cluster.Options{Members: 3})
 	for _, m := range c.Members {

@@ -10,8 +10,8 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// TestPeerAllowedHostname: with --peer-cert-allowed-hostname the others take a member only if its
-// certificate is for one of those names, and say so in their logs.
+// TestPeerAllowedHostname checks that with --peer-cert-allowed-hostname, members accept a peer only
+// if its certificate has one of the names, and log rejections.
 func TestPeerAllowedHostname(t *testing.T) {
 	dir := t.TempDir()
 	certs, err := cluster.NewCerts(dir)
@@ -44,8 +44,8 @@ func TestPeerAllowedHostname(t *testing.T) {
 	must(t, "a member with a certificate for an allowed name", outside.WaitReady(testcluster.Context(t)))
 }
 
-// TestClientAllowedCommonName: clients are told apart by the common names of their certificates
-// where the configuration file says allowed-cn, for which etcd has no flag.
+// TestClientAllowedCommonName checks that allowed-cn in the configuration file, for which etcd has
+// no flag, restricts clients by their certificate's common name.
 func TestClientAllowedCommonName(t *testing.T) {
 	dir := t.TempDir()
 	certs, err := cluster.NewCerts(dir)

@@ -36,7 +36,7 @@ func TestExpiredTokens(t *testing.T) {
 			resp, err := testcluster.Client(t, c, through).Authenticate(ctx, "alice", "alicepw")
 			must(t, "authenticate", err)
 			must(t, "a new token", withToken(ctx, t, through, resp.Token))
-			// Twice the time, because etcd looks for ended simple tokens once a second.
+			// Wait twice as long, because etcd checks for expired simple tokens once per second.
 			pause.For(t.Context(), 4*time.Second)
 			for _, m := range c.Members {
 				refused(t, "ended token through "+m.Name, withToken(ctx, t, m, resp.Token), rpctypes.ErrInvalidAuthToken)

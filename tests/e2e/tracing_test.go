@@ -45,7 +45,7 @@ func (s *spans) Export(_ context.Context, req *collector.ExportTraceServiceReque
 	return &collector.ExportTraceServiceResponse{}, nil
 }
 
-// complete says whether one trace holds all of the names.
+// complete checks that one trace has spans with all the names.
 func (s *spans) complete(names ...string) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -13,7 +13,7 @@ import (
 
 var errCompacted = rpctypes.ErrGRPCCompacted
 
-// testTxnCompares checks each comparison on a key that is there, on one that is not, and on ranges.
+// testTxnCompares checks each comparison on an existing key, on a missing key and on ranges.
 func testTxnCompares(t *testing.T, e *env, p string) {
 	create := e.put(t, p+"k", "a")
 	mod := e.put(t, p+"k", "m")
@@ -67,7 +67,7 @@ func testTxnCompares(t *testing.T, e *env, p string) {
 	}
 }
 
-// testTxnEffects: operations run in order, see those before them, and share one revision.
+// testTxnEffects checks that operations run in order, see earlier ones, and share one revision.
 func testTxnEffects(t *testing.T, e *env, p string) {
 	old := e.put(t, p+"a", "old")
 	resp := e.commit(t, e.cli.Txn(testcluster.Context(t)).Then(
@@ -102,7 +102,7 @@ func testTxnEffects(t *testing.T, e *env, p string) {
 			t.Errorf("%q modified at %d, not %d", kv.Key, kv.ModRevision, rev)
 		}
 	}
-	// Deleting and reading what is gone.
+	// Delete and read keys that no longer exist.
 	resp = e.commit(t, e.cli.Txn(testcluster.Context(t)).Then(
 		clientv3.OpDelete(p, clientv3.WithPrefix(), clientv3.WithPrevKV()),
 		clientv3.OpGet(p, clientv3.WithPrefix()),

@@ -16,8 +16,8 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// TestUndo: a prefix over several shards is deleted and undone, in parts and in one revision, while
-// a shard is split and somebody else writes.
+// TestUndo deletes a prefix that spans shards and undoes that, in batches and in one revision,
+// while a shard splits and another client writes.
 func TestUndo(t *testing.T) {
 	e := startKvd(t, cluster.Options{Members: 3, Args: noFsync()})
 	admin := kvdpb.NewShardAdminClient(e.cli.ActiveConnection())
@@ -41,7 +41,7 @@ func TestUndo(t *testing.T) {
 	before, to := state(), e.revision(t)
 	e.del(t, "app/", clientv3.WithPrefix())
 	mistake := e.put(t, "app/new", "by mistake")
-	// What was compacted can be undone as well.
+	// A compacted change can also be undone.
 	_, err := e.cli.Compact(testcluster.Context(t), mistake)
 	require.NoError(t, err, "compact")
 
@@ -78,7 +78,7 @@ func TestUndo(t *testing.T) {
 		t.Errorf("the plan does not count the keys:\n%s", out)
 	}
 
-	// The last line is the command that takes it back.
+	// The last line is the command that reverts the undo.
 	_, command, _ := strings.Cut(strings.TrimSpace(out[strings.LastIndex(strings.TrimSpace(out), "\n"):]), "kvctl undo ")
 	undo(append(strings.Fields(command), "--yes")...)
 	if got := state(); got != "new=by mistake" {

@@ -21,8 +21,8 @@ import (
 
 func prefixEnd(p string) []byte { return []byte(clientv3.GetPrefixRangeEnd(p)) }
 
-// testWatchOrderAndKinds: one key, a range, a prefix and everything from a key on see what is
-// theirs, in order.
+// testWatchOrderAndKinds checks that watches of a key, a range, a prefix and an open range each get
+// their own events in order.
 func testWatchOrderAndKinds(t *testing.T, e *env, p string) {
 	e.split(t, p+"b", p+"c")
 	ctx := testcluster.Context(t)
@@ -91,8 +91,8 @@ func testWatchPrevKVAndFilters(t *testing.T, e *env, p string) {
 	}
 }
 
-// testWatchFromThePast: a watch from any revision goes on into the present without loss or
-// repetition.
+// testWatchFromThePast checks that a watch from any revision continues into live events without
+// loss or repetition.
 func testWatchFromThePast(t *testing.T, e *env, p string) {
 	var want []string
 	var revs []int64
@@ -128,8 +128,8 @@ func testWatchFromThePast(t *testing.T, e *env, p string) {
 	}
 }
 
-// testWatchLateRevision: events that come late say in the header how far the store is, and new ones
-// say their own revision. No later response goes back.
+// testWatchLateRevision checks that the header of historical events has the store's revision, that
+// the header of live events has their own, and that header revisions never decrease.
 func testWatchLateRevision(t *testing.T, e *env, p string) {
 	e.split(t, p+"b")
 	first := e.put(t, p+"a", "late")
@@ -149,7 +149,7 @@ func testWatchLateRevision(t *testing.T, e *env, p string) {
 		}
 		own := e.put(t, p+"a", "late")
 		fresh := <-ch
-		// A lease of an earlier test may end just now.
+		// A lease of an earlier test may expire at this moment.
 		if len(fresh.Events) != 1 || fresh.Header.Revision < own || fresh.Header.Revision > e.revision(t) {
 			t.Errorf("member %d: written at %d, and the watch got %+v", i, own, fresh)
 		}
@@ -157,8 +157,8 @@ func testWatchLateRevision(t *testing.T, e *env, p string) {
 	}
 }
 
-// testWatchFromCompacted: a watch can begin at the compaction revision, and is not shown what was
-// valid before it, though another watch was shown that when it happened.
+// testWatchFromCompacted checks that a watch can start at the compaction revision and gets no
+// earlier values, even if another watch received them live.
 func testWatchFromCompacted(t *testing.T, e *env, p string) {
 	ctx := testcluster.Context(t)
 	for i := range 12 {
@@ -184,7 +184,7 @@ func testWatchFromCompacted(t *testing.T, e *env, p string) {
 	}
 }
 
-// testWatchFutureRevision: nothing below the start revision is delivered, and what is at it is.
+// testWatchFutureRevision checks that delivery begins exactly at the start revision.
 func testWatchFutureRevision(t *testing.T, e *env, p string) {
 	e.split(t, p+"b")
 	now := e.revision(t)
@@ -239,8 +239,8 @@ func testWatchAtomic(t *testing.T, e *env, p string) {
 	}
 }
 
-// testWatchFragments: a response over the request limit is cut if the watch asked for it, and only
-// then.
+// testWatchFragments checks that a response above the request limit is fragmented only if the watch
+// requested it.
 func testWatchFragments(t *testing.T, e *env, p string) {
 	value := strings.Repeat("f", 100<<10)
 	var ops []clientv3.Op
@@ -281,14 +281,14 @@ func testWatchFragments(t *testing.T, e *env, p string) {
 	}
 }
 
-// testWatchProgress: a progress notification at R says that everything up to R was delivered;
-// periodically and on request.
+// testWatchProgress checks that a periodic or requested progress notification at R comes after all
+// events up to R.
 func testWatchProgress(t *testing.T, e *env, p string) {
 	e.split(t, p+"b")
 	w := openRaw(t, e.pinned[1])
 	w.created(&pb.WatchCreateRequest{Key: []byte(p), RangeEnd: prefixEnd(p), ProgressNotify: true})
 	e.put(t, p+"a", "1")
-	// What other keys do moves the progress of this watch.
+	// Writes to other keys advance this watch's progress.
 	last := e.put(t, "elsewhere", "1")
 	events := 0
 	for {
@@ -301,7 +301,7 @@ func testWatchProgress(t *testing.T, e *env, p string) {
 	if events != 1 {
 		t.Errorf("progress reached %d after %d events of 1", last, events)
 	}
-	// On request, again and again, while puts go on: never ahead of what was delivered.
+	// Requested notifications during puts must never be ahead of the delivered events.
 	r := openRaw(t, e.pinned[2])
 	r.created(&pb.WatchCreateRequest{Key: []byte(p), RangeEnd: prefixEnd(p)})
 	ctx := testcluster.Context(t)
@@ -412,7 +412,7 @@ func testWatchCancel(t *testing.T, e *env, p string) {
 	}
 }
 
-// testWatchManyPerStream: hundreds of watches on one stream each see what is theirs.
+// testWatchManyPerStream checks that hundreds of watches on one stream each get their own events.
 func testWatchManyPerStream(t *testing.T, e *env, p string) {
 	e.split(t, p+"100", p+"200")
 	const watches = 300
@@ -461,7 +461,7 @@ func testWatchManyPerStream(t *testing.T, e *env, p string) {
 	}
 }
 
-// testWatchRefusals: what cannot be watched is refused on the stream, which goes on.
+// testWatchRefusals checks that an invalid watch is rejected without closing the stream.
 func testWatchRefusals(t *testing.T, e *env, p string) {
 	w := openRaw(t, e.cli)
 	for _, c := range []struct {
@@ -538,8 +538,8 @@ func testWatchThroughAllMembers(t *testing.T, e *env, p string) {
 	}
 }
 
-// testWatchSlowReader: a watch that nobody reads for a while loses nothing, and others on the same
-// connection do not wait for it.
+// testWatchSlowReader checks that a watch that is not read for a while loses nothing, and does not
+// block others on the same connection.
 func testWatchSlowReader(t *testing.T, e *env, p string) {
 	e.split(t, p+"b")
 	slow, quick := openRaw(t, e.pinned[0]), openRaw(t, e.pinned[0])

@@ -16,7 +16,7 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// TestDemo does what kvd demo and the README's first screen say next, word by word.
+// TestDemo runs the exact commands that kvd demo and the README's first screen suggest.
 func TestDemo(t *testing.T) {
 	if testing.Short() {
 		t.Skip("a cluster of three")

@@ -18,7 +18,7 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// TestFirstDay runs three members with certificates through what an operator does first.
+// TestFirstDay runs an operator's first tasks on three members with TLS.
 func TestFirstDay(t *testing.T) {
 	if testing.Short() {
 		t.Skip("two clusters of three")
@@ -99,7 +99,8 @@ kvctl snapshot save before-upgrade.db`)
 	done("upgraded")
 }
 
-// restore makes a second cluster out of a snapshot, and finds in it what the first has lost.
+// restore restores a snapshot to a second cluster, and checks that it has the data that the first
+// has lost.
 func restore(t *testing.T, programs, snapshot string) {
 	t.Helper()
 	c := testcluster.New(t, cluster.Options{Binary: filepath.Join(programs, "kvd"), Members: 3, Token: "restored"})

@@ -250,7 +250,7 @@ func backupGuides(t *testing.T, programs string) {
 	follow(t, "past.md", sh, values, func(t *testing.T, g *guide) {
 		for _, undo := range []string{"history-seconds", "--from"} {
 			sh.run(t, "kvctl del /app/config")
-			// Without a terminal, --yes takes the place of the confirmation.
+			// Without a terminal, --yes replaces the confirmation prompt.
 			sh.run(t, `kvctl() { if [[ $1 = undo && $* != *--dry-run* ]]; then set -- "$@" --yes; fi; command kvctl "$@"; }`+"\n"+g.commands(undo))
 			require.Equal(t, "good\n", sh.run(t, "kvctl get /app/config --print-value-only"))
 		}

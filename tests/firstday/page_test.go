@@ -81,7 +81,7 @@ func follow(t *testing.T, name string, sh *shell, replacements []string, steps f
 	}
 }
 
-// needs skips the page if a program is missing. The README asks only for make and Go.
+// needs skips the page if a program is missing. The README requires only make and Go.
 func (g *guide) needs(program string) {
 	if _, err := exec.LookPath(program); err != nil {
 		g.t.Skipf("%s is not installed", program)

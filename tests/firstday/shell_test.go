@@ -46,7 +46,7 @@ func newShell(t *testing.T, programs string, exports ...string) *shell {
 	return s
 }
 
-// try types commands and answers what they print on standard output. The error has all the rest.
+// try runs commands and returns their standard output. The error includes all other output.
 func (s *shell) try(t *testing.T, commands string) (string, error) {
 	cmd := exec.CommandContext(testcluster.Context(t), "bash", "-eu", "-o", "pipefail", "-c", s.exports+commands)
 	cmd.Dir = s.dir

@@ -23,7 +23,7 @@ import (
 	"k8s.io/client-go/tools/cache"
 )
 
-// change is one write, as who wrote it was answered, or as somebody was told of it.
+// change is one write, as acknowledged to its writer or as delivered to a watcher.
 type change struct {
 	Version int64
 	Kind    watch.EventType
@@ -75,7 +75,7 @@ func (r *record) now() []change {
 	return slices.Clone(r.all)
 }
 
-// await returns when there are so many changes.
+// await waits until n changes have been recorded.
 func (r *record) await(ctx context.Context, t *testing.T, what string, n int) []change {
 	t.Helper()
 	for {
@@ -136,8 +136,8 @@ func write(ctx context.Context, t *testing.T, to storage.Interface, writer int, 
 	}
 }
 
-// read lists all config maps as they are at the moment, until ctx ends. The cache answers as soon
-// as it has all that is in the store.
+// read repeatedly lists the current config maps until ctx ends. The cache responds once it has
+// caught up with the store.
 func read(ctx context.Context, t *testing.T, from storage.Interface, wrote *record) {
 	for ctx.Err() == nil {
 		before := newest(wrote.now())
@@ -167,8 +167,7 @@ func newest(all []change) (version int64) {
 	return version
 }
 
-// lister asks the API server's cache, as its handlers do for clients, and counts how often it is
-// asked.
+// lister queries the API server's cache, as its handlers do for clients, and counts the queries.
 func lister(from storage.Interface, asked *atomic.Int64) *cache.ListWatch {
 	options := func(o metav1.ListOptions) storage.ListOptions {
 		predicate := storage.SelectionPredicate{
@@ -200,7 +199,7 @@ func lister(from storage.Interface, asked *atomic.Int64) *cache.ListWatch {
 	}
 }
 
-// inform runs an informer until ctx ends, and records what it is told.
+// inform runs an informer until ctx ends, and records its events.
 func inform(ctx context.Context, t *testing.T, from storage.Interface) (told *record, asked *atomic.Int64, informer cache.SharedInformer) {
 	t.Helper()
 	told, asked = newRecord(), new(atomic.Int64)
@@ -218,8 +217,8 @@ func inform(ctx context.Context, t *testing.T, from storage.Interface) (told *re
 	return told, asked, informer
 }
 
-// TestInformers moves the etcd of an API server to kvd. Nobody who watches notices: each write
-// comes once and in order, under its version, and nothing is listed anew.
+// TestInformers migrates an API server's storage from etcd to kvd. Informers must receive each
+// write once, in order and with its version, and must never list again.
 func TestInformers(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 80*time.Second)
 	defer cancel()

@@ -66,7 +66,7 @@ func (m *move) await(ctx context.Context, t *testing.T, side string) {
 	}))
 }
 
-// prepare has kvd follow the etcd until the move is carried out, and returns when it does.
+// prepare starts replicating from etcd to kvd, and waits until kvd is following.
 func (m *move) prepare(ctx context.Context, t *testing.T) {
 	t.Helper()
 	feeding := exec.CommandContext(ctx, m.kvctl, append([]string{"migrate", "start", "-w", "json"}, m.sides...)...)
@@ -95,7 +95,7 @@ func (m *move) prepare(ctx context.Context, t *testing.T) {
 	}
 }
 
-// carryOut gives kvd the place of the etcd, and returns when the proxy sends requests there.
+// carryOut cuts over from etcd to kvd, and waits until the proxy sends requests to kvd.
 func (m *move) carryOut(ctx context.Context, t *testing.T) (last int64) {
 	t.Helper()
 	out, err := exec.CommandContext(ctx, m.kvctl, append([]string{"migrate", "switch", "-w", "json"}, m.sides...)...).Output()

@@ -22,7 +22,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// resource is where config maps lie below the prefix of an API server.
+// resource is the path of config maps below an API server's prefix.
 const resource = "/configmaps"
 
 func keyOf(object runtime.Object) (string, error) {
@@ -46,7 +46,7 @@ func codec(t *testing.T) runtime.Codec {
 	return serializer.NewCodecFactory(scheme).CodecForVersions(form, form, versions, versions)
 }
 
-// counted is the storage below the cache, which counts how often the cache began anew.
+// counted is the storage below the cache. It counts how often the cache restarts.
 type counted struct {
 	storage.Interface
 	lists, watches atomic.Int64
@@ -62,8 +62,8 @@ func (c *counted) Watch(ctx context.Context, key string, opts storage.ListOption
 	return c.Interface.Watch(ctx, key, opts)
 }
 
-// apiServer is what an API server has for each kind of object: its storage in etcd, and the cache
-// that answers lists and watches.
+// apiServer returns what an API server has for each kind of object: its etcd storage, and the cache
+// that serves lists and watches.
 func apiServer(t *testing.T, endpoint string) (cached storage.Interface, below *counted) {
 	t.Helper()
 	config := storagebackend.NewDefaultConfig("/registry", codec(t))

@@ -20,8 +20,8 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// TestUndo deletes the objects of a namespace and undoes that. Informers see each of them come
-// back, owners first, and nothing is listed anew.
+// TestUndo deletes the objects of a namespace and undoes that. Informers must see each object
+// return, owners first, and must not list again.
 func TestUndo(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 80*time.Second)
 	defer cancel()
@@ -29,7 +29,7 @@ func TestUndo(t *testing.T) {
 	store := testcluster.Start(t, cluster.Options{})
 	server, below := apiServer(t, store.Endpoints()[0])
 
-	// Those that come first in the order of keys belong to those that come last.
+	// The first objects in key order are owned by the last ones.
 	const objects = 40
 	var last int64
 	var shop, blog []string

@@ -18,13 +18,12 @@ import (
 // adviceEvery is how soon the same advice is followed again.
 const adviceEvery = 5 * time.Second
 
-// guards are the ways in which the documentation has an operator ask whether a member may be
-// stopped.
+// guards are the documented ways to check whether a member is safe to stop.
 var guards = []struct {
 	name string
 	asks func(g *game, m *cluster.Member) error
 }{
-	{"kvctl status", func(g *game, _ *cluster.Member) error { return g.isWell() }},
+	{"kvctl status", func(g *game, _ *cluster.Member) error { return g.checkHealthy() }},
 	{"readiness of all", func(g *game, _ *cluster.Member) error {
 		for _, m := range g.taken() {
 			ctx, cancel := context.WithTimeout(g.ctx, 5*time.Second)
@@ -44,8 +43,8 @@ var guards = []struct {
 	}},
 }
 
-// isWell tells whether kvctl status says that all is well.
-func (g *game) isWell() error {
+// checkHealthy returns an error unless kvctl status reports a healthy cluster.
+func (g *game) checkHealthy() error {
 	if _, code, said := g.desk.status(g.ctx); code != 0 {
 		return fmt.Errorf("exit code %d: %s", code, said)
 	}
@@ -58,7 +57,7 @@ func (g *game) safeToStop(command string) error {
 	case code == 0:
 		return nil
 	case strings.Contains(out, "older release"): // nobody can tell before the first member is upgraded
-		return g.isWell()
+		return g.checkHealthy()
 	}
 	return fmt.Errorf("exit code %d: %s", code, brief(out))
 }
@@ -69,13 +68,13 @@ func (g *game) mayStop(m *cluster.Member, guard int) error {
 	return g.await(fmt.Sprintf("%s may be stopped, says %s", m.Name, how.name), func() error { return how.asks(g, m) })
 }
 
-// well waits until kvctl status says that all is well, and follows its advice until then.
-func (g *game) well() error {
-	return g.await("kvctl status: all is well", g.isWell)
+// waitHealthy follows the advice of kvctl status until it reports a healthy cluster.
+func (g *game) waitHealthy() error {
+	return g.await("kvctl status: all is well", g.checkHealthy)
 }
 
-// await repeats something until it gives no error. Meanwhile the operator looks at the cluster, and
-// does what he is advised to.
+// await calls cond until it succeeds. Between calls, the operator checks the status and follows its
+// advice.
 func (g *game) await(what string, cond func() error) error {
 	began, told := time.Now(), ""
 	for {
@@ -120,13 +119,13 @@ func (g *game) insist(command string) error {
 	})
 }
 
-// propose types a command that may as well be refused.
+// propose runs a command that may be rejected.
 func (g *game) propose(command string) error {
 	_ = g.desk.try(g.ctx, command) // it is noted, and a refusal changes nothing
 	return g.ctx.Err()
 }
 
-// follow looks at what is wrong, and does what kvctl status advises about it.
+// follow runs kvctl status and follows its advice.
 func (g *game) follow() error {
 	s, _, _ := g.desk.status(g.ctx)
 	for _, p := range s.GetProblems() {
@@ -141,7 +140,7 @@ func (g *game) follow() error {
 				return err
 			}
 		case strings.HasPrefix(p.Command, "kvctl ") && !strings.Contains(p.Command, " --wa"):
-			// What only waits or watches is typed by who has nothing else to do.
+			// Skip commands that only wait or watch.
 			if last, ok := g.advised[p.Command]; ok && time.Since(last) < adviceEvery {
 				continue
 			}
@@ -165,8 +164,8 @@ func (g *game) member(s *kvdpb.StatusResponse, id uint64) *cluster.Member {
 	return nil
 }
 
-// bringBack does about a member that is down what is advised: starts it again, or, where its disk
-// is lost, removes it and has it join anew.
+// bringBack follows the advice for a member that is down: it restarts the member or, if its disk is
+// lost, removes the member and lets it rejoin.
 func (g *game) bringBack(m *cluster.Member, p *kvdpb.Problem) error {
 	seat := g.seats[m]
 	switch {
@@ -186,8 +185,8 @@ func (g *game) bringBack(m *cluster.Member, p *kvdpb.Problem) error {
 	return g.admit(m, g.seed%2 == 0)
 }
 
-// startJoining starts members again that were announced and refused to start, because others have
-// come or gone since they were told of them.
+// startJoining restarts added members that failed to start because the membership changed after
+// their flags were set.
 func (g *game) startJoining(p *kvdpb.Problem) error {
 	for _, m := range g.taken() {
 		g.mu.Lock()
@@ -206,7 +205,7 @@ func (g *game) startJoining(p *kvdpb.Problem) error {
 	return nil
 }
 
-// stop ends a member as service managers do.
+// stop stops a member as a service manager does.
 func (g *game) stop(m *cluster.Member) error {
 	g.intend(m)
 	g.note("%s is stopped", m.Name)

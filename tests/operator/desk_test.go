@@ -18,12 +18,12 @@ import (
 	"github.com/kvd-io/kvd/tests/cluster"
 )
 
-// commandLimit bounds a command that says nothing.
-const commandLimit = 90 * time.Second
+// commandTimeout is the timeout of one command.
+const commandTimeout = 90 * time.Second
 
 // desk is where the operator types commands.
 type desk struct {
-	// dir is where files are, exports is what the terminal has exported.
+	// dir is the working directory, and exports are the shell's environment variables.
 	dir       string
 	exports   []string
 	endpoints func() []string
@@ -35,14 +35,14 @@ func newDesk(dir, kvctl string) *desk {
 	return &desk{dir: dir, exports: []string{"PATH=" + filepath.Dir(kvctl) + ":" + os.Getenv("PATH"), "HOME=" + dir}}
 }
 
-// ask types a command and returns what it said, and its exit code. It is not noted.
+// ask runs a command without logging it, and returns its output and exit code.
 func (d *desk) ask(ctx context.Context, command string) (out string, code int) {
-	ctx, cancel := context.WithTimeout(ctx, commandLimit)
+	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "bash", "-c", command)
 	cmd.Dir = d.dir
 	cmd.Env = append([]string{"ETCDCTL_ENDPOINTS=" + strings.Join(d.endpoints(), ",")}, d.exports...)
-	// The shell's children have to end with it.
+	// The shell's child processes must exit with it.
 	cmd.WaitDelay = time.Second
 	said, err := cmd.CombinedOutput()
 	var ended *exec.ExitError
@@ -52,7 +52,7 @@ func (d *desk) ask(ctx context.Context, command string) (out string, code int) {
 	return string(said), cmd.ProcessState.ExitCode()
 }
 
-// try types a command and notes what came of it.
+// try runs a command and logs its result.
 func (d *desk) try(ctx context.Context, command string) error {
 	began := time.Now()
 	out, code := d.ask(ctx, command)
@@ -63,7 +63,7 @@ func (d *desk) try(ctx context.Context, command string) error {
 	return nil
 }
 
-// status is what kvctl status says. It is nil if nobody could tell.
+// status returns the result of kvctl status, or nil if the status is unknown.
 func (d *desk) status(ctx context.Context) (s *kvdpb.StatusResponse, code int, said string) {
 	out, code := d.ask(ctx, "kvctl status -w json")
 	s = &kvdpb.StatusResponse{}
@@ -77,7 +77,7 @@ func (d *desk) status(ctx context.Context) (s *kvdpb.StatusResponse, code int, s
 	return s, code, strings.Join(problems, "; ")
 }
 
-// shards is what kvctl shard list says.
+// shards returns the result of kvctl shard list.
 func (d *desk) shards(ctx context.Context) (all []cluster.Shard, err error) {
 	out, code := d.ask(ctx, "kvctl shard list -w json")
 	if err := json.Unmarshal([]byte(out), &all); err != nil || code != 0 {
@@ -86,7 +86,7 @@ func (d *desk) shards(ctx context.Context) (all []cluster.Shard, err error) {
 	return all, nil
 }
 
-// tenants is what kvctl tenant list says, of the deleted ones too.
+// tenants returns the result of kvctl tenant list, including deleted tenants.
 func (d *desk) tenants(ctx context.Context) ([]*kvdpb.TenantStatus, error) {
 	out, code := d.ask(ctx, "kvctl tenant list --deleted -w json")
 	list := &kvdpb.TenantListResponse{}
@@ -96,7 +96,7 @@ func (d *desk) tenants(ctx context.Context) ([]*kvdpb.TenantStatus, error) {
 	return list.Tenants, nil
 }
 
-// brief is the beginning of what a command said, on one line, without what its client logged.
+// brief returns the beginning of a command's output on one line, without client log messages.
 func brief(out string) string {
 	lines := slices.DeleteFunc(strings.Split(out, "\n"), func(line string) bool { return strings.HasPrefix(line, "{\"level\"") })
 	out = strings.Join(strings.Fields(strings.Join(lines, " ")), " ")

@@ -19,11 +19,11 @@ import (
 	"github.com/kvd-io/kvd/tests/traffic"
 )
 
-// finish brings the cluster back to well, ends the clients, and judges all that was recorded.
+// finish restores the cluster's health, stops the clients, and checks the recorded history.
 func (g *game) finish(acted error) error {
 	if acted == nil {
 		g.note("--- the end")
-		acted = g.well()
+		acted = g.waitHealthy()
 	}
 	if acted == nil {
 		acted = g.settleTenants()
@@ -50,7 +50,7 @@ func (g *game) finish(acted error) error {
 	return errors.Join(errs...)
 }
 
-// settleTenants has all tenants serve, and waits until each has its seats.
+// settleTenants undeletes all tenants, and waits until each has its members.
 func (g *game) settleTenants() error {
 	for _, t := range g.tenants {
 		if t.deleted != nil {
@@ -74,7 +74,7 @@ func (g *game) settleTenants() error {
 	})
 }
 
-// judgeTenant judges a tenant as the first cluster is judged; complete: the round came to its end.
+// judgeTenant runs the host cluster's checks on a tenant. complete is set if the round finished.
 func (g *game) judgeTenant(t *tenant, complete bool) error {
 	var behind error
 	if complete {
@@ -90,7 +90,7 @@ func (g *game) judgeTenant(t *tenant, complete bool) error {
 	return errors.Join(err, t.cargo.Check(ctx, t.conns[0], t.cargo.Loaded()), g.equal(t.conns[0], t.urls, t.company.Seen()))
 }
 
-// members tells of those that ended by themselves, or panicked.
+// members returns an error for each member that exited unexpectedly or panicked.
 func (g *game) members() error {
 	g.mu.Lock()
 	errs := g.mu.strays
@@ -112,8 +112,8 @@ func (g *game) equal(cli *clientv3.Client, urls []string, revision int64) error 
 	})
 }
 
-// compareRestored finds in a restored cluster all that had been loaded, and writes down what
-// clients are told there, to be judged as a read of that revision.
+// compareRestored checks that a restored cluster has all bulk data, and records its keys in the
+// history as a read at that revision.
 func (g *game) compareRestored(c *cluster.Cluster, file string, loaded int) error {
 	cli, err := c.Client()
 	if err != nil {
@@ -132,7 +132,7 @@ func (g *game) compareRestored(c *cluster.Cluster, file string, loaded int) erro
 	return errors.Join(err, g.cargo.Check(g.ctx, cli, loaded))
 }
 
-// renewCertificates puts new ones in the place of those that members use.
+// renewCertificates replaces the members' certificate files.
 func renewCertificates(certs *cluster.Certs) error {
 	dir, err := os.MkdirTemp(filepath.Dir(certs.ServerCert), "new-")
 	if err != nil {

@@ -50,7 +50,7 @@ func TestGame(t *testing.T) {
 	}
 }
 
-// released is the newest released build, if `make operator` has made it.
+// released returns the released build that `make operator` provides, or "".
 func released() string {
 	path := os.Getenv("KVD_TEST_FORMER")
 	if path == "" {

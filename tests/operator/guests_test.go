@@ -21,8 +21,8 @@ const (
 	// tenantClients of each tenant send a request in each tenantPace.
 	tenantClients = 2
 	tenantPace    = 2 * pace
-	// dialEvery is the longest pause of a client between two tries to connect, and reconnect how
-	// long it may take until it works again after its connections were ended.
+	// dialEvery is a client's longest pause between connection attempts, and reconnect is how long
+	// it may take to recover after its connections were closed.
 	dialEvery = time.Second
 	reconnect = 2 * dialEvery
 )
@@ -31,13 +31,13 @@ const (
 type tenant struct {
 	name   string
 	number uint32
-	// place is that of its port, which it keeps whatever is done to it.
+	// place is the index of the tenant's port, which never changes.
 	place uint32
-	// anywhere: its clients connect at all members, and not only at those with a seat.
+	// anywhere is set if clients connect to all hosts, not only to those with a tenant member.
 	anywhere bool
-	// deleted is what its clients feel while it is; nil while it serves.
+	// deleted is the outage that clients see while the tenant is deleted, and nil while it serves.
 	deleted *traffic.Strike
-	// urls are those of its seats at the end.
+	// urls are the URLs of the tenant's members at the end.
 	urls []string
 
 	conns   []*clientv3.Client
@@ -86,7 +86,7 @@ func (g *game) accompany(t *tenant, seed uint64) error {
 	return err
 }
 
-// seated returns an error unless a member has a seat of the tenant of a port, and is to keep it.
+// seated returns an error unless a host has, and will keep, a member of the tenant with that port.
 func (g *game) seated(ctx context.Context, place uint32, host string) error {
 	list, err := kvdpb.NewTenantAdminClient(g.conns[0].ActiveConnection()).List(ctx, &kvdpb.TenantListRequest{})
 	for _, s := range list.GetTenants() {

@@ -25,7 +25,7 @@ import (
 const (
 	// least and most are how many members there are.
 	least, most = 3, 5
-	// adviceTimeout bounds everything that has to happen in the end.
+	// adviceTimeout limits each wait of the operator.
 	adviceTimeout = 2 * time.Minute
 	// pollEvery is how often the operator looks again.
 	pollEvery = 200 * time.Millisecond
@@ -42,7 +42,7 @@ type game struct {
 	rng  *rand.Rand
 	// faults is how many things may happen at once.
 	faults int
-	// kvd is today's build, and former tells that the cluster begins with a former one.
+	// kvd is the build under test. former is set if the cluster starts with a released build.
 	kvd    string
 	former bool
 
@@ -58,37 +58,37 @@ type game struct {
 	began   time.Time
 	// advised is when a command was last typed because kvctl status advised it.
 	advised map[string]time.Time
-	// background is what goes on while the operator does something else.
+	// background runs faults while the operator does something else.
 	background sync.WaitGroup
 
 	mu struct {
 		sync.Mutex
 		lines []string
-		// ends are the process ids that were meant to end, strays those that ended by themselves.
+		// ends has the process IDs that are expected to exit, and strays has the unexpected exits.
 		ends   map[int]bool
 		strays []error
-		// outdated are members that did not start, because those that they were told of are not
-		// those of today.
+		// outdated has the members that failed to start because their --initial-cluster was out of
+		// date.
 		outdated map[*cluster.Member]bool
 	}
 }
 
-// seat is what the operator knows of a member.
+// seat is the operator's record of a member.
 type seat struct {
-	// taken: the cluster was told of it.
+	// taken is set if the member was added to the cluster.
 	taken bool
 	// wiped: its disk is lost.
 	wiped bool
 	// former: it runs a former build, which does not know the flags of tenants.
 	former bool
-	// args tell it of the other members, ports are those of its tenants.
+	// args are the member's clustering flags, and ports are its tenant ports.
 	args  []string
 	ports []*loopback.Port
 }
 
 func name(seed uint64) string { return fmt.Sprint("Seed", seed) }
 
-// newGame chooses what the round is made of.
+// newGame chooses the round's parameters from the seed.
 func newGame(t *testing.T, seed uint64, kvd, kvctl string) *game {
 	g := &game{t: t, ctx: t.Context(), seed: seed, rng: rand.New(rand.NewPCG(seed, 1)), kvd: kvd, faults: *faultsFlag,
 		seats: map[*cluster.Member]*seat{}, advised: map[string]time.Time{}, began: time.Now()}
@@ -126,12 +126,12 @@ func (g *game) note(format string, args ...any) {
 	fmt.Fprintln(g.t.Output(), line)
 }
 
-// taken are the members that the cluster was told of.
+// taken returns the members that were added to the cluster.
 func (g *game) taken() []*cluster.Member {
 	return slices.DeleteFunc(slices.Clone(g.cluster.Members), func(m *cluster.Member) bool { return !g.seats[m].taken })
 }
 
-// play does the round. The error tells every promise that was broken, and where the evidence lies.
+// play runs the round. The error lists every violated guarantee, and the location of the evidence.
 func (g *game) play() error {
 	defer g.close()
 	err := g.run()
@@ -141,7 +141,7 @@ func (g *game) play() error {
 	return err
 }
 
-// run starts a cluster, lets the operator go on for a while, and judges.
+// run starts a cluster, lets the operator work for a while, and checks the results.
 func (g *game) run() error {
 	if err := g.lay(); err != nil {
 		return err
@@ -175,8 +175,8 @@ func (g *game) run() error {
 	return g.finish(acted)
 }
 
-// lay makes the cluster without starting it. All members that there may ever be are laid out, so
-// that clients know them from the beginning.
+// lay creates the cluster without starting it. It allocates all future members too, so that clients
+// know their addresses from the start.
 func (g *game) lay() error {
 	var bounds []string
 	for n := g.rng.IntN(4); n > 0; n-- {
@@ -217,7 +217,7 @@ func (g *game) lay() error {
 		}
 	}
 	for i, m := range c.Members {
-		ports, err := loopback.ReserveRow(mostTenants)
+		ports, err := loopback.ReserveRow(maxTenants)
 		if err != nil {
 			return err
 		}
@@ -253,13 +253,13 @@ func (g *game) connect() error {
 	return err
 }
 
-// start starts a member and watches over its end.
+// start starts a member and records an unexpected exit.
 func (g *game) start(m *cluster.Member) error {
 	seat := g.seats[m]
 	m.SetArgs(seat.args...)
 	if !seat.former {
 		m.SetBinary(g.kvd)
-		ports := fmt.Sprintf("--tenant-ports=%d-%d", seat.ports[0].Number, seat.ports[mostTenants-1].Number)
+		ports := fmt.Sprintf("--tenant-ports=%d-%d", seat.ports[0].Number, seat.ports[maxTenants-1].Number)
 		m.SetArgs(append(slices.Clip(seat.args), ports, "--tenant-allow-host-access")...)
 	}
 	if err := m.Start(); err != nil {
@@ -281,14 +281,14 @@ func (g *game) start(m *cluster.Member) error {
 	return nil
 }
 
-// intend says that a member's process may end.
+// intend marks a member's next exit as expected.
 func (g *game) intend(m *cluster.Member) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.mu.ends[m.Pid()] = true
 }
 
-// close ends everything.
+// close stops the members and clients, and releases their ports and disk.
 func (g *game) close() {
 	g.background.Wait()
 	for _, t := range g.tenants {
@@ -316,7 +316,7 @@ func (g *game) close() {
 	}
 }
 
-// keep writes down the evidence of a failure, and adds to the error where it lies.
+// keep saves the evidence of a failure, and adds its location to the error.
 func (g *game) keep(err error) error {
 	dir, failed := os.MkdirTemp("", fmt.Sprintf("kvd-operator-%d-", g.seed))
 	if failed != nil {

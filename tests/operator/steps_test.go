@@ -45,7 +45,7 @@ var steps = []step{
 	{"crawl", (*game).crawl},
 }
 
-// act does one step after the other for as long as a round goes on.
+// act runs steps until the round's time is up.
 func (g *game) act() error {
 	var deck []step
 	only := strings.Split(*stepsFlag, ",")
@@ -63,7 +63,7 @@ func (g *game) act() error {
 		next := deck[0]
 		deck = deck[1:]
 		g.note("--- %s", next.name)
-		// What a step does follows from the seed alone, whatever the steps before met.
+		// A step's choices depend only on the seed, not on what happened in earlier steps.
 		if err := next.do(g, rand.New(rand.NewPCG(g.rng.Uint64(), 0))); err != nil {
 			return fmt.Errorf("%s: %w", next.name, err)
 		}
@@ -82,7 +82,7 @@ func (g *game) restart(rng *rand.Rand) error {
 	return g.restartOne(g.one(rng), rng.IntN(len(guards)), rng.IntN(2) == 0)
 }
 
-// roll restarts all members, one after the other.
+// roll does a rolling restart.
 func (g *game) roll(rng *rand.Rand) error {
 	members, guard, away := g.taken(), rng.IntN(len(guards)), rng.IntN(3) == 0
 	rng.Shuffle(len(members), func(i, j int) { members[i], members[j] = members[j], members[i] })
@@ -111,8 +111,8 @@ func (g *game) restartOne(m *cluster.Member, guard int, away bool) error {
 	return g.start(m)
 }
 
-// upgrade brings all members to today's build, before anything else is done: what a former release
-// calls well may not be.
+// upgrade upgrades all members before any other step, because an earlier release may report an
+// unhealthy cluster as healthy.
 func (g *game) upgrade() error {
 	g.note("--- upgrade")
 	for _, m := range g.taken() {
@@ -123,7 +123,7 @@ func (g *game) upgrade() error {
 		}
 		strike.Over(traffic.Election)
 	}
-	return g.well()
+	return g.waitHealthy()
 }
 
 // miss loads cargo of which a member that is away has nothing.
@@ -137,7 +137,7 @@ func (g *game) miss(m *cluster.Member) error {
 	return g.cargo.Load(g.ctx, max(*cargoFlag/4, 1))
 }
 
-// add takes one more member in: announced, or by itself.
+// add adds a member, with kvctl or with --join.
 func (g *game) add(rng *rand.Rand) error {
 	i := slices.IndexFunc(g.cluster.Members, func(m *cluster.Member) bool { return !g.seats[m].taken })
 	if i < 0 {
@@ -171,7 +171,7 @@ func (g *game) admit(m *cluster.Member, bySelf bool) error {
 	if err := g.start(m); err != nil || !bySelf {
 		return err
 	}
-	// Until it has asked to join, nobody knows that there is to be another member.
+	// The cluster does not know of the member until it has requested to join.
 	return g.await(m.Name+" is a member", func() error {
 		s, _, said := g.desk.status(g.ctx)
 		if !slices.ContainsFunc(s.GetMembers(), func(known *kvdpb.MemberStatus) bool { return known.Name == m.Name }) {
@@ -181,7 +181,7 @@ func (g *game) admit(m *cluster.Member, bySelf bool) error {
 	})
 }
 
-// remove takes a member out for good, whichever it is.
+// remove permanently removes a random member.
 func (g *game) remove(rng *rand.Rand) error {
 	m := g.one(rng)
 	if len(g.taken()) == least {
@@ -210,7 +210,7 @@ func (g *game) split(rng *rand.Rand) error {
 	return g.propose("kvctl shard split " + traffic.Key(rng.IntN(traffic.Keys)))
 }
 
-// some lists the shards, for what is to be done with one; none if nobody tells.
+// some lists the shards to choose from. It returns none if the command fails.
 func (g *game) some() []cluster.Shard {
 	all, err := g.desk.shards(g.ctx)
 	if err != nil {
@@ -274,7 +274,7 @@ func (g *game) renew(*rand.Rand) error {
 	return renewCertificates(g.certs)
 }
 
-// restore saves a snapshot and opens it as a cluster of one beside this one.
+// restore saves a snapshot and starts a separate single-member cluster from it.
 func (g *game) restore(*rand.Rand) error {
 	loaded := g.cargo.Loaded()
 	file := filepath.Join(g.desk.dir, "store.db")

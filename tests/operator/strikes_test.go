@@ -10,10 +10,10 @@ import (
 	"github.com/kvd-io/kvd/tests/traffic"
 )
 
-// Strikes are what nobody plans. One at a time they come the moment that kvctl status calls the
-// cluster well, and sometimes amid a change of shards.
+// Strikes are unplanned faults. They occur one at a time, as soon as kvctl status reports a healthy
+// cluster, and sometimes during a shard operation.
 
-// strikes are one thing that happens, as the clients of several clusters feel it.
+// strikes is one fault, as recorded for the clients of several clusters.
 type strikes []*traffic.Strike
 
 func (all strikes) over(after time.Duration) {
@@ -22,7 +22,7 @@ func (all strikes) over(after time.Duration) {
 	}
 }
 
-// strikeAll says that something happens to the first cluster and to all tenants.
+// strikeAll records a fault for the host cluster and all tenants.
 func (g *game) strikeAll() strikes {
 	all := strikes{g.company.Strike()}
 	for _, t := range g.tenants {
@@ -31,7 +31,8 @@ func (g *game) strikeAll() strikes {
 	return all
 }
 
-// breakCarried says that a member ends as planned, and with it the connections that it carries.
+// breakCarried records that a planned shutdown closes the tenant connections that the member
+// forwards.
 func (g *game) breakCarried() (all strikes) {
 	for _, t := range g.tenants {
 		if t.anywhere {
@@ -41,12 +42,12 @@ func (g *game) breakCarried() (all strikes) {
 	return all
 }
 
-// kill ends a member's process without a word, and another's where two things may happen at once.
+// kill kills a member, and a second one if the round allows two faults at once.
 func (g *game) kill(rng *rand.Rand) error {
 	return g.strike(rng, func(m *cluster.Member) error { return nil })
 }
 
-// lose takes a member's disk with it.
+// lose kills a member and deletes its data.
 func (g *game) lose(rng *rand.Rand) error {
 	return g.strike(rng, func(m *cluster.Member) error {
 		g.note("%s has lost its disk", m.Name)
@@ -55,7 +56,7 @@ func (g *game) lose(rng *rand.Rand) error {
 	})
 }
 
-// strike waits until all is well, kills, and has the operator bring the cluster back.
+// strike waits until the cluster is healthy, kills members, and lets the operator recover it.
 func (g *game) strike(rng *rand.Rand, then func(*cluster.Member) error) error {
 	members, amid, away := g.taken(), rng.IntN(3) == 0, rng.IntN(2) == 0
 	rng.Shuffle(len(members), func(i, j int) { members[i], members[j] = members[j], members[i] })
@@ -65,7 +66,7 @@ func (g *game) strike(rng *rand.Rand, then func(*cluster.Member) error) error {
 		g.background.Go(func() { _ = change(g, inner) }) // whatever comes of it, nothing may be lost
 		defer g.background.Wait()
 	}
-	if err := g.well(); err != nil {
+	if err := g.waitHealthy(); err != nil {
 		return err
 	}
 	strike := g.strikeAll()
@@ -87,7 +88,7 @@ func (g *game) strike(rng *rand.Rand, then func(*cluster.Member) error) error {
 			return err
 		}
 	}
-	if err := g.well(); err != nil {
+	if err := g.waitHealthy(); err != nil {
 		return err
 	}
 	if g.faults > 1 {
@@ -99,7 +100,7 @@ func (g *game) strike(rng *rand.Rand, then func(*cluster.Member) error) error {
 // freeze has the machine of a member stand still for a while.
 func (g *game) freeze(rng *rand.Rand) error {
 	m, long := g.one(rng), time.Duration(100+rng.IntN(6000))*time.Millisecond
-	if err := g.well(); err != nil {
+	if err := g.waitHealthy(); err != nil {
 		return err
 	}
 	strike := g.strikeAll()
@@ -114,16 +115,16 @@ func (g *game) freeze(rng *rand.Rand) error {
 		return err
 	}
 	strike.over(traffic.Election)
-	return g.well()
+	return g.waitHealthy()
 }
 
-// crawl has the first member's disk take a part of a second for every write, for a while.
+// crawl makes every write to the first member's disk take a fraction of a second for a while.
 func (g *game) crawl(rng *rand.Rand) error {
 	if g.disk == nil {
 		g.note("no member has a disk of its own")
 		return nil
 	}
-	if err := g.well(); err != nil {
+	if err := g.waitHealthy(); err != nil {
 		return err
 	}
 	long, still := time.Duration(1000+rng.IntN(6000))*time.Millisecond, time.Duration(50+rng.IntN(400))*time.Millisecond
@@ -138,5 +139,5 @@ func (g *game) crawl(rng *rand.Rand) error {
 		}
 	}
 	strike.over(traffic.Election)
-	return g.well()
+	return g.waitHealthy()
 }

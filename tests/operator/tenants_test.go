@@ -11,10 +11,10 @@ import (
 	"github.com/kvd-io/kvd/tests/traffic"
 )
 
-// mostTenants is how many a round makes, and how many ports each member has for them.
-const mostTenants = 4
+// maxTenants is the most tenants that a round creates, and the number of tenant ports per member.
+const maxTenants = 4
 
-// firstTenants makes those that a round begins with, one for each way in which clients connect.
+// firstTenants creates the initial tenants, one for each way in which clients connect.
 func (g *game) firstTenants() error {
 	g.note("--- tenants")
 	rng := rand.New(rand.NewPCG(g.seed, 3))
@@ -34,8 +34,8 @@ func named(all []*kvdpb.TenantStatus, name string, state kvdpb.Tenant_State) *kv
 	return nil
 }
 
-// bringAbout types a command until the list of tenants has one of a name in a state, other than
-// that of the number but. A command that fails may have done its work, and is not typed again then.
+// bringAbout repeats a command until the list has a tenant with the name and state, and a number
+// other than but. A command that failed may have taken effect, and is then not repeated.
 func (g *game) bringAbout(command, name string, state kvdpb.Tenant_State, but uint32) (record *kvdpb.Tenant, err error) {
 	accepted := false
 	err = g.await(fmt.Sprintf("tenant %s is %s", name, state), func() error {
@@ -58,10 +58,10 @@ func (g *game) serving() []*tenant {
 	return slices.DeleteFunc(slices.Clone(g.tenants), func(t *tenant) bool { return t.deleted != nil })
 }
 
-// createTenant makes one more, which has clients from then on, and sometimes two shards.
+// createTenant creates a tenant with its own clients, and sometimes with two shards.
 func (g *game) createTenant(rng *rand.Rand) error {
 	n := len(g.tenants)
-	if n == mostTenants {
+	if n == maxTenants {
 		g.note("there are %d tenants", n)
 		return nil
 	}
@@ -98,8 +98,8 @@ func (g *game) oneTenant(rng *rand.Rand) *tenant {
 	return all[rng.IntN(len(all))]
 }
 
-// deleteTenant deletes one under its clients, which go on asking. It has to outlive whatever
-// happens to the members until it is undeleted.
+// deleteTenant deletes a tenant while its clients keep sending requests. Its data must survive all
+// later faults until it is undeleted.
 func (g *game) deleteTenant(rng *rand.Rand) error {
 	if len(g.serving()) == 1 {
 		g.note("only one tenant serves")
@@ -129,7 +129,7 @@ func (g *game) undelete(t *tenant) error {
 	return nil
 }
 
-// renameTenant ends the connections of one, whose port stays.
+// renameTenant renames a tenant, which closes its connections but keeps its port.
 func (g *game) renameTenant(rng *rand.Rand) error {
 	t := g.oneTenant(rng)
 	before := t.name
@@ -139,8 +139,8 @@ func (g *game) renameTenant(rng *rand.Rand) error {
 	return err
 }
 
-// restoreTenant puts a snapshot in the place of one, and purges what it was. Its clients hold still
-// meanwhile and the revision stays, so all that they are told must still be one history.
+// restoreTenant replaces a tenant with its snapshot, and purges the original. The clients pause
+// meanwhile and the revision is preserved, so their responses must still form one history.
 func (g *game) restoreTenant(rng *rand.Rand) error {
 	t := g.oneTenant(rng)
 	before := t.number

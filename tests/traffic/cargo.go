@@ -16,9 +16,9 @@ import (
 // parcelBytes is the size of each value of the cargo.
 const parcelBytes = 64 << 10
 
-// Cargo is what makes the shards large, and gives a member that was away a backlog: values that
-// nobody reads until the end. Its keys lie on both sides of those of the clients, in the first and
-// in the last shard.
+// Cargo is bulk data that makes shards large, and gives a member that was down a backlog. It is
+// read only at the end. Its keys sort before and after the clients' keys, in the first and the last
+// shard.
 type Cargo struct {
 	cli  *clientv3.Client
 	seed uint64
@@ -43,8 +43,8 @@ func (c *Cargo) value(i int) []byte {
 	return value
 }
 
-// Load puts so many megabytes more, a few parcels at a time, and goes on until all are
-// acknowledged.
+// Load writes the given number of additional megabytes, a few values at a time, and retries until
+// all are acknowledged.
 func (c *Cargo) Load(ctx context.Context, megabytes int) error {
 	end := c.loaded + megabytes<<20/parcelBytes
 	work, ctx := errgroup.WithContext(ctx)
@@ -70,7 +70,7 @@ func (c *Cargo) put(ctx context.Context, i int) error {
 	}
 }
 
-// Check compares the first so many parcels with what a store has.
+// Check compares the first loaded values with a store.
 func (c *Cargo) Check(ctx context.Context, cli *clientv3.Client, loaded int) error {
 	const page = 64
 	var errs []error
@@ -91,8 +91,8 @@ func (c *Cargo) Check(ctx context.Context, cli *clientv3.Client, loaded int) err
 			}
 		}
 	}
-	if len(errs) > maxTold {
-		errs = append(errs[:maxTold], fmt.Errorf("and %d parcels more", len(errs)-maxTold))
+	if len(errs) > maxReported {
+		errs = append(errs[:maxReported], fmt.Errorf("and %d parcels more", len(errs)-maxReported))
 	}
 	return errors.Join(errs...)
 }

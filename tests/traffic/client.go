@@ -17,25 +17,25 @@ import (
 )
 
 const (
-	// Keys is how many keys there are; Begin and End hold them between them.
+	// Keys is the number of keys. All are between Begin and End.
 	Keys       = 40
 	Begin, End = "k", "l"
-	// Timeout is how long a client waits for an answer.
+	// Timeout is how long a client waits for a response.
 	Timeout = 3 * time.Second
 )
 
 // Key is the i-th key.
 func Key(i int) string { return fmt.Sprintf("%s%02d", Begin, i) }
 
-// Traffic is what the clients of a run do together.
+// Traffic is the state that the clients of a run share.
 type Traffic struct {
 	Recorder *history.Recorder
-	// oneShard is set when the server refuses transactions over several shards: clients then keep
-	// to one key.
+	// oneShard is set when the server rejects cross-shard transactions. Clients then use one key
+	// per transaction.
 	oneShard atomic.Bool
 	seen     atomic.Int64
 	values   atomic.Int64
-	// asking is shared by the clients that work, while each has a request under way.
+	// asking is read-locked by each working client while it has a request in flight.
 	asking sync.RWMutex
 }
 
@@ -45,10 +45,10 @@ func New() *Traffic { return &Traffic{Recorder: history.NewRecorder()} }
 // now is the time on the history's clock.
 func (t *Traffic) now() time.Duration { return time.Duration(t.Recorder.Now()) }
 
-// Seen is the largest revision that any client was told.
+// Seen returns the highest revision in any response.
 func (t *Traffic) Seen() int64 { return t.seen.Load() }
 
-// OneShard tells whether the server refused transactions over several shards.
+// OneShard reports whether the server rejected cross-shard transactions.
 func (t *Traffic) OneShard() bool { return t.oneShard.Load() }
 
 // Hold waits for the requests of clients that work, and lets them send no more until release.
@@ -60,7 +60,7 @@ func (t *Traffic) Hold() (release func()) {
 // Client sends one request after the other through one connection.
 type Client struct {
 	ID int
-	// Member says in the history through whom it asks.
+	// Member is the name of the client's member in the history.
 	Member string
 	KV     pb.KVClient
 	Rand   *rand.Rand
@@ -69,13 +69,13 @@ type Client struct {
 	known map[string]*mvccpb.KeyValue
 }
 
-// Client is one more client; what it asks follows from rng.
+// Client creates a client whose requests are determined by rng.
 func (t *Traffic) Client(id int, member string, cli *clientv3.Client, rng *rand.Rand) *Client {
 	return &Client{ID: id, Member: member, KV: clientv3.RetryKVClient(cli), Rand: rng, t: t, known: map[string]*mvccpb.KeyValue{}}
 }
 
-// Work sends requests until stop is closed, one at a time and no more than one in each pace: the
-// history has to be judged as well.
+// Work sends one request at a time until stop is closed. It sends at most one per pace, to keep the
+// history small enough to check.
 func (c *Client) Work(stop <-chan struct{}, pace time.Duration) {
 	tick := time.NewTicker(pace)
 	defer tick.Stop()
@@ -91,7 +91,7 @@ func (c *Client) Work(stop <-chan struct{}, pace time.Duration) {
 	}
 }
 
-// Do sends a request, and remembers what it learned.
+// Do sends a request and remembers the keys in its response.
 func (c *Client) Do(ctx context.Context, req history.Request) (*history.Operation, error) {
 	ctx, cancel := context.WithTimeout(ctx, Timeout)
 	defer cancel()
@@ -113,7 +113,7 @@ func (c *Client) Do(ctx context.Context, req history.Request) (*history.Operatio
 	return op, nil
 }
 
-// Value is one that nobody else puts.
+// Value returns a unique value.
 func (c *Client) Value() []byte { return fmt.Appendf(nil, "c%d-%d", c.ID, c.t.values.Add(1)) }
 
 // Key is one of the keys.
@@ -129,7 +129,7 @@ func (c *Client) span() (from, to int) {
 	return from, min(from+n, Keys)
 }
 
-// request makes the next request.
+// request generates the next request.
 func (c *Client) request() history.Request {
 	switch n := c.Rand.IntN(100); {
 	case n < 20:
@@ -180,8 +180,8 @@ func (c *Client) rangeRequest() *pb.RangeRequest {
 	return r
 }
 
-// swap is a compare-and-swap of one key by what this client saw of it last, or the creation of one
-// that it knows nothing of.
+// swap generates a compare-and-swap based on the client's last view of a key, or a create if the
+// client has not seen the key.
 func (c *Client) swap() *pb.TxnRequest {
 	key := c.Key()
 	compare := &pb.Compare{Key: key, Target: pb.Compare_CREATE, Result: pb.Compare_EQUAL, TargetUnion: &pb.Compare_CreateRevision{}}
@@ -216,7 +216,7 @@ func (c *Client) txn(depth int) *pb.TxnRequest {
 	return t.make(depth)
 }
 
-// txnMaker makes a transaction that etcd accepts: no key is written twice on any path.
+// txnMaker generates transactions that etcd accepts: no key is written twice on any path.
 type txnMaker struct {
 	*Client
 	free     []int                  // keys that nothing of the transaction writes yet

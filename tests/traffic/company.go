@@ -13,8 +13,7 @@ import (
 	"github.com/kvd-io/kvd/tests/history"
 )
 
-// Company is the clients, watches and the control that accompany a cluster while somebody operates
-// it.
+// Company is the clients, watches and latency control that run while a cluster is being operated.
 type Company struct {
 	*Traffic
 	Watchers *Watchers
@@ -30,8 +29,9 @@ type Company struct {
 	}
 }
 
-// Accompany starts a client on each connection, which sends a request in each pace, and watches of
-// everything on the first two. What they ask follows from the seed. dir is on the members' disk.
+// Accompany starts a client on each connection, which sends one request per pace, and watches all
+// keys on the first two connections. The seed determines the requests. dir must be on the members'
+// disk.
 func Accompany(ctx context.Context, dir string, conns []*clientv3.Client, seed uint64, pace time.Duration) (*Company, error) {
 	t := New()
 	c := &Company{Traffic: t, done: make(chan struct{})}
@@ -53,13 +53,13 @@ func Accompany(ctx context.Context, dir string, conns []*clientv3.Client, seed u
 	return c, nil
 }
 
-// Rest ends the clients. Watches go on.
+// Rest stops the clients. The watches continue.
 func (c *Company) Rest() {
 	close(c.done)
 	c.working.Wait()
 }
 
-// Verdict is what a run was made of, and its longest wait.
+// Verdict summarizes a run and its longest wait.
 type Verdict struct {
 	history.Report
 	Watches int
@@ -85,7 +85,7 @@ func (c *Company) Judge(complete bool) (v Verdict, err error) {
 	return v, errors.Join(c.control.err(), waited, told)
 }
 
-// Close ends all that is left.
+// Close stops the watches and the control.
 func (c *Company) Close() {
 	c.Watchers.Close()
 	c.cancel()

@@ -11,16 +11,16 @@ import (
 )
 
 const (
-	// beatEvery is how often the control does what it does.
+	// beatEvery is the interval between the control's probes.
 	beatEvery = 10 * time.Millisecond
-	// usual is what waking and syncing may take at any time.
+	// usual is the normal time for waking up and syncing.
 	usual = 10 * time.Millisecond
-	// dependence is how often a write waits for what one beat does: its client, the member that it
-	// asked, the owner and the follower are woken one after another, and two of them sync.
+	// dependence is how many times a write suffers the delay of one probe: its client, the
+	// receiving member, the owner and the follower are scheduled in turn, and two of them sync.
 	dependence = 3
 )
 
-// control measures what the machine makes everybody wait for, whatever the store does.
+// control measures the scheduling and disk delays of the machine, which are not the store's fault.
 type control struct {
 	t    *Traffic
 	file *os.File
@@ -32,10 +32,10 @@ type control struct {
 	}
 }
 
-// beat is one turn: it was over at end, late by so much.
+// beat is one probe: when it ended, and how late it was.
 type beat struct{ end, late time.Duration }
 
-// control beats until ctx ends. It syncs a file of a directory.
+// control starts probing by syncing a file in dir, until ctx ends.
 func (t *Traffic) control(ctx context.Context, dir string) (*control, error) {
 	file, err := os.Create(filepath.Join(dir, "control"))
 	if err != nil {
@@ -75,7 +75,7 @@ func (c *control) late(from, to time.Duration) (sum time.Duration) {
 	return sum
 }
 
-// err tells that the control could not write.
+// err returns the control's write errors.
 func (c *control) err() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -10,8 +10,8 @@ import (
 	"github.com/kvd-io/kvd/tests/history"
 )
 
-// Judge applies all checks of package history to what was recorded. It is complete if every watch
-// had its time to see everything; otherwise nothing is said of what lies behind the end of the log.
+// Judge runs all checks of package history on the recorded traffic. Set complete if every watch had
+// time to catch up. Otherwise, operations after the end of the log are not checked.
 func (w *Watchers) Judge(complete bool) (report history.Report, watches int, err error) {
 	all, done, open := w.Snapshot()
 	log, err := history.NewLog(all)

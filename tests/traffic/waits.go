@@ -11,22 +11,22 @@ import (
 )
 
 const (
-	// longestWait is what a planned step may make a request wait.
+	// longestWait is the longest delay that a planned step may cause.
 	longestWait = time.Second
-	// Election is how long etcd's members may take to elect another leader: with its default
-	// --election-timeout they begin after one to two seconds.
+	// Election is how long etcd's members may take to start an election: one to two seconds with
+	// the default --election-timeout.
 	Election = 2 * time.Second
-	// maxTold bounds the violations that are told.
-	maxTold = 5
+	// maxReported limits how many violations are reported.
+	maxReported = 5
 )
 
-// Strike is something that nobody planned. Until it is over, requests may wait and fail.
+// Strike is an unplanned fault. Until it is over, requests may be delayed or fail.
 type Strike struct {
 	company     *Company
 	begin, over time.Duration
 }
 
-// Strike says that something happens now.
+// Strike records that a fault begins now.
 func (c *Company) Strike() *Strike {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -35,7 +35,7 @@ func (c *Company) Strike() *Strike {
 	return s
 }
 
-// Over says that all has to work again after so much time from now on.
+// Over declares that the cluster must have recovered after the given time from now.
 func (s *Strike) Over(after time.Duration) {
 	s.company.mu.Lock()
 	defer s.company.mu.Unlock()
@@ -55,8 +55,8 @@ func (c *Company) excused(from, to time.Duration) time.Duration {
 	return judged
 }
 
-// waits finds requests that failed, or waited for more than a second, although nothing had happened
-// that may be felt, and writes down the longest waits.
+// waits finds requests that failed or took more than a second outside of a fault, and records the
+// longest waits in v.
 func (c *Company) waits(v *Verdict) error {
 	var errs []error
 	for _, op := range c.Recorder.Operations() {
@@ -77,13 +77,13 @@ func (c *Company) waits(v *Verdict) error {
 				(end-from).Round(time.Millisecond), machine.Round(time.Millisecond), op))
 		}
 	}
-	if n := len(errs); n > maxTold {
-		errs = append(errs[:maxTold], fmt.Errorf("and %d more", n-maxTold))
+	if n := len(errs); n > maxReported {
+		errs = append(errs[:maxReported], fmt.Errorf("and %d more", n-maxReported))
 	}
 	return errors.Join(errs...)
 }
 
-// isAnswer tells whether an error is what the store has to say to a request.
+// isAnswer reports whether an error is a valid response to a request.
 func isAnswer(err string) bool {
 	return err == rpctypes.ErrGRPCFutureRev.Error() || err == rpctypes.ErrGRPCCompacted.Error()
 }

@@ -14,7 +14,7 @@ import (
 	"github.com/kvd-io/kvd/tests/history"
 )
 
-// slowKV answers each put after a while.
+// slowKV responds to each put after a delay.
 type slowKV struct {
 	pb.KVClient
 	after time.Duration
@@ -31,8 +31,8 @@ func TestWaits(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		kv   slowKV
-		// strike is how long before the request something struck that is over after two seconds;
-		// late is how late the control was while the request waited.
+		// strike is how long before the request a two-second fault began. late is the control's
+		// delay during the request.
 		strike, late time.Duration
 		want         string
 	}{
@@ -68,7 +68,7 @@ func TestWaits(t *testing.T) {
 	}
 }
 
-// TestControl: what the control was late counts as far as it lies between two times.
+// TestControl checks that only the part of the control's delay between two times is counted.
 func TestControl(t *testing.T) {
 	c := &control{}
 	c.mu.beats = []beat{{end: 10, late: 0}, {end: 30, late: 10}, {end: 50, late: 5}}

@@ -13,8 +13,8 @@ import (
 	"github.com/kvd-io/kvd/tests/history"
 )
 
-// Watchers are the watches of a run: one of everything on each connection, from which the log is
-// made, and others that come and go.
+// Watchers are the watches of a run: one of all keys per connection, from which the log is built,
+// and others that are opened and closed at random.
 type Watchers struct {
 	t          *Traffic
 	key, end   string
@@ -29,8 +29,8 @@ type Watchers struct {
 	}
 }
 
-// Watch opens the watches of everything: of the keys from one up to another, between which all that
-// is recorded lies. They begin with the first write of the store.
+// Watch opens the watches of all keys. The range must contain all recorded keys. The watches start
+// at the store's first write.
 func (t *Traffic) Watch(ctx context.Context, key, end string, clients []*clientv3.Client, names []string) *Watchers {
 	w := &Watchers{t: t, key: key, end: end, clients: clients, names: names}
 	w.mu.open = map[*history.LiveWatch]struct{}{}
@@ -40,7 +40,7 @@ func (t *Traffic) Watch(ctx context.Context, key, end string, clients []*clientv
 	return w
 }
 
-// Position is the revision up to which every watch of everything has told all.
+// Position returns the revision that every watch of all keys has reached.
 func (w *Watchers) Position() int64 {
 	least := w.everything[0].Position()
 	for _, l := range w.everything[1:] {
@@ -76,11 +76,11 @@ func (w *Watchers) Come(ctx context.Context, stop <-chan struct{}, rng *rand.Ran
 	}
 }
 
-// askProgress asks for progress notifications on all watches of all clients.
+// askProgress requests progress notifications on all watches of all clients.
 func (w *Watchers) askProgress(ctx context.Context) {
 	for _, cli := range w.clients {
 		ctx, cancel := context.WithTimeout(ctx, 20*time.Millisecond)
-		// A member that is away does not answer: that is no fault of the watch.
+		// A member that is down does not respond, which is not a failure of the watch.
 		_ = cli.RequestProgress(ctx)
 		cancel()
 	}
@@ -120,7 +120,7 @@ func (w *Watchers) Snapshot() (all, done, open []*history.Watch) {
 	return all, append(done, w.mu.done...), open
 }
 
-// CaughtUp tells which watch still lacks something of what was written.
+// CaughtUp returns an error that names a watch that has not delivered all writes.
 func (w *Watchers) CaughtUp() error {
 	operations := w.t.Recorder.Operations()
 	var rev int64
@@ -152,7 +152,7 @@ func (w *Watchers) CaughtUp() error {
 	return errors.Join(errs...)
 }
 
-// Close ends all watches.
+// Close closes all watches.
 func (w *Watchers) Close() {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -42,7 +42,7 @@ func build(t *testing.T, name, kvd, kvctl string) steady.Build {
 	return steady.Build{Name: name, Kvd: kvd, Kvctl: kvctl}
 }
 
-// commits are those that were released, oldest first.
+// commits returns the released commits, oldest first.
 func commits(t *testing.T) []string {
 	t.Helper()
 	list, err := os.ReadFile("released.txt")

@@ -17,7 +17,7 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// leaseTTL is long enough for no lease of a stored directory ever to end.
+// leaseTTL is long enough that no lease in a stored directory ever expires.
 const leaseTTL = 30 * 365 * 24 * 3600
 
 // fill writes something of every kind that is stored at a level.
@@ -86,7 +86,7 @@ func fill(t *testing.T, c *cluster.Cluster, kvctl string, level version.Level) {
 	}
 }
 
-// succeed has a new cluster take the place of a store whose last revision was 10.
+// succeed makes a new cluster the successor of a store whose last revision was 10.
 func succeed(t *testing.T, cli *clientv3.Client) {
 	ctx := t.Context()
 	admin := kvdpb.NewStandbyAdminClient(cli.ActiveConnection())
@@ -115,7 +115,7 @@ func succeed(t *testing.T, cli *clientv3.Client) {
 	require.Nil(t, opened.Standby)
 }
 
-// dump tells everything that clients can see, but for the current revision, which rises when a
+// dump returns everything that clients can see, except the current revision, which rises when a
 // member is killed.
 func dump(t *testing.T, c *cluster.Cluster, cli *clientv3.Client, kvctl string) string {
 	ctx := t.Context()

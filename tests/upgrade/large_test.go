@@ -17,15 +17,15 @@ import (
 const (
 	// largeKeys is how many keys have large values; each is written again and again.
 	largeKeys = 16
-	// largePause is the time between two large values: all that was ever put goes into the
-	// snapshots that the administrator saves.
+	// largePause is the time between two large values. It limits the size of the saved snapshots,
+	// which contain every value.
 	largePause = 300 * time.Millisecond
 )
 
 // largeSizes are on both sides of where builds begin to store, send or log values in another way.
 var largeSizes = []int{2 << 10, 15 << 10, 4 << 10, 200 << 10, 3 << 10, 40 << 10, 8 << 10, 1 << 20}
 
-// largeValues puts values of many sizes, one after another, through clients in turn.
+// largeValues puts values of many sizes, cycling through the clients.
 type largeValues struct {
 	clients []*clientv3.Client
 	puts    *load.Generator
@@ -42,7 +42,7 @@ func putLargeValues(ctx context.Context, clients []*clientv3.Client) *largeValue
 	return l
 }
 
-// largeKey lies outside of what the watches of the steady load see.
+// largeKey returns a key outside the range that the steady load watches.
 func largeKey(i int) string { return fmt.Sprintf("large/%02d", i%largeKeys) }
 
 // largeValue is half text and half noise, so that it is worth some compression.
@@ -54,7 +54,7 @@ func largeValue(i int) []byte {
 	return value
 }
 
-// finish ends the writing and checks that each key has the value that was put last.
+// finish stops the writes and checks that each key has its last value.
 func (l *largeValues) finish(t *testing.T) {
 	require.NoError(t, l.puts.Stop())
 	require.Greater(t, l.written, largeKeys)

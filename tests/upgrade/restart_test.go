@@ -15,9 +15,9 @@ import (
 
 var shardMB = flag.Int("shard", 200, "the `megabytes` of the shard of TestLargeShard; 1000 is as large as shards become")
 
-// TestLargeShard restarts the members of a cluster with a large shard, each the moment that the
-// tools allow it, while the one before may still be catching up with what it has missed. No client
-// sees an error, or waits for more than a second, and nothing is lost.
+// TestLargeShard restarts each member of a cluster with a large shard as soon as kvctl allows it,
+// even if the previous member is still catching up. No client may see an error or wait more than a
+// second, and no data may be lost.
 func TestLargeShard(t *testing.T) {
 	build := today(t)
 	c := testcluster.Start(t, cluster.Options{Binary: build.Kvd, Members: 3})

@@ -16,11 +16,10 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// TestRoll gives the members of a cluster of a released build today's one, takes it back, and gives
-// it again, one member at a time, while clients use the cluster, also with values of up to a
-// megabyte, and an administrator changes it. No client sees an error, no event is lost, and all
-// replicas are equal at the end. Then the level rises, and only from then on there can be
-// tenants.
+// TestRoll does a rolling upgrade from a released build, a downgrade, and another upgrade, under a
+// load with values of up to a megabyte and administrative operations. No client may see an error,
+// no event may be lost, and all replicas must match at the end. Then the compatibility level rises,
+// which enables tenants.
 func TestRoll(t *testing.T) {
 	for _, commit := range commits(t) {
 		t.Run(commit, func(t *testing.T) { roll(t, released(t, commit), today(t)) })
@@ -51,7 +50,7 @@ func roll(t *testing.T, before, after steady.Build) {
 	keepsTenant(t, c, after.Kvctl, older)
 }
 
-// levels are what "kvctl cluster versions" tells of them.
+// levels is the output of "kvctl cluster versions".
 type levels struct {
 	Level   version.Level `json:"level"`
 	Members []struct {
@@ -78,9 +77,9 @@ func awaitLevel(t *testing.T, c *cluster.Cluster, kvctl string, level version.Le
 	}
 }
 
-// rises waits until the cluster has risen to the level that today's build settles on. From then on
-// the build before serves the cluster if it knows that level; otherwise it refuses the data
-// directories of its members, and leaves them as they are.
+// rises waits until the cluster has reached the current build's compatibility level. The earlier
+// build must then serve if it supports that level. Otherwise it must reject the data directory and
+// leave it unchanged.
 func rises(t *testing.T, c *cluster.Cluster, before, after steady.Build) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()

@@ -15,8 +15,8 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// TestStored opens the data directory of every format version with today's build, which must tell
-// of it what the build that wrote it told, and take writes.
+// TestStored opens a data directory of every format version with the current build, which must
+// return the same data as the build that wrote it, and accept writes.
 func TestStored(t *testing.T) {
 	archives, err := filepath.Glob("testdata/*.tar.gz")
 	require.NoError(t, err)
@@ -64,7 +64,7 @@ func TestWriteStored(t *testing.T) {
 	run(t, "tar", "--exclude=ballast", "-czf", archive, "-C", c.Members[0].Dir, filepath.Base(c.Members[0].DataDir))
 }
 
-// single lays out a cluster of one member.
+// single creates a single-member cluster without starting it.
 func single(t *testing.T, build steady.Build) *cluster.Cluster {
 	t.Helper()
 	return testcluster.New(t, cluster.Options{Binary: build.Kvd, Token: "stored"})

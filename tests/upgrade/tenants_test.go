@@ -20,8 +20,8 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// refusesTenants: while only one member runs today's build, it and the others say why there can be
-// no tenant, and keep nothing of it.
+// refusesTenants checks that while only one member is upgraded, all members reject a new tenant
+// with a reason, and store nothing of it.
 func refusesTenants(t *testing.T, c *cluster.Cluster, upgraded *cluster.Member, kvctl string) {
 	ctx := t.Context()
 	if levelsOf(ctx, t, &cluster.Cluster{Members: []*cluster.Member{upgraded}}, kvctl).Level >= version.Level4 {
@@ -43,9 +43,9 @@ func refusesTenants(t *testing.T, c *cluster.Cluster, upgraded *cluster.Member, 
 	require.Empty(t, list.Tenants)
 }
 
-// keepsTenant makes a tenant once the level has risen, and restarts the members one after the
-// other. The tenant takes writes while each is away, and has them all in the end. older is how
-// many there are already.
+// keepsTenant creates a tenant after the compatibility level has risen, and does a rolling restart.
+// The tenant must accept writes while each member is down, and keep them all. older is the number
+// of existing tenants.
 func keepsTenant(t *testing.T, c *cluster.Cluster, kvctl string, older uint32) {
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
@@ -75,8 +75,9 @@ func keepsTenant(t *testing.T, c *cluster.Cluster, kvctl string, older uint32) {
 	require.Empty(t, ask("get away/ --prefix"), "keys of the tenant in the first cluster")
 }
 
-// writeToOldTenant has a released build make a tenant, if it can, and writes to that so seldom that
-// its groups rest in between. check ends that, and looks for all that was acknowledged.
+// writeToOldTenant creates a tenant with a released build, if that supports tenants, and writes so
+// rarely that its Raft groups quiesce in between. check stops the writes and verifies all
+// acknowledged ones.
 func writeToOldTenant(t *testing.T, c *cluster.Cluster, kvctl string) (tenants uint32, check func()) {
 	if help, _ := c.Kvctl(t.Context(), kvctl, "--help"); !strings.Contains(string(help), "--tenant") {
 		return 0, func() {}
@@ -107,7 +108,8 @@ func writeToOldTenant(t *testing.T, c *cluster.Cluster, kvctl string) (tenants u
 	}
 }
 
-// fillTenant makes one with limits, two shards, and a command that lies in a file of its own.
+// fillTenant creates a tenant with limits, two shards, and a command that is stored in its own
+// file.
 func fillTenant(t *testing.T, c *cluster.Cluster, kvctl string) {
 	for _, args := range []string{
 		"tenant create team --bytes 1GiB --writes 500",
@@ -121,7 +123,7 @@ func fillTenant(t *testing.T, c *cluster.Cluster, kvctl string) {
 	require.NoError(t, err)
 }
 
-// dumpTenants tells the limits of each tenant, and a hash of its keys.
+// dumpTenants returns each tenant's limits and a hash of its keys.
 func dumpTenants(t *testing.T, c *cluster.Cluster, cli *clientv3.Client, kvctl string) (text string) {
 	list, err := kvdpb.NewTenantAdminClient(cli.ActiveConnection()).List(t.Context(), &kvdpb.TenantListRequest{})
 	if status.Code(err) == codes.Unimplemented { // by the build that writes an older level

@@ -23,8 +23,8 @@ func connect(endpoints []string) (*clientv3.Client, error) {
 	return direct.New(clientv3.Config{Endpoints: endpoints, Logger: zap.NewNop()})
 }
 
-// TestOperations: splits, merges, changes of owners, moves and restarts of members go unnoticed.
-// Afterwards requests take no hop, those of a user with few permissions included.
+// TestOperations checks that direct clients see no errors during splits, merges, transfers, moves
+// and restarts. Afterward, requests must need no extra hop, even for a user with few permissions.
 func TestOperations(t *testing.T) {
 	kvctl := testcluster.Kvctl.Path(t)
 	c := testcluster.Start(t, cluster.Options{Members: 4, Args: []string{"--unsafe-no-fsync"}})
@@ -43,7 +43,7 @@ func TestOperations(t *testing.T) {
 	takesNoHop(t, c, asUser(t, c, clients[0]))
 }
 
-// spreadOwners gives several members shards to own.
+// spreadOwners transfers shards so that several members are owners.
 func spreadOwners(t *testing.T, c *cluster.Cluster, kvctl string) {
 	ctx := testcluster.Context(t)
 	shards, err := c.Shards(ctx, kvctl)
@@ -58,8 +58,7 @@ func spreadOwners(t *testing.T, c *cluster.Cluster, kvctl string) {
 	require.Greater(t, len(owners), 1)
 }
 
-// asUser turns on authentication and connects as a user who may use nothing but the keys of the
-// load.
+// asUser enables authentication, and connects as a user who may access only the load's keys.
 func asUser(t *testing.T, c *cluster.Cluster, admin *clientv3.Client) *clientv3.Client {
 	testcluster.EnableAuth(t, admin, "secret", testcluster.User{
 		Name: "u", Password: "pass", Role: "loader", ReadWrite: [2]string{load.Prefix, clientv3.GetPrefixRangeEnd(load.Prefix)},

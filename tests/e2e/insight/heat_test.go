@@ -14,7 +14,8 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// TestHeat: what clients ask several members for is one picture, in which the hot keys stand out.
+// TestHeat checks that requests through several members appear in one heat map, in which the hot
+// keys stand out.
 func TestHeat(t *testing.T) {
 	o := start(t, cluster.Options{Members: 3, Args: []string{"--unsafe-no-fsync", "--initial-split-keys=m"}})
 	ctx := t.Context()
@@ -47,7 +48,7 @@ func TestHeat(t *testing.T) {
 	require.Greater(t, len(resp.Rows), 10)
 	require.Contains(t, o.run(t, "heat", "warm"), "127.0.0.1")
 
-	// Who asked is known of a range of keys and of a time.
+	// The clients are reported for a key range and a time.
 	resp, err = o.admin.Heat(ctx, &kvdpb.HeatRequest{Start: []byte("warm"), End: []byte("warn"), Seconds: 600, Columns: 1, Rows: 1, Clients: 3})
 	require.NoError(t, err)
 	require.Len(t, resp.Clients, 1)

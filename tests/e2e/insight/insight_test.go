@@ -47,7 +47,7 @@ func (o *observed) connectAs(t *testing.T, user string) *clientv3.Client {
 	return testcluster.As(t, o.Cluster, user, user, o.Members[0])
 }
 
-// fill writes objects as a cluster of Kubernetes has them, and some that nobody expects.
+// fill writes keys like those of Kubernetes, and some unusual ones.
 func (o *observed) fill(t *testing.T) {
 	t.Helper()
 	put := func(keys ...string) {

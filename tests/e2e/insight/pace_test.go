@@ -14,8 +14,8 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// TestPace: how many requests each member had, how long they took and how many failed outlives a
-// restart, and is told without a majority.
+// TestPace checks that each member's request counts, latencies and errors survive a restart, and
+// are available without quorum.
 func TestPace(t *testing.T) {
 	o := start(t, cluster.Options{Members: 3, Args: []string{"--unsafe-no-fsync"}})
 	ctx := t.Context()
@@ -71,7 +71,7 @@ func TestPace(t *testing.T) {
 		if len(resp.Silent) > 0 {
 			return false
 		}
-		// It reads what it remembers while it serves already.
+		// The member loads its saved statistics after it has begun to serve.
 		again, _ := rates(byName(resp, o.Members[1].Name))
 		return again > 0
 	}, testcluster.Timeout, 100*time.Millisecond, "the requests before the restart are forgotten")

@@ -18,8 +18,8 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// TestPast: what was deleted and compacted is read as it was, over all shards, and etcd's calls see
-// a compaction as always.
+// TestPast checks that deleted and compacted keys can still be read from history on all shards,
+// while etcd's API reports the compaction as usual.
 func TestPast(t *testing.T) {
 	o := start(t, cluster.Options{Members: 3, Args: []string{"--unsafe-no-fsync", "--initial-split-keys=/apps/m"}})
 	ctx := t.Context()

@@ -17,13 +17,13 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// TestRequests: a slow write is told with its key, its client and what its time was spent on, and
-// watches and leases with how far they are.
+// TestRequests checks that a slow write is reported with its key, its client and a breakdown of its
+// time, and that watches and leases are reported with their progress.
 func TestRequests(t *testing.T) {
 	o := start(t, cluster.Options{Members: 3, Args: []string{"--initial-split-keys=m"}})
 	ctx := t.Context()
 
-	// The disks sync, and many write the same key: some of these take more than a millisecond.
+	// With fsync and many writers of one key, some writes take more than a millisecond.
 	var wg sync.WaitGroup
 	for range 50 {
 		wg.Go(func() {

@@ -14,8 +14,8 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// TestSpace: room is added up over shards of which the member that is asked has no replica, and
-// over members that are gone.
+// TestSpace checks that disk usage includes shards without a replica on the queried member, and
+// members that are down.
 func TestSpace(t *testing.T) {
 	o := start(t, cluster.Options{Members: 5, Args: []string{"--unsafe-no-fsync", "--initial-split-keys=/registry/pods/ns1/pod050,/registry/pods/ns3/,h"}})
 	o.fill(t)
@@ -37,7 +37,7 @@ func TestSpace(t *testing.T) {
 		require.Greater(t, resp.Kinds[1].HistoryBytes, int64(19_000))
 		require.Positive(t, resp.DiskBytes)
 	}
-	// Members tell what they have applied, which may be less than the owners have.
+	// Members report what they have applied, which may lag behind the owners.
 	soon := func(look func(c *assert.CollectT)) {
 		t.Helper()
 		require.EventuallyWithT(t, look, testcluster.Timeout, 10*time.Millisecond)

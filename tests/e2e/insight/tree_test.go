@@ -14,7 +14,7 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// names are those of children, in order, and how many keys each has.
+// names returns the children's names in order, and their key counts.
 func names(resp *kvdpb.TreeResponse) (all []string, keys []int64) {
 	for _, n := range resp.Nodes {
 		all, keys = append(all, string(n.Name)), append(keys, n.Keys)
@@ -22,8 +22,8 @@ func names(resp *kvdpb.TreeResponse) (all []string, keys []int64) {
 	return all, keys
 }
 
-// TestTree: children are listed over shards of which the member that is asked has no replica, and
-// as far as a user may read.
+// TestTree checks that listings include shards without a replica on the queried member, and only
+// keys that the user may read.
 func TestTree(t *testing.T) {
 	o := start(t, cluster.Options{Members: 5, Args: []string{
 		"--unsafe-no-fsync", "--initial-split-keys=/registry/pods/ns1/pod050,/registry/pods/ns3/,/registry/pods/ns4/pod,h",
@@ -103,7 +103,7 @@ func TestTree(t *testing.T) {
 	require.NoError(t, err)
 	require.Len(t, resp.Nodes, 4)
 
-	// What a shard without a majority has is missing, and said to be.
+	// The keys of a shard without quorum are omitted, and the response says so.
 	shards, err := o.Shards(ctx, o.kvctl, "--user=root:root")
 	require.NoError(t, err)
 	var killed []string
@@ -115,7 +115,7 @@ func TestTree(t *testing.T) {
 	}
 	// These are the only ones of their shards.
 	shardOf := map[string]int{"ns0/": 0, "ns2/": 1, "ns3/": 2, "ns5/": 3}
-	// Leases of the owners that were killed have to end before others serve their shards.
+	// The killed owners' leases must expire before other members serve their shards.
 	require.Eventually(t, func() bool {
 		resp, err = root.Tree(ctx, &kvdpb.TreeRequest{Prefix: []byte("/registry/pods/")})
 		if err != nil {

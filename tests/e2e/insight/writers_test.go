@@ -29,9 +29,8 @@ func (o *observed) from(t *testing.T, address string, m *cluster.Member, user st
 	})
 }
 
-// TestWhoChangedIt: history names the client of each change, whichever member it asked and however
-// many shards its transaction spanned, or what else brought the change about. That survives splits,
-// merges and restarts.
+// TestWhoChangedIt checks that history names the client or other cause of each change, for any
+// member and any number of shards, and after splits, merges and restarts.
 func TestWhoChangedIt(t *testing.T) {
 	o := start(t, cluster.Options{Members: 3, Args: []string{"--unsafe-no-fsync", "--initial-split-keys=/apps/m"}})
 	ctx := t.Context()

@@ -23,8 +23,8 @@ func page(t *testing.T, m *cluster.Member, path string) (code int, body string) 
 	return code, body
 }
 
-// TestWhoMayGo: safe-to-stop, the status, the removal of members and their readiness say the same,
-// and what they say holds.
+// TestWhoMayGo checks that safe-to-stop, status, member removal and readiness agree with each other
+// and are correct.
 func TestWhoMayGo(t *testing.T) {
 	p := start(t, cluster.Options{Members: 3, Args: []string{"--initial-split-keys=m"}})
 	m1, m2, m3 := p.Members[0], p.Members[1], p.Members[2]
@@ -53,7 +53,7 @@ func TestWhoMayGo(t *testing.T) {
 	require.Zero(t, code, list)
 	require.Contains(t, list, " "+m2.Name+",", "what is refused changes nothing")
 
-	// What is written now, m3 has to catch up with.
+	// m3 will have to catch up with these writes.
 	value := bytes.Repeat([]byte("0123456789abcdef"), 60<<10)
 	cli := testcluster.Client(t, p.Cluster, both...)
 	for i := range 60 {
@@ -88,8 +88,8 @@ func TestWhoMayGo(t *testing.T) {
 	require.Equal(t, 1, code, "it is answered without a majority: %s", said)
 }
 
-// TestRemovedAllTheSame: a member that has half of some shards' replicas is removed by force while
-// it is down. It can be started again, hands over what it has, and ends by itself; nothing is lost.
+// TestRemovedAllTheSame force-removes a stopped member that holds half of some shards' replicas.
+// When restarted, the member must hand over its data and exit, and nothing may be lost.
 func TestRemovedAllTheSame(t *testing.T) {
 	p := start(t, cluster.Options{Members: 3, Args: []string{"--initial-split-keys=c,f,i,l,o,r,u,x"}})
 	m3, rest := p.Members[2], p.Members[:2]

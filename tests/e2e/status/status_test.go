@@ -81,7 +81,7 @@ func (p *inspected) well(t *testing.T) {
 	p.shows(t, 0, "The cluster is well.")
 }
 
-// do runs kvctl as the screen says to.
+// do runs a kvctl command that the status output recommends.
 func (p *inspected) do(t *testing.T, args ...string) {
 	t.Helper()
 	ctx := testcluster.Context(t)
@@ -180,7 +180,8 @@ func TestFirstScreen(t *testing.T) {
 	})
 }
 
-// TestCertificateEnds: a certificate is named before it ends, on the screen and in the metrics.
+// TestCertificateEnds checks that the status and the metrics report a certificate before it
+// expires.
 func TestCertificateEnds(t *testing.T) {
 	dir := t.TempDir()
 	certs, err := cluster.NewCerts(dir)

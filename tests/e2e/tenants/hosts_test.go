@@ -25,7 +25,7 @@ type hosts struct {
 	t     *testing.T
 	ctx   context.Context
 	kvctl string
-	// flags are what kvctl needs to get in.
+	// flags are kvctl's connection and authentication flags.
 	flags []string
 }
 
@@ -81,7 +81,7 @@ func (h *hosts) list(t require.TestingT) []*kvdpb.TenantStatus {
 	return resp.Tenants
 }
 
-// seated waits until all tenants are well, with so many seats that all run.
+// seated waits until every tenant is healthy and has the given number of running members.
 func (h *hosts) seated(seats int) (all []*kvdpb.TenantStatus) {
 	h.t.Helper()
 	h.until(func(t *assert.CollectT) {
@@ -106,7 +106,7 @@ func (h *hosts) client(name string, secure *tls.Config, at ...*cluster.Member) *
 	return cli
 }
 
-// value is that of a key, which must be there.
+// value returns the value of a key that must exist.
 func (h *hosts) value(cli *clientv3.Client, key string) string {
 	h.t.Helper()
 	resp, err := cli.Get(h.ctx, key)
@@ -122,12 +122,12 @@ func (h *hosts) put(cli *clientv3.Client, key, value string, opts ...clientv3.Op
 	return resp.Header.Revision
 }
 
-// browser asks for pages of any name at loopback.
+// browser returns an HTTP client that resolves every host name to loopback.
 func browser(secure *tls.Config) *http.Client {
 	return &http.Client{Transport: &http.Transport{DialContext: cluster.DialAnyName, TLSClientConfig: secure, ForceAttemptHTTP2: true}}
 }
 
-// url is that of a path of a tenant at a member.
+// url returns the URL of a tenant's path on a member.
 func url(m *cluster.Member, tenant, path string) string {
 	return strings.Replace(m.ClientURL, "127.0.0.1", tenant+"."+cluster.TenantDomain, 1) + path
 }

@@ -32,7 +32,7 @@ import (
 
 const nobody = "there is no tenant of this name that lets this client in"
 
-// refused is what a client that is not let in must be told.
+// refused checks the error that an unauthorized client gets.
 func (h *hosts) refused(cli *clientv3.Client) {
 	h.t.Helper()
 	_, err := cli.Put(h.ctx, "intruder", "")
@@ -40,8 +40,8 @@ func (h *hosts) refused(cli *clientv3.Client) {
 	require.ErrorContains(h.t, err, nobody)
 }
 
-// TestEachIsAnEtcd: all that a tenant has is its own, at hosts with a seat and without, by name and
-// by port.
+// TestEachIsAnEtcd checks that tenants are isolated, on hosts with and without a tenant member, by
+// name and by port.
 func TestEachIsAnEtcd(t *testing.T) {
 	t.Parallel()
 	h := start(t, cluster.Options{Members: 4, TenantPorts: 2})
@@ -83,7 +83,7 @@ func TestEachIsAnEtcd(t *testing.T) {
 		require.Contains(t, m.ClientURLs[0], "//plain."+cluster.TenantDomain)
 	}
 
-	// Nothing that the other one is shown has the mark, or tells of the process.
+	// No response to the other tenant contains the marker or information about the process.
 	web := browser(nil)
 	for _, m := range h.Members {
 		for path, body := range map[string]string{
@@ -105,8 +105,7 @@ func TestEachIsAnEtcd(t *testing.T) {
 	_, err = kvdpb.NewTenantAdminClient(plain.ActiveConnection()).List(h.ctx, &kvdpb.TenantListRequest{})
 	require.Equal(t, codes.Unimplemented, status.Code(err))
 
-	// Names that are almost right lead nowhere, and neither does a connection that was made for
-	// another one.
+	// Similar names reach no tenant, and neither does a connection made for another tenant.
 	for _, name := range []string{"marke", "marked-", "x.marked", "marked.kvd.test"} {
 		h.refused(h.client(name, nil))
 	}
@@ -123,7 +122,7 @@ func TestEachIsAnEtcd(t *testing.T) {
 	require.Empty(t, all.Kvs)
 	require.EqualValues(t, 1, all.Header.Revision)
 
-	// What would reach beyond it is not up to the tenant.
+	// A tenant cannot run operations that affect anything outside it.
 	_, err = plain.MemberRemove(h.ctx, members.Members[0].ID)
 	require.ErrorContains(t, err, "whose members follow its hosts")
 	admin := kvdpb.NewShardAdminClient(plain.ActiveConnection())
@@ -135,8 +134,8 @@ func TestEachIsAnEtcd(t *testing.T) {
 	h.run("--tenant plain cluster settings set merge-small off")
 }
 
-// TestTokensAreOwn: root of one cluster is nobody in another, though the members have one key for
-// JSON web tokens.
+// TestTokensAreOwn checks that root's token in one cluster is invalid in another, although the
+// members share one JWT key.
 func TestTokensAreOwn(t *testing.T) {
 	t.Parallel()
 	_, key, err := ed25519.GenerateKey(nil)
@@ -166,14 +165,14 @@ func TestTokensAreOwn(t *testing.T) {
 			require.Equal(t, i == j, err == nil, "token %d at %d: %v", j, i, err)
 		}
 	}
-	// Who is root of the first cluster needs no password of the tenant.
+	// The host cluster's root needs no password of the tenant.
 	h.fails("--tenant a get k", "user name is empty")
 	h.fails("tenant list", "user name is empty")
 	h.run("--user root:secret --tenant a user add somebody:secret")
 }
 
-// TestCertificatesAreOwn: a tenant with a CA lets in who has a certificate of that, as the user
-// that it names, at hosts with a seat and without.
+// TestCertificatesAreOwn checks that a tenant with a CA accepts that CA's certificates as the users
+// that they name, on hosts with and without a tenant member.
 func TestCertificatesAreOwn(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -277,7 +276,8 @@ func TestCertificatesAreOwn(t *testing.T) {
 
 	require.Regexp(t, `"audit".*"tenant": ?"a".*"ClientCertificate".*"root"`, h.Members[0].LogTail(1<<20))
 
-	// A call for a tenant on a connection with the first cluster, as a proxy with a pool makes it.
+	// A proxy with a connection pool may send a tenant's call over a connection to the host
+	// cluster.
 	pooled, err := grpc.NewClient("passthrough:///"+h.Members[0].Address, grpc.WithTransportCredentials(credentials.NewTLS(as(members, members, "root"))),
 		grpc.WithContextDialer(func(ctx context.Context, address string) (net.Conn, error) {
 			return cluster.DialAnyName(ctx, "tcp", address)
@@ -287,7 +287,7 @@ func TestCertificatesAreOwn(t *testing.T) {
 	_, err = pb.NewKVClient(pooled).Put(h.ctx, &pb.PutRequest{Key: []byte("k")}, grpc.CallAuthority("a."+cluster.TenantDomain))
 	require.ErrorContains(t, err, "this connection was not made for the name")
 
-	// Another CA ends what the old one has let in.
+	// Replacing the CA closes the connections that the old CA authorized.
 	before := h.client("a", as(members, a, "root"))
 	h.put(before, "k", "")
 	h.run("tenant set a --client-ca " + authority().CA)

@@ -19,14 +19,14 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// seatDirs are the directories of a member's seats.
+// seatDirs returns the directories of the tenant members on a host.
 func seatDirs(t require.TestingT, m *cluster.Member) []string {
 	dirs, err := filepath.Glob(filepath.Join(m.DataDir, "tenants", "*"))
 	require.NoError(t, err)
 	return dirs
 }
 
-// filesFollow waits until each member that runs has the directories of its seats, and no others.
+// filesFollow waits until each running host has exactly the directories of its tenant members.
 func (h *hosts) filesFollow() {
 	h.t.Helper()
 	h.until(func(t *assert.CollectT) {
@@ -71,7 +71,7 @@ func TestRenameDeleteRestore(t *testing.T) {
 	a := testcluster.Dial(h.t, clientv3.Config{Endpoints: []string{h.Members[1].TenantURL(1)}})
 	require.Equal(t, "today", h.value(a, "k"))
 
-	// Files that are not whole leave nothing behind.
+	// An incomplete file leaves nothing behind.
 	whole, err := os.ReadFile(file)
 	require.NoError(t, err)
 	whole[len(whole)-1]++
@@ -112,8 +112,8 @@ func TestRenameDeleteRestore(t *testing.T) {
 	require.EqualValues(t, 4, h.put(h.client("copy", nil), "k", ""), "a clean restart skips no revision")
 }
 
-// TestKilledAtEachStep: all members are killed while tenants are made, written, deleted and purged.
-// What was acknowledged holds, and what was under way is whole or not there.
+// TestKilledAtEachStep kills all members while tenants are created, written, deleted and purged.
+// Acknowledged operations must survive, and those in flight must be atomic.
 func TestKilledAtEachStep(t *testing.T) {
 	t.Parallel()
 	h := start(t, cluster.Options{Members: 3})
@@ -179,8 +179,8 @@ func TestKilledAtEachStep(t *testing.T) {
 	h.filesFollow()
 }
 
-// TestStopWhileTenantsAreMade: those who asked have gone, their tenants will not serve any more,
-// and nobody waits for that.
+// TestStopWhileTenantsAreMade checks that shutdown does not wait for new tenants that will never
+// serve and whose clients have disconnected.
 func TestStopWhileTenantsAreMade(t *testing.T) {
 	t.Parallel()
 	h := start(t, cluster.Options{})

@@ -15,7 +15,8 @@ import (
 	"github.com/kvd-io/kvd/tests/cluster"
 )
 
-// TestLimitsStopTheirOwn: each limit is met and named, and the neighbour meets none.
+// TestLimitsStopTheirOwn checks that each limit is enforced and named in the error, and does not
+// affect another tenant.
 func TestLimitsStopTheirOwn(t *testing.T) {
 	t.Parallel()
 	h := start(t, cluster.Options{})

@@ -14,7 +14,7 @@ import (
 	"github.com/kvd-io/kvd/tests/cluster"
 )
 
-// add has a new member join those that run.
+// add joins a new member to the running ones.
 func (h *hosts) add() *cluster.Member {
 	h.t.Helper()
 	m, err := h.Add(slices.DeleteFunc(slices.Clone(h.Members), func(m *cluster.Member) bool { return !m.Running() })...)
@@ -24,7 +24,7 @@ func (h *hosts) add() *cluster.Member {
 	return m
 }
 
-// hostID is that of a member with a seat.
+// hostID returns the ID of a member that hosts a tenant member.
 func (h *hosts) hostID(m *cluster.Member) string {
 	for _, seat := range h.list(h.t)[0].Seats {
 		if seat.HostName == m.Name {
@@ -35,8 +35,8 @@ func (h *hosts) hostID(m *cluster.Member) string {
 	return ""
 }
 
-// TestSeatsFollowTheHosts: tenants that began on one member, deleted ones too, outlive it and grow
-// with the cluster; and in the end go on with one member again.
+// TestSeatsFollowTheHosts checks that tenants created on one member, including deleted ones, grow
+// with the cluster, survive that member's removal, and shrink back to one member.
 func TestSeatsFollowTheHosts(t *testing.T) {
 	t.Parallel()
 	h := start(t, cluster.Options{Args: []string{"--strict-reconfig-check=false"}})
@@ -76,8 +76,8 @@ func TestSeatsFollowTheHosts(t *testing.T) {
 	}
 }
 
-// TestDamageFencesOneSeat: a seat whose state is damaged is made anew, while its host and its
-// neighbour go on. Until then no other host may go.
+// TestDamageFencesOneSeat checks that a corrupt tenant member is rebuilt while its host and other
+// tenants keep running. Until then, no other host is safe to stop.
 func TestDamageFencesOneSeat(t *testing.T) {
 	t.Parallel()
 	h := start(t, cluster.Options{Members: 3})
@@ -104,7 +104,7 @@ func TestDamageFencesOneSeat(t *testing.T) {
 	require.NotEqual(t, before[0], after[0])
 	require.Equal(t, before[1], after[1])
 
-	// What is called safe is: the new seat has all data.
+	// Once stopping is reported as safe, the new tenant member must have all data.
 	h.runs("member safe-to-stop " + h.Members[1].Name)
 	require.NoError(t, h.Members[1].Kill())
 	require.Equal(t, "hit", h.value(h.client("hit", nil, m), "k"))

@@ -10,7 +10,7 @@ import (
 	"github.com/kvd-io/kvd/tests/cluster"
 )
 
-// asleep waits until a member shows that so many tenants sleep.
+// asleep waits until a member reports the given number of sleeping tenants.
 func (h *hosts) asleep(m *cluster.Member, count int) {
 	h.t.Helper()
 	h.until(func(t *assert.CollectT) {
@@ -24,8 +24,8 @@ func (h *hosts) asleep(m *cluster.Member, count int) {
 	})
 }
 
-// TestTenantsWithoutClientsSleep, wake at all seats for a client at one, and take writes although
-// a host has come to a standstill meanwhile.
+// TestTenantsWithoutClientsSleep checks that idle tenants sleep, that a client on one host wakes
+// all tenant members, and that writes succeed even if a host has stalled in the meantime.
 func TestTenantsWithoutClientsSleep(t *testing.T) {
 	t.Parallel()
 	const tenants = 3 // so that each host leads one

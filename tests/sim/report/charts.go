@@ -19,13 +19,13 @@ type line struct {
 	points [][2]float64
 }
 
-// mostPoints bounds the points of a line, for the sake of the files.
-const mostPoints = 400
+// maxPoints bounds the points of a line, for the sake of the files.
+const maxPoints = 400
 
 // over makes a line of the samples.
 func over(r sim.Result, name string, of func(sim.Sample) float64) line {
 	l := line{name: name}
-	stride := (len(r.Samples) + mostPoints - 1) / mostPoints
+	stride := (len(r.Samples) + maxPoints - 1) / maxPoints
 	for i, s := range r.Samples {
 		if i%stride == 0 || i == len(r.Samples)-1 {
 			l.points = append(l.points, [2]float64{s.At.Minutes(), of(s)})

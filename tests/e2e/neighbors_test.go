@@ -18,14 +18,15 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// TestSurfaceOfTenant is TestSurface on a tenant, beside one that is loud and others that come and
-// go. Its clients find it by its name; etcdctl and calls for one endpoint by its port.
+// TestSurfaceOfTenant runs TestSurface on a tenant, next to a noisy neighbor and tenants that are
+// created and deleted. Clients reach the tenant by name, while etcdctl and single-endpoint calls
+// use its port.
 func TestSurfaceOfTenant(t *testing.T) {
 	onlyKvd(t)
 	c := testcluster.Start(t, cluster.Options{
 		Members: 3, TenantPorts: 1, Args: noFsync("--watch-progress-notify-interval=1s", "--tenant-domain="+cluster.TenantDomain),
 	})
-	n := &neighbours{cluster: c}
+	n := &neighbors{cluster: c}
 	require.NoError(t, n.tenant(t.Context(), "create quiet --port"))
 	require.NoError(t, n.tenant(t.Context(), "create loud --writes 200"))
 	e := &env{cluster: c, tenant: "quiet"}
@@ -39,18 +40,18 @@ func TestSurfaceOfTenant(t *testing.T) {
 	var all errgroup.Group
 	stop := make(chan struct{})
 	for range 8 {
-		all.Go(func() error { return repeat(t.Context(), stop, time.Millisecond, loud, n.shout) })
+		all.Go(func() error { return repeat(t.Context(), stop, time.Millisecond, loud, n.writeNoise) })
 	}
 	all.Go(func() error { return repeat(t.Context(), stop, 2*time.Second, "passing", n.pass) })
 	e.surface(t)
 	close(stop)
 	require.NoError(t, all.Wait())
-	t.Logf("beside %d writes of the loud tenant, and %d that came and went", n.shouted.Load(), n.passed.Load())
-	require.Positive(t, n.shouted.Load())
+	t.Logf("beside %d writes of the loud tenant, and %d that came and went", n.noisyWrites.Load(), n.passed.Load())
+	require.Positive(t, n.noisyWrites.Load())
 	require.Positive(t, n.passed.Load())
 }
 
-// repeat takes a step until stop is closed, and no more than one in each pace.
+// repeat calls step at once and then at most once per pace, until stop is closed.
 func repeat[T any](ctx context.Context, stop <-chan struct{}, pace time.Duration, with T, step func(context.Context, T) error) error {
 	tick := time.NewTicker(pace)
 	defer tick.Stop()
@@ -68,23 +69,23 @@ func repeat[T any](ctx context.Context, stop <-chan struct{}, pace time.Duration
 	}
 }
 
-// neighbours are the tenants beside the one under test. They write the keys that its tests use.
-type neighbours struct {
-	cluster         *cluster.Cluster
-	shouted, passed atomic.Int64
+// neighbors are the other tenants. They write the same keys as the tests.
+type neighbors struct {
+	cluster             *cluster.Cluster
+	noisyWrites, passed atomic.Int64
 }
 
-func (n *neighbours) tenant(ctx context.Context, command string) error {
+func (n *neighbors) tenant(ctx context.Context, command string) error {
 	_, err := n.cluster.Kvctl(ctx, binaries.kvctl, strings.Fields("tenant "+command)...)
 	return err
 }
 
 func surfaceKey(i int64) string { return fmt.Sprintf("test%03d/a", 1+i%int64(len(surfaceTests))) }
 
-// shout writes as soon as the tenant's limit lets it, and compacts now and then.
-func (n *neighbours) shout(ctx context.Context, cli *clientv3.Client) error {
-	put, err := cli.Put(ctx, surfaceKey(n.shouted.Load()), strings.Repeat("loud", 1<<10))
-	if err == nil && n.shouted.Add(1)%200 == 0 {
+// writeNoise writes as soon as the tenant's limit lets it, and compacts now and then.
+func (n *neighbors) writeNoise(ctx context.Context, cli *clientv3.Client) error {
+	put, err := cli.Put(ctx, surfaceKey(n.noisyWrites.Load()), strings.Repeat("loud", 1<<10))
+	if err == nil && n.noisyWrites.Add(1)%200 == 0 {
 		_, err = cli.Compact(ctx, put.Header.Revision)
 	}
 	if errors.Is(err, rpctypes.ErrTooManyRequests) {
@@ -93,9 +94,9 @@ func (n *neighbours) shout(ctx context.Context, cli *clientv3.Client) error {
 	return err
 }
 
-// pass makes a tenant, which has nothing of the one that had its name before, writes to it, and
-// throws it away while its client is connected.
-func (n *neighbours) pass(ctx context.Context, name string) error {
+// pass creates a tenant, checks that it has no data from an earlier tenant of that name, writes to
+// it, and deletes it while its client is connected.
+func (n *neighbors) pass(ctx context.Context, name string) error {
 	if err := n.tenant(ctx, "create "+name); err != nil {
 		return err
 	}
