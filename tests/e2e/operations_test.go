@@ -51,7 +51,6 @@ func (e *env) refused(t *testing.T, text string, args ...string) {
 func TestOperationsUnderLoad(t *testing.T) {
 	e := startKvd(t, cluster.Options{Members: 4})
 	c := e.cluster
-	e.must(t, "cluster", "settings", "set", "balance-replicas", "off")
 	plan := steady.Plan{Kvctl: binaries.kvctl, Splits: 3, Merges: 2, Transfers: 3, Moves: 3, Restarts: 1, Quiet: time.Second, Writers: 4, Log: t.Logf}
 	figures, err := plan.Run(t.Context(), c, []*clientv3.Client{e.cli, testcluster.Client(t, c)})
 	steady.Print(t.Output(), figures)

@@ -36,12 +36,6 @@ func operations(opts *cluster.Options) func(context.Context) error {
 		}
 		var figures []steady.Figures
 		failed := withCluster(ctx, *opts, nil, func(b testbed) (err error) {
-			if *etcd == "" {
-				// Keep the scheduler from moving replicas back.
-				if _, err := b.Kvctl(ctx, *kvctl, "cluster", "settings", "set", "balance-replicas", "off"); err != nil {
-					return err
-				}
-			}
 			clients := make([]*clientv3.Client, *connections)
 			for i := range clients {
 				// Unlike b.cli, these clients have default settings.

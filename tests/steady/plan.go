@@ -38,7 +38,8 @@ type Plan struct {
 	// Kvctl is the path of kvctl. Leave it empty to restart etcd members.
 	Kvctl string
 	// Splits, Merges, Transfers and Moves are the numbers of each operation. Merges must not exceed
-	// Splits, and Moves needs more members than replicas.
+	// Splits, and Moves needs more members than replicas. A plan with transfers or moves turns
+	// balance-replicas off.
 	Splits, Merges, Transfers, Moves int
 	// Restarts is the number of rolling restarts.
 	Restarts int
@@ -69,6 +70,12 @@ type run struct {
 // fails or a client sees an error.
 func (p Plan) Run(ctx context.Context, c *cluster.Cluster, clients []*clientv3.Client) ([]Figures, error) {
 	r := &run{Plan: p, ctx: ctx, c: c}
+	if p.Transfers+p.Moves > 0 {
+		// Otherwise the scheduler may move a replica that was just chosen as a target or source.
+		if _, err := c.Kvctl(ctx, p.Kvctl, "cluster", "settings", "set", "balance-replicas", "off"); err != nil {
+			return nil, err
+		}
+	}
 	for i := range load.Keys {
 		if _, err := clients[0].Put(ctx, load.Key(i), strings.Repeat("x", 100)); err != nil {
 			return nil, err
