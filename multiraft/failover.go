@@ -184,7 +184,8 @@ func (f *failover) orphans(member uint64) []orphan {
 	for i := range info.ShardInfoList {
 		g := &info.ShardInfoList[i]
 		leader, term, known := f.h.Leader(g.ShardID)
-		if g.Pending || g.IsNonVoting || !known || g.Replicas[leader] != gone {
+		// A replica that is joining, or was removed, is not in the membership that it has applied.
+		if _, votes := g.Replicas[g.ReplicaID]; !votes || !known || g.Replicas[leader] != gone {
 			continue
 		}
 		o := orphan{shard: g.ShardID, replica: g.ReplicaID, leader: leader, term: term, voters: len(g.Replicas) - 1}

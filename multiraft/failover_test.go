@@ -1,6 +1,7 @@
 package multiraft
 
 import (
+	"sync"
 	"testing"
 	"time"
 
@@ -65,4 +66,28 @@ func TestALeaderThatOthersSeeStays(t *testing.T) {
 	_, now, _ := leader.host.Leader(1)
 	require.Equal(t, term, now)
 	c.converged(1, []string{"before", "after"}, c.nodes...)
+}
+
+// A joining replica replays old memberships, in which a sole voter has no successor.
+func TestFailoverSkipsAJoiningReplica(t *testing.T) {
+	c := newTestCluster(t, 2, slowElections)
+	leader, joining := c.nodes[0], c.nodes[1]
+	leader.run(ReplicaConfig{Shard: 1, Initial: map[uint64]uint64{1: 1}, QuickFirstElection: true})
+	c.propose(1, "first")
+	m, err := leader.host.Membership(c.ctx(), 1)
+	require.NoError(t, err)
+	require.NoError(t, leader.host.AddNonVoting(c.ctx(), 1, 2, 2, m.ConfigChangeID))
+
+	var hold sync.Mutex
+	hold.Lock()
+	defer hold.Unlock()
+	held := heldMachine{&memory{disk: &disk{t.TempDir() + "/machine"}}, &hold}
+	rc := ReplicaConfig{Shard: 1, Replica: 2, Join: true, NonVoting: true}
+	require.NoError(t, joining.host.StartReplica(rc, func() StateMachine { return held }))
+	eventually(t, "it knows the leader and the first membership", func() bool {
+		voters, _ := joining.host.KnownVoters(1)
+		_, _, known := joining.host.Leader(1)
+		return known && len(voters) == 1
+	})
+	require.False(t, newFailover(joining.host).takeTurn(leader.id, &outage{}))
 }
