@@ -54,7 +54,7 @@ func (l *brokenLogs) SaveRaftState(updates []raftpb.Update, worker uint64) error
 			l.h.filters.Backlog.Stepped(&r.filters, u, r.leading.Load())
 		}
 	}
-	return l.Store.SaveRaftState(updates, worker)
+	return l.written(l.Store.SaveRaftState(updates, worker))
 }
 
 // RemoveEntriesTo implements raftio.ILogDB.

@@ -8,8 +8,13 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
+	"github.com/lni/dragonboat/v4/raftpb"
 	sm "github.com/lni/dragonboat/v4/statemachine"
 	"github.com/stretchr/testify/require"
+
+	"github.com/kvd-io/kvd/version"
 )
 
 // TestABrokenStateMachineIsLeftAlone: nothing reaches it any more but Close, and nobody is told
@@ -95,4 +100,26 @@ func TestALogWaitsForABrokenStateMachine(t *testing.T) {
 	require.NoError(t, n.host.StartReplica(ReplicaConfig{Shard: 1, Replica: 1, Contains: &applied}, create))
 	eventually(t, "it caught up", func() bool { return len(again.commands()) == 2 })
 	require.Equal(t, []string{"before", "skipped"}, again.commands())
+}
+
+// Dragonboat would panic on the error, and the member would not report why it exits.
+func TestAFailedAppendEndsTheProcess(t *testing.T) {
+	n := newTestCluster(t, 1, func(cfg *Config) {
+		cfg.Level = func() version.Level { return version.Level4 }
+		cfg.FS = errorfs.Wrap(vfs.Default, errorfs.InjectorFunc(func(op errorfs.Op) error {
+			if op.Kind == errorfs.OpFileWriteAt && strings.HasSuffix(op.Path, ".cmds") {
+				return errorfs.ErrInjected
+			}
+			return nil
+		}))
+	}).nodes[0]
+	// Until its first sync, a reopened log writes large commands to a file on a disk of any speed.
+	n.stop()
+	n.start()
+	h := n.host
+	var ended error
+	h.end = func(err error) { ended = err }
+	large := raftpb.Update{ShardID: 1, ReplicaID: 1, EntriesToSave: []raftpb.Entry{{Index: 1, Term: 1, Cmd: make([]byte, 1<<20)}}}
+	require.Error(t, (&brokenLogs{h.logs.Load(), h}).SaveRaftState([]raftpb.Update{large}, 1))
+	require.ErrorIs(t, ended, errorfs.ErrInjected)
 }
