@@ -24,7 +24,7 @@ func TestABrokenStateMachineIsLeftAlone(t *testing.T) {
 	m, fatal := adapted(f)
 	_, err := m.Update([]sm.Entry{{Index: 1}})
 	require.NoError(t, err)
-	require.True(t, m.r.skips.Load())
+	require.True(t, m.r.broken.Load())
 	f.err = errors.New("asked again")
 	_, err = m.Update([]sm.Entry{{Index: 2}})
 	require.NoError(t, err)
@@ -38,7 +38,7 @@ func TestABrokenStateMachineIsLeftAlone(t *testing.T) {
 
 	m, fatal = adapted(&failing{ErrBroken})
 	require.ErrorIs(t, m.SaveSnapshot(nil, io.Discard, nil), sm.ErrSnapshotStopped)
-	require.False(t, m.r.skips.Load(), "what cannot be read may be applied to")
+	require.False(t, m.r.broken.Load(), "what cannot be read may be applied to")
 	require.Empty(t, *fatal)
 }
 
@@ -120,6 +120,6 @@ func TestAFailedAppendEndsTheProcess(t *testing.T) {
 	var ended error
 	h.end = func(err error) { ended = err }
 	large := raftpb.Update{ShardID: 1, ReplicaID: 1, EntriesToSave: []raftpb.Entry{{Index: 1, Term: 1, Cmd: make([]byte, 1<<20)}}}
-	require.Error(t, (&brokenLogs{h.logs.Load(), h}).SaveRaftState([]raftpb.Update{large}, 1))
+	require.Error(t, (&logDB{h.logs.Load(), h}).SaveRaftState([]raftpb.Update{large}, 1))
 	require.ErrorIs(t, ended, errorfs.ErrInjected)
 }

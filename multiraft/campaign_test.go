@@ -44,7 +44,7 @@ func TestRepeatedCampaignsAreOne(t *testing.T) {
 func TestARequestToLeadIsNotLost(t *testing.T) {
 	c := newTestCluster(t, 3, slowElections)
 	initial := map[uint64]uint64{1: 1, 2: 2, 3: 3}
-	last, shard := c.nodes[2], further(1) // only a tenant's replica records when it hears a message
+	last, shard := c.nodes[2], tenantShard(1) // only a tenant's replica records when it hears a message
 	m := &slow{memory: &memory{disk: &disk{path: filepath.Join(t.TempDir(), "slow")}}, applying: make(chan struct{}), goOn: make(chan struct{})}
 	for _, n := range c.nodes[:2] {
 		n.run(ReplicaConfig{Shard: shard, Initial: initial, QuickFirstElection: n.id == 1})

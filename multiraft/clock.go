@@ -87,7 +87,7 @@ type due struct {
 func (c *clock) due(phase time.Duration, now uint64) (d due) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.mu.replicas[phase] = slices.DeleteFunc(c.mu.replicas[phase], func(r *replica) bool { return r.ended.Load() })
+	c.mu.replicas[phase] = slices.DeleteFunc(c.mu.replicas[phase], func(r *replica) bool { return r.stopped.Load() })
 	election, overloaded := c.h.cfg.electionTicks(), c.h.Strained()
 	for _, r := range c.mu.replicas[phase] {
 		step := r.step(now, election, overloaded)

@@ -14,8 +14,8 @@ import (
 	"github.com/kvd-io/kvd/multiraft/internal/quiesce"
 )
 
-// further is the id of a group of the cluster with that number.
-func further(cluster uint64) uint64 { return cluster<<32 | (cluster + 1) }
+// tenantShard returns the ID of a group of the tenant with that number.
+func tenantShard(cluster uint64) uint64 { return cluster<<32 | (cluster + 1) }
 
 func (n *testNode) quiescent(shard uint64) bool {
 	n.host.clock.mu.Lock()
@@ -36,12 +36,12 @@ func TestRole(t *testing.T) {
 		noPreVote, justStarted bool
 		role                   quiesce.Role
 	}{
-		"leader":            {shard: further(1), leader: 1, role: quiesce.Leader},
-		"follower":          {shard: further(1), leader: 2, role: quiesce.Follower},
-		"no leader":         {shard: further(1), role: quiesce.Leaderless},
+		"leader":            {shard: tenantShard(1), leader: 1, role: quiesce.Leader},
+		"follower":          {shard: tenantShard(1), leader: 2, role: quiesce.Follower},
+		"no leader":         {shard: tenantShard(1), role: quiesce.Leaderless},
 		"host cluster":      {shard: 2, leader: 2, role: quiesce.Exempt},
-		"without pre-votes": {shard: further(1), leader: 2, noPreVote: true, role: quiesce.Exempt},
-		"just started":      {shard: further(1), justStarted: true, role: quiesce.Exempt},
+		"without pre-votes": {shard: tenantShard(1), leader: 2, noPreVote: true, role: quiesce.Exempt},
+		"just started":      {shard: tenantShard(1), justStarted: true, role: quiesce.Exempt},
 	} {
 		r := &replica{host: &Host{cfg: Config{PreVote: !c.noPreVote}}, shard: c.shard, id: 1}
 		r.elected.Store(!c.justStarted)
@@ -55,19 +55,19 @@ func TestQuiescentGroupsFailOver(t *testing.T) {
 	c := newTestCluster(t, 3, nil)
 	first := c.nodes[0]
 	for cluster := uint64(1); cluster <= phases; cluster++ {
-		c.group(further(cluster), 3)
+		c.group(tenantShard(cluster), 3)
 	}
 	for cluster := uint64(1); cluster <= phases; cluster++ {
-		c.lead(further(cluster), first, first.id)
+		c.lead(tenantShard(cluster), first, first.id)
 	}
-	c.awaitQuiescent(further(1))
-	require.NoError(t, first.host.StopReplica(c.ctx(), further(1), first.id))
-	require.NotEqual(t, first.id, c.propose(further(1), "silent").id)
+	c.awaitQuiescent(tenantShard(1))
+	require.NoError(t, first.host.StopReplica(c.ctx(), tenantShard(1), first.id))
+	require.NotEqual(t, first.id, c.propose(tenantShard(1), "silent").id)
 
-	c.awaitQuiescent(further(phases))
+	c.awaitQuiescent(tenantShard(phases))
 	first.stop()
 	for cluster := uint64(1); cluster <= phases; cluster++ {
-		require.NotEqual(t, first.id, c.propose(further(cluster), "lost").id)
+		require.NotEqual(t, first.id, c.propose(tenantShard(cluster), "lost").id)
 	}
 }
 
@@ -75,7 +75,7 @@ func TestQuiescentGroupsFailOver(t *testing.T) {
 // hold, in order, and again after they were shortened.
 func TestQueuesFollowTheNeed(t *testing.T) {
 	c := newTestCluster(t, 3, func(cfg *Config) { cfg.Heartbeat, cfg.Election = 50*time.Millisecond, 500*time.Millisecond })
-	shard := further(1)
+	shard := tenantShard(1)
 	c.group(shard, 3)
 	var want []string
 	for range 2 {

@@ -20,19 +20,17 @@ import (
 
 // The engine's shape.
 const (
-	// coresPerStepWorker: a worker's sync serves every group of it that is ready, so that one
-	// worker needs the fewest syncs, as etcd, whose one group has one. Measured on two cores with
-	// 100 clients that put into 8 shards: a sixth less CPU per put than two workers, which beat
-	// Dragonboat's sixteen about twofold. But all that one worker does is done in turn, which on
-	// many cores is less than the rest of the member could use.
+	// coresPerStepWorker: one sync covers all ready groups of a worker, so fewer workers need fewer
+	// syncs. On two cores with 100 clients and 8 shards, one worker used a sixth less CPU per put
+	// than two, and two were about twice as fast as Dragonboat's 16. On many cores, however, a
+	// single worker is the bottleneck.
 	coresPerStepWorker = 4
 
-	// applyWorkersPerCore: what the shards of a member apply at the same moment takes a wake-up for
-	// each worker, so more of them cost more; fewer would let a store that waits for the disk hold
-	// up more shards. Measured on two cores with 100 clients and 64 shards: a tenth less CPU for a
-	// put than sixteen, which stay the most.
+	// applyWorkersPerCore: each worker costs a wake-up, but with fewer workers a store that waits
+	// for the disk delays more shards. On two cores with 100 clients and 64 shards, this used a
+	// tenth less CPU per put than 16 workers.
 	applyWorkersPerCore = 2
-	mostApplyWorkers    = 16
+	maxApplyWorkers     = 16
 
 	snapshotWorkers = 16
 	closeWorkers    = 8
@@ -57,13 +55,11 @@ const MaxCommand = 48 << 20
 // MaxLogMemtable is what Config.LogMemtableBytes is best, in bytes, where the disk is large enough.
 const MaxLogMemtable = logstore.MemtableBytes
 
-// Config is what a Host is made of.
+// Config configures a Host.
 type Config struct {
-	// Dir holds raft logs and snapshots, WALDir the log store's write-ahead log if it shall lie
-	// elsewhere.
+	// Dir holds raft logs and snapshots. WALDir, if set, holds the log store's write-ahead log.
 	Dir, WALDir string
-	// Used tells that this member has taken part with the directory already: its raft log must be
-	// there.
+	// Used is set if this member has run with the directory before, so its raft log must exist.
 	Used bool
 	// MemberID names this member; its raft address is derived from it.
 	MemberID uint64
@@ -74,8 +70,7 @@ type Config struct {
 	// Heartbeat and Election are etcd's intervals (100 ms and 1 s when zero), in whole
 	// milliseconds. Every replica elects after a random one to two Elections without a heartbeat.
 	Heartbeat, Election time.Duration
-	// PreVote has candidates ask first whether they would be elected. Without it the end of a
-	// leader's process is not noticed sooner than its silence.
+	// PreVote enables raft's pre-vote phase. Fast failover and quiescence require it.
 	PreVote bool
 	// UnsafeNoFsync leaves durability to the operating system: a crash of the machine may lose
 	// acknowledged writes.
@@ -90,15 +85,14 @@ type Config struct {
 	// bytes of commands: the part of the logs that the next start reads again. 32 MiB when zero.
 	// Each replica may have 1 MiB.
 	SnapshotBytes int64
-	// Home tells which member a replica is on; 0 for one that does not exist yet, whose messages
-	// are dropped. Where it does not know, a replica is on the member that speaks for it first. A
-	// replica never moves. Nil never knows.
+	// Home returns the member of a replica, which never changes. It returns 0 for a replica that
+	// does not exist yet, whose messages are dropped. If Home is nil or does not know, the first
+	// member that sends for the replica counts as its member.
 	Home func(shard, replica uint64) (member uint64, known bool)
-	// OnLeader is told the leader of each local replica when it or the term changes, one call at a
-	// time, in order. While it runs, newer states of a shard replace older ones that were not yet
-	// delivered; a change of term tells that something was left out.
+	// OnLeader is called when the leader or term of a local replica changes, one call at a time and
+	// in order. While it runs, a shard's newer event replaces an undelivered one.
 	OnLeader func(LeaderEvent)
-	// OnReplica is told what happened to replicas, one call at a time, in order. It must not block.
+	// OnReplica is called for replica events, one call at a time and in order. It must not block.
 	OnReplica func(ReplicaEvent)
 	// OnFatal is called, with the error already logged, when a state machine fails. The process
 	// ends afterwards: a replica that cannot apply an entry must not go on.
@@ -122,7 +116,7 @@ type Config struct {
 	// stepWorkers is how many goroutines step the raft groups; 0 means as many as the machine can
 	// use.
 	stepWorkers uint64
-	// idleAfter is after how long without news a group counts as idle; 0 means Election.
+	// idleAfter is filter.Config.IdleAfter; 0 means Election.
 	idleAfter time.Duration
 	// flushEvery is how often each Flusher is flushed; 0 means defaultFlushEvery.
 	flushEvery time.Duration
@@ -130,7 +124,7 @@ type Config struct {
 	files vfs.FS
 }
 
-// LeaderEvent tells who leads a shard in the eyes of the local replica.
+// LeaderEvent reports the leader that the local replica of a shard knows.
 type LeaderEvent struct {
 	Shard, Replica uint64
 	Term           uint64
@@ -164,7 +158,7 @@ func stepWorkersFor(cores int) uint64 {
 }
 
 func applyWorkersFor(cores int) uint64 {
-	return uint64(min(applyWorkersPerCore*max(cores, 2), mostApplyWorkers))
+	return uint64(min(applyWorkersPerCore*max(cores, 2), maxApplyWorkers))
 }
 
 func (c *Config) fill() error {
@@ -240,10 +234,9 @@ func (c *Config) fill() error {
 // electionTicks is the election timeout in ticks.
 func (c *Config) electionTicks() uint64 { return uint64(c.Election / c.tick()) }
 
-// tick is the step of raft's clock, at which leaders send heartbeats and election timers count: the
-// heartbeat interval, or twice as much where that leaves five ticks in an election timeout, enough
-// for replicas to draw different ones. Each tick takes each group once through its queues, and that
-// is most of what a group costs that nobody uses.
+// tick is the step of raft's clock, and the interval at which leaders send heartbeats. It is twice
+// Heartbeat if that leaves five ticks per election timeout, which is enough for randomized
+// timeouts, and Heartbeat otherwise. Ticks are most of the cost of an idle group.
 func (c *Config) tick() time.Duration {
 	if c.Election >= 10*c.Heartbeat {
 		return 2 * c.Heartbeat

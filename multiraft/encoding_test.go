@@ -128,7 +128,8 @@ func TestAddresses(t *testing.T) {
 	m, ok := parseAddress(address(0x1f))
 	require.True(t, ok)
 	require.Equal(t, uint64(0x1f), m)
-	for _, bad := range []string{"", "member-", "member-1f", "member-000000000000001F", "member-0000000000000000", "x", "member-00000000000000-1", address(1) + "0"} {
+	for _, bad := range []string{"", "member-", "member-1f", "member-000000000000001F", "member-0000000000000000",
+		"x", "member-00000000000000-1", address(1) + "0"} {
 		_, ok := parseAddress(bad)
 		require.False(t, ok, bad)
 	}

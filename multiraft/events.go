@@ -7,9 +7,9 @@ import (
 	"github.com/lni/dragonboat/v4/raftio"
 )
 
-// dispatcher takes events from Dragonboat, whose one event goroutine must never wait, and hands
-// them on from its own goroutine. Leader events are kept one per shard, so the queue is bounded by
-// the number of replicas; replica events are few.
+// dispatcher delivers Dragonboat's events on its own goroutine, because Dragonboat's single event
+// goroutine must never block. It keeps one leader event per shard, so the number of replicas bounds
+// the queue. Replica events are rare.
 type dispatcher struct {
 	// update is called at once, before the event is queued.
 	update    func(LeaderEvent) bool
@@ -30,7 +30,8 @@ type dispatcher struct {
 var _ raftio.IRaftEventListener = (*dispatcher)(nil)
 
 func newDispatcher(update func(LeaderEvent) bool, onLeader func(LeaderEvent), onReplica func(ReplicaEvent)) *dispatcher {
-	d := &dispatcher{update: update, onLeader: onLeader, onReplica: onReplica, wake: make(chan struct{}, 1), stop: make(chan struct{}), done: make(chan struct{})}
+	d := &dispatcher{update: update, onLeader: onLeader, onReplica: onReplica,
+		wake: make(chan struct{}, 1), stop: make(chan struct{}), done: make(chan struct{})}
 	d.mu.leaders = make(map[uint64]LeaderEvent)
 	go d.run()
 	return d
@@ -59,7 +60,7 @@ func (d *dispatcher) pushReplica(e ReplicaEvent) {
 		return
 	}
 	d.mu.Lock()
-	// The membership is read by whoever is told: once is enough.
+	// The receiver reads the current membership, so one event is enough.
 	repeated := e.Kind == ReplicaMembership && len(d.mu.events) > 0 && d.mu.events[len(d.mu.events)-1] == e
 	if !repeated {
 		d.mu.events = append(d.mu.events, e)
@@ -88,7 +89,7 @@ func (d *dispatcher) run() {
 	}
 }
 
-// deliver hands on what is queued and tells whether there was anything.
+// deliver delivers the queued events, and reports whether there were any.
 func (d *dispatcher) deliver() bool {
 	d.mu.Lock()
 	order, events := d.mu.order, d.mu.events
@@ -113,8 +114,7 @@ func (d *dispatcher) close() {
 	<-d.done
 }
 
-// noteLeader keeps the leader that Propose looks at. It is false for an event of a replica that is
-// gone.
+// noteLeader stores a replica's leader. It returns false if the replica has stopped.
 func (h *Host) noteLeader(e LeaderEvent) bool {
 	r := h.replica(e.Shard)
 	if r == nil || r.id != e.Replica {
@@ -124,7 +124,7 @@ func (h *Host) noteLeader(e LeaderEvent) bool {
 	if e.Leader != 0 {
 		r.elected.Store(true)
 	}
-	r.leading.Store(e.Leader == e.Replica && !r.skips.Load())
+	r.leading.Store(e.Leader == e.Replica && !r.broken.Load())
 	r.changed.signal()
 	return true
 }
@@ -163,7 +163,7 @@ func (l *systemListener) MembershipChanged(i raftio.NodeInfo) {
 }
 
 func (l *systemListener) SnapshotRecovered(i raftio.SnapshotInfo) {
-	// Dragonboat tells index 0 for a start without any snapshot.
+	// Dragonboat reports index 0 for a start without a snapshot.
 	if r := l.h.replica(i.ShardID); i.Index > 0 && r != nil && r.id == i.ReplicaID && r.ready.Load() {
 		l.replica(ReplicaRestored, i.ShardID, i.ReplicaID)
 	}

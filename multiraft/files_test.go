@@ -127,7 +127,7 @@ func TestSnapshotFilesSurviveAFullDisk(t *testing.T) {
 	require.NoError(t, err)
 	require.NoError(t, leader.host.AddNonVoting(c.ctx(), 1, 2, 2, m.ConfigChangeID))
 	require.NoError(t, leader.host.RequestSnapshot(c.ctx(), 1, true, 0))
-	eventually(t, "the leader has compacted its log", func() bool { return leader.host.reachesBack(1, 1, 0) != nil })
+	eventually(t, "the leader has compacted its log", func() bool { return leader.host.checkNoGap(1, 1, 0) != nil })
 
 	armed.Store(true)
 	learner.run(ReplicaConfig{Shard: 1, Join: true, NonVoting: true})

@@ -7,8 +7,8 @@ import (
 	"github.com/lni/dragonboat/v4/raftpb"
 )
 
-// group follows a group's membership through a log, by Dragonboat's rules for ordered changes: one
-// applies only if it was asked for on the membership that stands. There are no witnesses.
+// group replays the membership changes in a log by Dragonboat's rules for ordered changes: a change
+// applies only if it names the current membership. kvd uses no witnesses.
 type group struct {
 	changeID          uint64
 	voters, nonVoting map[uint64]string
@@ -17,9 +17,10 @@ type group struct {
 	named map[uint64]bool
 }
 
-// newGroup begins with the membership that a snapshot kept; with none at the log's first entry.
+// newGroup starts from a snapshot's membership, or from an empty one at the log's first entry.
 func newGroup(m raftpb.Membership) *group {
-	g := &group{changeID: m.ConfigChangeId, voters: map[uint64]string{}, nonVoting: map[uint64]string{}, removed: map[uint64]bool{}, named: map[uint64]bool{}}
+	g := &group{changeID: m.ConfigChangeId, voters: map[uint64]string{}, nonVoting: map[uint64]string{},
+		removed: map[uint64]bool{}, named: map[uint64]bool{}}
 	maps.Copy(g.voters, m.Addresses)
 	maps.Copy(g.nonVoting, m.NonVotings)
 	maps.Copy(g.removed, m.Removed)
@@ -39,7 +40,7 @@ func (g *group) membership() raftpb.Membership {
 	}
 }
 
-// apply takes in the change in the entry at index.
+// apply applies the change in the entry at index.
 func (g *group) apply(cc *raftpb.ConfigChange, index uint64) {
 	id := cc.ReplicaID
 	g.named[id] = true
@@ -87,9 +88,8 @@ func (g *group) has(address string) bool {
 	return false
 }
 
-// alone returns the changes that leave one replica, which must be part of the group, as the only
-// one. They apply whatever the membership is: nothing rests on this type having followed all
-// changes right, except who the replica is.
+// alone returns the changes that make a replica of the group its only one. They apply to any
+// membership, so they are correct even if the replay has diverged from Dragonboat's.
 func (g *group) alone(replica uint64) []raftpb.ConfigChange {
 	var changes []raftpb.ConfigChange
 	if address, follows := g.nonVoting[replica]; follows {

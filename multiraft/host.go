@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"path/filepath"
 	"runtime"
 	"sync"
@@ -13,7 +12,6 @@ import (
 
 	"github.com/lni/dragonboat/v4"
 	"github.com/lni/dragonboat/v4/config"
-	"github.com/lni/dragonboat/v4/raftio"
 	"go.uber.org/zap"
 
 	"github.com/kvd-io/kvd/internal/histogram"
@@ -37,18 +35,16 @@ type Host struct {
 	logs     atomic.Pointer[logstore.Store]
 	logsErr  error
 	counters counters
-	voters   listedVoters
-	// shortener bounds the logs.
-	shortener *shortener
+	voters   voterCache
+	// compactor limits the size of the logs.
+	compactor *compactor
 	failover  *failover
 	restarts  restartQueue
-	// ctx ends when Close begins, and with it all calls that wait.
+	// ctx ends when Close begins. That ends all blocking calls and the goroutines in loops.
 	ctx    context.Context
 	cancel context.CancelFunc
-	// loops are the goroutines that end with it.
-	loops sync.WaitGroup
-	// gate is held for reading during every call of nh, which must not be called any more once it
-	// is being closed.
+	loops  sync.WaitGroup
+	// gate is held for reading during every call of nh, which must not be called while it closes.
 	gate struct {
 		sync.RWMutex
 		closed bool
@@ -56,16 +52,15 @@ type Host struct {
 	// replicas maps a shard to its *replica, from before it starts until its state machine is
 	// closed.
 	replicas sync.Map
-	// end ends the process because of an error; tests have another one.
+	// end exits the process because of an error. Tests replace it.
 	end func(error)
 	// markers is the directory of non-voting markers.
 	markers string
-	// stamp is the directory's.
+	// stamp is the content of raft.json.
 	stamp stamp
 }
 
-// NewHost opens the directory and starts the engine. It must be called before the mesh is started.
-// An error tells what is wrong with configuration or directory.
+// NewHost opens the directory and starts the engine. Call it before the mesh is started.
 func NewHost(cfg Config) (h *Host, err error) {
 	if err := cfg.fill(); err != nil {
 		return nil, err
@@ -89,7 +84,7 @@ func NewHost(cfg Config) (h *Host, err error) {
 	cfg.Mesh.Registrar().RegisterService(&chunkDesc, h.transport)
 	h.ctx, h.cancel = context.WithCancel(context.Background())
 	h.clock = &clock{h: h, began: time.Now()}
-	h.shortener = newShortener(h)
+	h.compactor = newCompactor(h)
 	h.failover = newFailover(h)
 	h.filters = h.newFilters()
 	h.events = newDispatcher(h.noteLeader, h.cfg.OnLeader, h.cfg.OnReplica)
@@ -102,7 +97,7 @@ func NewHost(cfg Config) (h *Host, err error) {
 		}
 		return nil, err
 	}
-	for _, loop := range []func(){h.clock.run, h.shortener.run, h.failover.run, h.flushInTurns} {
+	for _, loop := range []func(){h.clock.run, h.compactor.run, h.failover.run, h.flushPeriodically} {
 		h.loops.Go(loop)
 	}
 	h.stamp.Complete = true
@@ -118,55 +113,8 @@ func NewHost(cfg Config) (h *Host, err error) {
 	return h, nil
 }
 
-// What is in Dir: Dragonboat's own files, the log store, which lies in WALDir as well if there is
-// one, and markers.
-const (
-	hostElement    = "host"
-	entriesElement = "log"
-)
-
-// prepareDirs makes the directories and checks that they are this member's.
-func (h *Host) prepareDirs() error {
-	if err := h.cfg.refuseLost(); err != nil {
-		return err
-	}
-	if err := os.MkdirAll(h.markers, 0o700); err != nil {
-		return fmt.Errorf("multiraft: %w", err)
-	}
-	data := h.cfg.directories()
-	var err error
-	if h.stamp, err = readStamp(h.cfg.Dir, h.cfg.stamp(), data); err != nil {
-		return err
-	}
-	if h.stamp.Complete {
-		if err := h.cfg.refuseOthers(); err != nil {
-			return err
-		}
-		if h.stamp.StepWorkers != h.cfg.stepWorkers {
-			h.stamp.StepWorkers = h.cfg.stepWorkers
-			if err := writeStamp(h.cfg.Dir, h.stamp); err != nil {
-				return err
-			}
-		}
-	}
-	for _, dir := range data {
-		if !h.stamp.Complete {
-			if err := os.RemoveAll(dir); err != nil {
-				return fmt.Errorf("multiraft: %w", err)
-			}
-		}
-		if err := os.MkdirAll(dir, 0o700); err != nil {
-			return fmt.Errorf("multiraft: %w", err)
-		}
-	}
-	if err := inside.Nameless(data[0], h.stamp.StepWorkers); err != nil {
-		return fmt.Errorf("multiraft: %w", err)
-	}
-	return nil
-}
-
 func (h *Host) nodeHostConfig(files config.IFS) config.NodeHostConfig {
-	// The log store brings its own configuration; this one only says that there is one of it.
+	// The log store has its own configuration. This one only tells Dragonboat not to shard it.
 	logs := config.GetTinyMemLogDBConfig()
 	logs.Shards = 1
 	return config.NodeHostConfig{
@@ -191,25 +139,6 @@ func (h *Host) nodeHostConfig(files config.IFS) config.NodeHostConfig {
 	}
 }
 
-// logFactory opens the log store for Dragonboat.
-type logFactory struct{ h *Host }
-
-func (f *logFactory) Name() string { return logstore.Name }
-
-func (f *logFactory) Create(_ config.NodeHostConfig, busy config.LogDBCallback, _, _ []string) (raftio.ILogDB, error) {
-	cfg := &f.h.cfg
-	opts := cfg.logs()
-	opts.Used, opts.NoSync, opts.Logger = f.h.stamp.Complete, cfg.UnsafeNoFsync, cfg.Logger.Named("raftlog")
-	opts.Busy = func(b bool) { busy(config.LogDBInfo{Busy: b}) }
-	store, err := logstore.Open(opts)
-	if err != nil {
-		f.h.logsErr = fmt.Errorf("multiraft: %w", err)
-		return nil, err
-	}
-	f.h.logs.Store(store)
-	return &brokenLogs{store, f.h}, nil
-}
-
 // openNodeHost turns Dragonboat's panics about a bad directory into errors.
 func openNodeHost(cfg config.NodeHostConfig) (nh *dragonboat.NodeHost, engine *inside.Engine, err error) {
 	defer func() {
@@ -222,14 +151,14 @@ func openNodeHost(cfg config.NodeHostConfig) (nh *dragonboat.NodeHost, engine *i
 		return nil, nil, fmt.Errorf("multiraft: opening the raft log: %w", err)
 	}
 	if nh == nil {
-		// It swallows panics that are not errors; its log has said why.
+		// Dragonboat has recovered from a panic that was not an error, and has logged it.
 		return nil, nil, errors.New("multiraft: opening the raft log failed")
 	}
 	return nh, engine, nil
 }
 
-// Close stops all replicas and waits until their state machines are closed. Proposals in flight end
-// with an unknown fate.
+// Close stops all replicas and waits until their state machines are closed. The outcome of
+// proposals in flight is unknown.
 func (h *Host) Close() {
 	h.cancel()
 	h.gate.Lock()
@@ -244,8 +173,7 @@ func (h *Host) Close() {
 	h.events.close()
 }
 
-// enter begins a call of nh and keeps it from being closed until leave. It returns ErrStopped when
-// it is too late.
+// enter keeps nh open until leave. It returns ErrStopped if the host is closing.
 func (h *Host) enter() error {
 	h.gate.RLock()
 	if h.gate.closed {
@@ -257,9 +185,8 @@ func (h *Host) enter() error {
 
 func (h *Host) leave() { h.gate.RUnlock() }
 
-// waiting runs a call of nh that waits for an answer. It is given a context that ends with the
-// host, and that has a deadline.
-func (h *Host) waiting(ctx context.Context, call func(context.Context) error) error {
+// await makes a blocking call of nh, with a context that has a deadline and ends with the host.
+func (h *Host) await(ctx context.Context, call func(context.Context) error) error {
 	if err := h.enter(); err != nil {
 		return err
 	}
@@ -280,10 +207,10 @@ func (h *Host) waiting(ctx context.Context, call func(context.Context) error) er
 	return translate(err)
 }
 
-// runs tells whether a replica of the shard, that one unless it is 0, runs here.
+// runs reports whether a replica is running here.
 func (h *Host) runs(shard, replica uint64) bool {
 	r := h.replica(shard)
-	return r != nil && (replica == 0 || r.id == replica)
+	return r != nil && r.id == replica
 }
 
 func (h *Host) replica(shard uint64) *replica {

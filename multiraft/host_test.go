@@ -121,8 +121,8 @@ func TestALaggingReplicaIsSentASnapshot(t *testing.T) {
 	require.Equal(t, 1, m.mu.restored)
 	eventually(t, "the event came", func() bool { return lagging.saw(ReplicaRestored, 1) })
 	// What the snapshot brought is in the state machine alone from then on.
-	require.ErrorIs(t, lagging.host.reachesBack(1, lagging.id, 1), ErrGap)
-	require.NoError(t, lagging.host.reachesBack(1, lagging.id, m.mu.state.Applied))
+	require.ErrorIs(t, lagging.host.checkNoGap(1, lagging.id, 1), ErrGap)
+	require.NoError(t, lagging.host.checkNoGap(1, lagging.id, m.mu.state.Applied))
 	c.propose(1, "last")
 	c.converged(1, append(want, "last"), c.nodes...)
 }

@@ -10,8 +10,8 @@ import (
 	"go.uber.org/zap/zapcore"
 )
 
-// Dragonboat's logger is one per process, and its factory can be set once only. The factory set
-// here leads to whichever logger the newest host brought.
+// Dragonboat's logger factory is global and can be set only once, so it forwards to the logger of
+// the newest host.
 var (
 	routeOnce sync.Once
 	routed    atomic.Pointer[zap.Logger]
@@ -24,9 +24,9 @@ func routeLogs(l *zap.Logger) {
 	})
 }
 
-// warnLevel is what a warning of one of Dragonboat's packages is worth. Every vote is a warning of
-// raft, every full queue one of dragonboat, every lost connection one of transport (the mesh
-// reports those itself), and config warns of TLS that the mesh provides.
+// warnLevel returns the level for the warnings of a Dragonboat package. Four packages warn of
+// normal events: raft of votes, dragonboat of full queues, transport of lost connections, which the
+// mesh reports itself, and config of missing TLS, which the mesh provides.
 func warnLevel(pkg string) zapcore.Level {
 	switch pkg {
 	case "raft", "transport", "config", "dragonboat":
@@ -59,7 +59,7 @@ func (r *raftLogger) Warningf(format string, args ...any) { r.log(r.warn, format
 func (r *raftLogger) Errorf(format string, args ...any) {
 	level := zap.ErrorLevel
 	if r.pkg == "transport" {
-		// Each is about a member that cannot be reached, which the mesh has told.
+		// These errors are about unreachable members, which the mesh has already logged.
 		level = zap.InfoLevel
 	}
 	r.log(level, format, args)

@@ -15,8 +15,8 @@ import (
 	"github.com/kvd-io/kvd/multiraft/logstore"
 )
 
-// Logs are a member's raft logs while no Host runs on them. They serve to make a member go on alone
-// once the others are gone for good.
+// Logs are a member's raft logs while no Host runs. They are used to continue with one member after
+// the others are permanently lost.
 type Logs struct {
 	store *logstore.Store
 }
@@ -25,7 +25,7 @@ type Logs struct {
 // DeploymentID; nothing else of cfg counts, but for Used, OnFatal and Logger. It returns nil if no
 // Host has opened the directory yet.
 func OpenLogs(cfg Config) (*Logs, error) {
-	if err := cfg.refuseLost(); err != nil {
+	if err := cfg.checkStampExists(); err != nil {
 		return nil, err
 	}
 	if _, err := os.Stat(filepath.Join(cfg.Dir, stampFile)); errors.Is(err, fs.ErrNotExist) {
@@ -34,7 +34,7 @@ func OpenLogs(cfg Config) (*Logs, error) {
 	if have, err := readStamp(cfg.Dir, cfg.stamp(), nil); err != nil || !have.Complete {
 		return nil, err
 	}
-	if err := cfg.refuseOthers(); err != nil {
+	if err := cfg.checkDirectories(); err != nil {
 		return nil, err
 	}
 	opts := cfg.logs()
@@ -49,7 +49,7 @@ func OpenLogs(cfg Config) (*Logs, error) {
 // Close closes the logs.
 func (l *Logs) Close() error { return l.store.Close() }
 
-// Log is what a replica's log tells.
+// Log summarizes a replica's log.
 type Log struct {
 	// Last is the index of the last entry; zero if nothing was ever received.
 	Last uint64
@@ -174,16 +174,14 @@ type Survivor struct {
 	Command []byte
 }
 
-// survivorClient and survivorKey name the proposal of Survivor.Command, which nobody waits for.
-// Dragonboat wants both not to be zero.
+// survivorClient and survivorKey identify the proposal of Survivor.Command. Dragonboat requires
+// nonzero values.
 const survivorClient, survivorKey = 1, 1
 
-// Survive makes replicas the only ones of their groups: their logs are kept as they are, all that
-// is in them counts as committed, and is followed by the removal of all other replicas. It happens
-// to all or, on an error or in a crash, to none.
+// Survive makes replicas the only ones of their groups. It commits their whole logs and appends the
+// removal of all other replicas, atomically for all survivors.
 //
-// The other replicas must be gone for good. Where a majority of them still runs, a group is two
-// groups from here on, with one past and two futures.
+// The other replicas must be permanently lost. If a quorum of them still runs, the group diverges.
 func (l *Logs) Survive(survivors []Survivor) error {
 	all := make([]logstore.Extension, 0, len(survivors))
 	for _, s := range survivors {

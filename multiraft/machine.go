@@ -19,15 +19,15 @@ type Entry struct {
 	Data   []byte
 }
 
-// StateMachine is one replica's state. Open comes first and Close last, each once; Close is called
-// without Open when the replica is stopped before it began. Apply, Sync, PrepareSnapshot,
-// RecoverFromSnapshot and Close exclude each other; SaveSnapshot runs beside Apply. None of them
-// may call the Host. An error from any of them but those named below ends the process: failures
-// that are not the replica's own belong into Result.
+// StateMachine is one replica's state. Open is called first and Close last, each once. Close is
+// called without Open if the replica stops early. Apply, Sync, PrepareSnapshot, RecoverFromSnapshot
+// and Close never overlap, but SaveSnapshot runs concurrently with Apply. No method may call the
+// Host. Any error except those named below exits the process, so report a rejected command in
+// Result.
 //
-// ErrBroken ends no process. The replica votes and acknowledges until it is stopped, but nothing
-// reaches the state machine any more but Close. Proposals end with an unknown fate, reads with
-// ErrBroken, and the log keeps what the state machine has not made durable.
+// ErrBroken does not exit the process. The replica votes and acknowledges until it is stopped, but
+// calls only Close from then on. Proposals end with an unknown outcome, reads fail with ErrBroken,
+// and the log keeps the entries that the state machine has not made durable.
 type StateMachine interface {
 	// Open returns the index that the state contains. It is 0 on the first start of any replica,
 	// whatever data the state machine already holds, and never falls below what the last Sync made
@@ -50,7 +50,7 @@ type StateMachine interface {
 	Close() error
 }
 
-// machine makes a StateMachine Dragonboat's.
+// machine adapts a StateMachine to Dragonboat.
 type machine struct {
 	sm      StateMachine
 	r       *replica
@@ -74,8 +74,8 @@ func (m *machine) explain(doing string, err error) error {
 }
 
 func (m *machine) Open(stop <-chan struct{}) (uint64, error) {
-	if m.r.skips.Load() {
-		// Dragonboat wants all that comes before the log.
+	if m.r.broken.Load() {
+		// Dragonboat requires an index that covers the last snapshot.
 		ss, err := m.r.host.logs.Load().GetSnapshot(m.r.shard, m.r.id)
 		if err != nil {
 			return 0, m.fail("open", err)
@@ -89,12 +89,12 @@ func (m *machine) Open(stop <-chan struct{}) (uint64, error) {
 	if err != nil {
 		return 0, m.fail("open", err)
 	}
-	if err := m.refuseOlderLog(applied); err != nil {
+	if err := m.checkLogIsCurrent(applied); err != nil {
 		err = m.explain("open", err)
 		if tell := m.r.host.cfg.OnFatal; tell != nil {
 			tell(err)
 		}
-		m.r.broken.Store(true)
+		m.r.openFailed.Store(true)
 		m.r.changed.signal()
 		<-stop
 		return 0, fmt.Errorf("%w: %w", sm.ErrOpenStopped, err)
@@ -105,9 +105,9 @@ func (m *machine) Open(stop <-chan struct{}) (uint64, error) {
 	return applied, nil
 }
 
-// refuseOlderLog refuses a log that ends before what the state machine has applied: entries that
-// come to stand there now would be taken for applied.
-func (m *machine) refuseOlderLog(applied uint64) error {
+// checkLogIsCurrent rejects a log that ends before the last applied entry. The replica would skip
+// new entries at those indexes.
+func (m *machine) checkLogIsCurrent(applied uint64) error {
 	last, err := m.r.host.logs.Load().Last(m.r.shard, m.r.id)
 	if err != nil {
 		return err
@@ -123,7 +123,7 @@ func (m *machine) Update(in []sm.Entry) ([]sm.Entry, error) {
 	if opened := m.r.inside.Load(); opened != nil {
 		opened.Applying()
 	}
-	if m.r.skips.Load() {
+	if m.r.broken.Load() {
 		return in, nil
 	}
 	all := m.entries[:0]
@@ -134,18 +134,18 @@ func (m *machine) Update(in []sm.Entry) ([]sm.Entry, error) {
 	m.r.applying.Begin()
 	defer m.r.applying.End()
 	if err := m.sm.Apply(all); errors.Is(err, ErrBroken) {
-		m.r.breakDown("apply", err)
+		m.r.markBroken("apply", err)
 		return in, nil
 	} else if err != nil {
 		return nil, m.fail("apply", err)
 	}
-	m.r.host.counters.appliedAtOnce(len(all), time.Since(began))
+	m.r.host.counters.appliedBatch(len(all), time.Since(began))
 	for i := range in {
 		in[i].Result = sm.Result{Value: all[i].Result, Data: all[i].Data}
 	}
 	clear(all)
 	m.entries = all
-	m.r.host.shortener.look()
+	m.r.host.compactor.check()
 	m.flushSoon(in[len(in)-1].Index)
 	return in, nil
 }
@@ -156,26 +156,26 @@ var errLookup = errors.New("multiraft: state machines are not read through the l
 func (m *machine) Lookup(any) (any, error) { return nil, errLookup }
 
 func (m *machine) Sync() error {
-	if m.r.skips.Load() {
-		return nil // what was to follow from it does not: see brokenLogs
+	if m.r.broken.Load() {
+		return nil // logDB rejects the snapshot that follows
 	}
 	if err := m.sm.Sync(); errors.Is(err, ErrBroken) {
-		m.r.breakDown("sync", err)
+		m.r.markBroken("sync", err)
 	} else if err != nil {
 		return m.fail("sync", err)
 	}
-	// It is what comes before a snapshot record.
+	// Dragonboat writes a snapshot record next.
 	m.r.host.cfg.Room()
 	return nil
 }
 
 func (m *machine) PrepareSnapshot() (any, error) {
-	if m.r.skips.Load() {
+	if m.r.broken.Load() {
 		return nil, sm.ErrSnapshotStopped
 	}
 	captured, err := m.sm.PrepareSnapshot()
 	if errors.Is(err, ErrBroken) {
-		m.r.breakDown("prepare a snapshot", err)
+		m.r.markBroken("prepare a snapshot", err)
 		return nil, fmt.Errorf("%w: %w", sm.ErrSnapshotStopped, err)
 	}
 	if err != nil {
@@ -195,7 +195,7 @@ func (m *machine) SaveSnapshot(captured any, w io.Writer, stop <-chan struct{}) 
 		// wrapped.
 		return fmt.Errorf("%w: %w", sm.ErrSnapshotStreaming, sink.err)
 	case errors.Is(err, ErrStopped), errors.Is(err, ErrBroken):
-		// A state that cannot be read as a whole may well be applied to.
+		// Apply may still work although part of the state is unreadable.
 		return fmt.Errorf("%w: %w", sm.ErrSnapshotStopped, err)
 	}
 	return m.fail("save a snapshot", err)
@@ -205,12 +205,12 @@ func (m *machine) RecoverFromSnapshot(r io.Reader, stop <-chan struct{}) error {
 	c := &m.r.host.counters
 	c.restoring.Add(1)
 	defer c.restoring.Add(-1)
-	if m.r.skips.Load() {
+	if m.r.broken.Load() {
 		return skipSnapshot(r)
 	}
 	err := m.sm.RecoverFromSnapshot(r, stop)
 	if errors.Is(err, ErrBroken) {
-		m.r.breakDown("recover from a snapshot", err)
+		m.r.markBroken("recover from a snapshot", err)
 		return skipSnapshot(r)
 	}
 	if errors.Is(err, ErrStopped) {
@@ -223,7 +223,7 @@ func (m *machine) RecoverFromSnapshot(r io.Reader, stop <-chan struct{}) error {
 	return nil
 }
 
-// skipSnapshot reads a snapshot that is of no use any more: Dragonboat wants it read.
+// skipSnapshot discards a snapshot. Dragonboat requires it to be read to the end.
 func skipSnapshot(r io.Reader) error {
 	_, err := io.Copy(io.Discard, r)
 	return err
@@ -249,4 +249,13 @@ func (s *sinkWriter) Write(b []byte) (int, error) {
 		s.err = err
 	}
 	return n, err
+}
+
+// markBroken records that the state machine has failed, and stops proposals on this replica.
+func (r *replica) markBroken(doing string, err error) {
+	r.broken.Store(true)
+	r.leading.Store(false)
+	r.changed.signal()
+	r.host.log.Error("a replica is broken", zap.Uint64("shard", r.shard), zap.Uint64("replica", r.id),
+		zap.String("doing", doing), zap.Error(err))
 }

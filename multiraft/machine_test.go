@@ -40,7 +40,7 @@ func adapted(f *failing) (*machine, *[]error) {
 	var fatal []error
 	h := &Host{log: zap.NewNop(), end: func(err error) { fatal = append(fatal, err) }}
 	h.filters = filter.NewChain(context.Background(), filter.Config{})
-	h.shortener = newShortener(h)
+	h.compactor = newCompactor(h)
 	return &machine{sm: f, r: &replica{host: h, shard: 4, id: 2, closed: make(chan struct{})}}, &fatal
 }
 

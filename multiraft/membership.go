@@ -22,7 +22,7 @@ type Membership struct {
 // Membership returns the membership as of a linearizable read.
 func (h *Host) Membership(ctx context.Context, shard uint64) (Membership, error) {
 	var m *dragonboat.Membership
-	err := h.waiting(ctx, func(ctx context.Context) (err error) {
+	err := h.await(ctx, func(ctx context.Context) (err error) {
 		m, err = h.readMembership(ctx, shard)
 		return err
 	})
@@ -39,8 +39,8 @@ func (h *Host) Membership(ctx context.Context, shard uint64) (Membership, error)
 	return out, nil
 }
 
-// KnownVoters returns who votes in a shard as far as the local replica has applied it, without
-// asking anybody; nil if there is no replica, or it has not started yet.
+// KnownVoters returns a shard's voters as far as the local replica has applied them, without a
+// read. It returns nil if there is no replica, or it has not started yet.
 func (h *Host) KnownVoters(shard uint64) (map[uint64]uint64, error) {
 	if err := h.enter(); err != nil {
 		return nil, err
@@ -52,18 +52,18 @@ func (h *Host) KnownVoters(shard uint64) (map[uint64]uint64, error) {
 	return nil, nil
 }
 
-// listedVoters are the voters of all groups, which Dragonboat tells of all together only. A list is
-// used for a moment that grows with the groups, so that a thousand who ask do not make a thousand.
-type listedVoters struct {
+// voterCache caches the voters of all groups, because Dragonboat can only list all groups at once.
+// Without the cache, n callers would cost n² work.
+type voterCache struct {
 	sync.Mutex
 	until     time.Time
 	addresses map[uint64]map[uint64]string
 }
 
-// listLasts is that moment, for each group.
-const listLasts = 20 * time.Microsecond
+// cacheTimePerGroup times the number of groups is how long the cache is valid.
+const cacheTimePerGroup = 20 * time.Microsecond
 
-func (l *listedVoters) of(nh *dragonboat.NodeHost, shard uint64) map[uint64]string {
+func (l *voterCache) of(nh *dragonboat.NodeHost, shard uint64) map[uint64]string {
 	l.Lock()
 	defer l.Unlock()
 	if !time.Now().Before(l.until) {
@@ -74,12 +74,12 @@ func (l *listedVoters) of(nh *dragonboat.NodeHost, shard uint64) map[uint64]stri
 				l.addresses[s.ShardID] = s.Replicas
 			}
 		}
-		l.until = time.Now().Add(time.Duration(len(all)) * listLasts)
+		l.until = time.Now().Add(time.Duration(len(all)) * cacheTimePerGroup)
 	}
 	return l.addresses[shard]
 }
 
-// readMembership repeats the read, which is lost without a word when the leader changes.
+// readMembership retries the read, which raft drops silently when the leader changes.
 func (h *Host) readMembership(ctx context.Context, shard uint64) (*dragonboat.Membership, error) {
 	for {
 		once, cancel := context.WithTimeout(ctx, h.cfg.Election)
@@ -107,21 +107,21 @@ func members(addresses map[uint64]string) (map[uint64]uint64, error) {
 // of Membership; ErrRejected means that it is not current any more or that the change makes no
 // sense. On other errors the change may have happened.
 func (h *Host) AddReplica(ctx context.Context, shard, replica, member, configChangeID uint64) error {
-	return h.waiting(ctx, func(ctx context.Context) error {
+	return h.await(ctx, func(ctx context.Context) error {
 		return h.nh.SyncRequestAddReplica(ctx, shard, replica, address(member), configChangeID)
 	})
 }
 
 // AddNonVoting adds a replica that follows the log but does not vote; otherwise like AddReplica.
 func (h *Host) AddNonVoting(ctx context.Context, shard, replica, member, configChangeID uint64) error {
-	return h.waiting(ctx, func(ctx context.Context) error {
+	return h.await(ctx, func(ctx context.Context) error {
 		return h.nh.SyncRequestAddNonVoting(ctx, shard, replica, address(member), configChangeID)
 	})
 }
 
 // RemoveReplica removes a replica for ever; otherwise like AddReplica.
 func (h *Host) RemoveReplica(ctx context.Context, shard, replica, configChangeID uint64) error {
-	return h.waiting(ctx, func(ctx context.Context) error {
+	return h.await(ctx, func(ctx context.Context) error {
 		return h.nh.SyncRequestDeleteReplica(ctx, shard, replica, configChangeID)
 	})
 }
@@ -130,8 +130,9 @@ func (h *Host) RemoveReplica(ctx context.Context, shard, replica, configChangeID
 // and compact its log, leaving overhead entries if override is set and Config.CompactionOverhead
 // otherwise. ErrRejected means that there was nothing new since the last one.
 func (h *Host) RequestSnapshot(ctx context.Context, shard uint64, override bool, overhead uint64) error {
-	return h.waiting(ctx, func(ctx context.Context) error {
-		_, err := h.nh.SyncRequestSnapshot(ctx, shard, dragonboat.SnapshotOption{OverrideCompactionOverhead: override, CompactionOverhead: overhead})
+	return h.await(ctx, func(ctx context.Context) error {
+		option := dragonboat.SnapshotOption{OverrideCompactionOverhead: override, CompactionOverhead: overhead}
+		_, err := h.nh.SyncRequestSnapshot(ctx, shard, option)
 		return err
 	})
 }

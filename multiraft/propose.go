@@ -9,8 +9,8 @@ import (
 	"github.com/lni/dragonboat/v4"
 )
 
-// proposeTimeout ends proposals that were lost in a change of leader. Nobody should wait for it:
-// the leader event comes much earlier.
+// proposeTimeout ends proposals that were lost in a leader change. Callers should react to the
+// leader event, which arrives much earlier.
 const proposeTimeout = 30 * time.Second
 
 // OutcomeKind says what became of a proposal.
@@ -64,7 +64,7 @@ func (p Proposal) Done() <-chan Signal { return p.rs.AppliedC() }
 func (p Proposal) Outcome(s Signal) Outcome {
 	o := outcome(&s)
 	p.rs.Release()
-	if o.Kind == Applied && p.r.skips.Load() {
+	if o.Kind == Applied && p.r.broken.Load() {
 		// It may have been skipped.
 		o = Outcome{Kind: Unknown, Err: ErrBroken}
 	}
@@ -101,11 +101,11 @@ func outcome(s *Signal) Outcome {
 	return Outcome{Kind: Unknown, Err: ErrTimeout}
 }
 
-// Propose appends a command to the shard's log if the local replica is its raft leader, and returns
-// at once. The command may be reused. Every error, ErrNotLeader above all, means that it was not
-// appended. A replica that loses leadership in that very moment forwards the command to its
-// successor, and then its fate may stay unknown for long: commands carry what makes a late one
-// harmless. One goroutine's proposals keep their order.
+// Propose appends a command to the shard's log if the local replica is the raft leader, and returns
+// immediately. The caller may reuse cmd. Every error means that the command was not appended. A
+// replica that loses leadership at that moment forwards the command to its successor, and the
+// outcome may then stay unknown for a long time, so a command must be harmless if it applies late.
+// Proposals from one goroutine keep their order.
 func (h *Host) Propose(shard uint64, cmd []byte) (Proposal, error) {
 	r := h.replica(shard)
 	if r == nil {
@@ -142,8 +142,8 @@ func withDeadline(ctx context.Context) (context.Context, context.CancelFunc) {
 	return context.WithTimeout(ctx, defaultTimeout)
 }
 
-// timeout is what Dragonboat gets for a context: it counts whole ticks, refuses none, and may be
-// later than the context, not earlier.
+// timeout converts a context's deadline for Dragonboat, which counts whole ticks and rejects zero.
+// The result never expires before the context.
 func (h *Host) timeout(ctx context.Context) time.Duration {
 	deadline, _ := ctx.Deadline()
 	return max(time.Until(deadline), 0) + 3*h.cfg.tick()

@@ -55,7 +55,7 @@ func (h *Host) readIndex(ctx context.Context, r *replica) (again bool, err error
 		done := s.Completed()
 		o := outcome(&s)
 		rs.Release()
-		if done && r.skips.Load() {
+		if done && r.broken.Load() {
 			return false, ErrBroken
 		}
 		if done {
@@ -69,8 +69,7 @@ func (h *Host) readIndex(ctx context.Context, r *replica) (again bool, err error
 	}
 }
 
-// broadcast wakes everybody who waits. Waiting costs an atomic load unless it is the first since
-// the last signal.
+// broadcast wakes all waiters. Only the first wait after a signal costs more than an atomic load.
 type broadcast struct{ c atomic.Pointer[chan struct{}] }
 
 // wait returns a channel that the next signal closes.

@@ -43,11 +43,11 @@ type ReplicaConfig struct {
 	// Contains, if not nil, is what the state machine's Open will return. StartReplica fails with
 	// ErrGap, and starts nothing, if the log does not have all that follows.
 	Contains *uint64
-	// Broken is set for a replica whose state machine cannot be opened, and whose log is whole: it
-	// votes and acknowledges, and nothing reaches the state machine but Close. See StateMachine.
+	// Broken is set for a replica whose log is intact but whose state machine cannot be opened. The
+	// replica votes and acknowledges, but calls only Close on the state machine. See StateMachine.
 	Broken bool
-	// Unattended, if not nil, tells whether this member has no clients of the group, which may then
-	// sleep. It is asked at each tick, and must not block.
+	// Unattended, if not nil, reports whether this member has no clients of the group, which may
+	// then sleep. The clock calls it at each tick, so it must not block.
 	Unattended func() bool
 }
 
@@ -56,34 +56,35 @@ type replica struct {
 	host      *Host
 	shard, id uint64
 	session   *client.Session
-	// inside is there from its start on, until which it has no ticks.
+	// inside is set once Dragonboat has started the replica. Until then it gets no ticks.
 	inside     atomic.Pointer[inside.Replica]
 	quiescence quiesce.Tracker
 	filters    filter.Replica
 	// restarted is set for a tenant's replica that has run here before. See restart.go.
 	restarted bool
-	// leading is what Propose looks at; leader is the last event.
+	// leading is set while Propose may append. leader is the last leader event.
 	leading atomic.Bool
 	leader  atomic.Pointer[leadership]
-	// elected: there has been a leader since the replica was started.
+	// elected is set once there has been a leader since the start.
 	elected atomic.Bool
 	ready   atomic.Bool
-	// applying is what the state machine was given.
+	// applying times the current call of Apply.
 	applying progress.Work
-	// skips: the state machine said ErrBroken, and is given nothing any more.
-	skips atomic.Bool
-	// broken: it could not be opened, and waits to be stopped.
+	// broken is set once the state machine has returned ErrBroken. Entries are then skipped.
 	broken atomic.Bool
-	// flush makes the state machine's Flush, if it has one. It is there once the replica is ready.
+	// openFailed is set if the log is older than the state machine. The replica waits to be
+	// stopped.
+	openFailed atomic.Bool
+	// flush is the state machine's Flush, if it has one. It is set before ready.
 	flush func()
 	// changed is signaled after each change of leader or membership, and when the replica ends.
 	changed broadcast
-	// stop tells Dragonboat to stop it, once only: a second call could meet its successor.
+	// stop calls requestStop only once, because a second call could stop the replica's successor.
 	stop func() error
 	// closed is closed once the state machine is closed.
 	closed    chan struct{}
 	closeOnce sync.Once
-	ended     atomic.Bool
+	stopped   atomic.Bool
 }
 
 // leadership is a LeaderEvent and when it came.
@@ -92,10 +93,10 @@ type leadership struct {
 	at time.Time
 }
 
-// finished ends the replica's life: its state machine is closed, and another may take its place.
+// finished unregisters a replica whose state machine is closed, so that another one can start.
 func (r *replica) finished() {
 	r.closeOnce.Do(func() {
-		r.ended.Store(true)
+		r.stopped.Store(true)
 		r.leading.Store(false)
 		r.host.filters.Backlog.Stopped(&r.filters)
 		r.host.replicas.CompareAndDelete(r.shard, r)
@@ -105,9 +106,9 @@ func (r *replica) finished() {
 	})
 }
 
-// StartReplica starts a replica. It returns before the state machine is open; ReplicaReady tells
-// when it is. It returns ErrExists while another replica of the shard runs or is being stopped
-// here, and ErrRemoved for one whose data was removed.
+// StartReplica starts a replica. It returns before the state machine is open, which the event
+// ReplicaReady reports. It returns ErrExists while another replica of the shard is running or
+// stopping here, and ErrRemoved if the replica's data was removed.
 func (h *Host) StartReplica(rc ReplicaConfig, create func() StateMachine) error {
 	if rc.Shard == 0 || rc.Replica == 0 {
 		return fmt.Errorf("multiraft: start of replica %d of shard %d", rc.Replica, rc.Shard)
@@ -118,15 +119,16 @@ func (h *Host) StartReplica(rc ReplicaConfig, create func() StateMachine) error 
 	defer h.leave()
 	known := h.nh.HasNodeInfo(rc.Shard, rc.Replica)
 	if !known && rc.Join == (len(rc.Initial) > 0) {
-		return fmt.Errorf("multiraft: first start of replica %d of shard %d wants either the initial members or to join", rc.Replica, rc.Shard)
+		return fmt.Errorf("multiraft: first start of replica %d of shard %d wants either the initial members or to join",
+			rc.Replica, rc.Shard)
 	}
 	if known && rc.Contains != nil && h.cfg.UnsafeNoFsync {
-		if err := h.bridge(rc.Shard, rc.Replica, *rc.Contains); err != nil {
+		if err := h.skipLostTail(rc.Shard, rc.Replica, *rc.Contains); err != nil {
 			return err
 		}
 	}
 	if known && rc.Contains != nil {
-		if err := h.reachesBack(rc.Shard, rc.Replica, *rc.Contains); err != nil {
+		if err := h.checkNoGap(rc.Shard, rc.Replica, *rc.Contains); err != nil {
 			return err
 		}
 	}
@@ -144,10 +146,10 @@ func (h *Host) StartReplica(rc ReplicaConfig, create func() StateMachine) error 
 		}
 	}
 	r := &replica{host: h, shard: rc.Shard, id: rc.Replica, session: h.nh.GetNoOPSession(rc.Shard), closed: make(chan struct{})}
-	r.skips.Store(rc.Broken)
+	r.broken.Store(rc.Broken)
 	r.quiescence.Unattended = rc.Unattended
 	r.filters.ID, r.filters.Leading = r.id, r.leading.Load
-	r.stop, r.restarted = sync.OnceValue(r.tellToStop), known && clusterOf(rc.Shard) != 0
+	r.stop, r.restarted = sync.OnceValue(r.requestStop), known && clusterOf(rc.Shard) != 0
 	if _, taken := h.replicas.LoadOrStore(rc.Shard, r); taken {
 		return ErrExists
 	}
@@ -167,7 +169,9 @@ func (h *Host) StartReplica(rc ReplicaConfig, create func() StateMachine) error 
 	return nil
 }
 
-func (h *Host) start(rc ReplicaConfig, r *replica, initial map[uint64]dragonboat.Target, join, nonVoting bool, create func() StateMachine) (err error) {
+func (h *Host) start(
+	rc ReplicaConfig, r *replica, initial map[uint64]dragonboat.Target, join, nonVoting bool, create func() StateMachine,
+) (err error) {
 	defer func() {
 		// Dragonboat panics on errors of the log store, which no replica can survive.
 		if p := recover(); p != nil {
@@ -199,8 +203,8 @@ func (h *Host) start(rc ReplicaConfig, r *replica, initial map[uint64]dragonboat
 	return nil
 }
 
-// nonVoting tells whether a replica must be configured as non-voting: for ever if it began as such,
-// because its log, or the snapshot that replaced it, is what makes it a voter again at each start.
+// nonVoting reports whether a replica must be configured as non-voting. A replica that began as
+// non-voting always is, because its log or snapshot promotes it again at each start.
 func (h *Host) nonVoting(rc ReplicaConfig, known bool) (bool, error) {
 	path := h.markerPath(rc.Shard, rc.Replica)
 	_, err := os.Stat(path)
@@ -227,7 +231,7 @@ func (h *Host) StopReplica(ctx context.Context, shard, replica uint64) error {
 	if r == nil || r.id != replica {
 		return nil
 	}
-	if err := h.known(ctx, r); err != nil {
+	if err := h.awaitWorkers(ctx, r); err != nil {
 		return fmt.Errorf("multiraft: stopping replica %d of shard %d: %w", replica, shard, err)
 	}
 	if err := r.stop(); err != nil {
@@ -241,8 +245,8 @@ func (h *Host) StopReplica(ctx context.Context, shard, replica uint64) error {
 	}
 }
 
-// tellToStop is what stop does the first time.
-func (r *replica) tellToStop() error {
+// requestStop asks Dragonboat to stop the replica, and does not wait.
+func (r *replica) requestStop() error {
 	if err := r.host.enter(); err != nil {
 		return err
 	}
@@ -253,17 +257,17 @@ func (r *replica) tellToStop() error {
 	return nil
 }
 
-// known waits until each of Dragonboat's workers knows the replica. A state machine is closed once
-// all who know of it have let go. One that takes notice of a replica at the moment at which it is
-// stopped is not counted, and keeps it; when it then meets another one of the same shard the
-// process ends ("from two incarnations found").
+// awaitWorkers waits until each of Dragonboat's workers knows the replica. A state machine is
+// closed once all workers that know it have released it. A worker that discovers a replica while it
+// stops is not counted and keeps it, and panics on the shard's next replica ("from two incarnations
+// found").
 //
-// The apply worker and the snapshot workers have opened a replica that is ready. The step worker
-// alone answers reads, whatever it answers.
-func (h *Host) known(ctx context.Context, r *replica) error {
+// If the replica is ready, the apply worker and the snapshot workers know it. Any result of a read
+// shows that the step worker knows it.
+func (h *Host) awaitWorkers(ctx context.Context, r *replica) error {
 	for {
 		changed := r.changed.wait()
-		if r.broken.Load() {
+		if r.openFailed.Load() {
 			return nil
 		}
 		if r.ready.Load() || h.replica(r.shard) != r {
@@ -283,7 +287,7 @@ func (h *Host) known(ctx context.Context, r *replica) error {
 	rs, err := h.nh.ReadIndex(r.shard, h.cfg.tick())
 	h.leave()
 	if err != nil {
-		// It ends by itself, or so many wait for an answer that it is known.
+		// The replica is already stopping, or its read queue is full, so the worker knows it.
 		return nil
 	}
 	select {
@@ -303,7 +307,7 @@ func (h *Host) RemoveReplicaData(ctx context.Context, shard, replica uint64) err
 	if r := h.replica(shard); r != nil && r.id == replica {
 		return ErrExists
 	}
-	err := h.waiting(ctx, func(ctx context.Context) (err error) {
+	err := h.await(ctx, func(ctx context.Context) (err error) {
 		defer func() {
 			if p := recover(); p != nil {
 				err = fmt.Errorf("%v", p)
@@ -320,8 +324,8 @@ func (h *Host) RemoveReplicaData(ctx context.Context, shard, replica uint64) err
 	return nil
 }
 
-// HasReplica tells whether the replica was ever started here and its data not removed; false once
-// the host is closed.
+// HasReplica reports whether the replica was started here and its data was not removed. It returns
+// false once the host is closed.
 func (h *Host) HasReplica(shard, replica uint64) bool {
 	if h.enter() != nil {
 		return false
@@ -330,7 +334,7 @@ func (h *Host) HasReplica(shard, replica uint64) bool {
 	return h.nh.HasNodeInfo(shard, replica)
 }
 
-// Stored calls fn with each replica that HasReplica tells of.
+// Stored calls fn with each replica for which HasReplica is true.
 func (h *Host) Stored(fn func(shard, replica uint64)) error {
 	if err := h.enter(); err != nil {
 		return err
@@ -343,11 +347,11 @@ func (h *Host) Stored(fn func(shard, replica uint64)) error {
 	return err
 }
 
-// Running tells whether a replica of the shard runs, or is being stopped, here.
+// Running reports whether a replica of the shard is running or stopping here.
 func (h *Host) Running(shard uint64) bool { return h.replica(shard) != nil }
 
-// Leader returns the leading replica in the eyes of the local one, and its term. known is false
-// when there is none.
+// Leader returns the leader that the local replica knows, and its term. known is false if there is
+// none.
 func (h *Host) Leader(shard uint64) (replica, term uint64, known bool) {
 	r := h.replica(shard)
 	if r == nil {

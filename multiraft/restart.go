@@ -53,7 +53,7 @@ func (h *Host) reclaimLeadership(r *replica, term uint64) {
 	deadline := h.clock.ticks.Load() + 2*h.cfg.electionTicks()
 	retry(h.cfg.tick()/8, h.cfg.tick(), func() (again bool) {
 		now := h.clock.ticks.Load()
-		if l := r.leader.Load(); r.elected.Load() || l != nil && l.Term > term || r.ended.Load() || now > deadline {
+		if l := r.leader.Load(); r.elected.Load() || l != nil && l.Term > term || r.stopped.Load() || now > deadline {
 			return false
 		}
 		return !r.ready.Load() || h.transport.inject(r.timeoutTicks()...) == nil

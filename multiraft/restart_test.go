@@ -15,9 +15,9 @@ func TestLeadersReturn(t *testing.T) {
 	home := func(cluster uint64) *testNode { return c.nodes[cluster%3] }
 	for cluster := uint64(1); cluster <= clusters; cluster++ {
 		for _, n := range c.nodes {
-			n.run(ReplicaConfig{Shard: further(cluster), Initial: map[uint64]uint64{1: 1, 2: 2, 3: 3}, QuickFirstElection: n == home(cluster)})
+			n.run(ReplicaConfig{Shard: tenantShard(cluster), Initial: map[uint64]uint64{1: 1, 2: 2, 3: 3}, QuickFirstElection: n == home(cluster)})
 		}
-		require.Equal(t, home(cluster).id, c.propose(further(cluster), "before").id)
+		require.Equal(t, home(cluster).id, c.propose(tenantShard(cluster), "before").id)
 	}
 	for _, n := range c.nodes {
 		n.stop()
@@ -27,12 +27,12 @@ func TestLeadersReturn(t *testing.T) {
 	}
 	for cluster := uint64(1); cluster <= clusters; cluster++ {
 		for _, n := range c.nodes {
-			n.run(ReplicaConfig{Shard: further(cluster)})
+			n.run(ReplicaConfig{Shard: tenantShard(cluster)})
 		}
 	}
 	for cluster := uint64(1); cluster <= clusters; cluster++ {
-		require.Equal(t, home(cluster).id, c.propose(further(cluster), "after").id, "cluster %d", cluster)
-		c.converged(further(cluster), []string{"before", "after"}, c.nodes...)
+		require.Equal(t, home(cluster).id, c.propose(tenantShard(cluster), "after").id, "cluster %d", cluster)
+		c.converged(tenantShard(cluster), []string{"before", "after"}, c.nodes...)
 	}
 }
 
@@ -43,8 +43,8 @@ func TestStartsAreShownTogether(t *testing.T) {
 	n := c.nodes[0]
 	const clusters = 20
 	for cluster := uint64(1); cluster <= clusters; cluster++ {
-		c.group(further(cluster), 1)
-		require.NoError(t, n.host.StopReplica(c.ctx(), further(cluster), n.id))
+		c.group(tenantShard(cluster), 1)
+		require.NoError(t, n.host.StopReplica(c.ctx(), tenantShard(cluster), n.id))
 	}
 	n.stop()
 	n.start()
@@ -54,17 +54,17 @@ func TestStartsAreShownTogether(t *testing.T) {
 	started := make(chan struct{})
 	go func() {
 		defer close(started)
-		n.run(ReplicaConfig{Shard: further(1)})
+		n.run(ReplicaConfig{Shard: tenantShard(1)})
 	}()
-	never(t, "it is open", 200*time.Millisecond, func() bool { r := n.host.replica(further(1)); return r != nil && r.ready.Load() })
+	never(t, "it is open", 200*time.Millisecond, func() bool { r := n.host.replica(tenantShard(1)); return r != nil && r.ready.Load() })
 	letGo()
 	<-started
 	for cluster := uint64(2); cluster <= clusters; cluster++ {
-		n.run(ReplicaConfig{Shard: further(cluster)})
+		n.run(ReplicaConfig{Shard: tenantShard(cluster)})
 		c.group(cluster, 1) // of the first cluster, which is told at once
 	}
 	for cluster := uint64(1); cluster <= clusters; cluster++ {
-		c.propose(further(cluster), "open")
+		c.propose(tenantShard(cluster), "open")
 	}
 }
 

@@ -19,7 +19,7 @@ type sleepers struct {
 }
 
 func newSleepers(t *testing.T) *sleepers {
-	s := &sleepers{shard: further(1)}
+	s := &sleepers{shard: tenantShard(1)}
 	s.cluster = newTestCluster(t, 3, func(cfg *Config) { cfg.Heartbeat, cfg.Election = 40*time.Millisecond, 400*time.Millisecond })
 	for i, n := range s.nodes {
 		unattended := func() bool { return !s.clients[i].Load() }

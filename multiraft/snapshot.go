@@ -24,9 +24,9 @@ import (
 const (
 	chunkService = "kvd.raft.Snapshots"
 	chunkMethod  = "Install"
-	// chunkPatience is how long one chunk may take: flow control lets the receiver's disk slow the
+	// chunkTimeout is how long one chunk may take: flow control lets the receiver's disk slow the
 	// stream down, but not stop it.
-	chunkPatience = 60 * time.Second
+	chunkTimeout = 60 * time.Second
 )
 
 var errChunkRefused = errors.New("multiraft: snapshot chunk refused by the receiver")
@@ -51,7 +51,7 @@ func (t *transport) GetSnapshotConnection(ctx context.Context, target string) (r
 		return nil, err
 	}
 	ctx, cancel := context.WithCancel(ctx)
-	watchdog := time.AfterFunc(chunkPatience, cancel)
+	watchdog := time.AfterFunc(chunkTimeout, cancel)
 	stream, err := cc.NewStream(ctx, &chunkDesc.Streams[0], "/"+chunkService+"/"+chunkMethod)
 	if err != nil {
 		watchdog.Stop()
@@ -77,7 +77,7 @@ func (c *snapshotConnection) Close() {
 // SendChunk implements raftio.ISnapshotConnection. The last chunk returns once the receiver has the
 // whole snapshot.
 func (c *snapshotConnection) SendChunk(chunk raftpb.Chunk) error {
-	c.watchdog.Reset(chunkPatience)
+	c.watchdog.Reset(chunkTimeout)
 	b, err := chunk.Marshal()
 	if err != nil {
 		return fmt.Errorf("multiraft: encoding a snapshot chunk: %w", err)

@@ -37,9 +37,8 @@ func (c *Config) stamp() stamp {
 		StepWorkers: c.stepWorkers, LogFormat: logstore.Format, SeparateWAL: c.WALDir != ""}
 }
 
-// readStamp compares the directory's stamp with what this process would write, and returns the one
-// that is in force. It is not complete for a directory that is new; logs are where the log store
-// lies, and must not exist before the stamp does.
+// readStamp checks the directory's stamp against want, and returns the stamp in effect. A new
+// directory gets an incomplete stamp, and must not contain any of the directories in logs.
 func readStamp(dir string, want stamp, logs []string) (stamp, error) {
 	path := filepath.Join(dir, stampFile)
 	b, err := os.ReadFile(path)
@@ -59,7 +58,8 @@ func readStamp(dir string, want stamp, logs []string) (stamp, error) {
 		return stamp{}, fmt.Errorf("multiraft: %s is damaged: %w", path, err)
 	}
 	if have.Format > stampFormat {
-		return stamp{}, fmt.Errorf("multiraft: %s was written by a newer version (format %d, this one knows %d)", dir, have.Format, stampFormat)
+		return stamp{}, fmt.Errorf("multiraft: %s was written by a newer version (format %d, this one knows %d)",
+			dir, have.Format, stampFormat)
 	}
 	var errs []error
 	differ := func(what string, have, want any) {

@@ -9,28 +9,26 @@ import (
 	"github.com/kvd-io/kvd/multiraft/logstore"
 )
 
-// SlowApply is how long the state machine may take for what it is given at once
-// before that counts as slow; etcd's default.
+// SlowApply is the duration above which applying a batch counts as slow. It is etcd's default.
 const SlowApply = 100 * time.Millisecond
 
-// Stats are figures of all groups of a host, since its start.
+// Stats are the counters of all groups of a host, since its start.
 type Stats struct {
 	// Log is the raft log's.
 	Log logstore.Stats
-	// Proposed counts the proposals that were appended, Pending those among them
-	// whose outcome nobody has seen yet, Failed the proposals that were refused or
-	// whose outcome was not that they were applied.
+	// Proposed counts the appended proposals, and Pending those whose outcome has not been
+	// collected. Failed counts the proposals that were rejected or are not known to be applied.
 	Proposed, Pending, Failed uint64
-	// Applied counts the entries that state machines applied, Applies the durations
-	// of what they were given at once, SlowApplies those above SlowApply.
+	// Applied counts the applied entries. Applies has the durations of the batches, and SlowApplies
+	// counts those above SlowApply.
 	Applied, SlowApplies uint64
 	Applies              histogram.Snapshot
 	// ReadIndexes counts the confirmations of leadership that reads asked for,
 	// ReadIndexesFailed and ReadIndexesRepeated those that failed and those that had
 	// to be asked for again.
 	ReadIndexes, ReadIndexesFailed, ReadIndexesRepeated uint64
-	// Withheld counts the messages of idle groups that were not sent, Repeated those that
-	// were delivered here once more because their sender had fallen silent.
+	// Withheld counts the heartbeats of idle groups that were not sent. Repeated counts the
+	// heartbeats and responses that were generated locally for stalled or reconnected members.
 	Withheld, Repeated uint64
 	// Deferred counts the appends whose entries exceeded the backlog limit and were dropped.
 	Deferred uint64
@@ -56,7 +54,7 @@ type counters struct {
 	restored                          atomic.Uint64
 }
 
-// Stats reads the figures.
+// Stats returns the current counters.
 func (h *Host) Stats() Stats {
 	c := &h.counters
 	s := Stats{
@@ -78,8 +76,8 @@ func (h *Host) Stats() Stats {
 	return s
 }
 
-// Stands tells for how long the raft log, or the state machine of a group, has been at the same
-// piece of work, whichever is longer. Idle is 0.
+// Stands returns the longest-running write to the raft log or call of Apply, and its duration so
+// far. The duration is 0 if there is none.
 func (h *Host) Stands() (what string, long time.Duration) {
 	if logs := h.logs.Load(); logs != nil {
 		what, long = "writing the raft log", logs.Stands()
@@ -102,11 +100,20 @@ func (c *counters) settle(kind OutcomeKind) {
 	}
 }
 
-// applying counts what a state machine is given at once, when it has ended.
-func (c *counters) appliedAtOnce(entries int, took time.Duration) {
+// appliedBatch counts one call of Apply.
+func (c *counters) appliedBatch(entries int, took time.Duration) {
 	c.applied.Add(uint64(entries))
 	c.applies.Observe(took)
 	if took > SlowApply {
 		c.slowApplies.Add(1)
 	}
+}
+
+// LogLatency returns the durations of all writes to the raft log so far, including their syncs. It
+// is cheap enough to poll.
+func (h *Host) LogLatency() histogram.Snapshot {
+	if logs := h.logs.Load(); logs != nil {
+		return logs.WriteLatency()
+	}
+	return histogram.Snapshot{}
 }

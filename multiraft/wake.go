@@ -14,7 +14,7 @@ const (
 // stopped. A worker that is busy with another group can miss a start.
 func (h *Host) wakeUntilReady(started ...*replica) {
 	retry(minWakeInterval, maxWakeInterval, func() (again bool) {
-		started = slices.DeleteFunc(started, func(r *replica) bool { return r.ready.Load() || r.ended.Load() })
+		started = slices.DeleteFunc(started, func(r *replica) bool { return r.ready.Load() || r.stopped.Load() })
 		if len(started) == 0 || h.enter() != nil {
 			return false
 		}

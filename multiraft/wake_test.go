@@ -39,7 +39,8 @@ func TestNoStartIsForgotten(t *testing.T) {
 	require.Nil(t, inside.MonitorTokens(n.host.nh), "the monitor is dismissed")
 	m := &slow{memory: &memory{disk: &disk{path: filepath.Join(t.TempDir(), "slow")}}, applying: make(chan struct{}), goOn: make(chan struct{})}
 	initial := map[uint64]uint64{n.id: n.id}
-	require.NoError(t, n.host.StartReplica(ReplicaConfig{Shard: 1, Replica: n.id, Initial: initial, QuickFirstElection: true}, func() StateMachine { return m }))
+	rc := ReplicaConfig{Shard: 1, Replica: n.id, Initial: initial, QuickFirstElection: true}
+	require.NoError(t, n.host.StartReplica(rc, func() StateMachine { return m }))
 	eventually(t, "there is a leader", func() bool {
 		return n.host.replica(1).leading.Load()
 	})

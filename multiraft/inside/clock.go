@@ -8,7 +8,7 @@ import (
 	"github.com/lni/dragonboat/v4"
 )
 
-// These two are all that Dragonboat's own clock does when it strikes.
+// Dragonboat's own clock calls only these two functions.
 
 //go:linkname sendTickMessage github.com/lni/dragonboat/v4.(*NodeHost).sendTickMessage
 func sendTickMessage(nh *dragonboat.NodeHost, nodes []unsafe.Pointer, tick uint64)
@@ -16,20 +16,20 @@ func sendTickMessage(nh *dragonboat.NodeHost, nodes []unsafe.Pointer, tick uint6
 //go:linkname setAllStepReady github.com/lni/dragonboat/v4.(*engine).setAllStepReady
 func setAllStepReady(engine unsafe.Pointer, nodes []unsafe.Pointer)
 
-// never is the pace that Dragonboat's clock is given. It reads that once, when it begins.
+// never is the interval given to Dragonboat's clock, which reads it once at its start.
 const never = 200 * 365 * 24 * time.Hour
 
-// setPace then puts the real one in its place, for all that counts in ticks.
-func setPace(nh *dragonboat.NodeHost, tick uint64) error {
-	pace, err := field(reflect.ValueOf(nh), "nhConfig", "RTTMillisecond")
+// setTickInterval then stores the real interval, which Dragonboat uses to convert timeouts to
+// ticks.
+func setTickInterval(nh *dragonboat.NodeHost, tick uint64) error {
+	interval, err := field(reflect.ValueOf(nh), "nhConfig", "RTTMillisecond")
 	if err == nil {
-		store(pace.Addr().Interface().(*uint64), tick)
+		store(interval.Addr().Interface().(*uint64), tick)
 	}
 	return err
 }
 
-// Tick lets one tick go by for some replicas. number counts the strikes of the caller's clock: by
-// it Dragonboat tells the time for requests.
+// Tick delivers one tick to some replicas. Dragonboat expires requests by the tick's number.
 func (e *Engine) Tick(replicas []*Replica, number uint64) {
 	nodes := make([]unsafe.Pointer, len(replicas))
 	for i, r := range replicas {

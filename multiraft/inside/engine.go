@@ -65,13 +65,12 @@ func engineOf(nh *dragonboat.NodeHost) (*Engine, error) {
 	return e, e.changes.find(nh)
 }
 
-// Wake has the apply worker of a shard look at it.
+// Wake makes the apply worker of a shard check it.
 //
-// A replica that starts is opened by one of these workers. The worker is told two things at once,
-// that there is a new group and that the group has something to do. One that is at work for another
-// group then may hear the second one first: it knows no such group, forgets it, and finds out only
-// when it next looks at all its groups (NodeReloadMillisecond in settings.go). Under load one start
-// in a few hundred was late that way, and with it the keys of a shard that had just been split off.
+// An apply worker opens each new replica. It gets two notifications: that the group exists, and
+// that it has work. A busy worker may see the second one first and ignore it, until its next scan
+// of all groups (NodeReloadMillisecond in settings.go). Under load, that delayed one start in a few
+// hundred, including those of newly split shards.
 func (e *Engine) Wake(shard uint64) { setApplyReady(e.engine, shard) }
 
 // WakeAll is Wake for many, which calls each worker once: see noShard for what a second call costs.
@@ -101,10 +100,8 @@ func Waker(nh *dragonboat.NodeHost) func(shard uint64) {
 	return e.Wake
 }
 
-// A worker that is woken and finds its list empty looks at all its groups. That happens whenever it
-// has taken a group from the list before it heard of it, so all the time under load, and holds
-// everybody up for 20 ms where there are two thousand. A group that does not exist, put on the list
-// in each round, keeps it from being empty.
+// A worker that wakes up with an empty list scans all its groups. That happens constantly under
+// load, and takes 20 ms for 2,000 groups. Adding a nonexistent group in each round prevents it.
 const noShard = 0
 
 // Stepping is called by a step worker, which has its number from 1, in each of its rounds.

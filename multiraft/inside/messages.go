@@ -2,12 +2,11 @@ package inside
 
 import "github.com/lni/dragonboat/v4/raftpb"
 
-// Stand returns the messages that make a local replica stand for election at once. Raft has one for
-// that, TimeoutNow, by which a leader hands over; sending it to oneself is as safe as any campaign.
+// Stand returns the messages that make a local replica campaign immediately. TimeoutNow is raft's
+// message for a leadership transfer, and is as safe as any campaign.
 //
-// A candidate does not campaign again before its timeout. NoOP in a higher term, by which
-// Dragonboat frees stuck candidates, makes it a follower first: candidate is the term that it
-// stands in, or 0.
+// A candidate does not campaign again before its timeout, so a NoOP in a higher term first makes it
+// a follower. candidate is the term in which the replica is a candidate, or 0.
 func Stand(shard, replica, candidate uint64) []raftpb.Message {
 	now := raftpb.Message{Type: raftpb.TimeoutNow, ShardID: shard, To: replica, From: replica}
 	if candidate == 0 {
@@ -18,8 +17,7 @@ func Stand(shard, replica, candidate uint64) []raftpb.Message {
 	return []raftpb.Message{free, now}
 }
 
-// Ticks returns the messages that let time go by for a local replica. tick is the number of the
-// last one, as for Tick.
+// Ticks returns count tick messages for a local replica. tick is the current number, as for Tick.
 func Ticks(shard, replica, tick uint64, count int) []raftpb.Message {
 	all := make([]raftpb.Message, count)
 	for i := range all {

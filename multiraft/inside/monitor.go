@@ -6,12 +6,12 @@ import (
 	"github.com/lni/dragonboat/v4"
 )
 
-// Dragonboat has a monitor, which stops replicas that have learned of their removal. It lists all
-// replicas anew at each start and stop. And when one is stopped and started again, a monitor that
-// is late takes the second one for the first and stops it, without a word to anybody. So Open
-// leaves it waiting with an empty list, and who hears NodeDeleted has to stop that replica.
+// Dragonboat's monitor stops replicas that have applied their removal. It lists all replicas on
+// each start and stop. If it runs late, it mistakes a restarted replica for its predecessor and
+// silently stops it. So Open leaves it blocked with an empty list, and the handler of NodeDeleted
+// must stop the replica.
 
-// dismissMonitor takes away the channel by which a monitor that waits is told to list anew.
+// dismissMonitor removes the channel that wakes the monitor.
 func dismissMonitor(nh *dragonboat.NodeHost) error {
 	tokens, err := monitorTokens(nh)
 	if err == nil {
@@ -20,7 +20,7 @@ func dismissMonitor(nh *dragonboat.NodeHost) error {
 	return err
 }
 
-// MonitorTokens returns that channel; nil if there is none. Programs have been promised the name.
+// MonitorTokens returns that channel, or nil if there is none. It stays exported for compatibility.
 func MonitorTokens(nh *dragonboat.NodeHost) chan<- struct{} {
 	tokens, err := monitorTokens(nh)
 	if err != nil {

@@ -11,11 +11,11 @@ import (
 	"github.com/lni/dragonboat/v4/config"
 )
 
-// beginPatience bounds the wait for a goroutine to begin.
-const beginPatience = time.Minute
+// startTimeout limits the wait for a goroutine to start.
+const startTimeout = time.Minute
 
-// Open makes a node host without a monitor, and whose own clock stands still: time goes by for its
-// replicas by Tick alone, each call of which counts as cfg.RTTMillisecond.
+// Open creates a node host whose monitor and clock are disabled. Its replicas get ticks only from
+// Tick, and each counts as cfg.RTTMillisecond.
 func Open(cfg config.NodeHostConfig) (*dragonboat.NodeHost, *Engine, error) {
 	tick := cfg.RTTMillisecond
 	cfg.RTTMillisecond = uint64(never.Milliseconds())
@@ -26,10 +26,10 @@ func Open(cfg config.NodeHostConfig) (*dragonboat.NodeHost, *Engine, error) {
 	}
 	e, err := engineOf(nh)
 	if err == nil {
-		err = awaitRest(before)
+		err = awaitParked(before)
 	}
 	if err == nil {
-		err = errors.Join(setPace(nh, tick), dismissMonitor(nh))
+		err = errors.Join(setTickInterval(nh, tick), dismissMonitor(nh))
 	}
 	if err != nil {
 		nh.Close()
@@ -41,12 +41,12 @@ func Open(cfg config.NodeHostConfig) (*dragonboat.NodeHost, *Engine, error) {
 // clockAndMonitor are the functions that these two run.
 var clockAndMonitor = [][]byte{[]byte("(*NodeHost).tickWorkerMain("), []byte("(*NodeHost).nodeMonitorMain(")}
 
-// awaitRest returns when a clock and a monitor that were not there before have read what they begin
-// with, and wait. Nothing but their stacks tells that.
-func awaitRest(before map[string]bool) error {
+// awaitParked waits until a new clock and a new monitor have read their initial values and are
+// blocked. Only their stacks show that.
+func awaitParked(before map[string]bool) error {
 	look := time.NewTicker(time.Millisecond)
 	defer look.Stop()
-	for began := time.Now(); time.Since(began) < beginPatience; <-look.C {
+	for began := time.Now(); time.Since(began) < startTimeout; <-look.C {
 		waiting := 0
 		for goroutine, waits := range begun() {
 			if _, older := before[goroutine]; waits && !older {
@@ -60,7 +60,8 @@ func awaitRest(before map[string]bool) error {
 	return fmt.Errorf("%w: its clock and its monitor were not found", errOtherVersion)
 }
 
-// store is hidden from the race detector, which cannot know what a stack has told.
+// store is hidden from the race detector, which cannot see the ordering that awaitParked
+// establishes.
 //
 //go:norace
 //go:noinline

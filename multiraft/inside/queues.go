@@ -8,8 +8,8 @@ import (
 	"unsafe"
 )
 
-// Dragonboat gives each replica queues of one fixed length, which are most of the memory of an idle
-// one. Here they begin short (see settings.go), and are made longer for who needs it.
+// Dragonboat gives each replica queues of a fixed length, which take most of an idle replica's
+// memory. Here they start short (see settings.go) and grow on demand.
 
 // ShortQueue is the length that they begin with.
 const ShortQueue = 16
@@ -21,8 +21,8 @@ type Replica struct {
 	// Messages, Proposals and Reads hold what waits for the replica's next step. A message that
 	// does not fit is dropped, and raft sends it again; the others are refused.
 	Messages, Proposals, Reads Queue
-	// Asleep counts strikes that are no time for its requests. Their time runs from its last tick,
-	// and would be over at the next one if that came long after.
+	// Asleep counts the ticks that the replica has slept through. Tick subtracts them, because a
+	// request's timeout starts at the last delivered tick, and would otherwise expire at the next.
 	Asleep atomic.Uint64
 }
 
@@ -64,23 +64,23 @@ func (q *Queue) find(node reflect.Value, name string) (err error) {
 	return nil
 }
 
-// Reserve doubles the length until so many more fit, or it is most.
-func (q *Queue) Reserve(more, most uint64) {
+// Reserve doubles the length, up to limit, until more additional items fit.
+func (q *Queue) Reserve(more, limit uint64) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	length := *q.length
-	for length < *q.filled+more && length < most {
-		length = min(2*length, most)
+	for length < *q.filled+more && length < limit {
+		length = min(2*length, limit)
 	}
 	q.resizeLocked(length)
 }
 
-// Double doubles the length, and returns false if that is most already.
-func (q *Queue) Double(most uint64) bool {
+// Double doubles the length, up to limit. It returns false if the queue was at the limit.
+func (q *Queue) Double(limit uint64) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	short := *q.length < most
-	q.resizeLocked(min(2**q.length, most))
+	short := *q.length < limit
+	q.resizeLocked(min(2**q.length, limit))
 	return short
 }
 

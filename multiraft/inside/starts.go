@@ -8,8 +8,8 @@ import (
 	"github.com/lni/dragonboat/v4"
 )
 
-// Each of Dragonboat's workers lists all replicas anew when the count of starts and stops has
-// changed, so n starts cost n squared. A start that is not counted costs nothing of that.
+// Each of Dragonboat's workers lists all replicas again when the count of starts and stops changes,
+// so n starts cost n² work. A start that is not counted avoids that.
 
 //go:linkname setCCIReady github.com/lni/dragonboat/v4.(*engine).setCCIReady
 func setCCIReady(engine unsafe.Pointer, shard uint64)

@@ -9,13 +9,13 @@ import (
 	"net/url"
 )
 
-// certified tells whether the certificate that a connection showed lets it speak for a member. One
-// that names the host of another member's peer URLs, and none of this one's, is that member's.
+// certified checks that a connection's certificate may be used by a member. A certificate that
+// names a host in another member's peer URLs, and none in this member's, belongs to that other
+// member.
 //
-// Anything else is taken, as many clusters have it: one certificate or a wildcard for all members,
-// members on one host, certificates that name nobody. Nor can a name that stands in no peer URL be
-// a reason to refuse: this member may have been away while the other one moved, and may need it to
-// hear of that.
+// All other certificates are accepted, because many clusters share one certificate or a wildcard,
+// run several members on one host, or name no host. An unknown name is accepted too: the member may
+// have moved while this one was down.
 func (m *Mesh) certified(conn net.Conn, from uint64) error {
 	if m.cfg.Members == nil {
 		return nil
@@ -56,8 +56,8 @@ func ownerOf(cert *x509.Certificate, claimed uint64, members iter.Seq2[uint64, [
 	return owner
 }
 
-// names tells whether a certificate is good for a host of some peer URLs, and whether one of these
-// is a socket, which has no host that a certificate could name.
+// names reports whether a certificate is valid for a host in the peer URLs, and whether one of the
+// URLs is a Unix socket, which has no host.
 func names(cert *x509.Certificate, urls []string) (named, local bool) {
 	for _, raw := range urls {
 		u, err := url.Parse(raw)

@@ -134,7 +134,8 @@ func TestStrangersSayLittle(t *testing.T) {
 	a := n.member(1, nil)
 	mine, err := a.Conn(2)
 	require.NoError(t, err)
-	stream, err := grpc_health_v1.NewHealthClient(mine).Watch(testContext(t), &grpc_health_v1.HealthCheckRequest{Service: strings.Repeat("x", 2*maxStrangerBytes)})
+	large := &grpc_health_v1.HealthCheckRequest{Service: strings.Repeat("x", 2*maxStrangerBytes)}
+	stream, err := grpc_health_v1.NewHealthClient(mine).Watch(testContext(t), large)
 	require.NoError(t, err)
 	_, err = stream.Recv()
 	require.Equal(t, "1 true", status.Convert(err).Message())

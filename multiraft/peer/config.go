@@ -98,8 +98,7 @@ type Config struct {
 	// Addresses returns the current peer URLs of a member, none if unknown. It is asked before each
 	// dial.
 	Addresses func(member uint64) []string
-	// Reachable returns the peer URLs at which this member may be reached, as far as it knows; the
-	// others are told when it connects. Nil tells nothing.
+	// Reachable, if not nil, returns the peer URLs that this member announces in its handshakes.
 	Reachable func() []string
 	// Allowed decides whether a member may connect; the error's text is told to it. Nil allows all
 	// members.
@@ -107,8 +106,7 @@ type Config struct {
 	// Members returns the members of the cluster with their peer URLs. With it a certificate of one
 	// member is not good for speaking as another one; nil takes any certificate that was verified.
 	Members func() iter.Seq2[uint64, []string]
-	// Began tells whether a member is known to have taken part in the cluster, for Probe. Nil knows
-	// of none.
+	// Began reports whether a member has already run in the cluster, for Probe. Nil means no.
 	Began func(member uint64) bool
 	// Level is the cluster's level as this member knows it. Members that do not know that are not
 	// let in. Nil for level 0.
@@ -118,8 +116,8 @@ type Config struct {
 	Open []string
 	// Unknown serves calls of members for which no service is registered; nil refuses them.
 	Unknown grpc.StreamHandler
-	// Admit decides whether there is room for a further connection, given how many are open with
-	// other members in both directions. Nil has room for all.
+	// Admit decides whether to accept another connection, given how many are open with other
+	// members in both directions. Nil accepts all.
 	Admit func(open int) bool
 	// OnRemoved is called when another member says that this one was removed. It must not block.
 	OnRemoved func(by uint64)
@@ -174,7 +172,7 @@ func (c *Config) fill() error {
 // Status describes this member's connections with another one.
 type Status struct {
 	Member uint64
-	// Connected tells whether this member reaches the other one: none of its outgoing connections
+	// Connected reports whether this member reaches the other one: none of its outgoing connections
 	// is lost, or could not be made. One that is only just being made counts neither way.
 	Connected bool
 	// Via is the member that relays an outgoing connection because the direct link is broken; 0 if

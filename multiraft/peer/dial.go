@@ -18,9 +18,9 @@ var errNoAddress = errors.New("no peer URL is known for the member")
 // may look for two seconds whether another process runs under the same id.
 const nextURLAfter = 3 * rivalWait
 
-// dialMesh connects one channel to a member and returns a tracked connection that was accepted. It
-// tries the member's URLs one after the other: what takes a connection at one of them may be
-// somebody else, or nobody. trying is told which one is under way.
+// dialMesh connects one channel to a member and returns the tracked connection. It tries the
+// member's URLs in turn, because another process may listen at any of them. It calls trying with
+// each URL.
 func (m *Mesh) dialMesh(ctx context.Context, to uint64, ch Channel, trying func(url string)) (conn net.Conn, incarnation uint64, err error) {
 	urls := m.urls(to)
 	if len(urls) == 0 {
@@ -95,7 +95,8 @@ func (m *Mesh) introduce(ctx context.Context, conn net.Conn, url string, to uint
 	}
 	if level, newest := m.level(), readLevel([]byte(r.reason)); newest < level {
 		return 0, &RefusedError{Member: r.member, status: statusLevel,
-			Reason: fmt.Sprintf("its kvd knows levels up to %d, and this cluster is at level %d: upgrade it to the version of the others", newest, level)}
+			Reason: fmt.Sprintf("its kvd knows levels up to %d, and this cluster is at level %d: upgrade it to the version of the others",
+				newest, level)}
 	}
 	return r.incarnation, m.admit(to, r.incarnation)
 }
@@ -190,7 +191,7 @@ func clientTLS(ctx context.Context, conn net.Conn, addr string, cfg *tls.Config)
 }
 
 // parseURL takes http, https, unix and unixs URLs as etcd has them, and bare host:port. withTLS
-// tells whether there are certificates.
+// reports whether there are certificates.
 func parseURL(raw string, withTLS bool) (network, addr string, secure bool, err error) {
 	if _, _, err := net.SplitHostPort(raw); err == nil {
 		return "tcp", raw, withTLS, nil

@@ -111,7 +111,7 @@ func (f *frameReader) fill(n int) error {
 	}
 	for f.end-f.start < n {
 		if f.end == len(f.buf) || f.start+n > len(f.buf) {
-			f.makeRoom(n)
+			f.compact(n)
 		}
 		got, err := f.r.Read(f.buf[f.end:])
 		f.end += got
@@ -128,9 +128,9 @@ func (f *frameReader) fill(n int) error {
 	return nil
 }
 
-// makeRoom moves what is buffered to the front. The buffer grows step by step with what really
+// compact moves what is buffered to the front. The buffer grows step by step with what really
 // arrived, so that a length alone, which anybody can claim, does not reserve memory.
-func (f *frameReader) makeRoom(n int) {
+func (f *frameReader) compact(n int) {
 	have := f.end - f.start
 	size := len(f.buf)
 	if have >= size/2 && size < n {

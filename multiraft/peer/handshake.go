@@ -24,7 +24,7 @@ import (
 // one in says its own level where the reason would be.
 //
 // The URLs, size bytes in all, are the one that was dialled, and those at which the dialler itself
-// may be reached, as many as there is room for. Members up to level 2 may send none, and ignore
+// may be reached, as many as fit. Members up to level 2 may send none, and ignore
 // them.
 //
 // version numbers the frames behind the handshake. Members take every version from oldestVersion to
@@ -99,25 +99,23 @@ func (e *RefusedError) Error() string {
 	return fmt.Sprintf("member %016x refused the connection: %s", e.Member, e.Reason)
 }
 
-// ClusterMismatch tells whether the other side belongs to another cluster.
+// ClusterMismatch reports whether the other side belongs to another cluster.
 func (e *RefusedError) ClusterMismatch() bool { return e.status == statusCluster }
 
-// NotAllowed tells whether the other side does not take this member for one of the cluster's.
+// NotAllowed reports whether the other side does not take this member for one of the cluster's.
 func (e *RefusedError) NotAllowed() bool { return e.status == statusNotAllowed }
 
-// Removed tells whether the other side says that this member was removed from the
+// Removed reports whether the other side says that this member was removed from the
 // cluster for ever.
 func (e *RefusedError) Removed() bool { return e.status == statusRemoved }
 
-// TooOld tells whether the other side does not let this member in because its kvd does not know the
-// level of the cluster.
+// TooOld reports whether this member was rejected because it does not support the cluster's level.
 func (e *RefusedError) TooOld() bool { return e.status == statusLevel }
 
-// Outlived tells whether the other side knows a later run of this member, or another one that is at
-// work; see Runs.
+// Outlived reports whether the other side knows a later or concurrent run of this member. See Runs.
 func (e *RefusedError) Outlived() bool { return e.status == statusOutlived }
 
-// Began tells, of a Probe, that the other side knows the member as one that has taken part already.
+// Began reports whether a Probe was rejected because the member has already run in the cluster.
 func (e *RefusedError) Began() bool { return e.status == statusBegan }
 
 var errHandshake = errors.New("malformed handshake")
@@ -137,14 +135,14 @@ func appendHello(dst []byte, h hello) []byte {
 	return append(dst, urls...)
 }
 
-// appendURLs writes as many URLs as there is room for. The first one may be empty.
-func appendURLs(dst []byte, room int, at string, urls []string) []byte {
+// appendURLs writes as many URLs as fit. The first one may be empty.
+func appendURLs(dst []byte, limit int, at string, urls []string) []byte {
 	if len(at) > maxURL {
 		at = ""
 	}
 	dst = append(append(dst, byte(len(at))), at...)
 	for _, u := range urls {
-		if u != "" && len(u) <= maxURL && len(dst)+1+len(u) <= room {
+		if u != "" && len(u) <= maxURL && len(dst)+1+len(u) <= limit {
 			dst = append(append(dst, byte(len(u))), u...)
 		}
 	}

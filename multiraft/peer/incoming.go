@@ -75,7 +75,7 @@ func (s *incomingSlot) take(ctx context.Context, conn net.Conn, h hello) bool {
 	}
 }
 
-// rival tells whether the connection is that of another run, which goes on sending.
+// rival reports whether the connection is that of another run, which goes on sending.
 func (s *incomingSlot) rival(ctx context.Context, incarnation uint64) bool {
 	s.mu.Lock()
 	other, done := s.conn != nil && s.incarnation != incarnation, s.done

@@ -213,8 +213,7 @@ func (m *Mesh) Connected(to uint64, ch Channel) (since time.Time, err error) {
 	return o.connected()
 }
 
-// Lost tells whether there is no connection with the member on a channel, in neither direction. It
-// does not block.
+// Lost reports whether a channel has no connection to or from the member. It does not block.
 func (m *Mesh) Lost(member uint64, ch Channel) bool {
 	r := (*m.remotes.Load())[member]
 	if r == nil {
@@ -248,7 +247,7 @@ func (m *Mesh) Registrar() grpc.ServiceRegistrar { return m.bulk.server }
 // close it.
 func (m *Mesh) Conn(to uint64) (*grpc.ClientConn, error) { return m.bulk.conn(to) }
 
-// Alive tells whether a member is connected in both directions. It is cheaper than Peers.
+// Alive reports whether a member is connected in both directions. It is cheaper than Peers.
 func (m *Mesh) Alive(member uint64) bool {
 	r := (*m.remotes.Load())[member]
 	if r == nil {
@@ -289,7 +288,7 @@ func (r *remote) status() Status {
 	return s
 }
 
-// reached tells whether this member reaches the other one, and since when that is so without a
+// reached reports whether this member reaches the other one, and since when that is so without a
 // break. A channel that is dialled for the first time says nothing of how the other member is: it
 // neither ends the time for which that has stood, nor begins it anew.
 func (r *remote) reached() (connected bool, since time.Time, err error) {

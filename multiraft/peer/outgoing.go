@@ -45,9 +45,9 @@ type outgoing struct {
 
 	mu struct {
 		sync.Mutex
-		// room is signalled when pending was taken or the connection ended.
-		room *sync.Cond
-		conn net.Conn
+		// drained is signalled when pending was taken or the connection ended.
+		drained *sync.Cond
+		conn    net.Conn
 		// incarnation is the other end's.
 		incarnation uint64
 		// via is the member that relays conn; 0 if conn is direct or nil.
@@ -58,8 +58,8 @@ type outgoing struct {
 		// up is closed when conn becomes non-nil, and replaced when it is lost.
 		up      chan struct{}
 		running bool
-		// since is when the connection began or ended last; failed tells whether one was ever lost,
-		// or could not be made.
+		// since is when the connection was last established or lost. failed is set once a dial or a
+		// connection has failed.
 		since  time.Time
 		failed bool
 		err    error
@@ -71,7 +71,7 @@ type outgoing struct {
 
 func newOutgoing(m *Mesh, r *remote, ch Channel) *outgoing {
 	o := &outgoing{m: m, r: r, ch: ch, wake: make(chan struct{}, 1), kick: make(chan struct{}, 1)}
-	o.mu.room = sync.NewCond(&o.mu.Mutex)
+	o.mu.drained = sync.NewCond(&o.mu.Mutex)
 	o.mu.up = make(chan struct{})
 	return o
 }
@@ -114,7 +114,7 @@ func (o *outgoing) sendWith(n int, fill func(b []byte) (int, error)) error {
 	}
 	conn := o.mu.conn
 	for o.fullLocked(n) {
-		o.mu.room.Wait()
+		o.mu.drained.Wait()
 		if o.mu.conn != conn {
 			o.mu.Unlock()
 			return ErrNotConnected

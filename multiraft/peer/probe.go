@@ -7,14 +7,13 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// Probe says hello to the member with id to at a peer URL, as one that is not running yet, and
-// hangs up. A *RefusedError tells why that member would not let it in: because of its cluster,
-// because it was removed, because its kvd is too old (TooOld), or because it has taken part already
-// (Began), although it is about to begin. clientTLS is used for https and unixs URLs.
+// Probe sends a handshake to the member with the ID to, as a member that is not running yet, and
+// disconnects. A *RefusedError reports why that member would reject it: it belongs to another
+// cluster, was removed, is too old (TooOld), or has already run (Began). clientTLS is used for
+// https and unixs URLs.
 //
-// It is a hello of the mesh and no call of gRPC, because a member asks it of all others when a
-// cluster is born: whoever looks at the HTTP/2 traffic of a member, as etcd's own tests do, finds
-// clients there and nobody else.
+// Every member probes all others at bootstrap. Probe avoids gRPC, so that a member's HTTP/2 traffic
+// comes only from clients, which etcd's own tests expect.
 func Probe(ctx context.Context, url string, clientTLS *tls.Config, cluster, from, to uint64) error {
 	conn, err := dialURL(ctx, url, clientTLS)
 	if err != nil {
@@ -23,7 +22,8 @@ func Probe(ctx context.Context, url string, clientTLS *tls.Config, cluster, from
 	defer conn.Close()
 	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
 	defer cancel()
-	r, err := greet(ctx, conn, hello{version: protocolVersion, channel: channelProbe, cluster: cluster, from: from, to: to, level: version.Newest, at: url})
+	r, err := greet(ctx, conn, hello{version: protocolVersion, channel: channelProbe, cluster: cluster, from: from, to: to,
+		level: version.Newest, at: url})
 	if err == nil && r.status != statusOK {
 		err = &RefusedError{Member: r.member, Reason: r.reason, status: r.status}
 	}

@@ -192,10 +192,11 @@ func (r *Runs) checkLocked(member, incarnation uint64) error {
 	if err != nil || run == 0 || run > known || incarnation == last || known == lastRun {
 		return nil
 	}
-	return fmt.Errorf("member %016x was seen in a later run than this one, its number %d: its data directory was copied, or restored from an older image", member, run)
+	return fmt.Errorf("member %016x was seen in a later run than this one, its number %d: "+
+		"its data directory was copied, or restored from an older image", member, run)
 }
 
-// remember takes a run for a member's last one, and tells whether that is news, which store makes
+// remember takes a run for a member's last one, and reports whether that is news, which store makes
 // durable.
 func (r *Runs) remember(member, incarnation uint64) bool {
 	r.mu.Lock()
@@ -254,7 +255,7 @@ func (m *Mesh) admit(member, incarnation uint64) error {
 	return nil
 }
 
-// rival tells whether another run of a member than the given one is at work. Connections of a
+// rival reports whether another run of a member than the given one is at work. Connections of a
 // process that has ended are closed, or silent.
 func (m *Mesh) rival(r *remote, incarnation uint64) bool {
 	for ch := range r.in {

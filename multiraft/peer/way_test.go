@@ -186,9 +186,12 @@ func TestTheOrderOfURLs(t *testing.T) {
 		{what: "what answered last", listed: []string{"http://a:1", "http://b:1"}, found: "http://b:1", want: "http://b:1 http://a:1"},
 		{what: "where it came from", listed: []string{"http://10.0.0.1:1"}, told: []string{"http://10.0.0.1:1", "http://10.0.0.2:1"}, from: "10.0.0.2",
 			found: "http://10.0.0.1:1", want: "http://10.0.0.2:1 http://10.0.0.1:1"},
-		{what: "by IPv6", listed: []string{"http://[fd00::1]:1"}, told: []string{"http://[fd00:0::2]:1"}, from: "fd00::2", want: "http://[fd00:0::2]:1 http://[fd00::1]:1"},
-		{what: "through a gateway", listed: []string{"http://10.0.0.1:1"}, told: []string{"http://10.0.0.2:1"}, from: "10.9.9.9", want: "http://10.0.0.1:1 http://10.0.0.2:1"},
-		{what: "a name may be anywhere", listed: []string{"http://m2:1"}, told: []string{"http://10.0.0.2:1"}, from: "10.0.0.2", want: "http://m2:1 http://10.0.0.2:1"},
+		{what: "by IPv6", listed: []string{"http://[fd00::1]:1"}, told: []string{"http://[fd00:0::2]:1"}, from: "fd00::2",
+			want: "http://[fd00:0::2]:1 http://[fd00::1]:1"},
+		{what: "through a gateway", listed: []string{"http://10.0.0.1:1"}, told: []string{"http://10.0.0.2:1"}, from: "10.9.9.9",
+			want: "http://10.0.0.1:1 http://10.0.0.2:1"},
+		{what: "a name may be anywhere", listed: []string{"http://m2:1"}, told: []string{"http://10.0.0.2:1"}, from: "10.0.0.2",
+			want: "http://m2:1 http://10.0.0.2:1"},
 		{what: "TLS stays", listed: []string{"https://a:1"}, told: []string{"http://b:1", "https://b:1"}, want: "https://a:1 https://b:1"},
 	} {
 		n := newTestNet(t)

@@ -54,7 +54,7 @@ func (o *outgoing) serve(conn net.Conn, incarnation, via uint64) error {
 	o.mu.since = time.Now()
 	o.mu.failed, o.mu.err = true, err
 	o.mu.up = make(chan struct{})
-	o.mu.room.Broadcast()
+	o.mu.drained.Broadcast()
 	o.mu.Unlock()
 	if o.m.ctx.Err() == nil {
 		o.m.log.Info("connection to peer lost", zap.String("member", fmt.Sprintf("%016x", o.r.id)),
@@ -64,16 +64,13 @@ func (o *outgoing) serve(conn net.Conn, incarnation, via uint64) error {
 	return err
 }
 
-// mostPing is the longest interval of pings: half of what another member waits for one before it
-// takes a connection for a dead one (rivalWait).
-const mostPing = rivalWait / 2
+// maxPingInterval is half of the silence after which a member considers a run dead (rivalWait).
+const maxPingInterval = rivalWait / 2
 
-// pingEvery is the interval of pings. They tell that a connection stands still, and nothing else:
-// the end of a process ends its connections, and leaders are missed by raft's heartbeats. So a few
-// of them within DeadAfter are enough. Each wakes two processes twice, and idle members do little
-// else.
+// pingEvery is the ping interval. Pings only detect stalled connections, so a few per DeadAfter are
+// enough. Each wakes two processes twice, which is most of the work of idle members.
 func (c *Config) pingEvery() time.Duration {
-	return min(max(c.Heartbeat, c.DeadAfter/6), mostPing)
+	return min(max(c.Heartbeat, c.DeadAfter/6), maxPingInterval)
 }
 
 // write is the writer's loop.
@@ -106,7 +103,7 @@ func (o *outgoing) write(conn net.Conn, lost <-chan error) error {
 			o.mu.frames = 0
 			o.mu.idle = waiting == 0
 			if waiting > 0 {
-				o.mu.room.Broadcast()
+				o.mu.drained.Broadcast()
 			}
 			o.mu.Unlock()
 			if pinging {

@@ -43,7 +43,7 @@ func TestALogWithoutSyncsThatLostItsEnd(t *testing.T) {
 		require.NoError(t, err)
 		require.Less(t, last, applied[n.id])
 		m := &machine{r: &replica{host: n.host, shard: 1, id: n.id}}
-		require.ErrorIs(t, m.refuseOlderLog(applied[n.id]), ErrLogLost, "where the log is synced, it was lost")
+		require.ErrorIs(t, m.checkLogIsCurrent(applied[n.id]), ErrLogLost, "where the log is synced, it was lost")
 		contains := applied[n.id]
 		n.run(ReplicaConfig{Shard: 1, Contains: &contains})
 	}

@@ -32,8 +32,8 @@ func TestLogsAreBoundedInBytes(t *testing.T) {
 	within := func() {
 		t.Helper()
 		eventually(t, "the logs are within their bound", func() bool {
-			n.host.shortener.look()
-			return n.unsaved(1).Entries <= bound/size+1 && n.host.shortener.bytes() <= bound
+			n.host.compactor.check()
+			return n.unsaved(1).Entries <= bound/size+1 && n.host.compactor.bytes() <= bound
 		})
 	}
 	fill(100)
@@ -46,7 +46,7 @@ func TestLogsAreBoundedInBytes(t *testing.T) {
 			}
 		}
 	}
-	eventually(t, "what stays for followers takes little room", func() bool { return first() > 100-(keptShare+1)*bound/size })
+	eventually(t, "what stays for followers takes little room", func() bool { return first() > 100-(retainedFactor+1)*bound/size })
 	require.Positive(t, n.unsaved(2).Bytes, "the short log was left alone")
 
 	// What a run leaves counts in the next one: however often a member restarts, its logs do not
@@ -66,7 +66,7 @@ func TestLogsAreBoundedInBytes(t *testing.T) {
 
 func TestShortLogsAreLeftAlone(t *testing.T) {
 	// None has the least that is worth a snapshot: the sum may exceed the bound.
-	c := newTestCluster(t, 1, func(cfg *Config) { cfg.SnapshotBytes = shortenLeast })
+	c := newTestCluster(t, 1, func(cfg *Config) { cfg.SnapshotBytes = minCompactBytes })
 	n := c.nodes[0]
 	for shard := uint64(1); shard <= 4; shard++ {
 		c.group(shard, 1)
@@ -75,8 +75,8 @@ func TestShortLogsAreLeftAlone(t *testing.T) {
 		}
 	}
 	eventually(t, "the logs were looked at", func() bool {
-		n.host.shortener.look()
-		return n.host.shortener.above.Load() > 3*shortenLeast
+		n.host.compactor.check()
+		return n.host.compactor.threshold.Load() > 3*minCompactBytes
 	})
 	for shard := uint64(1); shard <= 4; shard++ {
 		require.GreaterOrEqual(t, n.unsaved(shard).Entries, uint64(8), "shard %d", shard)

@@ -1,0 +1,141 @@
+package multiraft
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/multiraft/logstore"
+)
+
+// A starting replica reads its log from the last snapshot on, although its state machine contains
+// most of it, and one step worker does that for all replicas in turn. Config.SnapshotEntries does
+// not limit that work, because one entry can hold hundreds of writes. So when all logs together
+// have grown by Config.SnapshotBytes, the replica with the largest share takes a snapshot. A
+// snapshot costs several syncs, so logs below minCompactBytes are left alone.
+//
+// The entries retained for lagging followers are limited in bytes too, because
+// Config.CompactionOverhead large entries can take a gigabyte. A follower that is further behind
+// gets a snapshot.
+
+const (
+	// All replicas together retain retainedFactor times Config.SnapshotBytes, and each may retain
+	// minRetainedBytes.
+	retainedFactor   = 2
+	minRetainedBytes = 4 << 20
+	minCompactBytes  = 1 << 20
+	// compactTimeout is how long one snapshot may take.
+	compactTimeout = time.Minute
+	// compactBackoff is the pause after a failed snapshot.
+	compactBackoff = time.Second
+)
+
+// compactor limits the size of the logs of all replicas of a host.
+type compactor struct {
+	h        *Host
+	minBytes int64
+	// threshold is the size, in bytes, above which check wakes run.
+	threshold atomic.Int64
+	wake      chan struct{}
+	// flushes are the flushes that precede Dragonboat's own snapshots.
+	flushes chan func()
+}
+
+func newCompactor(h *Host) *compactor {
+	c := &compactor{h: h, minBytes: min(minCompactBytes, h.cfg.SnapshotBytes), wake: make(chan struct{}, 1),
+		flushes: make(chan func(), snapshotWorkers)}
+	c.threshold.Store(h.cfg.SnapshotBytes)
+	return c
+}
+
+// bytes is how much of the logs the next start would read.
+func (c *compactor) bytes() int64 {
+	if logs := c.h.logs.Load(); logs != nil {
+		return logs.UnsavedBytes()
+	}
+	return 0
+}
+
+// check is called by the apply workers after each batch.
+func (c *compactor) check() {
+	if c.bytes() <= c.threshold.Load() {
+		return
+	}
+	select {
+	case c.wake <- struct{}{}:
+	default:
+	}
+}
+
+// run compacts one log at a time until the host closes.
+func (c *compactor) run() {
+	for {
+		select {
+		case <-c.h.ctx.Done():
+			return
+		case <-c.wake:
+			c.compact()
+		case flush := <-c.flushes:
+			flush()
+		}
+	}
+}
+
+// compact takes snapshots until the logs are within the limit, or no log is large enough.
+func (c *compactor) compact() {
+	for c.h.ctx.Err() == nil && c.bytes() > c.h.cfg.SnapshotBytes {
+		before := c.bytes()
+		if !c.compactLongest() || c.bytes() >= before {
+			c.threshold.Store(c.bytes() + c.minBytes)
+			return
+		}
+	}
+	c.threshold.Store(c.h.cfg.SnapshotBytes)
+}
+
+// retained returns how many entries to retain for lagging followers, given their average size.
+func (c *compactor) retained(of logstore.Unsaved) uint64 {
+	// Do not count the placement group, whose log is short.
+	replicas := int64(-1)
+	c.h.replicas.Range(func(any, any) bool {
+		replicas++
+		return true
+	})
+	limit := max(retainedFactor*c.h.cfg.SnapshotBytes/max(replicas, 1), min(minRetainedBytes, retainedFactor*c.h.cfg.SnapshotBytes))
+	return min(c.h.cfg.CompactionOverhead, uint64(limit)*of.Entries/uint64(max(of.Bytes, 1)))
+}
+
+// compactLongest makes the replica with the longest log take a snapshot, and reports success.
+func (c *compactor) compactLongest() bool {
+	var r *replica
+	longest := c.h.logs.Load().MostUnsaved(func(shard, id uint64) bool {
+		of := c.h.replica(shard)
+		if of == nil || of.id != id || !of.ready.Load() || of.broken.Load() {
+			return false
+		}
+		r = of
+		return true
+	})
+	if longest.Bytes < c.minBytes {
+		return false
+	}
+	if r.flush != nil {
+		r.flush()
+	}
+	ctx, cancel := context.WithTimeout(c.h.ctx, compactTimeout)
+	defer cancel()
+	err := c.h.RequestSnapshot(ctx, r.shard, true, c.retained(longest))
+	switch {
+	case err == nil:
+		return true
+	case errors.Is(err, ErrStopped), errors.Is(err, ErrNotFound):
+		return false
+	}
+	c.h.log.Warn("could not truncate a raft log", zap.Uint64("shard", r.shard), zap.Uint64("replica", r.id), zap.Error(err))
+	pause.For(c.h.ctx, compactBackoff)
+	return false
+}

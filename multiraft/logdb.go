@@ -1,0 +1,74 @@
+package multiraft
+
+import (
+	"fmt"
+
+	"github.com/lni/dragonboat/v4/config"
+	"github.com/lni/dragonboat/v4/raftio"
+	"github.com/lni/dragonboat/v4/raftpb"
+	sm "github.com/lni/dragonboat/v4/statemachine"
+
+	"github.com/kvd-io/kvd/multiraft/logstore"
+)
+
+// logFactory opens the log store for Dragonboat.
+type logFactory struct{ h *Host }
+
+func (f *logFactory) Name() string { return logstore.Name }
+
+func (f *logFactory) Create(_ config.NodeHostConfig, busy config.LogDBCallback, _, _ []string) (raftio.ILogDB, error) {
+	cfg := &f.h.cfg
+	opts := cfg.logs()
+	opts.Used, opts.NoSync, opts.Logger = f.h.stamp.Complete, cfg.UnsafeNoFsync, cfg.Logger.Named("raftlog")
+	opts.Busy = func(b bool) { busy(config.LogDBInfo{Busy: b}) }
+	store, err := logstore.Open(opts)
+	if err != nil {
+		f.h.logsErr = fmt.Errorf("multiraft: %w", err)
+		return nil, err
+	}
+	f.h.logs.Store(store)
+	return &logDB{store, f.h}, nil
+}
+
+// logDB is the log store as Dragonboat sees it. A write error exits the process before Dragonboat
+// can panic on it.
+type logDB struct {
+	*logstore.Store
+	h *Host
+}
+
+// SaveSnapshots implements raftio.ILogDB. It rejects the snapshot of a broken replica. Dragonboat
+// counts the skipped entries as applied, and would remove them from the log.
+func (l *logDB) SaveSnapshots(updates []raftpb.Update) error {
+	for i := range updates {
+		if r := l.h.replica(updates[i].ShardID); r != nil && r.id == updates[i].ReplicaID && r.broken.Load() {
+			return sm.ErrSnapshotStopped
+		}
+	}
+	return l.written(l.Store.SaveSnapshots(updates))
+}
+
+// SaveRaftState implements raftio.ILogDB. Each step worker calls it in each of its rounds.
+func (l *logDB) SaveRaftState(updates []raftpb.Update, worker uint64) error {
+	l.h.engine.Stepping(worker)
+	l.h.clock.stepped(worker)
+	for i := range updates {
+		u := &updates[i]
+		if r := l.h.replica(u.ShardID); r != nil && r.id == u.ReplicaID {
+			l.h.filters.Backlog.Stepped(&r.filters, u, r.leading.Load())
+		}
+	}
+	return l.written(l.Store.SaveRaftState(updates, worker))
+}
+
+// RemoveEntriesTo implements raftio.ILogDB.
+func (l *logDB) RemoveEntriesTo(shard, replica, index uint64) error {
+	return l.written(l.Store.RemoveEntriesTo(shard, replica, index))
+}
+
+func (l *logDB) written(err error) error {
+	if err != nil {
+		l.h.end(err)
+	}
+	return err
+}

@@ -1,0 +1,106 @@
+package multiraft
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"github.com/lni/dragonboat/v4/raftpb"
+	"go.uber.org/zap"
+
+	"github.com/kvd-io/kvd/multiraft/inside"
+	"github.com/kvd-io/kvd/multiraft/logstore"
+)
+
+// skipLostTail restarts a replica's log after the last applied entry, if the log ends earlier.
+//
+// With Config.UnsafeNoFsync, a crash can lose the end of a log that was already applied. This
+// replica would then skip new entries at those indexes. But applied entries were committed, so the
+// log can restart as it does after a snapshot. The snapshot gets the term of the last surviving
+// entry, because the lost tail is short and elections are rare. If that term is wrong, the leader
+// finds no match and sends a real snapshot.
+func (h *Host) skipLostTail(shard, replica, applied uint64) error {
+	store := h.logs.Load()
+	if store == nil {
+		return ErrStopped
+	}
+	last, err := store.Last(shard, replica)
+	if err != nil || applied <= last {
+		return err
+	}
+	log, err := (&Logs{store: store}).Log(shard, replica)
+	if err != nil {
+		return err
+	}
+	term, err := lastTerm(store, shard, replica, last)
+	if err != nil || term == 0 || !log.Member {
+		return err // Open rejects the log as outdated
+	}
+	h.log.Warn("the raft log was written without fsync and lost its last entries; continuing after the last applied entry",
+		zap.Uint64("shard", shard), zap.Uint64("replica", replica), zap.Uint64("last-entry", last), zap.Uint64("applied", applied))
+	return store.BeginBehind(replica, raftpb.Snapshot{
+		ShardID: shard, Index: applied, OnDiskIndex: applied, Term: term, Type: raftpb.OnDiskStateMachine,
+		// The state is in the state machine, and not in a file.
+		Dummy: true, Membership: log.group.membership(),
+	})
+}
+
+// lastTerm returns the term of a log's last entry, or 0 if there is none.
+func lastTerm(store *logstore.Store, shard, replica, last uint64) (uint64, error) {
+	entries, _, err := store.IterateEntries(nil, 0, shard, replica, last, last+1, 0)
+	if err != nil {
+		return 0, err
+	}
+	if len(entries) > 0 {
+		return entries[0].Term, nil
+	}
+	snapshot, err := store.GetSnapshot(shard, replica)
+	return snapshot.Term, err
+}
+
+// emptySnapshotBytes is the largest size of a snapshot file without state: a header and an empty
+// list of sessions.
+const emptySnapshotBytes = 1024 + 64
+
+// checkNoGap returns ErrGap unless a replica's log and snapshot contain everything after an index.
+// Dragonboat would panic on a gap.
+func (h *Host) checkNoGap(shard, replica, index uint64) error {
+	logs := h.logs.Load()
+	if logs == nil {
+		return ErrStopped
+	}
+	ss, err := logs.GetSnapshot(shard, replica)
+	if err != nil {
+		return fmt.Errorf("multiraft: reading the snapshot record of replica %d of shard %d: %w", replica, shard, err)
+	}
+	if raftpb.IsEmptySnapshot(ss) || ss.OnDiskIndex <= index {
+		return nil
+	}
+	if !ss.Dummy {
+		// The snapshot came from another replica. Its file is emptied once it has been installed.
+		info, err := os.Stat(h.snapshotPath(ss.Filepath))
+		if err == nil && info.Size() > emptySnapshotBytes {
+			return nil
+		}
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return fmt.Errorf("multiraft: %w", err)
+		}
+	}
+	return fmt.Errorf("%w: shard %d replica %d: %d, the log goes back to %d", ErrGap, shard, replica, index, ss.OnDiskIndex)
+}
+
+// snapshotPath returns the current path of a snapshot file. The recorded path may have an old data
+// directory and host name.
+func (h *Host) snapshotPath(recorded string) string {
+	dir := filepath.Join(h.cfg.Dir, hostElement, inside.DataElement)
+	// .../host name/deployment/part/replica/snapshot/file
+	const below = 5
+	rest := ""
+	for range below {
+		rest = filepath.Join(filepath.Base(recorded), rest)
+		recorded = filepath.Dir(recorded)
+	}
+	return filepath.Join(dir, rest)
+}
