@@ -17,7 +17,7 @@ const (
 	RouterFarewell          = 0x15 // requests without a reply were not executed
 	RouterRequestWithWriter = 0x16 // a request that names its writer; level 3
 
-	// Layouts: calls.go.
+	// Layouts: internal/peercall/endpoint.go.
 	CallRequest = 0xf0 // a unary call of a gRPC method
 	CallReply   = 0xf1 // the response or an error
 
@@ -39,7 +39,7 @@ const (
 	None      Handler = iota // an empty frame is ignored
 	Sequencer                // placement.Node.HandleFrame
 	Router                   // router.Router.HandleFrame
-	Call                     // calls between members
+	Call                     // peercall.Endpoint.Handle
 	Tunnel                   // tunnel.Set.Receive
 )
 

@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/kvd-io/kvd/auth"
+	"github.com/kvd-io/kvd/internal/peercall"
 	"github.com/kvd-io/kvd/lease"
 	"github.com/kvd-io/kvd/placement"
 	"github.com/kvd-io/kvd/placement/clusterstate"
@@ -41,7 +42,7 @@ type Cluster struct {
 	Config *config.Config
 
 	// The components, in the order of their construction.
-	Calls      *calls
+	Calls      *peercall.Endpoint
 	Placement  *placement.Node
 	Membership *Membership
 	Auth       *auth.Service

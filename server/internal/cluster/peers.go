@@ -5,9 +5,10 @@ import (
 	"fmt"
 
 	"go.uber.org/zap"
+	"google.golang.org/grpc"
 
+	"github.com/kvd-io/kvd/internal/peerframe"
 	"github.com/kvd-io/kvd/multiraft/peer"
-	"github.com/kvd-io/kvd/placement/sequencer"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/server/internal/tunnel"
 )
@@ -21,14 +22,14 @@ func (c *Cluster) send(to uint64, frame []byte) error {
 	return c.Mesh.Send(to, peer.ChannelRequest, frame)
 }
 
-// receive passes on a frame of the request channel by its first byte.
+// receive passes a frame of the request channel to its handler.
 func (c *Cluster) receive(from uint64, frame []byte) {
-	switch {
-	case len(frame) == 0:
-	case frame[0] <= sequencer.FrameKindMax:
+	switch peerframe.HandlerOf(frame) {
+	case peerframe.None:
+	case peerframe.Sequencer:
 		c.Placement.HandleFrame(from, frame)
-	case frame[0] == frameCall || frame[0] == frameCallReply:
-		if err := c.Calls.handle(from, frame); err != nil {
+	case peerframe.Call:
+		if err := c.Calls.Handle(from, frame); err != nil {
 			c.Log.Warn("dropped a frame of another member", zap.Uint64("member", from), zap.Error(err))
 		}
 	default:
@@ -46,7 +47,7 @@ func (c *Cluster) peerDown(member uint64, ch peer.Channel) {
 // endCalls ends all that waits for a member's answer, but the router's requests.
 func (c *Cluster) endCalls(member uint64) {
 	c.Placement.PeerDown(member)
-	c.Calls.peerDown(member)
+	c.Calls.PeerDown(member)
 }
 
 // returned takes the beginning of a frame that found no member. Of the router's requests only that
@@ -65,6 +66,18 @@ func (c *Cluster) connected(member uint64) bool {
 // Alive tells whether another member is connected in both directions.
 func (c *Cluster) Alive(member uint64) bool {
 	return member == c.Identity.Member || c.Mesh.Alive(member)
+}
+
+// Conn returns a gRPC connection to another member.
+func (c *Cluster) Conn(member uint64) (grpc.ClientConnInterface, error) { return c.Mesh.Client(member) }
+
+// Ask is like Conn, but sends the small periodic queries on the request channel.
+func (c *Cluster) Ask(member uint64) (grpc.ClientConnInterface, error) {
+	conn, err := c.Conn(member)
+	if err != nil {
+		return nil, err
+	}
+	return c.Calls.Prefer(member, conn, kvdpb.Safety_Reached_FullMethodName, kvdpb.Shards_Describe_FullMethodName), nil
 }
 
 // replicaStatus asks a member what its replica of a shard reports.

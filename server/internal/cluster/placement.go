@@ -8,6 +8,7 @@ import (
 
 	"google.golang.org/grpc"
 
+	"github.com/kvd-io/kvd/internal/peercall"
 	"github.com/kvd-io/kvd/multiraft"
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/placement"
@@ -75,7 +76,7 @@ func (c *Cluster) openPlacement() error {
 
 // openNode creates the placement node and the services that only need that node.
 func (c *Cluster) openNode(store *mvcc.Store, replica uint64) (err error) {
-	c.Calls = newCalls(c.send)
+	c.Calls = peercall.New(c.send)
 	cfg := placement.Config{
 		Member: c.Identity.Member, Replica: replica, Incarnation: c.Identity.Incarnation,
 		Raft: c.Groups.Placement(), ReadMode: placement.ReadLease, Election: c.Config.ElectionTimeout,
@@ -96,7 +97,7 @@ func (c *Cluster) openNode(store *mvcc.Store, replica uint64) (err error) {
 	}
 	c.OnClose(c.Placement.Close)
 	c.Calls.RegisterService(&kvdpb.Placement_ServiceDesc, c.Placement.Service())
-	c.OnClose(c.Calls.close)
+	c.OnClose(c.Calls.Close)
 	c.Membership = newMembership(c)
 	kvdpb.RegisterMembershipServer(c.Mesh.Registrar(), joining.NewService(c.Placement.MembershipService(), c.Membership.AddMember))
 	return nil

@@ -8,6 +8,7 @@ import (
 
 	"google.golang.org/grpc"
 
+	"github.com/kvd-io/kvd/internal/peerframe"
 	"github.com/kvd-io/kvd/multiraft/peer"
 	"github.com/kvd-io/kvd/placement"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -53,7 +54,7 @@ func (h *Host) openMesh(context.Context) error {
 func (h *Host) Listen(hostCluster tunnel.Receiver, tunnels *tunnel.Set) error {
 	h.tunnels = tunnels
 	h.Mesh.Handle(peer.ChannelRequest, func(from uint64, frame []byte) {
-		if len(frame) > 0 && frame[0] == tunnel.Frame {
+		if peerframe.HandlerOf(frame) == peerframe.Tunnel {
 			tunnels.Receive(from, frame)
 		} else {
 			hostCluster.Frame(from, frame)

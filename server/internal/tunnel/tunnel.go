@@ -15,9 +15,6 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// Frame is the kind of a tunnel's frames.
-const Frame = peerframe.TunnelEnvelope
-
 const (
 	// headerBytes covers the frame kind and the member IDs of sender and receiver. The seat's own
 	// frame follows. A header alone reports that the sender is not running.

@@ -1,4 +1,4 @@
-package cluster
+package peercall
 
 import (
 	"context"
@@ -13,31 +13,22 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
-)
 
-// Kinds of frames on the members' request channel that are calls.
-const (
-	frameCall      = 0xf0
-	frameCallReply = 0xf1
+	"github.com/kvd-io/kvd/internal/peerframe"
 )
 
 const (
-	// maxCalls bounds the calls of other members that are served at a time.
+	// maxCalls limits how many calls from other members are served at a time.
 	maxCalls = 64
-	// maxMethod bounds the name of a method in a frame.
+	// maxMethod limits the length of a method name, in bytes.
 	maxMethod = 256
 )
 
-// calls carries small unary calls between members as frames of the request channel. Every member
-// makes such calls when it starts, and now and then, so it needs no gRPC connection for that: these
-// are for bulk, and one that was just made costs several round trips. It also keeps what the log
-// shows of HTTP/2, where that is asked for, to what clients send.
-//
-// A call ends with the reply, with its context, or with the connection; it is never sent twice.
-type calls struct {
+// Endpoint makes calls to other members and serves their calls. It is safe for concurrent use.
+type Endpoint struct {
 	send  func(to uint64, frame []byte) error
 	slots chan struct{}
-	// services are those that others may call.
+	// services are the services that other members can call.
 	services []service
 
 	mu struct {
@@ -67,9 +58,10 @@ type callReply struct {
 	payload []byte // the response, or the text of the error
 }
 
-func newCalls(send func(to uint64, frame []byte) error) *calls {
-	c := &calls{send: send, slots: make(chan struct{}, maxCalls)}
-	// Replies to a former run of this member must find nobody.
+// New returns an Endpoint that sends its frames with send.
+func New(send func(to uint64, frame []byte) error) *Endpoint {
+	c := &Endpoint{send: send, slots: make(chan struct{}, maxCalls)}
+	// IDs start at random, so that a reply to an earlier run of this member matches no call.
 	c.mu.last = rand.Uint64()
 	c.mu.waiting = map[uint64]*pendingCall{}
 	c.ctx, c.cancel = context.WithCancel(context.Background())
@@ -78,12 +70,17 @@ func newCalls(send func(to uint64, frame []byte) error) *calls {
 
 // RegisterService makes a service's unary methods callable by other members. Call it before frames
 // arrive.
-func (c *calls) RegisterService(desc *grpc.ServiceDesc, impl any) {
+func (c *Endpoint) RegisterService(desc *grpc.ServiceDesc, impl any) {
 	c.services = append(c.services, service{desc, impl})
 }
 
-// close ends all calls.
-func (c *calls) close() {
+// Serves reports whether a service is registered.
+func (c *Endpoint) Serves(name string) bool {
+	return slices.ContainsFunc(c.services, func(s service) bool { return s.desc.ServiceName == name })
+}
+
+// Close cancels all calls and waits for the running handlers.
+func (c *Endpoint) Close() {
 	c.mu.Lock()
 	c.mu.closed = true
 	c.mu.Unlock()
@@ -91,11 +88,11 @@ func (c *calls) close() {
 	c.wg.Wait()
 }
 
-// To is a connection to another member.
-func (c *calls) To(member uint64) grpc.ClientConnInterface { return callConn{c, member} }
+// To returns a connection to another member, for use with generated gRPC clients.
+func (c *Endpoint) To(member uint64) grpc.ClientConnInterface { return callConn{c, member} }
 
 type callConn struct {
-	c  *calls
+	c  *Endpoint
 	to uint64
 }
 
@@ -129,7 +126,7 @@ func (conn callConn) Invoke(ctx context.Context, method string, args, reply any,
 		delete(c.mu.waiting, id)
 		c.mu.Unlock()
 	}()
-	frame := binary.AppendUvarint([]byte{frameCall}, id)
+	frame := binary.AppendUvarint([]byte{peerframe.CallRequest}, id)
 	frame = binary.AppendUvarint(frame, uint64(len(method)))
 	frame = append(append(frame, method...), payload...)
 	if err := c.send(conn.to, frame); err != nil {
@@ -148,8 +145,31 @@ func (conn callConn) Invoke(ctx context.Context, method string, args, reply any,
 	}
 }
 
-// peerDown ends the calls to a member whose connection was lost.
-func (c *calls) peerDown(member uint64) {
+// Prefer returns a connection that calls the given methods through the Endpoint, and all other
+// methods through fallback. It also uses fallback if the member reports a method as unimplemented,
+// because older releases serve some methods only over gRPC.
+func (c *Endpoint) Prefer(member uint64, fallback grpc.ClientConnInterface, methods ...string) grpc.ClientConnInterface {
+	return preferringConn{fallback, callConn{c, member}, methods}
+}
+
+type preferringConn struct {
+	grpc.ClientConnInterface
+	calls   callConn
+	methods []string
+}
+
+// Invoke implements grpc.ClientConnInterface.
+func (c preferringConn) Invoke(ctx context.Context, method string, args, reply any, opts ...grpc.CallOption) error {
+	if slices.Contains(c.methods, method) {
+		if err := c.calls.Invoke(ctx, method, args, reply); status.Code(err) != codes.Unimplemented {
+			return err
+		}
+	}
+	return c.ClientConnInterface.Invoke(ctx, method, args, reply, opts...)
+}
+
+// PeerDown ends the calls to a member whose connection was lost.
+func (c *Endpoint) PeerDown(member uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for id, p := range c.mu.waiting {
@@ -162,15 +182,15 @@ func (c *calls) peerDown(member uint64) {
 
 var errCallFrame = errors.New("malformed call")
 
-// handle takes in a frame of another member, which is valid only during the call. It does not
-// block.
-func (c *calls) handle(from uint64, frame []byte) error {
+// Handle processes a frame of kind CallRequest or CallReply. The connection's reader calls it, so
+// it does not block. The frame is valid only during the call.
+func (c *Endpoint) Handle(from uint64, frame []byte) error {
 	id, n := binary.Uvarint(frame[1:])
 	if n <= 0 {
 		return errCallFrame
 	}
 	rest := frame[1+n:]
-	if frame[0] == frameCallReply {
+	if frame[0] == peerframe.CallReply {
 		if len(rest) == 0 {
 			return errCallFrame
 		}
@@ -200,8 +220,8 @@ func (c *calls) handle(from uint64, frame []byte) error {
 	return nil
 }
 
-// begin counts a call that close has to wait for.
-func (c *calls) begin() bool {
+// begin registers a call that Close must wait for. It returns false after Close.
+func (c *Endpoint) begin() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if !c.mu.closed {
@@ -210,8 +230,8 @@ func (c *calls) begin() bool {
 	return !c.mu.closed
 }
 
-// replied completes a call. A reply that comes late finds nobody.
-func (c *calls) replied(from, id uint64, r callReply) {
+// replied completes a call. A late reply is ignored.
+func (c *Endpoint) replied(from, id uint64, r callReply) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if p := c.mu.waiting[id]; p != nil && p.to == from {
@@ -220,7 +240,7 @@ func (c *calls) replied(from, id uint64, r callReply) {
 	}
 }
 
-func (c *calls) dispatch(method string, payload []byte) (any, error) {
+func (c *Endpoint) dispatch(method string, payload []byte) (any, error) {
 	for _, s := range c.services {
 		for i := range s.desc.Methods {
 			m := &s.desc.Methods[i]
@@ -242,7 +262,7 @@ func (c *calls) dispatch(method string, payload []byte) (any, error) {
 	return nil, status.Errorf(codes.Unimplemented, "unknown method %q", method)
 }
 
-func (c *calls) reply(to, id uint64, response any, err error) {
+func (c *Endpoint) reply(to, id uint64, response any, err error) {
 	var payload []byte
 	if err == nil {
 		message, _ := response.(proto.Message)
@@ -252,12 +272,7 @@ func (c *calls) reply(to, id uint64, response any, err error) {
 	if s.Code() != codes.OK {
 		payload = []byte(s.Message())
 	}
-	frame := append(binary.AppendUvarint([]byte{frameCallReply}, id), byte(s.Code()))
-	// If the connection is gone, the caller knows.
+	frame := append(binary.AppendUvarint([]byte{peerframe.CallReply}, id), byte(s.Code()))
+	// If the connection is lost, PeerDown ends the call on the calling member.
 	_ = c.send(to, append(frame, payload...))
-}
-
-// Serves reports whether a service is registered.
-func (c *calls) Serves(name string) bool {
-	return slices.ContainsFunc(c.services, func(s service) bool { return s.desc.ServiceName == name })
 }
