@@ -21,11 +21,12 @@ type Answer struct {
 	// exempt and held bytes for that. wanted is what to wait for after a refusal.
 	taken, exempt, held, wanted int64
 	overdraft                   int64
-	// work is all memory that the response has taken, even if discarded. limit is from Limit.
-	work, limit int64
-	released    bool
-	completed   time.Time
-	abort       func()
+	// work is all memory that the response has taken, even if discarded, plus skipped. limit is from
+	// Limit.
+	work, skipped, limit int64
+	released             bool
+	completed            time.Time
+	abort                func()
 }
 
 // Take implements Taker.
@@ -38,18 +39,19 @@ func (a *Answer) Take(s Size) error {
 		return errGivenUp
 	}
 	a.taken += s.Kept * a.copies
-	a.work += max(s.Kept, 0) * a.copies
+	a.skipped += s.Skipped
+	a.work += max(s.Kept, 0)*a.copies + s.Skipped
 	return a.reserveLocked()
 }
 
-// Limit makes the attempt fail, as it does for a lack of memory, once it takes more than bytes. It
-// must be called before the response is read.
+// Limit makes the attempt fail, as it does for a lack of memory, once it takes or skips more than
+// bytes. It must be called before the response is read.
 func (a *Answer) Limit(bytes int64) { a.limit = bytes }
 
 // Limited reports whether an attempt failed because of Limit, and so had no effect.
 func Limited(err error) bool { return errors.Is(err, errLimited) }
 
-// Work returns how much memory the attempt has filled, including what it discarded.
+// Work returns how many bytes the attempt has read, including what it discarded or skipped.
 func (a *Answer) Work() int64 {
 	if !a.counted.Load() {
 		return 0
@@ -62,7 +64,7 @@ func (a *Answer) Work() int64 {
 // reserveLocked reserves the memory that the response needs.
 func (a *Answer) reserveLocked() error {
 	s, r := a.share, a.share.room
-	if a.limit > 0 && a.taken > a.limit {
+	if a.limit > 0 && a.taken+a.skipped > a.limit {
 		return errLimited
 	}
 	if more := min(min(a.taken, short)-a.exempt, s.exemptLeftLocked()); more > 0 {

@@ -21,7 +21,21 @@ func (r *Reading) Add(key, value int) error {
 		return nil
 	}
 	r.new.Add(key, value)
-	if r.new.Kept < Step {
+	return r.report()
+}
+
+// Skip counts a key that was read but is not part of the response. An error ends the reading.
+func (r *Reading) Skip(key, value int) error {
+	if r.taker == nil {
+		return nil
+	}
+	r.new.Skipped += int64(key + value + perValue)
+	return r.report()
+}
+
+// report passes what is new to the Taker once it amounts to a Step.
+func (r *Reading) report() error {
+	if r.new.Kept+r.new.Skipped < Step {
 		return nil
 	}
 	more := r.new

@@ -9,6 +9,8 @@ import (
 type Size struct {
 	// Sent is the bytes of keys and values, and Kept the memory that they take until they are sent.
 	Sent, Kept int64
+	// Skipped is the work for keys that were read only to be filtered or compared, in bytes.
+	Skipped int64
 }
 
 const (

@@ -114,4 +114,28 @@ func TestResponseIsCounted(t *testing.T) {
 	require.NoError(t, run(firsts), "keys that the limit drops do not add up")
 }
 
+// A request that reads many keys is large even if it returns none of them.
+func TestSkippedKeysAreCounted(t *testing.T) {
+	h := newHistory()
+	for i := range byte(40) {
+		h.apply([]mvcc.Effect{{Key: keyspace.User([]byte{'k', i}), Value: make([]byte, 10<<10), Version: 1}})
+	}
+	from, to := []byte("k"), []byte("l")
+	for _, txn := range []*pb.TxnRequest{
+		{Success: []*pb.RequestOp{opRange(&pb.RangeRequest{Key: from, RangeEnd: to, MinModRevision: 1000})}},
+		{Compare: []*pb.Compare{{Key: from, RangeEnd: to, Target: pb.Compare_VALUE, Result: pb.Compare_NOT_EQUAL}}},
+	} {
+		share := room.New(64 << 20).Share()
+		unlimited, limited := share.Answer(), share.Answer()
+		_, err := Txn(room.With(t.Context(), unlimited), h, txn, Bounds{})
+		require.NoError(t, err)
+		require.Greater(t, unlimited.Work(), int64(300<<10))
+		require.Zero(t, share.Stats().Bytes, "skipped keys hold no memory")
+
+		limited.Limit(100 << 10)
+		_, err = Txn(room.With(t.Context(), limited), h, txn, Bounds{})
+		require.True(t, room.Limited(err), "%v", err)
+	}
+}
+
 var errOverBudget = errors.New("over budget")

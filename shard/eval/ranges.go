@@ -58,6 +58,8 @@ func readRange(ctx context.Context, r Reader, req *pb.RangeRequest, rev int64, r
 		if Matches(req, kv) {
 			resp.Kvs = append(resp.Kvs, userKV(kv))
 			refused = reading.Add(len(kv.Key), len(kv.Value))
+		} else {
+			refused = reading.Skip(len(kv.Key), len(kv.Value))
 		}
 		return refused == nil
 	})

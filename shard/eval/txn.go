@@ -134,7 +134,12 @@ func (ev *evaluation) compare(c *pb.Compare) (bool, error) {
 		}
 	default:
 		o := mvcc.RangeOptions{KeysOnly: c.Target != pb.Compare_VALUE}
-		if err := ev.Range(ev.context(), keyspace.UserSpan(c.Key, c.RangeEnd), o, visit); err != nil {
+		var refused error
+		err := ev.Range(ev.context(), keyspace.UserSpan(c.Key, c.RangeEnd), o, func(kv *mvccpb.KeyValue) bool {
+			refused = ev.kept.Skip(len(kv.Key), len(kv.Value))
+			return refused == nil && visit(kv)
+		})
+		if err = cmp.Or(err, refused); err != nil {
 			return false, err
 		}
 	}

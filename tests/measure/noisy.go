@@ -9,6 +9,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -25,7 +26,7 @@ import (
 )
 
 const (
-	allLoads = "ranges,txns,streams,watches,snapshots,gateway,puts"
+	allLoads = "ranges,txns,scans,streams,watches,snapshots,gateway,puts"
 	// The noisy tenant has smallKeys values of 1 KiB below "s", and largeKeys values of largeBytes
 	// below "l".
 	smallKeys  = 16000
@@ -117,6 +118,12 @@ func (n *noisy) start(kind string) error {
 			}
 			return n.conn.Invoke(n.ctx, pb.KV_Txn_FullMethodName, txn, nil)
 		})
+	case "scans": // these read many keys and return none
+		filtered := &pb.RangeRequest{Key: []byte("s"), RangeEnd: []byte("t"), MinModRevision: 1 << 60}
+		exists := &pb.Compare{Key: []byte("s"), RangeEnd: []byte("t"), Result: pb.Compare_GREATER, TargetUnion: &pb.Compare_Version{}}
+		compares := &pb.TxnRequest{Compare: slices.Repeat([]*pb.Compare{exists}, 16)}
+		n.repeat(16, func(int) error { return n.conn.Invoke(n.ctx, pb.KV_Range_FullMethodName, filtered, nil) })
+		n.repeat(16, func(int) error { return n.conn.Invoke(n.ctx, pb.KV_Txn_FullMethodName, compares, nil) })
 	case "streams": // every second client does not read
 		n.repeat(400, func(i int) error { return n.stream(pb.KV_RangeStream_FullMethodName, everything, i%2 == 0) })
 	case "watches": // each from a revision of its own, and one in 50 reads
