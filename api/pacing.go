@@ -2,9 +2,11 @@ package api
 
 import (
 	"context"
+	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/kvd-io/kvd/internal/bulk"
 	"github.com/kvd-io/kvd/internal/remote"
@@ -17,7 +19,7 @@ const (
 	bulkResponse = 256 << 10
 	// The work for a byte that is written, parsed as JSON or scanned for a snapshot, as a multiple
 	// of the work for a byte of a response.
-	writeWork = 4
+	writeWork = 8
 	jsonWork  = 12
 	scanWork  = 2
 )
@@ -25,15 +27,31 @@ const (
 // pacing keeps one request for keys to the tenant's share of bulk work.
 type pacing struct {
 	bucket *bulk.Bucket
-	// done is set while the request has the tenant's turn.
-	done func()
+	// done is set while the request has the tenant's turn, and written while it is a large write.
+	done, written func()
+	// began is when a tenant's request began, and large is set once it has been charged.
+	began time.Time
+	large bool
+}
+
+func newPacing(bucket *bulk.Bucket) pacing {
+	if bucket == nil {
+		return pacing{}
+	}
+	return pacing{bucket: bucket, began: time.Now()}
 }
 
 // mustWait reports whether the request has to wait for its turn if it is large.
 func (p *pacing) mustWait() bool { return p.done == nil && p.bucket.Paced() }
 
 func (p *pacing) awaitTurn(ctx context.Context) (err error) {
-	switch p.done, err = p.bucket.Turn(ctx); {
+	p.done, err = p.bucket.Turn(ctx)
+	return pacingError(ctx, err)
+}
+
+// pacingError returns the client's error for a wait that ended with err.
+func pacingError(ctx context.Context, err error) error {
+	switch {
 	case err == nil:
 		return nil
 	case ctx.Err() != nil:
@@ -43,15 +61,19 @@ func (p *pacing) awaitTurn(ctx context.Context) (err error) {
 }
 
 // write waits for the turn of a request if it is large, and charges it.
-func (p *pacing) write(ctx context.Context, bytes int) error {
+func (p *pacing) write(ctx context.Context, bytes int) (err error) {
 	if p.bucket == nil || bytes < bulkMessage {
 		return nil
+	}
+	if p.written, err = p.bucket.Write(ctx, int64(bytes)); err != nil {
+		return pacingError(ctx, err)
 	}
 	if p.mustWait() {
 		if err := p.awaitTurn(ctx); err != nil {
 			return err
 		}
 	}
+	p.large = true
 	p.bucket.Charge(writeWork * int64(bytes))
 	return nil
 }
@@ -59,13 +81,24 @@ func (p *pacing) write(ctx context.Context, bytes int) error {
 // read charges the work for a response, whether it is sent or not.
 func (p *pacing) read(work int64) {
 	if work >= bulkResponse {
+		p.large = true
 		p.bucket.Charge(work)
+	}
+}
+
+// succeeded reports the latency of a small request, which shows whether bulk work delays it.
+func (p *pacing) succeeded(m proto.Message) {
+	if p.bucket != nil && !p.large {
+		p.bucket.Observe(mayWrite(m), time.Since(p.began))
 	}
 }
 
 func (p *pacing) end() {
 	if p.done != nil {
 		p.done()
+	}
+	if p.written != nil {
+		p.written()
 	}
 }
 

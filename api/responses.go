@@ -31,7 +31,7 @@ func (s *Server) MemoryBytes() int64 {
 // route has the router execute a request within the memory for responses. If the response holds
 // memory, the caller must pass the Answer to hold, or release it.
 func (s *kvServer) route(ctx context.Context, m proto.Message, raw []byte) (router.Response, *room.Answer, error) {
-	pace := pacing{bucket: s.bulk}
+	pace := newPacing(s.bulk)
 	defer pace.end()
 	if err := pace.write(ctx, len(raw)); err != nil {
 		return router.Response{}, nil, err
@@ -61,6 +61,9 @@ func (s *kvServer) route(ctx context.Context, m proto.Message, raw []byte) (rout
 		}
 		if a != nil && s.bulk != nil {
 			pace.read(a.Work())
+		}
+		if err == nil {
+			pace.succeeded(m)
 		}
 		switch {
 		case holds:

@@ -7,6 +7,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"golang.org/x/sync/semaphore"
+
 	"github.com/kvd-io/kvd/internal/pause"
 )
 
@@ -18,6 +20,9 @@ const (
 	burst = 64 << 20
 	// maxCharge bounds the charge for one request, so that the next one does not time out.
 	maxCharge = 2 * burst
+	// maxWriting bounds the bytes of a tenant's large writes in flight. Without it, many writes could
+	// begin before the host notices contention, and delay other tenants for seconds.
+	maxWriting = 8 << 20
 	// Adjust divides the rate by backoff, or raises it by one part in growth.
 	backoff = 4
 	growth  = 64
@@ -40,6 +45,11 @@ type Rate struct {
 	// worked is set by bulk work, and active by bulk work and by waiting for it.
 	worked, active atomic.Bool
 	wake           func()
+	// recent is set by bulk work, and cleared recentSteps later. bystanders is set by the small
+	// requests meanwhile.
+	recent, bystanders atomic.Bool
+	// reads and writes are the latencies of the small requests of tenants that are not paced.
+	reads, writes latencies
 	// idle counts the calls of Adjust since the last bulk work.
 	idle int
 }
@@ -55,6 +65,8 @@ func (r *Rate) Adjust(shared, contended bool) (active bool) {
 	if r.idle++; r.worked.Swap(false) {
 		r.idle = 0
 	}
+	r.recent.Store(r.idle < recentSteps)
+	slowReads, slowWrites := r.reads.delayed(), r.writes.delayed()
 	limit := r.limit.Load()
 	if limit == 0 {
 		limit = maxRate
@@ -62,7 +74,7 @@ func (r *Rate) Adjust(shared, contended bool) (active bool) {
 	switch {
 	case !shared:
 		limit = maxRate
-	case contended && r.idle < recentSteps:
+	case (contended || slowReads || slowWrites) && r.idle < recentSteps:
 		limit = max(limit/backoff, minRate)
 	default:
 		limit += limit / growth
@@ -74,12 +86,16 @@ func (r *Rate) Adjust(shared, contended bool) (active bool) {
 	return r.active.Swap(false)
 }
 
+// Bystanders reports whether small requests have run next to bulk work since the last call.
+func (r *Rate) Bystanders() bool { return r.bystanders.Swap(false) }
+
 // Bucket is one tenant's bulk work. A nil Bucket never waits.
 type Bucket struct {
 	rate *Rate
 	// turn is held by the one large request that runs while the tenant is paced.
-	turn chan struct{}
-	uses atomic.Uint64
+	turn    chan struct{}
+	writing *semaphore.Weighted
+	uses    atomic.Uint64
 
 	mu sync.Mutex
 	// spent is all work so far, and paid is how much of it the rate had covered when updated.
@@ -88,7 +104,9 @@ type Bucket struct {
 }
 
 // Bucket returns the bucket of a tenant.
-func (r *Rate) Bucket() *Bucket { return &Bucket{rate: r, turn: make(chan struct{}, 1)} }
+func (r *Rate) Bucket() *Bucket {
+	return &Bucket{rate: r, turn: make(chan struct{}, 1), writing: semaphore.NewWeighted(maxWriting)}
+}
 
 // Uses returns a counter that grows while the tenant does or waits for bulk work.
 func (b *Bucket) Uses() uint64 {
@@ -104,8 +122,8 @@ func (b *Bucket) account(work int64) (spent, paid int64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	now, limit := time.Now(), b.rate.limit.Load()
-	if limit == 0 { // forgive all but the last burst, which makes pacing begin soon if it is needed
-		limit, b.paid = maxRate, max(b.paid, b.spent-burst)
+	if limit == 0 { // forgive all but the last burst, so that sustained work waits once a limit is set
+		limit, b.paid = minRate, max(b.paid, b.spent-burst)
 	}
 	b.paid += int64(min(now.Sub(b.updated).Seconds()*float64(limit), float64(b.spent-b.paid)))
 	b.spent, b.updated = b.spent+work, now
@@ -119,18 +137,38 @@ func (b *Bucket) Charge(work int64) {
 	}
 	b.account(min(work, maxCharge))
 	b.rate.worked.Store(true)
+	b.rate.recent.Store(true)
 	if !b.rate.active.Swap(true) {
 		b.rate.wake()
 	}
 }
 
+// Observe records the latency of a small request. It ignores the requests of a tenant that is doing
+// sustained bulk work, because the rate protects the other tenants.
+func (b *Bucket) Observe(write bool, took time.Duration) {
+	duringBulk := b.rate.recent.Load()
+	if duringBulk {
+		if b.sustained() {
+			return
+		}
+		b.rate.bystanders.Store(true)
+	}
+	kind := &b.rate.reads
+	if write {
+		kind = &b.rate.writes
+	}
+	kind.observe(took, duringBulk)
+}
+
 // Paced reports whether the tenant's large requests must take turns.
 func (b *Bucket) Paced() bool {
-	if b == nil || b.rate.limit.Load() == 0 {
-		return false
-	}
+	return b != nil && b.rate.limit.Load() != 0 && (b.sustained() || len(b.turn) > 0)
+}
+
+// sustained reports whether the tenant has used most of its burst.
+func (b *Bucket) sustained() bool {
 	spent, paid := b.account(0)
-	return spent-paid > burst/2 || len(b.turn) > 0
+	return spent-paid > burst/2
 }
 
 // Pay waits until the rate has covered the tenant's earlier work, and charges more.
@@ -164,6 +202,21 @@ func (b *Bucket) await(ctx context.Context, spent int64) error {
 			return ctx.Err()
 		}
 	}
+}
+
+// Write waits until a large write of so many bytes may begin. The caller must call done when the
+// write has ended.
+func (b *Bucket) Write(ctx context.Context, bytes int64) (done func(), err error) {
+	waiting, cancel := context.WithTimeoutCause(ctx, turnTimeout, ErrBusy)
+	defer cancel()
+	bytes = min(bytes, maxWriting)
+	if b.writing.Acquire(waiting, bytes) != nil {
+		return nil, context.Cause(waiting)
+	}
+	return func() {
+		b.Charge(0) // contention until now may be due to this write
+		b.writing.Release(bytes)
+	}, nil
 }
 
 // Turn waits until no other large request of the tenant runs, and its earlier work is paid. The

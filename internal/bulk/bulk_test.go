@@ -77,3 +77,66 @@ func TestWaitingEnds(t *testing.T) {
 		require.ErrorIs(t, err, ErrBusy)
 	})
 }
+
+func TestRateFollowsTheLatencyOfOtherTenants(t *testing.T) {
+	const usual = 3 * time.Millisecond
+	for name, c := range map[string]struct {
+		// One in every requests during bulk work takes so long.
+		every       int
+		took        time.Duration
+		write, cuts bool
+	}{
+		"the p99 doubles":                 {every: 100, took: 2 * usual, write: true, cuts: true},
+		"all requests are a bit slower":   {every: 1, took: usual * 5 / 4, write: true},
+		"a rare request is very slow":     {every: 500, took: time.Minute, write: true},
+		"reads have no usual latency yet": {every: 1, took: 2 * usual},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := NewRate(func() {})
+			noisy, quiet := r.Bucket(), r.Bucket()
+			for range 3 * maxSamples {
+				quiet.Observe(true, usual)
+			}
+			var cut bool
+			for n := 1; n <= 1000; n++ {
+				noisy.Charge(1)
+				if n%c.every == 0 {
+					quiet.Observe(c.write, c.took)
+				} else {
+					quiet.Observe(c.write, usual)
+				}
+				r.Adjust(true, false)
+				cut = cut || r.limit.Load() != 0
+			}
+			require.Equal(t, c.cuts, cut)
+		})
+	}
+}
+
+func TestWritesInFlightAreBounded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := NewRate(func() {}).Bucket()
+		done, err := b.Write(t.Context(), 2*maxWriting)
+		require.NoError(t, err, "a write of any size can begin")
+		_, err = b.Write(t.Context(), 1)
+		require.ErrorIs(t, err, ErrBusy)
+		done()
+		for range 4 {
+			_, err = b.Write(t.Context(), maxWriting/4)
+			require.NoError(t, err)
+		}
+	})
+}
+
+func TestSustainedWorkHasNoBurstLeft(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := NewRate(func() {})
+		b := r.Bucket()
+		for range 20 {
+			require.Zero(t, work(t, b, 1))
+			pause.For(t.Context(), 50*time.Millisecond)
+		}
+		r.Adjust(true, true)
+		require.True(t, b.Paced())
+	})
+}

@@ -22,7 +22,8 @@ const (
 	companySteps = 40
 	companyLasts = 30 * time.Second
 	// The first count includes clusters that were in use long ago. Bulk work is paced only after a
-	// later count, and for sharedLasts. Until then the host counts every sharedSteps.
+	// later count, and for sharedLasts. Until then the host counts every sharedSteps, and as soon
+	// as a small request has run.
 	sharedSteps = 8
 	sharedLasts = 3 * time.Second
 	// A step that begins lateStep late shows contention that the runtime does not see, such as that
@@ -81,7 +82,7 @@ func (h *Host) follow(ctx context.Context) {
 	lastBulk := -calmSteps
 	for n, calm := 0, 0; calm < calmSteps; n++ {
 		undecided := n-lastBulk < calmSteps && time.Since(shared) >= sharedLasts
-		if (n%companySteps == 0 || (undecided && n%sharedSteps == 0)) && h.used() > 1 {
+		if (n%companySteps == 0 || (undecided && (n%sharedSteps == 0 || h.Bulk.Bystanders()))) && h.used() > 1 {
 			if company = time.Now(); n > 0 {
 				shared = company
 			}
