@@ -8,6 +8,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/kvd-io/kvd/internal/notify"
 	"github.com/kvd-io/kvd/internal/pause"
 	"github.com/kvd-io/kvd/multiraft/logstore"
 )
@@ -65,10 +66,7 @@ func (c *compactor) check() {
 	if c.bytes() <= c.threshold.Load() {
 		return
 	}
-	select {
-	case c.wake <- struct{}{}:
-	default:
-	}
+	notify.Wake(c.wake)
 }
 
 // run compacts one log at a time until the host closes.

@@ -5,6 +5,8 @@ import (
 	"time"
 
 	"github.com/lni/dragonboat/v4/raftio"
+
+	"github.com/kvd-io/kvd/internal/notify"
 )
 
 // dispatcher delivers Dragonboat's events on its own goroutine, because Dragonboat's single event
@@ -52,7 +54,7 @@ func (d *dispatcher) pushLeader(e LeaderEvent) {
 	}
 	d.mu.leaders[e.Shard] = e
 	d.mu.Unlock()
-	d.signal()
+	notify.Wake(d.wake)
 }
 
 func (d *dispatcher) pushReplica(e ReplicaEvent) {
@@ -66,14 +68,7 @@ func (d *dispatcher) pushReplica(e ReplicaEvent) {
 		d.mu.events = append(d.mu.events, e)
 	}
 	d.mu.Unlock()
-	d.signal()
-}
-
-func (d *dispatcher) signal() {
-	select {
-	case d.wake <- struct{}{}:
-	default:
-	}
+	notify.Wake(d.wake)
 }
 
 func (d *dispatcher) run() {

@@ -7,6 +7,7 @@ import (
 	"github.com/lni/dragonboat/v4"
 	"github.com/lni/dragonboat/v4/raftpb"
 
+	"github.com/kvd-io/kvd/internal/notify"
 	"github.com/kvd-io/kvd/multiraft/inside"
 	"github.com/kvd-io/kvd/multiraft/peer"
 )
@@ -79,10 +80,7 @@ func (f *failover) connectionLost(member uint64) {
 	f.mu.Lock()
 	f.mu.suspects[member] = struct{}{}
 	f.mu.Unlock()
-	select {
-	case f.wake <- struct{}{}:
-	default:
-	}
+	notify.Wake(f.wake)
 }
 
 func (f *failover) run() {

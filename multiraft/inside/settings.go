@@ -72,7 +72,7 @@ var Settings = []Setting{
 	// there is to do was announced to it: whoever writes meanwhile waits for that.
 	{"NodeReloadMillisecond", &nodeReloadInterval, 200_000_000, 10_000_000_000},
 	// That often, and at its start, a replica's store is synced by its apply worker, for which all
-	// groups of that worker wait. Nothing in Dragonboat rests on it.
+	// groups of that worker wait. Nothing in Dragonboat depends on it.
 	{"SyncTaskInterval", &syncTaskInterval, 180_000, math.MaxUint64},
 	// What a group keeps of its log in memory is allocated anew after each applied entry, for this
 	// many entries. A shard has few on their way.

@@ -36,7 +36,7 @@ func (m *Mesh) dialMesh(ctx context.Context, to uint64, ch Channel, trying func(
 		conn, incarnation, err = m.dialAt(ctx, u, limit, to, ch)
 		var refused *RefusedError
 		if itself := errors.As(err, &refused) && refused.Member == to; err == nil || itself {
-			m.find(m.remote(to), u)
+			m.recordFound(m.remote(to), u)
 			return conn, incarnation, err
 		}
 		if len(urls) == 1 {

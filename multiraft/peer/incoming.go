@@ -308,7 +308,7 @@ func (m *Mesh) serveIncoming(raw, conn net.Conn, h hello, from net.Addr) {
 	if !m.welcome(conn) || conn.SetDeadline(time.Time{}) != nil {
 		return
 	}
-	m.hear(r, h, from)
+	m.recordAnnounced(r, h, from)
 	m.clearRefusal(h.from)
 	err := m.readFrames(conn, h, &r.received, &slot.heard)
 	_ = raw.Close()

@@ -182,10 +182,10 @@ func (m *Mesh) Send(to uint64, ch Channel, frame []byte) error {
 	return o.send(frame)
 }
 
-// SendWith is Send for a sender that marshals: fill writes a frame of at most n bytes into the
-// connection's buffer and returns its length, and where Send would return ErrBacklog it waits until
-// there is room or the connection is lost. fill runs under the connection's lock and must not call
-// the mesh.
+// SendWith is Send for a caller that marshals in place. fill writes a frame of at most n bytes into
+// the connection's buffer and returns its length. Instead of returning ErrBacklog, SendWith waits
+// until the queue has drained or the connection is lost. fill runs under the connection's lock and
+// must not call the mesh.
 func (m *Mesh) SendWith(to uint64, ch Channel, n int, fill func(b []byte) (int, error)) error {
 	o, err := m.outgoing(to, ch)
 	if err != nil {
@@ -262,7 +262,7 @@ func (m *Mesh) Alive(member uint64) bool {
 	return false
 }
 
-// Peers tells about every member there was a connection or an attempt with, ordered by id.
+// Peers returns the status of every member that was connected or dialed, ordered by ID.
 func (m *Mesh) Peers() []Status {
 	remotes := *m.remotes.Load()
 	all := make([]Status, 0, len(remotes))
@@ -288,9 +288,8 @@ func (r *remote) status() Status {
 	return s
 }
 
-// reached reports whether this member reaches the other one, and since when that is so without a
-// break. A channel that is dialled for the first time says nothing of how the other member is: it
-// neither ends the time for which that has stood, nor begins it anew.
+// reached reports whether this member can reach the other one, and since when without interruption.
+// The first dial of a channel affects neither result.
 func (r *remote) reached() (connected bool, since time.Time, err error) {
 	var first, mended, lost time.Time
 	down := false

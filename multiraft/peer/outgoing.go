@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"go.uber.org/zap"
+
+	"github.com/kvd-io/kvd/internal/notify"
 )
 
 const (
@@ -150,18 +152,12 @@ func (o *outgoing) fullLocked(n int) bool {
 }
 
 func (o *outgoing) wakeWriter() {
-	select {
-	case o.wake <- struct{}{}:
-	default:
-	}
+	notify.Wake(o.wake)
 }
 
 // kickDial ends a backoff, for the other side has just shown that it is alive.
 func (o *outgoing) kickDial() {
-	select {
-	case o.kick <- struct{}{}:
-	default:
-	}
+	notify.Wake(o.kick)
 }
 
 var (
@@ -208,9 +204,9 @@ func (o *outgoing) prefer(url string) {
 	}
 }
 
-// outrun breaks the connection if it leads to another run of the member than the one that has just
-// come: that has ended, perhaps with its machine, and then nothing tells.
-func (o *outgoing) outrun(incarnation uint64) {
+// dropIfStale closes the connection if it leads to another run of the member than the given one. If
+// that run's machine has died, nothing else would close it.
+func (o *outgoing) dropIfStale(incarnation uint64) {
 	o.mu.Lock()
 	ended := o.mu.conn != nil && o.mu.incarnation != incarnation
 	o.mu.Unlock()
@@ -219,7 +215,7 @@ func (o *outgoing) outrun(incarnation uint64) {
 	}
 }
 
-// demandLocked makes sure that somebody dials, and returns why there is no connection.
+// demandLocked starts the dialing goroutine if necessary, and returns why there is no connection.
 func (o *outgoing) demandLocked() error {
 	if !o.mu.running {
 		if o.m.ctx.Err() != nil {
@@ -331,7 +327,7 @@ func (o *outgoing) run() {
 			break
 		}
 		backoff = min(2*backoff, maxBackoff)
-		if errors.Is(err, errNoAddress) && o.rest() {
+		if errors.Is(err, errNoAddress) && o.stopIfUnlisted() {
 			return
 		}
 	}
@@ -340,8 +336,8 @@ func (o *outgoing) run() {
 	o.mu.Unlock()
 }
 
-// rest ends the goroutine while the member has no address; the next Send starts it again.
-func (o *outgoing) rest() bool {
+// stopIfUnlisted ends the goroutine if the member has no address. The next Send starts it again.
+func (o *outgoing) stopIfUnlisted() bool {
 	if len(o.m.cfg.Addresses(o.r.id)) > 0 {
 		return false
 	}

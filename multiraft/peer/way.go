@@ -12,23 +12,21 @@ import (
 	"go.uber.org/zap"
 )
 
-// way is what is known of how to reach another member, beside the member list.
+// way holds what is known about reaching another member, in addition to the member list.
 //
-// A member that comes back under a new address cannot be found by the list, and may be needed for
-// the majority that changes it. So it says in each hello where it may be reached, and is believed
-// that much: its URLs are tried beside those of the list, and whoever answers there has to be that
-// member, by the handshake and by its certificate. Only a run that admit let in is listened to.
+// The list cannot locate a member that returns with a new address, and the quorum to update the
+// list may need that member. So each handshake announces the sender's URLs, which are then dialed
+// too. The process that responds there must prove its identity by its handshake and certificate.
+// Announcements count only from a run that admit has accepted.
 type way struct {
 	sync.Mutex
-	// told are the URLs that the member named when it connected last, from is the address that it
-	// came from, if that says anything.
-	told []string
-	from netip.Addr
+	// announced are the URLs in the member's last handshake. from is its source address, if useful.
+	announced []string
+	from      netip.Addr
 	// found is the URL at which the member itself answered last.
 	found string
-	// bulk is the connection of gRPC below TLS, whose Close never waits, and bulkAt its URL. What
-	// takes a connection there need not be the member; turn has each dial begin with another URL
-	// until the member is found.
+	// bulk is the gRPC connection below TLS, whose Close never blocks, and bulkAt is its URL.
+	// Another process may listen there, so turn rotates the first URL until the member is found.
 	bulk   net.Conn
 	bulkAt string
 	turn   int
@@ -82,13 +80,13 @@ func (m *Mesh) urls(to uint64) []string {
 	w.Lock()
 	defer w.Unlock()
 	secure := slices.ContainsFunc(listed, secured)
-	for _, u := range w.told {
-		// Nobody is talked out of TLS.
+	for _, u := range w.announced {
+		// An announcement never downgrades a TLS member to plaintext.
 		if !slices.Contains(all, u) && (secured(u) || !secure) {
 			all = append(all, u)
 		}
 	}
-	slices.SortStableFunc(all, func(a, b string) int { return w.doubt(a) - w.doubt(b) })
+	slices.SortStableFunc(all, func(a, b string) int { return w.rank(a) - w.rank(b) })
 	return all
 }
 
@@ -97,25 +95,25 @@ func secured(raw string) bool {
 	return err == nil && secure
 }
 
-// doubt orders URLs: first those that may lead to where the member connected from last, and of them
-// the one at which it answered last. A name may lead anywhere.
-func (w *way) doubt(raw string) int {
-	doubt := 0
+// rank orders URLs, lowest first. It prefers URLs that may lead to the member's last source
+// address, which any host name may, and among those the URL at which the member last responded.
+func (w *way) rank(raw string) int {
+	rank := 0
 	if raw != w.found {
-		doubt++
+		rank++
 	}
 	if u, err := url.Parse(raw); err == nil && w.from.IsValid() {
 		if ip, err := netip.ParseAddr(u.Hostname()); err == nil && ip.Unmap().WithZone("") != w.from {
-			doubt += 2
+			rank += 2
 		}
 	}
-	return doubt
+	return rank
 }
 
-// hear takes in where a member says that it may be reached.
-func (m *Mesh) hear(r *remote, h hello, from net.Addr) {
+// recordAnnounced stores the URLs from a member's handshake, and redials if necessary.
+func (m *Mesh) recordAnnounced(r *remote, h hello, from net.Addr) {
 	r.way.Lock()
-	r.way.told, r.way.from = h.urls, netip.Addr{}
+	r.way.announced, r.way.from = h.urls, netip.Addr{}
 	// Members on one machine have many addresses, and call each other from any of them.
 	if tcp, ok := from.(*net.TCPAddr); ok && !tcp.IP.IsLoopback() {
 		r.way.from = tcp.AddrPort().Addr().Unmap().WithZone("")
@@ -123,8 +121,8 @@ func (m *Mesh) hear(r *remote, h hello, from net.Addr) {
 	r.way.Unlock()
 	best := m.urls(r.id)
 	for _, o := range r.out {
-		// What is connected to a former run is connected to nobody.
-		o.outrun(h.incarnation)
+		// A connection to an earlier run of the member is dead.
+		o.dropIfStale(h.incarnation)
 		if len(best) > 0 {
 			o.prefer(best[0])
 		}
@@ -133,24 +131,24 @@ func (m *Mesh) hear(r *remote, h hello, from net.Addr) {
 	}
 }
 
-// find remembers the URL at which a member has answered.
-func (m *Mesh) find(r *remote, at string) {
+// recordFound stores the URL at which a member has responded.
+func (m *Mesh) recordFound(r *remote, at string) {
 	r.way.Lock()
-	news := r.way.found != at
+	changed := r.way.found != at
 	r.way.found = at
 	if r.way.bulk != nil && r.way.bulkAt != at {
-		// It may lead to somebody else. gRPC dials again by itself.
+		// That URL may lead to another process. gRPC redials automatically.
 		_ = r.way.bulk.Close()
 		r.way.bulk = nil
 	}
 	r.way.Unlock()
-	if news && !slices.Contains(m.cfg.Addresses(r.id), at) {
+	if changed && !slices.Contains(m.cfg.Addresses(r.id), at) {
 		m.log.Info("found a member at a peer URL that the member list does not have",
 			zap.String("member", fmt.Sprintf("%016x", r.id)), zap.String("url", at))
 	}
 }
 
-// bulkOrder is urls for a connection of gRPC, whose other end does not say at once who it is.
+// bulkOrder orders the URLs for a gRPC connection, whose other end does not identify itself.
 func (m *Mesh) bulkOrder(r *remote) []string {
 	all := m.urls(r.id)
 	r.way.Lock()

@@ -142,7 +142,7 @@ func TestALikelierURLIsTriedAtOnce(t *testing.T) {
 	require.ErrorIs(t, a.Send(2, ChannelRaft, nil), ErrNotConnected)
 	<-taken
 	r := a.remote(2)
-	a.find(r, right)
+	a.recordFound(r, right)
 	r.out[ChannelRaft].prefer(right)
 	connect(t, a, b, ChannelRaft)
 	require.Empty(t, taken)
@@ -198,7 +198,7 @@ func TestTheOrderOfURLs(t *testing.T) {
 		m := n.member(1, func(c *Config) { c.ClientTLS = &tls.Config{} })
 		n.set(2, row.listed...)
 		w := &m.remote(2).way
-		w.told, w.found = row.told, row.found
+		w.announced, w.found = row.told, row.found
 		if row.from != "" {
 			w.from = netip.MustParseAddr(row.from)
 		}

@@ -94,8 +94,8 @@ func (o *outgoing) write(conn net.Conn, lost <-chan error) error {
 			return ErrClosed
 		}
 		for {
-			// Whoever is about to send as well goes first: the writer is woken up by the first of
-			// many, and a write costs more than a frame.
+			// Let other senders run first. The first of many wakes the writer, and a write costs
+			// more than a frame.
 			runtime.Gosched()
 			o.mu.Lock()
 			buf, o.mu.pending = o.mu.pending, buf[:0]

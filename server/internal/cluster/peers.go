@@ -44,26 +44,27 @@ func (c *Cluster) peerDown(member uint64, ch peer.Channel) {
 	}
 }
 
-// endCalls ends all that waits for a member's answer, but the router's requests.
+// endCalls fails everything that waits for a member's response, except the router's requests.
 func (c *Cluster) endCalls(member uint64) {
 	c.Placement.PeerDown(member)
 	c.Calls.PeerDown(member)
 }
 
-// returned takes the beginning of a frame that found no member. Of the router's requests only that
-// one is settled: the member may have taken others. For the rest it is a lost connection.
+// returned handles the start of a frame that did not reach a tenant member. The router fails only
+// that request, because the member may have accepted others. The other components treat it as a
+// lost connection.
 func (c *Cluster) returned(member uint64, head []byte) {
 	c.Router.Undelivered(member, head)
 	c.endCalls(member)
 }
 
-// connected tells whether requests can be sent to a member, and has it dialled if not.
+// connected reports whether requests can be sent to a member, and starts a dial if not.
 func (c *Cluster) connected(member uint64) bool {
 	_, err := c.Mesh.Connected(member, peer.ChannelRequest)
 	return err == nil
 }
 
-// Alive tells whether another member is connected in both directions.
+// Alive reports whether another member is connected in both directions.
 func (c *Cluster) Alive(member uint64) bool {
 	return member == c.Identity.Member || c.Mesh.Alive(member)
 }

@@ -97,7 +97,7 @@ func (c client) NewStream(ctx context.Context, desc *grpc.StreamDesc, method str
 	return conn.NewStream(ctx, desc, method, opts...)
 }
 
-// Conn is Client for who needs gRPC's own type, which has goroutines of its own. It never dials.
+// Conn is like Client, for callers that need a *grpc.ClientConn. The result never dials.
 func (t *Tunnel) Conn(to uint64) (*grpc.ClientConn, error) {
 	if t.ctx.Err() != nil {
 		return nil, peer.ErrClosed
@@ -107,10 +107,12 @@ func (t *Tunnel) Conn(to uint64) (*grpc.ClientConn, error) {
 	}
 	c := client{t, to}
 	conn, err := grpc.NewClient("passthrough:///tunnel", grpc.WithTransportCredentials(insecure.NewCredentials()),
-		grpc.WithUnaryInterceptor(func(ctx context.Context, method string, req, reply any, _ *grpc.ClientConn, _ grpc.UnaryInvoker, opts ...grpc.CallOption) error {
+		grpc.WithUnaryInterceptor(func(ctx context.Context, method string, req, reply any, _ *grpc.ClientConn,
+			_ grpc.UnaryInvoker, opts ...grpc.CallOption) error {
 			return c.Invoke(ctx, method, req, reply, opts...)
 		}),
-		grpc.WithStreamInterceptor(func(ctx context.Context, desc *grpc.StreamDesc, _ *grpc.ClientConn, method string, _ grpc.Streamer, opts ...grpc.CallOption) (grpc.ClientStream, error) {
+		grpc.WithStreamInterceptor(func(ctx context.Context, desc *grpc.StreamDesc, _ *grpc.ClientConn, method string,
+			_ grpc.Streamer, opts ...grpc.CallOption) (grpc.ClientStream, error) {
 			return c.NewStream(ctx, desc, method, opts...)
 		}),
 	)
