@@ -12,6 +12,7 @@ var serverLayers = []string{
 	"server/internal/seat",
 	"server/internal/monitor",
 	"server/internal/serving",
+	"server/internal/features",
 	"server/internal/cluster",
 	"server/internal/host",
 	"server/internal/forcenew",
@@ -21,14 +22,18 @@ var serverLayers = []string{
 	"server/internal/lifecycle",
 }
 
+func serverLayer(dir string) int {
+	return slices.IndexFunc(serverLayers, func(layer string) bool { return strings.HasPrefix(dir+"/", layer+"/") })
+}
+
 // TestServerLayers also keeps the public packages below server from importing the layers, because
 // they receive their dependencies through their Config.
 func TestServerLayers(t *testing.T) {
 	for _, file := range goFiles(t) {
-		from := slices.Index(serverLayers, file.dir)
+		from := serverLayer(file.dir)
 		public := strings.HasPrefix(file.dir, "server/") && !strings.HasPrefix(file.dir, "server/internal/")
 		for path, position := range file.imports(t) {
-			to := slices.Index(serverLayers, strings.TrimPrefix(path, module+"/"))
+			to := serverLayer(strings.TrimPrefix(path, module+"/"))
 			if to >= 0 && (to < from || public) {
 				t.Errorf("%s: %s must not import %s, which is in a higher layer", position, file.dir, serverLayers[to])
 			}

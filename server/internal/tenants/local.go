@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"github.com/kvd-io/kvd/internal/durable"
+	"github.com/kvd-io/kvd/internal/notify"
 	"github.com/kvd-io/kvd/internal/pause"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -85,21 +86,14 @@ func (l *localSeat) log() *zap.Logger {
 	return l.k.cfg.Logger.With(zap.String("tenant", t.Name), zap.Uint32("number", t.Number))
 }
 
-func ring(bell chan struct{}) {
-	select {
-	case bell <- struct{}{}:
-	default:
-	}
-}
-
-func (l *localSeat) prioritize() { ring(l.urgent) }
+func (l *localSeat) prioritize() { notify.Wake(l.urgent) }
 
 // follow stores the newest record, and closes the connections that were admitted under another door
 // version. The supervisor calls it with its lock held.
 func (l *localSeat) follow(t *kvdpb.Tenant) {
 	if l.record.Swap(t) != t {
 		l.clientConns.admitUnder(t.DoorVersion)
-		ring(l.recordChanged)
+		notify.Wake(l.recordChanged)
 	}
 }
 

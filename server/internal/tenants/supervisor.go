@@ -42,7 +42,7 @@ const (
 // supervisor runs the seats that the records assign to this host.
 type supervisor struct {
 	cfg *Config
-	// runtime is set by Tenants.Register.
+	// runtime and ports depend on the supervisor. They are registered before it starts.
 	runtime Runtime
 	ports   *ports
 
