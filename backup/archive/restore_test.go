@@ -236,14 +236,21 @@ func TestMergedFiles(t *testing.T) {
 	}
 }
 
-// TestObsolete: what a promised moment needs stays, whatever the clock says.
-func TestObsolete(t *testing.T) {
-	day := func(n int) time.Time { return time.Date(2026, 12, n, 0, 0, 0, 0, time.UTC) }
+func day(n int) time.Time { return time.Date(2026, 12, n, 0, 0, 0, 0, time.UTC) }
+
+// dailyCatalog has a base for each day, and a log that leads from each base to the next day.
+func dailyCatalog(days int) *Catalog {
 	c := &Catalog{}
-	for n := 1; n <= 10; n++ {
+	for n := 1; n <= days; n++ {
 		c.Bases = append(c.Bases, Base{Revision: int64(100 * n), Time: day(n)})
 		c.Logs = append(c.Logs, Log{From: int64(100*n + 1), To: int64(100*n + 100), Time: day(n + 1)})
 	}
+	return c
+}
+
+// TestObsolete: what a promised moment needs stays, whatever the clock says.
+func TestObsolete(t *testing.T) {
+	c := dailyCatalog(10)
 	require.Empty(t, c.Obsolete(day(1), 3))
 	names := c.Obsolete(day(4).Add(time.Hour), 3)
 	require.ElementsMatch(t, []string{c.Bases[0].Name(), c.Bases[1].Name(), c.Bases[2].Name(), c.Logs[0].Name(), c.Logs[1].Name()}, names,
@@ -255,12 +262,7 @@ func TestObsolete(t *testing.T) {
 // Retention keeps what restores need when they have to avoid a corrupt file, and no base that only
 // leads to a gap.
 func TestObsoleteFollowsRestores(t *testing.T) {
-	day := func(n int) time.Time { return time.Date(2026, 12, n, 0, 0, 0, 0, time.UTC) }
-	c := &Catalog{}
-	for n := 1; n <= 6; n++ {
-		c.Bases = append(c.Bases, Base{Revision: int64(100 * n), Time: day(n)})
-		c.Logs = append(c.Logs, Log{From: int64(100*n + 1), To: int64(100*n + 100), Time: day(n + 1)})
-	}
+	c := dailyCatalog(6)
 	since := day(3).Add(time.Hour)
 	is := func(bad string) func(string) bool { return func(name string) bool { return name == bad } }
 	require.Equal(t, []string{c.Bases[0].Name()}, c.ObsoleteAvoiding(is(c.Bases[2].Name()), since, 1))

@@ -23,6 +23,7 @@ import (
 	"github.com/kvd-io/kvd/backup/archive/store"
 	"github.com/kvd-io/kvd/backup/archive/target"
 	"github.com/kvd-io/kvd/backup/etcdfile"
+	"github.com/kvd-io/kvd/internal/testconn"
 	"github.com/kvd-io/kvd/lease"
 	"github.com/kvd-io/kvd/placement/authstate"
 	"github.com/kvd-io/kvd/placement/clusterstate"
@@ -216,17 +217,6 @@ func (w *world) member(id uint64) *runningMember {
 	return locked(w, func() *runningMember { return w.running[id] })
 }
 
-// Invoke answers the request for a member's report.
-func (m *runningMember) Invoke(ctx context.Context, _ string, req, reply any, _ ...grpc.CallOption) error {
-	report, err := m.Report(ctx, req.(*kvdpb.ArchiverReportRequest))
-	proto.Merge(reply.(proto.Message), report)
-	return err
-}
-
-func (m *runningMember) NewStream(context.Context, *grpc.StreamDesc, string, ...grpc.CallOption) (grpc.ClientStream, error) {
-	return nil, errors.ErrUnsupported
-}
-
 func (w *world) config(id uint64) Config {
 	members := []*kvdpb.Member{{Id: 1, Name: "m1"}, {Id: 2, Name: "m2"}}
 	return Config{
@@ -238,7 +228,9 @@ func (w *world) config(id uint64) Config {
 		Alive:   func(id uint64) bool { return w.member(id) != nil },
 		Conn: func(id uint64) (grpc.ClientConnInterface, error) {
 			if m := w.member(id); m != nil {
-				return m, nil
+				return testconn.Func(func(ctx context.Context, req any) (proto.Message, error) {
+					return m.Report(ctx, req.(*kvdpb.ArchiverReportRequest))
+				}), nil
 			}
 			return nil, fmt.Errorf("member %d is down", id)
 		},

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/kvd-io/kvd/internal/testconn"
 	"github.com/kvd-io/kvd/multiraft/peer"
 	"github.com/kvd-io/kvd/placement"
 	"github.com/kvd-io/kvd/placement/clusterstate"
@@ -34,13 +35,6 @@ func (fakeSpace) Rooms() ([]space.Reserved, error) {
 }
 func (fakeSpace) Quota() int64 { return 0 }
 
-// older answers calls as a member of an older release does.
-type older struct{ grpc.ClientConnInterface }
-
-func (older) Invoke(context.Context, string, any, any, ...grpc.CallOption) error {
-	return status.Error(codes.Unimplemented, "unknown service")
-}
-
 // TestMembersThatDoNotReport: an older member is no problem, and one that was removed serves its
 // replicas until they have moved.
 func TestMembersThatDoNotReport(t *testing.T) {
@@ -56,7 +50,7 @@ func TestMembersThatDoNotReport(t *testing.T) {
 			return &safety.Picture{View: v}
 		},
 		Ready: func() error { return nil },
-		Conn:  func(uint64) (grpc.ClientConnInterface, error) { return older{}, nil },
+		Conn:  func(uint64) (grpc.ClientConnInterface, error) { return testconn.Func(nil), nil },
 		Shards: func(context.Context) ([]router.ShardInfo, uint64, error) {
 			d := &kvdpb.Descriptor{Shard: 2, Replicas: []*kvdpb.Replica{{Member: 1}, {Member: 2}, {Member: 3}}}
 			return []router.ShardInfo{{Descriptor: d, Status: &kvdpb.ReplicaStatus{Phase: "serving", OwnerMember: 3}}}, 1, nil

@@ -3,12 +3,9 @@ package config
 import (
 	"context"
 	"crypto/ecdsa"
-	"crypto/elliptic"
 	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
-	"crypto/x509/pkix"
-	"encoding/pem"
 	"errors"
 	"io"
 	"math/big"
@@ -21,47 +18,25 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"go.uber.org/zap"
+
+	"github.com/kvd-io/kvd/internal/testcert"
 )
 
-// testCA is a self-signed certificate that serves as a CA and as the certificate of its only
-// client.
-type testCA struct {
-	pair tls.Certificate
-	pem  []byte
-}
-
-func newTestCA(t *testing.T, serial int64, ip string) *testCA {
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	require.NoError(t, err)
-	template := &x509.Certificate{
-		SerialNumber: big.NewInt(serial), Subject: pkix.Name{CommonName: big.NewInt(serial).String()},
-		NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour), IPAddresses: []net.IP{net.ParseIP(ip)},
-		IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign | x509.KeyUsageCRLSign | x509.KeyUsageDigitalSignature,
-	}
-	der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
-	require.NoError(t, err)
-	leaf, err := x509.ParseCertificate(der)
-	require.NoError(t, err)
-	return &testCA{
-		pair: tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key, Leaf: leaf},
-		pem:  pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}),
-	}
-}
-
-func (ca *testCA) revoking(t *testing.T, serial int64) []byte {
+// revoking returns a revocation list of ca for one serial number.
+func revoking(t *testing.T, ca *testcert.Cert, serial *big.Int) []byte {
 	list, err := x509.CreateRevocationList(rand.Reader, &x509.RevocationList{
 		Number:                    big.NewInt(1),
-		RevokedCertificateEntries: []x509.RevocationListEntry{{SerialNumber: big.NewInt(serial), RevocationTime: time.Now()}},
-	}, ca.pair.Leaf, ca.pair.PrivateKey.(*ecdsa.PrivateKey))
+		RevokedCertificateEntries: []x509.RevocationListEntry{{SerialNumber: serial, RevocationTime: time.Now()}},
+	}, ca.Leaf, ca.PrivateKey.(*ecdsa.PrivateKey))
 	require.NoError(t, err)
 	return list
 }
 
-// client returns a configuration that resumes its sessions.
-func (ca *testCA) client() *tls.Config {
+// clientOf returns a configuration that presents a self-signed certificate and resumes sessions.
+func clientOf(ca *testcert.Cert) *tls.Config {
 	return &tls.Config{
 		InsecureSkipVerify: true, ClientSessionCache: tls.NewLRUClientSessionCache(1),
-		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &ca.pair, nil },
+		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &ca.Certificate, nil },
 	}
 }
 
@@ -95,8 +70,9 @@ func TestTrustIsReloaded(t *testing.T) {
 				require.NoError(t, os.WriteFile(path, slices.Concat(parts...), 0o600))
 				return path
 			}
-			a, b, elsewhere := newTestCA(t, 1, "127.0.0.1"), newTestCA(t, 2, "127.0.0.1"), newTestCA(t, 3, "192.0.2.1")
-			ca, crl := write("ca", a.pem), write("crl", a.revoking(t, 9))
+			a, b := testcert.NewCA(t, "a", "127.0.0.1"), testcert.NewCA(t, "b", "127.0.0.1")
+			elsewhere := testcert.NewCA(t, "elsewhere", "192.0.2.1")
+			ca, crl := write("ca", a.PEM), write("crl", revoking(t, a, big.NewInt(9)))
 			cfg := parse(t, "--data-dir="+dir, "--auto-tls", "--peer-auto-tls",
 				"--listen-client-urls=https://127.0.0.1:0", "--advertise-client-urls=https://127.0.0.1:1", "--listen-peer-urls=https://127.0.0.1:0",
 				"--trusted-ca-file="+ca, "--peer-trusted-ca-file="+ca, "--client-crl-file="+crl, "--peer-crl-file="+crl)
@@ -113,26 +89,26 @@ func TestTrustIsReloaded(t *testing.T) {
 				require.NoError(t, err)
 				admits = serveGreetings(t, tls.NewListener(opened[0], secure))
 			}
-			clientA, clientB := a.client(), b.client()
+			clientA, clientB := clientOf(a), clientOf(b)
 			expect := func(step string, wantA, wantB bool) {
 				require.Equal(t, [2]bool{wantA, wantB}, [2]bool{admits(clientA), admits(clientB)}, step)
 			}
 			expect("at start", true, false)
-			write("ca", b.pem, a.pem)
+			write("ca", b.PEM, a.PEM)
 			expect("both CAs", true, true)
-			for _, cut := range []int{3, 100, len(a.pem) - 10} {
-				write("ca", b.pem, a.pem[:cut])
+			for _, cut := range []int{3, 100, len(a.PEM) - 10} {
+				write("ca", b.PEM, a.PEM[:cut])
 				expect("a half-written bundle", true, true)
 			}
 			write("ca")
 			expect("an empty file", true, true)
 			require.NoError(t, os.Remove(ca))
 			expect("no file", true, true)
-			write("ca", b.pem, elsewhere.pem)
+			write("ca", b.PEM, elsewhere.PEM)
 			expect("the old CA was removed", false, true)
-			require.Equal(t, port == "client", admits(elsewhere.client()), "only peers must connect from the address in their SAN")
+			require.Equal(t, port == "client", admits(clientOf(elsewhere)), "only peers must connect from the address in their SAN")
 
-			revoked := b.revoking(t, 2)
+			revoked := revoking(t, b, b.Leaf.SerialNumber)
 			write("crl", revoked[:20])
 			expect("a half-written revocation list", false, true)
 			write("crl", revoked)

@@ -8,10 +8,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/kvd-io/kvd/internal/testconn"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -45,26 +44,15 @@ func (a *fakeAlarms) RaiseAlarm(_ context.Context, alarm *kvdpb.Alarm) error {
 	return nil
 }
 
-// stateConn asks another member's checker without a network; nil is a member of the first release.
-type stateConn struct{ to *server }
-
-func (c stateConn) Invoke(ctx context.Context, _ string, in, out any, _ ...grpc.CallOption) error {
-	if c.to == nil {
-		return status.Error(codes.Unimplemented, "unknown method State")
+// stateConn calls another member's checker, which must also reject an unknown hash scheme.
+func stateConn(to *server) testconn.Func {
+	return func(ctx context.Context, req any) (proto.Message, error) {
+		call := req.(*kvdpb.StateCall)
+		if _, err := to.State(ctx, &kvdpb.StateCall{Indexes: call.Indexes, Scheme: call.Scheme + 1}); err == nil {
+			return nil, errors.New("an unknown scheme was accepted")
+		}
+		return to.State(ctx, call)
 	}
-	call := in.(*kvdpb.StateCall)
-	if _, err := c.to.State(ctx, &kvdpb.StateCall{Indexes: call.Indexes, Scheme: call.Scheme + 1}); err == nil {
-		return errors.New("another scheme was answered")
-	}
-	answer, err := c.to.State(ctx, call)
-	if err == nil {
-		proto.Merge(out.(*kvdpb.StateAnswer), answer)
-	}
-	return err
-}
-
-func (stateConn) NewStream(context.Context, *grpc.StreamDesc, string, ...grpc.CallOption) (grpc.ClientStream, error) {
-	return nil, errors.New("no streams")
 }
 
 // TestPlacementReplicasAreCompared: at an index that all remember, and only among those who answer.
@@ -93,9 +81,9 @@ func TestPlacementReplicasAreCompared(t *testing.T) {
 				Conn: func(member uint64) (grpc.ClientConnInterface, error) {
 					p := c.others[member-2]
 					if p == nil {
-						return stateConn{}, nil
+						return testconn.Func(nil), nil
 					}
-					return stateConn{&server{c: New(Config{Placement: p}), slots: make(chan struct{}, 1)}}, nil
+					return stateConn(&server{c: New(Config{Placement: p}), slots: make(chan struct{}, 1)}), nil
 				}})
 			checker.checkState()
 			checker.checkState()

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/kvd-io/kvd/internal/testconn"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/router"
@@ -30,22 +31,8 @@ type nothing struct{}
 func (nothing) Replica(uint64) (*shard.Replica, bool) { return nil, false }
 func (nothing) Harmed(uint64) bool                    { return false }
 
-// remote answers calls as another member does.
-type remote struct {
-	grpc.ClientConnInterface
-	answer func(ctx context.Context, req any) (proto.Message, error)
-}
-
-func (r remote) Invoke(ctx context.Context, _ string, args, reply any, _ ...grpc.CallOption) error {
-	m, err := r.answer(ctx, args)
-	if err == nil {
-		proto.Merge(reply.(proto.Message), m)
-	}
-	return err
-}
-
 // looking is member 1, which holds nothing, among others that hold shard 7.
-func looking(others map[uint64]remote, status *kvdpb.ReplicaStatus) *Safety {
+func looking(others map[uint64]testconn.Func, status *kvdpb.ReplicaStatus) *Safety {
 	v := clusterstate.NewState().View(nil, 5)
 	v.Members = []*kvdpb.Member{{Id: 1, Name: "m1"}}
 	d := &kvdpb.Descriptor{Shard: 7}
@@ -61,7 +48,7 @@ func looking(others map[uint64]remote, status *kvdpb.ReplicaStatus) *Safety {
 		Shards: func(context.Context) ([]router.ShardInfo, uint64, error) {
 			return []router.ShardInfo{{Descriptor: d, Status: status}}, 1, nil
 		},
-		Alive:  func(member uint64) bool { return others[member].answer != nil },
+		Alive:  func(member uint64) bool { return others[member] != nil },
 		Conn:   func(member uint64) (grpc.ClientConnInterface, error) { return others[member], nil },
 		Leads:  func() bool { return true },
 		Logger: zap.NewNop(),
@@ -72,8 +59,8 @@ func looking(others map[uint64]remote, status *kvdpb.ReplicaStatus) *Safety {
 // If it were lost just after that, only two of four voters would remain.
 func TestPendingPromotionCounts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		current := remote{answer: func(context.Context, any) (proto.Message, error) { return &kvdpb.ReachedResponse{}, nil }}
-		s := looking(map[uint64]remote{2: current, 3: {}, 4: current}, nil)
+		current := func(context.Context, any) (proto.Message, error) { return &kvdpb.ReachedResponse{}, nil }
+		s := looking(map[uint64]testconn.Func{2: current, 3: nil, 4: current}, nil)
 		s.cfg.Shards = func(context.Context) ([]router.ShardInfo, uint64, error) { return nil, 1, nil }
 		voters := map[uint64]uint64{1: 1, 2: 2, 3: 3}
 		s.cfg.Voters = func() (map[uint64]uint64, error) { return voters, nil }
@@ -94,30 +81,30 @@ func TestPendingPromotionCounts(t *testing.T) {
 // told apart, and none of them delays the answer for long.
 func TestLookAtAllKinds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		reached := func(r *kvdpb.ReachedResponse) remote {
-			return remote{answer: func(_ context.Context, req any) (proto.Message, error) {
+		reached := func(r *kvdpb.ReachedResponse) testconn.Func {
+			return func(_ context.Context, req any) (proto.Message, error) {
 				q := req.(*kvdpb.ReachedRequest)
 				require.Equal(t, []uint64{1, 7}, q.Groups)
 				require.Equal(t, []uint64{5, 40}, q.Indexes)
 				return r, nil
-			}}
+			}
 		}
 		applied := uint64(38)
-		former := remote{answer: func(_ context.Context, req any) (proto.Message, error) {
+		former := func(_ context.Context, req any) (proto.Message, error) {
 			if _, ok := req.(*kvdpb.DescribeRequest); !ok {
 				return nil, status.Error(codes.Unimplemented, "unknown service")
 			}
 			applied++ // it catches up while it is asked
 			return &kvdpb.DescribeResponse{Replicas: []*kvdpb.ReplicaStatus{{Shard: 7, AppliedIndex: applied, Phase: string(shard.PhaseFollowing)}}}, nil
-		}}
-		paused := remote{answer: func(ctx context.Context, _ any) (proto.Message, error) {
+		}
+		paused := func(ctx context.Context, _ any) (proto.Message, error) {
 			<-ctx.Done()
 			return nil, status.FromContextError(ctx.Err()).Err()
-		}}
+		}
 		owner := &kvdpb.ReplicaStatus{Phase: string(shard.PhaseServing), AppliedIndex: 40}
-		s := looking(map[uint64]remote{
+		s := looking(map[uint64]testconn.Func{
 			2: reached(&kvdpb.ReachedResponse{}), 3: reached(&kvdpb.ReachedResponse{Behind: []uint64{7}}),
-			4: former, 5: paused, 6: {},
+			4: former, 5: paused, 6: nil,
 		}, owner)
 		began := time.Now()
 		p := s.Look(t.Context())
@@ -142,8 +129,8 @@ func TestLookAtAllKinds(t *testing.T) {
 // TestWithoutAnOwner: nobody can say then what a shard has decided.
 func TestWithoutAnOwner(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		all := remote{answer: func(context.Context, any) (proto.Message, error) { return &kvdpb.ReachedResponse{}, nil }}
-		s := looking(map[uint64]remote{2: all, 3: all, 4: all}, &kvdpb.ReplicaStatus{Phase: string(shard.PhaseFollowing)})
+		all := func(context.Context, any) (proto.Message, error) { return &kvdpb.ReachedResponse{}, nil }
+		s := looking(map[uint64]testconn.Func{2: all, 3: all, 4: all}, &kvdpb.ReplicaStatus{Phase: string(shard.PhaseFollowing)})
 		c := Judge(s.Look(t.Context()).Groups, Of(2))
 		require.Len(t, c.Stalled, 1)
 		require.Empty(t, c.Lost)

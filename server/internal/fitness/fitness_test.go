@@ -8,11 +8,10 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/kvd-io/kvd/internal/histogram"
+	"github.com/kvd-io/kvd/internal/testconn"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -58,19 +57,12 @@ func TestSlowDisk(t *testing.T) {
 	require.False(t, d.samples(10, slow), "the election timeout allows for this disk")
 }
 
-// reporter responds to Check as a member does, or as an older release if member is nil.
-type reporter struct {
-	grpc.ClientConnInterface
-	member *Member
-}
-
-func (r reporter) Invoke(ctx context.Context, _ string, _, reply any, _ ...grpc.CallOption) error {
-	if r.member == nil {
-		return status.Error(codes.Unimplemented, "unknown method")
+// reporter responds to Check as m does, or as an older release if m is nil.
+func reporter(m *Member) testconn.Func {
+	if m == nil {
+		return nil
 	}
-	report, err := r.member.Check(ctx, nil)
-	proto.Merge(reply.(proto.Message), report)
-	return err
+	return func(ctx context.Context, _ any) (proto.Message, error) { return m.Check(ctx, nil) }
 }
 
 // memberIn returns a member that has been in a state for a while. It asks *other for reports.
@@ -79,7 +71,7 @@ func memberIn(link Link, slowSyncs int, other **Member) *Member {
 	disk.samples(slowSyncs, slow)
 	m := New(Config{
 		Disk: &disk.Disk, Link: func() Link { return link }, Relayed: func() []*kvdpb.RelayedLink { return nil }, Changed: func() {},
-		Conn: func(uint64) grpc.ClientConnInterface { return reporter{member: *other} },
+		Conn: func(uint64) grpc.ClientConnInterface { return reporter(*other) },
 	})
 	m.Observe(time.Now())
 	m.Observe(time.Now().Add(failoverTime))
@@ -116,7 +108,7 @@ func TestOwnershipComesToRest(t *testing.T) {
 }
 
 func TestFailoverImpairsNobodyAndOlderReleasesAreFit(t *testing.T) {
-	m := New(Config{Disk: &Disk{}, Link: func() Link { return Missing }, Conn: func(uint64) grpc.ClientConnInterface { return reporter{} }})
+	m := New(Config{Disk: &Disk{}, Link: func() Link { return Missing }, Conn: func(uint64) grpc.ClientConnInterface { return reporter(nil) }})
 	began := time.Now()
 	m.Observe(began)
 	m.Observe(began.Add(failoverTime / 2))
