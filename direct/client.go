@@ -23,11 +23,10 @@ func New(cfg clientv3.Config) (*clientv3.Client, error) {
 	return clientv3.New(cfg)
 }
 
-// request is one try of a request, on its way to the policy and back. One goroutine at a time uses
-// it.
+// request is one attempt of a request, shared with the picker. One goroutine at a time uses it.
 type request struct {
 	routes *routes
-	// route is where the first of its keys lives, nil if that is not known. whole: all of them do.
+	// route is the route of the first key, or nil if unknown. whole means that it covers all keys.
 	route *route
 	whole bool
 	began time.Duration
@@ -53,7 +52,7 @@ func (r *routes) intercept(ctx context.Context, method string, req, reply any, c
 	case codes.Canceled, codes.DeadlineExceeded, codes.Unavailable:
 		answered = false
 		if q.directed {
-			// The owner may be lost, and whoever asks next shall not wait for it.
+			// The owner may be down, so the next request must not wait for it.
 			r.forget(q.route)
 		}
 	}

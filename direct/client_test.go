@@ -110,8 +110,8 @@ func TestLostOwnerIsPassedOver(t *testing.T) {
 	w.until(t, cli, "a", 2)
 }
 
-// TestUnknownFateIsTold: a put that was under way when its owner was lost may have happened. It is
-// not sent again, and its client is told.
+// TestUnknownFateIsTold: a put that was in progress when its owner was lost may have happened. It
+// is not sent again, and its client is told.
 func TestUnknownFateIsTold(t *testing.T) {
 	w := newWorld(t, 3, nil, 2)
 	cli := w.client(t)
@@ -155,7 +155,7 @@ func TestSilentOwnerIsPassedOver(t *testing.T) {
 		// A stock client asks it in its turn, too.
 		answered := 0
 		for range 6 {
-			short, cancel := context.WithTimeout(t.Context(), patience/4)
+			short, cancel := context.WithTimeout(t.Context(), silenceTimeout/4)
 			if _, err := cli.Get(short, "a"); err == nil {
 				answered++
 			}

@@ -9,8 +9,8 @@ import (
 // maxNesting bounds how deep transactions inside of transactions are looked at.
 const maxNesting = 8
 
-// keys are all that a request touches, as far as it matters for whether one shard holds them:
-// shards have no holes.
+// keys is the hull of a request's keys. That is enough to tell whether one shard holds them,
+// because shards are contiguous.
 type keys struct {
 	// first and last are the smallest and the largest key that is named.
 	first, last []byte
@@ -19,8 +19,8 @@ type keys struct {
 	endless bool
 }
 
-// keysOf returns the keys of a request; ok is false if it is none that the owner of a shard
-// answers. Requests other than transactions are known by what they can tell, whoever made them.
+// keysOf returns the keys of a request, or false if it is not one that a shard's owner serves.
+// Requests other than transactions are recognized by their getters, whatever their Go type.
 func keysOf(method string, req any) (k keys, ok bool) {
 	switch method {
 	case pb.KV_Range_FullMethodName:

@@ -17,14 +17,14 @@ import (
 
 const policyName = "kvd_owner_first"
 
-// patience is how long a member with requests under way may be silent before other requests for
-// its shards take another way.
-const patience = time.Second
+// silenceTimeout is how long a member with pending requests may be silent before new requests for
+// its shards go elsewhere.
+const silenceTimeout = time.Second
 
 func init() { balancer.Register(policy{}) }
 
-// policy makes gRPC send requests to the owner of their keys, and all else where its own policy
-// round_robin, which keeps the connections, would send it.
+// policy makes gRPC send requests to the owner of their keys. It leaves the connections and all
+// other calls to round_robin.
 type policy struct{}
 
 // Name implements balancer.Builder.
@@ -41,11 +41,11 @@ func (policy) Build(cc balancer.ClientConn, opts balancer.BuildOptions) balancer
 type conn struct {
 	balancer.SubConn
 	ready atomic.Bool
-	// member is who answers there, 0 while that is not known. mute: it does not tell. tried: a
-	// request is on its way to find out.
+	// member is the member at this endpoint, or 0 if unknown. mute means that it does not identify
+	// itself, and tried that a request is in flight to find out.
 	member      atomic.Uint64
 	mute, tried atomic.Bool
-	// waiting counts the requests under way; heard is when one was answered last, or when the
+	// waiting counts the requests in progress; heard is when one was answered last, or when the
 	// first of them was sent.
 	waiting, heard atomic.Int64
 }
@@ -59,9 +59,9 @@ func (c *conn) changed(s connectivity.State) {
 	}
 }
 
-// silent tells whether requests have waited there for long, and none was answered.
+// silent reports whether requests have waited there for long, and none was answered.
 func (c *conn) silent(now time.Duration) bool {
-	return c.waiting.Load() > 0 && now-time.Duration(c.heard.Load()) > patience
+	return c.waiting.Load() > 0 && now-time.Duration(c.heard.Load()) > silenceTimeout
 }
 
 // conns stands between gRPC and round_robin and knows the connections.
@@ -148,8 +148,8 @@ func (c *conns) of(sub balancer.SubConn) *conn {
 	return nil
 }
 
-// to finds a connection to the owner of a request's keys; nil if that is not the way to go. While
-// none is known, one request at a time tries a connection of which nobody knows who answers there.
+// to returns a usable connection to the owner of a request's keys, or nil. If there is none, one
+// request at a time tries a connection whose member is unknown.
 func (c *conns) to(q *request) *conn {
 	if q.route == nil || !q.whole {
 		return nil
@@ -171,7 +171,7 @@ func (c *conns) to(q *request) *conn {
 	return nil
 }
 
-// enter notes the connection that a request takes; nil is one that nobody knows.
+// enter records the connection that a request uses, which may be nil if unknown.
 func (q *request) enter(c *conn) {
 	q.leave(false)
 	q.conn = c
@@ -192,7 +192,7 @@ func (q *request) leave(answered bool) {
 	q.conn = nil
 }
 
-// ask makes a request ask who carries it out, if anybody wants to know.
+// ask makes a request ask which member serves it, if the client needs to know.
 func (q *request) ask(res balancer.PickResult) balancer.PickResult {
 	c := q.conn
 	switch {

@@ -19,23 +19,23 @@ const (
 	askEvery = time.Second
 )
 
-// route says who owns a range of keys.
+// route is the owner of a key range.
 type route struct {
 	// An empty end is behind all keys.
 	start, end []byte
 	owner      uint64
-	// learned is when that was told, asked when somebody has asked last.
+	// learned is when the route was reported, and asked when a request last checked it.
 	learned time.Duration
 	asked   atomic.Int64
 }
 
-// holds tells whether all keys lie in the range.
+// holds reports whether all keys lie in the range.
 func (r *route) holds(k keys) bool {
 	return bytes.Compare(r.start, k.first) <= 0 &&
 		(len(r.end) == 0 || !k.endless && bytes.Compare(k.last, r.end) < 0 && bytes.Compare(k.end, r.end) <= 0)
 }
 
-// due tells one request in a while that it shall ask.
+// due selects one request per askEvery to check the route.
 func (r *route) due(now time.Duration) bool {
 	last := r.asked.Load()
 	return now-time.Duration(last) >= askEvery && r.asked.CompareAndSwap(last, int64(now))
@@ -55,7 +55,7 @@ func newRoutes() *routes {
 	return r
 }
 
-// now is the time on a clock that nobody sets.
+// now reads a monotonic clock.
 func (r *routes) now() time.Duration { return time.Since(r.start) }
 
 // behind is the index of the first route that begins behind key.
@@ -74,8 +74,8 @@ func (r *routes) find(k keys) (at *route, whole bool) {
 	return all[i], all[i].holds(k)
 }
 
-// learn takes over what a request was told that began at the given time. What others were told
-// since then is newer.
+// learn stores the route reported to a request that began at the given time. Routes learned since
+// then take precedence.
 func (r *routes) learn(m *kvdpb.ServedBy, began time.Duration) {
 	if m.OwnerMemberId == 0 || len(m.End) > 0 && bytes.Compare(m.Start, m.End) >= 0 {
 		return

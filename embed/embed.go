@@ -13,24 +13,24 @@ import (
 	"github.com/kvd-io/kvd/server/config"
 )
 
-// Config says how a member runs.
+// Config configures a member.
 type Config struct {
-	// DataDir is the directory of everything that the member keeps. It must be given. A later start
-	// with the same one finds all data again.
+	// DataDir is the member's data directory. It is required. A member that is started again with
+	// the same directory keeps its data.
 	DataDir string
-	// Flags are further settings, written as on kvd's command line: "--max-request-bytes=4194304".
-	// Environment variables do not count, and neither do flags about the log. A configuration file
-	// is refused.
+	// Flags are further settings in kvd's command-line syntax, such as
+	// "--max-request-bytes=4194304". Environment variables and logging flags are ignored, and a
+	// configuration file is rejected.
 	//
-	// A member that is told no addresses listens on free ports of 127.0.0.1, each time on others.
-	// One that shares its cluster with others needs flags for its peer URLs: they look for it there
-	// again.
+	// Without address flags, the member listens on free ports of 127.0.0.1, which change with each
+	// start. A member of a multi-member cluster needs flags for its peer URLs, so that the others
+	// can find it.
 	Flags []string
-	// Logger gets the member's log. Nothing is logged if it is nil.
+	// Logger receives the member's log. If nil, nothing is logged.
 	Logger *zap.Logger
 }
 
-// Member is a member that was started. Its methods may be called from several goroutines.
+// Member is a started member. Its methods are safe for concurrent use.
 type Member struct {
 	endpoints []string
 	ready     chan struct{}
@@ -40,8 +40,8 @@ type Member struct {
 	err error
 }
 
-// Start starts a member and returns at once: one of several serves once most of them run. An error
-// tells what is wrong with the configuration; nothing runs then.
+// Start starts a member and returns immediately. The member serves once a quorum is running. An
+// error means that the configuration is invalid and nothing was started.
 func Start(c Config) (*Member, error) {
 	cfg, err := c.settings()
 	if err != nil {
@@ -62,11 +62,10 @@ func Start(c Config) (*Member, error) {
 // Ready is closed once the member serves clients.
 func (m *Member) Ready() <-chan struct{} { return m.ready }
 
-// Done is closed once the member has ended: after Close, or because it could not start or broke
-// down.
+// Done is closed once the member has stopped: after Close, a failed start or a fatal error.
 func (m *Member) Done() <-chan struct{} { return m.done }
 
-// Err says why the member has ended by itself. It is nil until Done is closed, and after Close.
+// Err returns the error that stopped the member. It is nil until Done is closed, and after Close.
 func (m *Member) Err() error {
 	select {
 	case <-m.done:
@@ -76,11 +75,11 @@ func (m *Member) Err() error {
 	}
 }
 
-// Endpoints are the member's addresses for clients, as clientv3.Config takes them.
+// Endpoints returns the member's client URLs, for clientv3.Config.
 func (m *Member) Endpoints() []string { return append([]string(nil), m.endpoints...) }
 
-// Close ends the member and waits until it has ended, which may take some seconds: it lets requests
-// finish, and hands over what it does for the cluster. It may be called at any time and repeatedly.
+// Close stops the member and waits for it. That may take a few seconds, because it finishes
+// requests and hands over its shards. It may be called at any time and repeatedly.
 func (m *Member) Close() {
 	m.stop()
 	<-m.done
@@ -130,7 +129,7 @@ func (c *Config) settings() (*config.Config, error) {
 	return cfg, choosePorts(cfg)
 }
 
-// choosePorts has the member listen on free ports where no flag speaks of addresses.
+// choosePorts selects free ports for the URLs that no flag sets.
 func choosePorts(cfg *config.Config) error {
 	told := func(flags ...string) bool {
 		for _, flag := range flags {

@@ -12,29 +12,29 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// heard is what members have said to people beside an error. etcd's client keeps the error's text
-// alone, and etcdctl's commands end the process with it. So it is heard where every client of gRPC
-// learns how a call ended: at what picks its connection.
+// heard collects the advice that members attach to errors. etcd's client keeps only an error's
+// text, and etcdctl's commands exit with it. So the advice is captured in the gRPC picker, which
+// sees how every call ends.
 var heard = &advice{words: map[string]string{}}
 
 func init() { balancer.Register(listeningBuilder{balancer.Get(roundrobin.Name)}) }
 
 type advice struct {
 	mu sync.Mutex
-	// words are those that came with an error's text.
+	// words maps an error's text to its advice.
 	words map[string]string
-	// prompt is where words go at once; nil if somebody asks for them in the end.
+	// prompt receives advice immediately. If nil, explain prints it at the end.
 	prompt io.Writer
 }
 
-// promptly has words shown as they come, for a command that ends the process by itself.
+// promptly prints advice as it arrives, for a command that exits the process itself.
 func (a *advice) promptly(to io.Writer) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.prompt = to
 }
 
-// hear takes the end of a call.
+// hear records the advice in a call's error.
 func (a *advice) hear(err error) {
 	s := status.Convert(err)
 	for _, detail := range s.Details() {
@@ -52,7 +52,7 @@ func (a *advice) hear(err error) {
 	}
 }
 
-// explain shows the words that came with the error that a command has ended with.
+// explain prints the advice for a command's final error.
 func (a *advice) explain(to io.Writer, err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -68,7 +68,7 @@ func (a *advice) explain(to io.Writer, err error) {
 
 func show(to io.Writer, words string) { _, _ = fmt.Fprintln(to, "Note:", words) }
 
-// listeningBuilder is gRPC's round_robin, which etcd's client uses, with somebody who listens.
+// listeningBuilder wraps gRPC's round_robin, which etcd's client uses, to observe call results.
 type listeningBuilder struct{ balancer.Builder }
 
 // Build implements balancer.Builder.

@@ -31,7 +31,7 @@ func TestWordsForPeople(t *testing.T) {
 	prompt := &advice{words: map[string]string{}}
 	prompt.promptly(&shown)
 	prompt.hear(refusal.Err())
-	prompt.hear(refusal.Err()) // a read is tried again and again
+	prompt.hear(refusal.Err()) // a read is retried and again
 	prompt.explain(&shown, refusal.Err())
 	require.Equal(t, "Note: what to do\n", shown.String())
 }

@@ -84,7 +84,7 @@ type backupMember struct {
 	Oldest *time.Time `json:"oldest,omitempty"`
 	// Keys is for how many public keys it is encrypted.
 	Keys uint32 `json:"keys"`
-	// GapFrom and GapTo are the newest revisions that are missing for good.
+	// GapFrom and GapTo are the newest revisions that are missing permanently.
 	GapFrom int64 `json:"gapFrom,omitempty"`
 	GapTo   int64 `json:"gapTo,omitempty"`
 	// Line is the timeline that the member writes, and Windows are its restorable periods.

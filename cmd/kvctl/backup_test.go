@@ -56,7 +56,8 @@ func TestBackupStatusShows(t *testing.T) {
 	}}
 	var out bytes.Buffer
 	require.NoError(t, b.show(&out))
-	for _, text := range []string{"file:///mnt", "30 days", "Written by     m2", "up to revision 70", "revision 5, 2 h ago", "2026-12-01 14:05:00 UTC", "m1: there is", "for 1 public key", "revisions 21 to 30 cannot be restored"} {
+	for _, text := range []string{"file:///mnt", "30 days", "Written by     m2", "up to revision 70", "revision 5, 2 h ago",
+		"2026-12-01 14:05:00 UTC", "m1: there is", "for 1 public key", "revisions 21 to 30 cannot be restored"} {
 		require.Contains(t, out.String(), text)
 	}
 	out.Reset()

@@ -119,7 +119,7 @@ func tempDir() string {
 	return os.TempDir()
 }
 
-// untilInterrupted ends with Ctrl-C, so that a command can remove what it has not finished.
+// untilInterrupted returns a context that Ctrl-C cancels, so that a command can clean up.
 func untilInterrupted(cmd *cobra.Command) (context.Context, context.CancelFunc) {
 	return signal.NotifyContext(cmd.Context(), os.Interrupt, syscall.SIGTERM)
 }
@@ -187,7 +187,7 @@ kvctl reads the backup directly, so no cluster needs to be running. For S3 it ne
 	return restore
 }
 
-// readOneTime reads a time that has to be clear by itself; none for an empty text.
+// readOneTime parses a time that must be unambiguous. Empty text gives the zero time.
 func readOneTime(text string, now time.Time) (time.Time, error) {
 	if text == "" {
 		return time.Time{}, nil
@@ -197,7 +197,8 @@ func readOneTime(text string, now time.Time) (time.Time, error) {
 		return time.Time{}, err
 	}
 	if len(found) > 1 {
-		return time.Time{}, fmt.Errorf("%w because clocks were set back. Choose %s or %s", errSeveral, found[0].Format(time.RFC3339), found[1].Format(time.RFC3339))
+		return time.Time{}, fmt.Errorf("%w because clocks were set back. Choose %s or %s",
+			errSeveral, found[0].Format(time.RFC3339), found[1].Format(time.RFC3339))
 	}
 	return found[0], nil
 }

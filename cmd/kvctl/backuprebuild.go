@@ -195,7 +195,7 @@ func (b *backupPlace) configAt(ctx context.Context, at time.Time) (archive.Wante
 	return wanted, config, err
 }
 
-// errNoTenantBackup says that a host cluster's backup has no directory for a tenant.
+// errNoTenantBackup means that a host cluster's backup has no directory for a tenant.
 var errNoTenantBackup = errors.New("it is not in this backup: its files are missing, or the backup did not include tenants")
 
 // openTenant opens a tenant's part of its host cluster's backup.

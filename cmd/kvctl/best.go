@@ -12,12 +12,11 @@ import (
 	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
 )
 
-// farBehind is how many revisions a member may lack and still count as up to date: members of a
-// busy cluster are asked one moment after the other.
+// farBehind is how many revisions a member may lag and still count as up to date, because members
+// are not queried at the same instant.
 const farBehind = 10_000
 
-// connectToBest connects to one endpoint. Of several it takes the one that serves a long read best,
-// and says which.
+// connectToBest connects to the endpoint that is best suited for a long read, and prints which.
 func connectToBest(cmd *cobra.Command, global *command.GlobalFlags) (*clientv3.Client, error) {
 	client, err := connect(cmd, global)
 	if err != nil || len(client.Endpoints()) == 1 {
@@ -40,7 +39,7 @@ func connectToBest(cmd *cobra.Command, global *command.GlobalFlags) (*clientv3.C
 	return clientv3.New(*config)
 }
 
-// bestEndpoint asks all endpoints of a client how they are.
+// bestEndpoint queries the status of all endpoints and chooses one.
 func bestEndpoint(ctx context.Context, client *clientv3.Client, config clientv3.Config, global *command.GlobalFlags) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, global.CommandTimeOut)
 	defer cancel()
@@ -57,15 +56,15 @@ func bestEndpoint(ctx context.Context, client *clientv3.Client, config clientv3.
 	return choose(all)
 }
 
-// candidate is an endpoint, and what it says of itself.
+// candidate is an endpoint with its status.
 type candidate struct {
 	endpoint string
 	status   *clientv3.StatusResponse
 	err      error
 }
 
-// choose prefers members that have no trouble, vote and are up to date, and of those one that does
-// not lead, which has less to do. Of equals it takes the first.
+// choose prefers healthy, up-to-date voters, and among them a follower, which has less load. Ties
+// go to the first.
 func choose(all []candidate) (string, error) {
 	newest := int64(0)
 	for _, c := range all {

@@ -43,19 +43,19 @@ func open(cmd *cobra.Command, global *command.GlobalFlags) (*clientv3.Client, er
 	return client, nil
 }
 
-// reachedConfig is how to connect and who we are, if anybody answers.
+// reachedConfig returns the client configuration with credentials, if an endpoint is reachable.
 func reachedConfig(cmd *cobra.Command, global *command.GlobalFlags) (*clientv3.Config, error) {
 	config, err := clientConfig(global)
 	if err != nil {
 		return nil, err
 	}
-	if err := reach(cmd.Context(), *config, patience(global)); err != nil {
+	if err := reach(cmd.Context(), *config, reachTimeout(global)); err != nil {
 		return nil, err
 	}
 	return config, identify(config, global)
 }
 
-// identify has a client say who we are.
+// identify adds the credentials to a client configuration.
 func identify(config *clientv3.Config, global *command.GlobalFlags) error {
 	auth, err := identity(global)
 	if err != nil {
@@ -68,7 +68,7 @@ func identify(config *clientv3.Config, global *command.GlobalFlags) error {
 	return nil
 }
 
-// clientConfig is how to connect by the global flags, before anybody says who they are.
+// clientConfig returns the client configuration from the global flags, without credentials.
 func clientConfig(global *command.GlobalFlags) (*clientv3.Config, error) {
 	endpoints, err := endpoints(global)
 	if err != nil {
@@ -93,11 +93,11 @@ func clientConfig(global *command.GlobalFlags) (*clientv3.Config, error) {
 	if err != nil {
 		return nil, &codedError{cobrautl.ExitBadArgs, err}
 	}
-	config.Logger = zap.NewNop() // the command tells what went wrong, once
+	config.Logger = zap.NewNop() // the command reports the error itself
 	return config, nil
 }
 
-// endpoints answers whom to ask: the SRV records of --discovery-srv, or --endpoints.
+// endpoints returns the SRV records of --discovery-srv, or else --endpoints.
 func endpoints(global *command.GlobalFlags) ([]string, error) {
 	if domain := global.TLS.ServerName; domain != "" {
 		found, err := srv.GetClient("etcd-client", domain, global.DNSClusterServiceName)
@@ -121,8 +121,8 @@ func endpoints(global *command.GlobalFlags) ([]string, error) {
 	return given, nil
 }
 
-// identity answers who we are, nil if nobody was named. A password that it asks for is kept in the
-// flags, so that a command of etcdctl does not ask again.
+// identity returns the credentials, or nil if no user was given. A prompted password is stored in
+// the flags, so that an etcdctl command does not prompt again.
 func identity(global *command.GlobalFlags) (*clientv3.AuthConfig, error) {
 	switch {
 	case global.Token != "":

@@ -101,15 +101,14 @@ func serveConsole(ctx context.Context, listener net.Listener, conn *grpc.ClientC
 	leave, cancel := context.WithTimeout(context.WithoutCancel(ctx), consoleLeave)
 	defer cancel()
 	if server.Shutdown(leave) != nil {
-		_ = server.Close() // whoever is left has had the time
+		_ = server.Close() // the grace period is over
 	}
 	<-ended
 	return nil
 }
 
-// consolePages serves the pages to anybody and calls to who knows the code. Only requests that name
-// the very address are served: a page of another host can make its own name resolve to this
-// machine.
+// consolePages serves the pages to every client, and API calls only to clients with the access
+// code. It accepts only requests for exactly this address, to prevent DNS rebinding.
 func consolePages(calls http.Handler, code, address string) http.Handler {
 	_, port, _ := net.SplitHostPort(address)
 	local := net.JoinHostPort("localhost", port)

@@ -216,7 +216,8 @@ func showJSON(w io.Writer, shards []*kvdpb.ShardInfo) error {
 			one.Owner = &memberJSON{shard.OwnerMemberId, shard.OwnerMemberName}
 		}
 		for j, replica := range shard.Replicas {
-			one.Replicas[j] = replicaJSON{replica.ReplicaId, memberJSON{replica.MemberId, replica.MemberName}, !replica.NonVoting, replica.Joining, replica.Leaving, replica.Rebuild, replica.Corrupt, replica.Down}
+			one.Replicas[j] = replicaJSON{replica.ReplicaId, memberJSON{replica.MemberId, replica.MemberName},
+				!replica.NonVoting, replica.Joining, replica.Leaving, replica.Rebuild, replica.Corrupt, replica.Down}
 		}
 		all[i] = one
 	}

@@ -12,8 +12,8 @@ import (
 	"go.etcd.io/etcd/pkg/v3/cobrautl"
 )
 
-// newEndpointCommand is etcdctl's, which names why an endpoint does not answer, and does not wait
-// for it.
+// newEndpointCommand wraps etcdctl's command so that it explains unreachable endpoints and does not
+// wait for them.
 func newEndpointCommand(global *command.GlobalFlags) *cobra.Command {
 	endpoint := command.NewEndpointCommand()
 	for _, cmd := range endpoint.Commands() {
@@ -36,8 +36,8 @@ func newDefragCommand(global *command.GlobalFlags) *cobra.Command {
 	return defrag
 }
 
-// askEach has a command that asks one endpoint after the other leave out those that do not answer,
-// and name them as it names others that fail.
+// askEach makes a command that queries endpoints in turn skip the unreachable ones, and report them
+// like other failures.
 func askEach(cmd *cobra.Command, global *command.GlobalFlags, complaint string) {
 	run := cmd.Run
 	cmd.Run = nil
@@ -47,28 +47,28 @@ func askEach(cmd *cobra.Command, global *command.GlobalFlags, complaint string) 
 			return err
 		}
 		global.Endpoints = nil
-		for i, cause := range reachEach(cmd.Context(), *config, patience(global)) {
+		for i, cause := range reachEach(cmd.Context(), *config, reachTimeout(global)) {
 			if cause == nil {
 				global.Endpoints = append(global.Endpoints, config.Endpoints[i])
 				continue
 			}
 			fmt.Fprintf(cmd.ErrOrStderr(), complaint, showKey([]byte(config.Endpoints[i])), cause)
 		}
-		settleFlags(cmd) // etcdctl reads the environment again
+		pinFlags(cmd) // etcdctl reads the environment again
 		if err := leaveTo(cmd, global); err != nil {
 			return err
 		}
 		run(cmd, args)
 		if len(global.Endpoints) < len(config.Endpoints) {
-			cmd.SilenceErrors = true // they were told above
+			cmd.SilenceErrors = true // the errors were printed above
 			return &codedError{cobrautl.ExitError, errors.New("some endpoints did not respond")}
 		}
 		return nil
 	}
 }
 
-// eachEndpoint reads the environment, and answers the endpoints that a command asks one by one:
-// those of all members with --cluster.
+// eachEndpoint reads the environment and returns the endpoints that a command queries in turn. With
+// --cluster these are the endpoints of all members.
 func eachEndpoint(cmd *cobra.Command, global *command.GlobalFlags) (*clientv3.Config, error) {
 	cmd.SilenceUsage = true
 	if err := readEnvironment(cmd, global, nil); err != nil {
@@ -102,13 +102,13 @@ func eachEndpoint(cmd *cobra.Command, global *command.GlobalFlags) (*clientv3.Co
 			return nil, err
 		}
 	}
-	return config, unsettled(cluster.Value).Set("false") // the members are known
+	return config, unpinned(cluster.Value).Set("false") // the members are known
 }
 
-// unsettled is a flag's value that can be set, whatever settleFlags did.
-func unsettled(value pflag.Value) pflag.Value {
+// unpinned returns a flag's settable value, even after pinFlags.
+func unpinned(value pflag.Value) pflag.Value {
 	for {
-		kept, ok := value.(settled)
+		kept, ok := value.(pinnedValue)
 		if !ok {
 			return value
 		}

@@ -39,17 +39,17 @@ func adoptEnvironment(cmd *cobra.Command) error {
 // readEnvironment gives the global flags that are not on the command line the values of their
 // variables, and has them lead to the tenant that they name.
 func readEnvironment(cmd *cobra.Command, global *command.GlobalFlags, logger *zap.Logger) error {
-	settleFlags(cmd)
+	pinFlags(cmd)
 	if err := flags.SetPflagsFromEnv(logger, etcdctlPrefix, cmd.InheritedFlags()); err != nil {
 		return &codedError{cobrautl.ExitBadArgs, err}
 	}
 	return enterTenant(cmd, global)
 }
 
-// settleFlags has flags win over their variables. etcdctl's package ends the process when it meets
-// both, and the variables must stay for the programs that lock and watch start: so a flag that was
-// given passes for one that was not, and keeps its value when the variable's is set.
-func settleFlags(cmd *cobra.Command) {
+// pinFlags makes flags take precedence over their variables. etcdctl exits if both are set, but the
+// variables must stay for the programs that lock and watch start. So a given flag is marked as
+// unchanged, and ignores the variable's value.
+func pinFlags(cmd *cobra.Command) {
 	cmd.InheritedFlags().VisitAll(func(flag *pflag.Flag) {
 		variable := flags.FlagToEnv(etcdctlPrefix, flag.Name)
 		value, there := os.LookupEnv(variable)
@@ -58,12 +58,12 @@ func settleFlags(cmd *cobra.Command) {
 		case value == "":
 			_ = os.Unsetenv(variable) // fails for malformed names only
 		default:
-			flag.Value, flag.Changed = settled{flag.Value}, false
+			flag.Value, flag.Changed = pinnedValue{flag.Value}, false
 		}
 	})
 }
 
-// settled is a flag's value that stays.
-type settled struct{ pflag.Value }
+// pinnedValue is a flag value that ignores Set.
+type pinnedValue struct{ pflag.Value }
 
-func (settled) Set(string) error { return nil }
+func (pinnedValue) Set(string) error { return nil }

@@ -24,11 +24,11 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// newGetCommand is etcdctl's, which also reads what was compacted.
+// newGetCommand wraps etcdctl's command so that it can also read compacted revisions.
 //
-// etcdctl's command parses its flags, asks etcd's KV service, and prints in six formats. None of
-// that can be called by itself. So for the past it is given an endpoint of our own: a socket that
-// only this user can open, which answers from kvd's service History.
+// etcdctl's command parses its flags, calls etcd's KV service and prints in six formats, none of
+// which can be called separately. So for a read of history it gets a private socket as its
+// endpoint, which serves KV from kvd's History service.
 func newGetCommand(global *command.GlobalFlags) *cobra.Command {
 	get := command.NewGetCommand()
 	var at string
@@ -94,8 +94,8 @@ func getPast(cmd *cobra.Command, global *command.GlobalFlags, at string, get fun
 	return throughSocket(cmd, global, &pastKV{client: client, history: history}, get)
 }
 
-// compactedMoment returns the moment of a revision that only kvd's own service can read; nil for
-// all others, which etcd's call answers as always.
+// compactedMoment returns the moment of a revision that only the History service can read, or nil
+// if etcd's API can read it.
 func compactedMoment(ctx context.Context, history kvdpb.HistoryClient, text string) (*kvdpb.HistoryMoment, error) {
 	revision, err := strconv.ParseInt(text, 10, 64)
 	if err != nil || revision <= 0 {

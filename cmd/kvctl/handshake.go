@@ -18,11 +18,11 @@ import (
 	"golang.org/x/net/http2"
 )
 
-// secondLook bounds what is done to explain an endpoint that is known to fail.
-const secondLook = 2 * time.Second
+// diagnoseTimeout limits the diagnosis of an endpoint that is known to fail.
+const diagnoseTimeout = 2 * time.Second
 
-// tryEndpoint greets an endpoint as gRPC does, and says in people's words what is wrong. secure is
-// the client's configuration, nil without TLS.
+// tryEndpoint performs gRPC's handshake with an endpoint and explains a failure in plain words.
+// secure is the client's TLS configuration, or nil.
 func tryEndpoint(ctx context.Context, endpoint string, secure *tls.Config) error {
 	target := targetOf(endpoint, secure)
 	if target.proxied() {
@@ -32,7 +32,7 @@ func tryEndpoint(ctx context.Context, endpoint string, secure *tls.Config) error
 	if err == nil || errors.Is(ctx.Err(), context.Canceled) {
 		return err
 	}
-	look, cancel := context.WithTimeout(context.WithoutCancel(ctx), secondLook)
+	look, cancel := context.WithTimeout(context.WithoutCancel(ctx), diagnoseTimeout)
 	defer cancel()
 	return target.explain(look, err)
 }
@@ -46,8 +46,8 @@ type target struct {
 	asked bool
 }
 
-// targetOf reads an endpoint as clientv3 does: the scheme says whether TLS is spoken, and without
-// one it depends on the client's configuration.
+// targetOf parses an endpoint as clientv3 does. The scheme selects TLS, and without one the
+// client's configuration does.
 func targetOf(endpoint string, secure *tls.Config) *target {
 	scheme, rest, found := strings.Cut(endpoint, "://")
 	if !found {
@@ -178,14 +178,14 @@ func explainDial(err error) error {
 	return err
 }
 
-// timedOut tells whether time was over; the end of a context closes its connection.
+// timedOut reports whether time was over; the end of a context closes its connection.
 func timedOut(err error) bool {
 	return errors.Is(err, context.DeadlineExceeded) || errors.Is(err, os.ErrDeadlineExceeded) || errors.Is(err, net.ErrClosed)
 }
 
-// speaksTLS tells whether the other side waits for TLS.
+// speaksTLS reports whether the other side waits for TLS.
 func (t *target) speaksTLS(ctx context.Context) bool {
-	// Nothing is sent to it, so it need not show who it is.
+	// No data is sent, so the certificate need not be verified.
 	connection, err := t.dial(ctx, &tls.Config{InsecureSkipVerify: true})
 	if err == nil {
 		_ = connection.Close() // nothing was written
@@ -193,8 +193,8 @@ func (t *target) speaksTLS(ctx context.Context) bool {
 	return err == nil || remote(err)
 }
 
-// refusal is what the other side has against our certificate. It says so once the handshake is over
-// for us, and is only heard by who has sent nothing more.
+// refusal returns the server's objection to the client certificate. The alert arrives after the
+// client's side of the handshake, and can be read only if nothing more was sent.
 func (t *target) refusal(ctx context.Context) error {
 	connection, err := t.dial(ctx, t.secure)
 	if err == nil {
@@ -207,7 +207,7 @@ func (t *target) refusal(ctx context.Context) error {
 	return nil
 }
 
-// remote tells whether the other side ended a handshake by TLS's own means.
+// remote reports whether the server ended the handshake with a TLS alert.
 func remote(err error) bool {
 	var operation *net.OpError
 	return errors.As(err, &operation) && operation.Op == "remote error"

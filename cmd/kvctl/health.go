@@ -19,7 +19,7 @@ import (
 	"go.etcd.io/etcd/pkg/v3/cobrautl"
 )
 
-// health is what etcdctl tells of an endpoint.
+// health is an endpoint's result in etcdctl's format.
 type health struct {
 	Endpoint string `json:"endpoint"`
 	Healthy  bool   `json:"health"`
@@ -60,12 +60,12 @@ func endpointHealth(cmd *cobra.Command, global *command.GlobalFlags) error {
 	return nil
 }
 
-// checkHealth reads a key at one endpoint, which takes a quorum, and looks for alarms. It
-// answers what is wrong, as etcdctl says it.
+// checkHealth reads a key at one endpoint, which needs a quorum, and checks for alarms. It returns
+// the problem in etcdctl's words.
 func checkHealth(ctx context.Context, config clientv3.Config, global *command.GlobalFlags) string {
 	anonymous := config
 	anonymous.Username, anonymous.Password, anonymous.Token = "", "", ""
-	if err := reachEach(ctx, anonymous, patience(global))[0]; err != nil {
+	if err := reachEach(ctx, anonymous, reachTimeout(global))[0]; err != nil {
 		return err.Error()
 	}
 	client, err := clientv3.New(config)
@@ -75,7 +75,7 @@ func checkHealth(ctx context.Context, config clientv3.Config, global *command.Gl
 	defer client.Close()
 	ctx, cancel := context.WithTimeout(ctx, global.CommandTimeOut)
 	defer cancel()
-	// Who may not read the key has an answer from a quorum as well.
+	// A permission error also proves that there is a quorum.
 	if _, err := client.Get(ctx, "health"); err != nil && !errors.Is(err, rpctypes.ErrPermissionDenied) {
 		return err.Error()
 	}

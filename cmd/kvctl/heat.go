@@ -60,7 +60,8 @@ message of kvd's API.`,
 			if err != nil {
 				return err
 			}
-			req := &kvdpb.HeatRequest{Start: prefix, End: behind(prefix), Seconds: uint32(since / time.Second), Rows: heatRows, Columns: heatColumns, Clients: heatClients, SecondsAgo: uint32(ago / time.Second)}
+			req := &kvdpb.HeatRequest{Start: prefix, End: prefixEnd(prefix), Seconds: uint32(since / time.Second),
+				Rows: heatRows, Columns: heatColumns, Clients: heatClients, SecondsAgo: uint32(ago / time.Second)}
 			return withMessages(cmd, global, func(ctx context.Context, admin kvdpb.ShardAdminClient, asJSON bool) error {
 				resp, err := admin.Heat(ctx, req)
 				switch {
@@ -79,8 +80,8 @@ message of kvd's API.`,
 	return cmd
 }
 
-// behind is the first key behind all that begin with a prefix; empty if there is none.
-func behind(prefix []byte) []byte {
+// prefixEnd returns the first key after all keys with a prefix, or empty if there is none.
+func prefixEnd(prefix []byte) []byte {
 	end := append([]byte(nil), prefix...)
 	for i := len(end) - 1; i >= 0; i-- {
 		if end[i]++; end[i] != 0 {
@@ -154,7 +155,7 @@ func showHeat(w io.Writer, resp *kvdpb.HeatResponse, since, ago time.Duration, w
 			reads, writes := showTraffic(c.Traffic)
 			fmt.Fprintf(columns, "%s\t%s\t%s\n", reads, writes, caller(c.User, c.Address))
 		}
-		_ = columns.Flush() // strings.Builder takes everything
+		_ = columns.Flush() // writing to a strings.Builder cannot fail
 	}
 	showSilent(&out, resp.Silent)
 	_, err := io.WriteString(w, out.String())

@@ -18,7 +18,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// errNoPast stands for a service that is missing.
+// errNoPast means that the endpoint lacks the History service.
 var errNoPast = errors.New("the endpoint does not support history: it is not kvd, or runs an older release")
 
 func newHistoryCommand(global *command.GlobalFlags) *cobra.Command {
@@ -43,7 +43,8 @@ HistoryVersionsResponse message of kvd's API.`,
 				return err
 			}
 			return withFormat(cmd, global, func(ctx context.Context, client *clientv3.Client, asJSON bool) error {
-				resp, err := kvdpb.NewHistoryClient(client.ActiveConnection()).Versions(ctx, &kvdpb.HistoryVersionsRequest{Key: key, Limit: uint32(limit), Before: before})
+				resp, err := kvdpb.NewHistoryClient(client.ActiveConnection()).Versions(ctx,
+					&kvdpb.HistoryVersionsRequest{Key: key, Limit: uint32(limit), Before: before})
 				switch {
 				case status.Code(err) == codes.Unimplemented:
 					return errNoPast
@@ -94,7 +95,7 @@ func showHistory(w io.Writer, resp *kvdpb.HistoryVersionsResponse) error {
 	return columns.Flush()
 }
 
-// showWriter names who made a version, and what brought it about if that was no ordinary write.
+// showWriter formats the author of a version, and its cause if that was not an ordinary write.
 func showWriter(w *kvdpb.HistoryWriter) string {
 	who := ""
 	if user := w.GetUser(); user != "" {

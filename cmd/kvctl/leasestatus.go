@@ -71,7 +71,7 @@ func showLeases(w io.Writer, resp *kvdpb.LeasesResponse) error {
 		left := time.Duration(l.LeftSeconds * float64(time.Second)).Round(time.Second)
 		fmt.Fprintf(columns, "%016x\t%s\t%s\t%s\n", l.Id, left, time.Duration(l.TtlSeconds)*time.Second, strings.Join(keys, ", "))
 	}
-	_ = columns.Flush() // strings.Builder takes everything
+	_ = columns.Flush() // writing to a strings.Builder cannot fail
 	fmt.Fprintf(&out, "%d of %s\n", len(resp.Leases), many(resp.Total, "lease"))
 	_, err := io.WriteString(w, out.String())
 	return err

@@ -216,7 +216,7 @@ func showLimits(w io.Writer, resp *kvdpb.LimitsResponse) error {
 	if len(resp.Limits) == 0 {
 		fmt.Fprintln(columns, "(no limits)")
 	}
-	_ = columns.Flush() // strings.Builder takes everything
+	_ = columns.Flush() // writing to a strings.Builder cannot fail
 	showSilent(&out, resp.Silent)
 	_, err := io.WriteString(w, out.String())
 	return err

@@ -20,9 +20,8 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// listVersions adds to `member list`, as a table and as JSON, which kvd each member runs. The other
-// formats stay as programs know them, and so do these two where the member that is asked does not
-// know the versions: it is older, or etcd.
+// listVersions adds each member's version to the table and JSON output of `member list`. Other
+// formats are unchanged, and so are these two if the endpoint is etcd or an older kvd.
 func listVersions(cmd *cobra.Command, global *command.GlobalFlags) {
 	cmd.Long = strings.TrimSpace(cmd.Long) + "\nThe table and json formats also show each member's kvd version.\n"
 	cmd.Run = nil
@@ -66,7 +65,7 @@ func listVersions(cmd *cobra.Command, global *command.GlobalFlags) {
 type versionedMember struct {
 	ID any `json:"ID"`
 	*etcdserverpb.Member
-	// Version is left out where the member does not tell.
+	// Version is omitted if the member does not report it.
 	Version string `json:"version,omitempty"`
 }
 
@@ -103,7 +102,8 @@ func showMembers(w io.Writer, global *command.GlobalFlags, list *clientv3.Member
 		if known := versions[m.ID]; known != nil {
 			version = showVersion(known)
 		}
-		err := table.Append(fmt.Sprintf("%x", m.ID), status, m.Name, strings.Join(m.PeerURLs, ","), strings.Join(m.ClientURLs, ","), strconv.FormatBool(m.IsLearner), version)
+		err := table.Append(fmt.Sprintf("%x", m.ID), status, m.Name, strings.Join(m.PeerURLs, ","),
+			strings.Join(m.ClientURLs, ","), strconv.FormatBool(m.IsLearner), version)
 		if err != nil {
 			return err
 		}

@@ -135,7 +135,7 @@ func takeName(cmd *cobra.Command, global *command.GlobalFlags, act func(context.
 		if command.NewPrinter(global.OutputFormat, global.IsHex) == nil {
 			return &codedError{cobrautl.ExitBadFeature, errors.New("unsupported output format")}
 		}
-		cmd.SilenceUsage = true // from here on it is not the command line that is wrong
+		cmd.SilenceUsage = true // later errors are not usage errors
 		ctx, cancel := context.WithTimeout(cmd.Context(), global.CommandTimeOut)
 		defer cancel()
 		id, err := anyMemberID(ctx, client, args[0])
@@ -166,8 +166,8 @@ func tolerateMissing(cmd *cobra.Command) {
 	}
 }
 
-// anyMemberID is memberID for members that are gone, too. What reads as an id and is nobody's name
-// is one: the cluster says what became of the member.
+// anyMemberID is like memberID, but also accepts removed members. Text that parses as an ID and is
+// no member's name is passed on, and the cluster reports what happened to that member.
 func anyMemberID(ctx context.Context, client *clientv3.Client, text string) (uint64, error) {
 	list, err := client.MemberList(ctx)
 	if err != nil {
@@ -189,7 +189,7 @@ func memberID(ctx context.Context, client *clientv3.Client, text string) (uint64
 	return findMember(list.Members, text)
 }
 
-// findMember finds a member by its id, or by its name if that is nobody's id.
+// findMember finds a member by its ID or, if no ID matches, by its name.
 func findMember(members []*etcdserverpb.Member, text string) (uint64, error) {
 	if id, err := strconv.ParseUint(text, 16, 64); err == nil {
 		for _, m := range members {
@@ -219,7 +219,7 @@ func namesakes(members []*etcdserverpb.Member, name string) (called []*etcdserve
 	return called
 }
 
-// introduce lists members with what tells them apart.
+// introduce lists members with the details that distinguish them.
 func introduce(members []*etcdserverpb.Member) string {
 	const most = 12
 	texts := make([]string, 0, most+1)

@@ -141,7 +141,8 @@ func TestMemberListTellsVersions(t *testing.T) {
 
 	out, errs, code = kvctl("--endpoints", address, "member", "list", "-w", "json", "--hex")
 	require.Zero(t, code, errs)
-	require.Contains(t, out, `{"header":{"cluster_id":"7","member_id":"0"},"members":[{"ID":"abc","name":"m1","peerURLs":["http://127.0.0.1:1"],"version":"v0.2.0"},{"ID":"def","name":"twin"}`)
+	require.Contains(t, out,
+		`{"header":{"cluster_id":"7","member_id":"0"},"members":[{"ID":"abc","name":"m1","peerURLs":["http://127.0.0.1:1"],"version":"v0.2.0"},{"ID":"def","name":"twin"}`)
 
 	out, errs, code = kvctl("--endpoints", address, "member", "list", "-w", "table")
 	require.Zero(t, code, errs)

@@ -42,11 +42,11 @@ func newMigrateCommand(global *command.GlobalFlags) *cobra.Command {
 	return migrate
 }
 
-// exitInterrupted is what a shell tells of a process that was interrupted.
+// exitInterrupted is a shell's exit code for an interrupted process.
 const exitInterrupted = 130
 
-// interruptible ends a command's context when it is interrupted, so that it can take back what must
-// not stay. That it was interrupted needs no words, unless it has some.
+// interruptible cancels a command's context on Ctrl-C, so that it can roll back. The interruption
+// is reported only if it comes with a wordedError.
 func interruptible(cmd *cobra.Command) {
 	run := cmd.RunE
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
@@ -63,7 +63,7 @@ func interruptible(cmd *cobra.Command) {
 	}
 }
 
-// wordedError is one that is told whatever it came from.
+// wordedError is an error that is printed even after an interruption.
 type wordedError struct{ error }
 
 func (e *wordedError) Unwrap() error { return e.error }

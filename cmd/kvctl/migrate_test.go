@@ -17,7 +17,8 @@ import (
 
 func goodPlan() movePlan {
 	return movePlan{
-		Source:  sourcePlan{Endpoints: "http://old:2379", Cluster: "5", Versions: []string{"3.5.1", "3.5.1"}, Revision: 1000, Beginning: 1, Keys: 40_000, Bytes: 50 << 20, InUse: 40 << 20},
+		Source: sourcePlan{Endpoints: "http://old:2379", Cluster: "5", Versions: []string{"3.5.1", "3.5.1"},
+			Revision: 1000, Beginning: 1, Keys: 40_000, Bytes: 50 << 20, InUse: 40 << 20},
 		Standby: standbyPlan{Level: 2, Members: 3, Free: 1 << 30}, Dir: "/tmp", DirFree: 1 << 30,
 	}
 }
@@ -69,12 +70,14 @@ func TestMoveStatusNamesTheNextCommand(t *testing.T) {
 		phase  string
 		next   string
 	}{
-		"none":     {&kvdpb.StandbyStatus{}, false, "none", "check"},
-		"copying":  {&kvdpb.StandbyStatus{Standby: &kvdpb.Standby{Progress: fed}, Reached: 7, Copying: true}, false, "copying", "wait"},
-		"left":     {&kvdpb.StandbyStatus{Standby: &kvdpb.Standby{}, Reached: 7}, false, "following", "start"},
-		"follows":  {&kvdpb.StandbyStatus{Standby: &kvdpb.Standby{Progress: fed}, Reached: 7}, false, "following", "verify"},
-		"compared": {&kvdpb.StandbyStatus{Standby: &kvdpb.Standby{Progress: fed, Comparison: &kvdpb.StandbyComparison{Keys: 3}}, Reached: 7}, false, "following", "switch"},
-		"differs":  {&kvdpb.StandbyStatus{Standby: &kvdpb.Standby{Progress: fed, Comparison: &kvdpb.StandbyComparison{Difference: "a"}}, Reached: 7}, false, "following", "new cluster"},
+		"none":    {&kvdpb.StandbyStatus{}, false, "none", "check"},
+		"copying": {&kvdpb.StandbyStatus{Standby: &kvdpb.Standby{Progress: fed}, Reached: 7, Copying: true}, false, "copying", "wait"},
+		"left":    {&kvdpb.StandbyStatus{Standby: &kvdpb.Standby{}, Reached: 7}, false, "following", "start"},
+		"follows": {&kvdpb.StandbyStatus{Standby: &kvdpb.Standby{Progress: fed}, Reached: 7}, false, "following", "verify"},
+		"compared": {&kvdpb.StandbyStatus{Standby: &kvdpb.Standby{Progress: fed, Comparison: &kvdpb.StandbyComparison{Keys: 3}},
+			Reached: 7}, false, "following", "switch"},
+		"differs": {&kvdpb.StandbyStatus{Standby: &kvdpb.Standby{Progress: fed,
+			Comparison: &kvdpb.StandbyComparison{Difference: "a"}}, Reached: 7}, false, "following", "new cluster"},
 		"closed":   {&kvdpb.StandbyStatus{Standby: &kvdpb.Standby{Progress: fed}, Reached: 7}, true, "following", "abort"},
 		"switched": {&kvdpb.StandbyStatus{Origin: &kvdpb.StandbyOrigin{Name: "http://old:2379", Revision: 9}}, true, "switched", "back --to http://old:2379"},
 	} {

@@ -47,14 +47,14 @@ func newMigrateBackCommand(global *command.GlobalFlags) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			teller := &backTeller{out: cmd.OutOrStdout(), progress: cmd.ErrOrStderr(), json: global.OutputFormat == "json"}
-			settings := back.Config{From: from, To: etcd, MaxTxnOps: ops, OnProgress: teller.tell}
+			reporter := &backReporter{out: cmd.OutOrStdout(), progress: cmd.ErrOrStderr(), json: global.OutputFormat == "json"}
+			settings := back.Config{From: from, To: etcd, MaxTxnOps: ops, OnProgress: reporter.tell}
 			if !turn {
 				return back.Run(cmd.Context(), settings)
 			}
 			last, err := back.Turn(cmd.Context(), kvd, settings)
-			if err == nil && !teller.json {
-				fmt.Fprintf(teller.out, "The etcd has taken over after revision %d. kvd no longer accepts writes.\n", last)
+			if err == nil && !reporter.json {
+				fmt.Fprintf(reporter.out, "The etcd has taken over after revision %d. kvd no longer accepts writes.\n", last)
 			}
 			return err
 		},
@@ -65,27 +65,27 @@ func newMigrateBackCommand(global *command.GlobalFlags) *cobra.Command {
 	return cmd
 }
 
-// backTeller tells how far the etcd is.
-type backTeller struct {
+// backReporter prints the progress of `migrate back`.
+type backReporter struct {
 	out, progress io.Writer
 	json, caught  bool
 	told          time.Time
 }
 
-func (t *backTeller) tell(p back.Progress) {
+func (t *backReporter) tell(p back.Progress) {
 	if !t.caught && p.Reached >= p.Current {
 		t.caught = true
 		if !t.json {
 			fmt.Fprintf(t.out, "The etcd has caught up to revision %d.\n", p.Reached)
 		}
 	}
-	if time.Since(t.told) < tellInterval {
+	if time.Since(t.told) < reportInterval {
 		return
 	}
 	t.told = time.Now()
 	switch {
 	case t.json:
-		_ = json.NewEncoder(t.out).Encode(p) // a reader that has gone does not stop the feeding
+		_ = json.NewEncoder(t.out).Encode(p) // a closed output does not stop the replication
 	case terminal(t.progress):
 		fmt.Fprintf(t.progress, "\rRevision %d of %d", p.Reached, p.Current)
 	}

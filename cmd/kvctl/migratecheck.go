@@ -18,6 +18,7 @@ import (
 	"github.com/kvd-io/kvd/cmd/internal/migrate/fence"
 	"github.com/kvd-io/kvd/cmd/internal/migrate/source"
 	"github.com/kvd-io/kvd/internal/alarmid"
+	"github.com/kvd-io/kvd/internal/pause"
 	"github.com/kvd-io/kvd/internal/suggest"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/server/space"
@@ -66,7 +67,7 @@ func newMigrateCheckCommand(global *command.GlobalFlags) *cobra.Command {
 // rateSample is how long the source is watched to know how fast it is written to.
 const rateSample = 2 * time.Second
 
-// look asks both sides.
+// look queries both clusters.
 func (m *move) look(ctx context.Context) (*movePlan, error) {
 	ctx, cancel := context.WithTimeout(ctx, m.global.CommandTimeOut+rateSample)
 	defer cancel()
@@ -132,9 +133,7 @@ func (m *move) lookAtSource(ctx context.Context, s *sourcePlan) error {
 			s.Alarms = append(s.Alarms, alarm.Alarm.String())
 		}
 	}
-	select {
-	case <-time.After(rateSample - time.Since(began)):
-	case <-ctx.Done():
+	if !pause.For(ctx, rateSample-time.Since(began)) {
 		return context.Cause(ctx)
 	}
 	if s.Revision, err = from.Revision(ctx); err != nil {
@@ -177,15 +176,16 @@ func (m *move) lookAtStandby(ctx context.Context, s *standbyPlan) error {
 	return nil
 }
 
-// movePlan is what a move would be, for programs. Numbers that nobody knows are -1.
+// movePlan is the result of `migrate check`, and its JSON output. Unknown numbers are -1.
 type movePlan struct {
 	Source  sourcePlan  `json:"source"`
 	Standby standbyPlan `json:"standby"`
-	// Dir is where the snapshot lies while it is copied, DirFree the room there.
+	// Dir holds the snapshot during the copy, and DirFree is its free space.
 	Dir     string  `json:"dir"`
 	DirFree int64   `json:"dir_free_bytes"`
 	Seconds float64 `json:"copy_seconds"`
-	// Against has what must be mended before, Differs what will be another way than before.
+	// Against lists the problems that must be fixed first, and Differs what will behave
+	// differently.
 	Against []string `json:"against"`
 	Differs []string `json:"differs"`
 
@@ -216,7 +216,7 @@ type standbyPlan struct {
 	Level    uint32 `json:"level"`
 	HeldBack string `json:"held_back"`
 	Members  int    `json:"members"`
-	// Free is the room of the member that has the least.
+	// Free is the smallest free disk space of any member.
 	Free     int64    `json:"free_bytes"`
 	Problems []string `json:"problems"`
 	Written  bool     `json:"written_to"`
@@ -225,7 +225,7 @@ type standbyPlan struct {
 	Copying     bool   `json:"copying"`
 	Follows     string `json:"follows_cluster_id"`
 	OtherSource string `json:"follows"`
-	// Succeeded is the cluster whose place it has taken.
+	// Succeeded is the cluster that this one has replaced.
 	Succeeded string `json:"succeeded_cluster_id"`
 }
 

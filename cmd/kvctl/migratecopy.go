@@ -49,10 +49,10 @@ func newMigrateCopyCommand(global *command.GlobalFlags) *cobra.Command {
 				return err
 			}
 			defer settings.To.Close()
-			teller := newCopyTeller(cmd.OutOrStdout(), cmd.ErrOrStderr(), global.OutputFormat == "json")
-			settings.OnProgress = teller.tell
+			reporter := newCopyTeller(cmd.OutOrStdout(), cmd.ErrOrStderr(), global.OutputFormat == "json")
+			settings.OnProgress = reporter.tell
 			err = prefix.Run(cmd.Context(), settings)
-			teller.end(err == nil)
+			reporter.end(err == nil)
 			return err
 		},
 	}
@@ -66,8 +66,8 @@ func newMigrateCopyCommand(global *command.GlobalFlags) *cobra.Command {
 	return cmd
 }
 
-// copyTeller tells how far a copy is.
-type copyTeller struct {
+// copyReporter prints the progress of `migrate copy`.
+type copyReporter struct {
 	out, progress io.Writer
 	json, person  bool
 	bar           *pb.ProgressBar
@@ -76,14 +76,14 @@ type copyTeller struct {
 	copied        bool
 }
 
-func newCopyTeller(out, progress io.Writer, asJSON bool) *copyTeller {
-	return &copyTeller{out: out, progress: progress, json: asJSON, person: !asJSON && terminal(progress)}
+func newCopyTeller(out, progress io.Writer, asJSON bool) *copyReporter {
+	return &copyReporter{out: out, progress: progress, json: asJSON, person: !asJSON && terminal(progress)}
 }
 
-// tellInterval is how often there is news while changes follow.
-const tellInterval = time.Second
+// reportInterval is how often progress is printed while changes are replicated.
+const reportInterval = time.Second
 
-func (t *copyTeller) tell(p prefix.Progress) {
+func (t *copyReporter) tell(p prefix.Progress) {
 	t.last = p
 	if p.Copying && t.person {
 		if t.bar == nil {
@@ -101,24 +101,24 @@ func (t *copyTeller) tell(p prefix.Progress) {
 			fmt.Fprintf(t.out, "Copied all keys as of revision %d. Now replicating changes.\n", p.Reached)
 		}
 	}
-	if time.Since(t.told) < tellInterval {
+	if time.Since(t.told) < reportInterval {
 		return
 	}
 	t.told = time.Now()
 	t.now()
 }
 
-// now tells where the copy is.
-func (t *copyTeller) now() {
+// now prints the current progress.
+func (t *copyReporter) now() {
 	switch {
 	case t.json:
-		_ = json.NewEncoder(t.out).Encode(t.last) // a reader that has gone does not stop the copy
+		_ = json.NewEncoder(t.out).Encode(t.last) // a closed output does not stop the copy
 	case t.person:
 		fmt.Fprintf(t.progress, "\rRevision %d of %d, %d changes written", t.last.Reached, t.last.Current, t.last.Changes)
 	}
 }
 
-func (t *copyTeller) end(done bool) {
+func (t *copyReporter) end(done bool) {
 	if t.bar != nil && !t.copied {
 		t.bar.Finish()
 	}

@@ -10,12 +10,12 @@ import (
 const (
 	keysPerSecond  = 20_000
 	bytesPerSecond = 20 << 20
-	// growth is how much more room a copy takes than the pages that the source uses, while logs and
-	// tables that were merged still lie there.
+	// growth is the disk space of a copy relative to the source's used pages, including logs and
+	// tables that are not yet deleted.
 	growth = 3
 )
 
-// judge says how long the copy takes, what will be different and what stands against the move.
+// judge estimates the duration of the copy, and lists differences and obstacles.
 func (p *movePlan) judge() {
 	s, b := &p.Source, &p.Standby
 	p.Seconds = float64(s.Keys)/keysPerSecond + float64(s.InUse)/bytesPerSecond

@@ -21,12 +21,11 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// move is a move of a store: the source by flags of its own, the cluster that takes its place by
-// the global ones.
+// move is a migration. The source has its own flags, and the destination uses the global ones.
 type move struct {
 	global *command.GlobalFlags
 	from   otherSide
-	// dir is where snapshots lie for a while.
+	// dir holds temporary snapshots.
 	dir string
 
 	source, to *clientv3.Client
@@ -47,7 +46,7 @@ func (m *move) addDir(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&m.dir, "dir", os.TempDir(), "directory for the temporary snapshot of the source")
 }
 
-// connect opens both sides, and looks how far the move is.
+// connect connects to both clusters and reads the migration's status.
 func (m *move) connect(cmd *cobra.Command) error {
 	err := m.connectTo(cmd)
 	if err == nil {
@@ -74,10 +73,10 @@ func (m *move) connectStandby(cmd *cobra.Command) error {
 	return err
 }
 
-// connectTo opens the cluster alone. As soon as that has the users of the source it wants to know
-// who asks; so the source's user is the one of both sides if no other one is given.
+// connectTo connects to the destination only. Once that has the source's users it requires
+// authentication, so the source's user is the default for both.
 func (m *move) connectTo(cmd *cobra.Command) error {
-	cmd.SilenceUsage = true // from here on it is not the command line that is wrong
+	cmd.SilenceUsage = true // later errors are not usage errors
 	if err := readEnvironment(cmd, m.global, nil); err != nil {
 		return err
 	}
@@ -121,15 +120,16 @@ func remembered(now *kvdpb.StandbyStatus) (endpoints []string) {
 func (m *move) close() {
 	for _, client := range []*clientv3.Client{m.source, m.to} {
 		if client != nil {
-			_ = client.Close() // nothing was left to say
+			_ = client.Close() // there is nothing to flush
 		}
 	}
 }
 
-// name is what the standby tells clients of its source.
+// name is the source's name in the standby's error messages.
 func (m *move) name() string { return strings.Join(m.source.Endpoints(), ",") }
 
-// reader reads the source. If it was known before, no other one may answer.
+// reader returns the reader of the source. If the standby already knows the source's cluster ID, no
+// other cluster is accepted.
 func (m *move) reader() (*source.Source, error) {
 	return source.Open(source.Config{Client: m.source, ClusterID: m.now.GetStandby().GetSource()})
 }

@@ -40,25 +40,27 @@ func newMigrateStartCommand(global *command.GlobalFlags) *cobra.Command {
 			if m.now.Standby == nil && m.now.Origin != nil {
 				return m.advise(&standby.NoStandbyError{Origin: m.now.Origin})
 			}
-			teller := newMoveTeller(cmd, global)
-			carrier, err := m.carrier(teller)
+			reporter := newMoveTeller(cmd, global)
+			replicator, err := m.replicator(reporter)
 			if err != nil {
 				return err
 			}
-			err = carrier.Run(cmd.Context())
-			teller.end()
+			err = replicator.Run(cmd.Context())
+			reporter.end()
 			if errors.Is(err, standby.ErrTakenOver) {
-				// No failure: whoever starts this again on failures would take the standby back.
-				if now, asked := kvdpb.NewStandbyAdminClient(m.to.ActiveConnection()).Status(cmd.Context(), &kvdpb.StandbyStatusRequest{}); asked == nil && now.Standby == nil {
-					teller.say("The cluster has taken the source's place after revision %d.", now.GetOrigin().GetRevision())
+				// Exit with success, or a supervisor would restart this process and take the
+				// standby back.
+				if now, asked := kvdpb.NewStandbyAdminClient(m.to.ActiveConnection()).Status(cmd.Context(),
+					&kvdpb.StandbyStatusRequest{}); asked == nil && now.Standby == nil {
+					reporter.say("The cluster has taken the source's place after revision %d.", now.GetOrigin().GetRevision())
 				} else {
-					teller.say("Another command has taken over replication to the standby. Run %s to see its progress.",
+					reporter.say("Another command has taken over replication to the standby. Run %s to see its progress.",
 						m.cluster.Command("migrate status"))
 				}
 				return nil
 			}
 			if cmd.Context().Err() != nil {
-				teller.say("Stopped. Run the same command again to resume.")
+				reporter.say("Stopped. Run the same command again to resume.")
 				return err
 			}
 			return m.advise(err)
@@ -69,51 +71,51 @@ func newMigrateStartCommand(global *command.GlobalFlags) *cobra.Command {
 	return cmd
 }
 
-// carrier is what brings the source to the standby.
-func (m *move) carrier(teller *moveTeller) (*standby.Carrier, error) {
+// replicator returns the replicator from the source to the standby.
+func (m *move) replicator(reporter *moveReporter) (*standby.Replicator, error) {
 	from, err := m.reader()
 	if err != nil {
 		return nil, err
 	}
 	return standby.New(standby.Config{
-		Source: from, Name: m.name(), Standby: m.to, Dir: m.dir, Place: place(), OnProgress: teller.progress, OnTrouble: teller.trouble,
+		Source: from, Name: m.name(), Standby: m.to, Dir: m.dir, Place: place(), OnProgress: reporter.progress, OnTrouble: reporter.trouble,
 	})
 }
 
-// moveTeller tells how far a move is.
-type moveTeller struct {
+// moveReporter prints the progress of a migration.
+type moveReporter struct {
 	out, screen  io.Writer
 	json, person bool
-	// quiet tells of trouble only.
+	// quiet prints only errors.
 	quiet bool
 	bar   *pb.ProgressBar
 	phase standby.Phase
 	told  time.Time
-	// troubled is when trouble was told last.
+	// troubled is when an error was last printed.
 	troubled time.Time
 }
 
-func newMoveTeller(cmd *cobra.Command, global *command.GlobalFlags) *moveTeller {
-	t := &moveTeller{out: cmd.OutOrStdout(), screen: cmd.ErrOrStderr(), json: global.OutputFormat == "json"}
+func newMoveTeller(cmd *cobra.Command, global *command.GlobalFlags) *moveReporter {
+	t := &moveReporter{out: cmd.OutOrStdout(), screen: cmd.ErrOrStderr(), json: global.OutputFormat == "json"}
 	t.person = !t.json && terminal(t.screen)
 	return t
 }
 
-// say tells people something.
-func (t *moveTeller) say(format string, args ...any) {
+// say prints a line of text.
+func (t *moveReporter) say(format string, args ...any) {
 	if !t.json {
 		fmt.Fprintf(t.out, format+"\n", args...)
 	}
 }
 
-// write tells programs something.
-func (t *moveTeller) write(what any) {
+// write prints a line of JSON.
+func (t *moveReporter) write(what any) {
 	if t.json {
-		_ = json.NewEncoder(t.out).Encode(what) // a reader that has gone does not stop the move
+		_ = json.NewEncoder(t.out).Encode(what) // a closed output does not stop the migration
 	}
 }
 
-// progressJSON is how far a carrier is, for programs.
+// progressJSON is the JSON form of the replicator's progress.
 type progressJSON struct {
 	Phase standby.Phase `json:"phase"`
 	Done  int64         `json:"done"`
@@ -127,7 +129,7 @@ var phaseWords = map[standby.Phase]string{
 	standby.Following: "The initial copy is complete. The standby now follows each revision.",
 }
 
-func (t *moveTeller) progress(p standby.Progress) {
+func (t *moveReporter) progress(p standby.Progress) {
 	if t.quiet {
 		return
 	}
@@ -141,7 +143,7 @@ func (t *moveTeller) progress(p standby.Progress) {
 		t.draw(p.Done, p.Total, p.Phase == standby.Saving)
 		return
 	}
-	if !changed && time.Since(t.told) < tellInterval {
+	if !changed && time.Since(t.told) < reportInterval {
 		return
 	}
 	t.told = time.Now()
@@ -151,8 +153,8 @@ func (t *moveTeller) progress(p standby.Progress) {
 	}
 }
 
-// draw moves a bar, which tells the time that is left as well.
-func (t *moveTeller) draw(done, total int64, bytes bool) {
+// draw updates the progress bar and the remaining time.
+func (t *moveReporter) draw(done, total int64, bytes bool) {
 	if !t.person {
 		return
 	}
@@ -163,7 +165,7 @@ func (t *moveTeller) draw(done, total int64, bytes bool) {
 }
 
 // end leaves the line of a bar.
-func (t *moveTeller) end() {
+func (t *moveReporter) end() {
 	switch {
 	case t.bar != nil:
 		t.bar.Finish()
@@ -173,10 +175,10 @@ func (t *moveTeller) end() {
 	}
 }
 
-// troubleInterval is how often people hear of what is tried again.
+// troubleInterval is how often retried errors are printed.
 const troubleInterval = 5 * time.Second
 
-func (t *moveTeller) trouble(err error) {
+func (t *moveReporter) trouble(err error) {
 	if time.Since(t.troubled) < troubleInterval {
 		return
 	}

@@ -51,7 +51,7 @@ func newMigrateStatusCommand(global *command.GlobalFlags) *cobra.Command {
 				return s.show(out)
 			}
 			if watch {
-				return again(cmd.Context(), cmd.OutOrStdout(), show)
+				return redraw(cmd.Context(), cmd.OutOrStdout(), show)
 			}
 			return show(cmd.Context(), cmd.OutOrStdout())
 		},
@@ -61,7 +61,7 @@ func newMigrateStatusCommand(global *command.GlobalFlags) *cobra.Command {
 	return cmd
 }
 
-// moveStatus is how far a move is, for programs. Numbers that nobody knows are -1.
+// moveStatus is the result of `migrate status`, and its JSON output. Unknown numbers are -1.
 type moveStatus struct {
 	// Phase is "none", "saving", "copying", "following", "switched", or "returned" if the source,
 	// or another etcd, has taken the place of the cluster again.
@@ -80,10 +80,10 @@ type moveStatus struct {
 	SourceRevision int64  `json:"source_revision"`
 	Revision       int64  `json:"revision"`
 	Behind         int64  `json:"behind"`
-	// FedBy is who fed the standby last, FedAgo how many seconds ago that was.
+	// FedBy is where the last replicator ran, and FedAgo how many seconds ago it reported.
 	FedBy  string  `json:"fed_by"`
 	FedAgo float64 `json:"fed_seconds_ago"`
-	// Compared is missing while nothing was.
+	// Compared is omitted until there was a comparison.
 	Compared *comparedJSON `json:"compared,omitempty"`
 	Next     string        `json:"next"`
 
@@ -98,7 +98,7 @@ type comparedJSON struct {
 	Ago        float64 `json:"seconds_ago"`
 }
 
-// silent is for how long nothing was heard of who feeds a standby that goes on.
+// silent is how long a replicator may go without reporting before it counts as stopped.
 const silent = 15 * time.Second
 
 // status asks both sides.
@@ -138,7 +138,7 @@ const (
 	phaseReturned = "returned"
 )
 
-// statusOf is what the cluster knows by itself.
+// moveStatusOf returns the status as far as the destination knows it.
 func moveStatusOf(now *kvdpb.StandbyStatus, cluster suggest.Cluster) *moveStatus {
 	ago := func(at int64) float64 { return max(time.Duration(now.NowMs-at)*time.Millisecond, 0).Seconds() }
 	s := &moveStatus{Phase: phaseNone, SourceRevision: -1, Behind: -1, FedAgo: -1, cluster: cluster}
@@ -161,7 +161,8 @@ func moveStatusOf(now *kvdpb.StandbyStatus, cluster suggest.Cluster) *moveStatus
 			s.Phase = p.Phase
 		}
 		s.Done, s.Total, s.FedBy, s.FedAgo = p.Done, p.Total, p.Feeder, ago(p.AtMs)
-		s.Left = standby.Progress{Phase: standby.Phase(s.Phase), Done: p.Done, Total: p.Total, Elapsed: time.Duration(p.ElapsedMs) * time.Millisecond}.Left().Seconds()
+		s.Left = standby.Progress{Phase: standby.Phase(s.Phase), Done: p.Done, Total: p.Total,
+			Elapsed: time.Duration(p.ElapsedMs) * time.Millisecond}.Left().Seconds()
 	}
 	if c := b.Comparison; c != nil {
 		s.Compared = &comparedJSON{c.Keys, c.First, c.Last, c.Difference, ago(c.AtMs)}

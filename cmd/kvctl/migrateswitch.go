@@ -39,11 +39,11 @@ func newMigrateSwitchCommand(global *command.GlobalFlags) *cobra.Command {
 			if turn.MaxPause < 2*time.Second {
 				return &codedError{cobrautl.ExitBadArgs, fmt.Errorf("--max-pause is %v: it must be at least 2s", turn.MaxPause)}
 			}
-			teller := newMoveTeller(cmd, global)
+			reporter := newMoveTeller(cmd, global)
 			err := m.connectStandby(cmd)
 			if o := m.now.GetOrigin(); m.now != nil && m.now.Standby == nil && o != nil {
-				teller.write(map[string]any{"step": "switched", "revision": o.Revision})
-				teller.say("The cluster took the source's place after revision %d, %s ago.",
+				reporter.write(map[string]any{"step": "switched", "revision": o.Revision})
+				reporter.say("The cluster took the source's place after revision %d, %s ago.",
 					o.Revision, showSpan((m.now.NowMs-o.AtMs)/1000))
 				return nil
 			}
@@ -51,21 +51,21 @@ func newMigrateSwitchCommand(global *command.GlobalFlags) *cobra.Command {
 				return err
 			}
 			defer m.close()
-			carrier, err := m.carrier(&moveTeller{screen: teller.screen, quiet: true})
+			replicator, err := m.replicator(&moveReporter{screen: reporter.screen, quiet: true})
 			if err != nil {
 				return err
 			}
-			turn.Client, turn.OnStep, turn.OnCompared = m.source, teller.step, teller.compared
-			turned, err := carrier.Switch(cmd.Context(), turn)
-			teller.end()
+			turn.Client, turn.OnStep, turn.OnCompared = m.source, reporter.step, reporter.compared
+			turned, err := replicator.Switch(cmd.Context(), turn)
+			reporter.end()
 			if err != nil {
 				if cmd.Context().Err() != nil && (errors.Is(err, standby.ErrNotSwitched) || errors.Is(err, standby.ErrClosed)) {
 					return &wordedError{m.advise(err)}
 				}
 				return m.advise(err)
 			}
-			teller.write(map[string]any{"step": "switched", "revision": turned.Revision, "pause_seconds": turned.Pause.Seconds()})
-			teller.say("The cluster has taken the source's place after revision %d. "+
+			reporter.write(map[string]any{"step": "switched", "revision": turned.Revision, "pause_seconds": turned.Pause.Seconds()})
+			reporter.say("The cluster has taken the source's place after revision %d. "+
 				"Writes were paused for %.1f s.\nPoint clients at the new endpoints. To be able to roll back, run: %s",
 				turned.Revision, turned.Pause.Seconds(), m.cluster.Command("migrate back --to %s", m.name()))
 			return nil
@@ -87,8 +87,8 @@ var stepWords = map[standby.Step]string{
 	standby.Opening:     "Enabling writes on the standby.",
 }
 
-// step tells what a switch does.
-func (t *moveTeller) step(s standby.Step) {
+// step reports what a switch does.
+func (t *moveReporter) step(s standby.Step) {
 	t.end()
 	t.say("%s", stepWords[s])
 	t.write(map[string]any{"step": s})
@@ -116,10 +116,10 @@ cutover, use kvctl migrate back.`,
 			if err := standby.Abort(ctx, m.source, m.to); err != nil {
 				return m.advise(err)
 			}
-			teller := newMoveTeller(cmd, global)
-			teller.say("The source accepts writes, and nobody feeds the standby. Run %s to resume replication.",
+			reporter := newMoveTeller(cmd, global)
+			reporter.say("The source accepts writes, and nobody feeds the standby. Run %s to resume replication.",
 				m.cluster.Command("migrate start"))
-			teller.write(map[string]any{"aborted": true})
+			reporter.write(map[string]any{"aborted": true})
 			return nil
 		},
 	}

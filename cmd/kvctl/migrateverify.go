@@ -41,9 +41,9 @@ func newMigrateVerifyCommand(global *command.GlobalFlags) *cobra.Command {
 				return err
 			}
 			defer m.close()
-			teller := newMoveTeller(cmd, global)
+			reporter := newMoveTeller(cmd, global)
 			for {
-				if err := m.verify(cmd.Context(), share, teller); err != nil || once {
+				if err := m.verify(cmd.Context(), share, reporter); err != nil || once {
 					return m.advise(err)
 				}
 				select {
@@ -63,8 +63,8 @@ func newMigrateVerifyCommand(global *command.GlobalFlags) *cobra.Command {
 // verifyPause lies between two comparisons of everything.
 const verifyPause = 10 * time.Second
 
-// verify compares all once, and tells the standby what came of it.
-func (m *move) verify(ctx context.Context, share float64, teller *moveTeller) error {
+// verify compares both clusters once, and records the result on the standby.
+func (m *move) verify(ctx context.Context, share float64, reporter *moveReporter) error {
 	from, err := m.reader()
 	if err != nil {
 		return err
@@ -73,21 +73,21 @@ func (m *move) verify(ctx context.Context, share float64, teller *moveTeller) er
 	if err != nil {
 		return err
 	}
-	done, err := standby.Compare(ctx, from, to, share, teller.compared)
-	teller.end()
+	done, err := standby.Compare(ctx, from, to, share, reporter.compared)
+	reporter.end()
 	result := &kvdpb.StandbyComparison{Keys: done.Keys, First: done.First, Last: done.Last}
 	var differs *standby.Difference
 	var beside *standby.BesideError
 	switch {
 	case err == nil:
-		teller.say("All %d keys are the same at revisions %d to %d. Leases, users and roles also match.",
+		reporter.say("All %d keys are the same at revisions %d to %d. Leases, users and roles also match.",
 			done.Keys, done.First, done.Last)
 	case errors.As(err, &differs), errors.As(err, &beside):
 		result.Difference = err.Error()
 	default:
 		return err
 	}
-	teller.write(comparedJSON{Keys: done.Keys, First: done.First, Last: done.Last, Difference: result.Difference})
+	reporter.write(comparedJSON{Keys: done.Keys, First: done.First, Last: done.Last, Difference: result.Difference})
 	telling, cancel := context.WithTimeout(ctx, m.global.CommandTimeOut)
 	defer cancel()
 	if _, failed := kvdpb.NewStandbyAdminClient(m.to.ActiveConnection()).Tell(telling, &kvdpb.StandbyTellRequest{Comparison: result}); err == nil {
@@ -96,5 +96,5 @@ func (m *move) verify(ctx context.Context, share float64, teller *moveTeller) er
 	return err
 }
 
-// compared tells how far a comparison is.
-func (t *moveTeller) compared(c standby.Compared) { t.draw(c.Keys, c.Total, false) }
+// compared reports how far a comparison is.
+func (t *moveReporter) compared(c standby.Compared) { t.draw(c.Keys, c.Total, false) }

@@ -24,7 +24,7 @@ func newMirrorCommand(global *command.GlobalFlags) *cobra.Command {
 			if err != nil {
 				return &codedError{cobrautl.ExitBadArgs, err}
 			}
-			if err := reach(cmd.Context(), *config, patience(global)); err != nil {
+			if err := reach(cmd.Context(), *config, reachTimeout(global)); err != nil {
 				return fmt.Errorf("destination cluster: %w", err)
 			}
 		}
@@ -53,6 +53,6 @@ func destinationConfig(cmd *cobra.Command, endpoint string) (*clientv3.Config, e
 	if err != nil {
 		return nil, err
 	}
-	config.Logger = zap.NewNop() // the command tells what went wrong, once
+	config.Logger = zap.NewNop() // the command reports the error itself
 	return config, nil
 }

@@ -17,16 +17,16 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// momentHelp tells how people name a time of the past.
+// momentHelp explains the time formats.
 const momentHelp = `Times can be written as "14:05", "yesterday 14:05", "2026-12-23 14:05", "2026-12-23T14:05:00Z", as kvctl prints them, or
 relative to now: "10m", "1d", "10 minutes ago". A time without a date means the most recent such time, and a time without
 a zone uses this machine's zone.`
 
-// showTime writes a time with its date and zone, so that nobody takes it for another one.
+// showTime formats a time with its date and zone, so that it is unambiguous.
 func showTime(t time.Time) string { return t.Format("2006-01-02 15:04:05 MST") }
 
-// readTime reads a time of the past as people write it. Where clocks were set back a time of day
-// comes twice, and both are answered.
+// readTime parses a past time in any format of momentHelp. If clocks were set back, a time of day
+// occurs twice, and both are returned.
 func readTime(text string, now time.Time) ([]time.Time, error) {
 	text = strings.TrimSpace(text)
 	if t, err := time.Parse(time.RFC3339, text); err == nil {
@@ -134,8 +134,8 @@ func past(now time.Time, all ...time.Time) ([]time.Time, error) {
 	return found, nil
 }
 
-// local finds the times at which the clocks of now's zone showed what a clock shows: none where
-// they were set forward over it, two where they were set back.
+// local returns the instants at which now's zone showed a wall-clock time: none if clocks skipped
+// it, and two if they were set back.
 func local(now, clock time.Time) ([]time.Time, error) {
 	const shown = "2006-01-02 15:04:05"
 	first := time.Date(clock.Year(), clock.Month(), clock.Day(), clock.Hour(), clock.Minute(), clock.Second(), 0, now.Location())
@@ -152,11 +152,11 @@ func local(now, clock time.Time) ([]time.Time, error) {
 	return past(now, all...)
 }
 
-// errSeveral says that a time is not enough to name a moment.
+// errSeveral means that a time is not enough to name a moment.
 var errSeveral = errors.New("that time is ambiguous")
 
-// findMoment asks for the newest revision at a time that somebody has written. byRevision is the
-// flag that names a revision instead.
+// findMoment returns the newest revision at a time given as text. byRevision is the flag that takes
+// a revision instead.
 func findMoment(ctx context.Context, history kvdpb.HistoryClient, text, byRevision string, now time.Time) (*kvdpb.HistoryMoment, error) {
 	times, err := readTime(text, now)
 	if err != nil {

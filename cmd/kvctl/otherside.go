@@ -45,8 +45,8 @@ func (o *otherSide) connect(cmd *cobra.Command, global *command.GlobalFlags) (*c
 	if err != nil {
 		return nil, &codedError{cobrautl.ExitBadArgs, fmt.Errorf("--%s: %w", o.flag, err)}
 	}
-	config.Logger = zap.NewNop() // the command tells what went wrong, once
-	if err := reach(cmd.Context(), *config, patience(global)); err != nil {
+	config.Logger = zap.NewNop() // the command reports the error itself
+	if err := reach(cmd.Context(), *config, reachTimeout(global)); err != nil {
 		return nil, fmt.Errorf("--%s: %w", o.flag, &elsewhere{error: err, flag: o.flag})
 	}
 	config.Username, config.Password, _ = strings.Cut(o.user, ":")

@@ -9,7 +9,7 @@ import (
 // knowsProcesses: ownProcess can tell.
 const knowsProcesses = true
 
-// ownProcess tells whether this process has made a connection: any on the machine could.
+// ownProcess reports whether a connection comes from this process. Any local process can connect.
 func ownProcess(conn net.Conn) (own bool) {
 	raw, err := conn.(*net.UnixConn).SyscallConn()
 	if err != nil {

@@ -15,11 +15,11 @@ import (
 	"go.etcd.io/etcd/pkg/v3/cobrautl"
 )
 
-// offline are etcdctl's commands that talk to nobody.
+// offline lists the etcdctl commands that need no connection.
 var offline = map[string]bool{"completion": true, "help": true, "options": true, "version": true}
 
-// guard has a command of etcdctl, and those below it, look whether anybody answers before they
-// run: by themselves they try until their time is over, and then say no more than that.
+// guard makes an etcdctl command and its subcommands check first that an endpoint is reachable.
+// Otherwise they retry until their timeout, and report only that.
 func guard(cmd *cobra.Command, global *command.GlobalFlags) {
 	for _, child := range cmd.Commands() {
 		guard(child, global)
@@ -44,9 +44,8 @@ func guard(cmd *cobra.Command, global *command.GlobalFlags) {
 // clientDebug is the variable that says what etcd's client logs.
 const clientDebug = "ETCD_CLIENT_DEBUG"
 
-// leaveTo prepares for a command of etcdctl's, which ends the process where it fails. What members
-// say to people is shown at once then, and etcd's client does not bury it under a line for each of
-// a hundred tries: the command tells what went wrong, once.
+// leaveTo prepares for an etcdctl command, which exits the process on failure. It prints the
+// members' advice immediately, and silences the client's log line for each retry.
 func leaveTo(cmd *cobra.Command, global *command.GlobalFlags) error {
 	heard.promptly(cmd.ErrOrStderr())
 	if _, wanted := os.LookupEnv(clientDebug); wanted || global.Debug {
@@ -55,9 +54,9 @@ func leaveTo(cmd *cobra.Command, global *command.GlobalFlags) error {
 	return os.Setenv(clientDebug, "error")
 }
 
-// prepare reads the environment, and fails if nobody answers.
+// prepare reads the environment, and fails if no endpoint is reachable.
 func prepare(cmd *cobra.Command, global *command.GlobalFlags) error {
-	cmd.SilenceUsage = true // from here on it is not the command line that is wrong
+	cmd.SilenceUsage = true // later errors are not usage errors
 	if err := readEnvironment(cmd, global, nil); err != nil {
 		return err
 	}
@@ -65,24 +64,23 @@ func prepare(cmd *cobra.Command, global *command.GlobalFlags) error {
 	if err != nil {
 		return err
 	}
-	settleFlags(cmd) // etcdctl reads the environment again
+	pinFlags(cmd) // etcdctl reads the environment again
 	if relayed(global) {
 		return nil // the tenant has answered
 	}
-	return reach(cmd.Context(), *config, patience(global))
+	return reach(cmd.Context(), *config, reachTimeout(global))
 }
 
-// patience is how long endpoints may take to answer at all.
-func patience(global *command.GlobalFlags) time.Duration {
+// reachTimeout is how long an endpoint may take to accept a connection.
+func reachTimeout(global *command.GlobalFlags) time.Duration {
 	return max(global.DialTimeout, global.CommandTimeOut)
 }
 
-// reach returns as soon as one endpoint of a client answers, or says of each why it does not. It
-// sends no request, and uses no gRPC: etcdctl's commands then set up gRPC's log, which must happen
-// before its first use.
+// reach returns as soon as one endpoint is reachable, or explains the failure of each. It sends no
+// request and avoids gRPC, because etcdctl's commands must set up gRPC's log before its first use.
 func reach(ctx context.Context, config clientv3.Config, limit time.Duration) error {
 	ctx, cancel := context.WithTimeout(ctx, limit)
-	defer cancel() // whoever still tries
+	defer cancel() // stops the remaining attempts
 	type outcome struct {
 		endpoint int
 		err      error
@@ -106,7 +104,7 @@ func reach(ctx context.Context, config clientv3.Config, limit time.Duration) err
 	return &codedError{cobrautl.ExitBadConnection, errors.New(text)}
 }
 
-// reachEach tries each endpoint of a client, and says of those that do not answer why.
+// reachEach tries each endpoint and returns the errors.
 func reachEach(ctx context.Context, config clientv3.Config, limit time.Duration) []error {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()

@@ -139,7 +139,9 @@ type fakeKV struct {
 }
 
 func (fakeKV) Range(_ context.Context, request *etcdserverpb.RangeRequest) (*etcdserverpb.RangeResponse, error) {
-	return &etcdserverpb.RangeResponse{Header: &etcdserverpb.ResponseHeader{}, Kvs: []*mvccpb.KeyValue{{Key: request.Key, Value: []byte("here")}}, Count: 1}, nil
+	return &etcdserverpb.RangeResponse{
+		Header: &etcdserverpb.ResponseHeader{}, Kvs: []*mvccpb.KeyValue{{Key: request.Key, Value: []byte("here")}}, Count: 1,
+	}, nil
 }
 
 func TestOneMemberDownFailsNothing(t *testing.T) {

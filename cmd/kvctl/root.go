@@ -70,7 +70,8 @@ func newRoot() *cobra.Command {
 			guard(cmd, global)
 		}
 	}
-	root.AddCommand(newHistoryCommand(global), newStatusCommand(global), newUndoCommand(global), newConsoleCommand(global), newTopCommand(global), newBackupCommand(global), newShardCommand(global), newClusterCommand(global), newLimitCommand(global), newTenantCommand(global))
+	root.AddCommand(newHistoryCommand(global), newStatusCommand(global), newUndoCommand(global), newConsoleCommand(global),
+		newTopCommand(global), newBackupCommand(global), newShardCommand(global), newClusterCommand(global), newLimitCommand(global), newTenantCommand(global))
 	root.AddCommand(insightCommands(global)...)
 	addLeaseStatus(root, global)
 	root.AddCommand(newMigrateCommand(global))
@@ -106,12 +107,14 @@ func addGlobalFlags(root *cobra.Command, global *command.GlobalFlags) {
 	flags.DurationVar(&global.CommandTimeOut, "command-timeout", 5*time.Second, "timeout for short running command (excluding dial timeout)")
 	flags.DurationVar(&global.KeepAliveTime, "keepalive-time", 2*time.Second, "keepalive time for client connections")
 	flags.DurationVar(&global.KeepAliveTimeout, "keepalive-timeout", 6*time.Second, "keepalive timeout for client connections")
-	flags.IntVar(&global.MaxCallSendMsgSize, "max-request-bytes", 0, "client-side request send limit in bytes (if 0, it defaults to 2.0 MiB (2 * 1024 * 1024).)")
+	flags.IntVar(&global.MaxCallSendMsgSize, "max-request-bytes",
+		0, "client-side request send limit in bytes (if 0, it defaults to 2.0 MiB (2 * 1024 * 1024).)")
 	flags.IntVar(&global.MaxCallRecvMsgSize, "max-recv-bytes", 0, "client-side response receive limit in bytes (if 0, it defaults to \"math.MaxInt32\")")
 
 	flags.BoolVar(&global.Insecure, "insecure-transport", true, "disable transport security for client connections")
 	flags.BoolVar(&global.InsecureDiscovery, "insecure-discovery", true, "accept insecure SRV records describing cluster endpoints")
-	flags.BoolVar(&global.InsecureSkipVerify, "insecure-skip-tls-verify", false, "skip server certificate verification (CAUTION: this option should be enabled only for testing purposes)")
+	flags.BoolVar(&global.InsecureSkipVerify, "insecure-skip-tls-verify", false,
+		"skip server certificate verification (CAUTION: this option should be enabled only for testing purposes)")
 	flags.StringVar(&global.TLS.CertFile, "cert", "", "identify secure client using this TLS certificate file")
 	flags.StringVar(&global.TLS.KeyFile, "key", "", "identify secure client using this TLS key file")
 	flags.StringVar(&global.TLS.TrustedCAFile, "cacert", "", "verify certificates of TLS-enabled secure servers using this CA bundle")

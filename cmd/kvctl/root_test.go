@@ -25,7 +25,8 @@ func TestEveryCommandOfEtcdctlIsMounted(t *testing.T) {
 		require.True(t, mounted[name], name)
 		delete(mounted, name)
 	}
-	require.Equal(t, map[string]bool{"backup": true, "cluster": true, "console": true, "heat": true, "history": true, "limit": true, "migrate": true, "shard": true, "slow": true, "space": true, "status": true, "tenant": true, "top": true, "tree": true, "undo": true}, mounted)
+	require.Equal(t, map[string]bool{"backup": true, "cluster": true, "console": true, "heat": true, "history": true, "limit": true,
+		"migrate": true, "shard": true, "slow": true, "space": true, "status": true, "tenant": true, "top": true, "tree": true, "undo": true}, mounted)
 }
 
 // TestUsageIsForTypingErrors: what a server answers is not buried under the help text.

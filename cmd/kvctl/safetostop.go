@@ -14,24 +14,25 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/kvd-io/kvd/internal/pause"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// safeAgain is how often --wait asks.
-const safeAgain = time.Second
+// safePollInterval is how often --wait asks.
+const safePollInterval = time.Second
 
 // errNotSafe ends kvctl member safe-to-stop with exit code 1. Why was printed.
 var errNotSafe = errors.New("not safe to stop")
 
 // safeQuestion asks whether members may stop.
 type safeQuestion struct {
-	asking *asking
-	req    *kvdpb.SafeToStopRequest
+	statusQuery *statusQuery
+	req         *kvdpb.SafeToStopRequest
 }
 
 func newSafeToStopCommand(global *command.GlobalFlags) *cobra.Command {
 	var wait, forGood bool
-	var patience time.Duration
+	var waitTimeout time.Duration
 	cmd := &cobra.Command{
 		Use:   "safe-to-stop <member>...",
 		Short: "Checks whether members are safe to stop without losing quorum",
@@ -54,7 +55,7 @@ Exit codes: 0 safe, 1 not safe or --wait timed out, 2 status unknown.`,
 				defer client.Close()
 				return &codedError{cobrautl.ExitBadArgs, errors.New("safe-to-stop requires at least one member name or ID")}
 			}
-			a, err := newAsking(cmd, global)
+			a, err := newStatusQuery(cmd, global)
 			if err != nil {
 				return err
 			}
@@ -63,9 +64,9 @@ Exit codes: 0 safe, 1 not safe or --wait timed out, 2 status unknown.`,
 			}
 			q := &safeQuestion{a, &kvdpb.SafeToStopRequest{Members: args, ForGood: forGood}}
 			if !wait {
-				patience = 0
+				waitTimeout = 0
 			}
-			answer, err := q.until(cmd, patience)
+			answer, err := q.until(cmd, waitTimeout)
 			if answer == nil {
 				return err
 			}
@@ -82,21 +83,21 @@ Exit codes: 0 safe, 1 not safe or --wait timed out, 2 status unknown.`,
 		},
 	}
 	cmd.Flags().BoolVar(&wait, "wait", false, "wait until the members are safe to stop")
-	cmd.Flags().DurationVar(&patience, "wait-timeout", 5*time.Minute, "maximum time to wait with --wait")
+	cmd.Flags().DurationVar(&waitTimeout, "wait-timeout", 5*time.Minute, "maximum time to wait with --wait")
 	cmd.Flags().BoolVar(&forGood, "for-good", false, "assume that the members and their disks are permanently lost")
 	return cmd
 }
 
-// until asks until the members may stop, the patience is over, or waiting does not help. It returns
-// the last answer, and an error if nobody has ever answered.
-func (q *safeQuestion) until(cmd *cobra.Command, patience time.Duration) (last *kvdpb.SafeToStopResponse, err error) {
+// until polls until the members are safe to stop, the timeout passes, or waiting cannot help. It
+// returns the last response, or an error if there was none.
+func (q *safeQuestion) until(cmd *cobra.Command, waitTimeout time.Duration) (last *kvdpb.SafeToStopResponse, err error) {
 	ctx, said := cmd.Context(), ""
-	for ends := time.Now().Add(patience); ; {
+	for ends := time.Now().Add(waitTimeout); ; {
 		answer, failed := q.ask(ctx)
 		if answer != nil {
 			last = answer
 		}
-		if answer != nil && (answer.Safe || answer.Hopeless) || final(failed) || time.Now().Add(safeAgain).After(ends) {
+		if answer != nil && (answer.Safe || answer.Hopeless) || final(failed) || time.Now().Add(safePollInterval).After(ends) {
 			return last, failed
 		}
 		why := answer.GetWhy()
@@ -107,22 +108,20 @@ func (q *safeQuestion) until(cmd *cobra.Command, patience time.Duration) (last *
 			said = why
 			fmt.Fprintf(cmd.ErrOrStderr(), "waiting: %s\n", oneLine(why))
 		}
-		select {
-		case <-ctx.Done():
+		if !pause.For(ctx, safePollInterval) {
 			return last, ctx.Err()
-		case <-time.After(safeAgain):
 		}
 	}
 }
 
-// final tells whether it is no use to ask again.
+// final reports whether retrying is pointless.
 func final(err error) bool {
 	var refused refusedError
 	return errors.As(err, &refused)
 }
 
 func (q *safeQuestion) ask(ctx context.Context) (*kvdpb.SafeToStopResponse, error) {
-	return firstWithMajority(ctx, q.asking, func(ctx context.Context, conn *grpc.ClientConn) (*kvdpb.SafeToStopResponse, error) {
+	return firstWithMajority(ctx, q.statusQuery, func(ctx context.Context, conn *grpc.ClientConn) (*kvdpb.SafeToStopResponse, error) {
 		answer, err := kvdpb.NewShardAdminClient(conn).SafeToStop(ctx, q.req)
 		if status.Code(err) == codes.Unimplemented {
 			return q.askFormer(ctx, conn)
@@ -131,8 +130,9 @@ func (q *safeQuestion) ask(ctx context.Context) (*kvdpb.SafeToStopResponse, erro
 	}, func(r *kvdpb.SafeToStopResponse) (bool, uint32) { return r.Majority, 0 })
 }
 
-// askFormer is for the first step of an upgrade: members of former releases only tell how the
-// cluster is. If all is well, and has been for as long as nobody was restarted, one may stop.
+// askFormer supports the first step of an upgrade, when members can report only the cluster's
+// status. One member is safe to stop if the cluster is healthy and no member has restarted
+// recently.
 func (q *safeQuestion) askFormer(ctx context.Context, conn *grpc.ClientConn) (*kvdpb.SafeToStopResponse, error) {
 	s, err := kvdpb.NewShardAdminClient(conn).Status(ctx, &kvdpb.StatusRequest{})
 	if err != nil {

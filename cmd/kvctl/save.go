@@ -61,7 +61,7 @@ If the path is a directory, the file is named after the current time. With --kee
 	}
 }
 
-// explainSave turns a status of the server into an error for people.
+// explainSave converts a gRPC status to a readable error.
 func explainSave(err error) error {
 	if s, ok := status.FromError(err); ok {
 		return &codedError{cobrautl.ExitError, errors.New(s.Message())}
@@ -96,7 +96,7 @@ func receive(stream grpc.ServerStreamingClient[etcdserverpb.SnapshotResponse], t
 	return path, version, durable.SyncDir(filepath.Dir(path))
 }
 
-// download copies the stream and compares it with the checksum that it ends with, which it answers.
+// download copies the stream, verifies it against its trailing checksum, and returns that.
 func download(stream grpc.ServerStreamingClient[etcdserverpb.SnapshotResponse], w io.Writer, progress io.Writer) (version string, checksum []byte, err error) {
 	var bar *pb.ProgressBar
 	if terminal(progress) {
@@ -104,8 +104,8 @@ func download(stream grpc.ServerStreamingClient[etcdserverpb.SnapshotResponse], 
 		defer func() { bar.Finish() }()
 	}
 	sum := sha256.New()
-	// The last chunk is the checksum, and only the end of the stream tells that it
-	// was the last: so each is held back until the next one came.
+	// The last chunk is the checksum, and only the end of the stream identifies it. So each chunk
+	// is held back until the next one arrives.
 	var last []byte
 	got := int64(0)
 	for {
@@ -134,7 +134,7 @@ func download(stream grpc.ServerStreamingClient[etcdserverpb.SnapshotResponse], 
 	return version, last, nil
 }
 
-// terminal tells whether a person watches.
+// terminal reports whether w is a terminal.
 func terminal(w io.Writer) bool {
 	f, ok := w.(*os.File)
 	if !ok {

@@ -74,7 +74,8 @@ func TestChooseAnEndpoint(t *testing.T) {
 	learner, troubled := statusOf(3, 1, 100_000), statusOf(4, 1, 100_000)
 	learner.IsLearner, troubled.Errors = true, []string{"etcdserver: no leader"}
 	down := candidate{endpoint: "down", err: context.DeadlineExceeded}
-	all := []candidate{down, answer("troubled", troubled), answer("learner", learner), answer("behind", statusOf(5, 1, 10)), answer("leader", statusOf(1, 1, 100_000)), answer("follower", statusOf(2, 1, 99_000))}
+	all := []candidate{down, answer("troubled", troubled), answer("learner", learner), answer("behind", statusOf(5, 1, 10)),
+		answer("leader", statusOf(1, 1, 100_000)), answer("follower", statusOf(2, 1, 99_000))}
 	for i := len(all); i > 1; i-- {
 		best, err := choose(all[:i])
 		require.NoError(t, err)

@@ -24,8 +24,8 @@ type saveTarget struct {
 	keep int
 }
 
-// placeOf looks at the place before anything is asked for. A directory that is meant to be one,
-// because of its name or of --keep, is made.
+// placeOf checks the target path before the download. It creates a directory if the name or --keep
+// implies one.
 func placeOf(path string, keep int, limited bool) (saveTarget, error) {
 	if limited && keep < 1 {
 		return saveTarget{}, fmt.Errorf("--keep is %d: it must be at least 1", keep)
@@ -55,9 +55,8 @@ func (t saveTarget) create() (*os.File, error) {
 	return os.OpenFile(t.path+".part", os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
 }
 
-// name is that of the whole file. In a directory it has the time, so that names sort as snapshots
-// do, and the beginning of the checksum that the file ends with: so a file shows that it is the one
-// that was saved under its name.
+// name returns the final file name. In a directory, it has the time, so that names sort
+// chronologically, and the start of the checksum, which proves that kvctl saved this file.
 func (t saveTarget) name(now time.Time, checksum []byte) string {
 	if !t.directory {
 		return t.path
@@ -106,7 +105,7 @@ func savedIn(directory string) ([]string, error) {
 // newestIn is the newest snapshot that was saved in a directory, or the path if that is none.
 func newestIn(path string) (string, error) {
 	if info, err := os.Stat(path); err != nil || !info.IsDir() {
-		return path, nil // whoever opens it says what is wrong
+		return path, nil // opening it will report the error
 	}
 	saved, err := savedIn(path)
 	if err != nil {
@@ -118,7 +117,7 @@ func newestIn(path string) (string, error) {
 	return saved[0], nil
 }
 
-// savedHere tells whether a file is the snapshot that was saved under its name.
+// savedHere reports whether a file is the snapshot that was saved under its name.
 func savedHere(path string) bool {
 	found := savedName.FindStringSubmatch(filepath.Base(path))
 	if found == nil {

@@ -47,7 +47,8 @@ func newShardCommand(global *command.GlobalFlags) *cobra.Command {
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 	shard.AddCommand(newShardListCommand(global), newShardShowCommand(global), newShardSplitCommand(global), newShardMergeCommand(global),
-		newShardTransferCommand(global), newShardMoveCommand(global), newShardRebuildCommand(global), newShardCancelCommand(global), newShardRebalanceCommand(global))
+		newShardTransferCommand(global), newShardMoveCommand(global), newShardRebuildCommand(global),
+		newShardCancelCommand(global), newShardRebalanceCommand(global))
 	return shard
 }
 
@@ -144,7 +145,7 @@ func withAdmin(cmd *cobra.Command, global *command.GlobalFlags, work func(contex
 
 // withClient connects and does one command's work within --command-timeout.
 func withClient(cmd *cobra.Command, global *command.GlobalFlags, work func(context.Context, *clientv3.Client, kvdpb.ShardAdminClient) error) error {
-	cmd.SilenceUsage = true // from here on it is not the command line that is wrong
+	cmd.SilenceUsage = true // later errors are not usage errors
 	client, err := connect(cmd, global)
 	if err != nil {
 		return err
@@ -155,7 +156,7 @@ func withClient(cmd *cobra.Command, global *command.GlobalFlags, work func(conte
 	return explain(work(ctx, client, kvdpb.NewShardAdminClient(client.ActiveConnection())))
 }
 
-// explain turns a status of the server into an error for people, with etcdctl's exit codes.
+// explain converts a gRPC status to a readable error with etcdctl's exit code.
 func explain(err error) error {
 	answered, ok := status.FromError(err)
 	if err == nil || !ok {

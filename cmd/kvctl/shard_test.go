@@ -68,7 +68,8 @@ func twoShards() []*kvdpb.ShardInfo {
 		{Id: 2, End: []byte("a\x00b"), Generation: 3, OwnerMemberId: 0xabc, OwnerMemberName: "m1", Epoch: 7, Replicas: replicas,
 			SizeBytes: 12345678, Keys: 1000, Phase: "serving", AppliedIndex: 99, Revision: 55,
 			Traffic: &kvdpb.Traffic{Reads: 1.5, Writes: 120.2}},
-		{Id: 9, Start: []byte("a\x00b"), EndInternal: true, Generation: 1, Replicas: []*kvdpb.ShardReplica{{ReplicaId: 1, MemberId: 0xabc, MemberName: "m1", Down: true}},
+		{Id: 9, Start: []byte("a\x00b"), EndInternal: true, Generation: 1,
+			Replicas:  []*kvdpb.ShardReplica{{ReplicaId: 1, MemberId: 0xabc, MemberName: "m1", Down: true}},
 			SizeBytes: -1, Keys: -1, Phase: "unknown", Explanation: "m1\tdown"},
 	}
 }
@@ -148,7 +149,8 @@ func TestShardListForPrograms(t *testing.T) {
 	require.Equal(t, `"a\x00b"`, got[0]["end"])
 	require.Equal(t, map[string]any{"member_id": json.Number("2748"), "name": "m1"}, got[0]["owner"])
 	require.Equal(t, json.Number("12345678"), got[0]["size_bytes"])
-	require.Equal(t, map[string]any{"replica_id": json.Number("3"), "member_id": json.Number("3567"), "name": "m3", "voting": false}, got[0]["replicas"].([]any)[2])
+	require.Equal(t, map[string]any{"replica_id": json.Number("3"), "member_id": json.Number("3567"), "name": "m3", "voting": false},
+		got[0]["replicas"].([]any)[2])
 	require.Equal(t, json.Number("1.5"), got[0]["reads_per_second"])
 	require.Nil(t, got[1]["writes_per_second"])
 	require.Nil(t, got[1]["owner"])

@@ -82,7 +82,7 @@ func seconds(s float64) string {
 	return d.String()
 }
 
-// caller names who sent a request.
+// caller formats the sender of a request.
 func caller(user, address string) string {
 	if user == "" {
 		return oneLine(address)
@@ -91,7 +91,8 @@ func caller(user, address string) string {
 }
 
 var partNames = map[kvdpb.RequestPart_Kind]string{
-	kvdpb.RequestPart_LATCHED: "other writes", kvdpb.RequestPart_QUEUED: "queue", kvdpb.RequestPart_COMMITTED: "commit", kvdpb.RequestPart_ELSEWHERE: "elsewhere",
+	kvdpb.RequestPart_LATCHED: "other writes", kvdpb.RequestPart_QUEUED: "queue",
+	kvdpb.RequestPart_COMMITTED: "commit", kvdpb.RequestPart_ELSEWHERE: "elsewhere",
 	kvdpb.RequestPart_SERVED: "the owner", kvdpb.RequestPart_SEVERAL_SHARDS: "several shards", kvdpb.RequestPart_OPERATION: "an operation",
 }
 
@@ -125,7 +126,7 @@ func showSlow(w io.Writer, resp *kvdpb.RequestsResponse) error {
 	if len(resp.Slowest) == 0 {
 		fmt.Fprintln(columns, "(no recent request took 1 ms or longer)")
 	}
-	_ = columns.Flush() // strings.Builder takes everything
+	_ = columns.Flush() // writing to a strings.Builder cannot fail
 	showSilent(&out, resp.Silent)
 	_, err := io.WriteString(w, out.String())
 	return err
@@ -151,7 +152,7 @@ func showWatches(w io.Writer, resp *kvdpb.WatchesResponse) error {
 		fmt.Fprintf(columns, "%d\t%s\t%s\t%s\t%s\t%s\t%s\n", one.Behind, state, showSize(one.QueuedBytes), key, caller(one.User, one.Client),
 			oneLine(memberName(one.MemberName, one.MemberId)), time.Duration(one.Seconds*float64(time.Second)).Round(time.Second))
 	}
-	_ = columns.Flush() // strings.Builder takes everything
+	_ = columns.Flush() // writing to a strings.Builder cannot fail
 	fmt.Fprintf(&out, "%d of %s\n", len(resp.Watches), many(resp.Total, "watch"))
 	showSilent(&out, resp.Silent)
 	_, err := io.WriteString(w, out.String())

@@ -130,7 +130,8 @@ If the path is a directory that "snapshot save" has saved to, the newest snapsho
 			}
 			logger.Info("restored snapshot", zap.String("path", cfg.File), zap.String("data-dir", cfg.DataDir),
 				zap.String("cluster-id", fmt.Sprintf("%x", done.ClusterID)), zap.String("member-id", fmt.Sprintf("%x", done.MemberID)),
-				zap.Int64("revision", done.Revision), zap.Int64("compact-revision", done.Compacted), zap.Int("shards", done.Shards), zap.Int("leases", done.Leases))
+				zap.Int64("revision", done.Revision), zap.Int64("compact-revision", done.Compacted),
+				zap.Int("shards", done.Shards), zap.Int("leases", done.Leases))
 			logger.Info("a snapshot holds no settings or tenants, so the restored cluster has no continuous backup; " +
 				"if it had one, start the members and run `kvctl backup rebuild URL`")
 			return nil
@@ -146,7 +147,8 @@ If the path is a directory that "snapshot save" has saved to, the newest snapsho
 	f.StringVar(&cfg.Name, "name", name, "Human-readable name for this member")
 	f.BoolVar(&cfg.SkipHashCheck, "skip-hash-check", false, "Ignore snapshot integrity hash value (required if copied from data directory)")
 	f.Uint64Var(&cfg.BumpRevision, "bump-revision", 0, "How much to increase the latest revision after restore")
-	f.BoolVar(&cfg.MarkCompacted, "mark-compacted", false, "Mark the latest revision after restore as compacted (required if --bump-revision > 0, disallowed otherwise)")
+	f.BoolVar(&cfg.MarkCompacted, "mark-compacted", false,
+		"Mark the latest revision after restore as compacted (required if --bump-revision > 0, disallowed otherwise)")
 	f.Int64Var(&cfg.ShardBytes, "shard-bytes", backup.DefaultShardBytes,
 		"Approximate initial size of each shard in bytes; must be the same for all members")
 	f.BoolVar(&cfg.Replace, "replace", false,

@@ -18,7 +18,7 @@ import (
 // maxListed is the largest --limit of commands that list what is large, slow or busy.
 const maxListed = 1000
 
-// insightCommands tell how a cluster is used.
+// insightCommands returns the commands that show how a cluster is used.
 func insightCommands(global *command.GlobalFlags) []*cobra.Command {
 	return []*cobra.Command{newTreeCommand(global), newSpaceCommand(global), newHeatCommand(global), newSlowCommand(global)}
 }
@@ -95,7 +95,7 @@ func showSpace(w io.Writer, resp *kvdpb.SpaceResponse) error {
 			share := 100 * float64(u.LiveBytes+u.HistoryBytes) / float64(max(resp.Total.GetLiveBytes()+resp.Total.GetHistoryBytes(), 1))
 			fmt.Fprintf(columns, "%.0f%%\t%d\t%s\t%s\t%s\n", share, u.Keys, showSize(u.LiveBytes), showSize(u.HistoryBytes), name(u))
 		}
-		_ = columns.Flush() // strings.Builder takes everything
+		_ = columns.Flush() // writing to a strings.Builder cannot fail
 		out.WriteString("\n")
 	}
 	table("PREFIX", resp.Prefixes, func(u *kvdpb.SpaceUse) string { return showKey(u.Prefix) })

@@ -15,14 +15,15 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/kvd-io/kvd/internal/pause"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// refreshEvery is how often --watch looks again.
+// refreshEvery is the refresh interval of --watch.
 const refreshEvery = 2 * time.Second
 
-// errNotWell ends kvctl status with exit code 1. What is wrong was printed.
-var errNotWell = errors.New("the cluster is unhealthy")
+// errUnhealthy ends kvctl status with exit code 1. What is wrong was printed.
+var errUnhealthy = errors.New("the cluster is unhealthy")
 
 func newStatusCommand(global *command.GlobalFlags) *cobra.Command {
 	watch := false
@@ -39,16 +40,16 @@ Exit codes: 0 healthy, 1 unhealthy, 2 status unknown.`,
 		Args:    cobra.NoArgs,
 		GroupID: shardGroup,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return look(cmd, global, watch, 0, showCondition)
+			return runStatus(cmd, global, watch, 0, showCondition)
 		},
 	}
 	cmd.Flags().BoolVar(&watch, "watch", false, "refresh every 2 seconds until interrupted")
 	return cmd
 }
 
-// look asks for the status and shows it, once or again and again.
-func look(cmd *cobra.Command, global *command.GlobalFlags, watch bool, busiest int, show func(io.Writer, *kvdpb.StatusResponse) error) error {
-	a, err := newAsking(cmd, global)
+// runStatus prints the status, once or repeatedly.
+func runStatus(cmd *cobra.Command, global *command.GlobalFlags, watch bool, busiest int, show func(io.Writer, *kvdpb.StatusResponse) error) error {
+	a, err := newStatusQuery(cmd, global)
 	if err != nil {
 		return err
 	}
@@ -72,9 +73,9 @@ func look(cmd *cobra.Command, global *command.GlobalFlags, watch bool, busiest i
 			return err
 		}
 		cmd.SilenceErrors = true
-		return &codedError{cobrautl.ExitError, errNotWell}
+		return &codedError{cobrautl.ExitError, errUnhealthy}
 	}
-	return again(cmd.Context(), cmd.OutOrStdout(), func(ctx context.Context, out io.Writer) error {
+	return redraw(cmd.Context(), cmd.OutOrStdout(), func(ctx context.Context, out io.Writer) error {
 		s, err := a.status(ctx, busiest)
 		if err != nil {
 			_, err = fmt.Fprintf(out, "Cluster status is unknown: %v\n", err)
@@ -84,8 +85,8 @@ func look(cmd *cobra.Command, global *command.GlobalFlags, watch bool, busiest i
 	})
 }
 
-// again draws a screen every now and then until ctx ends, on a terminal always at the same place.
-func again(ctx context.Context, out io.Writer, draw func(context.Context, io.Writer) error) error {
+// redraw draws a screen periodically until ctx ends. On a terminal it overwrites the last one.
+func redraw(ctx context.Context, out io.Writer, draw func(context.Context, io.Writer) error) error {
 	const clear = "\x1b[H\x1b[2J"
 	for {
 		var screen bytes.Buffer
@@ -101,10 +102,8 @@ func again(ctx context.Context, out io.Writer, draw func(context.Context, io.Wri
 		if _, err := out.Write(screen.Bytes()); err != nil {
 			return err
 		}
-		select {
-		case <-ctx.Done():
+		if !pause.For(ctx, refreshEvery) {
 			return nil
-		case <-time.After(refreshEvery):
 		}
 	}
 }

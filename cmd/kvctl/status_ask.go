@@ -17,20 +17,20 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// secondOpinion is how long others may still answer once a member has said that it reaches no
-// majority: one that was cut off is not the one to believe.
+// secondOpinion is how long to wait for other members after one has reported that it has no quorum,
+// because that member may be partitioned.
 const secondOpinion = time.Second
 
-// asking asks each endpoint by itself for the cluster's status: one that is down, cut off, stands
-// still or runs an older release does not decide about the answer.
-type asking struct {
+// statusQuery asks each endpoint separately for the cluster's status, so that one that is down,
+// partitioned, frozen or outdated does not determine the result.
+type statusQuery struct {
 	config clientv3.Config
 	limit  time.Duration
 }
 
-// newAsking reads flags and environment.
-func newAsking(cmd *cobra.Command, global *command.GlobalFlags) (*asking, error) {
-	cmd.SilenceUsage = true // from here on it is not the command line that is wrong
+// newStatusQuery reads flags and environment.
+func newStatusQuery(cmd *cobra.Command, global *command.GlobalFlags) (*statusQuery, error) {
+	cmd.SilenceUsage = true // later errors are not usage errors
 	if err := readEnvironment(cmd, global, nil); err != nil {
 		return nil, err
 	}
@@ -41,7 +41,7 @@ func newAsking(cmd *cobra.Command, global *command.GlobalFlags) (*asking, error)
 	if err := identify(config, global); err != nil {
 		return nil, err
 	}
-	return &asking{config: *config, limit: global.CommandTimeOut}, nil
+	return &statusQuery{config: *config, limit: global.CommandTimeOut}, nil
 }
 
 type opinion[T any] struct {
@@ -49,10 +49,10 @@ type opinion[T any] struct {
 	err    error
 }
 
-// status returns the answer of the first member that reaches a majority, else the best there is.
-// One of a former release, which calls a cluster well that can spare nobody, is taken if no other
-// member answers soon.
-func (a *asking) status(ctx context.Context, busiest int) (*kvdpb.StatusResponse, error) {
+// status returns the response of the first member with a quorum, or else the best one. An older
+// release calls a cluster healthy even if it tolerates no failure, so its response is used only if
+// no other member responds soon.
+func (a *statusQuery) status(ctx context.Context, busiest int) (*kvdpb.StatusResponse, error) {
 	apart := make(chan error, 1)
 	go func() { apart <- a.oneCluster(ctx) }()
 	s, err := firstWithMajority(ctx, a, func(ctx context.Context, conn *grpc.ClientConn) (*kvdpb.StatusResponse, error) {
@@ -68,7 +68,8 @@ func (a *asking) status(ctx context.Context, busiest int) (*kvdpb.StatusResponse
 
 // firstWithMajority asks all endpoints and returns the answer of the first member that reaches a
 // majority, else that of the one that reaches the most.
-func firstWithMajority[T any](ctx context.Context, a *asking, ask func(context.Context, *grpc.ClientConn) (*T, error), reaches func(*T) (majority bool, members uint32)) (*T, error) {
+func firstWithMajority[T any](ctx context.Context, a *statusQuery, ask func(context.Context,
+	*grpc.ClientConn) (*T, error), reaches func(*T) (majority bool, members uint32)) (*T, error) {
 	asked, cancel := context.WithTimeout(ctx, a.limit)
 	defer cancel()
 	answers := make(chan opinion[*T], len(a.config.Endpoints))
@@ -119,11 +120,11 @@ func askOne[T any](ctx context.Context, config clientv3.Config, endpoint string,
 	return ask(ctx, client.ActiveConnection())
 }
 
-// refusedError is an answer that does not change if the question is asked again.
+// refusedError is a permanent error.
 type refusedError struct{ error }
 
-// explain says why nobody could tell: the most telling of the reasons.
-func (a *asking) explain(ctx context.Context, failures []error) error {
+// explain returns the most informative of the failures.
+func (a *statusQuery) explain(ctx context.Context, failures []error) error {
 	bad := func(err error) error { return &codedError{cobrautl.ExitBadConnection, err} }
 	older := false
 	for _, err := range failures {
@@ -136,7 +137,7 @@ func (a *asking) explain(ctx context.Context, failures []error) error {
 		case status.Code(err) == codes.Unauthenticated, status.Code(err) == codes.PermissionDenied:
 			return bad(refusedError{errors.New(said)})
 		case strings.HasPrefix(said, "etcdserver: "), strings.HasPrefix(said, "kvd: "):
-			return bad(errors.New(said)) // a member's own words, and not those of a connection
+			return bad(errors.New(said)) // a member's own error, not a connection error
 		}
 	}
 	if older {

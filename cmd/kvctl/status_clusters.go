@@ -13,9 +13,9 @@ import (
 	"google.golang.org/grpc"
 )
 
-// oneCluster finds out whether the endpoints are of different clusters. What one of them says is
-// not true of the others then. Who does not answer within a second is left out.
-func (a *asking) oneCluster(ctx context.Context) error {
+// oneCluster returns an error if the endpoints belong to different clusters. It ignores endpoints
+// that do not respond within a second.
+func (a *statusQuery) oneCluster(ctx context.Context) error {
 	if len(a.config.Endpoints) < 2 {
 		return nil
 	}

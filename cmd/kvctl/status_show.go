@@ -35,7 +35,7 @@ func showCondition(w io.Writer, s *kvdpb.StatusResponse) error {
 	}
 	columns := tabwriter.NewWriter(&out, 0, 0, 2, ' ', 0)
 	showCluster(columns, s)
-	_ = columns.Flush() // strings.Builder takes everything
+	_ = columns.Flush() // writing to a strings.Builder cannot fail
 	out.WriteString("\n")
 	showStates(columns, s)
 	_ = columns.Flush()
@@ -139,7 +139,7 @@ func countShards(c *kvdpb.ShardCounts) string {
 	return strings.Join(parts, ", ")
 }
 
-// showScheduler writes what is under way, and what the cluster decided of late.
+// showScheduler writes what is in progress, and what the cluster decided recently.
 func showScheduler(w io.Writer, s *kvdpb.StatusResponse) {
 	var lines []string
 	for _, o := range s.Operations {
@@ -199,7 +199,7 @@ func showStates(w io.Writer, s *kvdpb.StatusResponse) {
 	}
 }
 
-// showDisks writes the room on the disk that has the least.
+// showDisks formats the free space of the fullest disk.
 func showDisks(r *kvdpb.MemberReport) string {
 	var least *kvdpb.DiskRoom
 	for _, d := range r.GetDisks() {
@@ -213,7 +213,7 @@ func showDisks(r *kvdpb.MemberReport) string {
 	return fmt.Sprintf("%s (%d%%)", showSize(least.Free), 100*least.Free/least.Total)
 }
 
-// showCertificates writes how long the one lives that ends first.
+// showCertificates formats the time until the first certificate expires.
 func showCertificates(r *kvdpb.MemberReport) string {
 	if r == nil {
 		return "?"

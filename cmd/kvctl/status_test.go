@@ -144,7 +144,7 @@ func TestWatchShowsAgain(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	drawn := 0
 	var out bytes.Buffer
-	err := again(ctx, &out, func(_ context.Context, w io.Writer) error {
+	err := redraw(ctx, &out, func(_ context.Context, w io.Writer) error {
 		if drawn++; drawn == 2 {
 			cancel()
 		}
@@ -159,7 +159,9 @@ func TestWatchShowsAgain(t *testing.T) {
 func TestTop(t *testing.T) {
 	busy := healthy()
 	busy.Problems = []*kvdpb.Problem{{What: "anything"}}
-	busy.BusiestShards = []*kvdpb.ShardTraffic{{Shard: 7, End: []byte("m"), OwnerMemberName: "m1", OwnerMemberId: 1, Traffic: &kvdpb.Traffic{Reads: 1234.5, Writes: 1}}}
+	busy.BusiestShards = []*kvdpb.ShardTraffic{{
+		Shard: 7, End: []byte("m"), OwnerMemberName: "m1", OwnerMemberId: 1, Traffic: &kvdpb.Traffic{Reads: 1234.5, Writes: 1},
+	}}
 	busy.BusiestPrefixes = []*kvdpb.PrefixTraffic{{Prefix: []byte("a\x00/"), Traffic: &kvdpb.Traffic{Writes: 20}}}
 	address := serve(t, &fakeStatus{answer: busy})
 	out, errs, code := kvctl("--endpoints", address, "top")

@@ -55,7 +55,8 @@ func explainTenants(err error) error {
 }
 
 // change asks for one change, and says what came of it.
-func (t tenantCommands) change(cmd *cobra.Command, call func(context.Context, kvdpb.TenantAdminClient) (*kvdpb.TenantResponse, error), words func(*kvdpb.TenantResponse) string) error {
+func (t tenantCommands) change(cmd *cobra.Command, call func(context.Context,
+	kvdpb.TenantAdminClient) (*kvdpb.TenantResponse, error), words func(*kvdpb.TenantResponse) string) error {
 	return t.ask(cmd, func(ctx context.Context, admin kvdpb.TenantAdminClient, asJSON bool) error {
 		resp, err := call(ctx, admin)
 		if flag := cmd.Flags().Lookup("port"); err == nil && flag != nil {

@@ -30,8 +30,8 @@ const (
 	maxDefinitionBytes = 64 << 20
 	// minTenantTimeout is the least time that export and apply allow for each tenant.
 	minTenantTimeout = 30 * time.Second
-	// tenantsAtOnce limits the tenants whose settings are read concurrently.
-	tenantsAtOnce = 8
+	// maxConcurrentTenants limits the tenants whose settings are read concurrently.
+	maxConcurrentTenants = 8
 )
 
 // fleet reads and changes the definitions of many tenants.
@@ -82,7 +82,7 @@ func (f fleet) read(ctx context.Context, withSettings func(name string) bool) (a
 		return nil, nil, err
 	}
 	group, ctx := errgroup.WithContext(ctx)
-	group.SetLimit(tenantsAtOnce)
+	group.SetLimit(maxConcurrentTenants)
 	for _, s := range list.Tenants {
 		if s.GetTenant().GetState() == kvdpb.Tenant_DELETED {
 			deleted = append(deleted, s.Tenant.Name)

@@ -15,8 +15,8 @@ import (
 )
 
 const (
-	// restoreBump is more revisions than a tenant makes while a snapshot is restored for it, and
-	// than it had where it cannot say how many those were.
+	// restoreBump is more revisions than a tenant writes during a restore, and more than it had if
+	// its revision is unknown.
 	restoreBump = 1_000_000_000
 	// snapshotChunk is below the smallest message that a member takes.
 	snapshotChunk = 256 << 10
@@ -53,12 +53,13 @@ func (f *snapshotFlags) bumpAbove(ctx context.Context, current int64) (uint64, e
 
 func (f *snapshotFlags) add(cmd *cobra.Command, bumpUsage string) {
 	cmd.Flags().Uint64Var(&f.bump, "bump-revision", 0, bumpUsage)
-	cmd.Flags().BoolVar(&f.skipHashCheck, "skip-hash-check", false, "accept a snapshot without an integrity hash, such as the db file from an etcd data directory")
+	cmd.Flags().BoolVar(&f.skipHashCheck, "skip-hash-check", false,
+		"accept a snapshot without an integrity hash, such as the db file from an etcd data directory")
 }
 
 // send has the file restored as the first message says, however long that takes.
 func (f *snapshotFlags) send(ctx context.Context, admin kvdpb.TenantAdminClient, m *kvdpb.TenantRestoreRequest) (*kvdpb.TenantResponse, error) {
-	// What is no snapshot at all is told before anything is sent.
+	// Reject a file that is not a snapshot before sending anything.
 	snapshot, err := etcdfile.Open(f.path)
 	if err != nil {
 		return nil, &codedError{cobrautl.ExitBadArgs, err}
@@ -80,7 +81,7 @@ func (f *snapshotFlags) send(ctx context.Context, admin kvdpb.TenantAdminClient,
 	if err != nil {
 		return nil, err
 	}
-	// Why the stream takes no more is told with its answer.
+	// If Send fails, the stream's result has the error.
 	for chunk := make([]byte, snapshotChunk); stream.Send(m) == nil; {
 		n, err := file.Read(chunk)
 		if errors.Is(err, io.EOF) {

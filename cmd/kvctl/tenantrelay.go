@@ -29,8 +29,8 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// With --tenant a command talks to a socket of this process, whose connections the first cluster
-// carries to the tenant. So etcdctl's commands, which make their own clients, need to know nothing.
+// With --tenant, a command connects to a socket of this process, and the host cluster forwards its
+// connections to the tenant. So etcdctl's commands, which create their own clients, work unchanged.
 
 const (
 	tenantFlag = "tenant"
@@ -38,7 +38,7 @@ const (
 	relayPrefix = "unix:@tenant-"
 )
 
-// relayed tells whether the global flags lead to a tenant.
+// relayed reports whether the global flags lead to a tenant.
 func relayed(global *command.GlobalFlags) bool {
 	return len(global.Endpoints) == 1 && strings.HasPrefix(global.Endpoints[0], relayPrefix)
 }
@@ -149,7 +149,7 @@ func redirect(cmd *cobra.Command, global *command.GlobalFlags, endpoint string) 
 	global.TLS.CertFile, global.TLS.KeyFile, global.TLS.TrustedCAFile, global.TLS.ServerName = "", "", "", ""
 	for _, name := range []string{"endpoints", "insecure-transport", "insecure-skip-tls-verify", "user", "password", "auth-jwt-token", "discovery-srv"} {
 		flag := cmd.Flag(name)
-		flag.Value, flag.Changed = settled{flag.Value}, false
+		flag.Value, flag.Changed = pinnedValue{flag.Value}, false
 	}
 	for _, name := range []string{"cert", "key", "cacert"} { // etcdctl refuses these if they are set and empty
 		cmd.Flag(name).Changed = false
@@ -175,7 +175,7 @@ func (r *relay) connect(ctx context.Context, client *clientv3.Client) (tenantStr
 	if err != nil {
 		return nil, err
 	}
-	_ = stream.Send(&kvdpb.TenantConnectRequest{Name: r.tenant, MemberId: r.member}) // why it fails is told with the answer
+	_ = stream.Send(&kvdpb.TenantConnectRequest{Name: r.tenant, MemberId: r.member}) // Recv returns the error
 	_, err = stream.Recv()
 	return stream, err
 }
@@ -189,7 +189,7 @@ func (r *relay) try(ctx context.Context, global *command.GlobalFlags) (inside bo
 		return false, &codedError{cobrautl.ExitBadConnection, err}
 	}
 	defer client.Close()
-	ctx, cancel := context.WithTimeout(ctx, patience(global))
+	ctx, cancel := context.WithTimeout(ctx, reachTimeout(global))
 	defer cancel()
 	if _, err = r.connect(ctx, client); status.Code(err) == codes.Unimplemented {
 		var header metadata.MD // stays empty if the call fails

@@ -79,7 +79,8 @@ func showEachTenant(w io.Writer, all []*kvdpb.TenantStatus) {
 			fmt.Fprintln(w)
 		}
 		t := s.Tenant
-		fmt.Fprintf(w, "Tenant\t%s, number %d, cluster id %x, created %s\n", oneLine(t.GetName()), t.GetNumber(), t.GetClusterId(), showUnix(t.GetCreatedUnix()))
+		fmt.Fprintf(w, "Tenant\t%s, number %d, cluster id %x, created %s\n",
+			oneLine(t.GetName()), t.GetNumber(), t.GetClusterId(), showUnix(t.GetCreatedUnix()))
 		fmt.Fprintf(w, "State\t%s\n", stateWords(s))
 		fmt.Fprintf(w, "URLs\t%s\n", cmp.Or(oneLine(strings.Join(s.ClientUrls, ",")), "none"))
 		fmt.Fprintf(w, "Client CA\t%s\n", authorityWords(t.GetClientCa()))

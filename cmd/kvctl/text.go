@@ -9,8 +9,8 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// oneLine writes a text that a server sent, so that it can neither break a line nor steer a
-// terminal: what is not printable is shown as in Go strings.
+// oneLine escapes unprintable characters in a server's text, so that it can neither break a line
+// nor control the terminal.
 func oneLine(text string) string {
 	if strings.IndexFunc(text, func(r rune) bool { return !unicode.IsPrint(r) }) < 0 {
 		return text
@@ -47,7 +47,7 @@ func showRate(rate float64) string {
 	return strconv.FormatFloat(rate, 'f', 0, 64)
 }
 
-// showTraffic writes reads and writes a second; question marks where nobody tells them.
+// showTraffic formats reads and writes per second, or question marks if they are unknown.
 func showTraffic(t *kvdpb.Traffic) (reads, writes string) {
 	if t == nil {
 		return "?", "?"

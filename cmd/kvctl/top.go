@@ -32,7 +32,7 @@ requests, not watches, leases or locks.`,
 			if limit < 1 || limit > maxTop {
 				return &codedError{cobrautl.ExitBadArgs, fmt.Errorf("--limit is %d: it must be between 1 and %d", limit, maxTop)}
 			}
-			return look(cmd, global, watch, limit, showTop)
+			return runStatus(cmd, global, watch, limit, showTop)
 		},
 	}
 	cmd.Flags().BoolVar(&watch, "watch", false, "refresh every 2 seconds until interrupted")
@@ -51,7 +51,7 @@ func showTop(w io.Writer, s *kvdpb.StatusResponse) error {
 		if n == 0 {
 			fmt.Fprint(columns, "(no recent requests)\n")
 		}
-		_ = columns.Flush() // strings.Builder takes everything
+		_ = columns.Flush() // writing to a strings.Builder cannot fail
 		out.WriteString("\n")
 	}
 	fmt.Fprintln(columns, "READS/S\tWRITES/S\tSHARD\tSTART\tEND\tOWNER")

@@ -90,7 +90,8 @@ func showTree(w io.Writer, req *kvdpb.TreeRequest, resp *kvdpb.TreeResponse) err
 	columns := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(columns, "KEYS\tSIZE\tNAME")
 	for _, node := range resp.Nodes {
-		fmt.Fprintf(columns, "%s\t%s\t%s\n", leastCount(node.Keys, node.AtLeast), aboutSize(node.Bytes, node.Estimated), showKey(slices.Concat(req.Prefix, node.Name)))
+		fmt.Fprintf(columns, "%s\t%s\t%s\n", showMinCount(node.Keys, node.AtLeast),
+			aboutSize(node.Bytes, node.Estimated), showKey(slices.Concat(req.Prefix, node.Name)))
 	}
 	if len(resp.Nodes) == 0 && len(resp.Next) == 0 {
 		fmt.Fprintln(columns, "(no keys)")
@@ -104,8 +105,8 @@ func showTree(w io.Writer, req *kvdpb.TreeRequest, resp *kvdpb.TreeResponse) err
 	return columns.Flush()
 }
 
-// leastCount writes a number, with a plus if it may be more.
-func leastCount(n int64, atLeast bool) string {
+// showMinCount writes a number, with a plus if it may be more.
+func showMinCount(n int64, atLeast bool) string {
 	if atLeast {
 		return strconv.FormatInt(n, 10) + "+"
 	}

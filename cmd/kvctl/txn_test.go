@@ -76,7 +76,8 @@ func TestTxnAsPeopleSaveIt(t *testing.T) {
 	require.Equal(t, "\n\n\n", canonical(t, "\n"))
 	require.Equal(t, "\n\"put\" \"k\" \"v\"\n\n\n", canonical(t, "\nput k v"))
 	require.Equal(t, "\n\"put\" \"k\" \"\\xfcber\"\n\n\n", canonical(t, "\nput k \xfcber"), "a plain word keeps its bytes")
-	require.Equal(t, "\n\"put\" \"k\" \"--\" \"-1\"\n\"put\" \"--ignore-value\" \"k\"\n\"del\" \"k\"\n\n\n", canonical(t, "\nput k -- -1\nput --ignore-value k\ndelete k"))
+	require.Equal(t, "\n\"put\" \"k\" \"--\" \"-1\"\n\"put\" \"--ignore-value\" \"k\"\n\"del\" \"k\"\n\n\n",
+		canonical(t, "\nput k -- -1\nput --ignore-value k\ndelete k"))
 }
 
 func TestTxnRefusesWhatItWouldMisread(t *testing.T) {
@@ -129,7 +130,7 @@ type storingKV struct {
 	puts []*etcdserverpb.PutRequest
 }
 
-// takePuts answers what was put since the last time.
+// takePuts returns what was put since the last time.
 func (s *storingKV) takePuts() []*etcdserverpb.PutRequest {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -154,7 +155,8 @@ func (s *storingKV) Txn(_ context.Context, r *etcdserverpb.TxnRequest) (*etcdser
 	response := &etcdserverpb.TxnResponse{Header: &etcdserverpb.ResponseHeader{}, Succeeded: true}
 	for _, op := range r.Success {
 		s.puts = append(s.puts, op.GetRequestPut())
-		response.Responses = append(response.Responses, &etcdserverpb.ResponseOp{Response: &etcdserverpb.ResponseOp_ResponsePut{ResponsePut: &etcdserverpb.PutResponse{}}})
+		response.Responses = append(response.Responses,
+			&etcdserverpb.ResponseOp{Response: &etcdserverpb.ResponseOp_ResponsePut{ResponsePut: &etcdserverpb.PutResponse{}}})
 	}
 	return response, nil
 }

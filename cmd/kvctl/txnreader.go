@@ -23,7 +23,7 @@ const txnParts = 3
 // every word as a quoted Go string, "=" for "==", and a blank line after each part. What etcdctl
 // would misread, such as a put of two values, is an error that names the line.
 //
-// It reads no further than the end of the last part, since whoever writes may wait for the answer.
+// It stops reading after the last part, because the writer may be waiting for the result.
 type txnReader struct {
 	source *bufio.Reader
 	// typed: a person writes the input, and ends it early to give up.
@@ -77,7 +77,7 @@ func (t *txnReader) decode() error {
 	return nil
 }
 
-// next answers the next line for etcdctl, which is empty at the end of a part.
+// next returns the next line for etcdctl, which is empty at the end of a part.
 func (t *txnReader) next() (string, error) {
 	text, err := t.read()
 	switch {
@@ -111,7 +111,7 @@ func (t *txnReader) next() (string, error) {
 	return "", fmt.Errorf("line %d: %w", t.line, err)
 }
 
-// read answers the next line of the input.
+// read returns the next line of the input.
 func (t *txnReader) read() (string, error) {
 	if len(t.waiting) == 0 {
 		text, err := t.source.ReadString('\n')
@@ -130,7 +130,7 @@ func (t *txnReader) read() (string, error) {
 	return text, nil
 }
 
-// rest refuses what has come along behind the last part: nobody would read it.
+// rest rejects input after the last part, which would be ignored.
 func (t *txnReader) rest() error {
 	behind, err := t.source.Peek(t.source.Buffered())
 	if err != nil {
@@ -145,7 +145,7 @@ func (t *txnReader) rest() error {
 		t.line, txnParts)
 }
 
-// errNotUTF8 refuses a double-quoted string in some code page, whose letters nobody can tell.
+// errNotUTF8 rejects a double-quoted string in an unknown encoding.
 var errNotUTF8 = errors.New(`the input is not valid UTF-8: save the input as UTF-8, and write other bytes as "\xNN"`)
 
 // compare reads a comparison such as mod("key") > "0".

@@ -35,7 +35,8 @@ type undoServer struct {
 }
 
 func undoRequest(r *kvdpb.UndoRequest) undo.Request {
-	return undo.Request{Prefix: r.Prefix, To: r.To, Until: r.Until, DeletedOnly: r.DeletedOnly, WithoutLease: r.WithoutLease, Namespace: r.Namespace, WrittenByUndo: r.WrittenByUndo}
+	return undo.Request{Prefix: r.Prefix, To: r.To, Until: r.Until, DeletedOnly: r.DeletedOnly,
+		WithoutLease: r.WithoutLease, Namespace: r.Namespace, WrittenByUndo: r.WrittenByUndo}
 }
 
 func (s *undoServer) Plan(ctx context.Context, r *kvdpb.UndoRequest) (*kvdpb.UndoPlan, error) {

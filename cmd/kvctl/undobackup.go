@@ -71,7 +71,9 @@ func (u *backupUndo) Plan(ctx context.Context, req *kvdpb.UndoRequest, opts ...g
 	return m.GetPlan(), err
 }
 
-func (u *backupUndo) Differences(ctx context.Context, req *kvdpb.UndoRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[kvdpb.UndoDifferences], error) {
+func (u *backupUndo) Differences(
+	ctx context.Context, req *kvdpb.UndoRequest, opts ...grpc.CallOption,
+) (grpc.ServerStreamingClient[kvdpb.UndoDifferences], error) {
 	call, err := u.begin(ctx, kvdpb.UndoFromBackupRequest_DIFFERENCES, req, opts)
 	return &answers[kvdpb.UndoDifferences]{call, (*kvdpb.UndoFromBackupResponse).GetDifferences}, err
 }

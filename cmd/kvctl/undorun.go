@@ -45,13 +45,13 @@ type undoing struct {
 	dryRun, yes, asJSON bool
 	in                  io.Reader
 	out, messages       io.Writer
-	// person: somebody can be asked, whatever in is.
+	// person means that there is a user to prompt, whatever in is.
 	person bool
 	// cluster is where the undo runs, for suggested commands.
 	cluster suggest.Cluster
 }
 
-// asks tells whether a person is there to answer.
+// asks reports whether a person is there to answer.
 func (u *undoing) asks() bool {
 	f, ok := u.in.(*os.File)
 	if !ok || !terminal(f) {
@@ -91,8 +91,8 @@ func (u *undoing) run(ctx context.Context) error {
 		if err := u.ask(ctx, plan); err != nil {
 			return err
 		}
-		// The token may have ended while somebody read. Streams are not repeated, so another call
-		// has the client log in anew; if it can't, writing says why.
+		// The token may have expired while the user read the plan. Streams are not retried, so this
+		// call makes the client log in again. If that fails, the write reports it.
 		_, _ = u.history.Reach(ctx, &kvdpb.HistoryReachRequest{})
 	}
 	return u.write(ctx)
@@ -126,7 +126,7 @@ func (u *undoing) show(m *kvdpb.HistoryMoment) string {
 	return showTime(time.UnixMilli(m.UnixMillis).In(u.now().Location()))
 }
 
-// when tells which time comes back, as far as it is known: it helps people, and nothing needs it.
+// when formats the time of the target revision, if it is known. It is only informational.
 func (u *undoing) when(ctx context.Context, revision int64) string {
 	if u.understood != "" || u.from != "" {
 		return u.understood
@@ -193,7 +193,7 @@ func (u *undoing) writeAll(ctx context.Context) (err error) {
 	return lines.Flush()
 }
 
-// write carries the undo out, and tells how to take it back, also if it breaks off.
+// write executes the undo and prints how to revert it, even if it is interrupted.
 func (u *undoing) write(ctx context.Context) error {
 	last, left := &kvdpb.UndoProgress{}, 0
 	stream, err := u.client.Write(ctx, u.req)
@@ -227,7 +227,7 @@ func (u *undoing) write(ctx context.Context) error {
 	return showWritten(u.out, u.cluster, u.req, last, left)
 }
 
-// explainUndo turns a status of the server into an error for people.
+// explainUndo converts a gRPC status to a readable error.
 func explainUndo(err error) error {
 	switch {
 	case status.Code(err) == codes.Unimplemented:

@@ -24,7 +24,7 @@ var changeNames = map[kvdpb.UndoDifference_Change]string{
 
 func undoKeys(c *kvdpb.UndoCount) int64 { return c.GetBack() + c.GetChanged() + c.GetDeleted() }
 
-// showPlan tells what an undo will do. when is the time that comes back, if that is known.
+// showPlan reports what an undo will do. when is the time that comes back, if that is known.
 func showPlan(w io.Writer, req *kvdpb.UndoRequest, plan *kvdpb.UndoPlan, when string) error {
 	var out strings.Builder
 	moment := fmt.Sprintf("revision %d", plan.To)
@@ -114,7 +114,7 @@ func showDirectories(out *strings.Builder, plan *kvdpb.UndoPlan) {
 	if len(plan.Directories) > 1 {
 		line(plan.Total, "(all)")
 	}
-	_ = columns.Flush() // strings.Builder takes everything
+	_ = columns.Flush() // writing to a strings.Builder cannot fail
 }
 
 func showExamples(out *strings.Builder, plan *kvdpb.UndoPlan) {
@@ -213,7 +213,7 @@ func showLeft(w io.Writer, left []*kvdpb.UndoDifference, others int) error {
 	return err
 }
 
-// showWritten tells what an undo has done, and how to take it back. left is how many keys it has
+// showWritten reports what an undo has done, and how to take it back. left is how many keys it has
 // left as they are.
 func showWritten(w io.Writer, cluster suggest.Cluster, req *kvdpb.UndoRequest, p *kvdpb.UndoProgress, left int) error {
 	var out strings.Builder

@@ -64,7 +64,8 @@ func showVersions(w io.Writer, format string, response *kvdpb.VersionsResponse) 
 		all := versionsJSON{Level: response.Level, HeldBack: response.HeldBack, Members: []memberVersionJSON{}}
 		for _, m := range response.Members {
 			all.Members = append(all.Members, memberVersionJSON{
-				ID: strconv.FormatUint(m.MemberId, 16), Name: m.Name, Version: m.Version, Connected: m.Connected, Newest: m.NewestLevel, Stamped: m.StampedLevel,
+				ID: strconv.FormatUint(m.MemberId, 16), Name: m.Name, Version: m.Version,
+				Connected: m.Connected, Newest: m.NewestLevel, Stamped: m.StampedLevel,
 			})
 		}
 		return json.NewEncoder(w).Encode(all)

@@ -23,7 +23,7 @@ const (
 	dryRunFlag   = "dry-run"
 )
 
-// checking is how a configuration is to be shown.
+// checking holds the options of a configuration check.
 type checking struct {
 	// dryRun asks for a check where the first argument does not.
 	dryRun, all bool
@@ -37,7 +37,7 @@ func (c *checking) flags(set *flag.FlagSet) {
 	set.StringVar(&c.format, "write-out", "text", "")
 }
 
-// asksForCheck says whether a command line wants to know what it means, and nothing started.
+// asksForCheck reports whether a command line requests a configuration check instead of a start.
 func asksForCheck(args []string) bool {
 	if len(args) > 0 && args[0] == checkCommand {
 		return true
@@ -45,13 +45,13 @@ func asksForCheck(args []string) bool {
 	if !slices.ContainsFunc(args, func(arg string) bool { return strings.HasPrefix(strings.TrimLeft(arg, "-"), dryRunFlag) }) {
 		return false
 	}
-	// It may be the value of another flag. What is wrong is said by whoever goes on.
+	// The word may be another flag's value. The later parse reports any error.
 	var c checking
 	_, _ = config.Inspect(args, nil, c.flags)
 	return c.dryRun
 }
 
-// runCheck shows what a configuration means and what is wrong with it. It writes nothing but that.
+// runCheck prints a configuration's meaning and problems. It changes nothing.
 func runCheck(p *process) int {
 	args := p.args
 	if len(args) > 0 && args[0] == checkCommand {
@@ -80,7 +80,7 @@ func runCheck(p *process) int {
 	}
 	report.blame(err)
 	if invocation != nil && invocation.Config != nil {
-		report.lookAround(invocation.Config, err == nil)
+		report.checkMachine(invocation.Config, err == nil)
 	}
 	report.Starts = len(report.Problems) == 0
 	if invocation != nil && invocation.Config != nil {
@@ -99,9 +99,8 @@ func runCheck(p *process) int {
 
 // checkReport is what a check finds. Its JSON form is for scripts: fields are added, never changed.
 type checkReport struct {
-	// OK says that there are no problems. Starts says that a member would start: it passes over
-	// keys that it does not know, which are problems here if they may have been meant to keep
-	// somebody out.
+	// OK means that there are no problems, and Starts that a member would start. A member ignores
+	// unknown keys, but they are problems here if they look like security settings.
 	OK         bool   `json:"ok"`
 	Starts     bool   `json:"starts"`
 	ConfigFile string `json:"config_file,omitempty"`
@@ -134,7 +133,7 @@ type checkSetting struct {
 	// in the file, or what the value follows from.
 	From   string `json:"from"`
 	Source string `json:"source,omitempty"`
-	// Without says why the setting has no effect.
+	// Without is the reason why the setting has no effect.
 	Without string `json:"without_effect,omitempty"`
 }
 
@@ -155,8 +154,7 @@ func (r *checkReport) describe(cfg *config.Config) {
 	}
 }
 
-// doubt makes problems of what a member passes over although it may have been meant to keep
-// somebody out.
+// doubt reports ignored keys as problems if they look like security settings.
 func (r *checkReport) doubt(cfg *config.Config) {
 	for _, warning := range cfg.Warnings {
 		if problem := cfg.Doubt(warning); problem != nil {
@@ -165,7 +163,7 @@ func (r *checkReport) doubt(cfg *config.Config) {
 	}
 }
 
-// blame adds what an error lists.
+// blame adds the problems that an error lists.
 func (r *checkReport) blame(err error) {
 	if err == nil {
 		return

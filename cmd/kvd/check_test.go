@@ -145,7 +145,9 @@ func TestCheckKnowsTheDirectoryAndItsCertificates(t *testing.T) {
 	require.NoError(t, err)
 	defer dir.Close()
 	require.NoError(t, dir.WriteStamp(datadir.Stamp{ClusterID: 0xc, MemberID: 0xa, Name: "m1"}))
-	made, err := config.Parse([]string{"--data-dir=d", "--auto-tls", "--listen-client-urls=https://127.0.0.1:0", "--advertise-client-urls=https://127.0.0.1:1"}, nil)
+	made, err := config.Parse([]string{
+		"--data-dir=d", "--auto-tls", "--listen-client-urls=https://127.0.0.1:0", "--advertise-client-urls=https://127.0.0.1:1",
+	}, nil)
 	require.NoError(t, err)
 	require.NoError(t, made.Config.SetupTLS(zap.NewNop()))
 

@@ -26,16 +26,16 @@ import (
 )
 
 const (
-	// lookupTimeout bounds the questions to the DNS that a check may take.
+	// lookupTimeout limits the DNS queries of a check.
 	lookupTimeout = 5 * time.Second
-	// renewalTime is how long before its end a certificate is mentioned.
+	// renewalTime is how long before its expiry a certificate gets a warning.
 	renewalTime = 30 * 24 * time.Hour
 )
 
-// lookAround compares a configuration with the machine that it is read on: directories,
-// certificates, addresses. It reads, and changes nothing. Who the member is and where it can be
-// reached follows only from a configuration that is good.
-func (r *checkReport) lookAround(cfg *config.Config, good bool) {
+// checkMachine checks a configuration against this machine's directories, certificates and
+// addresses, without changing anything. The member's identity and addresses are checked only if the
+// configuration is valid (good).
+func (r *checkReport) checkMachine(cfg *config.Config, good bool) {
 	if good {
 		r.member(cfg)
 		r.ports(cfg)
@@ -59,7 +59,7 @@ func (r *checkReport) warn(setting, format string, args ...any) {
 	r.Warnings = append(r.Warnings, checkFinding{Setting: setting, Text: fmt.Sprintf(format, args...)})
 }
 
-// member says who the member is: by its directory or, if that is new, by the settings.
+// member reports the member's identity, from its data directory or, if that is new, the settings.
 func (r *checkReport) member(cfg *config.Config) {
 	stamp, err := datadir.Look(cfg.DataDir)
 	if err != nil {
@@ -96,7 +96,7 @@ func (r *checkReport) member(cfg *config.Config) {
 		cfg.Name, cfg.DataDir, strings.Join(slices.DeleteFunc(names, func(name string) bool { return name == cfg.Name }), ", "))
 }
 
-// writable says why a directory cannot be written to or made.
+// writable returns an error if a directory cannot be written to or created.
 func writable(path string) error {
 	path, err := filepath.Abs(path)
 	if err != nil {
@@ -120,7 +120,7 @@ func writable(path string) error {
 	}
 }
 
-// ports says where the member can be reached, and by whom.
+// ports reports the member's addresses and which hosts can reach them.
 func (r *checkReport) ports(cfg *config.Config) {
 	for _, port := range []struct {
 		topic                 string
@@ -166,8 +166,8 @@ func (r *checkReport) ports(cfg *config.Config) {
 	}
 }
 
-// bindable says why an address could not be listened on. It does not listen, so nobody connects,
-// and it is not in the way of a member that starts at the same time.
+// bindable returns an error if an address cannot be bound. It does not listen, so it accepts no
+// connection and does not block a member that starts at the same time.
 func bindable(hostport string) error {
 	address, err := net.ResolveTCPAddr("tcp", hostport)
 	if err != nil {
@@ -188,7 +188,7 @@ func bindable(hostport string) error {
 	return unix.Bind(socket, to)
 }
 
-// certificates reads the files of both ports, and says how long and for which hosts they are good.
+// certificates reports the expiry and host names of the certificates of both ports.
 func (r *checkReport) certificates(cfg *config.Config) {
 	wrong := cfg.CheckTLS()
 	for _, err := range wrong {
@@ -231,7 +231,7 @@ func (r *checkReport) certificates(cfg *config.Config) {
 	}
 }
 
-// firstCertificate is the member's own of a file that may hold those of authorities behind it.
+// firstCertificate returns the leaf certificate of a file that may also hold CA certificates.
 func firstCertificate(path string) (*x509.Certificate, error) {
 	content, err := os.ReadFile(path)
 	if err != nil {
@@ -247,7 +247,8 @@ func firstCertificate(path string) (*x509.Certificate, error) {
 
 // log says where the log goes.
 func (r *checkReport) log(cfg *config.Config) {
-	r.means("log", "%s and above, as %s, to %s", strings.ToLower(cfg.LogLevel), cfg.LogFormat, strings.ReplaceAll(strings.Join(cfg.LogOutputs, ", "), "default", "stderr"))
+	r.means("log", "%s and above, as %s, to %s", strings.ToLower(cfg.LogLevel),
+		cfg.LogFormat, strings.ReplaceAll(strings.Join(cfg.LogOutputs, ", "), "default", "stderr"))
 	for _, output := range cfg.LogOutputs {
 		if !slices.Contains([]string{"default", "stderr", "stdout", "systemd/journal"}, output) {
 			directory := filepath.Dir(output)

@@ -25,25 +25,23 @@ const demoUsage = `Usage:
 `
 
 const (
-	// demoAbsence is how long a member that was ended stays away: long enough to look at the
-	// cluster without it.
+	// demoAbsence is how long a killed member stays down, so that the user can inspect the cluster
+	// without it.
 	demoAbsence = 30 * time.Second
-	// demoPatience is how long the members may take to end before they are killed; each gives
-	// itself stopTimeout.
-	demoPatience = stopTimeout + 5*time.Second
+	// demoStopTimeout is how long the members may take to stop before they are killed. Each member
+	// allows itself stopTimeout.
+	demoStopTimeout = stopTimeout + 5*time.Second
 )
 
-// demo is a cluster of three on this machine for somebody who tries kvd out.
+// demo is a local three-member cluster for trying out kvd.
 //
-// Its members are processes of their own, running this same binary, and not three members in one
-// process: so each can be ended by its pid as a crash would end it, while the other two go on,
-// which is what a cluster is for. What is seen that way (memory, logs, the time until somebody else
-// leads) is what a real cluster shows, and the command line of each member, in ps, is one that
-// works without the demo.
+// Each member is a separate process of this binary, so the user can kill one by its PID while the
+// other two continue. Memory use, logs and failover times are those of a real cluster, and each
+// member's command line in ps also works without the demo.
 //
-// One goroutine, that of run, starts the members and keeps the state. It stays on one thread: the
-// kernel ends a member when the thread that started it ends, and so leaves none behind whatever
-// becomes of this process.
+// The goroutine of run starts the members and owns the state. It is locked to one thread, because
+// the kernel stops a member when the thread that started it exits. So no member outlives this
+// process.
 type demo struct {
 	out     io.Writer
 	binary  string
@@ -55,7 +53,7 @@ type demo struct {
 	events  chan demoEvent
 }
 
-// runDemo is the life of the process for "kvd demo". It answers the exit code.
+// runDemo runs "kvd demo" and returns the exit code.
 func runDemo(p *process) int {
 	flags := flag.NewFlagSet("kvd demo", flag.ContinueOnError)
 	flags.SetOutput(io.Discard)
@@ -90,9 +88,8 @@ func runDemo(p *process) int {
 	}
 	d := &demo{out: p.stdout, binary: binary, environ: p.environ, layout: layout, absence: demoAbsence}
 
-	// A terminal that is closed asks for the end as well. A reader of the output that has gone, as
-	// one behind a pipe does on the same Ctrl-C, must not end this process before it has cleared
-	// up.
+	// Closing the terminal also stops the demo. A closed output pipe, as after Ctrl-C in a
+	// pipeline, must not kill this process before it has cleaned up.
 	hangup, pipe := make(chan os.Signal, 1), make(chan os.Signal, 1)
 	signal.Notify(hangup, syscall.SIGHUP)
 	signal.Notify(pipe, syscall.SIGPIPE)
@@ -101,7 +98,7 @@ func runDemo(p *process) int {
 	return d.run(p.signals, hangup)
 }
 
-// run starts the members, tells what to do with them, and ends them when a signal comes.
+// run starts the members, prints instructions, and stops the members on a signal.
 func (d *demo) run(signals, hangup <-chan os.Signal) int {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
@@ -128,7 +125,7 @@ func (d *demo) run(signals, hangup <-chan os.Signal) int {
 			if d.running() == 0 && !greeted {
 				return exitFailed
 			}
-			if !greeted && d.settled() {
+			if !greeted && d.allStarted() {
 				greeted = true
 				d.greet()
 			}
@@ -140,7 +137,7 @@ func (d *demo) run(signals, hangup <-chan os.Signal) int {
 	}
 }
 
-// happened deals with the beginning and the end of a member's service.
+// happened handles a member becoming ready or exiting.
 func (d *demo) happened(ctx context.Context, e demoEvent, greeted bool) {
 	m := e.member
 	switch e.kind {
@@ -176,8 +173,8 @@ func (d *demo) running() int {
 	return n
 }
 
-// settled tells whether every member serves or has given up.
-func (d *demo) settled() bool {
+// allStarted reports whether every member is serving or has failed.
+func (d *demo) allStarted() bool {
 	for _, m := range d.members {
 		if m.pid != 0 && !m.ready {
 			return false
@@ -186,12 +183,11 @@ func (d *demo) settled() bool {
 	return true
 }
 
-// stop ends all members at once, as it is done with a cluster that nobody needs: in order, unless a
-// second signal asks for haste.
+// stop stops all members at once, gracefully unless a second signal arrives.
 func (d *demo) stop(signals <-chan os.Signal) int {
 	fmt.Fprintln(d.out, "\nStopping...")
 	d.signal(syscall.SIGTERM)
-	late := time.NewTimer(demoPatience)
+	late := time.NewTimer(demoStopTimeout)
 	defer late.Stop()
 	code := exitStopped
 	for d.running() > 0 {
@@ -216,13 +212,13 @@ func (d *demo) stop(signals <-chan os.Signal) int {
 func (d *demo) signal(s syscall.Signal) {
 	for _, m := range d.members {
 		if m.pid != 0 {
-			_ = m.process.Signal(s) // it has ended otherwise, which an event tells
+			_ = m.process.Signal(s) // it has already exited, which an event reports
 		}
 	}
 }
 
-// greet prints what runs, and the lines to paste next. No line to paste has a comment behind it,
-// which some shells would take for arguments.
+// greet prints the members and the next commands. The commands have no trailing comments, which
+// some shells would treat as arguments.
 func (d *demo) greet() {
 	var endpoints, table strings.Builder
 	// The page is not that of the victim, which is the last one that runs.
@@ -277,8 +273,9 @@ Ctrl-C ends the demo.
 `, shellQuote(d.layout.dir), kept, &table, path, &endpoints, tenant, page, d.absence, victim.pid)
 }
 
-// tenantAdvice says how to try the first tenant, which gets a member's first port for them. The
-// endpoint is no flag: etcdctl refuses one beside the variable that was exported.
+// tenantAdvice explains how to try the first tenant, which gets a member's first tenant port. It
+// sets the endpoint by variable, because etcdctl rejects a flag that duplicates an exported
+// variable.
 func tenantAdvice(port int) string {
 	if port == 0 {
 		return ""

@@ -28,7 +28,7 @@ const demoTenants = 10
 // what demoFile has: a later start must find the members under the names and ports that the cluster
 // knows.
 type demoLayout struct {
-	// Token tells this cluster from others that were born on the same ports.
+	// Token distinguishes this cluster from earlier ones on the same ports.
 	Token   string      `json:"token"`
 	Members []demoPlace `json:"members"`
 
@@ -125,8 +125,8 @@ func keptDemoLayout(dir, path string, content []byte) (*demoLayout, error) {
 	return l, nil
 }
 
-// newDemoLayout chooses ports: those by which etcd and its examples are known, where they are free.
-// The first member then listens where clients look that were told nothing.
+// newDemoLayout chooses ports, preferring those of etcd and its examples. The first member then
+// listens on the clients' default endpoint.
 func newDemoLayout(dir string) (*demoLayout, error) {
 	ports, err := freeport.Find(2379, 2380, 12379, 12380, 22379, 22380)
 	if err != nil {
@@ -145,8 +145,8 @@ func newDemoLayout(dir string) (*demoLayout, error) {
 	return l, nil
 }
 
-// freeRow finds the first of n free ports in a row, none of which is taken. It begins anywhere:
-// nobody listens on them until there are tenants, so two demos would agree on a well-known row.
+// freeRow finds n consecutive free ports that are not in taken. It starts at a random port, because
+// the ports stay unbound until there are tenants, so two demos would otherwise pick the same ones.
 func freeRow(n int, taken []int) (int, error) {
 	for range 100 {
 		row, err := freeport.Find(0)
@@ -168,7 +168,7 @@ func freeRow(n int, taken []int) (int, error) {
 	return 0, fmt.Errorf("cannot find %d consecutive free ports on 127.0.0.1 for tenants", n)
 }
 
-// close removes a directory that nobody has named.
+// close removes the directory if it is a temporary one.
 func (l *demoLayout) close() error {
 	if !l.temporary {
 		return nil

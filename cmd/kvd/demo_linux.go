@@ -2,8 +2,8 @@ package main
 
 import "syscall"
 
-// memberAttributes put a member into a process group of its own, so that a Ctrl-C reaches the demo
-// alone, and have the kernel stop it when the demo ends in whatever way.
+// memberAttributes puts a member into its own process group, so that Ctrl-C reaches only the demo,
+// and has the kernel stop it when the demo exits.
 func memberAttributes() *syscall.SysProcAttr {
 	return &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGTERM}
 }

@@ -15,7 +15,7 @@ import (
 // demoMember is a member of the demo, running or not.
 type demoMember struct {
 	demoPlace
-	// log is the file that has what the member says.
+	// log is the path of the member's log file.
 	log string
 	// pid is 0 while it does not run; ready tells that it serves.
 	pid     int
@@ -46,7 +46,7 @@ func (d *demo) tell(ctx context.Context, e demoEvent) {
 	}
 }
 
-// start starts the process of a member, whose life is told by events from then on.
+// start starts a member's process. Events report its state from then on.
 func (d *demo) start(ctx context.Context, m *demoMember) error {
 	m.log = filepath.Join(d.layout.dir, m.Name+".log")
 	log, err := os.OpenFile(m.log, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
@@ -81,8 +81,8 @@ func (d *demo) start(ctx context.Context, m *demoMember) error {
 	return nil
 }
 
-// serves waits until a member answers; false means that it has ended before. It opens its port
-// early and answers once it serves.
+// serves waits until a member responds, and returns false if it exits first. The member opens its
+// port early, but responds only once it serves.
 func serves(life context.Context, url string) bool {
 	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}} // and no proxy
 	tick := time.NewTicker(50 * time.Millisecond)
@@ -106,8 +106,8 @@ func serves(life context.Context, url string) bool {
 	}
 }
 
-// withoutSettings takes out of an environment what would configure the members: the demo is the
-// same wherever it is started.
+// withoutSettings removes the variables that would configure the members, so that the demo behaves
+// the same everywhere.
 func withoutSettings(environ []string) []string {
 	var rest []string
 	for _, entry := range environ {
@@ -118,8 +118,8 @@ func withoutSettings(environ []string) []string {
 	return rest
 }
 
-// lastWords are the end of a member's log: what it said to people when it gave up, or else, as
-// after a panic, all of the last 8 KiB.
+// lastWords returns the fatal error at the end of a member's log or, as after a panic, its last 8
+// KiB.
 func lastWords(path string) string {
 	f, err := os.Open(path)
 	if err != nil {

@@ -28,24 +28,24 @@ const (
 	exitUsage   = 2
 )
 
-// stopTimeout is how long a graceful stop may take. Supervisors kill after 30 s and more.
+// stopTimeout limits a graceful stop. Supervisors kill a process after 30 s or more.
 const stopTimeout = 20 * time.Second
 
-// brokenStopTimeout is the same for a member that broke down: parts of it may wait for ever.
+// brokenStopTimeout is the limit after a fatal error, when parts of the member may hang.
 const brokenStopTimeout = 3 * time.Second
 
 // member is a running member, as package server has it.
 type member interface {
-	// Retire comes before Close: a member that will not be started again leaves its cluster, which
-	// takes as long as moving its data. It ends with ctx.
+	// Retire is called before Close. A member that will not be restarted leaves its cluster, which
+	// takes as long as moving its data, or until ctx ends.
 	Retire(ctx context.Context)
 	// Close stops it gracefully and returns when it has stopped.
 	Close()
-	// Stopped yields an error when the member broke down by itself.
+	// Stopped delivers an error if the member fails.
 	Stopped() <-chan error
 }
 
-// process is what main hands to run, so that tests can hand it something else.
+// process holds the dependencies of run, so that tests can replace them.
 type process struct {
 	args, environ  []string
 	stdout, stderr io.Writer
@@ -65,7 +65,7 @@ func main() {
 	}))
 }
 
-// run is the life of the process. It answers the exit code.
+// run runs the program and returns the exit code.
 func run(p *process) int {
 	if len(p.args) > 0 && p.args[0] == "demo" {
 		return runDemo(p)
@@ -94,13 +94,13 @@ func run(p *process) int {
 	if err != nil {
 		return refuse(p.stderr, err)
 	}
-	defer func() { _ = logger.Sync() }() // stderr of a terminal cannot be synced, which is no news
+	defer func() { _ = logger.Sync() }() // syncing a terminal fails, which is harmless
 	cfg.Logger, cfg.LogLevelNow = logger, &level
 	logGRPC(logger, level)
 	return serve(p, cfg)
 }
 
-// exitWith answers a code, or a failure if what was to be shown could not be written.
+// exitWith returns code, or a failure if the output could not be written.
 func exitWith(code int, err error) int {
 	if err != nil {
 		return exitFailed
@@ -108,7 +108,7 @@ func exitWith(code int, err error) int {
 	return code
 }
 
-// refuse tells a person what is wrong with the configuration, a line each.
+// refuse prints the configuration's problems, one per line.
 func refuse(stderr io.Writer, err error) int {
 	wrong := []error{err}
 	var invalid *config.InvalidError
@@ -121,8 +121,8 @@ func refuse(stderr io.Writer, err error) int {
 	return exitFailed
 }
 
-// logGRPC sends gRPC's own log to ours. Below errors it only repeats what kvd says better, so it
-// takes --log-level debug to see it.
+// logGRPC redirects gRPC's log to kvd's. Entries below the error level only repeat kvd's own, so
+// they need --log-level debug.
 func logGRPC(logger *zap.Logger, level zap.AtomicLevel) {
 	if !level.Enabled(zapcore.DebugLevel) {
 		logger = logger.WithOptions(zap.IncreaseLevel(zapcore.ErrorLevel))
@@ -130,7 +130,7 @@ func logGRPC(logger *zap.Logger, level zap.AtomicLevel) {
 	grpclog.SetLoggerV2(zapgrpc.NewLogger(logger))
 }
 
-// serve runs a member until a signal comes or it breaks down.
+// serve runs a member until a signal comes or it crashes.
 func serve(p *process, cfg *config.Config) int {
 	logger := cfg.Logger
 	logger.Info("starting kvd",
@@ -188,8 +188,8 @@ func serve(p *process, cfg *config.Config) int {
 	return max(code, endWith(p, logger, asked, running.Close))
 }
 
-// retire lets a member leave its cluster if it will not come back. Another signal stops it as it
-// is.
+// retire lets a member leave its cluster if it will not return. A second signal stops it
+// immediately.
 func retire(p *process, running member) {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
@@ -206,8 +206,8 @@ func retire(p *process, running member) {
 	}
 }
 
-// failedToStart tells the log, and people in one line, why there is no member. One that was removed
-// has ended well: a service manager that started it again would do so for ever.
+// failedToStart reports a failed start in the log and in one line on stderr. A removed member exits
+// with success, because a service manager would otherwise restart it forever.
 func failedToStart(stderr io.Writer, logger *zap.Logger, err error) int {
 	if server.Removed(err) {
 		logger.Warn("the member is exiting", zap.Error(err))
@@ -224,7 +224,7 @@ func plainly(logger *zap.Logger) *zap.Logger {
 	return logger.WithOptions(zap.AddStacktrace(zapcore.InvalidLevel))
 }
 
-// oneLine keeps what came from files and other members from looking like lines of kvd.
+// oneLine flattens text from files and other members, so that it cannot forge lines of output.
 func oneLine(text string) string {
 	return strings.Map(func(r rune) rune {
 		if unicode.IsControl(r) {
@@ -240,8 +240,8 @@ type outcome struct {
 	err    error
 }
 
-// endWith runs the last work of the process. A signal beyond the one that asked for the end, or
-// work that takes too long, ends the process nevertheless.
+// endWith runs the shutdown work. A further signal or a timeout ends the process without waiting
+// for it.
 func endWith(p *process, logger *zap.Logger, asked bool, work func()) int {
 	done := make(chan struct{})
 	go func() {

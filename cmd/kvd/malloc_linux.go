@@ -21,14 +21,13 @@ import (
 	"strings"
 )
 
-// mapBytes is the size from which memory outside of Go's heap is asked of the system, and given
-// back to it at once. Left to itself glibc raises this to 32 MiB with what is freed. It would then
-// keep what memtables have left, in a place for each thread, and fill with zeros each megabyte of
-// a new one that may never be written.
+// mapBytes is the size from which malloc maps memory directly and returns it on free. By default
+// glibc raises this threshold up to 32 MiB. It would then keep freed memtables in per-thread
+// arenas, and zero every megabyte of a new one, even if it is never written.
 const mapBytes = 128 << 10
 
-// tuneMalloc makes memtables take what is written into them and no more. Settings of the
-// environment have precedence. It tells whether it did anything.
+// tuneMalloc makes memtables use only the memory that is written. Environment settings take
+// precedence. It reports whether it changed anything.
 func tuneMalloc(environ []string) bool {
 	for _, entry := range environ {
 		if strings.HasPrefix(entry, "MALLOC_") || strings.HasPrefix(entry, "GLIBC_TUNABLES=") {

@@ -9,7 +9,7 @@ import (
 	"strings"
 )
 
-// usableMemory answers the bytes that this process may use: those of the machine, or fewer where a
+// usableMemory returns the bytes that this process may use: those of the machine, or fewer where a
 // control group has a limit. 0 if nothing can be read.
 func usableMemory(root string) int64 {
 	total := min(machineMemory(root), groupMemory(root))
@@ -19,7 +19,7 @@ func usableMemory(root string) int64 {
 	return total
 }
 
-// machineMemory answers the bytes that the machine has.
+// machineMemory returns the bytes that the machine has.
 func machineMemory(root string) int64 {
 	for _, line := range lines(root + "proc/meminfo") {
 		fields := strings.Fields(line)
@@ -32,9 +32,8 @@ func machineMemory(root string) int64 {
 	return math.MaxInt64
 }
 
-// groupMemory answers the lowest limit of the control groups that this process is in. Its own group
-// has those above it, and each may have a limit: systemd sets that of a service, a container engine
-// that of a container, both perhaps for the same process.
+// groupMemory returns the lowest limit of this process's control group and its ancestors. Several
+// may have one: systemd limits a service, and a container engine a container.
 func groupMemory(root string) int64 {
 	lowest := int64(math.MaxInt64)
 	for _, h := range hierarchies(root) {
@@ -85,7 +84,7 @@ func hierarchies(root string) []hierarchy {
 		}
 	}
 	if len(found) == 0 {
-		// Where /proc tells nothing, these are the usual places.
+		// If /proc has no information, try the usual mount points.
 		found = []hierarchy{{"/sys/fs/cgroup", "/", unifiedLimits}, {"/sys/fs/cgroup/memory", "/", legacyLimits}}
 	}
 	return found
@@ -107,8 +106,8 @@ func ownGroups(lines []string) (unified, legacy string) {
 	return unified, legacy
 }
 
-// below is a group's path from the group that is mounted. A container may see its own group alone,
-// under the name that it has outside: then that is what is mounted.
+// below returns a group's path relative to the mounted group. A container may have only its own
+// group mounted, under its name on the host.
 func below(mounted, group string) string {
 	rest, ok := strings.CutPrefix(path.Clean("/"+group), strings.TrimSuffix(path.Clean("/"+mounted), "/"))
 	if !ok || (rest != "" && rest[0] != '/') {

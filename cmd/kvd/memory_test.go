@@ -108,7 +108,7 @@ func TestStoreFitsTheMachine(t *testing.T) {
 		{total: 1536 * mib, cache: 256 * mib, memtables: 128 * mib},
 		{total: 768 * mib, cache: 128 * mib, memtables: 64 * mib},
 		{total: 768 * mib, args: []string{"--block-cache-bytes=268435456"}, cache: 256 * mib, memtables: 64 * mib},
-		{total: mib, cache: leastStore, memtables: leastStore},
+		{total: mib, cache: minStoreBytes, memtables: minStoreBytes},
 	} {
 		invocation, err := config.Parse(append([]string{"--data-dir", t.TempDir()}, row.args...), nil)
 		require.NoError(t, err)

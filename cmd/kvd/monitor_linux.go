@@ -10,18 +10,17 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// The runtime of Go has a thread, its monitor, that takes processors away from threads which wait
-// for the system. It asks to sleep for 20 us between two looks as long as there is anything to do,
-// and Linux makes that 70 us: a sleep may take longer by the thread's timer slack. For a member
-// that is not busy those looks are much of its work, and each interrupts the work of others. With
-// more slack members need a fifth less CPU for the put of a lone client, which takes a tenth less
-// time. In return a thread that waits for a slow disk keeps its processor, and a timer waits, up to
-// half a millisecond longer, which nothing here minds.
+// The Go runtime's monitor thread (sysmon) takes processors away from threads in system calls.
+// While there is work, it sleeps for 20 us between checks, which Linux's timer slack extends to 70
+// us. On a lightly loaded member these checks are a large share of the work, and each interrupts
+// other threads. With more slack, a single client's put uses 20% less CPU and is 10% faster. In
+// return, a thread that waits for a slow disk keeps its processor, and a timer fires, up to 0.5 ms
+// later.
 //
-// Only a thread itself may set its slack, and new ones inherit it. The monitor is there before any
-// code of the program runs, so it has the one that the process begins with.
+// A thread can set only its own slack, and new threads inherit it. The monitor starts before any
+// program code runs, so it has the slack that the process started with.
 const (
-	// usualSlack is what Linux gives to whoever does not ask.
+	// usualSlack is Linux's default.
 	usualSlack = 50 * time.Microsecond
 	calmSlack  = 500 * time.Microsecond
 )
@@ -39,9 +38,9 @@ func setSlack(slack time.Duration) error {
 	return unix.Prctl(unix.PR_SET_TIMERSLACK, uintptr(slack), 0, 0, 0)
 }
 
-// calmMonitor begins the program again, as the same process, with more slack. If that is done, or
-// somebody else chose another slack, or it cannot be done, it returns. So it must come before
-// anything that cannot be done twice, like reading from a pipe.
+// calmMonitor re-executes the program with more timer slack. It returns if that has already
+// happened, if the slack is not the default, or on failure. Call it before anything that cannot be
+// repeated, such as reading from a pipe.
 func calmMonitor() {
 	if timerSlack() != usualSlack {
 		return

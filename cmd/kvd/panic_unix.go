@@ -8,9 +8,9 @@ import (
 	"syscall"
 )
 
-// panicsAbort has a panic end the process by SIGABRT. Go's exit code for it is 2, which is that of
-// a wrong command line: supervisors do not start again after that. There is no core dump, as it
-// would have all keys in it. Whoever sets GOTRACEBACK decides about both.
+// panicsAbort makes a panic end the process with SIGABRT. Go's exit code for a panic is 2, like a
+// usage error, after which supervisors do not restart. Core dumps are disabled because they would
+// contain all keys. Setting GOTRACEBACK overrides both.
 func panicsAbort() {
 	if os.Getenv("GOTRACEBACK") != "" {
 		return

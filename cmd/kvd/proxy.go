@@ -84,7 +84,7 @@ func (b *boolFlag) String() string     { return b.text }
 func (b *boolFlag) Set(s string) error { b.text = s; return nil }
 func (b *boolFlag) IsBoolFlag() bool   { return true }
 
-// runProxy is the life of the process for "kvd proxy". It answers the exit code.
+// runProxy runs "kvd proxy" and returns the exit code.
 func runProxy(p *process) int {
 	usage := fmt.Sprintf(proxyUsage, "--"+strings.Join(shared, ", --"))
 	flags := flag.NewFlagSet("kvd proxy", flag.ContinueOnError)
@@ -138,7 +138,7 @@ func runProxy(p *process) int {
 	if err != nil {
 		return refuse(p.stderr, err)
 	}
-	defer func() { _ = logger.Sync() }() // stderr of a terminal cannot be synced, which is no news
+	defer func() { _ = logger.Sync() }() // syncing a terminal fails, which is harmless
 	logGRPC(logger, level)
 	settings := proxy.Config{MaxRequestBytes: int(cfg.MaxRequestBytes), Logger: logger}
 	if settings.From, err = from.side("from", *user); err == nil {
@@ -150,7 +150,7 @@ func runProxy(p *process) int {
 	return serveProxy(p, cfg, settings)
 }
 
-// serveProxy runs a proxy until a signal comes or a port breaks down.
+// serveProxy runs a proxy until a signal arrives or a listener fails.
 func serveProxy(p *process, cfg *config.Config, settings proxy.Config) int {
 	logger := settings.Logger
 	if err := cfg.SetupTLS(logger); err != nil {

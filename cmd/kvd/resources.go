@@ -46,11 +46,11 @@ func prepareProcess(environ []string, cfg *config.Config) error {
 }
 
 const (
-	// storeShare is the part of the memory that cache and memtables take at most, if nobody chose
-	// their sizes: a quarter. Two thirds of that are cache.
+	// By default, the cache and memtables use at most 1/storeShare of the memory, two thirds of it
+	// for the cache.
 	storeShare = 4
-	// leastStore is as little as each of the two becomes.
-	leastStore = 8 << 20
+	// minStoreBytes is the minimum size of each.
+	minStoreBytes = 8 << 20
 )
 
 // fitStore makes the cache and the memtables smaller than their defaults where the machine, or the
@@ -66,7 +66,7 @@ func fitStore(total int64, cfg *config.Config) {
 	}
 	for _, s := range cfg.Settings() {
 		fit, ok := fits[s.Name]
-		if most := max(fit.most, leastStore); ok && s.Source.Origin == config.FromDefault && *fit.bytes > most {
+		if most := max(fit.most, minStoreBytes); ok && s.Source.Origin == config.FromDefault && *fit.bytes > most {
 			*fit.bytes = most
 			cfg.Logger.Info("the machine has little memory", zap.String("setting", s.Name), zap.Int64("bytes", most), zap.Int64("memory-bytes", total))
 		}
@@ -79,7 +79,7 @@ func memoryLimit(total, outside int64) int64 {
 	return max(total/4*3-outside, total/4, min(minMemoryLimit, total/2))
 }
 
-// notifySystemd tells a state to systemd, if it started this process with Type=notify.
+// notifySystemd reports a state to systemd, if it started this process with Type=notify.
 func notifySystemd(logger *zap.Logger, environ []string, state string) {
 	socket := lookup(environ, "NOTIFY_SOCKET")
 	if socket == "" {

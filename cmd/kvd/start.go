@@ -7,11 +7,11 @@ import (
 	"github.com/kvd-io/kvd/server/config"
 )
 
-// startMember starts what this process is for.
+// startMember starts the member that the configuration describes.
 func startMember(ctx context.Context, cfg *config.Config) (member, error) {
 	running, err := server.Start(ctx, cfg)
 	if err != nil {
-		return nil, err // not running, which would be a member that is not nil
+		return nil, err // returning running would make a non-nil interface
 	}
 	return running, nil
 }

@@ -14,28 +14,28 @@ import (
 	"go.uber.org/zap"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/kvd-io/kvd/cmd/internal/migrate/internal/patience"
 	"github.com/kvd-io/kvd/cmd/internal/migrate/internal/replay"
+	"github.com/kvd-io/kvd/cmd/internal/migrate/internal/retry"
 	"github.com/kvd-io/kvd/cmd/internal/migrate/source"
 )
 
 // Scratch is the key that is written for revisions that kvd skipped.
 const Scratch = "\x00kvd/skipped"
 
-// Config says between which clusters to carry.
+// Config names the two clusters.
 type Config struct {
-	// From is kvd, and has to be about all keys.
+	// From is the kvd cluster, and must cover all keys.
 	From *source.Source
 	// To is connected to the etcd. Where auth is on there, its user needs the role root.
 	To *clientv3.Client
 	// MaxTxnOps is the etcd's --max-txn-ops; 0 means its default.
 	MaxTxnOps int
-	// OnProgress, if there is one, is told how far it is after each step.
+	// OnProgress, if set, is called after each step.
 	OnProgress func(Progress)
 	Logger     *zap.Logger
 }
 
-// Progress says how far the etcd is.
+// Progress reports how far the etcd has caught up.
 type Progress struct {
 	// Reached is its revision, Current that of kvd.
 	Reached int64 `json:"reached"`
@@ -44,7 +44,7 @@ type Progress struct {
 	Skipped int64 `json:"skipped"`
 }
 
-// DivergedError tells that the etcd is no copy of kvd's history.
+// DivergedError means that the etcd is no copy of kvd's history.
 type DivergedError struct {
 	Revision int64
 	Reason   string
@@ -58,47 +58,47 @@ func (e *DivergedError) Error() string {
 
 const defaultTxnOps = 128
 
-type carrier struct {
+type replicator struct {
 	Config
-	patience patience.Patience
-	leases   *replay.Leases
+	retrier retry.Retrier
+	leases  *replay.Leases
 	// there reads the etcd.
 	there *source.Source
-	// reached is the etcd's revision, skipped counts those that were filled. send has them.
+	// reached is the etcd's revision, and skipped counts the filler revisions. send owns both.
 	reached int64
 	skipped int64
-	// planned is the last revision that was put in line for send, current what kvd was at.
+	// planned is the last revision that was queued for send, and current is kvd's revision.
 	planned int64
 	current atomic.Int64
-	line    *line
+	queue   *sendQueue
 }
 
-// errAhead tells that the etcd has more than was sent: an earlier run's last requests arrived late,
-// or somebody else writes there.
+// errAhead means that the etcd has more than was sent: an earlier run's requests arrived late, or
+// another client writes there.
 var errAhead = errors.New("the etcd is ahead of the expected revision")
 
-// Run carries every revision from kvd to the etcd, until ctx ends or it cannot go on. It may be run
-// again at any time.
+// Run replicates every revision from kvd to the etcd until ctx ends or it fails. It may be
+// restarted at any time.
 func Run(ctx context.Context, cfg Config) error {
 	if cfg.MaxTxnOps == 0 {
 		cfg.MaxTxnOps = defaultTxnOps
 	}
 	for skipped := int64(0); ; {
-		c := &carrier{Config: cfg, patience: patience.Patience{Server: "the etcd", Logger: cfg.Logger}, line: newLine(), skipped: skipped}
+		c := &replicator{Config: cfg, retrier: retry.Retrier{Server: "the etcd", Logger: cfg.Logger}, queue: newSendQueue(), skipped: skipped}
 		if err := c.run(ctx); !errors.Is(err, errAhead) {
 			return err
 		}
-		skipped = c.skipped // and look again where it is
+		skipped = c.skipped // and read its position again
 	}
 }
 
-func (c *carrier) run(ctx context.Context) error {
+func (c *replicator) run(ctx context.Context) error {
 	if err := c.begin(ctx); err != nil {
 		return err
 	}
 	c.planned = c.reached
 	running, runCtx := errgroup.WithContext(ctx)
-	c.leases = replay.NewLeases(runCtx, c.From, c.To, &c.patience)
+	c.leases = replay.NewLeases(runCtx, c.From, c.To, &c.retrier)
 	if err := c.reopen(runCtx); err != nil {
 		return err
 	}
@@ -108,8 +108,8 @@ func (c *carrier) run(ctx context.Context) error {
 	return running.Wait()
 }
 
-// begin reads where the etcd is, and looks whether it can be a copy.
-func (c *carrier) begin(ctx context.Context) error {
+// begin reads where the etcd is, and checks whether it can be a copy.
+func (c *replicator) begin(ctx context.Context) error {
 	there, err := source.Open(source.Config{Client: c.To})
 	if err != nil {
 		return err
@@ -133,9 +133,9 @@ func (c *carrier) begin(ctx context.Context) error {
 	return c.compare(ctx, there)
 }
 
-// compareLast looks whether the last change is the same on both sides. It is not where the etcd has
-// ended leases by itself.
-func (c *carrier) compareLast(ctx context.Context, there *source.Source) error {
+// compareLast checks whether the last change is the same on both sides. It is not where the etcd
+// has ended leases by itself.
+func (c *replicator) compareLast(ctx context.Context, there *source.Source) error {
 	var sides [2][]*mvccpb.Event
 	for i, side := range []*source.Source{c.From, there} {
 		err := side.Follow(ctx, c.reached-1, func(_ context.Context, batch *source.Batch) error {
@@ -176,9 +176,9 @@ func (c *carrier) compareLast(ctx context.Context, there *source.Source) error {
 // errEnough ends the comparison of samples.
 var errEnough = errors.New("enough")
 
-// compare looks whether the first keys are the same on both sides at the revision that the etcd is
+// compare checks whether the first keys are the same on both sides at the revision that the etcd is
 // at.
-func (c *carrier) compare(ctx context.Context, there *source.Source) error {
+func (c *replicator) compare(ctx context.Context, there *source.Source) error {
 	var sides [2][]*mvccpb.KeyValue
 	for i, side := range []*source.Source{c.From, there} {
 		err := side.Keys(ctx, c.reached, nil, func(page []*mvccpb.KeyValue) error {
@@ -205,8 +205,8 @@ func (c *carrier) compare(ctx context.Context, there *source.Source) error {
 	return nil
 }
 
-// take puts what follows in line.
-func (c *carrier) take(ctx context.Context, batch *source.Batch) error {
+// take queues a batch of changes.
+func (c *replicator) take(ctx context.Context, batch *source.Batch) error {
 	var kvs []*mvccpb.KeyValue
 	for _, revision := range batch.Revisions {
 		if !revision.Begins || !revision.Ends {
@@ -232,21 +232,21 @@ func (c *carrier) take(ctx context.Context, batch *source.Batch) error {
 			return err
 		}
 	}
-	// What kvd skips at its end is filled once something follows: who goes back needs it as well.
+	// Fill trailing revisions that kvd skipped too, because a rollback needs them.
 	if err := c.fill(ctx, batch.Reached); err != nil {
 		return err
 	}
-	return c.line.put(ctx, nil)
+	return c.queue.put(ctx, nil)
 }
 
-// plan puts the next revision in line.
-func (c *carrier) plan(ctx context.Context, next *step) error {
+// plan queues the next revision.
+func (c *replicator) plan(ctx context.Context, next *step) error {
 	c.planned = next.number
-	return c.line.put(ctx, next)
+	return c.queue.put(ctx, next)
 }
 
-// fill puts the scratch key in line for each revision that is missing up to one.
-func (c *carrier) fill(ctx context.Context, to int64) error {
+// fill queues a write of the scratch key for each skipped revision up to to.
+func (c *replicator) fill(ctx context.Context, to int64) error {
 	for c.planned < to {
 		if err := c.plan(ctx, scratch(c.planned+1)); err != nil {
 			return err
@@ -255,12 +255,13 @@ func (c *carrier) fill(ctx context.Context, to int64) error {
 	return nil
 }
 
-// many is from how many events on deletions are put together, as a request has a largest size.
+// many is the number of events from which deletions are merged into ranges, to fit the request size
+// limit.
 const many = 1000
 
 // ops are the operations of a revision. Where there are many, a run of deletions becomes one of a
 // range, if the etcd has no other keys there.
-func (c *carrier) ops(ctx context.Context, events []*mvccpb.Event) ([]*etcdserverpb.RequestOp, error) {
+func (c *replicator) ops(ctx context.Context, events []*mvccpb.Event) ([]*etcdserverpb.RequestOp, error) {
 	if len(events) < many {
 		return replay.Ops(events, nil), nil
 	}
@@ -288,7 +289,7 @@ func (c *carrier) ops(ctx context.Context, events []*mvccpb.Event) ([]*etcdserve
 }
 
 // deletions deletes keys that are in order, by ranges where that is the same.
-func (c *carrier) deletions(ctx context.Context, events []*mvccpb.Event, puts []string) ([]*etcdserverpb.RequestOp, error) {
+func (c *replicator) deletions(ctx context.Context, events []*mvccpb.Event, puts []string) ([]*etcdserverpb.RequestOp, error) {
 	if len(events) == 1 {
 		return replay.Ops(events, nil), nil
 	}

@@ -8,11 +8,10 @@ import (
 )
 
 const (
-	// mostSteps is how many revisions a bundle has at most, and bundleBytes about how large it
-	// becomes: each of its requests has all of it.
-	mostSteps   = 16
+	// maxSteps and bundleBytes limit a bundle, because each of its requests carries all of it.
+	maxSteps    = 16
 	bundleBytes = 64 << 10
-	// joinedEvents is how many events a revision may have that is not alone in its bundle.
+	// joinedEvents limits the events of a revision that shares its bundle.
 	joinedEvents = 16
 )
 
@@ -25,13 +24,12 @@ type step struct {
 	skipped bool
 }
 
-// joins tells whether a step may have company in a bundle, if a transaction has so many operations
-// at most.
-func (s *step) joins(mostOps int) bool { return len(s.events) <= min(joinedEvents, mostOps/4) }
+// joins reports whether a step may share a bundle, given the limit on transaction operations.
+func (s *step) joins(maxOps int) bool { return len(s.events) <= min(joinedEvents, maxOps/4) }
 
-// bundle is some steps in a row, sent as one transaction over and over: each time it carries out
-// the first step that the etcd does not have yet. So any number of these requests may be on their
-// way at once, and it does not matter in which order they arrive, or whether one is sent again.
+// bundle is a sequence of steps that is sent repeatedly as one transaction. Each request executes
+// the first step that the etcd does not have yet. So many requests may be in flight at once, and
+// they may be reordered or repeated.
 type bundle struct {
 	steps []*step
 	// touches are the changes of each key, in order; nil where there is one step.
@@ -45,16 +43,16 @@ type touch struct {
 	deletes, creates bool
 }
 
-// fork finds out by a question about one key whether the etcd has certain steps. One without a
-// question is an end: has is how many steps it has.
+// fork is a node of a decision tree whose compare tests whether the etcd has certain steps. A leaf
+// has no compare, and has is the number of steps.
 type fork struct {
 	ask     *etcdserverpb.Compare
 	yes, no *fork
 	has     int
 }
 
-// newBundle makes a bundle of as many steps, from the first one on, as can be told apart: where a
-// key is created and deleted again, and nothing else happens, the etcd looks as before.
+// newBundle bundles the longest prefix of steps whose states compares can distinguish. If a key is
+// only created and deleted again, the etcd looks as before.
 func newBundle(steps []*step) *bundle {
 	b := &bundle{steps: steps}
 	if len(steps) > 1 {
@@ -80,13 +78,13 @@ func newBundle(steps []*step) *bundle {
 	return b
 }
 
-// tell makes the questions that find out how many steps the etcd has, between two numbers. It is
-// nil where none can.
+// tell builds the decision tree for the number of steps between least and most, or returns nil if
+// there is none.
 func (b *bundle) tell(least, most int) *fork {
 	if least == most {
 		return &fork{has: least}
 	}
-	// Any question will do; one in the middle leaves the fewest.
+	// Any compare works, but one in the middle keeps the tree shallow.
 	middle := (least + most + 1) / 2
 	for away := 0; away <= most-least; away++ {
 		for _, at := range [2]int{middle - away, middle + away} {
@@ -105,8 +103,8 @@ func (b *bundle) tell(least, most int) *fork {
 	return nil
 }
 
-// asks is a question that an etcd with at steps or more says yes to, and one with fewer no, if it
-// has between least and most.
+// asks returns a compare that holds exactly if the etcd has at least at steps, given that it has
+// between least and most.
 func (b *bundle) asks(least, at, most int) *etcdserverpb.Compare {
 	s := b.steps[at-1]
 	for _, e := range s.events[:min(len(s.events), joinedEvents)] {

@@ -105,7 +105,7 @@ func TestBundles(t *testing.T) {
 		steps, history := story(random, 2+random.IntN(8), 200)
 		etcd := &twin{revision: 1, mod: map[string]int64{}}
 		for rest := steps; len(rest) > 0; {
-			b := newBundle(rest[:min(len(rest), 1+random.IntN(mostSteps))])
+			b := newBundle(rest[:min(len(rest), 1+random.IntN(maxSteps))])
 			ops := make([][]*etcdserverpb.RequestOp, len(b.steps))
 			for i, s := range b.steps {
 				ops[i] = replay.Ops(s.events, nil)
@@ -131,10 +131,10 @@ func TestBundleSizes(t *testing.T) {
 		return &step{number: number, events: []*mvccpb.Event{{Type: mvccpb.Event_DELETE, Kv: &mvccpb.KeyValue{Key: []byte(key), ModRevision: number}}}}
 	}
 	var puts []*step
-	for i := range int64(mostSteps) {
+	for i := range int64(maxSteps) {
 		puts = append(puts, put(i+2, fmt.Sprint(i%3)))
 	}
-	require.Len(t, newBundle(puts).steps, mostSteps)
+	require.Len(t, newBundle(puts).steps, maxSteps)
 	require.Len(t, newBundle([]*step{put(2, "a"), remove(3, "a")}).steps, 1)
 	require.Len(t, newBundle([]*step{put(2, "a"), put(3, "b"), remove(4, "a")}).steps, 3)
 	require.Len(t, newBundle([]*step{put(2, "a"), put(3, "b"), remove(4, "a"), remove(5, "b")}).steps, 3)

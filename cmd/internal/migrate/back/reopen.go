@@ -13,13 +13,12 @@ import (
 	"github.com/kvd-io/kvd/cmd/internal/migrate/fence"
 )
 
-// reopen lets writes through to the etcd that was left, whose fence still stands, and keeps its
-// leases alive.
+// reopen lifts the fence of the former source and keeps its leases alive.
 //
-// Behind the fence leases run out of time and stay, and cannot be renewed any more: without it etcd
-// would end them at once, under revisions that kvd gave to something else. But a leader that is new
-// gives each lease its time anew. So the leader is changed before the fence is lifted.
-func (c *carrier) reopen(ctx context.Context) error {
+// Behind the fence, leases expire but are not deleted, and cannot be renewed. Once the fence is
+// lifted, etcd would delete them immediately, using revisions that kvd has assigned to other
+// writes. A new leader resets all lease TTLs, so the leader is changed first.
+func (c *replicator) reopen(ctx context.Context) error {
 	if err := fence.Reserve(ctx, c.To); err != nil {
 		return err
 	}
@@ -43,7 +42,7 @@ func (c *carrier) reopen(ctx context.Context) error {
 		return nil
 	}
 	for _, id := range ids {
-		err := c.patience.Do(ctx, "renewing a lease", func(ctx context.Context) error {
+		err := c.retrier.Do(ctx, "renewing a lease", func(ctx context.Context) error {
 			_, err := c.To.KeepAliveOnce(ctx, clientv3.LeaseID(id))
 			return err
 		})
@@ -54,12 +53,12 @@ func (c *carrier) reopen(ctx context.Context) error {
 	return fence.Lift(ctx, c.To)
 }
 
-// errAlone tells that an etcd has nobody to lead it but its one member.
+// errAlone means that the etcd has only one member, so its leader cannot be changed.
 var errAlone = errors.New("leases expired while the etcd was fenced, and renewing them takes a leader change, " +
 	"which a single-member etcd cannot do: restart it, then run this command again immediately")
 
 // changeLeader has another member lead.
-func (c *carrier) changeLeader(ctx context.Context) error {
+func (c *replicator) changeLeader(ctx context.Context) error {
 	members, err := c.To.MemberList(ctx)
 	if err != nil {
 		return err
@@ -82,10 +81,10 @@ func (c *carrier) changeLeader(ctx context.Context) error {
 		}
 		return nil
 	}
-	// Only the leader can be asked, and each try goes to the next member. Whoever leads already is
-	// no other one, though etcd would report success.
+	// Only the leader accepts this request, and each attempt goes to the next member. Skip a
+	// transfer to the current leader, for which etcd would report success.
 	next := 0
-	return c.patience.Do(ctx, "changing the etcd's leader", func(ctx context.Context) error {
+	return c.retrier.Do(ctx, "changing the etcd's leader", func(ctx context.Context) error {
 		status, err := pb.NewMaintenanceClient(c.To.ActiveConnection()).Status(ctx, &pb.StatusRequest{})
 		if err != nil {
 			return err
@@ -103,6 +102,6 @@ func (c *carrier) changeLeader(ctx context.Context) error {
 				next++
 			}
 		}
-		return errors.New(err.Error()) // whatever it is, it passes
+		return errors.New(err.Error()) // retry any error
 	})
 }

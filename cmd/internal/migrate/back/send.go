@@ -13,11 +13,11 @@ import (
 	"github.com/kvd-io/kvd/cmd/internal/migrate/internal/verbatim"
 )
 
-// send sends what is in line, until ctx ends.
-func (c *carrier) send(ctx context.Context) error {
-	steps := max(1, min(mostSteps, c.MaxTxnOps/4))
+// send sends the queued steps until ctx ends.
+func (c *replicator) send(ctx context.Context) error {
+	steps := max(1, min(maxSteps, c.MaxTxnOps/4))
 	for {
-		some, err := c.line.take(ctx, steps, c.MaxTxnOps)
+		some, err := c.queue.take(ctx, steps, c.MaxTxnOps)
 		if err != nil {
 			return err
 		}
@@ -28,7 +28,7 @@ func (c *carrier) send(ctx context.Context) error {
 			}
 			rest = rest[len(b.steps):]
 		}
-		c.line.done(some)
+		c.queue.done(some)
 		if c.OnProgress != nil {
 			c.OnProgress(Progress{Reached: c.reached, Current: max(c.current.Load(), c.reached), Skipped: c.skipped})
 		}
@@ -39,7 +39,7 @@ func (c *carrier) send(ctx context.Context) error {
 }
 
 // commit has the etcd carry out a bundle: each of its steps becomes a revision.
-func (c *carrier) commit(ctx context.Context, b *bundle) error {
+func (c *replicator) commit(ctx context.Context, b *bundle) error {
 	ops := make([][]*etcdserverpb.RequestOp, len(b.steps))
 	for i, s := range b.steps {
 		all, err := c.ops(ctx, s.events)
@@ -51,7 +51,7 @@ func (c *carrier) commit(ctx context.Context, b *bundle) error {
 		}
 		ops[i] = all
 	}
-	// Each request has all, so it is written once.
+	// All requests are identical, so marshal only once.
 	message, err := proto.Marshal(b.request(ops))
 	if err != nil {
 		return fmt.Errorf("revision %d: %w", b.steps[0].number, err)
@@ -75,10 +75,10 @@ func (c *carrier) commit(ctx context.Context, b *bundle) error {
 
 // request sends a bundle once more, until there is an answer, and compares the revision that came
 // of it.
-func (c *carrier) request(ctx context.Context, b *bundle, request *verbatim.Frame) error {
+func (c *replicator) request(ctx context.Context, b *bundle, request *verbatim.Frame) error {
 	resp := new(etcdserverpb.TxnResponse)
 	first, last := b.steps[0].number, b.steps[len(b.steps)-1].number
-	err := c.patience.Do(ctx, "writing revisions", func(ctx context.Context) error {
+	err := c.retrier.Do(ctx, "writing revisions", func(ctx context.Context) error {
 		return c.To.ActiveConnection().Invoke(ctx, etcdserverpb.KV_Txn_FullMethodName, request, resp, grpc.ForceCodecV2(verbatim.Frames{}))
 	})
 	if err != nil {

@@ -11,21 +11,21 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvd-io/kvd/cmd/internal/migrate/fence"
-	"github.com/kvd-io/kvd/cmd/internal/migrate/internal/patience"
+	"github.com/kvd-io/kvd/cmd/internal/migrate/internal/retry"
 	"github.com/kvd-io/kvd/internal/alarmid"
+	"github.com/kvd-io/kvd/internal/notify"
 )
 
-// settle is how long kvd's revision has to stand still behind its alarm: a member gives up on a
-// request of a client before that.
-const settle = 8 * time.Second
+// quietPeriod is how long kvd's revision must stay unchanged after the fence. Members time out
+// client requests sooner.
+const quietPeriod = 8 * time.Second
 
 // errTurned ends the feeding once clients may go to the etcd.
 var errTurned = errors.New("the etcd has taken over")
 
-// Turn feeds the etcd as Run does, and once it has caught up gives it the place of kvd: it closes
-// kvd by the alarm that proxies know, waits until everything that was under way is carried over,
-// and lets proxies turn to the etcd. kvd stays closed. If it fails before that, or ctx ends, kvd is
-// opened again.
+// Turn replicates like Run and cuts over to the etcd once it has caught up. It fences kvd, waits
+// until all writes in flight are replicated, and lets proxies switch to the etcd. kvd stays fenced.
+// If Turn fails before that or ctx ends, the fence is lifted.
 func Turn(ctx context.Context, kvd *clientv3.Client, cfg Config) (revision int64, err error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -35,10 +35,7 @@ func Turn(ctx context.Context, kvd *clientv3.Client, cfg Config) (revision int64
 	cfg.OnProgress = func(p Progress) {
 		reached.Store(p.Reached)
 		if p.Reached >= p.Current {
-			select {
-			case caught <- struct{}{}:
-			default:
-			}
+			notify.Wake(caught)
 		}
 		if tell != nil {
 			tell(p)
@@ -55,7 +52,7 @@ func Turn(ctx context.Context, kvd *clientv3.Client, cfg Config) (revision int64
 	closed := false
 	defer func() {
 		if !closed {
-			opening, end := context.WithTimeout(context.WithoutCancel(ctx), patience.Attempt)
+			opening, end := context.WithTimeout(context.WithoutCancel(ctx), retry.Attempt)
 			defer end()
 			err = errors.Join(err, alarm(opening, kvd, etcdserverpb.AlarmRequest_DEACTIVATE))
 		}
@@ -74,7 +71,7 @@ func Turn(ctx context.Context, kvd *clientv3.Client, cfg Config) (revision int64
 		if current != last {
 			last, since = current, time.Now()
 		}
-		if time.Since(since) >= settle && reached.Load() >= last {
+		if time.Since(since) >= quietPeriod && reached.Load() >= last {
 			break
 		}
 		select {
@@ -89,14 +86,14 @@ func Turn(ctx context.Context, kvd *clientv3.Client, cfg Config) (revision int64
 	}
 	// From here on clients may write to the etcd, so kvd must stay closed whatever the answer is.
 	closed = true
-	releasing, end := context.WithTimeout(context.WithoutCancel(ctx), patience.Attempt)
+	releasing, end := context.WithTimeout(context.WithoutCancel(ctx), retry.Attempt)
 	defer end()
 	return last, fence.Release(releasing, cfg.To)
 }
 
 // alarm raises or ends kvd's alarm.
 func alarm(ctx context.Context, kvd *clientv3.Client, action etcdserverpb.AlarmRequest_AlarmAction) error {
-	p := patience.Patience{Server: "kvd"}
+	p := retry.Retrier{Server: "kvd"}
 	return p.Do(ctx, "changing the alarm that fences kvd", func(ctx context.Context) error {
 		_, err := etcdserverpb.NewMaintenanceClient(kvd.ActiveConnection()).
 			Alarm(ctx, &etcdserverpb.AlarmRequest{Action: action, MemberID: alarmid.Fence, Alarm: etcdserverpb.AlarmType_CORRUPT})

@@ -20,7 +20,7 @@ import (
 	"github.com/kvd-io/kvd/tests/cluster"
 )
 
-// TestBack feeds an etcd from a kvd that loses its members one after the other, so that it skips
+// TestBack feeds an etcd from a kvd that loses its members one at a time, so that it skips
 // revisions. The etcd and the feeding are interrupted as well. Both must tell the same history.
 func TestBack(t *testing.T) {
 	t.Parallel()
@@ -120,7 +120,7 @@ func TestBack(t *testing.T) {
 	require.ErrorAs(t, back.Run(bounded, back.Config{From: src, To: copied}), &diverged)
 }
 
-// BenchmarkBack tells how many revisions a second an etcd is fed with, if there are always more.
+// BenchmarkBack reports how many revisions a second an etcd is fed with, if there are always more.
 func BenchmarkBack(b *testing.B) {
 	const revisions = 30_000
 	ctx, cancel := context.WithTimeout(b.Context(), patience)

@@ -27,7 +27,8 @@ type mover struct {
 }
 
 func newMover(ctx context.Context, t *testing.T, from, to *cluster.Cluster, more ...string) *mover {
-	return &mover{t: t, ctx: ctx, args: append([]string{"--endpoints", strings.Join(to.Endpoints(), ","), "--from", strings.Join(from.Endpoints(), ",")}, more...)}
+	return &mover{t: t, ctx: ctx,
+		args: append([]string{"--endpoints", strings.Join(to.Endpoints(), ","), "--from", strings.Join(from.Endpoints(), ",")}, more...)}
 }
 
 func (m *mover) command(args ...string) *exec.Cmd {

@@ -23,7 +23,8 @@ func copying(t *testing.T, from, to *cluster.Cluster, args ...string) (kill func
 	log, err := os.Create(filepath.Join(t.TempDir(), "log"))
 	require.NoError(t, err)
 	process, err := cluster.StartProcess(cluster.ProcessOptions{
-		Path: binaries.kvctl, Log: log, Args: append([]string{"--endpoints", strings.Join(to.Endpoints(), ","), "migrate", "copy", "--from", strings.Join(from.Endpoints(), ",")}, args...),
+		Path: binaries.kvctl, Log: log, Args: append([]string{"--endpoints", strings.Join(to.Endpoints(), ","),
+			"migrate", "copy", "--from", strings.Join(from.Endpoints(), ",")}, args...),
 	})
 	require.NoError(t, err)
 	return func() {
@@ -126,7 +127,8 @@ func TestCopy(t *testing.T) {
 	require.NoError(t, err)
 	_, err = client.Compact(ctx, compact.Header.Revision)
 	require.NoError(t, err)
-	out, err := exec.CommandContext(ctx, binaries.kvctl, append([]string{"--endpoints", to.Endpoints()[0], "migrate", "copy", "--finish", "--from", from.Endpoints()[0]}, args...)...).CombinedOutput()
+	out, err := exec.CommandContext(ctx, binaries.kvctl,
+		append([]string{"--endpoints", to.Endpoints()[0], "migrate", "copy", "--finish", "--from", from.Endpoints()[0]}, args...)...).CombinedOutput()
 	require.NoError(t, err, "%s", out)
 	require.Contains(t, string(out), "Copied everything up to revision")
 	a, err := client.Get(ctx, "app/", clientv3.WithPrefix())
@@ -143,7 +145,8 @@ func TestCopy(t *testing.T) {
 	}
 
 	// A finished copy is forgotten, and a new one does not write over it.
-	out, err = exec.CommandContext(ctx, binaries.kvctl, append([]string{"--endpoints", to.Endpoints()[0], "migrate", "copy", "--once", "--from", from.Endpoints()[0]}, args...)...).CombinedOutput()
+	out, err = exec.CommandContext(ctx, binaries.kvctl,
+		append([]string{"--endpoints", to.Endpoints()[0], "migrate", "copy", "--once", "--from", from.Endpoints()[0]}, args...)...).CombinedOutput()
 	require.Error(t, err)
 	require.Contains(t, string(out), "delete them, or choose another prefix")
 }

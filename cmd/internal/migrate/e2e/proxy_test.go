@@ -220,7 +220,8 @@ func TestProxy(t *testing.T) {
 	require.NoError(t, feeding.Signal(kill9))
 	<-feeding.Exited()
 	began = time.Now()
-	out, err := exec.CommandContext(ctx, binaries.kvctl, "--endpoints", next.Endpoints()[0], "migrate", "back", "--switch", "--to", strings.Join(old.Endpoints(), ",")).CombinedOutput()
+	out, err := exec.CommandContext(ctx, binaries.kvctl, "--endpoints", next.Endpoints()[0],
+		"migrate", "back", "--switch", "--to", strings.Join(old.Endpoints(), ",")).CombinedOutput()
 	require.NoError(t, err, "%s", out)
 	for _, url := range urls {
 		waitFor(ctx, t, "the proxies turn back", func() bool { return report(t, url).Side == "from" })

@@ -37,7 +37,8 @@ func writer(ctx context.Context, client *clientv3.Client, name string) (stop fun
 			case 0, 1, 2:
 				_, err = client.Put(attempt, key, value)
 			case 3:
-				_, err = client.Txn(attempt).Then(clientv3.OpPut(key, value), clientv3.OpPut(name+"/last", fmt.Sprint(i)), clientv3.OpDelete(name+"/05", clientv3.WithPrefix())).Commit()
+				_, err = client.Txn(attempt).Then(clientv3.OpPut(key, value),
+					clientv3.OpPut(name+"/last", fmt.Sprint(i)), clientv3.OpDelete(name+"/05", clientv3.WithPrefix())).Commit()
 			default:
 				_, err = client.Delete(attempt, key)
 			}

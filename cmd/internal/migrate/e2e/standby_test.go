@@ -20,13 +20,13 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// carrier is a tool that feeds a standby.
-type carrier struct {
+// replicator is a tool that feeds a standby.
+type replicator struct {
 	cancel context.CancelFunc
 	ended  chan error
 }
 
-func open(t *testing.T, from, to *clientv3.Client) *standby.Carrier {
+func open(t *testing.T, from, to *clientv3.Client) *standby.Replicator {
 	t.Helper()
 	src, err := source.Open(source.Config{Client: from})
 	require.NoError(t, err)
@@ -36,11 +36,11 @@ func open(t *testing.T, from, to *clientv3.Client) *standby.Carrier {
 	return run
 }
 
-func carry(ctx context.Context, t *testing.T, from, to *clientv3.Client) *carrier {
+func carry(ctx context.Context, t *testing.T, from, to *clientv3.Client) *replicator {
 	t.Helper()
 	run := open(t, from, to)
 	ctx, cancel := context.WithCancel(ctx)
-	c := &carrier{cancel: cancel, ended: make(chan error, 1)}
+	c := &replicator{cancel: cancel, ended: make(chan error, 1)}
 	go func() { c.ended <- run.Run(ctx) }()
 	t.Cleanup(func() {
 		cancel()
@@ -49,8 +49,8 @@ func carry(ctx context.Context, t *testing.T, from, to *clientv3.Client) *carrie
 	return c
 }
 
-// end ends the carrier, as a machine that is lost does.
-func (c *carrier) end() {
+// end ends the replicator, as a machine that is lost does.
+func (c *replicator) end() {
 	c.cancel()
 	c.ended <- <-c.ended
 }
@@ -114,7 +114,7 @@ func takesPlace(t *testing.T) {
 	first := carry(ctx, t, line, to)
 	waitFor(ctx, t, "the copy is whole", func() bool { return reached(ctx, to) > 1 })
 
-	// Lines and members are lost, one after the other.
+	// Lines and members are lost, one at a time.
 	for i := range 3 {
 		links[i].Cut()
 		require.NoError(t, fresh.Members[i].Kill())
@@ -156,7 +156,8 @@ func takesPlace(t *testing.T) {
 	// Clients write on while the standby takes the source's place.
 	began := time.Now()
 	var steps []standby.Step
-	turned, err := open(t, line, to).Switch(ctx, standby.Turn{Client: from, MaxPause: 30 * time.Second, OnStep: func(s standby.Step) { steps = append(steps, s) }})
+	turned, err := open(t, line, to).Switch(ctx,
+		standby.Turn{Client: from, MaxPause: 30 * time.Second, OnStep: func(s standby.Step) { steps = append(steps, s) }})
 	require.NoError(t, err)
 	end := turned.Revision
 	t.Logf("switched at revision %d in %v, with a pause of %v", end, time.Since(began).Round(time.Millisecond), turned.Pause.Round(time.Millisecond))
@@ -211,7 +212,7 @@ func must[T any](v T, err error) T {
 	return v
 }
 
-// keepsUp tells how far the standby is behind a source that is written to steadily.
+// keepsUp reports how far the standby is behind a source that is written to steadily.
 func keepsUp(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()

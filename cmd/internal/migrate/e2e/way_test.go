@@ -98,8 +98,8 @@ func (w *way) tool(command *exec.Cmd) (kill func()) {
 	}
 }
 
-// lease takes leases with keys, one after the other, keeps each alive for a while, and revokes it
-// or leaves it alone.
+// lease takes leases with keys, one at a time, keeps each alive for a while, and revokes it or
+// leaves it alone.
 func (w *way) lease(id int64, url string) {
 	client := connect(w.t, url)
 	random := rand.New(rand.NewPCG(uint64(id), w.tr.seed))

@@ -11,13 +11,13 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc/codes"
 
-	"github.com/kvd-io/kvd/cmd/internal/migrate/internal/patience"
+	"github.com/kvd-io/kvd/cmd/internal/migrate/internal/retry"
 	"github.com/kvd-io/kvd/internal/alarmid"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// Notice is how long after Raise another cluster may take the source's place at the earliest: so
-// long may proxies go on reading from the source without looking.
+// Notice is the minimum time between Raise and a cutover. Proxies may keep reading from the source
+// for that long without checking.
 const Notice = time.Second
 
 // Held is a source that takes no writes.
@@ -28,10 +28,10 @@ type Held struct {
 	ClusterID uint64
 }
 
-// ErrKvd tells that the source is kvd, which has no such fence.
+// ErrKvd means that the source is kvd, which has no such fence.
 var ErrKvd = errors.New("the source is kvd, whose alarms do not block every write: stop its writes with kvd's own mechanism")
 
-// CorruptError tells that members of the source have the alarm CORRUPT already, for a reason of
+// CorruptError means that members of the source have the alarm CORRUPT already, for a reason of
 // their own.
 type CorruptError struct{ Members []uint64 }
 
@@ -39,9 +39,8 @@ func (e *CorruptError) Error() string {
 	return fmt.Sprintf("the source already has the alarm CORRUPT for member %x: fix the cause, then disarm the alarm", e.Members[0])
 }
 
-// Raise stops all writes and tells the last revision. It may be called again while the fence
-// stands, with the same answer. Whoever gets an error does not know whether it stands, and calls
-// Lift.
+// Raise blocks all writes and returns the last revision. It is idempotent. After an error the fence
+// may or may not be active, so the caller must call Lift.
 //
 // The client's user needs the role root where auth is on.
 func Raise(ctx context.Context, client *clientv3.Client) (*Held, error) {
@@ -55,7 +54,7 @@ func Raise(ctx context.Context, client *clientv3.Client) (*Held, error) {
 	return f.last(ctx)
 }
 
-// raise activates the alarm, unless the source has one of its own, and looks whether it works.
+// raise activates the alarm, unless the source has one of its own, and checks whether it works.
 func (f *fence) raise(ctx context.Context) error {
 	var others []uint64
 	alarms, err := f.alarms(ctx)
@@ -78,7 +77,7 @@ func (f *fence) raise(ctx context.Context) error {
 
 // last reads the last revision of a source whose writes are stopped.
 func (f *fence) last(ctx context.Context) (held *Held, err error) {
-	err = f.patience().Do(ctx, "reading the last revision", func(ctx context.Context) error {
+	err = f.retrier().Do(ctx, "reading the last revision", func(ctx context.Context) error {
 		resp, err := etcdserverpb.NewKVClient(f.client.ActiveConnection()).
 			Range(ctx, &etcdserverpb.RangeRequest{Key: scratch, CountOnly: true})
 		if err == nil {
@@ -89,13 +88,13 @@ func (f *fence) last(ctx context.Context) (held *Held, err error) {
 	return held, err
 }
 
-// Lift lets writes through again. It does nothing where no fence stands.
+// Lift unblocks writes. It does nothing if there is no fence.
 func Lift(ctx context.Context, client *clientv3.Client) error {
 	f := fence{client: client}
 	return f.change(ctx, etcdserverpb.AlarmRequest_DEACTIVATE)
 }
 
-// Stands tells whether a fence stands, whoever raised it.
+// Stands reports whether a fence is active, no matter which process raised it.
 func Stands(ctx context.Context, client *clientv3.Client) (bool, error) {
 	alarms, err := (&fence{client: client}).alarms(ctx)
 	for _, alarm := range alarms {
@@ -108,27 +107,27 @@ func Stands(ctx context.Context, client *clientv3.Client) (bool, error) {
 
 type fence struct{ client *clientv3.Client }
 
-func (f *fence) patience() *patience.Patience { return &patience.Patience{Server: "the source"} }
+func (f *fence) retrier() *retry.Retrier { return &retry.Retrier{Server: "the source"} }
 
 func (f *fence) maintenance() etcdserverpb.MaintenanceClient {
 	return etcdserverpb.NewMaintenanceClient(f.client.ActiveConnection())
 }
 
 func (f *fence) refuseKvd(ctx context.Context) error {
-	return f.patience().Do(ctx, "detecting whether the source is etcd or kvd", func(ctx context.Context) error {
+	return f.retrier().Do(ctx, "detecting whether the source is etcd or kvd", func(ctx context.Context) error {
 		_, err := kvdpb.NewShardAdminClient(f.client.ActiveConnection()).List(ctx, &kvdpb.ShardListRequest{})
-		if patience.CodeOf(err) == codes.Unimplemented {
+		if retry.CodeOf(err) == codes.Unimplemented {
 			return nil
 		}
-		if err == nil || patience.ForGood(err) {
-			return patience.Final(ErrKvd)
+		if err == nil || retry.Permanent(err) {
+			return retry.Final(ErrKvd)
 		}
 		return err
 	})
 }
 
 func (f *fence) alarms(ctx context.Context) (alarms []*etcdserverpb.AlarmMember, err error) {
-	err = f.patience().Do(ctx, "reading alarms", func(ctx context.Context) error {
+	err = f.retrier().Do(ctx, "reading alarms", func(ctx context.Context) error {
 		resp, err := f.maintenance().Alarm(ctx, &etcdserverpb.AlarmRequest{Action: etcdserverpb.AlarmRequest_GET})
 		if err == nil {
 			alarms = resp.Alarms
@@ -139,7 +138,7 @@ func (f *fence) alarms(ctx context.Context) (alarms []*etcdserverpb.AlarmMember,
 }
 
 func (f *fence) change(ctx context.Context, action etcdserverpb.AlarmRequest_AlarmAction) error {
-	return f.patience().Do(ctx, "changing the fence alarm", func(ctx context.Context) error {
+	return f.retrier().Do(ctx, "changing the fence alarm", func(ctx context.Context) error {
 		_, err := f.maintenance().Alarm(ctx, &etcdserverpb.AlarmRequest{Action: action, MemberID: alarmid.Fence, Alarm: etcdserverpb.AlarmType_CORRUPT})
 		return err
 	})
@@ -148,15 +147,15 @@ func (f *fence) change(ctx context.Context, action etcdserverpb.AlarmRequest_Ala
 // scratch is a key that nothing is ever written to.
 var scratch = []byte("\x00kvd/fence")
 
-// prove expects that a write is refused: so no server is trusted to know the alarm that does not.
+// prove checks that a write is rejected, in case the server ignores the alarm.
 func (f *fence) prove(ctx context.Context) error {
-	return f.patience().Do(ctx, "testing the fence", func(ctx context.Context) error {
+	return f.retrier().Do(ctx, "testing the fence", func(ctx context.Context) error {
 		_, err := Writable(ctx, f.client)
 		switch {
-		case patience.Is(err, rpctypes.ErrGRPCCorrupt):
+		case retry.Is(err, rpctypes.ErrGRPCCorrupt):
 			return nil
 		case err == nil:
-			return patience.Final(errors.New("the source accepts writes although the alarm CORRUPT is active"))
+			return retry.Final(errors.New("the source accepts writes although the alarm CORRUPT is active"))
 		}
 		return err
 	})

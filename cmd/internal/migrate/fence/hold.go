@@ -6,10 +6,12 @@ import (
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/kvd-io/kvd/internal/pause"
 )
 
-// Settling is how long requests may still be under way at a kvd that has the alarm: its members
-// give up on each of them before that.
+// Settling is how long requests may still be in flight on a fenced kvd. Its members time them out
+// sooner.
 const Settling = 8 * time.Second
 
 // Hold is Raise for any source. Where that is kvd it takes longer by Settling.
@@ -22,17 +24,13 @@ func Hold(ctx context.Context, client *clientv3.Client) (*Held, error) {
 	if err := f.raise(ctx); err != nil {
 		return nil, err
 	}
-	timer := time.NewTimer(Settling)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return f.last(ctx)
-	case <-ctx.Done():
+	if !pause.For(ctx, Settling) {
 		return nil, context.Cause(ctx)
 	}
+	return f.last(ctx)
 }
 
-// IsKvd tells whether a cluster is kvd.
+// IsKvd reports whether a cluster is kvd.
 func IsKvd(ctx context.Context, client *clientv3.Client) (bool, error) {
 	err := (&fence{client: client}).refuseKvd(ctx)
 	if errors.Is(err, ErrKvd) {

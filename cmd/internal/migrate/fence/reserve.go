@@ -9,14 +9,14 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// reserved is the role by which a cluster is known that takes writes, but is no place for clients
-// yet. Roles can be added whether auth is on or not, and take no revision.
+// reserved is the role that marks a cluster as writable but not ready for clients. Adding a role
+// works with or without auth, and uses no revision.
 const reserved = "kvd-reserved"
 
 // Reserve keeps proxies from turning to a cluster while a tool brings it up to date.
 func Reserve(ctx context.Context, client *clientv3.Client) error {
 	f := fence{client: client}
-	return f.patience().Do(ctx, "reserving the cluster", func(ctx context.Context) error {
+	return f.retrier().Do(ctx, "reserving the cluster", func(ctx context.Context) error {
 		_, err := client.RoleAdd(ctx, reserved)
 		if errors.Is(err, rpctypes.ErrRoleAlreadyExist) {
 			return nil
@@ -28,7 +28,7 @@ func Reserve(ctx context.Context, client *clientv3.Client) error {
 // Release lets proxies turn to a cluster.
 func Release(ctx context.Context, client *clientv3.Client) error {
 	f := fence{client: client}
-	return f.patience().Do(ctx, "releasing the cluster", func(ctx context.Context) error {
+	return f.retrier().Do(ctx, "releasing the cluster", func(ctx context.Context) error {
 		_, err := client.RoleDelete(ctx, reserved)
 		if errors.Is(err, rpctypes.ErrRoleNotFound) {
 			return nil
@@ -37,7 +37,7 @@ func Release(ctx context.Context, client *clientv3.Client) error {
 	})
 }
 
-// Reserved asks once whether a cluster is no place for clients yet.
+// Reserved checks once whether a cluster is reserved.
 func Reserved(ctx context.Context, client *clientv3.Client) (bool, error) {
 	resp, err := client.RoleList(ctx)
 	if err != nil {

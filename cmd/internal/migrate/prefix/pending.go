@@ -20,12 +20,12 @@ type pending struct {
 	revision int64
 }
 
-// fits tells whether one more operation may join.
+// fits reports whether one more operation may join.
 func (p *pending) fits(op *etcdserverpb.RequestOp, most int) bool {
 	return len(p.ops) == 0 || len(p.ops) < most && p.bytes+sizeOf(op) <= txnBytes
 }
 
-// takesAll tells whether a revision may join: a transaction writes each key once.
+// takesAll reports whether a revision may join: a transaction writes each key once.
 func (p *pending) takesAll(ops []*etcdserverpb.RequestOp, most int) bool {
 	size := p.bytes
 	for _, op := range ops {

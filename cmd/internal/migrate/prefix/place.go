@@ -12,14 +12,14 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/kvd-io/kvd/cmd/internal/migrate/internal/patience"
 	"github.com/kvd-io/kvd/cmd/internal/migrate/internal/replay"
+	"github.com/kvd-io/kvd/cmd/internal/migrate/internal/retry"
 )
 
-// hidden is what the keys begin with that belong to moves and copies and are never copied.
+// hidden is the prefix of the migration's own keys, which are never copied.
 const hidden = "\x00kvd/"
 
-// place is how far a copy is. It is the value of a key of the destination.
+// place is the checkpoint of a copy. It is stored in a key of the destination.
 type place struct {
 	Source string `json:"source"` // the cluster id
 	Prefix []byte `json:"prefix"`
@@ -31,7 +31,7 @@ type place struct {
 	After    []byte `json:"after,omitempty"`
 	// Part counts the events behind Revision that are there, of a revision that came in parts.
 	Part int `json:"part,omitempty"`
-	// Run is drawn by each run, so that one sees the steps of another.
+	// Run is a random ID of each run, by which a run detects another one.
 	Run string `json:"run"`
 }
 
@@ -41,12 +41,12 @@ func (p *place) key() []byte {
 	return fmt.Appendf(nil, "%scopy/%016x", hidden, xxhash.Sum64String(name))
 }
 
-// ErrTaken tells that another run goes on with the same copy.
+// ErrTaken means that another run goes on with the same copy.
 var ErrTaken = errors.New("another process is running the same copy: stop one of them")
 
 // read reads the place; ok is false if there is none yet.
 func (c *copier) read(ctx context.Context) (ok bool, err error) {
-	err = c.patience.Do(ctx, "reading the copy's progress", func(ctx context.Context) error {
+	err = c.retrier.Do(ctx, "reading the copy's progress", func(ctx context.Context) error {
 		resp, err := c.kv().Range(ctx, &etcdserverpb.RangeRequest{Key: c.place.key()})
 		if err != nil || len(resp.Kvs) == 0 {
 			return err
@@ -75,9 +75,9 @@ func (c *copier) commit(ctx context.Context, ops []*etcdserverpb.RequestOp, next
 		Success: ops,
 		Failure: []*etcdserverpb.RequestOp{{Request: &etcdserverpb.RequestOp_RequestRange{RequestRange: &etcdserverpb.RangeRequest{Key: key}}}},
 	}
-	return c.patience.Do(ctx, "writing to the destination", func(ctx context.Context) error {
+	return c.retrier.Do(ctx, "writing to the destination", func(ctx context.Context) error {
 		resp, err := c.kv().Txn(ctx, txn)
-		if patience.Is(err, rpctypes.ErrGRPCLeaseNotFound) {
+		if retry.Is(err, rpctypes.ErrGRPCLeaseNotFound) {
 			return c.withoutEnded(ctx, ops)
 		}
 		if err != nil {
@@ -87,12 +87,12 @@ func (c *copier) commit(ctx context.Context, ops []*etcdserverpb.RequestOp, next
 			c.modified, c.place = resp.Header.Revision, next
 			return nil
 		}
-		// It was carried out before, and its answer was lost, or somebody else was here.
+		// Either an earlier attempt applied and its response was lost, or another run has written.
 		if found := resp.Responses[0].GetResponseRange().Kvs; len(found) == 1 && string(found[0].Value) == string(value) && found[0].ModRevision > c.modified {
 			c.modified, c.place = found[0].ModRevision, next
 			return nil
 		}
-		return final(ErrTaken)
+		return retry.Final(ErrTaken)
 	})
 }
 
@@ -125,7 +125,7 @@ func (c *copier) withoutEnded(ctx context.Context, ops []*etcdserverpb.RequestOp
 
 // forget removes the place.
 func (c *copier) forget(ctx context.Context) error {
-	return c.patience.Do(ctx, "finishing the copy", func(ctx context.Context) error {
+	return c.retrier.Do(ctx, "finishing the copy", func(ctx context.Context) error {
 		_, err := c.kv().DeleteRange(ctx, &etcdserverpb.DeleteRangeRequest{Key: c.place.key()})
 		return err
 	})

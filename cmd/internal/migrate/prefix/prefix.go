@@ -13,8 +13,8 @@ import (
 	"go.uber.org/zap"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/kvd-io/kvd/cmd/internal/migrate/internal/patience"
 	"github.com/kvd-io/kvd/cmd/internal/migrate/internal/replay"
+	"github.com/kvd-io/kvd/cmd/internal/migrate/internal/retry"
 	"github.com/kvd-io/kvd/cmd/internal/migrate/source"
 )
 
@@ -26,11 +26,12 @@ type Config struct {
 	Prefix, ToPrefix string
 	// Once ends the copy when it has reached the revision that the source had at the beginning.
 	Once bool
-	// Finish does so as well, and removes the note of how far the copy is: another one begins anew.
+	// Finish does so as well, and removes the note of how far the copy is: another one begins
+	// again.
 	Finish bool
 	// MaxTxnOps is the destination's --max-txn-ops; 0 means its default.
 	MaxTxnOps int
-	// OnProgress, if there is one, is told how far it is after each step.
+	// OnProgress, if set, is called after each step.
 	OnProgress func(Progress)
 	Logger     *zap.Logger
 }
@@ -48,7 +49,7 @@ type Progress struct {
 	Changes int64 `json:"changes"`
 }
 
-// NotEmptyError tells that there are keys already where a new copy would go.
+// NotEmptyError means that there are keys already where a new copy would go.
 type NotEmptyError struct {
 	Prefix string
 	Keys   int64
@@ -66,14 +67,14 @@ const (
 	txnBytes = 1 << 20
 	// joinedOps is up to how many operations revisions are put into one transaction.
 	joinedOps = 100
-	// mostOps is how many operations of one revision are put into one transaction.
-	mostOps = 4000
+	// maxOps is how many operations of one revision go into one transaction.
+	maxOps = 4000
 )
 
 type copier struct {
 	Config
 	src, dst *source.Source
-	patience patience.Patience
+	retrier  retry.Retrier
 	// leases is nil where source and destination are one cluster, which has them already.
 	leases *replay.Leases
 	same   bool
@@ -98,13 +99,13 @@ func Run(ctx context.Context, cfg Config) error {
 	if cfg.MaxTxnOps == 0 {
 		cfg.MaxTxnOps = defaultTxnOps
 	}
-	c := &copier{Config: cfg, run: newRun(), patience: patience.Patience{Server: "the destination", Logger: cfg.Logger}}
+	c := &copier{Config: cfg, run: newRun(), retrier: retry.Retrier{Server: "the destination", Logger: cfg.Logger}}
 	if err := c.begin(ctx); err != nil {
 		return err
 	}
 	running, runCtx := errgroup.WithContext(ctx)
 	if !c.same {
-		c.leases = replay.NewLeases(runCtx, c.src, c.To, &c.patience)
+		c.leases = replay.NewLeases(runCtx, c.src, c.To, &c.retrier)
 		running.Go(func() error { return c.leases.Follow(runCtx) })
 	}
 	running.Go(func() error { return c.copy(runCtx) })
@@ -121,9 +122,6 @@ func Run(ctx context.Context, cfg Config) error {
 func (c *copier) kv() etcdserverpb.KVClient {
 	return etcdserverpb.NewKVClient(c.To.ActiveConnection())
 }
-
-// final marks an error after which the copy cannot go on.
-func final(err error) error { return patience.Final(err) }
 
 // begin connects both sides, and finds out how far an earlier run came.
 func (c *copier) begin(ctx context.Context) (err error) {
@@ -164,8 +162,8 @@ func (c *copier) begin(ctx context.Context) (err error) {
 	return c.commit(ctx, nil, next)
 }
 
-// lookForEnded compares both sides anew if the destination has ended a lease that lives at the
-// source, as it does while nobody keeps the copy up to date: keys went with it.
+// lookForEnded compares both sides again if a lease that is alive at the source has expired at the
+// destination and taken its keys along. That happens while no copy is running.
 func (c *copier) lookForEnded(ctx context.Context) error {
 	if c.same || c.place.Copying {
 		return nil
@@ -197,13 +195,13 @@ func (c *copier) again(ctx context.Context) error {
 	return c.commit(ctx, nil, next)
 }
 
-// overlap tells whether one prefix lies in the other.
+// overlap reports whether one prefix lies in the other.
 func overlap(a, b string) bool {
 	return len(a) <= len(b) && b[:len(a)] == a || len(b) < len(a) && a[:len(b)] == b
 }
 
 // copy copies the state of one revision, unless that is done, and then follows. What the source has
-// compacted meanwhile is copied anew.
+// compacted meanwhile is copied again.
 func (c *copier) copy(ctx context.Context) error {
 	for {
 		var err error
@@ -393,7 +391,7 @@ func (c *copier) apply(ctx context.Context, revision source.Revision) error {
 	}
 	for len(ops) > 0 {
 		size, bytes := 0, 0
-		for size < len(ops) && size < mostOps && (size == 0 || bytes+sizeOf(ops[size]) <= txnBytes) {
+		for size < len(ops) && size < maxOps && (size == 0 || bytes+sizeOf(ops[size]) <= txnBytes) {
 			bytes += sizeOf(ops[size])
 			size++
 		}

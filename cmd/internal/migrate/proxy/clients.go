@@ -15,16 +15,16 @@ import (
 	"google.golang.org/grpc/peer"
 )
 
-// mostClients is how many are remembered. The one that was silent longest is forgotten first.
-const mostClients = 4096
+// maxClients limits the tracked clients. The one that was idle longest is dropped first.
+const maxClients = 4096
 
-// clients remembers who comes through the proxy.
+// clients tracks the clients that use the proxy.
 type clients struct {
 	mu   sync.Mutex
 	seen map[clientKey]*client
 }
 
-// clientKey tells clients apart by what they cannot help telling.
+// clientKey identifies a client by its host, certificate name and user agent.
 type clientKey struct{ host, name, agent string }
 
 type client struct {
@@ -60,7 +60,7 @@ func (c *clients) get(key clientKey) *client {
 	defer c.mu.Unlock()
 	found := c.seen[key]
 	if found == nil {
-		if len(c.seen) >= mostClients {
+		if len(c.seen) >= maxClients {
 			c.forgetLocked()
 		}
 		found = &client{clientKey: key, first: time.Now()}
@@ -69,7 +69,7 @@ func (c *clients) get(key clientKey) *client {
 	return found
 }
 
-// forgetLocked makes room.
+// forgetLocked drops the client that was idle longest.
 func (c *clients) forgetLocked() {
 	var oldest *client
 	for _, one := range c.seen {
@@ -95,7 +95,7 @@ func (c *client) begin(method string) (done func()) {
 	}
 }
 
-// Client is somebody who comes through the proxy.
+// Client is a client that uses the proxy.
 type Client struct {
 	Host string `json:"host"`
 	// Name is the common name of its certificate, if it showed one.
@@ -110,7 +110,7 @@ type Client struct {
 	Watches int64 `json:"watches"`
 }
 
-// list tells all clients, the last one first.
+// list returns all clients, most recent first.
 func (c *clients) list() []Client {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -26,10 +26,11 @@ type Report struct {
 	Clients  []Client         `json:"clients"`
 }
 
-// Report tells where requests go, and who still comes through here.
+// Report returns where requests go and which clients still use the proxy.
 func (p *Proxy) Report() Report {
-	now := p.standing.Load()
-	r := Report{Side: now.side.name, Paused: now.paused, Since: p.began.UTC(), Requests: map[string]int64{"from": p.from.requests.Load()}, Clients: p.clients.list()}
+	now := p.routing.Load()
+	r := Report{Side: now.side.name, Paused: now.paused, Since: p.began.UTC(),
+		Requests: map[string]int64{"from": p.from.requests.Load()}, Clients: p.clients.list()}
 	if p.to != nil {
 		r.Requests["to"] = p.to.requests.Load()
 	}
@@ -56,7 +57,7 @@ func (p *Proxy) page(w http.ResponseWriter, r *http.Request) {
 		p.OwnPages(w, r)
 		return
 	}
-	now := p.standing.Load()
+	now := p.routing.Load()
 	if strings.HasPrefix(r.URL.Path, "/v3") {
 		var err error
 		if now, err = p.confirm(r.Context()); err != nil {
@@ -88,7 +89,7 @@ func (p *Proxy) OwnPages(w http.ResponseWriter, r *http.Request) {
 		p.writeMetrics(w, &report)
 	case r.URL.Query().Get("format") == "json" || strings.Contains(r.Header.Get("Accept"), "application/json"):
 		w.Header().Set("Content-Type", "application/json")
-		_ = json.NewEncoder(w).Encode(report) // whoever asked has gone
+		_ = json.NewEncoder(w).Encode(report) // the client has disconnected
 	default:
 		w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 		p.writeText(w, &report)
@@ -111,10 +112,10 @@ func (p *Proxy) writeText(w http.ResponseWriter, r *Report) {
 		fmt.Fprintf(table, "%s\t%s\t%s\t%v ago\t%d\t%d\t%d\n",
 			c.Host, printable(c.Name), printable(c.Agent), time.Since(c.Last).Round(time.Second), c.Requests, c.Running, c.Watches)
 	}
-	_ = table.Flush() // whoever asked has gone
+	_ = table.Flush() // the client has disconnected
 }
 
-// printable keeps what clients say of themselves in its column.
+// printable sanitizes client-supplied text for a table column.
 func printable(text string) string {
 	if text == "" {
 		return "-"

@@ -45,8 +45,8 @@ type Listener struct {
 type Proxy struct {
 	log      *zap.Logger
 	from, to *side
-	standing atomic.Pointer[standing]
-	// looked is the last look that found no fence; looking is held by whoever looks.
+	routing  atomic.Pointer[routing]
+	// looked is the last check that found no fence. looking serializes the checks.
 	looked  atomic.Pointer[looked]
 	looking chan struct{}
 	// pausedSince is when requests began to wait, in nanoseconds since 1970.
@@ -62,7 +62,7 @@ type Proxy struct {
 	running sync.WaitGroup
 }
 
-// New makes a proxy that listens nowhere yet. Requests wait until the first look at the sides.
+// New returns a proxy that listens nowhere yet. Requests wait until the first look at the sides.
 func New(cfg Config) (*Proxy, error) {
 	if len(cfg.From.Endpoints) == 0 {
 		return nil, errors.New("no endpoint to forward to")
@@ -84,11 +84,11 @@ func New(cfg Config) (*Proxy, error) {
 	}
 	p.pausedSince.Store(p.began.UnixNano())
 	// With one side there is nothing to look for.
-	p.standing.Store(&standing{side: p.from, paused: p.to != nil, over: make(chan struct{})})
+	p.routing.Store(&routing{side: p.from, paused: p.to != nil, over: make(chan struct{})})
 	p.calls = grpc.NewServer(
 		grpc.ForceServerCodecV2(verbatim.Frames{}), grpc.UnknownServiceHandler(p.handle),
 		grpc.MaxRecvMsgSize(cfg.MaxRequestBytes+overhead), grpc.MaxSendMsgSize(math.MaxInt32), grpc.Creds(clientport.Credentials{}),
-		// Clients are as impatient as they like, and those that are gone are noticed.
+		// Accept frequent keepalive pings, and detect dead clients.
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: time.Second, PermitWithoutStream: true}),
 		grpc.KeepaliveParams(keepalive.ServerParameters{Time: 2 * time.Minute, Timeout: 20 * time.Second}),
 	)
@@ -127,7 +127,7 @@ func (p *Proxy) Serve(l Listener) error {
 // Close ends all streams and returns when nothing runs any more.
 func (p *Proxy) Close() {
 	p.cancel()
-	_ = p.web.Close() // there is nobody to tell
+	_ = p.web.Close() // the error is of no use
 	p.calls.Stop()
 	p.running.Wait()
 	p.from.close()

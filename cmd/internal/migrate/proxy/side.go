@@ -70,7 +70,7 @@ func connect(name string, s Side) (*side, error) {
 		return nil, fmt.Errorf("%s: %w", name, err)
 	}
 	if s.User != "" {
-		config.Username, config.Password, config.DialTimeout = s.User, s.Password, lookTimeout
+		config.Username, config.Password, config.DialTimeout = s.User, s.Password, checkTimeout
 		relogin.Use(&config)
 		to.login = &config
 	}
@@ -121,10 +121,10 @@ type seen struct {
 	revision int64
 }
 
-// look asks a side whether it is fenced, or reserved for a tool if that is to be asked as well. The
-// answer comes through its log, so it is that of the cluster and not of one member.
+// look checks whether a side is fenced, and optionally whether it is reserved. The check goes
+// through the raft log, so it reflects the cluster and not one member.
 func (s *side) look(ctx context.Context, reserved bool) (seen, error) {
-	ctx, cancel := context.WithTimeout(ctx, lookTimeout)
+	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
 	own, err := s.asker()
 	if err != nil {
@@ -148,13 +148,13 @@ func (s *side) look(ctx context.Context, reserved bool) (seen, error) {
 	return found, err
 }
 
-// takes tells whether a side takes writes, and has at least a revision.
+// takes reports whether a side takes writes, and has at least a revision.
 func (s *side) takes(ctx context.Context, revision int64) (bool, error) {
 	found, err := s.look(ctx, true)
 	if err != nil || found.fenced || found.corrupt {
 		return false, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, lookTimeout)
+	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
 	own, err := s.asker()
 	if err != nil {

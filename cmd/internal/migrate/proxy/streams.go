@@ -35,7 +35,7 @@ var bothWays = &grpc.StreamDesc{ServerStreams: true, ClientStreams: true}
 
 // pipe hands a stream through in both directions.
 func (p *Proxy) pipe(ctx context.Context, client grpc.ServerStream, method string) error {
-	now := p.standing.Load()
+	now := p.routing.Load()
 	if !always(method) {
 		var err error
 		if now, err = p.confirm(ctx); err != nil {
@@ -53,7 +53,7 @@ func (p *Proxy) pipe(ctx context.Context, client grpc.ServerStream, method strin
 			in := new(verbatim.Frame)
 			if err := client.RecvMsg(in); err != nil {
 				if errors.Is(err, io.EOF) {
-					_ = up.CloseSend() // whoever receives learns how the stream ends
+					_ = up.CloseSend() // the receiving goroutine gets the stream's error
 				} else {
 					cancel()
 				}
@@ -101,7 +101,7 @@ func (p *Proxy) keepAlive(ctx context.Context, client grpc.ServerStream) error {
 			return err
 		}
 		for tries := 0; ; tries++ {
-			now := p.standing.Load()
+			now := p.routing.Load()
 			if up == nil || at != now.side {
 				cancel()
 				var streamCtx context.Context
@@ -137,7 +137,8 @@ func (p *Proxy) keepAlive(ctx context.Context, client grpc.ServerStream) error {
 	}
 }
 
-// observe tells who leads an election, and goes on telling it on the other side.
+// observe forwards an election's Observe stream, and continues it on the other side after a
+// cutover.
 func (p *Proxy) observe(ctx context.Context, client grpc.ServerStream) error {
 	in := new(verbatim.Frame)
 	if err := client.RecvMsg(in); err != nil {

@@ -10,26 +10,27 @@ import (
 )
 
 const (
-	// lookInterval is how often the proxy asks whether its side is fenced.
-	lookInterval = 200 * time.Millisecond
-	lookTimeout  = 2 * time.Second
-	// certainty is how long a look that found no fence counts. It is less than fence.Notice.
-	certainty = 700 * time.Millisecond
+	// checkInterval is how often the proxy checks whether its side is fenced.
+	checkInterval = 200 * time.Millisecond
+	checkTimeout  = 2 * time.Second
+	// checkValidity is how long a check that found no fence is trusted. It is less than
+	// fence.Notice.
+	checkValidity = 700 * time.Millisecond
 )
 
-// standing is where requests go. It is not changed; another one takes its place.
-type standing struct {
+// routing is the immutable state that says where requests go.
+type routing struct {
 	side *side
 	// paused: requests wait.
 	paused bool
-	// over is closed when another standing has taken the place.
+	// over is closed when the routing is replaced.
 	over chan struct{}
 }
 
-// stand puts another standing in the place of one, unless somebody else has.
-func (p *Proxy) stand(old *standing, to *side, paused bool) {
-	next := &standing{side: to, paused: paused, over: make(chan struct{})}
-	if !p.standing.CompareAndSwap(old, next) {
+// setRouting replaces old, unless another goroutine already has.
+func (p *Proxy) setRouting(old *routing, to *side, paused bool) {
+	next := &routing{side: to, paused: paused, over: make(chan struct{})}
+	if !p.routing.CompareAndSwap(old, next) {
 		return
 	}
 	close(old.over)
@@ -43,15 +44,15 @@ func (p *Proxy) stand(old *standing, to *side, paused bool) {
 	}
 }
 
-// turn keeps looking where requests belong, until ctx ends.
+// turn checks periodically where requests belong, until ctx ends.
 func (p *Proxy) turn(ctx context.Context) {
-	ticker := time.NewTicker(lookInterval)
+	ticker := time.NewTicker(checkInterval)
 	defer ticker.Stop()
 	silent := false
 	for {
 		err := p.lookAfter(ctx, time.Now())
 		if err != nil && !silent && ctx.Err() == nil {
-			p.log.Warn("cannot determine whether a cluster is fenced", zap.String("side", p.standing.Load().side.name), zap.Error(err))
+			p.log.Warn("cannot determine whether a cluster is fenced", zap.String("side", p.routing.Load().side.name), zap.Error(err))
 		}
 		silent = err != nil
 		select {
@@ -62,7 +63,7 @@ func (p *Proxy) turn(ctx context.Context) {
 	}
 }
 
-// lookAfter looks, unless somebody else has since a time. One looks at a time.
+// lookAfter runs a check, unless another goroutine has run one since a time.
 func (p *Proxy) lookAfter(ctx context.Context, since time.Time) error {
 	select {
 	case p.looking <- struct{}{}:
@@ -79,15 +80,15 @@ func (p *Proxy) lookAfter(ctx context.Context, since time.Time) error {
 // looked is a look that found no fence.
 type looked struct {
 	began time.Time
-	at    *standing
+	at    *routing
 }
 
 // lookOnce looks at the side that requests go to and, if it is fenced, at the other one.
 //
-// A side whose fence was lifted may still be one that was left: then it is reserved for a tool.
-// That cannot have happened unseen while one look follows the other, as the fence stood for longer.
+// A side whose fence was lifted may have been abandoned, in which case it is reserved. That cannot
+// go unnoticed between consecutive checks, because the fence lasts longer than their interval.
 func (p *Proxy) lookOnce(ctx context.Context) error {
-	now := p.standing.Load()
+	now := p.routing.Load()
 	began := time.Now()
 	found, err := now.side.look(ctx, !p.certain())
 	if err != nil {
@@ -95,14 +96,14 @@ func (p *Proxy) lookOnce(ctx context.Context) error {
 	}
 	if !found.fenced {
 		if now.paused {
-			p.stand(now, now.side, false)
+			p.setRouting(now, now.side, false)
 		}
-		p.looked.Store(&looked{began, p.standing.Load()})
+		p.looked.Store(&looked{began, p.routing.Load()})
 		return nil
 	}
 	if !now.paused {
-		p.stand(now, now.side, true)
-		now = p.standing.Load()
+		p.setRouting(now, now.side, true)
+		now = p.routing.Load()
 	}
 	other := p.other(now.side)
 	if other == nil {
@@ -113,7 +114,7 @@ func (p *Proxy) lookOnce(ctx context.Context) error {
 		p.log.Debug("the other side takes no writes yet", zap.String("side", other.name), zap.Error(err))
 		return nil
 	}
-	p.stand(now, other, false)
+	p.setRouting(now, other, false)
 	return nil
 }
 
@@ -124,15 +125,14 @@ func (p *Proxy) other(than *side) *side {
 	return p.from
 }
 
-// certain tells whether a request that begins here cannot meet a side that was handed over.
+// certain reports whether a request that begins here cannot meet a side that was handed over.
 func (p *Proxy) certain() bool {
 	last := p.looked.Load()
-	return p.to == nil || last != nil && time.Since(last.began) < certainty && last.at == p.standing.Load()
+	return p.to == nil || last != nil && time.Since(last.began) < checkValidity && last.at == p.routing.Load()
 }
 
-// confirm waits until requests may go somewhere, and it is certain where: by the looks that were
-// taken anyway, or by another one.
-func (p *Proxy) confirm(ctx context.Context) (*standing, error) {
+// confirm waits until requests may be forwarded and a recent check confirms the side.
+func (p *Proxy) confirm(ctx context.Context) (*routing, error) {
 	arrived := time.Now()
 	for {
 		now, err := p.open(ctx)
@@ -150,9 +150,9 @@ func (p *Proxy) confirm(ctx context.Context) (*standing, error) {
 }
 
 // open waits until requests may go somewhere.
-func (p *Proxy) open(ctx context.Context) (*standing, error) {
+func (p *Proxy) open(ctx context.Context) (*routing, error) {
 	for {
-		now := p.standing.Load()
+		now := p.routing.Load()
 		if !now.paused {
 			return now, nil
 		}
@@ -164,28 +164,28 @@ func (p *Proxy) open(ctx context.Context) (*standing, error) {
 	}
 }
 
-// refused finds out what a refusal with the alarm CORRUPT means. It tells whether the request is to
-// be sent again.
-func (p *Proxy) refused(ctx context.Context, by *standing) bool {
+// refused finds out what a refusal with the alarm CORRUPT means. It reports whether the request is
+// to be sent again.
+func (p *Proxy) refused(ctx context.Context, by *routing) bool {
 	found, err := by.side.look(ctx, true)
 	if err != nil || found.corrupt && !found.fenced {
 		return false
 	}
 	if found.fenced && !by.paused {
-		p.stand(by, by.side, true)
+		p.setRouting(by, by.side, true)
 	}
 	return true
 }
 
-// moved tells whether requests go to another side than they did.
-func (p *Proxy) moved(from *side) bool { return p.standing.Load().side != from }
+// moved reports whether requests go to another side than they did.
+func (p *Proxy) moved(from *side) bool { return p.routing.Load().side != from }
 
 // whileAt is a context that ends when requests go to another side.
 func (p *Proxy) whileAt(ctx context.Context, at *side) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(ctx)
 	go func() {
 		for {
-			now := p.standing.Load()
+			now := p.routing.Load()
 			if now.side != at {
 				cancel()
 				return

@@ -8,18 +8,18 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 
-	"github.com/kvd-io/kvd/cmd/internal/migrate/internal/patience"
+	"github.com/kvd-io/kvd/cmd/internal/migrate/internal/retry"
 	"github.com/kvd-io/kvd/cmd/internal/migrate/internal/verbatim"
 )
 
-// waiting are requests that may wait as long as somebody else holds something. Where that changes
-// sides, they are asked there anew, which finds the place in the queue that they had.
+// waiting lists the requests that block until a lock or election is won. After a cutover they are
+// resent, and find their old position in the queue.
 var waiting = map[string]bool{
 	"/v3lockpb.Lock/Lock":             true,
 	"/v3electionpb.Election/Campaign": true,
 }
 
-// always tells requests that are about the side itself and do not wait for the move.
+// always reports whether a request is about the side itself and does not wait for the cutover.
 func always(method string) bool {
 	return strings.HasPrefix(method, "/etcdserverpb.Maintenance/") || strings.HasPrefix(method, "/etcdserverpb.Cluster/") ||
 		strings.HasPrefix(method, "/grpc.health.v1.Health/")
@@ -32,7 +32,7 @@ func (p *Proxy) unary(ctx context.Context, stream grpc.ServerStream, method stri
 		return err
 	}
 	for {
-		now := p.standing.Load()
+		now := p.routing.Load()
 		if !always(method) {
 			var err error
 			if now, err = p.confirm(ctx); err != nil {
@@ -41,7 +41,7 @@ func (p *Proxy) unary(ctx context.Context, stream grpc.ServerStream, method stri
 		}
 		out, header, trailer, err := p.invoke(ctx, now.side, method, in)
 		switch {
-		case err != nil && patience.Is(err, rpctypes.ErrGRPCCorrupt) && !always(method):
+		case err != nil && retry.Is(err, rpctypes.ErrGRPCCorrupt) && !always(method):
 			if p.refused(ctx, now) {
 				continue
 			}

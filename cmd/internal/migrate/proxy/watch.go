@@ -15,7 +15,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/kvd-io/kvd/cmd/internal/migrate/internal/patience"
+	"github.com/kvd-io/kvd/cmd/internal/migrate/internal/retry"
 )
 
 // watcher is one watch of a client, with the place that it has reached.
@@ -26,7 +26,7 @@ type watcher struct {
 	request *etcdserverpb.WatchCreateRequest
 	// created: the client was told that the watch is there. canceled: it has asked for the end.
 	created, canceled bool
-	// next is the first revision that the client has not been told as a whole.
+	// next is the first revision that the client has not received completely.
 	next int64
 	// has counts the events from next on that the client has, because a fragment ended behind them.
 	// came counts those that the current stream has sent: the client gets what is more.
@@ -45,7 +45,7 @@ type watching struct {
 
 	watchers map[int64]*watcher
 	chosen   int64
-	// told counts what the client was told.
+	// told counts the responses sent to the client.
 	told int
 
 	// Of the current stream upstream: what is still to be sent, and the watches whose creation was
@@ -56,8 +56,8 @@ type watching struct {
 	asked int
 }
 
-// mostWaiting is how many requests of a client wait to be sent before no more are read.
-const mostWaiting = 1000
+// maxWaiting is how many of a client's requests are buffered before the proxy stops reading.
+const maxWaiting = 1000
 
 // watch serves one watch stream.
 func (p *Proxy) watch(ctx context.Context, client grpc.ServerStream) error {
@@ -68,8 +68,8 @@ func (p *Proxy) watch(ctx context.Context, client grpc.ServerStream) error {
 		requests: make(chan *etcdserverpb.WatchRequest), failed: make(chan error, 1),
 	}
 	go w.receive(ctx)
-	for pause := patience.Shortest; ; pause = min(2*pause, patience.Longest) {
-		side := p.standing.Load().side
+	for pause := retry.Shortest; ; pause = min(2*pause, retry.Longest) {
+		side := p.routing.Load().side
 		before := w.told
 		err := w.follow(ctx, side)
 		var gone *clientError
@@ -79,13 +79,13 @@ func (p *Proxy) watch(ctx context.Context, client grpc.ServerStream) error {
 		case ctx.Err() != nil:
 			return ctx.Err()
 		case p.moved(side):
-			pause = patience.Shortest
+			pause = retry.Shortest
 			continue
 		case !passing(err):
 			return err
 		}
 		if w.told > before {
-			pause = patience.Shortest
+			pause = retry.Shortest
 		}
 		timer := time.NewTimer(pause)
 		select {
@@ -102,14 +102,14 @@ type clientError struct{ err error }
 
 func (e *clientError) Error() string { return "the client's stream has ended" }
 
-// passing tells whether a stream that ended so may go on at another member. What etcd itself says
-// to a client is the client's to judge.
+// passing reports whether a stream that ended with err may resume on another member. etcd's own
+// errors go to the client.
 func passing(err error) bool {
 	if err == nil || errors.Is(err, io.EOF) {
 		return true
 	}
 	return status.Code(err) == codes.Unavailable && !strings.HasPrefix(status.Convert(err).Message(), "etcdserver: ") ||
-		patience.Is(err, rpctypes.ErrGRPCStopped) || patience.Is(err, rpctypes.ErrGRPCWatchCanceled)
+		retry.Is(err, rpctypes.ErrGRPCStopped) || retry.Is(err, rpctypes.ErrGRPCWatchCanceled)
 }
 
 // receive carries the client's requests.
@@ -150,7 +150,7 @@ func (w *watching) follow(ctx context.Context, side *side) error {
 			select {
 			case request := <-send:
 				if up.SendMsg(request) != nil {
-					return // whoever receives learns why
+					return // the receiving goroutine gets the error
 				}
 			case <-ctx.Done():
 				return
@@ -173,7 +173,7 @@ func (w *watching) follow(ctx context.Context, side *side) error {
 		}
 	}()
 	requests := w.requests
-	where := w.p.standing.Load()
+	where := w.p.routing.Load()
 	w.catchUp(where, side)
 	for {
 		var out chan<- *etcdserverpb.WatchRequest
@@ -182,7 +182,7 @@ func (w *watching) follow(ctx context.Context, side *side) error {
 			out, first = send, w.outbox[0]
 		}
 		in := requests
-		if len(w.outbox) > mostWaiting {
+		if len(w.outbox) > maxWaiting {
 			in = nil
 		}
 		select {
@@ -205,7 +205,7 @@ func (w *watching) follow(ctx context.Context, side *side) error {
 				return err
 			}
 		case <-where.over:
-			where = w.p.standing.Load()
+			where = w.p.routing.Load()
 			w.catchUp(where, side)
 		case err := <-ended:
 			return err
@@ -239,9 +239,9 @@ func (w *watching) resume() error {
 	return nil
 }
 
-// catchUp asks a side that is handed over how far all watches are. One that was told nothing for
-// long would otherwise begin at the other side where that has no history any more.
-func (w *watching) catchUp(where *standing, side *side) {
+// catchUp requests the progress of all watches from a fenced side. An idle watch would otherwise
+// resume on the other side at a revision that is already compacted.
+func (w *watching) catchUp(where *routing, side *side) {
 	if where.paused && where.side == side && len(w.watchers) > 0 {
 		w.outbox = append(w.outbox, progress)
 	}
@@ -278,7 +278,8 @@ func (w *watching) take(ctx context.Context, side *side, request *etcdserverpb.W
 			w.chosen++
 		} else if w.watchers[watcher.id] != nil || watcher.id < 0 {
 			return w.tell(&etcdserverpb.WatchResponse{
-				Header: &etcdserverpb.ResponseHeader{}, WatchId: -1, Created: true, Canceled: true, CancelReason: "mvcc: duplicate watch ID provided on the WatchStream",
+				Header: &etcdserverpb.ResponseHeader{}, WatchId: -1, Created: true, Canceled: true,
+				CancelReason: "mvcc: duplicate watch ID provided on the WatchStream",
 			})
 		}
 		if watcher.next == 0 {
@@ -381,7 +382,7 @@ func (w *watching) answer(response *etcdserverpb.WatchResponse) error {
 	return w.tell(response)
 }
 
-// reach notes that the client was told that there is nothing more up to a revision.
+// reach records that the client has all events up to a revision.
 func (w *watcher) reach(revision int64) {
 	if w.created && w.has == 0 {
 		w.next = max(w.next, revision+1)

@@ -10,19 +10,20 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/kvd-io/kvd/cmd/internal/migrate/internal/retry"
 )
 
-// assembler makes whole revisions of the messages of watches, over any number of streams that end
+// assembler reassembles whole revisions from watch responses, across streams that may break
 // anywhere.
 //
-// A message that is marked as a fragment may end within a revision; any other one ends with one. So
-// the last revision of a fragment is held until more is known. Of a revision that outgrows the
-// limit all events but the last are handed over as a part. The last one stays, so that there is
-// something to say the end with.
+// A fragment may end inside a revision, while any other response ends at a boundary. So the last
+// revision of a fragment is held back. If a revision exceeds the limit, all its events except the
+// last are delivered as a part. The last one is kept, so that it can carry the end marker.
 //
-// Where a stream breaks within a revision of which parts are handed over, the next stream sends it
-// from its beginning. What was handed over is counted off there, and compared by a hash of its
-// keys: its order is that of the transaction, on whichever member.
+// If a stream breaks inside a partly delivered revision, the next stream repeats it from the start.
+// The delivered events are skipped by count and verified by a hash of their keys. Their order is
+// the transaction's on every member.
 type assembler struct {
 	// reached is the last revision that is handed over as a whole.
 	reached int64
@@ -44,7 +45,7 @@ type assembler struct {
 	}
 }
 
-// errOrder tells that a revision came in another order than before.
+// errOrder means that a revision came in another order than before.
 var errOrder = errors.New("after the stream was interrupted, the events of a large revision arrived in a different order: " +
 	"the copy must restart after the last complete revision")
 
@@ -54,11 +55,11 @@ func (a *assembler) resume() {
 	a.again.events, a.again.hash = 0, 0
 }
 
-// take makes a batch of a message; nil if nothing follows from it. exact tells whether progress
-// that was asked for can be believed.
+// take converts a response to a batch, or nil. exact means that requested progress notifications
+// are reliable.
 func (a *assembler) take(resp *etcdserverpb.WatchResponse, exact bool) (*Batch, error) {
 	if resp.CompactRevision > 0 {
-		return nil, final(&CompactedError{Needed: a.reached + 1, Compacted: resp.CompactRevision})
+		return nil, retry.Final(&CompactedError{Needed: a.reached + 1, Compacted: resp.CompactRevision})
 	}
 	if resp.Canceled {
 		return nil, ended(resp.CancelReason)
@@ -107,12 +108,12 @@ func (a *assembler) add(batch *Batch, event *mvccpb.Event) error {
 	}
 	if a.parts.revision != 0 && a.again.events < a.parts.events {
 		if revision != a.parts.revision {
-			return final(errOrder)
+			return retry.Final(errOrder)
 		}
 		a.again.events++
 		a.again.hash = chain(a.again.hash, event)
 		if a.again.events == a.parts.events && a.again.hash != a.parts.hash {
-			return final(errOrder)
+			return retry.Final(errOrder)
 		}
 		return nil
 	}

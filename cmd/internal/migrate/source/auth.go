@@ -12,10 +12,10 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/kvd-io/kvd/backup/etcdfile"
-	"github.com/kvd-io/kvd/cmd/internal/migrate/internal/patience"
+	"github.com/kvd-io/kvd/cmd/internal/migrate/internal/retry"
 )
 
-// ErrNoAuthRevision tells that the source is too old to say when its users and roles changed: etcd
+// ErrNoAuthRevision means that the source is too old to say when its users and roles changed: etcd
 // does since 3.5.
 var ErrNoAuthRevision = errors.New("the source does not report its auth revision, which requires etcd 3.5 or later")
 
@@ -29,9 +29,9 @@ type AuthVersion struct {
 
 // AuthVersion reads which state users and roles are in.
 func (s *Source) AuthVersion(ctx context.Context) (version AuthVersion, err error) {
-	err = s.patience.Do(ctx, "reading the auth revision", func(ctx context.Context) error {
+	err = s.retrier.Do(ctx, "reading the auth revision", func(ctx context.Context) error {
 		resp, err := etcdserverpb.NewAuthClient(s.cfg.Client.ActiveConnection()).AuthStatus(ctx, &etcdserverpb.AuthStatusRequest{})
-		if patience.CodeOf(err) == codes.Unimplemented {
+		if retry.CodeOf(err) == codes.Unimplemented {
 			return fmt.Errorf("%w: %w", ErrNoAuthRevision, err)
 		}
 		if err != nil {

@@ -7,22 +7,22 @@ import (
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
-	"github.com/kvd-io/kvd/cmd/internal/migrate/internal/patience"
+	"github.com/kvd-io/kvd/cmd/internal/migrate/internal/retry"
 )
 
-// errSilentWatch tells that a watch ended without a word about compaction.
+// errSilentWatch means that a watch ended without a word about compaction.
 var errSilentWatch = errors.New("the source did not report its oldest revision")
 
 // Beginning reads the first revision that the source still has, which is that of its last
 // compaction; 1 if there was none.
 func (s *Source) Beginning(ctx context.Context) (revision int64, err error) {
-	err = s.patience.Do(ctx, "reading the oldest revision", func(ctx context.Context) error {
+	err = s.retrier.Do(ctx, "reading the oldest revision", func(ctx context.Context) error {
 		resp, err := s.kv().Range(ctx, &etcdserverpb.RangeRequest{Key: s.key, Revision: 1, CountOnly: true})
 		switch {
 		case err == nil:
 			revision = 1
 			return s.same(resp.Header)
-		case !patience.Is(err, rpctypes.ErrGRPCCompacted):
+		case !retry.Is(err, rpctypes.ErrGRPCCompacted):
 			return err
 		}
 		revision, err = s.compacted(ctx)

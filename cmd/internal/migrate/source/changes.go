@@ -16,7 +16,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 
-	"github.com/kvd-io/kvd/cmd/internal/migrate/internal/patience"
+	"github.com/kvd-io/kvd/cmd/internal/migrate/internal/retry"
 )
 
 // Revision is one revision of the source, which is one transaction there, or a part of it.
@@ -47,8 +47,8 @@ const (
 	messageBytes = 256 << 20
 	// askInterval is how often a silent source is asked up to where there is nothing.
 	askInterval = 250 * time.Millisecond
-	// silence is how long a source may say nothing at all before its stream is opened anew, perhaps
-	// at another member. Where it makes fragments it may take long for each.
+	// silence is how long a source may say nothing at all before its stream is opened again,
+	// perhaps at another member. Where it makes fragments it may take long for each.
 	silence            = 15 * time.Second
 	silenceOfFragments = 15 * time.Minute
 )
@@ -67,7 +67,7 @@ func (s *Source) Follow(ctx context.Context, after int64, fn func(context.Contex
 	defer cancel()
 	f := &following{Source: s, place: assembler{reached: after, limit: partBytes}, fn: fn}
 	learning.Go(func() { f.learnVersions(ctx) })
-	for pause := patience.Shortest; ; pause = min(2*pause, patience.Longest) {
+	for pause := retry.Shortest; ; pause = min(2*pause, retry.Longest) {
 		before := f.place.reached
 		err := f.watch(ctx)
 		var callers *callersError
@@ -77,16 +77,16 @@ func (s *Source) Follow(ctx context.Context, after int64, fn func(context.Contex
 		case errors.Is(err, errCaughtUp):
 			f.fragments = false
 			continue
-		case patience.CodeOf(err) == codes.ResourceExhausted && !f.fragments:
+		case retry.CodeOf(err) == codes.ResourceExhausted && !f.fragments:
 			f.fragments = true
 			continue
-		case patience.ForGood(err):
+		case retry.Permanent(err):
 			return err
 		}
 		if f.place.reached > before {
-			pause = patience.Shortest
+			pause = retry.Shortest
 		}
-		if err := s.patience.Pause(ctx, "following changes", err, pause); err != nil {
+		if err := s.retrier.Pause(ctx, "following changes", err, pause); err != nil {
 			return err
 		}
 	}
@@ -97,11 +97,11 @@ type following struct {
 	*Source
 	place assembler
 	fn    func(context.Context, *Batch) error
-	// told is place.reached for those who ask meanwhile.
+	// told mirrors place.reached for other goroutines.
 	told atomic.Int64
-	// exact tells whether progress that was asked for is never ahead of events.
+	// exact reports whether progress that was asked for is never ahead of events.
 	exact atomic.Bool
-	// fragments asks the source to cut messages. etcd measures a fragment anew for each event that
+	// fragments asks the source to cut messages. etcd measures a fragment again for each event that
 	// it adds, which takes minutes for a deletion of very many keys. So it is done only after a
 	// message was too large to be taken as a whole, until all is caught up.
 	fragments bool
@@ -194,7 +194,8 @@ type pulse struct{ last atomic.Int64 }
 
 func (p *pulse) beat() { p.last.Store(time.Now().UnixNano()) }
 
-// hold stops the time until the next beat: the caller is busy, so that nobody listens.
+// hold suspends the silence timer until the next beat, because the caller is busy and not
+// receiving.
 func (p *pulse) hold() { p.last.Store(math.MaxInt64) }
 
 func (p *pulse) silent() time.Duration {
@@ -207,7 +208,9 @@ func (p *pulse) silent() time.Duration {
 
 // keepAsking asks for progress while nothing else comes, and cancels when there is no answer
 // either.
-func (f *following) keepAsking(ctx context.Context, cancel context.CancelCauseFunc, stream etcdserverpb.Watch_WatchClient, heard *pulse, patient time.Duration) {
+func (f *following) keepAsking(
+	ctx context.Context, cancel context.CancelCauseFunc, stream etcdserverpb.Watch_WatchClient, heard *pulse, patient time.Duration,
+) {
 	ask := &etcdserverpb.WatchRequest{RequestUnion: &etcdserverpb.WatchRequest_ProgressRequest{ProgressRequest: &etcdserverpb.WatchProgressRequest{}}}
 	ticker := time.NewTicker(askInterval)
 	defer ticker.Stop()
@@ -219,7 +222,7 @@ func (f *following) keepAsking(ctx context.Context, cancel context.CancelCauseFu
 		}
 		switch silent := heard.silent(); {
 		case silent > patient:
-			// etcd tells no progress of a watch that begins behind its current revision.
+			// etcd reports no progress for a watch that starts after its current revision.
 			attempt, end := context.WithTimeout(ctx, 5*time.Second)
 			current, err := f.now(attempt)
 			end()
@@ -230,7 +233,7 @@ func (f *following) keepAsking(ctx context.Context, cancel context.CancelCauseFu
 			heard.beat()
 		case silent < askInterval/2:
 		case stream.Send(ask) != nil:
-			return // whoever receives learns why
+			return // the receiving goroutine gets the error
 		}
 	}
 }
@@ -264,7 +267,7 @@ func (f *following) learnVersions(ctx context.Context) {
 	f.exact.Store(exact.Load() == int64(len(endpoints)))
 }
 
-// exactSince tells whether a version of etcd sends progress that was asked for only behind all
+// exactSince reports whether a version of etcd sends progress that was asked for only behind all
 // events up to it.
 func exactSince(version string) bool {
 	var major, minor, patch int

@@ -14,7 +14,7 @@ import (
 // Lease is a lease of the source.
 type Lease struct {
 	ID int64
-	// Granted is the time that it was granted for, and that a keep-alive gives it anew.
+	// Granted is the time that it was granted for, and that a keep-alive gives it again.
 	Granted time.Duration
 	// Left is what was left of it when it was asked for, in whole seconds, which are cut off.
 	Left time.Duration
@@ -23,9 +23,8 @@ type Lease struct {
 // leaseCalls is how many leases are asked about at once.
 const leaseCalls = 16
 
-// Leases tells about all leases, in the order of their ids. The API has no revision for them: those
-// that keys at some revision name and that are missing here have ended since, so that a later
-// revision deletes those keys.
+// Leases returns all leases, sorted by ID. The lease API has no revisions. A lease that a key
+// refers to but that is missing here has ended, and a later revision deletes that key.
 func (s *Source) Leases(ctx context.Context) ([]Lease, error) {
 	ids, err := s.LeaseIDs(ctx)
 	if err != nil {
@@ -34,8 +33,7 @@ func (s *Source) Leases(ctx context.Context) ([]Lease, error) {
 	return s.LeasesOf(ctx, ids...)
 }
 
-// LeasesOf tells about some leases, such as those that events name for the first time. Those that
-// have ended are left out.
+// LeasesOf returns the given leases, omitting those that have ended.
 func (s *Source) LeasesOf(ctx context.Context, ids ...int64) ([]Lease, error) {
 	var mu sync.Mutex
 	var leases []Lease
@@ -62,7 +60,7 @@ func (s *Source) LeasesOf(ctx context.Context, ids ...int64) ([]Lease, error) {
 
 // lease asks about one lease; nil if there is none.
 func (s *Source) lease(ctx context.Context, id int64) (lease *Lease, err error) {
-	err = s.patience.Do(ctx, "reading a lease", func(ctx context.Context) error {
+	err = s.retrier.Do(ctx, "reading a lease", func(ctx context.Context) error {
 		resp, err := s.lessor().LeaseTimeToLive(ctx, &etcdserverpb.LeaseTimeToLiveRequest{ID: id})
 		if err != nil {
 			return err
@@ -82,7 +80,7 @@ func (s *Source) lessor() etcdserverpb.LeaseClient {
 
 // LeaseIDs lists the leases that there are.
 func (s *Source) LeaseIDs(ctx context.Context) (ids []int64, err error) {
-	err = s.patience.Do(ctx, "listing leases", func(ctx context.Context) error {
+	err = s.retrier.Do(ctx, "listing leases", func(ctx context.Context) error {
 		resp, err := s.lessor().LeaseLeases(ctx, &etcdserverpb.LeaseLeasesRequest{})
 		if err != nil {
 			return err

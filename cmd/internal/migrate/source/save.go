@@ -10,13 +10,13 @@ import (
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/kvd-io/kvd/backup/etcdfile"
-	"github.com/kvd-io/kvd/cmd/internal/migrate/internal/patience"
+	"github.com/kvd-io/kvd/cmd/internal/migrate/internal/retry"
 )
 
 // Save downloads the whole store as a snapshot file, which must not exist yet, and compares it with
 // its checksum. The file has all keys with their history, whatever keys the Source is about. When
-// the download breaks off it begins again. progress, if it is given, is told how many bytes have
-// come of how many.
+// the download breaks off it begins again. progress, if not nil, receives the downloaded and total
+// bytes.
 //
 // The file's revision is that of its last row, or of its compaction if that is larger: Follow goes
 // on behind it.
@@ -32,20 +32,20 @@ func (s *Source) Save(ctx context.Context, path string, progress func(done, tota
 	return nil
 }
 
-// diskError is an error of this machine's disk, which no other try at the source mends.
+// diskError is a local disk error, which a retry cannot fix.
 type diskError struct{ err error }
 
 func (e *diskError) Error() string { return "the file for the source's snapshot: " + e.err.Error() }
 func (e *diskError) Unwrap() error { return e.err }
 
 func (s *Source) download(ctx context.Context, file *os.File, progress func(done, total int64)) error {
-	for pause := patience.Shortest; ; pause = min(2*pause, patience.Longest) {
+	for pause := retry.Shortest; ; pause = min(2*pause, retry.Longest) {
 		err := s.receive(ctx, file, progress)
 		var disk *diskError
-		if err == nil || errors.As(err, &disk) || patience.ForGood(err) {
+		if err == nil || errors.As(err, &disk) || retry.Permanent(err) {
 			return err
 		}
-		if err := s.patience.Pause(ctx, "downloading a snapshot", err, pause); err != nil {
+		if err := s.retrier.Pause(ctx, "downloading a snapshot", err, pause); err != nil {
 			return err
 		}
 	}

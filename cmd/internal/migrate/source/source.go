@@ -9,7 +9,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 
-	"github.com/kvd-io/kvd/cmd/internal/migrate/internal/patience"
+	"github.com/kvd-io/kvd/cmd/internal/migrate/internal/retry"
 )
 
 // Config says what to read.
@@ -19,11 +19,11 @@ type Config struct {
 	Client *clientv3.Client
 	// Key and RangeEnd choose keys as in any request of etcd; both empty mean all keys.
 	Key, RangeEnd []byte
-	// ClusterID, if it is not 0, is the only cluster that may answer. Whoever goes on with an
-	// earlier copy gives the one that it was made of.
+	// ClusterID, if not 0, is the only cluster that is accepted. Set it when resuming an earlier
+	// copy.
 	ClusterID uint64
-	// OnTrouble, if there is one, is told each time when something failed that is tried again. It
-	// is called from several goroutines and must not block.
+	// OnTrouble, if set, is called for each failure that is retried. It may be called concurrently
+	// and must not block.
 	OnTrouble func(error)
 	// Logger may be nil.
 	Logger *zap.Logger
@@ -31,11 +31,11 @@ type Config struct {
 
 // Source reads one cluster. It is safe for concurrent use.
 type Source struct {
-	cfg      Config
-	key      []byte
-	end      []byte
-	cluster  atomic.Uint64
-	patience patience.Patience
+	cfg     Config
+	key     []byte
+	end     []byte
+	cluster atomic.Uint64
+	retrier retry.Retrier
 	// spanKeys is how many keys Span asks for, by the size of those that came before.
 	spanKeys atomic.Int64
 	// messageBytes is the constant, but in tests.
@@ -49,7 +49,7 @@ func Open(cfg Config) (*Source, error) {
 	}
 	s := &Source{
 		cfg: cfg, key: cfg.Key, end: cfg.RangeEnd, messageBytes: messageBytes,
-		patience: patience.Patience{Server: "the source", OnTrouble: cfg.OnTrouble, Logger: cfg.Logger},
+		retrier: retry.Retrier{Server: "the source", OnTrouble: cfg.OnTrouble, Logger: cfg.Logger},
 	}
 	if len(s.key) == 0 {
 		s.key = []byte{0}
@@ -61,7 +61,7 @@ func Open(cfg Config) (*Source, error) {
 	return s, nil
 }
 
-// CompactedError tells that the source has thrown away history that was still needed. The copy has
+// CompactedError means that the source has thrown away history that was still needed. The copy has
 // to begin again at State.
 type CompactedError struct {
 	// Needed is the first revision that was to be read; Compacted the first one that still can be.
@@ -77,27 +77,24 @@ func (e *CompactedError) Error() string {
 	return text + ": the copy must restart"
 }
 
-// OtherClusterError tells that another cluster answers at the endpoints than before.
+// OtherClusterError means that another cluster answers at the endpoints than before.
 type OtherClusterError struct{ Want, Got uint64 }
 
 func (e *OtherClusterError) Error() string {
 	return fmt.Sprintf("the source's endpoints now belong to cluster %x, but previously belonged to cluster %x", e.Got, e.Want)
 }
 
-// errBehind tells that a member has not reached a revision yet.
+// errBehind means that a member has not reached a revision yet.
 var errBehind = errors.New("the queried member has not reached that revision yet")
 
-// same looks whether an answer is from the cluster that answered first.
+// same checks whether an answer is from the cluster that answered first.
 func (s *Source) same(header *etcdserverpb.ResponseHeader) error {
 	got := header.GetClusterId()
 	if got == 0 || s.cluster.CompareAndSwap(0, got) {
 		return nil
 	}
 	if want := s.cluster.Load(); want != got {
-		return final(&OtherClusterError{Want: want, Got: got})
+		return retry.Final(&OtherClusterError{Want: want, Got: got})
 	}
 	return nil
 }
-
-// final marks an error after which the source cannot be read on.
-func final(err error) error { return patience.Final(err) }

@@ -11,7 +11,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 
-	"github.com/kvd-io/kvd/cmd/internal/migrate/internal/patience"
+	"github.com/kvd-io/kvd/cmd/internal/migrate/internal/retry"
 )
 
 // State says what there is to copy.
@@ -21,14 +21,14 @@ type State struct {
 	Revision int64
 	// Keys is their number at that revision.
 	Keys int64
-	// ClusterID belongs into Config.ClusterID of whoever goes on later.
+	// ClusterID is the value for Config.ClusterID when the copy is resumed.
 	ClusterID uint64
 }
 
 // State reads the source's current revision, from a majority.
 func (s *Source) State(ctx context.Context) (*State, error) {
 	var state *State
-	err := s.patience.Do(ctx, "reading the revision", func(ctx context.Context) error {
+	err := s.retrier.Do(ctx, "reading the revision", func(ctx context.Context) error {
 		resp, err := s.kv().Range(ctx, &etcdserverpb.RangeRequest{Key: s.key, RangeEnd: s.end, CountOnly: true})
 		if err != nil {
 			return err
@@ -41,7 +41,7 @@ func (s *Source) State(ctx context.Context) (*State, error) {
 
 // Revision reads the source's current revision alone, from a majority.
 func (s *Source) Revision(ctx context.Context) (revision int64, err error) {
-	err = s.patience.Do(ctx, "reading the revision", func(ctx context.Context) (err error) {
+	err = s.retrier.Do(ctx, "reading the revision", func(ctx context.Context) (err error) {
 		revision, err = s.now(ctx)
 		return err
 	})
@@ -62,18 +62,18 @@ func (s *Source) kv() etcdserverpb.KVClient {
 }
 
 const (
-	// pageBytes is about how large a page becomes: etcd counts all keys behind a page for each one,
-	// so that small ones are dear.
+	// pageBytes is the target size of a page. etcd counts all remaining keys for each page, so
+	// small pages are expensive.
 	pageBytes = 4 << 20
-	// mostPageBytes is what a page may have at most, unless it is a single key.
-	mostPageBytes = 32 << 20
+	// maxPageBytes is what a page may have at most, unless it is a single key.
+	maxPageBytes  = 32 << 20
 	firstPageKeys = 256
-	mostPageKeys  = 32 << 10
+	maxPageKeys   = 32 << 10
 )
 
-// Keys hands over the keys as they were at a revision, in their order, a page at a time. It begins
-// behind the key after, or with the first one if that is empty: so whoever keeps the last key that
-// it got can go on later. The page is fn's to keep.
+// Keys passes the keys at a revision to fn, in order and page by page. It starts after the key
+// after, or at the first key if that is empty, so a caller can resume from the last key that it
+// got. fn may keep the page.
 func (s *Source) Keys(ctx context.Context, revision int64, after []byte, fn func(page []*mvccpb.KeyValue) error) error {
 	from := s.key
 	if len(after) > 0 {
@@ -100,7 +100,7 @@ func (s *Source) Keys(ctx context.Context, revision int64, after []byte, fn func
 }
 
 // Span reads the keys behind one, in their order and as they were at a revision: up to the key
-// last, or, if that is empty, as many as make a page. more tells whether others follow.
+// last, or, if that is empty, as many as make a page. more reports whether others follow.
 func (s *Source) Span(ctx context.Context, revision int64, after, last []byte) (kvs []*mvccpb.KeyValue, more bool, err error) {
 	from, end, limit := s.key, s.end, max(s.spanKeys.Load(), firstPageKeys)
 	defer func() { s.spanKeys.Store(limit) }()
@@ -128,9 +128,9 @@ func next(key []byte) []byte { return append(bytes.Clone(key), 0) }
 
 // page reads up to limit keys, and leaves the limit for the next page.
 func (s *Source) page(ctx context.Context, revision int64, from, end []byte, limit *int64) (page *etcdserverpb.RangeResponse, err error) {
-	err = s.patience.Do(ctx, "reading keys", func(ctx context.Context) error {
+	err = s.retrier.Do(ctx, "reading keys", func(ctx context.Context) error {
 		for {
-			most := mostPageBytes
+			most := maxPageBytes
 			if *limit == 1 {
 				most = math.MaxInt32
 			}
@@ -138,12 +138,12 @@ func (s *Source) page(ctx context.Context, revision int64, from, end []byte, lim
 				Key: from, RangeEnd: end, Revision: revision, Limit: *limit, Serializable: true,
 			}, grpc.MaxCallRecvMsgSize(most))
 			switch {
-			case patience.CodeOf(err) == codes.ResourceExhausted && *limit > 1:
+			case retry.CodeOf(err) == codes.ResourceExhausted && *limit > 1:
 				*limit = max(1, *limit/8)
 				continue
-			case patience.Is(err, rpctypes.ErrGRPCCompacted):
-				return final(&CompactedError{Needed: revision})
-			case patience.Is(err, rpctypes.ErrGRPCFutureRev):
+			case retry.Is(err, rpctypes.ErrGRPCCompacted):
+				return retry.Final(&CompactedError{Needed: revision})
+			case retry.Is(err, rpctypes.ErrGRPCFutureRev):
 				return errBehind
 			case err != nil:
 				return err
@@ -169,5 +169,5 @@ func fitting(kvs []*mvccpb.KeyValue, limit int64) int64 {
 	if size == 0 {
 		return limit
 	}
-	return max(1, min(int64(len(kvs))*pageBytes/int64(size), 4*limit, mostPageKeys))
+	return max(1, min(int64(len(kvs))*pageBytes/int64(size), 4*limit, maxPageKeys))
 }

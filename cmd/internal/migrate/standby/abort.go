@@ -16,18 +16,18 @@ import (
 // liftTimeout bounds the attempt to let writes through again.
 const liftTimeout = 30 * time.Second
 
-// giveUp lets writes through at the source again, unless the standby is open: then only the answer
-// was lost, and the source's last revision is returned.
-func (c *Carrier) giveUp(ctx context.Context, client *clientv3.Client, err error) (revision int64, _ error) {
+// giveUp lifts the source's fence, unless the standby is already open. In that case only the
+// response was lost, and it returns the source's last revision.
+func (c *Replicator) giveUp(ctx context.Context, client *clientv3.Client, err error) (revision int64, _ error) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), liftTimeout)
 	defer cancel()
-	// No call of this carrier that is still under way can open the standby after this.
-	for pause := pauseFirst; ; pause = min(2*pause, pauseMost) {
+	// No call of this replicator that is still in progress can open the standby after this.
+	for delay := pauseFirst; ; delay = min(2*delay, pauseMax) {
 		_, failed := c.enter(ctx, true)
 		if failed == nil {
 			break
 		}
-		if failed = c.judge(ctx, failed, pause); failed == nil {
+		if failed = c.judge(ctx, failed, delay); failed == nil {
 			continue
 		}
 		now, unknown := c.admin().Status(ctx, &kvdpb.StandbyStatusRequest{})
@@ -45,8 +45,8 @@ func (c *Carrier) giveUp(ctx context.Context, client *clientv3.Client, err error
 	return 0, fmt.Errorf("%w: %w", ErrNotSwitched, err)
 }
 
-// Abort ends whoever feeds a standby or has it take the source's place, and lets writes through at
-// the source, whose client is given. The standby stays one: another carrier goes on with it.
+// Abort stops any running replicator or cutover, and lifts the source's fence. The cluster stays a
+// standby, so another replicator can continue.
 func Abort(ctx context.Context, client, standby *clientv3.Client) error {
 	admin := kvdpb.NewStandbyAdminClient(standby.ActiveConnection())
 	now, err := admin.Status(ctx, &kvdpb.StandbyStatusRequest{})
@@ -63,16 +63,16 @@ func Abort(ctx context.Context, client, standby *clientv3.Client) error {
 	if _, err := from.State(ctx); err != nil {
 		return err
 	}
-	// Once this session has begun nobody can open the standby who wanted to before.
+	// Once this session has begun, no earlier session can open the standby.
 	if _, err := admin.Follow(ctx, &kvdpb.StandbyFollow{Source: now.Standby.Source, Name: now.Standby.Name, Feeder: rand.Uint64()}); err != nil {
 		return err
 	}
 	return fence.Lift(ctx, client)
 }
 
-// NoStandbyError says that a cluster is no standby.
+// NoStandbyError means that a cluster is no standby.
 type NoStandbyError struct {
-	// Origin is whose place it has taken; nil if it never was one.
+	// Origin is the source that it has replaced, or nil if it never was a standby.
 	Origin *kvdpb.StandbyOrigin
 }
 

@@ -73,7 +73,7 @@ func startCluster(t *testing.T, n int, level version.Level) []*clientv3.Client {
 	return clients
 }
 
-// carrying is a carrier at work.
+// carrying is a replicator at work.
 type carrying struct {
 	cancel context.CancelFunc
 	ended  chan error
@@ -83,7 +83,7 @@ func carry(t *testing.T, from, to *clientv3.Client) *carrying {
 	src, err := source.Open(source.Config{Client: from})
 	require.NoError(t, err)
 	c, err := standby.New(standby.Config{Source: src, Name: "the old one", Standby: to, Dir: t.TempDir(),
-		OnTrouble: func(err error) { t.Logf("carrier: %v", err) }})
+		OnTrouble: func(err error) { t.Logf("replicator: %v", err) }})
 	require.NoError(t, err)
 	ctx, cancel := context.WithCancel(t.Context())
 	x := &carrying{cancel: cancel, ended: make(chan error, 1)}
@@ -98,7 +98,7 @@ func (x *carrying) stop() {
 	case err := <-x.ended:
 		x.ended <- err
 	case <-time.After(time.Minute):
-		panic("the carrier does not end")
+		panic("the replicator does not end")
 	}
 }
 
@@ -126,8 +126,8 @@ func everything(t *testing.T, cli *clientv3.Client, revision int64) (lines []str
 }
 
 // TestStandbyTakesTheSourcesPlace: a cluster copies another one that is written to, follows it
-// through splits, changes of owners and of the carrier, is read meanwhile, and goes on in its place
-// with the next revision.
+// through splits, changes of owners and of the replicator, is read meanwhile, and goes on in its
+// place with the next revision.
 func TestStandbyTakesTheSourcesPlace(t *testing.T) {
 	t.Parallel()
 	from, fresh := startCluster(t, 1, version.Level2)[0], startCluster(t, 3, version.Level2)
@@ -144,7 +144,8 @@ func TestStandbyTakesTheSourcesPlace(t *testing.T) {
 		case 1:
 			_, err = from.Delete(ctx, key, clientv3.WithRange(key+"~"))
 		case 2:
-			_, err = from.Txn(ctx).Then(clientv3.OpPut(key, "txn"), clientv3.OpPut("other/"+key, "txn", clientv3.WithLease(lease.ID)), clientv3.OpDelete("key/1")).Commit()
+			_, err = from.Txn(ctx).Then(clientv3.OpPut(key, "txn"),
+				clientv3.OpPut("other/"+key, "txn", clientv3.WithLease(lease.ID)), clientv3.OpDelete("key/1")).Commit()
 		default:
 			_, err = from.Put(ctx, key, strings.Repeat("v", i%100))
 		}
@@ -185,7 +186,7 @@ func TestStandbyTakesTheSourcesPlace(t *testing.T) {
 	require.GreaterOrEqual(t, seen.Header.Revision, at.Header.Revision)
 	require.Equal(t, everything(t, from, seen.Header.Revision), everything(t, to, seen.Header.Revision))
 
-	// Shards are split and owned by others, and another carrier takes over.
+	// Shards are split and owned by others, and another replicator takes over.
 	for _, key := range []string{"key/100", "key/200", "other"} {
 		_, err = kvdpb.NewShardAdminClient(to.ActiveConnection()).Split(ctx, &kvdpb.ShardSplitRequest{Key: []byte(key)})
 		require.NoError(t, err)

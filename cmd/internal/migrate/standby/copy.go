@@ -17,10 +17,10 @@ const partBytes = 256 << 10
 // copy brings a snapshot of the source to the standby: its rows in the order of revisions, which
 // are a history with gaps up to the revision at which the source was compacted.
 //
-// Where the standby has an earlier state already, a key may have been deleted since without a trace
-// in the snapshot: those keys are deleted with the last revision that nobody can see, before the
-// one from which on the history is whole.
-func (c *Carrier) copy(ctx context.Context) error {
+// If the standby already has an earlier state, a key may have been deleted since without a trace in
+// the snapshot. Such keys are deleted in the last unreadable revision, just before the history
+// becomes complete.
+func (c *Replicator) copy(ctx context.Context) error {
 	path, remove, err := c.snapshot(ctx)
 	if err != nil {
 		return err
@@ -95,7 +95,7 @@ func leasesOf(leases []source.Lease) (all []*kvdpb.StandbyLease) {
 }
 
 // users takes users and roles over.
-func (c *Carrier) users(ctx context.Context, users *etcdfile.Auth) error {
+func (c *Replicator) users(ctx context.Context, users *etcdfile.Auth) error {
 	state, err := backup.AuthState(users)
 	if err != nil {
 		return fmt.Errorf("users and roles of the source: %w", err)
@@ -109,7 +109,7 @@ func (c *Carrier) users(ctx context.Context, users *etcdfile.Auth) error {
 
 // copying is a copy on its way.
 type copying struct {
-	c    *Carrier
+	c    *Replicator
 	pipe *pipe
 	// reached is what the standby had before, last the end of the copy.
 	reached, last int64

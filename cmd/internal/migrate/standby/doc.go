@@ -5,18 +5,18 @@
 //
 // # Guarantees
 //
-//   - All state is stored in the standby. [Carrier.Run] can be stopped at any time and restarted on
-//     any machine, and resumes after the revision that the standby has reached. A new run stops the
-//     previous one.
+//   - All state is stored in the standby. [Replicator.Run] can be stopped at any time and restarted
+//     on any machine, and resumes after the revision that the standby has reached. A new run stops
+//     the previous one.
 //   - Failed requests are retried until the context ends. If the source has compacted the next
 //     revisions, the copy restarts and transfers only the differences.
 //   - During a copy, this machine's disk holds one snapshot of the source.
 //
 // # Cutover
 //
-// [Carrier.Switch] blocks the source's writes (package fence), copies the remaining revisions,
+// [Replicator.Switch] blocks the source's writes (package fence), copies the remaining revisions,
 // compares both clusters, and opens the standby. The two clusters never accept writes at the same
-// time. Before writes are allowed at the source again, after a failure ([Carrier.Switch]) or on
+// time. Before writes are allowed at the source again, after a failure ([Replicator.Switch]) or on
 // request ([Abort]), a new standby session is started. This prevents any earlier cutover attempt
 // from opening the standby.
 //

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/kvd-io/kvd/cmd/internal/migrate/fence"
+	"github.com/kvd-io/kvd/cmd/internal/migrate/internal/retry"
 	"github.com/kvd-io/kvd/cmd/internal/migrate/source"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
@@ -25,20 +26,20 @@ const (
 )
 
 // finish brings over what has no revision, compares, and opens the standby, not before a time. What
-// fails for a while is tried again.
-func (c *Carrier) finish(ctx context.Context, turn *Turn, revision int64, earliest time.Time) error {
-	for pause := pauseFirst; ; pause = min(2*pause, pauseMost) {
+// fails for a while is retried.
+func (c *Replicator) finish(ctx context.Context, turn *Turn, revision int64, earliest time.Time) error {
+	for delay := pauseFirst; ; delay = min(2*delay, pauseMax) {
 		err := c.finishOnce(ctx, turn, revision, earliest)
 		if err == nil {
 			return nil
 		}
-		if err = c.judge(ctx, err, pause); err != nil {
+		if err = c.judge(ctx, err, delay); err != nil {
 			return err
 		}
 	}
 }
 
-func (c *Carrier) finishOnce(ctx context.Context, turn *Turn, revision int64, earliest time.Time) error {
+func (c *Replicator) finishOnce(ctx context.Context, turn *Turn, revision int64, earliest time.Time) error {
 	if err := c.lastUsers(ctx); err != nil {
 		return err
 	}
@@ -53,7 +54,7 @@ func (c *Carrier) finishOnce(ctx context.Context, turn *Turn, revision int64, ea
 		return err
 	}
 	// Proxies may go on reading from the source for a moment.
-	if err := rest(ctx, time.Until(earliest)); err != nil {
+	if err := retry.Sleep(ctx, time.Until(earliest)); err != nil {
 		return err
 	}
 	if stands, err := fence.Stands(ctx, turn.Client); err != nil || !stands {
@@ -64,8 +65,8 @@ func (c *Carrier) finishOnce(ctx context.Context, turn *Turn, revision int64, ea
 	return err
 }
 
-// lastUsers takes users and roles over that have changed since the carrier has looked.
-func (c *Carrier) lastUsers(ctx context.Context) error {
+// lastUsers takes users and roles over that have changed since the replicator has looked.
+func (c *Replicator) lastUsers(ctx context.Context) error {
 	there, _ := c.usersAt()
 	version, err := c.cfg.Source.AuthVersion(ctx)
 	if errors.Is(err, source.ErrNoAuthRevision) || err == nil && version == there {
@@ -83,7 +84,7 @@ func (c *Carrier) lastUsers(ctx context.Context) error {
 
 // compareLast compares the number of keys at the last revision, and the keys that were changed
 // lately.
-func (c *Carrier) compareLast(ctx context.Context, client *clientv3.Client, there *source.Source, revision int64) error {
+func (c *Replicator) compareLast(ctx context.Context, client *clientv3.Client, there *source.Source, revision int64) error {
 	counts := [2]int64{}
 	for i, side := range []*source.Source{c.cfg.Source, there} {
 		now, err := side.State(ctx)

@@ -10,13 +10,14 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/kvd-io/kvd/backup/etcdfile"
+	"github.com/kvd-io/kvd/cmd/internal/migrate/internal/retry"
 	"github.com/kvd-io/kvd/cmd/internal/migrate/source"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
 // following brings to the standby what changes at the source.
 type following struct {
-	c    *Carrier
+	c    *Replicator
 	pipe *pipe
 	// sub is the number of the next event of the present revision.
 	sub int64
@@ -32,7 +33,7 @@ type following struct {
 }
 
 // follow goes on behind what the standby has reached, until something fails.
-func (c *Carrier) follow(ctx context.Context) error {
+func (c *Replicator) follow(ctx context.Context) error {
 	p, err := c.pipe(ctx)
 	if err != nil {
 		return err
@@ -73,7 +74,7 @@ const compactionsEvery = time.Minute
 // followCompactions lets the standby discard the history that the source has discarded.
 func (f *following) followCompactions(ctx context.Context) error {
 	for {
-		if err := rest(ctx, compactionsEvery); err != nil {
+		if err := retry.Sleep(ctx, compactionsEvery); err != nil {
 			return err
 		}
 		revision, err := f.c.cfg.Source.Beginning(ctx)
@@ -130,8 +131,8 @@ func eventOf(revision, sub int64, e *mvccpb.Event) *kvdpb.HistoryEvent {
 	return h
 }
 
-// attach sees to it that the leases that events attach keys to come before them. One that has ended
-// at the source meanwhile is not needed: its keys are deleted by a later revision.
+// attach grants the leases that events refer to before the events are written. A lease that has
+// already ended at the source is not needed, because a later revision deletes its keys.
 func (f *following) attach(ctx context.Context, m *kvdpb.StandbyWrite) error {
 	var unknown []int64
 	f.mu.Lock()

@@ -6,6 +6,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/kvd-io/kvd/cmd/internal/migrate/internal/retry"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -16,7 +17,7 @@ func (f *following) followLeases(ctx context.Context) error {
 		if err := f.matchLeases(ctx); err != nil {
 			return err
 		}
-		if err := rest(ctx, leasesEvery); err != nil {
+		if err := retry.Sleep(ctx, leasesEvery); err != nil {
 			return err
 		}
 	}
@@ -89,7 +90,7 @@ func (f *following) forget() error {
 }
 
 // lastLeases makes the standby's leases those of the source, whose writes are stopped.
-func (c *Carrier) lastLeases(ctx context.Context) error {
+func (c *Replicator) lastLeases(ctx context.Context) error {
 	leases, err := c.cfg.Source.Leases(ctx)
 	if err != nil {
 		return err
@@ -120,7 +121,7 @@ func (c *Carrier) lastLeases(ctx context.Context) error {
 }
 
 // leasesThere lists the leases that the standby has.
-func (c *Carrier) leasesThere(ctx context.Context) (ids []int64, err error) {
+func (c *Replicator) leasesThere(ctx context.Context) (ids []int64, err error) {
 	resp, err := etcdserverpb.NewLeaseClient(c.cfg.Standby.ActiveConnection()).LeaseLeases(ctx, &etcdserverpb.LeaseLeasesRequest{})
 	for _, l := range resp.GetLeases() {
 		ids = append(ids, l.ID)

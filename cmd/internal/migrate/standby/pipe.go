@@ -22,7 +22,7 @@ type pipe struct {
 	mu struct {
 		sync.Mutex
 		reached int64
-		// news is closed and replaced when reached rises, and closed for good when the call has
+		// news is closed and replaced when reached rises, and closed permanently when the call has
 		// ended.
 		news  chan struct{}
 		ended bool
@@ -31,7 +31,7 @@ type pipe struct {
 }
 
 // pipe begins to write behind what the standby has reached.
-func (c *Carrier) pipe(ctx context.Context) (*pipe, error) {
+func (c *Replicator) pipe(ctx context.Context) (*pipe, error) {
 	now, err := c.enter(ctx, true)
 	if err != nil {
 		return nil, err
@@ -101,7 +101,7 @@ func (p *pipe) sendOne(m *kvdpb.StandbyWrite) error {
 	return err
 }
 
-// end waits for the end of the call and tells why it came.
+// end waits for the call to end and returns its error.
 func (p *pipe) end() error {
 	for {
 		p.mu.Lock()

@@ -15,15 +15,15 @@ import (
 
 const (
 	// near is how many revisions the standby may lack when the source's writes are stopped.
-	near      = 2000
-	lookAgain = 50 * time.Millisecond
+	near         = 2000
+	pollInterval = 50 * time.Millisecond
 )
 
-// ErrNotSwitched says that the standby did not take the source's place, which takes writes again.
+// ErrNotSwitched means that the standby did not take the source's place, which takes writes again.
 var ErrNotSwitched = errors.New("the cutover was aborted, and the source takes writes again")
 
-// ErrClosed says that nobody can write anywhere: the source's writes are stopped, and the standby
-// is not open. Abort lets them through again, and another Switch goes on.
+// ErrClosed means that neither cluster accepts writes: the source is fenced and the standby is not
+// open. Abort lifts the fence, and another Switch resumes the cutover.
 var ErrClosed = errors.New("the source's writes are stopped, and the standby does not accept writes yet")
 
 // Step is what a switch does.
@@ -38,7 +38,7 @@ const (
 	Opening     Step = "opening"
 )
 
-// Turn says how the standby takes the source's place.
+// Turn configures a cutover.
 type Turn struct {
 	// Client is connected to the source.
 	Client *clientv3.Client
@@ -47,7 +47,8 @@ type Turn struct {
 	MaxPause time.Duration
 	// Uncompared leaves out the comparison of all keys, of which clients notice nothing.
 	Uncompared bool
-	// OnStep is told when a step begins, OnCompared how far the comparison is; nil for nobody.
+	// OnStep is called when a step begins, and OnCompared with the comparison's progress. Both may
+	// be nil.
 	OnStep     func(Step)
 	OnCompared func(Compared)
 }
@@ -58,27 +59,26 @@ func (t *Turn) step(s Step) {
 	}
 }
 
-// Turned is a source whose place was taken.
+// Turned is the result of a cutover.
 type Turned struct {
 	// Revision is its last one.
 	Revision int64
-	// Pause is how long nobody could write.
+	// Pause is how long writes were blocked.
 	Pause time.Duration
 }
 
-// Switch has the standby take the source's place.
+// Switch cuts over from the source to the standby.
 //
-//  1. The carrier takes over from whoever feeds the standby, until that is close behind. All keys
-//     of both sides are compared.
+//  1. The replicator takes over the standby and waits until it has nearly caught up. All keys of
+//     both sides are compared.
 //  2. The source's writes are stopped (package fence). From here on there is a pause for clients.
 //  3. What was written last, and what became of leases and users, is brought over. Both sides are
 //     compared by the number of their keys, and what the last revisions did key by key.
 //  4. The standby is opened: the point of no return.
 //
-// If anything fails before that, writes go through at the source again. Afterwards they never do,
-// so that no client is left behind there without noticing. Called again after it was broken off, it
-// goes on.
-func (c *Carrier) Switch(ctx context.Context, turn Turn) (*Turned, error) {
+// If anything fails before that, the source accepts writes again. Afterward it never does, so no
+// client keeps writing there unnoticed. An interrupted Switch resumes when it is called again.
+func (c *Replicator) Switch(ctx context.Context, turn Turn) (*Turned, error) {
 	run, stop := context.WithCancel(ctx)
 	defer stop()
 	running := make(chan error, 1)
@@ -93,15 +93,15 @@ func (c *Carrier) Switch(ctx context.Context, turn Turn) (*Turned, error) {
 			return nil, err
 		}
 	}
-	pause := turn.MaxPause
+	delay := turn.MaxPause
 	kvd, err := fence.IsKvd(ctx, turn.Client)
 	if err != nil {
 		return nil, err
 	}
 	if kvd {
-		pause += fence.Settling
+		delay += fence.Settling
 	}
-	short, cancel := context.WithTimeoutCause(ctx, pause, fmt.Errorf("the pause exceeded %v", pause))
+	short, cancel := context.WithTimeoutCause(ctx, delay, fmt.Errorf("the pause exceeded %v", delay))
 	defer cancel()
 	turn.step(Stopping)
 	began := time.Now()
@@ -130,7 +130,7 @@ func (c *Carrier) Switch(ctx context.Context, turn Turn) (*Turned, error) {
 }
 
 // approach returns when the standby is close behind the source and has its users.
-func (c *Carrier) approach(ctx context.Context, running <-chan error) error {
+func (c *Replicator) approach(ctx context.Context, running <-chan error) error {
 	var reached int64
 	return c.await(ctx, running, func(now *kvdpb.StandbyStatus) bool {
 		if now.Reached < reached-near || reached == 0 {
@@ -145,8 +145,8 @@ func (c *Carrier) approach(ctx context.Context, running <-chan error) error {
 	})
 }
 
-// compare compares all keys while the carrier goes on.
-func (c *Carrier) compare(ctx context.Context, running <-chan error, tell func(Compared)) error {
+// compare compares all keys while the replicator goes on.
+func (c *Replicator) compare(ctx context.Context, running <-chan error, tell func(Compared)) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	ended := make(chan struct{})
@@ -169,9 +169,9 @@ func (c *Carrier) compare(ctx context.Context, running <-chan error, tell func(C
 	return err
 }
 
-// await looks at the standby until it is as wanted, or the carrier has ended.
-func (c *Carrier) await(ctx context.Context, running <-chan error, wanted func(*kvdpb.StandbyStatus) bool) error {
-	tick := time.NewTicker(lookAgain)
+// await looks at the standby until it is as wanted, or the replicator has ended.
+func (c *Replicator) await(ctx context.Context, running <-chan error, wanted func(*kvdpb.StandbyStatus) bool) error {
+	tick := time.NewTicker(pollInterval)
 	defer tick.Stop()
 	for {
 		// One that does not answer is asked again.

@@ -12,6 +12,7 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/kvd-io/kvd/cmd/internal/migrate/internal/retry"
 	"github.com/kvd-io/kvd/cmd/internal/migrate/source"
 )
 
@@ -32,7 +33,7 @@ func (d *Difference) Error() string {
 	return fmt.Sprintf("key %q differs: the source has %s, the standby has %s", d.Key, show(d.Source), show(d.Standby))
 }
 
-// BesideError tells that leases, or users and roles, are not the same on both sides.
+// BesideError means that leases, or users and roles, are not the same on both sides.
 type BesideError struct{ Text string }
 
 func (e *BesideError) Error() string { return e.Text }
@@ -54,10 +55,10 @@ const (
 	staleTries = 100
 )
 
-// Compare reads all of both sides once, range after range, each at the revision that the standby
-// has reached by then. So it goes on however long it takes and whatever is compacted, and works for
-// any share of the time between 0 and 1. It ends with the first *Difference or *BesideError. tell
-// is told after each range how far it is; nil for nobody.
+// Compare reads both sides once, range by range, each at the revision that the standby has reached
+// by then. So it tolerates any duration and any compaction. It works for the given share of the
+// time, between 0 and 1, and stops at the first *Difference or *BesideError. tell, if not nil,
+// receives the progress after each range.
 func Compare(ctx context.Context, from, standby *source.Source, share float64, tell func(Compared)) (Compared, error) {
 	state, err := from.State(ctx)
 	if err != nil {
@@ -85,20 +86,9 @@ func Compare(ctx context.Context, from, standby *source.Source, share float64, t
 			return done, compareBeside(ctx, from, standby)
 		}
 		after = span.last
-		if err := rest(ctx, time.Duration(float64(time.Since(began))*(1/share-1))); err != nil {
+		if err := retry.Sleep(ctx, time.Duration(float64(time.Since(began))*(1/share-1))); err != nil {
 			return done, err
 		}
-	}
-}
-
-func rest(ctx context.Context, pause time.Duration) error {
-	timer := time.NewTimer(pause)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return nil
-	case <-ctx.Done():
-		return context.Cause(ctx)
 	}
 }
 
@@ -106,7 +96,7 @@ func rest(ctx context.Context, pause time.Duration) error {
 type span struct {
 	keys     int
 	revision int64
-	// last is its last key, more tells whether others follow.
+	// last is its last key, more reports whether others follow.
 	last []byte
 	more bool
 }
@@ -120,7 +110,7 @@ func compareSpan(ctx context.Context, from, standby *source.Source, after []byte
 			return s, err
 		}
 		// The standby moves on.
-		if err := rest(ctx, lookAgain); err != nil {
+		if err := retry.Sleep(ctx, pollInterval); err != nil {
 			return nil, err
 		}
 	}
@@ -181,8 +171,8 @@ func differ(a, b *mvccpb.KeyValue) *Difference {
 	return &Difference{Key: a.Key, Source: a, Standby: b}
 }
 
-// compareBeside compares what has no revision. Leases come and go all the time, and it takes a
-// while until the standby has them: those are different that one side lacks at every look.
+// compareBeside compares leases, users and roles, which have no revision. Leases change constantly
+// and replicate with a delay, so one counts as different only if a side lacks it in every attempt.
 func compareBeside(ctx context.Context, from, standby *source.Source) error {
 	var odd map[int64]bool
 	for try := 1; ; try++ {
@@ -203,7 +193,7 @@ func compareBeside(ctx context.Context, from, standby *source.Source) error {
 			}
 			return &BesideError{users}
 		}
-		if err := rest(ctx, besidePause); err != nil {
+		if err := retry.Sleep(ctx, besidePause); err != nil {
 			return err
 		}
 	}

@@ -13,15 +13,15 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/kvd-io/kvd/cmd/internal/migrate/internal/patience"
+	"github.com/kvd-io/kvd/cmd/internal/migrate/internal/retry"
 	"github.com/kvd-io/kvd/cmd/internal/migrate/source"
 )
 
 const (
-	// look is how often leases that ended at the source are looked for.
-	look = time.Second
-	// orphan is the time of a lease that ended at the source before it was known here. It is
-	// revoked as soon as its keys are deleted.
+	// pollInterval is how often the source is checked for ended leases.
+	pollInterval = time.Second
+	// orphan is the TTL of a lease that ended at the source before it was seen here. It is revoked
+	// as soon as its keys are deleted.
 	orphan = time.Hour
 	// grants is how many leases are granted at once.
 	grants = 16
@@ -29,9 +29,9 @@ const (
 
 // Leases are those at the destination.
 type Leases struct {
-	from     *source.Source
-	to       *clientv3.Client
-	patience *patience.Patience
+	from    *source.Source
+	to      *clientv3.Client
+	retrier *retry.Retrier
 	// ctx is that of the whole replay: as long as it lasts, leases are kept alive.
 	ctx context.Context
 
@@ -39,19 +39,20 @@ type Leases struct {
 		sync.Mutex
 		// held are kept alive, by id, until their context is canceled.
 		held map[int64]context.CancelFunc
-		// ended lived at the source no more at a revision. Once that is reached no key has them.
+		// ended maps each lease that ended at the source to a revision by which its keys were
+		// deleted.
 		ended map[int64]int64
 	}
 }
 
-// NewLeases makes a keeper of leases, which keeps them alive until ctx ends. Nothing is held yet.
-func NewLeases(ctx context.Context, from *source.Source, to *clientv3.Client, p *patience.Patience) *Leases {
-	l := &Leases{from: from, to: to, patience: p, ctx: ctx}
+// NewLeases returns a keeper of leases, which keeps them alive until ctx ends. Nothing is held yet.
+func NewLeases(ctx context.Context, from *source.Source, to *clientv3.Client, p *retry.Retrier) *Leases {
+	l := &Leases{from: from, to: to, retrier: p, ctx: ctx}
 	l.mu.held, l.mu.ended = map[int64]context.CancelFunc{}, map[int64]int64{}
 	return l
 }
 
-// Ensure sees to it that the leases of keys exist, before these are written.
+// Ensure grants the leases of keys before the keys are written.
 func (l *Leases) Ensure(ctx context.Context, kvs ...*mvccpb.KeyValue) error {
 	var unknown []int64
 	l.mu.Lock()
@@ -95,7 +96,7 @@ func (l *Leases) hold(ctx context.Context, leases []source.Lease) error {
 	calls.SetLimit(grants)
 	for _, lease := range leases {
 		calls.Go(func() error {
-			err := l.patience.Do(callCtx, "granting a lease", func(ctx context.Context) error {
+			err := l.retrier.Do(callCtx, "granting a lease", func(ctx context.Context) error {
 				err := grant(ctx, l.to, lease)
 				if errors.Is(rpctypes.Error(err), rpctypes.ErrLeaseExist) {
 					return nil
@@ -134,7 +135,7 @@ func (l *Leases) keep(id int64) error {
 
 // Follow grants what is granted at the source, and notes what ends there, until ctx ends.
 func (l *Leases) Follow(ctx context.Context) error {
-	ticker := time.NewTicker(look)
+	ticker := time.NewTicker(pollInterval)
 	defer ticker.Stop()
 	for {
 		if err := l.lookOnce(ctx); err != nil {
@@ -201,10 +202,10 @@ func (l *Leases) Reached(ctx context.Context, revision int64) error {
 	}
 	l.mu.Unlock()
 	for _, id := range over {
-		err := l.patience.Do(ctx, "revoking a lease", func(ctx context.Context) error {
+		err := l.retrier.Do(ctx, "revoking a lease", func(ctx context.Context) error {
 			left, err := l.to.TimeToLive(ctx, clientv3.LeaseID(id), clientv3.WithAttachedKeys())
 			if err != nil || left.TTL < 0 || len(left.Keys) > 0 {
-				return err // with keys that others have attached it is theirs
+				return err // keep a lease to which other clients have attached keys
 			}
 			_, err = l.to.Revoke(ctx, clientv3.LeaseID(id))
 			if errors.Is(err, rpctypes.ErrLeaseNotFound) {

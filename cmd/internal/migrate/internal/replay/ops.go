@@ -7,7 +7,7 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 )
 
-// Ops are what an events do, in their order. rename may change keys; nil leaves them.
+// Ops converts events to operations, in order. rename, if not nil, maps the keys.
 func Ops(events []*mvccpb.Event, rename func([]byte) []byte) []*etcdserverpb.RequestOp {
 	ops := make([]*etcdserverpb.RequestOp, len(events))
 	for i, event := range events {

@@ -7,7 +7,7 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// Frame is a message as it is on the verbatim.
+// Frame is an encoded message.
 type Frame struct{ Bytes []byte }
 
 // Frames is a codec that leaves frames as they are, and writes and reads all other messages.

@@ -15,11 +15,12 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/kvd-io/kvd/cmd/internal/migrate/internal/retry"
 	"github.com/kvd-io/kvd/cmd/internal/migrate/source"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// Phase is what a Carrier does.
+// Phase is what a Replicator does.
 type Phase string
 
 // The phases, in their order.
@@ -33,7 +34,7 @@ const (
 	Following Phase = "following"
 )
 
-// Progress tells how far a Carrier is.
+// Progress reports how far a Replicator is.
 type Progress struct {
 	Phase Phase
 	Done  int64
@@ -42,7 +43,7 @@ type Progress struct {
 	Elapsed time.Duration
 }
 
-// Left is how long the phase lasts yet, if it goes on as before; 0 if nobody knows.
+// Left estimates the remaining time of the phase, or returns 0 if it is unknown.
 func (p Progress) Left() time.Duration {
 	if p.Phase == Following || p.Done <= 0 || p.Total <= p.Done {
 		return 0
@@ -50,36 +51,36 @@ func (p Progress) Left() time.Duration {
 	return time.Duration(float64(p.Elapsed) * float64(p.Total-p.Done) / float64(p.Done))
 }
 
-// Config says what to carry where.
+// Config configures a Replicator.
 type Config struct {
 	// Source is all keys of the source.
 	Source *source.Source
-	// Name is how people call the source. The standby tells it to clients.
+	// Name is the source's display name, which the standby shows to clients.
 	Name string
 	// Standby is a client of the cluster that becomes the standby, or is one. Its user needs the
 	// role root there as soon as the source's users are.
 	Standby *clientv3.Client
 	// Dir is where the snapshot lies for a while; the directory for temporary files if it is empty.
 	Dir string
-	// Place says where the carrier runs, for those who ask the standby how far it is.
+	// Place describes where the replicator runs, for the standby's status.
 	Place string
-	// OnProgress is told how far it is, from one goroutine after the other; nil for nobody.
+	// OnProgress, if set, receives the progress. Calls are serialized.
 	OnProgress func(Progress)
-	// OnTrouble is told what failed and is tried again; nil for nobody.
+	// OnTrouble, if set, is called for each failure that is retried.
 	OnTrouble func(error)
 }
 
-// Carrier feeds one standby.
-type Carrier struct {
+// Replicator feeds one standby.
+type Replicator struct {
 	cfg Config
-	// number tells the carrier from all others.
+	// number distinguishes this replicator from all others.
 	number uint64
 	source uint64
-	// telling is held while OnProgress runs. It guards progress, the last one that it was told, and
-	// began, the beginning of that phase.
-	telling  sync.Mutex
-	progress Progress
-	began    time.Time
+	// reporting is held while OnProgress runs. It guards progress and began, the start of its
+	// phase.
+	reporting sync.Mutex
+	progress  Progress
+	began     time.Time
 
 	mu struct {
 		sync.Mutex
@@ -91,56 +92,56 @@ type Carrier struct {
 	}
 }
 
-// feeding is the number of the carrier's session, 0 before it has one.
-func (c *Carrier) feeding() uint64 {
+// feeding is the number of the replicator's session, 0 before it has one.
+func (c *Replicator) feeding() uint64 {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.mu.session
 }
 
 // usersAt is the version of the users and roles that the standby has, if it is known.
-func (c *Carrier) usersAt() (version source.AuthVersion, known bool) {
+func (c *Replicator) usersAt() (version source.AuthVersion, known bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.mu.users, c.mu.known
 }
 
-func (c *Carrier) setUsersAt(version source.AuthVersion) {
+func (c *Replicator) setUsersAt(version source.AuthVersion) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.mu.users, c.mu.known = version, true
 }
 
-// New makes a Carrier. It does nothing before Run.
-func New(cfg Config) (*Carrier, error) {
+// New returns a Replicator. It does nothing before Run.
+func New(cfg Config) (*Replicator, error) {
 	if cfg.Source == nil || cfg.Standby == nil {
 		return nil, errors.New("standby: a source and a standby are needed")
 	}
-	return &Carrier{cfg: cfg, number: rand.Uint64()}, nil
+	return &Replicator{cfg: cfg, number: rand.Uint64()}, nil
 }
 
-// ErrTakenOver says that another Carrier feeds the standby by now.
+// ErrTakenOver means that another Replicator feeds the standby by now.
 var ErrTakenOver = errors.New("another process has taken over replication to the standby, or the cutover is complete")
 
 const (
 	pauseFirst = 20 * time.Millisecond
-	pauseMost  = time.Second
-	// leasesEvery and usersEvery are how often it is looked whether those of the source have
-	// changed.
+	pauseMax   = time.Second
+	// leasesEvery and usersEvery are how often the source's leases and users are checked for
+	// changes.
 	leasesEvery = time.Second
 	usersEvery  = 5 * time.Second
-	// reportEvery is how often the standby is told how far the carrier is.
+	// reportEvery is how often the standby is told how far the replicator is.
 	reportEvery   = 2 * time.Second
 	reportTimeout = 5 * time.Second
 )
 
-func (c *Carrier) admin() kvdpb.StandbyAdminClient {
+func (c *Replicator) admin() kvdpb.StandbyAdminClient {
 	return kvdpb.NewStandbyAdminClient(c.cfg.Standby.ActiveConnection())
 }
 
-func (c *Carrier) tell(phase Phase, done, total int64) {
-	c.telling.Lock()
-	defer c.telling.Unlock()
+func (c *Replicator) tell(phase Phase, done, total int64) {
+	c.reporting.Lock()
+	defer c.reporting.Unlock()
 	now := time.Now()
 	if c.progress.Phase != phase || done < c.progress.Done {
 		c.began = now
@@ -151,22 +152,21 @@ func (c *Carrier) tell(phase Phase, done, total int64) {
 	}
 }
 
-// report tells the standby every now and then how far the carrier is, until ctx ends. over is
-// called if another one feeds it by now: while nothing changes at the source, nobody else would
-// notice.
-func (c *Carrier) report(ctx context.Context, over func(error)) {
+// report sends the progress to the standby periodically until ctx ends. It calls over if another
+// replicator has taken over, which an idle source would otherwise not reveal.
+func (c *Replicator) report(ctx context.Context, over func(error)) {
 	ticker := time.NewTicker(reportEvery)
 	defer ticker.Stop()
 	for {
-		c.telling.Lock()
+		c.reporting.Lock()
 		p := c.progress
-		c.telling.Unlock()
+		c.reporting.Unlock()
 		if session := c.feeding(); session > 0 && p.Phase != "" {
 			attempt, cancel := context.WithTimeout(ctx, reportTimeout)
 			_, err := c.admin().Tell(attempt, &kvdpb.StandbyTellRequest{Session: session, Progress: &kvdpb.StandbyProgress{
 				Feeder: c.cfg.Place, Phase: string(p.Phase), Done: p.Done, Total: p.Total, ElapsedMs: p.Elapsed.Milliseconds()}})
 			if err != nil {
-				// What is lost is told again. A session of this carrier's own may have begun
+				// A lost report is repeated. This replicator may itself have begun a new session
 				// meanwhile.
 				now, err := c.admin().Status(attempt, &kvdpb.StandbyStatusRequest{})
 				if err == nil && now.GetStandby().GetFeeder() != c.number {
@@ -183,8 +183,8 @@ func (c *Carrier) report(ctx context.Context, over func(error)) {
 	}
 }
 
-// Run carries until ctx ends, or the standby cannot go on.
-func (c *Carrier) Run(ctx context.Context) error {
+// Run replicates until ctx ends or a permanent error occurs.
+func (c *Replicator) Run(ctx context.Context) error {
 	ctx, over := context.WithCancelCause(ctx)
 	var reports sync.WaitGroup
 	reports.Go(func() { c.report(ctx, over) })
@@ -196,9 +196,9 @@ func (c *Carrier) Run(ctx context.Context) error {
 	}
 	c.source = state.ClusterID
 	var now *kvdpb.StandbyStatus
-	for pause := pauseFirst; now == nil; pause = min(2*pause, pauseMost) {
+	for delay := pauseFirst; now == nil; delay = min(2*delay, pauseMax) {
 		now, err = c.enter(ctx, false)
-		if err = c.judge(ctx, err, pause); err != nil {
+		if err = c.judge(ctx, err, delay); err != nil {
 			return err
 		}
 	}
@@ -206,14 +206,14 @@ func (c *Carrier) Run(ctx context.Context) error {
 	copies := now.Reached <= 1 || now.Copying
 	if !copies {
 		// It has users and roles of the source, of the version that it tells itself.
-		for pause, known := pauseFirst, false; !known; pause = min(2*pause, pauseMost) {
-			if err = c.judge(ctx, c.readUsers(ctx), pause); err != nil {
+		for delay, known := pauseFirst, false; !known; delay = min(2*delay, pauseMax) {
+			if err = c.judge(ctx, c.readUsers(ctx), delay); err != nil {
 				return err
 			}
 			_, known = c.usersAt()
 		}
 	}
-	for pause := pauseFirst; ; pause = min(2*pause, pauseMost) {
+	for delay := pauseFirst; ; delay = min(2*delay, pauseMax) {
 		if copies {
 			err = c.copy(ctx)
 			copies = err != nil
@@ -225,16 +225,16 @@ func (c *Carrier) Run(ctx context.Context) error {
 			copies, err = true, nil
 		}
 		if err == nil {
-			pause = pauseFirst
+			delay = pauseFirst
 		}
-		if err = c.judge(ctx, err, pause); err != nil {
+		if err = c.judge(ctx, err, delay); err != nil {
 			return err
 		}
 	}
 }
 
 // readUsers reads which version of users and roles the standby has.
-func (c *Carrier) readUsers(ctx context.Context) error {
+func (c *Replicator) readUsers(ctx context.Context) error {
 	now, err := etcdserverpb.NewAuthClient(c.cfg.Standby.ActiveConnection()).AuthStatus(ctx, &etcdserverpb.AuthStatusRequest{})
 	if err != nil {
 		return err
@@ -243,10 +243,9 @@ func (c *Carrier) readUsers(ctx context.Context) error {
 	return nil
 }
 
-// enter begins a session: the first one, which ends that of whoever fed the standby before, or
-// another one. Each call that writes has its own, so that nothing of an earlier one can come after
-// it.
-func (c *Carrier) enter(ctx context.Context, again bool) (*kvdpb.StandbyStatus, error) {
+// enter begins a session, which ends any earlier one, including another replicator's. Each writing
+// call has its own session, so nothing from an earlier call can follow it.
+func (c *Replicator) enter(ctx context.Context, again bool) (*kvdpb.StandbyStatus, error) {
 	now, err := c.admin().Follow(ctx, &kvdpb.StandbyFollow{Source: c.source, Name: c.cfg.Name, Feeder: c.number, Again: again})
 	if err != nil {
 		return nil, err
@@ -257,8 +256,8 @@ func (c *Carrier) enter(ctx context.Context, again bool) (*kvdpb.StandbyStatus, 
 	return now, nil
 }
 
-// judge waits where an error may be gone at another try, and returns any other one.
-func (c *Carrier) judge(ctx context.Context, err error, pause time.Duration) error {
+// judge waits after a temporary error, and returns a permanent one.
+func (c *Replicator) judge(ctx context.Context, err error, delay time.Duration) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
@@ -279,18 +278,11 @@ func (c *Carrier) judge(ctx context.Context, err error, pause time.Duration) err
 	if c.cfg.OnTrouble != nil {
 		c.cfg.OnTrouble(err)
 	}
-	timer := time.NewTimer(pause)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return nil
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	}
+	return retry.Sleep(ctx, delay)
 }
 
 // snapshot downloads the source's snapshot. remove is called when it is not needed any more.
-func (c *Carrier) snapshot(ctx context.Context) (path string, remove func(), err error) {
+func (c *Replicator) snapshot(ctx context.Context) (path string, remove func(), err error) {
 	dir, err := os.MkdirTemp(c.cfg.Dir, "standby-copy-*")
 	if err != nil {
 		return "", nil, fmt.Errorf("create a temporary directory for the source's snapshot: %w", err)

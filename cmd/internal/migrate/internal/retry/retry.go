@@ -1,4 +1,4 @@
-package patience
+package retry
 
 import (
 	"context"
@@ -10,43 +10,45 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+
+	"github.com/kvd-io/kvd/internal/pause"
 )
 
 const (
 	// Attempt bounds one request, after which another member may be asked.
 	Attempt = 30 * time.Second
-	// Shortest and Longest bound the pause between two tries, which doubles each time.
+	// Shortest and Longest bound the delay between attempts, which doubles each time.
 	Shortest = 50 * time.Millisecond
 	Longest  = 2 * time.Second
 )
 
-// Patience says whom to tell about trouble. Its zero value tells nobody.
-type Patience struct {
-	// Server is how the log names whom it asks, such as "the source".
+// Retrier retries requests and reports the failures. The zero value reports nothing.
+type Retrier struct {
+	// Server names the server in the log, such as "the source".
 	Server string
-	// OnTrouble is told each time when something failed that is tried again.
+	// OnTrouble is called for each failure that is retried.
 	OnTrouble func(error)
 	Logger    *zap.Logger
 }
 
-// Do tries until it succeeds, fails for good, or ctx ends. what says what is tried, such as
+// Do tries until it succeeds, fails permanently, or ctx ends. what says what is tried, such as
 // "reading keys".
-func (p *Patience) Do(ctx context.Context, what string, try func(context.Context) error) error {
-	for pause := Shortest; ; pause = min(2*pause, Longest) {
+func (p *Retrier) Do(ctx context.Context, what string, try func(context.Context) error) error {
+	for delay := Shortest; ; delay = min(2*delay, Longest) {
 		attempt, cancel := context.WithTimeout(ctx, Attempt)
 		err := try(attempt)
 		cancel()
-		if err == nil || ForGood(err) {
+		if err == nil || Permanent(err) {
 			return err
 		}
-		if err := p.Pause(ctx, what, err, pause); err != nil {
+		if err := p.Pause(ctx, what, err, delay); err != nil {
 			return err
 		}
 	}
 }
 
-// Pause waits before another try, and tells about the trouble. It fails when ctx ends.
-func (p *Patience) Pause(ctx context.Context, what string, err error, pause time.Duration) error {
+// Pause reports a failure and waits before the next attempt. It fails when ctx ends.
+func (p *Retrier) Pause(ctx context.Context, what string, err error, delay time.Duration) error {
 	if ctx.Err() == nil {
 		if p.Logger != nil {
 			p.Logger.Warn(p.Server+" does not respond; retrying", zap.String("request", what), zap.Error(err))
@@ -55,17 +57,13 @@ func (p *Patience) Pause(ctx context.Context, what string, err error, pause time
 			p.OnTrouble(fmt.Errorf("%s: %w", what, err))
 		}
 	}
-	timer := time.NewTimer(pause)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return nil
-	case <-ctx.Done():
+	if !pause.For(ctx, delay) {
 		return fmt.Errorf("%s: %w: %w", what, context.Cause(ctx), err)
 	}
+	return nil
 }
 
-// Final marks an error that no other try mends.
+// Final marks an error as permanent.
 func Final(err error) error { return &finalError{err} }
 
 type finalError struct{ err error }
@@ -73,8 +71,8 @@ type finalError struct{ err error }
 func (e *finalError) Error() string { return e.err.Error() }
 func (e *finalError) Unwrap() error { return e.err }
 
-// ForGood tells whether an error stays the same however often one tries.
-func ForGood(err error) bool {
+// Permanent reports whether retrying cannot fix an error.
+func Permanent(err error) bool {
 	var final *finalError
 	if errors.As(err, &final) {
 		return true
@@ -90,7 +88,7 @@ func ForGood(err error) bool {
 	return false
 }
 
-// Is tells whether an error is one that etcd names, as it comes over the wire or as the client
+// Is reports whether an error is one that etcd names, as it comes over the wire or as the client
 // returns it.
 func Is(err, named error) bool {
 	if err == nil {
@@ -111,4 +109,12 @@ func CodeOf(err error) codes.Code {
 		return known.Code()
 	}
 	return status.Code(err)
+}
+
+// Sleep waits for d. It returns the cause if ctx ends first.
+func Sleep(ctx context.Context, d time.Duration) error {
+	if pause.For(ctx, d) {
+		return nil
+	}
+	return context.Cause(ctx)
 }

@@ -1,4 +1,4 @@
-package patience
+package retry
 
 import (
 	"context"
@@ -30,7 +30,7 @@ func TestForGood(t *testing.T) {
 		{context.DeadlineExceeded, false},
 		{Final(errors.New("no")), true},
 	} {
-		require.Equal(t, c.want, ForGood(c.err), "%v", c.err)
+		require.Equal(t, c.want, Permanent(c.err), "%v", c.err)
 	}
 	require.True(t, Is(rpctypes.ErrCompacted, rpctypes.ErrGRPCCompacted))
 	require.True(t, Is(rpctypes.ErrGRPCCompacted, rpctypes.ErrGRPCCompacted))
@@ -40,7 +40,7 @@ func TestForGood(t *testing.T) {
 func TestDo(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var told []error
-		p := &Patience{OnTrouble: func(err error) { told = append(told, err) }}
+		p := &Retrier{OnTrouble: func(err error) { told = append(told, err) }}
 		tries := 0
 		require.NoError(t, p.Do(t.Context(), "asking", func(context.Context) error {
 			if tries++; tries < 4 {

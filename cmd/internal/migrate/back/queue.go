@@ -1,0 +1,79 @@
+package back
+
+import (
+	"context"
+
+	"golang.org/x/sync/semaphore"
+)
+
+const (
+	// queueSteps and queueBytes limit the send queue.
+	queueSteps = 1024
+	queueBytes = 16 << 20
+)
+
+// sendQueue holds the revisions that wait to be sent, in order. A nil entry marks a point at which
+// kvd had no more.
+type sendQueue struct {
+	steps    chan *step
+	capacity *semaphore.Weighted
+	// first was taken out already, and begins the next bundle.
+	first *step
+}
+
+func newSendQueue() *sendQueue {
+	return &sendQueue{steps: make(chan *step, queueSteps), capacity: semaphore.NewWeighted(queueBytes)}
+}
+
+// weight is what a step takes of queueBytes.
+func weight(s *step) int64 { return int64(min(s.bytes, queueBytes)) }
+
+// put adds a step, and waits while the queue is full.
+func (q *sendQueue) put(ctx context.Context, s *step) error {
+	if s != nil {
+		if err := q.capacity.Acquire(ctx, weight(s)); err != nil {
+			return context.Cause(ctx)
+		}
+	}
+	select {
+	case q.steps <- s:
+		return nil
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+}
+
+// take waits for steps and returns those for one bundle, possibly none: up to most, or a single
+// step that cannot share a bundle.
+func (q *sendQueue) take(ctx context.Context, most, maxOps int) (some []*step, err error) {
+	next, bytes := q.first, 0
+	q.first = nil
+	if next == nil {
+		select {
+		case next = <-q.steps:
+		case <-ctx.Done():
+			return nil, context.Cause(ctx)
+		}
+	}
+	for {
+		if next != nil {
+			if len(some) > 0 && (len(some) == most || bytes+next.bytes > bundleBytes || !some[0].joins(maxOps) || !next.joins(maxOps)) {
+				q.first = next
+				return some, nil
+			}
+			some, bytes = append(some, next), bytes+next.bytes
+		}
+		select {
+		case next = <-q.steps:
+		default:
+			return some, nil
+		}
+	}
+}
+
+// done releases the queue capacity of sent steps.
+func (q *sendQueue) done(steps []*step) {
+	for _, s := range steps {
+		q.capacity.Release(weight(s))
+	}
+}
