@@ -12,17 +12,15 @@ import (
 	"github.com/kvd-io/kvd/shard"
 )
 
-// aloneMark is what the version of a snapshot ends in if it was saved without a majority. etcdctl
-// prints the version; it is build metadata of a semantic version, so that programs read it as
-// before.
+// aloneMark is appended to the version of a snapshot that was saved without a quorum. etcdctl
+// prints the version. The suffix is semantic version build metadata, so programs still parse it.
 const aloneMark = "+one-member-without-majority"
 
-// pinOwn pins this member's own replicas, each as far as it has come. That is how a member saves
-// its data when nobody is left to tell what is current. No shard is cut back to the revision that
-// all others have reached as well: what is here may be the only copy. So, as after
-// --force-new-cluster, the newest writes may be there in one shard and missing in another.
+// pinOwn pins this member's own replicas at their applied state, for a save without a quorum. No
+// shard is rolled back to a common revision, because this may be the only copy of its data. So, as
+// after --force-new-cluster, the newest writes may be present in one shard and missing in another.
 func (s *Saver) pinOwn(ctx context.Context) (*pinned, error) {
-	ctx, cancel := context.WithTimeout(ctx, attemptPatience)
+	ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
 	defer cancel()
 	view := s.cfg.Cluster.View()
 	p := &pinned{revision: max(view.CompactRevision, 1), compact: view.CompactRevision, view: view, alone: true}

@@ -20,7 +20,7 @@ const (
 	maxBirth = 512 << 20
 )
 
-// Birth is how a restored cluster begins.
+// Birth is the bootstrap state of a restored cluster.
 type Birth struct {
 	Cluster *clusterstate.Cluster
 	// SeparateWAL: the member must be given a --wal-dir.

@@ -76,8 +76,8 @@ func (b *builder) fill(ctx context.Context, dir string) error {
 	return writeBirth(dir, b.cluster, b.cfg.WALDir != "")
 }
 
-// makeWAL makes the directory of --wal-dir, which must be new: what lies in it
-// would be taken for this member's log.
+// makeWAL creates the directory of --wal-dir. It must be new, or its files would be taken for this
+// member's log.
 func (b *builder) makeWAL() error {
 	dir := b.cfg.WALDir
 	if dir == "" {

@@ -35,7 +35,7 @@ type Replicas interface {
 	Replica(shard uint64) (r *shard.Replica, ok bool)
 }
 
-// Config is what a Saver is made of.
+// Config configures a Saver.
 type Config struct {
 	// Member is this member's id.
 	Member uint64
@@ -44,8 +44,8 @@ type Config struct {
 	Dir      string
 	Cluster  Cluster
 	Replicas Replicas
-	// Alone reports whether this member has lost the majority: then it saves what it has. It may be
-	// nil.
+	// Alone reports whether this member has lost the quorum, in which case it saves only its own
+	// replicas. It may be nil.
 	Alone func() bool
 	// Alarms returns the alarms that are raised. It may be nil.
 	Alarms func() []*etcdserverpb.AlarmMember

@@ -16,8 +16,8 @@ import (
 type restoredLease struct {
 	// ttl and remaining are in seconds.
 	ttl, remaining int64
-	// shards are the places of those in which a version of a key was ever attached
-	// to it, in order. Where none is any more, ending the lease asks in vain.
+	// shards are the sorted indexes of the shards in which any key version was attached to the
+	// lease. An outdated entry only costs a useless query when the lease ends.
 	shards []uint16
 }
 

@@ -14,17 +14,14 @@ import (
 
 // leaseBook gathers the leases of a save.
 //
-// Records of leases have no revision: what a pinned shard tells of them is of
-// some moment after the save's revision R. The book makes a set of leases of it
-// that fits to the keys at R:
+// Lease records have no revision, so a pinned shard shows them as of some time after the snapshot's
+// revision R. The book derives a set of leases that matches the keys at R:
 //
-//   - A lease that was there both times is in the file with what was granted. Its
-//     time begins anew wherever the file is restored, as after a restart of
-//     etcd.
+//   - A lease that existed at both times is saved with its granted TTL. As after a restart of etcd,
+//     its countdown restarts on restore.
 //   - A lease that was granted after R has no keys at R; it does no harm.
-//   - A lease that a key is attached to at R and that has ended since, with its keys
-//     deleted above R, has to be in the file, or the key would live for ever. What
-//     was granted is not known any more, so it gets goneTTL.
+//   - A lease that has keys at R and has ended since must be saved, or its keys would never expire.
+//     Its TTL is no longer known, so it gets goneTTL.
 //   - A lease that is being revoked is in the file if keys are attached to it at
 //     R, so that they are deleted in the end, and else left out.
 //
@@ -116,7 +113,7 @@ func (b *leaseBook) each(ctx context.Context, fn func(etcdfile.Lease) error) err
 		case noteAttached:
 			keys = true
 		case noteRevoking:
-			// One that was granted anew meanwhile counts.
+			// Prefer a lease that was granted again meanwhile.
 			if keys && l.TTL == 0 {
 				l.TTL = ttl
 			}

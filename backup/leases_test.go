@@ -31,7 +31,7 @@ func TestLeaseBook(t *testing.T) {
 	record(6, 20, true)  // being revoked, its keys are in the file
 	attached(6)
 	record(5, 20, true) // being revoked, its keys are gone
-	record(4, 10, true) // revoked and granted anew, told by two replicas
+	record(4, 10, true) // revoked and granted again, told by two replicas
 	record(4, 40, false)
 	record(-3, 50, false)
 	attached(-3)

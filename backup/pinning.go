@@ -20,13 +20,13 @@ import (
 )
 
 const (
-	// pinPatience bounds the attempts to pin all shards at one revision. It covers
-	// the loss of a member, and a split.
-	pinPatience = 30 * time.Second
-	// attemptPatience bounds one attempt.
-	attemptPatience = 5 * time.Second
-	retryFirst      = 20 * time.Millisecond
-	retryMost       = time.Second
+	// pinTimeout limits all attempts to pin the shards at one revision. It is long enough for a
+	// failover or a split.
+	pinTimeout = 30 * time.Second
+	// attemptTimeout bounds one attempt.
+	attemptTimeout = 5 * time.Second
+	retryFirst     = 20 * time.Millisecond
+	retryMax       = time.Second
 	// opening bounds the shards that are being pinned at a time.
 	opening = 32
 )
@@ -52,8 +52,8 @@ func (p *pinned) close() {
 
 // pinAll pins every shard at one revision. The sources live as long as ctx.
 func (s *Saver) pinAll(ctx context.Context) (*pinned, error) {
-	deadline := time.Now().Add(pinPatience)
-	for delay := retryFirst; ; delay = min(2*delay, retryMost) {
+	deadline := time.Now().Add(pinTimeout)
+	for delay := retryFirst; ; delay = min(2*delay, retryMax) {
 		if s.cfg.Alone != nil && s.cfg.Alone() {
 			return s.pinOwn(ctx)
 		}
@@ -65,7 +65,7 @@ func (s *Saver) pinAll(ctx context.Context) (*pinned, error) {
 			return nil, ctx.Err()
 		}
 		if time.Now().Add(delay).After(deadline) {
-			// Not a code on which clients try again by themselves: that was done here.
+			// Use a code that clients do not retry, because this function already has.
 			return nil, status.Errorf(codes.FailedPrecondition, "kvd: snapshot: could not read all shards at a single revision: %v",
 				err)
 		}
@@ -80,7 +80,7 @@ func (s *Saver) pinAll(ctx context.Context) (*pinned, error) {
 }
 
 func (s *Saver) tryPin(ctx context.Context) (*pinned, error) {
-	attempt, cancel := context.WithTimeout(ctx, attemptPatience)
+	attempt, cancel := context.WithTimeout(ctx, attemptTimeout)
 	defer cancel()
 	// Users and roles that were changed before the save are in the file.
 	if err := s.cfg.Cluster.Barrier(attempt); err != nil {

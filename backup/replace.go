@@ -11,15 +11,15 @@ import (
 	"github.com/kvd-io/kvd/internal/durable"
 )
 
-// replaced is a member's data directory that gives way to a restored one. It lies beside it until
-// that is whole, and is removed then.
+// replaced is a data directory that a restore is replacing. It is kept next to the new one until
+// that is complete.
 type replaced struct {
 	path, aside string
 	dir         *datadir.Dir
 }
 
-// setAside makes room for a restored directory. Nil means that there was nothing in its place. What
-// a run that was interrupted had set aside is what that run would have removed, or put back.
+// setAside moves an existing directory out of the way, and returns nil if there is none. It also
+// finishes the cleanup of an interrupted earlier run.
 func setAside(path string, discardTenants bool) (*replaced, error) {
 	r := &replaced{path: path, aside: filepath.Clean(path) + ".replaced"}
 	for _, dir := range []string{r.path, r.aside} {
@@ -54,7 +54,7 @@ func setAside(path string, discardTenants bool) (*replaced, error) {
 	return r, nil
 }
 
-// settle removes the former directory if there is another one now, and puts it back otherwise.
+// settle removes the old directory after a successful restore, and otherwise puts it back.
 func (r *replaced) settle(failure error) error {
 	if r == nil {
 		return failure
@@ -62,7 +62,7 @@ func (r *replaced) settle(failure error) error {
 	switch {
 	case failure == nil:
 		failure = os.RemoveAll(r.aside)
-	case r.dir == nil: // what lies in its place may be anybody's
+	case r.dir == nil: // whatever is there now may not belong to this restore
 		failure = fmt.Errorf("%w (the data from before an earlier, incomplete restore is in %s)", failure, r.aside)
 	default:
 		err := os.RemoveAll(r.path)

@@ -74,10 +74,9 @@ func takeItem(b []byte, it *item) (rest []byte, err error) {
 	return b[k+v:], nil
 }
 
-// filter lets pass, of rows in the order of keys and of one key newest first,
-// what a store compacted at a revision holds: what is newer, and of each key what
-// was valid at it. It also knows how to go on after rows were lost: from where it
-// was, whatever is repeated.
+// filter selects the rows that a store compacted at a revision would hold: all newer rows, and each
+// key's version at that revision. Rows arrive in key order, newest first. It also skips the rows
+// that a replacement source repeats.
 type filter struct {
 	compact, upto int64
 	// key, rev and sub are of the last row; base: the key's version at compact was seen.
@@ -88,7 +87,7 @@ type filter struct {
 	newest bool
 }
 
-// take tells whether the row belongs into the file.
+// take reports whether the row belongs into the file.
 func (f *filter) take(it *item) (bool, error) {
 	if it.rev.Main > f.upto {
 		return false, fmt.Errorf("backup: row of revision %d in a save of revision %d", it.rev.Main, f.upto)

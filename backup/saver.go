@@ -21,9 +21,8 @@ const (
 	// maxFiles bounds the saves that are built or being sent; one is built at a
 	// time, because it is that which takes memory.
 	maxFiles = 8
-	// reopenMost bounds how often a shard whose replica went away is read on from
-	// another one.
-	reopenMost = 16
+	// maxReopens limits how often the read of a shard resumes on another replica.
+	maxReopens = 16
 )
 
 // Saver saves snapshots on one member. It is safe for concurrent use.
@@ -33,7 +32,7 @@ type Saver struct {
 	building chan struct{}
 }
 
-// New makes a saver, and removes what an earlier process left in its directory.
+// New returns a saver, and removes what an earlier process left in its directory.
 func New(cfg Config) (*Saver, error) {
 	if err := cfg.fill(); err != nil {
 		return nil, err
@@ -102,8 +101,9 @@ type Begun struct {
 	release func()
 }
 
-// Begin pins the whole store as of now, which takes as long as its owners take to answer. ctx must
-// last until the file is built. When too many saves are under way, it answers ResourceExhausted.
+// Begin pins the whole store at the current revision, which needs a response from every owner. ctx
+// must last until the file is built. It returns ResourceExhausted if too many saves are in
+// progress.
 func (s *Saver) Begin(ctx context.Context) (*Begun, error) {
 	select {
 	case s.files <- struct{}{}:
@@ -207,7 +207,7 @@ func (s *Saver) spoolShard(ctx context.Context, p *pinned, i int, into *spool) e
 	}
 	for attempt := 0; ; attempt++ {
 		err := p.sources[i].read(ctx, f.key, p.compact, to)
-		if err == nil || ctx.Err() != nil || !errors.Is(err, errSourceLost) || attempt == reopenMost {
+		if err == nil || ctx.Err() != nil || !errors.Is(err, errSourceLost) || attempt == maxReopens {
 			return err
 		}
 		s.cfg.Logger.Warn("a replica became unavailable during a snapshot; continuing with another replica",
@@ -226,14 +226,14 @@ func (s *Saver) spoolShard(ctx context.Context, p *pinned, i int, into *spool) e
 
 // reopen finds another replica that still has all that the save needs of a span.
 func (s *Saver) reopen(ctx context.Context, p *pinned, i int, rest keyspace.Span) (source, error) {
-	attempt, cancel := context.WithTimeout(ctx, attemptPatience)
+	attempt, cancel := context.WithTimeout(ctx, attemptTimeout)
 	defer cancel()
 	w := p.wants[i]
 	d := s.cfg.Cluster.View().Map.Lookup(rest.Start)
 	if d == nil || d.Shard != w.shard {
 		return nil, fmt.Errorf("shard %d was merged during the snapshot; save it again", w.shard)
 	}
-	// Replicas come and go; what is wanted is in every one's log.
+	// Any replica will do, because all have the same log.
 	w.generation = 0
 	var errs []error
 	for _, r := range d.Replicas {

@@ -20,8 +20,8 @@ type source interface {
 	span() keyspace.Span
 	// compacted is the revision from which on the history is whole.
 	compacted() int64
-	// read tells the sink of the leases of the shard, then of the history from compact (at or above
-	// compacted), of keys from start on. It is called once.
+	// read passes the shard's leases to the sink, and then the history of the keys from start on,
+	// from revision compact (at or above compacted). It is called once.
 	read(ctx context.Context, start []byte, compact int64, to *sink) error
 	close()
 }
@@ -35,7 +35,7 @@ type sink struct {
 	row func(*item) error
 }
 
-// errSourceLost says that a source ended early; another may take its place.
+// errSourceLost means that a source ended early; another may take its place.
 var errSourceLost = errors.New("the replica that was being read became unavailable")
 
 // want is what is wanted of a shard: all its writes up to revision, which are

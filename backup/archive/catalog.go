@@ -21,7 +21,7 @@ type Catalog struct {
 	Bases []Base
 }
 
-// GapError says that revisions are missing.
+// GapError means that revisions are missing.
 type GapError struct{ From, To int64 }
 
 func (e *GapError) Error() string {
@@ -144,7 +144,7 @@ func (c *Catalog) Chain(from, to int64) ([]Log, error) {
 	return chain, nil
 }
 
-// Reach is how far revisions go without a gap from one on; from - 1 if that is missing.
+// Reach returns the last revision that the log reaches from from without a gap, or from - 1.
 func (c *Catalog) Reach(from int64) int64 {
 	next := from
 	for _, l := range c.Logs {

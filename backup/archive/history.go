@@ -20,13 +20,14 @@ type Place struct {
 	Keys *seal.Identities
 }
 
-// listener is told a history in the order of revisions. What it is given is valid during the call.
+// listener receives a history in revision order. Its arguments are valid only during the call.
 type listener struct {
 	// row takes a version of a key, with the place that it has in etcd's files.
 	row func(etcdfile.Revision, *etcdfile.KeyValue) error
 	// frame takes every frame, after its changes; it may be nil.
 	frame func(Log, *kvdpb.ArchiveFrame) error
-	// reached is told of some revisions whose changes, and no later ones, were told; it may be nil.
+	// reached, which may be nil, is called with some revisions up to which exactly all changes were
+	// delivered.
 	reached func(revision int64)
 }
 
@@ -120,8 +121,7 @@ func readLog(ctx context.Context, from Place, line Line, l Log, fn func(*kvdpb.A
 	}
 }
 
-// follow tells a listener what the files of a chain change behind revision after, up to revision
-// to.
+// follow passes the changes in (after, to] from a chain of files to a listener.
 func follow(ctx context.Context, from Place, line Line, chain []Log, after, to int64, tell listener) error {
 	f := &following{after: after, to: to, tell: tell}
 	for _, l := range chain {

@@ -8,11 +8,11 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// goneTTL is the time, in seconds, of leases that had ended before anybody could ask how long they
-// were granted for. Their keys must not stay for ever.
+// goneTTL is the TTL, in seconds, of leases that ended before their real TTL was observed. Their
+// keys must still expire.
 const goneTTL = 5
 
-// leases knows, while a history is told, which there are and which have keys.
+// leases tracks which leases exist and which have keys while a history is replayed.
 type leases struct {
 	known map[int64]*granted
 	// attached has the lease of each key that has one.

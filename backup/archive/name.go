@@ -46,7 +46,7 @@ func (l Log) Name() string {
 	return fmt.Sprintf("%s%019d-%019d-%s-%08x.kvdlog", logDir, l.From, l.To, l.Time.UTC().Format(stamp), l.Run)
 }
 
-// Empty tells whether the file has no changes.
+// Empty reports whether the file has no changes.
 func (l Log) Empty() bool { return l.From > l.To }
 
 // Name is that of the file below its line.
@@ -101,7 +101,7 @@ func parseRun(text string) (uint32, bool) {
 	return uint32(n), err == nil
 }
 
-// Line is one history of a cluster.
+// Line is one timeline of a cluster.
 type Line struct {
 	Cluster uint64
 	Number  int

@@ -24,8 +24,7 @@ const (
 	sealedPart
 )
 
-// part is one part of a file, as its header says. Who has no key can still tell whether it is
-// whole.
+// part is one part of a file. Its checksum can be verified without a key.
 type part struct {
 	kind byte
 	want []byte
@@ -35,7 +34,7 @@ type part struct {
 	left    *io.LimitedReader
 }
 
-// source remembers the error of a storage, which is no damage.
+// source records a storage error, to distinguish it from corruption.
 type source struct {
 	r   io.Reader
 	err error
@@ -62,7 +61,7 @@ func newPartReader(content io.Reader, name string) *partReader {
 	return &partReader{name: name, source: s, r: bufio.NewReaderSize(s, 64<<10)}
 }
 
-// damaged says what is wrong, unless it is the storage that is.
+// damaged returns a corruption error, unless the storage has failed.
 func (r *partReader) damaged(format string, args ...any) error {
 	if r.source.err != nil {
 		return fmt.Errorf("read %s: %w", r.name, r.source.err)

@@ -28,8 +28,8 @@ type Past struct {
 	r    *bufio.Reader
 }
 
-// ReadPast reads the state that is wanted. It takes room in dir for all that the keys had since the
-// base, and for the base if that does not lie here.
+// ReadPast reads the wanted state. It needs disk space in dir for the keys' history since the base,
+// and for the base if that is remote.
 func ReadPast(ctx context.Context, w Wanted, dir string) (_ *Past, err error) {
 	p := &Past{}
 	if p.dir, err = os.MkdirTemp(dir, "kvd-past-"); err != nil {

@@ -23,7 +23,7 @@ const (
 	maxPlain = 512 << 20
 )
 
-// ErrDamaged says that a file of the backup is not as it was written.
+// ErrDamaged means that a file of the backup is not as it was written.
 var ErrDamaged = errors.New("the file is damaged")
 
 // Reader reads a file of the log, and checks it on the way.
@@ -66,7 +66,8 @@ func (r *Reader) Next() (*kvdpb.ArchiveFrame, error) {
 		return nil, r.damaged("a frame is neither a block nor the end")
 	}
 	for _, c := range f.GetBlock().Changes {
-		if c.Revision < max(r.last, r.head.From) || len(c.Key) == 0 || (!c.Deleted && (c.CreateRevision < 1 || c.CreateRevision > c.Revision || c.Version < 1)) {
+		if c.Revision < max(r.last, r.head.From) || len(c.Key) == 0 ||
+			(!c.Deleted && (c.CreateRevision < 1 || c.CreateRevision > c.Revision || c.Version < 1)) {
 			return nil, r.damaged("a change at revision %d after %d is malformed", c.Revision, r.last)
 		}
 		r.last = c.Revision
@@ -126,7 +127,7 @@ func (r *Reader) frame() (*kvdpb.ArchiveFrame, error) {
 	if size > maxFrame {
 		return nil, r.damaged("a frame of %d bytes", size)
 	}
-	// The length may lie: no more is taken than there is.
+	// The length may be corrupt, so allocate only for the bytes that are there.
 	var payload bytes.Buffer
 	if _, err := io.CopyN(&payload, r.frames, int64(size)); err != nil {
 		return nil, r.damaged("a frame is cut short: %v", err)

@@ -18,7 +18,9 @@ func sample(t testing.TB) []byte {
 	w, err := NewWriter(&kvdpb.ArchiveHead{ClusterId: cluster, From: 5, Run: 3}, nil)
 	require.NoError(t, err)
 	for rev := int64(5); rev < 9; rev++ {
-		require.NoError(t, w.Change(&kvdpb.ArchiveChange{Revision: rev, Key: []byte("k"), Value: bytes.Repeat([]byte("v"), blockBytes/2), CreateRevision: 4, Version: rev}))
+		require.NoError(t, w.Change(&kvdpb.ArchiveChange{
+			Revision: rev, Key: []byte("k"), Value: bytes.Repeat([]byte("v"), blockBytes/2), CreateRevision: 4, Version: rev,
+		}))
 	}
 	require.NoError(t, w.Change(&kvdpb.ArchiveChange{Revision: 9, Key: []byte("k"), Deleted: true}))
 	require.NoError(t, w.Moment(&kvdpb.ArchiveMoment{Revision: 9, AtMs: 1000}))

@@ -34,9 +34,9 @@ type Restored struct {
 	Warnings string
 }
 
-// Restore writes the state at a revision as a snapshot file that kvd and etcd restore, with the
-// history behind the base. The file is there whole or not at all. It takes room for the base, if
-// that does not lie here, and twice the file beside the output.
+// Restore atomically writes the state at a revision, with the history since the base, as a snapshot
+// file for kvd or etcd. Next to the output, it needs twice the file's size, plus the base if that
+// is remote.
 func Restore(ctx context.Context, r Restoring) (_ Restored, err error) {
 	dir, err := os.MkdirTemp(filepath.Dir(r.Output), ".restore-")
 	if err != nil {

@@ -18,13 +18,13 @@ type Moment struct {
 }
 
 const (
-	// level is by how much times may fall without meaning anything: clocks of members differ.
+	// level is the tolerated backward step in time, because members' clocks differ.
 	level = 2 * time.Second
 	// timeFormat is how errors tell times.
 	timeFormat = "2006-01-02 15:04:05 MST"
 )
 
-// UnclearError says that a time does not tell a revision.
+// UnclearError means that a time does not identify a single revision.
 type UnclearError struct {
 	At time.Time
 	// Between are the moments around the places where the time fits, two for each.
@@ -85,7 +85,7 @@ func (c *Catalog) momentsAround(ctx context.Context, from Place, at time.Time) (
 	return moments, nil
 }
 
-// find looks for the last moment before a time. whole tells whether the backup has all revisions
+// find looks for the last moment before a time. whole reports whether the backup has all revisions
 // behind one, up to another.
 func find(moments []Moment, at time.Time, whole func(after, to int64) bool) (int64, error) {
 	if len(moments) == 0 {
@@ -109,7 +109,7 @@ func find(moments []Moment, at time.Time, whole func(after, to int64) bool) (int
 		if len(found) == 0 || found[len(found)-1] != a.Revision {
 			found = append(found, a.Revision)
 		}
-		if !whole(a.Revision, b.Revision) { // who knows what was there between
+		if !whole(a.Revision, b.Revision) { // the revisions in between are missing
 			return 0, unclear
 		}
 	}

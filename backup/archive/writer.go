@@ -52,7 +52,7 @@ type Writer struct {
 	stateMs, previousStateMs int64
 }
 
-// NewWriter begins a file, which only some can read; nil for everybody.
+// NewWriter starts a file that is encrypted for to, or unencrypted if to is nil.
 func NewWriter(head *kvdpb.ArchiveHead, to *seal.Recipients) (*Writer, error) {
 	encoder, err := sharedEncoder()
 	if err != nil {

@@ -46,7 +46,8 @@ type Stamp struct {
 	Peers   []Peer `json:"peers,omitempty"`
 	// Level is the highest level of a cluster whose data the directory may hold. It never falls.
 	Level version.Level `json:"level,omitempty"`
-	// Left says that the member has left its cluster in good order: others have all that it had.
+	// Left means that the member has left its cluster gracefully, so other members have all its
+	// data.
 	Left bool `json:"left,omitempty"`
 }
 
@@ -89,7 +90,7 @@ func Open(path string) (*Dir, error) {
 	if err := os.MkdirAll(path, 0o700); err != nil {
 		return nil, fmt.Errorf("create data directory: %w", err)
 	}
-	others, err := lookAround(path)
+	others, err := checkContents(path)
 	if err != nil {
 		return nil, err
 	}

@@ -11,7 +11,7 @@ import (
 const (
 	// certificatesName is where made certificates lie, as in etcd.
 	certificatesName = "fixtures"
-	// BallastName is package space's, which gives the file up when the disk is full.
+	// BallastName is the file that package space shrinks when the disk is full.
 	BallastName = "ballast"
 	// HeatName is package heat's, which does without it if need be.
 	HeatName = "heat"
@@ -26,7 +26,7 @@ const (
 // own are the names in a directory that hold a member's data. kvd writes and deletes below them.
 var own = []string{"backup", "birth.pb", "placement", "raft", "runs.json", "shards"}
 
-// Owns tells whether a name in the directory is kvd's.
+// Owns reports whether a name in the directory is kvd's.
 func Owns(name string) bool {
 	switch name = strings.TrimSuffix(name, ".tmp"); name {
 	case lockName, stampName, restoringName, certificatesName, BallastName, HeatName, SlowName, TenantsName:
@@ -58,13 +58,13 @@ func storeOf(name string) (store string, found bool) {
 	return "", false
 }
 
-// lookAround refuses a new directory that holds the data of another store, or of a member whose
-// stamp is gone, and any that holds a member of etcd. Anything else may lie there, for kvd leaves
-// it alone: lost+found, the log of this process, what the home directory of a user has. It returns
-// the names of that.
-func lookAround(path string) (others []string, err error) {
+// checkContents rejects a new directory that holds another database's data or a member's data
+// without a stamp, and any directory that holds an etcd member. It returns the names of other
+// files, which kvd leaves alone, such as lost+found, a log file or the contents of a home
+// directory.
+func checkContents(path string) (others []string, err error) {
 	if _, err := os.Lstat(filepath.Join(path, stampName)); err == nil {
-		// Whoever starts etcd here takes the wrong one of the two for the present one some day.
+		// With both in one directory, an operator would eventually start the outdated one.
 		if _, err := os.Lstat(filepath.Join(path, etcdName)); err == nil {
 			return nil, fmt.Errorf("data directory %q contains data of both a kvd member and an etcd member (%q): "+
 				"move one of them to a separate directory", path, etcdName)

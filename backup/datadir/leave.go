@@ -20,8 +20,8 @@ func (d *Dir) Leave() error {
 	return d.write(s)
 }
 
-// Renew removes what a member has left behind, for the next one. The stamp stays until that one has
-// its own: whoever begins here must join, and never take part in the founding of a cluster.
+// Renew removes the data of a member that has left. The stamp stays until the next member writes
+// its own, so that this member joins a cluster and never bootstraps one.
 func (d *Dir) Renew() error {
 	if s := d.stamp.Load(); s == nil || !s.Left {
 		return errors.New("the member of this data directory has not left its cluster")

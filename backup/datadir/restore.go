@@ -90,7 +90,7 @@ func (d *Dir) clear() error {
 		return err
 	}
 	for _, e := range entries {
-		// Whatever else came here meanwhile is somebody's.
+		// Leave other files alone.
 		if slices.Contains(own, strings.TrimSuffix(e.Name(), ".tmp")) {
 			if err := os.RemoveAll(d.Join(e.Name())); err != nil {
 				return err

@@ -22,10 +22,10 @@ import (
 )
 
 const (
-	// retryFirst and retryMost are the shortest and the longest pause between attempts to reach the
+	// retryFirst and retryMax are the shortest and the longest pause between attempts to reach the
 	// storage.
 	retryFirst = time.Second
-	retryMost  = 30 * time.Second
+	retryMax   = 30 * time.Second
 	// closeTimeout is how long a stopping member waits for a storage that hangs.
 	closeTimeout = 5 * time.Second
 	// flushTimeout bounds Flush.
@@ -40,11 +40,10 @@ type pace struct {
 	look, leases, heartbeat, survey time.Duration
 }
 
-// ErrCompacted says that the history that a watch needs is gone.
+// ErrCompacted means that the history that a watch needs is gone.
 var ErrCompacted = errors.New("the history was compacted")
 
-// Config is what an Archiver is made of. Changed, Claim, Configuration, Included and Logger are
-// optional.
+// Config configures an Archiver. Changed, Claim, Configuration, Included and Logger are optional.
 type Config struct {
 	Member uint64
 	View   func() *clusterstate.View
@@ -52,21 +51,21 @@ type Config struct {
 	Changed func() <-chan struct{}
 	// Sequencer is the member that holds the sequencer, 0 if none is known.
 	Sequencer func() uint64
-	// Alive tells whether a member is connected with this one, Conn connects with it.
+	// Alive reports whether a member is connected with this one, Conn connects with it.
 	Alive func(member uint64) bool
 	Conn  func(member uint64) (grpc.ClientConnInterface, error)
 	// Current is the cluster's revision, Oldest the first one whose changes replicas still have.
 	Current func(ctx context.Context) (int64, error)
 	Oldest  func() int64
-	// Note has the cluster remember up to where the backup is stored, and up to where it is about
-	// to be; 0 says nothing. It returns up to where that was ever said.
+	// Note records the revision up to which the backup is stored, and the one that it is about to
+	// store. 0 leaves a value unchanged. It returns the highest revision ever recorded.
 	Note func(ctx context.Context, stored, storing int64) (most int64, err error)
 	// Claim notes the backup id and the number of timelines, unless they are 0, and returns what
 	// the cluster has noted. It returns nil below level 5.
 	Claim func(ctx context.Context, id uint64, lines uint32) (*kvdpb.NoteBackup, error)
-	// Watch calls fn with the changes of all keys from a revision on, whole revisions in their
-	// order, and with a revision up to which nothing is missing then. It ends with ctx, with an
-	// error of fn, or with ErrCompacted.
+	// Watch calls fn with the changes of all keys from a revision on, as whole revisions in order,
+	// and with the revision up to which they are complete. It returns when ctx ends, fn fails, or
+	// with ErrCompacted.
 	Watch func(ctx context.Context, from int64, fn func(events []*mvccpb.Event, upto int64) error) error
 	// Save makes a snapshot, Hash the hash of the state at a revision.
 	Save func(ctx context.Context) (*Snapshot, error)
@@ -128,13 +127,13 @@ type Archiver struct {
 	}
 }
 
-// New makes an archiver. Run lets it work.
+// New returns an archiver. Run lets it work.
 func New(cfg Config) *Archiver {
 	if cfg.Logger == nil {
 		cfg.Logger = zap.NewNop()
 	}
 	a := &Archiver{cfg: cfg, log: cfg.Logger, pace: pace{look: time.Second, leases: fileAfter, heartbeat: time.Minute, survey: time.Minute}}
-	a.turn.cfg, a.auth.observing, a.leaseNews = &a.cfg, make(turnstile, 1), make(chan struct{}, 1)
+	a.turn.cfg, a.auth.observing, a.leaseNews = &a.cfg, make(ctxMutex, 1), make(chan struct{}, 1)
 	a.settings = func() *kvdpb.ClusterSettings { return a.cfg.View().Settings }
 	if in := cfg.Included; in != nil {
 		cfg.Included, cfg.Note, cfg.Claim, cfg.Logger = nil, in.Note, in.Claim, cfg.Logger.Named("included")
@@ -204,7 +203,7 @@ func (a *Archiver) run(ctx context.Context) {
 	}
 }
 
-// destination is where the backup goes, and who can read it, as the settings say.
+// destination is the backup's target and encryption keys, from the settings.
 type destination struct {
 	target, keys string
 	// undecided is set if the operator has chosen neither keys nor to do without them.
@@ -294,7 +293,7 @@ func (j *job) ended() bool {
 func (a *Archiver) begin(ctx context.Context, where destination) *job {
 	ctx, cancel := context.WithCancel(ctx)
 	j := &job{where: where, cancel: cancel, done: make(chan struct{}), flushes: make(chan flushRequest)}
-	j.leases.observing, j.leases.news = make(turnstile, 1), make(chan struct{}, 1)
+	j.leases.observing, j.leases.news = make(ctxMutex, 1), make(chan struct{}, 1)
 	a.update(func(p *progress) { *p = progress{job: j, waiting: time.Now()} })
 	go func() {
 		defer close(j.done)
@@ -309,7 +308,7 @@ func (a *Archiver) begin(ctx context.Context, where destination) *job {
 
 // write writes until ctx ends, and starts a new session after each failure.
 func (a *Archiver) write(ctx context.Context, j *job) {
-	for delay := retryFirst; ; delay = min(2*delay, retryMost) {
+	for delay := retryFirst; ; delay = min(2*delay, retryMax) {
 		began := time.Now()
 		err := a.session(ctx, j)
 		if ctx.Err() != nil {
@@ -317,7 +316,7 @@ func (a *Archiver) write(ctx context.Context, j *job) {
 		}
 		a.failed(err)
 		a.log.Warn("the continuous backup is stalled; will retry", zap.String("target", j.where.target), zap.Error(err))
-		if time.Since(began) > retryMost {
+		if time.Since(began) > retryMax {
 			delay = retryFirst
 		}
 		if !pause.For(ctx, delay) {

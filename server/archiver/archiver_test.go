@@ -68,7 +68,8 @@ type fake struct {
 }
 
 func newFake(t *testing.T) *fake {
-	return &fake{moments: []archive.Moment{{Revision: 1, Time: time.Now()}}, dir: t.TempDir(), revision: 1, salt: "a", news: make(chan struct{}), members: []*kvdpb.Member{{Id: 1, Name: "m1"}}, where: "file:///backup", days: 30}
+	return &fake{moments: []archive.Moment{{Revision: 1, Time: time.Now()}}, dir: t.TempDir(), revision: 1, salt: "a",
+		news: make(chan struct{}), members: []*kvdpb.Member{{Id: 1, Name: "m1"}}, where: "file:///backup", days: 30}
 }
 
 func (f *fake) change(fn func()) {
@@ -94,7 +95,9 @@ func (f *fake) watch(ctx context.Context, from int64, fn func([]*mvccpb.Event, i
 		to, compacted, news := f.revision, f.compacted, f.news
 		var events []*mvccpb.Event
 		for rev := from; rev <= to && len(events) < 10; rev++ {
-			events = append(events, &mvccpb.Event{Kv: &mvccpb.KeyValue{Key: []byte("k"), Value: []byte(f.value(rev)), CreateRevision: 2, ModRevision: rev, Version: rev - 1}})
+			events = append(events, &mvccpb.Event{Kv: &mvccpb.KeyValue{
+				Key: []byte("k"), Value: []byte(f.value(rev)), CreateRevision: 2, ModRevision: rev, Version: rev - 1,
+			}})
 		}
 		f.Unlock()
 		if from < compacted {
@@ -132,7 +135,8 @@ func (f *fake) save(ctx context.Context) (*Snapshot, error) {
 		err = w.Finish(&etcdfile.Contents{CompactRevision: rev, ClusterVersion: "3.7.0"})
 	}
 	size, serr := w.Size()
-	return &Snapshot{Revision: rev, Size: size, Close: w.Close, WriteTo: func(ctx context.Context, to io.Writer) error { return w.WriteTo(ctx, to) }}, errors.Join(err, serr)
+	return &Snapshot{Revision: rev, Size: size, Close: w.Close,
+		WriteTo: func(ctx context.Context, to io.Writer) error { return w.WriteTo(ctx, to) }}, errors.Join(err, serr)
 }
 
 func (f *fake) config(s store.Store) Config {
@@ -141,7 +145,8 @@ func (f *fake) config(s store.Store) Config {
 		View: func() *clusterstate.View {
 			f.Lock()
 			defer f.Unlock()
-			return &clusterstate.View{ClusterID: 7, Members: f.members, Auth: &authstate.State{}, Settings: &kvdpb.ClusterSettings{BackupTarget: &f.where, BackupKeepDays: &f.days, BackupEncryptTo: &f.keys}}
+			return &clusterstate.View{ClusterID: 7, Members: f.members, Auth: &authstate.State{},
+				Settings: &kvdpb.ClusterSettings{BackupTarget: &f.where, BackupKeepDays: &f.days, BackupEncryptTo: &f.keys}}
 		},
 		Conn: func(uint64) (grpc.ClientConnInterface, error) { return nil, errors.New("nobody") },
 		Current: func(context.Context) (int64, error) {

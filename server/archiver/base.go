@@ -108,7 +108,7 @@ func (w *writer) storeBase(ctx context.Context, b archive.Base, f *Snapshot) err
 		out.CloseWithError(w.writeBase(ctx, f, out))
 	}()
 	err := w.store.Put(ctx, w.line.Prefix()+b.Name(), r, b.Size)
-	// Whoever writes is not left behind, whatever the storage did.
+	// Unblock the writing goroutine, whatever the storage did.
 	r.CloseWithError(errors.Join(err, io.ErrClosedPipe))
 	<-sent
 	return err

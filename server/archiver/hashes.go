@@ -12,14 +12,14 @@ import (
 )
 
 const (
-	// hashEvery is how often the cluster is asked for the hash of its state at most. All keys are
-	// read for that, so hashShare times as long as it took has to pass until it is asked again.
+	// hashEvery is the minimum interval between state hashes. A hash reads all keys, so the
+	// interval is also at least hashShare times the duration of the last one.
 	hashEvery = time.Minute
 	hashShare = 500
 )
 
-// hashes are what the cluster itself says of its state at ends of files. They let a check find what
-// no checksum can.
+// hashes are the cluster's own state hashes at the ends of files. With them, verification finds
+// errors that checksums cannot.
 type hashes struct {
 	mu struct {
 		sync.Mutex

@@ -10,6 +10,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/kvd-io/kvd/internal/notify"
 	"github.com/kvd-io/kvd/internal/pause"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
@@ -28,7 +29,7 @@ const (
 // when a member announces a change, and periodically in case an announcement is lost.
 type leaseJournal struct {
 	// observing serializes lists. It is held while the cluster is asked; mu is not.
-	observing turnstile
+	observing ctxMutex
 	news      chan struct{}
 
 	mu sync.Mutex
@@ -74,7 +75,7 @@ func (j *leaseJournal) announce() {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	j.announced = cmp.Or(j.announced, time.Now())
-	signal(j.news)
+	notify.Wake(j.news)
 }
 
 func (j *leaseJournal) observe(ctx context.Context, a *Archiver) {

@@ -37,11 +37,10 @@ func (a *Archiver) observedNow(ctx context.Context) *kvdpb.ArchiveObserved {
 	return &kvdpb.ArchiveObserved{Revision: revision, AtMs: time.Now().UnixMilli()}
 }
 
-// turnstile is a lock that may be held during a request, because waiting for it ends with a
-// context.
-type turnstile chan struct{}
+// ctxMutex is a lock that may be held during a request, because a wait for it ends with a context.
+type ctxMutex chan struct{}
 
-func (t turnstile) enter(ctx context.Context) bool {
+func (t ctxMutex) enter(ctx context.Context) bool {
 	select {
 	case t <- struct{}{}:
 		return true
@@ -50,14 +49,14 @@ func (t turnstile) enter(ctx context.Context) bool {
 	}
 }
 
-func (t turnstile) leave() { <-t }
+func (t ctxMutex) leave() { <-t }
 
 // authJournal holds the recent states of users and roles. Every member keeps one while the cluster
 // has a backup, so a member that takes over the writing knows when they changed.
 type authJournal struct {
 	// observing serializes observations. It is held while the cluster is asked for its revision; mu
 	// is not.
-	observing turnstile
+	observing ctxMutex
 	state     *authstate.State
 	// stale is set once the cluster had no backup, and so changes were not recorded.
 	stale bool

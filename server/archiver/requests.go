@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/kvd-io/kvd/internal/notify"
 	"github.com/kvd-io/kvd/internal/pause"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
@@ -93,7 +94,7 @@ func (a *Archiver) awaitStored(ctx context.Context, revision int64) error {
 // blocks.
 func (a *Archiver) LeasesChanged() {
 	for ; a != nil; a = a.included {
-		signal(a.leaseNews)
+		notify.Wake(a.leaseNews)
 	}
 }
 
@@ -108,13 +109,5 @@ func (a *Archiver) announceLeases(ctx context.Context) {
 			a.askWriter(ctx, askTimeout, &kvdpb.ArchiverReportRequest{LeasesChanged: true})
 		}
 		pause.For(ctx, requestPause)
-	}
-}
-
-// signal wakes the reader of a channel with a buffer of one.
-func signal(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
 	}
 }

@@ -10,7 +10,7 @@ import (
 )
 
 const (
-	// askEvery is how often members look whether those before them write.
+	// askEvery is how often a member checks whether one before it in the order is writing.
 	askEvery = 5 * time.Second
 	// askTimeout bounds one question.
 	askTimeout = time.Second
@@ -47,7 +47,8 @@ func (t *turn) look(ctx context.Context) bool {
 	return false
 }
 
-// order is in which members write: the sequencer's has enough to do. Learners do not: they may lag.
+// order returns the members in the order in which they take over the writing. The sequencer's
+// member is last, because it is the busiest. Learners are omitted, because they may lag.
 func order(members []*kvdpb.Member, sequencer uint64) []uint64 {
 	var ids []uint64
 	for _, m := range members {
@@ -69,7 +70,7 @@ func order(members []*kvdpb.Member, sequencer uint64) []uint64 {
 	return ids
 }
 
-// writes tells whether a member can be left to it.
+// writes reports whether a member is writing the backup and making progress.
 func (t *turn) writes(ctx context.Context, member uint64) bool {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()

@@ -14,13 +14,12 @@ import (
 	"github.com/kvd-io/kvd/watch"
 )
 
-// progressEvery is how often a watch is asked up to where nothing is missing. Events tell that,
-// too; revisions that changed nothing do not.
+// progressEvery is how often the watch is asked for progress. Revisions without changes produce no
+// events.
 const progressEvery = 2 * time.Second
 
-// FromHub is Config.Watch on a member's hub. oldest is the first revision whose changes replicas
-// still have, whatever clients may see. The hub hands over no more than is taken: who lags
-// reads from disk later.
+// FromHub implements Config.Watch with a member's hub. oldest returns the first revision that
+// replicas retain, even if it is compacted for clients. A slow consumer catches up from disk.
 func FromHub(hub *watch.Hub, oldest func() int64) func(context.Context, int64, func([]*mvccpb.Event, int64) error) error {
 	return func(ctx context.Context, from int64, fn func([]*mvccpb.Event, int64) error) error {
 		stream := hub.NewInnerStream()

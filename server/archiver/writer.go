@@ -222,7 +222,7 @@ func (w *writer) flush(ctx context.Context) error {
 // put tries to store a file until that succeeds, or has taken too long.
 func (w *writer) put(ctx context.Context, name string, content []byte) error {
 	began := time.Now()
-	for delay := retryFirst; ; delay = min(2*delay, retryMost) {
+	for delay := retryFirst; ; delay = min(2*delay, retryMax) {
 		err := w.store.Put(ctx, name, bytes.NewReader(content), int64(len(content)))
 		if err == nil {
 			return nil

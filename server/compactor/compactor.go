@@ -22,7 +22,7 @@ const (
 	minSample = 10 * time.Millisecond
 )
 
-// Config is what a Compactor is made of.
+// Config configures a Compactor.
 type Config struct {
 	// Period is how long history is kept; 0 is no limit by time.
 	Period time.Duration
@@ -30,7 +30,7 @@ type Config struct {
 	Revisions int64
 	// Current is the cluster's revision.
 	Current func(ctx context.Context) (int64, error)
-	// Owner tells whether it is up to this member to compact.
+	// Owner reports whether this member is responsible for compaction.
 	Owner func() bool
 	// Compact raises the compaction revision.
 	Compact func(ctx context.Context, revision int64) error
@@ -46,7 +46,7 @@ type Compactor struct {
 	wg     sync.WaitGroup
 }
 
-// New makes a compactor that does nothing until Start.
+// New returns a compactor that does nothing until Start.
 func New(cfg Config) *Compactor {
 	c := &Compactor{cfg: cfg, log: cfg.Logger}
 	if c.log == nil {
@@ -74,9 +74,7 @@ func (c *Compactor) Start() {
 
 // run asks decide at intervals which revision to compact, and tells done what was compacted.
 func (c *Compactor) run(every time.Duration, decide func(now time.Time, revision int64) int64, done func(time.Time, int64)) {
-	c.wg.Add(1)
-	go func() {
-		defer c.wg.Done()
+	c.wg.Go(func() {
 		tick := time.NewTicker(every)
 		defer tick.Stop()
 		last := int64(0)
@@ -94,7 +92,7 @@ func (c *Compactor) run(every time.Duration, decide func(now time.Time, revision
 				return
 			}
 		}
-	}()
+	})
 }
 
 func (c *Compactor) current(limit time.Duration) (revision int64, ok bool) {
@@ -119,7 +117,7 @@ func (c *Compactor) compact(revision int64) bool {
 	return true
 }
 
-// isCompacted tells whether somebody else has compacted as much.
+// isCompacted reports whether the revision was already compacted.
 func isCompacted(err error) bool {
 	var coded interface{ GRPCStatus() *status.Status }
 	return errors.As(err, &coded) && coded.GRPCStatus().Message() == status.Convert(rpctypes.ErrGRPCCompacted).Message()

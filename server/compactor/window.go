@@ -23,7 +23,7 @@ func newWindow(period time.Duration) *window {
 	return &window{period: period, interval: interval, sample: max(interval/samplesPerInterval, minSample)}
 }
 
-// note takes in the current revision.
+// note processes the current revision.
 func (w *window) note(now time.Time, revision int64) {
 	if w.last.IsZero() {
 		w.last = now
@@ -47,5 +47,5 @@ func (w *window) due(now time.Time) int64 {
 	return w.notes[0].revision
 }
 
-// compacted takes note of a compaction.
+// compacted records a compaction.
 func (w *window) compacted(now time.Time, _ int64) { w.last, w.begun = now, true }

@@ -32,7 +32,7 @@ type Space interface {
 	Quota() int64
 }
 
-// Config is what a Condition is made of. All is needed.
+// Config configures a Condition. All fields are required unless noted.
 type Config struct {
 	// Member is this member's id.
 	Member    uint64
@@ -42,13 +42,13 @@ type Config struct {
 	Election time.Duration
 	// Dirs are the directories whose disks Space tells about, in the same order.
 	Dirs []string
-	// Shards describes all shards, with what their owners report; nobody asks for their sizes.
+	// Shards describes all shards with their owners' reports, without sizes.
 	Shards func(ctx context.Context) (infos []router.ShardInfo, version uint64, err error)
-	// Safety finds out which members may go, for who has asked for the shards.
+	// Safety computes which members are safe to stop, from the result of Shards.
 	Safety func(ctx context.Context, infos []router.ShardInfo) *safety.Picture
-	// Ready says what this member's replicas lack until it can be counted on.
+	// Ready returns an error until this member's replicas have caught up.
 	Ready func() error
-	// Alive tells whether a member is connected with this one.
+	// Alive reports whether a member is connected with this one.
 	Alive func(member uint64) bool
 	// Conn connects with another member.
 	Conn func(member uint64) (grpc.ClientConnInterface, error)
@@ -68,7 +68,7 @@ type Config struct {
 	Work func() *kvdpb.Work
 	// Peers are the connections with the other members.
 	Peers func() []peer.Status
-	// Archiver tells what this member does for the continuous backup; nil where there shall be
+	// Archiver reports what this member does for the continuous backup; nil where there shall be
 	// none.
 	Archiver func() *kvdpb.ArchiverReport
 	// Tenant, which may be nil, returns the name of the tenant; empty for the host cluster.
@@ -78,7 +78,7 @@ type Config struct {
 	Logger  *zap.Logger
 }
 
-// Condition tells how the cluster is, as one member sees it.
+// Condition reports the cluster's health as one member sees it.
 type Condition struct {
 	kvdpb.UnimplementedConditionsServer
 	cfg   Config
@@ -104,7 +104,7 @@ func (c *Condition) storeBytes() int64 {
 	return c.size.bytes
 }
 
-// New makes one. Register has to be called before other members can ask it.
+// New returns one. Register has to be called before other members can ask it.
 func New(cfg Config) *Condition { return &Condition{cfg: cfg, began: time.Now()} }
 
 // Register serves this member's reports to the others.

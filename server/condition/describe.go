@@ -82,7 +82,7 @@ func (c *Condition) describe(g *gathered, busiest int) *kvdpb.StatusResponse {
 	return out
 }
 
-// names tells how members are called.
+// names reports how members are called.
 type names struct{ members []*kvdpb.Member }
 
 // of is a member's name, or its id as etcdctl writes ids.
@@ -95,7 +95,7 @@ func (n names) of(member uint64) string {
 	return fmt.Sprintf("%x", member)
 }
 
-// absent is for how long a member is down, by who has missed it longest.
+// absent returns the longest time for which any member has missed a member.
 func absent(reports map[uint64]*kvdpb.MemberReport, member uint64) int64 {
 	longest := int64(unknownSeconds)
 	for _, r := range reports {

@@ -21,7 +21,7 @@ const (
 	reportTimeout = time.Second
 	// gatherTimeout bounds all questions.
 	gatherTimeout = 4 * time.Second
-	// unknownSeconds says that nobody knows for how long.
+	// unknownSeconds stands for an unknown duration.
 	unknownSeconds = -1
 )
 
@@ -35,7 +35,7 @@ type gathered struct {
 	safety *safety.Picture
 }
 
-// Status tells how the cluster is.
+// Status reports the cluster's health.
 func (c *Condition) Status(ctx context.Context, req *kvdpb.StatusRequest) (*kvdpb.StatusResponse, error) {
 	if req.Busiest > maxBusiest {
 		return nil, status.Errorf(codes.InvalidArgument, "kvd: cannot list the %d busiest entries: the maximum is %d",
@@ -55,8 +55,10 @@ func (c *Condition) gather(ctx context.Context, busiest uint32) *gathered {
 	timeout := timeouts.Scale(reportTimeout, c.cfg.Election)
 	var wg sync.WaitGroup
 	wg.Go(func() {
-		members := poll.Members[kvdpb.ConditionsClient]{Self: c.cfg.Member, Alive: c.cfg.Alive, Conn: c.cfg.Conn, Client: kvdpb.NewConditionsClient, Timeout: timeout}
-		// When the time is over, what has come is told.
+		members := poll.Members[kvdpb.ConditionsClient]{
+			Self: c.cfg.Member, Alive: c.cfg.Alive, Conn: c.cfg.Conn, Client: kvdpb.NewConditionsClient, Timeout: timeout,
+		}
+		// After the timeout, use the responses that have arrived.
 		silent, _ := poll.All(ctx, c.cfg.Placement.View().Members, func(member uint64) (*kvdpb.MemberReport, error) {
 			return poll.Ask(ctx, members, member, &kvdpb.ReportRequest{Busiest: busiest}, c.Report, kvdpb.ConditionsClient.Report)
 		}, func(m *kvdpb.Member, report *kvdpb.MemberReport) { g.reports[m.Id] = report })

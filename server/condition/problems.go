@@ -12,13 +12,13 @@ import (
 
 const (
 	day = 24 * time.Hour
-	// soon is how long before its end a certificate is a problem. One that lives shortly is renewed
-	// later: it is a problem in the last soonShare of its life.
-	soon      = 30 * day
-	soonShare = 4
+	// expiryWarning is how long before its expiry a certificate is a problem. A short-lived one is
+	// a problem only in the last soonShare of its lifetime.
+	expiryWarning = 30 * day
+	soonShare     = 4
 )
 
-// judge finds what is wrong, the worst first. Everything that it goes by is in what was gathered.
+// judge lists the problems, worst first. It uses only the gathered data.
 func judge(s *kvdpb.StatusResponse, k *census, name func(uint64) string) []*kvdpb.Problem {
 	j := &judgement{s: s, k: k, name: name, to: suggest.Cluster(s.Tenant), majority: s.VotersUp > s.Voters/2}
 	j.cluster()
@@ -92,7 +92,8 @@ func (j *judgement) shards() {
 		"the cluster adds replicas automatically if the repair setting is on; to start now, run", j.to.Command("shard rebalance"))
 }
 
-// shortage says who must go on running. It comes behind its causes, whose remedies end it.
+// shortage reports the members that must keep running. It is listed after its causes, because
+// fixing those resolves it.
 func (j *judgement) shortage() {
 	if short := j.k.shortage; j.majority && short != nil {
 		p := &kvdpb.Problem{
@@ -175,8 +176,8 @@ func (j *judgement) alarm(a *kvdpb.Alarm) {
 	j.found(p)
 }
 
-// fullest is the directory of a member whose disk has the least room above its reserve; empty if
-// the member does not tell.
+// fullest returns a member's directory with the least free space above its reserve, or an empty
+// string if unknown.
 func (j *judgement) fullest(member uint64) (path string) {
 	least := int64(0)
 	for _, m := range j.s.Members {
@@ -229,7 +230,7 @@ func (j *judgement) member(m *kvdpb.MemberStatus) {
 	j.found(p)
 }
 
-// report looks at what a member tells of itself.
+// report checks a member's own report.
 func (j *judgement) report(m *kvdpb.MemberStatus) {
 	r, who := m.Report, j.name(m.MemberId)
 	for _, d := range r.GetDisks() {
@@ -339,7 +340,7 @@ func (j *judgement) certificate(member uint64, who string, c *kvdpb.CertificateL
 		p.Advice = "restore the file, because new connections fail without it; to check it, run this on that member's host"
 	case left <= 0:
 		p.What = fmt.Sprintf("%s expired %s ago: new connections fail", whose, span(-c.LeftSeconds))
-	case left < min(soon, time.Duration(c.LifetimeSeconds)*time.Second/soonShare):
+	case left < min(expiryWarning, time.Duration(c.LifetimeSeconds)*time.Second/soonShare):
 		p.What = fmt.Sprintf("%s expires in %s", whose, span(c.LeftSeconds))
 	default:
 		return

@@ -177,11 +177,14 @@ func TestCensus(t *testing.T) {
 		for _, m := range members {
 			d.Replicas = append(d.Replicas, &kvdpb.Replica{Member: m})
 		}
-		return router.ShardInfo{Descriptor: d, Status: &kvdpb.ReplicaStatus{Phase: phase, OwnerMember: owner, Revision: int64(id), Traffic: &kvdpb.Traffic{Reads: float64(id)}}}
+		return router.ShardInfo{Descriptor: d, Status: &kvdpb.ReplicaStatus{
+			Phase: phase, OwnerMember: owner, Revision: int64(id), Traffic: &kvdpb.Traffic{Reads: float64(id)},
+		}}
 	}
 	moving := shard(4, "splitting", 1, 1, 2, 3)
 	moving.Operation = clusterstate.Splitting
-	infos := []router.ShardInfo{shard(1, "serving", 1, 1, 2, 3), shard(2, "following", 4, 1, 2, 4), shard(3, "serving", 4, 3, 4, 5), moving, shard(5, "serving", 2, 1, 2)}
+	infos := []router.ShardInfo{shard(1, "serving", 1, 1, 2, 3), shard(2, "following", 4, 1, 2, 4),
+		shard(3, "serving", 4, 3, 4, 5), moving, shard(5, "serving", 2, 1, 2)}
 	infos = append(infos, router.ShardInfo{Descriptor: &kvdpb.Descriptor{Shard: 6, Replicas: infos[0].Descriptor.Replicas}})
 	up := map[uint64]bool{1: true, 2: true, 3: true}
 	k := count(infos, up, 3, name)

@@ -12,7 +12,7 @@ import (
 	"github.com/kvd-io/kvd/shard"
 )
 
-// census is what is to be known of all shards together.
+// census summarizes all shards.
 type census struct {
 	counts     *kvdpb.ShardCounts
 	operations []*kvdpb.ShardOperation
@@ -21,7 +21,7 @@ type census struct {
 	// lost, electing and thin are shards without a majority, without an owner that serves, and with
 	// fewer replicas than they should have, wherever these are.
 	lost, electing, thin shardList
-	// shortage is that no member can be spared, though there are enough; nil if one can.
+	// shortage is set if no member is safe to stop although the cluster is large enough.
 	shortage *safety.Shortage
 	// needed are the members that must not be removed, with what to do instead.
 	needed map[uint64]string

@@ -12,8 +12,8 @@ import (
 	"github.com/kvd-io/kvd/server/safety"
 )
 
-// zones tells what the loss of each zone would cost now; nil where no member has a zone. That is no
-// problem of the status: many clusters have one or two zones, and are as well as they can be.
+// zones reports the impact of losing each zone, or nil if no member has a zone. This is not
+// reported as a problem, because many healthy clusters have only one or two zones.
 func zones(p *safety.Picture, to suggest.Cluster) *kvdpb.Zones {
 	members := map[string][]uint64{}
 	for _, m := range slices.Concat(p.View.Members, p.View.Departing) {
@@ -75,7 +75,7 @@ func (r risk) advice(v *clusterstate.View, to suggest.Cluster) (advice, command 
 			takers[m.Zone]++
 		}
 	}
-	// fits is how many replicas there is room for if no zone may have half of a shard's.
+	// fits is how many replicas can be placed if no zone may have half of a shard's.
 	wanted, fits := safety.Wanted(v), takers[""]
 	for zone, n := range takers {
 		if zone != "" {

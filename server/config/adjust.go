@@ -9,9 +9,8 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/types"
 )
 
-// adjust replaces values that etcd starts with although it cannot honour them, by what it then
-// does. Each leaves a warning. Where etcd would start and honour a value that kvd cannot, the
-// nearest one counts.
+// adjust replaces values that etcd accepts but does not honor with what etcd effectively uses, and
+// adds a warning for each. If etcd honors a value that kvd cannot, the nearest one is used.
 func (c *Config) adjust() {
 	if c.MaxRequestBytes > MaxWriteBytes {
 		c.warn("max-request-bytes", fmt.Sprintf(

@@ -19,21 +19,21 @@ const resolveTimeout = 30 * time.Second
 
 // Bootstrap is what a member with a fresh data directory needs to know of its cluster.
 type Bootstrap struct {
-	// Members are the peer URLs of each member of the cluster at its birth, or at the time that
-	// this member joins, by name. The member itself is among them.
+	// Members maps each member's name to its peer URLs, at bootstrap or when this member joins. It
+	// includes this member.
 	Members types.URLsMap
-	// Token tells clusters apart that were born with the same members.
+	// Token distinguishes clusters with the same initial members.
 	Token string
 	// FormerToken is how the first release read the token, where that is something else. The
 	// members of a cluster that began with that release have ids that were made of it.
 	FormerToken string
-	// New says that the cluster is being born.
+	// New means that the cluster is being bootstrapped.
 	New bool
 }
 
-// JoinsByItself tells whether a member with a fresh data directory asks a running cluster to take
-// it in, instead of being one of those that --initial-cluster lists. So all members of a cluster
-// can have the same flags but for their name and addresses.
+// JoinsByItself reports whether a member with a new data directory asks a running cluster to add
+// it, because --initial-cluster does not list it. This lets all members have the same flags except
+// for names and addresses.
 func (c *Config) JoinsByItself() bool {
 	if len(c.Join) == 0 || c.DiscoverySRV != "" {
 		return false
@@ -74,7 +74,8 @@ func (c *Config) Bootstrap(ctx context.Context) (*Bootstrap, error) {
 	if twice := duplicateURL(members); twice != "" {
 		return nil, fmt.Errorf("initial cluster %s has duplicate url: %s", members, twice)
 	}
-	bootstrap := &Bootstrap{Members: members, Token: c.InitialClusterToken, FormerToken: c.former["initial-cluster-token"], New: c.InitialClusterState == StateNew}
+	bootstrap := &Bootstrap{Members: members, Token: c.InitialClusterToken,
+		FormerToken: c.former["initial-cluster-token"], New: c.InitialClusterState == StateNew}
 	if bootstrap.New {
 		// A member that joins was announced with its URLs before; there the cluster's word counts.
 		if err := c.checkAdvertised(ctx, lg, members[c.Name]); err != nil {
@@ -103,7 +104,7 @@ func parseCluster(initial string) (types.URLsMap, error) {
 	return types.NewURLsMap(initial)
 }
 
-// duplicateURL answers a URL that is there twice, "" if there is none.
+// duplicateURL returns a URL that is there twice, "" if there is none.
 func duplicateURL(members types.URLsMap) string {
 	all := members.URLs() // sorted
 	for i := 1; i < len(all); i++ {
@@ -140,7 +141,7 @@ func (c *Config) checkAdvertised(ctx context.Context, lg *zap.Logger, initial ty
 	return fmt.Errorf("failed to resolve %s to match --initial-cluster=%s (%w)", strings.Join(advertised, ","), own, cause)
 }
 
-// without answers the elements of a that are not in b.
+// without returns the elements of a that are not in b.
 func without(a, b []string) []string {
 	var rest []string
 	for _, element := range a {

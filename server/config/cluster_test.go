@@ -23,7 +23,8 @@ func TestBootstrap(t *testing.T) {
 			want: `couldn't find local name "x" in the initial cluster configuration`},
 		{name: "not in the one it joins", args: "--name=x --initial-cluster=a=http://127.0.0.1:1 --initial-cluster-state=existing",
 			want: `couldn't find local name "x" in the initial cluster configuration`},
-		{name: "one URL for two members", args: "--name=a --initial-cluster=a=http://127.0.0.1:1,b=http://127.0.0.1:1 --initial-advertise-peer-urls=http://127.0.0.1:1",
+		{name: "one URL for two members",
+			args: "--name=a --initial-cluster=a=http://127.0.0.1:1,b=http://127.0.0.1:1 --initial-advertise-peer-urls=http://127.0.0.1:1",
 			want: "initial cluster a=http://127.0.0.1:1,b=http://127.0.0.1:1 has duplicate url"},
 		{name: "advertises less", args: "--name=a --initial-cluster=a=http://127.0.0.1:1,a=http://127.0.0.1:2 --initial-advertise-peer-urls=http://127.0.0.1:1",
 			want: "--initial-cluster has a=http://127.0.0.1:2 but missing from --initial-advertise-peer-urls=http://127.0.0.1:1"},
@@ -33,7 +34,8 @@ func TestBootstrap(t *testing.T) {
 			want: "--initial-cluster has a=http://127.0.0.1:1 but missing from --initial-advertise-peer-urls=http://127.0.0.1:9"},
 		{name: "default name with other URLs", args: "--initial-advertise-peer-urls=http://127.0.0.1:9",
 			want: "--initial-cluster has default=http://localhost:2380 but missing from --initial-advertise-peer-urls=http://127.0.0.1:9"},
-		{name: "joins with other URLs", args: "--name=a --initial-cluster=a=http://127.0.0.1:1 --initial-advertise-peer-urls=http://127.0.0.1:9 --initial-cluster-state=existing"},
+		{name: "joins with other URLs",
+			args: "--name=a --initial-cluster=a=http://127.0.0.1:1 --initial-advertise-peer-urls=http://127.0.0.1:9 --initial-cluster-state=existing"},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			cfg := parse(t, strings.Fields(row.args)...)

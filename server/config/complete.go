@@ -69,7 +69,7 @@ func (c *Config) Complete() {
 	}
 }
 
-// reachable answers what to advertise: if that is still the default while the member listens on all
+// reachable returns what to advertise: if that is still the default while the member listens on all
 // addresses, the machine's default address with the port that is listened on.
 func reachable(advertised types.URLs, untouched string, listening types.URLs) types.URLs {
 	if advertised.String() != untouched || len(listening) == 0 || listening[0].Hostname() != "0.0.0.0" {
@@ -90,7 +90,7 @@ func (c *Config) warnOfPlaintext(flag string, listening types.URLs, certificates
 	}
 }
 
-// warnOfOpenPeerPort mentions a peer port that takes everybody who reaches it for a member.
+// warnOfOpenPeerPort warns if the peer port trusts any host that can connect.
 func (c *Config) warnOfOpenPeerPort() {
 	certified := c.PeerTLS.ClientCertAuth || c.PeerTLS.TrustedCAFile != ""
 	for _, url := range c.ListenPeerURLs {

@@ -47,9 +47,8 @@ const (
 	defaultProgressInterval = 10 * time.Minute
 )
 
-// Config is all that one member can be told from outside. A Config comes from Parse, or from
-// Default and assignments followed by Complete and Validate. It is not changed once the member has
-// started.
+// Config holds all settings of a member. It comes from Parse, or from Default and assignments
+// followed by Complete and Validate. It must not be changed after the member has started.
 type Config struct {
 	// Name is the member's human-readable name, and its key in InitialCluster.
 	Name string
@@ -82,14 +81,13 @@ type Config struct {
 	// Socket holds SO_REUSEPORT and SO_REUSEADDR for all listeners.
 	Socket transport.SocketOpts
 
-	// InitialCluster lists the members of a cluster at its birth, "name=url,name=url". Read it with
-	// Bootstrap.
+	// InitialCluster lists the initial members as "name=url,name=url". Read it with Bootstrap.
 	InitialCluster string
 	// InitialClusterState is StateNew or StateExisting. It counts only while DataDir is fresh.
 	InitialClusterState string
 	// Join are peer URLs of a running cluster that takes this member in; see JoinsByItself.
 	Join types.URLs
-	// InitialClusterToken tells clusters apart that were born with equal names and URLs.
+	// InitialClusterToken distinguishes clusters with the same initial names and URLs.
 	InitialClusterToken string
 	// InitialSplitKeys are the user keys at which the key space of a new cluster is cut into
 	// shards, ascending.
@@ -118,9 +116,9 @@ type Config struct {
 	// WarningUnaryRequestDuration is how long a unary request may take before the log mentions it.
 	WarningUnaryRequestDuration time.Duration
 
-	// Tenants says how clients find them here.
+	// Tenants configures how clients reach tenants on this member.
 	Tenants Tenants
-	// Zone names what fails together with this member; empty for nothing.
+	// Zone is the member's failure domain, or empty.
 	Zone string
 	// KubernetesStatefulSet names the stateful set whose pod this member runs in.
 	KubernetesStatefulSet string
@@ -137,8 +135,8 @@ type Config struct {
 
 	// QuotaBackendBytes is the size of the store above which writes stop; 0 or less is none.
 	QuotaBackendBytes int64
-	// DiskReserveBytes is the room on each disk below which writes stop; 0 is a gigabyte or a
-	// twentieth of the disk, what is less; negative is none.
+	// DiskReserveBytes is the free space on each disk below which writes stop. 0 means the smaller
+	// of 1 GiB and 5% of the disk. A negative value disables the reserve.
 	DiskReserveBytes int64
 	// AutoCompactionMode is "periodic" or "revision"; AutoCompactionRetention is a duration, a
 	// number of hours, or a number of revisions. "0": off.
@@ -194,8 +192,8 @@ type Config struct {
 
 	// File is the path of the configuration file that was read, empty if there was none.
 	File string
-	// Warnings say which settings are without effect or unwise. Whoever starts the member logs
-	// them.
+	// Warnings lists the settings that are ineffective or unwise. The caller that starts the member
+	// logs them.
 	Warnings []Warning
 	// Logger is used by everything in the member. Nil: nothing is logged. LogLevelNow, if not nil,
 	// is the level that the logger obeys, and may be changed at any time.
@@ -243,8 +241,7 @@ type Warning struct {
 	Reason string
 }
 
-// Default is the configuration of a member that was told nothing: one member named "default", on
-// localhost.
+// Default returns the default configuration: one member named "default", on localhost.
 func Default() *Config {
 	return &Config{
 		Name:                        defaultName,
@@ -299,11 +296,11 @@ func Default() *Config {
 	}
 }
 
-// Explicit says whether a flag, by its name, was set by command line, environment or file.
+// Explicit reports whether a flag, by its name, was set by command line, environment or file.
 func (c *Config) Explicit(flag string) bool { return c.source(flag).set() }
 
-// RequestTimeout is how long a request without a deadline of its own may take: room for queues, and
-// for two elections.
+// RequestTimeout is the limit for a request without a deadline. It allows for queuing and two
+// elections.
 func (c *Config) RequestTimeout() time.Duration { return 5*time.Second + 2*c.ElectionTimeout }
 
 // fixtures is where generated certificates of a kind lie, as in etcd.
@@ -321,7 +318,7 @@ func (c *Config) doubt(problem *Problem) {
 	c.doubts[c.Warnings[len(c.Warnings)-1]] = problem
 }
 
-// Doubt says that a warning is about something that may have been meant to keep somebody out. It
-// stops no member, since former releases passed over it, but whoever checks a configuration wants
-// to mend it. Nil: the warning is none of these.
+// Doubt returns a problem if a warning is about what looks like a security setting, and otherwise
+// nil. A member still starts, because earlier releases ignored such settings, but a configuration
+// check fails.
 func (c *Config) Doubt(warning Warning) *Problem { return c.doubts[warning] }

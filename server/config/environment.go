@@ -37,7 +37,7 @@ func variable(prefix, flag string) string {
 	return prefix + strings.ToUpper(strings.ReplaceAll(flag, "-", "_"))
 }
 
-// get answers the value for a flag, "" if there is none.
+// get returns the value for a flag, "" if there is none.
 func (e environment) get(flag string) string {
 	for _, prefix := range prefixes {
 		if value := e[variable(prefix, flag)]; value != "" {
@@ -47,8 +47,8 @@ func (e environment) get(flag string) string {
 	return ""
 }
 
-// unknown deals with a variable that names no flag. It leaves a warning, since clients have
-// variables ETCD_* of their own; but as in a file, security is not lost to a slip of the pen.
+// unknown handles a variable that names no flag. It is normally a warning, because clients have
+// their own ETCD_* variables. As in a file, a misspelled security setting is an error.
 func (e environment) unknown(cfg *Config, table []option, name string, wrong *problems) {
 	reason := "unrecognized environment variable"
 	flags := named(table)
@@ -78,8 +78,8 @@ func quotesCount(value string) string {
 	return ""
 }
 
-// apply sets what the command line left. A variable beside its flag is a problem, since one of them
-// is meant and nobody can know which; variables that name no flag leave a warning.
+// apply sets the flags that are not on the command line. A variable that duplicates a flag is an
+// error, because it is ambiguous. A variable that names no flag is a warning.
 func (e environment) apply(cfg *Config, table []option, wrong *problems) {
 	left := maps.Clone(e)
 	for i := range table {
@@ -102,7 +102,8 @@ func (e environment) apply(cfg *Config, table []option, wrong *problems) {
 				}
 				continue
 			case cfg.Explicit(option.name):
-				wrong.addf("conflicting environment variable %q is shadowed by corresponding command-line flag (either unset environment variable or disable flag)", name)
+				wrong.addf("conflicting environment variable %q is shadowed by corresponding "+
+					"command-line flag (either unset environment variable or disable flag)", name)
 				continue
 			}
 			used = name

@@ -43,7 +43,7 @@ func gates(gate featuregate.MutableFeatureGate) *value {
 	return &value{kind: "list", show: gate.String, set: gate.Set}
 }
 
-// InitialCorruptCheck says whether a member compares its data with others before it serves.
+// InitialCorruptCheck reports whether a member compares its data with others before it serves.
 func (c *Config) InitialCorruptCheck() bool { return c.Features.Enabled(initialCorruptCheck) }
 
 // CorruptCheckPeriod is how often the replicas of each shard are compared; 0: as often as the store

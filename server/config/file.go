@@ -88,10 +88,9 @@ func readBounded(path string) ([]byte, error) {
 	return os.ReadFile(path)
 }
 
-// fromYAML reads the text of a configuration file: top-level keys named as the flags, and etcd's
-// nested tables, in any case of letters as etcd takes them, and with any sign between the words.
-// Keys that it does not know are ignored with a warning, as etcd ignores them, unless they are a
-// slip of the pen for a setting that keeps somebody out: that must not leave a door open.
+// fromYAML parses a configuration file: top-level keys named like the flags, and etcd's nested
+// tables. Keys may have any case, as in etcd, and any separator between words. Unknown keys are
+// ignored with a warning, as in etcd, unless they are misspelled security settings.
 func fromYAML(path string, content []byte) (*Config, problems) {
 	cfg := Default()
 	f := &file{path: path, cfg: cfg, table: named(cfg.options()), written: make(map[string]entry)}
@@ -127,8 +126,8 @@ func fromYAML(path string, content []byte) (*Config, problems) {
 	return cfg, f.wrong
 }
 
-// otherForm finds out why a file is no YAML or no table, for the ways in which that happens to
-// people. The cause is empty if it is none of them; the line is 0 if it is all of the file.
+// otherForm diagnoses common reasons why a file is not a YAML mapping. cause is empty if none
+// applies, and line is 0 for the whole file.
 func otherForm(content []byte) (line int, cause string) {
 	if bytes.HasPrefix(content, []byte("\xff\xfe")) || bytes.HasPrefix(content, []byte("\xfe\xff")) {
 		return 0, ""
@@ -185,9 +184,9 @@ type entry struct {
 	respelled bool
 }
 
-// entries puts the keys of a table in order. known are the names that it may have. Of two spellings
-// of one key the one counts that is more like kvd's, as in etcd, unless that decides who is kept
-// out. An error says that it is no table.
+// entries sorts the keys of a table. known are its valid names. If a key has two spellings, the one
+// closer to kvd's wins, as in etcd, unless it is a security setting. An error means that the node
+// is not a table.
 func (f *file) entries(table string, node *yaml.Node, known iter.Seq[string]) ([]entry, error) {
 	lines := f.lines(table, node)
 	if lines == nil {
@@ -236,12 +235,12 @@ func (f *file) flag(table, key string) string {
 	return key
 }
 
-// alike says whether two values are written alike.
+// alike reports whether two values are written alike.
 func alike(a, b *yaml.Node) bool {
 	return a.Kind == yaml.ScalarNode && b.Kind == yaml.ScalarNode && a.Value == b.Value
 }
 
-// lines tells where the keys of a table stand. It is nil if one stands there twice, which is a
+// lines reports where the keys of a table stand. It is nil if one stands there twice, which is a
 // problem.
 func (f *file) lines(table string, node *yaml.Node) map[string]int {
 	for node.Kind == yaml.DocumentNode && len(node.Content) > 0 {
@@ -323,8 +322,7 @@ func (f *file) unknown(e entry) {
 	f.ignore(e, hint, secure)
 }
 
-// ignore warns of a key without effect. secure says that it may have been meant to keep somebody
-// out.
+// ignore warns about a key without effect. secure means that it looks like a security setting.
 func (f *file) ignore(e entry, hint string, secure bool) {
 	f.cfg.warn(e.path, fmt.Sprintf("unknown key in line %d of the configuration file%s", e.line, hint))
 	if secure && !empty(e.content) {
@@ -332,15 +330,15 @@ func (f *file) ignore(e entry, hint string, secure bool) {
 	}
 }
 
-// secureWords are words of keys that somebody writes to keep others out.
+// secureWords are words that suggest a security setting.
 var secureWords = wordsOf("auth ca cert certificate crl mtls password security ssl tls token")
 
-// soundsSecure says whether a key that kvd does not know may have been meant to keep others out.
+// soundsSecure reports whether an unknown key looks like a security setting.
 func soundsSecure(key string) bool {
 	return slices.ContainsFunc(wordsOf(key), func(word string) bool { return slices.Contains(secureWords, word) })
 }
 
-// guards are the settings that keep somebody out.
+// guards returns the access control settings.
 func guards(table map[string]*option) iter.Seq[string] {
 	return func(yield func(string) bool) {
 		for name, option := range table {

@@ -237,12 +237,16 @@ func TestUnknownKeysLeaveNoDoorOpen(t *testing.T) {
 // TestKeysThatFormerReleasesPassedOver: they started with them, and so does every later one.
 func TestKeysThatFormerReleasesPassedOver(t *testing.T) {
 	for text, want := range map[string]Warning{
-		"weather: fine":                                         {"weather", "unknown key in line 1 of the configuration file"},
-		"x-tls-notes: renewed by puppet":                        {"x-tls-notes", "unknown key in line 1 of the configuration file"},
-		"client-transport-security: {ca-file: }":                {"client-transport-security.ca-file", "unknown key in line 1 of the configuration file: did you mean trusted-ca-file?"},
-		"socket-options: {reuse: true}":                         {"socket-options.reuse", "unknown key in line 1 of the configuration file: did you mean reuse-port?"},
-		"Name: a\nname: b":                                      {"Name", "has no effect: it is the same key as name in line 2 of the configuration file"},
-		"force_new_cluster: true":                               {"force_new_cluster", "unknown key in line 1 of the configuration file: did you mean force-new-cluster?"},
+		"weather: fine":                  {"weather", "unknown key in line 1 of the configuration file"},
+		"x-tls-notes: renewed by puppet": {"x-tls-notes", "unknown key in line 1 of the configuration file"},
+		"client-transport-security: {ca-file: }": {
+			"client-transport-security.ca-file", "unknown key in line 1 of the configuration file: did you mean trusted-ca-file?",
+		},
+		"socket-options: {reuse: true}": {
+			"socket-options.reuse", "unknown key in line 1 of the configuration file: did you mean reuse-port?",
+		},
+		"Name: a\nname: b":        {"Name", "has no effect: it is the same key as name in line 2 of the configuration file"},
+		"force_new_cluster: true": {"force_new_cluster", "unknown key in line 1 of the configuration file: did you mean force-new-cluster?"},
 		"socket-reuse-port: no\nsocket-options: {reuse-port: }": {},
 	} {
 		cfg, err := fromText(t, text)

@@ -19,9 +19,9 @@ func resolved(node *yaml.Node) *yaml.Node {
 // empty says that a key stands there without a value.
 func empty(node *yaml.Node) bool { return node.Kind == yaml.ScalarNode && node.ShortTag() == "!!null" }
 
-// written writes a value of the file as the flag would be written. What is text keeps its letters,
-// also where it looks like a number or a truth: a token 0123, a name 007, a host called no. A list
-// is joined by commas.
+// written converts a value in the file to flag syntax. Text stays as written even if it looks like
+// a number or boolean, such as a token 0123, a name 007 or a host called no. A list is joined with
+// commas.
 func written(node *yaml.Node, kind string) (string, error) {
 	switch node.Kind {
 	case yaml.ScalarNode:

@@ -8,9 +8,9 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// The first release read text in a configuration file as YAML does: a token 0123 was 83, a name 007
-// was 7, and yes was true. Text is read as it is written; a member that began with the other
-// reading finds its directory and its cluster nevertheless.
+// The first release read text in a configuration file by YAML's rules: a token 0123 was 83, a name
+// 007 was 7, and yes was true. Text is now read as written, but a member that started with the old
+// reading must still find its directory and its cluster.
 
 // formerly is how the first release read a value that text is read of.
 func formerly(node *yaml.Node, text string) string {
@@ -47,7 +47,7 @@ func (c *Config) ignoredFormerly(flag string) {
 }
 
 // keepDirectories goes on with the directories that a member has, where the first release named
-// them by its own reading. It looks whether they exist.
+// them by its own reading. It checks whether they exist.
 func (c *Config) keepDirectories() {
 	formerData := c.former["data-dir"]
 	if name := c.former["name"]; name != "" && !c.Explicit("data-dir") {

@@ -15,12 +15,12 @@ import (
 type Listener struct {
 	net.Listener
 	URL url.URL
-	// Either: http and https URLs name this place, so the first byte of a connection tells whether
-	// it speaks TLS. URL is a secure one then.
+	// Either: http and https URLs name this place, so the first byte of a connection reports
+	// whether it speaks TLS. URL is a secure one then.
 	Either bool
 }
 
-// Secure says whether the URL asks for TLS.
+// Secure reports whether the URL asks for TLS.
 func (l *Listener) Secure() bool { return l.URL.Scheme == "https" || l.URL.Scheme == "unixs" }
 
 // ListenPeers opens the peer port. The listeners of https URLs answer connections whose handshake,

@@ -7,9 +7,9 @@ import (
 	"unicode"
 )
 
-// nearest finds the name that is most like a word, and says whether it is so much like it that it
-// must have been meant. Case does not count, nor which sign parts the words. A name of which some
-// words were left out is like it, too: ca-file is trusted-ca-file.
+// nearest returns the name that is most similar to a word, and whether it is close enough to
+// suggest. Case and separators are ignored. A name with words left out also matches: ca-file
+// matches trusted-ca-file.
 func nearest(word string, names iter.Seq[string]) (name string, meant bool) {
 	parts := strings.ReplaceAll(strings.ToLower(word), "_", "-")
 	word = plain(word)
@@ -26,10 +26,9 @@ func nearest(word string, names iter.Seq[string]) (name string, meant bool) {
 	return name, best >= 0 && best <= len(name)/5
 }
 
-// misspelled finds the name of which a word is a slip of the pen: every word of it is there, in
-// order, with a letter too many, too few or another one. Which sign parts the words does not count.
-// It is empty if there is none. Names that merely have words in common are not taken for slips:
-// they may be somebody else's.
+// misspelled returns the name of which word is a typo, or an empty string. All its words must be
+// there in order, each with at most one wrong, missing or extra letter. Names that only share words
+// do not match, because they may belong to another program.
 func misspelled(word string, names iter.Seq[string]) string {
 	parts := strings.FieldsFunc(strings.ToLower(word), func(r rune) bool { return strings.ContainsRune("-_. ", r) })
 	for _, name := range slices.Sorted(names) {
@@ -41,7 +40,7 @@ func misspelled(word string, names iter.Seq[string]) string {
 	return ""
 }
 
-// slip says whether a word may stand for another one of three letters or more.
+// slip reports whether a word may stand for another one of three letters or more.
 func slip(word, meant string) bool {
 	return word == meant || len(meant) > 2 && len(word) > 2 && distance(word, meant) <= 1+len(meant)/8
 }
@@ -79,12 +78,12 @@ func plain(word string) string {
 	return strings.NewReplacer("_", "", "-", "", " ", "", ".", "").Replace(strings.ToLower(word))
 }
 
-// mostCompared bounds the work on a word that can be no name anyway.
-const mostCompared = 64
+// maxCompared limits the length of the words that are compared.
+const maxCompared = 64
 
-// distance counts the letters that must be added, removed or changed to make b of a.
+// distance returns the edit distance between a and b.
 func distance(a, b string) int {
-	if len(a) > mostCompared {
+	if len(a) > maxCompared {
 		return len(a)
 	}
 	row := make([]int, len(b)+1)

@@ -35,8 +35,8 @@ type option struct {
 	fileOnly bool
 }
 
-// guards says whether the setting keeps somebody out, so that it must not get lost. Certificates
-// and keys of the member itself do not: without them it does not serve TLS at all, and says so.
+// guards reports whether the setting controls access, so that it must not be ignored. The member's
+// own certificates and keys do not: without them it does not serve TLS at all, and reports that.
 func (o *option) guards() bool {
 	return (o.group == groupSecurity || o.group == groupAuth) && !strings.HasSuffix(o.name, "cert-file") && !strings.HasSuffix(o.name, "key-file")
 }

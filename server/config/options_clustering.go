@@ -29,7 +29,8 @@ func (c *Config) clusteringOptions() []option {
 			usage: "How much history automatic compaction keeps. 0 disables automatic compaction."},
 		{name: "auto-compaction-mode", group: groupClustering, value: word(&c.AutoCompactionMode, "periodic", "revision"),
 			usage: "Meaning of --auto-compaction-retention: 'periodic' (a duration, or hours) or 'revision' (a number of revisions)."},
-		{name: "v2-deprecation", group: groupClustering, value: oneOf(new("write-only"), "not-yet", "write-only", "write-only-skip-check", "write-only-drop-data", "gone"),
+		{name: "v2-deprecation", group: groupClustering,
+			value:   oneOf(new("write-only"), "not-yet", "write-only", "write-only-skip-check", "write-only-drop-data", "gone"),
 			without: "kvd does not have etcd's v2 store",
 			usage:   "Deprecation phase of etcd's v2 store."},
 	}

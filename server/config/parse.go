@@ -47,8 +47,8 @@ func (p *problems) add(err error) {
 
 func (p *problems) addf(format string, args ...any) { p.about().addf(format, args...) }
 
-// about collects what is wrong with some settings. The place of the first one that was set is named
-// to whoever wrote it.
+// about collects problems with the given settings. Each problem names the source of the first one
+// that was set.
 func (p *problems) about(settings ...string) about { return about{p, settings} }
 
 type about struct {
@@ -88,9 +88,8 @@ func Parse(args, environ []string) (*Invocation, error) {
 	return invocation, nil
 }
 
-// Inspect is Parse for those who only look at a configuration: with an *InvalidError it answers the
-// Config as well, as far as it could be read. Without a file that can be read there is none. More
-// adds flags of the caller's own.
+// Inspect is Parse for configuration checks. With an *InvalidError it also returns the Config as
+// far as it could be read, unless the file is unreadable. more adds the caller's own flags.
 func Inspect(args, environ []string, more ...func(*flag.FlagSet)) (*Invocation, error) {
 	cfg := Default()
 	table := cfg.options()

@@ -141,7 +141,8 @@ func TestFlagsReachTheirFields(t *testing.T) {
 	require.True(t, cfg.Socket.ReuseAddress)
 	require.Equal(t, 4*time.Second, cfg.WatchProgressNotifyInterval)
 	require.Equal(t, 5*time.Second, cfg.WarningUnaryRequestDuration)
-	require.Equal(t, "c k ca crl", strings.Join([]string{cfg.ClientTLS.CertFile, cfg.ClientTLS.KeyFile, cfg.ClientTLS.TrustedCAFile, cfg.ClientTLS.CRLFile}, " "))
+	require.Equal(t, "c k ca crl",
+		strings.Join([]string{cfg.ClientTLS.CertFile, cfg.ClientTLS.KeyFile, cfg.ClientTLS.TrustedCAFile, cfg.ClientTLS.CRLFile}, " "))
 	require.True(t, cfg.ClientTLS.ClientCertAuth)
 	require.Equal(t, "pc pk pca", strings.Join([]string{cfg.PeerTLS.CertFile, cfg.PeerTLS.KeyFile, cfg.PeerTLS.TrustedCAFile}, " "))
 	require.True(t, cfg.PeerTLS.ClientCertAuth)

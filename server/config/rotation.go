@@ -16,7 +16,7 @@ import (
 // ErrRotationNeedsOneFile has etcd's text.
 var ErrRotationNeedsOneFile = errors.New("--log-outputs requires a single file path when --log-rotate-config-json is defined")
 
-// rotatedFile answers the one file among the outputs of the log that rotation is for.
+// rotatedFile returns the one file among the outputs of the log that rotation is for.
 func (c *Config) rotatedFile() (string, error) {
 	var files []string
 	for _, output := range c.LogOutputs {

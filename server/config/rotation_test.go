@@ -13,7 +13,8 @@ import (
 func TestLogFileRotates(t *testing.T) {
 	dir := t.TempDir()
 	path := filepath.Join(dir, "kvd.log")
-	cfg := parse(t, "--log-outputs="+path+",stdout", "--log-format=console", "--enable-log-rotation", `--log-rotation-config-json={"maxsize":1,"maxbackups":9,"filename":"other"}`)
+	cfg := parse(t, "--log-outputs="+path+",stdout", "--log-format=console", "--enable-log-rotation",
+		`--log-rotation-config-json={"maxsize":1,"maxbackups":9,"filename":"other"}`)
 	require.Empty(t, cfg.Warnings)
 	require.NoError(t, cfg.Validate())
 	cfg.LogOutputs = []string{path} // the test's own output need not see it

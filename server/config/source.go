@@ -48,7 +48,7 @@ func (s Source) String() string {
 	return string(FromDefault)
 }
 
-// set says that somebody chose the value, instead of kvd.
+// set reports whether the operator chose the value.
 func (s Source) set() bool {
 	return s.Origin == FromFlag || s.Origin == FromVariable || s.Origin == FromFileKey
 }
@@ -86,7 +86,7 @@ func (c *Config) Settings() []Setting {
 	return settings
 }
 
-// source says who set a setting.
+// source returns where a setting was set.
 func (c *Config) source(flag string) Source {
 	if source, ok := c.sources[flag]; ok {
 		return source

@@ -51,7 +51,8 @@ func (c *Config) tenantOptions() []option {
 			usage: "Allow tenants without a client CA in a host cluster that has client certificates but no authentication. " +
 				"The clients of such tenants can read and delete every tenant."},
 		{name: "force-discard-host-keys", group: groupUnsafe, value: boolean(&t.DiscardHostKeys),
-			usage: "With --force-new-cluster, recover the tenants even if this member has no replica of the host cluster's only shard, whose keys are then lost."},
+			usage: "With --force-new-cluster, " +
+				"recover the tenants even if this member has no replica of the host cluster's only shard, whose keys are then lost."},
 	}
 }
 
@@ -118,14 +119,14 @@ func (c *Config) checkTenants(wrong *problems) {
 	}
 }
 
-// IsLabel tells whether a text is one part of a name in the DNS, in small letters.
+// IsLabel reports whether a text is one part of a name in the DNS, in small letters.
 func IsLabel(s string) bool {
 	odd := func(r rune) bool { return r != '-' && (r < '0' || r > '9') && (r < 'a' || r > 'z') }
 	return s != "" && len(s) <= 63 && s[0] != '-' && s[len(s)-1] != '-' && !strings.ContainsFunc(s, odd)
 }
 
-// Below tells whether a host's name, with or without a port, lies below the domain, and what stands
-// before that. It need not be the name of a tenant, nor one that a tenant could have.
+// Below reports whether a host's name, with or without a port, lies below the domain, and what
+// stands before that. It need not be the name of a tenant, nor one that a tenant could have.
 func (t *Tenants) Below(host string) (name string, below bool) {
 	if t.Domain == "" {
 		return "", false

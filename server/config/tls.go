@@ -121,8 +121,8 @@ func checkPair(certFile, keyFile string) error {
 	return nil
 }
 
-// checkAuthorities reads a file of trusted certificates, which is read again at each handshake. One
-// without any would turn everybody away.
+// checkAuthorities checks a file of CA certificates, which is read again at each handshake. An
+// empty one would reject every connection.
 func checkAuthorities(path string) error {
 	if path == "" {
 		return nil
@@ -183,8 +183,7 @@ func (c *Config) selfCertify(lg *zap.Logger, name string, info *transport.TLSInf
 	return nil
 }
 
-// logHandshake mentions connections that failed to shake hands. A peer that just went away is no
-// news.
+// logHandshake logs failed handshakes, except for peers that simply disconnected.
 func logHandshake(lg *zap.Logger, port string) func(*tls.Conn, error) {
 	message := "rejected connection on " + port + " endpoint"
 	return func(conn *tls.Conn, err error) {
@@ -199,7 +198,8 @@ func logHandshake(lg *zap.Logger, port string) func(*tls.Conn, error) {
 			for i, ip := range certificate.IPAddresses {
 				ips[i] = ip.String()
 			}
-			fields = append(fields, zap.String("common-name", certificate.Subject.CommonName), zap.String("ip-addresses", strings.Join(ips, ",")), zap.Strings("dns-names", certificate.DNSNames))
+			fields = append(fields, zap.String("common-name", certificate.Subject.CommonName),
+				zap.String("ip-addresses", strings.Join(ips, ",")), zap.Strings("dns-names", certificate.DNSNames))
 		}
 		fields = append(fields, zap.Error(err))
 		if errors.Is(err, io.EOF) {

@@ -27,7 +27,7 @@ const MaxWriteBytes = 48 << 20
 
 const (
 	maxElectionTimeout = 50 * time.Second
-	// maxRequestBytes leaves room for a request in the largest frame that members exchange.
+	// maxRequestBytes ensures that a request fits into the largest frame between members.
 	maxRequestBytes = 64 << 20
 	// minBcryptCost and maxBcryptCost are those of package bcrypt.
 	minBcryptCost, maxBcryptCost = 4, 31
@@ -88,15 +88,16 @@ func (c *Config) checkURLs(wrong *problems) {
 		wrong.about("initial-advertise-peer-urls").addf("--initial-advertise-peer-urls must not be empty")
 	}
 	if err := checkHosts(c.AdvertiseClientURLs); err != nil {
-		wrong.about("advertise-client-urls").addf(`--advertise-client-urls %q must be in the format "host:port", "unix:/path/to/socket" or "unixs:/path/to/socket" (%w)`, c.AdvertiseClientURLs.String(), err)
+		wrong.about("advertise-client-urls").addf(
+			`--advertise-client-urls %q must be in the format "host:port", "unix:/path/to/socket" or "unixs:/path/to/socket" (%w)`,
+			c.AdvertiseClientURLs.String(), err)
 	}
 	if len(c.ListenClientURLs) > 0 && len(c.AdvertiseClientURLs) == 0 {
 		wrong.about("listen-client-urls").add(ErrUnsetAdvertiseClientURLs)
 	}
 }
 
-// checkBindable wants an address that can be listened on: a name may resolve to somebody else's
-// machine.
+// checkBindable requires an IP address or localhost, because a name may resolve to another machine.
 func checkBindable(scheme, hostport, whole string) error {
 	if scheme == "unix" || scheme == "unixs" {
 		return nil
@@ -145,7 +146,8 @@ func (c *Config) checkCluster(wrong *problems) {
 		wrong.about("initial-cluster-state").addf("unexpected clusterState %q, must be one of: %s, %s", c.InitialClusterState, StateNew, StateExisting)
 	}
 	if c.discoveryURL != "" || c.discoveryToken != "" || len(c.discoveryEndpoints) > 0 {
-		wrong.about("discovery", "discovery-token", "discovery-endpoints").addf("--discovery, --discovery-token and --discovery-endpoints: %s: use --initial-cluster or --discovery-srv", noDiscovery)
+		wrong.about("discovery", "discovery-token", "discovery-endpoints").addf(
+			"--discovery, --discovery-token and --discovery-endpoints: %s: use --initial-cluster or --discovery-srv", noDiscovery)
 	}
 	if c.InitialCluster != "" && c.DiscoverySRV != "" {
 		wrong.about("discovery-srv", "initial-cluster").add(ErrConflictBootstrapFlags)
@@ -170,10 +172,12 @@ func (c *Config) checkTimes(wrong *problems) {
 		wrong.about("election-timeout").addf("--election-timeout must be >0 (set to %dms)", election)
 	}
 	if 5*heartbeat > election {
-		wrong.about("election-timeout", "heartbeat-interval").addf("--election-timeout[%vms] should be at least as 5 times as --heartbeat-interval[%vms]", election, heartbeat)
+		wrong.about("election-timeout", "heartbeat-interval").addf(
+			"--election-timeout[%vms] should be at least as 5 times as --heartbeat-interval[%vms]", election, heartbeat)
 	}
 	if c.ElectionTimeout > maxElectionTimeout {
-		wrong.about("election-timeout").addf("--election-timeout[%vms] is too long, and should be set less than %vms", election, maxElectionTimeout.Milliseconds())
+		wrong.about("election-timeout").addf("--election-timeout[%vms] is too long, and should be set less than %vms",
+			election, maxElectionTimeout.Milliseconds())
 	}
 	for _, positive := range []struct {
 		flag  string
@@ -229,11 +233,13 @@ func (c *Config) checkLimits(wrong *problems) {
 
 func (c *Config) checkSecurity(wrong *problems) {
 	if Secure(c.ListenPeerURLs) && c.PeerTLS.Empty() && !c.PeerAutoTLS {
-		wrong.about("listen-peer-urls").addf("TLS key/cert (--peer-cert-file, --peer-key-file) must be provided for peer urls %s with HTTPS scheme", c.ListenPeerURLs)
+		wrong.about("listen-peer-urls").addf("TLS key/cert (--peer-cert-file, "+
+			"--peer-key-file) must be provided for peer urls %s with HTTPS scheme", c.ListenPeerURLs)
 	}
 	clientReady := !c.ClientTLS.Empty() || c.ClientAutoTLS
 	if (Secure(c.ListenClientURLs) || Secure(c.ListenClientHTTPURLs)) && !clientReady {
-		wrong.about("listen-client-urls", "listen-client-http-urls").addf("TLS key/cert (--cert-file, --key-file) must be provided for client url %s with HTTPS scheme", c.ListenClientURLs)
+		wrong.about("listen-client-urls", "listen-client-http-urls").addf("TLS key/cert (--cert-file, "+
+			"--key-file) must be provided for client url %s with HTTPS scheme", c.ListenClientURLs)
 	}
 	if Secure(c.ListenMetricsURLs) && !clientReady {
 		wrong.about("listen-metrics-urls").add(ErrMissingTLSForMetrics)
@@ -244,13 +250,16 @@ func (c *Config) checkSecurity(wrong *problems) {
 	}{{"", "client-cert-allowed-", &c.ClientTLS}, {"peer-", "peer-cert-allowed-", &c.PeerTLS}} {
 		info := port.info
 		if (info.CertFile == "") != (info.KeyFile == "") {
-			wrong.about(port.prefix+"cert-file", port.prefix+"key-file").addf("--%scert-file and --%skey-file must both be present[key: %v, cert: %v]", port.prefix, port.prefix, info.KeyFile, info.CertFile)
+			wrong.about(port.prefix+"cert-file", port.prefix+"key-file").addf(
+				"--%scert-file and --%skey-file must both be present[key: %v, cert: %v]", port.prefix, port.prefix, info.KeyFile, info.CertFile)
 		}
 		if (info.ClientCertFile == "") != (info.ClientKeyFile == "") {
-			wrong.about(port.prefix+"client-cert-file", port.prefix+"client-key-file").addf("--%sclient-cert-file and --%sclient-key-file must both be present or both absent", port.prefix, port.prefix)
+			wrong.about(port.prefix+"client-cert-file", port.prefix+"client-key-file").addf(
+				"--%sclient-cert-file and --%sclient-key-file must both be present or both absent", port.prefix, port.prefix)
 		}
 		if len(info.AllowedCNs) > 0 && len(info.AllowedHostnames) > 0 {
-			wrong.about(port.allowed+"cn", port.allowed+"hostname").addf("AllowedCNs and AllowedHostnames are mutually exclusive (cns=%q, hostnames=%q)", info.AllowedCNs, info.AllowedHostnames)
+			wrong.about(port.allowed+"cn", port.allowed+"hostname").addf(
+				"AllowedCNs and AllowedHostnames are mutually exclusive (cns=%q, hostnames=%q)", info.AllowedCNs, info.AllowedHostnames)
 		}
 	}
 	if c.SelfSignedCertValidity == 0 && (c.ClientAutoTLS || c.PeerAutoTLS) {
@@ -271,7 +280,7 @@ func (c *Config) checkSecurity(wrong *problems) {
 	wrong.about("cipher-suites").add(err)
 }
 
-// Secure tells whether one of the URLs is served over TLS.
+// Secure reports whether one of the URLs is served over TLS.
 func Secure(urls types.URLs) bool {
 	for _, url := range urls {
 		if url.Scheme == "https" || url.Scheme == "unixs" {
@@ -291,7 +300,8 @@ func (c *Config) checkTracing(wrong *problems) {
 	case c.Tracing.PerMillion < 0:
 		wrong.about("distributed-tracing-sampling-rate").addf("distributed tracing configuration is not valid: (tracing sampling rate must be positive)")
 	case c.Tracing.PerMillion > maxPerMillion:
-		wrong.about("distributed-tracing-sampling-rate").addf("distributed tracing configuration is not valid: (tracing sampling rate must be less than %d)", maxPerMillion)
+		wrong.about("distributed-tracing-sampling-rate").addf("distributed tracing configuration is not valid: "+
+			"(tracing sampling rate must be less than %d)", maxPerMillion)
 	}
 	if _, _, err := net.SplitHostPort(c.Tracing.Address); err != nil {
 		wrong.about("distributed-tracing-address").addf("--distributed-tracing-address: %w", err)

@@ -259,7 +259,7 @@ func word(p *string, words ...string) *value {
 	return &value{kind: "string", show: func() string { return *p }, set: func(s string) error { *p = folded(s, words); return nil }}
 }
 
-// folded answers the one of some words that s is in other letters, and else s.
+// folded returns the one of some words that s is in other letters, and else s.
 func folded(s string, words []string) string {
 	for _, word := range words {
 		if strings.EqualFold(s, word) {

@@ -31,27 +31,27 @@ const (
 	// beyond what the known members need: of new members, and of those that connect again.
 	monitors  = 16
 	strangers = 8
-	// leastClients is what a further shard must leave.
-	leastClients = 8
+	// minClients is the number of client connections that another shard must leave.
+	minClients = 8
 )
 
 const (
 	maxTables    = 4096
 	maxLogTables = 1000
 	maxSeeds     = 64
-	// patience is how long a store waits for a descriptor, looking so often.
-	patience = 30 * time.Second
-	lookAt   = 50 * time.Millisecond
-	// promiseHolds is how long room is kept for a shard that does not come.
-	promiseHolds = 10 * time.Second
-	// tellEvery is how often the log says that connections are turned away.
-	tellEvery = time.Minute
+	// waitTimeout is how long a store waits for a descriptor, and pollInterval how often it checks.
+	waitTimeout  = 30 * time.Second
+	pollInterval = 50 * time.Millisecond
+	// reservationTTL is how long descriptors stay reserved for a shard that is not opened.
+	reservationTTL = 10 * time.Second
+	// logInterval is how often rejected connections are logged.
+	logInterval = time.Minute
 )
 
 // advice is how to get more.
 const advice = "raise the open file limit (ulimit -n, or LimitNOFILE= in a systemd service)"
 
-// Config is what a Budget is made of.
+// Config configures a Budget.
 type Config struct {
 	// Limit is the number of descriptors that the process may have. The Go runtime has raised the
 	// soft limit to the hard one.
@@ -63,7 +63,7 @@ type Config struct {
 	Logger       *zap.Logger
 }
 
-// Budget says who may have how many descriptors. It is safe for concurrent use.
+// Budget divides the file descriptors among their users. It is safe for concurrent use.
 type Budget struct {
 	cfg Config
 	// Tables bounds the tables that the shards' stores keep open, LogTables those of the raft log,
@@ -81,8 +81,8 @@ type Budget struct {
 		since time.Time
 	}
 	crowded  notice
-	promised promises
-	// opened tells that the stores of the start are open.
+	promised reservations
+	// opened means that the stores of the start are open.
 	opened atomic.Bool
 }
 
@@ -116,7 +116,7 @@ func Limit() (int, error) {
 
 // New shares out what there is. It fails if that cannot even hold the stores that there are.
 func New(cfg Config) (*Budget, error) {
-	// Without the room to do anything else.
+	// The minimum, without descriptors for anything else.
 	if need := process + (store-2)*cfg.Stores; need > cfg.Limit {
 		return nil, fmt.Errorf("this member has %d shards, which need at least %d file descriptors, but its limit is %d: %s",
 			max(cfg.Stores-1, 0), need, cfg.Limit, advice)
@@ -129,26 +129,26 @@ func New(cfg Config) (*Budget, error) {
 	b.LogTables = min(max(left/32, 4), maxLogTables)
 	b.Seeds = min(max(left/1024, 1), maxSeeds)
 	b.refill()
-	if most := b.mostClients(0); most <= leastClients {
+	if most := b.maxClients(0); most <= minClients {
 		cfg.Logger.Warn("the file descriptor limit is low: "+advice, zap.Int("limit", cfg.Limit), zap.Int("client-connections", most))
 	}
 	return b, nil
 }
 
-// mostClients is how many connections clients may have, if there were so many stores more.
-func (b *Budget) mostClients(more int) int {
+// maxClients returns the limit on client connections if there were more additional stores.
+func (b *Budget) maxClients(more int) int {
 	left := b.cfg.Limit - process - store*(b.stores()+more) - link*b.cfg.Others() - monitors - strangers - spares
 	return max(left-b.Tables-b.LogTables-seed*b.Seeds, 0)
 }
 
-// Shard returns an error if there is no room for a further shard. If there is, it is kept for a
-// while: others may ask before that shard's store is open.
+// Shard returns an error if there are too few descriptors for another shard. Otherwise it reserves
+// them for a while, because other calls may come before that shard's store is open.
 func (b *Budget) Shard() error {
 	b.promised.Lock()
 	defer b.promised.Unlock()
 	kept := b.promised.count(b.stores())
-	most, open := b.mostClients(kept+1), b.clients.open.Load()
-	if most >= max(int(open), leastClients) && b.refill() {
+	most, open := b.maxClients(kept+1), b.clients.open.Load()
+	if most >= max(int(open), minClients) && b.refill() {
 		b.promised.at = append(b.promised.at, time.Now())
 		return nil
 	}
@@ -157,19 +157,19 @@ func (b *Budget) Shard() error {
 		max(b.stores()-1, 0), open, b.cfg.Limit, advice)
 }
 
-// promises are the shards that were given room and whose stores are not open yet.
-type promises struct {
+// reservations are the shards that have descriptors reserved but no open store yet.
+type reservations struct {
 	sync.Mutex
 	at []time.Time
-	// open is how many stores were open when somebody looked.
+	// open is the number of open stores at the last count.
 	open int
 }
 
-// count returns how many promises stand, now that so many stores are open.
-func (p *promises) count(open int) int {
+// count returns the number of active reservations, given the number of open stores.
+func (p *reservations) count(open int) int {
 	came := max(open-p.open, 0)
 	p.open = open
-	p.at = slices.DeleteFunc(p.at[min(came, len(p.at)):], func(at time.Time) bool { return time.Since(at) >= promiseHolds })
+	p.at = slices.DeleteFunc(p.at[min(came, len(p.at)):], func(at time.Time) bool { return time.Since(at) >= reservationTTL })
 	return len(p.at)
 }
 
@@ -214,10 +214,10 @@ func (b *Budget) Crowded() bool {
 	b.mu.Lock()
 	since := b.mu.since
 	b.mu.Unlock()
-	if time.Since(since) >= patience {
+	if time.Since(since) >= waitTimeout {
 		return false
 	}
-	time.Sleep(lookAt)
+	time.Sleep(pollInterval)
 	return true
 }
 
@@ -238,12 +238,12 @@ type Stats struct {
 // Stats reads the counts.
 func (b *Budget) Stats() Stats {
 	return Stats{
-		Clients: int(b.clients.open.Load()), MostClients: b.mostClients(0),
+		Clients: int(b.clients.open.Load()), MostClients: b.maxClients(0),
 		Refused: b.clients.refuse.total.Load() + b.peers.total.Load() + b.monitors.refuse.total.Load(),
 	}
 }
 
-// notice counts what happens, and tells when to speak of it.
+// notice counts events and rate limits their log messages.
 type notice struct {
 	total atomic.Uint64
 	mu    sync.Mutex
@@ -256,7 +256,7 @@ func (n *notice) due() (since uint64, ok bool) {
 	total := n.total.Add(1)
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if !n.at.IsZero() && time.Since(n.at) < tellEvery {
+	if !n.at.IsZero() && time.Since(n.at) < logInterval {
 		return 0, false
 	}
 	since = total - n.told

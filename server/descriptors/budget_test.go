@@ -33,7 +33,7 @@ func TestWhatThereIsIsSharedOut(t *testing.T) {
 	} {
 		b, logs := newBudget(t, row.limit, &row.stores, row.others)
 		clients := b.Stats().MostClients
-		require.Greater(t, clients, leastClients, row)
+		require.Greater(t, clients, minClients, row)
 		sum := process + store*row.stores + link*row.others + monitors + strangers + spares + b.Tables + b.LogTables + seed*b.Seeds + clients
 		require.Equal(t, row.limit, sum, row)
 		require.NoError(t, b.Shard())
@@ -68,9 +68,9 @@ func TestShardsLeaveRoomForThoseWhoAreConnected(t *testing.T) {
 		stores++
 	}
 	require.Greater(t, stores, 12)
-	require.GreaterOrEqual(t, b.Stats().MostClients, leastClients)
+	require.GreaterOrEqual(t, b.Stats().MostClients, minClients)
 	stores = 2
-	b.clients.open.Store(int64(b.mostClients(0)))
+	b.clients.open.Store(int64(b.maxClients(0)))
 	require.ErrorContains(t, b.Shard(), "close connections")
 }
 
@@ -85,7 +85,7 @@ func TestRoomIsPromisedOnce(t *testing.T) {
 		require.Greater(t, promised, 10)
 		stores += promised - 1
 		require.Error(t, b.Shard(), "one is still to come")
-		time.Sleep(promiseHolds)
+		time.Sleep(reservationTTL)
 		require.NoError(t, b.Shard(), "it did not")
 		b.Close()
 	})
@@ -198,7 +198,7 @@ func TestTheStoreGetsTheLastDescriptors(t *testing.T) {
 		began := time.Now()
 		for b.Crowded() {
 		}
-		require.InDelta(t, patience, time.Since(began), float64(lookAt), "then it waits for a while")
+		require.InDelta(t, waitTimeout, time.Since(began), float64(pollInterval), "then it waits for a while")
 		require.Equal(t, 1, logs.Len())
 		require.True(t, b.Peer(0), "spare ones are taken anew")
 		require.Len(t, b.mu.spare, spares)

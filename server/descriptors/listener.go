@@ -10,11 +10,11 @@ import (
 
 // Clients returns a listener that turns away connections for which there are no descriptors.
 func (b *Budget) Clients(l net.Listener) net.Listener {
-	return &listener{Listener: l, b: b, share: &b.clients, most: func() int { return max(b.mostClients(0), leastClients) }, who: "a client"}
+	return &listener{Listener: l, b: b, share: &b.clients, most: func() int { return max(b.maxClients(0), minClients) }, who: "a client"}
 }
 
-// Monitors does the same for a port that serves metrics and health alone, which clients do not
-// fill. There an idle connection makes room for a new one.
+// Monitors does the same for a port that serves only metrics and health, with its own limit. A new
+// connection there replaces an idle one.
 func (b *Budget) Monitors(l net.Listener) net.Listener {
 	return &listener{Listener: l, b: b, share: &b.monitors, most: func() int { return monitors }, who: "monitoring", idle: &b.monitored}
 }
@@ -34,7 +34,7 @@ type listener struct {
 	share *share
 	most  func() int
 	who   string
-	// idle is nil where no connection makes room for another one.
+	// idle is nil if idle connections are not evicted.
 	idle *monitored
 }
 
@@ -46,14 +46,14 @@ func (l *listener) Accept() (net.Conn, error) {
 		case err == nil && l.admit():
 			return l.let(conn), nil
 		case err == nil:
-			// Whoever it was can go elsewhere at once.
+			// The client can try another member immediately.
 			l.tell()
 			_ = conn.Close()
 			continue
 		case !isCrowded(err):
 			return nil, err
 		case !l.b.give():
-			time.Sleep(lookAt)
+			time.Sleep(pollInterval)
 		}
 		l.tell()
 	}
@@ -67,7 +67,7 @@ func (l *listener) admit() bool {
 			return true
 		}
 		l.share.open.Add(-1)
-		if l.idle == nil || !l.idle.makeRoom() {
+		if l.idle == nil || !l.idle.evictIdle() {
 			return false
 		}
 	}
@@ -81,7 +81,7 @@ func (l *listener) let(conn net.Conn) net.Conn {
 	return conn
 }
 
-// tell says that connections are turned away, now and then.
+// tell logs rejected connections, with a rate limit.
 func (b *Budget) tell(refused *notice, who string, open int) {
 	if n, ok := refused.due(); ok {
 		b.cfg.Logger.Warn("rejected a connection from "+who+" because no file descriptors are left: "+advice,

@@ -7,9 +7,9 @@ import (
 	"time"
 )
 
-// monitored are the connections to ports for metrics and health. Programs that scrape keep theirs
-// open between two looks, so that a few of them would shut out every probe: the one that has been
-// idle for longest makes room for a new one.
+// monitored holds the connections to the metrics and health ports. Scrapers keep idle connections
+// open, so a few of them could block every probe. A new connection therefore evicts the longest
+// idle one.
 type monitored struct {
 	mu   sync.Mutex
 	open map[*monitor]struct{}
@@ -27,8 +27,8 @@ func (m *monitored) add(conn net.Conn) net.Conn {
 	return c
 }
 
-// makeRoom ends the connection that has been idle for longest. It returns false if there is none.
-func (m *monitored) makeRoom() bool {
+// evictIdle closes the longest idle connection. It returns false if there is none.
+func (m *monitored) evictIdle() bool {
 	m.mu.Lock()
 	var oldest *monitor
 	for c := range m.open {
@@ -40,7 +40,7 @@ func (m *monitored) makeRoom() bool {
 	if oldest == nil {
 		return false
 	}
-	// Who still wants it connects again.
+	// A client that still needs it reconnects.
 	_ = oldest.Close()
 	return true
 }

@@ -23,13 +23,13 @@ const (
 	maxHeatClients = 200
 )
 
-// Heat tells which keys the clients of all members have asked for when. The request must be
-// complete.
+// Heat reports when the clients of all members requested which keys. The request must be complete.
 func (i *Insight) Heat(ctx context.Context, req *kvdpb.HeatRequest) (*kvdpb.HeatResponse, error) {
 	view := i.cfg.View()
-	question := &kvdpb.HeatReportRequest{Start: req.Start, End: req.End, Seconds: req.Seconds, Columns: req.Columns, Spots: min(2*req.Rows, maxHeatSpots), SecondsAgo: req.SecondsAgo}
+	question := &kvdpb.HeatReportRequest{Start: req.Start, End: req.End, Seconds: req.Seconds,
+		Columns: req.Columns, Spots: min(2*req.Rows, maxHeatSpots), SecondsAgo: req.SecondsAgo}
 	if req.Clients > 0 {
-		// Who is busy on all members together need not be so on each.
+		// The busiest client overall may not be the busiest on any one member.
 		question.Clients = maxHeatClients
 	}
 	resp := &kvdpb.HeatResponse{ColumnSeconds: float64(req.Seconds) / float64(req.Columns)}
@@ -55,7 +55,8 @@ func (i *Insight) Heat(ctx context.Context, req *kvdpb.HeatRequest) (*kvdpb.Heat
 				known.Traffic.Reads += c.Traffic.GetReads()
 				known.Traffic.Writes += c.Traffic.GetWrites()
 			} else {
-				clients[who] = &kvdpb.HeatClient{Address: c.Address, User: c.User, Traffic: &kvdpb.Traffic{Reads: c.Traffic.GetReads(), Writes: c.Traffic.GetWrites()}}
+				clients[who] = &kvdpb.HeatClient{Address: c.Address, User: c.User,
+					Traffic: &kvdpb.Traffic{Reads: c.Traffic.GetReads(), Writes: c.Traffic.GetWrites()}}
 			}
 		}
 	})
@@ -127,7 +128,7 @@ func paint(resp *kvdpb.HeatResponse, req *kvdpb.HeatRequest, columns [][]*kvdpb.
 		}
 		resp.Rows = append(resp.Rows, row)
 	}
-	// ranks tells how many keys lie in front of each row.
+	// ranks reports how many keys lie in front of each row.
 	ranks := make([]int, len(starts)+1)
 	for i, first := range starts {
 		ranks[i] = sort.SearchStrings(keys, first)

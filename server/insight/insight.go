@@ -17,32 +17,32 @@ import (
 // askTimeout bounds a question to one member.
 const askTimeout = 4 * time.Second
 
-// Config is what an Insight is made of. All is needed.
+// Config configures an Insight. All fields are required.
 type Config struct {
 	// Member is this member's id.
 	Member uint64
 	View   func() *clusterstate.View
-	// Alive tells whether a member is connected with this one, Conn connects with another one.
+	// Alive reports whether a member is connected with this one, Conn connects with another one.
 	Alive func(member uint64) bool
 	Conn  func(member uint64) (grpc.ClientConnInterface, error)
 	// Store is that of this member's replica of a shard; nil if there is none. Fenced tells that it
 	// must not be read.
 	Store  func(shard uint64) *mvcc.Store
 	Fenced func(shard uint64) bool
-	// Activity tells what the clients of this member did of late, Slowest what its shards were slow
-	// with, and Watches how far the watches of its clients are.
+	// Activity reports what the clients of this member did recently, Slowest what its shards were
+	// slow with, and Watches how far the watches of its clients are.
 	Activity func(limit int) *kvdpb.ActivityResponse
 	Slowest  func(now time.Time) []slowest.Entry[shard.SlowWrite]
 	Watches  func(limit int) (states []watch.State, total int)
-	// Heat tells which keys the clients of this member have asked for when.
+	// Heat reports which keys the clients of this member have asked for when.
 	Heat func(*kvdpb.HeatReportRequest) *kvdpb.HeatReport
-	// Pace tells how many requests they have sent when, and how long those took.
+	// Pace reports how many requests they have sent when, and how long those took.
 	Pace func(*kvdpb.PaceReportRequest) *kvdpb.PaceReport
-	// Limits tells what they have used of limits.
+	// Limits reports what they have used of limits.
 	Limits func() []*kvdpb.LimitState
 }
 
-// Insight tells how the cluster is used, as one member sees it.
+// Insight reports how the cluster is used, as one member sees it.
 type Insight struct {
 	cfg     Config
 	members poll.Members[kvdpb.InsightsClient]
@@ -50,7 +50,7 @@ type Insight struct {
 	surveying chan struct{}
 }
 
-// New makes one. Register has to be called before other members can ask it.
+// New returns one. Register has to be called before other members can ask it.
 func New(cfg Config) *Insight {
 	members := poll.Members[kvdpb.InsightsClient]{Self: cfg.Member, Alive: cfg.Alive, Conn: cfg.Conn, Client: kvdpb.NewInsightsClient, Timeout: askTimeout}
 	return &Insight{cfg: cfg, members: members, surveying: make(chan struct{}, 1)}

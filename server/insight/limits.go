@@ -43,7 +43,7 @@ func (i *Insight) LimitsWith(ctx context.Context, req *kvdpb.LimitsRequest, impo
 	return resp, nil
 }
 
-// unused is the state of a limit before anybody has told of it.
+// unused returns the state of a limit for which no member has reported use.
 func unused(l *kvdpb.Limit) *kvdpb.LimitState {
 	s := &kvdpb.LimitState{Limit: l}
 	for measure, number := range []uint64{l.Requests, l.Writes, l.Bytes} {

@@ -12,7 +12,7 @@ import (
 	"github.com/kvd-io/kvd/server/internal/poll"
 )
 
-// Pace tells how many requests the clients of all members have sent when, how long they took, and
+// Pace reports how many requests the clients of all members have sent when, how long they took, and
 // how many failed. The request must be complete.
 func (i *Insight) Pace(ctx context.Context, req *kvdpb.PaceRequest) (*kvdpb.PaceResponse, error) {
 	view := i.cfg.View()

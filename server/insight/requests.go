@@ -20,7 +20,7 @@ import (
 // maxActivity is how much members ask each other for at most.
 const maxActivity = 1000
 
-// Requests tells of the slowest requests of late, and of the busiest clients and users, over all
+// Requests tells of the slowest requests recently, and of the busiest clients and users, over all
 // members. The request must be complete.
 func (i *Insight) Requests(ctx context.Context, req *kvdpb.RequestsRequest) (*kvdpb.RequestsResponse, error) {
 	view := i.cfg.View()
@@ -119,7 +119,7 @@ func (s *service) Activity(ctx context.Context, req *kvdpb.ActivityRequest) (*kv
 
 var errTooMuch = status.Error(codes.InvalidArgument, "kvd: the activity request exceeds the limit for requests between members")
 
-// Watches tells how far the watches of all members are. The request must be complete.
+// Watches reports how far the watches of all members are. The request must be complete.
 func (i *Insight) Watches(ctx context.Context, req *kvdpb.WatchesRequest) (*kvdpb.WatchesResponse, error) {
 	view := i.cfg.View()
 	resp := &kvdpb.WatchesResponse{}

@@ -17,13 +17,13 @@ const (
 	// surveyRows and surveyBytes are about what one question reads, over all members.
 	surveyRows  = 1 << 20
 	surveyBytes = 256 << 20
-	// leastRows is what is read of a shard however many there are.
-	leastRows = 256
+	// minRows is what is read of a shard however many there are.
+	minRows = 256
 	// maxUses is how many prefixes, and kinds, members tell each other.
 	maxUses = 1000
 )
 
-// Space tells what takes the room in the whole cluster. The request must be complete.
+// Space reports what uses the disk space of the whole cluster. The request must be complete.
 func (i *Insight) Space(ctx context.Context, req *kvdpb.SpaceRequest) (*kvdpb.SpaceResponse, error) {
 	span := keyspace.Below(keyspace.User(req.Prefix))
 	view := i.cfg.View()
@@ -81,7 +81,7 @@ func (i *Insight) Space(ctx context.Context, req *kvdpb.SpaceRequest) (*kvdpb.Sp
 	return resp, nil
 }
 
-// holder is the member to ask about a shard: this one if it can tell, 0 if nobody can.
+// holder returns the member to ask about a shard, preferring this one, or 0 if there is none.
 func (i *Insight) holder(d *kvdpb.Descriptor, silent map[uint64]bool) uint64 {
 	if i.readable(d.Shard) != nil && !silent[i.cfg.Member] {
 		return i.cfg.Member
@@ -133,7 +133,7 @@ func (i *Insight) survey(ctx context.Context, req *kvdpb.SpaceSurveyRequest) (*k
 		}
 		sum.next()
 		sn := p.store.NewSnapshot()
-		exact, err := sn.Survey(ctx, p.span, max(int(share*float64(req.Rows)), leastRows), int(share*surveyBytes), func(s *mvcc.Surveyed, weight float64) {
+		exact, err := sn.Survey(ctx, p.span, max(int(share*float64(req.Rows)), minRows), int(share*surveyBytes), func(s *mvcc.Surveyed, weight float64) {
 			sum.add(req.Prefix, s, weight)
 		})
 		sn.Close()

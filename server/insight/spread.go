@@ -2,9 +2,9 @@ package insight
 
 import "math"
 
-// spread tells how far a sum may be off that is guessed from the beginnings of parts. Parts that
-// are neighbours are much alike, so what two of them differ by is about what chance does to each.
-// Where the keys of a sum begin and end it is more: nobody knows where in a part that is.
+// spread estimates the error of a sum that is extrapolated from the start of each part. Neighboring
+// parts are similar, so their difference approximates the sampling error of each. The error is
+// larger where a sum's keys begin or end inside a part.
 type spread struct {
 	// variance is that of all parts before the present one, whose guessed bytes are here; before
 	// has those of its neighbour.
@@ -41,7 +41,7 @@ func (s *spread) merge(margin int64) {
 // margins is how many standard deviations 19 of 20 cases are within.
 const margins = 2
 
-// margin is how far a sum may be off; by no more than all of it, as people understand that.
+// margin returns the margin of error of a sum, at most the sum itself.
 func (s spread) margin(sum float64) int64 {
 	s.end()
 	return int64(min(margins*math.Sqrt(s.variance+s.here*s.here/2), sum) + 0.5)

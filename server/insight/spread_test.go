@@ -41,7 +41,8 @@ func TestMarginsHoldTheTruth(t *testing.T) {
 		for _, p := range resp.Prefixes {
 			want := truth[string(p.Prefix)]
 			require.InEpsilon(t, want[0], p.LiveBytes, 0.2)
-			for _, one := range [][3]float64{{want[0], float64(p.LiveBytes), float64(p.LiveErrorBytes)}, {want[1], float64(p.HistoryBytes), float64(p.HistoryErrorBytes)}} {
+			for _, one := range [][3]float64{{want[0], float64(p.LiveBytes), float64(p.LiveErrorBytes)},
+				{want[1], float64(p.HistoryBytes), float64(p.HistoryErrorBytes)}} {
 				cases++
 				wide += one[2] / one[1]
 				if one[0] >= one[1]-one[2] && one[0] <= one[1]+one[2] {

@@ -13,7 +13,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// usage adds up the room that keys take, by prefix and by kind.
+// usage sums the size of keys by prefix and by kind.
 type usage struct {
 	// limit is how many of each are kept in the end. Twice as many are remembered.
 	limit           int
@@ -141,8 +141,8 @@ func sorted(all map[string]*use) []string {
 // maxName is how much longer than the prefix that was asked for a name gets.
 const maxName = 64
 
-// group is what a key is counted under: as for traffic if all keys are looked at, else what goes on
-// alike behind the prefix up to the next slash or colon, or to the first digit.
+// group returns the prefix under which a key is counted. For the whole key space it is the same as
+// for traffic. Otherwise it extends the prefix to the next slash or colon, or to the first digit.
 func group(prefix, key []byte) []byte {
 	if len(prefix) == 0 {
 		return busy.Prefix(key)

@@ -13,7 +13,8 @@ import (
 
 func TestKind(t *testing.T) {
 	for key, want := range map[string]string{
-		"/registry/pods/ns/a": "pods", "/registry/minions/a": "nodes", "/registry/services/specs/ns/a": "services", "/registry/services/endpoints/ns/a": "endpoints",
+		"/registry/pods/ns/a": "pods", "/registry/minions/a": "nodes",
+		"/registry/services/specs/ns/a": "services", "/registry/services/endpoints/ns/a": "endpoints",
 		"/registry/example.com/widgets/ns/a": "widgets.example.com", "/kubernetes.io/secrets/ns/a": "secrets",
 		"/registry/health": "", "/registry//x": "", "/registry/\xff/x": "", "pods/a": "", "": "",
 	} {

@@ -18,12 +18,11 @@ const (
 	// DefaultPeriod is how often each shard is compared where nothing else is asked
 	// for.
 	DefaultPeriod = 10 * time.Minute
-	// restShare is how many times as long as a comparison the pause after it is at
-	// least, without a period that was asked for.
+	// By default, the pause after a comparison is at least restShare times its duration.
 	restShare = 50
-	// patience bounds one comparison: a replica may lag, and a large shard takes
-	// seconds to read.
-	patience = 2 * time.Minute
+	// compareTimeout limits one comparison. A replica may lag, and a large shard takes seconds to
+	// read.
+	compareTimeout = 2 * time.Minute
 	// raiseTimeout bounds the raising of an alarm.
 	raiseTimeout = 10 * time.Second
 )
@@ -44,7 +43,7 @@ type Alarms interface {
 
 // Placement is a replica of the placement group. *placement.Node is one.
 type Placement interface {
-	// Serving tells whether this member owns the group.
+	// Serving reports whether this member owns the group.
 	Serving() bool
 	Members() []*kvdpb.Member
 	// StateIndexes are the raft indexes of which the replica remembers its state, StateHash is the
@@ -53,7 +52,7 @@ type Placement interface {
 	StateHash(indexes []uint64) (index, hash uint64, err error)
 }
 
-// Config is what a Checker is made of.
+// Config configures a Checker.
 type Config struct {
 	Member   uint64
 	Replicas Replicas
@@ -86,7 +85,7 @@ type Checker struct {
 	compared, differed atomic.Uint64
 }
 
-// New makes a checker that does nothing until Start.
+// New returns a checker that does nothing until Start.
 func New(cfg Config) *Checker {
 	c := &Checker{cfg: cfg, log: cfg.Logger, paced: cfg.Period <= 0}
 	if c.log == nil {
@@ -121,8 +120,7 @@ func (c *Checker) Stats() Stats {
 }
 
 func (c *Checker) run() {
-	// A member that has just started has other things to do, and so have those
-	// that it would ask.
+	// Delay the first round, because members are busy right after a start.
 	if !c.rest(c.cfg.Period / 10) {
 		return
 	}
@@ -147,7 +145,7 @@ func (c *Checker) run() {
 	}
 }
 
-// rest pauses, and tells whether there is more to do.
+// rest pauses, and reports whether there is more to do.
 func (c *Checker) rest(d time.Duration) bool {
 	timer := time.NewTimer(d)
 	defer timer.Stop()
@@ -180,7 +178,7 @@ func (c *Checker) check(id uint64) {
 // twice raises the alarm for the members that two comparisons in a row find to be wrong, if what
 // was compared is still there.
 func (c *Checker) twice(compare func(context.Context) *comparison, still func(member uint64, first *comparison) bool) {
-	ctx, cancel := context.WithTimeout(c.ctx, patience)
+	ctx, cancel := context.WithTimeout(c.ctx, compareTimeout)
 	defer cancel()
 	first := compare(ctx)
 	if first == nil || len(first.wrong()) == 0 {
@@ -199,8 +197,8 @@ func (c *Checker) twice(compare func(context.Context) *comparison, still func(me
 	}
 }
 
-// still tells whether a member's replica of a shard is the one that was compared: a
-// replica that was rebuilt meanwhile is another.
+// still reports whether a member's replica of a shard is the one that was compared: a replica that
+// was rebuilt meanwhile is another.
 func (c *Checker) still(id, member uint64, found *comparison) bool {
 	for _, r := range c.cfg.Descriptor(id).GetReplicas() {
 		if r.Member == member {
@@ -229,7 +227,7 @@ func (c *Checker) raise(member uint64, found *comparison) {
 	defer cancel()
 	err := c.cfg.Alarms.RaiseAlarm(ctx, &kvdpb.Alarm{Member: member, Type: kvdpb.Alarm_CORRUPT, Cause: kvdpb.Alarm_CHECK, Shards: shards})
 	if err != nil {
-		// The next round tries again.
+		// The next round retries.
 		c.log.Warn("could not raise the alarm CORRUPT", zap.Error(err))
 	}
 }

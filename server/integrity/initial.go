@@ -11,11 +11,11 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// initialPatience bounds the look at one shard when the member starts.
-const initialPatience = 20 * time.Second
+// initialTimeout limits the comparison of one shard at startup.
+const initialTimeout = 20 * time.Second
 
-// openPace is how often it is looked whether a replica is open.
-const openPace = 20 * time.Millisecond
+// openPollInterval is how often compareOpen checks whether a replica is open.
+const openPollInterval = 20 * time.Millisecond
 
 // Verify compares all of this member's replicas with those of the members that can
 // be reached, before the member serves clients. It fails if a replica differs from
@@ -26,7 +26,7 @@ func (c *Checker) Verify(ctx context.Context) error {
 			continue
 		}
 		id := d.Shard
-		bounded, cancel := context.WithTimeout(ctx, initialPatience)
+		bounded, cancel := context.WithTimeout(ctx, initialTimeout)
 		found := c.compareOpen(bounded, id)
 		cancel()
 		if err := ctx.Err(); err != nil {
@@ -46,7 +46,7 @@ func (c *Checker) Verify(ctx context.Context) error {
 
 // compareOpen compares a shard once its replica, which may still be opening, is there.
 func (c *Checker) compareOpen(ctx context.Context, id uint64) *comparison {
-	tick := time.NewTicker(openPace)
+	tick := time.NewTicker(openPollInterval)
 	defer tick.Stop()
 	for {
 		if r, ok := c.cfg.Replicas.Replica(id); ok && r.Descriptor() != nil {
@@ -60,7 +60,7 @@ func (c *Checker) compareOpen(ctx context.Context, id uint64) *comparison {
 	}
 }
 
-// alone tells whether no other member has this one's hash of some kind.
+// alone reports whether no other member has this one's hash of some kind.
 func (c *comparison) alone() bool {
 	return c.hashes.alone(c.own) || c.leases.alone(c.own)
 }

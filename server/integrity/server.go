@@ -86,7 +86,7 @@ func (s *server) State(ctx context.Context, call *kvdpb.StateCall) (*kvdpb.State
 	return &kvdpb.StateAnswer{Index: index, Hash: hash}, nil
 }
 
-// answerError gives an error a code that says whether asking again makes sense.
+// answerError gives an error a code that reports whether asking again makes sense.
 func answerError(err error) error {
 	code := codes.Unavailable
 	switch {

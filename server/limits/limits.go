@@ -17,7 +17,7 @@ import (
 // askTimeout bounds a question for shares.
 const askTimeout = time.Second
 
-// Config is what Limits are made of. All is needed.
+// Config configures Limits. All fields are required.
 type Config struct {
 	// Member is this member's id.
 	Member uint64
@@ -38,15 +38,15 @@ type Limits struct {
 		sync.Mutex
 		division limit.Division
 	}
-	// told is the last view that the limiter heard of; telling is held while it hears of one.
+	// told is the last view passed to the limiter. telling is held during that call.
 	told    *clusterstate.View
 	telling sync.Mutex
 	// imposed is nil unless the cluster is a tenant that its hosts limit.
 	imposed atomic.Pointer[kvdpb.Limit]
 }
 
-// New makes them. Changed has to be told of views, Run has to run, and other members have to reach
-// the service Limits.
+// New returns the limits. The caller must pass views to Changed, call Run, and register the Limits
+// service.
 func New(cfg Config) *Limits { return &Limits{cfg: cfg, limiter: limit.New()} }
 
 // Limiter keeps the member's clients to the limits.
@@ -101,7 +101,7 @@ func (l *Limits) Run(ctx context.Context) {
 	}
 }
 
-// round asks for shares once. It tells whether there is no need to ask again before limits are
+// round requests shares once. It reports whether no further request is needed until limits are
 // used.
 func (l *Limits) round(ctx context.Context) (rests bool) {
 	needs, rests := l.limiter.Measure(time.Now())

@@ -122,8 +122,10 @@ type raised struct{ name, help string }
 func (r raised) desc() *prometheus.Desc { return prometheus.NewDesc(r.name, r.help, nil, nil) }
 
 var (
-	committed = raised{"etcd_server_proposals_committed_total", "The total number of consensus proposals committed, summed over the raft groups that this member has replicas of."}
-	applied   = raised{"etcd_server_proposals_applied_total", "The total number of consensus proposals applied, summed over the raft groups that this member has replicas of."}
+	committed = raised{"etcd_server_proposals_committed_total",
+		"The total number of consensus proposals committed, summed over the raft groups that this member has replicas of."}
+	applied = raised{"etcd_server_proposals_applied_total",
+		"The total number of consensus proposals applied, summed over the raft groups that this member has replicas of."}
 )
 
 func raise(shown *atomic.Uint64, now uint64) uint64 {

@@ -41,7 +41,8 @@ func fakeSources(raft *multiraft.Stats) Sources {
 		Ranges:  func() router.RangeStats { return router.RangeStats{Owned: 3, Copied: 2, Asked: 1} },
 		Watches: func() watch.Stats { return watch.Stats{Watchers: 3} },
 		View: func() *clusterstate.View {
-			return &clusterstate.View{Index: 4, Map: &clusterstate.Map{}, Auth: &authstate.State{}, CompactRevision: 6, Members: []*kvdpb.Member{{Id: 0xabc}, {Id: 0xdef}}}
+			return &clusterstate.View{Index: 4, Map: &clusterstate.Map{}, Auth: &authstate.State{},
+				CompactRevision: 6, Members: []*kvdpb.Member{{Id: 0xabc}, {Id: 0xdef}}}
 		},
 		Counters: &sequencer.Counters{}, Replicas: func(func(*shard.Replica) bool) {}, LeaderChanges: func() uint64 { return 2 },
 	}
@@ -80,7 +81,8 @@ kvd_router_ranges_total{read_by="own_copy"} 2
 kvd_router_ranges_total{read_by="owner_here"} 3
 `
 	require.NoError(t, testutil.CollectAndCompare(c, strings.NewReader(want), "etcd_mvcc_put_total", "etcd_debugging_mvcc_db_compaction_last",
-		"etcd_server_proposals_pending", "etcd_network_known_peers", "etcd_disk_backend_commit_duration_seconds", "kvd_router_calls_total", "kvd_router_ranges_total"))
+		"etcd_server_proposals_pending", "etcd_network_known_peers",
+		"etcd_disk_backend_commit_duration_seconds", "kvd_router_calls_total", "kvd_router_ranges_total"))
 }
 
 // TestSumsOfLogsNeverFall: a shard that leaves takes its indexes away, and a counter must not fall.

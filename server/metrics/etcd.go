@@ -35,10 +35,13 @@ const (
 var scalars = append([]scalar{
 	{"etcd_debugging_auth_revision", "The current revision of auth store.", gauge, func(s *snapshot) float64 { return float64(s.view.Auth.Revision()) }},
 	{"etcd_debugging_lease_granted_total", "The total number of granted leases.", counter, func(s *snapshot) float64 { return float64(s.leases.Granted) }},
-	{"etcd_debugging_lease_renewed_total", "The number of renewed leases seen by the leader.", counter, func(s *snapshot) float64 { return float64(s.leases.Renewed) }},
+	{"etcd_debugging_lease_renewed_total", "The number of renewed leases seen by the leader.",
+		counter, func(s *snapshot) float64 { return float64(s.leases.Renewed) }},
 	{"etcd_debugging_lease_revoked_total", "The total number of revoked leases.", counter, func(s *snapshot) float64 { return float64(s.leases.Revoked) }},
-	{"etcd_debugging_server_lease_expired_total", "The total number of expired leases.", counter, func(s *snapshot) float64 { return float64(s.leases.Expired) }},
-	{"etcd_debugging_mvcc_compact_revision", "The revision of the last compaction in store.", gauge, func(s *snapshot) float64 { return float64(s.view.CompactRevision) }},
+	{"etcd_debugging_server_lease_expired_total", "The total number of expired leases.",
+		counter, func(s *snapshot) float64 { return float64(s.leases.Expired) }},
+	{"etcd_debugging_mvcc_compact_revision", "The revision of the last compaction in store.",
+		gauge, func(s *snapshot) float64 { return float64(s.view.CompactRevision) }},
 	{"etcd_debugging_mvcc_db_compaction_keys_total", "Total number of old versions removed by garbage collection.",
 		counter, func(s *snapshot) float64 { return float64(s.stores.CollectedRows) }},
 	{"etcd_debugging_mvcc_db_compaction_last", "The unix time of the last garbage collection of history. Resets to 0 on start.",
@@ -48,26 +51,36 @@ var scalars = append([]scalar{
 			}
 			return float64(s.stores.CollectedAt.Unix())
 		}},
-	{"etcd_debugging_mvcc_events_total", "Total number of events sent by this member.", counter, func(s *snapshot) float64 { return float64(s.watches.Events) }},
-	{"etcd_debugging_mvcc_pending_events_total", "Total number of pending events to be sent.", gauge, func(s *snapshot) float64 { return float64(s.watches.PendingEvents) }},
+	{"etcd_debugging_mvcc_events_total", "Total number of events sent by this member.",
+		counter, func(s *snapshot) float64 { return float64(s.watches.Events) }},
+	{"etcd_debugging_mvcc_pending_events_total", "Total number of pending events to be sent.",
+		gauge, func(s *snapshot) float64 { return float64(s.watches.PendingEvents) }},
 	{"etcd_debugging_mvcc_slow_watcher_total", "Total number of unsynced slow watchers.", gauge, func(s *snapshot) float64 { return float64(s.watches.Slow) }},
 	{"etcd_debugging_mvcc_watch_stream_total", "Total number of watch streams.", gauge, func(s *snapshot) float64 { return float64(s.watches.Streams) }},
 	{"etcd_debugging_mvcc_watcher_total", "Total number of watchers.", gauge, func(s *snapshot) float64 { return float64(s.watches.Watchers) }},
 	{"etcd_debugging_mvcc_keys_total", "Total number of live keys on this member.", gauge, func(s *snapshot) float64 { return float64(s.stores.Keys) }},
-	{"etcd_debugging_mvcc_total_put_size_in_bytes", "The total size of put kv pairs applied by this member.", counter, func(s *snapshot) float64 { return float64(s.stores.PutBytes) }},
+	{"etcd_debugging_mvcc_total_put_size_in_bytes", "The total size of put kv pairs applied by this member.",
+		counter, func(s *snapshot) float64 { return float64(s.stores.PutBytes) }},
 	{"etcd_mvcc_put_total", "Total number of puts applied by this member.", counter, func(s *snapshot) float64 { return float64(s.stores.Puts) }},
-	{"etcd_mvcc_delete_total", "Total number of deletes of keys applied by this member.", counter, func(s *snapshot) float64 { return float64(s.stores.Deletes) }},
-	{"etcd_mvcc_db_open_read_transactions", "The number of currently open read transactions.", gauge, func(s *snapshot) float64 { return float64(s.stores.Readers) }},
+	{"etcd_mvcc_delete_total", "Total number of deletes of keys applied by this member.",
+		counter, func(s *snapshot) float64 { return float64(s.stores.Deletes) }},
+	{"etcd_mvcc_db_open_read_transactions", "The number of currently open read transactions.",
+		gauge, func(s *snapshot) float64 { return float64(s.stores.Readers) }},
 	{"etcd_disk_wal_write_bytes_total", "Total number of bytes written in WAL.", gauge, func(s *snapshot) float64 { return float64(s.raft.Log.WrittenBytes) }},
 	{"etcd_server_leader_changes_seen_total", "The number of leader changes seen. The leader is the member that runs the sequencer.",
 		counter, func(s *snapshot) float64 { return float64(s.LeaderChanges()) }},
-	{"etcd_server_proposals_pending", "The current number of pending proposals to commit, over all raft groups.", gauge, func(s *snapshot) float64 { return float64(s.raft.Pending) }},
-	{"etcd_server_proposals_failed_total", "The total number of failed proposals seen, over all raft groups.", counter, func(s *snapshot) float64 { return float64(s.raft.Failed) }},
-	{"etcd_server_slow_apply_total", "The total number of slow apply requests (likely overloaded from slow disk).", counter, func(s *snapshot) float64 { return float64(s.raft.SlowApplies) }},
-	{"etcd_server_read_indexes_failed_total", "The total number of failed read indexes seen.", counter, func(s *snapshot) float64 { return float64(s.raft.ReadIndexesFailed) }},
+	{"etcd_server_proposals_pending", "The current number of pending proposals to commit, over all raft groups.",
+		gauge, func(s *snapshot) float64 { return float64(s.raft.Pending) }},
+	{"etcd_server_proposals_failed_total", "The total number of failed proposals seen, over all raft groups.",
+		counter, func(s *snapshot) float64 { return float64(s.raft.Failed) }},
+	{"etcd_server_slow_apply_total", "The total number of slow apply requests (likely overloaded from slow disk).",
+		counter, func(s *snapshot) float64 { return float64(s.raft.SlowApplies) }},
+	{"etcd_server_read_indexes_failed_total", "The total number of failed read indexes seen.",
+		counter, func(s *snapshot) float64 { return float64(s.raft.ReadIndexesFailed) }},
 	{"etcd_server_slow_read_indexes_total", "The total number of read index requests that had to be retried.",
 		counter, func(s *snapshot) float64 { return float64(s.raft.ReadIndexesRepeated) }},
-	{"etcd_server_snapshot_apply_in_progress_total", "The number of replicas that are applying an incoming snapshot.", gauge, func(s *snapshot) float64 { return float64(s.raft.Restoring) }},
+	{"etcd_server_snapshot_apply_in_progress_total", "The number of replicas that are applying an incoming snapshot.",
+		gauge, func(s *snapshot) float64 { return float64(s.raft.Restoring) }},
 	{"os_fd_used", "The number of used file descriptors.", gauge, func(*snapshot) float64 {
 		used, err := etcdruntime.FDUsage()
 		if err != nil {
@@ -83,7 +96,8 @@ var scalars = append([]scalar{
 		return float64(limit)
 	}},
 
-	{"etcd_server_heartbeat_send_failures_total", "Always 0: messages that could not be sent to peers count in etcd_network_peer_sent_failures_total.", counter, zero},
+	{"etcd_server_heartbeat_send_failures_total",
+		"Always 0: messages that could not be sent to peers count in etcd_network_peer_sent_failures_total.", counter, zero},
 	{"etcd_server_learner_promote_successes", "Always 0: kvd does not count promotions.", counter, zero},
 	{"etcd_disk_defrag_inflight", noDefrag, gauge, zero},
 	{"etcd_debugging_store_expires_total", noV2, counter, zero},
@@ -100,19 +114,23 @@ func hex(id uint64) string { return fmt.Sprintf("%x", id) }
 
 // vectors are etcd's metrics with labels, then kvd's.
 var vectors = append([]vector{
-	{"etcd_cluster_version", "Which version is running. 1 for 'cluster_version' label with current cluster version", gauge, []string{"cluster_version"}, func(_ *snapshot, show func(float64, ...string)) {
-		parts := strings.SplitN(version.Cluster(), ".", 3)
-		show(1, strings.Join(parts[:min(len(parts), 2)], "."))
-	}},
-	{"etcd_server_version", "Which version is running. 1 for 'server_version' label with current version.", gauge, []string{"server_version"}, func(_ *snapshot, show func(float64, ...string)) {
-		show(1, version.Etcd())
-	}},
-	{"etcd_server_go_version", "Which Go version server is running with. 1 for 'server_go_version' label with current version.", gauge, []string{"server_go_version"}, func(_ *snapshot, show func(float64, ...string)) {
-		show(1, runtime.Version())
-	}},
-	{"etcd_server_id", "Server or member ID in hexadecimal format. 1 for 'server_id' label with current ID.", gauge, []string{"server_id"}, func(s *snapshot, show func(float64, ...string)) {
-		show(1, hex(s.Member))
-	}},
+	{"etcd_cluster_version", "Which version is running. 1 for 'cluster_version' label with current cluster version",
+		gauge, []string{"cluster_version"}, func(_ *snapshot, show func(float64, ...string)) {
+			parts := strings.SplitN(version.Cluster(), ".", 3)
+			show(1, strings.Join(parts[:min(len(parts), 2)], "."))
+		}},
+	{"etcd_server_version", "Which version is running. 1 for 'server_version' label with current version.",
+		gauge, []string{"server_version"}, func(_ *snapshot, show func(float64, ...string)) {
+			show(1, version.Etcd())
+		}},
+	{"etcd_server_go_version", "Which Go version server is running with. 1 for 'server_go_version' label with current version.",
+		gauge, []string{"server_go_version"}, func(_ *snapshot, show func(float64, ...string)) {
+			show(1, runtime.Version())
+		}},
+	{"etcd_server_id", "Server or member ID in hexadecimal format. 1 for 'server_id' label with current ID.",
+		gauge, []string{"server_id"}, func(s *snapshot, show func(float64, ...string)) {
+			show(1, hex(s.Member))
+		}},
 	{"etcd_network_known_peers", "The current number of known peers.", gauge, []string{"Local", "Remote"}, func(s *snapshot, show func(float64, ...string)) {
 		for _, m := range s.view.Members {
 			// A member that is alone shows itself, as in etcd.
@@ -121,15 +139,16 @@ var vectors = append([]vector{
 			}
 		}
 	}},
-	{"etcd_network_active_peers", "The current number of active peer connections.", gauge, []string{"Local", "Remote"}, func(s *snapshot, show func(float64, ...string)) {
-		for _, p := range s.peers {
-			v := 0.0
-			if p.Connected {
-				v = 1
+	{"etcd_network_active_peers", "The current number of active peer connections.", gauge,
+		[]string{"Local", "Remote"}, func(s *snapshot, show func(float64, ...string)) {
+			for _, p := range s.peers {
+				v := 0.0
+				if p.Connected {
+					v = 1
+				}
+				show(v, hex(s.Member), hex(p.Member))
 			}
-			show(v, hex(s.Member), hex(p.Member))
-		}
-	}},
+		}},
 	{"etcd_network_peer_sent_bytes_total", "The total number of bytes sent to peers, excluding snapshots.",
 		counter, []string{"To"}, func(s *snapshot, show func(float64, ...string)) {
 			for _, p := range s.peers {
@@ -153,10 +172,12 @@ var vectors = append([]vector{
 
 // distributions are etcd's histograms.
 var distributions = []distribution{
-	{"etcd_disk_wal_fsync_duration_seconds", "The latency distributions of fsync called by WAL.", time.Second, nil, nil, func(s *snapshot) histogram.Snapshot { return orNone(s.raft.Log.Fsyncs) }},
+	{"etcd_disk_wal_fsync_duration_seconds", "The latency distributions of fsync called by WAL.",
+		time.Second, nil, nil, func(s *snapshot) histogram.Snapshot { return orNone(s.raft.Log.Fsyncs) }},
 	{"etcd_disk_wal_write_duration_seconds", "The latency distributions of write called by WAL, including the wait for its fsync.",
 		time.Second, nil, nil, func(s *snapshot) histogram.Snapshot { return s.raft.Log.Writes }},
-	{"etcd_disk_backend_commit_duration_seconds", "The latency distributions of commits of applied batches to the stores.", time.Second, nil, nil, func(s *snapshot) histogram.Snapshot { return s.stores.Commits }},
+	{"etcd_disk_backend_commit_duration_seconds", "The latency distributions of commits of applied batches to the stores.",
+		time.Second, nil, nil, func(s *snapshot) histogram.Snapshot { return s.stores.Commits }},
 	{"etcd_server_apply_duration_seconds", "The latency distributions of applying one batch of entries to a raft group.",
 		time.Second, []string{"version", "op", "success"}, []string{"v3", "Batch", "true"}, func(s *snapshot) histogram.Snapshot { return s.raft.Applies }},
 	{"etcd_debugging_mvcc_db_compaction_total_duration_milliseconds",

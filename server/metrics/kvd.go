@@ -154,9 +154,10 @@ const secondsOfDay = 24 * 60 * 60
 
 // kvdVectors are those with labels.
 var kvdVectors = []vector{
-	{"kvd_server_version", "Which version of kvd is running. 1 for the label with the current version.", gauge, []string{"server_version"}, func(_ *snapshot, show func(float64, ...string)) {
-		show(1, version.Version)
-	}},
+	{"kvd_server_version", "Which version of kvd is running. 1 for the label with the current version.",
+		gauge, []string{"server_version"}, func(_ *snapshot, show func(float64, ...string)) {
+			show(1, version.Version)
+		}},
 	{"kvd_certificate_days_left",
 		"Days until a certificate of this member expires, by the setting that specifies its file. " +
 			"Negative if it has expired, and 0 if it cannot be read.",
@@ -167,7 +168,8 @@ var kvdVectors = []vector{
 		}},
 	{"kvd_replicas", "The number of this member's replicas, by ownership phase.",
 		gauge, []string{"phase"}, func(s *snapshot, show func(float64, ...string)) {
-			for _, phase := range []shard.Phase{shard.PhaseFollowing, shard.PhaseClaiming, shard.PhaseWaiting, shard.PhaseServing, shard.PhaseSplitting, shard.PhaseMerging} {
+			for _, phase := range []shard.Phase{shard.PhaseFollowing, shard.PhaseClaiming,
+				shard.PhaseWaiting, shard.PhaseServing, shard.PhaseSplitting, shard.PhaseMerging} {
 				show(float64(s.replicas.phases[phase]), string(phase))
 			}
 		}},
@@ -203,9 +205,10 @@ var kvdVectors = []vector{
 		counter, limitLabels, limitUses(func(u *kvdpb.LimitUse) uint64 { return u.Waited })},
 	{"kvd_limit_refused_total", "Total number of requests to this member that a rate limit rejected.",
 		counter, limitLabels, limitUses(func(u *kvdpb.LimitUse) uint64 { return u.Refused })},
-	{"kvd_peer_rtt_seconds", "The moving average of ping round trips to another member.", gauge, []string{"To"}, func(s *snapshot, show func(float64, ...string)) {
-		for _, p := range s.peers {
-			show(p.RTT.Seconds(), hex(p.Member))
-		}
-	}},
+	{"kvd_peer_rtt_seconds", "The moving average of ping round trips to another member.",
+		gauge, []string{"To"}, func(s *snapshot, show func(float64, ...string)) {
+			for _, p := range s.peers {
+				show(p.RTT.Seconds(), hex(p.Member))
+			}
+		}},
 }

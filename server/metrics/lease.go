@@ -6,7 +6,7 @@ import (
 	"github.com/kvd-io/kvd/internal/histogram"
 )
 
-// LeaseStats are figures of client leases, since the start of the member.
+// LeaseStats holds the lease metrics since the member started.
 type LeaseStats struct {
 	// Granted, Revoked, Renewed and Expired count what happened to leases here.
 	Granted, Revoked, Renewed, Expired uint64

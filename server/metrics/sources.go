@@ -28,7 +28,7 @@ type Sources struct {
 	// LeaderChanges counts how often another member became the leader that clients
 	// are told of.
 	LeaderChanges func() uint64
-	// Ranges tells who has read the ranges that clients asked for; nil for none.
+	// Ranges reports which replicas served clients' range requests. It may be nil.
 	Ranges func() router.RangeStats
 	// Leases are the figures of client leases; nil for none.
 	Leases func() LeaseStats
@@ -40,7 +40,7 @@ type Sources struct {
 	// Fragile counts the groups that can spare no member, if this member looks after that; nil for
 	// none.
 	Fragile func() int
-	// Ballast is the room on the disks that is held back, in bytes; nil for none.
+	// Ballast returns the reserved disk space in bytes. It may be nil.
 	Ballast func() int64
 	// Descriptors tells of the connections that there are file descriptors for; nil for nothing.
 	Descriptors func() descriptors.Stats
@@ -48,7 +48,7 @@ type Sources struct {
 	Certificates func() []*kvdpb.CertificateLife
 	// Archiver tells of the continuous backup; nil, or nil from it, for none.
 	Archiver func() *kvdpb.ArchiverReport
-	// Limits tells what clients of this member have used of limits; nil for none.
+	// Limits reports what clients of this member have used of limits; nil for none.
 	Limits func() []*kvdpb.LimitState
 }
 

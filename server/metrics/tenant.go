@@ -9,8 +9,8 @@ import (
 	"github.com/kvd-io/kvd/mvcc"
 )
 
-// ofTenants are the beginnings of the names that tell of one cluster alone. All others tell of
-// what the clusters of a host share, from which one tenant could read what the others do.
+// ofTenants are the name prefixes of per-cluster metrics. All other metrics describe resources that
+// the clusters of a host share, and would reveal other tenants' activity.
 var ofTenants = []string{
 	"etcd_cluster_version", "etcd_server_version", "etcd_server_id", "etcd_server_leader_changes_", "etcd_debugging_auth_",
 	"etcd_debugging_lease_", "etcd_debugging_server_lease_", "etcd_debugging_mvcc_compact_revision", "etcd_debugging_mvcc_events_",

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/kvd-io/kvd/internal/pause"
 	"github.com/kvd-io/kvd/internal/process"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/placement/balance"
@@ -37,7 +38,7 @@ type Balancer struct {
 	kvdpb.UnimplementedLoadsServer
 	o     *Operations
 	began time.Time
-	// recent are the last decisions, for who looks at the cluster.
+	// recent are the last decisions, for kvctl status.
 	recent decisions
 
 	mu struct {
@@ -64,7 +65,7 @@ func newBalancer(o *Operations) *Balancer {
 func (b *Balancer) Run(ctx context.Context) {
 	tick := time.NewTicker(balanceEvery)
 	defer tick.Stop()
-	var idle lull
+	var idle idleBackoff
 	for {
 		select {
 		case <-ctx.Done():
@@ -79,7 +80,7 @@ func (b *Balancer) Run(ctx context.Context) {
 			}
 			continue
 		}
-		// Whoever becomes the sequencer begins with a clean memory.
+		// A new sequencer starts without history.
 		b.mu.Lock()
 		b.mu.core, b.mu.last = balance.New(), map[uint64]timedReport{}
 		b.mu.Unlock()
@@ -99,7 +100,7 @@ func (b *Balancer) awaitServing(ctx context.Context) {
 	}
 }
 
-// pass looks, decides and carries out, and tells what in words.
+// pass observes the cluster, decides, executes the decisions and describes them.
 func (b *Balancer) pass(ctx context.Context) []string {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -223,7 +224,7 @@ func ratesOf(before, now timedReport, s *kvdpb.ShardLoad) requestRates {
 	return requestRates{}
 }
 
-// follows tells whether rates can be computed from two reports.
+// follows reports whether rates can be computed from two reports.
 func follows(before, now timedReport) bool {
 	return before.report != nil && before.report.Incarnation == now.report.Incarnation && now.at.Sub(before.at) >= time.Second
 }
@@ -235,7 +236,7 @@ func (b *Balancer) ask(ctx context.Context, members []*kvdpb.Member, splitBytes 
 	loads := poll.Members[kvdpb.LoadsClient]{Self: b.o.cfg.Member, Alive: b.o.cfg.Alive, Client: kvdpb.NewLoadsClient, Timeout: reportTimeout,
 		Conn: func(member uint64) (grpc.ClientConnInterface, error) { return b.o.conn(member) }}
 	got := map[uint64]timedReport{}
-	// When the time is over, what has come counts.
+	// After the timeout, use the responses that have arrived.
 	silent, _ := poll.All(ctx, members, func(member uint64) (timedReport, error) {
 		r, err := poll.Ask(ctx, loads, member, &kvdpb.LoadRequest{SplitBytes: splitBytes}, b.Report, kvdpb.LoadsClient.Report)
 		return timedReport{time.Now(), r}, err
@@ -284,10 +285,8 @@ func (o *Operations) Rebalance(ctx context.Context) ([]string, error) {
 		if err == nil || status.Code(err) != codes.Aborted {
 			return resp.GetDecisions(), err
 		}
-		select {
-		case <-ctx.Done():
+		if !pause.For(ctx, pollInterval) {
 			return nil, err
-		case <-time.After(lookAgain):
 		}
 	}
 }

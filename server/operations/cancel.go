@@ -12,13 +12,13 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// cancelPatience bounds the question whether a member has a split to cancel.
-const cancelPatience = 2 * time.Second
+// cancelTimeout limits the request that cancels a member's splits.
+const cancelTimeout = 2 * time.Second
 
-// cancelSplits ends the splits of a shard that can still be ended, wherever they were begun, and
-// says which; empty for none. That is where an owner was: any member with a replica.
+// cancelSplits cancels the splits of a shard that can still be canceled, and describes them. It
+// asks every member with a replica, because any of them may have been the owner.
 func (o *Operations) cancelSplits(ctx context.Context, d *kvdpb.Descriptor) string {
-	ctx, cancel := context.WithTimeout(ctx, cancelPatience)
+	ctx, cancel := context.WithTimeout(ctx, cancelTimeout)
 	defer cancel()
 	var mu sync.Mutex
 	var wg sync.WaitGroup

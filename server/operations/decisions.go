@@ -10,7 +10,7 @@ import (
 // maxDecisions is how many decisions are remembered.
 const maxDecisions = 20
 
-// decisions remembers what was decided of late.
+// decisions remembers what was decided recently.
 type decisions struct {
 	mu    sync.Mutex
 	words []decision

@@ -150,7 +150,9 @@ func remove(d *kvdpb.Descriptor, replica uint64) *kvdpb.PlacementCommand {
 }
 
 func surrendered(m *kvdpb.Merge) *kvdpb.PlacementCommand {
-	return &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_MergeSurrendered{MergeSurrendered: &kvdpb.MergeSurrendered{Left: m.Left, Attempt: m.Attempt}}}
+	return &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_MergeSurrendered{MergeSurrendered: &kvdpb.MergeSurrendered{
+		Left: m.Left, Attempt: m.Attempt,
+	}}}
 }
 
 // corrupt says of a member's replica of a shard that it differs from the others.

@@ -3,11 +3,11 @@ package operations
 import (
 	"bytes"
 	"context"
-	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/kvd-io/kvd/internal/pause"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard"
@@ -37,9 +37,9 @@ func (o *Operations) Merge(ctx context.Context, id, rightID uint64, wait bool) (
 	return merge.Right, o.awaitOwner(ctx, merge.Left)
 }
 
-// beginMerge begins a merge, once the replicas of both shards are on the same members: those of
-// the right one move. Each move is one that anybody could have asked for, so what is interrupted
-// meanwhile has not begun, and goes on from there when it is asked for again.
+// beginMerge moves the right shard's replicas to the left shard's members, and then starts the
+// merge. These are ordinary moves, so an interrupted call leaves no merge behind and resumes when
+// it is repeated.
 func (o *Operations) beginMerge(ctx context.Context, id, rightID uint64) (*kvdpb.Merge, error) {
 	for moved := false; ; {
 		merge, err := o.approach(ctx, id, rightID)
@@ -50,14 +50,12 @@ func (o *Operations) beginMerge(ctx context.Context, id, rightID uint64) (*kvdpb
 		if err == nil {
 			continue
 		}
-		// The scheduler may even out at once what the moves did to the members.
+		// The scheduler may immediately undo the moves to balance the members.
 		if c := status.Code(err); !moved || (c != codes.FailedPrecondition && c != codes.Aborted) {
 			return nil, err
 		}
-		select {
-		case <-ctx.Done():
+		if !pause.For(ctx, pollInterval) {
 			return nil, err
-		case <-time.After(lookAgain):
 		}
 	}
 }
@@ -123,10 +121,8 @@ func (o *Operations) awaitOwner(ctx context.Context, id uint64) error {
 		if err != nil || info.Status.GetPhase() == string(shard.PhaseServing) {
 			return err
 		}
-		select {
-		case <-ctx.Done():
+		if !pause.For(ctx, pollInterval) {
 			return status.Errorf(codes.DeadlineExceeded, "kvd: the shards were merged, but shard %d is not serving yet", id)
-		case <-time.After(lookAgain):
 		}
 	}
 }

@@ -23,8 +23,8 @@ import (
 	"github.com/kvd-io/kvd/shard/manager"
 )
 
-// Operations changes where shards live and the cluster's settings, as people ask for it, and has a
-// [Balancer] that does so by itself.
+// Operations executes the operator's requests to move shards and change settings. Its [Balancer]
+// does so automatically.
 type Operations struct {
 	cfg       Config
 	placement placementNode
@@ -55,7 +55,7 @@ type shardRouter interface {
 	Split(ctx context.Context, key []byte) (left, right *kvdpb.Descriptor, err error)
 }
 
-// Config is what they are made of: the parts of one member.
+// Config holds the parts of the member that Operations uses.
 type Config struct {
 	Member, Incarnation uint64
 
@@ -65,18 +65,18 @@ type Config struct {
 	// Conn reaches another member; nil is the Mesh's.
 	Conn func(member uint64) (*grpc.ClientConn, error)
 	Mesh *peer.Mesh
-	// Alive tells whether a member is connected.
+	// Alive reports whether a member is connected.
 	Alive func(member uint64) bool
 	// AskReplica asks another member what its replica of a shard reports.
 	AskReplica func(ctx context.Context, member, shard uint64) (*kvdpb.ReplicaStatus, error)
-	// Room returns an error that names a member which cannot take a further shard.
+	// Room returns an error that names a member without capacity for another shard.
 	Room func(ctx context.Context, members []uint64) error
 	// Tenant: the CPU of the process is not this cluster's, and does not count for its balancing.
 	Tenant bool
 	Logger *zap.Logger
 }
 
-// New makes them. The balancer has to be run.
+// New returns the operations. The caller must run the balancer.
 func New(cfg Config) *Operations {
 	o := &Operations{cfg: cfg, placement: cfg.Placement, router: cfg.Router, conn: cfg.Conn}
 	if o.conn == nil {
@@ -95,12 +95,10 @@ func (o *Operations) Split(ctx context.Context, key []byte) (left, right *kvdpb.
 	return o.router.Split(ctx, key)
 }
 
-// lookAgain is how often a call looks whether what it waits for has happened,
-// where no news announces it.
-const lookAgain = 20 * time.Millisecond
+// pollInterval is how often a call checks a condition that triggers no notification.
+const pollInterval = 20 * time.Millisecond
 
-// shard returns a shard as every change that has finished left it, if nothing is
-// under way with it.
+// shard reads a shard's descriptor linearizably. It fails if an operation is in progress.
 func (o *Operations) shard(ctx context.Context, id uint64) (*kvdpb.Descriptor, error) {
 	if err := o.placement.Barrier(ctx); err != nil {
 		return nil, err
@@ -116,12 +114,12 @@ func (o *Operations) shard(ctx context.Context, id uint64) (*kvdpb.Descriptor, e
 	return d, nil
 }
 
-// words describes what is under way with a shard.
+// words describes what is in progress with a shard.
 func (o *Operations) words(doing clusterstate.Operation, d *kvdpb.Descriptor) string {
 	return doing.Words(d, o.Name)
 }
 
-// Name is how people call a member.
+// Name returns a member's display name.
 func (o *Operations) Name(id uint64) string {
 	if m := o.placement.View().Peer(id); m.GetName() != "" {
 		return m.Name
@@ -143,7 +141,7 @@ func (o *Operations) usable(id uint64) error {
 	return nil
 }
 
-// refusal turns a refusal of placement into what a client is told.
+// refusal converts a placement rejection to a client error.
 func refusal(err error) error {
 	var rejected *placement.RejectedError
 	if !errors.As(err, &rejected) {
@@ -217,7 +215,8 @@ func (o *Operations) Transfer(ctx context.Context, id, member uint64) error {
 		return status.Errorf(codes.FailedPrecondition, "kvd: member %s has no voting replica of shard %d: move one there first", o.Name(member), id)
 	}
 	if o.placement.View().Corrupt(id, member) {
-		return status.Errorf(codes.FailedPrecondition, "kvd: the replica of shard %d on %s was found to differ from the others: rebuild it first", id, o.Name(member))
+		return status.Errorf(codes.FailedPrecondition,
+			"kvd: the replica of shard %d on %s was found to differ from the others: rebuild it first", id, o.Name(member))
 	}
 	if to := d.PreferredOwner; to != 0 && to != member && !d.PreferredAutomatically && o.cfg.Alive(to) && !o.owns(ctx, id, to) {
 		return status.Errorf(codes.FailedPrecondition, "kvd: shard %d is busy: it is being transferred to %s", id, o.Name(to))
@@ -237,12 +236,12 @@ func (o *Operations) Transfer(ctx context.Context, id, member uint64) error {
 			return status.Errorf(codes.DeadlineExceeded,
 				"kvd: shard %d is not owned by %s yet; the transfer continues in the background unless you cancel it",
 				id, o.Name(member))
-		case <-time.After(lookAgain):
+		case <-time.After(pollInterval):
 		}
 	}
 }
 
-// owns tells whether a member serves a shard.
+// owns reports whether a member serves a shard.
 func (o *Operations) owns(ctx context.Context, id, member uint64) bool {
 	st, err := o.status(ctx, id, member)
 	return err == nil && st.OwnerMember == member && shard.Phase(st.Phase).Serves()

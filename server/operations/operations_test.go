@@ -186,7 +186,9 @@ func TestMergeIsGivenUp(t *testing.T) {
 	ctx := context.Background()
 	c.carryOut = func(cmd *kvdpb.PlacementCommand) {
 		m := c.Map().ByID(2).Merge
-		abort := &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_AbortMerge{AbortMerge: &kvdpb.AbortMerge{Left: 2, Attempt: m.Attempt, Reason: "it is too busy"}}}
+		abort := &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_AbortMerge{AbortMerge: &kvdpb.AbortMerge{
+			Left: 2, Attempt: m.Attempt, Reason: "it is too busy",
+		}}}
 		c.do(abort)
 		c.own(abort)
 	}

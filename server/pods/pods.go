@@ -14,7 +14,7 @@ import (
 )
 
 const (
-	// lookEvery is how often the owner looks for members whose pods are gone for good.
+	// lookEvery is how often the owner looks for members whose pods are gone permanently.
 	lookEvery = 30 * time.Second
 	// removeTimeout bounds the removal of one of them.
 	removeTimeout = time.Minute
@@ -22,11 +22,11 @@ const (
 	leaveRetry = time.Second
 	// Linger is enough for the nodes of most clusters to hear that a pod ends.
 	Linger = 5 * time.Second
-	// patience is how long a member that comes back stays at most, if the others need it.
-	patience = 5 * time.Minute
+	// maxRetireWait limits how long a restarting member keeps running because the others need it.
+	maxRetireWait = 5 * time.Minute
 )
 
-// Config is what a Keeper is made of. All but Linger is needed.
+// Config configures a Keeper. All fields except Linger are required.
 type Config struct {
 	Set *Set
 	// Linger is how long a member serves at least after it was told to end. Services go on sending
@@ -34,19 +34,19 @@ type Config struct {
 	Linger time.Duration
 	// Pod is the name of this member's pod.
 	Pod string
-	// Joins tells whether the member could come back with an empty volume.
+	// Joins reports whether the member could come back with an empty volume.
 	Joins bool
 	// Members are the cluster's, Absences since when which of them are missed.
 	Members  func() []*kvdpb.Member
 	Absences func() map[uint64]time.Time
-	// Owner tells whether it is up to this member to remove others.
+	// Owner reports whether it is up to this member to remove others.
 	Owner func() bool
 	// Remove takes another member out of the cluster. It refuses what would cost data.
 	Remove func(ctx context.Context, id uint64) error
-	// Leave takes this member out of the cluster, and returns when nobody needs it any more. It
-	// refuses what would cost data.
+	// Leave removes this member from the cluster, and returns when the cluster no longer needs it.
+	// It fails if data would be lost.
 	Leave func(ctx context.Context) error
-	// Needed says what the others could not do without this member, and soon can; empty if there is
+	// Needed describes why the cluster temporarily needs this member, or is empty if there is
 	// nothing to wait for.
 	Needed func(ctx context.Context) string
 	Logger *zap.Logger
@@ -61,10 +61,10 @@ type Keeper struct {
 	refusals map[uint64]string
 }
 
-// New makes a keeper that does nothing until Start or Retire.
+// New returns a keeper that does nothing until Start or Retire.
 func New(cfg Config) *Keeper { return &Keeper{cfg: cfg, refusals: map[uint64]string{}} }
 
-// Start begins to look for members whose pods are gone for good.
+// Start begins to look for members whose pods are gone permanently.
 func (k *Keeper) Start() {
 	ctx, cancel := context.WithCancel(context.Background())
 	k.cancel = cancel
@@ -144,13 +144,12 @@ func podOf(m *kvdpb.Member) string {
 	return ""
 }
 
-// Retire serves on for Linger. Then it has this member leave the cluster if the stateful set will
-// not make its pod again, and deletes its volumes; otherwise it returns once the others can do
-// without this member. It gives up when ctx ends; the member is still one of the cluster then, and
-// its volumes stay.
+// Retire keeps serving for Linger. Then, if the stateful set will not recreate the pod, it removes
+// this member from the cluster and deletes its volumes. Otherwise it returns once the member is
+// safe to stop. If ctx ends first, the member stays in the cluster and keeps its volumes.
 //
-// The others have no time for a member that has left: it could serve nobody whom a service still
-// sends.
+// Linger comes first, because a removed member cannot serve the clients that a service still sends
+// to it.
 func (k *Keeper) Retire(ctx context.Context) {
 	select {
 	case <-time.After(k.cfg.Linger):
@@ -177,8 +176,8 @@ func (k *Keeper) depart(ctx context.Context) {
 		return
 	}
 	if !k.cfg.Joins {
-		// With an empty volume it could take part in the founding of another cluster while those
-		// that have the data are away.
+		// With an empty volume, it could bootstrap a new cluster while the members with the data
+		// are down.
 		k.cfg.Logger.Info("the member has left the cluster; its volumes are kept because it was an initial member, " +
 			"and are emptied when it rejoins")
 		return
@@ -211,10 +210,10 @@ func (k *Keeper) leave(ctx context.Context) bool {
 	}
 }
 
-// awaitOthers returns when the others can do without this member. A disruption budget goes by pods
-// that are ready, and a member may have lost a disk, or fallen behind, since it said that it was.
+// awaitOthers returns when this member is safe to stop. A disruption budget counts ready pods, but
+// a member may have lost a disk or fallen behind since it became ready.
 func (k *Keeper) awaitOthers(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, maxRetireWait)
 	defer cancel()
 	last := ""
 	for {

@@ -103,12 +103,12 @@ func (s *Set) read(ctx context.Context) (*statefulSet, error) {
 	return set, nil
 }
 
-// runs tells whether the set is to have pods at all.
+// runs reports whether the set is to have pods at all.
 func (s *statefulSet) runs() bool {
 	return s != nil && s.Metadata.DeletionTimestamp == nil && (s.Spec.Replicas == nil || *s.Spec.Replicas > 0)
 }
 
-// dismisses tells whether the set will never make a pod again. A set without replicas is paused.
+// dismisses reports whether the set will never make a pod again. A set without replicas is paused.
 func (s *Set) dismisses(set *statefulSet, pod string) bool {
 	ordinal, ok := s.ordinal(pod)
 	if !ok || !set.runs() || set.Spec.Replicas == nil {

@@ -22,12 +22,12 @@ const (
 	maxGroups  = 100
 )
 
-// SafeToStop tells whether members may stop, or be lost.
+// SafeToStop reports whether members are safe to stop or to lose permanently.
 func (s *Safety) SafeToStop(ctx context.Context, req *kvdpb.SafeToStopRequest) (*kvdpb.SafeToStopResponse, error) {
 	if n := len(req.Members); n == 0 || n > maxMembers {
 		return nil, status.Errorf(codes.InvalidArgument, "kvd: the request names %d members; specify 1 to %d", n, maxMembers)
 	}
-	// A name that nobody has needs no long look.
+	// Reject an unknown name before the slow check.
 	if _, err := find(s.cfg.Placement.View(), req.Members); err != nil {
 		if s.cfg.Placement.Barrier(ctx) != nil {
 			return nil, err
@@ -61,7 +61,7 @@ func (s *Safety) SafeToStop(ctx context.Context, req *kvdpb.SafeToStopRequest) (
 		}
 		return resp, nil
 	}
-	resp.Hopeless = !slices.ContainsFunc(costs, func(g *Group) bool { return p.mayMend(g, gone, least) })
+	resp.Hopeless = !slices.ContainsFunc(costs, func(g *Group) bool { return p.mayRecover(g, gone, least) })
 	if req.ForGood {
 		resp.Why = fmt.Sprintf("%s would lose the majority of replicas for good with %s", groups(costs), who)
 	} else {
@@ -75,7 +75,7 @@ func (s *Safety) SafeToStop(ctx context.Context, req *kvdpb.SafeToStopRequest) (
 	return resp, nil
 }
 
-// find finds members by id, or by name if that is nobody's id.
+// find finds members by ID or, if no ID matches, by name.
 func find(v *clusterstate.View, texts []string) ([]uint64, error) {
 	var ids []uint64
 	for _, text := range texts {
@@ -117,7 +117,7 @@ func introduce(v *clusterstate.View) string {
 	return strings.Join(texts, ", ")
 }
 
-// majority tells whether more than half of the placement group's voters run.
+// majority reports whether more than half of the placement group's voters run.
 func (p *Picture) majority() bool {
 	g := p.group(placement.Shard)
 	return g != nil && g.holds(Behind, nil)
@@ -132,9 +132,9 @@ func (p *Picture) group(id uint64) *Group {
 	return nil
 }
 
-// mayMend tells whether a group may come to do without members by itself: a replica is missing, or
-// somebody has to come back or to catch up.
-func (p *Picture) mayMend(g *Group, gone Members, least Standing) bool {
+// mayRecover reports whether a group may become able to spare the members without an operator: a
+// replica is being added, is returning or is catching up.
+func (p *Picture) mayRecover(g *Group, gone Members, least Standing) bool {
 	staying := 0
 	for _, v := range g.Voters {
 		if !gone[v.Member] {

@@ -1,15 +1,14 @@
 package safety
 
-// Standing says how far a voter can be counted on.
+// Standing is how far a voter can be counted on for quorum.
 type Standing uint8
 
 const (
-	// Absent: its member does not run, or does not answer; or the replica is damaged, or is being
-	// made anew.
+	// Absent: its member is down or does not respond, or the replica is corrupt or being rebuilt.
 	Absent Standing = iota
-	// Behind: it runs and is fed, and lacks some of what its group has decided.
+	// Behind: it is running and replicating, but lacks some committed entries.
 	Behind
-	// Current: it has all that its group had decided a moment ago.
+	// Current: it has all entries that were committed a moment ago.
 	Current
 )
 
@@ -30,21 +29,21 @@ type Group struct {
 	// hosts.
 	Tenant string
 	Voters []Voter
-	// Wanted is how many voters it would have if all was as it should be.
+	// Wanted is the number of voters of a healthy group.
 	Wanted int
 }
 
-// spares tells whether a group of that size can do without one of its voters at all.
+// spares reports whether a group of that size can do without one of its voters at all.
 func (g *Group) spares() bool { return g.Wanted > 2 }
 
-// holds tells whether more than half of the voters stand at least so without some members, whether
-// or not those vote that are moving.
+// holds reports whether a majority of the voters has at least the given standing without some
+// members, whether or not the moving replicas vote.
 func (g *Group) holds(least Standing, without Members) bool {
 	voters, count, moving := 0, 0, 0
 	for _, v := range g.Voters {
 		ok := v.Standing >= least && !without[v.Member]
 		if v.Moving && ok {
-			// The worst case is that it does not vote: one more that counts harms nobody.
+			// The worst case is that it does not vote, because another good voter never hurts.
 			moving++
 			continue
 		}
@@ -89,14 +88,14 @@ func Of(ids ...uint64) Members {
 
 // Cost is what the cluster loses when members go. All of Lost are in Stalled as well.
 type Cost struct {
-	// Stalled are the groups that could take no writes while the members are away.
+	// Stalled are the groups that could not accept writes while the members are down.
 	Stalled []*Group
-	// Lost are those whose majority would be gone for good if the members never came back.
+	// Lost are those whose majority would be gone permanently if the members never came back.
 	Lost []*Group
 }
 
-// Judge answers what it costs if some members go now, all together. Groups without a voter on them
-// lose nothing by it, whatever else is wrong with them.
+// Judge returns the cost of losing some members at the same time. Groups without a voter on them
+// are not counted, even if they have other problems.
 func Judge(groups []Group, gone Members) (c Cost) {
 	for i := range groups {
 		g := &groups[i]
@@ -116,9 +115,9 @@ func Judge(groups []Group, gone Members) (c Cost) {
 // JudgeRemoval returns the groups that keep a member from being removed, while others that were
 // removed before are leaving. Members that leave may be stopped at any time, so they count as gone.
 //
-// In a group that cannot spare anybody, because the cluster has one or two members, the member that
-// leaves is needed until its replica is out. It can be removed while it runs and has all data, and
-// the others hold the group together until then.
+// In a cluster of one or two members, a group tolerates no failure, so a leaving member is needed
+// until its replica is removed. It can be removed if it is running and has all data, and the others
+// keep the group's quorum until then.
 func JudgeRemoval(groups []Group, member uint64, leaving Members) (needed []*Group) {
 	for i := range groups {
 		if groups[i].needs(member, leaving) {
@@ -128,7 +127,7 @@ func JudgeRemoval(groups []Group, member uint64, leaving Members) (needed []*Gro
 	return needed
 }
 
-// needs tells whether a group keeps a member from being removed.
+// needs reports whether a group keeps a member from being removed.
 func (g *Group) needs(member uint64, leaving Members) bool {
 	v := g.voter(member)
 	if v == nil {
@@ -144,8 +143,7 @@ func (g *Group) needs(member uint64, leaving Members) bool {
 	return g.spares() || v.Standing != Current || !g.holds(Current, leaving)
 }
 
-// Fragile returns the groups that could take no writes if one more member went, though they should
-// be able to stand that.
+// Fragile returns the groups that should tolerate a failure but currently do not.
 func Fragile(groups []Group) (fragile []*Group) {
 	for i := range groups {
 		g := &groups[i]

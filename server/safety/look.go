@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/kvd-io/kvd/internal/pause"
 	"github.com/kvd-io/kvd/internal/timeouts"
 	"github.com/kvd-io/kvd/placement"
 	"github.com/kvd-io/kvd/placement/clusterstate"
@@ -23,15 +24,15 @@ import (
 )
 
 const (
-	// catchUpIn is how long a replica may take to reach what its owner had applied.
-	catchUpIn = time.Second
-	// answerIn is how long a member may take to answer beyond that.
-	answerIn = 500 * time.Millisecond
-	// barrierIn bounds how long the look waits for the newest state of the placement group, which
-	// nobody tells where there is no majority.
-	barrierIn = time.Second
-	// describeAgain is how often a member of an older release is asked how far it is.
-	describeAgain = 100 * time.Millisecond
+	// catchUpTimeout is how long a replica may take to reach its owner's applied index.
+	catchUpTimeout = time.Second
+	// responseTimeout is how long a member may take to respond beyond that.
+	responseTimeout = 500 * time.Millisecond
+	// barrierTimeout limits the wait for the newest placement state, which never comes without a
+	// quorum.
+	barrierTimeout = time.Second
+	// describeInterval is how often a member of an older release is polled for its progress.
+	describeInterval = 100 * time.Millisecond
 )
 
 // Placement is what this member knows of the cluster. *placement.Node is one.
@@ -43,7 +44,7 @@ type Placement interface {
 // Replicas are this member's. *manager.Manager is one.
 type Replicas interface {
 	Replica(shard uint64) (*shard.Replica, bool)
-	// Harmed tells whether the replica of a shard here is known to be damaged.
+	// Harmed reports whether the replica of a shard here is known to be damaged.
 	Harmed(shard uint64) bool
 }
 
@@ -55,7 +56,7 @@ type Tenants interface {
 	Lacks() error
 }
 
-// Config is what a Safety is made of. All fields but Tenants, Fitness and Election are required.
+// Config configures a Safety. All fields except Tenants, Fitness and Election are required.
 type Config struct {
 	Tenants Tenants
 	// Member is this member's id.
@@ -64,13 +65,13 @@ type Config struct {
 	Replicas  Replicas
 	// Voters are those of the placement group, by replica, as far as this member knows.
 	Voters func() (map[uint64]uint64, error)
-	// Shards describes all shards, with what their owners report; nobody asks for their sizes.
+	// Shards describes all shards with their owners' reports, without sizes.
 	Shards func(ctx context.Context) (infos []router.ShardInfo, version uint64, err error)
-	// Alive tells whether a member is connected with this one.
+	// Alive reports whether a member is connected with this one.
 	Alive func(member uint64) bool
 	// Conn connects with another member.
 	Conn func(member uint64) (grpc.ClientConnInterface, error)
-	// Leads tells whether this member is the sequencer.
+	// Leads reports whether this member is the sequencer.
 	Leads func() bool
 	// Fitness returns the members' reports on their disks and links; nil for none.
 	Fitness func(ctx context.Context) map[uint64]*kvdpb.FitnessResponse
@@ -80,7 +81,7 @@ type Config struct {
 	Logger   *zap.Logger
 }
 
-// Safety answers which members may go.
+// Safety determines which members are safe to stop or remove.
 type Safety struct {
 	kvdpb.UnimplementedSafetyServer
 	cfg   Config
@@ -89,7 +90,7 @@ type Safety struct {
 	fragile atomic.Int64
 }
 
-// New makes one. Register has to be called before other members can ask it.
+// New returns one. Register has to be called before other members can ask it.
 func New(cfg Config) *Safety {
 	s := &Safety{cfg: cfg}
 	s.ready.because(errLooking)
@@ -99,7 +100,7 @@ func New(cfg Config) *Safety {
 // Register serves what other members ask of this one.
 func (s *Safety) Register(r grpc.ServiceRegistrar) { kvdpb.RegisterSafetyServer(r, s) }
 
-// Picture is the cluster at one look.
+// Picture is a snapshot of the voters of all groups.
 type Picture struct {
 	View   *clusterstate.View
 	Groups []Group
@@ -115,9 +116,9 @@ type answer struct {
 	ready     bool
 }
 
-// Look finds out how far all groups' voters can be counted on, by the newest state of the cluster.
+// Look determines the standing of all groups' voters, from the newest cluster state.
 func (s *Safety) Look(ctx context.Context) *Picture {
-	fresh, cancel := context.WithTimeout(ctx, timeouts.Scale(barrierIn, s.cfg.Election))
+	fresh, cancel := context.WithTimeout(ctx, timeouts.Scale(barrierTimeout, s.cfg.Election))
 	defer cancel()
 	// Without a majority nothing is newer than what is known here.
 	_ = s.cfg.Placement.Barrier(fresh)
@@ -126,7 +127,8 @@ func (s *Safety) Look(ctx context.Context) *Picture {
 	return s.LookAt(ctx, infos)
 }
 
-// LookAt is Look for who has just asked for the shards, and does not wait for the newest state.
+// LookAt is Look for a caller that has just listed the shards. It does not wait for the newest
+// state.
 func (s *Safety) LookAt(ctx context.Context, infos []router.ShardInfo) *Picture {
 	v := s.cfg.Placement.View()
 	p := &Picture{View: v, answers: map[uint64]*answer{}, connected: Members{}}
@@ -210,7 +212,7 @@ func (p *Picture) shard(i router.ShardInfo) Group {
 	for _, r := range d.Replicas {
 		v := Voter{Member: r.Member, Standing: p.standing(d.Shard, r.Member), Moving: r.Joining || r.Leaving}
 		if v.Standing == Current && !owned(i.Status) {
-			v.Standing = Behind // nobody can say what the group has decided
+			v.Standing = Behind // the group's commit index is unknown
 		}
 		switch {
 		case r.Joining && v.Standing != Current:
@@ -225,7 +227,7 @@ func (p *Picture) shard(i router.ShardInfo) Group {
 	return g
 }
 
-// owned tells whether a status is that of an owner, or of one that is about to be.
+// owned reports whether a status is that of an owner, or of one that is about to be.
 func owned(s *kvdpb.ReplicaStatus) bool { return shard.Phase(s.GetPhase()).Owns() }
 
 // Wanted is how many replicas a shard should have.
@@ -235,7 +237,7 @@ var errDown = errors.New("it is down")
 
 // ask asks a member how far its replicas are.
 func (s *Safety) ask(ctx context.Context, member uint64, q *kvdpb.ReachedRequest) (*answer, error) {
-	ctx, cancel := context.WithTimeout(ctx, catchUpIn+timeouts.Scale(answerIn, s.cfg.Election))
+	ctx, cancel := context.WithTimeout(ctx, catchUpTimeout+timeouts.Scale(responseTimeout, s.cfg.Election))
 	defer cancel()
 	if member == s.cfg.Member {
 		r, err := s.Reached(ctx, q)
@@ -283,9 +285,9 @@ func askFormer(ctx context.Context, conn grpc.ClientConnInterface, q *kvdpb.Reac
 		open = append(open, id)
 	}
 	answered := false
-	for ends := time.Now().Add(catchUpIn); ; {
+	for ends := time.Now().Add(catchUpTimeout); ; {
 		var left []uint64
-		for part := range slices.Chunk(open, mostDescribed) {
+		for part := range slices.Chunk(open, maxDescribed) {
 			r, err := kvdpb.NewShardsClient(conn).Describe(ctx, &kvdpb.DescribeRequest{Shards: part, Brief: true})
 			if err != nil && !answered {
 				return nil, err
@@ -306,13 +308,11 @@ func askFormer(ctx context.Context, conn grpc.ClientConnInterface, q *kvdpb.Reac
 		if len(open) == 0 || time.Now().After(ends) {
 			return a, nil
 		}
-		select {
-		case <-ctx.Done():
+		if !pause.For(ctx, describeInterval) {
 			return a, nil
-		case <-time.After(describeAgain):
 		}
 	}
 }
 
-// mostDescribed is how many shards a member of an older release tells of at once.
-const mostDescribed = 1000
+// maxDescribed is how many shards a member of an older release describes in one call.
+const maxDescribed = 1000

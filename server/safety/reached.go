@@ -17,10 +17,10 @@ func (s *Safety) Reached(ctx context.Context, req *kvdpb.ReachedRequest) (*kvdpb
 		return nil, status.Errorf(codes.InvalidArgument, "kvd: the request has %d groups but %d indexes",
 			len(req.Groups), len(req.Indexes))
 	}
-	ctx, cancel := context.WithTimeout(ctx, catchUpIn)
+	ctx, cancel := context.WithTimeout(ctx, catchUpTimeout)
 	defer cancel()
 	resp := &kvdpb.ReachedResponse{Ready: s.Ready() == nil}
-	// One after the other: they catch up side by side, and after a second nobody is waited for.
+	// Check them in turn. They catch up concurrently, and all share one deadline.
 	for i, id := range req.Groups {
 		switch s.reaches(ctx, id, req.Indexes[i]) {
 		case Absent:
@@ -32,7 +32,7 @@ func (s *Safety) Reached(ctx context.Context, req *kvdpb.ReachedRequest) (*kvdpb
 	return resp, nil
 }
 
-// reaches tells how this member's replica of a group stands once it has applied an index, or ctx
+// reaches reports how this member's replica of a group stands once it has applied an index, or ctx
 // ends.
 func (s *Safety) reaches(ctx context.Context, group, index uint64) Standing {
 	if group == placement.Shard {

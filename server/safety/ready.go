@@ -18,18 +18,18 @@ import (
 )
 
 const (
-	// lookAgain is how often a member that is not ready looks whether it is; lookFirst how soon.
-	lookFirst = 25 * time.Millisecond
-	lookAgain = 500 * time.Millisecond
-	// tellAgain is how often its log says what it waits for.
-	tellAgain = 30 * time.Second
+	// A member that is not ready checks again after readyPollFirst, backing off to readyPollMax.
+	readyPollFirst = 25 * time.Millisecond
+	readyPollMax   = 500 * time.Millisecond
+	// logInterval is how often it logs what it is waiting for.
+	logInterval = 30 * time.Second
 )
 
 var errLooking = errors.New("the member has just started and is checking whether its replicas are up to date")
 
-// readiness is whether this member may be counted on by whoever stops the next one. Once it is
-// ready it stays so: later lags are no reason to send clients elsewhere, and SafeToStop tells of
-// them.
+// readiness is whether a rolling restart may count on this member and stop the next one. Once
+// ready, it stays ready: later lag is no reason to send clients elsewhere, and SafeToStop reports
+// it.
 type readiness struct {
 	// why is nil once the member is ready.
 	why atomic.Pointer[error]
@@ -39,8 +39,8 @@ type readiness struct {
 
 func (r *readiness) because(err error) { r.why.Store(&err) }
 
-// Ready returns nil once this member's replicas have caught up, and before that what they lack. It
-// costs nothing.
+// Ready returns nil once this member's replicas have caught up, and until then an error that says
+// what is missing. It is cheap.
 func (s *Safety) Ready() error {
 	if why := s.ready.why.Load(); why != nil {
 		return *why
@@ -56,7 +56,7 @@ func (s *Safety) learner() bool { return s.cfg.Placement.View().Member(s.cfg.Mem
 // RecheckWhenPromoted is called after BecomeReady. If the member became ready as a learner, it
 // waits for the promotion, and then for the replicas that the member gets as a voter.
 func (s *Safety) RecheckWhenPromoted(ctx context.Context) {
-	for s.ready.asLearner.Load() && pause.For(ctx, lookAgain) {
+	for s.ready.asLearner.Load() && pause.For(ctx, readyPollMax) {
 		if !s.learner() {
 			s.ready.because(errLooking)
 			s.BecomeReady(ctx)
@@ -71,12 +71,11 @@ func (s *Safety) RecheckWhenPromoted(ctx context.Context) {
 //     that one's data then;
 //   - the same holds for the tenants that have a seat here, or should have;
 //
-// or when no other member is ready either: then nobody is better, and all that can be served has to
-// be. Shards that have lost their majority are no reason to wait, since nobody could feed this
-// member.
+// or when no other member is ready either, because then no member could serve better. Shards
+// without a quorum are no reason to wait, because they cannot replicate to this member.
 func (s *Safety) BecomeReady(ctx context.Context) {
 	began, told, said := time.Now(), time.Now(), false
-	for wait := lookFirst; ; wait = min(2*wait, lookAgain) {
+	for wait := readyPollFirst; ; wait = min(2*wait, readyPollMax) {
 		s.ready.asLearner.Store(s.learner())
 		lacks := s.lacks(ctx)
 		if lacks == nil || !s.othersReady(ctx) {
@@ -86,15 +85,13 @@ func (s *Safety) BecomeReady(ctx context.Context) {
 			return
 		}
 		s.ready.because(lacks)
-		if !said || time.Since(told) > tellAgain {
+		if !said || time.Since(told) > logInterval {
 			s.cfg.Logger.Info("not ready yet: do not stop another member until /readyz reports that this member is ready",
 				zap.Duration("for", time.Since(began).Round(time.Second)), zap.Error(lacks))
 			said, told = true, time.Now()
 		}
-		select {
-		case <-ctx.Done():
+		if !pause.For(ctx, wait) {
 			return
-		case <-time.After(wait):
 		}
 	}
 	s.ready.why.Store(nil)
@@ -103,8 +100,8 @@ func (s *Safety) BecomeReady(ctx context.Context) {
 
 // lack is what keeps a member from being ready.
 type lack struct {
-	// behind have a replica here that lacks something, missing should get one, headless have no
-	// owner yet who could tell.
+	// behind are the shards whose local replica lags, missing those that should get one, and
+	// headless those without an owner to compare with.
 	behind, missing, headless, unsound []uint64
 }
 
@@ -118,7 +115,7 @@ func (s *Safety) lacks(ctx context.Context) error {
 	me := v.Member(s.cfg.Member)
 	wanted, repairs := Wanted(v), clusterstate.OrDefault(v.Settings.Repair, true)
 	l := &lack{}
-	reached, cancel := context.WithTimeout(ctx, catchUpIn)
+	reached, cancel := context.WithTimeout(ctx, catchUpTimeout)
 	defer cancel()
 	for _, i := range infos {
 		d := i.Descriptor
@@ -158,7 +155,7 @@ func voters(d *kvdpb.Descriptor) (n int) {
 	return n
 }
 
-// elects tells whether a shard without an owner can find one.
+// elects reports whether a shard without an owner can find one.
 func (s *Safety) elects(i router.ShardInfo) bool {
 	voters, up := 0, 0
 	for _, r := range i.Descriptor.Replicas {
@@ -207,9 +204,9 @@ func list(shards []uint64) string {
 	return strings.Join(texts, ", ")
 }
 
-// othersReady tells whether another member runs and is ready.
+// othersReady reports whether another member runs and is ready.
 func (s *Safety) othersReady(ctx context.Context) bool {
-	ctx, cancel := context.WithTimeout(ctx, answerIn)
+	ctx, cancel := context.WithTimeout(ctx, responseTimeout)
 	defer cancel()
 	var found atomic.Bool
 	var wg sync.WaitGroup

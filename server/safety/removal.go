@@ -9,7 +9,7 @@ import (
 	"github.com/kvd-io/kvd/placement/clusterstate"
 )
 
-// Removal tells why a member must not be removed now; nil if it may be.
+// Removal reports why a member must not be removed now; nil if it may be.
 func (s *Safety) Removal(ctx context.Context, member uint64) (*placement.Refusal, error) {
 	p := s.Look(ctx)
 	if err := ctx.Err(); err != nil {

@@ -8,15 +8,15 @@ import (
 	"github.com/kvd-io/kvd/placement"
 )
 
-// MemberCost counts the groups that a member's going costs.
+// MemberCost counts the groups that depend on one member.
 type MemberCost struct {
-	// Stalled could take no writes while it is away, Lost would lose their majority for good.
+	// Stalled could take no writes while it is away, Lost would lose their majority permanently.
 	Stalled, Lost uint32
 	// Needed: it must not be removed now.
 	Needed bool
 }
 
-// Costs tells of each member what its going costs, if it goes alone.
+// Costs returns the cost of losing each member alone.
 func (p *Picture) Costs() map[uint64]*MemberCost {
 	costs, alone := map[uint64]*MemberCost{}, map[uint64]Members{}
 	leaving := p.leaving()
@@ -50,8 +50,8 @@ func (p *Picture) leaving() Members {
 	return leaving
 }
 
-// StopCost says what the others lose while this member is away; empty if that is nothing, or no
-// more than it has to be in so small a cluster.
+// StopCost describes what the cluster loses while this member is down. It is empty if that is
+// nothing, or unavoidable in so small a cluster.
 func (s *Safety) StopCost(ctx context.Context) string {
 	return s.stopCost(ctx, func(*Picture, *Group) bool { return true })
 }
@@ -61,10 +61,10 @@ func (s *Safety) Awaited(ctx context.Context) string {
 	return s.stopCost(ctx, func(p *Picture, g *Group) bool { return p.awaits(g, s.cfg.Member) })
 }
 
-// awaits tells whether a group that takes writes needs a member now, and may soon do without it.
+// awaits reports whether a group that takes writes needs a member now, and may soon do without it.
 func (p *Picture) awaits(g *Group, member uint64) bool {
 	gone := Of(member)
-	return g.holds(Current, nil) && !g.holds(Current, gone) && p.mayMend(g, gone, Current)
+	return g.holds(Current, nil) && !g.holds(Current, gone) && p.mayRecover(g, gone, Current)
 }
 
 func (s *Safety) stopCost(ctx context.Context, counts func(*Picture, *Group) bool) string {
@@ -80,16 +80,16 @@ func (s *Safety) stopCost(ctx context.Context, counts func(*Picture, *Group) boo
 	return fmt.Sprintf("%s cannot accept writes until this member is back: %s", groups(stalled), p.because(stalled[0], gone, Current))
 }
 
-// Shortage is that no member can be spared for some groups, which should be able to stand that.
+// Shortage describes the groups that should tolerate a failure but currently do not.
 type Shortage struct {
 	// Shards are those groups that are shards, Count is how many groups there are.
 	Shards []uint64
 	Count  int
-	// What says it in words, and Member is one that has to stay, as an argument for a shell.
+	// What describes the shortage. Member is a member that must stay, as a shell argument.
 	What, Member string
 }
 
-// Shortage returns what is short; nil if any one member may go.
+// Shortage returns nil if any single member is safe to stop.
 func (p *Picture) Shortage() *Shortage {
 	fragile := Fragile(p.Groups)
 	if len(fragile) == 0 {

@@ -5,12 +5,12 @@ import (
 	"time"
 )
 
-// watchEvery is how often the sequencer's member counts what can spare nobody. An alert waits for
+// watchEvery is how often the sequencer's member counts the fragile groups. The alert waits for
 // minutes anyway.
 const watchEvery = 20 * time.Second
 
-// Watch keeps count of the groups that can spare no member while this one is the sequencer, until
-// ctx ends. So nobody has to ask the whole cluster for a metric.
+// Watch counts the fragile groups while this member is the sequencer, until ctx ends, so that a
+// metrics scrape need not query the whole cluster.
 func (s *Safety) Watch(ctx context.Context) {
 	tick := time.NewTicker(watchEvery)
 	defer tick.Stop()

@@ -18,48 +18,49 @@ import (
 )
 
 const (
-	// maxBallast and ballastShare are its size: the smaller of a size and a share of the disk. That
-	// is less than the default reserve, and enough to start with: to write out what the memtables
-	// held that [MemtableShare] allows.
+	// The ballast is the smaller of maxBallast and 1/ballastShare of the disk. That is less than
+	// the default reserve, and enough to flush the memtables that [MemtableShare] allows at a
+	// start.
 	maxBallast   = 128 << 20
 	ballastShare = 32
-	// ballastSteps is how many times it helps.
+	// ballastSteps is the number of steps in which the ballast is released.
 	ballastSteps = 4
-	// maxEnough and enoughShare are the room with which a write is tried again.
+	// maxEnough and enoughShare define the free space at which a write is retried.
 	maxEnough   = 4 << 20
 	enoughShare = 256
-	// lookForRoom is how often a write that must not fail looks whether there is room, and
-	// restWithoutRoom how long one rests that may.
-	lookForRoom     = 100 * time.Millisecond
-	restWithoutRoom = time.Second
-	// quotaPause lies between two tries to take the ballast anew under a quota.
+	// spacePollInterval is how often a write that must not fail checks for free space. noSpacePause
+	// is how long any other write pauses.
+	spacePollInterval = 100 * time.Millisecond
+	noSpacePause      = time.Second
+	// quotaPause lies between two tries to take the ballast again under a quota.
 	quotaPause = 5 * time.Second
 )
 
-// Ballast is room on a disk that the member took while there was some. Where other programs or a
-// burst of writes have left none, it gives that back, step by step, to writes that must not fail.
-// So the member goes on, or starts, on a full disk: it reads, deletes, and tells that its disk is
-// full. Once the ballast is used up, those writes wait until somebody makes room.
+// Ballast is disk space that the member reserved in a file while it was available. When the disk is
+// full, the ballast is released step by step to writes that must not fail. So the member keeps
+// running, or starts, on a full disk: it serves reads and deletes, and reports the problem. Once
+// the ballast is used up, those writes wait until an operator frees space.
 //
-// Room that the ballast takes counts as free: --disk-reserve-bytes says what others have to leave,
-// with or without it. It is taken anew, whole, when there is twice as much room.
+// The ballast counts as free space, so --disk-reserve-bytes means the same with or without it. It
+// is reserved again in full when twice its size is free.
 //
-// A quota is a disk that is full while the operating system tells of room. Only a write finds out,
-// so the ballast tries whether there is some, by taking it. Once a quota was met, the disk counts
-// as full until the ballast could be taken anew, with as much room again as it gives at once.
+// Under a file system quota, writes fail although the operating system reports free space. The
+// ballast tests for space by allocating it. Once a quota was hit, the disk counts as full until the
+// ballast is restored with one more step to spare.
 type Ballast struct {
 	dir string
 	log *zap.Logger
-	// on is the ballast whose file serves this directory's disk: this one, but where directories
+	// on is the ballast whose file covers this directory's disk. It is this one unless directories
 	// share a disk.
 	on atomic.Pointer[Ballast]
 
 	// mu is held while the file changes, held is what it takes of the disk.
 	mu   sync.Mutex
 	held atomic.Int64
-	// waiting counts the writes that wait for room.
+	// waiting counts the writes that wait for free space.
 	waiting atomic.Int64
-	// quota: there is less room than the operating system tells. doubted: it may be so.
+	// quota means that there is less space than the operating system reports, and doubted that this
+	// is suspected.
 	quota, doubted atomic.Bool
 	// size is what the ballast takes when it is whole; 0 if that is not decided.
 	size int64
@@ -115,13 +116,13 @@ func (b *Ballast) Start(before ...*Ballast) {
 // GiveUp ends all waits for room: the writes fail.
 func (b *Ballast) GiveUp() { b.cancel() }
 
-// Close gives up, and waits until the file is let be.
+// Close fails all waits and returns once the file is no longer in use.
 func (b *Ballast) Close() {
 	b.GiveUp()
 	b.wg.Wait()
 }
 
-// RoomWith is what [Room] tells of the disks of ballasts, with the ballast counted as free.
+// RoomWith is like [Room] for the ballasts' disks, but counts the ballast as free.
 func RoomWith(ballasts []*Ballast) ([]Disk, error) {
 	var disks []Disk
 	for _, b := range ballasts {
@@ -144,7 +145,7 @@ func RoomWith(ballasts []*Ballast) ([]Disk, error) {
 // Held is what the file in this directory takes, in bytes.
 func (b *Ballast) Held() int64 { return b.held.Load() }
 
-// Free is the room on the disk without the ballast, in bytes.
+// Free returns the free bytes on the disk, not counting the ballast.
 func (b *Ballast) Free() int64 {
 	if b.on.Load().quota.Load() {
 		return 0
@@ -163,8 +164,8 @@ func (b *Ballast) disk() (Disk, bool) {
 	return disks[0], true
 }
 
-// Full makes room for a write that found none. An urgent one waits until there is some; another
-// rests for a moment where there is nothing to give.
+// Full frees space for a write that found the disk full. An urgent write waits until there is
+// space. Any other pauses briefly if no ballast is left.
 func (b *Ballast) Full(urgent bool) {
 	b.on.Load().doubted.Store(true)
 	b.await(urgent)
@@ -184,18 +185,18 @@ func (b *Ballast) await(urgent bool) {
 		case b.on.Load().give():
 			continue
 		case !urgent:
-			b.rest(restWithoutRoom)
+			b.rest(noSpacePause)
 			return
 		case !waits:
 			b.log.Error("the disk is full and the ballast is used up: writes wait until disk space is available",
 				zap.String("dir", b.dir))
 			waits = true
 		}
-		b.rest(lookForRoom)
+		b.rest(spacePollInterval)
 	}
 }
 
-// Waits tells whether writes wait until somebody makes room.
+// Waits reports whether writes are blocked until an operator frees space.
 func (b *Ballast) Waits() bool { return b.waiting.Load() > 0 }
 
 // Ready returns once small files can be written.
@@ -210,7 +211,7 @@ func (b *Ballast) rest(d time.Duration) {
 	}
 }
 
-// enough tells whether there is room for a write.
+// enough reports whether there is enough free space for a write.
 func (b *Ballast) enough() bool {
 	disk, ok := b.disk()
 	if !ok {
@@ -220,7 +221,7 @@ func (b *Ballast) enough() bool {
 	return disk.Free >= need && b.on.Load().proves(need)
 }
 
-// proves tells whether so much room can be taken, if there is a doubt.
+// proves reports whether need bytes can be allocated, if a quota is suspected.
 func (b *Ballast) proves(need int64) bool {
 	if !b.doubted.Load() {
 		return true
@@ -235,9 +236,8 @@ func (b *Ballast) proves(need int64) bool {
 	return true
 }
 
-// try takes so much room for a moment, in a file without a name: under a quota some file systems
-// let a file be removed, and not be shortened. It returns an error if there is no such room; others
-// tell nothing of it.
+// try briefly allocates bytes in an unlinked file, because under a quota some file systems can
+// delete a file but not truncate it. It returns only out-of-space errors.
 func (b *Ballast) try(bytes int64) error {
 	name := b.file() + ".tmp"
 	f, err := os.OpenFile(name, os.O_CREATE|os.O_WRONLY, 0o600)
@@ -281,7 +281,7 @@ func (b *Ballast) give() bool {
 func (b *Ballast) cut(size int64) (left int64, err error) {
 	err = os.Truncate(b.file(), size)
 	if errors.Is(err, fs.ErrNotExist) {
-		return 0, nil // somebody has removed it, which is no harm
+		return 0, nil // the file was removed, which is harmless
 	}
 	if err != nil {
 		size, err = 0, os.Remove(b.file())
@@ -296,8 +296,8 @@ func (b *Ballast) cut(size int64) (left int64, err error) {
 	return size, nil
 }
 
-// rememberQuota tells the next run of the quota: the file claims to be as large as it was, and
-// takes less. That costs no room, and no harm is done where it fails.
+// rememberQuota marks the quota for the next run by making the file sparse at its full size. That
+// uses no space, and a failure is harmless.
 func (b *Ballast) rememberQuota() {
 	if f, err := os.OpenFile(b.file(), os.O_CREATE|os.O_WRONLY, 0o600); err == nil {
 		_ = f.Truncate(b.size)
@@ -305,7 +305,7 @@ func (b *Ballast) rememberQuota() {
 	}
 }
 
-// take takes what is missing of the ballast, if there is plenty of room.
+// take restores the ballast if there is plenty of free space.
 func (b *Ballast) take() {
 	disk, ok := b.disk()
 	if !ok {
@@ -357,8 +357,8 @@ func (b *Ballast) take() {
 		zap.String("file", b.file()), zap.Int64("bytes", want))
 }
 
-// MemtableShare bounds memory that will have to be written to the disk of a directory: on a small
-// disk the ballast must have room for it.
+// MemtableShare limits the memory that must later be flushed to a directory's disk, so that it fits
+// into the ballast of a small disk.
 func MemtableShare(dir string, bytes int64) int64 {
 	const share, least = 2 * ballastShare, 1 << 20
 	disks, err := Room(dir)

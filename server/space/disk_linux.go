@@ -13,7 +13,7 @@ func diskOf(st *unix.Statfs_t) Disk {
 	if unit == 0 { // where the file system does not tell
 		unit = st.Bsize
 	}
-	// What is kept for root is no room for a member.
+	// Blocks reserved for root do not count as free.
 	d := Disk{Total: int64(st.Blocks) * unit, Free: int64(st.Bavail) * unit}
 	if st.Files > 0 && st.Ffree == 0 {
 		d.Free = 0 // a disk that takes no further file is full as well

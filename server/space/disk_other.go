@@ -7,7 +7,7 @@ import (
 	"os"
 )
 
-// Room knows nothing of disks here: the reserve is not watched, and there is no ballast.
+// Room is not implemented on this platform, so there is no reserve and no ballast.
 func Room(...string) ([]Disk, error) { return nil, nil }
 
 func sameDisk(string, string) bool { return false }

@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Room looks at the disks that hold directories.
+// Room returns the size and free space of the disks that hold the directories.
 func Room(dirs ...string) ([]Disk, error) {
 	var disks []Disk
 	for _, dir := range dirs {
@@ -25,7 +25,7 @@ func Room(dirs ...string) ([]Disk, error) {
 	return disks, nil
 }
 
-// sameDisk tells whether two directories lie on one file system.
+// sameDisk reports whether two directories lie on one file system.
 func sameDisk(a, b string) bool {
 	var x, y unix.Stat_t
 	return unix.Stat(a, &x) == nil && unix.Stat(b, &y) == nil && x.Dev == y.Dev
@@ -40,20 +40,19 @@ func allocated(file string) int64 {
 	return min(st.Size, st.Blocks*512) // whatever the size of the disk's blocks
 }
 
-// allocate makes a file, which takes held bytes of its disk, take more of them, and not only say
-// so.
+// allocate grows a file from held to size bytes of really allocated blocks.
 func allocate(f *os.File, held, size int64) error {
 	err := preallocate(f, size)
 	if err == nil {
 		var st unix.Stat_t
-		// Some file systems agree, and keep nothing free.
+		// Some file systems report success without allocating.
 		if unix.Fstat(int(f.Fd()), &st) != nil || st.Blocks*512 >= size {
 			return nil
 		}
 	} else if !errors.Is(err, errors.ErrUnsupported) {
 		return err
 	}
-	// Bytes that no disk can press together.
+	// Random bytes, so that the file system cannot compress them.
 	if _, err := io.CopyN(io.NewOffsetWriter(f, held), rand.Reader, size-held); err != nil {
 		return err
 	}

@@ -17,9 +17,9 @@ import (
 const (
 	// interval is how often the sizes are looked at.
 	interval = time.Second
-	// settle is how long after an alarm was cleared this member does not raise one for its quota:
-	// its own replicas may still have to collect what was compacted.
-	settle = 5 * time.Second
+	// clearGrace is how long this member raises no quota alarm after one was cleared, because its
+	// replicas may still be garbage collecting.
+	clearGrace = 5 * time.Second
 	// raiseTimeout bounds a try to raise or to clear an alarm.
 	raiseTimeout = 5 * time.Second
 	// maxReserve and reserveShare are the default reserve: the smaller of a size and a share of the
@@ -36,19 +36,19 @@ type Alarms interface {
 	ClearAlarm(ctx context.Context, a *kvdpb.Alarm, anyCause bool) error
 }
 
-// Disk is the room on one disk, in bytes.
+// Disk is the size and free space of a disk, in bytes.
 type Disk struct{ Total, Free int64 }
 
-// Config is what a Guard is made of.
+// Config configures a Guard.
 type Config struct {
 	// Member is this member's id.
 	Member uint64
 	// Quota is the size in bytes that the rows may take; 0 or less is none.
 	Quota int64
-	// Reserve is the room in bytes that each disk must keep. 0 is a gigabyte or a twentieth of the
-	// disk, what is less; negative is none.
+	// Reserve is the free space in bytes that each disk must keep. 0 means the smaller of 1 GiB and
+	// 5% of the disk. A negative value disables it.
 	Reserve int64
-	// Disks looks at the disks that the member writes to; nil where somebody else looks after them.
+	// Disks returns the disks that the member writes to. It is nil if another guard watches them.
 	Disks func() ([]Disk, error)
 	// Size is what the rows of this member's replicas take, in bytes.
 	Size func() int64
@@ -70,17 +70,17 @@ type Guard struct {
 	log *zap.Logger
 	// quota is Config.Quota, or what was set since.
 	quota atomic.Int64
-	// full: a disk has less room than the reserve.
+	// full means that a disk has less free space than the reserve.
 	full atomic.Bool
-	// room is what the store may still grow until somebody must look; it counts down.
-	room atomic.Int64
-	// capacity is what Quota answers where there is none.
+	// headroom counts down the bytes that the store may grow before its size is measured again.
+	headroom atomic.Int64
+	// capacity is what Quota returns if no quota is set.
 	capacity atomic.Int64
 
 	mu struct {
 		sync.Mutex
-		// stood says that an alarm for lack of space stood at the last look; cleared is when one
-		// was seen to be gone, and disarmed when a client of this member had one taken back.
+		// stood means that a NOSPACE alarm was active at the last check. cleared is when one was
+		// seen to be gone, and disarmed when a client of this member disarmed one.
 		stood             bool
 		cleared, disarmed time.Time
 	}
@@ -89,7 +89,7 @@ type Guard struct {
 	wg     sync.WaitGroup
 }
 
-// New makes a guard that admits everything until Start.
+// New returns a guard that admits everything until Start.
 func New(cfg Config) *Guard {
 	g := &Guard{cfg: cfg, log: cfg.Logger}
 	if g.log == nil {
@@ -97,20 +97,21 @@ func New(cfg Config) *Guard {
 	}
 	g.ctx, g.cancel = context.WithCancel(context.Background())
 	g.quota.Store(cfg.Quota)
-	g.room.Store(max(cfg.Quota, 0))
+	g.headroom.Store(max(cfg.Quota, 0))
 	return g
 }
 
 // SetQuota changes the quota. The next write is judged by it.
 func (g *Guard) SetQuota(bytes int64) {
 	g.quota.Store(bytes)
-	g.room.Store(0)
+	g.headroom.Store(0)
 }
 
 // Start begins to watch, until Close.
 func (g *Guard) Start() { g.wg.Go(func() { g.Watch(g.ctx) }) }
 
-// Watch is Start for who watches only at times: while the store changes, or an alarm stands.
+// Watch is a blocking Start, for a caller that watches only while the store changes or an alarm is
+// active.
 func (g *Guard) Watch(ctx context.Context) {
 	tick := time.NewTicker(interval)
 	defer tick.Stop()
@@ -135,7 +136,7 @@ func (g *Guard) Grow(ctx context.Context, bytes int) error {
 	if g.full.Load() || g.standing(kvdpb.Alarm_NO_SPACE) {
 		return rpctypes.ErrGRPCNoSpace
 	}
-	if g.quota.Load() <= 0 || g.room.Add(int64(-bytes)) >= 0 {
+	if g.quota.Load() <= 0 || g.headroom.Add(int64(-bytes)) >= 0 {
 		return nil
 	}
 	return g.judge(ctx, int64(bytes))
@@ -158,8 +159,8 @@ func (g *Guard) standing(t kvdpb.Alarm_Type) bool {
 	return false
 }
 
-// Quota is the size in bytes that the store may have: the configured one, or what the disk has room
-// for.
+// Quota returns the store's size limit in bytes: the configured quota, or else what fits on the
+// disk.
 func (g *Guard) Quota() int64 {
 	if g.quota.Load() > 0 {
 		return g.quota.Load()
@@ -178,10 +179,10 @@ func (g *Guard) Cleared() {
 	g.cfg.Reclaim()
 	g.mu.stood = g.standing(kvdpb.Alarm_NO_SPACE)
 	g.mu.cleared, g.mu.disarmed = time.Time{}, time.Now()
-	g.room.Store(g.quota.Load() - g.cfg.Size())
+	g.headroom.Store(g.quota.Load() - g.cfg.Size())
 }
 
-// judge looks at the size anew, and raises the alarm if the quota is exceeded.
+// judge looks at the size again, and raises the alarm if the quota is exceeded.
 func (g *Guard) judge(ctx context.Context, bytes int64) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -198,15 +199,15 @@ func (g *Guard) judge(ctx context.Context, bytes int64) error {
 // overLocked measures the store, and reports whether so many more bytes would exceed the quota.
 func (g *Guard) overLocked(bytes int64) bool {
 	left := g.quota.Load() - g.cfg.Size()
-	if left < bytes && g.cfg.FreeGarbage != nil && !g.mu.stood && time.Since(g.mu.cleared) >= settle {
+	if left < bytes && g.cfg.FreeGarbage != nil && !g.mu.stood && time.Since(g.mu.cleared) >= clearGrace {
 		g.cfg.FreeGarbage()
 		left = g.quota.Load() - g.cfg.Size()
 	}
-	g.room.Store(left - bytes)
-	return left < bytes && time.Since(g.mu.cleared) >= settle
+	g.headroom.Store(left - bytes)
+	return left < bytes && time.Since(g.mu.cleared) >= clearGrace
 }
 
-// look does what is due from time to time.
+// look runs the periodic checks.
 func (g *Guard) look() {
 	if g.cfg.Disks != nil {
 		g.lookAtDisks()
@@ -221,12 +222,12 @@ func (g *Guard) look() {
 		g.mu.cleared = time.Now()
 	}
 	g.mu.stood = stands
-	if stands || time.Since(g.mu.cleared) < settle {
+	if stands || time.Since(g.mu.cleared) < clearGrace {
 		g.cfg.Reclaim()
 	}
-	// As in etcd the client sees the alarm gone. The next write that has no room brings it back at
-	// once.
-	if g.overLocked(0) && !stands && time.Since(g.mu.disarmed) >= settle {
+	// As in etcd, the client sees the alarm cleared. The next write that does not fit raises it
+	// again.
+	if g.overLocked(0) && !stands && time.Since(g.mu.disarmed) >= clearGrace {
 		g.mu.stood = g.raise(g.ctx, kvdpb.Alarm_QUOTA)
 	}
 }
@@ -291,7 +292,7 @@ func (g *Guard) alarm(cause kvdpb.Alarm_Cause) *kvdpb.Alarm {
 	return &kvdpb.Alarm{Member: g.cfg.Member, Type: kvdpb.Alarm_NO_SPACE, Cause: cause}
 }
 
-// raise raises an alarm. A failure is tried again at the next look, or by the next write.
+// raise raises an alarm. A failure is retried at the next look, or by the next write.
 func (g *Guard) raise(ctx context.Context, cause kvdpb.Alarm_Cause) (stands bool) {
 	ctx, cancel := context.WithTimeout(ctx, raiseTimeout)
 	defer cancel()

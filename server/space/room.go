@@ -1,12 +1,12 @@
 package space
 
-// Reserved is the room on a disk, and how much of it a member leaves free.
+// Reserved is a disk with the space that the member keeps free on it.
 type Reserved struct {
 	Disk
 	Reserve int64
 }
 
-// Rooms looks at the disks.
+// Rooms returns the member's disks with their reserves.
 func (g *Guard) Rooms() ([]Reserved, error) {
 	if g.cfg.Disks == nil {
 		return nil, nil

@@ -31,13 +31,13 @@ type Router interface {
 	Range(ctx context.Context, req *pb.RangeRequest) (*pb.RangeResponse, error)
 }
 
-// Config is what a Service is made of.
+// Config configures a Service.
 type Config struct {
 	Placement Placement
 	Router    Router
 	// Take makes a lease what it is at the source; see lease.Manager.
 	Take func(ctx context.Context, id, ttl int64, auth uint64) error
-	// Room refuses to store so many bytes more where there is no room for them.
+	// Room returns an error if there is no disk space or quota for the given bytes.
 	Room func(ctx context.Context, bytes int) error
 	// CaughtUp returns when all members that can be reached have applied what was decided.
 	CaughtUp func(ctx context.Context)
@@ -52,7 +52,7 @@ type Service struct {
 	cfg Config
 }
 
-// New makes a service.
+// New returns a service.
 func New(cfg Config) *Service {
 	if cfg.Logger == nil {
 		cfg.Logger = zap.NewNop()
@@ -66,8 +66,8 @@ const (
 	roundTimeout  = 10 * time.Second
 	// keysOfPage bounds a page of keys.
 	keysOfPage = 10000
-	// mostText bounds what is remembered for people.
-	mostText = 4096
+	// maxText limits the descriptive texts in the standby's record.
+	maxText = 4096
 )
 
 // change has the placement group apply a command about the standby, and tells how the standby is
@@ -90,7 +90,7 @@ func (s *Service) change(ctx context.Context, cmd *kvdpb.StandbyCommand) (*kvdpb
 	return s.now(), nil
 }
 
-// refusal is what a client is told about a change that was refused or did not get through.
+// refusal converts the error of a change to a client error.
 func refusal(err error) error {
 	var rejected *placement.RejectedError
 	switch {
@@ -117,8 +117,8 @@ func (s *Service) now() *kvdpb.StandbyStatus {
 
 // Follow implements kvdpb.StandbyAdminServer.
 func (s *Service) Follow(ctx context.Context, req *kvdpb.StandbyFollow) (*kvdpb.StandbyStatus, error) {
-	if len(req.Name) > mostText {
-		return nil, status.Errorf(codes.InvalidArgument, "kvd: the source's name is longer than %d bytes", mostText)
+	if len(req.Name) > maxText {
+		return nil, status.Errorf(codes.InvalidArgument, "kvd: the source's name is longer than %d bytes", maxText)
 	}
 	return s.change(ctx, &kvdpb.StandbyCommand{Step: &kvdpb.StandbyCommand_Follow{Follow: req}})
 }
@@ -126,7 +126,7 @@ func (s *Service) Follow(ctx context.Context, req *kvdpb.StandbyFollow) (*kvdpb.
 // Copy implements kvdpb.StandbyAdminServer.
 func (s *Service) Copy(ctx context.Context, req *kvdpb.StandbyCopyRequest) (*kvdpb.StandbyStatus, error) {
 	// Nothing of an earlier session may come between what the standby has and the copy.
-	if _, err := s.settle(ctx, req.Session); err != nil {
+	if _, err := s.drainSessions(ctx, req.Session); err != nil {
 		return nil, err
 	}
 	return s.change(ctx, &kvdpb.StandbyCommand{Session: req.Session, Step: &kvdpb.StandbyCommand_Copy{Copy: &kvdpb.StandbyCopy{Exact: req.Exact}}})
@@ -162,8 +162,8 @@ func (s *Service) Tell(ctx context.Context, req *kvdpb.StandbyTellRequest) (*kvd
 	default:
 		return nil, status.Error(codes.InvalidArgument, "kvd: the request must contain either progress or a comparison")
 	}
-	if len(text) > mostText {
-		return nil, status.Errorf(codes.InvalidArgument, "kvd: a text is longer than %d bytes", mostText)
+	if len(text) > maxText {
+		return nil, status.Errorf(codes.InvalidArgument, "kvd: a text is longer than %d bytes", maxText)
 	}
 	return s.change(ctx, cmd)
 }
@@ -199,7 +199,7 @@ func (s *Service) Keys(ctx context.Context, req *kvdpb.StandbyKeysRequest) (*kvd
 	return resp, nil
 }
 
-// feeds refuses who does not feed the standby, as far as is known here.
+// feeds rejects a session that is not the current one, as applied by this member.
 func (s *Service) feeds(session uint64) error {
 	switch b := s.cfg.Placement.View().Standby(); {
 	case b == nil:
@@ -210,9 +210,9 @@ func (s *Service) feeds(session uint64) error {
 	return nil
 }
 
-// settle returns when nothing of a session before is under way any more, with the largest revision
-// that some shard has.
-func (s *Service) settle(ctx context.Context, session uint64) (newest int64, err error) {
+// drainSessions waits until no write of an earlier session is in flight, and returns the highest
+// revision of any shard.
+func (s *Service) drainSessions(ctx context.Context, session uint64) (newest int64, err error) {
 	err = s.persist(ctx, session, func(ctx context.Context, v *clusterstate.View) error {
 		newest, err = s.cfg.Router.WriteHistory(ctx, &router.History{Auth: v.Auth.Version(), Exact: v.Standby().Exact})
 		return err
@@ -227,13 +227,13 @@ func (s *Service) Open(ctx context.Context, req *kvdpb.StandbyOpenRequest) (*kvd
 		return nil, err
 	}
 	b := v.Standby()
-	// Again: whoever has begun a session meanwhile, perhaps to call all of it off, keeps it.
+	// With Again, a session that another client began meanwhile, perhaps to abort, stays in force.
 	fenced, err := s.Follow(ctx, &kvdpb.StandbyFollow{Source: b.GetSource(), Name: b.GetName(), Feeder: b.GetFeeder(), Again: true})
 	if err != nil {
 		return nil, err
 	}
 	session := fenced.GetStandby().GetSession()
-	newest, err := s.settle(ctx, session)
+	newest, err := s.drainSessions(ctx, session)
 	if err != nil {
 		return nil, err
 	}

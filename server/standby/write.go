@@ -25,13 +25,14 @@ const (
 	// bounds the messages that wait for the next one.
 	roundBytes   = 1 << 20
 	waitingParts = 64
-	// mostBytes bounds what is held of incomplete revisions. Only deletions can be that large.
-	mostBytes = 1 << 30
-	// leasesAtOnce bounds the leases that are taken over at a time.
-	leasesAtOnce = 64
+	// maxHeldBytes limits the buffered events of incomplete revisions. Only deletions can be that
+	// large.
+	maxHeldBytes = 1 << 30
+	// maxConcurrentLeases bounds the leases that are taken over at a time.
+	maxConcurrentLeases = 64
 
 	retryFirst = 5 * time.Millisecond
-	retryMost  = 500 * time.Millisecond
+	retryMax   = 500 * time.Millisecond
 )
 
 // Write implements kvdpb.StandbyAdminServer: while one round is written, the next one gathers.
@@ -141,8 +142,8 @@ func (r *feed) take(m *kvdpb.StandbyWrite) error {
 			r.gone = append(r.gone, l)
 		}
 	}
-	if r.size > mostBytes {
-		return status.Errorf(codes.ResourceExhausted, "kvd: more than %d bytes without a whole revision", mostBytes)
+	if r.size > maxHeldBytes {
+		return status.Errorf(codes.ResourceExhausted, "kvd: more than %d bytes without a whole revision", maxHeldBytes)
 	}
 	return nil
 }
@@ -213,7 +214,7 @@ func (s *Service) advance(ctx context.Context, session uint64, from, to int64) e
 // leases takes leases over.
 func (r *feed) leases(ctx context.Context, some []*kvdpb.StandbyLease) error {
 	group, ctx := errgroup.WithContext(ctx)
-	group.SetLimit(leasesAtOnce)
+	group.SetLimit(maxConcurrentLeases)
 	for _, l := range some {
 		group.Go(func() error {
 			return r.s.persist(ctx, r.session, func(ctx context.Context, v *clusterstate.View) error {
@@ -224,10 +225,9 @@ func (r *feed) leases(ctx context.Context, some []*kvdpb.StandbyLease) error {
 	return group.Wait()
 }
 
-// persist tries something of a session until it is done, or cannot be. Everything that it is used
-// for may be done twice.
+// persist retries an idempotent step of a session until it succeeds or fails permanently.
 func (s *Service) persist(ctx context.Context, session uint64, do func(ctx context.Context, v *clusterstate.View) error) error {
-	for wait := retryFirst; ; wait = min(2*wait, retryMost) {
+	for wait := retryFirst; ; wait = min(2*wait, retryMax) {
 		if err := s.feeds(session); err != nil {
 			return err
 		}
@@ -256,7 +256,7 @@ func (s *Service) persist(ctx context.Context, session uint64, do func(ctx conte
 	}
 }
 
-// passes tells whether an error may be gone at the next try.
+// passes reports whether an error is temporary.
 func passes(err error) bool {
 	if errors.Is(err, context.DeadlineExceeded) {
 		return true

@@ -125,7 +125,7 @@ func at(revisions ...int64) (events []*kvdpb.HistoryEvent) {
 }
 
 // TestRoundInOrder: leases come before what attaches keys to them, a revision is reached when the
-// shards have it, and a lease ends after that. What fails for a while is tried again.
+// shards have it, and a lease ends after that. What fails for a while is retried.
 func TestRoundInOrder(t *testing.T) {
 	f := newFake(t)
 	s := f.service()
@@ -220,14 +220,14 @@ func TestOlderMembersAreSpared(t *testing.T) {
 func TestTell(t *testing.T) {
 	f := newFake(t)
 	s := f.service()
-	_, err := s.Follow(t.Context(), &kvdpb.StandbyFollow{Source: 5, Name: strings.Repeat("x", mostText+1)})
+	_, err := s.Follow(t.Context(), &kvdpb.StandbyFollow{Source: 5, Name: strings.Repeat("x", maxText+1)})
 	require.Equal(t, codes.InvalidArgument, status.Code(err))
 	_, err = s.Follow(t.Context(), &kvdpb.StandbyFollow{Source: 5})
 	require.NoError(t, err)
 	for _, wrong := range []*kvdpb.StandbyTellRequest{
 		{Session: 1},
 		{Session: 1, Progress: &kvdpb.StandbyProgress{}, Comparison: &kvdpb.StandbyComparison{}},
-		{Session: 1, Progress: &kvdpb.StandbyProgress{Feeder: strings.Repeat("x", mostText+1)}},
+		{Session: 1, Progress: &kvdpb.StandbyProgress{Feeder: strings.Repeat("x", maxText+1)}},
 	} {
 		_, err := s.Tell(t.Context(), wrong)
 		require.Equal(t, codes.InvalidArgument, status.Code(err))

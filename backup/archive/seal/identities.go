@@ -19,9 +19,9 @@ import (
 const maxFile = 1 << 20
 
 var (
-	// ErrNoKey says that something is encrypted, and nobody gave a key.
+	// ErrNoKey means that a file is encrypted and no key was given.
 	ErrNoKey = errors.New("it is encrypted: give the private key file with --identity")
-	// ErrOtherKey says that no key fits.
+	// ErrOtherKey means that no key fits.
 	ErrOtherKey = errors.New("it is encrypted to other keys than those given with --identity")
 )
 

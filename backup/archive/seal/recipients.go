@@ -17,7 +17,7 @@ const (
 	chunkBytes, chunkMore = 64 << 10, 16
 )
 
-// Recipients are the public keys of those who can read a backup.
+// Recipients are the public keys that a backup is encrypted for.
 type Recipients struct {
 	all   []age.Recipient
 	texts []string

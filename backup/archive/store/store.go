@@ -22,8 +22,8 @@ type Store interface {
 	List(ctx context.Context, prefix string, fn func(File) error) error
 	// Remove removes a file. It is no error if there is none.
 	Remove(ctx context.Context, name string) error
-	// Clean removes what is left of files whose Put began before a time and never ended. Nobody
-	// lists them, but they take room.
+	// Clean removes the leftovers of unfinished uploads that began before a time. List does not
+	// show them, but they use space.
 	Clean(ctx context.Context, before time.Time) error
 }
 
@@ -33,7 +33,7 @@ type File struct {
 	Size int64
 }
 
-// ErrMissing says that there is no file of a name.
+// ErrMissing means that there is no file of a name.
 var ErrMissing = fs.ErrNotExist
 
 // UnreadableError is returned by List after it has listed everything except some directories.

@@ -10,7 +10,7 @@ import (
 )
 
 func TestLull(t *testing.T) {
-	var l lull
+	var l idleBackoff
 	now, view, uses := time.Unix(1, 0), &clusterstate.View{}, uint64(0)
 	looks := func(d time.Duration) (n int) {
 		for range d / balanceEvery {
@@ -24,7 +24,7 @@ func TestLull(t *testing.T) {
 	require.Equal(t, 13, looks(time.Minute+balanceEvery), "at each tick of the first minute")
 	require.Equal(t, 10, looks(10*time.Minute), "then once a minute")
 	uses++
-	require.Equal(t, 12, looks(time.Minute), "a request ends the lull")
+	require.Equal(t, 12, looks(time.Minute), "a request ends the backoff")
 	looks(time.Hour)
 	view = &clusterstate.View{}
 	require.Equal(t, 12, looks(time.Minute), "and so does a change of the cluster")
