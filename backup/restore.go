@@ -113,7 +113,7 @@ func Restore(ctx context.Context, cfg RestoreConfig) (*Restored, error) {
 // RestoreSeat is Restore for a founder of a tenant, whose directory exists and is of no use before
 // this has returned. Of cfg it takes File, DataDir, SkipHashCheck, BumpRevision and Logger.
 func RestoreSeat(ctx context.Context, cfg RestoreConfig, tenant *kvdpb.Tenant, member uint64) (*Restored, error) {
-	cfg.ShardBytes = DefaultShardBytes
+	cfg.ShardBytes = firstShardBytes
 	r, err := etcdfile.Open(cfg.File)
 	if err != nil {
 		return nil, err
@@ -206,6 +206,10 @@ func (c *RestoreConfig) cluster(ctx context.Context, r *etcdfile.Reader, s *surv
 	}
 	// The same members and token with another file are another cluster.
 	token := fmt.Sprintf("%s\x00restored %x %d", c.InitialClusterToken, sum, c.BumpRevision)
+	if c.ShardBytes == DefaultShardBytes && s.bytes > firstShardBytes {
+		// With the same flags, an earlier release chooses other shards. Its members must not join.
+		token += fmt.Sprint(" ", c.ShardBytes)
+	}
 	cluster, err := clusterstate.Bootstrap(c.InitialCluster, token, s.splits)
 	if err != nil {
 		return nil, err

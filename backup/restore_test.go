@@ -351,3 +351,20 @@ func TestSamplerCutsEvenly(t *testing.T) {
 	require.Empty(t, hot.splits(8), "one key cannot be cut")
 	require.Empty(t, (&sampler{step: 1}).splits(0))
 }
+
+// Earlier releases cut a large store into other shards by default, so their members must get other IDs.
+// A small store has one shard in every release.
+func TestDefaultShardSizeIsPartOfTheClusterID(t *testing.T) {
+	cfg := restoreConfig(t, snapshotFile(t, 3, &etcdfile.Contents{}, nil), "m1")
+	r, err := etcdfile.Open(cfg.File)
+	require.NoError(t, err)
+	defer r.Close()
+	id := func(storeBytes, shardBytes int64) uint64 {
+		cfg.ShardBytes = shardBytes
+		c, err := cfg.cluster(t.Context(), r, &survey{Contents: &etcdfile.Contents{}, revision: 1, bytes: storeBytes})
+		require.NoError(t, err)
+		return c.ID
+	}
+	require.Equal(t, id(firstShardBytes, firstShardBytes), id(firstShardBytes, DefaultShardBytes))
+	require.NotEqual(t, id(firstShardBytes+1, firstShardBytes), id(firstShardBytes+1, DefaultShardBytes))
+}
