@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/kvd-io/kvd/internal/buffers"
 	"github.com/kvd-io/kvd/router/wire"
 )
 
@@ -196,14 +197,14 @@ func buffer(size int) (b *[]byte, done func(*[]byte) mem.Buffer) {
 		s := make([]byte, 0, size)
 		return &s, sliceBuffer
 	}
-	b = mem.DefaultBufferPool().Get(size)
+	b = buffers.Pool.Get(size)
 	*b = (*b)[:0]
 	return b, pooledBuffer
 }
 
 func sliceBuffer(b *[]byte) mem.Buffer { return mem.SliceBuffer(*b) }
 
-func pooledBuffer(b *[]byte) mem.Buffer { return mem.NewBuffer(b, mem.DefaultBufferPool()) }
+func pooledBuffer(b *[]byte) mem.Buffer { return mem.NewBuffer(b, buffers.Pool) }
 
 // Unmarshal implements encoding.CodecV2.
 func (c Codec) Unmarshal(data mem.BufferSlice, v any) error {
@@ -217,7 +218,7 @@ func (c Codec) Unmarshal(data mem.BufferSlice, v any) error {
 	case *pb.RangeRequest, *pb.PutRequest, *pb.DeleteRangeRequest, *pb.TxnRequest:
 		return wire.Unmarshal(own(data), v.(proto.Message))
 	case proto.Message:
-		b := data.MaterializeToBuffer(mem.DefaultBufferPool())
+		b := data.MaterializeToBuffer(buffers.Pool)
 		defer b.Free()
 		return proto.Unmarshal(b.ReadOnlyData(), m)
 	}
