@@ -16,8 +16,9 @@ import (
 	"github.com/kvd-io/kvd/backup/etcdfile"
 )
 
-// snapshotChunk is the size of one message, as in etcd.
-const snapshotChunk = 32 << 10
+// snapshotChunk is the data in one message of a snapshot. It is larger than etcd's 32 KiB, which
+// saves CPU on both sides, and leaves room for the other fields in a pooled buffer of 256 KiB.
+const snapshotChunk = 255 << 10
 
 // Snapshot implements pb.MaintenanceServer. It sends the file in chunks, and then its SHA-256.
 func (s *maintenanceServer) Snapshot(_ *pb.SnapshotRequest, stream grpc.ServerStreamingServer[pb.SnapshotResponse]) error {
@@ -139,9 +140,6 @@ type snapshotWriter struct {
 func (w *snapshotWriter) Write(b []byte) (int, error) {
 	n := len(b)
 	for len(b) > 0 {
-		if w.buf == nil {
-			w.buf = make([]byte, 0, snapshotChunk)
-		}
 		some := b[:min(len(b), snapshotChunk-len(w.buf))]
 		w.buf, b = append(w.buf, some...), b[len(some):]
 		if len(w.buf) == snapshotChunk {
@@ -153,13 +151,13 @@ func (w *snapshotWriter) Write(b []byte) (int, error) {
 	return n, nil
 }
 
-// flush sends the buffer. gRPC may keep it, so it is not reused.
+// flush sends the buffered data. The codec copies it, so the buffer is reused.
 func (w *snapshotWriter) flush() error {
 	if len(w.buf) == 0 {
 		return nil
 	}
 	b := w.buf
-	w.buf = nil
+	w.buf = b[:0]
 	w.left -= int64(len(b))
 	// Writing to a hash cannot fail.
 	_, _ = w.sum.Write(b)

@@ -1,5 +1,5 @@
-// Package extsort sorts more rows than fit in memory. It fills a buffer, writes it out as a sorted
-// run, and merges the runs at the end.
+// Package extsort sorts more rows than fit in memory. It fills one buffer while it writes another
+// one out as a sorted run, and merges the runs at the end.
 //
 // All runs are in one file and are merged in one pass, so each row is written once, and the file is
 // hardly larger than the rows. The sort is stable: rows with equal keys come out in the order in

@@ -21,10 +21,9 @@ const (
 
 // merge calls fn once for each row in order, with the reader that is positioned at it.
 func (s *Sorter) merge(ctx context.Context, fn func(*runReader) error) error {
-	if err := s.spill(); err != nil {
+	if err := s.spillAll(); err != nil {
 		return err
 	}
-	s.rows, s.arena = nil, nil
 	h := &runHeap{}
 	for i, run := range s.runs {
 		r := &runReader{index: s.section(run.index, run.values), values: s.section(run.values, run.end), number: i}

@@ -39,16 +39,31 @@ const (
 
 // Sorter takes rows in any order and returns them sorted by key. It is not safe for concurrent use.
 type Sorter struct {
-	opts  Options
-	rows  []row
-	arena []byte
+	opts Options
+	// Add fills one buffer while a goroutine writes the other one as a run.
+	filling, spilling buffer
+	// spilled receives the result of that goroutine, and is nil if none is running. Until then, the
+	// goroutine owns spilling, file and runs.
+	spilled chan error
+	// err is the first error of a spill.
+	err error
 	// file holds the runs. It is nil until the first one is written.
 	file *os.File
 	runs []run
 }
 
+// buffer holds rows in memory.
+type buffer struct {
+	rows  []row
+	arena []byte
+}
+
 // row is one row in the arena. Its number keeps the sort stable.
 type row struct{ at, key, value, number int }
+
+func (b *buffer) key(r row) []byte { return b.arena[r.at : r.at+r.key] }
+
+func (b *buffer) value(r row) []byte { return b.arena[r.at+r.key : r.at+r.key+r.value] }
 
 // run is a sorted part of the file. Its index has each row's key length, value length and key. The
 // values follow the index, so that a merge can list keys without reading values.
@@ -60,32 +75,51 @@ func New(o Options) *Sorter {
 	return &Sorter{opts: o}
 }
 
-// Add adds a row; the bytes are copied.
+// Add adds a row; the bytes are copied. A write error may be reported only by a later call.
 func (s *Sorter) Add(key, value []byte) error {
-	need := len(key) + len(value) + rowOverhead
-	if len(s.arena)+len(s.rows)*rowOverhead+need > s.opts.Bytes {
-		if err := s.spill(); err != nil {
+	b, limit := &s.filling, s.opts.Bytes/2
+	if len(b.arena)+(len(b.rows)+1)*rowOverhead+len(key)+len(value) > limit {
+		if err := s.startSpill(); err != nil {
 			return err
 		}
 	}
-	if s.arena == nil {
+	if b.arena == nil || len(b.arena) == 0 && cap(b.arena) > 2*limit {
 		// Growing step by step would take twice the memory.
-		s.arena = make([]byte, 0, s.opts.Bytes)
+		b.arena = make([]byte, 0, limit)
 	}
-	s.rows = append(s.rows, row{at: len(s.arena), key: len(key), value: len(value), number: len(s.rows)})
-	s.arena = append(append(s.arena, key...), value...)
+	b.rows = append(b.rows, row{at: len(b.arena), key: len(key), value: len(value), number: len(b.rows)})
+	b.arena = append(append(b.arena, key...), value...)
 	return nil
 }
 
-func (s *Sorter) key(r row) []byte { return s.arena[r.at : r.at+r.key] }
-
-func (s *Sorter) value(r row) []byte { return s.arena[r.at+r.key : r.at+r.key+r.value] }
-
-// spill writes the rows in memory as a run.
-func (s *Sorter) spill() error {
-	if len(s.rows) == 0 {
-		return nil
+// startSpill waits for the previous run, and starts writing the added rows as the next one.
+func (s *Sorter) startSpill() error {
+	if err := s.waitForSpill(); err != nil || len(s.filling.rows) == 0 {
+		return err
 	}
+	s.filling, s.spilling = buffer{rows: s.spilling.rows[:0], arena: s.spilling.arena[:0]}, s.filling
+	spilled := make(chan error, 1)
+	s.spilled = spilled
+	go func() { spilled <- s.spill(&s.spilling) }()
+	return nil
+}
+
+func (s *Sorter) waitForSpill() error {
+	if s.spilled != nil {
+		s.err, s.spilled = <-s.spilled, nil
+	}
+	return s.err
+}
+
+// spillAll writes all added rows, and frees the buffers.
+func (s *Sorter) spillAll() error {
+	err := cmp.Or(s.startSpill(), s.waitForSpill())
+	s.filling, s.spilling = buffer{}, buffer{}
+	return err
+}
+
+// spill sorts a buffer and writes it as a run.
+func (s *Sorter) spill(b *buffer) error {
 	if s.file == nil {
 		f, err := os.OpenFile(filepath.Join(s.opts.Dir, "runs"), os.O_CREATE|os.O_EXCL|os.O_RDWR, 0o600)
 		if err != nil {
@@ -93,33 +127,30 @@ func (s *Sorter) spill() error {
 		}
 		s.file = f
 	}
-	slices.SortFunc(s.rows, func(a, b row) int { return cmp.Or(bytes.Compare(s.key(a), s.key(b)), a.number-b.number) })
+	slices.SortFunc(b.rows, func(x, y row) int { return cmp.Or(bytes.Compare(b.key(x), b.key(y)), x.number-y.number) })
 	var at int64
 	if len(s.runs) > 0 {
 		at = s.runs[len(s.runs)-1].end
 	}
 	w := bufio.NewWriterSize(s.file, min(max(s.opts.Bytes, minBuffer), maxBuffer))
-	write := func(b []byte) {
-		at += int64(len(b))
-		_, _ = w.Write(b) // Flush returns the first error
+	write := func(data []byte) {
+		at += int64(len(data))
+		_, _ = w.Write(data) // Flush returns the first error
 	}
 	written := run{index: at}
-	for _, r := range s.rows {
+	for _, r := range b.rows {
 		write(binary.AppendUvarint(binary.AppendUvarint(w.AvailableBuffer(), uint64(r.key)), uint64(r.value)))
-		write(s.key(r))
+		write(b.key(r))
 	}
 	written.values = at
-	for _, r := range s.rows {
-		write(s.value(r))
+	for _, r := range b.rows {
+		write(b.value(r))
 	}
 	written.end = at
 	if err := w.Flush(); err != nil {
 		return fmt.Errorf("extsort: write run: %w", err)
 	}
-	s.runs, s.rows, s.arena = append(s.runs, written), s.rows[:0], s.arena[:0]
-	if cap(s.arena) > 2*s.opts.Bytes {
-		s.arena = nil
-	}
+	s.runs = append(s.runs, written)
 	return nil
 }
 
@@ -142,8 +173,9 @@ func (s *Sorter) SortSizes(ctx context.Context, fn func(key []byte, size int) er
 
 // Close removes the file.
 func (s *Sorter) Close() error {
+	_ = s.waitForSpill() // the rows are discarded
 	f := s.file
-	s.rows, s.arena, s.runs, s.file = nil, nil, nil, nil
+	s.filling, s.spilling, s.runs, s.file = buffer{}, buffer{}, nil, nil
 	if f == nil {
 		return nil
 	}

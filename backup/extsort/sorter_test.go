@@ -91,3 +91,13 @@ func TestTruncatedFileIsAnError(t *testing.T) {
 	}
 	require.NoError(t, s.Close())
 }
+
+// A run is written in the background. Its error must reach the caller, and no later call may succeed.
+func TestFailedSpillIsReported(t *testing.T) {
+	s := New(Options{Dir: t.TempDir() + "/missing", Bytes: 100})
+	require.NoError(t, s.Add([]byte("a"), nil))
+	require.NoError(t, s.Add([]byte("b"), nil))
+	require.ErrorIs(t, s.Add([]byte("c"), nil), os.ErrNotExist)
+	require.ErrorIs(t, s.Sort(t.Context(), func(_, _ []byte) error { return nil }), os.ErrNotExist)
+	require.NoError(t, s.Close())
+}
