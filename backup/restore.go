@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -138,13 +139,15 @@ func RestoreSeat(ctx context.Context, cfg RestoreConfig, tenant *kvdpb.Tenant, m
 
 // survey checks the file, and finds out what is to be made of it.
 func (c *RestoreConfig) survey(ctx context.Context, r *etcdfile.Reader) (*survey, error) {
-	if !c.SkipHashCheck {
-		if err := r.VerifySum(ctx); err != nil {
-			return nil, fmt.Errorf("%s: %w", c.File, err)
-		}
+	verified := make(chan error, 1)
+	if c.SkipHashCheck {
+		verified <- nil
+	} else {
+		go func() { verified <- r.VerifySum(ctx) }()
 	}
 	s, err := look(ctx, r, c.ShardBytes)
-	if err != nil {
+	// A wrong checksum explains any other error.
+	if err := cmp.Or(<-verified, err); err != nil {
 		return nil, fmt.Errorf("%s: %w", c.File, err)
 	}
 	if c.BumpRevision > 0 {

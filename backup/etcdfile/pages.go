@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"hash/fnv"
 	"io"
+	"slices"
 )
 
 var (
@@ -150,12 +151,12 @@ type page struct {
 	count int
 }
 
-// read reads a page that was not read before.
-func (p *pages) read(id uint64) (page, error) {
+// read reads a page that was not read before. It uses the buffer if that is large enough.
+func (p *pages) read(id uint64, buffer []byte) (page, error) {
 	if id < 2 || id >= p.count {
 		return page{}, corruptf("page %d of %d", id, p.count)
 	}
-	head := make([]byte, pageHeaderLen)
+	head := slices.Grow(buffer[:0], int(p.pageSize))[:p.pageSize]
 	at := int64(id) * p.pageSize
 	if _, err := p.r.ReadAt(head, at); err != nil {
 		return page{}, fmt.Errorf("read snapshot file: page %d: %w", id, err)
@@ -177,8 +178,8 @@ func (p *pages) read(id uint64) (page, error) {
 	if size > maxPageBytes {
 		return page{}, corruptf("page %d has %d bytes", id, size)
 	}
-	b := make([]byte, size)
-	if _, err := p.r.ReadAt(b, at); err != nil {
+	b := slices.Grow(head, int(size)-len(head))[:size]
+	if _, err := p.r.ReadAt(b[len(head):], at+p.pageSize); err != nil {
 		return page{}, fmt.Errorf("read snapshot file: page %d: %w", id, err)
 	}
 	return parsePage(b, id)

@@ -10,12 +10,15 @@ import (
 	"os"
 )
 
-// Reader reads a snapshot file. It is used by one goroutine at a time.
+// Reader reads a snapshot file. It is used by one goroutine at a time, except that VerifySum or Sum
+// may run next to another method.
 type Reader struct {
 	f *os.File
 	// size is that of the database, without the checksum.
-	size    int64
-	summed  bool
+	size   int64
+	summed bool
+	// sum is the SHA-256 of the database, once it has been computed.
+	sum     []byte
 	pages   *pages
 	buckets []namedBucket
 }
@@ -116,11 +119,14 @@ func (r *Reader) VerifySum(ctx context.Context) error {
 
 // Sum computes the SHA-256 of the database.
 func (r *Reader) Sum(ctx context.Context) ([]byte, error) {
-	h := sha256.New()
-	if _, err := io.Copy(h, &ctxReader{ctx, io.NewSectionReader(r.f, 0, r.size)}); err != nil {
-		return nil, fmt.Errorf("read snapshot file: %w", err)
+	if r.sum == nil {
+		h := sha256.New()
+		if _, err := io.CopyBuffer(h, &ctxReader{ctx, io.NewSectionReader(r.f, 0, r.size)}, make([]byte, writeBuffer)); err != nil {
+			return nil, fmt.Errorf("read snapshot file: %w", err)
+		}
+		r.sum = h.Sum(nil)
 	}
-	return h.Sum(nil), nil
+	return bytes.Clone(r.sum), nil
 }
 
 type ctxReader struct {

@@ -37,16 +37,19 @@ type walker struct {
 	fn    visit
 	last  []byte
 	began bool
+	// buffers has the memory of the current page at each depth.
+	buffers [maxDepth][]byte
 }
 
 func (w *walker) page(id uint64, depth int) error {
 	if depth == maxDepth {
 		return corruptf("tree of more than %d levels", maxDepth)
 	}
-	q, err := w.p.read(id)
+	q, err := w.p.read(id, w.buffers[depth])
 	if err != nil {
 		return err
 	}
+	w.buffers[depth] = q.b
 	if q.leaf {
 		return w.leaf(q)
 	}
