@@ -88,8 +88,9 @@ func headerAt(it *pebble.Iterator, mod int64) ([]byte, error) {
 
 // headerScan finds the header records for a scan of a span.
 type headerScan struct {
-	sn   *Snapshot
-	span keyspace.Span
+	sn        *Snapshot
+	span      keyspace.Span
+	ascending bool
 	// it is opened when the scan meets its first large value.
 	it  *pebble.Iterator
 	row []byte
@@ -103,7 +104,9 @@ func (h *headerScan) find(key []byte, mod int64) (header []byte, err error) {
 		}
 	}
 	h.row = appendHeaderKey(h.row[:0], key)
-	if !h.it.SeekGE(h.row) || !bytes.Equal(h.it.Key(), h.row) {
+	// In an ascending scan, the record is usually the next one, and a step is cheaper than a seek.
+	found := h.ascending && h.it.Valid() && h.it.Next() && bytes.Equal(h.it.Key(), h.row)
+	if !found && (h.it.Error() != nil || !h.it.SeekGE(h.row) || !bytes.Equal(h.it.Key(), h.row)) {
 		return nil, diskError("read header record", h.it.Error())
 	}
 	return headerAt(h.it, mod)

@@ -41,7 +41,7 @@ func (sn *Snapshot) walk(ctx context.Context, span keyspace.Span, rev int64, des
 	}
 	w := walker{sn: sn, ctx: ctx, it: it, rev: rev, fn: fn}
 	if noValues && sn.g.hasHeaders.Load() {
-		w.headers = &headerScan{sn: sn, span: span}
+		w.headers = &headerScan{sn: sn, span: span, ascending: !desc}
 		defer w.headers.close()
 	}
 	if desc {

@@ -17,6 +17,9 @@ type effectIndex struct {
 	// keys covers the first indexed effects, without bulk deletes. It is built on demand.
 	keys    *btree.BTreeG[keyEffects]
 	indexed int
+	// greatest is the greatest key of the first compared effects.
+	greatest []byte
+	compared int
 	// bulks are the positions of the bulk deletes, in key order. Their spans do not overlap.
 	bulks []int
 }
@@ -63,9 +66,24 @@ func (ev *evaluation) ascend(span keyspace.Span, fn func(keyEffects) bool) {
 	ev.sorted().AscendRange(keyEffects{key: span.Start}, keyEffects{key: span.End}, fn)
 }
 
+// afterAll reports whether key is greater than the keys of all effects. A range delete adds its keys
+// in order, and so never needs the index.
+func (ev *evaluation) afterAll(key []byte) bool {
+	x := &ev.index
+	for ; x.compared < len(ev.res.Effects); x.compared++ {
+		if k := ev.res.Effects[x.compared].Key; bytes.Compare(k, x.greatest) > 0 {
+			x.greatest = k
+		}
+	}
+	return bytes.Compare(key, x.greatest) > 0
+}
+
 // lastOn returns the position of the last effect that names key, or -1.
 func (ev *evaluation) lastOn(key []byte) int {
 	if len(ev.res.Effects) >= indexFrom {
+		if ev.afterAll(key) {
+			return -1
+		}
 		if k, ok := ev.sorted().Get(keyEffects{key: key}); ok {
 			return k.last
 		}
