@@ -49,6 +49,7 @@ func (k *background) run() {
 		for busy := true; busy; {
 			busy = false
 			for _, s := range k.engine.stores() {
+				s.freeSpareMemtable(time.Now())
 				more, ok := k.work(s)
 				if !ok {
 					return

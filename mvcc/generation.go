@@ -87,6 +87,7 @@ func (s *Store) openGeneration(name string) (*generation, error) {
 	g.slots = opts.Experimental.CompactionScheduler.(*dbSlots)
 	opts.EventListener.FlushBegin = func(pebble.FlushInfo) { g.clearUnflushed() }
 	dir := fs.PathJoin(s.dir, name)
+	opts.MemTableSize = s.engine.memtableBytesOf(dir)
 	db, err := openDB(fs, dir, opts)
 	if err != nil {
 		return nil, err

@@ -4,6 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"runtime"
+	"slices"
+	"strings"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/bloom"
@@ -22,7 +24,11 @@ const (
 	// processor's caches; leastMemtableBytes is that where there are very many.
 	memtableBytes      = 8 << 20
 	leastMemtableBytes = 512 << 10
-	blockBytes         = 16 << 10
+	// largeValueMemtableBytes is the minimum for a store with large values. Each flush creates a blob
+	// file, and compactions rewrite all values once there are too many such files. Flushes of 512 KiB
+	// make a put of 15 KB several times as expensive (BenchmarkGrow).
+	largeValueMemtableBytes = 4 << 20
+	blockBytes              = 16 << 10
 	// tableBytes is the size of a small table with the values that belong to it: each one more
 	// costs some system calls and a sync or two.
 	tableBytes = 8 << 20
@@ -53,6 +59,20 @@ func maxCompactions() int { return max(2, runtime.GOMAXPROCS(0)/4) }
 func (e *Engine) memtableBytes() uint64 {
 	share := e.opts.MemtableBudget / 4 / int64(e.OpenStores()+1)
 	return uint64(min(max(share, leastMemtableBytes), memtableBytes))
+}
+
+// memtableBytesOf is memtableBytes for the database in dir, which is about to be opened. Databases with
+// large values get more, as long as the memtables fit in the budget when they are half full.
+func (e *Engine) memtableBytesOf(dir string) uint64 {
+	size := e.memtableBytes()
+	if size >= largeValueMemtableBytes || int64(e.OpenStores()+1)*largeValueMemtableBytes/2 > e.opts.MemtableBudget {
+		return size
+	}
+	names, _ := e.fs.List(dir) // a new database has no directory, and Open reports other errors
+	if slices.ContainsFunc(names, func(name string) bool { return strings.HasSuffix(name, valuesSuffix) }) {
+		return largeValueMemtableBytes
+	}
+	return size
 }
 
 // pebbleOptions returns the options of one database of a store.

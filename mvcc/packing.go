@@ -52,6 +52,9 @@ func (r *rush) add(now time.Time, bytes int) bool {
 	return done > now.Add(leisureAhead).UnixNano()
 }
 
+// active reports whether there is a rush.
+func (r *rush) active(now time.Time) bool { return r.done.Load() > now.Add(leisureAhead).UnixNano() }
+
 // packing decides for one store. Who writes the store tells it of the values.
 type packing struct {
 	// plain: flushes do not compress.

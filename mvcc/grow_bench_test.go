@@ -1,0 +1,47 @@
+package mvcc
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+)
+
+// BenchmarkGrow writes values of 15 KB under random keys to one store. The more shards a member has,
+// the smaller is each one's part of the raft log, and the earlier its store is flushed. With
+// -benchtime 35000x, the store reaches the size at which it would be split.
+func BenchmarkGrow(b *testing.B) {
+	value := make([]byte, 15_000)
+	_, _ = rand.NewChaCha8([32]byte{}).Read(value)
+	for _, flushKiB := range []int{384, 1024, 3584} {
+		b.Run(fmt.Sprintf("flush=%dKiB", flushKiB), func(b *testing.B) {
+			e, err := NewEngine(EngineOptions{NoBackground: true})
+			require.NoError(b, err)
+			defer e.Close()
+			s := openStore(b, e, b.TempDir())
+			rng, before := rand.New(rand.NewPCG(1, 2)), processCPU(b)
+			for i := range b.N {
+				batch := s.NewBatch()
+				batch.Put(int64(i+2), 0, &Effect{Key: key(benchKey(rng.IntN(1e8))), Value: value, Version: 1})
+				require.NoError(b, batch.Commit())
+				if (i+1)%(flushKiB<<10/len(value)) == 0 {
+					require.NoError(b, s.Flush())
+				}
+			}
+			m := s.current.Load().db.Metrics()
+			total := m.Total()
+			b.ReportMetric(float64((processCPU(b)-before).Microseconds())/float64(b.N), "cpu-µs/op")
+			b.ReportMetric(float64(total.TableBytesCompacted+total.BlobBytesCompacted)/float64(b.N*len(value)), "rewritten/byte")
+			b.ReportMetric(float64(m.BlobFiles.LiveCount), "blob-files")
+		})
+	}
+}
+
+func processCPU(b *testing.B) time.Duration {
+	var usage syscall.Rusage
+	require.NoError(b, syscall.Getrusage(syscall.RUSAGE_SELF, &usage))
+	return time.Duration(usage.Utime.Nano() + usage.Stime.Nano())
+}
