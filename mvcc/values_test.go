@@ -181,6 +181,14 @@ func TestFilesWithFewValuesAreWrittenAnew(t *testing.T) {
 			if bad {
 				require.Equal(t, "db", <-told)
 				disk.on.Store(false)
+				// The damage is reported while the file is being opened, and a read that joins that
+				// attempt gets its error.
+				eventually(t, "the file can be read", func() bool {
+					sn := s.NewSnapshot()
+					defer sn.Close()
+					_, err := sn.Get(key("stays"), 0)
+					return err == nil
+				})
 			} else {
 				eventually(t, "room is free", func() bool { return s.current.Load().db.Metrics().BlobFiles.LiveSize < 50_000 })
 			}
