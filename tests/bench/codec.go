@@ -134,7 +134,8 @@ func appendHeader(b []byte, h *etcdserverpb.ResponseHeader) []byte {
 }
 
 func sizeKV(kv *mvccpb.KeyValue) int {
-	return bytesField(len(kv.Key)) + intField(kv.CreateRevision) + intField(kv.ModRevision) + intField(kv.Version) + bytesField(len(kv.Value)) + intField(kv.Lease)
+	return bytesField(len(kv.Key)) + intField(kv.CreateRevision) + intField(kv.ModRevision) +
+		intField(kv.Version) + bytesField(len(kv.Value)) + intField(kv.Lease)
 }
 
 func appendKV(b []byte, num protowire.Number, kv *mvccpb.KeyValue) []byte {

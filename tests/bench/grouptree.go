@@ -115,7 +115,8 @@ func (l *memoryLimit) delegate() error {
 		err := setGroup(l.tree.own, "cgroup.subtree_control", "+memory")
 		if errors.Is(err, syscall.EBUSY) {
 			if !delegated(l.tree.own) {
-				return fmt.Errorf("control group %s has other processes: start the benchmark in one of its own, with systemd-run --scope -p Delegate=yes", l.tree.own)
+				return fmt.Errorf("control group %s has other processes: start the benchmark in one of its own, "+
+					"with systemd-run --scope -p Delegate=yes", l.tree.own)
 			}
 			l.moved = true
 			aside := filepath.Join(l.dir, besides)

@@ -29,7 +29,8 @@ func measureIdle(ctx context.Context, o *options, r *report, members int) error 
 		return err
 	}
 	var b strings.Builder
-	fmt.Fprintf(&b, "CPU of %d members without clients, with %d keys, in thousandths of a core over %v, medians of %d:\n\n", members, o.load.keys, window, o.pairs)
+	fmt.Fprintf(&b, "CPU of %d members without clients, with %d keys, in thousandths of a core over %v, medians of %d:\n\n",
+		members, o.load.keys, window, o.pairs)
 	b.WriteString(table(systems, took, []column[idleSample]{
 		{"a member", func(s idleSample) float64 { return s.each }, true},
 		{"the busiest", func(s idleSample) float64 { return s.busiest }, true},

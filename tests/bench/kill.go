@@ -43,7 +43,8 @@ func measureKill(ctx context.Context, o *options, r *report, members int) error 
 		return err
 	}
 	var b strings.Builder
-	fmt.Fprintf(&b, "kill -9 of the member that leads everything, of %d, until a put and a linearizable get of every shard were answered at every other member, in seconds, over %d rounds:\n\n", members, o.pairs)
+	fmt.Fprintf(&b, "kill -9 of the member that leads everything, of %d, "+
+		"until a put and a linearizable get of every shard were answered at every other member, in seconds, over %d rounds:\n\n", members, o.pairs)
 	b.WriteString("| system | median | longest | median x etcd |\n| --- | ---: | ---: | ---: |\n")
 	for i, s := range systems {
 		x := "-"

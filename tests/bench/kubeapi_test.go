@@ -20,7 +20,8 @@ func TestAPIServerFramesAreEtcds(t *testing.T) {
 	if err := proto.Unmarshal(kindWatchFrame(&kinds[stateKind]).bytes, &watch); err != nil {
 		t.Fatal(err)
 	}
-	if c := watch.GetCreateRequest(); string(c.GetKey()) != "/registry/minions/" || string(c.GetRangeEnd()) != "/registry/minions0" || !c.GetProgressNotify() || !c.GetPrevKv() {
+	if c := watch.GetCreateRequest(); string(c.GetKey()) != "/registry/minions/" ||
+		string(c.GetRangeEnd()) != "/registry/minions0" || !c.GetProgressNotify() || !c.GetPrevKv() {
 		t.Errorf("the request for a watch is %v", &watch)
 	}
 	if err := proto.Unmarshal(progressFrame.bytes, &watch); err != nil || watch.GetProgressRequest() == nil {

@@ -125,7 +125,8 @@ func milliseconds(d time.Duration) float64 { return float64(d) / float64(time.Mi
 func kubernetesReport(systems []*system, searches []*capacity, took [][]kubeSample, members int, duration time.Duration) string {
 	etcd := slices.IndexFunc(systems, func(s *system) bool { return s.kind == kindEtcd })
 	var b strings.Builder
-	fmt.Fprintf(&b, "Nodes of a simulated Kubernetes that %d members carry with a p99 of renewals of at most %v, to %.0f %%:\n\n| system | nodes | x etcd |\n| --- | ---: | ---: |\n",
+	fmt.Fprintf(&b, "Nodes of a simulated Kubernetes that %d members carry with a p99 of renewals of at most %v, "+
+		"to %.0f %%:\n\n| system | nodes | x etcd |\n| --- | ---: | ---: |\n",
 		members, renewLimit, 100*(closeEnough-1))
 	for i, s := range systems {
 		ratio := "-"

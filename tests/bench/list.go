@@ -46,7 +46,8 @@ func measureList(ctx context.Context, o *options, r *report, members int) error 
 		return err
 	}
 	var b strings.Builder
-	fmt.Fprintf(&b, "%d keys on %d members: what a member has on disk once it is at rest, and the latency of a range over all keys with limit %d after a restart of all members: "+
+	fmt.Fprintf(&b, "%d keys on %d members: what a member has on disk once it is at rest, "+
+		"and the latency of a range over all keys with limit %d after a restart of all members: "+
 		"of the first, of the next %d, and of %d after %v more; medians of %d. "+
 		"Values are %d bytes of text like JSON, the same for all systems; deflate leaves %.0f %% of them.\n\n",
 		big.load.keys, members, listLimit, listTimes, listTimes, listPause, o.pairs, o.load.valueBytes, 100*share)

@@ -56,8 +56,9 @@ type options struct {
 // What -cells may name: requestCells are measured on the same members, each of otherCells on
 // members of its own.
 var (
-	requestCells = []string{"get", "range", "put", "txn-near2", "txn-far2", "txn-near8", "txn-far8", "watch"} // those that only read come first: the store is the same for all systems
-	otherCells   = []struct {
+	requestCells = []string{"get", "range", "put", "txn-near2", "txn-far2", "txn-near8",
+		"txn-far8", "watch"} // those that only read come first: the store is the same for all systems
+	otherCells = []struct {
 		name    string
 		measure func(ctx context.Context, o *options, r *report, members int) error
 	}{
@@ -140,8 +141,10 @@ func parseOptions(args []string) (*options, error) {
 	fs.IntVar(&o.load.versions, "versions", 1, "how often each key is written before the cells of single operations are measured")
 	sizes := fs.String("sizes", "256,1KB,4KB,12KB,1.4MB", "sizes of the values in the sizes cells")
 	fs.IntVar(&o.nodes, "nodes", 4000, "simulated nodes that the search of the kubernetes cell begins with")
-	fs.IntVar(&o.restartKeys, "restart-keys", 1_000_000, "keys in the store in the restart and list cells; list is meant for millions, which each member of each system stores")
-	fs.Func("memory-limit", "`size` of the memory that each member may use, e.g. 512MiB, in a control group of its own; takes root or a delegated group", func(text string) (err error) {
+	fs.IntVar(&o.restartKeys, "restart-keys", 1_000_000,
+		"keys in the store in the restart and list cells; list is meant for millions, which each member of each system stores")
+	fs.Func("memory-limit", "`size` of the memory that each member may use, e.g. 512MiB, "+
+		"in a control group of its own; takes root or a delegated group", func(text string) (err error) {
 		o.memoryLimit, err = memorySize(text)
 		return err
 	})
@@ -151,7 +154,8 @@ func parseOptions(args []string) (*options, error) {
 	largeStepList := fs.String("large-steps", "list,restart,replace,save,restore,compact", "`steps` of the large cell after the store has grown, in this order")
 	fs.Int64Var(&o.large.splitBytes, "split-bytes", 512<<20, "`size` at which kvd splits a shard in the large cell")
 	fs.StringVar(&o.markdown, "md", "", "Markdown `file` for the report")
-	fs.StringVar(&o.profileDir, "cpuprofile", "", "`directory` for a CPU and a heap profile of every etcd and kvd member in every cell, taken in one more run after the measured ones")
+	fs.StringVar(&o.profileDir, "cpuprofile", "",
+		"`directory` for a CPU and a heap profile of every etcd and kvd member in every cell, taken in one more run after the measured ones")
 	fs.DurationVar(&o.rtt, "rtt", 0, "round-trip `time` between members, added by a proxy on the peer links; client links stay fast")
 	fs.BoolVar(&o.gate, "gate", false, "fail when kvd misses its floor in any cell")
 	if err := fs.Parse(args); err != nil {

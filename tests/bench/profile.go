@@ -33,7 +33,8 @@ func profileCell(ctx context.Context, o *options, systems []*system, c cell) err
 		seconds := max(1, int(o.load.duration.Seconds()))
 		begin := func() error {
 			for i, m := range s.cluster.Members {
-				file := fmt.Sprintf("%s-%d-%d-%dm-%s-%s.pb.gz", strings.ReplaceAll(c.name(), " ", "-"), c.clients, c.conns, c.members, strings.NewReplacer("/", "-", " ", "-").Replace(s.name), m.Name)
+				file := fmt.Sprintf("%s-%d-%d-%dm-%s-%s.pb.gz", strings.ReplaceAll(c.name(), " ", "-"),
+					c.clients, c.conns, c.members, strings.NewReplacer("/", "-", " ", "-").Replace(s.name), m.Name)
 				files[i] = filepath.Join(o.profileDir, file)
 				wg.Go(func() {
 					errs[i] = errors.Join(fetchProfile(ctx, m, fmt.Sprint("profile?seconds=", seconds), files[i]),

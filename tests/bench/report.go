@@ -26,7 +26,8 @@ type report struct {
 func newReport(out io.Writer, o *options) *report {
 	r := &report{out: out, title: []string{
 		fmt.Sprintf("%s, %d cores, %s, %s", cpuModel(), runtime.NumCPU(), runtime.Version(), time.Now().UTC().Format("2006-01-02 15:04 UTC")),
-		fmt.Sprintf("%d keys, values of %d bytes, %v per run after %v of warm-up, medians over %d interleaved rounds", o.load.keys, o.load.valueBytes, o.load.duration, o.load.warmup, o.pairs),
+		fmt.Sprintf("%d keys, values of %d bytes, %v per run after %v of warm-up, medians over %d interleaved rounds",
+			o.load.keys, o.load.valueBytes, o.load.duration, o.load.warmup, o.pairs),
 	}}
 	if o.load.versions > 1 {
 		r.title = append(r.title, fmt.Sprintf("%d versions of each key; the values are objects like those of Kubernetes", o.load.versions))
@@ -53,7 +54,8 @@ func cpuModel() string {
 	return runtime.GOARCH
 }
 
-var columns = []string{"operation", "members", "clients", "conns", "system", "ops/s", "p50 ms", "p99 ms", "CPU us/op", "busiest %", "RSS MB", "x etcd", "CPU x etcd", "p50 x etcd",
+var columns = []string{"operation", "members", "clients", "conns", "system", "ops/s", "p50 ms",
+	"p99 ms", "CPU us/op", "busiest %", "RSS MB", "x etcd", "CPU x etcd", "p50 x etcd",
 	"RSS x etcd", "% of ceiling", "floor", "foreign %"}
 
 func (l line) row() []string {
@@ -83,7 +85,8 @@ func (l line) row() []string {
 	}
 	return []string{
 		l.cell.name(), fmt.Sprint(l.cell.members), fmt.Sprint(l.cell.clients), fmt.Sprint(l.cell.conns), l.system,
-		fmt.Sprintf("%.0f", l.opsPerSecond), ms(l.p50), ms(l.p99), fmt.Sprintf("%.1f", float64(l.cpuPerOp)/1000), fmt.Sprintf("%.0f", 100*l.busiest), fmt.Sprintf("%.0f", float64(l.rss)/(1<<20)),
+		fmt.Sprintf("%.0f", l.opsPerSecond), ms(l.p50), ms(l.p99), fmt.Sprintf("%.1f", float64(l.cpuPerOp)/1000),
+		fmt.Sprintf("%.0f", 100*l.busiest), fmt.Sprintf("%.0f", float64(l.rss)/(1<<20)),
 		ratio(l.toEtcd), ratio(l.cpuToEtcd), ratio(l.p50ToEtcd), ratio(l.rssToEtcd), ceiling, floor, foreign,
 	}
 }

@@ -50,8 +50,10 @@ func measureRestart(ctx context.Context, o *options, r *report, members int) err
 		}
 	}
 	var b strings.Builder
-	fmt.Fprintf(&b, "Restart of %d members with %d keys, just after %d updates, until all answer linearizable reads and are healthy, medians of %d:\n\n", members, big.load.keys, restartUpdates, o.pairs)
-	fmt.Fprintf(&b, "| system | %s |\n| --- |%s\n", strings.Join([]string{"after stop, s", "x etcd", "after kill -9, s", "x etcd"}, " | "), strings.Repeat(" ---: |", 4))
+	fmt.Fprintf(&b, "Restart of %d members with %d keys, just after %d updates, "+
+		"until all answer linearizable reads and are healthy, medians of %d:\n\n", members, big.load.keys, restartUpdates, o.pairs)
+	fmt.Fprintf(&b, "| system | %s |\n| --- |%s\n",
+		strings.Join([]string{"after stop, s", "x etcd", "after kill -9, s", "x etcd"}, " | "), strings.Repeat(" ---: |", 4))
 	for i, s := range systems {
 		fmt.Fprintf(&b, "| %s |", s.name)
 		for _, way := range ways {

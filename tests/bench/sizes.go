@@ -59,7 +59,8 @@ func measureSizes(ctx context.Context, o *options, r *report, members int) error
 			return err
 		}
 		name := humanize.Bytes(uint64(size))
-		fmt.Printf("%d keys, values of %s, of which deflate leaves %.0f %%, %v per run\n", sized.load.keys, name, 100*share, sized.load.duration.Round(time.Millisecond))
+		fmt.Printf("%d keys, values of %s, of which deflate leaves %.0f %%, %v per run\n",
+			sized.load.keys, name, 100*share, sized.load.duration.Round(time.Millisecond))
 		puts := cell{op: "put", clients: clients, conns: sizeConns, members: members, size: name}
 		if err := measureCells(ctx, &sized, r, members, []cell{puts}); err != nil {
 			return err

@@ -235,7 +235,8 @@ func (s *system) steadyLoad(ctx context.Context, o *options, beside func(context
 
 // putSteadily is one of the putters, whose puts are due every so often. What is due before began
 // counts as warming up.
-func putSteadily(ctx context.Context, cli *clientv3.Client, p int, o *options, value string, began time.Time, every time.Duration, stop <-chan struct{}, h *histogram) error {
+func putSteadily(ctx context.Context, cli *clientv3.Client, p int, o *options, value string,
+	began time.Time, every time.Duration, stop <-chan struct{}, h *histogram) error {
 	due := time.Now().Add(every * time.Duration(p) / putters)
 	for n := p; ; n += putters {
 		timer := time.NewTimer(time.Until(due))
