@@ -19,6 +19,10 @@ import (
 // have grown by Config.SnapshotBytes, the replica with the largest share takes a snapshot. A
 // snapshot costs several syncs, so logs below minCompactBytes are left alone.
 //
+// A snapshot also flushes the replica's store, and small flushes of large values are expensive
+// (mvcc's BenchmarkGrow). So that puts do not slow down as a store grows to dozens of shards, a log
+// of large entries may grow as long as it would with eight shards, within a higher total limit.
+//
 // The entries retained for lagging followers are limited in bytes too, because
 // Config.CompactionOverhead large entries can take a gigabyte. A follower that is further behind
 // gets a snapshot.
@@ -29,6 +33,11 @@ const (
 	retainedFactor   = 2
 	minRetainedBytes = 4 << 20
 	minCompactBytes  = 1 << 20
+	// A log whose entries average largeEntryBytes may reach Config.SnapshotBytes / largeLogDivisor,
+	// while all logs together are below largeLogsFactor times Config.SnapshotBytes.
+	largeEntryBytes = 8 << 10
+	largeLogDivisor = 8
+	largeLogsFactor = 4
 	// compactTimeout is how long one snapshot may take.
 	compactTimeout = time.Minute
 	// compactBackoff is the pause after a failed snapshot.
@@ -107,6 +116,16 @@ func (c *compactor) retained(of logstore.Unsaved) uint64 {
 	return min(c.h.cfg.CompactionOverhead, uint64(limit)*of.Entries/uint64(max(of.Bytes, 1)))
 }
 
+// worthCompacting reports whether the longest log should be compacted, given that the total of all
+// logs is above their limit.
+func worthCompacting(longest logstore.Unsaved, total, limit int64) bool {
+	if longest.Bytes < min(minCompactBytes, limit) {
+		return false
+	}
+	large := longest.Bytes >= int64(longest.Entries)*largeEntryBytes
+	return !large || longest.Bytes >= limit/largeLogDivisor || total/largeLogsFactor >= limit
+}
+
 // compactLongest makes the replica with the longest log take a snapshot, and reports success.
 func (c *compactor) compactLongest() bool {
 	var r *replica
@@ -118,7 +137,7 @@ func (c *compactor) compactLongest() bool {
 		r = of
 		return true
 	})
-	if longest.Bytes < c.minBytes {
+	if !worthCompacting(longest, c.bytes(), c.h.cfg.SnapshotBytes) {
 		return false
 	}
 	if r.flush != nil {

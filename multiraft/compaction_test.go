@@ -82,3 +82,19 @@ func TestShortLogsAreLeftAlone(t *testing.T) {
 		require.GreaterOrEqual(t, n.unsaved(shard).Entries, uint64(8), "shard %d", shard)
 	}
 }
+
+func TestLogsOfLargeEntriesGrowLonger(t *testing.T) {
+	const mib, limit = 1 << 20, defaultSnapshotBytes
+	for _, c := range []struct {
+		bytes, entry, total int64
+		want                bool
+	}{
+		{mib - 1, 500, 10 * limit, false},
+		{mib, 500, limit + 1, true},
+		{mib, 15_000, limit + 1, false},
+		{4 * mib, 15_000, limit + 1, true},
+		{mib, 15_000, 4 * limit, true},
+	} {
+		require.Equal(t, c.want, worthCompacting(logstore.Unsaved{Bytes: c.bytes, Entries: uint64(c.bytes / c.entry)}, c.total, limit), "%+v", c)
+	}
+}
