@@ -48,7 +48,7 @@ func measureKubernetes(ctx context.Context, o *options, r *report, members int) 
 		}
 		return sample, err
 	}
-	for n := range searchRounds {
+	for n := 0; o.search && n < searchRounds; n++ {
 		err := takeTurns(ctx, systems, n, func(at int, s *system) error {
 			if searches[at].known() {
 				return nil
@@ -71,9 +71,11 @@ func measureKubernetes(ctx context.Context, o *options, r *report, members int) 
 			break
 		}
 	}
-	common := searches[0].carried
-	for _, c := range searches {
-		common = min(common, c.carried)
+	common := o.nodes
+	if o.search {
+		common = slices.MinFunc(searches, func(a, b *capacity) int { return a.carried - b.carried }).carried
+	} else {
+		searches = nil
 	}
 	if common == 0 {
 		return errors.New("a store does not carry the least number of nodes")
@@ -85,7 +87,7 @@ func measureKubernetes(ctx context.Context, o *options, r *report, members int) 
 				return sample, err
 			}
 		}
-		return sample, fmt.Errorf("%d nodes were carried before: %w", common, sample.problem)
+		return sample, fmt.Errorf("%d nodes are too many: %w", common, sample.problem)
 	})
 	if err != nil {
 		return err
@@ -125,15 +127,17 @@ func milliseconds(d time.Duration) float64 { return float64(d) / float64(time.Mi
 func kubernetesReport(systems []*system, searches []*capacity, took [][]kubeSample, members int, duration time.Duration) string {
 	etcd := slices.IndexFunc(systems, func(s *system) bool { return s.kind == kindEtcd })
 	var b strings.Builder
-	fmt.Fprintf(&b, "Nodes of a simulated Kubernetes that %d members carry with a p99 of renewals of at most %v, "+
-		"to %.0f %%:\n\n| system | nodes | x etcd |\n| --- | ---: | ---: |\n",
-		members, renewLimit, 100*(closeEnough-1))
-	for i, s := range systems {
+	if searches != nil {
+		fmt.Fprintf(&b, "Nodes of a simulated Kubernetes that %d members carry with a p99 of renewals of at most %v, "+
+			"to %.0f %%:\n\n| system | nodes | x etcd |\n| --- | ---: | ---: |\n",
+			members, renewLimit, 100*(closeEnough-1))
+	}
+	for i, c := range searches {
 		ratio := "-"
 		if etcd >= 0 {
-			ratio = fmt.Sprintf("%.2f", float64(searches[i].carried)/float64(searches[etcd].carried))
+			ratio = fmt.Sprintf("%.2f", float64(c.carried)/float64(searches[etcd].carried))
 		}
-		fmt.Fprintf(&b, "| %s | %d | %s |\n", s.name, searches[i].carried, ratio)
+		fmt.Fprintf(&b, "| %s | %d | %s |\n", systems[i].name, c.carried, ratio)
 	}
 	nodes := took[0][0].nodes
 	each := func(cores float64) float64 { return cores / float64(nodes) * 1000 }

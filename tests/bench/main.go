@@ -40,6 +40,7 @@ type options struct {
 	load             loadConfig
 	sizes            []int // of values in the sizes cells
 	nodes            int   // that the kubernetes cell begins with
+	search           bool  // for the capacity in the kubernetes cell
 	restartKeys      int   // of the list cells, too
 	snapshotKeys     int
 	snapshotRate     int
@@ -141,6 +142,7 @@ func parseOptions(args []string) (*options, error) {
 	fs.IntVar(&o.load.versions, "versions", 1, "how often each key is written before the cells of single operations are measured")
 	sizes := fs.String("sizes", "256,1KB,4KB,12KB,1.4MB", "sizes of the values in the sizes cells")
 	fs.IntVar(&o.nodes, "nodes", 4000, "simulated nodes that the search of the kubernetes cell begins with")
+	fs.BoolVar(&o.search, "search", true, "search for the capacity in the kubernetes cell; false only compares the systems at -nodes")
 	fs.IntVar(&o.restartKeys, "restart-keys", 1_000_000,
 		"keys in the store in the restart and list cells; list is meant for millions, which each member of each system stores")
 	fs.Func("memory-limit", "`size` of the memory that each member may use, e.g. 512MiB, "+
