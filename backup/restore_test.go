@@ -352,8 +352,8 @@ func TestSamplerCutsEvenly(t *testing.T) {
 	require.Empty(t, (&sampler{step: 1}).splits(0))
 }
 
-// Earlier releases cut a large store into other shards by default, so their members must get other IDs.
-// A small store has one shard in every release.
+// Earlier releases cut a large store into other shards by default, so their members must get other
+// IDs. A small store has one shard in every release.
 func TestDefaultShardSizeIsPartOfTheClusterID(t *testing.T) {
 	cfg := restoreConfig(t, snapshotFile(t, 3, &etcdfile.Contents{}, nil), "m1")
 	r, err := etcdfile.Open(cfg.File)

@@ -10,8 +10,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// BenchmarkGrow writes values of 15 KB under random keys to one store. The more shards a member has,
-// the smaller is each one's part of the raft log, and the earlier its store is flushed. With
+// BenchmarkGrow writes values of 15 KB under random keys to one store. The more shards a member
+// has, the smaller is each one's part of the raft log, and the earlier its store is flushed. With
 // -benchtime 35000x, the store reaches the size at which it would be split.
 func BenchmarkGrow(b *testing.B) {
 	value := make([]byte, 15_000)

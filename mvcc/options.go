@@ -24,9 +24,9 @@ const (
 	// processor's caches; leastMemtableBytes is that where there are very many.
 	memtableBytes      = 8 << 20
 	leastMemtableBytes = 512 << 10
-	// largeValueMemtableBytes is the minimum for a store with large values. Each flush creates a blob
-	// file, and compactions rewrite all values once there are too many such files. Flushes of 512 KiB
-	// make a put of 15 KB several times as expensive (BenchmarkGrow).
+	// largeValueMemtableBytes is the minimum for a store with large values. Each flush creates a
+	// blob file, and compactions rewrite all values once there are too many such files. Flushes of
+	// 512 KiB make a put of 15 KB several times as expensive (BenchmarkGrow).
 	largeValueMemtableBytes = 4 << 20
 	blockBytes              = 16 << 10
 	// tableBytes is the size of a small table with the values that belong to it: each one more
@@ -61,8 +61,8 @@ func (e *Engine) memtableBytes() uint64 {
 	return uint64(min(max(share, leastMemtableBytes), memtableBytes))
 }
 
-// memtableBytesOf is memtableBytes for the database in dir, which is about to be opened. Databases with
-// large values get more, as long as the memtables fit in the budget when they are half full.
+// memtableBytesOf is memtableBytes for the database in dir, which is about to be opened. Databases
+// with large values get more, as long as the memtables fit in the budget when they are half full.
 func (e *Engine) memtableBytesOf(dir string) uint64 {
 	size := e.memtableBytes()
 	if size >= largeValueMemtableBytes || int64(e.OpenStores()+1)*largeValueMemtableBytes/2 > e.opts.MemtableBudget {

@@ -12,13 +12,14 @@ import (
 // Spare memtables
 //
 // Pebble keeps a database's last flushed memtable for reuse, and has no option against it. That is
-// little for one database. But a member has one per shard, and their spare memtables are full, while
-// the active ones are on average half empty and take memory only as far as they are written. The
-// spares would be two thirds of all memtable memory, so the background loop frees them in the way
-// that DB.Close does. TestSpareMemtableIsFreed fails if another version of Pebble works differently.
+// little for one database. But a member has one per shard, and their spare memtables are full,
+// while the active ones are on average half empty and take memory only as far as they are written.
+// The spares would be two thirds of all memtable memory, so the background loop frees them in the
+// way that DB.Close does. TestSpareMemtableIsFreed fails if another version of Pebble works
+// differently.
 
-// spareLifetime is how long a spare is kept while large values arrive at a high rate. Memtables then
-// fill so quickly that the page faults of a new one would cost noticeable CPU.
+// spareLifetime is how long a spare is kept while large values arrive at a high rate. Memtables
+// then fill so quickly that the page faults of a new one would cost noticeable CPU.
 const spareLifetime = time.Second
 
 //go:linkname freeMemtable github.com/cockroachdb/pebble/v2.(*DB).freeMemTable

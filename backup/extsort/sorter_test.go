@@ -92,7 +92,8 @@ func TestTruncatedFileIsAnError(t *testing.T) {
 	require.NoError(t, s.Close())
 }
 
-// A run is written in the background. Its error must reach the caller, and no later call may succeed.
+// A run is written in the background. Its error must reach the caller, and no later call may
+// succeed.
 func TestFailedSpillIsReported(t *testing.T) {
 	s := New(Options{Dir: t.TempDir() + "/missing", Bytes: 100})
 	require.NoError(t, s.Add([]byte("a"), nil))

@@ -66,8 +66,8 @@ func (ev *evaluation) ascend(span keyspace.Span, fn func(keyEffects) bool) {
 	ev.sorted().AscendRange(keyEffects{key: span.Start}, keyEffects{key: span.End}, fn)
 }
 
-// afterAll reports whether key is greater than the keys of all effects. A range delete adds its keys
-// in order, and so never needs the index.
+// afterAll reports whether key is greater than the keys of all effects. A range delete adds its
+// keys in order, and so never needs the index.
 func (ev *evaluation) afterAll(key []byte) bool {
 	x := &ev.index
 	for ; x.compared < len(ev.res.Effects); x.compared++ {

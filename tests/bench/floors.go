@@ -21,7 +21,8 @@ var timeFloors = map[string]float64{"keys-only, ms": 1, "count, ms": 1, "compare
 func hasFloors(system string) bool { return system == "kvd/1" || system == "kvd/8" }
 
 // floor reports whether a line has a floor, and whether it keeps that floor. Unless a table above
-// says otherwise, kvd needs etcd's throughput with 100 clients or more, and etcd's p50 with one client.
+// says otherwise, kvd needs etcd's throughput with 100 clients or more, and etcd's p50 with one
+// client.
 func (l line) floor() (checked, kept bool) {
 	if limit, ok := memoryFloors[l.system]; l.cell.memory {
 		return ok && l.rssToEtcd > 0, l.rssToEtcd <= limit

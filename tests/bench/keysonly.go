@@ -110,7 +110,8 @@ func (s *system) keysOnly(ctx context.Context, cfg loadConfig) (out keysOnlySamp
 	return out, s.preload(ctx, cfg)
 }
 
-// leaseWithKeys grants a lease and attaches keys with large values to it, while it keeps the lease alive.
+// leaseWithKeys grants a lease and attaches keys with large values to it, while it keeps the lease
+// alive.
 func leaseWithKeys(ctx context.Context, cli *clientv3.Client, cfg loadConfig, ttl int64) (clientv3.LeaseID, error) {
 	lease, err := cli.Grant(ctx, ttl)
 	if err != nil {
@@ -131,7 +132,8 @@ func leaseWithKeys(ctx context.Context, cli *clientv3.Client, cfg loadConfig, tt
 	return lease.ID, nil
 }
 
-// expiryDelay measures the time from the end of a lease's TTL until a watcher sees its keys deleted.
+// expiryDelay measures the time from the end of a lease's TTL until a watcher sees its keys
+// deleted.
 func expiryDelay(ctx context.Context, cli *clientv3.Client, cfg loadConfig) (time.Duration, error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()

@@ -61,8 +61,8 @@ func (s *putStats) amplification(members int) float64 {
 	return float64(s.diskWrites) / float64(s.bytes) / float64(members)
 }
 
-// grow fills the store while probes check that it keeps serving. kvd starts with one shard and splits
-// automatically. A failed request is an error for kvd, and only reported for etcd.
+// grow fills the store while probes check that it keeps serving. kvd starts with one shard and
+// splits automatically. A failed request is an error for kvd, and only reported for etcd.
 func (l *largeRun) grow(ctx context.Context) error {
 	if l.s.kind == kindKvd {
 		if _, err := l.s.kvctl(ctx, l.o, "cluster", "settings", "set", "split-bytes", fmt.Sprint(l.o.large.splitBytes)); err != nil {

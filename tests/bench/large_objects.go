@@ -28,8 +28,8 @@ func appendObjectKey(dst []byte, n int) (key []byte, size int) {
 	return key, minObjectBytes + pick(maxObjectBytes-minObjectBytes+1)
 }
 
-// objectOfPut returns the object that a put writes. Puts alternate between a new object and a random
-// earlier one, so half of the store is history at any size.
+// objectOfPut returns the object that a put writes. Puts alternate between a new object and a
+// random earlier one, so half of the store is history at any size.
 func objectOfPut(put int) int {
 	if put%2 == 0 {
 		return put / 2

@@ -84,7 +84,8 @@ func (l *largeRun) waitForCount(ctx context.Context, cli *clientv3.Client) error
 	return l.checkCount(resp.Count)
 }
 
-// restart measures the time until every member has counted all objects, after a stop and after a kill.
+// restart measures the time until every member has counted all objects, after a stop and after a
+// kill.
 func (l *largeRun) restart(ctx context.Context) error {
 	for _, way := range []struct {
 		name string
@@ -100,8 +101,8 @@ func (l *largeRun) restart(ctx context.Context) error {
 	return nil
 }
 
-// replace destroys the last member and adds an empty one. It measures the time from the start of the
-// new member until that member has all data and votes.
+// replace destroys the last member and adds an empty one. It measures the time from the start of
+// the new member until that member has all data and votes.
 func (l *largeRun) replace(ctx context.Context) error {
 	c := l.s.cluster
 	if len(c.Members) < 3 {
@@ -152,8 +153,9 @@ func (l *largeRun) replace(ctx context.Context) error {
 	})
 }
 
-// changeMembership retries a change until it succeeds, or fails with alreadyDone. A request to a dead
-// leader is lost, and both systems reject changes until they have seen the other members for a while.
+// changeMembership retries a change until it succeeds, or fails with alreadyDone. A request to a
+// dead leader is lost, and both systems reject changes until they have seen the other members for a
+// while.
 func changeMembership(ctx context.Context, alreadyDone error, change func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
@@ -265,8 +267,8 @@ func (l *largeRun) restore(ctx context.Context) error {
 	return err
 }
 
-// compact discards all history and frees its disk space. etcd needs a defragmentation for that, while
-// kvd frees the space during the compaction.
+// compact discards all history and frees its disk space. etcd needs a defragmentation for that,
+// while kvd frees the space during the compaction.
 func (l *largeRun) compact(ctx context.Context) error {
 	resp, err := l.cli.Get(ctx, largePrefix)
 	if err != nil {

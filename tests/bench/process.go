@@ -18,7 +18,8 @@ func (m memory) atLeast(o memory) memory {
 	return memory{max(m.resident, o.resident), max(m.anonymous, o.anonymous)}
 }
 
-// procFields returns the named numbers from a file in /proc/PID. They are 0 once the process has exited.
+// procFields returns the named numbers from a file in /proc/PID. They are 0 once the process has
+// exited.
 func procFields(pid int, file string, names ...string) []int64 {
 	text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/%s", pid, file))
 	values := make([]int64, len(names))
@@ -43,8 +44,8 @@ func readMemory(members []*cluster.Member) (largest memory) {
 	return largest
 }
 
-// watchPeakMemory samples the members' memory until the returned function is called, which returns the
-// peak.
+// watchPeakMemory samples the members' memory until the returned function is called, which returns
+// the peak.
 func watchPeakMemory(members []*cluster.Member) (stop func() memory) {
 	done, result := make(chan struct{}), make(chan memory)
 	go func() {
