@@ -3,6 +3,7 @@ package api
 import (
 	"context"
 	"errors"
+	"slices"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -82,12 +83,8 @@ func (s *maintenanceServer) Alarm(ctx context.Context, req *pb.AlarmRequest) (*p
 }
 
 func (s *maintenanceServer) isActive(alarm *kvdpb.Alarm) bool {
-	for _, a := range s.cluster.StandingAlarms() {
-		if a.Member == alarm.Member && a.Type == alarm.Type {
-			return true
-		}
-	}
-	return false
+	same := func(a *kvdpb.Alarm) bool { return a.Member == alarm.Member && a.Type == alarm.Type }
+	return slices.ContainsFunc(s.cluster.StandingAlarms(), same)
 }
 
 // clusterError converts the error of a cluster change to the code and text that etcd's clients

@@ -22,23 +22,19 @@ type authServer struct {
 	checkDisable func() error
 }
 
-// head returns a response header. As in etcd, it has this member's newest revision.
-func (s *authServer) head() *pb.ResponseHeader { return s.header(s.storage().Revision) }
-
-// change applies an administrator's change.
-func (s *authServer) change(ctx context.Context, cmd *kvdpb.AuthCommand) (*pb.ResponseHeader, error) {
-	if err := s.auth.Change(ctx, cmd); err != nil {
-		return nil, err
+// head returns the header of a response, or nil if the call has failed and gRPC discards the
+// response. As in etcd, the header has this member's newest revision.
+func (s *authServer) head(err error) *pb.ResponseHeader {
+	if err != nil {
+		return nil
 	}
-	return s.head(), nil
+	return s.header(s.storage().Revision)
 }
 
 // AuthEnable implements pb.AuthServer.
 func (s *authServer) AuthEnable(ctx context.Context, _ *pb.AuthEnableRequest) (*pb.AuthEnableResponse, error) {
-	if err := s.auth.Turn(ctx, true); err != nil {
-		return nil, err
-	}
-	return &pb.AuthEnableResponse{Header: s.head()}, nil
+	err := s.auth.Turn(ctx, true)
+	return &pb.AuthEnableResponse{Header: s.head(err)}, err
 }
 
 // AuthDisable implements pb.AuthServer.
@@ -49,10 +45,8 @@ func (s *authServer) AuthDisable(ctx context.Context, _ *pb.AuthDisableRequest) 
 			return nil, err
 		}
 	}
-	if err := s.auth.Turn(ctx, false); err != nil {
-		return nil, err
-	}
-	return &pb.AuthDisableResponse{Header: s.head()}, nil
+	err := s.auth.Turn(ctx, false)
+	return &pb.AuthDisableResponse{Header: s.head(err)}, err
 }
 
 // AuthStatus implements pb.AuthServer.
@@ -62,45 +56,32 @@ func (s *authServer) AuthStatus(ctx context.Context, _ *pb.AuthStatusRequest) (*
 		resp.Enabled, resp.AuthRevision = state.Enabled(), state.Revision()
 		return nil
 	})
-	if err != nil {
-		return nil, err
-	}
-	resp.Header = s.head()
-	return resp, nil
+	resp.Header = s.head(err)
+	return resp, err
 }
 
 // Authenticate implements pb.AuthServer.
 func (s *authServer) Authenticate(ctx context.Context, r *pb.AuthenticateRequest) (*pb.AuthenticateResponse, error) {
 	token, err := s.auth.Authenticate(ctx, r.Name, r.Password)
-	if err != nil {
-		return nil, err
-	}
-	return &pb.AuthenticateResponse{Header: s.head(), Token: token}, nil
+	return &pb.AuthenticateResponse{Header: s.head(err), Token: token}, err
 }
 
 // UserAdd implements pb.AuthServer.
 func (s *authServer) UserAdd(ctx context.Context, r *pb.AuthUserAddRequest) (*pb.AuthUserAddResponse, error) {
-	if err := s.auth.AddUser(ctx, r); err != nil {
-		return nil, err
-	}
-	return &pb.AuthUserAddResponse{Header: s.head()}, nil
+	err := s.auth.AddUser(ctx, r)
+	return &pb.AuthUserAddResponse{Header: s.head(err)}, err
 }
 
 // UserChangePassword implements pb.AuthServer.
 func (s *authServer) UserChangePassword(ctx context.Context, r *pb.AuthUserChangePasswordRequest) (*pb.AuthUserChangePasswordResponse, error) {
-	if err := s.auth.ChangePassword(ctx, r); err != nil {
-		return nil, err
-	}
-	return &pb.AuthUserChangePasswordResponse{Header: s.head()}, nil
+	err := s.auth.ChangePassword(ctx, r)
+	return &pb.AuthUserChangePasswordResponse{Header: s.head(err)}, err
 }
 
 // UserDelete implements pb.AuthServer.
 func (s *authServer) UserDelete(ctx context.Context, r *pb.AuthUserDeleteRequest) (*pb.AuthUserDeleteResponse, error) {
-	h, err := s.change(ctx, &kvdpb.AuthCommand{Change: &kvdpb.AuthCommand_DeleteUser{DeleteUser: &kvdpb.AuthName{Name: r.Name}}})
-	if err != nil {
-		return nil, err
-	}
-	return &pb.AuthUserDeleteResponse{Header: h}, nil
+	err := s.auth.Change(ctx, &kvdpb.AuthCommand{Change: &kvdpb.AuthCommand_DeleteUser{DeleteUser: &kvdpb.AuthName{Name: r.Name}}})
+	return &pb.AuthUserDeleteResponse{Header: s.head(err)}, err
 }
 
 // UserGet implements pb.AuthServer.
@@ -114,11 +95,8 @@ func (s *authServer) UserGet(ctx context.Context, r *pb.AuthUserGetRequest) (*pb
 		resp.Roles = u.Roles
 		return nil
 	})
-	if err != nil {
-		return nil, err
-	}
-	resp.Header = s.head()
-	return resp, nil
+	resp.Header = s.head(err)
+	return resp, err
 }
 
 // UserList implements pb.AuthServer.
@@ -128,47 +106,32 @@ func (s *authServer) UserList(ctx context.Context, _ *pb.AuthUserListRequest) (*
 		resp.Users = state.Users()
 		return nil
 	})
-	if err != nil {
-		return nil, err
-	}
-	resp.Header = s.head()
-	return resp, nil
+	resp.Header = s.head(err)
+	return resp, err
 }
 
 // UserGrantRole implements pb.AuthServer.
 func (s *authServer) UserGrantRole(ctx context.Context, r *pb.AuthUserGrantRoleRequest) (*pb.AuthUserGrantRoleResponse, error) {
-	h, err := s.change(ctx, &kvdpb.AuthCommand{Change: &kvdpb.AuthCommand_GrantRole{GrantRole: &kvdpb.AuthGrant{User: r.User, Role: r.Role}}})
-	if err != nil {
-		return nil, err
-	}
-	return &pb.AuthUserGrantRoleResponse{Header: h}, nil
+	err := s.auth.Change(ctx, &kvdpb.AuthCommand{Change: &kvdpb.AuthCommand_GrantRole{GrantRole: &kvdpb.AuthGrant{User: r.User, Role: r.Role}}})
+	return &pb.AuthUserGrantRoleResponse{Header: s.head(err)}, err
 }
 
 // UserRevokeRole implements pb.AuthServer.
 func (s *authServer) UserRevokeRole(ctx context.Context, r *pb.AuthUserRevokeRoleRequest) (*pb.AuthUserRevokeRoleResponse, error) {
-	h, err := s.change(ctx, &kvdpb.AuthCommand{Change: &kvdpb.AuthCommand_RevokeRole{RevokeRole: &kvdpb.AuthGrant{User: r.Name, Role: r.Role}}})
-	if err != nil {
-		return nil, err
-	}
-	return &pb.AuthUserRevokeRoleResponse{Header: h}, nil
+	err := s.auth.Change(ctx, &kvdpb.AuthCommand{Change: &kvdpb.AuthCommand_RevokeRole{RevokeRole: &kvdpb.AuthGrant{User: r.Name, Role: r.Role}}})
+	return &pb.AuthUserRevokeRoleResponse{Header: s.head(err)}, err
 }
 
 // RoleAdd implements pb.AuthServer.
 func (s *authServer) RoleAdd(ctx context.Context, r *pb.AuthRoleAddRequest) (*pb.AuthRoleAddResponse, error) {
-	h, err := s.change(ctx, &kvdpb.AuthCommand{Change: &kvdpb.AuthCommand_AddRole{AddRole: &kvdpb.AuthName{Name: r.Name}}})
-	if err != nil {
-		return nil, err
-	}
-	return &pb.AuthRoleAddResponse{Header: h}, nil
+	err := s.auth.Change(ctx, &kvdpb.AuthCommand{Change: &kvdpb.AuthCommand_AddRole{AddRole: &kvdpb.AuthName{Name: r.Name}}})
+	return &pb.AuthRoleAddResponse{Header: s.head(err)}, err
 }
 
 // RoleDelete implements pb.AuthServer.
 func (s *authServer) RoleDelete(ctx context.Context, r *pb.AuthRoleDeleteRequest) (*pb.AuthRoleDeleteResponse, error) {
-	h, err := s.change(ctx, &kvdpb.AuthCommand{Change: &kvdpb.AuthCommand_DeleteRole{DeleteRole: &kvdpb.AuthName{Name: r.Role}}})
-	if err != nil {
-		return nil, err
-	}
-	return &pb.AuthRoleDeleteResponse{Header: h}, nil
+	err := s.auth.Change(ctx, &kvdpb.AuthCommand{Change: &kvdpb.AuthCommand_DeleteRole{DeleteRole: &kvdpb.AuthName{Name: r.Role}}})
+	return &pb.AuthRoleDeleteResponse{Header: s.head(err)}, err
 }
 
 // RoleGet implements pb.AuthServer.
@@ -189,11 +152,8 @@ func (s *authServer) RoleGet(ctx context.Context, r *pb.AuthRoleGetRequest) (*pb
 		}
 		return nil
 	})
-	if err != nil {
-		return nil, err
-	}
-	resp.Header = s.head()
-	return resp, nil
+	resp.Header = s.head(err)
+	return resp, err
 }
 
 // RoleList implements pb.AuthServer.
@@ -203,11 +163,8 @@ func (s *authServer) RoleList(ctx context.Context, _ *pb.AuthRoleListRequest) (*
 		resp.Roles = state.Roles()
 		return nil
 	})
-	if err != nil {
-		return nil, err
-	}
-	resp.Header = s.head()
-	return resp, nil
+	resp.Header = s.head(err)
+	return resp, err
 }
 
 // RoleGrantPermission implements pb.AuthServer.
@@ -219,19 +176,13 @@ func (s *authServer) RoleGrantPermission(ctx context.Context, r *pb.AuthRoleGran
 		}
 		grant.Permission = &kvdpb.AuthPermission{Type: kvdpb.AuthPermission_Type(p.PermType), Key: p.Key, RangeEnd: p.RangeEnd}
 	}
-	h, err := s.change(ctx, &kvdpb.AuthCommand{Change: &kvdpb.AuthCommand_GrantPermission{GrantPermission: grant}})
-	if err != nil {
-		return nil, err
-	}
-	return &pb.AuthRoleGrantPermissionResponse{Header: h}, nil
+	err := s.auth.Change(ctx, &kvdpb.AuthCommand{Change: &kvdpb.AuthCommand_GrantPermission{GrantPermission: grant}})
+	return &pb.AuthRoleGrantPermissionResponse{Header: s.head(err)}, err
 }
 
 // RoleRevokePermission implements pb.AuthServer.
 func (s *authServer) RoleRevokePermission(ctx context.Context, r *pb.AuthRoleRevokePermissionRequest) (*pb.AuthRoleRevokePermissionResponse, error) {
-	h, err := s.change(ctx, &kvdpb.AuthCommand{Change: &kvdpb.AuthCommand_RevokePermission{RevokePermission: &kvdpb.AuthGrantPermission{
+	err := s.auth.Change(ctx, &kvdpb.AuthCommand{Change: &kvdpb.AuthCommand_RevokePermission{RevokePermission: &kvdpb.AuthGrantPermission{
 		Role: r.Role, Permission: &kvdpb.AuthPermission{Key: r.Key, RangeEnd: r.RangeEnd}}}})
-	if err != nil {
-		return nil, err
-	}
-	return &pb.AuthRoleRevokePermissionResponse{Header: h}, nil
+	return &pb.AuthRoleRevokePermissionResponse{Header: s.head(err)}, err
 }

@@ -40,7 +40,16 @@ func (a *authorizer) interceptUnary(ctx context.Context, req any, info *grpc.Una
 	if a.Auth == nil || r.Check == nil || (a.Auth.Off() && !r.Confirm) {
 		return handler(ctx, req)
 	}
-	err = a.run(ctx, r, req, func(ctx context.Context) error {
+	return a.call(ctx, r, req, handler)
+}
+
+// call calls a handler if the caller has a permission.
+func (a *authorizer) call(ctx context.Context, p *feature.Permission, req any, handler grpc.UnaryHandler) (resp any, err error) {
+	run := a.Run
+	if p.Confirm {
+		run = a.RunConfirmed
+	}
+	err = run(ctx, func(c *auth.Caller) error { return p.Check(c, req) }, func(ctx context.Context) error {
 		resp, err = handler(ctx, req)
 		return err
 	})
@@ -50,13 +59,8 @@ func (a *authorizer) interceptUnary(ctx context.Context, req any, info *grpc.Una
 	return resp, nil
 }
 
-func (a *authorizer) run(ctx context.Context, r *feature.Permission, req any, do func(ctx context.Context) error) error {
-	check := func(c *auth.Caller) error { return r.Check(c, req) }
-	if r.Confirm {
-		return a.Auth.RunConfirmed(ctx, check, do)
-	}
-	return a.Auth.Run(ctx, check, do)
-}
+// confirmedUser is checked before a call whose response decides what else has to be checked.
+var confirmedUser = &feature.Permission{Check: feature.AnyUser.Check, Confirm: true}
 
 // leaseCheck permits a caller who may write all keys of a lease.
 func (a *authorizer) leaseCheck(ctx context.Context, lease int64) func(*auth.Caller, any) error {
@@ -84,11 +88,7 @@ func (a *authorizer) timeToLive(ctx context.Context, m *pb.LeaseTimeToLiveReques
 	if a.AuthOff() && !m.Keys || a.Auth == nil {
 		return handler(ctx, m)
 	}
-	err = a.Auth.RunConfirmed(ctx, (*auth.Caller).User, func(ctx context.Context) error {
-		resp, err = handler(ctx, m)
-		return err
-	})
-	if err != nil {
+	if resp, err = a.call(ctx, confirmedUser, m, handler); err != nil {
 		return nil, err
 	}
 	if result, ok := resp.(*pb.LeaseTimeToLiveResponse); ok && len(result.Keys) > 0 {
@@ -105,11 +105,7 @@ func (a *authorizer) leases(ctx context.Context, m *pb.LeaseLeasesRequest, handl
 	if a.Auth == nil {
 		return handler(ctx, m)
 	}
-	err = a.Auth.RunConfirmed(ctx, (*auth.Caller).User, func(ctx context.Context) error {
-		resp, err = handler(ctx, m)
-		return err
-	})
-	if err != nil {
+	if resp, err = a.call(ctx, confirmedUser, m, handler); err != nil {
 		return nil, err
 	}
 	result, ok := resp.(*pb.LeaseLeasesResponse)
@@ -154,7 +150,7 @@ func (a *authorizer) interceptStream(srv any, ss grpc.ServerStream, info *grpc.S
 	if r.Check == nil {
 		return handler(srv, ss)
 	}
-	if err := a.run(ss.Context(), r, nil, doNothing); err != nil {
+	if _, err := a.call(ss.Context(), r, nil, func(context.Context, any) (any, error) { return nil, nil }); err != nil {
 		if info.FullMethod == pb.Maintenance_Snapshot_FullMethodName && status.Code(err) == codes.Unavailable {
 			return errUnconfirmed
 		}

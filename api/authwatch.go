@@ -2,6 +2,8 @@ package api
 
 import (
 	"context"
+	"maps"
+	"slices"
 	"sync"
 	"time"
 
@@ -57,11 +59,7 @@ func (g *guardedStreams) remove(s *guardedStream) {
 func (g *guardedStreams) all() []*guardedStream {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	out := make([]*guardedStream, 0, len(g.mu.open))
-	for s := range g.mu.open {
-		out = append(out, s)
-	}
-	return out
+	return slices.Collect(maps.Keys(g.mu.open))
 }
 
 // run checks the streams until ctx is canceled.

@@ -31,15 +31,7 @@ func (s *clusterServer) MemberList(ctx context.Context, req *pb.MemberListReques
 			return nil, rpctypes.ErrGRPCTimeout
 		}
 	}
-	resp := &pb.MemberListResponse{Header: s.header(0)}
-	for _, m := range s.cluster.Members() {
-		resp.Members = append(resp.Members, member(m))
-	}
-	return resp, nil
-}
-
-func member(m *kvdpb.Member) *pb.Member {
-	return &pb.Member{ID: m.Id, Name: m.Name, PeerURLs: m.PeerUrls, ClientURLs: m.ClientUrls, IsLearner: m.Learner}
+	return &pb.MemberListResponse{Header: s.header(0), Members: members(s.cluster.Members())}, nil
 }
 
 // MemberAdd implements pb.ClusterServer.
@@ -84,7 +76,7 @@ func (s *clusterServer) MemberPromote(ctx context.Context, req *pb.MemberPromote
 func members(all []*kvdpb.Member) []*pb.Member {
 	out := make([]*pb.Member, len(all))
 	for i, m := range all {
-		out[i] = member(m)
+		out[i] = &pb.Member{ID: m.Id, Name: m.Name, PeerURLs: m.PeerUrls, ClientURLs: m.ClientUrls, IsLearner: m.Learner}
 	}
 	return out
 }

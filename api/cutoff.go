@@ -41,18 +41,11 @@ func (g *gate) cutOff() error {
 
 // admitWatch returns the context of a new watch stream, which ends when this member is cut off.
 func (g *gate) admitWatch(ctx context.Context) (_ context.Context, done func(), _ error) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if g.mu.cutOff != nil {
-		return nil, nil, g.mu.cutOff
+	ctx, done = g.track(ctx, g.mu.watches, nil)
+	// The stream is tracked first, so a concurrent setCutOff either cancels it or is seen here.
+	if err := g.cutOff(); err != nil {
+		done()
+		return nil, nil, err
 	}
-	ctx, cancel := context.WithCancelCause(ctx)
-	w := &pendingCall{cancel: cancel}
-	g.mu.watches[w] = struct{}{}
-	return ctx, func() {
-		g.mu.Lock()
-		delete(g.mu.watches, w)
-		g.mu.Unlock()
-		cancel(nil)
-	}, nil
+	return ctx, done, nil
 }

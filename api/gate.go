@@ -108,16 +108,17 @@ func availability(req any, ofMethod feature.Availability) feature.Availability {
 	return ofMethod
 }
 
-// track returns a context that is canceled with cause when quorum is lost.
-func (g *gate) track(ctx context.Context, cause error) (context.Context, func()) {
+// track adds a call to one of the sets in mu, and returns its context and a function that removes
+// it.
+func (g *gate) track(ctx context.Context, in map[*pendingCall]struct{}, cause error) (context.Context, func()) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	b := &pendingCall{cause: cause, cancel: cancel}
 	g.mu.Lock()
-	g.mu.calls[b] = struct{}{}
+	in[b] = struct{}{}
 	g.mu.Unlock()
 	return ctx, func() {
 		g.mu.Lock()
-		delete(g.mu.calls, b)
+		delete(in, b)
 		g.mu.Unlock()
 		cancel(nil)
 	}
@@ -136,7 +137,7 @@ func (g *gate) interceptUnary(ctx context.Context, req any, info *grpc.UnaryServ
 	if a != feature.WithQuorum || waitsForClients(info.FullMethod) {
 		return handler(ctx, req)
 	}
-	ctx, done := g.track(ctx, errMajorityLost)
+	ctx, done := g.track(ctx, g.mu.calls, errMajorityLost)
 	defer done()
 	resp, err := handler(ctx, req)
 	if err != nil && errors.Is(context.Cause(ctx), errMajorityLost) {
@@ -172,7 +173,7 @@ func (g *gate) interceptStream(srv any, ss grpc.ServerStream, info *grpc.StreamS
 		}
 		cause = errNoMajority
 	}
-	ctx, done := g.track(ss.Context(), cause)
+	ctx, done := g.track(ss.Context(), g.mu.calls, cause)
 	defer done()
 	return handler(srv, &trackedStream{ServerStream: ss, ctx: ctx})
 }

@@ -15,6 +15,7 @@ import (
 
 	"github.com/kvd-io/kvd/auth"
 	"github.com/kvd-io/kvd/internal/feature"
+	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
 // The kinds of checks and their results, as metric labels.
@@ -140,19 +141,14 @@ func (s *Server) corruptionCheck(context.Context) error {
 }
 
 func (s *Server) learnerCheck(context.Context) error {
-	if s.isLearner() {
+	if isLearner(s.cfg.Cluster, s.cfg.Member) {
 		return fmt.Errorf("not supported for learner")
 	}
 	return nil
 }
 
-func (s *Server) isLearner() bool {
-	for _, m := range s.cfg.Cluster.Members() {
-		if m.Id == s.cfg.Member {
-			return m.Learner
-		}
-	}
-	return false
+func isLearner(c Cluster, member uint64) bool {
+	return slices.ContainsFunc(c.Members(), func(m *kvdpb.Member) bool { return m.Id == member && m.Learner })
 }
 
 // checks registers one endpoint for all checks of a kind, and one for each check.

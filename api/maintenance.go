@@ -43,12 +43,8 @@ func (s *maintenanceServer) Status(context.Context, *pb.StatusRequest) (*pb.Stat
 		RaftIndex:        index,
 		RaftAppliedIndex: index,
 		RaftTerm:         s.cluster.Term(),
+		IsLearner:        isLearner(s.cluster, s.member),
 		DowngradeInfo:    &pb.DowngradeInfo{},
-	}
-	for _, m := range s.cluster.Members() {
-		if m.Id == s.member {
-			resp.IsLearner = m.Learner
-		}
 	}
 	if target := s.cluster.Downgrade(); target != "" {
 		resp.DowngradeInfo = &pb.DowngradeInfo{Enabled: true, TargetVersion: target}

@@ -126,7 +126,7 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 	leader := c.s.cfg.Cluster.SequencerMember()
 	flag(hasLeaderDesc, leader != 0)
 	flag(isLeaderDesc, leader == c.s.cfg.Member)
-	flag(isLearnerDesc, c.s.isLearner())
+	flag(isLearnerDesc, isLearner(c.s.cfg.Cluster, c.s.cfg.Member))
 	st := c.s.cfg.Storage()
 	gauge(dbSizeDesc, float64(st.DiskBytes))
 	gauge(dbInUseDesc, float64(st.LiveBytes))
@@ -139,7 +139,7 @@ func (c collector) collectMethods(ch chan<- prometheus.Metric) {
 	for _, m := range c.s.stats.kv {
 		kv[m] = true
 	}
-	for _, m := range c.s.stats.methods() {
+	for _, m := range c.s.stats.all {
 		count := func(d *prometheus.Desc, n uint64, labels ...string) {
 			ch <- prometheus.MustNewConstMetric(d, prometheus.CounterValue, float64(n), append([]string{m.kind, m.service, m.name}, labels...)...)
 		}

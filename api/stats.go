@@ -2,8 +2,6 @@ package api
 
 import (
 	"context"
-	"slices"
-	"strings"
 	"sync/atomic"
 	"time"
 
@@ -108,18 +106,6 @@ func methodKind(m grpc.MethodInfo) string {
 		return "server_stream"
 	}
 	return "unary"
-}
-
-// methods returns all methods, sorted by name.
-func (s *callStats) methods() []*methodStats {
-	all := make([]*methodStats, 0, len(s.all))
-	for _, m := range s.all {
-		all = append(all, m)
-	}
-	slices.SortFunc(all, func(a, b *methodStats) int {
-		return strings.Compare(a.full(), b.full())
-	})
-	return all
 }
 
 // interceptUnary counts the calls that do not take the fast path.

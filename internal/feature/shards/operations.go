@@ -36,10 +36,8 @@ type Operations interface {
 
 // Transfer implements kvdpb.ShardAdminServer.
 func (s *server) Transfer(ctx context.Context, req *kvdpb.ShardTransferRequest) (*kvdpb.ShardTransferResponse, error) {
-	if err := s.Operations.Transfer(ctx, req.Id, req.MemberId); err != nil {
-		return nil, err
-	}
-	return &kvdpb.ShardTransferResponse{OwnerMemberId: req.MemberId}, nil
+	err := s.Operations.Transfer(ctx, req.Id, req.MemberId)
+	return &kvdpb.ShardTransferResponse{OwnerMemberId: req.MemberId}, err
 }
 
 // Move implements kvdpb.ShardAdminServer.
@@ -48,10 +46,7 @@ func (s *server) Move(ctx context.Context, req *kvdpb.ShardMoveRequest) (*kvdpb.
 		return nil, status.Error(codes.InvalidArgument, "kvd: cannot move a replica from a member to itself")
 	}
 	replica, err := s.Operations.Move(ctx, req.Id, req.FromMemberId, req.ToMemberId, !req.NoWait)
-	if err != nil {
-		return nil, err
-	}
-	return &kvdpb.ShardMoveResponse{ReplicaId: replica}, nil
+	return &kvdpb.ShardMoveResponse{ReplicaId: replica}, err
 }
 
 // Merge implements kvdpb.ShardAdminServer.
@@ -70,36 +65,25 @@ func (s *server) Merge(ctx context.Context, req *kvdpb.ShardMergeRequest) (*kvdp
 // Rebuild implements kvdpb.ShardAdminServer.
 func (s *server) Rebuild(ctx context.Context, req *kvdpb.ShardRebuildRequest) (*kvdpb.ShardRebuildResponse, error) {
 	member, replica, err := s.Operations.Rebuild(ctx, req.Id, req.MemberId, !req.NoWait)
-	if err != nil {
-		return nil, err
-	}
-	return &kvdpb.ShardRebuildResponse{MemberId: member, ReplicaId: replica}, nil
+	return &kvdpb.ShardRebuildResponse{MemberId: member, ReplicaId: replica}, err
 }
 
 // Cancel implements kvdpb.ShardAdminServer.
 func (s *server) Cancel(ctx context.Context, req *kvdpb.ShardCancelRequest) (*kvdpb.ShardCancelResponse, error) {
 	what, err := s.Operations.Cancel(ctx, req.Id)
-	if err != nil {
-		return nil, err
-	}
-	return &kvdpb.ShardCancelResponse{Cancelled: what}, nil
+	return &kvdpb.ShardCancelResponse{Cancelled: what}, err
 }
 
 // Rebalance implements kvdpb.ShardAdminServer.
 func (s *server) Rebalance(ctx context.Context, _ *kvdpb.RebalanceRequest) (*kvdpb.RebalanceResponse, error) {
 	decisions, err := s.Operations.Rebalance(ctx)
-	if err != nil {
-		return nil, err
-	}
-	return &kvdpb.RebalanceResponse{Decisions: decisions}, nil
+	return &kvdpb.RebalanceResponse{Decisions: decisions}, err
 }
 
 // MoveLeader implements kvdpb.ShardAdminServer.
 func (s *server) MoveLeader(ctx context.Context, req *kvdpb.MoveLeaderRequest) (*kvdpb.MoveLeaderResponse, error) {
-	if err := s.Operations.MoveLeader(ctx, req.MemberId); err != nil {
-		return nil, err
-	}
-	return &kvdpb.MoveLeaderResponse{}, nil
+	err := s.Operations.MoveLeader(ctx, req.MemberId)
+	return &kvdpb.MoveLeaderResponse{}, err
 }
 
 // Settings implements kvdpb.ShardAdminServer.
@@ -118,10 +102,7 @@ func (s *server) Settings(ctx context.Context, _ *kvdpb.SettingsRequest) (*kvdpb
 // ChangeSetting implements kvdpb.ShardAdminServer.
 func (s *server) ChangeSetting(ctx context.Context, req *kvdpb.ChangeSettingRequest) (*kvdpb.ChangeSettingResponse, error) {
 	one, err := s.Operations.ChangeSetting(ctx, req.Name, req.Value, req.Reset_)
-	if err != nil {
-		return nil, err
-	}
-	return &kvdpb.ChangeSettingResponse{Setting: setting(one)}, nil
+	return &kvdpb.ChangeSettingResponse{Setting: setting(one)}, err
 }
 
 func setting(s clusterstate.Setting) *kvdpb.Setting {
