@@ -12,15 +12,9 @@ import (
 // it leads, and the votes may take longer than its patience.
 func TestRepeatedCampaignsAreOne(t *testing.T) {
 	c := newTestCluster(t, 3, slowElections)
-	initial := map[uint64]uint64{1: 1, 2: 2, 3: 3}
-	for i, n := range c.nodes {
-		n.run(ReplicaConfig{Shard: 1, Initial: initial, QuickFirstElection: i == 0})
-	}
+	c.quickGroup(1, c.nodes[0])
 	leader := c.propose(1, "before")
-	next := c.nodes[1]
-	if next == leader {
-		next = c.nodes[2]
-	}
+	next := c.other(leader)
 	for _, n := range c.nodes {
 		c.converged(1, []string{"before"}, n)
 	}

@@ -103,32 +103,23 @@ func (f *failover) run() {
 		}
 		clear(f.mu.suspects)
 		f.mu.Unlock()
-		wait := time.Duration(-1)
-		for member, a := range outages {
-			if left := a.next.Sub(now); left > 0 {
-				wait = shorter(wait, left)
-				continue
+		var next time.Time
+		for member, o := range outages {
+			if !o.next.After(now) {
+				if o.turn == failoverTurns || !f.h.cfg.Mesh.Lost(member, peer.ChannelRaft) || !f.takeTurn(member, o) {
+					delete(outages, member)
+					continue
+				}
+				o.turn, o.next = o.turn+1, now.Add(f.h.cfg.Election/failoverTurns)
 			}
-			if a.turn == failoverTurns || !f.h.cfg.Mesh.Lost(member, peer.ChannelRaft) || !f.takeTurn(member, a) {
-				delete(outages, member)
-				continue
+			if next.IsZero() || o.next.Before(next) {
+				next = o.next
 			}
-			turn := f.h.cfg.Election / failoverTurns
-			a.turn, a.next = a.turn+1, now.Add(turn)
-			wait = shorter(wait, turn)
 		}
-		if wait >= 0 {
-			timer.Reset(wait)
+		if !next.IsZero() {
+			timer.Reset(next.Sub(now))
 		}
 	}
-}
-
-// shorter returns the shorter of two waits. A negative a means no wait yet.
-func shorter(a, b time.Duration) time.Duration {
-	if a < 0 {
-		return b
-	}
-	return min(a, b)
 }
 
 // takeTurn starts elections in the groups in which it is the local replica's turn. It returns false

@@ -18,11 +18,8 @@ func slowElections(cfg *Config) {
 func TestALostMemberIsSucceeded(t *testing.T) {
 	const groups = 20
 	c := newTestCluster(t, 3, slowElections)
-	initial := map[uint64]uint64{1: 1, 2: 2, 3: 3}
 	for shard := uint64(1); shard <= groups; shard++ {
-		for i, n := range c.nodes {
-			n.run(ReplicaConfig{Shard: shard, Initial: initial, QuickFirstElection: i == 0})
-		}
+		c.quickGroup(shard, c.nodes[0])
 		require.Equal(t, c.nodes[0], c.propose(shard, "before"))
 	}
 	began := time.Now()
@@ -37,16 +34,10 @@ func TestALostMemberIsSucceeded(t *testing.T) {
 // TestALeaderThatOthersSeeStays: a follower that has lost its leader's member alone deposes nobody.
 func TestALeaderThatOthersSeeStays(t *testing.T) {
 	c := newTestCluster(t, 3, slowElections)
-	initial := map[uint64]uint64{1: 1, 2: 2, 3: 3}
-	for i, n := range c.nodes {
-		n.run(ReplicaConfig{Shard: 1, Initial: initial, QuickFirstElection: i == 2})
-	}
+	c.quickGroup(1, c.nodes[2])
 	leader := c.propose(1, "before")
 	_, term, _ := leader.host.Leader(1)
-	lonely := c.nodes[0]
-	if lonely == leader {
-		lonely = c.nodes[1]
-	}
+	lonely := c.other(leader)
 	f := newFailover(lonely.host)
 	a := &outage{}
 	eventually(t, "it leads in the eyes of the follower", func() bool { return f.takeTurn(leader.id, a) })
@@ -74,9 +65,7 @@ func TestFailoverSkipsAJoiningReplica(t *testing.T) {
 	leader, joining := c.nodes[0], c.nodes[1]
 	leader.run(ReplicaConfig{Shard: 1, Initial: map[uint64]uint64{1: 1}, QuickFirstElection: true})
 	c.propose(1, "first")
-	m, err := leader.host.Membership(c.ctx(), 1)
-	require.NoError(t, err)
-	require.NoError(t, leader.host.AddNonVoting(c.ctx(), 1, 2, 2, m.ConfigChangeID))
+	require.NoError(t, leader.host.AddNonVoting(c.ctx(), 1, 2, 2, leader.changeID(1)))
 
 	var hold sync.Mutex
 	hold.Lock()

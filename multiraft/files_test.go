@@ -123,9 +123,7 @@ func TestSnapshotFilesSurviveAFullDisk(t *testing.T) {
 	c.group(1, 1)
 	want := []string{"first"}
 	c.propose(1, "first")
-	m, err := leader.host.Membership(c.ctx(), 1)
-	require.NoError(t, err)
-	require.NoError(t, leader.host.AddNonVoting(c.ctx(), 1, 2, 2, m.ConfigChangeID))
+	require.NoError(t, leader.host.AddNonVoting(c.ctx(), 1, 2, 2, leader.changeID(1)))
 	require.NoError(t, leader.host.RequestSnapshot(c.ctx(), 1, true, 0))
 	eventually(t, "the leader has compacted its log", func() bool { return leader.host.checkNoGap(1, 1, 0) != nil })
 

@@ -185,10 +185,7 @@ func TestMembersComeAndGo(t *testing.T) {
 	require.Equal(t, map[uint64]uint64{1: 1, 2: 2, 3: 3, 14: 4}, m.Voters)
 
 	// The old leader goes; it learns so by itself, and its data can go too.
-	target := c.nodes[0]
-	if target == leader {
-		target = c.nodes[1]
-	}
+	target := c.other(leader)
 	c.lead(1, target, target.id)
 	// It learns by what is committed, which it gets as long as it is a follower that keeps up.
 	c.propose(1, "led by another")
@@ -221,18 +218,11 @@ func TestAReplicaGivesWayToAnother(t *testing.T) {
 	c.propose(1, "first")
 	for replica := uint64(11); replica < 14; replica++ {
 		leader := c.leader(1)
-		moving := c.nodes[0]
-		if moving == leader {
-			moving = c.nodes[1]
-		}
+		moving := c.other(leader)
 		old := moving.host.replica(1).id
 		require.ErrorIs(t, moving.host.StartReplica(ReplicaConfig{Shard: 1, Replica: replica, Join: true}, nil), ErrExists)
-		m, err := leader.host.Membership(c.ctx(), 1)
-		require.NoError(t, err)
-		require.NoError(t, leader.host.RemoveReplica(c.ctx(), 1, old, m.ConfigChangeID))
-		m, err = leader.host.Membership(c.ctx(), 1)
-		require.NoError(t, err)
-		require.NoError(t, leader.host.AddReplica(c.ctx(), 1, replica, moving.id, m.ConfigChangeID))
+		require.NoError(t, leader.host.RemoveReplica(c.ctx(), 1, old, leader.changeID(1)))
+		require.NoError(t, leader.host.AddReplica(c.ctx(), 1, replica, moving.id, leader.changeID(1)))
 		machine := moving.machine(1)
 		require.NoError(t, moving.host.StopReplica(c.ctx(), 1, old))
 		require.True(t, machine.mu.closed)
@@ -298,9 +288,7 @@ func TestSeededGroup(t *testing.T) {
 		c.converged(9, []string{"init"}, n)
 		require.NoError(t, n.host.RequestSnapshot(c.ctx(), 9, true, 0))
 	}
-	m, err := leader.host.Membership(c.ctx(), 9)
-	require.NoError(t, err)
-	require.NoError(t, leader.host.AddReplica(c.ctx(), 9, 4, 4, m.ConfigChangeID))
+	require.NoError(t, leader.host.AddReplica(c.ctx(), 9, 4, 4, leader.changeID(9)))
 	joiner := c.nodes[3].run(ReplicaConfig{Shard: 9, Join: true})
 	c.converged(9, []string{"init"}, c.nodes[3])
 	joiner.mu.Lock()

@@ -273,6 +273,23 @@ func (c *cluster) group(shard uint64, size int) {
 	}
 }
 
+// quickGroup starts a new group on three nodes, of which first campaigns immediately.
+func (c *cluster) quickGroup(shard uint64, first *testNode) {
+	for _, n := range c.nodes[:3] {
+		n.run(ReplicaConfig{Shard: shard, Initial: map[uint64]uint64{1: 1, 2: 2, 3: 3}, QuickFirstElection: n == first})
+	}
+}
+
+// other returns another one of the first three nodes.
+func (c *cluster) other(n *testNode) *testNode { return c.nodes[n.id%3] }
+
+// changeID returns the ID that the shard's next membership change must name.
+func (n *testNode) changeID(shard uint64) uint64 {
+	m, err := n.host.Membership(n.c.ctx(), shard)
+	require.NoError(n.c.t, err)
+	return m.ConfigChangeID
+}
+
 // leader waits until a running node leads the shard.
 func (c *cluster) leader(shard uint64) *testNode {
 	c.t.Helper()

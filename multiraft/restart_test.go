@@ -14,9 +14,7 @@ func TestLeadersReturn(t *testing.T) {
 	c := newTestCluster(t, 3, func(cfg *Config) { cfg.Heartbeat, cfg.Election = 200*time.Millisecond, 4*time.Second })
 	home := func(cluster uint64) *testNode { return c.nodes[cluster%3] }
 	for cluster := uint64(1); cluster <= clusters; cluster++ {
-		for _, n := range c.nodes {
-			n.run(ReplicaConfig{Shard: tenantShard(cluster), Initial: map[uint64]uint64{1: 1, 2: 2, 3: 3}, QuickFirstElection: n == home(cluster)})
-		}
+		c.quickGroup(tenantShard(cluster), home(cluster))
 		require.Equal(t, home(cluster).id, c.propose(tenantShard(cluster), "before").id)
 	}
 	for _, n := range c.nodes {
@@ -73,9 +71,7 @@ func TestARemovedReplicaEnds(t *testing.T) {
 	c := newTestCluster(t, 3, nil)
 	c.group(1, 3)
 	leader := c.propose(1, "first")
-	m, err := leader.host.Membership(c.ctx(), 1)
-	require.NoError(t, err)
 	// A leader is sure to learn of its own removal; whether it can still answer is not.
-	_ = leader.host.RemoveReplica(c.ctx(), 1, leader.id, m.ConfigChangeID)
+	_ = leader.host.RemoveReplica(c.ctx(), 1, leader.id, leader.changeID(1))
 	eventually(t, "it has ended", func() bool { return !leader.host.Running(1) })
 }

@@ -33,12 +33,10 @@ var errChunkRefused = errors.New("multiraft: snapshot chunk refused by the recei
 
 var chunkDesc = grpc.ServiceDesc{
 	ServiceName: chunkService,
-	HandlerType: (*chunkServer)(nil),
+	HandlerType: (*any)(nil),
 	Streams: []grpc.StreamDesc{{StreamName: chunkMethod, ClientStreams: true,
-		Handler: func(srv any, s grpc.ServerStream) error { return srv.(chunkServer).install(s) }}},
+		Handler: func(srv any, s grpc.ServerStream) error { return srv.(*transport).install(s) }}},
 }
-
-type chunkServer interface{ install(grpc.ServerStream) error }
 
 // GetSnapshotConnection implements raftio.ITransport.
 func (t *transport) GetSnapshotConnection(ctx context.Context, target string) (raftio.ISnapshotConnection, error) {

@@ -21,16 +21,10 @@ import (
 // heartbeats, of which there is one in four seconds here, or for others to write.
 func TestALaggingReplicaCatchesUpByItself(t *testing.T) {
 	c := newTestCluster(t, 3, func(cfg *Config) { cfg.Heartbeat, cfg.Election = 2*time.Second, 20*time.Second })
-	initial := map[uint64]uint64{1: 1, 2: 2, 3: 3}
-	for i, n := range c.nodes {
-		n.run(ReplicaConfig{Shard: 1, Initial: initial, QuickFirstElection: i == 0})
-	}
+	c.quickGroup(1, c.nodes[0])
 	want := []string{"first"}
 	leader := c.propose(1, want[0])
-	lagging := c.nodes[2]
-	if lagging == leader {
-		lagging = c.nodes[1]
-	}
+	lagging := c.other(leader)
 	c.converged(1, want, lagging)
 	lagging.stop()
 	for i := range 30 {
@@ -79,9 +73,7 @@ func TestLearnerWaitsForTheSyncOfASoleVoter(t *testing.T) {
 	leader, learner := c.nodes[0], c.nodes[1]
 	c.group(1, 1)
 	c.propose(1, "first")
-	m, err := leader.host.Membership(c.ctx(), 1)
-	require.NoError(t, err)
-	require.NoError(t, leader.host.AddNonVoting(c.ctx(), 1, 2, 2, m.ConfigChangeID))
+	require.NoError(t, leader.host.AddNonVoting(c.ctx(), 1, 2, 2, leader.changeID(1)))
 	applied := learner.run(ReplicaConfig{Shard: 1, Join: true, NonVoting: true})
 	c.propose(1, "second")
 	c.converged(1, []string{"first", "second"}, learner)
@@ -89,7 +81,7 @@ func TestLearnerWaitsForTheSyncOfASoleVoter(t *testing.T) {
 	disk.Lock()
 	thaw := sync.OnceFunc(disk.Unlock)
 	defer thaw()
-	_, err = leader.host.Propose(1, []byte("unsynced"))
+	_, err := leader.host.Propose(1, []byte("unsynced"))
 	require.NoError(t, err)
 	require.Never(t, func() bool { return len(applied.commands()) > 2 }, 500*time.Millisecond, 5*time.Millisecond)
 	thaw()
@@ -103,10 +95,7 @@ func TestFullBacklog(t *testing.T) {
 	c := newTestCluster(t, 3, nil)
 	c.group(1, 3)
 	leader := c.propose(1, "first")
-	slow := c.nodes[0]
-	if slow == leader {
-		slow = c.nodes[1]
-	}
+	slow := c.other(leader)
 	c.converged(1, []string{"first"}, c.nodes...)
 	slow.host.filters.Backlog.Limit = limit
 	machine := slow.machine(1)

@@ -133,13 +133,17 @@ func (c *Chain) Due(now time.Time) (all []raftpb.Message) {
 
 // Forget releases the state of a shard. Config.Replica must no longer return its replica.
 func (c *Chain) Forget(shard uint64) {
-	c.heartbeats.forgetShard(shard)
+	c.heartbeats.forget(shard)
 	c.preVotes.forget(shard)
 	c.senders.forget(shard)
 }
 
 // ConnectionLost must be called when a raft connection to or from a member has closed.
-func (c *Chain) ConnectionLost(member uint64) { c.heartbeats.forgetMember(member) }
+func (c *Chain) ConnectionLost(member uint64) {
+	c.heartbeats.mu.Lock()
+	defer c.heartbeats.mu.Unlock()
+	delete(c.heartbeats.members, member)
+}
 
 // unreachable reports whether there is no raft connection to or from a member.
 func (c *Chain) unreachable(member uint64) bool { return c.cfg.Mesh.Lost(member, peer.ChannelRaft) }
@@ -150,8 +154,8 @@ type Link struct {
 	chain *Chain
 	// since is when the mesh established the connection that the other fields describe.
 	since      time.Time
-	appends    map[uint64]sentAppend
-	acks       map[replicaKey]sentAck
+	appends    map[uint64]sentMessage
+	acks       map[replicaKey]sentMessage
 	heartbeats map[replicaKey]sentHeartbeat
 	// lastSent is when any message was last sent, and lastSweep when heartbeats was last pruned.
 	lastSent, lastSweep time.Time
@@ -162,7 +166,7 @@ type replicaKey struct{ shard, replica uint64 }
 // NewLink returns the filters for a new connection.
 func (c *Chain) NewLink() *Link {
 	return &Link{
-		chain: c, appends: map[uint64]sentAppend{}, acks: map[replicaKey]sentAck{}, heartbeats: map[replicaKey]sentHeartbeat{},
+		chain: c, appends: map[uint64]sentMessage{}, acks: map[replicaKey]sentMessage{}, heartbeats: map[replicaKey]sentHeartbeat{},
 	}
 }
 

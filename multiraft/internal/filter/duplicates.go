@@ -13,10 +13,21 @@ const (
 	resendHeartbeats = 5
 )
 
-// sentAppend is the last large append of a shard on a link.
-type sentAppend struct {
-	to, term, prevIndex uint64
-	at                  time.Time
+// sentMessage is the last append or acknowledgement that a link has sent for a key.
+type sentMessage struct {
+	from, to, term, index uint64
+	at                    time.Time
+}
+
+// duplicate reports whether m repeats the last message for key within the window, and otherwise
+// records m.
+func duplicate[K comparable](sent map[K]sentMessage, key K, m *raftpb.Message, now time.Time, window time.Duration) bool {
+	last, ok := sent[key]
+	if ok && last == (sentMessage{m.From, m.To, m.Term, m.LogIndex, last.at}) && now.Sub(last.at) < window {
+		return true
+	}
+	sent[key] = sentMessage{m.From, m.To, m.Term, m.LogIndex, now}
+	return false
 }
 
 // dropDuplicateAppends drops a large append that starts at the same index as a recent one.
@@ -26,23 +37,9 @@ type sentAppend struct {
 // restarts under load must read all copies before it can respond, which takes ten times as long.
 func (l *Link) dropDuplicateAppends(b Batch) Batch {
 	return b.without(func(m *raftpb.Message) bool {
-		if m.Type != raftpb.Replicate || entryBytes(m.Entries) < largeAppendBytes {
-			return false
-		}
-		last, ok := l.appends[m.ShardID]
-		same := ok && last.to == m.To && last.term == m.Term && last.prevIndex == m.LogIndex
-		if same && b.Now.Sub(last.at) < resendHeartbeats*l.chain.cfg.Heartbeat {
-			return true
-		}
-		l.appends[m.ShardID] = sentAppend{to: m.To, term: m.Term, prevIndex: m.LogIndex, at: b.Now}
-		return false
+		return m.Type == raftpb.Replicate && entryBytes(m.Entries) >= largeAppendBytes &&
+			duplicate(l.appends, m.ShardID, m, b.Now, resendHeartbeats*l.chain.cfg.Heartbeat)
 	})
-}
-
-// sentAck is the last acknowledgement to a leader on a link.
-type sentAck struct {
-	from, term, lastIndex uint64
-	at                    time.Time
 }
 
 // dropDuplicateAcks drops an acknowledgement that repeats one from the last half tick.
@@ -60,12 +57,6 @@ func (l *Link) dropDuplicateAcks(b Batch) Batch {
 			delete(l.acks, leader)
 			return false
 		}
-		last, ok := l.acks[leader]
-		same := ok && last.from == m.From && last.term == m.Term && last.lastIndex == m.LogIndex
-		if same && b.Now.Sub(last.at) < l.chain.cfg.Tick/2 {
-			return true
-		}
-		l.acks[leader] = sentAck{from: m.From, term: m.Term, lastIndex: m.LogIndex, at: b.Now}
-		return false
+		return duplicate(l.acks, leader, m, b.Now, l.chain.cfg.Tick/2)
 	})
 }

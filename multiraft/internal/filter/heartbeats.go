@@ -153,13 +153,7 @@ func (c *Chain) replayHeartbeats(now time.Time) (all []raftpb.Message) {
 	return all
 }
 
-func (r *receivedHeartbeats) forgetMember(member uint64) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	delete(r.members, member)
-}
-
-func (r *receivedHeartbeats) forgetShard(shard uint64) {
+func (r *receivedHeartbeats) forget(shard uint64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, member := range r.members {
