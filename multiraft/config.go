@@ -83,7 +83,7 @@ type Config struct {
 	Level func() version.Level
 	// SnapshotBytes bounds what all replicas together have applied since their last snapshots, in
 	// bytes of commands: the part of the logs that the next start reads again. 32 MiB when zero.
-	// Each replica may have 1 MiB.
+	// Each replica may have 1 MiB, and more if its entries are large (compaction.go).
 	SnapshotBytes int64
 	// Home returns the member of a replica, which never changes. It returns 0 for a replica that
 	// does not exist yet, whose messages are dropped. If Home is nil or does not know, the first
