@@ -11,20 +11,14 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvd-io/kvd/tests/cluster"
+	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// testStorageAway: the S3 server is gone for a while, and so is the member that wrote, and nothing
-// is missing afterwards.
+// testStorageAway stops the S3 server for a while and kills the member that writes the backup. The
+// backup must have no gap afterward.
 func testStorageAway(t *testing.T, w *seaweed) {
-	dir := t.TempDir()
-	server, err := cluster.Binary(dir, "KVD_TEST_BIN", "kvd")
-	require.NoError(t, err)
-	kvctl, err := cluster.Binary(dir, "KVD_TEST_KVCTL", "kvctl")
-	require.NoError(t, err)
-	c, err := cluster.New(cluster.Options{Binary: server, Members: 3, Args: []string{"--initial-split-keys=m", "--unsafe-no-fsync"}})
-	require.NoError(t, err)
-	t.Cleanup(func() { require.NoError(t, c.Close()) })
-	require.NoError(t, c.StartAll(t.Context()))
+	kvctl := testcluster.Kvctl.Path(t)
+	c := testcluster.Start(t, cluster.Options{Members: 3, Args: []string{"--initial-split-keys=m", "--unsafe-no-fsync"}})
 	place := w.place("store").String()
 	run := func(args ...string) (string, error) {
 		out, err := c.Kvctl(t.Context(), kvctl, args...)
@@ -33,17 +27,16 @@ func testStorageAway(t *testing.T, w *seaweed) {
 	require.EventuallyWithT(t, func(c *assert) {
 		out, err := run("backup", "start", place, "--keep", "7d")
 		require.NoError(c, err, out)
-	}, patience, time.Second)
-	cli, err := c.Client()
-	require.NoError(t, err)
-	defer cli.Close()
+	}, testcluster.Timeout, time.Second)
+	cli := testcluster.Client(t, c)
 	write := func(n int) (last int64) {
 		for i := range n {
 			require.EventuallyWithT(t, func(c *assert) {
-				resp, err := cli.Txn(t.Context()).Then(clientv3.OpPut(fmt.Sprint("a", i%7), fmt.Sprint(last)), clientv3.OpPut(fmt.Sprint("z", i%5), "v")).Commit()
+				left, right := clientv3.OpPut(fmt.Sprint("a", i%7), fmt.Sprint(last)), clientv3.OpPut(fmt.Sprint("z", i%5), "v")
+				resp, err := cli.Txn(t.Context()).Then(left, right).Commit()
 				require.NoError(c, err)
 				last = resp.Header.Revision
-			}, patience, 10*time.Millisecond)
+			}, testcluster.Timeout, 10*time.Millisecond)
 		}
 		return last
 	}
@@ -69,7 +62,7 @@ func testStorageAway(t *testing.T, w *seaweed) {
 	}
 	write(20)
 	first := ""
-	require.EventuallyWithT(t, func(c *assert) { first = writer(c, 0) }, patience, time.Second)
+	require.EventuallyWithT(t, func(c *assert) { first = writer(c, 0) }, testcluster.Timeout, time.Second)
 	w.stop()
 	middle := write(20)
 	for _, m := range c.Members {
@@ -78,17 +71,17 @@ func testStorageAway(t *testing.T, w *seaweed) {
 		}
 	}
 	last := write(20)
-	// Clients see nothing older any more, as with Kubernetes every five minutes; replicas keep it.
-	_, err = cli.Compact(t.Context(), last)
+	// Compact, as Kubernetes does every five minutes. Replicas keep what the backup still needs.
+	_, err := cli.Compact(t.Context(), last)
 	require.NoError(t, err)
 	w.start(t)
-	require.EventuallyWithT(t, func(c *assert) { writer(c, last) }, patience, time.Second)
+	require.EventuallyWithT(t, func(c *assert) { writer(c, last) }, testcluster.Timeout, time.Second)
 
 	out, err := run("backup", "verify")
 	require.NoError(t, err, out)
 	require.Contains(t, out, "The cluster has the same state")
 	require.NotContains(t, out, "Gap")
-	file := filepath.Join(dir, "restored.db")
+	file := filepath.Join(t.TempDir(), "restored.db")
 	out, err = run("backup", "restore", place, "--rev", fmt.Sprint(middle), "-o", file)
 	require.NoError(t, err, out)
 	out, err = run("snapshot", "status", file, "-w", "json")

@@ -18,14 +18,13 @@ import (
 
 	"github.com/kvd-io/kvd/backup/archive/target"
 	"github.com/kvd-io/kvd/internal/loopback"
+	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
 const (
 	keyID, secret = "kvd-test", "kvd-test-secret"
 	bucketName    = "backups"
 	region        = "us-east-1"
-	// patience is how long whatever must happen may take on a busy machine.
-	patience = 2 * time.Minute
 )
 
 const identities = `{"identities": [{"name": "kvd", "actions": ["Admin", "Read", "Write", "List"],
@@ -63,13 +62,15 @@ func startSeaweed(t *testing.T) *seaweed {
 	}
 	w.start(t)
 	t.Cleanup(w.stop)
-	client, err := minio.New("127.0.0.1:"+w.ports[0], &minio.Options{Creds: credentials.NewStaticV4(keyID, secret, ""), Region: region, BucketLookup: minio.BucketLookupPath, MaxRetries: 1})
+	client, err := minio.New("127.0.0.1:"+w.ports[0], &minio.Options{
+		Creds: credentials.NewStaticV4(keyID, secret, ""), Region: region, BucketLookup: minio.BucketLookupPath, MaxRetries: 1,
+	})
 	require.NoError(t, err)
 	require.EventuallyWithT(t, func(c *assert) {
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
 		require.NoError(c, client.MakeBucket(ctx, bucketName, minio.MakeBucketOptions{Region: region}))
-	}, patience, 200*time.Millisecond)
+	}, testcluster.Timeout, 200*time.Millisecond)
 	return w
 }
 
@@ -81,7 +82,9 @@ func (w *seaweed) start(t *testing.T) {
 	args := []string{"-logtostderr", "server", "-ip=127.0.0.1", "-ip.bind=127.0.0.1", "-dir=" + filepath.Join(w.dir, "data"), "-master.telemetry=false",
 		"-master.volumeSizeLimitMB=64", "-volume.max=0", "-filer", "-s3", "-s3.port.iceberg=0", "-s3.config=" + filepath.Join(w.dir, "identities.json"),
 		"-filer.localSocket=" + filepath.Join(w.dir, "filer.sock"), "-s3.localSocket=" + filepath.Join(w.dir, "s3.sock")}
-	for i, name := range []string{"s3.port", "s3.port.grpc", "master.port", "master.port.grpc", "volume.port", "volume.port.grpc", "filer.port", "filer.port.grpc"} {
+	for i, name := range []string{
+		"s3.port", "s3.port.grpc", "master.port", "master.port.grpc", "volume.port", "volume.port.grpc", "filer.port", "filer.port.grpc",
+	} {
 		args = append(args, fmt.Sprintf("-%s=%s", name, w.ports[i]))
 	}
 	w.process = exec.Command(w.binary, args...)

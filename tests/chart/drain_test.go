@@ -26,7 +26,8 @@ func (r *release) evict(pod string) {
 	file := filepath.Join(r.t.TempDir(), pod+".json")
 	require.NoError(r.t, os.WriteFile(file, fmt.Appendf(nil, `{"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": %q}}`, pod), 0o600))
 	r.await("the eviction of "+pod, func() (string, bool) {
-		out, err := exec.CommandContext(r.t.Context(), "kubectl", "create", "--raw", "/api/v1/namespaces/default/pods/"+pod+"/eviction", "-f", file).CombinedOutput()
+		out, err := exec.CommandContext(r.t.Context(), "kubectl", "create", "--raw",
+			"/api/v1/namespaces/default/pods/"+pod+"/eviction", "-f", file).CombinedOutput()
 		return string(out), err == nil
 	})
 }

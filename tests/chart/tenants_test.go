@@ -139,7 +139,8 @@ func TestTwoControlPlanes(t *testing.T) {
 
 	// Resource version 0 is answered by the cache, which has to find out by itself.
 	require.EventuallyWithT(t, func(c *assert.CollectT) {
-		cached, err := exec.CommandContext(t.Context(), "kubectl", secondServer, "get", "--raw=/api/v1/namespaces/default/configmaps?resourceVersion=0").Output()
+		cached, err := exec.CommandContext(t.Context(), "kubectl", secondServer, "get",
+			"--raw=/api/v1/namespaces/default/configmaps?resourceVersion=0").Output()
 		require.NoError(c, err)
 		require.Contains(c, string(cached), `"day":"yesterday"`)
 	}, stepTimeout, lookEvery)

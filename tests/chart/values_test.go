@@ -15,7 +15,8 @@ import (
 // turn on.
 func TestValues(t *testing.T) {
 	r := newRelease(t, "small", "initialMembers=1", "replicas=1", "podSecurityContext.runAsUser=null", "podSecurityContext.runAsGroup=null",
-		"networkPolicy.enabled=true", "networkPolicy.clients[0].podSelector.matchLabels.app=api", "antiAffinity=hard", "backup.enabled=true", "zoneFromNode=true")
+		"networkPolicy.enabled=true", "networkPolicy.clients[0].podSelector.matchLabels.app=api",
+		"antiAffinity=hard", "backup.enabled=true", "zoneFromNode=true")
 	run(t, "kubectl", "label", "nodes", "--all", "--overwrite", "topology.kubernetes.io/zone=cellar")
 	quota := func() string {
 		t.Helper()
