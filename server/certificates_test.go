@@ -2,14 +2,6 @@ package server
 
 import (
 	"context"
-	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
-	"crypto/x509"
-	"crypto/x509/pkix"
-	"encoding/pem"
-	"math/big"
-	"net"
 	"os"
 	"path/filepath"
 	"strings"
@@ -19,44 +11,22 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.etcd.io/etcd/client/pkg/v3/types"
 
+	"github.com/kvd-io/kvd/internal/testcert"
 	"github.com/kvd-io/kvd/multiraft/peer"
 	"github.com/kvd-io/kvd/server/config"
 )
 
-// certificates writes an authority and certificates of it, each for one host, into files.
+// certificates writes the files of a CA, and of one certificate for each name and its host.
 func certificates(t *testing.T, dir string, hosts map[string]string) {
-	write := func(name, kind string, content []byte) {
-		require.NoError(t, os.WriteFile(filepath.Join(dir, name), pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: content}), 0o600))
+	write := func(name string, content []byte) {
+		require.NoError(t, os.WriteFile(filepath.Join(dir, name), content, 0o600))
 	}
-	newKey := func() *ecdsa.PrivateKey {
-		key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-		require.NoError(t, err)
-		return key
-	}
-	template := func(name string) *x509.Certificate {
-		return &x509.Certificate{SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: name},
-			NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour), BasicConstraintsValid: true}
-	}
-	authority, key := template("authority"), newKey()
-	authority.IsCA, authority.KeyUsage = true, x509.KeyUsageCertSign
-	der, err := x509.CreateCertificate(rand.Reader, authority, authority, key.Public(), key)
-	require.NoError(t, err)
-	write("ca.pem", "CERTIFICATE", der)
+	ca := testcert.NewCA(t, "authority")
+	write("ca.pem", ca.PEM)
 	for name, host := range hosts {
-		cert, own := template(name), newKey()
-		cert.KeyUsage = x509.KeyUsageDigitalSignature
-		cert.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth}
-		if ip := net.ParseIP(host); ip != nil {
-			cert.IPAddresses = []net.IP{ip}
-		} else {
-			cert.DNSNames = []string{host}
-		}
-		der, err := x509.CreateCertificate(rand.Reader, cert, authority, own.Public(), key)
-		require.NoError(t, err)
-		write(name+".pem", "CERTIFICATE", der)
-		der, err = x509.MarshalPKCS8PrivateKey(own)
-		require.NoError(t, err)
-		write(name+".key", "PRIVATE KEY", der)
+		cert := ca.Issue(t, name, host)
+		write(name+".pem", cert.PEM)
+		write(name+".key", cert.KeyPEM)
 	}
 }
 

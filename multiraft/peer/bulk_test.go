@@ -2,23 +2,17 @@ package peer
 
 import (
 	"context"
-	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
 	"crypto/tls"
-	"crypto/x509"
-	"crypto/x509/pkix"
-	"math/big"
-	"net"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/status"
+
+	"github.com/kvd-io/kvd/internal/testcert"
 )
 
 // whoami answers health checks with an error that names the caller.
@@ -68,48 +62,19 @@ func TestGRPCOnTheSamePort(t *testing.T) {
 	require.Contains(t, err.Error(), "cluster ID mismatch")
 }
 
-type authority struct {
-	cert *x509.Certificate
-	key  *ecdsa.PrivateKey
-	pool *x509.CertPool
-}
-
-func newAuthority(t *testing.T) *authority {
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	require.NoError(t, err)
-	tmpl := &x509.Certificate{SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: "test authority"},
-		NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour), IsCA: true, BasicConstraintsValid: true,
-		KeyUsage: x509.KeyUsageCertSign}
-	der, err := x509.CreateCertificate(rand.Reader, tmpl, tmpl, &key.PublicKey, key)
-	require.NoError(t, err)
-	cert, err := x509.ParseCertificate(der)
-	require.NoError(t, err)
-	pool := x509.NewCertPool()
-	pool.AddCert(cert)
-	return &authority{cert: cert, key: key, pool: pool}
-}
-
-// configure gives a mesh mutual TLS with a certificate of the authority that is good for both
-// directions.
-func (a *authority) configure(t *testing.T, trust *authority) func(*Config) {
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	require.NoError(t, err)
-	tmpl := &x509.Certificate{SerialNumber: big.NewInt(2), Subject: pkix.Name{CommonName: "member"},
-		NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour), KeyUsage: x509.KeyUsageDigitalSignature,
-		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth}, IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)}}
-	der, err := x509.CreateCertificate(rand.Reader, tmpl, a.cert, &key.PublicKey, a.key)
-	require.NoError(t, err)
-	cert := tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key}
+// mutualTLS configures a mesh with a certificate from issuer, and to trust the given CA.
+func mutualTLS(t *testing.T, issuer, trust *testcert.Cert) func(*Config) {
+	certs := []tls.Certificate{issuer.Issue(t, "member", "127.0.0.1").Certificate}
 	return func(c *Config) {
-		c.ServerTLS = &tls.Config{Certificates: []tls.Certificate{cert}, ClientCAs: trust.pool, ClientAuth: tls.RequireAndVerifyClientCert}
-		c.ClientTLS = &tls.Config{Certificates: []tls.Certificate{cert}, RootCAs: trust.pool}
+		c.ServerTLS = &tls.Config{Certificates: certs, ClientCAs: trust.Pool, ClientAuth: tls.RequireAndVerifyClientCert}
+		c.ClientTLS = &tls.Config{Certificates: certs, RootCAs: trust.Pool}
 	}
 }
 
 func TestMutualTLS(t *testing.T) {
-	ca, other := newAuthority(t), newAuthority(t)
+	ca, other := testcert.NewCA(t, "authority"), testcert.NewCA(t, "authority")
 	n := newTestNet(t)
-	a, b := n.member(1, ca.configure(t, ca)), n.member(2, ca.configure(t, ca))
+	a, b := n.member(1, mutualTLS(t, ca, ca)), n.member(2, mutualTLS(t, ca, ca))
 	got := make(chan string, 1)
 	b.Handle(ChannelRaft, func(_ uint64, f []byte) { got <- string(f) })
 	grpc_health_v1.RegisterHealthServer(b.Registrar(), whoami{})
@@ -122,8 +87,8 @@ func TestMutualTLS(t *testing.T) {
 
 	for name, adjust := range map[string]func(*Config){
 		// Trusts the cluster, but its own certificate is of another authority.
-		"foreign certificate": other.configure(t, ca),
-		"no certificate":      func(c *Config) { c.ClientTLS = &tls.Config{RootCAs: ca.pool} },
+		"foreign certificate": mutualTLS(t, other, ca),
+		"no certificate":      func(c *Config) { c.ClientTLS = &tls.Config{RootCAs: ca.Pool} },
 		"plaintext":           nil,
 	} {
 		t.Run(name, func(t *testing.T) {

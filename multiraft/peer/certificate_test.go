@@ -1,50 +1,23 @@
 package peer
 
 import (
-	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
 	"crypto/tls"
-	"crypto/x509"
-	"crypto/x509/pkix"
 	"iter"
 	"maps"
-	"math/big"
-	"net"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/status"
+
+	"github.com/kvd-io/kvd/internal/testcert"
 )
 
-// issue makes a certificate for some hosts.
-func (a *authority) issue(t *testing.T, hosts ...string) tls.Certificate {
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	require.NoError(t, err)
-	tmpl := &x509.Certificate{SerialNumber: big.NewInt(3), Subject: pkix.Name{CommonName: "member"},
-		NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour), KeyUsage: x509.KeyUsageDigitalSignature,
-		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth}}
-	for _, h := range hosts {
-		if ip := net.ParseIP(h); ip != nil {
-			tmpl.IPAddresses = append(tmpl.IPAddresses, ip)
-		} else {
-			tmpl.DNSNames = append(tmpl.DNSNames, h)
-		}
-	}
-	der, err := x509.CreateCertificate(rand.Reader, tmpl, a.cert, &key.PublicKey, a.key)
-	require.NoError(t, err)
-	leaf, err := x509.ParseCertificate(der)
-	require.NoError(t, err)
-	return tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key, Leaf: leaf}
-}
-
 func TestWhoseCertificate(t *testing.T) {
-	ca := newAuthority(t)
+	ca := testcert.NewCA(t, "authority")
 	names := map[uint64][]string{
 		1: {"https://m1.example:2380"}, 2: {"https://m2.example:2380"}, 3: {"https://m3.example:2380", "https://10.0.0.3:2380"},
 		4: {"https://[fd00::4]:2380"}, 5: {"https://m1.example:2381"}, 6: {"unixs:///run/m6"},
@@ -68,21 +41,21 @@ func TestWhoseCertificate(t *testing.T) {
 		{"a member on a socket", []string{"m1.example"}, 6, 0},
 		{"a member that is not known yet", []string{"m1.example"}, 9, 0},
 	} {
-		require.Equal(t, row.owner, ownerOf(ca.issue(t, row.hosts...).Leaf, row.claimed, maps.All(names)), row.what)
+		require.Equal(t, row.owner, ownerOf(ca.Issue(t, "member", row.hosts...).Leaf, row.claimed, maps.All(names)), row.what)
 	}
 }
 
 // TestCertificateOfAnotherMember: with a certificate that is good for a member, nobody speaks for
 // another one, neither on the mesh nor by gRPC; one for all members still does for all.
 func TestCertificateOfAnotherMember(t *testing.T) {
-	ca := newAuthority(t)
-	own, shared := ca.issue(t, "127.0.0.1"), ca.issue(t, "127.0.0.1", "m3.example")
+	ca := testcert.NewCA(t, "authority")
+	own, shared := ca.Issue(t, "member", "127.0.0.1").Certificate, ca.Issue(t, "member", "127.0.0.1", "m3.example").Certificate
 	n := newTestNet(t)
 	table := map[uint64][]string{3: {"https://m3.example:2380"}}
 	with := func(cert tls.Certificate) func(*Config) {
 		return func(c *Config) {
-			c.ServerTLS = &tls.Config{Certificates: []tls.Certificate{own}, ClientCAs: ca.pool, ClientAuth: tls.RequireAndVerifyClientCert}
-			c.ClientTLS = &tls.Config{Certificates: []tls.Certificate{cert}, RootCAs: ca.pool}
+			c.ServerTLS = &tls.Config{Certificates: []tls.Certificate{own}, ClientCAs: ca.Pool, ClientAuth: tls.RequireAndVerifyClientCert}
+			c.ClientTLS = &tls.Config{Certificates: []tls.Certificate{cert}, RootCAs: ca.Pool}
 			c.Members = func() iter.Seq2[uint64, []string] { return maps.All(table) }
 		}
 	}

@@ -14,6 +14,8 @@ import (
 	"github.com/stretchr/testify/require"
 	"google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/status"
+
+	"github.com/kvd-io/kvd/internal/testcert"
 )
 
 // lossyLink forwards connections to a URL and returns its own. While broken is set it accepts all
@@ -81,10 +83,10 @@ func triangle(t *testing.T, adjust func(id uint64, c *Config)) (a, b, relay *Mes
 }
 
 func TestABrokenLinkIsRelayedUntilItWorksAgain(t *testing.T) {
-	ca := newAuthority(t)
+	ca := testcert.NewCA(t, "authority")
 	for name, adjust := range map[string]func(uint64, *Config){
 		"plain": func(uint64, *Config) {},
-		"TLS":   func(_ uint64, c *Config) { ca.configure(t, ca)(c) },
+		"TLS":   func(_ uint64, c *Config) { mutualTLS(t, ca, ca)(c) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -131,11 +133,11 @@ func TestARelayConnectsOnlyToMembersThatItReaches(t *testing.T) {
 
 // The target checks the dialler's own certificate, not the relay's.
 func TestARelayedConnectionShowsTheDiallersCertificate(t *testing.T) {
-	ca := newAuthority(t)
-	cert := ca.issue(t, "127.0.0.1")
+	ca := testcert.NewCA(t, "authority")
+	cert := ca.Issue(t, "member", "127.0.0.1").Certificate
 	a, _, _, _, _ := triangle(t, func(id uint64, c *Config) {
-		c.ServerTLS = &tls.Config{Certificates: []tls.Certificate{cert}, ClientCAs: ca.pool, ClientAuth: tls.RequireAndVerifyClientCert}
-		c.ClientTLS = &tls.Config{Certificates: []tls.Certificate{cert}, RootCAs: ca.pool}
+		c.ServerTLS = &tls.Config{Certificates: []tls.Certificate{cert}, ClientCAs: ca.Pool, ClientAuth: tls.RequireAndVerifyClientCert}
+		c.ClientTLS = &tls.Config{Certificates: []tls.Certificate{cert}, RootCAs: ca.Pool}
 		if id == 2 { // for member 2, the certificate is member 3's only
 			table := map[uint64][]string{1: {"https://m1.example:2380"}, 3: {"https://127.0.0.1:2380"}}
 			c.Members = func() iter.Seq2[uint64, []string] { return maps.All(table) }
