@@ -1,8 +1,6 @@
 package shard
 
 import (
-	"github.com/kvd-io/kvd/mvcc"
-	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard/ownership"
 	"github.com/kvd-io/kvd/shard/shardstate"
 )
@@ -42,21 +40,9 @@ const (
 
 // Deprecated: Use the names on the right.
 var (
-	ErrOldAuth = ownership.ErrOldAuth
+	EndedPut        = shardstate.EndedPut
+	ErrOldAuth      = ownership.ErrOldAuth
+	RestoredLease   = shardstate.RestoredLease
+	RestoredRecords = shardstate.RestoredRecords
+	SurveyStore     = shardstate.SurveyStore
 )
-
-// Deprecated: Use [shardstate.EndedPut].
-func EndedPut(p *mvcc.Put) *kvdpb.EndedPut { return shardstate.EndedPut(p) }
-
-// Deprecated: Use [shardstate.RestoredLease].
-func RestoredLease(l *kvdpb.LeaseRecord) (name []byte, record []byte, err error) {
-	return shardstate.RestoredLease(l)
-}
-
-// Deprecated: Use [shardstate.RestoredRecords].
-func RestoredRecords(d *kvdpb.Descriptor, revision int64) (map[string][]byte, error) {
-	return shardstate.RestoredRecords(d, revision)
-}
-
-// Deprecated: Use [shardstate.SurveyStore].
-func SurveyStore(store *mvcc.Store) (*Survey, error) { return shardstate.SurveyStore(store) }

@@ -10,6 +10,8 @@ import (
 	"path/filepath"
 	"strings"
 	"time"
+
+	"github.com/kvd-io/kvd/internal/tick"
 )
 
 // demoMember is a member of the demo, running or not.
@@ -85,9 +87,7 @@ func (d *demo) start(ctx context.Context, m *demoMember) error {
 // port early, but responds only once it serves.
 func serves(life context.Context, url string) bool {
 	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}} // and no proxy
-	tick := time.NewTicker(50 * time.Millisecond)
-	defer tick.Stop()
-	for {
+	for range tick.Every(life, 50*time.Millisecond) {
 		request, err := http.NewRequestWithContext(life, http.MethodGet, url, nil)
 		if err != nil {
 			return false
@@ -98,12 +98,8 @@ func serves(life context.Context, url string) bool {
 				return true
 			}
 		}
-		select {
-		case <-tick.C:
-		case <-life.Done():
-			return false
-		}
 	}
+	return false
 }
 
 // withoutSettings removes the variables that would configure the members, so that the demo behaves

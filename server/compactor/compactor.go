@@ -9,6 +9,8 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"go.uber.org/zap"
 	"google.golang.org/grpc/status"
+
+	"github.com/kvd-io/kvd/internal/tick"
 )
 
 const (
@@ -75,21 +77,14 @@ func (c *Compactor) Start() {
 // run asks decide at intervals which revision to compact, and tells done what was compacted.
 func (c *Compactor) run(every time.Duration, decide func(now time.Time, revision int64) int64, done func(time.Time, int64)) {
 	c.wg.Go(func() {
-		tick := time.NewTicker(every)
-		defer tick.Stop()
 		last := int64(0)
-		for {
+		for range tick.Every(c.ctx, every) {
 			if revision, ok := c.current(every); ok {
 				now := time.Now()
 				if due := decide(now, revision); due > last && c.cfg.Owner() && c.compact(due) {
 					last = due
 					done(now, due)
 				}
-			}
-			select {
-			case <-tick.C:
-			case <-c.ctx.Done():
-				return
 			}
 		}
 	})

@@ -18,14 +18,10 @@ const (
 	Format      = datadir.Format
 )
 
-// Deprecated: Use [datadir.BeginRestore].
-func BeginRestore(path string) (*Dir, error) { return datadir.BeginRestore(path) }
-
-// Deprecated: Use [datadir.NewIncarnation].
-func NewIncarnation() (uint64, error) { return datadir.NewIncarnation() }
-
-// Deprecated: Use [datadir.Open].
-func Open(path string) (*Dir, error) { return datadir.Open(path) }
-
-// Deprecated: Use [datadir.Owns].
-func Owns(name string) bool { return datadir.Owns(name) }
+// Deprecated: Use the names in package backup/datadir.
+var (
+	BeginRestore   = datadir.BeginRestore
+	NewIncarnation = datadir.NewIncarnation
+	Open           = datadir.Open
+	Owns           = datadir.Owns
+)

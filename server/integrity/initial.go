@@ -8,6 +8,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/kvd-io/kvd/internal/tick"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -46,18 +47,12 @@ func (c *Checker) Verify(ctx context.Context) error {
 
 // compareOpen compares a shard once its replica, which may still be opening, is there.
 func (c *Checker) compareOpen(ctx context.Context, id uint64) *comparison {
-	tick := time.NewTicker(openPollInterval)
-	defer tick.Stop()
-	for {
+	for range tick.Every(ctx, openPollInterval) {
 		if r, ok := c.cfg.Replicas.Replica(id); ok && r.Descriptor() != nil {
 			return c.compare(ctx, id)
 		}
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			return nil
-		}
 	}
+	return nil
 }
 
 // alone reports whether no other member has this one's hash of some kind.

@@ -15,6 +15,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/kvd-io/kvd/backup/datadir"
+	"github.com/kvd-io/kvd/internal/tick"
 )
 
 const (
@@ -100,15 +101,8 @@ func (b *Ballast) Start(before ...*Ballast) {
 		}
 	}
 	b.wg.Go(func() {
-		tick := time.NewTicker(interval)
-		defer tick.Stop()
-		for {
+		for range tick.Every(b.ctx, interval) {
 			b.take()
-			select {
-			case <-tick.C:
-			case <-b.ctx.Done():
-				return
-			}
 		}
 	})
 }

@@ -11,6 +11,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"go.uber.org/zap"
 
+	"github.com/kvd-io/kvd/internal/tick"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -113,15 +114,8 @@ func (g *Guard) Start() { g.wg.Go(func() { g.Watch(g.ctx) }) }
 // Watch is a blocking Start, for a caller that watches only while the store changes or an alarm is
 // active.
 func (g *Guard) Watch(ctx context.Context) {
-	tick := time.NewTicker(interval)
-	defer tick.Stop()
-	for {
+	for range tick.Every(ctx, interval) {
 		g.look()
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			return
-		}
 	}
 }
 

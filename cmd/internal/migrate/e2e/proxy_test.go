@@ -284,15 +284,7 @@ func TestProxySecure(t *testing.T) {
 	certs, err := cluster.NewCerts(t.TempDir())
 	require.NoError(t, err)
 	c := start(ctx, t, cluster.Options{Binary: binaries.etcd, Members: 3, ClientTLS: certs})
-	admin, err := c.Client()
-	require.NoError(t, err)
-	defer admin.Close()
-	_, err = admin.UserAdd(ctx, "root", "secret")
-	require.NoError(t, err)
-	_, err = admin.UserGrantRole(ctx, "root", "root")
-	require.NoError(t, err)
-	_, err = admin.AuthEnable(ctx)
-	require.NoError(t, err)
+	protect(ctx, t, c)
 
 	url := "https://" + loopback.Address(t)
 	runProxy(t, url, "--from", strings.Join(c.Endpoints(), ","), "--from-cacert", certs.CA, "--from-cert", certs.ClientCert, "--from-key", certs.ClientKey,

@@ -222,36 +222,16 @@ func TestSourceBeside(t *testing.T) {
 
 			first, err := client.Grant(ctx, 600)
 			require.NoError(t, err)
-			changes := make(chan source.LeaseChange)
-			ending := errors.New("enough")
-			seen := make(chan error, 1)
-			followCtx, stop := context.WithCancelCause(ctx)
-			go func() {
-				seen <- src.FollowLeases(followCtx, 20*time.Millisecond, func(change source.LeaseChange) error {
-					select {
-					case changes <- change:
-						return nil
-					case <-followCtx.Done():
-						return context.Cause(followCtx)
-					}
-				})
-			}()
-			change := <-changes
-			require.Len(t, change.Granted, 1)
-			require.EqualValues(t, first.ID, change.Granted[0].ID)
-			require.Equal(t, 600*time.Second, change.Granted[0].Granted)
-			require.InDelta(t, 600, change.Granted[0].Left.Seconds(), 60)
 			second, err := client.Grant(ctx, 300)
 			require.NoError(t, err)
-			require.EqualValues(t, second.ID, (<-changes).Granted[0].ID)
-			_, err = client.Revoke(ctx, first.ID)
+			_, err = client.Revoke(ctx, second.ID)
 			require.NoError(t, err)
-			require.Equal(t, []int64{int64(first.ID)}, (<-changes).Ended)
-			stop(ending)
-			require.ErrorIs(t, <-seen, ending)
 			left, err := src.Leases(ctx)
 			require.NoError(t, err)
 			require.Len(t, left, 1)
+			require.EqualValues(t, first.ID, left[0].ID)
+			require.Equal(t, 600*time.Second, left[0].Granted)
+			require.InDelta(t, 600, left[0].Left.Seconds(), 60)
 
 			version, err := src.AuthVersion(ctx)
 			require.NoError(t, err)
@@ -259,7 +239,8 @@ func TestSourceBeside(t *testing.T) {
 			require.NoError(t, err)
 			require.Empty(t, none.Users)
 			states := make(chan *etcdfile.Auth)
-			followCtx, stop = context.WithCancelCause(ctx)
+			ending, seen := errors.New("enough"), make(chan error, 1)
+			followCtx, stop := context.WithCancelCause(ctx)
 			go func() {
 				seen <- src.FollowAuth(followCtx, 20*time.Millisecond, version, t.TempDir(), func(auth *etcdfile.Auth) error {
 					select {

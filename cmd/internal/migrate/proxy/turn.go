@@ -7,6 +7,8 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+
+	"github.com/kvd-io/kvd/internal/tick"
 )
 
 const (
@@ -46,20 +48,13 @@ func (p *Proxy) setRouting(old *routing, to *side, paused bool) {
 
 // turn checks periodically where requests belong, until ctx ends.
 func (p *Proxy) turn(ctx context.Context) {
-	ticker := time.NewTicker(checkInterval)
-	defer ticker.Stop()
 	silent := false
-	for {
+	for range tick.Every(ctx, checkInterval) {
 		err := p.lookAfter(ctx, time.Now())
 		if err != nil && !silent && ctx.Err() == nil {
 			p.log.Warn("cannot determine whether a cluster is fenced", zap.String("side", p.routing.Load().side.name), zap.Error(err))
 		}
 		silent = err != nil
-		select {
-		case <-ticker.C:
-		case <-ctx.Done():
-			return
-		}
 	}
 }
 

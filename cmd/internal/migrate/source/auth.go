@@ -13,6 +13,7 @@ import (
 
 	"github.com/kvd-io/kvd/backup/etcdfile"
 	"github.com/kvd-io/kvd/cmd/internal/migrate/internal/retry"
+	"github.com/kvd-io/kvd/internal/tick"
 )
 
 // ErrNoAuthRevision means that the source is too old to say when its users and roles changed: etcd
@@ -78,14 +79,16 @@ func (s *Source) Auth(ctx context.Context, dir string) (*etcdfile.Auth, error) {
 	return &contents.Auth, nil
 }
 
-// FollowAuth hands over users, roles and permissions whenever they are not as they were in a
-// version, until ctx ends or fn fails. It looks each time that the interval has passed. Auth says
-// what dir is for.
+// FollowAuth polls at the interval, and calls fn whenever users, roles or permissions differ from
+// the last version, until ctx ends or fn fails. dir is passed to Auth.
 func (s *Source) FollowAuth(ctx context.Context, interval time.Duration, after AuthVersion, dir string, fn func(*etcdfile.Auth) error) error {
-	return every(ctx, interval, func(bool) error {
+	for range tick.Every(ctx, interval) {
 		version, err := s.AuthVersion(ctx)
-		if err != nil || version == after {
+		if err != nil {
 			return err
+		}
+		if version == after {
+			continue
 		}
 		auth, err := s.Auth(ctx, dir)
 		if err != nil {
@@ -94,9 +97,12 @@ func (s *Source) FollowAuth(ctx context.Context, interval time.Duration, after A
 		version = AuthVersion{Revision: auth.Revision, Enabled: auth.Enabled}
 		// A member that lags behind may have sent the state from before the change.
 		if version == after || version.Revision < after.Revision {
-			return nil
+			continue
 		}
 		after = version
-		return fn(auth)
-	})
+		if err := fn(auth); err != nil {
+			return err
+		}
+	}
+	return context.Cause(ctx)
 }

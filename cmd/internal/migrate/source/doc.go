@@ -9,9 +9,8 @@
 //     its history, leases, users and roles at one revision. Package backup/etcdfile reads that
 //     file.
 //  3. Follow delivers each revision from R+1 on.
-//  4. Leases lists the leases and their remaining TTLs, and FollowLeases reports leases as they
-//     appear and disappear. Auth and FollowAuth do the same for users, roles and permissions,
-//     including password hashes.
+//  4. Leases lists the leases and their remaining TTLs. Auth reads users, roles and permissions,
+//     including password hashes, and FollowAuth reports their changes.
 //
 // # Guarantees
 //

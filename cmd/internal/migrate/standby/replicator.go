@@ -17,6 +17,7 @@ import (
 
 	"github.com/kvd-io/kvd/cmd/internal/migrate/internal/retry"
 	"github.com/kvd-io/kvd/cmd/internal/migrate/source"
+	"github.com/kvd-io/kvd/internal/tick"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -155,9 +156,7 @@ func (c *Replicator) tell(phase Phase, done, total int64) {
 // report sends the progress to the standby periodically until ctx ends. It calls over if another
 // replicator has taken over, which an idle source would otherwise not reveal.
 func (c *Replicator) report(ctx context.Context, over func(error)) {
-	ticker := time.NewTicker(reportEvery)
-	defer ticker.Stop()
-	for {
+	for range tick.Every(ctx, reportEvery) {
 		c.reporting.Lock()
 		p := c.progress
 		c.reporting.Unlock()
@@ -174,11 +173,6 @@ func (c *Replicator) report(ctx context.Context, over func(error)) {
 				}
 			}
 			cancel()
-		}
-		select {
-		case <-ticker.C:
-		case <-ctx.Done():
-			return
 		}
 	}
 }

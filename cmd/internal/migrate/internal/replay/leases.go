@@ -15,6 +15,7 @@ import (
 
 	"github.com/kvd-io/kvd/cmd/internal/migrate/internal/retry"
 	"github.com/kvd-io/kvd/cmd/internal/migrate/source"
+	"github.com/kvd-io/kvd/internal/tick"
 )
 
 const (
@@ -135,18 +136,12 @@ func (l *Leases) keep(id int64) error {
 
 // Follow grants what is granted at the source, and notes what ends there, until ctx ends.
 func (l *Leases) Follow(ctx context.Context) error {
-	ticker := time.NewTicker(pollInterval)
-	defer ticker.Stop()
-	for {
+	for range tick.Every(ctx, pollInterval) {
 		if err := l.lookOnce(ctx); err != nil {
 			return err
 		}
-		select {
-		case <-ticker.C:
-		case <-ctx.Done():
-			return context.Cause(ctx)
-		}
 	}
+	return context.Cause(ctx)
 }
 
 func (l *Leases) lookOnce(ctx context.Context) error {

@@ -1,0 +1,23 @@
+// Package tick runs a loop at a fixed interval until a context ends, without leaking its ticker.
+package tick
+
+import (
+	"context"
+	"time"
+)
+
+// Every returns a sequence for a range loop. The body runs immediately, and then once per interval
+// until ctx ends.
+func Every(ctx context.Context, interval time.Duration) func(yield func() bool) {
+	return func(yield func() bool) {
+		ticker := time.NewTicker(interval)
+		defer ticker.Stop()
+		for yield() {
+			select {
+			case <-ticker.C:
+			case <-ctx.Done():
+				return
+			}
+		}
+	}
+}
