@@ -10,6 +10,7 @@
 //   - Every package describes itself in doc.go.
 //   - No test sleeps.
 //   - No comment marks unfinished work, and comments wrap at 100 columns.
+//   - No hand-written Go line has more than 160 columns.
 //   - Docs and comments refer only to files and packages that exist.
 //   - Every raft command is listed in its package's command table.
 //   - No log line has the same key twice.

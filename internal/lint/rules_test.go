@@ -2,6 +2,7 @@ package lint
 
 import (
 	"bytes"
+	"fmt"
 	"go/ast"
 	"os"
 	"path/filepath"
@@ -97,7 +98,7 @@ func TestEveryDependencyHasItsReason(t *testing.T) {
 	}
 }
 
-// commentWidth is where comments wrap, with tabs four columns wide.
+// commentWidth is where comments wrap.
 const commentWidth = 100
 
 func TestCommentsWrap(t *testing.T) {
@@ -119,7 +120,7 @@ func TestCommentsWrap(t *testing.T) {
 	}
 }
 
-// tooWide tells of a line that holds nothing but a comment whether that could have been wrapped.
+// tooWide reports whether a line is a comment that is too wide and could be wrapped.
 func tooWide(line string) bool {
 	text := strings.TrimSpace(line)
 	switch {
@@ -128,6 +129,48 @@ func tooWide(line string) bool {
 		!strings.HasPrefix(text, "// "): // a directive
 		return false
 	}
-	columns := utf8.RuneCountInString(line) + 3*strings.Count(line, "\t")
-	return columns > commentWidth && strings.Contains(text[3:], " ")
+	return columns(line) > commentWidth && strings.Contains(text[3:], " ")
+}
+
+// columns returns the width of a line, with tabs four columns wide.
+func columns(line string) int { return utf8.RuneCountInString(line) + 3*strings.Count(line, "\t") }
+
+// maxLineWidth is the hard limit for hand-written Go. Aim for 130 columns.
+const maxLineWidth = 160
+
+func TestLinesAreNotTooLong(t *testing.T) {
+	for _, problem := range checkLineWidth(goFiles(t)) {
+		t.Error(problem)
+	}
+}
+
+// checkLineWidth reports long lines, except in raw strings, where a line break would change the
+// value.
+func checkLineWidth(files []*goFile) (problems []string) {
+	for _, file := range files {
+		if file.generated {
+			continue
+		}
+		raw := map[int]bool{}
+		for node := range ast.Preorder(file.syntax) {
+			if literal, ok := node.(*ast.BasicLit); ok && literal.Value[0] == '`' {
+				for i, line := range strings.Split(literal.Value, "\n") {
+					number := file.positions.Position(literal.Pos()).Line + i
+					raw[number] = raw[number] || columns(line) > commentWidth
+				}
+			}
+		}
+		for i, line := range strings.Split(file.source, "\n") {
+			if width := columns(line); width > maxLineWidth && !raw[i+1] {
+				problems = append(problems, fmt.Sprintf("%s:%d: wrap this line: it has %d columns, and the limit is %d", file.path, i+1, width, maxLineWidth))
+			}
+		}
+	}
+	return problems
+}
+
+func TestCheckLineWidth(t *testing.T) {
+	text := strings.Repeat("x", maxLineWidth-len(`var _ = ""`))
+	source := fmt.Sprintf("package a\nvar _ = %[1]q\n\tvar _ = %[1]q\n\tvar _ = `%[1]s`", text)
+	requireProblems(t, checkLineWidth(parseSources(t, map[string]string{"a/a.go": source})), "a/a.go:3: wrap this line")
 }
