@@ -38,12 +38,12 @@ type Conns struct {
 	once  sync.Once
 }
 
-// NewConns makes a listener that says to have an address.
+// NewConns returns a listener that reports addr as its address.
 func NewConns(addr net.Addr) *Conns {
 	return &Conns{addr: addr, conns: make(chan net.Conn), done: make(chan struct{})}
 }
 
-// Hand gives a connection to who accepts it. It returns false if the listener was closed.
+// Hand passes a connection to Accept. It returns false if the listener is closed.
 func (c *Conns) Hand(conn net.Conn) bool {
 	select {
 	case c.conns <- conn:

@@ -11,7 +11,7 @@ import (
 	"github.com/kvd-io/kvd/internal/remote"
 )
 
-// Vouched is a connection of which somebody else has found out whose it is.
+// Vouched is a connection whose client another member has already authenticated.
 type Vouched struct {
 	net.Conn
 	// TLS is nil without.

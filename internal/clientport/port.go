@@ -28,7 +28,7 @@ const (
 	tlsHandshake = 0x16
 )
 
-// Config is what a Port is made of.
+// Config configures a Port.
 type Config struct {
 	net.Listener
 	// TLS is nil for plain text. With Plain, connections may do without it.
@@ -36,9 +36,8 @@ type Config struct {
 	Plain bool
 	// GRPC and HTTP get the connections; nil where the port does not serve that.
 	GRPC, HTTP *Conns
-	// Divert, if set, is asked for each connection whether somebody else gets it; nil is nobody. It
-	// is told the server's name of TLS. Without TLS it is told the host of the first request if
-	// Named is set, and nothing otherwise.
+	// Divert, if set, returns another destination for a connection, or nil. name is the TLS server
+	// name. Without TLS it is the host of the first request if Named is set, and otherwise empty.
 	Divert func(name string) Destination
 	Named  bool
 	Logger *zap.Logger
@@ -67,7 +66,7 @@ type Port struct {
 	}
 }
 
-// New makes a port that accepts nothing before Serve.
+// New returns a port that accepts nothing before Serve.
 func New(cfg Config) *Port {
 	p := &Port{Config: cfg, unknown: make(chan struct{}, maxUnknown), closing: make(chan struct{})}
 	p.mu.sniffed = make(map[net.Conn]struct{})
@@ -218,7 +217,8 @@ func (p *Port) sniff(conn net.Conn) {
 // arrival is a connection that has shown what it speaks, and to whom.
 type arrival struct {
 	conn net.Conn
-	// to is nil if the port does not serve that, diverted unless somebody else gets it.
+	// to is nil if the port does not serve the protocol. diverted is nil unless Divert chose a
+	// destination.
 	to       *Conns
 	diverted Destination
 }

@@ -5,7 +5,7 @@ import (
 	"path/filepath"
 )
 
-// WriteFile replaces a file so that after a crash it is there whole or not at all.
+// WriteFile replaces a file atomically and durably.
 func WriteFile(path string, content []byte) error {
 	tmp := path + ".tmp"
 	f, err := os.OpenFile(tmp, os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)

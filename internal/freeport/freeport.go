@@ -16,7 +16,7 @@ const (
 // tries bounds the search where nearly every port is taken.
 const tries = 1000
 
-// Find finds one free port for each wish: that one, or any other where it is 0 or in use.
+// Find returns one free port for each wish: that port, or any other if it is 0 or in use.
 func Find(wishes ...int) ([]int, error) {
 	var held []net.Listener
 	defer func() {

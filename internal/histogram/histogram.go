@@ -19,8 +19,8 @@ type Histogram struct {
 	counts  [maxBuckets]atomic.Uint64
 }
 
-// New makes a histogram of n buckets, at most 31, whose upper bounds are lowest,
-// 2*lowest, 4*lowest and so on, and one for what is larger.
+// New returns a histogram of n buckets, at most 31, whose upper bounds are lowest, 2*lowest,
+// 4*lowest and so on, and one for what is larger.
 func New(lowest time.Duration, n int) *Histogram {
 	return &Histogram{lowest: max(lowest, 1), bounded: min(max(n, 1), maxBuckets-1)}
 }

@@ -7,7 +7,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 )
 
-// Error says that something was written by a newer build of kvd.
+// Error means that something was written by a newer build of kvd.
 type Error struct {
 	// What it is, in words.
 	What string

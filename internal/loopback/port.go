@@ -19,8 +19,8 @@ const (
 	lastPort  = 31999
 )
 
-// Port is a loopback port held for this process: the lock keeps other test processes from choosing
-// it, also while nobody listens on it.
+// Port is a reserved loopback port. A file lock keeps other test processes from choosing it, even
+// while it is unbound.
 type Port struct {
 	Number int
 	lock   *os.File
@@ -34,8 +34,7 @@ func (p *Port) Release() {
 	}
 }
 
-// Reserve finds a port that nobody listens on and that no other test process will choose before it
-// is released.
+// Reserve finds a free port that no other test process will choose until it is released.
 func Reserve() (*Port, error) {
 	row, err := ReserveRow(1)
 	if err != nil {

@@ -36,7 +36,7 @@ var (
 	mark  = []byte("\xef\xbb\xbf")
 )
 
-// Check tells why libraries would miss a part of the content of a file, or all of it. Path is for
+// Check reports why libraries would miss a part of the content of a file, or all of it. Path is for
 // the error.
 func Check(path string, content []byte) error {
 	if bytes.HasPrefix(content, mark) {
@@ -87,7 +87,7 @@ func form(path string, content []byte) string {
 	return "its format is not recognized"
 }
 
-// indented says whether PEM lines begin with blanks, as they do when cut out of YAML.
+// indented reports whether PEM lines begin with blanks, as they do when cut out of YAML.
 func indented(content []byte) bool {
 	for line := range bytes.Lines(content) {
 		if text := bytes.TrimLeft(line, " \t"); len(text) < len(line) && bytes.HasPrefix(text, begin) {

@@ -14,20 +14,20 @@ type Work struct {
 
 var began = time.Now()
 
-// Begin tells that a piece of work begins; End has to follow.
+// Begin records the start of a piece of work. The caller must call End.
 func (w *Work) Begin() {
 	if w.running.Add(1) == 1 {
 		w.moved.Store(int64(time.Since(began)))
 	}
 }
 
-// End tells that a piece of work has ended.
+// End records the end of a piece of work.
 func (w *Work) End() {
 	w.moved.Store(int64(time.Since(began)))
 	w.running.Add(-1)
 }
 
-// Stands is for how long there has been work, and none of it has ended; 0 if there is none.
+// Stands returns how long pending work has made no progress, or 0 if there is none.
 func (w *Work) Stands() time.Duration {
 	if w.running.Load() <= 0 {
 		return 0

@@ -54,7 +54,7 @@ func (l *logins) answered(err error) {
 	}
 }
 
-// helps tells whether another login may help a request that was refused: not if it had a token.
+// helps reports whether another login may help a request that was refused: not if it had a token.
 func (l *logins) helps(began time.Time) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()

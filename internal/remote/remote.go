@@ -9,7 +9,7 @@ import (
 )
 
 const (
-	// gatewayName stands for who comes by way of the JSON gateway from nobody knows where.
+	// gatewayName stands in for the address of a JSON gateway client if that is unknown.
 	gatewayName = "JSON gateway"
 	// gatewayNetwork is what the gateway's connection in memory calls its network.
 	gatewayNetwork = "bufconn"
@@ -27,7 +27,7 @@ func Of(ctx context.Context) string {
 	case p.Addr.Network() != gatewayNetwork:
 		return p.Addr.String()
 	}
-	// Only what the gateway has added itself is known to be true, and that is the last one.
+	// Only the last value, which the gateway added itself, can be trusted.
 	meta, _ := metadata.FromIncomingContext(ctx)
 	if passed := meta.Get("x-forwarded-for"); len(passed) > 0 {
 		all := passed[len(passed)-1]
@@ -36,14 +36,14 @@ func Of(ctx context.Context) string {
 	return gatewayName
 }
 
-// Administrator is what gRPC knows of a connection to a tenant that root of the first cluster has
-// made through that. No client can say so of itself.
+// Administrator is the gRPC auth info of a connection that the host cluster's root has made to a
+// tenant through the host cluster. A client cannot forge it.
 type Administrator struct{ Caller }
 
 // AuthType implements credentials.AuthInfo.
 func (Administrator) AuthType() string { return "administrator" }
 
-// IsAdministrator tells whether a request comes over such a connection.
+// IsAdministrator reports whether a request comes over such a connection.
 func IsAdministrator(ctx context.Context) bool {
 	p, ok := peer.FromContext(ctx)
 	if ok {

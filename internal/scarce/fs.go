@@ -10,15 +10,15 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// Relief is who can help. Functions that are nil are not asked.
+// Relief holds the callbacks for resource shortages. Each may be nil.
 type Relief struct {
-	// Full is called when a write has found the disk full, and returns when it may be tried again.
-	// urgent tells that the store cannot do without: then Full waits for room.
+	// Full is called when a write finds the disk full, and returns when the write may be retried.
+	// urgent means that the write must not fail, so Full waits for free space.
 	Full func(urgent bool)
 	// Crowded is called when a file could not be opened because the process, or the machine, has
 	// too many open. It returns false when there is no use in trying again.
 	Crowded func() bool
-	// Free is how many bytes the disk has left for what may as well not be written.
+	// Free returns the free bytes that are available for optional writes.
 	Free func() int64
 }
 
@@ -36,8 +36,7 @@ func New(fs vfs.FS, r Relief) vfs.FS {
 	fs = &quotaFS{FS: fs}
 	urgent := func() { r.Full(true) }
 	return &fullFS{
-		// A write is tried again once for each layer: another program may be quicker to take the
-		// room that was made.
+		// Each layer retries a write once, because another program may take the freed space first.
 		FS:    vfs.OnDiskFull(vfs.OnDiskFull(fs, urgent), urgent),
 		later: vfs.OnDiskFull(fs, func() { r.Full(false) }),
 		free:  r.Free,
@@ -45,8 +44,8 @@ func New(fs vfs.FS, r Relief) vfs.FS {
 	}
 }
 
-// Within returns a file system that is inside where something lies in dir, and outside elsewhere: a
-// store may have its log on another disk, whose room is another matter.
+// Within returns a file system that uses inside for paths in dir, and outside for others. A store's
+// log may be on another disk with its own free space.
 func Within(dir string, inside, outside vfs.FS) vfs.FS {
 	return &splitFS{FS: outside, inside: inside, dir: dir}
 }
@@ -134,8 +133,8 @@ func (f *fullFS) frugal(file vfs.File, err error) (vfs.File, error) {
 	return &frugalFile{File: file, free: f.free}, nil
 }
 
-// frugalFile takes no room ahead of need where there is little: logs are preallocated, to be synced
-// faster, and would take what others need to go on.
+// frugalFile skips preallocation when disk space is short. Preallocating a log speeds up syncs, but
+// could take the space that other writes need.
 type frugalFile struct {
 	vfs.File
 	free func() int64

@@ -8,8 +8,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// quotaFS tells a quota that is used up as what it is to a store: a full disk. Pebble knows only
-// that.
+// quotaFS reports an exhausted quota as a full disk, the only such error that Pebble handles.
 type quotaFS struct{ vfs.FS }
 
 // full is an error of a quota. It wraps ENOSPC, and is the original one as well.

@@ -39,7 +39,7 @@ func New[T any](size int, span time.Duration) *List[T] {
 	return &List[T]{size: size, span: span}
 }
 
-// Wants tells whether something that has ended now would be kept. A nil list wants nothing.
+// Wants reports whether something that has ended now would be kept. A nil list wants nothing.
 func (l *List[T]) Wants(took time.Duration, now time.Time) bool {
 	return l != nil && took > least && (int64(took) > l.enough.Load() || now.UnixNano() >= l.until.Load())
 }

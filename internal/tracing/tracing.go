@@ -21,10 +21,10 @@ func Enable(t trace.Tracer) {
 	current.Store(&t)
 }
 
-// On says whether the process traces at all.
+// On reports whether the process traces at all.
 func On() bool { return current.Load() != nil }
 
-// Sampled says whether a request's spans are wanted.
+// Sampled reports whether a request's spans are wanted.
 func Sampled(ctx context.Context) bool {
 	return current.Load() != nil && trace.SpanContextFromContext(ctx).IsSampled()
 }
