@@ -138,6 +138,12 @@ func columns(line string) int { return utf8.RuneCountInString(line) + 3*strings.
 // maxLineWidth is the hard limit for hand-written Go. Aim for 130 columns.
 const maxLineWidth = 160
 
+// notYetWrapped are older files with long lines. Any edit to them makes CI run a slow optional
+// suite, so wrap them with their next real change and remove them here.
+var notYetWrapped = map[string]bool{
+	"packaging/installed/image_test.go": true, "packaging/installed/readme_test.go": true, "tests/etcd/main.go": true,
+}
+
 func TestLinesAreNotTooLong(t *testing.T) {
 	for _, problem := range checkLineWidth(goFiles(t)) {
 		t.Error(problem)
@@ -148,7 +154,7 @@ func TestLinesAreNotTooLong(t *testing.T) {
 // value.
 func checkLineWidth(files []*goFile) (problems []string) {
 	for _, file := range files {
-		if file.generated {
+		if file.generated || notYetWrapped[file.path] {
 			continue
 		}
 		raw := map[int]bool{}
