@@ -16,7 +16,9 @@ import (
 // accepts is what its encoder would write.
 // A stream of a later version is no damage: the member is to be upgraded.
 func TestStreamOfANewerKvd(t *testing.T) {
-	for header, newer := range map[string]bool{"kvd-mvcc-stream-2\n": true, "kvd-mvcc-stream-0\n": false, "kvd-mvcc-strudel-2\n": false, "kvd-mvcc-stream-x\n": false} {
+	for header, newer := range map[string]bool{
+		"kvd-mvcc-stream-2\n": true, "kvd-mvcc-stream-0\n": false, "kvd-mvcc-strudel-2\n": false, "kvd-mvcc-stream-x\n": false,
+	} {
 		err := (&frameReader{r: strings.NewReader(header + "rest of it")}).header()
 		var unknown *known.Error
 		require.Equal(t, newer, errors.As(err, &unknown), "%q: %v", header, err)

@@ -147,7 +147,8 @@ func (s *Store) compactionEnded(i pebble.CompactionInfo) {
 			}
 		}
 		c.Write(zap.String("dir", s.dir), zap.String("reason", i.Reason), zap.Int("from-level", from), zap.Int("to-level", i.Output.Level),
-			zap.Int("tables-read", read), zap.Int("tables", len(i.Output.Tables)), zap.Uint64("table-bytes", size), zap.Duration("took", i.TotalDuration), zap.Error(i.Err))
+			zap.Int("tables-read", read), zap.Int("tables", len(i.Output.Tables)),
+			zap.Uint64("table-bytes", size), zap.Duration("took", i.TotalDuration), zap.Error(i.Err))
 	}
 }
 

@@ -123,7 +123,8 @@ type fakeMember struct {
 
 // newWorld makes n members whose first cuts-1 boundaries cut the user keys.
 func newWorld(t testing.TB, n int, cuts ...string) *world {
-	w := &world{t: t, log: zap.NewNop(), rev: 1, index: 10, epoch: 1, keys: make(map[string][]keyVersion), shards: make(map[uint64]*fakeShard), reads: make(map[string]int)}
+	w := &world{t: t, log: zap.NewNop(), rev: 1, index: 10, epoch: 1, keys: make(map[string][]keyVersion),
+		shards: make(map[uint64]*fakeShard), reads: make(map[string]int)}
 	if testing.Verbose() {
 		w.log = zaptest.NewLogger(t, zaptest.Level(zap.WarnLevel))
 	}
@@ -173,7 +174,8 @@ func (w *world) newMember(id uint64) *fakeMember {
 	m := &fakeMember{w: w, id: id, without: make(map[uint64]bool), done: make(chan struct{}), conns: make(map[uint64]*grpc.ClientConn)}
 	m.link.down = make(map[uint64]bool)
 	m.link.queue = make(chan func(), 1<<12)
-	r, err := New(Config{Member: id, Replicas: m, Placement: m, Mesh: m, Connected: m.connected, Logger: w.log, RequestTimeout: time.Minute, ResolveInterval: -1, Oldest: w.held})
+	r, err := New(Config{Member: id, Replicas: m, Placement: m, Mesh: m, Connected: m.connected,
+		Logger: w.log, RequestTimeout: time.Minute, ResolveInterval: -1, Oldest: w.held})
 	require.NoError(w.t, err)
 	m.router = r
 	m.listener = bufconn.Listen(1 << 20)
@@ -693,7 +695,8 @@ func (r *fakeReader) find(key []byte, rev int64) *mvccpb.KeyValue {
 				return nil
 			}
 			kv := vs[i].kv
-			return &mvccpb.KeyValue{Key: kv.Key, Value: kv.Value, CreateRevision: kv.CreateRevision, ModRevision: kv.ModRevision, Version: kv.Version, Lease: kv.Lease}
+			return &mvccpb.KeyValue{Key: kv.Key, Value: kv.Value, CreateRevision: kv.CreateRevision,
+				ModRevision: kv.ModRevision, Version: kv.Version, Lease: kv.Lease}
 		}
 	}
 	return nil

@@ -115,7 +115,8 @@ func TestVersionsOfAKey(t *testing.T) {
 	} {
 		w.oldest = tc.oldest
 		for _, m := range w.members {
-			resp, err := m.router.Versions(context.Background(), &kvdpb.HistoryVersionsRequest{Key: []byte("k"), Before: tc.before, Limit: tc.limit, Values: true})
+			resp, err := m.router.Versions(context.Background(),
+				&kvdpb.HistoryVersionsRequest{Key: []byte("k"), Before: tc.before, Limit: tc.limit, Values: true})
 			require.NoError(t, err)
 			got := ""
 			for _, v := range resp.Versions {

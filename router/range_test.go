@@ -50,7 +50,8 @@ func (w *world) twin(req *pb.RangeRequest) *pb.RangeResponse {
 	}
 	kvs = slices.DeleteFunc(kvs, func(kv *mvccpb.KeyValue) bool {
 		return (req.MinModRevision != 0 && kv.ModRevision < req.MinModRevision) || (req.MaxModRevision != 0 && kv.ModRevision > req.MaxModRevision) ||
-			(req.MinCreateRevision != 0 && kv.CreateRevision < req.MinCreateRevision) || (req.MaxCreateRevision != 0 && kv.CreateRevision > req.MaxCreateRevision)
+			(req.MinCreateRevision != 0 && kv.CreateRevision < req.MinCreateRevision) ||
+			(req.MaxCreateRevision != 0 && kv.CreateRevision > req.MaxCreateRevision)
 	})
 	slices.SortFunc(kvs, func(a, b *mvccpb.KeyValue) int { return bytes.Compare(a.Key, b.Key) })
 	by := map[pb.RangeRequest_SortTarget]func(a, b *mvccpb.KeyValue) int{
@@ -210,7 +211,8 @@ func (w *world) fill(n, size int) {
 	for i := range n {
 		w.rev++
 		k := append([]byte{1}, fmt.Sprintf("k%04d", i)...)
-		w.keys[string(k)] = append(w.keys[string(k)], keyVersion{kv: &mvccpb.KeyValue{Key: k, Value: value, CreateRevision: w.rev, ModRevision: w.rev, Version: 1}})
+		w.keys[string(k)] = append(w.keys[string(k)],
+			keyVersion{kv: &mvccpb.KeyValue{Key: k, Value: value, CreateRevision: w.rev, ModRevision: w.rev, Version: 1}})
 	}
 }
 
@@ -354,7 +356,8 @@ func TestLimitReadsNoMoreThanItNeeds(t *testing.T) {
 	require.True(t, m.More)
 	require.Equal(t, map[string]int64{"k": 15, "k0010": 5}, data)
 	clear(data)
-	_, err = w.member(1).router.Range(context.Background(), &pb.RangeRequest{Key: []byte("k"), RangeEnd: []byte("l"), Limit: 10, SortOrder: pb.RangeRequest_DESCEND})
+	_, err = w.member(1).router.Range(context.Background(),
+		&pb.RangeRequest{Key: []byte("k"), RangeEnd: []byte("l"), Limit: 10, SortOrder: pb.RangeRequest_DESCEND})
 	require.NoError(t, err)
 	require.Equal(t, map[string]int64{"k0030": 10}, data)
 }

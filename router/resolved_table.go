@@ -50,7 +50,8 @@ const (
 )
 
 func newResolvedTable() *resolvedTable {
-	return &resolvedTable{shards: make(map[uint64]shard.Resolved), wanted: make(map[uint64]*atomic.Int64), began: time.Now(), asking: make(chan struct{}, 1), read: make(chan struct{}, 1)}
+	return &resolvedTable{shards: make(map[uint64]shard.Resolved), wanted: make(map[uint64]*atomic.Int64),
+		began: time.Now(), asking: make(chan struct{}, 1), read: make(chan struct{}, 1)}
 }
 
 func (t *resolvedTable) learn(rs []shard.Resolved, live func(shard uint64) bool) {

@@ -19,11 +19,14 @@ func drawTxn(t *rapid.T, depth int) *pb.TxnRequest {
 		for range rapid.IntRange(0, 2).Draw(t, name) {
 			switch rapid.IntRange(0, 3).Draw(t, "op") {
 			case 0:
-				ops = append(ops, &pb.RequestOp{Request: &pb.RequestOp_RequestRange{RequestRange: &pb.RangeRequest{Key: key.Draw(t, "k"), RangeEnd: end.Draw(t, "e")}}})
+				ops = append(ops,
+					&pb.RequestOp{Request: &pb.RequestOp_RequestRange{RequestRange: &pb.RangeRequest{Key: key.Draw(t, "k"), RangeEnd: end.Draw(t, "e")}}})
 			case 1:
 				ops = append(ops, &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: key.Draw(t, "k")}}})
 			case 2:
-				ops = append(ops, &pb.RequestOp{Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: &pb.DeleteRangeRequest{Key: key.Draw(t, "k"), RangeEnd: end.Draw(t, "e")}}})
+				ops = append(ops, &pb.RequestOp{Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: &pb.DeleteRangeRequest{
+					Key: key.Draw(t, "k"), RangeEnd: end.Draw(t, "e"),
+				}}})
 			case 3:
 				if depth > 0 {
 					ops = append(ops, &pb.RequestOp{Request: &pb.RequestOp_RequestTxn{RequestTxn: drawTxn(t, depth-1)}})

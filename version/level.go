@@ -19,7 +19,8 @@ type Level uint32
 
 // Below says to a member what to do if its kvd does not know the level of the cluster.
 func Below(cluster, newest Level) string {
-	return fmt.Sprintf("this cluster is at level %d, and the kvd of this member knows levels up to %d: upgrade this member to the version of the others", cluster, newest)
+	return fmt.Sprintf("this cluster is at level %d, and the kvd of this member knows levels up to %d: "+
+		"upgrade this member to the version of the others", cluster, newest)
 }
 
 const (

@@ -107,7 +107,8 @@ func TestWithoutKey(t *testing.T) {
 		require.ErrorIs(t, err, test.want)
 	}
 	m.base(t, s, line, 1, 45)
-	_, err = Restore(t.Context(), Restoring{Wanted: Wanted{From: Place{s, others}, Catalog: only(t, s), Revision: 45}, Output: filepath.Join(t.TempDir(), "out.db")})
+	_, err = Restore(t.Context(),
+		Restoring{Wanted: Wanted{From: Place{s, others}, Catalog: only(t, s), Revision: 45}, Output: filepath.Join(t.TempDir(), "out.db")})
 	require.ErrorIs(t, err, seal.ErrOtherKey)
 }
 

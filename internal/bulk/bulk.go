@@ -20,8 +20,8 @@ const (
 	burst = 64 << 20
 	// maxCharge bounds the charge for one request, so that the next one does not time out.
 	maxCharge = 2 * burst
-	// maxWriting bounds the bytes of a tenant's large writes in flight. Without it, many writes could
-	// begin before the host notices contention, and delay other tenants for seconds.
+	// maxWriting bounds the bytes of a tenant's large writes in flight. Without it, many writes
+	// could begin before the host notices contention, and delay other tenants for seconds.
 	maxWriting = 8 << 20
 	// Adjust divides the rate by backoff, or raises it by one part in growth.
 	backoff = 4

@@ -21,8 +21,8 @@ type Answer struct {
 	// exempt and held bytes for that. wanted is what to wait for after a refusal.
 	taken, exempt, held, wanted int64
 	overdraft                   int64
-	// work is all memory that the response has taken, even if discarded, plus skipped. limit is from
-	// Limit.
+	// work is all memory that the response has taken, even if discarded, plus skipped. limit is
+	// from Limit.
 	work, skipped, limit int64
 	released             bool
 	completed            time.Time

@@ -50,7 +50,8 @@ func fillLogs(t *testing.T, s *Store, batches int) (last [replicas]uint64) {
 		r := i % (i%replicas + 1)
 		id := uint64(r + 1)
 		e := raftpb.Entry{Term: 1, Index: last[r] + 1, Cmd: bytes.Repeat([]byte{byte(i)}, 100+i%7*150)}
-		must(t, s.SaveRaftState([]raftpb.Update{{ShardID: id, ReplicaID: 1, State: raftpb.State{Term: 1, Commit: last[r]}, EntriesToSave: []raftpb.Entry{e}}}, 1))
+		must(t,
+			s.SaveRaftState([]raftpb.Update{{ShardID: id, ReplicaID: 1, State: raftpb.State{Term: 1, Commit: last[r]}, EntriesToSave: []raftpb.Entry{e}}}, 1))
 		last[r]++
 	}
 	return last
@@ -143,7 +144,9 @@ func TestDamageIsNeverSilent(t *testing.T) {
 	for i := range 300 {
 		r := i % replicas
 		last[r]++
-		must(t, s.SaveRaftState([]raftpb.Update{{ShardID: uint64(r + 1), ReplicaID: 1, State: raftpb.State{Term: 1}, EntriesToSave: entries(1, last[r], last[r])}}, 1))
+		must(t, s.SaveRaftState([]raftpb.Update{{
+			ShardID: uint64(r + 1), ReplicaID: 1, State: raftpb.State{Term: 1}, EntriesToSave: entries(1, last[r], last[r]),
+		}}, 1))
 	}
 	killed := func(seed uint64) *vfs.MemFS {
 		return live.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 100, RNG: rand.New(rand.NewPCG(seed, 0))})
@@ -201,7 +204,8 @@ func TestACrashIsNoDamage(t *testing.T) {
 		go func() {
 			for i := last + 1; i <= last+20; i++ {
 				e := raftpb.Entry{Term: 1, Index: i, Cmd: bytes.Repeat([]byte{7}, int(i%20)*400)}
-				if err := s.SaveRaftState([]raftpb.Update{{ShardID: 1, ReplicaID: 1, State: raftpb.State{Term: 1}, EntriesToSave: []raftpb.Entry{e}}}, 1); err != nil {
+				if err := s.SaveRaftState([]raftpb.Update{{ShardID: 1, ReplicaID: 1,
+					State: raftpb.State{Term: 1}, EntriesToSave: []raftpb.Entry{e}}}, 1); err != nil {
 					done <- err
 					return
 				}

@@ -188,7 +188,8 @@ func compare(t *rapid.T, s *Store, id raftio.NodeInfo, w *twin, crashed bool) {
 	if got.State != w.state {
 		t.Fatalf("%v: state %+v, want %+v", id, got.State, w.state)
 	}
-	if end := got.FirstIndex + got.EntryCount; got.EntryCount > 0 && (end != w.last+1 || got.FirstIndex > w.snapshot+1) || got.EntryCount == 0 && w.last > w.snapshot {
+	if end := got.FirstIndex + got.EntryCount; got.EntryCount > 0 && (end != w.last+1 || got.FirstIndex > w.snapshot+1) ||
+		got.EntryCount == 0 && w.last > w.snapshot {
 		t.Fatalf("%v: log %+v, want through %d from %d", id, got, w.last, w.snapshot)
 	}
 	from := w.snapshot + 1

@@ -69,9 +69,12 @@ func TestPlacementReplicasAreCompared(t *testing.T) {
 		compared uint64
 		wrong    []uint64
 	}{
-		{"all the same, none in step", [3]*fakePlacement{{indexes: []uint64{8, 9}, states: same}, {indexes: []uint64{7, 8}, states: same}, {indexes: []uint64{8, 9, 10}, states: same}}, 1, nil},
-		{"one differs", [3]*fakePlacement{{indexes: []uint64{8, 9}, states: same}, {indexes: []uint64{7, 8}, states: map[uint64]uint64{7: 70, 8: 81}}, {indexes: []uint64{8}, states: same}}, 2, []uint64{3}},
-		{"this one differs", [3]*fakePlacement{{indexes: []uint64{9}, states: map[uint64]uint64{9: 1}}, {indexes: []uint64{9}, states: map[uint64]uint64{9: 1}}, {indexes: []uint64{9}, states: map[uint64]uint64{9: 1}}}, 2, []uint64{1}},
+		{"all the same, none in step", [3]*fakePlacement{{indexes: []uint64{8, 9}, states: same},
+			{indexes: []uint64{7, 8}, states: same}, {indexes: []uint64{8, 9, 10}, states: same}}, 1, nil},
+		{"one differs", [3]*fakePlacement{{indexes: []uint64{8, 9}, states: same},
+			{indexes: []uint64{7, 8}, states: map[uint64]uint64{7: 70, 8: 81}}, {indexes: []uint64{8}, states: same}}, 2, []uint64{3}},
+		{"this one differs", [3]*fakePlacement{{indexes: []uint64{9}, states: map[uint64]uint64{9: 1}},
+			{indexes: []uint64{9}, states: map[uint64]uint64{9: 1}}, {indexes: []uint64{9}, states: map[uint64]uint64{9: 1}}}, 2, []uint64{1}},
 		{"first releases", [3]*fakePlacement{}, 0, nil},
 		{"far apart", [3]*fakePlacement{{indexes: []uint64{90}}, {indexes: []uint64{1, 2}}, nil}, 0, nil},
 	} {

@@ -28,9 +28,10 @@ type modelState struct {
 	reads int
 }
 
-// model is the whole of etcd. It starts empty and executes the requests itself. The revisions of the
-// operations only prune the search: a state never returns, so all its reads precede the next write.
-// Without that rule, porcupine would try every subset of the concurrent reads before each write.
+// model is the whole of etcd. It starts empty and executes the requests itself. The revisions of
+// the operations only prune the search: a state never returns, so all its reads precede the next
+// write. Without that rule, porcupine would try every subset of the concurrent reads before each
+// write.
 var model = porcupine.Model{
 	Init: func() any { return modelState{State: newState()} },
 	Step: func(state, input, output any) (bool, any) {

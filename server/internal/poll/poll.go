@@ -46,7 +46,8 @@ func Ask[C, Q, A any](ctx context.Context, m Members[C], member uint64, q Q, her
 
 // All asks members at once, and hands their answers over in the members' order. It fails only
 // because ctx has ended.
-func All[A any](ctx context.Context, members []*kvdpb.Member, ask func(member uint64) (A, error), take func(*kvdpb.Member, A)) (silent []*kvdpb.SilentMember, err error) {
+func All[A any](ctx context.Context, members []*kvdpb.Member, ask func(member uint64) (A, error),
+	take func(*kvdpb.Member, A)) (silent []*kvdpb.SilentMember, err error) {
 	answers, errs := make([]A, len(members)), make([]error, len(members))
 	var wg sync.WaitGroup
 	for i, m := range members {
