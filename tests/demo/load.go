@@ -4,64 +4,58 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
-	"sync"
 	"sync/atomic"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/tests/internal/load"
 )
 
-// putTimeout ends a put whose fate is then unknown.
+// putTimeout limits a put, whose outcome is then unknown.
 const putTimeout = 10 * time.Second
 
-// load is the clients: first every stanza once, in random order, then updates of random stanzas
-// until it is stopped.
-type load struct {
+// writers put every stanza once, in random order, and then update random stanzas until stopped.
+type writers struct {
+	*load.Generator
 	model   *model
 	clients []*clientv3.Client
-	order   []int
-	next    atomic.Int64
-	wg      sync.WaitGroup
-	loaded  chan struct{} // closed when every stanza has been put once
-	once    sync.Once
-	done    atomic.Int64
+	// loaded counts the stanzas that have been put once.
+	loaded atomic.Int64
 }
 
-func startLoad(ctx context.Context, m *model, clients []*clientv3.Client, workers int, seed uint64) *load {
-	l := &load{model: m, clients: clients, loaded: make(chan struct{})}
-	l.order = rand.New(rand.NewPCG(seed, 1)).Perm(len(m.stanzas))
+func startLoad(ctx context.Context, m *model, clients []*clientv3.Client, workers int, seed uint64) *writers {
+	l := &writers{Generator: load.New(ctx), model: m, clients: clients}
+	order := rand.New(rand.NewPCG(seed, 1)).Perm(len(m.stanzas))
+	var next atomic.Int64
 	for i := range workers {
 		rng := rand.New(rand.NewPCG(seed, uint64(i)+2))
-		l.wg.Go(func() {
-			for ctx.Err() == nil {
-				n := l.next.Add(1) - 1
-				if n < int64(len(l.order)) {
-					l.initial(l.order[n], i)
-					continue
-				}
+		l.Loop(1, 0, func(_, _ int) error {
+			if n := next.Add(1) - 1; n < int64(len(order)) {
+				l.initial(order[n], i)
+			} else {
 				l.put(rng.IntN(len(m.stanzas)), i)
 			}
+			return nil
 		})
 	}
 	return l
 }
 
-// initial puts a stanza for the first time, and again if its fate was unknown, so that every
-// package is there in the end.
-func (l *load) initial(st, worker int) {
+// initial puts a stanza for the first time. It retries if the outcome is unknown, so that every
+// package exists in the end.
+func (l *writers) initial(st, worker int) {
 	for range 100 {
 		if _, err := l.put(st, worker); err == nil {
 			break
 		}
 	}
-	if l.done.Add(1) == int64(len(l.order)) {
-		l.once.Do(func() { close(l.loaded) })
-	}
+	l.loaded.Add(1)
 }
 
-// put sends one put and waits for its end. It is not tied to the demo's stop: a put that was sent
-// is waited for.
-func (l *load) put(st, worker int) (int64, error) {
+// put sends one put and records its outcome. Stopping the demo does not cancel it.
+func (l *writers) put(st, worker int) (int64, error) {
 	n, key, value := l.model.begin(st)
 	ctx, cancel := context.WithTimeout(context.Background(), putTimeout)
 	defer cancel()
@@ -74,24 +68,10 @@ func (l *load) put(st, worker int) (int64, error) {
 	return rev, err
 }
 
-// waitLoaded waits until every stanza was put once.
-func (l *load) waitLoaded(ctx context.Context) error {
-	select {
-	case <-l.loaded:
-		return nil
-	case <-ctx.Done():
-		return fmt.Errorf("loading: %w", ctx.Err())
-	}
-}
-
-// waitCount waits until so many stanzas of the first round are in.
-func (l *load) waitCount(ctx context.Context, n int64) error {
-	tick := time.NewTicker(5 * time.Millisecond)
-	defer tick.Stop()
-	for l.done.Load() < n {
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
+// waitCount waits until n stanzas have been put once.
+func (l *writers) waitCount(ctx context.Context, n int64) error {
+	for l.loaded.Load() < n {
+		if !pause.For(ctx, 5*time.Millisecond) {
 			return fmt.Errorf("loading: %w", ctx.Err())
 		}
 	}

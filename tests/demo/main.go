@@ -63,7 +63,7 @@ type demo struct {
 	cluster   *cluster.Cluster
 	clients   []*clientv3.Client // for puts: each reaches all members
 	pinned    []*clientv3.Client // one per member
-	load      *load
+	load      *writers
 	followers []*follower
 	observers []*observer
 	cuts      []string
@@ -118,7 +118,7 @@ func run(ctx context.Context, o *options) error {
 		return d.explain(err)
 	}
 	stopLoad()
-	d.load.wg.Wait()
+	_ = d.load.Stop() // the model records failed puts
 	if err := d.settle(ctx); err != nil {
 		return d.explain(err)
 	}
@@ -256,7 +256,7 @@ func (d *demo) loadAndSplit(ctx, loadCtx, watchCtx context.Context) error {
 	} else {
 		d.mark("in the middle of the load")
 	}
-	if err := d.load.waitLoaded(ctx); err != nil {
+	if err := d.load.waitCount(ctx, total); err != nil {
 		return err
 	}
 	d.mark("when all was loaded")
@@ -286,7 +286,7 @@ func halving(n int) []int {
 // member back.
 func (d *demo) killAndRestart(ctx context.Context) error {
 	step("updating for %v", d.o.calm)
-	if err := pause(ctx, d.o.calm); err != nil {
+	if err := letRun(ctx, d.o.calm); err != nil {
 		return err
 	}
 	victim, err := d.leader(ctx)
@@ -306,7 +306,7 @@ func (d *demo) killAndRestart(ctx context.Context) error {
 	d.recovered = d.model.now()
 	fmt.Printf("  every shard has taken a put again after %v\n", (d.recovered - d.killed).Round(time.Millisecond))
 	d.mark("when new owners had answered for all shards")
-	if err := pause(ctx, d.o.calm); err != nil {
+	if err := letRun(ctx, d.o.calm); err != nil {
 		return err
 	}
 	step("starting %s again", victim.Name)
@@ -324,11 +324,11 @@ func (d *demo) killAndRestart(ctx context.Context) error {
 	}
 	fmt.Printf("  ready and healthy after %v\n", time.Since(began).Round(time.Millisecond))
 	d.mark("when the member was back")
-	return pause(ctx, d.o.calm)
+	return letRun(ctx, d.o.calm)
 }
 
-// pause lets the load go on for a while.
-func pause(ctx context.Context, d time.Duration) error {
+// letRun lets the load run for a while.
+func letRun(ctx context.Context, d time.Duration) error {
 	select {
 	case <-time.After(d):
 		return nil

@@ -43,7 +43,7 @@ func (o *observer) run(ctx context.Context) {
 		if count, err := o.count(ctx); err == nil {
 			o.see(count, began, o.now())
 		}
-		if pause(ctx, lookEvery) != nil {
+		if letRun(ctx, lookEvery) != nil {
 			return
 		}
 	}
