@@ -27,7 +27,8 @@
 //
 // Three components build on the courier: reader (range.go) handles ranges and all other reads at a
 // single revision, staleReader (serializable.go) handles serializable ranges, and transactions
-// (txn.go) handles cross-shard transactions.
+// (txn.go) handles cross-shard transactions. If one member owns all shards of a transaction, that
+// member commits it (txn_parallel.go). Otherwise the gateway coordinates it (txn_coordinator.go).
 //
 // # Frames and calls
 //

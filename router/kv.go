@@ -136,6 +136,11 @@ func (r *Router) doTxn(ctx context.Context, req *pb.TxnRequest, raw []byte) (Res
 	q := op{kind: opTxn, txn: req, raw: raw, write: h.writes}
 	q.span, f.buf = h.span(f.buf)
 	res, err := r.courier.askOwnerIn(ctx, f, &q)
+	if errors.Is(err, errSplit) && q.write {
+		if res, done, err := r.txns.tryParallel(ctx, f, &q); done {
+			return res, err
+		}
+	}
 	if errors.Is(err, errSplit) || errors.Is(err, errTooLarge) {
 		return r.txns.doAcross(ctx, req)
 	}

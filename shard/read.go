@@ -117,6 +117,8 @@ func (r *read) confirmed(g ownership.Grant, err error) {
 		} else {
 			r.look()
 		}
+	case latch.Queued:
+		r.t.pipeline.Hurry()
 	}
 }
 

@@ -73,6 +73,8 @@ type story struct {
 	// right is the story of the right neighbour, where there is one. Commands are about
 	// it if they say so.
 	right *story
+	// hosts is set if the replicas of both shards share their members.
+	hosts *storyHosts
 }
 
 type storyRequest struct {
@@ -92,6 +94,10 @@ var storyCommands = map[string]func(*story) string{
 			return ""
 		}
 		s.right = &story{t: s.t, d: s.d, seq: s.seq, requests: s.requests, clock: s.clock}
+		if s.d.HasArg("colocated") {
+			s.hosts = newStoryHosts(n)
+			s.right.hosts = s.hosts
+		}
 		s.cluster(n, limits, leftShard())
 		s.right.cluster(n, limits, rightShard())
 		return ""
@@ -263,7 +269,7 @@ var storyCommands = map[string]func(*story) string{
 
 func (s *story) cluster(n int, limits Limits, desc *kvdpb.Descriptor) {
 	s.g = newFakeGroup(s.t)
-	for range n {
+	for i := range n {
 		sink, leases := &recordingSink{}, &storyLeases{}
 		s.sinks, s.leases = append(s.sinks, sink), append(s.leases, leases)
 		leases.n = s.g.addNode(s.seq, func(c *Config) {
@@ -275,7 +281,9 @@ func (s *story) cluster(n int, limits Limits, desc *kvdpb.Descriptor) {
 				return ownership.Stamp{AuthVersion: s.seq.mu.auth}.Standby()
 			}
 			c.waits = waits{propose: patience, freeze: patience, quiet: patience, held: patience, latch: patience}
+			s.hosts.configure(s, i, c)
 		})
+		s.hosts.add(leases.n.replica)
 	}
 }
 
@@ -415,6 +423,8 @@ func (s *story) await() string {
 			until(s.t, "the owner to stop", func() bool { return n.replica.tenure.Load().frozen.Load() })
 		case "absorbing":
 			until(s.t, "an absorb in line", func() bool { return n.replica.tenure.Load().pipeline.Backlog().Absorbing })
+		case "settled":
+			until(s.t, "no part and no record", func() bool { return s.txns() == "none\n" })
 		case "gated":
 			var count int
 			s.scan("gated", &count)
@@ -460,7 +470,7 @@ func describe(reply *Reply, err error) string {
 	rng := reply.Range
 	if txn := reply.Txn; txn != nil {
 		fmt.Fprintf(&b, " succeeded=%v", txn.Succeeded)
-		rng = txn.Responses[0].GetResponseRange()
+		rng = txn.Responses[len(txn.Responses)-1].GetResponseRange()
 	}
 	if reply.Delete != nil {
 		fmt.Fprintf(&b, " deleted=%d", reply.Delete.Deleted)

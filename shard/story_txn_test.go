@@ -146,10 +146,10 @@ func (s *story) txns() string {
 	}
 	var lines []string
 	for id := range x.Prepared {
-		lines = append(lines, "prepared "+id)
+		lines = append(lines, "prepared "+txnName([]byte(id)))
 	}
-	for id, r := range x.Records {
-		lines = append(lines, fmt.Sprintf("record %s revision %d", id, r.Revision))
+	for _, r := range x.Records {
+		lines = append(lines, fmt.Sprintf("record %s revision %d", txnName(r.Txn), r.Revision))
 	}
 	if len(lines) == 0 {
 		return "none\n"
@@ -177,16 +177,20 @@ func describePart(m *kvdpb.PartReply) string {
 func describeTransactions(s *shardstate.State, c *kvdpb.ShardTransactions, accepted bool) string {
 	var what []string
 	for _, p := range c.Prepares {
+		if p.Staged != nil {
+			what = append(what, describeStaged(p.Staged))
+			continue
+		}
 		what = append(what, fmt.Sprintf("prepare %s", p.Txn))
 	}
 	for _, d := range c.Decisions {
-		what = append(what, fmt.Sprintf("decide %s %d", d.Txn, d.Revision))
+		what = append(what, fmt.Sprintf("decide %s %d", txnName(d.Txn), d.Revision))
 	}
 	for _, a := range c.Aborts {
-		what = append(what, fmt.Sprintf("abort %s", a.Txn))
+		what = append(what, fmt.Sprintf("abort %s", txnName(a.Txn)))
 	}
 	for _, f := range c.Forgets {
-		what = append(what, fmt.Sprintf("forget %s", f))
+		what = append(what, fmt.Sprintf("forget %s", txnName(f)))
 	}
 	if accepted {
 		if s.Txns.Prepared == nil {

@@ -108,6 +108,7 @@ func newTenure(r *Replica, o ownership.State) *tenure {
 	l := &r.cfg.Limits
 	t.pipeline = pipeline.New(pipeline.Env{
 		Tenure: t, Ctx: t.ctx, Epoch: t.epoch, Convoy: &r.cfg.Workers.convoy, Sequencer: r.cfg.Sequencer, Go: r.cfg.Workers.Go, Now: r.cfg.now, Log: r.log,
+		Stage:  stageGroup,
 		Limits: pipeline.Limits{Writes: l.Writes, WriteBytes: l.WriteBytes, BatchWrites: l.BatchWrites, BatchBytes: l.BatchBytes, Depth: l.Depth},
 	})
 	t.parts.init(t, &r.fsm.Txns, r.fsm.Span)
@@ -127,6 +128,7 @@ func (t *tenure) start() {
 // serve begins service, once Serving has applied.
 func (t *tenure) serve() {
 	if t.phase.CompareAndSwap(phaseWaiting, phaseServing) {
+		t.cfg.Workers.owned.update(t)
 		t.pipeline.Kick()
 		t.parts.recover()
 		t.lessor.Begin()
@@ -145,6 +147,7 @@ func (t *tenure) End() {
 	// The phase comes first: whoever still finds a latch free, or is called by
 	// the closing of the latches, sees it.
 	t.cancel()
+	t.cfg.Workers.owned.update(t)
 	t.pipeline.Stop()
 	t.latches.Close()
 	t.parts.close()
@@ -234,6 +237,7 @@ func (t *tenure) latch(ctx context.Context, guard *latch.Guard, latches []latch.
 	case latch.Granted:
 		return nil
 	}
+	t.pipeline.Hurry()
 	select {
 	case ok := <-granted:
 		if !ok {

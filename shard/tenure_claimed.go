@@ -41,7 +41,8 @@ func (r *Replica) claimed(o ownership.State, direct bool) {
 	r.counters.claims.Add(1)
 	t := newTenure(r, o)
 	if old != nil {
-		if direct && old.epoch+1 == t.epoch {
+		// Writes that followed a lost decision cannot be repeated: the part is undecided again.
+		if direct && old.epoch+1 == t.epoch && len(r.fsm.Txns.Prepared) == 0 {
 			t.takeOver(old)
 		} else {
 			old.forsake(r.notOwner())

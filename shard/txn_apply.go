@@ -5,6 +5,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/kvd-io/kvd/internal/invariants"
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard/command"
@@ -42,7 +43,7 @@ func (m *machine) setLocal(staged *mvcc.Batch, name []byte, msg proto.Message) e
 
 // applyTransactions applies a command that checkTransactions let pass.
 func (m *machine) applyTransactions(staged *mvcc.Batch, c *kvdpb.ShardTransactions, index uint64) error {
-	x := &m.Txns
+	x, lastRevision := &m.Txns, m.LastRevision
 	for _, p := range c.GetPrepares() {
 		id := string(p.GetTxn())
 		if x.Prepared[id] != nil {
@@ -65,6 +66,15 @@ func (m *machine) applyTransactions(staged *mvcc.Batch, c *kvdpb.ShardTransactio
 		if d.GetRevision() == 0 {
 			continue
 		}
+		m.LastRevision = d.GetRevision()
+		if p.Staged != nil {
+			txns, err := m.commitStaged(staged, p)
+			if err != nil {
+				return err
+			}
+			applied = append(applied, txns...)
+			continue
+		}
 		effects, subs, err := m.expand(shardstate.EffectsOf(p.GetEffects()))
 		if err != nil {
 			return err
@@ -74,7 +84,6 @@ func (m *machine) applyTransactions(staged *mvcc.Batch, c *kvdpb.ShardTransactio
 			staged.Put(d.GetRevision(), subs[i], &effects[i])
 		}
 		applied = append(applied, command.Txn{Revision: d.GetRevision(), Effects: effects, Subs: subs})
-		m.LastRevision = d.GetRevision()
 	}
 	for _, a := range c.GetAborts() {
 		id := string(a.GetTxn())
@@ -106,8 +115,43 @@ func (m *machine) applyTransactions(staged *mvcc.Batch, c *kvdpb.ShardTransactio
 	for i := range applied {
 		count += len(applied[i].Effects)
 	}
-	m.r.cfg.Sink.Applied(m.r.cfg.Shard, index, eventsOf(count, applied))
+	events := eventsOf(count, applied)
+	if invariants.Enabled {
+		m.checkEvents(events, lastRevision)
+	}
+	m.r.cfg.Sink.Applied(m.r.cfg.Shard, index, events)
 	return nil
+}
+
+// commitStaged writes the staged writes of a commit group, and the record that lets other
+// participants find out that the group committed.
+func (m *machine) commitStaged(staged *mvcc.Batch, p *kvdpb.Prepared) ([]command.Txn, error) {
+	txns, err := decodeStaged(p.Staged)
+	if err != nil {
+		return nil, err
+	}
+	for i := range txns {
+		t := &txns[i]
+		staged.By(t.Writer)
+		for j := range t.Effects {
+			staged.Put(t.Revision, t.Sub(j), &t.Effects[j])
+		}
+	}
+	r := &kvdpb.TxnRecord{Txn: p.Txn, Anchor: p.Anchor, Revision: p.Staged.LastRevision, Participants: p.Participants}
+	m.Txns.Records[string(r.Txn)] = r
+	return txns, m.stageCommit(staged, r)
+}
+
+// decodeStaged returns the writes of a staged part. It returns none for nil.
+func decodeStaged(s *kvdpb.StagedWrites) ([]command.Txn, error) {
+	if len(s.GetBatch()) == 0 {
+		return nil, nil
+	}
+	var b command.Batch
+	if err := b.Decode(s.Batch); err != nil {
+		return nil, fmt.Errorf("decode staged writes: %w", err)
+	}
+	return b.Txns, nil
 }
 
 // tellTransactions tells the tenure what became of a command of its epoch.

@@ -79,6 +79,11 @@ func (x *txnParts) decisionApplied(d *decision) {
 		told = append(told, p.waiting...)
 		p.waiting = nil
 		x.removeLocked(p)
+		// The record of a commit group replaces its part under one lock, so an inquiry finds one of
+		// them.
+		if r := x.applied.Records[d.txn]; r != nil && p.prepared.Staged != nil && !x.mu.closed {
+			x.mu.records[d.txn] = &settling{record: r, since: time.Now()}
+		}
 		x.sendDueLocked()
 	}
 	x.mu.Unlock()
@@ -86,12 +91,18 @@ func (x *txnParts) decisionApplied(d *decision) {
 		if d.revision != 0 {
 			effects, _ := shardstate.EffectsOf(p.prepared.GetEffects())
 			x.t.heads.applied(d.revision, effects)
+			for _, txn := range p.stagedTxns() {
+				x.t.heads.applied(txn.Revision, txn.Effects)
+			}
 		}
 		if invariants.Enabled {
 			p.w.checkLatched()
 		}
 		x.t.latches.Release(&p.w.guard)
 		x.t.pipeline.Unhold(&p.hold, p.w.out.Size)
+		if p.group != nil {
+			p.group.decisionApplied(p)
+		}
 	}
 	for _, req := range told {
 		x.t.replyPart(req, &kvdpb.PartReply{})

@@ -17,7 +17,7 @@ import (
 )
 
 // txnParts are the transactions over several shards that a tenure takes part in
-// (anchor commit).
+// (anchor commit). The staged parts of parallel commits are in the same table (commitGroup).
 //
 // # The protocol
 //
@@ -130,10 +130,15 @@ type txnPart struct {
 	// hold is its Prepare's. floor lies below the revision that it will get.
 	hold  pipeline.Hold
 	floor int64
-	// decided: the outcome is known. sent: its decision is in the pipeline.
-	decided, sent bool
-	revision      int64
-	waiting       []*Request
+	// decided: the outcome is known. sent: its decision is in the pipeline. lazy: as a lazy step.
+	decided, sent, lazy bool
+	revision            int64
+	waiting             []*Request
+
+	// group is set if this tenure staged the part for a parallel commit. members then hold its
+	// latches.
+	group   *commitGroup
+	members []*parallelPart
 }
 
 // settling is an outcome whose participants have not all applied it, as far as
@@ -166,6 +171,9 @@ func (x *txnParts) init(t *tenure, state *shardstate.TxnTable, span keyspace.Spa
 		p := &txnPart{x: x, id: id, phase: partPrepared, prepared: prepared}
 		p.w = holder{first: t, t: t}
 		p.setSpans(prepared.GetSpans(), prepared.GetLeases())
+		if prepared.Staged != nil {
+			p.setSpans(p.stagedKeys(), prepared.GetLeases())
+		}
 		// They were held side by side before, and nobody else holds any yet.
 		if t.latches.Acquire(&p.w.guard, p.w.latches, p) != latch.Granted {
 			t.log.DPanic("latches of prepared transactions conflict")
@@ -189,7 +197,7 @@ func (p *txnPart) setSpans(spans []*kvdpb.KeySpan, leases []int64) {
 func (t *tenure) doPart(req *Request) {
 	x := &t.parts
 	if t.frozen.Load() {
-		req.Done(nil, ErrSpanMoving)
+		x.answerFrozen(req)
 		return
 	}
 	if n := len(req.Part.GetTxn()); n == 0 || n > maxTxnID {
@@ -204,7 +212,7 @@ func (t *tenure) doPart(req *Request) {
 	case *kvdpb.PartRequest_Inquire:
 		x.doInquire(req, s.Inquire)
 	case *kvdpb.PartRequest_Forget:
-		x.forget(string(req.Part.GetTxn()))
+		x.forget(string(req.Part.GetTxn()), false)
 		t.replyPart(req, &kvdpb.PartReply{})
 	case *kvdpb.PartRequest_Scan:
 		x.doScan(req, s.Scan)
@@ -348,6 +356,7 @@ func (p *txnPart) acquire() {
 		p.granted()
 	case latch.Queued:
 		p.w.cancelWhenDone(func() { p.refuse(req.Ctx.Err()) })
+		x.t.pipeline.Hurry()
 	}
 }
 

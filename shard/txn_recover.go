@@ -81,13 +81,12 @@ func (x *txnParts) recovered() bool {
 // recoverOnce asks for the outcomes that are overdue, and settles old records.
 func (x *txnParts) recoverOnce() {
 	now := time.Now()
-	var questions, records []*kvdpb.TxnRecord
+	var questions []*kvdpb.Prepared
+	var records []*kvdpb.TxnRecord
 	x.mu.Lock()
 	for _, p := range x.mu.byID {
 		if p.phase == partPrepared && !p.decided && (p.orphan || now.Sub(p.since) >= inquireAfter) {
-			questions = append(questions, &kvdpb.TxnRecord{
-				Txn: p.prepared.GetTxn(), Anchor: p.prepared.GetAnchor(), Participants: p.prepared.GetParticipants(),
-			})
+			questions = append(questions, p.prepared)
 		}
 	}
 	for _, s := range x.mu.records {
@@ -112,7 +111,7 @@ func (x *txnParts) recoverOnce() {
 				x.t.log.Debug("a transaction's participants cannot all be told its outcome yet", zap.Error(err))
 				return nil
 			}
-			x.forget(string(r.GetTxn()))
+			x.forget(string(r.GetTxn()), false)
 			return nil
 		})
 	}
@@ -143,18 +142,20 @@ func (x *txnParts) abortSurrenderedLocked() {
 	x.sendDueLocked()
 }
 
-// inquire asks the anchor for the outcome of a part.
-func (x *txnParts) inquire(ctx context.Context, q *kvdpb.TxnRecord) {
-	reply, err := x.t.cfg.Txns.Inquire(ctx, q)
+// inquire finds out the outcome of a part: from its anchor, or from the other participants if it is
+// staged.
+func (x *txnParts) inquire(ctx context.Context, q *kvdpb.Prepared) {
+	var reply *kvdpb.PartReply
+	var err error
+	if q.Staged != nil {
+		reply, err = x.inquireGroup(ctx, q)
+	} else {
+		reply, err = x.t.cfg.Txns.Inquire(ctx, &kvdpb.TxnRecord{Txn: q.Txn, Anchor: q.Anchor, Participants: q.Participants})
+	}
 	if err != nil || reply.GetOutcome() == kvdpb.PartReply_PENDING {
 		x.t.log.Debug("the outcome of a prepared transaction is not known yet", zap.Error(err))
 		return
 	}
 	x.t.counters.recovered.Add(1)
-	x.mu.Lock()
-	if p := x.mu.byID[string(q.GetTxn())]; p != nil && p.phase == partPrepared && !x.mu.closed {
-		x.decideLocked(p, reply.GetRevision())
-		x.sendDueLocked()
-	}
-	x.mu.Unlock()
+	x.decide(string(q.GetTxn()), reply.GetRevision(), false)
 }

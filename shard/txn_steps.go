@@ -145,6 +145,17 @@ func (x *txnParts) doDecide(req *Request, revision int64) {
 	}
 }
 
+// decide sends the outcome of a part to the log, if the part is prepared and still undecided.
+func (x *txnParts) decide(id string, revision int64, lazy bool) {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	if p := x.mu.byID[id]; p != nil && p.phase == partPrepared && !p.decided && !x.mu.closed {
+		p.lazy = lazy
+		x.decideLocked(p, revision)
+		x.sendDueLocked()
+	}
+}
+
 // decideLocked notes the outcome of a prepared part.
 func (x *txnParts) decideLocked(p *txnPart, revision int64) {
 	if p.decided {
@@ -198,7 +209,9 @@ func (x *txnParts) dueLocked() []pipeline.Step {
 
 func (p *txnPart) dueLocked() pipeline.Step {
 	p.sent = true
-	return p.x.decisionStep(&decision{txn: p.id, revision: p.revision, part: p})
+	s := p.x.decisionStep(&decision{txn: p.id, revision: p.revision, part: p})
+	s.Lazy, s.Hold = p.lazy, &p.hold
+	return s
 }
 
 // send puts a step that is no prepared part's decision into the pipeline.
@@ -223,6 +236,11 @@ func (x *txnParts) doInquire(req *Request, q *kvdpb.PartInquire) {
 		return
 	}
 	p := x.mu.byID[string(record.GetTxn())]
+	if p != nil && p.phase == partPrepared && p.prepared.Staged != nil {
+		x.mu.Unlock()
+		x.t.replyPart(req, &kvdpb.PartReply{Outcome: kvdpb.PartReply_STAGED})
+		return
+	}
 	pending := p != nil && (p.phase == partCommitting || !q.GetForce())
 	mine := p != nil && !pending && p.phase == partLatched
 	if mine {
@@ -255,11 +273,13 @@ func (x *txnParts) outcomeOf(r *kvdpb.TxnRecord) *kvdpb.PartReply {
 
 // forget has the record of a transaction removed, whose participants have all
 // applied the outcome.
-func (x *txnParts) forget(id string) {
+func (x *txnParts) forget(id string, lazy bool) {
 	x.mu.Lock()
 	known := x.mu.records[id] != nil && !x.mu.closed
 	x.mu.Unlock()
 	if known {
-		x.send(x.forgetStep(id))
+		s := x.forgetStep(id)
+		s.Lazy = lazy
+		x.send(s)
 	}
 }

@@ -15,6 +15,7 @@ import (
 type Workers struct {
 	limit  int
 	convoy pipeline.Convoy
+	owned  ownedShards
 
 	mu struct {
 		sync.Mutex

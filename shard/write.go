@@ -46,7 +46,9 @@ func (t *tenure) doWrite(req *Request) {
 		return
 	}
 	if err := t.Serveable(w.spans); err != nil {
-		w.end(err)
+		if !w.beginParallel(heavy) {
+			w.end(err)
+		}
 		return
 	}
 	if len(w.spans) > 0 {
@@ -118,6 +120,7 @@ func (w *write) acquire(heavy bool) {
 		}
 	case latch.Queued:
 		w.cancelWhenDone(func() { w.end(w.req.Ctx.Err()) })
+		w.first.pipeline.Hurry()
 	}
 }
 

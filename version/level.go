@@ -44,10 +44,12 @@ const (
 	// Level5: bulk deletes; read leases follow the election timeout; backups have an id and can
 	// include tenants; tenant ports are not reused; a forced cluster can start with an empty shard.
 	Level5
+	// Level6: a cross-shard transaction whose shards have one owner commits in one round of Raft.
+	Level6
 
 	// Newest is the highest level that this build knows.
-	Newest = Level5
+	Newest = Level6
 	// Settled is the highest level whose meaning no longer changes: clusters rise to it by
 	// themselves. What is added after that belongs to the next level.
-	Settled = Level5
+	Settled = Level6
 )

@@ -17,6 +17,7 @@ var publicPackages = []string{"embed", "direct", "proto/kvdpb", "backup/etcdfile
 var apiExceptions = map[string]string{
 	"api.Config.Features":     "package server passes the features that register their own services",
 	"lease/lessor.Env.Memory": "package shard passes the tenant's memory budget to the lessor",
+	"version.Level6":          "levels are constants of package version",
 }
 
 func TestNewAPIIsInternal(t *testing.T) {

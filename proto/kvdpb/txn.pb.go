@@ -28,6 +28,8 @@ const (
 	PartReply_PENDING   PartReply_Outcome = 0
 	PartReply_COMMITTED PartReply_Outcome = 1
 	PartReply_ABORTED   PartReply_Outcome = 2
+	// STAGED: this shard has logged its part of a commit group. Since level 6.
+	PartReply_STAGED PartReply_Outcome = 3
 )
 
 // Enum value maps for PartReply_Outcome.
@@ -36,11 +38,13 @@ var (
 		0: "PENDING",
 		1: "COMMITTED",
 		2: "ABORTED",
+		3: "STAGED",
 	}
 	PartReply_Outcome_value = map[string]int32{
 		"PENDING":   0,
 		"COMMITTED": 1,
 		"ABORTED":   2,
+		"STAGED":    3,
 	}
 )
 
@@ -68,7 +72,7 @@ func (x PartReply_Outcome) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use PartReply_Outcome.Descriptor instead.
 func (PartReply_Outcome) EnumDescriptor() ([]byte, []int) {
-	return file_kvdpb_txn_proto_rawDescGZIP(), []int{19, 0}
+	return file_kvdpb_txn_proto_rawDescGZIP(), []int{20, 0}
 }
 
 // KeySpan is a range of encoded keys, end exclusive.
@@ -414,7 +418,11 @@ type Prepared struct {
 	// leases are those that keys of the part may be attached to; they stay latched, shared.
 	Leases []int64 `protobuf:"varint,20,rep,packed,name=leases,proto3" json:"leases,omitempty"`
 	// writer is who asked for the transaction, in the encoding of mvcc/writers. Since level 3.
-	Writer        []byte `protobuf:"bytes,21,opt,name=writer,proto3" json:"writer,omitempty"`
+	Writer []byte `protobuf:"bytes,21,opt,name=writer,proto3" json:"writer,omitempty"`
+	// staged makes this one shard's part of a parallel commit. Then txn names the commit group, anchor
+	// is the first key of this shard, participants are the first keys of all shards of the group, and
+	// spans has one span that covers the written keys, if there are any. Since level 6.
+	Staged        *StagedWrites `protobuf:"bytes,22,opt,name=staged,proto3" json:"staged,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -498,6 +506,96 @@ func (x *Prepared) GetWriter() []byte {
 	return nil
 }
 
+func (x *Prepared) GetStaged() *StagedWrites {
+	if x != nil {
+		return x.Staged
+	}
+	return nil
+}
+
+// StagedWrites are writes that have their revisions, but take effect only if every participant of
+// their commit group has logged its own. Since level 6.
+type StagedWrites struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// first_revision and last_revision are those of the whole group.
+	FirstRevision int64 `protobuf:"varint,1,opt,name=first_revision,json=firstRevision,proto3" json:"first_revision,omitempty"`
+	LastRevision  int64 `protobuf:"varint,2,opt,name=last_revision,json=lastRevision,proto3" json:"last_revision,omitempty"`
+	// batch has this shard's writes, in the encoding of shard/command. It is empty if the group only
+	// reads this shard.
+	Batch []byte `protobuf:"bytes,3,opt,name=batch,proto3" json:"batch,omitempty"`
+	// generations and epochs identify the ownership that stages each participant's part, in the order
+	// of Prepared.participants.
+	Generations   []uint64 `protobuf:"varint,4,rep,packed,name=generations,proto3" json:"generations,omitempty"`
+	Epochs        []uint64 `protobuf:"varint,5,rep,packed,name=epochs,proto3" json:"epochs,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StagedWrites) Reset() {
+	*x = StagedWrites{}
+	mi := &file_kvdpb_txn_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StagedWrites) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StagedWrites) ProtoMessage() {}
+
+func (x *StagedWrites) ProtoReflect() protoreflect.Message {
+	mi := &file_kvdpb_txn_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StagedWrites.ProtoReflect.Descriptor instead.
+func (*StagedWrites) Descriptor() ([]byte, []int) {
+	return file_kvdpb_txn_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *StagedWrites) GetFirstRevision() int64 {
+	if x != nil {
+		return x.FirstRevision
+	}
+	return 0
+}
+
+func (x *StagedWrites) GetLastRevision() int64 {
+	if x != nil {
+		return x.LastRevision
+	}
+	return 0
+}
+
+func (x *StagedWrites) GetBatch() []byte {
+	if x != nil {
+		return x.Batch
+	}
+	return nil
+}
+
+func (x *StagedWrites) GetGenerations() []uint64 {
+	if x != nil {
+		return x.Generations
+	}
+	return nil
+}
+
+func (x *StagedWrites) GetEpochs() []uint64 {
+	if x != nil {
+		return x.Epochs
+	}
+	return nil
+}
+
 // TxnRecord is the outcome of a transaction, kept at its anchor until every
 // participant has applied it.
 type TxnRecord struct {
@@ -505,15 +603,19 @@ type TxnRecord struct {
 	Txn    []byte                 `protobuf:"bytes,1,opt,name=txn,proto3" json:"txn,omitempty"`
 	Anchor []byte                 `protobuf:"bytes,2,opt,name=anchor,proto3" json:"anchor,omitempty"`
 	// revision is 0 if the transaction was aborted.
-	Revision      int64      `protobuf:"varint,3,opt,name=revision,proto3" json:"revision,omitempty"`
-	Participants  []*KeySpan `protobuf:"bytes,4,rep,name=participants,proto3" json:"participants,omitempty"`
+	Revision     int64      `protobuf:"varint,3,opt,name=revision,proto3" json:"revision,omitempty"`
+	Participants []*KeySpan `protobuf:"bytes,4,rep,name=participants,proto3" json:"participants,omitempty"`
+	// generation and epoch are set only in an inquiry about a commit group, and are never logged. They
+	// identify the ownership that was to stage the part at anchor. Since level 6.
+	Generation    uint64 `protobuf:"varint,5,opt,name=generation,proto3" json:"generation,omitempty"`
+	Epoch         uint64 `protobuf:"varint,6,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *TxnRecord) Reset() {
 	*x = TxnRecord{}
-	mi := &file_kvdpb_txn_proto_msgTypes[5]
+	mi := &file_kvdpb_txn_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -525,7 +627,7 @@ func (x *TxnRecord) String() string {
 func (*TxnRecord) ProtoMessage() {}
 
 func (x *TxnRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_txn_proto_msgTypes[5]
+	mi := &file_kvdpb_txn_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -538,7 +640,7 @@ func (x *TxnRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TxnRecord.ProtoReflect.Descriptor instead.
 func (*TxnRecord) Descriptor() ([]byte, []int) {
-	return file_kvdpb_txn_proto_rawDescGZIP(), []int{5}
+	return file_kvdpb_txn_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *TxnRecord) GetTxn() []byte {
@@ -569,6 +671,20 @@ func (x *TxnRecord) GetParticipants() []*KeySpan {
 	return nil
 }
 
+func (x *TxnRecord) GetGeneration() uint64 {
+	if x != nil {
+		return x.Generation
+	}
+	return 0
+}
+
+func (x *TxnRecord) GetEpoch() uint64 {
+	if x != nil {
+		return x.Epoch
+	}
+	return 0
+}
+
 // TxnDecision tells a participant the outcome: a revision, or 0 for an abort.
 type TxnDecision struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -580,7 +696,7 @@ type TxnDecision struct {
 
 func (x *TxnDecision) Reset() {
 	*x = TxnDecision{}
-	mi := &file_kvdpb_txn_proto_msgTypes[6]
+	mi := &file_kvdpb_txn_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -592,7 +708,7 @@ func (x *TxnDecision) String() string {
 func (*TxnDecision) ProtoMessage() {}
 
 func (x *TxnDecision) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_txn_proto_msgTypes[6]
+	mi := &file_kvdpb_txn_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -605,7 +721,7 @@ func (x *TxnDecision) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TxnDecision.ProtoReflect.Descriptor instead.
 func (*TxnDecision) Descriptor() ([]byte, []int) {
-	return file_kvdpb_txn_proto_rawDescGZIP(), []int{6}
+	return file_kvdpb_txn_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *TxnDecision) GetTxn() []byte {
@@ -642,7 +758,7 @@ type ShardTransactions struct {
 
 func (x *ShardTransactions) Reset() {
 	*x = ShardTransactions{}
-	mi := &file_kvdpb_txn_proto_msgTypes[7]
+	mi := &file_kvdpb_txn_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -654,7 +770,7 @@ func (x *ShardTransactions) String() string {
 func (*ShardTransactions) ProtoMessage() {}
 
 func (x *ShardTransactions) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_txn_proto_msgTypes[7]
+	mi := &file_kvdpb_txn_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -667,7 +783,7 @@ func (x *ShardTransactions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardTransactions.ProtoReflect.Descriptor instead.
 func (*ShardTransactions) Descriptor() ([]byte, []int) {
-	return file_kvdpb_txn_proto_rawDescGZIP(), []int{7}
+	return file_kvdpb_txn_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *ShardTransactions) GetEpoch() uint64 {
@@ -738,7 +854,7 @@ type PartRequest struct {
 
 func (x *PartRequest) Reset() {
 	*x = PartRequest{}
-	mi := &file_kvdpb_txn_proto_msgTypes[8]
+	mi := &file_kvdpb_txn_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -750,7 +866,7 @@ func (x *PartRequest) String() string {
 func (*PartRequest) ProtoMessage() {}
 
 func (x *PartRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_txn_proto_msgTypes[8]
+	mi := &file_kvdpb_txn_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -763,7 +879,7 @@ func (x *PartRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PartRequest.ProtoReflect.Descriptor instead.
 func (*PartRequest) Descriptor() ([]byte, []int) {
-	return file_kvdpb_txn_proto_rawDescGZIP(), []int{8}
+	return file_kvdpb_txn_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *PartRequest) GetTxn() []byte {
@@ -958,7 +1074,7 @@ type PartLatch struct {
 
 func (x *PartLatch) Reset() {
 	*x = PartLatch{}
-	mi := &file_kvdpb_txn_proto_msgTypes[9]
+	mi := &file_kvdpb_txn_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -970,7 +1086,7 @@ func (x *PartLatch) String() string {
 func (*PartLatch) ProtoMessage() {}
 
 func (x *PartLatch) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_txn_proto_msgTypes[9]
+	mi := &file_kvdpb_txn_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -983,7 +1099,7 @@ func (x *PartLatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PartLatch.ProtoReflect.Descriptor instead.
 func (*PartLatch) Descriptor() ([]byte, []int) {
-	return file_kvdpb_txn_proto_rawDescGZIP(), []int{9}
+	return file_kvdpb_txn_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *PartLatch) GetSpans() []*KeySpan {
@@ -1035,7 +1151,7 @@ type PartScan struct {
 
 func (x *PartScan) Reset() {
 	*x = PartScan{}
-	mi := &file_kvdpb_txn_proto_msgTypes[10]
+	mi := &file_kvdpb_txn_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1047,7 +1163,7 @@ func (x *PartScan) String() string {
 func (*PartScan) ProtoMessage() {}
 
 func (x *PartScan) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_txn_proto_msgTypes[10]
+	mi := &file_kvdpb_txn_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1060,7 +1176,7 @@ func (x *PartScan) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PartScan.ProtoReflect.Descriptor instead.
 func (*PartScan) Descriptor() ([]byte, []int) {
-	return file_kvdpb_txn_proto_rawDescGZIP(), []int{10}
+	return file_kvdpb_txn_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *PartScan) GetStart() []byte {
@@ -1136,7 +1252,7 @@ type PartPrepare struct {
 
 func (x *PartPrepare) Reset() {
 	*x = PartPrepare{}
-	mi := &file_kvdpb_txn_proto_msgTypes[11]
+	mi := &file_kvdpb_txn_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1148,7 +1264,7 @@ func (x *PartPrepare) String() string {
 func (*PartPrepare) ProtoMessage() {}
 
 func (x *PartPrepare) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_txn_proto_msgTypes[11]
+	mi := &file_kvdpb_txn_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1161,7 +1277,7 @@ func (x *PartPrepare) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PartPrepare.ProtoReflect.Descriptor instead.
 func (*PartPrepare) Descriptor() ([]byte, []int) {
-	return file_kvdpb_txn_proto_rawDescGZIP(), []int{11}
+	return file_kvdpb_txn_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *PartPrepare) GetPrepared() *Prepared {
@@ -1183,7 +1299,7 @@ type PartCommit struct {
 
 func (x *PartCommit) Reset() {
 	*x = PartCommit{}
-	mi := &file_kvdpb_txn_proto_msgTypes[12]
+	mi := &file_kvdpb_txn_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1195,7 +1311,7 @@ func (x *PartCommit) String() string {
 func (*PartCommit) ProtoMessage() {}
 
 func (x *PartCommit) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_txn_proto_msgTypes[12]
+	mi := &file_kvdpb_txn_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1208,7 +1324,7 @@ func (x *PartCommit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PartCommit.ProtoReflect.Descriptor instead.
 func (*PartCommit) Descriptor() ([]byte, []int) {
-	return file_kvdpb_txn_proto_rawDescGZIP(), []int{12}
+	return file_kvdpb_txn_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *PartCommit) GetRecord() *TxnRecord {
@@ -1238,7 +1354,7 @@ type PartConfirm struct {
 
 func (x *PartConfirm) Reset() {
 	*x = PartConfirm{}
-	mi := &file_kvdpb_txn_proto_msgTypes[13]
+	mi := &file_kvdpb_txn_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1250,7 +1366,7 @@ func (x *PartConfirm) String() string {
 func (*PartConfirm) ProtoMessage() {}
 
 func (x *PartConfirm) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_txn_proto_msgTypes[13]
+	mi := &file_kvdpb_txn_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1263,7 +1379,7 @@ func (x *PartConfirm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PartConfirm.ProtoReflect.Descriptor instead.
 func (*PartConfirm) Descriptor() ([]byte, []int) {
-	return file_kvdpb_txn_proto_rawDescGZIP(), []int{13}
+	return file_kvdpb_txn_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *PartConfirm) GetRevision() int64 {
@@ -1297,7 +1413,7 @@ type PartRelease struct {
 
 func (x *PartRelease) Reset() {
 	*x = PartRelease{}
-	mi := &file_kvdpb_txn_proto_msgTypes[14]
+	mi := &file_kvdpb_txn_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1309,7 +1425,7 @@ func (x *PartRelease) String() string {
 func (*PartRelease) ProtoMessage() {}
 
 func (x *PartRelease) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_txn_proto_msgTypes[14]
+	mi := &file_kvdpb_txn_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1322,7 +1438,7 @@ func (x *PartRelease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PartRelease.ProtoReflect.Descriptor instead.
 func (*PartRelease) Descriptor() ([]byte, []int) {
-	return file_kvdpb_txn_proto_rawDescGZIP(), []int{14}
+	return file_kvdpb_txn_proto_rawDescGZIP(), []int{15}
 }
 
 // PartDecide tells the outcome, 0 for an abort. It is answered once that is applied.
@@ -1335,7 +1451,7 @@ type PartDecide struct {
 
 func (x *PartDecide) Reset() {
 	*x = PartDecide{}
-	mi := &file_kvdpb_txn_proto_msgTypes[15]
+	mi := &file_kvdpb_txn_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1347,7 +1463,7 @@ func (x *PartDecide) String() string {
 func (*PartDecide) ProtoMessage() {}
 
 func (x *PartDecide) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_txn_proto_msgTypes[15]
+	mi := &file_kvdpb_txn_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1360,7 +1476,7 @@ func (x *PartDecide) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PartDecide.ProtoReflect.Descriptor instead.
 func (*PartDecide) Descriptor() ([]byte, []int) {
-	return file_kvdpb_txn_proto_rawDescGZIP(), []int{15}
+	return file_kvdpb_txn_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *PartDecide) GetRevision() int64 {
@@ -1384,7 +1500,7 @@ type PartInquire struct {
 
 func (x *PartInquire) Reset() {
 	*x = PartInquire{}
-	mi := &file_kvdpb_txn_proto_msgTypes[16]
+	mi := &file_kvdpb_txn_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1396,7 +1512,7 @@ func (x *PartInquire) String() string {
 func (*PartInquire) ProtoMessage() {}
 
 func (x *PartInquire) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_txn_proto_msgTypes[16]
+	mi := &file_kvdpb_txn_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1409,7 +1525,7 @@ func (x *PartInquire) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PartInquire.ProtoReflect.Descriptor instead.
 func (*PartInquire) Descriptor() ([]byte, []int) {
-	return file_kvdpb_txn_proto_rawDescGZIP(), []int{16}
+	return file_kvdpb_txn_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *PartInquire) GetRecord() *TxnRecord {
@@ -1435,7 +1551,7 @@ type PartForget struct {
 
 func (x *PartForget) Reset() {
 	*x = PartForget{}
-	mi := &file_kvdpb_txn_proto_msgTypes[17]
+	mi := &file_kvdpb_txn_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1447,7 +1563,7 @@ func (x *PartForget) String() string {
 func (*PartForget) ProtoMessage() {}
 
 func (x *PartForget) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_txn_proto_msgTypes[17]
+	mi := &file_kvdpb_txn_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1460,7 +1576,7 @@ func (x *PartForget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PartForget.ProtoReflect.Descriptor instead.
 func (*PartForget) Descriptor() ([]byte, []int) {
-	return file_kvdpb_txn_proto_rawDescGZIP(), []int{17}
+	return file_kvdpb_txn_proto_rawDescGZIP(), []int{18}
 }
 
 // PartTouch says that the coordinator lives.
@@ -1472,7 +1588,7 @@ type PartTouch struct {
 
 func (x *PartTouch) Reset() {
 	*x = PartTouch{}
-	mi := &file_kvdpb_txn_proto_msgTypes[18]
+	mi := &file_kvdpb_txn_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1484,7 +1600,7 @@ func (x *PartTouch) String() string {
 func (*PartTouch) ProtoMessage() {}
 
 func (x *PartTouch) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_txn_proto_msgTypes[18]
+	mi := &file_kvdpb_txn_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1497,7 +1613,7 @@ func (x *PartTouch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PartTouch.ProtoReflect.Descriptor instead.
 func (*PartTouch) Descriptor() ([]byte, []int) {
-	return file_kvdpb_txn_proto_rawDescGZIP(), []int{18}
+	return file_kvdpb_txn_proto_rawDescGZIP(), []int{19}
 }
 
 // PartReply answers a PartRequest.
@@ -1528,7 +1644,7 @@ type PartReply struct {
 
 func (x *PartReply) Reset() {
 	*x = PartReply{}
-	mi := &file_kvdpb_txn_proto_msgTypes[19]
+	mi := &file_kvdpb_txn_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1540,7 +1656,7 @@ func (x *PartReply) String() string {
 func (*PartReply) ProtoMessage() {}
 
 func (x *PartReply) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_txn_proto_msgTypes[19]
+	mi := &file_kvdpb_txn_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1553,7 +1669,7 @@ func (x *PartReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PartReply.ProtoReflect.Descriptor instead.
 func (*PartReply) Descriptor() ([]byte, []int) {
-	return file_kvdpb_txn_proto_rawDescGZIP(), []int{19}
+	return file_kvdpb_txn_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *PartReply) GetEpoch() uint64 {
@@ -1636,7 +1752,7 @@ type PartValue struct {
 
 func (x *PartValue) Reset() {
 	*x = PartValue{}
-	mi := &file_kvdpb_txn_proto_msgTypes[20]
+	mi := &file_kvdpb_txn_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1648,7 +1764,7 @@ func (x *PartValue) String() string {
 func (*PartValue) ProtoMessage() {}
 
 func (x *PartValue) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_txn_proto_msgTypes[20]
+	mi := &file_kvdpb_txn_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1661,7 +1777,7 @@ func (x *PartValue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PartValue.ProtoReflect.Descriptor instead.
 func (*PartValue) Descriptor() ([]byte, []int) {
-	return file_kvdpb_txn_proto_rawDescGZIP(), []int{20}
+	return file_kvdpb_txn_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *PartValue) GetKey() []byte {
@@ -1744,7 +1860,7 @@ const file_kvdpb_txn_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\fR\x05value\x12\x16\n" +
 	"\x06create\x18\x03 \x01(\x03R\x06create\x12\x18\n" +
 	"\aversion\x18\x04 \x01(\x03R\aversion\x12\x14\n" +
-	"\x05lease\x18\x05 \x01(\x03R\x05lease\"\xea\x01\n" +
+	"\x05lease\x18\x05 \x01(\x03R\x05lease\"\x97\x02\n" +
 	"\bPrepared\x12\x10\n" +
 	"\x03txn\x18\x01 \x01(\fR\x03txn\x12\x16\n" +
 	"\x06anchor\x18\x02 \x01(\fR\x06anchor\x12$\n" +
@@ -1752,12 +1868,23 @@ const file_kvdpb_txn_proto_rawDesc = "" +
 	"\aeffects\x18\x04 \x03(\v2\x10.kvdpb.KeyEffectR\aeffects\x122\n" +
 	"\fparticipants\x18\x05 \x03(\v2\x0e.kvdpb.KeySpanR\fparticipants\x12\x16\n" +
 	"\x06leases\x18\x14 \x03(\x03R\x06leases\x12\x16\n" +
-	"\x06writer\x18\x15 \x01(\fR\x06writer\"\x85\x01\n" +
+	"\x06writer\x18\x15 \x01(\fR\x06writer\x12+\n" +
+	"\x06staged\x18\x16 \x01(\v2\x13.kvdpb.StagedWritesR\x06staged\"\xaa\x01\n" +
+	"\fStagedWrites\x12%\n" +
+	"\x0efirst_revision\x18\x01 \x01(\x03R\rfirstRevision\x12#\n" +
+	"\rlast_revision\x18\x02 \x01(\x03R\flastRevision\x12\x14\n" +
+	"\x05batch\x18\x03 \x01(\fR\x05batch\x12 \n" +
+	"\vgenerations\x18\x04 \x03(\x04R\vgenerations\x12\x16\n" +
+	"\x06epochs\x18\x05 \x03(\x04R\x06epochs\"\xbb\x01\n" +
 	"\tTxnRecord\x12\x10\n" +
 	"\x03txn\x18\x01 \x01(\fR\x03txn\x12\x16\n" +
 	"\x06anchor\x18\x02 \x01(\fR\x06anchor\x12\x1a\n" +
 	"\brevision\x18\x03 \x01(\x03R\brevision\x122\n" +
-	"\fparticipants\x18\x04 \x03(\v2\x0e.kvdpb.KeySpanR\fparticipants\";\n" +
+	"\fparticipants\x18\x04 \x03(\v2\x0e.kvdpb.KeySpanR\fparticipants\x12\x1e\n" +
+	"\n" +
+	"generation\x18\x05 \x01(\x04R\n" +
+	"generation\x12\x14\n" +
+	"\x05epoch\x18\x06 \x01(\x04R\x05epoch\";\n" +
 	"\vTxnDecision\x12\x10\n" +
 	"\x03txn\x18\x01 \x01(\fR\x03txn\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x03R\brevision\"\xde\x01\n" +
@@ -1821,7 +1948,7 @@ const file_kvdpb_txn_proto_rawDesc = "" +
 	"\x05force\x18\x02 \x01(\bR\x05force\"\f\n" +
 	"\n" +
 	"PartForget\"\v\n" +
-	"\tPartTouch\"\xd2\x02\n" +
+	"\tPartTouch\"\xde\x02\n" +
 	"\tPartReply\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12(\n" +
 	"\x06values\x18\x02 \x03(\v2\x10.kvdpb.PartValueR\x06values\x12\x12\n" +
@@ -1831,11 +1958,13 @@ const file_kvdpb_txn_proto_rawDesc = "" +
 	"\aoutcome\x18\x06 \x01(\x0e2\x18.kvdpb.PartReply.OutcomeR\aoutcome\x12\x16\n" +
 	"\x06leases\x18\x14 \x03(\x03R\x06leases\x12\x14\n" +
 	"\x05floor\x18\x15 \x01(\x03R\x05floor\x12\x1d\n" +
-	"\ahorizon\x18\x16 \x01(\x03H\x00R\ahorizon\x88\x01\x01\"2\n" +
+	"\ahorizon\x18\x16 \x01(\x03H\x00R\ahorizon\x88\x01\x01\">\n" +
 	"\aOutcome\x12\v\n" +
 	"\aPENDING\x10\x00\x12\r\n" +
 	"\tCOMMITTED\x10\x01\x12\v\n" +
-	"\aABORTED\x10\x02B\n" +
+	"\aABORTED\x10\x02\x12\n" +
+	"\n" +
+	"\x06STAGED\x10\x03B\n" +
 	"\n" +
 	"\b_horizon\"\xa7\x01\n" +
 	"\tPartValue\x12\x10\n" +
@@ -1860,7 +1989,7 @@ func file_kvdpb_txn_proto_rawDescGZIP() []byte {
 }
 
 var file_kvdpb_txn_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_kvdpb_txn_proto_msgTypes = make([]protoimpl.MessageInfo, 21)
+var file_kvdpb_txn_proto_msgTypes = make([]protoimpl.MessageInfo, 22)
 var file_kvdpb_txn_proto_goTypes = []any{
 	(PartReply_Outcome)(0),    // 0: kvdpb.PartReply.Outcome
 	(*KeySpan)(nil),           // 1: kvdpb.KeySpan
@@ -1868,22 +1997,23 @@ var file_kvdpb_txn_proto_goTypes = []any{
 	(*BulkDelete)(nil),        // 3: kvdpb.BulkDelete
 	(*EndedPut)(nil),          // 4: kvdpb.EndedPut
 	(*Prepared)(nil),          // 5: kvdpb.Prepared
-	(*TxnRecord)(nil),         // 6: kvdpb.TxnRecord
-	(*TxnDecision)(nil),       // 7: kvdpb.TxnDecision
-	(*ShardTransactions)(nil), // 8: kvdpb.ShardTransactions
-	(*PartRequest)(nil),       // 9: kvdpb.PartRequest
-	(*PartLatch)(nil),         // 10: kvdpb.PartLatch
-	(*PartScan)(nil),          // 11: kvdpb.PartScan
-	(*PartPrepare)(nil),       // 12: kvdpb.PartPrepare
-	(*PartCommit)(nil),        // 13: kvdpb.PartCommit
-	(*PartConfirm)(nil),       // 14: kvdpb.PartConfirm
-	(*PartRelease)(nil),       // 15: kvdpb.PartRelease
-	(*PartDecide)(nil),        // 16: kvdpb.PartDecide
-	(*PartInquire)(nil),       // 17: kvdpb.PartInquire
-	(*PartForget)(nil),        // 18: kvdpb.PartForget
-	(*PartTouch)(nil),         // 19: kvdpb.PartTouch
-	(*PartReply)(nil),         // 20: kvdpb.PartReply
-	(*PartValue)(nil),         // 21: kvdpb.PartValue
+	(*StagedWrites)(nil),      // 6: kvdpb.StagedWrites
+	(*TxnRecord)(nil),         // 7: kvdpb.TxnRecord
+	(*TxnDecision)(nil),       // 8: kvdpb.TxnDecision
+	(*ShardTransactions)(nil), // 9: kvdpb.ShardTransactions
+	(*PartRequest)(nil),       // 10: kvdpb.PartRequest
+	(*PartLatch)(nil),         // 11: kvdpb.PartLatch
+	(*PartScan)(nil),          // 12: kvdpb.PartScan
+	(*PartPrepare)(nil),       // 13: kvdpb.PartPrepare
+	(*PartCommit)(nil),        // 14: kvdpb.PartCommit
+	(*PartConfirm)(nil),       // 15: kvdpb.PartConfirm
+	(*PartRelease)(nil),       // 16: kvdpb.PartRelease
+	(*PartDecide)(nil),        // 17: kvdpb.PartDecide
+	(*PartInquire)(nil),       // 18: kvdpb.PartInquire
+	(*PartForget)(nil),        // 19: kvdpb.PartForget
+	(*PartTouch)(nil),         // 20: kvdpb.PartTouch
+	(*PartReply)(nil),         // 21: kvdpb.PartReply
+	(*PartValue)(nil),         // 22: kvdpb.PartValue
 }
 var file_kvdpb_txn_proto_depIdxs = []int32{
 	4,  // 0: kvdpb.KeyEffect.ended:type_name -> kvdpb.EndedPut
@@ -1891,32 +2021,33 @@ var file_kvdpb_txn_proto_depIdxs = []int32{
 	1,  // 2: kvdpb.Prepared.spans:type_name -> kvdpb.KeySpan
 	2,  // 3: kvdpb.Prepared.effects:type_name -> kvdpb.KeyEffect
 	1,  // 4: kvdpb.Prepared.participants:type_name -> kvdpb.KeySpan
-	1,  // 5: kvdpb.TxnRecord.participants:type_name -> kvdpb.KeySpan
-	5,  // 6: kvdpb.ShardTransactions.prepares:type_name -> kvdpb.Prepared
-	7,  // 7: kvdpb.ShardTransactions.decisions:type_name -> kvdpb.TxnDecision
-	6,  // 8: kvdpb.ShardTransactions.aborts:type_name -> kvdpb.TxnRecord
-	10, // 9: kvdpb.PartRequest.latch:type_name -> kvdpb.PartLatch
-	11, // 10: kvdpb.PartRequest.scan:type_name -> kvdpb.PartScan
-	12, // 11: kvdpb.PartRequest.prepare:type_name -> kvdpb.PartPrepare
-	13, // 12: kvdpb.PartRequest.commit:type_name -> kvdpb.PartCommit
-	14, // 13: kvdpb.PartRequest.confirm:type_name -> kvdpb.PartConfirm
-	15, // 14: kvdpb.PartRequest.release:type_name -> kvdpb.PartRelease
-	16, // 15: kvdpb.PartRequest.decide:type_name -> kvdpb.PartDecide
-	17, // 16: kvdpb.PartRequest.inquire:type_name -> kvdpb.PartInquire
-	18, // 17: kvdpb.PartRequest.forget:type_name -> kvdpb.PartForget
-	19, // 18: kvdpb.PartRequest.touch:type_name -> kvdpb.PartTouch
-	1,  // 19: kvdpb.PartLatch.spans:type_name -> kvdpb.KeySpan
-	5,  // 20: kvdpb.PartPrepare.prepared:type_name -> kvdpb.Prepared
-	6,  // 21: kvdpb.PartCommit.record:type_name -> kvdpb.TxnRecord
-	2,  // 22: kvdpb.PartCommit.effects:type_name -> kvdpb.KeyEffect
-	6,  // 23: kvdpb.PartInquire.record:type_name -> kvdpb.TxnRecord
-	21, // 24: kvdpb.PartReply.values:type_name -> kvdpb.PartValue
-	0,  // 25: kvdpb.PartReply.outcome:type_name -> kvdpb.PartReply.Outcome
-	26, // [26:26] is the sub-list for method output_type
-	26, // [26:26] is the sub-list for method input_type
-	26, // [26:26] is the sub-list for extension type_name
-	26, // [26:26] is the sub-list for extension extendee
-	0,  // [0:26] is the sub-list for field type_name
+	6,  // 5: kvdpb.Prepared.staged:type_name -> kvdpb.StagedWrites
+	1,  // 6: kvdpb.TxnRecord.participants:type_name -> kvdpb.KeySpan
+	5,  // 7: kvdpb.ShardTransactions.prepares:type_name -> kvdpb.Prepared
+	8,  // 8: kvdpb.ShardTransactions.decisions:type_name -> kvdpb.TxnDecision
+	7,  // 9: kvdpb.ShardTransactions.aborts:type_name -> kvdpb.TxnRecord
+	11, // 10: kvdpb.PartRequest.latch:type_name -> kvdpb.PartLatch
+	12, // 11: kvdpb.PartRequest.scan:type_name -> kvdpb.PartScan
+	13, // 12: kvdpb.PartRequest.prepare:type_name -> kvdpb.PartPrepare
+	14, // 13: kvdpb.PartRequest.commit:type_name -> kvdpb.PartCommit
+	15, // 14: kvdpb.PartRequest.confirm:type_name -> kvdpb.PartConfirm
+	16, // 15: kvdpb.PartRequest.release:type_name -> kvdpb.PartRelease
+	17, // 16: kvdpb.PartRequest.decide:type_name -> kvdpb.PartDecide
+	18, // 17: kvdpb.PartRequest.inquire:type_name -> kvdpb.PartInquire
+	19, // 18: kvdpb.PartRequest.forget:type_name -> kvdpb.PartForget
+	20, // 19: kvdpb.PartRequest.touch:type_name -> kvdpb.PartTouch
+	1,  // 20: kvdpb.PartLatch.spans:type_name -> kvdpb.KeySpan
+	5,  // 21: kvdpb.PartPrepare.prepared:type_name -> kvdpb.Prepared
+	7,  // 22: kvdpb.PartCommit.record:type_name -> kvdpb.TxnRecord
+	2,  // 23: kvdpb.PartCommit.effects:type_name -> kvdpb.KeyEffect
+	7,  // 24: kvdpb.PartInquire.record:type_name -> kvdpb.TxnRecord
+	22, // 25: kvdpb.PartReply.values:type_name -> kvdpb.PartValue
+	0,  // 26: kvdpb.PartReply.outcome:type_name -> kvdpb.PartReply.Outcome
+	27, // [27:27] is the sub-list for method output_type
+	27, // [27:27] is the sub-list for method input_type
+	27, // [27:27] is the sub-list for extension type_name
+	27, // [27:27] is the sub-list for extension extendee
+	0,  // [0:27] is the sub-list for field type_name
 }
 
 func init() { file_kvdpb_txn_proto_init() }
@@ -1924,7 +2055,7 @@ func file_kvdpb_txn_proto_init() {
 	if File_kvdpb_txn_proto != nil {
 		return
 	}
-	file_kvdpb_txn_proto_msgTypes[8].OneofWrappers = []any{
+	file_kvdpb_txn_proto_msgTypes[9].OneofWrappers = []any{
 		(*PartRequest_Latch)(nil),
 		(*PartRequest_Scan)(nil),
 		(*PartRequest_Prepare)(nil),
@@ -1936,14 +2067,14 @@ func file_kvdpb_txn_proto_init() {
 		(*PartRequest_Forget)(nil),
 		(*PartRequest_Touch)(nil),
 	}
-	file_kvdpb_txn_proto_msgTypes[19].OneofWrappers = []any{}
+	file_kvdpb_txn_proto_msgTypes[20].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kvdpb_txn_proto_rawDesc), len(file_kvdpb_txn_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   21,
+			NumMessages:   22,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

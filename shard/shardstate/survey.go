@@ -47,6 +47,12 @@ func SurveyStore(store *mvcc.Store) (*Survey, error) {
 	}
 	s.Revision = max(s.Revision, st.Absorbing.GetNewest(), st.Absorbing.GetSeal().GetRevision())
 	s.Surrendered = st.Frozen.GetSurrenderedIn() != 0
+	if err := st.Txns.Load(store); err != nil {
+		return nil, err
+	}
+	for _, p := range st.Txns.Prepared {
+		s.Revision = max(s.Revision, p.GetStaged().GetLastRevision())
+	}
 	return s, nil
 }
 
@@ -66,6 +72,9 @@ func (s *Survey) Add(cmd []byte) error {
 	c := &kvdpb.ShardCommand{}
 	if err := proto.Unmarshal(cmd, c); err != nil {
 		return fmt.Errorf("decode command: %w", err)
+	}
+	for _, p := range c.GetTransactions().GetPrepares() {
+		s.Revision = max(s.Revision, p.GetStaged().GetLastRevision())
 	}
 	for _, d := range c.GetTransactions().GetDecisions() {
 		s.Revision = max(s.Revision, d.GetRevision())

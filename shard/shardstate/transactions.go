@@ -105,10 +105,11 @@ func (s *State) checkTransactions(c *kvdpb.ShardTransactions) Rejection {
 	}
 	last := s.LastRevision
 	for _, d := range c.GetDecisions() {
-		if d.GetRevision() == 0 || s.Txns.Prepared[string(d.GetTxn())] == nil {
+		p := s.Txns.Prepared[string(d.GetTxn())]
+		if d.GetRevision() == 0 || p == nil {
 			continue
 		}
-		if d.GetRevision() <= last {
+		if d.GetRevision() <= last || p.Staged != nil && p.Staged.FirstRevision <= last {
 			return RevisionNotIncreasing
 		}
 		last = d.GetRevision()

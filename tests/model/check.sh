@@ -57,6 +57,13 @@ for mutation in HOLD_AT_PROPOSAL 'STAYS ANCHOR_FIRST' 'LIVE STAYS ANCHOR_FIRST' 
   expect caught commit "$mutation"
 done
 
+for variant in SELF LIVE; do
+  expect holds parallel "$variant"
+done
+for mutation in ONE_PART_COMMITS RESTAGES IN_FLIGHT_IS_ABSENT FORGET_EARLY WRITE_PASSES WRITE_REPEATED UNLATCH_AT_RESPONSE CLIENT_ASKS; do
+  expect caught parallel "$mutation"
+done
+
 expect holds sequencer SELF
 for mutation in NO_LEASE WINDOW_EARLY RELEASE_FORGETS; do
   expect caught sequencer "$mutation"

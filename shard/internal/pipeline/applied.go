@@ -105,7 +105,7 @@ func (p *Pipeline) Stop() {
 	queue := p.mu.queue
 	p.mu.queue, p.mu.queueBytes = nil, 0
 	steps := p.mu.steps
-	p.mu.steps = nil
+	p.mu.steps, p.mu.lazy, p.mu.lazyDecision = nil, 0, false
 	waiting := p.mu.waiting
 	p.mu.waiting = nil
 	p.openGateLocked()
@@ -144,6 +144,7 @@ func (p *Pipeline) Barrier(done func(ok bool)) {
 	}
 	p.mu.waiting = append(p.mu.waiting, barrier{upto: p.mu.ticket, done: done})
 	p.mu.Unlock()
+	p.Hurry()
 }
 
 // oldestTicketLocked returns the smallest ticket that is not over, or one

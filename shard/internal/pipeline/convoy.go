@@ -44,6 +44,12 @@ type Convoy struct {
 		// waiting have writes to send; leaving is true while a goroutine sees to them.
 		waiting []*Pipeline
 		leaving bool
+		// cross are the cross-shard writes that wait, in the order of their arrival. recheck makes
+		// the goroutine look at them even if no pipeline waits. expiring is true while a timer runs
+		// for them.
+		cross             []*CrossWrite
+		recheck, expiring bool
+		delay             decisionDelay
 		// giveUp ends the question that is under way for those whose asks is true; nil if none is.
 		giveUp context.CancelFunc
 		// proposed have proposals of which nobody has seen the outcome; looking is true while a
@@ -72,16 +78,22 @@ type aboard struct {
 // join has the writes of a pipeline taken along.
 func (c *Convoy) join(p *Pipeline) {
 	c.mu.Lock()
-	if p.joined {
-		c.mu.Unlock()
-		return
+	defer c.mu.Unlock()
+	c.joinLocked(p)
+}
+
+func (c *Convoy) joinLocked(p *Pipeline) {
+	if !p.joined {
+		p.joined = true
+		c.mu.waiting = append(c.mu.waiting, p)
+		c.startLocked()
 	}
-	p.joined = true
-	c.mu.waiting = append(c.mu.waiting, p)
-	leaves := !c.mu.leaving
-	c.mu.leaving = true
-	c.mu.Unlock()
-	if leaves {
+}
+
+// startLocked starts the convoy's goroutine unless it is running.
+func (c *Convoy) startLocked() {
+	if !c.mu.leaving {
+		c.mu.leaving = true
 		go c.run()
 	}
 }
@@ -97,12 +109,13 @@ func (c *Convoy) run() {
 		for _, p := range all {
 			p.joined = false
 		}
-		c.mu.leaving = len(all) > 0
+		leaving, cross := len(all) > 0 || c.mu.recheck, len(c.mu.cross) > 0
+		c.mu.leaving, c.mu.recheck = leaving, false
 		c.mu.Unlock()
-		if len(all) == 0 {
+		if !leaving {
 			return
 		}
-		riders = c.leave(all, riders[:0])
+		riders = c.leave(all, riders[:0], cross)
 		clear(riders)
 		clear(all)
 	}
@@ -123,27 +136,31 @@ func (c *Convoy) yield() {
 }
 
 // left counts the writes that a convoy takes along.
-func (c *Convoy) left(riders []aboard) {
-	writes := 0
-	for i := range riders {
-		writes += len(riders[i].writes)
-	}
+func (c *Convoy) left(writes int) {
 	c.usual = max(int64(writes), c.usual*7/8)
 	c.arrived.Store(0)
 }
 
-// leave proposes what the pipelines have ready.
-func (c *Convoy) leave(all []*Pipeline, riders []aboard) []aboard {
+// leave proposes what the pipelines have ready: single-shard writes, then a group of cross-shard
+// writes if there are any, then the decisions that are due and found no entry to go with.
+func (c *Convoy) leave(all []*Pipeline, riders []aboard, cross bool) []aboard {
+	var due []*Pipeline
+	count := 0
 	for _, p := range all {
 		p.turn.Lock()
-		if writes, ticket := p.gather(); len(writes) > 0 {
+		writes, ticket, decisionDue := p.gather()
+		if len(writes) > 0 {
 			riders = append(riders, aboard{p: p, writes: writes, ticket: ticket})
-		} else {
-			p.turn.Unlock()
+			count += len(writes)
+			continue
+		}
+		p.turn.Unlock()
+		if decisionDue {
+			due = append(due, p)
 		}
 	}
-	if len(riders) > 0 {
-		c.left(riders)
+	if count > 0 {
+		c.left(count)
 	}
 	for rest := riders; len(rest) > 0; {
 		n := together(rest)
@@ -151,6 +168,10 @@ func (c *Convoy) leave(all []*Pipeline, riders []aboard) []aboard {
 		c.propose(rest[:n])
 		rest = rest[n:]
 	}
+	if cross {
+		c.stageGroup(count)
+	}
+	c.sendDecisions(due)
 	return riders
 }
 
@@ -242,14 +263,17 @@ func (c *Convoy) ended(p *Pipeline) {
 	if p.asks {
 		c.mu.giveUp()
 	}
+	if p.crossWrites.Load() > 0 {
+		c.recheckLocked()
+	}
 }
 
 // propose proposes the riders' entries, and ends their turns.
 func (c *Convoy) propose(riders []aboard) {
 	for i := range riders {
 		a := &riders[i]
-		if a.batch != nil {
-			a.p.propose(a.batch)
+		if b := a.batch; b != nil && (b.lazy == nil || a.p.propose(b.lazy)) {
+			a.p.propose(b)
 		}
 		a.p.turn.Unlock()
 	}

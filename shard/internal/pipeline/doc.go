@@ -33,6 +33,9 @@
 //     batches. From the time a Prepare is sent until its decision is applied, the queue is held and
 //     no queued write asks for a revision, because the transaction's own revision may still be
 //     smaller. Once the queue has been held for a long time, new transactions wait for it (gate).
+//   - Cross-shard writes of one member get their revisions together, while all of their pipelines
+//     are open, and are proposed as one Prepare in each (cross.go). Their decisions wait for the
+//     next entry (lazy.go). Such a Prepare holds the queue only until its decision is queued.
 //   - The entry that absorbs a neighbor (Absorb) is also such a step. It takes its own turn, when
 //     the queue is not held.
 //

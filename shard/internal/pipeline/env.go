@@ -23,6 +23,9 @@ type Env struct {
 	Convoy    *Convoy
 	Sequencer ownership.Sequencer
 	Limits    Limits
+	// Stage turns cross-shard writes that have their revisions into one Prepare step for each of
+	// their pipelines. The convoy calls it while it holds the turns of these pipelines.
+	Stage func(group []*CrossWrite) map[*Pipeline]Step
 	// Go runs a task on some other goroutine.
 	Go  func(task func())
 	Now func() time.Time

@@ -24,7 +24,7 @@ func (p *Pipeline) Gate(pass func()) bool {
 		p.mu.gated = append(p.mu.gated, pass)
 		return true
 	}
-	if p.mu.stopped || len(p.mu.held) == 0 || len(p.mu.queue) == 0 {
+	if p.mu.stopped || !p.heldLocked() || len(p.mu.queue) == 0 && p.crossWrites.Load() == 0 {
 		return false
 	}
 	now := p.env.Now()

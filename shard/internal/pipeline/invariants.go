@@ -16,13 +16,20 @@ func (p *Pipeline) checkLaunchLocked() {
 	invariants.Assert(p.mu.asking == 0, "pipeline: batch %d overtakes writes that are requesting revisions", b.seq)
 	if n > 1 {
 		before := p.mu.inflight[n-2]
-		invariants.Assert(before.seq < b.seq && before.ticket < b.ticket,
+		invariants.Assert(before.seq < b.seq && before.ticket <= b.ticket,
 			"pipeline: batch %d (ticket %d) follows batch %d (ticket %d)", b.seq, b.ticket, before.seq, before.ticket)
 	}
 	switch {
 	case b.writes != nil:
-		invariants.Assert(len(p.mu.held) == 0, "pipeline: batch %d got revisions while the queue is held", b.seq)
+		invariants.Assert(!p.heldLocked(), "pipeline: batch %d got revisions while the queue is held", b.seq)
+		invariants.Assert(!p.mu.lazyDecision, "pipeline: batch %d overtakes a decision", b.seq)
+		if b.lazy != nil {
+			n--
+		}
 		invariants.Assert(n <= max(1, p.env.Limits.Depth), "pipeline: %d batches are in flight", n)
+	case b.steps != nil && b.steps[len(b.steps)-1].Prepare.GetStaged() != nil:
+		invariants.Assert(len(p.mu.held) == p.mu.passable+1, "pipeline: batch %d is staged while the queue is held", b.seq)
+		invariants.Assert(!p.mu.lazyDecision, "pipeline: batch %d overtakes a decision", b.seq)
 	case b.steps == nil:
 		invariants.Assert(len(p.mu.held) == 1, "pipeline: an Absorb is sent while a transaction is undecided")
 	}

@@ -3,6 +3,7 @@ package pipeline
 import (
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -21,7 +22,11 @@ type Pipeline struct {
 	// called meanwhile takes it.
 	turn sync.Mutex
 	// joined, asks and watched are the convoy's, and guarded by it.
-	joined, asks, watched bool
+	joined, asks, watched, delays bool
+	// crossWrites counts the cross-shard writes that wait in the convoy and need this pipeline.
+	crossWrites atomic.Int64
+	// boarding belongs to the convoy's goroutine.
+	boarding boarding
 
 	mu struct {
 		sync.Mutex
@@ -29,8 +34,15 @@ type Pipeline struct {
 		admitted, admittedBytes int
 		queue                   []*Write
 		queueBytes              int
-		// steps wait for their place in the log.
-		steps []Step
+		// steps wait for their place in the log. lazy counts those of them that are lazy, and
+		// lazyDecision reports whether one of these is a decision.
+		steps        []Step
+		lazy         int
+		lazyDecision bool
+		// eager is how many of the next lazy decisions are sent without waiting for another entry.
+		eager int
+		// passable counts the holds whose lazy decision is queued or in flight.
+		passable int
 		// held are the tickets of Prepares that are sent and not decided, heldSince
 		// is when a transaction first met the present queue held, gated are those
 		// that wait until the queue has moved.
@@ -66,6 +78,8 @@ type batch struct {
 	writes      []*Write
 	steps       []Step
 	cmd         []byte
+	// lazy has the lazy steps that were launched just ahead of these writes, if there were any.
+	lazy *batch
 	// proposal is nil when the batch has to be proposed (again), which it first was at proposed.
 	proposal Proposal
 	proposed time.Time
@@ -176,12 +190,14 @@ const (
 
 func (p *Pipeline) nextLocked() next {
 	switch {
-	case !p.readyLocked():
+	case p.mu.stopped || p.mu.paused:
 		return nothing
-	case p.absorbsLocked() || len(p.mu.steps) > 0:
+	case p.ownWorkLocked():
 		return ownNext
+	case p.writesReadyLocked(), p.decisionDueLocked(), p.crossWrites.Load() > 0 && p.openLocked():
+		return convoyNext
 	}
-	return convoyNext
+	return nothing
 }
 
 func (p *Pipeline) hand(n next) {
@@ -201,15 +217,22 @@ func (p *Pipeline) goOn() {
 	p.hand(next)
 }
 
-// readyLocked tells whether the next batch may be sent.
-func (p *Pipeline) readyLocked() bool {
+// ownWorkLocked reports whether the pipeline's goroutine has an entry to send.
+func (p *Pipeline) ownWorkLocked() bool { return p.absorbsLocked() || len(p.mu.steps) > p.mu.lazy }
+
+// heldLocked reports whether an undecided part keeps writes from requesting revisions.
+func (p *Pipeline) heldLocked() bool { return len(p.mu.held) > p.mu.passable }
+
+// openLocked reports whether the convoy may request revisions for this pipeline.
+func (p *Pipeline) openLocked() bool {
+	return !p.mu.stopped && !p.mu.paused && p.mu.asking == 0 && !p.heldLocked() && !p.ownWorkLocked()
+}
+
+// writesReadyLocked reports whether the next batch of writes may be sent.
+func (p *Pipeline) writesReadyLocked() bool {
 	l := &p.env.Limits
 	switch n := len(p.mu.inflight); {
-	case p.mu.stopped || p.mu.paused:
-		return false
-	case p.absorbsLocked() || len(p.mu.steps) > 0:
-		return true
-	case len(p.mu.queue) == 0 || len(p.mu.held) > 0 || p.mu.asking != 0:
+	case len(p.mu.queue) == 0 || !p.openLocked():
 		return false
 	case n == 0:
 		return true

@@ -83,12 +83,12 @@ func (p *Pipeline) unproposed() *batch {
 }
 
 // gather takes the next batch off the queue, without those whose clients have
-// gone, and marks it as asking.
-func (p *Pipeline) gather() (writes []*Write, ticket uint64) {
+// gone, and marks it as asking. It also reports whether a lazy decision has to be sent now.
+func (p *Pipeline) gather() (writes []*Write, ticket uint64, decisionDue bool) {
 	l := &p.env.Limits
 	var gone []*Write
 	p.mu.Lock()
-	if p.env.Serves() && p.nextLocked() == convoyNext {
+	if p.env.Serves() && p.writesReadyLocked() {
 		n, size := 0, 0
 		for n < len(p.mu.queue) && len(writes) < l.BatchWrites {
 			w := p.mu.queue[n]
@@ -111,12 +111,12 @@ func (p *Pipeline) gather() (writes []*Write, ticket uint64) {
 			p.mu.asking = p.mu.ticket
 		}
 	}
-	ticket = p.mu.asking
+	ticket, decisionDue = p.mu.asking, p.decisionDueLocked()
 	p.mu.Unlock()
 	for _, w := range gone {
 		w.Sender.Abandon(w.Ctx.Err())
 	}
-	return writes, ticket
+	return writes, ticket, decisionDue
 }
 
 // launch puts writes in flight that have their revisions. It returns nil if the tenure ended
@@ -125,14 +125,16 @@ func (p *Pipeline) launch(writes []*Write, ticket uint64) *batch {
 	b := &batch{ticket: ticket, writes: writes}
 	p.mu.Lock()
 	p.mu.asking = 0
-	stopped, handed := p.mu.stopped, p.mu.handed
+	// Stop has dropped the lazy decisions, without which the writes must not reach the log.
+	stopped, handed := p.mu.stopped, p.mu.handed || p.mu.stopped && len(p.mu.held) > 0
 	if !handed {
+		b.lazy = p.launchLazyLocked(ticket)
 		p.launchLocked(b)
 	}
 	p.mu.Unlock()
 	switch {
 	case handed:
-		// A claim applied meanwhile. The revisions stay unused.
+		// The revisions stay unused.
 		for _, w := range writes {
 			w.Sender.Abandon(p.env.NotOwner())
 		}

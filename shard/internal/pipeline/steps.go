@@ -4,7 +4,6 @@ import (
 	"slices"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
-	"go.uber.org/zap"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/kvd-io/kvd/internal/invariants"
@@ -19,13 +18,20 @@ type Step struct {
 	Decision *kvdpb.TxnDecision
 	Abort    *kvdpb.TxnRecord
 	Forget   []byte
+	// Lazy lets a Decision or Forget wait for the shard's next entry (lazy.go). A lazy Decision
+	// names the Hold of its part.
+	Lazy bool
 	// Done is called with nil on the goroutine that applied it, or with an error if it did not get
 	// into the log or that is not known.
 	Done func(error)
 }
 
 // Hold is what a Prepare has on the queue until Unhold.
-type Hold struct{ ticket uint64 }
+type Hold struct {
+	ticket uint64
+	// passable means that writes may follow the part's decision without waiting for it to apply.
+	passable bool
+}
 
 func failSteps(steps []Step, err error) {
 	for _, s := range steps {
@@ -45,7 +51,7 @@ func (p *Pipeline) EnqueueStep(s Step) error {
 		p.mu.Unlock()
 		return rpctypes.ErrGRPCRequestTooManyRequests
 	}
-	p.mu.steps = append(p.mu.steps, s)
+	p.appendStepLocked(s)
 	p.mu.Unlock()
 	if s.Forget == nil {
 		p.Kick()
@@ -53,9 +59,22 @@ func (p *Pipeline) EnqueueStep(s Step) error {
 	return nil
 }
 
+func (p *Pipeline) appendStepLocked(s Step) {
+	p.mu.steps = append(p.mu.steps, s)
+	if !s.Lazy {
+		return
+	}
+	p.mu.lazy++
+	if s.Decision != nil {
+		p.mu.lazyDecision, s.Hold.passable = true, true
+		p.mu.passable++
+	}
+}
+
 // EnqueueDecisions gives the decisions of prepared parts their turn, all of them
 // or none. They are as many as there are parts at most, which are bounded, and
 // what is full gets empty by them: only a pipeline that has stopped refuses them.
+// After a lazy decision, the caller must call Decided.
 func (p *Pipeline) EnqueueDecisions(due []Step) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -64,8 +83,12 @@ func (p *Pipeline) EnqueueDecisions(due []Step) {
 		go failSteps(due, p.env.NotOwner())
 		return
 	}
-	p.mu.steps = append(p.mu.steps, due...)
-	p.Kick()
+	for _, s := range due {
+		p.appendStepLocked(s)
+	}
+	if p.ownWorkLocked() {
+		p.Kick()
+	}
 }
 
 // launchSteps puts the steps that wait in flight as one command, the next of the
@@ -77,13 +100,44 @@ func (p *Pipeline) launchSteps() *batch {
 		return nil
 	}
 	n, size := 0, 0
-	c := &kvdpb.ShardTransactions{Epoch: p.env.Epoch, Seq: p.mu.nextSeq}
-	for n < len(p.mu.steps) && (n == 0 || size < maxStepBytes) {
+	for n < len(p.mu.steps) && size < maxStepBytes {
 		s := &p.mu.steps[n]
 		n++
+		if s.Prepare != nil {
+			size += proto.Size(s.Prepare)
+		} else if n < len(p.mu.steps) && p.mu.steps[n].Prepare != nil {
+			// Apply takes prepares first: one that comes after a decision of its own
+			// queue is a later command's.
+			break
+		}
+	}
+	p.mu.ticket++
+	return p.launchStepsLocked(p.takeStepsLocked(n), p.mu.ticket)
+}
+
+// takeStepsLocked removes the first n steps from the queue.
+func (p *Pipeline) takeStepsLocked(n int) []Step {
+	// One more has room, for the Prepare of a commit group.
+	steps := append(make([]Step, 0, n+1), p.mu.steps[:n]...)
+	p.mu.steps = slices.Delete(p.mu.steps, 0, n)
+	for _, s := range steps {
+		if !s.Lazy {
+			continue
+		}
+		p.mu.lazy--
+		if s.Decision != nil {
+			p.mu.lazyDecision, p.mu.eager = false, max(p.mu.eager-1, 0)
+		}
+	}
+	return steps
+}
+
+// launchStepsLocked puts steps in flight as one command.
+func (p *Pipeline) launchStepsLocked(steps []Step, ticket uint64) *batch {
+	c := &kvdpb.ShardTransactions{Epoch: p.env.Epoch, Seq: p.mu.nextSeq}
+	for _, s := range steps {
 		switch {
 		case s.Prepare != nil:
-			size += proto.Size(s.Prepare)
 			c.Prepares = append(c.Prepares, s.Prepare)
 		case s.Decision != nil:
 			c.Decisions = append(c.Decisions, s.Decision)
@@ -92,27 +146,14 @@ func (p *Pipeline) launchSteps() *batch {
 		default:
 			c.Forgets = append(c.Forgets, s.Forget)
 		}
-		if n < len(p.mu.steps) && s.Prepare == nil && p.mu.steps[n].Prepare != nil {
-			// Apply takes prepares first: one that comes after a decision of its own
-			// queue is a later command's.
-			break
-		}
 	}
-	cmd, err := proto.Marshal(&kvdpb.ShardCommand{Command: &kvdpb.ShardCommand_Transactions{Transactions: c}})
-	steps := slices.Clone(p.mu.steps[:n])
-	p.mu.steps = slices.Delete(p.mu.steps, 0, n)
-	if err != nil {
-		// Marshalling a message without required fields does not fail.
-		p.env.Log.DPanic("steps of transactions cannot be encoded", zap.Error(err))
-		go failSteps(steps, err)
-		return nil
-	}
-	p.mu.ticket++
-	b := &batch{ticket: p.mu.ticket, seq: c.Seq, steps: steps, cmd: cmd}
+	// Marshalling a message without strings or required fields does not fail.
+	cmd, _ := proto.Marshal(&kvdpb.ShardCommand{Command: &kvdpb.ShardCommand_Transactions{Transactions: c}})
+	b := &batch{ticket: ticket, seq: c.Seq, steps: steps, cmd: cmd}
 	for _, s := range steps {
 		if s.Prepare != nil {
-			s.Hold.ticket = p.mu.ticket
-			p.mu.held = append(p.mu.held, p.mu.ticket)
+			s.Hold.ticket = ticket
+			p.mu.held = append(p.mu.held, ticket)
 		}
 	}
 	p.mu.nextSeq++
@@ -133,16 +174,18 @@ func (p *Pipeline) Hold(h *Hold) {
 	p.mu.held = append(p.mu.held, h.ticket)
 }
 
-// Unhold counts out a part whose decision has applied.
+// Unhold counts out a part whose decision has applied. The decision's Done calls it.
 func (p *Pipeline) Unhold(h *Hold, size int) {
 	p.mu.Lock()
 	if i := slices.Index(p.mu.held, h.ticket); i >= 0 {
 		p.mu.held = slices.Delete(p.mu.held, i, i+1)
 	}
+	if h.passable {
+		p.mu.passable--
+	}
 	p.dischargeLocked(size)
 	p.wakeBarriersLocked()
 	p.mu.Unlock()
-	p.Kick()
 }
 
 // stepsApplied takes in that a command with steps applied. It runs on the apply

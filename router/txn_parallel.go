@@ -1,0 +1,58 @@
+package router
+
+import (
+	"bytes"
+	"context"
+	"errors"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/kvd-io/kvd/multiraft/peer"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/shard/eval"
+	"github.com/kvd-io/kvd/version"
+)
+
+// tryParallel sends a cross-shard transaction to the member that owns all of its shards, which
+// commits it in one round of Raft (package shard, type parallelTxn). It makes one attempt. If done
+// is false, nothing was written and the caller coordinates the transaction itself.
+func (x *transactions) tryParallel(ctx context.Context, f *flight, q *op) (_ Response, done bool, _ error) {
+	first := x.firstOfOneOwner(q.txn)
+	if first == nil {
+		return Response{}, false, nil
+	}
+	res, err := x.courier.try(ctx, f, q, first, 0)
+	if err == nil {
+		return Response{Message: res.msg, Body: res.body, Revision: res.revision}, true, nil
+	}
+	if v := judge(err); v == stale || v == later || errors.Is(err, errTooLarge) || errors.Is(err, peer.ErrFrameTooLarge) {
+		x.courier.learnFrom(err)
+		return Response{}, false, nil
+	}
+	return Response{}, true, err
+}
+
+// firstOfOneOwner returns the first shard of a transaction that is likely to qualify for a parallel
+// commit, and otherwise nil. It only saves a useless attempt: the owner checks the conditions
+// again.
+func (x *transactions) firstOfOneOwner(req *pb.TxnRequest) (first *kvdpb.Descriptor) {
+	if x.courier.level() < version.Level6 || eval.NeedsBounds(req) {
+		return nil
+	}
+	var member uint64
+	for _, t := range eval.Spans(req) {
+		d := x.courier.routes.lookup(t.Span.Start)
+		if d == nil || t.Span.Empty() || bytes.Compare(t.Span.End, d.End) > 0 || t.Write && !t.Span.IsKey() {
+			return nil
+		}
+		own, _, _ := x.courier.owner(d.Shard)
+		if own.member == 0 || member != 0 && own.member != member {
+			return nil
+		}
+		member = own.member
+		if first == nil || bytes.Compare(d.Start, first.Start) < 0 {
+			first = d
+		}
+	}
+	return first
+}

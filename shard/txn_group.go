@@ -1,0 +1,247 @@
+package shard
+
+import (
+	"bytes"
+	"crypto/rand"
+	"errors"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/kvd-io/kvd/internal/invariants"
+	"github.com/kvd-io/kvd/mvcc/keyspace"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/shard/command"
+	"github.com/kvd-io/kvd/shard/internal/pipeline"
+)
+
+// commitGroup commits the transactions that one convoy took together, in one round of Raft
+// (parallel commit, since level 6).
+//
+// # The protocol
+//
+// The transactions hold their latches and have consecutive revisions. Each of their shards, the
+// participants, logs one Prepare with its share of the writes: its staged part. The group is
+// committed exactly when every participant's log has its part. This member sees that when it has
+// applied all parts, and responds to the clients. Each participant then logs the decision with its
+// next entry, which applies the writes and leaves a record. The records are removed once all
+// participants have applied the decision.
+//
+// A staged part is a prepared part of txnParts, and invariants 1 to 4 and 6 of that type hold for
+// it. It has no anchor elsewhere. Each participant is identified by its first key, and keeps its
+// record at that key. A split never moves that key.
+//
+// # Invariants
+//
+//  1. A part is proposed only by the tenure that granted its latches, and is never proposed again
+//     in a later epoch. So a part that is missing when its epoch ends will never be staged.
+//  2. All parts are in their tenures' tables before the first part is proposed. So a shard that is
+//     asked about a group, and has neither a part nor a record, will never stage it.
+//  3. A part is committed only if all parts are staged, and aborted only if one will never be. A
+//     participant that is not told asks all others (inquireGroup). A record is removed only after
+//     every participant has applied the decision, so an undecided participant cannot mistake a
+//     commit for an abort.
+//  4. Revisions are requested while no participant has an undecided part, and a staged part holds
+//     its queue until its decision is queued. Every later write follows that decision in the log,
+//     so each shard applies revisions in order. If the decision is lost with its epoch, the writes
+//     behind it are not proposed again.
+//  5. A transaction holds its latches in a shard until that shard has applied the decision. So
+//     reads wait for writes that were acknowledged but are not yet in the store.
+//  6. A client is told that nothing was written only if this member has seen an epoch end without
+//     its part. The result of an inquiry never reaches a client: a deposed owner can be told
+//     "aborted" about a group that committed and was forgotten.
+//  7. A frozen shard responds to inquiries (answerFrozen). Otherwise two merges could each wait for
+//     a part whose other participant the other merge has frozen.
+//
+// Assertions check 3 for the coordinating member, 4 (package pipeline, checkEvents) and 5.
+// tests/model/parallel.pml covers 1 to 6, and the stories parallel_* in testdata cover 1 and 3 to
+// 7.
+type commitGroup struct {
+	txns     []*parallelTxn
+	parts    []*txnPart
+	revision int64
+	proposed time.Time
+	// unapplied counts the participants that have not applied the decision.
+	unapplied atomic.Int32
+
+	mu struct {
+		sync.Mutex
+		// unstaged counts the parts that have not been applied.
+		unstaged int
+		// aborted means that one part will never be staged.
+		aborted bool
+	}
+}
+
+const (
+	groupIDBytes = 16
+	// answerApartFrom is the size of a group whose responses would delay the apply goroutine too
+	// long.
+	answerApartFrom = 64
+)
+
+// stageGroup implements pipeline.Env.Stage.
+func stageGroup(writes []*pipeline.CrossWrite) map[*pipeline.Pipeline]pipeline.Step {
+	id := make([]byte, groupIDBytes)
+	// It never fails.
+	_, _ = rand.Read(id)
+	g := &commitGroup{txns: make([]*parallelTxn, len(writes)), revision: writes[len(writes)-1].Revision, proposed: time.Now()}
+	for i, w := range writes {
+		x := w.Sender.(*parallelTxn)
+		g.txns[i] = x
+		writer := x.w.req.Writer.Append(nil)
+		for j := range x.parts {
+			member := &x.parts[j]
+			member.out.Txn.Revision, member.out.Txn.Writer = w.Revision, writer
+			p := g.partIn(member.t, id)
+			p.members = append(p.members, member)
+		}
+	}
+	g.mu.unstaged = len(g.parts)
+	g.unapplied.Store(int32(len(g.parts)))
+	participants := make([]*kvdpb.KeySpan, len(g.parts))
+	generations, epochs := make([]uint64, len(g.parts)), make([]uint64, len(g.parts))
+	for i, p := range g.parts {
+		t := p.x.t
+		first := keyspace.Key(t.Served().Start)
+		participants[i], generations[i], epochs[i] = &kvdpb.KeySpan{Start: first.Start, End: first.End}, t.view().Generation(), t.epoch
+	}
+	steps := make(map[*pipeline.Pipeline]pipeline.Step, len(g.parts))
+	for i, p := range g.parts {
+		p.prepared = &kvdpb.Prepared{Txn: id, Anchor: participants[i].Start, Participants: participants, Staged: &kvdpb.StagedWrites{
+			FirstRevision: writes[0].Revision, LastRevision: g.revision, Generations: generations, Epochs: epochs,
+		}}
+		p.encodeMembers()
+		// This fails only if the tenure has ended, and then the pipeline fails the step.
+		p.x.add(p)
+		steps[p.x.t.pipeline] = pipeline.Step{Prepare: p.prepared, Hold: &p.hold, Done: func(err error) { g.staged(p, err) }}
+	}
+	return steps
+}
+
+// partIn returns the group's part in a shard, and creates it if necessary.
+func (g *commitGroup) partIn(t *tenure, id []byte) *txnPart {
+	for _, p := range g.parts {
+		if p.x.t == t {
+			return p
+		}
+	}
+	p := &txnPart{x: &t.parts, id: string(id), phase: partPreparing, since: g.proposed, group: g}
+	p.w.first, p.w.t = t, t
+	g.parts = append(g.parts, p)
+	return p
+}
+
+// encodeMembers adds the writes and leases of the part's transactions to its Prepare.
+func (p *txnPart) encodeMembers() {
+	// A history is the kind of batch in which every effect has its position in the transaction.
+	batch := command.Batch{History: true, Txns: make([]command.Txn, 0, len(p.members))}
+	var first, last []byte
+	for _, m := range p.members {
+		p.prepared.Leases = append(p.prepared.Leases, m.leases...)
+		if len(m.out.Txn.Effects) > 0 {
+			batch.Txns = append(batch.Txns, m.out.Txn)
+		}
+		for i := range m.out.Txn.Effects {
+			key := m.out.Txn.Effects[i].Key
+			if first == nil || bytes.Compare(key, first) < 0 {
+				first = key
+			}
+			if bytes.Compare(key, last) > 0 {
+				last = key
+			}
+		}
+	}
+	slices.Sort(p.prepared.Leases)
+	p.prepared.Leases = slices.Compact(p.prepared.Leases)
+	if first != nil {
+		p.prepared.Staged.Batch = batch.Encode()
+		p.prepared.Spans = []*kvdpb.KeySpan{{Start: bytes.Clone(first), End: keyspace.Key(last).End, Write: true}}
+	}
+}
+
+// staged is called once for each part, when it has been applied or has failed.
+func (g *commitGroup) staged(p *txnPart, err error) {
+	x := p.x
+	if err != nil {
+		// The part's tenure has ended, which has released its latches.
+		x.remove(p)
+		g.fail(err)
+		return
+	}
+	x.mu.Lock()
+	// The part's floor stays 0: no decision may pass it. Parts that are prepared later get larger
+	// revisions than the group.
+	p.phase, x.mu.learned = partPrepared, max(x.mu.learned, g.revision)
+	x.mu.Unlock()
+	x.recover()
+	g.mu.Lock()
+	g.mu.unstaged--
+	committed, aborted := g.mu.unstaged == 0, g.mu.aborted
+	g.mu.Unlock()
+	switch {
+	case aborted:
+		invariants.Assert(!committed, "shard: an aborted commit group has staged all parts")
+		x.decide(p.id, 0, false)
+	case committed:
+		g.commit()
+	}
+}
+
+// fail handles a part that was not staged, or of which that is unknown. In the second case the
+// other participants find out the outcome by themselves.
+func (g *commitGroup) fail(err error) {
+	if !errors.As(err, new(*AmbiguousError)) {
+		err = pipeline.ErrNotStaged
+		g.mu.Lock()
+		g.mu.aborted = true
+		g.mu.Unlock()
+		for _, p := range g.parts {
+			p.x.decide(p.id, 0, false)
+		}
+	}
+	for _, x := range g.txns {
+		x.fail(err)
+	}
+}
+
+// commit queues the decisions and responds to the clients.
+func (g *commitGroup) commit() {
+	for _, p := range g.parts {
+		p.x.decide(p.id, g.revision, true)
+	}
+	// All shards open together, so that the next group can have all of them.
+	for _, p := range g.parts {
+		p.x.t.pipeline.Decided()
+	}
+	if len(g.txns) >= answerApartFrom {
+		go g.answer()
+		return
+	}
+	g.answer()
+}
+
+func (g *commitGroup) answer() {
+	now := time.Now()
+	for _, x := range g.txns {
+		x.w.out.Txn.Revision = x.out.Revision
+		x.w.noteSlow(g.proposed, now)
+		x.w.succeed(x.w.t.appliedIndex())
+	}
+}
+
+// decisionApplied releases the latches of a part, and removes the records after the last part.
+func (g *commitGroup) decisionApplied(p *txnPart) {
+	for _, m := range p.members {
+		if invariants.Enabled {
+			m.checkLatched()
+		}
+		m.letGo()
+	}
+	if g.unapplied.Add(-1) == 0 {
+		for _, p := range g.parts {
+			p.x.forget(p.id, true)
+		}
+	}
+}

@@ -1,0 +1,334 @@
+package shard
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"slices"
+	"sort"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
+	"github.com/kvd-io/kvd/internal/invariants"
+	"github.com/kvd-io/kvd/mvcc"
+	"github.com/kvd-io/kvd/mvcc/keyspace"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/shard/command"
+	"github.com/kvd-io/kvd/shard/eval"
+	"github.com/kvd-io/kvd/shard/internal/pipeline"
+	"github.com/kvd-io/kvd/shard/latch"
+	"github.com/kvd-io/kvd/shard/ownership"
+	"github.com/kvd-io/kvd/version"
+)
+
+// parallelTxn is a cross-shard transaction whose shards all have their owner on this member. It
+// takes the same steps as a single-shard write: it acquires its latches, shard by shard in key
+// order like every coordinator, is evaluated, and waits in the convoy. The convoy then commits it
+// as part of a commitGroup.
+//
+// This is an optimization that may always be refused. The request then fails with a
+// WrongRangeError, which guarantees that nothing was written, and the gateway uses the anchor
+// commit (txnParts). That protocol handles everything else: shards with different owners, ranges
+// that cross shards, range deletes, reads at old revisions and very large transactions.
+type parallelTxn struct {
+	// w has the request and sends the response. It holds no latches.
+	w *write
+	// parts are in key order. The first one is in the shard that received the request.
+	parts []parallelPart
+	heavy bool
+	out   pipeline.CrossWrite
+}
+
+// parallelPart holds a transaction's latches in one shard, and its effects there in out.Txn.
+type parallelPart struct {
+	holder
+	txn    *parallelTxn
+	index  int
+	reader latchedReader
+}
+
+const (
+	// maxParallelBytes limits a transaction's effects in one shard.
+	maxParallelBytes = 4 << 20
+	// maxParticipantKey limits the first keys of the shards, which every entry of a group repeats.
+	maxParticipantKey = 1 << 10
+)
+
+// beginParallel takes over an admitted write whose keys exceed its shard. It returns false, and has
+// done nothing, if the write does not qualify for a parallel commit.
+func (w *write) beginParallel(heavy bool) bool {
+	if w.req.Txn == nil || eval.NeedsBounds(w.req.Txn) {
+		return false
+	}
+	latches := slices.Clone(w.latches[:len(w.spans)])
+	slices.SortFunc(latches, func(a, b latch.Latch) int { return bytes.Compare(a.Span.Start, b.Span.Start) })
+	spans := make([]keyspace.Span, len(latches))
+	// Shard i has the latches from starts[i] up to starts[i+1].
+	owners, starts := make([]*tenure, 0, 8), make([]int, 0, 9)
+	for i, l := range latches {
+		t := w.t.cfg.Workers.owned.serving(l.Span)
+		if t == nil || l.Span.Empty() || l.Write && !l.Span.IsKey() ||
+			t.Level() < version.Level6 || len(t.Served().Start) > maxParticipantKey {
+			return false
+		}
+		if len(owners) == 0 || owners[len(owners)-1] != t {
+			owners, starts = append(owners, t), append(starts, i)
+		}
+		spans[i] = l.Span
+	}
+	if len(owners) < 2 || len(owners) > pipeline.MaxGroupShards || owners[0] != w.t || !inKeyOrder(owners) {
+		return false
+	}
+	starts = append(starts, len(latches))
+	x := &parallelTxn{w: w, parts: make([]parallelPart, len(owners)), heavy: heavy}
+	for i, t := range owners {
+		p, from, to := &x.parts[i], starts[i], starts[i+1]
+		p.txn, p.index, p.first, p.t, p.req, p.reader.t = x, i, t, t, w.req, t
+		p.spans, p.latches = spans[from:to:to], latches[from:to:to]
+	}
+	x.admit()
+	return true
+}
+
+// inKeyOrder reports whether tenures are sorted and distinct. Lookups that race with a change of
+// ownership may return others.
+func inKeyOrder(owners []*tenure) bool {
+	for i := 1; i < len(owners); i++ {
+		if bytes.Compare(owners[i-1].Served().Start, owners[i].Served().Start) >= 0 {
+			return false
+		}
+	}
+	return true
+}
+
+// admit counts the transaction in all pipelines. The first part inherits the write's admission.
+func (x *parallelTxn) admit() {
+	for i := range x.parts {
+		p := &x.parts[i]
+		p.out.Size = x.w.out.Size
+		if i > 0 {
+			p.out.Size = 0
+			if err := p.t.pipeline.Admit(0); err != nil {
+				x.parts = x.parts[:i]
+				x.Abandon(err)
+				return
+			}
+		}
+		p.t.traffic.writes.Add(1)
+		p.t.r.samples.wrote(p.spans[0].Start)
+	}
+	if len(x.w.leases) == 0 {
+		x.acquire(0)
+		return
+	}
+	x.findLeases(x.w.req.Txn)
+	x.register(0)
+}
+
+// partOf returns the part that has latched a key.
+func (x *parallelTxn) partOf(key []byte) *parallelPart {
+	i := sort.Search(len(x.parts), func(i int) bool { return bytes.Compare(x.parts[i].spans[0].Start, key) > 0 })
+	return &x.parts[max(i-1, 0)]
+}
+
+// findLeases tells each part the leases that its keys may be attached to.
+func (x *parallelTxn) findLeases(txn *pb.TxnRequest) {
+	for _, op := range slices.Concat(txn.GetSuccess(), txn.GetFailure()) {
+		if put := op.GetRequestPut(); put.GetLease() != 0 {
+			p := x.partOf(keyspace.User(put.Key))
+			p.leases = append(p.leases, put.Lease)
+		}
+		if nested := op.GetRequestTxn(); nested != nil {
+			x.findLeases(nested)
+		}
+	}
+}
+
+// register registers the leases of the parts from i on, and then acquires the latches.
+func (x *parallelTxn) register(i int) {
+	if i == len(x.parts) {
+		x.acquire(0)
+		return
+	}
+	p := &x.parts[i]
+	slices.Sort(p.leases)
+	p.leases = slices.Compact(p.leases)
+	p.latches = leaseLatches(p.latches, p.leases)
+	p.t.attachments.ensure(p.leases, p.spans, func(_ bool, err error) {
+		if err != nil {
+			x.Abandon(p.t.ReadError(err))
+			return
+		}
+		x.register(i + 1)
+	})
+}
+
+// acquire acquires the latches of the parts from i on, and then evaluates the transaction.
+func (x *parallelTxn) acquire(i int) {
+	for ; i < len(x.parts); i++ {
+		p := &x.parts[i]
+		switch p.t.latches.Acquire(&p.guard, p.latches, p) {
+		case latch.Closed:
+			x.Abandon(pipeline.ErrNotStaged)
+			return
+		case latch.Queued:
+			p.cancelWhenDone(func() { x.Abandon(p.req.Ctx.Err()) })
+			p.t.pipeline.Hurry()
+			return
+		}
+	}
+	if x.heavy {
+		x.w.t.cfg.Workers.Go(x.evaluate)
+		return
+	}
+	x.evaluate()
+}
+
+// Latched implements latch.Waiter.
+func (p *parallelPart) Latched(_ *latch.Guard, ok bool) {
+	p.unwatchClient()
+	if !ok {
+		p.txn.Abandon(pipeline.ErrNotStaged)
+		return
+	}
+	p.t.cfg.Workers.Go(func() { p.txn.acquire(p.index + 1) })
+}
+
+// serveable reports whether all shards still serve their keys. A split or merge may have frozen
+// some while the transaction waited for its latches.
+func (x *parallelTxn) serveable() bool {
+	for i := range x.parts {
+		if p := &x.parts[i]; p.t.Serveable(p.spans) != nil {
+			return false
+		}
+	}
+	return true
+}
+
+// evaluate computes the effects under the latches, and hands them to the convoy.
+func (x *parallelTxn) evaluate() {
+	w := x.w
+	w.trace.evaluate()
+	err := w.req.Ctx.Err()
+	if err == nil && !x.serveable() {
+		err = pipeline.ErrNotStaged
+	}
+	if err == nil {
+		w.result, err = eval.Txn(w.req.Ctx, x, w.req.Txn, eval.Bounds{})
+	}
+	for i := range x.parts {
+		x.parts[i].reader.close()
+	}
+	switch {
+	case errors.Is(err, rpctypes.ErrGRPCLeaseNotFound):
+		// The registration may only have been forgotten. The anchor commit finds out.
+		x.Abandon(pipeline.ErrNotStaged)
+	case err != nil:
+		x.Abandon(err)
+	case len(w.result.Effects) == 0:
+		w.t.readings.get(w.req.Ctx, func(g ownership.Grant, err error) { x.confirm(0, g, err) })
+	default:
+		x.send()
+	}
+}
+
+// send distributes the effects to the parts and queues the transaction.
+func (x *parallelTxn) send() {
+	w := x.w
+	for i := range w.result.Effects {
+		e := &w.result.Effects[i]
+		out := &x.partOf(e.Key).out
+		out.Txn.Effects, out.Txn.Subs = append(out.Txn.Effects, *e), append(out.Txn.Subs, int64(i))
+		out.Bytes += command.EffectSize(e)
+	}
+	x.out = pipeline.CrossWrite{Sender: x, Ctx: w.req.Ctx, Auth: w.req.Auth, Parts: make([]pipeline.CrossPart, len(x.parts))}
+	for i := range x.parts {
+		p := &x.parts[i]
+		if p.out.Bytes > maxParallelBytes {
+			x.Abandon(pipeline.ErrNotStaged)
+			return
+		}
+		if invariants.Enabled {
+			p.checkLatched()
+			p.checkEffects()
+		}
+		x.out.Parts[i] = pipeline.CrossPart{Pipeline: p.t.pipeline, Bytes: command.TxnOverhead + p.out.Bytes}
+	}
+	w.queued = time.Now()
+	w.trace.queue()
+	w.t.cfg.Workers.convoy.EnqueueCross(&x.out)
+}
+
+// confirm responds to a transaction without effects, once the read leases of the parts from i on
+// cover g. The revision g was requested under all latches, so the transaction read the state at g.
+func (x *parallelTxn) confirm(i int, g ownership.Grant, err error) {
+	switch {
+	case errors.Is(err, errOldReading), err == nil && !x.serveable():
+		x.Abandon(pipeline.ErrNotStaged)
+	case err != nil:
+		x.Abandon(err)
+	case !x.w.req.checked(g.Stamp.AuthVersion):
+		x.Abandon(ownership.ErrOldAuth)
+	case i < len(x.parts):
+		lease := &x.parts[i].t.readLease
+		lease.observe(g.Stamp)
+		lease.ensure(x.w.req.Ctx, g.Stamp, func(err error) { x.confirm(i+1, g, err) })
+	default:
+		x.letGo()
+		x.w.out.Txn.Revision = g.First
+		x.w.succeed(x.w.t.appliedIndex())
+	}
+}
+
+func (x *parallelTxn) letGo() {
+	for i := range x.parts {
+		x.parts[i].letGo()
+	}
+}
+
+// Abandon ends a transaction that was not staged.
+func (x *parallelTxn) Abandon(err error) {
+	x.letGo()
+	x.fail(err)
+}
+
+// fail sends an error to the client.
+func (x *parallelTxn) fail(err error) {
+	if t := x.w.t; errors.Is(err, pipeline.ErrNotStaged) {
+		err = &WrongRangeError{Shard: t.cfg.Shard, Descriptors: []*kvdpb.Descriptor{t.view().Desc}}
+	}
+	x.w.answer(err)
+}
+
+// The methods below implement eval.Reader and eval.Attacher. Each shard translates its own errors,
+// so that the right replica is reported as corrupt.
+
+func (x *parallelTxn) Head(key []byte) (mvcc.Head, error) {
+	p := x.partOf(key)
+	head, err := p.reader.Head(key)
+	return head, p.t.ReadError(err)
+}
+
+func (x *parallelTxn) Get(key []byte, rev int64) (*mvccpb.KeyValue, error) {
+	p := x.partOf(key)
+	kv, err := p.reader.Get(key, rev)
+	return kv, p.t.ReadError(err)
+}
+
+func (x *parallelTxn) Range(ctx context.Context, span keyspace.Span, o mvcc.RangeOptions, fn func(*mvccpb.KeyValue) bool) error {
+	p := x.partOf(span.Start)
+	return p.t.ReadError(p.reader.Range(ctx, span, o, fn))
+}
+
+func (x *parallelTxn) Count(ctx context.Context, span keyspace.Span, rev int64) (int64, error) {
+	p := x.partOf(span.Start)
+	n, err := p.reader.Count(ctx, span, rev)
+	return n, p.t.ReadError(err)
+}
+
+func (x *parallelTxn) Attachable(lease int64, key []byte) bool {
+	return x.partOf(key).reader.Attachable(lease, key)
+}
