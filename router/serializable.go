@@ -7,6 +7,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
+	"github.com/kvd-io/kvd/internal/readscope"
 	"github.com/kvd-io/kvd/internal/room"
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
@@ -40,6 +41,7 @@ func (r *staleReader) serializable(ctx context.Context, req *pb.RangeRequest) (*
 		return nil, errNotResolved
 	}
 	r.warm(ctx, pieces)
+	scoped := readscope.With(ctx, span.Start, span.End)
 	views := make(patchwork, 0, len(pieces))
 	defer func() {
 		for _, v := range views {
@@ -55,7 +57,7 @@ func (r *staleReader) serializable(ctx context.Context, req *pb.RangeRequest) (*
 		if !ok || r.cfg.Fenced(p.desc.Shard) {
 			return nil, errNotResolved
 		}
-		view, err := rep.View(ctx, 0, 0, 0)
+		view, err := rep.View(scoped, 0, 0, 0)
 		if err != nil {
 			return nil, errNotResolved
 		}

@@ -127,7 +127,7 @@ func (g *commitGroup) partIn(t *tenure, id []byte) *txnPart {
 			return p
 		}
 	}
-	p := &txnPart{x: &t.parts, id: string(id), phase: partPreparing, since: g.proposed, group: g}
+	p := &txnPart{x: &t.parts, id: string(id), phase: partPreparing, since: g.proposed, group: g, done: make(chan struct{})}
 	p.w.first, p.w.t = t, t
 	g.parts = append(g.parts, p)
 	return p
@@ -209,6 +209,7 @@ func (g *commitGroup) fail(err error) {
 // commit queues the decisions and responds to the clients.
 func (g *commitGroup) commit() {
 	for _, p := range g.parts {
+		p.x.acknowledged.Store(&p.done)
 		p.x.decide(p.id, g.revision, true)
 	}
 	// All shards open together, so that the next group can have all of them.
@@ -233,6 +234,8 @@ func (g *commitGroup) answer() {
 
 // decisionApplied releases the latches of a part, and removes the records after the last part.
 func (g *commitGroup) decisionApplied(p *txnPart) {
+	p.x.acknowledged.CompareAndSwap(&p.done, nil)
+	close(p.done)
 	for _, m := range p.members {
 		if invariants.Enabled {
 			m.checkLatched()

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -80,6 +81,8 @@ type txnParts struct {
 	applied *shardstate.TxnTable
 	// forgotten belongs to the replica, and outlives the tenure.
 	forgotten *forgottenCommits
+	// acknowledged is the done channel of the last parallel commit, until its decision is applied.
+	acknowledged atomic.Pointer[chan struct{}]
 
 	mu struct {
 		sync.Mutex
@@ -139,6 +142,8 @@ type txnPart struct {
 	// latches.
 	group   *commitGroup
 	members []*parallelPart
+	// done is closed when the decision of such a part has been applied.
+	done chan struct{}
 }
 
 // settling is an outcome whose participants have not all applied it, as far as

@@ -44,6 +44,11 @@ func TestSurveyOfALog(t *testing.T) {
 	require.EqualValues(t, 13, s.Revision)
 	require.EqualValues(t, 7, s.Compacted)
 	require.True(t, s.Surrendered)
+	// A staged part may still commit under its revisions.
+	require.NoError(t, s.Add(encoded(&kvdpb.ShardCommand{Command: &kvdpb.ShardCommand_Transactions{Transactions: &kvdpb.ShardTransactions{
+		Prepares: []*kvdpb.Prepared{{Txn: []byte("g"), Staged: &kvdpb.StagedWrites{FirstRevision: 14, LastRevision: 15}}},
+	}}})))
+	require.EqualValues(t, 15, s.Revision)
 	require.Error(t, s.Add([]byte{command.Version1}))
 	require.Error(t, s.Add([]byte{0xff}))
 }
