@@ -10,6 +10,7 @@ import (
 
 	"google.golang.org/grpc/mem"
 
+	"github.com/kvd-io/kvd/internal/buffers"
 	"github.com/kvd-io/kvd/multiraft/peer"
 	"github.com/kvd-io/kvd/shard"
 )
@@ -205,7 +206,7 @@ func (l *link) reply(frame []byte) error {
 		return nil // cancelled
 	}
 	if f.err == nil {
-		c.res = result{revision: f.revision, applied: f.applied, generation: f.generation, body: mem.Copy(f.body, mem.DefaultBufferPool())}
+		c.res = result{revision: f.revision, applied: f.applied, generation: f.generation, body: mem.Copy(f.body, buffers.Pool)}
 	}
 	c.finish(f.err)
 	return nil
