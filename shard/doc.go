@@ -27,10 +27,10 @@
 // request to the tenure, and tenure.do dispatches it:
 //
 //   - A write acquires its latches and is evaluated (write.go). It waits in the pipeline until the
-//     member's convoy gets a revision for it from the sequencer and proposes it, together with the
-//     writes of other shards. No other code gets revisions for writes or proposes them. The local
-//     apply sends the response (machine.go). Transaction commits (txn_commit.go) and a standby's
-//     writes (standby.go) take the same path.
+//     member's committer gets a revision for it from the sequencer and proposes it, together with
+//     the writes of other shards. No other code gets revisions for writes or proposes them. The
+//     local apply sends the response (machine.go). Transaction commits (txn_commit.go) and a
+//     standby's writes (standby.go) take the same path.
 //   - A linearizable read follows the steps of type read, whose comment also explains why one
 //     reading of the sequencer's clock is enough. [Replica.Resolve] does the same for the whole
 //     shard.
@@ -66,11 +66,12 @@
 //
 // # Lock order
 //
-// tenure.freezing comes first, then pipeline.turn (the convoy may hold several). A slot of
+// tenure.freezing comes first, then pipeline.turn (the committer may hold several). A slot of
 // keySnapshots comes before the store. The other locks (driver.mu, pipeline.mu, latch.Manager,
-// readLease.mu, readings.mu, the stripes of Heads, convoy.mu, Workers) are never held together,
+// readLease.mu, readings.mu, the stripes of Heads, committer.mu, Workers) are never held together,
 // with two exceptions: Workers may be entered while holding pipeline.mu, and pipeline.mu may be
-// taken while holding convoy.mu. No callback (Request.Done, latch.Waiter, Sink) runs under a lock.
+// taken while holding committer.mu. No callback (Request.Done, latch.Waiter, Sink) runs under a
+// lock.
 //
 // # How the invariants are checked
 //

@@ -53,9 +53,9 @@ const (
 	proposeTimeout = 2 * time.Second
 	// probeTimeout limits one sequencer probe of the wait-out, and probeRetry is the delay after a
 	// failed probe. maxProbeDelay caps every delay, because the sequencer may be replaced.
-	probePatience = 2 * time.Second
+	probeTimeout  = 2 * time.Second
 	probeRetry    = 10 * time.Millisecond
-	probeMost     = 50 * time.Millisecond
+	maxProbeDelay = 50 * time.Millisecond
 )
 
 // LeaderChanged notifies the replica of its group's leader. It does not block.

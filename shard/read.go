@@ -20,21 +20,20 @@ import (
 // # Steps
 //
 //  1. R, the current revision, is asked for after the read arrived.
-//  2. The reading that came with R must be covered by the read lease: when R was
-//     given, nobody else served this shard. So every write of the shard with a
-//     revision up to R is either applied here, by an earlier epoch, or is one of
-//     this tenure's that had asked for its revision before R came back.
-//  3. The read waits for those of them that overlap it. Whoever asks for a
-//     revision holds its latches from before until it applied, so waiting for
-//     the write latches that are held now, after R came back, is enough. Writes
-//     that only wait for their latches will ask later and get more than R.
+//  2. The reading that came with R must be covered by the read lease, so no other replica served
+//     this shard when R was read. Every write of the shard up to R was therefore applied here in an
+//     earlier epoch, or belongs to this tenure and had requested its revision before R arrived.
+//  3. The read waits for those of them that overlap it. A write holds its latches from before it
+//     requests a revision until it is applied, so it is enough to wait for the write latches that
+//     are held now, after R arrived. Writes that still wait for their latches will get revisions
+//     above R.
 //  4. The snapshot is taken.
 //  5. The tenure must still serve the span. A tenure that ended, or froze the
 //     span for a split, before the snapshot might have let go of a write in
 //     flight without its having applied.
-//  6. The answer is the state at R, or at the snapshot's revision if that is
-//     larger: every revision of the shard up to it has applied, and whoever
-//     began after the read ended gets a larger one.
+//  6. The result is the state at R, or at the snapshot's revision if that is larger. Every revision
+//     of the shard up to it has applied, and any write that starts after the read gets a larger
+//     one.
 //
 // # Which reading is needed
 //
@@ -131,7 +130,7 @@ func (r *read) Latched(_ *latch.Guard, ok bool) {
 	r.t.cfg.Workers.Go(r.look)
 }
 
-// heavy tells whether the read may take long.
+// heavy reports whether the read may take long.
 func (r *read) heavy() bool {
 	if r.req.Confirm {
 		return false
@@ -237,7 +236,7 @@ func (r *read) confirm() {
 	r.done(reply, nil)
 }
 
-// readable tells why the revision that a client asked for cannot be read.
+// readable reports why the revision that a client asked for cannot be read.
 func readable(rev int64, b eval.Bounds) error {
 	switch {
 	case rev > b.Current:

@@ -17,10 +17,9 @@ import (
 	"github.com/kvd-io/kvd/shard/shardstate"
 )
 
-// tenure is the owner's runtime: one ownership (epoch) of this process, from its
-// Claim's apply to its end. Whoever serves a request picks up the replica's
-// tenure once and stays with it, so that everything that belongs to an
-// ownership (latches, heads, lease, pipeline) ends with it at once.
+// tenure is the owner's runtime for one epoch of this process, from the apply of its Claim to its
+// end. A request picks up the replica's tenure once and keeps it, so everything that belongs to an
+// ownership (latches, heads, lease, pipeline) ends together.
 //
 // A tenure passes through its phases in order: waiting (the claim applied, the
 // wait-out runs), serving (Serving applied), over. What is over never serves
@@ -107,7 +106,8 @@ func newTenure(r *Replica, o ownership.State) *tenure {
 	t.attachments.t = t
 	l := &r.cfg.Limits
 	t.pipeline = pipeline.New(pipeline.Env{
-		Tenure: t, Ctx: t.ctx, Epoch: t.epoch, Convoy: &r.cfg.Workers.convoy, Sequencer: r.cfg.Sequencer, Go: r.cfg.Workers.Go, Now: r.cfg.now, Log: r.log,
+		Tenure: t, Ctx: t.ctx, Epoch: t.epoch, GroupCommitter: &r.cfg.Workers.committer,
+		Sequencer: r.cfg.Sequencer, Go: r.cfg.Workers.Go, Now: r.cfg.now, Log: r.log,
 		Stage:  stageGroup,
 		Limits: pipeline.Limits{Writes: l.Writes, WriteBytes: l.WriteBytes, BatchWrites: l.BatchWrites, BatchBytes: l.BatchBytes, Depth: l.Depth},
 	})
@@ -136,16 +136,15 @@ func (t *tenure) serve() {
 	}
 }
 
-// End stops reads, allotments and proposals, for good. Requests that have not
-// asked for a revision are told to go elsewhere; writes that have stay in
-// flight.
+// End stops reads, allotments and proposals, permanently. Requests that have not asked for a
+// revision are told to go elsewhere; writes that have stay in flight.
 func (t *tenure) End() {
 	before := t.phase.Swap(phaseOver)
 	if before == phaseOver {
 		return
 	}
-	// The phase comes first: whoever still finds a latch free, or is called by
-	// the closing of the latches, sees it.
+	// Set the phase first, so that a request that still finds a latch free, or is woken when the
+	// latches close, sees it.
 	t.cancel()
 	t.cfg.Workers.owned.update(t)
 	t.pipeline.Stop()
@@ -165,7 +164,7 @@ func (t *tenure) wait() { t.goroutines.Wait() }
 // narrow shrinks what the tenure serves.
 func (t *tenure) narrow(span keyspace.Span) { t.served.Store(&span) }
 
-// Serveable tells why spans cannot be served now, or nil.
+// Serveable reports why spans cannot be served now, or nil.
 func (t *tenure) Serveable(spans []keyspace.Span) error {
 	if !t.Serves() {
 		return t.NotOwner()
@@ -179,7 +178,7 @@ func (t *tenure) Serveable(spans []keyspace.Span) error {
 	return nil
 }
 
-// spanError tells why a request's keys cannot be served here.
+// spanError reports why a request's keys cannot be served here.
 func (t *tenure) spanError(spans []keyspace.Span) error {
 	v := t.view()
 	all := true
@@ -206,7 +205,7 @@ func (t *tenure) do(req *Request) {
 	}
 }
 
-// applied takes in that a batch applied or was rejected.
+// applied is called by the apply goroutine when a batch was applied or rejected.
 func (t *tenure) applied(b *command.Batch, rejection shardstate.Rejection, index uint64) {
 	t.entryApplied(b.Epoch, b.Seq, rejection, index)
 }

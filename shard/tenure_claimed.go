@@ -16,15 +16,14 @@ import (
 // entry of the log decides:
 //
 //   - it applies after all: the next leader had it in its log;
-//   - a claim of this process applies that follows directly on the tenure's
-//     epoch: what has not applied by then never will, nobody else can have
-//     answered a read at or above its revisions, and it is proposed again in the
-//     new epoch with the same revisions;
+//   - a claim of this process applies that directly follows the tenure's epoch: what has not
+//     applied by then never will, and no other replica can have served a read at or above its
+//     revisions, so it is proposed again in the new epoch with the same revisions;
 //   - any other claim applies: it is dead, since another owner may have answered
 //     reads above its revisions without it.
 
-// claimed follows a claim that applied: this process's tenure begins, or its
-// last one is over for good.
+// claimed follows a claim that applied: this process's tenure begins, or its last one is over
+// permanently.
 func (r *Replica) claimed(o ownership.State, direct bool) {
 	old := r.tenure.Load()
 	mine := o.IsOwner(r.cfg.Member, r.cfg.Replica, r.cfg.Incarnation)
@@ -83,8 +82,7 @@ func (t *tenure) relaunch(f pipeline.Flight) error {
 	return t.pipeline.Relaunch(f)
 }
 
-// inSnapshot takes in that a snapshot contains the batches of the tenure's epoch
-// below nextSeq.
+// inSnapshot handles a snapshot that contains the batches of the tenure's epoch below nextSeq.
 func (t *tenure) inSnapshot(nextSeq, index uint64) {
 	for {
 		seq, ok := t.pipeline.OldestSeq()
@@ -113,7 +111,7 @@ func (t *tenure) probeOut(ctx context.Context, wait *ownership.WaitOut) bool {
 	defer context.AfterFunc(t.ctx, stop)()
 	var began ownership.Stamp
 	for !wait.Ready() && ctx.Err() == nil && !t.Over() {
-		attempt, cancel := context.WithTimeout(ctx, t.cfg.scaled(probePatience))
+		attempt, cancel := context.WithTimeout(ctx, t.cfg.scaled(probeTimeout))
 		stamp, err := t.cfg.Sequencer.Probe(attempt)
 		cancel()
 		var notServing *ownership.ErrNotServing
@@ -128,7 +126,7 @@ func (t *tenure) probeOut(ctx context.Context, wait *ownership.WaitOut) bool {
 			if began.SeqEpoch != stamp.SeqEpoch {
 				began = stamp
 			}
-			delay = min(probeMost, max(probeRetry, began.Reading+t.claim.PriorLease()-stamp.Reading))
+			delay = min(maxProbeDelay, max(probeRetry, began.Reading+t.claim.PriorLease()-stamp.Reading))
 		}
 		pause.For(ctx, delay)
 	}

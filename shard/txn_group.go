@@ -16,7 +16,7 @@ import (
 	"github.com/kvd-io/kvd/shard/internal/pipeline"
 )
 
-// commitGroup commits the transactions that one convoy took together, in one round of Raft
+// commitGroup commits the transactions that one group commit took together, in one round of Raft
 // (parallel commit, since level 6).
 //
 // # The protocol

@@ -26,8 +26,8 @@ import (
 
 // parallelTxn is a cross-shard transaction whose shards all have their owner on this member. It
 // takes the same steps as a single-shard write: it acquires its latches, shard by shard in key
-// order like every coordinator, is evaluated, and waits in the convoy. The convoy then commits it
-// as part of a commitGroup.
+// order like every coordinator, is evaluated, and waits in the committer. The committer then
+// commits it as part of a commitGroup.
 //
 // This is an optimization that may always be refused. The request then fails with a
 // WrongRangeError, which guarantees that nothing was written, and the gateway uses the anchor
@@ -208,7 +208,7 @@ func (x *parallelTxn) serveable() bool {
 	return true
 }
 
-// evaluate computes the effects under the latches, and hands them to the convoy.
+// evaluate computes the effects under the latches, and hands them to the committer.
 func (x *parallelTxn) evaluate() {
 	w := x.w
 	w.trace.evaluate()
@@ -259,7 +259,7 @@ func (x *parallelTxn) send() {
 	}
 	w.queued = time.Now()
 	w.trace.queue()
-	w.t.cfg.Workers.convoy.EnqueueCross(&x.out)
+	w.t.cfg.Workers.committer.EnqueueCross(&x.out)
 }
 
 // confirm responds to a transaction without effects, once the read leases of the parts from i on

@@ -7,15 +7,14 @@ import (
 	"github.com/kvd-io/kvd/shard/internal/pipeline"
 )
 
-// Workers runs tasks that may take long (large ranges, evaluation that reads the
-// disk) on a bounded number of goroutines, so that whoever hands them over, such
-// as the reader of a member's stream, is never held up. Goroutines end when
-// there is nothing to do. Replicas that share them share a sequencer, too, and
-// propose their writes together.
+// Workers runs slow tasks (large ranges, evaluation that reads the disk) on a bounded number of
+// goroutines, so that the caller, such as the reader of a peer stream, never blocks. Idle
+// goroutines exit. Replicas that share Workers also share a sequencer and propose their writes
+// together.
 type Workers struct {
-	limit  int
-	convoy pipeline.Convoy
-	owned  ownedShards
+	limit     int
+	committer pipeline.GroupCommitter
+	owned     ownedShards
 
 	mu struct {
 		sync.Mutex

@@ -26,11 +26,10 @@ import (
 //	                                   Unfreeze      it serves again
 //	AbsorbDiscard
 //
-// Each shard's owner writes into its own log only. What it has to know of the other
-// shard it reads from this member's replica of that, which may lag: all of it
-// (begun, frozen, sealed, surrendered, over) are facts that stay true within an
-// attempt. Placement keeps the phase (kvdpb.Merge), who does what follows from it
-// and from the facts (package manager).
+// Each shard's owner writes only to its own log. It reads the other shard's state from this
+// member's replica, which may lag. That is safe, because each fact (begun, frozen, sealed,
+// surrendered, over) stays true within an attempt. Placement stores the phase (kvdpb.Merge), and
+// package manager derives the next step from the phase and these facts.
 //
 // # Invariants
 //
@@ -41,8 +40,8 @@ import (
 //     it: the left owner seals its copy from the one on its own member.
 //  3. Freeze needs an epoch that serves, and its owner has stopped serving before
 //     it proposes it. Later owners serve nothing either while the state is frozen.
-//  4. Nothing of a transaction over several shards is left in a shard that freezes:
-//     nothing prepared and no outcome on record, because nobody could ask for it.
+//  4. A shard that freezes has no prepared part and no recorded outcome of a cross-shard
+//     transaction, because they could no longer be queried.
 //  5. A sealed copy is whole and never changes. Surrender is proposed by an owner
 //     that saw one. It is made in passes (type copier of package shard), and a chunk is part of it
 //     only as the next one of a pass of the epoch that stands: so all chunks of a pass come from
@@ -83,7 +82,7 @@ type MergeState struct {
 	Splitting bool
 }
 
-// Merge tells what the state has of merges.
+// Merge reports what the state has of merges.
 func (v *View) Merge() MergeState {
 	m := MergeState{Over: v.MergeFloor, Splitting: v.Pending != nil}
 	if f := v.Frozen; f != nil {
@@ -120,8 +119,8 @@ func (s *State) checkMerge(c *kvdpb.ShardCommand) (r Rejection, ok bool) {
 	return Accepted, false
 }
 
-// frozenOut tells whether a command has no effect because the shard is frozen:
-// everything that would change what it holds.
+// frozenOut reports whether a command has no effect because the shard is frozen: everything that
+// would change what it holds.
 func (s *State) frozenOut(c *kvdpb.ShardCommand) bool {
 	if s.Frozen == nil {
 		return false
@@ -134,7 +133,7 @@ func (s *State) frozenOut(c *kvdpb.ShardCommand) bool {
 	return false
 }
 
-// CheckFreeze tells whether the shard can be frozen for a merge.
+// CheckFreeze reports whether the shard can be frozen for a merge.
 func (s *State) CheckFreeze(c *kvdpb.ShardFreeze) Rejection {
 	if r := s.Ownership.CheckServing(c.GetEpoch()); r != ownership.None {
 		return Rejection(r)
@@ -248,8 +247,8 @@ func withChunk(a *kvdpb.ShardAbsorbing, c *kvdpb.ShardAbsorbChunk) *kvdpb.ShardA
 	return n
 }
 
-// soundChunk tells whether a chunk could be absorbed: whatever its sender did, what
-// is accepted never fails later. What comes after a mark is newer.
+// soundChunk reports whether a chunk could be absorbed: whatever its sender did, what is accepted
+// never fails later. What comes after a mark is newer.
 func soundChunk(c *kvdpb.ShardAbsorbChunk, span keyspace.Span, mark int64) bool {
 	for _, v := range c.GetVersions() {
 		if !span.Contains(v.GetKey()) || v.GetRevision() < 1 || v.GetRevision() <= mark || v.GetSub() < 0 {

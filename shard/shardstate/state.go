@@ -25,8 +25,8 @@ const (
 	progressLen    = 1 + 2*8
 )
 
-// State is the replicated state of a shard beside its keys: a function of the
-// log alone. Messages and spans that it points to are never changed.
+// State is the replicated state of a shard other than its keys. It depends only on the log. The
+// messages and spans that it points to are immutable.
 type State struct {
 	Ownership ownership.State
 	// level decides what commands do, where builds of different levels differ.

@@ -10,8 +10,7 @@ import (
 	"github.com/kvd-io/kvd/shard/command"
 )
 
-// Survey is what store and log of a replica that does not run tell of the shard,
-// for a member that is to go on with it alone.
+// Survey is what a stopped replica's store and log show about its shard, for --force-new-cluster.
 type Survey struct {
 	// Begun: the store holds the shard's state. Where it does not, that is still to
 	// be read from the log.
@@ -56,8 +55,8 @@ func SurveyStore(store *mvcc.Store) (*Survey, error) {
 	return s, nil
 }
 
-// Add takes in a command of the log that the store has not applied, whether or
-// not it will be rejected when it applies.
+// Add processes a command of the log that the store has not applied, whether or not it will be
+// rejected when it applies.
 func (s *Survey) Add(cmd []byte) error {
 	if command.IsBatch(cmd) {
 		if err := s.batch.Decode(cmd); err != nil {

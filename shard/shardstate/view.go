@@ -7,9 +7,8 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// View is the replicated state as of the last commit, for everybody but the
-// apply goroutine. It changes only with commands other than writes, so its
-// sequence and revision are not kept up.
+// View is the replicated state as of the last commit, for goroutines other than the apply
+// goroutine. Writes do not update it, so its sequence and revision are stale.
 type View struct {
 	// index is the raft index of the command that made it so.
 	Index       uint64
@@ -52,8 +51,8 @@ func (v *View) State() State {
 // Generation of the shard's descriptor; 0 before there is one.
 func (v *View) Generation() uint64 { return v.Desc.GetGeneration() }
 
-// Moving tells whether a span outside the shard's own is on its way to a child
-// whose split applied but is not done.
+// Moving reports whether a span outside the shard's own is on its way to a child whose split
+// applied but is not done.
 func (v *View) Moving(s keyspace.Span) bool {
 	if v.Pending == nil {
 		return false

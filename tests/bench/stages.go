@@ -18,7 +18,7 @@ type stage struct {
 	name string
 	// function is one that everything on the stage's goroutines has on its stack.
 	function *regexp.Regexp
-	// each tells how many equal goroutines a member with so many others has.
+	// each reports how many equal goroutines a member with so many others has.
 	each func(others int) int
 }
 
@@ -28,7 +28,7 @@ func forOthers(n int) int { return max(n, 1) }
 // stages are those of a put. The first that matches a stack has it.
 var stages = []stage{
 	{"sequencer's answers (one in the cluster)", regexp.MustCompile(`placement/sequencer\.\(\*Sequencer\)`), one},
-	{"revisions and proposals of all shards", regexp.MustCompile(`pipeline\.\(\*Convoy\)`), one},
+	{"revisions and proposals of all shards", regexp.MustCompile(`pipeline\.\(\*GroupCommitter\)`), one},
 	{"raft steps of all shards (one for each 4 cores)", regexp.MustCompile(`stepWorkerMain$`), one},
 	{"raft log: write and sync", regexp.MustCompile(`record\.\(\*LogWriter\)\.flushLoop$`), one},
 	{"apply (all shards together, on up to 16 goroutines)", regexp.MustCompile(`applyWorkerMain$`), one},

@@ -22,7 +22,7 @@ byte next = 1;      /* the sequencer's next revision */
 byte rev;           /* the group's revision */
 byte last[2];       /* the last revision that each shard applied */
 byte epoch[2];
-bool formed;        /* the convoy is done with the group, whether or not it proposed anything */
+bool formed;        /* the committer is done with the group, whether or not it proposed anything */
 bool latched[2];    /* the group's key is latched */
 bool inFlight[2];   /* the part is proposed and not applied */
 bool lost[2];       /* its epoch ended without it */

@@ -7,13 +7,13 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// absorption is an Absorb on its way through the pipeline.
+// absorption is an Absorb in the pipeline.
 type absorption struct {
 	attempt  uint64
 	launched bool
 }
 
-// Absorb puts an Absorb in line; false if the tenure takes in nothing any more.
+// Absorb queues an Absorb. It returns false if the tenure no longer accepts work.
 func (p *Pipeline) Absorb(attempt uint64) bool {
 	p.mu.Lock()
 	if p.mu.stopped {
@@ -28,7 +28,7 @@ func (p *Pipeline) Absorb(attempt uint64) bool {
 	return true
 }
 
-// absorbsLocked tells whether it is an Absorb's turn.
+// absorbsLocked reports whether it is an Absorb's turn.
 func (p *Pipeline) absorbsLocked() bool {
 	return p.mu.absorb != nil && !p.mu.absorb.launched && len(p.mu.held) == 0
 }

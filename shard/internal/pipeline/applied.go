@@ -8,14 +8,14 @@ import (
 	"github.com/kvd-io/kvd/shard/shardstate"
 )
 
-// barrier waits until everything that has asked with a ticket up to upto is
-// over: applied, dead, or without a revision.
+// barrier waits until every batch with a ticket up to upto has applied, failed, or got no revision.
 type barrier struct {
 	upto uint64
 	done func(ok bool)
 }
 
-// Applied takes in that a batch of the tenure's epoch applied, or was rejected.
+// Applied is called by the apply goroutine when a batch of the tenure's epoch was applied or
+// rejected.
 func (p *Pipeline) Applied(seq uint64, rejection shardstate.Rejection, index uint64, began time.Time) {
 	p.mu.Lock()
 	if len(p.mu.inflight) == 0 || p.mu.inflight[0].seq != seq || rejection == shardstate.OutOfSequence {
@@ -38,8 +38,8 @@ func (p *Pipeline) Applied(seq uint64, rejection shardstate.Rejection, index uin
 		p.stepsApplied(b)
 		return
 	}
-	// Heads and latches come before the barriers, so that whoever waited for
-	// the batch finds it done.
+	// Update heads and release latches before the barriers, so that their waiters find the batch
+	// complete.
 	for _, w := range b.writes {
 		w.Sender.Applied()
 	}
@@ -59,12 +59,12 @@ func (p *Pipeline) Applied(seq uint64, rejection shardstate.Rejection, index uin
 	answerApplied(b.writes, index, proposed, began)
 }
 
-// answeredApart is how many writes an entry has at least that are not answered on the apply
-// goroutine: all entries of a shard pass that, and the answers take it half of its time.
+// answeredApart is the number of writes from which an entry's responses are sent on another
+// goroutine. They would otherwise take half of the apply goroutine's time.
 const answeredApart = 64
 
-// commits tells whether the write is the commit of a transaction over several shards, whose answer
-// looks at what only the apply goroutine may look at.
+// commits reports whether the write is the commit of a transaction over several shards, whose
+// answer looks at what only the apply goroutine may look at.
 func (w *Write) commits() bool { return w.Txn.Record != nil }
 
 // answerApplied answers writes whose apply began at began.
@@ -84,8 +84,8 @@ func (p *Pipeline) settleLocked(b *batch) {
 	}
 }
 
-// condemn ends a batch that can never apply, and the tenure with it: nothing
-// behind it applies in this epoch either. The next claim proposes that again.
+// condemn fails a batch that can never apply, and ends the tenure, because no later batch of the
+// epoch can apply either. The next claim proposes those again.
 func (p *Pipeline) condemn(b *batch) {
 	p.mu.Lock()
 	p.mu.inflight = slices.DeleteFunc(p.mu.inflight, func(o *batch) bool { return o == b })
@@ -98,7 +98,7 @@ func (p *Pipeline) condemn(b *batch) {
 	failSteps(b.steps, p.env.NotOwner())
 }
 
-// Stop takes nothing from the queue any more and ends what is in it.
+// Stop stops the pipeline and fails the queued writes.
 func (p *Pipeline) Stop() {
 	p.mu.Lock()
 	p.mu.stopped = true
@@ -114,7 +114,7 @@ func (p *Pipeline) Stop() {
 		unsettled = append(unsettled, b.writes...)
 	}
 	p.mu.Unlock()
-	p.env.Convoy.ended(p)
+	p.env.GroupCommitter.ended(p)
 	for _, b := range waiting {
 		b.done(false)
 	}
@@ -128,8 +128,8 @@ func (p *Pipeline) Stop() {
 	}
 }
 
-// Barrier calls done once everything that has asked for a revision by now is
-// over; with false if the tenure ends before.
+// Barrier calls done once every write that has requested a revision by now has finished, or with
+// false if the tenure ends first.
 func (p *Pipeline) Barrier(done func(ok bool)) {
 	p.mu.Lock()
 	if p.mu.stopped {

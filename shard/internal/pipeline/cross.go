@@ -9,9 +9,10 @@ import (
 	"github.com/kvd-io/kvd/shard/ownership"
 )
 
-// CrossWrite is an evaluated transaction that holds latches in several pipelines of one convoy.
+// CrossWrite is an evaluated transaction that holds latches in several pipelines of one group
+// commit.
 //
-// The convoy takes the cross-shard writes whose pipelines are all open as one commit group. It
+// The committer takes the cross-shard writes whose pipelines are all open as one commit group. It
 // requests their revisions while it holds the turns of these pipelines, and proposes one Prepare in
 // each. Every Prepare holds its queue like any other, until its decision is queued. Package shard
 // decides the outcome (type commitGroup).
@@ -47,16 +48,16 @@ const (
 	maxCrossWait = 250 * time.Millisecond
 )
 
-// boarding is the state of a pipeline while the convoy forms a commit group.
+// boarding is the state of a pipeline while the committer forms a commit group.
 type boarding struct {
-	// locked means that the convoy holds the turn, and open that further writes may use the
+	// locked means that the committer holds the turn, and open that further writes may use the
 	// pipeline.
 	locked, open  bool
 	writes, bytes int
 }
 
 // EnqueueCross adds a write to those that wait for a commit group.
-func (c *Convoy) EnqueueCross(w *CrossWrite) {
+func (c *GroupCommitter) EnqueueCross(w *CrossWrite) {
 	w.queued = time.Now()
 	for _, part := range w.Parts {
 		part.Pipeline.crossWrites.Add(1)
@@ -72,7 +73,7 @@ func (c *Convoy) EnqueueCross(w *CrossWrite) {
 		held := p.heldLocked() && !p.mu.stopped
 		p.mu.Unlock()
 		if held {
-			// The pipeline joins the convoy when it is open again.
+			// The pipeline joins the committer when it is open again.
 			return
 		}
 	}
@@ -81,13 +82,13 @@ func (c *Convoy) EnqueueCross(w *CrossWrite) {
 	c.mu.Unlock()
 }
 
-func (c *Convoy) recheckLocked() {
+func (c *GroupCommitter) recheckLocked() {
 	c.mu.recheck = true
 	c.startLocked()
 }
 
-// expireLaterLocked makes the convoy look at the waiting writes regularly, while there are any.
-func (c *Convoy) expireLaterLocked() {
+// expireLaterLocked makes the committer look at the waiting writes regularly, while there are any.
+func (c *GroupCommitter) expireLaterLocked() {
 	if c.mu.expiring || len(c.mu.cross) == 0 {
 		return
 	}
@@ -104,25 +105,25 @@ func (c *Convoy) expireLaterLocked() {
 }
 
 // stageGroup forms one commit group and proposes its entries. plain is the number of single-shard
-// writes that the convoy has just proposed.
-func (c *Convoy) stageGroup(plain int) {
-	group, riders := c.formGroup()
+// writes that the committer has just proposed.
+func (c *GroupCommitter) stageGroup(plain int) {
+	group, participants := c.formGroup()
 	if len(group) == 0 {
 		return
 	}
 	c.left(plain + len(group))
-	env := &riders[0].p.env
-	ctx, end := c.begin(riders)
+	env := &participants[0].p.env
+	ctx, end := c.begin(participants)
 	grant, err := env.Sequencer.Allocate(ctx, len(group), group[0].Auth)
 	end()
 	if err != nil {
 		if !errors.Is(err, ownership.ErrOldAuth) {
 			err = ErrNotStaged
 		}
-		for _, a := range riders {
+		for _, a := range participants {
 			a.p.notStaged()
 		}
-		c.propose(riders)
+		c.propose(participants)
 		for _, w := range group {
 			w.Sender.Abandon(err)
 		}
@@ -132,18 +133,18 @@ func (c *Convoy) stageGroup(plain int) {
 		w.Revision = grant.First + int64(i)
 	}
 	steps := env.Stage(group)
-	for i := range riders {
-		a := &riders[i]
+	for i := range participants {
+		a := &participants[i]
 		a.p.env.Observe(grant.Stamp)
 		a.batch = a.p.launchStaged(steps[a.p], a.ticket)
 	}
-	c.propose(riders)
+	c.propose(participants)
 	c.extendDelay()
 }
 
 // formGroup takes the writes that can be staged now, and abandons those that should wait no longer.
 // It returns with the turns of the group's pipelines, which are marked as requesting revisions.
-func (c *Convoy) formGroup() (group []*CrossWrite, riders []aboard) {
+func (c *GroupCommitter) formGroup() (group []*CrossWrite, participants []participant) {
 	c.mu.Lock()
 	waiting := c.mu.cross
 	c.mu.cross = nil
@@ -152,7 +153,7 @@ func (c *Convoy) formGroup() (group []*CrossWrite, riders []aboard) {
 	var rest, dropped []*CrossWrite
 	shards, now := 0, time.Now()
 	for _, w := range waiting {
-		fits, over, added := len(group) == 0 || w.Auth == group[0].Auth && len(group) < mostAsked, false, 0
+		fits, over, added := len(group) == 0 || w.Auth == group[0].Auth && len(group) < maxAllocate, false, 0
 		for _, part := range w.Parts {
 			p := part.Pipeline
 			if !p.boarding.locked {
@@ -184,7 +185,7 @@ func (c *Convoy) formGroup() (group []*CrossWrite, riders []aboard) {
 	}
 	for _, p := range locked {
 		if p.boarding.writes > 0 {
-			riders = append(riders, aboard{p: p, ticket: p.beginAsking()})
+			participants = append(participants, participant{p: p, ticket: p.beginAsking()})
 		} else {
 			p.turn.Unlock()
 		}
@@ -201,11 +202,11 @@ func (c *Convoy) formGroup() (group []*CrossWrite, riders []aboard) {
 	for _, w := range dropped {
 		w.drop()
 	}
-	return group, riders
+	return group, participants
 }
 
 // beginBoarding takes the turn. Single-shard writes that are ready go first: they have joined the
-// convoy, and would otherwise starve behind one commit group after another.
+// committer, and would otherwise starve behind one commit group after another.
 func (p *Pipeline) beginBoarding() {
 	p.turn.Lock()
 	p.mu.Lock()
@@ -222,7 +223,7 @@ func (p *Pipeline) hasRoom(bytes int) bool {
 	return b.open && (b.writes == 0 || b.writes < l.BatchWrites && b.bytes+bytes <= l.BatchBytes)
 }
 
-// beginAsking makes barriers wait for the revisions that the convoy is about to request.
+// beginAsking makes barriers wait for the revisions that the committer is about to request.
 func (p *Pipeline) beginAsking() (ticket uint64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

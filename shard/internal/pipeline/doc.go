@@ -9,17 +9,17 @@
 //     large ones, so that they do not wait for the large writes' work. Reordering is safe because
 //     no queued write has asked for a revision yet, and their latches show that they do not
 //     conflict.
-//  3. The member's convoy takes up to one batch of writes from the head of the queue, drops those
-//     whose clients have gone, and requests that many revisions. From this point on, only the loss
-//     of ownership can end these writes.
-//  4. The convoy proposes the writes with their revisions as one command, the next in the epoch's
-//     sequence. The batch is now in flight.
+//  3. The member's committer takes up to one batch of writes from the head of the queue, drops
+//     those whose clients have gone, and requests that many revisions. From this point on, only the
+//     loss of ownership can end these writes.
+//  4. The committer proposes the writes with their revisions as one command, the next in the
+//     epoch's sequence. The batch is now in flight.
 //  5. The local apply removes the batch from flight and completes its writes.
 //
 // # Invariants
 //
 //   - Only the holder of the turn requests revisions or proposes, so revision order, sequence order
-//     and log order are the same. The convoy holds the turn for writes, and the pipeline's own
+//     and log order are the same. The committer holds the turn for writes, and the pipeline's own
 //     goroutine holds it for everything else.
 //   - A write that has a revision keeps its latches until it is applied or can no longer apply.
 //   - A batch's command never changes within an epoch, so proposing it again is always harmless:
@@ -40,10 +40,10 @@
 //     the queue is not held.
 //
 // Each entry costs a message and a response per follower plus a log record, so entries should be
-// few and large. If fewer writes than usual have arrived, the [Convoy] yields to other goroutines
-// up to three times before it leaves, so that clients that just got a response make it into the
-// next entry. Waiting on a timer brought no gain. One raft worker then steps and saves all ready
-// groups with a single sync.
+// few and large. If fewer writes than usual have arrived, the [GroupCommitter] yields to other
+// goroutines up to three times before it leaves, so that clients that just got a response make it
+// into the next entry. Waiting on a timer brought no gain. One raft worker then steps and saves all
+// ready groups with a single sync.
 //
 // Rejected alternative: a caller that finds the pipeline idle could propose on its own goroutine.
 // That saves one hop for a single client, but halves the batch size with many clients.
@@ -57,6 +57,6 @@
 //
 // invariants.go asserts the turn, the order and number of batches in flight, and that no write gets
 // a revision while the queue is held. Package shard asserts that writes keep their latches. Its
-// story resend covers repeated proposals, and TestConvoyLeavesTheLost covers a tenure that ends in
-// a convoy.
+// story resend covers repeated proposals, and TestGroupCommitLeavesTheLost covers a tenure that
+// ends in a group commit.
 package pipeline

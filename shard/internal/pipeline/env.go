@@ -13,18 +13,18 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// Env is all that a pipeline uses.
+// Env holds a pipeline's dependencies.
 type Env struct {
 	Tenure
 	// Ctx ends with the tenure.
 	Ctx   context.Context
 	Epoch uint64
-	// Pipelines that share a convoy share the sequencer.
-	Convoy    *Convoy
-	Sequencer ownership.Sequencer
-	Limits    Limits
+	// Pipelines that share a group commit share the sequencer.
+	GroupCommitter *GroupCommitter
+	Sequencer      ownership.Sequencer
+	Limits         Limits
 	// Stage turns cross-shard writes that have their revisions into one Prepare step for each of
-	// their pipelines. The convoy calls it while it holds the turns of these pipelines.
+	// their pipelines. The committer calls it while it holds the turns of these pipelines.
 	Stage func(group []*CrossWrite) map[*Pipeline]Step
 	// Go runs a task on some other goroutine.
 	Go  func(task func())
@@ -38,13 +38,14 @@ type Tenure interface {
 	Over() bool
 	// End ends it, and stops the pipeline.
 	End()
-	// NotOwner is the error of what comes too late, and did not happen.
+	// NotOwner returns the error for a write that came too late and had no effect.
 	NotOwner() error
 	// Level is the one that the log has.
 	Level() version.Level
 	// Propose appends a command to the log. An error means that it was not appended.
 	Propose(cmd []byte) (Proposal, error)
-	// Observe is told each reading of the sequencer's clock, Resent each batch that is sent again.
+	// Observe is called with each sequencer reading, and Resent for each batch that is proposed
+	// again.
 	Observe(ownership.Stamp)
 	Resent()
 }
@@ -81,7 +82,7 @@ type Write struct {
 	passed int
 }
 
-// Sender holds the latches of a write, and is told what became of it.
+// Sender holds the latches of a write and receives its outcome.
 type Sender interface {
 	// Applied: it is in the store, and its latches are to be released. Answer follows: for a write
 	// with a transaction's record on the goroutine that applies, for others on any.
@@ -93,7 +94,7 @@ type Sender interface {
 	Unsettled()
 }
 
-// Outcome tells which entry a write is in, and when that was proposed, began to apply, and was
+// Outcome reports which entry a write is in, and when that was proposed, began to apply, and was
 // answered.
 type Outcome struct {
 	Index                        uint64

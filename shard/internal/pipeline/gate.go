@@ -8,14 +8,14 @@ import (
 // long as one takes.
 const gateAfter = 10 * time.Millisecond
 
-// Gate makes a transaction that is about to latch its part wait, if the queue has been held for
-// long: without that, transactions which follow each other closely would hold it for ever, since
-// there is always one prepared. It returns false if it need not wait, and else calls pass, on
-// another goroutine, once the queue has moved or the tenure ends.
+// Gate delays a transaction that is about to latch its part if the queue has been held for long.
+// Otherwise overlapping transactions would starve the queue, because one would always be prepared.
+// Gate returns false if there is no need to wait. Otherwise it calls pass on another goroutine once
+// the queue has moved or the tenure ends.
 //
-// Nobody waits in a ring. What is latched here was so before the gate closed, and is let through:
-// the queue waits for those transactions alone, which wait only for latches, queues and gates of
-// shards further right. In the last shard there is none, so it moves, and so does the one before.
+// This cannot deadlock. Transactions that latched here before the gate closed are let through. The
+// queue waits only for those, and they wait only for latches, queues and gates of shards further
+// right. The last shard has none, so it makes progress, and by induction so do the others.
 func (p *Pipeline) Gate(pass func()) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -38,7 +38,7 @@ func (p *Pipeline) Gate(pass func()) bool {
 	return true
 }
 
-// openGateLocked lets everybody pass: the queue has moved, or never will.
+// openGateLocked releases all gated transactions, because the queue has moved or never will.
 func (p *Pipeline) openGateLocked() {
 	p.mu.heldSince = time.Time{}
 	for _, pass := range p.mu.gated {

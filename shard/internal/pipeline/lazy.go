@@ -23,7 +23,8 @@ const (
 	hurriedDecisions = 2
 )
 
-// decisionDelay is the time during which a convoy's lazy decisions wait. Convoy.mu guards it.
+// decisionDelay is the time during which a group commit's lazy decisions wait. GroupCommitter.mu
+// guards it.
 type decisionDelay struct {
 	// pipelines got a lazy decision during the delay. The delay runs while there are any.
 	pipelines []*Pipeline
@@ -35,7 +36,7 @@ type decisionDelay struct {
 
 // Decided continues after EnqueueDecisions has queued a lazy decision. The caller holds no lock.
 func (p *Pipeline) Decided() {
-	c := p.env.Convoy
+	c := p.env.GroupCommitter
 	c.mu.Lock()
 	d := &c.mu.delay
 	if len(d.pipelines) == 0 {
@@ -54,7 +55,7 @@ func (p *Pipeline) Decided() {
 }
 
 // extendDelay is called when a commit group has been launched.
-func (c *Convoy) extendDelay() {
+func (c *GroupCommitter) extendDelay() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	d := &c.mu.delay
@@ -65,14 +66,14 @@ func (c *Convoy) extendDelay() {
 	}
 }
 
-func (c *Convoy) endDelay() {
+func (c *GroupCommitter) endDelay() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.endDelayLocked()
 }
 
 // endDelayLocked makes all lazy decisions due, so that they share one round.
-func (c *Convoy) endDelayLocked() {
+func (c *GroupCommitter) endDelayLocked() {
 	for _, p := range c.mu.delay.pipelines {
 		p.delays = false
 		p.mu.Lock()
@@ -92,19 +93,19 @@ func (p *Pipeline) Hurry() {
 	due := p.decisionDueLocked()
 	p.mu.Unlock()
 	if due {
-		p.env.Convoy.join(p)
+		p.env.GroupCommitter.join(p)
 	}
 }
 
 func (p *Pipeline) decisionDueLocked() bool { return p.mu.lazyDecision && p.mu.eager > 0 }
 
 // sendDecisions proposes the lazy steps of pipelines whose decisions are still due.
-func (c *Convoy) sendDecisions(due []*Pipeline) {
-	var riders []aboard
+func (c *GroupCommitter) sendDecisions(due []*Pipeline) {
+	var participants []participant
 	for _, p := range due {
 		p.turn.Lock()
 		p.mu.Lock()
-		a := aboard{p: p}
+		a := participant{p: p}
 		if p.decisionDueLocked() && !p.mu.paused {
 			p.mu.ticket++
 			a.batch = p.launchLazyLocked(p.mu.ticket)
@@ -115,10 +116,10 @@ func (c *Convoy) sendDecisions(due []*Pipeline) {
 			p.turn.Unlock()
 			continue
 		}
-		riders = append(riders, a)
+		participants = append(participants, a)
 	}
-	if len(riders) > 0 {
-		c.propose(riders)
+	if len(participants) > 0 {
+		c.propose(participants)
 	}
 }
 

@@ -13,19 +13,19 @@ import (
 	"github.com/kvd-io/kvd/multiraft"
 )
 
-// Pipeline is the way of one tenure into its log.
+// Pipeline carries one tenure's writes into its log.
 type Pipeline struct {
 	env Env
-	// wake has room for one signal to the goroutine.
+	// wake wakes the pipeline's goroutine.
 	wake chan struct{}
-	// turn is held by whoever allots or proposes. It is taken before all locks, and nothing that is
-	// called meanwhile takes it.
+	// turn is held by the goroutine that requests revisions or proposes. It is taken before all
+	// other locks, and no callee takes it.
 	turn sync.Mutex
-	// joined, asks and watched are the convoy's, and guarded by it.
+	// joined, asks and watched are the committer's, and guarded by it.
 	joined, asks, watched, delays bool
-	// crossWrites counts the cross-shard writes that wait in the convoy and need this pipeline.
+	// crossWrites counts the cross-shard writes that wait in the committer and need this pipeline.
 	crossWrites atomic.Int64
-	// boarding belongs to the convoy's goroutine.
+	// boarding belongs to the committer's goroutine.
 	boarding boarding
 
 	mu struct {
@@ -61,12 +61,12 @@ type Pipeline struct {
 		nextSeq  uint64
 		// settling are the proposals of batches that are over, until their outcomes are counted.
 		settling []Proposal
-		// paused: something was refused or came to nothing, and is tried again after a while.
-		// moved: a batch applied since the last pause.
+		// paused: something was refused or came to nothing, and is retried after a while. moved: a
+		// batch applied since the last pause.
 		paused, moved bool
 
-		// Every batch that asks gets a ticket. asking is the ticket of the
-		// request for revisions that is under way, 0 if none.
+		// Every batch that asks gets a ticket. asking is the ticket of the request for revisions
+		// that is in progress, 0 if none.
 		ticket, asking uint64
 		waiting        []barrier
 	}
@@ -89,13 +89,13 @@ type batch struct {
 
 const (
 	resendFirst = 2 * time.Millisecond
-	resendMost  = 200 * time.Millisecond
+	resendMax   = 200 * time.Millisecond
 )
 
-// New makes a pipeline, which does nothing before Run.
+// New returns a pipeline, which does nothing before Run.
 func New(env Env) *Pipeline { return &Pipeline{env: env, wake: make(chan struct{}, 1)} }
 
-// Kick has the pipeline look whether there is something to do.
+// Kick has the pipeline check whether there is something to do.
 func (p *Pipeline) Kick() {
 	select {
 	case p.wake <- struct{}{}:
@@ -138,8 +138,8 @@ func (p *Pipeline) dischargeLocked(size int) {
 	}
 }
 
-// Enqueue appends an evaluated write to the queue and tells whether it did: a
-// tenure that is over takes none.
+// Enqueue appends an evaluated write to the queue and reports whether it did: a tenure that is over
+// takes none.
 func (p *Pipeline) Enqueue(w *Write) bool {
 	p.mu.Lock()
 	if p.mu.stopped {
@@ -148,7 +148,7 @@ func (p *Pipeline) Enqueue(w *Write) bool {
 	}
 	p.mu.queue = slices.Insert(p.mu.queue, p.placeLocked(w), w)
 	p.mu.queueBytes += w.Bytes
-	p.env.Convoy.arrived.Add(1)
+	p.env.GroupCommitter.arrived.Add(1)
 	// Otherwise the apply of what is in flight has it go on.
 	next := p.nextLocked()
 	p.mu.Unlock()
@@ -157,9 +157,9 @@ func (p *Pipeline) Enqueue(w *Write) bool {
 }
 
 const (
-	// largeWrite is from what size on a write lets smaller ones pass, mostPassed how many.
+	// Smaller writes may overtake a write of at least largeWrite bytes, up to maxPassed of them.
 	largeWrite = 64 << 10
-	mostPassed = 1000
+	maxPassed  = 1000
 )
 
 // placeLocked is where an evaluated write belongs in the queue.
@@ -170,7 +170,7 @@ func (p *Pipeline) placeLocked(w *Write) int {
 	}
 	for ; at > 0; at-- {
 		before := p.mu.queue[at-1]
-		if before.Bytes < largeWrite || before.Foreign != nil || before.passed == mostPassed {
+		if before.Bytes < largeWrite || before.Foreign != nil || before.passed == maxPassed {
 			break
 		}
 		before.passed++
@@ -178,14 +178,14 @@ func (p *Pipeline) placeLocked(w *Write) int {
 	return at
 }
 
-// next says who does what may be done now.
+// next names the goroutine that does the next piece of work.
 type next uint8
 
 const (
 	nothing next = iota
-	// ownNext is for the pipeline's goroutine, convoyNext for the convoy.
+	// ownNext is for the pipeline's goroutine, committerNext for the committer.
 	ownNext
-	convoyNext
+	committerNext
 )
 
 func (p *Pipeline) nextLocked() next {
@@ -195,7 +195,7 @@ func (p *Pipeline) nextLocked() next {
 	case p.ownWorkLocked():
 		return ownNext
 	case p.writesReadyLocked(), p.decisionDueLocked(), p.crossWrites.Load() > 0 && p.openLocked():
-		return convoyNext
+		return committerNext
 	}
 	return nothing
 }
@@ -204,12 +204,12 @@ func (p *Pipeline) hand(n next) {
 	switch n {
 	case ownNext:
 		p.Kick()
-	case convoyNext:
-		p.env.Convoy.join(p)
+	case committerNext:
+		p.env.GroupCommitter.join(p)
 	}
 }
 
-// goOn has done what may be done now.
+// goOn triggers the next piece of work.
 func (p *Pipeline) goOn() {
 	p.mu.Lock()
 	next := p.nextLocked()
@@ -223,7 +223,7 @@ func (p *Pipeline) ownWorkLocked() bool { return p.absorbsLocked() || len(p.mu.s
 // heldLocked reports whether an undecided part keeps writes from requesting revisions.
 func (p *Pipeline) heldLocked() bool { return len(p.mu.held) > p.mu.passable }
 
-// openLocked reports whether the convoy may request revisions for this pipeline.
+// openLocked reports whether the committer may request revisions for this pipeline.
 func (p *Pipeline) openLocked() bool {
 	return !p.mu.stopped && !p.mu.paused && p.mu.asking == 0 && !p.heldLocked() && !p.ownWorkLocked()
 }
@@ -242,7 +242,7 @@ func (p *Pipeline) writesReadyLocked() bool {
 	return len(p.mu.queue) >= l.BatchWrites || p.mu.queueBytes >= l.BatchBytes
 }
 
-// Run is the pipeline's goroutine; it ends with the tenure, once the convoy has left it.
+// Run is the pipeline's goroutine; it ends with the tenure, once the committer has left it.
 func (p *Pipeline) Run() {
 	timer := time.NewTimer(0)
 	<-timer.C
@@ -267,7 +267,7 @@ func (p *Pipeline) Run() {
 		}
 		p.send()
 		if paused, moved := p.paused(); paused {
-			if delay = min(2*delay, resendMost); moved || delay == 0 {
+			if delay = min(2*delay, resendMax); moved || delay == 0 {
 				delay = resendFirst
 			}
 			timer.Reset(delay)
@@ -276,7 +276,7 @@ func (p *Pipeline) Run() {
 	}
 }
 
-// pause has what was refused, or came to nothing, tried again after a while.
+// pause schedules a retry of what was rejected or lost.
 func (p *Pipeline) pause() {
 	p.mu.Lock()
 	p.mu.paused = true
@@ -284,7 +284,7 @@ func (p *Pipeline) pause() {
 	p.Kick()
 }
 
-// paused tells whether there is a pause, and whether something applied since the last one.
+// paused reports whether there is a pause, and whether something applied since the last one.
 func (p *Pipeline) paused() (paused, moved bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -300,9 +300,9 @@ func (p *Pipeline) unpause() {
 	p.mu.paused = false
 }
 
-// look takes in what became of proposals, and tells whether to look again. A batch that applied is
-// no longer in flight. Any other one is proposed again, after a while, whatever the outcome: this
-// copy was not appended, or came too early, or its fate is not known.
+// look processes what became of proposals, and reports whether to look again. A batch that applied
+// is no longer in flight. Any other one is proposed again, after a while, whatever the outcome:
+// this copy was not appended, or came too early, or its fate is not known.
 func (p *Pipeline) look() (again bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -379,10 +379,10 @@ type Backlog struct {
 	Absorbing       bool
 }
 
-// Empty tells whether nothing is on its way into the log.
+// Empty reports whether nothing is on its way into the log.
 func (b Backlog) Empty() bool { return b.Queued+b.Steps+b.Batches == 0 }
 
-// Backlog tells what waits now.
+// Backlog reports what waits now.
 func (p *Pipeline) Backlog() Backlog {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -13,7 +13,7 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// send proposes what may be proposed now and needs no revision, and has the convoy take the
+// send proposes what may be proposed now and needs no revision, and has the committer take the
 // writes.
 func (p *Pipeline) send() {
 	p.turn.Lock()
@@ -33,12 +33,12 @@ func (p *Pipeline) send() {
 	}
 	p.turn.Unlock()
 	if proposed {
-		p.env.Convoy.watch(p)
+		p.env.GroupCommitter.watch(p)
 	}
 	p.goOn()
 }
 
-// propose proposes a batch in flight and tells whether it did. If not, it is tried again after a
+// propose proposes a batch in flight and reports whether it did. If not, it is retried after a
 // while.
 func (p *Pipeline) propose(b *batch) bool {
 	if invariants.Enabled {
@@ -179,7 +179,7 @@ func txnsOf(writes []*Write) []command.Txn {
 	return txns
 }
 
-// nameWriters says of transactions who asked for them.
+// nameWriters records the writer of each transaction.
 func nameWriters(txns []command.Txn, writes []*Write) {
 	var names []byte
 	for i, w := range writes {
@@ -206,9 +206,9 @@ func (p *Pipeline) unchecked(writes []*Write) {
 	p.Kick()
 }
 
-// refused puts writes that got no revisions back to the head of the queue, or
-// ends them with the tenure. They have not asked any more, and ask again: soon if
-// the question was given up, else after a while.
+// refused returns writes that got no revisions to the head of the queue, or fails them if the
+// tenure has ended. They are retried immediately if the request was canceled, and otherwise after a
+// delay.
 func (p *Pipeline) refused(writes []*Write, givenUp bool) {
 	p.mu.Lock()
 	p.mu.asking = 0

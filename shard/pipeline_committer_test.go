@@ -10,8 +10,8 @@ import (
 	"github.com/kvd-io/kvd/shard/ownership"
 )
 
-// convoyed is a member that owns several shards, over fakes.
-func convoyed(t *testing.T, shards int) (*fakeSequencer, []*fakeGroup, []*Replica) {
+// multiShardMember is a member that owns several shards, over fakes.
+func multiShardMember(t *testing.T, shards int) (*fakeSequencer, []*fakeGroup, []*Replica) {
 	seq, workers := newFakeSequencer(), NewWorkers(4)
 	var groups []*fakeGroup
 	var replicas []*Replica
@@ -41,8 +41,8 @@ func (s *fakeSequencer) questions() (n int) {
 }
 
 // One question serves the writes of all shards that came while another one was in progress.
-func TestConvoyAsksOnce(t *testing.T) {
-	seq, _, replicas := convoyed(t, 5)
+func TestGroupCommitAsksOnce(t *testing.T) {
+	seq, _, replicas := multiShardMember(t, 5)
 	release := seq.hold()
 	first := call(replicas[0], putReq("a", "0"))
 	until(t, "the first one asks", func() bool { return seq.questions() == 1 })
@@ -70,8 +70,8 @@ func TestConvoyAsksOnce(t *testing.T) {
 
 // A shard that loses its owner while revisions are asked for holds nobody up, and neither do the
 // others it.
-func TestConvoyLeavesTheLost(t *testing.T) {
-	seq, groups, replicas := convoyed(t, 3)
+func TestGroupCommitLeavesTheLost(t *testing.T) {
+	seq, groups, replicas := multiShardMember(t, 3)
 	release := seq.hold()
 	first := call(replicas[0], putReq("a", "0"))
 	until(t, "the first one asks", func() bool { return seq.questions() == 1 })
@@ -97,8 +97,8 @@ func TestConvoyLeavesTheLost(t *testing.T) {
 }
 
 // Requests that were checked under an old version of auth do not spoil the question of others.
-func TestConvoySeparatesVersionsOfAuth(t *testing.T) {
-	seq, _, replicas := convoyed(t, 3)
+func TestGroupCommitSeparatesVersionsOfAuth(t *testing.T) {
+	seq, _, replicas := multiShardMember(t, 3)
 	seq.set(func() { seq.mu.auth = 5 })
 	release := seq.hold()
 	under := func(version uint64) *Request {

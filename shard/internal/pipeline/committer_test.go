@@ -30,10 +30,10 @@ func (s *silent) Outcome(multiraft.Signal) multiraft.Outcome {
 
 // A tenure that ended with writes in flight is looked at until its proposals have ended, and no
 // longer, whatever becomes of the writes.
-func TestConvoyForgetsTheLost(t *testing.T) {
+func TestGroupCommitForgetsTheLost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c, tenure := &Convoy{}, &silent{lost: make(chan multiraft.Signal)}
-		p := New(Env{Tenure: tenure, Convoy: c, Limits: Limits{BatchWrites: 1}})
+		c, tenure := &GroupCommitter{}, &silent{lost: make(chan multiraft.Signal)}
+		p := New(Env{Tenure: tenure, GroupCommitter: c, Limits: Limits{BatchWrites: 1}})
 		looking := func() bool {
 			<-time.After(3 * lookEvery)
 			c.mu.Lock()

@@ -1,0 +1,324 @@
+package pipeline
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/kvd-io/kvd/internal/process"
+	"github.com/kvd-io/kvd/shard/ownership"
+)
+
+// GroupCommitter proposes the writes of all shards of a member together (group commit).
+//
+// An entry is cheap. The cost is in what comes with it: a request to the sequencer, wakeups of
+// raft's workers on three members, a log sync and network writes. Any number of shards can share
+// these if their entries come at the same time. So pipelines do not propose on their own
+// goroutines. A pipeline with queued writes joins the committer, which requests the revisions for
+// all of them at once and proposes their entries in a row. These entries are stepped, synced, sent,
+// acknowledged and applied together, so their clients also return together for the next round.
+//
+// There is no timer: a round starts as soon as a pipeline has joined, with all that have joined by
+// then. Pipelines that join during the sequencer request form the next round. If CPU is scarce and
+// fewer writes than usual have arrived, other runnable goroutines go first (yield).
+//
+// # Invariants
+//
+//   - A pipeline's turn is held from the moment its writes leave the queue until they are proposed.
+//     So revisions, sequence and log order are the same order.
+//   - No pipeline waits for a tenure that has ended: its sequencer request is canceled, and the
+//     other pipelines ask again. As with any lost owner, that may skip revisions.
+//   - The outcomes of proposals are polled (look). Apply reports the successful ones, so only the
+//     rare failures wait for the poll.
+type GroupCommitter struct {
+	// arrived counts the writes since the last round. usual is the size of recent rounds, which
+	// only the running goroutine uses.
+	arrived atomic.Int64
+	usual   int64
+
+	mu struct {
+		sync.Mutex
+		// waiting are the pipelines with writes to send. leaving is true while the goroutine runs.
+		waiting []*Pipeline
+		leaving bool
+		// cross are the cross-shard writes that wait, in the order of their arrival. recheck makes
+		// the goroutine look at them even if no pipeline waits. expiring is true while a timer runs
+		// for them.
+		cross             []*CrossWrite
+		recheck, expiring bool
+		delay             decisionDelay
+		// giveUp ends the question that is in progress for those whose asks is true; nil if none
+		// is.
+		giveUp context.CancelFunc
+		// proposed are the pipelines with unknown proposal outcomes. looking is true while the poll
+		// timer runs.
+		proposed []*Pipeline
+		looking  bool
+	}
+}
+
+const (
+	// yields limits how often the committer yields before a round. With 100 clients on 8 shards and
+	// three members, three is better than one and as good as ten.
+	yields = 3
+	// lookEvery is how often the outcomes of proposals are polled.
+	lookEvery = 20 * time.Millisecond
+)
+
+// participant is a pipeline's part in one round.
+type participant struct {
+	p      *Pipeline
+	writes []*Write
+	ticket uint64
+	batch  *batch
+}
+
+// join adds a pipeline to the next round.
+func (c *GroupCommitter) join(p *Pipeline) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.joinLocked(p)
+}
+
+func (c *GroupCommitter) joinLocked(p *Pipeline) {
+	if !p.joined {
+		p.joined = true
+		c.mu.waiting = append(c.mu.waiting, p)
+		c.startLocked()
+	}
+}
+
+// startLocked starts the committer's goroutine unless it is running.
+func (c *GroupCommitter) startLocked() {
+	if !c.mu.leaving {
+		c.mu.leaving = true
+		go c.run()
+	}
+}
+
+// run runs rounds until no pipeline is waiting.
+func (c *GroupCommitter) run() {
+	var all []*Pipeline
+	var participants []participant
+	for {
+		c.yield()
+		c.mu.Lock()
+		all, c.mu.waiting = c.mu.waiting, all[:0]
+		for _, p := range all {
+			p.joined = false
+		}
+		leaving, cross := len(all) > 0 || c.mu.recheck, len(c.mu.cross) > 0
+		c.mu.leaving, c.mu.recheck = leaving, false
+		c.mu.Unlock()
+		if !leaving {
+			return
+		}
+		participants = c.leave(all, participants[:0], cross)
+		clear(participants)
+		clear(all)
+	}
+}
+
+// yield lets other goroutines and processes run while fewer writes than usual have arrived, because
+// the last round's clients are about to send more. If CPU is scarce, which is when the cost of an
+// entry matters, this makes entries larger. Otherwise nothing else is runnable and it takes no
+// time.
+func (c *GroupCommitter) yield() {
+	for range yields {
+		if c.usual < 2 || c.arrived.Load() >= c.usual {
+			return
+		}
+		process.Yield()
+	}
+}
+
+// left updates the usual size with the writes of a round.
+func (c *GroupCommitter) left(writes int) {
+	c.usual = max(int64(writes), c.usual*7/8)
+	c.arrived.Store(0)
+}
+
+// leave proposes what the pipelines have ready: single-shard writes, then a group of cross-shard
+// writes if there are any, then the decisions that are due and found no entry to go with.
+func (c *GroupCommitter) leave(all []*Pipeline, participants []participant, cross bool) []participant {
+	var due []*Pipeline
+	count := 0
+	for _, p := range all {
+		p.turn.Lock()
+		writes, ticket, decisionDue := p.gather()
+		if len(writes) > 0 {
+			participants = append(participants, participant{p: p, writes: writes, ticket: ticket})
+			count += len(writes)
+			continue
+		}
+		p.turn.Unlock()
+		if decisionDue {
+			due = append(due, p)
+		}
+	}
+	if count > 0 {
+		c.left(count)
+	}
+	for rest := participants; len(rest) > 0; {
+		n := together(rest)
+		c.ask(rest[:n])
+		c.propose(rest[:n])
+		rest = rest[n:]
+	}
+	if cross {
+		c.stageGroup(count)
+	}
+	c.sendDecisions(due)
+	return participants
+}
+
+// together returns how many of the first participants can share a sequencer request. They must have
+// the same auth version and need at most maxAllocate revisions. A standby's history already has its
+// revisions.
+func together(participants []participant) (n int) {
+	count := 0
+	for i := range participants {
+		w, first := participants[i].writes, participants[0].writes[0]
+		count += len(w)
+		if i > 0 && (first.Foreign != nil || w[0].Foreign != nil || w[0].Auth != first.Auth || count > maxAllocate) {
+			return i
+		}
+	}
+	return len(participants)
+}
+
+// maxAllocate limits the revisions of one sequencer request.
+const maxAllocate = 1 << 14
+
+// ask gets the revisions for the participants' writes and puts them in flight.
+func (c *GroupCommitter) ask(participants []participant) {
+	first := participants[0].writes[0]
+	if first.Foreign != nil {
+		participants[0].batch = participants[0].p.launch(participants[0].writes, participants[0].ticket)
+		return
+	}
+	count := 0
+	for i := range participants {
+		count += len(participants[i].writes)
+	}
+	ctx, end := c.begin(participants)
+	grant, err := participants[0].p.env.Sequencer.Allocate(ctx, count, first.Auth)
+	givenUp := ctx.Err() != nil
+	end()
+	for i := range participants {
+		a := &participants[i]
+		switch {
+		case errors.Is(err, ownership.ErrOldAuth):
+			a.p.unchecked(a.writes)
+		case err != nil:
+			a.p.refused(a.writes, givenUp)
+		default:
+			a.p.env.Observe(grant.Stamp)
+			for j, w := range a.writes {
+				w.Txn.Revision = grant.First + int64(j)
+			}
+			grant.First += int64(len(a.writes))
+			a.batch = a.p.launch(a.writes, a.ticket)
+		}
+	}
+}
+
+// begin returns the context of a sequencer request, which ends with any participant's tenure, and
+// its cleanup function.
+func (c *GroupCommitter) begin(participants []participant) (context.Context, func()) {
+	if len(participants) == 1 {
+		return participants[0].p.env.Ctx, func() {}
+	}
+	ctx, cancel := context.WithCancel(context.Background())
+	c.mu.Lock()
+	c.mu.giveUp = cancel
+	for i := range participants {
+		participants[i].p.asks = true
+	}
+	c.mu.Unlock()
+	for i := range participants {
+		// A tenure that ended before it was marked did not cancel the request.
+		if participants[i].p.env.Over() {
+			cancel()
+		}
+	}
+	return ctx, func() {
+		c.mu.Lock()
+		c.mu.giveUp = nil
+		for i := range participants {
+			participants[i].p.asks = false
+		}
+		c.mu.Unlock()
+		cancel()
+	}
+}
+
+// ended cancels the sequencer request that an ended tenure is part of.
+func (c *GroupCommitter) ended(p *Pipeline) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if p.asks {
+		c.mu.giveUp()
+	}
+	if p.crossWrites.Load() > 0 {
+		c.recheckLocked()
+	}
+}
+
+// propose proposes the participants' entries and releases their turns.
+func (c *GroupCommitter) propose(participants []participant) {
+	for i := range participants {
+		a := &participants[i]
+		if b := a.batch; b != nil && (b.lazy == nil || a.p.propose(b.lazy)) {
+			a.p.propose(b)
+		}
+		a.p.turn.Unlock()
+	}
+	c.mu.Lock()
+	for i := range participants {
+		c.watchLocked(participants[i].p)
+	}
+	c.mu.Unlock()
+	for i := range participants {
+		// More may have come meanwhile than one entry takes.
+		participants[i].p.goOn()
+	}
+}
+
+// watch adds a pipeline to the poll of proposal outcomes.
+func (c *GroupCommitter) watch(p *Pipeline) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.watchLocked(p)
+}
+
+func (c *GroupCommitter) watchLocked(p *Pipeline) {
+	if p.watched {
+		return
+	}
+	p.watched = true
+	c.mu.proposed = append(c.mu.proposed, p)
+	if !c.mu.looking {
+		c.mu.looking = true
+		time.AfterFunc(lookEvery, c.look)
+	}
+}
+
+// look polls the outcomes of proposals.
+func (c *GroupCommitter) look() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	kept := c.mu.proposed[:0]
+	for _, p := range c.mu.proposed {
+		if p.watched = p.look(); p.watched {
+			kept = append(kept, p)
+		}
+	}
+	clear(c.mu.proposed[len(kept):])
+	c.mu.proposed = kept
+	if c.mu.looking = len(kept) > 0; c.mu.looking {
+		time.AfterFunc(lookEvery, c.look)
+	}
+}
