@@ -52,6 +52,11 @@ func newPlan(seed uint64, only []string) (*plan, error) {
 	if p.has(tenantFeature) {
 		p.founders = 3 // every host has a member of the tenant
 	}
+	// A sole voter has no peer that keeps its unsynced writes, and its learner receives only the
+	// cluster state. So these rounds always write that state and lose power.
+	if p.founders == 1 && len(only) == 0 {
+		p.features, p.faults = including(p.features, features, "roles"), including(p.faults, faults, "slow-disk-power-loss")
+	}
 	// An aim brings its own faults, so a plan with named faults has only the named aims.
 	p.aims = slices.DeleteFunc(subset(rng, aims, 2, only), func(a aim) bool {
 		named := func(f fault) bool { return slices.Contains(only, f.name) }
@@ -91,6 +96,12 @@ func subset[T named](rng *rand.Rand, all []T, oneIn int, only []string) []T {
 		return chosen
 	}
 	return random
+}
+
+// including returns the chosen elements and the named one, in the order of all.
+func including[T named](chosen, all []T, name string) []T {
+	names := append(namesOf(chosen), name)
+	return slices.DeleteFunc(slices.Clone(all), func(one T) bool { return !slices.Contains(names, one.String()) })
 }
 
 func pick[T any](rng *rand.Rand, all []T) T { return all[rng.IntN(len(all))] }
