@@ -3,6 +3,7 @@ package simulation
 import (
 	"context"
 	"math/rand/v2"
+	"slices"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -142,12 +143,18 @@ func (r *round) wideTransactions(m *member, keys func(*rand.Rand) []int) {
 	r.transactions(m, keys, timeout)
 }
 
-// transactions starts a client that sends transactions until one fails or the burst ends.
+// transactions starts a client that sends transactions until one fails or the burst ends. Half of
+// these clients also read the range between their keys, which latches it in every shard.
 func (r *round) transactions(m *member, keys func(*rand.Rand) []int, timeout time.Duration) {
-	c, end := r.newClient(m), r.Now()+burstTime
+	c, end, readsRange := r.newClient(m), r.Now()+burstTime, r.rng.IntN(2) == 0
 	r.working.Go(func() {
 		for err := error(nil); err == nil && r.Now() < end; {
-			request := putAll(c, keys(c.Rand))
+			written := keys(c.Rand)
+			request := putAll(c, written)
+			if readsRange {
+				span := &pb.RangeRequest{Key: []byte(traffic.Key(slices.Min(written))), RangeEnd: []byte(traffic.Key(slices.Max(written)) + "\x00")}
+				request.Txn.Success = append(request.Txn.Success, history.Part(history.Request{Range: span}))
+			}
 			err = within(timeout, func(ctx context.Context) error {
 				_, err := r.traffic.Recorder.Do(ctx, c.KV, c.ID, c.Member, request)
 				return err
