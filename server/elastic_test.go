@@ -14,7 +14,6 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvd-io/kvd/proto/kvdpb"
-	"github.com/kvd-io/kvd/server/config"
 )
 
 // grow adds a member to the cluster through member via, and returns its id. It
@@ -145,16 +144,6 @@ func TestMembersComeAndGo(t *testing.T) {
 	cfg.InitialCluster = fmt.Sprintf("m1=%s,m2=%s", c.peers[1], c.peers[2])
 	_, err = Start(ctx, cfg)
 	require.ErrorContains(t, err, "has already been bootstrapped")
-}
-
-// startJoining starts a member that was added before.
-func (c *testCluster) startJoining(t *testing.T, i int) {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
-	var err error
-	c.members[i], err = Start(ctx, c.config(t, i, "--initial-cluster-state="+config.StateExisting))
-	require.NoError(t, err)
 }
 
 // awaitVoters waits until so many members vote in the placement group.

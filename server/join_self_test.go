@@ -6,32 +6,12 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
-	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
-
-// startSelf starts members whose flags differ by name and addresses only.
-func (c *testCluster) startSelf(t *testing.T, which ...int) {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
-	var wg sync.WaitGroup
-	for _, i := range which {
-		cfg := c.config(t, i, "--join="+strings.Join(c.peers, ","))
-		wg.Go(func() {
-			var err error
-			c.members[i], err = Start(ctx, cfg)
-			assert.NoError(t, err)
-		})
-	}
-	wg.Wait()
-	require.False(t, t.Failed())
-}
 
 // Members that nobody announced come by themselves, all at once, vote, and come back after they
 // were removed and their directory was lost.

@@ -123,3 +123,12 @@ func (c *testCluster) firstHello(t *testing.T, i, as int, channel byte) (reason 
 	require.NotZero(t, head[10], "it is refused")
 	return string(text)
 }
+
+// TestNewClusterServesAtItsLevel: requests that need a level must work as soon as a member is
+// healthy.
+func TestNewClusterServesAtItsLevel(t *testing.T) {
+	c := newCluster(t, 1)
+	defer c.stop(0)
+	c.startWith(t, func(cfg *config.Config) { cfg.RaiseTo = version.Settled }, 0)
+	require.Equal(t, version.Settled, c.members[0].cluster.Level())
+}

@@ -75,20 +75,32 @@ func (c *testCluster) start(t *testing.T, which ...int) {
 
 // startWith is start with members that are told more than flags can say.
 func (c *testCluster) startWith(t *testing.T, adjust func(*config.Config), which ...int) {
+	c.launch(t, nil, adjust, which...)
+}
+
+// startSelf starts members that find the cluster through --join.
+func (c *testCluster) startSelf(t *testing.T, which ...int) {
+	c.launch(t, []string{"--join=" + strings.Join(c.peers, ",")}, func(*config.Config) {}, which...)
+}
+
+// startJoining starts a member that was added before.
+func (c *testCluster) startJoining(t *testing.T, i int) {
+	c.launch(t, []string{"--initial-cluster-state=" + config.StateExisting}, func(*config.Config) {}, i)
+}
+
+func (c *testCluster) launch(t *testing.T, flags []string, adjust func(*config.Config), which ...int) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	var wg sync.WaitGroup
 	for _, i := range which {
-		cfg := c.config(t, i)
+		cfg := c.config(t, i, flags...)
 		adjust(cfg)
-		wg.Add(1)
-		go func() {
-			defer wg.Done()
+		wg.Go(func() {
 			var err error
 			if c.members[i], err = Start(ctx, cfg); err != nil {
 				t.Errorf("start member %d: %v", i, err)
 			}
-		}()
+		})
 	}
 	wg.Wait()
 	if t.Failed() {
@@ -103,12 +115,10 @@ func (c *testCluster) stop(which ...int) {
 		if c.members[i] == nil {
 			continue
 		}
-		wg.Add(1)
-		go func() {
-			defer wg.Done()
+		wg.Go(func() {
 			c.members[i].Close()
 			c.members[i] = nil
-		}()
+		})
 	}
 	wg.Wait()
 }
