@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -292,27 +293,15 @@ func (c *Config) fill() error {
 			errs = append(errs, errors.New("api: a secure port without TLS configuration"))
 		}
 	}
-	if c.MaxRequestBytes == 0 {
-		c.MaxRequestBytes = defaultMaxRequestBytes
-	}
-	if c.MaxTxnOps == 0 {
-		c.MaxTxnOps = defaultMaxTxnOps
-	}
-	if c.MaxConcurrentStreams == 0 {
-		c.MaxConcurrentStreams = math.MaxUint32
-	}
+	c.MaxRequestBytes = cmp.Or(c.MaxRequestBytes, defaultMaxRequestBytes)
+	c.MaxTxnOps = cmp.Or(c.MaxTxnOps, defaultMaxTxnOps)
+	c.MaxConcurrentStreams = cmp.Or(c.MaxConcurrentStreams, math.MaxUint32)
 	if c.Guard == nil {
 		c.Guard = noGuard{}
 	}
-	if c.ElectionTimeout == 0 {
-		c.ElectionTimeout = time.Second
-	}
-	if c.RequestTimeout == 0 {
-		c.RequestTimeout = 5*time.Second + 2*c.ElectionTimeout
-	}
-	if c.Logger == nil {
-		c.Logger = zap.NewNop()
-	}
+	c.ElectionTimeout = cmp.Or(c.ElectionTimeout, time.Second)
+	c.RequestTimeout = cmp.Or(c.RequestTimeout, 5*time.Second+2*c.ElectionTimeout)
+	c.Logger = cmp.Or(c.Logger, zap.NewNop())
 	if c.Alarms == nil {
 		c.Alarms = func() []*pb.AlarmMember { return AlarmMembers(c.Cluster.StandingAlarms()) }
 	}

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"sync/atomic"
 	"time"
@@ -90,9 +91,7 @@ func (s *maintenanceServer) HashKV(ctx context.Context, req *pb.HashKVRequest) (
 	if err != nil {
 		return nil, err
 	}
-	if h.CompactRevision == 0 {
-		h.CompactRevision = neverCompacted
-	}
+	h.CompactRevision = cmp.Or(h.CompactRevision, neverCompacted)
 	return &pb.HashKVResponse{
 		Header: s.header(h.Current), Hash: h.Sum, CompactRevision: h.CompactRevision, HashRevision: h.Revision,
 	}, nil

@@ -2,6 +2,7 @@ package api
 
 import (
 	"context"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -181,12 +182,7 @@ func validLabel(version string) bool {
 	if len(version) > 32 {
 		return false
 	}
-	for _, r := range version {
-		if r <= ' ' || r > '~' {
-			return false
-		}
-	}
-	return true
+	return !strings.ContainsFunc(version, func(r rune) bool { return r <= ' ' || r > '~' })
 }
 
 // each calls show for every version.

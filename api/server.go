@@ -419,13 +419,11 @@ func ignoreClosed(err error) error {
 }
 
 func (s *Server) spawn(what string, f func() error) {
-	s.wg.Add(1)
-	go func() {
-		defer s.wg.Done()
+	s.wg.Go(func() {
 		if err := f(); err != nil && s.ctx.Err() == nil {
 			s.cfg.Logger.Error("client side stopped serving", zap.String("part", what), zap.Error(err))
 		}
-	}()
+	})
 }
 
 // flushTimeout is how long Stop waits for HTTP responses to be written.

@@ -1,6 +1,7 @@
 package auth
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -70,15 +71,11 @@ func (c *Config) fill() error {
 	if c.TokenTTL <= 0 {
 		c.TokenTTL = 5 * time.Minute
 	}
-	if c.BcryptCost == 0 {
-		c.BcryptCost = 10
-	}
+	c.BcryptCost = cmp.Or(c.BcryptCost, 10)
 	if c.RequestTimeout <= 0 {
 		c.RequestTimeout = 7 * time.Second
 	}
-	if c.Logger == nil {
-		c.Logger = zap.NewNop()
-	}
+	c.Logger = cmp.Or(c.Logger, zap.NewNop())
 	if c.Now == nil {
 		c.Now = time.Now
 	}

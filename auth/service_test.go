@@ -144,8 +144,7 @@ func TestPasswordsBlockNobody(t *testing.T) {
 	var wg sync.WaitGroup
 	ctx, cancel := context.WithCancel(context.Background())
 	for range maxPasswords {
-		wg.Add(1)
-		go func() { defer wg.Done(); _, _ = w.s.hasher.fits(ctx, nil, "x") }()
+		wg.Go(func() { _, _ = w.s.hasher.fits(ctx, nil, "x") })
 	}
 	require.Eventually(t, func() bool { return len(w.s.hasher.waiting) == maxPasswords }, time.Minute, time.Millisecond)
 	_, err := w.ask(alice, read)

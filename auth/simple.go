@@ -7,6 +7,7 @@ import (
 	"encoding/base64"
 	"encoding/binary"
 	"fmt"
+	"maps"
 	"strconv"
 	"strings"
 	"sync"
@@ -168,9 +169,5 @@ func (s *simpleTokens) sweep() {
 }
 
 func (s *simpleTokens) sweepLocked(now time.Time) {
-	for token, t := range s.inUse {
-		if now.UnixNano() >= t.end.Load() {
-			delete(s.inUse, token)
-		}
-	}
+	maps.DeleteFunc(s.inUse, func(_ string, t *simpleToken) bool { return now.UnixNano() >= t.end.Load() })
 }

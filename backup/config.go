@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"cmp"
 	"context"
 	"errors"
 
@@ -65,8 +66,6 @@ func (c *Config) fill() error {
 	if c.Cluster == nil || c.Replicas == nil {
 		errs = append(errs, errors.New("backup: Cluster and Replicas are needed"))
 	}
-	if c.Logger == nil {
-		c.Logger = zap.NewNop()
-	}
+	c.Logger = cmp.Or(c.Logger, zap.NewNop())
 	return errors.Join(errs...)
 }

@@ -2,6 +2,7 @@ package backup
 
 import (
 	"path/filepath"
+	"slices"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -96,12 +97,9 @@ func TestRestoreLeases(t *testing.T) {
 }
 
 func covers(l *kvdpb.LeaseRecord, key string) bool {
-	for _, s := range l.Spans {
-		if (keyspace.Span{Start: s.Start, End: s.End}).Contains(keyspace.User([]byte(key))) {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(l.Spans, func(s *kvdpb.LeaseSpan) bool {
+		return keyspace.Span{Start: s.Start, End: s.End}.Contains(keyspace.User([]byte(key)))
+	})
 }
 
 // leasesOf reads the leases and the keys that are attached to them out of a data

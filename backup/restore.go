@@ -75,12 +75,8 @@ type Restored struct {
 // after a restart of etcd. Memory is bounded, whatever the file's size, but for
 // some 200 bytes a lease.
 func Restore(ctx context.Context, cfg RestoreConfig) (*Restored, error) {
-	if cfg.Logger == nil {
-		cfg.Logger = zap.NewNop()
-	}
-	if cfg.ShardBytes == 0 {
-		cfg.ShardBytes = DefaultShardBytes
-	}
+	cfg.Logger = cmp.Or(cfg.Logger, zap.NewNop())
+	cfg.ShardBytes = cmp.Or(cfg.ShardBytes, DefaultShardBytes)
 	if err := cfg.check(); err != nil {
 		return nil, err
 	}

@@ -2,6 +2,7 @@ package backup
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -34,9 +35,7 @@ func snapshotFile(t *testing.T, n int, c *etcdfile.Contents, rows func(w *etcdfi
 		rev++
 		if !dead {
 			kv.Mod = rev
-			if kv.Create == 0 {
-				kv.Create = rev
-			}
+			kv.Create = cmp.Or(kv.Create, rev)
 		}
 		require.NoError(t, w.Row(etcdfile.AppendRevision(nil, etcdfile.Revision{Main: rev, Tombstone: dead}), etcdfile.AppendKeyValue(nil, &kv)))
 	}

@@ -1,9 +1,11 @@
 package embed
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"go.etcd.io/etcd/client/pkg/v3/types"
 	"go.uber.org/zap"
@@ -122,22 +124,14 @@ func (c *Config) settings() (*config.Config, error) {
 			"because it would override the data directory: pass its settings as flags")
 	}
 	cfg.DataDir = c.DataDir
-	cfg.Logger = c.Logger
-	if cfg.Logger == nil {
-		cfg.Logger = zap.NewNop()
-	}
+	cfg.Logger = cmp.Or(c.Logger, zap.NewNop())
 	return cfg, choosePorts(cfg)
 }
 
 // choosePorts selects free ports for the URLs that no flag sets.
 func choosePorts(cfg *config.Config) error {
 	told := func(flags ...string) bool {
-		for _, flag := range flags {
-			if cfg.Explicit(flag) {
-				return true
-			}
-		}
-		return false
+		return slices.ContainsFunc(flags, cfg.Explicit)
 	}
 	ports, err := freeport.Find(0, 0)
 	if err != nil {

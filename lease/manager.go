@@ -76,9 +76,7 @@ type Manager struct {
 
 // New returns a manager.
 func New(cfg Config) *Manager {
-	if cfg.Logger == nil {
-		cfg.Logger = zap.NewNop()
-	}
+	cfg.Logger = cmp.Or(cfg.Logger, zap.NewNop())
 	if cfg.RequestTimeout <= 0 {
 		cfg.RequestTimeout = 7 * time.Second
 	}

@@ -62,9 +62,7 @@ func benchmarkPropose(b *testing.B, size, groups, depth int) {
 	begin := cpu()
 	var wg sync.WaitGroup
 	for g := range groups {
-		wg.Add(1)
-		go func() {
-			defer wg.Done()
+		wg.Go(func() {
 			shard := uint64(g + 1)
 			host := c.leader(shard).host
 			type flight struct {
@@ -100,7 +98,7 @@ func benchmarkPropose(b *testing.B, size, groups, depth int) {
 			}
 			close(flights)
 			<-done
-		}()
+		})
 	}
 	wg.Wait()
 	b.StopTimer()

@@ -1,6 +1,7 @@
 package multiraft
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"runtime"
@@ -162,21 +163,11 @@ func applyWorkersFor(cores int) uint64 {
 }
 
 func (c *Config) fill() error {
-	if c.Heartbeat == 0 {
-		c.Heartbeat = defaultHeartbeat
-	}
-	if c.Election == 0 {
-		c.Election = max(defaultElection, 10*c.Heartbeat)
-	}
-	if c.SnapshotEntries == 0 {
-		c.SnapshotEntries = defaultSnapshotEntries
-	}
-	if c.CompactionOverhead == 0 {
-		c.CompactionOverhead = defaultCompactionOverhead
-	}
-	if c.SnapshotBytes == 0 {
-		c.SnapshotBytes = defaultSnapshotBytes
-	}
+	c.Heartbeat = cmp.Or(c.Heartbeat, defaultHeartbeat)
+	c.Election = cmp.Or(c.Election, max(defaultElection, 10*c.Heartbeat))
+	c.SnapshotEntries = cmp.Or(c.SnapshotEntries, defaultSnapshotEntries)
+	c.CompactionOverhead = cmp.Or(c.CompactionOverhead, defaultCompactionOverhead)
+	c.SnapshotBytes = cmp.Or(c.SnapshotBytes, defaultSnapshotBytes)
 	if c.Home == nil {
 		c.Home = func(uint64, uint64) (uint64, bool) { return 0, false }
 	}
@@ -192,18 +183,10 @@ func (c *Config) fill() error {
 	if c.files == nil {
 		c.files = vfs.Default
 	}
-	if c.Logger == nil {
-		c.Logger = zap.NewNop()
-	}
-	if c.idleAfter == 0 {
-		c.idleAfter = c.Election
-	}
-	if c.flushEvery == 0 {
-		c.flushEvery = defaultFlushEvery
-	}
-	if c.stepWorkers == 0 {
-		c.stepWorkers = stepWorkersFor(runtime.GOMAXPROCS(0))
-	}
+	c.Logger = cmp.Or(c.Logger, zap.NewNop())
+	c.idleAfter = cmp.Or(c.idleAfter, c.Election)
+	c.flushEvery = cmp.Or(c.flushEvery, defaultFlushEvery)
+	c.stepWorkers = cmp.Or(c.stepWorkers, stepWorkersFor(runtime.GOMAXPROCS(0)))
 	var errs []error
 	if c.Dir == "" {
 		errs = append(errs, errors.New("no directory"))

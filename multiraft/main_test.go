@@ -1,6 +1,7 @@
 package multiraft
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"encoding/json"
@@ -10,6 +11,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -233,9 +235,7 @@ func (n *testNode) stop() {
 // run starts a replica whose number is the member's id unless rc says otherwise.
 func (n *testNode) run(rc ReplicaConfig) *memory {
 	n.c.t.Helper()
-	if rc.Replica == 0 {
-		rc.Replica = n.id
-	}
+	rc.Replica = cmp.Or(rc.Replica, n.id)
 	m := &memory{disk: &disk{filepath.Join(n.dir, fmt.Sprintf("machine-%d-%d", rc.Shard, rc.Replica))}}
 	n.mu.Lock()
 	n.machines[rc.Shard] = m
@@ -253,12 +253,7 @@ func (n *testNode) machine(shard uint64) *memory {
 func (n *testNode) saw(kind ReplicaEventKind, shard uint64) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	for _, e := range n.events {
-		if e.Kind == kind && e.Shard == shard {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(n.events, func(e ReplicaEvent) bool { return e.Kind == kind && e.Shard == shard })
 }
 
 // group starts a new group with a replica on each of the first size nodes.

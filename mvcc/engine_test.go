@@ -166,9 +166,7 @@ func TestCloseEndsScans(t *testing.T) {
 	fill(t, s, 20000)
 	var wg sync.WaitGroup
 	for range 4 {
-		wg.Add(1)
-		go func() {
-			defer wg.Done()
+		wg.Go(func() {
 			for {
 				sn := s.NewSnapshot()
 				_, err := sn.countRows(context.Background(), keyspace.All(), 0)
@@ -182,7 +180,7 @@ func TestCloseEndsScans(t *testing.T) {
 				}
 				_ = s.Sizes()
 			}
-		}()
+		})
 	}
 	require.NoError(t, s.Close())
 	wg.Wait()

@@ -1,11 +1,14 @@
 package mvcc
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"maps"
 	"math"
+	"slices"
 	"sort"
 
 	"github.com/cespare/xxhash/v2"
@@ -50,9 +53,7 @@ func (w *twin) clone() *twin {
 	c := *w
 	c.events = append([]twinEvent(nil), w.events...)
 	c.local = make(map[string]string)
-	for k, v := range w.local {
-		c.local[k] = v
-	}
+	maps.Copy(c.local, w.local)
 	return &c
 }
 
@@ -93,12 +94,7 @@ func (w *twin) undone(i int) bool {
 	if !ev.tombstone {
 		return false
 	}
-	for _, later := range w.events[i+1:] {
-		if later.rev == ev.rev && later.key == ev.key && !later.tombstone {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(w.events[i+1:], func(later twinEvent) bool { return later.rev == ev.rev && later.key == ev.key && !later.tombstone })
 }
 
 // get returns the version of a key at rev, 0 being the newest.
@@ -222,9 +218,7 @@ func (w *twin) keys() []string {
 
 // hash follows the definition in Snapshot.Hash, key by key, of a history that begins at compact.
 func (w *twin) hash(span keyspace.Span, rev, compact int64) (sum uint32) {
-	if rev == 0 {
-		rev = w.last
-	}
+	rev = cmp.Or(rev, w.last)
 	add := func(ev twinEvent) {
 		var dead uint64
 		if ev.tombstone {

@@ -2,6 +2,7 @@ package router
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"fmt"
 	"math/rand/v2"
@@ -536,9 +537,7 @@ func (r *fakeReplica) Do(req *shard.Request) {
 		req.Done(r.carryOut(req))
 		return
 	}
-	r.m.wg.Add(1)
-	go func() {
-		defer r.m.wg.Done()
+	r.m.wg.Go(func() {
 		if stubborn {
 			<-hold
 			req.Done(r.carryOut(req))
@@ -550,7 +549,7 @@ func (r *fakeReplica) Do(req *shard.Request) {
 		case <-req.Ctx.Done():
 			req.Done(nil, req.Ctx.Err())
 		}
-	}()
+	})
 }
 
 func (r *fakeReplica) carryOut(req *shard.Request) (*shard.Reply, error) {
@@ -663,9 +662,7 @@ func (v *fakeView) Versions(_ context.Context, span keyspace.Span, from, to int6
 
 func (w *world) applyLocked(e *mvcc.Effect, rev int64) {
 	kv := &mvccpb.KeyValue{Key: e.Key, Value: e.Value, CreateRevision: e.Create, ModRevision: rev, Version: e.Version, Lease: e.Lease}
-	if kv.CreateRevision == 0 {
-		kv.CreateRevision = rev
-	}
+	kv.CreateRevision = cmp.Or(kv.CreateRevision, rev)
 	w.keys[string(e.Key)] = append(w.keys[string(e.Key)], keyVersion{kv: kv, tomb: e.Tombstone})
 }
 
@@ -685,9 +682,7 @@ func (r *fakeReader) lock() func() {
 }
 
 func (r *fakeReader) find(key []byte, rev int64) *mvccpb.KeyValue {
-	if rev == 0 {
-		rev = r.at
-	}
+	rev = cmp.Or(rev, r.at)
 	vs := r.w.keys[string(key)]
 	for i := len(vs) - 1; i >= 0; i-- {
 		if vs[i].kv.ModRevision <= rev {

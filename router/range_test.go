@@ -237,9 +237,7 @@ func TestStreamIsCutIntoChunks(t *testing.T) {
 			require.Less(t, largest, chunkBytes+128<<10)
 			require.Greater(t, chunks, 3)
 			require.Equal(t, int64(100), last.Count)
-			if limit == 0 {
-				limit = 100
-			}
+			limit = cmp.Or(limit, 100)
 			require.Equal(t, limit, n)
 			require.Equal(t, limit < 100, last.More)
 		}

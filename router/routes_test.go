@@ -2,6 +2,7 @@ package router
 
 import (
 	"bytes"
+	"maps"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -38,9 +39,7 @@ func TestRoutesAgainstHistory(t *testing.T) {
 				for id, d := range live {
 					if bytes.Compare(d.Start, key) < 0 && bytes.Compare(key, d.End) < 0 {
 						next := make(map[uint64]*kvdpb.Descriptor)
-						for k, v := range live {
-							next[k] = v
-						}
+						maps.Copy(next, live)
 						next[id] = &kvdpb.Descriptor{Shard: id, Start: d.Start, End: key, Generation: d.Generation + 1}
 						child := uint64(len(live) + 1)
 						next[child] = &kvdpb.Descriptor{Shard: child, Start: key, End: d.End, Generation: d.Generation + 1}

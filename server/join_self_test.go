@@ -5,11 +5,13 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
@@ -32,12 +34,7 @@ func TestMembersJoinByThemselves(t *testing.T) {
 			if list, err = c.client(t, via).MemberList(t.Context()); err != nil || len(list.Members) != 3 {
 				return false
 			}
-			for _, m := range list.Members {
-				if m.IsLearner || m.Name == "" {
-					return false
-				}
-			}
-			return true
+			return !slices.ContainsFunc(list.Members, func(m *pb.Member) bool { return m.IsLearner || m.Name == "" })
 		}, time.Minute, 100*time.Millisecond)
 		return list
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
 	"path/filepath"
 	"sync"
@@ -297,9 +298,7 @@ func TestThreeHosts(t *testing.T) {
 	// lags so far behind that it gets a snapshot.
 	lost, _ := h.owner(fakeShard)
 	h.stop(lost)
-	for k, v := range h.load(fakeShard, "b", 400) {
-		want[k] = v
-	}
+	maps.Copy(want, h.load(fakeShard, "b", 400))
 	for _, m := range h.members {
 		if m != lost {
 			ctx, cancel := context.WithTimeout(context.Background(), patience)
@@ -319,9 +318,7 @@ func TestThreeHosts(t *testing.T) {
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
 	require.NoError(t, replica.Release(ctx, to.id, nil))
-	for k, v := range <-done {
-		want[k] = v
-	}
+	maps.Copy(want, <-done)
 	until(t, "the hand-over", func() bool { m, _ := h.owner(fakeShard); return m == to })
 	h.check(fakeShard, want)
 }
@@ -350,16 +347,10 @@ func TestSplitIntoGroups(t *testing.T) {
 	for _, m := range h.members[:2] {
 		seedAndStart(m)
 	}
-	for k, v := range h.load(8, "y", 100) {
-		right[k] = v
-	}
-	for k, v := range h.load(fakeShard, "b", 100) {
-		left[k] = v
-	}
+	maps.Copy(right, h.load(8, "y", 100))
+	maps.Copy(left, h.load(fakeShard, "b", 100))
 	seedAndStart(h.members[2])
-	for k, v := range h.load(8, "x", 20) {
-		right[k] = v
-	}
+	maps.Copy(right, h.load(8, "x", 20))
 	h.check(8, right)
 
 	_, parent = h.owner(fakeShard)

@@ -1,9 +1,11 @@
 package watch
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"math/rand"
 	"net"
 	"slices"
@@ -261,16 +263,8 @@ func (c *cluster) truth(span keyspace.Span, from, to int64) []string {
 			}
 		}
 	}
-	var cs []change
-	for _, ch := range seen {
-		cs = append(cs, ch)
-	}
-	slices.SortFunc(cs, func(a, b change) int {
-		if a.rev != b.rev {
-			return int(a.rev - b.rev)
-		}
-		return int(a.sub - b.sub)
-	})
+	cs := slices.Collect(maps.Values(seen))
+	slices.SortFunc(cs, func(a, b change) int { return cmp.Or(cmp.Compare(a.rev, b.rev), cmp.Compare(a.sub, b.sub)) })
 	var out []string
 	for _, ch := range cs {
 		out = append(out, fmt.Sprintf("%d:%s", ch.rev, ch.kv.Key[1:]))

@@ -3,6 +3,7 @@ package watch
 import (
 	"context"
 	"fmt"
+	"maps"
 	"math"
 	"math/rand"
 	"slices"
@@ -202,11 +203,7 @@ func (tw *twin) key() string {
 }
 
 func (tw *twin) anyShard() uint64 {
-	ids := make([]uint64, 0, len(tw.w.shards))
-	for id := range tw.w.shards {
-		ids = append(ids, id)
-	}
-	slices.Sort(ids)
+	ids := slices.Sorted(maps.Keys(tw.w.shards))
 	return ids[rapid.IntRange(0, len(ids)-1).Draw(tw.t, "shard")]
 }
 
@@ -566,7 +563,7 @@ func TestHubAgainstTwin(t *testing.T) {
 
 // heal lets everything work and demands that every watch sees everything.
 func (tw *twin) heal() {
-	for _, id := range sortedIDs(tw.w.shards) {
+	for _, id := range slices.Sorted(maps.Keys(tw.w.shards)) {
 		s := tw.w.shards[id]
 		s.broken = false
 		tw.w.commit(id, len(s.pending))
@@ -635,15 +632,6 @@ func (tw *twin) heal() {
 			require.Equal(tw.t, tw.w.rev+1, x.next, "watch %s/%d was not told its progress", x.stream, x.id)
 		}
 	}
-}
-
-func sortedIDs(m map[uint64]*simShard) []uint64 {
-	ids := make([]uint64, 0, len(m))
-	for id := range m {
-		ids = append(ids, id)
-	}
-	slices.Sort(ids)
-	return ids
 }
 
 // TestIndexAgainstTwin compares the index of watchers with a list of them.

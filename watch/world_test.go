@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"sort"
 	"strings"
 
@@ -205,12 +207,7 @@ func (w *world) endRound(r *simRound) {
 }
 
 func (w *world) streamNames() []string {
-	names := make([]string, 0, len(w.streams))
-	for n := range w.streams {
-		names = append(names, n)
-	}
-	sort.Strings(names)
-	return names
+	return slices.Sorted(maps.Keys(w.streams))
 }
 
 func (w *world) stream(name string) *simStream {
@@ -285,11 +282,7 @@ func (w *world) write(rev int64, changes map[string]*string) {
 // it by commit.
 func (w *world) begin(rev int64, changes map[string]*string) (ids []uint64) {
 	w.rev = max(w.rev, rev)
-	keys := make([]string, 0, len(changes))
-	for k := range changes {
-		keys = append(keys, k)
-	}
-	sort.Strings(keys)
+	keys := slices.Sorted(maps.Keys(changes))
 	parts := map[uint64][]change{}
 	for i, k := range keys {
 		s := w.ownerOf(k)

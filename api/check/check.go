@@ -1,6 +1,8 @@
 package check
 
 import (
+	"slices"
+
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/codes"
@@ -76,12 +78,7 @@ func Txn(r *pb.TxnRequest, maxOps int) error {
 }
 
 func nests(ops []*pb.RequestOp) bool {
-	for _, op := range ops {
-		if op.GetRequestTxn() != nil {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(ops, func(op *pb.RequestOp) bool { return op.GetRequestTxn() != nil })
 }
 
 func txnOps(r *pb.TxnRequest, maxOps int) error {

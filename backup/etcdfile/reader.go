@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"slices"
 )
 
 // Reader reads a snapshot file. It is used by one goroutine at a time, except that VerifySum or Sum
@@ -171,12 +172,7 @@ func plainRows(ctx context.Context, fn func(key, value []byte) error) visit {
 
 // has tells whether the file has a bucket.
 func (r *Reader) has(name string) bool {
-	for _, b := range r.buckets {
-		if b.name == name {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(r.buckets, func(b namedBucket) bool { return b.name == name })
 }
 
 // Rows calls fn with every version of every key in the order of revisions. What

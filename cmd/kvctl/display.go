@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -83,10 +84,7 @@ func row(shard *kvdpb.ShardInfo) []string {
 
 // memberName is the member's name, or its id as etcdctl writes ids.
 func memberName(name string, id uint64) string {
-	if name == "" {
-		return strconv.FormatUint(id, 16)
-	}
-	return name
+	return cmp.Or(name, strconv.FormatUint(id, 16))
 }
 
 // showSize writes bytes with three digits and a decimal unit, as etcdctl writes the size of a

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -70,9 +71,7 @@ func targetOf(endpoint string, secure *tls.Config) *target {
 	if secure != nil {
 		t.secure = secure.Clone()
 	}
-	if t.secure.ServerName == "" {
-		t.secure.ServerName = name
-	}
+	t.secure.ServerName = cmp.Or(t.secure.ServerName, name)
 	t.secure.NextProtos = []string{http2.NextProtoTLS}
 	own := t.secure.GetClientCertificate
 	t.secure.GetClientCertificate = func(request *tls.CertificateRequestInfo) (*tls.Certificate, error) {

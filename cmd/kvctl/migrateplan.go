@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 
 	"github.com/kvd-io/kvd/version"
@@ -33,10 +34,7 @@ func (p *movePlan) judge() {
 		against("the destination has been written to: use a new cluster")
 	}
 	if b.Level < uint32(version.Level2) {
-		why := b.HeldBack
-		if why == "" {
-			why = "the level will be raised within seconds"
-		}
+		why := cmp.Or(b.HeldBack, "the level will be raised within seconds")
 		against("the destination is at level %d, and a standby needs level %d (%s): see `%s`",
 			b.Level, version.Level2, why, p.cluster.Command("cluster versions"))
 	}

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -104,10 +105,7 @@ func (m *move) connectFrom(cmd *cobra.Command) (err error) {
 
 // remembered are the endpoints of the source that the cluster was told.
 func remembered(now *kvdpb.StandbyStatus) (endpoints []string) {
-	name := now.GetStandby().GetName()
-	if name == "" {
-		name = now.GetOrigin().GetName()
-	}
+	name := cmp.Or(now.GetStandby().GetName(), now.GetOrigin().GetName())
 	for _, endpoint := range strings.Split(name, ",") {
 		if u, err := url.Parse(endpoint); err != nil || u.Host == "" {
 			return nil

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -145,10 +146,7 @@ func showWatches(w io.Writer, resp *kvdpb.WatchesResponse) error {
 		if len(one.RangeEnd) > 0 {
 			key += " …"
 		}
-		state := phaseNames[one.Phase]
-		if state == "" {
-			state = "?"
-		}
+		state := cmp.Or(phaseNames[one.Phase], "?")
 		fmt.Fprintf(columns, "%d\t%s\t%s\t%s\t%s\t%s\t%s\n", one.Behind, state, showSize(one.QueuedBytes), key, caller(one.User, one.Client),
 			oneLine(memberName(one.MemberName, one.MemberId)), time.Duration(one.Seconds*float64(time.Second)).Round(time.Second))
 	}

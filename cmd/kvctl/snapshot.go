@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -111,9 +112,7 @@ If the path is a directory that "snapshot save" has saved to, the newest snapsho
 			if cfg.MarkCompacted != (cfg.BumpRevision > 0) {
 				return &codedError{cobrautl.ExitBadArgs, errors.New("--mark-compacted required if --bump-revision > 0")}
 			}
-			if cfg.DataDir == "" {
-				cfg.DataDir = cfg.Name + ".etcd"
-			}
+			cfg.DataDir = cmp.Or(cfg.DataDir, cfg.Name+".etcd")
 			cmd.SilenceUsage = true
 			var err error
 			if cfg.File, err = newestIn(cfg.File); err != nil {

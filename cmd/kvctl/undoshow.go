@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"io"
 	"strings"
@@ -178,10 +179,7 @@ func showValue(object string, known []byte, size int64, from int) string {
 	if cut {
 		shown += "…"
 	}
-	if shown == "" {
-		return `""`
-	}
-	return shown
+	return cmp.Or(shown, `""`)
 }
 
 // showNote writes a note in one paragraph.

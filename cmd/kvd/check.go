@@ -169,14 +169,12 @@ func (r *checkReport) blame(err error) {
 		return
 	}
 	wrong := []error{err}
-	var invalid *config.InvalidError
-	if errors.As(err, &invalid) {
+	if invalid, ok := errors.AsType[*config.InvalidError](err); ok {
 		wrong = invalid.Problems
 	}
 	for _, err := range wrong {
 		finding := checkFinding{Text: err.Error()}
-		var problem *config.Problem
-		if errors.As(err, &problem) {
+		if problem, ok := errors.AsType[*config.Problem](err); ok {
 			finding.File, finding.Line = problem.Source.File, problem.Source.Line
 			if len(problem.Settings) > 0 {
 				finding.Setting = problem.Settings[0]

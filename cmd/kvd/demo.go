@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/signal"
 	"runtime"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -175,12 +176,7 @@ func (d *demo) running() int {
 
 // allStarted reports whether every member is serving or has failed.
 func (d *demo) allStarted() bool {
-	for _, m := range d.members {
-		if m.pid != 0 && !m.ready {
-			return false
-		}
-	}
-	return true
+	return !slices.ContainsFunc(d.members, func(m *demoMember) bool { return m.pid != 0 && !m.ready })
 }
 
 // stop stops all members at once, gracefully unless a second signal arrives.

@@ -111,8 +111,7 @@ func exitWith(code int, err error) int {
 // refuse prints the configuration's problems, one per line.
 func refuse(stderr io.Writer, err error) int {
 	wrong := []error{err}
-	var invalid *config.InvalidError
-	if errors.As(err, &invalid) {
+	if invalid, ok := errors.AsType[*config.InvalidError](err); ok {
 		wrong = invalid.Problems
 	}
 	for _, problem := range wrong {

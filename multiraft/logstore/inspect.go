@@ -1,6 +1,7 @@
 package logstore
 
 import (
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -115,10 +116,7 @@ func (i *inspection) judge(path string, x extent, confirmed int64) error {
 }
 
 func (i *inspection) logs() error {
-	dir := i.s.opts.Dir
-	if i.s.opts.WALDir != "" {
-		dir = i.s.opts.WALDir
-	}
+	dir := cmp.Or(i.s.opts.WALDir, i.s.opts.Dir)
 	names, err := i.s.opts.FS.List(dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("logstore: %w", err)

@@ -3,6 +3,7 @@ package logstore
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -121,11 +122,7 @@ func TestAgainstATwin(t *testing.T) {
 				must(t, s.SaveSnapshots([]raftpb.Update{{ShardID: id.ShardID, ReplicaID: id.ReplicaID, Snapshot: raftpb.Snapshot{Index: w.snapshot, Term: 1}}}))
 				to := rapid.Uint64Range(0, w.snapshot).Draw(t, "to")
 				must(t, s.RemoveEntriesTo(id.ShardID, id.ReplicaID, to))
-				for i := range w.entries {
-					if i < to {
-						delete(w.entries, i)
-					}
-				}
+				maps.DeleteFunc(w.entries, func(i uint64, _ raftpb.Entry) bool { return i < to })
 			},
 			"install a snapshot": func(t *rapid.T) {
 				id := any()

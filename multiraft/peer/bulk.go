@@ -84,13 +84,11 @@ func (b *bulk) start() {
 	b.mu.Lock()
 	b.mu.serving = true
 	b.mu.Unlock()
-	b.m.wg.Add(1)
-	go func() {
-		defer b.m.wg.Done()
+	b.m.wg.Go(func() {
 		// Serve returns only when the server is stopped: the listener's Accept fails for no other
 		// reason.
 		_ = b.server.Serve(b.listener)
-	}()
+	})
 }
 
 func (b *bulk) hand(c net.Conn) {

@@ -1,6 +1,7 @@
 package peer
 
 import (
+	"cmp"
 	"crypto/tls"
 	"errors"
 	"fmt"
@@ -148,21 +149,15 @@ func (c *Config) fill() error {
 	if c.Heartbeat < 0 || c.DeadAfter < 0 {
 		errs = append(errs, errors.New("negative interval"))
 	}
-	if c.Heartbeat == 0 {
-		c.Heartbeat = defaultHeartbeat
-	}
-	if c.DeadAfter == 0 {
-		c.DeadAfter = max(defaultDeadAfter, 5*c.Heartbeat)
-	}
+	c.Heartbeat = cmp.Or(c.Heartbeat, defaultHeartbeat)
+	c.DeadAfter = cmp.Or(c.DeadAfter, max(defaultDeadAfter, 5*c.Heartbeat))
 	if c.DeadAfter < 2*c.Heartbeat {
 		errs = append(errs, fmt.Errorf("DeadAfter %v is below two heartbeats of %v", c.DeadAfter, c.Heartbeat))
 	}
 	if c.RelayedTLS == nil {
 		c.RelayedTLS = c.ServerTLS
 	}
-	if c.Logger == nil {
-		c.Logger = zap.NewNop()
-	}
+	c.Logger = cmp.Or(c.Logger, zap.NewNop())
 	if err := errors.Join(errs...); err != nil {
 		return fmt.Errorf("peer: configuration: %w", err)
 	}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -104,12 +105,7 @@ func refusal(t *testing.T, from *Mesh, to uint64) *RefusedError {
 		if !errors.Is(err, ErrNotConnected) {
 			t.Fatalf("Send: %v", err)
 		}
-		for _, s := range from.Peers() {
-			if s.Member == to && errors.As(s.Err, &refused) {
-				return true
-			}
-		}
-		return false
+		return slices.ContainsFunc(from.Peers(), func(s Status) bool { return s.Member == to && errors.As(s.Err, &refused) })
 	})
 	return refused
 }

@@ -4,7 +4,9 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"net"
+	"slices"
 	"sort"
 	"sync"
 	"sync/atomic"
@@ -110,10 +112,7 @@ func (m *Mesh) Close() {
 		return
 	}
 	m.mu.closed = true
-	conns := make([]net.Conn, 0, len(m.mu.conns))
-	for c := range m.mu.conns {
-		conns = append(conns, c)
-	}
+	conns := slices.Collect(maps.Keys(m.mu.conns))
 	m.mu.Unlock()
 	m.cancel()
 	for _, l := range m.cfg.Listeners {
@@ -346,9 +345,7 @@ func (m *Mesh) remote(id uint64) *remote {
 		r.out[ch] = newOutgoing(m, r, Channel(ch))
 	}
 	grown := make(map[uint64]*remote, len(old)+1)
-	for k, v := range old {
-		grown[k] = v
-	}
+	maps.Copy(grown, old)
 	grown[id] = r
 	m.remotes.Store(&grown)
 	return r

@@ -366,8 +366,7 @@ func (o *outgoing) fail(err error) {
 	changed := o.mu.err == nil || o.mu.err.Error() != err.Error()
 	o.mu.failed, o.mu.err = true, err
 	o.mu.Unlock()
-	var refused *RefusedError
-	if errors.As(err, &refused) {
+	if refused, ok := errors.AsType[*RefusedError](err); ok {
 		if refused.Removed() && o.m.cfg.OnRemoved != nil {
 			o.m.cfg.OnRemoved(refused.Member)
 		}

@@ -2,6 +2,7 @@ package peer
 
 import (
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -103,11 +104,8 @@ func TestOneRunOfAMemberAtATime(t *testing.T) {
 	// Nor does the other side take its answers.
 	require.ErrorIs(t, a.Send(2, ChannelRequest, nil), ErrNotConnected)
 	eventually(t, "the answer is refused", func() bool {
-		for _, s := range a.Peers() {
-			if s.Member == 2 && s.Err != nil && strings.Contains(s.Err.Error(), "seen in a later run") {
-				return true
-			}
-		}
-		return false
+		return slices.ContainsFunc(a.Peers(), func(s Status) bool {
+			return s.Member == 2 && s.Err != nil && strings.Contains(s.Err.Error(), "seen in a later run")
+		})
 	})
 }

@@ -34,13 +34,11 @@ func (o *outgoing) serve(conn net.Conn, incarnation, via uint64) error {
 	}
 
 	lost := make(chan error, 1)
-	o.m.wg.Add(1)
-	go func() {
-		defer o.m.wg.Done()
+	o.m.wg.Go(func() {
 		err := o.readPongs(conn)
 		_ = conn.Close()
 		lost <- err
-	}()
+	})
 	err := o.write(conn, lost)
 	_ = conn.Close()
 

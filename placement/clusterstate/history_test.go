@@ -2,6 +2,7 @@ package clusterstate
 
 import (
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"slices"
 	"testing"
@@ -172,12 +173,7 @@ func (m *memoryStorage) take(t *testing.T, s *State) {
 }
 
 func (m *memoryStorage) Scan(fn func(name, value []byte) error) error {
-	names := make([]string, 0, len(m.records))
-	for name := range m.records {
-		names = append(names, name)
-	}
-	slices.Sort(names)
-	for _, name := range names {
+	for _, name := range slices.Sorted(maps.Keys(m.records)) {
 		if err := fn([]byte(name), m.records[name]); err != nil {
 			return err
 		}

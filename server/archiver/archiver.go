@@ -1,6 +1,7 @@
 package archiver
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -129,9 +130,7 @@ type Archiver struct {
 
 // New returns an archiver. Run lets it work.
 func New(cfg Config) *Archiver {
-	if cfg.Logger == nil {
-		cfg.Logger = zap.NewNop()
-	}
+	cfg.Logger = cmp.Or(cfg.Logger, zap.NewNop())
 	a := &Archiver{cfg: cfg, log: cfg.Logger, pace: pace{look: time.Second, leases: fileAfter, heartbeat: time.Minute, survey: time.Minute}}
 	a.turn.cfg, a.auth.observing, a.leaseNews = &a.cfg, make(ctxMutex, 1), make(chan struct{}, 1)
 	a.settings = func() *kvdpb.ClusterSettings { return a.cfg.View().Settings }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"strings"
 	"time"
 
@@ -96,11 +97,7 @@ func (w *writer) removeReplaced(ctx context.Context, now time.Time, since map[ar
 			}
 		}
 	}
-	for l := range since {
-		if !covered[l] {
-			delete(since, l)
-		}
-	}
+	maps.DeleteFunc(since, func(l archive.Log, _ time.Time) bool { return !covered[l] })
 	return err
 }
 

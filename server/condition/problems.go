@@ -2,6 +2,7 @@ package condition
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -312,12 +313,7 @@ func (j *judgement) backup() {
 }
 
 func (j *judgement) hasAlarm(member uint64, kind kvdpb.Alarm_Type, cause kvdpb.Alarm_Cause) bool {
-	for _, a := range j.s.Alarms {
-		if a.Member == member && a.Type == kind && a.Cause == cause {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(j.s.Alarms, func(a *kvdpb.Alarm) bool { return a.Member == member && a.Type == kind && a.Cause == cause })
 }
 
 func (j *judgement) certificate(member uint64, who string, c *kvdpb.CertificateLife) {

@@ -1,6 +1,7 @@
 package config
 
 import (
+	"cmp"
 	"net"
 	"net/url"
 	"strings"
@@ -21,9 +22,7 @@ func (c *Config) Complete() {
 		c.follow("data-dir", "--name")
 	}
 	c.adjust()
-	if c.WatchProgressNotifyInterval == 0 {
-		c.WatchProgressNotifyInterval = defaultProgressInterval
-	}
+	c.WatchProgressNotifyInterval = cmp.Or(c.WatchProgressNotifyInterval, defaultProgressInterval)
 	if len(c.LogOutputs) == 0 {
 		c.LogOutputs = []string{"default"}
 	}

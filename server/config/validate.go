@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"net/url"
+	"slices"
 	"strings"
 	"time"
 
@@ -282,12 +284,7 @@ func (c *Config) checkSecurity(wrong *problems) {
 
 // Secure reports whether one of the URLs is served over TLS.
 func Secure(urls types.URLs) bool {
-	for _, url := range urls {
-		if url.Scheme == "https" || url.Scheme == "unixs" {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(urls, func(u url.URL) bool { return u.Scheme == "https" || u.Scheme == "unixs" })
 }
 
 // maxPerMillion is every span.

@@ -51,8 +51,7 @@ func (v *value) IsBoolFlag() bool { return v.kind == kindBool }
 // expected adds to what strconv says, whose text names the function instead of the trouble, what
 // would be right.
 func expected(err error, what string) error {
-	var wrapped *strconv.NumError
-	if errors.As(err, &wrapped) {
+	if wrapped, ok := errors.AsType[*strconv.NumError](err); ok {
 		err = wrapped.Err
 	}
 	return fmt.Errorf("%w: expected %s", err, what)

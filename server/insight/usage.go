@@ -3,6 +3,7 @@ package insight
 import (
 	"bytes"
 	"cmp"
+	"maps"
 	"slices"
 	"strings"
 	"unicode/utf8"
@@ -127,10 +128,7 @@ func first(names []string, limit int) []string { return names[:min(limit, len(na
 
 // sorted are the names with the largest first.
 func sorted(all map[string]*use) []string {
-	names := make([]string, 0, len(all))
-	for name := range all {
-		names = append(names, name)
-	}
+	names := slices.Collect(maps.Keys(all))
 	slices.SortFunc(names, func(a, b string) int {
 		x, y := all[a], all[b]
 		return cmp.Or(cmp.Compare(y.live+y.history, x.live+x.history), cmp.Compare(a, b))

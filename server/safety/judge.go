@@ -1,5 +1,7 @@
 package safety
 
+import "slices"
+
 // Standing is how far a voter can be counted on for quorum.
 type Standing uint8
 
@@ -66,12 +68,7 @@ func (g *Group) voter(member uint64) *Voter {
 }
 
 func (g *Group) on(members Members) bool {
-	for _, v := range g.Voters {
-		if members[v.Member] {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(g.Voters, func(v Voter) bool { return members[v.Member] })
 }
 
 // Members is a set of members, by their ids.

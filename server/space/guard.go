@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -145,12 +146,7 @@ func (g *Guard) Change() error {
 }
 
 func (g *Guard) standing(t kvdpb.Alarm_Type) bool {
-	for _, a := range g.cfg.Alarms.StandingAlarms() {
-		if a.Type == t {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(g.cfg.Alarms.StandingAlarms(), func(a *kvdpb.Alarm) bool { return a.Type == t })
 }
 
 // Quota returns the store's size limit in bytes: the configured quota, or else what fits on the

@@ -1,6 +1,7 @@
 package standby
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -54,9 +55,7 @@ type Service struct {
 
 // New returns a service.
 func New(cfg Config) *Service {
-	if cfg.Logger == nil {
-		cfg.Logger = zap.NewNop()
-	}
+	cfg.Logger = cmp.Or(cfg.Logger, zap.NewNop())
 	return &Service{cfg: cfg}
 }
 

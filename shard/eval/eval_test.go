@@ -2,8 +2,10 @@ package eval
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"sort"
 	"testing"
 
@@ -27,17 +29,13 @@ func newHistory() *history { return &history{states: []map[string]*mvccpb.KeyVal
 func (h *history) rev() int64 { return int64(len(h.states)) }
 
 func (h *history) at(rev int64) map[string]*mvccpb.KeyValue {
-	if rev == 0 {
-		rev = h.rev()
-	}
+	rev = cmp.Or(rev, h.rev())
 	return h.states[rev-1]
 }
 
 func (h *history) apply(effects []mvcc.Effect) int64 {
 	next := map[string]*mvccpb.KeyValue{}
-	for k, v := range h.at(0) {
-		next[k] = v
-	}
+	maps.Copy(next, h.at(0))
 	rev := h.rev() + 1
 	for _, e := range effects {
 		if e.Tombstone {

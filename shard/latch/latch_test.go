@@ -165,10 +165,7 @@ func (t *twin) settle() {
 	for again := true; again; {
 		again = false
 		for i, r := range t.requests {
-			blocked := false
-			for _, earlier := range t.requests[:i] {
-				blocked = blocked || t.conflict(earlier, r)
-			}
+			blocked := slices.ContainsFunc(t.requests[:i], func(earlier *twinRequest) bool { return t.conflict(earlier, r) })
 			switch {
 			case blocked || r.held:
 			case r.cancelled:

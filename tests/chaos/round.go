@@ -1,6 +1,7 @@
 package chaos
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -105,9 +106,7 @@ func Run(ctx context.Context, cfg Config) (Result, error) {
 	if cfg.Log == nil {
 		cfg.Log = func(string, ...any) {}
 	}
-	if cfg.Recovery == 0 {
-		cfg.Recovery = defaultRecovery
-	}
+	cfg.Recovery = cmp.Or(cfg.Recovery, defaultRecovery)
 	rng := rand.New(rand.NewPCG(cfg.Seed, 1))
 	r := &round{cfg: cfg, traffic: traffic.New(), ids: map[uint64]*cluster.Member{}, started: time.Now()}
 	r.mu.intended, r.mu.mayEnd = map[int]bool{}, map[*cluster.Member]bool{}

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -53,9 +54,7 @@ func New(opts Options) (*Cluster, error) {
 	} else if c.Dir, err = filepath.Abs(c.Dir); err != nil {
 		return nil, fmt.Errorf("cluster: %w", err)
 	}
-	if c.opts.Token == "" {
-		c.opts.Token = filepath.Base(c.Dir)
-	}
+	c.opts.Token = cmp.Or(c.opts.Token, filepath.Base(c.Dir))
 	tlsConf, err := c.TLSConfig()
 	if err != nil {
 		return nil, err

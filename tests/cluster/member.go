@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"encoding/json"
@@ -58,10 +59,7 @@ func (m *Member) SetBinary(path string) {
 }
 
 func (m *Member) binaryLocked() string {
-	if m.mu.binary != "" {
-		return m.mu.binary
-	}
-	return m.cluster.opts.Binary
+	return cmp.Or(m.mu.binary, m.cluster.opts.Binary)
 }
 
 // SetArgs replaces the flags that are appended to the member's own at its next start.

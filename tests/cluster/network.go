@@ -2,8 +2,10 @@ package cluster
 
 import (
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"net"
+	"slices"
 	"sync"
 	"time"
 )
@@ -94,10 +96,7 @@ func (n *Network) Heal() {
 // Reset closes all connections between members. Delayed data is lost.
 func (n *Network) Reset() {
 	n.mu.Lock()
-	conns := make([]*conduit, 0, len(n.mu.conns))
-	for c := range n.mu.conns {
-		conns = append(conns, c)
-	}
+	conns := slices.Collect(maps.Keys(n.mu.conns))
 	n.mu.Unlock()
 	for _, c := range conns {
 		c.close()

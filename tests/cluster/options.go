@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 )
@@ -36,9 +37,7 @@ func (o *Options) validate() error {
 	if o.Binary == "" {
 		return errors.New("cluster: no binary given")
 	}
-	if o.Members == 0 {
-		o.Members = 1
-	}
+	o.Members = cmp.Or(o.Members, 1)
 	if o.Members < 0 || o.Members > 9 {
 		return fmt.Errorf("cluster: %d members asked for, 1 to 9 are possible", o.Members)
 	}

@@ -3,6 +3,7 @@ package main
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"context"
 	_ "embed"
 	"fmt"
@@ -62,9 +63,7 @@ func parseIndex(r io.Reader) ([]stanza, error) {
 		if name == "" {
 			return fmt.Errorf("a stanza without a package: %.100q", text.String())
 		}
-		if section == "" {
-			section = "unknown"
-		}
+		section = cmp.Or(section, "unknown")
 		out = append(out, stanza{key: prefix + section + "/" + name, text: text.String()})
 		text.Reset()
 		name, section = "", ""

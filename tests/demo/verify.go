@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -109,9 +110,7 @@ func (h *history) at(rev int64) map[string]version {
 		}
 		key := h.model.stanzas[h.puts[e.put].stanza].key
 		v := state[key]
-		if v.create == 0 {
-			v.create = e.revision
-		}
+		v.create = cmp.Or(v.create, e.revision)
 		v.put, v.mod, v.version = e.put, e.revision, v.version+1
 		state[key] = v
 	}

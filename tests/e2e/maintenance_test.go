@@ -87,8 +87,7 @@ func testAlarms(t *testing.T, e *env, p string) {
 
 // unwrapped restores the gRPC status of a client library error.
 func unwrapped(err error) error {
-	var etcd rpctypes.EtcdError
-	if errors.As(err, &etcd) {
+	if etcd, ok := errors.AsType[rpctypes.EtcdError](err); ok {
 		return status.Error(etcd.Code(), etcd.Error())
 	}
 	return err

@@ -183,12 +183,7 @@ func (s *State) holds(c *pb.Compare) bool {
 		}
 		return holdsFor(c, &mvccpb.KeyValue{})
 	}
-	for _, kv := range found {
-		if !holdsFor(c, kv) {
-			return false
-		}
-	}
-	return true
+	return !slices.ContainsFunc(found, func(kv *mvccpb.KeyValue) bool { return !holdsFor(c, kv) })
 }
 
 func holdsFor(c *pb.Compare, kv *mvccpb.KeyValue) bool {

@@ -113,8 +113,7 @@ func (i *Identities) Reader(r io.Reader) (io.Reader, error) {
 		return nil, ErrNoKey
 	}
 	plain, err := age.Decrypt(r, i.all...)
-	var none *age.NoIdentityMatchError
-	if errors.As(err, &none) {
+	if _, ok := errors.AsType[*age.NoIdentityMatchError](err); ok {
 		return nil, ErrOtherKey
 	}
 	return plain, err

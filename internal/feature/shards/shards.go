@@ -2,6 +2,7 @@ package shards
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"fmt"
 
@@ -129,9 +130,7 @@ func (s *server) info(i router.ShardInfo) *kvdpb.ShardInfo {
 	if st := i.Status; st != nil {
 		out.OwnerMemberId, out.OwnerMemberName, out.Epoch = st.OwnerMember, s.name(st.OwnerMember), st.Epoch
 		out.SizeBytes, out.Keys, out.AppliedIndex, out.Revision = st.SizeBytes, st.Keys, st.AppliedIndex, st.Revision
-		if st.Phase != "" {
-			out.Phase = st.Phase
-		}
+		out.Phase = cmp.Or(st.Phase, out.Phase)
 		out.Traffic = st.Traffic
 	}
 	out.Explanation = s.explain(out)

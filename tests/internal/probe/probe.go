@@ -1,6 +1,7 @@
 package probe
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -40,9 +41,7 @@ func SameHashes(ctx context.Context, cli *clientv3.Client, urls []string, revisi
 		if err != nil {
 			return fmt.Errorf("hash of %s at revision %d: %w", url, revision, err)
 		}
-		if revision == 0 {
-			revision = resp.Header.Revision
-		}
+		revision = cmp.Or(revision, resp.Header.Revision)
 		byHash[resp.Hash] = append(byHash[resp.Hash], url)
 	}
 	if len(byHash) > 1 {

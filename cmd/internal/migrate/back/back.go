@@ -2,6 +2,7 @@ package back
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -80,9 +81,7 @@ var errAhead = errors.New("the etcd is ahead of the expected revision")
 // Run replicates every revision from kvd to the etcd until ctx ends or it fails. It may be
 // restarted at any time.
 func Run(ctx context.Context, cfg Config) error {
-	if cfg.MaxTxnOps == 0 {
-		cfg.MaxTxnOps = defaultTxnOps
-	}
+	cfg.MaxTxnOps = cmp.Or(cfg.MaxTxnOps, defaultTxnOps)
 	for skipped := int64(0); ; {
 		c := &replicator{Config: cfg, retrier: retry.Retrier{Server: "the etcd", Logger: cfg.Logger}, queue: newSendQueue(), skipped: skipped}
 		if err := c.run(ctx); !errors.Is(err, errAhead) {
@@ -149,8 +148,7 @@ func (c *replicator) compareLast(ctx context.Context, there *source.Source) erro
 			}
 			return nil
 		})
-		var compacted *source.CompactedError
-		if errors.As(err, &compacted) && i == 1 {
+		if _, ok := errors.AsType[*source.CompactedError](err); ok && i == 1 {
 			return nil // the samples have to do
 		}
 		if !errors.Is(err, errEnough) {

@@ -2,6 +2,7 @@ package prefix
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -96,9 +97,7 @@ var errDone = errors.New("all is copied")
 // Run copies until ctx ends, until all is there if the Config says so, or until it cannot go on. It
 // may be run again at any time.
 func Run(ctx context.Context, cfg Config) error {
-	if cfg.MaxTxnOps == 0 {
-		cfg.MaxTxnOps = defaultTxnOps
-	}
+	cfg.MaxTxnOps = cmp.Or(cfg.MaxTxnOps, defaultTxnOps)
 	c := &copier{Config: cfg, run: newRun(), retrier: retry.Retrier{Server: "the destination", Logger: cfg.Logger}}
 	if err := c.begin(ctx); err != nil {
 		return err

@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"maps"
 	"math"
 	"net"
 	"net/http"
@@ -161,10 +162,6 @@ var hop = []string{"connection", "te", "accept-encoding", "x-forwarded-for", "gr
 
 func outgoing(incoming metadata.MD) metadata.MD {
 	out := incoming.Copy()
-	for name := range out {
-		if strings.HasPrefix(name, ":") || slices.Contains(hop, name) {
-			delete(out, name)
-		}
-	}
+	maps.DeleteFunc(out, func(name string, _ []string) bool { return strings.HasPrefix(name, ":") || slices.Contains(hop, name) })
 	return out
 }

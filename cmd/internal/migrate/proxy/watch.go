@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -216,11 +217,7 @@ func (w *watching) follow(ctx context.Context, side *side) error {
 // resume asks another stream for all watches, from where they are.
 func (w *watching) resume() error {
 	w.outbox, w.awaiting = nil, nil
-	all := make([]*watcher, 0, len(w.watchers))
-	for _, watcher := range w.watchers {
-		all = append(all, watcher)
-	}
-	slices.SortFunc(all, func(a, b *watcher) int { return cmp.Compare(a.id, b.id) })
+	all := slices.SortedFunc(maps.Values(w.watchers), func(a, b *watcher) int { return cmp.Compare(a.id, b.id) })
 	for _, watcher := range all {
 		if watcher.canceled {
 			delete(w.watchers, watcher.id)

@@ -214,8 +214,7 @@ func (c *Replicator) Run(ctx context.Context) error {
 		} else {
 			err = c.follow(ctx)
 		}
-		var compacted *source.CompactedError
-		if errors.As(err, &compacted) {
+		if _, ok := errors.AsType[*source.CompactedError](err); ok {
 			copies, err = true, nil
 		}
 		if err == nil {

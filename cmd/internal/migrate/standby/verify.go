@@ -2,6 +2,7 @@ package standby
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -72,9 +73,7 @@ func Compare(ctx context.Context, from, standby *source.Source, share float64, t
 			return done, err
 		}
 		done.Keys, done.Last = done.Keys+int64(span.keys), span.revision
-		if done.First == 0 {
-			done.First = span.revision
-		}
+		done.First = cmp.Or(done.First, span.revision)
 		done.Total = max(done.Total, done.Keys)
 		if !span.more {
 			done.Total = done.Keys

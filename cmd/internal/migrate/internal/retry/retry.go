@@ -73,8 +73,7 @@ func (e *finalError) Unwrap() error { return e.err }
 
 // Permanent reports whether retrying cannot fix an error.
 func Permanent(err error) bool {
-	var final *finalError
-	if errors.As(err, &final) {
+	if _, ok := errors.AsType[*finalError](err); ok {
 		return true
 	}
 	if Is(err, rpctypes.ErrGRPCAuthOldRevision) || Is(err, rpctypes.ErrGRPCInvalidAuthToken) {
@@ -95,8 +94,7 @@ func Is(err, named error) bool {
 		return false
 	}
 	text := rpctypes.ErrorDesc(named)
-	var known rpctypes.EtcdError
-	if errors.As(err, &known) {
+	if known, ok := errors.AsType[rpctypes.EtcdError](err); ok {
 		return known.Error() == text
 	}
 	return status.Convert(err).Message() == text
@@ -104,8 +102,7 @@ func Is(err, named error) bool {
 
 // CodeOf is the gRPC code of an error, also where the client has made an error of its own of it.
 func CodeOf(err error) codes.Code {
-	var known rpctypes.EtcdError
-	if errors.As(err, &known) {
+	if known, ok := errors.AsType[rpctypes.EtcdError](err); ok {
 		return known.Code()
 	}
 	return status.Code(err)
