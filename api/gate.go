@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"github.com/kvd-io/kvd/internal/feature"
+	"github.com/kvd-io/kvd/internal/tick"
 )
 
 // leaderlessTicks is how many election timeouts without a leader count as loss of quorum, as in
@@ -180,15 +181,8 @@ func (g *gate) interceptStream(srv any, ss grpc.ServerStream, info *grpc.StreamS
 
 // run checks for a leader at every tick, until ctx is canceled.
 func (g *gate) run(ctx context.Context, every time.Duration, log *zap.Logger) {
-	tick := time.NewTicker(every)
-	defer tick.Stop()
 	missing := 0
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-		}
+	for range tick.After(ctx, every) {
 		if g.cluster.SequencerMember() != 0 {
 			if missing = 0; g.lost.Swap(false) {
 				log.Info("the cluster has a leader again")

@@ -11,6 +11,8 @@ import (
 
 	sm "github.com/lni/dragonboat/v4/statemachine"
 	"github.com/lni/vfs"
+
+	"github.com/kvd-io/kvd/internal/pause"
 )
 
 const (
@@ -66,14 +68,7 @@ func (f *retryingFS) retry(path string, op func() error) error {
 }
 
 // pause waits before the next retry. It returns false if the host is closing.
-func (f *retryingFS) pause() bool {
-	select {
-	case <-time.After(fileRetryInterval):
-		return true
-	case <-f.host.ctx.Done():
-		return false
-	}
-}
+func (f *retryingFS) pause() bool { return pause.For(f.host.ctx, fileRetryInterval) }
 
 // abandon fails an operation without a panic. Dragonboat can cancel a snapshot that it is still
 // generating. After any other failure the process exits, as it does if the raft log cannot be

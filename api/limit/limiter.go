@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/kvd-io/kvd/internal/notify"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -109,10 +110,7 @@ func (l *Limiter) Enter(ctx context.Context, b Bill, size int, timeout time.Dura
 		return nil
 	}
 	if !l.busy.Load() && !l.busy.Swap(true) {
-		select {
-		case l.begun <- struct{}{}:
-		default:
-		}
+		notify.Wake(l.begun)
 	}
 	now, taken := time.Now(), 0
 	until := now.Add(timeout)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/kvd-io/kvd/cmd/internal/migrate/source"
 	"github.com/kvd-io/kvd/cmd/internal/migrate/standby"
+	"github.com/kvd-io/kvd/internal/pause"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -46,9 +47,7 @@ func newMigrateVerifyCommand(global *command.GlobalFlags) *cobra.Command {
 				if err := m.verify(cmd.Context(), share, reporter); err != nil || once {
 					return m.advise(err)
 				}
-				select {
-				case <-time.After(verifyPause):
-				case <-cmd.Context().Done():
+				if !pause.For(cmd.Context(), verifyPause) {
 					return cmd.Context().Err()
 				}
 			}

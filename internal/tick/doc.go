@@ -21,3 +21,16 @@ func Every(ctx context.Context, interval time.Duration) func(yield func() bool) 
 		}
 	}
 }
+
+// After is like Every, but the body first runs when one interval has passed.
+func After(ctx context.Context, interval time.Duration) func(yield func() bool) {
+	return func(yield func() bool) {
+		first := true
+		for range Every(ctx, interval) {
+			if !first && !yield() {
+				return
+			}
+			first = false
+		}
+	}
+}

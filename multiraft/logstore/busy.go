@@ -1,6 +1,10 @@
 package logstore
 
-import "sync"
+import (
+	"sync"
+
+	"github.com/kvd-io/kvd/internal/notify"
+)
 
 // busyNotifier tells from its own goroutine whether the store is held up: the store learns it under
 // locks, on goroutines that may themselves hold what the listener wants.
@@ -26,10 +30,7 @@ func (n *busyNotifier) set(busy bool) {
 	n.mu.Lock()
 	n.mu.busy = busy
 	n.mu.Unlock()
-	select {
-	case n.wake <- struct{}{}:
-	default:
-	}
+	notify.Wake(n.wake)
 }
 
 func (n *busyNotifier) run() {

@@ -10,6 +10,8 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/tick"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -69,16 +71,9 @@ func (k *Keeper) Start() {
 	ctx, cancel := context.WithCancel(context.Background())
 	k.cancel = cancel
 	k.done.Go(func() {
-		tick := time.NewTicker(lookEvery)
-		defer tick.Stop()
-		for {
-			select {
-			case <-tick.C:
-				if k.cfg.Owner() {
-					k.removeDismissed(ctx)
-				}
-			case <-ctx.Done():
-				return
+		for range tick.After(ctx, lookEvery) {
+			if k.cfg.Owner() {
+				k.removeDismissed(ctx)
 			}
 		}
 	})
@@ -151,10 +146,8 @@ func podOf(m *kvdpb.Member) string {
 // Linger comes first, because a removed member cannot serve the clients that a service still sends
 // to it.
 func (k *Keeper) Retire(ctx context.Context) {
-	select {
-	case <-time.After(k.cfg.Linger):
+	if pause.For(ctx, k.cfg.Linger) {
 		k.depart(ctx)
-	case <-ctx.Done():
 	}
 }
 
@@ -201,9 +194,7 @@ func (k *Keeper) leave(ctx context.Context) bool {
 			refusal = err.Error()
 			k.cfg.Logger.Info("the member cannot leave the cluster yet", zap.Error(err))
 		}
-		select {
-		case <-time.After(leaveRetry):
-		case <-ctx.Done():
+		if !pause.For(ctx, leaveRetry) {
 			k.cfg.Logger.Warn("exiting without having left the cluster; the member's volumes are kept", zap.String("reason", refusal))
 			return false
 		}
@@ -226,9 +217,7 @@ func (k *Keeper) awaitOthers(ctx context.Context) {
 			k.cfg.Logger.Info("delaying shutdown until this member is safe to stop; send another signal to exit now",
 				zap.String("reason", why))
 		}
-		select {
-		case <-time.After(leaveRetry):
-		case <-ctx.Done():
+		if !pause.For(ctx, leaveRetry) {
 			k.cfg.Logger.Warn("shutting down although the cluster still needs this member for quorum", zap.String("reason", last))
 			return
 		}

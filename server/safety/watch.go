@@ -3,6 +3,8 @@ package safety
 import (
 	"context"
 	"time"
+
+	"github.com/kvd-io/kvd/internal/tick"
 )
 
 // watchEvery is how often the sequencer's member counts the fragile groups. The alert waits for
@@ -12,14 +14,7 @@ const watchEvery = 20 * time.Second
 // Watch counts the fragile groups while this member is the sequencer, until ctx ends, so that a
 // metrics scrape need not query the whole cluster.
 func (s *Safety) Watch(ctx context.Context) {
-	tick := time.NewTicker(watchEvery)
-	defer tick.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-		}
+	for range tick.After(ctx, watchEvery) {
 		n := 0
 		if s.cfg.Leads() {
 			n = len(Fragile(s.Look(ctx).Groups))

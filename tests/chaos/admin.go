@@ -101,10 +101,7 @@ func (r *round) merge(ctx context.Context, key string, cancels bool, after time.
 	if err != nil || !cancels {
 		return err
 	}
-	select {
-	case <-time.After(after):
-	case <-ctx.Done():
-	}
+	_ = pause(ctx, after) // the next call reports the end of ctx
 	_, err = admin.Cancel(ctx, &kvdpb.ShardCancelRequest{Id: shard.Id})
 	return err
 }

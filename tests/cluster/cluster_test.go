@@ -18,6 +18,8 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+
+	"github.com/kvd-io/kvd/internal/tick"
 )
 
 // The test binary plays the members: TestMain turns it into one when the variable is set.
@@ -182,20 +184,14 @@ func TestMembersDieWithTheirParent(t *testing.T) {
 	defer os.RemoveAll(f[2])
 	pid, err := strconv.Atoi(f[1])
 	require.NoError(t, err)
-	tick := time.NewTicker(pollInterval)
-	defer tick.Stop()
-	for ctx := within(t); ; {
+	for range tick.Every(within(t), pollInterval) {
 		// A zombie process, which init has not reaped yet, does not count as running.
 		stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 		if err != nil || strings.Contains(string(stat), ") Z ") {
 			return
 		}
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			t.Fatalf("process %d runs on", pid)
-		}
 	}
+	t.Fatalf("process %d runs on", pid)
 }
 
 func TestLogReaderAcrossReads(t *testing.T) {

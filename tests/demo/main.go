@@ -15,6 +15,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/kvd-io/kvd/internal/tick"
 	"github.com/kvd-io/kvd/tests/cluster"
 )
 
@@ -189,15 +190,8 @@ func (d *demo) admin() *admin { return &admin{kvctl: d.o.kvctl, endpoints: d.clu
 // progress prints a line about each second.
 func (d *demo) progress(ctx context.Context, done chan<- struct{}) {
 	defer close(done)
-	tick := time.NewTicker(time.Second)
-	defer tick.Stop()
 	last := 0
-	for {
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			return
-		}
+	for range tick.After(ctx, time.Second) {
 		answered, lost, rev, _ := d.model.counts()
 		line := fmt.Sprintf("     %6.1f s  %7d puts answered (%6d/s), %d of unknown fate, revision %d, watches at",
 			d.model.now().Seconds(), answered, answered-last, lost, rev)

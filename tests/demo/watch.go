@@ -9,6 +9,8 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/kvd-io/kvd/internal/notify"
 )
 
 // seen is one event: which put it shows, at which revision.
@@ -97,10 +99,7 @@ func (f *follower) take(ev *clientv3.Event, from int64) error {
 }
 
 func (f *follower) signal() {
-	select {
-	case f.advanced <- struct{}{}:
-	default:
-	}
+	notify.Wake(f.advanced)
 }
 
 // position is the revision of the last event and how many there were.

@@ -17,6 +17,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/kvd-io/kvd/internal/pause"
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
@@ -298,9 +299,7 @@ func testLeaseKeepAlive(t *testing.T, e *env, p string) {
 				t.Fatalf("lease %x ended after %v while it was kept alive", id, time.Since(began))
 			}
 		}
-		select {
-		case <-time.After(200 * time.Millisecond):
-		case <-ctx.Done():
+		if !pause.For(ctx, 200*time.Millisecond) {
 			t.Fatal(ctx.Err())
 		}
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/kvd-io/kvd/internal/pause"
 	"github.com/kvd-io/kvd/tests/cluster"
 	"github.com/kvd-io/kvd/tests/internal/load"
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
@@ -163,12 +164,7 @@ func TestLinearizable(t *testing.T) {
 // between.
 func (e *env) disturb(t *testing.T, rng *rand.Rand) {
 	t.Helper()
-	calm := func(d time.Duration) {
-		select {
-		case <-time.After(d):
-		case <-t.Context().Done():
-		}
-	}
+	calm := func(d time.Duration) { pause.For(t.Context(), d) }
 	calm(500 * time.Millisecond)
 	e.split(t, "reg/2")
 	calm(300 * time.Millisecond)

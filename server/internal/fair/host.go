@@ -8,6 +8,7 @@ import (
 
 	"github.com/kvd-io/kvd/internal/bulk"
 	"github.com/kvd-io/kvd/internal/histogram"
+	"github.com/kvd-io/kvd/internal/notify"
 )
 
 const (
@@ -145,8 +146,5 @@ func (h *Host) want(n int64) {
 
 // wake makes Run follow the load.
 func (h *Host) wake() {
-	select {
-	case h.loud <- struct{}{}:
-	default:
-	}
+	notify.Wake(h.loud)
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/kvd-io/kvd/api/usage"
 	"github.com/kvd-io/kvd/backup/datadir"
 	"github.com/kvd-io/kvd/internal/slowest"
+	"github.com/kvd-io/kvd/internal/tick"
 	"github.com/kvd-io/kvd/server/insight"
 	"github.com/kvd-io/kvd/shard"
 )
@@ -42,18 +43,11 @@ const measureEvery = 2 * time.Second
 
 // measureTraffic updates the request rates of the replicas until ctx is canceled.
 func (c *Server) measureTraffic(ctx context.Context) {
-	tick := time.NewTicker(measureEvery)
-	defer tick.Stop()
-	for {
+	for range tick.Every(ctx, measureEvery) {
 		now := time.Now()
 		c.Manager.Each(func(r *shard.Replica) bool {
 			r.Measure(now)
 			return true
 		})
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-		}
 	}
 }

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/kvd-io/kvd/internal/notify"
 )
 
 var errStreamEnded = errors.New("the stream ended")
@@ -59,10 +61,7 @@ func (w *watch) follow(ctx context.Context, cli *clientv3.Client, from int64, fa
 		w.mu.Lock()
 		w.mu.seen = append(w.mu.seen, seen...)
 		w.mu.Unlock()
-		select {
-		case w.changed <- struct{}{}:
-		default:
-		}
+		notify.Wake(w.changed)
 	}
 	if ctx.Err() == nil {
 		failed(errStreamEnded)

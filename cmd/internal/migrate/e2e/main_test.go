@@ -14,6 +14,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 
+	"github.com/kvd-io/kvd/internal/tick"
 	"github.com/kvd-io/kvd/tests/cluster"
 )
 
@@ -94,13 +95,10 @@ func connect(t testing.TB, endpoints ...string) *clientv3.Client {
 // waitFor waits until a condition holds, and says what did not happen if it never does.
 func waitFor(ctx context.Context, t testing.TB, what string, holds func() bool) {
 	t.Helper()
-	ticker := time.NewTicker(20 * time.Millisecond)
-	defer ticker.Stop()
-	for !holds() {
-		select {
-		case <-ticker.C:
-		case <-ctx.Done():
-			t.Fatalf("in vain for this: %s", what)
+	for range tick.Every(ctx, 20*time.Millisecond) {
+		if holds() {
+			return
 		}
 	}
+	t.Fatalf("in vain for this: %s", what)
 }

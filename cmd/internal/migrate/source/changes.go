@@ -17,6 +17,8 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/kvd-io/kvd/cmd/internal/migrate/internal/retry"
+	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/tick"
 )
 
 // Revision is one revision of the source, which is one transaction there, or a part of it.
@@ -212,14 +214,7 @@ func (f *following) keepAsking(
 	ctx context.Context, cancel context.CancelCauseFunc, stream etcdserverpb.Watch_WatchClient, heard *pulse, patient time.Duration,
 ) {
 	ask := &etcdserverpb.WatchRequest{RequestUnion: &etcdserverpb.WatchRequest_ProgressRequest{ProgressRequest: &etcdserverpb.WatchProgressRequest{}}}
-	ticker := time.NewTicker(askInterval)
-	defer ticker.Stop()
-	for {
-		select {
-		case <-ticker.C:
-		case <-ctx.Done():
-			return
-		}
+	for range tick.After(ctx, askInterval) {
 		switch silent := heard.silent(); {
 		case silent > patient:
 			// etcd reports no progress for a watch that starts after its current revision.
@@ -256,10 +251,7 @@ func (f *following) learnVersions(ctx context.Context) {
 					}
 					return
 				}
-				select {
-				case <-time.After(time.Second):
-				case <-ctx.Done():
-				}
+				pause.For(ctx, time.Second)
 			}
 		})
 	}

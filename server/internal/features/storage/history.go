@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"go.uber.org/zap"
+
+	"github.com/kvd-io/kvd/internal/tick"
 )
 
 const (
@@ -36,18 +38,11 @@ type historyStart struct{ revision, bytes int64 }
 // rows, so history has to go before the alarm would be raised. Every member checks its own space,
 // and the fullest member decides for all.
 func (s *Storage) limitHistory(ctx context.Context) {
-	tick := time.NewTicker(checkEvery)
-	defer tick.Stop()
 	if s.hasEngineAlone() {
 		s.history.start.Store(&historyStart{revision: s.Sum().Revision, bytes: s.changedBytes()})
 	}
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-			s.trimHistory(ctx)
-		}
+	for range tick.After(ctx, checkEvery) {
+		s.trimHistory(ctx)
 	}
 }
 
