@@ -9,7 +9,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
-	"golang.org/x/sys/unix"
+
+	"github.com/kvd-io/kvd/internal/process"
 )
 
 // counter is a state machine that costs nothing.
@@ -18,14 +19,6 @@ type counter struct{ memory }
 func (c *counter) Open(<-chan struct{}) (uint64, error) { return 0, nil }
 func (c *counter) Apply(entries []Entry) error          { return nil }
 func (c *counter) Sync() error                          { return nil }
-
-func cpu() time.Duration {
-	var u unix.Rusage
-	if err := unix.Getrusage(unix.RUSAGE_SELF, &u); err != nil {
-		return 0
-	}
-	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
-}
 
 // BenchmarkPropose measures proposals of 128 bytes with real fsync, over loopback, all members in
 // one process.
@@ -59,7 +52,7 @@ func benchmarkPropose(b *testing.B, size, groups, depth int) {
 	b.Cleanup(cancel)
 	latencies := make([][]time.Duration, groups)
 	b.ResetTimer()
-	begin := cpu()
+	begin := process.CPUTime()
 	var wg sync.WaitGroup
 	for g := range groups {
 		wg.Go(func() {
@@ -107,7 +100,7 @@ func benchmarkPropose(b *testing.B, size, groups, depth int) {
 		all = append(all, l...)
 	}
 	sort.Slice(all, func(i, j int) bool { return all[i] < all[j] })
-	b.ReportMetric(float64((cpu()-begin).Microseconds())/float64(b.N), "cpu-us/op")
+	b.ReportMetric(float64((process.CPUTime()-begin).Microseconds())/float64(b.N), "cpu-us/op")
 	b.ReportMetric(float64(all[len(all)/2].Microseconds()), "p50-us")
 	b.ReportMetric(float64(all[len(all)*99/100].Microseconds()), "p99-us")
 }
@@ -163,11 +156,11 @@ func benchmarkIdle(b *testing.B, all bool) {
 	}
 	eventually(b, "they count as idle", func() bool { return all || c.nodes[0].host.filters.Withheld.Load() > 10*groups })
 	b.ResetTimer()
-	begin, first := cpu(), beats()
+	begin, first := process.CPUTime(), beats()
 	tick := time.NewTicker(10 * time.Millisecond)
 	defer tick.Stop()
 	for beats()-first < b.N {
 		<-tick.C
 	}
-	b.ReportMetric(float64((cpu()-begin).Microseconds())/float64((beats()-first)*groups), "cpu-us/group/heartbeat")
+	b.ReportMetric(float64((process.CPUTime()-begin).Microseconds())/float64((beats()-first)*groups), "cpu-us/group/heartbeat")
 }

@@ -35,9 +35,8 @@ func TestSurvive(t *testing.T) {
 	}
 	groups := map[uint64]Membership{}
 	for shard := uint64(1); shard <= 2; shard++ {
-		if groups[shard], err = c.leader(shard).host.Membership(c.ctx(), shard); err != nil {
-			t.Fatal(err)
-		}
+		groups[shard], err = c.leader(shard).host.Membership(c.ctx(), shard)
+		require.NoError(t, err)
 	}
 	for _, n := range c.nodes {
 		n.stop()

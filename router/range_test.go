@@ -115,9 +115,7 @@ func drawWorld(t *rapid.T, w *world) {
 		} else {
 			_, err = r.Put(context.Background(), &pb.PutRequest{Key: k, Value: []byte(rapid.StringMatching("[x-z]").Draw(t, "v"))})
 		}
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 	}
 }
 
@@ -148,9 +146,7 @@ func TestRangesAgainstTwin(t *testing.T) {
 			want := w.twin(req)
 			for _, m := range w.members {
 				got, err := m.router.Range(context.Background(), proto.Clone(req).(*pb.RangeRequest))
-				if err != nil {
-					rt.Fatalf("member %d, %v: %v", m.id, req, err)
-				}
+				require.NoError(rt, err, "member %d, %v", m.id, req)
 				if !proto.Equal(got, want) {
 					rt.Fatalf("member %d, %v:\n%v, want\n%v", m.id, req, got, want)
 				}

@@ -4,21 +4,12 @@ import (
 	"context"
 	"fmt"
 	"sync"
-	"syscall"
 	"testing"
-	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-)
 
-// cpu is the process's CPU time so far.
-func cpu(b *testing.B) time.Duration {
-	var u syscall.Rusage
-	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &u); err != nil {
-		b.Fatal(err)
-	}
-	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
-}
+	"github.com/kvd-io/kvd/internal/process"
+)
 
 // benchmarkClients runs b.N requests from a number of clients, each sending its
 // next request when the last one was answered, and reports CPU per request.
@@ -32,7 +23,7 @@ func benchmarkClients(b *testing.B, r *Replica, clients int, request func(i int)
 		next++
 		return next, next <= b.N
 	}
-	before := cpu(b)
+	before := process.CPUTime()
 	b.ReportAllocs()
 	b.ResetTimer()
 	for range clients {
@@ -54,7 +45,7 @@ func benchmarkClients(b *testing.B, r *Replica, clients int, request func(i int)
 	}
 	wg.Wait()
 	b.StopTimer()
-	b.ReportMetric(float64(cpu(b)-before)/1e3/float64(b.N), "cpu-us/op")
+	b.ReportMetric(float64(process.CPUTime()-before)/1e3/float64(b.N), "cpu-us/op")
 }
 
 func BenchmarkPut(b *testing.B) {

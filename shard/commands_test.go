@@ -163,17 +163,13 @@ func FuzzShardCommand(f *testing.F) {
 			t.Fatalf("state went back: %+v", s)
 		}
 		record, err := s.Record()
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		var again shardstate.State
 		err = again.Load(record, s.AppendProgress(nil))
 		if newer := (*known.Error)(nil); errors.As(err, &newer) {
 			return // the command was of a newer kvd, whose state this one leaves alone
 		}
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		if !proto.Equal(again.Desc, s.Desc) || again.Ownership != s.Ownership || again.LastRevision != s.LastRevision {
 			t.Fatalf("%+v reads back as %+v", s, again)
 		}

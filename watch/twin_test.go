@@ -584,18 +584,7 @@ func (tw *twin) heal() {
 	}
 	tw.w.hub.wakeGroups()
 	for range 100 {
-		tw.w.hub.revisions.expire(time.Now().Add(time.Hour))
-		tw.step()
-		for len(tw.w.open) > 0 {
-			r := tw.w.open[0]
-			for _, id := range r.shards {
-				if !tw.w.shards[id].dead {
-					r.answer(tw.w.resolved(id))
-				}
-			}
-			tw.w.endRound(r)
-			tw.step()
-		}
+		tw.answerRounds()
 		// What was waiting for a retry that a timer would have brought.
 		tw.w.hub.wakeGroups()
 	}
@@ -610,18 +599,7 @@ func (tw *twin) heal() {
 	}
 	for range 20 {
 		tw.step()
-		tw.w.hub.revisions.expire(time.Now().Add(time.Hour))
-		tw.step()
-		for len(tw.w.open) > 0 {
-			r := tw.w.open[0]
-			for _, id := range r.shards {
-				if !tw.w.shards[id].dead {
-					r.answer(tw.w.resolved(id))
-				}
-			}
-			tw.w.endRound(r)
-			tw.step()
-		}
+		tw.answerRounds()
 	}
 	for _, x := range tw.watches {
 		future := false
@@ -631,6 +609,22 @@ func (tw *twin) heal() {
 		if x.created && !x.canceled && !x.lost && !future {
 			require.Equal(tw.t, tw.w.rev+1, x.next, "watch %s/%d was not told its progress", x.stream, x.id)
 		}
+	}
+}
+
+// answerRounds ends the wait for missing revisions, and has the live shards answer all open rounds.
+func (tw *twin) answerRounds() {
+	tw.w.hub.revisions.expire(time.Now().Add(time.Hour))
+	tw.step()
+	for len(tw.w.open) > 0 {
+		r := tw.w.open[0]
+		for _, id := range r.shards {
+			if !tw.w.shards[id].dead {
+				r.answer(tw.w.resolved(id))
+			}
+		}
+		tw.w.endRound(r)
+		tw.step()
 	}
 }
 

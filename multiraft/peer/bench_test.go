@@ -5,10 +5,10 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
-	"golang.org/x/sys/unix"
+
+	"github.com/kvd-io/kvd/internal/process"
 )
 
 // BenchmarkRoundTrip measures a frame there and one back, and a stream of them.
@@ -73,7 +73,7 @@ func BenchmarkCallers(b *testing.B) {
 			var left atomic.Int64
 			left.Store(int64(b.N))
 			var wg sync.WaitGroup
-			before := cpu(b)
+			before := process.CPUTime()
 			for i := range callers {
 				wg.Go(func() {
 					frame := make([]byte, 300)
@@ -88,14 +88,7 @@ func BenchmarkCallers(b *testing.B) {
 				})
 			}
 			wg.Wait()
-			b.ReportMetric(float64(cpu(b)-before)/1e3/float64(b.N), "cpu-us/op")
+			b.ReportMetric(float64(process.CPUTime()-before)/1e3/float64(b.N), "cpu-us/op")
 		})
 	}
-}
-
-// cpu is the process's CPU time so far.
-func cpu(b *testing.B) time.Duration {
-	var u unix.Rusage
-	require.NoError(b, unix.Getrusage(unix.RUSAGE_SELF, &u))
-	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
 }

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
 	"go.uber.org/zap"
 	"go.uber.org/zap/zaptest"
@@ -47,9 +48,7 @@ func (n *testNet) set(member uint64, urls ...string) {
 func (n *testNet) member(id uint64, adjust func(*Config)) *Mesh {
 	n.t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		n.t.Fatal(err)
-	}
+	require.NoError(n.t, err)
 	cfg := Config{ClusterID: testCluster, MemberID: id, Incarnation: 1, Listeners: []net.Listener{l}, Addresses: n.addresses,
 		Logger: zaptest.NewLogger(n.t, zaptest.Level(zap.WarnLevel))}
 	scheme := "http"
@@ -61,9 +60,7 @@ func (n *testNet) member(id uint64, adjust func(*Config)) *Mesh {
 	}
 	n.set(id, fmt.Sprintf("%s://%s", scheme, l.Addr()))
 	m, err := New(cfg)
-	if err != nil {
-		n.t.Fatal(err)
-	}
+	require.NoError(n.t, err)
 	n.t.Cleanup(m.Close)
 	return m
 }
@@ -78,9 +75,7 @@ func testContext(t testing.TB) context.Context {
 
 func connect(t testing.TB, from, to *Mesh, ch Channel) {
 	t.Helper()
-	if err := from.WaitConnected(testContext(t), to.MemberID(), ch); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, from.WaitConnected(testContext(t), to.MemberID(), ch))
 }
 
 // eventually polls a condition that another goroutine brings about.

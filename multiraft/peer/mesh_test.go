@@ -190,37 +190,15 @@ func TestANewConnectionReplacesTheOldOne(t *testing.T) {
 
 // silentListener accepts, says yes to the handshake, and then neither reads nor writes.
 func silentListener(t *testing.T, member uint64) string {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	require.NoError(t, err)
-	conns := make(chan net.Conn, 100)
-	stopped := make(chan struct{})
-	go func() {
-		defer close(stopped)
-		for {
-			c, err := l.Accept()
-			if err != nil {
-				return
-			}
-			conns <- c
-			var magic [magicLen]byte
-			if _, err := io.ReadFull(c, magic[:]); err != nil {
-				continue
-			}
-			if _, err := readHello(c); err != nil {
-				continue
-			}
+	return listen(t, func(c net.Conn) {
+		var magic [magicLen]byte
+		if _, err := io.ReadFull(c, magic[:]); err != nil {
+			return
+		}
+		if _, err := readHello(c); err == nil {
 			_, _ = c.Write(appendReply(nil, reply{version: protocolVersion, member: member}))
 		}
-	}()
-	t.Cleanup(func() {
-		l.Close()
-		<-stopped
-		close(conns)
-		for c := range conns {
-			c.Close()
-		}
 	})
-	return "http://" + l.Addr().String()
 }
 
 func TestAStalledPeerIsGivenUpAndTheBacklogIsBounded(t *testing.T) {

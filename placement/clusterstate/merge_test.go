@@ -42,11 +42,8 @@ func mergeOf(left, right uint64) *kvdpb.BeginMerge {
 // written down and read back.
 func sound(t *testing.T, s *State) {
 	t.Helper()
-	require.NoError(t, s.Check())
+	reloaded(t, s)
 	require.NoError(t, s.checkCheap())
-	back, err := StateFromProto(proto.CloneOf(s.Proto()))
-	require.NoError(t, err)
-	require.True(t, proto.Equal(s.Proto(), back.Proto()))
 }
 
 func TestMerge(t *testing.T) {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/cockroachdb/datadriven"
+	"github.com/stretchr/testify/require"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/kvd-io/kvd/placement/authstate"
@@ -137,9 +138,7 @@ func (m *storyMember) send(to uint64, frame []byte) error {
 func (m *storyMember) apply() {
 	for ; m.at < len(m.s.log); m.at++ {
 		c := &kvdpb.PlacementCommand{}
-		if err := proto.Unmarshal(m.s.log[m.at], c); err != nil {
-			m.s.t.Fatal(err)
-		}
+		require.NoError(m.s.t, proto.Unmarshal(m.s.log[m.at], c))
 		m.state.Apply(c)
 		m.view = m.state.View(m.view, uint64(m.at)+1)
 		m.seq.Observe(m.view)
@@ -157,17 +156,13 @@ func (s *story) append(by uint64, c any) *kvdpb.PlacementResult {
 	cmd := clusterstate.Command(c)
 	cmd.Epoch = s.member(by).view.Ownership.Epoch
 	b, err := proto.Marshal(cmd)
-	if err != nil {
-		s.t.Fatal(err)
-	}
+	require.NoError(s.t, err)
 	s.log = append(s.log, b)
 	oracle := clusterstate.NewState()
 	var res *kvdpb.PlacementResult
 	for _, b := range s.log {
 		c := &kvdpb.PlacementCommand{}
-		if err := proto.Unmarshal(b, c); err != nil {
-			s.t.Fatal(err)
-		}
+		require.NoError(s.t, proto.Unmarshal(b, c))
 		res = oracle.Apply(c)
 	}
 	for _, m := range s.members {
@@ -190,9 +185,7 @@ func (s *story) frameString(f storyFrame, to uint64) string {
 	switch f.frame[0] {
 	case FrameAsk:
 		a, err := DecodeAsk(f.frame)
-		if err != nil {
-			s.t.Fatal(err)
-		}
+		require.NoError(s.t, err)
 		out := fmt.Sprintf("%d->%d ask lane=%d number=%d count=%d", f.from, to, a.lane, a.Number, a.Count)
 		if a.auth != 0 {
 			out += fmt.Sprintf(" auth=%d", a.auth)
@@ -200,9 +193,7 @@ func (s *story) frameString(f storyFrame, to uint64) string {
 		return out
 	case FrameAnswer:
 		a, err := DecodeAnswer(f.frame)
-		if err != nil {
-			s.t.Fatal(err)
-		}
+		require.NoError(s.t, err)
 		what := [...]string{"answered", "not serving", "not the sequencer", "refused"}[a.verdict]
 		out := fmt.Sprintf("%d->%d %s lane=%d number=%d epoch=%d", f.from, to, what, a.lane, a.number, a.stamp.SeqEpoch)
 		if a.verdict == answered {

@@ -96,9 +96,7 @@ func FuzzSplitKeys(f *testing.F) {
 			return
 		}
 		shown := keys(&parsed).String()
-		if err := keys(&again).Set(shown); err != nil {
-			t.Fatalf("%q is shown as %q, which is refused: %v", written, shown, err)
-		}
+		require.NoError(t, keys(&again).Set(shown), "%q is shown as %q, which is refused", written, shown)
 		require.Equal(t, parsed, again)
 	})
 }

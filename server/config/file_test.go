@@ -340,9 +340,7 @@ func FuzzConfigFile(f *testing.F) {
 			}
 			return
 		}
-		if err := invocation.Config.Validate(); err != nil {
-			t.Fatalf("let pass what Validate refuses: %v", err)
-		}
+		require.NoError(t, invocation.Config.Validate(), "let pass what Validate refuses")
 	})
 }
 

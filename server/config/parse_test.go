@@ -352,9 +352,7 @@ func FuzzCommandLine(f *testing.F) {
 			return
 		}
 		if invocation.Config != nil {
-			if err := invocation.Config.Validate(); err != nil {
-				t.Fatalf("Parse let pass what Validate refuses: %v", err)
-			}
+			require.NoError(t, invocation.Config.Validate(), "Parse let pass what Validate refuses")
 		}
 	})
 }

@@ -366,9 +366,7 @@ func TestRangeAgainstTwin(t *testing.T) {
 			req.RangeEnd = fmt.Appendf(nil, "k%02d", rapid.IntRange(0, 25).Draw(rt, "range end"))
 		}
 		got, err := Range(t.Context(), h, req, req.Revision)
-		if err != nil {
-			rt.Fatal(err)
-		}
+		require.NoError(rt, err)
 		var all []*mvccpb.KeyValue
 		_ = h.Range(t.Context(), keyspace.UserSpan(req.Key, req.RangeEnd), mvcc.RangeOptions{Rev: req.Revision}, func(kv *mvccpb.KeyValue) bool {
 			all = append(all, userKV(kv))

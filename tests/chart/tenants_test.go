@@ -17,7 +17,8 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"go.etcd.io/etcd/client/pkg/v3/transport"
 	clientv3 "go.etcd.io/etcd/client/v3"
-	"go.uber.org/zap"
+
+	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
 // secondServer has kubectl ask the API server on the tenant team-a.
@@ -74,9 +75,7 @@ func dialTenant(t *testing.T, tenant, name string) *clientv3.Client {
 	t.Helper()
 	secure, err := transport.TLSInfo{TrustedCAFile: "/run/node/pki/etcd/ca.crt", CertFile: name + ".crt", KeyFile: name + ".key"}.ClientConfig()
 	require.NoError(t, err)
-	cli, err := clientv3.New(clientv3.Config{Endpoints: []string{"https://" + tenant + ".kvd.example:2379"}, TLS: secure, Logger: zap.NewNop()})
-	require.NoError(t, err)
-	t.Cleanup(func() { _ = cli.Close() })
+	cli := testcluster.Dial(t, clientv3.Config{Endpoints: []string{"https://" + tenant + ".kvd.example:2379"}, TLS: secure})
 	return cli
 }
 

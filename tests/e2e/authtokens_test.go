@@ -161,9 +161,7 @@ func TestSecretsStaySecret(t *testing.T) {
 	ctl := func(tool, input string, args ...string) string {
 		t.Helper()
 		out, err := runInput(t, input, tool, append([]string{"--endpoints=" + m.ClientURL}, args...)...)
-		if err != nil {
-			t.Fatalf("%s %s: %v\n%s", filepath.Base(tool), strings.Join(args, " "), err, out)
-		}
+		require.NoError(t, err, "%s %s\n%s", filepath.Base(tool), strings.Join(args, " "), out)
 		return out
 	}
 	ctl(tools[0], "", "user", "add", "root:root-s3cret")

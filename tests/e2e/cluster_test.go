@@ -111,9 +111,7 @@ func testEtcdctl(t *testing.T, e *env, p string) {
 	ctl := func(input string, args ...string) string {
 		t.Helper()
 		out, err := runInput(t, input, binaries.etcdctl, append([]string{"--endpoints=" + strings.Join(e.endpoints(), ",")}, args...)...)
-		if err != nil {
-			t.Fatalf("etcdctl %s: %v\n%s", strings.Join(args, " "), err, out)
-		}
+		require.NoError(t, err, "etcdctl %s\n%s", strings.Join(args, " "), out)
 		return out
 	}
 	expect := func(what, got, want string) {

@@ -21,16 +21,12 @@ import (
 func TestFewDescriptors(t *testing.T) {
 	onlyKvd(t)
 	limited := filepath.Join(t.TempDir(), "kvd")
-	if err := os.WriteFile(limited, fmt.Appendf(nil, "#!/bin/sh\nulimit -n 256 && exec '%s' \"$@\"\n", binaries.server), 0o700); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.WriteFile(limited, fmt.Appendf(nil, "#!/bin/sh\nulimit -n 256 && exec '%s' \"$@\"\n", binaries.server), 0o700))
 	c := testcluster.New(t, cluster.Options{Args: noFsync()})
 	c.Members[0].SetBinary(limited)
 	require.NoError(t, c.StartAll(testcluster.Context(t)))
-	cli, err := c.Client()
-	require.NoError(t, err)
-	defer cli.Close()
-	_, err = cli.Put(testcluster.Context(t), "key", "value")
+	cli := testcluster.Client(t, c)
+	_, err := cli.Put(testcluster.Context(t), "key", "value")
 	require.NoError(t, err)
 
 	var refused string
@@ -48,9 +44,8 @@ func TestFewDescriptors(t *testing.T) {
 	address := strings.TrimPrefix(c.Endpoints()[0], "http://")
 	var last net.Conn
 	for range 300 {
-		if last, err = net.Dial("tcp", address); err != nil {
-			t.Fatal(err)
-		}
+		last, err = net.Dial("tcp", address)
+		require.NoError(t, err)
 		defer last.Close()
 	}
 	require.NoError(t, last.SetReadDeadline(time.Now().Add(testcluster.Timeout)))

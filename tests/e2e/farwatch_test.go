@@ -5,7 +5,6 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/stretchr/testify/require"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvd-io/kvd/tests/cluster"
@@ -27,9 +26,7 @@ func TestWatchFarFromIdleShards(t *testing.T) {
 	}
 	ctx := testcluster.Context(t)
 	e.put(t, "z", "0")
-	cli, err := clientv3.New(clientv3.Config{Endpoints: []string{far.ClientURL}})
-	require.NoError(t, err)
-	defer cli.Close()
+	cli := testcluster.Dial(t, clientv3.Config{Endpoints: []string{far.ClientURL}})
 	events := cli.Watch(ctx, "a", clientv3.WithFromKey(), clientv3.WithCreatedNotify())
 	if resp := <-events; !resp.Created {
 		t.Fatalf("the first response is %v", resp)

@@ -118,9 +118,7 @@ func testHalfClosed(t *testing.T, c *cluster.Cluster, m *cluster.Member, served 
 		w, err := pb.NewWatchClient(cli.ActiveConnection()).Watch(t.Context())
 		require.NoError(t, err)
 		create := &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte("half")}}
-		if err := w.Send(&pb.WatchRequest{RequestUnion: create}); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, w.Send(&pb.WatchRequest{RequestUnion: create}))
 		require.NoError(t, w.CloseSend())
 		if r, err := w.Recv(); err != nil || !r.Created {
 			t.Fatalf("a stream that is half closed: %v, %v", r, err)

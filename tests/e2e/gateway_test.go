@@ -67,9 +67,8 @@ func TestGateway(t *testing.T) {
 				// The gateway ignores a certificate's common name, so with authentication enabled
 				// it rejects such clients. See TestAuthByCommonName.
 				o.ClientTLS, o.Args = certs, append(o.Args, "--client-cert-auth=false")
-				if conf, err = certs.ClientConfig(); err != nil {
-					t.Fatal(err)
-				}
+				conf, err = certs.ClientConfig()
+				require.NoError(t, err)
 			}
 			c := testcluster.Start(t, o)
 			browser := &http.Client{Transport: &http.Transport{TLSClientConfig: conf}}

@@ -194,9 +194,7 @@ func TestNoFlags(t *testing.T) {
 			t.Logf("%v\n%s", err, b)
 		}
 	})
-	cli, err := clientv3.New(clientv3.Config{Endpoints: []string{"http://127.0.0.1:2379"}, DialTimeout: testcluster.Timeout})
-	require.NoError(t, err)
-	defer cli.Close()
+	cli := testcluster.Dial(t, clientv3.Config{Endpoints: []string{"http://127.0.0.1:2379"}, DialTimeout: testcluster.Timeout})
 	waitFor(t, cli)
 	resp, err := cli.Put(testcluster.Context(t), "first", "put")
 	if err != nil || resp.Header.Revision != 2 {

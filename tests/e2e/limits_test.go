@@ -35,14 +35,6 @@ func TestLimits(t *testing.T) {
 	onlyKvd(t)
 	c := testcluster.Start(t, cluster.Options{Members: 3, Args: noFsync("--bcrypt-cost=4")})
 	e := &env{cluster: c, cli: testcluster.Client(t, c)}
-	kvctl := func(args ...string) string {
-		t.Helper()
-		out, err := e.kvctl(t, args...)
-		if err != nil {
-			t.Fatalf("kvctl %s: %v\n%s", strings.Join(args, " "), err, out)
-		}
-		return out
-	}
 	// The cluster's level has yet to rise.
 	testcluster.Eventually(t, func(context.Context) error {
 		out, err := e.kvctl(t, "limit", "set", "loud", "--prefix", "loud/", "--writes", fmt.Sprint(limitWrites))
@@ -52,7 +44,7 @@ func TestLimits(t *testing.T) {
 		return nil
 	})
 	shown := fmt.Sprintf("loud (keys loud/): %d writes a second\n", limitWrites)
-	if out := kvctl("limit", "set", "loud", "--prefix", "loud/"); out != shown {
+	if out := e.must(t, "limit", "set", "loud", "--prefix", "loud/"); out != shown {
 		t.Errorf("limit set printed %q, want %q", out, shown)
 	}
 	testcluster.Eventually(t, func(context.Context) error {
@@ -104,7 +96,7 @@ func TestLimits(t *testing.T) {
 		}
 		return nil
 	})
-	list := kvctl("limit", "list", "-w", "json")
+	list := e.must(t, "limit", "list", "-w", "json")
 	took := time.Since(began)
 	sum := written.Load()
 	stop()
@@ -135,30 +127,30 @@ func TestLimits(t *testing.T) {
 		t.Errorf("limit list tells %+v", use)
 	}
 
-	testUserLimit(t, e, kvctl)
+	testUserLimit(t, e)
 	require.NoError(t, c.StopAll(testcluster.Context(t)))
 	require.NoError(t, c.StartAll(testcluster.Context(t)))
-	if out := kvctl("--user", "root:root", "limit", "list"); !strings.Contains(out, "keys loud/") || !strings.Contains(out, "user batch") {
+	if out := e.must(t, "--user", "root:root", "limit", "list"); !strings.Contains(out, "keys loud/") || !strings.Contains(out, "user batch") {
 		t.Errorf("after a restart limit list printed\n%s", out)
 	}
-	kvctl("--user", "root:root", "limit", "remove", "loud")
+	e.must(t, "--user", "root:root", "limit", "remove", "loud")
 	if out, err := e.kvctl(t, "--user", "root:root", "limit", "remove", "loud"); err == nil || !strings.Contains(out, `there is no limit "loud"`) {
 		t.Errorf("removing it again: %v\n%s", err, out)
 	}
 }
 
 // testUserLimit limits one of two users, and has only root do so.
-func testUserLimit(t *testing.T, e *env, kvctl func(...string) string) {
+func testUserLimit(t *testing.T, e *env) {
 	for _, command := range []string{
 		"user add root:root", "user grant-role root root", "user add batch:batch", "user grant-role batch root",
 		"user add nobody:nobody", "auth enable",
 	} {
-		kvctl(strings.Fields(command)...)
+		e.must(t, strings.Fields(command)...)
 	}
 	if out, err := e.kvctl(t, "--user", "nobody:nobody", "limit", "list"); err == nil || !strings.Contains(out, "permission denied") {
 		t.Errorf("somebody lists limits: %v\n%s", err, out)
 	}
-	kvctl("--user", "root:root", "limit", "set", "batch", "--for-user", "batch", "--writes", "1")
+	e.must(t, "--user", "root:root", "limit", "set", "batch", "--for-user", "batch", "--writes", "1")
 	batch := testcluster.As(t, e.cluster, "batch", "batch", e.cluster.Members[1])
 	testcluster.Eventually(t, func(ctx context.Context) error {
 		var puts []clientv3.Op

@@ -229,15 +229,14 @@ func testDowngrade(t *testing.T, e *env, _ string) {
 func TestQuota(t *testing.T) {
 	const page = 4096
 	c := testcluster.Start(t, cluster.Options{Members: 1, Args: []string{fmt.Sprintf("--quota-backend-bytes=%d", 13*page)}})
-	cli, err := c.Client()
-	require.NoError(t, err)
-	defer cli.Close()
+	cli := testcluster.Client(t, c)
 	endpoint := c.Endpoints()[0]
 	for round := range 2 {
 		ctx := testcluster.Context(t)
 		value := strings.Repeat("b", page)
 		puts := 0
-		for err = error(nil); err == nil && puts < 1000; puts++ {
+		var err error
+		for ; err == nil && puts < 1000; puts++ {
 			_, err = cli.Put(ctx, "key", value)
 		}
 		wantStatus(t, "a put above the quota", unwrapped(err), rpctypes.ErrGRPCNoSpace)
@@ -271,15 +270,13 @@ func TestQuota(t *testing.T) {
 // TestAutoCompaction checks that history is compacted automatically by age.
 func TestAutoCompaction(t *testing.T) {
 	c := testcluster.Start(t, cluster.Options{Members: 1, Args: []string{"--auto-compaction-mode=periodic", "--auto-compaction-retention=1s"}})
-	cli, err := c.Client()
-	require.NoError(t, err)
-	defer cli.Close()
+	cli := testcluster.Client(t, c)
 	ctx := testcluster.Context(t)
 	var last *clientv3.PutResponse
+	var err error
 	for i := range 20 {
-		if last, err = cli.Put(ctx, "key", fmt.Sprint(i)); err != nil {
-			t.Fatal(err)
-		}
+		last, err = cli.Put(ctx, "key", fmt.Sprint(i))
+		require.NoError(t, err)
 	}
 	testcluster.Eventually(t, func(ctx context.Context) error {
 		_, err := cli.Get(ctx, "key", clientv3.WithRev(last.Header.Revision-1))
@@ -307,11 +304,9 @@ func TestDiskReserve(t *testing.T) {
 		t.Skipf("only %d MiB of room here: other programs would decide this test", free>>20)
 	}
 	c := testcluster.Start(t, cluster.Options{Members: 1, Dir: dir, Args: []string{fmt.Sprintf("--disk-reserve-bytes=%d", (free-filler/2)*4/5)}})
-	cli, err := c.Client()
-	require.NoError(t, err)
-	defer cli.Close()
+	cli := testcluster.Client(t, c)
 	ctx := testcluster.Context(t)
-	_, err = cli.Put(ctx, "key", "1")
+	_, err := cli.Put(ctx, "key", "1")
 	require.NoError(t, err)
 	file := filepath.Join(dir, "filler")
 	fd, err := unix.Open(file, unix.O_CREAT|unix.O_RDWR, 0o600)
@@ -370,9 +365,7 @@ func TestKvctlMaintenance(t *testing.T) {
 	ctl("Downgrade validate success", "downgrade", "validate", "3.6.0")
 	ctl("Downgrade enable success", "downgrade", "enable", "3.6.0")
 	ctl("Downgrade cancel success", "downgrade", "cancel")
-	cli, err := c.Client()
-	require.NoError(t, err)
-	defer cli.Close()
+	cli := testcluster.Client(t, c)
 	ctx := testcluster.Context(t)
 	st, err := cli.Status(ctx, c.Endpoints()[0])
 	require.NoError(t, err)

@@ -31,9 +31,7 @@ func (e *env) shards(t *testing.T) []cluster.Shard {
 func (e *env) must(t *testing.T, args ...string) string {
 	t.Helper()
 	out, err := e.kvctl(t, args...)
-	if err != nil {
-		t.Fatalf("kvctl %s: %v\n%s", strings.Join(args, " "), err, out)
-	}
+	require.NoError(t, err, "kvctl %s\n%s", strings.Join(args, " "), out)
 	return out
 }
 

@@ -54,16 +54,12 @@ func (w *rawWatch) create(r *pb.WatchCreateRequest) {
 
 func (w *rawWatch) cancel(id int64) {
 	w.t.Helper()
-	if err := w.stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CancelRequest{CancelRequest: &pb.WatchCancelRequest{WatchId: id}}}); err != nil {
-		w.t.Fatal(err)
-	}
+	require.NoError(w.t, w.stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CancelRequest{CancelRequest: &pb.WatchCancelRequest{WatchId: id}}}))
 }
 
 func (w *rawWatch) progress() {
 	w.t.Helper()
-	if err := w.stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_ProgressRequest{ProgressRequest: &pb.WatchProgressRequest{}}}); err != nil {
-		w.t.Fatal(err)
-	}
+	require.NoError(w.t, w.stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_ProgressRequest{ProgressRequest: &pb.WatchProgressRequest{}}}))
 }
 
 // next is the next response, whatever it is.

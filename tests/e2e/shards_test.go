@@ -22,13 +22,9 @@ func TestShardCommands(t *testing.T) {
 	list := func() []map[string]any {
 		t.Helper()
 		out, err := e.kvctl(t, "shard", "list", "-w", "json")
-		if err != nil {
-			t.Fatalf("%v\n%s", err, out)
-		}
+		require.NoError(t, err, "%s", out)
 		var l []map[string]any
-		if err := json.Unmarshal([]byte(out), &l); err != nil {
-			t.Fatalf("%v\n%s", err, out)
-		}
+		require.NoError(t, json.Unmarshal([]byte(out), &l), "%s", out)
 		return l
 	}
 	before := list()

@@ -19,14 +19,13 @@ import (
 
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/tests/cluster"
+	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
 // use has a member do a bit of everything, since many metrics begin with the first event.
 func use(t *testing.T, member *cluster.Member) {
 	t.Helper()
-	client, err := clientv3.New(clientv3.Config{Endpoints: []string{member.ClientURL}})
-	require.NoError(t, err)
-	defer client.Close()
+	client := testcluster.Dial(t, clientv3.Config{Endpoints: []string{member.ClientURL}})
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()
 	events := client.Watch(ctx, "k")

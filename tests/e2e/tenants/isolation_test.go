@@ -47,9 +47,7 @@ func TestEachIsAnEtcd(t *testing.T) {
 	h := start(t, cluster.Options{Members: 4, TenantPorts: 2})
 	h.run("tenant create marked --port")
 	h.run("tenant create plain")
-	first, err := h.Client()
-	require.NoError(t, err)
-	defer first.Close()
+	first := testcluster.Client(t, h.Cluster)
 	ids := map[uint64]bool{}
 	for _, name := range []string{"marked", "plain"} {
 		events := h.client(name, nil).Watch(h.ctx, "", clientv3.WithPrefix(), clientv3.WithRev(1))
@@ -147,9 +145,7 @@ func TestTokensAreOwn(t *testing.T) {
 	h := start(t, cluster.Options{Args: []string{"--auth-token=jwt,sign-method=EdDSA,priv-key=" + keyFile}})
 	h.run("tenant create a")
 	h.run("tenant create b")
-	first, err := h.Client()
-	require.NoError(t, err)
-	defer first.Close()
+	first := testcluster.Client(t, h.Cluster)
 	clients, tokens := []*clientv3.Client{h.client("a", nil), h.client("b", nil), first}, []string{}
 	for i, where := range []string{"--tenant a ", "--tenant b ", ""} {
 		for _, line := range []string{"user add root:secret", "role add root", "user grant-role root root", "auth enable"} {

@@ -117,9 +117,7 @@ func TestRenameDeleteRestore(t *testing.T) {
 func TestKilledAtEachStep(t *testing.T) {
 	t.Parallel()
 	h := start(t, cluster.Options{Members: 3})
-	first, err := h.Client()
-	require.NoError(t, err)
-	defer first.Close()
+	first := testcluster.Client(t, h.Cluster)
 	admin := kvdpb.NewTenantAdminClient(first.ActiveConnection())
 	// reached is how many steps of each tenant were acknowledged.
 	var reached sync.Map
@@ -184,9 +182,7 @@ func TestKilledAtEachStep(t *testing.T) {
 func TestStopWhileTenantsAreMade(t *testing.T) {
 	t.Parallel()
 	h := start(t, cluster.Options{})
-	first, err := h.Client()
-	require.NoError(t, err)
-	defer first.Close()
+	first := testcluster.Client(t, h.Cluster)
 	ctx, leave := context.WithCancel(h.ctx)
 	var askers sync.WaitGroup
 	for i := range 30 {

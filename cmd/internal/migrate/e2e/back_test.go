@@ -24,8 +24,7 @@ import (
 // revisions. The etcd and the feeding are interrupted as well. Both must tell the same history.
 func TestBack(t *testing.T) {
 	t.Parallel()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
-	defer cancel()
+	ctx := testContext(t)
 	from := start(ctx, t, cluster.Options{Binary: binaries.kvd, Members: 3})
 	to := start(ctx, t, cluster.Options{Binary: binaries.etcd})
 	client, copied := connect(t, from.Endpoints()...), connect(t, to.Endpoints()...)

@@ -19,8 +19,7 @@ import (
 // and lets them go on.
 func TestFence(t *testing.T) {
 	t.Parallel()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
-	defer cancel()
+	ctx := testContext(t)
 	c := start(ctx, t, cluster.Options{Binary: binaries.etcd, Members: 3})
 	client := connect(t, c.Endpoints()...)
 
@@ -134,8 +133,7 @@ func TestFence(t *testing.T) {
 // TestFenceRefuses leaves alone what it cannot hold, and what is broken already.
 func TestFenceRefuses(t *testing.T) {
 	t.Parallel()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
-	defer cancel()
+	ctx := testContext(t)
 	c := start(ctx, t, cluster.Options{Binary: binaries.kvd})
 	_, err := fence.Raise(ctx, connect(t, c.Endpoints()...))
 	require.ErrorIs(t, err, fence.ErrKvd)

@@ -65,6 +65,13 @@ func etcd(dir string) (string, error) {
 	return path, nil
 }
 
+// testContext returns the context of a whole test.
+func testContext(t testing.TB) context.Context {
+	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	t.Cleanup(cancel)
+	return ctx
+}
+
 // start runs a cluster until the test ends.
 func start(ctx context.Context, t testing.TB, o cluster.Options) *cluster.Cluster {
 	t.Helper()

@@ -105,8 +105,7 @@ func as(t *testing.T, c *cluster.Cluster, user string) *clientv3.Client {
 // once.
 func TestMove(t *testing.T) {
 	t.Parallel()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
-	defer cancel()
+	ctx := testContext(t)
 	old := start(ctx, t, cluster.Options{Binary: binaries.etcd})
 	fresh := start(ctx, t, cluster.Options{Binary: binaries.kvd, Members: 3})
 	plain := connect(t, old.Endpoints()...)
@@ -205,8 +204,7 @@ func last[T any](_ T, err error) error { return err }
 // TestMoveFromKvd: kvd gives up its place to another one as etcd does, and ends no lease meanwhile.
 func TestMoveFromKvd(t *testing.T) {
 	t.Parallel()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
-	defer cancel()
+	ctx := testContext(t)
 	old := start(ctx, t, cluster.Options{Binary: binaries.kvd})
 	fresh := start(ctx, t, cluster.Options{Binary: binaries.kvd})
 	from, to := connect(t, old.Endpoints()...), connect(t, fresh.Endpoints()...)
@@ -259,8 +257,7 @@ func TestMoveFromKvd(t *testing.T) {
 // error, a lock stays held, and what they were told is the history of one store.
 func TestMoveUnnoticed(t *testing.T) {
 	t.Parallel()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
-	defer cancel()
+	ctx := testContext(t)
 	old := start(ctx, t, cluster.Options{Binary: binaries.etcd})
 	fresh := start(ctx, t, cluster.Options{Binary: binaries.kvd})
 	from, to := connect(t, old.Endpoints()...), connect(t, fresh.Endpoints()...)

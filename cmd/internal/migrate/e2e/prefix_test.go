@@ -1,7 +1,6 @@
 package e2e
 
 import (
-	"context"
 	"fmt"
 	"os"
 	"os/exec"
@@ -58,8 +57,7 @@ func values(all []*mvccpb.Event, prefix string) map[string][]string {
 // change arrives once.
 func TestCopy(t *testing.T) {
 	t.Parallel()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
-	defer cancel()
+	ctx := testContext(t)
 	from := start(ctx, t, cluster.Options{Binary: binaries.etcd})
 	to := start(ctx, t, cluster.Options{Binary: binaries.kvd})
 	client, copied := connect(t, from.Endpoints()...), connect(t, to.Endpoints()...)

@@ -37,8 +37,7 @@ func protect(ctx context.Context, t *testing.T, c *cluster.Cluster) *clientv3.Cl
 // certificate is no user. It goes on looking at both.
 func TestProxyLogsIn(t *testing.T) {
 	t.Parallel()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
-	defer cancel()
+	ctx := testContext(t)
 	certs, err := cluster.NewCerts(t.TempDir())
 	require.NoError(t, err)
 	old := start(ctx, t, cluster.Options{Binary: binaries.etcd, ClientTLS: certs})

@@ -147,8 +147,7 @@ func (tr *traffic) start(id int, name string, client *clientv3.Client) {
 // them gets an error, and what they were told is the history of one store.
 func TestProxy(t *testing.T) {
 	t.Parallel()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
-	defer cancel()
+	ctx := testContext(t)
 	old := start(ctx, t, cluster.Options{Binary: binaries.etcd, Members: 3})
 	next, err := cluster.New(cluster.Options{Binary: binaries.kvd})
 	require.NoError(t, err)
@@ -279,8 +278,7 @@ func TestProxy(t *testing.T) {
 // while the member that has it is lost.
 func TestProxySecure(t *testing.T) {
 	t.Parallel()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
-	defer cancel()
+	ctx := testContext(t)
 	certs, err := cluster.NewCerts(t.TempDir())
 	require.NoError(t, err)
 	c := start(ctx, t, cluster.Options{Binary: binaries.etcd, Members: 3, ClientTLS: certs})

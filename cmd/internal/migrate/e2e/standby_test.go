@@ -88,8 +88,7 @@ func TestStandby(t *testing.T) {
 // takesPlace brings a stock etcd that is written to over to kvd while members of both, the tool and
 // the line between them are lost, and history that is still needed is compacted.
 func takesPlace(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
-	defer cancel()
+	ctx := testContext(t)
 	old := start(ctx, t, cluster.Options{Binary: binaries.etcd, Members: 3})
 	fresh := start(ctx, t, cluster.Options{Binary: binaries.kvd, Members: 3})
 	from, to := connect(t, old.Endpoints()...), connect(t, fresh.Endpoints()...)
@@ -214,8 +213,7 @@ func must[T any](v T, err error) T {
 
 // keepsUp reports how far the standby is behind a source that is written to steadily.
 func keepsUp(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
-	defer cancel()
+	ctx := testContext(t)
 	old := start(ctx, t, cluster.Options{Binary: binaries.etcd})
 	fresh := start(ctx, t, cluster.Options{Binary: binaries.kvd})
 	from, to := connect(t, old.Endpoints()...), connect(t, fresh.Endpoints()...)

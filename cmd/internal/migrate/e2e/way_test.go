@@ -184,8 +184,7 @@ func (w *way) destination(tenant string) (endpoints, flags []string) {
 }
 
 func wholeWay(t *testing.T, tenant string) {
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
-	defer cancel()
+	ctx := testContext(t)
 	w := &way{ctx: ctx, t: t, random: rand.New(rand.NewPCG(*seed, 1))}
 	w.old = start(ctx, t, cluster.Options{Binary: binaries.etcd, Members: 3})
 	endpoints, flags := w.destination(tenant)
