@@ -157,9 +157,7 @@ func showHeat(w io.Writer, resp *kvdpb.HeatResponse, since, ago time.Duration, w
 		}
 		_ = columns.Flush() // writing to a strings.Builder cannot fail
 	}
-	showSilent(&out, resp.Silent)
-	_, err := io.WriteString(w, out.String())
-	return err
+	return writeWithSilent(w, &out, resp.Silent)
 }
 
 // shade stands for a rate, compared with the highest one.

@@ -217,7 +217,5 @@ func showLimits(w io.Writer, resp *kvdpb.LimitsResponse) error {
 		fmt.Fprintln(columns, "(no limits)")
 	}
 	_ = columns.Flush() // writing to a strings.Builder cannot fail
-	showSilent(&out, resp.Silent)
-	_, err := io.WriteString(w, out.String())
-	return err
+	return writeWithSilent(w, &out, resp.Silent)
 }

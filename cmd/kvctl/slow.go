@@ -128,9 +128,7 @@ func showSlow(w io.Writer, resp *kvdpb.RequestsResponse) error {
 		fmt.Fprintln(columns, "(no recent request took 1 ms or longer)")
 	}
 	_ = columns.Flush() // writing to a strings.Builder cannot fail
-	showSilent(&out, resp.Silent)
-	_, err := io.WriteString(w, out.String())
-	return err
+	return writeWithSilent(w, &out, resp.Silent)
 }
 
 var phaseNames = map[kvdpb.WatchState_Phase]string{
@@ -152,7 +150,5 @@ func showWatches(w io.Writer, resp *kvdpb.WatchesResponse) error {
 	}
 	_ = columns.Flush() // writing to a strings.Builder cannot fail
 	fmt.Fprintf(&out, "%d of %s\n", len(resp.Watches), many(resp.Total, "watch"))
-	showSilent(&out, resp.Silent)
-	_, err := io.WriteString(w, out.String())
-	return err
+	return writeWithSilent(w, &out, resp.Silent)
 }

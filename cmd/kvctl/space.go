@@ -112,14 +112,14 @@ func showSpace(w io.Writer, resp *kvdpb.SpaceResponse) error {
 	if resp.MissingShards > 0 {
 		fmt.Fprintf(&out, "Missing: %s without a reachable replica.\n", many(resp.MissingShards, "shard"))
 	}
-	showSilent(&out, resp.Silent)
-	_, err := io.WriteString(w, out.String())
-	return err
+	return writeWithSilent(w, &out, resp.Silent)
 }
 
-// showSilent names the members that did not answer.
-func showSilent(out *strings.Builder, silent []*kvdpb.SilentMember) {
+// writeWithSilent writes a report, followed by the members that did not respond.
+func writeWithSilent(w io.Writer, out *strings.Builder, silent []*kvdpb.SilentMember) error {
 	for _, m := range silent {
 		fmt.Fprintf(out, "%s is not included: %s\n", oneLine(memberName(m.Name, m.MemberId)), oneLine(m.Why))
 	}
+	_, err := io.WriteString(w, out.String())
+	return err
 }

@@ -68,15 +68,20 @@ func document(p *string) *value {
 	return v
 }
 
-func boolean(p *bool) *value {
-	return &value{kind: kindBool, show: func() string { return strconv.FormatBool(*p) }, set: func(s string) error {
-		parsed, err := strconv.ParseBool(s)
+// parsedValue is read by parse and written by show. what describes the valid input in an error.
+func parsedValue[T any](p *T, kind, what string, parse func(string) (T, error), show func(T) string) *value {
+	return &value{kind: kind, show: func() string { return show(*p) }, set: func(s string) error {
+		parsed, err := parse(s)
 		if err != nil {
-			return expected(err, "true or false")
+			return expected(err, what)
 		}
 		*p = parsed
 		return nil
 	}}
+}
+
+func boolean(p *bool) *value {
+	return parsedValue(p, kindBool, "true or false", strconv.ParseBool, strconv.FormatBool)
 }
 
 // unsigned accepts Go's prefixes 0x, 0o and 0b, as etcd does.
@@ -136,14 +141,7 @@ func integer[T int | int64](p *T) *value {
 }
 
 func duration(p *time.Duration) *value {
-	return &value{kind: kindDuration, show: func() string { return shortDuration(*p) }, set: func(s string) error {
-		parsed, err := time.ParseDuration(s)
-		if err != nil {
-			return expected(err, "a duration, such as 500ms, 10s or 1h30m")
-		}
-		*p = parsed
-		return nil
-	}}
+	return parsedValue(p, kindDuration, "a duration, such as 500ms, 10s or 1h30m", time.ParseDuration, shortDuration)
 }
 
 // shortDuration is Duration.String without its zero tail: 2h, not 2h0m0s.
@@ -163,14 +161,9 @@ const longestInUnits = 24 * time.Hour
 
 // milliseconds is a duration that is written as a plain number, or with its unit.
 func milliseconds(p *time.Duration) *value {
-	return &value{kind: kindCounted, show: func() string { return strconv.FormatInt(p.Milliseconds(), 10) }, set: func(s string) error {
-		parsed, err := counted(s, time.Millisecond, longestInUnits)
-		if err != nil {
-			return expected(err, "a number of milliseconds, or a duration such as 100ms or 1s")
-		}
-		*p = parsed
-		return nil
-	}}
+	parse := func(s string) (time.Duration, error) { return counted(s, time.Millisecond, longestInUnits) }
+	show := func(d time.Duration) string { return strconv.FormatInt(d.Milliseconds(), 10) }
+	return parsedValue(p, kindCounted, "a number of milliseconds, or a duration such as 100ms or 1s", parse, show)
 }
 
 // seconds is like milliseconds, in seconds.
