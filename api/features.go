@@ -20,6 +20,7 @@ type featureSet struct {
 	policies policies
 	// routeCosts has the cost of each HTTP route, by its first path segment.
 	routeCosts map[string]feature.Cost
+	onQuorum   []func(lost bool)
 }
 
 // combine merges features. It fails if a method has no valid policy, if two features provide the
@@ -44,6 +45,9 @@ func combine(features []feature.Feature) (*featureSet, error) {
 		maps.Copy(s.Liveness, f.Liveness)
 		maps.Copy(s.Readiness, f.Readiness)
 		s.Metrics, s.Workers = append(s.Metrics, f.Metrics...), append(s.Workers, f.Workers...)
+		if f.OnQuorum != nil {
+			s.onQuorum = append(s.onQuorum, f.OnQuorum)
+		}
 	}
 	for name := range methods {
 		if service, _ := serviceOf(name); s.services[service] == nil {

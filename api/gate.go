@@ -48,6 +48,8 @@ var advised = feature.WithAdvice
 type gate struct {
 	cluster  Cluster
 	policies policies
+	// onQuorum are called after lost has changed.
+	onQuorum []func(lost bool)
 	// lost is set after leaderlessTicks without a leader.
 	lost atomic.Bool
 	mu   struct {
@@ -67,8 +69,8 @@ type pendingCall struct {
 	cancel context.CancelCauseFunc
 }
 
-func newGate(cluster Cluster, p policies) *gate {
-	g := &gate{cluster: cluster, policies: p}
+func newGate(cluster Cluster, p policies, onQuorum ...func(lost bool)) *gate {
+	g := &gate{cluster: cluster, policies: p, onQuorum: onQuorum}
 	g.mu.calls = make(map[*pendingCall]struct{})
 	g.mu.watches = make(map[*pendingCall]struct{})
 	return g
@@ -184,7 +186,7 @@ func (g *gate) run(ctx context.Context, every time.Duration, log *zap.Logger) {
 	missing := 0
 	for range tick.After(ctx, every) {
 		if g.cluster.SequencerMember() != 0 {
-			if missing = 0; g.lost.Swap(false) {
+			if missing = 0; g.setLost(false) {
 				log.Info("the cluster has a leader again")
 			}
 			continue
@@ -192,12 +194,23 @@ func (g *gate) run(ctx context.Context, every time.Duration, log *zap.Logger) {
 		if missing++; missing < leaderlessTicks {
 			continue
 		}
-		if !g.lost.Swap(true) {
+		if g.setLost(true) {
 			log.Warn("quorum is lost: this member reaches no majority of the cluster, and serves only requests that need no quorum" +
 				recoveryHint)
 		}
 		g.end()
 	}
+}
+
+// setLost records whether quorum is lost, and reports whether that is a change.
+func (g *gate) setLost(lost bool) bool {
+	if g.lost.Swap(lost) == lost {
+		return false
+	}
+	for _, f := range g.onQuorum {
+		f(lost)
+	}
+	return true
 }
 
 // end cancels all calls that need a leader.

@@ -91,7 +91,7 @@ func New(cfg Config) (*Server, error) {
 		return nil, errors.Join(err, s.abandon())
 	}
 	cfg, policies := s.cfg, s.features.policies
-	s.admit, s.gate = cfg.admission(), newGate(cfg.Cluster, policies)
+	s.admit, s.gate = cfg.admission(), newGate(cfg.Cluster, policies, s.features.onQuorum...)
 	s.authorizer = &authorizer{s.admit, policies}
 	s.auditor = &auditor{admit: s.admit, policies: policies, log: cmp.Or(cfg.Tenancy.Audit, cfg.Logger), tenant: cfg.Tenancy.Name}
 	if cfg.Tenancy.Tenant {

@@ -23,6 +23,7 @@ import (
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/status"
 
+	"github.com/kvd-io/kvd/internal/feature"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard"
@@ -196,6 +197,15 @@ func TestRequireLeader(t *testing.T) {
 	require.False(t, f.server.Alone())
 	_, err = kv.Put(plain, &pb.PutRequest{Key: []byte("a")})
 	require.NoError(t, err)
+}
+
+func TestFeaturesLearnOfQuorum(t *testing.T) {
+	lost := make(chan bool, 2)
+	f := newFixture(t, func(c *Config) { c.Features = []feature.Feature{{OnQuorum: func(l bool) { lost <- l }}} })
+	f.cluster.setLeader(0)
+	require.True(t, <-lost)
+	f.cluster.setLeader(5)
+	require.False(t, <-lost)
 }
 
 // What is under way when the majority is lost ends, and says that its fate is unknown; who waits

@@ -24,6 +24,9 @@ type Feature struct {
 	// Periodic loops run once the member is ready, whether or not it has clients. In an idle tenant
 	// they are canceled, and they are started again after the next write.
 	Periodic []Loop
+	// OnQuorum is called when the member has been without a leader for long enough to reject
+	// requests that need quorum, and again when it has a leader. It must not block.
+	OnQuorum func(lost bool)
 }
 
 // Check is a health check.

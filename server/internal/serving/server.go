@@ -62,8 +62,7 @@ func Open(of *cluster.Cluster, hosted Hosted) (c *Server, err error) {
 	} else if r, err = hostRole(of, hosted); err != nil {
 		return nil, err
 	}
-	// Snapshots are saved only after Open has returned.
-	if c.backups, err = backups.Open(of, func() bool { return c.API.Alone() }); err != nil {
+	if c.backups, err = backups.Open(of); err != nil {
 		return nil, err
 	}
 	c.storage = storage.Open(of, r.cluster)

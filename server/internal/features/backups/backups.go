@@ -3,6 +3,7 @@ package backups
 import (
 	"context"
 	"path/filepath"
+	"sync/atomic"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
@@ -19,31 +20,35 @@ import (
 
 // Backups saves snapshots and writes the continuous backup.
 type Backups struct {
-	Saver    *backup.Saver
-	Archiver *archiver.Archiver
-	c        *cluster.Cluster
+	Saver      *backup.Saver
+	Archiver   *archiver.Archiver
+	c          *cluster.Cluster
+	quorumLost atomic.Bool
 }
 
-// Open must be called before the cluster starts. quorumLost reports whether a snapshot has to be
-// made from this member's replicas alone.
-func Open(c *cluster.Cluster, quorumLost func() bool) (*Backups, error) {
+// Open must be called before the cluster starts.
+func Open(c *cluster.Cluster) (*Backups, error) {
+	b := &Backups{c: c}
 	saver, err := backup.New(backup.Config{
 		Member: c.Identity.Member, Dir: filepath.Join(c.Dir, "backup"), Cluster: source{c.Placement, c}, Replicas: source{c.Placement, c},
 		Alarms: func() []*pb.AlarmMember { return api.AlarmMembers(c.Placement.StandingAlarms()) },
-		Alone:  quorumLost, ClusterVersion: version.Cluster(), Logger: c.Log.Named("backup"),
+		Alone:  b.alone, ClusterVersion: version.Cluster(), Logger: c.Log.Named("backup"),
 	})
 	if err != nil {
 		return nil, err
 	}
 	saver.Register(c.Mesh.Registrar())
-	b := &Backups{Saver: saver, c: c}
+	b.Saver = saver
 	b.openArchiver()
 	return b, nil
 }
 
+// alone reports whether a snapshot has to be made from this member's replicas alone.
+func (b *Backups) alone() bool { return b.quorumLost.Load() && b.c.Placement.SequencerMember() == 0 }
+
 // Feature returns the background work of the continuous backup.
 func (b *Backups) Feature() feature.Feature {
-	return feature.Feature{Periodic: []feature.Loop{b.Archiver.Run}}
+	return feature.Feature{Periodic: []feature.Loop{b.Archiver.Run}, OnQuorum: b.quorumLost.Store}
 }
 
 // source implements backup.Cluster and backup.Replicas.
