@@ -19,3 +19,11 @@ func For(ctx context.Context, d time.Duration) bool {
 		return true
 	}
 }
+
+// Wait is like For, but returns the error of ctx if that ends first.
+func Wait(ctx context.Context, d time.Duration) error {
+	if For(ctx, d) {
+		return nil
+	}
+	return ctx.Err()
+}

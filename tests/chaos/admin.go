@@ -9,6 +9,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/kvd-io/kvd/internal/pause"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/tests/cluster"
 )
@@ -101,7 +102,7 @@ func (r *round) merge(ctx context.Context, key string, cancels bool, after time.
 	if err != nil || !cancels {
 		return err
 	}
-	_ = pause(ctx, after) // the next call reports the end of ctx
+	pause.For(ctx, after)
 	_, err = admin.Cancel(ctx, &kvdpb.ShardCancelRequest{Id: shard.Id})
 	return err
 }

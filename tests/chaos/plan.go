@@ -7,6 +7,8 @@ import (
 	"math/rand/v2"
 	"slices"
 	"time"
+
+	"github.com/kvd-io/kvd/internal/pause"
 )
 
 // step is one fault of a plan.
@@ -60,7 +62,7 @@ func makePlan(cfg Config, rng *rand.Rand) ([]step, error) {
 func (r *round) execute(ctx context.Context, plan []step, result *Result) error {
 	var errs []error
 	for i := range plan {
-		if err := errors.Join(pause(ctx, plan[i].calm), r.strike(ctx, &plan[i], result)); err != nil {
+		if err := errors.Join(pause.Wait(ctx, plan[i].calm), r.strike(ctx, &plan[i], result)); err != nil {
 			errs = append(errs, err)
 			break
 		}
@@ -88,9 +90,9 @@ func (r *round) strike(ctx context.Context, s *step, result *Result) error {
 	begin := time.Now()
 	var errs []error
 	if s.over != nil {
-		errs = append(errs, pause(ctx, (s.hold-s.over.hold)/2), r.strike(ctx, s.over, result))
+		errs = append(errs, pause.Wait(ctx, (s.hold-s.over.hold)/2), r.strike(ctx, s.over, result))
 	}
-	errs = append(errs, pause(ctx, s.hold-time.Since(begin)))
+	errs = append(errs, pause.Wait(ctx, s.hold-time.Since(begin)))
 	if heal != nil {
 		errs = append(errs, heal(ctx))
 	}

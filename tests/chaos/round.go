@@ -16,6 +16,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/kvd-io/kvd/internal/pause"
 	"github.com/kvd-io/kvd/tests/cluster"
 	"github.com/kvd-io/kvd/tests/history"
 	"github.com/kvd-io/kvd/tests/traffic"
@@ -217,7 +218,7 @@ func (r *round) play(ctx context.Context, rng *rand.Rand, plan []step, result *R
 	r.useLeases(&working, stop)
 	watchRNG := rand.New(rand.NewPCG(r.cfg.Seed, 2))
 	working.Go(func() { r.watchers.Come(watching, stop, watchRNG) })
-	if err := pause(ctx, 2*time.Second); err != nil {
+	if err := pause.Wait(ctx, 2*time.Second); err != nil {
 		return err
 	}
 	before, err := r.measure(ctx)
@@ -325,13 +326,4 @@ func (r *round) close() error {
 		errs = append(errs, r.cluster.KillAll(), r.disk.Close())
 	}
 	return errors.Join(append(errs, r.cluster.Close())...)
-}
-
-func pause(ctx context.Context, d time.Duration) error {
-	select {
-	case <-time.After(d):
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
 }

@@ -15,6 +15,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/kvd-io/kvd/internal/pause"
 	"github.com/kvd-io/kvd/internal/tick"
 	"github.com/kvd-io/kvd/tests/cluster"
 )
@@ -280,7 +281,7 @@ func halving(n int) []int {
 // member back.
 func (d *demo) killAndRestart(ctx context.Context) error {
 	step("updating for %v", d.o.calm)
-	if err := letRun(ctx, d.o.calm); err != nil {
+	if err := pause.Wait(ctx, d.o.calm); err != nil {
 		return err
 	}
 	victim, err := d.leader(ctx)
@@ -300,7 +301,7 @@ func (d *demo) killAndRestart(ctx context.Context) error {
 	d.recovered = d.model.now()
 	fmt.Printf("  every shard has taken a put again after %v\n", (d.recovered - d.killed).Round(time.Millisecond))
 	d.mark("when new owners had answered for all shards")
-	if err := letRun(ctx, d.o.calm); err != nil {
+	if err := pause.Wait(ctx, d.o.calm); err != nil {
 		return err
 	}
 	step("starting %s again", victim.Name)
@@ -318,17 +319,7 @@ func (d *demo) killAndRestart(ctx context.Context) error {
 	}
 	fmt.Printf("  ready and healthy after %v\n", time.Since(began).Round(time.Millisecond))
 	d.mark("when the member was back")
-	return letRun(ctx, d.o.calm)
-}
-
-// letRun lets the load run for a while.
-func letRun(ctx context.Context, d time.Duration) error {
-	select {
-	case <-time.After(d):
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
+	return pause.Wait(ctx, d.o.calm)
 }
 
 // leader is the member that Status calls the leader: in kvd the one that hands out revisions.

@@ -6,6 +6,7 @@ import (
 
 	dto "github.com/prometheus/client_model/go"
 
+	"github.com/kvd-io/kvd/internal/pause"
 	"github.com/kvd-io/kvd/tests/cluster"
 )
 
@@ -43,7 +44,7 @@ func (o *observer) run(ctx context.Context) {
 		if count, err := o.count(ctx); err == nil {
 			o.see(count, began, o.now())
 		}
-		if letRun(ctx, lookEvery) != nil {
+		if !pause.For(ctx, lookEvery) {
 			return
 		}
 	}

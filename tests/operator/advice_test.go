@@ -9,6 +9,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/kvd-io/kvd/internal/pause"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/tests/cluster"
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
@@ -93,18 +94,9 @@ func (g *game) await(what string, cond func() error) error {
 		if err := g.follow(); err != nil {
 			return err
 		}
-		if err := g.pause(pollEvery); err != nil {
+		if err := pause.Wait(g.ctx, pollEvery); err != nil {
 			return err
 		}
-	}
-}
-
-func (g *game) pause(d time.Duration) error {
-	select {
-	case <-time.After(d):
-		return nil
-	case <-g.ctx.Done():
-		return g.ctx.Err()
 	}
 }
 
