@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"sync/atomic"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -302,9 +303,9 @@ func TestInterruptedRestore(t *testing.T) {
 // A restore that is told to stop leaves nothing that a member starts on.
 func TestRestoreStopsInTheMiddle(t *testing.T) {
 	file := snapshotFile(t, 5000, &etcdfile.Contents{}, nil)
-	for _, after := range []int{1, 3, 9, 20} {
+	for _, after := range []int64{1, 3, 9, 20} {
 		cfg := restoreConfig(t, file, "m1")
-		ctx := &countedContext{Context: t.Context(), left: after}
+		ctx := &countedContext{Context: t.Context(), limit: after}
 		_, err := Restore(ctx, cfg)
 		require.ErrorIs(t, err, context.Canceled)
 		if _, err := os.Stat(cfg.DataDir); errors.Is(err, os.ErrNotExist) {
@@ -320,11 +321,12 @@ func TestRestoreStopsInTheMiddle(t *testing.T) {
 // countedContext ends when it was looked at a number of times.
 type countedContext struct {
 	context.Context
-	left int
+	limit int64
+	calls atomic.Int64
 }
 
 func (c *countedContext) Err() error {
-	if c.left--; c.left < 0 {
+	if c.calls.Add(1) > c.limit {
 		return context.Canceled
 	}
 	return nil
