@@ -88,7 +88,7 @@ func kvMethod[T any, M interface {
 			err = check(s, m, len(c.req.Raw))
 		}
 		if err == nil {
-			err = s.serve(ctx, m, c.req.Raw, &c.reply, &c.by)
+			err = hideContextError(ctx, s.serve(ctx, m, c.req.Raw, &c.reply, &c.by))
 		}
 		took := time.Since(began)
 		stats.handled(err, took)
@@ -226,6 +226,7 @@ func compactMethod(srv any, ctx context.Context, dec func(any) error, _ grpc.Una
 	stats, req := s.stats.kv[statCompact], &pb.CompactionRequest{}
 	stats.started()
 	resp, err := s.compact(ctx, req, dec)
+	err = hideContextError(ctx, err)
 	took := time.Since(began)
 	stats.handled(err, took)
 	s.meters.request(ctx, statCompact, took, err)

@@ -89,9 +89,10 @@ func fateOf(v *clusterstate.View, c *kvdpb.ChangeTenants) placement.Fate {
 	return fate
 }
 
-// unanswered returns the error for a change with an unknown outcome. Clients do not retry its code.
+// unanswered returns the error for a change with an unknown outcome. Its code is not
+// DeadlineExceeded, because clientv3 would then repeat the change.
 func unanswered(err error) error {
-	return status.Errorf(codes.DeadlineExceeded,
+	return status.Errorf(codes.Unavailable,
 		"kvd: the cluster did not respond; check with `kvctl tenant list --deleted` whether the change was applied: %v", err)
 }
 
