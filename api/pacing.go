@@ -19,7 +19,7 @@ const (
 	bulkResponse = 256 << 10
 	// The work for a byte that is written, parsed as JSON or scanned for a snapshot, as a multiple
 	// of the work for a byte of a response.
-	writeWork = 8
+	writeWork = 16
 	jsonWork  = 12
 	scanWork  = 2
 )

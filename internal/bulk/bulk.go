@@ -76,6 +76,8 @@ func (r *Rate) Adjust(shared, contended bool) (active bool) {
 		limit = maxRate
 	case (contended || slowReads || slowWrites) && r.idle < recentSteps:
 		limit = max(limit/backoff, minRate)
+	case r.reads.inDebt() || r.writes.inDebt():
+		// The pause between two paced requests is no sign that a higher rate would be harmless.
 	default:
 		limit += limit / growth
 	}

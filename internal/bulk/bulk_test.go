@@ -113,6 +113,38 @@ func TestRateFollowsTheLatencyOfOtherTenants(t *testing.T) {
 	}
 }
 
+func TestRateGrowsOnlyOnceSlowRequestsAreRareAgain(t *testing.T) {
+	const usual = 3 * time.Millisecond
+	for name, c := range map[string]struct{ requestsPerStep, steps int }{
+		"fast requests follow": {slowShare / 10, 40},
+		"no requests follow":   {0, maxDebt + 1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := NewRate(func() {})
+			noisy, quiet := r.Bucket(), r.Bucket()
+			for range minSamples {
+				quiet.Observe(true, usual)
+			}
+			noisy.Charge(1)
+			for range 100 {
+				quiet.Observe(true, 4*usual)
+			}
+			r.Adjust(true, false)
+			cut := r.limit.Load()
+			require.NotZero(t, cut)
+			for step := range c.steps {
+				for range c.requestsPerStep {
+					quiet.Observe(true, usual)
+				}
+				if r.Adjust(true, false); step == c.steps/2 {
+					require.Equal(t, cut, r.limit.Load())
+				}
+			}
+			require.Greater(t, r.limit.Load(), cut)
+		})
+	}
+}
+
 func TestWritesInFlightAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := NewRate(func() {}).Bucket()

@@ -4,7 +4,8 @@
 // can occupy the CPUs, the garbage collector and the disk. So large requests are also charged for
 // their work, in bytes, to the tenant's [Bucket]. All buckets of a host refill at one [Rate]. The
 // rate is cut whenever bulk work coincides with contention, or with slow small requests of other
-// tenants, and grows slowly otherwise. It is unlimited on a host that has only one active cluster.
+// tenants. It grows slowly once such requests are rare again, and is unlimited on a host that has
+// only one active cluster.
 //
 // # Guarantees
 //

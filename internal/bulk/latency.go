@@ -16,6 +16,8 @@ const (
 	// times that latency. One in slowShare requests may be slow, so the p99 does not double.
 	margin    = 2
 	slowShare = 200
+	// maxDebt bounds how many further requests it takes to make up for slow ones.
+	maxDebt = 4 * slowShare
 	// The usual p99 is taken from between minSamples and maxSamples recent requests.
 	minSamples = 100
 	maxSamples = 1 << 13
@@ -24,8 +26,10 @@ const (
 // latencies compares small requests of one kind during bulk work with those at other times.
 type latencies struct {
 	usual, during [buckets]atomic.Int64
-	// credit grows with each request during bulk work, and shrinks by slowShare with each slow one.
-	// Only delayed uses it.
+	// requests counts both kinds since the last call of delayed.
+	requests atomic.Int64
+	// credit grows with each request, and shrinks by slowShare with each slow one during bulk work.
+	// A debt also shrinks with each step, so that it ends without requests. Only Rate.Adjust uses it.
 	credit int64
 }
 
@@ -34,6 +38,7 @@ func (l *latencies) observe(took time.Duration, duringBulk bool) {
 	if took > shortest {
 		bucket = min(int(perDoubling*math.Log2(float64(took)/float64(shortest))), buckets-1)
 	}
+	l.requests.Add(1)
 	if duringBulk {
 		l.during[bucket].Add(1)
 	} else {
@@ -43,17 +48,21 @@ func (l *latencies) observe(took time.Duration, duringBulk bool) {
 
 // delayed reports whether too many of the requests since the last call were slow.
 func (l *latencies) delayed() bool {
-	slowAbove := l.usualP99() + margin
+	slowAbove, slow := l.usualP99()+margin, int64(0)
 	for i := range l.during {
-		n := l.during[i].Swap(0)
-		if l.credit += n; i > slowAbove {
-			l.credit -= n * slowShare
+		if n := l.during[i].Swap(0); i > slowAbove {
+			slow += n
 		}
 	}
-	delayed := l.credit < 0
-	l.credit = min(max(l.credit, 0), slowShare)
-	return delayed
+	if l.inDebt() {
+		l.credit++
+	}
+	l.credit = min(max(l.credit+l.requests.Swap(0)-slow*slowShare, -maxDebt), slowShare)
+	return slow > 0 && l.inDebt()
 }
+
+// inDebt reports whether the share of slow requests is still too high.
+func (l *latencies) inDebt() bool { return l.credit < 0 }
 
 // usualP99 returns the bucket of the usual p99, or the last bucket if it is not known yet. It also
 // ages the counts.
