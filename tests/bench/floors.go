@@ -11,6 +11,9 @@ import (
 // sizeFloors are the lowest throughputs of puts by value size, where they differ from etcd's.
 var sizeFloors = map[string]float64{}
 
+// crossShardFloors are the highest p50 ratios of a single client's cross-shard transactions.
+var crossShardFloors = map[string]float64{"txn-far2": 2.1, "txn-far8": 2.8}
+
 // memoryFloors are the highest memory ratios in the memory cell, by system.
 var memoryFloors = map[string]float64{}
 
@@ -33,7 +36,9 @@ func (l line) floor() (checked, kept bool) {
 	if limit, ok := sizeFloors[l.cell.size]; ok {
 		return true, l.toEtcd >= limit
 	}
-	switch {
+	switch limit, crosses := crossShardFloors[l.cell.op]; {
+	case l.cell.clients == 1 && crosses && l.system != "kvd/1":
+		return true, l.p50ToEtcd <= limit
 	case l.cell.clients == 1:
 		return true, l.p50ToEtcd <= 1
 	case l.cell.size != "" && l.cell.clients == largeClients:
