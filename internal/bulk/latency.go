@@ -29,7 +29,8 @@ type latencies struct {
 	// requests counts both kinds since the last call of delayed.
 	requests atomic.Int64
 	// credit grows with each request, and shrinks by slowShare with each slow one during bulk work.
-	// A debt also shrinks with each step, so that it ends without requests. Only Rate.Adjust uses it.
+	// A debt also shrinks with each step, so that it ends without requests. Only Rate.Adjust uses
+	// credit.
 	credit int64
 }
 
