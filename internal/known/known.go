@@ -2,6 +2,7 @@ package known
 
 import (
 	"fmt"
+	"sync"
 
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
@@ -35,19 +36,39 @@ func find(m protoreflect.Message) (name protoreflect.Name) {
 	if len(m.GetUnknown()) > 0 {
 		return m.Descriptor().Name()
 	}
-	m.Range(func(f protoreflect.FieldDescriptor, v protoreflect.Value) bool {
+	for _, f := range messageFields(m.Descriptor()) {
 		switch {
-		case f.Message() == nil || f.IsMap():
+		case !m.Has(f):
 		case f.IsList():
-			for i := range v.List().Len() {
-				if name = find(v.List().Get(i).Message()); name != "" {
-					break
-				}
+			list := m.Get(f).List()
+			for i := 0; i < list.Len() && name == ""; i++ {
+				name = find(list.Get(i).Message())
 			}
 		default:
-			name = find(v.Message())
+			name = find(m.Get(f).Message())
 		}
-		return name == ""
-	})
+		if name != "" {
+			break
+		}
+	}
 	return name
+}
+
+// fieldsByType caches messageFields. It has one entry for each message type of this build.
+var fieldsByType sync.Map
+
+// messageFields returns the fields that hold a message or a list of them. Visiting only these is
+// much cheaper than Message.Range, and every cross-shard transaction pays for the check.
+func messageFields(d protoreflect.MessageDescriptor) []protoreflect.FieldDescriptor {
+	if cached, ok := fieldsByType.Load(d); ok {
+		return cached.([]protoreflect.FieldDescriptor)
+	}
+	var fields []protoreflect.FieldDescriptor
+	for i := range d.Fields().Len() {
+		if f := d.Fields().Get(i); f.Message() != nil && !f.IsMap() {
+			fields = append(fields, f)
+		}
+	}
+	fieldsByType.Store(d, fields)
+	return fields
 }
