@@ -45,9 +45,9 @@ type Rate struct {
 	// worked is set by bulk work, and active by bulk work and by waiting for it.
 	worked, active atomic.Bool
 	wake           func()
-	// recent is set by bulk work, and cleared recentSteps later. bystanders is set by the small
-	// requests meanwhile.
-	recent, bystanders atomic.Bool
+	// recent is set by bulk work, and cleared recentSteps later.
+	recent atomic.Bool
+	users  users
 	// reads and writes are the latencies of the small requests of tenants that are not paced.
 	reads, writes latencies
 	// idle counts the calls of Adjust since the last bulk work.
@@ -56,7 +56,7 @@ type Rate struct {
 
 // NewRate returns an unlimited rate. wake asks the host to call Adjust regularly, and must not
 // block.
-func NewRate(wake func()) *Rate { return &Rate{wake: wake} }
+func NewRate(wake func()) *Rate { return &Rate{wake: wake, users: users{origin: time.Now()}} }
 
 // Adjust sets the rate for the next step, and reports whether a tenant has done or waited for bulk
 // work since the last call. shared says that more than one cluster is active, and contended that
@@ -88,8 +88,8 @@ func (r *Rate) Adjust(shared, contended bool) (active bool) {
 	return r.active.Swap(false)
 }
 
-// Bystanders reports whether small requests have run next to bulk work since the last call.
-func (r *Rate) Bystanders() bool { return r.bystanders.Swap(false) }
+// SharedWithin reports whether at least two tenants have been active during the last d.
+func (r *Rate) SharedWithin(d time.Duration) bool { return r.users.twoWithin(d) }
 
 // Bucket is one tenant's bulk work. A nil Bucket never waits.
 type Bucket struct {
@@ -121,6 +121,7 @@ func (b *Bucket) Uses() uint64 {
 // account adds work, and returns the totals.
 func (b *Bucket) account(work int64) (spent, paid int64) {
 	b.uses.Add(1)
+	b.rate.users.note(b)
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	now, limit := time.Now(), b.rate.limit.Load()
@@ -148,12 +149,10 @@ func (b *Bucket) Charge(work int64) {
 // Observe records the latency of a small request. It ignores the requests of a tenant that is doing
 // sustained bulk work, because the rate protects the other tenants.
 func (b *Bucket) Observe(write bool, took time.Duration) {
+	b.rate.users.note(b)
 	duringBulk := b.rate.recent.Load()
-	if duringBulk {
-		if b.sustained() {
-			return
-		}
-		b.rate.bystanders.Store(true)
+	if duringBulk && b.sustained() {
+		return
 	}
 	kind := &b.rate.reads
 	if write {

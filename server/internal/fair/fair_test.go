@@ -128,6 +128,22 @@ func TestWhoIsAloneHasAll(t *testing.T) {
 	})
 }
 
+// A neighbor that pauses for a moment is protected from the start of bulk work. One that has been
+// idle for longer does not slow it down.
+func TestBulkWorkIsPacedAfterANeighborsLastRequest(t *testing.T) {
+	for idle, paced := range map[time.Duration]bool{time.Second: true, sharedLasts: false} {
+		onBench(t, -1, 1, func(t *testing.T, b *bench) {
+			quiet, noisy := b.Bulk.Bucket(), b.Bulk.Bucket()
+			quiet.Observe(true, time.Millisecond)
+			b.pass(idle)
+			noisy.Observe(true, time.Millisecond)
+			noisy.Charge(64 << 20)
+			b.pass(step)
+			require.Equal(t, paced, noisy.Paced(), "after %v", idle)
+		})
+	}
+}
+
 // TestRequestsThatHang: their line moves all the same, those at its end are refused in time, and
 // the host stops looking when they are gone.
 func TestRequestsThatHang(t *testing.T) {

@@ -22,9 +22,9 @@ const (
 	// Every companySteps the host looks who is in use, and counts them for companyLasts.
 	companySteps = 40
 	companyLasts = 30 * time.Second
-	// The first count includes clusters that were in use long ago. Bulk work is paced only after a
-	// later count, and for sharedLasts. Until then the host counts every sharedSteps, and as soon
-	// as a small request has run.
+	// Bulk work is paced for sharedLasts after another cluster was active. Tenants report their
+	// own requests. Other activity is found by counting every sharedSteps, except for the first
+	// count, which includes clusters that were in use long ago.
 	sharedSteps = 8
 	sharedLasts = 3 * time.Second
 	// A step that begins lateStep late shows contention that the runtime does not see, such as that
@@ -83,7 +83,7 @@ func (h *Host) follow(ctx context.Context) {
 	lastBulk := -calmSteps
 	for n, calm := 0, 0; calm < calmSteps; n++ {
 		undecided := n-lastBulk < calmSteps && time.Since(shared) >= sharedLasts
-		if (n%companySteps == 0 || (undecided && (n%sharedSteps == 0 || h.Bulk.Bystanders()))) && h.used() > 1 {
+		if (n%companySteps == 0 || (undecided && n%sharedSteps == 0)) && h.used() > 1 {
 			if company = time.Now(); n > 0 {
 				shared = company
 			}
@@ -96,7 +96,8 @@ func (h *Host) follow(ctx context.Context) {
 			late = time.Since(due) >= lateStep
 		}
 		wanted, crowded := h.wanted.Swap(0), h.crowded()
-		if h.Bulk.Adjust(time.Since(shared) < sharedLasts, h.disk.contended() || crowded || late) {
+		isShared := time.Since(shared) < sharedLasts || h.Bulk.SharedWithin(sharedLasts)
+		if h.Bulk.Adjust(isShared, h.disk.contended() || crowded || late) {
 			lastBulk = n
 		}
 		if calm++; wanted > leastWidth || lastBulk == n {
