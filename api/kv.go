@@ -16,6 +16,7 @@ import (
 	"github.com/kvd-io/kvd/api/limit"
 	"github.com/kvd-io/kvd/auth"
 	"github.com/kvd-io/kvd/internal/bulk"
+	"github.com/kvd-io/kvd/internal/ctxerror"
 	"github.com/kvd-io/kvd/internal/feature"
 	"github.com/kvd-io/kvd/internal/feature/admission"
 	"github.com/kvd-io/kvd/internal/room"
@@ -88,7 +89,7 @@ func kvMethod[T any, M interface {
 			err = check(s, m, len(c.req.Raw))
 		}
 		if err == nil {
-			err = hideContextError(ctx, s.serve(ctx, m, c.req.Raw, &c.reply, &c.by))
+			err = ctxerror.Hide(ctx, s.serve(ctx, m, c.req.Raw, &c.reply, &c.by))
 		}
 		took := time.Since(began)
 		stats.handled(err, took)
@@ -226,7 +227,7 @@ func compactMethod(srv any, ctx context.Context, dec func(any) error, _ grpc.Una
 	stats, req := s.stats.kv[statCompact], &pb.CompactionRequest{}
 	stats.started()
 	resp, err := s.compact(ctx, req, dec)
-	err = hideContextError(ctx, err)
+	err = ctxerror.Hide(ctx, err)
 	took := time.Since(began)
 	stats.handled(err, took)
 	s.meters.request(ctx, statCompact, took, err)

@@ -22,6 +22,7 @@ import (
 
 	"github.com/kvd-io/kvd/cmd/internal/migrate/internal/verbatim"
 	"github.com/kvd-io/kvd/internal/clientport"
+	"github.com/kvd-io/kvd/internal/ctxerror"
 )
 
 // Config says what a proxy stands between.
@@ -154,7 +155,7 @@ func (p *Proxy) handle(_ any, stream grpc.ServerStream) error {
 	case piped[method]:
 		return p.pipe(ctx, stream, method)
 	}
-	return p.unary(ctx, stream, method)
+	return ctxerror.Hide(ctx, p.unary(ctx, stream, method))
 }
 
 // hop are headers of the connection to the proxy, not of the call.
