@@ -6,6 +6,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
@@ -116,9 +117,20 @@ func (r *Replica) Load(ctx context.Context, splitBytes int64) (Load, error) {
 	if l.Bytes, err = store.SpanBytes(span); err != nil || l.Bytes <= splitBytes {
 		return l, err
 	}
+	// An earlier survey can only rule a split out.
+	now, total := time.Now(), l.Bytes
+	if live, ok := r.surveyed.Load().liveBytes(now, d.Generation, total); ok && live <= splitBytes {
+		l.Bytes = live
+		return l, nil
+	}
 	share, err := liveShare(ctx, store, span.Intersect(keyspace.Users()))
-	if l.Bytes = int64(share * float64(l.Bytes)); err != nil || l.Bytes <= splitBytes {
+	if err != nil {
 		return l, err
+	}
+	l.Bytes = int64(share * float64(total))
+	r.surveyed.Store(&survey{at: now, generation: d.Generation, total: total, live: l.Bytes})
+	if l.Bytes <= splitBytes {
+		return l, nil
 	}
 	l.Middle, err = store.MiddleKey(ctx, span.Intersect(keyspace.Users()))
 	return l, err
@@ -128,7 +140,26 @@ const (
 	// surveyRows and surveyBytes limit the sample that estimates a shard's share of history.
 	surveyRows  = 2000
 	surveyBytes = 1 << 20
+	// surveyLasts is how long a survey is reused. It takes tens of milliseconds, and every shard
+	// with much history would otherwise repeat it for each report.
+	surveyLasts = 5 * time.Minute
 )
+
+// survey is a shard's total and live size at one time.
+type survey struct {
+	at          time.Time
+	generation  uint64
+	total, live int64
+}
+
+// liveBytes returns an estimate from the survey, which may be nil, unless the survey is outdated.
+// It counts all growth since then as live. A shard that has shrunk may have lost its history.
+func (s *survey) liveBytes(now time.Time, generation uint64, total int64) (_ int64, ok bool) {
+	if s == nil || s.generation != generation || now.Sub(s.at) >= surveyLasts || total < s.total-s.total/16 {
+		return 0, false
+	}
+	return s.live + max(total-s.total, 0), true
+}
 
 // liveShare estimates which part of a span's rows is not history.
 func liveShare(ctx context.Context, store *mvcc.Store, span keyspace.Span) (float64, error) {

@@ -3,6 +3,7 @@ package shard
 import (
 	"fmt"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -69,4 +70,25 @@ func TestHistoryIsNoLoad(t *testing.T) {
 	}
 	require.NoError(t, b.Commit())
 	require.InDelta(t, 0.1, share(), 0.02, "each key has ten versions")
+}
+
+func TestSurveyIsReusedUntilItIsOutdated(t *testing.T) {
+	now := time.Now()
+	s := &survey{at: now, generation: 3, total: 1600, live: 400}
+	for name, c := range map[string]struct {
+		age         time.Duration
+		generation  uint64
+		total, want int64
+	}{
+		"unchanged":        {time.Minute, 3, 1600, 400},
+		"grown":            {time.Minute, 3, 1700, 500},
+		"a little smaller": {time.Minute, 3, 1550, 400},
+		"compacted":        {time.Minute, 3, 1400, 0},
+		"split or merged":  {time.Minute, 4, 1600, 0},
+		"old":              {surveyLasts, 3, 1600, 0},
+	} {
+		live, ok := s.liveBytes(now.Add(c.age), c.generation, c.total)
+		require.Equal(t, c.want, live, name)
+		require.Equal(t, c.want != 0, ok, name)
+	}
 }

@@ -34,6 +34,7 @@ type Replica struct {
 
 	counters counters
 	samples  samples
+	surveyed atomic.Pointer[survey]
 	traffic  traffic
 	slow     *slowest.List[SlowWrite]
 	// slack limits how much merges extend leases.
