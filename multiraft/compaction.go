@@ -21,7 +21,7 @@ import (
 //
 // A snapshot also flushes the replica's store, and small flushes of large values are expensive
 // (mvcc's BenchmarkGrow). So that puts do not slow down as a store grows to dozens of shards, a log
-// of large entries may grow as long as it would with eight shards, within a higher total limit.
+// of large entries may grow as long as it would with nine shards, within a higher total limit.
 //
 // The entries retained for lagging followers are limited in bytes too, because
 // Config.CompactionOverhead large entries can take a gigabyte. A follower that is further behind
@@ -34,9 +34,11 @@ const (
 	minRetainedBytes = 4 << 20
 	minCompactBytes  = 1 << 20
 	// A log whose entries average largeEntryBytes may reach Config.SnapshotBytes / largeLogDivisor,
-	// while all logs together are below largeLogsFactor times Config.SnapshotBytes.
+	// while all logs together are below largeLogsFactor times Config.SnapshotBytes. By default that
+	// is a little less than a memtable of 4 MiB holds. Otherwise the memtable would be flushed just
+	// before each snapshot, which then flushes an almost empty one.
 	largeEntryBytes = 8 << 10
-	largeLogDivisor = 8
+	largeLogDivisor = 9
 	largeLogsFactor = 4
 	// compactTimeout is how long one snapshot may take.
 	compactTimeout = time.Minute

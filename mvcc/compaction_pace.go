@@ -69,8 +69,7 @@ func (p *pace) rest() {
 
 // due tells whether a compaction should begin, and otherwise after what time it will, if the
 // database is neither read nor written until then.
-func (p *pace) due(now time.Time) (bool, time.Duration) {
-	m := p.metrics()
+func (p *pace) due(now time.Time, m *pebble.Metrics) (bool, time.Duration) {
 	layers, bytes := int64(m.Levels[0].Sublevels), compactedBytes(m)
 	if layers < fewLayers || layers >= mostLayers || bytes <= layers*layerBytes {
 		return true, 0 // With few layers it is about another level.

@@ -39,8 +39,8 @@
 // When keys with many versions are read, their newest versions are cached in memory (present.go).
 //
 // Values of a few kilobytes or more are stored in separate files (values.go), which compactions do
-// not rewrite. Under heavy write load, values that compress poorly are stored uncompressed
-// (packing.go).
+// not rewrite, except after a split or when there are too many files. Under heavy write load,
+// values that compress poorly are stored uncompressed (packing.go).
 //
 // The revision index (revision, sub-revision -> key) gives the order of events. Apply writes rows
 // and index entries without reading anything, because effects are complete. passing.go handles keys

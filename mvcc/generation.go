@@ -73,6 +73,8 @@ type generation struct {
 	// written is the number of bytes written since the database was opened.
 	written atomic.Int64
 	garbage garbage
+	// tooManyRows is the last set of rows that was too large to measure row by row (sizes.go).
+	tooManyRows atomic.Pointer[rowSet]
 }
 
 func isGeneration(name string) bool { return strings.HasPrefix(name, generationPrefix) }

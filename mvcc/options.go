@@ -126,7 +126,7 @@ func (e *Engine) pebbleOptions(s *Store) *pebble.Options {
 	}
 	// The rows of level 0 are written anew soon, the values that are separated there are not.
 	o.Levels[0].Compression = s.packing.profile
-	o.Experimental.ValueSeparationPolicy = s.separation
+	o.Experimental.ValueSeparationPolicy = func() pebble.ValueSeparationPolicy { return s.separation(slots.valueBytes.Load()) }
 	return o
 }
 

@@ -159,7 +159,7 @@ func (g *generation) reclaimNow(ctx context.Context, e effort) (err error) {
 	}
 	var declined int64
 	if m := g.db.Metrics(); drops > 0 || e.worthCompacting(m, rows, bytes) {
-		if err := g.compactTables(ctx); err != nil {
+		if err := g.compactTables(ctx, drops > 0 && m.BlobFiles.LiveCount > regroupedValueFiles); err != nil {
 			return err
 		}
 	} else if m.Keys.TombstoneCount > 0 {
@@ -207,8 +207,10 @@ func (e effort) worthCompacting(m *pebble.Metrics, rows, bytes int64) bool {
 }
 
 // compactTables moves all tombstones to the bottom level, where they and the rows that they delete
-// are dropped.
-func (g *generation) compactTables(ctx context.Context) error {
+// are dropped. With regroup, it also copies scattered large values into new blob files.
+func (g *generation) compactTables(ctx context.Context, regroup bool) error {
+	g.store.rewrites.regrouping.Store(regroup)
+	defer g.store.rewrites.regrouping.Store(false)
 	levels, err := g.db.SSTables()
 	if err != nil {
 		return diskError("list tables", err)
@@ -218,7 +220,9 @@ func (g *generation) compactTables(ctx context.Context) error {
 		if size >= reclaimChunkBytes {
 			bounds, size = append(bounds, slices.Clone(t.Smallest.UserKey)), 0
 		}
-		size += t.Size
+		if size += t.Size; regroup {
+			size += tableBytes // the values that belong to the table
+		}
 	}
 	bounds = append(bounds, []byte{rowsEnd, terminator})
 	for i := range bounds[1:] {

@@ -178,6 +178,37 @@ func TestSplitCountsEachRowOnce(t *testing.T) {
 	}
 }
 
+// TestSplitRegroupsLargeValues: otherwise each split doubles the number of blob files.
+func TestSplitRegroupsLargeValues(t *testing.T) {
+	const flushes = 2 * regroupedValueFiles
+	e := newTestEngine(t)
+	parent := openStore(t, e, "parent")
+	want := map[string]string{}
+	for i := range flushes {
+		for _, half := range []string{"a", "z"} {
+			want[fmt.Sprint(half, i)] = putLarge(t, parent, fmt.Sprint(half, i), 1)
+		}
+		require.NoError(t, parent.Flush())
+	}
+	right := keyspace.Span{Start: key("m"), End: keyspace.Max()}
+	require.NoError(t, e.Seed("child", parent, right, parent.LastRevision(), nil))
+	b := parent.NewBatch()
+	b.DropSpan(right)
+	require.NoError(t, b.Commit())
+	for half, s := range map[string]*Store{"a": parent, "z": openStore(t, e, "child")} {
+		finishCollecting(t, s)
+		visit(t, s)
+		require.Less(t, s.current.Load().db.Metrics().BlobFiles.LiveCount, uint64(flushes/4), half)
+		sn := s.NewSnapshot()
+		defer sn.Close()
+		for i := range flushes {
+			kv, err := sn.Get(key(fmt.Sprint(half, i)), 0)
+			require.NoError(t, err)
+			require.Equal(t, want[fmt.Sprint(half, i)], string(kv.Value))
+		}
+	}
+}
+
 // TestMergeCountsEachRowOnce: the copy that the left store stages belongs to the right store.
 func TestMergeCountsEachRowOnce(t *testing.T) {
 	for name, d := range map[string]dataset{"few rows": {200, 10_000}, "more rows than are measured": {3000, 1000}} {
@@ -199,6 +230,28 @@ func TestMergeCountsEachRowOnce(t *testing.T) {
 			require.InEpsilon(t, before, s.SizesWithin(own, false).LiveBytes, 0.05)
 		})
 	}
+}
+
+// TestManyRowsAreNotScannedForEverySize: a member asks for the sizes of all stores every second.
+func TestManyRowsAreNotScannedForEverySize(t *testing.T) {
+	s := openStore(t, newTestEngine(t), "store")
+	d := dataset{3000, 1000}
+	d.write(t, s)
+	size := func() (bytes, blocks int64) {
+		reads := func() int64 { m := s.engine.cache.Metrics(); return m.Hits + m.Misses }
+		before := reads()
+		bytes = s.SizesWithin(keyspace.All(), true).LiveBytes
+		return bytes, reads() - before
+	}
+	first, scanned := size()
+	second, estimated := size()
+	require.Equal(t, first, second)
+	require.Less(t, estimated, scanned/4)
+
+	d.deleteMost(t, s)
+	finishCollecting(t, s)
+	left, _ := size()
+	require.Less(t, left, first/2, "the remaining rows are measured again")
 }
 
 func TestDiskBytesAfterRestart(t *testing.T) {
@@ -236,9 +289,9 @@ func TestBlobFileDeletedDuringTheCheckIsNoDamage(t *testing.T) {
 func TestFutileRewritePausesRewrites(t *testing.T) {
 	var s Store
 	s.rewrites.ended(pebble.BlobFileRewriteInfo{Input: pebble.BlobFileInfo{ValueSize: 9}, Output: pebble.BlobFileInfo{ValueSize: 5}})
-	require.Less(t, s.separation().TargetGarbageRatio, 1.0)
+	require.Less(t, s.separation(0).TargetGarbageRatio, 1.0)
 	s.rewrites.ended(pebble.BlobFileRewriteInfo{Input: pebble.BlobFileInfo{ValueSize: 5}, Output: pebble.BlobFileInfo{ValueSize: 5}})
-	require.Equal(t, 1.0, s.separation().TargetGarbageRatio)
+	require.Equal(t, 1.0, s.separation(0).TargetGarbageRatio)
 }
 
 func TestSurveyCountsWhatClientsWrote(t *testing.T) {

@@ -3,6 +3,7 @@ package mvcc
 import (
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -209,6 +210,9 @@ type dbSlots struct {
 	// hurried counts the callers that wait for compactions, which are then not paced.
 	hurried int
 	pace    pace
+	// valueBytes is the size of the database's large values when it last asked for a compaction.
+	// Pebble needs it under a lock that rules out asking for the metrics. It is not guarded.
+	valueBytes atomic.Int64
 	// calls counts the calls into the database that are under way.
 	calls  int
 	idle   sync.Cond
@@ -277,6 +281,11 @@ func (d *dbSlots) due(waiting bool, w pebble.WaitingCompaction) bool {
 	if d.pace.metrics == nil || w.Optional {
 		return waiting
 	}
+	var m *pebble.Metrics
+	if waiting {
+		m = d.pace.metrics()
+		d.valueBytes.Store(int64(m.BlobFiles.ReferencedValueSize))
+	}
 	d.slots.mu.Lock()
 	busy := (d.busy || d.hurried > 0) && waiting
 	d.busy = busy
@@ -290,7 +299,7 @@ func (d *dbSlots) due(waiting bool, w pebble.WaitingCompaction) bool {
 		return false
 	}
 	now := time.Now()
-	due, left := d.pace.due(now)
+	due, left := d.pace.due(now, m)
 	d.slots.mu.Lock()
 	defer d.slots.mu.Unlock()
 	d.busy = due

@@ -109,13 +109,39 @@ func (g *generation) ownBytes(m *pebble.Metrics, own keyspace.Span, sharesIndex 
 // maxMeasuredRows and maxMeasuredBytes bound what rowBytes reads.
 const maxMeasuredRows, maxMeasuredBytes = 16 << 10, 2 << 20
 
+// rowSet names the rows of [lower, upper) between two removals of rows. Such a set only grows.
+type rowSet struct {
+	lower, upper       string
+	collected, touched int64
+	drops              uint64
+}
+
 // rowBytes estimates the size of the rows in [lower, upper). Pebble's estimate goes by table
 // blocks, and one block can refer to all large values of a store. So few rows are measured one by
-// one.
+// one. Sizes are polled every second, so the generation remembers if there were too many.
 func (g *generation) rowBytes(m *pebble.Metrics, lower, upper []byte) (int64, error) {
+	rows := rowSet{string(lower), string(upper), g.collected.Load(), g.touched.Load(), g.published.Load().drops}
+	if known := g.tooManyRows.Load(); known == nil || *known != rows {
+		if size, all, err := g.measureRows(m, lower, upper); err != nil || all {
+			return size, err
+		}
+		// A collection in progress removes rows without changing the set's name.
+		if rows.collected == rows.touched {
+			g.tooManyRows.Store(&rows)
+		}
+	}
+	size, err := g.db.EstimateDiskUsage(lower, upper)
+	if g.staged.Load() != nil {
+		return int64(size), err // most unflushed rows are staged ones
+	}
+	return int64(size) + g.unflushed.Load(), err
+}
+
+// measureRows adds up the rows in [lower, upper). all is false if there are too many.
+func (g *generation) measureRows(m *pebble.Metrics, lower, upper []byte) (size int64, all bool, err error) {
 	it, err := g.db.NewIter(scanOptions(lower, upper))
 	if err != nil {
-		return 0, err
+		return 0, false, err
 	}
 	var small, large int64
 	valid := it.First()
@@ -128,21 +154,13 @@ func (g *generation) rowBytes(m *pebble.Metrics, lower, upper []byte) (int64, er
 			small += int64(value.Len())
 		}
 	}
-	if err := it.Close(); err != nil {
-		return 0, err
-	}
-	unflushed := g.unflushed.Load()
-	if valid {
-		if g.staged.Load() != nil {
-			unflushed = 0 // mostly staged rows
-		}
-		size, err := g.db.EstimateDiskUsage(lower, upper)
-		return int64(size) + unflushed, err
+	if err := it.Close(); err != nil || valid {
+		return 0, false, err
 	}
 	if blobs := &m.BlobFiles; blobs.LiveSize < blobs.ValueSize {
 		large = int64(float64(large) * float64(blobs.LiveSize) / float64(blobs.ValueSize))
 	}
-	return min(small, tablesSize(m)+unflushed) + large, nil
+	return min(small, tablesSize(m)+g.unflushed.Load()) + large, true, nil
 }
 
 // SpanBytes estimates the disk space of a span, without recent writes. It is for choosing where to

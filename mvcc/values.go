@@ -26,9 +26,14 @@ const (
 	// separatedBytes is from what size on: such a value fills a good part of a block, so that it
 	// costs a read one block more wherever it lies.
 	separatedBytes = 2 << 10
-	// valueFiles is how many files the values of neighbouring keys may lie in before a compaction
-	// puts them together again, for which it reads, compresses and writes them all.
-	valueFiles = 256
+	// The values of neighboring keys may lie in minValueFiles files, or in one for each
+	// valueFileBytes of the store's large values if that is more. Beyond that, a compaction reads,
+	// compresses and rewrites them all. Each flush adds a file, so it causes at most valueFileBytes
+	// of such work, however large the store is.
+	minValueFiles  = 256
+	valueFileBytes = 1 << 20
+	// regroupedValueFiles replaces that limit while a store reclaims a dropped span.
+	regroupedValueFiles = 32
 )
 
 // separation has no minimum age for rewrites. Pebble reads that setting only at open, and Reclaim
@@ -36,15 +41,22 @@ const (
 var separation = pebble.ValueSeparationPolicy{
 	Enabled:               true,
 	MinimumSize:           separatedBytes,
-	MaxBlobReferenceDepth: valueFiles,
+	MaxBlobReferenceDepth: minValueFiles,
 	TargetGarbageRatio:    0.3,
 }
 
-// separation returns the store's current policy. Pebble would rewrite a damaged file endlessly.
-func (s *Store) separation() pebble.ValueSeparationPolicy {
+// separation returns the current policy for a database with so many bytes of large values. Pebble
+// would rewrite a damaged file endlessly.
+func (s *Store) separation(valueBytes int64) pebble.ValueSeparationPolicy {
 	policy := separation
+	policy.MaxBlobReferenceDepth = max(minValueFiles, int(valueBytes/valueFileBytes))
+	if s.rewrites.regrouping.Load() {
+		policy.MaxBlobReferenceDepth = regroupedValueFiles
+	}
 	if target := s.rewrites.target.Load(); target != nil {
 		policy.TargetGarbageRatio = *target
+	} else if g := s.current.Load(); g != nil && (len(g.sweeps.list()) > 0 || g.garbage.drops.Load() > 0) {
+		policy.TargetGarbageRatio = 1 // The values will be regrouped soon.
 	}
 	if s.Damage() != nil || s.rewrites.paused() {
 		policy.TargetGarbageRatio = 1
@@ -61,6 +73,10 @@ type blobRewrites struct {
 	target atomic.Pointer[float64]
 	// futileAt is when a rewrite last failed or freed nothing.
 	futileAt atomic.Pointer[time.Time]
+	// regrouping makes compactions copy the values into new files, in key order. After a split, half
+	// of every blob file is garbage. Rewriting them one by one would keep their number, so both
+	// halves would have as many files as the whole had, and a growing store would fall behind.
+	regrouping atomic.Bool
 }
 
 // blobRewriteEnded reports corruption that a rewrite found. Pebble drops the error, and a rewrite

@@ -197,3 +197,9 @@ func TestFilesWithFewValuesAreWrittenAnew(t *testing.T) {
 		})
 	}
 }
+
+func TestLargeStoresKeepMoreValueFiles(t *testing.T) {
+	s := openStore(t, newTestEngine(t), "store")
+	require.Equal(t, minValueFiles, s.separation(10<<20).MaxBlobReferenceDepth)
+	require.Equal(t, 1024, s.separation(1<<30).MaxBlobReferenceDepth)
+}
