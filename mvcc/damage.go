@@ -50,6 +50,8 @@ func (s *Store) backgroundError(err error) {
 	case errors.Is(err, syscall.ENOSPC):
 		// Pebble has thrown away what it had written, and tries again: package scarce makes it wait
 		// for room.
+	case errors.Is(err, pebble.ErrCancelledCompaction):
+		// A sweep has excised rows within the bounds of a running flush. Pebble flushes again.
 	default:
 		s.fail(err)
 	}
