@@ -199,7 +199,8 @@ func (s *putStats) put(ctx context.Context, kv etcdserverpb.KVClient, req *etcds
 	return nil
 }
 
-// waitForSplits waits until no shard is above the size at which it is split.
+// waitForSplits waits until no shard is above the size at which it is split. That size applies to
+// the live half of a shard, which kvd only estimates.
 func (l *largeRun) waitForSplits(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, splitTimeout)
 	defer cancel()
@@ -208,7 +209,7 @@ func (l *largeRun) waitForSplits(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if i := slices.IndexFunc(shards, func(s cluster.Shard) bool { return s.SizeBytes > l.o.large.splitBytes }); i >= 0 {
+		if i := slices.IndexFunc(shards, func(s cluster.Shard) bool { return s.SizeBytes > l.o.large.splitBytes*5/2 }); i >= 0 {
 			return fmt.Errorf("shard %d has %d bytes and was not split", shards[i].ID, shards[i].SizeBytes)
 		}
 		l.record("shards", float64(len(shards)))

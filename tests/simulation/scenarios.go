@@ -51,6 +51,7 @@ var scenarios = []scenario{
 	{name: "merge-owner-killed", members: 3, shards: 1, together: true, story: killDuringMerge},
 	{name: "blackout-after-move", members: 4, shards: 1, together: true, story: blackoutAfterMove},
 	{name: "stop-during-promotion", members: 3, shards: 1, together: true, story: stopDuringPromotion},
+	{name: "dense-revisions", members: 4, shards: 2, together: true, story: operateWithoutFaults},
 }
 
 // spread is a scenario's cluster. Unless the scenario keeps the owners together, every member owns
