@@ -16,7 +16,7 @@ const (
 	// A request or a message of a stream is bulk work from bulkMessage bytes, and a response from
 	// bulkResponse bytes.
 	bulkMessage  = 32 << 10
-	bulkResponse = 256 << 10
+	bulkResponse = bulk.LargeRead
 	// The work for a byte that is written, parsed as JSON or scanned for a snapshot, as a multiple
 	// of the work for a byte of a response.
 	writeWork = 16
@@ -32,6 +32,8 @@ type pacing struct {
 	// began is when a tenant's request began, and large is set once it has been charged.
 	began time.Time
 	large bool
+	// A request that reads ranges is either scanning without a turn, or crowded by others.
+	scanning, crowded bool
 }
 
 func newPacing(bucket *bulk.Bucket) pacing {
@@ -42,7 +44,15 @@ func newPacing(bucket *bulk.Bucket) pacing {
 }
 
 // mustWait reports whether the request has to wait for its turn if it is large.
-func (p *pacing) mustWait() bool { return p.done == nil && p.bucket.Paced() }
+func (p *pacing) mustWait() bool { return p.done == nil && (p.crowded || p.bucket.Paced()) }
+
+// begin counts the request if it reads ranges.
+func (p *pacing) begin(m proto.Message) {
+	if p.bucket != nil && bulk.ReadsRanges(m) {
+		p.scanning = p.bucket.BeginScan()
+		p.crowded = !p.scanning
+	}
+}
 
 func (p *pacing) awaitTurn(ctx context.Context) (err error) {
 	p.done, err = p.bucket.Turn(ctx)
@@ -94,6 +104,9 @@ func (p *pacing) succeeded(m proto.Message) {
 }
 
 func (p *pacing) end() {
+	if p.scanning {
+		p.bucket.EndScan()
+	}
 	if p.done != nil {
 		p.done()
 	}

@@ -38,6 +38,7 @@ func (s *kvServer) route(ctx context.Context, m proto.Message, raw []byte) (rout
 	}
 	var a *room.Answer
 	if mayReturnManyKeys(m) {
+		pace.begin(m)
 		a = s.answer(ctx, &pace)
 	}
 	for {

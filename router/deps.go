@@ -8,6 +8,7 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
 
+	"github.com/kvd-io/kvd/internal/bulk"
 	"github.com/kvd-io/kvd/multiraft/peer"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/placement/clusterstate"
@@ -121,6 +122,8 @@ type Config struct {
 	// AuthOff tells whether auth is off, as far as this member knows; nil is
 	// always. Otherwise requests go on with the auth version of their contexts.
 	AuthOff func() bool
+	// Bulk paces the scans that other members forward to a tenant's member; nil is never.
+	Bulk *bulk.Bucket
 	// Fenced tells whether this member's replica of a shard must not be read in place of
 	// the owner's, because it was found to differ from the others; nil is never.
 	Fenced func(shard uint64) bool

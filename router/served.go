@@ -46,6 +46,8 @@ type served struct {
 	req  shard.Request
 	// limit is the storage of ctx.room.
 	limit room.Limit
+	// scan is set while a tenant's request is paced.
+	scan *forwardedScan
 }
 
 // request takes a request frame on the reader's goroutine.
@@ -92,6 +94,7 @@ func (l *link) request(frame []byte) error {
 		s.req.Ctx = tracing.WithParent(&s.ctx, f.parent)
 	}
 	s.req.Done = s.done
+	s.beginScan(rep)
 	rep.Do(&s.req)
 	return nil
 }
@@ -140,6 +143,9 @@ func (s *served) limitResponse() {
 
 // done is called by the replica.
 func (s *served) done(rep *shard.Reply, err error) {
+	if s.endScan(err) {
+		return
+	}
 	s.l.unsent.Add(1)
 	defer s.l.unsent.Add(-1)
 	s.l.mu.Lock()

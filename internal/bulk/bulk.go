@@ -3,6 +3,7 @@ package bulk
 import (
 	"context"
 	"errors"
+	"runtime"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -35,6 +36,9 @@ const (
 	pollInterval = 100 * time.Millisecond
 )
 
+// SharedLasts is how long a host counts as shared after a second cluster was active.
+const SharedLasts = 3 * time.Second
+
 // ErrBusy is the error of a request that has waited for turnTimeout.
 var ErrBusy = errors.New("this member is busy, and the tenant has exceeded its fair share of large requests")
 
@@ -45,6 +49,8 @@ type Rate struct {
 	// worked is set by bulk work, and active by bulk work and by waiting for it.
 	worked, active atomic.Bool
 	wake           func()
+	// scans is how many range reads of a tenant may run without a turn on a shared host.
+	scans int64
 	// recent is set by bulk work, and cleared recentSteps later.
 	recent atomic.Bool
 	users  users
@@ -56,7 +62,9 @@ type Rate struct {
 
 // NewRate returns an unlimited rate. wake asks the host to call Adjust regularly, and must not
 // block.
-func NewRate(wake func()) *Rate { return &Rate{wake: wake, users: users{origin: time.Now()}} }
+func NewRate(wake func()) *Rate {
+	return &Rate{wake: wake, scans: int64(max(runtime.GOMAXPROCS(0)/2, 1)), users: users{origin: time.Now()}}
+}
 
 // Adjust sets the rate for the next step, and reports whether a tenant has done or waited for bulk
 // work since the last call. shared says that more than one cluster is active, and contended that
@@ -88,8 +96,8 @@ func (r *Rate) Adjust(shared, contended bool) (active bool) {
 	return r.active.Swap(false)
 }
 
-// SharedWithin reports whether at least two tenants have been active during the last d.
-func (r *Rate) SharedWithin(d time.Duration) bool { return r.users.twoWithin(d) }
+// Shared reports whether at least two tenants have been active within SharedLasts.
+func (r *Rate) Shared() bool { return r.users.twoWithin(SharedLasts) }
 
 // Bucket is one tenant's bulk work. A nil Bucket never waits.
 type Bucket struct {
@@ -98,6 +106,8 @@ type Bucket struct {
 	turn    chan struct{}
 	writing *semaphore.Weighted
 	uses    atomic.Uint64
+	// scanning counts the range reads that have begun without a turn.
+	scanning atomic.Int64
 
 	mu sync.Mutex
 	// spent is all work so far, and paid is how much of it the rate had covered when updated.
@@ -219,6 +229,21 @@ func (b *Bucket) Write(ctx context.Context, bytes int64) (done func(), err error
 		b.writing.Release(bytes)
 	}, nil
 }
+
+// BeginScan reports whether a range read may begin without a turn, whatever its size. If so, the
+// caller must call EndScan. A read is charged only when it ends, so on a shared host many reads
+// that begin together would otherwise occupy all CPUs before any of them is noticed.
+func (b *Bucket) BeginScan() bool {
+	b.rate.users.note(b)
+	if b.scanning.Add(1) > b.rate.scans && b.rate.Shared() {
+		b.EndScan()
+		return false
+	}
+	return true
+}
+
+// EndScan ends a read that BeginScan has allowed.
+func (b *Bucket) EndScan() { b.scanning.Add(-1) }
 
 // Turn waits until no other large request of the tenant runs, and its earlier work is paid. The
 // caller must charge its work before it calls done.

@@ -172,3 +172,21 @@ func TestSustainedWorkHasNoBurstLeft(t *testing.T) {
 		require.True(t, b.Paced())
 	})
 }
+
+func TestScansAreBoundedOnlyOnASharedHost(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := NewRate(func() {})
+		noisy, quiet := r.Bucket(), r.Bucket()
+		for range r.scans + 1 {
+			require.True(t, noisy.BeginScan(), "the tenant is alone")
+		}
+		require.True(t, quiet.BeginScan())
+		require.False(t, noisy.BeginScan())
+		noisy.EndScan()
+		noisy.EndScan()
+		require.True(t, noisy.BeginScan())
+		require.False(t, noisy.BeginScan())
+		pause.For(t.Context(), SharedLasts+time.Second)
+		require.True(t, noisy.BeginScan(), "the neighbor is idle")
+	})
+}

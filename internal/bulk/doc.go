@@ -7,6 +7,9 @@
 // tenants. It grows slowly once such requests are rare again, and is unlimited on a host that has
 // only one active cluster.
 //
+// The gateway charges what it reads, writes and returns. A shard's owner charges the keys that it
+// reads for another member only to filter or compare them.
+//
 // # Guarantees
 //
 // Small requests never wait here. A burst passes at any rate, and the rate has a minimum, so large

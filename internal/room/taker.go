@@ -55,13 +55,24 @@ func Of(ctx context.Context) Taker {
 type Limit struct {
 	Bytes int64
 	Err   error
-	sent  atomic.Int64
+	// MaxSkipped, unless 0, ends a read that skips more, with an error that Limited recognizes.
+	MaxSkipped    int64
+	sent, skipped atomic.Int64
+}
+
+// Reset prepares for another attempt, and returns the work for the keys that were skipped.
+func (l *Limit) Reset() (skipped int64) {
+	l.sent.Store(0)
+	return l.skipped.Swap(0)
 }
 
 // Take implements Taker.
 func (l *Limit) Take(s Size) error {
 	if l.sent.Add(s.Sent) > l.Bytes {
 		return l.Err
+	}
+	if skipped := l.skipped.Add(s.Skipped); l.MaxSkipped > 0 && skipped > l.MaxSkipped {
+		return errLimited
 	}
 	return nil
 }

@@ -26,7 +26,7 @@ const (
 	// own requests. Other activity is found by counting every sharedSteps, except for the first
 	// count, which includes clusters that were in use long ago.
 	sharedSteps = 8
-	sharedLasts = 3 * time.Second
+	sharedLasts = bulk.SharedLasts
 	// A step that begins lateStep late shows contention that the runtime does not see, such as that
 	// with other processes.
 	lateStep = 3 * time.Millisecond
@@ -96,7 +96,7 @@ func (h *Host) follow(ctx context.Context) {
 			late = time.Since(due) >= lateStep
 		}
 		wanted, crowded := h.wanted.Swap(0), h.crowded()
-		isShared := time.Since(shared) < sharedLasts || h.Bulk.SharedWithin(sharedLasts)
+		isShared := time.Since(shared) < sharedLasts || h.Bulk.Shared()
 		if h.Bulk.Adjust(isShared, h.disk.contended() || crowded || late) {
 			lastBulk = n
 		}
