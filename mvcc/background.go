@@ -44,12 +44,14 @@ func (k *background) stop() {
 }
 
 func (k *background) run() {
-	for k.rest(keeperInterval) {
+	for round := 0; k.rest(keeperInterval); round++ {
 		k.tempo.begin(time.Now())
 		for busy := true; busy; {
 			busy = false
 			for _, s := range k.engine.stores() {
-				s.freeSpareMemtable(time.Now())
+				if s.flushedLately(round) {
+					s.freeSpareMemtable(time.Now())
+				}
 				more, ok := k.work(s)
 				if !ok {
 					return

@@ -101,6 +101,7 @@ func (e *Engine) pebbleOptions(s *Store) *pebble.Options {
 			BackgroundError: s.backgroundError,
 			FlushEnd: func(i pebble.FlushInfo) {
 				slots.flushed()
+				s.spareChecks.Store(spareRounds)
 				s.flushEnded(&i)
 				// Other errors of a flush are told as those of background work are.
 				if err := diskError("flush", i.Err); errors.Is(err, ErrCorrupt) {

@@ -22,6 +22,23 @@ import (
 // then fill so quickly that the page faults of a new one would cost noticeable CPU.
 const spareLifetime = time.Second
 
+const (
+	// A store is checked for a spare in spareRounds rounds of the background loop after a flush. A
+	// reader can hold a memtable for longer, so all stores are checked every allSparesEvery rounds.
+	spareRounds    = 8
+	allSparesEvery = 128
+)
+
+// flushedLately reports whether to check the store for a spare in this round. Checking thousands of
+// idle stores in every round would take a tenth of an idle member's CPU time.
+func (s *Store) flushedLately(round int) bool {
+	if s.spareChecks.Load() > 0 {
+		s.spareChecks.Add(-1)
+		return true
+	}
+	return round%allSparesEvery == 0
+}
+
 //go:linkname freeMemtable github.com/cockroachdb/pebble/v2.(*DB).freeMemTable
 func freeMemtable(db *pebble.DB, memtable unsafe.Pointer)
 

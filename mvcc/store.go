@@ -23,6 +23,8 @@ type Store struct {
 	importing bool
 	// current is the generation in use; nil once closed.
 	current atomic.Pointer[generation]
+	// spareChecks is how many more rounds of the background loop look for a spare memtable.
+	spareChecks atomic.Int32
 	// failed is set once; failing is closed with it.
 	failed  atomic.Pointer[error]
 	failing chan struct{}

@@ -14,8 +14,8 @@ const (
 	usualGCPercent = 100
 	// leastGCPercent is for a heap of which so much is alive that it would grow by more than
 	// largeGrowth. Such a one is mostly that of tenants with nothing to do.
-	leastGCPercent = 40
-	largeGrowth    = 256 << 20
+	leastGCPercent = 35
+	largeGrowth    = 192 << 20
 	// heapGrowth is how many bytes the heap may grow by between two collections, as long as
 	// usualGCPercent allows it. That many cost next to nothing to collect, whatever is alive, and
 	// more only take memory.

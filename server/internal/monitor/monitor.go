@@ -17,6 +17,9 @@ import (
 const (
 	// sampleInterval is how often the disk and the links to the sequencers are sampled.
 	sampleInterval = 500 * time.Millisecond
+	// While the disk and all links of the host work, only every calmSamples-th sample includes the
+	// tenants, of which there may be thousands.
+	calmSamples = 4
 	// cutCheckInterval is how often another member is asked about the members that are unreachable.
 	cutCheckInterval = 2 * time.Second
 	cutCheckTimeout  = time.Second
@@ -44,8 +47,8 @@ func (m *Monitor) Add(c *serving.Server) {
 // Run runs the monitor until ctx ends.
 func (m *Monitor) Run(ctx context.Context) {
 	m.wg.Go(func() { m.watchCuts(ctx) })
-	for pause.For(ctx, sampleInterval) {
-		m.sample(ctx, time.Now())
+	for n := 0; pause.For(ctx, sampleInterval); n++ {
+		m.sample(ctx, time.Now(), n%calmSamples == 0)
 	}
 	m.wg.Wait()
 }
@@ -59,11 +62,15 @@ func (m *Monitor) all(yield func(*serving.Server) bool) {
 }
 
 // sample makes each cluster in which this member is impaired give up its shards and its sequencer.
-func (m *Monitor) sample(ctx context.Context, now time.Time) {
+func (m *Monitor) sample(ctx context.Context, now time.Time, tenantsDue bool) {
 	h := m.hostCluster.Host
 	h.Disks.Health.Observe(h.Raft.LogLatency(), now)
 	slow, _ := h.Disks.Health.State()
+	tenantsDue = tenantsDue || slow || !m.linksAreDirect()
 	for c := range m.all {
+		if !tenantsDue && c.Cluster != m.hostCluster {
+			continue
+		}
 		if c.Fitness.Observe(now); !c.Fitness.Impaired() {
 			continue
 		}
@@ -82,6 +89,17 @@ func (m *Monitor) sample(ctx context.Context, now time.Time) {
 			}
 		}
 	}
+}
+
+// linksAreDirect reports whether this host reaches all others without a relay.
+func (m *Monitor) linksAreDirect() bool {
+	c := m.hostCluster
+	for _, member := range c.Placement.View().Everybody() {
+		if !c.Alive(member) || c.Host.Mesh.Via(member) != 0 {
+			return false
+		}
+	}
+	return true
 }
 
 // watchCuts takes this member out of service in each cluster that has an owner on a host which is
