@@ -73,9 +73,9 @@ type blobRewrites struct {
 	target atomic.Pointer[float64]
 	// futileAt is when a rewrite last failed or freed nothing.
 	futileAt atomic.Pointer[time.Time]
-	// regrouping makes compactions copy the values into new files, in key order. After a split, half
-	// of every blob file is garbage. Rewriting them one by one would keep their number, so both
-	// halves would have as many files as the whole had, and a growing store would fall behind.
+	// regrouping makes compactions copy the values into new files, in key order. After a split,
+	// half of every blob file is garbage. Rewriting them one by one would keep their number, so
+	// both halves would have as many files as the whole had, and a growing store would fall behind.
 	regrouping atomic.Bool
 }
 
