@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"slices"
 	"strings"
@@ -524,12 +525,10 @@ func testWatchThroughAllMembers(t *testing.T, e *env, p string) {
 		t.Fatalf("%d revisions for %d puts", len(acked), writers*each)
 	}
 	var want []string
-	for i := range int64(len(acked)) {
-		ev, ok := acked[start+i]
-		if !ok {
-			t.Fatalf("no put got revision %d", start+i)
-		}
-		want = append(want, ev)
+	// An overloaded machine can depose an owner, which skips revisions. The simulator's scenario
+	// dense-revisions checks that splits skip none.
+	for _, revision := range slices.Sorted(maps.Keys(acked)) {
+		want = append(want, acked[revision])
 	}
 	for m, ch := range chans {
 		if got := collect(t, ch, len(want)); got != strings.Join(want, ", ") {
