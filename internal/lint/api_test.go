@@ -15,9 +15,7 @@ var publicPackages = []string{"embed", "direct", "proto/kvdpb", "backup/etcdfile
 // apiExceptions lists new exported names that could not be put under internal, each with the
 // reason. A key is "directory.Name" or "directory.Type.Member". The next release promises them.
 var apiExceptions = map[string]string{
-	"api.Config.Features":     "package server passes the features that register their own services",
-	"lease/lessor.Env.Memory": "package shard passes the tenant's memory budget to the lessor",
-	"version.Level6":          "levels are constants of package version",
+	"router.Config.Bulk": "package server passes the tenant's budget for large requests",
 }
 
 func TestNewAPIIsInternal(t *testing.T) {

@@ -35,6 +35,7 @@ func _[_ any]() {
 	var _ *context.Context = &new(lessor.Env).Ctx
 	var _ *lessor.Records = &new(lessor.Env).Records
 	var _ *lessor.Endings = &new(lessor.Env).Endings
+	var _ = &new(lessor.Env).Memory
 	var _ *func() bool = &new(lessor.Env).Standby
 	var _ *func() time.Time = &new(lessor.Env).Now
 	var _ **zap.Logger = &new(lessor.Env).Log

@@ -37,6 +37,7 @@ func _[_ any]() {
 
 // BalanceSettings
 func _[_ any]() {
+	var _ *func(*kvdpb.ClusterSettings) balance.Settings = &placement.BalanceSettings
 	var _ func(*kvdpb.ClusterSettings) balance.Settings = placement.BalanceSettings
 }
 
@@ -47,21 +48,25 @@ func _[_ any]() {
 
 // BootClock
 func _[_ any]() {
+	var _ *func() time.Duration = &placement.BootClock
 	var _ func() time.Duration = placement.BootClock
 }
 
 // Bootstrap
 func _[_ any]() {
+	var _ *func(string, string, [][]byte) (*clusterstate.Cluster, error) = &placement.Bootstrap
 	var _ func(string, string, [][]byte) (*placement.Cluster, error) = placement.Bootstrap
 }
 
 // ChangeSetting
 func _[_ any]() {
+	var _ *func(*kvdpb.ClusterSettings, string, string, bool) (*kvdpb.ClusterSettings, clusterstate.Setting, error) = &placement.ChangeSetting
 	var _ func(*kvdpb.ClusterSettings, string, string, bool) (*kvdpb.ClusterSettings, placement.Setting, error) = placement.ChangeSetting
 }
 
 // CheckSettings
 func _[_ any]() {
+	var _ *func(*kvdpb.ClusterSettings) error = &placement.CheckSettings
 	var _ func(*kvdpb.ClusterSettings) error = placement.CheckSettings
 }
 
@@ -102,6 +107,7 @@ func _[_ any]() {
 
 // Corrupt
 func _[_ any]() {
+	var _ *func([]*kvdpb.Alarm, uint64, uint64) bool = &placement.Corrupt
 	var _ func([]*kvdpb.Alarm, uint64, uint64) bool = placement.Corrupt
 }
 
@@ -131,6 +137,7 @@ func _[_ any]() {
 
 // Doing
 func _[_ any]() {
+	var _ *func(*clusterstate.Map, *kvdpb.Descriptor) clusterstate.Operation = &placement.Doing
 	var _ func(*placement.Map, *kvdpb.Descriptor) placement.Operation = placement.Doing
 }
 
@@ -192,6 +199,7 @@ func _[_ any]() {
 
 // GiveUps
 func _[_ any]() {
+	var _ *func(*clusterstate.View, func(member uint64) bool) []*kvdpb.PlacementCommand = &placement.GiveUps
 	var _ func(*placement.View, func(member uint64) bool) []*kvdpb.PlacementCommand = placement.GiveUps
 }
 
@@ -238,7 +246,7 @@ func _[_ any]() {
 // Machine
 func _[_ any]() {
 	type _ = placement.Machine
-	var _ interface{ Apply([]placement.Entry) error } = new(placement.Machine)
+	var _ interface{ Apply([]multiraft.Entry) error } = new(placement.Machine)
 	var _ interface{ Close() error } = new(placement.Machine)
 	var _ interface {
 		Open(<-chan struct{}) (uint64, error)
@@ -251,6 +259,7 @@ func _[_ any]() {
 		SaveSnapshot(any, io.Writer, <-chan struct{}) error
 	} = new(placement.Machine)
 	var _ interface{ Sync() error } = new(placement.Machine)
+	var _ interface{ Apply([]placement.Entry) error } = new(placement.Machine)
 }
 
 // Map
@@ -313,6 +322,7 @@ func _[_ any]() {
 
 // NewMap
 func _[_ any]() {
+	var _ *func(uint64, map[uint64]*kvdpb.Descriptor) *clusterstate.Map = &placement.NewMap
 	var _ func(uint64, map[uint64]*kvdpb.Descriptor) *placement.Map = placement.NewMap
 }
 
@@ -328,11 +338,13 @@ func _[_ any]() {
 
 // NewSequencerCore
 func _[_ any]() {
+	var _ *func(uint64, uint64, uint64, sequencer.SequencerHost) *sequencer.SequencerCore = &placement.NewSequencerCore
 	var _ func(uint64, uint64, uint64, placement.SequencerHost) *placement.SequencerCore = placement.NewSequencerCore
 }
 
 // NewState
 func _[_ any]() {
+	var _ *func() *clusterstate.State = &placement.NewState
 	var _ func() *placement.State = placement.NewState
 }
 
@@ -354,7 +366,7 @@ func _[_ any]() {
 	} = new(placement.Node)
 	var _ interface{ AllCaughtUp(context.Context) error } = new(placement.Node)
 	var _ interface {
-		Allocate(context.Context, int, uint64) (placement.Grant, error)
+		Allocate(context.Context, int, uint64) (ownership.Grant, error)
 	} = new(placement.Node)
 	var _ interface{ Auth() *authstate.State } = new(placement.Node)
 	var _ interface{ AwaitFirstLevel(context.Context) } = new(placement.Node)
@@ -382,7 +394,7 @@ func _[_ any]() {
 	} = new(placement.Node)
 	var _ interface{ Counters() *sequencer.Counters } = new(placement.Node)
 	var _ interface {
-		Current(context.Context) (placement.Grant, error)
+		Current(context.Context) (ownership.Grant, error)
 	} = new(placement.Node)
 	var _ interface{ Downgrade() string } = new(placement.Node)
 	var _ interface {
@@ -462,7 +474,7 @@ func _[_ any]() {
 	var _ = placement.Node.Subscribe
 	var _ interface{ Term() uint64 } = new(placement.Node)
 	var _ interface {
-		TryCurrent() (placement.Grant, bool)
+		TryCurrent() (ownership.Grant, bool)
 	} = new(placement.Node)
 	var _ interface {
 		Update(context.Context, *kvdpb.PlacementCommand) (*kvdpb.PlacementResult, error)
@@ -475,6 +487,15 @@ func _[_ any]() {
 	} = new(placement.Node)
 	var _ interface{ View() *clusterstate.View } = new(placement.Node)
 	var _ = placement.Node.View
+	var _ interface {
+		Allocate(context.Context, int, uint64) (placement.Grant, error)
+	} = new(placement.Node)
+	var _ interface {
+		Current(context.Context) (placement.Grant, error)
+	} = new(placement.Node)
+	var _ interface {
+		TryCurrent() (placement.Grant, bool)
+	} = new(placement.Node)
 	var _ interface{ Counters() *placement.Counters } = new(placement.Node)
 	var _ interface{ Map() *placement.Map } = new(placement.Node)
 	var _ interface {
@@ -500,6 +521,7 @@ func _[_ any]() {
 
 // OwnersFollow
 func _[_ any]() {
+	var _ *func(*kvdpb.ClusterSettings) bool = &placement.OwnersFollow
 	var _ func(*kvdpb.ClusterSettings) bool = placement.OwnersFollow
 }
 
@@ -514,6 +536,7 @@ func _[_ any]() {
 
 // Pursues
 func _[_ any]() {
+	var _ *func(*kvdpb.Descriptor, uint64, uint64) bool = &placement.Pursues
 	var _ func(*kvdpb.Descriptor, uint64, uint64) bool = placement.Pursues
 }
 
@@ -546,6 +569,7 @@ func _[_ any]() {
 
 // RaisesLevel
 func _[_ any]() {
+	var _ *func(*kvdpb.ClusterSettings) bool = &placement.RaisesLevel
 	var _ func(*kvdpb.ClusterSettings) bool = placement.RaisesLevel
 }
 
@@ -573,6 +597,7 @@ func _[_ any]() {
 
 // Rebuilds
 func _[_ any]() {
+	var _ *func(*kvdpb.Descriptor, uint64, uint64) (uint64, bool) = &placement.Rebuilds
 	var _ func(*kvdpb.Descriptor, uint64, uint64) (uint64, bool) = placement.Rebuilds
 }
 
@@ -608,11 +633,13 @@ func _[_ any]() {
 
 // RepairAfter
 func _[_ any]() {
+	var _ *func(*kvdpb.ClusterSettings) time.Duration = &placement.RepairAfter
 	var _ func(*kvdpb.ClusterSettings) time.Duration = placement.RepairAfter
 }
 
 // Schedule
 func _[_ any]() {
+	var _ *func(*clusterstate.View, func(member uint64) bool, func(member uint64) bool) []*kvdpb.PlacementCommand = &placement.Schedule
 	var _ func(*placement.View, func(member uint64) bool, func(member uint64) bool) []*kvdpb.PlacementCommand = placement.Schedule
 }
 
@@ -666,6 +693,7 @@ func _[_ any]() {
 
 // Settings
 func _[_ any]() {
+	var _ *func(*kvdpb.ClusterSettings) []clusterstate.Setting = &placement.Settings
 	var _ func(*kvdpb.ClusterSettings) []placement.Setting = placement.Settings
 }
 
@@ -676,11 +704,13 @@ func _[_ any]() {
 
 // SoundMajority
 func _[_ any]() {
+	var _ *func(*kvdpb.Descriptor, uint64, func(member uint64) bool) bool = &placement.SoundMajority
 	var _ func(*kvdpb.Descriptor, uint64, func(member uint64) bool) bool = placement.SoundMajority
 }
 
 // SplitProgress
 func _[_ any]() {
+	var _ *func(*kvdpb.Descriptor) (int, int) = &placement.SplitProgress
 	var _ func(*kvdpb.Descriptor) (int, int) = placement.SplitProgress
 }
 
@@ -767,6 +797,7 @@ func _[_ any]() {
 
 // StateFromProto
 func _[_ any]() {
+	var _ *func(*kvdpb.PlacementState) (*clusterstate.State, error) = &placement.StateFromProto
 	var _ func(*kvdpb.PlacementState) (*placement.State, error) = placement.StateFromProto
 }
 

@@ -4717,6 +4717,11 @@ func _[_ any]() {
 	const _ kvdpb.PartReply_Outcome = kvdpb.PartReply_PENDING
 }
 
+// PartReply_STAGED
+func _[_ any]() {
+	const _ kvdpb.PartReply_Outcome = kvdpb.PartReply_STAGED
+}
+
 // PartRequest
 func _[_ any]() {
 	type _ = kvdpb.PartRequest
@@ -5556,12 +5561,14 @@ func _[_ any]() {
 	var _ *[]*kvdpb.KeySpan = &new(kvdpb.Prepared).Participants
 	var _ *[]int64 = &new(kvdpb.Prepared).Leases
 	var _ *[]byte = &new(kvdpb.Prepared).Writer
+	var _ **kvdpb.StagedWrites = &new(kvdpb.Prepared).Staged
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.Prepared)
 	var _ interface{ GetAnchor() []byte } = new(kvdpb.Prepared)
 	var _ interface{ GetEffects() []*kvdpb.KeyEffect } = new(kvdpb.Prepared)
 	var _ interface{ GetLeases() []int64 } = new(kvdpb.Prepared)
 	var _ interface{ GetParticipants() []*kvdpb.KeySpan } = new(kvdpb.Prepared)
 	var _ interface{ GetSpans() []*kvdpb.KeySpan } = new(kvdpb.Prepared)
+	var _ interface{ GetStaged() *kvdpb.StagedWrites } = new(kvdpb.Prepared)
 	var _ interface{ GetTxn() []byte } = new(kvdpb.Prepared)
 	var _ interface{ GetWriter() []byte } = new(kvdpb.Prepared)
 	var _ interface{ ProtoMessage() } = new(kvdpb.Prepared)
@@ -8448,6 +8455,26 @@ func _[_ any]() {
 	var _ interface{ String() string } = new(kvdpb.SplitResponse)
 }
 
+// StagedWrites
+func _[_ any]() {
+	type _ = kvdpb.StagedWrites
+	var _ *int64 = &new(kvdpb.StagedWrites).FirstRevision
+	var _ *int64 = &new(kvdpb.StagedWrites).LastRevision
+	var _ *[]byte = &new(kvdpb.StagedWrites).Batch
+	var _ *[]uint64 = &new(kvdpb.StagedWrites).Generations
+	var _ *[]uint64 = &new(kvdpb.StagedWrites).Epochs
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.StagedWrites)
+	var _ interface{ GetBatch() []byte } = new(kvdpb.StagedWrites)
+	var _ interface{ GetEpochs() []uint64 } = new(kvdpb.StagedWrites)
+	var _ interface{ GetFirstRevision() int64 } = new(kvdpb.StagedWrites)
+	var _ interface{ GetGenerations() []uint64 } = new(kvdpb.StagedWrites)
+	var _ interface{ GetLastRevision() int64 } = new(kvdpb.StagedWrites)
+	var _ interface{ ProtoMessage() } = new(kvdpb.StagedWrites)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.StagedWrites)
+	var _ interface{ Reset() } = new(kvdpb.StagedWrites)
+	var _ interface{ String() string } = new(kvdpb.StagedWrites)
+}
+
 // Standby
 func _[_ any]() {
 	type _ = kvdpb.Standby
@@ -9642,8 +9669,12 @@ func _[_ any]() {
 	var _ *[]byte = &new(kvdpb.TxnRecord).Anchor
 	var _ *int64 = &new(kvdpb.TxnRecord).Revision
 	var _ *[]*kvdpb.KeySpan = &new(kvdpb.TxnRecord).Participants
+	var _ *uint64 = &new(kvdpb.TxnRecord).Generation
+	var _ *uint64 = &new(kvdpb.TxnRecord).Epoch
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.TxnRecord)
 	var _ interface{ GetAnchor() []byte } = new(kvdpb.TxnRecord)
+	var _ interface{ GetEpoch() uint64 } = new(kvdpb.TxnRecord)
+	var _ interface{ GetGeneration() uint64 } = new(kvdpb.TxnRecord)
 	var _ interface{ GetParticipants() []*kvdpb.KeySpan } = new(kvdpb.TxnRecord)
 	var _ interface{ GetRevision() int64 } = new(kvdpb.TxnRecord)
 	var _ interface{ GetTxn() []byte } = new(kvdpb.TxnRecord)

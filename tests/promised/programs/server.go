@@ -13,11 +13,13 @@ import (
 // Cluster
 func _[_ any]() {
 	type _ = server.Cluster
+	var _ = *new(server.Cluster) == *new(server.Cluster)
 }
 
 // Host
 func _[_ any]() {
 	type _ = server.Host
+	var _ = *new(server.Host) == *new(server.Host)
 }
 
 // Member

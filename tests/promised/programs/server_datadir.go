@@ -17,6 +17,7 @@ func _[_ any]() {
 
 // BeginRestore
 func _[_ any]() {
+	var _ *func(string) (*datadir2.Dir, error) = &datadir.BeginRestore
 	var _ func(string) (*datadir.Dir, error) = datadir.BeginRestore
 }
 
@@ -54,16 +55,19 @@ func _[_ any]() {
 
 // NewIncarnation
 func _[_ any]() {
+	var _ *func() (uint64, error) = &datadir.NewIncarnation
 	var _ func() (uint64, error) = datadir.NewIncarnation
 }
 
 // Open
 func _[_ any]() {
+	var _ *func(string) (*datadir2.Dir, error) = &datadir.Open
 	var _ func(string) (*datadir.Dir, error) = datadir.Open
 }
 
 // Owns
 func _[_ any]() {
+	var _ *func(string) bool = &datadir.Owns
 	var _ func(string) bool = datadir.Owns
 }
 

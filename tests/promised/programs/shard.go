@@ -153,6 +153,7 @@ func _[_ any]() {
 
 // EndedPut
 func _[_ any]() {
+	var _ *func(*mvcc.Put) *kvdpb.EndedPut = &shard.EndedPut
 	var _ func(*mvcc.Put) *kvdpb.EndedPut = shard.EndedPut
 }
 
@@ -638,11 +639,13 @@ func _[_ any]() {
 
 // RestoredLease
 func _[_ any]() {
+	var _ *func(*kvdpb.LeaseRecord) ([]byte, []byte, error) = &shard.RestoredLease
 	var _ func(*kvdpb.LeaseRecord) ([]byte, []byte, error) = shard.RestoredLease
 }
 
 // RestoredRecords
 func _[_ any]() {
+	var _ *func(*kvdpb.Descriptor, int64) (map[string][]byte, error) = &shard.RestoredRecords
 	var _ func(*kvdpb.Descriptor, int64) (map[string][]byte, error) = shard.RestoredRecords
 }
 
@@ -752,6 +755,7 @@ func _[_ any]() {
 
 // SurveyStore
 func _[_ any]() {
+	var _ *func(*mvcc.Store) (*shardstate.Survey, error) = &shard.SurveyStore
 	var _ func(*mvcc.Store) (*shard.Survey, error) = shard.SurveyStore
 }
 

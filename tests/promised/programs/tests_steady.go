@@ -54,10 +54,11 @@ func _[_ any]() {
 func _[_ any]() {
 	type _ = steady.Load
 	var _ interface{ Errors() int } = new(steady.Load)
+	var _ = (*steady.Load).Finish
+	var _ interface{ Phase(string) } = new(steady.Load)
 	var _ interface {
 		Finish() ([]steady.Figures, error)
 	} = new(steady.Load)
-	var _ interface{ Phase(string) } = new(steady.Load)
 }
 
 // Plan

@@ -65,6 +65,11 @@ func _[_ any]() {
 	const _ version.Level = version.Level5
 }
 
+// Level6
+func _[_ any]() {
+	const _ version.Level = version.Level6
+}
+
 // Newest
 func _[_ any]() {
 	const _ version.Level = version.Newest
