@@ -160,6 +160,15 @@ func (p *Plan) spare(t *kvdpb.Tenant, beside []Host) (Host, bool) {
 	})
 }
 
+// vacates reports whether a tenant's seat is leaving a running host, which will then be spare. The
+// tenant does not remove a running member next to a lost one, so the lost seat must leave first.
+func (p *Plan) vacates(t *kvdpb.Tenant) bool {
+	return slices.ContainsFunc(t.Seats, func(s *kvdpb.Seat) bool {
+		h, known := p.host(s.Host)
+		return s.State == kvdpb.Seat_LEAVING && known && h.Alive
+	})
+}
+
 // repair removes seats from departing hosts and adds missing ones. It returns nil if nothing
 // changes.
 func (p *Plan) repair(t *kvdpb.Tenant) (next *kvdpb.Tenant) {
@@ -180,6 +189,7 @@ func (p *Plan) repair(t *kvdpb.Tenant) (next *kvdpb.Tenant) {
 		if stays && h.Lost {
 			// A tenant without a majority can only wait for its hosts.
 			_, replaceable := p.spare(t, nil)
+			replaceable = replaceable || p.vacates(t)
 			stays = seat.State == kvdpb.Seat_SEATED && (!replaceable || !p.runs(t))
 		}
 		if stays {

@@ -60,6 +60,7 @@ func TestDecide(t *testing.T) {
 		{"a host is down", "1 2 3:down 4", "1 2 3", ""},
 		{"a host is lost", "1 2 3:lost 4", "1 2 3", "1 2 -3 +4"},
 		{"and none is spare", "1 2 3:lost 4:down", "1 2 3", ""},
+		{"or only one that is being left", "1 2 3:lost 4", "1 -2 3 4", "1 -2 -3 4"},
 		{"without a majority", "1 2:lost 3:lost 4 5", "1 2 3", ""},
 		{"who joins is lost", "1 2 4:lost", "1 2 -3 +4", "1 2 -3 -4"},
 		{"a damaged seat goes first", "1 2 3", "1 2 -3", ""},
