@@ -12,6 +12,7 @@ import (
 
 	"github.com/kvd-io/kvd/api/check"
 	"github.com/kvd-io/kvd/api/codec"
+	"github.com/kvd-io/kvd/internal/bulk"
 	"github.com/kvd-io/kvd/internal/clientport"
 	"github.com/kvd-io/kvd/internal/room"
 	"github.com/kvd-io/kvd/router"
@@ -102,15 +103,8 @@ func (s *kvServer) answer(ctx context.Context, pace *pacing) *room.Answer {
 }
 
 func mayReturnManyKeys(m proto.Message) bool {
-	switch r := m.(type) {
-	case *pb.RangeRequest:
-		return len(r.RangeEnd) > 0 && !r.CountOnly
-	case *pb.DeleteRangeRequest:
-		return len(r.RangeEnd) > 0 && r.PrevKv
-	case *pb.TxnRequest:
-		return true
-	}
-	return false
+	_, txn := m.(*pb.TxnRequest)
+	return txn || bulk.ReadsRanges(m)
 }
 
 func mayWrite(m proto.Message) bool {

@@ -43,13 +43,5 @@ func TestCanceledFlushIsRepeated(t *testing.T) {
 	release()
 	require.NoError(t, s.Flush())
 	require.NoError(t, s.failure())
-	require.Equal(t, putLarge(t, s, "after", 1), string(getNewest(t, s, "after")))
-}
-
-func getNewest(t *testing.T, s *Store, k string) []byte {
-	sn := s.NewSnapshot()
-	defer sn.Close()
-	kv, err := sn.Get(key(k), 0)
-	require.NoError(t, err)
-	return kv.Value
+	require.Equal(t, putLarge(t, s, "after", 1), getValue(t, s, "after", 0))
 }

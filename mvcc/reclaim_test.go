@@ -199,12 +199,8 @@ func TestSplitRegroupsLargeValues(t *testing.T) {
 		finishCollecting(t, s)
 		visit(t, s)
 		require.Less(t, s.current.Load().db.Metrics().BlobFiles.LiveCount, uint64(flushes/4), half)
-		sn := s.NewSnapshot()
-		defer sn.Close()
 		for i := range flushes {
-			kv, err := sn.Get(key(fmt.Sprint(half, i)), 0)
-			require.NoError(t, err)
-			require.Equal(t, want[fmt.Sprint(half, i)], string(kv.Value))
+			require.Equal(t, want[fmt.Sprint(half, i)], getValue(t, s, fmt.Sprint(half, i), 0))
 		}
 	}
 }
