@@ -50,6 +50,7 @@ func _[_ any]() {
 	var _ *time.Duration = &new(router.Config).Election
 	var _ *time.Duration = &new(router.Config).ResolveInterval
 	var _ *func() bool = &new(router.Config).AuthOff
+	var _ = &new(router.Config).Bulk
 	var _ *func(uint64) bool = &new(router.Config).Fenced
 	var _ *func(*kvdpb.Descriptor) []uint64 = &new(router.Config).Near
 	var _ *func() string = &new(router.Config).NoRoom
