@@ -90,6 +90,8 @@ func (s *Store) openGeneration(name string) (*generation, error) {
 	opts.EventListener.FlushBegin = func(pebble.FlushInfo) { g.clearUnflushed() }
 	dir := fs.PathJoin(s.dir, name)
 	opts.MemTableSize = s.engine.memtableBytesOf(dir)
+	charges := blobChargesIn(fs, dir)
+	s.rewrites.linkedAtOpen.Store(charges.shared >= minSharedBytes)
 	db, err := openDB(fs, dir, opts)
 	if err != nil {
 		return nil, err
@@ -98,6 +100,7 @@ func (s *Store) openGeneration(name string) (*generation, error) {
 	if err := g.load(); err != nil {
 		return nil, errors.Join(err, db.Close())
 	}
+	g.resumeSharing(charges)
 	return g, nil
 }
 

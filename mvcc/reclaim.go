@@ -67,19 +67,22 @@ type garbage struct {
 	examined atomic.Bool
 	// requested is set while a call of Reclaim is unfinished, even if its caller has given up.
 	requested atomic.Bool
+	// sharing is set while the store shares blob files with others (sharing.go).
+	sharing atomic.Pointer[blobCharges]
 	// turn holds an element while the generation is being reclaimed.
 	turn chan struct{}
 
 	// The rest belongs to the background goroutine. written is the generation's counter at its last
 	// visit.
-	written             int64
-	droppedAt, failedAt time.Time
+	written                               int64
+	droppedAt, failedAt, sharingCheckedAt time.Time
 }
 
 // Reclaim frees the disk space of compacted history and of dropped spans, and returns when the
-// files are deleted. Files that an open snapshot uses are deleted when it is closed. A large store
-// is not rewritten for a negligible gain, and a store without garbage is not written to at all. If
-// ctx ends first, the work continues in the background.
+// files are deleted. Files that an open snapshot uses are deleted when it is closed. If the disk
+// has room, the store stops sharing files with others. Apart from that, a large store is not
+// rewritten for a negligible gain, and a store without garbage is not written to at all. If ctx
+// ends first, the work continues in the background.
 func (s *Store) Reclaim(ctx context.Context) error {
 	g, err := s.acquire()
 	if err != nil {
@@ -158,16 +161,24 @@ func (g *generation) reclaimNow(ctx context.Context, e effort) (err error) {
 		return err
 	}
 	var declined int64
-	if m := g.db.Metrics(); drops > 0 || e.worthCompacting(m, rows, bytes) {
-		if err := g.compactTables(ctx, drops > 0 && m.BlobFiles.LiveCount > regroupedValueFiles); err != nil {
+	var sharing *blobCharges
+	m, split := g.db.Metrics(), drops > 0 || w.sharing.Load() != nil
+	if split {
+		sharing = g.mayShare(m, e)
+	}
+	regroup := split && sharing == nil && m.BlobFiles.LiveCount > regroupedValueFiles
+	if drops > 0 || regroup || e.worthCompacting(m, rows, bytes) {
+		if err := g.compactTables(ctx, regroup); err != nil {
 			return err
 		}
 	} else if m.Keys.TombstoneCount > 0 {
 		// They count towards the next attempt.
 		declined, rows, bytes = bytes, 0, 0
 	}
-	if err := g.rewriteBlobs(ctx, e.blobShare); err != nil {
-		return err
+	if sharing == nil {
+		if err := g.rewriteBlobs(ctx, e.blobShare); err != nil {
+			return err
+		}
 	}
 	if err := g.await(ctx, func() bool {
 		m := g.db.Metrics()
@@ -175,6 +186,7 @@ func (g *generation) reclaimNow(ctx context.Context, e effort) (err error) {
 	}); err != nil {
 		return err
 	}
+	w.sharing.Store(sharing)
 	w.rows.Add(-rows)
 	w.bytes.Add(-bytes)
 	w.drops.Add(-drops)
@@ -347,6 +359,8 @@ func (g *generation) reclaimDue(now time.Time) (effort, bool) {
 		return effort{}, false
 	case w.requested.Load():
 		return requestedEffort, true
+	case g.sharingEnds(now):
+		return backgroundEffort, true
 	case !quiet:
 		// Pebble's own compactions take care of older garbage.
 		w.examined.Store(true)

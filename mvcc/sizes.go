@@ -9,6 +9,7 @@ import (
 // Sizes reports how large a store is.
 type Sizes struct {
 	// DiskBytes is the size of the store's files, without the second copy that a compaction makes.
+	// While it shares blob files with other stores, only its own values count.
 	// LiveBytes is the size of its rows, compressed as far as they are on disk, including deleted
 	// rows whose space has not been reclaimed yet.
 	DiskBytes, LiveBytes int64
@@ -35,15 +36,23 @@ func (g *generation) sizes(m *pebble.Metrics) Sizes {
 	tables, blobs := &m.Table.Local, &m.BlobFiles.Local
 	transient := uint64(m.Compact.InProgressBytes) + tables.ObsoleteSize + tables.ZombieSize + blobs.ObsoleteSize + blobs.ZombieSize
 	z := Sizes{DiskBytes: int64(disk - transient)}
+	references := referencedBytes(m)
+	z.LiveBytes = g.unflushed.Load() + tablesSize(m) + references
+	if g.garbage.sharing.Load() != nil {
+		z.DiskBytes -= int64(m.BlobFiles.LiveSize) - references
+	}
+	z.Keys, z.KeysExact = g.counters.total()
+	return z
+}
+
+// referencedBytes is the disk space of the large values that a database's tables refer to.
+func referencedBytes(m *pebble.Metrics) int64 {
 	var references uint64
 	for i := range m.Levels {
 		references += m.Levels[i].EstimatedReferencesSize
 	}
 	// Each part of an excised table claims all references of the whole table.
-	references = min(references, m.BlobFiles.LiveSize, m.BlobFiles.ReferencedValueSize)
-	z.LiveBytes = g.unflushed.Load() + tablesSize(m) + int64(references)
-	z.Keys, z.KeysExact = g.counters.total()
-	return z
+	return int64(min(references, m.BlobFiles.LiveSize, m.BlobFiles.ReferencedValueSize))
 }
 
 // tablesSize is the size of a database's tables, without blob files.

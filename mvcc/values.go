@@ -55,13 +55,22 @@ func (s *Store) separation(valueBytes int64) pebble.ValueSeparationPolicy {
 	}
 	if target := s.rewrites.target.Load(); target != nil {
 		policy.TargetGarbageRatio = *target
-	} else if g := s.current.Load(); g != nil && (len(g.sweeps.list()) > 0 || g.garbage.drops.Load() > 0) {
-		policy.TargetGarbageRatio = 1 // The values will be regrouped soon.
+	} else if s.holdsForeignValues() {
+		policy.TargetGarbageRatio = 1 // The files stay shared, or their values will be regrouped soon.
 	}
 	if s.Damage() != nil || s.rewrites.paused() {
 		policy.TargetGarbageRatio = 1
 	}
 	return policy
+}
+
+// holdsForeignValues reports whether the store's blob files may hold values of a dropped span.
+func (s *Store) holdsForeignValues() bool {
+	g := s.current.Load()
+	if g == nil {
+		return s.rewrites.linkedAtOpen.Load()
+	}
+	return len(g.sweeps.list()) > 0 || g.garbage.drops.Load() > 0 || g.garbage.sharing.Load() != nil
 }
 
 // rewritePause is how long a store rewrites no blob file after a rewrite that freed nothing.
@@ -73,10 +82,13 @@ type blobRewrites struct {
 	target atomic.Pointer[float64]
 	// futileAt is when a rewrite last failed or freed nothing.
 	futileAt atomic.Pointer[time.Time]
-	// regrouping makes compactions copy the values into new files, in key order. After a split,
-	// half of every blob file is garbage. Rewriting them one by one would keep their number, so
-	// both halves would have as many files as the whole had, and a growing store would fall behind.
+	// regrouping makes compactions copy the values into new files, in key order. When a store stops
+	// sharing its blob files after a split, half of each is garbage. Rewriting them one by one
+	// would keep their number, so both halves would have as many files as the whole had.
 	regrouping atomic.Bool
+	// linkedAtOpen is set if the store had shared blob files when it was opened. Pebble starts
+	// rewrites before the generation is loaded.
+	linkedAtOpen atomic.Bool
 }
 
 // blobRewriteEnded reports corruption that a rewrite found. Pebble drops the error, and a rewrite

@@ -1,0 +1,163 @@
+package mvcc
+
+import (
+	"os"
+	"path/filepath"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/stretchr/testify/require"
+
+	"github.com/kvd-io/kvd/mvcc/keyspace"
+)
+
+// reportedDisk is the real file system, which has hard links, with a made-up amount of free space.
+type reportedDisk struct {
+	vfs.FS
+	free atomic.Uint64
+}
+
+func (d *reportedDisk) GetDiskUsage(string) (vfs.DiskUsage, error) {
+	return vfs.DiskUsage{AvailBytes: d.free.Load()}, nil
+}
+
+// splitStore is a store of large values that was split in half, or further.
+type splitStore struct {
+	dataset
+	disk  *reportedDisk
+	parts []*Store
+	spans []keyspace.Span
+	now   time.Time
+}
+
+const splitStoreBytes = 4 * minSharedBytes
+
+func newSplitStore(t *testing.T) *splitStore {
+	s := &splitStore{dataset: dataset{splitStoreBytes / 20_000, 20_000}, disk: &reportedDisk{FS: vfs.Default}, now: time.Now()}
+	s.disk.free.Store(2 * splitStoreBytes)
+	dir := t.TempDir() // before the engine, so that it is removed after the engine is closed
+	s.parts = []*Store{openStore(t, newTestEngineOn(t, s.disk), dir+"/store")}
+	s.spans = []keyspace.Span{keyspace.All()}
+	s.write(t, s.parts[0])
+	s.splitFirst(t, s.keys/2)
+	return s
+}
+
+// splitFirst splits the first part at the key with that number.
+func (s *splitStore) splitFirst(t *testing.T, at int) {
+	parent, right := s.parts[0], keyspace.Span{Start: key(s.key(at)), End: s.spans[0].End}
+	dir := parent.dir + s.key(at)
+	require.NoError(t, parent.engine.Seed(dir, parent, right, parent.LastRevision(), nil))
+	b := parent.NewBatch()
+	b.DropSpan(right)
+	require.NoError(t, b.Commit())
+	s.spans[0].End = right.Start
+	s.parts, s.spans = append(s.parts, openStore(t, parent.engine, dir)), append(s.spans, right)
+	s.settle(t)
+}
+
+// settle lets the background visit all parts for a few minutes.
+func (s *splitStore) settle(t *testing.T) {
+	for range 4 {
+		s.now = s.now.Add(sharingInterval)
+		for _, part := range s.parts {
+			finishCollecting(t, part)
+			part.reclaimIfDue(t.Context(), s.now)
+		}
+	}
+}
+
+// check compares what the parts report, and what their blob files take, with the expected size.
+func (s *splitStore) check(t *testing.T, want int64, shared bool) {
+	t.Helper()
+	var reported, unique, linked int64
+	var seen []os.FileInfo
+	for i, part := range s.parts {
+		reported += part.SizesWithin(s.spans[i], false).DiskBytes
+		paths, err := filepath.Glob(part.dir + "/*/*" + valuesSuffix)
+		require.NoError(t, err)
+	files:
+		for _, path := range paths {
+			info, err := os.Stat(path)
+			require.NoError(t, err)
+			for _, other := range seen {
+				if os.SameFile(info, other) {
+					linked += info.Size()
+					continue files
+				}
+			}
+			seen, unique = append(seen, info), unique+info.Size()
+		}
+	}
+	require.InEpsilon(t, want, reported, 0.15, "reported size")
+	require.InEpsilon(t, want, unique, 0.15, "size of the files")
+	if shared {
+		require.Greater(t, linked, want*9/10, "size of the shared files")
+	} else {
+		require.Less(t, linked, want/10, "size of the shared files")
+	}
+}
+
+func TestSplitCopiesNoLargeValues(t *testing.T) {
+	s := newSplitStore(t)
+	s.check(t, splitStoreBytes, true)
+	s.splitFirst(t, s.keys/3)
+	s.check(t, splitStoreBytes, true)
+
+	for i, part := range s.parts {
+		require.NoError(t, part.Close())
+		s.parts[i] = openStore(t, part.engine, part.dir)
+	}
+	s.check(t, splitStoreBytes, true)
+	s.settle(t)
+	s.check(t, splitStoreBytes, true)
+}
+
+func TestSharedValuesAreNotCopiedOntoAFullDisk(t *testing.T) {
+	s := newSplitStore(t)
+	s.disk.free.Store(splitStoreBytes / 4)
+	require.NoError(t, s.parts[0].Reclaim(t.Context()))
+	s.settle(t)
+	s.check(t, splitStoreBytes, true)
+}
+
+func TestSharingEnds(t *testing.T) {
+	for name, c := range map[string]struct {
+		left  int64
+		cause func(*testing.T, *splitStore)
+	}{
+		"the other half is removed": {splitStoreBytes / 2, func(t *testing.T, s *splitStore) {
+			require.NoError(t, s.parts[1].Close())
+			require.NoError(t, os.RemoveAll(s.parts[1].dir))
+			s.parts = s.parts[:1]
+		}},
+		"one half is asked to reclaim its space": {splitStoreBytes, func(t *testing.T, s *splitStore) {
+			require.NoError(t, s.parts[0].Reclaim(t.Context()))
+		}},
+		"the history of one half is compacted": {splitStoreBytes / 2 * 6 / 5, func(t *testing.T, s *splitStore) {
+			dataset{keys: s.keys / 2}.deleteMost(t, s.parts[0])
+		}},
+		"the disk has room for one half's copy only": {splitStoreBytes, func(_ *testing.T, s *splitStore) {
+			s.disk.free.Store(splitStoreBytes * 3 / 4)
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newSplitStore(t)
+			want := getValue(t, s.parts[0], s.key(5), 0)
+			c.cause(t, s)
+			s.settle(t)
+			s.check(t, c.left, false)
+			require.Equal(t, want, getValue(t, s.parts[0], s.key(5), 0))
+		})
+	}
+}
+
+func TestWastefulSharing(t *testing.T) {
+	clean, dirty := blobCharges{shared: 1000, live: 950}, blobCharges{shared: 1000, live: 700}
+	require.False(t, blobCharges{shared: 10, live: 6}.wasteful(clean), "split more often than the others")
+	require.True(t, blobCharges{shared: 10, live: 6}.wasteful(dirty))
+	require.False(t, blobCharges{shared: 10, live: 9}.wasteful(dirty), "the garbage is in other stores")
+	require.True(t, blobCharges{private: 40, shared: 10, live: 10}.wasteful(clean), "mostly garbage")
+}
