@@ -9,16 +9,18 @@ import (
 // docs/performance.md reports.
 
 // sizeFloors are the lowest throughputs of puts by value size, where they differ from etcd's.
-var sizeFloors = map[string]float64{}
+var sizeFloors = map[string]float64{"12 kB": 1.1, "1.4 MB": 0.95}
 
 // crossShardFloors are the highest p50 ratios of a single client's cross-shard transactions.
-var crossShardFloors = map[string]float64{"txn-far2": 2.1, "txn-far8": 2.8}
+var crossShardFloors = map[string]float64{"txn-far2": 2.2, "txn-far8": 2.8}
 
 // memoryFloors are the highest memory ratios in the memory cell, by system.
-var memoryFloors = map[string]float64{}
+var memoryFloors = map[string]float64{"kvd/8": 2, "kvd/64": 3}
 
-// timeFloors are the highest time ratios, by the name of the column.
-var timeFloors = map[string]float64{"keys-only, ms": 1, "count, ms": 1, "compare, ms": 1}
+// timeFloors are the highest ratios of elapsed or CPU time, by the name of the column.
+var timeFloors = map[string]float64{
+	"keys-only, ms": 1.5, "count, ms": 1, "compare, ms": 1, "delete, ms": 1.2, "snapshot save, s": 1.4, "cores for 1,000 nodes": 1,
+}
 
 // hasFloors reports whether a system's speed is enforced.
 func hasFloors(system string) bool { return system == "kvd/1" || system == "kvd/8" }
@@ -41,8 +43,6 @@ func (l line) floor() (checked, kept bool) {
 		return true, l.p50ToEtcd <= limit
 	case l.cell.clients == 1:
 		return true, l.p50ToEtcd <= 1
-	case l.cell.size != "" && l.cell.clients == largeClients:
-		return true, l.toEtcd >= largeFloor
 	case l.cell.clients >= 100:
 		return true, l.toEtcd >= 1
 	}

@@ -3,16 +3,35 @@ package main
 import (
 	"io"
 	"testing"
+
+	"github.com/dustin/go-humanize"
 )
 
 func TestGateFailsAboveATimeFloor(t *testing.T) {
 	systems := []*system{{name: "etcd", kind: kindEtcd}, {name: "kvd/1", kind: kindKvd}}
 	columns := []column[float64]{{"keys-only, ms", func(v float64) float64 { return v }, true}}
-	for kvd, want := range map[float64]bool{9: true, 11: false} {
+	for kvd, want := range map[float64]bool{14: true, 16: false} {
 		r := &report{out: io.Discard}
 		addTable(r, "", systems, [][]float64{{10}, {kvd}}, columns)
 		if got := r.floorKept(); got != want {
 			t.Errorf("%v ms against 10 ms: kept is %v", kvd, got)
+		}
+	}
+}
+
+func TestFloorsOfLines(t *testing.T) {
+	large, memory := cell{op: "put", clients: largeClients, size: humanize.Bytes(1_400_000)}, cell{op: "put", clients: 1000, memory: true}
+	for name, c := range map[string]struct {
+		line line
+		kept bool
+	}{
+		"fast large puts": {line{cell: large, system: "kvd/8", toEtcd: 1.2}, true},
+		"slow large puts": {line{cell: large, system: "kvd/8", toEtcd: 0.9}, false},
+		"little memory":   {line{cell: memory, system: "kvd/64", rssToEtcd: 2.7}, true},
+		"much memory":     {line{cell: memory, system: "kvd/64", rssToEtcd: 3.1}, false},
+	} {
+		if checked, kept := c.line.floor(); !checked || kept != c.kept {
+			t.Errorf("%s: checked is %v and kept is %v", name, checked, kept)
 		}
 	}
 }

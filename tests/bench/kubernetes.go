@@ -92,9 +92,7 @@ func measureKubernetes(ctx context.Context, o *options, r *report, members int) 
 	if err != nil {
 		return err
 	}
-	text := kubernetesReport(systems, searches, took, members, o.load.duration)
-	fmt.Println(text)
-	r.more = append(r.more, text)
+	reportKubernetes(r, systems, searches, took, members, o.load.duration)
 	return nil
 }
 
@@ -124,7 +122,7 @@ func (k kubeSample) String() string {
 
 func milliseconds(d time.Duration) float64 { return float64(d) / float64(time.Millisecond) }
 
-func kubernetesReport(systems []*system, searches []*capacity, took [][]kubeSample, members int, duration time.Duration) string {
+func reportKubernetes(r *report, systems []*system, searches []*capacity, took [][]kubeSample, members int, duration time.Duration) {
 	etcd := slices.IndexFunc(systems, func(s *system) bool { return s.kind == kindEtcd })
 	var b strings.Builder
 	if searches != nil {
@@ -141,14 +139,13 @@ func kubernetesReport(systems []*system, searches []*capacity, took [][]kubeSamp
 	}
 	nodes := took[0][0].nodes
 	each := func(cores float64) float64 { return cores / float64(nodes) * 1000 }
-	fmt.Fprintf(&b, "\nUnder %d nodes, medians of %d runs of %v; the generator shares the machine:\n\n", nodes, len(took[0]), duration)
-	b.WriteString(table(systems, took, []column[kubeSample]{
+	fmt.Fprintf(&b, "\nUnder %d nodes, medians of %d runs of %v; the generator shares the machine:", nodes, len(took[0]), duration)
+	addTable(r, b.String(), systems, took, []column[kubeSample]{
 		{"cores for 1,000 nodes", func(s kubeSample) float64 { return each(s.cores) }, true},
 		{"the generator's", func(s kubeSample) float64 { return each(s.generator) }, false},
 		{"renewals p50, ms", func(s kubeSample) float64 { return milliseconds(s.p50) }, true},
 		{"p99, ms", func(s kubeSample) float64 { return milliseconds(s.p99) }, true},
 		{"longest, ms", func(s kubeSample) float64 { return milliseconds(s.longest) }, true},
 		{"other programs, % of the machine", func(s kubeSample) float64 { return 100 * s.foreign }, false},
-	}))
-	return b.String()
+	})
 }

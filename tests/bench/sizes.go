@@ -21,8 +21,6 @@ const (
 	largeBytes   = 1 << 20
 	largeClients = 10
 	largeTimes   = 2
-	// largeFloor is the share of etcd's throughput that kvd must have with them.
-	largeFloor = 0.75
 	// mostValueBytes is what a member takes in one request with the settings that it has here.
 	mostValueBytes = 1_500_000
 )
