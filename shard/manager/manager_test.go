@@ -52,3 +52,18 @@ func TestNothingIsDoneOnTheWordOfAnOldLook(t *testing.T) {
 	require.NoError(t, m.Close(t.Context()))
 	require.Empty(t, p.commands, "neither step is what a new look decides")
 }
+
+// A member that restarts during a merge decides to start the right shard, and then learns that the
+// merge has removed it.
+func TestStepsSkipAShardThatHasGone(t *testing.T) {
+	m, err := New(Config{Member: 99, Incarnation: 1, Dir: t.TempDir(), Raft: noRaft{}, Placement: &fakePlacement{}})
+	require.NoError(t, err)
+	for _, a := range []action{{kind: start}, {kind: start, first: true}, {kind: lost}, {kind: seed}} {
+		a.shard, a.replica = 3, 1
+		require.NoError(t, m.perform(t.Context(), a), a.kind)
+		_, running := m.Replica(a.shard)
+		require.False(t, running, a.kind)
+		require.False(t, m.Fenced(a.shard), a.kind)
+	}
+	require.NoError(t, m.Close(t.Context()))
+}

@@ -36,7 +36,10 @@ func (m *Manager) start(ctx context.Context, a action) error {
 	}
 	rc := multiraft.ReplicaConfig{Shard: a.shard, Replica: a.replica, QuickFirstElection: a.campaign}
 	desc := m.described(a.shard)
-	if len(desc.GetReplicas()) == 1 {
+	if desc == nil {
+		return nil // merged into its neighbor since the step was decided
+	}
+	if len(desc.Replicas) == 1 {
 		rc.QuickFirstElection = true
 	}
 	if a.first {

@@ -184,7 +184,11 @@ func (m *Manager) perform(ctx context.Context, a action) error {
 	case lost:
 		// This was decided twice, because a concurrent first start or removal can make a replica
 		// look incomplete.
-		r, err := m.replica(a, m.described(a.shard))
+		desc := m.described(a.shard)
+		if desc == nil {
+			return nil // merged into its neighbor since then
+		}
+		r, err := m.replica(a, desc)
 		if err == nil {
 			m.lose(replicaID{a.shard, a.replica}, r, errLost)
 		}
