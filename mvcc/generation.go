@@ -100,6 +100,9 @@ func (s *Store) openGeneration(name string) (*generation, error) {
 	if err := g.load(); err != nil {
 		return nil, errors.Join(err, db.Close())
 	}
+	if charges != (blobCharges{}) {
+		g.slots.noteValueBytes(db.Metrics())
+	}
 	g.resumeSharing(charges)
 	return g, nil
 }

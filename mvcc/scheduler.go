@@ -210,7 +210,7 @@ type dbSlots struct {
 	// hurried counts the callers that wait for compactions, which are then not paced.
 	hurried int
 	pace    pace
-	// valueBytes is the size of the database's large values when it last asked for a compaction.
+	// valueBytes is the size of the values in the database's blob files, as of noteValueBytes.
 	// Pebble needs it under a lock that rules out asking for the metrics. It is not guarded.
 	valueBytes atomic.Int64
 	// calls counts the calls into the database that are under way.
@@ -276,6 +276,10 @@ func (d *dbSlots) hurry() (done func()) {
 	return func() { add(-1) }
 }
 
+// noteValueBytes counts the values that belong to other stores too. A split halves a store's own
+// values but not the number of its files, so a limit based on those would force a copy.
+func (d *dbSlots) noteValueBytes(m *pebble.Metrics) { d.valueBytes.Store(int64(m.BlobFiles.ValueSize)) }
+
 // due tells whether a database may have a slot for the compaction that it is waiting for, if it is.
 func (d *dbSlots) due(waiting bool, w pebble.WaitingCompaction) bool {
 	if d.pace.metrics == nil || w.Optional {
@@ -284,7 +288,7 @@ func (d *dbSlots) due(waiting bool, w pebble.WaitingCompaction) bool {
 	var m *pebble.Metrics
 	if waiting {
 		m = d.pace.metrics()
-		d.valueBytes.Store(int64(m.BlobFiles.ReferencedValueSize))
+		d.noteValueBytes(m)
 	}
 	d.slots.mu.Lock()
 	busy := (d.busy || d.hurried > 0) && waiting

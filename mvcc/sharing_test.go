@@ -115,6 +115,18 @@ func TestSplitCopiesNoLargeValues(t *testing.T) {
 	s.check(t, splitStoreBytes, true)
 }
 
+// A part has as many files as the whole store had, so it must be allowed as many.
+func TestSplitKeepsTheLimitOnBlobFiles(t *testing.T) {
+	s := newSplitStore(t)
+	s.splitFirst(t, s.keys/4)
+	for _, part := range s.parts {
+		require.InEpsilon(t, splitStoreBytes, part.current.Load().slots.valueBytes.Load(), 0.1)
+		require.NoError(t, part.Close())
+		reopened := openStore(t, part.engine, part.dir)
+		require.InEpsilon(t, splitStoreBytes, reopened.current.Load().slots.valueBytes.Load(), 0.1, "after a restart")
+	}
+}
+
 func TestSharedValuesAreNotCopiedOntoAFullDisk(t *testing.T) {
 	s := newSplitStore(t)
 	s.disk.free.Store(splitStoreBytes / 4)

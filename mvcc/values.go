@@ -27,7 +27,7 @@ const (
 	// costs a read one block more wherever it lies.
 	separatedBytes = 2 << 10
 	// The values of neighboring keys may lie in minValueFiles files, or in one for each
-	// valueFileBytes of the store's large values if that is more. Beyond that, a compaction reads,
+	// valueFileBytes of the store's blob files if that is more. Beyond that, a compaction reads,
 	// compresses and rewrites them all. Each flush adds a file, so it causes at most valueFileBytes
 	// of such work, however large the store is.
 	minValueFiles  = 256
@@ -45,7 +45,7 @@ var separation = pebble.ValueSeparationPolicy{
 	TargetGarbageRatio:    0.3,
 }
 
-// separation returns the current policy for a database with so many bytes of large values. Pebble
+// separation returns the current policy for a database with so many bytes in blob files. Pebble
 // would rewrite a damaged file endlessly.
 func (s *Store) separation(valueBytes int64) pebble.ValueSeparationPolicy {
 	policy := separation
