@@ -101,9 +101,10 @@ func (s *Store) openGeneration(name string) (*generation, error) {
 		return nil, errors.Join(err, db.Close())
 	}
 	if charges != (blobCharges{}) {
-		g.slots.noteValueBytes(db.Metrics())
+		m := db.Metrics()
+		g.slots.noteValueBytes(m)
+		g.resumeSharing(charges, m)
 	}
-	g.resumeSharing(charges)
 	return g, nil
 }
 

@@ -81,9 +81,9 @@ func (g *generation) liveBlobBytes(m *pebble.Metrics) int64 {
 
 // resumeSharing runs when a generation is opened. Sharing is not stored on disk, so it is derived
 // from the links. The last dropped span may not have been reclaimed yet, so that is repeated.
-func (g *generation) resumeSharing(c blobCharges) {
+func (g *generation) resumeSharing(c blobCharges, m *pebble.Metrics) {
 	if c.shared >= minSharedBytes && g.published.Load().drops > 0 {
-		c.live = g.liveBlobBytes(g.db.Metrics())
+		c.live = g.liveBlobBytes(m)
 		g.garbage.sharing.Store(&c)
 		g.garbage.drops.Add(1)
 	}
