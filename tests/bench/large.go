@@ -201,7 +201,7 @@ func (l *largeRun) memberDisk() (largest int64, err error) {
 
 // recordDisk records the disk space of the largest member once its background work has ended.
 func (l *largeRun) recordDisk(ctx context.Context, name string) error {
-	if err := l.s.settleWithin(ctx, stepTimeout); err != nil {
+	if err := l.s.settle(ctx); err != nil {
 		return err
 	}
 	disk, err := l.memberDisk()

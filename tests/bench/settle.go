@@ -35,11 +35,10 @@ func calm(before, after usage, members int, between time.Duration) bool {
 	return grown <= before.disk/1000 && after.cpu-before.cpu <= between*time.Duration(members)/10
 }
 
-// settle waits up to settleLimit for a cluster to finish its background work, such as compactions.
-func (s *system) settle(ctx context.Context) error { return s.settleWithin(ctx, settleLimit) }
-
-func (s *system) settleWithin(ctx context.Context, limit time.Duration) error {
-	limited, cancel := context.WithTimeout(ctx, limit)
+// settle waits until a cluster that was loaded or started has nothing more to do by itself, as to
+// compact what it stores. It gives up after settleLimit.
+func (s *system) settle(ctx context.Context) error {
+	limited, cancel := context.WithTimeout(ctx, settleLimit)
 	defer cancel()
 	tick := time.NewTicker(lookEvery)
 	defer tick.Stop()
@@ -52,7 +51,7 @@ func (s *system) settleWithin(ctx context.Context, limit time.Duration) error {
 		select {
 		case <-tick.C:
 		case <-limited.Done():
-			return errors.Join(ctx.Err(), fmt.Errorf("the members were not at rest within %v", limit))
+			return errors.Join(ctx.Err(), fmt.Errorf("the members were not at rest within %v", settleLimit))
 		}
 		now, err := s.usage()
 		if err != nil {
