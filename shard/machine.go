@@ -210,9 +210,7 @@ func (m *machine) applyWriteGroup(entries []multiraft.Entry) error {
 				}
 			}
 			staged.By(t.Writer)
-			for sub := range t.Effects {
-				staged.Put(t.Revision, t.Sub(sub), &t.Effects[sub])
-			}
+			staged.PutRevision(t.Revision, t.Effects, t.Subs)
 			count += len(t.Effects)
 		}
 		m.State.ApplyWrites(b)

@@ -80,9 +80,7 @@ func (m *machine) applyTransactions(staged *mvcc.Batch, c *kvdpb.ShardTransactio
 			return err
 		}
 		staged.By(p.GetWriter())
-		for i := range effects {
-			staged.Put(d.GetRevision(), subs[i], &effects[i])
-		}
+		staged.PutRevision(d.GetRevision(), effects, subs)
 		applied = append(applied, command.Txn{Revision: d.GetRevision(), Effects: effects, Subs: subs})
 	}
 	for _, a := range c.GetAborts() {
@@ -133,9 +131,7 @@ func (m *machine) commitStaged(staged *mvcc.Batch, p *kvdpb.Prepared) ([]command
 	for i := range txns {
 		t := &txns[i]
 		staged.By(t.Writer)
-		for j := range t.Effects {
-			staged.Put(t.Revision, t.Sub(j), &t.Effects[j])
-		}
+		staged.PutRevision(t.Revision, t.Effects, t.Subs)
 	}
 	r := &kvdpb.TxnRecord{Txn: p.Txn, Anchor: p.Anchor, Revision: p.Staged.LastRevision, Participants: p.Participants}
 	m.Txns.Records[string(r.Txn)] = r

@@ -1,0 +1,112 @@
+package mvcc
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/kvd-io/kvd/mvcc/keyspace"
+)
+
+// Put writes what revision rev, which must be above the store's last one, did to a key, with its
+// place in the revision index. Effects come in the order of their revisions. sub numbers the
+// effects of a revision, in rising order; passing.go says which ones it may have on one key. The
+// effect's bytes must stay as they are until Commit.
+func (b *Batch) Put(rev, sub int64, e *Effect) {
+	b.PutRevision(rev, []Effect{*e}, []int64{sub})
+}
+
+// PutRevision is Put for all effects of a revision. subs numbers them; nil means from 0 upward.
+//
+// It writes one kind of row at a time, in the order in which the store sorts the kinds. The rows of
+// a range delete are then already sorted, and Pebble adds sorted rows much faster.
+func (b *Batch) PutRevision(rev int64, effects []Effect, subs []int64) {
+	sub := func(i int) int64 {
+		if subs != nil {
+			return subs[i]
+		}
+		return int64(i)
+	}
+	for i := 0; i < len(effects) && b.err == nil; i++ {
+		if b.err = b.check(rev, sub(i), &effects[i]); b.err == nil {
+			b.count(rev, &effects[i])
+			b.err = b.updateHeader(rev, sub(i), &effects[i])
+		}
+	}
+	for i := 0; i < len(effects) && b.err == nil; i++ {
+		b.err = b.writeVersion(rev, sub(i), &effects[i])
+	}
+	for i := 0; i < len(effects) && b.err == nil; i++ {
+		b.err = b.writeIndexEntry(rev, sub(i), &effects[i])
+	}
+	for i := 0; i < len(effects) && b.err == nil; i++ {
+		b.err = b.index(&effects[i])
+	}
+}
+
+func (b *Batch) check(rev, sub int64, e *Effect) error {
+	switch last := b.g.published.Load().last; {
+	case b.staging != nil:
+		return errors.New("mvcc: Put in a batch that stages or absorbs")
+	case !b.importing && (rev <= last || rev < b.meta.last):
+		return fmt.Errorf("mvcc: revision %d after %d", rev, max(last, b.meta.last))
+	case sub < 0:
+		return fmt.Errorf("mvcc: negative sub-revision %d", sub)
+	case !keyspace.Valid(e.Key):
+		return fmt.Errorf("mvcc: key %s outside the key space", keyspace.Format(e.Key))
+	case e.Bulk != nil:
+		return fmt.Errorf("mvcc: bulk delete from %s was not expanded", keyspace.Format(e.Key))
+	case e.Tombstone:
+		return checkEnded(rev, sub, e)
+	case e.Ended != nil:
+		return fmt.Errorf("mvcc: put of %s that ends another one", keyspace.Format(e.Key))
+	case e.Create < 0 || e.Create > rev:
+		return fmt.Errorf("mvcc: key %s of revision %d created at %d", keyspace.Format(e.Key), rev, e.Create)
+	case e.Version < 1:
+		return fmt.Errorf("mvcc: key %s with version %d", keyspace.Format(e.Key), e.Version)
+	}
+	return nil
+}
+
+// count records an effect in the batch's statistics and in the changes to the number of live keys.
+func (b *Batch) count(rev int64, e *Effect) {
+	b.meta.last = rev
+	if e.Tombstone {
+		b.deletes++
+	} else {
+		b.puts++
+		b.bytes += uint64(len(e.Key) + len(e.Value))
+	}
+	switch live := (e.Tombstone || e.Version > 1) != e.Gap; {
+	case live && e.Tombstone:
+		b.changes = append(b.changes, liveChange{rev: rev, key: e.Key, delta: -1})
+	case !live && !e.Tombstone:
+		b.changes = append(b.changes, liveChange{rev: rev, key: e.Key, delta: 1})
+	}
+}
+
+func (b *Batch) writeVersion(rev, sub int64, e *Effect) error {
+	b.buf = appendVersionHeader(b.buf[:0], rev, sub, e, b.writer)
+	value := e.Value
+	if e.Tombstone {
+		value = nil
+	}
+	if len(value) >= separatedBytes && !b.importing {
+		b.store.packing.put(value)
+	}
+	op := b.b.SetDeferred(len(e.Key)+1+suffixLen, len(b.buf)+len(value))
+	appendVersionKey(op.Key[:0], e.Key, rev)
+	copy(op.Value[copy(op.Value, b.buf):], value)
+	return op.Finish()
+}
+
+func (b *Batch) writeIndexEntry(rev, sub int64, e *Effect) error {
+	b.buf = appendIndexKey(b.buf[:0], rev, sub)
+	op := b.b.SetDeferred(len(b.buf), 1+len(e.Key))
+	copy(op.Key, b.buf)
+	op.Value[0] = 0
+	if e.Tombstone {
+		op.Value[0] = indexTombstone
+	}
+	copy(op.Value[1:], e.Key)
+	return op.Finish()
+}
