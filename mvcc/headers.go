@@ -94,6 +94,8 @@ type headerScan struct {
 	// it is opened when the scan meets its first large value.
 	it  *pebble.Iterator
 	row []byte
+	// lookups counts the calls of find.
+	lookups int
 }
 
 // find returns the header of a version, or nil if there is no record of it.
@@ -103,6 +105,7 @@ func (h *headerScan) find(key []byte, mod int64) (header []byte, err error) {
 			return nil, err
 		}
 	}
+	h.lookups++
 	h.row = appendHeaderKey(h.row[:0], key)
 	// In an ascending scan, the record is usually the next one, and a step is cheaper than a seek.
 	found := h.ascending && h.it.Valid() && h.it.Next() && bytes.Equal(h.it.Key(), h.row)

@@ -47,7 +47,7 @@ func (sn *Snapshot) walk(ctx context.Context, span keyspace.Span, rev int64, des
 	if desc {
 		err = w.descend()
 	} else {
-		err = w.ascend()
+		err = w.ascend(it.First())
 	}
 	if err == nil {
 		err = diskError("scan", it.Error())
@@ -70,6 +70,8 @@ type walker struct {
 	buf  []byte
 	// headers is nil if rows need their values.
 	headers *headerScan
+	// skipBlobs makes the walker deliver a nil row instead of reading a blob file.
+	skipBlobs bool
 }
 
 // nexts is how many versions are stepped over before a seek is cheaper.
@@ -102,6 +104,9 @@ func (w *walker) visit(key []byte, mod int64) (bool, error) {
 
 // row returns the row that the iterator stands on, or its header if that is enough and cheaper.
 func (w *walker) row(key []byte, mod int64) ([]byte, error) {
+	if w.skipBlobs && inBlobFile(w.it) {
+		return nil, nil
+	}
 	if w.headers != nil && inBlobFile(w.it) {
 		if header, err := w.headers.find(key, mod); header != nil || err != nil {
 			return header, err
@@ -111,8 +116,12 @@ func (w *walker) row(key []byte, mod int64) ([]byte, error) {
 	return row, diskError("read value", err)
 }
 
-func (w *walker) ascend() error {
-	for valid := w.it.First(); valid; {
+// ascend walks upward from the iterator's position, if that is valid.
+func (w *walker) ascend(valid bool) error {
+	for valid {
+		if w.headers != nil && w.headers.lookups >= readAheadFrom {
+			return w.ascendReadingAhead()
+		}
 		if err := w.proceed(); err != nil {
 			return err
 		}

@@ -1,0 +1,136 @@
+package mvcc
+
+import (
+	"context"
+
+	"github.com/kvd-io/kvd/mvcc/keyspace"
+)
+
+// A scan that needs no values steps two iterators for each large value: one over the versions and
+// one over the header records. In a long scan, a second goroutine steps the first iterator. That
+// goroutine shares no iterator with the caller, is at most aheadChunks chunks ahead, and has ended
+// when the scan returns.
+
+const (
+	// readAheadFrom is the number of large values after which a scan counts as long.
+	readAheadFrom = 1024
+	// A chunk is full at chunkVersions versions or chunkBytes bytes.
+	chunkVersions = 512
+	chunkBytes    = 64 << 10
+	aheadChunks   = 3
+)
+
+// versionChunk holds copies of consecutive versions, without their values.
+type versionChunk struct {
+	// data has the key and then the row of each version.
+	data     []byte
+	versions []chunkedVersion
+}
+
+type chunkedVersion struct {
+	mod int64
+	// rowLen is 0 for a row in a blob file.
+	keyLen, rowLen int
+}
+
+func (c *versionChunk) add(key []byte, mod int64, row []byte) {
+	c.data = append(append(c.data, key...), row...)
+	c.versions = append(c.versions, chunkedVersion{mod: mod, keyLen: len(key), rowLen: len(row)})
+}
+
+func (c *versionChunk) full() bool {
+	return len(c.versions) == chunkVersions || len(c.data) >= chunkBytes
+}
+
+// ascendReadingAhead continues ascend at the iterator's current row.
+func (w *walker) ascendReadingAhead() error {
+	ctx, stop := context.WithCancel(w.ctx)
+	// Both channels have room for all chunks, so a send never blocks.
+	filled, empty := make(chan *versionChunk, aheadChunks), make(chan *versionChunk, aheadChunks)
+	for range aheadChunks - 1 {
+		empty <- &versionChunk{}
+	}
+	var readErr error
+	go func() {
+		defer close(filled)
+		readErr = w.readAhead(ctx, empty, filled)
+	}()
+	defer func() {
+		stop()
+		for range filled { // Wait until the goroutine has left the iterator.
+		}
+	}()
+	for c := range filled {
+		if more, err := w.visitChunk(c); err != nil || !more {
+			return err
+		}
+		c.data, c.versions = c.data[:0], c.versions[:0]
+		empty <- c
+	}
+	return readErr
+}
+
+// readAhead copies the remaining versions into chunks.
+func (w *walker) readAhead(ctx context.Context, empty <-chan *versionChunk, filled chan<- *versionChunk) error {
+	c := &versionChunk{}
+	ahead := walker{sn: w.sn, ctx: ctx, it: w.it, rev: w.rev, skipBlobs: true}
+	ahead.fn = func(key []byte, mod int64, row []byte) (bool, error) {
+		if row != nil {
+			v, ok := decodeVersion(row, mod)
+			if !ok {
+				return false, corruptVersion(key, mod)
+			}
+			row = row[:len(row)-len(v.value)]
+		}
+		if c.add(key, mod, row); !c.full() {
+			return true, nil
+		}
+		filled <- c
+		select {
+		case c = <-empty:
+			return true, nil
+		case <-ctx.Done():
+			c = nil
+			return false, ctx.Err()
+		}
+	}
+	err := ahead.ascend(true)
+	if c != nil {
+		filled <- c
+	}
+	return err
+}
+
+// visitChunk delivers the versions of a chunk, with headers for the rows in blob files.
+func (w *walker) visitChunk(c *versionChunk) (more bool, err error) {
+	if err := w.sn.proceed(w.ctx); err != nil {
+		return false, err
+	}
+	data := c.data
+	for _, v := range c.versions {
+		end := v.keyLen + v.rowLen
+		key, row := data[:v.keyLen:v.keyLen], data[v.keyLen:end:end]
+		data = data[end:]
+		if v.rowLen == 0 {
+			if row, err = w.headerOrRow(key, v.mod); err != nil {
+				return false, err
+			}
+		}
+		if more, err = w.fn(key, v.mod, row); err != nil || !more {
+			return false, err
+		}
+	}
+	return true, nil
+}
+
+// headerOrRow returns the header record of a version, or else its whole row.
+func (w *walker) headerOrRow(key []byte, mod int64) ([]byte, error) {
+	if header, err := w.headers.find(key, mod); header != nil || err != nil {
+		return header, err
+	}
+	row, found, err := w.sn.seek(key, w.rev)
+	if err == nil && found != mod {
+		err = corruptf("no version of %s at %d", keyspace.Format(key), mod)
+	}
+	return row, err
+}
