@@ -147,9 +147,13 @@ func TestSeedSurvivesACrash(t *testing.T) {
 // what is left is the old state or the new one as a whole.
 func TestReadSnapshotSurvivesACrash(t *testing.T) {
 	var stream []byte
+	large := bytes.Repeat([]byte("v"), separatedBytes)
 	{
 		s := openStore(t, newTestEngine(t), "source")
 		fillSmall(t, s, 1000, 300)
+		b := s.NewBatch()
+		b.SetLocal([]byte("large"), large)
+		require.NoError(t, b.Commit())
 		sn := s.NewSnapshot()
 		var buf bytes.Buffer
 		require.NoError(t, s.WriteSnapshot(sn, &buf, nil))
@@ -176,6 +180,9 @@ func TestReadSnapshotSurvivesACrash(t *testing.T) {
 		v, err := s.GetLocal([]byte("owner"))
 		require.NoError(t, err)
 		require.Equal(t, fmt.Sprint(last), string(v))
+		v, err = s.GetLocal([]byte("large"))
+		require.NoError(t, err)
+		require.Equal(t, last == 300, bytes.Equal(v, large))
 		require.Len(t, list(t, s, keyspace.All(), RangeOptions{}), int(last))
 		names, err := left.List("db")
 		require.NoError(t, err)

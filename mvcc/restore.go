@@ -110,9 +110,17 @@ func (s *Store) buildGeneration(name string, r io.Reader, stop <-chan struct{}) 
 	if err := in.header(); err != nil {
 		return nil, err
 	}
+	large := &valueLoader{g: g, stop: stop}
+	defer large.close()
+	add := func(key, value []byte) error {
+		if len(value) >= separatedBytes {
+			return large.add(key, value)
+		}
+		return t.add(key, value)
+	}
 	for done := false; !done; {
 		if err = s.proceed(stop); err == nil {
-			done, err = in.frame(t.add)
+			done, err = in.frame(add)
 		}
 		if err != nil {
 			// The table's error, if any, follows from this one.
@@ -120,7 +128,7 @@ func (s *Store) buildGeneration(name string, r io.Reader, stop <-chan struct{}) 
 			return nil, err
 		}
 	}
-	if err := t.finish(); err != nil {
+	if err := errors.Join(t.finish(), large.finish()); err != nil {
 		return nil, err
 	}
 	if len(t.paths) > 0 {
