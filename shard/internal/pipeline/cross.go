@@ -138,8 +138,9 @@ func (c *GroupCommitter) stageGroup(plain int) {
 		a.p.env.Observe(grant.Stamp)
 		a.batch = a.p.launchStaged(steps[a.p], a.ticket)
 	}
-	c.propose(participants)
+	// Before the proposal, or the group's own decision could come first and then wait too long.
 	c.extendDelay()
+	c.propose(participants)
 }
 
 // formGroup takes the writes that can be staged now, and abandons those that should wait no longer.
