@@ -128,15 +128,7 @@ func (b *Batch) StageVersion(v *Version, newest bool, detach int64) {
 	b.puts++
 	b.bytes += uint64(len(v.Key) + len(v.Value))
 	if v.Revision >= b.staging.begin {
-		b.buf = appendIndexKey(b.buf[:0], v.Revision, v.Sub)
-		op = b.b.SetDeferred(len(b.buf), 1+len(v.Key))
-		copy(op.Key, b.buf)
-		op.Value[0] = 0
-		if v.Tombstone {
-			op.Value[0] = indexTombstone
-		}
-		copy(op.Value[1:], v.Key)
-		if b.err = op.Finish(); b.err != nil {
+		if b.err = b.writeIndexEntry(v.Revision, v.Sub, v.Key, v.Tombstone); b.err != nil {
 			return
 		}
 	}

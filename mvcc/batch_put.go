@@ -36,7 +36,7 @@ func (b *Batch) PutRevision(rev int64, effects []Effect, subs []int64) {
 		b.err = b.writeVersion(rev, sub(i), &effects[i])
 	}
 	for i := 0; i < len(effects) && b.err == nil; i++ {
-		b.err = b.writeIndexEntry(rev, sub(i), &effects[i])
+		b.err = b.writeIndexEntry(rev, sub(i), effects[i].Key, effects[i].Tombstone)
 	}
 	for i := 0; i < len(effects) && b.err == nil; i++ {
 		b.err = b.index(&effects[i])
@@ -99,14 +99,14 @@ func (b *Batch) writeVersion(rev, sub int64, e *Effect) error {
 	return op.Finish()
 }
 
-func (b *Batch) writeIndexEntry(rev, sub int64, e *Effect) error {
+func (b *Batch) writeIndexEntry(rev, sub int64, key []byte, tombstone bool) error {
 	b.buf = appendIndexKey(b.buf[:0], rev, sub)
-	op := b.b.SetDeferred(len(b.buf), 1+len(e.Key))
+	op := b.b.SetDeferred(len(b.buf), 1+len(key))
 	copy(op.Key, b.buf)
 	op.Value[0] = 0
-	if e.Tombstone {
+	if tombstone {
 		op.Value[0] = indexTombstone
 	}
-	copy(op.Value[1:], e.Key)
+	copy(op.Value[1:], key)
 	return op.Finish()
 }
