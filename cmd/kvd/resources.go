@@ -19,7 +19,9 @@ const minMemoryLimit = 256 << 20
 // prepareProcess makes the process's memory fit the machine, where neither the environment nor a
 // setting says otherwise, and locks it if asked to.
 func prepareProcess(environ []string, cfg *config.Config) error {
-	tuneMalloc(environ)
+	if tuneMalloc(environ) {
+		go trimMalloc()
+	}
 	if lookup(environ, "GOGC") == "" {
 		tuneGC(heapGrowth)
 		cfg.Logger.Info("configured the garbage collector", zap.Int("gogc", gcPercent))
