@@ -12,6 +12,8 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"go.uber.org/zap"
+
+	"github.com/kvd-io/kvd/internal/pebblemem"
 )
 
 // Damage returns what was first found damaged in the store; nil for nothing. A damaged store goes
@@ -75,6 +77,9 @@ func openDB(fs vfs.FS, dir string, opts *pebble.Options) (db *pebble.DB, err err
 	}()
 	if db, err = pebble.Open(dir, opts); err != nil {
 		return nil, openError(dir, err)
+	}
+	if err := pebblemem.CloseLogWriter(db); err != nil {
+		return nil, errors.Join(diskError("close the log of "+dir, err), db.Close())
 	}
 	if err := checkValues(fs, dir, db); err != nil {
 		return nil, errors.Join(err, db.Close())

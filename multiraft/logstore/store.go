@@ -18,6 +18,7 @@ import (
 
 	"github.com/kvd-io/kvd/internal/gather"
 	"github.com/kvd-io/kvd/internal/histogram"
+	"github.com/kvd-io/kvd/internal/pebblemem"
 	"github.com/kvd-io/kvd/internal/process"
 	"github.com/kvd-io/kvd/internal/progress"
 	_ "github.com/kvd-io/kvd/multiraft/inside/elsewhere/home"
@@ -39,6 +40,9 @@ const (
 	slowDisk   = 2 * time.Second
 	// deletedAfter is when the deletion of entries reaches the disk, at the latest.
 	deletedAfter = 10 * time.Second
+	// spareLifetime is how long a flushed memtable is kept for reuse. If memtables fill faster than
+	// this, the page faults of new ones would cost noticeable CPU.
+	spareLifetime = 500 * time.Millisecond
 )
 
 // FS is a file system to keep the store in.
@@ -92,6 +96,8 @@ type Store struct {
 	failStop *failStopFS
 	// quickest is the shortest duration of a commit: about what a sync takes.
 	quickest atomic.Int64
+	// flushed is when the last flush ended, or nil before the first.
+	flushed atomic.Pointer[time.Time]
 
 	// spool has the large commands. gate is shared by all who read or change entries, and comes
 	// before all other locks; unsure tells that a change has failed, so that what the replicas list
@@ -211,6 +217,7 @@ func (s *Store) pebbleOptions() *pebble.Options {
 			DataCorruption: func(i pebble.DataCorruptionInfo) {
 				s.fatal(fmt.Errorf("%w: %s: %w", ErrCorrupt, i.Path, i.Details))
 			},
+			FlushEnd:        func(pebble.FlushInfo) { now := time.Now(); s.flushed.Store(&now) },
 			WriteStallBegin: func(pebble.WriteStallBeginInfo) { s.busy.set(true) },
 			WriteStallEnd:   func() { s.busy.set(false) },
 		},
@@ -294,6 +301,9 @@ func (s *Store) commitSince(b *pebble.Batch, began time.Time) error {
 	}
 	if took, least := int64(time.Since(began)), s.quickest.Load(); took < least || least == 0 {
 		s.quickest.Store(took)
+	}
+	if flushed := s.flushed.Load(); flushed != nil && began.Sub(*flushed) >= spareLifetime {
+		pebblemem.FreeSpareMemtable(s.db)
 	}
 	return nil
 }

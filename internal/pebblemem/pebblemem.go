@@ -1,0 +1,66 @@
+package pebblemem
+
+import (
+	"reflect"
+	"sync/atomic"
+	"unsafe"
+
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/wal"
+)
+
+var (
+	spareOffset     = offsetOf("atomic.Pointer[github.com/cockroachdb/pebble/v2.memTable]", "memTableRecycle")
+	logWriterOffset = offsetOf("wal.Writer", "mu", "log", "writer")
+)
+
+// offsetOf returns the position of a nested field in a pebble.DB, or 0 if there is no such field
+// of the named type.
+func offsetOf(typeName string, path ...string) (offset uintptr) {
+	t := reflect.TypeFor[pebble.DB]()
+	for _, name := range path {
+		if t.Kind() != reflect.Struct {
+			return 0
+		}
+		f, ok := t.FieldByName(name)
+		if !ok || len(f.Index) != 1 {
+			return 0
+		}
+		t, offset = f.Type, offset+f.Offset
+	}
+	if t.String() != typeName {
+		return 0
+	}
+	return offset
+}
+
+//go:linkname freeMemtable github.com/cockroachdb/pebble/v2.(*DB).freeMemTable
+func freeMemtable(db *pebble.DB, memtable unsafe.Pointer)
+
+// FreeSpareMemtable frees the last flushed memtable, which Pebble keeps for reuse. All pages of a
+// spare are resident, whereas a new memtable takes memory only as far as it is written. The call
+// is cheap if there is no spare. The database must stay open during the call.
+func FreeSpareMemtable(db *pebble.DB) {
+	if spareOffset == 0 {
+		return
+	}
+	if spare := atomic.SwapPointer((*unsafe.Pointer)(unsafe.Add(unsafe.Pointer(db), spareOffset)), nil); spare != nil {
+		freeMemtable(db, spare)
+	}
+}
+
+// CloseLogWriter closes the writer of the write-ahead log, which has 100 KiB of buffers and a
+// goroutine. The database must have been opened with DisableWAL, so that only DB.Close uses the
+// writer.
+func CloseLogWriter(db *pebble.DB) error {
+	if logWriterOffset == 0 {
+		return nil
+	}
+	writer := (*wal.Writer)(unsafe.Add(unsafe.Pointer(db), logWriterOffset))
+	if *writer == nil {
+		return nil
+	}
+	_, err := (*writer).Close()
+	*writer = nil
+	return err
+}
