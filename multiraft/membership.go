@@ -81,9 +81,13 @@ func (l *voterCache) of(nh *dragonboat.NodeHost, shard uint64) map[uint64]string
 
 // readMembership retries the read, which raft drops silently when the leader changes.
 func (h *Host) readMembership(ctx context.Context, shard uint64) (*dragonboat.Membership, error) {
+	r := h.replica(shard)
+	if r == nil {
+		return nil, dragonboat.ErrShardNotFound
+	}
 	for {
 		once, cancel := context.WithTimeout(ctx, h.cfg.Election)
-		m, err := h.nh.SyncGetShardMembership(once, shard)
+		m, err := submit(r, growReads, func() (*dragonboat.Membership, error) { return h.nh.SyncGetShardMembership(once, shard) })
 		cancel()
 		if err == nil || ctx.Err() != nil || !errors.Is(err, dragonboat.ErrTimeout) {
 			return m, err

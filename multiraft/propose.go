@@ -120,7 +120,7 @@ func (h *Host) Propose(shard uint64, cmd []byte) (Proposal, error) {
 	if err := h.enter(); err != nil {
 		return Proposal{}, err
 	}
-	rs, err := r.submit(growProposals, func() (*dragonboat.RequestState, error) {
+	rs, err := submit(r, growProposals, func() (*dragonboat.RequestState, error) {
 		return h.nh.Propose(r.session, cmd, proposeTimeout)
 	})
 	h.leave()

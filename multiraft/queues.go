@@ -9,19 +9,13 @@ import (
 	"github.com/kvd-io/kvd/multiraft/inside"
 )
 
-// The limits of the queues that wait for a replica's next step. The host cluster's replicas start
-// with these lengths. A tenant's queues grow on demand, and shrink when the replica is quiescent.
+// The limits of the queues that wait for a replica's next step. The queues grow on demand, and a
+// tenant's queues shrink again when the replica is quiescent.
 const (
 	maxMessages  = 256
 	maxProposals = 512
 	maxReads     = 1024
 )
-
-func reserveQueues(in *inside.Replica) {
-	in.Messages.Reserve(maxMessages, maxMessages)
-	in.Proposals.Reserve(maxProposals, maxProposals)
-	in.Reads.Reserve(maxReads, maxReads)
-}
 
 func (r *replica) shrinkQueues() {
 	in := r.inside.Load()
@@ -30,31 +24,28 @@ func (r *replica) shrinkQueues() {
 	in.Reads.Shorten()
 }
 
-// growMessageQueues makes the queues long enough for messages that are about to be delivered, plus
-// ticks and concurrent messages from other members.
-func (h *Host) growMessageQueues(all []raftpb.Message) {
-	var coming map[uint64]uint64
-	for i := range all {
-		if shard := all[i].ShardID; clusterOf(shard) != 0 {
-			if coming == nil {
-				coming = make(map[uint64]uint64, len(all))
-			}
-			coming[shard]++
+// withQueueSpace calls deliver while the queues are long enough for its messages, for those that
+// other goroutines are delivering, and for a few ticks.
+func (h *Host) withQueueSpace(batch raftpb.MessageBatch, deliver func(raftpb.MessageBatch)) {
+	receivers := make([]*replica, 0, 128) // on the stack, for all but the largest batches
+	defer func() {
+		for _, r := range receivers {
+			r.arriving.Add(-1)
 		}
-	}
-	for shard, n := range coming {
-		if r := h.replica(shard); r != nil {
+	}()
+	for i := range batch.Requests {
+		if r := h.replica(batch.Requests[i].ShardID); r != nil {
 			if in := r.inside.Load(); in != nil {
-				in.Messages.Reserve(2*n+inside.ShortQueue/4, maxMessages)
+				receivers = append(receivers, r)
+				in.Messages.Reserve(uint64(r.arriving.Add(1))+inside.ShortQueue/4, maxMessages)
 			}
 		}
 	}
+	deliver(batch)
 }
 
 // submit makes a request. While the request fails on a full queue, it grows the queue and retries.
-func (r *replica) submit(
-	grow func(*inside.Replica) bool, request func() (*dragonboat.RequestState, error),
-) (*dragonboat.RequestState, error) {
+func submit[T any](r *replica, grow func(*inside.Replica) bool, request func() (T, error)) (T, error) {
 	rs, err := request()
 	for in, longer := r.inside.Load(), true; in != nil && longer && errors.Is(err, dragonboat.ErrSystemBusy); {
 		longer = grow(in) // even if it is false, another goroutine may just have grown the queue

@@ -41,7 +41,7 @@ func (h *Host) readIndex(ctx context.Context, r *replica) (again bool, err error
 		return false, err
 	}
 	// Messages of a follower's round can be lost, too.
-	rs, err := r.submit(growReads, func() (*dragonboat.RequestState, error) {
+	rs, err := submit(r, growReads, func() (*dragonboat.RequestState, error) {
 		return h.nh.ReadIndex(r.shard, min(h.timeout(ctx), 2*h.cfg.Election))
 	})
 	h.leave()

@@ -60,6 +60,8 @@ type replica struct {
 	inside     atomic.Pointer[inside.Replica]
 	quiescence quiesce.Tracker
 	filters    filter.Replica
+	// arriving counts the messages that are being added to the replica's queue.
+	arriving atomic.Int64
 	// restarted is set for a tenant's replica that has run here before. See restart.go.
 	restarted bool
 	// leading is set while Propose may append. leader is the last leader event.
@@ -194,9 +196,6 @@ func (h *Host) start(
 	in, err := h.engine.Replica(rc.Shard)
 	if in == nil || err != nil { // it may have ended already
 		return err
-	}
-	if clusterOf(rc.Shard) == 0 {
-		reserveQueues(in)
 	}
 	r.inside.Store(in)
 	h.clock.add(r)

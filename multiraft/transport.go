@@ -227,8 +227,7 @@ func (t *transport) deliver(batch raftpb.MessageBatch) (err error) {
 	if t.gate.closed {
 		return ErrStopped
 	}
-	t.h.growMessageQueues(batch.Requests)
-	t.messages(batch)
+	t.h.withQueueSpace(batch, t.messages)
 	return nil
 }
 
