@@ -35,7 +35,7 @@ import (
 
 const (
 	// filedBytes is from what length on a command is worth a place.
-	filedBytes = 16 << 10
+	filedBytes = 8 << 10
 	// Filing takes one more sync. The commands of one write are worth that from worthBytes on, and
 	// on a slow disk if they are as many as it would write at worthRate in the time of a sync.
 	worthBytes = 128 << 10

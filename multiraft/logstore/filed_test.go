@@ -257,9 +257,25 @@ func TestAQuietLogHoldsFewFiles(t *testing.T) {
 	must(t, s.Close())
 }
 
+// freeSpaceFS reports a fixed amount of free space.
+type freeSpaceFS struct {
+	vfs.FS
+	free uint64
+}
+
+func (f freeSpaceFS) GetDiskUsage(string) (vfs.DiskUsage, error) {
+	return vfs.DiskUsage{AvailBytes: f.free, TotalBytes: f.free}, nil
+}
+
 // TestAFullSpoolTakesNoMore until the log is shortened.
 func TestAFullSpoolTakesNoMore(t *testing.T) {
-	fs := vfs.NewMem()
+	t.Run("unknown disk", func(t *testing.T) { fillSpool(t, vfs.NewMem(), baseFiles) })
+	t.Run("small disk", func(t *testing.T) { fillSpool(t, freeSpaceFS{vfs.NewMem(), 40 * smallFile}, baseFiles) })
+	t.Run("medium disk", func(t *testing.T) { fillSpool(t, freeSpaceFS{vfs.NewMem(), 40 * smallFile * freeSpaceDivisor}, 40) })
+	t.Run("large disk", func(t *testing.T) { fillSpool(t, freeSpaceFS{vfs.NewMem(), 1 << 40}, maxFiles) })
+}
+
+func fillSpool(t *testing.T, fs vfs.FS, limit int) {
 	s := openFiling(t, filingOptions(fs, version.Level4))
 	var want tail
 	add := func() {
@@ -267,15 +283,15 @@ func TestAFullSpoolTakesNoMore(t *testing.T) {
 		want.entries = append(want.entries, e)
 		must(t, s.SaveRaftState([]raftpb.Update{appended(1, e)}, 1))
 	}
-	for range mostFiles + 3 {
+	for range limit + 3 {
 		add()
 	}
-	require.Len(t, spooled(t, fs), mostFiles)
+	require.Len(t, spooled(t, fs), limit)
 	require.True(t, want.equal(tailOf(t, s, 1)))
 	must(t, shorten(s, 1, 3))
 	add()
-	require.EqualValues(t, (mostFiles+1)*smallFile, s.spool.written.Load())
-	require.Len(t, spooled(t, fs), mostFiles)
+	require.EqualValues(t, (limit+1)*smallFile, s.spool.written.Load())
+	require.Len(t, spooled(t, fs), limit)
 	checkFiled(t, s)
 	must(t, s.Close())
 }

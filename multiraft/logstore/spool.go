@@ -23,9 +23,12 @@ const (
 	spareFiles = 6
 	// wastedFiles is how many files' worth of dead commands is always let be.
 	wastedFiles = 4
-	// mostFiles is how many files' worth the spool takes in. It lies on the disk of the write-ahead
-	// log, which may be small, and the logs of many replicas are long together.
-	mostFiles = 32
+	// The spool is on the disk of the write-ahead log, which may be small. It holds up to baseFiles
+	// files on any disk. The logs of more than about 30 busy shards need more, so it grows up to
+	// maxFiles while it is smaller than the free space divided by freeSpaceDivisor.
+	baseFiles        = 32
+	maxFiles         = 256
+	freeSpaceDivisor = 16
 )
 
 // spool is a set of files that commands are written into, one behind the other. It does not know
@@ -113,11 +116,7 @@ func (p *spool) claim(at place) (*spoolFile, error) {
 func (p *spool) write(cmds [][]byte) ([]filed, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	var used int64
-	for _, f := range p.mu.files {
-		used += f.used
-	}
-	if used >= mostFiles*p.fileBytes {
+	if p.fullLocked() {
 		return nil, nil
 	}
 	all := make([]filed, len(cmds))
@@ -138,6 +137,19 @@ func (p *spool) write(cmds [][]byte) ([]filed, error) {
 		p.written.Add(uint64(size))
 	}
 	return all, p.mu.out.SyncData()
+}
+
+// fullLocked reports whether the spool has reached its size limit.
+func (p *spool) fullLocked() bool {
+	var used int64
+	for _, f := range p.mu.files {
+		used += f.used
+	}
+	if used < baseFiles*p.fileBytes {
+		return false
+	}
+	disk, err := p.fs.GetDiskUsage(p.dir)
+	return err != nil || used >= min(maxFiles*p.fileBytes, int64(disk.AvailBytes/freeSpaceDivisor))
 }
 
 // turnLocked goes on with another file.
