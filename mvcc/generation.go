@@ -73,6 +73,8 @@ type generation struct {
 	// written is the number of bytes written since the database was opened.
 	written atomic.Int64
 	garbage garbage
+	// deepTableBytes is the minimum size of new tables below the base level, with their values.
+	deepTableBytes int64
 	// tooManyRows is the last set of rows that was too large to measure row by row (sizes.go).
 	tooManyRows atomic.Pointer[rowSet]
 }
@@ -91,6 +93,10 @@ func (s *Store) openGeneration(name string) (*generation, error) {
 	dir := fs.PathJoin(s.dir, name)
 	opts.MemTableSize = s.engine.memtableBytesOf(dir)
 	charges := blobChargesIn(fs, dir)
+	g.deepTableBytes = s.engine.deepTableBytes(dir, charges.private+charges.shared)
+	for i := 2; i < len(opts.TargetFileSizes); i++ { // 0 is level 0, and 1 the base level
+		opts.TargetFileSizes[i] = max(opts.TargetFileSizes[i], g.deepTableBytes)
+	}
 	s.rewrites.linkedAtOpen.Store(charges.shared >= minSharedBytes)
 	db, err := openDB(fs, dir, opts)
 	if err != nil {

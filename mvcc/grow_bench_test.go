@@ -1,6 +1,7 @@
 package mvcc
 
 import (
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"syscall"
@@ -21,7 +22,8 @@ func BenchmarkGrow(b *testing.B) {
 			e, err := NewEngine(EngineOptions{NoBackground: true})
 			require.NoError(b, err)
 			defer e.Close()
-			s := openStore(b, e, b.TempDir())
+			dir := b.TempDir()
+			s := openStore(b, e, dir)
 			rng, before := rand.New(rand.NewPCG(1, 2)), processCPU(b)
 			for i := range b.N {
 				batch := s.NewBatch()
@@ -30,14 +32,30 @@ func BenchmarkGrow(b *testing.B) {
 				if (i+1)%(flushKiB<<10/len(value)) == 0 {
 					require.NoError(b, s.Flush())
 				}
+				if i == 1000 { // A shard that comes from a split has values when it is opened.
+					require.NoError(b, errors.Join(s.Flush(), s.Close()))
+					s = openStore(b, e, dir)
+				}
 			}
 			m := s.current.Load().db.Metrics()
 			total := m.Total()
 			b.ReportMetric(float64((processCPU(b)-before).Microseconds())/float64(b.N), "cpu-µs/op")
 			b.ReportMetric(float64(total.TableBytesCompacted+total.BlobBytesCompacted)/float64(b.N*len(value)), "rewritten/byte")
 			b.ReportMetric(float64(m.BlobFiles.LiveCount), "blob-files")
+			b.ReportMetric(float64(total.TablesCompacted+total.TablesFlushed), "tables-written")
+			b.ReportMetric(float64(blobReferences(s)), "blob-references")
 		})
 	}
+}
+
+// blobReferences counts the pairs of a table and a blob file that it refers to.
+func blobReferences(s *Store) (n int) {
+	for _, level := range s.current.Load().db.DebugCurrentVersion().Levels {
+		for table := range level.All() {
+			n += len(table.BlobReferences)
+		}
+	}
+	return n
 }
 
 func processCPU(b *testing.B) time.Duration {

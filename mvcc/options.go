@@ -32,6 +32,12 @@ const (
 	// tableBytes is the size of a small table with the values that belong to it: each one more
 	// costs some system calls and a sync or two.
 	tableBytes = 8 << 20
+	// largeValueTableBytes replaces it below the base level of a store that consists mostly of large
+	// values. Pebble keeps a record in memory for each blob file that a table refers to. With small
+	// tables and random keys, that is nearly one record per value.
+	largeValueTableBytes = 64 << 20
+	// Such a store has at least largeValueFactor times as many bytes in blob files as in tables.
+	largeValueFactor = largeValueTableBytes / tableBytes
 	// indexBlockBytes is large enough for nearly every table to have one index
 	// block, so that a lookup searches one instead of two.
 	indexBlockBytes = 256 << 10
@@ -73,6 +79,18 @@ func (e *Engine) memtableBytesOf(dir string) uint64 {
 		return largeValueMemtableBytes
 	}
 	return size
+}
+
+// deepTableBytes returns the minimum size of the tables below the base level, for the database in
+// dir, whose share of blob files is blobBytes.
+func (e *Engine) deepTableBytes(dir string, blobBytes int64) int64 {
+	if blobBytes < tableBytes {
+		return tableBytes
+	}
+	if tables := chargesIn(e.fs, dir, tableSuffix); blobBytes < largeValueFactor*(tables.private+tables.shared) {
+		return tableBytes
+	}
+	return largeValueTableBytes
 }
 
 // pebbleOptions returns the options of one database of a store.

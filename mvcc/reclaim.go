@@ -233,7 +233,7 @@ func (g *generation) compactTables(ctx context.Context, regroup bool) error {
 			bounds, size = append(bounds, slices.Clone(t.Smallest.UserKey)), 0
 		}
 		if size += t.Size; regroup {
-			size += tableBytes // the values that belong to the table
+			size += uint64(g.deepTableBytes) // the values that belong to the table
 		}
 	}
 	bounds = append(bounds, []byte{rowsEnd, terminator})

@@ -53,10 +53,13 @@ func (c blobCharges) garbage() float64 { return 1 - float64(c.live)/float64(c.pr
 // blobChargesIn inspects the files of a database, and leaves live unset. A file that it cannot
 // inspect has usually just been deleted, and is left out. At worst, the store then copies its
 // values too early or too late.
-func blobChargesIn(fs vfs.FS, dir string) (c blobCharges) {
+func blobChargesIn(fs vfs.FS, dir string) blobCharges { return chargesIn(fs, dir, valuesSuffix) }
+
+// chargesIn is blobChargesIn for the files with any suffix.
+func chargesIn(fs vfs.FS, dir, suffix string) (c blobCharges) {
 	names, _ := fs.List(dir)
 	for _, name := range names {
-		if !strings.HasSuffix(name, valuesSuffix) {
+		if !strings.HasSuffix(name, suffix) {
 			continue
 		}
 		info, err := fs.Stat(fs.PathJoin(dir, name))
