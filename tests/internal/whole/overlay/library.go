@@ -74,6 +74,9 @@ var libraryEdits = []edit{
 	after("runtime/mfinal.go", "func SetFinalizer(obj any, finalizer any) {\n", "\tif true {\n\t\treturn\n\t}\n"),
 	after("runtime/mcleanup.go", "func AddCleanup[T, S any](ptr *T, cleanup func(S), arg S) Cleanup {\n", "\tif true {\n\t\treturn Cleanup{}\n\t}\n"),
 
+	// Each seed touches hundreds of megabytes once. Huge pages save most of the page faults.
+	before("runtime/mem_linux.go", "\tif debug.disablethp != 0 {\n", "\tsysHugePageOS(v, n)\n"),
+
 	// Randomness.
 	before("runtime/rand.go", "\tglobalRand.state.Init(*seed)\n", "\t*seed = [32]byte{1}\n"),
 	after("runtime/rand.go", "func rand() uint64 {\n",
