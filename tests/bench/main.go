@@ -36,6 +36,7 @@ type options struct {
 	systems          []string
 	stock, direct    bool
 	spread           bool
+	viaLeader        bool
 	pairs, retries   int
 	load             loadConfig
 	sizes            []int // of values in the sizes cells
@@ -130,6 +131,7 @@ func parseOptions(args []string) (*options, error) {
 	shards := fs.String("shards", "1,8,64", "numbers of kvd's shards")
 	fs.IntVar(&o.shardsPerMember, "shards-per-member", 0, "kvd's shards for each member, in place of -shards")
 	fs.BoolVar(&o.spread, "spread", false, "give each of kvd's members equally many shards to own; otherwise the owners are where kvd leaves them by itself")
+	fs.BoolVar(&o.viaLeader, "via-leader", false, "connect a single client to the leader instead of a follower")
 	fs.IntVar(&o.load.rate, "rate", 0, "requests a second for each member, but for watches; 0 is as many as are answered")
 	client := fs.String("client", "stock", "clients of kvd: stock, direct (each request for a key or range goes to the owner of the keys), or both")
 	systems := fs.String("systems", "etcd,kvd,empty", "systems to measure")

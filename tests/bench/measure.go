@@ -75,7 +75,11 @@ func foreignShare(before, after *meter) float64 {
 // measureOnce runs a cell's load on one system that is not frozen.
 func measureOnce(ctx context.Context, o *options, s *system, c cell) (sample, error) {
 	before, after := meter{sys: s}, meter{sys: s}
-	r, err := runLoad(ctx, s.cluster.Endpoints(), s.connect, c, o.load, before.read, after.read)
+	endpoints, err := s.endpoints(ctx, o.viaLeader)
+	if err != nil {
+		return sample{}, err
+	}
+	r, err := runLoad(ctx, endpoints, s.connect, c, o.load, before.read, after.read)
 	if err != nil {
 		return sample{}, fmt.Errorf("%v: %w", c, err)
 	}

@@ -27,6 +27,10 @@ func profileCell(ctx context.Context, o *options, systems []*system, c cell) err
 		if err := s.thaw(ctx); err != nil {
 			return err
 		}
+		endpoints, err := s.endpoints(ctx, o.viaLeader)
+		if err != nil {
+			return err
+		}
 		var wg sync.WaitGroup
 		errs := make([]error, len(s.cluster.Members))
 		files := make([]string, len(s.cluster.Members))
@@ -43,7 +47,7 @@ func profileCell(ctx context.Context, o *options, systems []*system, c cell) err
 			}
 			return nil
 		}
-		res, err := runLoad(ctx, s.cluster.Endpoints(), s.connect, c, o.load, begin, func() error { return nil })
+		res, err := runLoad(ctx, endpoints, s.connect, c, o.load, begin, func() error { return nil })
 		wg.Wait()
 		if err := errors.Join(append(errs, err, s.freeze())...); err != nil {
 			return fmt.Errorf("profile of %s: %w", s.name, err)
