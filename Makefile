@@ -68,6 +68,20 @@ demo: build ## Load real data into three members, split shards under load, kill 
 bench: build ## Benchmark kvd against etcd and an empty gRPC server on this machine.
 	cd tests/bench && go run -buildvcs=false . $(ARGS)
 
+# The configurations in which the floors of tests/bench/floors.go were reached.
+GATE_CELLS := \
+  '-cells txn-far2,txn-far8 -clients 1,100 -members 3 -shards 8' \
+  '-cells keys-only,save -members 1 -shards 1' \
+  '-cells sizes -sizes 12KB,1.4MB -members 3 -shards 1,8' \
+  '-cells memory -members 3 -shards 8,64 -pairs 3' \
+  '-cells kubernetes -search=false -members 3 -shards 1 -warmup 3 -seconds 20 -pairs 3' \
+  '-cells get,range,put,watch -members 3 -shards 1,8 -seconds 1'
+
+.PHONY: bench-gate
+bench-gate: build ## Fail if kvd is below one of its performance floors (25 minutes on an idle machine).
+	cd tests/bench; failed=0; for cells in $(GATE_CELLS); do \
+	  go run -buildvcs=false . -gate -systems etcd,kvd $$cells $(ARGS) || failed=1; done; exit $$failed
+
 .PHONY: bench-scale
 bench-scale: build ## Measure CPU per request with 3, 6 and 9 members, for stock clients and for package direct.
 	cd tests/bench && go run -buildvcs=false . -systems kvd -members 3,6,9 -shards-per-member 2 -spread -client stock,direct \

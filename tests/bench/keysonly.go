@@ -21,6 +21,9 @@ const (
 	leasedPrefix = "leased/"
 	// expiryTTL is the shortest TTL that etcd grants, in seconds.
 	expiryTTL = 2
+	// listRepeats is the number of keys-only ranges in a round. The time of a single one varies by a
+	// factor of two in both systems.
+	listRepeats = 9
 )
 
 // keysOnlySample holds the latencies of one system in one round.
@@ -77,29 +80,34 @@ func (s *system) keysOnly(ctx context.Context, cfg loadConfig) (out keysOnlySamp
 	}
 	deleted, all := cfg.keys/deletedShare, clientv3.WithRange(string(benchKey(cfg.keys)))
 	for _, step := range []struct {
-		name string
-		took *time.Duration
-		op   clientv3.Op
-		ok   func(clientv3.OpResponse) bool
+		name    string
+		took    *time.Duration
+		repeats int
+		op      clientv3.Op
+		ok      func(clientv3.OpResponse) bool
 	}{
-		{"keys-only range", &out.list, clientv3.OpGet(keyPrefix, all, clientv3.WithKeysOnly()),
+		{"keys-only range", &out.list, listRepeats, clientv3.OpGet(keyPrefix, all, clientv3.WithKeysOnly()),
 			func(r clientv3.OpResponse) bool { return len(r.Get().Kvs) == cfg.keys }},
-		{"count", &out.count, clientv3.OpGet(keyPrefix, all, clientv3.WithCountOnly()),
+		{"count", &out.count, 1, clientv3.OpGet(keyPrefix, all, clientv3.WithCountOnly()),
 			func(r clientv3.OpResponse) bool { return r.Get().Count == int64(cfg.keys) }},
-		{"compare", &out.compare, clientv3.OpTxn([]clientv3.Cmp{clientv3.Compare(clientv3.Version(keyPrefix), ">", 0).WithPrefix()}, nil, nil),
+		{"compare", &out.compare, 1, clientv3.OpTxn([]clientv3.Cmp{clientv3.Compare(clientv3.Version(keyPrefix), ">", 0).WithPrefix()}, nil, nil),
 			func(r clientv3.OpResponse) bool { return r.Txn().Succeeded }},
-		{"range delete", &out.remove, clientv3.OpDelete(string(benchKey(0)), clientv3.WithRange(string(benchKey(deleted)))),
+		{"range delete", &out.remove, 1, clientv3.OpDelete(string(benchKey(0)), clientv3.WithRange(string(benchKey(deleted)))),
 			func(r clientv3.OpResponse) bool { return r.Del().Deleted == int64(deleted) }},
 	} {
-		began := time.Now()
-		resp, err := cli.Do(ctx, step.op)
-		*step.took = time.Since(began)
-		if err != nil {
-			return out, fmt.Errorf("%s: %w", step.name, err)
+		times := make([]time.Duration, step.repeats)
+		for i := range times {
+			began := time.Now()
+			resp, err := cli.Do(ctx, step.op)
+			times[i] = time.Since(began)
+			if err != nil {
+				return out, fmt.Errorf("%s: %w", step.name, err)
+			}
+			if !step.ok(resp) {
+				return out, fmt.Errorf("%s: wrong result", step.name)
+			}
 		}
-		if !step.ok(resp) {
-			return out, fmt.Errorf("%s: wrong result", step.name)
-		}
+		*step.took = median(times)
 	}
 	began := time.Now()
 	if _, err := cli.Revoke(ctx, lease); err != nil {
