@@ -68,14 +68,16 @@ demo: build ## Load real data into three members, split shards under load, kill 
 bench: build ## Benchmark kvd against etcd and an empty gRPC server on this machine.
 	cd tests/bench && go run -buildvcs=false . $(ARGS)
 
-# The configurations in which the floors of tests/bench/floors.go were reached.
+# The configurations in which the floors of tests/bench/floors.go were reached. Results near a floor get more rounds.
 GATE_CELLS := \
   '-cells txn-far2,txn-far8 -clients 1,100 -members 3 -shards 8' \
-  '-cells keys-only,save -members 1 -shards 1' \
+  '-cells keys-only,save -members 1 -shards 1 -pairs 9' \
   '-cells sizes -sizes 12KB,1.4MB -members 3 -shards 1,8' \
   '-cells memory -members 3 -shards 8,64 -pairs 3' \
   '-cells kubernetes -search=false -members 3 -shards 1 -warmup 3 -seconds 20 -pairs 3' \
-  '-cells get,range,put,watch -members 3 -shards 1,8 -seconds 1'
+  '-cells get,range -members 3 -shards 1,8 -seconds 1' \
+  '-cells put,watch -clients 100,1000 -members 3 -shards 1,8 -seconds 1' \
+  '-cells put,watch -clients 1 -members 3 -shards 1,8 -seconds 1 -pairs 15'
 
 .PHONY: bench-gate
 bench-gate: build ## Fail if kvd is below one of its performance floors (25 minutes on an idle machine).
