@@ -32,9 +32,9 @@ const (
 	// tableBytes is the size of a small table with the values that belong to it: each one more
 	// costs some system calls and a sync or two.
 	tableBytes = 8 << 20
-	// largeValueTableBytes replaces it below the base level of a store that consists mostly of large
-	// values. Pebble keeps a record in memory for each blob file that a table refers to. With small
-	// tables and random keys, that is nearly one record per value.
+	// largeValueTableBytes replaces it below the base level of a store that is mostly large values.
+	// Pebble keeps a record in memory for each blob file that a table refers to. With small tables
+	// and random keys, that is nearly one record per value.
 	largeValueTableBytes = 64 << 20
 	// Such a store has at least largeValueFactor times as many bytes in blob files as in tables.
 	largeValueFactor = largeValueTableBytes / tableBytes

@@ -92,7 +92,7 @@ func TestImportsPointDown(t *testing.T) {
 // doubles anywhere.
 var onlyImporters = map[string][]string{
 	"github.com/lni/":                 {"multiraft", "tests/promised/programs"},
-	"github.com/cockroachdb/pebble":   {"mvcc", "multiraft/logstore", "internal/scarce", "internal/gather", "tests/promised/programs"},
+	"github.com/cockroachdb/pebble":   {"mvcc", "multiraft/logstore", "internal/scarce", "internal/gather", "internal/pebblemem", "tests/promised/programs"},
 	"go.etcd.io/etcd/etcdctl/":        {"cmd/kvctl"},
 	"github.com/minio/":               {"backup/archive/store"},
 	"filippo.io/age":                  {"backup/archive/seal"},

@@ -21,8 +21,8 @@ const (
 	leasedPrefix = "leased/"
 	// expiryTTL is the shortest TTL that etcd grants, in seconds.
 	expiryTTL = 2
-	// listRepeats is the number of keys-only ranges in a round. The time of a single one varies by a
-	// factor of two in both systems.
+	// listRepeats is the number of keys-only ranges in a round. The time of a single one varies by
+	// a factor of two in both systems.
 	listRepeats = 9
 )
 
