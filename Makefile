@@ -105,30 +105,18 @@ bench-leases: build ## Expire 10,000 leases at once, and measure their timing an
 test-etcd: build ## Run etcd's own tests against kvd, e.g. ARGS='-mode split -run TestKV'.
 	cd tests/etcd && go run -buildvcs=false . $(ARGS)
 
-# etcd's tests mostly wait, so two runs go side by side. Without root, the second waits for the first.
-ETCD_GATE := E2E_TEST_MINIMAL=true go -C tests/etcd run -buildvcs=false .
-ETCD_GATE_BESIDE := $(ETCD_GATE) -apart -dir ../../bin/etcd-suite-beside
+# etcd's tests mostly wait, so three run at once. Without root, they run one at a time.
+ETCD_GATE := E2E_TEST_MINIMAL=true go -C tests/etcd run -buildvcs=false . -apart -parallel 3
 
-.PHONY: test-etcd-gate test-etcd-one test-etcd-further etcd-one-1 etcd-one-2 etcd-split etcd-tenant
+.PHONY: test-etcd-gate test-etcd-one test-etcd-further
 test-etcd-gate: test-etcd-one test-etcd-further ## Run etcd's own tests with one shard, and a selection with several shards and on a tenant.
 
 test-etcd-one: build
-	$(MAKE) -j2 etcd-one-1 etcd-one-2
+	$(ETCD_GATE) -mode one
 
 test-etcd-further: build
-	$(MAKE) -j2 etcd-split etcd-tenant
-
-etcd-one-1:
-	$(ETCD_GATE) -mode one -parts 2 -part 1
-
-etcd-one-2:
-	$(ETCD_GATE_BESIDE) -mode one -parts 2 -part 2
-
-etcd-split:
 	$(ETCD_GATE) -mode split -half
-
-etcd-tenant:
-	$(ETCD_GATE_BESIDE) -mode tenant -run '^Test(Alarm|AuthTxn|Compact|KVGet|LeaseGrantRevoke|TxnSucc|Watch)$$'
+	$(ETCD_GATE) -mode tenant -parallel 2 -run '^Test(Alarm|AuthTxn|Compact|KVGet|LeaseGrantRevoke|TxnSucc|Watch)$$'
 
 # Tests of whole clusters run the binaries of `make build`.
 CLUSTER_ENV := KVD_TEST_BIN=$(CURDIR)/bin/kvd KVD_TEST_KVCTL=$(CURDIR)/bin/kvctl

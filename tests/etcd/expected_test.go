@@ -55,13 +55,6 @@ func TestReport(t *testing.T) {
 	}, wrong)
 }
 
-func TestPartsCoverEveryTestOnce(t *testing.T) {
-	names := []string{"TestA", "TestB", "TestC", "TestD", "TestE"}
-	require.Equal(t, names, partOf(names, 1, 1))
-	require.Equal(t, []string{"TestA", "TestC", "TestE"}, partOf(names, 1, 2))
-	require.Equal(t, []string{"TestB", "TestD"}, partOf(names, 2, 2))
-}
-
 func TestChoice(t *testing.T) {
 	all := append([]string{"TestOther"}, acrossShards...)
 	names, err := choose(all, regexp.MustCompile("."), true)

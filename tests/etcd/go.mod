@@ -8,7 +8,10 @@ tool (
 	go.etcd.io/etcd/tests/v3/common
 )
 
-require github.com/stretchr/testify v1.11.1
+require (
+	github.com/stretchr/testify v1.11.1
+	golang.org/x/sync v0.24.0
+)
 
 require (
 	github.com/VividCortex/ewma v1.2.0 // indirect

@@ -87,16 +87,15 @@ func awaitPorts(ctx context.Context) error {
 	return nil
 }
 
-// killMembers ends what a broken test left behind: processes whose working directory is that of
-// this run.
-func (s *suite) killMembers() {
+// killMembers ends the processes that a broken test left behind in its working directory.
+func killMembers(testDir string) {
 	dirs, err := filepath.Glob("/proc/[0-9]*/cwd")
 	if err != nil {
 		return
 	}
 	for _, link := range dirs {
 		dir, err := os.Readlink(link)
-		if err != nil || dir != filepath.Join(s.work, "common") {
+		if err != nil || dir != testDir {
 			continue
 		}
 		if pid, err := strconv.Atoi(filepath.Base(filepath.Dir(link))); err == nil && pid != os.Getpid() {

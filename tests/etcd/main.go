@@ -56,7 +56,7 @@ var acrossShards = []string{
 type options struct {
 	kvd, dir, expected, mode, run string
 	half, apart                   bool
-	part, parts                   int
+	parallel                      int
 	timeout                       time.Duration
 }
 
@@ -68,8 +68,7 @@ func main() {
 	flag.StringVar(&o.mode, "mode", "one", "one (shard), split (key space), both of these, or tenant")
 	flag.StringVar(&o.run, "run", ".", "regular expression that chooses tests")
 	flag.BoolVar(&o.half, "half", false, "only the tests whose keys lie in several shards in mode split")
-	flag.IntVar(&o.parts, "parts", 1, "into how many parts the chosen tests are divided, for runs side by side")
-	flag.IntVar(&o.part, "part", 1, "which of these parts to run")
+	flag.IntVar(&o.parallel, "parallel", 1, "how many tests run at once; has no effect unless -apart gives each its own network")
 	flag.BoolVar(&o.apart, "apart", false, "give each test a network of its own where the machine allows it, so that this run waits for no other; it needs a -dir of its own")
 	flag.DurationVar(&o.timeout, "timeout", 30*time.Minute, "how long a mode may take")
 	flag.Parse()
@@ -82,8 +81,8 @@ func main() {
 }
 
 func run(ctx context.Context, o *options) error {
-	if o.part < 1 || o.part > o.parts {
-		return fmt.Errorf("-part %d is not between 1 and -parts %d", o.part, o.parts)
+	if o.parallel < 1 {
+		return fmt.Errorf("-parallel must be at least 1, not %d", o.parallel)
 	}
 	chosen, err := o.modes()
 	if err != nil {
@@ -99,6 +98,7 @@ func run(ctx context.Context, o *options) error {
 	}
 	apart := o.apart && givesNetworks(ctx)
 	if !apart {
+		o.parallel = 1 // all tests use the same ports
 		unlock, err := lockPorts(ctx)
 		if err != nil {
 			return err
@@ -122,14 +122,13 @@ func run(ctx context.Context, o *options) error {
 	if err != nil {
 		return err
 	}
-	names = partOf(names, o.part, o.parts)
 	if err := list.unknown(all); err != nil {
 		return err
 	}
 	var wrong []string
 	for _, m := range chosen {
 		started := time.Now()
-		results, err := s.run(ctx, m, names, o.timeout)
+		results, err := s.run(ctx, m, names, o.parallel, o.timeout)
 		if err != nil {
 			return fmt.Errorf("mode %s: %w", m.name, err)
 		}
@@ -160,14 +159,6 @@ func choose(all []string, pattern *regexp.Regexp, half bool) ([]string, error) {
 		return nil, errors.New("no test is chosen")
 	}
 	return names, nil
-}
-
-// partOf deals the tests out in turn, so that the parts take about equally long.
-func partOf(names []string, part, parts int) (dealt []string) {
-	for i := part - 1; i < len(names); i += parts {
-		dealt = append(dealt, names[i])
-	}
-	return dealt
 }
 
 func (o *options) modes() ([]mode, error) {

@@ -2,26 +2,30 @@ package main
 
 import (
 	"bufio"
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
 	"strings"
+	"sync"
 	"syscall"
 	"time"
+
+	"golang.org/x/sync/errgroup"
 )
 
 // suite is etcd's tests, built and ready to run.
 type suite struct {
 	bin  string // etcd, etcdctl, etcdutl, common.test
 	logs string
-	// work holds fixtures/ and the directory of the tests, beside each other as in etcd's tree.
-	// Members inherit it as their working directory, which tells them from all other processes of
-	// the machine.
+	// work holds fixtures/ and one working directory for each test. Members inherit that directory,
+	// which distinguishes them from all other processes on the machine.
 	work string
 	// apart: each test has a network of its own.
 	apart bool
@@ -98,9 +102,6 @@ func (s *suite) furnish(module string) error {
 		return err
 	}
 	s.work = work
-	if err := os.Mkdir(filepath.Join(work, "common"), 0o755); err != nil {
-		return err
-	}
 	return os.CopyFS(s.fixtures(), os.DirFS(filepath.Join(module, "fixtures")))
 }
 
@@ -111,7 +112,6 @@ func (s *suite) fixtures() string { return filepath.Join(s.work, "fixtures") }
 func (s *suite) log(m mode) string { return filepath.Join(s.logs, m.name+".log") }
 
 func (s *suite) close() {
-	s.killMembers()
 	if err := os.RemoveAll(s.work); err != nil {
 		fmt.Fprintln(os.Stderr, "test-etcd:", err)
 	}
@@ -123,7 +123,6 @@ func (s *suite) command(ctx context.Context, args ...string) *exec.Cmd {
 		args = inOwnNetwork(args...)
 	}
 	cmd := exec.CommandContext(ctx, args[0], args[1:]...)
-	cmd.Dir = filepath.Join(s.work, "common")
 	// The tests and what they started end with the group.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
@@ -136,7 +135,7 @@ var testName = regexp.MustCompile(`^Test\w+$`)
 // list names all tests, in the order in which they run.
 func (s *suite) list(ctx context.Context) ([]string, error) {
 	cmd := exec.CommandContext(ctx, s.test(), "-test.list", ".", "-bin-dir", s.bin)
-	cmd.Dir = filepath.Join(s.work, "common")
+	cmd.Dir = s.fixtures() // the tests expect ../fixtures
 	out, err := cmd.CombinedOutput()
 	if err != nil {
 		return nil, fmt.Errorf("list the tests: %w\n%s", err, out)
@@ -152,7 +151,7 @@ func (s *suite) list(ctx context.Context) ([]string, error) {
 
 // run runs each test once, in a process of its own: after a test that leaves goroutines behind,
 // etcd's tests skip themselves.
-func (s *suite) run(ctx context.Context, m mode, names []string, timeout time.Duration) (map[string]*result, error) {
+func (s *suite) run(ctx context.Context, m mode, names []string, parallel int, timeout time.Duration) (map[string]*result, error) {
 	log, err := os.Create(s.log(m))
 	if err != nil {
 		return nil, err
@@ -166,30 +165,43 @@ func (s *suite) run(ctx context.Context, m mode, names []string, timeout time.Du
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	results := map[string]*result{}
+	var mu sync.Mutex // guards results and log
+	tests, ctx := errgroup.WithContext(ctx)
+	tests.SetLimit(parallel)
 	for _, name := range names {
-		began := time.Now()
-		r, err := s.try(ctx, m, name, log)
-		if err != nil {
-			return nil, err
-		}
-		results[name] = r
-		fmt.Printf("%s/%s: %s (%.1fs)\n", m.name, name, r.verdict(), time.Since(began).Seconds())
+		tests.Go(func() error {
+			began := time.Now()
+			var output bytes.Buffer
+			r, err := s.try(ctx, m, name, &output)
+			mu.Lock()
+			defer mu.Unlock()
+			if _, logErr := output.WriteTo(log); err != nil || logErr != nil {
+				return errors.Join(err, logErr)
+			}
+			results[name] = r
+			fmt.Printf("%s/%s: %s (%.1fs)\n", m.name, name, r.verdict(), time.Since(began).Seconds())
+			return nil
+		})
 	}
-	return results, nil
+	return results, tests.Wait()
 }
 
-// try runs a test and tells what came of it.
-func (s *suite) try(ctx context.Context, m mode, name string, log *os.File) (*result, error) {
+// try runs a test in a new working directory and returns its result.
+func (s *suite) try(ctx context.Context, m mode, name string, log io.Writer) (*result, error) {
+	dir, err := os.MkdirTemp(s.work, "")
+	if err != nil {
+		return nil, err
+	}
 	results := map[string]*result{}
-	err := s.runOne(ctx, m, name, log, results)
-	s.killMembers()
+	err = s.runOne(ctx, m, name, dir, log, results)
+	killMembers(dir)
 	if ctx.Err() != nil {
 		return nil, ctx.Err()
 	}
 	r := results[name]
 	switch {
 	case r == nil:
-		return nil, fmt.Errorf("%s did not run: %w; see %s", name, err, log.Name())
+		return nil, fmt.Errorf("%s did not run: %w; see %s", name, err, s.log(m))
 	case !r.ended:
 		r.ended, r.fault = true, "ends the process"
 	case err != nil && r.passed():
@@ -199,14 +211,15 @@ func (s *suite) try(ctx context.Context, m mode, name string, log *os.File) (*re
 }
 
 // runOne runs a test and adds to results what came of it.
-func (s *suite) runOne(ctx context.Context, m mode, name string, log *os.File, results map[string]*result) error {
+func (s *suite) runOne(ctx context.Context, m mode, name, dir string, log io.Writer, results map[string]*result) error {
 	cmd := s.command(ctx, "-test.timeout="+testTimeout.String(), "-test.run", "^"+name+"$")
 	cmd.Env = append(cmd.Env, m.env...)
-	cmd.Stderr = log
+	cmd.Dir = dir
 	out, err := cmd.StdoutPipe()
 	if err != nil {
 		return err
 	}
+	cmd.Stderr = cmd.Stdout
 	if err := cmd.Start(); err != nil {
 		return err
 	}
