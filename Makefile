@@ -290,21 +290,17 @@ model: ## Check the protocol models in tests/model and their mutations. Needs sp
 	tests/model/check.sh
 
 .PHONY: fuzz
-fuzz: ## Run every fuzz target for FUZZTIME.
-	tools/fuzz.sh $(FUZZTIME)
+fuzz: ## Run every fuzz target for FUZZTIME, or only those of some directories, e.g. PACKAGES='mvcc shard'.
+	tools/fuzz.sh $(FUZZTIME) $(PACKAGES)
+
+VET_MODULES := . tests/bench tests/etcd tests/backup tests/kubernetes tests/sim/report packaging/monitoring
 
 .PHONY: lint
 lint: $(TOOLS)/staticcheck $(TOOLS)/buf ## Run gofmt, go vet, staticcheck, buf lint and this repository's own rules.
 	@unformatted="$$(git ls-files -z --cached --others --exclude-standard -- '*.go' | xargs -0 -r gofmt -l)"; \
 	  if [ -n "$$unformatted" ]; then echo "not formatted by gofmt:"; echo "$$unformatted"; exit 1; fi
 	cd proto && ../$(TOOLS)/buf lint
-	go vet ./...
-	cd tests/bench && go vet ./...
-	cd tests/etcd && go vet ./...
-	cd tests/backup && go vet ./...
-	cd tests/kubernetes && go vet ./...
-	cd tests/sim/report && go vet ./...
-	cd packaging/monitoring && go vet ./...
+	for module in $(filter-out $(SKIP_VET),$(VET_MODULES)); do go -C $$module vet ./...; done
 	$(TOOLS)/staticcheck $$(go list ./... | grep -v /tests/promised/programs) # which uses what is deprecated on purpose
 	go test -count=1 ./internal/lint
 
