@@ -16,6 +16,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
+	"github.com/kvd-io/kvd/internal/monotime"
 	"github.com/kvd-io/kvd/placement/authstate"
 )
 
@@ -54,7 +55,7 @@ type simpleToken struct {
 	generation uint64
 	// secret is the one that signed it.
 	secret [authstate.SecretBytes]byte
-	// end is the expiry in Unix nanoseconds.
+	// end is the expiry, as a monotime reading.
 	end atomic.Int64
 }
 
@@ -103,10 +104,10 @@ func (s *simpleTokens) user(state *authstate.State, token string) (string, uint6
 		return "", 0, false
 	}
 	end := t.end.Load()
-	if now.UnixNano() >= end {
+	if monotime.Of(now) >= end {
 		return "", 0, false
 	}
-	if next := now.Add(s.ttl).UnixNano(); next >= end+int64(extendStep) {
+	if next := monotime.Of(now.Add(s.ttl)); next >= end+int64(extendStep) {
 		t.end.CompareAndSwap(end, next)
 	}
 	return t.user, state.Revision(), true
@@ -140,12 +141,12 @@ func (s *simpleTokens) verify(state *authstate.State, token string, now time.Tim
 	t := &simpleToken{user: string(payload[n+m+nonceBytes:]), generation: generation}
 	copy(t.secret[:], state.Secret())
 	// A clock that is behind the issuer's must not make a token last longer.
-	t.end.Store(min(time.UnixMilli(int64(issued)).Add(s.ttl).UnixNano(), now.Add(s.ttl).UnixNano()))
+	t.end.Store(monotime.Of(now.Add(min(time.UnixMilli(int64(issued)).Add(s.ttl).Sub(now), s.ttl))))
 	return t
 }
 
 func (s *simpleTokens) remember(token string, t *simpleToken, now time.Time) {
-	if now.UnixNano() >= t.end.Load() {
+	if monotime.Of(now) >= t.end.Load() {
 		return
 	}
 	s.mu.Lock()
@@ -169,5 +170,5 @@ func (s *simpleTokens) sweep() {
 }
 
 func (s *simpleTokens) sweepLocked(now time.Time) {
-	maps.DeleteFunc(s.inUse, func(_ string, t *simpleToken) bool { return now.UnixNano() >= t.end.Load() })
+	maps.DeleteFunc(s.inUse, func(_ string, t *simpleToken) bool { return monotime.Of(now) >= t.end.Load() })
 }

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
+
+	"github.com/kvd-io/kvd/internal/monotime"
 )
 
 // The pace of compactions
@@ -50,7 +52,7 @@ type pace struct {
 	// steps is what reads did since the database had nothing to compact; with enough of them, they
 	// pay for a compaction.
 	steps, enough atomic.Int64
-	// flushed is when the last memtable was flushed, in nanoseconds since 1970.
+	// flushed is when the last memtable was flushed, as a monotime reading.
 	flushed atomic.Int64
 }
 
@@ -74,7 +76,7 @@ func (p *pace) due(now time.Time, m *pebble.Metrics) (bool, time.Duration) {
 	if layers < fewLayers || layers >= mostLayers || bytes <= layers*layerBytes {
 		return true, 0 // With few layers it is about another level.
 	}
-	if left := quietTime - now.Sub(time.Unix(0, p.flushed.Load())); left > 0 {
+	if left := quietTime - time.Duration(monotime.Of(now)-p.flushed.Load()); left > 0 {
 		p.enough.Store(bytes / stepBytes / layers)
 		return p.steps.Load() >= p.enough.Load(), left
 	}

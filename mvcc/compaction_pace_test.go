@@ -9,6 +9,8 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/stretchr/testify/require"
+
+	"github.com/kvd-io/kvd/internal/monotime"
 )
 
 // layeredDB is a database that wants to compact level 0.
@@ -121,7 +123,7 @@ func TestReadsPayForCompaction(t *testing.T) {
 	require.EqualValues(t, fewLayers, layers())
 	eventually(t, "reads have paid", func() bool {
 		// However long this takes, it is not because all is quiet.
-		s.current.Load().slots.pace.flushed.Store(time.Now().Add(time.Hour).UnixNano())
+		s.current.Load().slots.pace.flushed.Store(monotime.After(time.Hour))
 		sn := s.NewSnapshot()
 		defer sn.Close()
 		for range 1000 {

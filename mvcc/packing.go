@@ -7,6 +7,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/sstable"
 	"github.com/cockroachdb/pebble/v2/sstable/block"
 	"github.com/cockroachdb/pebble/v2/sstable/block/blockkind"
+
+	"github.com/kvd-io/kvd/internal/monotime"
 )
 
 // Which large values a flush compresses
@@ -40,20 +42,20 @@ var valuesOnly = func() *sstable.CompressionProfile {
 
 // rush tells whether the stores of a member are given large values faster than leisureRate.
 type rush struct {
-	// done is when all of them would have come at that rate, in nanoseconds since 1970.
+	// done is when all of them would have come at that rate, as a monotime reading.
 	done atomic.Int64
 }
 
 // add counts bytes of large values, and tells whether there is a rush. One that is over is
 // forgotten after leisureAhead. Of stores that add at the same instant some may not be counted.
 func (r *rush) add(now time.Time, bytes int) bool {
-	done := max(r.done.Load(), now.UnixNano()) + int64(bytes)*int64(time.Second)/leisureRate
-	r.done.Store(min(done, now.Add(2*leisureAhead).UnixNano()))
-	return done > now.Add(leisureAhead).UnixNano()
+	done := max(r.done.Load(), monotime.Of(now)) + int64(bytes)*int64(time.Second)/leisureRate
+	r.done.Store(min(done, monotime.Of(now.Add(2*leisureAhead))))
+	return done > monotime.Of(now.Add(leisureAhead))
 }
 
 // active reports whether there is a rush.
-func (r *rush) active(now time.Time) bool { return r.done.Load() > now.Add(leisureAhead).UnixNano() }
+func (r *rush) active(now time.Time) bool { return r.done.Load() > monotime.Of(now.Add(leisureAhead)) }
 
 // packing decides for one store. Who writes the store tells it of the values.
 type packing struct {

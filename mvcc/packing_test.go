@@ -8,6 +8,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/sstable/block"
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/stretchr/testify/require"
+
+	"github.com/kvd-io/kvd/internal/monotime"
 )
 
 // TestWhatIsCompressed: all but what comes in a rush and does not shrink to half.
@@ -45,7 +47,7 @@ func TestValuesOfARushAreRead(t *testing.T) {
 	s := openStore(t, e, "db")
 	want := map[string]string{}
 	for _, k := range []string{"a", "b", "c", "d", "e", "f"} {
-		e.rush.done.Store(time.Now().Add(time.Hour).UnixNano())
+		e.rush.done.Store(monotime.After(time.Hour))
 		want[k] = putLarge(t, s, k, 1)
 	}
 	require.Same(t, block.NoCompression, s.packing.profile())

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
+
+	"github.com/kvd-io/kvd/internal/monotime"
 )
 
 // compactionSlots shares a fixed number of compaction slots among the databases of a member.
@@ -232,14 +234,14 @@ func (d *dbSlots) Register(_ int, db pebble.DBForCompaction) {
 	if m, ok := db.(interface{ Metrics() *pebble.Metrics }); ok && !d.slots.restless {
 		d.pace.metrics = m.Metrics
 	}
-	d.pace.flushed.Store(time.Now().UnixNano())
+	d.pace.flushed.Store(monotime.Now())
 	d.pace.rest()
 	d.slots.mu.dbs = append(d.slots.mu.dbs, d)
 }
 
 // flushed notes that a memtable was flushed. It is called under pebble's locks.
 func (d *dbSlots) flushed() {
-	d.pace.flushed.Store(time.Now().UnixNano())
+	d.pace.flushed.Store(monotime.Now())
 	if !d.lookAgain() {
 		d.pace.rest()
 	}

@@ -3,6 +3,7 @@ package mvcc
 import (
 	"time"
 
+	"github.com/kvd-io/kvd/internal/monotime"
 	"github.com/kvd-io/kvd/internal/pebblemem"
 )
 
@@ -39,7 +40,7 @@ func (s *Store) freeSpareMemtable(now time.Time) {
 		return
 	}
 	defer g.release()
-	if !s.engine.rush.active(now) || now.Sub(time.Unix(0, g.slots.pace.flushed.Load())) >= spareLifetime {
+	if !s.engine.rush.active(now) || time.Duration(monotime.Of(now)-g.slots.pace.flushed.Load()) >= spareLifetime {
 		pebblemem.FreeSpareMemtable(g.db)
 	}
 }

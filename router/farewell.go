@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/kvd-io/kvd/internal/monotime"
 	"github.com/kvd-io/kvd/multiraft/peer"
 )
 
@@ -111,7 +112,7 @@ func (l *link) accepted() {
 // left takes a farewell: what was sent since the member's connection was accepted and is
 // without an answer was not carried out. Older requests end with the connections.
 func (l *link) left() {
-	l.closedUntil.Store(time.Now().Add(leftMost).UnixNano())
+	l.closedUntil.Store(monotime.After(leftMost))
 	var calls []*call
 	l.mu.Lock()
 	for id, c := range l.mu.calls {
@@ -131,7 +132,7 @@ func (l *link) left() {
 // gone shortens what a farewell has closed when the connections have ended.
 func (l *link) gone() {
 	if until := l.closedUntil.Load(); until != 0 {
-		l.closedUntil.CompareAndSwap(until, min(until, time.Now().Add(leftAfter).UnixNano()))
+		l.closedUntil.CompareAndSwap(until, min(until, monotime.After(leftAfter)))
 	}
 }
 
@@ -147,7 +148,7 @@ func (l *link) closed() bool {
 	if until == 0 {
 		return false
 	}
-	if time.Now().UnixNano() < until {
+	if monotime.Now() < until {
 		return true
 	}
 	l.closedUntil.CompareAndSwap(until, 0)

@@ -10,6 +10,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
+	"github.com/kvd-io/kvd/internal/monotime"
 	"github.com/kvd-io/kvd/multiraft/peer"
 	"github.com/kvd-io/kvd/mvcc/writers"
 )
@@ -212,7 +213,7 @@ func TestFarewellTeaches(t *testing.T) {
 	w.leave(t, 2, 1)
 	eventually(t, func() bool { return gateway.router.links.hasLeft(2) })
 	// However slow the machine is, it does not come back meanwhile.
-	gateway.router.links.to(2).closedUntil.Store(time.Now().Add(time.Hour).UnixNano())
+	gateway.router.links.to(2).closedUntil.Store(monotime.After(time.Hour))
 	eventually(t, func() bool {
 		all, err := resolveAll(context.Background(), gateway.router.courier, w.rev, []uint64{100})
 		return err == nil && len(all) == 1

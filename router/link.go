@@ -85,7 +85,7 @@ type link struct {
 	// unsent counts replies that are being sent, and dropped tells that one was given up.
 	unsent  atomic.Int64
 	dropped atomic.Bool
-	// closedUntil is until when (Unix time, ns) nothing is sent to the member because
+	// closedUntil is until when (a monotime reading) nothing is sent to the member because
 	// it has taken leave; 0 if it has not.
 	closedUntil atomic.Int64
 	// replies bounds the goroutines that hold back a reply until the member is

@@ -6,6 +6,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/kvd-io/kvd/internal/monotime"
 )
 
 // least is what is never worth being kept.
@@ -41,7 +43,7 @@ func New[T any](size int, span time.Duration) *List[T] {
 
 // Wants reports whether something that has ended now would be kept. A nil list wants nothing.
 func (l *List[T]) Wants(took time.Duration, now time.Time) bool {
-	return l != nil && took > least && (int64(took) > l.enough.Load() || now.UnixNano() >= l.until.Load())
+	return l != nil && took > least && (int64(took) > l.enough.Load() || monotime.Of(now) >= l.until.Load())
 }
 
 // Add keeps something if it is slow enough.
@@ -66,16 +68,16 @@ func (l *List[T]) Add(e Entry[T]) {
 // turnLocked begins another span of time when the present one is over.
 func (l *List[T]) turnLocked(now time.Time) {
 	until := l.until.Load()
-	if now.UnixNano() < until {
+	if monotime.Of(now) < until {
 		return
 	}
 	l.mu.past = l.mu.present
-	if now.UnixNano() >= until+int64(l.span) {
+	if monotime.Of(now) >= until+int64(l.span) {
 		l.mu.past = nil
 	}
 	l.mu.present = nil
 	l.enough.Store(0)
-	l.until.Store(now.Add(l.span).UnixNano())
+	l.until.Store(monotime.Of(now.Add(l.span)))
 }
 
 // Entries returns what is kept, the slowest first.

@@ -4,7 +4,8 @@ import (
 	"net"
 	"sync"
 	"sync/atomic"
-	"time"
+
+	"github.com/kvd-io/kvd/internal/monotime"
 )
 
 // monitored holds the connections to the metrics and health ports. Scrapers keep idle connections
@@ -17,7 +18,7 @@ type monitored struct {
 
 func (m *monitored) add(conn net.Conn) net.Conn {
 	c := &monitor{Conn: conn, all: m}
-	c.last.Store(time.Now().UnixNano())
+	c.last.Store(monotime.Now())
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.open == nil {
@@ -57,14 +58,14 @@ type monitor struct {
 func (c *monitor) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
 	if n > 0 {
-		c.last.Store(time.Now().UnixNano())
+		c.last.Store(monotime.Now())
 		c.asked.Store(true)
 	}
 	return n, err
 }
 
 func (c *monitor) Write(b []byte) (int, error) {
-	c.last.Store(time.Now().UnixNano())
+	c.last.Store(monotime.Now())
 	c.asked.Store(false)
 	return c.Conn.Write(b)
 }

@@ -10,6 +10,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/kvd-io/kvd/internal/monotime"
 	"github.com/kvd-io/kvd/internal/notify"
 	"github.com/kvd-io/kvd/multiraft"
 	"github.com/kvd-io/kvd/mvcc"
@@ -29,7 +30,7 @@ type damage struct {
 	err error
 	// seen means that Config.Fencing was called. Only the manager's main goroutine uses it.
 	seen bool
-	// again is when the next step may begin, in Unix nanoseconds.
+	// again is when the next step may begin, as a monotime reading.
 	again atomic.Int64
 	// said is the last logged reason, which avoids repeats while the step is retried. Only the
 	// running step uses it.
@@ -38,7 +39,7 @@ type damage struct {
 	tries int
 }
 
-func (d *damage) pause(wait time.Duration) { d.again.Store(time.Now().Add(wait).UnixNano()) }
+func (d *damage) pause(wait time.Duration) { d.again.Store(monotime.After(wait)) }
 
 const (
 	// repairPause is the delay after placement has rejected a replacement.
@@ -124,7 +125,7 @@ func (m *Manager) repair(now time.Time) {
 			d.seen = true
 			m.cfg.Fencing(p.shard)
 		}
-		if r != nil && (!leaves(r) || m.leadsBroken(p)) && now.UnixNano() >= d.again.Load() {
+		if r != nil && (!leaves(r) || m.leadsBroken(p)) && monotime.Of(now) >= d.again.Load() {
 			m.background(p.shard, func(ctx context.Context) { m.replace(ctx, p, d) })
 		}
 		return true

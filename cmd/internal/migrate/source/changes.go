@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/kvd-io/kvd/cmd/internal/migrate/internal/retry"
+	"github.com/kvd-io/kvd/internal/monotime"
 	"github.com/kvd-io/kvd/internal/pause"
 	"github.com/kvd-io/kvd/internal/tick"
 )
@@ -194,7 +195,7 @@ var errSilent = errors.New("the source has stopped responding")
 // pulse knows when something was heard last.
 type pulse struct{ last atomic.Int64 }
 
-func (p *pulse) beat() { p.last.Store(time.Now().UnixNano()) }
+func (p *pulse) beat() { p.last.Store(monotime.Now()) }
 
 // hold suspends the silence timer until the next beat, because the caller is busy and not
 // receiving.
@@ -205,7 +206,7 @@ func (p *pulse) silent() time.Duration {
 	if last == math.MaxInt64 {
 		return 0
 	}
-	return time.Duration(time.Now().UnixNano() - last)
+	return monotime.Since(last)
 }
 
 // keepAsking asks for progress while nothing else comes, and cancels when there is no answer

@@ -7,6 +7,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/kvd-io/kvd/internal/monotime"
 	"github.com/kvd-io/kvd/internal/tick"
 )
 
@@ -27,7 +28,7 @@ const (
 type historyMeter struct {
 	// start is nil until limitHistory has run.
 	start atomic.Pointer[historyStart]
-	// logged is when the log last said that history is being discarded, in Unix seconds.
+	// logged is when the log last said that history is being discarded, as a monotime reading.
 	logged atomic.Int64
 }
 
@@ -68,8 +69,8 @@ func (s *Storage) trimHistory(ctx context.Context) {
 	if next <= floor {
 		return
 	}
-	if time.Since(time.Unix(meter.logged.Load(), 0)) >= logEvery {
-		meter.logged.Store(time.Now().Unix())
+	if monotime.Since(meter.logged.Load()) >= logEvery {
+		meter.logged.Store(monotime.Now())
 		s.c.Log.Info("discarding history early because it uses too much space",
 			zap.Int64("from-revision", next), zap.Int64("history-bytes", r.history),
 			zap.Int64("store-bytes", r.used), zap.Int64("room-bytes", r.quota))
