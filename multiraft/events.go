@@ -153,6 +153,11 @@ func (l *systemListener) NodeDeleted(i raftio.NodeInfo) {
 func (l *systemListener) MembershipChanged(i raftio.NodeInfo) {
 	if r := l.h.replica(i.ShardID); r != nil && r.id == i.ReplicaID {
 		r.changed.signal()
+		// A read that was pending when the last other voter left is never confirmed, and a leader
+		// with a pending read sends no heartbeats to learners. ReadIndex starts a new round.
+		if in := r.inside.Load(); in != nil && r.ready.Load() {
+			go in.DropSoleVoterReads()
+		}
 	}
 	l.replica(ReplicaMembership, i.ShardID, i.ReplicaID)
 }

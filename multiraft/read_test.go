@@ -28,13 +28,16 @@ func TestReadIndexOutlivesTheLastOtherVoter(t *testing.T) {
 	// No election or request timeout can end the round during the test.
 	c := newTestCluster(t, 2, func(cfg *Config) { cfg.Election = time.Hour })
 	leader, follower := c.nodes[0], c.nodes[1]
-	var removed, roundStarted atomic.Bool
+	var removed, roundStarted, learnerHeartbeat atomic.Bool
 	var confirmed sync.Map
 	transport := follower.host.transport
 	transport.gate.Lock()
 	deliver := transport.messages
 	transport.messages = func(batch raftpb.MessageBatch) {
 		for _, m := range batch.Requests {
+			if m.Type == raftpb.Heartbeat && m.To == 3 {
+				learnerHeartbeat.Store(true)
+			}
 			// A heartbeat carries the ID of a round as its hint.
 			if m.Type == raftpb.Heartbeat && m.Hint != 0 {
 				if _, old := confirmed.LoadOrStore(m.Hint, true); !old && removed.Load() {
@@ -70,4 +73,8 @@ func TestReadIndexOutlivesTheLastOtherVoter(t *testing.T) {
 	release()
 	require.NoError(t, <-done)
 	require.NoError(t, <-done)
+
+	// The abandoned round must not stay pending, or the leader would ignore its learners.
+	require.NoError(t, leader.host.AddNonVoting(ctx, 1, 3, 2, leader.changeID(1)))
+	eventually(t, "the leader sends heartbeats to a new learner", learnerHeartbeat.Load)
 }

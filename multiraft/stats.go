@@ -117,3 +117,15 @@ func (h *Host) LogLatency() histogram.Snapshot {
 	}
 	return histogram.Snapshot{}
 }
+
+// ProbeLog adds a sample to LogLatency, even if no group writes. A write error exits the process,
+// as it does for any write to the log.
+func (h *Host) ProbeLog() {
+	if h.enter() != nil {
+		return
+	}
+	defer h.leave()
+	if err := h.logs.Load().Probe(); err != nil {
+		h.end(err)
+	}
+}

@@ -24,6 +24,8 @@ type Replica struct {
 	// Asleep counts the ticks that the replica has slept through. Tick subtracts them, because a
 	// request's timeout starts at the last delivered tick, and would otherwise expire at the next.
 	Asleep atomic.Uint64
+
+	pending pendingReads
 }
 
 // Replica returns the one of a shard; nil if none runs.
@@ -34,7 +36,7 @@ func (e *Engine) Replica(shard uint64) (*Replica, error) {
 	}
 	v := reflect.ValueOf(node)
 	r := &Replica{node: v.UnsafePointer(), applies: e.applyList(shard)}
-	return r, errors.Join(r.Messages.find(v, "mq"), r.Proposals.find(v, "incomingProposals"), r.Reads.find(v, "incomingReadIndexes"))
+	return r, errors.Join(r.Messages.find(v, "mq"), r.Proposals.find(v, "incomingProposals"), r.Reads.find(v, "incomingReadIndexes"), r.pending.find(v))
 }
 
 // Queue is two slices, of which one is filled while the step worker reads the other one.

@@ -1,6 +1,20 @@
 package logstore
 
-import "github.com/kvd-io/kvd/internal/histogram"
+import (
+	"fmt"
+
+	"github.com/kvd-io/kvd/internal/histogram"
+)
 
 // WriteLatency returns Stats.Writes without the cost of the other figures.
 func (s *Store) WriteLatency() histogram.Snapshot { return s.writes.Snapshot() }
+
+// Probe syncs a write that changes nothing, which adds a sample to WriteLatency.
+func (s *Store) Probe() error {
+	b := s.db.NewBatch()
+	defer b.Close()
+	if err := b.LogData(nil, nil); err != nil {
+		return fmt.Errorf("logstore: %w", err)
+	}
+	return s.commit(b)
+}

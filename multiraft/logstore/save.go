@@ -7,6 +7,8 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/lni/dragonboat/v4/raftio"
 	"github.com/lni/dragonboat/v4/raftpb"
+
+	"github.com/kvd-io/kvd/multiraft/internal/removal"
 )
 
 // SaveRaftState implements raftio.ILogDB. The worker's number is of no interest: there is one
@@ -64,7 +66,7 @@ func (s *Store) save(b *pebble.Batch, r *replica, u *raftpb.Update, places *[]fi
 		r.mu.dirty = r.mu.dirty || must || rec.commit != u.State.Commit
 		rec.term, rec.vote, rec.commit = u.State.Term, u.State.Vote, u.State.Commit
 	}
-	must = must || r.mu.dirty && commitsMembership(u)
+	must = must || r.mu.dirty && commitsMembership(u) || r.mu.removal.CommittedBy(rec.commit)
 	restored := !raftpb.IsEmptySnapshot(u.Snapshot) && u.Snapshot.Index > r.mu.snapshot
 	if !must && !restored && len(u.EntriesToSave) == 0 {
 		return b, nil
@@ -75,7 +77,7 @@ func (s *Store) save(b *pebble.Batch, r *replica, u *raftpb.Update, places *[]fi
 	if restored {
 		// The log begins anew behind the snapshot.
 		rec.last = u.Snapshot.Index
-		r.mu.terms = terms{}
+		r.mu.terms, r.mu.removal = terms{}, removal.Pending{}
 		if err := r.cutFiledLocked(b, rec.last+1); err != nil {
 			return b, err
 		}
@@ -91,6 +93,7 @@ func (s *Store) save(b *pebble.Batch, r *replica, u *raftpb.Update, places *[]fi
 		for i := range u.EntriesToSave {
 			e := &u.EntriesToSave[i]
 			r.mu.terms.learn(e.Index, e.Term)
+			r.mu.removal.Append(e)
 			var err error
 			if len(*places) > 0 && len(e.Cmd) >= filedBytes {
 				err = r.putFiledLocked(b, *e, (*places)[0])

@@ -22,6 +22,7 @@ import (
 	"github.com/kvd-io/kvd/internal/process"
 	"github.com/kvd-io/kvd/internal/progress"
 	_ "github.com/kvd-io/kvd/multiraft/inside/elsewhere/home"
+	"github.com/kvd-io/kvd/multiraft/internal/removal"
 	"github.com/kvd-io/kvd/version"
 )
 
@@ -122,8 +123,9 @@ type replica struct {
 
 	mu struct {
 		sync.Mutex
-		record record
-		synced synced
+		record  record
+		synced  synced
+		removal removal.Pending
 		// stored tells that there is a record on disk, dirty that it is older than the cached one.
 		stored, dirty bool
 		// snapshot is the index of the newest snapshot; entries below removed were removed since
@@ -328,6 +330,7 @@ func (s *Store) replica(id raftio.NodeInfo) (*replica, error) {
 	}
 	r.mu.snapshot = snapshot.Index
 	r.noteSyncedLocked()
+	s.loadRemoval(r)
 	if r.mu.unsaved, err = s.measure(r); err != nil {
 		return nil, err
 	}

@@ -3,6 +3,8 @@ package logstore
 import (
 	"github.com/lni/dragonboat/v4/raftio"
 	"github.com/lni/dragonboat/v4/raftpb"
+
+	"github.com/kvd-io/kvd/multiraft/internal/removal"
 )
 
 // synced is the part of a replica's record that is known to be on disk. The record itself runs
@@ -13,18 +15,19 @@ type synced struct {
 	advanced chan struct{}
 }
 
-// Unsynced returns nil if a replica's term and log are on disk up to the given term and index, or
-// if the store does not know the replica. Otherwise it returns a channel that is closed when the
-// replica's next update is on disk.
-func (s *Store) Unsynced(shard, replica, term, index uint64) <-chan struct{} {
-	r := s.cached(raftio.NodeInfo{ShardID: shard, ReplicaID: replica})
+// HoldAppend returns nil if a leader may send an append: its term and its log up to the commit
+// index are on disk, and the rules of package removal allow it. It also returns nil if the store
+// does not know the leader. Otherwise it returns a channel that the leader's next sync closes.
+func (s *Store) HoldAppend(m *raftpb.Message) <-chan struct{} {
+	r := s.cached(raftio.NodeInfo{ShardID: m.ShardID, ReplicaID: m.From})
 	if r == nil {
 		return nil
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	on := &r.mu.synced
-	if term <= on.term && index <= max(on.last, r.mu.snapshot) {
+	index := max(m.Commit, r.mu.removal.SyncedIndex(m))
+	if m.Term <= on.term && index <= max(on.last, r.mu.snapshot) && !r.mu.removal.CommittedBy(m.Commit) {
 		return nil
 	}
 	if on.advanced == nil {
@@ -48,6 +51,9 @@ func (s *Store) noteSynced(updates []raftpb.Update) {
 func (r *replica) noteSyncedLocked() {
 	if c := r.mu.synced.advanced; c != nil {
 		close(c)
+	}
+	if r.mu.removal.CommittedBy(r.mu.record.commit) {
+		r.mu.removal = removal.Pending{}
 	}
 	r.mu.synced = synced{term: r.mu.record.term, last: r.mu.record.last}
 }

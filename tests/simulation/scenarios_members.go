@@ -42,6 +42,12 @@ func slowDownSequencerDisk(s *spread) {
 		return s.reportsSlowDisk(ctx, via)
 	})
 	s.awaitService(s.others(slow))
+
+	// Without requests, the report must last as long as the disk is slow, and no longer.
+	time.Sleep(recoveryTimeout)
+	s.must("the idle disk is still reported", func(ctx context.Context) error { return s.reportsSlowDisk(ctx, via) })
+	slow.MinSyncTime = 0
+	s.eventually("the cluster is healthy", s.healthy)
 }
 
 // slowDownOnlyDisk checks that requests are slow but succeed if no faster member can take over.

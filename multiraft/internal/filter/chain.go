@@ -43,7 +43,8 @@ type Mesh interface {
 // Log is the part of logstore.Store that the filters use.
 type Log interface {
 	Last(shard, replica uint64) (uint64, error)
-	Unsynced(shard, replica, term, index uint64) <-chan struct{}
+	HoldAppend(*raftpb.Message) <-chan struct{}
+	DeniesVote(*raftpb.Message) bool
 }
 
 // Replica is the filters' state of one local replica.

@@ -25,6 +25,7 @@ type testHost struct {
 	tracker quiesce.Tracker
 	since   time.Time
 	down    map[uint64]bool
+	leaving uint64
 }
 
 func newTestHost(t *testing.T) *testHost {
@@ -55,7 +56,8 @@ func (h *testHost) Connected(member uint64, _ peer.Channel) (time.Time, error) {
 
 func (h *testHost) Lost(member uint64, _ peer.Channel) bool  { return h.down[member] }
 func (*testHost) Last(_, _ uint64) (uint64, error)           { return lastIndex, nil }
-func (*testHost) Unsynced(_, _, _, _ uint64) <-chan struct{} { return nil }
+func (*testHost) HoldAppend(*raftpb.Message) <-chan struct{} { return nil }
+func (h *testHost) DeniesVote(m *raftpb.Message) bool        { return m.From == h.leaving }
 
 func batch(now time.Time, all ...raftpb.Message) Batch {
 	return Batch{Messages: all, Member: peerID, Now: now}
@@ -129,4 +131,18 @@ func TestSteadyTrafficDoesNotAllocate(t *testing.T) {
 		l.Send(batch(now, append(buffer, traffic...)...))
 		h.Receive(batch(now, append(buffer, traffic...)...))
 	}))
+}
+
+func TestLeavingReplicaDoesNotCommitItsRemoval(t *testing.T) {
+	h, now := newTestHost(t), time.Now()
+	for removed, delivered := range map[uint64]int{1: 0, 3: 1} {
+		change := raftpb.MustMarshal(&raftpb.ConfigChange{Type: raftpb.RemoveNode, ReplicaID: removed})
+		m := raftpb.Message{Type: raftpb.Propose, ShardID: 7, From: 2, To: 1, Entries: []raftpb.Entry{{Type: raftpb.ConfigChangeEntry, Cmd: change}}}
+		require.Len(t, h.Receive(batch(now, m)).Messages, delivered)
+	}
+	for leaving, logTerm := range map[uint64]uint64{2: 0, 3: 5} {
+		h.leaving = leaving
+		got := h.Receive(batch(now, raftpb.Message{Type: raftpb.RequestVote, ShardID: 7, From: 2, To: 1, Term: 6, LogTerm: 5, LogIndex: 9}))
+		require.Equal(t, logTerm, got.Messages[0].LogTerm)
+	}
 }

@@ -23,7 +23,7 @@ var filters = [...]filter{
 	{receive: (*Chain).speedUpCatchUp},
 
 	// A sole voter commits an entry before it has synced it, and could lose it after a learner has
-	// applied it.
+	// applied it. A leader could likewise forget a removal that the removed replica has applied.
 	{send: (*Link).awaitSync},
 
 	// A tenant's replicas get fewer ticks while they exchange only heartbeats (package quiesce).
@@ -49,6 +49,9 @@ var filters = [...]filter{
 
 	// Raft rejects candidates for an election timeout, even if the leader's process has exited.
 	{receive: (*Chain).allowFailoverVotes},
+
+	// A leader that commits its own removal stops before the others have learned of the commit.
+	{receive: (*Chain).preventSelfRemoval},
 
 	// Two replicas that campaign at the same time split the vote.
 	{send: (*Link).recordPreVotes, receive: (*Chain).breakTies},

@@ -54,8 +54,7 @@ func (l *Link) SendFailed(b Batch) {
 // append and is connected again. The leader then resends the entries.
 //
 // Normally a real response does that. But while a leader has a read to confirm, it sends heartbeats
-// only to voters, and a read that was pending when the last other voter left is never confirmed. A
-// learner that joins such a group and misses the first append would never hear from the leader.
+// only to voters, so under constant reads a learner could wait for a long time.
 func (c *Chain) retryLostAppends(time.Time) (responses []raftpb.Message) {
 	c.lost.mu.Lock()
 	defer c.lost.mu.Unlock()

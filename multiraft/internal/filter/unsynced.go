@@ -15,8 +15,8 @@ import (
 // good if the leader crashed and lost it. For the same reason a sole voter can lead in a term that
 // it has not synced, and would lead in that term again after a crash.
 //
-// Groups with several voters never wait here. If the sync takes longer than an election timeout,
-// the append is dropped, and raft sends it again.
+// Groups with several voters wait only while they remove a replica (see package removal). If the
+// sync takes longer than an election timeout, the append is dropped, and raft sends it again.
 func (l *Link) awaitSync(b Batch) Batch {
 	for i := range b.Messages {
 		if l.chain.unsynced(&b.Messages[i]) != nil {
@@ -49,5 +49,5 @@ func (c *Chain) unsynced(m *raftpb.Message) <-chan struct{} {
 	if m.Type != raftpb.Replicate {
 		return nil
 	}
-	return c.cfg.Log().Unsynced(m.ShardID, m.From, m.Term, m.Commit)
+	return c.cfg.Log().HoldAppend(m)
 }

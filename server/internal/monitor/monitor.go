@@ -20,6 +20,8 @@ const (
 	// While the disk and all links of the host work, only every calmSamples-th sample includes the
 	// tenants, of which there may be thousands.
 	calmSamples = 4
+	// probeInterval is how often the monitor checks whether a slow disk needs a probe.
+	probeInterval = 2 * time.Second
 	// cutCheckInterval is how often another member is asked about the members that are unreachable.
 	cutCheckInterval = 2 * time.Second
 	cutCheckTimeout  = time.Second
@@ -47,6 +49,7 @@ func (m *Monitor) Add(c *serving.Server) {
 // Run runs the monitor until ctx ends.
 func (m *Monitor) Run(ctx context.Context) {
 	m.wg.Go(func() { m.watchCuts(ctx) })
+	m.wg.Go(func() { m.probeSlowDisk(ctx) })
 	for n := 0; pause.For(ctx, sampleInterval); n++ {
 		m.sample(ctx, time.Now(), n%calmSamples == 0)
 	}
@@ -87,6 +90,17 @@ func (m *Monitor) sample(ctx context.Context, now time.Time, tenantsDue bool) {
 					giveUpSequencer(ctx, c.Cluster, to)
 				})
 			}
+		}
+	}
+}
+
+// probeSlowDisk writes to a slow disk that has become idle, because only a write can show that the
+// disk has recovered.
+func (m *Monitor) probeSlowDisk(ctx context.Context) {
+	h := m.hostCluster.Host
+	for pause.For(ctx, probeInterval) {
+		if slow, recent := h.Disks.Health.State(); slow && !recent {
+			h.Raft.ProbeLog()
 		}
 	}
 }

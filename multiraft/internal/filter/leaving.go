@@ -1,0 +1,25 @@
+package filter
+
+import (
+	"slices"
+
+	"github.com/lni/dragonboat/v4/raftpb"
+
+	"github.com/kvd-io/kvd/multiraft/internal/removal"
+)
+
+// preventSelfRemoval keeps a replica from committing its own removal (see package removal).
+func (c *Chain) preventSelfRemoval(b Batch) Batch {
+	return b.without(func(m *raftpb.Message) bool {
+		switch m.Type {
+		case raftpb.RequestPreVote, raftpb.RequestVote:
+			if c.cfg.Log().DeniesVote(m) {
+				// Raft rejects a candidate with an empty log, but still learns its term.
+				m.LogTerm, m.LogIndex = 0, 0
+			}
+		case raftpb.Propose:
+			return slices.ContainsFunc(m.Entries, func(e raftpb.Entry) bool { return removal.Target(&e) == m.To })
+		}
+		return false
+	})
+}
