@@ -190,10 +190,16 @@ func (s *Lessor) keepAlive(ctx context.Context, id int64) (*kvdpb.LeaseAnswer, e
 	err := s.decideNow(ctx, &leaseChange{
 		id: id,
 		change: func(record *kvdpb.LeaseRecord) (*kvdpb.LeaseRecord, error) {
-			switch {
-			case record == nil || record.Revoking:
+			s.mu.Lock()
+			defer s.mu.Unlock()
+			if !s.isLiveLocked(l, record) {
 				return nil, rpctypes.ErrGRPCLeaseNotFound
-			case record.RemainingMs == 0:
+			}
+			if !l.ending {
+				// A checkpoint later in this batch must count from the renewal.
+				s.extendLocked(l)
+			}
+			if record.RemainingMs == 0 {
 				return record, nil
 			}
 			next := cloneRecord(record)

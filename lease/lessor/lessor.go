@@ -284,20 +284,27 @@ func (s *Lessor) processDue(now time.Time) {
 	s.finish(ended)
 }
 
+// isLiveLocked reports whether a record is not marked as revoking, and belongs to l rather than to
+// a later lease with the same ID.
+func (s *Lessor) isLiveLocked(l *lease, record *kvdpb.LeaseRecord) bool {
+	return record != nil && !record.Revoking && s.mu.leases[l.id] == l && record.Nonce == l.record.Nonce
+}
+
 // checkpoint writes the remaining time of leases to their records.
 func (s *Lessor) checkpoint(leases []*lease) {
 	for _, l := range leases {
 		s.submit(&leaseChange{
 			id: l.id,
 			change: func(record *kvdpb.LeaseRecord) (*kvdpb.LeaseRecord, error) {
-				if record == nil || record.Revoking {
+				s.mu.Lock()
+				defer s.mu.Unlock()
+				if !s.isLiveLocked(l, record) {
 					return record, nil
 				}
-				s.mu.Lock()
-				left := l.end.Sub(s.now())
-				s.mu.Unlock()
+				// An earlier checkpoint may have cleared the flag since this one was queued.
+				l.checkpointing = true
 				next := cloneRecord(record)
-				next.RemainingMs = max(left.Milliseconds(), 1)
+				next.RemainingMs = max((l.end.Sub(s.now()) + time.Millisecond - 1).Milliseconds(), 1) // rounded up
 				return next, nil
 			},
 			applied: func(l *lease) {
@@ -494,6 +501,10 @@ func (s *Lessor) installLocked(id int64, record *kvdpb.LeaseRecord) {
 		close(l.gone)
 	case l == nil:
 		s.addLocked(record, s.now().Add(ttlOf(record)))
+	case record.Nonce != l.record.Nonce:
+		// One batch has dropped the lease and granted its ID again.
+		s.installLocked(id, nil)
+		s.installLocked(id, record)
 	default:
 		if record.Revoking && !l.record.Revoking {
 			l.ending = true

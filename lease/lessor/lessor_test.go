@@ -1,0 +1,93 @@
+package lessor
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/kvd-io/kvd/proto/kvdpb"
+)
+
+const (
+	testLease = 1
+	testTTL   = time.Minute
+)
+
+// slowLog is a log whose commands take a second.
+type slowLog struct{ Records }
+
+func (slowLog) Change(map[int64]*kvdpb.LeaseRecord) error {
+	<-time.After(time.Second)
+	return nil
+}
+
+// agedLease returns a lessor whose only lease has a checkpoint with 10 seconds left. The test runs
+// each batch by calling next.
+func agedLease(t *testing.T) (*Lessor, *lease) {
+	s := New(Env{Ctx: t.Context(), Now: time.Now, Records: slowLog{}})
+	record := &kvdpb.LeaseRecord{Id: testLease, Ttl: int64(testTTL.Seconds()), RemainingMs: 10_000}
+	return s, s.addLocked(record, time.Now().Add(remaining(record)))
+}
+
+// startKeepAlive returns when a keep-alive has either finished or queued its change.
+func startKeepAlive(t *testing.T, s *Lessor) <-chan error {
+	done := make(chan error, 1)
+	go func() {
+		_, err := s.keepAlive(t.Context(), testLease)
+		done <- err
+	}()
+	synctest.Wait()
+	return done
+}
+
+func TestCheckpointIncludesKeepAliveOfSameBatch(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, l := agedLease(t)
+		renewed := startKeepAlive(t, s)
+		s.checkpoint([]*lease{l})
+		s.next()
+		require.NoError(t, <-renewed)
+		require.Equal(t, testTTL, remaining(l.record), "the next owner counts down from the record")
+	})
+}
+
+func TestKeepAliveWaitsForSecondCheckpoint(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, l := agedLease(t)
+		s.checkpoint([]*lease{l})
+		renewed := startKeepAlive(t, s)
+		go s.next()
+		synctest.Wait()
+		s.checkpoint([]*lease{l})
+		require.NoError(t, <-renewed)
+
+		<-time.After(5 * time.Second)
+		go s.next()
+		synctest.Wait()
+		renewed = startKeepAlive(t, s)
+		<-time.After(2 * time.Second)
+		s.next()
+		require.NoError(t, <-renewed)
+		require.Equal(t, testTTL, remaining(l.record))
+	})
+}
+
+func TestLeaseGrantedAgainInSameBatchStartsFresh(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, old := agedLease(t)
+		old.ending = true
+		for _, record := range []*kvdpb.LeaseRecord{nil, {Id: testLease, Ttl: old.record.Ttl, Nonce: 2}} {
+			s.submit(&leaseChange{id: testLease, change: func(*kvdpb.LeaseRecord) (*kvdpb.LeaseRecord, error) { return record, nil }})
+		}
+		s.checkpoint([]*lease{old})
+		s.next()
+
+		l := s.find(testLease)
+		require.False(t, l.ending)
+		require.Equal(t, testTTL, time.Until(l.end))
+		require.Equal(t, testTTL, remaining(l.record), "the checkpoint was for the earlier lease")
+		<-old.gone
+	})
+}
