@@ -275,7 +275,7 @@ func TestObsoleteFollowsRestores(t *testing.T) {
 	require.False(t, old.Superseded(c, since.AddDate(10, 0, 0), 3), "only three days have really passed")
 }
 
-// Two members that start a backup at the same time leave two windows, but no gap to report.
+// Members that start a backup at the same time leave several windows, but no gap to report.
 func TestConcurrentStartIsNoGap(t *testing.T) {
 	at := time.Unix(1000, 0)
 	c := &Catalog{
@@ -286,4 +286,9 @@ func TestConcurrentStartIsNoGap(t *testing.T) {
 	require.Empty(t, c.Gaps())
 	c.Bases[1].Time = at.Add(time.Minute)
 	require.Equal(t, []GapError{{137, 142}}, c.Gaps())
+
+	c.Bases = []Base{{Revision: 136, Time: at, Run: 1}, {Revision: 137, Time: at, Run: 3}, {Revision: 142, Time: at, Run: 2}}
+	require.Empty(t, c.Gaps(), "three members")
+	c.Bases[1].Run = 2
+	require.Equal(t, []GapError{{138, 142}}, c.Gaps(), "a gap between two bases of one member")
 }

@@ -55,7 +55,7 @@ func (c *Catalog) Gaps() (gaps []GapError) {
 		}
 		gap := GapError{w.To.Revision + 1, logged}
 		if i+1 < len(windows) {
-			if i == 0 && c.startedTwice(windows[1]) {
+			if c.startedTogether(w, windows[i+1]) {
 				continue
 			}
 			gap.To = windows[i+1].From.Revision
@@ -65,16 +65,16 @@ func (c *Catalog) Gaps() (gaps []GapError) {
 	return gaps
 }
 
-// startRace is how close together two members can start a new backup without seeing each other's
-// files.
+// startRace is how far apart members can start a new backup without seeing each other's files.
 const startRace = 5 * time.Second
 
-// startedTwice reports whether a window is the real start of the backup, because another member
-// started at the same time from an earlier revision and then gave way. Nothing was lost between.
-func (c *Catalog) startedTwice(w Window) bool {
-	first := c.Bases[0]
-	second := c.Bases[slices.IndexFunc(c.Bases, func(b Base) bool { return b.Revision == w.From.Revision })]
-	return second.Run != first.Run && second.Time.Sub(first.Time).Abs() < startRace
+// startedTogether reports whether two consecutive windows are from members that started the backup
+// at the same time. The first gave way to the second, so nothing was lost between them.
+func (c *Catalog) startedTogether(earlier, later Window) bool {
+	baseOf := func(w Window) Base {
+		return c.Bases[slices.IndexFunc(c.Bases, func(b Base) bool { return b.Revision == w.From.Revision })]
+	}
+	return baseOf(later).Run != baseOf(earlier).Run && baseOf(later).Time.Sub(c.Bases[0].Time).Abs() < startRace
 }
 
 // Without returns a copy of the catalog without the files for whose names drop returns true.
