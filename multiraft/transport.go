@@ -142,7 +142,11 @@ func (t *transport) GetConnection(ctx context.Context, target string) (raftio.IC
 	return &connection{t: t, to: to, filters: t.h.filters.NewLink()}, nil
 }
 
+// member resolves the target of a new connection. It runs before any connection can fail.
 func (t *transport) member(target string) (uint64, error) {
+	// After a failure, the circuit breaker drops all messages to the target for about a second. On
+	// the wall clock, it would do so for as long as that clock is later set back.
+	t.h.engine.MakeBreakerMonotonic(target)
 	to, ok := parseAddress(target)
 	if !ok {
 		return 0, fmt.Errorf("multiraft: raft address %q", target)

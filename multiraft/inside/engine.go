@@ -25,6 +25,7 @@ type Engine struct {
 	// steps and applies have, for each worker, the list of its groups that have something to do.
 	steps, applies []unsafe.Pointer
 	changes        changes
+	breakers       breakers
 }
 
 var errOtherVersion = errors.New("this version of Dragonboat is not supported by kvd")
@@ -62,7 +63,7 @@ func engineOf(nh *dragonboat.NodeHost) (*Engine, error) {
 			*to = append(*to, list.UnsafePointer())
 		}
 	}
-	return e, e.changes.find(nh)
+	return e, errors.Join(e.changes.find(nh), e.breakers.find(nh))
 }
 
 // Wake makes the apply worker of a shard check it.

@@ -47,6 +47,7 @@ var scenarios = []scenario{
 	{name: "full-member-removed", members: 4, shards: 4, story: removeFullMember},
 	{name: "paused-sequencer", members: 3, shards: 4, story: pauseSequencer},
 	{name: "clock-set-back", members: 3, shards: 3, story: setClocksBack},
+	{name: "snapshot-and-clock", members: 3, shards: 1, together: true, story: failSnapshotThenSetClocksBack},
 	{name: "lost-quorum", members: 3, shards: 1, together: true, story: loseQuorum},
 	{name: "lease-owner-killed", members: 3, shards: 1, together: true, story: killLeaseOwner},
 	{name: "merge-owner-killed", members: 3, shards: 1, together: true, story: killDuringMerge},

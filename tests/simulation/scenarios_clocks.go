@@ -1,6 +1,13 @@
 package simulation
 
-import "time"
+import (
+	"context"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/kvd-io/kvd/tests/internal/whole"
+)
 
 // setClocksBack stops a member while the other members' clocks are a day ahead, and restarts it
 // after they have been corrected.
@@ -16,4 +23,34 @@ func setClocksBack(s *spread) {
 	s.heal()
 	s.awaitSpread()
 	s.awaitService(s.members)
+}
+
+// failSnapshotThenSetClocksBack makes the snapshots for a lagging member fail while the senders'
+// clocks are a day ahead. The member must catch up after they have been corrected.
+func failSnapshotThenSetClocksBack(s *spread) {
+	lagging := s.members[2]
+	others := s.others(lagging)
+	s.Note("FAULT clock-jump of the other members, and isolate: %s", lagging.Name)
+	s.setLinks(lagging, others, whole.Link{Cut: true}, whole.Link{Cut: true})
+	for _, m := range others {
+		m.SetWallClock(24 * time.Hour)
+	}
+	s.awaitService(others)
+	for range 250 {
+		s.until(recoveryTimeout, "the log grows", func(ctx context.Context) error { return s.putAndGet(ctx, others[0], s.keys[0]) })
+		time.Sleep(40 * time.Millisecond)
+	}
+
+	s.Note("FAULT only the snapshot streams to %s fail", lagging.Name)
+	s.setLinks(lagging, others, whole.Link{Cut: true, Only: whole.OtherConns}, whole.Link{Cut: true, Only: whole.OtherConns})
+	for range 10 {
+		time.Sleep(500 * time.Millisecond)
+		for _, m := range others {
+			s.Network.ResetEnds(m.Machine, lagging.Machine, whole.OtherConns)
+		}
+	}
+
+	s.heal()
+	revision := s.awaitService(s.members)
+	s.awaitEvent(lagging.cli.Watch(context.Background(), "", clientv3.WithPrefix(), clientv3.WithRev(revision)), revision)
 }
