@@ -85,6 +85,9 @@ func (p *plan) play(w *whole.World) {
 		r.episode()
 	}
 	close(r.stop)
+	if r.founders == 1 && r.has("roles") && r.has("slow-disk-power-loss") {
+		r.loseUnsyncedRole()
+	}
 	r.working.Wait()
 	r.finalChecks()
 }

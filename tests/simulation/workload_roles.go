@@ -57,3 +57,17 @@ func checkRoles(r *round) {
 		return nil
 	})
 }
+
+// loseUnsyncedRole cuts the first member's power while it syncs a new role, which its learner must
+// not have applied. It is a round's last fault, so that no later snapshot hides a difference.
+func (r *round) loseUnsyncedRole() {
+	voter := r.members[0]
+	voter.SyncDelay = time.Second
+	addRoles(r, voter)
+	time.Sleep(between(r.rng, 10*time.Millisecond, 200*time.Millisecond))
+	r.Note("FAULT power-loss: %s, while it syncs a new role", voter.Name)
+	r.Counts["faults"]++
+	voter.PowerOff()
+	r.heal()
+	r.checkService()
+}
