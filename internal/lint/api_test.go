@@ -15,13 +15,7 @@ var publicPackages = []string{"embed", "direct", "proto/kvdpb", "backup/etcdfile
 // apiExceptions lists new exported names that could not be put under internal, each with the
 // reason. A key is "directory.Name" or "directory.Type.Member". The next release promises them.
 var apiExceptions = map[string]string{
-	"mvcc.Batch.PutRevision":                       "package shard applies whole revisions through Batch",
-	"multiraft/logstore.Store.HoldAppend":          "the message filters need the state of the log",
-	"multiraft/logstore.Store.DeniesVote":          "the message filters need the state of the log",
 	"multiraft/inside.Engine.MakeBreakerMonotonic": "only package inside may access Dragonboat's internals",
-	"multiraft.Host.ProbeLog":                      "the monitor measures an idle disk through the raft log",
-	"multiraft/logstore.Store.Probe":               "Host.ProbeLog calls it",
-	"multiraft/inside.Replica.DropSoleVoterReads":  "only package inside may access Dragonboat's internals",
 }
 
 func TestNewAPIIsInternal(t *testing.T) {

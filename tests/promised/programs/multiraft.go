@@ -173,6 +173,7 @@ func _[_ any]() {
 	var _ interface {
 		Membership(context.Context, uint64) (multiraft.Membership, error)
 	} = new(multiraft.Host)
+	var _ interface{ ProbeLog() } = new(multiraft.Host)
 	var _ interface {
 		Propose(uint64, []byte) (multiraft.Proposal, error)
 	} = new(multiraft.Host)

@@ -136,6 +136,7 @@ func _[_ any]() {
 	var _ interface {
 		CompactEntriesTo(uint64, uint64, uint64) (<-chan struct{}, error)
 	} = new(logstore.Store)
+	var _ interface{ DeniesVote(*raftpb.Message) bool } = new(logstore.Store)
 	var _ interface {
 		Extend([]logstore.Extension) error
 	} = new(logstore.Store)
@@ -144,6 +145,9 @@ func _[_ any]() {
 	} = new(logstore.Store)
 	var _ interface {
 		GetSnapshot(uint64, uint64) (raftpb.Snapshot, error)
+	} = new(logstore.Store)
+	var _ interface {
+		HoldAppend(*raftpb.Message) <-chan struct{}
 	} = new(logstore.Store)
 	var _ interface {
 		ImportSnapshot(raftpb.Snapshot, uint64) error
@@ -162,6 +166,7 @@ func _[_ any]() {
 		MostUnsaved(func(shard uint64, replica uint64) bool) logstore.Unsaved
 	} = new(logstore.Store)
 	var _ interface{ Name() string } = new(logstore.Store)
+	var _ interface{ Probe() error } = new(logstore.Store)
 	var _ interface {
 		ReadRaftState(uint64, uint64, uint64) (raftio.RaftState, error)
 	} = new(logstore.Store)

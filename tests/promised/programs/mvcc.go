@@ -30,6 +30,9 @@ func _[_ any]() {
 	var _ interface {
 		Put(int64, int64, *mvcc.Effect)
 	} = new(mvcc.Batch)
+	var _ interface {
+		PutRevision(int64, []mvcc.Effect, []int64)
+	} = new(mvcc.Batch)
 	var _ interface{ SetAppliedIndex(uint64) } = new(mvcc.Batch)
 	var _ interface{ SetCompactRevision(int64) } = new(mvcc.Batch)
 	var _ interface{ SetLocal([]byte, []byte) } = new(mvcc.Batch)
