@@ -172,8 +172,13 @@ func checkResumable(ev *Evidence, w *Watch) error {
 			if !ev.compacted(r.CompactRevision, r.Time) {
 				return fmt.Errorf("it was ended as compacted at %d, and nobody had compacted that far", r.CompactRevision)
 			}
-			if _, _, last := w.delivered(); known && max(start, last+1) >= r.CompactRevision {
-				return fmt.Errorf("it was ended as compacted at %d, and needed only what lies at or behind %d", r.CompactRevision, max(start, last+1))
+			_, _, last := w.delivered()
+			needed := max(start, last+1)
+			if loose && last == 0 {
+				needed-- // a client that reconnects asks for the revision of the watch's creation
+			}
+			if known && needed >= r.CompactRevision {
+				return fmt.Errorf("it was ended as compacted at %d, but needed only revisions from %d on", r.CompactRevision, needed)
 			}
 		} else if r.Error != "" {
 			return fmt.Errorf("it ended with %q: %w", r.Error, errEnded)

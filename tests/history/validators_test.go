@@ -154,6 +154,12 @@ func TestCompactedWatchIsGood(t *testing.T) {
 	if err := CheckWatch(&Evidence{Log: d.log(), Operations: d.operations, Complete: true}, w); err == nil {
 		t.Error("a watch from the compact revision on lacks nothing, and was ended")
 	}
+
+	// Until its first event, a client that reconnects asks for the revision of the creation.
+	w = &Watch{Request: WatchRequest{Key: "a"}, Responses: []WatchResponse{{Created: true, Revision: 7}, w.Responses[0]}}
+	assert.NoError(t, CheckWatch(&Evidence{Log: d.log(), Operations: d.operations, Complete: true}, w))
+	w.Responses[0].Revision = 8
+	assert.ErrorContains(t, CheckWatch(&Evidence{Log: d.log(), Operations: d.operations, Complete: true}, w), "needed only")
 }
 
 // TestWatchAheadOfTheLog: a watch that has seen more than the log is judged up to where the log
