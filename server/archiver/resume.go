@@ -165,8 +165,12 @@ func (w *writer) resumeAfter(c *archive.Catalog, oldest int64) {
 	for _, l := range c.Logs {
 		stored = max(stored, l.To)
 	}
-	if n := len(c.Bases); n > 0 && (stored == 0 || stored+1 < oldest) {
-		stored = max(stored, c.Bases[n-1].Revision)
+	// If there is no log to continue, start from the oldest base that the history still reaches.
+	// Starting from a later one would leave a gap between the bases.
+	for _, b := range c.Bases {
+		if stored == 0 || stored+1 < oldest {
+			stored = max(stored, b.Revision)
+		}
 	}
 	switch {
 	case stored == 0: // nothing is stored yet
