@@ -228,16 +228,21 @@ func (g *generation) compactTables(ctx context.Context, regroup bool) error {
 		return diskError("list tables", err)
 	}
 	bounds, size := [][]byte{{localPrefix, terminator}}, uint64(0)
+	toRegroup := map[int][]pebble.SSTableInfo{} // by chunk
 	for _, t := range levels[len(levels)-1] {
 		if size >= reclaimChunkBytes {
 			bounds, size = append(bounds, slices.Clone(t.Smallest.UserKey)), 0
 		}
 		if size += t.Size; regroup {
+			toRegroup[len(bounds)-1] = append(toRegroup[len(bounds)-1], t)
 			size += uint64(g.deepTableBytes) // the values that belong to the table
 		}
 	}
 	bounds = append(bounds, []byte{rowsEnd, terminator})
 	for i := range bounds[1:] {
+		if err := g.markScattered(toRegroup[i]); err != nil {
+			return err
+		}
 		if err := g.db.Compact(ctx, bounds[i], bounds[i+1], false); err != nil {
 			return diskError("compact tables", err)
 		}

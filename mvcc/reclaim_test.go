@@ -180,6 +180,11 @@ func TestSplitCountsEachRowOnce(t *testing.T) {
 
 // TestSplitRegroupsLargeValues: otherwise each split doubles the number of blob files.
 func TestSplitRegroupsLargeValues(t *testing.T) {
+	t.Run("right after the split", func(t *testing.T) { testSplitRegroups(t, false) })
+	t.Run("after an ordinary compaction", func(t *testing.T) { testSplitRegroups(t, true) })
+}
+
+func testSplitRegroups(t *testing.T, compactFirst bool) {
 	const flushes = 2 * regroupedValueFiles
 	e := newTestEngine(t)
 	parent := openStore(t, e, "parent")
@@ -197,6 +202,9 @@ func TestSplitRegroupsLargeValues(t *testing.T) {
 	require.NoError(t, b.Commit())
 	for half, s := range map[string]*Store{"a": parent, "z": openStore(t, e, "child")} {
 		finishCollecting(t, s)
+		if compactFirst {
+			require.NoError(t, s.current.Load().compactTables(t.Context(), false))
+		}
 		visit(t, s)
 		require.Less(t, s.current.Load().db.Metrics().BlobFiles.LiveCount, uint64(flushes/4), half)
 		for i := range flushes {

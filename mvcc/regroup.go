@@ -1,0 +1,31 @@
+package mvcc
+
+import (
+	"github.com/cockroachdb/pebble/v2"
+
+	"github.com/kvd-io/kvd/mvcc/keyspace"
+)
+
+// markScattered makes the next manual compaction include those tables of the bottom level whose
+// values lie in too many blob files. Pebble rewrites such a table only if a higher level overlaps
+// it, so each one gets a tombstone for a row that cannot exist.
+func (g *generation) markScattered(tables []pebble.SSTableInfo) error {
+	for _, t := range tables {
+		if len(t.GetBlobReferenceFiles()) <= regroupedValueFiles {
+			continue
+		}
+		if err := g.db.Delete(unusedRowBefore(t.Largest.UserKey), pebble.NoSync); err != nil {
+			return diskError("mark a table for compaction", err)
+		}
+	}
+	return nil
+}
+
+// unusedRowBefore returns a row key that is never stored. It sorts just before the versions of the
+// row's key, or just after all versions if the row is not a version.
+func unusedRowBefore(row []byte) []byte {
+	if key, _, ok := decodeVersionKey(row); ok {
+		return appendPrefix(nil, key)
+	}
+	return appendPrefix(nil, keyspace.Max())
+}
