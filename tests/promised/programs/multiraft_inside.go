@@ -26,6 +26,7 @@ func _[_ any]() {
 func _[_ any]() {
 	type _ = inside.Engine
 	var _ interface{ HideStart() } = new(inside.Engine)
+	var _ interface{ MakeBreakerMonotonic(string) } = new(inside.Engine)
 	var _ interface {
 		Replica(uint64) (*inside.Replica, error)
 	} = new(inside.Engine)
