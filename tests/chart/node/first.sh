@@ -18,7 +18,8 @@ mount -t tmpfs tmpfs /run
 # Everything lies below /run/node, which is what the files beside this one say.
 mkdir -p /run/lock /run/node
 mount --bind "$KVD_NODE_HOME/state" /run/node
-mkdir -p /run/node/{log,pods,cni,kernel,volumes} /var/lib/cni
+mkdir -p /run/node/{log,pods,cni,kernel,volumes} /var/lib/{cni,kubelet}
+mount --make-private -t tmpfs tmpfs /var/lib/kubelet # see start_kubelet
 mount --bind /run/node/cni /var/lib/cni
 mount --bind /run/node/pods /var/log
 # The kubelet sets these for the whole machine unless they are so already: it gets files of its own.
@@ -71,9 +72,12 @@ container_engine() {
 }
 
 # start_kubelet NODE PORT KUBECONFIG TAINTS
+# A kubelet creates a socket in /var/lib/kubelet regardless of --root-dir, so each one gets a private copy of that
+# directory. Its other mounts still propagate to containerd.
 start_kubelet() {
   sed -e "s/NODE/$1/g" -e "s/PORT/$2/" -e "s/TAINTS/$4/" "$files/kubelet.yaml" >"/run/node/$1/kubelet.yaml"
-  daemon "$1-kubelet" kubelet --kubeconfig="$3" --config="/run/node/$1/kubelet.yaml" --root-dir="/run/node/$1/kubelet" \
+  daemon "$1-kubelet" unshare --mount --propagation unchanged sh -c 'mount -t tmpfs tmpfs /var/lib/kubelet && exec "$@"' sh \
+    kubelet --kubeconfig="$3" --config="/run/node/$1/kubelet.yaml" --root-dir="/run/node/$1/kubelet" \
     --cert-dir="/run/node/$1/kubelet-pki" --node-ip=10.99.0.1 --hostname-override="$1"
 }
 
