@@ -10,6 +10,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/kvd-io/kvd/mvcc"
+	"github.com/kvd-io/kvd/mvcc/keyspace"
+	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard"
 )
@@ -68,7 +70,11 @@ func (r *reader) hash(ctx context.Context, rev int64) (Hash, error) {
 
 // hashAt fills in the sum, and returns how long it was at it since the owners had answered.
 func (r *reader) hashAt(ctx context.Context, h *Hash) (busy time.Duration, err error) {
-	live := r.cfg.Placement.Map().Live()
+	m := r.cfg.Placement.Map()
+	live := m.Live()
+	if len(live) == 0 {
+		return 0, errNoRoute
+	}
 	ids := make([]uint64, len(live))
 	for i, d := range live {
 		ids[i] = d.Shard
@@ -76,6 +82,9 @@ func (r *reader) hashAt(ctx context.Context, h *Hash) (busy time.Duration, err e
 	got, err := resolveAll(ctx, r.courier, h.Revision, ids)
 	if err != nil {
 		return 0, errors.Join(ErrStaleView, err)
+	}
+	if err := matchMap(m, got); err != nil {
+		return 0, err
 	}
 	began := time.Now()
 	for _, res := range got {
@@ -89,6 +98,19 @@ func (r *reader) hashAt(ctx context.Context, h *Hash) (busy time.Duration, err e
 		h.Sum = EmptySum
 	}
 	return time.Since(began), nil
+}
+
+// matchMap fails with ErrStaleView unless every owner serves exactly the range that the map assigns
+// to its shard. The map's ranges cover each key once, but a shard applies a split or merge at another
+// time than the map does. Replicas are hashed only at the owner's generation, which fixes their range.
+func matchMap(m *clusterstate.Map, owners []shard.Resolved) error {
+	for _, res := range owners {
+		d := m.ByID(res.Shard)
+		if res.Generation != d.GetGeneration() || !res.Span.Equal(keyspace.Span{Start: d.GetStart(), End: d.GetEnd()}) {
+			return fmt.Errorf("%w: shard %d is being split or merged", ErrStaleView, res.Shard)
+		}
+	}
+	return nil
 }
 
 func (r *reader) hashShard(ctx context.Context, res shard.Resolved, h *Hash) (uint32, error) {
