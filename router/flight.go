@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/kvd-io/kvd/auth"
+	"github.com/kvd-io/kvd/internal/invariants"
 	"github.com/kvd-io/kvd/internal/tracing"
 	"github.com/kvd-io/kvd/multiraft/peer"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -41,8 +42,9 @@ const maxLessons = 3
 // ownerGrace is how much longer than a gateway the owner lets a request live.
 const ownerGrace = 500 * time.Millisecond
 
-// flight carries one request through its tries. Flights are pooled; one whose
-// call may still be completed by a replica is not put back.
+// flight is the state of one request across its attempts. Flights are pooled. A flight, and any
+// span in its buf, belongs to one goroutine from takeFlight until putFlight. That goroutine lends
+// the call to a replica or link for each attempt, and replaces the call if it does not get it back.
 type flight struct {
 	call  *call
 	timer *time.Timer
@@ -68,19 +70,21 @@ func (co *courier) takeFlight() *flight {
 	return f
 }
 
-// putFlight ends a flight. f.call is nil if it was abandoned.
+// putFlight returns a flight to the pool.
 func (co *courier) putFlight(f *flight) {
 	if f.ticking {
 		f.timer.Stop()
 		f.ticking = false
 	}
 	f.waited = queue{}
-	if f.call == nil {
+	f.call.res, f.call.partial, f.call.err = result{}, nil, nil
+	if invariants.Enabled {
+		// A replica or link that completes the old call now panics.
+		invariants.RecycleChan(f.call.done)
+		invariants.Poison(f.buf)
 		f.call = newCall()
-	} else {
-		f.call.res, f.call.partial, f.call.err, f.call.req = result{}, nil, nil, shard.Request{}
 	}
-	co.flight.Put(f)
+	co.flight.Put(invariants.Recycle(f))
 }
 
 // askOwner has the owner of the one shard that holds the op's span carry it out. It goes on through
@@ -275,13 +279,13 @@ func ownerNext(attempt int) int { return attempt | 1 }
 
 func (co *courier) tryLocal(ctx context.Context, f *flight, q *op, rep Replica) (result, error) {
 	c := f.call
-	q.fill(&c.req)
-	c.req.Auth = co.auth(ctx)
+	// The replica may keep the request after it has responded, so requests are not pooled.
+	req := &shard.Request{Ctx: ctx, Done: c.onDone, Auth: co.auth(ctx)}
+	q.fill(req)
 	if q.write {
-		c.req.Writer = auth.Writer(ctx)
+		req.Writer = auth.Writer(ctx)
 	}
-	c.req.Ctx, c.req.Done = ctx, c.onDone
-	rep.Do(&c.req)
+	rep.Do(req)
 	select {
 	case <-c.done:
 		return c.res, c.err
@@ -289,7 +293,7 @@ func (co *courier) tryLocal(ctx context.Context, f *flight, q *op, rep Replica) 
 	}
 	if err := co.await(ctx, f); err != nil {
 		// The replica still has the call.
-		f.call = nil
+		f.call = newCall()
 		return result{}, err
 	}
 	return c.res, c.err

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc/mem"
 
 	"github.com/kvd-io/kvd/internal/buffers"
+	"github.com/kvd-io/kvd/internal/invariants"
 	"github.com/kvd-io/kvd/multiraft/peer"
 	"github.com/kvd-io/kvd/shard"
 )
@@ -34,8 +35,7 @@ type call struct {
 	// partial takes the answers to a resolve frame as they come.
 	partial func([]resolved)
 
-	// req and onDone are those of a local replica.
-	req    shard.Request
+	// onDone is finishLocal, bound once to save an allocation per request.
 	onDone func(*shard.Reply, error)
 	bytes  int
 }
@@ -107,13 +107,15 @@ func newLink(member, first uint64, cfg *Config, t *tasks) *link {
 	return l
 }
 
-// frames are reused: the mesh copies what it is given.
+// frames is a pool of buffers for outgoing frames. A buffer belongs to the sending goroutine until
+// putFrame. The mesh copies a frame before Send returns.
 var frames = sync.Pool{New: func() any { b := make([]byte, 0, 4<<10); return &b }}
 
 // maxKeptFrame is the largest buffer that goes back to the pool.
 const maxKeptFrame = 256 << 10
 
 func putFrame(b *[]byte) {
+	invariants.Poison(*b)
 	if cap(*b) <= maxKeptFrame {
 		*b = (*b)[:0]
 		frames.Put(b)

@@ -21,6 +21,7 @@ type holder struct {
 	t     *tenure
 	req   *Request
 	guard latch.Guard
+	wait  latchWait
 	// spans are the keys that the request touches, and latches its latches on them.
 	spans   []keyspace.Span
 	latches []latch.Latch
@@ -35,7 +36,7 @@ type holder struct {
 	// out is what goes into the pipeline.
 	out pipeline.Write
 
-	// unwatch stops watching for the client's cancellation.
+	// unwatch unregisters the function that Unsettled has registered.
 	unwatch atomic.Pointer[func() bool]
 	// trace is nil unless the request is traced.
 	trace *writeTrace
@@ -102,24 +103,11 @@ func (w *holder) firstAnswer() bool {
 	if !w.answered.CompareAndSwap(false, true) {
 		return false
 	}
-	w.unwatchClient()
+	if unwatch := w.unwatch.Load(); unwatch != nil {
+		(*unwatch)()
+	}
 	w.trace.end(w)
 	return true
-}
-
-// cancelWhenDone gives up the wait for the latches when the client goes away, and
-// then calls canceled.
-func (w *holder) cancelWhenDone(canceled func()) {
-	if w.req.Ctx.Done() == nil {
-		return
-	}
-	ctx := w.req.Ctx
-	unwatch := context.AfterFunc(ctx, func() {
-		if w.t.latches.Cancel(&w.guard) {
-			canceled()
-		}
-	})
-	w.unwatch.Store(&unwatch)
 }
 
 // Abandon ends a write that holds its latches and will never apply.
@@ -152,11 +140,5 @@ func (w *holder) Unsettled() {
 	w.unwatch.Store(&unwatch)
 	if w.answered.Load() {
 		unwatch()
-	}
-}
-
-func (w *holder) unwatchClient() {
-	if unwatch := w.unwatch.Load(); unwatch != nil {
-		(*unwatch)()
 	}
 }

@@ -12,13 +12,16 @@ import (
 )
 
 // Request is one etcd KV request whose keys all lie in one shard.
+//
+// The caller must not modify or recycle a Request that it has passed to Replica.Do, even after
+// Done. A write that was reported as ambiguous continues, and the replica still reads its Request.
 type Request struct {
 	// Ctx carries the client's deadline and cancellation, which are honored only until a write has
 	// requested its revision.
 	Ctx context.Context
 
 	// Exactly one of these is set. It has user keys and has passed package api/check. Neither the
-	// replica nor the caller may modify it until Done.
+	// replica nor the caller may modify it.
 	Range  *pb.RangeRequest
 	Put    *pb.PutRequest
 	Delete *pb.DeleteRangeRequest

@@ -170,13 +170,11 @@ func (x *parallelTxn) register(i int) {
 func (x *parallelTxn) acquire(i int) {
 	for ; i < len(x.parts); i++ {
 		p := &x.parts[i]
-		switch p.t.latches.Acquire(&p.guard, p.latches, p) {
+		switch p.acquireLatches(p) {
 		case latch.Closed:
 			x.Abandon(pipeline.ErrNotStaged)
 			return
 		case latch.Queued:
-			p.cancelWhenDone(func() { x.Abandon(p.req.Ctx.Err()) })
-			p.t.pipeline.Hurry()
 			return
 		}
 	}
@@ -187,9 +185,11 @@ func (x *parallelTxn) acquire(i int) {
 	x.evaluate()
 }
 
+func (p *parallelPart) latchWaitCanceled(err error) { p.txn.Abandon(err) }
+
 // Latched implements latch.Waiter.
 func (p *parallelPart) Latched(_ *latch.Guard, ok bool) {
-	p.unwatchClient()
+	p.endLatchWait()
 	if !ok {
 		p.txn.Abandon(pipeline.ErrNotStaged)
 		return

@@ -353,17 +353,15 @@ func (p *txnPart) register() {
 }
 
 func (p *txnPart) acquire() {
-	x, req := p.x, p.req
-	switch x.t.latches.Acquire(&p.w.guard, p.w.latches, p) {
+	switch p.w.acquireLatches(p) {
 	case latch.Closed:
-		p.refuse(x.t.NotOwner())
+		p.refuse(p.x.t.NotOwner())
 	case latch.Granted:
 		p.granted()
-	case latch.Queued:
-		p.w.cancelWhenDone(func() { p.refuse(req.Ctx.Err()) })
-		x.t.pipeline.Hurry()
 	}
 }
+
+func (p *txnPart) latchWaitCanceled(err error) { p.refuse(err) }
 
 // add puts a new part into the table, unless its transaction has had one.
 func (x *txnParts) add(p *txnPart) bool {
@@ -385,7 +383,7 @@ func (p *txnPart) refuse(err error) {
 
 // Latched implements latch.Waiter.
 func (p *txnPart) Latched(_ *latch.Guard, ok bool) {
-	p.w.unwatchClient()
+	p.w.endLatchWait()
 	if !ok {
 		p.refuse(p.w.first.NotOwner())
 		return

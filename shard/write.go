@@ -109,7 +109,7 @@ func (w *write) prepare() (heavy bool) {
 }
 
 func (w *write) acquire(heavy bool) {
-	switch w.t.latches.Acquire(&w.guard, w.latches, w) {
+	switch w.acquireLatches(w) {
 	case latch.Closed:
 		w.end(w.first.NotOwner())
 	case latch.Granted:
@@ -118,15 +118,14 @@ func (w *write) acquire(heavy bool) {
 		} else {
 			w.evaluate()
 		}
-	case latch.Queued:
-		w.cancelWhenDone(func() { w.end(w.req.Ctx.Err()) })
-		w.first.pipeline.Hurry()
 	}
 }
 
+func (w *write) latchWaitCanceled(err error) { w.end(err) }
+
 // Latched implements latch.Waiter.
 func (w *write) Latched(_ *latch.Guard, ok bool) {
-	w.unwatchClient()
+	w.endLatchWait()
 	if !ok {
 		w.end(w.first.NotOwner())
 		return
@@ -271,7 +270,6 @@ func (w *write) reattach(err error) bool {
 	w.attached++
 	w.t.latches.Release(&w.guard)
 	w.guard = latch.Guard{}
-	w.unwatchClient()
 	w.attach(true)
 	return true
 }

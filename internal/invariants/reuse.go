@@ -1,0 +1,39 @@
+package invariants
+
+// poison is not valid as a frame kind, as UTF-8, or as the last byte of a varint.
+const poison = 0xdb
+
+// Poison marks the end of a reused buffer's lifetime. With assertions enabled it overwrites the
+// buffer, so that code that still reads it gets invalid data and a report from the race detector.
+func Poison(b []byte) {
+	if !Enabled || len(b) == 0 {
+		return
+	}
+	b[0] = poison
+	for n := 1; n < len(b); n *= 2 {
+		copy(b[n:], b[:n])
+	}
+}
+
+// Recycle returns the object to put into a pool when its owner releases x. In production that is x
+// itself. With assertions enabled it is a copy, and x is zeroed and never used again. Code that
+// still uses x then finds nil fields, instead of silently sharing them with the next owner.
+func Recycle[T any](x *T) *T {
+	if !Enabled {
+		return x
+	}
+	moved := new(T)
+	*moved, *x = *x, *moved
+	return moved
+}
+
+// RecycleChan is Recycle for a channel that delivers one result to each owner. With assertions
+// enabled, an unread result, a late result and a second release all panic.
+func RecycleChan[T any](c chan T) chan T {
+	if !Enabled {
+		return c
+	}
+	Assert(len(c) == 0, "a released channel holds a result that its next owner would receive")
+	close(c)
+	return make(chan T, cap(c))
+}
