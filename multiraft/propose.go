@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/lni/dragonboat/v4"
+
+	"github.com/kvd-io/kvd/internal/invariants"
 )
 
 // proposeTimeout ends proposals that were lost in a leader change. Callers should react to the
@@ -50,19 +52,35 @@ type Outcome struct {
 // no goroutine must translate it.
 type Signal = dragonboat.RequestResult
 
-// Proposal is a proposal under way.
+// Proposal is a proposal in progress. It belongs to one goroutine at a time, and must not be used
+// after Outcome or Wait, which return its state to a pool in Dragonboat.
 type Proposal struct {
 	rs *dragonboat.RequestState
 	r  *replica
+	// released is nil unless assertions are enabled.
+	released *bool
+}
+
+func (p Proposal) checkNotReleased() {
+	if invariants.Enabled {
+		invariants.Assert(!*p.released, "multiraft: a proposal is used after its outcome")
+	}
 }
 
 // Done returns the channel on which exactly one Signal arrives, unless Outcome or Wait already took
 // it.
-func (p Proposal) Done() <-chan Signal { return p.rs.AppliedC() }
+func (p Proposal) Done() <-chan Signal {
+	p.checkNotReleased()
+	return p.rs.AppliedC()
+}
 
 // Outcome translates the Signal that was received from Done, and ends the use of the Proposal.
 func (p Proposal) Outcome(s Signal) Outcome {
 	o := outcome(&s)
+	if invariants.Enabled {
+		p.checkNotReleased()
+		*p.released = true
+	}
 	p.rs.Release()
 	if o.Kind == Applied && p.r.broken.Load() {
 		// It may have been skipped.
@@ -129,7 +147,11 @@ func (h *Host) Propose(shard uint64, cmd []byte) (Proposal, error) {
 		return Proposal{}, translate(err)
 	}
 	h.counters.proposed.Add(1)
-	return Proposal{rs: rs, r: r}, nil
+	p := Proposal{rs: rs, r: r}
+	if invariants.Enabled {
+		p.released = new(bool)
+	}
+	return p, nil
 }
 
 // defaultTimeout applies to calls whose context has no deadline.

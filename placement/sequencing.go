@@ -8,6 +8,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/kvd-io/kvd/internal/invariants"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/placement/sequencer"
 	"github.com/kvd-io/kvd/shard/ownership"
@@ -97,12 +98,19 @@ func (s *sequencing) post(to uint64, a sequencer.Ask) (sequencer.Answer, bool, e
 		return out, now, nil
 	}
 	buf := frames.Get().(*[]byte)
-	defer frames.Put(buf)
+	defer putFrame(buf)
 	*buf = sequencer.AppendAsk((*buf)[:0], &a)
 	return sequencer.Answer{}, false, s.cfg.Send(to, *buf)
 }
 
+// frames is a pool of buffers for outgoing frames. A buffer belongs to the sending goroutine until
+// putFrame. Send copies a frame before it returns.
 var frames = sync.Pool{New: func() any { b := make([]byte, 0, 64); return &b }}
+
+func putFrame(b *[]byte) {
+	invariants.Poison(*b)
+	frames.Put(b)
+}
 
 // reply sends a response. If it is lost, the client repeats the request.
 func (s *sequencing) reply(to uint64, a sequencer.Answer) {
@@ -111,7 +119,7 @@ func (s *sequencing) reply(to uint64, a sequencer.Answer) {
 		return
 	}
 	buf := frames.Get().(*[]byte)
-	defer frames.Put(buf)
+	defer putFrame(buf)
 	*buf = sequencer.AppendAnswer((*buf)[:0], &a)
 	if err := s.cfg.Send(to, *buf); err != nil {
 		s.log.Debug("placement: answer could not be sent", zap.Uint64("member", to), zap.Error(err))

@@ -6,11 +6,14 @@ import (
 	"sync"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/kvd-io/kvd/internal/invariants"
 )
 
 // pieceBytes is how much is written at a time. More is no cheaper.
 const pieceBytes = 256 << 10
 
+// pieces is a pool of write buffers. A buffer belongs to one file until that file flushes it.
 var pieces = sync.Pool{New: func() any { return new([pieceBytes]byte) }}
 
 // New returns fs, on which new tables and files of values gather what is written.
@@ -68,6 +71,7 @@ func (f *file) Write(p []byte) (int, error) {
 func (f *file) flush() {
 	if f.piece != nil {
 		_, f.err = f.File.Write(f.piece[:f.n])
+		invariants.Poison(f.piece[:f.n])
 		pieces.Put(f.piece)
 		f.piece, f.n = nil, 0
 	}

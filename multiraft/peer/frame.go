@@ -8,6 +8,8 @@ import (
 	"io"
 	"math"
 	"slices"
+
+	"github.com/kvd-io/kvd/internal/invariants"
 )
 
 // A frame is length[4] checksum[4] payload[length]. The upper four bits of the length word are the
@@ -61,6 +63,8 @@ type frameReader struct {
 	start, end int
 	// max is the largest payload that is accepted.
 	max int
+	// lent is the payload that next returned last. It is set only if assertions are enabled.
+	lent []byte
 }
 
 func newFrameReader(r io.Reader, limit int) *frameReader {
@@ -69,6 +73,10 @@ func newFrameReader(r io.Reader, limit int) *frameReader {
 
 // next returns the next frame. The payload is valid until the next call.
 func (f *frameReader) next() (kind uint32, payload []byte, err error) {
+	if invariants.Enabled {
+		invariants.Poison(f.lent)
+		defer func() { f.lent = payload }()
+	}
 	if err := f.fill(frameHeader); err != nil {
 		return 0, nil, err
 	}

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/kvd-io/kvd/internal/invariants"
 	"github.com/kvd-io/kvd/shard/ownership"
 )
 
@@ -62,7 +63,8 @@ type Client struct {
 	NewTimer func(f func()) timer
 	Stats    *Counters
 	Closed   chan struct{}
-	// waiters is a free list.
+	// waiters is a pool. A waiter belongs to its lane until the lane has sent its outcome, and then
+	// to the caller, which releases it. The waiter of a canceled caller is not reused.
 	waiters sync.Pool
 	// Waiting counts the unanswered callers on the main lane, so that the local fast path does not
 	// overtake them.
@@ -128,7 +130,8 @@ func (c *Client) Request(ctx context.Context, l Lane, n int64, auth uint64) (own
 	}
 	select {
 	case o := <-w.done:
-		c.waiters.Put(w)
+		w.done = invariants.RecycleChan(w.done)
+		c.waiters.Put(invariants.Recycle(w))
 		return o.grant, o.err
 	case <-ctx.Done():
 		return c.leave(l, w, ctx.Err())

@@ -34,7 +34,8 @@ type Manager struct {
 		ranges *btree.BTreeG[*ranged]
 		// waiting is the head of the list of waiting guards.
 		waiting *Guard
-		free    []*point
+		// free holds points for reuse. A point is released when no guard refers to it.
+		free []*point
 		// heldReads counts the read latches held on each key. Only assertions use it.
 		heldReads map[*point]int
 	}
@@ -307,7 +308,7 @@ func (m *Manager) dropPointLocked(p *point) {
 	m.mu.order.Delete(p)
 	if len(m.mu.free) < maxFree {
 		*p = point{readers: p.readers[:0]}
-		m.mu.free = append(m.mu.free, p)
+		m.mu.free = append(m.mu.free, invariants.Recycle(p))
 	}
 }
 
@@ -344,6 +345,9 @@ func (m *Manager) releaseLocked(g *Guard, granted []*Guard) []*Guard {
 	n := int64(0)
 	for _, ref := range g.points {
 		p := ref.point
+		if invariants.Enabled {
+			invariants.Assert(p.refs > 0, "latch: a guard refers to a released point")
+		}
 		if ref.write {
 			p.holder = nil
 			n++
