@@ -15,7 +15,6 @@ import (
 	"github.com/dustin/go-humanize"
 
 	"github.com/kvd-io/kvd/server/config"
-	"github.com/kvd-io/kvd/version"
 )
 
 const (
@@ -72,7 +71,7 @@ func runCheck(p *process) int {
 	case invocation != nil && invocation.Help:
 		return exitWith(exitStopped, config.WriteHelp(p.stdout))
 	case invocation != nil && invocation.Version:
-		return exitWith(exitStopped, version.Print(p.stdout))
+		return exitWith(exitStopped, printVersion(p.stdout))
 	}
 	var report checkReport
 	if invocation != nil && invocation.Config != nil {

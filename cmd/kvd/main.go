@@ -87,7 +87,7 @@ func run(p *process) int {
 	case invocation.Help:
 		return exitWith(exitStopped, config.WriteHelp(p.stdout))
 	case invocation.Version:
-		return exitWith(exitStopped, version.Print(p.stdout))
+		return exitWith(exitStopped, printVersion(p.stdout))
 	}
 	cfg := invocation.Config
 	logger, level, err := cfg.NewLogger()

@@ -105,6 +105,7 @@ func TestHelpAndVersion(t *testing.T) {
 	code, _ = h.run(t)
 	require.Equal(t, exitStopped, code)
 	require.True(t, strings.HasPrefix(h.stdout.String(), "etcd Version: 3.7."), h.stdout.String())
+	require.Regexp(t, `\nGo OS/Arch: .+\nCompatibility Level: [1-9]\d*\n$`, h.stdout.String())
 }
 
 func TestFailedStart(t *testing.T) {
