@@ -32,4 +32,13 @@
 //
 // No data is lost if the process dies during shutdown. A graceful shutdown only saves the other
 // members an election and avoids skipping revisions.
+//
+// # Wiring
+//
+// server/member.go builds the components from the bottom up. Each component receives its
+// dependencies when it is constructed. A call in the other direction is registered before the
+// cluster starts (cluster/hooks.go, host/residents.go). The host cluster and the tenants run the
+// same code; cluster/options.go lists what differs. Package forcenew implements
+// --force-new-cluster. The packages under features have the features that need the member's
+// internals: health, storage and backups.
 package server

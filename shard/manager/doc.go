@@ -23,8 +23,6 @@
 // until the seed's directory is complete, the store is opened in advance, and compactions of both
 // shards are delayed by one second.
 //
-// Merges are in merge.go.
-//
 // # Rebuilds
 //
 // A replica that has diverged is rebuilt on the same member. It gives up ownership of the shard
@@ -46,4 +44,27 @@
 //   - A first start uses the shard's initial replica list, however late it happens.
 //   - A reserved child is aborted only by a serving owner of the parent, in an epoch in which the
 //     split was not proposed. At that point no Split entry of an earlier epoch can still apply.
+//
+// # Merges
+//
+// merge.go drives the steps, and [shardstate.MergeState] lists their order and invariants.
+//
+//   - The owners exchange no messages. Both shards are on the same members, so each owner observes
+//     the other shard through its local replica, which may lag but is never wrong. If necessary,
+//     the right shard's replicas are moved first.
+//   - Most data is copied before the freeze. Each pass copies the events since the previous pass.
+//     If a compaction has removed events that a pass needs, the copy restarts.
+//   - A sealed copy is never replaced. The right shard does not change between Freeze and Unfreeze,
+//     so all sealed copies of an attempt are equivalent.
+//   - The left owner starts a new epoch after Absorb, without waiting, so that it keeps no
+//     in-memory state that was built for the old range.
+//   - Transactions are settled before the freeze, so none that is anchored in a frozen shard has
+//     committed unnoticed. Inquiries about a transaction with a failed coordinator wait until the
+//     merge ends. The merge in turn waits for the left shard, so the left shard aborts its parts of
+//     such transactions after Surrender.
+//   - The remaining time of leases is logged before the shard stops, so leases may live slightly
+//     longer.
+//
+// The copy goes through the log because ingested tables could not be committed in one batch with
+// the applied index. Each log keeps its own owner because Raft followers cannot propose.
 package manager

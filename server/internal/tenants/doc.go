@@ -38,4 +38,27 @@
 //
 // A failure of one tenant must never exit the process or stop the host cluster. A cluster without
 // tenants pays for no more than one idle goroutine.
+//
+// # Design decisions
+//
+//   - A connection is assigned to a tenant before any request is read, by its port or by the name
+//     in its first bytes. TLS ends at the host that accepts the connection, and that host verifies
+//     the client's certificate against the tenant's CA. A host without a member of the tenant
+//     forwards the decrypted bytes and the verified identity over the peer port. Hosts trust each
+//     other here, as they do for Raft.
+//   - Every method of the client port has a policy: how it counts against a tenant's traffic, what
+//     bounds its disk use, and whether it is audited. api/methods.go has the policies of etcd's
+//     methods, and each feature declares its own. A member does not start if a feature's method has
+//     no policy.
+//   - The host cluster decides where tenant members run, and the tenant manages its own membership.
+//     The tenant's sequencer adds and removes members until they match the tenant's record, with
+//     the same steps as any cluster. The record drops a member only after the tenant has. A member
+//     ID is the tenant's cluster ID plus the member's position in the record, so no coordination is
+//     needed to assign it.
+//   - A move does not wait for the new member's vote. With three zones, the zone rule withholds a
+//     fourth vote, so the old member is removed once the new one has caught up as a non-voter.
+//   - A running tenant does not depend on the host cluster, apart from its record, of which each
+//     host has a copy.
+//   - A deleted tenant keeps running without clients. A stopped tenant could not follow its hosts,
+//     so replacing them within the week would lose the tenant or be blocked by it.
 package tenants
