@@ -33,7 +33,7 @@ type Past struct {
 func ReadPast(ctx context.Context, w Wanted, dir string) (_ *Past, err error) {
 	p := &Past{}
 	if p.dir, err = os.MkdirTemp(dir, "kvd-past-"); err != nil {
-		return nil, fmt.Errorf("read the past: %w", err)
+		return nil, fmt.Errorf("read history from the backup: %w", err)
 	}
 	defer func() {
 		if err != nil {
@@ -122,7 +122,7 @@ func (p *Past) Page(first bool) (keys []*kvdpb.HistoryKey, err error) {
 			break
 		}
 		if err != nil {
-			return nil, fmt.Errorf("read the past: %w", err)
+			return nil, fmt.Errorf("read history from the backup: %w", err)
 		}
 		keys, bytes = append(keys, k), bytes+len(k.Key)+len(k.Value)
 	}

@@ -152,7 +152,7 @@ func (r *Reader) end(end *kvdpb.ArchiveEnd) error {
 		return r.damaged("the end of a part does not fit to its changes")
 	}
 	if _, err := r.frames.ReadByte(); !errors.Is(err, io.EOF) {
-		return r.damaged("a part goes on behind its end")
+		return r.damaged("a part has data after its end")
 	}
 	p := r.part
 	r.part, r.last = nil, end.To

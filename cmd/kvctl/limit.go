@@ -196,7 +196,7 @@ func limitWords(l *kvdpb.Limit) string {
 			numbers = append(numbers, number)
 		}
 	}
-	return fmt.Sprintf("%s (%s): %s a second", oneLine(l.GetName()), limitSubject(l), strings.Join(numbers, ", "))
+	return fmt.Sprintf("%s (%s): %s per second", oneLine(l.GetName()), limitSubject(l), strings.Join(numbers, ", "))
 }
 
 func showLimits(w io.Writer, resp *kvdpb.LimitsResponse) error {

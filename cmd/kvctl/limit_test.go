@@ -28,7 +28,7 @@ team-a  keys /team-a/  writes  500        498      1204    17 (now 2.0 per secon
 team-a  keys /team-a/  bytes   10 MiB     1.0 MiB  0       0
 m2 is not included: it is down
 `, out.String())
-	require.Equal(t, "team-a (keys /team-a/): 500 writes, 10 MiB a second", limitWords(team))
+	require.Equal(t, "team-a (keys /team-a/): 500 writes, 10 MiB per second", limitWords(team))
 	out.Reset()
 	require.NoError(t, showLimits(&out, &kvdpb.LimitsResponse{}))
 	require.Contains(t, out.String(), "(no limits)")

@@ -150,7 +150,7 @@ func (q *safeQuestion) askFormer(ctx context.Context, conn *grpc.ClientConn) (*k
 	case s.VotersUp < s.Voters || s.Shards.GetUnderReplicated() > 0:
 		answer.Why = "a replica is missing"
 	default:
-		answer.Safe, answer.Why = true, "all is well, by what members of this release tell"
+		answer.Safe, answer.Why = true, "the cluster is healthy, as far as members of this release can check"
 	}
 	return answer, nil
 }

@@ -18,7 +18,7 @@ func TestFormerMembersTellWhoMayStop(t *testing.T) {
 		code   int
 		want   string
 	}{
-		{func(*kvdpb.StatusResponse) {}, []string{"m1"}, 0, "yes: all is well"},
+		{func(*kvdpb.StatusResponse) {}, []string{"m1"}, 0, "yes: the cluster is healthy"},
 		{func(s *kvdpb.StatusResponse) { s.Problems = []*kvdpb.Problem{{What: "m2 is down"}} }, []string{"m1"}, 1, "no: m2 is down"},
 		{func(s *kvdpb.StatusResponse) { s.Shards.UnderReplicated = 1 }, []string{"m1"}, 1, "no: a replica is missing"},
 		{func(s *kvdpb.StatusResponse) { s.Voters, s.VotersUp = 2, 2 }, []string{"m1"}, 1, "too few members"},

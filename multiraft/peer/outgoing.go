@@ -163,7 +163,7 @@ func (o *outgoing) kickDial() {
 var (
 	errOtherURL   = errors.New("another peer URL is likelier to lead to the member")
 	errRelayFound = errors.New("a relay to the member was found")
-	errOutrun     = errors.New("the member runs anew")
+	errOutrun     = errors.New("the member has restarted")
 )
 
 // dial connects to the member. It starts again when prefer learns of a likelier URL, or when the

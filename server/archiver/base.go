@@ -96,7 +96,7 @@ func (w *writer) makeBase(ctx context.Context) error {
 			v.broken = time.Time{}
 		}
 	})
-	w.a.log.Info("the continuous backup has a new base", zap.Int64("revision", b.Revision), zap.Int64("bytes", b.Size))
+	w.a.log.Info("the continuous backup stored a new base snapshot", zap.Int64("revision", b.Revision), zap.Int64("bytes", b.Size))
 	return nil
 }
 

@@ -11,8 +11,8 @@ func (c *Config) clusteringOptions() []option {
 		{name: "initial-cluster-state", group: groupClustering, value: oneOf(&c.InitialClusterState, StateNew, StateExisting),
 			usage: "'new' to bootstrap a cluster, 'existing' to join one. Ignored once the data directory is initialized."},
 		{name: "join", group: groupClustering, value: urls(&c.Join),
-			usage: "Peer URLs of members of a running cluster. If this member has a new data directory and its name is not in " +
-				"--initial-cluster, it asks them to add it, and becomes a voter once it has caught up."},
+			usage: "Peer URLs of members of a running cluster. If this member has a new data directory and is not in that cluster, " +
+				"it asks them to add it, and becomes a voter once it has caught up. Initial members also need --initial-cluster."},
 		{name: "initial-cluster-token", group: groupClustering, value: text(&c.InitialClusterToken),
 			usage: "Token that distinguishes clusters that are bootstrapped with the same members."},
 		{name: "advertise-client-urls", group: groupClustering, value: urls(&c.AdvertiseClientURLs),

@@ -68,7 +68,6 @@ func (c *Config) memberOptions() []option {
 			usage:   "Write timeout on connections between members."},
 		{name: featureGatesFlag, group: groupMember, value: gates(c.Features), shown: "",
 			usage: "Key=value pairs for etcd's feature gates. kvd accepts all their names. " +
-				"Features that apply to kvd are always enabled, and the others have no effect, " +
-				"except that CompactHashCheck enables --compact-hash-check-time."},
+				"Only InitialCorruptCheck and CompactHashCheck have an effect, and both are off by default."},
 	}
 }

@@ -55,9 +55,9 @@ func (s *Safety) SafeToStop(ctx context.Context, req *kvdpb.SafeToStopRequest) (
 	}
 	who := p.names(ids)
 	if resp.Safe {
-		resp.Why = fmt.Sprintf("%s may stop now: every shard goes on without", who)
+		resp.Why = fmt.Sprintf("%s may stop now: every shard keeps its quorum", who)
 		if req.ForGood {
-			resp.Why = fmt.Sprintf("%s may be lost for good: every shard keeps a majority of its replicas without", who)
+			resp.Why = fmt.Sprintf("%s may be lost for good: every shard keeps its quorum", who)
 		}
 		return resp, nil
 	}
@@ -243,12 +243,12 @@ func (p *Picture) because(g *Group, gone Members, least Standing) string {
 		return enumerate(texts)
 	}
 	slices.Sort(good)
-	text := "no other replica would be left"
+	text := "no other replica would remain"
 	if len(good) > 0 {
-		text = "only its replicas on " + enumerate(good) + " would be left"
+		text = "only the replicas on " + enumerate(good) + " would remain"
 	}
 	if len(good) == 1 {
-		text = "only its replica on " + good[0] + " would be left"
+		text = "only the replica on " + good[0] + " would remain"
 	}
 	if n := g.Wanted - len(g.Voters); n > 0 {
 		text += fmt.Sprintf(", and %d more to come", n)

@@ -43,7 +43,7 @@ func TestLimits(t *testing.T) {
 		}
 		return nil
 	})
-	shown := fmt.Sprintf("loud (keys loud/): %d writes a second\n", limitWrites)
+	shown := fmt.Sprintf("loud (keys loud/): %d writes per second\n", limitWrites)
 	if out := e.must(t, "limit", "set", "loud", "--prefix", "loud/"); out != shown {
 		t.Errorf("limit set printed %q, want %q", out, shown)
 	}

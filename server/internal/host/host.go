@@ -124,7 +124,7 @@ func (h *Host) openDirectory(ctx context.Context) (err error) {
 	id.Incarnation = h.Runs.Incarnation(id.Incarnation)
 	dir := zap.String("data-dir", h.Config.DataDir)
 	if others := h.Dir.Others(); len(others) > 0 {
-		h.Log.Info("left alone what lies in the new data directory", dir, zap.Strings("names", others))
+		h.Log.Info("ignoring unrelated files in the new data directory", dir, zap.Strings("names", others))
 	}
 	h.Log.Info("opened the data directory", dir,
 		zap.String("cluster-id", fmt.Sprintf("%x", id.Cluster)), zap.String("local-member-id", fmt.Sprintf("%x", id.Member)))

@@ -44,7 +44,7 @@ func (h *Health) LogStopCost() <-chan struct{} {
 		cost := h.Safety.StopCost(ctx)
 		leaves := func(other *kvdpb.Member) bool { return h.c.Placement.Leaves(other.Id) }
 		if cost != "" && !slices.ContainsFunc(h.c.Placement.Members(), leaves) {
-			h.c.Log.Warn("this member is needed, and stops all the same", zap.String("cost", cost))
+			h.c.Log.Warn("shutting down although the cluster still needs this member for quorum", zap.String("cost", cost))
 		}
 	}()
 	return done
