@@ -75,14 +75,15 @@ func clientError(err error) error {
 	// A status, such as all of rpctypes' errors, says it all; clients compare its
 	// text, so what it was wrapped in is left out.
 	var st interface{ GRPCStatus() *status.Status }
-	if errors.As(err, &st) && !errors.Is(err, ErrStaleView) {
+	// The cause of an unknown outcome may be a status that promises that nothing was written.
+	ambiguous := errors.As(err, new(*shard.AmbiguousError))
+	if errors.As(err, &st) && !errors.Is(err, ErrStaleView) && !ambiguous {
 		return st.GRPCStatus().Err()
 	}
-	var ambiguous *shard.AmbiguousError
 	var damaged *shard.DamagedError
 	var etcd rpctypes.EtcdError
 	switch {
-	case errors.As(err, &etcd):
+	case errors.As(err, &etcd) && !ambiguous:
 		return status.Error(etcd.Code(), etcd.Error())
 	case errors.Is(err, context.Canceled):
 		return context.Canceled
@@ -90,7 +91,7 @@ func clientError(err error) error {
 		return context.DeadlineExceeded
 	case errors.Is(err, errConnectionLost):
 		return rpctypes.ErrGRPCTimeoutDueToConnectionLost
-	case errors.As(err, &ambiguous):
+	case ambiguous:
 		return rpctypes.ErrGRPCTimeoutDueToLeaderFail
 	case errors.As(err, &damaged):
 		return status.Error(codes.DataLoss, fmt.Sprintf("kvd: %v", damaged))

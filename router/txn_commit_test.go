@@ -58,3 +58,10 @@ func TestLostCommitIsRetriedOnlyWithProof(t *testing.T) {
 		})
 	}
 }
+
+// A client may repeat a refused write, so a refused inquiry must not look like a refused commit.
+func TestUnknownOutcomeIsNotReportedAsRefusal(t *testing.T) {
+	for _, refusal := range []error{rpctypes.ErrGRPCRequestTooManyRequests, rpctypes.ErrTooManyRequests} {
+		requireStatus(t, rpctypes.ErrGRPCTimeoutDueToLeaderFail, clientError(&shard.AmbiguousError{Cause: refusal}))
+	}
+}
