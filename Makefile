@@ -15,7 +15,7 @@ COMMIT  := $(shell git rev-parse HEAD 2>/dev/null || echo unknown)
 LDFLAGS := -X $(MODULE)/version.Version=$(VERSION) -X $(MODULE)/version.Commit=$(COMMIT)
 # The commit is stamped above; Go's own stamp would need git to trust the directory's owner. The flags
 # are such that `go test` takes the same compiled packages.
-GOBUILD := go build -buildvcs=false -ldflags '$(LDFLAGS)'
+GOBUILD = go build -buildvcs=false -ldflags '$(LDFLAGS)'
 
 TOOLS   := .tools/bin
 # The packages of the console's front end, as npm installed them.
@@ -182,9 +182,18 @@ test-kubernetes-real: build kubernetes-image ## Test the Helm chart in a local K
 	go test -c -o .tools/kubernetes/chart.test ./tests/chart
 	KVD_TEST_CHART=$(CURDIR)/packaging/helm/kvd tests/chart/node.sh .tools/kubernetes/chart.test -test.v -test.parallel 5 -test.timeout 9m $(ARGS)
 
+# The flags match those of make test RACE=1, so both use the same compiled packages.
+.PHONY: build-race
+build-race: LDFLAGS += -X $(MODULE)/internal/invariants.stalls=on
+build-race: gcc
+	CGO_ENABLED=1 $(GOBUILD) -race -tags kvd_invariants -o .tools/race/ ./cmd/kvd ./cmd/kvctl
+
+.PHONY: stress
+stress: build-race ## Run competing clients against members with the race detector: four fixed mixes, then random ones for DURATION.
+	KVD_TEST_RACE_BIN=$(CURDIR)/.tools/race/kvd go test -count=1 -v -timeout 0 ./tests/chaos -run '^TestStress$$' -args -duration=$(DURATION) $(ARGS)
+
 .PHONY: test-race
-test-race: gcc ## Run the end-to-end tests against members built with the race detector (slow).
-	CGO_ENABLED=1 go build -race -buildvcs=false -ldflags '$(LDFLAGS)' -o .tools/race/ ./cmd/kvd ./cmd/kvctl
+test-race: build-race ## Run the end-to-end tests against members built with the race detector (slow).
 	KVD_TEST_BIN=$(CURDIR)/.tools/race/kvd KVD_TEST_KVCTL=$(CURDIR)/.tools/race/kvctl \
 	  go test -race -count=1 -timeout 40m ./tests/e2e/... ./cmd/internal/migrate/e2e
 

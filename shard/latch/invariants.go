@@ -50,3 +50,11 @@ func (m *Manager) countReadsLocked(g *Guard, delta int) {
 		}
 	}
 }
+
+// stallIfQueued runs when Acquire or WaitWriters has unlocked the manager. From then on, another
+// goroutine may continue with a queued request.
+func stallIfQueued(status *Status) {
+	if *status == Queued {
+		invariants.Stall()
+	}
+}

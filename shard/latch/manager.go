@@ -64,7 +64,10 @@ func New() *Manager {
 // Acquire puts g at the end of the order with the given latches, which may
 // overlap each other; empty spans are ignored. The bytes of the spans are not
 // kept. Where the status is Queued, w is called once the latches are held.
-func (m *Manager) Acquire(g *Guard, latches []Latch, w Waiter) Status {
+func (m *Manager) Acquire(g *Guard, latches []Latch, w Waiter) (status Status) {
+	if invariants.Enabled {
+		defer stallIfQueued(&status)
+	}
 	var wide Coverage
 	if len(latches) >= wideFrom {
 		wide = CoverageOf(latches)
@@ -93,7 +96,10 @@ func (m *Manager) Acquire(g *Guard, latches []Latch, w Waiter) Status {
 // WaitWriters makes g wait for the guards that at this moment hold a write
 // latch overlapping one of the spans. g holds nothing afterwards, and is not
 // to be released.
-func (m *Manager) WaitWriters(g *Guard, spans []keyspace.Span, w Waiter) Status {
+func (m *Manager) WaitWriters(g *Guard, spans []keyspace.Span, w Waiter) (status Status) {
+	if invariants.Enabled {
+		defer stallIfQueued(&status)
+	}
 	if m.writers.Load() == 0 {
 		return Granted
 	}

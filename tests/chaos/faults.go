@@ -60,6 +60,7 @@ var faults = []fault{
 	{"lag", [2]time.Duration{2500 * time.Millisecond, 5 * second}, lag, false},
 	{"stutter", [2]time.Duration{second, 3 * second}, stutter, false},
 	{"merge", [2]time.Duration{0, second}, merge, false},
+	{"move-leader", [2]time.Duration{0, second}, moveLeader, false},
 	{"damage", [2]time.Duration{0, second}, spoil, false},
 	{"disk-full", [2]time.Duration{second, 3 * second}, diskFull, true},
 	{"disk-frozen", [2]time.Duration{second / 2, 3 * second}, diskFrozen, true},
@@ -273,6 +274,21 @@ func merge(ctx context.Context, r *round, rng *rand.Rand) (func(context.Context)
 func transfer(ctx context.Context, r *round, rng *rand.Rand) (func(context.Context) error, error) {
 	key, member := traffic.Key(rng.IntN(traffic.Keys)), r.cluster.Members[rng.IntN(len(r.cluster.Members))]
 	r.unattended(ctx, "transfer of the shard of "+key+" to "+member.Name, func(ctx context.Context) error { return r.transfer(ctx, key, member) })
+	return nil, nil
+}
+
+// moveLeader hands the sequencer over to another member in the background.
+func moveLeader(ctx context.Context, r *round, rng *rand.Rand) (func(context.Context) error, error) {
+	offset := 1 + rng.IntN(len(r.cluster.Members)-1)
+	r.unattended(ctx, "move-leader", func(ctx context.Context) error {
+		from, err := r.sequencer(ctx)
+		for id, m := range r.ids {
+			if err == nil && m.Index == (from.Index+offset)%len(r.cluster.Members) {
+				_, err = r.plain[from.Index].MoveLeader(ctx, id)
+			}
+		}
+		return err
+	})
 	return nil, nil
 }
 

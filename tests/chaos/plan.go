@@ -58,6 +58,20 @@ func makePlan(cfg Config, rng *rand.Rand) ([]step, error) {
 	return plan, nil
 }
 
+// executeUnderLoad runs the plan next to the round's own workload, if it has one.
+func (r *round) executeUnderLoad(ctx context.Context, plan []step, result *Result) error {
+	if r.load == nil {
+		return r.execute(ctx, plan, result)
+	}
+	stop, stopped := make(chan struct{}), make(chan error)
+	go func() { stopped <- r.load(ctx, r, stop) }()
+	// Until the first handover, one member owns all shards, so transactions use the parallel commit.
+	pause.For(ctx, r.cfg.Faults/2)
+	err := r.execute(ctx, plan, result)
+	close(stop)
+	return errors.Join(err, <-stopped)
+}
+
 // execute runs the plan. It heals all faults before it returns, even after an error.
 func (r *round) execute(ctx context.Context, plan []step, result *Result) error {
 	var errs []error

@@ -77,9 +77,14 @@ func Names() []string {
 	return names
 }
 
+// workload sends requests until stop is closed. It must record all its requests for the keys of
+// package traffic, and may use other keys without recording them.
+type workload func(ctx context.Context, r *round, stop <-chan struct{}) error
+
 // round is the state of a running round.
 type round struct {
 	cfg        Config
+	load       workload
 	cluster    *cluster.Cluster
 	disk       *cluster.Disk
 	certs      string             // directory of the certificates, if peers speak TLS
@@ -103,13 +108,16 @@ type round struct {
 }
 
 // Run runs one round. The error lists every violated guarantee, and the location of the evidence.
-func Run(ctx context.Context, cfg Config) (Result, error) {
+func Run(ctx context.Context, cfg Config) (Result, error) { return runWith(ctx, cfg, nil) }
+
+// runWith runs a round with the given workload, or with the even mix of package traffic if nil.
+func runWith(ctx context.Context, cfg Config, load workload) (Result, error) {
 	if cfg.Log == nil {
 		cfg.Log = func(string, ...any) {}
 	}
 	cfg.Recovery = cmp.Or(cfg.Recovery, defaultRecovery)
 	rng := rand.New(rand.NewPCG(cfg.Seed, 1))
-	r := &round{cfg: cfg, traffic: traffic.New(), ids: map[uint64]*cluster.Member{}, started: time.Now()}
+	r := &round{cfg: cfg, load: load, traffic: traffic.New(), ids: map[uint64]*cluster.Member{}, started: time.Now()}
 	r.mu.intended, r.mu.mayEnd = map[int]bool{}, map[*cluster.Member]bool{}
 	plan, err := makePlan(cfg, rng)
 	if err != nil {
@@ -208,14 +216,20 @@ func (r *round) play(ctx context.Context, rng *rand.Rand, plan []step, result *R
 	for _, m := range r.cluster.Members {
 		names = append(names, m.Name)
 	}
-	r.watchers = r.traffic.Watch(watching, "\x00", "\x00", r.plain, names)
+	from, to := "\x00", "\x00"
+	if r.load != nil {
+		from, to = traffic.Begin, traffic.End
+	}
+	r.watchers = r.traffic.Watch(watching, from, to, r.plain, names)
 	defer r.watchers.Close()
 	stop := make(chan struct{})
 	var working sync.WaitGroup
-	for _, c := range r.clients {
-		working.Go(func() { c.Work(stop, pace) })
+	if r.load == nil {
+		for _, c := range r.clients {
+			working.Go(func() { c.Work(stop, pace) })
+		}
+		r.useLeases(&working, stop)
 	}
-	r.useLeases(&working, stop)
 	watchRNG := rand.New(rand.NewPCG(r.cfg.Seed, 2))
 	working.Go(func() { r.watchers.Come(watching, stop, watchRNG) })
 	if err := pause.Wait(ctx, 2*time.Second); err != nil {
@@ -225,7 +239,7 @@ func (r *round) play(ctx context.Context, rng *rand.Rand, plan []step, result *R
 	if err != nil {
 		return err
 	}
-	failed := r.execute(ctx, plan, result)
+	failed := r.executeUnderLoad(ctx, plan, result)
 	r.note("healed")
 	healed := time.Now()
 	serving := r.demandService(ctx, healed)

@@ -153,6 +153,7 @@ func (p *Pipeline) Enqueue(w *Write) bool {
 	next := p.nextLocked()
 	p.mu.Unlock()
 	p.hand(next)
+	invariants.Stall()
 	return true
 }
 

@@ -1,0 +1,75 @@
+package chaos
+
+import (
+	"context"
+	"flag"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"runtime"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/kvd-io/kvd/tests/internal/contention"
+)
+
+var (
+	stressDuration = flag.Duration("duration", 0, "how long TestStress runs random mixes after the fixed ones")
+	stressSeed     = flag.Uint64("seed", 0, "run only the round of TestStress with this seed")
+)
+
+// TestStress runs competing clients against members that were built with the race detector and the
+// assertions, during splits, merges and handovers.
+func TestStress(t *testing.T) {
+	binary := os.Getenv("KVD_TEST_RACE_BIN")
+	if binary == "" {
+		t.Skip("run make stress")
+	}
+	// With more threads than cores, the kernel preempts the members at arbitrary instructions.
+	t.Setenv("GOMAXPROCS", fmt.Sprint(4*runtime.NumCPU()))
+	t.Setenv("GORACE", "halt_on_error=1")
+	if *stressSeed != 0 {
+		stress(t, binary, *stressSeed)
+		return
+	}
+	for i := range contention.Fixed {
+		stress(t, binary, uint64(i+1))
+	}
+	for began := time.Now(); time.Since(began) < *stressDuration; {
+		stress(t, binary, rand.Uint64())
+	}
+}
+
+// stress runs one round, and ends the test if it fails. The lowest seeds select the fixed mixes.
+func stress(t *testing.T, binary string, seed uint64) {
+	mix := contention.Random(rand.New(rand.NewPCG(seed, 3)))
+	if seed-1 < uint64(len(contention.Fixed)) {
+		mix = contention.Fixed[seed-1]
+	}
+	t.Logf("seed %d: %+v", seed, mix)
+	cfg := Config{
+		Binary: binary, Seed: seed, Faults: 6 * time.Second, Recovery: time.Minute,
+		Only: []string{"split", "merge", "transfer", "move-leader", "compact"},
+		Args: []string{"--initial-split-keys=k05,k10,k20,k30,k35"},
+	}
+	var succeeded int64
+	result, err := runWith(t.Context(), cfg, func(ctx context.Context, r *round, stop <-chan struct{}) error {
+		sequencer, err := r.sequencer(ctx)
+		if err != nil {
+			return err
+		}
+		var conns []contention.Connection
+		for i, m := range r.cluster.Members {
+			if m == sequencer || !mix.AtSequencer {
+				conns = append(conns, contention.Connection{Member: m.Name, Client: r.plain[i]})
+			}
+		}
+		succeeded, err = contention.Run(ctx, r.traffic, conns, mix, seed, stop)
+		return err
+	})
+	require.NoError(t, err, "to repeat this round: make stress ARGS=-seed=%d", seed)
+	require.Positive(t, succeeded, "no action of the competing clients succeeded")
+	t.Logf("%d actions succeeded; history: %+v", succeeded, result.Report)
+}

@@ -1,0 +1,9 @@
+// Package contention runs hundreds of clients that compete for a few keys, leases and locks, and
+// that often give up. It is the workload of make stress.
+//
+// Many data races appear only when one kind of request dominates, because other requests add
+// synchronization that hides them from the race detector. Each [Mix] is therefore lopsided.
+//
+// Requests for keys and leases are recorded, and package history checks them. This package itself
+// checks only that a lock has one holder, and that short-lived watches deliver events in order.
+package contention

@@ -1,0 +1,66 @@
+package contention
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.etcd.io/etcd/server/v3/etcdserver/api/v3lock/v3lockpb"
+
+	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/tests/internal/probe"
+)
+
+const (
+	firstLockLease = 1 << 48
+	// lockTTL, in seconds, is longer than a round, so that no holder loses its lock by expiry.
+	lockTTL = 3600
+	// cleanupTimeout limits the calls that must not be abandoned.
+	cleanupTimeout = time.Minute
+)
+
+// lock takes a lock through the Lock service and checks that no other client holds it. Each attempt
+// has its own lease, because a canceled attempt may delete its key later.
+func (c *client) lock(ctx context.Context) error {
+	uncanceled, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
+	defer cancel()
+	conn, id := c.conn.ActiveConnection(), firstLockLease+c.leaseIDs.Add(1)
+	if _, err := pb.NewLeaseClient(conn).LeaseGrant(uncanceled, &pb.LeaseGrantRequest{ID: id, TTL: lockTTL}); err != nil {
+		return err
+	}
+	// If this fails, revokeLockLeases releases the lock.
+	defer c.conn.Revoke(uncanceled, clientv3.LeaseID(id))
+	i := c.Rand.IntN(len(c.holders))
+	if _, err := v3lockpb.NewLockClient(conn).Lock(ctx, &v3lockpb.LockRequest{Name: fmt.Appendf(nil, "mutex%d", i), Lease: id}); err != nil {
+		return err
+	}
+	defer c.holders[i].Add(-1)
+	if n := c.holders[i].Add(1); n != 1 {
+		c.violation = fmt.Errorf("lock %d has %d holders", i, n)
+	}
+	pause.For(uncanceled, 20*time.Millisecond)
+	return nil
+}
+
+// revokeLockLeases revokes the leases whose grant or revocation had an unknown outcome.
+func revokeLockLeases(ctx context.Context, conn *clientv3.Client) error {
+	ctx, cancel := context.WithTimeout(ctx, cleanupTimeout)
+	defer cancel()
+	return probe.Until(ctx, interval, func(ctx context.Context) error {
+		list, err := conn.Leases(ctx)
+		if err != nil {
+			return err
+		}
+		for _, l := range list.Leases {
+			if l.ID < firstLockLease {
+				continue
+			}
+			if _, err := conn.Revoke(ctx, l.ID); err != nil {
+				return fmt.Errorf("revoking the lease of a lock: %w", err)
+			}
+		}
+		return nil
+	})
+}

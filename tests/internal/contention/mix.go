@@ -1,0 +1,71 @@
+package contention
+
+import (
+	"math/rand/v2"
+	"time"
+)
+
+// action is one kind of thing that a client does.
+type action string
+
+const (
+	failCompare action = "failed-compare"
+	swap        action = "swap"
+	putAll      action = "put-all"
+	put         action = "put"
+	get         action = "get"
+	deleteRange action = "delete-range"
+	useLease    action = "lease"
+	lock        action = "lock"
+	watch       action = "watch"
+)
+
+var actions = []action{failCompare, swap, putAll, put, get, deleteRange, useLease, lock, watch}
+
+// Mix describes the load of one round.
+type Mix struct {
+	Name string
+	// Keys is the number of keys. They are spread evenly over the keys of package traffic.
+	Keys int
+	// Weights is the relative frequency of each action.
+	Weights map[action]int
+	// GiveUpPercent of the actions are canceled, or have a deadline, within GiveUpWithin.
+	GiveUpPercent int
+	GiveUpWithin  time.Duration
+	// ValueBytes is the minimum size of a value.
+	ValueBytes int
+	// AtSequencer sends all requests to the sequencer's member, which normally owns all shards.
+	AtSequencer bool
+}
+
+// Fixed are the mixes that every run starts with.
+var Fixed = []Mix{
+	{Name: "FailedCompares", Keys: 8, Weights: map[action]int{failCompare: 100, putAll: 1}, AtSequencer: true},
+	{Name: "CanceledWrites", Keys: 4, Weights: map[action]int{swap: 10, put: 10, get: 3, deleteRange: 1},
+		GiveUpPercent: 70, GiveUpWithin: 300 * time.Millisecond},
+	{Name: "Leases", Keys: 8, Weights: map[action]int{useLease: 20, failCompare: 1}, GiveUpPercent: 30, GiveUpWithin: 300 * time.Millisecond},
+	{Name: "LocksAndWatches", Keys: 2, Weights: map[action]int{lock: 1, watch: 10, get: 10, put: 1},
+		GiveUpPercent: 50, GiveUpWithin: 500 * time.Millisecond, ValueBytes: 3 << 10},
+}
+
+// Random returns a mix in which one action dominates.
+func Random(rng *rand.Rand) Mix {
+	m := Mix{
+		Name: "Random", Keys: 1 << rng.IntN(4), Weights: map[action]int{putAll: 1}, AtSequencer: rng.IntN(2) == 0,
+		GiveUpPercent: 40 * rng.IntN(3), GiveUpWithin: 10 * time.Millisecond << rng.IntN(7), ValueBytes: 3 << 10 * (rng.IntN(4) / 3),
+	}
+	for _, weight := range []int{100, 20, 4} {
+		m.Weights[actions[rng.IntN(len(actions))]] += weight
+	}
+	return m
+}
+
+// deck lists each action as often as its weight.
+func (m Mix) deck() (deck []action) {
+	for _, a := range actions {
+		for range m.Weights[a] {
+			deck = append(deck, a)
+		}
+	}
+	return deck
+}
