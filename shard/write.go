@@ -27,8 +27,11 @@ type write struct {
 	one     [1]latch.Latch
 	// attached counts the registrations of leases that came to nothing.
 	attached int
-	bounds   eval.Bounds
-	result   *eval.Result
+	// chainable means that the request uses only the newest versions of single keys, so that it can
+	// be part of a writeChain. waited means that it was queued for its latches.
+	chainable, waited bool
+	bounds            eval.Bounds
+	result            *eval.Result
 	// began is when the request came, queued when it was evaluated.
 	began, queued time.Time
 }
@@ -70,6 +73,7 @@ func (t *tenure) doWrite(req *Request) {
 }
 
 func (w *write) begin(heavy bool) {
+	w.chainable = !heavy
 	if len(w.leases) > 0 {
 		w.attach(heavy)
 		return
@@ -130,61 +134,71 @@ func (w *write) Latched(_ *latch.Guard, ok bool) {
 		w.end(w.first.NotOwner())
 		return
 	}
+	w.waited = true
 	w.first.cfg.Workers.Go(w.evaluate)
 }
 
-// evaluate computes the effects under the latches.
+// evaluate computes the effects under the latches, and sends the write on.
 func (w *write) evaluate() {
-	w.trace.evaluate()
-	if err := w.req.Ctx.Err(); err != nil {
-		w.Abandon(err)
-		return
-	}
-	// A split may have frozen the span while the write waited for its latches.
-	if err := w.t.Serveable(w.spans); err != nil {
-		w.Abandon(err)
-		return
-	}
 	reader := latchedReader{t: w.t}
-	var err error
-	switch {
-	case w.req.Put != nil:
-		w.result, err = eval.Put(&reader, w.req.Put)
-	case w.req.Delete != nil:
-		w.result, err = eval.DeleteRange(w.req.Ctx, &reader, w.req.Delete)
-	default:
-		w.result, err = eval.Txn(w.req.Ctx, &reader, w.req.Txn, w.bounds)
+	err := w.beginEvaluation()
+	if err == nil {
+		err = w.compute(&reader)
 	}
 	reader.close()
-	if err != nil {
+	// Bulk deletes count with their keys, so that large ones get a command of their own.
+	w.out.Bytes += int(reader.bulkBytes)
+	switch {
+	case err != nil:
 		if !w.reattach(err) {
-			w.Abandon(w.first.ReadError(err))
+			w.Abandon(err)
 		}
-		return
-	}
-	if len(w.result.Effects) == 0 {
+	case w.waited && w.chainable && reader.bulkBytes == 0 && w.startChain():
+	case len(w.result.Effects) == 0:
 		w.answerRead()
-		return
+	default:
+		w.send(w)
+	}
+}
+
+// beginEvaluation returns an error if the write must end now that it has its latches.
+func (w *write) beginEvaluation() error {
+	w.trace.evaluate()
+	if err := w.req.Ctx.Err(); err != nil {
+		return err
+	}
+	// A split may have frozen the span while the write waited for its latches.
+	return w.t.Serveable(w.spans)
+}
+
+// compute evaluates the request into w.result, and puts its effects into w.out.
+func (w *write) compute(reader eval.Reader) (err error) {
+	switch {
+	case w.req.Put != nil:
+		w.result, err = eval.Put(reader, w.req.Put)
+	case w.req.Delete != nil:
+		w.result, err = eval.DeleteRange(w.req.Ctx, reader, w.req.Delete)
+	default:
+		w.result, err = eval.Txn(w.req.Ctx, reader, w.req.Txn, w.bounds)
+	}
+	if err != nil || len(w.result.Effects) == 0 {
+		return w.first.ReadError(err)
 	}
 	w.out.Bytes = command.TxnOverhead
 	for i := range w.result.Effects {
 		e := &w.result.Effects[i]
 		if e.Ended != nil && w.first.Level() < version.Level1 {
-			w.Abandon(ErrPutAndDeleted)
-			return
+			return ErrPutAndDeleted
 		}
 		w.out.Bytes += command.EffectSize(e)
 	}
 	if w.out.Bytes > maxEffectBytes {
-		w.Abandon(rpctypes.ErrGRPCRequestTooLarge)
-		return
+		return rpctypes.ErrGRPCRequestTooLarge
 	}
-	// Bulk deletes count with their keys, so that large ones get a command of their own.
-	w.out.Bytes += int(reader.bulkBytes)
 	w.queued = time.Now()
 	w.trace.queue()
 	w.out.Txn.Effects = w.result.Effects
-	w.send(w)
+	return nil
 }
 
 // Answer implements pipeline.Sender.
@@ -200,13 +214,7 @@ func (w *write) Answer(o pipeline.Outcome) {
 // comes with it was asked for after the look and must be inside the read lease.
 func (w *write) answerRead() {
 	w.t.Confirm(w.req.Ctx, func(g ownership.Grant, err error) {
-		if err == nil && !w.t.Serves() {
-			err = w.first.NotOwner()
-		}
-		if err == nil && !w.req.checked(g.Stamp.AuthVersion) {
-			err = ownership.ErrOldAuth
-		}
-		if err != nil {
+		if err = w.checkConfirmed(g, err); err != nil {
 			w.Abandon(err)
 			return
 		}
@@ -214,6 +222,17 @@ func (w *write) answerRead() {
 		w.out.Txn.Revision = g.First
 		w.succeed(w.first.appliedIndex())
 	})
+}
+
+// checkConfirmed returns an error unless the result of tenure.Confirm allows a response.
+func (w *write) checkConfirmed(g ownership.Grant, err error) error {
+	switch {
+	case !w.t.Serves():
+		return w.first.NotOwner()
+	case err == nil && !w.req.checked(g.Stamp.AuthVersion):
+		return ownership.ErrOldAuth
+	}
+	return err
 }
 
 // succeed answers the request.
@@ -261,10 +280,16 @@ func (w *write) attach(heavy bool) {
 	})
 }
 
+// lostRegistration reports whether an evaluation may have failed only because the shard has
+// forgotten the registration of a lease.
+func (w *write) lostRegistration(err error) bool {
+	return len(w.leases) > 0 && !w.refused && errors.Is(err, rpctypes.ErrGRPCLeaseNotFound)
+}
+
 // reattach begins a write again that found no registration under its latches, and
 // tells whether it did.
 func (w *write) reattach(err error) bool {
-	if len(w.leases) == 0 || w.refused || w.attached >= maxAttaching || !errors.Is(err, rpctypes.ErrGRPCLeaseNotFound) {
+	if !w.lostRegistration(err) || w.attached >= maxAttaching {
 		return false
 	}
 	w.attached++

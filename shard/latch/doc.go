@@ -18,6 +18,9 @@
 //  5. A waiting request that is canceled keeps its position as a ghost, and releases itself when
 //     its turn comes. This keeps point 4 true.
 //
+// [Manager.Absorb] lets a holder take over the latches of the request that is next in line, so that
+// both can be committed together.
+//
 // [Manager.WaitWriters] waits for the requests that hold a write latch at the time of the call. It
 // takes no position in the order and blocks no other request. This is enough for linearizable
 // reads, because a write that is still waiting for its latches has not asked for a revision yet.

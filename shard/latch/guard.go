@@ -32,9 +32,11 @@ const (
 // Guard is one request's set of latches. The zero value is ready for use, and
 // again after Release. A guard must not be copied or moved while in use.
 type Guard struct {
-	waiter   Waiter
-	state    state
-	blockers int
+	waiter Waiter
+	state  state
+	// inherited is a temporary mark of inheritBlocked.
+	inherited bool
+	blockers  int
 	// blocked lists the guards that wait for this one.
 	blocked []*Guard
 	points  []pointRef

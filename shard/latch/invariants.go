@@ -58,3 +58,11 @@ func stallIfQueued(status *Status) {
 		invariants.Stall()
 	}
 }
+
+// checkAbsorbLocked asserts that no guard but g holds a write latch on a key of d.
+func (m *Manager) checkAbsorbLocked(g, d *Guard) {
+	for _, ref := range d.points {
+		p := ref.point
+		invariants.Assert(p.holder == nil || p.holder == g, "latch: %q is absorbed while another writer holds it", p.key)
+	}
+}

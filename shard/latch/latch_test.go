@@ -247,6 +247,20 @@ func TestManagerAgainstSortedSlice(t *testing.T) {
 				require.True(t, m.Cancel(&r.guard))
 				tw.settle()
 			},
+			"absorb": func(t *rapid.T) {
+				r := pick(t, true)
+				next, _ := m.Absorb(&r.guard, func(Waiter) bool { return true }).(*twinRequest)
+				for _, o := range slices.Clone(tw.requests) {
+					if o != next && (!o.cancelled || o.guard.state != idle) {
+						continue
+					}
+					for _, earlier := range tw.requests[:slices.Index(tw.requests, o)] {
+						require.True(t, earlier == r || !tw.conflict(earlier, o), "an absorbed request has overtaken another")
+					}
+					r.latches = slices.Concat(r.latches, o.latches)
+					tw.remove(o)
+				}
+			},
 			"wait for writers": func(t *rapid.T) {
 				w := &twinWait{holders: make(map[*twinRequest]bool)}
 				span := latch.Draw(t, "span").Span

@@ -52,7 +52,7 @@ func (p *Pipeline) Applied(seq uint64, rejection shardstate.Rejection, index uin
 	next := p.nextLocked()
 	p.mu.Unlock()
 	p.hand(next)
-	if len(b.writes) >= answeredApart && !slices.ContainsFunc(b.writes, (*Write).commits) {
+	if countRevisions(b.writes) >= answeredApart && !slices.ContainsFunc(b.writes, (*Write).commits) {
 		go answerApplied(b.writes, index, proposed, began)
 		return
 	}

@@ -150,7 +150,7 @@ func (c *GroupCommitter) leave(all []*Pipeline, participants []participant, cros
 		writes, ticket, decisionDue := p.gather()
 		if len(writes) > 0 {
 			participants = append(participants, participant{p: p, writes: writes, ticket: ticket})
-			count += len(writes)
+			count += countRevisions(writes)
 			continue
 		}
 		p.turn.Unlock()
@@ -181,7 +181,7 @@ func together(participants []participant) (n int) {
 	count := 0
 	for i := range participants {
 		w, first := participants[i].writes, participants[0].writes[0]
-		count += len(w)
+		count += countRevisions(w)
 		if i > 0 && (first.Foreign != nil || w[0].Foreign != nil || w[0].Auth != first.Auth || count > maxAllocate) {
 			return i
 		}
@@ -201,7 +201,7 @@ func (c *GroupCommitter) ask(participants []participant) {
 	}
 	count := 0
 	for i := range participants {
-		count += len(participants[i].writes)
+		count += countRevisions(participants[i].writes)
 	}
 	ctx, end := c.begin(participants)
 	grant, err := participants[0].p.env.Sequencer.Allocate(ctx, count, first.Auth)
@@ -216,10 +216,10 @@ func (c *GroupCommitter) ask(participants []participant) {
 			a.p.refused(a.writes, givenUp)
 		default:
 			a.p.env.Observe(grant.Stamp)
-			for j, w := range a.writes {
-				w.Txn.Revision = grant.First + int64(j)
+			for _, w := range a.writes {
+				w.assign(grant.First)
+				grant.First += int64(w.revisions())
 			}
-			grant.First += int64(len(a.writes))
 			a.batch = a.p.launch(a.writes, a.ticket)
 		}
 	}

@@ -77,6 +77,10 @@ type Write struct {
 	// revisions; they have a command for themselves.
 	Txn     command.Txn
 	Foreign []command.Txn
+	// Chain, if set, has writes that depend on each other, which are logged instead of Txn. They go
+	// into one command and get consecutive revisions, the first of which is stored in Txn. Only
+	// their Txn and Writer are used.
+	Chain []*Write
 
 	// passed counts the smaller writes that went ahead of it in the queue.
 	passed int

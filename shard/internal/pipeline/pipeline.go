@@ -148,7 +148,7 @@ func (p *Pipeline) Enqueue(w *Write) bool {
 	}
 	p.mu.queue = slices.Insert(p.mu.queue, p.placeLocked(w), w)
 	p.mu.queueBytes += w.Bytes
-	p.env.GroupCommitter.arrived.Add(1)
+	p.env.GroupCommitter.arrived.Add(int64(w.revisions()))
 	// Otherwise the apply of what is in flight has it go on.
 	next := p.nextLocked()
 	p.mu.Unlock()

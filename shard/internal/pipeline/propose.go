@@ -89,15 +89,15 @@ func (p *Pipeline) gather() (writes []*Write, ticket uint64, decisionDue bool) {
 	var gone []*Write
 	p.mu.Lock()
 	if p.env.Serves() && p.writesReadyLocked() {
-		n, size := 0, 0
-		for n < len(p.mu.queue) && len(writes) < l.BatchWrites {
+		n, size, count := 0, 0, 0
+		for n < len(p.mu.queue) && count < l.BatchWrites {
 			w := p.mu.queue[n]
 			if w.Ctx.Err() != nil {
 				gone = append(gone, w)
 			} else if len(writes) > 0 && (size+w.Bytes > l.BatchBytes || w.Auth != writes[0].Auth || w.Foreign != nil || writes[0].Foreign != nil) {
 				break
 			} else {
-				size += w.Bytes
+				size, count = size+w.Bytes, count+w.revisions()
 				writes = append(writes, w)
 			}
 			p.mu.queueBytes -= w.Bytes
@@ -155,9 +155,10 @@ func (p *Pipeline) launchLocked(b *batch) {
 	if foreign := b.writes[0].Foreign; foreign != nil {
 		c.History, c.Txns = true, foreign
 	} else {
-		c.Txns = txnsOf(b.writes)
+		writes := expandChains(b.writes)
+		c.Txns = txnsOf(writes)
 		if p.env.Level() >= version.Level3 {
-			nameWriters(c.Txns, b.writes)
+			nameWriters(c.Txns, writes)
 		}
 	}
 	b.seq = p.mu.nextSeq

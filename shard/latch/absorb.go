@@ -1,0 +1,82 @@
+package latch
+
+import (
+	"slices"
+
+	"github.com/kvd-io/kvd/internal/invariants"
+)
+
+// Absorb finds a request that waits only for g, which holds its latches, and moves that request's
+// latches to g. It returns the request's waiter, which will not be called, or nil if there is no
+// such request. The absorbed guard is idle afterward, and its own waiters now wait for g.
+//
+// The absorbed request would have been granted as soon as g was released, so absorbing it overtakes
+// no other request. Only requests whose latches are all on single keys are considered, and only if
+// accept returns true. accept is called with the manager locked.
+func (m *Manager) Absorb(g *Guard, accept func(Waiter) bool) Waiter {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.mu.closed || g.state != held {
+		return nil
+	}
+	for i := 0; i < len(g.blocked); {
+		d := g.blocked[i]
+		if d.blockers > 1 || len(d.points) == 0 || len(d.ranges) > 0 || d.state == waiting && !accept(d.waiter) {
+			i++
+			continue
+		}
+		waiter := d.waiter
+		g.blocked = slices.Delete(g.blocked, i, i+1)
+		m.absorbLocked(g, d)
+		// A canceled request has no waiter. It is absorbed to reach the requests behind it.
+		if waiter != nil {
+			return waiter
+		}
+	}
+	return nil
+}
+
+func (m *Manager) absorbLocked(g, d *Guard) {
+	if d.state == waiting {
+		m.removeWaitingLocked(d)
+	}
+	if invariants.Enabled {
+		m.checkAbsorbLocked(g, d)
+		m.countReadsLocked(d, 1)
+	}
+	for _, ref := range d.points {
+		p := ref.point
+		if ref.write {
+			p.holder = g
+			m.writers.Add(1)
+		} else if i := slices.Index(p.readers, d); i >= 0 {
+			p.readers[i] = g
+		}
+		if p.last == d {
+			p.last = g
+		}
+	}
+	g.points = append(g.points, d.points...)
+	inheritBlocked(g, d)
+	*d = Guard{}
+}
+
+// inheritBlocked makes the guards that wait for d wait for g instead. A guard that waits for both
+// counts g once.
+func inheritBlocked(g, d *Guard) {
+	for _, b := range d.blocked {
+		b.inherited = true
+	}
+	for _, b := range g.blocked {
+		if b.inherited {
+			b.inherited = false
+			b.blockers--
+		}
+	}
+	for _, b := range d.blocked {
+		if b.inherited {
+			b.inherited = false
+			g.blocked = append(g.blocked, b)
+		}
+	}
+}

@@ -1,0 +1,143 @@
+package shard
+
+import (
+	"cmp"
+	"context"
+	"math"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+
+	"github.com/kvd-io/kvd/mvcc"
+	"github.com/kvd-io/kvd/mvcc/keyspace"
+	"github.com/kvd-io/kvd/shard/eval"
+	"github.com/kvd-io/kvd/shard/internal/pipeline"
+)
+
+// chainReader reads single keys as they will be after the earlier writes of a chain. Those writes
+// have provisional revisions.
+type chainReader struct {
+	latchedReader
+	// written has the last version of each key that the first seen writes of the chain change.
+	written map[string]chainVersion
+	seen    int
+	// bytes is the size of the keys and values that have been read.
+	bytes int
+}
+
+type chainVersion struct {
+	mvcc.Head
+	value []byte
+}
+
+// maxChainReadBytes limits the responses that wait in memory for one chain.
+const maxChainReadBytes = 4 << 20
+
+// advance makes the effects of the chain's writes visible to the next request.
+func (r *chainReader) advance(chain []*pipeline.Write) {
+	// An open snapshot may be older than the latches of the next request.
+	r.close()
+	if r.written == nil {
+		r.written = map[string]chainVersion{}
+	}
+	for ; r.seen < len(chain); r.seen++ {
+		revision := pipeline.Provisional(r.seen)
+		for _, e := range chain[r.seen].Txn.Effects {
+			var v chainVersion
+			if !e.Tombstone {
+				v = chainVersion{mvcc.Head{Exists: true, Create: cmp.Or(e.Create, revision), Mod: revision, Version: e.Version, Lease: e.Lease}, e.Value}
+			}
+			r.written[string(e.Key)] = v
+		}
+	}
+}
+
+func (r *chainReader) Head(key []byte) (mvcc.Head, error) {
+	if v, ok := r.written[string(key)]; ok {
+		return v.Head, nil
+	}
+	return r.latchedReader.Head(key)
+}
+
+func (r *chainReader) Get(key []byte, _ int64) (kv *mvccpb.KeyValue, err error) {
+	if v, ok := r.written[string(key)]; !ok {
+		kv, err = r.latchedReader.Get(key, 0)
+	} else if v.Exists {
+		kv = &mvccpb.KeyValue{Key: key, Value: v.value, CreateRevision: v.Create, ModRevision: v.Mod, Version: v.Version, Lease: v.Lease}
+	}
+	r.bytes += len(key) + len(kv.GetValue())
+	return kv, err
+}
+
+// Range implements eval.Reader for the span of a single key.
+func (r *chainReader) Range(_ context.Context, span keyspace.Span, o mvcc.RangeOptions, fn func(*mvccpb.KeyValue) bool) error {
+	kv, err := r.Get(span.Start, 0)
+	if err == nil && kv != nil {
+		if o.KeysOnly {
+			kv.Value = nil
+		}
+		fn(kv)
+	}
+	return err
+}
+
+// Count implements eval.Reader for the span of a single key.
+func (r *chainReader) Count(_ context.Context, span keyspace.Span, _ int64) (int64, error) {
+	head, err := r.Head(span.Start)
+	if err != nil || !head.Exists {
+		return 0, err
+	}
+	return 1, nil
+}
+
+// CanBulkDelete implements eval.BulkDeleter. A bulk delete would not see the chain's effects.
+func (r *chainReader) CanBulkDelete() bool { return false }
+
+// revisionBound returns the lowest revision B such that the transaction treats all revisions above
+// B alike. If the cluster has reached B, provisional revisions give the same result as real ones.
+func revisionBound(txn *pb.TxnRequest) (bound int64) {
+	if txn == nil {
+		return 0
+	}
+	for _, c := range txn.Compare {
+		revision := max(c.GetModRevision(), c.GetCreateRevision())
+		if c.Result == pb.Compare_LESS {
+			revision--
+		}
+		bound = max(bound, revision)
+	}
+	for _, ops := range [][]*pb.RequestOp{txn.Success, txn.Failure} {
+		for _, op := range ops {
+			if r := op.GetRequestRange(); r != nil && eval.HasRevisionFilters(r) {
+				return math.MaxInt64
+			}
+			bound = max(bound, revisionBound(op.GetRequestTxn()))
+		}
+	}
+	return bound
+}
+
+// resolveResponse replaces the provisional revisions in a response.
+func (c *writeChain) resolveResponse(r *eval.Result) {
+	c.resolveKeys(r.Put.GetPrevKv())
+	c.resolveKeys(r.Delete.GetPrevKvs()...)
+	c.resolveTxn(r.Txn)
+}
+
+func (c *writeChain) resolveTxn(txn *pb.TxnResponse) {
+	for _, op := range txn.GetResponses() {
+		c.resolveKeys(op.GetResponsePut().GetPrevKv())
+		c.resolveKeys(op.GetResponseDeleteRange().GetPrevKvs()...)
+		c.resolveKeys(op.GetResponseRange().GetKvs()...)
+		c.resolveTxn(op.GetResponseTxn())
+	}
+}
+
+func (c *writeChain) resolveKeys(kvs ...*mvccpb.KeyValue) {
+	for _, kv := range kvs {
+		if kv != nil {
+			c.out.Resolve(&kv.CreateRevision)
+			c.out.Resolve(&kv.ModRevision)
+		}
+	}
+}
