@@ -108,10 +108,10 @@ type round struct {
 }
 
 // Run runs one round. The error lists every violated guarantee, and the location of the evidence.
-func Run(ctx context.Context, cfg Config) (Result, error) { return runWith(ctx, cfg, nil) }
+func Run(ctx context.Context, cfg Config) (Result, error) { return runWith(ctx, cfg, 3, nil) }
 
 // runWith runs a round with the given workload, or with the even mix of package traffic if nil.
-func runWith(ctx context.Context, cfg Config, load workload) (Result, error) {
+func runWith(ctx context.Context, cfg Config, members int, load workload) (Result, error) {
 	if cfg.Log == nil {
 		cfg.Log = func(string, ...any) {}
 	}
@@ -132,7 +132,7 @@ func runWith(ctx context.Context, cfg Config, load workload) (Result, error) {
 		panic(fmt.Sprintf("chaos: the round with seed %d does not end", cfg.Seed))
 	})
 	defer watchdog.Stop()
-	if err := r.lay(rng, plan, &result); err != nil {
+	if err := r.lay(rng, members, plan, &result); err != nil {
 		return result, errors.Join(err, r.close())
 	}
 	err = r.play(ctx, rng, plan, &result)
@@ -143,7 +143,7 @@ func runWith(ctx context.Context, cfg Config, load workload) (Result, error) {
 }
 
 // lay creates the cluster without starting it.
-func (r *round) lay(rng *rand.Rand, plan []step, result *Result) error {
+func (r *round) lay(rng *rand.Rand, members int, plan []step, result *Result) error {
 	args := []string{
 		fmt.Sprintf("--snapshot-count=%d", snapshotEntries), fmt.Sprintf("--snapshot-catchup-entries=%d", catchUpEntries),
 		"--watch-progress-notify-interval=300ms", "--enable-pprof",
@@ -163,7 +163,6 @@ func (r *round) lay(rng *rand.Rand, plan []step, result *Result) error {
 		args = append(args, "--read-mode=quorum")
 	}
 	r.note("seed %d, flags %q", r.cfg.Seed, args)
-	members := 3
 	if slices.ContainsFunc(plan, func(s step) bool { return s.has(moveFault) }) {
 		members++
 	}

@@ -54,8 +54,12 @@ func stress(t *testing.T, binary string, seed uint64) {
 		Only: []string{"split", "merge", "transfer", "move-leader", "compact"},
 		Args: []string{"--initial-split-keys=k05,k10,k20,k30,k35"},
 	}
+	members := 3
+	if mix.OneMember {
+		members, cfg.Only = 1, []string{"split", "merge", "compact"}
+	}
 	var succeeded int64
-	result, err := runWith(t.Context(), cfg, func(ctx context.Context, r *round, stop <-chan struct{}) error {
+	result, err := runWith(t.Context(), cfg, members, func(ctx context.Context, r *round, stop <-chan struct{}) error {
 		sequencer, err := r.sequencer(ctx)
 		if err != nil {
 			return err

@@ -343,7 +343,7 @@ func (m *Member) Panic() string {
 	log := m.Log()
 	for _, sign := range []string{"\npanic: ", "\nfatal error: ", "WARNING: DATA RACE"} {
 		if i := strings.Index(log, sign); i >= 0 {
-			return log[i+1 : min(i+5000, len(log))]
+			return strings.TrimPrefix(log[i:min(i+5000, len(log))], "\n")
 		}
 	}
 	return ""

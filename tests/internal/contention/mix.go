@@ -36,11 +36,13 @@ type Mix struct {
 	ValueBytes int
 	// AtSequencer sends all requests to the sequencer's member, which normally owns all shards.
 	AtSequencer bool
+	// OneMember asks for a cluster of one member, which serves the most requests on a small machine.
+	OneMember bool
 }
 
 // Fixed are the mixes that every run starts with.
 var Fixed = []Mix{
-	{Name: "FailedCompares", Keys: 8, Weights: map[action]int{failCompare: 100, putAll: 1}, AtSequencer: true},
+	{Name: "FailedCompares", Keys: 8, Weights: map[action]int{failCompare: 100, putAll: 1}, OneMember: true},
 	{Name: "CanceledWrites", Keys: 4, Weights: map[action]int{swap: 10, put: 10, get: 3, deleteRange: 1},
 		GiveUpPercent: 70, GiveUpWithin: 300 * time.Millisecond},
 	{Name: "Leases", Keys: 8, Weights: map[action]int{useLease: 20, failCompare: 1}, GiveUpPercent: 30, GiveUpWithin: 300 * time.Millisecond},
@@ -51,7 +53,7 @@ var Fixed = []Mix{
 // Random returns a mix in which one action dominates.
 func Random(rng *rand.Rand) Mix {
 	m := Mix{
-		Name: "Random", Keys: 1 << rng.IntN(4), Weights: map[action]int{putAll: 1}, AtSequencer: rng.IntN(2) == 0,
+		Name: "Random", Keys: 1 << rng.IntN(4), Weights: map[action]int{putAll: 1}, AtSequencer: rng.IntN(2) == 0, OneMember: rng.IntN(4) == 0,
 		GiveUpPercent: 40 * rng.IntN(3), GiveUpWithin: 10 * time.Millisecond << rng.IntN(7), ValueBytes: 3 << 10 * (rng.IntN(4) / 3),
 	}
 	for _, weight := range []int{100, 20, 4} {
