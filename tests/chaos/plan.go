@@ -65,7 +65,7 @@ func (r *round) executeUnderLoad(ctx context.Context, plan []step, result *Resul
 	}
 	stop, stopped := make(chan struct{}), make(chan error)
 	go func() { stopped <- r.load(ctx, r, stop) }()
-	// Until the first handover, one member owns all shards, so transactions use the parallel commit.
+	// Until the first handover, one member owns all shards and uses the parallel commit.
 	pause.For(ctx, r.cfg.Faults/2)
 	err := r.execute(ctx, plan, result)
 	close(stop)

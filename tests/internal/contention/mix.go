@@ -36,7 +36,7 @@ type Mix struct {
 	ValueBytes int
 	// AtSequencer sends all requests to the sequencer's member, which normally owns all shards.
 	AtSequencer bool
-	// OneMember asks for a cluster of one member, which serves the most requests on a small machine.
+	// OneMember asks for a single member, which serves the most requests on a small machine.
 	OneMember bool
 }
 
