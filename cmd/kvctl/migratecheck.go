@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"text/tabwriter"
 	"time"
@@ -108,6 +109,10 @@ func (m *move) lookAtSource(ctx context.Context, s *sourcePlan) error {
 		s.Versions = append(s.Versions, resp.Version)
 		s.Bytes, s.InUse = max(s.Bytes, resp.DbSize), max(s.InUse, resp.DbSizeInUse)
 	}
+	s.Voters = -1
+	if list, err := m.source.MemberList(ctx); err == nil { // the count is only used for advice
+		s.Voters = len(slices.DeleteFunc(list.Members, (*etcdserverpb.Member).GetIsLearner))
+	}
 	leases, err := from.LeaseIDs(ctx)
 	if err != nil {
 		return err
@@ -163,6 +168,9 @@ func (m *move) lookAtStandby(ctx context.Context, s *standbyPlan) error {
 		return err
 	}
 	s.Level, s.HeldBack, s.Members, s.Free = resp.Level, resp.HeldBack, len(resp.Members), -1
+	if s.tolerance, s.Failures = resp.FaultTolerance, -1; s.tolerance != nil {
+		s.Failures = int(s.tolerance.Failures)
+	}
 	for _, member := range resp.Members {
 		for _, disk := range member.GetReport().GetDisks() {
 			if free := max(disk.Free-disk.Reserve, 0); s.Free < 0 || free < s.Free {
@@ -198,6 +206,7 @@ type sourcePlan struct {
 	Kvd       bool     `json:"kvd"`
 	Versions  []string `json:"versions"`
 	Silent    []string `json:"silent_endpoints"`
+	Voters    int      `json:"voters"`
 	Revision  int64    `json:"revision"`
 	// Beginning is the first revision of its history.
 	Beginning       int64    `json:"first_revision"`
@@ -227,6 +236,10 @@ type standbyPlan struct {
 	OtherSource string `json:"follows"`
 	// Succeeded is the cluster that this one has replaced.
 	Succeeded string `json:"succeeded_cluster_id"`
+	// Failures is how many member failures the cluster survives.
+	Failures int `json:"survives_failures"`
+
+	tolerance *kvdpb.FaultTolerance
 }
 
 // show writes it for people.
@@ -244,6 +257,9 @@ func (p *movePlan) show(out io.Writer) error {
 	line("", "%s, %s (%s with free pages), %s, auth %s", many(s.Keys, "key"), showSize(s.InUse), showSize(s.Bytes), many(s.Leases, "lease"), onOff(s.Auth))
 	line("", "revision %d, history from revision %d, %s writes per second", s.Revision, s.Beginning, showRate(s.WritesPerSecond))
 	line("Cluster", "%s, level %d, %s free", many(b.Members, "member"), b.Level, showSize(b.Free))
+	if b.tolerance != nil {
+		line("", "survives %s", many(b.Failures, "member failure"))
+	}
 	line("Copy", "about %s, staged in %s (%s free)", showSpan(int64(p.Seconds)), p.Dir, showSize(p.DirFree))
 	line("Switch", "clients cannot write for %s", pauseWords(s.Kvd))
 	if err := columns.Flush(); err != nil {

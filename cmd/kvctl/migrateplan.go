@@ -57,6 +57,9 @@ func (p *movePlan) judge() {
 			"after an interrupted cutover, run `%s` against its standby", p.cluster.Command("migrate abort"))
 	}
 
+	if lost := p.lostTolerance(); lost != "" {
+		differs("%s", lost)
+	}
 	for _, endpoint := range s.Silent {
 		differs("%s does not respond: the migration continues without this endpoint", endpoint)
 	}

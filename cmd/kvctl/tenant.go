@@ -25,8 +25,8 @@ func newTenantCommand(global *command.GlobalFlags) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   tenantCommand + " <subcommand>",
 		Short: "Manages tenants: isolated etcd clusters that share the same members",
-		Long: `A tenant is a complete etcd cluster with its own revisions, users, leases and limits. It runs on three members of the host
-cluster. Clients connect to it by name (NAME.<tenant domain>) or through its own port.
+		Long: `A tenant is a complete etcd cluster with its own revisions, users, leases and limits. It runs on three or five members of the
+host cluster. Clients connect to it by name (NAME.<tenant domain>) or through its own port.
 
 To run any other command in a tenant as its root user, use kvctl --tenant NAME. If authentication is enabled in the host cluster,
 both kvctl tenant and kvctl --tenant require its root role.`,

@@ -15,7 +15,8 @@ var publicPackages = []string{"embed", "direct", "proto/kvdpb", "backup/etcdfile
 // apiExceptions lists new exported names that could not be put under internal, each with the
 // reason. A key is "directory.Name" or "directory.Type.Member". The next release promises them.
 var apiExceptions = map[string]string{
-	"shard/latch.Manager.Absorb": "package shard builds chains of writes with it",
+	"shard/latch.Manager.Absorb":   "package shard builds chains of writes with it",
+	"placement/seating.ForCluster": "the released constructor New cannot take the host cluster's replica count",
 }
 
 func TestNewAPIIsInternal(t *testing.T) {

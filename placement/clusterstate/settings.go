@@ -97,7 +97,8 @@ func (s setting) from(level version.Level) setting {
 
 // settings are all settings, in the order in which they are shown.
 var settings = []setting{
-	number("replicas", "number of replicas per shard, if there are enough voting members", DefaultReplicas, 1, maxReplicasSetting,
+	number("replicas", "number of replicas per shard, if there are enough members; new clusters default to 5 once five members vote",
+		DefaultReplicas, 1, maxReplicasSetting,
 		func(c *kvdpb.ClusterSettings) **uint32 { return &c.Replicas }, plain),
 	toggle("repair", "replace replicas that are missing or are on removed members", true,
 		func(c *kvdpb.ClusterSettings) **bool { return &c.Repair }),

@@ -1,15 +1,50 @@
 package clusterstate
 
+import "github.com/kvd-io/kvd/internal/replication"
+
 // WantedReplicas returns the replication factor, limited by the number of members. A member that
 // has not published its name does not count, except for a tenant's initial members.
 func (v *View) WantedReplicas() int {
-	places := 0
+	places, voters := 0, 0
 	for _, m := range v.Members {
 		if !m.Learner && (m.Name != "" || v.keepsReplica(m.Id)) {
 			places++
 		}
+		if m.Votes {
+			voters++
+		}
 	}
-	return min(int(OrDefault(v.Settings.Replicas, DefaultReplicas)), places)
+	if set := v.Settings.Replicas; set != nil {
+		return min(int(*set), places)
+	}
+	return min(v.defaultReplicas(min(voters, places)), places)
+}
+
+// defaultReplicas follows the voters of the placement group, because shards gain nothing by
+// surviving more failures than that group. Where the zone rule withholds votes, five replicas would
+// also put a majority into one zone.
+func (v *View) defaultReplicas(voters int) int {
+	if voters <= DefaultReplicas {
+		return DefaultReplicas
+	}
+	first := v.Map.ByID(FirstShard)
+	switch {
+	case !replication.Scales(first):
+		return DefaultReplicas
+	case voters >= replication.Large:
+		return replication.Large
+	case len(v.Departing)+len(v.removed) == 0:
+		return DefaultReplicas
+	}
+	// A cluster that has shrunk to four voters keeps four replicas. Otherwise, replacing one of five
+	// members would delete an intact replica of every shard and then copy it again.
+	kept := 0
+	for _, r := range first.Replicas {
+		if r.Rebuild || !r.Joining && !r.Leaving {
+			kept++
+		}
+	}
+	return min(max(kept, DefaultReplicas), voters)
 }
 
 func (v *View) keepsReplica(member uint64) bool {

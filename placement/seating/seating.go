@@ -9,7 +9,7 @@ import (
 )
 
 const (
-	// Seats is the number of members of a tenant, if there are enough hosts.
+	// Seats is the number of members of a tenant, unless its host cluster has five replicas.
 	Seats = 3
 	// maxConcurrentChanges limits the tenants whose seats change at a time.
 	maxConcurrentChanges = 32
@@ -31,6 +31,9 @@ type Plan struct {
 	tenants []*kvdpb.Tenant
 	// load counts the seats that stay on each host.
 	load map[uint64]int
+	// replicas is the host cluster's replica count, and scales whether it has the scaling default.
+	replicas int
+	scales   bool
 }
 
 // New looks at hosts and tenants.
@@ -45,9 +48,6 @@ func New(hosts []Host, tenants []*kvdpb.Tenant) *Plan {
 	}
 	return p
 }
-
-// Wanted is how many seats each tenant should have.
-func (p *Plan) Wanted() int { return min(Seats, len(p.hosts)) }
 
 // Founders chooses a new tenant's initial seats on running hosts. If there are too few and all is
 // set, it also uses other hosts. The first seat will be the leader, so it rotates with the tenant's
@@ -198,7 +198,7 @@ func (p *Plan) repair(t *kvdpb.Tenant) (next *kvdpb.Tenant) {
 			p.leave(change(), member)
 		}
 	}
-	for ; len(staying) < p.Wanted() && seats <= Seats; seats++ {
+	for low, high := p.bounds(t); len(staying) < low && seats <= high; seats++ {
 		h, ok := p.spare(cmp.Or(next, t), staying)
 		if !ok {
 			break
@@ -209,7 +209,8 @@ func (p *Plan) repair(t *kvdpb.Tenant) (next *kvdpb.Tenant) {
 	return next
 }
 
-// improve moves a seat to a better host; nil if there is none.
+// improve removes a surplus seat or moves a seat to a better host. It returns nil if nothing
+// changes.
 func (p *Plan) improve(t *kvdpb.Tenant, even bool) *kvdpb.Tenant {
 	var hosts []Host
 	var members []uint64
@@ -219,6 +220,11 @@ func (p *Plan) improve(t *kvdpb.Tenant, even bool) *kvdpb.Tenant {
 			return nil
 		}
 		hosts, members = append(hosts, h), append(members, member)
+	}
+	if _, high := p.bounds(t); len(hosts) > high {
+		next := clusterstate.NextVersion(t)
+		p.leave(next, members[p.surplus(hosts)])
+		return next
 	}
 	for i, from := range hosts {
 		others := slices.Delete(slices.Clone(hosts), i, i+1)

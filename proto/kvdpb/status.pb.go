@@ -148,7 +148,7 @@ func (x Problem_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Problem_Kind.Descriptor instead.
 func (Problem_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_kvdpb_status_proto_rawDescGZIP(), []int{19, 0}
+	return file_kvdpb_status_proto_rawDescGZIP(), []int{20, 0}
 }
 
 // Traffic is how many requests a second were served of late.
@@ -1047,9 +1047,11 @@ type StatusResponse struct {
 	// tenant is the name of the tenant that the status describes; empty for a host cluster.
 	Tenant string `protobuf:"bytes,40,opt,name=tenant,proto3" json:"tenant,omitempty"`
 	// warnings are risks in the configuration. Unlike problems, they do not make the cluster unhealthy.
-	Warnings      []*Problem `protobuf:"bytes,41,rep,name=warnings,proto3" json:"warnings,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Warnings []*Problem `protobuf:"bytes,41,rep,name=warnings,proto3" json:"warnings,omitempty"`
+	// fault_tolerance is missing if the responding member runs an older release.
+	FaultTolerance *FaultTolerance `protobuf:"bytes,50,opt,name=fault_tolerance,json=faultTolerance,proto3,oneof" json:"fault_tolerance,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *StatusResponse) Reset() {
@@ -1236,6 +1238,96 @@ func (x *StatusResponse) GetWarnings() []*Problem {
 	return nil
 }
 
+func (x *StatusResponse) GetFaultTolerance() *FaultTolerance {
+	if x != nil {
+		return x.FaultTolerance
+	}
+	return nil
+}
+
+// FaultTolerance reports how many members can fail at the same time, whichever they are.
+type FaultTolerance struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// failures is how many more members can fail now while the placement group and every shard keep
+	// quorum. Replicas that are down, corrupt or lagging already count as failed.
+	Failures uint32 `protobuf:"varint,1,opt,name=failures,proto3" json:"failures,omitempty"`
+	// tenant_failures is the same for the least tolerant tenant. It is missing without tenants.
+	TenantFailures *uint32 `protobuf:"varint,2,opt,name=tenant_failures,json=tenantFailures,proto3,oneof" json:"tenant_failures,omitempty"`
+	// etcd_failures is what a healthy etcd cluster with as many members survives.
+	EtcdFailures uint32 `protobuf:"varint,3,opt,name=etcd_failures,json=etcdFailures,proto3" json:"etcd_failures,omitempty"`
+	// advice is set if the cluster or a tenant would survive fewer failures than etcd even with all
+	// members up. command carries out the advice, and may be empty.
+	Advice        string `protobuf:"bytes,4,opt,name=advice,proto3" json:"advice,omitempty"`
+	Command       string `protobuf:"bytes,5,opt,name=command,proto3" json:"command,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FaultTolerance) Reset() {
+	*x = FaultTolerance{}
+	mi := &file_kvdpb_status_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FaultTolerance) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FaultTolerance) ProtoMessage() {}
+
+func (x *FaultTolerance) ProtoReflect() protoreflect.Message {
+	mi := &file_kvdpb_status_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FaultTolerance.ProtoReflect.Descriptor instead.
+func (*FaultTolerance) Descriptor() ([]byte, []int) {
+	return file_kvdpb_status_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *FaultTolerance) GetFailures() uint32 {
+	if x != nil {
+		return x.Failures
+	}
+	return 0
+}
+
+func (x *FaultTolerance) GetTenantFailures() uint32 {
+	if x != nil && x.TenantFailures != nil {
+		return *x.TenantFailures
+	}
+	return 0
+}
+
+func (x *FaultTolerance) GetEtcdFailures() uint32 {
+	if x != nil {
+		return x.EtcdFailures
+	}
+	return 0
+}
+
+func (x *FaultTolerance) GetAdvice() string {
+	if x != nil {
+		return x.Advice
+	}
+	return ""
+}
+
+func (x *FaultTolerance) GetCommand() string {
+	if x != nil {
+		return x.Command
+	}
+	return ""
+}
+
 // Zones are those that members lie in, by name.
 type Zones struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1250,7 +1342,7 @@ type Zones struct {
 
 func (x *Zones) Reset() {
 	*x = Zones{}
-	mi := &file_kvdpb_status_proto_msgTypes[13]
+	mi := &file_kvdpb_status_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1262,7 +1354,7 @@ func (x *Zones) String() string {
 func (*Zones) ProtoMessage() {}
 
 func (x *Zones) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_status_proto_msgTypes[13]
+	mi := &file_kvdpb_status_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1275,7 +1367,7 @@ func (x *Zones) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Zones.ProtoReflect.Descriptor instead.
 func (*Zones) Descriptor() ([]byte, []int) {
-	return file_kvdpb_status_proto_rawDescGZIP(), []int{13}
+	return file_kvdpb_status_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Zones) GetEach() []*ZoneStatus {
@@ -1314,7 +1406,7 @@ type ZoneStatus struct {
 
 func (x *ZoneStatus) Reset() {
 	*x = ZoneStatus{}
-	mi := &file_kvdpb_status_proto_msgTypes[14]
+	mi := &file_kvdpb_status_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1326,7 +1418,7 @@ func (x *ZoneStatus) String() string {
 func (*ZoneStatus) ProtoMessage() {}
 
 func (x *ZoneStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_status_proto_msgTypes[14]
+	mi := &file_kvdpb_status_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1339,7 +1431,7 @@ func (x *ZoneStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ZoneStatus.ProtoReflect.Descriptor instead.
 func (*ZoneStatus) Descriptor() ([]byte, []int) {
-	return file_kvdpb_status_proto_rawDescGZIP(), []int{14}
+	return file_kvdpb_status_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ZoneStatus) GetName() string {
@@ -1401,7 +1493,7 @@ type MemberStatus struct {
 
 func (x *MemberStatus) Reset() {
 	*x = MemberStatus{}
-	mi := &file_kvdpb_status_proto_msgTypes[15]
+	mi := &file_kvdpb_status_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1413,7 +1505,7 @@ func (x *MemberStatus) String() string {
 func (*MemberStatus) ProtoMessage() {}
 
 func (x *MemberStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_status_proto_msgTypes[15]
+	mi := &file_kvdpb_status_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1426,7 +1518,7 @@ func (x *MemberStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemberStatus.ProtoReflect.Descriptor instead.
 func (*MemberStatus) Descriptor() ([]byte, []int) {
-	return file_kvdpb_status_proto_rawDescGZIP(), []int{15}
+	return file_kvdpb_status_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *MemberStatus) GetMemberId() uint64 {
@@ -1540,7 +1632,7 @@ type ShardCounts struct {
 
 func (x *ShardCounts) Reset() {
 	*x = ShardCounts{}
-	mi := &file_kvdpb_status_proto_msgTypes[16]
+	mi := &file_kvdpb_status_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1552,7 +1644,7 @@ func (x *ShardCounts) String() string {
 func (*ShardCounts) ProtoMessage() {}
 
 func (x *ShardCounts) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_status_proto_msgTypes[16]
+	mi := &file_kvdpb_status_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1565,7 +1657,7 @@ func (x *ShardCounts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardCounts.ProtoReflect.Descriptor instead.
 func (*ShardCounts) Descriptor() ([]byte, []int) {
-	return file_kvdpb_status_proto_rawDescGZIP(), []int{16}
+	return file_kvdpb_status_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ShardCounts) GetTotal() uint32 {
@@ -1621,7 +1713,7 @@ type ShardOperation struct {
 
 func (x *ShardOperation) Reset() {
 	*x = ShardOperation{}
-	mi := &file_kvdpb_status_proto_msgTypes[17]
+	mi := &file_kvdpb_status_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1633,7 +1725,7 @@ func (x *ShardOperation) String() string {
 func (*ShardOperation) ProtoMessage() {}
 
 func (x *ShardOperation) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_status_proto_msgTypes[17]
+	mi := &file_kvdpb_status_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1646,7 +1738,7 @@ func (x *ShardOperation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardOperation.ProtoReflect.Descriptor instead.
 func (*ShardOperation) Descriptor() ([]byte, []int) {
-	return file_kvdpb_status_proto_rawDescGZIP(), []int{17}
+	return file_kvdpb_status_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *ShardOperation) GetShard() uint64 {
@@ -1680,7 +1772,7 @@ type ShardTraffic struct {
 
 func (x *ShardTraffic) Reset() {
 	*x = ShardTraffic{}
-	mi := &file_kvdpb_status_proto_msgTypes[18]
+	mi := &file_kvdpb_status_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1692,7 +1784,7 @@ func (x *ShardTraffic) String() string {
 func (*ShardTraffic) ProtoMessage() {}
 
 func (x *ShardTraffic) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_status_proto_msgTypes[18]
+	mi := &file_kvdpb_status_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1705,7 +1797,7 @@ func (x *ShardTraffic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardTraffic.ProtoReflect.Descriptor instead.
 func (*ShardTraffic) Descriptor() ([]byte, []int) {
-	return file_kvdpb_status_proto_rawDescGZIP(), []int{18}
+	return file_kvdpb_status_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ShardTraffic) GetShard() uint64 {
@@ -1784,7 +1876,7 @@ type Problem struct {
 
 func (x *Problem) Reset() {
 	*x = Problem{}
-	mi := &file_kvdpb_status_proto_msgTypes[19]
+	mi := &file_kvdpb_status_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1796,7 +1888,7 @@ func (x *Problem) String() string {
 func (*Problem) ProtoMessage() {}
 
 func (x *Problem) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_status_proto_msgTypes[19]
+	mi := &file_kvdpb_status_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1809,7 +1901,7 @@ func (x *Problem) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Problem.ProtoReflect.Descriptor instead.
 func (*Problem) Descriptor() ([]byte, []int) {
-	return file_kvdpb_status_proto_rawDescGZIP(), []int{19}
+	return file_kvdpb_status_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Problem) GetKind() Problem_Kind {
@@ -1873,7 +1965,7 @@ type Work_Duration struct {
 
 func (x *Work_Duration) Reset() {
 	*x = Work_Duration{}
-	mi := &file_kvdpb_status_proto_msgTypes[20]
+	mi := &file_kvdpb_status_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1885,7 +1977,7 @@ func (x *Work_Duration) String() string {
 func (*Work_Duration) ProtoMessage() {}
 
 func (x *Work_Duration) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_status_proto_msgTypes[20]
+	mi := &file_kvdpb_status_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1989,7 +2081,7 @@ const file_kvdpb_status_proto_rawDesc = "" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12(\n" +
 	"\atraffic\x18\x02 \x01(\v2\x0e.kvdpb.TrafficR\atraffic\")\n" +
 	"\rStatusRequest\x12\x18\n" +
-	"\abusiest\x18\x01 \x01(\rR\abusiest\"\x9f\a\n" +
+	"\abusiest\x18\x01 \x01(\rR\abusiest\"\xf8\a\n" +
 	"\x0eStatusResponse\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x04R\tclusterId\x12\x1b\n" +
@@ -2017,8 +2109,17 @@ const file_kvdpb_status_proto_rawDesc = "" +
 	"\fhistory_from\x18\x13 \x01(\v2\x14.kvdpb.HistoryMomentR\vhistoryFrom\x12'\n" +
 	"\x05zones\x18\x1e \x01(\v2\f.kvdpb.ZonesH\x00R\x05zones\x88\x01\x01\x12\x16\n" +
 	"\x06tenant\x18( \x01(\tR\x06tenant\x12*\n" +
-	"\bwarnings\x18) \x03(\v2\x0e.kvdpb.ProblemR\bwarningsB\b\n" +
-	"\x06_zones\"`\n" +
+	"\bwarnings\x18) \x03(\v2\x0e.kvdpb.ProblemR\bwarnings\x12C\n" +
+	"\x0ffault_tolerance\x182 \x01(\v2\x15.kvdpb.FaultToleranceH\x01R\x0efaultTolerance\x88\x01\x01B\b\n" +
+	"\x06_zonesB\x12\n" +
+	"\x10_fault_tolerance\"\xc5\x01\n" +
+	"\x0eFaultTolerance\x12\x1a\n" +
+	"\bfailures\x18\x01 \x01(\rR\bfailures\x12,\n" +
+	"\x0ftenant_failures\x18\x02 \x01(\rH\x00R\x0etenantFailures\x88\x01\x01\x12#\n" +
+	"\retcd_failures\x18\x03 \x01(\rR\fetcdFailures\x12\x16\n" +
+	"\x06advice\x18\x04 \x01(\tR\x06advice\x12\x18\n" +
+	"\acommand\x18\x05 \x01(\tR\acommandB\x12\n" +
+	"\x10_tenant_failures\"`\n" +
 	"\x05Zones\x12%\n" +
 	"\x04each\x18\x01 \x03(\v2\x11.kvdpb.ZoneStatusR\x04each\x12\x16\n" +
 	"\x06advice\x18\x02 \x01(\tR\x06advice\x12\x18\n" +
@@ -2118,7 +2219,7 @@ func file_kvdpb_status_proto_rawDescGZIP() []byte {
 }
 
 var file_kvdpb_status_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_kvdpb_status_proto_msgTypes = make([]protoimpl.MessageInfo, 21)
+var file_kvdpb_status_proto_msgTypes = make([]protoimpl.MessageInfo, 22)
 var file_kvdpb_status_proto_goTypes = []any{
 	(Problem_Kind)(0),         // 0: kvdpb.Problem.Kind
 	(*Traffic)(nil),           // 1: kvdpb.Traffic
@@ -2134,17 +2235,18 @@ var file_kvdpb_status_proto_goTypes = []any{
 	(*ClientTraffic)(nil),     // 11: kvdpb.ClientTraffic
 	(*StatusRequest)(nil),     // 12: kvdpb.StatusRequest
 	(*StatusResponse)(nil),    // 13: kvdpb.StatusResponse
-	(*Zones)(nil),             // 14: kvdpb.Zones
-	(*ZoneStatus)(nil),        // 15: kvdpb.ZoneStatus
-	(*MemberStatus)(nil),      // 16: kvdpb.MemberStatus
-	(*ShardCounts)(nil),       // 17: kvdpb.ShardCounts
-	(*ShardOperation)(nil),    // 18: kvdpb.ShardOperation
-	(*ShardTraffic)(nil),      // 19: kvdpb.ShardTraffic
-	(*Problem)(nil),           // 20: kvdpb.Problem
-	(*Work_Duration)(nil),     // 21: kvdpb.Work.Duration
-	(*ArchiverReport)(nil),    // 22: kvdpb.ArchiverReport
-	(*Alarm)(nil),             // 23: kvdpb.Alarm
-	(*HistoryMoment)(nil),     // 24: kvdpb.HistoryMoment
+	(*FaultTolerance)(nil),    // 14: kvdpb.FaultTolerance
+	(*Zones)(nil),             // 15: kvdpb.Zones
+	(*ZoneStatus)(nil),        // 16: kvdpb.ZoneStatus
+	(*MemberStatus)(nil),      // 17: kvdpb.MemberStatus
+	(*ShardCounts)(nil),       // 18: kvdpb.ShardCounts
+	(*ShardOperation)(nil),    // 19: kvdpb.ShardOperation
+	(*ShardTraffic)(nil),      // 20: kvdpb.ShardTraffic
+	(*Problem)(nil),           // 21: kvdpb.Problem
+	(*Work_Duration)(nil),     // 22: kvdpb.Work.Duration
+	(*ArchiverReport)(nil),    // 23: kvdpb.ArchiverReport
+	(*Alarm)(nil),             // 24: kvdpb.Alarm
+	(*HistoryMoment)(nil),     // 25: kvdpb.HistoryMoment
 }
 var file_kvdpb_status_proto_depIdxs = []int32{
 	6,  // 0: kvdpb.MemberReport.disks:type_name -> kvdpb.DiskRoom
@@ -2155,33 +2257,34 @@ var file_kvdpb_status_proto_depIdxs = []int32{
 	11, // 5: kvdpb.MemberReport.clients:type_name -> kvdpb.ClientTraffic
 	4,  // 6: kvdpb.MemberReport.work:type_name -> kvdpb.Work
 	5,  // 7: kvdpb.MemberReport.round_trips:type_name -> kvdpb.RoundTrip
-	22, // 8: kvdpb.MemberReport.archiver:type_name -> kvdpb.ArchiverReport
-	21, // 9: kvdpb.Work.durations:type_name -> kvdpb.Work.Duration
+	23, // 8: kvdpb.MemberReport.archiver:type_name -> kvdpb.ArchiverReport
+	22, // 9: kvdpb.Work.durations:type_name -> kvdpb.Work.Duration
 	1,  // 10: kvdpb.PrefixTraffic.traffic:type_name -> kvdpb.Traffic
 	1,  // 11: kvdpb.ClientTraffic.traffic:type_name -> kvdpb.Traffic
-	16, // 12: kvdpb.StatusResponse.members:type_name -> kvdpb.MemberStatus
-	17, // 13: kvdpb.StatusResponse.shards:type_name -> kvdpb.ShardCounts
-	18, // 14: kvdpb.StatusResponse.operations:type_name -> kvdpb.ShardOperation
+	17, // 12: kvdpb.StatusResponse.members:type_name -> kvdpb.MemberStatus
+	18, // 13: kvdpb.StatusResponse.shards:type_name -> kvdpb.ShardCounts
+	19, // 14: kvdpb.StatusResponse.operations:type_name -> kvdpb.ShardOperation
 	9,  // 15: kvdpb.StatusResponse.decisions:type_name -> kvdpb.SchedulerDecision
-	23, // 16: kvdpb.StatusResponse.alarms:type_name -> kvdpb.Alarm
-	20, // 17: kvdpb.StatusResponse.problems:type_name -> kvdpb.Problem
-	19, // 18: kvdpb.StatusResponse.busiest_shards:type_name -> kvdpb.ShardTraffic
+	24, // 16: kvdpb.StatusResponse.alarms:type_name -> kvdpb.Alarm
+	21, // 17: kvdpb.StatusResponse.problems:type_name -> kvdpb.Problem
+	20, // 18: kvdpb.StatusResponse.busiest_shards:type_name -> kvdpb.ShardTraffic
 	10, // 19: kvdpb.StatusResponse.busiest_prefixes:type_name -> kvdpb.PrefixTraffic
 	11, // 20: kvdpb.StatusResponse.busiest_clients:type_name -> kvdpb.ClientTraffic
-	24, // 21: kvdpb.StatusResponse.history_from:type_name -> kvdpb.HistoryMoment
-	14, // 22: kvdpb.StatusResponse.zones:type_name -> kvdpb.Zones
-	20, // 23: kvdpb.StatusResponse.warnings:type_name -> kvdpb.Problem
-	15, // 24: kvdpb.Zones.each:type_name -> kvdpb.ZoneStatus
-	3,  // 25: kvdpb.MemberStatus.report:type_name -> kvdpb.MemberReport
-	1,  // 26: kvdpb.ShardTraffic.traffic:type_name -> kvdpb.Traffic
-	0,  // 27: kvdpb.Problem.kind:type_name -> kvdpb.Problem.Kind
-	2,  // 28: kvdpb.Conditions.Report:input_type -> kvdpb.ReportRequest
-	3,  // 29: kvdpb.Conditions.Report:output_type -> kvdpb.MemberReport
-	29, // [29:30] is the sub-list for method output_type
-	28, // [28:29] is the sub-list for method input_type
-	28, // [28:28] is the sub-list for extension type_name
-	28, // [28:28] is the sub-list for extension extendee
-	0,  // [0:28] is the sub-list for field type_name
+	25, // 21: kvdpb.StatusResponse.history_from:type_name -> kvdpb.HistoryMoment
+	15, // 22: kvdpb.StatusResponse.zones:type_name -> kvdpb.Zones
+	21, // 23: kvdpb.StatusResponse.warnings:type_name -> kvdpb.Problem
+	14, // 24: kvdpb.StatusResponse.fault_tolerance:type_name -> kvdpb.FaultTolerance
+	16, // 25: kvdpb.Zones.each:type_name -> kvdpb.ZoneStatus
+	3,  // 26: kvdpb.MemberStatus.report:type_name -> kvdpb.MemberReport
+	1,  // 27: kvdpb.ShardTraffic.traffic:type_name -> kvdpb.Traffic
+	0,  // 28: kvdpb.Problem.kind:type_name -> kvdpb.Problem.Kind
+	2,  // 29: kvdpb.Conditions.Report:input_type -> kvdpb.ReportRequest
+	3,  // 30: kvdpb.Conditions.Report:output_type -> kvdpb.MemberReport
+	30, // [30:31] is the sub-list for method output_type
+	29, // [29:30] is the sub-list for method input_type
+	29, // [29:29] is the sub-list for extension type_name
+	29, // [29:29] is the sub-list for extension extendee
+	0,  // [0:29] is the sub-list for field type_name
 }
 
 func init() { file_kvdpb_status_proto_init() }
@@ -2194,13 +2297,14 @@ func file_kvdpb_status_proto_init() {
 	file_kvdpb_history_proto_init()
 	file_kvdpb_status_proto_msgTypes[2].OneofWrappers = []any{}
 	file_kvdpb_status_proto_msgTypes[12].OneofWrappers = []any{}
+	file_kvdpb_status_proto_msgTypes[13].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kvdpb_status_proto_rawDesc), len(file_kvdpb_status_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   21,
+			NumMessages:   22,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

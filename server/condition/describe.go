@@ -46,6 +46,7 @@ func (c *Condition) describe(g *gathered, busiest int) *kvdpb.StatusResponse {
 	k.shortage = g.safety.Shortage()
 	costs := g.safety.Costs()
 	out.Groups, out.Zones = uint32(len(g.safety.Groups)), zones(g.safety, suggest.Cluster(out.Tenant))
+	out.FaultTolerance = tolerance(g.safety, suggest.Cluster(out.Tenant))
 	out.Shards, out.Operations = k.counts, k.operations
 	for _, m := range v.Members {
 		s := &kvdpb.MemberStatus{

@@ -387,7 +387,12 @@ func (o *Operations) Settings(ctx context.Context) ([]clusterstate.Setting, erro
 	if err := o.placement.Barrier(ctx); err != nil {
 		return nil, err
 	}
-	return clusterstate.Settings(o.placement.View().Settings), nil
+	v := o.placement.View()
+	all := clusterstate.Settings(v.Settings)
+	for i, s := range all {
+		all[i] = withClusterDefault(v, s)
+	}
+	return all, nil
 }
 
 // ChangeSetting implements api.Operations.
@@ -420,7 +425,7 @@ func (o *Operations) ChangeSetting(ctx context.Context, name, value string, rese
 			return placement.Unknown
 		})
 		if !stale {
-			return shown, err
+			return withClusterDefault(v, shown), err
 		}
 	}
 }

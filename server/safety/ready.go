@@ -113,7 +113,7 @@ func (s *Safety) lacks(ctx context.Context) error {
 	}
 	v := s.cfg.Placement.View()
 	me := v.Member(s.cfg.Member)
-	wanted, repairs := Wanted(v), clusterstate.OrDefault(v.Settings.Repair, true)
+	wanted, repairs := awaitedReplicas(v), clusterstate.OrDefault(v.Settings.Repair, true)
 	l := &lack{}
 	reached, cancel := context.WithTimeout(ctx, catchUpTimeout)
 	defer cancel()
@@ -144,6 +144,20 @@ func (s *Safety) lacks(ctx context.Context) error {
 		return err
 	}
 	return s.cfg.Tenants.Lacks()
+}
+
+// awaitedReplicas is the replica count that readiness waits for. A sequencer of an earlier release
+// never adds a fourth replica by default, so a higher default counts only while replicas change.
+func awaitedReplicas(v *clusterstate.View) int {
+	if v.Settings.Replicas != nil {
+		return Wanted(v)
+	}
+	for _, d := range v.Map.Live() {
+		if d.Changing() != nil {
+			return Wanted(v)
+		}
+	}
+	return min(Wanted(v), clusterstate.DefaultReplicas)
 }
 
 func voters(d *kvdpb.Descriptor) (n int) {

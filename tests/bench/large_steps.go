@@ -169,14 +169,18 @@ func changeMembership(ctx context.Context, alreadyDone error, change func(contex
 	})
 }
 
-// checkReplicas returns an error unless every shard has three voters.
+// checkReplicas returns an error unless every shard has the default number of voters.
 func (l *largeRun) checkReplicas(ctx context.Context) error {
 	shards, err := l.s.cluster.Shards(ctx, l.o.kvctl)
+	wanted := replicas
+	if len(l.s.cluster.Members) >= 5 {
+		wanted = 5
+	}
 	for _, s := range shards {
 		voters := slices.DeleteFunc(s.Voters(), func(name string) bool {
 			return !slices.ContainsFunc(l.s.cluster.Members, func(m *cluster.Member) bool { return m.Name == name })
 		})
-		if len(voters) < 3 {
+		if len(voters) < wanted {
 			return fmt.Errorf("shard %d has the voters %v", s.ID, voters)
 		}
 	}

@@ -6,8 +6,10 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/kvd-io/kvd/tests/cluster"
+	"github.com/kvd-io/kvd/tests/internal/probe"
 )
 
 // replicas is how many each shard has, if there are so many members.
@@ -21,8 +23,14 @@ func (s *system) spread(ctx context.Context, o *options) error {
 			return err
 		}
 	}
-	all, err := s.cluster.Shards(ctx, o.kvctl)
-	if err != nil {
+	if _, err := s.kvctl(ctx, o, "cluster", "settings", "set", "replicas", fmt.Sprint(replicas)); err != nil {
+		return err
+	}
+	var all []cluster.Shard
+	if err := poll(ctx, 100*time.Millisecond, func() (err error) {
+		all, err = s.cluster.Shards(ctx, o.kvctl)
+		return errors.Join(err, probe.Settled(all, min(replicas, len(s.cluster.Members))))
+	}); err != nil {
 		return err
 	}
 	errs := make([]error, len(all))

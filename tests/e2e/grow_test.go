@@ -32,6 +32,7 @@ func TestGrowAndShrink(t *testing.T) {
 	c := testcluster.Start(t, cluster.Options{Members: 1})
 	stays := c.Members[0]
 	e := &env{cluster: &cluster.Cluster{Members: []*cluster.Member{stays}}, cli: testcluster.Client(t, c, stays), sharded: true}
+	e.must(t, "cluster", "settings", "set", "replicas", "3")
 	e.putSteadyKeys(t, "v")
 	e.split(t, load.Key(500))
 	steady, finish := e.startSteady(t, load.SteadyOptions{Writers: 2})

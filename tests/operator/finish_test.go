@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -59,14 +60,20 @@ func (g *game) settleTenants() error {
 			}
 		}
 	}
-	return g.await("all tenants have three seats, and no trouble", func() error {
+	unsettled := func(seat *kvdpb.SeatStatus) bool { return seat.State != kvdpb.Seat_SEATED }
+	low, high := least, len(g.taken()) // on four hosts, only a tenant that had five seats has four
+	if high == most {
+		low = most
+	}
+	return g.await("all tenants have their seats, and no trouble", func() error {
 		all, err := g.desk.tenants(g.ctx)
 		if err != nil {
 			return err
 		}
 		for _, t := range g.tenants {
 			s := named(all, t.name, kvdpb.Tenant_SERVING)
-			if t.urls = s.GetClientUrls(); len(t.urls) != 3 || len(s.Seats) != 3 || s.Trouble != "" {
+			if t.urls = s.GetClientUrls(); len(t.urls) < low || len(t.urls) > high || len(s.Seats) != len(t.urls) ||
+				s.Trouble != "" || slices.ContainsFunc(s.Seats, unsettled) {
 				return fmt.Errorf("%s has %d seats, and serves at %q: %s", t.name, len(s.GetSeats()), t.urls, s.GetTrouble())
 			}
 		}

@@ -70,6 +70,14 @@ type run struct {
 // fails or a client sees an error.
 func (p Plan) Run(ctx context.Context, c *cluster.Cluster, clients []*clientv3.Client) ([]Figures, error) {
 	r := &run{Plan: p, ctx: ctx, c: c}
+	if len(c.Members) > replicas+1 { // the default is higher from five members on
+		if _, err := c.Kvctl(ctx, p.Kvctl, "cluster", "settings", "set", "replicas", fmt.Sprint(replicas)); err != nil {
+			return nil, err
+		}
+		if _, err := r.settled(); err != nil {
+			return nil, err
+		}
+	}
 	if p.Transfers+p.Moves > 0 {
 		// Otherwise the scheduler may move a replica that was just chosen as a target or source.
 		if _, err := c.Kvctl(ctx, p.Kvctl, "cluster", "settings", "set", "balance-replicas", "off"); err != nil {

@@ -115,6 +115,7 @@ export interface Status {
   busiest_clients?: { address?: string, traffic?: Traffic }[]
   standby_for?: string
   groups?: number
+  fault_tolerance?: { failures?: number, tenant_failures?: number, etcd_failures?: number, advice?: string, command?: string }
 }
 
 export interface Replica {

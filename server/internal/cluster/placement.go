@@ -9,6 +9,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/kvd-io/kvd/internal/peercall"
+	"github.com/kvd-io/kvd/internal/replication"
 	"github.com/kvd-io/kvd/multiraft"
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/placement"
@@ -90,7 +91,7 @@ func (c *Cluster) openNode(store *mvcc.Store, replica uint64) (err error) {
 		cfg.ReadMode = placement.ReadQuorum
 	}
 	if birth := c.Identity.Birth; birth != nil {
-		cfg.Init = birth.Init
+		cfg.Init = replication.WithScalingDefault(birth.Init)
 	}
 	if c.Placement, err = placement.NewNode(cfg); err != nil {
 		return err

@@ -131,5 +131,5 @@ func (c *Config) plan(v *clusterstate.View) *seating.Plan {
 		}
 		hosts = append(hosts, h)
 	}
-	return seating.New(hosts, v.Tenants())
+	return seating.ForCluster(hosts, v)
 }

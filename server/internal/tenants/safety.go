@@ -9,6 +9,7 @@ import (
 
 	"github.com/kvd-io/kvd/placement"
 	"github.com/kvd-io/kvd/placement/clusterstate"
+	"github.com/kvd-io/kvd/placement/seating"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/server/safety"
 )
@@ -94,7 +95,7 @@ func (k *supervisor) look(ctx context.Context, req *kvdpb.SeatsLookRequest) *kvd
 	var mu sync.Mutex
 	// The seats run concurrently, because each may have to wait for the same host.
 	var looking sync.WaitGroup
-	wanted := k.cfg.plan(k.cfg.HostCluster.View()).Wanted()
+	wanted := k.minSeats(k.cfg.HostCluster.View())
 	for _, l := range k.some(req.Numbers) {
 		r := l.serving()
 		if r == nil || r.Placement().View().Member(l.member) == nil { // a leaving seat has an incomplete view
@@ -120,12 +121,17 @@ func (k *supervisor) look(ctx context.Context, req *kvdpb.SeatsLookRequest) *kvd
 	return resp
 }
 
+// minSeats is the number of seats that every tenant gets. Some get more.
+func (k *supervisor) minSeats(v *clusterstate.View) int {
+	return min(k.cfg.plan(v).Wanted(), seating.Seats)
+}
+
 // Lacks implements safety.Tenants. It ignores tenants without quorum and failed seats, because
 // waiting does not help them.
 func (t *Tenants) Lacks() error {
 	k := t.supervisor
 	v := k.cfg.HostCluster.View()
-	me, wanted := v.Member(k.cfg.Host), k.cfg.plan(v).Wanted()
+	me, wanted := v.Member(k.cfg.Host), k.minSeats(v)
 	var names []string
 	for _, one := range v.Tenants() {
 		staying, voters, up := 0, 0, 0
@@ -168,12 +174,20 @@ func (k *supervisor) awaits(number uint32, needsData bool) bool {
 		return true
 	}
 	r := l.serving()
-	return needsData && r != nil && lacksShard(r.Placement().View(), l.member)
+	return needsData && r != nil && lacksShard(l.record.Load(), r.Placement().View(), l.member)
 }
 
-func lacksShard(v *clusterstate.View, member uint64) bool {
+// lacksShard reports whether a seat is still to receive a shard. A fourth or fifth replica counts
+// only once it is being added, because the tenant may not get one.
+func lacksShard(t *kvdpb.Tenant, v *clusterstate.View, member uint64) bool {
 	for _, d := range v.Map.Live() {
-		if r := d.ReplicaOn(member); r == nil || r.Joining {
+		staying := 0
+		for _, r := range d.Replicas {
+			if seat := clusterstate.SeatOf(t, r.Member); seat != nil && seat.State == kvdpb.Seat_SEATED {
+				staying++
+			}
+		}
+		if r := d.ReplicaOn(member); r.GetJoining() || r == nil && staying < seating.Seats {
 			return true
 		}
 	}

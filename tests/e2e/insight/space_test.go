@@ -18,6 +18,7 @@ import (
 // members that are down.
 func TestSpace(t *testing.T) {
 	o := start(t, cluster.Options{Members: 5, Args: []string{"--unsafe-no-fsync", "--initial-split-keys=/registry/pods/ns1/pod050,/registry/pods/ns3/,h"}})
+	testcluster.SetReplicas(t, o.Cluster, 3)
 	o.fill(t)
 	ctx := t.Context()
 	for range 20 {

@@ -28,6 +28,7 @@ func TestTree(t *testing.T) {
 	o := start(t, cluster.Options{Members: 5, Args: []string{
 		"--unsafe-no-fsync", "--initial-split-keys=/registry/pods/ns1/pod050,/registry/pods/ns3/,/registry/pods/ns4/pod,h",
 	}})
+	testcluster.SetReplicas(t, o.Cluster, 3)
 	o.fill(t)
 	ctx := t.Context()
 	resp, err := o.admin.Tree(ctx, &kvdpb.TreeRequest{})

@@ -106,6 +106,7 @@ func (p *inspected) id(t *testing.T, name string) string {
 // TestFirstScreen: whatever is wrong, one look names it and the next command.
 func TestFirstScreen(t *testing.T) {
 	p := start(t, cluster.Options{Members: 5, Args: []string{"--unsafe-no-fsync", "--initial-split-keys=b,c,d,e", "--strict-reconfig-check=false"}})
+	testcluster.SetReplicas(t, p.Cluster, 3)
 	p.well(t)
 	restart := func(m *cluster.Member, args ...string) {
 		m.SetArgs(args...)

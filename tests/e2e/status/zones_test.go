@@ -26,6 +26,7 @@ func TestZones(t *testing.T) {
 	}
 	ctx := testcluster.Context(t)
 	require.NoError(t, c.StartAll(ctx))
+	testcluster.SetReplicas(t, c, 3)
 	kvctl := testcluster.Kvctl.Path(t)
 	p := &inspected{Cluster: c, kvctl: kvctl}
 	require.Eventually(t, func() bool {

@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvd-io/kvd/tests/cluster"
+	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
 // add joins a new member to the running ones.
@@ -115,14 +116,15 @@ func TestDamageFencesOneSeat(t *testing.T) {
 func TestTenantsKeepTheirHosts(t *testing.T) {
 	t.Parallel()
 	h := start(t, cluster.Options{Members: 5})
-	h.run("cluster settings set replicas 5")
+	testcluster.SetReplicas(t, h.Cluster, 3)
 	h.run("tenant create a")
 	seats := h.seated(3)[0].Seats
-	h.until(func(t *assert.CollectT) {
-		shards, err := h.Shards(h.ctx, h.kvctl)
-		require.NoError(t, err)
-		require.True(t, shards[0].Whole(5))
-	})
+	shards, err := h.Shards(h.ctx, h.kvctl)
+	require.NoError(t, err)
+	if voters := shards[0].Voters(); slices.Contains(voters, seats[1].HostName) { // only the tenant may need this host
+		spare := slices.IndexFunc(h.Members, func(m *cluster.Member) bool { return !slices.Contains(voters, m.Name) })
+		h.run(fmt.Sprintf("shard move %d %s %s", shards[0].ID, seats[1].HostName, h.Members[spare].Name))
+	}
 	member := func(name string) *cluster.Member {
 		return h.Members[slices.IndexFunc(h.Members, func(m *cluster.Member) bool { return m.Name == name })]
 	}

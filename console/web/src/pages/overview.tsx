@@ -26,6 +26,7 @@ function Condition({ status, work }: { status: Status, work: Load | undefined })
   const shards = status.shards ?? {}
   const members = [...status.members ?? []].sort(byName)
   const up = members.filter(member => member.up).length
+  const tolerance = status.fault_tolerance
   return (
     <>
       {problems.length === 0
@@ -42,6 +43,15 @@ function Condition({ status, work }: { status: Status, work: Load | undefined })
           <div class="more"><p>{sentence(printable(warning.advice ?? ''), '.')}</p></div>
         </article>
       ))}
+      {tolerance?.advice && (
+        <article class="notice warn">
+          <strong>etcd with as many members survives {many(tolerance.etcd_failures ?? 0, 'member failure')}</strong>
+          <div class="more">
+            <p>{sentence(printable(tolerance.advice), tolerance.command ? ':' : '.')}</p>
+            {tolerance.command && <Command text={printable(tolerance.command)} />}
+          </div>
+        </article>
+      )}
       {status.standby_for && (
         <div class="standby">
           <p>The cluster is a standby of {printable(status.standby_for)} and rejects writes until the cutover. See:</p>
@@ -49,7 +59,7 @@ function Condition({ status, work }: { status: Status, work: Load | undefined })
         </div>
       )}
       <dl class="tiles">
-        <Tile name="Members" tone={up < members.length ? 'bad' : 'plain'} value={`${up} of ${members.length}`} note={`up; ${status.voters_up ?? 0} of ${status.voters ?? 0} voters`} />
+        <Tile name="Members" tone={up < members.length ? 'bad' : 'plain'} value={`${up} of ${members.length}`} note={`up; ${status.voters_up ?? 0} of ${status.voters ?? 0} voters` + survives(tolerance)} />
         <Tile name="Leader" tone={status.leader_member_id ? 'plain' : 'bad'} value={status.leader_member_id ? nameIn(members, status.leader_member_id) : 'none'}
           note={`level ${status.level ?? 0}` + (status.held_back ? ', held back' : '')} title={status.held_back} />
         <Tile name="Shards" tone={shards.lost ? 'bad' : (shards.electing || shards.under_replicated) ? 'warn' : 'plain'}
@@ -80,6 +90,12 @@ function Condition({ status, work }: { status: Status, work: Load | undefined })
       </div>
     </>
   )
+}
+
+function survives(tolerance: Status['fault_tolerance']): string {
+  if (!tolerance) return '' // an older member responded
+  const tenants = tolerance.tenant_failures === undefined ? '' : `; tenants survive ${tolerance.tenant_failures}`
+  return `; survives ${many(tolerance.failures ?? 0, 'member failure')}${tenants}`
 }
 
 function troubles(shards: NonNullable<Status['shards']>): string {

@@ -1,0 +1,100 @@
+package condition
+
+import (
+	"fmt"
+	"math"
+
+	"github.com/kvd-io/kvd/internal/replication"
+	"github.com/kvd-io/kvd/internal/suggest"
+	"github.com/kvd-io/kvd/placement/clusterstate"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/server/safety"
+)
+
+// tolerance reports how many more members can fail. A low number is not a problem, because the
+// operator may have chosen it.
+func tolerance(p *safety.Picture, to suggest.Cluster) *kvdpb.FaultTolerance {
+	out := &kvdpb.FaultTolerance{Failures: math.MaxUint32}
+	l, own := layout{view: p.View, cluster: math.MaxInt, tenants: math.MaxInt}, 0
+	for _, g := range p.Groups {
+		n := spareVoters(g)
+		if g.Tenant == "" {
+			own++
+			out.Failures, l.cluster = min(out.Failures, n), min(l.cluster, len(g.Voters))
+			continue
+		}
+		l.tenants = min(l.tenants, len(g.Voters))
+		if out.TenantFailures == nil || n < *out.TenantFailures {
+			out.TenantFailures = &n
+		}
+	}
+	if own < 2 { // only the placement group: the shards could not be listed
+		out.Failures = 0
+	}
+	for _, m := range p.View.Members {
+		if !m.Learner && m.Name != "" {
+			l.members++
+			if m.Votes {
+				l.voters++
+			}
+		}
+	}
+	out.EtcdFailures = uint32(replication.Tolerates(l.members))
+	if out.Advice, out.Command = l.advice(); out.Advice != "" && to != suggest.Host {
+		out.Advice, out.Command = "if this persists, "+suggest.AskHostAdministrator, ""
+	}
+	return out
+}
+
+// spareVoters returns how many members can fail, whichever they are, before a group stops accepting
+// writes. The worst members to lose are those whose voters count toward quorum now.
+func spareVoters(g safety.Group) (n uint32) {
+	gone := safety.Members{}
+	for _, v := range g.Voters {
+		if v.Standing != safety.Current || v.Moving {
+			continue
+		}
+		if gone[v.Member] = true; len(safety.Judge([]safety.Group{g}, gone).Stalled) > 0 {
+			break
+		}
+		n++
+	}
+	return n
+}
+
+// layout has the counts that limit fault tolerance even while all members are up.
+type layout struct {
+	view *clusterstate.View
+	// members would vote in etcd, and voters vote in the placement group.
+	members, voters int
+	// cluster and tenants count the voters of the smallest group of the cluster and of any tenant.
+	cluster, tenants int
+}
+
+// advice names the next step toward etcd's fault tolerance. Members that are down are left to the
+// list of problems.
+func (l layout) advice() (advice, command string) {
+	tolerates := replication.Tolerates
+	possible, wanted := tolerates(min(l.voters, replication.Large)), safety.Wanted(l.view)
+	switch {
+	case tolerates(wanted) < possible:
+		return fmt.Sprintf("the replica count is %d: check that the members have disk space for more replicas, then run", wanted),
+			suggest.Host.Command("cluster settings set replicas %d", 2*possible+1)
+	case possible < tolerates(min(l.members, replication.Large)):
+		return fmt.Sprintf("only %d members vote: start any member that was added, or add members to the smaller zones, "+
+			"because no zone is given half of the votes", l.voters), ""
+	case tolerates(l.cluster) < possible && !clusterstate.OrDefault(l.view.Settings.Repair, true):
+		return "replicas are added automatically once the repair setting is on", suggest.Host.Command("cluster settings reset repair")
+	case tolerates(l.cluster) < possible:
+		return "replicas are being added: keep all members running until they have caught up", ""
+	case tolerates(l.tenants) < possible && l.tenants >= clusterstate.DefaultReplicas &&
+		!replication.Scales(l.view.Map.ByID(clusterstate.FirstShard)):
+		return "tenants that were created with three members keep three: to give a tenant five, stop its clients, " +
+			"save a snapshot of it and restore the tenant from that snapshot", ""
+	case tolerates(l.tenants) < possible:
+		return "tenants get more members automatically while all hosts are up; to see their members, run", suggest.Host.Command("tenant list")
+	case tolerates(min(l.cluster, l.tenants)) < tolerates(l.members):
+		return "kvd is designed to survive two simultaneous failures; members beyond five add capacity. Replace failed members promptly", ""
+	}
+	return "", ""
+}
