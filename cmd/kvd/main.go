@@ -210,12 +210,26 @@ func retire(p *process, running member) {
 func failedToStart(stderr io.Writer, logger *zap.Logger, err error) int {
 	if server.Removed(err) {
 		logger.Warn("the member is exiting", zap.Error(err))
-		fmt.Fprintf(stderr, "kvd: %s\n", oneLine(err.Error()))
+		printLast(stderr, logger, err.Error())
 		return exitStopped
 	}
 	plainly(logger).Error("failed to start", zap.Error(err))
-	fmt.Fprintf(stderr, "kvd: failed to start: %s\n", oneLine(err.Error()))
+	printLast(stderr, logger, "failed to start: "+err.Error())
 	return exitFailed
+}
+
+// printLast prints a line after the end of the log. It gives up if stderr is blocked.
+func printLast(stderr io.Writer, logger *zap.Logger, text string) {
+	_ = logger.Sync() // syncing a terminal fails, which is harmless
+	printed := make(chan struct{})
+	go func() {
+		defer close(printed)
+		fmt.Fprintf(stderr, "kvd: %s\n", oneLine(text))
+	}()
+	select {
+	case <-printed:
+	case <-time.After(brokenStopTimeout):
+	}
 }
 
 // plainly is the log without stack traces, for errors whose cause lies outside of the program.

@@ -11,6 +11,7 @@ import (
 	"go.uber.org/zap"
 	"go.uber.org/zap/zapcore"
 
+	"github.com/kvd-io/kvd/internal/logqueue"
 	"github.com/kvd-io/kvd/internal/remote"
 )
 
@@ -47,7 +48,7 @@ func (c *Config) checkOutputs() error {
 }
 
 // NewLogger opens the log with etcd's keys: level, ts, caller, msg. The level can be changed at run
-// time.
+// time. A blocked output does not block the logger. Call Sync before the process exits.
 func (c *Config) NewLogger() (*zap.Logger, zap.AtomicLevel, error) {
 	level, err := c.level()
 	if err != nil {
@@ -58,32 +59,57 @@ func (c *Config) NewLogger() (*zap.Logger, zap.AtomicLevel, error) {
 		return nil, zap.AtomicLevel{}, err
 	}
 	adjustable := zap.NewAtomicLevelAt(level)
-	config := logutil.DefaultZapLoggerConfig
-	config.Level = adjustable
-	config.Encoding = format
-	config.Sampling = nil // sample does that
-
+	keys := logutil.DefaultZapLoggerConfig.EncoderConfig
+	encoder := zapcore.NewJSONEncoder(keys)
 	if slices.Contains(c.LogOutputs, journalOutput) {
-		logger, err := newJournalLogger(config)
-		return logger, adjustable, err
-	}
-	paths := make([]string, len(c.LogOutputs))
-	for i, output := range c.LogOutputs {
-		if output == "default" {
-			output = "stderr"
+		journal, err := newJournalWriter(os.Stderr)
+		if err != nil {
+			return nil, adjustable, fmt.Errorf("opening the journal: %w", err)
 		}
-		paths[i] = output
+		// The journal's priority is parsed from the line, which is therefore always JSON.
+		return logqueue.NewLogger(encoder, adjustable, zapcore.AddSync(journal)).WithOptions(zap.AddCaller()), adjustable, nil
 	}
-	config.OutputPaths, config.ErrorOutputPaths = paths, paths
-	if c.enableLogRotation {
-		logger, err := c.newRotatingLogger(config)
-		return logger, adjustable, err
+	if format == "console" {
+		encoder = zapcore.NewConsoleEncoder(keys)
 	}
-	logger, err := logutil.MergeOutputPaths(config).Build(zap.WrapCore(sample))
+	outputs, err := c.openLogOutputs()
 	if err != nil {
-		return nil, adjustable, fmt.Errorf("opening the log: %w", err)
+		return nil, adjustable, err
 	}
-	return logger, adjustable, nil
+	logger := logqueue.NewLogger(encoder, adjustable, outputs...)
+	return logger.WithOptions(zap.WrapCore(sample), zap.AddCaller(), zap.AddStacktrace(zapcore.ErrorLevel)), adjustable, nil
+}
+
+// openLogOutputs opens the outputs other than the journal. They stay open until the process exits.
+func (c *Config) openLogOutputs() (outputs []zapcore.WriteSyncer, err error) {
+	var closers []func()
+	paths := slices.Clone(c.LogOutputs)
+	if i := slices.Index(paths, "default"); i >= 0 {
+		paths[i] = "stderr"
+	}
+	if c.enableLogRotation {
+		rotated, err := c.rotation()
+		if err != nil {
+			return nil, err
+		}
+		// Open the file now, so that a wrong path fails the start.
+		if _, err := rotated.Write(nil); err != nil {
+			return nil, fmt.Errorf("opening the log: %w", err)
+		}
+		outputs, closers = append(outputs, zapcore.AddSync(rotated)), append(closers, func() { _ = rotated.Close() })
+		paths = slices.DeleteFunc(paths, func(path string) bool { return path == rotated.Filename })
+	}
+	for _, path := range logutil.MergeOutputPaths(zap.Config{OutputPaths: paths}).OutputPaths {
+		output, closeOutput, err := zap.Open(path)
+		if err != nil {
+			for _, closeOpened := range closers {
+				closeOpened()
+			}
+			return nil, fmt.Errorf("opening the log: %w", err)
+		}
+		outputs, closers = append(outputs, output), append(closers, closeOutput)
+	}
+	return outputs, nil
 }
 
 // sample limits repeated lines as etcd does, except for those of the audit log.
@@ -105,16 +131,4 @@ func (c sampledCore) Check(entry zapcore.Entry, checked *zapcore.CheckedEntry) *
 		return checked.AddCore(entry, c.Core)
 	}
 	return c.Core.Check(entry, checked)
-}
-
-// newJournalLogger writes to journald, and to stderr whatever journald does not take.
-func newJournalLogger(config zap.Config) (*zap.Logger, error) {
-	journal, err := newJournalWriter(os.Stderr)
-	if err != nil {
-		return nil, fmt.Errorf("opening the journal: %w", err)
-	}
-	sink := zapcore.AddSync(journal)
-	// The journal's priority is read out of the line, which therefore is JSON whatever the format.
-	core := zapcore.NewCore(zapcore.NewJSONEncoder(config.EncoderConfig), sink, config.Level)
-	return zap.New(core, zap.AddCaller(), zap.ErrorOutput(sink)), nil
 }

@@ -42,6 +42,7 @@ func TestLoggerHasEtcdsKeys(t *testing.T) {
 	logger.Warn("but this", zap.Int("n", 3))
 	level.SetLevel(zapcore.InfoLevel)
 	logger.Info("and this")
+	require.NoError(t, logger.Sync())
 	written, err := os.ReadFile(path)
 	require.NoError(t, err)
 	lines := bytes.Split(bytes.TrimSpace(written), []byte("\n"))

@@ -8,8 +8,6 @@ import (
 	"slices"
 	"strings"
 
-	"go.uber.org/zap"
-	"go.uber.org/zap/zapcore"
 	"gopkg.in/natefinch/lumberjack.v2"
 )
 
@@ -65,36 +63,4 @@ func (c *Config) warnOfRotation() {
 			c.warn("log-rotation-config-json", fmt.Sprintf("unknown key %q: did you mean %s?", key, near))
 		}
 	}
-}
-
-// newRotatingLogger is what zap builds of its configuration, but that one of its outputs is
-// rotated.
-func (c *Config) newRotatingLogger(config zap.Config) (*zap.Logger, error) {
-	rotated, err := c.rotation()
-	if err != nil {
-		return nil, err
-	}
-	// Opened once now, so that a wrong path stops the start. The file stays open until the process
-	// ends.
-	if _, err := rotated.Write(nil); err != nil {
-		return nil, fmt.Errorf("opening the log: %w", err)
-	}
-	sinks := []zapcore.WriteSyncer{zapcore.AddSync(rotated)}
-	for _, path := range config.OutputPaths {
-		if path == rotated.Filename {
-			continue
-		}
-		sink, _, err := zap.Open(path)
-		if err != nil {
-			return nil, fmt.Errorf("opening the log: %w", errors.Join(err, rotated.Close()))
-		}
-		sinks = append(sinks, sink)
-	}
-	encoder := zapcore.NewJSONEncoder(config.EncoderConfig)
-	if config.Encoding == "console" {
-		encoder = zapcore.NewConsoleEncoder(config.EncoderConfig)
-	}
-	sink := zapcore.NewMultiWriteSyncer(sinks...)
-	core := sample(zapcore.NewCore(encoder, sink, config.Level))
-	return zap.New(core, zap.AddCaller(), zap.AddStacktrace(zapcore.ErrorLevel), zap.ErrorOutput(sink)), nil
 }
