@@ -16,7 +16,8 @@ const keeperInterval = 250 * time.Millisecond
 
 // background does the background work of an engine, one step of one store at a
 // time: it collects history, cuts the live-key counters and keeps what they know, and flushes early
-// when the memtables of all stores exceed their budget. A second goroutine reclaims disk space.
+// when the memtables of all stores exceed their budget. Two more goroutines reclaim disk space and
+// look for lost files.
 type background struct {
 	engine *Engine
 	tempo  tempo
@@ -35,6 +36,7 @@ func newKeeper(e *Engine) *background {
 func (k *background) start() {
 	k.wg.Go(k.run)
 	k.wg.Go(k.reclaimLoop)
+	k.wg.Go(k.fileCheckLoop)
 }
 
 // stop ends the background work and waits for the step that is under way.

@@ -54,6 +54,8 @@ func (s *Store) backgroundError(err error) {
 		// for room.
 	case errors.Is(err, pebble.ErrCancelledCompaction):
 		// A sweep has excised rows within the bounds of a running flush. Pebble flushes again.
+	case errors.Is(err, os.ErrNotExist):
+		s.fail(fmt.Errorf("%w: %w", ErrCorrupt, err))
 	default:
 		s.fail(err)
 	}

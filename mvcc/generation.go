@@ -11,6 +11,8 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"go.uber.org/zap"
+
+	"github.com/kvd-io/kvd/internal/inventory"
 )
 
 // generation is one database of a store, with what is kept in memory about it.
@@ -20,6 +22,7 @@ type generation struct {
 	store *Store
 	name  string
 	db    *pebble.DB
+	files *inventory.FS
 	// slots is told what is read, for the sake of compactions.
 	slots   *dbSlots
 	present *present
@@ -91,6 +94,8 @@ func (s *Store) openGeneration(name string) (*generation, error) {
 	g.slots = opts.Experimental.CompactionScheduler.(*dbSlots)
 	opts.EventListener.FlushBegin = func(pebble.FlushInfo) { g.clearUnflushed() }
 	dir := fs.PathJoin(s.dir, name)
+	g.files = inventory.New(storeFS{opts.FS, s, dir}, []string{dir}, tableSuffix, valuesSuffix)
+	opts.FS = g.files
 	opts.MemTableSize = s.engine.memtableBytesOf(dir)
 	charges := blobChargesIn(fs, dir)
 	g.deepTableBytes = s.engine.deepTableBytes(dir, charges.private+charges.shared)

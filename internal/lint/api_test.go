@@ -15,8 +15,10 @@ var publicPackages = []string{"embed", "direct", "proto/kvdpb", "backup/etcdfile
 // apiExceptions lists new exported names that could not be put under internal, each with the
 // reason. A key is "directory.Name" or "directory.Type.Member". The next release promises them.
 var apiExceptions = map[string]string{
-	"shard/latch.Manager.Absorb":   "package shard builds chains of writes with it",
-	"placement/seating.ForCluster": "the released constructor New cannot take the host cluster's replica count",
+	"shard/latch.Manager.Absorb":     "package shard builds chains of writes with it",
+	"placement/seating.ForCluster":   "the released constructor New cannot take the host cluster's replica count",
+	"multiraft.Host.FlushLog":        "the host saves a Raft log whose *.log files were deleted",
+	"multiraft/logstore.Store.Flush": "multiraft.Host.FlushLog calls it",
 }
 
 func TestNewAPIIsInternal(t *testing.T) {

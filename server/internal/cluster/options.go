@@ -46,8 +46,7 @@ type Options struct {
 	Tenant func() *kvdpb.Tenant
 	// HostCluster is this host's placement node in the host cluster.
 	HostCluster *placement.Node
-	// Restartable means that the process outlives the cluster and may open it again. Corruption of
-	// the cluster state then calls Fail instead of ending the process.
+	// Restartable means that the process outlives the cluster and may open it again.
 	Restartable bool
 	// WatchRingBytes limits the recent events that are kept in memory for watches.
 	WatchRingBytes int

@@ -52,13 +52,12 @@ func (c *Cluster) openPlacement() error {
 	if err := c.openNode(store, replica.Replica); err != nil {
 		return err
 	}
-	var machine multiraft.StateMachine = c.Placement.Machine()
+	machine := containedMachine{c.Placement.Machine(), func(err error) { c.Fail(corrupt(err)) }}
 	if c.Restartable {
 		// Raft ends the process if it cannot load the state, so the state is checked here first.
 		if _, err := clusterstate.LoadState(placement.NewStorage(store)); err != nil {
 			return corrupt(err)
 		}
-		machine = containedMachine{machine, func(err error) { c.Fail(corrupt(err)) }}
 	}
 	if detach, err = c.Host.Attach(c.Groups.Cluster, c.resident()); err != nil {
 		return err

@@ -5,4 +5,7 @@
 // The host does not import the clusters. A cluster registers for the events that concern it
 // ([Host.Attach], [Host.OnCorruption]), and the host drops events for which nothing is registered.
 // Peers can connect only after [Host.Listen].
+//
+// A host fails when another program removes its Raft log or its identity files, because the writes
+// that it acknowledged from then on would not survive a restart.
 package host

@@ -88,7 +88,7 @@ func (h *Host) Started() bool { return h.Disks.detach() }
 // Fail reports that this process cannot continue. Only the first call has an effect.
 func (h *Host) Fail(err error) {
 	h.status.failOnce.Do(func() {
-		err = h.explain(err)
+		err = h.explain(cmp.Or(h.lostDirectory(), err))
 		h.status.failed <- err
 		h.status.abort(err)
 	})

@@ -1,0 +1,168 @@
+package inventory
+
+import (
+	"errors"
+	"io"
+	"io/fs"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+)
+
+// FS is the file system of one database. It records which files the database needs.
+type FS struct {
+	vfs.FS
+	dirs, extensions []string
+
+	mu sync.Mutex
+	// files holds the expected files by path. Each change of a path stores a new entry.
+	files map[string]*entry
+}
+
+type entry struct {
+	// inode is 0 unless the file is open for writing. Some file systems renumber closed files.
+	inode uint64
+	// size is the largest size that Check has seen.
+	size int64
+}
+
+// New watches the files directly in dirs: the current manifest, the markers, and the files with
+// one of the extensions. While the database is open, only the returned FS may remove them.
+func New(base vfs.FS, dirs []string, extensions ...string) *FS {
+	f := &FS{FS: base, extensions: extensions, files: map[string]*entry{}}
+	for _, dir := range dirs {
+		f.dirs = append(f.dirs, filepath.Clean(dir))
+	}
+	return f
+}
+
+// needs reports whether the database needs a file. Closed manifests are obsolete.
+func (f *FS) needs(path string, open bool) bool {
+	name := filepath.Base(path)
+	return slices.Contains(f.dirs, filepath.Dir(path)) && (slices.Contains(f.extensions, filepath.Ext(name)) ||
+		strings.HasPrefix(name, "marker.") || open && strings.HasPrefix(name, "MANIFEST-"))
+}
+
+func (f *FS) expect(path string) {
+	if f.needs(path, false) {
+		f.store(path, &entry{})
+	}
+}
+
+func (f *FS) store(path string, e *entry) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.files[filepath.Clean(path)] = e
+}
+
+func (f *FS) forget(paths ...string) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for _, path := range paths {
+		delete(f.files, filepath.Clean(path))
+	}
+}
+
+// Unwrap implements vfs.FS.
+func (f *FS) Unwrap() vfs.FS { return f.FS }
+
+// Lock implements vfs.FS. Pebble takes its lock before it changes any file, so this is when the
+// existing files are recorded.
+func (f *FS) Lock(name string) (io.Closer, error) {
+	for _, dir := range f.dirs {
+		names, err := f.List(dir)
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return nil, err
+		}
+		for _, n := range names {
+			f.expect(filepath.Join(dir, n))
+		}
+	}
+	return f.FS.Lock(name)
+}
+
+// Create implements vfs.FS.
+func (f *FS) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
+	f.forget(name)
+	file, err := f.FS.Create(name, category)
+	return f.opened(name, file, err)
+}
+
+// OpenReadWrite implements vfs.FS.
+func (f *FS) OpenReadWrite(name string, category vfs.DiskWriteCategory, opts ...vfs.OpenOption) (vfs.File, error) {
+	file, err := f.FS.OpenReadWrite(name, category, opts...)
+	return f.opened(name, file, err)
+}
+
+// ReuseForWrite implements vfs.FS. The old contents are obsolete, so a new file can take the place
+// of one that was deleted.
+func (f *FS) ReuseForWrite(from, to string, category vfs.DiskWriteCategory) (vfs.File, error) {
+	f.forget(from, to)
+	file, err := f.FS.ReuseForWrite(from, to, category)
+	if errors.Is(err, fs.ErrNotExist) {
+		return f.Create(to, category)
+	}
+	return f.opened(to, file, err)
+}
+
+// Link implements vfs.FS.
+func (f *FS) Link(from, to string) error {
+	err := f.FS.Link(from, to)
+	if err == nil {
+		f.expect(to)
+	}
+	return err
+}
+
+// Rename implements vfs.FS.
+func (f *FS) Rename(from, to string) error {
+	f.forget(from, to)
+	err := f.FS.Rename(from, to)
+	if err == nil {
+		f.expect(to)
+	}
+	return err
+}
+
+// Remove implements vfs.FS.
+func (f *FS) Remove(name string) error {
+	f.forget(name)
+	return f.FS.Remove(name)
+}
+
+func (f *FS) opened(path string, file vfs.File, err error) (vfs.File, error) {
+	if err != nil || !f.needs(path, true) {
+		return file, err
+	}
+	e := &entry{}
+	if info, err := file.Stat(); err == nil {
+		e.inode, e.size = inodeOf(info), info.Size()
+	}
+	f.store(path, e)
+	return &openFile{File: file, fs: f, path: filepath.Clean(path), entry: e}, nil
+}
+
+type openFile struct {
+	vfs.File
+	fs    *FS
+	path  string
+	entry *entry
+}
+
+// Close implements vfs.File.
+func (o *openFile) Close() error {
+	f := o.fs
+	f.mu.Lock()
+	switch {
+	case f.files[o.path] != o.entry:
+	case f.needs(o.path, false):
+		f.files[o.path] = &entry{}
+	default:
+		delete(f.files, o.path)
+	}
+	f.mu.Unlock()
+	return o.File.Close()
+}

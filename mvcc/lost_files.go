@@ -1,0 +1,75 @@
+package mvcc
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/kvd-io/kvd/internal/inventory"
+	"github.com/kvd-io/kvd/internal/pause"
+)
+
+const (
+	// The files of up to fileCheckStores stores are checked per fileCheckInterval, so that thousands
+	// of idle stores stay cheap.
+	fileCheckInterval = 2 * time.Second
+	fileCheckStores   = 128
+	// lostDirectoryPause separates Pebble's endless attempts to flush into a missing directory.
+	lostDirectoryPause = time.Second
+)
+
+// fileCheckLoop finds the stores whose files another program has removed.
+func (k *background) fileCheckLoop() {
+	var due []*Store
+	for pause.For(k.ctx, fileCheckInterval) {
+		if len(due) == 0 {
+			due = k.engine.stores()
+		}
+		n := min(len(due), fileCheckStores)
+		for _, s := range due[:n] {
+			s.checkLostFiles()
+		}
+		due = due[n:]
+	}
+}
+
+// checkLostFiles marks a store that has lost files as damaged. A store without its manifest also
+// rejects writes, because it can no longer make them durable.
+func (s *Store) checkLostFiles() {
+	g, err := s.acquire()
+	if err != nil {
+		return
+	}
+	defer g.release()
+	switch loss := g.files.Check(); {
+	case len(loss) == 0:
+	case loss.Only(tableSuffix, valuesSuffix):
+		s.harm(corruptf("%s", loss))
+	default:
+		s.fail(corruptf("%s", loss))
+	}
+}
+
+// storeFS fails a store whose directory is found missing by a write. As with other corruption,
+// the remaining stores keep running.
+type storeFS struct {
+	vfs.FS
+	store *Store
+	dir   string
+}
+
+// Create implements vfs.FS.
+func (f storeFS) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
+	file, err := f.FS.Create(name, category)
+	if !inventory.Missing(err) || f.PathDir(name) != f.dir {
+		return file, err
+	}
+	err = fmt.Errorf("%w: %w", ErrCorrupt, err)
+	f.store.fail(err)
+	select {
+	case <-f.store.closing:
+	case <-time.After(lostDirectoryPause):
+	}
+	return nil, err
+}

@@ -1,0 +1,47 @@
+package mvcc
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+func TestLostFilesDamageOnlyTheirStore(t *testing.T) {
+	check := (*Store).checkLostFiles
+	for _, x := range []struct {
+		name, pattern   string
+		notice          func(*Store)
+		damaged, failed bool
+	}{
+		{"directory", "", check, true, true},
+		{"directory, found by a flush", "", func(s *Store) { _ = s.Flush() }, true, true},
+		{"manifest", "*/MANIFEST-*", check, true, true},
+		{"values", "*/*.blob", check, true, false},
+		{"empty log", "*/*.log", check, false, false},
+	} {
+		t.Run(x.name, func(t *testing.T) {
+			dir := filepath.Join(t.TempDir(), "store")
+			e, err := NewEngine(EngineOptions{
+				NoBackground: true, OnDamage: func(string, error) {}, OnFailure: func(err error) { t.Errorf("the engine failed: %v", err) },
+			})
+			require.NoError(t, err)
+			defer e.Close()
+			s, err := e.Open(dir)
+			require.NoError(t, err)
+			putLarge(t, s, "flushed", 1)
+			require.NoError(t, s.Flush())
+			putLarge(t, s, "in memory", 2)
+			paths, err := filepath.Glob(filepath.Join(dir, x.pattern))
+			require.NoError(t, err)
+			require.NotEmpty(t, paths)
+			for _, path := range paths {
+				require.NoError(t, os.RemoveAll(path))
+			}
+			x.notice(s)
+			require.Equal(t, x.damaged, s.Damage() != nil, "damage: %v", s.Damage())
+			require.Equal(t, x.failed, s.failure() != nil, "failure: %v", s.failure())
+		})
+	}
+}

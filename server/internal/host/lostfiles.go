@@ -1,0 +1,107 @@
+package host
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/kvd-io/kvd/internal/inventory"
+	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/multiraft"
+	"github.com/kvd-io/kvd/server/internal/joining"
+	"github.com/kvd-io/kvd/shard/manager"
+)
+
+const (
+	// fileCheckInterval bounds how long a member keeps running without its files.
+	fileCheckInterval = time.Second
+	// rescueTimeout limits the attempt to save the Raft log from memory.
+	rescueTimeout = 10 * time.Second
+	stampFile     = "kvd.json"
+	walExtension  = ".log"
+)
+
+// fileWatch fails the host when it has lost a file that its next start needs. The stores check
+// their own files, because a lost store affects only one replica.
+type fileWatch struct {
+	host *Host
+	log  *inventory.FS
+	// paths are never removed by a running member. seen holds those that have existed in this run.
+	paths []string
+	seen  map[string]bool
+}
+
+// newFileWatch returns a watch whose file system the Raft log must use.
+func (h *Host) newFileWatch(cfg multiraft.Config) *fileWatch {
+	w := &fileWatch{host: h, seen: map[string]bool{}, paths: []string{
+		h.Dir.Join(), h.Dir.Join(stampFile), h.Dir.Join(joining.RaftDir, "raft.json"), h.Dir.Join(joining.RaftDir, "host"),
+		h.Dir.Join(manager.Dir, "marks"),
+	}}
+	dirs := []string{filepath.Join(cfg.Dir, "log")}
+	if cfg.WALDir != "" {
+		dirs = append(dirs, filepath.Join(cfg.WALDir, "log"))
+		w.paths = append(w.paths, filepath.Join(cfg.Dir, "tie"), filepath.Join(cfg.WALDir, "log", "tie"))
+	}
+	w.log = inventory.New(cfg.FS, dirs, walExtension, ".sst", ".cmds")
+	return w
+}
+
+func (w *fileWatch) run(ctx context.Context) {
+	for running := true; running; running = pause.For(ctx, fileCheckInterval) {
+		if err := w.check(); err != nil {
+			w.host.Fail(err)
+			return
+		}
+	}
+	// A log rotation job may stop the member right after it has moved the files.
+	w.host.LogError("find all files at shutdown", w.check())
+}
+
+func (w *fileWatch) check() error {
+	loss := w.log.Check()
+	for _, path := range w.paths {
+		switch _, err := os.Stat(path); {
+		case err == nil:
+			w.seen[path] = true
+		case w.seen[path] && inventory.Missing(err):
+			loss[path] = "deleted or moved"
+		}
+	}
+	switch {
+	case len(loss) == 0:
+		return nil
+	case loss.Only(walExtension) && w.rescue() == nil:
+		return fmt.Errorf("%s while the member was running. The *.log files are its Raft log, which it has now saved from memory: "+
+			"exclude --data-dir and --wal-dir from log cleanup and rotation, then start the member again", loss)
+	}
+	return lossError(loss)
+}
+
+func lossError(loss inventory.Loss) error {
+	return fmt.Errorf("%w: %s while the member was running", multiraft.ErrLogLost, loss)
+}
+
+// lostDirectory returns an error if the data directory is gone. Any component may fail first in
+// that case, and would advise replacing a member whose directory was only moved.
+func (h *Host) lostDirectory() error {
+	if _, err := os.Stat(h.Dir.Join(stampFile)); inventory.Missing(err) && h.Dir.Stamp() != nil {
+		return lossError(inventory.Loss{h.Dir.Join(stampFile): "deleted or moved"})
+	}
+	return nil
+}
+
+// rescue saves the contents of lost *.log files, which are also in memory. A log cleanup job tends
+// to run on all hosts at once, and no member could start again without this.
+func (w *fileWatch) rescue() error {
+	done := make(chan error, 1)
+	go func() { done <- w.host.Raft.FlushLog() }()
+	select {
+	case err := <-done:
+		return err
+	case <-time.After(rescueTimeout):
+		return errors.New("the flush timed out")
+	}
+}
