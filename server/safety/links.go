@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/kvd-io/kvd/internal/suggest"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -21,6 +22,20 @@ func (p *Picture) brokenLinks() (all []brokenLink) {
 		}
 	}
 	return all
+}
+
+// discountOutOfInodes keeps members that cannot create files from counting towards a quorum.
+func (p *Picture) discountOutOfInodes() {
+	for member, report := range p.fitness {
+		if report.GetOutOfInodes() == "" {
+			continue
+		}
+		for i := range p.Groups {
+			if v := p.Groups[i].voter(member); v != nil && v.Standing == Current {
+				v.Standing = Behind
+			}
+		}
+	}
 }
 
 // discountBrokenLinks keeps both ends of a broken link from counting towards one quorum, because
@@ -47,7 +62,15 @@ func (p *Picture) Impairments() (all []*kvdpb.Problem) {
 		})
 	}
 	for _, member := range slices.Sorted(maps.Keys(p.fitness)) {
-		if p.fitness[member].GetSlowDisk() {
+		if p.fitness[member].GetOutOfInodes() != "" {
+			all = append(all, &kvdpb.Problem{
+				Kind: kvdpb.Problem_DISK_NEARLY_FULL, MemberId: member,
+				What: fmt.Sprintf("the disk of %s has no free inodes, so the member cannot create files", Name(p.View, member)),
+				Advice: "delete files of other programs on that disk, and the member recovers automatically; " +
+					"to check inode usage, run this on that member's host",
+				Command: suggest.CheckInodes,
+			})
+		} else if p.fitness[member].GetSlowDisk() {
 			all = append(all, &kvdpb.Problem{
 				Kind: kvdpb.Problem_DISK_SLOW, MemberId: member,
 				What:   fmt.Sprintf("%s has a slow disk; its shards move to members with faster disks", Name(p.View, member)),

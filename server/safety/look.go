@@ -170,6 +170,7 @@ func (s *Safety) LookAt(ctx context.Context, infos []router.ShardInfo) *Picture 
 	if s.cfg.Tenants != nil {
 		p.Groups = append(p.Groups, s.cfg.Tenants.Groups(ctx, Of(slices.Collect(maps.Keys(p.answers))...))...)
 	}
+	p.discountOutOfInodes()
 	p.discountBrokenLinks()
 	return p
 }

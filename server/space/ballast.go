@@ -15,6 +15,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/kvd-io/kvd/backup/datadir"
+	"github.com/kvd-io/kvd/internal/scarce"
 	"github.com/kvd-io/kvd/internal/tick"
 )
 
@@ -170,17 +171,21 @@ func (b *Ballast) await(urgent bool) {
 	b.waiting.Add(1)
 	defer b.waiting.Add(-1)
 	for b.ctx.Err() == nil {
+		noInodes := scarce.OutOfInodes(b.dir) // releasing the ballast would not help
 		switch {
-		case b.enough():
+		case !noInodes && b.enough():
 			if waits {
 				b.log.Info("disk space is available again: resuming writes", zap.String("dir", b.dir))
 			}
 			return
-		case b.on.Load().give():
+		case !noInodes && b.on.Load().give():
 			continue
 		case !urgent:
 			b.rest(noSpacePause)
 			return
+		case !waits && noInodes:
+			b.log.Error("the disk has no free inodes: writes to new files wait until inodes are available", zap.String("dir", b.dir))
+			waits = true
 		case !waits:
 			b.log.Error("the disk is full and the ballast is used up: writes wait until disk space is available",
 				zap.String("dir", b.dir))
@@ -221,7 +226,7 @@ func (b *Ballast) proves(need int64) bool {
 		return true
 	}
 	if err := b.try(need); err != nil {
-		if !b.quota.Swap(true) {
+		if !scarce.OutOfInodes(b.dir) && !b.quota.Swap(true) {
 			b.log.Warn("a file system quota allows less space than the disk has free", zap.String("dir", b.dir), zap.Error(err))
 		}
 		return false
@@ -302,8 +307,8 @@ func (b *Ballast) rememberQuota() {
 // take restores the ballast if there is plenty of free space.
 func (b *Ballast) take() {
 	disk, ok := b.disk()
-	if !ok {
-		return // the guard tells
+	if !ok || scarce.OutOfInodes(b.dir) {
+		return // both are reported elsewhere
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()

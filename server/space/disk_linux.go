@@ -14,11 +14,7 @@ func diskOf(st *unix.Statfs_t) Disk {
 		unit = st.Bsize
 	}
 	// Blocks reserved for root do not count as free.
-	d := Disk{Total: int64(st.Blocks) * unit, Free: int64(st.Bavail) * unit}
-	if st.Files > 0 && st.Ffree == 0 {
-		d.Free = 0 // a disk that takes no further file is full as well
-	}
-	return d
+	return Disk{Total: int64(st.Blocks) * unit, Free: int64(st.Bavail) * unit}
 }
 
 // preallocate reserves the blocks of a file up to a size.

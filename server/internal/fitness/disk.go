@@ -33,6 +33,7 @@ type Disk struct {
 	streak             uint64
 	lastSlow           time.Time
 	slow, recent       bool
+	outOfInodes        string
 }
 
 // Observe takes a sample of the cumulative write latency.
@@ -58,9 +59,24 @@ func (d *Disk) Observe(s histogram.Snapshot, now time.Time) {
 	d.slow = d.streak >= slowStreak || d.slow && d.recent
 }
 
-// State reports whether the disk is slow, and whether it had any slow sample recently.
+// State reports whether the disk is slow, and whether it had any slow sample recently. A disk
+// without inodes counts as slow, because writes to new files wait.
 func (d *Disk) State() (slow, recent bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return d.slow, d.recent
+	return d.slow || d.outOfInodes != "", d.recent || d.outOfInodes != ""
+}
+
+// SetOutOfInodes records a directory whose disk has no free inodes, or "" if there is none.
+func (d *Disk) SetOutOfInodes(dir string) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.outOfInodes = dir
+}
+
+// OutOfInodes returns the directory of SetOutOfInodes.
+func (d *Disk) OutOfInodes() string {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.outOfInodes
 }

@@ -99,7 +99,10 @@ func (m *Member) hasBadLink() bool {
 // Check implements kvdpb.FitnessServer.
 func (m *Member) Check(context.Context, *kvdpb.FitnessRequest) (*kvdpb.FitnessResponse, error) {
 	slow, recent := m.cfg.Disk.State()
-	return &kvdpb.FitnessResponse{NoSequencer: m.cfg.Link() != Direct, SlowDisk: slow, RecentSlowSync: recent, Relayed: m.cfg.Relayed()}, nil
+	return &kvdpb.FitnessResponse{
+		NoSequencer: m.cfg.Link() != Direct, SlowDisk: slow, RecentSlowSync: recent, Relayed: m.cfg.Relayed(),
+		OutOfInodes: m.cfg.Disk.OutOfInodes(),
+	}, nil
 }
 
 // Ask requests the report of another member. It returns nil if the member does not respond.
@@ -125,13 +128,16 @@ func (m *Member) AcceptsNow(ctx context.Context, member uint64) bool {
 func (m *Member) accepts(r *kvdpb.FitnessResponse) bool {
 	// A member with slow syncs of its own is no better than the target, and never relieves it.
 	slow, recent := m.cfg.Disk.State()
-	return r != nil && !r.NoSequencer && (!r.SlowDisk || slow || recent)
+	return r != nil && !r.NoSequencer && r.OutOfInodes == "" && (!r.SlowDisk || slow || recent)
 }
 
 // Relieves reports whether another member is clearly a better owner than this impaired member. Like
 // Accepts, it does not block.
 func (m *Member) Relieves(member uint64) bool {
 	r := m.cached(member)
+	if m.cfg.Disk.OutOfInodes() != "" { // even a slow disk is better
+		return r != nil && !r.NoSequencer && r.OutOfInodes == ""
+	}
 	return r != nil && !r.NoSequencer && (m.hasBadLink() || !r.SlowDisk && !r.RecentSlowSync)
 }
 

@@ -28,6 +28,9 @@ type Disks struct {
 	LastWrite LastWrite
 	// Health judges the write latency of the Raft log. Package monitor feeds it.
 	Health fitness.Disk
+	// NeededWithoutInodes is set by package monitor while this member cannot create files and the
+	// other members cannot take its place.
+	NeededWithoutInodes atomic.Bool
 }
 
 // openDisks finds the ballast files. If the disk of an existing member is too full to start, it
@@ -92,8 +95,17 @@ func (d *Disks) BallastBytes() int64 {
 	return sum
 }
 
-// Space returns the size and the free space of each disk.
-func (d *Disks) Space() ([]space.Disk, error) { return space.RoomWith(d.ballasts) }
+// Space returns the size and the free space of each disk. A disk without inodes counts as full
+// while the cluster needs this member.
+func (d *Disks) Space() ([]space.Disk, error) {
+	disks, err := space.RoomWith(d.ballasts)
+	for i := range disks {
+		if d.NeededWithoutInodes.Load() && d.Dirs[i] == d.Health.OutOfInodes() {
+			disks[i].Free = 0
+		}
+	}
+	return disks, err
+}
 
 // storeFS returns the file system of the stores.
 func (d *Disks) storeFS(files *descriptors.Budget) logstore.FS { return relieved(d.ballasts[0], files) }

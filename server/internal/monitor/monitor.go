@@ -50,6 +50,7 @@ func (m *Monitor) Add(c *serving.Server) {
 func (m *Monitor) Run(ctx context.Context) {
 	m.wg.Go(func() { m.watchCuts(ctx) })
 	m.wg.Go(func() { m.probeSlowDisk(ctx) })
+	m.wg.Go(func() { m.watchInodes(ctx) })
 	for n := 0; pause.For(ctx, sampleInterval); n++ {
 		m.sample(ctx, time.Now(), n%calmSamples == 0)
 	}

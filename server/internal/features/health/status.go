@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 
 	"github.com/kvd-io/kvd/internal/remote"
@@ -26,9 +27,24 @@ func (h *Health) hostStatus(ctx context.Context, req *kvdpb.StatusRequest) (*kvd
 	if err != nil {
 		return nil, err
 	}
+	explainInodeAlarms(resp.Problems)
 	resp.Problems = slices.Concat(resp.Problems, h.stalledOperations(pendingSteps, resp, copies), ofTenants)
 	resp.Warnings = append(resp.Warnings, h.sources.Tenants.Warnings()...)
 	return resp, nil
+}
+
+// explainInodeAlarms corrects the advice for the disk alarm of a member that is out of inodes.
+func explainInodeAlarms(problems []*kvdpb.Problem) {
+	for _, cause := range problems {
+		if cause.Command != suggest.CheckInodes {
+			continue
+		}
+		for _, p := range problems {
+			if p.Kind == kvdpb.Problem_ALARM_NO_SPACE && p.MemberId == cause.MemberId && strings.HasPrefix(p.Command, "df -h") {
+				p.What, p.Advice, p.Command = p.What+" (no free inodes)", cause.Advice, cause.Command
+			}
+		}
+	}
 }
 
 // tenantStatus returns the tenant's status. It includes the conditions that the hosts impose, omits
@@ -46,6 +62,11 @@ func (h *Health) tenantStatus(ctx context.Context, req *kvdpb.StatusRequest) (*k
 			What: fmt.Sprintf("alarm NOSPACE of %s: writes are rejected because the host's disk is nearly full",
 				safety.Name(h.c.Placement.View(), a.Member)),
 		})
+	}
+	for _, p := range resp.Problems {
+		if p.Command == suggest.CheckInodes {
+			p.Advice, p.Command = suggest.AskHostAdministrator, ""
+		}
 	}
 	resp.Problems = append(resp.Problems, h.stalledOperations(shardSteps, resp, nil)...)
 	for _, m := range resp.Members {

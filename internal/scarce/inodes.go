@@ -1,0 +1,18 @@
+package scarce
+
+import "golang.org/x/sys/unix"
+
+const (
+	// minInodes is enough for a flush or a new store. It also keeps the result stable while the
+	// member deletes a few of its own files.
+	minInodes = 16
+	// Some file systems derive their free inodes from their free blocks. Below minBlocks, the disk
+	// is simply full.
+	minBlocks = 256
+)
+
+// OutOfInodes reports whether the disk of a directory has free space but almost no free inodes.
+func OutOfInodes(dir string) bool {
+	var st unix.Statfs_t
+	return unix.Statfs(dir, &st) == nil && st.Files > 0 && st.Ffree < minInodes && st.Bavail >= minBlocks
+}
