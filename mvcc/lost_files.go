@@ -11,8 +11,8 @@ import (
 )
 
 const (
-	// The files of up to fileCheckStores stores are checked per fileCheckInterval, so that thousands
-	// of idle stores stay cheap.
+	// The files of up to fileCheckStores stores are checked per fileCheckInterval, so that
+	// thousands of idle stores stay cheap.
 	fileCheckInterval = 2 * time.Second
 	fileCheckStores   = 128
 	// lostDirectoryPause separates Pebble's endless attempts to flush into a missing directory.
