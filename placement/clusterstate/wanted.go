@@ -36,8 +36,8 @@ func (v *View) defaultReplicas(voters int) int {
 	case len(v.Departing)+len(v.removed) == 0:
 		return DefaultReplicas
 	}
-	// A cluster that has shrunk to four voters keeps four replicas. Otherwise, replacing one of five
-	// members would delete an intact replica of every shard and then copy it again.
+	// A cluster that has shrunk to four voters keeps four replicas. Otherwise, replacing one of
+	// five members would delete an intact replica of every shard and then copy it again.
 	kept := 0
 	for _, r := range first.Replicas {
 		if r.Rebuild || !r.Joining && !r.Leaving {

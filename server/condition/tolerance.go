@@ -3,9 +3,11 @@ package condition
 import (
 	"fmt"
 	"math"
+	"strings"
 
 	"github.com/kvd-io/kvd/internal/replication"
 	"github.com/kvd-io/kvd/internal/suggest"
+	"github.com/kvd-io/kvd/internal/tenantspec"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/server/safety"
@@ -17,6 +19,9 @@ func tolerance(p *safety.Picture, to suggest.Cluster) *kvdpb.FaultTolerance {
 	out := &kvdpb.FaultTolerance{Failures: math.MaxUint32}
 	l, own := layout{view: p.View, cluster: math.MaxInt, tenants: math.MaxInt}, 0
 	for _, g := range p.Groups {
+		if strings.HasSuffix(g.Tenant, tenantspec.DeletedSuffix) {
+			continue // it has no clients, and a restore leaves one behind
+		}
 		n := spareVoters(g)
 		if g.Tenant == "" {
 			own++

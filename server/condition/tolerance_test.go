@@ -53,7 +53,7 @@ func TestTolerance(t *testing.T) {
 				p.Groups = append(p.Groups, groupOf("", voters))
 			}
 			if c.tenant != "" {
-				p.Groups = append(p.Groups, groupOf("a", c.tenant))
+				p.Groups = append(p.Groups, groupOf("a", c.tenant), groupOf("a (deleted)", "ccc"))
 			}
 			for i := range int(c.members) {
 				v.Members = append(v.Members, &kvdpb.Member{Id: uint64(i) + 1, Name: "m", Votes: i < len(p.Groups[0].Voters)})

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/kvd-io/kvd/internal/tenantspec"
 	"github.com/kvd-io/kvd/placement"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/placement/seating"
@@ -66,7 +67,7 @@ func reporter(t *kvdpb.Tenant, answering safety.Members, try int) (host uint64, 
 func groupsOf(t *kvdpb.Tenant, reports []*kvdpb.SeatsLookResponse_Group) (all []safety.Group) {
 	name := t.Name
 	if t.State == kvdpb.Tenant_DELETED {
-		name += " (deleted)"
+		name += tenantspec.DeletedSuffix
 	}
 	for _, one := range reports {
 		g := safety.Group{ID: one.Id, Tenant: name, Wanted: int(one.Wanted)}

@@ -1,0 +1,4 @@
+package tenantspec
+
+// DeletedSuffix follows the name of a deleted tenant in reports. No valid name contains it.
+const DeletedSuffix = " (deleted)"
