@@ -61,8 +61,9 @@ func (g *game) settleTenants() error {
 		}
 	}
 	unsettled := func(seat *kvdpb.SeatStatus) bool { return seat.State != kvdpb.Seat_SEATED }
-	low, high := least, len(g.taken()) // on four hosts, only a tenant that had five seats has four
-	if high == most {
+	// The number of seats depends on the cluster's past sizes and on the release that created it.
+	low, high := least, len(g.taken())
+	if high == most && !g.former {
 		low = most
 	}
 	return g.await("all tenants have their seats, and no trouble", func() error {
