@@ -165,6 +165,7 @@ func (w *world) save(context.Context) (*Snapshot, error) {
 func (w *world) note(noted, c *kvdpb.NoteBackup) *kvdpb.NoteBackup {
 	return locked(w, func() *kvdpb.NoteBackup {
 		noted.Id, noted.Storing, noted.Lines = cmp.Or(noted.Id, c.Id), max(noted.Storing, c.Storing), max(noted.Lines, c.Lines)
+		noted.Stored = cmp.Or(c.Stored, noted.Stored)
 		return proto.CloneOf(noted)
 	})
 }
@@ -177,8 +178,8 @@ func (w *world) includedConfig() *Included {
 	}
 	return &Included{
 		Settings: func() *kvdpb.ClusterSettings { return w.included },
-		Note: func(_ context.Context, _, storing int64) (int64, error) {
-			return w.note(&w.notedIncluded, &kvdpb.NoteBackup{Storing: storing}).Storing, nil
+		Note: func(_ context.Context, stored, storing int64) (int64, error) {
+			return w.note(&w.notedIncluded, &kvdpb.NoteBackup{Stored: stored, Storing: storing}).Storing, nil
 		},
 		Claim: func(_ context.Context, _ uint64, lines uint32) (*kvdpb.NoteBackup, error) {
 			return w.note(&w.notedIncluded, &kvdpb.NoteBackup{Id: w.host.backupID(), Lines: lines}), nil
@@ -236,8 +237,8 @@ func (w *world) config(id uint64) Config {
 		},
 		Current: func(context.Context) (int64, error) { return w.now().revision, nil },
 		Oldest:  func() int64 { return locked(w, func() int64 { return w.oldest }) },
-		Note: func(_ context.Context, _, storing int64) (int64, error) {
-			return w.note(&w.noted, &kvdpb.NoteBackup{Storing: storing}).Storing, nil
+		Note: func(_ context.Context, stored, storing int64) (int64, error) {
+			return w.note(&w.noted, &kvdpb.NoteBackup{Stored: stored, Storing: storing}).Storing, nil
 		},
 		Claim: func(_ context.Context, id uint64, lines uint32) (*kvdpb.NoteBackup, error) {
 			return w.note(&w.noted, &kvdpb.NoteBackup{Id: id, Lines: lines}), nil

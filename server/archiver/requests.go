@@ -61,8 +61,8 @@ func (a *Archiver) askWriter(ctx context.Context, timeout time.Duration, req *kv
 	return writer
 }
 
-// AwaitStored returns once every backup has stored the changes up to a revision. It fails at once
-// if a writer cannot store them.
+// AwaitStored returns once every backup has stored the changes up to a revision, and the cluster
+// has noted that. It fails at once if a writer cannot store them.
 func (a *Archiver) AwaitStored(ctx context.Context, revision int64) (failure error) {
 	var mu sync.Mutex
 	a.each(func(a *Archiver) {
@@ -79,6 +79,11 @@ func (a *Archiver) awaitStored(ctx context.Context, revision int64) error {
 		writer := a.askWriter(ctx, flushTimeout+askTimeout, &kvdpb.ArchiverReportRequest{FlushRevision: revision})
 		switch {
 		case writer.GetRevision() >= revision:
+			// The writer notes a file only with the next one. If history were discarded beyond the
+			// noted revision, the cluster would assume a gap and stop keeping history for the backup.
+			if _, err := a.cfg.Note(ctx, writer.GetRevision(), 0); err != nil {
+				return fmt.Errorf("the continuous backup cannot record its progress (%w)", err)
+			}
 			return nil
 		case writer.GetError() != "":
 			// The error is left out: it may quote a target that a tenant's users must not see.

@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvd-io/kvd/backup/archive"
+	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
 // A physical compaction waits for both backups of a tenant, whichever member receives it.
@@ -25,6 +26,9 @@ func TestAwaitStored(t *testing.T) {
 			require.Less(t, time.Since(began), time.Second)
 			require.Equal(t, m.now().revision, catalogs(t, m.storage)[0].Newest())
 			require.Equal(t, m.now().revision, catalogs(t, below{m.root, "own/"})[0].Newest())
+			for _, noted := range []*kvdpb.NoteBackup{&m.noted, &m.notedIncluded} {
+				require.Equal(t, m.now().revision, m.note(noted, &kvdpb.NoteBackup{}).Stored, "the next compaction would not wait")
+			}
 		}
 		m.root.Fail(errors.New("the storage is unavailable"))
 		m.change(func(s *state) { m.write(s, "k", "2", 0) })
