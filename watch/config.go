@@ -121,6 +121,10 @@ type Config struct {
 }
 
 const (
+	defaultRingBytes   = 64 << 20
+	defaultStreamBytes = 4 << 20
+	defaultWindowBytes = 512 << 10
+
 	minProgressInterval = 100 * time.Millisecond
 	// currentTimeout is how long a new watch waits for the sequencer before it falls back to the
 	// largest revision known locally.
@@ -138,13 +142,13 @@ func (c *Config) setDefaults() {
 		c.Fenced = func(uint64) bool { return false }
 	}
 	if c.RingBytes <= 0 {
-		c.RingBytes = 64 << 20
+		c.RingBytes = defaultRingBytes
 	}
 	if c.StreamBytes <= 0 {
-		c.StreamBytes = 4 << 20
+		c.StreamBytes = defaultStreamBytes
 	}
 	if c.WindowBytes <= 0 {
-		c.WindowBytes = 512 << 10
+		c.WindowBytes = defaultWindowBytes
 	}
 	if c.Workers <= 0 {
 		c.Workers = runtime.GOMAXPROCS(0)

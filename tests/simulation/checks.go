@@ -30,7 +30,7 @@ func (r *round) serves(ctx context.Context, m *member) error {
 	if _, err := c.Do(ctx, putAll(c, keys)); err != nil {
 		return fmt.Errorf("a write through %s: %w", m.Name, errors.Unwrap(err))
 	}
-	if _, err := c.Do(ctx, history.Request{Range: &pb.RangeRequest{Key: []byte(traffic.Begin), RangeEnd: []byte(traffic.End)}}); err != nil {
+	if _, err := c.Do(ctx, history.Request{Range: allKeys()}); err != nil {
 		return fmt.Errorf("a read through %s: %w", m.Name, errors.Unwrap(err))
 	}
 	return nil
@@ -82,9 +82,8 @@ func (r *round) checkOperationsFinish() {
 func (r *round) healthy(ctx context.Context) error {
 	status, err := r.members[0].admin().Status(ctx, &kvdpb.StatusRequest{})
 	for _, p := range status.GetProblems() {
-		// A full disk may discard history before the backup has it, and status reports the gap.
 		gap := p.Kind == kvdpb.Problem_BACKUP_BEHIND && backupGap.MatchString(p.What)
-		if !gap || !r.has("full-disk") {
+		if !gap || !r.mayRunOutOfSpace() {
 			return fmt.Errorf("status reports: %s", p.What)
 		}
 	}
@@ -143,6 +142,11 @@ func (r *round) finalChecks() {
 	report, watches, err := r.watchers.Judge(true)
 	if err != nil {
 		r.Fail("history: %v", err)
+	}
+	all, _, _ := r.watchers.Snapshot()
+	log, _ := history.NewLog(all) // Judge has built the same log
+	for _, check := range r.expectations {
+		check(log)
 	}
 	r.Counts["requests"], r.Counts["watches"] = report.Operations, watches
 	r.until(completionTimeout, "all replicas are equal", r.replicasEqual)

@@ -28,13 +28,18 @@ type feature struct {
 	work func(r *round)
 	// burst starts requests through a member just before a fault.
 	burst func(r *round, via *member)
+	// accompany runs during each operation, until ctx ends.
+	accompany func(ctx context.Context, r *round)
 	// check runs after the workloads have ended.
 	check func(r *round)
 }
 
 func (f feature) String() string { return f.name }
 
-const tenantFeature = "tenant"
+const (
+	tenantFeature = "tenant"
+	backupTarget  = "file://" + whole.SharedDir + "/backup"
+)
 
 var features = []feature{
 	{name: "zones", flags: func(m *member) []string { return []string{fmt.Sprint("--zone=z", m.Number%3)} }},
@@ -48,6 +53,21 @@ var features = []feature{
 	{name: "undo", work: undoChanges},
 	{name: "roles", burst: addRoles, check: checkRoles},
 	{name: "progress", work: followProgress},
+	// variedKV adds these three to the recorded requests.
+	{name: "large-values", work: listWithoutValues},
+	{name: "read-options", work: listWithoutValues},
+	{name: "range-streams"},
+	{name: "hot-keys", burst: contendForHotKeys},
+	{name: "leased-txns", burst: putWithLease, check: checkLeasesExpire},
+	{name: "bulk-deletes", burst: deleteInBulk},
+	// exceedQuota replaces one episode.
+	{name: "quota", flags: func(*member) []string { return []string{fmt.Sprint("--quota-backend-bytes=", quotaBytes)} }},
+	{name: "no-retention", setUp: func(r *round) { r.changeSetting("history-seconds", "0") }},
+	{name: "hashkv", accompany: hashDuringOperation},
+	{name: "snapshots", burst: saveSnapshot, check: restoreSnapshot},
+	{name: "history", work: readHistory},
+	// A false corruption alarm stops all writes, which fails the round.
+	{name: "diagnostics", flags: func(*member) []string { return []string{"--corrupt-check-time=5s"} }, work: diagnose, check: checkDiagnoses},
 }
 
 // repeat starts a workload that runs step until the round ends. A step that returns an error has
@@ -110,18 +130,25 @@ func startBackup(r *round) {
 	if _, errno := r.Shared.Create(at, true, ""); errno != 0 {
 		r.Fail("creating the backup's directory: %v", errno)
 	}
-	r.until(recoveryTimeout, "starting the backup", func(ctx context.Context) error {
-		target := &kvdpb.ChangeSettingRequest{Name: "backup-target", Value: "file://" + whole.SharedDir + "/backup"}
-		_, err := r.members[0].admin().ChangeSetting(ctx, target)
+	r.changeSetting("backup-target", backupTarget)
+}
+
+func (r *round) changeSetting(name, value string) {
+	r.until(recoveryTimeout, "changing the setting "+name, func(ctx context.Context) error {
+		_, err := r.members[0].admin().ChangeSetting(ctx, &kvdpb.ChangeSettingRequest{Name: name, Value: value})
 		return err
 	})
 }
 
-// checkBackup checks that the host cluster's backup has stored every revision.
+// mayRunOutOfSpace reports whether the cluster may discard history before the backup has it.
+func (r *round) mayRunOutOfSpace() bool { return r.has("full-disk") || r.has("quota") }
+
+// checkBackup checks that the host cluster's backup has stored every revision, and restores it.
 func checkBackup(r *round) {
 	if r.has(tenantFeature) {
 		return
 	}
+	var stored int64
 	r.until(completionTimeout, "the backup catches up", func(ctx context.Context) error {
 		status, err := r.members[0].admin().Status(ctx, &kvdpb.StatusRequest{})
 		if err != nil {
@@ -129,14 +156,17 @@ func checkBackup(r *round) {
 		}
 		for _, m := range status.Members {
 			if report := m.GetReport().GetArchiver(); report.GetWriting() {
-				// A full disk makes the cluster discard history.
-				gap := report.GapTo != 0 && !r.has("full-disk")
+				gap := report.GapTo != 0 && !r.mayRunOutOfSpace()
 				if report.Revision < r.watchers.Position() || report.Error != "" || gap {
 					return fmt.Errorf("the store is at revision %d, and %s reports {%v}", r.watchers.Position(), m.Name, report)
 				}
+				stored = report.Revision
 				return nil
 			}
 		}
 		return errors.New("no member writes the backup")
 	})
+	if !r.mayRunOutOfSpace() {
+		r.restoreBackup(stored)
+	}
 }

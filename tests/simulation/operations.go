@@ -53,14 +53,7 @@ var operations = []operation{
 		_, err := o.via.maintenance().MoveLeader(ctx, &pb.MoveLeaderRequest{TargetID: target})
 		return err
 	}},
-	{"compact", func(ctx context.Context, o *operator) error {
-		// The watches from which the history's log is built must be able to resume.
-		revision := max(1, min(o.traffic.Seen(), o.watchers.Position())-10)
-		// A physical compaction also discards history that the backup has not stored yet.
-		request := &pb.CompactionRequest{Revision: revision, Physical: o.rng.IntN(2) == 0 && !o.has("backup")}
-		_, err := o.newClient(o.via).Do(ctx, history.Request{Compact: request})
-		return err
-	}},
+	{"compact", compact},
 	{"membership", changeMembers},
 }
 
@@ -84,13 +77,34 @@ func (r *round) operate(op operation, delay time.Duration, avoid *member) {
 				continue
 			}
 			r.Note("OPERATION %s through %s", op, o.via.Name)
-			err := within(callTimeout, func(ctx context.Context) error { return op.run(ctx, o) })
+			err := within(callTimeout, func(ctx context.Context) error {
+				for _, f := range r.features {
+					if f.accompany != nil {
+						go f.accompany(ctx, r)
+					}
+				}
+				return op.run(ctx, o)
+			})
 			if r.Note("OPERATION %s returned %v", op, err); err == nil {
 				r.Counts[op.name]++
 			}
 			return
 		}
 	})
+}
+
+// compact compacts once or twice in a row, and sometimes defragments.
+func compact(ctx context.Context, o *operator) (err error) {
+	for range 1 + o.rng.IntN(2) {
+		// The watches from which the history's log is built must be able to resume.
+		revision := max(1, min(o.traffic.Seen(), o.watchers.Position())-o.rng.Int64N(10))
+		request := &pb.CompactionRequest{Revision: revision, Physical: o.rng.IntN(3) > 0}
+		_, err = o.newClient(o.via).Do(ctx, history.Request{Compact: request})
+	}
+	if o.rng.IntN(3) == 0 {
+		_, err = o.via.maintenance().Defragment(ctx, &pb.DefragmentRequest{})
+	}
+	return err
 }
 
 func split(ctx context.Context, o *operator) error {

@@ -16,6 +16,8 @@ type plan struct {
 	seed uint64
 	// founders is the number of initial members. Clients connect to these.
 	founders int
+	// replicas is the setting of that name in a cluster of more than three initial members.
+	replicas int
 	// splitKeys divide the keys into the initial shards.
 	splitKeys []string
 	// quorumReads selects --read-mode=quorum.
@@ -42,7 +44,7 @@ func newPlan(seed uint64, only []string) (*plan, error) {
 	}
 	rng := rand.New(rand.NewPCG(seed, 1))
 	p := &plan{
-		seed: seed, founders: pick(rng, []int{1, 1, 3, 3, 3, 3, 3, 3, 3, 3, 4, 5}),
+		seed: seed, founders: pick(rng, []int{1, 1, 3, 3, 3, 3, 3, 3, 3, 4, 5, 5}), replicas: pick(rng, []int{3, 3, 5}),
 		quorumReads: rng.IntN(4) == 0, spreadOwners: rng.IntN(3) > 0,
 		features: subset(rng, features, 4, only), operations: subset(rng, operations, 2, only), faults: subset(rng, faults, 4, only),
 	}
@@ -51,6 +53,8 @@ func newPlan(seed uint64, only []string) (*plan, error) {
 	}
 	if p.has(tenantFeature) {
 		p.founders = 3 // every host has a member of the tenant
+		// The flag sets the quota of the host cluster only.
+		p.features = slices.DeleteFunc(p.features, func(f feature) bool { return f.name == "quota" })
 	}
 	// A sole voter has no peer that keeps its unsynced writes, and its learner receives only the
 	// cluster state. So these rounds always write that state and lose power.

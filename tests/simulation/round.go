@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc/backoff"
 
 	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/tests/history"
 	"github.com/kvd-io/kvd/tests/internal/whole"
 	"github.com/kvd-io/kvd/tests/traffic"
 )
@@ -49,6 +50,12 @@ type round struct {
 	changingMembers bool
 	// addedRoles has the roles whose creation was acknowledged.
 	addedRoles []string
+	// padding counts the bytes that were added to make values large.
+	padding int
+	// hashes has the result of HashKV by revision.
+	hashes       map[int64]uint32
+	snapshots    []snapshot
+	expectations []func(*history.Log)
 }
 
 // member is a machine and its stock client.
@@ -66,10 +73,13 @@ type member struct {
 
 func (p *plan) play(w *whole.World) {
 	r := &round{plan: p, World: w, rng: rand.New(rand.NewPCG(p.seed, 2)), traffic: traffic.New(), stop: make(chan struct{})}
-	r.Note("seed %d: %d members, split keys %v, quorum reads %t, spread owners %t, %s",
-		p.seed, p.founders, p.splitKeys, p.quorumReads, p.spreadOwners, strings.Join(p.names(), ","))
-	r.OnExit = r.exited
+	r.Note("seed %d: %d members, up to %d replicas, split keys %v, quorum reads %t, spread owners %t, %s",
+		p.seed, p.founders, p.replicas, p.splitKeys, p.quorumReads, p.spreadOwners, strings.Join(p.names(), ","))
+	r.OnExit, r.hashes = r.exited, map[int64]uint32{}
 	r.startCluster()
+	if r.founders > 3 {
+		r.changeSetting("replicas", fmt.Sprint(r.replicas))
+	}
 	for _, f := range r.features {
 		if f.setUp != nil {
 			f.setUp(r)
@@ -81,8 +91,14 @@ func (p *plan) play(w *whole.World) {
 	}
 	r.placeOwners()
 	r.startWorkloads()
-	for range episodes {
-		r.episode()
+	special := r.rng.IntN(episodes)
+	for i := range episodes {
+		if i == special && r.has("quota") {
+			exceedQuota(r)
+			r.checkService()
+		} else {
+			r.episode()
+		}
 	}
 	close(r.stop)
 	if r.founders == 1 && r.has("roles") && r.has("slow-disk-power-loss") {
@@ -192,7 +208,9 @@ func (r *round) newRand() *rand.Rand { return rand.New(rand.NewPCG(r.rng.Uint64(
 // newClient returns a client whose requests are recorded in the history.
 func (r *round) newClient(m *member) *traffic.Client {
 	r.clients++
-	return r.traffic.Client(1000+r.clients, m.Name, m.cli, r.newRand())
+	c := r.traffic.Client(1000+r.clients, m.Name, m.cli, r.newRand())
+	c.KV = variedKV{c.KV, r, c.Rand}
+	return c
 }
 
 // retry repeats try until it succeeds or the timeout has passed, and returns its last error.

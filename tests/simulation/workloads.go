@@ -39,12 +39,12 @@ func enableAuth(r *round) {
 		_, err := cli.AuthEnable(ctx)
 		return err
 	})
-	r.reconnect(func(m *member) string { return m.cli.Endpoints()[0] }, r.logIn("root"))
+	r.reconnect(func(m *member) string { return m.cli.Endpoints()[0] }, r.logIn(r.members[0], "root"))
 }
 
-func (r *round) logIn(user string) (token string) {
+func (r *round) logIn(m *member, user string) (token string) {
 	r.until(recoveryTimeout, "logging in as "+user, func(ctx context.Context) error {
-		resp, err := r.members[0].cli.Authenticate(ctx, user, "secret")
+		resp, err := m.cli.Authenticate(ctx, user, "secret")
 		if err == nil {
 			token = resp.Token
 		}
@@ -85,7 +85,7 @@ func (s resumedWatch) RecvMsg(m any) error {
 // returned. Each step uses a new key, so that a late change of an earlier step does not matter.
 func changePermissions(r *round) {
 	var guests []*clientv3.Client
-	token := r.logIn("guest")
+	token := r.logIn(r.members[0], "guest")
 	for _, m := range r.gateways() {
 		guests = append(guests, r.connect(m.cli.Endpoints()[0], token))
 	}

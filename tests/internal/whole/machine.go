@@ -110,6 +110,19 @@ func (m *Machine) Start() {
 	}()
 }
 
+// Exec runs a tool in a process of its own on the machine, and waits for it. root is the tool's
+// name for the root of the disk, where the member's data directory is "data".
+func (m *Machine) Exec(tool func(root string) error) error {
+	p := &process{id: len(m.w.processes), machine: m}
+	m.w.processes = append(m.w.processes, p)
+	done := make(chan error)
+	go func() {
+		rt.enter(p.id)
+		done <- tool(p.root())
+	}()
+	return <-done
+}
+
 func (p *process) run(cfg *config.Config) error {
 	if err := server.Prepare(cfg); err != nil {
 		return err

@@ -17,6 +17,7 @@ var rt = simRuntime{
 	start: runtime.SimStart, process: runtime.SimProcess, enter: runtime.SimEnter,
 	stop: runtime.SimStop, resume: runtime.SimContinue, clocks: runtime.SimClocks, slow: runtime.SimSlow,
 	now: runtime.SimNow, heap: runtime.SimHeap, collect: runtime.SimCollect, steps: runtime.SimSteps,
+	writeCoverage: coverReport,
 }
 
 // Dragonboat holds this package-level lock across a sync. A member that was killed at that point
@@ -29,6 +30,11 @@ var finalizeLock sync.Mutex
 //
 //go:linkname startingStackSize runtime.startingStackSize
 var startingStackSize uint32
+
+// A run exits the program, so package testing does not get to write the coverage profile.
+//
+//go:linkname coverReport testing.coverReport
+func coverReport()
 
 func (w *World) install(mistake string) {
 	startingStackSize = 16 << 10

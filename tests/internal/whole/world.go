@@ -6,6 +6,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"runtime"
+	"strings"
 	"syscall"
 	"testing"
 	"testing/cryptotest"
@@ -32,6 +33,8 @@ type simRuntime struct {
 	heap    func() uint64
 	collect func()
 	steps   func() (steps, hash uint64)
+
+	writeCoverage func()
 }
 
 // Options describe a run.
@@ -88,9 +91,22 @@ func Run(t *testing.T, options Options, story func(*World)) {
 		w.began = rt.now()
 		go collectGarbage()
 		time.AfterFunc(options.Limit, func() { w.Fail("the round did not end within %v of virtual time", options.Limit) })
+		w.noteLimits()
 		story(w)
 		w.end("")
 	})
+}
+
+func (w *World) noteLimits() {
+	var limits []string
+	for _, variable := range os.Environ() {
+		if limit, ok := strings.CutPrefix(variable, result.LimitPrefix); ok {
+			limits = append(limits, limit)
+		}
+	}
+	if len(limits) > 0 {
+		w.Note("small-limits: %s", strings.Join(limits, " "))
+	}
 }
 
 // collectGarbage collects at times that follow from the seed, while all other goroutines wait.
@@ -151,6 +167,9 @@ func (w *World) end(failure string) {
 	})
 	if err != nil {
 		panic(err)
+	}
+	if testing.CoverMode() != "" {
+		rt.writeCoverage()
 	}
 	fmt.Printf("%s%s\n", result.Prefix, line)
 	syscall.Exit(0)

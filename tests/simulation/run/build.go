@@ -53,7 +53,18 @@ func copyOnce(from, to string) (string, error) {
 
 // build builds the test binary with the files of an overlay, and returns its path. The binary does
 // not depend on where the repository is, so a seed that failed in CI replays in any clone.
-func build(name string, o *overlay.Overlay) (string, error) {
+func (s simulator) build(name string, o *overlay.Overlay) (string, error) {
+	if err := overrideLimits(s.source, o); err != nil {
+		return "", err
+	}
+	args := []string{"test", "-c", "-tags", "simulation,invariants", "-vet=off", "-trimpath", "-buildvcs=false",
+		"-gcflags=all=-dwarf=false", "-ldflags=-w -checklinkname=0"}
+	if s.coverage != nil {
+		name, args = name+"-coverage", append(args, "-covermode=set", "-coverpkg=./"+strings.Join(measured, "/...,./")+"/...")
+		if err := o.Apply(); err != nil {
+			return "", err
+		}
+	}
 	t, err := findToolchain()
 	if err != nil {
 		return "", err
@@ -65,10 +76,13 @@ func build(name string, o *overlay.Overlay) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	binary := filepath.Join(workDir, name+".test")
+	binary, err := filepath.Abs(filepath.Join(workDir, name+".test"))
+	if err != nil {
+		return "", err
+	}
 	fmt.Fprintln(os.Stderr, "Building the simulator. The first build takes a few minutes.")
-	cmd := exec.Command(filepath.Join(t.GOROOT, "bin", "go"), "test", "-c", "-o", binary, "-overlay", index, "-tags", "simulation,invariants",
-		"-vet=off", "-trimpath", "-buildvcs=false", "-gcflags=all=-dwarf=false", "-ldflags=-w -checklinkname=0", "./tests/simulation")
+	cmd := exec.Command(filepath.Join(t.GOROOT, "bin", "go"), append(args, "-o", binary, "-overlay", index, "./tests/simulation")...)
+	cmd.Dir = s.source
 	cmd.Env = append(os.Environ(), "CGO_ENABLED=0", "GOTOOLCHAIN=local", "GOROOT="+t.GOROOT)
 	cmd.Stdout, cmd.Stderr = os.Stderr, os.Stderr
 	if err := cmd.Run(); err != nil {

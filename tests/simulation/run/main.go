@@ -36,6 +36,7 @@ func run() (err error) {
 	duration := flag.Duration("duration", 10*time.Minute, "how long to start fresh seeds")
 	seeds := flag.Int("seeds", 0, "run this many fresh seeds, however long they take")
 	budget := flag.Duration("budget", 5*time.Minute, "CPU time in which each known bug must be found")
+	cover := flag.Bool("cover", false, "measure statement coverage; this build gives a seed a different run")
 	flag.StringVar(&s.mistake, "mistake", "", "known bug to put back; with -mistakes, a comma-separated list (default all)")
 	flag.StringVar(&s.only, "only", "", "comma-separated features, operations and faults to use instead of a random subset, or a scenario")
 	flag.StringVar(&s.logLevel, "log-level", "info", "log level of the members; another level may change the run")
@@ -44,13 +45,18 @@ func run() (err error) {
 	if flag.Parse(); flag.NArg() > 0 || s.parallel < 1 {
 		return fmt.Errorf("invalid arguments %q; see -help", os.Args[1:])
 	}
+	if s.source, err = os.Getwd(); *cover {
+		s.coverage = &coverage{runs: map[string]int{}}
+		s.source, err = copySource()
+	}
 	switch {
+	case err != nil:
 	case *mistakes:
 		return s.findMistakes(*budget)
 	case s.mistake != "":
 		_, err = s.buildWithMistakes()
 	default:
-		s.binary, err = build("simulation", overlay.New())
+		s.binary, err = s.build("simulation", overlay.New())
 	}
 	switch {
 	case err != nil:
@@ -136,6 +142,9 @@ func (s simulator) runAll(next func() (uint64, bool), check func(*outcome)) erro
 		totals = append(totals, fmt.Sprintf("%s: %d", name, counts[name]))
 	}
 	fmt.Println(strings.Join(totals, ", "))
+	if err == nil && s.coverage != nil {
+		err = s.coverage.report()
+	}
 	if err == nil && failed > 0 {
 		err = fmt.Errorf("%d of %d runs failed", failed, runs)
 	}

@@ -100,12 +100,8 @@ func (m *mistake) apply(root, path string, o *overlay.Overlay) error {
 // buildWithMistakes builds the binary with all patches, and returns the mistakes that were
 // selected.
 func (s *simulator) buildWithMistakes() ([]mistake, error) {
-	root, err := os.Getwd()
-	if err != nil {
-		return nil, err
-	}
 	o := overlay.New()
-	all, err := loadMistakes(root, o)
+	all, err := loadMistakes(s.source, o)
 	if err != nil {
 		return nil, err
 	}
@@ -123,7 +119,7 @@ func (s *simulator) buildWithMistakes() ([]mistake, error) {
 			selected = append(selected, all[i])
 		}
 	}
-	s.binary, err = build("mistakes", o)
+	s.binary, err = s.build("mistakes", o)
 	return selected, err
 }
 

@@ -18,3 +18,8 @@ func TestEveryPatchApplies(t *testing.T) {
 		assert.NoError(t, m.broken)
 	}
 }
+
+// The limits name kvd's constants. This test reports a renamed one without building the simulator.
+func TestEveryLimitExists(t *testing.T) {
+	require.NoError(t, overrideLimits("../../..", overlay.New()))
+}

@@ -23,6 +23,9 @@ type simulator struct {
 	mistake, only, logLevel string
 	stacks                  bool
 	parallel                int
+	// source is the root of the source that is built. coverage is nil unless it is measured.
+	source   string
+	coverage *coverage
 }
 
 // outcome is the result of one seed.
@@ -46,11 +49,20 @@ func (s simulator) run(seed uint64) (outcome, error) {
 	cmd.Args[0] = "simulation"
 	cmd.Env = []string{
 		"TZ=UTC", "GOMAXPROCS=1", "GOGC=off", "GODEBUG=memprofilerate=0,adaptivestackstart=0,gcshrinkstackoff=1",
-		fmt.Sprint("KVD_SIM_SEED=", seed), "KVD_SIM_MISTAKE=" + s.mistake, "KVD_SIM_ONLY=" + s.only,
+		fmt.Sprint("KVD_SIM_SEED=", seed), "KVD_SIM_MISTAKE=" + s.mistake,
 		"KVD_SIM_LOG_LEVEL=" + s.logLevel, "KVD_SIM_STACKS=0",
 	}
 	if s.stacks {
 		cmd.Env[len(cmd.Env)-1] = "KVD_SIM_STACKS=1"
+	}
+	cmd.Env = append(cmd.Env, planEnvironment(seed, s.only)...)
+	if s.coverage != nil {
+		dir, err := os.MkdirTemp(workDir, "coverage-")
+		if err != nil {
+			return o, err
+		}
+		defer func() { _ = os.RemoveAll(dir) }()
+		cmd.Dir, cmd.Args = dir, append(cmd.Args, "-test.gocoverdir=.", "-test.coverprofile="+profileName)
 	}
 	var log bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &log, &log
@@ -64,6 +76,11 @@ func (s simulator) run(seed uint64) (outcome, error) {
 	}
 	o.log, o.cpu = log.Bytes(), cmd.ProcessState.UserTime()+cmd.ProcessState.SystemTime()
 	_, line, found := strings.Cut(string(o.log), "\n"+result.Prefix)
+	if found && s.coverage != nil {
+		if err := s.coverage.add(cmd.Dir); err != nil {
+			return o, err
+		}
+	}
 	if found {
 		return o, json.Unmarshal([]byte(line), &o.Result)
 	}
@@ -111,6 +128,9 @@ func (s simulator) report(o outcome) error {
 	}
 	if s.only != "" {
 		replay += " ONLY=" + s.only
+	}
+	if s.coverage != nil {
+		replay += " ARGS=-cover"
 	}
 	path := filepath.Join(workDir, name+".log")
 	fmt.Printf("Seed %d FAILED: %.1500s\n  Log: %s\n  Replay: %s\n", o.seed, o.Failure, path, replay)

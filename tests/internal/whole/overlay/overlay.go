@@ -19,15 +19,32 @@ func New() *Overlay { return &Overlay{files: map[string]string{}} }
 // Add adds a file, or replaces its whole content.
 func (o *Overlay) Add(path, content string) { o.files[path] = content }
 
-// replace replaces a text that must occur exactly count times in a file.
-func (o *Overlay) replace(path, old, new string, count int) error {
-	text, edited := o.files[path]
-	if !edited {
-		content, err := os.ReadFile(path)
-		if err != nil {
+// read returns a file with the edits so far.
+func (o *Overlay) read(path string) (string, error) {
+	if text, edited := o.files[path]; edited {
+		return text, nil
+	}
+	content, err := os.ReadFile(path)
+	return string(content), err
+}
+
+// Apply overwrites the real files with the edits so far, and empties the overlay. Use it only on a
+// copy of the source.
+func (o *Overlay) Apply() error {
+	for path, content := range o.files {
+		if err := os.WriteFile(path, []byte(content), 0o644); err != nil {
 			return err
 		}
-		text = string(content)
+	}
+	clear(o.files)
+	return nil
+}
+
+// replace replaces a text that must occur exactly count times in a file.
+func (o *Overlay) replace(path, old, new string, count int) error {
+	text, err := o.read(path)
+	if err != nil {
+		return err
 	}
 	if found := strings.Count(text, old); found != count {
 		return fmt.Errorf("%s contains this text %d times instead of %d: %q", path, found, count, old)

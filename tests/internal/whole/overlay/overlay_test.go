@@ -34,3 +34,15 @@ func TestPatchAppliesCompletelyOrNotAtAll(t *testing.T) {
 	require.Equal(t, []string{path}, files)
 	require.Equal(t, "top\none\n\n2\nsame\nadded\nsame again\n", o.files[path])
 }
+
+func TestOverrideWrapsOnlyUses(t *testing.T) {
+	dir := t.TempDir()
+	path := filepath.Join(dir, "p.go")
+	const kept = "package p\nconst size = 8\nconst twice = 2 * size\nvar a [size]int\nfunc (s S) size() int { return s.size() + "
+	require.NoError(t, os.WriteFile(path, []byte(kept+"size + q.Max }\n"), 0o644))
+
+	o := New()
+	require.NoError(t, o.Override(dir, []Constant{{"size", "int", "SIZE"}, {"q.Max", "int", "MAX"}}))
+	require.Equal(t, kept+"simConstant(0, int(size)) + simConstant(1, int(q.Max)) }\n", o.files[path])
+	require.ErrorContains(t, New().Override(dir, []Constant{{"twice", "int", "TWICE"}}), "does not use a constant twice")
+}

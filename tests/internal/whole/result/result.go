@@ -5,6 +5,9 @@ import "time"
 // Prefix begins the line of output that has the Result as JSON.
 const Prefix = "result: "
 
+// LimitPrefix begins the names of the environment variables that shrink kvd's limits in a run.
+const LimitPrefix = "KVD_SIM_LIMIT_"
+
 // Result is the outcome of one seed.
 type Result struct {
 	// Failure is empty if all checks passed.

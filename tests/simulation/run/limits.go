@@ -1,0 +1,133 @@
+package main
+
+import (
+	"fmt"
+	"math"
+	"math/rand/v2"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/kvd-io/kvd/tests/internal/whole/overlay"
+	"github.com/kvd-io/kvd/tests/internal/whole/result"
+)
+
+// limit is a size threshold or queue limit of kvd that seeds shrink, so that little data reaches
+// the code for much data. kvd must be correct with every value from least to most.
+type limit struct {
+	// dir is the package. The constants in names, separated by spaces, get the same value.
+	dir, names string
+	// kind is the type that all their uses have, unless a name has the form "name:type".
+	kind        string
+	least, most float64
+}
+
+var limits = []limit{
+	{"api/codec", "joinBelow", "int", 16, 256},
+	{"api/codec", "longReply", "int", 256, 8 << 10},
+	{"backup", "chunkBytes", "int", 256, 8 << 10},
+	{"backup", "chunkLeases", "int", 1, 4},
+	{"internal/room", "Step", "int64", 64, 2 << 10},
+	{"lease", "maxNamedKeys", "int", 1, 4},
+	{"lease", "maxWorkers", "int", 2, 8},
+	{"lease/lessor", "maxLeasePage", "int", 1, 4},
+	{"lease/lessor", "maxEndings", "int", 1, 4},
+	{"multiraft", "defaultSnapshotBytes", "int64", 16 << 10, 256 << 10},
+	{"multiraft", "largeEntryBytes", "int64", 64, 1 << 10},
+	{"multiraft/internal/filter", "largeAppendBytes", "int64", 64, 2 << 10},
+	{"multiraft/logstore", "filedBytes worthBytes:int64 worthRate:float64", "int", 128, 2 << 10},
+	{"multiraft/logstore", "MemtableBytes", "int64", 64 << 10, 512 << 10},
+	{"mvcc", "separatedBytes", "int", 8, 128},
+	{"mvcc", "minSharedBytes", "int64", 1, 1 << 10},
+	{"mvcc", "minGarbageBytes", "int64", 64, 4 << 10},
+	{"mvcc", "blockBytes", "int", 256, 4 << 10},
+	{"mvcc", "bucketKeys bucketMax smallPiece", "int64", 2, 8},
+	{"mvcc", "changeLogMax", "int", 8, 64},
+	{"mvcc", "keepAfter", "int", 4, 64},
+	{"mvcc", "checkEvery", "int", 2, 16},
+	{"mvcc", "defaultCollectRows", "int", 8, 64},
+	{"mvcc", "defaultCollectDeletes", "int", 8, 64},
+	{"mvcc", "defaultBulkEvents", "int", 2, 32},
+	{"mvcc", "defaultRenewAfter", "int", 2, 64},
+	{"mvcc", "pageKeys", "int", 2, 16},
+	{"mvcc", "readAheadFrom chunkVersions", "int", 1, 4},
+	{"mvcc", "frameBytes importBatch trimBatch", "int", 64, 4 << 10},
+	{"mvcc", "restoreTableBytes", "uint64", 2 << 10, 32 << 10},
+	{"router", "maxParallel maxResolving", "int", 1, 4},
+	{"router", "chunkBytes versionsBytes", "int", 64, 1 << 10},
+	{"router", "copyThreshold", "int64", 1, 4},
+	{"router", "maxReply", "int64", 128, 4 << 10},
+	{"router", "maxTxnReply", "int64", 256, 8 << 10},
+	{"router", "inlineReply maxKeptFrame", "int", 32, 512},
+	{"router/wire", "pieceBytes", "int", 32, 1 << 10},
+	{"shard", "shardstate.ChunkBytes", "int", 512, 8 << 10},
+	{"shard", "roundKeys", "int64", 1, 16},
+	{"shard", "maxAttachments maxKeyPage", "int", 1, 4},
+	{"shard", "maxGroupBytes", "int", 64, 1 << 10},
+	{"shard", "maxForgotten", "int", 1, 16},
+	{"shard", "answerApartFrom", "int", 1, 3},
+	{"shard", "maxParallelBytes", "int", 64, 4 << 10},
+	{"shard", "maxScanPage", "int", 64, 1 << 10},
+	{"shard", "maxLatchValues", "int", 8, 256},
+	{"shard/eval", "bulkFrom", "int64", 1, 512},
+	{"shard/internal/pipeline", "answeredApart maxPassed", "int", 1, 4},
+	{"shard/internal/pipeline", "largeWrite maxStepBytes", "int", 64, 2 << 10},
+	{"shard/latch", "wideFrom", "int", 2, 6},
+	{"watch", "defaultRingBytes", "int", 4 << 10, 128 << 10},
+	{"watch", "defaultStreamBytes", "int", 1 << 10, 32 << 10},
+	{"watch", "defaultWindowBytes joinBytes", "int", 512, 8 << 10},
+	{"watch", "chunkBytes maxLivePrevBytes", "int", 32, 2 << 10},
+	{"watch", "sharedPrevBytes", "int", 1, 64},
+	{"watch", "cohortSlack", "int64", 1, 64},
+	{"watch", "liveRounds mergeEvents keepItems", "int", 1, 8},
+}
+
+func (l limit) constants() (all []overlay.Constant) {
+	for name := range strings.FieldsSeq(l.names) {
+		name, kind, differs := strings.Cut(name, ":")
+		if !differs {
+			kind = l.kind
+		}
+		all = append(all, overlay.Constant{Name: name, Type: kind, Variable: result.LimitPrefix + l.dir + "." + name})
+	}
+	return all
+}
+
+// overrideLimits makes the source below root read all limits from the environment.
+func overrideLimits(root string, o *overlay.Overlay) error {
+	byDir := map[string][]overlay.Constant{}
+	for _, l := range limits {
+		byDir[l.dir] = append(byDir[l.dir], l.constants()...)
+	}
+	for dir, constants := range byDir {
+		if err := o.Override(filepath.Join(root, dir), constants); err != nil {
+			return fmt.Errorf("%w; update tests/simulation/run/limits.go", err)
+		}
+	}
+	return nil
+}
+
+// smallLimits in the flag -only asks for shrunken limits, which such a run otherwise does not have.
+const smallLimits = "small-limits"
+
+// planEnvironment returns the variables that select a seed's plan and limits. A quarter of the
+// seeds keep all limits, and the others shrink a quarter, half or three quarters of them.
+func planEnvironment(seed uint64, only string) []string {
+	rng, names := rand.New(rand.NewPCG(seed, 4)), strings.Split(only, ",")
+	quarters := rng.IntN(4)
+	if slices.Contains(names, smallLimits) {
+		quarters = max(quarters, 1)
+	} else if only != "" {
+		quarters = 0
+	}
+	names = slices.DeleteFunc(names, func(name string) bool { return strings.TrimPrefix(name, "-") == smallLimits })
+	env := []string{"KVD_SIM_ONLY=" + strings.Join(names, ",")}
+	for _, l := range limits {
+		if value := math.Round(l.least * math.Pow(l.most/l.least, rng.Float64())); rng.IntN(4) < quarters {
+			for _, c := range l.constants() {
+				env = append(env, fmt.Sprintf("%s=%.0f", c.Variable, value))
+			}
+		}
+	}
+	return env
+}

@@ -1,0 +1,119 @@
+package simulation
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/kvd-io/kvd/tests/history"
+	"github.com/kvd-io/kvd/tests/traffic"
+)
+
+// The requests in this file are recorded, so the history checks every response and every event.
+
+// listWithoutValues reads keys and counts, now and in the past. For a value in a blob file, such a
+// read uses the header record instead.
+func listWithoutValues(r *round) {
+	r.repeat("lists without values", func(ctx context.Context, rng *rand.Rand, _ int) error {
+		c, list := r.newClient(pick(rng, r.gateways())), allKeys()
+		if rng.IntN(4) == 0 {
+			list = &pb.RangeRequest{Key: c.Key()}
+		}
+		list.KeysOnly, list.CountOnly, list.Revision = true, rng.IntN(4) == 0, pick(rng, []int64{0, r.recentRevision(rng)})
+		_, err := c.Do(ctx, history.Request{Range: list})
+		return err
+	})
+}
+
+// contendForHotKeys has several clients update the same few keys at once. Most compares fail.
+func contendForHotKeys(r *round, via *member) {
+	hot, end := r.rng.Perm(traffic.Keys)[:1+r.rng.IntN(3)], r.Now()+burstTime
+	for range 3 + r.rng.IntN(4) {
+		c := r.newClient(pick(r.rng, []*member{via, pick(r.rng, r.gateways())}))
+		r.working.Go(func() {
+			seen := r.traffic.Seen()
+			for n := 0; n < 5 && r.Now() < end; n++ {
+				op, err := c.Do(context.Background(), updateIfUnchanged(c, hot, seen))
+				if err != nil {
+					return
+				}
+				seen = op.Revision()
+				r.Counts["hot key updates"]++
+			}
+		})
+	}
+}
+
+// updateIfUnchanged usually returns a transaction that writes keys unless one has changed after a
+// revision, and sometimes a plain put.
+func updateIfUnchanged(c *traffic.Client, keys []int, revision int64) history.Request {
+	if c.Rand.IntN(3) == 0 {
+		return history.Request{Put: c.Put([]byte(traffic.Key(pick(c.Rand, keys))))}
+	}
+	request := putAll(c, keys)
+	for _, k := range keys {
+		key := []byte(traffic.Key(k))
+		request.Txn.Compare = append(request.Txn.Compare, &pb.Compare{
+			Key: key, Target: pb.Compare_MOD, Result: pb.Compare_LESS, TargetUnion: &pb.Compare_ModRevision{ModRevision: revision + 1},
+		})
+		request.Txn.Failure = append(request.Txn.Failure, history.Part(history.Request{Range: &pb.RangeRequest{Key: key}}))
+	}
+	return request
+}
+
+// putWithLease attaches keys of several shards to a new lease in transactions. The lease expires,
+// or its revocation races with the transactions.
+func putWithLease(r *round, via *member) {
+	c, recorder := r.newClient(via), r.traffic.Recorder
+	id, leases := int64(c.ID)<<32, pb.NewLeaseClient(via.cli.ActiveConnection())
+	r.working.Go(func() {
+		_ = within(traffic.Timeout, func(ctx context.Context) error {
+			return recorder.Grant(ctx, leases, c.ID, c.Member, id, 1+c.Rand.Int64N(traffic.MaxLeaseTTL))
+		})
+		if delay := between(c.Rand, 5*time.Millisecond, time.Second); c.Rand.IntN(3) > 0 {
+			r.working.Go(func() {
+				time.Sleep(delay)
+				_ = within(traffic.Timeout, func(ctx context.Context) error { return recorder.Revoke(ctx, leases, c.ID, c.Member, id) })
+			})
+		}
+		for range 3 {
+			request := putAll(c, anyKeys(c.Rand))
+			for _, op := range request.Txn.Success[c.Rand.IntN(2):] {
+				op.GetRequestPut().Lease = id
+			}
+			if _, err := c.Do(context.Background(), request); err != nil {
+				return
+			}
+			r.Counts["leased transactions"]++
+		}
+	})
+}
+
+// deleteInBulk creates many keys between the usual ones, and deletes them with one request.
+func deleteInBulk(r *round, via *member) {
+	c, from := r.newClient(via), r.rng.IntN(traffic.Keys)
+	to := from + 1 + r.rng.IntN(traffic.Keys-from)
+	fill := &pb.TxnRequest{}
+	for i := range 8 + r.rng.IntN(32) {
+		key := fmt.Appendf(nil, "%s/%02d", traffic.Key(from+r.rng.IntN(to-from)), i)
+		fill.Success = append(fill.Success, history.Part(history.Request{Put: c.Put(key)}))
+	}
+	remove := history.Request{Delete: &pb.DeleteRangeRequest{
+		Key: []byte(traffic.Key(from)), RangeEnd: []byte(traffic.Key(to)), PrevKv: r.rng.IntN(4) == 0,
+	}}
+	if r.rng.IntN(2) == 0 {
+		// The read must see the deletion.
+		remove = history.Request{Txn: &pb.TxnRequest{Success: []*pb.RequestOp{
+			history.Part(remove), history.Part(history.Request{Put: c.Put([]byte(traffic.Key(to)))}), history.Part(history.Request{Range: allKeys()}),
+		}}}
+	}
+	r.working.Go(func() {
+		_, _ = c.Do(context.Background(), history.Request{Txn: fill})
+		if _, err := c.Do(context.Background(), remove); err == nil {
+			r.Counts["bulk deletes"]++
+		}
+	})
+}

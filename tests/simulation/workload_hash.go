@@ -1,0 +1,34 @@
+package simulation
+
+import (
+	"context"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+)
+
+// hashDuringOperation asks the members for the hash of one revision again and again.
+func hashDuringOperation(ctx context.Context, r *round) {
+	rng, revision := r.newRand(), max(1, r.traffic.Seen())
+	for pause := time.Millisecond; ctx.Err() == nil; pause += pause / 6 {
+		m := pick(rng, r.gateways())
+		go func() {
+			_ = within(callTimeout, func(ctx context.Context) error { return r.checkHash(ctx, m, revision) })
+		}()
+		time.Sleep(pause)
+	}
+}
+
+// checkHash fails the round if any member has ever returned another hash for the revision.
+func (r *round) checkHash(ctx context.Context, m *member, revision int64) error {
+	h, err := m.maintenance().HashKV(ctx, &pb.HashKVRequest{Revision: revision})
+	if err != nil {
+		return err
+	}
+	if earlier, ok := r.hashes[revision]; ok && earlier != h.Hash {
+		r.Fail("HashKV of revision %d returned %d through %s, and %d earlier", revision, h.Hash, m.Name, earlier)
+	}
+	r.hashes[revision] = h.Hash
+	r.Counts["hashes"]++
+	return nil
+}

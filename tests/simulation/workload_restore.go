@@ -1,0 +1,132 @@
+package simulation
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"strings"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/kvd-io/kvd/backup"
+	"github.com/kvd-io/kvd/backup/archive"
+	"github.com/kvd-io/kvd/backup/archive/store"
+	"github.com/kvd-io/kvd/backup/archive/target"
+)
+
+// snapshot is a saved snapshot file.
+type snapshot struct {
+	content []byte
+	// acknowledged is the highest revision that a client had seen when the save began.
+	acknowledged int64
+}
+
+// saveSnapshot sometimes saves a snapshot during a burst, so that a fault can interrupt it.
+func saveSnapshot(r *round, via *member) {
+	if r.rng.IntN(3) != 0 {
+		return
+	}
+	delay := between(r.rng, time.Millisecond, burstTime)
+	r.working.Go(func() {
+		time.Sleep(delay)
+		_ = within(callTimeout, func(ctx context.Context) error { return r.save(ctx, via) })
+	})
+}
+
+func (r *round) save(ctx context.Context, via *member) error {
+	saved, version := snapshot{acknowledged: r.traffic.Seen()}, ""
+	stream, err := via.maintenance().Snapshot(ctx, &pb.SnapshotRequest{})
+	if err == nil {
+		err = receiveAll(stream.Recv, func(part *pb.SnapshotResponse) {
+			saved.content, version = append(saved.content, part.Blob...), part.Version
+		})
+	}
+	if err != nil {
+		return err
+	}
+	// Such a snapshot has whatever one member had, which need not be the state at any revision.
+	if strings.Contains(version, "without-majority") {
+		return fmt.Errorf("%s has no quorum", via.Name)
+	}
+	r.snapshots = append(r.snapshots, saved)
+	return nil
+}
+
+// restoreSnapshot checks one of the saved snapshots.
+func restoreSnapshot(r *round) {
+	if len(r.snapshots) == 0 {
+		r.until(recoveryTimeout, "saving a snapshot", func(ctx context.Context) error { return r.save(ctx, r.members[0]) })
+	}
+	saved := pick(r.rng, r.snapshots)
+	r.checkRestore("snapshot", saved.acknowledged, func(file string) error { return os.WriteFile(file, saved.content, 0o600) })
+}
+
+// restoreBackup checks the continuous backup at a revision that it has stored.
+func (r *round) restoreBackup(revision int64) {
+	r.checkRestore("backup", revision, func(file string) error {
+		ctx := context.Background()
+		at, err := target.Parse(backupTarget)
+		if err != nil {
+			return err
+		}
+		files, err := store.Open(ctx, at)
+		if err != nil {
+			return err
+		}
+		lines, err := archive.Lines(ctx, files)
+		if err != nil {
+			return err
+		}
+		wanted, err := archive.Resolve(ctx, archive.Place{Store: files}, lines, archive.Point{Revision: revision})
+		if err == nil {
+			_, err = archive.Restore(ctx, archive.Restoring{Wanted: wanted, Output: file})
+		}
+		return err
+	})
+}
+
+// checkRestore starts a new cluster from the snapshot file that write creates. The cluster must
+// have at least the given revision, and the same keys as the original, also at earlier revisions.
+func (r *round) checkRestore(what string, least int64, write func(file string) error) {
+	m := &member{Machine: r.AddMachine()}
+	var restored *backup.Restored
+	err := m.Exec(func(root string) (err error) {
+		if err = write(root + "/snapshot.db"); err == nil {
+			restored, err = backup.Restore(context.Background(), backup.RestoreConfig{
+				File: root + "/snapshot.db", Name: m.Name, DataDir: root + "/data", ShardBytes: int64(32<<10+r.padding/2) << r.rng.IntN(4),
+				InitialCluster: m.Name + "=" + m.PeerURL(), InitialClusterToken: what, PeerURLs: []string{m.PeerURL()},
+			})
+		}
+		return err
+	})
+	if err != nil {
+		r.Fail("restoring a %s: %v", what, err)
+	} else if restored.Revision < least {
+		r.Fail("a restored %s has revision %d, and must have at least %d", what, restored.Revision, least)
+	}
+	m.Start()
+	defer m.Kill()
+	if m.cli = r.connect(m.ClientURL(), ""); r.has("auth") {
+		token := r.logIn(m, "root")
+		_ = m.cli.Close()
+		m.cli = r.connect(m.ClientURL(), token)
+	}
+	defer func() { _ = m.cli.Close() }()
+	oldest := max(restored.Compacted, 1)
+	for _, revision := range []int64{restored.Revision, oldest, oldest + r.rng.Int64N(restored.Revision-oldest+1)} {
+		r.until(recoveryTimeout, "reading a restored "+what, func(ctx context.Context) error {
+			list := allKeys()
+			list.Revision = revision
+			got, err := pb.NewKVClient(m.cli.ActiveConnection()).Range(ctx, list)
+			if err == nil {
+				r.expectKeys("a restored "+what, revision, got.Kvs)
+				// The hash covers the keys that are not recorded. The original may have compacted it.
+				_ = r.checkHash(ctx, r.members[0], revision)
+				err = r.checkHash(ctx, m, revision)
+			}
+			return err
+		})
+	}
+	r.Counts["restored "+what+"s"]++
+}
