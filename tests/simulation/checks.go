@@ -151,6 +151,10 @@ func (r *round) finalChecks() {
 	r.Counts["requests"], r.Counts["watches"] = report.Operations, watches
 	r.until(completionTimeout, "all replicas are equal", r.replicasEqual)
 	r.until(completionTimeout, "the cluster becomes healthy", r.healthy)
+	// The member must have a replica of every shard.
+	if r.has("force-new-cluster") && len(r.members) <= 3 {
+		r.forceNewCluster(log)
+	}
 }
 
 func (r *round) replicasEqual(ctx context.Context) error {

@@ -65,6 +65,8 @@ var features = []feature{
 	{name: "no-retention", setUp: func(r *round) { r.changeSetting("history-seconds", "0") }},
 	{name: "hashkv", accompany: hashDuringOperation},
 	{name: "snapshots", burst: saveSnapshot, check: restoreSnapshot},
+	{name: "force-new-cluster"},
+	{name: "wal-dir", flags: func(*member) []string { return []string{"--wal-dir=/wal"} }},
 	{name: "history", work: readHistory},
 	// A false corruption alarm stops all writes, which fails the round.
 	{name: "diagnostics", flags: func(*member) []string { return []string{"--corrupt-check-time=5s"} }, work: diagnose, check: checkDiagnoses},
@@ -136,6 +138,20 @@ func startBackup(r *round) {
 func (r *round) changeSetting(name, value string) {
 	r.until(recoveryTimeout, "changing the setting "+name, func(ctx context.Context) error {
 		_, err := r.members[0].admin().ChangeSetting(ctx, &kvdpb.ChangeSettingRequest{Name: name, Value: value})
+		return err
+	})
+}
+
+// setReplicas sets the number of replicas, and waits until every shard has that many.
+func (r *round) setReplicas(n int) {
+	r.changeSetting("replicas", fmt.Sprint(n))
+	r.until(completionTimeout, fmt.Sprintf("every shard has %d replicas", n), func(ctx context.Context) error {
+		list, err := r.members[0].admin().List(ctx, &kvdpb.ShardListRequest{})
+		for _, s := range list.GetShards() {
+			if len(s.Replicas) != n {
+				return fmt.Errorf("shard %d has %d", s.Id, len(s.Replicas))
+			}
+		}
 		return err
 	})
 }

@@ -49,11 +49,8 @@ func playHosts(w *whole.World, seed uint64) {
 		m.Start()
 	}
 	r.awaitReady("at the start")
-	r.until(recoveryTimeout, "changing a setting", func(ctx context.Context) error {
-		setting := &kvdpb.ChangeSettingRequest{Name: "repair-after-seconds", Value: fmt.Sprint(repairAfter.Seconds())}
-		_, err := r.anyHost().admin().ChangeSetting(ctx, setting)
-		return err
-	})
+	r.changeSetting("repair-after-seconds", fmt.Sprint(repairAfter.Seconds()))
+	r.setReplicas(len(zones))
 	for range 2 + rng.IntN(2) {
 		r.createTenant()
 	}

@@ -16,8 +16,8 @@ type plan struct {
 	seed uint64
 	// founders is the number of initial members. Clients connect to these.
 	founders int
-	// replicas is the setting of that name in a cluster of more than three initial members.
-	replicas int
+	// threeReplicas overrides the default, which is five replicas on five members.
+	threeReplicas bool
 	// splitKeys divide the keys into the initial shards.
 	splitKeys []string
 	// quorumReads selects --read-mode=quorum.
@@ -44,7 +44,7 @@ func newPlan(seed uint64, only []string) (*plan, error) {
 	}
 	rng := rand.New(rand.NewPCG(seed, 1))
 	p := &plan{
-		seed: seed, founders: pick(rng, []int{1, 1, 3, 3, 3, 3, 3, 3, 3, 4, 5, 5}), replicas: pick(rng, []int{3, 3, 5}),
+		seed: seed, founders: pick(rng, []int{1, 1, 3, 3, 3, 3, 3, 3, 3, 4, 5, 5}), threeReplicas: rng.IntN(2) == 0,
 		quorumReads: rng.IntN(4) == 0, spreadOwners: rng.IntN(3) > 0,
 		features: subset(rng, features, 4, only), operations: subset(rng, operations, 2, only), faults: subset(rng, faults, 4, only),
 	}

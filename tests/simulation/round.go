@@ -73,12 +73,12 @@ type member struct {
 
 func (p *plan) play(w *whole.World) {
 	r := &round{plan: p, World: w, rng: rand.New(rand.NewPCG(p.seed, 2)), traffic: traffic.New(), stop: make(chan struct{})}
-	r.Note("seed %d: %d members, up to %d replicas, split keys %v, quorum reads %t, spread owners %t, %s",
-		p.seed, p.founders, p.replicas, p.splitKeys, p.quorumReads, p.spreadOwners, strings.Join(p.names(), ","))
+	r.Note("seed %d: %d members, three replicas %t, split keys %v, quorum reads %t, spread owners %t, %s",
+		p.seed, p.founders, p.threeReplicas, p.splitKeys, p.quorumReads, p.spreadOwners, strings.Join(p.names(), ","))
 	r.OnExit, r.hashes = r.exited, map[int64]uint32{}
 	r.startCluster()
-	if r.founders > 3 {
-		r.changeSetting("replicas", fmt.Sprint(r.replicas))
+	if r.threeReplicas && r.founders > 3 {
+		r.setReplicas(3)
 	}
 	for _, f := range r.features {
 		if f.setUp != nil {

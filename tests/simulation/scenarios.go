@@ -89,6 +89,9 @@ func (c scenario) play(w *whole.World, seed uint64) {
 	}
 	s.awaitReady("at the start")
 	s.reconnect((*member).ClientURL, "")
+	if c.members >= 5 {
+		s.setReplicas(3) // so that members depend on others for some shards
+	}
 	if !c.together {
 		s.spreadShards()
 	}

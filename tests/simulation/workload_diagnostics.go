@@ -39,6 +39,9 @@ var diagnoses = []func(ctx context.Context, r *round, m *member) error{
 		_, err := m.maintenance().Hash(ctx, &pb.HashRequest{})
 		return err
 	},
+	func(ctx context.Context, _ *round, m *member) error {
+		return errors.Join(m.probe(ctx, "/livez"), m.probe(ctx, "/readyz"), m.probe(ctx, "/health"))
+	},
 	inspectLease,
 }
 

@@ -26,17 +26,19 @@ func keysAt(log *history.Log, revision int64) []*mvccpb.KeyValue {
 
 // expectKeys expects that got holds exactly the recorded keys at a revision.
 func (r *round) expectKeys(what string, revision int64, got []*mvccpb.KeyValue) {
-	r.expect(func(log *history.Log) {
-		want := keysAt(log, revision)
-		for i := range min(len(got), len(want)) {
-			if !proto.Equal(got[i], want[i]) {
-				r.Fail("%s has {%.200s} at revision %d instead of {%.200s}", what, got[i], revision, want[i])
-			}
+	r.expect(func(log *history.Log) { r.compareKeys(log, what, revision, got) })
+}
+
+func (r *round) compareKeys(log *history.Log, what string, revision int64, got []*mvccpb.KeyValue) {
+	want := keysAt(log, revision)
+	for i := range min(len(got), len(want)) {
+		if !proto.Equal(got[i], want[i]) {
+			r.Fail("%s has {%.200s} at revision %d instead of {%.200s}", what, got[i], revision, want[i])
 		}
-		if len(got) != len(want) {
-			r.Fail("%s has %d keys at revision %d instead of %d", what, len(got), revision, len(want))
-		}
-	})
+	}
+	if len(got) != len(want) {
+		r.Fail("%s has %d keys at revision %d instead of %d", what, len(got), revision, len(want))
+	}
 }
 
 // readHistory uses kvd's own calls for reading keys, which also reach below a compaction.

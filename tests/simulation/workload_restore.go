@@ -8,11 +8,14 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvd-io/kvd/backup"
 	"github.com/kvd-io/kvd/backup/archive"
 	"github.com/kvd-io/kvd/backup/archive/store"
 	"github.com/kvd-io/kvd/backup/archive/target"
+	"github.com/kvd-io/kvd/tests/history"
+	"github.com/kvd-io/kvd/tests/traffic"
 )
 
 // snapshot is a saved snapshot file.
@@ -129,4 +132,26 @@ func (r *round) checkRestore(what string, least int64, write func(file string) e
 		})
 	}
 	r.Counts["restored "+what+"s"]++
+}
+
+// forceNewCluster ends a round: all members lose power, and one restarts with --force-new-cluster.
+// Its replicas have caught up, so it must have all keys and take writes.
+func (r *round) forceNewCluster(log *history.Log) {
+	survivor := pick(r.rng, r.gateways())
+	r.watchers.Close()
+	time.Sleep(time.Second) // a follower may still be syncing its log
+	for _, m := range r.members {
+		m.PowerOff()
+	}
+	r.Note("OPERATION force-new-cluster on %s", survivor.Name)
+	survivor.Flags, survivor.mayExit = append(survivor.Flags, "--force-new-cluster"), false
+	survivor.Start()
+	r.until(recoveryTimeout, "the forced cluster serves", func(ctx context.Context) error {
+		got, err := survivor.cli.Txn(ctx).Then(clientv3.OpGet(traffic.Begin, clientv3.WithPrefix()), clientv3.OpPut("forced", "")).Commit()
+		if err == nil {
+			r.compareKeys(log, "the forced cluster", log.Last(), got.Responses[0].GetResponseRange().Kvs)
+		}
+		return err
+	})
+	r.Counts["forced clusters"]++
 }

@@ -49,6 +49,8 @@ var limits = []limit{
 	{"mvcc", "defaultCollectDeletes", "int", 8, 64},
 	{"mvcc", "defaultBulkEvents", "int", 2, 32},
 	{"mvcc", "defaultRenewAfter", "int", 2, 64},
+	{"mvcc", "childRowsMost childRowsLeast", "int", 4, 32},
+	{"mvcc", "plotBytes", "uint64", 256, 4 << 10},
 	{"mvcc", "pageKeys", "int", 2, 16},
 	{"mvcc", "readAheadFrom chunkVersions", "int", 1, 4},
 	{"mvcc", "frameBytes importBatch trimBatch", "int", 64, 4 << 10},
