@@ -51,6 +51,16 @@ func resolveEach(ctx context.Context, co *courier, rev int64, shards []uint64, a
 	g.ask(shards, 0)
 	g.leave()
 	<-g.over
+	// An empty replica on an earlier release does not name its shard in its response.
+	for id := range g.open {
+		answer(resolved{Resolved: shard.Resolved{Shard: id}, err: errNoReplica})
+	}
+}
+
+// askedReplica is a local replica with its shard. A replica that has just joined has no descriptor.
+type askedReplica struct {
+	shard uint64
+	Replica
 }
 
 // gathering is a question about many shards. Its answers come as they can, so that a
@@ -76,7 +86,7 @@ const resolveTries = 2 * 5
 // ask sends one message to each member that owns some of the shards, and returns when the
 // replicas of this member that own some have answered.
 func (g *gathering) ask(shards []uint64, attempt int) {
-	var local []Replica
+	var local []askedReplica
 	remote := make(map[uint64][]uint64)
 	m := g.co.cfg.Placement.Map()
 	for _, id := range shards {
@@ -94,7 +104,7 @@ func (g *gathering) ask(shards []uint64, attempt int) {
 		case err != nil:
 			g.take([]resolved{{Resolved: shard.Resolved{Shard: id}, err: err}}, attempt)
 		case rep != nil:
-			local = append(local, rep)
+			local = append(local, askedReplica{id, rep})
 		default:
 			remote[member] = append(remote[member], id)
 		}
@@ -174,11 +184,11 @@ const maxResolving = 1024
 
 // resolveLocal asks replicas of this member, all at once, and returns when all
 // have answered.
-func resolveLocal(ctx context.Context, rev int64, reps []Replica, answer func(resolved)) {
-	one := func(rep Replica) {
+func resolveLocal(ctx context.Context, rev int64, reps []askedReplica, answer func(resolved)) {
+	one := func(rep askedReplica) {
 		res, err := rep.Resolve(ctx, rev)
 		if err != nil {
-			res.Shard = rep.Descriptor().GetShard()
+			res.Shard = rep.shard
 		}
 		answer(resolved{Resolved: res, err: err})
 	}
@@ -231,11 +241,11 @@ func (l *link) resolve(frame []byte) error {
 	if err != nil {
 		return err
 	}
-	var reps []Replica
+	var reps []askedReplica
 	var without []resolved
 	for _, id := range q.shards {
 		if rep, ok := l.cfg.Replicas.Replica(id); ok {
-			reps = append(reps, rep)
+			reps = append(reps, askedReplica{id, rep})
 		} else {
 			without = append(without, resolved{Resolved: shard.Resolved{Shard: id}, err: errNoReplica})
 		}
@@ -271,7 +281,7 @@ const resolveFlush = 500 * time.Microsecond
 
 // resolve answers for each replica as soon as it can tell, so that a shard that
 // cannot does not hold up the others.
-func (s *served) resolve(rev int64, reps []Replica, batch []resolved) {
+func (s *served) resolve(rev int64, reps []askedReplica, batch []resolved) {
 	answers := make(chan resolved)
 	left := len(reps)
 	if left > 0 {
