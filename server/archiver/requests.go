@@ -80,7 +80,7 @@ func (a *Archiver) awaitStored(ctx context.Context, revision int64) error {
 		switch {
 		case writer.GetRevision() >= revision:
 			// The writer notes a file only with the next one. If history were discarded beyond the
-			// noted revision, the cluster would assume a gap and stop keeping history for the backup.
+			// noted revision, the cluster would assume a gap and stop waiting for the backup.
 			if _, err := a.cfg.Note(ctx, writer.GetRevision(), 0); err != nil {
 				return fmt.Errorf("the continuous backup cannot record its progress (%w)", err)
 			}

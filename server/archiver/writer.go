@@ -75,6 +75,11 @@ type portion struct {
 // run writes until ctx ends or something goes wrong.
 func (w *writer) run(ctx context.Context) error {
 	w.upto, w.began = w.from-1, w.from-1
+	// The cluster keeps history only for a backup that has noted its position. A base may be stored
+	// long before the first log file.
+	if _, err := w.a.cfg.Note(ctx, w.upto, 0); err != nil {
+		return fmt.Errorf("note the backup's position: %w", err)
+	}
 	w.a.log.Info("writing the continuous backup", zap.Stringer("line", w.line), zap.Int64("from", w.from))
 	w.a.update(func(p *progress) { p.stored = w.upto })
 	group, ctx := errgroup.WithContext(ctx)
