@@ -107,6 +107,11 @@ func (w *waits) fill(election time.Duration) {
 	w.latch = cmp.Or(w.latch, timeouts.Scale(partPatience, election))
 }
 
+const (
+	defaultBatchWrites = 512
+	defaultBatchBytes  = 1 << 20
+)
+
 // Limits bound what a replica holds. Zero values mean the defaults.
 type Limits struct {
 	// Writes and WriteBytes limit the number and request size of admitted writes that are not yet
@@ -133,8 +138,8 @@ func (l *Limits) fill() {
 	def(&l.Writes, 16384)
 	def(&l.WriteBytes, 128<<20)
 	def(&l.Reads, 16384)
-	def(&l.BatchWrites, 512)
-	def(&l.BatchBytes, 1<<20)
+	def(&l.BatchWrites, defaultBatchWrites)
+	def(&l.BatchBytes, defaultBatchBytes)
 	def(&l.Depth, 3)
 	def(&l.Heads, 8192)
 }

@@ -36,7 +36,7 @@ func contendForHotKeys(r *round, via *member) {
 		r.working.Go(func() {
 			seen := r.traffic.Seen()
 			for n := 0; n < 5 && r.Now() < end; n++ {
-				op, err := c.Do(context.Background(), updateIfUnchanged(c, hot, seen))
+				op, err := c.Do(context.Background(), hotUpdate(c, hot, seen))
 				if err != nil {
 					return
 				}
@@ -47,11 +47,14 @@ func contendForHotKeys(r *round, via *member) {
 	}
 }
 
-// updateIfUnchanged usually returns a transaction that writes keys unless one has changed after a
-// revision, and sometimes a plain put.
-func updateIfUnchanged(c *traffic.Client, keys []int, revision int64) history.Request {
-	if c.Rand.IntN(3) == 0 {
-		return history.Request{Put: c.Put([]byte(traffic.Key(pick(c.Rand, keys))))}
+// hotUpdate returns a put, a delete, or a transaction that writes the keys unless one has changed
+// after a revision.
+func hotUpdate(c *traffic.Client, keys []int, revision int64) history.Request {
+	switch key := []byte(traffic.Key(pick(c.Rand, keys))); c.Rand.IntN(6) {
+	case 0, 1:
+		return history.Request{Put: c.Put(key)}
+	case 2:
+		return history.Request{Delete: &pb.DeleteRangeRequest{Key: key, PrevKv: true}}
 	}
 	request := putAll(c, keys)
 	for _, k := range keys {

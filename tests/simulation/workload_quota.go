@@ -91,8 +91,8 @@ func (r *round) freeQuota() {
 		}
 		return err
 	})
-	// Only one member has freed the space when the compaction returns. As in etcd, the others must be
-	// defragmented, or a write could raise the alarm again.
+	// Only one member has freed the space when the compaction returns. As in etcd, the others must
+	// be defragmented, or a write could raise the alarm again.
 	r.until(recoveryTimeout, "the cluster recovers from an exceeded quota", func(ctx context.Context) error {
 		compact := history.Request{Compact: &pb.CompactionRequest{Revision: deleted, Physical: true}}
 		if _, err := r.newClient(via).Do(ctx, compact); err != nil && !errors.Is(err, rpctypes.ErrGRPCCompacted) {

@@ -124,7 +124,7 @@ func (r *round) checkRestore(what string, least int64, write func(file string) e
 			got, err := pb.NewKVClient(m.cli.ActiveConnection()).Range(ctx, list)
 			if err == nil {
 				r.expectKeys("a restored "+what, revision, got.Kvs)
-				// The hash covers the keys that are not recorded. The original may have compacted it.
+				// The hash covers unrecorded keys too. The original may be compacted by now.
 				_ = r.checkHash(ctx, r.members[0], revision)
 				err = r.checkHash(ctx, m, revision)
 			}

@@ -63,6 +63,8 @@ var limits = []limit{
 	{"router", "inlineReply maxKeptFrame", "int", 32, 512},
 	{"router/wire", "pieceBytes", "int", 32, 1 << 10},
 	{"shard", "shardstate.ChunkBytes", "int", 512, 8 << 10},
+	{"shard", "defaultBatchWrites", "int", 2, 8},
+	{"shard", "defaultBatchBytes maxChainReadBytes", "int", 256, 8 << 10},
 	{"shard", "roundKeys", "int64", 1, 16},
 	{"shard", "maxAttachments maxKeyPage", "int", 1, 4},
 	{"shard", "maxGroupBytes", "int", 64, 1 << 10},
