@@ -37,11 +37,12 @@ const (
 )
 
 // separation has no minimum age for rewrites. Pebble reads that setting only at open, and Reclaim
-// must be able to rewrite any file.
+// must be able to rewrite any file. A file has a negative age after the clock was set back.
 var separation = pebble.ValueSeparationPolicy{
 	Enabled:               true,
 	MinimumSize:           separatedBytes,
 	MaxBlobReferenceDepth: minValueFiles,
+	RewriteMinimumAge:     -200 * 365 * 24 * time.Hour,
 	TargetGarbageRatio:    0.3,
 }
 
