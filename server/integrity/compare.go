@@ -31,6 +31,19 @@ type hashes map[uint64]uint64
 
 func hex(member uint64) string { return fmt.Sprintf("%016x", member) }
 
+// add records a member's hashes as far as they are comparable to this member's.
+func (c *comparison) add(member uint64, other, own *kvdpb.HashAnswer) {
+	c.hashes[member] = uint64(other.Hash)
+	if c.revision == 0 {
+		// This member's copy has no write yet. For revision 0 the other replica hashes its newest
+		// state, which may have some.
+		c.hashes[member] = uint64(own.Hash)
+	}
+	if other.LeaseState == own.LeaseState {
+		c.leases[member] = other.LeaseHash
+	}
+}
+
 // show lists the hashes for the log.
 func (c *comparison) show() map[string]string {
 	out := make(map[string]string, len(c.hashes))
@@ -99,10 +112,7 @@ func (c *Checker) compare(ctx context.Context, id uint64) *comparison {
 			}
 			mu.Lock()
 			defer mu.Unlock()
-			found.hashes[member] = uint64(other.Hash)
-			if other.LeaseState == own.LeaseState {
-				found.leases[member] = other.LeaseHash
-			}
+			found.add(member, other, own)
 		})
 	}
 	wg.Wait()
