@@ -91,8 +91,10 @@ func TestImportsPointDown(t *testing.T) {
 // onlyImporters names, for a dependency, the directories that may import it. Tests may use its test
 // doubles anywhere.
 var onlyImporters = map[string][]string{
-	"github.com/lni/":                 {"multiraft", "tests/promised/programs"},
-	"github.com/cockroachdb/pebble":   {"mvcc", "multiraft/logstore", "internal/scarce", "internal/gather", "internal/pebblemem", "tests/promised/programs"},
+	"github.com/lni/": {"multiraft", "tests/promised/programs"},
+	"github.com/cockroachdb/pebble": {
+		"mvcc", "multiraft/logstore", "internal/scarce", "internal/gather", "internal/inventory", "internal/pebblemem", "tests/promised/programs",
+	},
 	"go.etcd.io/etcd/etcdctl/":        {"cmd/kvctl"},
 	"github.com/minio/":               {"backup/archive/store"},
 	"filippo.io/age":                  {"backup/archive/seal"},
