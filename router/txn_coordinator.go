@@ -113,6 +113,9 @@ func (a *coordinator) try(ctx context.Context) (Response, error) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, a.x.courier.cfg.RequestTimeout)
 	defer cancel()
+	if err := a.awaitOwners(ctx); err != nil {
+		return Response{}, again(err)
+	}
 	a.keep()
 	defer a.stopTouch()
 	if err := a.latch(ctx); err != nil {

@@ -207,6 +207,7 @@ func (r *Replica) Brief() *kvdpb.ReplicaStatus {
 		Revision:     revision,
 		Phase:        string(r.Phase()),
 		Traffic:      r.Traffic(),
+		AwaitedKeys:  r.awaitedKeys(),
 	}
 }
 

@@ -4,10 +4,12 @@ import (
 	"context"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/kvd-io/kvd/internal/crossshard"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard/shardstate"
@@ -31,6 +33,19 @@ func init() {
 		}
 		return s.send(&Request{Txn: txn})
 	}
+	// lose-quorum makes all members report that the shard lacks quorum.
+	storyCommands["lose-quorum"] = func(s *story) string {
+		s.hosts.withoutQuorum.Store(s.node().replica.Shard())
+		return ""
+	}
+	// awaited shows the keys of the shards that block this one.
+	storyCommands["awaited"] = func(s *story) string {
+		var keys []string
+		for _, key := range s.node().replica.Brief().AwaitedKeys {
+			keys = append(keys, keyspace.Format(key))
+		}
+		return fmt.Sprint(keys)
+	}
 	// elapse lets virtual time pass.
 	storyCommands["elapse"] = func(s *story) string {
 		var ms int
@@ -50,14 +65,16 @@ func init() {
 
 // storyHosts puts the n-th replicas of both shards on one member, and stands in for its router.
 type storyHosts struct {
-	workers []*Workers
+	crossshard.Member
+	workers       []*Workers
+	withoutQuorum atomic.Uint64
 
 	mu       sync.Mutex
 	replicas []*Replica
 }
 
 func newStoryHosts(n int) *storyHosts {
-	h := &storyHosts{}
+	h := &storyHosts{Member: crossshard.MemberOf(nil)}
 	for range n {
 		h.workers = append(h.workers, NewWorkers(4))
 	}
@@ -105,6 +122,9 @@ func (h *storyHosts) step(ctx context.Context, key []byte, m *kvdpb.PartRequest)
 		return nil, ctx.Err()
 	}
 }
+
+// HasQuorum implements crossshard.Member.
+func (h *storyHosts) HasQuorum(shard uint64) bool { return h.withoutQuorum.Load() != shard }
 
 // Inquire implements TxnResolver.
 func (h *storyHosts) Inquire(ctx context.Context, r *kvdpb.TxnRecord) (*kvdpb.PartReply, error) {

@@ -108,7 +108,7 @@ func newTenure(r *Replica, o ownership.State) *tenure {
 	t.pipeline = pipeline.New(pipeline.Env{
 		Tenure: t, Ctx: t.ctx, Epoch: t.epoch, GroupCommitter: &r.cfg.Workers.committer,
 		Sequencer: r.cfg.Sequencer, Go: r.cfg.Workers.Go, Now: r.cfg.now, Log: r.log,
-		Stage:  stageGroup,
+		Stage: stageGroup, CanStage: t.parts.canCommit,
 		Limits: pipeline.Limits{Writes: l.Writes, WriteBytes: l.WriteBytes, BatchWrites: l.BatchWrites, BatchBytes: l.BatchBytes, Depth: l.Depth},
 	})
 	t.parts.init(t, &r.fsm.Txns, r.fsm.Span)

@@ -22,11 +22,12 @@ type commit struct {
 func (x *txnParts) doCommit(req *Request, c *kvdpb.PartCommit) {
 	txn := &kvdpb.TxnRecord{Txn: req.Part.GetTxn(), Anchor: c.GetRecord().GetAnchor(), Participants: c.GetRecord().GetParticipants()}
 	record, err := proto.Marshal(txn)
+	canCommit := x.canCommit()
 	x.mu.Lock()
 	p := x.latchedLocked(req)
 	switch {
 	case err != nil:
-	case p == nil || !p.covers(keyspace.Key(txn.GetAnchor())):
+	case p == nil || !canCommit || !p.covers(keyspace.Key(txn.GetAnchor())):
 		err = ErrLatchLost
 	default:
 		err = p.admits(c.GetEffects())

@@ -34,11 +34,13 @@ func (p *txnPart) stagedKeys() (spans []*kvdpb.KeySpan) {
 }
 
 // inquireGroup asks the other participants of a staged part, and returns the group's outcome
-// (invariant 3 of commitGroup). One participant that knows the outcome is enough.
-func (x *txnParts) inquireGroup(ctx context.Context, own *kvdpb.Prepared) (*kvdpb.PartReply, error) {
+// (invariant 3 of commitGroup). One participant that knows the outcome is enough. If the outcome
+// remains unknown, awaited has the keys of the participants that it depends on.
+func (x *txnParts) inquireGroup(ctx context.Context, own *kvdpb.Prepared) (_ *kvdpb.PartReply, awaited [][]byte, _ error) {
 	type answer struct {
 		reply *kvdpb.PartReply
 		err   error
+		key   []byte
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -54,20 +56,20 @@ func (x *txnParts) inquireGroup(ctx context.Context, own *kvdpb.Prepared) (*kvdp
 		asked++
 		x.t.goroutines.Go(func() {
 			reply, err := x.t.cfg.Txns.Inquire(ctx, q)
-			answers <- answer{reply, err}
+			answers <- answer{reply, err, other.Start}
 		})
 	}
 	result := answer{reply: &kvdpb.PartReply{Outcome: kvdpb.PartReply_COMMITTED, Revision: own.Staged.LastRevision}}
 	for range asked {
 		switch a := <-answers; a.reply.GetOutcome() {
 		case kvdpb.PartReply_COMMITTED, kvdpb.PartReply_ABORTED:
-			return a.reply, nil
+			return a.reply, nil, nil
 		case kvdpb.PartReply_STAGED:
 		default:
-			result = a
+			result, awaited = a, append(awaited, a.key)
 		}
 	}
-	return result.reply, result.err
+	return result.reply, awaited, result.err
 }
 
 // answerFrozen responds to a step that reaches a frozen shard. Only an inquiry about a commit group

@@ -83,6 +83,9 @@ type txnParts struct {
 	forgotten *forgottenCommits
 	// acknowledged is the done channel of the last parallel commit, until its decision is applied.
 	acknowledged atomic.Pointer[chan struct{}]
+	// began is when the tenure began. blocking counts the parts whose awaited is set.
+	began    time.Time
+	blocking atomic.Int32
 
 	mu struct {
 		sync.Mutex
@@ -137,6 +140,8 @@ type txnPart struct {
 	decided, sent, lazy bool
 	revision            int64
 	waiting             []*Request
+	// awaited has a key of each shard that has failed to report the outcome for a long time.
+	awaited [][]byte
 
 	// group is set if this tenure staged the part for a parallel commit. members then hold its
 	// latches.
@@ -165,6 +170,7 @@ const maxTxnID = 64
 // on the apply goroutine, before the tenure does anything.
 func (x *txnParts) init(t *tenure, state *shardstate.TxnTable, span keyspace.Span) {
 	x.t, x.applied, x.forgotten = t, state, &t.r.fsm.forgotten
+	x.began = time.Now()
 	x.mu.byID = make(map[string]*txnPart)
 	x.mu.records = make(map[string]*settling)
 	for id, r := range state.Records {
@@ -297,6 +303,7 @@ func (x *txnParts) removeLocked(p *txnPart) {
 	if x.mu.byID[p.id] == p {
 		delete(x.mu.byID, p.id)
 	}
+	x.setAwaitedLocked(p, nil)
 	p.stopWaiting()
 }
 
@@ -327,7 +334,7 @@ func (x *txnParts) doLatch(req *Request, l *kvdpb.PartLatch) {
 		return
 	}
 	err := x.t.Serveable(p.w.spans)
-	if err == nil && !x.add(p) {
+	if err == nil && (!x.canCommit() || !x.add(p)) {
 		err = ErrLatchLost
 	}
 	if err != nil {

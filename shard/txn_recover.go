@@ -147,13 +147,15 @@ func (x *txnParts) abortSurrenderedLocked() {
 func (x *txnParts) inquire(ctx context.Context, q *kvdpb.Prepared) {
 	var reply *kvdpb.PartReply
 	var err error
+	awaited := [][]byte{q.Anchor}
 	if q.Staged != nil {
-		reply, err = x.inquireGroup(ctx, q)
+		reply, awaited, err = x.inquireGroup(ctx, q)
 	} else {
 		reply, err = x.t.cfg.Txns.Inquire(ctx, &kvdpb.TxnRecord{Txn: q.Txn, Anchor: q.Anchor, Participants: q.Participants})
 	}
 	if err != nil || reply.GetOutcome() == kvdpb.PartReply_PENDING {
 		x.t.log.Debug("the outcome of a prepared transaction is not known yet", zap.Error(err))
+		x.inquiryFailed(string(q.GetTxn()), awaited)
 		return
 	}
 	x.t.counters.recovered.Add(1)

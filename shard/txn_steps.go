@@ -33,6 +33,7 @@ type inquiry struct {
 }
 
 func (x *txnParts) doPrepare(req *Request, prepared *kvdpb.Prepared) {
+	canCommit := x.canCommit()
 	x.mu.Lock()
 	p := x.mu.byID[string(req.Part.GetTxn())]
 	if p != nil && p.phase == partPrepared && req.Part.GetEpoch() == x.t.epoch {
@@ -40,7 +41,7 @@ func (x *txnParts) doPrepare(req *Request, prepared *kvdpb.Prepared) {
 		x.t.replyPart(req, &kvdpb.PartReply{})
 		return
 	}
-	if p = x.latchedLocked(req); p == nil {
+	if p = x.latchedLocked(req); p == nil || !canCommit {
 		x.mu.Unlock()
 		req.Done(nil, ErrLatchLost)
 		return
@@ -165,6 +166,7 @@ func (x *txnParts) decideLocked(p *txnPart, revision int64) {
 		return
 	}
 	p.decided, p.revision = true, revision
+	x.setAwaitedLocked(p, nil)
 	x.mu.learned = max(x.mu.learned, revision)
 }
 

@@ -130,7 +130,7 @@ func countShards(c *kvdpb.ShardCounts) string {
 		n    uint32
 		what string
 	}{
-		{c.GetLost(), "without a majority"}, {c.GetElecting(), "without an owner"},
+		{c.GetLost(), "without a majority"}, {c.GetElecting(), "without an owner"}, {c.GetBlocked(), "blocked by a transaction"},
 		{c.GetUnderReplicated(), "under-replicated"}, {c.GetChanging(), "changing"},
 	} {
 		if one.n > 0 {

@@ -503,7 +503,10 @@ type ReplicaStatus struct {
 	// replica is the id of the replica that answers.
 	Replica uint64 `protobuf:"varint,9,opt,name=replica,proto3" json:"replica,omitempty"`
 	// traffic is what the replica served of late as the owner; missing if nobody has measured it.
-	Traffic       *Traffic `protobuf:"bytes,10,opt,name=traffic,proto3" json:"traffic,omitempty"`
+	Traffic *Traffic `protobuf:"bytes,10,opt,name=traffic,proto3" json:"traffic,omitempty"`
+	// awaited_keys is set by an owner whose writes are blocked by undecided cross-shard transactions.
+	// It holds encoded keys of the shards that have to report the outcomes.
+	AwaitedKeys   [][]byte `protobuf:"bytes,20,rep,name=awaited_keys,json=awaitedKeys,proto3" json:"awaited_keys,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -604,6 +607,13 @@ func (x *ReplicaStatus) GetReplica() uint64 {
 func (x *ReplicaStatus) GetTraffic() *Traffic {
 	if x != nil {
 		return x.Traffic
+	}
+	return nil
+}
+
+func (x *ReplicaStatus) GetAwaitedKeys() [][]byte {
+	if x != nil {
+		return x.AwaitedKeys
 	}
 	return nil
 }
@@ -838,7 +848,7 @@ const file_kvdpb_router_proto_rawDesc = "" +
 	"\x05brief\x18\x02 \x01(\bR\x05brief\"]\n" +
 	"\x10DescribeResponse\x120\n" +
 	"\breplicas\x18\x01 \x03(\v2\x14.kvdpb.ReplicaStatusR\breplicas\x12\x17\n" +
-	"\ano_room\x18\x02 \x01(\tR\x06noRoom\"\xac\x02\n" +
+	"\ano_room\x18\x02 \x01(\tR\x06noRoom\"\xcf\x02\n" +
 	"\rReplicaStatus\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\x04R\x05shard\x12!\n" +
 	"\fowner_member\x18\x02 \x01(\x04R\vownerMember\x12\x14\n" +
@@ -851,7 +861,8 @@ const file_kvdpb_router_proto_rawDesc = "" +
 	"\x05phase\x18\b \x01(\tR\x05phase\x12\x18\n" +
 	"\areplica\x18\t \x01(\x04R\areplica\x12(\n" +
 	"\atraffic\x18\n" +
-	" \x01(\v2\x0e.kvdpb.TrafficR\atraffic\" \n" +
+	" \x01(\v2\x0e.kvdpb.TrafficR\atraffic\x12!\n" +
+	"\fawaited_keys\x18\x14 \x03(\fR\vawaitedKeys\" \n" +
 	"\fSplitRequest\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\fR\x03key\"_\n" +
 	"\rSplitResponse\x12%\n" +

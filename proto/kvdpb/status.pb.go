@@ -33,7 +33,9 @@ const (
 	Problem_SHARDS_LOST Problem_Kind = 3
 	// SHARDS_ELECTING: some shards have no owner that serves them.
 	Problem_SHARDS_ELECTING Problem_Kind = 4
-	Problem_MEMBER_DOWN     Problem_Kind = 5
+	// SHARDS_BLOCKED: the writes of some shards wait for the outcome of a cross-shard transaction.
+	Problem_SHARDS_BLOCKED Problem_Kind = 75
+	Problem_MEMBER_DOWN    Problem_Kind = 5
 	// MEMBER_SILENT: the member is connected and does not answer.
 	Problem_MEMBER_SILENT Problem_Kind = 6
 	// MEMBER_NEVER_STARTED: it was added and has not run yet.
@@ -78,6 +80,7 @@ var (
 		2:  "NO_LEADER",
 		3:  "SHARDS_LOST",
 		4:  "SHARDS_ELECTING",
+		75: "SHARDS_BLOCKED",
 		5:  "MEMBER_DOWN",
 		6:  "MEMBER_SILENT",
 		7:  "MEMBER_NEVER_STARTED",
@@ -103,6 +106,7 @@ var (
 		"NO_LEADER":            2,
 		"SHARDS_LOST":          3,
 		"SHARDS_ELECTING":      4,
+		"SHARDS_BLOCKED":       75,
 		"MEMBER_DOWN":          5,
 		"MEMBER_SILENT":        6,
 		"MEMBER_NEVER_STARTED": 7,
@@ -1621,6 +1625,9 @@ type ShardCounts struct {
 	Serving  uint32 `protobuf:"varint,2,opt,name=serving,proto3" json:"serving,omitempty"`
 	Electing uint32 `protobuf:"varint,3,opt,name=electing,proto3" json:"electing,omitempty"`
 	Lost     uint32 `protobuf:"varint,4,opt,name=lost,proto3" json:"lost,omitempty"`
+	// blocked have an owner, but cannot write until another shard reports the outcome of a
+	// cross-shard transaction. They do not count as serving.
+	Blocked uint32 `protobuf:"varint,20,opt,name=blocked,proto3" json:"blocked,omitempty"`
 	// under_replicated have fewer running replicas than they should have. They are in one of the
 	// numbers above as well.
 	UnderReplicated uint32 `protobuf:"varint,5,opt,name=under_replicated,json=underReplicated,proto3" json:"under_replicated,omitempty"`
@@ -1684,6 +1691,13 @@ func (x *ShardCounts) GetElecting() uint32 {
 func (x *ShardCounts) GetLost() uint32 {
 	if x != nil {
 		return x.Lost
+	}
+	return 0
+}
+
+func (x *ShardCounts) GetBlocked() uint32 {
+	if x != nil {
+		return x.Blocked
 	}
 	return 0
 }
@@ -2147,12 +2161,13 @@ const file_kvdpb_status_proto_rawDesc = "" +
 	"\n" +
 	"stop_costs\x18\f \x01(\rR\tstopCosts\x12\x1d\n" +
 	"\n" +
-	"loss_costs\x18\r \x01(\rR\tlossCosts\"\xb4\x01\n" +
+	"loss_costs\x18\r \x01(\rR\tlossCosts\"\xce\x01\n" +
 	"\vShardCounts\x12\x14\n" +
 	"\x05total\x18\x01 \x01(\rR\x05total\x12\x18\n" +
 	"\aserving\x18\x02 \x01(\rR\aserving\x12\x1a\n" +
 	"\belecting\x18\x03 \x01(\rR\belecting\x12\x12\n" +
-	"\x04lost\x18\x04 \x01(\rR\x04lost\x12)\n" +
+	"\x04lost\x18\x04 \x01(\rR\x04lost\x12\x18\n" +
+	"\ablocked\x18\x14 \x01(\rR\ablocked\x12)\n" +
 	"\x10under_replicated\x18\x05 \x01(\rR\x0funderReplicated\x12\x1a\n" +
 	"\bchanging\x18\x06 \x01(\rR\bchanging\":\n" +
 	"\x0eShardOperation\x12\x14\n" +
@@ -2166,7 +2181,7 @@ const file_kvdpb_status_proto_rawDesc = "" +
 	"\fend_internal\x18\x05 \x01(\bR\vendInternal\x12&\n" +
 	"\x0fowner_member_id\x18\x06 \x01(\x04R\rownerMemberId\x12*\n" +
 	"\x11owner_member_name\x18\a \x01(\tR\x0fownerMemberName\x12(\n" +
-	"\atraffic\x18\b \x01(\v2\x0e.kvdpb.TrafficR\atraffic\"\x9e\x05\n" +
+	"\atraffic\x18\b \x01(\v2\x0e.kvdpb.TrafficR\atraffic\"\xb2\x05\n" +
 	"\aProblem\x12'\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x13.kvdpb.Problem.KindR\x04kind\x12\x1b\n" +
 	"\tmember_id\x18\x02 \x01(\x04R\bmemberId\x12\x16\n" +
@@ -2175,13 +2190,14 @@ const file_kvdpb_status_proto_rawDesc = "" +
 	"shardCount\x12\x12\n" +
 	"\x04what\x18\x05 \x01(\tR\x04what\x12\x16\n" +
 	"\x06advice\x18\x06 \x01(\tR\x06advice\x12\x18\n" +
-	"\acommand\x18\a \x01(\tR\acommand\"\xcd\x03\n" +
+	"\acommand\x18\a \x01(\tR\acommand\"\xe1\x03\n" +
 	"\x04Kind\x12\v\n" +
 	"\aUNKNOWN\x10\x00\x12\x0f\n" +
 	"\vNO_MAJORITY\x10\x01\x12\r\n" +
 	"\tNO_LEADER\x10\x02\x12\x0f\n" +
 	"\vSHARDS_LOST\x10\x03\x12\x13\n" +
-	"\x0fSHARDS_ELECTING\x10\x04\x12\x0f\n" +
+	"\x0fSHARDS_ELECTING\x10\x04\x12\x12\n" +
+	"\x0eSHARDS_BLOCKED\x10K\x12\x0f\n" +
 	"\vMEMBER_DOWN\x10\x05\x12\x11\n" +
 	"\rMEMBER_SILENT\x10\x06\x12\x18\n" +
 	"\x14MEMBER_NEVER_STARTED\x10\a\x12\x12\n" +

@@ -88,6 +88,7 @@ func (j *judgement) shards() {
 			"start the members that are down; to see which members hold the replicas, run", j.to.Command("shard list"))
 		shards(kvdpb.Problem_SHARDS_ELECTING, j.k.electing, "without a serving owner: requests for the affected keys are waiting",
 			"electing an owner takes a few seconds; check again", j.to.Command("shard list"))
+		j.blocked()
 	}
 	shards(kvdpb.Problem_UNDER_REPLICATED, j.k.thin, "with fewer replicas than configured",
 		"the cluster adds replicas automatically if the repair setting is on; to start now, run", j.to.Command("shard rebalance"))

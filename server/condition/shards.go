@@ -21,6 +21,8 @@ type census struct {
 	// lost, electing and thin are shards without a majority, without an owner that serves, and with
 	// fewer replicas than they should have, wherever these are.
 	lost, electing, thin shardList
+	// blocked shards cannot write until the awaited shards report the outcome of a transaction.
+	blocked, awaited shardList
 	// shortage is set if no member is safe to stop although the cluster is large enough.
 	shortage *safety.Shortage
 	// needed are the members that must not be removed, with what to do instead.
@@ -69,6 +71,10 @@ func count(infos []router.ShardInfo, up map[uint64]bool, want int, name func(uin
 		case votersUp <= voters/2:
 			k.counts.Lost++
 			k.lost.add(d.Shard)
+		case len(i.Status.GetAwaitedKeys()) > 0:
+			k.counts.Blocked++
+			k.blocked.add(d.Shard)
+			k.owned[i.Status.OwnerMember]++
 		case shard.Phase(i.Status.GetPhase()).Serves() && up[i.Status.OwnerMember]:
 			k.counts.Serving++
 			k.owned[i.Status.OwnerMember]++
@@ -89,6 +95,7 @@ func count(infos []router.ShardInfo, up map[uint64]bool, want int, name func(uin
 			}
 		}
 	}
+	k.awaited = awaitedShards(infos)
 	return k
 }
 

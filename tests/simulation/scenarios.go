@@ -49,6 +49,7 @@ var scenarios = []scenario{
 	{name: "clock-set-back", members: 3, shards: 3, story: setClocksBack},
 	{name: "snapshot-and-clock", members: 3, shards: 1, together: true, story: failSnapshotThenSetClocksBack},
 	{name: "lost-quorum", members: 3, shards: 1, together: true, story: loseQuorum},
+	{name: "shard-lost-quorum", members: 5, shards: 4, together: true, story: loseShardQuorum},
 	{name: "lease-owner-killed", members: 3, shards: 1, together: true, story: killLeaseOwner},
 	{name: "merge-owner-killed", members: 3, shards: 1, together: true, story: killDuringMerge},
 	{name: "blackout-after-move", members: 4, shards: 1, together: true, story: blackoutAfterMove},

@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/kvd-io/kvd/auth"
+	"github.com/kvd-io/kvd/internal/crossshard"
 	"github.com/kvd-io/kvd/internal/peercall"
 	"github.com/kvd-io/kvd/lease"
 	"github.com/kvd-io/kvd/placement"
@@ -56,6 +57,7 @@ type Cluster struct {
 	replicas   replicaTable
 	hooks      hooks
 	leadership leadership
+	ledger     crossshard.Ledger
 }
 
 // Open builds the data path and starts the local replica of the placement group. It does not wait

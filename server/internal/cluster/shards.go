@@ -53,7 +53,7 @@ func (c *Cluster) openShards() (err error) {
 	c.Manager, err = manager.New(manager.Config{
 		Member: self, Incarnation: c.Identity.Incarnation, Dir: dir, Engine: c.Host.Engine, Heads: c.Host.Heads,
 		Raft: c.Groups, Bind: func(id uint64) shard.Raft { return shard.Bind(c.Host.Raft, c.Groups.ID(id)) },
-		Placement: state, Sequencer: c.Placement, Sink: c.Hub, Txns: c.Router, Level: c.Level,
+		Placement: state, Sequencer: c.Placement, Sink: c.Hub, Txns: transactions{c.Router, c}, Level: c.Level,
 		Leases: lease.Shards{Manager: c.Leases}, Standby: state.leasesFrozen,
 		Alive: c.Alive, Leaves: c.Placement.Leaves, Strained: c.Host.Raft.Strained, Ask: c.replicaStatus,
 		Room: capacity.check, Seeds: c.Host.Descriptors.Seeds, Fitness: c.Fitness,

@@ -54,6 +54,8 @@ type boarding struct {
 	// pipeline.
 	locked, open  bool
 	writes, bytes int
+	// unavailable means that the writes that need the pipeline must be abandoned.
+	unavailable bool
 }
 
 // EnqueueCross adds a write to those that wait for a commit group.
@@ -161,7 +163,7 @@ func (c *GroupCommitter) formGroup() (group []*CrossWrite, participants []partic
 				p.beginBoarding()
 				locked = append(locked, p)
 			}
-			fits, over = fits && p.hasRoom(part.Bytes), over || p.env.Over()
+			fits, over = fits && p.hasRoom(part.Bytes), over || p.boarding.unavailable || p.env.Over()
 			if p.boarding.writes == 0 {
 				added++
 			}
@@ -210,6 +212,7 @@ func (c *GroupCommitter) formGroup() (group []*CrossWrite, participants []partic
 // committer, and would otherwise starve behind one commit group after another.
 func (p *Pipeline) beginBoarding() {
 	p.turn.Lock()
+	unavailable := !p.env.CanStage()
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.ownWorkLocked() {
@@ -217,6 +220,7 @@ func (p *Pipeline) beginBoarding() {
 		p.Kick()
 	}
 	p.boarding = boarding{locked: true, open: p.env.Serves() && p.openLocked() && p.mu.absorb == nil && !p.writesReadyLocked()}
+	p.boarding.unavailable = unavailable
 }
 
 func (p *Pipeline) hasRoom(bytes int) bool {

@@ -26,6 +26,8 @@ type Env struct {
 	// Stage turns cross-shard writes that have their revisions into one Prepare step for each of
 	// their pipelines. The committer calls it while it holds the turns of these pipelines.
 	Stage func(group []*CrossWrite) map[*Pipeline]Step
+	// CanStage returns false if a commit group that includes this pipeline would stay undecided.
+	CanStage func() bool
 	// Go runs a task on some other goroutine.
 	Go  func(task func())
 	Now func() time.Time

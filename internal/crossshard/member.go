@@ -1,0 +1,50 @@
+package crossshard
+
+import (
+	"context"
+
+	"github.com/kvd-io/kvd/proto/kvdpb"
+)
+
+// Member extends shard.TxnResolver and backup.Replicas. Those interfaces are released and cannot
+// gain methods.
+type Member interface {
+	// HasQuorum returns false if this member reaches too few of a shard's voters.
+	HasQuorum(shard uint64) bool
+	// Ledger returns the ledger that this member's replicas share.
+	Ledger() *Ledger
+	// ResolvedRevision returns a revision up to which all local replicas have applied every write,
+	// or 0 if none is known. It needs no quorum.
+	ResolvedRevision(ctx context.Context) int64
+}
+
+// MemberOf returns dependency as a Member. If it is not one, the result knows of no problem.
+func MemberOf(dependency any) Member {
+	if m, ok := dependency.(Member); ok {
+		return m
+	}
+	return standalone{}
+}
+
+type standalone struct{}
+
+func (standalone) HasQuorum(uint64) bool                  { return true }
+func (standalone) Ledger() *Ledger                        { return &Ledger{} }
+func (standalone) ResolvedRevision(context.Context) int64 { return 0 }
+
+// HasQuorum reports whether the connected members may form a quorum of a shard. A descriptor does
+// not show whether a replica that is joining or leaving votes at this moment, so such a replica
+// counts only if it is connected. An unknown shard has quorum.
+func HasQuorum(d *kvdpb.Descriptor, connected func(member uint64) bool) bool {
+	up, down := 0, 0
+	for _, r := range d.GetReplicas() {
+		switch changing := r.Joining || r.Leaving || r.Rebuild; {
+		case r.NonVoting && !changing:
+		case connected(r.Member):
+			up++
+		case !changing:
+			down++
+		}
+	}
+	return down == 0 || up > down
+}

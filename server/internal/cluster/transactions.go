@@ -1,0 +1,40 @@
+package cluster
+
+import (
+	"context"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/kvd-io/kvd/internal/crossshard"
+	"github.com/kvd-io/kvd/shard"
+)
+
+// resolvedTimeout limits a serializable read that the local replicas cannot serve.
+const resolvedTimeout = time.Second
+
+// transactions is what the replicas need for cross-shard transactions.
+type transactions struct {
+	shard.TxnResolver
+	crossshard.Member
+}
+
+// HasQuorum implements crossshard.Member.
+func (c *Cluster) HasQuorum(id uint64) bool {
+	return crossshard.HasQuorum(c.Placement.Map().ByID(id), c.Alive)
+}
+
+// Ledger implements crossshard.Member.
+func (c *Cluster) Ledger() *crossshard.Ledger { return &c.ledger }
+
+// ResolvedRevision implements crossshard.Member. A serializable read of all keys is served at that
+// revision. Without a sequencer, it cannot fall back to other members.
+func (c *Cluster) ResolvedRevision(ctx context.Context) int64 {
+	ctx, cancel := context.WithTimeout(ctx, resolvedTimeout)
+	defer cancel()
+	resp, err := c.Router.Range(ctx, &pb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}, Serializable: true, CountOnly: true})
+	if err != nil || c.Placement.SequencerMember() != 0 {
+		return 0
+	}
+	return resp.Header.Revision
+}
