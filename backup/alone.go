@@ -9,26 +9,43 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/kvd-io/kvd/shard"
+	"github.com/kvd-io/kvd/internal/crossshard"
 )
 
 // aloneMark is appended to the version of a snapshot that was saved without a quorum. etcdctl
 // prints the version. The suffix is semantic version build metadata, so programs still parse it.
 const aloneMark = "+one-member-without-majority"
 
-// pinOwn pins this member's own replicas at their applied state, for a save without a quorum. No
-// shard is rolled back to a common revision, because this may be the only copy of its data. So, as
-// after --force-new-cluster, the newest writes may be present in one shard and missing in another.
+// pinOwn pins this member's own replicas at their applied state, for a save without a quorum. This
+// may be the only copy of the data, so writes are left out only to keep a transaction atomic. The
+// newest single-shard writes may therefore be present in one shard and missing in another.
 func (s *Saver) pinOwn(ctx context.Context) (*pinned, error) {
 	ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
 	defer cancel()
+	member := crossshard.MemberOf(s.cfg.Replicas)
+	resolved := member.ResolvedRevision(ctx)
 	view := s.cfg.Cluster.View()
-	p := &pinned{revision: max(view.CompactRevision, 1), compact: view.CompactRevision, view: view, alone: true}
+	p := &pinned{revision: max(view.CompactRevision, 1), view: view, alone: true}
+	var sources []*localSource
+	var err error
+	ledger, dropped := member.Ledger().Observe(func() { sources, err = s.pinReplicas(ctx, p) })
+	if err == nil {
+		err = s.completeTxns(p, sources, ledger, resolved, dropped)
+	}
+	if err != nil {
+		p.close()
+		return nil, err
+	}
+	s.cfg.Logger.Warn("quorum is lost: saving a snapshot of this member's own replicas, which may be missing the latest writes",
+		zap.Int64("revision", p.revision), zap.Int("shards", len(sources)))
+	return p, nil
+}
+
+// pinReplicas adds the local replicas of all shards to p, and returns them in key order.
+func (s *Saver) pinReplicas(ctx context.Context, p *pinned) (sources []*localSource, _ error) {
 	live := p.view.Map.Live()
-	p.wants, p.sources = make([]want, len(live)), make([]source, len(live))
 	var missing []string
-	var pins []*shard.Pinned
-	for i, d := range live {
+	for _, d := range live {
 		r, ok := s.cfg.Replicas.Replica(d.Shard)
 		if !ok {
 			missing = append(missing, fmt.Sprint(d.Shard))
@@ -36,30 +53,48 @@ func (s *Saver) pinOwn(ctx context.Context) (*pinned, error) {
 		}
 		pin, err := r.Pin(ctx, 0, 0, 0)
 		if err != nil {
-			p.close()
 			return nil, fmt.Errorf("pin shard %d: %w", d.Shard, err)
 		}
-		p.wants[i] = want{shard: d.Shard}
-		p.sources[i] = &localSource{pin: pin}
+		src := &localSource{pin: pin, want: want{shard: d.Shard}}
+		sources, p.sources, p.wants = append(sources, src), append(p.sources, src), append(p.wants, src.want)
 		p.revision = max(p.revision, pin.LastRevision(), pin.CompactRevision())
-		pins = append(pins, pin)
 	}
 	if len(missing) > 0 {
-		p.close()
 		return nil, status.Errorf(codes.FailedPrecondition,
 			"kvd: snapshot: there is no majority, and this member has no data of %d of %d shards (%s): "+
 				"save the snapshot from a member that has replicas of all shards",
 			len(missing), len(live), strings.Join(missing, ", "))
 	}
-	for i, pin := range pins {
-		p.wants[i].revision = p.revision
-		p.sources[i] = &localSource{pin: pin, want: p.wants[i]}
+	return sources, p.check()
+}
+
+// completeTxns makes the sources show each cross-shard transaction entirely or not at all. The
+// file keeps the highest revision in any case, so that a restored cluster does not reuse one.
+func (s *Saver) completeTxns(p *pinned, sources []*localSource, ledger []crossshard.Commit, resolved, dropped int64) (err error) {
+	shards := make([]*shardTxns, len(sources))
+	for i, src := range sources {
+		if shards[i], err = loadTxns(src.pin); err != nil {
+			return fmt.Errorf("read the transactions of shard %d: %w", src.want.shard, err)
+		}
 	}
-	if err := p.check(); err != nil {
-		p.close()
-		return nil, err
+	txns := decideTxns(shards, ledger)
+	for _, c := range txns.commits {
+		p.revision = max(p.revision, c.Record.Revision)
 	}
-	s.cfg.Logger.Warn("quorum is lost: saving a snapshot of this member's own replicas, which may be missing the latest writes",
-		zap.Int64("revision", p.revision), zap.Int("shards", len(live)))
-	return p, nil
+	upto := min(p.revision, txns.completeUpTo(resolved, dropped))
+	if upto < p.compact {
+		return status.Errorf(codes.FailedPrecondition,
+			"kvd: snapshot: there is no majority, this member has only a part of a transaction after revision %d, "+
+				"and its history is compacted at revision %d: save the snapshot from another member, or see docs/recovery.md",
+			upto, p.compact)
+	}
+	if upto < p.revision {
+		s.cfg.Logger.Warn("this member has only a part of a cross-shard transaction: the snapshot omits it and all later writes",
+			zap.Int64("last-saved-revision", upto), zap.Int64("revision", p.revision))
+	}
+	p.compact = max(p.compact, min(p.view.CompactRevision, upto))
+	for i, src := range sources {
+		src.want.revision, src.pending = upto, txns.pending(shards[i])
+	}
+	return nil
 }

@@ -33,6 +33,14 @@
 // on disk, and are smaller than the file. Each save keeps them in its own directory, which is
 // removed when the save ends, or at the next start.
 //
+// # Saving without quorum
+//
+// A member without quorum saves its own replicas. It adds the prepared parts of the cross-shard
+// transactions that these replicas prove to be committed. If a replica has not received its part of
+// such a transaction, the rows of all shards end before that transaction, because later writes may
+// depend on it. The proof is incomplete only for a replica that is still catching up with what
+// another local replica got from a Raft snapshot or before a restart (crossshard.Ledger).
+//
 // # Restoring
 //
 // See Restore. The new IDs are derived from the members, the token and the file's hash, so members

@@ -207,7 +207,8 @@ func (s *Saver) spoolShard(ctx context.Context, p *pinned, i int, into *spool) e
 	}
 	for attempt := 0; ; attempt++ {
 		err := p.sources[i].read(ctx, f.key, p.compact, to)
-		if err == nil || ctx.Err() != nil || !errors.Is(err, errSourceLost) || attempt == maxReopens {
+		// Without quorum, another replica may have applied other transactions.
+		if err == nil || ctx.Err() != nil || p.alone || !errors.Is(err, errSourceLost) || attempt == maxReopens {
 			return err
 		}
 		s.cfg.Logger.Warn("a replica became unavailable during a snapshot; continuing with another replica",

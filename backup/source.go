@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -52,6 +53,9 @@ type want struct {
 type localSource struct {
 	pin  *shard.Pinned
 	want want
+	// pending is read as if it were applied. Only a save without quorum has any, and such a save
+	// reads each shard from its first key.
+	pending []pendingPart
 }
 
 func (s *Saver) openLocal(ctx context.Context, w want) (source, error) {
@@ -87,13 +91,33 @@ func (l *localSource) rows(ctx context.Context, start []byte, compact int64, to 
 	sn := l.pin.NewSnapshot()
 	defer sn.Close()
 	span := l.pin.Span().Intersect(keyspace.Span{Start: start, End: keyspace.UserEnd()})
+	pending, err := pendingVersions(sn, l.pending, l.want.revision)
+	if err != nil {
+		return err
+	}
 	var it item
-	return sn.Versions(ctx, span, compact, l.want.revision, func(v *mvcc.Version) error {
+	emit := func(v *mvcc.Version) error {
 		if !it.set(v) {
 			return nil
 		}
 		return to.row(&it)
+	}
+	emitPending := func(upto []byte) (err error) {
+		for ; err == nil && len(pending) > 0 && bytes.Compare(pending[0].Key, upto) <= 0; pending = pending[1:] {
+			err = emit(&pending[0])
+		}
+		return err
+	}
+	err = sn.Versions(ctx, span, compact, l.want.revision, func(v *mvcc.Version) error {
+		if err := emitPending(v.Key); err != nil {
+			return err
+		}
+		return emit(v)
 	})
+	if err != nil {
+		return err
+	}
+	return emitPending(span.End)
 }
 
 // remoteSource reads a replica of another member.

@@ -10,6 +10,7 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/kvd-io/kvd/internal/crossshard"
 	"github.com/kvd-io/kvd/internal/invariants"
 	"github.com/kvd-io/kvd/internal/tracing"
 	"github.com/kvd-io/kvd/multiraft"
@@ -42,6 +43,8 @@ type machine struct {
 	published atomic.Int64
 	// forgotten remembers the commits whose records were removed recently.
 	forgotten forgottenCommits
+	// commits are the cross-shard commits of the group that is being applied.
+	commits []crossshard.Commit
 
 	// Buffers that are reused for each group.
 	batches  []command.Batch
@@ -126,6 +129,7 @@ func (m *machine) publish(applied uint64) {
 }
 
 func (m *machine) publishProgress(applied uint64) {
+	m.reportCommits()
 	m.published.Store(m.LastRevision)
 	m.r.applied.Store(applied)
 }
@@ -199,6 +203,7 @@ func (m *machine) applyWriteGroup(entries []multiraft.Entry) error {
 					continue
 				}
 				m.Txns.Records[string(record.GetTxn())] = record
+				m.commits = append(m.commits, crossshard.Commit{Record: record, First: t.Revision})
 				if err := m.stageCommit(staged, record); err != nil {
 					return err
 				}

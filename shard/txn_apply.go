@@ -5,6 +5,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/kvd-io/kvd/internal/crossshard"
 	"github.com/kvd-io/kvd/internal/invariants"
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -67,6 +68,7 @@ func (m *machine) applyTransactions(staged *mvcc.Batch, c *kvdpb.ShardTransactio
 			continue
 		}
 		m.LastRevision = d.GetRevision()
+		m.commits = append(m.commits, crossshard.CommitOf(p, d.GetRevision()))
 		if p.Staged != nil {
 			txns, err := m.commitStaged(staged, p)
 			if err != nil {
@@ -148,6 +150,14 @@ func decodeStaged(s *kvdpb.StagedWrites) ([]command.Txn, error) {
 		return nil, fmt.Errorf("decode staged writes: %w", err)
 	}
 	return b.Txns, nil
+}
+
+// reportCommits adds the commits that the store has just applied to the member's ledger.
+func (m *machine) reportCommits() {
+	for _, c := range m.commits {
+		crossshard.MemberOf(m.r.cfg.Txns).Ledger().Applied(m.r.cfg.Shard, c)
+	}
+	m.commits = nil
 }
 
 // tellTransactions tells the tenure what became of a command of its epoch.

@@ -10,6 +10,7 @@ import (
 
 	"github.com/kvd-io/kvd/api"
 	"github.com/kvd-io/kvd/backup"
+	"github.com/kvd-io/kvd/internal/crossshard"
 	"github.com/kvd-io/kvd/internal/feature"
 	"github.com/kvd-io/kvd/placement"
 	"github.com/kvd-io/kvd/server/archiver"
@@ -29,8 +30,9 @@ type Backups struct {
 // Open must be called before the cluster starts.
 func Open(c *cluster.Cluster) (*Backups, error) {
 	b := &Backups{c: c}
+	from := source{Node: c.Placement, Member: c, c: c}
 	saver, err := backup.New(backup.Config{
-		Member: c.Identity.Member, Dir: filepath.Join(c.Dir, "backup"), Cluster: source{c.Placement, c}, Replicas: source{c.Placement, c},
+		Member: c.Identity.Member, Dir: filepath.Join(c.Dir, "backup"), Cluster: from, Replicas: from,
 		Alarms: func() []*pb.AlarmMember { return api.AlarmMembers(c.Placement.StandingAlarms()) },
 		Alone:  b.alone, ClusterVersion: version.Cluster(), Logger: c.Log.Named("backup"),
 	})
@@ -54,6 +56,7 @@ func (b *Backups) Feature() feature.Feature {
 // source implements backup.Cluster and backup.Replicas.
 type source struct {
 	*placement.Node
+	crossshard.Member
 	c *cluster.Cluster
 }
 

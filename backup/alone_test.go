@@ -1,0 +1,266 @@
+package backup
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/kvd-io/kvd/backup/etcdfile"
+	"github.com/kvd-io/kvd/internal/crossshard"
+	"github.com/kvd-io/kvd/multiraft"
+	"github.com/kvd-io/kvd/mvcc"
+	"github.com/kvd-io/kvd/mvcc/keyspace"
+	"github.com/kvd-io/kvd/placement/authstate"
+	"github.com/kvd-io/kvd/placement/clusterstate"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/shard"
+	"github.com/kvd-io/kvd/shard/command"
+	"github.com/kvd-io/kvd/shard/ownership"
+	"github.com/kvd-io/kvd/shard/shardstate"
+)
+
+// The shards of a survivor meet at the key "m".
+const left, right = 2, 3
+
+// survivor is a member without quorum. The test applies the log entries of its replicas.
+type survivor struct {
+	Cluster
+	shard.TxnResolver
+	t        *testing.T
+	view     *clusterstate.View
+	replicas map[uint64]*shard.Replica
+	seq      map[uint64]uint64
+	ledger   *crossshard.Ledger
+	resolved int64
+}
+
+func (s *survivor) View() *clusterstate.View                 { return s.view }
+func (s *survivor) Replica(id uint64) (*shard.Replica, bool) { return s.replicas[id], true }
+func (s *survivor) HasQuorum(uint64) bool                    { return false }
+func (s *survivor) Ledger() *crossshard.Ledger               { return s.ledger }
+func (s *survivor) ResolvedRevision(context.Context) int64   { return s.resolved }
+
+// newSurvivor returns a member that has the keys b and c at revision 2.
+func newSurvivor(t *testing.T) *survivor {
+	descs := map[uint64]*kvdpb.Descriptor{
+		left:  {Shard: left, Generation: 1, Start: keyspace.Min(), End: userKey("m")},
+		right: {Shard: right, Generation: 1, Start: userKey("m"), End: keyspace.Max()},
+	}
+	s := &survivor{
+		t: t, view: &clusterstate.View{Map: clusterstate.NewMap(1, descs), Auth: &authstate.State{}},
+		replicas: map[uint64]*shard.Replica{}, seq: map[uint64]uint64{}, ledger: &crossshard.Ledger{},
+	}
+	engine, err := mvcc.NewEngine(mvcc.EngineOptions{NoBackground: true})
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, engine.Close()) })
+	for id, d := range descs {
+		r, err := shard.New(shard.Config{
+			Member: 1, Incarnation: 1, Shard: id, Replica: 1, Engine: engine, Dir: t.TempDir(), Txns: s,
+			Raft: struct{ shard.Raft }{}, Sequencer: struct{ ownership.Sequencer }{}, Workers: shard.NewWorkers(1),
+		})
+		require.NoError(t, err)
+		_, err = r.Open(nil)
+		require.NoError(t, err)
+		t.Cleanup(func() { require.NoError(t, r.Close()) })
+		s.replicas[id] = r
+		s.command(id, &kvdpb.ShardCommand{Command: &kvdpb.ShardCommand_Init{Init: &kvdpb.ShardInit{Descriptor_: d}}})
+		s.command(id, &kvdpb.ShardCommand{Command: &kvdpb.ShardCommand_Claim{Claim: &kvdpb.Claim{Member: 2, Replica: 2, Incarnation: 1}}})
+		s.command(id, &kvdpb.ShardCommand{Command: &kvdpb.ShardCommand_Serving{Serving: &kvdpb.Serving{Epoch: 1}}})
+	}
+	s.write(left, command.Txn{Revision: 2, Effects: []mvcc.Effect{creation("b"), creation("c")}})
+	return s
+}
+
+func userKey(key string) []byte { return keyspace.User([]byte(key)) }
+
+func creation(key string) mvcc.Effect {
+	return mvcc.Effect{Key: userKey(key), Value: []byte("v"), Version: 1}
+}
+
+func (s *survivor) apply(id uint64, cmd []byte) {
+	index, _ := s.replicas[id].Applied()
+	entries := []multiraft.Entry{{Index: index + 1, Cmd: cmd}}
+	require.NoError(s.t, s.replicas[id].Apply(entries))
+	require.Equal(s.t, shardstate.Accepted, shardstate.Rejection(entries[0].Result))
+}
+
+func (s *survivor) command(id uint64, c *kvdpb.ShardCommand) {
+	cmd, err := proto.Marshal(c)
+	require.NoError(s.t, err)
+	s.apply(id, cmd)
+}
+
+func (s *survivor) write(id uint64, txn command.Txn) {
+	s.apply(id, (&command.Batch{Epoch: 1, Seq: s.seq[id], Txns: []command.Txn{txn}}).Encode())
+	s.seq[id]++
+}
+
+func (s *survivor) step(id uint64, c *kvdpb.ShardTransactions) {
+	c.Epoch, c.Seq = 1, s.seq[id]
+	s.command(id, &kvdpb.ShardCommand{Command: &kvdpb.ShardCommand_Transactions{Transactions: c}})
+	s.seq[id]++
+}
+
+var txnID = []byte("t")
+
+func (s *survivor) decide(id uint64, revision int64) {
+	s.step(id, &kvdpb.ShardTransactions{Decisions: []*kvdpb.TxnDecision{{Txn: txnID, Revision: revision}}})
+}
+
+func (s *survivor) forget(id uint64) { s.step(id, &kvdpb.ShardTransactions{Forgets: [][]byte{txnID}}) }
+
+// stage stages a part of a commit group with the revisions 4 and 5.
+func (s *survivor) stage(id uint64) {
+	update := mvcc.Effect{Key: userKey("b"), Value: []byte("w"), Create: 2, Version: 2, Lease: 7}
+	effects, subs := []mvcc.Effect{update, creation("a")}, []int64{0}
+	if id == right {
+		effects, subs = []mvcc.Effect{creation("y"), creation("z")}, []int64{1}
+	}
+	batch := command.Batch{History: true, Txns: []command.Txn{
+		{Revision: 4, Effects: effects[:1], Subs: subs}, {Revision: 5, Effects: effects[1:], Subs: subs},
+	}}
+	s.step(id, &kvdpb.ShardTransactions{Prepares: []*kvdpb.Prepared{{
+		Txn: txnID, Anchor: s.replicas[id].Descriptor().Start, Participants: []*kvdpb.KeySpan{{Start: keyspace.Min()}, {Start: userKey("m")}},
+		Staged: &kvdpb.StagedWrites{FirstRevision: 4, LastRevision: 5, Batch: batch.Encode()},
+	}}})
+}
+
+var anchorParticipants = []*kvdpb.KeySpan{{Start: userKey("b"), End: userKey("m")}}
+
+// prepare prepares the left part of an anchor commit: a bulk delete, and a put that it deletes.
+func (s *survivor) prepare() {
+	bulk := mvcc.Effect{Key: userKey("b"), Tombstone: true, Bulk: &mvcc.BulkDelete{End: userKey("d"), Count: 2}}
+	put := creation("e")
+	del := mvcc.Effect{Key: put.Key, Tombstone: true, Ended: &mvcc.Put{Sub: 2, Value: put.Value, Version: 1}}
+	s.step(left, &kvdpb.ShardTransactions{Prepares: []*kvdpb.Prepared{{
+		Txn: txnID, Anchor: userKey("z"), Participants: anchorParticipants,
+		Effects: []*kvdpb.KeyEffect{shardstate.KeyEffect(&bulk, 0), shardstate.KeyEffect(&put, 2), shardstate.KeyEffect(&del, 3)},
+	}}})
+}
+
+func (s *survivor) commitAnchor() {
+	record, err := proto.Marshal(&kvdpb.TxnRecord{Txn: txnID, Anchor: userKey("z"), Participants: anchorParticipants})
+	require.NoError(s.t, err)
+	s.write(right, command.Txn{Revision: 5, Effects: []mvcc.Effect{creation("z")}, Subs: []int64{4}, Record: record})
+}
+
+func (s *survivor) save() (*File, error) {
+	saver, err := New(Config{Member: 1, Dir: s.t.TempDir(), Cluster: s, Replicas: s, Alone: func() bool { return true }})
+	require.NoError(s.t, err)
+	return saver.Save(s.t.Context())
+}
+
+// saved saves a snapshot and lists its rows and leases.
+func (s *survivor) saved() (rows []string) {
+	t := s.t
+	f, err := s.save()
+	require.NoError(t, err)
+	var file bytes.Buffer
+	require.NoError(t, f.WriteTo(t.Context(), &file))
+	require.NoError(t, f.Close())
+	path := filepath.Join(t.TempDir(), "db")
+	require.NoError(t, os.WriteFile(path, file.Bytes(), 0o600))
+	r, err := etcdfile.Open(path)
+	require.NoError(t, err)
+	require.NoError(t, r.Rows(t.Context(), func(rev etcdfile.Revision, kv *etcdfile.KeyValue) error {
+		if len(kv.Key) > 0 {
+			rows = append(rows, fmt.Sprintf("%v %s=%s %d %d %d", rev, kv.Key, kv.Value, kv.Create, kv.Version, kv.Lease))
+		}
+		return nil
+	}))
+	require.NoError(t, r.Leases(t.Context(), func(l etcdfile.Lease) error {
+		rows = append(rows, fmt.Sprint("lease ", l.ID))
+		return nil
+	}))
+	require.NoError(t, r.Close())
+	return rows
+}
+
+// However far each replica has applied its log, the snapshot has the whole transaction if both
+// parts have arrived, and none of it otherwise.
+func TestSaveWithoutQuorumKeepsTransactionsAtomic(t *testing.T) {
+	for name, logs := range map[string]func(*survivor) (l, r []func()){
+		"parallel commit": func(s *survivor) (l, r []func()) {
+			log := func(id uint64) []func() {
+				return []func(){func() { s.stage(id) }, func() { s.decide(id, 5) }, func() { s.forget(id) }}
+			}
+			return log(left), log(right)
+		},
+		"anchor commit": func(s *survivor) (l, r []func()) {
+			return []func(){s.prepare, func() { s.decide(left, 5) }}, []func(){s.commitAnchor, func() { s.forget(right) }}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			after := func(i, j int) []string {
+				s := newSurvivor(t)
+				l, r := logs(s)
+				for _, entry := range append(l[:i], r[:j]...) {
+					entry()
+				}
+				return s.saved()
+			}
+			l, r := logs(nil)
+			none, whole := after(0, 0), after(len(l), len(r))
+			require.Len(t, none, 2)
+			require.Len(t, whole, 7)
+			for i := range len(l) + 1 {
+				for j := range len(r) + 1 {
+					want := whole
+					if i == 0 || j == 0 {
+						want = none
+					}
+					require.Equal(t, want, after(i, j), "after %d left and %d right entries", i, j)
+				}
+			}
+		})
+	}
+}
+
+func TestSaveWithoutQuorumOmitsAbortedTransactions(t *testing.T) {
+	s := newSurvivor(t)
+	s.write(right, command.Txn{Revision: 6, Effects: []mvcc.Effect{creation("x")}})
+	want := s.saved()
+	s.prepare()
+	s.step(right, &kvdpb.ShardTransactions{Aborts: []*kvdpb.TxnRecord{{Txn: txnID, Anchor: userKey("z"), Participants: anchorParticipants}}})
+	require.Equal(t, want, s.saved())
+}
+
+func TestSaveWithoutQuorumUsesRecordsAfterARestart(t *testing.T) {
+	s := newSurvivor(t)
+	s.commitAnchor()
+	s.ledger = &crossshard.Ledger{}
+	require.Len(t, s.saved(), 2)
+	s.prepare()
+	require.Len(t, s.saved(), 7)
+}
+
+func TestSaveWithoutQuorumEndsBeforeAPartialTransaction(t *testing.T) {
+	s := newSurvivor(t)
+	s.write(right, command.Txn{Revision: 3, Effects: []mvcc.Effect{creation("w")}})
+	before := s.saved()
+	s.commitAnchor()
+	s.write(right, command.Txn{Revision: 6, Effects: []mvcc.Effect{creation("x")}})
+	s.view.CompactRevision = 6
+	require.Equal(t, before, s.saved())
+
+	s.command(right, &kvdpb.ShardCommand{Command: &kvdpb.ShardCommand_Compact{Compact: &kvdpb.ShardCompact{Revision: 6}}})
+	_, err := s.save()
+	require.ErrorContains(t, err, "only a part of a transaction after revision 4")
+
+	// After --force-new-cluster, a part can be missing from a replica that does not lag.
+	s.resolved = 6
+	require.Len(t, s.saved(), len(before)+2)
+}
+
+func TestLaggingReplicaMayLackCommitsThatTheLedgerDropped(t *testing.T) {
+	record := &kvdpb.TxnRecord{Txn: txnID, Anchor: userKey("z"), Participants: anchorParticipants, Revision: 90}
+	x := decideTxns([]*shardTxns{{revision: 10}, {start: userKey("m"), revision: 99}}, []crossshard.Commit{{Record: record, First: 90}})
+	require.EqualValues(t, 89, x.completeUpTo(0, 10))
+	require.EqualValues(t, 10, x.completeUpTo(0, 50))
+}
