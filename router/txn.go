@@ -59,6 +59,7 @@ func (x *transactions) coordinate(ctx context.Context, req *pb.TxnRequest, run e
 		}
 		discard()
 		x.courier.learnFrom(aborted.cause)
+		backOff(ctx, attempt, aborted.cause)
 		if err := x.courier.pause(ctx, f, nil, attempt, aborted.cause); err != nil {
 			return Response{}, err
 		}

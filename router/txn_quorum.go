@@ -3,11 +3,25 @@ package router
 import (
 	"context"
 	"errors"
+	"time"
 
 	"github.com/kvd-io/kvd/internal/crossshard"
+	"github.com/kvd-io/kvd/internal/pause"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard"
 )
+
+// maxBackoff limits the pause between attempts that an owner keeps rejecting.
+const maxBackoff = 200 * time.Millisecond
+
+// backOff slows down a transaction that is rejected repeatedly, as it is by a shard that lacks
+// quorum or is blocked. courier.pause is not enough, because any successful request ends it, even
+// the release of the attempt's own latches.
+func backOff(ctx context.Context, attempt int, cause error) {
+	if attempt > 0 && errors.Is(cause, shard.ErrLatchLost) {
+		pause.For(ctx, min(firstProbe<<min(attempt, 10), maxBackoff))
+	}
+}
 
 // awaitOwners waits until the shards that seem to lack quorum have a serving owner. The attempt
 // would otherwise wait for them while it holds latches in healthy shards, and the latch of a range
