@@ -52,6 +52,10 @@ func (h *Host) newFilters() *filter.Chain {
 		Heartbeat: h.cfg.Heartbeat, Tick: h.cfg.tick(), Election: h.cfg.Election, IdleAfter: h.cfg.idleAfter, PreVote: h.cfg.PreVote,
 		Mesh: h.cfg.Mesh, Ticks: h.clock.ticks.Load, Tracker: h.tracker, Leader: h.Leader, Home: h.cfg.Home, OnTransfer: h.retryTransfer,
 		Log: func() filter.Log { return h.logs.Load() },
+		OnForgotten: func(shard, last, acknowledged uint64) {
+			h.end(fmt.Errorf("%w: the log of shard %d ends at entry %d, but this member has acknowledged entry %d "+
+				"(see docs/recovery.md#restore-from-volume-snapshots)", ErrLogLost, shard, last, acknowledged))
+		},
 		Replica: func(shard uint64) *filter.Replica {
 			if r := h.replica(shard); r != nil {
 				return &r.filters

@@ -19,6 +19,10 @@ var apiExceptions = map[string]string{
 	"placement/seating.ForCluster":   "the released constructor New cannot take the host cluster's replica count",
 	"multiraft.Host.FlushLog":        "the host saves a Raft log whose *.log files were deleted",
 	"multiraft/logstore.Store.Flush": "multiraft.Host.FlushLog calls it",
+
+	"multiraft/logstore.Options.Lineage": "the log store persists the member's internal lineage table",
+	"multiraft/peer.Config.Lineage":      "the mesh exchanges the member's internal lineage table",
+	"multiraft/peer.Mesh.Lineage":        "multiraft passes the mesh's table to the log store",
 }
 
 func TestNewAPIIsInternal(t *testing.T) {

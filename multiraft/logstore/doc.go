@@ -15,6 +15,8 @@
 //     record of any kind, or on Close. As in etcd, the commit index on disk is therefore never
 //     older than the last durable entry. The exception is an update that applies a membership
 //     change. It is synced, so that a restart does not take the change back.
+//   - Each write of SaveRaftState includes the lineage table, and its position is in that table
+//     before the call returns (lineage.go).
 //   - A commit index that is read back is never below the replica's snapshot, because the snapshot
 //     proves that its entries are committed.
 //   - After a crash, a replica finds either a log without gaps from its snapshot on, or an error.

@@ -19,6 +19,8 @@ const (
 	kindEntry     byte = 4
 	// kindFiled exists since level 4.
 	kindFiled byte = 5
+	// kindLineage is ignored by older releases. See lineage.go.
+	kindLineage byte = 6
 
 	// filedMark begins the row of an entry whose command is filed; its place and the rest of the
 	// entry follow. Dragonboat's encoding begins with a field's number, 0 to 7 with or without

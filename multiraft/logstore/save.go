@@ -11,19 +11,18 @@ import (
 	"github.com/kvd-io/kvd/multiraft/internal/removal"
 )
 
-// SaveRaftState implements raftio.ILogDB. The worker's number is of no interest: there is one
-// store.
-func (s *Store) SaveRaftState(updates []raftpb.Update, _ uint64) error {
+// SaveRaftState implements raftio.ILogDB.
+func (s *Store) SaveRaftState(updates []raftpb.Update, worker uint64) error {
 	s.gate.RLock()
 	defer s.gate.RUnlock()
-	err := s.saveAll(updates)
+	err := s.saveAll(updates, worker)
 	if err != nil {
 		s.unsure.Store(true)
 	}
 	return err
 }
 
-func (s *Store) saveAll(updates []raftpb.Update) error {
+func (s *Store) saveAll(updates []raftpb.Update, worker uint64) error {
 	began := time.Now()
 	places, err := s.file(updates)
 	if err != nil {
@@ -32,6 +31,9 @@ func (s *Store) saveAll(updates []raftpb.Update) error {
 	var b *pebble.Batch
 	for i := range updates {
 		u := &updates[i]
+		if len(u.CommittedEntries) > 0 {
+			s.lineage.entryCommitted()
+		}
 		if len(u.EntriesToSave) == 0 && raftpb.IsEmptyState(u.State) && raftpb.IsEmptySnapshot(u.Snapshot) && !commitsMembership(u) {
 			continue
 		}
@@ -47,7 +49,7 @@ func (s *Store) saveAll(updates []raftpb.Update) error {
 		return nil
 	}
 	defer b.Close()
-	if err := s.commitSince(b, began); err != nil {
+	if err := s.lineage.commit(b, worker, func() error { return s.commitSince(b, began) }); err != nil {
 		return err
 	}
 	s.noteSynced(updates)

@@ -18,6 +18,7 @@ import (
 
 	"github.com/kvd-io/kvd/internal/gather"
 	"github.com/kvd-io/kvd/internal/histogram"
+	"github.com/kvd-io/kvd/internal/lineage"
 	"github.com/kvd-io/kvd/internal/pebblemem"
 	"github.com/kvd-io/kvd/internal/process"
 	"github.com/kvd-io/kvd/internal/progress"
@@ -66,6 +67,8 @@ type Options struct {
 	NoSync bool
 	// Level is the one that the data directory is marked with; nil is level 0.
 	Level func() version.Level
+	// Lineage, if not nil, is loaded by Open and then kept up to date. It must be nil with NoSync.
+	Lineage *lineage.Table
 	// Busy is told when writes begin and cease to be held up by compaction. It is called from a
 	// goroutine of the store's own.
 	Busy   func(bool)
@@ -94,6 +97,7 @@ type Store struct {
 	// watch is what watches the disk's health.
 	watch    io.Closer
 	ledger   *ledger
+	lineage  *lineageWriter
 	failStop *failStopFS
 	// quickest is the shortest duration of a commit: about what a sync takes.
 	quickest atomic.Int64
@@ -184,8 +188,11 @@ func Open(opts Options) (*Store, error) {
 		return nil, fmt.Errorf("logstore: opening %s: %w", opts.Dir, err)
 	}
 	s.db = db
-	if err := s.openFiled(cmp.Or(opts.WALDir, opts.Dir)); err != nil {
+	if err := s.openLineage(); err != nil {
 		return nil, errors.Join(err, s.close())
+	}
+	if err := s.openFiled(cmp.Or(opts.WALDir, opts.Dir)); err != nil {
+		return nil, errors.Join(err, s.lineage.close(), s.close())
 	}
 	stop := func(err error) { process.End(s.opts.Logger, s.opts.Fatal, err) }
 	s.failStop.stop.Store(&stop)
@@ -253,7 +260,7 @@ func (s *Store) BinaryFormat() uint32 { return Format }
 
 // Close implements raftio.ILogDB. What was still in memory only is written.
 func (s *Store) Close() error {
-	return errors.Join(s.writeDirty(), s.spool.close(), s.close())
+	return errors.Join(s.lineage.close(), s.writeDirty(), s.spool.close(), s.close())
 }
 
 func (s *Store) close() (err error) {

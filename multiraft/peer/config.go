@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/kvd-io/kvd/internal/histogram"
+	"github.com/kvd-io/kvd/internal/lineage"
 	"github.com/kvd-io/kvd/version"
 )
 
@@ -124,6 +125,9 @@ type Config struct {
 	OnRemoved func(by uint64)
 	// Runs remembers the runs of members; nil for nothing.
 	Runs *Runs
+	// Lineage is compared with the table of each peer, and is maintained by the Raft log. If it is
+	// nil, only Runs detects outdated data directories.
+	Lineage *lineage.Table
 	// OnOutlived is called, with an error that wraps ErrOutlived, when another member says that
 	// this process works on an older image or a copy of its directory. It must not block.
 	OnOutlived func(error)

@@ -78,7 +78,7 @@ func (m *Mesh) introduce(ctx context.Context, conn net.Conn, url string, to uint
 	if err := m.cfg.Runs.introduce(); err != nil {
 		return 0, err
 	}
-	h := hello{version: protocolVersion, channel: ch, cluster: m.cfg.ClusterID,
+	h := hello{version: protocolVersion, channel: ch, flags: m.flags(), cluster: m.cfg.ClusterID,
 		from: m.cfg.MemberID, to: to, incarnation: m.cfg.Incarnation, level: version.Newest, at: url}
 	if m.cfg.Reachable != nil {
 		h.urls = m.cfg.Reachable()
@@ -98,7 +98,18 @@ func (m *Mesh) introduce(ctx context.Context, conn net.Conn, url string, to uint
 			Reason: fmt.Sprintf("its kvd knows levels up to %d, and this cluster is at level %d: upgrade it to the version of the others",
 				newest, level)}
 	}
-	return r.incarnation, m.admit(to, r.incarnation)
+	if err := m.admit(to, r.incarnation); err != nil || ch.relays() {
+		return r.incarnation, err
+	}
+	shares := m.sharesLineage(r.flags)
+	if shares {
+		if err := m.exchangeAsDialer(ctx, conn, to); err != nil {
+			return 0, err
+		}
+	}
+	m.remote(to).out[ch].dialedLineage = shares
+	m.rememberRun(to, r.incarnation)
+	return r.incarnation, nil
 }
 
 // greet says hello and returns the answer. The context bounds it, and leaves the connection alone

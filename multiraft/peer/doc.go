@@ -17,6 +17,8 @@
 //	hello    dialer, target and channel, and the   the dialer        Mesh, which admits the dialer
 //	         URLs at which the dialer is reachable                   and dials back at those URLs
 //	reply    acceptance, or why it was rejected    the target        the dialer's outgoing
+//	lineage  how far each member's log has got     both, then the    Config.Lineage
+//	                                               dialer
 //	data     a payload of the channel              the dialer (Send) the channel's handler
 //	ping     its send time, sent periodically      the dialer        Mesh, which responds
 //	pong     the same time, echoed                 the target        outgoing, which closes a
@@ -34,6 +36,8 @@
 //     sender and receiver, and Config.Allowed decides which members may connect. With mutual TLS
 //     this is backed by certificates, and one member's certificate is not accepted from another
 //     member. Without mutual TLS, the peer port must be on a trusted network.
+//   - No frame is delivered from a member whose lineage table conflicts with the local one, which
+//     means that a Raft log has gone back in time (lineage.go).
 //   - A member is found at any of its peer URLs, regardless of what responds at the others. If the
 //     member list is out of date, it is also found at the URLs that it has announced itself
 //     (way.go).
@@ -66,6 +70,6 @@
 //
 // # Lock order
 //
-// Mesh.mu comes before outgoing.mu. Callbacks (handlers, NotifyDown, NotifyAccepted and Config
-// functions) run without locks.
+// Mesh.mu comes before outgoing.mu, and that before the lineage table. Callbacks (handlers,
+// NotifyDown, NotifyAccepted and Config functions) run without locks.
 package peer

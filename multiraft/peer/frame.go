@@ -23,6 +23,8 @@ const (
 	frameData uint32 = 0
 	framePing uint32 = 1
 	framePong uint32 = 2
+	// frameLineage is sent only to members whose handshake has flagLineage.
+	frameLineage uint32 = 3
 
 	pingPayload = 8
 	// receipt is the payload of a pong that responds to no ping and reports that bytes have
@@ -83,13 +85,13 @@ func (f *frameReader) next() (kind uint32, payload []byte, err error) {
 	word := binary.BigEndian.Uint32(f.buf[f.start:])
 	sum := binary.BigEndian.Uint32(f.buf[f.start+4:])
 	kind, n := word>>kindShift, int(word&lengthMask)
-	if kind > framePong {
+	if kind > frameLineage {
 		return 0, nil, fmt.Errorf("%w: kind %d", errFrame, kind)
 	}
 	if n > f.max {
 		return 0, nil, fmt.Errorf("%w: %d bytes", errFrame, n)
 	}
-	if kind != frameData && n != pingPayload {
+	if (kind == framePing || kind == framePong) && n != pingPayload {
 		return 0, nil, fmt.Errorf("%w: ping of %d bytes", errFrame, n)
 	}
 	if err := f.fill(frameHeader + n); err != nil {

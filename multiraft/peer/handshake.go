@@ -11,12 +11,12 @@ import (
 
 // A dialler opens with
 //
-//	magic[8] length[2] version[2] channel[1] zero[1] cluster[8] from[8] to[8] incarnation[8] level[2]
+//	magic[8] length[2] version[2] channel[1] flags[1] cluster[8] from[8] to[8] incarnation[8] level[2]
 //	size[2] { length[1] url[length] } ...
 //
 // and the acceptor answers with
 //
-//	magic[8] version[2] status[1] zero[1] member[8] incarnation[8] length[2] reason[length]
+//	magic[8] version[2] status[1] flags[1] member[8] incarnation[8] length[2] reason[length]
 //
 // All integers are big endian. length counts what follows it; a longer hello of a later version is
 // read and its rest ignored. level is the highest one that the process knows (package version). The
@@ -50,6 +50,10 @@ var (
 	replyMagic = [magicLen]byte{'K', 'V', 'D', 'm', 'e', 's', 'h', 0x02}
 )
 
+// flagLineage says that the sender has a lineage table (lineage.go). Older releases send no flags
+// and ignore them.
+const flagLineage uint8 = 1
+
 // Refusal codes of a handshake.
 const (
 	statusOK uint8 = iota
@@ -68,6 +72,7 @@ const (
 type hello struct {
 	version     uint16
 	channel     Channel
+	flags       uint8
 	cluster     uint64
 	from, to    uint64
 	incarnation uint64
@@ -80,6 +85,7 @@ type hello struct {
 type reply struct {
 	version     uint16
 	status      uint8
+	flags       uint8
 	member      uint64
 	incarnation uint64
 	reason      string
@@ -125,7 +131,7 @@ func appendHello(dst []byte, h hello) []byte {
 	dst = append(dst, helloMagic[:]...)
 	dst = binary.BigEndian.AppendUint16(dst, uint16(helloBody+levelLen+sizeLen+len(urls)))
 	dst = binary.BigEndian.AppendUint16(dst, h.version)
-	dst = append(dst, byte(h.channel), 0)
+	dst = append(dst, byte(h.channel), h.flags)
 	dst = binary.BigEndian.AppendUint64(dst, h.cluster)
 	dst = binary.BigEndian.AppendUint64(dst, h.from)
 	dst = binary.BigEndian.AppendUint64(dst, h.to)
@@ -205,6 +211,7 @@ func readHello(r io.Reader) (hello, error) {
 	h := hello{
 		version:     binary.BigEndian.Uint16(b),
 		channel:     Channel(b[2]),
+		flags:       b[3],
 		cluster:     binary.BigEndian.Uint64(b[4:]),
 		from:        binary.BigEndian.Uint64(b[12:]),
 		to:          binary.BigEndian.Uint64(b[20:]),
@@ -223,7 +230,7 @@ func appendReply(dst []byte, r reply) []byte {
 	}
 	dst = append(dst, replyMagic[:]...)
 	dst = binary.BigEndian.AppendUint16(dst, r.version)
-	dst = append(dst, r.status, 0)
+	dst = append(dst, r.status, r.flags)
 	dst = binary.BigEndian.AppendUint64(dst, r.member)
 	dst = binary.BigEndian.AppendUint64(dst, r.incarnation)
 	dst = binary.BigEndian.AppendUint16(dst, uint16(len(reason)))
@@ -241,6 +248,7 @@ func readReply(rd io.Reader) (reply, error) {
 	r := reply{
 		version:     binary.BigEndian.Uint16(b[8:]),
 		status:      b[10],
+		flags:       b[11],
 		member:      binary.BigEndian.Uint64(b[12:]),
 		incarnation: binary.BigEndian.Uint64(b[20:]),
 	}

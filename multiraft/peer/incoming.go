@@ -290,7 +290,7 @@ func (m *Mesh) welcome(conn net.Conn) bool {
 }
 
 func (m *Mesh) answer(conn net.Conn, status uint8, reason string) bool {
-	_, err := conn.Write(appendReply(nil, reply{version: protocolVersion, status: status, member: m.cfg.MemberID,
+	_, err := conn.Write(appendReply(nil, reply{version: protocolVersion, status: status, flags: m.flags(), member: m.cfg.MemberID,
 		incarnation: m.cfg.Incarnation, reason: reason}))
 	return err == nil
 }
@@ -305,7 +305,11 @@ func (m *Mesh) serveIncoming(raw, conn net.Conn, h hello, from net.Addr) {
 	}
 	defer slot.release()
 	m.notifyAccepted(h.from, h.channel)
-	if !m.welcome(conn) || conn.SetDeadline(time.Time{}) != nil {
+	if !m.welcome(conn) || m.sharesLineage(h.flags) && m.exchangeAsAcceptor(conn, h.from) != nil {
+		return
+	}
+	m.rememberRun(h.from, h.incarnation)
+	if conn.SetDeadline(time.Time{}) != nil {
 		return
 	}
 	m.recordAnnounced(r, h, from)
@@ -335,6 +339,13 @@ func (m *Mesh) readFrames(conn net.Conn, h hello, counts ...*atomic.Uint64) erro
 		switch kind {
 		case frameData:
 			handle(h.from, payload)
+		case frameLineage:
+			if !m.sharesLineage(h.flags) {
+				return fmt.Errorf("%w: unexpected lineage table", errFrame)
+			}
+			if err := m.cfg.Lineage.Merge(h.from, payload); err != nil {
+				return err
+			}
 		case framePing:
 			if err := p.pong(int64(binary.BigEndian.Uint64(payload))); err != nil {
 				return err

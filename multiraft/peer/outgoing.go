@@ -44,6 +44,8 @@ type outgoing struct {
 	progress atomic.Int64
 	// receipts is set once the other side has sent a receipt on the current connection.
 	receipts atomic.Bool
+	// dialedLineage is set if the last dial exchanged lineage tables. Only the dialing goroutine uses it.
+	dialedLineage bool
 
 	mu struct {
 		sync.Mutex
@@ -57,6 +59,9 @@ type outgoing struct {
 		pending []byte
 		frames  int
 		idle    bool
+		// sharesLineage is set if conn carries the lineage table, and lineageSent is the last version queued.
+		sharesLineage bool
+		lineageSent   uint64
 		// up is closed when conn becomes non-nil, and replaced when it is lost.
 		up      chan struct{}
 		running bool
@@ -93,6 +98,7 @@ func (o *outgoing) send(frame []byte) error {
 		o.r.failures.Add(1)
 		return ErrBacklog
 	}
+	o.queueLineageLocked()
 	o.mu.pending = appendFrame(o.mu.pending, frameData, frame)
 	o.mu.frames++
 	wake := o.mu.idle
@@ -122,6 +128,7 @@ func (o *outgoing) sendWith(n int, fill func(b []byte) (int, error)) error {
 			return ErrNotConnected
 		}
 	}
+	o.queueLineageLocked()
 	at := len(o.mu.pending)
 	o.mu.pending = slices.Grow(o.mu.pending, frameHeader+n)[:at+frameHeader+n]
 	payload := o.mu.pending[at+frameHeader:]
@@ -370,11 +377,8 @@ func (o *outgoing) fail(err error) {
 		if refused.Removed() && o.m.cfg.OnRemoved != nil {
 			o.m.cfg.OnRemoved(refused.Member)
 		}
-		if refused.Outlived() && o.m.cfg.OnOutlived != nil {
-			if err := o.m.cfg.Runs.outlive(refused.Reason); err != nil {
-				o.m.log.Warn("could not mark the data directory", zap.Error(err))
-			}
-			o.m.cfg.OnOutlived(fmt.Errorf("%w: %w", ErrOutlived, refused))
+		if refused.Outlived() {
+			o.m.stopOutlived(refused.Reason, refused)
 		}
 		if o.ch == ChannelRaft || refused.status != statusNotReady {
 			o.m.logRefusal(o.r.id, "outgoing", refused.Reason)

@@ -33,6 +33,8 @@ var ErrOutlived = errors.New("this data directory is not the newest one of its m
 //   - A directory that was refused is marked, and not used again.
 //   - Of two processes at the same time, the one stays that is at work: see Mesh.rival.
 //
+// An image from the last run has the right number. Package lineage detects it.
+//
 // A nil *Runs remembers nothing.
 type Runs struct {
 	path string
@@ -243,8 +245,15 @@ func (m *Mesh) admit(member, incarnation uint64) error {
 		return fmt.Errorf("another process is already running as member %016x: one of the two uses a copy of the data directory",
 			member)
 	}
+	return nil
+}
+
+// rememberRun records a run that has passed all checks. A rejected run must not be recorded, because
+// the member's newest directory will use the same number.
+func (m *Mesh) rememberRun(member, incarnation uint64) {
+	runs := m.cfg.Runs
 	// The member need not wait for the disk: only after a restart of this process does it matter.
-	if runs.remember(member, incarnation) && m.begin() {
+	if runs != nil && runs.remember(member, incarnation) && m.begin() {
 		go func() {
 			defer m.wg.Done()
 			if err := runs.store(); err != nil {
@@ -252,7 +261,17 @@ func (m *Mesh) admit(member, incarnation uint64) error {
 			}
 		}()
 	}
-	return nil
+}
+
+// stopOutlived marks the data directory as unusable and stops this member.
+func (m *Mesh) stopOutlived(reason string, cause error) {
+	if m.cfg.OnOutlived == nil {
+		return
+	}
+	if err := m.cfg.Runs.outlive(reason); err != nil {
+		m.log.Warn("could not mark the data directory", zap.Error(err))
+	}
+	m.cfg.OnOutlived(fmt.Errorf("%w: %w", ErrOutlived, cause))
 }
 
 // rival reports whether another run of a member than the given one is at work. Connections of a

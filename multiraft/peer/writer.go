@@ -19,6 +19,7 @@ func (o *outgoing) serve(conn net.Conn, incarnation, via uint64) error {
 	o.progress.Store(now())
 	o.mu.Lock()
 	o.mu.conn, o.mu.incarnation, o.mu.via = conn, incarnation, via
+	o.mu.sharesLineage, o.mu.lineageSent = o.dialedLineage, 0
 	o.mu.pending = o.mu.pending[:0]
 	o.mu.frames = 0
 	o.mu.idle = true

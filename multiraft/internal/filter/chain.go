@@ -32,6 +32,8 @@ type Config struct {
 	Home   func(shard, replica uint64) (member uint64, known bool)
 	// OnTransfer is called when a leader asks the local replica of a shard to take over.
 	OnTransfer func(shard uint64)
+	// OnForgotten is called when a local log ends before an entry that its replica has acknowledged.
+	OnForgotten func(shard, last, acknowledged uint64)
 }
 
 // Mesh is the part of peer.Mesh that the filters use.
@@ -54,6 +56,8 @@ type Replica struct {
 
 	held    held
 	lagging laggingFollowers
+	// checkedCommit is the last commit index that reportForgottenEntries has accepted.
+	checkedCommit atomic.Uint64
 }
 
 // Batch is the messages of one frame to or from a member. Filters pass it by value, because a

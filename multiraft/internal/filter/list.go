@@ -59,6 +59,9 @@ var filters = [...]filter{
 	// Raft ignores a leadership transfer that arrives while the replica has entries to apply.
 	{receive: (*Chain).reportTransfers},
 
+	// Dragonboat panics if a heartbeat commits entries that the follower has lost.
+	{receive: (*Chain).reportForgottenEntries},
+
 	// Dragonboat panics if a replica's messages come from two members. This filter is below all
 	// filters that keep state, so that they see only messages from the right member.
 	{receive: (*Chain).checkSenders},

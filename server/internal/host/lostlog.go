@@ -18,8 +18,9 @@ import (
 // outdated data directory.
 func (h *Host) explain(err error) error {
 	if errors.Is(err, peer.ErrOutlived) {
-		return fmt.Errorf("%w. It is missing writes that the member has acknowledged and must not be used: "+
-			"stop this process, and start the member on its newest data directory; %s", err, h.replaceAdvice())
+		return fmt.Errorf("%w. This directory does not match the other members' data and cannot rejoin them. "+
+			"Keep it until the cluster is healthy. If the member has a newer data directory, start it on that one. "+
+			"If the cluster has no quorum, follow docs/recovery.md#restore-from-volume-snapshots. Otherwise, %s", err, h.replaceAdvice())
 	}
 	if !errors.Is(err, multiraft.ErrLogLost) && !errors.Is(err, multiraft.ErrLogCorrupt) {
 		return err

@@ -34,7 +34,7 @@ func (h *Host) openMesh(context.Context) error {
 			Addresses: h.Roster.peerURLs, Reachable: h.Roster.OwnURLs, Allowed: h.Roster.allowed,
 			Members: h.Roster.certificateHolders(), Began: h.Roster.hasServed, Level: h.Roster.level,
 			Open: []string{placement.DescribeMethod, kvdpb.Membership_Join_FullMethodName},
-			Runs: h.Runs, OnOutlived: h.Fail, OnRemoved: h.residents.hostRemoved,
+			Runs: h.Runs, Lineage: h.Roster.lineage, OnOutlived: h.Fail, OnRemoved: h.residents.hostRemoved,
 			Unknown:   func(_ any, call grpc.ServerStream) error { return h.tunnels.Serve(call) },
 			Heartbeat: h.Config.HeartbeatInterval, Logger: h.Log.Named("peer"),
 		})

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"sync/atomic"
 
+	"github.com/kvd-io/kvd/internal/lineage"
 	"github.com/kvd-io/kvd/multiraft/peer"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -22,14 +23,25 @@ type Roster struct {
 	// hostCluster is registered by Host.Attach.
 	hostCluster atomic.Pointer[Resident]
 	confirmed   chan struct{}
+	// lineage is nil with --unsafe-no-fsync, where a power loss is allowed to roll the log back.
+	lineage *lineage.Table
 }
 
 func newRoster(cfg *config.Config, id *joining.Identity) *Roster {
-	return &Roster{cfg: cfg, id: id, confirmed: make(chan struct{})}
+	r := &Roster{cfg: cfg, id: id, confirmed: make(chan struct{})}
+	if !cfg.UnsafeNoFsync {
+		r.lineage = lineage.New(id.Member, func(member uint64) bool { return r.view().Removed(member) })
+	}
+	return r
 }
 
 // Confirm records that this member has caught up, so that the member list is current. Call it once.
-func (r *Roster) Confirm() { close(r.confirmed) }
+func (r *Roster) Confirm() {
+	if r.lineage != nil {
+		r.lineage.Joined()
+	}
+	close(r.confirmed)
+}
 
 // Confirmed is closed by Confirm.
 func (r *Roster) Confirmed() <-chan struct{} { return r.confirmed }

@@ -1,0 +1,28 @@
+package filter
+
+import "github.com/lni/dragonboat/v4/raftpb"
+
+// reportForgottenEntries drops and reports a heartbeat that commits entries beyond the end of the
+// local log. A heartbeat commits only entries that its follower has acknowledged, so the log has gone
+// back in time. Members with a lineage table notice that earlier, in the handshake.
+func (c *Chain) reportForgottenEntries(b Batch) Batch {
+	return b.without(func(m *raftpb.Message) bool {
+		if m.Type != raftpb.Heartbeat {
+			return false
+		}
+		r := c.cfg.Replica(m.ShardID)
+		if r == nil || r.ID != m.To || m.Commit <= r.checkedCommit.Load() {
+			return false
+		}
+		last, err := c.cfg.Log().Last(m.ShardID, m.To)
+		if err != nil || m.Commit <= last {
+			r.checkedCommit.Store(m.Commit)
+			return false
+		}
+		// The log of a replica that has just stopped may have been deleted.
+		if c.cfg.Replica(m.ShardID) == r {
+			c.cfg.OnForgotten(m.ShardID, last, m.Commit)
+		}
+		return true
+	})
+}

@@ -1,0 +1,116 @@
+package peer
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/kvd-io/kvd/internal/lineage"
+)
+
+// If both handshakes of a data channel have flagLineage, the acceptor sends its lineage table as one
+// frame after its reply, and the dialer responds with its own. Both sides compare the tables before
+// they use the connection. Afterward the dialer sends changes ahead of its data frames. A conflict
+// in those closes the connection, and the next handshake decides which member stops.
+
+// Lineage returns Config.Lineage.
+func (m *Mesh) Lineage() *lineage.Table { return m.cfg.Lineage }
+
+// flags returns the flags of this member's handshakes.
+func (m *Mesh) flags() uint8 {
+	if m.cfg.Lineage == nil {
+		return 0
+	}
+	return flagLineage
+}
+
+// sharesLineage reports whether this member and a peer with the given flags both have a table.
+func (m *Mesh) sharesLineage(flags uint8) bool { return m.flags()&flags&flagLineage != 0 }
+
+// appendLineage appends a frame with the table's changes after a version.
+func (m *Mesh) appendLineage(dst []byte, after uint64) (_ []byte, version uint64) {
+	at := len(dst)
+	dst, version = m.cfg.Lineage.AppendChanges(append(dst, make([]byte, frameHeader)...), after)
+	putFrameHeader(dst[at:], frameLineage, dst[at+frameHeader:])
+	return dst, version
+}
+
+// queueLineageLocked queues the changes that the connection has not carried yet.
+func (o *outgoing) queueLineageLocked() {
+	if o.mu.sharesLineage && o.m.cfg.Lineage.Version() != o.mu.lineageSent {
+		o.mu.pending, o.mu.lineageSent = o.m.appendLineage(o.mu.pending, o.mu.lineageSent)
+	}
+}
+
+func (m *Mesh) writeLineage(conn net.Conn) error {
+	frame, _ := m.appendLineage(nil, 0)
+	_, err := conn.Write(frame)
+	return err
+}
+
+// readLineage reads one frame with a table, and no byte beyond it.
+func readLineage(conn net.Conn) ([]byte, error) {
+	var got, want [frameHeader]byte
+	if _, err := io.ReadFull(conn, got[:]); err != nil {
+		return nil, err
+	}
+	size := binary.BigEndian.Uint32(got[:]) & lengthMask
+	if size > lineage.MaxBytes {
+		return nil, fmt.Errorf("%w: %d bytes", errFrame, size)
+	}
+	table := make([]byte, size)
+	if _, err := io.ReadFull(conn, table); err != nil {
+		return nil, err
+	}
+	if putFrameHeader(want[:], frameLineage, table); got != want {
+		return nil, fmt.Errorf("%w: wrong kind or checksum", errFrame)
+	}
+	return table, nil
+}
+
+// exchangeAsDialer performs the dialer's half of the exchange.
+func (m *Mesh) exchangeAsDialer(ctx context.Context, conn net.Conn, member uint64) error {
+	stop := context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) })
+	theirs, err := readLineage(conn)
+	if err == nil {
+		err = m.writeLineage(conn)
+	}
+	if !stop() && err == nil {
+		err = ctx.Err()
+	}
+	if err != nil {
+		return fmt.Errorf("exchanging lineage tables: %w", err)
+	}
+	return m.compareLineage(member, theirs)
+}
+
+// exchangeAsAcceptor performs the acceptor's half of the exchange.
+func (m *Mesh) exchangeAsAcceptor(conn net.Conn, member uint64) error {
+	if err := errors.Join(conn.SetDeadline(time.Now().Add(handshakeTimeout)), m.writeLineage(conn)); err != nil {
+		return err
+	}
+	theirs, err := readLineage(conn)
+	if err != nil {
+		return err
+	}
+	return m.compareLineage(member, theirs)
+}
+
+// compareLineage merges a peer's whole table. After a conflict, it stops this member if necessary.
+func (m *Mesh) compareLineage(member uint64, theirs []byte) error {
+	err := m.cfg.Lineage.Merge(member, theirs)
+	conflict, ok := errors.AsType[*lineage.Conflict](err)
+	switch {
+	case ok && conflict.Stop:
+		m.stopOutlived(conflict.Error(), conflict)
+	case ok:
+		m.logRefusal(member, "both", conflict.Error(), zap.String("see", "docs/recovery.md#restore-from-volume-snapshots"))
+	}
+	return err
+}
