@@ -51,11 +51,8 @@ func (h *Host) newFilters() *filter.Chain {
 	return filter.NewChain(h.ctx, filter.Config{
 		Heartbeat: h.cfg.Heartbeat, Tick: h.cfg.tick(), Election: h.cfg.Election, IdleAfter: h.cfg.idleAfter, PreVote: h.cfg.PreVote,
 		Mesh: h.cfg.Mesh, Ticks: h.clock.ticks.Load, Tracker: h.tracker, Leader: h.Leader, Home: h.cfg.Home, OnTransfer: h.retryTransfer,
-		Log: func() filter.Log { return h.logs.Load() },
-		OnForgotten: func(shard, last, acknowledged uint64) {
-			h.end(fmt.Errorf("%w: the log of shard %d ends at entry %d, but this member has acknowledged entry %d "+
-				"(see docs/recovery.md#restore-from-volume-snapshots)", ErrLogLost, shard, last, acknowledged))
-		},
+		Log:         func() filter.Log { return h.logs.Load() },
+		OnForgotten: h.reportForgotten,
 		Replica: func(shard uint64) *filter.Replica {
 			if r := h.replica(shard); r != nil {
 				return &r.filters
@@ -63,6 +60,17 @@ func (h *Host) newFilters() *filter.Chain {
 			return nil
 		},
 	})
+}
+
+// reportForgotten stops the member because its log lacks acknowledged entries. It runs on a
+// connection's reader, which must return for the member to close.
+func (h *Host) reportForgotten(shard, last, acknowledged uint64) {
+	stop := h.cfg.OnFatal
+	if stop == nil {
+		stop = h.end
+	}
+	stop(fmt.Errorf("%w: the log of shard %d ends at entry %d, but this member has acknowledged entry %d "+
+		"(see docs/recovery.md#restore-from-volume-snapshots)", ErrLogLost, shard, last, acknowledged))
 }
 
 // Create implements config.TransportFactory.

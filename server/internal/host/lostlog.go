@@ -19,8 +19,8 @@ import (
 func (h *Host) explain(err error) error {
 	if errors.Is(err, peer.ErrOutlived) {
 		return fmt.Errorf("%w. This directory does not match the other members' data and cannot rejoin them. "+
-			"Keep it until the cluster is healthy. If the member has a newer data directory, start it on that one. "+
-			"If the cluster has no quorum, follow docs/recovery.md#restore-from-volume-snapshots. Otherwise, %s", err, h.replaceAdvice())
+			"Keep it until the cluster is healthy. Start the member on its newest data directory if that exists; "+
+			"if the cluster has no quorum, follow docs/recovery.md#restore-from-volume-snapshots; %s", err, h.replaceAdvice())
 	}
 	if !errors.Is(err, multiraft.ErrLogLost) && !errors.Is(err, multiraft.ErrLogCorrupt) {
 		return err
