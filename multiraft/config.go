@@ -96,8 +96,8 @@ type Config struct {
 	// OnReplica is called for replica events, one call at a time and in order. It must not block.
 	OnReplica func(ReplicaEvent)
 	// OnFatal is called, with the error already logged, when a state machine fails. The process
-	// ends afterwards: a replica that cannot apply an entry must not go on. It is also called if the
-	// log lacks acknowledged entries, and must then stop the member.
+	// ends afterwards: a replica that cannot apply an entry must not go on. It is also called if
+	// the log lacks acknowledged entries, and must then stop the member.
 	OnFatal func(error)
 	// FS is the file system of the raft log; the operating system's when nil. Room is called before
 	// each snapshot, and returns when the disk has space for small files.

@@ -37,7 +37,8 @@ func (t *Table) conflictLocked(peer uint64, theirs []history) *Conflict {
 		}
 		if known.last().id == h.last().id {
 			if h.member == t.self && h.synced > known.synced {
-				// The process itself went back, in a virtual machine that was restored with its memory.
+				// The process itself went back, in a virtual machine that was restored with its
+				// memory.
 				return &Conflict{Member: t.self, Stop: true}
 			}
 			continue
@@ -49,7 +50,8 @@ func (t *Table) conflictLocked(peer uint64, theirs []history) *Conflict {
 		if found == nil || h.member == t.self {
 			found = &Conflict{Member: h.member}
 		}
-		// Two copies of a stopped member branch at the same position. The running copy is the later one.
+		// Two copies of a stopped member branch at the same position. The running copy is the later
+		// one.
 		tie := our.start == their.start
 		if our.start < their.start || tie && h.member != peer {
 			weWentBack, weContinued = true, weContinued || our.joined

@@ -15,8 +15,8 @@ import (
 )
 
 // The member's lineage table is stored with the entries that depend on it. A position is a sequence
-// number of Pebble. Those follow the order of the write-ahead log, and also grow under releases that
-// ignore the table.
+// number of Pebble. Those follow the order of the write-ahead log, and also grow under releases
+// that ignore the table.
 //
 // Concurrent batches commit in any order, so each step worker has its own rows, with the key
 // kindLineage part[1] slot[1]. One part is the whole table, and the other has the changes since.
@@ -25,9 +25,9 @@ const (
 	tableChanges byte = 1
 	lineageSlots      = 32
 
-	// lineageDelay is how long the acknowledgements that committed an entry wait for the next write.
-	// An image from that time lacks them. It also lacks the commit index, so the entry counts as
-	// uncommitted, unless its shard has been flushed in the meantime.
+	// lineageDelay is how long the acknowledgements that committed an entry wait for the next
+	// write. An image from that time lacks them. It also lacks the commit index, so the entry
+	// counts as uncommitted, unless its shard has been flushed in the meantime.
 	lineageDelay = 250 * time.Millisecond
 )
 
@@ -102,8 +102,8 @@ func (w *lineageWriter) takePosition(opts *pebble.WriteOptions) (uint64, error) 
 	return uint64(b.SeqNum()), nil
 }
 
-// commit adds the table to a step worker's batch, syncs the batch by calling sync, and publishes its
-// position.
+// commit adds the table to a step worker's batch, syncs the batch by calling sync, and publishes
+// its position.
 func (w *lineageWriter) commit(b *pebble.Batch, worker uint64, sync func() error) error {
 	if w == nil {
 		return sync()

@@ -14,10 +14,10 @@ import (
 	"github.com/kvd-io/kvd/internal/lineage"
 )
 
-// If both handshakes of a data channel have flagLineage, the acceptor sends its lineage table as one
-// frame after its reply, and the dialer responds with its own. Both sides compare the tables before
-// they use the connection. Afterward the dialer sends changes ahead of its data frames. A conflict
-// in those closes the connection, and the next handshake decides which member stops.
+// If both handshakes of a data channel have flagLineage, the acceptor sends its lineage table as
+// one frame after its reply, and the dialer responds with its own. Both sides compare the tables
+// before they use the connection. Afterward the dialer sends changes ahead of its data frames. A
+// conflict in those closes the connection, and the next handshake decides which member stops.
 
 // Lineage returns Config.Lineage.
 func (m *Mesh) Lineage() *lineage.Table { return m.cfg.Lineage }

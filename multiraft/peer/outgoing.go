@@ -44,7 +44,8 @@ type outgoing struct {
 	progress atomic.Int64
 	// receipts is set once the other side has sent a receipt on the current connection.
 	receipts atomic.Bool
-	// dialedLineage is set if the last dial exchanged lineage tables. Only the dialing goroutine uses it.
+	// dialedLineage is set if the last dial exchanged lineage tables. Only the dialing goroutine
+	// uses it.
 	dialedLineage bool
 
 	mu struct {
@@ -59,7 +60,8 @@ type outgoing struct {
 		pending []byte
 		frames  int
 		idle    bool
-		// sharesLineage is set if conn carries the lineage table, and lineageSent is the last version queued.
+		// sharesLineage is set if conn carries the lineage table, and lineageSent is the last
+		// version queued.
 		sharesLineage bool
 		lineageSent   uint64
 		// up is closed when conn becomes non-nil, and replaced when it is lost.

@@ -248,8 +248,8 @@ func (m *Mesh) admit(member, incarnation uint64) error {
 	return nil
 }
 
-// rememberRun records a run that has passed all checks. A rejected run must not be recorded, because
-// the member's newest directory will use the same number.
+// rememberRun records a run that has passed all checks. A rejected run must not be recorded,
+// because the member's newest directory will use the same number.
 func (m *Mesh) rememberRun(member, incarnation uint64) {
 	runs := m.cfg.Runs
 	// The member need not wait for the disk: only after a restart of this process does it matter.

@@ -32,7 +32,8 @@ type Config struct {
 	Home   func(shard, replica uint64) (member uint64, known bool)
 	// OnTransfer is called when a leader asks the local replica of a shard to take over.
 	OnTransfer func(shard uint64)
-	// OnForgotten is called when a local log ends before an entry that its replica has acknowledged.
+	// OnForgotten is called when a local log ends before an entry that its replica has
+	// acknowledged.
 	OnForgotten func(shard, last, acknowledged uint64)
 }
 

@@ -3,8 +3,8 @@ package filter
 import "github.com/lni/dragonboat/v4/raftpb"
 
 // reportForgottenEntries drops and reports a heartbeat that commits entries beyond the end of the
-// local log. A heartbeat commits only entries that its follower has acknowledged, so the log has gone
-// back in time. Members with a lineage table notice that earlier, in the handshake.
+// local log. A heartbeat commits only entries that its follower has acknowledged, so the log has
+// gone back in time. Members with a lineage table notice that earlier, in the handshake.
 func (c *Chain) reportForgottenEntries(b Batch) Batch {
 	return b.without(func(m *raftpb.Message) bool {
 		if m.Type != raftpb.Heartbeat {
