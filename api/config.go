@@ -122,7 +122,8 @@ type (
 	}
 )
 
-// Storage is the sum over this member's replicas.
+// Storage describes the store. The sizes are those of this member's replicas, to which the quota
+// applies. Applied and Revision cover all shards.
 type Storage struct {
 	// DiskBytes is the allocated disk space, and LiveBytes the part that is in use.
 	DiskBytes, LiveBytes int64
@@ -170,6 +171,8 @@ type Config struct {
 	// ShardsServed checks that every shard has a serving owner that this member reaches, and
 	// Sequenced that the sequencer responds. Nil skips the check.
 	ShardsServed, Sequenced func(context.Context) error
+	// HoldsKey reports whether this member has a replica of a key. If it is nil, it always has.
+	HoldsKey func(key []byte) bool
 	// Alarms returns the alarms for health checks and metrics. The default is those of Cluster.
 	Alarms func() []*pb.AlarmMember
 	// Usage records the requests of this member's clients. If it is nil, the server creates a

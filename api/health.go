@@ -47,7 +47,8 @@ func (s *Server) serveHealth(w http.ResponseWriter, r *http.Request) {
 	if reason == "" && !serializable && s.cfg.Cluster.SequencerMember() == 0 {
 		reason = "RAFT NO LEADER"
 	}
-	if reason == "" {
+	// The serializable check is used as a liveness probe, so it must not read from another member.
+	if reason == "" && (!serializable || s.cfg.HoldsKey == nil || s.cfg.HoldsKey([]byte(firstKey))) {
 		err := s.readCheck(serializable)(r.Context())
 		if err == nil && !serializable && s.cfg.ShardsServed != nil {
 			err = s.cfg.ShardsServed(r.Context())
@@ -88,6 +89,9 @@ func (s *Server) alarmReason(excluded []string) string {
 	return ""
 }
 
+// firstKey is the lowest possible key.
+const firstKey = "\x00"
+
 // readCheck reads the first key, as etcd's checks do. It bypasses authentication.
 func (s *Server) readCheck(serializable bool) feature.Check {
 	return func(ctx context.Context) error {
@@ -99,7 +103,7 @@ func (s *Server) readCheck(serializable bool) feature.Check {
 		}
 		ctx, cancel := context.WithTimeout(ctx, s.cfg.RequestTimeout)
 		defer cancel()
-		_, err := s.cfg.Router.Range(auth.Exempt(ctx), &pb.RangeRequest{Key: []byte{0}, KeysOnly: true, Limit: 1, Serializable: serializable})
+		_, err := s.cfg.Router.Range(auth.Exempt(ctx), &pb.RangeRequest{Key: []byte(firstKey), KeysOnly: true, Limit: 1, Serializable: serializable})
 		return err
 	}
 }

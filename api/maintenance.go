@@ -24,12 +24,12 @@ type maintenanceServer struct {
 	defragment func(context.Context) error
 	// timeout bounds changes of the cluster.
 	timeout time.Duration
-	// index is the largest Raft index that was reported. It is a sum over this member's shards, and
-	// must not decrease when a shard leaves.
+	// index is the largest Raft index that was reported. It is a sum over the shards, and must not
+	// decrease after a merge.
 	index atomic.Uint64
 }
 
-// Status implements pb.MaintenanceServer. It contacts no other member, so it works without quorum.
+// Status implements pb.MaintenanceServer. It works without quorum.
 func (s *maintenanceServer) Status(context.Context, *pb.StatusRequest) (*pb.StatusResponse, error) {
 	st := s.storage()
 	index := s.raise(st.Applied)

@@ -73,7 +73,7 @@ type Replicas interface {
 	// not past their point of no return, and returns their keys.
 	CancelSplits(shard uint64) (keys [][]byte)
 	// CollectedRevision is the smallest revision to which every local replica has
-	// removed compacted history.
+	// removed compacted history, or math.MaxInt64 if there is no local replica.
 	CollectedRevision() int64
 }
 

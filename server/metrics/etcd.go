@@ -58,7 +58,7 @@ var scalars = append([]scalar{
 	{"etcd_debugging_mvcc_slow_watcher_total", "Total number of unsynced slow watchers.", gauge, func(s *snapshot) float64 { return float64(s.watches.Slow) }},
 	{"etcd_debugging_mvcc_watch_stream_total", "Total number of watch streams.", gauge, func(s *snapshot) float64 { return float64(s.watches.Streams) }},
 	{"etcd_debugging_mvcc_watcher_total", "Total number of watchers.", gauge, func(s *snapshot) float64 { return float64(s.watches.Watchers) }},
-	{"etcd_debugging_mvcc_keys_total", "Total number of live keys on this member.", gauge, func(s *snapshot) float64 { return float64(s.stores.Keys) }},
+	{"etcd_debugging_mvcc_keys_total", "Total number of live keys.", gauge, func(s *snapshot) float64 { return float64(s.stores.Keys) }},
 	{"etcd_debugging_mvcc_total_put_size_in_bytes", "The total size of put kv pairs applied by this member.",
 		counter, func(s *snapshot) float64 { return float64(s.stores.PutBytes) }},
 	{"etcd_mvcc_put_total", "Total number of puts applied by this member.", counter, func(s *snapshot) float64 { return float64(s.stores.Puts) }},

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"sync"
 	"time"
 
@@ -196,20 +197,19 @@ func (m *Manager) compact(id uint64, r *shard.Replica, revision int64) {
 }
 
 // CollectedRevision is the revision up to which every replica of this member has
-// removed compacted history. A replica that is just being started holds none.
+// removed compacted history. A replica that is just being started holds none. If no replica holds
+// history, the result is math.MaxInt64.
 func (m *Manager) CollectedRevision() int64 {
-	lowest := int64(-1)
+	lowest := int64(math.MaxInt64)
 	m.Each(func(r *shard.Replica) bool {
 		store := r.Store()
 		if store == nil || r.Broken() != nil || store.Damage() != nil {
 			return true // a damaged one removes nothing, and is to be replaced
 		}
-		if c := store.CollectedRevision(); lowest < 0 || c < lowest {
-			lowest = c
-		}
+		lowest = min(lowest, store.CollectedRevision())
 		return true
 	})
-	return max(lowest, 0)
+	return lowest
 }
 
 const (

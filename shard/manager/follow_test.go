@@ -1,6 +1,7 @@
 package manager
 
 import (
+	"math"
 	"testing"
 	"time"
 
@@ -17,7 +18,7 @@ import (
 func TestCollectedRevisionWhileAReplicaStarts(t *testing.T) {
 	m := &Manager{}
 	m.replicas.Store(&map[uint64]*local{2: {Replica: &shard.Replica{}}})
-	require.Zero(t, m.CollectedRevision())
+	require.EqualValues(t, int64(math.MaxInt64), m.CollectedRevision())
 }
 
 // TestCorruptReplicasOwnNothing, if there is a sound one that can, whatever is preferred.

@@ -18,8 +18,8 @@ func (c *Server) openAPI(r role) (err error) {
 	c.API, err = api.New(api.Config{
 		Member: c.Identity.Member, Router: c.Router, Watcher: c.Hub, Leases: c.Leases, Auth: c.Auth, Level: c.Level, Features: features,
 		Cluster: r.cluster, Membership: r.membership, CertificateNames: r.certificateNames, Tenancy: r.tenancy, Ports: r.ports, TLS: r.tls,
-		Storage: c.storage.Sum, Defragment: c.storage.Defragment, Guard: c.Space, Snapshots: c.backups.Saver,
-		Limiter: c.limits.Limiter(), Usage: c.usage, ShardsServed: c.CheckShards,
+		Storage: c.storage.Report, Defragment: c.storage.Defragment, Guard: c.Space, Snapshots: c.backups.Saver,
+		Limiter: c.limits.Limiter(), Usage: c.usage, ShardsServed: c.CheckShards, HoldsKey: c.storage.HoldsKey,
 		Sequenced: func(ctx context.Context) error { _, err := c.Placement.Current(ctx); return err },
 
 		Gateway: flags.EnableGRPCGateway, CORS: flags.CORS, HostWhitelist: flags.HostWhitelist,
@@ -37,7 +37,7 @@ func (c *Server) openAPI(r role) (err error) {
 
 func (c *Server) metricSources() metrics.Sources {
 	return metrics.Sources{
-		Member: c.Identity.Member, Raft: c.Host.Raft.Stats, Stores: c.Host.Engine.Stats, Peers: c.Mesh.Peers,
+		Member: c.Identity.Member, Raft: c.Host.Raft.Stats, Stores: c.storage.EngineStats, Peers: c.Mesh.Peers,
 		Links: c.Router.Stats, Ranges: c.Router.Ranges, Watches: c.Hub.Stats, Leases: c.leaseStats, Limits: c.limits.Limiter().States,
 		View: c.Placement.View, Counters: c.Placement.Counters(), Replicas: c.Manager.Each, LeaderChanges: c.LeaderChanges,
 		Integrity: func() (compared, differed uint64) { s := c.integrity.Stats(); return s.Compared, s.Differed },

@@ -22,11 +22,14 @@ type Storage struct {
 	// shown is the largest size reported since the last defragmentation.
 	shown   atomic.Int64
 	history historyMeter
+	remote  *remoteShards
 }
 
 // Open must be called before the cluster starts.
 func Open(c *cluster.Cluster, alarms space.Alarms) *Storage {
 	s := &Storage{c: c}
+	s.remote = newRemoteShards(s.describeRemote, c.Config.ElectionTimeout/2)
+	c.OnClose(s.remote.close)
 	cfg := space.Config{
 		Member: c.Identity.Member, Quota: c.QuotaBytes, Reserve: c.Config.DiskReserveBytes, Alarms: alarms,
 		Size: s.LiveBytes, Reclaim: s.briefly(s.shrink), FreeGarbage: s.briefly(c.Reclaim), Logger: c.Log.Named("space"),
@@ -49,7 +52,7 @@ func (s *Storage) Feature() feature.Feature {
 	return feature.Feature{Periodic: loops}
 }
 
-// Sum adds up the replicas.
+// Sum adds up the local replicas.
 func (s *Storage) Sum() api.Storage {
 	// As in etcd, an empty store is at revision 1.
 	sum := api.Storage{Revision: 1}

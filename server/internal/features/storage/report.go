@@ -1,0 +1,101 @@
+package storage
+
+import (
+	"context"
+	"io/fs"
+	"path/filepath"
+	"slices"
+
+	"github.com/kvd-io/kvd/api"
+	"github.com/kvd-io/kvd/mvcc"
+	"github.com/kvd-io/kvd/mvcc/keyspace"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/router"
+	"github.com/kvd-io/kvd/server/internal/joining"
+)
+
+// Report describes the store to clients. The revision and the Raft index cover all shards, so that
+// they can be compared between members, whichever replicas those hold.
+func (s *Storage) Report() api.Storage {
+	remote := s.remoteSum()
+	sum := s.Sum()
+	sum.Revision = max(sum.Revision, remote.revision)
+	sum.Applied += remote.applied
+	if len(s.c.Stores()) == 0 {
+		// etcd never reports a size of zero, and maintenance jobs divide by it.
+		sum.LiveBytes = max(sum.LiveBytes, s.clusterStateBytes())
+		sum.DiskBytes = max(sum.DiskBytes, sum.LiveBytes)
+	}
+	return sum
+}
+
+// EngineStats returns the statistics of the local stores, with the number of keys in all shards.
+func (s *Storage) EngineStats() mvcc.EngineStats {
+	stats := s.c.Host.Engine.Stats()
+	stats.Keys += s.remoteSum().keys
+	return stats
+}
+
+// HoldsKey reports whether the range map assigns a replica of a user key to this member.
+func (s *Storage) HoldsKey(key []byte) bool {
+	return s.c.Placement.Map().Lookup(keyspace.User(key)).VoterOn(s.c.Identity.Member) != nil
+}
+
+// shardSum is what the shards without a usable local replica add to the local numbers.
+type shardSum struct {
+	revision, keys int64
+	applied        uint64
+}
+
+// remoteSum contacts no other member if this member has a usable replica of every shard.
+func (s *Storage) remoteSum() (sum shardSum) {
+	missing := s.missing(s.c.Placement.Map().Live())
+	if len(missing) == 0 {
+		return sum
+	}
+	statuses := s.remote.statuses()
+	for _, d := range missing {
+		status := statuses[d.Shard]
+		if status == nil {
+			// The cluster state records the revision about once per second.
+			v := s.c.Placement.View()
+			newest, _ := v.Times().Newest()
+			sum.revision = max(sum.revision, newest.Revision, v.CompactRevision)
+			continue
+		}
+		sum.revision = max(sum.revision, status.Revision)
+		if _, counted := s.c.Manager.Replica(d.Shard); !counted {
+			sum.applied += status.AppliedIndex
+			sum.keys += max(status.Keys, 0)
+		}
+	}
+	return sum
+}
+
+// missing selects the shards whose local replica is absent, corrupt or still being added.
+func (s *Storage) missing(live []*kvdpb.Descriptor) (shards []*kvdpb.Descriptor) {
+	complete := func(r *kvdpb.Replica) bool { return r.Member == s.c.Identity.Member && !r.Joining }
+	for _, d := range live {
+		if _, running := s.c.Manager.Replica(d.Shard); !running || s.c.Fenced(d.Shard) || !slices.ContainsFunc(d.Replicas, complete) {
+			shards = append(shards, d)
+		}
+	}
+	return shards
+}
+
+func (s *Storage) describeRemote(ctx context.Context) []router.ShardInfo {
+	infos, _, _ := s.c.Router.ShardsAmong(ctx, s.missing) // fails only if there are no shards
+	return infos
+}
+
+// clusterStateBytes returns the size of the placement group's store, which every member has. It
+// skips files that it cannot inspect, which have usually just been deleted.
+func (s *Storage) clusterStateBytes() (size int64) {
+	_ = filepath.Walk(filepath.Join(s.c.Dir, joining.PlacementDir), func(_ string, info fs.FileInfo, err error) error {
+		if err == nil && !info.IsDir() {
+			size += info.Size()
+		}
+		return nil
+	})
+	return size
+}
