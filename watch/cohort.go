@@ -141,7 +141,11 @@ func (g *group) readOn(out *outcome) {
 	segs, pos, to := g.mu.segments, g.pos.Load(), g.nearestLocked()-1
 	born, known := g.mu.born, g.mu.known
 	g.mu.known = true
+	waiting := g.awaitsFeedsLocked(out)
 	g.mu.Unlock()
+	if waiting {
+		return
+	}
 	frontier := minResolved(segs)
 	if frontier < born && !known {
 		// An idle shard does not advance its resolved revision unless its owner is queried. The

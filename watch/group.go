@@ -68,6 +68,8 @@ type group struct {
 		// were asked to resolve up to it.
 		born  int64
 		known bool
+		// feedWait delays the first delivery to a watcher that starts in the past.
+		feedWait feedWait
 		// touched is scratch space of a delivery.
 		touched []*node
 	}
@@ -145,6 +147,9 @@ func (g *group) joinLocked(w *watcher) {
 	if w.canceled.Load() {
 		w.group.Store(nil)
 		return
+	}
+	if g.emptyLocked() && w.next <= w.born {
+		g.mu.feedWait = feedWait{revision: w.born}
 	}
 	if w.next == g.pos.Load()+1 {
 		g.mu.active.add(w)

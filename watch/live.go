@@ -19,16 +19,15 @@ func (g *group) runLive() {
 		return
 	}
 	out.movers = g.followLocked(g.hub.topology.Load())
-	more := true
-	for range liveRounds {
-		if more = g.stepLiveLocked(&out); !more {
-			break
-		}
+	waiting := g.awaitsFeedsLocked(&out)
+	more := !waiting
+	for i := 0; more && i < liveRounds; i++ {
+		more = g.stepLiveLocked(&out)
 	}
 	empty := g.emptyLocked()
 	if more {
 		g.task.wake()
-	} else if !empty {
+	} else if !empty && !waiting {
 		g.wantMoreLocked(&out)
 	}
 	g.mu.Unlock()
