@@ -55,7 +55,7 @@
 // to read. Garbage collection (Collect) happens later, locally and in small steps. It walks the
 // revision index from where it last stopped, because only a key that has changed has old versions
 // to remove. Disk space is reclaimed by Pebble's compactions, or by manual compactions in a store
-// that gets few writes (reclaim.go).
+// that gets few writes (reclaim.go). Both leave small amounts of garbage, which Erase removes.
 //
 // Keys are counted by in-memory counters, in buckets of about 500 keys (counters.go), so the count
 // in every limited range response needs no scan. The counters are saved with the data for the next

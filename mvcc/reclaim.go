@@ -103,9 +103,13 @@ func (s *Store) Reclaim(ctx context.Context) error {
 	return g.reclaim(ctx, requestedEffort)
 }
 
-// reclaim runs reclaimNow once no other run is in progress, and waits for it. The run outlives ctx,
-// because a manual compaction must not be canceled (see whileUsable). The caller holds a reference.
 func (g *generation) reclaim(ctx context.Context, e effort) error {
+	return g.inTurn(ctx, func(usable context.Context) error { return g.reclaimNow(usable, e) })
+}
+
+// inTurn starts run once no other run is in progress, and waits for it. The run outlives ctx,
+// because a manual compaction must not be canceled (see whileUsable). The caller holds a reference.
+func (g *generation) inTurn(ctx context.Context, run func(usable context.Context) error) error {
 	s := g.store
 	if err := errors.Join(ctx.Err(), s.isOpen(), s.failure(), s.Damage()); err != nil {
 		return err
@@ -122,7 +126,7 @@ func (g *generation) reclaim(ctx context.Context, e effort) error {
 		defer func() { <-g.garbage.turn }()
 		usable, cancel := g.whileUsable()
 		defer cancel()
-		err := g.reclaimNow(usable, e)
+		err := run(usable)
 		if err != nil && usable.Err() != nil {
 			err = context.Cause(usable)
 		}
@@ -176,14 +180,11 @@ func (g *generation) reclaimNow(ctx context.Context, e effort) (err error) {
 		declined, rows, bytes = bytes, 0, 0
 	}
 	if sharing == nil {
-		if err := g.rewriteBlobs(ctx, e.blobShare); err != nil {
+		if err := g.rewriteBlobs(ctx, e.blobShare, func() bool { return blobGarbage(g.db.Metrics()) <= e.blobShare }); err != nil {
 			return err
 		}
 	}
-	if err := g.await(ctx, func() bool {
-		m := g.db.Metrics()
-		return m.Table.ObsoleteCount == 0 && m.BlobFiles.ObsoleteCount == 0
-	}); err != nil {
+	if err := g.await(ctx, g.obsoleteFilesDeleted); err != nil {
 		return err
 	}
 	w.sharing.Store(sharing)
@@ -193,6 +194,11 @@ func (g *generation) reclaimNow(ctx context.Context, e effort) (err error) {
 	w.declined.Store(declined)
 	w.examined.Store(true)
 	return nil
+}
+
+func (g *generation) obsoleteFilesDeleted() bool {
+	m := g.db.Metrics()
+	return m.Table.ObsoleteCount == 0 && m.BlobFiles.ObsoleteCount == 0
 }
 
 // hasTableStats reports whether Pebble has loaded the statistics of all tables.
@@ -250,10 +256,11 @@ func (g *generation) compactTables(ctx context.Context, regroup bool) error {
 	return nil
 }
 
-// rewriteBlobs has Pebble rewrite blob files until at most a share of their values is garbage.
-func (g *generation) rewriteBlobs(ctx context.Context, share float64) error {
+// rewriteBlobs has Pebble rewrite blob files while more than a share of their values is garbage.
+// It returns when enough reports true, or when rewrites are paused.
+func (g *generation) rewriteBlobs(ctx context.Context, share float64, enough func() bool) error {
 	rewrites := &g.store.rewrites
-	done := func() bool { return blobGarbage(g.db.Metrics()) <= share || rewrites.paused() }
+	done := func() bool { return enough() || rewrites.paused() }
 	if done() {
 		return nil
 	}

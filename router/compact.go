@@ -42,7 +42,7 @@ func (r *Router) compact(ctx context.Context, req *pb.CompactionRequest) (*pb.Co
 	if req.Physical {
 		if r.cfg.Forget != nil {
 			if err := r.cfg.Forget(ctx, req.Revision); err != nil {
-				return nil, fmt.Errorf("throw away what lies below revision %d: %w", req.Revision, err)
+				return nil, fmt.Errorf("discard history below revision %d: %w", req.Revision, err)
 			}
 		}
 		if err := r.awaitCollected(ctx, req.Revision); err != nil {

@@ -101,8 +101,9 @@ func (r *reader) hashAt(ctx context.Context, h *Hash) (busy time.Duration, err e
 }
 
 // matchMap fails with ErrStaleView unless every owner serves exactly the range that the map assigns
-// to its shard. The map's ranges cover each key once, but a shard applies a split or merge at another
-// time than the map does. Replicas are hashed only at the owner's generation, which fixes their range.
+// to its shard. The map's ranges cover each key once, but a shard applies a split or merge at
+// another time than the map does. Replicas are hashed only at the owner's generation, which fixes
+// their range.
 func matchMap(m *clusterstate.Map, owners []shard.Resolved) error {
 	for _, res := range owners {
 		d := m.ByID(res.Shard)

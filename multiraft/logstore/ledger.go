@@ -181,6 +181,8 @@ type notingFS struct {
 	// lazy leaves write-ahead logs to the operating system: a sync there only sees to it that all
 	// was written.
 	lazy bool
+	// erasing makes new write-ahead logs start empty, and not as a recycled file.
+	erasing atomic.Bool
 }
 
 // Unwrap implements vfs.FS.
@@ -197,6 +199,12 @@ func (f *notingFS) Create(name string, category vfs.DiskWriteCategory) (vfs.File
 
 // ReuseForWrite implements vfs.FS.
 func (f *notingFS) ReuseForWrite(oldname, newname string, category vfs.DiskWriteCategory) (vfs.File, error) {
+	if f.erasing.Load() {
+		if err := f.Remove(oldname); err != nil {
+			return nil, err
+		}
+		return f.Create(newname, category)
+	}
 	if number, manifest, ok := parseName(f.PathBase(oldname)); ok && !manifest {
 		f.ledger.forget(number)
 	}

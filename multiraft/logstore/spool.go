@@ -60,6 +60,8 @@ type spoolFile struct {
 	used int64
 	// live is how many bytes of that are still needed.
 	live atomic.Int64
+	// sealed, under the spool's lock, means that the file must be removed and not reused.
+	sealed bool
 }
 
 // place is where a command lies, and its CRC-32C.
@@ -257,7 +259,7 @@ func (p *spool) unneeded() (all []*spoolFile) {
 func (p *spool) retire(f *spoolFile) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if len(p.mu.spares) < spareFiles && f.used <= p.fileBytes+pageBytes {
+	if !f.sealed && len(p.mu.spares) < spareFiles && f.used <= p.fileBytes+pageBytes {
 		f.used = 0
 		p.mu.spares = append(p.mu.spares, f)
 		return nil

@@ -25,7 +25,12 @@ const (
 // falls.
 func (s *Storage) Defragment(ctx context.Context) error {
 	defer s.shown.Store(0)
-	return s.freeCompacted(ctx)
+	if err := s.freeCompacted(ctx); err != nil {
+		return err
+	}
+	s.erasure.floorKnown.Store(false)
+	s.eraser.start(ctx)
+	return nil
 }
 
 // freeCompacted frees the disk space of everything that was compacted. If the store is close to its

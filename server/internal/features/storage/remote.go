@@ -2,7 +2,7 @@ package storage
 
 import (
 	"context"
-	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -12,84 +12,39 @@ import (
 // remoteShards fetches the status of the shards that this member has no replica of. It sends one
 // query at a time for all callers, and nothing while there are no callers.
 type remoteShards struct {
-	describe func(context.Context) []router.ShardInfo
+	*job
 	// timeout limits a caller's wait. Status, metrics and logins must work while peers hang.
 	timeout time.Duration
-	ctx     context.Context
-	cancel  context.CancelFunc
-	running sync.WaitGroup
-
-	mu sync.Mutex
 	// known is the last status of each shard. The map is replaced, never modified.
-	known map[uint64]*kvdpb.ReplicaStatus
-	// began is when the current query started, or zero if there is none.
-	began time.Time
-	// next is closed when the next query has finished. It is nil if no caller needs another query.
-	next chan struct{}
+	known atomic.Pointer[map[uint64]*kvdpb.ReplicaStatus]
 }
 
 func newRemoteShards(describe func(context.Context) []router.ShardInfo, timeout time.Duration) *remoteShards {
-	r := &remoteShards{describe: describe, timeout: timeout}
-	r.ctx, r.cancel = context.WithCancel(context.Background())
+	r := &remoteShards{timeout: timeout}
+	r.known.Store(new(map[uint64]*kvdpb.ReplicaStatus))
+	r.job = newJob(func(ctx context.Context) { r.update(describe(ctx)) })
 	return r
 }
 
 // statuses returns the result of a query that started after the call. For a shard that does not
-// respond in time, it returns the last known status, if any.
+// respond in time, it returns the last known status, if any. It does not wait behind a query that
+// is already overdue.
 func (r *remoteShards) statuses() map[uint64]*kvdpb.ReplicaStatus {
-	done, wait := r.request()
-	ctx, cancel := context.WithTimeout(r.ctx, wait)
+	done, began := r.request()
+	ctx, cancel := context.WithDeadline(context.Background(), began.Add(r.timeout))
 	defer cancel()
-	select {
-	case <-done:
-	case <-ctx.Done():
-	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.known
+	r.await(ctx, done)
+	return *r.known.Load()
 }
 
-// request schedules a query. Callers do not wait behind a query that is already overdue.
-func (r *remoteShards) request() (done <-chan struct{}, wait time.Duration) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.next == nil {
-		r.next = make(chan struct{})
-	}
-	if r.began.IsZero() && r.ctx.Err() == nil {
-		r.began = time.Now()
-		r.running.Go(r.run)
-	}
-	return r.next, r.timeout - time.Since(r.began)
-}
-
-// run sends queries until no caller needs another one.
-func (r *remoteShards) run() {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	for r.next != nil && r.ctx.Err() == nil {
-		done := r.next
-		r.next, r.began = nil, time.Now()
-		r.mu.Unlock()
-		infos := r.describe(r.ctx)
-		r.mu.Lock()
-		known := make(map[uint64]*kvdpb.ReplicaStatus, len(infos))
-		for _, info := range infos {
-			id := info.Descriptor.Shard
-			// The response may be missing, or come from a replica that lags.
-			if known[id] = info.Status; info.Status.GetAppliedIndex() < r.known[id].GetAppliedIndex() {
-				known[id] = r.known[id]
-			}
+func (r *remoteShards) update(infos []router.ShardInfo) {
+	old, known := *r.known.Load(), make(map[uint64]*kvdpb.ReplicaStatus, len(infos))
+	for _, info := range infos {
+		id := info.Descriptor.Shard
+		// The response may be missing, or come from a replica that lags.
+		if known[id] = info.Status; info.Status.GetAppliedIndex() < old[id].GetAppliedIndex() {
+			known[id] = old[id]
 		}
-		r.known = known
-		close(done)
 	}
-	r.began = time.Time{}
-}
-
-func (r *remoteShards) close() {
-	r.mu.Lock()
-	r.cancel()
-	r.mu.Unlock()
-	r.running.Wait()
+	r.known.Store(&known)
 }

@@ -23,13 +23,17 @@ type Storage struct {
 	shown   atomic.Int64
 	history historyMeter
 	remote  *remoteShards
+	eraser  *eraser
+	erasure erasure
 }
 
 // Open must be called before the cluster starts.
 func Open(c *cluster.Cluster, alarms space.Alarms) *Storage {
-	s := &Storage{c: c}
+	s := &Storage{c: c, erasure: erasure{c: c}}
 	s.remote = newRemoteShards(s.describeRemote, c.Config.ElectionTimeout/2)
 	c.OnClose(s.remote.close)
+	s.eraser = newEraser(s.erasure.attempt, c.Log)
+	c.OnClose(s.eraser.close)
 	cfg := space.Config{
 		Member: c.Identity.Member, Quota: c.QuotaBytes, Reserve: c.Config.DiskReserveBytes, Alarms: alarms,
 		Size: s.LiveBytes, Reclaim: s.briefly(s.shrink), FreeGarbage: s.briefly(c.Reclaim), Logger: c.Log.Named("space"),

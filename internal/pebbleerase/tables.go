@@ -1,0 +1,58 @@
+package pebbleerase
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/vfs"
+)
+
+// spareBytes is the disk space that must remain free while files are rewritten.
+const spareBytes = 64 << 20
+
+// CheckSpace fails if the disk of dir has no room for so many more bytes. A file system that cannot
+// report its free space passes.
+func CheckSpace(fs vfs.FS, dir string, bytes int64) error {
+	if disk, err := fs.GetDiskUsage(dir); err == nil && int64(disk.AvailBytes) < bytes+spareBytes {
+		return fmt.Errorf("rewriting %s needs %d MiB of free disk space, but only %d MiB are free", dir, (bytes+spareBytes)>>20, disk.AvailBytes>>20)
+	}
+	return nil
+}
+
+// Tables removes the rows whose deletion was flushed before the call from all tables. compact must
+// compact the whole database, and is not called if there are no such rows. The database must not
+// use range keys, and must have no snapshot from before the deletions.
+func Tables(db *pebble.DB, comparer *pebble.Comparer, compact func() error) error {
+	levels, err := db.SSTables(pebble.WithProperties())
+	if err != nil || !slices.ContainsFunc(slices.Concat(levels...), hidesRows) {
+		return err
+	}
+	if err := compact(); err != nil {
+		return err
+	}
+	if levels, err = db.SSTables(pebble.WithProperties()); err != nil {
+		return err
+	}
+	marked := false
+	for _, t := range levels[len(levels)-1] {
+		if !hidesRows(t) {
+			continue
+		}
+		// Deleting range keys changes no row, but overlaps the table whatever its bounds are.
+		first, last := comparer.Split.Prefix(t.Smallest.UserKey), comparer.Split.Prefix(t.Largest.UserKey)
+		if err := db.RangeKeyDelete(first, comparer.ImmediateSuccessor(nil, last), pebble.NoSync); err != nil {
+			return err
+		}
+		marked = true
+	}
+	if !marked {
+		return nil
+	}
+	return compact()
+}
+
+// hidesRows reports whether a table's file holds or deletes rows that can no longer be read.
+func hidesRows(t pebble.SSTableInfo) bool {
+	return t.Virtual || t.Properties.NumDeletions > 0 || t.Properties.SnapshotPinnedKeys > 0
+}

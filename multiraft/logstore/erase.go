@@ -1,0 +1,134 @@
+package logstore
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/wal"
+
+	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/pebbleerase"
+)
+
+// erasePoll is how long Erase gives Pebble to delete obsolete files before it checks again.
+const erasePoll = 10 * time.Millisecond
+
+// Erase rewrites or deletes every file that holds an entry that was removed before the call:
+// command files, tables and write-ahead logs. It changes no replica's log, and writes continue
+// meanwhile. The caller must wait for it before calling Erase again or closing the store.
+func (s *Store) Erase(ctx context.Context) error {
+	// The remaining commands move into tables, and then all tables are copied.
+	needed := s.db.Metrics().Total().TablesSize + 2*s.spool.liveBytes()
+	if err := pebbleerase.CheckSpace(s.opts.FS, s.opts.Dir, needed); err != nil {
+		return err
+	}
+	if err := s.eraseCommandFiles(ctx); err != nil {
+		return fmt.Errorf("replace command files: %w", err)
+	}
+	if err := s.eraseWriteAheadLogs(ctx); err != nil {
+		return fmt.Errorf("replace write-ahead logs: %w", err)
+	}
+	err := pebbleerase.Tables(s.db, pebble.DefaultComparer, func() error {
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+		// Pebble can panic if a waiting compaction is canceled.
+		return s.db.Compact(context.WithoutCancel(ctx), []byte{0}, []byte{0xff}, false)
+	})
+	if err != nil {
+		return fmt.Errorf("rewrite tables: %w", err)
+	}
+	for s.db.Metrics().Table.ObsoleteCount > 0 {
+		if !pause.For(ctx, erasePoll) {
+			return ctx.Err()
+		}
+	}
+	return nil
+}
+
+// eraseCommandFiles removes all current command files. Writes wait for one file at a time.
+func (s *Store) eraseCommandFiles(ctx context.Context) error {
+	files, err := s.spool.seal()
+	if err != nil {
+		return err
+	}
+	for _, f := range files {
+		if err := errors.Join(ctx.Err(), s.vacate(f)); err != nil {
+			return err
+		}
+	}
+	return s.tidy()
+}
+
+// vacate moves the commands that are still needed out of a sealed file.
+func (s *Store) vacate(f *spoolFile) error {
+	s.gate.Lock()
+	defer s.gate.Unlock()
+	if s.unsure.Load() {
+		return errors.New("an earlier write has failed")
+	}
+	err := s.unfile(f)
+	s.unsure.Store(err != nil)
+	return err
+}
+
+// seal ends all writing to the current files and returns them. tidy removes each one once it is
+// unneeded.
+func (p *spool) seal() (files []*spoolFile, err error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, f := range p.mu.files {
+		f.sealed, f.used = true, max(f.used, 1)
+		files = append(files, f)
+	}
+	p.mu.spares = nil
+	return files, p.closeLocked()
+}
+
+func (p *spool) liveBytes() (sum int64) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, f := range p.mu.files {
+		sum += f.live.Load()
+	}
+	return sum
+}
+
+// eraseWriteAheadLogs flushes until all current write-ahead logs are gone. Pebble keeps obsolete
+// logs in order to overwrite them, and each flush takes one of those.
+func (s *Store) eraseWriteAheadLogs(ctx context.Context) error {
+	fs := s.opts.FS.(*notingFS)
+	fs.erasing.Store(true)
+	defer fs.erasing.Store(false)
+	var fresh wal.NumWAL // the first log that is known not to be recycled
+	for range 4 * memtables {
+		if err := s.db.Flush(); err != nil {
+			return err
+		}
+		names, err := fs.List(cmp.Or(s.opts.WALDir, s.opts.Dir))
+		if err != nil {
+			return err
+		}
+		var logs []wal.NumWAL
+		for _, name := range names {
+			if number, _, ok := wal.ParseLogFilename(name); ok {
+				logs = append(logs, number)
+			}
+		}
+		if len(logs) == 0 {
+			return ErrLost
+		}
+		if fresh = cmp.Or(fresh, slices.Max(logs)); slices.Min(logs) >= fresh {
+			return nil
+		}
+		if !pause.For(ctx, erasePoll) {
+			return ctx.Err()
+		}
+	}
+	return fmt.Errorf("logs before number %d are still in use", fresh)
+}

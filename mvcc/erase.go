@@ -1,0 +1,118 @@
+package mvcc
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/kvd-io/kvd/internal/pebbleerase"
+)
+
+// eraseBlobsTimeout bounds the rewriting of blob files. Pebble picks the file with the most garbage
+// first, so a busy store could postpone a file with a single deleted value forever.
+const eraseBlobsTimeout = 10 * time.Minute
+
+// Erase is Reclaim without its thresholds. If it succeeds, the store's files hold no value of
+// compacted history or of a dropped span, and no deleted local record. Files that an open snapshot
+// uses are deleted when it is closed. Erase fails, and can be repeated later, while the store is
+// pinned, has a staged span or lacks disk space.
+func (s *Store) Erase(ctx context.Context) error {
+	g, err := s.acquire()
+	if err != nil {
+		return err
+	}
+	defer g.release()
+	target := g.published.Load().compact
+	if err := s.Reclaim(ctx); err != nil {
+		return err
+	}
+	switch {
+	case g.staged.Load() != nil, g.collected.Load() < target, len(g.sweeps.list()) > 0:
+		return errors.New("a split or merge is in progress")
+	case g.db.Metrics().Snapshots.Count > 0:
+		return errors.New("a snapshot or backup is reading the store")
+	case g.garbage.sharing.Load() != nil:
+		return errors.New("there is not enough disk space to copy the files that are shared with another shard")
+	}
+	if err := g.inTurn(ctx, g.erase); err != nil {
+		return err
+	}
+	if s.current.Load() != g {
+		return errors.New("the store was closed or replaced meanwhile")
+	}
+	return nil
+}
+
+func (g *generation) erase(ctx context.Context) error {
+	s := g.store
+	if err := pebbleerase.CheckSpace(s.engine.fs, s.dir, tablesSize(g.db.Metrics())); err != nil {
+		return err
+	}
+	defer g.slots.hurry()()
+	if err := s.flushWithin(ctx, g); err != nil {
+		return err
+	}
+	if err := pebbleerase.Tables(g.db, Comparer, func() error { return g.compactTables(ctx, false) }); err != nil {
+		return fmt.Errorf("rewrite tables: %w", err)
+	}
+	if err := g.eraseBlobs(ctx); err != nil {
+		return fmt.Errorf("rewrite blob files: %w", err)
+	}
+	return g.await(ctx, g.obsoleteFilesDeleted)
+}
+
+// eraseBlobs replaces the blob files that hold garbage now. It does not wait for later garbage.
+func (g *generation) eraseBlobs(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, eraseBlobsTimeout)
+	defer cancel()
+	first, err := g.blobsWithGarbage()
+	if err != nil {
+		return err
+	}
+	replaced := func() bool {
+		now, err := g.blobsWithGarbage()
+		for number := range now {
+			if first[number] {
+				return false
+			}
+		}
+		return err == nil
+	}
+	// Excised tables make rewrites futile, and they are gone by now.
+	g.store.rewrites.futileAt.Store(nil)
+	if err := g.rewriteBlobs(ctx, 0, replaced); err != nil || replaced() {
+		return err
+	}
+	return errors.New("a rewrite failed or freed nothing")
+}
+
+// blobsWithGarbage returns the numbers of the blob files with a value that no table refers to. It
+// holds Pebble's version in the same way as checkValues.
+func (g *generation) blobsWithGarbage() (map[uint64]bool, error) {
+	for {
+		version := g.db.DebugCurrentVersion()
+		it, err := g.db.NewIter(nil)
+		if err != nil {
+			return nil, err
+		}
+		if version != g.db.DebugCurrentVersion() {
+			_ = it.Close() // it has read nothing
+			continue
+		}
+		referenced, files := map[uint64]uint64{}, map[uint64]bool{}
+		for level := range version.Levels {
+			for t := range version.Levels[level].All() {
+				for _, ref := range t.BlobReferences {
+					referenced[uint64(ref.FileID)] += ref.ValueSize
+				}
+			}
+		}
+		for f := range version.BlobFiles.All() {
+			if referenced[uint64(f.FileID)] < f.Physical.ValueSize {
+				files[uint64(f.Physical.FileNum)] = true
+			}
+		}
+		return files, it.Close()
+	}
+}

@@ -1,0 +1,189 @@
+package storage
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"go.uber.org/zap"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/multiraft"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/server/internal/cluster"
+	"github.com/kvd-io/kvd/shard"
+)
+
+const (
+	// truncateTimeout bounds the truncation of one Raft log, and maxTruncations how many run at
+	// once.
+	truncateTimeout = 10 * time.Second
+	maxTruncations  = 8
+)
+
+// erasure removes discarded history from this member's files. It remembers its progress, so that a
+// retry or another defragmentation repeats no finished work. One attempt runs at a time.
+type erasure struct {
+	c *cluster.Cluster
+	// floorKnown is cleared by each defragmentation. Retries keep their floor, because the
+	// cluster's floor may rise every minute.
+	floorKnown atomic.Bool
+	// floor is the oldest revision of history. stores holds the replicas whose stores are erased up
+	// to it.
+	floor  int64
+	stores map[replicaKey]*erasedStore
+}
+
+// replicaKey changes when a replica is rebuilt, split or merged.
+type replicaKey struct{ shard, replica, generation uint64 }
+
+func keyOf(r *shard.Replica) replicaKey {
+	return replicaKey{r.Shard(), r.Brief().Replica, r.Descriptor().GetGeneration()}
+}
+
+type erasedStore struct {
+	// index is a Raft index after all writes of the erased values.
+	index     uint64
+	truncated bool
+}
+
+// attempt erases as much as it can, and returns the first obstacle.
+func (e *erasure) attempt(ctx context.Context) error {
+	first := e.updateFloor(ctx)
+	if e.floor > 0 {
+		first = cmp.Or(first, e.eraseReplicas(ctx))
+	}
+	if first != nil {
+		return first
+	}
+	// A tenant must not be able to make the member rewrite the logs of all other tenants.
+	if e.c.Tenant == nil && (e.floor > 0 || e.c.Placement.View().LastTenant() > 0) {
+		if err := e.c.Host.Raft.EraseLogs(ctx); err != nil {
+			return fmt.Errorf("raft log: %w", err)
+		}
+	}
+	e.c.Log.Info("erased discarded history", zap.Int64("revision", e.floor))
+	return nil
+}
+
+// updateFloor fails if this member may have missed a compaction that another member has served.
+func (e *erasure) updateFloor(ctx context.Context) error {
+	if e.floorKnown.Swap(true) {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, e.c.Config.RequestTimeout())
+	defer cancel()
+	err := errors.New("the cluster has no leader")
+	if e.c.Placement.SequencerMember() != 0 {
+		err = e.c.Placement.Barrier(ctx)
+	}
+	if err != nil {
+		e.floorKnown.Store(false)
+	}
+	if floor := e.c.Placement.View().HistoryFloor(); floor != e.floor {
+		e.floor, e.stores = floor, map[replicaKey]*erasedStore{}
+	}
+	return err
+}
+
+func (e *erasure) eraseReplicas(ctx context.Context) (first error) {
+	var logs errgroup.Group
+	logs.SetLimit(maxTruncations)
+	for _, r := range e.replicas() {
+		erased, err := e.eraseStore(ctx, r)
+		if err != nil {
+			first = cmp.Or(first, fmt.Errorf("shard %d: %w", r.Shard(), err))
+		} else if !erased.truncated {
+			logs.Go(func() error {
+				if err := e.truncateLog(ctx, r, erased.index); err != nil {
+					return fmt.Errorf("raft log of shard %d: %w", r.Shard(), err)
+				}
+				erased.truncated = true
+				return nil
+			})
+		}
+	}
+	return cmp.Or(first, logs.Wait(), e.checkComplete())
+}
+
+func (e *erasure) replicas() (all []*shard.Replica) {
+	e.c.Manager.Each(func(r *shard.Replica) bool {
+		all = append(all, r)
+		return true
+	})
+	return all
+}
+
+// checkComplete fails if a replica was missed, because it is not running or has changed meanwhile.
+func (e *erasure) checkComplete() error {
+	for id, d := range e.c.Placement.Map().All() {
+		for _, r := range d.Replicas {
+			if r.Member == e.c.Identity.Member && e.stores[replicaKey{id, r.Replica, d.Generation}] == nil {
+				return fmt.Errorf("shard %d: the replica is being started, split, merged or rebuilt", id)
+			}
+		}
+	}
+	return nil
+}
+
+func (e *erasure) eraseStore(ctx context.Context, r *shard.Replica) (*erasedStore, error) {
+	key, store := keyOf(r), r.Store()
+	switch {
+	case e.stores[key] != nil:
+		return e.stores[key], nil
+	case store == nil || store.CompactRevision() < e.floor:
+		return nil, fmt.Errorf("the replica has not applied the compaction at revision %d", e.floor)
+	case r.Pending() != nil:
+		return nil, errors.New("a split is in progress") // the store still has a copy of the right half
+	}
+	index := store.AppliedIndex()
+	if err := store.Erase(ctx); err != nil {
+		return nil, err
+	}
+	e.stores[key] = &erasedStore{index: index}
+	return e.stores[key], nil
+}
+
+// truncateLog removes the entries before an index, unless another replica still needs them. That
+// replica would have to copy the whole shard instead.
+func (e *erasure) truncateLog(ctx context.Context, r *shard.Replica, index uint64) error {
+	ctx, cancel := context.WithTimeout(ctx, truncateTimeout)
+	defer cancel()
+	for _, other := range e.c.Placement.Map().ByID(r.Shard()).GetReplicas() {
+		if other.Member == e.c.Identity.Member {
+			continue
+		}
+		if err := e.awaitApplied(ctx, other.Member, r.Shard(), index); err != nil {
+			return fmt.Errorf("member %x may still need it: %w", other.Member, err)
+		}
+	}
+	applied, _ := r.Applied()
+	err := e.c.Host.Raft.TruncateLog(ctx, e.c.Groups.ID(r.Shard()), index, max(index, applied))
+	if errors.Is(err, multiraft.ErrRejected) {
+		return fmt.Errorf("it can be truncated only after the next write to the shard: %w", err)
+	}
+	return err
+}
+
+// awaitApplied waits until another member's replica has applied an index.
+func (e *erasure) awaitApplied(ctx context.Context, member, id, index uint64) error {
+	if !e.c.Alive(member) {
+		return errors.New("the member is unreachable")
+	}
+	conn, err := e.c.Ask(member)
+	if err != nil {
+		return err
+	}
+	for delay := floorPoll; delay < floorTimeout/2; delay *= 2 {
+		resp, err := kvdpb.NewShardsClient(conn).Describe(ctx, &kvdpb.DescribeRequest{Shards: []uint64{id}, Brief: true})
+		if err != nil || len(resp.Replicas) == 1 && resp.Replicas[0].AppliedIndex >= index {
+			return err
+		}
+		pause.For(ctx, delay)
+	}
+	return fmt.Errorf("its replica has not applied index %d", index)
+}

@@ -1,0 +1,110 @@
+package e2e
+
+import (
+	"bytes"
+	"context"
+	"crypto/rand"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/kvd-io/kvd/tests/cluster"
+	"github.com/kvd-io/kvd/tests/internal/probe"
+	"github.com/kvd-io/kvd/tests/internal/testcluster"
+)
+
+// TestEraseSecret follows the procedure in docs/past.md for a tenant and for the host cluster, and
+// then searches every file of every member.
+func TestEraseSecret(t *testing.T) {
+	host := startKvd(t, cluster.Options{Members: 3, TenantPorts: 1, Args: []string{"--tenant-domain=" + cluster.TenantDomain}})
+	c := host.cluster
+	out, err := host.kvctl(t, "tenant", "create", "leaky", "--port")
+	require.NoError(t, err, out)
+	tenant := &env{cluster: c, tenant: "leaky"}
+	tenant.connect(t, func(members ...*cluster.Member) (*clientv3.Client, error) {
+		return c.TenantClient(tenant.tenant, nil, members...)
+	})
+
+	host.split(t, "secret/m")
+	secrets := append(tenant.writeSecrets(t), host.writeSecrets(t)...)
+	host.split(t, "secret/") // both halves link to the files with the secrets
+	for _, secret := range secrets {
+		require.Error(t, searchFiles(c, secret), "the search must find a secret before it is erased")
+	}
+
+	var revision int64
+	for i, e := range []*env{tenant, host} {
+		revision = e.del(t, "secret/", clientv3.WithPrefix()).Header.Revision
+		_, err := e.cli.Compact(testcluster.Context(t), revision, clientv3.WithCompactPhysical())
+		require.NoError(t, err)
+		for _, url := range e.endpoints() {
+			_, err := e.cli.Defragment(testcluster.Context(t), url)
+			require.NoError(t, err)
+		}
+		testcluster.Eventually(t, func(context.Context) error {
+			for _, m := range c.Members {
+				if strings.Count(m.Log(), "erased discarded history") <= i {
+					return fmt.Errorf("%s has not finished", m.Name)
+				}
+			}
+			return nil
+		})
+	}
+	testcluster.Eventually(t, func(context.Context) error { return searchFiles(c, secrets...) })
+
+	require.NoError(t, c.KillAll())
+	require.NoError(t, c.StartAll(testcluster.Context(t)))
+	testcluster.Eventually(t, func(ctx context.Context) error { return probe.SameHashes(ctx, host.cli, c.Endpoints(), revision) })
+	require.Len(t, host.get(t, "", clientv3.WithPrefix()).Kvs, 1)
+}
+
+// writeSecrets writes incompressible values that are stored in tables, blob files, command files
+// and the records of cross-shard transactions. It returns a part of each.
+func (e *env) writeSecrets(t *testing.T) (secrets [][]byte) {
+	value := func(size int) []byte {
+		b := make([]byte, size)
+		rand.Read(b)
+		return b
+	}
+	secret := func(size int) string {
+		b := value(size)
+		secrets = append(secrets, b[50:66])
+		return string(b)
+	}
+	e.put(t, "kept", string(value(1<<20)))
+	e.put(t, "secret/z", secret(300<<10))
+	for _, size := range []int{100, 3000} {
+		e.put(t, "secret/a", secret(size))
+		e.commit(t, e.cli.Txn(testcluster.Context(t)).Then(
+			clientv3.OpPut("secret/a", secret(size), clientv3.WithPrevKV()), clientv3.OpPut("secret/y", secret(size))))
+	}
+	return secrets
+}
+
+// searchFiles returns an error that names a file with one of the secrets, if there is one.
+func searchFiles(c *cluster.Cluster, secrets ...[]byte) error {
+	for _, m := range c.Members {
+		err := filepath.WalkDir(m.DataDir, func(path string, _ fs.DirEntry, _ error) error {
+			if info, err := os.Stat(path); err != nil || info.Size() > 32<<20 {
+				return nil // the file was just deleted, or is the disk reserve
+			}
+			data, _ := os.ReadFile(path)
+			for i, secret := range secrets {
+				if bytes.Contains(data, secret) {
+					return fmt.Errorf("secret %d is in %s", i, path)
+				}
+			}
+			return nil
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
