@@ -14,8 +14,6 @@ import (
 const (
 	// cohortRetry is the delay before a cohort retries after a failure that no wakeup will follow.
 	cohortRetry = 100 * time.Millisecond
-	// cohortResolveWait is how long a cohort waits for shard owners before it starts reading.
-	cohortResolveWait = 20 * time.Millisecond
 	// joinBytes limits the final delivery that closes the gap under the live group's lock.
 	joinBytes = 256 << 10
 )
@@ -139,23 +137,11 @@ func (g *group) readOn(out *outcome) {
 	h := g.hub
 	g.mu.Lock()
 	segs, pos, to := g.mu.segments, g.pos.Load(), g.nearestLocked()-1
-	born, known := g.mu.born, g.mu.known
-	g.mu.known = true
-	waiting := g.awaitsFeedsLocked(out)
+	frontier := minResolved(segs)
+	waiting := g.awaitsHeaderLocked(frontier, out)
 	g.mu.Unlock()
 	if waiting {
 		return
-	}
-	frontier := minResolved(segs)
-	if frontier < born && !known {
-		// An idle shard does not advance its resolved revision unless its owner is queried. The
-		// query keeps the header revision from falling below what the client has already seen. If
-		// it times out, the events are sent anyway.
-		h.resolve.want(segs, born)
-		if frontier = minResolved(segs); frontier < born {
-			h.after(cohortResolveWait, g.task)
-			return
-		}
 	}
 	if to = min(to, frontier); to <= pos {
 		// Everything that is resolved was delivered; the segments wake the cohort.

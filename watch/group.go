@@ -63,13 +63,8 @@ type group struct {
 		waiters []waiter
 		// blind means that a cohort must advance before it hands its watchers over. Some came from
 		// a live group that could not read their previous values, and would return immediately.
-		blind bool
-		// born is the largest creation revision of a cohort's watchers. known means that the owners
-		// were asked to resolve up to it.
-		born  int64
-		known bool
-		// feedWait delays the first delivery to a watcher that starts in the past.
-		feedWait feedWait
+		blind      bool
+		headerWait headerWait
 		// touched is scratch space of a delivery.
 		touched []*node
 	}
@@ -148,15 +143,14 @@ func (g *group) joinLocked(w *watcher) {
 		w.group.Store(nil)
 		return
 	}
-	if g.emptyLocked() && w.next <= w.born {
-		g.mu.feedWait = feedWait{revision: w.born}
+	if g.emptyLocked() && w.next < w.born {
+		g.mu.headerWait = headerWait{first: w.next, born: w.born}
 	}
 	if w.next == g.pos.Load()+1 {
 		g.mu.active.add(w)
 	} else {
 		g.mu.futures.add(w)
 	}
-	g.mu.born = max(g.mu.born, w.born)
 	// Events that matched no watcher so far may match this one.
 	clear(g.mu.scanned)
 }

@@ -19,15 +19,16 @@ func (g *group) runLive() {
 		return
 	}
 	out.movers = g.followLocked(g.hub.topology.Load())
-	waiting := g.awaitsFeedsLocked(&out)
-	more := !waiting
-	for i := 0; more && i < liveRounds; i++ {
-		more = g.stepLiveLocked(&out)
+	more := true
+	for range liveRounds {
+		if more = g.stepLiveLocked(&out); !more {
+			break
+		}
 	}
 	empty := g.emptyLocked()
 	if more {
 		g.task.wake()
-	} else if !empty && !waiting {
+	} else if !empty {
 		g.wantMoreLocked(&out)
 	}
 	g.mu.Unlock()
@@ -80,7 +81,7 @@ func (g *group) stepLiveLocked(out *outcome) (more bool) {
 	held, resolved := g.lookLocked()
 	pos, nearest := g.pos.Load(), g.nearestLocked()
 	to := min(resolved, nearest-1)
-	if to <= pos {
+	if to <= pos || g.awaitsHeaderLocked(resolved, out) {
 		return false
 	}
 	if g.mu.active.size == 0 {
@@ -140,7 +141,7 @@ func (g *group) wantMoreLocked(out *outcome) {
 			}
 		}
 	}
-	out.want, out.segments = want, g.mu.segments
+	out.want, out.segments = max(out.want, want), g.mu.segments
 }
 
 func (g *group) takeActiveLocked() []*watcher {
