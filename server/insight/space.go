@@ -3,6 +3,7 @@ package insight
 import (
 	"bytes"
 	"context"
+	"slices"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -77,6 +78,9 @@ func (i *Insight) Space(ctx context.Context, req *kvdpb.SpaceRequest) (*kvdpb.Sp
 		}
 		resp.Silent = append(resp.Silent, silent...)
 	}
+	// A concurrent split or merge may have moved keys out of or into the shards that were surveyed.
+	sameRange := func(a, b *kvdpb.Descriptor) bool { return a.Shard == b.Shard && a.Generation == b.Generation }
+	resp.Estimated = resp.Estimated || !slices.EqualFunc(view.Map.Live(), i.cfg.View().Map.Live(), sameRange)
 	sum.tell(resp, int(req.Limit))
 	return resp, nil
 }
