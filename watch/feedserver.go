@@ -14,6 +14,7 @@ import (
 	"github.com/kvd-io/kvd/mvcc"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/shard"
 )
 
 // chunkBytes limits the keys and values of one feed message. A single revision may exceed it.
@@ -218,6 +219,7 @@ func (f *feedServer) Read(req *kvdpb.FeedReadRequest, stream grpc.ServerStreamin
 	}
 	ctx, cancel := context.WithTimeout(stream.Context(), readTimeout)
 	defer cancel()
+	f.resolveOnce(ctx, s, req.To)
 	to := min(req.To, s.resolved())
 	if to < req.From {
 		return stream.Send(&kvdpb.FeedChunk{Next: req.From})
@@ -248,4 +250,21 @@ func (f *feedServer) Read(req *kvdpb.FeedReadRequest, stream grpc.ServerStreamin
 		events = events[n:]
 	}
 	return stream.Send(&kvdpb.FeedChunk{Next: next})
+}
+
+// resolveOnce queries the owner if a segment is not resolved up to rev. The reading member may have
+// resolved an idle shard further than this one, and could otherwise not finish reading its history.
+// The hub's resolver is not used, because it would retry an invalid revision forever.
+func (f *feedServer) resolveOnce(ctx context.Context, s *segment, rev int64) {
+	if s.readable() >= rev {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, maxHeaderWait)
+	defer cancel()
+	f.hub.cfg.Resolver.Resolve(ctx, rev, []uint64{s.source.shard}, func(res shard.Resolved) {
+		if res.Revision > 0 {
+			f.hub.saw(res.Revision)
+			s.source.answer(res)
+		}
+	})
 }
