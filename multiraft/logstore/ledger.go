@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"hash/crc32"
+	"os"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -200,7 +201,7 @@ func (f *notingFS) Create(name string, category vfs.DiskWriteCategory) (vfs.File
 // ReuseForWrite implements vfs.FS.
 func (f *notingFS) ReuseForWrite(oldname, newname string, category vfs.DiskWriteCategory) (vfs.File, error) {
 	if f.erasing.Load() {
-		if err := f.Remove(oldname); err != nil {
+		if err := f.Remove(oldname); err != nil && !errors.Is(err, os.ErrNotExist) {
 			return nil, err
 		}
 		return f.Create(newname, category)
