@@ -131,13 +131,21 @@ func (s *watchServer) create(ctx context.Context, guarded *guardedStream, req *p
 			return guarded.stream.Refuse(ctx, err.Error())
 		}
 	}
+	if service := s.admission.Auth; service != nil {
+		// If the rules change now, guardedStreams may check the stream before it has this watch.
+		before := service.Rules().Version()
+		defer func() {
+			if rules := service.Rules(); rules.Version() != before {
+				guarded.recheck(service, rules)
+			}
+		}()
+	}
 	off := s.admission.AuthOff()
 	if off {
 		if err := guarded.stream.Create(ctx, req); s.admission.Auth == nil || !auth.IsOld(err) {
 			return err
 		}
 	}
-	begun := false
 	check := func(c *auth.Caller) error {
 		if err := c.Watch(req.Key, req.RangeEnd); err != nil {
 			return err
@@ -148,12 +156,11 @@ func (s *watchServer) create(ctx context.Context, guarded *guardedStream, req *p
 	err := s.admission.Auth.Run(ctx, check, func(ctx context.Context) error {
 		err := s.admission.Auth.Fresh()
 		if err == nil {
-			begun = true
 			err = guarded.stream.Create(ctx, req)
 		}
 		return err
 	})
-	if err != nil && !begun && rejectsWatch(err) {
+	if rejectsWatch(err) {
 		return guarded.stream.Refuse(ctx, err.Error())
 	}
 	return err
