@@ -42,17 +42,28 @@ func (m *Manager) Split(ctx context.Context, key []byte) (left, right *kvdpb.Des
 	}
 	s := m.beginSplit(ctx, parent.Shard, key)
 	defer m.endSplit(s)
-	release, err := m.reserve(s.ctx, parent.Shard, r)
-	if err != nil {
-		return nil, nil, s.reason(err)
+	for {
+		config := m.described(parent.Shard).GetConfig()
+		release, err := m.reserve(s.ctx, parent.Shard, r)
+		if err != nil {
+			return nil, nil, s.reason(err)
+		}
+		child, err := m.split(s, r)
+		release()
+		if err == nil {
+			return m.awaitLive(ctx, parent.Shard, child.Shard)
+		}
+		// The scheduler may start another replica change as soon as the awaited one has ended.
+		if !errors.As(err, &busyError{}) || m.cfg.Placement.Barrier(s.ctx) != nil || m.described(parent.Shard).GetConfig() == config {
+			return nil, nil, s.reason(err)
+		}
 	}
-	child, err := m.split(s, r)
-	release()
-	if err != nil {
-		return nil, nil, s.reason(err)
-	}
-	return m.awaitLive(ctx, parent.Shard, child.Shard)
 }
+
+// busyError means that placement rejected a split because of another operation on the shard.
+type busyError struct{ error }
+
+func (e busyError) Unwrap() error { return e.error }
 
 func (m *Manager) notOwner(id uint64, r *shard.Replica) error {
 	if r == nil {
@@ -134,6 +145,9 @@ func (m *Manager) split(s *split, r *shard.Replica) (*kvdpb.Descriptor, error) {
 		BeginSplit: &kvdpb.BeginSplit{Parent: r.Shard(), Generation: generation, Key: s.key},
 	}})
 	if err != nil {
+		if res.GetRejection() == kvdpb.PlacementResult_BUSY {
+			err = busyError{err}
+		}
 		return nil, fmt.Errorf("reserve the new shard: %w", err)
 	}
 	child := res.GetDescriptor_()

@@ -35,6 +35,7 @@ func TestFiveHostsSurviveTwoFailures(t *testing.T) {
 	healthy("survives 1 member failure; tenants survive 1", "kvctl cluster settings set replicas 5")
 
 	h.run("cluster settings reset replicas")
+	h.run("shard split m") // waits for both new replicas
 	h.run("tenant create new")
 	h.run("tenant create restored --from " + file)
 	h.seated(5)
