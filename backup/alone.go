@@ -68,8 +68,9 @@ func (s *Saver) pinReplicas(ctx context.Context, p *pinned) (sources []*localSou
 	return sources, p.check()
 }
 
-// completeTxns makes the sources show each cross-shard transaction entirely or not at all. The
-// file keeps the highest revision in any case, so that a restored cluster does not reuse one.
+// completeTxns makes the sources show each cross-shard transaction entirely or not at all, unless
+// that needs compacted history. The file keeps the highest revision in any case, so that a restored
+// cluster does not reuse one.
 func (s *Saver) completeTxns(p *pinned, sources []*localSource, ledger []crossshard.Commit, resolved, dropped int64) (err error) {
 	shards := make([]*shardTxns, len(sources))
 	for i, src := range sources {
@@ -83,10 +84,9 @@ func (s *Saver) completeTxns(p *pinned, sources []*localSource, ledger []crosssh
 	}
 	upto := min(p.revision, txns.completeUpTo(resolved, dropped))
 	if upto < p.compact {
-		return status.Errorf(codes.FailedPrecondition,
-			"kvd: snapshot: there is no majority, this member has only a part of a transaction after revision %d, "+
-				"and its history is compacted at revision %d: save the snapshot from another member, or see docs/recovery.md",
-			upto, p.compact)
+		s.cfg.Logger.Warn("the snapshot contains only a part of a cross-shard transaction, because the history before it is compacted; "+
+			"prefer another member's snapshot", zap.Int64("last-complete-revision", upto), zap.Int64("compact-revision", p.compact))
+		upto = p.revision
 	}
 	if upto < p.revision {
 		s.cfg.Logger.Warn("this member has only a part of a cross-shard transaction: the snapshot omits it and all later writes",

@@ -249,13 +249,15 @@ func TestSaveWithoutQuorumEndsBeforeAPartialTransaction(t *testing.T) {
 	s.view.CompactRevision = 6
 	require.Equal(t, before, s.saved())
 
-	s.command(right, &kvdpb.ShardCommand{Command: &kvdpb.ShardCommand_Compact{Compact: &kvdpb.ShardCompact{Revision: 6}}})
-	_, err := s.save()
-	require.ErrorContains(t, err, "only a part of a transaction after revision 4")
-
 	// After --force-new-cluster, a part can be missing from a replica that does not lag.
 	s.resolved = 6
-	require.Len(t, s.saved(), len(before)+2)
+	all := s.saved()
+	require.Len(t, all, len(before)+2)
+
+	// The state before the transaction is gone, but this may be the only copy of the data.
+	s.resolved = 0
+	s.command(right, &kvdpb.ShardCommand{Command: &kvdpb.ShardCommand_Compact{Compact: &kvdpb.ShardCompact{Revision: 6}}})
+	require.Equal(t, all, s.saved())
 }
 
 func TestLaggingReplicaMayLackCommitsThatTheLedgerDropped(t *testing.T) {

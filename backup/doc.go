@@ -39,7 +39,8 @@
 // transactions that these replicas prove to be committed. If a replica has not received its part of
 // such a transaction, the rows of all shards end before that transaction, because later writes may
 // depend on it. The proof is incomplete only for a replica that is still catching up with what
-// another local replica got from a Raft snapshot or before a restart (crossshard.Ledger).
+// another local replica got from a Raft snapshot or before a restart (crossshard.Ledger). If the
+// history before the transaction is compacted, the member saves all rows and logs a warning.
 //
 // # Restoring
 //
