@@ -30,6 +30,16 @@ const (
 	warnInterval = 10 * time.Second
 )
 
+// revocation is a queued lease, with the state of its earlier attempts.
+type revocation struct {
+	id int64
+	// deleted carries the revision over from an attempt that failed after deleting the keys.
+	deleted  int64
+	attempts int
+	began    time.Time
+	delay    time.Duration
+}
+
 // revoke ends a lease whose record is marked.
 func (m *Manager) revoke(id int64) {
 	m.mu.Lock()
@@ -38,7 +48,7 @@ func (m *Manager) revoke(id int64) {
 		return
 	}
 	m.mu.ending[id] = true
-	m.mu.queue = append(m.mu.queue, id)
+	m.mu.queue = append(m.mu.queue, revocation{id: id})
 	if m.mu.workers < maxWorkers {
 		m.mu.workers++
 		m.wg.Go(m.work)
@@ -57,7 +67,8 @@ func (s Shards) Expired() { s.stats.expired.Add(1) }
 // Memory returns Config.Memory, which package shard passes to the lessor.
 func (s Shards) Memory() *room.Budget { return s.cfg.Memory }
 
-// work ends leases until the queue is empty.
+// work ends leases until the queue is empty. A lease that fails returns to the end of the queue, so
+// that the leases of an unavailable shard cannot keep all other leases from expiring.
 func (m *Manager) work() {
 	for {
 		m.mu.Lock()
@@ -67,33 +78,38 @@ func (m *Manager) work() {
 			m.mu.Unlock()
 			return
 		}
-		id := m.mu.queue[0]
+		r := m.mu.queue[0]
 		m.mu.queue = m.mu.queue[1:]
 		m.mu.Unlock()
-		m.endWithRetries(id)
-		m.notifyObserver()
+		done := m.tryEnd(&r)
+		if done {
+			m.notifyObserver()
+		}
 		m.mu.Lock()
-		delete(m.mu.ending, id)
+		if done {
+			delete(m.mu.ending, r.id)
+		} else {
+			m.mu.queue = append(m.mu.queue, r)
+		}
 		m.mu.Unlock()
 	}
 }
 
-// endWithRetries ends a lease. It retries until it succeeds or the manager is closed.
-func (m *Manager) endWithRetries(id int64) {
-	// deleted carries the revision over from an attempt that failed after deleting the keys.
-	deleted, began := int64(0), time.Now()
-	for attempt, delay := 1, endRetryFirst; ; attempt, delay = attempt+1, min(2*delay, endRetryMax) {
-		ctx, cancel := context.WithTimeout(m.ctx, m.cfg.RequestTimeout)
-		err := m.end(ctx, id, &deleted)
-		cancel()
-		if err == nil || m.ctx.Err() != nil {
-			return
-		}
-		m.logFailure(id, attempt, time.Since(began), err)
-		if !pause.For(m.ctx, delay) {
-			return
-		}
+// tryEnd makes one attempt to end a lease, and backs off if it fails. It returns true if the lease
+// has ended or the manager is closed.
+func (m *Manager) tryEnd(r *revocation) (done bool) {
+	if r.attempts++; r.attempts == 1 {
+		r.began = time.Now()
 	}
+	ctx, cancel := context.WithTimeout(m.ctx, m.cfg.RequestTimeout)
+	err := m.end(ctx, r.id, &r.deleted)
+	cancel()
+	if err == nil || m.ctx.Err() != nil {
+		return true
+	}
+	m.logFailure(r.id, r.attempts, time.Since(r.began), err)
+	r.delay = min(max(2*r.delay, endRetryFirst), endRetryMax)
+	return !pause.For(m.ctx, r.delay)
 }
 
 // logFailure logs a failed attempt. A failure that outlasts a failover is a warning. Warnings are

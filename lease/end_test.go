@@ -244,3 +244,34 @@ func TestPersistentFailureIsLogged(t *testing.T) {
 		require.EqualValues(t, 100, logs.All()[0].ContextMap()["pending-leases"])
 	})
 }
+
+// Leases with keys in a shard without quorum must not occupy all workers forever.
+func TestFailingLeasesDoNotStarveOthers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFake(t)
+		f.fail = func(step string) error {
+			if step == "txn" {
+				return errLost
+			}
+			return nil
+		}
+		const healthy = 2*maxWorkers + 1
+		for id := int64(1); id <= healthy; id++ {
+			_, err := f.m.Grant(t.Context(), id, 60)
+			require.NoError(t, err)
+			if id != healthy {
+				f.attach(id, fmt.Sprintf("k%03d", id))
+			}
+			f.look(func() { f.records[id].Revoking = true })
+			Shards{f.m}.Revoke(id)
+		}
+		time.Sleep(time.Second)
+		f.look(func() {
+			require.Nil(t, f.records[healthy])
+			require.Len(t, f.records, healthy-1)
+			f.fail = nil
+		})
+		time.Sleep(2 * endRetryMax)
+		f.look(func() { require.Empty(t, f.records) })
+	})
+}

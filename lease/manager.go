@@ -66,7 +66,7 @@ type Manager struct {
 		closed bool
 		// ending holds the leases that are queued or being ended.
 		ending map[int64]bool
-		queue  []int64
+		queue  []revocation
 		// workers is the number of running workers.
 		workers int
 		// warned is when a failure was last logged as a warning.
