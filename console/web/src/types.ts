@@ -104,7 +104,7 @@ export interface Status {
   level?: number
   held_back?: string
   members?: MemberStatus[]
-  shards?: { total?: number, serving?: number, electing?: number, lost?: number, under_replicated?: number, changing?: number }
+  shards?: { total?: number, serving?: number, electing?: number, lost?: number, blocked?: number, under_replicated?: number, changing?: number }
   operations?: { shard: string, what?: string }[]
   decisions?: Decision[]
   alarms?: { member?: string, type?: string, cause?: string }[]

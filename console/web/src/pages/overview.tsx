@@ -62,7 +62,7 @@ function Condition({ status, work }: { status: Status, work: Load | undefined })
         <Tile name="Members" tone={up < members.length ? 'bad' : 'plain'} value={`${up} of ${members.length}`} note={`up; ${status.voters_up ?? 0} of ${status.voters ?? 0} voters` + survives(tolerance)} />
         <Tile name="Leader" tone={status.leader_member_id ? 'plain' : 'bad'} value={status.leader_member_id ? nameIn(members, status.leader_member_id) : 'none'}
           note={`level ${status.level ?? 0}` + (status.held_back ? ', held back' : '')} title={status.held_back} />
-        <Tile name="Shards" tone={shards.lost ? 'bad' : (shards.electing || shards.under_replicated) ? 'warn' : 'plain'}
+        <Tile name="Shards" tone={(shards.lost || shards.blocked) ? 'bad' : (shards.electing || shards.under_replicated) ? 'warn' : 'plain'}
           value={shards.serving === shards.total ? count(shards.total) : `${count(shards.serving)} of ${count(shards.total)}`} note={(shards.serving === shards.total ? 'all serving' : 'serving') + troubles(shards)} />
         <Tile name="Requests" value={work ? `${rate(work.requests)}/s` : '…'} note={work ? pace(work) : 'measuring'} title="Key-value reads and writes from clients" />
         {inTenant() ? <Size members={members} /> : <Room members={members} />}
@@ -102,6 +102,7 @@ function troubles(shards: NonNullable<Status['shards']>): string {
   const parts = []
   if (shards.lost) parts.push(`${count(shards.lost)} without quorum`)
   if (shards.electing) parts.push(`${count(shards.electing)} without an owner`)
+  if (shards.blocked) parts.push(`${count(shards.blocked)} blocked by a transaction`)
   if (shards.under_replicated) parts.push(`${count(shards.under_replicated)} under-replicated`)
   if (shards.changing) parts.push(`${count(shards.changing)} changing`)
   return parts.length ? '; ' + parts.join(', ') : ''
