@@ -79,3 +79,13 @@ func TestOwnChangesAreNoLoss(t *testing.T) {
 	close(done)
 	checking.Wait()
 }
+
+// The directory is called "log", so an operator may put the member's log output there.
+func TestOtherLogFilesMayBeRotated(t *testing.T) {
+	output := filepath.Join(t.TempDir(), "kvd.log")
+	require.NoError(t, os.WriteFile(output, nil, 0o600))
+	f, db := open(t, filepath.Dir(output))
+	defer db.Close()
+	require.NoError(t, os.Rename(output, output+".1"))
+	require.Empty(t, f.Check())
+}

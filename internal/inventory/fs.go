@@ -29,8 +29,9 @@ type entry struct {
 	size int64
 }
 
-// New watches the files directly in dirs: the current manifest, the markers, and the files with
-// one of the extensions. While the database is open, only the returned FS may remove them.
+// New watches the files directly in dirs: the current manifest, the markers, and the numbered
+// files with one of the extensions. While the database is open, only the returned FS may remove
+// them.
 func New(base vfs.FS, dirs []string, extensions ...string) *FS {
 	f := &FS{FS: base, extensions: extensions, files: map[string]*entry{}}
 	for _, dir := range dirs {
@@ -42,7 +43,8 @@ func New(base vfs.FS, dirs []string, extensions ...string) *FS {
 // needs reports whether the database needs a file. Closed manifests are obsolete.
 func (f *FS) needs(path string, open bool) bool {
 	name := filepath.Base(path)
-	return slices.Contains(f.dirs, filepath.Dir(path)) && (slices.Contains(f.extensions, filepath.Ext(name)) ||
+	afterNumber := strings.TrimLeft(name, "0123456789")
+	return slices.Contains(f.dirs, filepath.Dir(path)) && (slices.Contains(f.extensions, afterNumber) ||
 		strings.HasPrefix(name, "marker.") || open && strings.HasPrefix(name, "MANIFEST-"))
 }
 
