@@ -15,18 +15,20 @@ import (
 // A member without a zone counts as its own zone. No replica moves there to improve zones, because
 // the member may just not have published its zone yet.
 
-// mover finds a move of one of a shard's replicas to a member that may take it; to is nil for none.
-type mover func(d *kvdpb.Descriptor, may func(*holder) bool) (from *kvdpb.Replica, to *holder)
+// mover picks a replica of the shard to move, and a destination among the members for which
+// canReceive is true. to is nil if there is no useful move.
+type mover func(d *kvdpb.Descriptor, canReceive func(*memberState) bool) (from *kvdpb.Replica, to *memberState)
 
-// moveAll begins the moves that find finds.
+// moveAll plans the move that find returns for each fully replicated shard that has no operation in
+// progress, until the budget of concurrent changes is used up.
 func (s *Plan) moveAll(find mover) {
 	// Start at a different shard for each version, or the first shards would be moved repeatedly.
 	live := s.view.Map.Live()
 	start := int(s.view.Map.Version() * 0x9e3779b97f4a7c15 >> 1 % uint64(max(len(live), 1)))
-	free := func(st *holder) bool { return st.alive && st.incoming < maxIncoming }
+	free := func(st *memberState) bool { return st.alive && st.incoming < maxIncoming }
 	for i := 0; i < len(live) && len(s.commands) < s.budget; i++ {
 		d := live[(start+i)%len(live)]
-		if !s.whole(d) {
+		if !s.fullyReplicated(d) {
 			continue
 		}
 		if from, to := find(d, free); to != nil && clusterstate.Doing(s.view.Map, d) == "" {
@@ -35,57 +37,61 @@ func (s *Plan) moveAll(find mover) {
 	}
 }
 
-// whole reports whether a shard has the replicas that it should, all on members that run and stay.
-func (s *Plan) whole(d *kvdpb.Descriptor) bool {
+// fullyReplicated reports whether a shard has the target number of replicas, all on members that
+// are alive and have not been removed.
+func (s *Plan) fullyReplicated(d *kvdpb.Descriptor) bool {
 	return len(d.Replicas) == s.target && s.target > 0 && !slices.ContainsFunc(d.Replicas, func(r *kvdpb.Replica) bool {
-		st := s.of(r.Member)
+		st := s.stateOf(r.Member)
 		return !st.belongs || !st.alive
 	})
 }
 
-// inZone counts the replicas of a shard in a zone, but for one; none are in the empty zone.
-func (s *Plan) inZone(d *kvdpb.Descriptor, zone string, but *kvdpb.Replica) (n int) {
+// inZone counts the shard's replicas in a zone, not including except. It returns 0 for the empty
+// zone name, because members without a zone do not share one.
+func (s *Plan) inZone(d *kvdpb.Descriptor, zone string, except *kvdpb.Replica) (n int) {
 	if zone == "" {
 		return 0
 	}
 	for _, r := range d.Replicas {
-		if r != but && s.of(r.Member).zone == zone {
+		if r != except && s.stateOf(r.Member).zone == zone {
 			n++
 		}
 	}
 	return n
 }
 
-// apart is the mover that takes a replica from the zone with the most to one with fewer.
-func (s *Plan) apart(d *kvdpb.Descriptor, may func(*holder) bool) (from *kvdpb.Replica, to *holder) {
+// moveAcrossZones is a mover that moves a replica from the zone with the most replicas of the shard
+// to a zone with fewer.
+func (s *Plan) moveAcrossZones(d *kvdpb.Descriptor, canReceive func(*memberState) bool) (from *kvdpb.Replica, to *memberState) {
 	from = s.surplus(d)
-	fewest := s.inZone(d, s.of(from.Member).zone, from)
-	for _, st := range s.takers {
+	fewest := s.inZone(d, s.stateOf(from.Member).zone, from)
+	for _, st := range s.receivers {
 		if fewest == 0 {
 			break
 		}
-		if n := s.inZone(d, st.zone, from); n < fewest && st.zone != "" && may(st) && d.ReplicaOn(st.id) == nil {
+		if n := s.inZone(d, st.zone, from); n < fewest && st.zone != "" && canReceive(st) && d.ReplicaOn(st.id) == nil {
 			fewest, to = n, st
 		}
 	}
 	return from, to
 }
 
-// evener is the mover that takes a replica from the member with the most to the one with the
-// fewest, where that has two less and its zone is no worse.
-func (s *Plan) evener(d *kvdpb.Descriptor, may func(*holder) bool) (from *kvdpb.Replica, to *holder) {
+// moveToBalance is a mover that moves a replica from the most loaded member to the least loaded
+// one. The destination must hold at least two replicas fewer than the source, and the move must not
+// put more of the shard's replicas into one zone.
+func (s *Plan) moveToBalance(d *kvdpb.Descriptor, canReceive func(*memberState) bool) (from *kvdpb.Replica, to *memberState) {
 	most := 0
 	for _, r := range d.Replicas {
-		giver := s.of(r.Member)
+		giver := s.stateOf(r.Member)
 		if giver.replicas <= most {
 			continue
 		}
-		beside := s.inZone(d, giver.zone, r)
-		for _, st := range s.takers {
+		sameZone := s.inZone(d, giver.zone, r)
+		for _, st := range s.receivers {
 			if giver.replicas-st.replicas < 2 {
 				break
 			}
-			if may(st) && d.ReplicaOn(st.id) == nil && s.inZone(d, st.zone, r) <= beside {
+			if canReceive(st) && d.ReplicaOn(st.id) == nil && s.inZone(d, st.zone, r) <= sameZone {
 				from, to, most = r, st, giver.replicas
 				break
 			}
@@ -94,24 +100,25 @@ func (s *Plan) evener(d *kvdpb.Descriptor, may func(*holder) bool) (from *kvdpb.
 	return from, to
 }
 
-// Even reports whether there is nothing to even out: no two members differ by two or, where there
-// are zones, no move would make anything better.
+// Even reports whether the replicas are balanced. Without zones, that means that the members'
+// replica counts differ by at most one. With zones, it means that no move would improve the spread
+// over zones or the counts.
 func (s *Plan) Even() bool {
 	same := s.sameCounts()
 	if !s.zoned {
 		return same
 	}
-	alive := func(st *holder) bool { return st.alive }
+	alive := func(st *memberState) bool { return st.alive }
 	finds := func(find mover, d *kvdpb.Descriptor) bool {
 		_, to := find(d, alive)
 		return to != nil
 	}
 	return !slices.ContainsFunc(s.view.Map.Live(), func(d *kvdpb.Descriptor) bool {
-		return s.whole(d) && (finds(s.apart, d) || !same && finds(s.evener, d))
+		return s.fullyReplicated(d) && (finds(s.moveAcrossZones, d) || !same && finds(s.moveToBalance, d))
 	})
 }
 
-// sameCounts reports whether no two members differ by two.
+// sameCounts reports whether the replica counts of the live members differ by at most one.
 func (s *Plan) sameCounts() bool {
 	most := 0
 	for _, st := range s.members {
@@ -119,7 +126,7 @@ func (s *Plan) sameCounts() bool {
 			most = max(most, st.replicas)
 		}
 	}
-	for _, st := range s.takers {
+	for _, st := range s.receivers {
 		if st.alive {
 			return most-st.replicas < 2
 		}

@@ -15,15 +15,16 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// zoned is a cluster with a member in each of some zones, "-" being none.
+// zoned is a test cluster whose members are assigned to zones.
 type zoned struct {
 	*clusterstate.State
 	t *testing.T
-	// down are members that have been away for long.
+	// down holds the members that have been unreachable long enough to need repair.
 	down map[uint64]bool
 }
 
-// newZoned gives each of twelve shards the same replicas.
+// newZoned returns a cluster with one member per character of zones, where "-" means no zone. Each
+// of its twelve shards has replicas on the members listed in on.
 func newZoned(t *testing.T, zones string, on ...uint64) *zoned {
 	in := clustertest.Init(t, clusterstate.FirstShards, len(zones), strings.Split("bcdefghijkl", "")...)
 	for _, d := range in.Shards {
@@ -46,8 +47,8 @@ func (z *zoned) plan() *Plan {
 	return NewPlan(z.View(nil, 1), func(m uint64) bool { return !z.down[m] }, func(m uint64) bool { return z.down[m] })
 }
 
-// settle carries out all that is decided. It returns how many shards lie in which zones, and how
-// many replicas each member has.
+// settle applies the scheduler's decisions until there are none. It returns the number of shards
+// for each combination of zones, and the number of replicas on each member.
 func (z *zoned) settle() (shards map[string]int, counts []int) {
 	for round := 0; ; round++ {
 		require.Less(z.t, round, 200, "the scheduler never settles")
@@ -117,7 +118,7 @@ func TestReplicasStayInTheirZones(t *testing.T) {
 	require.Equal(t, map[string]int{"abc": 12}, shards, "the zone is back")
 }
 
-func TestMovesForZonesWait(t *testing.T) {
+func TestZoneMovesAreDeferred(t *testing.T) {
 	z := newZoned(t, "aabc", 1, 2, 3)
 	require.False(t, z.plan().Even())
 	require.Empty(t, z.plan().Decide(false), "a merge may be bringing replicas together")

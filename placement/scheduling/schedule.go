@@ -12,13 +12,12 @@ import (
 // a member is connected, and gone whether it has been away for so long that its replicas are
 // rebuilt elsewhere.
 //
-// In this order: a replica on a departed member that is dead is taken out, if a
-// majority of the others is alive, and so is one on a member that is gone, if there
-// is another member to hold it; a shard that has too few replicas gets one; a
-// replica on a departing member moves, or is taken out where it can move nowhere;
-// a shard that has too many loses one; and while there is nothing of that to do,
-// replicas that share a zone move apart, or else replicas move from members that have two more than
-// others. Shards that have the fewest replicas to count on come first.
+// Repairs come first, starting with the shards that have the fewest healthy replicas. A replica on
+// a dead, removed member is dropped if the shard has a quorum without it. So is a replica on a
+// member that is gone, provided that another member can replace it. An under-replicated shard gets
+// a new replica. A replica on a live, removed member is moved, or dropped if no member can receive
+// it. An over-replicated shard loses a replica. If nothing needs repair, replicas that share a zone
+// are moved apart. Last, replicas move off members that hold at least two more than others.
 //
 // A dead replica is removed before a new one is added, because a group of three with one dead
 // replica tolerates no more failures than a group of two, and the dead replica could not vouch for
@@ -33,8 +32,8 @@ func Schedule(v *clusterstate.View, alive, gone func(member uint64) bool) []*kvd
 	return NewPlan(v, alive, gone).Decide(true)
 }
 
-// Decide is Schedule; balance reports whether replicas may be moved merely to even them out over
-// members and zones.
+// Decide returns the replica changes to start, as described at Schedule. If balance is false, it
+// only repairs, and does not move replicas to balance members or zones.
 func (s *Plan) Decide(balance bool) []*kvdpb.PlacementCommand {
 	if s.budget <= 0 {
 		return nil
@@ -46,17 +45,17 @@ func (s *Plan) Decide(balance bool) []*kvdpb.PlacementCommand {
 		return s.commands
 	}
 	if len(s.commands) == 0 && s.zoned && clusterstate.OrDefault(s.view.Settings.Repair, true) {
-		s.moveAll(s.apart)
+		s.moveAll(s.moveAcrossZones)
 	}
 	if len(s.commands) == 0 && !s.sameCounts() && clusterstate.OrDefault(s.view.Settings.BalanceReplicas, true) {
-		s.moveAll(s.evener)
+		s.moveAll(s.moveToBalance)
 	}
 	return s.commands
 }
 
 const (
-	// maxIncoming is how many replicas one member is given at a time: each is a copy
-	// of a shard that it receives and writes.
+	// maxIncoming limits how many replicas one member receives concurrently, because the member
+	// must download and write a copy of each shard.
 	maxIncoming = 4
 	// changesMembers is the number of members that Settings.MaxChanges applies to. Changes on
 	// different members are independent, and a fixed limit would make a rebuild slower the larger
@@ -64,30 +63,32 @@ const (
 	changesMembers = 8
 )
 
-// holder is what the scheduler knows of one member.
-type holder struct {
+// memberState is the scheduler's information about one member.
+type memberState struct {
 	id uint64
 	// zone is empty for a member that has none, or was removed.
 	zone string
-	// belongs: it was not removed.
+	// belongs is false if the member has been removed from the cluster. For alive and gone, see
+	// Schedule.
 	belongs, alive, gone bool
-	// replicas counts as if what is in progress were done.
+	// replicas is the number of replicas that the member will hold once the changes in progress
+	// have finished.
 	replicas int
-	// incoming counts the replicas that it is being given.
+	// incoming is the number of replicas that are being added to the member.
 	incoming int
 }
 
 // Plan is one snapshot of a cluster and the decisions made from it.
 type Plan struct {
 	view    *clusterstate.View
-	members map[uint64]*holder
-	// takers are the members that may get replicas, those with the fewest first.
-	takers []*holder
-	// zoned: some of them have a zone.
+	members map[uint64]*memberState
+	// receivers are the members that may receive replicas, in ascending order of replica count.
+	receivers []*memberState
+	// zoned is true if at least one receiver has a zone.
 	zoned bool
-	// target is how many replicas a shard shall have.
+	// target is the desired number of replicas per shard.
 	target int
-	// repairing: a change is in progress that does not merely balance.
+	// repairing is true while a repair is in progress. It suspends balancing.
 	repairing bool
 	budget    int
 	commands  []*kvdpb.PlacementCommand
@@ -95,28 +96,28 @@ type Plan struct {
 
 // NewPlan builds a plan from a view.
 func NewPlan(v *clusterstate.View, alive, gone func(uint64) bool) *Plan {
-	s := &Plan{view: v, target: v.WantedReplicas(), members: make(map[uint64]*holder, len(v.Members)+len(v.Departing))}
+	s := &Plan{view: v, target: v.WantedReplicas(), members: make(map[uint64]*memberState, len(v.Members)+len(v.Departing))}
 	for _, m := range v.Departing {
-		s.members[m.Id] = &holder{id: m.Id, alive: alive(m.Id)}
+		s.members[m.Id] = &memberState{id: m.Id, alive: alive(m.Id)}
 	}
 	for _, m := range v.Members {
-		st := &holder{id: m.Id, zone: m.Zone, belongs: true, alive: alive(m.Id), gone: gone(m.Id)}
+		st := &memberState{id: m.Id, zone: m.Zone, belongs: true, alive: alive(m.Id), gone: gone(m.Id)}
 		s.members[m.Id] = st
 		if !m.Learner && m.Name != "" {
-			s.takers = append(s.takers, st)
+			s.receivers = append(s.receivers, st)
 			s.zoned = s.zoned || m.Zone != ""
 		}
 	}
-	s.budget = int(clusterstate.OrDefault(v.Settings.MaxChanges, clusterstate.DefaultMaxChanges)) * max((len(s.takers)+changesMembers-1)/changesMembers, 1)
+	s.budget = int(clusterstate.OrDefault(v.Settings.MaxChanges, clusterstate.DefaultMaxChanges)) * max((len(s.receivers)+changesMembers-1)/changesMembers, 1)
 	for _, d := range v.Map.All() {
 		for _, r := range d.Replicas {
 			if !r.Leaving || r.Rebuild {
-				s.of(r.Member).replicas++
+				s.stateOf(r.Member).replicas++
 			}
 		}
 		s.count(d)
 	}
-	s.sortTakers()
+	s.sortReceivers()
 	return s
 }
 
@@ -127,7 +128,7 @@ func (s *Plan) count(d *kvdpb.Descriptor) {
 		return
 	}
 	s.budget--
-	st := s.of(r.Member)
+	st := s.stateOf(r.Member)
 	old := d.ReplicaByID(r.Replaces)
 	switch {
 	case r.Leaving:
@@ -137,24 +138,24 @@ func (s *Plan) count(d *kvdpb.Descriptor) {
 		s.repairing = true
 	default:
 		st.incoming++
-		from := s.of(old.Member)
+		from := s.stateOf(old.Member)
 		from.replicas--
 		s.repairing = s.repairing || !from.belongs || !from.alive
 	}
 }
 
-// of returns the state of a member. An unknown member counts as dead.
-func (s *Plan) of(member uint64) *holder {
+// stateOf returns the state of a member. An unknown member counts as dead.
+func (s *Plan) stateOf(member uint64) *memberState {
 	st := s.members[member]
 	if st == nil {
-		st = &holder{id: member}
+		st = &memberState{id: member}
 		s.members[member] = st
 	}
 	return st
 }
 
-func (s *Plan) sortTakers() {
-	slices.SortFunc(s.takers, func(a, b *holder) int {
+func (s *Plan) sortReceivers() {
+	slices.SortFunc(s.receivers, func(a, b *memberState) int {
 		return cmp.Or(cmp.Compare(a.replicas, b.replicas), cmp.Compare(a.id, b.id))
 	})
 }
@@ -162,27 +163,27 @@ func (s *Plan) sortTakers() {
 // repairCandidate is a shard with missing, surplus or misplaced replicas.
 type repairCandidate struct {
 	*kvdpb.Descriptor
-	// staying counts the replicas on members that were not removed, sound those of
-	// them that can be counted on.
-	staying, sound int
-	// departing is a replica on a member that was removed, gone one on a member
-	// that is away for long; nil for none.
+	// staying counts the replicas on members that have not been removed. healthy counts the staying
+	// replicas whose member is alive.
+	staying, healthy int
+	// departing is a replica on a removed member, and gone is a replica on a member that has been
+	// unreachable for too long. Each is nil if there is no such replica.
 	departing, gone *kvdpb.Replica
 }
 
-// examine looks at a shard. ok is false if there is nothing to repair.
+// examine classifies the replicas of a shard. ok is false if the shard needs no repair.
 func (s *Plan) examine(d *kvdpb.Descriptor) (p repairCandidate, ok bool) {
 	p.Descriptor = d
 	for _, r := range d.Replicas {
-		st := s.of(r.Member)
+		st := s.stateOf(r.Member)
 		switch {
 		case !st.belongs:
-			if p.departing == nil || (s.of(p.departing.Member).alive && !st.alive) {
+			if p.departing == nil || (s.stateOf(p.departing.Member).alive && !st.alive) {
 				p.departing = r
 			}
 			continue
 		case st.alive:
-			p.sound++
+			p.healthy++
 		case st.gone:
 			p.gone = r
 		}
@@ -191,34 +192,33 @@ func (s *Plan) examine(d *kvdpb.Descriptor) (p repairCandidate, ok bool) {
 	return p, p.departing != nil || p.gone != nil || p.staying != s.target
 }
 
-// repair begins repairs, those first whose shards have the fewest replicas that can
-// be counted on.
+// repair plans repairs, starting with the shards that have the fewest healthy replicas.
 func (s *Plan) repair() {
-	var patients []repairCandidate
+	var candidates []repairCandidate
 	for _, d := range s.view.Map.Live() {
 		if p, ok := s.examine(d); ok && clusterstate.Doing(s.view.Map, d) == "" {
-			patients = append(patients, p)
+			candidates = append(candidates, p)
 		}
 	}
-	slices.SortFunc(patients, func(a, b repairCandidate) int {
-		return cmp.Or(cmp.Compare(a.sound, b.sound), cmp.Compare(a.Shard, b.Shard))
+	slices.SortFunc(candidates, func(a, b repairCandidate) int {
+		return cmp.Or(cmp.Compare(a.healthy, b.healthy), cmp.Compare(a.Shard, b.Shard))
 	})
-	for i := range patients {
+	for i := range candidates {
 		if len(s.commands) >= s.budget {
 			return
 		}
-		s.repairShard(&patients[i])
+		s.repairShard(&candidates[i])
 	}
 }
 
 func (s *Plan) repairShard(p *repairCandidate) {
-	if p.departing != nil && !s.of(p.departing.Member).alive {
+	if p.departing != nil && !s.stateOf(p.departing.Member).alive {
 		if s.survives(p.Descriptor, p.departing) {
 			s.remove(p.Descriptor, p.departing)
 		}
 		return
 	}
-	to := s.taker(p.Descriptor, cmp.Or(p.departing, p.gone))
+	to := s.pickReceiver(p.Descriptor, cmp.Or(p.departing, p.gone))
 	switch {
 	case p.departing == nil && p.gone != nil:
 		// Keep the replica if no other member can take it, because its member may return.
@@ -226,9 +226,9 @@ func (s *Plan) repairShard(p *repairCandidate) {
 			s.remove(p.Descriptor, p.gone)
 		}
 	case p.staying < s.target && to != nil:
-		// The departing one, if there is one, leaves when this one votes.
+		// The departing replica, if any, is removed once the new replica has become a voter.
 		s.add(p.Descriptor, to, p.departing)
-	case p.departing != nil && p.staying > 0 && (p.staying >= s.target || !s.hasTaker(p.Descriptor)):
+	case p.departing != nil && p.staying > 0 && (p.staying >= s.target || !s.hasReceiver(p.Descriptor)):
 		s.remove(p.Descriptor, p.departing)
 	case p.departing == nil && p.staying > s.target && s.target > 0:
 		s.remove(p.Descriptor, s.surplus(p.Descriptor))
@@ -240,19 +240,19 @@ func (s *Plan) repairShard(p *repairCandidate) {
 func (s *Plan) survives(d *kvdpb.Descriptor, r *kvdpb.Replica) bool {
 	up := 0
 	for _, o := range d.Replicas {
-		if o != r && s.of(o.Member).alive {
+		if o != r && s.stateOf(o.Member).alive {
 			up++
 		}
 	}
 	return up > len(d.Replicas)/2
 }
 
-// taker returns the member that gets a replica of the shard in place of out, which may be nil: the
-// least loaded member in the zones with the fewest of the shard's replicas. It returns nil while
-// all of those are at maxIncoming, because that is temporary.
-func (s *Plan) taker(d *kvdpb.Descriptor, out *kvdpb.Replica) (to *holder) {
+// pickReceiver returns the member that gets a replica of the shard in place of out, which may be
+// nil: the least loaded member in the zones with the fewest of the shard's replicas. It returns nil
+// while all of those are at maxIncoming, because that is temporary.
+func (s *Plan) pickReceiver(d *kvdpb.Descriptor, out *kvdpb.Replica) (to *memberState) {
 	fewest := len(d.Replicas) + 1
-	for _, st := range s.takers {
+	for _, st := range s.receivers {
 		if !st.alive || d.ReplicaOn(st.id) != nil {
 			continue
 		}
@@ -269,39 +269,39 @@ func (s *Plan) taker(d *kvdpb.Descriptor, out *kvdpb.Replica) (to *holder) {
 	return to
 }
 
-// hasTaker reports whether a member could take a replica of the shard, ignoring maxIncoming.
-func (s *Plan) hasTaker(d *kvdpb.Descriptor) bool {
-	return slices.ContainsFunc(s.takers, func(st *holder) bool { return st.alive && d.ReplicaOn(st.id) == nil })
+// hasReceiver reports whether a member could take a replica of the shard, ignoring maxIncoming.
+func (s *Plan) hasReceiver(d *kvdpb.Descriptor) bool {
+	return slices.ContainsFunc(s.receivers, func(st *memberState) bool { return st.alive && d.ReplicaOn(st.id) == nil })
 }
 
 // surplus returns the best replica to remove: one on a dead member, or else the one on the most
 // loaded member in a zone with the most of the shard's replicas.
 func (s *Plan) surplus(d *kvdpb.Descriptor) *kvdpb.Replica {
 	for _, r := range d.Replicas {
-		if !s.of(r.Member).alive {
+		if !s.stateOf(r.Member).alive {
 			return r
 		}
 	}
 	return slices.MaxFunc(d.Replicas, func(a, b *kvdpb.Replica) int {
-		x, y := s.of(a.Member), s.of(b.Member)
+		x, y := s.stateOf(a.Member), s.stateOf(b.Member)
 		return cmp.Or(cmp.Compare(s.inZone(d, x.zone, a), s.inZone(d, y.zone, b)), cmp.Compare(x.replicas, y.replicas))
 	})
 }
 
-func (s *Plan) add(d *kvdpb.Descriptor, to *holder, replaces *kvdpb.Replica) {
+func (s *Plan) add(d *kvdpb.Descriptor, to *memberState, replaces *kvdpb.Replica) {
 	c := &kvdpb.AddReplica{Shard: d.Shard, Config: d.Config, Member: to.id}
 	to.replicas++
 	to.incoming++
 	if replaces != nil {
 		c.Replaces = replaces.Replica
-		s.of(replaces.Member).replicas--
+		s.stateOf(replaces.Member).replicas--
 	}
-	s.sortTakers()
+	s.sortReceivers()
 	s.commands = append(s.commands, &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_AddReplica{AddReplica: c}})
 }
 
 func (s *Plan) remove(d *kvdpb.Descriptor, r *kvdpb.Replica) {
-	s.of(r.Member).replicas--
-	s.sortTakers()
+	s.stateOf(r.Member).replicas--
+	s.sortReceivers()
 	s.commands = append(s.commands, clusterstate.Removal(d, r))
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// evenState has shards that are spread evenly over members, three replicas each.
+// evenState returns a state whose shards have three replicas each, spread evenly over the members.
 func evenState(tb testing.TB, members, shards int) *clusterstate.State {
 	in := &kvdpb.PlacementInit{ClusterId: 9}
 	for i := range uint64(members) {
@@ -39,10 +39,10 @@ func evenState(tb testing.TB, members, shards int) *clusterstate.State {
 	return s
 }
 
-func everybody(uint64) bool { return true }
+func allMembers(uint64) bool { return true }
 
-// joinEven adds members that may get replicas.
-func joinEven(tb testing.TB, s *clusterstate.State, ids ...uint64) {
+// addMembers adds members that may get replicas.
+func addMembers(tb testing.TB, s *clusterstate.State, ids ...uint64) {
 	for _, id := range ids {
 		m := &kvdpb.Member{Id: id, Name: fmt.Sprint("m", id), PeerUrls: []string{fmt.Sprint("http://p", id)}}
 		require.Equal(tb, kvdpb.PlacementResult_NONE, s.AddMember(&kvdpb.AddMember{Member: m}).Rejection)
@@ -50,7 +50,7 @@ func joinEven(tb testing.TB, s *clusterstate.State, ids ...uint64) {
 	}
 }
 
-// begin applies what was decided.
+// begin applies the scheduler's commands to the state, which starts the replica changes.
 func begin(tb testing.TB, s *clusterstate.State, commands []*kvdpb.PlacementCommand) {
 	for _, cmd := range commands {
 		res, ok := s.ApplyElastic(cmd)
@@ -59,9 +59,9 @@ func begin(tb testing.TB, s *clusterstate.State, commands []*kvdpb.PlacementComm
 	}
 }
 
-// TestScheduleRebuildsWhatIsGone: a member that is away keeps its replicas for a
-// while, and where nobody else could hold them.
-func TestScheduleRebuildsWhatIsGone(t *testing.T) {
+// An unreachable member keeps its replicas until it counts as gone and another member can receive
+// them.
+func TestScheduleRebuildsReplicasOfLostMember(t *testing.T) {
 	s := evenState(t, 3, 1)
 	three := func(m uint64) bool { return m == 3 }
 	notThree := func(m uint64) bool { return m != 3 }
@@ -69,8 +69,8 @@ func TestScheduleRebuildsWhatIsGone(t *testing.T) {
 		return Schedule(s.View(nil, 1), alive, gone)
 	}
 	require.Empty(t, decide(notThree, three), "nobody else could hold it")
-	joinEven(t, s, 4)
-	require.Empty(t, decide(notThree, nobody), "it may come back")
+	addMembers(t, s, 4)
+	require.Empty(t, decide(notThree, noMembers), "it may come back")
 	require.Empty(t, decide(func(m uint64) bool { return m == 1 || m == 4 }, three), "without a majority nothing can be done")
 	s.Elastic.Settings = &kvdpb.ClusterSettings{Repair: proto.Bool(false)}
 	s.Changed()
@@ -90,44 +90,43 @@ func TestScheduleRebuildsWhatIsGone(t *testing.T) {
 	begin(t, s, second)
 	carryOut(s, s.Shards[clusterstate.FirstShard])
 	require.Empty(t, decide(notThree, three))
-	require.Empty(t, decide(everybody, nobody), "it comes back, and is as light as it can be")
+	require.Empty(t, decide(allMembers, noMembers), "it comes back, and is as light as it can be")
 }
 
-// TestScheduleLimits: a member is given a few replicas at a time, and large clusters
-// do more at a time than small ones.
+// A member receives at most maxIncoming replicas at a time, and the limit on concurrent changes
+// grows with the size of the cluster.
 func TestScheduleLimits(t *testing.T) {
 	s := evenState(t, 32, 960)
-	require.Empty(t, Schedule(s.View(nil, 1), everybody, nobody))
-	joinEven(t, s, 33)
-	begun := Schedule(s.View(nil, 1), everybody, nobody)
+	require.Empty(t, Schedule(s.View(nil, 1), allMembers, noMembers))
+	addMembers(t, s, 33)
+	begun := Schedule(s.View(nil, 1), allMembers, noMembers)
 	require.Len(t, begun, maxIncoming)
 	begin(t, s, begun)
-	require.Empty(t, Schedule(s.View(nil, 1), everybody, nobody))
-	// What is in progress counts as done: more members are served meanwhile, and nothing moves
-	// back.
+	require.Empty(t, Schedule(s.View(nil, 1), allMembers, noMembers))
+	// Moves in progress count as finished, so the next moves go to the other new members.
 	var more []uint64
 	for id := uint64(34); id <= 40; id++ {
 		more = append(more, id)
 	}
-	joinEven(t, s, more...)
-	begun = Schedule(s.View(nil, 1), everybody, nobody)
+	addMembers(t, s, more...)
+	begun = Schedule(s.View(nil, 1), allMembers, noMembers)
 	require.Len(t, begun, 5*clusterstate.DefaultMaxChanges-maxIncoming, "40 members are five times eight")
 	for _, c := range begun {
 		require.Greater(t, c.GetAddReplica().GetMember(), uint64(33))
 	}
 }
 
-// TestScheduleCountsWhatIsUnderWay: a replica that moves is where it goes to, so that
-// balancing goes on beside it and undoes nothing.
-func TestScheduleCountsWhatIsUnderWay(t *testing.T) {
+// A replica that is being moved counts toward its destination, so concurrent moves neither
+// overshoot nor undo each other.
+func TestScheduleCountsMovesInProgress(t *testing.T) {
 	s := evenState(t, 3, 8)
-	joinEven(t, s, 4)
+	addMembers(t, s, 4)
 	moves := 0
 	for range 100 {
-		begun := Schedule(s.View(nil, 1), everybody, nobody)
+		begun := Schedule(s.View(nil, 1), allMembers, noMembers)
 		begin(t, s, begun)
 		moves += len(begun)
-		// One of those that are in progress ends.
+		// Finish one of the moves in progress.
 		for id := uint64(clusterstate.FirstShard); id < clusterstate.FirstShard+8; id++ {
 			if clusterstate.Changing(s.Shards[id]) != nil {
 				carryOut(s, s.Shards[id])
@@ -139,8 +138,8 @@ func TestScheduleCountsWhatIsUnderWay(t *testing.T) {
 	require.Equal(t, 6, moves, "no more than needed")
 }
 
-// BenchmarkSchedule is a look at 100,000 shards on 200 members: with nothing to do,
-// with everything to move, and after a loss.
+// BenchmarkSchedule measures one scheduling pass over 100,000 shards on 200 members: when the
+// cluster is balanced, and when a member is unreachable, is lost or has just joined.
 func BenchmarkSchedule(b *testing.B) {
 	s := evenState(b, 200, 100_000)
 	look := func(name string, alive, gone func(uint64) bool, some bool) {
@@ -153,15 +152,15 @@ func BenchmarkSchedule(b *testing.B) {
 			}
 		})
 	}
-	look("settled", everybody, nobody, false)
+	look("settled", allMembers, noMembers, false)
 	seven := func(m uint64) bool { return m == 7 }
-	look("away", func(m uint64) bool { return m != 7 }, nobody, false)
+	look("away", func(m uint64) bool { return m != 7 }, noMembers, false)
 	look("lost", func(m uint64) bool { return m != 7 }, seven, true)
-	joinEven(b, s, 201)
-	look("joined", everybody, nobody, true)
+	addMembers(b, s, 201)
+	look("joined", allMembers, noMembers, true)
 }
 
-// BenchmarkView is what each member does for each change of a descriptor.
+// BenchmarkView measures building a new view, which each member does after every descriptor change.
 func BenchmarkView(b *testing.B) {
 	s := evenState(b, 200, 100_000)
 	v := s.View(nil, 1)

@@ -12,9 +12,9 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// TestScheduleSettles plays the scheduler on the replicated state itself, with an
-// owner that carries out at once what was begun, and looks at where it settles.
-func TestScheduleSettles(t *testing.T) {
+// TestScheduleConverges runs the scheduler against the real cluster state, completes each change
+// immediately, and checks that the replicas end up balanced.
+func TestScheduleConverges(t *testing.T) {
 	const shards = 20
 	in := &kvdpb.PlacementInit{ClusterId: 9}
 	for i := range uint64(5) {
@@ -39,7 +39,7 @@ func TestScheduleSettles(t *testing.T) {
 		t.Helper()
 		for range 1000 {
 			v := s.View(nil, 1)
-			begun := Schedule(v, func(m uint64) bool { return !dead[m] }, nobody)
+			begun := Schedule(v, func(m uint64) bool { return !dead[m] }, noMembers)
 			require.LessOrEqual(t, len(begun), clusterstate.DefaultMaxChanges)
 			if len(begun) == 0 {
 				return v
@@ -69,7 +69,7 @@ func TestScheduleSettles(t *testing.T) {
 		require.LessOrEqual(t, slices.Max(loads)-slices.Min(loads), 2)
 	}
 	spread(settle(), 3, 1, 2, 3, 4, 5)
-	// A living member and then a dead one are removed.
+	// Remove a live member, and then a dead one.
 	s.RemoveMember(&kvdpb.RemoveMember{Id: 1})
 	spread(settle(), 3, 2, 3, 4, 5)
 	dead[2] = true
@@ -82,9 +82,9 @@ func TestScheduleSettles(t *testing.T) {
 	}
 }
 
-func nobody(uint64) bool { return false }
+func noMembers(uint64) bool { return false }
 
-// carryOut does what a shard's owner does, from phase to phase.
+// carryOut takes a shard's replica change through all of its phases, as the shard's owner would.
 func carryOut(s *clusterstate.State, d *kvdpb.Descriptor) {
 	for r := clusterstate.Changing(d); r != nil; r = clusterstate.Changing(s.Shards[d.Shard]) {
 		if r.Joining {
@@ -95,14 +95,15 @@ func carryOut(s *clusterstate.State, d *kvdpb.Descriptor) {
 	}
 }
 
-// TestFoundersKeepTheirReplicas: those of a tenant have no names until each has told its own.
-func TestFoundersKeepTheirReplicas(t *testing.T) {
+// A tenant's initial members have no name until they have started and published it. The scheduler
+// must not remove their replicas meanwhile.
+func TestInitialTenantMembersKeepTheirReplicas(t *testing.T) {
 	birth, err := clusterstate.TenantBirth(&kvdpb.Tenant{ClusterId: 9, Founders: 3}, nil)
 	require.NoError(t, err)
 	for _, m := range birth.Members {
 		s := clusterstate.NewState()
 		require.Equal(t, kvdpb.PlacementResult_NONE, s.Apply(clusterstate.Command(birth.Init)).Rejection)
-		require.Empty(t, Schedule(s.View(nil, 1), func(uint64) bool { return true }, nobody))
+		require.Empty(t, Schedule(s.View(nil, 1), func(uint64) bool { return true }, noMembers))
 		m.Name = fmt.Sprint("m", m.Id)
 	}
 }
