@@ -7,32 +7,33 @@ import (
 	"time"
 )
 
-// Shard is what is known of one shard.
+// Shard is the observed state and load of one shard.
 type Shard struct {
 	ID uint64
 	// Owner is the member that serves it, zero if none is known.
 	Owner uint64
-	// Voters are the members whose replicas vote and stay.
+	// Voters are the members with a voting replica that is not being removed.
 	Voters []uint64
 	// Crowding counts the pairs of its replicas that share a zone.
 	Crowding int
-	// Busy: an operation is in progress with it.
+	// Busy is true while the shard has an operation in progress.
 	Busy bool
-	// Preferred is the member that shall own it; zero for any. Automatic: the
-	// preference was decided here.
+	// Preferred is the preferred owner, or zero if there is none. Automatic is true if the
+	// balancer, not an operator, set the preference.
 	Preferred uint64
 	Automatic bool
 	// Bytes is its size on disk, Reads and Writes are requests per second.
 	Bytes         int64
 	Reads, Writes float64
-	// Middle halves its size, Balanced its writes; nil if no key does.
+	// Middle is the split key that halves the shard's size, and Balanced is the split key that
+	// halves its writes. Each is nil if there is no such key.
 	Middle, Balanced []byte
 }
 
-// Member is what is known of one member.
+// Member is the observed state and load of one member.
 type Member struct {
 	ID uint64
-	// Alive: it is connected, and reported.
+	// Alive is true if the member is connected and has reported its load.
 	Alive bool
 	// CPU is the share of its CPUs that it uses, 0 to 1; negative if unknown.
 	CPU float64
@@ -40,7 +41,7 @@ type Member struct {
 
 // Observation is a snapshot of the cluster's load.
 type Observation struct {
-	// Now is monotonic.
+	// Now is the time of the observation on a monotonic clock.
 	Now       time.Duration
 	Sequencer uint64
 	Members   []Member
@@ -49,23 +50,24 @@ type Observation struct {
 	Settings Settings
 }
 
-// Settings are those of the cluster that matter here.
+// Settings are the cluster settings that the balancer uses.
 type Settings struct {
 	SplitBySize, SplitByLoad, BalanceOwners, OwnersFollow bool
 	SplitBytes                                            int64
 	SplitWrites                                           float64
-	// SpreadCPU is a share, 0 to 1.
+	// SpreadCPU is the CPU utilization, from 0 to 1, at which owners are moved off the sequencer's
+	// member.
 	SpreadCPU                  float64
 	SplitsPerMin, HandOverPMin int
-	// MergeSmall: neighbours that have been cold for MergeAfter and together take no more than
-	// MergeBytes are merged.
+	// MergeSmall enables merging adjacent shards that have been cold for MergeAfter and whose
+	// combined size is at most MergeBytes.
 	MergeSmall   bool
 	MergeBytes   int64
 	MergeAfter   time.Duration
 	MergesPerMin int
 }
 
-// Kind is what is decided.
+// Kind is the type of operation that a Decision starts.
 type Kind string
 
 const (
@@ -77,13 +79,13 @@ const (
 	Merge Kind = "merge"
 )
 
-// Decision is one thing to do.
+// Decision is one operation that the caller should start.
 type Decision struct {
 	Kind  Kind
 	Shard uint64
-	// Key is where a split cuts.
+	// Key is the split key of a Split.
 	Key []byte
-	// Member is who shall own the shard.
+	// Member is the new owner in a HandOver.
 	Member uint64
 	// Right is the shard that is absorbed.
 	Right uint64
@@ -92,18 +94,19 @@ type Decision struct {
 }
 
 const (
-	// hotFor is how long a load must last until its shard is split.
+	// hotFor is how long a shard's write rate must exceed the limit before the shard is split.
 	hotFor = 30 * time.Second
-	// restAfter is the cooldown of a shard after a change.
-	restAfter = 2 * time.Minute
-	// strainedFor is how long the sequencer's member must be short of CPU before owners leave it,
-	// and relaxedFor how long it must be idle before they return.
-	strainedFor = 30 * time.Second
-	relaxedFor  = 10 * time.Minute
-	// relaxedBelow is the part of the threshold below which it counts as idle, and
-	// margin how much less CPU a receiver must use.
-	relaxedBelow = 0.5
-	margin       = 0.25
+	// cooldownPeriod is how long the balancer leaves a shard alone after an operation.
+	cooldownPeriod = 2 * time.Minute
+	// overloadedFor is how long the sequencer's member must be short of CPU before owners leave it,
+	// and underusedFor how long it must be idle before they return.
+	overloadedFor = 30 * time.Second
+	underusedFor  = 10 * time.Minute
+	// The sequencer's member counts as idle while its CPU utilization is below underusedBelow times
+	// Settings.SpreadCPU. A member takes over shards from it only if that member's utilization is
+	// lower by at least margin.
+	underusedBelow = 0.5
+	margin         = 0.25
 	// idleWeight is the cost of an idle shard's timers, in writes per second.
 	idleWeight = 10
 	// readWeight is the cost of a read for the owner, relative to a write.
@@ -113,9 +116,9 @@ const (
 	unevenFrom = 0.08
 	unevenFor  = 30 * time.Second
 	evenFrom   = 0.04
-	// better is the highest load that the receiver of an owner may have afterward, relative to the
-	// donor's load before.
-	better = 0.98
+	// maxReceiverLoad is the highest load that the receiver of an owner may have afterward,
+	// relative to the donor's load before.
+	maxReceiverLoad = 0.98
 	// runsPerMinute is about how often the balancer runs. The per-minute limit on moves is divided
 	// among the runs.
 	runsPerMinute = 12
@@ -123,25 +126,27 @@ const (
 
 // Balancer tracks how long conditions have lasted, and its recent decisions.
 type Balancer struct {
-	// seen are the shards of the last look; nil before the first.
-	seen   map[uint64]bool
-	hot    map[uint64]time.Duration
-	rest   map[uint64]time.Duration
-	splits []time.Duration
-	handed []time.Duration
-	// cold is since when each shard has been cold, and merges when recent merges were started.
-	cold     map[uint64]time.Duration
-	merges   []time.Duration
-	strained *time.Duration
-	relaxed  *time.Duration
-	// uneven is since when loads have been uneven. spreads means that owners are being spread.
+	// seen holds the shards of the previous observation. It is nil before the first one.
+	seen      map[uint64]bool
+	hot       map[uint64]time.Duration
+	cooldown  map[uint64]time.Duration
+	splits    []time.Duration
+	transfers []time.Duration
+	// cold holds the time at which each shard became cold. merges holds the start times of the
+	// merges in the last minute.
+	cold            map[uint64]time.Duration
+	merges          []time.Duration
+	overloadedSince *time.Duration
+	underusedSince  *time.Duration
+	// uneven is the time at which the loads became uneven. spreads is true while owners are being
+	// spread.
 	uneven  *time.Duration
 	spreads bool
 }
 
-// New returns a balancer that has seen nothing.
+// New returns a balancer with no recorded observations.
 func New() *Balancer {
-	return &Balancer{hot: map[uint64]time.Duration{}, rest: map[uint64]time.Duration{}}
+	return &Balancer{hot: map[uint64]time.Duration{}, cooldown: map[uint64]time.Duration{}}
 }
 
 // Decide returns the decisions for an observation, and assumes that the caller carries them out.
@@ -153,7 +158,7 @@ func (b *Balancer) Decide(o Observation) []Decision {
 		for _, d := range decide(o) {
 			if !done[d.Shard] && !done[d.Right] {
 				done[d.Shard], done[d.Right] = true, d.Right != 0
-				b.rest[d.Shard] = o.Now
+				b.cooldown[d.Shard] = o.Now
 				decisions = append(decisions, d)
 			}
 		}
@@ -163,17 +168,17 @@ func (b *Balancer) Decide(o Observation) []Decision {
 
 // remember records since when each condition has held, and drops shards that no longer exist.
 func (b *Balancer) remember(o Observation) {
-	hot, rest := map[uint64]time.Duration{}, map[uint64]time.Duration{}
+	hot, cooldown := map[uint64]time.Duration{}, map[uint64]time.Duration{}
 	seen := map[uint64]bool{}
 	for _, s := range o.Shards {
 		seen[s.ID] = true
-		at, rests := b.rest[s.ID]
-		if !rests && b.seen != nil && !b.seen[s.ID] {
+		at, coolingDown := b.cooldown[s.ID]
+		if !coolingDown && b.seen != nil && !b.seen[s.ID] {
 			// The shard was just split off, so its size and load have not stabilized.
-			at, rests = o.Now, true
+			at, coolingDown = o.Now, true
 		}
-		if rests && o.Now-at < restAfter {
-			rest[s.ID] = at
+		if coolingDown && o.Now-at < cooldownPeriod {
+			cooldown[s.ID] = at
 		}
 		if s.Writes <= o.Settings.SplitWrites {
 			continue
@@ -184,19 +189,19 @@ func (b *Balancer) remember(o Observation) {
 		}
 		hot[s.ID] = since
 	}
-	b.seen, b.hot, b.rest = seen, hot, rest
+	b.seen, b.hot, b.cooldown = seen, hot, cooldown
 	old := func(at time.Duration) bool { return o.Now-at >= time.Minute }
-	b.splits, b.handed = slices.DeleteFunc(b.splits, old), slices.DeleteFunc(b.handed, old)
+	b.splits, b.transfers = slices.DeleteFunc(b.splits, old), slices.DeleteFunc(b.transfers, old)
 	b.merges = slices.DeleteFunc(b.merges, old)
 	b.noteCold(o)
 
 	cpu := cpuOf(o, o.Sequencer)
-	note(&b.strained, o.Now, cpu >= o.Settings.SpreadCPU)
-	note(&b.relaxed, o.Now, cpu >= 0 && cpu < o.Settings.SpreadCPU*relaxedBelow)
+	trackSince(&b.overloadedSince, o.Now, cpu >= o.Settings.SpreadCPU)
+	trackSince(&b.underusedSince, o.Now, cpu >= 0 && cpu < o.Settings.SpreadCPU*underusedBelow)
 }
 
-// note keeps since when a condition holds; nil while it does not.
-func note(since **time.Duration, now time.Duration, holds bool) {
+// trackSince sets *since to the time at which a condition became true, or to nil while it is false.
+func trackSince(since **time.Duration, now time.Duration, holds bool) {
 	switch {
 	case !holds:
 		*since = nil
@@ -205,7 +210,7 @@ func note(since **time.Duration, now time.Duration, holds bool) {
 	}
 }
 
-func lasts(since *time.Duration, now, long time.Duration) bool {
+func hasLasted(since *time.Duration, now, long time.Duration) bool {
 	return since != nil && now-*since >= long
 }
 
@@ -218,10 +223,11 @@ func cpuOf(o Observation, member uint64) float64 {
 	return -1
 }
 
-// idle reports whether something may be done with a shard now.
-func (b *Balancer) idle(s Shard) bool {
-	_, rests := b.rest[s.ID]
-	return !s.Busy && s.Owner != 0 && !rests
+// eligible reports whether an operation may start on a shard: the shard has an owner, is not busy
+// and is not in its cooldown period.
+func (b *Balancer) eligible(s Shard) bool {
+	_, coolingDown := b.cooldown[s.ID]
+	return !s.Busy && s.Owner != 0 && !coolingDown
 }
 
 // split decides which shards to split, starting with those that exceed their limit the most.
@@ -234,7 +240,7 @@ func (b *Balancer) split(o Observation) []Decision {
 	for _, s := range o.Shards {
 		since, hot := b.hot[s.ID]
 		switch {
-		case !b.idle(s):
+		case !b.eligible(s):
 		case o.Settings.SplitBySize && s.Bytes > o.Settings.SplitBytes && s.Middle != nil:
 			all = append(all, candidate{Decision{Kind: Split, Shard: s.ID, Key: s.Middle,
 				Why: fmt.Sprintf("its size is %d bytes, above the limit of %d",

@@ -15,7 +15,7 @@ var defaults = Settings{
 	SplitBytes: 1000, SplitWrites: 500, SpreadCPU: 0.8, SplitsPerMin: 2, HandOverPMin: 4,
 }
 
-// cluster is a dumb model of a cluster in virtual time that does what is decided.
+// cluster is a simple model of a cluster that applies the balancer's decisions in virtual time.
 type cluster struct {
 	Observation
 	nextShard uint64
@@ -113,7 +113,7 @@ func TestSplitsAreLimited(t *testing.T) {
 	require.Empty(t, c.run(b, 5*time.Minute), "switched off while it runs")
 }
 
-func TestWhatIsNotSplit(t *testing.T) {
+func TestIneligibleShardsAreNotSplit(t *testing.T) {
 	for name, change := range map[string]func(*Shard){
 		"busy":             func(s *Shard) { s.Busy = true },
 		"no owner":         func(s *Shard) { s.Owner = 0 },
@@ -127,10 +127,10 @@ func TestWhatIsNotSplit(t *testing.T) {
 	}
 }
 
-func TestSplitByLoadMustLast(t *testing.T) {
+func TestSplitByLoadNeedsSustainedLoad(t *testing.T) {
 	c, b := newCluster(3, defaults), New()
 	c.add(1, 10, 600)
-	// It comes and goes.
+	// Short bursts of load must not cause a split.
 	for range 20 {
 		c.Shards[0].Writes = 600
 		require.Empty(t, c.run(b, 20*time.Second))
@@ -144,8 +144,8 @@ func TestSplitByLoadMustLast(t *testing.T) {
 	require.Empty(t, c.run(b, time.Hour))
 }
 
-// TestOwnersStayWithTheSequencer as long as its CPU allows, and one shard alone is
-// never carried about.
+// Owners stay on the sequencer's member while it has enough CPU. Its only shard is not moved
+// either, because that would just overload another member.
 func TestOwnersStayWithTheSequencer(t *testing.T) {
 	c, b := newCluster(3, defaults), New()
 	for range 6 {
@@ -159,20 +159,20 @@ func TestOwnersStayWithTheSequencer(t *testing.T) {
 	c.add(1, 10, 100)
 	c.Members[0].CPU, c.Members[1].CPU, c.Members[2].CPU = 0.99, 0.1, 0.1
 	require.Empty(t, c.run(b, time.Hour))
-	// All are short of CPU: nobody would be better off.
+	// All members are short of CPU, so no transfer would help.
 	c.add(1, 10, 100)
 	c.add(1, 10, 100)
 	c.Members[1].CPU, c.Members[2].CPU = 0.9, 0.9
 	require.Empty(t, c.run(b, time.Hour))
 }
 
-// TestOwnersSpreadAndComeBack: CPU follows what a member owns.
+// In this test, each member's CPU utilization grows with the load of the shards that it owns.
 func TestOwnersSpreadAndComeBack(t *testing.T) {
 	c, b := newCluster(3, defaults), New()
 	for range 9 {
 		c.add(1, 10, 100)
 	}
-	c.Shards[0].Preferred = 1 // somebody asked for it
+	c.Shards[0].Preferred = 1 // pinned by an operator
 	work := 0.001
 	step := func(d time.Duration) (n int) {
 		for end := c.Now + d; c.Now < end; {
@@ -194,9 +194,9 @@ func TestOwnersSpreadAndComeBack(t *testing.T) {
 	require.Zero(t, step(3*time.Hour), "it settles: %v", c.log)
 }
 
-// TestSpread: without a sequencer to follow, owners spread by load, and noise moves
-// nothing.
-func TestSpread(t *testing.T) {
+// If owners do not follow the sequencer, they are spread by load. Small fluctuations of the load
+// cause few transfers.
+func TestOwnersSpreadByLoad(t *testing.T) {
 	s := defaults
 	s.OwnersFollow, s.SplitByLoad = false, false
 	c, b := newCluster(5, s), New()
@@ -221,16 +221,16 @@ func TestSpread(t *testing.T) {
 		moved += len(c.run(b, time.Minute))
 	}
 	require.Less(t, moved, 25, "%v", c.log)
-	// A member is lost: nothing is given to it.
+	// A dead member must not become an owner.
 	c.Members[4].Alive = false
 	for _, d := range c.run(b, time.Hour) {
 		require.NotEqual(t, uint64(5), d.Member)
 	}
 }
 
-// TestSpreadIsEven: many owners come within a tenth of each other, in about as many
-// transfers as that takes, and then stay.
-func TestReadsWeigh(t *testing.T) {
+// Two read-heavy shards with the same owner are separated, although all members have the same write
+// load.
+func TestReadsCountAsLoad(t *testing.T) {
 	s := defaults
 	s.OwnersFollow = false
 	c, b := newCluster(3, s), New()
@@ -255,7 +255,7 @@ func TestSpreadIsEven(t *testing.T) {
 		c.add(1, 10, 20*rng.ExpFloat64())
 		v := rng.Perm(members)
 		c.Shards[len(c.Shards)-1].Voters = []uint64{uint64(v[0]) + 1, uint64(v[1]) + 1, uint64(v[2]) + 1}
-		c.Shards[len(c.Shards)-1].Owner = uint64(v[0])/4 + 1 // a quarter of the members owns all
+		c.Shards[len(c.Shards)-1].Owner = uint64(v[0])/4 + 1 // a quarter of the members own all shards
 		if !slices.Contains(c.Shards[len(c.Shards)-1].Voters, uint64(v[0])/4+1) {
 			c.Shards[len(c.Shards)-1].Voters[0] = uint64(v[0])/4 + 1
 		}
@@ -276,9 +276,9 @@ func TestSpreadIsEven(t *testing.T) {
 	require.Empty(t, c.run(b, time.Hour), "it settles")
 }
 
-// TestSpreadWhatTheSequencerCannotOwn: where owners follow the sequencer, those that
-// it has no replica of are spread over the others, and stay there.
-func TestSpreadWhatTheSequencerCannotOwn(t *testing.T) {
+// If owners follow the sequencer, the shards without a replica on its member are spread over the
+// other members and stay there.
+func TestSpreadShardsWithoutReplicaOnSequencer(t *testing.T) {
 	c, b := newCluster(5, defaults), New()
 	for range 10 {
 		c.add(1, 10, 100)
@@ -296,8 +296,9 @@ func TestSpreadWhatTheSequencerCannotOwn(t *testing.T) {
 	require.Empty(t, c.run(b, 2*time.Hour), "it settles: %v", c.log)
 }
 
-// TestRelieveAsMuchAsNeeded: one light shard of a thousand would not help.
-func TestRelieveAsMuchAsNeeded(t *testing.T) {
+// Moving one of a thousand lightly loaded shards would not help, so the balancer must move many in
+// one pass.
+func TestOverloadedSequencerShedsEnoughShards(t *testing.T) {
 	s := defaults
 	s.HandOverPMin = 600
 	c, b := newCluster(3, s), New()

@@ -10,12 +10,12 @@ const (
 	// coldWrites and coldReads are the requests per second up to which a shard is cold.
 	coldWrites = 1.0
 	coldReads  = 100.0
-	// mergeShare is the part of the size at which a shard is split that a merged one may
-	// have at most, so that it is not split again soon.
+	// A merged shard may be at most 1/mergeShare of the split threshold, so that it is not split
+	// again soon.
 	mergeShare = 4
 )
 
-// noteCold keeps since when shards are cold.
+// noteCold records the time at which each shard became cold.
 func (b *Balancer) noteCold(o Observation) {
 	cold := map[uint64]time.Duration{}
 	for _, s := range o.Shards {
@@ -31,8 +31,8 @@ func (b *Balancer) noteCold(o Observation) {
 	b.cold = cold
 }
 
-// merge decides which neighbours are merged: small ones that have long been cold, from the
-// left. A shard takes part in one merge at a time.
+// merge picks pairs of adjacent shards to merge, in key order. Both must be small and have been
+// cold for Settings.MergeAfter. A shard takes part in one merge at a time.
 func (b *Balancer) merge(o Observation) (decisions []Decision) {
 	if !o.Settings.MergeSmall {
 		return nil
@@ -40,11 +40,11 @@ func (b *Balancer) merge(o Observation) (decisions []Decision) {
 	limit := min(o.Settings.MergeBytes, o.Settings.SplitBytes/mergeShare)
 	for i := 0; i+1 < len(o.Shards) && len(b.merges) < o.Settings.MergesPerMin; i++ {
 		left, right := o.Shards[i], o.Shards[i+1]
-		if !b.coldLong(left, o) || !b.coldLong(right, o) || left.Bytes+right.Bytes > limit || !canMeet(o, left, right) {
+		if !b.coldLong(left, o) || !b.coldLong(right, o) || left.Bytes+right.Bytes > limit || !canColocate(o, left, right) {
 			continue
 		}
 		b.merges = append(b.merges, o.Now)
-		b.rest[right.ID] = o.Now
+		b.cooldown[right.ID] = o.Now
 		decisions = append(decisions, Decision{Kind: Merge, Shard: left.ID, Right: right.ID,
 			Why: fmt.Sprintf("both are idle and total %d bytes, within the limit of %d", left.Bytes+right.Bytes, limit)})
 		i++
@@ -54,12 +54,12 @@ func (b *Balancer) merge(o Observation) (decisions []Decision) {
 
 func (b *Balancer) coldLong(s Shard, o Observation) bool {
 	since, cold := b.cold[s.ID]
-	return cold && o.Now-since >= o.Settings.MergeAfter && b.idle(s)
+	return cold && o.Now-since >= o.Settings.MergeAfter && b.eligible(s)
 }
 
-// canMeet reports whether the replicas of two shards are on the same members, or those of the right
-// one can be moved to those of the left one, and then share no more zones than now.
-func canMeet(o Observation, left, right Shard) bool {
+// canColocate reports whether two shards are on the same members, or the right shard's replicas can
+// be moved to the left shard's members without worsening their spread over zones.
+func canColocate(o Observation, left, right Shard) bool {
 	return len(left.Voters) == len(right.Voters) && left.Crowding <= right.Crowding && !slices.ContainsFunc(left.Voters, func(v uint64) bool {
 		return !slices.Contains(right.Voters, v) && !slices.ContainsFunc(o.Members, func(m Member) bool { return m.ID == v && m.Alive })
 	})

@@ -32,7 +32,7 @@ func TestMergeOfColdNeighbours(t *testing.T) {
 	require.Empty(t, c.run(b, time.Hour), "it settles")
 }
 
-func TestNoMergeWithoutReason(t *testing.T) {
+func TestIneligibleShardsAreNotMerged(t *testing.T) {
 	for name, spoil := range map[string]func(c *cluster){
 		"off":            func(c *cluster) { c.Settings.MergeSmall = false },
 		"warm":           func(c *cluster) { c.Shards[1].Writes = 2 },
@@ -54,9 +54,9 @@ func TestNoMergeWithoutReason(t *testing.T) {
 	}
 }
 
-// TestMergeOfNeighboursApart: neighbours need not be on the same members, if those of the left one
-// can take replicas.
-func TestMergeOfNeighboursApart(t *testing.T) {
+// Adjacent shards on different members are merged if the left shard's members can receive the right
+// shard's replicas.
+func TestMergeOfNeighboursOnDifferentMembers(t *testing.T) {
 	s := merging()
 	s.BalanceOwners = false
 	c, b := newCluster(7, s), New()

@@ -16,7 +16,7 @@ import (
 //
 // If owners do not follow the sequencer, they are spread to equalize the members' loads.
 func (b *Balancer) owners(o Observation) []Decision {
-	left := o.Settings.HandOverPMin - len(b.handed)
+	left := o.Settings.HandOverPMin - len(b.transfers)
 	if !o.Settings.BalanceOwners || left <= 0 {
 		return nil
 	}
@@ -28,7 +28,7 @@ func (b *Balancer) owners(o Observation) []Decision {
 	}
 	decisions = append(decisions, b.spread(o, min(left-len(decisions), max(o.Settings.HandOverPMin/runsPerMinute, 1)))...)
 	for range decisions {
-		b.handed = append(b.handed, o.Now)
+		b.transfers = append(b.transfers, o.Now)
 	}
 	return decisions
 }
@@ -36,13 +36,13 @@ func (b *Balancer) owners(o Observation) []Decision {
 // weight is the load that a shard puts on its owner.
 func weight(s Shard) float64 { return s.Writes + readWeight*s.Reads + idleWeight }
 
-// near reports whether the sequencer's member can own the shard.
-func near(o Observation, s Shard) bool { return slices.Contains(s.Voters, o.Sequencer) }
+// sequencerCanOwn reports whether the sequencer's member can own the shard.
+func sequencerCanOwn(o Observation, s Shard) bool { return slices.Contains(s.Voters, o.Sequencer) }
 
 // relieve moves owners off the sequencer's member, heaviest first as far as the receivers have
 // capacity, until its expected CPU use is below the threshold.
 func (b *Balancer) relieve(o Observation, most int) []Decision {
-	if !lasts(b.strained, o.Now, strainedFor) {
+	if !hasLasted(b.overloadedSince, o.Now, overloadedFor) {
 		return nil
 	}
 	// cpu is each member's expected CPU use after the decisions so far.
@@ -90,14 +90,14 @@ func (b *Balancer) relieve(o Observation, most int) []Decision {
 	}
 	if len(decisions) > 0 {
 		// The current measurement says nothing about the load after these moves.
-		b.strained = nil
+		b.overloadedSince = nil
 	}
 	return decisions
 }
 
 // gather returns owners to the sequencer's member, as long as it stays idle.
 func (b *Balancer) gather(o Observation, most int) []Decision {
-	if !lasts(b.relaxed, o.Now, relaxedFor) {
+	if !hasLasted(b.underusedSince, o.Now, underusedFor) {
 		return nil
 	}
 	total := 0.0
@@ -109,10 +109,10 @@ func (b *Balancer) gather(o Observation, most int) []Decision {
 	cpu := cpuOf(o, o.Sequencer)
 	var decisions []Decision
 	for _, s := range o.Shards {
-		if len(decisions) == most || (len(decisions) > 0 && (total == 0 || cpu >= o.Settings.SpreadCPU*relaxedBelow)) {
+		if len(decisions) == most || (len(decisions) > 0 && (total == 0 || cpu >= o.Settings.SpreadCPU*underusedBelow)) {
 			break
 		}
-		if s.Automatic && s.Preferred != 0 && near(o, s) && b.idle(s) {
+		if s.Automatic && s.Preferred != 0 && sequencerCanOwn(o, s) && b.eligible(s) {
 			decisions = append(decisions, Decision{Kind: Forget, Shard: s.ID, Why: "the sequencer's member has been idle " +
 				"for a long time"})
 			// Attribute all of its CPU use to its shards, which errs on the safe side.
@@ -120,14 +120,14 @@ func (b *Balancer) gather(o Observation, most int) []Decision {
 		}
 	}
 	if len(decisions) > 0 {
-		b.relaxed = nil
+		b.underusedSince = nil
 	}
 	return decisions
 }
 
 // movable reports whether an owner may be moved, which requires that no operator has pinned it.
 func (b *Balancer) movable(s Shard) bool {
-	return b.idle(s) && (s.Preferred == 0 || s.Automatic)
+	return b.eligible(s) && (s.Preferred == 0 || s.Automatic)
 }
 
 // spreading is the state of one run of spread.
@@ -135,12 +135,13 @@ type spreading struct {
 	shards []Shard
 	load   map[uint64]float64
 	mean   float64
-	// own are the positions of each member's shards that may be handed over.
+	// own lists the movable shards that each member owns, as indexes into shards.
 	own map[uint64][]int
 }
 
-// survey sums up the loads. Where owners follow the sequencer, its member and the
-// shards that it can own are left to its CPU.
+// survey computes each member's load. If owners follow the sequencer, it excludes the sequencer's
+// member, and the shards which that member can own are not movable: relieve and gather place those
+// by CPU utilization.
 func (b *Balancer) survey(o Observation) spreading {
 	p := spreading{shards: o.Shards, load: map[uint64]float64{}, own: map[uint64][]int{}}
 	for _, m := range o.Members {
@@ -154,14 +155,15 @@ func (b *Balancer) survey(o Observation) spreading {
 		}
 		p.load[s.Owner] += weight(s)
 		p.mean += weight(s) / float64(len(p.load))
-		if b.movable(s) && !(o.Settings.OwnersFollow && near(o, s)) {
+		if b.movable(s) && !(o.Settings.OwnersFollow && sequencerCanOwn(o, s)) {
 			p.own[s.Owner] = append(p.own[s.Owner], i)
 		}
 	}
 	return p
 }
 
-// deviation is how far the load of any member is from the mean, as a share of it.
+// deviation returns the largest difference between a member's load and the mean, as a fraction of
+// the mean.
 func (p spreading) deviation() float64 {
 	d := 0.0
 	if p.mean > 0 {
@@ -193,8 +195,8 @@ func (b *Balancer) spread(o Observation, most int) []Decision {
 	}
 	p := b.survey(o)
 	uneven := p.deviation()
-	note(&b.uneven, o.Now, uneven > unevenFrom)
-	if !b.spreads && !lasts(b.uneven, o.Now, unevenFor) || uneven <= evenFrom {
+	trackSince(&b.uneven, o.Now, uneven > unevenFrom)
+	if !b.spreads && !hasLasted(b.uneven, o.Now, unevenFor) || uneven <= evenFrom {
 		b.spreads = false
 		return nil
 	}
@@ -213,8 +215,8 @@ func (b *Balancer) spread(o Observation, most int) []Decision {
 	return decisions
 }
 
-// best is the most useful transfer from the first member that has one, and counts
-// it as done.
+// best returns the most useful transfer from the most loaded member that has one, and updates the
+// loads as if the transfer had finished.
 func (p spreading) best() (Decision, bool) {
 	for _, from := range p.donors() {
 		var best Decision
@@ -226,7 +228,7 @@ func (p spreading) best() (Decision, bool) {
 				to, alive := p.load[m]
 				// One of the two must be outside the tolerance, or owners would move for no real
 				// gain.
-				if !alive || m == from || to+w >= p.load[from]*better ||
+				if !alive || m == from || to+w >= p.load[from]*maxReceiverLoad ||
 					(p.load[from] <= p.mean*(1+evenFrom) && to >= p.mean*(1-evenFrom)) {
 					continue
 				}
