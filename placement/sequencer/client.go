@@ -22,12 +22,12 @@ var ErrClosed = errors.New("placement: node is closed")
 const (
 	// maxWaiting bounds the callers that wait on one lane.
 	maxWaiting = 1 << 16
-	// MaxAllocate bounds what one caller may ask for.
+	// MaxAllocate is the maximum number of revisions that one caller may request.
 	MaxAllocate = 1 << 16
 
-	// Soon and later are the bounds of the wait before a message is sent again
-	// that could not be delivered, or that reached a member which is not the
-	// sequencer or does not serve yet.
+	// Soon and Later are the minimum and maximum backoff before a message is resent. They apply if
+	// the message could not be delivered, or if it reached a member that is not the sequencer or
+	// does not serve yet.
 	Soon  = 10 * time.Millisecond
 	Later = 160 * time.Millisecond
 )
@@ -73,28 +73,28 @@ type Client struct {
 	mu struct {
 		sync.Mutex
 		lanes [lanes]laneState
-		// hint is the sequencer according to a member that is not the sequencer.
+		// hint is the sequencer that another member named when it redirected a request.
 		hint struct{ member, epoch uint64 }
 	}
 }
 
 type laneState struct {
 	queue []*waiter
-	// flight holds the callers of the message in progress, in order.
-	flight []*waiter
-	busy   bool
-	ask    Ask
+	// inFlight holds the callers of the message in progress, in order.
+	inFlight []*waiter
+	busy     bool
+	ask      Ask
 	// target is the member that the message was last sent to, as the sequencer of epoch.
 	target, epoch uint64
 	// tries counts the failed sends of the message.
 	tries int
-	// patient is set while the message is believed to be on its way to a serving
+	// awaitingResponse is set while the message is believed to be on its way to a serving
 	// sequencer.
-	patient bool
-	timer   timer
+	awaitingResponse bool
+	timer            timer
 }
 
-// timer is what a client uses of a time.Timer.
+// timer is the part of time.Timer that Client uses. Tests replace it.
 type timer interface {
 	Reset(d time.Duration) bool
 	Stop() bool
@@ -107,12 +107,13 @@ func NewTimer(f func()) timer {
 	return t
 }
 
-// waiter is one caller.
+// waiter is a caller that waits for the sequencer's response.
 type waiter struct {
-	// n is how many revisions it wants; zero for the current one.
+	// n is the number of revisions to assign. Zero requests the current revision instead.
 	n      int64
 	offset int64
-	// auth is the version under which it was checked, if it wants revisions.
+	// auth is the auth version at which the caller's permissions were checked. It matters only if n
+	// > 0.
 	auth uint64
 	done chan outcome
 }
@@ -122,7 +123,8 @@ type outcome struct {
 	err   error
 }
 
-// Request waits for an answer to a message that leaves after the call.
+// Request asks the sequencer for n revisions, or for the current revision if n is zero. The result
+// always comes from a message that was sent after the call began.
 func (c *Client) Request(ctx context.Context, l Lane, n int64, auth uint64) (ownership.Grant, error) {
 	w, err := c.enqueue(l, n, auth)
 	if err != nil {
@@ -192,8 +194,8 @@ func (c *Client) leave(l Lane, w *waiter, err error) (ownership.Grant, error) {
 	}
 }
 
-// nextLocked makes a message of the callers that wait, if none is in progress. Those that want
-// revisions share the version under which they were checked.
+// nextLocked batches the queued callers into a new message, unless one is in flight, and reports
+// whether it did. All callers in a batch that request revisions have the same auth version.
 func (c *Client) nextLocked(l Lane) bool {
 	ls := &c.mu.lanes[l]
 	if ls.busy || len(ls.queue) == 0 {
@@ -211,7 +213,7 @@ func (c *Client) nextLocked(l Lane) bool {
 		count += w.n
 		taken++
 	}
-	ls.flight = append(ls.flight[:0], ls.queue[:taken]...)
+	ls.inFlight = append(ls.inFlight[:0], ls.queue[:taken]...)
 	rest := copy(ls.queue, ls.queue[taken:])
 	clear(ls.queue[rest:])
 	ls.queue = ls.queue[:rest]
@@ -222,7 +224,8 @@ func (c *Client) nextLocked(l Lane) bool {
 	return true
 }
 
-// drive sends the message in progress, and, as long as answers come at once, those that follow it.
+// drive sends the lane's current message. It continues with the following messages as long as the
+// responses are synchronous.
 func (c *Client) drive(l Lane) {
 	for {
 		target, epoch := c.target()
@@ -234,7 +237,7 @@ func (c *Client) drive(l Lane) {
 		}
 		a := ls.ask
 		ls.target, ls.epoch = target, epoch
-		ls.patient = target != 0
+		ls.awaitingResponse = target != 0
 		if target == 0 {
 			c.backOffLocked(l)
 			c.mu.Unlock()
@@ -272,8 +275,8 @@ func (c *Client) retryAfter(l Lane) time.Duration {
 	return c.RetryAfter
 }
 
-// target is the member to ask: the one that the applied state names, unless a
-// member that is ahead named another.
+// target returns the member to send requests to: the sequencer in the applied state, unless a
+// redirect has named the sequencer of a later epoch.
 func (c *Client) target() (member, epoch uint64) {
 	member, epoch = c.Sequencer()
 	c.mu.Lock()
@@ -284,7 +287,7 @@ func (c *Client) target() (member, epoch uint64) {
 	return member, epoch
 }
 
-// await arms the timer of a message that the own member has parked.
+// await starts the retry timer for a message that the local sequencer has parked.
 func (c *Client) await(l Lane, number uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -293,7 +296,7 @@ func (c *Client) await(l Lane, number uint64) {
 	}
 }
 
-// failed notes that a message could not be sent.
+// failed schedules a retry of a message that could not be sent.
 func (c *Client) failed(l Lane, number uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -302,10 +305,10 @@ func (c *Client) failed(l Lane, number uint64) {
 	}
 }
 
-// backOffLocked sends the message again after a while.
+// backOffLocked schedules a resend of the current message, with exponential backoff.
 func (c *Client) backOffLocked(l Lane) {
 	ls := &c.mu.lanes[l]
-	ls.patient = false
+	ls.awaitingResponse = false
 	wait := min(Soon<<min(ls.tries, 8), Later)
 	ls.tries++
 	c.armLocked(l, wait)
@@ -314,28 +317,28 @@ func (c *Client) backOffLocked(l Lane) {
 func (c *Client) armLocked(l Lane, d time.Duration) {
 	ls := &c.mu.lanes[l]
 	if ls.timer == nil {
-		ls.timer = c.NewTimer(func() { c.again(l) })
+		ls.timer = c.NewTimer(func() { c.resend(l) })
 	}
 	ls.timer.Reset(d)
 }
 
-// again sends the message in progress once more.
-func (c *Client) again(l Lane) {
+// resend sends the message in progress once more.
+func (c *Client) resend(l Lane) {
 	select {
 	case <-c.Closed:
 		return
 	default:
 	}
 	c.mu.Lock()
-	ready := c.againLocked(l)
+	ready := c.prepareResendLocked(l)
 	c.mu.Unlock()
 	if ready {
 		c.drive(l)
 	}
 }
 
-// againLocked prepares the message in progress to be sent once more.
-func (c *Client) againLocked(l Lane) bool {
+// prepareResendLocked prepares the message in progress to be sent once more.
+func (c *Client) prepareResendLocked(l Lane) bool {
 	ls := &c.mu.lanes[l]
 	if !ls.busy {
 		return false
@@ -345,7 +348,7 @@ func (c *Client) againLocked(l Lane) bool {
 		// A probe is not tied to its callers, so those that are waiting by now join it under a new
 		// number.
 		ls.ask.Number++
-		ls.flight = append(ls.flight, ls.queue...)
+		ls.inFlight = append(ls.inFlight, ls.queue...)
 		clear(ls.queue)
 		ls.queue = ls.queue[:0]
 	}
@@ -358,10 +361,10 @@ func (c *Client) Kick() {
 	for l := range lanes {
 		c.mu.Lock()
 		ls := &c.mu.lanes[l]
-		ready := ls.busy && target != 0 && (target != ls.target || epoch != ls.epoch || !ls.patient)
+		ready := ls.busy && target != 0 && (target != ls.target || epoch != ls.epoch || !ls.awaitingResponse)
 		if ready {
 			ls.tries = 0
-			ready = c.againLocked(l)
+			ready = c.prepareResendLocked(l)
 		}
 		c.mu.Unlock()
 		if ready {
@@ -370,13 +373,13 @@ func (c *Client) Kick() {
 	}
 }
 
-// PeerDown sends again what was on its way to a member whose connection is lost.
+// PeerDown resends the messages that were in flight to a member whose connection was lost.
 func (c *Client) PeerDown(member uint64) {
 	for l := range lanes {
 		c.mu.Lock()
 		ready := false
-		if ls := &c.mu.lanes[l]; ls.busy && ls.target == member && ls.patient {
-			ready = c.againLocked(l)
+		if ls := &c.mu.lanes[l]; ls.busy && ls.target == member && ls.awaitingResponse {
+			ready = c.prepareResendLocked(l)
 		}
 		c.mu.Unlock()
 		if ready {
@@ -408,7 +411,7 @@ func (c *Client) answerFrom(a *Answer, known uint64) bool {
 		defer c.mu.Unlock()
 		if a.hint != 0 && a.stamp.SeqEpoch > max(known, c.mu.hint.epoch) {
 			c.mu.hint.member, c.mu.hint.epoch = a.hint, a.stamp.SeqEpoch
-			return c.againLocked(a.lane)
+			return c.prepareResendLocked(a.lane)
 		}
 		c.backOffLocked(a.lane)
 		return false
@@ -422,11 +425,11 @@ func (c *Client) answerFrom(a *Answer, known uint64) bool {
 		ls.timer.Stop()
 	}
 	ls.busy = false
-	c.countLocked(a.lane, -len(ls.flight))
-	for i, w := range ls.flight {
+	c.countLocked(a.lane, -len(ls.inFlight))
+	for i, w := range ls.inFlight {
 		o := outcome{grant: ownership.Grant{First: a.first + w.offset, Stamp: a.stamp}}
 		if a.verdict == refused {
-			// Nothing was allotted to those before it either.
+			// The whole batch got no revisions, so the caller's offset does not apply.
 			o.grant.First = a.first
 		}
 		if w.n == 0 {
@@ -438,16 +441,16 @@ func (c *Client) answerFrom(a *Answer, known uint64) bool {
 		case a.verdict == refused && w.n > 0:
 			o = outcome{err: ownership.ErrOldAuth}
 		}
-		// The channel holds one and a waiter gets one answer: this never blocks.
+		// This never blocks: the channel has a buffer of one, and each waiter gets one outcome.
 		w.done <- o
-		ls.flight[i] = nil
+		ls.inFlight[i] = nil
 	}
 	ready := c.nextLocked(a.lane)
 	c.mu.Unlock()
 	return ready
 }
 
-// Close ends all waits.
+// Close makes all waiting callers return ErrClosed, and stops the retry timers.
 func (c *Client) Close() {
 	close(c.Closed)
 	c.mu.Lock()

@@ -6,8 +6,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// BootClock reads the clock that leases rest on. On macOS, CLOCK_MONOTONIC_RAW keeps counting while
-// the machine sleeps. The clock behind time.Since does not.
+// BootClock reads the clock that measures read leases. On macOS, CLOCK_MONOTONIC_RAW keeps counting
+// while the machine sleeps. The clock behind time.Since does not.
 func BootClock() time.Duration {
 	var ts unix.Timespec
 	if err := unix.ClockGettime(unix.CLOCK_MONOTONIC_RAW, &ts); err != nil {

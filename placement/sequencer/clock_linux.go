@@ -10,10 +10,10 @@ import (
 // machine was suspended.
 const clockBoottime = 7
 
-// BootClock reads the clock that leases rest on.
+// BootClock reads the clock that measures read leases.
 //
-// It is read for each answer of the sequencer. The system call is made without
-// telling the scheduler, because it never blocks: that halves its cost.
+// The sequencer reads it for every response. The system call never blocks, so it uses RawSyscall,
+// which bypasses the Go scheduler and halves the cost.
 func BootClock() time.Duration {
 	var ts syscall.Timespec
 	_, _, errno := syscall.RawSyscall(syscall.SYS_CLOCK_GETTIME, clockBoottime, uintptr(unsafe.Pointer(&ts)), 0)

@@ -6,6 +6,6 @@ import "time"
 
 var processStart = time.Now()
 
-// BootClock reads the clock that leases rest on. Where there is no CLOCK_BOOTTIME
-// it stands still while the machine is suspended: use quorum reads there.
+// BootClock reads the clock that measures read leases. On these systems the clock may stop while
+// the machine is suspended, so use --read-mode=quorum.
 func BootClock() time.Duration { return time.Since(processStart) }

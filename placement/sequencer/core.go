@@ -16,27 +16,27 @@ import (
 type SequencerCore struct {
 	seq  *Sequencer
 	host SequencerHost
-	// Stats are what a node counts.
+	// Stats holds the same counters as on a real node.
 	Stats Counters
 	// AskBytes and AnswerBytes count the bytes of the messages.
 	AskBytes, AnswerBytes uint64
 	buf                   []byte
 }
 
-// SequencerHost is what a core needs.
+// SequencerHost holds the callbacks that a SequencerCore needs from the simulation.
 type SequencerHost struct {
 	// Clock is the sequencer's monotonic clock.
 	Clock func() time.Duration
-	// Reply takes the answer to a member's message: its revisions begin at first.
-	// allotted is false if it was refused, because this is not the sequencer, or not
-	// yet.
+	// Reply delivers the response to a member's message. first is the first assigned revision.
+	// allotted is false if the request was rejected, for example because this member is not the
+	// sequencer or does not serve yet.
 	Reply func(member, number uint64, first int64, allotted bool)
-	// Renew asks for a renewal, Extend for a look at Extension. They are called from
-	// within the core, and must not call it back at once.
+	// Renew asks the host to call Renewal, and Extend asks it to call Extension. Both are called
+	// with the core's lock held, so they must not call the core synchronously.
 	Renew, Extend func()
 }
 
-// coreIncarnation is that of every member that asks a core.
+// coreIncarnation is the incarnation used in all requests to a SequencerCore.
 const coreIncarnation = 1
 
 // NewSequencerCore returns the core of a member's process.
@@ -78,8 +78,9 @@ func (c *SequencerCore) Try(count int64) (first int64, ok bool) {
 	return g.First, ok && err == nil
 }
 
-// Renewal is called before a ReadIndex; end after it, with whether it succeeded, and reports
-// whether another one is needed at once. ok is false if there is nothing to renew.
+// Renewal starts a lease renewal. Call it before a ReadIndex, and call end afterward with whether
+// the ReadIndex succeeded. end reports whether another renewal is needed immediately. ok is false
+// if there is nothing to renew.
 func (c *SequencerCore) Renewal() (end func(proven bool) (again bool), ok bool) {
 	r, ok := c.seq.RenewBegin()
 	return func(proven bool) bool { return c.seq.RenewEnd(r, proven) }, ok
@@ -91,20 +92,21 @@ func (c *SequencerCore) Extension() (cmd *kvdpb.PlacementCommand, ok bool) {
 	return clusterstate.Command(w), ok
 }
 
-// Retreat plans to give back the end of a window that is larger than its use deserves. watchful
-// reports whether to look again later where it may stay.
-func (c *SequencerCore) Retreat() (cmd *kvdpb.PlacementCommand, ok, watchful bool) {
+// Retreat plans to shrink a window that is larger than recent use justifies. ok is false if the
+// window may stay, and mayShrink then reports whether to call Retreat again later.
+func (c *SequencerCore) Retreat() (cmd *kvdpb.PlacementCommand, ok, mayShrink bool) {
 	w, ok := c.seq.Retreat()
 	return clusterstate.Command(w), ok, c.seq.Watchful()
 }
 
-// WindowEnd is called once a window entry is applied and observed. It reports whether to look at
-// Extension again at once, and whether to look at Retreat later.
+// WindowEnd must be called once a window entry is applied and observed. It reports whether to call
+// Extension again immediately, and whether to call Retreat later.
 func (c *SequencerCore) WindowEnd(cmd *kvdpb.PlacementCommand) (again, later bool) {
 	return c.seq.WindowEnd(cmd.GetExtendWindow(), false)
 }
 
-// Next is the next revision, Remembered how many members' last answers are kept.
+// Next returns the next revision, and the number of members whose last response is kept for
+// retries.
 func (c *SequencerCore) Next() (next int64, remembered int) {
 	c.seq.mu.Lock()
 	defer c.seq.mu.Unlock()

@@ -4,22 +4,23 @@ import (
 	"sync/atomic"
 )
 
-// Counters count what a node does, for metrics. They only rise.
+// Counters holds a node's monotonically increasing metrics.
 type Counters struct {
-	// Claims counts claims of this process that applied; Rejected, proposals of
-	// the tenure that did not.
+	// Claims counts the ownership claims of this process that were applied. Rejected counts its
+	// ownership and window proposals that failed.
 	Claims, Rejected atomic.Uint64
-	// Renewals counts renewals of the sequencer's lease; RenewalFailures, tries
-	// that failed.
+	// Renewals and RenewalFailures count the successful and failed renewals of the sequencer's
+	// lease.
 	Renewals, RenewalFailures atomic.Uint64
 	// Windows counts window entries; WindowWaits, how often a caller had to wait
 	// for one.
 	Windows, WindowWaits atomic.Uint64
-	// Parked counts messages that waited for a lease or a window; Repeated, those
-	// that were answered a second time; NotServing, those that came too early.
+	// Parked counts requests that waited for a lease or a window extension. Repeated counts
+	// duplicate requests that got their earlier response again. NotServing counts requests that
+	// arrived after the claim but before the sequencer began serving.
 	Parked, Repeated, NotServing atomic.Uint64
-	// Messages counts messages to the sequencer; Resent, those sent again; Late,
-	// answers that no caller waited for.
+	// Messages counts messages to the sequencer, and Resent counts their retries. Late counts
+	// responses that were dropped because no caller was waiting for them.
 	Messages, Resent, Late atomic.Uint64
 	// Malformed counts frames that could not be decoded.
 	Malformed atomic.Uint64

@@ -4,7 +4,7 @@ import (
 	"strings"
 )
 
-// lines joins the lines of a story's output.
+// lines joins the output lines of a scenario command.
 func lines(s []string) string {
 	if len(s) == 0 {
 		return "ok\n"

@@ -39,68 +39,68 @@ type Ask struct {
 	Number      uint64
 	// Count is the total number of revisions that the callers want.
 	Count int64
-	// auth is the auth version under which those of them that want revisions were
-	// checked; ownership.AuthExempt if they need no check.
+	// auth is the auth version at which the callers that request revisions were authorized, or
+	// ownership.AuthExempt if they need no authorization.
 	auth uint64
 }
 
-// verdict says what kind of an answer it is.
+// verdict is the status of a response.
 type verdict uint8
 
 const (
-	// answered: first and stamp count.
+	// answered means success. The fields first and stamp are valid.
 	answered verdict = iota
-	// notServing: a sequencer of the stamp's epoch has claimed and does not serve.
+	// notServing means that the sequencer has claimed the stamp's epoch but does not serve yet.
 	notServing
-	// notSequencer: the asked member is not the sequencer. hint may name it.
+	// notSequencer means that the responding member is not the sequencer. hint may name the
+	// sequencer.
 	notSequencer
-	// refused: auth has another version than the callers were checked under.
-	// Nothing was allotted; first and stamp count for callers that want nothing.
+	// refused means that no revisions were assigned, because the request's auth version is outdated
+	// or the cluster is a standby. first and stamp are still valid for callers that only requested
+	// the current revision.
 	refused
 	verdicts
 )
 
-// Answer is what the sequencer says to an ask.
+// Answer is the sequencer's response to an Ask.
 type Answer struct {
 	lane        Lane
 	verdict     verdict
 	incarnation uint64
 	number      uint64
-	// first is the first allotted revision; the current one is first - 1 at the
-	// moment before.
+	// first is the first assigned revision. Just before the assignment, the current revision was
+	// first - 1.
 	first int64
 	stamp ownership.Stamp
 	// hint names the owner of the stamp's epoch, as far as the asked member knows.
 	hint uint64
 }
 
-// LeaveStage is how far a member has come in stopping.
+// LeaveStage is the progress of a member's graceful shutdown.
 type LeaveStage uint8
 
 const (
-	// Staying is what a running member is.
+	// Staying means that the member is running normally.
 	Staying LeaveStage = iota
-	// Stopping: it begins no new work.
+	// Stopping means that the member starts no new work.
 	Stopping
-	// Drained: nothing that it began is in flight, and it has released what it
-	// owned.
+	// Drained means that the member has no work in flight and has released all of its ownerships.
 	Drained
 	leaveStages
 )
 
-// Leave tells the other members that one is about to stop.
+// Leave announces the sender's shutdown stage to the other members.
 type Leave struct {
 	Stage       LeaveStage
 	Incarnation uint64
 }
 
-// Take asks a member to take over the group that was released in an epoch.
+// Take asks a member to take over the placement group, whose owner has released Epoch.
 type Take struct{ Epoch uint64 }
 
 var ErrFrame = errors.New("malformed placement frame")
 
-// maxCount bounds what one message may allot, so that no peer can use up the
-// revisions.
+// maxCount limits the revisions that one message may request, so that no peer can exhaust them.
 const maxCount = 1 << 24
 
 // AppendAsk encodes a request to the sequencer.
@@ -173,13 +173,13 @@ func DecodeAnswer(b []byte) (Answer, error) {
 	return a, nil
 }
 
-// AppendLeave encodes the news that a member stops.
+// AppendLeave encodes a shutdown announcement.
 func AppendLeave(b []byte, l Leave) []byte {
 	b = append(b, FrameLeave, byte(l.Stage))
 	return binary.AppendUvarint(b, l.Incarnation)
 }
 
-// DecodeLeave decodes the news that a member stops.
+// DecodeLeave decodes a shutdown announcement.
 func DecodeLeave(b []byte) (Leave, error) {
 	r := reader{b: b}
 	r.kind(FrameLeave)

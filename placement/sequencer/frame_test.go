@@ -42,7 +42,7 @@ func TestFramesRefuseGarbage(t *testing.T) {
 	}
 }
 
-// decodeAny decodes a frame and checks that it is written back as it came.
+// decodeAny decodes a frame of any kind and checks that encoding the result gives the same bytes.
 func decodeAny(t *testing.T, f []byte) error {
 	if len(f) == 0 {
 		return ErrFrame
@@ -76,7 +76,7 @@ func decodeAny(t *testing.T, f []byte) error {
 	default:
 		return ErrFrame
 	}
-	// Numbers may come in a longer form than they are written in.
+	// The input may contain varints that are longer than their canonical encoding.
 	require.LessOrEqual(t, len(back), len(f))
 	if len(back) == len(f) {
 		require.Equal(t, f, back)

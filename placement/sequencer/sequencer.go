@@ -11,8 +11,9 @@ import (
 	"github.com/kvd-io/kvd/shard/ownership"
 )
 
-// DriftMargin is what a new sequencer waits beyond a predecessor's lease of the default duration,
-// because the two measure with different clocks. The margin grows with the lease.
+// DriftMargin is the extra time that a new sequencer waits after a predecessor's lease of the
+// default duration, because their clocks may run at different rates. The margin grows with the
+// lease.
 const DriftMargin = ownership.LeaseDuration / driftShare
 
 const driftShare = 8
@@ -62,7 +63,8 @@ type Sequencer struct {
 	Quorum bool
 	// Reply sends a response. It is called without the lock.
 	Reply func(to uint64, a Answer)
-	// WakeRenew and WakeWindow ask the driver for work. They must not block.
+	// WakeRenew and WakeWindow ask the driver (package placement) to renew the lease and to extend
+	// the window. They must not block.
 	WakeRenew, WakeWindow func()
 	Stats                 *Counters
 
@@ -72,13 +74,14 @@ type Sequencer struct {
 		epoch uint64
 		// owner is the member that owns the epoch; zero if it released.
 		owner uint64
-		// readyAt ends the wait-out of a claimed epoch.
+		// readyAt is the time at which the predecessor's lease has certainly expired, so that the
+		// claimed epoch may start serving.
 		readyAt time.Duration
 		next    int64
 		limit   int64
 		// inherited is the last revision that earlier sequencers may have assigned.
 		inherited int64
-		// used means that the epoch has allotted a revision.
+		// used is true once the epoch has assigned a revision.
 		used bool
 		// leased reports whether there is a lease, which began at begin and lasts for lease.
 		leased       bool
@@ -86,18 +89,19 @@ type Sequencer struct {
 
 		answers map[uint64]lastAnswer
 		parked  []parked
-		// arrivals numbers the asks that were parked.
+		// arrivals is the sequence number of the most recently parked request.
 		arrivals  uint64
 		renewing  bool
 		extending bool
 
 		window window
-		// shrinking is a proposed lower end of the window that may still apply. It is binding from
-		// before the proposal until the window with that sequence number is applied.
+		// shrinking is true while a proposal to lower the window's end to shrinkEnd may still be
+		// applied. The lower end is enforced from before the proposal until an entry with the
+		// sequence number shrinkSeq is applied.
 		shrinking bool
 		shrinkSeq uint64
 		shrinkEnd int64
-		// standby: the cluster is one.
+		// standby is true while the cluster is the standby of a migration.
 		standby bool
 		seq     uint64
 		applied int64
@@ -108,35 +112,35 @@ type Sequencer struct {
 	}
 }
 
-// Phase is how far this process is with the sequencer.
+// Phase is this process's stage in the sequencer's life cycle.
 type Phase uint8
 
 const (
-	// Idle: another member owns the group, or none.
+	// Idle means that another process owns the group, or that the group has no owner.
 	Idle Phase = iota
-	// Claimed: the claim is applied, the command Serving is not.
+	// Claimed means that this process's claim is applied, but its Serving command is not.
 	Claimed
-	// Serving: the command Serving is applied.
+	// Serving means that this process's Serving command is applied.
 	Serving
-	// Closed: this process has ended its epoch.
+	// Closed means that this process has ended its epoch.
 	Closed
 )
 
-// lastAnswer is the last main-lane answer given to a member. One that allotted
-// less than was asked for was a refusal.
+// lastAnswer is the last main-lane response to a member, kept so that a retry gets the same
+// revisions. A count below the requested count means that the request was refused.
 type lastAnswer struct {
 	incarnation, number uint64
 	first, count        int64
 }
 
-// parked is an ask that waits for a lease or a window.
+// parked is a request that waits for a lease renewal or a window extension.
 type parked struct {
 	from    uint64
 	ask     Ask
 	arrival uint64
 }
 
-// outgoing is an answer on its way out of the lock.
+// outgoing is a response to send after the lock is released.
 type outgoing struct {
 	to     uint64
 	answer Answer
@@ -162,7 +166,7 @@ func (s *Sequencer) Observe(v *clusterstate.View) {
 			s.mu.owner = 0
 		}
 		s.mu.leased = false
-		out = s.sendAwayLocked()
+		out = s.redirectParkedLocked()
 	case own.Epoch != s.mu.epoch || s.mu.phase == Idle:
 		s.claimedLocked(v, now)
 	}
@@ -189,7 +193,7 @@ func (s *Sequencer) Observe(v *clusterstate.View) {
 	s.send(out)
 }
 
-// claimedLocked begins an epoch of this process.
+// claimedLocked initializes a new epoch after this process's claim was applied.
 func (s *Sequencer) claimedLocked(v *clusterstate.View, now time.Duration) {
 	own := v.Ownership
 	// A process that directly succeeds its own epoch keeps its position, because no other sequencer
@@ -247,7 +251,7 @@ func (s *Sequencer) Try(n int64, auth uint64) (ownership.Grant, bool, error) {
 		g.First--
 	}
 	s.advanceLocked(n)
-	s.noticeLocked(now)
+	s.wakeDriverLocked(now)
 	s.mu.Unlock()
 	return g, true, nil
 }
@@ -272,13 +276,13 @@ func (s *Sequencer) refusesLocked(auth uint64) bool {
 	return s.mu.standby || (auth != s.mu.authVersion && auth != ownership.AuthExempt)
 }
 
-// advanceLocked allots n revisions.
+// advanceLocked assigns n revisions.
 func (s *Sequencer) advanceLocked(n int64) {
 	s.mu.next += n
 	s.mu.used = s.mu.used || n > 0
 }
 
-// lowLocked reports whether it is time to extend the window ahead of need.
+// lowLocked reports whether the window is running low and should be extended in advance.
 func (s *Sequencer) lowLocked() bool { return s.mu.used && s.mu.window.low(s.mu.limit-s.mu.next) }
 
 // leasedLocked reports whether the lease holds at now.
@@ -296,9 +300,9 @@ func (s *Sequencer) stampLocked(now time.Duration) ownership.Stamp {
 	}
 }
 
-// noticeLocked wakes the renewal of an aged lease and the extension of a low
-// window.
-func (s *Sequencer) noticeLocked(now time.Duration) {
+// wakeDriverLocked triggers a renewal if the lease is due for one, and an extension if the window
+// is running low.
+func (s *Sequencer) wakeDriverLocked(now time.Duration) {
 	if !s.Quorum && !s.mu.renewing && (!s.mu.leased || now >= s.mu.begin+min(s.mu.lease/3, maxRenewAfter)) {
 		s.mu.renewing = true
 		s.WakeRenew()
@@ -316,7 +320,7 @@ func (s *Sequencer) Take(from uint64, a Ask) (out Answer, ok bool) {
 	defer s.mu.Unlock()
 	switch s.mu.phase {
 	case Idle, Closed:
-		return s.strangerLocked(a), true
+		return s.redirectLocked(a), true
 	case Claimed:
 		s.Stats.NotServing.Add(1)
 		return Answer{lane: a.lane, verdict: notServing, incarnation: a.Incarnation, number: a.Number,
@@ -330,12 +334,12 @@ func (s *Sequencer) Take(from uint64, a Ask) (out Answer, ok bool) {
 	now := s.Clock()
 	if !s.Quorum && s.leasedLocked(now) {
 		if out, ok := s.answerLocked(from, a, now); ok {
-			s.noticeLocked(now)
+			s.wakeDriverLocked(now)
 			return out, true
 		}
 	}
 	s.parkLocked(from, a)
-	s.noticeParkedLocked(now)
+	s.wakeForParkedLocked(now)
 	return Answer{}, false
 }
 
@@ -346,8 +350,9 @@ func (s *Sequencer) Handle(from uint64, a Ask) {
 	}
 }
 
-// strangerLocked is the answer of a member that is not the sequencer.
-func (s *Sequencer) strangerLocked(a Ask) Answer {
+// redirectLocked builds the response of a member that is not the sequencer. It names the sequencer
+// if that is known.
+func (s *Sequencer) redirectLocked(a Ask) Answer {
 	out := Answer{lane: a.lane, verdict: notSequencer, incarnation: a.Incarnation, number: a.Number,
 		stamp: ownership.Stamp{SeqEpoch: s.mu.epoch}}
 	if s.mu.phase == Idle {
@@ -373,8 +378,7 @@ func (s *Sequencer) answerLocked(from uint64, a Ask, now time.Duration) (Answer,
 		return out, true
 	}
 	if a.Count > 0 && s.refusesLocked(a.auth) {
-		// Nothing is allotted, and the answer stays this one however often the
-		// message comes.
+		// Assign nothing, and record the refusal so that retries get the same response.
 		out.verdict, out.first = refused, s.mu.next
 		s.mu.answers[from] = lastAnswer{a.Incarnation, a.Number, out.first, 0}
 		return out, true
@@ -388,8 +392,8 @@ func (s *Sequencer) answerLocked(from uint64, a Ask, now time.Duration) (Answer,
 	return out, true
 }
 
-// parkLocked keeps an ask until it can be answered: one per member and lane, so
-// the queue is bounded by the number of members.
+// parkLocked queues a request until it can be answered. It keeps one request per member and lane,
+// which bounds the queue.
 func (s *Sequencer) parkLocked(from uint64, a Ask) {
 	s.mu.arrivals++
 	i := slices.IndexFunc(s.mu.parked, func(p parked) bool { return p.from == from && p.ask.lane == a.lane })
@@ -402,8 +406,8 @@ func (s *Sequencer) parkLocked(from uint64, a Ask) {
 	}
 }
 
-// noticeParkedLocked wakes whatever the parked asks wait for.
-func (s *Sequencer) noticeParkedLocked(now time.Duration) {
+// wakeForParkedLocked triggers the lease renewal or window extension that the parked requests need.
+func (s *Sequencer) wakeForParkedLocked(now time.Duration) {
 	if !s.mu.renewing && (s.Quorum || !s.leasedLocked(now)) {
 		s.mu.renewing = true
 		s.WakeRenew()
@@ -414,11 +418,12 @@ func (s *Sequencer) noticeParkedLocked(now time.Duration) {
 		s.WakeWindow()
 	}
 	if !s.Quorum {
-		s.noticeLocked(now)
+		s.wakeDriverLocked(now)
 	}
 }
 
-// needLocked is how many revisions the parked asks want together and may get.
+// needLocked returns the total number of revisions that the parked requests need. It is zero on a
+// standby, which assigns none.
 func (s *Sequencer) needLocked() (n int64) {
 	if s.mu.standby {
 		return 0
@@ -429,8 +434,8 @@ func (s *Sequencer) needLocked() (n int64) {
 	return n
 }
 
-// serveLocked answers the parked requests up to upTo, if the lease holds. With quorum reads, the
-// caller has just proven the ownership for them.
+// serveLocked answers the parked requests with arrival numbers up to upTo, if the lease is valid.
+// With quorum reads it does nothing, because only RenewEnd may answer then.
 func (s *Sequencer) serveLocked(now time.Duration, upTo uint64) (out []outgoing) {
 	if len(s.mu.parked) == 0 || s.Quorum || !s.leasedLocked(now) {
 		return nil
@@ -452,10 +457,10 @@ func (s *Sequencer) answerParkedLocked(now time.Duration, upTo uint64) (out []ou
 	return out
 }
 
-// sendAwayLocked redirects all parked requests.
-func (s *Sequencer) sendAwayLocked() (out []outgoing) {
+// redirectParkedLocked redirects all parked requests.
+func (s *Sequencer) redirectParkedLocked() (out []outgoing) {
 	for _, p := range s.mu.parked {
-		out = append(out, outgoing{p.from, s.strangerLocked(p.ask)})
+		out = append(out, outgoing{p.from, s.redirectLocked(p.ask)})
 	}
 	s.mu.parked = nil
 	return out
@@ -467,11 +472,11 @@ func (s *Sequencer) send(out []outgoing) {
 	}
 }
 
-// renewal is one ReadIndex on its way.
+// renewal describes a ReadIndex in flight.
 type renewal struct {
 	epoch uint64
 	begin time.Duration
-	// upTo is the last ask that had arrived before it.
+	// upTo is the arrival number of the last request that was parked before the ReadIndex began.
 	upTo uint64
 }
 
@@ -491,8 +496,8 @@ func (s *Sequencer) RenewBegin() (r renewal, ok bool) {
 // another one is needed at once.
 func (s *Sequencer) RenewEnd(r renewal, proven bool) (again bool) {
 	s.mu.Lock()
-	// An epoch that has changed, even to a later one of this same process, makes
-	// the proof void.
+	// The ReadIndex proves nothing if the epoch has changed, even if this process also owns the new
+	// epoch.
 	if s.mu.phase != Serving || s.mu.epoch != r.epoch {
 		again = s.mu.phase == Serving && len(s.mu.parked) > 0
 		s.mu.renewing = again
@@ -512,7 +517,8 @@ func (s *Sequencer) RenewEnd(r renewal, proven bool) (again bool) {
 		out = s.answerParkedLocked(now, upTo)
 	}
 	if s.Quorum {
-		// Asks that wait for the window are proven again once it is there.
+		// Requests that only wait for a window extension get another ReadIndex after it (see
+		// WindowEnd).
 		again = slices.ContainsFunc(s.mu.parked, func(p parked) bool { return p.arrival > r.upTo || !proven })
 	} else {
 		again = len(s.mu.parked) > 0 && !s.leasedLocked(now)
@@ -591,7 +597,7 @@ func (s *Sequencer) WindowEnd(cmd *kvdpb.ExtendWindow, never bool) (again, later
 		}
 		remaining := s.mu.limit - s.mu.next
 		again = s.lowLocked() || remaining < s.needLocked()
-		later = watchful(remaining)
+		later = mayShrink(remaining)
 		now := s.Clock()
 		out = s.serveLocked(now, s.mu.arrivals)
 		if !s.leasedLocked(now) && len(s.mu.parked) > 0 && !s.mu.renewing {
@@ -609,10 +615,10 @@ func (s *Sequencer) WindowEnd(cmd *kvdpb.ExtendWindow, never bool) (again, later
 func (s *Sequencer) Watchful() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.mu.phase == Serving && watchful(s.mu.limit-s.mu.next)
+	return s.mu.phase == Serving && mayShrink(s.mu.limit-s.mu.next)
 }
 
-// WaitOut returns how long the claimed epoch has still to wait, and the phase.
+// WaitOut returns the time left until the claimed epoch may start serving, and the current phase.
 func (s *Sequencer) WaitOut(epoch uint64) (remaining time.Duration, ph Phase) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -639,7 +645,7 @@ func (s *Sequencer) Close() (rel *kvdpb.PlacementRelease, ok bool) {
 			Member: member, Incarnation: a.incarnation, Number: a.number, First: a.first, Count: uint64(a.count),
 		})
 	}
-	out := s.sendAwayLocked()
+	out := s.redirectParkedLocked()
 	s.mu.Unlock()
 	s.send(out)
 	return rel, true

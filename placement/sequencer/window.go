@@ -5,14 +5,15 @@ import (
 )
 
 const (
-	// MinWindow is the size of an idle sequencer's window, and the most that a crash of an idle
-	// cluster skips.
+	// MinWindow is the size of an idle sequencer's window, and therefore the maximum number of
+	// revisions that a crash of an idle cluster skips.
 	MinWindow = 128
-	// maxWindow bounds a window whatever the load.
+	// maxWindow is the maximum window size under any load.
 	maxWindow = 1 << 20
 	// WindowIdle is how often an oversized window is checked.
 	WindowIdle = 500 * time.Millisecond
-	// windowSpan is the time whose use the window holds, windowMarks how many parts it is cut into.
+	// windowSpan is the period over which revision use is measured, and windowMarks is the number
+	// of samples in that period.
 	windowSpan  = 500 * time.Millisecond
 	windowMarks = 16
 )
@@ -27,7 +28,7 @@ const (
 // callers wait for a few extensions, each 50% larger than the last.
 type window struct {
 	size int64
-	// marks say what the next revision was at some moments of the last windowSpan, in order.
+	// marks are samples of the next revision during the last windowSpan, oldest first.
 	marks []windowMark
 }
 
@@ -36,7 +37,7 @@ type windowMark struct {
 	next int64
 }
 
-// reset begins an epoch.
+// reset returns the window to its minimum size at the start of an epoch.
 func (w *window) reset(now time.Duration, next int64) {
 	*w = window{size: MinWindow, marks: append(w.marks[:0], windowMark{now, next})}
 }
@@ -44,7 +45,8 @@ func (w *window) reset(now time.Duration, next int64) {
 // low reports whether it is time to extend.
 func (w *window) low(remaining int64) bool { return remaining < w.size/2 }
 
-// used returns how many revisions were allotted within the last windowSpan, or a little less.
+// used returns how many revisions were assigned within the last windowSpan. It may underestimate,
+// because it relies on samples.
 func (w *window) used(now time.Duration, next int64) int64 {
 	old := 0
 	for old < len(w.marks) && w.marks[old].at < now-windowSpan {
@@ -57,15 +59,15 @@ func (w *window) used(now time.Duration, next int64) int64 {
 	return next - w.marks[0].next
 }
 
-// extend returns how far above the next revision the new window is to reach. need is what the
-// waiting callers want at once.
+// extend returns the size of the new window, counted from the next revision. need is the number of
+// revisions that callers are already waiting for.
 func (w *window) extend(now time.Duration, next, need int64) int64 {
 	w.size = min(max(w.used(now, next), MinWindow), maxWindow)
 	return max(w.size, 2*need)
 }
 
-// shrink looks at a window of which remaining revisions are unused. It returns how many to keep; ok
-// is false if the window may stay as it is.
+// shrink decides how many of the window's remaining unused revisions to keep. ok is false if the
+// window need not shrink.
 func (w *window) shrink(now time.Duration, next, remaining int64) (keep int64, ok bool) {
 	keep = min(max(w.used(now, next), MinWindow), maxWindow)
 	if remaining <= keep+keep/4 {
@@ -75,6 +77,6 @@ func (w *window) shrink(now time.Duration, next, remaining int64) (keep int64, o
 	return keep, true
 }
 
-// watchful reports whether the window is large enough for shrink to be of use, if traffic stops
+// mayShrink reports whether the window is so large that shrink would reduce it if traffic stopped
 // now.
-func watchful(remaining int64) bool { return remaining > MinWindow+MinWindow/4 }
+func mayShrink(remaining int64) bool { return remaining > MinWindow+MinWindow/4 }

@@ -8,8 +8,9 @@ import (
 	"pgregory.net/rapid"
 )
 
-// TestWindowHoldsWhatWasUsed has a window follow any use, and compares it with a list of all of it.
-func TestWindowHoldsWhatWasUsed(t *testing.T) {
+// TestWindowIsBoundedByRecentUse drives a window with random load, and checks its size against a
+// complete record of the revisions used.
+func TestWindowIsBoundedByRecentUse(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		type use struct {
 			at   time.Duration

@@ -8,7 +8,7 @@ import (
 
 func TestQueueIsBounded(t *testing.T) {
 	var stats Counters
-	c := &Client{Closed: make(chan struct{}), Stats: &stats, NewTimer: func(func()) timer { return stillTimer{} },
+	c := &Client{Closed: make(chan struct{}), Stats: &stats, NewTimer: func(func()) timer { return noopTimer{} },
 		Sequencer: func() (uint64, uint64) { return 0, 0 }}
 	for range maxWaiting + 1 {
 		_, err := c.enqueue(MainLane, 1, 0)

@@ -18,22 +18,22 @@ import (
 	"github.com/kvd-io/kvd/shard/ownership"
 )
 
-// storyWindow is the window that most stories begin with.
-const storyWindow = 256
+// scenarioWindow is the initial window size in most scenarios.
+const scenarioWindow = 256
 
-// story is a cluster of sequencers and clients without goroutines, timers or
-// network: each line of a story moves one thing.
-type story struct {
+// scenario is a cluster of sequencers and clients without goroutines, timers or network. Each
+// command in a testdata file advances it by one step.
+type scenario struct {
 	t       *testing.T
 	log     [][]byte
-	members []*storyMember
+	members []*scenarioMember
 	out     []string
 	// authChanges counts the commands that changed auth.
 	authChanges uint64
 }
 
-type storyMember struct {
-	s      *story
+type scenarioMember struct {
+	s      *scenario
 	id     uint64
 	clock  time.Duration
 	paused bool
@@ -44,36 +44,36 @@ type storyMember struct {
 	client *Client
 	stats  Counters
 	// wire holds frames to this member, in order of arrival.
-	wire    []storyFrame
-	callers []*storyCaller
+	wire    []scenarioFrame
+	callers []*scenarioCaller
 	renewal renewal
-	// late is a window entry whose fate was unknown.
+	// late is a window proposal with an unknown outcome. The command "late" applies it.
 	late  *kvdpb.ExtendWindow
 	wants map[string]bool
-	// broken is a peer that cannot be sent to.
+	// broken holds the peers to which sends fail.
 	broken map[uint64]bool
 }
 
-type storyFrame struct {
+type scenarioFrame struct {
 	from  uint64
 	frame []byte
 }
 
-type storyCaller struct {
+type scenarioCaller struct {
 	name string
 	w    *waiter
 }
 
-// stillTimer never ends by itself.
-type stillTimer struct{}
+// noopTimer is a timer that never fires.
+type noopTimer struct{}
 
-func (stillTimer) Reset(time.Duration) bool { return false }
-func (stillTimer) Stop() bool               { return false }
+func (noopTimer) Reset(time.Duration) bool { return false }
+func (noopTimer) Stop() bool               { return false }
 
-func newStory(t *testing.T, members int, quorum bool) *story {
-	s := &story{t: t}
+func newScenario(t *testing.T, members int, quorum bool) *scenario {
+	s := &scenario{t: t}
 	for i := range members {
-		m := &storyMember{s: s, id: uint64(i) + 1, wants: map[string]bool{}, broken: map[uint64]bool{}, clock: time.Duration(i+1) * time.Hour}
+		m := &scenarioMember{s: s, id: uint64(i) + 1, wants: map[string]bool{}, broken: map[uint64]bool{}, clock: time.Duration(i+1) * time.Hour}
 		m.restart(quorum)
 		s.members = append(s.members, m)
 	}
@@ -81,8 +81,8 @@ func newStory(t *testing.T, members int, quorum bool) *story {
 	return s
 }
 
-// restart makes the member a new process.
-func (m *storyMember) restart(quorum bool) {
+// restart discards the member's in-memory state and gives it a new incarnation.
+func (m *scenarioMember) restart(quorum bool) {
 	incarnation := uint64(10)
 	if m.client != nil {
 		incarnation = m.client.Incarnation + 1
@@ -98,7 +98,7 @@ func (m *storyMember) restart(quorum bool) {
 	}
 	m.client = &Client{
 		Me: m.id, Incarnation: incarnation, Stats: &m.stats, Closed: make(chan struct{}),
-		NewTimer: func(func()) timer { return stillTimer{} },
+		NewTimer: func(func()) timer { return noopTimer{} },
 		Post: func(to uint64, a Ask) (Answer, bool, error) {
 			if to == m.id {
 				out, now := m.seq.Take(to, a)
@@ -115,7 +115,7 @@ func (m *storyMember) restart(quorum bool) {
 	}
 }
 
-func (m *storyMember) reply(to uint64, a Answer) {
+func (m *scenarioMember) reply(to uint64, a Answer) {
 	if to == m.id {
 		m.client.Answer(&a)
 		return
@@ -125,17 +125,17 @@ func (m *storyMember) reply(to uint64, a Answer) {
 	}
 }
 
-func (m *storyMember) send(to uint64, frame []byte) error {
+func (m *scenarioMember) send(to uint64, frame []byte) error {
 	if m.broken[to] {
 		return errors.New("not connected")
 	}
 	peer := m.s.members[to-1]
-	peer.wire = append(peer.wire, storyFrame{m.id, frame})
+	peer.wire = append(peer.wire, scenarioFrame{m.id, frame})
 	return nil
 }
 
-// apply applies the log as far as it goes.
-func (m *storyMember) apply() {
+// apply applies all log entries that the member has not applied yet.
+func (m *scenarioMember) apply() {
 	for ; m.at < len(m.s.log); m.at++ {
 		c := &kvdpb.PlacementCommand{}
 		require.NoError(m.s.t, proto.Unmarshal(m.s.log[m.at], c))
@@ -146,13 +146,15 @@ func (m *storyMember) apply() {
 	}
 }
 
-func (s *story) say(format string, args ...any) { s.out = append(s.out, fmt.Sprintf(format, args...)) }
+func (s *scenario) say(format string, args ...any) {
+	s.out = append(s.out, fmt.Sprintf(format, args...))
+}
 
-func (s *story) member(id uint64) *storyMember { return s.members[id-1] }
+func (s *scenario) member(id uint64) *scenarioMember { return s.members[id-1] }
 
-// append logs a command of a member and applies it everywhere but where paused.
-// It tells what the log made of it.
-func (s *story) append(by uint64, c any) *kvdpb.PlacementResult {
+// append adds a member's command to the log, applies it on all members that are not paused, and
+// returns the command's result.
+func (s *scenario) append(by uint64, c any) *kvdpb.PlacementResult {
 	cmd := clusterstate.Command(c)
 	cmd.Epoch = s.member(by).view.Ownership.Epoch
 	b, err := proto.Marshal(cmd)
@@ -181,7 +183,7 @@ func stampString(s ownership.Stamp, base time.Duration) string {
 	return out
 }
 
-func (s *story) frameString(f storyFrame, to uint64) string {
+func (s *scenario) frameString(f scenarioFrame, to uint64) string {
 	switch f.frame[0] {
 	case FrameAsk:
 		a, err := DecodeAsk(f.frame)
@@ -208,9 +210,9 @@ func (s *story) frameString(f storyFrame, to uint64) string {
 }
 
 // collect reports which callers have got their answers.
-func (s *story) collect() {
+func (s *scenario) collect() {
 	for _, m := range s.members {
-		m.callers = slices.DeleteFunc(m.callers, func(c *storyCaller) bool {
+		m.callers = slices.DeleteFunc(m.callers, func(c *scenarioCaller) bool {
 			select {
 			case o := <-c.w.done:
 				if o.err != nil {
@@ -237,13 +239,13 @@ func (s *story) collect() {
 	}
 }
 
-func (s *story) run(d *datadriven.TestData) string {
+func (s *scenario) run(d *datadriven.TestData) string {
 	s.out = nil
 	var id uint64
 	if d.HasArg("member") {
 		d.ScanArgs(s.t, "member", &id)
 	}
-	var m *storyMember
+	var m *scenarioMember
 	if id != 0 {
 		m = s.member(id)
 	}
@@ -262,10 +264,10 @@ func (s *story) run(d *datadriven.TestData) string {
 			break
 		}
 		begin, epoch := m.clock, m.view.Ownership.Epoch
-		// Most stories are not about the window and begin with an open one.
+		// Most scenarios do not test the window, so they begin with a non-empty one.
 		end := m.view.WindowEnd
 		if !d.HasArg("closed") {
-			end += storyWindow
+			end += scenarioWindow
 		}
 		res := s.append(id, &kvdpb.PlacementServing{Epoch: epoch, WindowEnd: end})
 		if res.Rejection != kvdpb.PlacementResult_NONE {
@@ -325,7 +327,7 @@ func (s *story) run(d *datadriven.TestData) string {
 			s.say("%v", err)
 			break
 		}
-		m.callers = append(m.callers, &storyCaller{name, w})
+		m.callers = append(m.callers, &scenarioCaller{name, w})
 	case "try":
 		var n int64
 		d.ScanArgs(s.t, "n", &n)
@@ -340,7 +342,7 @@ func (s *story) run(d *datadriven.TestData) string {
 			s.say("no")
 		}
 	case "auth":
-		// a change of auth, as the owner has it applied
+		// Change users or roles through the log, as the owner would.
 		s.authChanges++
 		c := &kvdpb.AuthCommand{Id: s.authChanges, Checked: m.view.Auth.Version()}
 		switch {
@@ -389,7 +391,7 @@ func (s *story) run(d *datadriven.TestData) string {
 		}
 	case "timer":
 		for l := range lanes {
-			m.client.again(l)
+			m.client.resend(l)
 		}
 	case "renew-begin":
 		var ok bool
@@ -487,16 +489,16 @@ func (s *story) run(d *datadriven.TestData) string {
 	return lines(s.out)
 }
 
-func TestStories(t *testing.T) {
+func TestSequencerScenarios(t *testing.T) {
 	datadriven.Walk(t, "testdata", func(t *testing.T, path string) {
-		var s *story
+		var s *scenario
 		datadriven.RunTest(t, path, func(t *testing.T, d *datadriven.TestData) string {
 			if d.Cmd == "cluster" {
 				members := 3
 				if d.HasArg("members") {
 					d.ScanArgs(t, "members", &members)
 				}
-				s = newStory(t, members, d.HasArg("quorum"))
+				s = newScenario(t, members, d.HasArg("quorum"))
 				return "ok\n"
 			}
 			s.t = t
