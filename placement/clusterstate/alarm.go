@@ -21,7 +21,7 @@ func (s *State) raiseAlarm(c *kvdpb.RaiseAlarm) *kvdpb.PlacementResult {
 	}
 	shards := s.held(a.Member, a.Shards)
 	if len(shards) == 0 && len(a.Shards) > 0 {
-		return applied() // it is about replicas that are gone
+		return applied() // the alarm names only replicas that no longer exist
 	}
 	at, found := slices.BinarySearchFunc(s.Alarms, a, compareAlarms)
 	if found {
@@ -38,7 +38,8 @@ func (s *State) raiseAlarm(c *kvdpb.RaiseAlarm) *kvdpb.PlacementResult {
 	return applied()
 }
 
-// held returns, in order, the given shards of which a member has a replica that is not joining.
+// held filters shards down to those that have a replica on the member, ignoring joining replicas.
+// The result is sorted.
 func (s *State) held(member uint64, shards []uint64) (held []uint64) {
 	for _, id := range shards {
 		if r := replicaOn(s.Shards[id], member); r != nil && !r.Joining {
@@ -63,7 +64,7 @@ func (s *State) addShards(at int, shards []uint64) {
 	s.dirty.meta = true
 }
 
-// clearAlarm ends the alarms that the command names, if there are any.
+// clearAlarm deactivates the alarms that match the command, if any.
 func (s *State) clearAlarm(c *kvdpb.ClearAlarm) *kvdpb.PlacementResult {
 	gone := func(a *kvdpb.Alarm) bool {
 		return a.Member == c.GetAlarm().GetMember() && a.Type == c.GetAlarm().GetType() &&

@@ -13,7 +13,7 @@ func alarm(member uint64, kind kvdpb.Alarm_Type, cause kvdpb.Alarm_Cause) *kvdpb
 	return &kvdpb.Alarm{Member: member, Type: kind, Cause: cause}
 }
 
-func TestAlarmsStandUntilCleared(t *testing.T) {
+func TestAlarmsStayActiveUntilCleared(t *testing.T) {
 	s := servingState(t, 3)
 	before := s.View(nil, 1)
 	want(t, none, do(s, &kvdpb.RaiseAlarm{Alarm: alarm(2, kvdpb.Alarm_NO_SPACE, kvdpb.Alarm_QUOTA)}))
@@ -27,12 +27,12 @@ func TestAlarmsStandUntilCleared(t *testing.T) {
 	require.EqualValues(t, 1, raised.Alarms[0].Member, "sorted")
 	require.NoError(t, s.Check())
 
-	// Records and snapshots carry them.
+	// Alarms survive serialization.
 	again, err := StateFromProto(proto.CloneOf(s.Proto()))
 	require.NoError(t, err)
 	require.True(t, proto.Equal(s.Proto(), again.Proto()))
 
-	// The disk's own alarm ends alone; what a client disarms ends with all its causes.
+	// Clearing the disk alarm leaves the quota alarm active. A client's disarm clears all causes.
 	want(t, none, do(s, &kvdpb.ClearAlarm{Alarm: alarm(2, kvdpb.Alarm_NO_SPACE, kvdpb.Alarm_DISK)}))
 	require.Len(t, s.View(raised, 3).Alarms, 2)
 	want(t, none, do(s, &kvdpb.RaiseAlarm{Alarm: alarm(2, kvdpb.Alarm_NO_SPACE, kvdpb.Alarm_DISK)}))
@@ -56,7 +56,7 @@ func TestAlarmsAreBounded(t *testing.T) {
 	require.NoError(t, s.Check())
 }
 
-func TestDowngradeIsRemembered(t *testing.T) {
+func TestDowngradeTargetIsPersisted(t *testing.T) {
 	s := servingState(t, 1)
 	v := s.View(nil, 1)
 	want(t, none, do(s, &kvdpb.Downgrade{Target: "3.6.0"}))

@@ -40,7 +40,8 @@ func (s *State) serving(c *kvdpb.PlacementServing) *kvdpb.PlacementResult {
 	return applied()
 }
 
-// release ends an epoch in order: the window shrinks to what was handed out.
+// release ends an epoch gracefully. It shrinks the window to the revisions that were assigned, so
+// that the successor skips none.
 func (s *State) release(c *kvdpb.PlacementRelease) *kvdpb.PlacementResult {
 	if c.GetNextRevision() > s.WindowEnd || c.GetNextRevision() <= s.compactRevision || c.GetNextRevision() <= FirstRevision {
 		return Reject(kvdpb.PlacementResult_INVALID, "next revision %d outside (%d, %d]", c.GetNextRevision(), s.compactRevision, s.WindowEnd)
@@ -48,7 +49,7 @@ func (s *State) release(c *kvdpb.PlacementRelease) *kvdpb.PlacementResult {
 	if r := s.Own.ApplyRelease(c.GetEpoch()); r != ownership.None {
 		return Reject(kvdpb.PlacementResult_STALE, "release of epoch %d: %v", c.GetEpoch(), r)
 	}
-	// What a standby has reached may have risen since the release was made.
+	// A standby may have advanced since the release was proposed, so it keeps its window end.
 	if s.standby == nil {
 		s.WindowEnd = c.NextRevision
 	}
@@ -66,7 +67,7 @@ func (s *State) extendWindow(c *kvdpb.ExtendWindow) *kvdpb.PlacementResult {
 	if r := s.Own.CheckWrite(c.GetEpoch(), c.GetSeq()); r != ownership.None {
 		return Reject(kvdpb.PlacementResult_STALE, "window %d of epoch %d: %v", c.GetSeq(), c.GetEpoch(), r)
 	}
-	if refused := s.refuseToStandby("its window stays empty"); refused != nil {
+	if refused := s.rejectOnStandby("its window stays empty"); refused != nil {
 		return refused
 	}
 	s.Own.ApplyWrite()

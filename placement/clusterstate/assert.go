@@ -2,6 +2,6 @@
 
 package clusterstate
 
-// AssertState checks what is cheap after each entry. Builds with the tag
-// "invariants" check everything.
+// AssertState checks the inexpensive invariants after each entry. Builds with the tag "invariants"
+// check all of them.
 func AssertState(s *State) error { return s.checkCheap() }

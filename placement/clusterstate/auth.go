@@ -15,7 +15,7 @@ import (
 // changeAuth applies a change of users and roles. A rejection is recorded, so it also changes the
 // state.
 func (s *State) changeAuth(c *kvdpb.AuthCommand) *kvdpb.PlacementResult {
-	if refused := s.refuseToStandby("change users and roles in the source cluster"); refused != nil {
+	if refused := s.rejectOnStandby("change users and roles in the source cluster"); refused != nil {
 		return refused
 	}
 	next, change, err := s.Auth.Apply(c)
@@ -29,7 +29,7 @@ func (s *State) changeAuth(c *kvdpb.AuthCommand) *kvdpb.PlacementResult {
 	return applied()
 }
 
-// Names of the records of auth. The name of a user or role follows its kind.
+// Names of the auth records. A user's or role's record is named by its kind prefix and its name.
 var authName = []byte(RecordPrefix + "auth")
 
 const (
@@ -66,7 +66,7 @@ func loadAuth(p *kvdpb.PlacementState, name, value []byte) (known bool, err erro
 	return true, nil
 }
 
-// dirtyAuth names the records of auth that changed since they were last taken.
+// dirtyAuth tracks the auth records that changed since the last TakeChanges.
 type dirtyAuth struct {
 	meta         bool
 	users, roles map[string]struct{}
@@ -111,7 +111,7 @@ func (d *dirtyAuth) gone(s *authstate.State) (names [][]byte) {
 	return names
 }
 
-// takeAuth adds the records of auth that changed.
+// takeAuth calls add for each auth record that was created or modified.
 func (s *State) takeAuth(add func(name []byte, m proto.Message) error) error {
 	d := &s.dirty.auth
 	var errs []error

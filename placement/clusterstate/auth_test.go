@@ -8,9 +8,8 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// TestAuthIsNews: subscribers learn of changes of auth, and refusals change nothing
-// that counts.
-func TestAuthIsNews(t *testing.T) {
+// An auth change is reported to subscribers. A rejected change leaves the auth version as it was.
+func TestAuthChangeNotifiesSubscribers(t *testing.T) {
 	s := servingState(t, 1)
 	v1 := s.View(nil, 1)
 	want(t, none, do(s, &kvdpb.AuthCommand{Id: 1, Change: &kvdpb.AuthCommand_AddRole{AddRole: &kvdpb.AuthName{Name: "r"}}}))

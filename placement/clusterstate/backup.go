@@ -13,7 +13,7 @@ import (
 // The cluster state records the progress of the continuous backup, for three reasons:
 //
 //   - While the storage is unavailable, replicas keep the history that is not stored yet, for
-//     backupHeld at most.
+//     maxBackupHold at most.
 //   - Before each file, the writer notes the last revision in it. If the storage has later
 //     revisions, they belong to another timeline: the cluster was restarted from an older disk
 //     image or with --force-new-cluster.
@@ -24,8 +24,8 @@ import (
 // A tenant can have a backup of its own and also be included in its host cluster's backup. The
 // progress of each is recorded separately.
 
-// backupHeld is for how long history waits for the backup.
-const backupHeld = 24 * time.Hour
+// maxBackupHold is the longest time that history is retained for a backup that has not stored it.
+const maxBackupHold = 24 * time.Hour
 
 // noteBackup records the progress of the backups.
 func (s *State) noteBackup(c *kvdpb.NoteBackup) *kvdpb.PlacementResult {
@@ -75,7 +75,7 @@ func (s *State) forgetBackup() {
 }
 
 // BackupID returns the number that names the cluster's directories at the backup target, or 0 if
-// none is noted.
+// none is recorded.
 func (v *View) BackupID() uint64 { return v.backup.GetId() }
 
 // BackupStored returns the last revision that every backup is known to have stored. ok is false if
@@ -86,7 +86,7 @@ func (v *View) BackupStored() (stored int64, ok bool) {
 
 func backupStored(noted *kvdpb.NoteBackup, settings *kvdpb.ClusterSettings, floor int64) (stored int64, ok bool) {
 	// A tenant's state does not show when its host cluster's backup stops. The history is then
-	// kept for backupHeld, once.
+	// kept for maxBackupHold, once.
 	all := []int64{noted.GetIncluded().GetStored()}
 	if settings.GetBackupTarget() != "" {
 		all = append(all, noted.GetStored())

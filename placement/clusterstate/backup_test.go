@@ -10,7 +10,7 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// TestHistoryWaitsForTheBackup: what is not stored is kept for a day, and let go then.
+// History that the backup has not stored is retained for one day, and then discarded.
 func TestHistoryWaitsForTheBackup(t *testing.T) {
 	s := historyState(t)
 	where := "file:///mnt/backups"
@@ -36,11 +36,11 @@ func TestHistoryWaitsForTheBackup(t *testing.T) {
 		}
 	}
 	require.Positive(t, released)
-	// What has gone holds nothing any more.
+	// Once the history that the backup needs is gone, the backup no longer holds back the floor.
 	require.Less(t, 10+40*minute-floorOf(s), int64(3*minute))
 }
 
-func TestBackupIsRemembered(t *testing.T) {
+func TestBackupProgressIsPersisted(t *testing.T) {
 	s := historyState(t)
 	told := func(c *kvdpb.NoteBackup) []int64 {
 		t.Helper()
@@ -59,7 +59,7 @@ func TestBackupIsRemembered(t *testing.T) {
 	require.Equal(t, []int64{0, 0}, told(&kvdpb.NoteBackup{}))
 }
 
-func TestBackupIDIsNotedOnce(t *testing.T) {
+func TestBackupIDIsSetOnce(t *testing.T) {
 	s := historyState(t)
 	s.Level = version.Level4
 	want(t, invalid, do(s, &kvdpb.NoteBackup{Id: 5}))

@@ -16,8 +16,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// maxReplicas is how many replicas a shard begins with, if there are members
-// enough.
+// maxReplicas is the number of replicas of an initial shard, if the cluster has enough members.
 const maxReplicas = 3
 
 // Cluster describes a new cluster as defined by etcd's flags. It is the same on every member that
@@ -30,10 +29,10 @@ type Cluster struct {
 	Init *kvdpb.PlacementInit
 }
 
-// Bootstrap computes cluster id, member ids and the first entry from the value of
-// --initial-cluster, the cluster token, and optional user keys at which the key
-// space is cut from the beginning. Ids are etcd's: a member's comes from its peer
-// URLs and the token, the cluster's from the members'.
+// Bootstrap computes the cluster ID, the member IDs and the first log entry from the value of
+// --initial-cluster, the cluster token and optional initial split keys. The IDs are the same as in
+// etcd: a member ID is derived from the peer URLs and the token, and the cluster ID from the member
+// IDs.
 func Bootstrap(initialCluster, token string, splitKeys [][]byte) (*Cluster, error) {
 	urls, err := types.NewURLsMap(initialCluster)
 	if err != nil {
@@ -75,20 +74,20 @@ func Bootstrap(initialCluster, token string, splitKeys [][]byte) (*Cluster, erro
 	return c, checkInit(c.Init)
 }
 
-// MemberID is etcd's: a hash of the sorted peer URLs and the token.
+// MemberID computes a member ID as etcd does, by hashing the sorted peer URLs and the token.
 func MemberID(peerURLs []string, token string) uint64 {
 	sorted := slices.Sorted(slices.Values(peerURLs))
 	return hashID([]byte(strings.Join(sorted, "") + token))
 }
 
-// hashID is the first eight bytes of a SHA-1, as etcd takes them for ids.
+// hashID returns the first eight bytes of the SHA-1 hash of b, which is how etcd derives IDs.
 func hashID(b []byte) uint64 {
 	sum := sha1.Sum(b)
 	return binary.BigEndian.Uint64(sum[:8])
 }
 
-// FirstShards cuts the key space at the given user keys. The shards' replicas go
-// round the members.
+// FirstShards returns the initial shards, split at the given user keys. Replicas are assigned
+// round-robin to the first MaxVoters members.
 func FirstShards(members []*kvdpb.Member, splitKeys [][]byte) ([]*kvdpb.Descriptor, error) {
 	keys := slices.Clone(splitKeys)
 	slices.SortFunc(keys, bytes.Compare)
@@ -119,7 +118,7 @@ func FirstShards(members []*kvdpb.Member, splitKeys [][]byte) ([]*kvdpb.Descript
 	return shards, nil
 }
 
-// Member returns the member of a name; nil if there is none.
+// Member returns the member with the given name, or nil.
 func (c *Cluster) Member(name string) *kvdpb.Member {
 	i := slices.IndexFunc(c.Members, func(m *kvdpb.Member) bool { return m.Name == name })
 	if i < 0 {
@@ -128,9 +127,8 @@ func (c *Cluster) Member(name string) *kvdpb.Member {
 	return c.Members[i]
 }
 
-// Voters maps the first replicas of the placement group to their members, as
-// raft wants them for a first start. Members that are not among them join as
-// non-voting ones.
+// Voters maps the replica IDs of the placement group's initial voters to their member IDs, for
+// bootstrapping raft. The remaining members join later with non-voting replicas.
 func (c *Cluster) Voters() map[uint64]uint64 {
 	voters := map[uint64]uint64{}
 	for _, m := range c.Members[:min(len(c.Members), MaxVoters)] {

@@ -10,7 +10,7 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
-// The ids that etcd itself computes for its defaults.
+// The expected IDs are those that etcd computes for its default configuration.
 func TestBootstrapHasEtcdsIDs(t *testing.T) {
 	c, err := Bootstrap("default=http://localhost:2380", "etcd-cluster", nil)
 	require.NoError(t, err)

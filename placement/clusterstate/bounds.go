@@ -19,18 +19,18 @@ const (
 	// MaxVoters bounds the voters of the placement group; further members follow
 	// it with non-voting replicas.
 	MaxVoters = 5
-	// maxAlarms bounds what clients can make the state hold: an alarm may name any
-	// member.
+	// maxAlarms limits the number of active alarms, because a client can raise one for any member
+	// ID.
 	maxAlarms = 1024
 	// forcedWindow is the minimum size that a forced new cluster assumes for the unused part of the
 	// revision window.
 	forcedWindow = 256
-	// momentsInBlock is how many moments lie in one record, beside its first one; maxTimeBlocks
-	// bounds the records.
+	// momentsInBlock is the number of revision timestamps in one record, not counting the first.
+	// maxTimeBlocks limits the number of such records.
 	momentsInBlock = 255
 	maxTimeBlocks  = 2048
-	// levelledMillis is the largest backward clock step that is smoothed over.
-	levelledMillis = 2000
+	// clockSmoothingMillis is the largest backward clock step that is smoothed over.
+	clockSmoothingMillis = 2000
 )
 
 // raisable reports whether alarms of a type can be raised.

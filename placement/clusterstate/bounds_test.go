@@ -11,8 +11,9 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// What replicas refuse at level 0 is what the first release refuses, whatever the bounds of this
-// build are: the numbers stand here once more, so that nobody changes them with a setting's bounds.
+// At level 0, replicas must reject exactly the settings that the first release rejects. The limits
+// are repeated here so that this test fails if they are changed along with a setting's current
+// limits.
 func TestSettingsAtLevel0AreThoseOfTheFirstRelease(t *testing.T) {
 	for name, bounds := range map[string][2]uint64{
 		"replicas": {1, 7}, "repair_after_seconds": {5, 7 * 24 * 3600}, "spread_owners_cpu": {10, 100}, "merge_after_seconds": {5, 7 * 24 * 3600},
@@ -42,9 +43,9 @@ func TestSettingsAtLevel0AreThoseOfTheFirstRelease(t *testing.T) {
 	require.NotZero(t, NewState().setSettings(&kvdpb.SetClusterSettings{}).Rejection, "no settings")
 }
 
-// The owner checks what others ask it to propose, but not what stands already: a build with other
-// bounds may have set that.
-func TestOwnerChecksWhatIsProposed(t *testing.T) {
+// The owner validates changed settings only. An unchanged value may have been set by a build with
+// other limits.
+func TestCheckProposalValidatesOnlyChangedSettings(t *testing.T) {
 	settings := func(replicas uint32, repair bool) *kvdpb.PlacementCommand {
 		return &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_SetClusterSettings{SetClusterSettings: &kvdpb.SetClusterSettings{
 			Settings: &kvdpb.ClusterSettings{Replicas: &replicas, Repair: &repair}}}}
@@ -57,13 +58,14 @@ func TestOwnerChecksWhatIsProposed(t *testing.T) {
 	require.NoError(t, CheckProposal(v, Command(&kvdpb.CompactHistory{Revision: 1})))
 }
 
-// A member of the first release takes a setting that it does not know along.
-func TestRaiseLevelTravelsThroughTheFirstRelease(t *testing.T) {
+// A member of the first release does not know the setting raise-level, but preserves it as an
+// unknown protobuf field.
+func TestFirstReleasePreservesRaiseLevelSetting(t *testing.T) {
 	next, _, err := ChangeSetting(&kvdpb.ClusterSettings{}, "raise-level", "off", false)
 	require.NoError(t, err)
 	b, err := proto.Marshal(next)
 	require.NoError(t, err)
-	// Any message without the field stands for what the first release makes of the bytes.
+	// Any message type without that field can stand in for the first release's settings.
 	old := &kvdpb.RebalanceRequest{}
 	require.NoError(t, proto.Unmarshal(b, old))
 	again, err := proto.Marshal(proto.CloneOf(old))
@@ -73,8 +75,8 @@ func TestRaiseLevelTravelsThroughTheFirstRelease(t *testing.T) {
 	require.False(t, RaisesLevel(back))
 }
 
-// TestSettingsWaitForTheirLevel: members that do not know a setting must not be told of it.
-func TestSettingsWaitForTheirLevel(t *testing.T) {
+// A setting cannot be set below its level, because older members would not understand it.
+func TestSettingsRequireTheirLevel(t *testing.T) {
 	next, _, err := ChangeSetting(&kvdpb.ClusterSettings{}, "backup-target", "file:///mnt/backups", false)
 	require.NoError(t, err)
 	change := &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_SetClusterSettings{SetClusterSettings: &kvdpb.SetClusterSettings{Settings: next}}}

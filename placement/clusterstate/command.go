@@ -4,7 +4,8 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// Command wraps one of the commands that a node proposes on its own account.
+// Command wraps a command message in a PlacementCommand. For an unsupported type it returns an
+// empty command, which Apply rejects.
 func Command(c any) *kvdpb.PlacementCommand {
 	switch c := c.(type) {
 	case *kvdpb.PlacementInit:

@@ -12,8 +12,8 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// Hash covers everything that is replicated. Fields that have their zero value do not count, so
-// that builds agree of which one knows more of them.
+// Hash returns a checksum of the whole replicated state. Fields with zero values are left out, so a
+// build that adds a field computes the same checksum until the field is used.
 func (v *View) Hash() (uint64, error) {
 	sum := sha256.New()
 	add := func(m proto.Message) error {
@@ -29,7 +29,7 @@ func (v *View) Hash() (uint64, error) {
 		ClusterId: v.ClusterID, Version: v.Map.version, Level: uint32(v.level), Members: v.Members, Departing: v.Departing,
 		Dead: slices.Sorted(maps.Keys(v.dead)), Removed: v.RemovedMembers(), NextShard: v.nextShard, NextReplica: v.ReplicaID,
 		WindowEnd: v.WindowEnd, CompactRevision: v.CompactRevision, Ownership: v.Ownership.Proto(), Released: v.Released,
-		Auth: wordless(v.Auth.Proto()), Alarms: v.Alarms, Downgrade: v.Downgrade, Settings: v.Settings, SettingsVersion: v.SettingsVersion,
+		Auth: withoutErrorTexts(v.Auth.Proto()), Alarms: v.Alarms, Downgrade: v.Downgrade, Settings: v.Settings, SettingsVersion: v.SettingsVersion,
 		Standby: v.standby, Origin: v.origin, HistoryFloor: v.historyFloor, Times: v.times.blocks, Backup: v.backup,
 		Limits: v.limits, Tenants: v.tenants, LastTenant: v.lastTenant, UsedTenantPorts: v.usedPorts,
 	})
@@ -42,9 +42,9 @@ func (v *View) Hash() (uint64, error) {
 	return binary.BigEndian.Uint64(sum.Sum(nil)), err
 }
 
-// wordless strips the texts of recorded auth rejections. They come from etcd's module and may
-// change with it.
-func wordless(s *kvdpb.AuthState) *kvdpb.AuthState {
+// withoutErrorTexts strips the texts of recorded auth rejections. They come from etcd's module and
+// may change with it.
+func withoutErrorTexts(s *kvdpb.AuthState) *kvdpb.AuthState {
 	s.Recent = slices.Clone(s.Recent)
 	for i, o := range s.Recent {
 		if o.Refusal != "" {

@@ -17,7 +17,8 @@ import (
 // log's meaning.
 const forcedWindows = 4
 
-// forceNewCluster leaves one member, with one replica of every shard: its own.
+// forceNewCluster removes all members but one, whose replicas become the only replicas of their
+// shards.
 func (s *State) forceNewCluster(c *kvdpb.ForceNewCluster) *kvdpb.PlacementResult {
 	me := s.Members[c.GetMember()]
 	switch {
@@ -48,7 +49,7 @@ func (s *State) forceNewCluster(c *kvdpb.ForceNewCluster) *kvdpb.PlacementResult
 	// The parents are final only now. No two children have the same parent, so the order does not
 	// matter.
 	for _, d := range s.Shards {
-		s.bringToLife(d)
+		s.activateChild(d)
 	}
 	s.abortCopies()
 	newest := max(c.GetRevision(), s.compactRevision, FirstRevision)
@@ -90,9 +91,9 @@ func (s *State) abortCopies() {
 	}
 }
 
-// forgetOthers removes all members but one, for ever, and makes that a voter.
+// forgetOthers permanently removes all members except me, and makes me a voter.
 func (s *State) forgetOthers(me *kvdpb.Member) {
-	// Ids of replicas are never given again, those of members that go included.
+	// Record the next replica ID first, so that the removed members' IDs are never reused.
 	s.Elastic.NextReplica = s.takeReplicaID()
 	for id := range s.Members {
 		if id != me.Id {
@@ -122,15 +123,16 @@ func replicaOn(d *kvdpb.Descriptor, member uint64) *kvdpb.Replica {
 	return d.Replicas[i]
 }
 
-// Alone returns a descriptor with one replica, whatever was in progress with it.
+// Alone returns a copy of d whose only replica is the one on member. Any replica change in progress
+// is discarded.
 func Alone(d *kvdpb.Descriptor, member uint64) *kvdpb.Descriptor {
-	next := reshaped(d)
+	next := cloneForReplicaChange(d)
 	next.NextReplica = nextReplica(d)
 	mine := &kvdpb.Replica{Member: member, Replica: replicaOn(d, member).Replica}
 	began := slices.ContainsFunc(d.Initial, func(r *kvdpb.Replica) bool { return r.Replica == mine.Replica })
 	next.Replicas, next.Initial = []*kvdpb.Replica{mine}, nil
 	if began {
-		// If it was not started yet, it begins the group by itself.
+		// If the replica has not started yet, it will bootstrap the raft group alone.
 		next.Initial = []*kvdpb.Replica{proto.CloneOf(mine)}
 	}
 	next.Seeded = slices.DeleteFunc(slices.Clone(d.Seeded), func(m uint64) bool { return m != member })

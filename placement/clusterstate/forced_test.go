@@ -26,8 +26,8 @@ func forced(s *State, c *kvdpb.ForceNewCluster) *kvdpb.PlacementResult {
 	return s.Apply(&kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_ForceNewCluster{ForceNewCluster: c}})
 }
 
-// A forced cluster is one member with one replica of each shard, at revisions that nobody can have
-// seen, and grows under new ids.
+// After --force-new-cluster, one member holds the only replica of each shard. The cluster continues
+// above all revisions that clients may have seen, and new members get unused replica IDs.
 func TestForceNewCluster(t *testing.T) {
 	s, members := threeMembers(t)
 	me, other := members[1], members[0]
@@ -59,22 +59,23 @@ func TestForceNewCluster(t *testing.T) {
 	}
 	require.Positive(t, highest)
 
-	// What is kept on disk is what was applied.
+	// The state survives serialization.
 	again, err := StateFromProto(s.Proto())
 	require.NoError(t, err)
 	require.True(t, proto.Equal(s.Proto(), again.Proto()))
 
-	// It grows again, but not by those who are gone.
+	// New members can be added, but removed members cannot return.
 	require.Equal(t, kvdpb.PlacementResult_NOT_FOUND, s.AddMember(&kvdpb.AddMember{Member: other}).Rejection)
 	require.Equal(t, kvdpb.PlacementResult_NONE, s.AddMember(&kvdpb.AddMember{Member: &kvdpb.Member{Id: 100, PeerUrls: other.PeerUrls}}).Rejection)
 	require.EqualValues(t, 5, s.Members[100].Replica, "after those of four members")
 
-	// Once more, it takes the new one out again.
+	// Forcing a new cluster again removes the new member.
 	require.Equal(t, kvdpb.PlacementResult_NONE, forced(s, c).Rejection)
 	require.Len(t, s.Members, 1)
 }
 
-// Splits that were in progress go on if this member has a seed, or wait for one.
+// The child of a split in progress becomes live if the surviving member has a seed. Otherwise the
+// child waits for that member's seed.
 func TestForceNewClusterDuringASplit(t *testing.T) {
 	for _, seeded := range []bool{true, false} {
 		s, members := threeMembers(t)
@@ -133,8 +134,8 @@ func TestForceNewClusterIsRefused(t *testing.T) {
 	require.Equal(t, kvdpb.PlacementResult_NOT_FOUND, forced(NewState(), &kvdpb.ForceNewCluster{Member: me}).Rejection)
 }
 
-// A merge whose right shard has not surrendered is given up: the copy may hold what the one replica
-// that is left of it lost.
+// A merge whose right shard has not surrendered is aborted, because the copy may hold writes that
+// the right shard's surviving replica lacks.
 func TestForceNewClusterDuringAMerge(t *testing.T) {
 	s := servingState(t, 3, "c", "m") // shards 2, 3, 4
 	m := want(t, none, doMerge(s, mergeOf(2, 3))).Descriptor_.Merge

@@ -24,7 +24,7 @@ const (
 	deposed   = kvdpb.PlacementResult_DEPOSED
 )
 
-// do applies a command under the standing epoch.
+// do applies a command in the current epoch.
 func do(s *State, c any) *kvdpb.PlacementResult {
 	cmd := Command(c)
 	cmd.Epoch = s.Own.Epoch

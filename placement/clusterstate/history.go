@@ -42,10 +42,10 @@ func MomentsApart(s *kvdpb.ClusterSettings) time.Duration {
 }
 
 const (
-	// momentsKept is about how many moments the longest history has.
+	// momentsKept is the approximate maximum number of timestamps in the retention window.
 	momentsKept = 3 * 24 * 60 * 60
-	// The floor rises by at least stepMoments timestamps, or 1/stepShare of all, because garbage
-	// collection costs more than the writes did.
+	// In one step, the floor rises by at most stepMoments timestamps or 1/stepShare of all
+	// timestamps, whichever is more, because garbage collection costs more than the writes did.
 	stepMoments = 120
 	stepShare   = 64
 )
@@ -62,12 +62,12 @@ func (v *View) NextFloor(now time.Time) int64 {
 	}
 	next := v.floorAfter(HistoryKept(v.Settings), now)
 	if stored, held := v.BackupStored(); held && next > stored {
-		next = max(floor, min(next, max(stored, v.floorAfter(backupHeld, now))))
+		next = max(floor, min(next, max(stored, v.floorAfter(maxBackupHold, now))))
 	}
 	return next
 }
 
-// floorAfter is where the floor rises to if history is kept for a while.
+// floorAfter returns the next history floor for the retention period kept.
 func (v *View) floorAfter(kept time.Duration, now time.Time) int64 {
 	floor := v.HistoryFloor()
 	moments := slices.Collect(v.times.All())
@@ -120,8 +120,9 @@ func (s *State) trimTimes() {
 	}
 }
 
-// giveWay runs after each command and drops the retained history if it must not be kept.
-func (s *State) giveWay() {
+// dropUnretainedHistory runs after each command and drops the retained history if it must not be
+// kept.
+func (s *State) dropUnretainedHistory() {
 	if s.Level < version.Level3 || s.historyFloor >= s.compactRevision {
 		return
 	}

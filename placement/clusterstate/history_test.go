@@ -15,7 +15,7 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// historyState is that of a cluster at level 3 which may use revisions below a million.
+// historyState returns a cluster at level 3 whose revision window ends at one million.
 func historyState(t *testing.T) *State {
 	t.Helper()
 	s := servingState(t, 1)
@@ -41,7 +41,7 @@ func TestFloorStaysBelowTheCompaction(t *testing.T) {
 	require.NoError(t, s.Check())
 }
 
-func TestHistoryGivesWay(t *testing.T) {
+func TestHistoryIsDroppedOnNoSpaceOrZeroRetention(t *testing.T) {
 	full := &kvdpb.Alarm{Member: 1, Type: kvdpb.Alarm_NO_SPACE, Cause: kvdpb.Alarm_DISK}
 	set := func(s *State, c *kvdpb.ClusterSettings) {
 		want(t, none, s.Apply(&kvdpb.PlacementCommand{Epoch: s.Own.Epoch, Command: &kvdpb.PlacementCommand_SetClusterSettings{
@@ -65,7 +65,7 @@ func TestHistoryGivesWay(t *testing.T) {
 	require.EqualValues(t, 80, floorOf(s))
 }
 
-// note has the state take note of a revision at a second.
+// note records a revision's timestamp, given in Unix seconds.
 func note(t *testing.T, s *State, revision, second int64) {
 	t.Helper()
 	want(t, none, do(s, &kvdpb.KeepHistory{Revision: revision, UnixMillis: second * 1000}))
@@ -77,8 +77,8 @@ func TestTimesOfRevisions(t *testing.T) {
 	require.Empty(t, times().At(5000))
 	for _, m := range []struct{ revision, second int64 }{
 		{20, 100}, {30, 101}, {30, 102}, {40, 110},
-		{50, 109}, // less than two seconds back: levelled out
-		{60, 105}, // set back
+		{50, 109}, // a step back of less than two seconds is smoothed over
+		{60, 105}, // the clock was set back
 		{70, 115},
 	} {
 		note(t, s, m.revision, m.second)
@@ -107,9 +107,9 @@ func TestTimesOfRevisions(t *testing.T) {
 	want(t, invalid, do(s, &kvdpb.KeepHistory{Revision: 1_000_000, UnixMillis: 1}))
 }
 
-// TestTimesAgainstList compares with a list, also over records and messages, while history is let
-// go of.
-func TestTimesAgainstList(t *testing.T) {
+// TestRevisionTimesMatchModel compares Times with a plain list, also after the history floor has
+// risen and after the state was reloaded from records or a snapshot.
+func TestRevisionTimesMatchModel(t *testing.T) {
 	s, st := historyState(t), &memoryStorage{}
 	seed := rand.Uint64()
 	t.Log("seed", seed)
@@ -181,12 +181,13 @@ func (m *memoryStorage) Scan(fn func(name, value []byte) error) error {
 	return nil
 }
 
-// TestFloorFollowsTime writes once a second for two hours, and looks once a minute.
-func TestFloorFollowsTime(t *testing.T) {
+// TestHistoryFloorAdvancesDespiteClockJumps writes once per second for two hours, and raises and
+// checks the floor once per minute.
+func TestHistoryFloorAdvancesDespiteClockJumps(t *testing.T) {
 	for name, tc := range map[string]struct {
-		// jump is how the clock is set after an hour and a half, in seconds.
+		// jump is the number of seconds by which the clock jumps after 90 minutes.
 		jump int64
-		// kept is how many seconds of history there are at least and at most from then on.
+		// least and most bound the retained history after the first hour, in seconds.
 		least, most int64
 	}{
 		"steady clock":        {0, 3600, 3800},

@@ -8,7 +8,8 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// Level is the cluster's level (package version): what may be used among its members.
+// Level returns the cluster compatibility level, which determines the formats and features that
+// members may use (see package version).
 func (v *View) Level() version.Level { return v.level }
 
 // raiseLevel sets the cluster's level, if the members are still exactly those that confirmed it.
@@ -18,19 +19,20 @@ func (s *State) raiseLevel(c *kvdpb.RaiseLevel) *kvdpb.PlacementResult {
 	case !s.initialized:
 		return Reject(kvdpb.PlacementResult_INVALID, "a level before the first entry")
 	case level <= s.Level:
-		return applied() // asked for again
+		return applied() // a repeated command
 	case !slices.Equal(c.Members, s.Everybody()):
 		return Reject(kvdpb.PlacementResult_STALE, "the members have changed since they were asked")
 	}
 	if s.Level < version.Level3 {
-		s.historyFloor = s.compactRevision // replicas have been told that
+		s.historyFloor = s.compactRevision // below level 3, replicas already discard up to here
 	}
 	s.Level = level
 	s.Changed()
 	return applied()
 }
 
-// Understood rejects a command that this build cannot apply exactly as its author would.
+// Understood returns an error for a command from a newer build that this build cannot apply
+// identically.
 func Understood(c *kvdpb.PlacementCommand) error {
 	if max(c.GetRaiseLevel().GetLevel(), c.GetInit().GetLevel()) > uint32(version.Newest) {
 		return &known.Error{What: "the rise of the cluster's level"}

@@ -30,7 +30,7 @@ const limitKind = RecordPrefix + "limit/"
 // replaces the slice.
 func (v *View) Limits() []*kvdpb.Limit { return v.limits }
 
-// Limit returns the limit of a name; nil if there is none.
+// Limit returns the rate limit with the given name, or nil.
 func (v *View) Limit(name string) *kvdpb.Limit {
 	if i, found := searchLimit(v.limits, name); found {
 		return v.limits[i]
@@ -38,7 +38,7 @@ func (v *View) Limit(name string) *kvdpb.Limit {
 	return nil
 }
 
-// SameLimits reports whether two views have the same limits for as many members.
+// SameLimits reports whether two views have the same rate limits and the same number of members.
 func SameLimits(a, b *View) bool {
 	return len(a.Members) == len(b.Members) && slices.Equal(a.limits, b.limits)
 }
@@ -51,18 +51,18 @@ func searchLimit(limits []*kvdpb.Limit, name string) (int, bool) {
 func (s *State) changeLimit(c *kvdpb.ChangeLimit) *kvdpb.PlacementResult {
 	name := cmp.Or(c.GetBefore().GetName(), c.GetAfter().GetName())
 	i, found := searchLimit(s.limits, name)
-	var stands *kvdpb.Limit
+	var existing *kvdpb.Limit
 	if found {
-		stands = s.limits[i]
+		existing = s.limits[i]
 	}
 	switch {
 	case s.Level < version.Level3:
 		return Reject(kvdpb.PlacementResult_INVALID, "the cluster is at level %d, and limits need level %d", s.Level, version.Level3)
 	case name == "" || (c.After != nil && c.After.Name != name):
 		return Reject(kvdpb.PlacementResult_INVALID, "a limit named %q in the place of %q", c.GetAfter().GetName(), name)
-	case proto.Equal(stands, c.After):
-		return applied() // asked for again
-	case !proto.Equal(stands, c.Before):
+	case proto.Equal(existing, c.After):
+		return applied() // a repeated command
+	case !proto.Equal(existing, c.Before):
 		return Reject(kvdpb.PlacementResult_STALE, "limit %q has changed", name)
 	}
 	next := slices.Clone(s.limits)
@@ -89,7 +89,8 @@ func (s *State) checkLimits() error {
 	return nil
 }
 
-// takeLimits returns the records of limits that changed.
+// takeLimits calls add for each rate limit that was created or modified, and returns the records to
+// delete.
 func (s *State) takeLimits(add func(name []byte, m proto.Message) error) (gone []Record, err error) {
 	for name := range s.dirty.limits {
 		record := []byte(limitKind + name)
@@ -112,7 +113,7 @@ func loadLimit(p *kvdpb.PlacementState, name, value []byte) (known bool, err err
 	if err := proto.Unmarshal(value, l); err != nil {
 		return true, fmt.Errorf("record %q: %w", name, err)
 	}
-	p.Limits = append(p.Limits, l) // records come in the order of names
+	p.Limits = append(p.Limits, l) // records are scanned in name order
 	return true, nil
 }
 

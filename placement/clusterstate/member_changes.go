@@ -10,15 +10,15 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// elastic is the membership state other than the member list.
+// elastic holds the cluster settings, and the membership state other than the member list.
 //
 // A removed member first departs: the others still talk to it until no group has a replica on it.
 // Then it is forgotten, and its ID is rejected forever.
 type elastic struct {
 	departing map[uint64]*kvdpb.Member
 	removed   map[uint64]struct{}
-	// nextReplica is the id of the next member's replica of the placement group;
-	// never below those that were given.
+	// NextReplica is a lower bound for the placement group replica ID of the next member. See
+	// replicaID.
 	NextReplica     uint64
 	Settings        *kvdpb.ClusterSettings
 	settingsVersion uint64
@@ -77,7 +77,7 @@ func ElasticCommand(cmd *kvdpb.PlacementCommand) bool {
 	return false
 }
 
-// elasticMeta adds the elastic part to the record of the state.
+// elasticMeta copies s.Elastic into the state's metadata record.
 func (s *State) elasticMeta(p *kvdpb.PlacementState) {
 	for _, id := range slices.Sorted(maps.Keys(s.Elastic.departing)) {
 		p.Departing = append(p.Departing, s.Elastic.departing[id])
@@ -99,8 +99,8 @@ func (s *State) setElasticMeta(p *kvdpb.PlacementState) {
 	s.Elastic.Settings, s.Elastic.settingsVersion = p.GetSettings(), p.GetSettingsVersion()
 }
 
-// replicaID is the id that the next member's replica of the placement group gets. Below level 1 it
-// may have been that of a member that was forgotten: see spent_replica_ids.go.
+// replicaID returns the placement group replica ID for the next member. Below level 1, a removed
+// member may have had the same ID: see spent_replica_ids.go.
 func (s *State) replicaID() uint64 {
 	next := max(s.Elastic.NextReplica, 1)
 	for _, all := range []map[uint64]*kvdpb.Member{s.Members, s.Elastic.departing} {
@@ -111,7 +111,7 @@ func (s *State) replicaID() uint64 {
 	return next
 }
 
-// takeReplicaID gives that id to a member.
+// takeReplicaID returns replicaID and marks it as used.
 func (s *State) takeReplicaID() uint64 {
 	next := s.replicaID()
 	s.Elastic.NextReplica = next + 1
@@ -127,7 +127,7 @@ func (s *State) memberList() *kvdpb.PlacementResult {
 	return res
 }
 
-// AddMember takes a member in, with etcd's checks in etcd's order.
+// AddMember adds a member. It runs the same checks as etcd, in the same order.
 func (s *State) AddMember(c *kvdpb.AddMember) *kvdpb.PlacementResult {
 	m := c.GetMember()
 	if m.GetId() == 0 || len(m.GetPeerUrls()) == 0 {
@@ -156,12 +156,12 @@ func (s *State) AddMember(c *kvdpb.AddMember) *kvdpb.PlacementResult {
 	}
 	added := &kvdpb.Member{Id: m.Id, PeerUrls: slices.Clone(m.PeerUrls), Learner: m.Learner, Replica: s.takeReplicaID()}
 	s.setMember(added)
-	s.seatVoters()
+	s.assignVotes()
 	s.Changed()
 	return s.memberList()
 }
 
-// refuseRemoved refuses an id that was removed.
+// refuseRemoved rejects the ID of a member that was removed.
 func (s *State) refuseRemoved(id uint64) *kvdpb.PlacementResult {
 	_, gone := s.Elastic.removed[id]
 	if gone || s.Elastic.departing[id] != nil {
@@ -196,7 +196,7 @@ func (s *State) promoteMember(c *kvdpb.PromoteMember) *kvdpb.PlacementResult {
 	m := proto.CloneOf(old)
 	m.Learner = false
 	s.setMember(m)
-	s.seatVoters()
+	s.assignVotes()
 	s.Changed()
 	return s.memberList()
 }
@@ -222,7 +222,7 @@ func (s *State) RemoveMember(c *kvdpb.RemoveMember) *kvdpb.PlacementResult {
 	delete(s.Members, m.Id)
 	s.dirty.members[m.Id] = struct{}{}
 	s.Elastic.departing[m.Id] = m
-	s.seatVoters()
+	s.assignVotes()
 	s.Changed()
 	return s.memberList()
 }
@@ -304,7 +304,7 @@ func (s *State) UpdateMember(c *kvdpb.UpdateMember) *kvdpb.PlacementResult {
 	m.Name, m.ClientUrls, m.Zone = c.Member.Name, c.Member.ClientUrls, zone
 	s.setMember(m)
 	if old.Zone != "" || s.zoned() {
-		s.seatVoters()
+		s.assignVotes()
 	}
 	s.Changed()
 	return applied()

@@ -46,7 +46,7 @@ func (v *View) Needs(member uint64) bool {
 	return v.tenantsNeed(member)
 }
 
-// Everybody lists the ids of all members, those that depart included, in rising order.
+// Everybody returns the IDs of all members, including departing ones, in ascending order.
 func (v *View) Everybody() []uint64 {
 	all := make([]uint64, 0, len(v.Members)+len(v.Departing))
 	for _, m := range slices.Concat(v.Members, v.Departing) {

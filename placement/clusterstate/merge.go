@@ -13,20 +13,20 @@ import (
 // A merge of two neighbors is a state machine whose phase is in both descriptors. Package shard
 // describes what happens in their logs. The cluster state records these phases:
 //
-//	COPYING       BeginMerge applied. The right shard freezes, the left one copies it.
-//	              Both serve what they did until the right one freezes.
-//	ABORTING      AbortMerge applied. The right shard goes on serving, the left one
-//	              throws its copy away. MergeAborted ends it.
-//	SURRENDERED   MergeSurrendered applied: the right shard's log holds Surrender, the
-//	              point of no return, which may come as a surprise to one that is
-//	              ABORTING. The left shard absorbs its copy.
-//	(no merge)    MergeDone applied: the left shard holds the keys of both, in the range
-//	              map too. The right one is dead, for ever.
+//	COPYING      BeginMerge applied. The left shard copies the right shard's data. Both
+//	             keep serving their keys until the right shard freezes.
+//	ABORTING     AbortMerge applied. The right shard resumes serving, and the left shard
+//	             discards its copy. MergeAborted ends this phase.
+//	SURRENDERED  MergeSurrendered applied. The right shard's log holds Surrender, the
+//	             point of no return, and the left shard absorbs its copy. This phase
+//	             can follow ABORTING if the abort came too late.
+//	(no merge)   MergeDone applied. The range map assigns the keys of both shards to the
+//	             left shard. The right shard is deleted permanently.
 //
 // During a merge, neither shard splits, joins another merge or changes its replicas. Their owners
 // may change.
 
-// busyMerging refuses what cannot be done to a shard that is being merged.
+// busyMerging returns a BUSY rejection if the shard is being merged, and nil otherwise.
 func busyMerging(d *kvdpb.Descriptor) *kvdpb.PlacementResult {
 	m := d.GetMerge()
 	if m == nil {
@@ -56,7 +56,7 @@ func (s *State) applyMerge(cmd *kvdpb.PlacementCommand) (res *kvdpb.PlacementRes
 
 // beginMerge starts a merge. A repeated command during the copy returns the same merge.
 func (s *State) beginMerge(c *kvdpb.BeginMerge) *kvdpb.PlacementResult {
-	if refused := s.refuseToStandby("a standby's shards cannot be merged"); refused != nil {
+	if refused := s.rejectOnStandby("a standby's shards cannot be merged"); refused != nil {
 		return refused
 	}
 	left, refused := s.live(c.GetLeft())
@@ -129,7 +129,8 @@ func unmatched(a, b *kvdpb.Descriptor) (member uint64, found bool) {
 	return 0, false
 }
 
-// setMerge puts a merge, or its end, into the descriptors of both sides.
+// setMerge stores m in the descriptors of both shards. If failure is not nil, it clears the merge
+// instead and records the failure in the left shard.
 func (s *State) setMerge(m *kvdpb.Merge, failure *kvdpb.MergeFailure) {
 	for _, id := range []uint64{m.Left, m.Right} {
 		d := proto.CloneOf(s.Shards[id])
@@ -143,7 +144,8 @@ func (s *State) setMerge(m *kvdpb.Merge, failure *kvdpb.MergeFailure) {
 	}
 }
 
-// merging returns the merge that a command is about, or why it does not apply.
+// merging returns the merge that a command refers to, or a rejection if that attempt is not in
+// progress.
 func (s *State) merging(left, attempt uint64) (*kvdpb.Merge, *kvdpb.PlacementResult) {
 	d := s.Shards[left]
 	switch {
@@ -226,8 +228,8 @@ func (s *State) mergeDone(c *kvdpb.MergeDone) *kvdpb.PlacementResult {
 	return &kvdpb.PlacementResult{Descriptor_: proto.CloneOf(left)}
 }
 
-// checkMerge is the invariant of a merge: both sides carry it, and are neighbours that nothing else
-// is in progress with.
+// checkMerge checks the invariants of a merge: both descriptors hold the same merge, the shards are
+// adjacent, and neither has a replica change in progress.
 func (s *State) checkMerge(d *kvdpb.Descriptor) error {
 	m := d.Merge
 	if m == nil {

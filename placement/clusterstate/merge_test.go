@@ -12,7 +12,7 @@ import (
 
 const busy = kvdpb.PlacementResult_BUSY
 
-// doMerge applies a command of merges under the standing epoch.
+// doMerge applies a merge or replica command in the current epoch.
 func doMerge(s *State, c any) *kvdpb.PlacementResult {
 	cmd := &kvdpb.PlacementCommand{Epoch: s.Own.Epoch}
 	switch c := c.(type) {
@@ -38,8 +38,7 @@ func mergeOf(left, right uint64) *kvdpb.BeginMerge {
 	return &kvdpb.BeginMerge{Left: left, LeftGeneration: 1, Right: right, RightGeneration: 1}
 }
 
-// sound checks every invariant after each command, also on a state that was
-// written down and read back.
+// sound checks all invariants of the state, also after a serialization round trip.
 func sound(t *testing.T, s *State) {
 	t.Helper()
 	reloaded(t, s)
@@ -107,7 +106,7 @@ func TestAbortedMerge(t *testing.T) {
 	require.Equal(t, "too large", s.Shards[2].MergeFailure.Reason)
 	want(t, stale, doMerge(s, &kvdpb.MergeSurrendered{Left: 2, Attempt: first.Attempt}))
 
-	// The right shard had surrendered before it heard that it need not.
+	// The right shard surrenders before it learns of the abort, so the merge completes.
 	second := want(t, none, doMerge(s, mergeOf(2, 3))).Descriptor_.Merge
 	require.Greater(t, second.Attempt, first.Attempt)
 	require.Nil(t, s.Shards[2].MergeFailure)

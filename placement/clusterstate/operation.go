@@ -7,26 +7,26 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// Operation is what is in progress with a shard, as its descriptor and those of its children tell;
-// empty for nothing. A shard has one at a time.
+// Operation is the kind of operation in progress on a shard, or empty if there is none. It is
+// derived from the descriptors of the shard and its children. A shard runs one operation at a time.
 type Operation string
 
 const (
-	// Splitting: a child of it waits for its seeds.
+	// Splitting means that a child of the shard is still waiting for seeds.
 	Splitting Operation = "split"
-	// Moving: a replica joins that replaces another.
+	// Moving means that a replica is joining to replace another one.
 	Moving Operation = "move"
-	// Adding: a replica joins.
+	// Adding means that an additional replica is joining.
 	Adding Operation = "add"
-	// Rebuilding: a replica is made again from the others.
+	// Rebuilding means that a replica is being recreated from the other replicas.
 	Rebuilding Operation = "rebuild"
-	// Removing: a replica leaves. It only goes forward.
+	// Removing means that a replica is leaving. This cannot be canceled.
 	Removing Operation = "remove"
-	// Merging: it is merged with a neighbour.
+	// Merging means that the shard is being merged with an adjacent shard.
 	Merging Operation = "merge"
 )
 
-// Doing reports what is in progress with a shard.
+// Doing returns the operation in progress on a shard.
 func Doing(m *Map, d *kvdpb.Descriptor) Operation {
 	if d.GetMerge() != nil {
 		return Merging
@@ -48,7 +48,7 @@ func Doing(m *Map, d *kvdpb.Descriptor) Operation {
 	return ""
 }
 
-// Words describes the operation; name says how a member is called.
+// Words describes the operation and its phase for operators. name formats a member ID.
 func (o Operation) Words(d *kvdpb.Descriptor, name func(member uint64) string) string {
 	r := d.Changing()
 	switch o {
@@ -86,7 +86,8 @@ func (o Operation) Words(d *kvdpb.Descriptor, name func(member uint64) string) s
 	return ""
 }
 
-// SplitProgress reports how many of the replicas of a split's child hold its data, and of how many.
+// SplitProgress returns how many replicas of a split's child hold its data, and how many replicas
+// the child has. Joining replicas are not counted.
 func SplitProgress(child *kvdpb.Descriptor) (seeded, replicas int) {
 	for _, r := range child.GetReplicas() {
 		if r.Joining {
@@ -100,7 +101,7 @@ func SplitProgress(child *kvdpb.Descriptor) (seeded, replicas int) {
 	return seeded, replicas
 }
 
-// Pursues reports whether a descriptor still goes the way on which replica takes the place of old.
+// Pursues reports whether the move in which replica replaces old is still in progress.
 func Pursues(d *kvdpb.Descriptor, replica, old uint64) bool {
 	r, o := d.ReplicaByID(replica), d.ReplicaByID(old)
 	return r != nil && !r.Leaving && (r.Replaces == old || o.GetLeaving())

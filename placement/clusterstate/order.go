@@ -14,8 +14,8 @@ import (
 type order struct {
 	// live is nil before the first call. It is never changed in place, because views share it.
 	live []*kvdpb.Descriptor
-	// count is the number of descriptors at the last call, in any phase, and set those that were
-	// set since. Every descriptor that is written to storage counts as set.
+	// count is the number of descriptors, in any phase, at the last call of inOrder. set holds the
+	// IDs of the descriptors modified since then, including every one that is written to storage.
 	count int
 	set   map[uint64]struct{}
 }

@@ -14,9 +14,8 @@ import (
 // Map is the range map of one version of the placement state: which shard holds
 // which key. It is immutable, and so are the descriptors that it hands out.
 //
-// It is a sorted slice of which every change makes a new one. Changes are splits and
-// moves, a few per second at most, while every request looks a key up: the slice
-// does that without allocation.
+// It is a sorted slice that is copied on every change. Splits and moves happen at most a few times
+// per second, whereas every request looks up a key, which needs no allocation in a slice.
 type Map struct {
 	version uint64
 	// live is in key order and tiles the key space; empty before the first entry.
@@ -25,17 +24,18 @@ type Map struct {
 	// still routed to the parents.
 	seeding []*kvdpb.Descriptor
 	byID    map[uint64]*kvdpb.Descriptor
-	// splitting holds the children that wait for seeds, by the shards that are split.
+	// splitting maps the ID of each shard that is being split to the child that still waits for
+	// seeds.
 	splitting map[uint64]*kvdpb.Descriptor
 }
 
-// NewMap builds the map of a set of descriptors whose live ones tile the key
-// space. It keeps the descriptors.
+// NewMap builds a Map from descriptors. The live ones must cover the key space without gaps or
+// overlaps. The descriptors are not copied.
 func NewMap(version uint64, shards map[uint64]*kvdpb.Descriptor) *Map {
 	return newMap(version, shards, sortedLive(shards))
 }
 
-// newMap builds the map of descriptors of which the live ones are in order already.
+// newMap is NewMap for a caller that has already sorted the live descriptors.
 func newMap(version uint64, shards map[uint64]*kvdpb.Descriptor, live []*kvdpb.Descriptor) *Map {
 	m := &Map{version: version, live: live, byID: maps.Clone(shards), splitting: map[uint64]*kvdpb.Descriptor{}}
 	for _, d := range live {
@@ -77,8 +77,8 @@ func (m *Map) All() map[uint64]*kvdpb.Descriptor { return m.byID }
 // none.
 func (m *Map) ByID(shard uint64) *kvdpb.Descriptor { return m.byID[shard] }
 
-// SplitChild returns the child of a shard that is being split, live or not, which
-// waits for seeds; nil if there is none.
+// SplitChild returns the shard's child that still waits for seeds, or nil. The child may already be
+// live.
 func (m *Map) SplitChild(shard uint64) *kvdpb.Descriptor { return m.splitting[shard] }
 
 // Lookup returns the live shard that holds an encoded key; nil for a key outside

@@ -12,20 +12,19 @@ import (
 // has phases of its own, followed by those of any replica change (see [Changing]), so it resumes
 // wherever it stopped:
 //
-//	rebuild           RebuildReplica applied. The replica still votes, but owns the
-//	                  shard no more: if it does, it hands over. The owner waits until a
-//	                  majority of the others is sound, connected and caught up.
-//	                  RebuildReplica with cancel takes it back until then.
-//	rebuild, leaving  RemoveReplica applied, the point of no return: the group goes on
-//	                  without the data, which its member removes.
-//	rebuild, joining  DropReplica applied: in the same entry a new replica of the
-//	                  member joins, under an id that was never used, and is fed by
-//	                  the others.
-//	(no flag)         PromoteReplica applied: it votes, and what the alarm said of the
-//	                  old one is taken back in the same entry.
+//	rebuild           RebuildReplica applied. The replica still votes, but hands the shard
+//	                  over if it is the owner. The owner waits until a majority of the
+//	                  other replicas is intact, connected and caught up. Until then,
+//	                  RebuildReplica with Cancel stops the rebuild.
+//	rebuild, leaving  RemoveReplica applied, the point of no return. The replica leaves
+//	                  the raft group, and its member deletes the data.
+//	rebuild, joining  DropReplica applied. The same entry adds a replica with a new ID on
+//	                  the same member, which copies the data from the other replicas.
+//	(no flag)         PromoteReplica applied. The new replica votes, and the same entry
+//	                  removes the shard from the member's CORRUPT alarm.
 //
-// It ends without a new replica if its member is removed or lost meanwhile: a member that is gone
-// permanently is repaired as always.
+// If the member is removed or lost meanwhile, the rebuild ends without a new replica, and the
+// scheduler repairs the shard as usual.
 
 // rebuildReplica starts or cancels a rebuild.
 func (s *State) rebuildReplica(c *kvdpb.RebuildReplica) *kvdpb.PlacementResult {
@@ -40,7 +39,7 @@ func (s *State) rebuildReplica(c *kvdpb.RebuildReplica) *kvdpb.PlacementResult {
 	case c.Cancel && r.Rebuild && (r.Leaving || r.Joining):
 		return Reject(kvdpb.PlacementResult_BUSY, "replica %d of shard %d is already leaving", r.Replica, d.Shard)
 	case c.Cancel != r.Rebuild:
-		// Asked for again.
+		// The replica is already in the requested state, as after a repeated command.
 		return &kvdpb.PlacementResult{Descriptor_: proto.CloneOf(d)}
 	case d.Config != c.Config:
 		return staleReplicas(d, c.Config)
@@ -50,14 +49,14 @@ func (s *State) rebuildReplica(c *kvdpb.RebuildReplica) *kvdpb.PlacementResult {
 			return refused
 		}
 	}
-	next := reshaped(d)
+	next := cloneForReplicaChange(d)
 	next.ReplicaByID(r.Replica).Rebuild = !c.Cancel
 	s.setShard(next)
 	s.Changed()
 	return &kvdpb.PlacementResult{Descriptor_: proto.CloneOf(next)}
 }
 
-// refuseRebuild says why a replica that is not being rebuilt cannot be; nil if it can.
+// refuseRebuild returns a rejection if a rebuild of r cannot start, and nil otherwise.
 func (s *State) refuseRebuild(d *kvdpb.Descriptor, r *kvdpb.Replica) *kvdpb.PlacementResult {
 	if refused := s.busy(d); refused != nil {
 		return refused
@@ -143,8 +142,8 @@ func (s *State) clearCorrupt(shard, member uint64) {
 	s.dirty.meta = true
 }
 
-// rejoin returns the replica that takes the place of one that is rebuilt and has
-// left; nil if its member cannot hold one any more.
+// rejoin returns the new replica that replaces old in a rebuild. It returns nil if old is not being
+// rebuilt, or if its member can no longer hold a replica.
 func (s *State) rejoin(d *kvdpb.Descriptor, old *kvdpb.Replica) *kvdpb.Replica {
 	if m := s.Members[old.Member]; !old.Rebuild || m == nil || m.Learner {
 		return nil
@@ -152,8 +151,8 @@ func (s *State) rejoin(d *kvdpb.Descriptor, old *kvdpb.Replica) *kvdpb.Replica {
 	return &kvdpb.Replica{Member: old.Member, Replica: nextReplica(d), NonVoting: true, Joining: true, Rebuild: true}
 }
 
-// Rebuilds reports how far the rebuild of a replica on a member is: the new replica, once it votes;
-// going is whether it is in progress. old is the replica that is rebuilt.
+// Rebuilds reports the progress of rebuilding the replica old on a member. going is true while the
+// rebuild is in progress. replica is the ID of the new replica once it votes, and 0 otherwise.
 func Rebuilds(d *kvdpb.Descriptor, member, old uint64) (replica uint64, going bool) {
 	r := replicaOn(d, member)
 	switch {

@@ -10,20 +10,20 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// found raises the alarm for a member's replicas.
+// found returns a command that raises a CORRUPT alarm for a member's replicas of the given shards.
 func found(member uint64, shards ...uint64) *kvdpb.RaiseAlarm {
 	a := alarm(member, kvdpb.Alarm_CORRUPT, kvdpb.Alarm_CHECK)
 	a.Shards = shards
 	return &kvdpb.RaiseAlarm{Alarm: a}
 }
 
-// elastically applies a command about replicas.
-func elastically(s *State, cmd *kvdpb.PlacementCommand) *kvdpb.PlacementResult {
+// applyInEpoch applies a command in the current epoch.
+func applyInEpoch(s *State, cmd *kvdpb.PlacementCommand) *kvdpb.PlacementResult {
 	cmd.Epoch = s.Own.Epoch
 	return s.Apply(cmd)
 }
 
-func letGo(d *kvdpb.Descriptor, replica uint64) *kvdpb.PlacementCommand {
+func removeCommand(d *kvdpb.Descriptor, replica uint64) *kvdpb.PlacementCommand {
 	return Removal(d, d.ReplicaByID(replica))
 }
 
@@ -35,7 +35,7 @@ func promote(shard, replica uint64) *kvdpb.PlacementCommand {
 	return &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_PromoteReplica{PromoteReplica: &kvdpb.PromoteReplica{Shard: shard, Replica: replica}}}
 }
 
-// reloaded is the state as a member finds it that starts again.
+// reloaded returns the state after a serialization round trip, as after a restart.
 func reloaded(t *testing.T, s *State) *State {
 	t.Helper()
 	require.NoError(t, s.Check())
@@ -45,8 +45,8 @@ func reloaded(t *testing.T, s *State) *State {
 	return again
 }
 
-// TestRebuildGoesThroughItsPhases: each is kept, whoever starts again; the new replica has a new
-// id; the alarm says what is still wrong, and ends with the last of it.
+// Each phase of a rebuild survives a restart, and the new replica gets a new ID. The alarm lists
+// the replicas that are still corrupt, and is cleared when the last one is rebuilt.
 func TestRebuildGoesThroughItsPhases(t *testing.T) {
 	s := servingState(t, 3, "m")
 	first, second := uint64(FirstShard), uint64(FirstShard+1)
@@ -61,13 +61,13 @@ func TestRebuildGoesThroughItsPhases(t *testing.T) {
 		require.True(t, s.View(nil, 1).Corrupt(shard, 3))
 		require.False(t, s.View(nil, 1).Corrupt(shard, 2))
 		want(t, none, do(s, &kvdpb.RebuildReplica{Shard: shard, Config: d.Config, Replica: old}))
-		want(t, none, do(s, &kvdpb.RebuildReplica{Shard: shard, Config: d.Config, Replica: old})) // asked for again
+		want(t, none, do(s, &kvdpb.RebuildReplica{Shard: shard, Config: d.Config, Replica: old})) // a retry
 		s = reloaded(t, s)
 		d = s.Shards[shard]
 		require.Equal(t, Rebuilding, Doing(s.View(nil, 1).Map, d))
 		want(t, busy, do(s, &kvdpb.RebuildReplica{Shard: shard, Config: d.Config, Replica: other}))
 
-		want(t, none, elastically(s, letGo(d, old)))
+		want(t, none, applyInEpoch(s, removeCommand(d, old)))
 		s = reloaded(t, s)
 		d = s.Shards[shard]
 		require.True(t, d.ReplicaByID(old).Leaving)
@@ -75,8 +75,8 @@ func TestRebuildGoesThroughItsPhases(t *testing.T) {
 		want(t, busy, do(s, &kvdpb.RebuildReplica{Shard: shard, Config: d.Config, Replica: old, Cancel: true}))
 		require.True(t, s.View(nil, 1).Corrupt(shard, 3), "it is not out yet")
 
-		want(t, none, elastically(s, drop(shard, old)))
-		want(t, none, elastically(s, drop(shard, old))) // told again
+		want(t, none, applyInEpoch(s, drop(shard, old)))
+		want(t, none, applyInEpoch(s, drop(shard, old))) // a retry
 		s = reloaded(t, s)
 		d = s.Shards[shard]
 		require.Nil(t, d.ReplicaByID(old))
@@ -88,7 +88,7 @@ func TestRebuildGoesThroughItsPhases(t *testing.T) {
 		_, going := Rebuilds(d, 3, old)
 		require.True(t, going)
 
-		want(t, none, elastically(s, promote(shard, 4)))
+		want(t, none, applyInEpoch(s, promote(shard, 4)))
 		s = reloaded(t, s)
 		d = s.Shards[shard]
 		require.Empty(t, Doing(s.View(nil, 1).Map, d))
@@ -103,8 +103,9 @@ func TestRebuildGoesThroughItsPhases(t *testing.T) {
 	require.Equal(t, kvdpb.Alarm_REQUESTED, s.Alarms[0].Cause, "what a client raised stands until it is disarmed")
 }
 
-// TestRebuildIsTakenBack until the replica leaves, and is given up with its member after that.
-func TestRebuildIsTakenBack(t *testing.T) {
+// A rebuild can be canceled until the old replica starts leaving. After that, it is abandoned if
+// the member is lost.
+func TestRebuildIsCanceledOrAbandoned(t *testing.T) {
 	s := servingState(t, 3)
 	shard := uint64(FirstShard)
 	want(t, none, do(s, found(3, shard)))
@@ -112,25 +113,25 @@ func TestRebuildIsTakenBack(t *testing.T) {
 	d := s.Shards[shard]
 	want(t, stale, do(s, &kvdpb.RebuildReplica{Shard: shard, Config: d.Config - 1, Replica: 3, Cancel: true}))
 	want(t, none, do(s, &kvdpb.RebuildReplica{Shard: shard, Config: d.Config, Replica: 3, Cancel: true}))
-	want(t, stale, elastically(s, letGo(d, 3)))
+	want(t, stale, applyInEpoch(s, removeCommand(d, 3)))
 	require.Empty(t, Doing(s.View(nil, 1).Map, s.Shards[shard]))
 	require.True(t, s.View(nil, 1).Corrupt(shard, 3), "its data is as wrong as before")
 	_, going := Rebuilds(s.Shards[shard], 3, 3)
 	require.False(t, going)
 
 	want(t, none, do(s, &kvdpb.RebuildReplica{Shard: shard, Config: s.Shards[shard].Config, Replica: 3}))
-	want(t, none, elastically(s, letGo(s.Shards[shard], 3)))
-	want(t, none, elastically(s, drop(shard, 3)))
+	want(t, none, applyInEpoch(s, removeCommand(s.Shards[shard], 3)))
+	want(t, none, applyInEpoch(s, drop(shard, 3)))
 	joining := replicaOn(s.Shards[shard], 3).Replica
 	require.Equal(t, uint64(4), joining)
 	v := s.View(nil, 1)
 	gone := GiveUps(v, func(m uint64) bool { return m == 3 })
 	require.Len(t, gone, 1)
-	want(t, none, elastically(s, gone[0]))
+	want(t, none, applyInEpoch(s, gone[0]))
 	replica, going := Rebuilds(s.Shards[shard], 3, 3)
 	require.False(t, going)
 	require.Zero(t, replica)
-	want(t, none, elastically(s, drop(shard, joining)))
+	want(t, none, applyInEpoch(s, drop(shard, joining)))
 	require.Nil(t, replicaOn(s.Shards[shard], 3), "it does not come back by itself")
 	require.Empty(t, s.Alarms, "there is nothing left that differs")
 	require.NoError(t, s.Check())
@@ -150,25 +151,25 @@ func TestRebuildIsRefused(t *testing.T) {
 	require.Contains(t, want(t, busy,
 		do(s, &kvdpb.BeginSplit{Parent: shard, Generation: s.Shards[shard].Generation, Key: keyspace.User([]byte("m"))})).Reason, "corrupt")
 	want(t, none, do(s, &kvdpb.ClearAlarm{Alarm: alarm(2, kvdpb.Alarm_CORRUPT, kvdpb.Alarm_REQUESTED), AnyCause: true}))
-	// A child waits for its seeds, which only the present replicas can make.
+	// A split blocks a rebuild, because only the current replicas can create the child's seeds.
 	split := want(t, none, do(s, &kvdpb.BeginSplit{Parent: shard, Generation: s.Shards[shard].Generation, Key: keyspace.User([]byte("m"))}))
 	require.Contains(t, want(t, busy, ask(3)).Reason, "split")
 	want(t, none, do(s, &kvdpb.AbortSplit{Child: split.Descriptor_.Shard}))
-	want(t, none, elastically(s, letGo(s.Shards[shard], 3)))
+	want(t, none, applyInEpoch(s, removeCommand(s.Shards[shard], 3)))
 	want(t, busy, ask(2))
-	want(t, none, elastically(s, drop(shard, 3)))
-	want(t, none, elastically(s, letGo(s.Shards[shard], 2)))
-	want(t, none, elastically(s, drop(shard, 2)))
+	want(t, none, applyInEpoch(s, drop(shard, 3)))
+	want(t, none, applyInEpoch(s, removeCommand(s.Shards[shard], 2)))
+	want(t, none, applyInEpoch(s, drop(shard, 2)))
 	require.Contains(t, want(t, invalid, ask(1)).Reason, "only one")
 
-	// What is said of replicas that are gone raises nothing.
+	// An alarm about replicas that no longer exist is ignored.
 	want(t, none, do(s, found(2, shard)))
 	require.Empty(t, s.Alarms)
 }
 
-// TestMergeWithWhatDiffers: nothing that differs is handed on by a merge, and what is said of a
-// shard's replicas ends with the shard.
-func TestMergeWithWhatDiffers(t *testing.T) {
+// A shard with a corrupt replica cannot start a merge. If corruption is found during a merge, the
+// absorbed shard is removed from the alarm when the merge completes.
+func TestMergeWithCorruptReplica(t *testing.T) {
 	for _, shard := range []uint64{2, 3} {
 		s := servingState(t, 3, "m")
 		want(t, none, do(s, found(3, shard)))

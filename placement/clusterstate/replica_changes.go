@@ -23,9 +23,9 @@ import (
 //	                  hands over first.
 //	(not listed)      DropReplica applied: its member removes the data.
 //
-// A rebuild (see rebuildReplica) goes through leaving and joining, of one member.
+// A rebuild (see rebuildReplica) goes through leaving and then joining on the same member.
 //
-// One change of a shard is in progress at a time, and none while a split or a merge of it is.
+// A shard has at most one replica change at a time, and none during a split or merge.
 
 // Changing returns the replica whose change is in progress; nil if none is.
 func Changing(d *kvdpb.Descriptor) *kvdpb.Replica { return d.Changing() }
@@ -41,7 +41,8 @@ func (s *State) splitting(shard uint64) bool {
 	return false
 }
 
-// seeded reports whether every replica of a split-born shard holds the data.
+// seeded reports whether every replica of a shard that was created by a split holds the data.
+// Joining replicas are ignored.
 func (s *State) seeded(d *kvdpb.Descriptor) bool {
 	return d.Parent == 0 || !slices.ContainsFunc(d.Replicas, func(r *kvdpb.Replica) bool {
 		return !r.Joining && !slices.Contains(d.Seeded, r.Member)
@@ -62,14 +63,15 @@ func nextReplica(d *kvdpb.Descriptor) uint64 {
 	return next
 }
 
-// reshaped returns a copy of a descriptor for a change of its replicas.
-func reshaped(d *kvdpb.Descriptor) *kvdpb.Descriptor {
+// cloneForReplicaChange returns a copy of a descriptor with the next Config version.
+func cloneForReplicaChange(d *kvdpb.Descriptor) *kvdpb.Descriptor {
 	next := proto.CloneOf(d)
 	next.Config++
 	return next
 }
 
-// live returns a shard whose replicas may change, or why they may not.
+// live returns the descriptor of a live shard, or a rejection if the shard does not exist or is not
+// live yet.
 func (s *State) live(shard uint64) (*kvdpb.Descriptor, *kvdpb.PlacementResult) {
 	d := s.Shards[shard]
 	switch {
@@ -81,10 +83,10 @@ func (s *State) live(shard uint64) (*kvdpb.Descriptor, *kvdpb.PlacementResult) {
 	return d, nil
 }
 
-// refuseChange rejects a replica change if another operation is in progress, ignoring the change of
-// replica but.
-func (s *State) refuseChange(d *kvdpb.Descriptor, but *kvdpb.Replica) *kvdpb.PlacementResult {
-	if r := d.Changing(); r != nil && r != but {
+// refuseChange rejects a replica change if the shard has another operation in progress. A change of
+// the replica passed as except does not count.
+func (s *State) refuseChange(d *kvdpb.Descriptor, except *kvdpb.Replica) *kvdpb.PlacementResult {
+	if r := d.Changing(); r != nil && r != except {
 		return busyChanging(d, r)
 	}
 	if s.splitting(d.Shard) {
@@ -101,7 +103,7 @@ func staleReplicas(d *kvdpb.Descriptor, seen uint64) *kvdpb.PlacementResult {
 	return Reject(kvdpb.PlacementResult_STALE, "the replicas of shard %d have changed since (%d, not %d)", d.Shard, d.Config, seen)
 }
 
-// AddReplica lists a replica that joins.
+// AddReplica adds a joining, non-voting replica to a shard's descriptor.
 func (s *State) AddReplica(c *kvdpb.AddReplica) *kvdpb.PlacementResult {
 	d, refused := s.live(c.GetShard())
 	if refused != nil {
@@ -125,7 +127,7 @@ func (s *State) AddReplica(c *kvdpb.AddReplica) *kvdpb.PlacementResult {
 	if c.Replaces != 0 && d.ReplicaByID(c.Replaces) == nil {
 		return Reject(kvdpb.PlacementResult_NOT_FOUND, "shard %d has no replica %d", d.Shard, c.Replaces)
 	}
-	next := reshaped(d)
+	next := cloneForReplicaChange(d)
 	id := nextReplica(d)
 	next.NextReplica = id + 1
 	next.Replicas = append(next.Replicas, &kvdpb.Replica{Member: c.Member, Replica: id, NonVoting: true, Joining: true, Replaces: c.Replaces})
@@ -134,7 +136,8 @@ func (s *State) AddReplica(c *kvdpb.AddReplica) *kvdpb.PlacementResult {
 	return &kvdpb.PlacementResult{Descriptor_: proto.CloneOf(next)}
 }
 
-// PromoteReplica makes a replica that joined vote.
+// PromoteReplica records that a joining replica has become a voter. The replica that it replaces,
+// if any, is marked as leaving.
 func (s *State) PromoteReplica(c *kvdpb.PromoteReplica) *kvdpb.PlacementResult {
 	d, refused := s.live(c.GetShard())
 	if refused != nil {
@@ -147,7 +150,7 @@ func (s *State) PromoteReplica(c *kvdpb.PromoteReplica) *kvdpb.PlacementResult {
 	case !r.Joining:
 		return applied()
 	}
-	next := reshaped(d)
+	next := cloneForReplicaChange(d)
 	r = next.ReplicaByID(c.Replica)
 	if old := next.ReplicaByID(r.Replaces); old != nil {
 		old.Leaving = true
@@ -164,7 +167,7 @@ func (s *State) PromoteReplica(c *kvdpb.PromoteReplica) *kvdpb.PlacementResult {
 	return applied()
 }
 
-// RemoveReplica marks a replica as leaving, or takes it out at once while it joins.
+// RemoveReplica marks a replica as leaving. For a joining replica, this cancels the addition.
 func (s *State) RemoveReplica(c *kvdpb.RemoveReplica) *kvdpb.PlacementResult {
 	d, refused := s.live(c.GetShard())
 	if refused != nil {
@@ -185,7 +188,7 @@ func (s *State) RemoveReplica(c *kvdpb.RemoveReplica) *kvdpb.PlacementResult {
 	if !r.Joining && !slices.ContainsFunc(d.Replicas, func(o *kvdpb.Replica) bool { return o != r && !o.NonVoting }) {
 		return Reject(kvdpb.PlacementResult_INVALID, "replica %d is the only one of shard %d", r.Replica, d.Shard)
 	}
-	next := reshaped(d)
+	next := cloneForReplicaChange(d)
 	r = next.ReplicaByID(c.Replica)
 	// A rebuild's old replica is replaced by a new one. If the new one is given up, it is not
 	// replaced.
@@ -196,7 +199,8 @@ func (s *State) RemoveReplica(c *kvdpb.RemoveReplica) *kvdpb.PlacementResult {
 	return &kvdpb.PlacementResult{Descriptor_: proto.CloneOf(next)}
 }
 
-// DropReplica forgets a replica that has left the raft group.
+// DropReplica deletes a replica that has left the raft group from the descriptor. In a rebuild, it
+// also adds the replacement.
 func (s *State) DropReplica(c *kvdpb.DropReplica) *kvdpb.PlacementResult {
 	d, refused := s.live(c.GetShard())
 	if refused != nil {
@@ -209,7 +213,7 @@ func (s *State) DropReplica(c *kvdpb.DropReplica) *kvdpb.PlacementResult {
 	case !r.Leaving:
 		return Reject(kvdpb.PlacementResult_INVALID, "replica %d of shard %d does not leave", r.Replica, d.Shard)
 	}
-	next := reshaped(d)
+	next := cloneForReplicaChange(d)
 	again := s.rejoin(d, r)
 	next.NextReplica = nextReplica(d)
 	if again != nil {
@@ -230,7 +234,7 @@ func (s *State) DropReplica(c *kvdpb.DropReplica) *kvdpb.PlacementResult {
 	return applied()
 }
 
-// PreferOwner remembers which member is to own a shard.
+// PreferOwner sets or clears a shard's preferred owner.
 func (s *State) PreferOwner(c *kvdpb.PreferOwner) *kvdpb.PlacementResult {
 	d, refused := s.live(c.GetShard())
 	if refused != nil {

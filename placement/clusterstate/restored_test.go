@@ -11,8 +11,8 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// A cluster that begins from a snapshot file goes on at the file's revision, with
-// its compaction, users and roles.
+// A cluster that is restored from a snapshot file starts with the file's revision, compaction
+// revision, users and roles.
 func TestInitOfARestoredCluster(t *testing.T) {
 	c, err := Bootstrap("a=http://127.0.0.1:1", "t", nil)
 	require.NoError(t, err)
@@ -30,7 +30,7 @@ func TestInitOfARestoredCluster(t *testing.T) {
 	require.EqualValues(t, 400, s.compactRevision)
 	require.EqualValues(t, 9, s.Auth.Version())
 	require.NoError(t, s.Check())
-	// What is kept on disk is what was applied.
+	// The state survives serialization.
 	again, err := StateFromProto(s.Proto())
 	require.NoError(t, err)
 	require.True(t, proto.Equal(s.Proto(), again.Proto()))

@@ -16,7 +16,7 @@ func TestSettingsHaveTheirDefaults(t *testing.T) {
 		require.Equal(t, s.Default, s.Value)
 		require.False(t, s.Set)
 		require.NotEmpty(t, s.Description)
-		// What is shown is understood.
+		// The displayed value is accepted as input.
 		next, shown, err := ChangeSetting(&kvdpb.ClusterSettings{}, s.Name, s.Value, false)
 		require.NoError(t, err)
 		require.Equal(t, s.Value, shown.Value)

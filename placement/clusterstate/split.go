@@ -76,8 +76,9 @@ func (s *State) seedingChild(parent uint64) *kvdpb.Descriptor {
 	return found
 }
 
-// ConfirmSeed records a durable seed. With a majority of the child's first
-// voters the child takes over its span from the parent, in this entry.
+// ConfirmSeed records that a member holds a durable seed of a split's child. The entry that
+// completes a majority of the child's initial voters also moves the key range from the parent to
+// the child.
 func (s *State) ConfirmSeed(c *kvdpb.ConfirmSeed) *kvdpb.PlacementResult {
 	child := s.Shards[c.GetChild()]
 	if child == nil || child.Parent == 0 {
@@ -93,14 +94,14 @@ func (s *State) ConfirmSeed(c *kvdpb.ConfirmSeed) *kvdpb.PlacementResult {
 	next.Seeded = append(next.Seeded, c.Member)
 	slices.SortFunc(next.Seeded, cmp.Compare)
 	s.setShard(next)
-	s.bringToLife(next)
+	s.activateChild(next)
 	s.Changed()
 	return &kvdpb.PlacementResult{Descriptor_: proto.CloneOf(next)}
 }
 
-// bringToLife gives a child its span once a majority has seeds. It modifies child, which must be a
-// fresh copy.
-func (s *State) bringToLife(child *kvdpb.Descriptor) {
+// activateChild gives a child its span once a majority has seeds. It modifies child, which must be
+// a fresh copy.
+func (s *State) activateChild(child *kvdpb.Descriptor) {
 	if child.Phase != kvdpb.Descriptor_SEEDING || !seededMajority(child) {
 		return
 	}
@@ -112,7 +113,7 @@ func (s *State) bringToLife(child *kvdpb.Descriptor) {
 	s.setShard(parent)
 }
 
-// seededMajority reports whether a majority of the first voters holds a seed.
+// seededMajority reports whether a majority of the shard's initial voters holds a seed.
 func seededMajority(d *kvdpb.Descriptor) bool {
 	voters, seeded := 0, 0
 	for _, r := range d.Initial {
@@ -127,7 +128,8 @@ func seededMajority(d *kvdpb.Descriptor) bool {
 	return seeded > voters/2
 }
 
-// AbortSplit gives up a child of which no member has a seed. Its ID is never reused.
+// AbortSplit cancels a split if no member has a seed of the child yet. The child's ID is never
+// reused.
 func (s *State) AbortSplit(c *kvdpb.AbortSplit) *kvdpb.PlacementResult {
 	if _, ok := s.Dead[c.GetChild()]; ok {
 		return applied()

@@ -13,16 +13,18 @@ import (
 
 // A standby copies the history of another cluster, its source, with the same revisions. Its window
 // is empty and ends just after the revision that it has reached, so the sequencer assigns nothing
-// and reports that revision.
+// and reports that revision. A StandbyCommand takes one of these steps:
 //
-//	(ordinary)   follow    only where no revision was ever handed out
-//	standby      follow    begins another session; the one before may do nothing more
-//	             copy      the source has no whole history below a revision: until that is
-//	                       reached, what is here is the state of no revision
-//	             advance   all shards have what the source did up to a revision
-//	             users     takes users and roles of the source over
-//	             progress, comparison: what people want to know
-//	(ordinary)   open      goes on behind what was reached
+//	follow      Makes the cluster a standby, if it has never assigned a revision. On a
+//	            standby, it starts a new session and invalidates the previous one.
+//	copy        Records the revision from which the source has complete history. Until
+//	            the standby reaches it, the data matches no revision of the source.
+//	advance     Records that all shards have the source's writes up to a revision.
+//	users       Replaces the users and roles with those of the source.
+//	progress    Records the replication progress, for operators.
+//	comparison  Records the result of a comparison with the source, for operators.
+//	open        Cuts over: the cluster stops being a standby and continues with the next
+//	            revision.
 //
 // A shard's last revision shows how much of the source it has (package shard). So shards may split
 // but not merge, because the merged shard would have the larger of both last revisions.
@@ -40,7 +42,7 @@ func (s *State) applyStandby(c *kvdpb.StandbyCommand) *kvdpb.PlacementResult {
 	case b == nil:
 		return Reject(kvdpb.PlacementResult_NOT_FOUND, "the cluster is not a standby")
 	case c.GetComparison() != nil:
-		return s.tell(b.Progress, c.GetComparison())
+		return s.recordStandbyProgress(b.Progress, c.GetComparison())
 	case b.Session != c.GetSession():
 		return Reject(kvdpb.PlacementResult_STALE, "session %d has taken over replication to the standby from session %d",
 			b.Session, c.GetSession())
@@ -58,9 +60,9 @@ func (s *State) applyStandby(c *kvdpb.StandbyCommand) *kvdpb.PlacementResult {
 	case *kvdpb.StandbyCommand_Advance:
 		return s.advanceStandby(step.Advance)
 	case *kvdpb.StandbyCommand_Users:
-		return s.takeUsers(step.Users)
+		return s.replaceUsers(step.Users)
 	case *kvdpb.StandbyCommand_Progress:
-		return s.tell(step.Progress, b.Comparison)
+		return s.recordStandbyProgress(step.Progress, b.Comparison)
 	case *kvdpb.StandbyCommand_Open:
 		switch {
 		case s.copying(b):
@@ -78,8 +80,8 @@ func (s *State) applyStandby(c *kvdpb.StandbyCommand) *kvdpb.PlacementResult {
 	return s.standbyResult()
 }
 
-// tell records progress for operators. It does not affect requests.
-func (s *State) tell(progress *kvdpb.StandbyProgress, comparison *kvdpb.StandbyComparison) *kvdpb.PlacementResult {
+// recordStandbyProgress records progress for operators. It does not affect requests.
+func (s *State) recordStandbyProgress(progress *kvdpb.StandbyProgress, comparison *kvdpb.StandbyComparison) *kvdpb.PlacementResult {
 	next := proto.CloneOf(s.standby)
 	next.Progress, next.Comparison = progress, comparison
 	s.standby = next
@@ -95,7 +97,8 @@ func incomplete() *kvdpb.PlacementResult {
 // reached is the revision that a standby has reached.
 func (s *State) reached() int64 { return s.WindowEnd - 1 }
 
-// copying reports whether a standby is the state of no revision.
+// copying reports whether the standby's data is incomplete, so that it does not match any revision
+// of the source.
 func (s *State) copying(b *kvdpb.Standby) bool {
 	return b.GetIncomplete() || s.reached() < b.GetExact()
 }
@@ -111,7 +114,7 @@ func (s *State) setStandby(b *kvdpb.Standby) {
 	s.dirty.meta = true
 }
 
-// withStandby adds to users and roles what the standby's record says.
+// withStandby returns the auth state a, updated with the cluster's standby status.
 func (s *State) withStandby(a *authstate.State) *authstate.State {
 	b := s.standby
 	if b == nil {
@@ -120,7 +123,8 @@ func (s *State) withStandby(a *authstate.State) *authstate.State {
 	return a.WithStandby(&authstate.Standby{Source: b.Source, Name: b.Name, Session: b.Session, Copying: s.copying(b)})
 }
 
-// followSource begins a session.
+// followSource makes the cluster a standby if it is not one yet, and starts a new replication
+// session.
 func (s *State) followSource(c *kvdpb.StandbyFollow) *kvdpb.PlacementResult {
 	b := s.standby
 	switch {
@@ -158,15 +162,15 @@ func (s *State) advanceStandby(c *kvdpb.StandbyAdvance) *kvdpb.PlacementResult {
 	s.WindowEnd = c.To + 1
 	s.dirty.meta = true
 	if copied && !s.copying(s.standby) {
-		// Nothing older can be read, as at the source.
+		// The source has compacted the older revisions, so they are not readable here either.
 		s.compactRevision = max(s.compactRevision, s.standby.Exact)
 		s.setStandby(s.standby)
 	}
 	return s.standbyResult()
 }
 
-// takeUsers replaces users and roles.
-func (s *State) takeUsers(p *kvdpb.AuthState) *kvdpb.PlacementResult {
+// replaceUsers replaces users and roles.
+func (s *State) replaceUsers(p *kvdpb.AuthState) *kvdpb.PlacementResult {
 	next, err := authstate.FromProto(proto.CloneOf(p))
 	if err != nil {
 		return Reject(kvdpb.PlacementResult_INVALID, "users and roles of the source: %v", err)
@@ -178,16 +182,17 @@ func (s *State) takeUsers(p *kvdpb.AuthState) *kvdpb.PlacementResult {
 	return s.standbyResult()
 }
 
-// Standby is what the placement group remembers of the source; nil in an ordinary cluster. It must
-// not be changed.
+// Standby returns the standby's replication state, or nil if the cluster is not a standby. The
+// caller must not modify it.
 func (v *View) Standby() *kvdpb.Standby { return v.standby }
 
 // Origin describes the source that this cluster has replaced, or is nil if it never was a standby.
 // The caller must not modify it.
 func (v *View) Origin() *kvdpb.StandbyOrigin { return v.origin }
 
-// refuseToStandby refuses what a standby does not do.
-func (s *State) refuseToStandby(what string) *kvdpb.PlacementResult {
+// rejectOnStandby returns a rejection with the explanation what if the cluster is a standby, and
+// nil otherwise.
+func (s *State) rejectOnStandby(what string) *kvdpb.PlacementResult {
 	if s.standby == nil {
 		return nil
 	}

@@ -27,8 +27,8 @@ func open(session uint64, revision int64) *kvdpb.StandbyCommand {
 	return &kvdpb.StandbyCommand{Session: session, Step: &kvdpb.StandbyCommand_Open{Open: &kvdpb.StandbyOpen{Revision: revision}}}
 }
 
-// freshState is that of a cluster at level 2 whose member 1 is the sequencer and that was never
-// written to.
+// freshState returns a cluster at level 2 that has never been written to. Member 1 is the
+// sequencer.
 func freshState(t *testing.T, splitKeys ...string) *State {
 	t.Helper()
 	s := NewState()
@@ -39,10 +39,10 @@ func freshState(t *testing.T, splitKeys ...string) *State {
 	return s
 }
 
-func TestStandbyIsNewAndEmpty(t *testing.T) {
+func TestOnlyEmptyClusterCanBecomeStandby(t *testing.T) {
 	s := freshState(t)
 	want(t, invalid, do(s, follow(0)))
-	want(t, invalid, do(s, follow(77))) // itself
+	want(t, invalid, do(s, follow(77))) // the cluster's own ID
 	want(t, notFound, do(s, advance(0, 1, 2)))
 	want(t, none, do(s, &kvdpb.ExtendWindow{Epoch: 1, End: 130}))
 	want(t, invalid, do(s, follow(5)))
@@ -53,7 +53,7 @@ func TestStandbyIsNewAndEmpty(t *testing.T) {
 	require.Contains(t, do(old, follow(5)).Reason, "needs level 2")
 }
 
-func TestStandbyCopiesFollowsAndOpens(t *testing.T) {
+func TestStandbyFromInitialCopyToCutover(t *testing.T) {
 	s := freshState(t, "m")
 	v0 := s.View(nil, 1)
 	require.EqualValues(t, 1, want(t, none, do(s, follow(5))).Standby.Session)
@@ -67,9 +67,9 @@ func TestStandbyCopiesFollowsAndOpens(t *testing.T) {
 	want(t, none, do(s, advance(1, 1, 30)))
 	want(t, busy, do(s, open(1, 30)))
 	want(t, stale, do(s, advance(1, 31, 35)))
-	// a part that is there already is not mended
+	// An advance that partly overlaps the copied revisions is rejected.
 	want(t, stale, do(s, advance(1, 29, 35)))
-	// Asked for again.
+	// A retry of the same advance succeeds.
 	want(t, none, do(s, advance(1, 1, 30)))
 	require.EqualValues(t, 31, s.WindowEnd)
 	s = reloaded(t, s)
@@ -78,16 +78,16 @@ func TestStandbyCopiesFollowsAndOpens(t *testing.T) {
 	want(t, none, do(s, advance(1, 30, 50)))
 	require.False(t, s.Auth.Standby().Copying)
 	require.EqualValues(t, 40, s.compactRevision, "as at the source, nothing older can be read")
-	// it has revision 50
+	// A new copy must start above revision 50, which the standby already has.
 	want(t, invalid, do(s, copyFrom(1, 50)))
 
-	// What belongs to an ordinary cluster.
+	// A standby rejects window extensions, merges and auth changes, but allows splits.
 	want(t, busy, do(s, &kvdpb.ExtendWindow{Epoch: 1, End: 300}))
 	want(t, busy, s.beginMerge(&kvdpb.BeginMerge{Left: 2, Right: 3, LeftGeneration: 1, RightGeneration: 1}))
 	want(t, busy, do(s, &kvdpb.AuthCommand{Id: 1, Change: &kvdpb.AuthCommand_AddRole{AddRole: &kvdpb.AuthName{Name: "r"}}}))
 	want(t, none, do(s, &kvdpb.BeginSplit{Parent: 2, Generation: 1, Key: keyspace.User([]byte("c"))}))
 
-	// Another one takes over.
+	// A new session takes over. It must follow the same source.
 	want(t, invalid, do(s, follow(6)))
 	before := s.Auth.Version()
 	require.EqualValues(t, 2, want(t, none, do(s, follow(5))).Standby.Session)
@@ -102,12 +102,12 @@ func TestStandbyCopiesFollowsAndOpens(t *testing.T) {
 	require.EqualValues(t, 51, s.WindowEnd)
 	want(t, none, do(s, &kvdpb.ExtendWindow{Epoch: 1, End: 300}))
 	want(t, notFound, do(s, open(2, 50)))
-	// it is written to by now
+	// The cluster has data now, so it cannot become a standby again.
 	want(t, invalid, do(s, follow(5)))
 }
 
-// TestReplacedFeederStaysAway: who was replaced does not come back by itself.
-func TestReplacedFeederStaysAway(t *testing.T) {
+// A replication process that was replaced by another one cannot resume automatically.
+func TestReplacedReplicatorCannotResume(t *testing.T) {
 	s := freshState(t)
 	from := func(feeder uint64, again bool) *kvdpb.StandbyCommand {
 		return &kvdpb.StandbyCommand{Step: &kvdpb.StandbyCommand_Follow{Follow: &kvdpb.StandbyFollow{Source: 5, Feeder: feeder, Again: again}}}
@@ -122,22 +122,21 @@ func TestReplacedFeederStaysAway(t *testing.T) {
 	want(t, stale, do(s, from(8, true)))
 }
 
-// TestStandbyKeepsWhatItReached: neither a release that was made before the standby moved on nor a
-// new sequencer changes it.
-func TestStandbyKeepsWhatItReached(t *testing.T) {
+// Neither an outdated release nor a new sequencer changes the revision that a standby has reached.
+func TestStandbyRevisionSurvivesSequencerChange(t *testing.T) {
 	s := freshState(t)
 	want(t, none, do(s, follow(5)))
 	want(t, none, do(s, advance(1, 1, 20)))
 	want(t, none, do(s, &kvdpb.PlacementRelease{Epoch: 1, NextRevision: 2}))
 	require.EqualValues(t, 21, s.WindowEnd)
 	want(t, none, do(s, &kvdpb.Claim{PreviousEpoch: 1, Member: 2, Replica: 2, Incarnation: 20}))
-	// nobody serves
+	// The new sequencer does not serve yet.
 	want(t, deposed, do(s, advance(1, 20, 30)))
 	want(t, none, do(s, &kvdpb.PlacementServing{Epoch: 2, WindowEnd: 300}))
 	require.EqualValues(t, 21, s.WindowEnd)
 }
 
-func TestStandbyTakesUsers(t *testing.T) {
+func TestStandbyCopiesUsersAndRoles(t *testing.T) {
 	s := freshState(t)
 	want(t, none, do(s, &kvdpb.AuthCommand{Id: 1, Change: &kvdpb.AuthCommand_AddRole{AddRole: &kvdpb.AuthName{Name: "own"}}}))
 	_, err := s.TakeChanges()
@@ -149,7 +148,7 @@ func TestStandbyTakesUsers(t *testing.T) {
 		return do(s, &kvdpb.StandbyCommand{Session: session, Step: &kvdpb.StandbyCommand_Users{Users: users}})
 	}
 	want(t, stale, take(7, users))
-	// Nobody could turn it off.
+	// Without a root user, authentication could never be disabled again.
 	want(t, invalid, take(1, &kvdpb.AuthState{Enabled: true, Revision: 9}))
 	want(t, none, take(1, users))
 	require.True(t, s.Auth.Enabled())
@@ -166,7 +165,7 @@ func TestStandbyTakesUsers(t *testing.T) {
 	require.EqualValues(t, 9, s.Auth.Version(), "users stay")
 }
 
-// TestForcedStandbyIsIncomplete: one member may lack what the standby had reached.
+// After --force-new-cluster, the surviving member may lack revisions that the standby had reached.
 func TestForcedStandbyIsIncomplete(t *testing.T) {
 	s := freshState(t)
 	want(t, none, do(s, follow(5)))
@@ -179,9 +178,9 @@ func TestForcedStandbyIsIncomplete(t *testing.T) {
 	}
 }
 
-// TestStandbyTellsPeople: what was told of a standby stays over sessions, and changes nothing for
-// requests. An opened one knows whose place it took.
-func TestStandbyTellsPeople(t *testing.T) {
+// Progress and comparison reports survive a change of session and do not affect the auth state.
+// After the cutover, the cluster records which source it replaced.
+func TestStandbyRecordsProgressAndOrigin(t *testing.T) {
 	s := freshState(t)
 	progress := func(session uint64) *kvdpb.StandbyCommand {
 		return &kvdpb.StandbyCommand{Session: session, Step: &kvdpb.StandbyCommand_Progress{Progress: &kvdpb.StandbyProgress{Phase: "copying", Done: 7}}}

@@ -23,16 +23,16 @@ const FirstShard = 2
 // as in etcd.
 const FirstRevision = 1
 
-// State is the replicated state of the placement group. Its commands are applied
-// in log order by one goroutine; what it decides follows from its state and the
-// command alone.
+// State is the replicated state of the placement group. One goroutine applies commands in log
+// order. Each result depends only on the state and the command.
 //
 // Members and descriptors that the state holds are never changed in place, so
 // views may share them.
 type State struct {
 	clusterID   uint64
 	initialized bool
-	// level decides what commands do, where builds of different levels differ.
+	// Level is the cluster compatibility level. It selects the behavior of commands that changed
+	// between releases.
 	Level version.Level
 	// version counts the effective changes of members and descriptors.
 	version   uint64
@@ -40,29 +40,33 @@ type State struct {
 	Shards    map[uint64]*kvdpb.Descriptor
 	Dead      map[uint64]struct{}
 	NextShard uint64
-	// windowEnd is the first revision that no sequencer may hand out yet.
+	// WindowEnd is the first revision that no sequencer may assign yet.
 	WindowEnd       int64
 	compactRevision int64
-	// historyFloor and times are those of history.go. They are zero below level 3.
+	// historyFloor is the oldest revision that replicas keep, and times holds the revision
+	// timestamps (see history.go). Both are zero below level 3.
 	historyFloor int64
 	times        Times
-	// backup is that of backup.go; nil until there was one. It is replaced, never changed.
+	// backup is the progress of the continuous backup, or nil if none is recorded (see backup.go).
+	// It is replaced, never modified in place.
 	backup *kvdpb.NoteBackup
-	// limits are sorted by name; replaced, never changed.
+	// limits holds the rate limits, sorted by name. The slice is replaced, never modified in place.
 	limits []*kvdpb.Limit
-	// tenants are sorted by number; replaced, never changed.
+	// tenants is sorted by number. The slice is replaced, never modified in place.
 	tenants    []*kvdpb.Tenant
 	lastTenant uint32
 	usedPorts  portSet
 	Own        ownership.State
-	// released is what the last Release left for its successor.
+	// released is the last Release command. It is kept until the next sequencer serves, which needs
+	// the last responses from it.
 	released *kvdpb.PlacementRelease
-	// auth is never nil.
+	// Auth holds the users and roles. It is never nil.
 	Auth *authstate.State
 	// Alarms are the active alarms, sorted by compareAlarms. The slice is replaced, never changed.
 	Alarms    []*kvdpb.Alarm
 	downgrade *kvdpb.Downgrade
-	// standby is replaced, never changed; setStandby keeps Auth in step with it.
+	// standby is nil unless the cluster is a standby. It is replaced, never modified in place.
+	// setStandby keeps Auth consistent with it.
 	standby *kvdpb.Standby
 	// origin is the source that this cluster has replaced.
 	origin  *kvdpb.StandbyOrigin
@@ -72,14 +76,15 @@ type State struct {
 	dirty dirty
 }
 
-// dirty names the records that changed since they were last taken.
+// dirty tracks the records that changed since the last TakeChanges.
 type dirty struct {
 	meta    bool
 	auth    dirtyAuth
 	members map[uint64]struct{}
 	shards  map[uint64]struct{}
 	dead    map[uint64]struct{}
-	// times are by their first revision; nil for those that are gone.
+	// times holds the changed timestamp blocks, keyed by their first revision. A nil block was
+	// deleted.
 	times   map[int64]*kvdpb.RevisionTimes
 	limits  map[string]struct{}
 	tenants map[uint32]struct{}
@@ -106,11 +111,11 @@ func NewState() *State {
 	}
 }
 
-// Apply applies one command. A command that does not apply leaves the state
-// untouched and says why in the result; it is never an error.
+// Apply applies one command. It never fails: if the command is rejected, the result holds the
+// reason.
 func (s *State) Apply(cmd *kvdpb.PlacementCommand) *kvdpb.PlacementResult {
 	res := s.apply(cmd)
-	s.giveWay()
+	s.dropUnretainedHistory()
 	res.Version = s.version
 	res.CompactRevision = s.compactRevision
 	return res
@@ -198,7 +203,7 @@ func (s *State) init(c *kvdpb.PlacementInit) *kvdpb.PlacementResult {
 	for _, m := range c.Members {
 		s.setMember(m)
 	}
-	s.seatVoters()
+	s.assignVotes()
 	for _, d := range c.Shards {
 		s.setShard(d)
 		s.NextShard = max(s.NextShard, d.Shard+1)
@@ -209,7 +214,7 @@ func (s *State) init(c *kvdpb.PlacementInit) *kvdpb.PlacementResult {
 		s.historyFloor = c.CompactRevision
 	}
 	if c.Auth != nil {
-		// checkInit has found it sound.
+		// checkInit has already validated c.Auth.
 		if auth, err := authstate.FromProto(c.Auth); err == nil {
 			s.Auth = auth
 			s.dirty.auth.markAll(auth)
@@ -261,8 +266,7 @@ func checkInit(c *kvdpb.PlacementInit) error {
 	return checkTiling(sortedLive(shards))
 }
 
-// checkTiling is the invariant of the range map: the live descriptors tile the
-// whole key space.
+// checkTiling checks that the live descriptors cover the whole key space without gaps or overlaps.
 func checkTiling(live []*kvdpb.Descriptor) error {
 	next := keyspace.Min()
 	for _, d := range live {
@@ -307,14 +311,14 @@ func (s *State) setShard(d *kvdpb.Descriptor) {
 // in place, and the caller must not change it.
 func (s *State) Shard(id uint64) *kvdpb.Descriptor { return s.Shards[id] }
 
-// Changed counts one effective change of members or descriptors.
+// Changed increments the state's version, so that the next view rebuilds its members and range map.
 func (s *State) Changed() {
 	s.version++
 	s.dirty.meta = true
 }
 
-// Proto returns the whole state as a message, in an order that depends on
-// nothing but the state. It shares members and descriptors with the state.
+// Proto returns the whole state as a message, in a deterministic order. The message shares members
+// and descriptors with the state.
 func (s *State) Proto() *kvdpb.PlacementState {
 	p := s.meta()
 	for _, id := range slices.Sorted(maps.Keys(s.Members)) {
@@ -330,7 +334,7 @@ func (s *State) Proto() *kvdpb.PlacementState {
 	return p
 }
 
-// meta returns the part of the state that is one record.
+// meta returns the metadata record: the fields of the state that have no records of their own.
 func (s *State) meta() *kvdpb.PlacementState {
 	p := &kvdpb.PlacementState{
 		ClusterId:       s.clusterID,
@@ -355,8 +359,8 @@ func (s *State) meta() *kvdpb.PlacementState {
 	return p
 }
 
-// StateFromProto makes a state of its message, which it takes over. It refuses a
-// message that no sequence of commands can have led to.
+// StateFromProto builds a state from p and takes ownership of p. It returns an error if p violates
+// an invariant or contains data that only a newer build understands.
 func StateFromProto(p *kvdpb.PlacementState) (*State, error) {
 	if err := known.Check(p); err != nil {
 		return nil, err

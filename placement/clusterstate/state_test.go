@@ -89,7 +89,8 @@ func TestCompaction(t *testing.T) {
 	require.EqualValues(t, 10, s.compactRevision)
 }
 
-// Pitfall 11 at the level of the state: a claim that comes late loses.
+// A claim that names an outdated epoch is rejected.
+// See case 11 in tests/interleavings.md.
 func TestLateClaimLoses(t *testing.T) {
 	s := servingState(t, 3)
 	want(t, none, do(s, &kvdpb.Claim{PreviousEpoch: 1, Member: 2, Replica: 2, Incarnation: 20}))
@@ -185,7 +186,7 @@ func TestNonVotingSeedsAreNoMajority(t *testing.T) {
 	require.Equal(t, kvdpb.Descriptor_LIVE, s.Shards[child.Shard].Phase)
 }
 
-func TestMapEdges(t *testing.T) {
+func TestRangeMapEdgeCases(t *testing.T) {
 	empty := NewState().View(nil, 0).Map
 	require.Nil(t, empty.Lookup(keyspace.Min()))
 	require.Empty(t, empty.Overlapping(keyspace.All()))

@@ -15,21 +15,18 @@ type Storage interface {
 	AppliedIndex() uint64
 	// Scan calls fn for every record. The bytes are valid during the call.
 	Scan(fn func(name, value []byte) error) error
-	// Write makes the changes and the applied index visible as a whole. It need
-	// not be durable before Sync; after a crash the storage is as it was after
-	// some Write.
+	// Write stores the changes and the applied index atomically. They need not be durable before
+	// Sync, but a crash must leave the storage exactly as it was after some Write.
 	Write(applied uint64, changes []Record) error
 	// Sync makes everything written durable.
 	Sync() error
 	Close() error
 }
 
-// Record is one change of a storage: Value takes the place of what is kept under
-// Name. A nil Value deletes.
+// Record is one write to a Storage: it stores Value under Name. A nil Value deletes the record.
 type Record struct{ Name, Value []byte }
 
-// RecordPrefix begins the name of every record of a placement replica, among
-// the local records of its store.
+// RecordPrefix is the name prefix of all placement records among the local records of a store.
 const RecordPrefix = "placement/"
 
 // Names of records. An id follows the kind as eight bytes, big endian.
@@ -48,8 +45,8 @@ func RecordName(kind string, id uint64) []byte {
 	return binary.BigEndian.AppendUint64([]byte(kind), id)
 }
 
-// parseName splits a record's name. ok is false for a name that recordName does
-// not make.
+// parseName splits a record's name into kind and ID. ok is false if RecordName did not produce the
+// name.
 func parseName(name []byte) (kind string, id uint64, ok bool) {
 	if len(name) < 8 {
 		return "", 0, false
@@ -67,8 +64,8 @@ func LoadState(st Storage) (*State, error) {
 	p := &kvdpb.PlacementState{}
 	err := st.Scan(func(name, value []byte) error {
 		if string(name) == string(metaName) {
-			// The meta record holds no member, shard or dead id, and these are
-			// appended to here: merging keeps both.
+			// Merge into p, to keep the members, shards and other lists that were already loaded
+			// from their own records.
 			return proto.UnmarshalOptions{Merge: true}.Unmarshal(value, p)
 		}
 		if known, err := loadAuth(p, name, value); known {
@@ -95,13 +92,13 @@ func LoadState(st Storage) (*State, error) {
 			p.Shards = append(p.Shards, d)
 		case kind == DeadKind:
 			p.Dead = append(p.Dead, id)
-		case kind == timesKind: // names are in the order of revisions
+		case kind == timesKind: // scanned in revision order
 			t := &kvdpb.RevisionTimes{}
 			if err := proto.Unmarshal(value, t); err != nil {
 				return fmt.Errorf("record %q: %w", name, err)
 			}
 			p.Times = append(p.Times, t)
-		case kind == tenantKind: // and these in the order of numbers
+		case kind == tenantKind: // scanned in order of tenant number
 			t := &kvdpb.Tenant{}
 			if err := proto.Unmarshal(value, t); err != nil {
 				return fmt.Errorf("record %q: %w", name, err)
@@ -124,7 +121,8 @@ func (s *State) TakeChanges() ([]Record, error) {
 		if err != nil {
 			return fmt.Errorf("encode placement record %q: %w", name, err)
 		}
-		// A message of zero values is empty, which is not the same as deleted.
+		// A message with only zero values encodes to no bytes. Keep Value non-nil, because nil
+		// deletes.
 		out = append(out, Record{name, append([]byte{}, value...)})
 		return nil
 	}
@@ -186,7 +184,7 @@ func (s *State) TakeChanges() ([]Record, error) {
 	return out, nil
 }
 
-// MarkAll makes every record of the state a change.
+// MarkAll marks every record as changed, so that TakeChanges returns the whole state.
 func (s *State) MarkAll() {
 	s.dirty.meta = true
 	s.dirty.auth.markAll(s.Auth)

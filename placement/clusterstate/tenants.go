@@ -16,13 +16,13 @@ import (
 
 // The host cluster stores the records of its tenants. Apply enforces these invariants:
 //
-//   - A number is never reused. Seats are only appended, keep their host, and stay gone once
-//     removed. So a tenant's member ID always means the same host.
+//   - A tenant number is never reused. Seats (tenant members) are only appended, keep their host,
+//     and stay gone once removed. So a tenant's member ID always means the same host.
 //   - A host has at most one active seat of a tenant, and gets one only while it is a member. It is
 //     not forgotten while it has one.
 //   - No two serving tenants have the same name, and no two records the same port.
 
-// tenantKind is followed by the number.
+// tenantKind is the name prefix of a tenant's record. The tenant's number follows it.
 const tenantKind = RecordPrefix + "tenant/"
 
 // Tenants returns the records of all tenants, by number. The caller must not modify them. A changed
@@ -32,10 +32,10 @@ func (v *View) Tenants() []*kvdpb.Tenant { return v.tenants }
 // LastTenant is the largest number that a tenant ever had.
 func (v *View) LastTenant() uint32 { return v.lastTenant }
 
-// Tenant returns the record of a number; nil if there is none.
+// Tenant returns the record of the tenant with the given number, or nil.
 func (v *View) Tenant(number uint32) *kvdpb.Tenant { return findTenant(v.tenants, number) }
 
-// TenantNamed returns the tenant that serves under a name; nil if there is none.
+// TenantNamed returns the serving tenant with the given name, or nil.
 func (v *View) TenantNamed(name string) *kvdpb.Tenant {
 	for _, t := range v.tenants {
 		if t.Name == name && t.State == kvdpb.Tenant_SERVING {
@@ -45,7 +45,7 @@ func (v *View) TenantNamed(name string) *kvdpb.Tenant {
 	return nil
 }
 
-// SeatsOn counts the seats of tenants on a member.
+// SeatsOn counts the tenant members on a host.
 func (v *View) SeatsOn(host uint64) int { return seatsOn(v.tenants, host) }
 
 func seatsOn(tenants []*kvdpb.Tenant, host uint64) (n int) {
@@ -57,7 +57,8 @@ func seatsOn(tenants []*kvdpb.Tenant, host uint64) (n int) {
 	return n
 }
 
-// tenantsNeed is Needs for the tenants. Seats that join have no vote to count on.
+// tenantsNeed reports whether a tenant could lose its quorum if the host stopped now. Joining
+// tenant members do not count as voters.
 func (v *View) tenantsNeed(host uint64) bool {
 	return slices.ContainsFunc(v.tenants, func(t *kvdpb.Tenant) bool {
 		votes, staying, here := 0, 0, false
@@ -75,7 +76,7 @@ func (v *View) tenantsNeed(host uint64) bool {
 	})
 }
 
-// Seats are those of a tenant that are not gone, with their member ids.
+// Seats iterates over a tenant's members and their IDs, skipping removed members.
 func Seats(t *kvdpb.Tenant) iter.Seq2[uint64, *kvdpb.Seat] {
 	return func(yield func(uint64, *kvdpb.Seat) bool) {
 		for i, seat := range t.GetSeats() {
@@ -86,7 +87,8 @@ func Seats(t *kvdpb.Tenant) iter.Seq2[uint64, *kvdpb.Seat] {
 	}
 }
 
-// SeatOf returns the seat of a tenant's member, also one that is gone; nil if there never was one.
+// SeatOf returns the record of the tenant member with the given ID, even if the member was removed.
+// It returns nil for an unknown ID.
 func SeatOf(t *kvdpb.Tenant, member uint64) *kvdpb.Seat {
 	if i := member - t.GetClusterId() - 1; i < uint64(len(t.GetSeats())) {
 		return t.Seats[i]
@@ -94,7 +96,7 @@ func SeatOf(t *kvdpb.Tenant, member uint64) *kvdpb.Seat {
 	return nil
 }
 
-// SeatOn returns the seat that a tenant has on a host; nil if it has none.
+// SeatOn returns the ID and record of the tenant's member on a host. seat is nil if there is none.
 func SeatOn(t *kvdpb.Tenant, host uint64) (member uint64, seat *kvdpb.Seat) {
 	for member, seat := range Seats(t) {
 		if seat.Host == host {
@@ -104,7 +106,8 @@ func SeatOn(t *kvdpb.Tenant, host uint64) (member uint64, seat *kvdpb.Seat) {
 	return 0, nil
 }
 
-// NextVersion returns a copy of a record that may be changed and put in its place.
+// NextVersion returns a copy of a tenant's record with the next version, for the caller to modify
+// and submit in ChangeTenants.
 func NextVersion(t *kvdpb.Tenant) *kvdpb.Tenant {
 	next := proto.CloneOf(t)
 	next.Version++
@@ -122,7 +125,7 @@ func findTenant(all []*kvdpb.Tenant, number uint32) *kvdpb.Tenant {
 	return nil
 }
 
-// changeTenants puts and drops records, all or none.
+// changeTenants stores and deletes tenant records atomically.
 func (s *State) changeTenants(c *kvdpb.ChangeTenants) *kvdpb.PlacementResult {
 	if s.Level < version.Level4 {
 		return Reject(kvdpb.PlacementResult_INVALID, "the cluster is at level %d, and tenants need level %d", s.Level, version.Level4)
@@ -131,7 +134,7 @@ func (s *State) changeTenants(c *kvdpb.ChangeTenants) *kvdpb.PlacementResult {
 	for _, t := range c.GetDrop() {
 		i, found := searchTenant(next, t.GetNumber())
 		switch {
-		case !found: // asked for again
+		case !found: // already dropped
 		case next[i].Version != t.Version:
 			return Reject(kvdpb.PlacementResult_STALE, "tenant %d has changed", t.Number)
 		default:
@@ -141,12 +144,12 @@ func (s *State) changeTenants(c *kvdpb.ChangeTenants) *kvdpb.PlacementResult {
 	for _, t := range c.GetPut() {
 		before := findTenant(next, t.GetNumber())
 		if before != nil && proto.Equal(before, t) {
-			continue // asked for again
+			continue // already stored
 		}
 		if t.GetVersion() != before.GetVersion()+1 || (before == nil && (t.Number != last+1 || last == math.MaxUint32)) {
 			return Reject(kvdpb.PlacementResult_STALE, "tenant %d has changed", t.GetNumber())
 		}
-		if err := errors.Join(checkTenant(t), checkSuccession(before, t)); err != nil {
+		if err := errors.Join(checkTenant(t), checkTenantUpdate(before, t)); err != nil {
 			return Reject(kvdpb.PlacementResult_INVALID, "%v", err)
 		}
 		for _, seat := range t.Seats[len(before.GetSeats()):] {
@@ -161,7 +164,7 @@ func (s *State) changeTenants(c *kvdpb.ChangeTenants) *kvdpb.PlacementResult {
 		}
 	}
 	for _, t := range c.GetPut() {
-		if other := rival(next, t); other != nil {
+		if other := conflictingTenant(next, t); other != nil {
 			return Reject(kvdpb.PlacementResult_STALE, "tenant %d has the name or the port of tenant %d", other.Number, t.Number)
 		}
 	}
@@ -175,8 +178,8 @@ func (s *State) changeTenants(c *kvdpb.ChangeTenants) *kvdpb.PlacementResult {
 	return applied()
 }
 
-// rival returns another record with t's name or port, or nil.
-func rival(all []*kvdpb.Tenant, t *kvdpb.Tenant) *kvdpb.Tenant {
+// conflictingTenant returns another record with t's name or port, or nil.
+func conflictingTenant(all []*kvdpb.Tenant, t *kvdpb.Tenant) *kvdpb.Tenant {
 	for _, other := range all {
 		named := other.State == kvdpb.Tenant_SERVING && t.State == kvdpb.Tenant_SERVING && other.Name == t.Name
 		if other.Number != t.Number && (named || (t.Port != 0 && other.Port == t.Port)) {
@@ -202,8 +205,8 @@ func checkTenant(t *kvdpb.Tenant) error {
 	return nil
 }
 
-// checkSuccession rejects a change of the fields that the tenant's members depend on.
-func checkSuccession(before, after *kvdpb.Tenant) error {
+// checkTenantUpdate rejects a change of the fields that the tenant's members depend on.
+func checkTenantUpdate(before, after *kvdpb.Tenant) error {
 	if before == nil {
 		return nil
 	}
@@ -233,7 +236,8 @@ func (s *State) checkTenants() error {
 	return nil
 }
 
-// takeTenants returns the records of tenants that are gone, and adds those that changed.
+// takeTenants calls add for each tenant record that was created or modified, and returns the
+// records to delete.
 func (s *State) takeTenants(add func(name []byte, m proto.Message) error) (gone []Record, err error) {
 	for number := range s.dirty.tenants {
 		name := RecordName(tenantKind, uint64(number))

@@ -42,7 +42,7 @@ func TestTenantsNeedTheirLevel(t *testing.T) {
 	want(t, invalid, do(s, c))
 }
 
-func TestRecordsOfTenantsChangeAllOrNone(t *testing.T) {
+func TestChangeTenantsIsAtomic(t *testing.T) {
 	s := tenantState(t)
 	before, a := s.View(nil, 1), newTenant(s, "a")
 	a.Port = 1
@@ -55,7 +55,7 @@ func TestRecordsOfTenantsChangeAllOrNone(t *testing.T) {
 	want(t, stale, putTenants(s, b))
 	b.Name, b.Port = "b", 1
 	want(t, stale, putTenants(s, b))
-	// It takes name and port of the other one in one step.
+	// Tenant b takes over the name and port of tenant a in one command.
 	b.Name = "a"
 	deleted := edited(a, func(t *kvdpb.Tenant) { t.State, t.Port = kvdpb.Tenant_DELETED, 0 })
 	want(t, stale, putTenants(s, deleted, NextVersion(b)))
@@ -70,7 +70,7 @@ func TestRecordsOfTenantsChangeAllOrNone(t *testing.T) {
 	require.NoError(t, s.Check())
 }
 
-func TestSeatsStayWhatTheyWere(t *testing.T) {
+func TestTenantMemberIdentityIsImmutable(t *testing.T) {
 	s := tenantState(t)
 	a := newTenant(s, "a")
 	a.Seats[2].State = kvdpb.Seat_GONE
@@ -96,7 +96,7 @@ func TestSeatsStayWhatTheyWere(t *testing.T) {
 	require.Nil(t, SeatOf(nil, 1))
 }
 
-func TestHostWithSeatsIsNeededAndNotForgotten(t *testing.T) {
+func TestHostRemovalWaitsForItsTenantMembers(t *testing.T) {
 	s := tenantState(t)
 	added := s.AddMember(&kvdpb.AddMember{Member: &kvdpb.Member{Id: 7, PeerUrls: []string{"http://seven:1"}}})
 	require.Zero(t, added.Rejection)
@@ -114,7 +114,7 @@ func TestHostWithSeatsIsNeededAndNotForgotten(t *testing.T) {
 	require.Zero(t, s.ForgetMember(&kvdpb.ForgetMember{Id: 7}).Rejection)
 }
 
-func TestTenantsSurvive(t *testing.T) {
+func TestTenantsArePersisted(t *testing.T) {
 	s, st := tenantState(t), &memoryStorage{}
 	for _, name := range []string{"a", "b", "c"} {
 		want(t, none, putTenants(s, newTenant(s, name)))

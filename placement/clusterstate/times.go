@@ -12,9 +12,9 @@ import (
 // Moment records that a revision was the newest at a time, by the sequencer's clock.
 type Moment struct{ Revision, UnixMillis int64 }
 
-// Times are moments in the order of revisions. Their times rise as well, except where the
-// sequencer's clock was set back, or another member with another clock became the sequencer. They
-// are never changed in place.
+// Times is an immutable list of revision timestamps, in revision order. The timestamps increase
+// too, unless the sequencer's clock was set back or a member with a different clock became the
+// sequencer.
 type Times struct{ blocks []*kvdpb.RevisionTimes }
 
 // All yields all moments, the oldest first.
@@ -92,10 +92,10 @@ func (t Times) At(unixMillis int64) (at []Moment) {
 	return at
 }
 
-// with returns the times with one more, and the block that is new or has changed.
+// with returns a copy of t with m appended, and the block that was created or modified.
 func (t Times) with(m Moment) (Times, *kvdpb.RevisionTimes) {
 	newest, ok := t.Newest()
-	if ok && m.UnixMillis < newest.UnixMillis && newest.UnixMillis-m.UnixMillis < levelledMillis {
+	if ok && m.UnixMillis < newest.UnixMillis && newest.UnixMillis-m.UnixMillis < clockSmoothingMillis {
 		m.UnixMillis = newest.UnixMillis
 	}
 	last := len(t.blocks) - 1
@@ -112,8 +112,8 @@ func (t Times) with(m Moment) (Times, *kvdpb.RevisionTimes) {
 	return Times{next}, b
 }
 
-// from returns the times without what lies before a revision, but for the moment that was in force
-// there, and the blocks that are gone.
+// from drops the blocks that are not needed for revisions from floor on, and the oldest blocks
+// beyond maxTimeBlocks. It returns the remaining times and the dropped blocks.
 func (t Times) from(floor int64) (rest Times, gone []*kvdpb.RevisionTimes) {
 	n := 0
 	for n+1 < len(t.blocks) && (t.blocks[n+1].Revision <= floor || len(t.blocks)-n > maxTimeBlocks) {

@@ -11,12 +11,12 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// View is what one replica of the placement group has applied, at one instant.
-// It is immutable, with everything in it.
+// View is a snapshot of the state that one replica of the placement group has applied. The view and
+// everything it refers to are immutable.
 type View struct {
 	// ClusterID is zero until the first entry is applied.
 	ClusterID uint64
-	// Index is the raft index of the entry that the view follows.
+	// Index is the raft index of the last applied entry.
 	Index uint64
 	// Map is never nil.
 	Map *Map
@@ -26,26 +26,26 @@ type View struct {
 	Ownership ownership.State
 	// WindowEnd is the first revision that no sequencer may hand out yet.
 	WindowEnd int64
-	// CompactRevision is the revision below which history is gone.
+	// CompactRevision is the oldest revision that clients can read through etcd's API.
 	CompactRevision int64
-	// Released is what the last Release left, until its successor serves.
+	// Released is the last Release command, or nil once the next sequencer serves.
 	Released *kvdpb.PlacementRelease
 	// Auth holds users and roles. It is never nil.
 	Auth *authstate.State
 
 	// Departing are members that were removed and still have replicas, by id.
 	Departing []*kvdpb.Member
-	// Settings are the cluster's; never nil.
+	// Settings holds the cluster settings. It is never nil.
 	Settings *kvdpb.ClusterSettings
-	// SettingsVersion counts their changes.
+	// SettingsVersion increases with every change of Settings.
 	SettingsVersion uint64
 
-	// compactedBefore is what CompactRevision was before, as far as this process has seen it
-	// change.
+	// compactedBefore is the previous value of CompactRevision, or nil if this process has not seen
+	// it change.
 	compactedBefore *int64
 
 	level version.Level
-	// historyFloor and times are those of history.go.
+	// historyFloor and times are described in history.go.
 	historyFloor int64
 	times        Times
 	backup       *kvdpb.NoteBackup
@@ -53,7 +53,7 @@ type View struct {
 	tenants      []*kvdpb.Tenant
 	lastTenant   uint32
 	usedPorts    portSet
-	// replicaID is the id that the next member's replica of the group gets.
+	// ReplicaID is the placement group replica ID for the next member.
 	ReplicaID uint64
 	// nextShard is the id that the next shard gets.
 	nextShard uint64
@@ -78,7 +78,7 @@ func (v *View) Member(id uint64) *kvdpb.Member {
 	return v.Members[i]
 }
 
-// Peer returns a member, or one that departs, by id; nil if there is none.
+// Peer returns the current or departing member with the given ID, or nil.
 func (v *View) Peer(id uint64) *kvdpb.Member {
 	if m := v.Member(id); m != nil {
 		return m
@@ -94,7 +94,7 @@ func (v *View) Peer(id uint64) *kvdpb.Member {
 // Departs reports whether a member was removed and still has replicas.
 func (v *View) Departs(member uint64) bool { return v.Member(member) == nil && v.Peer(member) != nil }
 
-// Removed reports whether a member was removed and has departed. Its id never comes back.
+// Removed reports whether the removal of a member is complete. Its ID can never be used again.
 func (v *View) Removed(member uint64) bool {
 	_, ok := v.removed[member]
 	return ok
@@ -103,7 +103,8 @@ func (v *View) Removed(member uint64) bool {
 // RemovedMembers lists the members that were removed and have departed, by id.
 func (v *View) RemovedMembers() []uint64 { return slices.Sorted(maps.Keys(v.removed)) }
 
-// Dead reports whether a shard id was given up or absorbed.
+// Dead reports whether a shard no longer exists, because its split was aborted or it was merged
+// into another shard.
 func (v *View) Dead(shard uint64) bool {
 	_, ok := v.dead[shard]
 	return ok
@@ -113,7 +114,7 @@ func (v *View) Dead(shard uint64) bool {
 // seen it. As in etcd, it is kept only in memory.
 func (v *View) CompactedBefore(rev int64) int64 {
 	switch {
-	case v.CompactRevision < rev: // The view is a moment behind.
+	case v.CompactRevision < rev: // This view has not applied the compaction yet.
 		return v.CompactRevision
 	case v.CompactRevision == rev && v.compactedBefore != nil:
 		return *v.compactedBefore
@@ -121,8 +122,8 @@ func (v *View) CompactedBefore(rev int64) int64 {
 	return rev
 }
 
-// SameNews reports whether subscribers would learn nothing from v after old: only the window or the
-// applied index moved.
+// SameNews reports whether v and old are equal in everything that subscribers are notified of.
+// Changes of the revision window or the applied index, for example, do not count.
 func (v *View) SameNews(old *View) bool {
 	return old != nil && v.Map == old.Map && v.Auth == old.Auth && v.CompactRevision == old.CompactRevision && v.HistoryFloor() == old.HistoryFloor() &&
 		v.Ownership.Epoch == old.Ownership.Epoch && v.Ownership.Serving == old.Ownership.Serving &&

@@ -6,8 +6,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestCompactedBefore: a view knows the compaction before the last one if this process saw both,
-// and does not keep the views before it.
+// A view knows the previous compaction revision if this process saw both compactions. It does not
+// know older ones.
 func TestCompactedBefore(t *testing.T) {
 	s := NewState()
 	at := func(old *View, compacted int64) *View {

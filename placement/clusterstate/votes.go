@@ -18,8 +18,9 @@ import (
 // one zone. Apply uses it, so it never changes (bounds.go).
 const maxZoneVoters = 11
 
-// seatVoters gives the placement group's free votes to members that are not learners, oldest first.
-func (s *State) seatVoters() {
+// assignVotes gives the placement group's free votes to members that are not learners, oldest
+// first.
+func (s *State) assignVotes() {
 	var voters, waiting []*kvdpb.Member
 	for _, m := range s.Members {
 		switch {
@@ -57,7 +58,7 @@ func (s *State) zoned() bool {
 func chooseByZone(voters, waiting []*kvdpb.Member) []*kvdpb.Member {
 	// A member that was never started has not published its zone.
 	waiting = slices.DeleteFunc(slices.Clone(waiting), func(m *kvdpb.Member) bool { return m.Name == "" })
-	// in counts the voters of each zone. A member without a zone is alone in one.
+	// in counts the voters of each zone. A member without a zone counts as its own zone.
 	in, most := map[string]int{}, 1
 	count := func(m *kvdpb.Member) {
 		if m.Zone != "" {
@@ -75,7 +76,7 @@ func chooseByZone(voters, waiting []*kvdpb.Member) []*kvdpb.Member {
 			best = len(chosen)
 		}
 		if n >= MaxVoters {
-			// Further votes are given for their zones alone.
+			// Votes beyond MaxVoters only serve to balance zones, so skip members without a zone.
 			waiting = slices.DeleteFunc(waiting, func(m *kvdpb.Member) bool { return m.Zone == "" })
 		}
 		if len(waiting) == 0 || n >= maxZoneVoters || n >= MaxVoters && best >= 0 {

@@ -12,8 +12,8 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// zonedState is a cluster at level 4 whose members, of which the first five vote, have said one at
-// a time that they are in these zones; "-" is none.
+// zonedState returns a cluster at level 4 with one member per character of zones, where "-" means
+// no zone. The first five members vote. The members publish their zones one at a time.
 func zonedState(t *testing.T, zones string) *State {
 	s := servingState(t, len(zones))
 	s.Level = version.Level4
@@ -30,7 +30,7 @@ func publish(t *testing.T, s *State, id uint64, zone rune) {
 	want(t, none, do(s, &kvdpb.UpdateMember{Member: &kvdpb.Member{Id: id, Name: fmt.Sprint("m", id), Zone: strings.Trim(string(zone), "-")}}))
 }
 
-// join adds a member, which starts in a zone unless that is 0.
+// join adds a member and publishes its zone. If zone is 0, the member is not started.
 func join(t *testing.T, s *State, id uint64, zone rune) {
 	want(t, none, s.AddMember(&kvdpb.AddMember{Member: &kvdpb.Member{Id: id, PeerUrls: []string{fmt.Sprint("http://new", id)}}}))
 	if zone != 0 {
@@ -38,7 +38,7 @@ func join(t *testing.T, s *State, id uint64, zone rune) {
 	}
 }
 
-// voters are the zones of those who vote, by their ids.
+// voters returns the zones of the voting members, in order of member ID.
 func voters(s *State) (zones string) {
 	for _, m := range s.View(nil, 1).Members {
 		if m.Votes {
@@ -48,21 +48,21 @@ func voters(s *State) (zones string) {
 	return zones
 }
 
-func TestVotesOfANewCluster(t *testing.T) {
+func TestInitialVotersAreSpreadOverZones(t *testing.T) {
 	for zones, voting := range map[string]string{
 		"-------":     "-----",
 		"abcabc":      "abcab",
 		"aaabcbcbc":   "aaabcbc",
 		"aaabbbccc":   "aaabbbc",
 		"aaaaabbbccc": "aaaaabbbccc",
-		"aaabbbb":     "aaabb", // two zones: nothing would help
+		"aaabbbb":     "aaabb", // with two zones, no choice survives the loss of either
 		"aaabc--":     "aaabc",
 	} {
 		require.Equal(t, voting, voters(zonedState(t, zones)), zones)
 	}
 }
 
-func TestVotesOfMembersThatComeAndGo(t *testing.T) {
+func TestVotersStaySpreadOverZonesAsMembersChange(t *testing.T) {
 	s := zonedState(t, "abc")
 	join(t, s, 4, 'a')
 	require.Equal(t, "abc", voters(s), "with two of four votes, zone a could not be lost")

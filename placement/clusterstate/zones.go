@@ -2,11 +2,11 @@ package clusterstate
 
 import "github.com/kvd-io/kvd/proto/kvdpb"
 
-// Zone returns the zone of a member, or of one that departs; empty if it has none.
+// Zone returns the zone of a current or departing member. It is empty if the member has none.
 func (v *View) Zone(member uint64) string { return v.Peer(member).GetZone() }
 
-// Neighbours counts those of a shard's replicas that lie in the zone of a member, without the
-// member's own. A member without a zone has none.
+// Neighbours counts the shard's replicas on other members in the same zone as member. It returns 0
+// if member has no zone.
 func (v *View) Neighbours(d *kvdpb.Descriptor, member uint64) (n int) {
 	zone := v.Zone(member)
 	if zone == "" {

@@ -13,30 +13,31 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// pastStory is a cluster whose sequencer notes a moment each second with writes, and raises the
-// floor each minute, as package placement does.
-type pastStory struct {
+// historyScenario simulates package placement: it records a timestamp in every second that has
+// writes, and raises the history floor every minute.
+type historyScenario struct {
 	t        *testing.T
 	s        *State
 	clock    time.Time
 	revision int64
 }
 
-// TestHistoryStory reports how far back history reaches while a clock is moved by hand.
+// TestHistoryRetentionScenario checks how much history is retained, on a manual clock. The commands
+// are:
 //
-//	write minutes=M per-second=N   goes on for M minutes with N revisions a second
-//	idle minutes=M                 goes on without writes
-//	set-clock seconds=N            sets the clock forward or, with a minus, back
-//	compact [back=N]               compacts up to N revisions before the newest
-//	keep seconds=N                 sets history-seconds
-//	full, room                     the alarm NOSPACE stands, or is taken back
-//	at hh:mm:ss                    which revisions were the newest at a time?
-func TestHistoryStory(t *testing.T) {
-	p := &pastStory{t: t, s: historyState(t), clock: time.Date(2026, 12, 23, 8, 0, 0, 0, time.UTC), revision: 10}
+//	write minutes=M per-second=N  writes N revisions per second for M minutes
+//	idle minutes=M                lets M minutes pass without writes
+//	set-clock seconds=N           sets the clock forward, or back if N is negative
+//	compact [back=N]              compacts up to N revisions before the newest
+//	keep seconds=N                sets history-seconds
+//	full, room                    raises or clears the NOSPACE alarm
+//	at hh:mm:ss                   prints the revisions that were the newest at that time
+func TestHistoryRetentionScenario(t *testing.T) {
+	p := &historyScenario{t: t, s: historyState(t), clock: time.Date(2026, 12, 23, 8, 0, 0, 0, time.UTC), revision: 10}
 	datadriven.RunTest(t, "testdata/history", func(t *testing.T, d *datadriven.TestData) string { return p.run(d) })
 }
 
-func (p *pastStory) run(d *datadriven.TestData) string {
+func (p *historyScenario) run(d *datadriven.TestData) string {
 	number := func(name string, n int64) int64 {
 		d.MaybeScanArgs(p.t, name, &n)
 		return n
@@ -81,7 +82,7 @@ func (p *pastStory) run(d *datadriven.TestData) string {
 	return p.reach()
 }
 
-func (p *pastStory) reach() string {
+func (p *historyScenario) reach() string {
 	v := p.s.View(nil, 1)
 	since := "?"
 	if m, ok := v.Times().Of(v.HistoryFloor()); ok {

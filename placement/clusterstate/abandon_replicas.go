@@ -6,9 +6,9 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// GiveUps returns the commands that give up joining replicas whose members are lost: removed, or
-// gone for too long. Such a replica blocks its shard, which can be neither repaired nor split
-// during a replica change.
+// GiveUps returns commands that remove the joining replicas of members that were removed or have
+// been unreachable for too long. Such a replica blocks its shard, which can be neither repaired nor
+// split during a replica change.
 func GiveUps(v *View, lost func(member uint64) bool) []*kvdpb.PlacementCommand {
 	var commands []*kvdpb.PlacementCommand
 	for _, d := range v.Map.Live() {
@@ -19,7 +19,7 @@ func GiveUps(v *View, lost func(member uint64) bool) []*kvdpb.PlacementCommand {
 	return commands
 }
 
-// Removal is the command that takes a replica out of its shard.
+// Removal returns the command that starts removing a replica from its shard.
 func Removal(d *kvdpb.Descriptor, r *kvdpb.Replica) *kvdpb.PlacementCommand {
 	return &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_RemoveReplica{
 		RemoveReplica: &kvdpb.RemoveReplica{Shard: d.Shard, Config: d.Config, Replica: r.Replica}}}
