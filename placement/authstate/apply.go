@@ -16,9 +16,9 @@ import (
 // Change names the users and roles that a command changed, added or deleted.
 type Change struct{ Users, Roles []string }
 
-// Apply carries out a command. It returns the state afterwards, which is s itself
-// where nothing changed, what changed in it, and etcd's error if the command was
-// refused.
+// Apply applies a command. It returns the new state, the users and roles that changed, and etcd's
+// error if the command was rejected. For a command that was applied before, it returns s and the
+// original outcome.
 func (s *State) Apply(cmd *kvdpb.AuthCommand) (*State, Change, error) {
 	for _, o := range s.recent {
 		if o.Id == cmd.GetId() {
@@ -41,7 +41,7 @@ func (s *State) Apply(cmd *kvdpb.AuthCommand) (*State, Change, error) {
 	return &e.next, e.change, err
 }
 
-// refusalOf is the error that an outcome remembers.
+// refusalOf returns the error recorded in an outcome, or nil if the command succeeded.
 func refusalOf(o *kvdpb.AuthOutcome) error {
 	if o.Refusal == "" {
 		return nil
@@ -49,7 +49,7 @@ func refusalOf(o *kvdpb.AuthOutcome) error {
 	return Error(o.Refusal)
 }
 
-// Error returns etcd's error of a text, as a client gets it.
+// Error returns the etcd gRPC error that has the given message.
 func Error(text string) error {
 	for _, err := range refusals {
 		if status.Convert(err).Message() == text {
@@ -73,7 +73,7 @@ type edit struct {
 	old    *State
 	next   State
 	change Change
-	// effective: the revision rises.
+	// effective is true if the edit increments the auth revision.
 	effective bool
 }
 
@@ -83,7 +83,7 @@ func (e *edit) apply(cmd *kvdpb.AuthCommand) error {
 	}
 	switch c := cmd.GetChange().(type) {
 	case *kvdpb.AuthCommand_Switch:
-		return e.turn(c.Switch)
+		return e.setEnabled(c.Switch)
 	case *kvdpb.AuthCommand_AddUser:
 		return e.addUser(c.AddUser)
 	case *kvdpb.AuthCommand_DeleteUser:
@@ -106,9 +106,9 @@ func (e *edit) apply(cmd *kvdpb.AuthCommand) error {
 	return rpctypes.ErrGRPCInvalidAuthMgmt
 }
 
-// turn turns auth on or off. Doing so twice changes nothing, as in etcd. Turning
-// it on leaves the revision alone, as in etcd; the version changes.
-func (e *edit) turn(c *kvdpb.AuthSwitch) error {
+// setEnabled enables or disables authentication, and is idempotent. As in etcd, enabling does not
+// increment the auth revision, but it does change State.Version.
+func (e *edit) setEnabled(c *kvdpb.AuthSwitch) error {
 	if c.GetOn() == e.old.enabled {
 		return nil
 	}
@@ -186,8 +186,8 @@ func (e *edit) deleteUser(name string) error {
 	return nil
 }
 
-// changePassword gives a user another password, and voids its tokens. A user
-// without password stays one, as in etcd.
+// changePassword sets a user's password and invalidates the user's tokens. As in etcd, a user that
+// was created without a password does not get one.
 func (e *edit) changePassword(c *kvdpb.AuthPutUser) error {
 	old := e.old.users[c.GetName()]
 	if old == nil {
@@ -252,7 +252,7 @@ func (e *edit) addRole(name string) error {
 	return nil
 }
 
-// deleteRole deletes a role, also from its users.
+// deleteRole deletes a role and revokes it from all users.
 func (e *edit) deleteRole(name string) error {
 	switch {
 	case e.old.enabled && name == Root:
@@ -312,11 +312,12 @@ func sameRange(a, b *kvdpb.AuthPermission) bool {
 	return bytes.Equal(a.GetKey(), b.GetKey()) && bytes.Equal(a.GetRangeEnd(), b.GetRangeEnd())
 }
 
-// validRange reports whether a permission's range holds a key: one key, a range, or all from a key
-// on.
+// validRange reports whether key and end describe a single key, a non-empty range or an open-ended
+// range.
 func validRange(key, end []byte) bool {
 	return len(key) > 0 && (len(end) == 0 || bytes.Compare(key, end) < 0 || OpenEnd(end))
 }
 
-// OpenEnd reports whether a range end means "all keys from the first one on".
+// OpenEnd reports whether end is "\x00", which in etcd's API means that the range has no upper
+// bound.
 func OpenEnd(end []byte) bool { return len(end) == 1 && end[0] == 0 }

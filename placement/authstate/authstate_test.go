@@ -12,14 +12,14 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// world is a state and the next command's id.
-type world struct {
+// fixture holds a state and the ID of the last command.
+type fixture struct {
 	t  require.TestingT
 	s  *State
 	id uint64
 }
 
-func (w *world) apply(c *kvdpb.AuthCommand) error {
+func (w *fixture) apply(c *kvdpb.AuthCommand) error {
 	w.id++
 	c.Id, c.Checked = w.id, w.s.Version()
 	before := w.s.Proto()
@@ -72,10 +72,10 @@ func forbid(role, key, end string) *kvdpb.AuthCommand {
 		Role: role, Permission: &kvdpb.AuthPermission{Key: []byte(key), RangeEnd: []byte(end)}}}}
 }
 
-// TestCommandsAsEtcd goes through etcd's rules, with its errors, and through the
-// auth revisions that etcd answers on the way.
-func TestCommandsAsEtcd(t *testing.T) {
-	w := &world{t: t, s: New()}
+// TestCommandsBehaveAsInEtcd checks that each command gives the same error and auth revision as in
+// etcd.
+func TestCommandsBehaveAsInEtcd(t *testing.T) {
+	w := &fixture{t: t, s: New()}
 	const read, write = kvdpb.AuthPermission_READ, kvdpb.AuthPermission_WRITE
 	for i, step := range []struct {
 		c        *kvdpb.AuthCommand
@@ -136,8 +136,8 @@ func TestCommandsAsEtcd(t *testing.T) {
 	}
 }
 
-func TestDeletedRoleIsTakenFromItsUsers(t *testing.T) {
-	w := &world{t: t, s: New()}
+func TestDeletedRoleIsRevokedFromUsers(t *testing.T) {
+	w := &fixture{t: t, s: New()}
 	for _, c := range []*kvdpb.AuthCommand{addRole("a"), addRole("b"), addUser("u"), grant("u", "b"), grant("u", "a")} {
 		require.NoError(t, w.apply(c))
 	}
@@ -147,10 +147,10 @@ func TestDeletedRoleIsTakenFromItsUsers(t *testing.T) {
 	require.Equal(t, []byte("hash"), w.s.User("u").PasswordHash)
 }
 
-// TestGenerationsNeverComeBack: a token of a deleted user, or of one with another
-// password, must not fit the next user of that name.
-func TestGenerationsNeverComeBack(t *testing.T) {
-	w := &world{t: t, s: New()}
+// Tokens contain the user's generation. If a generation were reused, a token from before a password
+// change or a deletion would become valid again.
+func TestUserGenerationsAreNotReused(t *testing.T) {
+	w := &fixture{t: t, s: New()}
 	seen := map[uint64]bool{}
 	for range 3 {
 		require.NoError(t, w.apply(addUser("u")))
@@ -187,7 +187,7 @@ func TestCommandAppliesOnce(t *testing.T) {
 	require.Equal(t, rpctypes.ErrGRPCAuthOldRevision, err)
 }
 
-func TestFromProtoRefusesWhatCannotBe(t *testing.T) {
+func TestFromProtoRejectsInvalidState(t *testing.T) {
 	for _, bad := range []*kvdpb.AuthState{
 		{Enabled: true},
 		{Revision: 1, Enabled: true},
@@ -201,11 +201,11 @@ func TestFromProtoRefusesWhatCannotBe(t *testing.T) {
 	}
 }
 
-// TestRandomCommands: whatever comes, the state can be written and read back, the
-// version never repeats with another content, and root stays while auth is on.
+// After any sequence of commands, the state survives serialization, users and roles change only
+// with a new revision, and root exists while authentication is enabled.
 func TestRandomCommands(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		w := &world{t: t, s: New()}
+		w := &fixture{t: t, s: New()}
 		names := rapid.SampledFrom([]string{"", "root", "a", "b"})
 		for i := range rapid.IntRange(1, 60).Draw(t, "commands") {
 			a, b := names.Draw(t, fmt.Sprint("a", i)), names.Draw(t, fmt.Sprint("b", i))

@@ -10,7 +10,7 @@ type Standby struct {
 	Name   string
 	// Session numbers the runs of the tool that feeds the cluster.
 	Session uint64
-	// Copying means that the data is not yet the state of any revision.
+	// Copying is true while the data is incomplete and does not match any revision of the source.
 	Copying bool
 }
 
@@ -36,10 +36,11 @@ func (b *Standby) mark(version uint64) uint64 {
 	return version
 }
 
-// Standby is what the cluster is a standby of; nil for an ordinary one.
+// Standby returns the cluster's standby status, or nil if the cluster is not a standby.
 func (s *State) Standby() *Standby { return s.standby }
 
-// WithStandby is the state of a cluster that is a standby, or, with nil, an ordinary one.
+// WithStandby returns a copy of s with the standby status b. A nil b means that the cluster is not
+// a standby.
 func (s *State) WithStandby(b *Standby) *State {
 	next := *s
 	next.standby = b

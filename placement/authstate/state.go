@@ -17,11 +17,13 @@ const (
 	SecretBytes = 32
 	// firstRevision is the auth revision of a new cluster, as in etcd.
 	firstRevision = 1
-	// maxRecent bounds the outcomes that are remembered. The state depends on it: it never changes.
+	// maxRecent is the number of command outcomes that are kept to detect retries. It affects the
+	// replicated state, so it must never change.
 	maxRecent = 64
 )
 
-// State is the state of auth. It is immutable, with everything that it returns.
+// State holds the users and roles. It is immutable, and callers must not modify what its methods
+// return.
 type State struct {
 	enabled  bool
 	revision uint64
@@ -29,7 +31,7 @@ type State struct {
 	users    map[string]*kvdpb.AuthUser
 	roles    map[string]*kvdpb.AuthRole
 	recent   []*kvdpb.AuthOutcome
-	// standby is nil in an ordinary cluster. It is no part of the message.
+	// standby is nil unless the cluster is a standby. Proto does not include it.
 	standby *Standby
 }
 
@@ -54,7 +56,7 @@ func (s *State) Version() uint64 {
 	return s.standby.mark(version)
 }
 
-// Secret signs the simple tokens. It must not be shown anywhere.
+// Secret returns the key that signs simple tokens. It must never be logged or displayed.
 func (s *State) Secret() []byte { return s.secret }
 
 // User returns a user; nil if there is none.
@@ -69,8 +71,8 @@ func (s *State) Users() []string { return slices.Sorted(maps.Keys(s.users)) }
 // Roles returns the names of all roles, sorted.
 func (s *State) Roles() []string { return slices.Sorted(maps.Keys(s.roles)) }
 
-// Proto returns the state as a message, in an order that depends on nothing but
-// the state. Users and roles in it are shared.
+// Proto returns the state as a message, in a deterministic order. The message shares users and
+// roles with the state.
 func (s *State) Proto() *kvdpb.AuthState {
 	p := s.Meta()
 	for _, name := range s.Users() {
@@ -87,8 +89,8 @@ func (s *State) Meta() *kvdpb.AuthState {
 	return &kvdpb.AuthState{Enabled: s.enabled, Revision: s.revision, Secret: s.secret, Recent: s.recent}
 }
 
-// FromProto makes a state of its message, which it takes over. It refuses one
-// that no sequence of commands leads to. No message is a new cluster's.
+// FromProto builds a state from p and takes ownership of p. It returns an error if p is
+// inconsistent. A nil p gives the state of a new cluster.
 func FromProto(p *kvdpb.AuthState) (*State, error) {
 	if p == nil || p.Revision == 0 {
 		if len(p.GetUsers())+len(p.GetRoles()) > 0 || p.GetEnabled() {
