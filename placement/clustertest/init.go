@@ -9,12 +9,12 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// Cut makes the first shards of members, one more than there are keys to cut at. It is
-// clusterstate.FirstShards.
+// Cut builds a cluster's initial shards, one more than there are split keys. Pass
+// clusterstate.FirstShards, which this package cannot import.
 type Cut func(members []*kvdpb.Member, splitKeys [][]byte) ([]*kvdpb.Descriptor, error)
 
-// Init is the first entry of a cluster of members with ids 1 to n, which are called m1 to mn, and
-// one shard, number 2, or further ones from the given keys on.
+// Init returns the bootstrap entry of a test cluster. The members have the IDs 1, 2, ... and the
+// names m1, m2, ... The first shard has the ID 2, and each split key adds a shard.
 func Init(t testing.TB, cut Cut, members int, splitKeys ...string) *kvdpb.PlacementInit {
 	t.Helper()
 	in := &kvdpb.PlacementInit{ClusterId: 77}
