@@ -6,14 +6,15 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// lostAfter is how long a member must be gone before replicas that are joining on it are given up.
+// lostAfter is how long a member must be disconnected before the addition of replicas to it is
+// abandoned.
 const lostAfter = time.Minute
 
-// absences remembers since when members are not connected.
+// absences maps each disconnected member to the time at which it was first seen disconnected.
 type absences map[uint64]time.Time
 
-// look records which members are connected now.
-func (a absences) look(members []*kvdpb.Member, alive func(uint64) bool, now time.Time) {
+// observeMembers records which members are connected now.
+func (a absences) observeMembers(members []*kvdpb.Member, alive func(uint64) bool, now time.Time) {
 	for _, m := range members {
 		if _, noted := a[m.Id]; alive(m.Id) {
 			delete(a, m.Id)
@@ -23,25 +24,25 @@ func (a absences) look(members []*kvdpb.Member, alive func(uint64) bool, now tim
 	}
 }
 
-// lost reports whether a member has been gone for long.
+// lost reports whether a member has been disconnected for at least lostAfter.
 func (a absences) lost(member uint64, now time.Time) bool { return a.away(member, now, lostAfter) }
 
-// away reports whether a member has been gone for at least so long.
+// away reports whether a member has been disconnected for at least the given duration.
 func (a absences) away(member uint64, now time.Time, long time.Duration) bool {
 	since, gone := a[member]
 	return gone && now.Sub(since) >= long
 }
 
-// Absences returns since when each other member has been disconnected from this one, at the
-// earliest since this member's start. Removed members are omitted.
+// Absences returns the time at which each disconnected member lost its connection to this member.
+// No time is earlier than this member's start. Removed members are omitted.
 func (n *Node) Absences() map[uint64]time.Time {
-	a, members := &n.scheduler.attendance, n.Members()
+	a, members := &n.scheduler.times, n.Members()
 	a.Lock()
 	defer a.Unlock()
 	if n.cfg.Alive != nil {
-		// The scheduler may not have heard of a loss or a return.
+		// Refresh first, because the scheduler may not have noticed a disconnect or reconnect yet.
 		was := len(a.absences)
-		if a.absences.look(members, n.cfg.Alive, time.Now()); len(a.absences) > was {
+		if a.absences.observeMembers(members, n.cfg.Alive, time.Now()); len(a.absences) > was {
 			n.scheduler.lost.signal()
 		}
 	}

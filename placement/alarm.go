@@ -9,22 +9,23 @@ import (
 
 // RaiseAlarm activates an alarm on all members. When it returns, this member has applied it.
 func (n *Node) RaiseAlarm(ctx context.Context, a *kvdpb.Alarm) error {
-	return n.updates.updateAndFollow(ctx, &kvdpb.RaiseAlarm{Alarm: a})
+	return n.updates.updateAndWait(ctx, &kvdpb.RaiseAlarm{Alarm: a})
 }
 
-// ClearAlarm ends an alarm on all members; with anyCause all of its member and
-// type. When it returns, this member has applied that.
+// ClearAlarm deactivates an alarm on all members. If anyCause is true, it clears all alarms with
+// the same member and type, whatever their cause. When it returns, this member has applied the
+// change.
 func (n *Node) ClearAlarm(ctx context.Context, a *kvdpb.Alarm, anyCause bool) error {
-	return n.updates.updateAndFollow(ctx, &kvdpb.ClearAlarm{Alarm: a, AnyCause: anyCause})
+	return n.updates.updateAndWait(ctx, &kvdpb.ClearAlarm{Alarm: a, AnyCause: anyCause})
 }
 
 // SetDowngrade records the downgrade target version. An empty target cancels the downgrade.
 func (n *Node) SetDowngrade(ctx context.Context, target string) error {
-	return n.updates.updateAndFollow(ctx, &kvdpb.Downgrade{Target: target})
+	return n.updates.updateAndWait(ctx, &kvdpb.Downgrade{Target: target})
 }
 
-// updateAndFollow commits a change and waits until this member has applied it.
-func (u *updater) updateAndFollow(ctx context.Context, change any) error {
+// updateAndWait commits a change and waits until this member has applied it.
+func (u *updater) updateAndWait(ctx context.Context, change any) error {
 	if _, _, err := u.update(ctx, clusterstate.Command(change)); err != nil {
 		return err
 	}

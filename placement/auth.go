@@ -29,9 +29,9 @@ func (n *Node) ChangeAuth(ctx context.Context, cmd *kvdpb.AuthCommand) error {
 				return nil, true, errors.New("cannot determine whether the change was applied: too many changes followed it")
 			}
 		}
-		res, doubt, err := n.updates.updateOnce(ctx, clusterstate.Command(cmd))
-		sent = sent || doubt
-		return res, doubt, err
+		res, ambiguous, err := n.updates.updateOnce(ctx, clusterstate.Command(cmd))
+		sent = sent || ambiguous
+		return res, ambiguous, err
 	})
 	var rejected *RejectedError
 	if errors.As(err, &rejected) && rejected.Rejection == kvdpb.PlacementResult_AUTH_REFUSED {

@@ -12,8 +12,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// TestAuthRecords: users and roles are there again after a restart, and what was
-// deleted is not.
+// Users and roles survive a restart, and deleted ones stay deleted.
 func TestAuthRecords(t *testing.T) {
 	s := servingState(t, 1)
 	st := newMemStorage()
@@ -49,13 +48,13 @@ func TestAuthRecords(t *testing.T) {
 	require.Equal(t, []string{"root"}, s.Auth.Users())
 	require.Empty(t, s.Auth.Roles())
 
-	// A snapshot replaces what is there.
+	// They also survive a round trip through a snapshot.
 	other := newMemStorage()
 	m := NewMachine(other.open, func(*clusterstate.View) {})
 	_, err := m.Open(nil)
 	require.NoError(t, err)
 	m.state = s
-	m.show(index)
+	m.publishView(index)
 	snapshot, err := m.PrepareSnapshot()
 	require.NoError(t, err)
 	_, got, err := readSnapshot(bytes.NewReader(snapshot.([]byte)))

@@ -10,7 +10,7 @@ import (
 	"github.com/kvd-io/kvd/placement/sequencer"
 )
 
-// benchNode is a sequencer of one member with a log in memory.
+// benchNode returns the sequencer of a single-member cluster with an in-memory log.
 func benchNode(b *testing.B) *Node {
 	log := newFakeLog()
 	n := log.attach(b, 1, func(r Raft) *Node {
@@ -27,7 +27,7 @@ func benchNode(b *testing.B) *Node {
 	return n
 }
 
-// BenchmarkAllocate is the function call of the sequencer's own member.
+// BenchmarkAllocate measures the fast path on the sequencer's own member.
 func BenchmarkAllocate(b *testing.B) {
 	n := benchNode(b)
 	ctx := context.Background()
@@ -63,7 +63,7 @@ func BenchmarkAllocateParallel(b *testing.B) {
 	})
 }
 
-// BenchmarkAnswer is what a message of another member costs the sequencer.
+// BenchmarkAnswer measures how long the sequencer takes to handle a request from another member.
 func BenchmarkAnswer(b *testing.B) {
 	n := benchNode(b)
 	b.ReportAllocs()

@@ -25,8 +25,8 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// cluster is a cluster of nodes in one bubble of fake time: a log in memory, and a
-// network whose frames take a moment and may be lost.
+// cluster is a set of nodes in a synctest bubble, with an in-memory log and a network that delays
+// frames and can drop them.
 type cluster struct {
 	t     *testing.T
 	log   *fakeLog
@@ -37,21 +37,22 @@ type cluster struct {
 		nodes map[uint64]*Node
 		// severed pairs exchange no frames.
 		severed map[[2]uint64]bool
-		// drop, if set, decides about each frame.
+		// drop, if set, reports whether to drop a frame.
 		drop func(from, to uint64) bool
-		// old members know nothing of levels; stamps are those of the others' directories.
+		// old marks members that act like a release without the Level and Remove RPCs. stamps holds
+		// the level that each data directory is marked with.
 		old map[uint64]bool
-		// judged are the members that had to say whether another one may be removed.
+		// judged lists the members that ran a removal check.
 		judged []uint64
 		stamps map[uint64]version.Level
 	}
-	// raiseTo is that of members that boot.
+	// raiseTo is the Config.RaiseTo of members that start from now on.
 	raiseTo     version.Level
 	disks       map[uint64]*memStorage
 	incarnation uint64
 	wires       sync.WaitGroup
 	latency     time.Duration
-	// servings counts the lines of the logs by which members say that they are the sequencer.
+	// servings counts the log messages "this member is the sequencer".
 	servings atomic.Int64
 }
 
@@ -170,7 +171,7 @@ func (c *cluster) isolate(id uint64, cut bool) {
 	}
 }
 
-// kill ends a process; what it had not synced is lost.
+// kill crashes a member, which loses its unsynced data.
 func (c *cluster) kill(id uint64) {
 	c.mu.Lock()
 	n := c.mu.nodes[id]

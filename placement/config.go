@@ -15,7 +15,7 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// ReadMode says how the sequencer makes sure that it still is the sequencer.
+// ReadMode selects how the sequencer verifies that it has not been replaced.
 type ReadMode uint8
 
 const (
@@ -33,19 +33,19 @@ type Config struct {
 	Member, Replica, Incarnation uint64
 	// Raft is the local replica of the placement group.
 	Raft Raft
-	// Open opens the replica's records; called by the state machine.
+	// Open opens the replica's storage. The state machine calls it.
 	Open func() (clusterstate.Storage, error)
-	// Init is the first entry, on the members that a new cluster begins with; nil
-	// elsewhere.
+	// Init is the first log entry of a new cluster. It is nil except on the initial members.
 	Init *kvdpb.PlacementInit
-	// Send gives a frame to another member's HandleFrame. It must not block, and
-	// copies the frame. Order is kept while a connection lasts.
+	// Send sends a frame to another member's HandleFrame. It must not block, and must copy the
+	// frame. Frames on the same connection arrive in order.
 	Send func(to uint64, frame []byte) error
 	// Conn gives a connection to another member's Placement service.
 	Conn func(to uint64) (grpc.ClientConnInterface, error)
 	// Alive reports whether another member is connected. The scheduler is off without it.
 	Alive func(member uint64) bool
-	// Accepts reports whether another member is fit to become the sequencer; nil for always.
+	// Accepts reports whether another member is healthy enough to become the sequencer. If Accepts
+	// is nil, every member is.
 	Accepts func(ctx context.Context, member uint64) bool
 	// Removal returns the reason why a member must not be removed now, or nil. It may take several
 	// seconds. If nil, removals are not checked.
@@ -63,7 +63,7 @@ type Config struct {
 	ReadMode ReadMode
 	// Election is raft's election timeout: 1 s if zero. It paces retries.
 	Election time.Duration
-	// Clock is the clock of leases, BootClock if nil.
+	// Clock measures read leases. It defaults to sequencer.BootClock.
 	Clock  func() time.Duration
 	Logger *zap.Logger
 }

@@ -11,22 +11,23 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// When the sequencer crashes, the revisions of its last second have no time yet. If the cluster
-// then has no quorum for a while, dating them afterward would leave them out of a restore or undo
-// to a time during the outage.
+// When the sequencer crashes, the revisions of its last second have no timestamp yet. If the
+// cluster then has no quorum for a while, giving them the time of the recovery would exclude them
+// from a restore or undo to a time during the outage.
 //
 // Each acknowledged write is in the raft logs of a majority of its shard's replicas. Each member
 // reports until when it may have stored writes: until it lost the leader or, if it has restarted,
 // until it last wrote to its log. If a majority of every shard responds, the latest of these times
 // is no earlier than any acknowledged write.
 
-// minOutage is the shortest outage after which a member that kept running reports its beginning. An
-// ordinary failover is shorter, and is dated accurately enough at its end.
+// minOutage is the shortest outage whose start time a member that kept running reports. An ordinary
+// failover is shorter, so its end time is an accurate enough timestamp.
 const minOutage = 5 * time.Second
 
 // outage is a member's latest period without a leader.
 type outage struct {
-	// began is zero if it is unknown. term is that of the leader that ended the outage, or 0.
+	// began is the start of the outage, or zero if unknown. term is the raft term of the leader
+	// that ended the outage, or 0 while the outage lasts.
 	began time.Time
 	term  uint64
 	// survived is set if the outage began while this process was running.
@@ -42,8 +43,8 @@ func (o *outage) observe(led bool, term uint64, now time.Time) {
 	}
 }
 
-// lastWrite returns until when the member may have stored writes before a term, in milliseconds,
-// or 0 if that may be just now.
+// lastWrite returns the latest time, in Unix milliseconds, at which the member may have stored a
+// write from before the given term. It returns 0 if it knows no bound earlier than the present.
 func (o *outage) lastWrite(term uint64, now time.Time) int64 {
 	if o.began.IsZero() || o.term != 0 && o.term != term || o.survived && now.Sub(o.began) < minOutage {
 		return 0
@@ -57,14 +58,14 @@ func (s *service) LastWrite(_ context.Context, req *kvdpb.LastWriteRequest) (*kv
 }
 
 func (w *leaderWatch) lastWrite(term uint64) int64 {
-	w.noting.Lock()
-	defer w.noting.Unlock()
+	w.checkMu.Lock()
+	defer w.checkMu.Unlock()
 	return w.outage.lastWrite(term, time.Now())
 }
 
-// dateBeforeCrash dates the revisions that earlier sequencers left without a time, if an outage
-// followed. Otherwise keep dates them at the present.
-func (h *historyKeeper) dateBeforeCrash() {
+// timestampBeforeCrash gives the time of the crash to the revisions that earlier sequencers left
+// without a timestamp, if an outage followed. Otherwise keep gives them the current time.
+func (h *historyKeeper) timestampBeforeCrash() {
 	v, inherited := h.View(), h.sequencing.seq.Inherited()
 	_, term := h.cfg.Raft.Leader()
 	if term == h.term {
@@ -77,7 +78,7 @@ func (h *historyKeeper) dateBeforeCrash() {
 	}
 	at := crashTime(v.Map.Live(), h.askLastWrites(v, term))
 	// A time outside these bounds comes from a wrong clock or from copied files.
-	if at == 0 || at < newest.UnixMillis-noteEvery.Milliseconds() || at > time.Now().UnixMilli() {
+	if at == 0 || at < newest.UnixMillis-timestampInterval.Milliseconds() || at > time.Now().UnixMilli() {
 		return
 	}
 	cmd := &kvdpb.KeepHistory{Revision: inherited, UnixMillis: at}
@@ -86,13 +87,13 @@ func (h *historyKeeper) dateBeforeCrash() {
 	}
 }
 
-// askLastWrites returns the answers of the members that respond.
+// askLastWrites returns the last write time of each member that responds.
 func (h *historyKeeper) askLastWrites(v *clusterstate.View, term uint64) map[uint64]int64 {
 	answers := map[uint64]int64{h.cfg.Member: h.leader.lastWrite(term)}
 	if answers[h.cfg.Member] == 0 {
 		return answers
 	}
-	ctx, cancel := context.WithTimeout(h.ctx, noteEvery)
+	ctx, cancel := context.WithTimeout(h.ctx, timestampInterval)
 	defer cancel()
 	for _, m := range v.Members {
 		if m.Id == h.cfg.Member || h.cfg.Alive != nil && !h.cfg.Alive(m.Id) {
@@ -109,7 +110,8 @@ func (h *historyKeeper) askLastWrites(v *clusterstate.View, term uint64) map[uin
 	return answers
 }
 
-// crashTime returns the latest of the members' last writes, or 0 if a write may be later.
+// crashTime returns the latest of the members' last write times. It returns 0 if a later write is
+// possible, because a member has no bound or a shard's quorum did not respond.
 func crashTime(shards []*kvdpb.Descriptor, lastWrites map[uint64]int64) (latest int64) {
 	for _, at := range lastWrites {
 		if at == 0 {

@@ -15,7 +15,7 @@
 // A Node consists of components that share the member's replica (local.go) and declare their other
 // dependencies:
 //
-//   - claimant (tenure.go, handover.go): the ownership, from claim to handover.
+//   - claimant (claim.go, handover.go): the ownership, from claim to handover.
 //   - sequencing (sequencing.go): connects the sequencer and its client to raft and the mesh.
 //   - updater (update.go, removal.go, members.go): changes that members request from the owner.
 //   - groupKeeper (group.go): the group's raft membership.

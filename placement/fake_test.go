@@ -20,7 +20,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// memStorage is a Storage in memory. What was not synced is lost by crash.
+// memStorage is an in-memory Storage. Its crash method discards unsynced writes.
 type memStorage struct {
 	mu struct {
 		sync.Mutex
@@ -94,20 +94,21 @@ func testInit(t testing.TB, members int, splitKeys ...string) *kvdpb.PlacementIn
 	return clustertest.Init(t, clusterstate.FirstShards, members, splitKeys...)
 }
 
-// fakeLog is the log of one group in memory: entries apply on each replica when
-// the test, or the replica's goroutine, lets them.
+// fakeLog is an in-memory raft log that all replicas of one group share. The test controls which
+// replica leads and which replicas are cut off.
 type fakeLog struct {
 	mu struct {
 		sync.Mutex
 		term    uint64
 		leader  uint64
 		entries [][]byte
-		// cut members neither lead, commit nor read.
+		// cut holds the partitioned members, which cannot propose, apply or read.
 		cut map[uint64]bool
 		// delay is how long each proposal and read takes.
 		delay time.Duration
 		nodes map[uint64]*fakeReplica
-		// followers were added as non-voting replicas, in so many tries.
+		// followers holds the replicas that were added as non-voting. follows counts the attempted
+		// membership changes.
 		followers map[uint64]uint64
 		follows   int
 	}
@@ -127,19 +128,18 @@ type fakeReplica struct {
 	id      uint64
 	machine *Machine
 	node    *Node
-	// applyMu makes Apply one at a time.
+	// applyMu serializes calls to Apply.
 	applyMu sync.Mutex
 	applied int
 	gone    bool
 	results map[int]*kvdpb.PlacementResult
-	// swallow makes the next proposals vanish, with no word to their proposer until
-	// it gives up.
+	// swallow is the number of upcoming proposals to drop silently, so that the proposer times out.
 	swallow int
-	// lose makes the next proposals apply without their proposer being told.
+	// lose is the number of upcoming proposals that are applied but return an unknown outcome.
 	lose int
 }
 
-// attach adds a node's replica and applies what the log holds above its state.
+// attach adds and starts a node, and applies the log entries after its applied index.
 func (l *fakeLog) attach(t testing.TB, id uint64, make func(Raft) *Node) *Node {
 	t.Helper()
 	r := &fakeReplica{log: l, id: id, results: map[int]*kvdpb.PlacementResult{}}
@@ -174,7 +174,7 @@ func (l *fakeLog) cut(id uint64, cut bool) {
 	l.spread()
 }
 
-// detach ends a replica: nothing is applied by it any more.
+// detach stops a replica from applying entries and removes it from the log's set.
 func (l *fakeLog) detach(id uint64) {
 	l.mu.Lock()
 	r := l.mu.nodes[id]
@@ -304,8 +304,8 @@ func (r *fakeReplica) TransferLeader(to uint64) error {
 
 func (r *fakeReplica) Campaign() error { return r.TransferLeader(r.id) }
 
-// change makes the fake's first three changes of membership fail, and those of
-// a follower.
+// change applies a membership change. It fails on a follower, and for the first three attempts, to
+// exercise retries.
 func (r *fakeReplica) change(apply func()) error {
 	r.log.mu.Lock()
 	defer r.log.mu.Unlock()

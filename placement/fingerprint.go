@@ -11,8 +11,9 @@ import (
 // changes constantly and replicas lag differently, so each keeps its last few views. Two replicas
 // are compared at the largest index that both still have.
 
-// remembered is how many views a node keeps for that. They share what did not change between them.
-const remembered = 8
+// maxRecentViews is the number of views that a node keeps for this comparison. They are cheap,
+// because views share their unchanged parts.
+const maxRecentViews = 8
 
 type recentViews struct {
 	sync.Mutex
@@ -22,7 +23,7 @@ type recentViews struct {
 func (r *recentViews) add(v *clusterstate.View) {
 	r.Lock()
 	defer r.Unlock()
-	if len(r.views) == remembered {
+	if len(r.views) == maxRecentViews {
 		r.views = slices.Delete(r.views, 0, 1)
 	}
 	r.views = append(r.views, v)
@@ -34,7 +35,7 @@ func (r *recentViews) list() []*clusterstate.View {
 	return slices.Clone(r.views)
 }
 
-// StateIndexes are the raft indexes of which this member's replica remembers its state, in rising
+// StateIndexes returns the raft indexes of the views that this member still keeps, in ascending
 // order.
 func (n *Node) StateIndexes() []uint64 {
 	var all []uint64
@@ -46,8 +47,8 @@ func (n *Node) StateIndexes() []uint64 {
 	return all
 }
 
-// StateHash is the checksum of this member's replica as it was at the largest of the indexes that
-// it remembers; index is 0 if it remembers none of them.
+// StateHash returns the checksum of the cluster state at the largest of the given indexes for which
+// this member still keeps a view. index is 0 if there is no such view.
 func (n *Node) StateHash(indexes []uint64) (index, hash uint64, err error) {
 	var found *clusterstate.View
 	for _, v := range n.recent.list() {

@@ -13,9 +13,9 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// Replicas that applied the same entries have the same checksum, whether they applied them, read
-// them from the disk or got them by a snapshot; any difference shows.
-func TestReplicasHaveOneChecksum(t *testing.T) {
+// Replicas at the same index have the same checksum, whether their state came from the log, from
+// disk or from a snapshot. Any difference in the state changes the checksum.
+func TestReplicasHaveTheSameChecksum(t *testing.T) {
 	bubble(t, 3, ReadLease, func(t *testing.T, c *cluster, ctx context.Context) {
 		c.log.lead(1)
 		c.allocate(ctx, 2, 1000)
@@ -53,7 +53,7 @@ func TestReplicasHaveOneChecksum(t *testing.T) {
 		hash, err := snapshot.View(nil, at).Hash()
 		require.NoError(t, err)
 		require.Equal(t, want, hash)
-		// A refusal counts, but not in which words it is told.
+		// The checksum covers whether an auth command was rejected, but not the text of the error.
 		refused := state.Proto()
 		require.NotEmpty(t, refused.Auth.Recent)
 		refused.Auth.Recent = slices.Clone(refused.Auth.Recent)

@@ -11,7 +11,7 @@ import (
 const (
 	// firstLevelTimeout bounds AwaitFirstLevel.
 	firstLevelTimeout = 5 * time.Second
-	// lateMemberTimeout is how long it waits for a member that does not respond yet.
+	// lateMemberTimeout is how long AwaitFirstLevel waits for a member that does not respond yet.
 	lateMemberTimeout = time.Second
 	firstLevelPoll    = 50 * time.Millisecond
 )
@@ -26,23 +26,23 @@ func (n *Node) AwaitFirstLevel(ctx context.Context) {
 	risen := func(v *clusterstate.View) bool { return v.Level() > version.Level0 }
 	for began := time.Now(); ctx.Err() == nil && n.aboutToRise(ctx, time.Since(began) < lateMemberTimeout); {
 		poll, cancel := context.WithTimeout(ctx, firstLevelPoll)
-		_ = n.await(poll, risen) // the loop's condition has the result
+		_ = n.await(poll, risen) // the loop condition checks the outcome
 		cancel()
 	}
 }
 
-// aboutToRise reports whether the cluster is at level 0 and nothing but time keeps it there.
-// patient assumes that the members who hold it back are only starting.
-func (n *Node) aboutToRise(ctx context.Context, patient bool) bool {
+// aboutToRise reports whether the cluster is at level 0 and is expected to leave it soon. If
+// assumeStarting is true, members that block the raise are assumed to be still starting.
+func (n *Node) aboutToRise(ctx context.Context, assumeStarting bool) bool {
 	v := n.View()
 	if v.Level() > version.Level0 || n.cfg.RaiseTo == version.Level0 || !clusterstate.RaisesLevel(v.Settings) {
 		return false
 	}
 	for _, m := range v.Members {
 		if m.Id != n.cfg.Member && n.cfg.Alive != nil && !n.cfg.Alive(m.Id) {
-			return patient
+			return assumeStarting
 		}
 	}
 	l := n.raiser.levels(ctx, v)
-	return l.Next > l.Level || patient
+	return l.Next > l.Level || assumeStarting
 }

@@ -18,9 +18,9 @@ import (
 // Foreseen is the state that a replica of the group will have once it has applied its whole log.
 type Foreseen struct{ state *clusterstate.State }
 
-// Foresee reads the state from a storage that no replica uses, without changing
-// it, and applies what the log holds beyond. commands calls fn with the commands
-// of the entries after an index.
+// Foresee loads the state of a stopped replica and applies the rest of its log in memory, without
+// modifying the storage. commands must call fn with the command of each log entry after the given
+// index.
 func Foresee(st clusterstate.Storage, commands func(after uint64, fn func(cmd []byte) error) error) (*Foreseen, error) {
 	state, err := clusterstate.LoadState(st)
 	if err != nil {
@@ -40,11 +40,11 @@ func Foresee(st clusterstate.Storage, commands func(after uint64, fn func(cmd []
 	return &Foreseen{state}, nil
 }
 
-// State is the whole state. It must not be changed.
+// State returns the complete state. The caller must not modify it.
 func (f *Foreseen) State() *kvdpb.PlacementState { return f.state.Proto() }
 
-// ForceNewCluster applies a command to what is foreseen, and returns the command
-// for the log. An error says why it would not apply.
+// ForceNewCluster applies c to the in-memory state, and returns the encoded command to append to
+// the log. It returns an error if the replica would reject the command.
 func (f *Foreseen) ForceNewCluster(c *kvdpb.ForceNewCluster) ([]byte, error) {
 	cmd := &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_ForceNewCluster{ForceNewCluster: c}}
 	if res := f.state.Apply(cmd); res.GetRejection() != kvdpb.PlacementResult_NONE {

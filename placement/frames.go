@@ -42,7 +42,7 @@ func (n *Node) handleFrame(from uint64, frame []byte) error {
 		}
 		n.leaving.heard(from, l)
 		if l.Stage == sequencer.Drained {
-			n.claimant.yields.signal()
+			n.claimant.checkYield.signal()
 		}
 	case sequencer.FrameTake:
 		t, err := sequencer.DecodeTake(frame)
@@ -50,7 +50,7 @@ func (n *Node) handleFrame(from uint64, frame []byte) error {
 			return err
 		}
 		n.claimant.takeOver.Store(t.Epoch)
-		n.claimant.tend.signal()
+		n.claimant.checkOwnership.signal()
 	default:
 		return fmt.Errorf("%w: kind %#x", sequencer.ErrFrame, frame[0])
 	}

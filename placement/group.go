@@ -19,19 +19,21 @@ import (
 // counts a process that never started. A removed member's replica is removed last, because the
 // member needs the range map until all shards have left it.
 
-// groupAction is what is to be done next about the group's membership.
+// groupAction is a kind of change to the placement group's membership.
 type groupAction string
 
 const (
 	groupAdd     groupAction = "add"
 	groupPromote groupAction = "promote"
 	groupRemove  groupAction = "remove"
-	// groupHandOver: this member, which owns the group, is to be removed.
+	// groupHandOver transfers the ownership, because this member owns the group and is being
+	// removed.
 	groupHandOver groupAction = "hand over"
 	groupForget   groupAction = "forget"
-	// groupDismiss: a placeholder was left over (see spent_replica_ids.go).
-	groupDismiss groupAction = "dismiss"
-	// groupRefuse: the member cannot join, because raft has had its replica id.
+	// groupRemovePlaceholder removes a leftover placeholder member (see spent_replica_ids.go).
+	groupRemovePlaceholder groupAction = "dismiss"
+	// groupRefuse reports that a member cannot join, because its replica ID belonged to a removed
+	// replica.
 	groupRefuse groupAction = "take in"
 )
 
@@ -50,7 +52,7 @@ func nextGroupStep(v *clusterstate.View, self uint64, g multiraft.Membership, re
 		_, spent := g.Removed[m.Replica]
 		switch {
 		case isPlaceholder(m):
-			return &groupStep{groupDismiss, m}, true
+			return &groupStep{groupRemovePlaceholder, m}, true
 		case votes || follows:
 		case spent:
 			refused = &groupStep{groupRefuse, m}
@@ -99,8 +101,8 @@ type groupKeeper struct {
 	follow   wake
 }
 
-// run brings the group's membership to what the state says, while this
-// member is the sequencer.
+// run reconciles the group's raft membership with the cluster state while this member is the
+// sequencer.
 func (k *groupKeeper) run() {
 	p := newBackoff(sequencer.Later, time.Second)
 	defer p.stop()
@@ -159,7 +161,7 @@ func (k *groupKeeper) stepGroup(v *clusterstate.View) (acted, waiting bool, err 
 		err = k.handOverToAny(ctx, v, g)
 	case groupForget:
 		_, _, err = k.updates.update(ctx, &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_ForgetMember{ForgetMember: &kvdpb.ForgetMember{Id: m.Id}}})
-	case groupDismiss:
+	case groupRemovePlaceholder:
 		_, _, err = k.updates.update(ctx, &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_RemoveMember{RemoveMember: &kvdpb.RemoveMember{Id: m.Id}}})
 	case groupRefuse:
 		err = fmt.Errorf("its replica ID %d belonged to a member that was removed: remove this member too, then add it again",
@@ -173,7 +175,7 @@ func (k *groupKeeper) stepGroup(v *clusterstate.View) (acted, waiting bool, err 
 	return true, true, nil
 }
 
-// handOverToAny passes the ownership to a voter that answers.
+// handOverToAny transfers the ownership to the first other voter that has caught up.
 func (k *groupKeeper) handOverToAny(ctx context.Context, v *clusterstate.View, g multiraft.Membership) error {
 	for _, m := range v.Members {
 		if _, votes := g.Voters[m.Replica]; votes && m.Id != k.cfg.Member && k.ready(ctx, m) {

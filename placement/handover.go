@@ -72,7 +72,7 @@ func (c *claimant) yield() {
 	}
 	<-ctx.Done()
 	c.hold.Store(false)
-	c.tend.signal()
+	c.checkOwnership.signal()
 }
 
 func (c *claimant) runYield() {
@@ -80,13 +80,13 @@ func (c *claimant) runYield() {
 		select {
 		case <-c.ctx.Done():
 			return
-		case <-c.yields:
+		case <-c.checkYield:
 			c.yield()
 		}
 	}
 }
 
-// release logs the end of this process's epoch.
+// release closes this process's epoch and commits a release entry with the exact next revision.
 func (c *claimant) release(ctx context.Context) error {
 	// Try the release even if the shutdown has used up its time.
 	if deadline, ok := ctx.Deadline(); ok && time.Until(deadline) < c.cfg.Election {
@@ -101,7 +101,8 @@ func (c *claimant) release(ctx context.Context) error {
 		}
 		rel, ok := c.seq.Close()
 		if !ok {
-			// Claimed, not serving: the successor inherits the wait.
+			// The epoch never started serving. The successor will have to wait for the earlier
+			// lease to expire instead.
 			return true, nil
 		}
 		out := c.proposeIn(ctx, clusterstate.Command(rel))
@@ -113,11 +114,12 @@ func (c *claimant) release(ctx context.Context) error {
 	})
 }
 
-// moveOn transfers raft leadership to a member that stays, so that the others need no election.
-func (c *claimant) moveOn(ctx context.Context) {
+// transferToSuccessor transfers raft leadership to a member that stays, so that the others need no
+// election.
+func (c *claimant) transferToSuccessor(ctx context.Context) {
 	for _, m := range successors(c.Members(), func(id uint64) bool { return id != c.cfg.Member && !c.leaving.leaves(id) }) {
 		short, cancel := context.WithTimeout(ctx, c.cfg.Election)
-		err := c.pass(short, m)
+		err := c.transferLeadership(short, m)
 		cancel()
 		if err == nil {
 			return
@@ -137,9 +139,9 @@ func successors(members []*kvdpb.Member, stays func(uint64) bool) []*kvdpb.Membe
 	return all
 }
 
-// pass passes raft leadership of a released group to another member. It returns
-// when this member's replica leads no more.
-func (c *claimant) pass(ctx context.Context, to *kvdpb.Member) error {
+// transferLeadership transfers the raft leadership of the released group to another member. It
+// returns once the local replica is no longer the leader.
+func (c *claimant) transferLeadership(ctx context.Context, to *kvdpb.Member) error {
 	epoch := c.View().Ownership.Epoch
 	return c.retry(ctx, func(context.Context) (bool, error) {
 		if leader, _ := c.cfg.Raft.Leader(); leader != c.cfg.Replica {
@@ -165,13 +167,13 @@ func (c *claimant) handOver(ctx context.Context, to uint64) error {
 	}
 	defer func() {
 		c.hold.Store(false)
-		c.tend.signal()
+		c.checkOwnership.signal()
 	}()
 	if err := c.release(ctx); err != nil {
 		return fmt.Errorf("placement: hand over: %w", err)
 	}
 	// Another member may win the election, and then claims the group.
-	if err := c.pass(ctx, m); err != nil {
+	if err := c.transferLeadership(ctx, m); err != nil {
 		return fmt.Errorf("placement: hand over: %w", err)
 	}
 	return nil

@@ -8,13 +8,13 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// Health is what one member sees of the others' connections. It decides whether
-// a change of members is safe (--strict-reconfig-check), as etcd does.
+// Health describes one member's connections to the other members. As in etcd, it is used to decide
+// whether a membership change is safe (--strict-reconfig-check).
 type Health struct {
 	Self uint64
-	// Connected holds the members that are connected, and since when.
+	// Connected maps each connected member to the time at which it connected.
 	Connected map[uint64]time.Time
-	// HealthyBefore is the latest beginning of a connection that counts as healthy.
+	// A connection counts as healthy only if it was established before HealthyBefore.
 	HealthyBefore time.Time
 }
 
@@ -48,7 +48,7 @@ func (h Health) healthy(members []*kvdpb.Member) int {
 // MayAdd rejects a new member if too few voters would be running afterward.
 func (h Health) MayAdd(members []*kvdpb.Member, learner bool) error {
 	voters, begun := started(members, 0)
-	// A second member beside the only one is always let in.
+	// A single-member cluster may always add a second member.
 	if alone := begun == 1 && voters == 1; !learner && !alone && begun < (voters+1)/2+1 {
 		return rpctypes.ErrGRPCMemberNotEnoughStarted
 	}
@@ -58,7 +58,7 @@ func (h Health) MayAdd(members []*kvdpb.Member, learner bool) error {
 	return nil
 }
 
-// MayRemove refuses a removal after which too few would run.
+// MayRemove rejects a removal if too few voters would be running afterward.
 func (h Health) MayRemove(members []*kvdpb.Member, id uint64) error {
 	for _, m := range members {
 		if m.Id == id && m.Learner {
@@ -69,7 +69,7 @@ func (h Health) MayRemove(members []*kvdpb.Member, id uint64) error {
 	if begun < left/2+1 {
 		return rpctypes.ErrGRPCMemberNotEnoughStarted
 	}
-	// A member that is down is part of no quorum.
+	// Removing a member that is down cannot break the quorum.
 	if _, connected := h.Connected[id]; !connected && id != h.Self {
 		return nil
 	}
@@ -80,7 +80,7 @@ func (h Health) MayRemove(members []*kvdpb.Member, id uint64) error {
 	return nil
 }
 
-// MayPromote refuses a promotion that would leave too few voters that run.
+// MayPromote rejects a promotion if too few voters would be running afterward.
 func (h Health) MayPromote(members []*kvdpb.Member) error {
 	voters, begun := started(members, 0)
 	if begun+1 < (voters+1)/2+1 {

@@ -12,10 +12,11 @@ import (
 )
 
 const (
-	// noteEvery is how often the sequencer's member checks for revisions without a timestamp.
-	noteEvery = time.Second
-	// forgetEvery is how often the floor of history rises.
-	forgetEvery = time.Minute
+	// timestampInterval is how often the sequencer's member checks for revisions without a
+	// timestamp.
+	timestampInterval = time.Second
+	// floorInterval is how often the history floor is raised.
+	floorInterval = time.Minute
 )
 
 // historyKeeper records when revisions were created and releases old history, while this member is
@@ -25,21 +26,23 @@ type historyKeeper struct {
 	updates    *updater
 	sequencing *sequencing
 	leader     *leaderWatch
-	// noted and forgotten are when either was done last.
+	// noted is when a timestamp was last proposed, and forgotten is when the history floor was last
+	// checked.
 	noted, forgotten time.Time
-	// term is the raft term in which dateBeforeCrash ran last.
+	// term is the raft term in which timestampBeforeCrash ran last.
 	term uint64
 }
 
-// run works every second while revisions may be assigned, and otherwise when the floor is due.
+// run records timestamps every second while revisions are being assigned. In an idle cluster it
+// wakes only to raise the history floor.
 func (h *historyKeeper) run() {
-	timer := newBackoff(noteEvery, noteEvery)
+	timer := newBackoff(timestampInterval, timestampInterval)
 	defer timer.stop()
 	active := func(v *clusterstate.View) bool {
 		return v.Level() >= version.Level3 && v.Standby() == nil && h.Serving()
 	}
 	for h.await(h.ctx, active) == nil {
-		h.dateBeforeCrash()
+		h.timestampBeforeCrash()
 		select {
 		case <-h.ctx.Done():
 			return
@@ -52,28 +55,30 @@ func (h *historyKeeper) run() {
 		if v := h.View(); !active(v) || h.keep(v) {
 			continue
 		}
-		// The last renewal was a second ago, so its lease has expired.
+		// No revision was assigned in the last second. The next one will trigger a lease renewal,
+		// which wakes this loop.
 		select {
 		case <-h.ctx.Done():
 			return
 		case <-h.sequencing.renewed:
 		case <-changed:
-		case <-timer.in(max(forgetEvery-noteEvery-time.Since(h.forgotten), 1)):
+		case <-timer.in(max(floorInterval-timestampInterval-time.Since(h.forgotten), 1)):
 		}
 	}
 }
 
-// keep logs what is due, and reports whether some revisions had no timestamp.
+// keep proposes a timestamp for the newest revision and a new history floor, if either is due. It
+// reports whether some revisions had no timestamp.
 func (h *historyKeeper) keep(v *clusterstate.View) (unknown bool) {
 	cmd := &kvdpb.KeepHistory{}
 	revision, ok := h.sequencing.seq.Newest()
 	now := time.Now()
 	newest, _ := v.Times().Newest()
 	unknown = ok && revision > newest.Revision
-	if unknown && now.Sub(h.noted) >= clusterstate.MomentsApart(v.Settings)-noteEvery/2 {
+	if unknown && now.Sub(h.noted) >= clusterstate.MomentsApart(v.Settings)-timestampInterval/2 {
 		cmd.Revision, cmd.UnixMillis, h.noted = revision, now.UnixMilli(), now
 	}
-	if now.Sub(h.forgotten) >= forgetEvery {
+	if now.Sub(h.forgotten) >= floorInterval {
 		h.forgotten = now
 		if next := v.NextFloor(now); next > v.HistoryFloor() {
 			cmd.Floor = next
@@ -88,15 +93,16 @@ func (h *historyKeeper) keep(v *clusterstate.View) (unknown bool) {
 	return unknown
 }
 
-// noteLastRevision dates the revisions of the last second before the sequencer is released.
-// Otherwise the next sequencer would date them, which may be long after a shutdown.
+// noteLastRevision records a timestamp for the revisions of the last second before the sequencer is
+// released. Otherwise they would get the time at which the next sequencer starts, which may be long
+// after a shutdown.
 func (n *Node) noteLastRevision(ctx context.Context) {
 	v := n.View()
 	revision, ok := n.sequencing.seq.Newest()
 	if newest, _ := v.Times().Newest(); !ok || revision <= newest.Revision || v.Level() < version.Level3 || v.Standby() != nil {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, noteEvery)
+	ctx, cancel := context.WithTimeout(ctx, timestampInterval)
 	defer cancel()
 	cmd := &kvdpb.KeepHistory{Revision: revision, UnixMillis: time.Now().UnixMilli()}
 	if _, _, err := n.updates.proposeUpdate(ctx, clusterstate.Command(cmd)); err != nil {

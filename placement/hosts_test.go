@@ -160,7 +160,7 @@ func (h *hosts) sequencer() *hostMember {
 	return nil
 }
 
-func TestThreeHosts(t *testing.T) {
+func TestHandoverCrashAndRestartWithRealRaft(t *testing.T) {
 	h := newHosts(t)
 	ctx, cancel := context.WithTimeout(context.Background(), 60*time.Second)
 	defer cancel()
@@ -178,7 +178,7 @@ func TestThreeHosts(t *testing.T) {
 		next++
 	}
 
-	// Many callers on each member, and a hand-over among them.
+	// Hand the sequencer over while many callers on each member allocate revisions.
 	var mu sync.Mutex
 	var all []int64
 	var wg sync.WaitGroup
@@ -211,7 +211,7 @@ func TestThreeHosts(t *testing.T) {
 		next++
 	}
 
-	// Changes from any member, seen everywhere behind a barrier.
+	// A change made through any member is visible on all members after a Barrier.
 	for _, name := range names {
 		require.NoError(t, h.members[name].node.UpdateSelf(ctx, name, []string{"http://" + name}))
 	}
@@ -232,7 +232,7 @@ func TestThreeHosts(t *testing.T) {
 	_, err = h.members["c"].node.Compact(ctx, 5)
 	require.NoError(t, err)
 
-	// A crash: bounded gap, bounded time.
+	// After the sequencer crashes, at most the rest of its window is skipped.
 	lost := h.sequencer()
 	left := slices.DeleteFunc(slices.Clone(names), func(n string) bool { return n == lost.name })
 	began := time.Now()
@@ -243,13 +243,13 @@ func TestThreeHosts(t *testing.T) {
 	require.GreaterOrEqual(t, got, next)
 	require.LessOrEqual(t, got, end)
 	next = got + 1
-	// While it is away the log is cut, so that it needs a snapshot.
+	// Compact the raft log while the crashed member is down, so that it needs a snapshot.
 	for i := range 30 {
 		require.NoError(t, h.members[left[0]].node.UpdateSelf(ctx, left[0], []string{fmt.Sprint("http://", i)}))
 	}
 	for i, name := range left {
 		require.NoError(t, h.members[name].node.UpdateSelf(ctx, name, []string{"http://last"}))
-		// Refused where a snapshot has just been made and nothing is new.
+		// Raft rejects the request if there is no new entry since the last snapshot.
 		err := h.members[name].host.RequestSnapshot(ctx, Shard, true, 0)
 		for j := 0; errors.Is(err, multiraft.ErrRejected); j++ {
 			require.NoError(t, h.members[name].node.UpdateSelf(ctx, name, []string{fmt.Sprint("http://again", i, j)}))
@@ -266,7 +266,7 @@ func TestThreeHosts(t *testing.T) {
 		require.True(t, proto.Equal(m, lost.node.Members()[i]))
 	}
 
-	// All stop in order and start again: nothing is skipped, nothing forgotten.
+	// A clean restart of all members skips no revision and loses no state.
 	for range 2 {
 		for _, m := range h.members {
 			wg.Go(func() {

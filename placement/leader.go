@@ -14,9 +14,9 @@ import (
 type leaderWatch struct {
 	*local
 	leaderless atomic.Bool
-	// noting serializes note.
-	noting sync.Mutex
-	// outage is guarded by noting.
+	// checkMu serializes calls to checkLeader.
+	checkMu sync.Mutex
+	// outage is guarded by checkMu.
 	outage outage
 }
 
@@ -30,11 +30,11 @@ func (n *Node) SequencerMember() uint64 {
 	return member
 }
 
-// note checks whether this member hears of a leader.
-func (w *leaderWatch) note() {
+// checkLeader records whether this member is currently in contact with a leader.
+func (w *leaderWatch) checkLeader() {
 	// The lock keeps an older result from overwriting a newer one.
-	w.noting.Lock()
-	defer w.noting.Unlock()
+	w.checkMu.Lock()
+	defer w.checkMu.Unlock()
 	leader, term := w.cfg.Raft.Leader()
 	v := w.View()
 	own, me := v.Ownership.Member, v.Member(w.cfg.Member)
@@ -49,7 +49,7 @@ func (w *leaderWatch) run() {
 	defer again.stop()
 	for {
 		changed := w.Changed()
-		w.note()
+		w.checkLeader()
 		var tick <-chan time.Time
 		if !w.View().Member(w.cfg.Member).GetVotes() {
 			tick = again.after()

@@ -15,7 +15,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// leaving follows which members are stopping.
+// leaving tracks which members are shutting down.
 //
 // When all members stop at once, each must wait until the others have finished their work, because
 // committing it and logging the exact next revision need a quorum. That is why a clean restart
@@ -77,7 +77,7 @@ func (l *leaving) alive(from, incarnation uint64) {
 	}
 }
 
-// majorityStays reports whether a majority of the voters has not said that it stops.
+// majorityStays reports whether a majority of the voters has not announced a shutdown.
 func (l *leaving) majorityStays() bool {
 	l.Lock()
 	defer l.Unlock()
@@ -101,7 +101,7 @@ func (l *leaving) stage() sequencer.LeaveStage {
 	return l.own
 }
 
-// advance moves this member on; it never goes back.
+// advance raises this member's shutdown stage to s. The stage never decreases.
 func (l *leaving) advance(s sequencer.LeaveStage) {
 	l.Lock()
 	defer l.Unlock()
@@ -149,8 +149,8 @@ const (
 	drainTimeout = 5 * time.Second
 )
 
-// Stopping announces that this member begins no new work: it claims the group no
-// more. Call it first when stopping.
+// Stopping announces that this member is shutting down, and keeps it from claiming the group. Call
+// it at the start of a shutdown.
 func (n *Node) Stopping() {
 	n.leaving.announce(sequencer.Stopping)
 }
@@ -158,7 +158,7 @@ func (n *Node) Stopping() {
 // Leaves reports whether another member has announced that it is stopping.
 func (n *Node) Leaves(member uint64) bool { return n.leaving.leaves(member) }
 
-// announce moves this member on, and tells all others how far it is.
+// announce advances this member's shutdown stage and sends the stage to all other members.
 func (l *leaving) announce(s sequencer.LeaveStage) {
 	l.advance(s)
 	frame := sequencer.AppendLeave(nil, sequencer.Leave{Stage: s, Incarnation: l.cfg.Incarnation})
@@ -202,7 +202,7 @@ func (n *Node) Release(ctx context.Context) error {
 		errs = append(errs, err)
 	}
 	if n.leaving.majorityStays() {
-		n.claimant.moveOn(ctx)
+		n.claimant.transferToSuccessor(ctx)
 	} else if err := n.claimant.awaitReleased(ctx); err != nil {
 		errs = append(errs, err)
 	}

@@ -20,18 +20,18 @@ import (
 type local struct {
 	cfg Config
 	log *zap.Logger
-	// ctx ends with the node.
+	// ctx is canceled when the node is closed.
 	ctx      context.Context
 	view     atomic.Pointer[clusterstate.View]
 	notifier viewNotifier
 	stats    sequencer.Counters
 }
 
-// Changed returns a channel that is closed with the next change of members,
-// descriptors, settings or ownership. Take it before looking.
+// Changed returns a channel that is closed at the next change of members, descriptors, settings or
+// ownership. Call it before reading the view, so that no change is missed.
 func (l *local) Changed() <-chan struct{} { return l.notifier.next() }
 
-// View returns what this member has applied. It may lag behind; see Barrier.
+// View returns the cluster state that this member has applied. It may be stale; see Barrier.
 func (l *local) View() *clusterstate.View { return l.view.Load() }
 
 // Map returns the range map that this member has applied.
@@ -58,7 +58,8 @@ func (l *local) Serving() bool {
 	return l.owns(own) && own.Serving
 }
 
-// owns reports whether this very process owns the placement group.
+// owns reports whether this process, and not an earlier run of this member, owns the placement
+// group.
 func (l *local) owns(own ownership.State) bool {
 	return own.IsOwner(l.cfg.Member, l.cfg.Replica, l.cfg.Incarnation) && !own.Released
 }
@@ -83,8 +84,8 @@ func (l *local) Barrier(ctx context.Context) error {
 	})
 }
 
-// retry calls try until it is done, with growing pauses. It ends with the
-// context's error, joined with the last one of try.
+// retry calls try with exponential backoff until try reports done. If ctx ends first, retry returns
+// the context's error joined with the last error from try.
 func (l *local) retry(ctx context.Context, try func(context.Context) (done bool, err error)) error {
 	delay := newBackoff(sequencer.Soon, sequencer.Later)
 	defer delay.stop()
@@ -142,7 +143,8 @@ func (l *local) ready(ctx context.Context, m *kvdpb.Member) bool {
 	return l.askCaughtUp(ctx, m.Id) == nil
 }
 
-// askCaughtUp returns once another member has applied what was decided before the call.
+// askCaughtUp waits until another member has applied all entries that were committed before the
+// call.
 func (l *local) askCaughtUp(ctx context.Context, member uint64) error {
 	conn, err := l.cfg.Conn(member)
 	if err == nil {

@@ -15,14 +15,13 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// Machine is the on-disk state machine of one placement replica. Its methods are
-// called as raft calls an on-disk state machine: one at a time, except that
-// SaveSnapshot runs beside the others.
+// Machine is the on-disk state machine of one placement replica. Raft calls its methods one at a
+// time, except that SaveSnapshot may run concurrently with the others.
 type Machine struct {
 	open func() (clusterstate.Storage, error)
 	// publish is called with every new view after it was written. It must not block or call raft.
 	publish func(*clusterstate.View)
-	// markDir, if set, marks the member's directory with a level before anything of that is
+	// markDir, if set, marks the data directory with a level before any data of that level is
 	// written.
 	markDir func(version.Level) error
 
@@ -32,7 +31,7 @@ type Machine struct {
 	closed  bool
 }
 
-// NewMachine returns a machine that opens its storage when it is opened itself.
+// NewMachine returns a state machine. The storage is not opened until Open is called.
 func NewMachine(open func() (clusterstate.Storage, error), publish func(*clusterstate.View)) *Machine {
 	return &Machine{open: open, publish: publish}
 }
@@ -51,7 +50,7 @@ func (m *Machine) Open(<-chan struct{}) (uint64, error) {
 		return 0, errors.Join(err, st.Close())
 	}
 	m.storage, m.state = st, state
-	m.show(st.AppliedIndex())
+	m.publishView(st.AppliedIndex())
 	return st.AppliedIndex(), nil
 }
 
@@ -67,8 +66,8 @@ func (m *Machine) markDirFor(s *clusterstate.State) error {
 	return nil
 }
 
-// show publishes the present state.
-func (m *Machine) show(index uint64) {
+// publishView publishes a view of the current state.
+func (m *Machine) publishView(index uint64) {
 	m.view = m.state.View(m.view, index)
 	m.publish(m.view)
 }
@@ -110,7 +109,7 @@ func (m *Machine) Apply(entries []multiraft.Entry) error {
 	if err := m.storage.Write(index, changes); err != nil {
 		return fmt.Errorf("write placement records up to entry %d: %w", index, err)
 	}
-	m.show(index)
+	m.publishView(index)
 	return nil
 }
 
@@ -140,12 +139,12 @@ func (m *Machine) Close() error {
 	return m.storage.Close()
 }
 
-// snapshotLimit bounds the state that a snapshot may carry: a hundred thousand
-// shards with room to spare.
+// snapshotLimit is the maximum size of the state in a snapshot, in bytes. It is ample for 100,000
+// shards.
 const snapshotLimit = 256 << 20
 
-// snapshotMagic begins a snapshot: magic, applied index, length, state, checksum
-// of all before.
+// snapshotMagic is the first field of a snapshot. It is followed by the applied index, the length
+// of the state, the state, and a checksum of all preceding bytes.
 const snapshotMagic = "kvdplc01"
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
@@ -213,7 +212,7 @@ func (m *Machine) RecoverFromSnapshot(r io.Reader, _ <-chan struct{}) error {
 	}
 	m.state = state
 	m.view = nil
-	m.show(index)
+	m.publishView(index)
 	return nil
 }
 

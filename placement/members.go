@@ -16,37 +16,36 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// MemberID is the id of a member that is added at a time, as etcd computes it.
+// MemberID derives a new member's ID from its peer URLs and the current time, as etcd does.
 func MemberID(peerURLs []string, now time.Time) uint64 {
 	return clusterstate.MemberID(peerURLs, fmt.Sprint(now.Unix()))
 }
 
 // AddMember adds a member and returns the new member list. It fails with etcd's errors.
 func (n *Node) AddMember(ctx context.Context, m *kvdpb.Member, maxLearners uint64) ([]*kvdpb.Member, error) {
-	if err := n.updates.passSpent(ctx); err != nil {
+	if err := n.updates.skipSpentIDs(ctx); err != nil {
 		return nil, err
 	}
 	return n.updates.changeMembers(ctx, kvdpb.PlacementResult_MEMBER_EXISTS, &kvdpb.PlacementCommand{
 		Command: &kvdpb.PlacementCommand_AddMember{AddMember: &kvdpb.AddMember{Member: m, MaxLearners: maxLearners}}})
 }
 
-// PromoteMember makes a voter of a learner. Whether it is ready is not asked
-// here; see Ready.
+// PromoteMember promotes a learner to a voting member. It does not check that the learner has
+// caught up; see Ready.
 func (n *Node) PromoteMember(ctx context.Context, id uint64) ([]*kvdpb.Member, error) {
 	return n.updates.changeMembers(ctx, kvdpb.PlacementResult_NOT_LEARNER, &kvdpb.PlacementCommand{
 		Command: &kvdpb.PlacementCommand_PromoteMember{PromoteMember: &kvdpb.PromoteMember{Id: id}}})
 }
 
-// SetPeerURLs replaces where a member is reached by the others.
+// SetPeerURLs replaces a member's peer URLs.
 func (n *Node) SetPeerURLs(ctx context.Context, id uint64, urls []string) ([]*kvdpb.Member, error) {
 	return n.updates.changeMembers(ctx, kvdpb.PlacementResult_NONE, &kvdpb.PlacementCommand{
 		Command: &kvdpb.PlacementCommand_SetPeerUrls{SetPeerUrls: &kvdpb.SetPeerURLs{Id: id, PeerUrls: urls}}})
 }
 
-// RemoveMember takes a member out of the cluster and returns once the cluster no
-// longer needs it: its process may be stopped then. Its replicas may still be
-// moving off it. If ctx ends before, the member has been removed all the same,
-// or may be. It changes nothing if the cluster would lose data by it.
+// RemoveMember removes a member from the cluster, and returns once the member's process is safe to
+// stop. Its replicas may still be moving to other members. If ctx ends first, the member may have
+// been removed nevertheless. A removal that would lose data is rejected and changes nothing.
 func (n *Node) RemoveMember(ctx context.Context, id uint64) ([]*kvdpb.Member, error) {
 	return n.updates.removeMember(ctx, id, false)
 }
@@ -74,7 +73,8 @@ func (u *updater) changeMembers(ctx context.Context, satisfied kvdpb.PlacementRe
 	return u.changedMembers(ctx, satisfied, res, repeated, err)
 }
 
-// changedMembers returns what came of a change of members.
+// changedMembers converts the result of a membership change into the new member list or an etcd
+// error.
 func (u *updater) changedMembers(ctx context.Context, satisfied kvdpb.PlacementResult_Rejection,
 	res *kvdpb.PlacementResult, repeated bool, err error) ([]*kvdpb.Member, error) {
 	var rejected *RejectedError
@@ -84,7 +84,7 @@ func (u *updater) changedMembers(ctx context.Context, satisfied kvdpb.PlacementR
 	if err != nil && rejected == nil {
 		return nil, err
 	}
-	// The caller may look at this member's own view next.
+	// Wait until the change is applied locally, because the caller may read the view next.
 	if err := u.Barrier(ctx); err != nil {
 		return nil, err
 	}
@@ -117,8 +117,8 @@ func (n *Node) Ready(ctx context.Context, member uint64) bool {
 	return m != nil && n.ready(ctx, m)
 }
 
-// AllCaughtUp returns once all other members have applied what was decided before the call. The
-// error names those that did not say so until ctx ended.
+// AllCaughtUp waits until all other members have applied the entries that were committed before the
+// call. The error names the members that did not confirm this.
 func (n *Node) AllCaughtUp(ctx context.Context) error {
 	members := n.Members()
 	errs := make([]error, len(members))
@@ -132,7 +132,7 @@ func (n *Node) AllCaughtUp(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// membershipService answers processes that are about to join, and members.
+// membershipService describes the cluster to members and to processes that are about to join.
 type membershipService struct {
 	kvdpb.UnimplementedMembershipServer
 	n *Node

@@ -13,14 +13,13 @@ import (
 // sequencer while this member owns the group, and the client of the sequencer
 // wherever it is.
 //
-// Order of use: NewNode, start the raft replica with Machine as its state
-// machine, Start; in the end Stopping, Release, Close, and only then stop the
-// replica.
+// To start, call NewNode, start the raft replica with Machine as its state machine, and call Start.
+// To shut down, call Stopping, Release and Close, and only then stop the replica.
 type Node struct {
 	*local
 	machine *Machine
 
-	// The parts have their own state and goroutines. None of them knows the Node.
+	// Each component has its own state and goroutines. None of them refers to the Node.
 	sequencing *sequencing
 	claimant   *claimant
 	leaving    *leaving
@@ -30,9 +29,9 @@ type Node struct {
 	raiser     *raiser
 	leader     *leaderWatch
 
-	// recent are the last views.
+	// recent holds the latest views, for comparing replicas (see fingerprint.go).
 	recent recentViews
-	// learner reports whether this member is one.
+	// learner is true while this member is a learner.
 	learner atomic.Bool
 	// term is the largest term that Term has returned.
 	term atomic.Uint64
@@ -55,10 +54,10 @@ func NewNode(cfg Config) (*Node, error) {
 	l.view.Store(clusterstate.NewState().View(nil, 0))
 	n.machine = NewMachine(cfg.Open, n.applied)
 	n.machine.markDir = cfg.Stamp
-	n.claimant = &claimant{local: l, seq: n.sequencing.seq, leaving: n.leaving, tend: newWake(), yields: newWake()}
+	n.claimant = &claimant{local: l, seq: n.sequencing.seq, leaving: n.leaving, checkOwnership: newWake(), checkYield: newWake()}
 	n.updates = &updater{local: l, removing: make(chan struct{}, 1)}
 	n.group = &groupKeeper{local: l, updates: n.updates, claimant: n.claimant, follow: newWake()}
-	n.scheduler = &scheduler{local: l, updates: n.updates, attendance: attendance{absences: absences{}}, lost: newWake()}
+	n.scheduler = &scheduler{local: l, updates: n.updates, times: schedulerTimes{absences: absences{}}, lost: newWake()}
 	n.raiser = &raiser{local: l, updates: n.updates}
 	return n, nil
 }
@@ -66,21 +65,22 @@ func NewNode(cfg Config) (*Node, error) {
 // Machine is the state machine of this node's replica.
 func (n *Node) Machine() *Machine { return n.machine }
 
-// Start begins the node's work: claiming, renewing, telling subscribers.
+// Start starts the node's background goroutines, which claim the group, renew the lease and notify
+// subscribers, among other tasks.
 func (n *Node) Start() {
 	history := &historyKeeper{local: n.local, updates: n.updates, sequencing: n.sequencing, leader: n.leader}
 	for _, run := range []func(){
-		n.claimant.runTenure, n.claimant.runYield, n.sequencing.runRenewal, n.sequencing.runWindow,
+		n.claimant.runOwnership, n.claimant.runYield, n.sequencing.runRenewal, n.sequencing.runWindow,
 		func() { n.notifier.run(n.ctx, n.View, n.sequencing.client.Kick) },
 		n.leaving.runGreeting, n.group.run, n.leader.run, n.scheduler.run, n.raiser.run, history.run,
 	} {
 		n.wg.Go(run)
 	}
-	n.claimant.tend.signal()
+	n.claimant.checkOwnership.signal()
 }
 
-// Close ends all waits and stops the node's work. It releases nothing: see
-// Release.
+// Close cancels all waiting calls and stops the background goroutines. It does not release the
+// ownership; see Release.
 func (n *Node) Close() {
 	n.close.Do(func() {
 		n.cancel()
@@ -101,7 +101,7 @@ func (n *Node) applied(v *clusterstate.View) {
 	if v.SameNews(old) {
 		return
 	}
-	n.claimant.tend.signal()
+	n.claimant.checkOwnership.signal()
 	n.group.follow.signal()
 	n.notifier.announce()
 }
@@ -124,5 +124,5 @@ func (n *Node) Term() uint64 {
 	}
 }
 
-// Counters returns what the node counts.
+// Counters returns the node's metrics.
 func (n *Node) Counters() *sequencer.Counters { return &n.stats }

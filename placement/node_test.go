@@ -43,7 +43,8 @@ func TestFreshClusterServesAtOnce(t *testing.T) {
 	})
 }
 
-// Who owned the group last is no leader to a member whose replica hears of none.
+// Without a raft leader, members report no sequencer, although their state still names the last
+// owner.
 func TestNoSequencerWithoutALeader(t *testing.T) {
 	bubble(t, 3, ReadLease, func(t *testing.T, c *cluster, ctx context.Context) {
 		c.log.lead(1)
@@ -61,9 +62,8 @@ func TestNoSequencerWithoutALeader(t *testing.T) {
 	})
 }
 
-// Whatever many callers on all members do at once, every revision is given once
-// and none is missing.
-func TestDenseUnderConcurrency(t *testing.T) {
+// With many concurrent callers on all members, each revision is assigned exactly once.
+func TestConcurrentAllocationsLeaveNoGaps(t *testing.T) {
 	for _, mode := range []ReadMode{ReadLease, ReadQuorum} {
 		bubble(t, 3, mode, func(t *testing.T, c *cluster, ctx context.Context) {
 			c.log.lead(1)
@@ -111,7 +111,8 @@ func TestCrashOfTheSequencer(t *testing.T) {
 		c.kill(1)
 		c.log.lead(2)
 		began := time.Now()
-		// The waiting owners' proof comes while the new sequencer still waits.
+		// Probes get "not serving" immediately, while the new sequencer still waits for the old
+		// lease to expire. Shard owners rely on this response.
 		_, err := c.node(3).Probe(ctx)
 		var not *ownership.ErrNotServing
 		require.ErrorAs(t, err, &not)
@@ -123,14 +124,15 @@ func TestCrashOfTheSequencer(t *testing.T) {
 		s, err := c.node(3).Probe(ctx)
 		require.NoError(t, err)
 		require.EqualValues(t, 2, s.SeqEpoch)
-		// It comes back as another process, which follows.
+		// The crashed member restarts as a follower.
 		c.boot(1)
 		require.EqualValues(t, end+1, c.allocate(ctx, 1, 1))
 	})
 }
 
-// A restart of the sequencer's own process need not wait: its former self is gone.
-func TestRestartInPlace(t *testing.T) {
+// A sequencer that restarts need not wait for its old lease, because the process that held the
+// lease has exited.
+func TestRestartedSequencerDoesNotWaitForItsOldLease(t *testing.T) {
 	bubble(t, 3, ReadLease, func(t *testing.T, c *cluster, ctx context.Context) {
 		c.log.lead(1)
 		require.EqualValues(t, 2, c.allocate(ctx, 1, 1))
@@ -144,11 +146,11 @@ func TestRestartInPlace(t *testing.T) {
 	})
 }
 
-func TestHandOverSkipsNothing(t *testing.T) {
+func TestHandOverSkipsNoRevision(t *testing.T) {
 	bubble(t, 3, ReadLease, func(t *testing.T, c *cluster, ctx context.Context) {
 		c.log.lead(1)
 		next := int64(2)
-		// Callers go on through all of it.
+		// Keep allocating revisions during all handovers.
 		stop := make(chan struct{})
 		var wg sync.WaitGroup
 		var mu sync.Mutex
@@ -192,9 +194,9 @@ func TestHandOverSkipsNothing(t *testing.T) {
 	})
 }
 
-// Pitfall 11: the late claim of a leader that has stepped down installs an owner
-// that is not the raft leader. The leader finds itself without ownership and
-// claims again.
+// A late claim of a leader that has stepped down installs an owner that is not the raft leader. The
+// leader notices that it has lost the ownership and claims again.
+// See case 11 in tests/interleavings.md.
 func TestLateClaimOfAFormerLeader(t *testing.T) {
 	bubble(t, 3, ReadLease, func(t *testing.T, c *cluster, ctx context.Context) {
 		c.log.lead(1)
@@ -217,8 +219,9 @@ func TestLateClaimOfAFormerLeader(t *testing.T) {
 	})
 }
 
-// The proposer may never learn what became of its claim, Serving or window.
-func TestOutcomesLost(t *testing.T) {
+// The sequencer makes progress even if it never learns the outcome of its claim, Serving or window
+// proposals.
+func TestSequencerToleratesUnknownProposalOutcomes(t *testing.T) {
 	bubble(t, 3, ReadLease, func(t *testing.T, c *cluster, ctx context.Context) {
 		c.log.mu.Lock()
 		c.log.mu.nodes[1].lose = 3
@@ -236,9 +239,9 @@ func TestOutcomesLost(t *testing.T) {
 	})
 }
 
-// A claim is lost in a change of leader that comes back to the same member: it
-// does not wait for the lost one.
-func TestClaimLostWithItsTerm(t *testing.T) {
+// A claim is lost while the leadership moves away and back. The member must claim again without
+// waiting for the lost proposal to time out.
+func TestLostClaimIsRetriedInNewTerm(t *testing.T) {
 	bubble(t, 3, ReadLease, func(t *testing.T, c *cluster, ctx context.Context) {
 		c.log.mu.Lock()
 		c.log.mu.nodes[1].swallow = 1
@@ -254,8 +257,8 @@ func TestClaimLostWithItsTerm(t *testing.T) {
 	})
 }
 
-// A deposed sequencer that hears nothing of it stops by itself before its
-// successor serves.
+// A partitioned sequencer, which cannot learn that it was replaced, stops serving before its
+// successor starts.
 func TestIsolatedSequencerStops(t *testing.T) {
 	bubble(t, 3, ReadLease, func(t *testing.T, c *cluster, ctx context.Context) {
 		c.log.lead(1)
@@ -284,8 +287,9 @@ func TestIsolatedSequencerStops(t *testing.T) {
 	})
 }
 
-// Pitfall 22: all members are told to stop at once, while each still has something in progress.
-func TestCleanRestartSkipsNothing(t *testing.T) {
+// All members shut down at the same time, while each still has work in progress.
+// See case 22 in tests/interleavings.md.
+func TestCleanRestartSkipsNoRevision(t *testing.T) {
 	bubble(t, 3, ReadLease, func(t *testing.T, c *cluster, ctx context.Context) {
 		c.log.lead(2)
 		require.EqualValues(t, 1, c.current(ctx, 1))
@@ -298,7 +302,7 @@ func TestCleanRestartSkipsNothing(t *testing.T) {
 				wg.Go(func() {
 					n := c.node(id)
 					n.Stopping()
-					// What this member had begun still gets its revisions.
+					// Work that this member has already started still gets revisions.
 					for range int(id) * 4 {
 						time.Sleep(7 * time.Millisecond)
 						r := c.allocate(ctx, id, 1)
@@ -332,9 +336,9 @@ func TestCleanRestartSkipsNothing(t *testing.T) {
 	})
 }
 
-// Members stop one after another: with the second one the majority goes, so the
-// sequencer releases while it still can.
-func TestStopInTurnSkipsNothing(t *testing.T) {
+// Members stop one after another. The quorum is lost when the second one stops, so the sequencer
+// must release before that.
+func TestSequentialShutdownSkipsNoRevision(t *testing.T) {
 	for _, order := range [][]uint64{{1, 2, 3}, {2, 1, 3}, {3, 1, 2}, {3, 2, 1}} {
 		bubble(t, 3, ReadLease, func(t *testing.T, c *cluster, ctx context.Context) {
 			c.log.lead(1)
@@ -372,9 +376,9 @@ func TestStopInTurnSkipsNothing(t *testing.T) {
 	}
 }
 
-// A majority that says it stops and then does not leaves the cluster without a
-// sequencer for a moment only.
-func TestMajorityComesBack(t *testing.T) {
+// If a majority announces a shutdown but keeps running, the sequencer releases and then claims the
+// group again.
+func TestSequencerResumesIfMajorityDoesNotStop(t *testing.T) {
 	bubble(t, 3, ReadLease, func(t *testing.T, c *cluster, ctx context.Context) {
 		c.log.lead(1)
 		require.EqualValues(t, 2, c.allocate(ctx, 3, 1))
@@ -387,7 +391,7 @@ func TestMajorityComesBack(t *testing.T) {
 	})
 }
 
-// One member stops alone: nobody waits, and the sequencer's leadership moves.
+// If only the sequencer's member stops, it hands over without waiting for the other members.
 func TestOneMemberStops(t *testing.T) {
 	bubble(t, 3, ReadLease, func(t *testing.T, c *cluster, ctx context.Context) {
 		c.log.lead(1)
@@ -398,7 +402,7 @@ func TestOneMemberStops(t *testing.T) {
 		require.Less(t, time.Since(began), time.Second)
 		require.NotEqualValues(t, 1, c.node(3).SequencerMember())
 		c.kill(1)
-		// A stopping member that never drains holds the others only until their
+		// A stopping member that never drains delays other stopping members only until their
 		// deadline.
 		other := c.node(3).SequencerMember()
 		c.node(5 - other).Stopping()
@@ -409,7 +413,7 @@ func TestOneMemberStops(t *testing.T) {
 	})
 }
 
-func TestIdleCostsNothing(t *testing.T) {
+func TestIdleSequencerNeitherRenewsNorProposes(t *testing.T) {
 	bubble(t, 3, ReadLease, func(t *testing.T, c *cluster, ctx context.Context) {
 		c.log.lead(1)
 		for range 50 {
@@ -429,7 +433,7 @@ func TestIdleCostsNothing(t *testing.T) {
 	})
 }
 
-func TestMembersBeyondTheVotersFollow(t *testing.T) {
+func TestMembersBeyondMaxVotersAreNonVoting(t *testing.T) {
 	bubble(t, 7, ReadLease, func(t *testing.T, c *cluster, ctx context.Context) {
 		c.log.lead(1)
 		require.EqualValues(t, 2, c.allocate(ctx, 7, 1))
@@ -463,15 +467,16 @@ func TestBusySequencerNeverWaits(t *testing.T) {
 	})
 }
 
-// TestLostSequencersSkipLessThanASecond: each sequencer that is lost costs fewer revisions than
-// were used in a second, however soon the next one is lost.
-func TestLostSequencersSkipLessThanASecond(t *testing.T) {
+// Each sequencer failover skips no more revisions than are used in one second, even if failovers
+// follow each other quickly.
+func TestFailoverSkipsAtMostOneSecondOfRevisions(t *testing.T) {
 	bubble(t, 3, ReadLease, func(t *testing.T, c *cluster, ctx context.Context) {
 		const perSecond = 200
 		last := int64(1)
 		for lost := range 12 {
 			c.log.lead(uint64(lost%3) + 1)
-			// Some are lost while clients who waited for them all write at once.
+			// Clients that waited during the failover all write at once. Some sequencers fail right
+			// after this burst.
 			var burst sync.WaitGroup
 			for range 20 {
 				burst.Go(func() { c.allocate(ctx, 3, 1) })
@@ -531,8 +536,8 @@ func TestUpdateFromAnyMember(t *testing.T) {
 	})
 }
 
-// An update begun while there is no owner goes through once there is one; one whose
-// outcome is lost is sent again.
+// An update that starts while the group has no owner succeeds once there is an owner. An update
+// with an unknown outcome is retried.
 func TestUpdateWaitsForAnOwner(t *testing.T) {
 	bubble(t, 3, ReadLease, func(t *testing.T, c *cluster, ctx context.Context) {
 		short, cancel := context.WithTimeout(ctx, 100*time.Millisecond)
@@ -585,7 +590,7 @@ func TestCompact(t *testing.T) {
 	})
 }
 
-func TestCallersMayLeave(t *testing.T) {
+func TestWaitingCallsEndOnCancelOrClose(t *testing.T) {
 	bubble(t, 3, ReadLease, func(t *testing.T, c *cluster, ctx context.Context) {
 		n := c.node(1)
 		gone, cancel := context.WithCancel(ctx)
@@ -625,10 +630,9 @@ var (
 	seeds     = flag.Int64("seeds", 8, "how many seeds the chaos test runs")
 )
 
-// TestChaos lets callers on all members allocate and ask while leaders change,
-// members are cut off, killed and brought back, and frames are lost. Whatever
-// happens: no revision is given twice, and whoever begins after another has
-// finished sees the larger one.
+// TestChaos requests revisions on all members during leader changes, partitions, crashes, restarts
+// and frame loss. It checks that no revision is assigned twice, and that revisions respect the
+// real-time order of the requests.
 func TestChaos(t *testing.T) {
 	for _, mode := range []ReadMode{ReadLease, ReadQuorum} {
 		for seed := *firstSeed; seed < *firstSeed+*seeds; seed++ {
@@ -719,7 +723,7 @@ func chaos(t *testing.T, c *cluster, ctx context.Context, seed int64) {
 		case 4:
 			if n := c.node(id); n != nil {
 				short, cancel := context.WithTimeout(ctx, 100*time.Millisecond)
-				// May fail in any way: the cluster is being broken.
+				// Any error is acceptable while faults are being injected.
 				_ = n.HandOver(short, id%3+1)
 				cancel()
 			}
@@ -731,7 +735,7 @@ func chaos(t *testing.T, c *cluster, ctx context.Context, seed int64) {
 			c.isolate(id, false)
 		}
 	}
-	// Heal, and demand progress.
+	// Remove all faults, and check that every member makes progress.
 	mu.Lock()
 	lossy = false
 	mu.Unlock()
@@ -756,8 +760,7 @@ func chaos(t *testing.T, c *cluster, ctx context.Context, seed int64) {
 			given[r] = true
 		}
 	}
-	// In order of their ends, the largest revision that had been told before each
-	// operation began.
+	// Compare each operation with the largest revision that had been returned before it began.
 	byEnd := slices.Clone(ops)
 	slices.SortFunc(byEnd, func(a, b op) int { return a.to.Compare(b.to) })
 	slices.SortFunc(ops, func(a, b op) int { return a.from.Compare(b.from) })

@@ -27,7 +27,7 @@ func (n *viewNotifier) init() {
 	n.changed.ch, n.subs.fns, n.publish = make(chan struct{}), map[int]func(*clusterstate.View){}, newWake()
 }
 
-// announce does not block.
+// announce wakes the waiters and schedules a call of the subscribers. It does not block.
 func (n *viewNotifier) announce() {
 	n.publish.signal()
 	n.changed.Lock()
@@ -56,7 +56,8 @@ func (n *viewNotifier) subscribe(fn func(*clusterstate.View)) (cancel func()) {
 	}
 }
 
-// run delivers new views until ctx ends. It calls first before the subscribers.
+// run delivers new views to the subscribers until ctx ends. Before each delivery it calls the
+// function first.
 func (n *viewNotifier) run(ctx context.Context, view func() *clusterstate.View, first func()) {
 	told := map[int]*clusterstate.View{}
 	for {
@@ -78,8 +79,7 @@ func (n *viewNotifier) run(ctx context.Context, view func() *clusterstate.View, 
 	}
 }
 
-// subscribers returns the present subscribers, so that they are called without
-// the lock.
+// subscribers returns a copy of the subscriber map, so that they can be called without the lock.
 func (n *viewNotifier) subscribers() map[int]func(*clusterstate.View) {
 	n.subs.Lock()
 	defer n.subs.Unlock()

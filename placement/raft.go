@@ -7,13 +7,13 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// Shard is the raft group of placement.
+// Shard is the raft group ID of the placement group.
 const Shard = 1
 
-// Raft is what a node needs of the placement group's local replica.
+// Raft is the interface through which a Node uses the placement group's local replica.
 type Raft interface {
-	// Propose proposes a command through the local replica, which must be the
-	// raft leader, and waits for its fate. It never retries.
+	// Propose proposes a command through the local replica, which must be the raft leader, and
+	// waits for the outcome. It never retries.
 	Propose(ctx context.Context, cmd []byte) Proposed
 	// ReadIndex returns once the local state machine has applied everything that
 	// was committed when it was called.
@@ -27,23 +27,24 @@ type Raft interface {
 	Campaign() error
 	// Group returns the group's membership as of a linearizable read.
 	Group(ctx context.Context) (multiraft.Membership, error)
-	// AddNonVoting, AddVoter (which promotes a non-voting replica) and Remove change
-	// the membership that configChangeID names. After an error the change may have
-	// happened. Only the leader need succeed.
+	// AddNonVoting, AddVoter (which promotes a non-voting replica) and Remove change the
+	// membership, provided that configChangeID is still current. The change may have been applied
+	// despite an error. They may always fail on a follower.
 	AddNonVoting(ctx context.Context, replica, member, configChangeID uint64) error
 	AddVoter(ctx context.Context, replica, member, configChangeID uint64) error
 	Remove(ctx context.Context, replica, configChangeID uint64) error
 }
 
-// Fate is what became of a proposal.
+// Fate classifies the outcome of a proposal.
 type Fate uint8
 
 const (
-	// Unknown: it may apply, later or never.
+	// Unknown means that the proposal may or may not be applied.
 	Unknown Fate = iota
-	// Applied: it went through the state machine, which may have rejected it.
+	// Applied means that the state machine processed the proposal. It may have rejected the
+	// command.
 	Applied
-	// NotAppended: it is in no log and never will be.
+	// NotAppended means that the proposal is in no log and will never be applied.
 	NotAppended
 )
 
@@ -52,11 +53,11 @@ type Proposed struct {
 	Fate Fate
 	// Result is set if the fate is Applied.
 	Result *kvdpb.PlacementResult
-	// Err says why, if the fate is another one.
+	// Err is the reason if Fate is not Applied.
 	Err error
 }
 
-// ok reports whether the command applied and had its effect.
+// ok reports whether the command was applied and not rejected.
 func (p Proposed) ok() bool {
 	return p.Fate == Applied && p.Result.GetRejection() == kvdpb.PlacementResult_NONE
 }

@@ -12,7 +12,7 @@ import (
 
 var _ multiraft.StateMachine = (*Machine)(nil)
 
-// hostRaft is the placement group's replica of a multiraft host.
+// hostRaft implements Raft on a multiraft host.
 type hostRaft struct {
 	host  *multiraft.Host
 	group uint64

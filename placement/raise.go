@@ -35,7 +35,8 @@ const raiseFirst, raiseEvery = 10 * time.Millisecond, time.Second
 
 const raiseOff = "the setting raise-level is off"
 
-// raiser takes these steps, and responds to them for this member.
+// raiser raises the cluster's level as described above, and responds to level requests for this
+// member.
 type raiser struct {
 	*local
 	updates *updater
@@ -46,24 +47,25 @@ type MemberLevel struct {
 	Member *kvdpb.Member
 	// Version is empty if the member did not respond or runs the first release.
 	Version string
-	// Newest is the highest level that it knows, Stamped the one that its data directory is marked
-	// with.
+	// Newest is the highest level that the member supports. Stamped is the level that its data
+	// directory is marked with.
 	Newest, Stamped version.Level
-	// Err says why it did not answer.
+	// Err is set if the member did not respond.
 	Err error
 }
 
-// Levels are the cluster's level, and what it could be.
+// Levels describes the cluster's compatibility level and whether it can be raised.
 type Levels struct {
 	Level   version.Level
 	Members []MemberLevel
 	// Next is the level that the cluster can rise to, and is Level if there is none.
 	Next version.Level
-	// HeldBack says why it does not rise; empty where it need not.
+	// HeldBack is the reason why the level cannot be raised. It is empty if nothing blocks a raise,
+	// or if none is needed.
 	HeldBack string
 }
 
-// Levels asks every member which levels it knows.
+// Levels asks every member which levels it supports.
 func (n *Node) Levels(ctx context.Context) Levels { return n.raiser.levels(ctx, n.View()) }
 
 func (r *raiser) levels(ctx context.Context, v *clusterstate.View) Levels {
@@ -72,7 +74,8 @@ func (r *raiser) levels(ctx context.Context, v *clusterstate.View) Levels {
 	return l
 }
 
-// nextLevel decides what the cluster can rise to, at most limit, and says why it does not rise.
+// nextLevel returns the highest level, up to limit, that all members support. If a raise is
+// blocked, it returns the current level and the reason.
 func nextLevel(v *clusterstate.View, limit version.Level, members []MemberLevel) (next version.Level, heldBack string) {
 	if limit <= v.Level() {
 		return v.Level(), ""
@@ -100,7 +103,8 @@ func nextLevel(v *clusterstate.View, limit version.Level, members []MemberLevel)
 	return next, ""
 }
 
-// askLevels asks all members at once. With a level, it has them mark their directories with it.
+// askLevels queries all members in parallel. If stamp is above level 0, each member also marks its
+// data directory with that level.
 func (r *raiser) askLevels(ctx context.Context, v *clusterstate.View, stamp version.Level) []MemberLevel {
 	ctx, cancel := context.WithTimeout(ctx, 2*r.cfg.Election)
 	defer cancel()
@@ -136,7 +140,8 @@ func (r *raiser) askLevel(ctx context.Context, m *kvdpb.Member, req *kvdpb.Level
 	return report, err
 }
 
-// reportLevel answers for this member, and marks its directory if that is asked for.
+// reportLevel returns this member's levels, after marking its data directory if the request asks
+// for that.
 func (r *raiser) reportLevel(req *kvdpb.LevelRequest) (*kvdpb.LevelReport, error) {
 	if stamp := version.Level(req.GetStamp()); stamp > version.Level0 {
 		switch {
@@ -189,7 +194,8 @@ func (r *raiser) run() {
 	}
 }
 
-// raise takes the steps to the next level, if there is one, and says what holds it back.
+// raise makes one attempt to raise the cluster's level. If the raise is blocked, it returns the
+// reason.
 func (r *raiser) raise(ctx context.Context) (heldBack string, err error) {
 	v := r.View()
 	l := r.levels(ctx, v)

@@ -16,7 +16,7 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-func TestWhatHoldsTheLevelBack(t *testing.T) {
+func TestNextLevelReportsWhyRaiseIsBlocked(t *testing.T) {
 	on, off := true, false
 	knows := func(name string, newest version.Level) MemberLevel {
 		return MemberLevel{Member: &kvdpb.Member{Id: 0xa, Name: name}, Newest: newest}
@@ -54,7 +54,7 @@ func TestWhatHoldsTheLevelBack(t *testing.T) {
 
 // A cluster stays at its level, and no directory is marked, until the last member runs the new
 // release and the setting allows it.
-func TestLevelRisesOnceAllKnowIt(t *testing.T) {
+func TestLevelRisesOnceAllMembersSupportIt(t *testing.T) {
 	bubble(t, 3, ReadLease, func(t *testing.T, c *cluster, ctx context.Context) {
 		c.raiseTo = version.Level1
 		c.mu.Lock()
@@ -109,9 +109,9 @@ func TestLevelRisesOnceAllKnowIt(t *testing.T) {
 	})
 }
 
-// A directory whose stamp is behind, as after a disk was set back, is marked before anything of the
-// level is written into it.
-func TestStampComesBeforeTheData(t *testing.T) {
+// A data directory that is marked with an older level, for example after a restore from a disk
+// image, is marked again before data of the new level is written.
+func TestDataDirIsMarkedBeforeNewLevelIsWritten(t *testing.T) {
 	disk := newMemStorage()
 	m := NewMachine(disk.open, func(*clusterstate.View) {})
 	marked, broken := version.Level0, errors.New("disk is full")

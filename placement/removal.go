@@ -17,7 +17,7 @@ import (
 // proposes the command. It checks one removal at a time, against a state that includes all earlier
 // ones. If the sequencer changes meanwhile, the command is rejected for its epoch.
 
-// Refusal is why a member is not removed.
+// Refusal is the reason why a member cannot be removed.
 type Refusal struct {
 	Why string
 	// Passing means that the reason is temporary.
@@ -45,12 +45,12 @@ func (u *updater) removes(cmd *kvdpb.PlacementCommand) (id uint64, ok bool) {
 
 // judged runs the removal check for a command, if it needs one, and then proposes it.
 func (u *updater) judged(ctx context.Context, cmd *kvdpb.PlacementCommand,
-	propose func() (*kvdpb.PlacementResult, bool, error)) (res *kvdpb.PlacementResult, doubt bool, err error) {
+	propose func() (*kvdpb.PlacementResult, bool, error)) (res *kvdpb.PlacementResult, ambiguous bool, err error) {
 	id, ok := u.removes(cmd)
 	if !ok {
 		return propose()
 	}
-	ctx, cancel := context.WithTimeout(ctx, removalTimeout) // members of older releases set none
+	ctx, cancel := context.WithTimeout(ctx, removalTimeout) // older releases send no deadline
 	defer cancel()
 	select {
 	case u.removing <- struct{}{}:
@@ -79,8 +79,8 @@ func (u *updater) judged(ctx context.Context, cmd *kvdpb.PlacementCommand,
 	return propose()
 }
 
-// removeOnce tries once to have a member removed.
-func (u *updater) removeOnce(ctx context.Context, id uint64, force bool) (res *kvdpb.PlacementResult, doubt bool, err error) {
+// removeOnce makes one attempt to remove a member through the owner of the group.
+func (u *updater) removeOnce(ctx context.Context, id uint64, force bool) (res *kvdpb.PlacementResult, ambiguous bool, err error) {
 	cmd := &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_RemoveMember{RemoveMember: &kvdpb.RemoveMember{Id: id}}}
 	member, _ := u.sequencer()
 	if member == 0 || member == u.cfg.Member {
@@ -114,10 +114,10 @@ func (u *updater) removeOnce(ctx context.Context, id uint64, force bool) (res *k
 func (u *updater) remove(ctx context.Context, id uint64, force bool) ([]*kvdpb.Member, error) {
 	for repeated := false; ; {
 		changed := u.Changed()
-		res, doubt, err := u.tryUntil(ctx, func(ctx context.Context) (*kvdpb.PlacementResult, bool, error) {
+		res, ambiguous, err := u.tryUntil(ctx, func(ctx context.Context) (*kvdpb.PlacementResult, bool, error) {
 			return u.removeOnce(ctx, id, force)
 		})
-		repeated = repeated || doubt
+		repeated = repeated || ambiguous
 		members, err := u.changedMembers(ctx, kvdpb.PlacementResult_NOT_FOUND, res, repeated, err)
 		deadline, limited := ctx.Deadline()
 		if res.GetRejection() != kvdpb.PlacementResult_BUSY || (limited && time.Until(deadline) < removalSpare+removalRetry) {

@@ -11,7 +11,8 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// judge is who a member asks whether another may be removed: as long as nobody leaves, anybody may.
+// judge returns the Config.Removal check for the member asks. The check records its calls, and
+// rejects a removal while another member is departing.
 func (c *cluster) judge(asks uint64) func(context.Context, uint64) (*Refusal, error) {
 	return func(context.Context, uint64) (*Refusal, error) {
 		c.mu.Lock()
@@ -30,8 +31,8 @@ func (c *cluster) judges() []uint64 {
 	return c.mu.judged
 }
 
-// TestOneRemovalAtATime: of two removals that are asked for at once, through two members, the
-// second one is judged by what the first one has changed, and what is refused changes nothing.
+// Two removals are requested concurrently through different members. The second is checked against
+// the result of the first, and its rejection changes nothing.
 func TestOneRemovalAtATime(t *testing.T) {
 	bubble(t, 5, ReadLease, func(t *testing.T, c *cluster, ctx context.Context) {
 		c.log.lead(1)
@@ -77,9 +78,9 @@ func TestRemovalAppliedDuringTheCheck(t *testing.T) {
 	})
 }
 
-// TestRemovalWithAFormerSequencer: a sequencer of an older release removes whom it is told to, so
-// the member that is asked judges.
-func TestRemovalWithAFormerSequencer(t *testing.T) {
+// A sequencer of an older release does not check removals, so the member that receives the request
+// runs the check.
+func TestRemovalWithSequencerOfOlderRelease(t *testing.T) {
 	bubble(t, 5, ReadLease, func(t *testing.T, c *cluster, ctx context.Context) {
 		c.log.lead(1)
 		c.current(ctx, 2)

@@ -12,9 +12,9 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// TestGiveUps: a replica that can never join does not hold its shard up, and one
-// that votes is never given up.
-func TestGiveUps(t *testing.T) {
+// A joining replica on a lost member is removed, so that it does not block its shard. A replica
+// that already votes is kept.
+func TestJoiningReplicaOnLostMemberIsAbandoned(t *testing.T) {
 	s := clusterstate.NewState()
 	in := &kvdpb.PlacementInit{ClusterId: 9}
 	for i := range uint64(4) {
@@ -54,7 +54,7 @@ func TestGiveUps(t *testing.T) {
 	a, now := absences{}, time.Unix(100, 0)
 	alive := false
 	look := func(at time.Time) bool {
-		a.look(in.Members[:1], func(uint64) bool { return alive }, at)
+		a.observeMembers(in.Members[:1], func(uint64) bool { return alive }, at)
 		return a.lost(1, at)
 	}
 	require.False(t, look(now))
@@ -68,8 +68,8 @@ func TestGiveUps(t *testing.T) {
 	require.Empty(t, a.among(in.Members[1:]), "a removed member is missed")
 }
 
-func TestOnlyLastingUnevennessCounts(t *testing.T) {
-	var a attendance
+func TestBalancingWaitsForSustainedImbalance(t *testing.T) {
+	var a schedulerTimes
 	now := time.Now()
 	at := func(d time.Duration, uneven bool) bool { return a.lasting(uneven, now.Add(d)) }
 	require.False(t, at(0, true))

@@ -20,9 +20,9 @@ const scheduleEvery = 500 * time.Millisecond
 // lostGrace is how long a member may still count as alive after its connection was lost.
 const lostGrace = 5 * time.Second
 
-// attendance records since when members have been absent, and since when replicas have been
+// schedulerTimes records when each absent member disconnected, and when the replicas became
 // unbalanced.
-type attendance struct {
+type schedulerTimes struct {
 	sync.Mutex
 	absences absences
 	uneven   time.Time
@@ -34,7 +34,7 @@ const unevenAfter = 10 * time.Second
 
 // lasting records whether replicas are unbalanced, and reports whether that has lasted for
 // unevenAfter.
-func (a *attendance) lasting(uneven bool, now time.Time) bool {
+func (a *schedulerTimes) lasting(uneven bool, now time.Time) bool {
 	switch {
 	case !uneven:
 		a.uneven = time.Time{}
@@ -48,8 +48,8 @@ func (a *attendance) lasting(uneven bool, now time.Time) bool {
 // sequencer. On every member it tracks absences.
 type scheduler struct {
 	*local
-	updates    *updater
-	attendance attendance
+	updates *updater
+	times   schedulerTimes
 	// lost is signaled when a connection is lost.
 	lost wake
 }
@@ -87,11 +87,11 @@ func (s *scheduler) run() {
 // asked skips the delay for unbalanced replicas. waits means that a later call may decide more for
 // the same view.
 func (s *scheduler) schedule(now time.Time, asked bool) (giveUps, changes []*kvdpb.PlacementCommand, waits bool) {
-	s.attendance.Lock()
-	defer s.attendance.Unlock()
-	gone := s.attendance.absences
+	s.times.Lock()
+	defer s.times.Unlock()
+	gone := s.times.absences
 	v := s.View()
-	gone.look(v.Members, s.cfg.Alive, now)
+	gone.observeMembers(v.Members, s.cfg.Alive, now)
 	waits = len(gone.among(v.Members)) > 0
 	if !s.Serving() {
 		return nil, nil, waits
@@ -99,7 +99,7 @@ func (s *scheduler) schedule(now time.Time, asked bool) (giveUps, changes []*kvd
 	after := clusterstate.RepairAfter(v.Settings)
 	plan := scheduling.NewPlan(v, s.cfg.Alive, func(m uint64) bool { return gone.away(m, now, after) })
 	uneven := !plan.Even()
-	lasts := s.attendance.lasting(uneven, now)
+	lasts := s.times.lasting(uneven, now)
 	giveUps = clusterstate.GiveUps(v, func(m uint64) bool { return gone.lost(m, now) })
 	return giveUps, plan.Decide(lasts || asked), waits || uneven && !lasts || len(v.Departing) > 0
 }
@@ -123,7 +123,7 @@ func (n *Node) ScheduleNow(name func(member uint64) string) []string {
 	return told
 }
 
-// carryOut begins changes, and returns those that were begun.
+// carryOut proposes the commands in order until one fails, and returns those that succeeded.
 func (s *scheduler) carryOut(commands []*kvdpb.PlacementCommand) (begun []*kvdpb.PlacementCommand) {
 	for _, cmd := range commands {
 		ctx, cancel := context.WithTimeout(s.ctx, 2*s.cfg.Election)

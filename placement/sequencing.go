@@ -59,14 +59,14 @@ func (n *Node) Allocate(ctx context.Context, count int, auth uint64) (ownership.
 	return n.sequencing.ask(ctx, int64(count), auth)
 }
 
-// Current returns the largest revision that was allotted, from a message that left after the call.
-// It waits for a sequencer that serves.
+// Current returns the largest assigned revision, as of a time after the call began. It waits for a
+// serving sequencer.
 func (n *Node) Current(ctx context.Context) (ownership.Grant, error) {
 	return n.sequencing.ask(ctx, 0, 0)
 }
 
-// TryCurrent is Current where it is a function call: on the sequencer's member,
-// inside its lease.
+// TryCurrent is the non-blocking fast path of Current. It succeeds only on the sequencer's member,
+// while the lease is valid.
 func (n *Node) TryCurrent() (ownership.Grant, bool) {
 	if n.sequencing.client.Waiting.Load() != 0 {
 		return ownership.Grant{}, false
@@ -84,8 +84,8 @@ func (s *sequencing) ask(ctx context.Context, count int64, auth uint64) (ownersh
 	return s.client.Request(ctx, sequencer.MainLane, count, auth)
 }
 
-// Probe returns a reading of the sequencer's clock, or *ownership.ErrNotServing from a sequencer
-// that has claimed and does not serve yet. The message left after the call.
+// Probe returns a reading of the sequencer's clock that was taken after the call began. It returns
+// *ownership.ErrNotServing if the sequencer has claimed the group but does not serve yet.
 func (n *Node) Probe(ctx context.Context) (ownership.Stamp, error) {
 	g, err := n.sequencing.client.Request(ctx, sequencer.ProbeLane, 0, 0)
 	return g.Stamp, err
@@ -171,15 +171,15 @@ func (s *sequencing) readIndex() error {
 	return s.cfg.Raft.ReadIndex(ctx)
 }
 
-// runWindow proposes the window entries that the sequencer asks for, and gives
-// back windows that have become too large.
+// runWindow proposes the window extensions that the sequencer requests, and shrinks windows that
+// have become too large.
 func (s *sequencing) runWindow() {
 	p := newBackoff(sequencer.Soon, sequencer.Later)
 	defer p.stop()
 	idle := newBackoff(sequencer.WindowIdle, sequencer.WindowIdle)
 	defer idle.stop()
-	// relook is set while the window is larger than an idle sequencer's.
-	var relook <-chan time.Time
+	// shrinkCheck is set while the window is larger than an idle sequencer's.
+	var shrinkCheck <-chan time.Time
 	for {
 		cmd, ok := s.seq.Extension()
 		if !ok {
@@ -188,11 +188,11 @@ func (s *sequencing) runWindow() {
 				return
 			case <-s.extend:
 				continue
-			case <-relook:
-				relook = nil
+			case <-shrinkCheck:
+				shrinkCheck = nil
 				if cmd, ok = s.seq.Retreat(); !ok {
 					if s.seq.Watchful() {
-						relook = idle.after()
+						shrinkCheck = idle.after()
 					}
 					continue
 				}
@@ -201,7 +201,7 @@ func (s *sequencing) runWindow() {
 		out := s.propose(clusterstate.Command(cmd))
 		again, later := s.seq.WindowEnd(cmd, out.Fate == NotAppended)
 		if later {
-			relook = idle.after()
+			shrinkCheck = idle.after()
 		}
 		if out.ok() {
 			s.stats.Windows.Add(1)

@@ -9,8 +9,8 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// service serves Update to other members. It never passes a command on: the
-// caller finds the owner itself.
+// service implements the Placement gRPC service for other members. It never forwards a command, so
+// the caller must find the owner.
 type service struct {
 	kvdpb.UnimplementedPlacementServer
 	n *Node
@@ -19,8 +19,8 @@ type service struct {
 // Service is the gRPC service to register on the peer port.
 func (n *Node) Service() kvdpb.PlacementServer { return &service{n: n} }
 
-// Update implements kvdpb.PlacementServer. An error of the call leaves the
-// outcome unknown; the rejection DEPOSED says that there was no effect.
+// Update implements kvdpb.PlacementServer. After a gRPC error the outcome is unknown. The rejection
+// DEPOSED guarantees that the command had no effect.
 func (s *service) Update(ctx context.Context, cmd *kvdpb.PlacementCommand) (*kvdpb.PlacementResult, error) {
 	if err := updatable(cmd); err != nil {
 		return nil, status.Error(codes.InvalidArgument, err.Error())
@@ -28,12 +28,12 @@ func (s *service) Update(ctx context.Context, cmd *kvdpb.PlacementCommand) (*kvd
 	return answerUpdate(s.n.updates.updateHere(ctx, cmd))
 }
 
-// answerUpdate answers another member what came of its command.
-func answerUpdate(res *kvdpb.PlacementResult, doubt bool, err error) (*kvdpb.PlacementResult, error) {
+// answerUpdate converts the outcome of a proposal into the response to the requesting member.
+func answerUpdate(res *kvdpb.PlacementResult, ambiguous bool, err error) (*kvdpb.PlacementResult, error) {
 	switch {
 	case err == nil:
 		return res, nil
-	case doubt:
+	case ambiguous:
 		return nil, status.Error(codes.Aborted, err.Error())
 	}
 	return &kvdpb.PlacementResult{Rejection: kvdpb.PlacementResult_DEPOSED, Reason: err.Error()}, nil

@@ -21,7 +21,7 @@ import (
 // placeholderURL is the prefix of a placeholder's peer URL. Members never dial that scheme.
 const placeholderURL = "spent://replica:"
 
-// placeholder is the member that takes a spent replica id.
+// placeholder returns a dummy member that uses up a spent replica ID.
 func placeholder(replica uint64) *kvdpb.Member {
 	url := fmt.Sprint(placeholderURL, replica)
 	return &kvdpb.Member{Id: clusterstate.MemberID([]string{url}, ""), PeerUrls: []string{url}, Learner: true}
@@ -46,28 +46,28 @@ func spentStep(v *clusterstate.View, g multiraft.Membership) *kvdpb.PlacementCom
 	return nil
 }
 
-// passSpent ensures that the next member gets a replica ID that raft accepts. Other members may do
-// so concurrently, because each step follows from the current state.
-func (u *updater) passSpent(ctx context.Context) error {
+// skipSpentIDs ensures that the next member gets a replica ID that raft accepts. Other members may
+// do so concurrently, because each step follows from the current state.
+func (u *updater) skipSpentIDs(ctx context.Context) error {
 	for {
 		g, err := u.cfg.Raft.Group(ctx)
 		if err != nil {
 			return fmt.Errorf("read the placement group's membership: %w", err)
 		}
-		// The view is as new as the membership, which was read behind all that was committed.
+		// Group is a linearizable read, so the view is now at least as recent as the membership.
 		step := spentStep(u.View(), g)
 		if step == nil {
 			return nil
 		}
 		var rejected *RejectedError
-		if _, _, err := u.update(ctx, step); errors.As(err, &rejected) && !othersDid(rejected) || err != nil && rejected == nil {
+		if _, _, err := u.update(ctx, step); errors.As(err, &rejected) && !alreadyDone(rejected) || err != nil && rejected == nil {
 			return fmt.Errorf("pass replica ids that were used: %w", err)
 		}
 	}
 }
 
-// othersDid reports whether a step was rejected because another member has already taken it.
-func othersDid(e *RejectedError) bool {
+// alreadyDone reports whether a step was rejected because another member has already taken it.
+func alreadyDone(e *RejectedError) bool {
 	switch e.Rejection {
 	case kvdpb.PlacementResult_NOT_FOUND, kvdpb.PlacementResult_MEMBER_EXISTS, kvdpb.PlacementResult_PEER_URL_EXISTS:
 		return true

@@ -11,9 +11,9 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// Whoever was removed, and whoever forgot it, the next member gets a replica id that raft never
-// had.
-func TestReplicaIDsAreNotGivenTwice(t *testing.T) {
+// Whichever members were removed, and in whichever order, a new member gets a replica ID that raft
+// has never used.
+func TestReplicaIDsAreNotReused(t *testing.T) {
 	for _, level := range []version.Level{version.Level0, version.Level1} {
 		for _, gone := range [][]uint64{{3}, {1}, {3, 2}, {2, 3}, {5, 4, 3}, {3, 5, 4}} {
 			t.Run(fmt.Sprintf("level %d without %v", level, gone), func(t *testing.T) {
@@ -23,7 +23,7 @@ func TestReplicaIDsAreNotGivenTwice(t *testing.T) {
 				for id, m := range s.Members {
 					g.Voters[m.Replica] = id
 				}
-				// What the shards still hold is not what this is about.
+				// Drop the shards, because their replicas would block ForgetMember.
 				clear(s.Shards)
 				leave := func(id uint64) {
 					replica := s.Members[id].Replica
@@ -63,9 +63,9 @@ func TestReplicaIDsAreNotGivenTwice(t *testing.T) {
 	}
 }
 
-// A placeholder that was left over is removed by the owner; a member that cannot join keeps nobody
-// else from joining.
-func TestStepsAroundSpentReplicaIDs(t *testing.T) {
+// The owner removes a leftover placeholder. A member that cannot join does not block other members
+// from joining.
+func TestNextGroupStepWithSpentReplicaIDs(t *testing.T) {
 	s := servingState(t, 3)
 	g := multiraft.Membership{Voters: map[uint64]uint64{1: 1, 2: 2}, Removed: map[uint64]struct{}{3: {}}}
 	step, _ := nextGroupStep(s.View(nil, 1), 1, g, nil)
@@ -73,7 +73,7 @@ func TestStepsAroundSpentReplicaIDs(t *testing.T) {
 	require.EqualValues(t, 3, step.member.Replica)
 	want(t, none, s.AddMember(&kvdpb.AddMember{Member: placeholder(4), MaxLearners: 1}))
 	step, _ = nextGroupStep(s.View(nil, 1), 1, g, nil)
-	require.Equal(t, groupDismiss, step.action)
+	require.Equal(t, groupRemovePlaceholder, step.action)
 	want(t, none, s.RemoveMember(&kvdpb.RemoveMember{Id: step.member.Id}))
 	want(t, none, s.AddMember(&kvdpb.AddMember{Member: &kvdpb.Member{Id: 9, PeerUrls: []string{"http://new"}}}))
 	step, _ = nextGroupStep(s.View(nil, 1), 1, g, nil)

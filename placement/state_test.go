@@ -27,7 +27,7 @@ const (
 	deposed   = kvdpb.PlacementResult_DEPOSED
 )
 
-// do applies a command under the standing epoch.
+// do applies a command in the current epoch.
 func do(s *clusterstate.State, c any) *kvdpb.PlacementResult {
 	cmd := clusterstate.Command(c)
 	cmd.Epoch = s.Own.Epoch
@@ -50,8 +50,8 @@ func servingState(t *testing.T, members int, splitKeys ...string) *clusterstate.
 	return s
 }
 
-// cells is the dumb twin of the range map: the key space as a row of cells, each
-// painted with the shard that holds it.
+// cells is a simple reference model of the range map. It divides the key space into a fixed number
+// of cells and records the shard of each.
 type cells struct {
 	shard   []uint64
 	gen     map[uint64]uint64
@@ -170,9 +170,9 @@ func (c *cells) abort(child uint64, confirmed map[uint64]map[uint64]bool) kvdpb.
 	return none
 }
 
-// TestSplitsAgainstCells drives random splits through the state machine, with its
-// records, and through the twin.
-func TestSplitsAgainstCells(t *testing.T) {
+// TestSplitsMatchModel applies random split commands to the state machine and to the reference
+// model, with restarts and snapshots in between, and compares the results.
+func TestSplitsMatchModel(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		disk := newMemStorage()
 		var seen *clusterstate.View
@@ -201,28 +201,28 @@ func TestSplitsAgainstCells(t *testing.T) {
 		apply(&kvdpb.Claim{Member: 1, Replica: 1, Incarnation: 1})
 		apply(&kvdpb.PlacementServing{Epoch: 1, WindowEnd: 10})
 
-		twin := &cells{gen: map[uint64]uint64{2: 1}, seeding: map[uint64]*seedingCell{}, dead: map[uint64]bool{}, next: 3, version: 1}
+		model := &cells{gen: map[uint64]uint64{2: 1}, seeding: map[uint64]*seedingCell{}, dead: map[uint64]bool{}, next: 3, version: 1}
 		for range cellCount {
-			twin.shard = append(twin.shard, 2)
+			model.shard = append(model.shard, 2)
 		}
 		confirmed := map[uint64]map[uint64]bool{}
 		id := rapid.Uint64Range(2, 8)
 		rt.Repeat(map[string]func(*rapid.T){
 			"begin": func(rt *rapid.T) {
 				parent, at := id.Draw(rt, "parent"), rapid.IntRange(0, cellCount).Draw(rt, "at")
-				gen := twin.gen[parent] + uint64(rapid.IntRange(0, 4).Draw(rt, "ahead")/4)
+				gen := model.gen[parent] + uint64(rapid.IntRange(0, 4).Draw(rt, "ahead")/4)
 				res := apply(&kvdpb.BeginSplit{Parent: parent, Generation: gen, Key: cellKey(at)})
-				require.Equal(rt, twin.begin(parent, gen, at), res.Rejection, res.Reason)
+				require.Equal(rt, model.begin(parent, gen, at), res.Rejection, res.Reason)
 			},
 			"confirm": func(rt *rapid.T) {
 				child, member := id.Draw(rt, "child"), rapid.Uint64Range(1, 3).Draw(rt, "member")
 				res := apply(&kvdpb.ConfirmSeed{Child: child, Member: member})
-				require.Equal(rt, twin.confirm(child, member, confirmed), res.Rejection, res.Reason)
+				require.Equal(rt, model.confirm(child, member, confirmed), res.Rejection, res.Reason)
 			},
 			"abort": func(rt *rapid.T) {
 				child := id.Draw(rt, "child")
 				res := apply(&kvdpb.AbortSplit{Child: child})
-				require.Equal(rt, twin.abort(child, confirmed), res.Rejection, res.Reason)
+				require.Equal(rt, model.abort(child, confirmed), res.Rejection, res.Reason)
 			},
 			"garbage": func(rt *rapid.T) {
 				index++
@@ -259,14 +259,14 @@ func TestSplitsAgainstCells(t *testing.T) {
 			},
 			"": func(rt *rapid.T) {
 				require.NoError(rt, m.state.Check())
-				require.Equal(rt, twin.version, seen.Map.Version())
-				require.Equal(rt, twin.next, m.state.NextShard)
-				require.Len(rt, seen.Map.Seeding(), len(twin.seeding))
-				for i, shard := range twin.shard {
+				require.Equal(rt, model.version, seen.Map.Version())
+				require.Equal(rt, model.next, m.state.NextShard)
+				require.Len(rt, seen.Map.Seeding(), len(model.seeding))
+				for i, shard := range model.shard {
 					d := seen.Map.Lookup(cellKey(i))
 					require.NotNil(rt, d)
 					require.Equal(rt, shard, d.Shard, "cell %d", i)
-					require.Equal(rt, twin.gen[shard], d.Generation)
+					require.Equal(rt, model.gen[shard], d.Generation)
 					require.Same(rt, d, seen.Map.ByID(shard))
 				}
 				from, to := 3, 8
@@ -274,8 +274,8 @@ func TestSplitsAgainstCells(t *testing.T) {
 				for _, d := range seen.Map.Overlapping(keyspace.Span{Start: cellKey(from), End: cellKey(to)}) {
 					over = append(over, d.Shard)
 				}
-				require.Equal(rt, slices.Compact(slices.Clone(twin.shard[from:to])), over)
-				for dead := range twin.dead {
+				require.Equal(rt, slices.Compact(slices.Clone(model.shard[from:to])), over)
+				for dead := range model.dead {
 					require.True(rt, seen.Dead(dead))
 					require.Nil(rt, seen.Map.ByID(dead))
 				}
@@ -347,7 +347,7 @@ func FuzzApply(f *testing.F) {
 		for i, cmd := range [][]byte{b, first, b, b} {
 			err := m.Apply([]multiraft.Entry{{Index: uint64(i) + 1, Cmd: cmd}})
 			if newer := (*known.Error)(nil); errors.As(err, &newer) {
-				break // the member ends, and applies nothing more until it is upgraded
+				break // the member exits and applies nothing more until it is upgraded
 			}
 			require.NoError(t, err, fmt.Sprint(i))
 		}

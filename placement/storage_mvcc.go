@@ -9,8 +9,7 @@ import (
 // which gives atomic batches, an applied index and flushing.
 type storeStorage struct{ store *mvcc.Store }
 
-// NewStorage returns the storage that keeps its records in store, which it closes
-// in the end.
+// NewStorage returns a Storage that keeps its records in store. Closing the Storage closes store.
 func NewStorage(store *mvcc.Store) clusterstate.Storage { return storeStorage{store} }
 
 func (s storeStorage) AppliedIndex() uint64 { return s.store.AppliedIndex() }

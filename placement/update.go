@@ -14,7 +14,8 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// RejectedError means that a command was refused by the replicated state, on all replicas alike.
+// RejectedError means that the state machine rejected a command. All replicas reach the same
+// result.
 type RejectedError struct {
 	Rejection kvdpb.PlacementResult_Rejection
 	Reason    string
@@ -50,8 +51,7 @@ func (n *Node) UpdateRepeated(ctx context.Context, cmd *kvdpb.PlacementCommand) 
 	return repeated, err
 }
 
-// update is Update that also reports whether the command may have applied before the try whose
-// result it returns.
+// update is like Update, but also reports whether an earlier attempt may have applied the command.
 func (u *updater) update(ctx context.Context, cmd *kvdpb.PlacementCommand) (res *kvdpb.PlacementResult, repeated bool, err error) {
 	if err := updatable(cmd); err != nil {
 		return nil, false, err
@@ -59,17 +59,17 @@ func (u *updater) update(ctx context.Context, cmd *kvdpb.PlacementCommand) (res 
 	return u.tryUntil(ctx, func(ctx context.Context) (*kvdpb.PlacementResult, bool, error) { return u.updateOnce(ctx, cmd) })
 }
 
-// tryUntil retries once until the command is applied. once reports whether a failed attempt may
-// still apply.
+// tryUntil calls the function once repeatedly until it returns a result or ctx ends. With an error,
+// once also reports whether the failed attempt may still be applied.
 func (u *updater) tryUntil(ctx context.Context,
-	once func(context.Context) (res *kvdpb.PlacementResult, doubt bool, err error)) (res *kvdpb.PlacementResult, repeated bool, err error) {
-	var doubt bool
+	once func(context.Context) (res *kvdpb.PlacementResult, ambiguous bool, err error)) (res *kvdpb.PlacementResult, repeated bool, err error) {
+	var ambiguous bool
 	err = u.retry(ctx, func(ctx context.Context) (bool, error) {
-		repeated = doubt
+		repeated = ambiguous
 		var again bool
 		var err error
 		res, again, err = once(ctx)
-		doubt = doubt || again
+		ambiguous = ambiguous || again
 		if err != nil {
 			return false, err
 		}
@@ -84,7 +84,8 @@ func (u *updater) tryUntil(ctx context.Context,
 	return res, repeated, nil
 }
 
-// updatable refuses commands that only the owner's tenure may propose.
+// updatable rejects the commands that members may not request, such as claims and window
+// extensions.
 func updatable(cmd *kvdpb.PlacementCommand) error {
 	switch cmd.GetCommand().(type) {
 	case *kvdpb.PlacementCommand_Compact, *kvdpb.PlacementCommand_UpdateMember, *kvdpb.PlacementCommand_BeginSplit,
@@ -100,9 +101,9 @@ func updatable(cmd *kvdpb.PlacementCommand) error {
 	return &RejectedError{kvdpb.PlacementResult_INVALID, "not a command that a member may ask for"}
 }
 
-// updateOnce tries once, here or at the owner's member. On an error, doubt reports whether the
-// command may still apply.
-func (u *updater) updateOnce(ctx context.Context, cmd *kvdpb.PlacementCommand) (res *kvdpb.PlacementResult, doubt bool, err error) {
+// updateOnce makes one attempt to have the owner, local or remote, apply a command. After an error,
+// ambiguous reports whether the command may still be applied.
+func (u *updater) updateOnce(ctx context.Context, cmd *kvdpb.PlacementCommand) (res *kvdpb.PlacementResult, ambiguous bool, err error) {
 	member, _ := u.sequencer()
 	switch member {
 	case 0:
@@ -113,8 +114,8 @@ func (u *updater) updateOnce(ctx context.Context, cmd *kvdpb.PlacementCommand) (
 	return u.updateAt(ctx, member, cmd)
 }
 
-// updateAt asks another member, the owner's.
-func (u *updater) updateAt(ctx context.Context, member uint64, cmd *kvdpb.PlacementCommand) (res *kvdpb.PlacementResult, doubt bool, err error) {
+// updateAt sends a command to the owner on another member.
+func (u *updater) updateAt(ctx context.Context, member uint64, cmd *kvdpb.PlacementCommand) (res *kvdpb.PlacementResult, ambiguous bool, err error) {
 	conn, err := u.cfg.Conn(member)
 	if err != nil {
 		return nil, false, fmt.Errorf("connect to the owner on member %016x: %w", member, err)
@@ -134,7 +135,7 @@ func (u *updater) updateAt(ctx context.Context, member uint64, cmd *kvdpb.Placem
 var errDeposed = errors.New("the local replica does not own the placement group or does not serve")
 
 // updateHere checks a command and proposes it as the owner.
-func (u *updater) updateHere(ctx context.Context, cmd *kvdpb.PlacementCommand) (res *kvdpb.PlacementResult, doubt bool, err error) {
+func (u *updater) updateHere(ctx context.Context, cmd *kvdpb.PlacementCommand) (res *kvdpb.PlacementResult, ambiguous bool, err error) {
 	own := u.View().Ownership
 	if !u.owns(own) || !own.Serving {
 		return nil, false, errDeposed
@@ -143,7 +144,7 @@ func (u *updater) updateHere(ctx context.Context, cmd *kvdpb.PlacementCommand) (
 }
 
 // proposeUpdate proposes a command as the owner.
-func (u *updater) proposeUpdate(ctx context.Context, cmd *kvdpb.PlacementCommand) (res *kvdpb.PlacementResult, doubt bool, err error) {
+func (u *updater) proposeUpdate(ctx context.Context, cmd *kvdpb.PlacementCommand) (res *kvdpb.PlacementResult, ambiguous bool, err error) {
 	own := u.View().Ownership
 	if !u.owns(own) || !own.Serving {
 		return nil, false, errDeposed
@@ -152,7 +153,7 @@ func (u *updater) proposeUpdate(ctx context.Context, cmd *kvdpb.PlacementCommand
 }
 
 // proposeAs proposes a command in an epoch of this process.
-func (u *updater) proposeAs(ctx context.Context, epoch uint64, cmd *kvdpb.PlacementCommand) (res *kvdpb.PlacementResult, doubt bool, err error) {
+func (u *updater) proposeAs(ctx context.Context, epoch uint64, cmd *kvdpb.PlacementCommand) (res *kvdpb.PlacementResult, ambiguous bool, err error) {
 	if err := clusterstate.CheckProposal(u.View(), cmd); err != nil {
 		return clusterstate.Reject(kvdpb.PlacementResult_INVALID, "%v", err), false, nil
 	}
@@ -188,7 +189,7 @@ func (n *Node) Compact(ctx context.Context, revision int64) (current int64, err 
 	res, repeated, err := n.updates.update(ctx, clusterstate.Command(&kvdpb.CompactHistory{Revision: revision}))
 	if res.GetRejection() == kvdpb.PlacementResult_COMPACTED {
 		if repeated && res.GetCompactRevision() == revision {
-			// Most likely an earlier try of this very call.
+			// Most likely an earlier attempt of this call performed the compaction.
 			return g.First, nil
 		}
 		return 0, rpctypes.ErrGRPCCompacted
@@ -219,13 +220,14 @@ func (n *Node) BeginSplit(ctx context.Context, parent, generation uint64, key []
 	return res.GetDescriptor_(), err
 }
 
-// ConfirmSeed says that this member holds a durable seed of the child.
+// ConfirmSeed records that this member holds a durable seed (initial copy) of a split's child
+// shard.
 func (n *Node) ConfirmSeed(ctx context.Context, child uint64) (*kvdpb.Descriptor, error) {
 	res, err := n.Update(ctx, clusterstate.Command(&kvdpb.ConfirmSeed{Child: child, Member: n.cfg.Member}))
 	return res.GetDescriptor_(), err
 }
 
-// AbortSplit gives up a child that can have no seed.
+// AbortSplit cancels a split whose child shard cannot be seeded.
 func (n *Node) AbortSplit(ctx context.Context, child uint64) error {
 	_, err := n.Update(ctx, clusterstate.Command(&kvdpb.AbortSplit{Child: child}))
 	return err

@@ -8,7 +8,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-func TestNobodyCanAskForANewCluster(t *testing.T) {
+func TestUpdateRejectsForceNewCluster(t *testing.T) {
 	cmd := &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_ForceNewCluster{ForceNewCluster: &kvdpb.ForceNewCluster{Member: 1}}}
 	require.Error(t, updatable(cmd))
 }

@@ -17,7 +17,7 @@ import (
 
 // OnLeader reports that the group's leader may have changed. It does not block.
 func (n *Node) OnLeader() {
-	n.leader.note()
+	n.leader.checkLeader()
 	n.claimant.leaderChanged()
 }
 
@@ -28,7 +28,7 @@ func (c *claimant) leaderChanged() {
 			st.cancel()
 		}
 	}
-	c.tend.signal()
+	c.checkOwnership.signal()
 }
 
 // termProposal is a proposal made as the leader of a term. Once the term is over, its outcome may
@@ -44,29 +44,30 @@ type claimant struct {
 	*local
 	seq     *sequencer.Sequencer
 	leaving *leaving
-	// tend triggers a check of the ownership, and yields a check of whether a majority is stopping.
-	tend, yields wake
+	// checkOwnership wakes runOwnership. checkYield wakes runYield, which checks whether a majority
+	// is stopping.
+	checkOwnership, checkYield wake
 	// hold suspends claims while leadership is being handed to another member.
 	hold atomic.Bool
 	// takeOver is the released epoch that this member was asked to succeed.
 	takeOver atomic.Uint64
-	// pending is the tenure's proposal in progress.
+	// pending is the proposal that proposeInTerm is waiting for, if any.
 	pending atomic.Pointer[termProposal]
-	// told is the last epoch for which tellServing has logged a message.
+	// told is the last epoch for which logServing has logged a message.
 	told uint64
-	// campaigns counts the tries to succeed a released epoch.
+	// campaigns counts the elections that this member has started to take over a released epoch.
 	campaigns struct {
 		epoch uint64
 		count int
 	}
 }
 
-// runTenure makes this member the owner of the group whenever its replica leads
+// runOwnership makes this member the owner of the group whenever its replica leads
 // it, and takes an ownership from its claim to Serving.
 //
 // Each step rereads the applied state and raft's leader, so the history does not matter: a claim
 // with an unknown outcome, a former leader's late claim, or a claim that lost to another.
-func (c *claimant) runTenure() {
+func (c *claimant) runOwnership() {
 	p := newBackoff(sequencer.Soon, sequencer.Later)
 	defer p.stop()
 	var again <-chan time.Time
@@ -75,7 +76,7 @@ func (c *claimant) runTenure() {
 		select {
 		case <-c.ctx.Done():
 			return
-		case <-c.tend:
+		case <-c.checkOwnership:
 		case <-again:
 		}
 		switch wait, err := c.step(); {
@@ -106,7 +107,7 @@ func (c *claimant) step() (time.Duration, error) {
 		case ph == sequencer.Claimed:
 			return 0, c.serve(v)
 		case ph == sequencer.Serving:
-			c.tellServing(v) // its entry may have applied after the wait for it had ended
+			c.logServing(v) // its entry may have applied after the wait for it had ended
 			if own.ReadLeaseMillis >= c.leaseMillis(v) || !c.mayClaim() {
 				return 0, nil
 			}
@@ -156,8 +157,8 @@ const (
 	maxCampaigns  = 7
 )
 
-// campaigned counts a campaign to succeed an epoch. It returns how long to wait
-// for its outcome; zero once this member has tried often enough.
+// campaigned counts a campaign to take over a released epoch. It returns how long to wait for the
+// outcome, or zero after more than maxCampaigns attempts.
 func (c *claimant) campaigned(epoch uint64) time.Duration {
 	if c.campaigns.epoch != epoch {
 		c.campaigns.epoch, c.campaigns.count = epoch, 0
@@ -170,17 +171,17 @@ func (c *claimant) campaigned(epoch uint64) time.Duration {
 	return firstCampaign << (c.campaigns.count - 1)
 }
 
-// claim proposes the first entry, if there is none yet, and a claim.
+// claim proposes an ownership claim. In a new cluster, it first proposes the bootstrap entry.
 func (c *claimant) claim(v *clusterstate.View) error {
 	if !v.Initialized() {
 		if c.cfg.Init == nil {
 			return fmt.Errorf("this member leads a group without a first entry and has none to propose")
 		}
-		if out := c.stand(clusterstate.Command(c.cfg.Init)); !out.ok() {
+		if out := c.proposeInTerm(clusterstate.Command(c.cfg.Init)); !out.ok() {
 			return c.failed("first entry", out)
 		}
 	}
-	out := c.stand(clusterstate.Command(&kvdpb.Claim{
+	out := c.proposeInTerm(clusterstate.Command(&kvdpb.Claim{
 		PreviousEpoch: v.Ownership.Epoch,
 		Member:        c.cfg.Member,
 		Replica:       c.cfg.Replica,
@@ -195,20 +196,20 @@ func (c *claimant) claim(v *clusterstate.View) error {
 	return nil
 }
 
-// serve logs Serving. The window stays closed until a revision is asked for.
+// serve commits the Serving entry. The revision window stays empty until a revision is requested.
 func (c *claimant) serve(v *clusterstate.View) error {
 	begin := c.cfg.Clock()
-	out := c.stand(clusterstate.Command(&kvdpb.PlacementServing{Epoch: v.Ownership.Epoch, WindowEnd: v.WindowEnd}))
+	out := c.proposeInTerm(clusterstate.Command(&kvdpb.PlacementServing{Epoch: v.Ownership.Epoch, WindowEnd: v.WindowEnd}))
 	if !out.ok() {
 		return c.failed("serving", out)
 	}
 	c.seq.Proposed(v.Ownership.Epoch, begin)
-	c.tellServing(v)
+	c.logServing(v)
 	return nil
 }
 
-// tellServing logs a message when the sequencer starts serving, once per epoch.
-func (c *claimant) tellServing(v *clusterstate.View) {
+// logServing logs a message when the sequencer starts serving, once per epoch.
+func (c *claimant) logServing(v *clusterstate.View) {
 	if c.told == v.Ownership.Epoch {
 		return
 	}
@@ -217,14 +218,15 @@ func (c *claimant) tellServing(v *clusterstate.View) {
 		zap.Uint64("epoch", v.Ownership.Epoch), zap.Int64("next_revision", v.WindowEnd), zap.Bool("waited", v.Ownership.MustWait))
 }
 
-// stand proposes a command of the tenure, and waits for its outcome until the term ends.
-func (c *claimant) stand(cmd *kvdpb.PlacementCommand) Proposed {
+// proposeInTerm proposes a command as the raft leader and waits for the outcome. It stops waiting
+// when the current term ends.
+func (c *claimant) proposeInTerm(cmd *kvdpb.PlacementCommand) Proposed {
 	ctx, cancel := context.WithTimeout(c.ctx, 2*c.cfg.Election)
 	defer cancel()
 	_, term := c.cfg.Raft.Leader()
 	c.pending.Store(&termProposal{term, cancel})
 	defer c.pending.Store(nil)
-	// The term may have ended before it was noted.
+	// The term may have ended before pending was set, in which case leaderChanged missed it.
 	if leader, now := c.cfg.Raft.Leader(); leader != c.cfg.Replica || now != term {
 		return Proposed{Fate: NotAppended, Err: errors.New("the term has ended")}
 	}
