@@ -15,9 +15,9 @@ import (
 )
 
 const (
-	// maxLeasePage bounds the leases of one page.
+	// maxLeasePage is the maximum number of leases in one page of a list.
 	maxLeasePage = 4096
-	// maxLeaseSpans bounds the registrations of one lease.
+	// maxLeaseSpans is the maximum number of key spans registered for one lease.
 	maxLeaseSpans = 1 << 14
 )
 
@@ -27,22 +27,22 @@ func (s *Lessor) Do(ctx context.Context, call *kvdpb.LeaseCall) (*kvdpb.LeaseAns
 	case *kvdpb.LeaseCall_List:
 		return s.list(ctx, step.List.GetAfter())
 	case *kvdpb.LeaseCall_Grant:
-		return s.changing(ctx, step.Grant.GetId(), func() (*kvdpb.LeaseAnswer, error) { return s.grant(ctx, step.Grant, call.Repeated) })
+		return s.runNonIdempotent(ctx, step.Grant.GetId(), func() (*kvdpb.LeaseAnswer, error) { return s.grant(ctx, step.Grant, call.Repeated) })
 	case *kvdpb.LeaseCall_KeepAlive:
-		answer, err := s.at(ctx, step.KeepAlive, func() (*kvdpb.LeaseAnswer, error) { return s.keepAlive(ctx, step.KeepAlive) })
+		answer, err := s.runConfirmed(ctx, step.KeepAlive, func() (*kvdpb.LeaseAnswer, error) { return s.keepAlive(ctx, step.KeepAlive) })
 		if err == nil {
 			err = s.alive(ctx, step.KeepAlive)
 		}
 		return answer, err
 	case *kvdpb.LeaseCall_Describe:
-		return s.at(ctx, step.Describe, func() (*kvdpb.LeaseAnswer, error) { return s.describe(ctx, step.Describe) })
+		return s.runConfirmed(ctx, step.Describe, func() (*kvdpb.LeaseAnswer, error) { return s.describe(ctx, step.Describe) })
 	case *kvdpb.LeaseCall_Inspect:
-		return s.at(ctx, step.Inspect, func() (*kvdpb.LeaseAnswer, error) { return s.inspect(step.Inspect) })
+		return s.runConfirmed(ctx, step.Inspect, func() (*kvdpb.LeaseAnswer, error) { return s.inspect(step.Inspect) })
 	case *kvdpb.LeaseCall_Register:
-		return s.at(ctx, step.Register.GetId(), func() (*kvdpb.LeaseAnswer, error) { return s.register(ctx, step.Register) })
+		return s.runConfirmed(ctx, step.Register.GetId(), func() (*kvdpb.LeaseAnswer, error) { return s.register(ctx, step.Register) })
 	case *kvdpb.LeaseCall_Revoke:
 		var deleted int64
-		answer, err := s.changing(ctx, step.Revoke, func() (_ *kvdpb.LeaseAnswer, err error) {
+		answer, err := s.runNonIdempotent(ctx, step.Revoke, func() (_ *kvdpb.LeaseAnswer, err error) {
 			deleted, err = s.revoke(ctx, step.Revoke, call)
 			return nil, err
 		})
@@ -52,9 +52,9 @@ func (s *Lessor) Do(ctx context.Context, call *kvdpb.LeaseCall) (*kvdpb.LeaseAns
 		}
 		return answer, err
 	case *kvdpb.LeaseCall_Take:
-		return s.at(ctx, step.Take.GetId(), func() (*kvdpb.LeaseAnswer, error) { return nil, s.take(ctx, step.Take) })
+		return s.runConfirmed(ctx, step.Take.GetId(), func() (*kvdpb.LeaseAnswer, error) { return nil, s.take(ctx, step.Take) })
 	case *kvdpb.LeaseCall_Drop:
-		return s.at(ctx, step.Drop, func() (*kvdpb.LeaseAnswer, error) { return s.drop(ctx, step.Drop, call) })
+		return s.runConfirmed(ctx, step.Drop, func() (*kvdpb.LeaseAnswer, error) { return s.drop(ctx, step.Drop, call) })
 	}
 	return nil, status.Error(codes.InvalidArgument, "kvd: step about leases that this version does not know")
 }
@@ -64,8 +64,8 @@ func (s *Lessor) Ready(ctx context.Context) error {
 	select {
 	case <-s.loaded:
 		return nil
-	case <-s.lost:
-		return s.env.ReadError(s.lostBy)
+	case <-s.loadFailed:
+		return s.env.ReadError(s.loadErr)
 	case <-s.env.Ctx.Done():
 		return s.env.NotOwner()
 	case <-ctx.Done():
@@ -73,8 +73,9 @@ func (s *Lessor) Ready(ctx context.Context) error {
 	}
 }
 
-// at runs a step on one lease and confirms the result.
-func (s *Lessor) at(ctx context.Context, id int64, step func() (*kvdpb.LeaseAnswer, error)) (*kvdpb.LeaseAnswer, error) {
+// runConfirmed runs a step on one lease, and then confirms that this replica still owns the lease's
+// record.
+func (s *Lessor) runConfirmed(ctx context.Context, id int64, step func() (*kvdpb.LeaseAnswer, error)) (*kvdpb.LeaseAnswer, error) {
 	if id == 0 {
 		return nil, rpctypes.ErrGRPCLeaseNotFound
 	}
@@ -99,11 +100,11 @@ func (s *Lessor) at(ctx context.Context, id int64, step func() (*kvdpb.LeaseAnsw
 	return answer, failure
 }
 
-// changing is like at, for a step that is not idempotent. If the step ran but cannot be confirmed,
-// the error is ambiguous.
-func (s *Lessor) changing(ctx context.Context, id int64, step func() (*kvdpb.LeaseAnswer, error)) (*kvdpb.LeaseAnswer, error) {
+// runNonIdempotent is like runConfirmed, for a step that is not idempotent. If the step ran but
+// cannot be confirmed, the error is ambiguous.
+func (s *Lessor) runNonIdempotent(ctx context.Context, id int64, step func() (*kvdpb.LeaseAnswer, error)) (*kvdpb.LeaseAnswer, error) {
 	done := false
-	answer, err := s.at(ctx, id, func() (*kvdpb.LeaseAnswer, error) {
+	answer, err := s.runConfirmed(ctx, id, func() (*kvdpb.LeaseAnswer, error) {
 		answer, failure := step()
 		done = failure == nil
 		return answer, failure
@@ -124,8 +125,8 @@ func (s *Lessor) Confirm(ctx context.Context, spans []keyspace.Span, answer *kvd
 	return s.env.Serveable(spans)
 }
 
-// decideNow submits a change and waits for it.
-func (s *Lessor) decideNow(ctx context.Context, d *leaseChange) error {
+// submitAndWait submits a change and waits for it.
+func (s *Lessor) submitAndWait(ctx context.Context, d *leaseChange) error {
 	done := make(chan error, 1)
 	d.done = func(err error) { done <- err }
 	s.submit(d)
@@ -143,7 +144,7 @@ func (s *Lessor) await(ctx context.Context, done <-chan error) error {
 }
 
 func (s *Lessor) grant(ctx context.Context, g *kvdpb.LeaseGrant, repeated bool) (*kvdpb.LeaseAnswer, error) {
-	err := s.decideNow(ctx, &leaseChange{
+	err := s.submitAndWait(ctx, &leaseChange{
 		id: g.Id,
 		change: func(record *kvdpb.LeaseRecord) (*kvdpb.LeaseRecord, error) {
 			switch {
@@ -187,7 +188,7 @@ func (s *Lessor) keepAlive(ctx context.Context, id int64) (*kvdpb.LeaseAnswer, e
 	case answer != nil:
 		return answer, nil
 	}
-	err := s.decideNow(ctx, &leaseChange{
+	err := s.submitAndWait(ctx, &leaseChange{
 		id: id,
 		change: func(record *kvdpb.LeaseRecord) (*kvdpb.LeaseRecord, error) {
 			s.mu.Lock()
@@ -236,7 +237,7 @@ func (s *Lessor) alive(ctx context.Context, id int64) error {
 	return nil
 }
 
-// awaitGone waits until a lease is gone.
+// awaitGone waits until the lease's record is dropped, and then returns ErrGRPCLeaseNotFound.
 func (s *Lessor) awaitGone(ctx context.Context, l *lease) error {
 	select {
 	case <-l.gone:
@@ -292,7 +293,7 @@ func (s *Lessor) register(ctx context.Context, c *kvdpb.LeaseRegister) (*kvdpb.L
 	case s.registered(l, span):
 		return nil, nil
 	}
-	return nil, s.decideNow(ctx, &leaseChange{
+	return nil, s.submitAndWait(ctx, &leaseChange{
 		id: c.Id,
 		change: func(record *kvdpb.LeaseRecord) (*kvdpb.LeaseRecord, error) {
 			switch {
@@ -327,8 +328,8 @@ func covered(spans []*kvdpb.LeaseSpan, span keyspace.Span) bool {
 	})
 }
 
-// meansOther reports whether a call is about an earlier lease with the record's id.
-func meansOther(call *kvdpb.LeaseCall, record *kvdpb.LeaseRecord) bool {
+// isForOtherLease reports whether a call is about an earlier lease with the record's id.
+func isForOtherLease(call *kvdpb.LeaseCall, record *kvdpb.LeaseRecord) bool {
 	return record != nil && call.Nonce != nil && call.GetNonce() != record.Nonce
 }
 
@@ -342,7 +343,7 @@ func (s *Lessor) revoke(ctx context.Context, id int64, call *kvdpb.LeaseCall) (d
 	marking := s.marking(id, call.GetRevoker(), func(err error) { done <- err })
 	mark := marking.change
 	marking.change = func(record *kvdpb.LeaseRecord) (*kvdpb.LeaseRecord, error) {
-		if meansOther(call, record) {
+		if isForOtherLease(call, record) {
 			return nil, rpctypes.ErrGRPCLeaseNotFound
 		}
 		return mark(record)
@@ -365,14 +366,14 @@ func (s *Lessor) revoke(ctx context.Context, id int64, call *kvdpb.LeaseCall) (d
 
 func (s *Lessor) drop(ctx context.Context, id int64, call *kvdpb.LeaseCall) (*kvdpb.LeaseAnswer, error) {
 	s.mu.Lock()
-	if l := s.mu.leases[id]; l != nil && call.Deleted != 0 && !meansOther(call, l.record) {
+	if l := s.mu.leases[id]; l != nil && call.Deleted != 0 && !isForOtherLease(call, l.record) {
 		l.deleted = call.Deleted
 	}
 	s.mu.Unlock()
-	return nil, s.decideNow(ctx, &leaseChange{
+	return nil, s.submitAndWait(ctx, &leaseChange{
 		id: id,
 		change: func(record *kvdpb.LeaseRecord) (*kvdpb.LeaseRecord, error) {
-			if meansOther(call, record) {
+			if isForOtherLease(call, record) {
 				return nil, rpctypes.ErrGRPCLeaseNotFound
 			}
 			if record != nil && !record.Revoking {
@@ -429,7 +430,7 @@ func (s *Lessor) Leases() []State {
 	defer s.mu.Unlock()
 	all := make([]State, 0, len(s.mu.leases))
 	for _, l := range s.mu.leases {
-		due := s.mu.standby != standby || l.heapIndex >= 0 && !l.look.After(now)
+		due := s.mu.standby != standby || l.heapIndex >= 0 && !l.dueAt.After(now)
 		all = append(all, State{Record: l.record, Left: l.end.Sub(now), Due: due, Checkpointing: l.checkpointing, Ending: l.ending})
 	}
 	return all

@@ -4,10 +4,10 @@
 // # State
 //
 // The log holds the records (kvdpb.LeaseRecord): the granted TTL, the remaining TTL at the last
-// checkpoint, whether the lease is being revoked, and the spans in which keys may be attached.
-// Memory holds each lease's expiry time on the owner's monotonic clock. When a tenure begins to
-// serve, it loads the records and gives each lease its recorded remaining TTL, counted from that
-// moment.
+// checkpoint, whether the lease is marked as being revoked, and the spans in which keys may be
+// attached. Memory holds each lease's expiry time on the owner's monotonic clock. When a tenure
+// (one period of ownership of the shard) begins to serve, it loads the records and gives each lease
+// its recorded remaining TTL, counted from that moment.
 //
 // # Rules
 //

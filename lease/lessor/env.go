@@ -16,7 +16,7 @@ import (
 // Env holds a lessor's dependencies.
 type Env struct {
 	Tenure
-	// Ctx ends with the tenure.
+	// Ctx is canceled when this replica stops owning the shard.
 	Ctx     context.Context
 	Records Records
 	Endings Endings
@@ -29,7 +29,7 @@ type Env struct {
 	Log     *zap.Logger
 }
 
-// Tenure is the ownership of the shard.
+// Tenure is one period in which the local replica owns the shard.
 type Tenure interface {
 	// Served returns the span that the tenure serves. Serveable returns an error unless it serves
 	// all of the spans.

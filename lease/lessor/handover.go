@@ -13,24 +13,24 @@ import (
 
 // Drain checkpoints the leases as Note does, so that the next owner continues their countdown, and
 // then rejects further changes.
-func (s *Lessor) Drain(ctx context.Context, slack time.Duration) (tooMuch time.Duration, err error) {
-	if tooMuch, err = s.Note(ctx, slack); err != nil {
-		return tooMuch, err
+func (s *Lessor) Drain(ctx context.Context, slack time.Duration) (maxExcess time.Duration, err error) {
+	if maxExcess, err = s.Note(ctx, slack); err != nil {
+		return maxExcess, err
 	}
 	select {
 	case <-s.loaded:
 	default:
-		return tooMuch, nil
+		return maxExcess, nil
 	}
 	s.mu.Lock()
 	s.mu.stopped = true
 	s.mu.Unlock()
-	return tooMuch, s.awaitIdle(ctx)
+	return maxExcess, s.awaitIdle(ctx)
 }
 
 // Note checkpoints the remaining time of each lease. It skips leases whose record overstates that
-// time by less than slack, and returns the largest such overstatement as tooMuch.
-func (s *Lessor) Note(ctx context.Context, slack time.Duration) (tooMuch time.Duration, err error) {
+// time by less than slack, and returns the largest such overstatement as maxExcess.
+func (s *Lessor) Note(ctx context.Context, slack time.Duration) (maxExcess time.Duration, err error) {
 	select {
 	case <-s.loaded:
 	default:
@@ -49,7 +49,7 @@ func (s *Lessor) Note(ctx context.Context, slack time.Duration) (tooMuch time.Du
 		if over := remaining(l.record) - l.end.Sub(s.now()); slack == 0 || over >= slack {
 			all = append(all, l)
 		} else {
-			tooMuch = max(tooMuch, over)
+			maxExcess = max(maxExcess, over)
 		}
 	}
 	s.mu.Unlock()
@@ -62,10 +62,10 @@ func (s *Lessor) Note(ctx context.Context, slack time.Duration) (tooMuch time.Du
 		s.mu.Unlock()
 		s.checkpoint(some)
 		if err := s.awaitIdle(ctx); err != nil {
-			return tooMuch, fmt.Errorf("checkpoint leases: %w", err)
+			return maxExcess, fmt.Errorf("checkpoint leases: %w", err)
 		}
 	}
-	return tooMuch, nil
+	return maxExcess, nil
 }
 
 // awaitIdle waits until the queue of changes is empty.

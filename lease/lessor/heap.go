@@ -4,7 +4,7 @@ package lessor
 type dueHeap []*lease
 
 func (a dueHeap) Len() int           { return len(a) }
-func (a dueHeap) Less(i, j int) bool { return a[i].look.Before(a[j].look) }
+func (a dueHeap) Less(i, j int) bool { return a[i].dueAt.Before(a[j].dueAt) }
 func (a dueHeap) Swap(i, j int) {
 	a[i], a[j] = a[j], a[i]
 	a[i].heapIndex, a[j].heapIndex = i, j

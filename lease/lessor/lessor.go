@@ -27,10 +27,10 @@ type Lessor struct {
 	memory *room.Hold
 	// begun is closed when the tenure starts serving, and loaded when the records have been read.
 	begun, loaded chan struct{}
-	// lost is closed instead of loaded if reading the records fails. lostBy is the error.
-	lost   chan struct{}
-	lostBy error
-	wake   chan struct{}
+	// loadFailed is closed instead of loaded if reading the records fails. loadErr is the error.
+	loadFailed chan struct{}
+	loadErr    error
+	wake       chan struct{}
 
 	mu struct {
 		sync.Mutex
@@ -55,8 +55,8 @@ type lease struct {
 	// record is the applied record. It is replaced, never modified.
 	record *kvdpb.LeaseRecord
 	end    time.Time
-	// look is the time of the next expiry or checkpoint.
-	look      time.Time
+	// dueAt is the time of the next expiry or checkpoint.
+	dueAt     time.Time
 	heapIndex int
 	// checkpointing means that a checkpoint is in flight. ending means that the lease has expired
 	// or is being revoked, and can no longer be renewed.
@@ -85,11 +85,11 @@ const (
 	MaxChanges       = 512
 	// tickInterval is how often the lessor checks for due leases.
 	tickInterval = 100 * time.Millisecond
-	// maxEndings limits the leases that expire in one tick, and maxMarked those that are being
-	// revoked at a time. At most 1,500 leases expire per second, which delays expiry by under a
-	// second per 1,000 leases and leaves capacity for other writes.
-	maxEndings = 150
-	maxMarked  = 1024
+	// maxExpiriesPerTick limits the leases that expire in one tick, and maxMarked those that are
+	// being revoked at a time. At most 1,500 leases expire per second, which delays expiry by under
+	// a second per 1,000 leases and leaves capacity for other writes.
+	maxExpiriesPerTick = 150
+	maxMarked          = 1024
 	// maxCheckpoints limits the checkpoints in one tick, as in etcd.
 	maxCheckpoints = 1000
 	// A lease that is not renewed is checkpointed every TTL/checkpointFraction, within these
@@ -103,7 +103,7 @@ const (
 
 // New returns a lessor, which does nothing before Run and Begin.
 func New(env Env) *Lessor {
-	s := &Lessor{env: env, begun: make(chan struct{}), loaded: make(chan struct{}), lost: make(chan struct{}), wake: make(chan struct{}, 1)}
+	s := &Lessor{env: env, begun: make(chan struct{}), loaded: make(chan struct{}), loadFailed: make(chan struct{}), wake: make(chan struct{}, 1)}
 	if env.Memory != nil {
 		s.memory = env.Memory.Sessions.Hold()
 	}
@@ -133,8 +133,8 @@ func (s *Lessor) Run() {
 		if s.env.Ctx.Err() == nil {
 			s.env.Log.Error("leases could not be read", zap.Error(err))
 		}
-		s.lostBy = err
-		close(s.lost)
+		s.loadErr = err
+		close(s.loadFailed)
 		return
 	}
 	close(s.loaded)
@@ -224,15 +224,15 @@ func checkpointAfter(ttl time.Duration) time.Duration {
 func (s *Lessor) addLocked(record *kvdpb.LeaseRecord, end time.Time) *lease {
 	l := &lease{id: record.Id, record: record, end: end, heapIndex: -1, gone: make(chan struct{})}
 	s.mu.leases[l.id] = l
-	s.planLocked(l, checkpointAfter(ttlOf(record)))
+	s.scheduleLocked(l, checkpointAfter(ttlOf(record)))
 	return l
 }
 
-// planLocked schedules a lease's expiry or its next checkpoint, whichever comes first.
-func (s *Lessor) planLocked(l *lease, checkpoint time.Duration) {
-	l.look = l.end
+// scheduleLocked schedules a lease's expiry or its next checkpoint, whichever comes first.
+func (s *Lessor) scheduleLocked(l *lease, checkpoint time.Duration) {
+	l.dueAt = l.end
 	if at := s.now().Add(checkpoint); at.Before(l.end) {
-		l.look = at
+		l.dueAt = at
 	}
 	if l.heapIndex < 0 {
 		heap.Push(&s.mu.dueHeap, l)
@@ -246,7 +246,7 @@ func (s *Lessor) planLocked(l *lease, checkpoint time.Duration) {
 func (s *Lessor) extendLocked(l *lease) {
 	ttl := ttlOf(l.record)
 	l.end = s.now().Add(ttl)
-	s.planLocked(l, ttl/2)
+	s.scheduleLocked(l, ttl/2)
 }
 
 // processDue expires or checkpoints the leases that are due.
@@ -256,9 +256,9 @@ func (s *Lessor) processDue(now time.Time) {
 	}
 	var ended, checkpoints []*lease
 	s.mu.Lock()
-	for len(s.mu.dueHeap) > 0 && len(ended) < maxEndings && len(checkpoints) < maxCheckpoints {
+	for len(s.mu.dueHeap) > 0 && len(ended) < maxExpiriesPerTick && len(checkpoints) < maxCheckpoints {
 		l := s.mu.dueHeap[0]
-		if l.look.After(now) {
+		if l.dueAt.After(now) {
 			break
 		}
 		heap.Pop(&s.mu.dueHeap)
@@ -272,7 +272,7 @@ func (s *Lessor) processDue(now time.Time) {
 			heap.Push(&s.mu.dueHeap, l)
 			s.mu.Unlock()
 			s.checkpoint(checkpoints)
-			s.finish(ended)
+			s.expire(ended)
 			return
 		default:
 			l.ending = true
@@ -281,7 +281,7 @@ func (s *Lessor) processDue(now time.Time) {
 	}
 	s.mu.Unlock()
 	s.checkpoint(checkpoints)
-	s.finish(ended)
+	s.expire(ended)
 }
 
 // isLiveLocked reports whether a record is not marked as revoking, and belongs to l rather than to
@@ -310,14 +310,14 @@ func (s *Lessor) checkpoint(leases []*lease) {
 			applied: func(l *lease) {
 				if l != nil {
 					l.checkpointing = false
-					s.planLocked(l, checkpointAfter(ttlOf(l.record)))
+					s.scheduleLocked(l, checkpointAfter(ttlOf(l.record)))
 				}
 			},
 			done: func(err error) {
 				if err != nil {
 					s.mu.Lock()
 					// The checkpoint may or may not have been applied.
-					s.planLocked(l, checkpointAfter(ttlOf(l.record)))
+					s.scheduleLocked(l, checkpointAfter(ttlOf(l.record)))
 					s.mu.Unlock()
 				}
 			},
@@ -325,8 +325,8 @@ func (s *Lessor) checkpoint(leases []*lease) {
 	}
 }
 
-// finish marks expired leases as revoking, after confirming the read lease.
-func (s *Lessor) finish(leases []*lease) {
+// expire marks expired leases as revoking, after confirming the read lease.
+func (s *Lessor) expire(leases []*lease) {
 	if len(leases) == 0 {
 		return
 	}
@@ -355,7 +355,7 @@ func (s *Lessor) resume(l *lease) {
 	defer s.mu.Unlock()
 	if s.mu.leases[l.id] == l && !l.record.Revoking {
 		l.ending = false
-		s.planLocked(l, maxCheckpointInterval)
+		s.scheduleLocked(l, maxCheckpointInterval)
 	}
 }
 

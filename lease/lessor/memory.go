@@ -2,7 +2,7 @@ package lessor
 
 import "github.com/kvd-io/kvd/internal/room"
 
-// leaseBytes is the memory of a lease on its owner.
+// leaseBytes is the memory that is charged for one lease on its owner.
 const leaseBytes = 512
 
 // admit returns an error if the tenant has no memory for another lease. Leases that exist are never
@@ -14,7 +14,8 @@ func (s *Lessor) admit() error {
 	return s.memory.Grow(leaseBytes, room.ForState)
 }
 
-// syncMemory charges exactly the leases that exist.
+// syncMemory sets the charge against the tenant's memory budget to match the current number of
+// leases.
 func (s *Lessor) syncMemory() {
 	if s.memory != nil {
 		s.mu.Lock()

@@ -10,7 +10,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-func TestLeasesKeepToTheBudget(t *testing.T) {
+func TestLeasesRespectTenantMemoryBudget(t *testing.T) {
 	budget := room.NewPools(1 << 20).Open() // the minimum: 1 MiB for leases
 	s := New(Env{Memory: budget, Now: time.Now})
 	var id int64

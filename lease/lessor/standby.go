@@ -26,7 +26,7 @@ func (s *Lessor) hold(now time.Time) bool {
 			if !l.record.Revoking {
 				l.ending = false
 				l.end = now.Add(ttlOf(l.record))
-				s.planLocked(l, checkpointAfter(ttlOf(l.record)))
+				s.scheduleLocked(l, checkpointAfter(ttlOf(l.record)))
 			}
 		}
 		s.mu.heldAt = now
@@ -53,7 +53,7 @@ func (s *Lessor) take(ctx context.Context, c *kvdpb.LeaseTake) error {
 	done := make(chan error, 1)
 	s.submit(&leaseChange{
 		id: c.Id,
-		// The caller may have given up by then.
+		// Release the latch here, because take may return early when ctx is canceled.
 		done: func(err error) {
 			release()
 			done <- err
