@@ -34,7 +34,7 @@ const (
 // errKeysChanged means that a key was written between the fence and the deletion.
 var errKeysChanged = errors.New("a key of the lease was written meanwhile")
 
-// fenced is what the fence found attached to a lease.
+// fenced describes the keys that fence found attached to a lease.
 type fenced struct {
 	// keys are all of the encoded keys, in order, unless bySpan is set.
 	keys   [][]byte
@@ -88,8 +88,9 @@ func disjoint(spans []keyspace.Span) (merged []keyspace.Span) {
 // deleteKeys deletes all keys of a marked lease in one revision and returns it, or 0 if there are
 // none.
 //
-// This member may stall for so long that another one ends the lease and a client grants the same id
-// again. The keys of that later lease must stay, so every deletion proves that it comes in time.
+// This member may stall for so long that another member ends the lease and a client grants the same
+// ID again. The keys of that later lease must stay, so every deletion verifies that the original
+// lease still exists.
 func (m *Manager) deleteKeys(ctx context.Context, info Info) (revision int64, err error) {
 	f, err := m.fence(ctx, info)
 	if err != nil {

@@ -55,7 +55,7 @@ func (m *Manager) revoke(id int64) {
 	}
 }
 
-// Shards is the manager as package shard knows it (shard.Leases).
+// Shards adapts a Manager to the interface shard.Leases.
 type Shards struct{ *Manager }
 
 // Revoke is called by a local shard owner after it has marked a lease as revoking.
@@ -142,8 +142,8 @@ func (m *Manager) inspect(ctx context.Context, id int64) (Info, error) {
 	return oneInfo(id, answer)
 }
 
-// end deletes the keys and then the record of a marked lease. It stores the revision of the
-// deletion.
+// end deletes the keys and then the record of a lease that is marked as revoking. It stores the
+// revision of the deletion in *deleted.
 func (m *Manager) end(ctx context.Context, id int64, deleted *int64) error {
 	info, err := m.inspect(ctx, id)
 	if errors.Is(err, errEnded) || (err == nil && !info.revoking) {
@@ -154,8 +154,8 @@ func (m *Manager) end(ctx context.Context, id int64, deleted *int64) error {
 	}
 	revision, err := m.deleteKeys(ctx, info)
 	if errors.Is(err, errEnded) {
-		// A later lease with this id may be marked by now, and its owner may have relied on this
-		// worker.
+		// A later lease with this ID may have been marked meanwhile. revoke did not queue it,
+		// because this worker holds the ID, so check again.
 		return m.end(ctx, id, new(int64))
 	}
 	if err != nil {

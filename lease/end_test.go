@@ -16,9 +16,9 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// TestEndResumesFromEachStep fails each step of ending a lease, before it was
-// carried out and after it: whatever was lost, the keys go once, and then the record.
-func TestEndResumesFromEachStep(t *testing.T) {
+// Each step of a revocation fails in turn, either before or after it takes effect. In every case
+// the keys are deleted once, and then the record.
+func TestRevocationResumesAfterFailureOfAnyStep(t *testing.T) {
 	for _, step := range []string{"inspect", "fence", "txn", "drop"} {
 		for _, after := range []bool{false, true} {
 			t.Run(fmt.Sprintf("%s/after=%v", step, after), func(t *testing.T) {
@@ -40,13 +40,13 @@ func TestEndResumesFromEachStep(t *testing.T) {
 					} else {
 						f.fail = breaks
 					}
-					f.look(func() { f.records[7].Revoking = true })
+					f.withLock(func() { f.records[7].Revoking = true })
 					Shards{f.m}.Revoke(7)
 					synctest.Wait()
-					// Pauses after failures grow to a second.
+					// Allow for the retry backoff, which grows to one second.
 					time.Sleep(10 * time.Second)
 					synctest.Wait()
-					// What was done although its answer was lost is not done again.
+					// A step that took effect is not repeated, although its response was lost.
 					if after && (step == "txn" || step == "drop") {
 						require.Equal(t, 1, failures)
 					} else {
@@ -64,8 +64,8 @@ func TestEndResumesFromEachStep(t *testing.T) {
 	}
 }
 
-// TestEndLeavesKeysOfOthers: what was attached elsewhere meanwhile stays.
-func TestEndLeavesKeysOfOthers(t *testing.T) {
+// A key that is attached to another lease during the revocation is not deleted.
+func TestRevocationKeepsKeysMovedToAnotherLease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFake(t)
 		for _, id := range []int64{7, 8} {
@@ -74,7 +74,7 @@ func TestEndLeavesKeysOfOthers(t *testing.T) {
 		}
 		f.attach(7, "a", "b")
 		f.gate = make(chan struct{})
-		f.look(func() { f.records[7].Revoking = true })
+		f.withLock(func() { f.records[7].Revoking = true })
 		Shards{f.m}.Revoke(7)
 		synctest.Wait()
 		f.attach(8, "b")
@@ -86,8 +86,9 @@ func TestEndLeavesKeysOfOthers(t *testing.T) {
 	})
 }
 
-// TestEndOfALeaseThatWasGrantedAgain: a lease that is not marked is not ended.
-func TestEndOfALeaseThatWasGrantedAgain(t *testing.T) {
+// A late notification must not end a lease that is not marked as revoking, such as a new lease with
+// the same ID.
+func TestRevocationIgnoresUnmarkedLease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFake(t)
 		_, err := f.m.Grant(t.Context(), 7, 60)
@@ -102,9 +103,9 @@ func TestEndOfALeaseThatWasGrantedAgain(t *testing.T) {
 	})
 }
 
-// TestManyEndAFewAtATime: ending is bounded in width, told twice is done once, and
-// all is done.
-func TestManyEndAFewAtATime(t *testing.T) {
+// At most maxWorkers leases are revoked at a time. Each lease is revoked exactly once, even if it
+// is reported twice.
+func TestConcurrentRevocationsAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFake(t)
 		const many = 500
@@ -113,7 +114,7 @@ func TestManyEndAFewAtATime(t *testing.T) {
 			_, err := f.m.Grant(t.Context(), id+1, 60)
 			require.NoError(t, err)
 			f.attach(id+1, fmt.Sprintf("k%03d", id))
-			f.look(func() { f.records[id+1].Revoking = true })
+			f.withLock(func() { f.records[id+1].Revoking = true })
 		}
 		for range 2 {
 			for id := range int64(many) {
@@ -121,7 +122,7 @@ func TestManyEndAFewAtATime(t *testing.T) {
 			}
 		}
 		synctest.Wait()
-		f.look(func() { require.Equal(t, maxWorkers, f.working) })
+		f.withLock(func() { require.Equal(t, maxWorkers, f.working) })
 		close(f.gate)
 		synctest.Wait()
 		require.Equal(t, maxWorkers, f.most)
@@ -132,8 +133,8 @@ func TestManyEndAFewAtATime(t *testing.T) {
 	})
 }
 
-// TestCloseEndsTheWork: what cannot be ended is left to whoever owns the records.
-func TestCloseEndsTheWork(t *testing.T) {
+// Close stops the retries. The next owners of the records resume the unfinished revocations.
+func TestCloseStopsRevocationWorkers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFake(t)
 		f.fail = func(string) error { return errors.New("nobody is there") }
@@ -150,9 +151,8 @@ func TestCloseEndsTheWork(t *testing.T) {
 	})
 }
 
-// TestEndOfNothing: a record that is gone is the end, however often it is
-// asked for.
-func TestEndOfNothing(t *testing.T) {
+// If the record no longer exists, the revocation is complete, however often it is repeated.
+func TestRevocationOfMissingLeaseSucceeds(t *testing.T) {
 	f := newFake(t)
 	require.NoError(t, f.m.end(t.Context(), 7, new(int64)))
 	require.NoError(t, f.m.end(t.Context(), 7, new(int64)))
@@ -167,7 +167,7 @@ func markedLease(t *testing.T, f *fakeRouter, n int) {
 	for i := range n {
 		f.attach(7, fmt.Sprintf("k%d%05d", i%10, i))
 	}
-	f.look(func() {
+	f.withLock(func() {
 		f.records[7].Revoking = true
 		f.records[7].Spans = []*kvdpb.LeaseSpan{{Start: keyspace.Users().Start, End: keyspace.Users().End}}
 	})
@@ -187,7 +187,7 @@ func TestLargeLeaseIsDeletedBySpan(t *testing.T) {
 
 // A member that stalls while it ends a lease must not delete the keys of a later lease with that
 // id.
-func TestStalledEndSparesALaterLease(t *testing.T) {
+func TestStalledRevocationKeepsKeysOfRegrantedLease(t *testing.T) {
 	for _, keys := range []int{2, 2 * maxNamedKeys} {
 		synctest.Test(t, func(t *testing.T) {
 			f := newFake(t)
@@ -195,7 +195,7 @@ func TestStalledEndSparesALaterLease(t *testing.T) {
 			markedLease(t, f, keys)
 			Shards{f.m}.Revoke(7)
 			synctest.Wait()
-			f.look(func() {
+			f.withLock(func() {
 				clear(f.records)
 				clear(f.attached)
 			})

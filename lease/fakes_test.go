@@ -15,13 +15,13 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// fakeRouter is a cluster of shards that keep leases as dumbly as can be: records
-// in one map, attached keys in another, the key space cut at some keys.
+// fakeRouter is a minimal model of a sharded cluster. It keeps lease records in one map and
+// attached keys in another, and splits the key space at fixed keys.
 type fakeRouter struct {
 	m *Manager
 
 	mu sync.Mutex
-	// cuts are the encoded keys at which shards begin, but the first.
+	// cuts are the encoded start keys of all shards except the first.
 	cuts     [][]byte
 	records  map[int64]*kvdpb.LeaseRecord
 	attached map[string]int64
@@ -30,17 +30,17 @@ type fakeRouter struct {
 	// bySpan allows DeleteLeased.
 	bySpan   bool
 	revision int64
-	// deleted is what the last drop told.
+	// deleted is the deletion revision in the last drop call.
 	deleted int64
 	page    int
-	// steps notes what was asked for, txns the keys that each transaction deleted.
+	// steps records the names of the calls, and txns the keys that each transaction deleted.
 	steps []string
 	txns  [][]string
-	// fail is asked before each step and each transaction ("txn"), which then
-	// fails with what it answers; lose afterwards.
+	// fail and lose inject errors into calls and transactions ("txn"). fail runs before the step
+	// takes effect. lose runs afterward, to simulate a lost response.
 	fail, lose func(step string) error
-	// working counts the transactions that are in progress, most is how many were at a time; they
-	// wait for gate if it is not nil.
+	// working counts the transactions in progress, and most is its peak. Transactions wait for gate
+	// if it is not nil.
 	working, most int
 	gate          chan struct{}
 }
@@ -220,7 +220,7 @@ func (f *fakeRouter) attachedLocked(a *kvdpb.LeaseAttached) *kvdpb.LeaseAnswer {
 // put attaches a key at a new revision.
 func (f *fakeRouter) put(id int64, key string) {
 	f.attach(id, key)
-	f.look(func() {
+	f.withLock(func() {
 		f.revision++
 		f.mod[string(keyspace.User([]byte(key)))] = f.revision
 	})
@@ -237,9 +237,9 @@ func (f *fakeRouter) TxnIf(ctx context.Context, req *pb.TxnRequest, check func(c
 func (f *fakeRouter) CanDeleteLeased() bool { return f.bySpan }
 
 func (f *fakeRouter) DeleteLeased(ctx context.Context, id int64, spans []keyspace.Span, check func(context.Context) error) (int64, error) {
-	f.pass(ctx)
+	f.waitAtGate(ctx)
 	var keys [][]byte
-	f.look(func() {
+	f.withLock(func() {
 		f.steps = append(f.steps, "delete by span")
 		for key := range f.attached {
 			if slices.ContainsFunc(spans, func(s keyspace.Span) bool { return s.Contains([]byte(key)) }) {
@@ -250,8 +250,9 @@ func (f *fakeRouter) DeleteLeased(ctx context.Context, id int64, spans []keyspac
 	return f.TxnIf(ctx, deleteAttached(id, keys), check)
 }
 
-// pass waits for the gate.
-func (f *fakeRouter) pass(ctx context.Context) {
+// waitAtGate blocks until f.gate is closed, if there is one, and counts the caller as working
+// meanwhile.
+func (f *fakeRouter) waitAtGate(ctx context.Context) {
 	f.mu.Lock()
 	f.working++
 	f.most = max(f.most, f.working)
@@ -263,12 +264,12 @@ func (f *fakeRouter) pass(ctx context.Context) {
 		case <-ctx.Done():
 		}
 	}
-	f.look(func() { f.working-- })
+	f.withLock(func() { f.working-- })
 }
 
 // Txn deletes what the transaction's compares allow.
 func (f *fakeRouter) Txn(ctx context.Context, req *pb.TxnRequest) (*pb.TxnResponse, error) {
-	f.pass(ctx)
+	f.waitAtGate(ctx)
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.fail != nil {
@@ -303,8 +304,8 @@ func (f *fakeRouter) Txn(ctx context.Context, req *pb.TxnRequest) (*pb.TxnRespon
 	return &pb.TxnResponse{Header: &pb.ResponseHeader{Revision: f.revision}, Succeeded: true}, nil
 }
 
-// look reads the fake's state.
-func (f *fakeRouter) look(fn func()) {
+// withLock calls fn with the fake's mutex held.
+func (f *fakeRouter) withLock(fn func()) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	fn()

@@ -24,7 +24,7 @@ import (
 // MaxTTL is the largest TTL in seconds, as in etcd.
 const MaxTTL = 9_000_000_000
 
-// Router is what the manager needs of the router.
+// Router is the part of package router that the Manager uses.
 type Router interface {
 	// Lease sends a call to the owner of the shard that holds an encoded key, with retries. unsure
 	// means that an earlier attempt may have been applied.
@@ -95,7 +95,7 @@ func (m *Manager) Close() {
 	m.wg.Wait()
 }
 
-// Info is a lease as its owner sees it.
+// Info describes a lease, as reported by the owner of its record.
 type Info struct {
 	ID int64
 	// TTL is the granted TTL in seconds.
@@ -104,7 +104,7 @@ type Info struct {
 	Remaining time.Duration
 	// Revision was current during the call.
 	Revision int64
-	// spans are where keys may be attached.
+	// spans are the key ranges that may contain attached keys.
 	spans    []*kvdpb.LeaseSpan
 	revoking bool
 	// nonce distinguishes leases that have had the same id.

@@ -14,8 +14,8 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// whole is the span of all user keys.
-func whole() *kvdpb.LeaseSpan {
+// allUserKeys is the span of all user keys.
+func allUserKeys() *kvdpb.LeaseSpan {
 	return &kvdpb.LeaseSpan{Start: keyspace.Users().Start, End: keyspace.Users().End}
 }
 
@@ -32,8 +32,8 @@ func TestGrant(t *testing.T) {
 	l, err = f.m.Grant(ctx, 9, MaxTTL)
 	require.NoError(t, err)
 	require.Equal(t, int64(MaxTTL), l.TTL)
-	// The least time is rounded up to seconds; what is below gets it, negative
-	// times too.
+	// The minimum TTL is rounded up to whole seconds. Smaller TTLs, even negative ones, are raised
+	// to it.
 	for _, ttl := range []int64{-5, 0, 1} {
 		l, err = f.m.Grant(ctx, 0, ttl)
 		require.NoError(t, err)
@@ -43,9 +43,8 @@ func TestGrant(t *testing.T) {
 	require.Equal(t, uint64(5), f.m.Stats().Granted)
 }
 
-// TestChosenIDIsFree: where the server chooses the id, one that exists is no
-// error.
-func TestChosenIDIsFree(t *testing.T) {
+// If the ID that the server picked is already in use, the server picks another one.
+func TestGrantRetriesIfRandomIDExists(t *testing.T) {
 	f := newFake(t)
 	tries := 0
 	f.fail = func(step string) error {
@@ -83,7 +82,7 @@ func TestListGoesThroughAllShardsAndPages(t *testing.T) {
 	f := newFake(t)
 	f.cut(20)
 	f.cut(40)
-	// Ids are in one order, times in another.
+	// The order of expiry is the reverse of the order of IDs.
 	for i := range int64(30) {
 		_, err := f.m.Grant(t.Context(), 10+i, 100-i)
 		require.NoError(t, err)
@@ -108,8 +107,8 @@ func TestKeysGoThroughAllSpansAndPages(t *testing.T) {
 	_, err := f.m.Grant(t.Context(), 7, 60)
 	require.NoError(t, err)
 	f.attach(7, strings.Split("a aa ab b ba c d e f g", " ")...)
-	// Spans overlap after splits and merges: no key is told twice.
-	f.records[7].Spans = append(f.records[7].Spans, whole())
+	// Spans can overlap after splits and merges. Each key must still be listed once.
+	f.records[7].Spans = append(f.records[7].Spans, allUserKeys())
 	keys, err := f.m.Keys(t.Context(), 7)
 	require.NoError(t, err)
 	require.Equal(t, "[a aa ab b ba c d e f g]", fmt.Sprintf("%s", keys))
@@ -131,9 +130,9 @@ func TestStats(t *testing.T) {
 	require.Equal(t, uint64(5), s.TTL[ttlBuckets])
 }
 
-// TestRevokeEndsInOneRevision: the keys of a lease in several shards are deleted by
-// one transaction, after every fence and before the record goes.
-func TestRevokeEndsInOneRevision(t *testing.T) {
+// A lease's keys in several shards are deleted by one transaction, after all fences and before the
+// record is dropped.
+func TestRevokeDeletesKeysInOneRevision(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFake(t, "c", "f")
 		_, err := f.m.Grant(t.Context(), 7, 60)
@@ -153,9 +152,8 @@ func TestRevokeEndsInOneRevision(t *testing.T) {
 	})
 }
 
-// TestRevokeOfUnsureFate: the try before may have ended the lease, so that it is not
-// there any more is no error.
-func TestRevokeOfUnsureFate(t *testing.T) {
+// "Lease not found" is not an error if an earlier attempt may have revoked the lease.
+func TestRevokeSucceedsAfterLostResponse(t *testing.T) {
 	f := newFake(t)
 	lost := func(step string) error {
 		if step == "revoke" {

@@ -5,10 +5,11 @@ import (
 	"sync/atomic"
 )
 
-// ttlBuckets are etcd's: powers of two, from 1 s on.
+// ttlBuckets is the number of buckets of the TTL histogram. As in etcd, their bounds are powers of
+// two, starting at 1 second.
 const ttlBuckets = 24
 
-// counters count what this member did.
+// counters holds this member's lease metrics.
 type counters struct {
 	granted, renewed, revoked, expired atomic.Uint64
 	ttlSum                             atomic.Int64
