@@ -27,17 +27,18 @@ func (s *Service) Change(ctx context.Context, cmd *kvdpb.AuthCommand) error {
 		cmd.Id, cmd.Checked = binary.LittleEndian.Uint64(id[:]), Version(marked)
 		wait, cancel := context.WithTimeout(marked, s.cfg.RequestTimeout)
 		defer cancel()
-		return s.own(ctx, s.cfg.Placement.ChangeAuth(wait, cmd))
+		return s.clientError(ctx, s.cfg.Placement.ChangeAuth(wait, cmd))
 	})
 	if err == nil {
 		// Log only the names. The rest of the change may be secret.
-		s.log.Info("changed users and roles", zap.String("change", nameOf(cmd)), zap.Uint64("auth-revision", s.cfg.Placement.Auth().Revision()))
+		s.log.Info("changed users and roles", zap.String("change", describeChange(cmd)), zap.Uint64("auth-revision", s.cfg.Placement.Auth().Revision()))
 	}
 	return err
 }
 
-// own converts the server's own timeout into etcd's error.
-func (s *Service) own(ctx context.Context, err error) error {
+// clientError converts err into the error for the client. If the client's context has ended, it
+// returns that error. gRPC errors pass through, and all others become etcd's timeout error.
+func (s *Service) clientError(ctx context.Context, err error) error {
 	if err == nil {
 		return nil
 	}
@@ -50,7 +51,7 @@ func (s *Service) own(ctx context.Context, err error) error {
 	return rpctypes.ErrGRPCTimeout
 }
 
-func nameOf(cmd *kvdpb.AuthCommand) string {
+func describeChange(cmd *kvdpb.AuthCommand) string {
 	switch c := cmd.GetChange().(type) {
 	case *kvdpb.AuthCommand_Switch:
 		if c.Switch.On {
@@ -128,7 +129,7 @@ func (s *Service) ChangePassword(ctx context.Context, r *pb.AuthUserChangePasswo
 func (s *Service) Look(ctx context.Context, check Check, look func(*authstate.State) error) error {
 	wait, cancel := context.WithTimeout(ctx, s.cfg.RequestTimeout)
 	defer cancel()
-	if err := s.own(ctx, s.cfg.Placement.Barrier(wait)); err != nil {
+	if err := s.clientError(ctx, s.cfg.Placement.Barrier(wait)); err != nil {
 		return err
 	}
 	rules := s.Rules()
@@ -142,7 +143,7 @@ func (s *Service) Look(ctx context.Context, check Check, look func(*authstate.St
 func (s *Service) Authenticate(ctx context.Context, name, password string) (string, error) {
 	wait, cancel := context.WithTimeout(ctx, s.cfg.RequestTimeout)
 	defer cancel()
-	if err := s.own(ctx, s.cfg.Placement.Barrier(wait)); err != nil {
+	if err := s.clientError(ctx, s.cfg.Placement.Barrier(wait)); err != nil {
 		return "", err
 	}
 	for {
@@ -155,15 +156,15 @@ func (s *Service) Authenticate(ctx context.Context, name, password string) (stri
 		if u := rules.state.User(name); u != nil && !u.NoPassword && len(u.PasswordHash) > 0 {
 			hash = u.PasswordHash
 		}
-		ok, err := s.hasher.fits(wait, hash, password)
+		ok, err := s.hasher.matches(wait, hash, password)
 		if err != nil {
-			return "", s.own(ctx, err)
+			return "", s.clientError(ctx, err)
 		}
 		// The password may have changed since it was compared.
 		current, err := s.confirm(wait, rules)
 		switch {
 		case err != nil:
-			return "", s.own(ctx, err)
+			return "", s.clientError(ctx, err)
 		case current && !ok:
 			s.log.Info("invalid authentication was requested", zap.String("user", name))
 			return "", rpctypes.ErrGRPCAuthFailed
@@ -171,7 +172,7 @@ func (s *Service) Authenticate(ctx context.Context, name, password string) (stri
 			return s.tokens.assign(rules.state, name)
 		}
 		if err := s.await(wait, changed, recheckMax); err != nil {
-			return "", s.own(ctx, err)
+			return "", s.clientError(ctx, err)
 		}
 	}
 }

@@ -14,9 +14,9 @@ import (
 	"github.com/kvd-io/kvd/placement/authstate"
 )
 
-// gatewayMark is a header that only the JSON gateway sets. Such requests carry the gateway's
+// gatewayHeader is a header that only the JSON gateway sets. Such requests carry the gateway's
 // certificate, not the client's.
-const gatewayMark = "grpcgateway-accept"
+const gatewayHeader = "grpcgateway-accept"
 
 // caller identifies the user of a request.
 func (s *Service) caller(ctx context.Context, rules *Rules) (*Caller, error) {
@@ -60,7 +60,7 @@ func commonName(ctx context.Context) string {
 		return ""
 	}
 	info, ok := p.AuthInfo.(credentials.TLSInfo)
-	if !ok || len(metadata.ValueFromIncomingContext(ctx, gatewayMark)) > 0 {
+	if !ok || len(metadata.ValueFromIncomingContext(ctx, gatewayHeader)) > 0 {
 		return ""
 	}
 	for _, chain := range info.State.VerifiedChains {

@@ -12,12 +12,13 @@ import (
 	"github.com/kvd-io/kvd/placement/authstate"
 )
 
-// The checks answer nil or etcd's error. All permit everything while auth is off.
+// Each check returns nil or etcd's error. While authentication is disabled, the checks reject only
+// the requests that a standby does not serve.
 
 // off reports whether auth is off.
 func (c *Caller) off() bool { return !c.rules.state.Enabled() }
 
-// Root permits what only administrators may do.
+// Root checks that the caller has the root role.
 func (c *Caller) Root() error {
 	if c.off() {
 		return nil
@@ -25,7 +26,7 @@ func (c *Caller) Root() error {
 	if c.name == "" {
 		return rpctypes.ErrGRPCUserEmpty
 	}
-	switch p := c.rules.of(c.name); {
+	switch p := c.rules.permissionsOf(c.name); {
 	case p == nil:
 		return rpctypes.ErrGRPCUserNotFound
 	case !p.root:
@@ -34,7 +35,7 @@ func (c *Caller) Root() error {
 	return nil
 }
 
-// User permits what every user may do.
+// User checks that the caller is authenticated.
 func (c *Caller) User() error {
 	if !c.off() && c.revision == 0 {
 		return rpctypes.ErrGRPCUserEmpty
@@ -42,7 +43,7 @@ func (c *Caller) User() error {
 	return nil
 }
 
-// Anybody permits what needs no user.
+// Anybody permits every caller. It is the check for requests that need no authentication.
 func (c *Caller) Anybody() error { return nil }
 
 // Self permits a query about the caller's own user.
@@ -74,7 +75,7 @@ func (c *Caller) permit(key, rangeEnd []byte, write bool) error {
 	if err := c.known(); err != nil {
 		return err
 	}
-	p := c.rules.of(c.name)
+	p := c.rules.permissionsOf(c.name)
 	if p == nil {
 		return rpctypes.ErrGRPCPermissionDenied
 	}
@@ -99,8 +100,8 @@ func (c *Caller) known() error {
 	return nil
 }
 
-// WriteAll permits what writes all of some keys, such as revoking the lease that
-// they are attached to.
+// WriteAll checks that the caller may write all of the keys. For example, revoking a lease requires
+// this for the attached keys.
 func (c *Caller) WriteAll(keys [][]byte) error { return c.all(keys, true) }
 
 // ReadAll permits an operation that reveals all of the keys.
@@ -133,12 +134,12 @@ func (c *Caller) Watch(key, rangeEnd []byte) error {
 // key to a lease only if the caller may write all of the lease's keys, because they are deleted
 // together.
 func (c *Caller) KV(m proto.Message, keys func(lease int64) ([][]byte, error)) error {
-	if err := c.admitted(m); err != nil || c.off() {
+	if err := c.checkStandby(m); err != nil || c.off() {
 		return err
 	}
 	switch m := m.(type) {
 	case *pb.RangeRequest:
-		return cmp.Or(c.Read(m.Key, m.RangeEnd), c.present())
+		return cmp.Or(c.Read(m.Key, m.RangeEnd), c.checkCurrentRevision())
 	case *pb.PutRequest:
 		return c.put(m, keys)
 	case *pb.DeleteRangeRequest:
@@ -147,15 +148,15 @@ func (c *Caller) KV(m proto.Message, keys func(lease int64) ([][]byte, error)) e
 		if err := c.txn(m, keys); err != nil || !reads(m) {
 			return err
 		}
-		return c.present()
+		return c.checkCurrentRevision()
 	}
 	return rpctypes.ErrGRPCPermissionDenied
 }
 
-// present rejects a token for any auth revision but the current one. As in etcd, this applies only
-// to reads. Writes and watches accept a future revision, which only another holder of the signing
-// key can issue.
-func (c *Caller) present() error {
+// checkCurrentRevision rejects a token for any auth revision but the current one. As in etcd, this
+// applies only to reads. Writes and watches accept a future revision, which only another holder of
+// the signing key can issue.
+func (c *Caller) checkCurrentRevision() error {
 	if c.revision != 0 && c.revision != c.rules.state.Revision() {
 		return rpctypes.ErrGRPCAuthOldRevision
 	}
@@ -245,7 +246,7 @@ func (c *Caller) Readable() ([]keyspace.Span, error) {
 	if err := c.known(); err != nil {
 		return nil, err
 	}
-	p := c.rules.of(c.name)
+	p := c.rules.permissionsOf(c.name)
 	if p == nil {
 		return nil, rpctypes.ErrGRPCPermissionDenied
 	}

@@ -31,9 +31,9 @@ func nest(m *pb.TxnRequest) *pb.RequestOp {
 
 func compare(key string) *pb.Compare { return &pb.Compare{Key: []byte(key)} }
 
-// TestKV: each request with what it must not be permitted by.
-func TestKV(t *testing.T) {
-	w := newWorld(t, nil)
+// TestKVRequestPermissions checks which permissions each kind of KV request requires.
+func TestKVRequestPermissions(t *testing.T) {
+	w := newFixture(t, nil)
 	w.user("root", "x", "root")
 	w.role("role")
 	w.grant("role", "r", "", kvdpb.AuthPermission_READ)
@@ -114,9 +114,9 @@ func TestKV(t *testing.T) {
 	require.NoError(t, NewRules(newFakePlacement().Auth()).Named("").Root(), "auth is off")
 }
 
-// TestAround: nobody hears of keys that are not their own.
-func TestAround(t *testing.T) {
-	w := newWorld(t, nil)
+// Around never widens the range to keys that the caller has no permission for.
+func TestAroundReturnsPermittedRange(t *testing.T) {
+	w := newFixture(t, nil)
 	w.user("root", "x", "root")
 	w.role("role")
 	w.grant("role", "b", "d", kvdpb.AuthPermission_READ)
@@ -135,10 +135,10 @@ func TestAround(t *testing.T) {
 	}
 }
 
-// TestRevisionOfATokenCountsAsInEtcd: reads take the present revision alone, writes and watches
-// also one that lies ahead.
-func TestRevisionOfATokenCountsAsInEtcd(t *testing.T) {
-	w := newWorld(t, nil)
+// Reads accept only tokens of the current auth revision. Writes and watches also accept a later
+// revision.
+func TestTokenRevisionIsCheckedAsInEtcd(t *testing.T) {
+	w := newFixture(t, nil)
 	w.user("root", "x", "root")
 	w.turn(true)
 	w.f.catchUp()

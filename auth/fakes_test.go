@@ -16,19 +16,20 @@ import (
 	"github.com/kvd-io/kvd/shard/ownership"
 )
 
-// fakePlacement has the truth, and what one member has applied of it.
+// fakePlacement holds the committed auth state, and the possibly older state that one member has
+// applied.
 type fakePlacement struct {
 	mu struct {
 		sync.Mutex
-		truth, local *authstate.State
-		cut          bool
-		asked        int
+		committed, local *authstate.State
+		cut              bool
+		asked            int
 	}
 }
 
 func newFakePlacement() *fakePlacement {
 	f := &fakePlacement{}
-	f.mu.truth, f.mu.local = authstate.New(), authstate.New()
+	f.mu.committed, f.mu.local = authstate.New(), authstate.New()
 	return f
 }
 
@@ -45,7 +46,7 @@ func (f *fakePlacement) Current(ctx context.Context) (ownership.Grant, error) {
 	if f.mu.cut {
 		return ownership.Grant{}, errors.New("cut off")
 	}
-	return ownership.Grant{First: 1, Stamp: ownership.Stamp{AuthVersion: f.mu.truth.Version()}}, ctx.Err()
+	return ownership.Grant{First: 1, Stamp: ownership.Stamp{AuthVersion: f.mu.committed.Version()}}, ctx.Err()
 }
 
 func (f *fakePlacement) Barrier(context.Context) error {
@@ -54,15 +55,15 @@ func (f *fakePlacement) Barrier(context.Context) error {
 	if f.mu.cut {
 		return errors.New("cut off")
 	}
-	f.mu.local = f.mu.truth
+	f.mu.local = f.mu.committed
 	return nil
 }
 
 func (f *fakePlacement) ChangeAuth(_ context.Context, cmd *kvdpb.AuthCommand) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	next, _, err := f.mu.truth.Apply(cmd)
-	f.mu.truth = next
+	next, _, err := f.mu.committed.Apply(cmd)
+	f.mu.committed = next
 	return err
 }
 
@@ -75,17 +76,18 @@ func (f *fakePlacement) setCut(cut bool) {
 	f.mu.cut = cut
 }
 
-// world is a service on a member, and another member's administrator.
-type world struct {
+// fixture is a Service on one member. Its helpers change users and roles as an administrator on
+// another member would.
+type fixture struct {
 	t *testing.T
 	f *fakePlacement
 	s *Service
-	// id is that of the administrator's next command.
+	// id is the ID of the last command.
 	id uint64
 }
 
-func newWorld(t *testing.T, change func(*Config)) *world {
-	w := &world{t: t, f: newFakePlacement()}
+func newFixture(t *testing.T, change func(*Config)) *fixture {
+	w := &fixture{t: t, f: newFakePlacement()}
 	cfg := Config{Placement: w.f, Token: "simple", BcryptCost: bcrypt.MinCost, RequestTimeout: time.Second}
 	if change != nil {
 		change(&cfg)
@@ -97,17 +99,17 @@ func newWorld(t *testing.T, change func(*Config)) *world {
 	return w
 }
 
-// change changes the truth; the member learns of it by catchUp.
-func (w *world) change(c *kvdpb.AuthCommand) {
+// change commits an auth command. The member does not see it until catchUp.
+func (w *fixture) change(c *kvdpb.AuthCommand) {
 	w.t.Helper()
 	w.id++
 	w.f.mu.Lock()
-	c.Id, c.Checked = w.id, w.f.mu.truth.Version()
+	c.Id, c.Checked = w.id, w.f.mu.committed.Version()
 	w.f.mu.Unlock()
 	require.NoError(w.t, w.f.ChangeAuth(context.Background(), c))
 }
 
-func (w *world) user(name, password string, roles ...string) {
+func (w *fixture) user(name, password string, roles ...string) {
 	w.t.Helper()
 	hash, err := bcrypt.GenerateFromPassword([]byte(password), bcrypt.MinCost)
 	require.NoError(w.t, err)
@@ -117,32 +119,33 @@ func (w *world) user(name, password string, roles ...string) {
 	}
 }
 
-func (w *world) role(name string) {
+func (w *fixture) role(name string) {
 	w.t.Helper()
 	w.change(&kvdpb.AuthCommand{Change: &kvdpb.AuthCommand_AddRole{AddRole: &kvdpb.AuthName{Name: name}}})
 }
 
-func (w *world) grant(role, key, end string, t kvdpb.AuthPermission_Type) {
+func (w *fixture) grant(role, key, end string, t kvdpb.AuthPermission_Type) {
 	w.t.Helper()
 	w.change(&kvdpb.AuthCommand{Change: &kvdpb.AuthCommand_GrantPermission{GrantPermission: &kvdpb.AuthGrantPermission{
 		Role: role, Permission: &kvdpb.AuthPermission{Type: t, Key: []byte(key), RangeEnd: []byte(end)}}}})
 }
 
-func (w *world) revoke(role, key, end string) {
+func (w *fixture) revoke(role, key, end string) {
 	w.t.Helper()
 	w.change(&kvdpb.AuthCommand{Change: &kvdpb.AuthCommand_RevokePermission{RevokePermission: &kvdpb.AuthGrantPermission{
 		Role: role, Permission: &kvdpb.AuthPermission{Key: []byte(key), RangeEnd: []byte(end)}}}})
 }
 
-func (w *world) turn(on bool) {
+func (w *fixture) turn(on bool) {
 	w.t.Helper()
 	secret := make([]byte, authstate.SecretBytes)
 	secret[0] = byte(w.id)
 	w.change(&kvdpb.AuthCommand{Change: &kvdpb.AuthCommand_Switch{Switch: &kvdpb.AuthSwitch{On: on, Secret: secret}}})
 }
 
-// usual has root, and alice with role r that may read and write k.
-func (w *world) usual() {
+// enableWithUsers enables authentication with two users: root, and alice, whose role r may read and
+// write the key k.
+func (w *fixture) enableWithUsers() {
 	w.t.Helper()
 	w.user("root", "rootpw", "root")
 	w.role("r")
@@ -153,7 +156,7 @@ func (w *world) usual() {
 	w.s.Changed()
 }
 
-func (w *world) token(user, password string) context.Context {
+func (w *fixture) token(user, password string) context.Context {
 	w.t.Helper()
 	token, err := w.s.Authenticate(context.Background(), user, password)
 	require.NoError(w.t, err)

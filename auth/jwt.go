@@ -61,7 +61,7 @@ func newJWT(options map[string]string, now func() time.Time, log *zap.Logger) (*
 		return nil, fmt.Errorf("%w: --auth-token: sign-method %q: %w", ErrInvalidAuthOpts, options["sign-method"], ErrInvalidAuthMethod)
 	}
 	if _, secret := t.method.(*jwt.SigningMethodHMAC); !secret {
-		if err := checkForm(options, private, public); err != nil {
+		if err := checkPEM(options, private, public); err != nil {
 			return nil, fmt.Errorf("%w: --auth-token: %w", ErrInvalidAuthOpts, err)
 		}
 	}
@@ -79,8 +79,9 @@ func readKey(path string) ([]byte, error) {
 	return os.ReadFile(path)
 }
 
-// checkForm names the form of key files in which no key is found.
-func checkForm(options map[string]string, private, public []byte) error {
+// checkPEM checks that the configured key files are in PEM format. The error describes the format
+// that was found instead.
+func checkPEM(options map[string]string, private, public []byte) error {
 	for _, key := range []struct {
 		option  string
 		content []byte
@@ -95,8 +96,7 @@ func checkForm(options map[string]string, private, public []byte) error {
 	return nil
 }
 
-// loadKeys parses the keys as the method wants them. With both, they must belong
-// together.
+// loadKeys parses the keys for the signing method. If both keys are given, they must be a pair.
 func (t *jwtTokens) loadKeys(private, public []byte) error {
 	var err error
 	switch t.method.(type) {
@@ -180,7 +180,7 @@ func (t *jwtTokens) assign(state *authstate.State, user string) (string, error) 
 	})
 	signed, err := token.SignedString(t.private)
 	if err != nil {
-		// The cause may name parts of the key.
+		// Omit the cause, because it may contain parts of the key.
 		return "", errors.New("auth: could not sign a token")
 	}
 	return signed, nil

@@ -8,8 +8,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestKeyFilesInOtherForms: a key that is not found is refused with the form of its file.
-func TestKeyFilesInOtherForms(t *testing.T) {
+// A key file that is not valid PEM is rejected with an error that describes its actual format.
+func TestNonPEMKeyFileErrorNamesFormat(t *testing.T) {
 	private, public := keyFiles(t, "ES")
 	for _, path := range []string{private, public} {
 		good, err := os.ReadFile(path)

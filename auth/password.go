@@ -12,15 +12,15 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// maxPasswords bounds the hashes that are computed or waited for.
-const maxPasswords = 256
+// maxPendingHashes limits the number of password hashes that are running or queued.
+const maxPendingHashes = 256
 
 // hasher computes bcrypt hashes. They are deliberately expensive, so it limits how many cores they
 // use, and other requests never wait for them.
 type hasher struct {
 	cost int
-	// turns and waiting are semaphores for running and for admitted computations.
-	turns, waiting chan struct{}
+	// slots and waiting are semaphores for running and for admitted computations.
+	slots, waiting chan struct{}
 	// decoy is compared for an unknown user, so that the response time does not reveal that.
 	decoy []byte
 }
@@ -34,17 +34,19 @@ func newHasher(cost int) (*hasher, error) {
 		}
 		decoy, _ = decoys.LoadOrStore(cost, made)
 	}
-	return &hasher{cost: cost, turns: make(chan struct{}, cap(cores)), waiting: make(chan struct{}, maxPasswords), decoy: decoy.([]byte)}, nil
+	return &hasher{cost: cost, slots: make(chan struct{}, cap(cores)), waiting: make(chan struct{}, maxPendingHashes), decoy: decoy.([]byte)}, nil
 }
 
-// The clusters of a process share the decoy of each cost and the cores that hash. Each cluster
-// competes for the cores only with its own turns, so none queues behind another's backlog.
+// All tenants in a process share the decoy hash for each bcrypt cost, and the semaphore that limits
+// the cores used for hashing. Only computations that hold one of their hasher's slots wait for a
+// core, so no tenant queues behind another tenant's backlog.
 var (
 	decoys sync.Map
 	cores  = make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2))
 )
 
-// turn waits for a turn, and runs f in it.
+// turn waits for a hashing slot and a core, and then runs f. It fails immediately if the queue is
+// full.
 func (h *hasher) turn(ctx context.Context, f func()) error {
 	select {
 	case h.waiting <- struct{}{}:
@@ -52,7 +54,7 @@ func (h *hasher) turn(ctx context.Context, f func()) error {
 	default:
 		return rpctypes.ErrGRPCRequestTooManyRequests
 	}
-	for _, line := range []chan struct{}{h.turns, cores} {
+	for _, line := range []chan struct{}{h.slots, cores} {
 		select {
 		case line <- struct{}{}:
 			defer func() { <-line }()
@@ -75,8 +77,8 @@ func (h *hasher) hash(ctx context.Context, password string) (hash []byte, err er
 	return hash, err
 }
 
-// fits reports whether a password matches a hash. A nil hash matches nothing.
-func (h *hasher) fits(ctx context.Context, hash []byte, password string) (ok bool, err error) {
+// matches reports whether a password matches a hash. A nil hash matches nothing.
+func (h *hasher) matches(ctx context.Context, hash []byte, password string) (ok bool, err error) {
 	compared := hash
 	if hash == nil {
 		compared = h.decoy

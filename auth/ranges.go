@@ -37,8 +37,8 @@ func compareEnds(a, b []byte) int {
 // ranges is a set of keys: intervals that neither overlap nor touch, in order.
 type ranges []interval
 
-// newRanges unites intervals. Permissions add up: two that touch permit a request
-// over both.
+// newRanges merges intervals that overlap or touch, so that two adjacent permissions cover a
+// request that spans both.
 func newRanges(all []interval) ranges {
 	all = slices.Clone(all)
 	slices.SortFunc(all, func(a, b interval) int { return bytes.Compare(a.start, b.start) })
@@ -68,7 +68,7 @@ func (r ranges) around(key []byte) (in interval, ok bool) {
 	return r[i], true
 }
 
-// cover reports whether all keys from key on are in the set: the one key, or those before rangeEnd.
+// cover reports whether the set contains every key of the range given by etcd's key and range end.
 func (r ranges) cover(key, rangeEnd []byte) bool {
 	in, ok := r.around(key)
 	switch {

@@ -7,14 +7,15 @@ import (
 	"pgregory.net/rapid"
 )
 
-// The twin looks at every key of a tiny key space.
-const twinKeys = 7
+// modelKeys is the size of the key space, which is small enough for the reference model to check
+// every key.
+const modelKeys = 7
 
-func twinKey(i int) []byte { return []byte{'a' + byte(i)} }
+func modelKey(i int) []byte { return []byte{'a' + byte(i)} }
 
-// inRange is etcd's meaning of key and range end for key i.
+// inRange reports whether the i-th key is in the range given by etcd's key and range end.
 func inRange(i int, key, end []byte) bool {
-	k := string(twinKey(i))
+	k := string(modelKey(i))
 	switch {
 	case len(end) == 0:
 		return k == string(key)
@@ -24,23 +25,22 @@ func inRange(i int, key, end []byte) bool {
 	return k >= string(key) && k < string(end)
 }
 
-// TestRangesAgainstTwin: a request is covered exactly if every key of its range is
-// permitted by some interval. Requests and permissions are of whole letters; what
-// lies between two letters follows the letter before, except for single keys.
-func TestRangesAgainstTwin(t *testing.T) {
+// A request is covered exactly if some permission contains each key of its range. All bounds are
+// single letters and all permissions are ranges, so checking one key per letter is enough.
+func TestPermissionRangesMatchModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		draw := func(what string, points bool) (key, end []byte) {
-			a := rapid.IntRange(0, twinKeys-1).Draw(t, what+" from")
+			a := rapid.IntRange(0, modelKeys-1).Draw(t, what+" from")
 			switch rapid.IntRange(0, 2).Draw(t, what+" kind") {
 			case 0:
 				if points {
-					return twinKey(a), nil
+					return modelKey(a), nil
 				}
 			case 1:
-				return twinKey(a), []byte{0}
+				return modelKey(a), []byte{0}
 			}
-			b := rapid.IntRange(a+1, twinKeys).Draw(t, what+" to")
-			return twinKey(a), twinKey(b)
+			b := rapid.IntRange(a+1, modelKeys).Draw(t, what+" to")
+			return modelKey(a), modelKey(b)
 		}
 		var all []interval
 		permitted := map[int]bool{}
@@ -48,7 +48,7 @@ func TestRangesAgainstTwin(t *testing.T) {
 		for i := range rapid.IntRange(0, 6).Draw(t, "permissions") {
 			key, end := draw(fmt.Sprint("permission ", i), false)
 			all = append(all, intervalOf(key, end))
-			for k := range twinKeys {
+			for k := range modelKeys {
 				permitted[k] = permitted[k] || inRange(k, key, end)
 			}
 			beyond = beyond || (len(end) == 1 && end[0] == 0)
@@ -61,7 +61,7 @@ func TestRangesAgainstTwin(t *testing.T) {
 		}
 		key, end := draw("request", true)
 		want := true
-		for k := range twinKeys {
+		for k := range modelKeys {
 			want = want && (!inRange(k, key, end) || permitted[k])
 		}
 		if len(end) == 1 && end[0] == 0 {
@@ -73,7 +73,7 @@ func TestRangesAgainstTwin(t *testing.T) {
 	})
 }
 
-func TestSingleKeyPermits(t *testing.T) {
+func TestSingleKeyPermissionCoversOnlyThatKey(t *testing.T) {
 	r := newRanges([]interval{intervalOf([]byte("k"), nil)})
 	for _, c := range []struct {
 		key, end string

@@ -7,27 +7,27 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// Rules are what one state of users and roles permits.
+// Rules holds the permissions of one version of the users and roles.
 type Rules struct {
 	state *authstate.State
-	// users holds *permissions by name of the user.
+	// users caches the compiled *permissions by user name.
 	users sync.Map
 }
 
 // NewRules returns the rules of a state.
 func NewRules(state *authstate.State) *Rules { return &Rules{state: state} }
 
-// Version is that of the state: zero while auth is off.
+// Version returns the auth version of the rules (see authstate.State.Version).
 func (r *Rules) Version() uint64 { return r.state.Version() }
 
-// permissions are what the roles of one user add up to.
+// permissions is the union of the permissions of one user's roles.
 type permissions struct {
 	root        bool
 	read, write ranges
 }
 
-// of returns the permissions of a user; nil if there is no such user.
-func (r *Rules) of(name string) *permissions {
+// permissionsOf returns the permissions of a user; nil if there is no such user.
+func (r *Rules) permissionsOf(name string) *permissions {
 	if p, ok := r.users.Load(name); ok {
 		return p.(*permissions)
 	}
@@ -75,5 +75,5 @@ func (r *Rules) Named(name string) *Caller {
 	return &Caller{rules: r, name: name, revision: r.state.Revision()}
 }
 
-// Name is the user's; empty for a caller without user.
+// Name returns the user name. It is empty for an unauthenticated caller.
 func (c *Caller) Name() string { return c.name }

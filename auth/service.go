@@ -34,7 +34,7 @@ const (
 	authOffTimeout = 500 * time.Millisecond
 )
 
-// Placement is what a Service needs of the placement node.
+// Placement is the part of placement.Node that a Service uses.
 type Placement interface {
 	// Auth is the state as this member has applied it.
 	Auth() *authstate.State
@@ -42,20 +42,21 @@ type Placement interface {
 	Current(ctx context.Context) (ownership.Grant, error)
 	// Barrier returns once every change that had finished is applied here.
 	Barrier(ctx context.Context) error
-	// ChangeAuth has a change applied; see placement.Node.
+	// ChangeAuth commits a change of users or roles; see placement.Node.
 	ChangeAuth(ctx context.Context, cmd *kvdpb.AuthCommand) error
 }
 
 // Config configures a Service.
 type Config struct {
 	Placement Placement
-	// Token is --auth-token, TokenTTL --auth-token-ttl: 5 minutes if zero.
+	// Token is the value of --auth-token. TokenTTL is the value of --auth-token-ttl, and defaults
+	// to 5 minutes.
 	Token    string
 	TokenTTL time.Duration
 	// BcryptCost is --bcrypt-cost: 10 if zero.
 	BcryptCost int
-	// ClientCertAuth: without a token, the common name of a client's certificate
-	// names the user.
+	// If ClientCertAuth is set, a request without a token is authenticated by the common name of
+	// the client certificate.
 	ClientCertAuth bool
 	// RequestTimeout limits how long a request is rechecked.
 	RequestTimeout time.Duration
@@ -132,7 +133,7 @@ func NewService(cfg Config) (*Service, error) {
 	return s, nil
 }
 
-// Close ends what the service does in the background.
+// Close stops the background goroutine and waits for it.
 func (s *Service) Close() {
 	s.cancel()
 	s.wg.Wait()
@@ -141,11 +142,11 @@ func (s *Service) Close() {
 // SetLeaseKeys sets the function that lists a lease's keys.
 func (s *Service) SetLeaseKeys(f LeaseKeys) { s.keys.Store(&f) }
 
-// Off reports whether there is nothing to check, as far as this member knows: auth is off, and the
-// cluster is no standby.
+// Off reports whether requests need no checks, as far as this member knows: authentication is
+// disabled and the cluster is not a standby.
 func (s *Service) Off() bool { return s.cfg.Placement.Auth().Version() == 0 }
 
-// Rules are those of the state that this member has applied.
+// Rules returns the rules for the auth state that this member has applied.
 func (s *Service) Rules() *Rules {
 	state := s.cfg.Placement.Auth()
 	r := s.known.Load()
@@ -172,8 +173,8 @@ func (s *Service) Changed() {
 	s.mu.changed = make(chan struct{})
 }
 
-// News returns a channel that is closed when there may be newer rules. Take it
-// before looking at them.
+// News returns a channel that is closed when there may be newer rules. Call it before Rules, so
+// that no change is missed.
 func (s *Service) News() <-chan struct{} {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -187,16 +188,16 @@ type Check func(c *Caller) error
 // on, because the shard compares the auth version in it. If do returns ownership.ErrOldAuth, the
 // request is checked and executed again.
 func (s *Service) Run(ctx context.Context, check Check, do func(ctx context.Context) error) error {
-	return s.carryOut(ctx, check, do, false)
+	return s.authorizeAndRun(ctx, check, do, false)
 }
 
 // RunConfirmed is Run for requests that never reach a shard. It compares the auth version with the
 // sequencer's before it calls do.
 func (s *Service) RunConfirmed(ctx context.Context, check Check, do func(ctx context.Context) error) error {
-	return s.carryOut(ctx, check, do, true)
+	return s.authorizeAndRun(ctx, check, do, true)
 }
 
-func (s *Service) carryOut(ctx context.Context, check Check, do func(ctx context.Context) error, confirm bool) error {
+func (s *Service) authorizeAndRun(ctx context.Context, check Check, do func(ctx context.Context) error, confirm bool) error {
 	until := s.cfg.Now().Add(s.cfg.RequestTimeout)
 	for wait := recheckFirst; ; wait = min(2*wait, recheckMax) {
 		changed := s.News()
@@ -260,11 +261,11 @@ func (s *Service) await(ctx context.Context, changed <-chan struct{}, wait time.
 // confirm reports whether rules are current. If auth is off locally and the sequencer is
 // unreachable, it assumes that they are.
 func (s *Service) confirm(ctx context.Context, rules *Rules) (current bool, err error) {
-	patience := s.cfg.RequestTimeout
+	timeout := s.cfg.RequestTimeout
 	if rules.Version() == 0 {
-		patience = authOffTimeout
+		timeout = authOffTimeout
 	}
-	wait, cancel := context.WithTimeout(ctx, patience)
+	wait, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	asked := s.cfg.Now()
 	g, err := s.cfg.Placement.Current(wait)
@@ -280,12 +281,12 @@ func (s *Service) confirm(ctx context.Context, rules *Rules) (current bool, err 
 	if g.Stamp.AuthVersion != rules.Version() {
 		return false, nil
 	}
-	s.heard(asked)
+	s.recordConfirmation(asked)
 	return true, nil
 }
 
-// heard records that the rules were current at a time.
-func (s *Service) heard(at time.Time) {
+// recordConfirmation records that the sequencer confirmed the rules as current at the given time.
+func (s *Service) recordConfirmation(at time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if at.After(s.mu.confirmed) {
@@ -318,7 +319,7 @@ func (s *Service) run(ctx context.Context) {
 		if !s.Off() {
 			ask = time.After(confirmInterval)
 			wait, cancel := context.WithTimeout(ctx, confirmInterval)
-			// Fresh reports a lasting failure.
+			// Ignore the result. If confirmations keep failing, Fresh returns an error.
 			_, _ = s.confirm(wait, s.Rules())
 			cancel()
 		}

@@ -24,9 +24,9 @@ import (
 
 func read(c *Caller) error { return c.Read([]byte("k"), nil) }
 
-// ask runs a request as the owner of a shard would carry it out: it compares the
-// version with the truth. It returns the version that it was carried out under.
-func (w *world) ask(ctx context.Context, check Check) (version uint64, err error) {
+// ask runs a request and compares its auth version with the committed one, as a shard's owner
+// would. It returns the version under which the request ran.
+func (w *fixture) ask(ctx context.Context, check Check) (version uint64, err error) {
 	err = w.s.Run(ctx, check, func(ctx context.Context) error {
 		version = Version(ctx)
 		g, _ := w.f.Current(ctx)
@@ -38,11 +38,11 @@ func (w *world) ask(ctx context.Context, check Check) (version uint64, err error
 	return version, err
 }
 
-// TestOldRulesNeitherPermitNorRefuse: a member that has not heard of a change
-// answers no request by what was before.
-func TestOldRulesNeitherPermitNorRefuse(t *testing.T) {
-	w := newWorld(t, nil)
-	w.usual()
+// A member that has not applied a permission change yet must not decide any request by the old
+// rules.
+func TestStaleRulesNeitherPermitNorDeny(t *testing.T) {
+	w := newFixture(t, nil)
+	w.enableWithUsers()
 	alice := w.token("alice", "alicepw")
 	_, err := w.ask(alice, read)
 	require.NoError(t, err)
@@ -58,15 +58,15 @@ func TestOldRulesNeitherPermitNorRefuse(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, w.f.Auth().Version(), v)
 
-	// One that never hears of it says that, and nothing else.
+	// If the member never applies the change, the request times out.
 	w.revoke("r", "k", "")
 	_, err = w.ask(alice, read)
 	require.Equal(t, rpctypes.ErrGRPCTimeout, err)
 }
 
-// TestTurningOnIsInForceAtOnce: also for a member that still takes auth for off.
-func TestTurningOnIsInForceAtOnce(t *testing.T) {
-	w := newWorld(t, nil)
+// Authentication is enforced even on a member that has not applied the change yet.
+func TestEnablingAuthTakesEffectImmediately(t *testing.T) {
+	w := newFixture(t, nil)
 	_, err := w.ask(context.Background(), read)
 	require.NoError(t, err)
 	w.user("root", "rootpw", "root")
@@ -75,7 +75,7 @@ func TestTurningOnIsInForceAtOnce(t *testing.T) {
 	time.AfterFunc(20*time.Millisecond, func() { w.f.catchUp(); w.s.Changed() })
 	_, err = w.ask(context.Background(), read)
 	require.Equal(t, rpctypes.ErrGRPCUserEmpty, err)
-	// What asks no sequencer by itself has it asked.
+	// RunConfirmed asks the sequencer on behalf of requests that never reach a shard.
 	w.turn(false)
 	w.f.catchUp()
 	w.turn(true)
@@ -84,22 +84,23 @@ func TestTurningOnIsInForceAtOnce(t *testing.T) {
 	require.Equal(t, rpctypes.ErrGRPCUserEmpty, err)
 }
 
-func TestAuthOffAsksNobody(t *testing.T) {
-	w := newWorld(t, nil)
+func TestDisabledAuthNeedsNoSequencer(t *testing.T) {
+	w := newFixture(t, nil)
 	require.NoError(t, w.s.Run(context.Background(), (*Caller).Root, func(context.Context) error { return nil }))
 	require.Zero(t, w.f.mu.asked)
-	// And a member that reaches nobody still does what needs nobody.
+	// A member that cannot reach the sequencer still serves local requests.
 	w.f.setCut(true)
 	require.NoError(t, w.s.RunConfirmed(context.Background(), (*Caller).Root, func(context.Context) error { return nil }))
 }
 
-// TestNews: what asks nobody is served only for a while after the last news.
-func TestNews(t *testing.T) {
+// Locally served requests are allowed only for maxRulesAge after the sequencer last confirmed the
+// rules.
+func TestFreshRequiresRecentlyConfirmedRules(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, nil)
+		w := newFixture(t, nil)
 		defer w.s.Close()
 		require.NoError(t, w.s.Fresh())
-		w.usual()
+		w.enableWithUsers()
 		require.NoError(t, w.s.Fresh())
 		time.Sleep(time.Minute)
 		require.NoError(t, w.s.Fresh(), "news come by themselves")
@@ -111,7 +112,7 @@ func TestNews(t *testing.T) {
 		w.f.setCut(false)
 		time.Sleep(2 * confirmInterval)
 		require.NoError(t, w.s.Fresh())
-		// Behind is as bad as cut off.
+		// A member with outdated rules is treated like a partitioned one.
 		w.revoke("r", "k", "")
 		time.Sleep(maxRulesAge + 2*confirmInterval)
 		require.Equal(t, rpctypes.ErrGRPCNoLeader, w.s.Fresh())
@@ -119,10 +120,10 @@ func TestNews(t *testing.T) {
 }
 
 func TestAuthenticate(t *testing.T) {
-	w := newWorld(t, nil)
+	w := newFixture(t, nil)
 	_, err := w.s.Authenticate(context.Background(), "alice", "alicepw")
 	require.Equal(t, rpctypes.ErrGRPCAuthNotEnabled, err)
-	w.usual()
+	w.enableWithUsers()
 	w.change(&kvdpb.AuthCommand{Change: &kvdpb.AuthCommand_AddUser{AddUser: &kvdpb.AuthPutUser{Name: "nopw", NoPassword: true}}})
 	for _, c := range []struct{ user, password string }{{"alice", "wrong"}, {"alice", ""}, {"nobody", "x"}, {"nopw", ""}, {"nopw", "decoy"}} {
 		_, err = w.s.Authenticate(context.Background(), c.user, c.password)
@@ -132,21 +133,20 @@ func TestAuthenticate(t *testing.T) {
 	require.NoError(t, err)
 }
 
-// TestPasswordsBlockNobody: while as many passwords as can be are compared, other
-// requests go on, and more of them are refused.
-func TestPasswordsBlockNobody(t *testing.T) {
-	w := newWorld(t, nil)
-	w.usual()
+// While the password hashing queue is full, further logins are rejected but other requests succeed.
+func TestPasswordHashingDoesNotBlockOtherRequests(t *testing.T) {
+	w := newFixture(t, nil)
+	w.enableWithUsers()
 	alice := w.token("alice", "alicepw")
-	for range cap(w.s.hasher.turns) {
-		w.s.hasher.turns <- struct{}{}
+	for range cap(w.s.hasher.slots) {
+		w.s.hasher.slots <- struct{}{}
 	}
 	var wg sync.WaitGroup
 	ctx, cancel := context.WithCancel(context.Background())
-	for range maxPasswords {
-		wg.Go(func() { _, _ = w.s.hasher.fits(ctx, nil, "x") })
+	for range maxPendingHashes {
+		wg.Go(func() { _, _ = w.s.hasher.matches(ctx, nil, "x") })
 	}
-	require.Eventually(t, func() bool { return len(w.s.hasher.waiting) == maxPasswords }, time.Minute, time.Millisecond)
+	require.Eventually(t, func() bool { return len(w.s.hasher.waiting) == maxPendingHashes }, time.Minute, time.Millisecond)
 	_, err := w.ask(alice, read)
 	require.NoError(t, err)
 	_, err = w.s.Authenticate(context.Background(), "alice", "alicepw")
@@ -156,8 +156,8 @@ func TestPasswordsBlockNobody(t *testing.T) {
 }
 
 func TestAdministration(t *testing.T) {
-	w := newWorld(t, nil)
-	w.usual()
+	w := newFixture(t, nil)
+	w.enableWithUsers()
 	root, alice := w.token("root", "rootpw"), w.token("alice", "alicepw")
 	add := &pb.AuthUserAddRequest{Name: "bob", Password: "bobpw"}
 	require.Equal(t, rpctypes.ErrGRPCPermissionDenied, w.s.AddUser(alice, add))
@@ -186,8 +186,8 @@ func TestAdministration(t *testing.T) {
 }
 
 func TestCommonName(t *testing.T) {
-	w := newWorld(t, func(c *Config) { c.ClientCertAuth = true })
-	w.usual()
+	w := newFixture(t, func(c *Config) { c.ClientCertAuth = true })
+	w.enableWithUsers()
 	chain := []*x509.Certificate{{Subject: pkix.Name{CommonName: "alice"}}}
 	ctx := peer.NewContext(context.Background(),
 		&peer.Peer{AuthInfo: credentials.TLSInfo{State: tls.ConnectionState{VerifiedChains: [][]*x509.Certificate{chain}}}})
@@ -195,21 +195,22 @@ func TestCommonName(t *testing.T) {
 	require.NoError(t, err)
 	_, err = w.ask(ctx, (*Caller).Root)
 	require.Equal(t, rpctypes.ErrGRPCPermissionDenied, err)
-	// A token goes before the name, and the gateway's own certificate names nobody.
+	// A token takes precedence over the common name, and the JSON gateway's own certificate
+	// authenticates no user.
 	_, err = w.ask(metadata.NewIncomingContext(ctx, metadata.Pairs("token", "wrong.1")), read)
 	require.Equal(t, rpctypes.ErrGRPCInvalidAuthToken, err)
-	_, err = w.ask(metadata.NewIncomingContext(ctx, metadata.Pairs(gatewayMark, "*/*")), read)
+	_, err = w.ask(metadata.NewIncomingContext(ctx, metadata.Pairs(gatewayHeader, "*/*")), read)
 	require.Equal(t, rpctypes.ErrGRPCUserEmpty, err)
 
-	off := newWorld(t, nil)
-	off.usual()
+	off := newFixture(t, nil)
+	off.enableWithUsers()
 	_, err = off.ask(ctx, read)
 	require.Equal(t, rpctypes.ErrGRPCUserEmpty, err)
 }
 
 func TestTokenHeaders(t *testing.T) {
-	w := newWorld(t, nil)
-	w.usual()
+	w := newFixture(t, nil)
+	w.enableWithUsers()
 	token, err := w.s.Authenticate(context.Background(), "alice", "alicepw")
 	require.NoError(t, err)
 	for _, md := range []metadata.MD{

@@ -28,7 +28,7 @@ const (
 	maxInUse = 1 << 16
 	// extendStep is the granularity by which a token's expiry is extended.
 	extendStep = time.Second
-	// maxTokenBytes bounds what is decoded.
+	// maxTokenBytes is the maximum length of a token. Longer tokens are rejected without decoding.
 	maxTokenBytes = 4096
 )
 
@@ -49,11 +49,11 @@ type simpleTokens struct {
 	inUse map[string]*simpleToken
 }
 
-// simpleToken is a token that was found to be genuine.
+// simpleToken is a token whose signature has been verified.
 type simpleToken struct {
 	user       string
 	generation uint64
-	// secret is the one that signed it.
+	// secret is the key that signed the token.
 	secret [authstate.SecretBytes]byte
 	// end is the expiry, as a monotime reading.
 	end atomic.Int64
@@ -113,7 +113,7 @@ func (s *simpleTokens) user(state *authstate.State, token string) (string, uint6
 	return t.user, state.Revision(), true
 }
 
-// verify returns what a token says; nil if it is not genuine.
+// verify checks a token's signature and decodes the token. It returns nil if the token is invalid.
 func (s *simpleTokens) verify(state *authstate.State, token string, now time.Time) *simpleToken {
 	if len(token) > maxTokenBytes || len(state.Secret()) != authstate.SecretBytes {
 		return nil

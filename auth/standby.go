@@ -10,7 +10,7 @@ import (
 // A standby (package clusterstate) serves ranges and rejects writes and watches, which belong on
 // its source.
 
-// Change refuses, on a standby, what changes data, leases, users or roles.
+// Change rejects a change of data, leases, users or roles if the cluster is a standby.
 func (c *Caller) Change() error {
 	b := c.rules.state.Standby()
 	if b == nil {
@@ -20,7 +20,7 @@ func (c *Caller) Change() error {
 		"kvd: this cluster is a standby of cluster %x at %q: send the request there until the cutover", b.Source, b.Name)
 }
 
-// ChangeAsRoot is Change and Root.
+// ChangeAsRoot checks that the cluster is not a standby and that the caller has the root role.
 func (c *Caller) ChangeAsRoot() error {
 	if err := c.Change(); err != nil {
 		return err
@@ -28,8 +28,8 @@ func (c *Caller) ChangeAsRoot() error {
 	return c.Root()
 }
 
-// admitted rejects the requests that a standby does not serve.
-func (c *Caller) admitted(m proto.Message) error {
+// checkStandby rejects the requests that a standby does not serve.
+func (c *Caller) checkStandby(m proto.Message) error {
 	b := c.rules.state.Standby()
 	if _, reads := m.(*pb.RangeRequest); b == nil || (reads && !b.Copying) {
 		return nil

@@ -25,7 +25,7 @@ var (
 
 // tokens issues and verifies tokens of one kind.
 type tokens interface {
-	// assign makes a token for a user of the state.
+	// assign issues a token for a user.
 	assign(state *authstate.State, user string) (string, error)
 	// user returns a token's user and the auth revision that it is valid for. ok is false for an
 	// unknown or expired token.
@@ -34,9 +34,10 @@ type tokens interface {
 	sweep()
 }
 
-// newTokens returns what --auth-token says. ttl is that of simple tokens.
+// newTokens returns the token provider for a value of --auth-token. ttl applies only to simple
+// tokens.
 func newTokens(option string, ttl time.Duration, now func() time.Time, log *zap.Logger) (tokens, error) {
-	kind, options, err := decompose(option)
+	kind, options, err := parseTokenOption(option)
 	if err != nil {
 		return nil, err
 	}
@@ -54,15 +55,14 @@ func newTokens(option string, ttl time.Duration, now func() time.Time, log *zap.
 	return nil, fmt.Errorf("%w: --auth-token of type %q", ErrInvalidAuthOpts, kind)
 }
 
-// CheckTokenOption reports what is wrong with a value of --auth-token. It reads the key files that
-// the value names.
+// CheckTokenOption validates a value of --auth-token. It reads the key files that the value names.
 func CheckTokenOption(option string) error {
 	_, err := newTokens(option, time.Second, time.Now, zap.NewNop())
 	return err
 }
 
-// decompose splits "kind,option=value,...".
-func decompose(s string) (kind string, options map[string]string, err error) {
+// parseTokenOption splits "kind,option=value,...".
+func parseTokenOption(s string) (kind string, options map[string]string, err error) {
 	parts := strings.Split(s, ",")
 	options = map[string]string{}
 	for _, part := range parts[1:] {
@@ -86,7 +86,7 @@ func (noTokens) user(*authstate.State, string) (string, uint64, bool) { return "
 
 func (noTokens) sweep() {}
 
-// fingerprint stands for a token in the log.
+// fingerprint returns a short hash that identifies a token in the log without revealing it.
 func fingerprint(token string) string {
 	sum := sha256.Sum256([]byte(token))
 	return hex.EncodeToString(sum[:6])

@@ -21,15 +21,15 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// handClock is moved by hand.
-type handClock struct{ now time.Time }
+// manualClock is a clock that only the test advances.
+type manualClock struct{ now time.Time }
 
-func (c *handClock) Now() time.Time { return c.now }
+func (c *manualClock) Now() time.Time { return c.now }
 
 func TestSimpleTokens(t *testing.T) {
-	w := newWorld(t, nil)
-	w.usual()
-	clock := &handClock{now: time.Unix(1000, 0)}
+	w := newFixture(t, nil)
+	w.enableWithUsers()
+	clock := &manualClock{now: time.Unix(1000, 0)}
 	one, two := newSimpleTokens(time.Minute, clock.Now), newSimpleTokens(time.Minute, clock.Now)
 	token, err := one.assign(w.f.Auth(), "alice")
 	require.NoError(t, err)
@@ -53,7 +53,7 @@ func TestSimpleTokens(t *testing.T) {
 		_, _, ok := two.user(w.f.Auth(), bad)
 		require.False(t, ok, "%q", bad)
 	}
-	// Use makes it last, where it is used.
+	// Using a token extends its lifetime, but only on the member where it is used.
 	for range 3 {
 		clock.now = clock.now.Add(40 * time.Second)
 		require.True(t, good(one))
@@ -64,7 +64,7 @@ func TestSimpleTokens(t *testing.T) {
 	one.sweep()
 	require.Empty(t, one.inUse)
 
-	// Other changes leave tokens alone, a new password ends them.
+	// A password change invalidates the token. Unrelated changes do not.
 	token, err = one.assign(w.f.Auth(), "alice")
 	require.NoError(t, err)
 	w.role("another")
@@ -75,7 +75,7 @@ func TestSimpleTokens(t *testing.T) {
 	require.False(t, good(one))
 	require.False(t, good(two))
 
-	// So does turning auth off and on.
+	// Disabling and re-enabling authentication also invalidates the token.
 	token, err = one.assign(w.f.Auth(), "alice")
 	require.NoError(t, err)
 	require.True(t, good(one))
@@ -89,9 +89,9 @@ func TestSimpleTokens(t *testing.T) {
 }
 
 func TestSimpleTokensAreBounded(t *testing.T) {
-	w := newWorld(t, nil)
-	w.usual()
-	clock := &handClock{now: time.Unix(1000, 0)}
+	w := newFixture(t, nil)
+	w.enableWithUsers()
+	clock := &manualClock{now: time.Unix(1000, 0)}
 	s := newSimpleTokens(time.Minute, clock.Now)
 	for range maxInUse {
 		s.inUse[string(rune(len(s.inUse)))+"x"] = &simpleToken{}
@@ -133,10 +133,10 @@ func keyFiles(t *testing.T, kind string) (private, public string) {
 }
 
 func TestJWT(t *testing.T) {
-	w := newWorld(t, nil)
-	w.usual()
+	w := newFixture(t, nil)
+	w.enableWithUsers()
 	state := w.f.Auth()
-	clock := &handClock{now: time.Now()}
+	clock := &manualClock{now: time.Now()}
 	make := func(option string) tokens {
 		s, err := newTokens(option, 0, clock.Now, zap.NewNop())
 		require.NoError(t, err, option)
@@ -172,7 +172,7 @@ func TestJWT(t *testing.T) {
 		_, _, ok = verify.user(state, token)
 		require.False(t, ok, "expired")
 	}
-	// A token without a signature, or by another method, is none.
+	// An unsigned token is rejected, and so is a token with missing or malformed claims.
 	s := make("jwt,priv-key=" + secret + ",sign-method=HS256")
 	unsigned, err := jwt.NewWithClaims(jwt.SigningMethodNone, jwt.MapClaims{"username": "root", "revision": 99}).SignedString(jwt.UnsafeAllowNoneSignatureType)
 	require.NoError(t, err)
@@ -212,7 +212,7 @@ func TestTokenOptions(t *testing.T) {
 	}
 }
 
-// FuzzSimpleToken: no bytes of a client are taken for a token, or break anything.
+// FuzzSimpleToken checks that arbitrary input is not accepted as a token and causes no panic.
 func FuzzSimpleToken(f *testing.F) {
 	f.Add("AAAA.1")
 	f.Add("a.b.c")

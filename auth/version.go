@@ -32,8 +32,8 @@ func Exempt(ctx context.Context) context.Context {
 	return withMark(ctx, mark{version: ownership.AuthExempt})
 }
 
-// Version is the auth version under which a request was checked, as
-// shard.Request.Auth wants it: zero if auth was off.
+// Version returns the auth version under which a request was authorized, for shard.Request.Auth. It
+// is zero if authentication was disabled.
 func Version(ctx context.Context) uint64 { return markOf(ctx).version }
 
 // IsOld reports whether an error means that a request was not executed because it was authorized
