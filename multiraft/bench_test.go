@@ -121,9 +121,9 @@ func BenchmarkReadIndex(b *testing.B) {
 	}
 }
 
-// BenchmarkIdle measures what groups cost that nobody writes to, all led by one of three members in
-// one process: CPU for each group and heartbeat, of all three members together. An operation is a
-// heartbeat of all groups, so that a busy machine, on which ticks are lost, shows the same.
+// BenchmarkIdle measures the CPU cost of idle groups, per group and heartbeat, summed over three
+// members in one process. One member leads all groups. It counts heartbeats instead of time, so
+// that lost ticks on a busy machine do not skew the result.
 func BenchmarkIdle(b *testing.B) {
 	for _, all := range []bool{true, false} {
 		b.Run(fmt.Sprintf("all=%v", all), func(b *testing.B) { benchmarkIdle(b, all) })

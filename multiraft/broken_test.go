@@ -17,9 +17,8 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// TestABrokenStateMachineIsLeftAlone: nothing reaches it any more but Close, and nobody is told
-// that the process must end.
-func TestABrokenStateMachineIsLeftAlone(t *testing.T) {
+// After ErrBroken, only Close is called on the state machine, and the process does not exit.
+func TestBrokenStateMachineGetsNoFurtherCalls(t *testing.T) {
 	f := &failing{fmt.Errorf("half of it is gone: %w", ErrBroken)}
 	m, fatal := adapted(f)
 	_, err := m.Update([]sm.Entry{{Index: 1}})
@@ -42,7 +41,7 @@ func TestABrokenStateMachineIsLeftAlone(t *testing.T) {
 	require.Empty(t, *fatal)
 }
 
-// fragile is a state machine that breaks when it is told to.
+// fragile is a state machine whose Apply returns ErrBroken while broken is set.
 type fragile struct {
 	*memory
 	broken atomic.Bool
@@ -55,9 +54,9 @@ func (f *fragile) Apply(entries []Entry) error {
 	return f.memory.Apply(entries)
 }
 
-// TestALogWaitsForABrokenStateMachine: entries that were skipped are applied once it is whole
-// again, and one that has lost what the log has cut is not started.
-func TestALogWaitsForABrokenStateMachine(t *testing.T) {
+// The log keeps the entries that a broken state machine skipped, and they are applied after a
+// restart. A state machine that needs truncated entries is rejected with ErrGap.
+func TestLogKeepsEntriesSkippedByBrokenStateMachine(t *testing.T) {
 	c := newTestCluster(t, 1, nil)
 	n := c.nodes[0]
 	disk := &disk{n.dir + "/machine"}
@@ -89,7 +88,7 @@ func TestALogWaitsForABrokenStateMachine(t *testing.T) {
 	create := func() StateMachine { return again }
 	require.ErrorIs(t, n.host.StartReplica(ReplicaConfig{Shard: 1, Replica: 1, Contains: &none}, create), ErrGap)
 
-	// Meanwhile it may vote: here it even leads.
+	// A broken replica still votes, and can even be elected.
 	require.NoError(t, n.host.StartReplica(ReplicaConfig{Shard: 1, Replica: 1, Broken: true, QuickFirstElection: true}, create))
 	eventually(t, "it is elected", func() bool { leader, _, known := n.host.Leader(1); return known && leader == 1 })
 	_, err = n.host.Propose(1, []byte("no more"))

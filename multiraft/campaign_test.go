@@ -8,9 +8,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestRepeatedCampaignsAreOne: whoever takes over a group asks for a campaign again and again until
-// it leads, and the votes may take longer than its patience.
-func TestRepeatedCampaignsAreOne(t *testing.T) {
+// A replica that takes over a group calls Campaign repeatedly until it leads. Those calls must not
+// restart an election whose votes are still in flight.
+func TestRepeatedCampaignDoesNotRestartElection(t *testing.T) {
 	c := newTestCluster(t, 3, slowElections)
 	c.quickGroup(1, c.nodes[0])
 	leader := c.propose(1, "before")
@@ -33,9 +33,9 @@ func TestRepeatedCampaignsAreOne(t *testing.T) {
 	require.Equal(t, next, c.propose(1, "after"))
 }
 
-// TestARequestToLeadIsNotLost: it comes while the replica applies what is committed, and is heard
-// once that is done, long before the leader could ask again.
-func TestARequestToLeadIsNotLost(t *testing.T) {
+// A leadership transfer that arrives while the target is applying entries takes effect once they
+// are applied, in less than an election timeout.
+func TestLeaderTransferToBusyReplicaIsRetried(t *testing.T) {
 	c := newTestCluster(t, 3, slowElections)
 	initial := map[uint64]uint64{1: 1, 2: 2, 3: 3}
 	last, shard := c.nodes[2], tenantShard(1) // only a tenant's replica records when it hears a message
@@ -48,7 +48,7 @@ func TestARequestToLeadIsNotLost(t *testing.T) {
 	require.NotSame(t, last, leader)
 	<-m.applying
 	require.NoError(t, leader.host.TransferLeader(shard, 3))
-	// What is heard later was sent behind the request.
+	// A message that arrives after this tick was sent after the transfer request.
 	sent := last.host.clock.ticks.Load() + 2
 	eventually(t, "the request has arrived", func() bool { return last.host.replica(shard).quiescence.LastHeard() > sent })
 	began := time.Now()

@@ -30,7 +30,7 @@ func (c *cluster) awaitQuiescent(shard uint64) {
 	}
 }
 
-func TestRole(t *testing.T) {
+func TestQuiescenceRole(t *testing.T) {
 	for name, c := range map[string]struct {
 		shard, leader          uint64
 		noPreVote, justStarted bool
@@ -71,9 +71,9 @@ func TestQuiescentGroupsFailOver(t *testing.T) {
 	}
 }
 
-// TestQueuesFollowTheNeed: a group that was idle takes far more at once than its short queues
-// hold, in order, and again after they were shortened.
-func TestQueuesFollowTheNeed(t *testing.T) {
+// An idle group accepts a burst far larger than its short queues and keeps its order. It does so
+// again after the queues have shrunk.
+func TestQueuesGrowOnDemand(t *testing.T) {
 	c := newTestCluster(t, 3, func(cfg *Config) { cfg.Heartbeat, cfg.Election = 50*time.Millisecond, 500*time.Millisecond })
 	shard := tenantShard(1)
 	c.group(shard, 3)
@@ -103,13 +103,13 @@ func TestQueuesFollowTheNeed(t *testing.T) {
 	}
 }
 
-// TestOnlyOneClockTicks: read leases would not hold if Dragonboat's ticked as well. And requests
-// end in ticks of the real length.
-func TestOnlyOneClockTicks(t *testing.T) {
+// Dragonboat's own clock must be disabled, because additional ticks would break read leases.
+// Request timeouts must still use the real tick length.
+func TestDragonboatClockIsDisabled(t *testing.T) {
 	c := newTestCluster(t, 1, func(cfg *Config) { cfg.Heartbeat, cfg.Election = time.Millisecond, 10*time.Millisecond })
 	h := c.nodes[0].host
 	require.EqualValues(t, 2, h.nh.NodeHostConfig().RTTMillisecond)
-	h.clock.mu.Lock() // it stands still
+	h.clock.mu.Lock() // stops kvd's clock
 	m := &memory{disk: &disk{filepath.Join(t.TempDir(), "machine")}}
 	started := make(chan error, 1)
 	go func() {

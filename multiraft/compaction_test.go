@@ -49,8 +49,8 @@ func TestLogsAreBoundedInBytes(t *testing.T) {
 	eventually(t, "what stays for followers takes little room", func() bool { return first() > 100-(retainedFactor+1)*bound/size })
 	require.Positive(t, n.unsaved(2).Bytes, "the short log was left alone")
 
-	// What a run leaves counts in the next one: however often a member restarts, its logs do not
-	// grow.
+	// Log bytes from before a restart count toward the limit, so repeated restarts do not grow the
+	// logs.
 	for range 3 {
 		left := n.unsaved(1)
 		n.stop()
@@ -64,8 +64,8 @@ func TestLogsAreBoundedInBytes(t *testing.T) {
 	c.converged(1, want, n)
 }
 
-func TestShortLogsAreLeftAlone(t *testing.T) {
-	// None has the least that is worth a snapshot: the sum may exceed the bound.
+func TestShortLogsAreNotCompacted(t *testing.T) {
+	// No single log reaches minCompactBytes, so their total may exceed the limit.
 	c := newTestCluster(t, 1, func(cfg *Config) { cfg.SnapshotBytes = minCompactBytes })
 	n := c.nodes[0]
 	for shard := uint64(1); shard <= 4; shard++ {

@@ -8,8 +8,8 @@ import (
 	"github.com/lni/dragonboat/v4/raftpb"
 )
 
-// Bytes from other members are checked here, because Dragonboat panics on much that a well-behaved
-// sender never sends.
+// This file validates messages from other members, because Dragonboat panics on many kinds of
+// malformed input.
 
 var errBatch = errors.New("multiraft: malformed raft messages")
 

@@ -32,7 +32,7 @@ func TestGoodMessagesPass(t *testing.T) {
 	require.NoError(t, err)
 	require.Len(t, got.Requests, 3)
 	require.Equal(t, b.Requests[0].Entries[1].Cmd, got.Requests[0].Entries[1].Cmd)
-	// The frame is reused.
+	// The mesh reuses the frame's buffer, so the decoded batch must not alias it.
 	clear(frame)
 	require.Equal(t, byte('x'), got.Requests[0].Entries[1].Cmd[1])
 }
@@ -90,7 +90,7 @@ func goodChunk() raftpb.Chunk {
 			Addresses: map[uint64]string{2: address(2), 3: address(3)}}}
 }
 
-func TestChunks(t *testing.T) {
+func TestSnapshotChunkValidation(t *testing.T) {
 	for name, spoil := range map[string]func(*raftpb.Chunk){
 		"":               func(*raftpb.Chunk) {},
 		"deployment":     func(c *raftpb.Chunk) { c.DeploymentId++ },
@@ -124,7 +124,7 @@ func TestChunks(t *testing.T) {
 	}
 }
 
-func TestAddresses(t *testing.T) {
+func TestParseAddress(t *testing.T) {
 	m, ok := parseAddress(address(0x1f))
 	require.True(t, ok)
 	require.Equal(t, uint64(0x1f), m)
@@ -135,8 +135,7 @@ func TestAddresses(t *testing.T) {
 	}
 }
 
-// TestHostilePeer sends what no member should send to a member that serves, which must go on
-// serving.
+// A member keeps serving after it receives malformed and forged raft messages.
 func TestHostilePeer(t *testing.T) {
 	c := newTestCluster(t, 3, func(cfg *Config) {
 		cfg.Home = func(_, replica uint64) (uint64, bool) {
@@ -164,7 +163,7 @@ func TestHostilePeer(t *testing.T) {
 	batch.Requests = batch.Requests[2:]
 	for _, spoil := range []func(m *raftpb.Message){
 		func(m *raftpb.Message) { m.Type = raftpb.LocalTick },
-		// In the name of the victim, and of a replica that lives on another member.
+		// Forge messages from the receiver itself, and from a replica on another member.
 		func(m *raftpb.Message) { m.From = victim.id },
 		func(m *raftpb.Message) { m.From = victim.id%3 + 1 },
 		func(m *raftpb.Message) { m.ShardID = 77 },

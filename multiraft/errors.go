@@ -27,33 +27,33 @@ var (
 	// is unknown. State machines return it from Open, SaveSnapshot and RecoverFromSnapshot when
 	// their stop channel made them give up.
 	ErrStopped = errors.New("multiraft: stopped")
-	// ErrTimeout means that there was no answer in time; what was asked for may or may not happen.
+	// ErrTimeout means that the request timed out. It may or may not take effect.
 	ErrTimeout = errors.New("multiraft: timed out")
-	// ErrRejected means that a change of membership was refused because the membership had changed
-	// meanwhile, or a snapshot because there is nothing new to put into it.
+	// ErrRejected means that a membership change was based on an outdated membership, or that a
+	// snapshot was requested although nothing has changed since the last one.
 	ErrRejected = errors.New("multiraft: rejected")
-	// ErrAborted means that the request was given up half-way; its fate is unknown.
+	// ErrAborted means that the request was aborted while in progress. Its outcome is unknown.
 	ErrAborted = errors.New("multiraft: aborted")
 	// ErrExists means that the shard has a replica here already, which runs or is still being
 	// stopped.
 	ErrExists = errors.New("multiraft: the shard has a replica here already")
-	// ErrLogLost means that the raft log, or a part of it, is missing, older than the data that was
-	// made from it, or another one's. ErrLogCorrupt means that it is damaged. The member must not
-	// go on with it: it has voted and acknowledged what is gone.
+	// ErrLogLost means that the raft log is missing in whole or in part, is older than the applied
+	// state, or belongs to another member. ErrLogCorrupt means that it is corrupt. The member must
+	// not use such a log, because it has lost votes and entries that it acknowledged.
 	ErrLogLost    = logstore.ErrLost
 	ErrLogCorrupt = logstore.ErrCorrupt
-	// ErrBroken means that the state machine cannot go on, though nothing else is wrong. State
-	// machines return it from Apply, Sync, PrepareSnapshot, SaveSnapshot and RecoverFromSnapshot;
-	// their replica is to be replaced. See StateMachine.
+	// ErrBroken means that one state machine has failed, but the member can continue. State
+	// machines return it from Apply, Sync, PrepareSnapshot, SaveSnapshot and RecoverFromSnapshot.
+	// The replica must then be replaced. See StateMachine.
 	ErrBroken = errors.New("multiraft: the replica is broken")
-	// ErrGap means that the log does not go back to where the state machine is: entries are missing
-	// in between.
+	// ErrGap means that entries are missing between the state machine's applied index and the start
+	// of the log.
 	ErrGap = errors.New("multiraft: there is a gap between the state machine and the start of the log")
 	// ErrRemoved means that this replica id was removed from the group; it never comes back.
 	ErrRemoved = errors.New("multiraft: the replica was removed")
 )
 
-// translate makes an error of Dragonboat's calls one of this package's.
+// translate converts a Dragonboat error to one of this package's errors.
 func translate(err error) error {
 	if err == nil {
 		return nil

@@ -8,14 +8,14 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// slowElections makes raft take ten seconds and more to miss a leader by itself.
+// slowElections sets an election timeout of 10 seconds, so that raft's own timers do not fire
+// during a test.
 func slowElections(cfg *Config) {
 	cfg.Heartbeat, cfg.Election = 100*time.Millisecond, 10*time.Second
 }
 
-// TestALostMemberIsSucceeded: the groups of a member whose process has ended have other leaders
-// long before an election timeout is over, all of them on one member.
-func TestALostMemberIsSucceeded(t *testing.T) {
+// When a member's process exits, its groups elect new leaders in less than an election timeout.
+func TestFastFailoverAfterMemberExits(t *testing.T) {
 	const groups = 20
 	c := newTestCluster(t, 3, slowElections)
 	for shard := uint64(1); shard <= groups; shard++ {
@@ -31,8 +31,8 @@ func TestALostMemberIsSucceeded(t *testing.T) {
 	t.Logf("all groups went on after %v", time.Since(began))
 }
 
-// TestALeaderThatOthersSeeStays: a follower that has lost its leader's member alone deposes nobody.
-func TestALeaderThatOthersSeeStays(t *testing.T) {
+// A follower cannot depose the leader if no other member has lost its connection to the leader.
+func TestOneDisconnectedFollowerCannotDeposeLeader(t *testing.T) {
 	c := newTestCluster(t, 3, slowElections)
 	c.quickGroup(1, c.nodes[2])
 	leader := c.propose(1, "before")
@@ -48,7 +48,7 @@ func TestALeaderThatOthersSeeStays(t *testing.T) {
 		f.takeTurn(leader.id, a)
 	}
 	eventually(t, "it has left its leader to request pre-votes", func() bool {
-		// Raft does not stand while it has something to apply.
+		// Retry, because raft does not campaign while it has entries to apply.
 		f.takeTurn(leader.id, a)
 		a.turn++
 		return lonely.host.replica(1).leader.Load() != following

@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// slowDisk is a state machine whose flushes last until they are let go.
+// slowDisk is a state machine whose Flush blocks until letGo is closed.
 type slowDisk struct {
 	*memory
 	flushing, letGo chan struct{}
@@ -29,7 +29,7 @@ func (m *slowDisk) Sync() error {
 	return m.memory.Sync()
 }
 
-func TestWritesDoNotWaitForTheFlushOfEachRound(t *testing.T) {
+func TestPeriodicFlushDoesNotBlockWrites(t *testing.T) {
 	c := newTestCluster(t, 1, func(cfg *Config) { cfg.flushEvery = 10 * time.Millisecond })
 	n := c.nodes[0]
 	m := &slowDisk{memory: &memory{disk: &disk{filepath.Join(n.dir, "slow")}}, flushing: make(chan struct{}), letGo: make(chan struct{})}
@@ -42,7 +42,7 @@ func TestWritesDoNotWaitForTheFlushOfEachRound(t *testing.T) {
 		t.Fatal("the state machine is not flushed")
 	}
 	c.propose(1, "meanwhile")
-	// Dragonboat's own rounds begin with a Sync at the start.
+	// If Dragonboat's periodic sync were enabled, it would have called Sync at the start.
 	require.Zero(t, m.syncs.Load())
 }
 
@@ -56,7 +56,7 @@ func TestAFlushComesOnceAheadOfEachSnapshot(t *testing.T) {
 		if a.due(applied, func() uint64 { looks++; return snapshot }) {
 			flushes = append(flushes, applied)
 		}
-		// At 2000 one is taken for another reason.
+		// Simulate an unscheduled snapshot at index 2000.
 		if applied == snapshot+every || applied == 2000 {
 			snapshot = applied
 		}

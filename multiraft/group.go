@@ -13,7 +13,8 @@ type group struct {
 	changeID          uint64
 	voters, nonVoting map[uint64]string
 	removed           map[uint64]bool
-	// named are all replicas that were ever part of the group, or were to be.
+	// named holds every replica that appears in the snapshot or in a membership change, even a
+	// rejected one.
 	named map[uint64]bool
 }
 
@@ -32,7 +33,7 @@ func newGroup(m raftpb.Membership) *group {
 	return g
 }
 
-// membership is what a snapshot keeps.
+// membership returns the group's membership in the form that a snapshot stores.
 func (g *group) membership() raftpb.Membership {
 	return raftpb.Membership{
 		ConfigChangeId: g.changeID, Addresses: maps.Clone(g.voters), NonVotings: maps.Clone(g.nonVoting),

@@ -120,16 +120,17 @@ func TestALaggingReplicaIsSentASnapshot(t *testing.T) {
 	c.converged(1, want, lagging)
 	require.Equal(t, 1, m.mu.restored)
 	eventually(t, "the event came", func() bool { return lagging.saw(ReplicaRestored, 1) })
-	// What the snapshot brought is in the state machine alone from then on.
+	// After the snapshot is installed, only the state machine has its data. An older state would
+	// leave a gap.
 	require.ErrorIs(t, lagging.host.checkNoGap(1, lagging.id, 1), ErrGap)
 	require.NoError(t, lagging.host.checkNoGap(1, lagging.id, m.mu.state.Applied))
 	c.propose(1, "last")
 	c.converged(1, append(want, "last"), c.nodes...)
 }
 
-// TestAMemberThatIsBackHears: the way to a member outlives its absence. Had it failed, Dragonboat
-// would throw away what comes next, for a second or more.
-func TestAMemberThatIsBackHears(t *testing.T) {
+// The transport must not return errors while a member is down. Dragonboat would then drop messages
+// for a second or more, even after the member is back.
+func TestTransportSurvivesPeerRestart(t *testing.T) {
 	c := newTestCluster(t, 2, nil)
 	here, other := c.nodes[0], c.nodes[1]
 	way, err := here.host.transport.GetConnection(c.ctx(), address(other.id))
@@ -156,7 +157,7 @@ func TestAMemberThatIsBackHears(t *testing.T) {
 	require.NotEqual(t, first, second, "the filters can detect the reconnect")
 }
 
-func TestMembersComeAndGo(t *testing.T) {
+func TestAddPromoteAndRemoveReplicas(t *testing.T) {
 	c := newTestCluster(t, 4, nil)
 	c.group(1, 3)
 	c.propose(1, "first")
@@ -184,10 +185,10 @@ func TestMembersComeAndGo(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, map[uint64]uint64{1: 1, 2: 2, 3: 3, 14: 4}, m.Voters)
 
-	// The old leader goes; it learns so by itself, and its data can go too.
+	// Remove the old leader. It must learn of its removal, after which its data can be deleted.
 	target := c.other(leader)
 	c.lead(1, target, target.id)
-	// It learns by what is committed, which it gets as long as it is a follower that keeps up.
+	// It learns of its removal from the log, so let it catch up as a follower first.
 	c.propose(1, "led by another")
 	c.converged(1, []string{"first", "led by another"}, leader)
 	require.NoError(t, target.host.RemoveReplica(c.ctx(), 1, leader.id, m.ConfigChangeID))
@@ -212,7 +213,7 @@ func TestMembersComeAndGo(t *testing.T) {
 	}
 }
 
-func TestAReplicaGivesWayToAnother(t *testing.T) {
+func TestReplaceReplicaOnSameMember(t *testing.T) {
 	c := newTestCluster(t, 3, nil)
 	c.group(1, 3)
 	c.propose(1, "first")
@@ -243,9 +244,9 @@ func TestAReplicaGivesWayToAnother(t *testing.T) {
 	c.converged(1, c.leader(1).machine(1).commands(), c.nodes...)
 }
 
-// TestStartsAndStopsInARow: a replica that is stopped as soon as it was started leaves nothing
-// behind that its successor could meet, and nothing that was meant for it ends the successor.
-func TestStartsAndStopsInARow(t *testing.T) {
+// Stopping a replica right after its start must not leave state or pending stops that affect the
+// shard's next replica.
+func TestRapidReplicaRestarts(t *testing.T) {
 	c := newTestCluster(t, 1, nil)
 	n := c.nodes[0]
 	const shards = 8
@@ -270,9 +271,9 @@ func TestStartsAndStopsInARow(t *testing.T) {
 	}
 }
 
-func TestSeededGroup(t *testing.T) {
-	// A child's replicas hold data before their first entry; a member that joins later gets it by
-	// snapshot once one was taken after that entry.
+func TestJoiningReplicaReceivesSeedDataBySnapshot(t *testing.T) {
+	// A split's child has data before its first log entry. A replica that joins later receives that
+	// data in a snapshot, once the first entry has been truncated.
 	c := newTestCluster(t, 4, nil)
 	initial := map[uint64]uint64{1: 1, 2: 2, 3: 3}
 	for _, n := range c.nodes[:3] {
@@ -323,10 +324,11 @@ func TestCampaignElectsFast(t *testing.T) {
 		took = append(took, elected)
 		t.Logf("shard %d: led after %v, first entry after %v", shard, elected, time.Since(begin))
 	}
-	// A machine that stalls may make one of them slow, an election makes all.
+	// Check the median: a stalled machine may delay one election, but waiting for the timeout would
+	// delay all.
 	slices.Sort(took)
 	require.Less(t, took[len(took)/2], 9*time.Second)
-	// Alone it cannot win, but it does as soon as a second one is there.
+	// A single replica cannot win, but it wins as soon as a second replica starts.
 	c.nodes[0].run(ReplicaConfig{Shard: 20, Initial: initial, QuickFirstElection: true})
 	eventually(t, "it is ready", func() bool { return c.nodes[0].saw(ReplicaReady, 20) })
 	c.nodes[1].run(ReplicaConfig{Shard: 20, Initial: initial})

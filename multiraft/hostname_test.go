@@ -12,7 +12,8 @@ import (
 	"github.com/kvd-io/kvd/multiraft/inside"
 )
 
-// underName runs f on a host of another name, in a namespace of its own.
+// underName runs f in a new UTS namespace with the given host name. It returns false if that is not
+// possible.
 func underName(t *testing.T, name string, f func()) bool {
 	t.Helper()
 	done := make(chan error, 1)
@@ -90,7 +91,7 @@ func TestRestartUnderAnotherHostNameInAnotherPlace(t *testing.T) {
 	lagging.run(ReplicaConfig{Shard: 1})
 	c.propose(1, "f")
 	c.converged(1, append(want, "f"), c.nodes...)
-	// Former names do not pile up.
+	// The symbolic links for earlier host names are removed.
 	all, err := os.ReadDir(filepath.Join(lagging.dir, hostElement))
 	require.NoError(t, err)
 	links := 0

@@ -7,9 +7,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestIdleGroupsNoticeALostLeader: groups that nobody writes to, whose heartbeats are withheld for
-// the most part, keep their leaders while all members are there, and elect others once their
-// leaders' member is lost.
+// Idle groups, whose heartbeats are mostly withheld, still elect new leaders when their leader's
+// member stops.
 func TestIdleGroupsNoticeALostLeader(t *testing.T) {
 	const groups = 30
 	c := newTestCluster(t, 3, nil)
@@ -35,7 +34,7 @@ func TestIdleGroupsNoticeALostLeader(t *testing.T) {
 	}
 }
 
-func TestTick(t *testing.T) {
+func TestTickIntervalFromTimeouts(t *testing.T) {
 	for _, c := range []struct {
 		heartbeat, election, tick time.Duration
 		ticks                     uint64

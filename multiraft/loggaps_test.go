@@ -9,9 +9,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestALogWithoutSyncsThatLostItsEnd has all logs end before what the state machines have applied,
-// each of them elsewhere.
-func TestALogWithoutSyncsThatLostItsEnd(t *testing.T) {
+// With UnsafeNoFsync, a group continues even if every replica's log has lost a different number of
+// applied entries.
+func TestNoFsyncRecoversFromLostLogTail(t *testing.T) {
 	c := newTestCluster(t, 3, func(cfg *Config) { cfg.UnsafeNoFsync = true })
 	c.group(1, 3)
 	var want []string
@@ -24,7 +24,7 @@ func TestALogWithoutSyncsThatLostItsEnd(t *testing.T) {
 	}
 	for _, n := range c.nodes {
 		propose(10)
-		// As it is on the disk while the process runs.
+		// Copy the log files of the running member, to restore them later.
 		require.NoError(t, os.CopyFS(filepath.Join(n.dir, "kept"), os.DirFS(filepath.Join(n.dir, entriesElement))))
 	}
 	propose(10)

@@ -21,9 +21,9 @@ type Logs struct {
 	store *logstore.Store
 }
 
-// OpenLogs opens the logs of a directory that a Host made with the same Dir, WALDir, MemberID and
-// DeploymentID; nothing else of cfg counts, but for Used, OnFatal and Logger. It returns nil if no
-// Host has opened the directory yet.
+// OpenLogs opens the logs that a Host created with the same Dir, WALDir, MemberID and DeploymentID.
+// Of cfg's other fields, it uses only Used, OnFatal and Logger. It returns nil if no Host has
+// opened the directory yet.
 func OpenLogs(cfg Config) (*Logs, error) {
 	if err := cfg.checkStampExists(); err != nil {
 		return nil, err
@@ -53,11 +53,11 @@ func (l *Logs) Close() error { return l.store.Close() }
 type Log struct {
 	// Last is the index of the last entry; zero if nothing was ever received.
 	Last uint64
-	// Whole: it reaches back to the group's first entry.
+	// Whole is true if the log reaches back to the group's first entry.
 	Whole bool
-	// Member: the replica is part of its group, at the end of the log.
+	// Member is true if the replica is in its group's membership at the end of the log.
 	Member bool
-	// Others: other replicas are part of the group.
+	// Others is true if that membership has more than one replica.
 	Others bool
 
 	group *group
@@ -101,16 +101,16 @@ func (l *Logs) Log(shard, replica uint64) (*Log, error) {
 	return log, nil
 }
 
-// ErrUnrecovered says that a replica has received a copy of the state from another member, which
-// its state machine has not taken in yet. It does so when a Host starts the replica.
+// ErrUnrecovered means that a replica has received a snapshot that its state machine has not
+// installed yet. The snapshot is installed when a Host starts the replica.
 var ErrUnrecovered = errors.New("multiraft: the replica has not installed the snapshot that it received")
 
-// Commands calls fn with every command of a replica's log that its state machine, which contains
-// the entry at index applied and no later one, has still to apply: in order, committed or not. fn
-// may keep the bytes.
+// Commands calls fn, in order, with every command in a replica's log after the index applied,
+// committed or not. fn may retain the bytes.
 //
-// The log may begin far behind applied. State machines see commands only, so none of theirs is at
-// the index of an election or of a change of membership; a snapshot is, and the log is cut there.
+// The log may begin well after applied without any command being lost. A state machine's applied
+// index advances only with commands, but a snapshot also covers the entries of elections and
+// membership changes.
 func (l *Logs) Commands(shard, replica, applied uint64, fn func(cmd []byte) error) error {
 	snapshot, err := l.store.GetSnapshot(shard, replica)
 	if err != nil {
@@ -142,8 +142,8 @@ const plainPayload = 0
 // scanBytes is about how much of a log is in memory at once.
 const scanBytes = 4 << 20
 
-// scan calls fn with the entries behind the one at index after. It is an error if the next one is
-// there no more.
+// scan calls fn with the entries that follow the index after. It fails if the first of them has
+// been truncated.
 func (l *Logs) scan(shard, replica, after uint64, fn func(*raftpb.Entry) error) error {
 	if _, err := l.store.ReadRaftState(shard, replica, after); errors.Is(err, raftio.ErrNoSavedLog) {
 		return nil
@@ -167,10 +167,10 @@ func (l *Logs) scan(shard, replica, after uint64, fn func(*raftpb.Entry) error) 
 	}
 }
 
-// Survivor is a replica that is to be the only one of its group.
+// Survivor is a replica that will become the only replica of its group.
 type Survivor struct {
 	Shard, Replica uint64
-	// Command, if any, is the last entry of its log: for its state machine.
+	// Command, if set, is a state machine command that is appended as the log's last entry.
 	Command []byte
 }
 

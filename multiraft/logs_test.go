@@ -9,10 +9,10 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// A replica whose group lost its majority goes on alone with all that is in its log, whether it
-// voted or followed, and whether or not the log was cut; what a log tells of its group is what
-// Dragonboat makes of it.
-func TestSurvive(t *testing.T) {
+// After Survive, a replica continues alone with its whole log, whether it was a voter or a learner,
+// and whether or not its log was truncated. The membership that Log computes must match
+// Dragonboat's.
+func TestSurviveMakesReplicaTheSoleVoter(t *testing.T) {
 	c := newTestCluster(t, 3, nil)
 	c.group(1, 3)
 	c.group(2, 2)
@@ -61,7 +61,7 @@ func TestSurvive(t *testing.T) {
 	require.Zero(t, empty.Last)
 	require.False(t, empty.Member)
 
-	// All or nothing.
+	// One invalid survivor makes the whole call fail without effect.
 	require.ErrorContains(t, logs.Survive([]Survivor{{Shard: 1, Replica: 3}, {Shard: 9, Replica: 3}}), "is not part of shard 9")
 	log, err := logs.Log(1, 3)
 	require.NoError(t, err)
@@ -89,8 +89,9 @@ func TestSurvive(t *testing.T) {
 	}
 }
 
-// A log is cut at a snapshot, which may lie behind entries that the state machine never saw.
-func TestCommandsOfALogThatWasCut(t *testing.T) {
+// A log is truncated at a snapshot, whose index can exceed the applied index because state machines
+// do not see membership changes.
+func TestCommandsOfTruncatedLog(t *testing.T) {
 	c := newTestCluster(t, 1, nil)
 	c.group(1, 1)
 	n := c.propose(1, "a")
@@ -134,8 +135,8 @@ func TestLogsOfANewDirectory(t *testing.T) {
 	require.Nil(t, logs)
 }
 
-// Changes that were asked for on another membership, or that make no sense, do not apply.
-func TestGroupFollowsTheRules(t *testing.T) {
+// Membership changes that are invalid, or based on an outdated membership, are ignored.
+func TestMembershipReplayIgnoresInvalidChanges(t *testing.T) {
 	g := newGroup(raftpb.Membership{})
 	index := uint64(0)
 	change := func(kind raftpb.ConfigChangeType, id uint64, address string, on uint64, initial bool) {
@@ -146,12 +147,12 @@ func TestGroupFollowsTheRules(t *testing.T) {
 	change(raftpb.AddNode, 2, "b", 0, true)
 	require.Equal(t, map[uint64]string{1: "a", 2: "b"}, g.voters)
 	change(raftpb.AddNode, 3, "c", 1, false) // on an older membership
-	change(raftpb.AddNode, 3, "b", 2, false) // an address that another one has
+	change(raftpb.AddNode, 3, "b", 2, false) // another replica's address
 	change(raftpb.AddNonVoting, 2, "b", 2, false)
 	require.Equal(t, uint64(2), g.changeID)
 	change(raftpb.AddNonVoting, 3, "c", 2, false)
 	require.Equal(t, map[uint64]string{3: "c"}, g.nonVoting)
-	change(raftpb.AddNode, 3, "d", index, false) // a promotion that moves
+	change(raftpb.AddNode, 3, "d", index, false) // a promotion with a different address
 	require.Len(t, g.voters, 2)
 	change(raftpb.AddNode, 3, "c", g.changeID, false)
 	require.Len(t, g.voters, 3)
@@ -159,7 +160,7 @@ func TestGroupFollowsTheRules(t *testing.T) {
 	change(raftpb.AddNode, 2, "b", g.changeID, false) // it was removed
 	require.Equal(t, map[uint64]string{1: "a", 3: "c"}, g.voters)
 	change(raftpb.RemoveNode, 1, "", g.changeID, false)
-	change(raftpb.RemoveNode, 3, "", g.changeID, false) // the last one
+	change(raftpb.RemoveNode, 3, "", g.changeID, false) // the last voter
 	require.Equal(t, map[uint64]string{3: "c"}, g.voters)
 
 	follows := newGroup(raftpb.Membership{Addresses: map[uint64]string{1: "a"}, NonVotings: map[uint64]string{5: "e"}, Removed: map[uint64]bool{2: true}})

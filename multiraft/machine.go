@@ -29,9 +29,9 @@ type Entry struct {
 // calls only Close from then on. Proposals end with an unknown outcome, reads fail with ErrBroken,
 // and the log keeps the entries that the state machine has not made durable.
 type StateMachine interface {
-	// Open returns the index that the state contains. It is 0 on the first start of any replica,
-	// whatever data the state machine already holds, and never falls below what the last Sync made
-	// durable. It may return ErrStopped when stop is closed.
+	// Open returns the index of the last applied entry. It must be 0 on a replica's first start,
+	// even if the state machine already holds data, and never below the index at the last Sync.
+	// Open may return ErrStopped when stop is closed.
 	Open(stop <-chan struct{}) (applied uint64, err error)
 	// Apply applies entries in index order. The slice is reused. A call that blocks delays every
 	// shard that shares the worker.
@@ -152,7 +152,7 @@ func (m *machine) Update(in []sm.Entry) ([]sm.Entry, error) {
 
 var errLookup = errors.New("multiraft: state machines are not read through the log")
 
-// Lookup is not used: readers go to the state itself.
+// Lookup is unused, because readers access the state machine directly.
 func (m *machine) Lookup(any) (any, error) { return nil, errLookup }
 
 func (m *machine) Sync() error {
@@ -191,8 +191,7 @@ func (m *machine) SaveSnapshot(captured any, w io.Writer, stop <-chan struct{}) 
 	case err == nil:
 		return nil
 	case sink.err != nil:
-		// The stream failed, and the state machine's error is about that, however it may have been
-		// wrapped.
+		// The stream failed. Report its error, because the state machine may not have preserved it.
 		return fmt.Errorf("%w: %w", sm.ErrSnapshotStreaming, sink.err)
 	case errors.Is(err, ErrStopped), errors.Is(err, ErrBroken):
 		// Apply may still work although part of the state is unreadable.

@@ -24,7 +24,7 @@ func (f *failing) Sync() error                          { return f.err }
 func (f *failing) PrepareSnapshot() (any, error)        { return nil, f.err }
 func (f *failing) SaveSnapshot(_ any, w io.Writer, _ <-chan struct{}) error {
 	if _, err := w.Write([]byte("x")); err != nil {
-		// As careless code does it.
+		// Deliberately use %v, which loses the wrapped error.
 		return fmt.Errorf("while writing: %v", err)
 	}
 	return f.err
@@ -44,7 +44,7 @@ func adapted(f *failing) (*machine, *[]error) {
 	return &machine{sm: f, r: &replica{host: h, shard: 4, id: 2, closed: make(chan struct{})}}, &fatal
 }
 
-func TestFailuresOfAStateMachineAreTold(t *testing.T) {
+func TestStateMachineErrorsAreFatal(t *testing.T) {
 	disk := errors.New("disk on fire")
 	m, fatal := adapted(&failing{disk})
 	_, openErr := m.Open(nil)

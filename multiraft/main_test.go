@@ -29,8 +29,8 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 const testClusterID = 0xc0ffee
 
-// memory is a state machine that keeps its commands, and writes them to a file on Sync. Its disk
-// survives it.
+// memory is a state machine that keeps its commands in memory. Sync writes them to a file, which
+// survives a restart.
 type memory struct {
 	disk *disk
 
@@ -46,7 +46,7 @@ type memory struct {
 type memoryState struct {
 	Applied  uint64
 	Commands []string
-	// Seed is there before the first entry, like a child's.
+	// Seed is data that exists before the first entry, as in the child of a split.
 	Seed string
 }
 
@@ -141,7 +141,7 @@ func (m *memory) commands() []string {
 	return append([]string(nil), m.mu.state.Commands...)
 }
 
-// testNode is one member of a test cluster; it survives its host.
+// testNode is one member of a test cluster. It can be stopped and restarted with a new Host.
 type testNode struct {
 	c      *cluster
 	id     uint64
@@ -323,7 +323,7 @@ func (c *cluster) lead(shard uint64, n *testNode, replica uint64) {
 	})
 }
 
-// propose proposes on whoever leads until the command is applied, and returns that node.
+// propose proposes a command on the current leader until it is applied, and returns that node.
 func (c *cluster) propose(shard uint64, cmd string) *testNode {
 	c.t.Helper()
 	for {
@@ -367,7 +367,8 @@ func eventually(t testing.TB, what string, cond func() bool) {
 	}
 }
 
-// never looks for some time, and has stopped looking when it returns.
+// never fails the test if cond becomes true within the given time. It does not call cond after it
+// has returned.
 func never(t testing.TB, what string, lasting time.Duration, cond func() bool) {
 	t.Helper()
 	until := time.Now().Add(lasting)

@@ -10,7 +10,7 @@ import (
 	"github.com/lni/dragonboat/v4"
 )
 
-// Membership is the membership of a group. ConfigChangeID is what the next change has to name.
+// Membership is the membership of a group. The next change must pass ConfigChangeID.
 type Membership struct {
 	ConfigChangeID uint64
 	// Voters and NonVoting map replicas to members.
@@ -107,9 +107,9 @@ func members(addresses map[uint64]string) (map[uint64]uint64, error) {
 	return all, nil
 }
 
-// AddReplica adds a voting replica, or promotes a non-voting one. configChangeID is the current one
-// of Membership; ErrRejected means that it is not current any more or that the change makes no
-// sense. On other errors the change may have happened.
+// AddReplica adds a voting replica, or promotes a non-voting one. configChangeID comes from
+// Membership. ErrRejected means that it is outdated or that the change is invalid. After any other
+// error, the change may have been applied.
 func (h *Host) AddReplica(ctx context.Context, shard, replica, member, configChangeID uint64) error {
 	return h.await(ctx, func(ctx context.Context) error {
 		return h.nh.SyncRequestAddReplica(ctx, shard, replica, address(member), configChangeID)

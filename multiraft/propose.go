@@ -48,8 +48,8 @@ type Outcome struct {
 	Err    error
 }
 
-// Signal is what a Proposal's channel delivers, to be turned into an Outcome. It is opaque so that
-// no goroutine must translate it.
+// Signal is the raw result on a Proposal's channel. Pass it to Proposal.Outcome. Exposing
+// Dragonboat's channel avoids a goroutine that would translate results.
 type Signal = dragonboat.RequestResult
 
 // Proposal is a proposal in progress. It belongs to one goroutine at a time, and must not be used
@@ -83,7 +83,7 @@ func (p Proposal) Outcome(s Signal) Outcome {
 	}
 	p.rs.Release()
 	if o.Kind == Applied && p.r.broken.Load() {
-		// It may have been skipped.
+		// A broken replica skips entries, so the command may not have been applied here.
 		o = Outcome{Kind: Unknown, Err: ErrBroken}
 	}
 	p.r.host.counters.settle(o.Kind)
@@ -107,7 +107,8 @@ func outcome(s *Signal) Outcome {
 		r := s.GetResult()
 		return Outcome{Kind: Applied, Result: r.Value, Data: r.Data}
 	case s.Dropped():
-		// The local raft had no leader to give it to, or was handing leadership over.
+		// Raft dropped the proposal because there was no leader, or a leadership transfer was in
+		// progress.
 		return Outcome{Kind: NotAppended, Err: ErrNotReady}
 	case s.Terminated():
 		return Outcome{Kind: Unknown, Err: ErrStopped}

@@ -40,7 +40,7 @@ func (h *Host) readIndex(ctx context.Context, r *replica) (again bool, err error
 	if err := h.enter(); err != nil {
 		return false, err
 	}
-	// Messages of a follower's round can be lost, too.
+	// Limit the duration of each round, because its messages can be lost.
 	rs, err := submit(r, growReads, func() (*dragonboat.RequestState, error) {
 		return h.nh.ReadIndex(r.shard, min(h.timeout(ctx), 2*h.cfg.Election))
 	})

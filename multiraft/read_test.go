@@ -24,7 +24,7 @@ func (m heldMachine) Apply(entries []Entry) error {
 
 // The leader starts a round while it still counts the removed voter, which never responds. Raft
 // does not evaluate that round again when the leader becomes the only voter.
-func TestReadIndexOutlivesTheLastOtherVoter(t *testing.T) {
+func TestReadIndexCompletesAfterLastOtherVoterIsRemoved(t *testing.T) {
 	// No election or request timeout can end the round during the test.
 	c := newTestCluster(t, 2, func(cfg *Config) { cfg.Election = time.Hour })
 	leader, follower := c.nodes[0], c.nodes[1]

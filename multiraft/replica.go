@@ -26,8 +26,8 @@ import (
 // ReplicaConfig says which replica to start and how.
 type ReplicaConfig struct {
 	Shard, Replica uint64
-	// Initial maps the group's first replicas to their members. It is given, the same for all of
-	// them, when one of them starts for the first time, and ignored afterwards.
+	// Initial maps the group's initial replicas to their members. Each of them must pass the same
+	// map on its first start. Later starts ignore it.
 	Initial map[uint64]uint64
 	// Join is set when a replica that was added to a running group starts for the first time;
 	// ignored afterwards.
@@ -40,8 +40,8 @@ type ReplicaConfig struct {
 	// election timeout, until there is a leader. It is for one replica of a group that has none
 	// yet.
 	QuickFirstElection bool
-	// Contains, if not nil, is what the state machine's Open will return. StartReplica fails with
-	// ErrGap, and starts nothing, if the log does not have all that follows.
+	// Contains, if not nil, is the applied index that the state machine's Open will return.
+	// StartReplica fails with ErrGap if the log lacks any later entries.
 	Contains *uint64
 	// Broken is set for a replica whose log is intact but whose state machine cannot be opened. The
 	// replica votes and acknowledges, but calls only Close on the state machine. See StateMachine.
@@ -89,7 +89,7 @@ type replica struct {
 	stopped   atomic.Bool
 }
 
-// leadership is a LeaderEvent and when it came.
+// leadership is a LeaderEvent with its time of arrival.
 type leadership struct {
 	LeaderEvent
 	at time.Time

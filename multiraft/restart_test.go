@@ -8,8 +8,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestLeadersReturn: after all have restarted each group is led where it was, before any timeout.
-func TestLeadersReturn(t *testing.T) {
+// After all members restart, each tenant's group elects its previous leader.
+func TestPreviousLeadersAreReelectedAfterRestart(t *testing.T) {
 	const clusters = 12
 	c := newTestCluster(t, 3, func(cfg *Config) { cfg.Heartbeat, cfg.Election = 200*time.Millisecond, 4*time.Second })
 	home := func(cluster uint64) *testNode { return c.nodes[cluster%3] }
@@ -34,9 +34,9 @@ func TestLeadersReturn(t *testing.T) {
 	}
 }
 
-// TestStartsAreShownTogether: workers do not hear of a replica that returns before the clock tells
-// them, and lose none if some of them find it earlier.
-func TestStartsAreShownTogether(t *testing.T) {
+// Workers learn of a tenant's restarted replica only at the next tick. The replica must also open
+// if another start makes some workers find it earlier.
+func TestRestartedReplicasAreAnnouncedInBatches(t *testing.T) {
 	c := newTestCluster(t, 1, nil)
 	n := c.nodes[0]
 	const clusters = 20
@@ -59,19 +59,20 @@ func TestStartsAreShownTogether(t *testing.T) {
 	<-started
 	for cluster := uint64(2); cluster <= clusters; cluster++ {
 		n.run(ReplicaConfig{Shard: tenantShard(cluster)})
-		c.group(cluster, 1) // of the first cluster, which is told at once
+		c.group(cluster, 1) // a host cluster group, whose start is announced immediately
 	}
 	for cluster := uint64(1); cluster <= clusters; cluster++ {
 		c.propose(tenantShard(cluster), "open")
 	}
 }
 
-// TestARemovedReplicaEnds without anybody stopping it.
-func TestARemovedReplicaEnds(t *testing.T) {
+// A replica stops by itself once it has applied its own removal.
+func TestRemovedReplicaStopsItself(t *testing.T) {
 	c := newTestCluster(t, 3, nil)
 	c.group(1, 3)
 	leader := c.propose(1, "first")
-	// A leader is sure to learn of its own removal; whether it can still answer is not.
+	// The leader always applies its own removal, but may stop before it responds, so ignore the
+	// error.
 	_ = leader.host.RemoveReplica(c.ctx(), 1, leader.id, leader.changeID(1))
 	eventually(t, "it has ended", func() bool { return !leader.host.Running(1) })
 }

@@ -13,12 +13,12 @@ func TestSoftSettings(t *testing.T) {
 	for _, s := range inside.Settings {
 		require.Equal(t, s.Changed, *s.At, "%s is not what it was in the version of Dragonboat this was written for", s.Name)
 	}
-	// The variables are really Dragonboat's: an idle replica takes less than half of the heap it
-	// takes otherwise.
+	// Check that the settings take effect: an idle replica must use less than half of the default
+	// 1.1 MiB of heap.
 	c := newTestCluster(t, 1, nil)
 	heap := func() int64 {
 		var m runtime.MemStats
-		// What pools hold goes at the second collection.
+		// A sync.Pool releases its objects only in the second GC cycle.
 		runtime.GC()
 		runtime.GC()
 		runtime.ReadMemStats(&m)

@@ -11,7 +11,7 @@ import (
 	"github.com/kvd-io/kvd/multiraft/internal/quiesce"
 )
 
-// sleepers are a group on three members, whose clients come and go.
+// sleepers is a tenant's group on three members. clients controls whether each member has clients.
 type sleepers struct {
 	*cluster
 	shard   uint64
@@ -37,7 +37,7 @@ func (s *sleepers) asleep() (count int) {
 	return count
 }
 
-// await returns the leader once all sleep.
+// await waits until all replicas are asleep, and returns the leader.
 func (s *sleepers) await() *testNode {
 	s.t.Helper()
 	eventually(s.t, "all sleep", func() bool { return s.asleep() == len(s.nodes) })
@@ -67,20 +67,21 @@ func TestClientsWakeAGroup(t *testing.T) {
 	}
 }
 
-// TestAHeartbeatIsLostInSleep: a follower that misses one wakes its leader.
-func TestAHeartbeatIsLostInSleep(t *testing.T) {
+// A sleeping follower that misses a heartbeat wakes the leader instead of starting an election.
+func TestMissedHeartbeatWakesSleepingGroup(t *testing.T) {
 	s := newSleepers(t)
 	h := s.nodes[s.await().id%3].host
 	r := h.replica(s.shard)
 	before := r.leader.Load()
 	s.awaitFarHeartbeat(r)
-	r.quiescence.Received(&raftpb.Message{Type: raftpb.Heartbeat, LogIndex: quiesce.SleepMark}, 0) // as if long ago
+	r.quiescence.Received(&raftpb.Message{Type: raftpb.Heartbeat, LogIndex: quiesce.SleepMark}, 0) // backdate the last heartbeat
 	eventually(t, "all are awake", func() bool { return s.asleep() == 0 })
 	require.Same(t, before, r.leader.Load(), "it has never missed its leader")
 }
 
-// TestALeaderFallsSilentInItsSleep: the group elects another one, and stays awake without it.
-func TestALeaderFallsSilentInItsSleep(t *testing.T) {
+// If a sleeping leader stops, the group elects another, and stays awake while that replica is
+// missing.
+func TestSleepingGroupReplacesStoppedLeader(t *testing.T) {
 	s := newSleepers(t)
 	leader := s.await()
 	require.NoError(t, leader.host.StopReplica(s.ctx(), s.shard, leader.id))
@@ -88,7 +89,7 @@ func TestALeaderFallsSilentInItsSleep(t *testing.T) {
 	never(t, "a replica sleeps", 4*leader.host.cfg.Election, func() bool { return s.asleep() > 0 })
 }
 
-func TestSleepIsNoTimeForRequests(t *testing.T) {
+func TestTimeAsleepDoesNotCountTowardRequestTimeout(t *testing.T) {
 	s := newSleepers(t)
 	leader := s.await()
 	h := s.nodes[leader.id%3].host
@@ -96,7 +97,7 @@ func TestSleepIsNoTimeForRequests(t *testing.T) {
 	eventually(t, "it has slept for longer than a request may take", func() bool {
 		return r.inside.Load().Asleep.Load() > 4*h.cfg.electionTicks()
 	})
-	require.NoError(t, leader.host.StopReplica(s.ctx(), s.shard, leader.id)) // so nobody answers
+	require.NoError(t, leader.host.StopReplica(s.ctx(), s.shard, leader.id)) // so that the read gets no response
 	began := time.Now()
 	rs, err := h.nh.ReadIndex(s.shard, timeout)
 	require.NoError(t, err)

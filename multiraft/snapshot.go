@@ -85,7 +85,8 @@ func (c *snapshotConnection) SendChunk(chunk raftpb.Chunk) error {
 	} else if err == nil && !chunk.IsLastChunk() {
 		return nil
 	}
-	// The end, or the receiver has ended the stream: its status says why.
+	// Either this was the last chunk, or the receiver has ended the stream. Read the stream's
+	// status.
 	if err := c.stream.CloseSend(); err != nil {
 		return fmt.Errorf("multiraft: ending a snapshot stream: %w", err)
 	}
@@ -95,7 +96,7 @@ func (c *snapshotConnection) SendChunk(chunk raftpb.Chunk) error {
 	return nil
 }
 
-// install is the receiving end.
+// install is the gRPC handler that receives a snapshot's chunks.
 func (t *transport) install(s grpc.ServerStream) error {
 	from, _ := peer.MemberFrom(s.Context())
 	for {

@@ -17,8 +17,9 @@ const (
 	stampFormat = 1
 )
 
-// stamp is what can never change once a data directory was used, and the number of step workers,
-// which may. An older kvd takes that number from here, and compares it with Dragonboat's flag file.
+// stamp is the content of raft.json: the settings that are fixed once a data directory has been
+// used. Only StepWorkers may change. It is stored because older releases read it from here and
+// compare it with Dragonboat's flag file.
 type stamp struct {
 	Format       int    `json:"format"`
 	MemberID     string `json:"member"`
@@ -26,8 +27,8 @@ type stamp struct {
 	StepWorkers  uint64 `json:"step_workers"`
 	LogFormat    int    `json:"log_format"`
 	SeparateWAL  bool   `json:"separate_wal"`
-	// Complete is set once the log store was opened for the first time. Until then nothing can be
-	// in it, and what a crash left of it is thrown away, because Dragonboat does not write its own
+	// Complete is set once the log store has been opened for the first time. Until then the store
+	// has no data, and files left by a crash are deleted, because Dragonboat does not write its own
 	// files atomically.
 	Complete bool `json:"complete"`
 }

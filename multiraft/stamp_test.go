@@ -14,7 +14,7 @@ import (
 	"github.com/kvd-io/kvd/multiraft/peer"
 )
 
-// tryHost opens a host on a directory, closes it, and returns what NewHost said.
+// tryHost opens and closes a host on a directory, and returns the error from NewHost.
 func tryHost(t *testing.T, dir string, adjust func(*Config)) error {
 	t.Helper()
 	cfg := Config{Dir: dir, MemberID: 1, DeploymentID: testClusterID, Logger: zap.NewNop()}
@@ -84,16 +84,16 @@ func TestADirectoryInUseIsRefused(t *testing.T) {
 	require.Error(t, tryHost(t, c.nodes[0].dir, nil))
 }
 
-func TestAFirstStartThatWasCutOffIsBegunAnew(t *testing.T) {
+func TestInterruptedFirstStartIsRedone(t *testing.T) {
 	dir, wal := t.TempDir(), t.TempDir()
 	with := func(c *Config) { c.WALDir = wal }
 	require.NoError(t, tryHost(t, dir, with))
-	// As if the first start had ended half-way: no completed stamp, a torn flag file.
+	// Simulate a crash during the first start: an incomplete stamp and a torn flag file.
 	cfg := Config{MemberID: 1, DeploymentID: testClusterID, WALDir: wal}
 	require.NoError(t, writeStamp(dir, cfg.stamp()))
 	require.NoError(t, os.WriteFile(filepath.Join(dir, hostElement, inside.FlagFile), []byte{1}, 0o600))
 	require.NoError(t, tryHost(t, dir, with))
-	// But never a log that was in use.
+	// Once the log has been used, a torn flag file is an error, and the directory is not reset.
 	require.NoError(t, os.WriteFile(filepath.Join(dir, hostElement, inside.FlagFile), []byte{1}, 0o600))
 	require.ErrorContains(t, tryHost(t, dir, with), "damaged")
 }

@@ -14,7 +14,7 @@ const SlowApply = 100 * time.Millisecond
 
 // Stats are the counters of all groups of a host, since its start.
 type Stats struct {
-	// Log is the raft log's.
+	// Log holds the statistics of the raft log store.
 	Log logstore.Stats
 	// Proposed counts the appended proposals, and Pending those whose outcome has not been
 	// collected. Failed counts the proposals that were rejected or are not known to be applied.
@@ -23,28 +23,27 @@ type Stats struct {
 	// counts those above SlowApply.
 	Applied, SlowApplies uint64
 	Applies              histogram.Snapshot
-	// ReadIndexes counts the confirmations of leadership that reads asked for,
-	// ReadIndexesFailed and ReadIndexesRepeated those that failed and those that had
-	// to be asked for again.
+	// ReadIndexes counts the calls of ReadIndex, and ReadIndexesFailed those that failed.
+	// ReadIndexesRepeated counts the rounds that were retried.
 	ReadIndexes, ReadIndexesFailed, ReadIndexesRepeated uint64
 	// Withheld counts the heartbeats of idle groups that were not sent. Repeated counts the
 	// heartbeats and responses that were generated locally for stalled or reconnected members.
 	Withheld, Repeated uint64
 	// Deferred counts the appends whose entries exceeded the backlog limit and were dropped.
 	Deferred uint64
-	// Restoring counts the replicas that are taking over a snapshot now, Restored
-	// the snapshots that were taken over.
+	// Restoring is the number of replicas that are installing a snapshot. Restored counts the
+	// installed snapshots.
 	Restoring int64
 	Restored  uint64
 }
 
-// The bounds are etcd's.
+// The histogram buckets match etcd's.
 const (
 	lowestApply  = 100 * time.Microsecond
 	applyBuckets = 20
 )
 
-// counters are what Stats shows.
+// counters holds the values that Stats reports.
 type counters struct {
 	proposed, settled, failed         atomic.Uint64
 	applied, slowApplies              atomic.Uint64
@@ -63,7 +62,7 @@ func (h *Host) Stats() Stats {
 		Withheld: h.filters.Withheld.Load(), Repeated: h.filters.Injected.Load(), Deferred: h.filters.Deferred.Load(),
 		Restoring: c.restoring.Load(), Restored: c.restored.Load(),
 	}
-	// Settled is read first so that it never seems to be ahead.
+	// Read settled before proposed, so that Pending cannot underflow.
 	settled := c.settled.Load()
 	s.Proposed = c.proposed.Load()
 	s.Pending = s.Proposed - settled

@@ -17,8 +17,8 @@ import (
 
 // These tests cover the filters that need running groups. Package filter has the unit tests.
 
-// TestALaggingReplicaCatchesUpByItself: a follower gets all that it lacks without waiting for
-// heartbeats, of which there is one in four seconds here, or for others to write.
+// A lagging follower catches up without further writes, and without waiting for heartbeats, which
+// are 4 seconds apart here.
 func TestALaggingReplicaCatchesUpByItself(t *testing.T) {
 	c := newTestCluster(t, 3, func(cfg *Config) { cfg.Heartbeat, cfg.Election = 2*time.Second, 20*time.Second })
 	c.quickGroup(1, c.nodes[0])
@@ -28,7 +28,7 @@ func TestALaggingReplicaCatchesUpByItself(t *testing.T) {
 	c.converged(1, want, lagging)
 	lagging.stop()
 	for i := range 30 {
-		// One is all that a message takes.
+		// Each entry is large enough to need its own message.
 		want = append(want, fmt.Sprintf("%d %01100000d", i, i))
 		c.propose(1, want[len(want)-1])
 	}
@@ -37,9 +37,9 @@ func TestALaggingReplicaCatchesUpByItself(t *testing.T) {
 	c.converged(1, want, lagging)
 }
 
-// TestALostEntryComesWithItsMember: the leader hears that a member is there to which it could not
-// send entries, whether or not it sends that member heartbeats.
-func TestALostEntryComesWithItsMember(t *testing.T) {
+// If an append could not be sent, the leader is notified when the member reconnects, even without
+// heartbeats.
+func TestLostAppendIsRetriedAfterReconnect(t *testing.T) {
 	c := newTestCluster(t, 2, nil)
 	here, other := c.nodes[0], c.nodes[1]
 	way, err := here.host.transport.GetConnection(c.ctx(), address(other.id))
@@ -88,8 +88,8 @@ func TestLearnerWaitsForTheSyncOfASoleVoter(t *testing.T) {
 	c.converged(1, []string{"first", "second", "unsynced"}, leader, learner)
 }
 
-// TestFullBacklog: a follower whose state machine stands still keeps its memory to the
-// limit, answers, and does not slow the others; it has everything once it goes on.
+// A follower with a blocked state machine stays within the backlog limit and does not slow down the
+// group. It catches up once it is unblocked.
 func TestFullBacklog(t *testing.T) {
 	const limit, size = 64 << 10, 20 << 10
 	c := newTestCluster(t, 3, nil)

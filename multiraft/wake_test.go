@@ -12,7 +12,7 @@ import (
 	"github.com/kvd-io/kvd/multiraft/inside"
 )
 
-// slow is a machine that takes as long as the test wants.
+// slow is a state machine whose Apply blocks until the test releases it.
 type slow struct {
 	*memory
 	applying, goOn chan struct{}
@@ -24,14 +24,14 @@ func (s *slow) Apply(entries []Entry) error {
 	return s.memory.Apply(entries)
 }
 
-// TestNoStartIsForgotten: a replica opens although the worker that opens it was at work for another
-// group when it was started, and never looks at all its groups by itself.
-func TestNoStartIsForgotten(t *testing.T) {
+// A replica opens even if its apply worker was busy with another group at its start, and the
+// worker's periodic scan is disabled.
+func TestReplicaOpensDespiteBusyApplyWorker(t *testing.T) {
 	i := slices.IndexFunc(inside.Settings, func(s inside.Setting) bool { return s.Name == "NodeReloadMillisecond" })
 	reload := inside.Settings[i]
 	t.Cleanup(func() { *reload.At = reload.Changed })
 	*reload.At = uint64(time.Hour)
-	// A tick may wake it too, by chance.
+	// Make ticks rare, because they can also wake the worker.
 	const heartbeat = 8 * time.Second
 	c := newTestCluster(t, 1, func(cfg *Config) { cfg.Heartbeat, cfg.Election = heartbeat, 10*heartbeat })
 	n := c.nodes[0]
