@@ -16,13 +16,15 @@ func setApplyReady(engine unsafe.Pointer, shard uint64)
 //go:linkname setShardReady github.com/lni/dragonboat/v4.(*readyShard).setShardReady
 func setShardReady(list unsafe.Pointer, shard uint64)
 
-// Engine is the workers of a node host, which must be open at each call.
+// Engine gives access to the workers of a Dragonboat node host. The node host must be open during
+// every call.
 type Engine struct {
 	nh     *dragonboat.NodeHost
 	engine unsafe.Pointer
-	// replicas maps shards to Dragonboat's own type of a replica.
+	// replicas maps shard IDs to Dragonboat's internal node objects.
 	replicas *sync.Map
-	// steps and applies have, for each worker, the list of its groups that have something to do.
+	// steps and applies hold, for each step worker and apply worker, its list of groups with
+	// pending work.
 	steps, applies []unsafe.Pointer
 	changes        changes
 	breakers       breakers
@@ -30,7 +32,8 @@ type Engine struct {
 
 var errOtherVersion = errors.New("this version of Dragonboat is not supported by kvd")
 
-// field follows names and pointers from a value. What it returns may be set, exported or not.
+// field follows a path of struct field names from v, dereferencing pointers. The result is settable
+// even if the field is unexported.
 func field(v reflect.Value, names ...string) (reflect.Value, error) {
 	for _, name := range names {
 		if v = reflect.Indirect(v); v.Kind() == reflect.Struct {
@@ -74,7 +77,8 @@ func engineOf(nh *dragonboat.NodeHost) (*Engine, error) {
 // hundred, including those of newly split shards.
 func (e *Engine) Wake(shard uint64) { setApplyReady(e.engine, shard) }
 
-// WakeAll is Wake for many, which calls each worker once: see noShard for what a second call costs.
+// WakeAll is Wake for many shards. It notifies each worker only once, because a redundant
+// notification makes the worker scan all its groups (see noShard).
 func (e *Engine) WakeAll(shards []uint64) {
 	last := map[unsafe.Pointer]uint64{}
 	for _, shard := range shards {
@@ -91,8 +95,8 @@ func (e *Engine) applyList(shard uint64) unsafe.Pointer {
 	return e.applies[shard%uint64(len(e.applies))]
 }
 
-// Waker returns Engine.Wake of a node host; nil if this version of Dragonboat has its engine
-// elsewhere. Programs have been promised the name.
+// Waker returns Engine.Wake for a node host, or nil if this version of Dragonboat is not supported.
+// It stays exported for compatibility.
 func Waker(nh *dragonboat.NodeHost) func(shard uint64) {
 	e, err := engineOf(nh)
 	if err != nil {
@@ -105,7 +109,7 @@ func Waker(nh *dragonboat.NodeHost) func(shard uint64) {
 // load, and takes 20 ms for 2,000 groups. Adding a nonexistent group in each round prevents it.
 const noShard = 0
 
-// Stepping is called by a step worker, which has its number from 1, in each of its rounds.
+// Stepping must be called by each step worker in every round. Workers are numbered from 1.
 func (e *Engine) Stepping(worker uint64) { setShardReady(e.steps[worker-1], noShard) }
 
 // Applying is called by the worker that applies the replica's entries.

@@ -14,25 +14,25 @@ import (
 	"github.com/kvd-io/kvd/internal/durable"
 )
 
-// Dragonboat makes the host's name an element of every path and notes it in a flag file, so it
-// refuses, or does not find, a directory that is opened under another host name, as happens to
-// every container. Therefore the data lies in a directory of a fixed name, a symbolic link leads
-// there from whatever the host is called today, and the name in the flag file is blanked before
-// each start, which skips its check.
+// Dragonboat includes the host name in every path and records it in a flag file. It therefore
+// cannot open a directory after the host name has changed, which is routine for containers. kvd
+// stores the data in a directory with a fixed name, and creates a symbolic link to it that is named
+// after the current host. It also clears the host name in the flag file before each start, which
+// disables Dragonboat's check.
 //
-// The flag file also ties a directory to the number of its step workers, because Dragonboat's own
-// log store has a database for each of them. Package logstore has one for all, so the number is
-// changed there to what this start uses.
+// The flag file also records the number of step workers, because Dragonboat's own log store has one
+// database per worker. Package logstore has a single database, so kvd overwrites that number with
+// the current one.
 
 const (
-	// DataElement is the name of that directory.
+	// DataElement is the fixed name of the data directory.
 	DataElement = "data"
 	// FlagFile is the name of the flag file.
 	FlagFile = "dragonboat.ds"
 	flagHash = 8
 )
 
-// Nameless makes one of Dragonboat's directories ready to be opened by this host.
+// Nameless prepares a Dragonboat directory to be opened under the current host name.
 func Nameless(dir string, stepWorkers uint64) error {
 	host, err := os.Hostname()
 	if err != nil {
@@ -70,8 +70,8 @@ func Nameless(dir string, stepWorkers uint64) error {
 	return AdaptFlag(filepath.Join(dir, FlagFile), "", stepWorkers)
 }
 
-// AdaptFlag sets the host name in Dragonboat's flag file, if there is one, and the number of step
-// workers. It also reports a damaged one, on which Dragonboat would panic.
+// AdaptFlag sets the host name and the number of step workers in Dragonboat's flag file, if the
+// file exists. It returns an error for a corrupt file, on which Dragonboat would panic.
 func AdaptFlag(path, host string, stepWorkers uint64) error {
 	b, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {

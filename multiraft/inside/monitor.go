@@ -20,7 +20,8 @@ func dismissMonitor(nh *dragonboat.NodeHost) error {
 	return err
 }
 
-// MonitorTokens returns that channel, or nil if there is none. It stays exported for compatibility.
+// MonitorTokens returns the channel that wakes the monitor, or nil if there is none. It stays
+// exported for compatibility.
 func MonitorTokens(nh *dragonboat.NodeHost) chan<- struct{} {
 	tokens, err := monitorTokens(nh)
 	if err != nil {

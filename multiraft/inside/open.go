@@ -19,7 +19,7 @@ const startTimeout = time.Minute
 func Open(cfg config.NodeHostConfig) (*dragonboat.NodeHost, *Engine, error) {
 	tick := cfg.RTTMillisecond
 	cfg.RTTMillisecond = uint64(never.Milliseconds())
-	before := begun()
+	before := backgroundGoroutines()
 	nh, err := dragonboat.NewNodeHost(cfg)
 	if nh == nil {
 		return nil, nil, err
@@ -38,7 +38,7 @@ func Open(cfg config.NodeHostConfig) (*dragonboat.NodeHost, *Engine, error) {
 	return nh, e, nil
 }
 
-// clockAndMonitor are the functions that these two run.
+// clockAndMonitor holds the function names that identify the two goroutines in a stack dump.
 var clockAndMonitor = [][]byte{[]byte("(*NodeHost).tickWorkerMain("), []byte("(*NodeHost).nodeMonitorMain(")}
 
 // awaitParked waits until a new clock and a new monitor have read their initial values and are
@@ -48,7 +48,7 @@ func awaitParked(before map[string]bool) error {
 	defer look.Stop()
 	for began := time.Now(); time.Since(began) < startTimeout; <-look.C {
 		waiting := 0
-		for goroutine, waits := range begun() {
+		for goroutine, waits := range backgroundGoroutines() {
 			if _, older := before[goroutine]; waits && !older {
 				waiting++
 			}
@@ -67,9 +67,9 @@ func awaitParked(before map[string]bool) error {
 //go:noinline
 func store[T any](to *T, v T) { *to = v }
 
-// begun lists, by their numbers, the goroutines of clocks and monitors that the calling one has
-// started, and whether they wait.
-func begun() map[string]bool {
+// backgroundGoroutines finds the clock and monitor goroutines that the calling goroutine has
+// started. It maps each goroutine's ID to whether it is blocked in a select.
+func backgroundGoroutines() map[string]bool {
 	var dump []byte
 	for size := 256 << 10; dump == nil; size *= 4 {
 		buf := make([]byte, size)
@@ -77,7 +77,7 @@ func begun() map[string]bool {
 			dump = buf[:n]
 		}
 	}
-	// Each begins like "goroutine 7 [select]:", and the caller's is the first.
+	// Each stack begins like "goroutine 7 [select]:". The caller's stack comes first.
 	number := func(stack []byte) string { return string(bytes.SplitN(stack, []byte(" "), 3)[1]) }
 	creator, found := []byte(" in goroutine "+number(dump)+"\n"), map[string]bool{}
 	for stack := range bytes.SplitSeq(dump, []byte("\n\n")) {

@@ -11,15 +11,16 @@ import (
 // Dragonboat gives each replica queues of a fixed length, which take most of an idle replica's
 // memory. Here they start short (see settings.go) and grow on demand.
 
-// ShortQueue is the length that they begin with.
+// ShortQueue is the initial length of each queue.
 const ShortQueue = 16
 
-// Replica is one that was started.
+// Replica gives access to the internals of a running Dragonboat replica.
 type Replica struct {
-	// node is Dragonboat's, applies the list of its apply worker.
+	// node is Dragonboat's internal node object. applies is its apply worker's list of groups with
+	// pending work.
 	node, applies unsafe.Pointer
-	// Messages, Proposals and Reads hold what waits for the replica's next step. A message that
-	// does not fit is dropped, and raft sends it again; the others are refused.
+	// Messages, Proposals and Reads queue the input for the replica's next step. If a queue is
+	// full, a message is dropped and later resent by raft, and a proposal or read is rejected.
 	Messages, Proposals, Reads Queue
 	// Asleep counts the ticks that the replica has slept through. Tick subtracts them, because a
 	// request's timeout starts at the last delivered tick, and would otherwise expire at the next.
@@ -28,7 +29,7 @@ type Replica struct {
 	pending pendingReads
 }
 
-// Replica returns the one of a shard; nil if none runs.
+// Replica returns a shard's running replica, or nil if there is none.
 func (e *Engine) Replica(shard uint64) (*Replica, error) {
 	node, runs := e.replicas.Load(shard)
 	if !runs {
@@ -39,12 +40,14 @@ func (e *Engine) Replica(shard uint64) (*Replica, error) {
 	return r, errors.Join(r.Messages.find(v, "mq"), r.Proposals.find(v, "incomingProposals"), r.Reads.find(v, "incomingReadIndexes"), r.pending.find(v))
 }
 
-// Queue is two slices, of which one is filled while the step worker reads the other one.
+// Queue gives access to one of Dragonboat's double-buffered queues. Producers fill one slice while
+// the step worker reads the other.
 type Queue struct {
 	mu          *sync.Mutex
 	left, right reflect.Value
 	fillsLeft   *bool
-	// filled counts what is in the one, read what was in the other one, if that is kept.
+	// length is the size of both slices. filled and read count the items in the slice being filled
+	// and in the slice being read. read is nil if the queue has no such field.
 	length, filled, read *uint64
 }
 
@@ -86,7 +89,7 @@ func (q *Queue) Double(limit uint64) bool {
 	return short
 }
 
-// Shorten gives the queue the length that it began with, unless more than half of that is in it.
+// Shorten resets the queue's length to ShortQueue, unless it would then be more than half full.
 func (q *Queue) Shorten() {
 	q.mu.Lock()
 	defer q.mu.Unlock()

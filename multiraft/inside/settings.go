@@ -7,12 +7,13 @@ import (
 	_ "github.com/kvd-io/kvd/multiraft/inside/elsewhere/home"
 )
 
-// Dragonboat sizes its queues for a few busy groups: each replica takes 1.1 MiB of heap when idle,
-// and every applied entry of a quiet group reallocates a buffer of 50 KiB. Its settings can be
-// changed only by a file in the working directory, whoever wrote it. Package elsewhere sees to it
-// that none is read, and the variables that were initialised from the settings are reached by name.
-// One that has not its known default is left alone: the name means something else in another
-// version of Dragonboat. TestSoftSettings of package multiraft notices that.
+// Dragonboat sizes its queues for a few busy groups: each idle replica takes 1.1 MiB of heap, and
+// every applied entry of a quiet group reallocates a buffer of 50 KiB. The only supported way to
+// change these settings is a file in the working directory, which kvd does not control. Package
+// elsewhere prevents Dragonboat from reading such a file, and this file sets Dragonboat's variables
+// through linker names. A variable that does not have its expected default is left unchanged,
+// because it may mean something else in another version. TestSoftSettings in package multiraft
+// detects that.
 
 //go:linkname receiveQueueLen github.com/lni/dragonboat/v4.receiveQueueLen
 var receiveQueueLen uint64
@@ -49,33 +50,33 @@ var syncTaskInterval uint64
 
 // Setting is a variable of Dragonboat.
 type Setting struct {
-	// Name is what it is called in the file of settings.
+	// Name is the setting's name in Dragonboat's settings file.
 	Name              string
 	At                *uint64
 	Standard, Changed uint64
 }
 
-// Settings are all that differ from Dragonboat's defaults.
+// Settings lists the variables that kvd changes from Dragonboat's defaults.
 var Settings = []Setting{
 	{"ReceiveQueueLength", &receiveQueueLen, 1024, ShortQueue},
 	{"IncomingProposalQueueLength", &incomingProposalsMaxLen, 2048, ShortQueue},
 	{"IncomingReadIndexQueueLength", &incomingReadIndexMaxLen, 4096, ShortQueue},
-	// All messages for a member go over one connection here: one queue batches them best, and must
-	// be longer than one of four.
+	// kvd sends all messages for a member over one connection. A single queue batches them best,
+	// and gets the capacity of the default four queues.
 	{"StreamConnections", &streamConnections, 4, 1},
 	{"SendQueueLength", &sendQueueLen, 2048, 8192},
 	{"PendingProposalShards", &pendingProposalShards, 16, 2},
-	// What one message brings a follower that lags: all groups share a connection, and heartbeats
-	// wait behind it.
+	// Limits the size of one append to a lagging follower. All groups share a connection, so a
+	// large append delays their heartbeats.
 	{"MaxEntrySize", &maxEntrySize, 64 << 20, 1 << 20},
-	// In nanoseconds here. That often each worker looks at all its groups, though everything that
-	// there is to do was announced to it: whoever writes meanwhile waits for that.
+	// The interval at which each worker scans all its groups, in nanoseconds despite the name. The
+	// scan delays writes, and workers are notified of their work anyway.
 	{"NodeReloadMillisecond", &nodeReloadInterval, 200_000_000, 10_000_000_000},
-	// That often, and at its start, a replica's store is synced by its apply worker, for which all
-	// groups of that worker wait. Nothing in Dragonboat depends on it.
+	// Disables the sync of each state machine at its start and at this interval. That sync blocks
+	// all groups of the apply worker, and nothing in Dragonboat depends on it.
 	{"SyncTaskInterval", &syncTaskInterval, 180_000, math.MaxUint64},
-	// What a group keeps of its log in memory is allocated anew after each applied entry, for this
-	// many entries. A shard has few on their way.
+	// The capacity of a group's in-memory log, which is reallocated after each applied entry. A
+	// shard has few entries in flight.
 	{"InMemEntrySliceSize", &entrySliceSize, 512, 8},
 	{"MinEntrySliceFreeSize", &minEntrySliceSize, 96, 2},
 }

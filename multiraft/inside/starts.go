@@ -17,7 +17,7 @@ func setCCIReady(engine unsafe.Pointer, shard uint64)
 //go:linkname setRecoverReady github.com/lni/dragonboat/v4.(*engine).setRecoverReady
 func setRecoverReady(engine unsafe.Pointer, shard uint64)
 
-// changes is that count, and its lock.
+// changes points to Dragonboat's count of replica starts and stops, and to its lock.
 type changes struct {
 	mu    *sync.RWMutex
 	count *uint64
@@ -35,19 +35,19 @@ func (c *changes) find(nh *dragonboat.NodeHost) error {
 	return err
 }
 
-// HideStart keeps a start from being counted. It is for the function that makes the replica's state
-// machine, which Dragonboat calls with the lock, before it counts. ShowStarts has to follow.
+// HideStart keeps a replica's start from being counted. Call it from the state machine factory,
+// which Dragonboat runs with the lock held, before it increments the count. ShowStarts must follow.
 func (e *Engine) HideStart() { *e.changes.count-- }
 
-// ShowStarts has the workers list the replicas of these shards.
+// ShowStarts notifies the workers of the hidden starts of these shards' replicas.
 func (e *Engine) ShowStarts(shards []uint64) {
 	e.changes.mu.Lock()
 	*e.changes.count++
 	e.changes.mu.Unlock()
 	for _, shard := range shards {
 		setCCIReady(e.engine, shard)
-		// An apply worker that has found it earlier, at another change, may have asked snapshot
-		// workers to open it that did not know it.
+		// An apply worker may have found the replica earlier, and asked the snapshot workers to
+		// open it before they knew it. Repeat that request.
 		setRecoverReady(e.engine, shard)
 	}
 }
