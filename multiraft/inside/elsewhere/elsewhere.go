@@ -15,7 +15,8 @@ import (
 	_ "github.com/lni/dragonboat/v4/logger"
 )
 
-// root is where a process stays that may not enter its folder: it could not come back.
+// root is the fallback working directory, for a process that lacks permission to return to its
+// original one.
 const root = string(os.PathSeparator)
 
 var (
@@ -32,7 +33,7 @@ func init() {
 	left = os.Chdir(empty) == nil || os.Chdir(root) == nil
 }
 
-// Return ends the stay.
+// Return restores the original working directory, or changes to root if that fails.
 func Return() {
 	if left && (folder == nil || folder.Chdir() != nil) {
 		_ = os.Chdir(root)

@@ -5,10 +5,11 @@ import (
 	"syscall"
 )
 
-// empty is a folder in which nobody can leave a file.
+// empty is a directory in which no settings file can be created.
 const empty = "/proc"
 
-// oPath opens a folder that may be entered and not be read; package syscall has no name for it.
+// oPath is O_PATH, which package syscall does not define. It opens a directory without read
+// permission.
 const oPath = 0x200000
 
 func current() (*os.File, error) {
