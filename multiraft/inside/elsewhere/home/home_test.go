@@ -12,13 +12,14 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// again runs this program anew in a folder, as a user, to see how its packages are initialised.
+// again runs the test binary in dir as the given user, to exercise package initialization.
 func again(t *testing.T, dir string, user *syscall.Credential) {
 	t.Helper()
 	program, err := os.Open("/proc/self/exe")
 	require.NoError(t, err)
 	defer program.Close()
-	// The folder that the program lies in may be closed to that user, and so may the current one.
+	// That user may lack access to dir and to the binary's directory, so the child inherits both
+	// the working directory and the open binary.
 	t.Chdir(dir)
 	cmd := exec.Command("/proc/self/fd/3", "-test.run=^TestInTheFolder$")
 	cmd.ExtraFiles, cmd.Env = []*os.File{program}, []string{"FOLDER=" + dir}
@@ -40,7 +41,7 @@ func TestInTheFolder(t *testing.T) {
 	require.Equal(t, want, got)
 }
 
-func TestFilesOfTheLibrarysNames(t *testing.T) {
+func TestDragonboatSettingsFilesAreIgnored(t *testing.T) {
 	if os.Getuid() != 0 {
 		t.Skip("TestInTheFolder takes any other user for one who may not enter")
 	}
@@ -51,7 +52,7 @@ func TestFilesOfTheLibrarysNames(t *testing.T) {
 	again(t, dir, nil)
 }
 
-func TestClosedFolder(t *testing.T) {
+func TestStartInInaccessibleWorkingDirectory(t *testing.T) {
 	if os.Getuid() != 0 {
 		t.Skip("it takes root to run a program as another user")
 	}
