@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestBacklog walks through what counts as waiting, and what is turned away.
+// TestBacklog checks which entries count toward the backlog, and which appends are rejected.
 func TestBacklog(t *testing.T) {
 	b := Backlog{Limit: 100}
 	var one, other Replica

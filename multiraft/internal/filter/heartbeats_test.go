@@ -42,15 +42,15 @@ func TestWithholdHeartbeats(t *testing.T) {
 		}
 		require.Equal(t, step.sent, sent, step.name)
 	}
-	// Where nothing else goes out, each heartbeat does: silence would mean something.
+	// On an otherwise idle link, no heartbeat is withheld, because silence would indicate a stall.
 	l = newTestHost(t).NewLink()
 	for i := range 50 {
 		require.Len(t, l.Send(batch(start.Add(time.Duration(i)*tick), heartbeatOf(1, 5, 10))).Messages, 1)
 	}
 }
 
-// TestIdleGroupsSendFewMessages holds what a thousand idle groups send to a bound, by count and not
-// by the clock of a machine.
+// TestIdleGroupsSendFewMessages limits the number of messages that 1,000 idle groups send, in
+// simulated time.
 func TestIdleGroupsSendFewMessages(t *testing.T) {
 	const groups, seconds = 1000, 20
 	l := newTestHost(t).NewLink()
@@ -68,7 +68,7 @@ func TestIdleGroupsSendFewMessages(t *testing.T) {
 	}
 	require.LessOrEqual(t, sent, groups*seconds*21/10, "messages in %d seconds for %d groups", seconds, groups)
 	require.Len(t, l.heartbeats, groups)
-	// What is remembered of groups that are gone goes, too.
+	// The link eventually forgets groups that no longer send heartbeats.
 	for range sweepElections + 1 {
 		now = now.Add(election)
 		l.Send(batch(now, heartbeatOf(1, 5, 10)))
@@ -76,7 +76,7 @@ func TestIdleGroupsSendFewMessages(t *testing.T) {
 	require.Len(t, l.heartbeats, 1)
 }
 
-// TestReplayHeartbeats walks through what a member's silence means.
+// TestReplayHeartbeats checks which messages are replayed when a member falls silent.
 func TestReplayHeartbeats(t *testing.T) {
 	start := time.Now()
 	at := func(tenths int) time.Time { return start.Add(time.Duration(tenths) * tick) }
@@ -109,15 +109,15 @@ func TestReplayHeartbeats(t *testing.T) {
 	require.Empty(t, h.Due(at(31)), "the member is lost")
 }
 
-// TestStallsOfIdleGroups compares an idle group with a busy one when the leader's member stands
-// still: followers' timers, which elect after ten ticks at the earliest, may run a little longer
-// but not expire where those of a busy group would not. Time is virtual, in milliseconds.
-func TestStallsOfIdleGroups(t *testing.T) {
+// A stall of the leader's member that is too short to cause an election in a busy group must not
+// cause one in an idle group. A follower campaigns after ten ticks at the earliest. Time is
+// simulated, in milliseconds.
+func TestShortStallCausesNoElectionInIdleGroup(t *testing.T) {
 	const stallAt = 5000
 	idleTicks := func(stall, phase, shift int, repeat bool) (most int) {
 		l, h := newTestHost(t).NewLink(), newTestHost(t)
 		base := time.Now()
-		ticks := 0 // of the follower of group 2 since a heartbeat
+		ticks := 0 // ticks of group 2's follower since its last heartbeat
 		begin := stallAt + phase
 		for ms := range begin + 3000 {
 			now := base.Add(time.Duration(ms) * time.Millisecond)
@@ -144,8 +144,8 @@ func TestStallsOfIdleGroups(t *testing.T) {
 	}
 	lost := 0
 	for _, stall := range []int{50, 150, 250, 350, 500, 650, 800} {
-		for phase := 0; phase < 600; phase += 35 { // of the stall, in the rhythm of what is withheld
-			for _, shift := range []int{0, 30, 60, 90} { // of the follower's ticks
+		for phase := 0; phase < 600; phase += 35 { // offset of the stall in the cycle of withheld heartbeats
+			for _, shift := range []int{0, 30, 60, 90} { // offset of the follower's ticks
 				require.Less(t, idleTicks(stall, phase, shift, true), 10,
 					"stall of %d ms after %d, ticks at %d", stall, stallAt+phase, shift)
 				if idleTicks(stall, phase, shift, false) >= 10 {

@@ -14,7 +14,7 @@ func (l *Link) markSleep(b Batch) Batch {
 	return b
 }
 
-// trackActivity reports each incoming message to its replica's state machine.
+// trackActivity reports each incoming message to its replica's quiescence tracker.
 func (c *Chain) trackActivity(b Batch) Batch {
 	now := c.cfg.Ticks()
 	for i := range b.Messages {

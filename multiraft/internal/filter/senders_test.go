@@ -8,7 +8,7 @@ import (
 )
 
 // A replica's messages are accepted only from its member, as soon as that member is known.
-func TestReplicasSpeakFromTheirMembers(t *testing.T) {
+func TestMessagesAreAcceptedOnlyFromReplicasMember(t *testing.T) {
 	homes := map[uint64]uint64{}
 	h := newTestHost(t)
 	h.cfg.Home = func(_, replica uint64) (uint64, bool) {
@@ -38,7 +38,7 @@ func TestReplicasSpeakFromTheirMembers(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, 2, n)
 
-	// While the home is unknown, the first sender is accepted.
+	// While the replica's member is unknown, the first sender is accepted.
 	_, err = heard(30, 4)
 	require.NoError(t, err)
 	_, err = heard(50, 4)
