@@ -9,8 +9,9 @@ import (
 
 const election = 5
 
-// TestTable covers each rule for each role that reaches it, and both sides of each time limit.
-func TestTable(t *testing.T) {
+// TestQuiescenceStateTable covers each rule for each role that reaches it, and both sides of each
+// time limit.
+func TestQuiescenceStateTable(t *testing.T) {
 	const now = 100
 	reached := map[State]bool{}
 	for name, c := range map[string]struct {
