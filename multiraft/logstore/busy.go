@@ -6,8 +6,8 @@ import (
 	"github.com/kvd-io/kvd/internal/notify"
 )
 
-// busyNotifier tells from its own goroutine whether the store is held up: the store learns it under
-// locks, on goroutines that may themselves hold what the listener wants.
+// busyNotifier tells a listener whether writes are stalled. It calls the listener from a separate
+// goroutine, because the goroutines that detect a stall may hold locks that the listener needs.
 type busyNotifier struct {
 	f    func(bool)
 	wake chan struct{}

@@ -8,15 +8,15 @@ import (
 	"io"
 )
 
-// Pebble's write-ahead logs and manifests are files of records, cut into chunks that never cross a
-// block of 32 KiB. Pebble reads such a file up to the first chunk that is none and takes that for
-// its end, unless a later block proves otherwise. That is right for a crash, which tears what was
-// being written, and wrong for a damaged disk: everything behind the damage is dropped in silence.
-// So the files are looked through before Pebble opens them; see inspect.
+// Pebble's write-ahead logs and manifests consist of records, split into chunks that never cross a
+// 32 KiB block. Pebble treats the first invalid chunk as the end of the file, unless a later block
+// proves otherwise. That is correct for a write torn by a crash, but after disk corruption it
+// silently drops all later records. The files are therefore checked before Pebble opens them
+// (inspect.go).
 //
-// A chunk is checksum[4] length[2] kind[1], then the number[4] of its file unless it is a
-// manifest's, then in newer files how far the file was synced[8] when the chunk was written, then
-// length bytes. Integers are little endian.
+// A chunk begins with checksum[4] length[2] kind[1]. In a write-ahead log, the file number[4]
+// follows and, in newer files, the offset[8] up to which the file was synced when the chunk was
+// written. The payload comes last. Integers are little endian.
 const (
 	logBlock = 32 << 10
 
@@ -27,27 +27,27 @@ const (
 	kindTrailer = 5
 	lastKind    = 12
 
-	// headBytes is how much of a record is shown to who looks a file through.
+	// headBytes is how many leading bytes of each record survey passes to its callback.
 	headBytes = 64
 )
 
-var nothing [logBlock]byte
+var zeroBlock [logBlock]byte
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 // chunk is a piece of a record.
 type chunk struct {
-	// begins and ends tell whether it is the record's first and last one.
+	// begins and ends are true for the first and the last chunk of a record.
 	begins, ends bool
 	number       uint32
-	// synced is a lower bound of what was durable of the file when the chunk was written.
+	// synced is a lower bound on the file's durable length when the chunk was written.
 	synced  uint64
 	payload []byte
 	// size counts the header as well.
 	size int
 }
 
-// parseChunk reads the chunk that b begins with, if there is a sound one.
+// parseChunk parses the chunk at the start of b. ok is false if there is no valid chunk.
 func parseChunk(b []byte) (c chunk, ok bool) {
 	if len(b) < plainHeader || b[6] == 0 || b[6] > lastKind {
 		return chunk{}, false
@@ -73,21 +73,21 @@ func parseChunk(b []byte) (c chunk, ok bool) {
 	return c, true
 }
 
-// extent is how much of a file can be read, and what lies behind.
+// extent describes the readable prefix of a file, and what follows it.
 type extent struct {
-	// sound is where the chunks end that follow on each other from the beginning.
-	sound int64
-	// closed: the file was closed there in an orderly way.
+	// validEnd is the offset at which the initial run of valid chunks ends.
+	validEnd int64
+	// closed is true if that run ends with the trailer of a cleanly closed log.
 	closed bool
-	// torn: the file does not end there, or in the middle of a record.
+	// torn is true if invalid bytes follow the run, or if the file ends in the middle of a record.
 	torn bool
-	// later: another record begins behind; proven: something behind tells that the disk had
-	// confirmed more than what is sound.
+	// later is true if another record begins after the invalid bytes. proven is true if a later
+	// chunk shows that the invalid bytes had been synced, which rules out a torn write.
 	later, proven bool
 }
 
-// survey looks a file through. record is given the beginning of each whole record, and where it
-// lies. number is that of a write-ahead log, and 0 for a manifest.
+// survey scans a file's chunks. It calls record with the offset and the first bytes of each
+// complete record. number is the file number of a write-ahead log, or 0 for a manifest.
 func survey(r io.Reader, number uint32, record func(at int64, head []byte) error) (x extent, err error) {
 	block := make([]byte, logBlock)
 	var head []byte
@@ -106,7 +106,7 @@ func survey(r io.Reader, number uint32, record func(at int64, head []byte) error
 		for !padding(block[at:n], n < logBlock) {
 			b := block[at:n]
 			if !inside && trailer(b, number) {
-				x.sound, x.closed = base+int64(at+numberedHeader), true
+				x.validEnd, x.closed = base+int64(at+numberedHeader), true
 				return x, nil
 			}
 			c, ok := parseChunk(b)
@@ -119,19 +119,19 @@ func survey(r io.Reader, number uint32, record func(at int64, head []byte) error
 			}
 			head = append(head, c.payload[:min(len(c.payload), headBytes-len(head))]...)
 			at += c.size
-			x.sound = base + int64(at)
+			x.validEnd = base + int64(at)
 			if inside = !c.ends; !inside {
 				if err := record(began, head); err != nil {
 					return x, err
 				}
 			}
 		}
-		x.sound = base + int64(n)
+		x.validEnd = base + int64(n)
 	}
 }
 
-// padding tells whether nothing but the filling of a block is left. final is set for a block that
-// the end of the file cuts short.
+// padding reports whether b, the rest of a block, is only padding. final is true for a partial
+// block at the end of the file.
 func padding(b []byte, final bool) bool {
 	if len(b) < plainHeader {
 		return !final || len(b) == 0
@@ -147,19 +147,19 @@ func padding(b []byte, final bool) bool {
 	return true
 }
 
-// trailer tells whether b begins with what ends a write-ahead log that was closed: an empty chunk
+// trailer reports whether b begins with the end marker of a closed write-ahead log: an empty chunk
 // with the next file's number.
 func trailer(b []byte, number uint32) bool {
 	return number != 0 && len(b) >= numberedHeader && b[6] == kindTrailer && binary.LittleEndian.Uint16(b[4:]) == 0 &&
 		binary.LittleEndian.Uint32(b[7:]) == number+1
 }
 
-// search looks for chunks of the same file behind the first thing that is none. The lengths there
-// are not to be trusted, so a chunk may begin anywhere.
+// search looks for valid chunks of the same file after the first invalid chunk, and sets later and
+// proven. Length fields are unreliable there, so it tries every offset.
 func (x *extent) search(r io.Reader, block []byte, at, n int, number uint32) error {
 	for at++; ; at = 0 {
-		if bytes.Equal(block[at:n], nothing[at:n]) {
-			at = n // room that was never written
+		if bytes.Equal(block[at:n], zeroBlock[at:n]) {
+			at = n // preallocated space that was never written
 		}
 		for at+plainHeader <= n {
 			b := block[at:n]
@@ -173,7 +173,7 @@ func (x *extent) search(r io.Reader, block []byte, at, n int, number uint32) err
 				continue
 			}
 			x.later = x.later || c.begins
-			x.proven = x.proven || c.synced > uint64(x.sound)
+			x.proven = x.proven || c.synced > uint64(x.validEnd)
 			at += c.size
 		}
 		var err error

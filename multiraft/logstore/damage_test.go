@@ -18,30 +18,32 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// replicas is how many logs the tests of damage write.
+// replicas is the number of logs that the corruption and crash tests write.
 const replicas = 3
 
-// smallOptions make several write-ahead logs and tables of little data.
+// smallOptions uses a small memtable, so that little data produces several write-ahead logs and
+// tables.
 func smallOptions(fs vfs.FS) Options {
-	return Options{Dir: "log", FS: roomyFS{fs}, MemtableBytes: 128 << 10}
+	return Options{Dir: "log", FS: preallocFS{fs}, MemtableBytes: 128 << 10}
 }
 
-// roomyFS is a file system that Pebble asks for room ahead of writes, as it does with a disk.
-type roomyFS struct{ vfs.FS }
+// preallocFS gives in-memory files a descriptor, so that Pebble preallocates them as on a real
+// disk.
+type preallocFS struct{ vfs.FS }
 
-func (f roomyFS) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
+func (f preallocFS) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
 	file, err := f.FS.Create(name, category)
-	return roomyFile{file}, err
+	return preallocFile{file}, err
 }
 
-func (f roomyFS) ReuseForWrite(old, name string, category vfs.DiskWriteCategory) (vfs.File, error) {
+func (f preallocFS) ReuseForWrite(old, name string, category vfs.DiskWriteCategory) (vfs.File, error) {
 	file, err := f.FS.ReuseForWrite(old, name, category)
-	return roomyFile{file}, err
+	return preallocFile{file}, err
 }
 
-type roomyFile struct{ vfs.File }
+type preallocFile struct{ vfs.File }
 
-func (roomyFile) Fd() uintptr { return 0 }
+func (preallocFile) Fd() uintptr { return 0 }
 
 // fillLogs appends to all replicas' logs, some of them more often than others.
 func fillLogs(t *testing.T, s *Store, batches int) (last [replicas]uint64) {
@@ -57,8 +59,8 @@ func fillLogs(t *testing.T, s *Store, batches int) (last [replicas]uint64) {
 	return last
 }
 
-// whole tells whether all entries up to last can be read.
-func whole(s *Store, last [replicas]uint64) error {
+// checkEntries returns an error unless all entries up to last can be read.
+func checkEntries(s *Store, last [replicas]uint64) error {
 	for r, want := range last {
 		id := uint64(r + 1)
 		if _, err := s.ReadRaftState(id, 1, 0); err != nil && want > 0 {
@@ -94,7 +96,7 @@ func writeFile(t *testing.T, fs vfs.FS, path string, b []byte) {
 	must(t, errors.Join(err, f.Sync(), f.Close()))
 }
 
-// damages are what may happen to a file; other is another one of the store.
+// damages lists ways to corrupt the file at path. other is a second file of the same store.
 var damages = map[string]func(t *testing.T, rng *rand.Rand, fs vfs.FS, path, other string){
 	"bit": func(t *testing.T, rng *rand.Rand, fs vfs.FS, path, _ string) {
 		b := readFile(t, fs, path)
@@ -119,9 +121,9 @@ var damages = map[string]func(t *testing.T, rng *rand.Rand, fs vfs.FS, path, oth
 	},
 }
 
-// TestDamageIsNeverSilent: a process was killed, and then one of the store's files was damaged. The
-// store opens with all that was acknowledged, or it says what is wrong.
-func TestDamageIsNeverSilent(t *testing.T) {
+// After a process kill and the corruption of one file, the store must either return all
+// acknowledged entries or report an error.
+func TestCorruptionNeverLosesEntriesSilently(t *testing.T) {
 	live := vfs.NewCrashableMem()
 	s, err := Open(smallOptions(live))
 	must(t, err)
@@ -134,7 +136,7 @@ func TestDamageIsNeverSilent(t *testing.T) {
 	s, err = Open(smallOptions(live))
 	must(t, err)
 	defer func() { must(t, s.Close()) }()
-	// The second life overwrites nothing and goes on.
+	// After the restart, append to the existing logs.
 	var last [replicas]uint64
 	for r := range last {
 		st, err := s.ReadRaftState(uint64(r+1), 1, 0)
@@ -174,14 +176,14 @@ func TestDamageIsNeverSilent(t *testing.T) {
 				outcomes["refused"]++
 				continue
 			}
-			if err := whole(got, last); errors.Is(err, errSilent) || errors.Is(err, raftio.ErrNoSavedLog) {
+			if err := checkEntries(got, last); errors.Is(err, errSilent) || errors.Is(err, raftio.ErrNoSavedLog) {
 				t.Errorf("%s: %v", what, err)
 			} else if err != nil {
 				outcomes["unreadable"]++
 			} else {
 				outcomes["whole"]++
 			}
-			// What is damaged may fail to be closed as well.
+			// Closing a corrupt store may fail.
 			_ = got.Close()
 		}
 	}
@@ -190,9 +192,9 @@ func TestDamageIsNeverSilent(t *testing.T) {
 	require.Greater(t, outcomes["whole"], 5)
 }
 
-// TestACrashIsNoDamage: whatever part of what was not synced a loss of power leaves, the store
-// opens, with all that was acknowledged before.
-func TestACrashIsNoDamage(t *testing.T) {
+// After a power loss, the store opens with all acknowledged entries, however much unsynced data
+// survived.
+func TestPowerLossIsNotReportedAsCorruption(t *testing.T) {
 	live := vfs.NewCrashableMem()
 	s, err := Open(smallOptions(live))
 	must(t, err)
@@ -229,7 +231,7 @@ func TestACrashIsNoDamage(t *testing.T) {
 		last += 20
 		o := smallOptions(fs)
 		o.Used = true
-		// Twice: the first start may end just as badly.
+		// Open twice, with another power loss after the first start.
 		for range 2 {
 			got, err := Open(o)
 			must(t, err)
@@ -242,8 +244,8 @@ func TestACrashIsNoDamage(t *testing.T) {
 	}
 }
 
-// TestWithoutSyncsAKilledProcessLosesNothing: what was written is with the system, whenever the
-// process ends.
+// With NoSync, acknowledged writes have reached the operating system, so they survive a process
+// kill.
 func TestWithoutSyncsAKilledProcessLosesNothing(t *testing.T) {
 	fs := vfs.NewCrashableMem()
 	opts := smallOptions(fs)
@@ -254,11 +256,11 @@ func TestWithoutSyncsAKilledProcessLosesNothing(t *testing.T) {
 		must(t, s.SaveBootstrapInfo(9, uint64(round+1), raftpb.Bootstrap{Join: true}))
 		// From a few bytes, which fill no block, to several write-ahead logs.
 		last := fillLogs(t, s, 3*(1+round*100))
-		// All files at one moment: the store goes on writing and removing them.
+		// Copy all files atomically, because the store keeps writing and removing files.
 		killed := fs.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 100, RNG: rand.New(rand.NewPCG(1, 1))})
 		again, err := Open(smallOptions(killed))
 		must(t, err)
-		must(t, whole(again, last))
+		must(t, checkEntries(again, last))
 		_, err = again.GetBootstrapInfo(9, uint64(round+1))
 		must(t, err)
 		must(t, again.Close())
@@ -266,7 +268,8 @@ func TestWithoutSyncsAKilledProcessLosesNothing(t *testing.T) {
 	must(t, s.Close())
 }
 
-// TestLogsWithoutALedger: kvd's first release kept none.
+// Directories from kvd's first release have no ledger. Corruption in the middle of a log is still
+// detected.
 func TestLogsWithoutALedger(t *testing.T) {
 	live := vfs.NewCrashableMem()
 	s := open(t, live)
@@ -289,18 +292,18 @@ func TestLogsWithoutALedger(t *testing.T) {
 			return err
 		}
 		defer func() { must(t, got.Close()) }()
-		return whole(got, last)
+		return checkEntries(got, last)
 	}
 	require.NoError(t, try(func(b []byte) []byte { return b }))
 	require.NoError(t, try(func(b []byte) []byte { return append(b, 1, 2, 3, 4, 5, 6, 7, 8, 9) }), "a torn end")
 	err = try(func(b []byte) []byte { b[len(b)/2] ^= 4; return b })
 	require.ErrorIs(t, err, ErrCorrupt)
 	require.ErrorContains(t, err, log+" is damaged at byte ")
-	// An older state of the ledger, or none, is never held against the files.
+	// Without a ledger, a truncated last record looks like a torn write.
 	require.ErrorIs(t, try(func(b []byte) []byte { return b[:len(b)-1] }), errSilent, "this cannot be told from a crash")
 }
 
-func TestALostStore(t *testing.T) {
+func TestOpenReportsMissingStoreOrWAL(t *testing.T) {
 	fs := vfs.NewMem()
 	_, err := Open(Options{Dir: "log", WALDir: "wal", FS: fs, Used: true})
 	require.ErrorIs(t, err, ErrLost)
@@ -312,10 +315,10 @@ func TestALostStore(t *testing.T) {
 	_, err = Open(Options{Dir: "log", WALDir: "wal", FS: fs, Used: true})
 	require.ErrorIs(t, err, ErrLost)
 	require.ErrorContains(t, err, "no write-ahead log in wal")
-	// A log that was moved is whole.
+	// A moved write-ahead log works if WALDir points to its new location.
 	s, err = Open(Options{Dir: "log", WALDir: "elsewhere", FS: fs, Used: true})
 	must(t, err)
-	must(t, whole(s, last))
+	must(t, checkEntries(s, last))
 	must(t, s.Close())
 }
 
@@ -365,7 +368,7 @@ func FuzzSurvey(f *testing.F) {
 			}
 			return nil
 		})
-		if err != nil || x.sound < 0 || x.sound > int64(len(b)) {
+		if err != nil || x.validEnd < 0 || x.validEnd > int64(len(b)) {
 			t.Fatalf("%+v of %d bytes: %v", x, len(b), err)
 		}
 	})

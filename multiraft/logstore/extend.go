@@ -8,19 +8,18 @@ import (
 	"github.com/lni/dragonboat/v4/raftpb"
 )
 
-// Extension is what is to follow the last entry of a replica's log.
+// Extension holds the entries that Extend appends to one replica's log.
 type Extension struct {
 	Shard, Replica uint64
-	// Entries are given without index and term.
+	// Entries need no index or term. Extend assigns both.
 	Entries []raftpb.Entry
 }
 
-// Extend appends to the logs of replicas that do not run, and declares everything in these logs
-// committed. It happens to all of them or, on an error or in a crash, to none; when it returns nil
-// it is as durable as other writes. A replica whose log never held anything is an error.
+// Extend appends entries to the logs of stopped replicas, and marks these logs as fully committed.
+// It writes all logs in one atomic, synced batch. It fails if a replica has no saved log.
 //
-// This is no step of raft: it takes part in the decision that the other replicas of these groups
-// are gone for good.
+// Extend bypasses raft. It is only for forcing a new cluster, after the groups' other replicas are
+// permanently lost.
 func (s *Store) Extend(all []Extension) error {
 	b := s.db.NewBatch()
 	defer b.Close()

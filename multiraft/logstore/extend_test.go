@@ -9,8 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// What is appended follows the last entry, in the state's term, is committed with all before it,
-// and is there for all replicas or for none.
+// Extend appends in the current term, commits the whole log, and is atomic across replicas.
 func TestExtend(t *testing.T) {
 	fs := vfs.NewCrashableMem()
 	s := open(t, fs)

@@ -16,9 +16,9 @@ import (
 	"go.uber.org/zap"
 )
 
-// TestFailedSwitchOfTheLogIsNoPanic fails each step of a switch to a new write-ahead log, in a
+// TestFailedWALRotationExitsWithoutPanic fails each step of a switch to a new write-ahead log, in a
 // child process. That process must log the error and exit with code 1.
-func TestFailedSwitchOfTheLogIsNoPanic(t *testing.T) {
+func TestFailedWALRotationExitsWithoutPanic(t *testing.T) {
 	const variable = "LOGSTORE_TEST_FAIL"
 	onLog := func(op errorfs.Op, kinds ...errorfs.OpKind) bool {
 		return strings.HasSuffix(op.Path, ".log") && slices.Contains(kinds, op.Kind)

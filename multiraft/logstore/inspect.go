@@ -12,27 +12,27 @@ import (
 	"github.com/cockroachdb/pebble/v2/wal"
 )
 
-// ErrLost means that files of the store are not where they were, or are others.
+// ErrLost means that files of the store are missing or have been replaced.
 var ErrLost = errors.New("files of the raft log are missing")
 
-// inspection looks at a store's files before Pebble opens them, because Pebble drops for good what
-// it cannot read. It changes nothing, and finds that
+// inspection checks a store's files before Pebble opens them, because Pebble permanently drops data
+// that it cannot read. It does not modify Pebble's files. It verifies that:
 //
-//   - there is a store, if one must be there;
-//   - the manifest can be read as far as it was synced;
-//   - each write-ahead log that the manifest needs is there, and can be read as far as it was
-//     synced, all but the newest to their ends;
-//   - no batch is missing between the first and the last: they are numbered without gaps.
+//   - the store exists, if Options.Used says that it must;
+//   - the manifest is readable up to its synced length;
+//   - each write-ahead log that the manifest needs exists and is readable up to its synced length,
+//     and all but the newest are readable to the end;
+//   - the batches' sequence numbers have no gaps.
 //
-// What the disk has confirmed is known from the ledger. Directories of kvd's first release have
-// none, and a loss of power may leave an old one; then a record that can be read behind one that
-// cannot shows that this is not where a crash has ended the file.
+// The synced lengths come from the ledger. Directories from kvd's first release have no ledger, and
+// a power loss may leave an outdated one. For a file that the ledger does not list, a valid record
+// after an invalid one counts as corruption instead of a torn write.
 type inspection struct {
 	s      *Store
 	ledger *ledger
 	// needed is the number of the oldest write-ahead log that is not in tables yet.
 	needed uint64
-	// next is the number of the next operation, once there was a batch.
+	// next is the sequence number that the next batch must have, or 0 before the first batch.
 	next uint64
 }
 
@@ -63,12 +63,12 @@ func (s *Store) inspect() (*ledger, error) {
 	return l, nil
 }
 
-// corrupt says where a file is damaged.
+// corrupt returns an ErrCorrupt that names the file and the offset.
 func corrupt(path string, at int64, what string) error {
 	return fmt.Errorf("%w: %s is damaged at byte %d: %s", ErrCorrupt, path, at, what)
 }
 
-// survey looks one file through.
+// survey opens the file at path and scans its chunks.
 func (i *inspection) survey(path string, number uint32, record func(at int64, head []byte) error) (extent, error) {
 	f, err := i.s.opts.FS.Open(path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -100,17 +100,17 @@ func (i *inspection) manifest(path string) error {
 		return err
 	}
 	number, _, _ := parseName(i.s.opts.FS.PathBase(path))
-	return i.judge(path, x, i.ledger.claimed(true, number))
+	return i.checkEnd(path, x, i.ledger.claimed(true, number))
 }
 
-// judge compares what can be read of a file that may end in the middle of a write with what was
-// durable.
-func (i *inspection) judge(path string, x extent, confirmed int64) error {
+// checkEnd returns an error if a torn write cannot explain where a file stops being readable.
+// confirmed is the file's synced length according to the ledger, or 0 if it is unknown.
+func (i *inspection) checkEnd(path string, x extent, confirmed int64) error {
 	switch {
-	case x.sound < confirmed && confirmed-x.sound > numberedHeader:
-		return corrupt(path, x.sound, fmt.Sprintf("the disk had confirmed %d bytes", confirmed))
+	case x.validEnd < confirmed && confirmed-x.validEnd > numberedHeader:
+		return corrupt(path, x.validEnd, fmt.Sprintf("the disk had confirmed %d bytes", confirmed))
 	case x.proven, x.later && confirmed == 0:
-		return corrupt(path, x.sound, "valid records follow it")
+		return corrupt(path, x.validEnd, "valid records follow it")
 	}
 	return nil
 }
@@ -148,8 +148,8 @@ func (i *inspection) logs() error {
 	return nil
 }
 
-// log looks at one write-ahead log. Only the newest one may be torn: the others were closed before
-// the next was begun.
+// log checks one write-ahead log. Only the newest may be torn, because each log is closed before
+// the next is created.
 func (i *inspection) log(path string, number uint64, newest bool) error {
 	batches := 0
 	x, err := i.survey(path, uint32(number), func(at int64, head []byte) error {
@@ -168,19 +168,19 @@ func (i *inspection) log(path string, number uint64, newest bool) error {
 		return err
 	}
 	if !newest && (x.torn || batches > 0 && !x.closed) {
-		return corrupt(path, x.sound, "the file ends there, but later files follow")
+		return corrupt(path, x.validEnd, "the file ends there, but later files follow")
 	}
-	return i.judge(path, x, i.ledger.claimed(false, number))
+	return i.checkEnd(path, x, i.ledger.claimed(false, number))
 }
 
-// Tags of a manifest's records, which come in this order ahead of all others.
+// Field tags in a manifest record. If present, these fields come first and in this order.
 const (
 	tagComparer = 1
 	tagLog      = 2
 )
 
-// neededLog reads from the beginning of a manifest's record which write-ahead logs are needed from
-// there on; 0 if it does not tell.
+// neededLog returns the number of the oldest unflushed write-ahead log from the first bytes of a
+// manifest record, or 0 if the record has no such field.
 func neededLog(b []byte) (number uint64, ok bool) {
 	uvarint := func() uint64 {
 		v, n := binary.Uvarint(b)

@@ -106,8 +106,8 @@ func (s *Store) firstIndex(id raftio.NodeInfo, from, last uint64) (uint64, error
 	return first, err
 }
 
-// IterateEntries implements raftio.ILogDB: it appends the entries of [low, high), as far as there
-// are, until their size exceeds maxSize.
+// IterateEntries implements raftio.ILogDB. It appends the existing entries in [low, high), and
+// stops once their size exceeds maxSize.
 func (s *Store) IterateEntries(entries []raftpb.Entry, size, shard, replica, low, high, maxSize uint64) ([]raftpb.Entry, uint64, error) {
 	s.gate.RLock()
 	defer s.gate.RUnlock()
@@ -129,7 +129,7 @@ func (s *Store) IterateEntries(entries []raftpb.Entry, size, shard, replica, low
 	}
 	if low+1 == high {
 		if maxSize == 0 && known {
-			// Dragonboat asks like that for the term alone.
+			// Dragonboat requests one entry with maxSize 0 if it only needs the term.
 			e := raftpb.Entry{Index: low, Term: term}
 			return append(entries, e), size + uint64(e.SizeUpperLimit()), nil
 		}

@@ -4,8 +4,8 @@ package logstore
 
 import "flag"
 
-// With the race detector the rounds of these tests take minutes. They have all of them without it
-// (make test-long), and these unless the command line says otherwise.
+// These tests take minutes with the race detector, so use fewer rounds by default. make test-long
+// runs all rounds without the race detector.
 func init() {
 	crashSeeds = []uint64{1}
 	if err := flag.Set("rapid.checks", "15"); err != nil {

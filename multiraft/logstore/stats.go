@@ -8,10 +8,10 @@ import (
 	"github.com/kvd-io/kvd/internal/histogram"
 )
 
-// Stats are figures of the store since it was opened.
+// Stats holds the store's statistics since it was opened.
 type Stats struct {
-	// Fsyncs are the durations of the syncs of the write-ahead log, Writes those of
-	// whole writes to it, with their wait for the sync.
+	// Fsyncs has the durations of the write-ahead log's syncs. Writes has the durations of complete
+	// writes, including the wait for the sync.
 	Fsyncs, Writes histogram.Snapshot
 	// WrittenBytes is what was written to the write-ahead log and the spool.
 	WrittenBytes uint64
@@ -19,23 +19,24 @@ type Stats struct {
 	Committed uint64
 }
 
-// Stands is for how long writes have been under way of which none has ended.
+// Stands returns how long the store has been stalled: writes are in progress, and none has finished
+// in that time.
 func (s *Store) Stands() time.Duration { return s.commits.Stands() }
 
-// The bounds are those that etcd has for its log.
+// The histogram buckets match etcd's metrics for its write-ahead log.
 const (
 	lowestWrite  = time.Millisecond
 	writeBuckets = 14
 )
 
-// Stats reads the figures.
+// Stats returns the current statistics.
 func (s *Store) Stats() Stats {
 	m := s.db.Metrics()
 	stats := Stats{Writes: s.writes.Snapshot(), WrittenBytes: m.WAL.BytesWritten + s.spool.written.Load()}
 	if m.LogWriter.FsyncLatency != nil {
 		var latency dto.Metric
 		if err := m.LogWriter.FsyncLatency.Write(&latency); err == nil {
-			stats.Fsyncs = coarser(latency.GetHistogram())
+			stats.Fsyncs = convertHistogram(latency.GetHistogram())
 		}
 	}
 	s.mu.RLock()
@@ -48,9 +49,9 @@ func (s *Store) Stats() Stats {
 	return stats
 }
 
-// coarser puts Pebble's fine buckets, whose bounds are nanoseconds, into ours. A
-// bucket that crosses one of our bounds counts as above it.
-func coarser(h *dto.Histogram) histogram.Snapshot {
+// convertHistogram converts Pebble's fine-grained histogram, which is in nanoseconds, to this
+// package's buckets. A Pebble bucket that straddles a bound is counted above that bound.
+func convertHistogram(h *dto.Histogram) histogram.Snapshot {
 	out := histogram.Snapshot{Count: h.GetSampleCount(), Sum: time.Duration(h.GetSampleSum())}
 	fine := h.GetBucket()
 	var below uint64

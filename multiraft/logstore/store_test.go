@@ -44,7 +44,7 @@ func entries(term, first, last uint64) []raftpb.Entry {
 	return all
 }
 
-// twin is what a store should hold of one replica.
+// twin is the reference model of one replica's stored state.
 type twin struct {
 	state     raftpb.State
 	entries   map[uint64]raftpb.Entry
@@ -54,8 +54,8 @@ type twin struct {
 	stored    bool
 }
 
-// TestAgainstATwin drives replicas through all that raft does to its log, reopening and crashing in
-// between.
+// TestAgainstATwin compares the store with the model under random log operations, restarts and
+// crashes.
 func TestAgainstATwin(t *testing.T) {
 	ids := []raftio.NodeInfo{{ShardID: 1, ReplicaID: 1}, {ShardID: 1, ReplicaID: 2}, {ShardID: 2, ReplicaID: 1}}
 	rapid.Check(t, func(t *rapid.T) {
@@ -158,8 +158,8 @@ func TestAgainstATwin(t *testing.T) {
 	})
 }
 
-// compare checks a replica. After a crash the commit index may be older, and truncated entries may
-// be there again; the twin then takes over what is.
+// compare checks a replica against its model. After a crash, truncated entries may reappear, and
+// the commit index may be older. The model then adopts the store's commit index.
 func compare(t *rapid.T, s *Store, id raftio.NodeInfo, w *twin, crashed bool) {
 	t.Helper()
 	_, err := s.GetBootstrapInfo(id.ShardID, id.ReplicaID)
@@ -219,9 +219,9 @@ func compare(t *rapid.T, s *Store, id raftio.NodeInfo, w *twin, crashed bool) {
 	}
 }
 
-// TestATermIsReadOnce: raft asks for the newest entry's term again and again, which must not cost
-// reading what may be a large value.
-func TestATermIsReadOnce(t *testing.T) {
+// Raft looks up the newest entry's term repeatedly. Only the first lookup may read the entry, which
+// can be large.
+func TestEntryTermsAreCached(t *testing.T) {
 	fs := vfs.NewMem()
 	s := open(t, fs)
 	save := func(term, first, last uint64) {
@@ -247,12 +247,12 @@ func TestATermIsReadOnce(t *testing.T) {
 	ask(9, 3, true)
 	ask(9, 3, false)
 	ask(5, 3, true)
-	ask(7, 3, false) // between two of its term
+	ask(7, 3, false) // between two cached entries of the same term
 	ask(3, 1, true)
 	save(4, 6, 6)
 	ask(6, 4, false)
 	ask(5, 3, false)
-	for index := uint64(7); index < 7+2*mostTerms; index++ {
+	for index := uint64(7); index < 7+2*maxTerms; index++ {
 		save(index, index, index)
 		ask(index, index, false)
 	}
@@ -283,13 +283,13 @@ func TestACommitIndexAloneIsNotSynced(t *testing.T) {
 	}
 	require.Equal(t, written, s.Metrics().WAL.BytesWritten)
 	require.Equal(t, uint64(1), commit(fs.CrashClone(vfs.CrashCloneCfg{})))
-	// The next entry takes it along, and so does a vote.
+	// The commit index is persisted with the next entry or vote.
 	save(raftpb.Update{State: raftpb.State{Term: 1, Commit: 3}, EntriesToSave: entries(1, 4, 4)})
 	require.Equal(t, uint64(3), commit(fs.CrashClone(vfs.CrashCloneCfg{})))
 	save(raftpb.Update{State: raftpb.State{Term: 1, Commit: 4}})
 	save(raftpb.Update{State: raftpb.State{Term: 2, Vote: 1, Commit: 4}})
 	require.Equal(t, uint64(4), commit(fs.CrashClone(vfs.CrashCloneCfg{})))
-	// So does closing.
+	// Close persists it too.
 	save(raftpb.Update{State: raftpb.State{Term: 2, Vote: 1, Commit: 4}, EntriesToSave: entries(2, 5, 6)})
 	save(raftpb.Update{State: raftpb.State{Term: 2, Vote: 1, Commit: 6}})
 	must(t, s.Close())
@@ -337,7 +337,7 @@ func TestSnapshotAheadOfTheCommitIndex(t *testing.T) {
 	require.Equal(t, uint64(7), state.State.Commit)
 }
 
-func TestListAndRefuse(t *testing.T) {
+func TestListReplicasAndRejectCorruptLogs(t *testing.T) {
 	s := open(t, vfs.NewMem())
 	defer func() { must(t, s.Close()) }()
 	for _, id := range []raftio.NodeInfo{{ShardID: 1 << 40, ReplicaID: 7}, {ShardID: 2, ReplicaID: 1}} {
@@ -364,7 +364,7 @@ func TestListAndRefuse(t *testing.T) {
 	require.ErrorIs(t, err, ErrCorrupt)
 }
 
-func TestBusyIsToldInOrderAndLast(t *testing.T) {
+func TestBusyNotifierDeliversLatestState(t *testing.T) {
 	told := make(chan bool, 100)
 	n := newBusyNotifier(func(b bool) { told <- b })
 	n.set(true)

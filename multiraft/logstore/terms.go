@@ -2,19 +2,19 @@ package logstore
 
 import "slices"
 
-// terms remembers which terms the entries of a replica's log are of. Raft asks for the term of an
-// entry at each election and for each append that reaches behind what it has in memory, and to read
-// it is to read the entry, of up to tens of megabytes: on a busy machine that took longer than the
-// election lasted, time and again.
+// terms caches the terms of a replica's log entries. Raft looks up an entry's term in every
+// election, and for every append that refers to an entry that is no longer in memory. Without the
+// cache, each lookup reads the whole entry, which can be tens of megabytes. On a busy machine, that
+// makes elections time out repeatedly.
 //
-// Terms never fall along a log, so all entries between two of one term are of that term. There is
-// one span for each of the newest terms, in their order.
+// Terms never decrease along a log, so one index range per term is enough. spans holds the ranges
+// of the newest terms, in ascending order.
 type terms struct{ spans []termSpan }
 
 type termSpan struct{ term, first, last uint64 }
 
-// mostTerms bounds the spans: older terms than these are asked for by followers that lag, if ever.
-const mostTerms = 16
+// maxTerms limits the number of cached terms. Only lagging followers need older terms.
+const maxTerms = 16
 
 // of returns the term of an entry, if it is known.
 func (t *terms) of(index uint64) (term uint64, known bool) {
@@ -26,7 +26,7 @@ func (t *terms) of(index uint64) (term uint64, known bool) {
 	return 0, false
 }
 
-// learn takes in an entry of the log.
+// learn records the term of the entry at index.
 func (t *terms) learn(index, term uint64) {
 	i := len(t.spans)
 	for i > 0 && t.spans[i-1].term > term {
@@ -38,12 +38,12 @@ func (t *terms) learn(index, term uint64) {
 		return
 	}
 	t.spans = slices.Insert(t.spans, i, termSpan{term: term, first: index, last: index})
-	if len(t.spans) > mostTerms {
+	if len(t.spans) > maxTerms {
 		t.spans = slices.Delete(t.spans, 0, 1)
 	}
 }
 
-// cut forgets all entries from an index on: others take their place.
+// cut forgets the entries from index on, because they are being overwritten.
 func (t *terms) cut(index uint64) {
 	for n := len(t.spans); n > 0; n-- {
 		s := &t.spans[n-1]

@@ -2,14 +2,14 @@ package logstore
 
 import "fmt"
 
-// A replica that starts reads its log from its newest snapshot on. How much that is, is known here:
-// what was written since.
+// A starting replica reads its log from its newest snapshot on. This file tracks the size of that
+// "unsaved" part, which is durable in the log but not covered by a snapshot.
 
 // Unsaved is the part of a replica's log that its newest snapshot does not contain.
 type Unsaved struct {
 	Shard, Replica uint64
-	// Entries is their number; Bytes is about what they take on disk, and counts overwritten ones
-	// too.
+	// Entries is the number of entries. Bytes estimates their size on disk, including overwritten
+	// entries.
 	Entries uint64
 	Bytes   int64
 }
@@ -17,8 +17,8 @@ type Unsaved struct {
 // UnsavedBytes is the sum of all replicas' unsaved bytes. It is cheap.
 func (s *Store) UnsavedBytes() int64 { return s.unsaved.Load() }
 
-// MostUnsaved returns the replica with the most unsaved bytes among those that ok accepts; none is
-// the zero value.
+// MostUnsaved returns the replica with the most unsaved bytes among those that ok accepts, or the
+// zero value if there is none.
 func (s *Store) MostUnsaved(ok func(shard, replica uint64) bool) Unsaved {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
@@ -48,7 +48,7 @@ func (s *Store) growLocked(r *replica, n int64) {
 	s.unsaved.Add(n)
 }
 
-// shrinkLocked counts off what a snapshot at index contains, as if all entries were of one size.
+// shrinkLocked subtracts the bytes that a snapshot at index covers, assuming entries of equal size.
 func (s *Store) shrinkLocked(r *replica, index uint64) {
 	last, before := r.mu.record.last, r.mu.snapshot
 	left := int64(0)
@@ -58,8 +58,8 @@ func (s *Store) shrinkLocked(r *replica, index uint64) {
 	s.growLocked(r, left-r.mu.unsaved)
 }
 
-// measure tells how many bytes of a replica's log its snapshot does not contain, as far as they are
-// on disk: all of them, when the store was just opened.
+// measure estimates the size of a replica's log after its snapshot. It counts only flushed tables,
+// which hold all entries right after Open.
 func (s *Store) measure(r *replica) (int64, error) {
 	if r.mu.record.last <= r.mu.snapshot {
 		return 0, nil

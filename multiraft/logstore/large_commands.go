@@ -17,29 +17,34 @@ import (
 
 // Large commands
 //
-// Pebble copies a row eight times on its way through the write-ahead log into a table, and writes
-// it to the disk twice or more, only for it to be deleted a moment later. So from level 4 on large
-// commands are filed: written once, into the spool beside the write-ahead log. The row of such an
-// entry has the place instead of the command, and a second row (kindFiled) has the place alone, so
-// that a start finds all places without reading the logs.
+// Pebble copies a row eight times between the write-ahead log and a table, and writes it to disk at
+// least twice, although a log entry is soon deleted. From level 4 on, large commands are therefore
+// "filed": written once to the spool, a set of files next to the write-ahead log. The entry's row
+// then holds the command's location (its place) instead of the command. A second row (kindFiled)
+// holds only the location, so that Open finds all filed commands without scanning the logs.
 //
-//  1. A command is durable before its rows are written, and the two rows come and go in one batch.
-//  2. replica.mu.filed lists the replica's rows of kindFiled, none behind the end of its log, and a
-//     file's live bytes are the sum of those listed. That holds whenever nobody has Store.gate.
-//  3. A file is written anew or removed only by tidy, which has the gate alone, after it has made
-//     durable that no row names it. Who reads an entry has the gate from row to command.
+// Invariants:
+//  1. A command is durable before its rows are written. Its two rows are always written and deleted
+//     in the same batch.
+//  2. Whenever Store.gate is not held, replica.mu.filed lists exactly the replica's kindFiled rows,
+//     none of them beyond the end of its log, and each spool file's live bytes are the sum of the
+//     listed commands in it.
+//  3. Only tidy releases a spool file for reuse or removal. It holds the gate exclusively, and
+//     first makes the deletion of all rows that refer to the file durable. A reader holds the gate
+//     from reading a row until it has read the command.
 //
-// So whenever the process or the machine ends, every row on disk names a command that is whole, and
-// anything else is damage. Since all replicas share the files, a log that is seldom shortened could
-// hold many of them for a few commands: tidy moves those into their rows.
+// After any crash, every row on disk therefore refers to a complete command, and a mismatch means
+// corruption. All replicas share the spool, so a rarely truncated log could pin many files with a
+// few commands. tidy moves such commands back into their rows.
 
 const (
-	// filedBytes is from what length on a command is worth a place.
+	// filedBytes is the minimum size of a command that is written to the spool.
 	filedBytes = 8 << 10
-	// Filing takes one more sync. The commands of one write are worth that from worthBytes on, and
-	// on a slow disk if they are as many as it would write at worthRate in the time of a sync.
-	worthBytes = 128 << 10
-	worthRate  = 200 << 20
+	// Writing to the spool costs an extra sync. A write uses it only if its large commands total at
+	// least worthBytes, and at least the duration of a sync times assumedDiskRate (bytes per
+	// second). The second condition matters on slow disks.
+	worthBytes      = 128 << 10
+	assumedDiskRate = 200 << 20
 )
 
 // filed is an entry whose command is in the spool.
@@ -51,7 +56,8 @@ type filed struct {
 
 func (f filed) release() { f.in.live.Add(-int64(f.place.length)) }
 
-// file writes the large commands of the updates into the spool, in their order: all or none.
+// file writes all large commands of the updates to the spool, and returns their locations in order.
+// It returns nil if the commands should stay in their rows.
 func (s *Store) file(updates []raftpb.Update) ([]filed, error) {
 	var cmds [][]byte
 	var sum int64
@@ -62,9 +68,10 @@ func (s *Store) file(updates []raftpb.Update) ([]filed, error) {
 			}
 		}
 	}
-	// Without syncs a row could outlive a loss of power and its command not.
+	// The spool is not used with NoSync, because a row could survive a power loss without its
+	// command.
 	if sum < worthBytes || s.opts.NoSync || s.opts.Level == nil || s.opts.Level() < version.Level4 ||
-		float64(sum) < worthRate*time.Duration(s.quickest.Load()).Seconds() {
+		float64(sum) < assumedDiskRate*time.Duration(s.quickest.Load()).Seconds() {
 		return nil, nil
 	}
 	s.commits.Begin()
@@ -118,7 +125,8 @@ func (r *replica) releaseLocked(n int) {
 	r.mu.filed = slices.Delete(r.mu.filed, 0, n)
 }
 
-// entry decodes the row of an entry, and fetches its command if that is filed. The gate is held.
+// entry decodes an entry's row, and reads its command from the spool if it is filed. The caller
+// holds the gate.
 func (s *Store) entry(row []byte, index uint64) (raftpb.Entry, error) {
 	row, ok := bytes.CutPrefix(row, []byte{filedMark})
 	if !ok {
@@ -135,7 +143,7 @@ func (s *Store) entry(row []byte, index uint64) (raftpb.Entry, error) {
 	return e, err
 }
 
-// readEntry is entry for a store that is in use, which damage ends as that of a table does.
+// readEntry is like entry, but an unreadable filed command is fatal, as a corrupt table is.
 func (s *Store) readEntry(row []byte, index uint64) (raftpb.Entry, error) {
 	e, err := s.entry(row, index)
 	if err != nil && bytes.HasPrefix(row, []byte{filedMark}) {
@@ -144,7 +152,7 @@ func (s *Store) readEntry(row []byte, index uint64) (raftpb.Entry, error) {
 	return e, err
 }
 
-// openFiled opens the spool in dir, and frees what a former run has left there.
+// openFiled opens the spool in dir, and frees the files that are no longer needed.
 func (s *Store) openFiled(dir string) (err error) {
 	if s.spool, err = openSpool(s.opts.FS, dir, s.opts.MemtableBytes); err != nil {
 		return err
@@ -155,8 +163,8 @@ func (s *Store) openFiled(dir string) (err error) {
 	return s.tidy()
 }
 
-// loadFiled finds the filed entries, and looks whether those are sound that
-// their replicas are about to read.
+// loadFiled rebuilds the replicas' lists of filed entries. It verifies the commands after each
+// replica's snapshot, which the replica will read at startup.
 func (s *Store) loadFiled() error {
 	return s.scan([]byte{kindFiled}, []byte{kindFiled + 1}, func(key, value []byte) (bool, error) {
 		if len(key) != entryKeyLen {
@@ -188,7 +196,8 @@ func (s *Store) loadFiled() error {
 	})
 }
 
-// tidy frees the files that no entry needs, and those that few need if there are many such.
+// tidy frees the spool files that no entry refers to. If the spool is mostly garbage, it first
+// moves the live commands out of the emptiest files.
 func (s *Store) tidy() error {
 	s.gate.Lock()
 	defer s.gate.Unlock()
@@ -216,10 +225,10 @@ func (s *Store) tidy() error {
 	return nil
 }
 
-// makeDurable returns when all that was written before outlives the machine.
+// makeDurable returns once all earlier writes would survive a power loss.
 func (s *Store) makeDurable() error {
 	if s.opts.NoSync {
-		// Tables are synced even so.
+		// Flushed tables are synced even with NoSync.
 		return s.db.Flush()
 	}
 	b := s.db.NewBatch()
@@ -230,7 +239,8 @@ func (s *Store) makeDurable() error {
 	return s.commit(b)
 }
 
-// unfile moves the commands that are needed of a file into their rows. The gate is held alone.
+// unfile moves a spool file's live commands back into their rows. The caller holds the gate
+// exclusively.
 func (s *Store) unfile(file *spoolFile) error {
 	b := s.db.NewBatch()
 	defer b.Close()

@@ -28,7 +28,8 @@ func filingOptions(fs vfs.FS, level version.Level) Options {
 	return Options{Dir: "log", WALDir: "wal", FS: fs, MemtableBytes: smallFile, Level: func() version.Level { return level }}
 }
 
-// openFiling opens a store that takes its disk for a fast one, however busy the machine is.
+// openFiling opens a store that assumes fast syncs, so that it uses the spool even on a busy
+// machine.
 func openFiling(t *testing.T, o Options) *Store {
 	t.Helper()
 	s, err := Open(o)
@@ -37,7 +38,7 @@ func openFiling(t *testing.T, o Options) *Store {
 	return s
 }
 
-// sized is an entry whose command is unlike that of any other.
+// sized returns an entry with a unique command of the given size.
 func sized(shard, term, index uint64, size int) raftpb.Entry {
 	word := fmt.Appendf(nil, "%d/%d/%d ", shard, term, index)
 	return raftpb.Entry{Term: term, Index: index, Key: index, Type: raftpb.EncodedEntry, Cmd: bytes.Repeat(word, size/len(word)+1)[:size]}
@@ -87,7 +88,8 @@ func tailOf(t *testing.T, s *Store, shard uint64) tail {
 	return tail{snapshot.Index, all}
 }
 
-// checkFiled looks at invariants 1 and 2, also for entries that nobody will read.
+// checkFiled checks invariants 1 and 2 of large_commands.go, including for entries that raft no
+// longer reads.
 func checkFiled(t *testing.T, s *Store) {
 	t.Helper()
 	live, listed, rows := map[*spoolFile]int64{}, 0, 0
@@ -114,9 +116,9 @@ func checkFiled(t *testing.T, s *Store) {
 	require.Equal(t, 2*listed, rows)
 }
 
-// TestWhatIsFiled: nothing below level 4, without syncs, or where a further sync costs more than it
-// saves. A log that was begun without is continued with.
-func TestWhatIsFiled(t *testing.T) {
+// The spool is not used below level 4, with NoSync, or if the extra sync costs more than it saves.
+// One log may mix inline and filed commands.
+func TestSpoolUseDependsOnLevelSizeAndSyncCost(t *testing.T) {
 	fs := vfs.NewMem()
 	var want tail
 	for _, c := range []struct {
@@ -151,12 +153,12 @@ func TestWhatIsFiled(t *testing.T) {
 	must(t, s.Close())
 }
 
-// crashSeeds also say how many thirds of what was not synced survive.
+// crashSeeds are random seeds. Each is also the share of unsynced data that survives, in thirds.
 var crashSeeds = []uint64{0, 1, 2, 3}
 
-// TestFiledThroughCrashes loses power in the middle of all that raft does to its log. Each log is
-// then as it was before that step, or after it.
-func TestFiledThroughCrashes(t *testing.T) {
+// TestSpoolStaysConsistentThroughCrashes simulates a power loss during each kind of log operation.
+// Every log must then be in its state from before or after that operation.
+func TestSpoolStaysConsistentThroughCrashes(t *testing.T) {
 	for _, seed := range crashSeeds {
 		rng := rand.New(rand.NewPCG(seed, 1))
 		mem := vfs.NewCrashableMem()
@@ -193,7 +195,7 @@ func TestFiledThroughCrashes(t *testing.T) {
 				*l = tail{l.snapshot + uint64(n), l.entries[n:]}
 				must(t, shorten(s, shard, l.snapshot))
 			case kind == 17:
-				// Perhaps in the middle of a log that is of no use.
+				// Install a snapshot, possibly at an index inside the log that it replaces.
 				*l = tail{snapshot: l.snapshot + 1 + rng.Uint64N(5)}
 				must(t, s.SaveRaftState([]raftpb.Update{{ShardID: shard, ReplicaID: 1, Snapshot: raftpb.Snapshot{Index: l.snapshot, Term: term}}}, 1))
 			case kind == 18:
@@ -224,9 +226,9 @@ func TestFiledThroughCrashes(t *testing.T) {
 	}
 }
 
-// TestAQuietLogHoldsFewFiles, though it has a command in each that a busy one has filled. Both are
-// written and read at the same time.
-func TestAQuietLogHoldsFewFiles(t *testing.T) {
+// A log that is never truncated has one command in each spool file, and a busy log fills the rest.
+// The number of files must stay bounded, while reads, writes and truncations run concurrently.
+func TestUntruncatedLogPinsFewSpoolFiles(t *testing.T) {
 	const rounds = 60
 	fs := vfs.NewCrashableMem()
 	s := openFiling(t, filingOptions(fs, version.Level4))
@@ -267,8 +269,8 @@ func (f freeSpaceFS) GetDiskUsage(string) (vfs.DiskUsage, error) {
 	return vfs.DiskUsage{AvailBytes: f.free, TotalBytes: f.free}, nil
 }
 
-// TestAFullSpoolTakesNoMore until the log is shortened.
-func TestAFullSpoolTakesNoMore(t *testing.T) {
+// A full spool accepts no commands until a log is truncated.
+func TestSpoolStopsGrowingAtItsLimit(t *testing.T) {
 	t.Run("unknown disk", func(t *testing.T) { fillSpool(t, vfs.NewMem(), baseFiles) })
 	t.Run("small disk", func(t *testing.T) { fillSpool(t, freeSpaceFS{vfs.NewMem(), 40 * smallFile}, baseFiles) })
 	t.Run("medium disk", func(t *testing.T) { fillSpool(t, freeSpaceFS{vfs.NewMem(), 40 * smallFile * freeSpaceDivisor}, 40) })
@@ -296,8 +298,8 @@ func fillSpool(t *testing.T, fs vfs.FS, limit int) {
 	must(t, s.Close())
 }
 
-// TestFilesGoBehindTheirRows, also in a run that does not sync its log.
-func TestFilesGoBehindTheirRows(t *testing.T) {
+// A spool file is removed only after the deletion of its rows is durable, even with NoSync.
+func TestSpoolFilesAreRemovedOnlyAfterTheirRows(t *testing.T) {
 	const count = 2 * spareFiles
 	for _, noSync := range []bool{false, true} {
 		fs := vfs.NewCrashableMem()
@@ -322,8 +324,8 @@ func TestFilesGoBehindTheirRows(t *testing.T) {
 	}
 }
 
-// TestDamagedCommandsAreTold by Open, and by a read in a store that is open.
-func TestDamagedCommandsAreTold(t *testing.T) {
+// A corrupt spool file is reported both by a read and by the next Open.
+func TestCorruptSpoolFilesAreReported(t *testing.T) {
 	for name, damage := range damages {
 		t.Run(name, func(t *testing.T) {
 			fs := vfs.NewMem()
@@ -348,8 +350,8 @@ func TestDamagedCommandsAreTold(t *testing.T) {
 	}
 }
 
-// TestACommandThatIsNotDurableGetsNoRow, whichever step of filing fails.
-func TestACommandThatIsNotDurableGetsNoRow(t *testing.T) {
+// If any step of writing a command to the spool fails, its entry must not be stored.
+func TestFailedSpoolWriteStoresNoEntry(t *testing.T) {
 	for _, kind := range []errorfs.OpKind{errorfs.OpOpen, errorfs.OpFileWriteAt, errorfs.OpFileSyncData} {
 		s := openFiling(t, filingOptions(errorfs.Wrap(vfs.NewMem(), errorfs.InjectorFunc(func(op errorfs.Op) error {
 			if op.Kind == kind && strings.HasSuffix(op.Path, spoolSuffix) {
