@@ -11,7 +11,7 @@ import (
 	"github.com/kvd-io/kvd/internal/process"
 )
 
-// BenchmarkRoundTrip measures a frame there and one back, and a stream of them.
+// BenchmarkRoundTrip measures echoed frames, with different numbers of frames in flight.
 func BenchmarkRoundTrip(b *testing.B) {
 	n := newTestNet(b)
 	a, z := n.member(1, nil), n.member(2, nil)
@@ -48,8 +48,7 @@ func BenchmarkRoundTrip(b *testing.B) {
 	}
 }
 
-// BenchmarkCallers measures frames that are answered, for callers that each wait for their answer
-// before they send again.
+// BenchmarkCallers measures concurrent callers that each wait for a response before sending again.
 func BenchmarkCallers(b *testing.B) {
 	n := newTestNet(b)
 	a, z := n.member(1, nil), n.member(2, nil)

@@ -24,8 +24,8 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// Metadata that every call among members carries. TLS is what authenticates; these catch wrong
-// clusters and stale peer URLs.
+// Metadata keys of every gRPC call between members. They detect a wrong cluster or a stale peer
+// URL. Authentication is left to TLS.
 const (
 	metaCluster = "kvd-cluster"
 	metaFrom    = "kvd-from"
@@ -140,8 +140,8 @@ func (b *bulk) conn(to uint64) (*grpc.ClientConn, error) {
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(MaxFrame), grpc.MaxCallSendMsgSize(MaxFrame)),
 		grpc.WithInitialWindowSize(bulkWindow), grpc.WithInitialConnWindowSize(bulkConnWindow),
 		grpc.WithConnectParams(grpc.ConnectParams{
-			// The longest pause is short, because none can be ended when the member shows that it
-			// is alive: ResetConnectBackoff reads a map that gRPC writes meanwhile.
+			// Keep the maximum backoff short, because it cannot be reset when the member returns:
+			// ResetConnectBackoff has a data race on a map inside gRPC.
 			Backoff:           backoff.Config{BaseDelay: 50 * time.Millisecond, Multiplier: 1.6, Jitter: 0.2, MaxDelay: bulkBackoff},
 			MinConnectTimeout: handshakeTimeout,
 		}),
@@ -172,7 +172,7 @@ func (b *bulk) disconnect(member uint64) {
 	}
 }
 
-// admit decides on a call by its header, before its message is read.
+// admit accepts or rejects a call based on its header, before its message is read.
 func (b *bulk) admit(ctx context.Context, call *tap.Info) (context.Context, error) {
 	if slices.Contains(b.m.cfg.Open, call.FullMethodName) {
 		return ctx, nil
@@ -184,7 +184,8 @@ func (b *bulk) admit(ctx context.Context, call *tap.Info) (context.Context, erro
 	return context.WithValue(ctx, memberKey{}, from), nil
 }
 
-// check is the gRPC counterpart of judge.
+// check applies the checks of the mesh handshake (judge) to a gRPC call's metadata, and returns the
+// caller's member ID.
 func (b *bulk) check(ctx context.Context) (from uint64, err error) {
 	md, _ := metadata.FromIncomingContext(ctx)
 	cluster, err1 := parseID(md, metaCluster)
@@ -222,8 +223,8 @@ func levelOf(md metadata.MD) version.Level {
 	return version.Level(level)
 }
 
-// handedOver are the server's credentials: TLS was done before it was handed a connection. They
-// show calls which one they came on.
+// handedOver is the gRPC server's transport credentials. It does no handshake, because the peer
+// listener has already done TLS. It only lets a call find its connection (connOf).
 type handedOver struct {
 	credentials.TransportCredentials
 }
@@ -269,7 +270,7 @@ func parseID(md metadata.MD, key string) (uint64, error) {
 	return id, nil
 }
 
-// handedListener is a listener whose connections are handed to it.
+// handedListener passes connections that the peer listener has accepted to the gRPC server.
 type handedListener struct {
 	conns chan net.Conn
 	once  sync.Once

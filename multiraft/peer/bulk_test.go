@@ -86,7 +86,7 @@ func TestMutualTLS(t *testing.T) {
 	checkGRPC(t, a, b)
 
 	for name, adjust := range map[string]func(*Config){
-		// Trusts the cluster, but its own certificate is of another authority.
+		// This member trusts the cluster's CA, but its own certificate is from another CA.
 		"foreign certificate": mutualTLS(t, other, ca),
 		"no certificate":      func(c *Config) { c.ClientTLS = &tls.Config{RootCAs: ca.Pool} },
 		"plaintext":           nil,

@@ -36,8 +36,8 @@ func (m *Mesh) certified(conn net.Conn, from uint64) error {
 	return nil
 }
 
-// ownerOf returns the member that a certificate belongs to if it cannot be that of another one,
-// which claims it; else 0. Of several members on one host it is the one with the lowest id.
+// ownerOf returns 0 if the member with the ID claimed may use cert. Otherwise it returns the member
+// that cert belongs to, or the lowest ID if several match.
 func ownerOf(cert *x509.Certificate, claimed uint64, members iter.Seq2[uint64, []string]) uint64 {
 	owner, listed := uint64(0), false
 	for member, urls := range members {
@@ -51,7 +51,7 @@ func ownerOf(cert *x509.Certificate, claimed uint64, members iter.Seq2[uint64, [
 		}
 	}
 	if !listed {
-		return 0 // where it is at home is not known here
+		return 0 // the claimed member's peer URLs are unknown
 	}
 	return owner
 }

@@ -16,7 +16,7 @@ import (
 	"github.com/kvd-io/kvd/internal/testcert"
 )
 
-func TestWhoseCertificate(t *testing.T) {
+func TestCertificateOwner(t *testing.T) {
 	ca := testcert.NewCA(t, "authority")
 	names := map[uint64][]string{
 		1: {"https://m1.example:2380"}, 2: {"https://m2.example:2380"}, 3: {"https://m3.example:2380", "https://10.0.0.3:2380"},
@@ -45,8 +45,8 @@ func TestWhoseCertificate(t *testing.T) {
 	}
 }
 
-// TestCertificateOfAnotherMember: with a certificate that is good for a member, nobody speaks for
-// another one, neither on the mesh nor by gRPC; one for all members still does for all.
+// One member's certificate cannot be used by another member, on the mesh or over gRPC. A
+// certificate that names the hosts of both is accepted.
 func TestCertificateOfAnotherMember(t *testing.T) {
 	ca := testcert.NewCA(t, "authority")
 	own, shared := ca.Issue(t, "member", "127.0.0.1").Certificate, ca.Issue(t, "member", "127.0.0.1", "m3.example").Certificate
@@ -85,9 +85,8 @@ func TestCertificateOfAnotherMember(t *testing.T) {
 	}
 }
 
-// TestStrangersSayLittle: before a member was let in on it, a connection of gRPC is not read for
-// long.
-func TestStrangersSayLittle(t *testing.T) {
+// A gRPC connection may send only maxStrangerBytes until a member's call has been admitted on it.
+func TestNonMemberGRPCTrafficIsLimited(t *testing.T) {
 	n := newTestNet(t)
 	b := n.member(2, func(c *Config) { c.Open = []string{grpc_health_v1.Health_Check_FullMethodName} })
 	grpc_health_v1.RegisterHealthServer(b.Registrar(), whoami{})

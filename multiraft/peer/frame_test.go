@@ -12,7 +12,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-func TestFramesSurviveAnyCutting(t *testing.T) {
+func TestFramesSurvivePartialReads(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		payloads := rapid.SliceOfN(rapid.SliceOfN(rapid.Byte(), 0, 3*readBuffer), 0, 8).Draw(t, "payloads")
 		var stream []byte
@@ -39,7 +39,7 @@ func TestFramesSurviveAnyCutting(t *testing.T) {
 	})
 }
 
-func TestACutFrameIsNotACleanEnd(t *testing.T) {
+func TestTruncatedFrameIsUnexpectedEOF(t *testing.T) {
 	full := appendFrame(nil, frameData, []byte("payload"))
 	for n := 1; n < len(full); n++ {
 		_, _, err := newFrameReader(bytes.NewReader(full[:n]), MaxFrame).next()
@@ -47,7 +47,7 @@ func TestACutFrameIsNotACleanEnd(t *testing.T) {
 	}
 }
 
-func TestALengthAloneReservesNoMemory(t *testing.T) {
+func TestLargeFrameHeaderDoesNotGrowBuffer(t *testing.T) {
 	b := []byte{0x04, 0, 0, 0, 0, 0, 0, 0}
 	fr := newFrameReader(bytes.NewReader(b), MaxFrame)
 	_, _, err := fr.next()

@@ -15,8 +15,8 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// A member of the first release, which says nothing of levels, is let in until the cluster's level
-// rises, and is told what to do from then on.
+// A member of the first release sends no level. It is accepted until the cluster's level rises, and
+// is then told to upgrade.
 func TestMembersBelowTheLevelAreRefused(t *testing.T) {
 	n := newTestNet(t)
 	var level atomic.Uint32
@@ -60,7 +60,7 @@ func TestMembersBelowTheLevelAreRefused(t *testing.T) {
 	require.NoError(t, call(metaLevel, "1"))
 	connect(t, b, a, ChannelRequest)
 
-	// Nor does this member talk to one that answers like the first release.
+	// Outgoing connections to a member of the first release fail too.
 	n.set(3, silentListener(t, 3))
 	refused := refusal(t, b, 3)
 	require.True(t, refused.TooOld())

@@ -20,7 +20,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 const testCluster = 0xc1
 
-// net of meshes on loopback, whose addresses are known to each other.
+// testNet is a set of meshes on loopback that know each other's addresses.
 type testNet struct {
 	t  testing.TB
 	mu sync.Mutex

@@ -34,9 +34,10 @@ type Mesh struct {
 	handlers [numChannels]atomic.Pointer[Handler]
 	// remotes is copied on write, so that Send finds a member without a lock.
 	remotes atomic.Pointer[map[uint64]*remote]
-	// maxPending is maxPendingBytes but for tests.
+	// maxPending is maxPendingBytes, unless a test overrides it.
 	maxPending int
-	// unidentified bounds connections before their handshake.
+	// unidentified is a semaphore that limits the connections that have not finished their
+	// handshake.
 	unidentified chan struct{}
 	// relaying counts the connections that this member relays for others.
 	relaying atomic.Int64
@@ -57,12 +58,12 @@ type remote struct {
 	in  [numChannels]incomingSlot
 	way way
 	rtt atomic.Int64
-	// rtts are all round trips; the counters are what Status shows.
+	// rtts is the histogram of round-trip times. Status reports it and the following counters.
 	rtts                     *histogram.Histogram
 	sent, received, failures atomic.Uint64
 }
 
-// The bounds are etcd's.
+// The histogram buckets match etcd's.
 const (
 	lowestRTT  = 100 * time.Microsecond
 	rttBuckets = 16
@@ -131,25 +132,24 @@ func (m *Mesh) MemberID() uint64 { return m.cfg.MemberID }
 // ClusterID returns the cluster's id.
 func (m *Mesh) ClusterID() uint64 { return m.cfg.ClusterID }
 
-// Handle sets what takes the frames of a channel. Until it is set, other members cannot connect to
+// Handle sets the handler for a channel's frames. Until it is set, other members cannot connect to
 // that channel.
 func (m *Mesh) Handle(ch Channel, h func(from uint64, frame []byte)) {
 	handler := Handler(h)
 	m.handlers[ch].Store(&handler)
 }
 
-// NotifyDown adds a function that is called each time a connection with a member is lost, in either
-// direction. Whatever was in flight on that channel is of unknown fate: requests may have arrived,
-// answers may be lost.
+// NotifyDown registers a callback for the loss of a connection to or from a member. The outcome of
+// everything in flight on that channel is unknown: requests may have arrived, and responses may be
+// lost.
 func (m *Mesh) NotifyDown(f func(member uint64, ch Channel)) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.mu.down = append(m.mu.down, f)
 }
 
-// NotifyAccepted adds a function that is called each time a connection of another member is
-// accepted, before that member learns that it stands: what this member has sent until then was sent
-// before any frame of the connection.
+// NotifyAccepted registers a callback for each accepted connection. It runs before the other member
+// learns that the connection is established, and so before that member can send a frame on it.
 func (m *Mesh) NotifyAccepted(f func(member uint64, ch Channel)) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -160,7 +160,7 @@ func (m *Mesh) notifyAccepted(member uint64, ch Channel) { m.notify(&m.mu.accept
 
 func (m *Mesh) notifyDown(member uint64, ch Channel) { m.notify(&m.mu.down, member, ch) }
 
-// notify calls all of a list that mu guards, without holding it.
+// notify calls each callback in a list that mu guards, without holding mu during the calls.
 func (m *Mesh) notify(list *[]func(member uint64, ch Channel), member uint64, ch Channel) {
 	m.mu.Lock()
 	all := *list
@@ -202,8 +202,8 @@ func (m *Mesh) WaitConnected(ctx context.Context, to uint64, ch Channel) error {
 	return o.wait(ctx)
 }
 
-// Connected returns since when there has been an outgoing connection to the member. Where there is
-// none it has one dialled, and returns ErrNotConnected or ErrClosed. It does not block.
+// Connected returns when the outgoing connection to a member was established. If there is none, it
+// starts a dial and returns ErrNotConnected, or ErrClosed after Close. It does not block.
 func (m *Mesh) Connected(to uint64, ch Channel) (since time.Time, err error) {
 	o, err := m.outgoing(to, ch)
 	if err != nil {
@@ -290,13 +290,13 @@ func (r *remote) status() Status {
 // reached reports whether this member can reach the other one, and since when without interruption.
 // The first dial of a channel affects neither result.
 func (r *remote) reached() (connected bool, since time.Time, err error) {
-	var first, mended, lost time.Time
+	var first, reconnected, lost time.Time
 	down := false
 	for _, o := range r.out {
 		l := o.link()
 		switch {
 		case l.failed && l.up:
-			mended = latest(mended, l.since)
+			reconnected = latest(reconnected, l.since)
 		case l.failed:
 			down = true
 			lost = earliest(lost, l.since)
@@ -308,8 +308,8 @@ func (r *remote) reached() (connected bool, since time.Time, err error) {
 	switch {
 	case down:
 		return false, lost, err
-	case !mended.IsZero():
-		return true, mended, nil
+	case !reconnected.IsZero():
+		return true, reconnected, nil
 	}
 	return !first.IsZero(), first, nil
 }
@@ -321,7 +321,7 @@ func latest(a, b time.Time) time.Time {
 	return a
 }
 
-// earliest leaves out times that are zero.
+// earliest returns the earlier of two times, ignoring zero values.
 func earliest(a, b time.Time) time.Time {
 	if a.IsZero() || (b.Before(a) && !b.IsZero()) {
 		return b
@@ -399,7 +399,7 @@ func (m *Mesh) begin() bool {
 	return true
 }
 
-// logRefusal logs a refusal once per change of its text.
+// logRefusal logs a rejected connection as a warning, or at debug level if the reason is unchanged.
 func (m *Mesh) logRefusal(member uint64, direction, reason string, fields ...zap.Field) {
 	m.mu.Lock()
 	key := direction + reason

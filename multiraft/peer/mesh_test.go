@@ -55,7 +55,7 @@ func TestFramesArriveInOrderOnEveryChannel(t *testing.T) {
 
 func TestLargeFramesBothWays(t *testing.T) {
 	n := newTestNet(t)
-	// Handling such frames may take a slow machine longer than a connection may stand still.
+	// On a slow machine, handling such frames may take longer than the default DeadAfter.
 	patient := func(c *Config) { c.DeadAfter = time.Minute }
 	a, b := n.member(1, patient), n.member(2, patient)
 	big := bytes.Repeat([]byte("0123456789abcdef"), 40<<16)
@@ -108,7 +108,7 @@ func TestReconnectAfterRestartUnderAnotherAddress(t *testing.T) {
 	require.Equal(t, "hello", <-got)
 }
 
-func TestRefusals(t *testing.T) {
+func TestHandshakeRejections(t *testing.T) {
 	for _, tc := range []struct {
 		name   string
 		adjust func(*Config)
@@ -172,12 +172,12 @@ func TestANewConnectionReplacesTheOldOne(t *testing.T) {
 	_, err := readReply(first)
 	require.NoError(t, err)
 	eventually(t, "the member is connected", func() bool { return a.Peers()[0].Incoming == 1 })
-	// What the old connection had not handed over yet would go with it.
+	// Wait until the first frame has reached the handler. Otherwise it could be dropped with the
+	// old connection.
 	<-entered
 	second := open(2)
-	// The old connection is closed at once, but the new one waits for the handler that still runs
-	// on behalf of the old one. Whether its end shows as an end or as a reset depends on what was
-	// still unread.
+	// The old connection is closed immediately, but the new one waits for the old one's handler.
+	// The read ends with EOF or a reset, depending on unread data, so ignore the error.
 	_, _ = io.Copy(io.Discard, first)
 	require.Empty(t, got)
 	close(release)
@@ -188,7 +188,7 @@ func TestANewConnectionReplacesTheOldOne(t *testing.T) {
 	require.Equal(t, statusOK, r.status)
 }
 
-// silentListener accepts, says yes to the handshake, and then neither reads nor writes.
+// silentListener accepts connections and their handshakes, and then neither reads nor writes.
 func silentListener(t *testing.T, member uint64) string {
 	return listen(t, func(c net.Conn) {
 		var magic [magicLen]byte
@@ -201,7 +201,7 @@ func silentListener(t *testing.T, member uint64) string {
 	})
 }
 
-func TestAStalledPeerIsGivenUpAndTheBacklogIsBounded(t *testing.T) {
+func TestStalledPeerIsDisconnectedAndBacklogIsBounded(t *testing.T) {
 	n := newTestNet(t)
 	a := n.member(1, func(c *Config) { c.Heartbeat, c.DeadAfter = 50*time.Millisecond, time.Second })
 	a.maxPending = 4 << 20
@@ -218,7 +218,7 @@ func TestAStalledPeerIsGivenUpAndTheBacklogIsBounded(t *testing.T) {
 			sent++
 			require.LessOrEqual(t, sent, 32)
 		case errors.Is(err, ErrNotConnected):
-			// A machine that stalls has the watchdog end the connection before.
+			// On a slow machine, the watchdog may close the connection before the backlog is full.
 			require.NoError(t, a.WaitConnected(testContext(t), 2, ChannelRaft))
 			sent = 0
 		default:
@@ -234,13 +234,13 @@ func TestAStalledPeerIsGivenUpAndTheBacklogIsBounded(t *testing.T) {
 	<-down
 }
 
-func TestASilentSenderIsGivenUp(t *testing.T) {
+func TestSilentIncomingConnectionIsClosed(t *testing.T) {
 	n := newTestNet(t)
 	a := n.member(1, func(c *Config) { c.Heartbeat, c.DeadAfter = 50*time.Millisecond, 200*time.Millisecond })
 	a.Handle(ChannelRaft, ignore)
 	require.NoError(t, a.Start())
 	var c net.Conn
-	// A machine that stands still may let the time for the hello pass, too.
+	// Retry, because the handshake itself may time out on a slow machine.
 	eventually(t, "a hello is taken", func() bool {
 		var err error
 		c, err = net.Dial("tcp", strings.TrimPrefix(n.addresses(1)[0], "http://"))
@@ -303,15 +303,14 @@ func TestCloseEndsWaiters(t *testing.T) {
 	require.ErrorIs(t, a.Send(2, ChannelRaft, nil), ErrClosed)
 }
 
-func TestConfigurationIsCheckedAtOnce(t *testing.T) {
+func TestNewReportsAllConfigErrors(t *testing.T) {
 	_, err := New(Config{})
 	require.ErrorContains(t, err, "cluster id is zero")
 	require.ErrorContains(t, err, "member id is zero")
 }
 
-// TestSinceWhenAMemberIsReached: a channel that is dialled for the first time is no break, whatever
-// comes of it within its first try; a connection that was lost is one.
-func TestSinceWhenAMemberIsReached(t *testing.T) {
+// Status.Since is reset by a lost connection, but not by the first dial of another channel.
+func TestConnectedSinceResetsOnlyAfterConnectionLoss(t *testing.T) {
 	n := newTestNet(t)
 	a, b := n.member(1, nil), n.member(2, nil)
 	b.Handle(ChannelRaft, ignore)
@@ -323,7 +322,7 @@ func TestSinceWhenAMemberIsReached(t *testing.T) {
 	require.True(t, first.Connected)
 	require.False(t, first.Since.IsZero())
 
-	// The next one is on its way from here on.
+	// This starts the first dial of the second channel.
 	require.ErrorIs(t, a.Send(2, ChannelRequest, nil), ErrNotConnected)
 	require.True(t, a.Peers()[0].Connected)
 	connect(t, a, b, ChannelRequest)

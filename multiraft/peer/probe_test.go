@@ -7,8 +7,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// A probe learns what a member would be told, is answered before the member is ready for frames,
-// and leaves nothing behind.
+// A probe gets the same rejections as a member, works before any handler is set, and leaves no
+// connection behind.
 func TestProbe(t *testing.T) {
 	n := newTestNet(t)
 	m := n.member(2, func(c *Config) {

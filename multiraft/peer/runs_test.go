@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// run is one run of a process on a data directory.
+// run simulates a process start on a data directory, and returns its Runs and incarnation.
 func run(t *testing.T, dir string, chance uint64) (*Runs, uint64) {
 	t.Helper()
 	r, err := OpenRuns(filepath.Join(dir, "runs.json"))
@@ -22,7 +22,7 @@ func TestRunsOfADirectoryAreCounted(t *testing.T) {
 	_, first := run(t, dir, 1<<62|7)
 	require.Equal(t, uint64(1), runOf(first))
 	require.Zero(t, first>>63)
-	// Nobody has heard of that one: the next has its number.
+	// The first run never contacted another member, so the next run reuses its number.
 	mine, first := run(t, dir, 8)
 	require.Equal(t, uint64(1), runOf(first))
 	require.NoError(t, mine.introduce())
@@ -59,9 +59,9 @@ func TestRunsOfADirectoryAreCounted(t *testing.T) {
 	run(t, dir, 1)
 }
 
-// A member that is at work keeps its place against a copy; one that has ended does not, and must
-// not come back on an older image.
-func TestOneRunOfAMemberAtATime(t *testing.T) {
+// While a member is running, a second process on a copy of its directory is rejected. After it
+// stops, it can restart, but not from an older copy.
+func TestClonedOrOutdatedMemberIsRejected(t *testing.T) {
 	n := newTestNet(t)
 	began := func(id uint64, r *Runs, incarnation uint64, outlived func(error)) *Mesh {
 		m := n.member(id, func(c *Config) { c.Runs, c.Incarnation, c.OnOutlived = r, incarnation, outlived })
@@ -101,7 +101,7 @@ func TestOneRunOfAMemberAtATime(t *testing.T) {
 	older, outlived := start(t.TempDir(), 4)
 	require.ErrorIs(t, older.Send(1, ChannelRaft, nil), ErrNotConnected)
 	require.ErrorIs(t, <-outlived, ErrOutlived)
-	// Nor does the other side take its answers.
+	// Member 1 also rejects the outdated run when it dials that run itself.
 	require.ErrorIs(t, a.Send(2, ChannelRequest, nil), ErrNotConnected)
 	eventually(t, "the answer is refused", func() bool {
 		return slices.ContainsFunc(a.Peers(), func(s Status) bool {

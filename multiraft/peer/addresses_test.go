@@ -14,8 +14,8 @@ import (
 	"google.golang.org/grpc/health/grpc_health_v1"
 )
 
-// listen opens a port on which something else than a member answers. Its connections stay open
-// unless answer closes them.
+// listen starts a fake server that calls answer with each connection, and returns its URL.
+// Connections stay open unless answer closes them.
 func listen(t *testing.T, answer func(net.Conn)) string {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
@@ -42,8 +42,8 @@ func listen(t *testing.T, answer func(net.Conn)) string {
 	return "http://" + l.Addr().String()
 }
 
-// TestMembersAreFoundAtAnyOfTheirURLs: whatever else answers at the first ones, and the URL that
-// leads to the member is the first one from then on, for gRPC as well.
+// A member is found even if other servers respond at its first URLs. The working URL is then tried
+// first, also for gRPC.
 func TestMembersAreFoundAtAnyOfTheirURLs(t *testing.T) {
 	n := newTestNet(t)
 	wrong := []string{
@@ -78,9 +78,9 @@ func TestMembersAreFoundAtAnyOfTheirURLs(t *testing.T) {
 	checkGRPC(t, a, b)
 }
 
-// TestGRPCLeavesWhoeverElseAnswers: a connection to somebody else that answers at a peer URL ends
-// once the mesh has found the member.
-func TestGRPCLeavesWhoeverElseAnswers(t *testing.T) {
+// A gRPC connection to the wrong member is closed once the mesh has found the right one at another
+// URL.
+func TestGRPCRedialsAfterReachingWrongMember(t *testing.T) {
 	n := newTestNet(t)
 	a, b, other := n.member(1, nil), n.member(2, nil), n.member(9, nil)
 	for _, m := range []*Mesh{b, other} {
@@ -104,9 +104,9 @@ func TestGRPCLeavesWhoeverElseAnswers(t *testing.T) {
 	eventually(t, "gRPC leads to the member", func() bool { return strings.Contains(ask().Error(), "1 true") })
 }
 
-// TestAMemberSaysWhereItIs: a member that the list has at its former address is called back at the
-// one that it says.
-func TestAMemberSaysWhereItIs(t *testing.T) {
+// If the member list has an outdated URL, a member is dialed at the URL that its handshake
+// announces.
+func TestMemberIsDialedAtAnnouncedURL(t *testing.T) {
 	n := newTestNet(t)
 	a := n.member(1, nil)
 	a.Handle(ChannelRaft, ignore)
@@ -124,13 +124,13 @@ func TestAMemberSaysWhereItIs(t *testing.T) {
 	connect(t, a, b, ChannelRequest)
 	require.Equal(t, now, b.Peers()[0].ReachedAt)
 
-	// Who is no member is not called, whatever it says.
+	// Announced URLs are ignored for an ID that is not in the member list.
 	n.set(2)
 	require.Empty(t, a.urls(2))
 }
 
-// TestALikelierURLIsTriedAtOnce: also while another one is being dialled that gets no answer.
-func TestALikelierURLIsTriedAtOnce(t *testing.T) {
+// A newly preferred URL is dialed immediately, even while the dial of another URL hangs.
+func TestPreferredURLInterruptsHangingDial(t *testing.T) {
 	n := newTestNet(t)
 	a, b := n.member(1, nil), n.member(2, nil)
 	b.Handle(ChannelRaft, ignore)
@@ -149,9 +149,9 @@ func TestALikelierURLIsTriedAtOnce(t *testing.T) {
 	require.Zero(t, r.failures.Load(), "nothing has failed")
 }
 
-// TestARunThatHasEndedIsLeft: a machine that is gone closes no connection. The next run of its
-// member tells that the former one has ended.
-func TestARunThatHasEndedIsLeft(t *testing.T) {
+// A machine that dies closes no connections. The handshake of the member's next run must close the
+// connections to the previous run.
+func TestPeerRestartClosesStaleConnection(t *testing.T) {
 	n := newTestNet(t)
 	a := n.member(1, func(c *Config) { c.DeadAfter = time.Minute })
 	a.Handle(ChannelRaft, ignore)

@@ -23,7 +23,7 @@ type way struct {
 	// announced are the URLs in the member's last handshake. from is its source address, if useful.
 	announced []string
 	from      netip.Addr
-	// found is the URL at which the member itself answered last.
+	// found is the URL at which the member last responded.
 	found string
 	// bulk is the gRPC connection below TLS, whose Close never blocks, and bulkAt is its URL.
 	// Another process may listen there, so turn rotates the first URL until the member is found.
@@ -114,7 +114,7 @@ func (w *way) rank(raw string) int {
 func (m *Mesh) recordAnnounced(r *remote, h hello, from net.Addr) {
 	r.way.Lock()
 	r.way.announced, r.way.from = h.urls, netip.Addr{}
-	// Members on one machine have many addresses, and call each other from any of them.
+	// Ignore a loopback source address: members on one machine may connect from any of them.
 	if tcp, ok := from.(*net.TCPAddr); ok && !tcp.IP.IsLoopback() {
 		r.way.from = tcp.AddrPort().Addr().Unmap().WithZone("")
 	}

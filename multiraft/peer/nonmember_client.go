@@ -10,15 +10,15 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 )
 
-// Ask makes a gRPC connection to the peer port at a URL, for a process that is no member yet: only
-// methods of Config.Open are served on it. clientTLS is used for https and unixs URLs. The caller
-// closes the connection.
+// Ask creates a gRPC connection to the peer port at url, for a process that is not a member yet.
+// Only the methods in Config.Open are served on it. clientTLS is used for https and unixs URLs. The
+// caller must close the connection.
 func Ask(url string, clientTLS *tls.Config) (*grpc.ClientConn, error) {
 	if _, _, _, err := parseURL(url, clientTLS != nil); err != nil {
 		return nil, err
 	}
 	c, err := grpc.NewClient("passthrough:///"+url,
-		// The connection is secured by the dialler itself, as among members.
+		// dialURL sets up TLS itself, as it does between members.
 		grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return dialURL(ctx, url, clientTLS) }),
 		grpc.WithNoProxy(),
