@@ -9,61 +9,57 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
-// Absorbing history into a store that goes on
+// Absorbing a neighbor's history during a merge
 //
-// A shard that takes over a neighbour's keys gets their history as Versions
-// delivers it: all that there is from some revision on, and of each key the one
-// version before that which was valid then. It is staged, in many batches, while
-// the store goes on, and then absorbed by one that is small: the rows lie where
-// they belong from the beginning, outside of the keys that anybody asks the store
-// for. Until then it can be thrown away, to be staged again or not.
+// A shard that takes over a neighbor's keys receives their history in the form that Versions
+// produces: every version from some revision on, plus the version of each key that was current at
+// that revision. The history is staged in many batches while the store keeps serving, and is then
+// absorbed by one small batch. Absorbing moves no data: staged rows are written to their final
+// place, which is outside the span that callers read. Until then, the staged history can be
+// discarded, and staged again.
 //
-//   - Revisions of what is staged lie before, between and behind the store's own.
-//     So the order that Put insists on does not hold, and the revision index gets
-//     entries in its middle.
-//   - Nothing is collected while something is staged: of a history that is there in
-//     part it cannot be told what a deletion supersedes, and the end of a pass throws
-//     away index entries of which it has never seen the keys. Staging begins, is
-//     dropped and is absorbed with collection held off.
-//   - Collection may be past some of what is absorbed. It begins again where the
-//     staged history begins: to do a part again does no harm.
-//   - The span may have been the store's own once, and was dropped. What the drop
-//     left in the revision index is no longer to be swept away: whoever got the keys
-//     then got their history, and it has come down to the neighbour. So an entry at or
-//     above the neighbour's compaction revision is the neighbour's too, and one below is
-//     removed with all the others below the compaction revision. The same goes for what
-//     was staged before and is staged again.
-//   - Counters take the span for empty while it is staged, and nobody counts beyond
-//     its start meanwhile (the fence of counters). How many live keys it has once it is
-//     absorbed is found out by whoever counts them first.
+//   - Staged revisions interleave with the store's own. Staging therefore ignores the revision
+//     order that Put enforces, and inserts entries into the middle of the revision index.
+//   - Garbage collection pauses while history is staged. With partial history it cannot know which
+//     versions a tombstone supersedes, and the end of a pass would delete index entries whose keys
+//     it has not visited. Batches that begin, discard or absorb staged history hold the collection
+//     lock.
+//   - Garbage collection may already have passed some of the absorbed revisions. It restarts at the
+//     first staged revision, which is safe because collection is idempotent.
+//   - The store may have held the span earlier and dropped it. Staging cancels the sweep of that
+//     span's index entries, because the neighbor has inherited the same history. A leftover entry
+//     at or above the neighbor's compaction revision is valid again, and garbage collection removes
+//     the older ones. The same applies to a span that is staged a second time.
+//   - The key counters treat the span as empty while it is staged, and no bucket crosses its bounds
+//     (the fence in counters). The first count after absorbing scans the span.
 
-// staged is what a store has staged: the history of span from revision begin on, newest being the
-// largest revision.
+// staged describes a store's staged history: the versions of span from revision begin on. newest is
+// the largest revision staged so far.
 type staged struct {
 	span          keyspace.Span
 	begin, newest int64
 }
 
-// stageStep is what a batch does to what is staged.
+// stageStep is the staging operation that a batch performs.
 type stageStep uint8
 
 const (
 	stageBegins stageStep = iota + 1
-	stageGoesOn
+	stageContinues
 	stageDropped
 	stageAbsorbed
 )
 
-// staging is what a batch stages, drops or absorbs.
+// staging is a batch's staging operation, and the staged history that it applies to.
 type staging struct {
 	staged
 	step stageStep
 }
 
-// Stage begins to take in the history of a span that the store has no key of, as
-// it was kept elsewhere from revision begin on. What was staged of it before is thrown
-// away. The caller adds all of it with StageVersion, in this batch and later ones, and
-// calls neither Put nor DropSpan in the same batches.
+// Stage starts to stage another store's history of span, from revision begin on. This store must
+// have no keys in span. Rows from an earlier attempt are discarded. The caller adds the history
+// with StageVersion, in this batch and later ones, and must not call Put or DropSpan in those
+// batches.
 func (b *Batch) Stage(span keyspace.Span, begin int64) {
 	if b.err != nil {
 		return
@@ -77,7 +73,7 @@ func (b *Batch) Stage(span keyspace.Span, begin int64) {
 	case before != nil && !before.span.Equal(span):
 		b.err = fmt.Errorf("mvcc: stage %v while %v is staged", span, before.span)
 	default:
-		b.err = b.firstChange("Stage")
+		b.err = b.checkFirstChange("Stage")
 	}
 	if b.err != nil {
 		return
@@ -89,23 +85,24 @@ func (b *Batch) Stage(span keyspace.Span, begin int64) {
 	}
 	b.staging = &staging{staged: staged{span: span.Clone(), begin: begin}, step: stageBegins}
 	if before != nil {
-		// What the revision index says of it stays, and is collected in the end.
+		// The earlier attempt's index entries remain. Keep its revision range, so that they are
+		// eventually removed.
 		b.staging.begin, b.staging.newest = min(begin, before.begin), before.newest
 	}
-	// The counters of before say nothing about the data of after it.
+	// Count this as a drop, which invalidates earlier key counts.
 	b.meta.drops++
 }
 
-// StageVersion adds a version to what is staged. newest says that its key has no later one so far,
-// and detach names the lease that it takes the key from, zero for none. A version may come again,
-// as long as all newer ones of its key do so after it: where a revision has several of a key, the
-// last one comes last. The bytes are copied.
+// StageVersion adds a version to the staged history. newest is true if the key has no later version
+// so far. detach is the lease that the version detaches the key from, or 0. A version may be staged
+// again if all newer versions of its key are staged again after it. If one revision changes a key
+// several times, the last change must be staged last. The bytes are copied.
 func (b *Batch) StageVersion(v *Version, newest bool, detach int64) {
 	if b.err != nil {
 		return
 	}
 	if b.staging == nil {
-		if b.err = b.goOn(stageGoesOn, "StageVersion"); b.err != nil {
+		if b.err = b.continueStaging(stageContinues, "StageVersion"); b.err != nil {
 			return
 		}
 	}
@@ -139,7 +136,7 @@ func (b *Batch) StageVersion(v *Version, newest bool, detach int64) {
 
 func (b *Batch) checkStaged(v *Version) error {
 	switch s := b.staging; {
-	case s.step != stageBegins && s.step != stageGoesOn:
+	case s.step != stageBegins && s.step != stageContinues:
 		return errors.New("mvcc: StageVersion after the end of staging in one batch")
 	case !s.span.Contains(v.Key):
 		return fmt.Errorf("mvcc: staged key %s outside of %v", keyspace.Format(v.Key), s.span)
@@ -154,26 +151,26 @@ func (b *Batch) checkStaged(v *Version) error {
 	return nil
 }
 
-// Unstage throws away what is staged. It does nothing where nothing is.
+// Unstage discards the staged history, if there is any.
 func (b *Batch) Unstage() {
 	if b.err != nil || b.g.staged.Load() == nil && b.staging == nil {
 		return
 	}
-	if b.err = b.goOn(stageDropped, "Unstage"); b.err != nil {
+	if b.err = b.continueStaging(stageDropped, "Unstage"); b.err != nil {
 		return
 	}
 	b.err = b.deleteRows(b.staging.span)
 	b.meta.drops++
 }
 
-// Absorb makes what is staged of a span part of the store. compact is the compaction
-// revision of that history, no smaller than what it begins at, and last the largest
-// revision that was applied where it comes from.
+// Absorb makes the staged history of span part of the store. compact is that history's compaction
+// revision, and must not be below the revision passed to Stage. last is the largest revision that
+// the source store has applied.
 func (b *Batch) Absorb(span keyspace.Span, compact, last int64) {
 	if b.err != nil {
 		return
 	}
-	if b.err = b.goOn(stageAbsorbed, "Absorb"); b.err != nil {
+	if b.err = b.continueStaging(stageAbsorbed, "Absorb"); b.err != nil {
 		return
 	}
 	switch s := b.staging; {
@@ -189,9 +186,9 @@ func (b *Batch) Absorb(span keyspace.Span, compact, last int64) {
 	b.meta.drops++
 }
 
-// goOn begins a step on what is staged already.
-func (b *Batch) goOn(step stageStep, what string) error {
-	if err := b.firstChange(what); err != nil {
+// continueStaging sets the batch's operation on history that an earlier batch has staged.
+func (b *Batch) continueStaging(step stageStep, what string) error {
+	if err := b.checkFirstChange(what); err != nil {
 		return err
 	}
 	before := b.g.staged.Load()
@@ -202,15 +199,15 @@ func (b *Batch) goOn(step stageStep, what string) error {
 	return nil
 }
 
-// firstChange tells whether the batch has changed no key yet.
-func (b *Batch) firstChange(what string) error {
+// checkFirstChange returns an error if the batch has already changed keys or staged history.
+func (b *Batch) checkFirstChange(what string) error {
 	if b.staging != nil || len(b.changes) > 0 || len(b.drops) > 0 || b.meta.last != b.g.published.Load().last {
 		return fmt.Errorf("mvcc: %s is not the first change of its batch", what)
 	}
 	return nil
 }
 
-// deleteRows removes the rows of a span, and what the lease index says of its keys.
+// deleteRows removes a span's versions, header records and lease index entries.
 func (b *Batch) deleteRows(span keyspace.Span) error {
 	if err := b.b.DeleteRange(appendPrefix(nil, span.Start), appendPrefix(nil, span.End), nil); err != nil {
 		return err
@@ -218,8 +215,9 @@ func (b *Batch) deleteRows(span keyspace.Span) error {
 	return errors.Join(b.dropHeaders(span), b.dropLeased(span))
 }
 
-// stage completes a batch that stages. Where it does more than to go on, collection is held off,
-// and sweeps are those that are left.
+// stage adds the staging records to a batch that is about to be committed. For every step except
+// stageContinues, the caller holds the collection lock, and sweeps is the new list of pending
+// sweeps.
 func (s *staging) stage(b *Batch) (sweeps []sweep, err error) {
 	g := b.g
 	switch s.step {
@@ -239,7 +237,7 @@ func (s *staging) stage(b *Batch) (sweeps []sweep, err error) {
 			return nil, diskError("write sweeps", err)
 		}
 	}
-	if s.step == stageBegins || s.step == stageGoesOn {
+	if s.step == stageBegins || s.step == stageContinues {
 		err = b.b.Set(stagedKey, appendStaged(nil, &s.staged), nil)
 	} else {
 		err = b.b.Delete(stagedKey, nil)
@@ -247,8 +245,8 @@ func (s *staging) stage(b *Batch) (sweeps []sweep, err error) {
 	return sweeps, diskError("write what is staged", err)
 }
 
-// publish shows in memory what is about to be committed. Like drops and changes it
-// runs ahead of the data.
+// publish updates the in-memory state for a staging batch. As with drops and key counts, this
+// happens just before the data is committed.
 func (s *staging) publish(b *Batch, sweeps []sweep) {
 	g := b.g
 	switch s.step {
@@ -266,7 +264,7 @@ func (s *staging) publish(b *Batch, sweeps []sweep) {
 		g.collected.Store(min(g.collected.Load(), s.begin))
 		g.harvest = harvest{}
 	}
-	if s.step == stageBegins || s.step == stageGoesOn {
+	if s.step == stageBegins || s.step == stageContinues {
 		now := s.staged
 		g.staged.Store(&now)
 	} else {
@@ -276,7 +274,7 @@ func (s *staging) publish(b *Batch, sweeps []sweep) {
 
 const stagedFormat = 1
 
-// appendStaged encodes what is staged.
+// appendStaged encodes the record that is stored under stagedKey.
 func appendStaged(dst []byte, s *staged) []byte {
 	dst = append(dst, stagedFormat)
 	dst = binary.AppendUvarint(dst, uint64(s.begin))
@@ -284,7 +282,7 @@ func appendStaged(dst []byte, s *staged) []byte {
 	return appendSpan(dst, s.span)
 }
 
-// decodeStaged parses what is staged; nil where b is empty.
+// decodeStaged is the inverse of appendStaged. It returns nil if b is empty.
 func decodeStaged(b []byte) (s *staged, ok bool) {
 	if len(b) == 0 {
 		return nil, true
@@ -322,7 +320,7 @@ func takeSpan(b []byte, ok bool) (span keyspace.Span, rest []byte, _ bool) {
 	return span, b, keyspace.All().ContainsSpan(span) && !span.Empty()
 }
 
-// withoutSpan takes a span out of sweeps.
+// withoutSpan returns the sweeps with span cut out of their key ranges.
 func withoutSpan(list []sweep, span keyspace.Span) []sweep {
 	var rest []sweep
 	for _, w := range list {

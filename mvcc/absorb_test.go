@@ -14,7 +14,8 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
-// passes stages the history of a span in passes, each of a snapshot of its own, as a shard does.
+// passes copies a span's history from right to left as a merge does: in several passes, each from a
+// new snapshot.
 type passes struct {
 	left, right *Store
 	span        keyspace.Span
@@ -24,21 +25,22 @@ type passes struct {
 	through int64
 }
 
-// part is a pass that ends after so many versions; what it has sent stays, or is begun again.
+// part runs a pass that is interrupted after the given number of versions.
 func (p *passes) part(t require.TestingT, versions int) {
 	through := p.through
 	p.begun = p.send(t, versions) && p.begun
 	p.through = through
 }
 
-// pass is a whole one.
+// pass runs a complete pass.
 func (p *passes) pass(t require.TestingT) {
 	through := p.right.LastRevision()
 	p.send(t, math.MaxInt)
 	p.begun, p.through = true, through
 }
 
-// send tells whether it went on from what was there.
+// send stages up to the given number of versions. It returns true if it continued from an earlier
+// pass, and false if it restarted staging.
 func (p *passes) send(t require.TestingT, versions int) (wentOn bool) {
 	ctx := context.Background()
 	sn := p.right.NewSnapshot()
@@ -126,8 +128,8 @@ func absorb(t require.TestingT, left, right *Store, span keyspace.Span) {
 	p.absorb(t)
 }
 
-// Merge splits a span off into a store of its own, lets both sides go on, and
-// absorbs it back, in passes between which they go on too: as if it had never been away.
+// Merge splits a span off into a second store and merges it back, with random operations on both
+// stores between the passes. The result must match a store that was never split.
 func (m *machine) Merge(t *rapid.T) {
 	span := m.span(t)
 	if span.Empty() {
@@ -171,7 +173,7 @@ func (m *machine) Merge(t *rapid.T) {
 	m.Flush(t)
 }
 
-// apart lets a store and the one that holds a span of its keys go on.
+// apart runs random operations on the store and on the child that holds span.
 func (m *machine) apart(t *rapid.T, child *Store, span keyspace.Span) {
 	for range rapid.IntRange(0, 8).Draw(t, "steps") {
 		s := rapid.SampledFrom([]*Store{m.store, child}).Draw(t, "store")
@@ -196,7 +198,7 @@ func (m *machine) apart(t *rapid.T, child *Store, span keyspace.Span) {
 				require.Equal(t, int64(len(m.twin.list(rest, 0))), n, "%v", rest)
 			}
 		case 4:
-			// What is staged survives a restart, and goes along in a snapshot of the shard.
+			// Staged history must survive a restart and a replica stream.
 			if len(m.held) > 0 {
 				continue
 			}
@@ -224,7 +226,7 @@ func (m *machine) apart(t *rapid.T, child *Store, span keyspace.Span) {
 	}
 }
 
-// stream replaces a store by what a snapshot of it delivers.
+// stream replaces a store's state with a replica stream of itself.
 func stream(t require.TestingT, s *Store) {
 	sn := s.NewSnapshot()
 	defer sn.Close()
@@ -277,7 +279,7 @@ func TestAbsorbedLeases(t *testing.T) {
 	require.Equal(t, []string{"o"}, keys(8))
 }
 
-func TestFaultyAbsorptionsAreRefused(t *testing.T) {
+func TestInvalidStagingCallsAreRejected(t *testing.T) {
 	e := newTestEngine(t)
 	s := openStore(t, e, "s")
 	defer func() { require.NoError(t, s.Close()) }()

@@ -10,27 +10,27 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
-// Batch gathers what one step of apply does to a store, to be committed as a
-// whole. A faulty call is remembered and told by Commit. A batch must be ended
-// by Commit or Close, by the goroutine that made it, and a store has one batch
-// at a time.
+// Batch collects the writes of one apply step and commits them atomically. If a method fails,
+// Commit returns the error. The goroutine that created the batch must end it with Commit or Close.
+// A store has one batch at a time.
 type Batch struct {
 	store *Store
 	g     *generation
 	b     *pebble.Batch
 	meta  meta
 	err   error
-	// changes are the keys that came to life or died, in order.
+	// changes lists the keys that were created or deleted, in order.
 	changes []liveChange
 	drops   []sweep
 	buf     []byte
-	// writer is who wrote what is put (By).
+	// writer identifies the author of the following puts. By sets it.
 	writer []byte
 	// puts, deletes and bytes count what is written.
 	puts, deletes, bytes uint64
-	// importing: an Import takes care of the order, and cuts batches inside revisions.
+	// importing is set for an Import, which checks the revision order itself and may split a
+	// revision across batches.
 	importing bool
-	// staging is what the batch does to history that is to be absorbed, if anything.
+	// staging is the batch's staging operation, or nil (absorb.go).
 	staging *staging
 }
 
@@ -52,8 +52,7 @@ func (s *Store) NewBatch() *Batch {
 	return b
 }
 
-// SetLocal writes a local record. Local records are no part of the key space
-// and have one version.
+// SetLocal writes a local record. Local records are outside the key space and are not versioned.
 func (b *Batch) SetLocal(name, value []byte) {
 	if b.err == nil {
 		b.buf = appendLocalKey(b.buf[:0], name)
@@ -77,9 +76,8 @@ func (b *Batch) SetAppliedIndex(index uint64) {
 	b.meta.applied = index
 }
 
-// SetCompactRevision makes rev the lowest revision that can be read. History
-// below it is thrown away later, in the background. A revision that is not
-// above the present one changes nothing.
+// SetCompactRevision makes rev the lowest readable revision. Older history is garbage collected in
+// the background. The call never lowers the compaction revision.
 func (b *Batch) SetCompactRevision(rev int64) {
 	b.meta.compact = max(b.meta.compact, rev)
 }
@@ -106,10 +104,9 @@ func (b *Batch) DropSpan(span keyspace.Span) {
 	b.drops = append(b.drops, sweep{span: span, upto: b.meta.last, drop: b.meta.drops})
 }
 
-// Commit makes the batch visible to readers, all at once, and ends it. Nothing
-// of it is durable before the next Flush, but after a crash the store is as it
-// was after some batch: never a part of one, never one without its
-// predecessors. An error is final: the member must stop.
+// Commit atomically makes the batch visible to readers, and closes it. The batch is not guaranteed
+// to be durable until the next Flush. After a crash, the store contains a prefix of the committed
+// batches, each of them complete. An error is permanent: the member must stop.
 func (b *Batch) Commit() error {
 	defer b.Close()
 	if b.err == nil {
@@ -128,7 +125,7 @@ func (b *Batch) Commit() error {
 	}
 	var sweeps []sweep
 	if b.staging != nil {
-		if b.staging.step != stageGoesOn {
+		if b.staging.step != stageContinues {
 			g.collecting.Lock()
 			defer g.collecting.Unlock()
 			g.sweepChange.Lock()
@@ -152,14 +149,14 @@ func (b *Batch) Commit() error {
 	}
 
 	size, now := b.b.Len(), time.Now()
-	b.store.packing.commit(&b.store.engine.rush, now)
+	b.store.valueCompression.commit(&b.store.engine.writeRate, now)
 	defer b.store.engine.stats.committed(b, now)
 	g.present.committing.Lock()
 	defer g.present.committing.Unlock()
 	g.present.take(b)
 	g.turn.Add(1)
-	// Counters and sweeps run ahead of the data rather than behind it: a reader
-	// leaves out what is newer than its snapshot.
+	// Update the counters and sweeps before the data. A reader can ignore updates that are newer
+	// than its snapshot, but could not make up for missing ones.
 	for _, w := range b.drops {
 		g.counters.drop(w.span, w.upto, w.drop)
 	}
@@ -176,7 +173,7 @@ func (b *Batch) Commit() error {
 		b.store.fail(err)
 		return err
 	}
-	// Counted first: what is published is among the batches that a flush is asked for.
+	// Count the write before publishing it, so that a Flush covers every published batch.
 	g.wrote(size)
 	published := b.meta
 	g.published.Store(&published)
@@ -187,8 +184,7 @@ func (b *Batch) Commit() error {
 // Close ends a batch without committing it. After Commit it does nothing.
 func (b *Batch) Close() {
 	if b.b != nil {
-		// Closing a batch cannot fail in a way that matters: its memory is
-		// given back or left to the collector.
+		// Close only releases memory, so its error can be ignored.
 		_ = b.b.Close()
 		b.b = nil
 	}

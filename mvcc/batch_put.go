@@ -7,10 +7,10 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
-// Put writes what revision rev, which must be above the store's last one, did to a key, with its
-// place in the revision index. Effects come in the order of their revisions. sub numbers the
-// effects of a revision, in rising order; passing.go says which ones it may have on one key. The
-// effect's bytes must stay as they are until Commit.
+// Put writes the effect of revision rev on one key, and its revision index entry. rev must be above
+// the store's last revision, and calls must be in revision order. sub numbers the effects within a
+// revision in ascending order. repeated_changes.go describes which effects one revision may have on
+// the same key. The caller must not modify the effect's bytes until Commit.
 func (b *Batch) Put(rev, sub int64, e *Effect) {
 	b.PutRevision(rev, []Effect{*e}, []int64{sub})
 }
@@ -91,7 +91,7 @@ func (b *Batch) writeVersion(rev, sub int64, e *Effect) error {
 		value = nil
 	}
 	if len(value) >= separatedBytes && !b.importing {
-		b.store.packing.put(value)
+		b.store.valueCompression.put(value)
 	}
 	op := b.b.SetDeferred(len(e.Key)+1+suffixLen, len(b.buf)+len(value))
 	appendVersionKey(op.Key[:0], e.Key, rev)

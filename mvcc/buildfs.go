@@ -14,23 +14,24 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// buildFS is a file system on which directories can be built that nobody looks into after
-// a crash: nothing in them is synced before they are complete. Pebble syncs a dozen files
-// and directories one after another when a checkpoint is made, opened, written, closed and opened
-// again; at the end they need little more than one commit of the disk's journal.
+// buildFS is a file system that defers all syncs in a directory under construction until the
+// directory is complete. This is safe because incomplete directories are never read after a crash.
+// Pebble issues about a dozen sequential syncs to create, open, write, close and reopen a
+// checkpoint. Issued together at the end, they cost little more than one file system journal
+// commit.
 //
-// A directory is built under another name, and is reached by the name that it will have. So a
-// store that was opened in it stays open when it gets that name.
+// The directory has a temporary name on disk, but callers access it by its final name. A store that
+// was opened in it therefore stays open across the rename.
 type buildFS struct {
 	vfs.FS
-	// valuesDamaged is told of files of values that are damaged.
+	// valuesDamaged is called when a blob file is found to be corrupt.
 	valuesDamaged func(name string, err error)
-	// under is the number of builds, to be looked at without the lock.
+	// under is len(builds). It can be read without the lock.
 	under atomic.Int64
 	// mu is held for reading by each operation that names a file, so that no directory is
 	// renamed meanwhile.
 	mu sync.RWMutex
-	// builds are the directories being built, by the names that they will have.
+	// builds holds the directories under construction, keyed by final name.
 	builds map[string]*build
 }
 
@@ -38,10 +39,10 @@ type buildFS struct {
 type build struct {
 	// partial is its name until it is complete.
 	partial string
-	// lazy: what is to be synced is noted instead.
+	// lazy is true while syncs are deferred.
 	lazy atomic.Bool
 	mu   sync.Mutex
-	// paths have to be synced.
+	// paths holds the files and directories that complete must sync.
 	paths map[string]struct{}
 }
 
@@ -49,8 +50,8 @@ func newBuildFS(fs vfs.FS) *buildFS {
 	return &buildFS{FS: fs, builds: map[string]*build{}}
 }
 
-// begin makes an empty directory, in which nothing is synced until complete. end must
-// follow, whatever it returns.
+// begin creates an empty directory whose syncs are deferred until complete is called. The caller
+// must call end, even if begin fails.
 func (b *buildFS) begin(dir string) error {
 	in := &build{partial: dir + partialSuffix, paths: map[string]struct{}{}}
 	in.paths[in.partial] = struct{}{}
@@ -65,28 +66,28 @@ func (b *buildFS) begin(dir string) error {
 	return diskError("make directory", b.FS.MkdirAll(in.partial, 0o700))
 }
 
-// end removes a directory that has not got its name, and forgets it.
+// end removes the directory if it was not completed.
 func (b *buildFS) end(dir string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if in := b.builds[dir]; in != nil {
 		delete(b.builds, dir)
 		b.under.Add(-1)
-		// What is left is removed before the next attempt.
+		// If this fails, the next begin removes the leftovers.
 		_ = b.FS.RemoveAll(in.partial)
 	}
 }
 
-// maxSyncs bounds what is synced at a time.
+// maxSyncs limits the number of concurrent syncs.
 const maxSyncs = 16
 
-// complete makes durable what was written into a directory, and gives it its name. Files
-// in it may be in use: from here on they are synced as they always are.
+// complete syncs everything that was written to a directory, and renames it to its final name. Its
+// files may still be open. Their later syncs are no longer deferred.
 func (b *buildFS) complete(dir string) error {
 	b.mu.RLock()
 	in := b.builds[dir]
 	b.mu.RUnlock()
-	// First this: what is written from now on is synced by who writes it.
+	// Stop deferring syncs before listing the paths, so that no concurrent write misses its sync.
 	in.lazy.Store(false)
 	in.mu.Lock()
 	paths := slices.Collect(maps.Keys(in.paths))
@@ -118,7 +119,8 @@ func (b *buildFS) complete(dir string) error {
 	return nil
 }
 
-// find returns where a path is now, and the build that it lies in; nil if none. mu is held.
+// find returns a path's actual location on disk, and the build that contains it, or nil. The caller
+// holds mu.
 func (b *buildFS) find(path string) (string, *build) {
 	if b.under.Load() == 0 {
 		return path, nil
@@ -135,7 +137,7 @@ func (b *buildFS) find(path string) (string, *build) {
 	}
 }
 
-// wrote notes that something at a path has to be synced, and what its directory holds.
+// wrote records that path and its parent directory must be synced.
 func (in *build) wrote(b *buildFS, path string) {
 	if in == nil {
 		return
@@ -148,7 +150,7 @@ func (in *build) wrote(b *buildFS, path string) {
 	}
 }
 
-// gone notes that a path is no more.
+// gone records that path was removed or renamed, and needs no sync.
 func (in *build) gone(path string) {
 	if in == nil {
 		return
@@ -230,7 +232,8 @@ func (b *buildFS) openDir(name string) (vfs.File, error) {
 	return in.opened(b, name, f, err)
 }
 
-// Link implements vfs.FS. What is linked is durable, its new name is not.
+// Link implements vfs.FS. The file is already durable, so only the new directory entry needs a
+// sync.
 func (b *buildFS) Link(from, to string) error {
 	b.mu.RLock()
 	defer b.mu.RUnlock()
@@ -262,7 +265,8 @@ func (b *buildFS) Remove(name string) error {
 	b.mu.RLock()
 	defer b.mu.RUnlock()
 	name, in := b.find(name)
-	// Before it is: complete does not miss it then.
+	// Forget the path before removing it, so that a concurrent complete does not fail on a missing
+	// file.
 	in.gone(name)
 	return b.FS.Remove(name)
 }

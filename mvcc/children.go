@@ -8,22 +8,23 @@ import (
 )
 
 const (
-	// childrenRows and childrenBytes bound what one call of Children reads. What it finds then is
-	// short of the limit, or counted less exactly.
+	// childrenRows and childrenBytes limit how much one call of Children reads. At either limit, it
+	// returns fewer children than requested, or less exact counts.
 	childrenRows  = 256 << 10
 	childrenBytes = 64 << 20
-	// A child is read to its end if that takes no more than so many rows, fewer where many
-	// children are asked for, and so many bytes.
-	childRowsMost  = 512
-	childRowsLeast = 32
-	childBytes     = 256 << 10
-	// The size of a larger one is guessed from so many rows at each of several places.
-	childProbe = 32
+	// A child is read completely if it fits in childBytes and in a row budget between the two row
+	// limits. The budget shrinks as more children are requested.
+	maxChildRows = 512
+	minChildRows = 32
+	childBytes   = 256 << 10
+	// childSampleRows is the number of rows in each sample that is used to estimate a larger
+	// child's size.
+	childSampleRows = 32
 )
 
 // ChildQuery asks for the children of a prefix.
 type ChildQuery struct {
-	// Span has the keys to look at, all of which begin with Prefix. Both are encoded.
+	// Span is the range to list. All of its keys begin with Prefix. Both are encoded.
 	Span   keyspace.Span
 	Prefix []byte
 	// Separator ends the name of a child with keys below it. It must not be empty.
@@ -38,7 +39,8 @@ type ChildQuery struct {
 type Child struct {
 	// Name is encoded. It is a whole key, or ends with the separator.
 	Name []byte
-	// Head and ValueBytes describe the key that Name is itself; Head.Exists is false if it is none.
+	// Head and ValueBytes describe the key that equals Name. Head.Exists is false if there is no
+	// such key.
 	Head       Head
 	ValueBytes int64
 	// Keys counts the live keys. Without KeysExact there may be more.
@@ -49,9 +51,9 @@ type Child struct {
 	BytesExact bool
 }
 
-// Children lists what begins with a prefix as a directory is listed. Of what lies below a child it
-// reads a bounded part and then goes on behind the child, so the time that it takes does not depend
-// on the number of keys. Everything before end was looked at.
+// Children lists the keys under a prefix like a directory. It reads a limited number of rows under
+// each child and skips the rest, so its cost does not depend on the number of keys. The result
+// covers all keys before end.
 func (sn *Snapshot) Children(ctx context.Context, q ChildQuery) (children []Child, end []byte, err error) {
 	l := childLister{sn: sn, q: q, rows: childrenRows, bytes: childrenBytes}
 	at := q.Span.Start
@@ -63,9 +65,9 @@ func (sn *Snapshot) Children(ctx context.Context, q ChildQuery) (children []Chil
 	return l.found, at, nil
 }
 
-// ChildName is the name of the child that a key belongs to, given what follows the prefix. A
-// separator at the very beginning does not end it, so that "/a/b" has the name "/a/". inner tells
-// that the name ends with a separator: all keys that begin with it have the same name.
+// ChildName returns the name of the child that a key belongs to. rest is the key without the
+// prefix. A leading separator does not end the name, so "/a/b" has the name "/a/". inner is true if
+// the name ends with a separator, and so stands for all keys that begin with it.
 func ChildName(rest, separator []byte) (name []byte, inner bool) {
 	skip := 0
 	if bytes.HasPrefix(rest, separator) {
@@ -81,7 +83,7 @@ func ChildName(rest, separator []byte) (name []byte, inner bool) {
 type childLister struct {
 	sn *Snapshot
 	q  ChildQuery
-	// rows and bytes are what may still be read.
+	// rows and bytes are the remaining read budget.
 	rows, bytes int
 	found       []Child
 }
@@ -90,11 +92,12 @@ func (l *childLister) full() bool {
 	return len(l.found) >= l.q.Limit || l.rows <= 0 || l.bytes <= 0
 }
 
-// walk lists children from a key on until there are enough, or one is too large to be read to its
-// end. It returns where to go on.
+// walk lists children, starting at the key from, until it has enough or finds one that is too large
+// to read completely. It returns the key at which to resume.
 func (l *childLister) walk(ctx context.Context, from []byte) (next []byte, err error) {
 	next = l.q.Span.End
-	// open is the child with a separator that is being read, and rows and bytes what it took.
+	// open is the directory-like child being read. rows and size count how much of it has been
+	// read, and enough is its row budget.
 	var open *Child
 	rows, size, enough := 0, 0, 0
 	settle := func() {
@@ -144,13 +147,14 @@ func (l *childLister) walk(ctx context.Context, from []byte) (next []byte, err e
 			return false, err
 		}
 		if open.Keys == 0 && n == 0 && !exact && l.rows > 0 && l.bytes > 0 {
-			// Nothing but deletions up to here, and nobody knows whether there is more.
+			// Only tombstones so far, and the counters cannot say whether live keys follow. Read
+			// further.
 			enough *= 2
 			return true, nil
 		}
 		if n > open.Keys {
 			each := float64(open.Bytes) / float64(max(open.Keys, 1))
-			if open.Bytes, err = l.guess(ctx, whole.Intersect(l.q.Span), n, each, enough/childProbe); err != nil {
+			if open.Bytes, err = l.estimateBytes(ctx, whole.Intersect(l.q.Span), n, each, enough/childSampleRows); err != nil {
 				return false, err
 			}
 			open.Keys = n
@@ -191,21 +195,21 @@ func (c *Child) describe(v version, mod int64) {
 
 // share is how many rows of the next child to read.
 func (l *childLister) share() int {
-	return min(max(l.rows/2/(l.q.Limit-len(l.found)), childRowsLeast), childRowsMost)
+	return min(max(l.rows/2/(l.q.Limit-len(l.found)), minChildRows), maxChildRows)
 }
 
-// count counts the keys of a span as far as that is cheap, which takes part of what may be read.
+// count counts the keys of a span within the remaining row budget, and charges the budget.
 func (l *childLister) count(ctx context.Context, span keyspace.Span) (n int64, exact bool, err error) {
 	n, exact, read, err := l.sn.countWithin(ctx, span, l.q.Rev, l.rows)
 	l.rows -= read
 	return n, exact, err
 }
 
-// guess tells about how many bytes the n keys of a span have, from some of them at several places:
-// the first ones, which have each so many, may be unlike all others.
-func (l *childLister) guess(ctx context.Context, span keyspace.Span, n int64, each float64, places int) (int64, error) {
+// estimateBytes estimates the total size of a span's n keys. each is the average size of the first
+// keys. Those may not be typical, so it also samples the given number of places.
+func (l *childLister) estimateBytes(ctx context.Context, span keyspace.Span, n int64, each float64, places int) (int64, error) {
 	keys, size := 1.0, each
-	for _, p := range l.sn.g.counters.plots(span, max(places, 1)) {
+	for _, p := range l.sn.g.counters.surveyParts(span, max(places, 1)) {
 		rows, live, found := 0, 0, 0
 		err := l.sn.versions(ctx, p.span, l.q.Rev, false, func(key []byte, mod int64, row []byte) (bool, error) {
 			l.rows--
@@ -219,13 +223,13 @@ func (l *childLister) guess(ctx context.Context, span keyspace.Span, n int64, ea
 				live++
 				found += len(key) - 1 + len(v.value)
 			}
-			return rows < childProbe, nil
+			return rows < childSampleRows, nil
 		})
 		if err != nil {
 			return 0, err
 		}
 		if live > 0 {
-			weight := float64(max(p.n, 1)) // nobody may have counted there
+			weight := float64(max(p.n, 1)) // p.n is 0 if the part has not been counted
 			keys += weight
 			size += weight * float64(found) / float64(live)
 		}
@@ -233,8 +237,8 @@ func (l *childLister) guess(ctx context.Context, span keyspace.Span, n int64, ea
 	return int64(size/keys*float64(n) + 0.5), nil
 }
 
-// countWithin is Count for who reads no more than about so many rows: where exact is false, there
-// are n keys at least. It leaves what it learned with the counters.
+// countWithin is like Count, but stops after reading about the given number of rows. If exact is
+// false, n is a lower bound. The counts that it finds are saved in the counters.
 func (sn *Snapshot) countWithin(ctx context.Context, span keyspace.Span, rev int64, rows int) (n int64, exact bool, read int, err error) {
 	at := sn.meta.last
 	if rev > 0 && rev < at {

@@ -32,7 +32,7 @@ func children(t testing.TB, s *Store, prefix, separator string, rev int64, limit
 	return all
 }
 
-func TestChildrenAgainstAllKeys(t *testing.T) {
+func TestChildrenMatchAFullScan(t *testing.T) {
 	e := newTestEngine(t)
 	r := testRand(7)
 	s := openStore(t, e, "s")
@@ -81,8 +81,8 @@ func TestChildrenAgainstAllKeys(t *testing.T) {
 	}
 }
 
-// TestChildrenSkip: what lies below a child is not read, whether the counters know it or not.
-func TestChildrenSkip(t *testing.T) {
+// Children skips most keys of a large child, whether or not the counters cover them.
+func TestChildrenSkipsKeysOfLargeChildren(t *testing.T) {
 	e := newTestEngine(t)
 	s := openStore(t, e, "s")
 	const each = 20_000
@@ -118,7 +118,7 @@ func TestChildrenSkip(t *testing.T) {
 		}
 	}
 	check(children(t, s, "", "/", 0, 10))
-	// At a revision that the counters do not reach back to, there are some keys at least.
+	// At a revision older than the change log, the count is only a lower bound.
 	all := children(t, s, "", "/", 3, 10)
 	require.Len(t, all, 2)
 	require.False(t, all[0].KeysExact)
@@ -132,7 +132,7 @@ func TestChildrenSkip(t *testing.T) {
 	require.Less(t, len(all), 4)
 }
 
-// TestChildrenSize: the size of a large directory is not that of its first files.
+// The size estimate of a large child must not depend only on its first keys.
 func TestChildrenSize(t *testing.T) {
 	s := openStore(t, newTestEngine(t), "s")
 	size := 0

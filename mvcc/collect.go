@@ -9,9 +9,8 @@ import (
 
 // CollectLimits bounds one step of Collect.
 type CollectLimits struct {
-	// Rows is the number of keys of which history is thrown away, Deletes the
-	// number of rows that are deleted, which is overrun by at most one. 0 means
-	// the default.
+	// Rows limits the number of keys whose history is collected. Deletes limits the number of
+	// deleted rows, and may be exceeded by one. 0 means the default.
 	Rows, Deletes int
 }
 
@@ -21,16 +20,14 @@ const (
 	defaultCollectDeletes = 4096
 )
 
-// Collect throws away, on this replica only, a part of the history below the
-// compaction revision R: versions that another one at or below R superseded,
-// deletions below R, and the revision index below R. The state at R and every
-// event from R on stay. It also removes what DropSpan left in the revision
-// index. done tells that there was nothing left to do, or nothing that could be
-// done while history is staged.
+// Collect runs one step of garbage collection on this replica. With R as the compaction revision,
+// it removes versions that were superseded at or below R, tombstones below R, and revision index
+// entries below R. The state at R and all events from R on remain. It also removes the index
+// entries of dropped spans. done is true if no work is left, or if collection is paused because
+// history is staged.
 //
-// It runs in the background, concurrently with everything else: rows that it
-// removes are visible only to snapshots taken before the compaction, which keep
-// theirs.
+// Collect may run concurrently with all other operations. Only snapshots taken before the
+// compaction can read the removed rows, and Pebble keeps the rows for those snapshots.
 func (s *Store) Collect(ctx context.Context, l CollectLimits) (done bool, err error) {
 	if l.Rows <= 0 {
 		l.Rows = defaultCollectRows
@@ -50,11 +47,11 @@ func (s *Store) Collect(ctx context.Context, l CollectLimits) (done bool, err er
 	g.collecting.Lock()
 	defer g.collecting.Unlock()
 	if sn.meta.drops != g.published.Load().drops {
-		// What was absorbed meanwhile is not in the snapshot, and would be passed over.
+		// The snapshot is stale. Collecting from it would skip history that was absorbed since.
 		return false, nil
 	}
 	if g.staged.Load() != nil {
-		// Not before that is whole: see absorb.go.
+		// Collection pauses until the staged history is absorbed or discarded (absorb.go).
 		g.harvest = harvest{}
 		return true, nil
 	}
@@ -78,15 +75,14 @@ func (c *collector) delete(row []byte) error {
 	return c.batch.Delete(row, nil)
 }
 
-// collectHistory works off the revision index from the collected revision on.
-// Every key that changed at or below R has its index entry there, so no other
-// key needs to be looked at.
+// collectHistory processes the revision index from the collected revision up to the compaction
+// revision. Every key that changed in that interval has an index entry, so no other key needs a
+// visit.
 //
-// Before it, all history below the collected revision C is gone but for the
-// newest version of each key; after it the same holds of a larger C. A deletion
-// at C itself is still there, because a watch from C needs it, and so is the
-// index of C. What is between C and the touched revision is worked off in some
-// order (harvest.go); to do a part of it again does no harm.
+// Invariant: below the collected revision C, only the newest version of each key remains.
+// Tombstones and index entries at C itself also remain, because a watch from C needs them. History
+// between C and the touched revision may be partly collected, because keys are processed in key
+// order (collect_keys.go). Processing it again is harmless.
 func (sn *Snapshot) collectHistory(ctx context.Context, l CollectLimits) (done bool, err error) {
 	g, target := sn.g, sn.meta.compact
 	h := &g.harvest
@@ -104,25 +100,26 @@ func (sn *Snapshot) collectHistory(ctx context.Context, l CollectLimits) (done b
 	}()
 	if h.empty() || h.places != nil {
 		if h.next == nil || h.empty() && h.target != target {
-			// What was done towards a lower target left that one's deletions.
+			// Restart at the collected revision: a pass with a lower target kept the tombstones at
+			// that target.
 			h.begin(appendIndexStart(nil, g.collected.Load()), target)
 		}
 		if ready, err := h.gather(ctx, sn, gatherFactor*l.Rows); err != nil || !ready {
 			return false, err
 		}
 	}
-	if err := c.reap(ctx, h, l); err != nil {
+	if err := c.deleteSuperseded(ctx, h, l); err != nil {
 		return false, err
 	}
-	reached, touched := h.reaches(g.collected.Load())
+	reached, touched := h.progress(g.collected.Load())
 	if err := c.finish(reached, max(touched, g.touched.Load()), h.target); err != nil {
 		return false, err
 	}
 	return reached == target, nil
 }
 
-// readIndexEntry decodes the entry that an iterator stands on. Its key is valid
-// until the iterator moves.
+// readIndexEntry decodes the entry at the iterator's position. Its key is valid until the iterator
+// moves.
 func readIndexEntry(it *pebble.Iterator) (e entry, err error) {
 	var ok bool
 	if e.rev, e.sub, ok = decodeIndexKey(it.Key()); !ok {
@@ -138,8 +135,8 @@ func readIndexEntry(it *pebble.Iterator) (e entry, err error) {
 	return e, nil
 }
 
-// finish commits the deletes, with the revision up to which all is collected
-// and the one up to which something may be.
+// finish commits the deletes and records the progress: history is fully collected up to reached,
+// and may be partly collected up to touched.
 func (c *collector) finish(reached, touched, target int64) error {
 	g := c.sn.g
 	if err := c.batch.Set(collectedKey, appendCollected(nil, reached, touched), nil); err != nil {
@@ -150,7 +147,8 @@ func (c *collector) finish(reached, touched, target int64) error {
 			return diskError("delete old revision index", err)
 		}
 	}
-	// Raised first: nobody may take for there what is already gone.
+	// Advance touched before committing the deletes, so that no reader assumes that a deleted
+	// version exists.
 	g.touched.Store(touched)
 	if err := c.commit(); err != nil {
 		return err

@@ -9,8 +9,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// BenchmarkCollect throws away what keys were before each was written again: in the order of the
-// keys, and in a random one.
+// BenchmarkCollect measures garbage collection after every key was overwritten once, in key order
+// or in random order.
 func BenchmarkCollect(b *testing.B) {
 	const n = 100_000
 	for _, random := range []bool{false, true} {

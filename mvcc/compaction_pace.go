@@ -10,71 +10,73 @@ import (
 	"github.com/kvd-io/kvd/internal/monotime"
 )
 
-// The pace of compactions
+// Pacing Pebble's compactions
 //
-// Every flush of a memtable adds a layer of tables to level 0, and every read has to look into each
-// layer. A compaction merges them with what lies below, all of which it writes anew, however few
-// layers it takes in. So the more layers it waits for the less it costs a write, and the more it
-// costs the reads meanwhile. Neither writes nor reads know what comes next. But once reads have
-// lost to the layers as much time as the compaction takes, at most twice the least possible was
-// spent: then it begins, and goes on until the database has nothing more to compact. A store that
-// is written and seldom read waits for many layers, one that is read hardly waits at all.
+// Each memtable flush adds a layer of tables (a sublevel, in Pebble's terms) to level 0, and each
+// read searches every layer. A compaction merges the layers into the level below, and rewrites that
+// level however few layers there are. Delaying it therefore makes writes cheaper and reads more
+// expensive.
 //
-// Where nothing was flushed for a while, no more layers are to be expected, and it begins anyway.
-// So it does where there is little to write: layers also cost memory, and time in a split.
+// The future workload is unknown, so a compaction starts once reads have lost as much time to the
+// layers as the compaction will take. That costs at most twice the optimum. Compactions then
+// continue until the database has nothing left to compact. A store that is rarely read accumulates
+// many layers, and a store that is read often accumulates few.
+//
+// A compaction also starts if nothing was flushed for a while, because no more layers are expected,
+// or if it is small, because layers also use memory and slow down splits.
 
 const (
-	// mostLayers bounds what a read has to look into.
-	mostLayers = 12
-	// fewLayers are as many as pebble asks to compact: half of its threshold.
-	fewLayers = l0CompactAt / 2
-	// quietTime is how long nothing was flushed where no more layers are to be expected.
+	// maxLayers is the number of layers at which a compaction always starts.
+	maxLayers = 12
+	// minLayers is the number of layers at which Pebble first requests a compaction.
+	minLayers = l0CompactAt / 2
+	// quietTime is the time without a flush after which no more layers are expected.
 	quietTime = 5 * time.Second
-	// layerBytes is how much is compacted at once for the sake of each layer.
+	// layerBytes defines a small compaction: one that reads at most this much per layer is not
+	// delayed.
 	layerBytes = 1 << 20
 
-	// perTable is how many bytes are compacted in the time that it takes to begin and to end a
-	// table.
+	// perTable is the fixed cost of compacting a table, as an equivalent number of bytes.
 	perTable = 256 << 10
 
-	// What reads do is counted in rows stepped over. A key that is looked up, and a scan that
-	// begins, cost as much time in each layer as so many of them.
+	// Read cost is measured in iterator steps. These are the costs, per layer, of a point lookup
+	// and of starting a scan.
 	lookupSteps = 10
 	scanSteps   = 30
 	// stepBytes is how many bytes are compacted in the time of a step.
 	stepBytes = 7
 )
 
-// pace tells when a compaction of a database is worth its time.
+// pace decides when a database's next compaction is worth its cost.
 type pace struct {
-	// metrics are the database's; nil for one that compacts as soon as it can.
+	// metrics returns the database's metrics. It is nil if compactions are not paced.
 	metrics func() *pebble.Metrics
-	// steps is what reads did since the database had nothing to compact; with enough of them, they
-	// pay for a compaction.
+	// steps is the read cost since the database last had nothing to compact. A compaction is due
+	// when steps reaches enough.
 	steps, enough atomic.Int64
 	// flushed is when the last memtable was flushed, as a monotime reading.
 	flushed atomic.Int64
 }
 
-// read counts what a read did, and tells whether that makes a compaction worth a look.
+// read adds the cost of a read, and reports whether the total has just crossed the threshold.
 func (p *pace) read(steps int) bool {
 	n := p.steps.Add(int64(steps))
 	enough := p.enough.Load()
 	return n >= enough && n-int64(steps) < enough
 }
 
-// rest begins to count reads anew.
+// rest resets the read cost and its threshold.
 func (p *pace) rest() {
 	p.enough.Store(math.MaxInt64)
 	p.steps.Store(0)
 }
 
-// due tells whether a compaction should begin, and otherwise after what time it will, if the
-// database is neither read nor written until then.
+// due reports whether a compaction should start now. If not, it also returns how long the
+// compaction waits if there are no further reads or flushes.
 func (p *pace) due(now time.Time, m *pebble.Metrics) (bool, time.Duration) {
 	layers, bytes := int64(m.Levels[0].Sublevels), compactedBytes(m)
-	if layers < fewLayers || layers >= mostLayers || bytes <= layers*layerBytes {
-		return true, 0 // With few layers it is about another level.
+	if layers < minLayers || layers >= maxLayers || bytes <= layers*layerBytes {
+		return true, 0 // With few layers, the requested compaction is not for level 0.
 	}
 	if left := quietTime - time.Duration(monotime.Of(now)-p.flushed.Load()); left > 0 {
 		p.enough.Store(bytes / stepBytes / layers)
@@ -83,7 +85,7 @@ func (p *pace) due(now time.Time, m *pebble.Metrics) (bool, time.Duration) {
 	return true, 0
 }
 
-// compactedBytes is how much a compaction of level 0 reads: what is there, and the level below.
+// compactedBytes estimates the input of a level 0 compaction: level 0 and the next non-empty level.
 func compactedBytes(m *pebble.Metrics) int64 {
 	bytes := levelBytes(&m.Levels[0])
 	for i := range m.Levels[1:] {
@@ -94,6 +96,6 @@ func compactedBytes(m *pebble.Metrics) int64 {
 	return bytes
 }
 
-// levelBytes is how much a compaction of a level reads. Values in files of their own stay there,
-// and leave many small tables.
+// levelBytes estimates the cost of compacting a level, in bytes. Blob files are not rewritten and
+// do not count. They make tables small and numerous, so the fixed cost per table matters.
 func levelBytes(l *pebble.LevelMetrics) int64 { return l.TablesSize + l.TablesCount*perTable }

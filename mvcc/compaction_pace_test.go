@@ -30,11 +30,11 @@ func (l *layeredDB) Metrics() *pebble.Metrics {
 	return m
 }
 
-// flush adds a layer, and asks for a compaction as pebble does: only if it does not wait for one.
+// flush adds a layer. Like Pebble, it requests a compaction only if none is waiting.
 func (l *layeredDB) flush() {
 	l.mu.Lock()
 	l.layers++
-	ask := l.waiting == 0 && l.layers >= fewLayers
+	ask := l.waiting == 0 && l.layers >= minLayers
 	l.mu.Unlock()
 	l.slots.flushed()
 	if ask {
@@ -46,8 +46,8 @@ func (l *layeredDB) flush() {
 	synctest.Wait()
 }
 
-// TestCompactionPace: a compaction of level 0 waits until it pays, whatever makes it do so, and
-// then all of it is compacted.
+// A level 0 compaction is delayed until one of the triggers fires. Compactions then continue until
+// none is left.
 func TestCompactionPace(t *testing.T) {
 	const large = 70 << 20
 	for name, tt := range map[string]struct {
@@ -55,7 +55,7 @@ func TestCompactionPace(t *testing.T) {
 		layers int
 		until  func(t *testing.T, l *layeredDB)
 	}{
-		"many layers": {large, mostLayers - 1, func(_ *testing.T, l *layeredDB) { l.flush() }},
+		"many layers": {large, maxLayers - 1, func(_ *testing.T, l *layeredDB) { l.flush() }},
 		"reads": {large, 5, func(t *testing.T, l *layeredDB) {
 			for range large / stepBytes / 5 / 1000 {
 				require.Empty(t, l.started)
@@ -64,12 +64,12 @@ func TestCompactionPace(t *testing.T) {
 			}
 			l.slots.read(1000)
 		}},
-		"quiet": {large, fewLayers, func(t *testing.T, l *layeredDB) {
+		"quiet": {large, minLayers, func(t *testing.T, l *layeredDB) {
 			time.Sleep(quietTime - 2*time.Second)
 			require.Empty(t, l.started)
 			time.Sleep(time.Second)
 		}},
-		"small": {fewLayers * layerBytes, fewLayers - 1, func(_ *testing.T, l *layeredDB) { l.flush() }},
+		"small": {minLayers * layerBytes, minLayers - 1, func(_ *testing.T, l *layeredDB) { l.flush() }},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -78,8 +78,8 @@ func TestCompactionPace(t *testing.T) {
 				l := &layeredDB{bytes: tt.bytes, fakeDB: fakeDB{allowed: 1, slots: c.forDB(), started: make(chan float64, 2)}}
 				l.slots.Register(1, l)
 				defer l.slots.Unregister()
-				l.layers = fewLayers - 1
-				for range tt.layers - fewLayers + 1 {
+				l.layers = minLayers - 1
+				for range tt.layers - minLayers + 1 {
 					l.flush()
 					time.Sleep(time.Second)
 				}
@@ -88,7 +88,7 @@ func TestCompactionPace(t *testing.T) {
 				synctest.Wait()
 				require.Len(t, l.started, 1)
 				l.mu.Lock()
-				l.layers = fewLayers
+				l.layers = minLayers
 				l.mu.Unlock()
 				l.slots.Done()
 				synctest.Wait()
@@ -96,7 +96,7 @@ func TestCompactionPace(t *testing.T) {
 				l.slots.Done()
 				synctest.Wait()
 				l.layers, l.bytes = 0, large
-				for range fewLayers {
+				for range minLayers {
 					l.flush()
 				}
 				require.Len(t, l.started, 2, "and then it has to pay again")
@@ -105,13 +105,13 @@ func TestCompactionPace(t *testing.T) {
 	}
 }
 
-// TestReadsPayForCompaction has a store written, and then read.
-func TestReadsPayForCompaction(t *testing.T) {
+// Enough reads trigger a delayed compaction in a real store.
+func TestReadsTriggerDelayedCompaction(t *testing.T) {
 	s := openStore(t, newTestEngine(t), "db")
 	layers := func() int32 { return s.current.Load().db.Metrics().Levels[0].Sublevels }
 	much := make([]byte, 3*layerBytes/2)
 	_, _ = rand.NewChaCha8([32]byte{}).Read(much)
-	for i := range fewLayers {
+	for i := range minLayers {
 		version := int64(i + 1)
 		effects := []*Effect{put("a", "v", version)}
 		for at := 0; at < len(much); at += 1 << 10 {
@@ -120,14 +120,15 @@ func TestReadsPayForCompaction(t *testing.T) {
 		apply(t, s, version+1, append(effects, put("c", "v", version))...)
 		require.NoError(t, s.Flush())
 	}
-	require.EqualValues(t, fewLayers, layers())
+	require.EqualValues(t, minLayers, layers())
 	eventually(t, "reads have paid", func() bool {
-		// However long this takes, it is not because all is quiet.
+		// Keep quietTime from triggering the compaction, however slowly the test runs.
 		s.current.Load().slots.pace.flushed.Store(monotime.After(time.Hour))
 		sn := s.NewSnapshot()
 		defer sn.Close()
 		for range 1000 {
-			// The newest version would soon come from memory, at no cost in the layers.
+			// Read an old revision, because the newest version would be cached and add no read
+			// cost.
 			_, err := sn.Get(key("a"), 2)
 			require.NoError(t, err)
 		}

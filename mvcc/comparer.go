@@ -43,8 +43,8 @@ func Split(row []byte) int {
 }
 
 func compareRows(a, b []byte) int {
-	// What comes before the place of a suffix belongs to the prefix, and decides nearly always:
-	// then the ends need not be looked at.
+	// Fast path: all but the last suffixLen bytes certainly belong to the prefix, and almost always
+	// decide the order.
 	if n := min(len(a), len(b)) - suffixLen; n > 0 {
 		if c := bytes.Compare(a[:n], b[:n]); c != 0 {
 			return c
@@ -133,7 +133,7 @@ func immediateSuccessor(dst, a []byte) []byte {
 
 var errInvalidRow = errors.New("mvcc: not a row key")
 
-// validateRow tells whether a row key is one that this package would build.
+// validateRow reports whether a row key is one that this package would build.
 func validateRow(row []byte) error {
 	// Separators of an empty block may be empty.
 	if len(row) == 0 {

@@ -55,7 +55,7 @@ func FuzzComparer(f *testing.F) {
 	f.Add(bytes.Repeat([]byte{9}, 12), bytes.Repeat([]byte{0xff}, 12), append(bytes.Repeat([]byte{0}, 11), 9))
 	f.Fuzz(func(t *testing.T, a, b, c []byte) {
 		rowLaws(t, a, b, c)
-		// The same of rows that the store would build from them.
+		// Check the same laws for valid row keys built from these inputs.
 		rows := [][]byte{appendVersionKey(nil, a, 5), appendVersionKey(nil, a, 6), appendPrefix(nil, a), appendVersionKey(nil, b, 5), appendPrefix(nil, c)}
 		for _, x := range rows {
 			require.NoError(t, Comparer.ValidateKey(x))

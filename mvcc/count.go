@@ -7,18 +7,17 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
-// smallPiece is the number of keys that are rather counted again than
-// remembered in a bucket of their own.
+// smallPiece is the number of keys below which a range is rescanned for each count instead of
+// getting its own bucket.
 const smallPiece = 64
 
-// countStep is how many keys that nobody has counted are read at a time: what was learned is left
-// behind after each step, since others may be counting the same keys.
+// countStep is the number of uncounted keys that are scanned in one step. The result of each step
+// is saved in the counters, so that concurrent counts of the same keys can use it.
 const countStep = 64 << 10
 
-// Count returns the number of live keys of span at rev, 0 being the newest.
-// Where the newest revision, or one a little older, is asked for, only what the
-// live-key counters do not know is read: the edges of the span, and after a
-// start once what had not been counted yet.
+// Count returns the number of live keys in span at rev, or at the newest revision if rev is 0. For
+// recent revisions it uses the key counters, and scans only the edges of the span and ranges that
+// have not been counted yet.
 func (sn *Snapshot) Count(ctx context.Context, span keyspace.Span, rev int64) (int64, error) {
 	if err := sn.readable(rev); err != nil {
 		return 0, err
@@ -30,7 +29,7 @@ func (sn *Snapshot) Count(ctx context.Context, span keyspace.Span, rev int64) (i
 	case span.IsKey():
 		return sn.countKey(span.Start, rev)
 	}
-	if err := sn.recallCounts(ctx); err != nil {
+	if err := sn.loadCounts(ctx); err != nil {
 		return 0, err
 	}
 	n, err := sn.countSpan(ctx, span, sn.upTo(rev))
@@ -44,7 +43,7 @@ func (sn *Snapshot) Count(ctx context.Context, span keyspace.Span, rev int64) (i
 	return n, nil
 }
 
-// countSpan asks the counters, and reads what they do not know.
+// countSpan sums the counters and scans the parts of span that they do not cover.
 func (sn *Snapshot) countSpan(ctx context.Context, span keyspace.Span, at int64) (int64, error) {
 	n, rest, ok := sn.g.counters.tally(span, at, sn.meta.drops)
 	if !ok {
@@ -60,8 +59,8 @@ func (sn *Snapshot) countSpan(ctx context.Context, span keyspace.Span, at int64)
 	return n, nil
 }
 
-// newest returns 0 for a revision that nothing is newer than. Such a one can be read, though
-// it may lie below the compaction revision, where nothing was written for long.
+// newest returns 0 if rev is at or above the snapshot's last revision, and otherwise rev. Reading
+// at 0 also works in an idle store, whose last revision may be below the compaction revision.
 func (sn *Snapshot) newest(rev int64) int64 {
 	if rev >= sn.meta.last {
 		return 0
@@ -88,9 +87,8 @@ func (sn *Snapshot) countRows(ctx context.Context, span keyspace.Span, rev int64
 	return n, err
 }
 
-// countPiece counts a part of a span, and leaves what it learned with the
-// counters, in such a way that the next one who asks for the same span reads
-// nothing.
+// countPiece counts one piece of a span by scanning it. Unless the piece is small, it saves the
+// result in the counters, so that the next count of the same span needs no scan.
 func (sn *Snapshot) countPiece(ctx context.Context, p piece, at int64) (int64, error) {
 	if !p.known {
 		cuts, end, n, err := sn.readCuts(ctx, p.span, nil, countStep, at)
@@ -103,16 +101,16 @@ func (sn *Snapshot) countPiece(ctx context.Context, p piece, at int64) (int64, e
 		if bytes.Equal(end, p.span.End) {
 			return n, nil
 		}
-		// Others may have counted what follows meanwhile.
+		// Check the counters again: a concurrent reader may have counted the rest.
 		rest, err := sn.countSpan(ctx, keyspace.Span{Start: end, End: p.span.End}, at)
 		return n + rest, err
 	}
-	// The edge of the span lies in a bucket whose number is known.
+	// The span covers only a part of a bucket whose total is known.
 	if sn.isSmall(ctx, p.span, at) {
 		return sn.countRows(ctx, p.span, at)
 	}
 	if p.n > 4*bucketMax {
-		// A bucket that a bulk load made: one reader cuts it, for all.
+		// A bulk load left an oversized bucket. Only one reader at a time scans and splits it.
 		if !sn.g.counters.cutting.TryLock() {
 			return sn.countRows(ctx, p.span, at)
 		}
@@ -132,7 +130,7 @@ func (sn *Snapshot) countPiece(ctx context.Context, p piece, at int64) (int64, e
 	return n, nil
 }
 
-// isSmall tells whether a span has fewer live keys than are worth a bucket.
+// isSmall reports whether a span has fewer than smallPiece live keys.
 func (sn *Snapshot) isSmall(ctx context.Context, span keyspace.Span, at int64) bool {
 	n := 0
 	err := sn.list(ctx, span, sn.newest(at), true, func(_ []byte, _ int64, row []byte) (bool, error) {
@@ -144,9 +142,9 @@ func (sn *Snapshot) isSmall(ctx context.Context, span keyspace.Span, at int64) b
 	return err == nil && n < smallPiece
 }
 
-// readCuts counts the live keys of span in cuts of about bucketKeys, the first
-// of which begins with the span. The keys in at begin a cut, too. With a limit
-// it ends with the first cut after that many keys; the cuts then reach to end.
+// readCuts scans span and divides it into cuts of up to bucketKeys live keys. The first cut starts
+// at span.Start, and each key in at also starts a cut. If limit is positive, the scan stops at the
+// end of a cut once it has seen that many keys. The cuts cover [span.Start, end) and hold n keys.
 func (sn *Snapshot) readCuts(ctx context.Context, span keyspace.Span, at [][]byte, limit, rev int64) (cuts []cut, end []byte, n int64, err error) {
 	cuts, end = append(cuts, cut{start: span.Start}), span.End
 	for len(at) > 0 && bytes.Compare(at[0], span.Start) <= 0 {
@@ -183,8 +181,8 @@ func (sn *Snapshot) readCuts(ctx context.Context, span keyspace.Span, at [][]byt
 // refineKeys is how many keys one step of refineCounters reads.
 const refineKeys = 8 * bucketMax
 
-// refineCounters reads a part of what the counters do not know, or know too
-// coarsely, and tells whether there was something to do.
+// refineCounters scans part of an uncounted or oversized bucket and splits it. It reports whether
+// there was such a bucket.
 func (s *Store) refineCounters(ctx context.Context) (more bool, err error) {
 	sn := s.NewSnapshot()
 	defer sn.Close()
@@ -192,7 +190,7 @@ func (s *Store) refineCounters(ctx context.Context) (more bool, err error) {
 		return false, sn.err
 	}
 	sn.background = true
-	p, ok := sn.g.counters.raggedPiece()
+	p, ok := sn.g.counters.pieceToRefine()
 	if !ok {
 		return false, nil
 	}

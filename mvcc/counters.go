@@ -9,8 +9,8 @@ import (
 )
 
 const (
-	// bucketKeys is how many live keys a bucket is given when it is made, and
-	// bucketMax how many it may grow to before it is cut again.
+	// bucketKeys is the number of live keys in a new bucket. A bucket that grows beyond bucketMax
+	// is split.
 	bucketKeys = 512
 	bucketMax  = 2 * bucketKeys
 	// changeLogMax and changeLogBytes bound the log of changes.
@@ -18,7 +18,7 @@ const (
 	changeLogBytes = 256 << 10
 )
 
-// liveChange is a key that came to life (1) or died (-1) at a revision.
+// liveChange records that a key was created (delta 1) or deleted (delta -1) at a revision.
 type liveChange struct {
 	rev   int64
 	key   []byte
@@ -30,29 +30,27 @@ type bucket struct {
 	start []byte // never changed
 	n     int64
 	known bool
-	// id names this cut of this range: it is new whenever the bounds or what is
-	// known about them change in another way than by counting.
+	// id changes whenever the bucket is split, merged or replaced, but not when apply adjusts n.
+	// install uses it to detect a stale scan.
 	id uint64
 }
 
-// counters know how many keys of a range are live, so that counting them reads
-// only the edges of the range. They are kept by apply and live in memory. After
-// a start they know what the store's record of them says (kept_counts.go); where
-// that is nothing, whoever counts a range for the first time leaves behind what
-// it learned.
+// counters holds the number of live keys per key range in memory, so that a count only scans the
+// edges of its range. Each committed batch updates them. After a restart they are loaded from the
+// store (saved_counts.go). A range without a saved count is filled in by the first scan that counts
+// it.
 //
 // Invariants:
 //  1. The buckets cover the whole key space without gap or overlap.
-//  2. The number of a known bucket is that of the state after every change that
-//     apply has passed in, which may be one batch ahead of what can be read.
-//  3. log holds every change of a revision above the floor, in order. So the
-//     number at an older revision L >= floor is the present one less the
-//     changes above L, and a number found by reading a snapshot of L becomes a
-//     present one by adding them.
+//  2. A known bucket's count includes every change passed to apply. It may be one batch ahead of
+//     the readable data.
+//  3. log holds every change above the revision floor, in order. For a revision L >= floor, the
+//     count at L is the current count minus the changes above L. Conversely, adding those changes
+//     to a count from a snapshot at L gives the current count.
 //
-// An earlier idea was to keep an immutable tree of buckets per published state.
-// It needs no log, but costs every create an allocation of a path, and cannot
-// count at a revision that is a little old, which every paginated list asks for.
+// An immutable tree of buckets per published state would need no log. However, it would allocate
+// for every created key, and could not count at a slightly older revision, as every paginated list
+// does.
 type counters struct {
 	// cutting is held by the one reader that cuts a very large bucket.
 	cutting sync.Mutex
@@ -65,22 +63,21 @@ type counters struct {
 		floor    int64
 		drops    uint64
 		lastID   uint64
-		// fence is the span that is being staged, if any. No bucket lies on both sides of a
-		// bound of it, so that nobody who counts what lies outside, or cuts a bucket there, meets
-		// what the counters know nothing of.
+		// fence is the span being staged, if any. No bucket crosses its bounds, so scanning a
+		// bucket outside the span never finds staged rows, which the counters do not track.
 		fence keyspace.Span
-		// ragged is set when there may be a bucket that refine should cut.
-		ragged bool
+		// needsRefinement is set if refineCounters may have work: an uncounted or oversized bucket.
+		needsRefinement bool
 	}
 }
 
-// newCounters returns the counters of a store that begins with a state. A store
-// without a revision is empty; of any other one nothing is known before resume.
+// newCounters returns the counters for a store in state m. A store without revisions is known to be
+// empty. Otherwise the counts are unknown until resume loads them or a scan finds them.
 func newCounters(m meta) *counters {
 	c := &counters{}
 	empty := m.last == 0
 	c.mu.buckets = []bucket{{start: keyspace.Min(), known: empty}}
-	c.mu.ragged = !empty
+	c.mu.needsRefinement = !empty
 	c.mu.floor = m.last
 	c.mu.drops = m.drops
 	return c
@@ -98,7 +95,7 @@ func (c *counters) apply(changes []liveChange) {
 		if b.known {
 			b.n += ch.delta
 			assert(b.n >= 0, "bucket with fewer than no keys")
-			c.mu.ragged = c.mu.ragged || b.n > bucketMax
+			c.mu.needsRefinement = c.mu.needsRefinement || b.n > bucketMax
 		}
 		ch.key = bytes.Clone(ch.key)
 		c.mu.log = append(c.mu.log, ch)
@@ -155,14 +152,14 @@ type piece struct {
 	// span is the part; whole is the bucket it lies in.
 	span, whole keyspace.Span
 	id          uint64
-	// known tells that the bucket's number n was known.
+	// known is true if n, the count of the whole bucket, is valid.
 	known bool
 	n     int64
 }
 
-// tally adds up the buckets that lie inside span as of revision rev of a state
-// that has seen drops, and returns the parts that remain to be read. ok is
-// false where the counters cannot tell that state.
+// tally sums the known buckets that are entirely inside span, as of revision rev, and returns the
+// pieces that must be scanned. drops is the snapshot's drop count. ok is false if the change log
+// does not reach back to rev, or if the drop counts differ.
 func (c *counters) tally(span keyspace.Span, rev int64, drops uint64) (n int64, rest []piece, ok bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -197,16 +194,16 @@ func (c *counters) tally(span keyspace.Span, rev int64, drops uint64) (n int64, 
 	return n, rest, true
 }
 
-// cut is a bucket to be: the live keys from start on, as read at some revision.
+// cut is a scanned range that will become a bucket: its start key, and its number of live keys at
+// the scan's revision.
 type cut struct {
 	start []byte
 	n     int64
 }
 
-// install replaces a part of the bucket that p names by cuts, which partition
-// span and were counted in a snapshot of rev that had seen drops. It does
-// nothing where the bucket is not what it was, or where the log does not reach
-// back to rev.
+// install replaces span, a part of p's bucket, with one bucket per cut. The cuts partition span,
+// and were counted in a snapshot with the given revision and drop count. install does nothing if
+// the bucket was replaced in the meantime, or if the change log does not reach back to rev.
 func (c *counters) install(p piece, span keyspace.Span, cuts []cut, rev int64, drops uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -252,14 +249,13 @@ func (c *counters) install(p piece, span keyspace.Span, cuts []cut, rev int64, d
 	c.replaceLocked(i, i+1, made)
 }
 
-// replaceLocked puts buckets in the place of those from i to j, and marks them
-// as new.
+// replaceLocked replaces buckets[i:j] with made, and assigns new IDs.
 func (c *counters) replaceLocked(i, j int, made []bucket) {
 	for k := range made {
 		c.mu.lastID++
 		made[k].id = c.mu.lastID
 		assert(!made[k].known || made[k].n >= 0, "bucket with fewer than no keys")
-		c.mu.ragged = c.mu.ragged || !made[k].known || made[k].n > bucketMax
+		c.mu.needsRefinement = c.mu.needsRefinement || !made[k].known || made[k].n > bucketMax
 	}
 	tail := append([]bucket(nil), c.mu.buckets[j:]...)
 	c.mu.buckets = append(append(c.mu.buckets[:i], made...), tail...)
@@ -291,20 +287,19 @@ func (c *counters) mergeLocked() {
 	c.mu.buckets = merged
 }
 
-// drop notes that a span was emptied after revision rev, as the drops-th such
-// event.
+// drop records that span was emptied after revision rev. drops is the store's new drop count.
 func (c *counters) drop(span keyspace.Span, rev int64, drops uint64) {
 	c.replace(span, true, rev, drops)
 }
 
-// absorb notes that a span, which was empty, got keys with a state of revision rev.
-// They are counted when somebody wants to know.
+// absorb records that a staged span became part of the store at revision rev. Its count is unknown
+// until it is scanned.
 func (c *counters) absorb(span keyspace.Span, rev int64, drops uint64) {
 	c.replace(span, false, rev, drops)
 }
 
-// stage notes that a span is being staged beside a state of revision rev. It counts as
-// empty meanwhile.
+// stage records that staging of span began at revision rev. The span counts as empty while it is
+// staged.
 func (c *counters) stage(span keyspace.Span, rev int64, drops uint64) {
 	c.mu.Lock()
 	c.mu.fence = span.Clone()
@@ -319,17 +314,17 @@ func (c *counters) unstage() {
 	c.mu.Unlock()
 }
 
-// fencedLocked tells whether a bound of what is being staged is at key.
+// fencedLocked reports whether key is the start or the end of the staged span.
 func (c *counters) fencedLocked(key []byte) bool {
 	return !c.mu.fence.Empty() && (bytes.Equal(key, c.mu.fence.Start) || bytes.Equal(key, c.mu.fence.End))
 }
 
-// replace gives a span a bucket of its own: empty, or not known.
+// replace gives span a single bucket, whose count is 0 if empty is set, and otherwise unknown.
 func (c *counters) replace(span keyspace.Span, empty bool, rev int64, drops uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.mu.drops = drops
-	// What the log says of the keys that were there is true no more.
+	// The logged changes no longer match the data in the span.
 	c.mu.log, c.mu.logBytes, c.mu.floor = nil, 0, rev
 	i := c.findLocked(span.Start)
 	j := i
@@ -339,8 +334,7 @@ func (c *counters) replace(span keyspace.Span, empty bool, rev int64, drops uint
 		if !whole.Overlaps(span) {
 			break
 		}
-		// What lies outside of the span keeps its keys; how many they are is
-		// known only if there were none.
+		// The count of the bucket's part outside span is known only if the whole bucket was empty.
 		outside := bucket{known: b.known && b.n == 0}
 		if bytes.Compare(whole.Start, span.Start) < 0 {
 			outside.start = whole.Start
@@ -372,11 +366,11 @@ func (c *counters) total() (n int64, exact bool) {
 	return n, exact
 }
 
-// raggedPiece returns a bucket that should be cut, if there is one.
-func (c *counters) raggedPiece() (p piece, ok bool) {
+// pieceToRefine returns the first uncounted or oversized bucket, if there is one.
+func (c *counters) pieceToRefine() (p piece, ok bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if !c.mu.ragged {
+	if !c.mu.needsRefinement {
 		return p, false
 	}
 	for i := range c.mu.buckets {
@@ -385,13 +379,13 @@ func (c *counters) raggedPiece() (p piece, ok bool) {
 			return piece{span: whole, whole: whole, id: b.id, known: b.known, n: b.n}, true
 		}
 	}
-	c.mu.ragged = false
+	c.mu.needsRefinement = false
 	return p, false
 }
 
-// needWork tells whether there may be a bucket that should be cut.
+// needWork reports whether there may be an uncounted or oversized bucket.
 func (c *counters) needWork() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.mu.ragged
+	return c.mu.needsRefinement
 }

@@ -147,8 +147,7 @@ func TestCountDuringWrites(t *testing.T) {
 	require.LessOrEqual(t, scans, counts/2, "the counters were of no use")
 }
 
-// TestCountReadsOnlyEdges counts the keys that are read once the buckets are
-// cut.
+// Once the buckets are split, a count scans at most the two buckets at the edges of its span.
 func TestCountReadsOnlyEdges(t *testing.T) {
 	s := openStore(t, newTestEngine(t), "db")
 	b := s.NewBatch()
@@ -175,8 +174,8 @@ func TestCountReadsOnlyEdges(t *testing.T) {
 	}
 }
 
-// A compaction above all that a store ever held, as of a shard that nobody writes to, takes nothing
-// from its newest state.
+// In an idle shard, the compaction revision can exceed the last revision. The newest state must
+// still be countable.
 func TestCountBelowTheCompactionRevision(t *testing.T) {
 	e := newTestEngine(t)
 	s := openStore(t, e, "s")
@@ -186,7 +185,7 @@ func TestCountBelowTheCompactionRevision(t *testing.T) {
 	require.NoError(t, b.Commit())
 	require.NoError(t, s.Flush())
 	require.NoError(t, s.Close())
-	// Nothing is known of the number of keys after a start.
+	// Reopen the store, which resets the in-memory counters.
 	s = openStore(t, e, "s")
 	defer func() { require.NoError(t, s.Close()) }()
 	for _, span := range []keyspace.Span{keyspace.All(), {Start: keyspace.Min(), End: key("b")}} {

@@ -112,7 +112,7 @@ func TestSeedSurvivesACrash(t *testing.T) {
 		require.NoError(t, parent.Flush())
 		return parent
 	}
-	// Once Seed has returned it is durable, whatever is left of what was never synced.
+	// After Seed returns, the seed survives a crash, however much unsynced data is lost.
 	mem := vfs.NewCrashableMem()
 	before := newTestEngineOn(t, mem)
 	seed(before, prepare(before))
@@ -200,9 +200,8 @@ func TestReadSnapshotSurvivesACrash(t *testing.T) {
 	require.Positive(t, seen[300])
 }
 
-// TestReadSnapshotLeavesTheOldState tries streams that end early, are stopped,
-// or are not one.
-func TestReadSnapshotLeavesTheOldState(t *testing.T) {
+// A truncated, canceled or corrupt stream must leave the store unchanged.
+func TestFailedReadSnapshotKeepsOldState(t *testing.T) {
 	e := newTestEngine(t)
 	s := openStore(t, e, "db")
 	fillSmall(t, s, 0, 40)
@@ -256,8 +255,8 @@ func (f *failingFS) MaybeError(op errorfs.Op) error {
 
 func (f *failingFS) String() string { return "fail" }
 
-// TestFailedFlushIsTold has a disk that no longer takes tables.
-func TestFailedFlushIsTold(t *testing.T) {
+// A flush that cannot write its table calls OnFailure, and the store rejects further writes.
+func TestFailedFlushCallsOnFailure(t *testing.T) {
 	fs := &failingFS{in: ".sst", err: errors.New("no more disk")}
 	told := make(chan error, 1)
 	e, err := NewEngine(EngineOptions{
@@ -278,8 +277,7 @@ func TestFailedFlushIsTold(t *testing.T) {
 	require.NoError(t, e.Close())
 }
 
-// TestCorruptTable flips bytes of tables on disk: reads end in ErrCorrupt, or
-// in what was written.
+// Opening or reading a store with corrupt tables returns ErrCorrupt.
 func TestCorruptTable(t *testing.T) {
 	mem := vfs.NewMem()
 	e := newTestEngineOn(t, mem)

@@ -33,7 +33,7 @@ func (d *badDisk) MaybeError(op errorfs.Op) error {
 
 func (d *badDisk) String() string { return "bad disk" }
 
-// damages collects what an engine tells of damaged stores.
+// damages receives the directories that the engine passes to OnDamage.
 type damages chan string
 
 func damageEngine(t *testing.T, fs vfs.FS) (*Engine, damages) {
@@ -47,9 +47,9 @@ func damageEngine(t *testing.T, fs vfs.FS) (*Engine, damages) {
 	return e, told
 }
 
-// TestAnUnreadableBlockIsTheStoresTrouble: reads of it fail, all else goes on, and the owner of the
-// engine is told once, and told where.
-func TestAnUnreadableBlockIsTheStoresTrouble(t *testing.T) {
+// Reads of an unreadable block fail, but writes and other stores keep working. OnDamage is called
+// once, with the store's directory.
+func TestUnreadableBlockAffectsOnlyItsStore(t *testing.T) {
 	mem := vfs.NewMem()
 	before := newTestEngineOn(t, mem)
 	s := openStore(t, before, "bad")
@@ -80,8 +80,9 @@ func TestAnUnreadableBlockIsTheStoresTrouble(t *testing.T) {
 	require.NoError(t, e.Close())
 }
 
-// TestAFlushThatCannotWriteEndsTheStore, and only that: what it has not made durable is in the log.
-func TestAFlushThatCannotWriteEndsTheStore(t *testing.T) {
+// An I/O error during a flush fails the store but not the member. The unflushed writes are still in
+// the raft log.
+func TestFlushIOErrorFailsOnlyItsStore(t *testing.T) {
 	disk := &badDisk{kind: errorfs.OpFileWrite, in: ".sst", err: syscall.EIO}
 	e, told := damageEngine(t, errorfs.Wrap(vfs.NewMem(), disk))
 	s := openStore(t, e, "bad")
@@ -96,9 +97,9 @@ func TestAFlushThatCannotWriteEndsTheStore(t *testing.T) {
 	require.NoError(t, e.Close())
 }
 
-// TestDamagedFilesAreTold: whatever happens to the files of a store, it does not open as another
-// one than it was, and least of all as a new one.
-func TestDamagedFilesAreTold(t *testing.T) {
+// A store with missing or corrupt files must fail to open. It must never open in an older state, or
+// as an empty store.
+func TestOpenRejectsCorruptFiles(t *testing.T) {
 	const dir = "db/data-0/"
 	find := func(t *testing.T, fs vfs.FS, part string) (found []string) {
 		names, err := fs.List(dir)
@@ -129,7 +130,7 @@ func TestDamagedFilesAreTold(t *testing.T) {
 		"manifest gone":  func(t *testing.T, fs vfs.FS) { require.NoError(t, fs.Remove(manifest(t, fs))) },
 		"manifest empty": func(t *testing.T, fs vfs.FS) { write(t, fs, manifest(t, fs), "") },
 		"manifest bit": func(t *testing.T, fs vfs.FS) {
-			// In any record but the last, which a crash may have cut short.
+			// Corrupt a record other than the last, which could pass for a torn write.
 			path := manifest(t, fs)
 			f, err := fs.Open(path)
 			require.NoError(t, err)
@@ -176,8 +177,8 @@ func TestDamagedFilesAreTold(t *testing.T) {
 	}
 }
 
-// TestWhatTheMemberLacksIsNoDamage: the store is as it was once there is more of it.
-func TestWhatTheMemberLacksIsNoDamage(t *testing.T) {
+// Running out of file descriptors, or finding a newer format, is not reported as corruption.
+func TestFileLimitAndNewerFormatAreNotCorruption(t *testing.T) {
 	disk := &badDisk{kind: errorfs.OpOpen, in: "MANIFEST", err: syscall.EMFILE}
 	mem := vfs.NewMem()
 	e, told := damageEngine(t, errorfs.Wrap(mem, disk))

@@ -12,10 +12,8 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
-// FuzzDecode feeds every decoder of bytes on disk: none panics, and what one
-// accepts is what its encoder would write.
-// A stream of a later version is no damage: the member is to be upgraded.
-func TestStreamOfANewerKvd(t *testing.T) {
+// A stream with a newer format version is not corrupt. The member needs an upgrade.
+func TestNewerStreamVersionIsNotCorruption(t *testing.T) {
 	for header, newer := range map[string]bool{
 		"kvd-mvcc-stream-2\n": true, "kvd-mvcc-stream-0\n": false, "kvd-mvcc-strudel-2\n": false, "kvd-mvcc-stream-x\n": false,
 	} {
@@ -26,6 +24,7 @@ func TestStreamOfANewerKvd(t *testing.T) {
 	}
 }
 
+// FuzzDecode checks that no decoder of on-disk bytes panics, and that accepted input round-trips.
 func FuzzDecode(f *testing.F) {
 	e := &Effect{Key: key("k"), Value: []byte("v"), Create: 3, Version: 2, Lease: -1}
 	f.Add(appendVersionHeader(nil, 9, 300, e, nil))
@@ -40,7 +39,7 @@ func FuzzDecode(f *testing.F) {
 	f.Add(appendStaged(nil, &staged{span: keyspace.Users(), begin: 3, newest: 7}))
 	f.Add(appendCollected(nil, 4, 5))
 	f.Add([]byte{indexTombstone, 1, 'k'})
-	f.Add(appendCounts(nil, &keptCounts{rev: 3, holds: 4, drops: 5, buckets: []bucket{{start: keyspace.Min(), n: 7, known: true}, {start: key("k")}}}))
+	f.Add(appendCounts(nil, &savedCounts{rev: 3, holds: 4, drops: 5, buckets: []bucket{{start: keyspace.Min(), n: 7, known: true}, {start: key("k")}}}))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if v, ok := decodeVersion(b, 1000); ok && !v.tombstone {
 			require.Positive(t, v.create)

@@ -6,10 +6,11 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// dirFile is a directory that is open only while it is synced. Pebble keeps six of each store open
-// for nothing else, which are most of the descriptors of a member with thousands of stores.
+// dirFile is a directory handle that is open only during Sync. Pebble holds six directory handles
+// per store just to sync them. They would use most of the file descriptors of a member with
+// thousands of stores.
 type dirFile struct {
-	// File is closed: all but Sync and Close fails.
+	// File is already closed, so every method except Sync and Close fails.
 	vfs.File
 	open func() (vfs.File, error)
 }

@@ -6,14 +6,14 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// logCategory is what Pebble calls the writes of a write-ahead log.
+// logCategory is Pebble's disk write category for the write-ahead log.
 const logCategory = "pebble-wal"
 
 // trailerBytes is more than the record with which Pebble ends a log, and less than any batch.
 const trailerBytes = 20
 
-// emptyLog is a store's write-ahead log, which Pebble makes and keeps open although it is told to
-// have none. It is closed at once, and so stays as empty as a crash would leave it.
+// emptyLog stands in for the write-ahead log file, which Pebble creates and keeps open even with
+// DisableWAL. The real file is closed immediately and stays empty, as it would after a crash.
 type emptyLog struct{ vfs.File }
 
 func closedLog(f vfs.File, err error) (vfs.File, error) {

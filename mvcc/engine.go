@@ -20,32 +20,30 @@ type EngineOptions struct {
 	// larger by MemtableBudget, because memtables are charged to it. 0 means
 	// DefaultCacheBytes.
 	CacheBytes int64
-	// MemtableBudget is the memory, in bytes, for writes that are not yet in
-	// sstables, over all stores. Past it the store with the most is flushed
-	// early. 0 means DefaultMemtableBudget.
+	// MemtableBudget is the memory, in bytes, for the unflushed writes of all stores. If it is
+	// exceeded, the store with the most unflushed bytes is flushed early. 0 means
+	// DefaultMemtableBudget.
 	MemtableBudget int64
-	// Logger receives what the storage layer has to say. nil discards it.
+	// Logger receives the storage layer's log messages. nil discards them.
 	Logger *zap.Logger
-	// OnFailure, if set, is told once, from any goroutine, of the first error
-	// after which a store must not be written to any more: a failed flush or
-	// compaction. The member must stop.
+	// OnFailure, if set, is called once, from any goroutine, with the first error that makes a
+	// store unwritable, such as a failed flush or compaction. The member must stop.
 	OnFailure func(error)
-	// OnDamage, if set, is told once of each store that was found damaged, instead of OnFailure:
-	// something in its directory cannot be read, or is not what was written (ErrCorrupt). Other
-	// stores are not concerned. It is called from any goroutine and must not block. See
-	// Store.Damage.
+	// OnDamage, if set, is called instead of OnFailure when a store is corrupt (ErrCorrupt), once
+	// per store. Other stores are not affected. It may be called from any goroutine and must not
+	// block. See Store.Damage.
 	OnDamage func(dir string, err error)
 	// OpenTables bounds the sstables that all stores together keep open; 0 means
 	// DefaultOpenTables.
 	OpenTables int
 	// FS is the file system; nil is the operating system's.
 	FS vfs.FS
-	// NoBackground leaves collection, counters and the memtable budget to
-	// explicit calls. For tests that need every step in hand.
+	// NoBackground disables background garbage collection, key counting and enforcement of the
+	// memtable budget. It is for tests that run these steps explicitly.
 	NoBackground bool
 
-	// fatal replaces the end of the process that follows when pebble meets a
-	// state from which it cannot return, such as a failed manifest write.
+	// fatal lets tests intercept the process exit that follows an unrecoverable Pebble error, such
+	// as a failed manifest write.
 	fatal func(msg string)
 }
 
@@ -73,23 +71,24 @@ type Engine struct {
 	keeper      *background
 	bulk        bulkReads
 	presentRoom presentRoom
-	rush        rush
+	writeRate   writeRate
 	// bulkEvents is the number of events from which Events reads them by a scan.
 	bulkEvents int
-	// renewAfter is the number of entries that a sweep deletes one by one, after which it renews
-	// the revision index.
+	// renewAfter is the number of entries that a sweep deletes individually before it may switch to
+	// rewriting the revision index (sweep_index.go).
 	renewAfter int
-	// harvestKeys is the number of keys of which history is thrown away together.
-	harvestKeys int
+	// gcGroupKeys limits the number of keys that are garbage collected as one group.
+	gcGroupKeys int
 
 	mu struct {
 		sync.Mutex
 		closed bool
 		stores map[*Store]struct{}
-		// ahead are the stores that were opened ahead, by directory.
+		// ahead holds the stores that OpenAhead or Seed opened and that Open has not returned yet,
+		// by directory.
 		ahead map[string]*earlyStore
 	}
-	// opening are the stores that are being opened ahead.
+	// opening tracks the goroutines of OpenAhead.
 	opening sync.WaitGroup
 }
 
@@ -111,7 +110,7 @@ func NewEngine(opts EngineOptions) (*Engine, error) {
 		opts.FS = vfs.Default
 	}
 	e := &Engine{opts: opts, fs: newBuildFS(gather.New(opts.FS)), log: opts.Logger, bulkEvents: defaultBulkEvents, renewAfter: defaultRenewAfter,
-		harvestKeys: defaultHarvestKeys}
+		gcGroupKeys: defaultGCGroupKeys}
 	if e.log == nil {
 		e.log = zap.NewNop()
 	}
@@ -119,12 +118,12 @@ func NewEngine(opts EngineOptions) (*Engine, error) {
 	e.mu.stores = make(map[*Store]struct{})
 	e.mu.ahead = make(map[string]*earlyStore)
 	e.stats.init()
-	e.presentRoom.limit = opts.CacheBytes / presentShare
+	e.presentRoom.limit = opts.CacheBytes / cacheBudgetDivisor
 	e.cache = pebble.NewCache(opts.CacheBytes + opts.MemtableBudget)
 	e.files = pebble.NewFileCache(fileCacheShards, opts.OpenTables)
 	if opts.OpenTables < fewTables {
 		e.scheduler = newCompactionSlots(1)
-		e.scheduler.restless = true
+		e.scheduler.neverDelay = true
 	} else {
 		e.scheduler = newCompactionSlots(min(maxCompactions(), 2*opts.OpenTables/fewTables))
 	}
@@ -202,8 +201,8 @@ func (e *Engine) stores() []*Store {
 	return all
 }
 
-// failed reports the first failure of a store to the owner of the engine. Damage was reported
-// before.
+// failed logs a store's failure and calls OnFailure, unless OnDamage has already reported it as
+// corruption.
 func (e *Engine) failed(dir string, err error) {
 	e.log.Error("storage failed", zap.String("dir", dir), zap.Error(err))
 	if e.opts.OnDamage != nil && errors.Is(err, ErrCorrupt) {

@@ -17,7 +17,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	// Pebble forgets the writer of a file of values that it could not write anew.
+	// Pebble leaks the writer's goroutine if the rewrite of a blob file fails.
 	goleak.VerifyTestMain(m, goleak.IgnoreTopFunction("github.com/cockroachdb/pebble/v2/sstable/blob.(*FileWriter).drainWriteQueue"))
 }
 
@@ -26,7 +26,7 @@ func eventually(t *testing.T, what string, ok func() bool) {
 	require.Eventually(t, ok, 2*time.Minute, 5*time.Millisecond, what)
 }
 
-// TestBackgroundWork leaves collection and counters to the engine.
+// The engine runs garbage collection and counts keys without explicit calls.
 func TestBackgroundWork(t *testing.T) {
 	e, err := NewEngine(EngineOptions{FS: vfs.NewMem()})
 	require.NoError(t, err)
@@ -51,7 +51,8 @@ func TestBackgroundWork(t *testing.T) {
 	require.Equal(t, 1, index, "the index of the compaction revision is left")
 }
 
-// countStoredRows counts what lies in the database, visible or not.
+// countStoredRows counts the version rows and index entries in the database, including those that
+// reads cannot see.
 func countStoredRows(t require.TestingT, s *Store) (versions, index int) {
 	sn := s.NewSnapshot()
 	defer sn.Close()
@@ -67,9 +68,9 @@ func countStoredRows(t require.TestingT, s *Store) (versions, index int) {
 	return versions, index
 }
 
-// TestCollectKeepsWhatCompactionPromises checks the rows that are left around
+// TestCollectKeepsStateAndEventsAtCompactRevision checks the rows that are left around
 // the compaction revision.
-func TestCollectKeepsWhatCompactionPromises(t *testing.T) {
+func TestCollectKeepsStateAndEventsAtCompactRevision(t *testing.T) {
 	s := openStore(t, newTestEngine(t), "db")
 	apply(t, s, 1, put("a", "1", 1), put("b", "1", 1), put("c", "1", 1))
 	apply(t, s, 2, put("a", "2", 2), del("b"))
@@ -123,13 +124,13 @@ func TestMemtableBudget(t *testing.T) {
 		}
 	}
 	eventually(t, "within budget", func() bool { return e.unflushed.Load() <= e.opts.MemtableBudget })
-	// What is known of its counts may have been written meanwhile.
+	// The counts record may have been written in the meantime.
 	require.GreaterOrEqual(t, stores[0].current.Load().unflushed.Load(), small, "the small one was left alone")
 }
 
-// TestMemtablesLeaveTheCacheAlone: whatever those of many stores grow to stays within their budget,
-// since the cache would have to make room for them.
-func TestMemtablesLeaveTheCacheAlone(t *testing.T) {
+// The memtable size limits of many stores must add up to less than the budget. Any excess would
+// displace blocks from the cache.
+func TestMemtableLimitsOfManyStoresFitTheBudget(t *testing.T) {
 	e, err := NewEngine(EngineOptions{FS: vfs.NewMem()})
 	require.NoError(t, err)
 	defer func() { require.NoError(t, e.Close()) }()
@@ -140,10 +141,10 @@ func TestMemtablesLeaveTheCacheAlone(t *testing.T) {
 		openStore(t, e, fmt.Sprint(i))
 	}
 	require.Less(t, size, uint64(e.opts.MemtableBudget))
-	require.GreaterOrEqual(t, e.memtableBytes(), uint64(leastMemtableBytes))
+	require.GreaterOrEqual(t, e.memtableBytes(), uint64(minMemtableBytes))
 }
 
-// TestFlushOfACleanStore takes no flush.
+// Flush does nothing if there were no writes since the last flush.
 func TestFlushOfACleanStore(t *testing.T) {
 	s := openStore(t, newTestEngine(t), "db")
 	flushes := func() int64 { return s.current.Load().db.Metrics().Flush.Count }
@@ -160,7 +161,7 @@ func TestFlushOfACleanStore(t *testing.T) {
 	require.Equal(t, before+1, flushes(), "an empty batch leaves the store clean")
 }
 
-// TestCloseEndsScans closes a store under readers.
+// TestCloseEndsScans closes a store while readers are scanning it.
 func TestCloseEndsScans(t *testing.T) {
 	s := openStore(t, newTestEngine(t), "db")
 	fill(t, s, 20000)
@@ -254,11 +255,11 @@ func TestCompactionSlots(t *testing.T) {
 	require.Zero(t, c.mu.running)
 }
 
-// TestStoresAreSmall bounds what an open store costs.
-func TestStoresAreSmall(t *testing.T) {
+// TestHeapUsagePerStore limits the heap memory per open store.
+func TestHeapUsagePerStore(t *testing.T) {
 	e := newTestEngine(t)
 	heap := func() int64 {
-		// What pools hold goes at the second collection.
+		// A sync.Pool releases its objects only in the second GC cycle.
 		runtime.GC()
 		runtime.GC()
 		var m runtime.MemStats

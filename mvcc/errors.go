@@ -9,20 +9,19 @@ import (
 )
 
 var (
-	// ErrCompacted tells that the revision asked for lies below the compaction
-	// revision. Errors of this kind are *CompactedError.
+	// ErrCompacted means that the requested revision is below the compaction revision. Such errors
+	// have the type *CompactedError.
 	ErrCompacted = errors.New("mvcc: required revision has been compacted")
-	// ErrFutureRevision tells that the revision asked for has not been reached.
-	// The store never returns it, because a store that is behind the cluster's
-	// revision is still exact at it; it is here for the callers that know the
-	// current revision.
+	// ErrFutureRevision means that the requested revision has not been reached. The store never
+	// returns it, because the revisions above its last one may belong to other shards. It is for
+	// callers that know the cluster's current revision.
 	ErrFutureRevision = errors.New("mvcc: required revision is a future revision")
-	// ErrClosed tells that the store was closed before or during the call.
+	// ErrClosed means that the store was closed before or during the call.
 	ErrClosed = errors.New("mvcc: store is closed")
-	// ErrCorrupt tells that bytes on disk, or of a snapshot stream, are not what this package
-	// wrote, or cannot be read. The store that they are from is damaged, see Store.Damage.
+	// ErrCorrupt means that data on disk or in a snapshot stream is unreadable or differs from what
+	// was written. See Store.Damage.
 	ErrCorrupt = errors.New("mvcc: corrupt data")
-	// ErrStopped tells that the caller's stop channel ended the operation.
+	// ErrStopped means that the caller's stop channel ended the operation.
 	ErrStopped = errors.New("mvcc: stopped")
 )
 

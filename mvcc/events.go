@@ -10,9 +10,8 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
-// VisitEvent is called with one change of a key: its new version, or, for a
-// tombstone, a KeyValue that carries the encoded key and the revision of the
-// deletion only. What it is given is the caller's to keep.
+// VisitEvent is called with one change of a key. kv is the new version. For a tombstone, it has
+// only the encoded key and the revision of the deletion. The callback may retain kv.
 type VisitEvent func(rev, sub int64, kv *mvccpb.KeyValue, tombstone bool) (more bool)
 
 // Events calls fn on the changes of the keys of span from revision from to
@@ -24,8 +23,8 @@ type VisitEvent func(rev, sub int64, kv *mvccpb.KeyValue, tombstone bool) (more 
 // snapshot's last revision + 1 where that is smaller. If fn returns false, the
 // scan ends, and next is the revision of the event that it was given.
 //
-// A from below the compaction revision is answered with ErrCompacted; at the
-// compaction revision itself everything is still there.
+// Events returns ErrCompacted if from is below the compaction revision. The events at the
+// compaction revision itself are still available.
 func (sn *Snapshot) Events(ctx context.Context, span keyspace.Span, from, to int64, maxBytes int, fn VisitEvent) (next int64, err error) {
 	if sn.err != nil {
 		return from, sn.err
@@ -68,8 +67,8 @@ type delivery struct {
 	slab      kvSlab
 }
 
-// begins tells that an event of rev comes; false says that the delivery ended
-// before it.
+// begins is called before each event. It returns false if the delivery has ended, which happens at
+// the first new revision after maxBytes is reached.
 func (d *delivery) begins(rev int64) bool {
 	if rev != d.rev {
 		d.rev, d.next = rev, rev
@@ -90,7 +89,7 @@ func (d *delivery) event(sub int64, key []byte, v version) bool {
 	return !d.ended
 }
 
-// keyEvents walks the versions of one key, from the oldest wanted on.
+// keyEvents delivers the events of a single key, oldest first, by scanning its versions.
 func (sn *Snapshot) keyEvents(ctx context.Context, key []byte, from, to int64, d *delivery) error {
 	lower := appendVersionKey(nil, key, to)
 	// Revisions descend, so what is older than from sorts after it.
@@ -114,7 +113,7 @@ func (sn *Snapshot) keyEvents(ctx context.Context, key []byte, from, to int64, d
 	if err == nil {
 		err = diskError("read versions", it.Error())
 	}
-	// What matters of an iterator's end was told by Error.
+	// Iteration errors are checked with it.Error, so Close's result can be ignored.
 	_ = it.Close()
 	return err
 }
@@ -136,7 +135,7 @@ func (sn *Snapshot) keyEvent(it *pebble.Iterator, d *delivery) (more bool, err e
 		return false, corruptVersion(key, rev)
 	}
 	if v.ended != nil || v.creates(rev) {
-		before, err := sn.passed(key, rev, &v)
+		before, err := sn.earlierChanges(key, rev, &v)
 		if err != nil {
 			return false, err
 		}

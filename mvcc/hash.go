@@ -9,10 +9,9 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
-// Hash returns a checksum of the history of span from the compaction revision
-// up to rev, 0 being the newest: of every version above the compaction
-// revision, deletions included, and of the state at it. So replicas agree
-// however far each has collected what lies below.
+// Hash returns a checksum of span's history up to rev, or up to the newest revision if rev is 0. It
+// covers the state at the compaction revision and every later version, including tombstones. It
+// does not depend on how far a replica's garbage collection has progressed.
 //
 // The hash of a span is the sum, modulo 2^32, of one number per version, the
 // folded 64-bit xxHash of (key length, key, modification and creation revision,
@@ -41,7 +40,7 @@ func (sn *Snapshot) StateHash(ctx context.Context, span keyspace.Span, rev int64
 	return sn.hash(ctx, span, rev, func(rev int64) int64 { return rev })
 }
 
-// hash begins at the revision that from chooses for rev.
+// hash computes the checksum of the history between the revisions from(rev) and rev.
 func (sn *Snapshot) hash(ctx context.Context, span keyspace.Span, rev int64, from func(rev int64) int64) (uint32, error) {
 	if err := sn.readable(rev); err != nil {
 		return 0, err
@@ -75,7 +74,7 @@ func (sn *Snapshot) hash(ctx context.Context, span keyspace.Span, rev int64, fro
 	if err == nil {
 		err = diskError("scan", it.Error())
 	}
-	// What matters of an iterator's end was told by Error.
+	// Iteration errors are checked with it.Error, so Close's result can be ignored.
 	_ = it.Close()
 	return h.sum, err
 }
@@ -83,8 +82,8 @@ func (sn *Snapshot) hash(ctx context.Context, span keyspace.Span, rev int64, fro
 // historyHash adds up the versions of a span, which come in the order of rows.
 type historyHash struct {
 	rev, compact int64
-	// base is the key whose version at the compaction revision was seen: what
-	// follows of it is history below.
+	// base is the last key whose version at the compaction revision was seen. Its remaining rows
+	// are older, and are skipped.
 	base    []byte
 	hasBase bool
 	digest  *xxhash.Digest
@@ -125,7 +124,7 @@ func (h *historyHash) add(rowKey, row []byte) error {
 	return nil
 }
 
-// StateSum is what a version that is live adds to StateHash, modulo 2^32.
+// StateSum returns a live version's contribution to StateHash, modulo 2^32.
 func StateSum(v *Version) uint32 {
 	h := historyHash{digest: xxhash.New()}
 	h.version(v.Key, v.Revision, version{create: v.Create, version: v.Version, lease: v.Lease, value: v.Value})

@@ -6,10 +6,9 @@ import (
 	"sort"
 )
 
-// Import makes a new store out of the history of a span that somebody else kept:
-// the beginning of a shard that is restored from a snapshot file. Its applied
-// index is 0. It is used by one goroutine; nothing of it may be opened before
-// Finish has returned.
+// Import builds a new store from existing history, for a shard that is restored from a snapshot
+// file. The store's applied index is 0. An Import is not safe for concurrent use, and its directory
+// must not be opened before Finish returns.
 type Import struct {
 	store    *Store
 	batch    *Batch
@@ -33,14 +32,13 @@ func (e *Engine) NewImport(dir string) (*Import, error) {
 	if err := s.open(); err != nil {
 		return nil, fmt.Errorf("mvcc: open store %s: %w", dir, err)
 	}
-	if s, err = e.added(s); err != nil {
+	if s, err = e.register(s); err != nil {
 		return nil, err
 	}
 	return &Import{store: s}, nil
 }
 
-// Put writes what a revision did to a key. Revisions and, within one, sub-revisions
-// rise.
+// Put writes a revision's effect on one key. Calls must be in ascending order of (rev, sub).
 func (i *Import) Put(rev, sub int64, e *Effect) error {
 	if rev < i.rev || (rev == i.rev && sub <= i.sub) || rev < 1 {
 		return fmt.Errorf("mvcc: import of revision %d/%d after %d/%d", rev, sub, i.rev, i.sub)
@@ -75,9 +73,9 @@ func (i *Import) room() error {
 	return nil
 }
 
-// TrimLeases makes the lease index exact after the last Put: an import knows no
-// version's predecessor, so keys that were attached once and are no more are
-// still in it. Keys of leases that are not known go as well.
+// TrimLeases removes stale lease index entries. Call it after the last Put. An import does not know
+// a version's predecessor, so the index still lists keys that were later detached. The entries of
+// leases for which known returns false are removed too.
 func (i *Import) TrimLeases(known func(lease int64) bool) error {
 	if err := i.commit(); err != nil {
 		return err
@@ -129,7 +127,7 @@ func (i *Import) Finish(compact int64, local map[string][]byte) error {
 	return errors.Join(err, i.store.Close())
 }
 
-// Abort gives the import up. What it wrote is left for the caller to remove.
+// Abort cancels the import. The caller must remove the directory.
 func (i *Import) Abort() error {
 	if i.batch != nil {
 		i.batch.Close()

@@ -2,7 +2,7 @@
 
 package mvcc
 
-// invariants says that dear checks are compiled in.
+// invariants is true if expensive consistency checks are compiled in.
 const invariants = false
 
 func assert(bool, string) {}

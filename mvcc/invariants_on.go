@@ -2,10 +2,10 @@
 
 package mvcc
 
-// invariants says that dear checks are compiled in.
+// invariants is true if expensive consistency checks are compiled in.
 const invariants = true
 
-// assert ends the process of a test whose state is not what it must be.
+// assert panics if an invariant is violated.
 func assert(ok bool, what string) {
 	if !ok {
 		panic("mvcc: invariant broken: " + what)

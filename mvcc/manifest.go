@@ -7,9 +7,10 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// Pebble takes a manifest's first record that it cannot read for the end of it: what a crash left
-// of the last one. If that is damage, the database opens as it once was, and the tables that came
-// later are removed; an empty manifest makes it a new one. So its records are looked at before.
+// Pebble treats the first unreadable record of a manifest as a torn write at its end. If the record
+// is in fact corrupt, Pebble opens an older state of the database and deletes the newer tables. It
+// treats an empty manifest as a new database. The manifest is therefore checked before Pebble opens
+// it.
 //
 // A manifest is cut into blocks, which hold chunks: checksum (4 bytes), length (2), kind (1),
 // payload. A record is one chunk or, over several blocks, several.
@@ -28,7 +29,7 @@ func checkManifest(fs vfs.FS, path string) error {
 		return openError(path, err)
 	}
 	b, err := io.ReadAll(f)
-	// It was only read.
+	// The file was only read, so a Close error does not matter.
 	_ = f.Close()
 	if err != nil {
 		return diskError("read "+path, err)
@@ -37,7 +38,8 @@ func checkManifest(fs vfs.FS, path string) error {
 	if end == 0 {
 		return corruptf("%s has no record at its beginning", path)
 	}
-	// Each record is synced before the next one is written.
+	// Each record is synced before the next is written, so a valid record after a bad one proves
+	// corruption.
 	for at := end + 1; at < len(b); at++ {
 		if kind, _ := chunkAt(b, at); kind == chunkFull || kind == chunkFirst {
 			return corruptf("%s is damaged at byte %d, and goes on at byte %d", path, end, at)
@@ -46,7 +48,7 @@ func checkManifest(fs vfs.FS, path string) error {
 	return nil
 }
 
-// chunksEnd returns where the chunks from the beginning on end.
+// chunksEnd returns the offset at which the initial run of valid chunks ends.
 func chunksEnd(b []byte) int {
 	at := 0
 	for at < len(b) {
@@ -63,7 +65,7 @@ func chunksEnd(b []byte) int {
 	return at
 }
 
-// chunkAt returns kind and size of the chunk at a place; 0 if there is none.
+// chunkAt returns the kind and size of the chunk at an offset, or zeros if there is no valid chunk.
 func chunkAt(b []byte, at int) (kind byte, size int) {
 	b = b[at:min(len(b), at-at%manifestBlock+manifestBlock)]
 	if len(b) < chunkHeader || b[6] < chunkFull || b[6] > chunkLast {

@@ -17,7 +17,7 @@ func TestSpareMemtableIsFreed(t *testing.T) {
 		require.Eventually(t, func() bool { return spares() == 1 }, time.Minute, time.Millisecond)
 
 		flushed := time.Unix(0, s.current.Load().slots.pace.flushed.Load())
-		require.True(t, e.rush.add(flushed, 100*leisureRate))
+		require.True(t, e.writeRate.add(flushed, 100*compressAllRate))
 		s.freeSpareMemtable(flushed)
 		require.EqualValues(t, 1, spares(), "the spare of a store with many large writes is kept")
 
@@ -40,8 +40,8 @@ func TestStoreWithLargeValuesGetsLargerMemtables(t *testing.T) {
 		return int(e.memtableBytesOf(e.fs.PathJoin(s.dir, s.current.Load().name)))
 	}
 	e.opts.MemtableBudget = 6 << 20
-	require.Equal(t, leastMemtableBytes, size(small))
+	require.Equal(t, minMemtableBytes, size(small))
 	require.Equal(t, largeValueMemtableBytes, size(large))
 	e.opts.MemtableBudget = 5 << 20
-	require.Equal(t, leastMemtableBytes, size(large), "the budget is too small for a third store")
+	require.Equal(t, minMemtableBytes, size(large), "the budget is too small for a third store")
 }

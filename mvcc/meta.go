@@ -5,9 +5,8 @@ import (
 	"math"
 )
 
-// meta is the store's record of how far it is. Every batch of apply writes it
-// together with its effects, so whatever prefix of the batches a crash leaves
-// behind, the record belongs to it.
+// meta is the store's progress record. Every batch writes it atomically with its effects, so it
+// matches the data after a crash.
 type meta struct {
 	// applied is the index of the last raft entry contained in the data.
 	applied uint64
@@ -15,8 +14,8 @@ type meta struct {
 	last int64
 	// compact is the compaction revision: reads below it are refused.
 	compact int64
-	// drops counts the DropSpans; the live-key counters of before a drop say
-	// nothing about the data of after it.
+	// drops counts the calls of DropSpan, Stage, Unstage and Absorb, which change rows without a
+	// new revision. Key counts are valid only for the drop count at which they were taken.
 	drops uint64
 }
 
@@ -49,7 +48,7 @@ func decodeMeta(b []byte) (m meta, ok bool) {
 	}, true
 }
 
-// appendCollected encodes the record of how far history was thrown away.
+// appendCollected encodes the progress record of garbage collection.
 func appendCollected(dst []byte, collected, touched int64) []byte {
 	dst = binary.BigEndian.AppendUint64(dst, uint64(collected))
 	return binary.BigEndian.AppendUint64(dst, uint64(touched))

@@ -26,7 +26,7 @@ var modelKeys = func() (keys [][]byte) {
 	return append(keys, keyspace.Internal([]byte("l")))
 }()
 
-// machine drives a store and its twin through the same steps.
+// machine applies the same random operations to a store and to its reference model, the twin.
 type machine struct {
 	t      *rapid.T
 	fs     *vfs.MemFS
@@ -38,7 +38,7 @@ type machine struct {
 	history []*twin
 	held    []heldSnapshot
 	name    int
-	// keeps: no span is ever dropped for good.
+	// keeps prevents Apply from dropping spans.
 	keeps bool
 }
 
@@ -62,7 +62,7 @@ func (m *machine) open() {
 	require.NoError(m.t, err)
 	e.renewAfter = rapid.SampledFrom([]int{1, 5, 1000}).Draw(m.t, "renew after")
 	e.bulkEvents = rapid.SampledFrom([]int{1, 3, 1000}).Draw(m.t, "bulk events")
-	e.harvestKeys = rapid.SampledFrom([]int{1, 3, 1000}).Draw(m.t, "harvest keys")
+	e.gcGroupKeys = rapid.SampledFrom([]int{1, 3, 1000}).Draw(m.t, "harvest keys")
 	s, err := e.Open(m.dir())
 	require.NoError(m.t, err)
 	m.engine, m.store = e, s
@@ -176,16 +176,16 @@ func (m *machine) Collect(t *rapid.T) {
 	require.LessOrEqual(t, m.store.CollectedRevision(), m.store.CompactRevision())
 }
 
-// Refine cuts counters.
+// Refine runs one step of refineCounters.
 func (m *machine) Refine(t *rapid.T) {
 	_, err := m.store.refineCounters(context.Background())
 	require.NoError(t, err)
 }
 
-// Keep writes what the counters know.
+// Keep writes the counts record.
 func (m *machine) Keep(t *rapid.T) {
 	require.NoError(t, m.store.rememberCounts(context.Background()))
-	require.NoError(t, m.store.current.Load().keepCounts())
+	require.NoError(t, m.store.current.Load().saveCounts())
 }
 
 // Hold keeps a snapshot open, to be looked at later.
@@ -203,14 +203,14 @@ func (m *machine) Flush(t *rapid.T) {
 	m.durable()
 }
 
-// Reopen closes the store in order.
+// Reopen closes the store cleanly and opens it again.
 func (m *machine) Reopen(*rapid.T) {
 	m.close()
 	m.open()
 	m.durable()
 }
 
-// Crash loses what was not durable, and some more or less of the rest.
+// Crash simulates a power loss that keeps a random share of the unsynced data.
 func (m *machine) Crash(t *rapid.T) {
 	fs := m.fs.CrashClone(vfs.CrashCloneCfg{
 		UnsyncedDataPercent: rapid.SampledFrom([]int{0, 50, 100}).Draw(t, "unsynced"),
@@ -235,7 +235,8 @@ func (w *twin) sameDrops(s *Store) bool {
 	return int(sn.meta.drops) == w.drops
 }
 
-// Stream moves the state to a new store, over what that one held.
+// Stream restores a replica stream into the same store, or into another store that already has
+// data.
 func (m *machine) Stream(t *rapid.T) {
 	var buf bytes.Buffer
 	sn := m.store.NewSnapshot()
@@ -252,7 +253,7 @@ func (m *machine) Stream(t *rapid.T) {
 	m.durable()
 }
 
-// Seed goes on with a child of the store.
+// Seed creates a child store, and continues the test with the child.
 func (m *machine) Seed(t *rapid.T) {
 	keep := m.span(t)
 	if keep.Empty() {
@@ -292,12 +293,13 @@ func (m *machine) Check(t *rapid.T) {
 	}
 }
 
-// modelWriter is who writes a revision: some take turns, and of some nobody knows.
+// modelWriter returns a deterministic pseudo-random writer for a revision, or nil for an unknown
+// writer.
 func modelWriter(rev int64) []byte {
 	return [][]byte{nil, []byte("a"), []byte("a"), []byte("somebody else"), []byte("a")}[testRand(uint64(rev)).IntN(5)]
 }
 
-// checkWriters looks whether all versions that are left have their writers.
+// checkWriters checks that every remaining version has the expected writer.
 func checkWriters(t require.TestingT, sn *Snapshot) {
 	type writing struct {
 		key string

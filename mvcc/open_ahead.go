@@ -5,15 +5,15 @@ import (
 	"fmt"
 )
 
-// earlyStore is a store that is being opened before anybody has asked for it.
+// earlyStore is a store that is opened in advance of the call to Open.
 type earlyStore struct {
 	done  chan struct{}
 	store *Store
 	err   error
 }
 
-// OpenAhead opens the store in dir, in the background. The next Open of dir takes it, or
-// Forget, which must come before the directory is removed.
+// OpenAhead opens the store in dir in the background. The next Open of dir returns that store. If
+// no Open follows, call Forget before removing the directory.
 func (e *Engine) OpenAhead(dir string) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -56,7 +56,7 @@ func (e *Engine) takeAhead(dir string) *Store {
 	return a.store
 }
 
-// Forget closes a store that was opened ahead and that nobody has asked for.
+// Forget closes a store that was opened ahead and that Open has not returned.
 func (e *Engine) Forget(dir string) error {
 	if s := e.takeAhead(dir); s != nil {
 		if err := s.Close(); err != nil {

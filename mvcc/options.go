@@ -19,18 +19,18 @@ const (
 	// upgrade of stores on disk.
 	formatVersion = pebble.FormatValueSeparation
 
-	// memtableBytes is what a memtable grows to where there are few stores. A busy one flushes
-	// seldom then, and little of what a write passes on the way to its place is out of the
-	// processor's caches; leastMemtableBytes is that where there are very many.
-	memtableBytes      = 8 << 20
-	leastMemtableBytes = 512 << 10
+	// memtableBytes is the memtable size limit on a member with few stores. It is large enough that
+	// a busy store rarely flushes, and small enough that inserts mostly hit the CPU caches.
+	// minMemtableBytes is the limit on a member with very many stores.
+	memtableBytes    = 8 << 20
+	minMemtableBytes = 512 << 10
 	// largeValueMemtableBytes is the minimum for a store with large values. Each flush creates a
 	// blob file, and compactions rewrite all values once there are too many such files. Flushes of
 	// 512 KiB make a put of 15 KB several times as expensive (BenchmarkGrow).
 	largeValueMemtableBytes = 4 << 20
 	blockBytes              = 16 << 10
-	// tableBytes is the size of a small table with the values that belong to it: each one more
-	// costs some system calls and a sync or two.
+	// tableBytes is the smallest target size of a table, including its values in blob files. Each
+	// additional table costs several system calls and one or two syncs.
 	tableBytes = 8 << 20
 	// largeValueTableBytes replaces it below the base level of a store that is mostly large values.
 	// Pebble keeps a record in memory for each blob file that a table refers to. With small tables
@@ -43,15 +43,15 @@ const (
 	indexBlockBytes = 256 << 10
 	bloomBits       = 10
 
-	// fewTables is how many tables a member must be able to keep open for more than one compaction
-	// at a time, and for rests between them. A compaction holds all tables open that it reads, some
-	// of them twice, and during a rest the splits of a moment pile up dozens of small ones.
+	// fewTables is the open table limit below which compactions run one at a time and are never
+	// paused. A compaction keeps all its input tables open, some of them twice, and a burst of
+	// splits during a pause accumulates dozens of small tables.
 	fewTables       = 256
 	fileCacheShards = 4
 
-	// Level 0 may be compacted once a key lies in half as many tables; when it is, pace decides. It
-	// stops writes only when far behind, because a stalled apply costs more than a few more tables
-	// to look into.
+	// Pebble requests a level 0 compaction at l0CompactAt/2 sublevels, and pace decides when it
+	// runs. Writes stall only at l0StopAt, because a stalled apply costs more than reads that
+	// search a few more tables.
 	l0CompactAt = 8
 	l0StopAt    = 64
 )
@@ -59,12 +59,13 @@ const (
 // maxCompactions is how many compactions run at a time over all stores of a member.
 func maxCompactions() int { return max(2, runtime.GOMAXPROCS(0)/4) }
 
-// memtableBytes is what memtables of a store may grow to. Pebble makes each larger than the last,
-// and takes their room from the cache: a hundred that may become as large as a single one would
-// leave nothing for blocks.
+// memtableBytes returns the memtable size limit for the next store that is opened. The limit
+// shrinks with the number of stores. Pebble grows each store's memtables up to the limit and
+// charges them to the block cache, so a hundred full-size memtables would leave no space for
+// blocks.
 func (e *Engine) memtableBytes() uint64 {
 	share := e.opts.MemtableBudget / 4 / int64(e.OpenStores()+1)
-	return uint64(min(max(share, leastMemtableBytes), memtableBytes))
+	return uint64(min(max(share, minMemtableBytes), memtableBytes))
 }
 
 // memtableBytesOf is memtableBytes for the database in dir, which is about to be opened. Databases
@@ -121,7 +122,7 @@ func (e *Engine) pebbleOptions(s *Store) *pebble.Options {
 				slots.flushed()
 				s.spareChecks.Store(spareRounds)
 				s.flushEnded(&i)
-				// Other errors of a flush are told as those of background work are.
+				// Other flush errors are reported through BackgroundError.
 				if err := diskError("flush", i.Err); errors.Is(err, ErrCorrupt) {
 					s.fail(err)
 				}
@@ -143,8 +144,8 @@ func (e *Engine) pebbleOptions(s *Store) *pebble.Options {
 		o.Levels[i].FilterType = pebble.TableFilter
 		o.Levels[i].Compression = func() *sstable.CompressionProfile { return block.FastestCompression }
 	}
-	// The rows of level 0 are written anew soon, the values that are separated there are not.
-	o.Levels[0].Compression = s.packing.profile
+	// Level 0 compresses only values: its rows are rewritten soon, but its blob files are not.
+	o.Levels[0].Compression = s.valueCompression.profile
 	o.Experimental.ValueSeparationPolicy = func() pebble.ValueSeparationPolicy { return s.separation(slots.valueBytes.Load()) }
 	return o
 }

@@ -33,8 +33,8 @@ func putOne(t *testing.T, s *Store, rev int64, key string, e Effect) {
 	require.NoError(t, b.Commit())
 }
 
-// A pin shows its instant whatever is written, compacted, collected and dropped
-// meanwhile, and ends with the store.
+// A pin's view is unaffected by later writes, compactions, garbage collection and drops. Closing
+// the store closes the pin.
 func TestPinOutlivesCollection(t *testing.T) {
 	e, err := NewEngine(EngineOptions{NoBackground: true})
 	require.NoError(t, err)
@@ -86,8 +86,8 @@ func TestPinOutlivesCollection(t *testing.T) {
 	require.ErrorIs(t, err, ErrClosed)
 }
 
-// While a store is pinned, reading all of it does not fill the block cache, and
-// afterwards the cache is what it was.
+// A full scan does not fill the block cache while a pin exists. The limit is lifted with the last
+// pin.
 func TestPinBoundsTheCache(t *testing.T) {
 	e, err := NewEngine(EngineOptions{NoBackground: true, CacheBytes: 120 << 20, MemtableBudget: 1 << 20})
 	require.NoError(t, err)
@@ -117,7 +117,7 @@ func TestPinBoundsTheCache(t *testing.T) {
 	readAll(p)
 	p.Close()
 	readAll(other)
-	// The cache makes room before it takes a block in, so it may hold one more.
+	// The cache evicts before it inserts, so it may exceed its limit by one block.
 	require.LessOrEqual(t, e.cache.Size(), before+bulkCacheGrowth+int64(len(value)))
 	other.Close()
 	other.Close()

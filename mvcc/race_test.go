@@ -4,9 +4,9 @@ package mvcc
 
 import "flag"
 
-// With the race detector Pebble checks itself as well, and the twins take ten minutes for their
-// hundred rounds. They have all of them without it (make test-long), and these unless the command
-// line says otherwise.
+// The race detector also enables Pebble's invariant checks, and 100 rounds of the model tests then
+// take ten minutes. Use fewer rounds by default. make test-long runs all rounds without the race
+// detector.
 func init() {
 	if err := flag.Set("rapid.checks", "15"); err != nil {
 		panic(err)

@@ -8,7 +8,7 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
-// RangeOptions says what of a span to read.
+// RangeOptions selects the revision, filters and order of a Range.
 type RangeOptions struct {
 	// Rev is the revision to read at; 0 is the newest.
 	Rev int64
@@ -28,9 +28,8 @@ func (o *RangeOptions) admits(create, mod int64) bool {
 		create >= o.MinCreate && (o.MaxCreate == 0 || create <= o.MaxCreate)
 }
 
-// Range calls fn on the live keys of span, in key order, until it returns
-// false. What fn is given is the caller's to keep, its Key being the encoded
-// key; the bytes of several of them may share memory.
+// Range calls fn with the live keys of span, in key order, until fn returns false. Keys are
+// encoded. fn may retain the KeyValues, but several of them may share one allocation.
 func (sn *Snapshot) Range(ctx context.Context, span keyspace.Span, o RangeOptions, fn func(*mvccpb.KeyValue) (more bool)) error {
 	var slab kvSlab
 	if o.Limit > 0 {

@@ -14,8 +14,9 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
-// TestEventsEndAtRevisions stops deliveries in every way that there is.
-func TestEventsEndAtRevisions(t *testing.T) {
+// Events must return the correct next revision, whether the revision range, the byte limit or the
+// callback ends the scan.
+func TestEventsReturnsNextRevision(t *testing.T) {
 	s := openStore(t, newTestEngine(t), "db")
 	apply(t, s, 2, put("a", "1", 1), put("b", "1", 1))
 	apply(t, s, 3, put("a", "2", 2))
@@ -24,7 +25,7 @@ func TestEventsEndAtRevisions(t *testing.T) {
 	defer sn.Close()
 	read := func(span keyspace.Span, from, to int64, maxBytes, stopAfter int) (got []string, next int64) {
 		next, err := sn.Events(context.Background(), span, from, to, maxBytes, func(rev, sub int64, kv *mvccpb.KeyValue, tombstone bool) bool {
-			// The reader may look around meanwhile.
+			// The callback may read from the same snapshot.
 			prev, err := sn.GetAt(kv.Key, rev-1)
 			require.NoError(t, err)
 			old := ""
@@ -142,7 +143,7 @@ func TestLargeValues(t *testing.T) {
 	check(other)
 }
 
-// TestCheckpoint opens a copy while the store goes on.
+// A checkpoint and its source store do not see each other's later writes.
 func TestCheckpoint(t *testing.T) {
 	e := newTestEngine(t)
 	s := openStore(t, e, "db")
@@ -161,9 +162,8 @@ func TestCheckpoint(t *testing.T) {
 	require.ErrorIs(t, e.Seed("copies/3", s, keyspace.All(), 100, nil), ErrClosed)
 }
 
-// TestForeignBytesInTheDirectory damages each of the files that are not tables:
-// opening ends in an error or in a store, never in a panic.
-func TestForeignBytesInTheDirectory(t *testing.T) {
+// Overwriting any file of a store with garbage may make Open fail, but must not cause a panic.
+func TestOpenDoesNotPanicOnGarbageFiles(t *testing.T) {
 	mem := vfs.NewMem()
 	e := newTestEngineOn(t, mem)
 	s := openStore(t, e, "db")

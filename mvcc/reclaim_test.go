@@ -77,7 +77,7 @@ func fileBytes(t *testing.T, fs vfs.FS, dir string) (size int64) {
 	return size
 }
 
-func TestSpaceOfCompactedHistoryComesBack(t *testing.T) {
+func TestSpaceOfCompactedHistoryIsReclaimed(t *testing.T) {
 	ways := map[string]func(*testing.T, *Store) *Store{
 		"on request": func(t *testing.T, s *Store) *Store {
 			require.NoError(t, s.Reclaim(t.Context()))
@@ -124,7 +124,7 @@ func TestSpaceOfCompactedHistoryComesBack(t *testing.T) {
 	}
 }
 
-// TestReclaimWithoutGarbageWritesNothing, so that the quota check can call it at any time.
+// The quota check may call Reclaim at any time, so Reclaim must not write if there is no garbage.
 func TestReclaimWithoutGarbageWritesNothing(t *testing.T) {
 	s := openStore(t, newTestEngine(t), "db")
 	apply(t, s, 2, put("k", strings.Repeat("v", 100_000), 1))
@@ -236,8 +236,8 @@ func TestMergeCountsEachRowOnce(t *testing.T) {
 	}
 }
 
-// TestManyRowsAreNotScannedForEverySize: a member asks for the sizes of all stores every second.
-func TestManyRowsAreNotScannedForEverySize(t *testing.T) {
+// TestSizesWithinDoesNotRescanLargeSpans: a member asks for the sizes of all stores every second.
+func TestSizesWithinDoesNotRescanLargeSpans(t *testing.T) {
 	s := openStore(t, newTestEngine(t), "store")
 	d := dataset{3000, 1000}
 	d.write(t, s)
@@ -311,9 +311,9 @@ func TestSurveyCountsWhatClientsWrote(t *testing.T) {
 	require.EqualValues(t, len("helloold"), old)
 }
 
-// TestGivingUpOnAWaitingCompaction: Pebble panics when it starts a manual compaction that was
-// canceled while it waited for a slot.
-func TestGivingUpOnAWaitingCompaction(t *testing.T) {
+// TestCancelReclaimWhileWaitingForCompactionSlot: Pebble panics when it starts a manual compaction
+// that was canceled while it waited for a slot.
+func TestCancelReclaimWhileWaitingForCompactionSlot(t *testing.T) {
 	for _, closes := range []bool{false, true} {
 		t.Run(fmt.Sprint("the store closes: ", closes), func(t *testing.T) {
 			e, d := newTestEngine(t), datasets["large values"]

@@ -19,15 +19,14 @@ import (
 // built.
 const ingestSuffix = "-ingest"
 
-// restoreTableBytes is the size of the tables that a stream becomes.
+// restoreTableBytes is the target size of the tables that are built from a replica stream.
 const restoreTableBytes = 32 << 20
 
-// ReadSnapshot replaces the whole state of the store by that of a stream from
-// WriteSnapshot, durably. The new state is built aside and then takes the place
-// of the old one in one step, so that an error, stop or a crash at any moment
-// leaves the old one. Snapshots that are open stay as they are.
+// ReadSnapshot durably replaces the store's state with a stream from WriteSnapshot. It builds the
+// new state separately and switches to it atomically. An error, a stop or a crash before the switch
+// leaves the old state. Open snapshots are not affected.
 //
-// It belongs to the goroutine that writes.
+// Only the store's writer goroutine may call it.
 func (s *Store) ReadSnapshot(r io.Reader, stop <-chan struct{}) error {
 	s.replacing.Lock()
 	defer s.replacing.Unlock()
@@ -48,8 +47,8 @@ func (s *Store) ReadSnapshot(r io.Reader, stop <-chan struct{}) error {
 		return fmt.Errorf("mvcc: read replica stream: %w", err)
 	}
 	if err := s.marker.Move(name); err != nil {
-		// Whether the marker moved is not known: to go on with either state
-		// could mean to find the other after a restart.
+		// The marker may or may not have moved, so a restart could open either state. Fail the
+		// store.
 		err = errors.Join(diskError("move generation marker", err), g.close())
 		s.fail(err)
 		return err
@@ -88,7 +87,7 @@ func (s *Store) discard(name string) {
 
 // buildGeneration makes a durable generation out of a stream.
 func (s *Store) buildGeneration(name string, r io.Reader, stop <-chan struct{}) (_ *generation, err error) {
-	// What an earlier attempt left must not become a part of this one.
+	// Remove the leftovers of an earlier attempt.
 	fs := s.engine.fs
 	if err := fs.RemoveAll(fs.PathJoin(s.dir, name)); err != nil {
 		return nil, diskError("remove partial state", err)
@@ -123,7 +122,7 @@ func (s *Store) buildGeneration(name string, r io.Reader, stop <-chan struct{}) 
 			done, err = in.frame(add)
 		}
 		if err != nil {
-			// The table's error, if any, follows from this one.
+			// Only close the table. The first error is the one to report.
 			_ = t.finish()
 			return nil, err
 		}
@@ -154,8 +153,8 @@ type tableBuilder struct {
 	w     *sstable.Writer
 }
 
-// newTables returns a builder of tables to be ingested, in an empty directory. What an earlier
-// attempt left must not become a part of them.
+// newTables returns a builder of tables for ingestion. It first removes the leftovers of an earlier
+// attempt.
 func (g *generation) newTables() (*tableBuilder, error) {
 	fs := g.store.engine.fs
 	dir := fs.PathJoin(g.store.dir, g.name+ingestSuffix)

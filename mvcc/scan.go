@@ -6,11 +6,10 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 )
 
-// checkEvery is the number of rows between two looks at whether a scan should
-// go on.
+// checkEvery is the number of rows between a scan's checks for cancellation.
 const checkEvery = 256
 
-// scanOptions are those of a clone that scans rows.
+// scanOptions returns the iterator options for a scan of [lower, upper).
 func scanOptions(lower, upper []byte) *pebble.IterOptions {
 	return &pebble.IterOptions{KeyTypes: pebble.IterKeyTypePointsOnly, LowerBound: lower, UpperBound: upper}
 }
@@ -37,12 +36,12 @@ func (sn *Snapshot) scanRows(lower, upper []byte, fn func(*pebble.Iterator) erro
 	if err == nil {
 		err = diskError("scan", it.Error())
 	}
-	// What matters of an iterator's end was told by Error.
+	// Iteration errors are checked with it.Error, so Close's result can be ignored.
 	_ = it.Close()
 	return err
 }
 
-// proceed tells whether a scan may go on.
+// proceed returns an error if ctx is done or the store is closing.
 func (sn *Snapshot) proceed(ctx context.Context) error {
 	if err := ctx.Err(); err != nil {
 		return err

@@ -23,45 +23,47 @@ import (
 // lock.
 type compactionSlots struct {
 	limit int
-	// restless is set where tables must not pile up: rest does nothing.
-	restless bool
-	poke     chan struct{}
-	quit     chan struct{}
-	done     chan struct{}
+	// neverDelay disables pauses and pacing. It is set if the open table limit is too low to let
+	// tables accumulate.
+	neverDelay bool
+	poke       chan struct{}
+	quit       chan struct{}
+	done       chan struct{}
 
 	mu struct {
 		sync.Mutex
 		running int
 		dbs     []*dbSlots
-		// rested is when the last rest began.
+		// rested is when the last pause began.
 		rested time.Time
 	}
 }
 
 const (
-	// restTime is how long no compaction begins once somebody waits for a store.
-	restTime = time.Second
-	// restApart is how long after a rest the next one may begin: compaction has to keep
-	// up, whatever is asked for.
-	restApart = 10 * time.Second
+	// pauseDuration is how long new compactions are paused while a split creates its seed.
+	pauseDuration = time.Second
+	// minPauseInterval is the minimum interval between pauses, so that frequent splits cannot
+	// starve compactions.
+	minPauseInterval = 10 * time.Second
 )
 
-// rest lets no further compaction begin for a moment, unless that was so a moment ago.
+// rest pauses new compactions for pauseDuration, unless a pause began within the last
+// minPauseInterval.
 func (c *compactionSlots) rest() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if now := time.Now(); !c.restless && now.Sub(c.mu.rested) >= restApart {
+	if now := time.Now(); !c.neverDelay && now.Sub(c.mu.rested) >= minPauseInterval {
 		c.mu.rested = now
 	}
 }
 
-// freeLocked tells whether there is a slot.
+// freeLocked reports whether a slot is free and compactions are not paused.
 func (c *compactionSlots) freeLocked() bool {
-	return c.mu.running < c.limit && time.Since(c.mu.rested) >= restTime
+	return c.mu.running < c.limit && time.Since(c.mu.rested) >= pauseDuration
 }
 
-// regrantInterval bounds how long a waiting database waits when what it may run
-// grew without anybody saying so.
+// regrantInterval is how often waiting databases are polled. A database's allowed concurrency can
+// rise without a notification.
 const regrantInterval = 200 * time.Millisecond
 
 func newCompactionSlots(limit int) *compactionSlots {
@@ -108,16 +110,15 @@ func (c *compactionSlots) grantLoop() {
 		}
 		for c.grantOne() {
 		}
-		// Where nobody waits, nothing is to do until somebody is refused a slot.
-		if next := c.nextLook(); next > 0 {
+		// If no database is waiting, sleep until TrySchedule wakes the loop.
+		if next := c.nextPoll(); next > 0 {
 			t.Reset(next)
 		}
 	}
 }
 
-// nextLook is after what time a slot may be granted though nobody said so; 0 where no database is
-// waiting.
-func (c *compactionSlots) nextLook() (next time.Duration) {
+// nextPoll returns the time until the waiting databases should be polled, or 0 if none is waiting.
+func (c *compactionSlots) nextPoll() (next time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, d := range c.mu.dbs {
@@ -173,10 +174,10 @@ func moreUrgent(a, b pebble.WaitingCompaction) bool {
 	return a.Score > b.Score
 }
 
-// candidates returns the waiting databases that may run one more, each entered
-// so that it cannot go away, or none where no slot is free. Their marks are
-// taken off first: one that is refused a slot from now on marks itself again,
-// so no wait is lost to a race with the answer.
+// candidates returns the waiting databases that may run another compaction, or nil if no slot is
+// free. The caller must call leave on each, and Unregister blocks until then. The waiting flags are
+// cleared before the databases are queried, so a concurrent TrySchedule sets its flag again and is
+// not lost.
 func (c *compactionSlots) candidates() []*dbSlots {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -201,13 +202,14 @@ type dbSlots struct {
 	slots   *compactionSlots
 	db      pebble.DBForCompaction
 	running int
-	// waiting is set when the database was refused a slot. It gets none before later, unless it is
-	// flushed or read.
+	// waiting is set when the database was denied a slot. later is the time at which to reconsider
+	// it. A flush or enough reads reset later.
 	waiting bool
 	later   time.Time
 	// news counts the flushes and reads that may have made a compaction due.
 	news uint64
-	// busy is set from a compaction that was due until there is nothing more to compact.
+	// busy is set when a compaction becomes due, and suspends pacing until nothing is left to
+	// compact.
 	busy bool
 	// hurried counts the callers that wait for compactions, which are then not paced.
 	hurried int
@@ -231,7 +233,7 @@ func (d *dbSlots) Register(_ int, db pebble.DBForCompaction) {
 	d.slots.mu.Lock()
 	defer d.slots.mu.Unlock()
 	d.db = db
-	if m, ok := db.(interface{ Metrics() *pebble.Metrics }); ok && !d.slots.restless {
+	if m, ok := db.(interface{ Metrics() *pebble.Metrics }); ok && !d.slots.neverDelay {
 		d.pace.metrics = m.Metrics
 	}
 	d.pace.flushed.Store(monotime.Now())
@@ -242,20 +244,21 @@ func (d *dbSlots) Register(_ int, db pebble.DBForCompaction) {
 // flushed notes that a memtable was flushed. It is called under pebble's locks.
 func (d *dbSlots) flushed() {
 	d.pace.flushed.Store(monotime.Now())
-	if !d.lookAgain() {
+	if !d.reconsider() {
 		d.pace.rest()
 	}
 }
 
-// read notes what a read did.
+// read records the cost of a read, in iterator steps.
 func (d *dbSlots) read(steps int) {
 	if d.pace.read(steps) {
-		d.lookAgain()
+		d.reconsider()
 	}
 }
 
-// lookAgain has a compaction that was not due looked at again, and tells whether there is any.
-func (d *dbSlots) lookAgain() bool {
+// reconsider makes the scheduler reconsider a delayed compaction, and reports whether one is
+// waiting.
+func (d *dbSlots) reconsider() bool {
 	d.slots.mu.Lock()
 	defer d.slots.mu.Unlock()
 	d.news++
@@ -274,7 +277,7 @@ func (d *dbSlots) hurry() (done func()) {
 		d.hurried += n
 	}
 	add(1)
-	d.lookAgain()
+	d.reconsider()
 	return func() { add(-1) }
 }
 
@@ -282,7 +285,7 @@ func (d *dbSlots) hurry() (done func()) {
 // values but not the number of its files, so a limit based on those would force a copy.
 func (d *dbSlots) noteValueBytes(m *pebble.Metrics) { d.valueBytes.Store(int64(m.BlobFiles.ValueSize)) }
 
-// due tells whether a database may have a slot for the compaction that it is waiting for, if it is.
+// due reports whether the database has a waiting compaction that pacing allows to start now.
 func (d *dbSlots) due(waiting bool, w pebble.WaitingCompaction) bool {
 	if d.pace.metrics == nil || w.Optional {
 		return waiting

@@ -22,9 +22,9 @@ const (
 	columnCount
 )
 
-// keySchema cuts row keys into columns: a compressed column of prefixes and one
-// of integers. Against rows of bytes, a lookup compares a key once per prefix
-// and then finds its revision among integers. Its name is on disk.
+// keySchema stores row keys as two columns: prefix-compressed keys and integer revisions. A lookup
+// then compares each key only once, and finds the revision by comparing integers. The schema's name
+// is stored on disk.
 var keySchema = colblk.KeySchema{
 	Name: "kvd.mvcc.v1",
 	ColumnTypes: []colblk.DataType{
@@ -79,7 +79,7 @@ func (w *keyWriter) ComparePrev(row []byte) colblk.KeyComparison {
 	case common < len(last):
 		c.UserKeyComparison = int32(cmp.Compare(row[common], last[common]))
 	case row[common] == terminator:
-		// The last prefix goes on with its terminator, which is not stored.
+		// The previous prefix also has a terminator here, although it is not stored.
 		common++
 		if common == n {
 			c.UserKeyComparison = int32(compareSuffixes(row[n:], w.lastSuffix))
@@ -145,8 +145,9 @@ var _ colblk.KeySeeker = (*keySeeker)(nil)
 // The seeker must fit into the room that pebble has for it.
 const _ uint = colblk.KeySeekerMetadataSize - uint(unsafe.Sizeof(keySeeker{}))
 
-// sought splits the row sought into its stored form.
-func sought(row []byte) (key, suffix []byte) {
+// splitSeekKey splits a seek key into the key without its terminator, as it is stored, and the
+// suffix.
+func splitSeekKey(row []byte) (key, suffix []byte) {
 	n := Split(row)
 	key, suffix = row[:n], row[n:]
 	if n > 0 && key[n-1] == terminator {
@@ -155,9 +156,9 @@ func sought(row []byte) (key, suffix []byte) {
 	return key, suffix
 }
 
-// IsLowerBound tells whether row is at or below the block's first row.
+// IsLowerBound reports whether row is at or below the block's first row.
 func (s *keySeeker) IsLowerBound(row, synthetic []byte) bool {
-	key, suffix := sought(row)
+	key, suffix := splitSeekKey(row)
 	if c := bytes.Compare(s.keys.UnsafeFirstSlice(), key); c != 0 {
 		return c > 0
 	}
@@ -173,7 +174,7 @@ func (s *keySeeker) IsLowerBound(row, synthetic []byte) bool {
 
 // SeekGE returns the first row at or after row.
 func (s *keySeeker) SeekGE(row []byte, _ int, _ int8) (int, bool) {
-	key, suffix := sought(row)
+	key, suffix := splitSeekKey(row)
 	i, equal := s.keys.Search(key)
 	if !equal || len(suffix) == 0 {
 		return i, equal

@@ -11,13 +11,13 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
-// partialSuffix marks a directory that is being built: it is renamed once it is
-// complete and durable, and anything found under such a name is thrown away.
+// partialSuffix marks a directory under construction. It is renamed once it is complete and
+// durable. Leftover directories with this suffix are deleted.
 const partialSuffix = ".tmp"
 
-// Checkpoint makes dir, which must not exist, a copy of the store as of a moment
-// during the call, by hard links: it takes next to no room and time. Once it
-// has returned the copy is durable, and can be opened like any store.
+// Checkpoint creates a copy of the store in dir, which must not exist. The copy has the state of
+// some instant during the call. It uses hard links, so it takes almost no time or disk space. When
+// Checkpoint returns, the copy is durable and can be opened like any store.
 func (s *Store) Checkpoint(dir string) error {
 	if exists, err := s.engine.exists(dir); err != nil || exists {
 		if err == nil {
@@ -28,16 +28,14 @@ func (s *Store) Checkpoint(dir string) error {
 	return s.checkpoint(dir, nil, func() error { return nil })
 }
 
-// Seed makes dir a store that holds the part of parent inside keep, with its
-// whole history and the parent's compaction revision, the given local records
-// and no others, and applied index 0: the beginning of a child shard. The part
-// must not change meanwhile.
+// Seed creates the initial store of a child shard in dir. The store has the parent's keys in keep
+// with their history, the parent's compaction revision, only the given local records, and applied
+// index 0. The keys in keep must not change during the call.
 //
-// last is the seed's last revision, at most the parent's: no smaller than any in
-// the part, and below any that will be put into the child, whose log may be
-// ahead of the moment when a late seed is made. A late seed may also have a
-// larger compaction revision than an early one, because the parent may have
-// thrown away what lies below it.
+// last becomes the seed's last revision, capped at the parent's. It must be at least the largest
+// revision in keep, and below every revision in the child's log, which may already have entries if
+// this replica creates its seed late. A late seed may also have a larger compaction revision than
+// other replicas' seeds, because the parent may have been compacted since.
 //
 // It does nothing where dir exists, because a seed appears there only when it is
 // complete and durable; a crash in the middle leaves nothing under that name. The
@@ -56,11 +54,11 @@ func (e *Engine) Seed(dir string, parent *Store, keep keyspace.Span, last int64,
 		{Start: []byte{indexPrefix, terminator}, End: []byte{rowsEnd, terminator}},
 	}
 	counts := parent.countsWithin(keep)
-	// Keys wait for the seed.
+	// The child's keys are unavailable until it has seeds, so pause compactions to finish sooner.
 	e.scheduler.rest()
 	var child *Store
 	err := parent.checkpoint(dir, spans, func() (err error) {
-		// Now, while nothing is synced: later it would be half a dozen syncs, one after another.
+		// Trim while syncs are still deferred. Later it would take about six sequential syncs.
 		child, err = e.trimmed(dir, keep, last, local, counts)
 		return err
 	})
@@ -81,15 +79,15 @@ func (e *Engine) exists(path string) (bool, error) {
 	return err == nil, err
 }
 
-// checkpoint builds a copy of the store aside, lets finish work on it, and then
-// gives it its name.
+// checkpoint copies the store to a temporary directory, calls finish to modify the copy, and
+// renames it to dir.
 func (s *Store) checkpoint(dir string, spans []pebble.CheckpointSpan, finish func() error) error {
 	g, err := s.acquire()
 	if err != nil {
 		return err
 	}
 	defer g.release()
-	// What is in memtables is not part of a checkpoint.
+	// A checkpoint does not include the memtables.
 	if err := s.flush(g); err != nil {
 		return err
 	}
@@ -146,9 +144,10 @@ func (s *Store) trim(keep keyspace.Span, last int64, local map[string][]byte, co
 	return s.current.Load().load()
 }
 
-// trimRows drops what lies outside of keep, and all local records but the given ones and that of
-// the counts, if they are known. The entries of the revision index that point outside are left to a
-// sweep: there may be as many of them as the parent has versions, and keys wait for the child.
+// trimRows deletes the rows outside keep, and replaces the parent's local records with local and
+// with the key counts, if known. It leaves the revision index entries of the deleted keys to a
+// background sweep. There may be one per version in the parent, and the child's keys are
+// unavailable in the meantime.
 func (s *Store) trimRows(keep keyspace.Span, last int64, local map[string][]byte, counts []bucket) error {
 	g := s.current.Load()
 	b := g.db.NewBatch()
@@ -190,7 +189,7 @@ func (s *Store) trimRows(keep keyspace.Span, last int64, local map[string][]byte
 		return diskError("write store record", err)
 	}
 	if counts != nil {
-		k := keptCounts{rev: m.last, holds: max(m.last, g.touched.Load()), drops: m.drops, buckets: counts}
+		k := savedCounts{rev: m.last, holds: max(m.last, g.touched.Load()), drops: m.drops, buckets: counts}
 		if err := b.Set(appendLocalKey(nil, countsRecord), appendCounts(nil, &k), nil); err != nil {
 			return diskError("write counts", err)
 		}

@@ -13,9 +13,9 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
-// TestSeedOfASeed: the entries of the revision index that point outside of a seed are never seen,
-// not even by a seed that is made from it before they are swept, and in the end they are gone.
-func TestSeedOfASeed(t *testing.T) {
+// Index entries for keys outside a seed are never visible, even in a second seed that is created
+// from it before the sweep. The sweep eventually removes them.
+func TestNestedSeedsHideParentIndexEntries(t *testing.T) {
 	e := newTestEngine(t)
 	parent := openStore(t, e, "1")
 	for rev := int64(2); rev < 102; rev++ {
@@ -67,8 +67,8 @@ func TestSeedOfASeed(t *testing.T) {
 	only(grandchild, "c", "c")
 }
 
-// TestOpenAhead: a store that was opened ahead is the one that Open returns, once; one that nobody
-// asks for is closed by Forget, or with the engine.
+// The next Open returns the store that was opened ahead. If no Open follows, Forget or Engine.Close
+// closes it.
 func TestOpenAhead(t *testing.T) {
 	e := newTestEngine(t)
 	e.OpenAhead("1")
@@ -85,7 +85,7 @@ func TestOpenAhead(t *testing.T) {
 	require.Len(t, e.stores(), 1)
 	require.NoError(t, e.Forget("2"))
 	openStore(t, e, "2")
-	// A store that is in use cannot be opened: Open then tells why.
+	// If OpenAhead fails, here because the store is in use, Open returns the error.
 	e.OpenAhead("1")
 	_, err := e.Open("1")
 	require.Error(t, err)
@@ -97,9 +97,8 @@ func TestOpenAhead(t *testing.T) {
 	require.Empty(t, e.stores())
 }
 
-// TestCompactionRests: while somebody waits for a store no compaction begins, but not for long, and
-// not again at once.
-func TestCompactionRests(t *testing.T) {
+// A pause delays new compactions briefly, and cannot be repeated immediately.
+func TestCompactionPauseIsLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCompactionSlots(2)
 		defer c.close()
@@ -118,9 +117,9 @@ func TestCompactionRests(t *testing.T) {
 	})
 }
 
-// TestSeedIsOpen: the store of a seed was opened before it had its name and while nothing was
-// synced. What it is given from then on is as safe as anywhere.
-func TestSeedIsOpen(t *testing.T) {
+// Seed opens its store under a temporary name with syncs deferred, and leaves it open. Later
+// flushes of that store must be durable.
+func TestSeedStaysOpenAndFlushesDurably(t *testing.T) {
 	disk := vfs.NewCrashableMem()
 	e := newTestEngineOn(t, disk)
 	parent := openStore(t, e, "1")

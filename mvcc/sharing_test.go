@@ -135,7 +135,7 @@ func TestSharedValuesAreNotCopiedOntoAFullDisk(t *testing.T) {
 	s.check(t, splitStoreBytes, true)
 }
 
-func TestSharingEnds(t *testing.T) {
+func TestBlobFileSharingEndsAfterSplit(t *testing.T) {
 	for name, c := range map[string]struct {
 		left  int64
 		cause func(*testing.T, *splitStore)

@@ -73,7 +73,8 @@ func (s *Store) SizesWithin(own keyspace.Span, splitting bool) Sizes {
 		return Sizes{}
 	}
 	defer g.release()
-	// In the order in which a drop passes through these states, and before the sizes are read.
+	// Check the states in the order in which a drop passes through them, and before reading the
+	// sizes, so that a concurrent drop is not missed.
 	sharesIndex := splitting || len(g.sweeps.list()) > 0 || g.staged.Load() != nil
 	shares := sharesIndex || g.garbage.drops.Load() > 0 || g.published.Load().drops > 0 && !g.garbage.examined.Load()
 	m := g.db.Metrics()

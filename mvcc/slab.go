@@ -10,8 +10,7 @@ const (
 	maxSlabBytes = 64 << 10
 )
 
-// kvSlab allocates the KeyValues of an answer in pieces, which grow with the
-// answer.
+// kvSlab allocates a response's KeyValues in chunks, which get larger as the response grows.
 type kvSlab struct {
 	kvs    []mvccpb.KeyValue
 	bytes  []byte

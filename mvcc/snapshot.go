@@ -10,10 +10,9 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
-// Snapshot is the state of a store at one instant: data, local records and the
-// record of how far they are belong to the same batch. It is made per request,
-// used by one goroutine at a time, and must be closed; until then it keeps
-// memory and files from being given back, and the store from being closed.
+// Snapshot is a consistent view of a store: its data, local records and progress record all belong
+// to the same batch. A snapshot is created per request and is not safe for concurrent use. It must
+// be closed, because it pins memory and files, and blocks Store.Close.
 //
 // The callbacks of its scans may call Get, GetAt, Head and the accessors, and
 // begin other scans. After the store was closed every method answers ErrClosed.
@@ -24,12 +23,13 @@ type Snapshot struct {
 	it   *pebble.Iterator
 	meta meta
 	err  error
-	// row holds the key being sought; it begins in rowBuf.
+	// row is the buffer for seek keys. It initially uses rowBuf, to avoid an allocation.
 	row    []byte
 	rowBuf [96]byte
 	// sweeps are the drops whose index entries the snapshot may still see.
 	sweeps []sweep
-	// background: what it reads says nothing of what clients will.
+	// background marks a snapshot for maintenance work, whose scans do not fill the cache of newest
+	// versions.
 	background bool
 }
 
@@ -45,8 +45,8 @@ func (s *Store) NewSnapshot() *Snapshot {
 	}
 }
 
-// newSnapshot makes one attempt. It has to be made again where a batch that took a
-// span off the sweeps came in between: the sweeps of before would hide what is in the span now.
+// newSnapshot makes one attempt to take a snapshot. again is true if a concurrent batch canceled a
+// span's sweep: the outdated sweep list would hide the span's new index entries.
 func (s *Store) newSnapshot() (sn *Snapshot, again bool) {
 	sn = &Snapshot{store: s}
 	sn.row = sn.rowBuf[:0]
@@ -72,17 +72,18 @@ func (s *Store) newSnapshot() (sn *Snapshot, again bool) {
 		sn.Close()
 		return nil, true
 	}
-	// A batch was being committed meanwhile; the record among the data tells
-	// whether it is part of what the iterator sees.
+	// A commit ran concurrently, and the iterator may or may not see it. Read the progress record
+	// through the iterator.
 	sn.meta, sn.err = sn.readMeta()
-	// What was dropped meanwhile counts, and what was swept meanwhile did.
+	// Use both sweep lists: the iterator may see a new drop, or the entries of a sweep that has
+	// just ended.
 	if more := g.sweeps.list(); len(more) > 0 {
 		sn.sweeps = append(sn.sweeps[:len(sn.sweeps):len(sn.sweeps)], more...)
 	}
 	return sn, false
 }
 
-// swept tells whether the index entry of key at rev belongs to a span that was
+// swept reports whether the index entry of key at rev belongs to a span that was
 // dropped since.
 func (sn *Snapshot) swept(key []byte, rev int64) bool {
 	for i := range sn.sweeps {
@@ -114,7 +115,7 @@ func (sn *Snapshot) Close() {
 	if sn.it != nil {
 		stats := sn.it.Stats()
 		sn.g.slots.read(lookupSteps * stats.ForwardSeekCount[pebble.InterfaceCall])
-		// An error of the iterator was told by the read that met it.
+		// The read that hit an iterator error has already returned it.
 		_ = sn.it.Close()
 		sn.it = nil
 	}
@@ -167,7 +168,7 @@ func (sn *Snapshot) ScanLocal(prefix []byte, fn func(name, value []byte) error) 
 			return corruptf("local record %x", it.Key())
 		}
 		if bytes.Equal(name, countsRecord) || bytes.HasPrefix(name, []byte(headerRecords)) {
-			return nil // the store's own
+			return nil // internal to the store
 		}
 		v, err := it.ValueAndErr()
 		if err != nil {
@@ -254,12 +255,11 @@ func (sn *Snapshot) Get(key []byte, rev int64) (*mvccpb.KeyValue, error) {
 	}, nil
 }
 
-// GetAt is Get for a revision that must be given: what a watch event's previous
-// value needs. It returns ErrCompacted below the compaction revision.
+// GetAt is like Get, but revision 0 does not mean the newest. Watches use it to read an event's
+// previous value. It returns ErrCompacted below the compaction revision.
 func (sn *Snapshot) GetAt(key []byte, rev int64) (*mvccpb.KeyValue, error) {
 	if rev <= 0 {
-		// Nothing exists at revision 0, and nothing below it can be asked for
-		// once there was a compaction.
+		// No key exists at revision 0, and any compaction makes that revision unreadable.
 		if sn.err == nil && sn.meta.compact > 0 {
 			return nil, &CompactedError{CompactRevision: sn.meta.compact}
 		}

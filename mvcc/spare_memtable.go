@@ -40,7 +40,7 @@ func (s *Store) freeSpareMemtable(now time.Time) {
 		return
 	}
 	defer g.release()
-	if !s.engine.rush.active(now) || time.Duration(monotime.Of(now)-g.slots.pace.flushed.Load()) >= spareLifetime {
+	if !s.engine.writeRate.active(now) || time.Duration(monotime.Of(now)-g.slots.pace.flushed.Load()) >= spareLifetime {
 		pebblemem.FreeSpareMemtable(g.db)
 	}
 }

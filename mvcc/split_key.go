@@ -12,18 +12,19 @@ import (
 )
 
 const (
-	// middleFew is the number of buckets below which the boundary is looked for among
-	// the keys themselves, of which no more than middleScan are read.
-	middleFew  = 16
-	middleScan = 4 * bucketMax
-	// middleRows is up to how many rows are measured one by one. Where values lie in files of their
-	// own, hundreds of rows are one block, and sizes on disk are those of blocks.
-	middleRows = 4 * middleScan
+	// minSplitBuckets is the number of buckets that a span needs for their bounds to serve as split
+	// candidates. With fewer buckets, the span's first maxSplitCandidates keys are the candidates.
+	minSplitBuckets    = 16
+	maxSplitCandidates = 4 * bucketMax
+	// maxSplitRows is the maximum number of rows that are measured individually. Pebble estimates
+	// sizes per block, which is too coarse if one block refers to hundreds of large values in blob
+	// files.
+	maxSplitRows = 4 * maxSplitCandidates
 )
 
-// MiddleKey returns a key that cuts span into parts of about the same size on disk,
-// strictly inside span; nil if there is none, or nothing is known of it yet. The
-// key exists or existed. It is for choosing where to split.
+// MiddleKey returns a split key strictly inside span that divides it into halves of about the same
+// size on disk. The key exists or once existed. The result is nil if there is no such key, or if
+// the span's size is not known yet.
 func (s *Store) MiddleKey(ctx context.Context, span keyspace.Span) ([]byte, error) {
 	span = span.Intersect(keyspace.All())
 	whole, err := s.SpanBytes(span)
@@ -60,13 +61,13 @@ func (s *Store) middleOfRows(ctx context.Context, span keyspace.Span) (middle []
 	}
 	sn := s.NewSnapshot()
 	defer sn.Close()
-	if sn.err != nil || len(sn.g.counters.starts(span)) >= middleFew {
+	if sn.err != nil || len(sn.g.counters.starts(span)) >= minSplitBuckets {
 		return nil, false, sn.err
 	}
 	var keys []sized
 	size, rows := 0, 0
 	err = sn.scanRows(appendPrefix(nil, span.Start), appendPrefix(nil, span.End), func(it *pebble.Iterator) error {
-		if rows++; rows > middleRows {
+		if rows++; rows > maxSplitRows {
 			return errTooMany
 		}
 		if rows%checkEvery == 0 {
@@ -103,8 +104,8 @@ func (s *Store) middleOfRows(ctx context.Context, span keyspace.Span) (middle []
 
 var errTooMany = errors.New("too many rows")
 
-// boundaries returns keys inside a span among which its middle is looked for, in
-// order: where counters have cut it, or where that is too coarse, its first keys.
+// boundaries returns the candidate split keys in span, in order: the bounds of the counter buckets
+// or, if there are too few, the span's first keys.
 func (s *Store) boundaries(ctx context.Context, span keyspace.Span) ([][]byte, error) {
 	sn := s.NewSnapshot()
 	defer sn.Close()
@@ -112,7 +113,7 @@ func (s *Store) boundaries(ctx context.Context, span keyspace.Span) ([][]byte, e
 		return nil, sn.err
 	}
 	keys := sn.g.counters.starts(span)
-	if len(keys) >= middleFew {
+	if len(keys) >= minSplitBuckets {
 		return keys, nil
 	}
 	keys = keys[:0]
@@ -120,7 +121,7 @@ func (s *Store) boundaries(ctx context.Context, span keyspace.Span) ([][]byte, e
 		if !bytes.Equal(key, span.Start) {
 			keys = append(keys, bytes.Clone(key))
 		}
-		return len(keys) < middleScan, nil
+		return len(keys) < maxSplitCandidates, nil
 	})
 	return keys, err
 }

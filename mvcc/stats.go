@@ -10,34 +10,35 @@ import (
 	"github.com/kvd-io/kvd/internal/histogram"
 )
 
-// EngineStats are figures of all stores of an engine. Counts are since the
-// engine was made, or, where they say so, of the stores that are open.
+// EngineStats holds the statistics of all stores of an engine. Counts are cumulative since the
+// engine was created, unless a field says that it covers the open stores.
 type EngineStats struct {
-	// Stores are open now, with Readers snapshots and batches between them.
+	// Stores is the number of open stores. Readers is the number of their open snapshots and
+	// batches.
 	Stores  int
 	Readers int64
 	// Keys are the live keys of the open stores, as far as they are known.
 	Keys int64
-	// Commits are the durations of Batch.Commit, Collections those of the steps that
-	// throw history away, and CollectedRows what they threw away. CollectedAt is
-	// when the last one ended; zero before the first.
+	// Commits and Collections are the durations of Batch.Commit and of garbage collection steps.
+	// CollectedRows counts the rows that those steps deleted. CollectedAt is when the last step
+	// ended, or zero.
 	Commits, Collections histogram.Snapshot
 	CollectedRows        uint64
 	CollectedAt          time.Time
 	// Puts and Deletes count the changes that were written, PutBytes the bytes of
 	// keys and values of the puts.
 	Puts, Deletes, PutBytes uint64
-	// UnflushedBytes are in memtables. CacheBytes is what the block cache holds,
-	// CacheHits and CacheMisses how it was used.
+	// UnflushedBytes is the size of the writes in memtables. The other fields describe the block
+	// cache.
 	UnflushedBytes, CacheBytes, CacheHits, CacheMisses int64
-	// Flushes and Compactions are Pebble's in the open stores. FlushTime and CompactionTime are how
-	// long they took, FlushedBytes and CompactedBytes what the tables have that they wrote.
+	// Flushes and Compactions count Pebble's flushes and compactions in the open stores. The
+	// following fields are their total durations and the sizes of the tables that they wrote.
 	Flushes, Compactions         int64
 	FlushTime, CompactionTime    time.Duration
 	FlushedBytes, CompactedBytes uint64
 }
 
-// engineStats are what the stores count.
+// engineStats holds the counters that all stores update.
 type engineStats struct {
 	commits, collections *histogram.Histogram
 	collected            atomic.Uint64
@@ -50,7 +51,7 @@ type engineStats struct {
 	flushedBytes, compactedBytes atomic.Uint64
 }
 
-// The bounds are etcd's for commits and compactions of its backend.
+// The histogram buckets match etcd's metrics for backend commits and compactions.
 const (
 	lowestCommit      = time.Millisecond
 	commitBuckets     = 14
@@ -75,7 +76,7 @@ func (s *engineStats) committed(b *Batch, began time.Time) {
 	}
 }
 
-// collection counts a step that threw history away.
+// collection records a garbage collection step.
 func (s *engineStats) collection(rows int, began time.Time) {
 	if rows == 0 {
 		return
@@ -86,7 +87,7 @@ func (s *engineStats) collection(rows int, began time.Time) {
 	s.collectedAt.Store(now.UnixNano())
 }
 
-// Stats reads the figures. It takes some microseconds for each store.
+// Stats returns the current statistics. It takes a few microseconds per store.
 func (e *Engine) Stats() EngineStats {
 	s := EngineStats{
 		Commits: e.stats.commits.Snapshot(), Collections: e.stats.collections.Snapshot(), CollectedRows: e.stats.collected.Load(),
@@ -111,19 +112,19 @@ func (s *Store) addTo(sum *EngineStats) {
 	}
 	defer g.release()
 	sum.Stores++
-	// The store itself and this call are users as well.
+	// Exclude the references that the store itself and this call hold.
 	sum.Readers += max(g.refs.Load()-2, 0)
 	keys, _ := g.counters.total()
 	sum.Keys += keys
 	m := g.db.Metrics()
 	sum.Flushes += m.Flush.Count
 	sum.Compactions += m.Compact.Count
-	// The cache is one for all stores.
+	// All stores share the cache, so do not sum these values.
 	sum.CacheBytes, sum.CacheHits, sum.CacheMisses = m.BlockCache.Size, m.BlockCache.Hits, m.BlockCache.Misses
 }
 
-// flushEnded counts a flush, and writes it down at debug level: what a stall is to be explained by.
-// It is called under Pebble's locks.
+// flushEnded records a flush and logs it at debug level, to help diagnose stalls. It is called
+// under Pebble's locks.
 func (s *Store) flushEnded(i *pebble.FlushInfo) {
 	size := tablesBytes(i.Output)
 	s.engine.stats.flushTime.Add(int64(i.TotalDuration))

@@ -9,8 +9,8 @@ import (
 	"go.uber.org/zap/zaptest/observer"
 )
 
-// TestFlushesAndCompactionsAreTold: each in the log at debug level, and all of them in the figures.
-func TestFlushesAndCompactionsAreTold(t *testing.T) {
+// Flushes and compactions are logged at debug level and counted in Stats.
+func TestFlushesAndCompactionsAreLoggedAndCounted(t *testing.T) {
 	core, logs := observer.New(zap.DebugLevel)
 	e, err := NewEngine(EngineOptions{FS: vfs.NewMem(), NoBackground: true, Logger: zap.New(core)})
 	require.NoError(t, err)

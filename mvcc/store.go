@@ -17,9 +17,9 @@ import (
 type Store struct {
 	engine *Engine
 	dir    string
-	// seed: the store is being made from a part of another one.
+	// seed is true while Seed builds the store from its parent.
 	seed atomic.Bool
-	// importing: an Import writes the store, and does not count the keys.
+	// importing is true if an Import writes the store. Imports do not maintain key counts.
 	importing bool
 	// current is the generation in use; nil once closed.
 	current atomic.Pointer[generation]
@@ -37,11 +37,11 @@ type Store struct {
 	// replacing is held while the current generation is replaced or closed.
 	replacing sync.Mutex
 	// replaced waits for the generations that ReadSnapshot took out of use.
-	replaced sync.WaitGroup
-	marker   *atomicfs.Marker
-	pins     pinSet
-	packing  packing
-	rewrites blobRewrites
+	replaced         sync.WaitGroup
+	marker           *atomicfs.Marker
+	pins             pinSet
+	valueCompression valueCompression
+	rewrites         blobRewrites
 }
 
 const (
@@ -52,8 +52,8 @@ const (
 	firstGeneration  = generationPrefix + "0"
 )
 
-// Open opens the store in dir, making it where there is none. Nothing is read
-// but the storage layer's manifest, so it takes milliseconds whatever the size.
+// Open opens the store in dir, and creates it if necessary. It does not scan the data, so it takes
+// milliseconds regardless of the store's size.
 func (e *Engine) Open(dir string) (*Store, error) {
 	if s := e.takeAhead(dir); s != nil {
 		return s, nil
@@ -62,23 +62,23 @@ func (e *Engine) Open(dir string) (*Store, error) {
 }
 
 func (e *Engine) open(dir string) (*Store, error) {
-	s, err := e.openAlone(dir)
+	s, err := e.openUnregistered(dir)
 	if err != nil {
 		return nil, err
 	}
-	return e.added(s)
+	return e.register(s)
 }
 
-// added makes an open store known to the engine.
-func (e *Engine) added(s *Store) (*Store, error) {
+// register registers an open store with the engine. If that fails, it closes the store.
+func (e *Engine) register(s *Store) (*Store, error) {
 	if err := e.addStore(s); err != nil {
 		return nil, errors.Join(err, s.Close())
 	}
 	return s, nil
 }
 
-// openAlone opens a store that the engine does not know yet.
-func (e *Engine) openAlone(dir string) (*Store, error) {
+// openUnregistered opens a store without registering it with the engine.
+func (e *Engine) openUnregistered(dir string) (*Store, error) {
 	s := e.newStore(dir)
 	if err := s.open(); err != nil {
 		return nil, fmt.Errorf("mvcc: open store %s: %w", dir, err)
@@ -110,8 +110,8 @@ func (s *Store) open() error {
 	if err != nil {
 		return errors.Join(err, marker.Close())
 	}
-	// Only now, with the lock of the generation in use held, can nobody else be
-	// building another one.
+	// Clean up only now: holding the current generation's file lock proves that no other process is
+	// building a generation.
 	if err := s.removeOtherGenerations(name); err != nil {
 		return errors.Join(err, g.close(), marker.Close())
 	}
@@ -146,7 +146,7 @@ func (s *Store) Close() error {
 		s.replacing.Lock()
 		defer s.replacing.Unlock()
 		if g := s.current.Load(); g != nil && s.failure() == nil {
-			s.closeErr = errors.Join(g.keepCounts(), s.flush(g))
+			s.closeErr = errors.Join(g.saveCounts(), s.flush(g))
 		}
 		s.engine.removeStore(s)
 		if g := s.current.Swap(nil); g != nil {
@@ -173,7 +173,7 @@ func (s *Store) acquire() (*generation, error) {
 	}
 }
 
-// fail marks the store as unfit to be written to.
+// fail marks the store as failed, so that it rejects all further writes.
 func (s *Store) fail(err error) {
 	if errors.Is(err, ErrCorrupt) {
 		s.harm(err)
@@ -192,8 +192,7 @@ func (s *Store) failure() error {
 	return nil
 }
 
-// state returns the record of how far the store is; the zero record once it is
-// closed.
+// state returns the store's progress record, or the zero value if the store is closed.
 func (s *Store) state() meta {
 	if g := s.current.Load(); g != nil {
 		return *g.published.Load()
@@ -213,8 +212,8 @@ func (s *Store) LastRevision() int64 { return s.state().last }
 // there was no compaction, and for a closed store.
 func (s *Store) CompactRevision() int64 { return s.state().compact }
 
-// CollectedRevision returns the revision up to which this replica has thrown all
-// history away. It differs between replicas and is at most CompactRevision.
+// CollectedRevision returns the revision up to which this replica has finished garbage collection.
+// It differs between replicas and is at most CompactRevision.
 func (s *Store) CollectedRevision() int64 {
 	if g := s.current.Load(); g != nil {
 		return g.collected.Load()
@@ -273,7 +272,7 @@ func (s *Store) flushWithin(ctx context.Context, g *generation) error {
 	select {
 	case <-done:
 	case <-s.failing:
-		// Pebble tries a failed flush again for ever.
+		// Pebble retries a failed flush forever, so done might never be closed.
 		return s.failure()
 	case <-ctx.Done():
 		return ctx.Err()
@@ -282,7 +281,7 @@ func (s *Store) flushWithin(ctx context.Context, g *generation) error {
 	return nil
 }
 
-// isOpen returns an error when long reads must end.
+// isOpen returns ErrClosed once Close has been called. Long reads poll it.
 func (s *Store) isOpen() error {
 	select {
 	case <-s.closing:

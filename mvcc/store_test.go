@@ -103,7 +103,7 @@ func TestVersionsOfAKey(t *testing.T) {
 	require.Equal(t, []string{"a=2"}, list(t, s, keyspace.Users(), RangeOptions{Rev: 4, Desc: true}))
 }
 
-func TestSnapshotIsOneInstant(t *testing.T) {
+func TestSnapshotDoesNotSeeLaterBatches(t *testing.T) {
 	s := openStore(t, newTestEngine(t), "db")
 	apply(t, s, 2, put("a", "1", 1))
 	sn := s.NewSnapshot()
@@ -196,7 +196,7 @@ func TestLocalRecords(t *testing.T) {
 	require.Equal(t, []string{"a\x00", "a\x00\x00b", "ab"}, scan("a"))
 }
 
-func TestFaultyBatchesAreRefused(t *testing.T) {
+func TestInvalidBatchesAreRejected(t *testing.T) {
 	s := openStore(t, newTestEngine(t), "db")
 	apply(t, s, 5, put("a", "1", 1))
 	for name, fill := range map[string]func(b *Batch){
@@ -268,7 +268,7 @@ func TestClosedStore(t *testing.T) {
 
 func newMem() vfs.FS { return vfs.NewMem() }
 
-// TestManyVersions reads keys with more versions than are stepped over, in both
+// TestManyVersions reads keys with enough versions that scans must seek past them, in both
 // directions and at every revision.
 func TestManyVersions(t *testing.T) {
 	s := openStore(t, newTestEngine(t), "db")

@@ -22,14 +22,14 @@ import (
 // lengths as uvarints. A frame of length 0, whose checksum field is the CRC-32C
 // of the number of rows in 8 bytes, followed by that number, ends the stream.
 //
-// The digit in the header is the stream's version. A further one comes with a level, and is written
-// only for shards whose logs have reached that; what readers know already stays readable.
+// The digit in the header is the format version. A new version needs a new cluster compatibility
+// level, and may be written only for shards whose logs have reached that level. Old versions must
+// stay readable.
 const (
 	streamHeader = "kvd-mvcc-stream-1\n"
-	// streamDigit is where the version stands.
+	// streamDigit is the offset of the version in the header.
 	streamDigit = len(streamHeader) - 2
-	// frameBytes is about what a frame carries; a larger row has a frame of its
-	// own.
+	// frameBytes is the target size of a frame. A larger row gets its own frame.
 	frameBytes = 128 << 10
 	// maxFrameBytes bounds what a reader accepts.
 	maxFrameBytes = 256 << 20
@@ -72,7 +72,7 @@ func (s *Store) WriteSnapshot(sn *Snapshot, w io.Writer, stop <-chan struct{}) e
 	return nil
 }
 
-// proceed tells whether a long operation may go on.
+// proceed returns an error if stop is closed or the store is closing.
 func (s *Store) proceed(stop <-chan struct{}) error {
 	select {
 	case <-stop:
@@ -219,7 +219,7 @@ func (f *frameReader) trailer(sum uint32) error {
 	return nil
 }
 
-// check accepts the rows that a store consists of, in their order.
+// check verifies that a row is well-formed and sorts after the previous row.
 func (f *frameReader) check(key, value []byte) error {
 	if f.rows > 0 && compareRows(f.last, key) >= 0 {
 		return corruptf("row %x after %x", key, f.last)

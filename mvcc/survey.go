@@ -9,61 +9,63 @@ import (
 )
 
 const (
-	// surveyPlots is how many parts of a span a survey looks at most.
-	surveyPlots = 2048
-	// Of a part whose keys were not counted so much is read at least: sizes on disk are those of
-	// blocks, and compared with fewer rows they say little.
+	// maxSurveyParts limits the number of parts into which a survey initially divides a span.
+	maxSurveyParts = 2048
+	// unknownRows and unknownBytes are the minimum sample of a part without a key count. Such a
+	// sample is scaled by size on disk, which is only known per block.
 	unknownRows, unknownBytes = 2048, 512 << 10
-	// fewLive is how few live keys say nothing about how many others there are.
-	fewLive = 16
+	// minLiveSample is the number of live keys that a sample needs to be scaled by key count.
+	minLiveSample = 16
 )
 
-// Surveyed is what a survey found of one key. Sizes are those of keys and values as clients wrote
-// them, as in Child.
+// Surveyed describes one key that Survey sampled. Sizes are those of the uncompressed keys and
+// values, as in Child.
 type Surveyed struct {
 	// Key is encoded, and valid only during the call.
 	Key []byte
-	// Live says that the key exists, which takes LiveBytes.
+	// Live is true if the key exists. LiveBytes is the size of its current version.
 	Live      bool
 	LiveBytes int64
-	// Old counts the versions before, and deletions, which take OldBytes.
+	// Old counts the key's older versions and tombstones. OldBytes is their size.
 	Old, OldBytes int64
-	// Part numbers the part of the span that it was read of.
+	// Part is the index of the part of the span that the key was sampled from.
 	Part int
 }
 
-// plot is a part of a span, with the live keys that the counters know of.
-type plot struct {
+// surveyPart is a part of a span that is sampled separately. If known is true, n is its number of
+// live keys.
+type surveyPart struct {
 	span  keyspace.Span
 	n     int64
 	known bool
 }
 
-// Survey calls fn with keys of a span, each with the history that was not collected yet, and the
-// number of keys that it stands for. It reads about so many rows, and bytes, at most. Where the
-// span has more, it reads the beginnings of parts that have about the same number of keys, and
-// exact is false.
+// Survey samples the keys of a span, including their uncollected history. It calls fn with each
+// sampled key and its weight, the number of keys that it represents. rows and size are approximate
+// limits on the rows and bytes read. If the span is larger, Survey divides it into parts with
+// similar key counts, reads the beginning of each part, and returns false for exact.
 func (sn *Snapshot) Survey(ctx context.Context, span keyspace.Span, rows, size int, fn func(s *Surveyed, weight float64)) (exact bool, err error) {
 	if sn.err != nil {
 		return false, sn.err
 	}
-	plots, err := sn.evenPlots(sn.g.counters.plots(span.Intersect(keyspace.All()), surveyPlots))
+	parts, err := sn.splitLargeParts(sn.g.counters.surveyParts(span.Intersect(keyspace.All()), maxSurveyParts))
 	if err != nil {
 		return false, err
 	}
 	exact = true
-	// Each part may take what the others are not sure to need.
-	rowsEach, sizeEach := min(rows/max(len(plots), 1), 2*bucketMax), size/max(len(plots), 1)/2
+	// Reserve a minimum budget for each part. A part may use all that is not reserved for later
+	// parts.
+	rowsEach, sizeEach := min(rows/max(len(parts), 1), 2*bucketMax), size/max(len(parts), 1)/2
 	var found []Surveyed
 	var keys []byte
-	for i, p := range plots {
-		behind := len(plots) - i - 1
+	for i, p := range parts {
+		behind := len(parts) - i - 1
 		rowsHere, sizeHere := max(rows-behind*rowsEach, 1), max(size-behind*sizeEach, 1)
 		if !p.known {
 			rowsHere, sizeHere = max(rowsHere, unknownRows), max(sizeHere, unknownBytes)
 		}
 		found, keys = found[:0], keys[:0]
-		whole, weight, err := sn.surveyPlot(ctx, p, rowsHere, sizeHere, func(s Surveyed) {
+		whole, weight, err := sn.samplePart(ctx, p, rowsHere, sizeHere, func(s Surveyed) {
 			keys = append(keys, s.Key...)
 			s.Key = keys[len(keys)-len(s.Key):]
 			found = append(found, s)
@@ -86,32 +88,32 @@ func (sn *Snapshot) Survey(ctx context.Context, span keyspace.Span, rows, size i
 }
 
 const (
-	// A part that takes more than unevenPlot times as much of the disk as others, and more than
-	// plotBytes, is cut: what the counters do not know of, such as deleted keys, lies there. That
-	// makes no more than moreParts more.
-	unevenPlot = 4
-	plotBytes  = 256 << 10
-	moreParts  = 128
-	// A cut that leaves nearly as much as there was is none: each takes at least this part of what
-	// is too much, so there are few.
-	leastCut = 8
-	// halvings bounds the search for the middle of a part.
-	halvings = 48
+	// A part is subdivided if its size on disk exceeds largePartBytes, largePartFactor times the
+	// average, and 1/moreParts of the total. Such a part holds data that the counters do not track,
+	// such as deleted keys.
+	largePartFactor = 4
+	largePartBytes  = 256 << 10
+	moreParts       = 128
+	// minCutDivisor guarantees progress: each cut must shrink the part by at least 1/minCutDivisor
+	// of the size limit.
+	minCutDivisor = 8
+	// maxSearchSteps limits the steps of the binary search in cutAt.
+	maxSearchSteps = 48
 )
 
-// evenPlots cuts parts that are much larger on disk than others.
-func (sn *Snapshot) evenPlots(plots []plot) ([]plot, error) {
-	sizes, sum := make([]uint64, len(plots)), uint64(0)
-	for i, p := range plots {
+// splitLargeParts cuts parts that are much larger on disk than others.
+func (sn *Snapshot) splitLargeParts(parts []surveyPart) ([]surveyPart, error) {
+	sizes, sum := make([]uint64, len(parts)), uint64(0)
+	for i, p := range parts {
 		var err error
 		if sizes[i], err = sn.diskBytes(p.span.Start, p.span.End); err != nil {
 			return nil, err
 		}
 		sum += sizes[i]
 	}
-	most := max(unevenPlot*sum/uint64(max(len(plots), 1)), plotBytes, sum/moreParts)
-	var even []plot
-	for i, p := range plots {
+	most := max(largePartFactor*sum/uint64(max(len(parts), 1)), largePartBytes, sum/moreParts)
+	var even []surveyPart
+	for i, p := range parts {
 		for sizes[i] > most {
 			at, err := sn.cutAt(p.span, most/2)
 			if err != nil {
@@ -124,13 +126,13 @@ func (sn *Snapshot) evenPlots(plots []plot) ([]plot, error) {
 			if err != nil {
 				return nil, err
 			}
-			// Sizes are those of blocks, and do not add up: what is cut off the history of one key
-			// may leave as much as there was.
-			if rest+most/leastCut > sizes[i] {
+			// Size estimates are per block and do not add up. A cut next to one key's long history
+			// may not shrink the rest at all.
+			if rest+most/minCutDivisor > sizes[i] {
 				break
 			}
-			even = append(even, plot{span: keyspace.Span{Start: p.span.Start, End: at}})
-			p, sizes[i] = plot{span: keyspace.Span{Start: at, End: p.span.End}}, rest
+			even = append(even, surveyPart{span: keyspace.Span{Start: p.span.Start, End: at}})
+			p, sizes[i] = surveyPart{span: keyspace.Span{Start: at, End: p.span.End}}, rest
 		}
 		even = append(even, p)
 	}
@@ -142,11 +144,11 @@ func (sn *Snapshot) diskBytes(start, end []byte) (uint64, error) {
 	return n, diskError("estimate size", err)
 }
 
-// cutAt returns a key of a span in front of which about so many bytes lie on disk; nil if there is
-// none. It need not exist.
+// cutAt returns a key such that about size bytes of span precede it on disk, or nil if it finds
+// none. The key need not exist.
 func (sn *Snapshot) cutAt(span keyspace.Span, size uint64) (at []byte, err error) {
 	low, high := span.Start, span.End
-	for range halvings {
+	for range maxSearchSteps {
 		middle := between(low, high)
 		if middle == nil {
 			break
@@ -164,7 +166,7 @@ func (sn *Snapshot) cutAt(span keyspace.Span, size uint64) (at []byte, err error
 			return middle, nil
 		}
 	}
-	// One key has more than that. What is in front of it is worth a part of its own.
+	// A single key exceeds the size. Cut before it, if any data precedes it.
 	if before, err := sn.diskBytes(span.Start, low); err != nil || before == 0 {
 		return nil, err
 	}
@@ -187,9 +189,9 @@ func between(a, b []byte) []byte {
 	return binary.BigEndian.AppendUint64(bytes.Clone(a[:same]), low+(high-low)/2)
 }
 
-// surveyPlot reads the beginning of a part, and tells whether that was all and how many times as
-// much there is in all.
-func (sn *Snapshot) surveyPlot(ctx context.Context, p plot, rows, size int, fn func(Surveyed)) (whole bool, weight float64, err error) {
+// samplePart samples the beginning of a part. whole is true if it read the entire part. weight is
+// the estimated ratio of the part to the sample.
+func (sn *Snapshot) samplePart(ctx context.Context, p surveyPart, rows, size int, fn func(Surveyed)) (whole bool, weight float64, err error) {
 	lower, upper := appendPrefix(nil, p.span.Start), appendPrefix(nil, p.span.End)
 	it, err := sn.rows(scanOptions(lower, upper))
 	if err != nil {
@@ -250,15 +252,15 @@ func (sn *Snapshot) surveyPlot(ctx context.Context, p plot, rows, size int, fn f
 	if err == nil && valid {
 		weight, err = sn.weigh(p, live, lower, it.Key(), upper)
 	}
-	// What matters of an iterator's end was told by Error.
+	// Iteration errors are checked with it.Error, so Close's result can be ignored.
 	_ = it.Close()
 	return !valid, max(weight, 1), err
 }
 
-// weigh tells how many times as much as was read of a part is in all of it: by live keys where they
-// are known and many, else by bytes on disk.
-func (sn *Snapshot) weigh(p plot, live int64, lower, at, upper []byte) (float64, error) {
-	if p.known && live >= fewLive && p.n >= live {
+// weigh estimates the ratio of a part to its sample. It uses live keys if the part's count is known
+// and the sample has enough of them, and otherwise bytes on disk.
+func (sn *Snapshot) weigh(p surveyPart, live int64, lower, at, upper []byte) (float64, error) {
+	if p.known && live >= minLiveSample && p.n >= live {
 		return float64(p.n) / float64(live), nil
 	}
 	read, err := sn.g.db.EstimateDiskUsage(lower, at)
@@ -269,8 +271,9 @@ func (sn *Snapshot) weigh(p plot, live int64, lower, at, upper []byte) (float64,
 	return float64(all) / float64(read), diskError("estimate size", err)
 }
 
-// plots cuts a span into at most so many parts with about the same number of buckets.
-func (c *counters) plots(span keyspace.Span, most int) []plot {
+// surveyParts divides a span into a limited number of parts, each with about the same number of
+// buckets.
+func (c *counters) surveyParts(span keyspace.Span, most int) []surveyPart {
 	if span.Empty() {
 		return nil
 	}
@@ -279,7 +282,7 @@ func (c *counters) plots(span keyspace.Span, most int) []plot {
 	first := c.findLocked(span.Start)
 	last := c.findLocked(span.End)
 	each := (last-first)/most + 1
-	var all []plot
+	var all []surveyPart
 	for i := first; i <= last; i++ {
 		whole := c.spanLocked(i)
 		part := whole.Intersect(span)
@@ -294,7 +297,7 @@ func (c *counters) plots(span keyspace.Span, most int) []plot {
 			all[n-1].known = all[n-1].known && known
 			continue
 		}
-		all = append(all, plot{span: part, n: b.n, known: known})
+		all = append(all, surveyPart{span: part, n: b.n, known: known})
 	}
 	return all
 }

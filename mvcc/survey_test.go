@@ -53,7 +53,7 @@ func TestSurvey(t *testing.T) {
 	write(40_000, func(i int) *Effect { return put(fmt.Sprintf("b%06d", i), value(), 2) })
 	write(20_000, func(i int) *Effect { return put(fmt.Sprintf("c%06d", i), value(), 1) })
 	write(20_000, func(i int) *Effect { return del(fmt.Sprintf("c%06d", i)) })
-	// So much history of one key is a part of its own, however the tables lie.
+	// One key with this much history gets its own part, regardless of the table layout.
 	const versions = 15_000
 	for i := range versions {
 		apply(t, s, rev+int64(i), put("d", value(), int64(i+1)))
@@ -74,8 +74,8 @@ func TestSurvey(t *testing.T) {
 	require.InEpsilon(t, 20_000, live["a"], 0.1)
 	require.InEpsilon(t, 40_000, live["b"], 0.1)
 	require.InEpsilon(t, 40_000, old["b"], 0.1)
-	// The counters know nothing of deleted keys: their number is guessed by their size. Where the
-	// last of them share a part with d, which lies behind them, d is taken for some of them.
+	// The counters do not track deleted keys, so their number is estimated from their size. If the
+	// last c keys share a part with d, some of d's versions are attributed to c.
 	require.InEpsilon(t, 40_000+versions, old["c"]+old["d"], 0.6)
 	require.Positive(t, old["d"])
 }

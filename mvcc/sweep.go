@@ -11,14 +11,13 @@ import (
 // index.
 type sweep struct {
 	span keyspace.Span
-	// upto is the store's last revision when the span was dropped. What comes
-	// into the span later is not concerned.
+	// upto is the store's last revision when the span was dropped. Later entries are not swept.
 	upto int64
-	// drop is the number of the DropSpan.
+	// drop is the value of meta.drops after the drop.
 	drop uint64
 }
 
-// sweepList is a list of sweeps that is replaced, never changed.
+// sweepList is a copy-on-write list of sweeps.
 type sweepList struct{ p atomic.Pointer[[]sweep] }
 
 // list returns the sweeps; appending to it copies.
@@ -82,8 +81,8 @@ func (l *sweepList) load(b []byte) error {
 	return nil
 }
 
-// sweepsOutside are the sweeps of a store that was dropped down to keep, which is the
-// drop of that number, when its last revision was upto.
+// sweepsOutside returns the sweeps for a store that has dropped everything outside keep. upto is
+// the store's last revision at that time, and drop is its new drop count.
 func sweepsOutside(list []sweep, keep keyspace.Span, upto int64, drop uint64) []sweep {
 	var all []sweep
 	for _, w := range list {

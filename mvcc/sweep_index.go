@@ -8,36 +8,36 @@ import (
 
 // Sweeping the revision index
 //
-// What was dropped, and what a seed has inherited of its parent's other keys, is still in the
-// revision index. One pass over the index serves all drops that happened before it. A few entries
-// are deleted one by one. Where they are many, as after a split, that would fill memtable after
-// memtable with deletions, and have each compacted with what lies below. So the pass goes on by
-// renewing the index: entries that stay are written into tables of their own, which take the place
-// of that part of the index in one step.
+// The revision index still has entries for dropped spans and, in a seed, for the parent's other
+// keys. One pass over the index removes the entries of all earlier drops. It starts by deleting
+// them individually. If there are many, as after a split, the deletes would fill many memtables and
+// cause many compactions. The pass then switches to a renewal: it copies the entries to keep into
+// new tables, which atomically replace that part of the index.
 //
-//   - A part is renewed up to the last revision of the moment when that began. Entries of such
-//     revisions come into the index only where history is staged, which ends the pass.
-//   - The new tables are durable at once, what is in memtables is not. So all batches up to that
-//     moment are made durable before: a crash must not leave a span as it was before the drop, with
-//     a part of its order gone.
+//   - A renewal covers only revisions that were applied before it began. Only staging can add
+//     entries at such revisions, and staging cancels the pass.
+//   - Ingested tables are durable immediately, but memtables are not. All batches from before the
+//     renewal are therefore flushed first. Otherwise a crash could undo the drop, and leave the
+//     span without some of its index entries.
 
 const (
-	// sweepFactor is how many rows are looked at in a sweep in the time that the collection of one
-	// takes.
+	// sweepFactor is the number of index entries that cost as much to sweep as one key costs to
+	// collect.
 	sweepFactor = 8
-	// defaultRenewAfter is more entries than are worth a flush and files of their own. renewShare
-	// is the share of dropped entries, one in so many, from which on the index is renewed.
+	// A pass switches to a renewal once it has deleted defaultRenewAfter entries, enough to justify
+	// a flush and new files, and they make up at least 1/renewShare of the entries that it has
+	// read.
 	defaultRenewAfter = 4 << 10
 	renewShare        = 8
 )
 
 // sweepPass is a pass over the revision index.
 type sweepPass struct {
-	// drops is the number of the last drop that the pass serves; 0 where none is under way.
+	// drops is the number of the last drop that the pass covers, or 0 if no pass is running.
 	drops uint64
-	// unswept is the generation's when the pass began.
+	// unswept is the value of generation.unswept when the pass began.
 	unswept uint64
-	// at is the row that the pass has come to.
+	// at is the next row to read.
 	at []byte
 	// looked and deleted count the entries that were looked at, and those of them that were
 	// deleted, since the pass or its last renewal began.
@@ -45,17 +45,17 @@ type sweepPass struct {
 	renewal         *renewal
 }
 
-// renewal is a part of the revision index that is written anew.
+// renewal is a part of the revision index that is being rewritten into new tables.
 type renewal struct {
 	// from is the first row of the part, last its last revision.
 	from []byte
 	last int64
-	// written tells that the part was read to its end.
+	// written is true once the new tables are complete.
 	written bool
 	tables  *tableBuilder
 }
 
-// sweepIndex removes from the revision index a part of the entries of dropped spans.
+// sweepIndex runs one step of removing the entries of dropped spans from the revision index.
 func (sn *Snapshot) sweepIndex(ctx context.Context, l CollectLimits) (done bool, err error) {
 	g := sn.g
 	p := &g.sweepPass
@@ -63,7 +63,7 @@ func (sn *Snapshot) sweepIndex(ctx context.Context, l CollectLimits) (done bool,
 		g.endPass()
 	}
 	defer func() {
-		// The tables may have rows that the pass has not come to.
+		// A failed renewal cannot resume, because its tables may already have rows beyond p.at.
 		if err != nil && p.renewal != nil {
 			g.endPass()
 		}
@@ -136,8 +136,9 @@ func (sn *Snapshot) sweepIndex(ctx context.Context, l CollectLimits) (done bool,
 	return false, nil
 }
 
-// sweepEntry removes the entry that an iterator stands on, if it is of a dropped span. In a part
-// that is renewed it writes it, if it is not.
+// sweepEntry handles the entry at the iterator's position. Normally it deletes the entry if it
+// belongs to a dropped span. During a renewal, it instead copies all other entries to the new
+// tables.
 func (c *collector) sweepEntry(it *pebble.Iterator, list []sweep, p *sweepPass) error {
 	e, err := readIndexEntry(it)
 	if err != nil {
@@ -162,8 +163,8 @@ func (c *collector) sweepEntry(it *pebble.Iterator, list []sweep, p *sweepPass) 
 	return p.renewal.tables.add(it.Key(), value)
 }
 
-// beginRenewal lets the pass go on by renewing the index from where it is, up to a revision at
-// most.
+// beginRenewal switches the pass to rewriting the index, from its position up to at most revision
+// upto.
 func (g *generation) beginRenewal(upto int64) error {
 	p := &g.sweepPass
 	last := min(upto, g.published.Load().last)
@@ -179,7 +180,7 @@ func (g *generation) beginRenewal(upto int64) error {
 	return nil
 }
 
-// flushDrops makes durable what has to be before a renewed part of the index takes its place.
+// flushDrops flushes the batches that must be durable before replaceIndex may run.
 func (g *generation) flushDrops() error {
 	if g.flushed.Load() >= g.sweepDurable.Load() {
 		return nil
@@ -187,10 +188,10 @@ func (g *generation) flushDrops() error {
 	return g.store.flush(g)
 }
 
-// replaceIndex puts the renewed part of the index in its place.
+// replaceIndex atomically replaces a part of the index with the renewal's tables.
 func (g *generation) replaceIndex() error {
 	if g.flushed.Load() < g.sweepDurable.Load() {
-		// This step began before the renewal did. The next one sees to it.
+		// This step called flushDrops before the renewal began. The next step will flush.
 		return nil
 	}
 	p := &g.sweepPass
@@ -204,7 +205,7 @@ func (g *generation) replaceIndex() error {
 	return g.endRenewal()
 }
 
-// endRenewal removes what is left of a renewal.
+// endRenewal ends the current renewal, if any, and removes its temporary files.
 func (g *generation) endRenewal() error {
 	r := g.sweepPass.renewal
 	g.sweepPass.renewal = nil
@@ -216,7 +217,7 @@ func (g *generation) endRenewal() error {
 	return diskError("remove directory", g.store.engine.fs.RemoveAll(r.tables.dir))
 }
 
-// endPass gives up the pass that is under way, if any: the next one begins anew.
+// endPass cancels the current pass, if any. The next pass starts from the beginning.
 func (g *generation) endPass() {
 	// What cannot be removed is removed before the next renewal, or when the store is opened.
 	_ = g.endRenewal()

@@ -24,8 +24,8 @@ func indexOf(t *testing.T, s *Store) (events []string) {
 	return events
 }
 
-// split makes a store with so many keys, of which every other one is dropped, and what its events
-// are then.
+// split creates a store with n keys and drops every second key. It returns the events that should
+// remain.
 func split(t *testing.T, e *Engine, n int) (s *Store, events []string) {
 	e.renewAfter = 10
 	s = openStore(t, e, "1")
@@ -45,9 +45,9 @@ func split(t *testing.T, e *Engine, n int) (s *Store, events []string) {
 	return s, events
 }
 
-// TestSweepRenewsTheIndex: what a split leaves in the revision index goes without a deletion for
-// each entry, while puts go on.
-func TestSweepRenewsTheIndex(t *testing.T) {
+// After a split, the sweep rewrites the revision index instead of deleting each entry, and keeps
+// the entries of concurrent puts.
+func TestSweepRewritesIndexAfterSplit(t *testing.T) {
 	s, want := split(t, newTestEngine(t), 20_000)
 	g, renewed := s.current.Load(), false
 	for i, done := 0, false; !done; i++ {
@@ -68,8 +68,8 @@ func TestSweepRenewsTheIndex(t *testing.T) {
 	require.NotContains(t, names, g.name+ingestSuffix)
 }
 
-// TestSweepDeletesAFew: where little was dropped the index is not written anew for it.
-func TestSweepDeletesAFew(t *testing.T) {
+// If only a small share of the entries was dropped, the sweep deletes them individually.
+func TestSweepDeletesFewEntriesWithoutRewrite(t *testing.T) {
 	s := openStore(t, newTestEngine(t), "1")
 	s.engine.renewAfter = 10
 	b := s.NewBatch()
@@ -90,9 +90,9 @@ func TestSweepDeletesAFew(t *testing.T) {
 	require.Equal(t, 19_000, index)
 }
 
-// TestSweepBeginsAgain: a step that is cut short, or a store that is closed, leaves no half of a
-// renewed index.
-func TestSweepBeginsAgain(t *testing.T) {
+// A rewrite of the index that is interrupted by cancellation or Close starts over and loses no
+// entries.
+func TestInterruptedSweepRestarts(t *testing.T) {
 	e := newTestEngine(t)
 	s, want := split(t, e, 20_000)
 	renewing := func() {
@@ -124,8 +124,8 @@ func TestSweepBeginsAgain(t *testing.T) {
 	require.Len(t, want, index)
 }
 
-// TestSweepSurvivesACrash crashes at every step of a sweep, before which the drop was not durable:
-// the store is as it was before that, or after it, with the order of all its keys.
+// TestSweepSurvivesACrash crashes at every write of a sweep whose drop was not yet flushed. The
+// store must be in the state before or after the drop, with an index entry for every key.
 func TestSweepSurvivesACrash(t *testing.T) {
 	const n = 200
 	eachCrash(t, func(e *Engine) {

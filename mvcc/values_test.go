@@ -14,7 +14,7 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
-// largeValue is one that does not compress.
+// largeValue returns an incompressible value of 10 KB.
 func largeValue(seed uint64) string {
 	b := make([]byte, 10_000)
 	r := rand.New(rand.NewPCG(seed, 0))
@@ -50,8 +50,8 @@ func filesOf(t testing.TB, fs vfs.FS, dir, suffix string) (paths []string) {
 	return paths
 }
 
-// TestLargeValuesAreWrittenOnce: compactions leave them where they are, the size of the store
-// counts them, a seed takes its own along, and history that is thrown away gives their room back.
+// Compactions do not rewrite blob files. Their values count toward the store's size and are
+// readable in a seed, and garbage collection frees their space.
 func TestLargeValuesAreWrittenOnce(t *testing.T) {
 	const keys = 40
 	mem := vfs.NewMem()
@@ -76,7 +76,7 @@ func TestLargeValuesAreWrittenOnce(t *testing.T) {
 	require.NoError(t, e.Seed("child", s, keep, s.LastRevision(), nil))
 	collectAll(t, s)
 	compactAll(t, s)
-	eventually(t, "the room is free", func() bool { // Pebble removes files behind the compaction's back
+	eventually(t, "the room is free", func() bool { // Pebble deletes obsolete files asynchronously
 		return s.Sizes().LiveBytes < keys*10_000*3/2 && len(filesOf(t, mem, "db/data-0", valuesSuffix)) < len(before)
 	})
 	require.Greater(t, s.Sizes().LiveBytes, int64(keys*10_000/2))
@@ -90,8 +90,8 @@ func TestLargeValuesAreWrittenOnce(t *testing.T) {
 	}
 }
 
-// TestDamagedValuesAreTold when the store is opened, or by the read that needs them.
-func TestDamagedValuesAreTold(t *testing.T) {
+// A missing or corrupt blob file is reported by Open, or by the read that needs it.
+func TestCorruptBlobFilesAreReported(t *testing.T) {
 	for name, damage := range map[string]func(*testing.T, vfs.FS, string){
 		"gone": func(t *testing.T, fs vfs.FS, path string) { require.NoError(t, fs.Remove(path)) },
 		"empty": func(t *testing.T, fs vfs.FS, path string) {
@@ -141,7 +141,7 @@ func TestDamagedValuesAreTold(t *testing.T) {
 	}
 }
 
-// collectAll throws all history away, but for what compactions have to do.
+// collectAll garbage collects all history and flushes. It does not run Pebble's compactions.
 func collectAll(t testing.TB, s *Store) {
 	b := s.NewBatch()
 	b.SetCompactRevision(s.LastRevision())
@@ -154,9 +154,9 @@ func collectAll(t testing.TB, s *Store) {
 	require.NoError(t, s.Flush())
 }
 
-// TestFilesWithFewValuesAreWrittenAnew, and the room of the others is free then. Where that meets
-// damage the store is damaged, and the process goes on.
-func TestFilesWithFewValuesAreWrittenAnew(t *testing.T) {
+// A blob file that is mostly garbage is rewritten to free space. A read error during the rewrite
+// marks the store as corrupt, and does not crash the process.
+func TestMostlyGarbageBlobFilesAreRewritten(t *testing.T) {
 	usual := separation
 	t.Cleanup(func() { separation = usual })
 	for _, bad := range []bool{false, true} {

@@ -15,33 +15,31 @@ type Effect struct {
 	// Create is the revision of the key's creation; 0 stands for the revision
 	// of the effect itself. Unused by a tombstone.
 	Create int64
-	// Version counts the key's puts since its creation, 1 for the first. The
-	// live-key counters rely on it: 1 says that the key was not live before.
-	// Unused by a tombstone, which in turn says that the key was live.
+	// Version counts the key's puts since its creation, starting at 1. A tombstone does not use it.
+	// The key counters assume that the key did not exist before version 1, and did exist before a
+	// tombstone.
 	Version int64
 	// Lease is the lease that the key is attached to, 0 for none.
 	Lease int64
-	// Detach is the lease that the key's version before was attached to and the
-	// new one is not, 0 for none. It keeps the lease index exact.
+	// Detach is the previous version's lease if the key is no longer attached to it, and otherwise
+	// 0. It is used to update the lease index.
 	Detach int64
 	// Tombstone marks a deletion.
 	Tombstone bool
-	// Gap says that changes are missing before this one, as in a history of another store that was
-	// compacted: the key was live where Version, or the deletion, says that it was not, or the
-	// other way round.
+	// Gap inverts what Version or Tombstone implies about whether the key existed before. It is
+	// needed if earlier changes are missing, as in history that is copied from a compacted store.
 	Gap bool
-	// Ended is, of a deletion, the put of the same revision that it ends. Stores of clusters below
-	// level 1 have none.
+	// Ended is set on a tombstone that deletes a put of the same revision, and holds that put. It
+	// is never set below level 1.
 	Ended *Put
 	// Bulk, on a tombstone, makes the effect stand for the deletion of many keys from Key on. Such
 	// an effect must be expanded before it is written to a Batch.
 	Bulk *BulkDelete
 }
 
-// Put is a put that its own revision ended by a deletion: a version that watches are shown and that
-// no read ever finds.
+// Put is a put that was deleted within the same revision. Watches see it, but reads never do.
 type Put struct {
-	// Sub is the put's own number in the revision.
+	// Sub is the put's sub-revision.
 	Sub int64
 	// The rest is as in Effect.
 	Value                  []byte
@@ -58,9 +56,9 @@ const (
 	flagCreatedHere
 	flagLease
 	flagSub
-	// flagEnded: the value of the put that a deletion ends follows.
+	// flagEnded marks a tombstone that embeds the put that it deletes (Effect.Ended).
 	flagEnded
-	// flagWriter: who wrote the version stands behind the flags. Since level 3.
+	// flagWriter means that the writer's identity follows the flags. It exists since level 3.
 	flagWriter
 
 	flagsKnown = flagTombstone | flagCreatedHere | flagLease | flagSub | flagEnded | flagWriter
@@ -71,12 +69,12 @@ type version struct {
 	create, version, lease, sub int64
 	tombstone                   bool
 	value                       []byte // aliases the row
-	// ended is the put that a deletion ends, as a row's value; nil if there is none.
+	// ended is the encoded put that a tombstone embeds, or nil.
 	ended []byte
 }
 
-// appendVersionHeader appends all of a version's value but the client's value. An empty writer is
-// not known.
+// appendVersionHeader appends the part of a version's encoding that precedes the client's value.
+// writer is empty if it is unknown.
 func appendVersionHeader(dst []byte, rev, sub int64, e *Effect, writer []byte) []byte {
 	if e.Tombstone {
 		return appendDeletion(dst, rev, sub, e.Ended, writer)
@@ -125,7 +123,7 @@ func appendDeletion(dst []byte, rev, sub int64, ended *Put, writer []byte) []byt
 	return dst
 }
 
-// isTombstone tells whether the value of a version's row is a deletion.
+// isTombstone reports whether the value of a version's row is a deletion.
 func isTombstone(row []byte) bool { return len(row) > 0 && row[0]&flagTombstone != 0 }
 
 // decodeVersion parses the value of a version's row that was written at rev.
@@ -180,8 +178,8 @@ func decodeVersion(row []byte, rev int64) (v version, ok bool) {
 	return v, ok
 }
 
-// uvarint takes a non-negative number off the front of b, unless an earlier one
-// was already bad.
+// uvarint decodes a non-negative number from the front of b. It fails if ok is false, so that calls
+// can be chained.
 func uvarint(b []byte, ok bool) (int64, []byte, bool) {
 	if !ok {
 		return 0, nil, false

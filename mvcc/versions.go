@@ -16,12 +16,13 @@ type Version struct {
 	// Create, Version and Lease are 0 for a tombstone.
 	Create, Version, Lease int64
 	Tombstone              bool
-	// Ended is, of a tombstone, the put that it ends; see Effect.
+	// Ended is the put of the same revision that a tombstone deletes, if any. See Effect.
 	Ended *Put
-	// Passing: a version that its own revision replaced. It follows on what it was replaced by.
+	// Passing marks a version that was superseded within its own revision. It is visited after the
+	// version that superseded it.
 	Passing bool
-	// Writer is who wrote it (Batch.By), nil if that is not known. It is valid only during the
-	// call.
+	// Writer identifies the version's author (Batch.By), or is nil if unknown. It is valid only
+	// during the call.
 	Writer []byte
 }
 
@@ -30,11 +31,10 @@ func versionOf(key []byte, rev int64, v *version, writer []byte) *Version {
 		Create: v.create, Version: v.version, Lease: v.lease, Tombstone: v.tombstone, Writer: writer}
 }
 
-// Versions calls fn with the history of span between two revisions: what was
-// valid at from (deletions at from itself included), and every version of a
-// revision above from, up to and including to. They come in the order of keys,
-// and of one key the newest first. An error of fn ends the scan and is passed
-// on. A from below the compaction revision is answered with ErrCompacted.
+// Versions calls fn with span's history between two revisions: the state at from, the tombstones at
+// from, and every version in (from, to]. Versions are visited in key order, newest first within a
+// key. An error from fn ends the scan and is returned. Versions returns ErrCompacted if from is
+// below the compaction revision.
 func (sn *Snapshot) Versions(ctx context.Context, span keyspace.Span, from, to int64, fn func(*Version) error) error {
 	if sn.err != nil {
 		return sn.err
@@ -86,7 +86,7 @@ func (sn *Snapshot) Versions(ctx context.Context, span keyspace.Span, from, to i
 		switch {
 		case err != nil:
 		case rev <= from:
-			// Only what from superseded follows of this key.
+			// The key's remaining versions were already superseded at revision from.
 			valid = it.NextPrefix()
 		default:
 			valid = it.Next()
@@ -95,19 +95,19 @@ func (sn *Snapshot) Versions(ctx context.Context, span keyspace.Span, from, to i
 	if err == nil {
 		err = diskError("scan versions", it.Error())
 	}
-	// What matters of an iterator's end was told by Error.
+	// Iteration errors are checked with it.Error, so Close's result can be ignored.
 	_ = it.Close()
 	return err
 }
 
-// visit calls fn with the version in a row and, if all is wanted, with what the same revision did
-// to the key before.
+// visit calls fn with a row's version. If all is true, it also calls fn with the same revision's
+// earlier changes to the key.
 func (sn *Snapshot) visit(key []byte, rev int64, v *version, writer []byte, all bool, fn func(*Version) error) error {
 	last := versionOf(key, rev, v, writer)
 	if !all || (v.ended == nil && !v.creates(rev)) {
 		return fn(last)
 	}
-	before, err := sn.passed(key, rev, v)
+	before, err := sn.earlierChanges(key, rev, v)
 	if err != nil {
 		return err
 	}

@@ -19,7 +19,8 @@ func (sn *Snapshot) versions(ctx context.Context, span keyspace.Span, rev int64,
 	return sn.walk(ctx, span, rev, desc, false, fn)
 }
 
-// walk is versions. With noValues the rows may lack their values, which spares reading large ones.
+// walk is like versions. With noValues, rows may lack their values, which avoids reading blob
+// files.
 func (sn *Snapshot) walk(ctx context.Context, span keyspace.Span, rev int64, desc, noValues bool, fn visitVersion) error {
 	if err := sn.readable(rev); err != nil {
 		return err
@@ -54,7 +55,7 @@ func (sn *Snapshot) walk(ctx context.Context, span keyspace.Span, rev int64, des
 	}
 	stats := it.Stats()
 	sn.g.slots.read(scanSteps + stats.ForwardStepCount[pebble.InternalIterCall] + stats.ReverseStepCount[pebble.InternalIterCall])
-	// What matters of an iterator's end was told by Error.
+	// Iteration errors are checked with it.Error, so Close's result can be ignored.
 	_ = it.Close()
 	return err
 }
@@ -74,8 +75,8 @@ type walker struct {
 	skipBlobs bool
 }
 
-// nexts is how many versions are stepped over before a seek is cheaper.
-const nexts = 6
+// maxStepsBeforeSeek is how many versions are stepped over before a seek is cheaper.
+const maxStepsBeforeSeek = 6
 
 func (w *walker) proceed() error {
 	if w.rows++; w.rows%checkEvery != 0 {
@@ -84,7 +85,7 @@ func (w *walker) proceed() error {
 	return w.sn.proceed(w.ctx)
 }
 
-// at decodes the row that the iterator stands on.
+// at decodes the row key at the iterator's position.
 func (w *walker) at() (key []byte, mod int64, err error) {
 	key, mod, ok := decodeVersionKey(w.it.Key())
 	if !ok {
@@ -93,7 +94,7 @@ func (w *walker) at() (key []byte, mod int64, err error) {
 	return key, mod, nil
 }
 
-// visit delivers the row that the iterator stands on.
+// visit passes the current row to the callback.
 func (w *walker) visit(key []byte, mod int64) (bool, error) {
 	row, err := w.row(key, mod)
 	if err != nil {
@@ -102,7 +103,7 @@ func (w *walker) visit(key []byte, mod int64) (bool, error) {
 	return w.fn(key, mod, row)
 }
 
-// row returns the row that the iterator stands on, or its header if that is enough and cheaper.
+// row returns the current row, or only its header if that is sufficient and cheaper.
 func (w *walker) row(key []byte, mod int64) ([]byte, error) {
 	if w.skipBlobs && inBlobFile(w.it) {
 		return nil, nil
@@ -130,7 +131,7 @@ func (w *walker) ascend(valid bool) error {
 			return err
 		}
 		if w.rev != 0 && mod > w.rev {
-			// A key's newest version stands first.
+			// This version is too new. Older versions of the key follow it.
 			if valid, err = w.older(key); err != nil {
 				return err
 			}
@@ -149,7 +150,7 @@ func (w *walker) ascend(valid bool) error {
 // the next key.
 func (w *walker) older(key []byte) (valid bool, err error) {
 	w.buf = append(w.buf[:0], key...)
-	for range nexts {
+	for range maxStepsBeforeSeek {
 		if !w.it.Next() {
 			return false, nil
 		}
@@ -166,7 +167,7 @@ func (w *walker) older(key []byte) (valid bool, err error) {
 	return w.it.SeekGE(w.buf[n:]), nil
 }
 
-// descend meets a key's oldest version first.
+// descend walks in descending key order, and so sees each key's oldest version first.
 func (w *walker) descend() error {
 	valid := w.it.Last()
 	for valid {
@@ -180,10 +181,10 @@ func (w *walker) descend() error {
 		w.buf = append(w.buf[:0], key...)
 		row, found := []byte(nil), int64(0)
 		steps := 0
-		for valid && mod <= w.ceiling() && steps < nexts {
+		for valid && mod <= w.ceiling() && steps < maxStepsBeforeSeek {
 			if w.headers != nil && inBlobFile(w.it) {
 				// A seek is cheaper than reading large values of versions that may be superseded.
-				steps = nexts
+				steps = maxStepsBeforeSeek
 				break
 			}
 			v, err := w.it.ValueAndErr()
@@ -202,7 +203,7 @@ func (w *walker) descend() error {
 				break
 			}
 		}
-		if steps == nexts && valid && bytes.Equal(key, w.buf) && mod <= w.ceiling() {
+		if steps == maxStepsBeforeSeek && valid && bytes.Equal(key, w.buf) && mod <= w.ceiling() {
 			if row, found, err = w.newest(row); err != nil {
 				return err
 			}
@@ -223,7 +224,7 @@ func (w *walker) descend() error {
 	return nil
 }
 
-// ceiling returns the largest revision that counts.
+// ceiling returns the largest revision that is visible to the walk.
 func (w *walker) ceiling() int64 {
 	if w.rev == 0 {
 		return 1<<63 - 1
@@ -231,7 +232,7 @@ func (w *walker) ceiling() int64 {
 	return w.rev
 }
 
-// newest seeks the version of the key in buf that counts.
+// newest seeks to the newest visible version of the key in w.buf.
 func (w *walker) newest(row []byte) ([]byte, int64, error) {
 	n := len(w.buf)
 	seek := appendVersionKey(w.buf, w.buf, w.ceiling())

@@ -5,17 +5,17 @@ import (
 	"encoding/binary"
 )
 
-// Who wrote a version stands in its row, and so lives exactly as long as the version, wherever that
-// goes: into replicas, children of splits, and shards that absorb it. Rows of its own for runs of
-// revisions would take fewer bytes, but a shard that absorbs another one has the revisions of both,
-// in turns, and a key that never changes would outlive them. The store does not look inside the
-// name. Nothing but Versions and WriterAt shows it, and it is no part of hashes.
+// A version's author (its writer) is stored in the version's row. It therefore lives exactly as
+// long as the version, and follows it through replica streams, splits and merges. Separate rows for
+// runs of revisions would be smaller, but a merge interleaves the revisions of two shards, and a
+// key that never changes would outlive those rows. The writer is opaque to the store. Only Versions
+// and WriterAt return it, and hashes exclude it.
 
-// By names who wrote all that is put from now on, until it is called again; nil if that is not
-// known. The bytes must stay as they are until Commit.
+// By sets the writer of all following puts and deletes in the batch. nil means unknown. The caller
+// must not modify the bytes until Commit.
 func (b *Batch) By(writer []byte) { b.writer = writer }
 
-// appendFlags begins the value of a version. An empty writer is not known.
+// appendFlags appends a version's flags, followed by its writer unless that is empty.
 func appendFlags(dst []byte, flags byte, writer []byte) []byte {
 	if len(writer) == 0 {
 		return append(dst, flags)
@@ -24,8 +24,8 @@ func appendFlags(dst []byte, flags byte, writer []byte) []byte {
 	return append(dst, writer...)
 }
 
-// takeWriter splits what follows the flags of a row into who wrote the version, if that is known,
-// and the rest.
+// takeWriter skips a row's flags, and returns the writer (nil if there is none) and the remaining
+// bytes.
 func takeWriter(row []byte) (writer, rest []byte, ok bool) {
 	if row[0]&flagWriter == 0 {
 		return nil, row[1:], true
@@ -33,8 +33,8 @@ func takeWriter(row []byte) (writer, rest []byte, ok bool) {
 	return takeBytes(row[1:])
 }
 
-// WriterAt tells who changed a key at a revision, nil if that is not known. The bytes are the
-// caller's.
+// WriterAt returns the writer that changed key at revision rev, or nil if it is unknown. The caller
+// owns the bytes.
 func (sn *Snapshot) WriterAt(key []byte, rev int64) ([]byte, error) {
 	if sn.err != nil {
 		return nil, sn.err

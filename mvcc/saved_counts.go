@@ -12,62 +12,62 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
-// Counts that outlive the process
+// Persisting key counts
 //
-// A store keeps what its counters know in a record of its own, so that nobody has to count
-// millions of keys after a start. The record is written now and then and when the store is closed,
-// and is never quite up to date after a crash. So it names its revision, and whoever reads it adds
-// what the revision index says of the time since.
+// A store saves its key counters in a record, so that it need not scan millions of keys after a
+// restart. The record is written periodically and on Close, so it is out of date after a crash. It
+// therefore includes its revision, and loading it replays the later changes from the revision
+// index.
 //
-//   - It is true as long as nothing of that time is missing: no span was dropped or absorbed since,
-//     which the number of drops tells, and no history above what it holds for was thrown away. A
-//     record that does not hold is none, and the keys are counted.
-//   - Before collection begins it is written again, at a revision that collection does not reach.
-//     Where the store's last revision is lower than that, it is written afterwards, and holds as
-//     long as collection goes no further.
-//   - It is read together with the data that it is about, from one snapshot, by the first one who
-//     counts. So it costs a start nothing.
-//   - It is a local record that ScanLocal leaves out, since a replica stream of any version carries
-//     those. Who gets the stream gets the counts.
+//   - The record is valid only if all later changes can be replayed: the drop count is unchanged
+//     (no span was dropped or absorbed), and garbage collection has not passed the revision in its
+//     holds field. An invalid record is ignored, and the keys are counted by scanning.
+//   - The record is rewritten before garbage collection starts, at a revision that collection will
+//     not pass. If the store's last revision is too low for that, the record is written afterward,
+//     and is valid until collection advances again.
+//   - The first count loads the record, from the same snapshot as the changes to replay. Opening a
+//     store does not read it.
+//   - It is a local record, hidden from ScanLocal. Every version of the replica stream carries
+//     local records, so a new replica also receives the counts.
 
-// countsRecord is the name of the local record; no owner's records begin with a zero byte.
+// countsRecord is the name of the local record. Callers' record names never begin with a zero byte.
 var countsRecord = []byte("\x00counts")
 
 const (
 	countsFormat = 1
-	// keptBuckets bounds the buckets in a record, and by that its size.
-	keptBuckets = 1 << 15
-	// keepAfter is how many changes make a record old, at least; a large one becomes old after
-	// keepFactor changes for each bucket, so that it is a small part of what is written.
-	keepAfter  = 4096
-	keepFactor = 2
-	// recallBase is how many changes are looked up to bring any record up to date. Beyond it they
-	// must be fewer than one for recallShare keys: to count is cheaper then.
-	recallBase  = 256
-	recallShare = 8
+	// maxSavedBuckets limits the number of buckets in the record, and so its size.
+	maxSavedBuckets = 1 << 15
+	// The record is rewritten after saveAfterChanges changes, or after saveChangesPerBucket changes
+	// per bucket if that is more. This keeps it a small fraction of the bytes written.
+	saveAfterChanges     = 4096
+	saveChangesPerBucket = 2
+	// Loading the record replays at most replayBaseChanges changes, plus one per
+	// keysPerReplayedChange keys. Beyond that, scanning the keys is cheaper.
+	replayBaseChanges     = 256
+	keysPerReplayedChange = 8
 )
 
-// keptCounts is what a store's record of its counts says.
-type keptCounts struct {
-	// rev is the revision that is counted. The record holds until history above holds is thrown
-	// away.
+// savedCounts is the decoded counts record.
+type savedCounts struct {
+	// rev is the revision of the counts. The record is valid until garbage collection passes the
+	// revision holds.
 	rev, holds int64
 	drops      uint64
 	buckets    []bucket
 }
 
-// keptState is what a generation remembers of the record that it has.
+// keptState summarizes the stored counts record, to decide when to rewrite it.
 type keptState struct {
 	rev, holds int64
 	drops      uint64
 	buckets    int
-	// fine is unset where the record has buckets that are not known, or very large.
+	// fine is false if the record has uncounted or oversized buckets.
 	fine bool
-	// changed is the generation's count of changes at that time.
+	// changed is the value of generation.changed when the record was written.
 	changed uint64
 }
 
-func appendCounts(dst []byte, k *keptCounts) []byte {
+func appendCounts(dst []byte, k *savedCounts) []byte {
 	dst = append(dst, countsFormat)
 	dst = binary.AppendUvarint(dst, uint64(k.rev))
 	dst = binary.AppendUvarint(dst, uint64(k.holds))
@@ -89,12 +89,13 @@ func appendCounts(dst []byte, k *keptCounts) []byte {
 	return dst
 }
 
-// decodeCounts parses a record. One of another form is not understood, which is no damage.
-func decodeCounts(b []byte) (k *keptCounts, ok bool) {
+// decodeCounts parses a counts record. ok is false for an unknown format, which callers do not
+// treat as corruption.
+func decodeCounts(b []byte) (k *savedCounts, ok bool) {
 	if len(b) == 0 || b[0] != countsFormat {
 		return nil, false
 	}
-	k = &keptCounts{}
+	k = &savedCounts{}
 	k.rev, b, ok = uvarint(b[1:], true)
 	k.holds, b, ok = uvarint(b, ok)
 	var drops int64
@@ -120,13 +121,14 @@ func decodeCounts(b []byte) (k *keptCounts, ok bool) {
 	return k, ok
 }
 
-// state is what a generation remembers of a record.
-func (k *keptCounts) state() *keptState {
+// state returns the record's in-memory summary.
+func (k *savedCounts) state() *keptState {
 	return &keptState{rev: k.rev, holds: k.holds, drops: k.drops, buckets: len(k.buckets), fine: fine(k.buckets)}
 }
 
-// copy returns the buckets as of a revision of a state that has seen drops, joined where they are
-// more than a record holds. ok is false where the counters cannot tell that state, or know nothing.
+// copy returns the buckets as of revision rev, merging neighbors if there are more than
+// maxSavedBuckets. ok is false if the change log does not reach back to rev, the drop count
+// differs, or no bucket is counted.
 func (c *counters) copy(rev int64, drops uint64) (made []bucket, ok bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -142,14 +144,14 @@ func (c *counters) copy(rev int64, drops uint64) (made []bucket, ok bool) {
 			b.n -= ch.delta
 		}
 	}
-	if len(made) <= keptBuckets {
+	if len(made) <= maxSavedBuckets {
 		return made, ok
 	}
 	var all int64
 	for i := range made {
 		all += made[i].n
 	}
-	joined, most := made[:1], 2*all/keptBuckets+bucketKeys
+	joined, most := made[:1], 2*all/maxSavedBuckets+bucketKeys
 	for _, b := range made[1:] {
 		last := &joined[len(joined)-1]
 		if last.known == b.known && last.n+b.n <= most {
@@ -161,17 +163,19 @@ func (c *counters) copy(rev int64, drops uint64) (made []bucket, ok bool) {
 	return joined, ok
 }
 
-// fine tells whether all buckets are known, and none has far more keys than others, as a bulk load
-// leaves until the counters are cut. Whoever counts a part of a bucket reads all of it.
+// fine reports whether all buckets are counted and none is oversized. A bulk load leaves oversized
+// buckets until they are split. They are expensive, because counting part of a bucket scans all of
+// it.
 func fine(buckets []bucket) bool {
 	var all int64
 	for i := range buckets {
 		all += buckets[i].n
 	}
-	return !slices.ContainsFunc(buckets, func(b bucket) bool { return !b.known || b.n > 2*all/keptBuckets+2*bucketMax })
+	return !slices.ContainsFunc(buckets, func(b bucket) bool { return !b.known || b.n > 2*all/maxSavedBuckets+2*bucketMax })
 }
 
-// resume takes over what is known of a revision, unless something else is known already.
+// resume initializes the counters from saved buckets as of revision rev. It returns false and does
+// nothing if the counters already have counts, or cannot bring the buckets up to date.
 func (c *counters) resume(buckets []bucket, rev int64, drops uint64) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -179,7 +183,7 @@ func (c *counters) resume(buckets []bucket, rev int64, drops uint64) bool {
 		return false
 	}
 	newer := c.newerLocked(rev)
-	c.mu.buckets, c.mu.ragged = nil, false
+	c.mu.buckets, c.mu.needsRefinement = nil, false
 	c.replaceLocked(0, 0, buckets)
 	for _, ch := range newer {
 		if b := &c.mu.buckets[c.findLocked(ch.key)]; b.known {
@@ -216,8 +220,8 @@ func clip(buckets []bucket, span keyspace.Span) []bucket {
 	return made
 }
 
-// recallCounts gives the counters what the store's record says, once after a start.
-func (sn *Snapshot) recallCounts(ctx context.Context) error {
+// loadCounts loads the counts record into the counters, once per generation.
+func (sn *Snapshot) loadCounts(ctx context.Context) error {
 	g := sn.g
 	if g.recalled.Load() {
 		return nil
@@ -233,7 +237,7 @@ func (sn *Snapshot) recallCounts(ctx context.Context) error {
 	if g.recalled.Load() {
 		return nil
 	}
-	// This snapshot may be older than what the counters remember of changes.
+	// Take a new snapshot, because sn may be older than the start of the change log.
 	now := sn.store.NewSnapshot()
 	defer now.Close()
 	if now.err != nil || now.g != g {
@@ -253,9 +257,9 @@ func (sn *Snapshot) recallCounts(ctx context.Context) error {
 	return nil
 }
 
-// readCounts reads the record and brings its buckets up to the snapshot. It returns nil where there
-// is none that holds, or where to count is cheaper.
-func (sn *Snapshot) readCounts(ctx context.Context) (*keptCounts, error) {
+// readCounts reads the counts record and replays the changes up to the snapshot's revision. It
+// returns nil if there is no valid record, or if scanning the keys is cheaper.
+func (sn *Snapshot) readCounts(ctx context.Context) (*savedCounts, error) {
 	record, err := sn.GetLocal(countsRecord)
 	if record == nil || err != nil {
 		return nil, err
@@ -271,7 +275,7 @@ func (sn *Snapshot) readCounts(ctx context.Context) (*keptCounts, error) {
 	for i := range k.buckets {
 		left += k.buckets[i].n
 	}
-	left = left/recallShare + recallBase
+	left = left/keysPerReplayedChange + replayBaseChanges
 	c := counters{}
 	c.mu.buckets = k.buckets
 	d := delivery{fn: func(_, _ int64, kv *mvccpb.KeyValue, tombstone bool) bool {
@@ -296,7 +300,7 @@ func (sn *Snapshot) readCounts(ctx context.Context) (*keptCounts, error) {
 	return k, nil
 }
 
-// touched reads up to which revision history may have been thrown away as the snapshot sees it.
+// touched returns the revision up to which the snapshot's history may have been garbage collected.
 func (sn *Snapshot) touched() (int64, error) {
 	if !sn.it.SeekPrefixGE(collectedKey) {
 		return 0, diskError("read collected revision", sn.it.Error())
@@ -312,7 +316,7 @@ func (sn *Snapshot) touched() (int64, error) {
 	return touched, nil
 }
 
-// countsDue tells whether the record is to be written. It is cheap.
+// countsDue reports whether the counts record should be rewritten. It is cheap.
 func (g *generation) countsDue() bool {
 	if !g.recalled.Load() || g.staged.Load() != nil {
 		return false
@@ -321,20 +325,20 @@ func (g *generation) countsDue() bool {
 	if m.last == 0 {
 		return false
 	}
-	if g.changed.Load()-k.changed >= uint64(max(keepAfter, keepFactor*k.buckets)) {
+	if g.changed.Load()-k.changed >= uint64(max(saveAfterChanges, saveChangesPerBucket*k.buckets)) {
 		return true
 	}
 	outdated := k.drops != m.drops || !k.fine || (m.compact > k.holds && max(m.last, g.touched.Load()) >= m.compact)
 	return outdated && !g.counters.needWork()
 }
 
-// keepCounts writes the record, unless the one that is there says the same.
-func (g *generation) keepCounts() error {
+// saveCounts writes the counts record, unless the stored record is up to date.
+func (g *generation) saveCounts() error {
 	if !g.recalled.Load() {
-		// What is not known yet is no better than what the record says.
+		// Do not overwrite a record that has not been loaded yet.
 		return nil
 	}
-	// Nothing is thrown away meanwhile.
+	// Block garbage collection while the record is written.
 	g.collecting.Lock()
 	defer g.collecting.Unlock()
 	changed, m, before := g.changed.Load(), g.published.Load(), g.kept.Load()
@@ -342,7 +346,7 @@ func (g *generation) keepCounts() error {
 	if m.last == 0 || g.staged.Load() != nil || (before.fine && before.rev == m.last && before.drops == m.drops && before.holds >= max(touched, m.last)) {
 		return nil
 	}
-	k := keptCounts{rev: m.last, holds: max(m.last, touched), drops: m.drops}
+	k := savedCounts{rev: m.last, holds: max(m.last, touched), drops: m.drops}
 	var ok bool
 	if k.buckets, ok = g.counters.copy(m.last, m.drops); !ok {
 		return nil
@@ -366,22 +370,21 @@ func (g *generation) keepCounts() error {
 	return nil
 }
 
-// rememberCounts lets the counters of a store know what its record says, and writes that where it
-// has become old.
+// rememberCounts loads the counts record if necessary, and rewrites it if it is out of date.
 func (s *Store) rememberCounts(ctx context.Context) error {
 	sn := s.NewSnapshot()
 	defer sn.Close()
 	if sn.err != nil {
 		return sn.err
 	}
-	if err := sn.recallCounts(ctx); err != nil || !sn.g.countsDue() {
+	if err := sn.loadCounts(ctx); err != nil || !sn.g.countsDue() {
 		return err
 	}
-	return sn.g.keepCounts()
+	return sn.g.saveCounts()
 }
 
-// countsWithin returns what is known of a part of the store that does not change, as the counts of
-// a store that has no other keys; nil for nothing.
+// countsWithin returns the buckets for a new store that has only the keys in span, or nil if no
+// counts are available. The keys in span must not change during the call.
 func (s *Store) countsWithin(span keyspace.Span) []bucket {
 	g, err := s.acquire()
 	if err != nil {

@@ -12,17 +12,17 @@ import (
 	"github.com/kvd-io/kvd/internal/monotime"
 )
 
-// TestWhatIsCompressed: all but what comes in a rush and does not shrink to half.
-func TestWhatIsCompressed(t *testing.T) {
-	var r rush
-	var p packing
+// Values are compressed unless they arrive at a high rate and do not shrink to half their size.
+func TestCompressionDependsOnWriteRateAndRatio(t *testing.T) {
+	var r writeRate
+	var p valueCompression
 	now := time.Unix(1000, 0)
 	poor := func(i int) []byte { return []byte(largeValue(uint64(i))) }
 	good := func(int) []byte { return bytes.Repeat([]byte("status: ready\n"), 715) }
-	// give brings values of 10 KB at so many times the rate of leisure.
+	// give writes values of 10 KB at a multiple of compressAllRate.
 	give := func(value func(int) []byte, times float64, during time.Duration) {
 		values := [...][]byte{value(0), value(1), value(2), value(3), value(4)}
-		gap := time.Duration(10_000 / (times * leisureRate) * float64(time.Second))
+		gap := time.Duration(10_000 / (times * compressAllRate) * float64(time.Second))
 		for i := range int(during / gap) {
 			now = now.Add(gap)
 			p.put(values[i%len(values)])
@@ -37,20 +37,20 @@ func TestWhatIsCompressed(t *testing.T) {
 	require.Same(t, valuesOnly, p.profile())
 	give(poor, 4, time.Minute)
 	require.Same(t, block.NoCompression, p.profile())
-	p.commit(&r, now.Add(leisureAhead))
+	p.commit(&r, now.Add(burstAllowance))
 	require.Same(t, valuesOnly, p.profile())
 }
 
-// TestValuesOfARushAreRead like those that were compressed.
-func TestValuesOfARushAreRead(t *testing.T) {
+// Values that were flushed without compression can be read back.
+func TestUncompressedValuesAreReadable(t *testing.T) {
 	e := newTestEngineOn(t, vfs.NewMem())
 	s := openStore(t, e, "db")
 	want := map[string]string{}
 	for _, k := range []string{"a", "b", "c", "d", "e", "f"} {
-		e.rush.done.Store(monotime.After(time.Hour))
+		e.writeRate.done.Store(monotime.After(time.Hour))
 		want[k] = putLarge(t, s, k, 1)
 	}
-	require.Same(t, block.NoCompression, s.packing.profile())
+	require.Same(t, block.NoCompression, s.valueCompression.profile())
 	require.NoError(t, s.Flush())
 	for k, v := range want {
 		require.Equal(t, v, getValue(t, s, k, 0))

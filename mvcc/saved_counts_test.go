@@ -11,7 +11,7 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
-// fillCounted gives a store keys 0 to n-1 at its next revision, and cuts the counters.
+// fillCounted puts keys 0 to n-1 at the store's next revision, and splits the counter buckets.
 func fillCounted(t *testing.T, s *Store, n int) {
 	b := s.NewBatch()
 	rev := s.LastRevision() + 1
@@ -22,7 +22,7 @@ func fillCounted(t *testing.T, s *Store, n int) {
 	refine(t, s)
 }
 
-// refine cuts the counters, as background work does.
+// refine counts and splits all buckets that need it, as the background loop does.
 func refine(t *testing.T, s *Store) {
 	for more := true; more; {
 		var err error
@@ -31,13 +31,13 @@ func refine(t *testing.T, s *Store) {
 	}
 }
 
-// requireRecalled expects that the counters of a store that was just opened know all of it without
-// reading its keys, and that they are right.
-func requireRecalled(t *testing.T, s *Store, want int64) {
+// requireCountsLoaded checks that a newly opened store loads complete and correct counts without a
+// scan.
+func requireCountsLoaded(t *testing.T, s *Store, want int64) {
 	t.Helper()
 	sn := s.NewSnapshot()
 	defer sn.Close()
-	require.NoError(t, sn.recallCounts(t.Context()))
+	require.NoError(t, sn.loadCounts(t.Context()))
 	n, exact := sn.g.counters.total()
 	require.True(t, exact, "the store does not know how many keys it has")
 	require.Equal(t, want, n)
@@ -50,7 +50,7 @@ func requireRecalled(t *testing.T, s *Store, want int64) {
 	}
 }
 
-// requireUnknown expects that a store has no counts that hold.
+// requireUnknown checks that a store has no usable counts record.
 func requireUnknown(t *testing.T, s *Store) {
 	t.Helper()
 	sn := s.NewSnapshot()
@@ -60,7 +60,7 @@ func requireUnknown(t *testing.T, s *Store) {
 	require.Nil(t, k)
 }
 
-func TestCountsOutliveTheProcess(t *testing.T) {
+func TestKeyCountsSurviveRestart(t *testing.T) {
 	const keys = 20000
 	e := newTestEngine(t)
 	s := openStore(t, e, "s")
@@ -68,7 +68,7 @@ func TestCountsOutliveTheProcess(t *testing.T) {
 	apply(t, s, 2, &Effect{Key: numberKey(5), Tombstone: true})
 	require.NoError(t, s.Close())
 	s = openStore(t, e, "s")
-	requireRecalled(t, s, keys-1)
+	requireCountsLoaded(t, s, keys-1)
 	sn := s.NewSnapshot()
 	require.NoError(t, sn.ScanLocal(nil, func(name, _ []byte) error { return fmt.Errorf("local record %q", name) }))
 
@@ -77,7 +77,7 @@ func TestCountsOutliveTheProcess(t *testing.T) {
 	sn.Close()
 	other := openStore(t, e, "other")
 	require.NoError(t, other.ReadSnapshot(&stream, nil))
-	requireRecalled(t, other, keys-1)
+	requireCountsLoaded(t, other, keys-1)
 
 	for name, keep := range map[string]keyspace.Span{
 		"left":   {Start: keyspace.Min(), End: numberKey(7000)},
@@ -85,11 +85,11 @@ func TestCountsOutliveTheProcess(t *testing.T) {
 		"right":  {Start: numberKey(12000), End: keyspace.Max()},
 	} {
 		sn := s.NewSnapshot()
-		n, err := sn.Count(t.Context(), keep, 0) // cuts the counters at the bounds
+		n, err := sn.Count(t.Context(), keep, 0) // splits the buckets at the span's bounds
 		sn.Close()
 		require.NoError(t, err)
 		require.NoError(t, e.Seed(name, s, keep, s.LastRevision(), nil))
-		requireRecalled(t, openStore(t, e, name), n)
+		requireCountsLoaded(t, openStore(t, e, name), n)
 	}
 
 	b := s.NewBatch()
@@ -98,17 +98,17 @@ func TestCountsOutliveTheProcess(t *testing.T) {
 	requireUnknown(t, s)
 	refine(t, s)
 	require.NoError(t, s.Close())
-	requireRecalled(t, openStore(t, e, "s"), keys-1000)
+	requireCountsLoaded(t, openStore(t, e, "s"), keys-1000)
 }
 
-// The record that is written during a bulk load knows one bucket, or many and a large one. The next
-// start knows as much as the counters did, though nothing was written any more.
-func TestFinerCountsAreKept(t *testing.T) {
+// A counts record written during a bulk load has an oversized bucket. It must be rewritten once
+// that bucket is split, even if there are no further writes.
+func TestCountsAreSavedAgainAfterBucketSplit(t *testing.T) {
 	const keys = 20000
 	for _, c := range []struct {
 		name    string
 		orderly bool
-		// cuts is how often the counters were cut before the record was written.
+		// cuts is the number of refineCounters steps before the record is written.
 		cuts int
 	}{{"stop", true, 0}, {"crash", false, 0}, {"stop in between", true, 1}, {"crash in between", false, 1}} {
 		t.Run(c.name, func(t *testing.T) {
@@ -140,7 +140,7 @@ func TestFinerCountsAreKept(t *testing.T) {
 			require.NoError(t, err)
 			defer func() { require.NoError(t, e.Close()) }()
 			s = openStore(t, e, "s")
-			requireRecalled(t, s, keys)
+			requireCountsLoaded(t, s, keys)
 			require.True(t, s.current.Load().kept.Load().fine)
 		})
 	}
@@ -167,7 +167,7 @@ func TestCountsAfterACrash(t *testing.T) {
 		}},
 		{name: "more changes than keys are worth", unknown: true, change: func(t *testing.T, s *Store) {
 			b := s.NewBatch()
-			for i := range keys / recallShare * 2 {
+			for i := range keys / keysPerReplayedChange * 2 {
 				b.Put(10, int64(i), &Effect{Key: key(fmt.Sprint("new", i)), Version: 1})
 			}
 			require.NoError(t, b.Commit())
@@ -187,7 +187,7 @@ func TestCountsAfterACrash(t *testing.T) {
 		{name: "history thrown away by who keeps the counts", want: keys + 1, change: func(t *testing.T, s *Store) {
 			apply(t, s, 10, &Effect{Key: key("new"), Version: 1})
 			apply(t, s, 11, &Effect{Key: key("new"), Create: 10, Version: 2})
-			// As of a shard that nobody writes to while others go on.
+			// Compact above the last revision, as happens in an idle shard of a busy cluster.
 			b := s.NewBatch()
 			b.SetCompactRevision(50)
 			require.NoError(t, b.Commit())
@@ -215,16 +215,16 @@ func TestCountsAfterACrash(t *testing.T) {
 				requireUnknown(t, s)
 				return
 			}
-			requireRecalled(t, s, c.want)
+			requireCountsLoaded(t, s, c.want)
 		})
 	}
 }
 
-// Who writes much does not write the counts each time.
-func TestCountsAreKeptSeldom(t *testing.T) {
+// The counts record is rewritten only after many changes, not with every batch.
+func TestCountsAreNotSavedWithEveryBatch(t *testing.T) {
 	s := openStore(t, newTestEngine(t), "s")
 	written := 0
-	for rev := int64(1); rev <= 2*keepAfter; rev++ {
+	for rev := int64(1); rev <= 2*saveAfterChanges; rev++ {
 		apply(t, s, rev, &Effect{Key: numberKey(int(rev)), Version: 1})
 		before := s.current.Load().kept.Load()
 		require.NoError(t, s.rememberCounts(t.Context()))
@@ -240,7 +240,7 @@ func TestManyBucketsAreJoined(t *testing.T) {
 	c := newCounters(meta{})
 	c.mu.buckets = c.mu.buckets[:0]
 	const each = 100
-	for i := range 3 * keptBuckets {
+	for i := range 3 * maxSavedBuckets {
 		b := bucket{start: fmt.Appendf(nil, "\x01%08d", i), n: each, known: true}
 		if i == 0 {
 			b.start = keyspace.Min()
@@ -249,13 +249,13 @@ func TestManyBucketsAreJoined(t *testing.T) {
 	}
 	kept, ok := c.copy(0, 0)
 	require.True(t, fine(kept) && ok)
-	require.LessOrEqual(t, len(kept), keptBuckets)
+	require.LessOrEqual(t, len(kept), maxSavedBuckets)
 	var n int64
 	for _, b := range kept {
 		n += b.n
 	}
-	require.EqualValues(t, 3*keptBuckets*each, n)
-	k := &keptCounts{rev: 4, holds: 5, drops: 6, buckets: kept}
+	require.EqualValues(t, 3*maxSavedBuckets*each, n)
+	k := &savedCounts{rev: 4, holds: 5, drops: 6, buckets: kept}
 	again, ok := decodeCounts(appendCounts(nil, k))
 	require.True(t, ok)
 	require.Equal(t, k, again)

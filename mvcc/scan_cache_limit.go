@@ -2,22 +2,20 @@ package mvcc
 
 import "sync"
 
-// bulkReads bounds what long reads of everything, for which a store is pinned, take
-// of the block cache. Pebble has no way to read past it, and it takes a block in
-// whether there is use for it or not: without a bound one pass over a large store
-// makes a member that was idle grow by the whole cache. So while there are pins the
-// cache does not grow by more than bulkCacheGrowth; what it holds stays, and a cache
-// that is full is not touched.
+// bulkReads limits the growth of the block cache during full scans of pinned stores. Pebble cannot
+// bypass the cache, so one scan of a large store would fill the whole cache of an otherwise idle
+// member. While any pin exists, the cache grows by at most bulkCacheGrowth. Only unused capacity is
+// reserved, so a full cache is not affected.
 type bulkReads struct {
 	mu      sync.Mutex
 	pins    int
 	release func()
 }
 
-// bulkCacheGrowth is in bytes: enough for what is read often meanwhile.
+// bulkCacheGrowth is in bytes. It leaves space for the blocks that other reads use frequently.
 const bulkCacheGrowth = 32 << 20
 
-// begin counts a pin.
+// begin registers a pin. The first pin reserves the unused cache capacity.
 func (b *bulkReads) begin(e *Engine) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -38,7 +36,7 @@ func (b *bulkReads) begin(e *Engine) {
 	}
 }
 
-// end takes a pin back.
+// end unregisters a pin. The last pin releases the reservation.
 func (b *bulkReads) end() {
 	b.mu.Lock()
 	defer b.mu.Unlock()

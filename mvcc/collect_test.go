@@ -27,7 +27,7 @@ func TestCollect(t *testing.T) {
 	const keys = 4096
 	for _, c := range []struct {
 		name string
-		// apart is the distance of the keys that change, times how often each does.
+		// apart is the distance between the updated keys. times is the number of updates per key.
 		apart, times int
 	}{
 		{name: "all keys", apart: 1, times: 1},
@@ -47,7 +47,7 @@ func TestCollect(t *testing.T) {
 					b.Put(rev, 0, &Effect{Key: key(benchKey(k)), Create: 1, Version: int64(i + 2)})
 				}
 			}
-			// A key that is deleted is gone, in every state in between as well.
+			// A deleted key must stay invisible after every step of garbage collection.
 			rev++
 			b.Put(rev, 0, &Effect{Key: key(benchKey(0)), Tombstone: true})
 			b.SetCompactRevision(rev + 1)

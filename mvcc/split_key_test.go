@@ -44,7 +44,7 @@ func TestMiddleKey(t *testing.T) {
 	require.Less(t, string(got), string(key("0350")))
 	require.Nil(t, middle(s, keyspace.Key(key("0007"))), "there is no boundary inside one key")
 
-	// By size, and not by number.
+	// The middle is chosen by bytes, not by number of keys.
 	s = openStore(t, e, "odd")
 	for i := range 400 {
 		size := 16
@@ -57,7 +57,7 @@ func TestMiddleKey(t *testing.T) {
 	require.Greater(t, string(got), string(key("0325")))
 	require.Less(t, string(got), string(key("0375")))
 
-	// One key that is almost everything: the boundary lies beside it.
+	// If one key holds almost all data, the split is directly before or after it.
 	s = openStore(t, e, "one")
 	apply(t, s, 2, put("a", "1", 1))
 	for i := range 50 {

@@ -24,9 +24,9 @@ func liveRows(into *[]string) visitVersion {
 	}
 }
 
-// Pages answer what the disk answers, to old snapshots and at old revisions too, while keys are
-// written, deleted, dropped and collected, and pages come and go.
-func TestPagesAgreeWithTheDisk(t *testing.T) {
+// Cached reads must match reads from disk, also for old snapshots and revisions, during concurrent
+// puts, deletes, drops and garbage collection.
+func TestCachedReadsMatchDiskReads(t *testing.T) {
 	const keys = 400
 	e := newTestEngineOn(t, vfs.NewMem())
 	s := openStore(t, e, "db")
@@ -76,7 +76,7 @@ func TestPagesAgreeWithTheDisk(t *testing.T) {
 			b.Put(rev, 0, del(benchKey(i)))
 		default:
 			versions[i]++
-			b.Put(rev, 0, put(benchKey(i), fmt.Sprint(rev, strings.Repeat("v", n/499*presentValueBytes)), versions[i]))
+			b.Put(rev, 0, put(benchKey(i), fmt.Sprint(rev, strings.Repeat("v", n/499*maxCachedValueBytes)), versions[i]))
 		}
 		expect.NoError(t, b.Commit())
 	}
@@ -86,9 +86,9 @@ func TestPagesAgreeWithTheDisk(t *testing.T) {
 	require.Zero(t, e.presentRoom.used.Load())
 }
 
-// Keys get pages once they have a past and are read. They lose them when they are only written, and
-// where room is short when they are idle.
-func TestPagesComeAndGo(t *testing.T) {
+// Keys are cached once they have many versions and are read. Pages are evicted if they are only
+// written, or if they are idle and the cache is full.
+func TestCachePagesAreFilledAndEvicted(t *testing.T) {
 	const keys = 10 * pageKeys
 	e := newTestEngineOn(t, vfs.NewMem())
 	s := openStore(t, e, "db")
@@ -119,7 +119,7 @@ func TestPagesComeAndGo(t *testing.T) {
 	require.False(t, readsDisk())
 
 	all := e.presentRoom.used.Load()
-	write(mostPageKeys/pageKeys + 1)
+	write(maxPageKeys/pageKeys + 1)
 	require.Zero(t, e.presentRoom.used.Load())
 
 	e.presentRoom.limit = all / 2

@@ -11,21 +11,20 @@ import (
 )
 
 const (
-	// minWindow and maxWindow bound the entries of the revision index that are
-	// worked off together.
+	// minWindow and maxWindow bound the number of revision index entries in a window.
 	minWindow, maxWindow = 64, 4096
-	// typicalEvent is the size of an event that a window is laid out for.
+	// typicalEvent is the assumed size of an event in bytes, used to size a window.
 	typicalEvent = 256
-	// defaultBulkEvents is how many events of a window make it worth trying to
-	// read them in one scan of the keys.
+	// defaultBulkEvents is the number of puts in a window from which one scan is tried instead of
+	// point lookups.
 	defaultBulkEvents = 1024
-	// bulkWaste is how many rows such a scan may pass for each event wanted;
-	// bulkBytes bounds the values that it gathers.
+	// That scan gives up after bulkWaste rows per wanted event, or after collecting bulkBytes of
+	// values.
 	bulkWaste = 4
 	bulkBytes = 8 << 20
 )
 
-// entry is one entry of the revision index, and what is known of its version.
+// entry is a revision index entry and, once it has been read, the version that it refers to.
 type entry struct {
 	rev, sub  int64
 	key       []byte
@@ -41,9 +40,9 @@ type window struct {
 	arena   []byte
 }
 
-// indexEvents reads the revision index, a window at a time, and the version of
-// each entry: by a get, or many of them by a scan of the keys that skips every
-// block in which nothing of the window's revisions was written.
+// indexEvents delivers events by reading the revision index one window at a time. It fetches each
+// entry's version with a point lookup. For a window with many puts, it first tries one scan that
+// skips the blocks without any of the window's revisions.
 func (sn *Snapshot) indexEvents(ctx context.Context, span keyspace.Span, from, to int64, d *delivery) error {
 	it, err := sn.rows(scanOptions(appendIndexStart(nil, from), appendIndexStart(nil, to+1)))
 	if err != nil {
@@ -68,7 +67,7 @@ func (sn *Snapshot) indexEvents(ctx context.Context, span keyspace.Span, from, t
 	if err == nil {
 		err = diskError("scan revision index", it.Error())
 	}
-	// What matters of an iterator's end was told by Error.
+	// Iteration errors are checked with it.Error, so Close's result can be ignored.
 	_ = it.Close()
 	return err
 }
@@ -128,9 +127,8 @@ func (w *window) find(rev, sub int64) *entry {
 	return &w.entries[i]
 }
 
-// readWindow reads versions of a window in the order of their keys. Where the
-// keys between them turn out to be many, or the values large, it gives up and
-// leaves the rest to gets.
+// readWindow fetches a window's versions with one scan in key order. If it meets too many unrelated
+// rows or too many bytes, it stops and leaves the rest to point lookups.
 func (sn *Snapshot) readWindow(ctx context.Context, w *window) error {
 	lo, hi := w.entries[0].key, w.entries[0].key
 	for i := range w.entries {
@@ -186,7 +184,7 @@ func (sn *Snapshot) readWindow(ctx context.Context, w *window) error {
 	if err == nil {
 		err = diskError("scan versions", it.Error())
 	}
-	// What matters of an iterator's end was told by Error.
+	// Iteration errors are checked with it.Error, so Close's result can be ignored.
 	_ = it.Close()
 	return err
 }

@@ -8,27 +8,31 @@ import (
 )
 
 const (
-	// manyVersions is from which version on a key is worth a page.
+	// manyVersions is the version number from which a key is worth caching.
 	manyVersions = 4
-	// sampleEvery is how many keys of a scan, and how many gets, one that is looked at stands for.
+	// sampleEvery is the sampling interval for caching decisions, in scanned keys or in missed
+	// gets.
 	sampleEvery = 8
-	// pagesAtATime bounds what one read fills; pageScanBytes bounds what is read for one page.
+	// pagesAtATime limits the pages that one read fills. pageScanBytes limits the bytes read to
+	// fill one page.
 	pagesAtATime  = 16
 	pageScanBytes = 256 << 10
 )
 
-// hasPast tells whether a row is likely to hide others, or is of no use itself.
-func hasPast(row []byte, mod int64) bool {
+// worthCaching reports whether a row is a tombstone or probably has many older versions. Both slow
+// down reads from disk.
+func worthCaching(row []byte, mod int64) bool {
 	v, _ := decodeVersion(row, mod)
 	return v.tombstone || v.version >= manyVersions
 }
 
-// serves tells whether the page can answer a snapshot at a revision, and then counts as read.
+// serves reports whether the page can serve sn's read at the given revision. If so, it marks the
+// page as read.
 func (pg *page) serves(sn *Snapshot, at int64) bool {
 	if !pg.ready || at < pg.base || pg.drops != sn.meta.drops {
 		return false
 	}
-	// Looked at first: readers on many cores would take the line from each other.
+	// Load before storing, so that concurrent readers do not contend for the CPU cache line.
 	if pg.unread.Load() != 0 || pg.idle.Load() {
 		pg.unread.Store(0)
 		pg.idle.Store(false)
@@ -44,8 +48,9 @@ func (sn *Snapshot) upTo(rev int64) int64 {
 	return rev
 }
 
-// valueOf is seek for a key of which a page has told.
-func (sn *Snapshot) valueOf(r *presentRow, rev int64, noValue bool) (row []byte, mod int64, err error) {
+// valueOf is like seek for a cached key. It reads from disk if the value is not cached or is too
+// new.
+func (sn *Snapshot) valueOf(r *cachedRow, rev int64, noValue bool) (row []byte, mod int64, err error) {
 	switch {
 	case r.value != nil && r.mod <= sn.upTo(rev):
 		return r.value, r.mod, nil
@@ -55,7 +60,8 @@ func (sn *Snapshot) valueOf(r *presentRow, rev int64, noValue bool) (row []byte,
 	return sn.seek(r.key, rev)
 }
 
-// lookUp is seek by way of the pages. A key that was deleted may have no row.
+// lookUp is like seek, but uses the cache. For a deleted key it may return nil instead of the
+// tombstone.
 func (sn *Snapshot) lookUp(key []byte, rev int64) (row []byte, mod int64, err error) {
 	if err := sn.readable(rev); err != nil {
 		return nil, 0, err
@@ -67,13 +73,13 @@ func (sn *Snapshot) lookUp(key []byte, rev int64) (row []byte, mod int64, err er
 		return nil, 0, nil
 	}
 	row, mod, err = sn.seek(key, rev)
-	if sn.newest(rev) == 0 && len(row) <= presentValueBytes && hasPast(row, mod) && p.misses.Add(1)%sampleEvery == 0 {
+	if sn.newest(rev) == 0 && len(row) <= maxCachedValueBytes && worthCaching(row, mod) && p.misses.Add(1)%sampleEvery == 0 {
 		sn.g.fillPage(key)
 	}
 	return row, mod, err
 }
 
-func (p *present) row(sn *Snapshot, key []byte, at int64) (_ *presentRow, known bool) {
+func (p *present) row(sn *Snapshot, key []byte, at int64) (_ *cachedRow, known bool) {
 	if p.pages.Load() == 0 {
 		return nil, false
 	}
@@ -83,16 +89,17 @@ func (p *present) row(sn *Snapshot, key []byte, at int64) (_ *presentRow, known 
 	if pg == nil || !pg.span.Contains(key) {
 		return nil, false
 	}
-	// Below its base a page does not know all keys, but what it says of one is true.
+	// A cached row is usable at any revision. A missing row proves that the key is absent only from
+	// base on.
 	if i, found := pg.find(key); found && pg.serves(sn, pg.base) {
 		return pg.rows[i], true
 	}
 	return nil, pg.serves(sn, at)
 }
 
-// first cuts off the first part of a span: one that a page knows, with its rows, or one that has to
-// be read from disk.
-func (p *present) first(sn *Snapshot, span keyspace.Span, at int64, rows []*presentRow) (part keyspace.Span, _ []*presentRow, known bool) {
+// first returns a leading part of span. If known is true, one page covers that part, and its rows
+// are appended to rows. Otherwise the part must be read from disk.
+func (p *present) first(sn *Snapshot, span keyspace.Span, at int64, rows []*cachedRow) (part keyspace.Span, _ []*cachedRow, known bool) {
 	p.mu.RLock()
 	defer p.mu.RUnlock()
 	pg := p.fromLocked(span.Start)
@@ -107,12 +114,12 @@ func (p *present) first(sn *Snapshot, span keyspace.Span, at int64, rows []*pres
 	return span.Intersect(pg.span), append(rows, pg.rows[from:to]...), true
 }
 
-// list is walk, upwards, by way of the pages. Deletions may be left out.
+// list is like an ascending walk, but uses the cache. It may omit tombstones.
 func (sn *Snapshot) list(ctx context.Context, span keyspace.Span, rev int64, noValues bool, fn visitVersion) error {
 	if err := sn.readable(rev); err != nil {
 		return err
 	}
-	var room [mostPageKeys]*presentRow
+	var room [maxPageKeys]*cachedRow
 	for span = span.Intersect(keyspace.All()); !span.Empty(); {
 		part, rows, known := sn.g.present.first(sn, span, sn.upTo(rev), room[:0])
 		if !known {
@@ -137,11 +144,12 @@ func (sn *Snapshot) list(ctx context.Context, span keyspace.Span, rev int64, noV
 	return nil
 }
 
-// listStored reads from disk, and leaves pages for the next reader where history was in the way.
+// listStored scans span on disk. If many keys had old versions to skip, it caches them for later
+// reads.
 func (sn *Snapshot) listStored(ctx context.Context, span keyspace.Span, rev int64, noValues bool, fn visitVersion) (more bool, err error) {
 	seen, withPast, more := 0, 0, true
 	err = sn.walk(ctx, span, rev, false, noValues, func(key []byte, mod int64, row []byte) (_ bool, err error) {
-		if seen%sampleEvery == 0 && len(row) <= presentValueBytes && hasPast(row, mod) {
+		if seen%sampleEvery == 0 && len(row) <= maxCachedValueBytes && worthCaching(row, mod) {
 			withPast += sampleEvery
 		}
 		seen++
@@ -152,7 +160,8 @@ func (sn *Snapshot) listStored(ctx context.Context, span keyspace.Span, rev int6
 		// Headers look like small rows, but filling their pages would read the large values.
 		return more, err
 	}
-	// Between two pages even no key at all costs a search in every layer.
+	// Empty ranges are cached too once there are pages: even an empty gap costs a seek in every
+	// level.
 	if err != nil || sn.background || 4*withPast < seen || seen == 0 && sn.g.present.pages.Load() == 0 {
 		return more, err
 	}
@@ -164,8 +173,8 @@ func (sn *Snapshot) listStored(ctx context.Context, span keyspace.Span, rev int6
 	return more, nil
 }
 
-// fillPage makes a page that begins at a key, if that can be done without a wait, and returns where
-// it ends; nil if there is none.
+// fillPage caches a page that begins at start, unless it would have to wait for a commit. It
+// returns the page's end key, or nil if it added no page.
 func (g *generation) fillPage(start []byte) (end []byte) {
 	p := g.present
 	if !g.store.engine.roomForPage() || !p.committing.TryLock() {
@@ -188,7 +197,7 @@ func (g *generation) fillPage(start []byte) (end []byte) {
 			return false, nil
 		}
 		if read += rowBytes + len(key) + len(row); !isTombstone(row) {
-			filled.set(newPresentRow(key, mod, row))
+			filled.set(newCachedRow(key, mod, row))
 		}
 		return true, nil
 	})
@@ -199,7 +208,7 @@ func (g *generation) fillPage(start []byte) (end []byte) {
 	if p.fromLocked(start) != begun {
 		return nil
 	}
-	// An error is told by the read that needs what is damaged.
+	// Ignore the error here. A read that needs the corrupt data will report it.
 	if p.removeLocked(begun); err != nil {
 		return nil
 	}
@@ -212,8 +221,8 @@ func (g *generation) fillPage(start []byte) (end []byte) {
 	return filled.span.End
 }
 
-// begin adds a page that is not ready, and takes in what is written up to the next one; nil if the
-// key has a page.
+// begin adds a placeholder page, which collects the writes between start and the next page while
+// the real page is filled. It returns nil if a page already covers start.
 func (p *present) begin(start []byte) *page {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -11,21 +11,21 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
-// Working off the revision index
+// Garbage collection in key order
 //
-// To look a key up costs much more than to step from one row to the next. So the entries of the
-// index are not worked off in their order. Many are read at once, which leaves the newest change of
-// each key; then the keys are gone through in their own order. However often a key changed, it is
-// looked up once, and all that lies behind its newest change goes. Where keys lie close together,
-// none is looked up.
+// A seek costs much more than a step to the next row, so garbage collection does not process the
+// revision index entry by entry. It reads many entries, keeps the newest change of each key, and
+// sorts them by key. It then visits each key once and deletes all versions older than that change.
+// Keys that are close together are reached by stepping, without seeks.
 
 const (
-	// defaultHarvestKeys and harvestBytes bound the keys that are worked off together.
-	defaultHarvestKeys, harvestBytes = 32 << 10, 4 << 20
-	// patience is how many rows more than bulkWaste for each key are stepped over before the rest
-	// of the keys is looked up.
-	patience = 64
-	// gatherFactor is how many entries are read in the time that the collection of a key takes.
+	// defaultGCGroupKeys and gcGroupBytes limit the number and total size of the keys in one group.
+	defaultGCGroupKeys, gcGroupBytes = 32 << 10, 4 << 20
+	// initialStepBudget is a finder's initial budget of iterator steps. Each key found adds
+	// bulkWaste steps. Once the budget is spent, the finder seeks to the remaining keys.
+	initialStepBudget = 64
+	// gatherFactor is the number of index entries that cost as much to read as one key costs to
+	// collect.
 	gatherFactor = 4
 )
 
@@ -36,28 +36,29 @@ type change struct {
 	tombstone bool
 }
 
-// harvest is a part of the revision index that is worked off. It has room for many keys, so that a
-// member works off one at a time.
+// harvest is a group of keys that were read from the revision index and await garbage collection.
+// It can use megabytes of memory, so a member processes one at a time.
 type harvest struct {
-	// next is the row of the index that is read next, unless nil, and target the revision up to
-	// which the index is read.
+	// next is the next index row to read, or nil. target is the last revision to read.
 	next   []byte
 	target int64
-	// places are those of the keys in changes, while entries are being read.
+	// places maps each key to its position in changes. It is nil unless the index is being read.
 	places map[string]int
 	bytes  int
-	// changes are what is left, in the order of their keys once places is nil.
+	// changes holds the keys that are still to be collected. It is sorted by key once places is
+	// nil.
 	changes []change
 }
 
-// empty tells whether nothing was read that is not worked off.
+// empty reports whether no keys await collection.
 func (h *harvest) empty() bool { return len(h.changes) == 0 }
 
 func (h *harvest) begin(first []byte, target int64) {
 	*h = harvest{next: first, target: target}
 }
 
-// gather reads entries of the index, and tells whether enough was read.
+// gather reads a limited number of index entries into the group. ready is true once the group is
+// full or the target is reached. The changes are then sorted by key.
 func (h *harvest) gather(ctx context.Context, sn *Snapshot, most int) (ready bool, err error) {
 	if h.places == nil {
 		h.places, h.bytes = make(map[string]int), 0
@@ -66,9 +67,9 @@ func (h *harvest) gather(ctx context.Context, sn *Snapshot, most int) (ready boo
 	if err != nil {
 		return false, err
 	}
-	// What matters of an iterator's end was told by Error.
+	// Iteration errors are checked with it.Error, so Close's result can be ignored.
 	defer func() { _ = it.Close() }()
-	full := func() bool { return len(h.changes) >= sn.store.engine.harvestKeys || h.bytes >= harvestBytes }
+	full := func() bool { return len(h.changes) >= sn.store.engine.gcGroupKeys || h.bytes >= gcGroupBytes }
 	valid := it.First()
 	for n := 1; valid && n <= most && !full(); n++ {
 		if n%checkEvery == 0 {
@@ -98,9 +99,9 @@ func (h *harvest) gather(ctx context.Context, sn *Snapshot, most int) (ready boo
 	return true, nil
 }
 
-// reaches tells up to which revision all history is thrown away, where it was collected, and up to
-// which some of it may be.
-func (h *harvest) reaches(collected int64) (reached, touched int64) {
+// progress returns the progress of garbage collection, given the previous collected revision.
+// History is fully collected up to reached, and may be partly collected up to touched.
+func (h *harvest) progress(collected int64) (reached, touched int64) {
 	reached, touched = h.target, h.target
 	if h.next != nil {
 		rev, _, _ := decodeIndexKey(h.next)
@@ -112,11 +113,12 @@ func (h *harvest) reaches(collected int64) (reached, touched int64) {
 	return reached, touched
 }
 
-// add notes an entry, which is newer than those before.
+// add records an index entry. Entries must be added in revision order.
 func (h *harvest) add(e *entry) {
 	if i, ok := h.places[string(e.key)]; ok {
 		c := &h.changes[i]
-		// A key that a revision changes more than once may be deleted by any of them.
+		// If one revision changes the key several times, remember whether any change was a
+		// deletion.
 		c.tombstone = e.tombstone || (c.tombstone && c.rev == e.rev)
 		c.rev = e.rev
 		return
@@ -127,8 +129,9 @@ func (h *harvest) add(e *entry) {
 	h.bytes += len(c.key)
 }
 
-// reap deletes what changes of keys make history, within limits. No large value is read for that.
-func (c *collector) reap(ctx context.Context, h *harvest, l CollectLimits) error {
+// deleteSuperseded deletes the superseded versions of the group's keys, up to the limits. It does
+// not read their values.
+func (c *collector) deleteSuperseded(ctx context.Context, h *harvest, l CollectLimits) error {
 	if h.empty() {
 		return nil
 	}
@@ -138,17 +141,17 @@ func (c *collector) reap(ctx context.Context, h *harvest, l CollectLimits) error
 	if err != nil {
 		return err
 	}
-	// What matters of an iterator's end was told by Error.
+	// Iteration errors are checked with it.Error, so Close's result can be ignored.
 	defer func() { _ = it.Close() }()
 	it.First()
-	f := finder{near: it, far: c.sn.it, left: patience}
+	f := finder{near: it, far: c.sn.it, left: initialStepBudget}
 	for i := range some {
 		if i%checkEvery == checkEvery-1 {
 			if err := c.sn.proceed(ctx); err != nil {
 				return err
 			}
 		}
-		if done, err := c.deleteBehind(&f, &some[i], h.target, l.Deletes); err != nil || !done {
+		if done, err := c.deleteOlderVersions(&f, &some[i], h.target, l.Deletes); err != nil || !done {
 			return err
 		}
 		h.changes = h.changes[1:]
@@ -159,10 +162,10 @@ func (c *collector) reap(ctx context.Context, h *harvest, l CollectLimits) error
 	return nil
 }
 
-// deleteBehind deletes all versions of a key before its newest change, and that one too, if it is a
-// deletion below target. It tells whether all are deleted: there may be more of them than a step
-// deletes.
-func (c *collector) deleteBehind(f *finder, newest *change, target int64, most int) (done bool, err error) {
+// deleteOlderVersions deletes the versions of a key that are older than newest. It also deletes
+// newest if that is a tombstone below target. done is false if the step's delete limit was reached
+// first.
+func (c *collector) deleteOlderVersions(f *finder, newest *change, target int64, most int) (done bool, err error) {
 	it, valid, err := f.find(newest)
 	deletion := false
 	for ; valid && err == nil; valid = it.Next() {
@@ -194,7 +197,7 @@ func (c *collector) deleteBehind(f *finder, newest *change, target int64, most i
 		err = diskError("read key", it.Error())
 	}
 	if err == nil && deletion {
-		// Only now: what is behind a deletion must not come to light again.
+		// Delete the tombstone last. Otherwise an older version could become visible again.
 		f.row = appendVersionKey(f.row[:0], []byte(newest.key), newest.rev)
 		err = c.delete(f.row)
 	}
@@ -203,14 +206,15 @@ func (c *collector) deleteBehind(f *finder, newest *change, target int64, most i
 
 // finder finds keys in ascending order.
 type finder struct {
-	// near steps from row to row, as long as it has steps left; far looks each key up.
+	// near advances by stepping until the budget in left is spent. After that, far seeks to each
+	// key.
 	near, far *pebble.Iterator
 	left      int
 	row       []byte
 }
 
-// find returns an iterator that stands on the first version of a key that is not newer than its
-// change, or behind the key.
+// find returns an iterator positioned at the newest version of c.key at or below c.rev, or past the
+// key if there is none.
 func (f *finder) find(c *change) (it *pebble.Iterator, valid bool, err error) {
 	for valid = f.near.Valid(); valid && f.left > 0; f.left-- {
 		key, rev, ok := decodeVersionKey(f.near.Key())

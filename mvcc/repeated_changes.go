@@ -11,20 +11,20 @@ import (
 
 // Keys that a revision changes more than once
 //
-// A transaction may delete a range and put one of its keys again, or delete what it has put. So a
-// revision does to a key one of these, in this order: delete, put, delete; where any two may be
-// missing. It never puts a key twice.
+// A transaction may delete a range and then put one of its keys, or delete a key that it has just
+// put. One revision's changes to a key are therefore a subsequence of: delete, put, delete. A
+// revision never puts a key twice.
 //
-//   - The row of the key's version at the revision holds the last of them: what is valid from
-//     then on.
-//   - The revision index has an entry for each, in their order.
-//   - A put that a deletion follows is part of the deletion's row (Effect.Ended).
-//   - A deletion that a put follows needs no row: a put that creates a key which was live before
-//     can only follow one. Its number stands in the index.
+//   - The key's version row at that revision holds the last change, which is what reads see.
+//   - The revision index has an entry for every change, in order.
+//   - A put that is followed by a delete is embedded in the tombstone's row (Effect.Ended).
+//   - A delete that is followed by a put has no row. It is implied when a put creates a key that
+//     was live before, and the index has its sub-revision.
 //
-// Whoever reads the index sees all of them; whoever reads rows asks passed.
+// A scan of the index sees every change. A scan of version rows calls earlierChanges to get the
+// earlier ones.
 
-// checkEnded checks the put that a deletion ends.
+// checkEnded validates the put that is embedded in a tombstone, if any.
 func checkEnded(rev, sub int64, e *Effect) error {
 	if p := e.Ended; p != nil && (p.Sub < 0 || p.Sub >= sub || p.Create < 0 || p.Create > rev || p.Version < 1) {
 		return fmt.Errorf("mvcc: deletion %d/%d of %s ends put %d, created at %d with version %d",
@@ -33,7 +33,7 @@ func checkEnded(rev, sub int64, e *Effect) error {
 	return nil
 }
 
-// endedPut decodes the put that a deletion ends.
+// endedPut decodes the put that is embedded in a tombstone.
 func (v *version) endedPut(key []byte, rev int64) (version, error) {
 	put, ok := decodeVersion(v.ended, rev)
 	if !ok || put.tombstone {
@@ -42,8 +42,9 @@ func (v *version) endedPut(key []byte, rev int64) (version, error) {
 	return put, nil
 }
 
-// passed returns what revision rev did to key before v, which is in its row: the oldest first.
-func (sn *Snapshot) passed(key []byte, rev int64, v *version) (before []version, err error) {
+// earlierChanges returns the changes that revision rev made to key before its last change v, oldest
+// first.
+func (sn *Snapshot) earlierChanges(key []byte, rev int64, v *version) (before []version, err error) {
 	put := *v
 	if v.ended != nil {
 		if put, err = v.endedPut(key, rev); err != nil {
@@ -68,11 +69,12 @@ func appendEnded(before []version, v *version, put version) []version {
 	return append(before, put)
 }
 
-// creates tells whether a put creates its key, and something came before it in its revision.
+// creates reports whether v creates its key and is not the first change of its revision. Only such
+// a put can follow a delete of the key in the same revision.
 func (v *version) creates(rev int64) bool { return !v.tombstone && v.create == rev && v.sub > 0 }
 
-// liveBefore tells whether a key may have been live before a revision. Of what is compacted nothing
-// is known.
+// liveBefore reports whether key may have been live just before rev. It returns true if that
+// history is compacted.
 func (sn *Snapshot) liveBefore(key []byte, rev int64) (bool, error) {
 	if rev <= max(sn.meta.compact, 1) {
 		return true, nil
@@ -81,7 +83,8 @@ func (sn *Snapshot) liveBefore(key []byte, rev int64) (bool, error) {
 	return row != nil && !isTombstone(row), err
 }
 
-// deletion finds in the revision index what deleted a key in revision rev, before number sub.
+// deletion searches the revision index for a delete of key in revision rev, before sub-revision
+// sub.
 func (sn *Snapshot) deletion(key []byte, rev, sub int64) (found []version, err error) {
 	err = sn.scanRows(appendIndexStart(nil, rev), appendIndexKey(nil, rev, sub), func(it *pebble.Iterator) error {
 		e, err := readIndexEntry(it)

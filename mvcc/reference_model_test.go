@@ -18,8 +18,7 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
-// twin is a store as a list of everything that ever happened: slow, and hard to
-// get wrong.
+// twin is the reference model of a store: a plain list of all events, which is slow but simple.
 type twin struct {
 	events  []twinEvent
 	applied uint64
@@ -88,7 +87,7 @@ func (w *twin) putAt(k string, rev int64) *twinEvent {
 	return nil
 }
 
-// undone tells whether the revision of a deletion puts the key again.
+// undone reports whether the revision of a deletion puts the key again.
 func (w *twin) undone(i int) bool {
 	ev := w.events[i]
 	if !ev.tombstone {
@@ -216,7 +215,7 @@ func (w *twin) keys() []string {
 	return keys
 }
 
-// hash follows the definition in Snapshot.Hash, key by key, of a history that begins at compact.
+// hash is an independent implementation of Snapshot.Hash, for a history that begins at compact.
 func (w *twin) hash(span keyspace.Span, rev, compact int64) (sum uint32) {
 	rev = cmp.Or(rev, w.last)
 	add := func(ev twinEvent) {

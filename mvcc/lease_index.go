@@ -9,9 +9,8 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
-// The lease index has one row per attached key. Apply keeps it exact without
-// reading anything, because an effect names the lease that it attaches its key
-// to and the one that it takes it from.
+// The lease index has one row per attached key. Apply maintains it without reads, because each
+// effect names both the key's new lease and the lease that the key is detached from.
 
 const (
 	leaseLen = 8
@@ -60,7 +59,7 @@ func (b *Batch) dropLeased(span keyspace.Span) error {
 	if err != nil {
 		return diskError("open iterator", err)
 	}
-	// What matters of an iterator's end was told by Error.
+	// Iteration errors are checked with it.Error, so Close's result can be ignored.
 	defer func() { _ = it.Close() }()
 	for valid := it.First(); valid; valid = it.Next() {
 		_, key, ok := decodeLeaseKey(it.Key())
@@ -80,8 +79,8 @@ func leaseIndex() (lower, upper []byte) {
 	return []byte{leasePrefix, terminator}, []byte{rowsEnd, terminator}
 }
 
-// trimLeased removes the index rows that keep is not for, in a store that is being
-// made.
+// trimLeased removes the lease index rows for which keep returns false. It is only for a store that
+// is still being built.
 func (s *Store) trimLeased(keep func(sn *Snapshot, lease int64, key []byte) (bool, error)) error {
 	sn := s.NewSnapshot()
 	defer sn.Close()
@@ -134,7 +133,7 @@ func (sn *Snapshot) Leased(lease int64, span keyspace.Span, fn func(key []byte) 
 	if err != nil {
 		return err
 	}
-	// What matters of an iterator's end was told by Error.
+	// Iteration errors are checked with it.Error, so Close's result can be ignored.
 	defer func() { _ = it.Close() }()
 	for valid := it.First(); valid; valid = it.Next() {
 		_, key, ok := decodeLeaseKey(it.Key())

@@ -1,0 +1,117 @@
+package mvcc
+
+import (
+	"sync/atomic"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/sstable"
+	"github.com/cockroachdb/pebble/v2/sstable/block"
+	"github.com/cockroachdb/pebble/v2/sstable/block/blockkind"
+
+	"github.com/kvd-io/kvd/internal/monotime"
+)
+
+// Compression of large values during flushes
+//
+// Compressing a value that barely shrinks costs more than all the rest of its flush. At a low write
+// rate that cost is negligible, so all values are compressed. At a high rate, a store
+// compresses only if sampled values shrink to half their size or less. Such values also compress
+// faster. Other values are stored uncompressed until a compaction rewrites them. Imports always
+// compress, so that a restored store is no larger than the original.
+
+const (
+	// compressAllRate is the member's write rate of large values, in bytes per second, up to which
+	// all values are compressed. Compression at this rate takes 2% of a core.
+	compressAllRate = 4 << 20
+	// burstAllowance is the burst allowance, as a duration at that rate.
+	burstAllowance = 2 * time.Second
+
+	// A sample is one block made of the first samplePiece bytes of several values. At a high write
+	// rate, a sample is taken every sampleGap bytes.
+	sampleGap   = 1 << 20
+	samplePiece = blockBytes / 4
+)
+
+// valuesOnly is a profile that compresses only values, and backs off while they do not shrink.
+var valuesOnly = func() *sstable.CompressionProfile {
+	p := *block.NoCompression
+	p.ValueBlocks = block.FastestCompression.ValueBlocks
+	p.AdaptiveReductionCutoffPercent = p.MinReductionPercent
+	return &p
+}()
+
+// writeRate detects whether a member's stores together receive large values faster than
+// compressAllRate. It is a leaky bucket.
+type writeRate struct {
+	// done is the time at which the bucket will have drained, as a monotime reading.
+	done atomic.Int64
+}
+
+// add records bytes of large values, and reports whether the rate is exceeded. That state ends at
+// most burstAllowance after the writes do. Concurrent calls may lose an update, which is acceptable
+// for an estimate.
+func (r *writeRate) add(now time.Time, bytes int) bool {
+	done := max(r.done.Load(), monotime.Of(now)) + int64(bytes)*int64(time.Second)/compressAllRate
+	r.done.Store(min(done, monotime.Of(now.Add(2*burstAllowance))))
+	return done > monotime.Of(now.Add(burstAllowance))
+}
+
+// active reports whether the write rate is above compressAllRate.
+func (r *writeRate) active(now time.Time) bool {
+	return r.done.Load() > monotime.Of(now.Add(burstAllowance))
+}
+
+// valueCompression decides whether one store's flushes compress large values. Only the store's
+// writer goroutine calls put and commit.
+type valueCompression struct {
+	// plain is true while flushes skip compression.
+	plain atomic.Bool
+
+	// bytes is the size of the large values written since the last commit.
+	bytes    int
+	highRate bool
+	// skip is how many bytes are to pass before the next sample.
+	skip   int
+	sample []byte
+	// left is a moving average of the samples' compressed size divided by their original size.
+	left float64
+}
+
+// put counts a large value, and samples it if the write rate is high.
+func (p *valueCompression) put(value []byte) {
+	p.bytes += len(value)
+	if !p.highRate {
+		return
+	}
+	if p.skip -= len(value); p.skip > 0 {
+		return
+	}
+	if p.sample = append(p.sample, value[:min(len(value), samplePiece)]...); len(p.sample) < blockBytes {
+		return
+	}
+	c := block.MakeCompressor(block.FastestCompression)
+	defer c.Close()
+	_, packed := c.Compress(nil, p.sample, blockkind.BlobValue)
+	left := float64(len(packed)) / float64(len(p.sample))
+	if p.left > 0 {
+		left = (p.left + left) / 2
+	}
+	p.left, p.sample, p.skip = left, nil, sampleGap
+}
+
+// commit updates the compression decision at the end of a batch.
+func (p *valueCompression) commit(r *writeRate, now time.Time) {
+	if p.bytes == 0 && !p.highRate {
+		return
+	}
+	p.highRate, p.bytes = r.add(now, p.bytes), 0
+	p.plain.Store(p.highRate && p.left > 0.5)
+}
+
+// profile returns the current compression profile for level 0.
+func (p *valueCompression) profile() *sstable.CompressionProfile {
+	if p.plain.Load() {
+		return block.NoCompression
+	}
+	return valuesOnly
+}

@@ -1,0 +1,219 @@
+package mvcc
+
+import (
+	"bytes"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/google/btree"
+
+	"github.com/kvd-io/kvd/mvcc/keyspace"
+)
+
+// present is an in-memory cache of the newest versions of keys that are read and have many
+// versions. It consists of pages of adjacent keys. On disk, such a key appears in every level of
+// the store, and a read must skip its old versions in each level.
+//
+// # Invariants
+//
+//  1. Pages do not overlap. A ready page has the newest version of every key in its span that was
+//     live at the page's base revision or has been written since.
+//  2. A batch is applied to the pages before the database. A read at or above base therefore needs
+//     either the cached version, or an older version that is in the reader's snapshot.
+//  3. No batch commits between taking the snapshot that fills a page and registering the page for
+//     updates, so the page misses no write.
+//  4. Any operation that changes rows without a new revision clears the cache and raises the drop
+//     count. Garbage collection is exempt, because it changes nothing that is readable.
+//
+// A separate row on disk for each key's newest version would make every put write its value twice.
+type present struct {
+	room *presentRoom
+	// committing is held while a batch is committed, and while a page is begun.
+	committing sync.Mutex
+	// pages is the number of pages, so that an empty cache needs no lock. misses counts the gets of
+	// uncached keys that are worth caching.
+	pages, misses atomic.Int64
+
+	mu struct {
+		sync.RWMutex
+		byEnd *btree.BTreeG[pageAt]
+	}
+}
+
+type pageAt struct {
+	end []byte
+	*page
+}
+
+// page is guarded by present.mu.
+type page struct {
+	span  keyspace.Span
+	ready bool
+	// base and drops are the last revision and the drop count of the snapshot that filled the page.
+	base  int64
+	drops uint64
+	rows  []*cachedRow
+	bytes int64
+	// unread counts the writes since the page was last read. idle is set by an eviction pass and
+	// cleared by a read. The next pass evicts pages that are still idle.
+	unread atomic.Int32
+	idle   atomic.Bool
+}
+
+// cachedRow is the newest version of a key. It never changes.
+type cachedRow struct {
+	key []byte
+	mod int64
+	// value is the encoded version as on disk, or nil if it exceeds maxCachedValueBytes.
+	value []byte
+}
+
+const (
+	// pageKeys is the number of keys in a new page. A page is evicted when it grows to maxPageKeys
+	// keys, or after that many writes without a read. Refilling it costs less than those updates.
+	pageKeys    = 64
+	maxPageKeys = 4 * pageKeys
+	// maxCachedValueBytes is the size of the largest value that is kept.
+	maxCachedValueBytes = 32 << 10
+	// pageBytes and rowBytes are the memory overhead of a page and of a row.
+	pageBytes = 192
+	rowBytes  = 80
+	// cacheBudgetDivisor limits the pages of all stores to 1/cacheBudgetDivisor of the block cache
+	// size.
+	cacheBudgetDivisor = 8
+	// pageIdle is how long a page must go unread before it is evicted from a full cache.
+	pageIdle = time.Minute
+)
+
+func newPresent(room *presentRoom) *present {
+	p := &present{room: room}
+	p.mu.byEnd = btree.NewG(16, func(a, b pageAt) bool { return bytes.Compare(a.end, b.end) < 0 })
+	return p
+}
+
+func newCachedRow(key []byte, mod int64, value []byte) *cachedRow {
+	if len(value) > maxCachedValueBytes {
+		return &cachedRow{key: bytes.Clone(key), mod: mod}
+	}
+	both := slices.Concat(key, value)
+	return &cachedRow{key: both[:len(key):len(key)], mod: mod, value: both[len(key):]}
+}
+
+func (r *cachedRow) size() int64 { return int64(rowBytes + len(r.key) + len(r.value)) }
+
+func (pg *page) find(key []byte) (at int, found bool) {
+	return slices.BinarySearchFunc(pg.rows, key, func(r *cachedRow, key []byte) int { return bytes.Compare(r.key, key) })
+}
+
+// set inserts or replaces a row, and returns the change in the page's size in bytes.
+func (pg *page) set(r *cachedRow) (grown int64) {
+	grown = r.size()
+	if at, found := pg.find(r.key); found {
+		grown -= pg.rows[at].size()
+		pg.rows[at] = r
+	} else {
+		pg.rows = slices.Insert(pg.rows, at, r)
+	}
+	pg.bytes += grown
+	return grown
+}
+
+// fromLocked returns the page that holds a key, or else the next one; nil if there is neither.
+func (p *present) fromLocked(key []byte) (found *page) {
+	p.mu.byEnd.AscendGreaterOrEqual(pageAt{end: key}, func(at pageAt) bool {
+		if !bytes.Equal(at.end, key) {
+			found = at.page
+		}
+		return found == nil
+	})
+	return found
+}
+
+func (p *present) addLocked(pg *page) {
+	p.mu.byEnd.ReplaceOrInsert(pageAt{pg.span.End, pg})
+	p.pages.Add(1)
+	p.room.used.Add(pg.bytes)
+}
+
+func (p *present) removeLocked(pg *page) {
+	p.mu.byEnd.Delete(pageAt{end: pg.span.End})
+	p.pages.Add(-1)
+	p.room.used.Add(-pg.bytes)
+}
+
+func (p *present) removeIf(goes func(*page) bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for pg := p.fromLocked(nil); pg != nil; pg = p.fromLocked(pg.span.End) {
+		if goes(pg) {
+			p.removeLocked(pg)
+		}
+	}
+}
+
+func (p *present) clear() { p.removeIf(func(*page) bool { return true }) }
+
+// take applies a batch to the cached pages, just before the batch is committed.
+func (p *present) take(b *Batch) {
+	if p.pages.Load() == 0 {
+		return
+	}
+	if b.importing || b.staging != nil || len(b.drops) > 0 {
+		p.clear()
+		return
+	}
+	for rows := b.b.Reader(); ; {
+		kind, row, value, more, err := rows.Next()
+		if err != nil {
+			p.clear()
+		}
+		if !more {
+			return
+		}
+		if key, mod, ok := decodeVersionKey(row); ok && kind == pebble.InternalKeyKindSet {
+			p.written(key, mod, value)
+		}
+	}
+}
+
+func (p *present) written(key []byte, mod int64, value []byte) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	pg := p.fromLocked(key)
+	if pg == nil || !pg.span.Contains(key) {
+		return
+	}
+	used := p.room.used.Add(pg.set(newCachedRow(key, mod, value)))
+	if pg.unread.Add(1) > maxPageKeys || len(pg.rows) >= maxPageKeys || used > p.room.limit {
+		p.removeLocked(pg)
+	}
+}
+
+// presentRoom is the memory budget for the pages of all stores. A new page never evicts a page that
+// is in use, because lists larger than the cache would then thrash it.
+type presentRoom struct {
+	limit int64
+	used  atomic.Int64
+	// looked is the time of the last eviction pass, or nil.
+	looked atomic.Pointer[time.Time]
+}
+
+// roomForPage reports whether the budget allows another page. An eighth is reserved for the growth
+// of existing pages. If the cache is full, it evicts idle pages, at most once per pageIdle.
+func (e *Engine) roomForPage() bool {
+	r := &e.presentRoom
+	if r.used.Load() < r.limit-r.limit/8 {
+		return true
+	}
+	if last := r.looked.Load(); (last == nil || time.Since(*last) > pageIdle) && r.looked.CompareAndSwap(last, new(time.Now())) {
+		for _, s := range e.stores() {
+			if g := s.current.Load(); g != nil {
+				g.present.removeIf(func(pg *page) bool { return pg.idle.Swap(true) })
+			}
+		}
+	}
+	return false
+}

@@ -1,0 +1,50 @@
+package mvcc
+
+import "time"
+
+// Throttling background work
+//
+// Background work sleeps after each step, to leave CPU time for requests. It detects CPU contention
+// by how late it wakes up. A late wake-up resets the sleep to its maximum, and each punctual
+// wake-up shortens it. The maximum also shrinks the longer the work lasts. Otherwise a busy member
+// might never catch up, and the backlog would cost more than the work.
+
+const (
+	// maxSleepFactor and minSleepFactor are the longest and shortest sleeps, as multiples of the
+	// preceding step's duration. The work then uses 17% and 80% of one CPU.
+	maxSleepFactor, minSleepFactor = 5, 0.25
+	// sleepDecay is the factor by which a punctual wake-up shortens the next sleep.
+	sleepDecay = 0.75
+	// timerTolerance is the timer delay that is normal on an idle machine.
+	timerTolerance = time.Millisecond
+	// longWork is the duration of continuous work after which the longest sleep is halved.
+	longWork = 30 * time.Second
+	// maxSleep caps the sleep after a very long step, such as one on a slow disk.
+	maxSleep = 500 * time.Millisecond
+)
+
+// tempo computes how long background work sleeps after each step.
+type tempo struct {
+	// pause is the next sleep, as a multiple of the step's duration.
+	pause float64
+	began time.Time
+}
+
+// begin resets the throttle when work arrives after an idle period.
+func (t *tempo) begin(now time.Time) { *t = tempo{pause: maxSleepFactor, began: now} }
+
+// rest returns how long to sleep after a step, rounded up to the timer resolution of 1 ms.
+func (t *tempo) rest(now time.Time, step time.Duration) time.Duration {
+	longer := 1 + float64(now.Sub(t.began))/float64(longWork)
+	pause := max(minSleepFactor, min(t.pause, maxSleepFactor/longer))
+	return min(time.Duration(pause*float64(step)).Truncate(time.Millisecond)+time.Millisecond, maxSleep)
+}
+
+// rested adjusts the next sleep, given how late the last one ended.
+func (t *tempo) rested(late time.Duration) {
+	if late > timerTolerance {
+		t.pause = maxSleepFactor
+		return
+	}
+	t.pause = max(minSleepFactor, sleepDecay*t.pause)
+}
