@@ -5,11 +5,11 @@ import (
 	"encoding/binary"
 )
 
-// Names of the internal space by what they begin with.
+// leaseName is the prefix of lease records in the internal key space.
 var leaseName = []byte("lease/")
 
-// leaseLatchPrefix begins what latches of leases are taken on. It sorts after
-// the whole key space, and no key begins with it.
+// leaseLatchPrefix is the first byte of the spans that LeaseLatch returns. It sorts after the whole
+// key space, so it conflicts with no key.
 const leaseLatchPrefix = 0x04
 
 // Lease returns the encoded key of a lease's record. The caller owns the bytes.
@@ -17,8 +17,7 @@ func Lease(id int64) []byte {
 	return binary.BigEndian.AppendUint64(AppendInternal(nil, leaseName), uint64(id))
 }
 
-// LeaseID returns the lease whose record encoded is the key of; ok is false for
-// any other key.
+// LeaseID is the inverse of Lease. ok is false if encoded is not the key of a lease record.
 func LeaseID(encoded []byte) (id int64, ok bool) {
 	name, ok := InternalName(encoded)
 	if !ok || !bytes.HasPrefix(name, leaseName) || len(name) != len(leaseName)+8 {
@@ -36,8 +35,9 @@ func Leases() Span {
 	return Span{Start: start, End: end}
 }
 
-// LeaseLatch returns what a shard latches for a lease: shared by who attaches
-// keys to it, exclusive by who revokes it. It is no key and lies in no shard.
+// LeaseLatch returns the span that a shard latches for a lease. Puts that attach keys take it
+// shared, and a revocation takes it exclusively. The span is outside the key space and belongs to
+// no shard.
 func LeaseLatch(id int64) Span {
 	return Key(binary.BigEndian.AppendUint64([]byte{leaseLatchPrefix}, uint64(id)))
 }

@@ -26,7 +26,8 @@ func Key(encoded []byte) Span {
 func Below(encoded []byte) Span {
 	end := bytes.Clone(encoded)
 	for i := len(end) - 1; i >= 0; i-- {
-		// The first byte is that of a key space, which another one follows.
+		// The first byte is a key space prefix, which is never 0xff, so the loop always finds an
+		// end.
 		if end[i]++; end[i] != 0 {
 			end = end[:i+1]
 			break
@@ -112,7 +113,7 @@ func (s Span) Clone() Span {
 	return Span{Start: bytes.Clone(s.Start), End: bytes.Clone(s.End)}
 }
 
-// String renders the span for people.
+// String formats the span for logs and error messages.
 func (s Span) String() string {
 	return "[" + Format(s.Start) + ", " + Format(s.End) + ")"
 }
