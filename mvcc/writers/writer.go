@@ -9,26 +9,26 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// Writer is who made a revision. The zero value is nobody that is known.
+// Writer identifies the author of a revision. The zero value means unknown.
 type Writer struct {
 	Cause kvdpb.HistoryWriter_Cause
 	// User is a user's name, or the common name of a client's certificate.
 	User string
-	// Address is where the client is. It has no port, so that all connections of a client are the
-	// same writer.
+	// Address is the client's IP address. It has no port, so that all connections of a client are
+	// the same writer.
 	Address netip.Addr
-	// Socket: the client came by a Unix socket, and has no address.
+	// Socket is true if the client connected through a Unix socket, and so has no address.
 	Socket bool
 }
 
-// socketText is shown as the address of who came by a Unix socket.
+// socketText is shown as the address of a client on a Unix socket.
 const socketText = "unix socket"
 
-// maxUser bounds the name of a user, in bytes. What is longer is cut.
+// maxUser limits the length of a user name, in bytes. Longer names are truncated.
 const maxUser = 96
 
-// The first byte has the cause in its low bits and the kind of the address above them. The address
-// follows, and the rest is the user. Nobody is no bytes at all.
+// The first byte of the encoding has the cause in its low four bits and the address type in its
+// high four bits. The address and the user name follow. An unknown writer has an empty encoding.
 const (
 	causeBits = 0x0f
 
@@ -59,7 +59,7 @@ func (w *Writer) Append(dst []byte) []byte {
 	return append(dst, short(w.User)...)
 }
 
-// short cuts a name that is too long, between two characters.
+// short truncates a name to maxUser bytes, at a UTF-8 character boundary.
 func short(name string) string {
 	if len(name) <= maxUser {
 		return name
@@ -71,7 +71,8 @@ func short(name string) string {
 	return name[:end]
 }
 
-// Decode parses an encoding. It takes nobody out of what it does not know.
+// Decode is the inverse of Append. It returns the zero Writer for an encoding that it does not
+// recognize.
 func Decode(b []byte) (w Writer) {
 	if len(b) == 0 {
 		return w
@@ -99,7 +100,7 @@ func Decode(b []byte) (w Writer) {
 	return w
 }
 
-// Message is what clients are shown of an encoded writer; nil for nobody.
+// Message converts an encoded writer to its API message. It returns nil for an unknown writer.
 func Message(b []byte) *kvdpb.HistoryWriter {
 	w := Decode(b)
 	if w == (Writer{}) {
@@ -118,11 +119,11 @@ func Message(b []byte) *kvdpb.HistoryWriter {
 
 type key struct{}
 
-// As marks what is done under a context as done by w. Where a client asked for it, w needs no more
-// than a cause.
+// As returns a context whose writes are attributed to w. For a client's request, w only needs a
+// Cause.
 func As(ctx context.Context, w Writer) context.Context { return context.WithValue(ctx, key{}, w) }
 
-// Of is who a context was marked with.
+// Of returns the writer that As attached to ctx, or the zero Writer.
 func Of(ctx context.Context) Writer {
 	w, _ := ctx.Value(key{}).(Writer)
 	return w

@@ -26,12 +26,12 @@ func TestWriterSurvivesEncoding(t *testing.T) {
 	}
 }
 
-func TestLongNamesAreCut(t *testing.T) {
+func TestLongUserNamesAreTruncated(t *testing.T) {
 	w := Writer{User: "x" + strings.Repeat("é", 300), Address: netip.MustParseAddr("fd00::8")}
 	b := w.Append(nil)
 	require.Less(t, len(b), 128, "a frame has one byte for the length")
 	require.Equal(t, strings.Repeat("é", 47), strings.TrimPrefix(Decode(b).User, "x"))
-	// Bytes that are no text end as well.
+	// Invalid UTF-8 is truncated too.
 	w.User = strings.Repeat("\x80", 300)
 	require.Less(t, len(w.Append(nil)), 128)
 }
