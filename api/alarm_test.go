@@ -17,7 +17,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// fakeGuard refuses with what it holds.
+// fakeGuard returns preset errors, and records the calls that it receives.
 type fakeGuard struct {
 	change, grow error
 	asked        int
@@ -32,7 +32,7 @@ func (g *fakeGuard) Grow(_ context.Context, bytes int) error {
 	return g.grow
 }
 
-func TestGuardAtTheDoor(t *testing.T) {
+func TestAlarmsRejectWritesButNotReads(t *testing.T) {
 	g := &fakeGuard{}
 	f := newFixture(t, func(c *Config) { c.Guard = g })
 	ctx := context.Background()

@@ -31,8 +31,8 @@ type guardedStream struct {
 	ctx    context.Context
 	end    context.CancelCauseFunc
 	client string
-	// known is set once name is the user of the stream. The first watch with authentication sets
-	// it, because a token can expire while its watches continue.
+	// known is set once name holds the stream's user. The name is recorded at the first
+	// authenticated watch, because the token can expire while the watches continue.
 	mu    sync.Mutex
 	known bool
 	name  string

@@ -15,7 +15,7 @@ import (
 	"github.com/kvd-io/kvd/router"
 )
 
-// instantRouter answers at once, so that what is measured is the client port.
+// instantRouter responds immediately, so that benchmarks measure only the client port.
 type instantRouter struct {
 	Router
 	get *pb.RangeResponse
@@ -28,7 +28,7 @@ func (r *instantRouter) Do(_ context.Context, req proto.Message, _ []byte) (rout
 	return router.Response{Message: &pb.PutResponse{}, Revision: 9}, nil
 }
 
-// emptyServer is the ceiling: gRPC with its own codec and handlers.
+// emptyServer is the baseline: plain gRPC with the default codec and generated handlers.
 type emptyServer struct {
 	pb.UnimplementedKVServer
 	get *pb.RangeResponse

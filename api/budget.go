@@ -129,8 +129,8 @@ func (b *budget) pace(ctx context.Context, bytes int) error {
 	}
 }
 
-// pacedStream keeps a stream to the traffic limit. A watch that exceeds it falls behind, like one
-// with a slow client.
+// pacedStream throttles a stream to the traffic limit. A watch that exceeds the limit falls behind,
+// as it would with a slow client.
 type pacedStream struct {
 	grpc.ServerStream
 	budget *budget

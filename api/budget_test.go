@@ -73,7 +73,7 @@ func asAdministrator(ctx context.Context) context.Context {
 	return peer.NewContext(ctx, &peer.Peer{AuthInfo: admin, Addr: &net.TCPAddr{IP: net.IPv4(192, 0, 2, 1), Port: 7}})
 }
 
-func TestStreamsKeepToTraffic(t *testing.T) {
+func TestStreamsObeyTrafficLimit(t *testing.T) {
 	for method, chunk := range map[string]any{
 		pb.Maintenance_Snapshot_FullMethodName: &pb.SnapshotResponse{Blob: make([]byte, 100<<10)},
 		pb.Watch_Watch_FullMethodName:          &codec.Watch{Events: [][]byte{make([]byte, 100<<10)}},

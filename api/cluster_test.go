@@ -40,7 +40,7 @@ func TestMembersChange(t *testing.T) {
 	}
 }
 
-func TestALearnerServesLittle(t *testing.T) {
+func TestLearnerServesOnlySerializableReadsAndStatus(t *testing.T) {
 	f := newFixture(t, nil)
 	ctx := context.Background()
 	f.cluster.learner.Store(true)

@@ -49,8 +49,8 @@ func TestLockAndElectionErrorsAreEtcds(t *testing.T) {
 	require.Equal(t, rpctypes.ErrorDesc(rpctypes.ErrGRPCLeaseExist), rpctypes.ErrorDesc(err), "a call without lease grants one")
 }
 
-// TestObserveEndsWithTheServer: a stream that waits for a leader does not hold up a
-// member that stops, and says why it ended.
+// An Observe stream that waits for a leader does not delay a shutdown, and ends with
+// ErrGRPCStopped.
 func TestObserveEndsWithTheServer(t *testing.T) {
 	f := newFixture(t, nil)
 	f.openWatch()
@@ -63,8 +63,8 @@ func TestObserveEndsWithTheServer(t *testing.T) {
 	require.Equal(t, rpctypes.ErrorDesc(rpctypes.ErrGRPCStopped), rpctypes.ErrorDesc(err))
 }
 
-// TestCleanUpIsBounded: what a call does after its caller went away ends.
-func TestCleanUpIsBounded(t *testing.T) {
+// After a lock or election call is canceled, its cleanup is limited to the grace period.
+func TestCanceledLockCleanupTimesOut(t *testing.T) {
 	f := newFixture(t, nil)
 	s := &concurrencyServer{inner: f.server.inner, stopping: f.server.ctx, grace: time.Millisecond}
 	ctx, cancel := context.WithCancel(context.Background())

@@ -34,7 +34,7 @@ type idleStream struct {
 
 func (s idleStream) Context() context.Context { return s.ctx }
 
-func TestACutOffMemberSendsClientsAway(t *testing.T) {
+func TestCutOffMemberEndsWatchesAndFailsHealth(t *testing.T) {
 	f := newFixture(t, nil)
 	defer http.DefaultClient.CloseIdleConnections()
 	watch := func(whileOpen func()) error {

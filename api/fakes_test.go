@@ -37,12 +37,12 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	// net/http lingers for half a second behind a client that it has hung up on.
+	// net/http keeps a goroutine for half a second after it has closed a client's connection.
 	goleak.VerifyTestMain(m, goleak.IgnoreAnyFunction("net/http.(*conn).closeWriteAndWait"))
 }
 
-// fakeRouter keeps values in a map. Every other answer is bytes, as if another
-// member had given it.
+// fakeRouter keeps values in a map. Every second response is already encoded, as if it came from a
+// remote owner.
 type fakeRouter struct {
 	mu    sync.Mutex
 	rev   int64
@@ -56,7 +56,7 @@ type fakeRouter struct {
 	// shard and owner are where Do says that requests were carried out.
 	shard *kvdpb.Descriptor
 	owner uint64
-	// shards are answered instead of the usual two.
+	// shards, if set, replaces the default list of two shards.
 	shards []router.ShardInfo
 }
 
@@ -81,7 +81,7 @@ func (r *fakeRouter) Do(ctx context.Context, req proto.Message, raw []byte) (rou
 	if r.err != nil {
 		return router.Response{}, r.err
 	}
-	// The bytes must be the request's.
+	// raw must be the encoding of req.
 	again := req.ProtoReflect().New().Interface()
 	if err := proto.Unmarshal(raw, again); err != nil || !proto.Equal(req, again) {
 		return router.Response{}, fmt.Errorf("%v is not %v", again, req)
@@ -201,7 +201,7 @@ type fakeCluster struct {
 	leader  uint64
 	barrier error
 	learner atomic.Bool
-	// moved, alarms and downgrade are what was asked for.
+	// moved, alarms and downgrade record the requested changes.
 	moved     uint64
 	alarms    []*kvdpb.Alarm
 	downgrade string
@@ -265,7 +265,7 @@ func (c *fakeCluster) Barrier(context.Context) error { return c.barrier }
 
 func (c *fakeCluster) Learner() bool { return c.learner.Load() }
 
-// fakeMembership adds and refuses what it is told.
+// fakeMembership returns fixed member lists, together with err.
 type fakeMembership struct{ err error }
 
 func (m *fakeMembership) AddMember(_ context.Context, urls []string, learner bool) (*kvdpb.Member, []*kvdpb.Member, error) {
@@ -285,7 +285,7 @@ func (m *fakeMembership) PromoteMember(_ context.Context, id uint64) ([]*kvdpb.M
 	return []*kvdpb.Member{{Id: id}}, m.err
 }
 
-// fakeOperations remembers what was asked for, and refuses it with err.
+// fakeOperations records the last requested operation, and returns err.
 type fakeOperations struct {
 	asked string
 	err   error
@@ -334,7 +334,7 @@ func (o *fakeOperations) ChangeSetting(_ context.Context, name, value string, re
 	return s, errors.Join(err, o.err)
 }
 
-// noStores and noResolver are a hub's surroundings where everything is live.
+// noStores and noResolver are stubs for a watch hub that delivers only from memory.
 type noStores struct{}
 
 func (noStores) Snapshot(uint64) (watch.Snapshot, error) { return nil, watch.ErrNoReplica }
@@ -356,7 +356,7 @@ func (f fakeRevisions) TryCurrent() (ownership.Grant, bool) {
 	return ownership.Grant{First: f.r.rev}, true
 }
 
-// fixture is a server with fakes behind it and a client before it.
+// fixture is a real server with fake dependencies, and a client that is connected to it.
 type fixture struct {
 	t          testing.TB
 	router     *fakeRouter

@@ -37,7 +37,7 @@ func TestGatewayHasTheAdminService(t *testing.T) {
 	code, _ = f.ask(http.MethodGet, "/v3/shardadmin/list", "")
 	require.Equal(t, http.StatusNotImplemented, code, "as for etcd's calls")
 
-	// Every call that is no stream has its path.
+	// Every unary method has a route.
 	methods := kvdpb.ShardAdmin_ServiceDesc.Methods
 	require.NotEmpty(t, methods)
 	for _, m := range methods {

@@ -70,11 +70,11 @@ func TestGatewaySpeaksEtcdsJSON(t *testing.T) {
 	f.router.mu.Lock()
 	require.Equal(t, []string{"secret.1"}, f.router.told.Get("authorization"), "a token travels as etcd's server reads it")
 	f.router.mu.Unlock()
-	// What the gateway does not know is a call of gRPC like any other.
+	// Gateway requests are counted like any other gRPC call.
 	require.Equal(t, uint64(3), f.server.stats.kv[statPut].begun.Load())
 }
 
-// openWatch makes the hub's one shard.
+// openWatch registers one shard with the watch hub, which covers all keys.
 func (f *fixture) openWatch() {
 	f.hub.Opened(1, &kvdpb.Descriptor{Shard: 1, Start: keyspace.Min(), End: keyspace.Max(), Generation: 1}, 1, 1)
 }
@@ -155,7 +155,7 @@ func TestForeignHostsAndOrigins(t *testing.T) {
 	require.Equal(t, "accept, content-type, authorization", resp.Header.Get("Access-Control-Allow-Headers"))
 }
 
-func TestCertificateNamesAreNotForTheGateway(t *testing.T) {
+func TestGatewayRejectsCommonNameAuth(t *testing.T) {
 	serverCert, serverPool := certificate(t, "server")
 	clientCert, clientPool := certificate(t, "client")
 	names := false
@@ -186,7 +186,7 @@ func TestWithoutGateway(t *testing.T) {
 	require.Equal(t, http.StatusNotFound, code)
 }
 
-// endless is a body of one JSON value that never ends. It counts what was taken of it.
+// endless is a request body with a JSON string that never ends. It counts the bytes read.
 type endless struct {
 	begun bool
 	read  int64
@@ -219,7 +219,7 @@ func TestGatewayRefusesLargeRequestsEarly(t *testing.T) {
 	require.Contains(t, body, "--max-request-bytes allows")
 	require.Equal(t, 1, f.router.calls)
 
-	// Without an announced length, as a stream, and nested.
+	// The limit also applies to bodies without a Content-Length, including those of streams.
 	for _, path := range []string{"/v3/kv/put", "/v3/kv/txn", "/v3/watch", "/v3/lease/keepalive", "/v3/auth/authenticate"} {
 		e := &endless{}
 		resp, err := http.Post("http://"+f.addr+path, "application/json", e)
@@ -235,8 +235,8 @@ func TestGatewayRefusesLargeRequestsEarly(t *testing.T) {
 	require.Equal(t, http.StatusBadRequest, code, body)
 }
 
-// TestGatewayStreamsHaveNoEnd: each request of a stream is measured for itself.
-func TestGatewayStreamsHaveNoEnd(t *testing.T) {
+// The size limit applies to each message of a gateway stream, not to the stream as a whole.
+func TestGatewayStreamLimitIsPerMessage(t *testing.T) {
 	f := newFixture(t, func(c *Config) { c.Gateway, c.MaxRequestBytes = true, 1 })
 	f.openWatch()
 	create := `{"create_request":{"key":"` + strings.Repeat("QUJD", 100<<10) + `"}}`
@@ -284,7 +284,7 @@ func TestLargeHeadersAreRefused(t *testing.T) {
 	req, err := http.NewRequest(http.MethodPost, "http://"+f.addr+"/v3/kv/put", strings.NewReader(`{"key":"Zm9v"}`))
 	require.NoError(t, err)
 	req.Header.Set("Authorization", huge)
-	// The member hangs up, and its answer may come or not.
+	// The server closes the connection, so the client may not receive the response.
 	if resp, err := http.DefaultClient.Do(req); err == nil {
 		require.Equal(t, http.StatusRequestHeaderFieldsTooLarge, resp.StatusCode)
 		require.NoError(t, resp.Body.Close())

@@ -26,7 +26,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// exhausted is a limiter whose limit of the keys below a/ is used up for a while.
+// exhausted returns a limiter whose limit for the prefix a/ is deep in debt.
 func exhausted(t *testing.T) *limit.Limiter {
 	l := limit.New()
 	l.Set([]*kvdpb.Limit{{Name: "team", Prefix: []byte("a/"), Writes: 1, Bytes: 1}, {Name: "leases", Writes: 1 << 40}}, 1)
@@ -38,9 +38,9 @@ func exhausted(t *testing.T) *limit.Limiter {
 	return l
 }
 
-// TestEveryDoorKeepsToLimits: whatever way a request takes, it is refused with etcd's error, and
-// with words that name the limit; what frees room passes.
-func TestEveryDoorKeepsToLimits(t *testing.T) {
+// Rate limits apply to every API. A rejection has etcd's error, with details that name the limit.
+// Deletes and lease revocations are exempt.
+func TestRateLimitsApplyToEveryAPI(t *testing.T) {
 	f := newFixture(t, func(c *Config) { c.Limiter, c.Gateway = exhausted(t), true })
 	ctx, conn := t.Context(), f.client.ActiveConnection()
 	kv, key := pb.NewKVClient(conn), []byte("a/x")
@@ -124,7 +124,7 @@ func TestTransactionsCountTheirOperations(t *testing.T) {
 	ops := func(all ...*pb.RequestOp) []*pb.RequestOp { return all }
 	for name, c := range map[string]struct {
 		txn *pb.TxnRequest
-		// requests, writes and bytes below a/.
+		// used is the expected requests, writes and bytes for the prefix a/.
 		used [3]uint64
 	}{
 		"an update":           {&pb.TxnRequest{Success: ops(put("a/1")), Failure: ops(get)}, [3]uint64{1, 1, 5}},
@@ -147,9 +147,9 @@ func TestTransactionsCountTheirOperations(t *testing.T) {
 	}
 }
 
-// TestRequestsTakeTurns: one that gets no turn is refused with the reason, one that had it gives it
-// back, and what frees room needs none.
-func TestRequestsTakeTurns(t *testing.T) {
+// Fair queuing: an admitted request releases its turn, a rejected one gets the reason, and deletes
+// skip the queue.
+func TestFairQueuingOfRequests(t *testing.T) {
 	var full atomic.Bool
 	var done atomic.Int64
 	f := newFixture(t, func(c *Config) {

@@ -72,7 +72,7 @@ func TestListAPageOfShards(t *testing.T) {
 	require.Equal(t, codes.InvalidArgument, status.Code(err))
 }
 
-// BenchmarkList is what the console costs the member that it asks, besides what owners tell.
+// BenchmarkList measures the cost of the console's shard list, excluding the queries to owners.
 func BenchmarkList(b *testing.B) {
 	for name, body := range map[string]string{"all": `{}`, "page": `{"limit":150}`} {
 		b.Run(name, func(b *testing.B) {

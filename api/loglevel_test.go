@@ -93,7 +93,7 @@ func TestOnlyRootChangesTheLogLevel(t *testing.T) {
 	require.Equal(t, 200, put("Bearer "+token("root"), "debug"))
 	require.Equal(t, zap.DebugLevel, level.Level())
 
-	// Without a sequencer the log is needed most.
+	// Root can change the log level even without a sequencer, which is when logs matter most.
 	known := token("root")
 	users.cut.Store(true)
 	require.Equal(t, 200, put(known, "error"))

@@ -166,7 +166,8 @@ type unaryCall struct {
 	holds  feature.Memory
 	ctx    context.Context
 	dec    func(any) error
-	// charged is the call's part of the sessions. request and response may be nil.
+	// charged is the number of bytes that the call has charged to Budget.Sessions. request and
+	// response are its reservations, and may be nil.
 	charged           int64
 	request, response *room.Answer
 }
@@ -196,7 +197,8 @@ func (c *unaryCall) receive(req any) error {
 	case c.holds == feature.HoldsList:
 		c.response, err = m.reserve(c.ctx, m.responses, listBytes)
 	case m.responses.Overdrawn() && !remote.IsAdministrator(c.ctx):
-		// Responses that could not be refused have piled up. Waiting evicts their clients.
+		// Responses that could not be rejected have exceeded the budget. Waiting for a reservation
+		// triggers the eviction of clients that do not read.
 		var turn *room.Answer
 		if turn, err = m.reserve(c.ctx, m.responses, chunkBytes); err == nil {
 			turn.Release()
@@ -247,9 +249,9 @@ func (c *unaryCall) decode(req any) error {
 	return err
 }
 
-// respond makes a response hold memory until it is written. Large responses of the KV service do so
-// already. Small responses are charged in bulk: a response that completes a step of a connection
-// holds the memory for the whole step.
+// respond charges a response's memory until it is written. Large KV responses are already charged.
+// Small responses are summed per connection, and the one that takes the sum to room.Step is charged
+// for all of them.
 func (c *unaryCall) respond(resp any) any {
 	reply, _ := resp.(*codec.Reply)
 	if reply != nil && reply.Sent != nil {
@@ -257,7 +259,7 @@ func (c *unaryCall) respond(resp any) any {
 	}
 	size := int64(messageSize(resp)) + responseOverhead
 	switch conn := connOf(c.ctx); {
-	case size >= room.Step && reply != nil: // held by a request to the gateway
+	case size >= room.Step && reply != nil: // the JSON gateway's HTTP request holds it
 		return resp
 	case size >= room.Step:
 		size *= 2 // the message and its encoding

@@ -175,7 +175,7 @@ func TestGatewayIsChargedForItsCopies(t *testing.T) {
 	code, body := list(4)
 	require.Equal(t, http.StatusOK, code)
 	require.Greater(t, len(body), 1<<20)
-	code, body = list(12) // fits by gRPC
+	code, body = list(12) // would fit over plain gRPC
 	require.Equal(t, http.StatusTooManyRequests, code)
 	require.Contains(t, string(body), "response is too large")
 

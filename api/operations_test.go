@@ -66,7 +66,7 @@ func TestOperations(t *testing.T) {
 	}
 }
 
-// TestVersionsAreShown: who runs what, to clients of the admin service and on the page.
+// The admin service reports each member's version, and /version reports this member's.
 func TestVersionsAreShown(t *testing.T) {
 	f := newFixture(t, func(c *Config) {
 		c.Level = func() version.Level { return version.Level1 }

@@ -12,9 +12,9 @@ import (
 	"github.com/kvd-io/kvd/console"
 )
 
-// TestPagesOfOtherOrigins: with the default of --cors any page may use etcd's routes, and none but
-// our own what is kvd's.
-func TestPagesOfOtherOrigins(t *testing.T) {
+// With the default --cors, any web page may call etcd's routes. kvd's own routes accept only the
+// same origin and origins that are listed explicitly.
+func TestCrossOriginRequests(t *testing.T) {
 	const evil, named = "https://evil.example", "https://ops.example"
 	for _, cors := range [][]string{{"*"}, nil, {"*", named}, {named}} {
 		f := newFixture(t, func(c *Config) { c.Gateway, c.Console, c.CORS = true, true, cors })
@@ -29,7 +29,7 @@ func TestPagesOfOtherOrigins(t *testing.T) {
 			{200, nil}, // curl, and programs
 			{200, []string{"Sec-Fetch-Site", "same-origin", "Origin", "http://" + f.addr}},
 			{200, []string{"Sec-Fetch-Site", "none"}},
-			{200, []string{"Origin", "http://" + f.addr}}, // browsers tell no more without TLS
+			{200, []string{"Origin", "http://" + f.addr}}, // no Sec-Fetch-Site without TLS
 			{200, []string{"Origin", "http://proxy.example", console.PageHeader, "page"}},
 			{403, []string{"Origin", evil}},
 			{403, []string{"Origin", "null"}},
@@ -76,7 +76,8 @@ func TestPagesOfOtherOrigins(t *testing.T) {
 			}
 		}
 
-		// A link may lead to the console, and a websocket is a call although it begins with a GET.
+		// Cross-site links to the console work. A WebSocket counts as a call, although it starts
+		// with a GET.
 		r, err := http.NewRequest(http.MethodGet, "http://"+f.addr+"/console/", nil)
 		require.NoError(t, err)
 		r.Header.Set("Sec-Fetch-Site", "cross-site")
@@ -94,8 +95,8 @@ func TestPagesOfOtherOrigins(t *testing.T) {
 	}
 }
 
-// TestPagesOfOtherOriginsCallNoGRPC: over HTTP/2 a script could write a call of gRPC by itself.
-func TestPagesOfOtherOriginsCallNoGRPC(t *testing.T) {
+// The origin check also covers gRPC, because a script can craft a gRPC call over HTTP/2.
+func TestCrossOriginGRPCIsRejected(t *testing.T) {
 	cert, pool := certificate(t, "server")
 	f := newFixture(t, func(c *Config) {
 		c.Ports[0].Secure, c.CORS = true, []string{"*"}

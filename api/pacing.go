@@ -24,15 +24,16 @@ const (
 	scanWork  = 2
 )
 
-// pacing keeps one request for keys to the tenant's share of bulk work.
+// pacing throttles one KV request to the tenant's share of bulk work (package bulk).
 type pacing struct {
 	bucket *bulk.Bucket
-	// done is set while the request has the tenant's turn, and written while it is a large write.
+	// done releases the tenant's turn, and written ends a large write. Each is nil until acquired.
 	done, written func()
 	// began is when a tenant's request began, and large is set once it has been charged.
 	began time.Time
 	large bool
-	// A request that reads ranges is either scanning without a turn, or crowded by others.
+	// For a request that reads ranges, scanning is set if it got one of the tenant's scan slots,
+	// and crowded if all slots were taken.
 	scanning, crowded bool
 }
 
@@ -115,8 +116,8 @@ func (p *pacing) end() {
 	}
 }
 
-// payBulk waits for the tenant's share of bulk work outside of requests for keys. Administrators of
-// the host cluster do not wait, so that backups are not delayed.
+// payBulk waits for the tenant's share of bulk work, for work other than unary KV requests.
+// Administrators of the host cluster do not wait, so that backups are not delayed.
 func payBulk(ctx context.Context, b *bulk.Bucket, work int64) error {
 	if remote.IsAdministrator(ctx) {
 		return nil

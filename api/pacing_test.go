@@ -47,6 +47,6 @@ func TestOnlyLargeRequestsArePaced(t *testing.T) {
 		require.NoError(t, err)
 		require.Greater(t, took, time.Second, "a large response")
 		require.Zero(t, s.room.Stats().Bytes)
-		pause.For(t.Context(), time.Minute) // the timers end
+		pause.For(t.Context(), time.Minute) // let the timers expire
 	})
 }

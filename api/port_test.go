@@ -73,7 +73,7 @@ func TestSecurePort(t *testing.T) {
 	_, err = proxy.Put(context.Background(), "k", string(make([]byte, 3<<20)))
 	require.Equal(t, codes.ResourceExhausted, status.Code(err), "the limits are the same")
 
-	// Others speak HTTP/1.1, and old tools do not say what they speak.
+	// Other clients offer only HTTP/1.1, and old tools do not use ALPN at all.
 	for _, protos := range [][]string{{"http/1.1"}, nil} {
 		config := secure()
 		config.NextProtos = protos
@@ -86,7 +86,7 @@ func TestSecurePort(t *testing.T) {
 		require.Contains(t, string(answer), "200 OK", "%v", protos)
 		require.NoError(t, conn.Close())
 	}
-	// gRPC without ALPN shows by its first bytes.
+	// Without ALPN, gRPC is recognized by the connection's first bytes.
 	raw, err := grpc.NewClient("passthrough:///x", grpc.WithTransportCredentials(noALPN{secure()}),
 		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) {
 			return (&net.Dialer{}).DialContext(ctx, "tcp", f.addr)
@@ -96,7 +96,7 @@ func TestSecurePort(t *testing.T) {
 	_, err = pb.NewKVClient(raw).Range(context.Background(), &pb.RangeRequest{Key: []byte("k")})
 	require.NoError(t, err)
 
-	// Without a certificate nobody gets in.
+	// A client without a certificate is rejected.
 	stranger := secure()
 	stranger.Certificates = nil
 	conn, err := tls.Dial("tcp", f.addr, stranger)
@@ -129,7 +129,7 @@ func (c noALPN) Info() credentials.ProtocolInfo {
 func (c noALPN) Clone() credentials.TransportCredentials { return c }
 func (c noALPN) OverrideServerName(string) error         { return nil }
 
-// TestStopWaitsForWebCalls: a call that came to the HTTP server is finished like any other.
+// Stop also waits for gRPC calls that arrived through the HTTP server.
 func TestStopWaitsForWebCalls(t *testing.T) {
 	cert, pool := certificate(t, "server")
 	f := newFixture(t, func(c *Config) {
@@ -168,8 +168,8 @@ func TestStopWaitsForWebCalls(t *testing.T) {
 	<-stopped
 }
 
-// TestPortForEither: one port takes connections with TLS and without.
-func TestPortForEither(t *testing.T) {
+// One port can accept both TLS and plaintext connections.
+func TestPortAcceptsTLSAndPlaintext(t *testing.T) {
 	cert, pool := certificate(t, "server")
 	f := newFixture(t, func(c *Config) {
 		c.Ports[0].Secure, c.Ports[0].Plain = true, true
@@ -194,7 +194,7 @@ func TestPortForEither(t *testing.T) {
 	}
 }
 
-func TestPortsOfTheirOwn(t *testing.T) {
+func TestSeparateGRPCHTTPAndMetricsPorts(t *testing.T) {
 	grpcOnly, httpOnly, metrics := closedListener(t), closedListener(t), closedListener(t)
 	f := newFixture(t, func(c *Config) {
 		_ = c.Ports[0].Close()
@@ -222,7 +222,7 @@ func TestPortsOfTheirOwn(t *testing.T) {
 	require.NotNil(t, f.server)
 }
 
-// TestSilentAndGarbageConnections do not disturb others, nor the stop.
+// Idle connections and garbage input affect neither other clients nor a shutdown.
 func TestSilentAndGarbageConnections(t *testing.T) {
 	f := newFixture(t, nil)
 	silent, err := net.Dial("tcp", f.addr)

@@ -16,7 +16,7 @@ import (
 	"github.com/kvd-io/kvd/proto/servedby"
 )
 
-func TestWhoAsksLearnsWhoServed(t *testing.T) {
+func TestServedByTrailer(t *testing.T) {
 	f := newFixture(t, nil)
 	kv := pb.NewKVClient(f.client.ActiveConnection())
 	put := func(asks bool) *kvdpb.ServedBy {
@@ -50,7 +50,7 @@ func TestWhoAsksLearnsWhoServed(t *testing.T) {
 	}
 }
 
-func TestCommonKeys(t *testing.T) {
+func TestKeyRangeIntersection(t *testing.T) {
 	for _, c := range [][6]string{
 		{"", "", "", "", "", ""},
 		{"b", "m", "", "", "b", "m"},

@@ -39,7 +39,7 @@ func TestRequestsAndHeaders(t *testing.T) {
 		require.Equal(t, uint64(42), h.RaftTerm)
 		require.Equal(t, rev, h.Revision)
 	}
-	for i := range 4 { // both kinds of answers of the fake
+	for i := range 4 { // the fake alternates between messages and encoded bodies
 		value := strings.Repeat("v", 1+i*3000)
 		p, err := f.client.Put(ctx, "k", value)
 		require.NoError(t, err)
@@ -67,7 +67,7 @@ func TestRequestsAndHeaders(t *testing.T) {
 	head(c.Header, 7)
 }
 
-func TestChecksAreEtcds(t *testing.T) {
+func TestRequestValidationMatchesEtcd(t *testing.T) {
 	f := newFixture(t, func(c *Config) { c.MaxRequestBytes, c.MaxTxnOps = 1000, 2 })
 	ctx := context.Background()
 	kv := pb.NewKVClient(f.client.ActiveConnection())
@@ -140,9 +140,9 @@ func TestWatch(t *testing.T) {
 	f.hub.Opened(1, d, 1, 1)
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
-	// A watch is in memory's reach a moment after the client hears that it is created.
-	// What is applied before is read from disk, which the fixture has not, unless
-	// another watch made memory keep it: one that was created before on this stream.
+	// A watch joins its group shortly after the client sees "created". Events applied in between
+	// are read from disk, which the fixture lacks. An earlier watch on the same stream makes the
+	// hub keep them in memory.
 	require.True(t, (<-f.client.Watch(ctx, "other", clientv3.WithCreatedNotify())).Created)
 	events := f.client.Watch(ctx, "k", clientv3.WithPrefix(), clientv3.WithCreatedNotify())
 	created := <-events
@@ -180,7 +180,8 @@ func TestRequireLeader(t *testing.T) {
 	_, err = pb.NewKVClient(f.client.ActiveConnection()).Put(ctx, &pb.PutRequest{Key: []byte("a")})
 	require.Equal(t, rpctypes.ErrorDesc(rpctypes.ErrGRPCNoLeader), rpctypes.ErrorDesc(err))
 
-	// The stream has ended, so there has been none for long: what needs the others is refused, too.
+	// The stream has ended, so quorum counts as lost. Now all requests that need quorum are
+	// rejected.
 	kv, plain := pb.NewKVClient(f.client.ActiveConnection()), context.Background()
 	_, err = kv.Put(plain, &pb.PutRequest{Key: []byte("a")})
 	require.Equal(t, errNoMajority.Error(), err.Error())
@@ -208,9 +209,8 @@ func TestFeaturesLearnOfQuorum(t *testing.T) {
 	require.False(t, <-lost)
 }
 
-// What is under way when the majority is lost ends, and says that its fate is unknown; who waits
-// for a lock goes on waiting.
-func TestMajorityLostMeanwhile(t *testing.T) {
+// When quorum is lost, calls in progress fail with an unknown outcome. Lock waiters keep waiting.
+func TestQuorumLossCancelsPendingCalls(t *testing.T) {
 	cluster := &fakeCluster{leader: 5}
 	g := newGate(cluster, nil)
 	began, block := make(chan struct{}), make(chan struct{})
@@ -316,7 +316,7 @@ func TestShardAdmin(t *testing.T) {
 	require.Equal(t, "m", string(halves.Right.Start))
 }
 
-func TestPages(t *testing.T) {
+func TestHTTPEndpoints(t *testing.T) {
 	f := newFixture(t, func(c *Config) { c.EnablePprof = true })
 	get := func(path string) (int, string) {
 		t.Helper()
@@ -388,7 +388,7 @@ func TestStopWaitsForRequests(t *testing.T) {
 	<-stopped
 }
 
-// TestStopEndsWatches: they go on at another member, and hold nobody up who waits for requests.
+// Stop ends watches immediately, with an error that makes clients resume on another member.
 func TestStopEndsWatches(t *testing.T) {
 	f := newFixture(t, nil)
 	f.openWatch()

@@ -15,9 +15,9 @@ import (
 	"github.com/kvd-io/kvd/backup/etcdfile"
 )
 
-// TestSnapshotIsNeverSilent: while the file is built the client gets what it begins with, for
-// twelve hours never less than a byte a minute, and in the end the whole file, each byte once.
-func TestSnapshotIsNeverSilent(t *testing.T) {
+// While the snapshot is being built, the client gets at least one byte per minute, for up to 12
+// hours. In the end it has received exactly the file.
+func TestSnapshotSendsBytesWhileBuilding(t *testing.T) {
 	page := etcdfile.FirstPage()
 	file := append(bytes.Clone(page), bytes.Repeat([]byte("rows"), snapshotChunk)...)
 	for _, took := range []time.Duration{0, time.Millisecond, time.Minute, 12 * time.Hour, 100 * time.Hour} {

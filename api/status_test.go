@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestWorkIsSummedUp(t *testing.T) {
+func TestRequestTotals(t *testing.T) {
 	f := newFixture(t, nil)
 	ctx := context.Background()
 	for range 3 {

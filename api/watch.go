@@ -29,7 +29,7 @@ type watchServer struct {
 	// streams is nil on a server without authentication.
 	streams *guardedStreams
 	// stopping, which may be nil, ends the streams early in a shutdown, so that clients resume them
-	// on other members while this member can still feed those.
+	// on other members while this member is still running.
 	stopping context.Context
 	// admit is Tenancy.AdmitWatch.
 	admit func() error

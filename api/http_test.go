@@ -82,7 +82,7 @@ func TestLearnersAreNotReady(t *testing.T) {
 	require.Equal(t, 200, code)
 }
 
-// TestReadinessWaitsForReplicas: and whoever is alive is told by the process alone.
+// /readyz fails until the replicas have caught up. /livez depends only on the local process.
 func TestReadinessWaitsForReplicas(t *testing.T) {
 	lacks, stuck := errors.New("the replica of shard 7 has not caught up"), error(nil)
 	f := newFixture(t, func(c *Config) {

@@ -23,7 +23,7 @@ import (
 	"github.com/kvd-io/kvd/router"
 )
 
-// longLists answers a range with as many values of a quarter of a megabyte as its limit says.
+// longLists responds to a range with Limit values of 256 KiB each.
 type longLists struct{ *fakeRouter }
 
 func (l longLists) Do(ctx context.Context, req proto.Message, raw []byte) (router.Response, error) {
@@ -43,7 +43,7 @@ func (l longLists) Do(ctx context.Context, req proto.Message, raw []byte) (route
 	return router.Response{Message: m, Revision: 1}, nil
 }
 
-func TestLongAnswersShareTheirRoom(t *testing.T) {
+func TestLargeResponsesShareMemoryBudget(t *testing.T) {
 	f := newFixture(t, func(c *Config) {
 		c.Router, c.AnswerBytes = longLists{c.Router.(*fakeRouter)}, 8<<20
 	})
