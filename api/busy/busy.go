@@ -41,7 +41,8 @@ type Sampler struct {
 	// request.
 	User func(ctx context.Context) string
 
-	// A request is sampled if its random number has no bit of mask. It represents mask+1 requests.
+	// A request is sampled if a random number ANDed with mask is zero. Each sample therefore
+	// represents mask+1 requests.
 	mask atomic.Uint32
 
 	mu struct {
@@ -53,7 +54,8 @@ type Sampler struct {
 	}
 }
 
-// rates are reads and writes, counted since the last tick, and a second before.
+// rates holds pairs of reads and writes: now has the counts since the last tick, and before the
+// smoothed rates per second as of that tick.
 type rates struct{ now, before [2]float64 }
 
 func (r *rates) weight() float64 { return r.now[0] + r.now[1] + r.before[0] + r.before[1] }

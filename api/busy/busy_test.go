@@ -106,8 +106,8 @@ func BenchmarkNote(b *testing.B) {
 	}
 }
 
-// BenchmarkCounters is what a request pays for all that is remembered of it, on a member that has a
-// hundred thousand a second.
+// BenchmarkCounters measures the cost per request of sampling and heat recording, at 100,000
+// requests per second.
 func BenchmarkCounters(b *testing.B) {
 	ctx, cancel := context.WithCancel(b.Context())
 	defer cancel()

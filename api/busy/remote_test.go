@@ -23,7 +23,7 @@ func TestRemote(t *testing.T) {
 	}{
 		{t.Context(), "", ""},
 		{from(tcp), "10.0.0.7:4711", "10.0.0.7"},
-		{from(tcp, "x-forwarded-for", "6.6.6.6"), "10.0.0.7:4711", "10.0.0.7"}, // anybody can say so
+		{from(tcp, "x-forwarded-for", "6.6.6.6"), "10.0.0.7:4711", "10.0.0.7"}, // the header is not trusted
 		{from(&net.UnixAddr{Name: "/run/kvd.sock", Net: "unix"}), "unix socket", "unix socket"},
 		{from(inside), "JSON gateway", "JSON gateway"},
 		{from(inside, "x-forwarded-for", "10.0.0.8"), "10.0.0.8", "10.0.0.8"},
