@@ -56,9 +56,9 @@ func DeleteRange(r *pb.DeleteRangeRequest) error {
 	return nil
 }
 
-// Txn checks a transaction of at most maxOps operations: at each level the
-// largest of compares, success and failure counts, and nested levels share what
-// is left.
+// Txn checks a transaction. As in etcd, its size is the length of the longest of its compare,
+// success and failure lists, and must not exceed maxOps. Each nested transaction may use the
+// remainder.
 func Txn(r *pb.TxnRequest, maxOps int) error {
 	if err := txnOps(r, maxOps); err != nil {
 		return err

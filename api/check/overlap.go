@@ -93,8 +93,8 @@ func (s *intervals) add(key, rangeEnd []byte) {
 	case len(rangeEnd) == 0:
 		iv.end = append(bytes.Clone(key), 0)
 	case bytes.Compare(rangeEnd, key) <= 0:
-		// So is the range to the end of the key space, whose end is a zero byte: "delete everything
-		// and put again" is no overlap in etcd.
+		// Ignore an empty range. etcd treats the range end "\x00" (all remaining keys) the same way
+		// here, so deleting everything and then putting a key is not an overlap.
 		return
 	}
 	s.push([]interval{iv})
