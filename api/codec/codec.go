@@ -35,8 +35,8 @@ type Request struct {
 	Raw     []byte
 }
 
-// Reply is a KV response: a header, and either a message, whose own header is
-// left out, or the encoding of one that has none.
+// Reply is a KV response. It consists of Header and either Message, whose own header is ignored, or
+// Body, an encoded message without a header.
 type Reply struct {
 	Header  pb.ResponseHeader
 	Message proto.Message
@@ -63,12 +63,12 @@ type Tracked struct {
 type Watch struct {
 	// Envelope is copied.
 	Envelope []byte
-	// Events are referred to until they are written.
+	// Events are not copied, and must not be modified until they are written.
 	Events [][]byte
 }
 
-// joinBelow is the size up to which a body is copied behind its header, which is
-// cheaper than a buffer of its own.
+// joinBelow is the size up to which a body is copied into the header's buffer, which is cheaper
+// than sending a second buffer.
 const joinBelow = 4 << 10
 
 // longReply is the size from which a range response is encoded in pieces.

@@ -128,7 +128,7 @@ func TestRequestKeepsItsBytes(t *testing.T) {
 			require.NoError(t, Codec{}.Unmarshal(data, req), name)
 			plain := &pb.PutRequest{}
 			require.NoError(t, Codec{}.Unmarshal(data, plain), name)
-			// gRPC takes its buffers back; somebody else writes to them.
+			// Simulate gRPC reusing the buffers for other data.
 			data.Free()
 			for range 8 {
 				b := pool.Get(len(raw))
