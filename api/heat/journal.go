@@ -19,7 +19,8 @@ import (
 )
 
 const (
-	// maxRecord bounds a step, packed and unpacked. One with the longest keys takes a tenth of it.
+	// maxRecord limits the size of a record, both compressed and uncompressed. A step with the
+	// longest keys takes a tenth of it.
 	maxRecord = 1 << 20
 	// maxAdded is how many steps are appended before the file is rewritten without the merged ones.
 	// A full history has 800 steps.
@@ -28,8 +29,8 @@ const (
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// journal keeps steps in a file: each is a record, the oldest first. A record is its length, its
-// checksum, both of four bytes, and a packed kvdpb.HeatStep.
+// journal stores steps in a file, one record each, oldest first. A record is a 4-byte length, a
+// 4-byte checksum and a compressed kvdpb.HeatStep.
 type journal struct {
 	path string
 	file *os.File
@@ -154,7 +155,7 @@ func (j *journal) close() {
 	}
 }
 
-// pack makes a record.
+// pack encodes a step as a record.
 func (j *journal) pack(c column, tier int) []byte {
 	step := &kvdpb.HeatStep{From: c.from.UnixNano(), To: c.to.UnixNano(), Tier: uint32(tier), Pace: c.pace}
 	for _, s := range c.spots {
@@ -170,7 +171,7 @@ func (j *journal) pack(c column, tier int) []byte {
 	// Marshaling our own message and writing to memory cannot fail.
 	plain, _ := proto.Marshal(step)
 	record := bytes.NewBuffer(make([]byte, 8, 1024))
-	if j.packer == nil { // it is large
+	if j.packer == nil { // allocated on first use, because it is large
 		j.packer, _ = flate.NewWriter(nil, flate.BestSpeed)
 	}
 	j.packer.Reset(record)

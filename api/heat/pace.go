@@ -20,7 +20,8 @@ func (r *Recorder) work() *kvdpb.Work {
 	return r.sums()
 }
 
-// between returns the totals of a step, except for those that the spots provide.
+// between returns the request counts of a step as the difference of two totals. It leaves Writes
+// unset, because writes are estimated from the spots.
 func between(before, after *kvdpb.Work, took time.Duration) *kvdpb.PaceStep {
 	if after == nil {
 		return nil
@@ -28,7 +29,7 @@ func between(before, after *kvdpb.Work, took time.Duration) *kvdpb.PaceStep {
 	step := &kvdpb.PaceStep{Seconds: took.Seconds(), Failed: float64(after.Failed - before.GetFailed())}
 	shorter, limit := uint64(0), int64(0)
 	for i, d := range after.Durations {
-		if d.Micros > 0 { // what took longer than the longest limit counts there
+		if d.Micros > 0 { // the overflow bucket uses the last finite bound
 			limit = d.Micros
 		}
 		upTo := d.Requests
@@ -50,7 +51,7 @@ type Pace struct {
 	byLimit map[int64]float64
 }
 
-// Add counts a part of a step.
+// Add adds a step's counts, scaled by the fraction part.
 func (p *Pace) Add(s *kvdpb.PaceStep, part float64) {
 	if s == nil || part <= 0 {
 		return

@@ -37,10 +37,10 @@ func paces(r *Recorder, now time.Time, seconds, columns uint32) []Pace {
 	return all
 }
 
-// TestPace: how many requests there were, how long they took and how many failed is known by the
-// minute, also after a restart, and thins out with time.
-func TestPace(t *testing.T) {
-	path, now := filepath.Join(t.TempDir(), "heat"), whole(time.Now(), time.Hour).Add(30*time.Second)
+// Request counts, latencies and failures are recorded per minute. They survive a restart and
+// downsampling.
+func TestRequestRateAndLatencyHistory(t *testing.T) {
+	path, now := filepath.Join(t.TempDir(), "heat"), roundDown(time.Now(), time.Hour).Add(30*time.Second)
 	start := func() (*Recorder, *counter) {
 		r, c := New(now), newCounter()
 		r.Count(c.sums)
@@ -96,7 +96,7 @@ func TestPace(t *testing.T) {
 	require.Greater(t, all[37].Quantile(0.99)+all[38].Quantile(0.99), 500_000.0, "a slow minute stays where it was")
 
 	for range 24 * 60 {
-		minute(r, c, time.Minute*5) // longer than any limit
+		minute(r, c, time.Minute*5) // above the largest bucket
 		now = now.Add(time.Minute)
 		r.flush(now, false)
 	}

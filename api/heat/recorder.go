@@ -17,12 +17,13 @@ const (
 	maxSpots = 96
 	// maxPresent is the number of ranges in the current step. maxFresh is how many samples are
 	// buffered between two flushes.
-	maxPresent  = 1024
-	maxFresh    = 8192
-	settleEvery = 5 * time.Second
+	maxPresent = 1024
+	maxFresh   = 8192
+	flushEvery = 5 * time.Second
 )
 
-// tier is a step length, and how many such steps are merged into one of the next tier.
+// tier is one resolution of the history: a step length, and how many steps are kept before the
+// oldest are merged into the next tier.
 type tier struct {
 	step time.Duration
 	keep int
@@ -49,12 +50,12 @@ type Recorder struct {
 		before *kvdpb.Work
 		// past are the steps that have ended, by tier, the oldest first.
 		past [][]column
-		// began is when the oldest step did.
+		// began is the start of the oldest step.
 		began time.Time
 	}
 }
 
-// column is a step of time.
+// column holds the requests of one time interval (a step). It is one column of the heat map.
 type column struct {
 	from, to time.Time
 	// spots are in the order of their keys.
@@ -89,7 +90,8 @@ func (r *Recorder) AddFrom(key []byte, write bool, weight float64, client Client
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	// This happens only until the sampler has adapted to a higher rate.
+	// Drop the sample if the buffer is full, which happens only until the sampler has adapted to a
+	// higher rate.
 	if len(r.mu.fresh) < maxFresh {
 		r.mu.fresh = append(r.mu.fresh, one)
 	}
@@ -112,13 +114,13 @@ func (r *Recorder) Run(ctx context.Context) {
 			return
 		case now := <-timer.C:
 			r.flush(now, false)
-			timer.Reset(settleEvery - now.Sub(whole(now, settleEvery)))
+			timer.Reset(flushEvery - now.Sub(roundDown(now, flushEvery)))
 		}
 	}
 }
 
-// whole rounds a time down to a multiple of a step, so that the steps of all members align.
-func whole(now time.Time, step time.Duration) time.Time {
+// roundDown rounds a time down to a multiple of a step, so that the steps of all members align.
+func roundDown(now time.Time, step time.Duration) time.Time {
 	return now.Add(-time.Duration(now.UnixNano()) % step)
 }
 
@@ -130,7 +132,7 @@ func (r *Recorder) flush(now time.Time, last bool) {
 	present, since, past, before := slices.Concat(r.mu.present, r.mu.moving), r.mu.since, r.mu.past, r.mu.before
 	r.mu.Unlock()
 	// A clock that is set back must not make a step endless.
-	if last || whole(now, tiers[0].step).After(since) || now.Sub(since) >= tiers[0].step {
+	if last || roundDown(now, tiers[0].step).After(since) || now.Sub(since) >= tiers[0].step {
 		after := r.work()
 		ended := column{from: since, to: now, spots: condensed(present), pace: between(before, after, now.Sub(since))}
 		past = advance(past, ended)
@@ -146,7 +148,8 @@ func (r *Recorder) flush(now time.Time, last bool) {
 	r.mu.moving, r.mu.present, r.mu.since, r.mu.past, r.mu.before = nil, present, since, past, before
 }
 
-// advance adds a step to the past, and joins old ones.
+// advance returns past with a completed step added. If a tier overflows, its oldest steps are
+// merged into the next tier, or dropped from the last one.
 func advance(past [][]column, c column) [][]column {
 	past = slices.Clone(past)
 	past[0] = append(slices.Clip(past[0]), c)
@@ -158,15 +161,15 @@ func advance(past [][]column, c column) [][]column {
 			past[i] = slices.Clone(past[i][1:])
 			break
 		}
-		n := unbroken(past[i][:tiers[i+1].step/tiers[i].step], tiers[i].step)
+		n := contiguousSteps(past[i][:tiers[i+1].step/tiers[i].step], tiers[i].step)
 		past[i+1] = append(slices.Clip(past[i+1]), join(past[i][:n]))
 		past[i] = slices.Clone(past[i][n:])
 	}
 	return past
 }
 
-// unbroken counts the steps before the first gap, during which the member was not running.
-func unbroken(all []column, step time.Duration) int {
+// contiguousSteps counts the steps before the first gap, during which the member was not running.
+func contiguousSteps(all []column, step time.Duration) int {
 	for i := 1; i < len(all); i++ {
 		if all[i].from.Sub(all[i-1].to) > step {
 			return i
@@ -175,7 +178,7 @@ func unbroken(all []column, step time.Duration) int {
 	return len(all)
 }
 
-// join makes one step of several.
+// join merges consecutive steps into one.
 func join(all []column) column {
 	one := column{from: all[0].from, to: all[len(all)-1].to}
 	var spots []spot
@@ -209,7 +212,7 @@ func borders(end time.Time, step time.Duration, n int) []time.Time {
 	if n == 1 {
 		return all
 	}
-	newest := whole(end, step)
+	newest := roundDown(end, step)
 	if end.Sub(newest) < step/6 {
 		newest = newest.Add(-step)
 	}
@@ -219,7 +222,7 @@ func borders(end time.Time, step time.Duration, n int) []time.Time {
 	return all
 }
 
-// part is how much of a step lies in a time.
+// part returns the fraction of the step that falls between from and to.
 func (c *column) part(from, to time.Time) float64 {
 	if c.from.After(from) {
 		from = c.from

@@ -26,7 +26,7 @@ func report(r *Recorder, now time.Time, seconds, columns uint32) (*kvdpb.HeatRep
 }
 
 func TestHotKeysStandOut(t *testing.T) {
-	begin := time.Unix(1_000_000_000, 0) // it ends within a step of half a minute
+	begin := time.Unix(1_000_000_000, 0) // the 20 s below fall within one 30 s step
 	r := New(begin)
 	random := rand.New(rand.NewPCG(1, 1))
 	for i := range 4000 {
@@ -60,9 +60,8 @@ func TestHotKeysStandOut(t *testing.T) {
 	require.InEpsilon(t, 600, sum, 0.5)
 }
 
-// TestTimeThinsOut: two weeks and more are kept in a bounded number of steps, and what happened is
-// found where it happened.
-func TestTimeThinsOut(t *testing.T) {
+// Downsampling keeps two weeks of history in a bounded number of steps, and preserves the rates.
+func TestOldHistoryIsDownsampled(t *testing.T) {
 	begin := time.Now()
 	r, now := New(begin), begin
 	for minute := range 15 * 24 * 60 {
@@ -78,13 +77,13 @@ func TestTimeThinsOut(t *testing.T) {
 	require.Less(t, total, 1000)
 	for _, c := range []struct{ seconds, columns uint32 }{{3600, 60}, {24 * 3600, 24}, {13 * 24 * 3600, 26}} {
 		_, sums := report(r, now, c.seconds, c.columns)
-		for i, sum := range sums[:len(sums)-1] { // the newest has another length
+		for i, sum := range sums[:len(sums)-1] { // the newest column has a different length
 			require.InEpsilon(t, c.seconds/c.columns, sum, 0.1, "%d of %v", i, c)
 		}
 	}
 }
 
-// TestClientsOfARange: who was busy is known for a range of keys and for a time that has passed.
+// A report names the busiest clients for a key range and a past time interval.
 func TestClientsOfARange(t *testing.T) {
 	begin := time.Now()
 	r, now := New(begin), begin
@@ -141,8 +140,8 @@ func BenchmarkAdd(b *testing.B) {
 	}
 }
 
-// TestPeakStandsStill: a peak has one height and one column, whenever it is looked at.
-func TestPeakStandsStill(t *testing.T) {
+// A peak keeps its height, whenever the report is requested.
+func TestPeakHeightIsStable(t *testing.T) {
 	begin := time.Unix(1_000_000_020, 0)
 	r := New(begin)
 	r.Add([]byte("k"), true, 600)
@@ -155,11 +154,11 @@ func TestPeakStandsStill(t *testing.T) {
 	}
 }
 
-// TestKept: what was recorded is there after a restart, also where the end of the file is damaged,
-// and the file does not grow for ever.
-func TestKept(t *testing.T) {
+// The history survives a restart, even if the end of the file is corrupt, and the file's size is
+// bounded.
+func TestHistorySurvivesRestart(t *testing.T) {
 	// Shortly after a whole minute the newest column has the minute before, too.
-	path, now := filepath.Join(t.TempDir(), "heat"), whole(time.Now(), time.Minute).Add(-20*24*time.Hour+30*time.Second)
+	path, now := filepath.Join(t.TempDir(), "heat"), roundDown(time.Now(), time.Minute).Add(-20*24*time.Hour+30*time.Second)
 	run := func(minutes int, damage func([]byte) []byte) (found []float64) {
 		if content, err := os.ReadFile(path); err == nil && damage != nil {
 			require.NoError(t, os.WriteFile(path, damage(content), 0o600))

@@ -9,14 +9,14 @@ import (
 type spot struct {
 	first, last   string
 	reads, writes float64
-	// clients are those that had the most of them.
+	// clients are the clients that sent the most of these requests.
 	clients []share
 }
 
 func (s *spot) weight() float64 { return s.reads + s.writes }
 
-// condense puts spots in order and joins neighbours until there are no more than limit. Those with
-// many requests stay alone. The spots given may be changed.
+// condense sorts spots and merges neighbors until at most limit remain. Hot spots stay separate. It
+// may modify its argument.
 func condense(spots []spot, limit int) []spot {
 	slices.SortFunc(spots, func(a, b spot) int {
 		return cmp.Or(cmp.Compare(a.first, b.first), cmp.Compare(a.last, b.last))
@@ -34,8 +34,8 @@ func condense(spots []spot, limit int) []spot {
 	if len(merged) <= limit {
 		return slices.Clip(merged)
 	}
-	// Two neighbours have more than a share together, or else are joined: so there are less than
-	// twice as many spots as shares.
+	// Merge neighbors while their combined weight is at most share. Every remaining pair then
+	// weighs more than share, which leaves about limit spots at most.
 	share := 2 * sum / float64(limit)
 	kept := make([]spot, 0, limit)
 	for _, s := range merged {
