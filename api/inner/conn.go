@@ -97,7 +97,7 @@ func (c *Conn) as(ctx context.Context) context.Context {
 	return peer.NewContext(ctx, p)
 }
 
-// Invoke implements grpc.ClientConnInterface. Options of calls mean nothing here.
+// Invoke implements grpc.ClientConnInterface. It ignores call options.
 func (c *Conn) Invoke(ctx context.Context, name string, args, reply any, _ ...grpc.CallOption) error {
 	s := c.services
 	m, ok := s.methods[name]

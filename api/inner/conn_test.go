@@ -23,7 +23,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// fakeServer tells who called it.
+// fakeServer reports the identity of its callers.
 type fakeServer struct {
 	pb.UnimplementedLeaseServer
 	pb.UnimplementedWatchServer
@@ -104,9 +104,9 @@ func newWorld() *world {
 	return w
 }
 
-func TestCallsComeFromTheCaller(t *testing.T) {
+func TestCallsUseClientIdentity(t *testing.T) {
 	w := newWorld()
-	// A context with another identity does not help.
+	// The identity in the call's own context is ignored.
 	ctx := metadata.NewIncomingContext(context.Background(), metadata.Pairs("token", "root"))
 	req := &pb.LeaseRevokeRequest{ID: 7}
 	resp, err := pb.NewLeaseClient(w.conn).LeaseRevoke(ctx, req)
@@ -128,13 +128,13 @@ func TestCallsComeFromTheCaller(t *testing.T) {
 		"first /etcdserverpb.Lease/LeaseRevoke by alice at home", "second /etcdserverpb.Lease/LeaseRevoke by alice at home",
 		"first /etcdserverpb.Watch/Watch by alice at home", "second /etcdserverpb.Watch/Watch by alice at home",
 	}, w.seen)
-	// A caller without identity gives none.
+	// Calls on behalf of an anonymous client stay anonymous.
 	_, err = pb.NewLeaseClient(w.conn.services.As(context.Background())).LeaseRevoke(ctx, req)
 	require.NoError(t, err)
 	require.Contains(t, w.seen[len(w.seen)-1], "by nobody")
 }
 
-func TestErrorsAreThoseOfTheNetwork(t *testing.T) {
+func TestErrorsMatchNetworkGRPC(t *testing.T) {
 	w := newWorld()
 	leases := pb.NewLeaseClient(w.conn)
 	for _, c := range []struct {
