@@ -33,7 +33,8 @@ func (l *Limiter) Payer(user func() string) Payer {
 	return p
 }
 
-// Charge adds what a request does with a key. Without a key it concerns only limits for all keys.
+// Charge adds amount to the bill for every limit that matches the key and the user. An empty key
+// matches only limits without a prefix.
 func (p Payer) Charge(b Bill, key []byte, amount Amount) Bill {
 	if p.table == nil {
 		return b
@@ -132,7 +133,7 @@ func (b Bill) exceeded(at *lane) error {
 			}
 		}
 	}
-	return nil // the lane is one of the bill's
+	return nil // unreachable: the lane always belongs to the bill
 }
 
 // Error returns the message for the client.

@@ -14,7 +14,7 @@ const forgetAfter = 2 * time.Second
 
 // Division divides limits among the members by demand. It is not safe for concurrent use.
 type Division struct {
-	// claims are by limit and member.
+	// claims holds the reported demands, by limit name and then by member ID.
 	claims map[string]map[uint64]claim
 	swept  time.Time
 }

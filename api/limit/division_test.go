@@ -10,9 +10,9 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// poured is Divide by somebody who pours drops: each goes to who has least and still needs more,
-// and once nobody does, all get as many.
-func poured(amount float64, needs []float64) []float64 {
+// divideNaively is a naive reference for Divide. It gives small increments to the unsatisfied
+// member with the smallest share, and splits any remainder equally.
+func divideNaively(amount float64, needs []float64) []float64 {
 	const drop = 0.01
 	shares := make([]float64, len(needs))
 	for ; amount > 0; amount -= drop {
@@ -33,7 +33,7 @@ func poured(amount float64, needs []float64) []float64 {
 	return shares
 }
 
-func TestDivideAgainstDrops(t *testing.T) {
+func TestDivideMatchesModel(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	for range 300 {
 		needs := make([]float64, 1+random.IntN(6))
@@ -46,11 +46,11 @@ func TestDivideAgainstDrops(t *testing.T) {
 			sum += s
 		}
 		require.InDelta(t, amount, sum, 1e-6)
-		require.InDeltaSlice(t, poured(amount, needs), shares, 0.05, "%v among %v", amount, needs)
+		require.InDeltaSlice(t, divideNaively(amount, needs), shares, 0.05, "%v among %v", amount, needs)
 	}
 }
 
-func TestDivisionForgets(t *testing.T) {
+func TestDivisionExpiresStaleDemand(t *testing.T) {
 	var d Division
 	now := time.Unix(1000, 0)
 	l := &kvdpb.Limit{Name: "a", Writes: 90}

@@ -9,14 +9,15 @@ import (
 )
 
 const (
-	// maxPlaces limits the queue of a member, and maxLanePlaces that of one lane. A request takes
-	// one place, plus one for every placeBytes of its size.
+	// maxPlaces limits the queued requests of a member, and maxLanePlaces those of one lane. A
+	// request takes one place, plus one for every placeBytes of its size.
 	maxPlaces     = 8192
 	maxLanePlaces = 1024
 	placeBytes    = 16 << 10
 )
 
-// lane is one measure of a limit on this member, with its queue.
+// lane enforces one rate of a limit (requests, writes or bytes) on this member. It is a token
+// bucket with a FIFO queue.
 type lane struct {
 	// turn is held by the first waiter. Go wakes the others in order of arrival.
 	turn   chan struct{}
@@ -31,8 +32,8 @@ type lane struct {
 	used, waited, refused uint64
 	// returned is what was refunded. It is not counted when it is taken again, so that used never
 	// decreases.
-	returned float64
-	pace     pace
+	returned    float64
+	measurement measurement
 }
 
 // newLane returns a lane with a default share, which applies until the sequencer assigns one.

@@ -12,7 +12,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// Every is how often a member measures what its clients need, while they use limits.
+// Every is how often a member measures its clients' demand while any limit is in use.
 const Every = 250 * time.Millisecond
 
 // Patience is how long a request waits before it is rejected.
@@ -29,7 +29,7 @@ func allowed(l *kvdpb.Limit) Amount {
 	return Amount{float64(l.Requests), float64(l.Writes), float64(l.Bytes)}
 }
 
-// Limiter keeps the clients of one member to the member's shares of all limits.
+// Limiter enforces this member's share of each rate limit on its clients.
 type Limiter struct {
 	// table is nil while there are no limits.
 	table atomic.Pointer[table]
@@ -163,7 +163,7 @@ func (l *Limiter) Measure(now time.Time) (needs []*kvdpb.LimitAmount, rests bool
 	return needs, rests
 }
 
-// SetShares takes over the shares of this member.
+// SetShares applies the shares that the sequencer has assigned to this member.
 func (l *Limiter) SetShares(shares []*kvdpb.LimitAmount) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -195,12 +195,12 @@ func (l *Limiter) States() []*kvdpb.LimitState {
 	return states
 }
 
-// AmountOf reads a message.
+// AmountOf converts a protobuf message to an Amount.
 func AmountOf(m *kvdpb.LimitAmount) Amount {
 	return Amount{m.GetRequests(), m.GetWrites(), m.GetBytes()}
 }
 
-// Message writes a message about a limit.
+// Message converts the amount to a protobuf message for the named limit.
 func (a Amount) Message(name string) *kvdpb.LimitAmount {
 	return &kvdpb.LimitAmount{Name: name, Requests: a[kvdpb.LimitUse_REQUESTS], Writes: a[kvdpb.LimitUse_WRITES], Bytes: a[kvdpb.LimitUse_BYTES]}
 }

@@ -57,7 +57,7 @@ func TestWritesWaitAndReadsDoNot(t *testing.T) {
 	})
 }
 
-func TestWhoWaitsTooLongIsRefused(t *testing.T) {
+func TestQueuedRequestTimesOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := one(&kvdpb.Limit{Name: "a", Writes: 1}, &kvdpb.Limit{Name: "b", Requests: 1000})
 		require.NoError(t, enter(t.Context(), l, "x", Amount{1, 5, 0}), "a large one passes")
@@ -80,7 +80,7 @@ func TestWhoWaitsTooLongIsRefused(t *testing.T) {
 	})
 }
 
-func TestFewWait(t *testing.T) {
+func TestQueueIsBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := one(&kvdpb.Limit{Name: "a", Writes: 1})
 		require.NoError(t, enter(t.Context(), l, "x", write))
@@ -99,7 +99,7 @@ func TestFewWait(t *testing.T) {
 	})
 }
 
-func TestAnswersArePaidAfterwards(t *testing.T) {
+func TestResponseBytesDelayLaterRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := one(&kvdpb.Limit{Name: "a", Bytes: 1000})
 		bill := l.Payer(nil).Charge(nil, []byte("x"), read)
@@ -112,7 +112,7 @@ func TestAnswersArePaidAfterwards(t *testing.T) {
 	})
 }
 
-func TestLimitsChangeWhileTheyHold(t *testing.T) {
+func TestLimitChangeAppliesToQueuedRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := one(&kvdpb.Limit{Name: "a", Writes: 1})
 		require.NoError(t, enter(t.Context(), l, "x", Amount{1, 50, 0}))
@@ -129,7 +129,7 @@ func TestLimitsChangeWhileTheyHold(t *testing.T) {
 	})
 }
 
-// members are those of one cluster, whose shares one division makes.
+// members simulates a cluster whose limiters get their shares from one Division.
 type members struct {
 	sync.Mutex
 	all      []*Limiter
@@ -178,7 +178,7 @@ func (c *members) share(member uint64, needs []*kvdpb.LimitAmount) (shares []*kv
 	return shares
 }
 
-// clients write one after the other through a member for some time.
+// clients runs n concurrent writers against one member's limiter for the given duration.
 func clients(t *testing.T, l *Limiter, n int, key string, pause, during time.Duration) (written, refused int) {
 	ctx, cancel := context.WithTimeout(t.Context(), during)
 	defer cancel()
@@ -206,9 +206,9 @@ func TestALimitHoldsOverAllMembers(t *testing.T) {
 	const span = 20 * time.Second
 	for _, c := range []struct {
 		name string
-		// loud clients are at each member.
+		// loud is the number of busy clients on each member.
 		loud [3]int
-		// least and most are written in each second.
+		// least and most bound the expected writes per second.
 		least, most float64
 	}{
 		{"at one", [3]int{40, 0, 0}, 460, 540},
@@ -244,7 +244,7 @@ func TestALimitHoldsOverAllMembers(t *testing.T) {
 	}
 }
 
-func TestMembersGoOnWhileNobodyAnswers(t *testing.T) {
+func TestMembersKeepSharesWithoutSequencer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := cluster(t, 2, &kvdpb.Limit{Name: "a", Writes: 500})
 		clients(t, c.all[0], 20, "x", time.Millisecond, 5*time.Second)
@@ -256,7 +256,7 @@ func TestMembersGoOnWhileNobodyAnswers(t *testing.T) {
 	})
 }
 
-func TestRestComesBack(t *testing.T) {
+func TestLimiterReturnsToIdle(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := one(&kvdpb.Limit{Name: "a", Writes: 500})
 		require.NoError(t, enter(t.Context(), l, "x", write))

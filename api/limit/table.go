@@ -9,7 +9,7 @@ import (
 
 // table finds the limits that apply to a request. It is immutable.
 type table struct {
-	// everybody's limits, and those of each user.
+	// everybody holds the limits that apply to all users, and users the limits of each user.
 	everybody prefixes
 	users     map[string]prefixes
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// text is a random one of few letters, so that many begin with others.
+// text returns a short random string over three letters, so that many are prefixes of others.
 func text(random *rand.Rand) []byte {
 	b := make([]byte, random.IntN(6))
 	for i := range b {

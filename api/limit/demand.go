@@ -18,9 +18,9 @@ const (
 	negligible = 0.001
 )
 
-// pace is the last measurement of a lane's usage.
-type pace struct {
-	// used and refused are the lane's totals then.
+// measurement is the last measurement of a lane's usage.
+type measurement struct {
+	// used and refused are the lane's totals at that measurement.
 	used, refused uint64
 	// usedRate and refusedRate are per second. need is the demand that was reported.
 	usedRate, refusedRate, need float64
@@ -32,7 +32,7 @@ func (n *lane) measure(now time.Time, past time.Duration) (need float64, rests b
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.bucket.refill(now)
-	p := &n.pace
+	p := &n.measurement
 	used, refused := float64(n.used-p.used)/past.Seconds(), float64(n.refused-p.refused)/past.Seconds()
 	p.used, p.refused = n.used, n.refused
 	need = headroom * used
@@ -40,7 +40,8 @@ func (n *lane) measure(now time.Time, past time.Duration) (need float64, rests b
 		need = growth*used + n.queued
 	}
 	need += max(0, -n.bucket.balance)
-	// An idle member keeps its share for a moment.
+	// Demand falls by at most half per measurement, so a briefly idle member keeps part of its
+	// share.
 	p.need = roundToZero(min(max(need, p.need/2), n.allowed), need, n.allowed)
 	p.usedRate = roundToZero(p.usedRate+smooth*(used-p.usedRate), used, n.allowed)
 	p.refusedRate = roundToZero(p.refusedRate+smooth*(refused-p.refusedRate), refused, n.allowed)
@@ -61,6 +62,6 @@ func (n *lane) use(m kvdpb.LimitUse_Measure) *kvdpb.LimitUse {
 	defer n.mu.Unlock()
 	return &kvdpb.LimitUse{
 		Measure: m, Used: n.used, Waited: n.waited, Refused: n.refused,
-		UsedPerSecond: n.pace.usedRate, RefusedPerSecond: n.pace.refusedRate,
+		UsedPerSecond: n.measurement.usedRate, RefusedPerSecond: n.measurement.refusedRate,
 	}
 }
