@@ -16,7 +16,7 @@ import (
 )
 
 const (
-	// slowKept is how many slow requests are kept, of the present slowSpan and of the one before.
+	// slowKept is how many slow requests are kept for the current and the previous slowSpan.
 	slowKept = 256
 	slowSpan = 5 * time.Minute
 )
@@ -104,7 +104,7 @@ func (r *Recorder) Busiest(n int) ([]*kvdpb.PrefixTraffic, []*kvdpb.ClientTraffi
 	return r.Busy.Busiest(n)
 }
 
-// Work sums up the requests for keys that clients have sent to this member.
+// Work returns the total count and latency distribution of this member's KV requests.
 func (r *Recorder) Work() *kvdpb.Work {
 	w := &kvdpb.Work{}
 	var counts []uint64
