@@ -15,39 +15,39 @@ import (
 	"github.com/kvd-io/kvd/shard"
 )
 
-// ShardInfo is a shard of the range map and what its owner says of it.
+// ShardInfo combines a shard's descriptor with the status that its owner reports.
 type ShardInfo struct {
 	Descriptor *kvdpb.Descriptor
-	// Status is nil if nobody could be asked.
+	// Status is nil if no replica could be reached.
 	Status *kvdpb.ReplicaStatus
-	// Operation is what is under way with the shard; empty for nothing.
+	// Operation is the operation in progress on the shard, or empty.
 	Operation clusterstate.Operation
-	// Child is what is being split off; nil for nothing.
+	// Child is the shard that is being split off, or nil.
 	Child *kvdpb.Descriptor
-	// Joining is the status of a replica that is being fed; nil if there is none, or
-	// it could not be asked.
+	// Joining is the status of a new replica that is catching up. It is nil if there is no such
+	// replica or if it could not be reached.
 	Joining *kvdpb.ReplicaStatus
 }
 
-// Shards lists all shards in key order, with the version of the map that they
-// come from. The owners are asked, else other replicas; ctx bounds the wait.
+// Shards lists all shards in key order, and returns the version of the range map. It queries each
+// shard's owner and falls back to the other replicas. ctx bounds the wait.
 func (r *Router) Shards(ctx context.Context) (infos []ShardInfo, version uint64, err error) {
 	return r.ShardsAmong(ctx, nil)
 }
 
-// ShardsAmong describes those of the live shards that choose returns; all if it is nil. Owners are
-// asked about these alone.
+// ShardsAmong is like Shards, but queries only the live shards that choose returns. A nil choose
+// selects all shards.
 func (r *Router) ShardsAmong(ctx context.Context, choose func(live []*kvdpb.Descriptor) []*kvdpb.Descriptor) (infos []ShardInfo, version uint64, err error) {
 	return survey{courier: r.courier}.among(ctx, choose)
 }
 
-// ShardsBriefly describes all shards without their sizes and numbers of keys, which take most of
-// the time where there are many.
+// ShardsBriefly is like Shards, but omits sizes and key counts, which dominate the cost in a
+// cluster with many shards.
 func (r *Router) ShardsBriefly(ctx context.Context) ([]ShardInfo, uint64, error) {
 	return survey{courier: r.courier, brief: true}.among(ctx, nil)
 }
 
-// survey is one round of questions about shards to their replicas.
+// survey is one round of status queries to the replicas of some shards.
 type survey struct {
 	courier *courier
 	brief   bool
@@ -65,7 +65,7 @@ func (v survey) among(ctx context.Context, choose func(live []*kvdpb.Descriptor)
 	return v.describe(ctx, live), m.Version(), nil
 }
 
-// report is what a replica says of itself.
+// report returns the full or brief status of a replica.
 func report(rep Replica, brief bool) *kvdpb.ReplicaStatus {
 	if brief {
 		return rep.Brief()
@@ -82,18 +82,18 @@ func (r *Router) Shard(ctx context.Context, id uint64) (ShardInfo, error) {
 	return survey{courier: r.courier}.describe(ctx, []*kvdpb.Descriptor{d})[0], nil
 }
 
-// askTimeout bounds the question to one member: who looks at shards wants to see the others all the
-// same.
+// askTimeout limits the status query to one member, so that an unresponsive member does not hide
+// the results of the others.
 const askTimeout = 1500 * time.Millisecond
 
-// question is what one member is asked of: its replicas of shards.
+// question lists the shards whose status is requested from one member.
 type question struct {
 	shards []uint64
-	// answers is where each answer goes.
+	// answers maps each shard ID to the variable that receives its status.
 	answers map[uint64]**kvdpb.ReplicaStatus
 }
 
-// questions are those to several members.
+// questions holds the status queries by member ID.
 type questions map[uint64]*question
 
 func (qs questions) ask(member, shard uint64, answer **kvdpb.ReplicaStatus) {
@@ -106,9 +106,9 @@ func (qs questions) ask(member, shard uint64, answer **kvdpb.ReplicaStatus) {
 	q.answers[shard] = answer
 }
 
-// describe asks the owners of shards, as far as this member knows them. Where none answers as the
-// owner, it asks the other replicas: one of them may own the shard by now, and each knows more than
-// nobody.
+// describe queries the last known owner of each shard. If that member does not respond as the
+// owner, describe queries the other replicas: one of them may be the new owner, and a follower's
+// status is better than none.
 func (v survey) describe(ctx context.Context, ds []*kvdpb.Descriptor) []ShardInfo {
 	infos, asked := make([]ShardInfo, len(ds)), make([]uint64, len(ds))
 	first := questions{}
@@ -137,7 +137,7 @@ func (v survey) describe(ctx context.Context, ds []*kvdpb.Descriptor) []ShardInf
 	silent := v.put(ctx, first)
 	second, others := questions{}, make([][]*kvdpb.ReplicaStatus, len(ds))
 	for i, d := range ds {
-		if ofOwner(infos[i].Status) {
+		if fromOwner(infos[i].Status) {
 			continue
 		}
 		others[i] = make([]*kvdpb.ReplicaStatus, len(d.Replicas))
@@ -150,7 +150,7 @@ func (v survey) describe(ctx context.Context, ds []*kvdpb.Descriptor) []ShardInf
 	v.put(ctx, second)
 	for i := range infos {
 		for _, s := range others[i] {
-			if tellsMore(s, infos[i].Status) {
+			if moreAuthoritative(s, infos[i].Status) {
 				infos[i].Status = s
 			}
 		}
@@ -158,31 +158,32 @@ func (v survey) describe(ctx context.Context, ds []*kvdpb.Descriptor) []ShardInf
 	return infos
 }
 
-// ofOwner tells whether a replica reports as the owner of its shard, or is about to be.
-func ofOwner(s *kvdpb.ReplicaStatus) bool { return shard.Phase(s.GetPhase()).Owns() }
+// fromOwner reports whether a status comes from a replica that owns its shard or is about to.
+func fromOwner(s *kvdpb.ReplicaStatus) bool { return shard.Phase(s.GetPhase()).Owns() }
 
-// tellsMore tells whether a replica knows more of its shard than another one.
-func tellsMore(a, b *kvdpb.ReplicaStatus) bool {
+// moreAuthoritative reports whether status a is more authoritative than b. It compares epochs, then
+// ownership, then applied indexes.
+func moreAuthoritative(a, b *kvdpb.ReplicaStatus) bool {
 	switch {
 	case a == nil || b == nil:
 		return a != nil
 	case a.Epoch != b.Epoch:
 		return a.Epoch > b.Epoch
-	case ofOwner(a) != ofOwner(b):
-		return ofOwner(a)
+	case fromOwner(a) != fromOwner(b):
+		return fromOwner(a)
 	}
 	return a.AppliedIndex > b.AppliedIndex
 }
 
-// put asks members, all at once, and returns those that did not answer. No two answers go to the
-// same variable.
+// put sends the queries in parallel and returns the members that did not respond. Each status is
+// stored in its own variable, so the results need no lock.
 func (v survey) put(ctx context.Context, all questions) (silent map[uint64]bool) {
 	var wg sync.WaitGroup
 	var mu sync.Mutex
 	silent = map[uint64]bool{}
 	for member, q := range all {
 		wg.Go(func() {
-			if err := v.putTo(ctx, member, q); err != nil {
+			if err := v.queryMember(ctx, member, q); err != nil {
 				mu.Lock()
 				defer mu.Unlock()
 				silent[member] = true
@@ -193,7 +194,7 @@ func (v survey) put(ctx context.Context, all questions) (silent map[uint64]bool)
 	return silent
 }
 
-func (v survey) putTo(ctx context.Context, member uint64, q *question) error {
+func (v survey) queryMember(ctx context.Context, member uint64, q *question) error {
 	conn, err := v.courier.cfg.Ask(member)
 	if err != nil {
 		return err

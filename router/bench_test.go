@@ -10,8 +10,8 @@ import (
 	"github.com/kvd-io/kvd/shard"
 )
 
-// BenchmarkPut measures a put without the shard: at the owner's member, and
-// forwarded over a mesh of memory.
+// BenchmarkPut measures the router's overhead for a put, both local and forwarded over an in-memory
+// mesh.
 func BenchmarkPut(b *testing.B) {
 	w := newWorld(b, 2)
 	rep := &shard.Reply{Put: &pb.PutResponse{Header: &pb.ResponseHeader{Revision: 3}}, Revision: 3}

@@ -9,7 +9,8 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// conn connects with a member for a call of gRPC. Where that fails, nothing was sent.
+// conn returns the gRPC connection to a member. A failure wraps errNoRoute, because nothing was
+// sent and a retry is safe.
 func (co *courier) conn(member uint64) (*grpc.ClientConn, error) {
 	conn, err := co.cfg.Mesh.Conn(member)
 	if err != nil {
@@ -18,8 +19,9 @@ func (co *courier) conn(member uint64) (*grpc.ClientConn, error) {
 	return conn, nil
 }
 
-// callOwner is one try of a call whose answer carries the errors of a shard: here if this member
-// owns the shard, else there. A nil descriptor is a key without a route.
+// callOwner makes one attempt at a call whose response embeds shard errors. It calls here if this
+// member owns the shard, and otherwise calls there with a connection to the owner. A nil descriptor
+// means that the key has no route.
 func callOwner[A interface{ GetFailure() []byte }](ctx context.Context, co *courier, d *kvdpb.Descriptor, attempt int,
 	here func(Replica) (A, error), there func(*grpc.ClientConn) (A, error),
 ) (none A, err error) {
@@ -42,7 +44,7 @@ func callOwner[A interface{ GetFailure() []byte }](ctx context.Context, co *cour
 		if ctx.Err() != nil {
 			return none, ctx.Err()
 		}
-		// Whether it reached the owner is not known.
+		// The call may or may not have reached the owner.
 		return none, fmt.Errorf("%w: %w", errConnectionLost, err)
 	}
 	if err = failureOf(member, answer.GetFailure()); err == nil {
@@ -51,14 +53,14 @@ func callOwner[A interface{ GetFailure() []byte }](ctx context.Context, co *cour
 	return answer, err
 }
 
-// failureOf is the error that a member's answer holds, if any.
+// failureOf decodes the error embedded in a member's response, if any.
 func failureOf(member uint64, failure []byte) error {
 	if len(failure) == 0 {
 		return nil
 	}
 	in := frameReader{b: failure[1:]}
 	if err := in.error(failure[0]); err != nil && !in.bad {
-		return ownContext(err)
+		return ownerContextError(err)
 	}
 	return fmt.Errorf("member %016x: %w", member, errFrame)
 }

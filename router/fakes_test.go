@@ -38,8 +38,8 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// requireStatus compares what a client sees of two errors. (The values differ in
-// caches of google's library.)
+// requireStatus compares the gRPC codes and messages of two errors. The error values themselves can
+// differ in protobuf's internal caches.
 func requireStatus(t testing.TB, want, got error) {
 	t.Helper()
 	require.Error(t, got)
@@ -47,8 +47,8 @@ func requireStatus(t testing.TB, want, got error) {
 	require.Equal(t, status.Convert(want).Message(), status.Convert(got).Message())
 }
 
-// world is a cluster without raft: one store that all replicas share, shards
-// with owners, and members with a router each, joined by a mesh of memory.
+// world is a fake cluster without Raft. All replicas share one store, and each member has a real
+// router on an in-memory mesh.
 type world struct {
 	t       testing.TB
 	log     *zap.Logger
@@ -57,7 +57,7 @@ type world struct {
 	mu      sync.Mutex
 	rev     int64
 	compact int64
-	// oldest is what history reaches back to where it reaches below compact; 0 where it ends there.
+	// oldest is the history floor, or 0 if it equals compact.
 	oldest int64
 	index  uint64
 	epoch  uint64
@@ -80,13 +80,13 @@ type fakeShard struct {
 	desc  *kvdpb.Descriptor
 	owner uint64
 	epoch uint64
-	// fail, if set, is asked before a request is carried out.
+	// fail, if set, is called before each request, and can reject it with an error.
 	fail func(member uint64, req *shard.Request) error
 	// hold, if set, keeps requests at the owner until it is closed.
 	hold chan struct{}
-	// stubborn: what is kept is carried out even if its context ends.
-	stubborn bool
-	// instant, if set, answers everything.
+	// ignoreCancel makes a held request execute even if its context is canceled.
+	ignoreCancel bool
+	// instant, if set, is the immediate reply to every request.
 	instant *shard.Reply
 	// part responds to the steps of cross-shard transactions.
 	part func(*kvdpb.PartRequest) (*kvdpb.PartReply, error)
@@ -96,13 +96,13 @@ type fakeMember struct {
 	w      *world
 	id     uint64
 	router *Router
-	// lagging: this member's map, if it is not the world's.
+	// lagging, if set, is a stale range map that this member sees instead of the current one.
 	lagging *clusterstate.Map
 	// without: shards that have no replica here.
 	without map[uint64]bool
 	// staleCopies makes every View fail.
 	staleCopies bool
-	// closesAt is the number of the View whose replica goes while it is read; 0 for none.
+	// closesAt makes the nth View fail as if its replica had closed during the read. 0 disables it.
 	closesAt int
 	views    int
 	server   *grpc.Server
@@ -115,7 +115,7 @@ type fakeMember struct {
 		down map[uint64]bool
 		// lose, if set, swallows frames; the connection then breaks.
 		lose func(to uint64, frame []byte) bool
-		// keep, if set, takes frames that are late or were lost without anybody knowing yet.
+		// keep, if set, intercepts frames to delay or drop them without breaking the connection.
 		keep  func(to uint64, frame []byte) bool
 		queue chan func()
 	}
@@ -123,7 +123,7 @@ type fakeMember struct {
 	wg   sync.WaitGroup
 }
 
-// newWorld makes n members whose first cuts-1 boundaries cut the user keys.
+// newWorld creates a cluster of n members whose key space is split into shards at cuts.
 func newWorld(t testing.TB, n int, cuts ...string) *world {
 	w := &world{t: t, log: zap.NewNop(), rev: 1, index: 10, epoch: 1, keys: make(map[string][]keyVersion),
 		shards: make(map[uint64]*fakeShard), reads: make(map[string]int)}
@@ -157,7 +157,7 @@ func (w *world) addShard(id uint64, start, end []byte, generation, owner uint64,
 	return s
 }
 
-// publish makes the range map of what the shards are now.
+// publish builds a range map from the current shards and notifies all routers.
 func (w *world) publish() {
 	w.mu.Lock()
 	w.version++
@@ -509,10 +509,10 @@ func (closedView) Range(context.Context, keyspace.Span, mvcc.RangeOptions, func(
 	return mvcc.ErrClosed
 }
 
-// Do implements Replica: like a shard, on a goroutine of its own.
+// Do implements Replica. Like a real shard, it does not block the caller while a request waits.
 func (r *fakeReplica) Do(req *shard.Request) {
 	r.m.w.mu.Lock()
-	hold, fail, instant, stubborn := r.s.hold, r.s.fail, r.s.instant, r.s.stubborn
+	hold, fail, instant, ignoreCancel := r.s.hold, r.s.fail, r.s.instant, r.s.ignoreCancel
 	if r.s.owner != r.m.id {
 		hold = nil
 	}
@@ -537,7 +537,7 @@ func (r *fakeReplica) Do(req *shard.Request) {
 		return
 	}
 	r.m.wg.Go(func() {
-		if stubborn {
+		if ignoreCancel {
 			<-hold
 			req.Done(r.carryOut(req))
 			return

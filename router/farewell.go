@@ -10,41 +10,43 @@ import (
 	"github.com/kvd-io/kvd/multiraft/peer"
 )
 
-// A member that stops takes leave of each other one. Before, it has given its shards
-// away, so every request that still comes is one that went by an old route; but the
-// gateway that lost the connection could not know that such a request was not carried
-// out, and would have to tell its client so.
+// This file drains the links of a member that is shutting down. The member has already handed over
+// its shards, so any request that still arrives followed a stale route. If the member simply closed
+// its connections, a gateway could not know that such a request was never executed, and would have
+// to report an unknown outcome to its client.
 //
-// So the member first takes no further request from its links: what comes is refused,
-// and never shown to a replica. When what it took before is answered, it sends a
-// farewell behind the answers. A gateway that gets the farewell completes its requests
-// that are still without an answer as not carried out, and tries them elsewhere.
+// The member therefore first rejects all new requests without passing them to a replica. Once it
+// has replied to the requests that it accepted earlier, it sends a final frame, the farewell. A
+// gateway that receives the farewell treats its outstanding requests as not executed, and retries
+// them elsewhere.
 //
-// It must never do that to a request that was carried out. Let the farewell come on a
-// connection C while X is in flight at the gateway, which completes X only if it sent X
-// after it had accepted C (link.sure). Suppose that the member took X. It sent the
-// farewell after X was answered, whatever connections had broken meanwhile (idle), and it did not
-// drop the answer (dropped). So it sent the answer, after the gateway had sent X, hence after
-// C was accepted and its predecessor gone: on C, before the farewell. Frames of one
-// connection keep their order, so the gateway has had the answer, and X is not in flight.
+// The gateway must never retry an executed request this way. Suppose that the farewell arrives on
+// connection C, and that the member has executed request X:
+//
+//   - The gateway retries X only if it sent X after accepting C (link.firstOnConn).
+//   - The member sends the farewell only after it has replied to X, even if connections broke in
+//     between (link.idle), and only if it has dropped no reply (link.dropped).
+//   - The reply was thus sent after C had replaced the previous connection: on C, and before the
+//     farewell.
+//   - A connection preserves the order of frames, so the gateway has received the reply and X is no
+//     longer outstanding.
 
 const (
-	// farewellPoll is how often it is looked whether everything is answered.
-	farewellPoll = time.Millisecond
-	// farewellPause is how long the farewells may take to be read before the
-	// connections break.
-	farewellPause = 50 * time.Millisecond
-	// leftMost bounds how long a member that has taken leave and keeps its connections
-	// is sent nothing.
+	// drainPollInterval is how often a drain checks whether all replies have been sent.
+	drainPollInterval = time.Millisecond
+	// drainLinger gives peers time to read the farewell frame before the connections close.
+	drainLinger = 50 * time.Millisecond
+	// leftMost is the longest time for which no requests are sent to a drained member whose
+	// connections stay open.
 	leftMost = 20 * time.Second
-	// leftAfter is how long it is sent nothing after one of its connections broke: the
-	// other direction breaks at about the same time.
+	// leftAfter is how long no requests are sent to a drained member after one of its connections
+	// has closed. The connection in the other direction closes at about the same time.
 	leftAfter = 100 * time.Millisecond
 )
 
-// Farewell refuses all further requests of other members, answers those under way, and
-// tells the others. Call it when this member owns no shard any more, before its
-// connections end.
+// Farewell drains this member: it rejects new requests from other members, finishes those in
+// progress, and then notifies the other members. Call it after handing over all shards and before
+// closing the peer connections.
 func (r *Router) Farewell(ctx context.Context) error { return r.links.farewell(ctx) }
 
 func (ls *links) farewell(ctx context.Context) error {
@@ -57,7 +59,7 @@ func (ls *links) farewell(ctx context.Context) error {
 		l.mu.refuses = true
 		l.mu.Unlock()
 	}
-	tick := time.NewTicker(farewellPoll)
+	tick := time.NewTicker(drainPollInterval)
 	defer tick.Stop()
 	var errs []error
 	told := false
@@ -84,7 +86,7 @@ func (ls *links) farewell(ctx context.Context) error {
 		}
 	}
 	if told {
-		settle := time.NewTimer(farewellPause)
+		settle := time.NewTimer(drainLinger)
 		defer settle.Stop()
 		select {
 		case <-settle.C:
@@ -94,7 +96,7 @@ func (ls *links) farewell(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// idle tells whether every request that was taken is answered.
+// idle reports whether every accepted request has been replied to.
 func (l *link) idle() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -102,22 +104,24 @@ func (l *link) idle() bool {
 	return len(l.mu.served) == 0 && l.unsent.Load() == 0
 }
 
-// accepted notes that what is in flight may have been answered on an earlier connection.
+// accepted records that the peer has opened a new connection. Replies to the requests now in flight
+// may have been lost with the previous connection.
 func (l *link) accepted() {
 	l.mu.Lock()
-	l.mu.sure = l.mu.next
+	l.mu.firstOnConn = l.mu.next
 	l.mu.Unlock()
 }
 
-// left takes a farewell: what was sent since the member's connection was accepted and is
-// without an answer was not carried out. Older requests end with the connections.
+// left handles a farewell frame. Outstanding requests that were sent after the peer's connection
+// was accepted were not executed, and fail with a retryable error. Older requests fail when the
+// connections close.
 func (l *link) left() {
 	l.closedUntil.Store(monotime.After(leftMost))
 	var calls []*call
 	l.mu.Lock()
 	for id, c := range l.mu.calls {
-		// Ids count on from first, and may wrap.
-		if id-l.first >= l.mu.sure-l.first {
+		// IDs start at l.first and may wrap around, so compare offsets.
+		if id-l.first >= l.mu.firstOnConn-l.first {
 			calls = append(calls, c)
 			delete(l.mu.calls, id)
 			l.mu.bytes -= c.bytes
@@ -129,20 +133,21 @@ func (l *link) left() {
 	}
 }
 
-// gone shortens what a farewell has closed when the connections have ended.
+// gone is called when a connection closes. If the peer has drained, gone shortens the time for
+// which sends to it are blocked, so that it is reachable soon after a restart.
 func (l *link) gone() {
 	if until := l.closedUntil.Load(); until != 0 {
 		l.closedUntil.CompareAndSwap(until, min(until, monotime.After(leftAfter)))
 	}
 }
 
-// hasLeft tells whether a member has taken leave.
+// hasLeft reports whether a member has recently announced its shutdown.
 func (ls *links) hasLeft(member uint64) bool {
 	l := ls.all()[member]
 	return l != nil && l.closed()
 }
 
-// closed tells whether the member has taken leave.
+// closed reports whether sends are blocked because the peer has announced its shutdown.
 func (l *link) closed() bool {
 	until := l.closedUntil.Load()
 	if until == 0 {

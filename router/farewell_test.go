@@ -15,8 +15,8 @@ import (
 	"github.com/kvd-io/kvd/mvcc/writers"
 )
 
-// putLater puts a key and tells how that ended.
-func putLater(r *Router, k string) <-chan error {
+// putAsync puts a key in the background, and returns a channel for the result.
+func putAsync(r *Router, k string) <-chan error {
 	done := make(chan error, 1)
 	go func() {
 		_, err := r.Put(context.Background(), &pb.PutRequest{Key: []byte(k)})
@@ -54,28 +54,27 @@ func eventually(t *testing.T, cond func() bool) {
 	require.Eventually(t, cond, time.Minute, time.Millisecond)
 }
 
-// leave lets a member take leave, and hands its shard to another one.
-func (w *world) leave(t *testing.T, member, heir uint64) {
+// leave drains a member and makes heir the owner of its shard.
+func (w *world) leave(t *testing.T, member, successor uint64) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	require.NoError(t, w.member(member).router.Farewell(ctx))
-	w.setOwner(100, heir)
+	w.setOwner(100, successor)
 }
 
-// TestFarewell: what a member has taken is answered before it takes leave, what comes then is
-// tried elsewhere.
-func TestFarewell(t *testing.T) {
+// A draining member finishes the requests that it has accepted. New requests are retried elsewhere.
+func TestDrainFinishesAcceptedRequests(t *testing.T) {
 	w := newWorld(t, 3)
 	hold := make(chan struct{})
 	w.edit(100, func(s *fakeShard) { s.hold = hold })
 	owner, gateway := w.member(1), w.member(2)
-	taken := putLater(gateway.router, "taken")
+	taken := putAsync(gateway.router, "taken")
 	eventually(t, func() bool { return serving(owner.router.links.to(2)) == 1 })
 	left := make(chan error, 1)
 	go func() { left <- owner.router.Farewell(context.Background()) }()
 	eventually(t, func() bool { return refuses(owner.router.links.to(2)) })
-	refused := putLater(gateway.router, "refused")
+	refused := putAsync(gateway.router, "refused")
 	eventually(t, func() bool { return gateway.router.courier.waits.waiting.Load() == 1 })
 	require.Empty(t, left)
 	close(hold)
@@ -85,13 +84,13 @@ func TestFarewell(t *testing.T) {
 	w.setOwner(100, 3)
 	require.NoError(t, <-refused)
 	require.Equal(t, 2, w.written())
-	// Who meets it for the first time now is refused as well.
+	// A link that is created after the drain also rejects requests.
 	require.True(t, refuses(owner.router.links.to(3)))
 }
 
-// TestFarewellOvertakesARequest: a request that arrives after the farewell is tried elsewhere, and
-// is not carried out by the member that has left.
-func TestFarewellOvertakesARequest(t *testing.T) {
+// TestRequestArrivingAfterDrainIsRetried: a request that arrives after the farewell is tried
+// elsewhere, and is not carried out by the member that has left.
+func TestRequestArrivingAfterDrainIsRetried(t *testing.T) {
 	w := newWorld(t, 3)
 	owner, gateway := w.member(1), w.member(2)
 	put(t, gateway.router, "a", "1")
@@ -103,7 +102,7 @@ func TestFarewellOvertakesARequest(t *testing.T) {
 		}
 		return false
 	})
-	done := putLater(gateway.router, "b")
+	done := putAsync(gateway.router, "b")
 	arrive := <-late
 	w.leave(t, 1, 3)
 	require.NoError(t, <-done)
@@ -112,9 +111,9 @@ func TestFarewellOvertakesARequest(t *testing.T) {
 	require.Equal(t, 2, w.written())
 }
 
-// TestFarewellOnALaterConnection: an answer may have been lost with the connection before the one
-// that brings the farewell, so the request is of unknown fate.
-func TestFarewellOnALaterConnection(t *testing.T) {
+// If the farewell frame arrives on a new connection, a reply may have been lost with the old one.
+// The request's outcome is then unknown.
+func TestDrainAfterReconnectLeavesOutcomeUnknown(t *testing.T) {
 	w := newWorld(t, 3)
 	owner, gateway := w.member(1), w.member(2)
 	var lost atomic.Int64
@@ -125,7 +124,7 @@ func TestFarewellOnALaterConnection(t *testing.T) {
 		lost.Add(1)
 		return true
 	})
-	done := putLater(gateway.router, "a")
+	done := putAsync(gateway.router, "a")
 	eventually(t, func() bool { return lost.Load() == 1 })
 	owner.keepFrames(nil)
 	gateway.router.PeerAccepted(1, peer.ChannelRequest)
@@ -137,9 +136,9 @@ func TestFarewellOnALaterConnection(t *testing.T) {
 	require.Equal(t, 1, w.written(), "a write that was carried out was sent again")
 }
 
-// TestUndelivered: a write that comes back is tried again, and another one that is in flight to the
-// same member is neither given up nor sent twice.
-func TestUndelivered(t *testing.T) {
+// A write that is reported as undelivered is retried. Another write in flight to the same member is
+// neither failed nor sent twice.
+func TestUndeliveredWriteIsRetried(t *testing.T) {
 	w := newWorld(t, 3)
 	owner, gateway := w.member(1), w.member(2)
 	kept := make(chan []byte, 2)
@@ -149,10 +148,10 @@ func TestUndelivered(t *testing.T) {
 		}
 		return frame[0] == frameRequest
 	})
-	returned, head := putLater(gateway.router, "a"), <-kept
-	taken, frame := putLater(gateway.router, "b"), <-kept
+	returned, head := putAsync(gateway.router, "a"), <-kept
+	taken, frame := putAsync(gateway.router, "b"), <-kept
 	gateway.keepFrames(nil)
-	// Ids of replies are the other member's, and may be the same.
+	// An undelivered reply has one of the peer's call IDs, which may equal one of ours.
 	gateway.router.Undelivered(1, append([]byte{frameReply}, frame[1:]...))
 	gateway.router.Undelivered(1, frame[:5])
 	gateway.router.Undelivered(1, append(appendWriter(nil, &writers.Writer{User: "ann"}), head[:9]...))
@@ -163,8 +162,8 @@ func TestUndelivered(t *testing.T) {
 	require.Equal(t, 2, w.written())
 }
 
-// TestNoFarewellAfterADroppedAnswer: who did not answer cannot say that nothing was carried out.
-func TestNoFarewellAfterADroppedAnswer(t *testing.T) {
+// A member that has dropped a reply must not claim that requests without a reply were not executed.
+func TestDrainFailsAfterDroppedReply(t *testing.T) {
 	w := newWorld(t, 3)
 	owner, gateway := w.member(1), w.member(2)
 	l := owner.router.links.to(2)
@@ -172,7 +171,7 @@ func TestNoFarewellAfterADroppedAnswer(t *testing.T) {
 		l.replies <- struct{}{}
 	}
 	owner.setDown(2, true)
-	done := putLater(gateway.router, "a")
+	done := putAsync(gateway.router, "a")
 	eventually(t, func() bool { return w.written() == 1 && l.idle() })
 	owner.setDown(2, false)
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
@@ -184,14 +183,13 @@ func TestNoFarewellAfterADroppedAnswer(t *testing.T) {
 	require.Equal(t, 1, w.written())
 }
 
-// TestFarewellWaitsForWhatAConnectionLeft: a request whose connection broke is under way until its
-// replica is done with it.
-func TestFarewellWaitsForWhatAConnectionLeft(t *testing.T) {
+// A drain waits for a request that is still executing, even if its connection has broken.
+func TestDrainWaitsForRequestOfBrokenConnection(t *testing.T) {
 	w := newWorld(t, 3)
 	owner, gateway := w.member(1), w.member(2)
 	hold := make(chan struct{})
-	w.edit(100, func(s *fakeShard) { s.hold, s.stubborn = hold, true })
-	done := putLater(gateway.router, "a")
+	w.edit(100, func(s *fakeShard) { s.hold, s.ignoreCancel = hold, true })
+	done := putAsync(gateway.router, "a")
 	eventually(t, func() bool { return serving(owner.router.links.to(2)) == 1 })
 	// The owner sees the connection break; the gateway does not yet.
 	owner.router.PeerDown(2, peer.ChannelRequest)
@@ -206,13 +204,13 @@ func TestFarewellWaitsForWhatAConnectionLeft(t *testing.T) {
 	require.Equal(t, 1, w.written())
 }
 
-// TestFarewellTeaches: questions for resolved revisions go to whoever owns the shard now, although
-// nobody has told this member.
-func TestFarewellTeaches(t *testing.T) {
-	w, gateway := newTaughtGateway(t)
+// After the owner has drained, queries for resolved revisions find the new owner without a
+// redirect.
+func TestResolveFindsNewOwnerAfterDrain(t *testing.T) {
+	w, gateway := newGatewayWithLearnedOwner(t)
 	w.leave(t, 2, 1)
 	eventually(t, func() bool { return gateway.router.links.hasLeft(2) })
-	// However slow the machine is, it does not come back meanwhile.
+	// Keep the link closed for the rest of the test, even on a slow machine.
 	gateway.router.links.to(2).closedUntil.Store(monotime.After(time.Hour))
 	eventually(t, func() bool {
 		all, err := resolveAll(context.Background(), gateway.router.courier, w.rev, []uint64{100})
@@ -221,13 +219,13 @@ func TestFarewellTeaches(t *testing.T) {
 	require.True(t, gateway.router.links.hasLeft(2), "it was not the member that has left who answered")
 }
 
-// TestFarewellEnds: it does not wait for ever for an answer.
-func TestFarewellEnds(t *testing.T) {
+// A drain gives up on a stuck request when its context expires.
+func TestDrainTimesOut(t *testing.T) {
 	w := newWorld(t, 3)
 	hold := make(chan struct{})
 	w.edit(100, func(s *fakeShard) { s.hold = hold })
 	owner, gateway := w.member(1), w.member(2)
-	done := putLater(gateway.router, "a")
+	done := putAsync(gateway.router, "a")
 	eventually(t, func() bool { return serving(owner.router.links.to(2)) == 1 })
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Millisecond)
 	defer cancel()

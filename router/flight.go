@@ -20,12 +20,11 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// courier brings one request to the owner of its keys, here or on another member, and tries again
-// until that has answered. It knows nothing of ranges, transactions or what else is made of such
-// requests.
+// courier delivers a single-shard request to the shard's owner, local or remote, and retries until
+// the owner responds. Cross-shard ranges and transactions are built on top of it.
 type courier struct {
 	cfg *Config
-	// ctx ends with the router.
+	// ctx is canceled when the router closes.
 	ctx    context.Context
 	routes *routes
 	waits  *shardWaits
@@ -33,13 +32,13 @@ type courier struct {
 	flight sync.Pool
 }
 
-// errSplit: the span of a read lies in several shards.
+// errSplit means that the span of a request crosses a shard boundary.
 var errSplit = errors.New("the span lies in several shards")
 
-// maxLessons is how many stale routes in a row are followed without a pause.
-const maxLessons = 3
+// maxRedirects is how many redirects a request follows before it starts to back off.
+const maxRedirects = 3
 
-// ownerGrace is how much longer than a gateway the owner lets a request live.
+// ownerGrace is added to a forwarded request's timeout, so that the gateway times out first.
 const ownerGrace = 500 * time.Millisecond
 
 // flight is the state of one request across its attempts. Flights are pooled. A flight, and any
@@ -50,12 +49,12 @@ type flight struct {
 	timer *time.Timer
 	buf   []byte
 	began time.Time
-	// ticking: timer runs, for the whole request.
+	// ticking is set once timer has been started. The timer covers all attempts.
 	ticking bool
-	// waited is where the request waited last, if it did.
+	// waited is the queue in which the request last waited, if any.
 	waited queue
-	// lessons counts the stale routes that were followed without a pause.
-	lessons int
+	// redirects counts the redirects that the request has followed.
+	redirects int
 }
 
 func newFlight() *flight {
@@ -66,7 +65,7 @@ func newFlight() *flight {
 
 func (co *courier) takeFlight() *flight {
 	f := co.flight.Get().(*flight)
-	f.began, f.lessons = time.Now(), 0
+	f.began, f.redirects = time.Now(), 0
 	return f
 }
 
@@ -87,9 +86,8 @@ func (co *courier) putFlight(f *flight) {
 	co.flight.Put(invariants.Recycle(f))
 }
 
-// askOwner has the owner of the one shard that holds the op's span carry it out. It goes on through
-// stale routes and waits until there is an answer or the request's time is over. It fails with
-// errSplit where no one shard holds the span.
+// askOwner executes q on the owner of the shard that contains q.span. It follows redirects and
+// retries until it gets a response or times out. It returns errSplit if the span crosses shards.
 func (co *courier) askOwner(ctx context.Context, q *op) (result, error) {
 	f := co.takeFlight()
 	res, err := co.askOwnerIn(ctx, f, q)
@@ -125,9 +123,9 @@ func (co *courier) askOwnerIn(ctx context.Context, f *flight, q *op) (result, er
 	}
 }
 
-// nextTry follows a try that failed with cause: it learns where the shard is, waits until another
-// try makes sense, and returns the number of that one. An error ends the request. once: it must not
-// be tried again where it may have been carried out.
+// nextTry handles an attempt that failed with cause. It updates the routes, backs off if necessary,
+// and returns the number of the next attempt. An error means that the request must not be retried.
+// If once is set, a request that may have been executed is not retried.
 func (co *courier) nextTry(ctx context.Context, f *flight, d *kvdpb.Descriptor, attempt int, once bool, cause error) (next int, err error) {
 	switch judge(cause) {
 	case final:
@@ -139,7 +137,7 @@ func (co *courier) nextTry(ctx context.Context, f *flight, d *kvdpb.Descriptor, 
 	case stale:
 		if co.learnFrom(cause) {
 			attempt = ownerNext(attempt)
-			if f.lessons++; f.lessons <= maxLessons {
+			if f.redirects++; f.redirects <= maxRedirects {
 				return attempt + 1, nil
 			}
 		}
@@ -147,8 +145,7 @@ func (co *courier) nextTry(ctx context.Context, f *flight, d *kvdpb.Descriptor, 
 	return attempt + 1, co.pause(ctx, f, d, attempt, cause)
 }
 
-// learnFrom takes over what an error says about routes, and tells whether it
-// said anything new.
+// learnFrom updates the routes from a redirect error, and reports whether they changed.
 func (co *courier) learnFrom(err error) (news bool) {
 	var wrongRange *shard.WrongRangeError
 	var notOwner *shard.NotOwnerError
@@ -161,7 +158,7 @@ func (co *courier) learnFrom(err error) (news bool) {
 	return false
 }
 
-// pause waits until another try makes sense. cause is why the last one failed.
+// pause backs off before the next attempt. cause is the error of the previous attempt.
 func (co *courier) pause(ctx context.Context, f *flight, d *kvdpb.Descriptor, attempt int, cause error) error {
 	deadline := f.began.Add(co.cfg.RequestTimeout)
 	wait, cancel := context.WithDeadline(ctx, deadline)
@@ -204,7 +201,7 @@ func (co *courier) try(ctx context.Context, f *flight, q *op, d *kvdpb.Descripto
 	return res, err
 }
 
-// owner returns who owns a shard as far as is known, and this member's replica of it.
+// owner returns the last known owner of a shard, and the local replica if there is one.
 func (co *courier) owner(shard uint64) (own knownOwner, rep Replica, here bool) {
 	if rep, here = co.cfg.Replicas.Replica(shard); here {
 		own.member, own.epoch = rep.Owner()
@@ -215,25 +212,25 @@ func (co *courier) owner(shard uint64) (own knownOwner, rep Replica, here bool) 
 	return own, rep, here
 }
 
-// answered takes note that another member has answered as the owner of a shard. One that is found
-// by asking the replicas in turn refuses nothing, so that nothing else would tell of it.
+// answered records that another member has responded as a shard's owner. An owner that was found by
+// trying the replicas in turn sends no redirect, so the routes would otherwise never learn of it.
 func (co *courier) answered(shard, member uint64) {
 	if own, _, _ := co.owner(shard); own.member != member {
 		co.routes.learnAnswer(shard, member)
 	}
 }
 
-// target chooses who gets a request: a local replica if this member owns the
-// shard, else a member. One that has taken leave owns nothing any more, and is not asked
-// who does. Further tries pass over members that are not connected, while others are.
+// target chooses the destination of an attempt: the local replica if this member owns the shard,
+// and otherwise another member. Even attempts go to the known owner, and odd attempts to the other
+// replicas. It avoids members that have drained and, on retries, members that are disconnected.
 func (co *courier) target(d *kvdpb.Descriptor, attempt int) (Replica, uint64, error) {
 	own, rep, here := co.owner(d.Shard)
 	switch {
 	case own.member == co.cfg.Member && here && attempt%2 == 0:
 		return rep, 0, nil
 	case own.member == co.cfg.Member:
-		// Somebody else must know: a replica that was away believes to own the shard until it has
-		// caught up, or it is gone from here.
+		// Ask another member. The local replica may have been removed, or may be lagging and
+		// wrongly believe that it is still the owner.
 	case own.member != 0 && attempt%2 == 0 && !co.links.hasLeft(own.member) && (attempt == 0 || co.cfg.Connected(own.member)):
 		return nil, own.member, nil
 	}
@@ -248,14 +245,14 @@ func (co *courier) target(d *kvdpb.Descriptor, attempt int) (Replica, uint64, er
 		return nil, own.member, nil
 	}
 	if here {
-		// The only replica: it says itself why it does not serve.
+		// No other replica is available. Let the local one report why it cannot serve.
 		return rep, 0, nil
 	}
 	return nil, 0, fmt.Errorf("%w of shard %d", errNoRoute, d.Shard)
 }
 
-// others are the members that may know who owns a shard instead of the owner that is known: those
-// that are connected, if any are.
+// others returns the voting members, apart from this member and the known owner, that could name
+// the shard's current owner. It returns disconnected members only if none is connected.
 func (co *courier) others(d *kvdpb.Descriptor, owner uint64) []uint64 {
 	var there, lost []uint64
 	for _, c := range d.Replicas {
@@ -273,8 +270,8 @@ func (co *courier) others(d *kvdpb.Descriptor, owner uint64) []uint64 {
 	return there
 }
 
-// ownerNext is the try after which the next one goes to the owner that is known, where the
-// replicas are asked in turn.
+// ownerNext rounds attempt up to an odd number, so that the next attempt goes to the known owner
+// (see target).
 func ownerNext(attempt int) int { return attempt | 1 }
 
 func (co *courier) tryLocal(ctx context.Context, f *flight, q *op, rep Replica) (result, error) {
@@ -292,7 +289,7 @@ func (co *courier) tryLocal(ctx context.Context, f *flight, q *op, rep Replica) 
 	default:
 	}
 	if err := co.await(ctx, f); err != nil {
-		// The replica still has the call.
+		// The replica may still complete the call, so it cannot be reused.
 		f.call = newCall()
 		return result{}, err
 	}
@@ -304,7 +301,7 @@ func (co *courier) tryRemote(ctx context.Context, f *flight, q *op, shardID, mem
 	if q.write && co.level() >= version.Level3 {
 		frame.writer = auth.Writer(ctx)
 	}
-	// The gateway is the one to end a request: only if it does not, the owner will.
+	// The gateway normally cancels the request. The owner's deadline is only a fallback.
 	frame.timeout = max(co.remaining(ctx, f), 0) + ownerGrace
 	if tracing.Sampled(ctx) {
 		frame.parent = tracing.AppendParent(nil, ctx)
@@ -336,10 +333,10 @@ func (co *courier) exchange(ctx context.Context, f *flight, member uint64, size 
 		// It was completed in the meantime.
 		<-f.call.done
 	}
-	return ownContext(f.call.err)
+	return ownerContextError(f.call.err)
 }
 
-// level is the cluster's, as this member has applied it.
+// level returns the cluster compatibility level that this member has applied.
 func (co *courier) level() version.Level {
 	if co.cfg.Level == nil {
 		return version.Newest
@@ -355,9 +352,9 @@ func (co *courier) auth(ctx context.Context) uint64 {
 	return auth.Version(ctx)
 }
 
-// ownContext translates what the owner says of its request's context, which is
-// not the client's.
-func ownContext(err error) error {
+// ownerContextError translates a context error from the owner. The error concerns the forwarded
+// request's context, and must not look as if the client's own context had ended.
+func ownerContextError(err error) error {
 	switch status.Code(err) {
 	case codes.DeadlineExceeded:
 		return errTimeout
@@ -368,7 +365,7 @@ func ownContext(err error) error {
 	return err
 }
 
-// remaining is what is left of a request's time.
+// remaining returns the time until the request's deadline.
 func (co *courier) remaining(ctx context.Context, f *flight) time.Duration {
 	left := time.Until(f.began.Add(co.cfg.RequestTimeout))
 	if d, ok := ctx.Deadline(); ok {
@@ -377,7 +374,7 @@ func (co *courier) remaining(ctx context.Context, f *flight) time.Duration {
 	return left
 }
 
-// await waits for the flight's call. nil: it is completed.
+// await waits for the flight's call, and returns nil if the call has completed.
 func (co *courier) await(ctx context.Context, f *flight) error {
 	if !f.ticking {
 		f.ticking = true

@@ -27,11 +27,11 @@ const (
 	frameResolve      = peerframe.RouterResolve
 	frameResolveReply = peerframe.RouterResolveReply
 	frameFarewell     = peerframe.RouterFarewell
-	// frameWritten is a request with its writer. Since level 3.
+	// frameWritten is a request frame prefixed with the client's identity. It requires level 3.
 	frameWritten = peerframe.RouterRequestWithWriter
 )
 
-// opKind is which of the four requests it is.
+// opKind is the type of a forwarded request.
 type opKind byte
 
 const (
@@ -73,7 +73,7 @@ type requestFrame struct {
 	auth uint64
 	// body is the request's protobuf. After decoding it aliases the frame.
 	body []byte
-	// writer is who made the request, if that matters and is known.
+	// writer identifies the client of a write. It is zero for reads and if unknown.
 	writer writers.Writer
 }
 
@@ -116,9 +116,8 @@ func appendRequestFrame(b []byte, f *requestFrame) []byte {
 	return append(b, f.body...)
 }
 
-// appendWriter begins a request frame that tells who made the request:
-//
-//	kind[1] size[1] writer, and the request frame
+// appendWriter appends the prefix that identifies the client of the request frame that follows: one
+// byte for the frame kind, one for the length, and the encoded writer.
 func appendWriter(b []byte, w *writers.Writer) []byte {
 	b = append(b, frameWritten, 0)
 	at := len(b)
@@ -127,7 +126,7 @@ func appendWriter(b []byte, w *writers.Writer) []byte {
 	return b
 }
 
-// writer reads what stands before a request to tell who writes, if there is such a thing.
+// writer reads the optional prefix that appendWriter produces.
 func (r *frameReader) writer() (encoded []byte, told bool) {
 	if len(r.b) == 0 || r.b[0] != frameWritten {
 		return nil, false
@@ -136,7 +135,8 @@ func (r *frameReader) writer() (encoded []byte, told bool) {
 	return r.bytes(), true
 }
 
-// callID tells which call a frame begins, if it does.
+// callID extracts the call ID from the start of a request or resolve frame. ok is false for other
+// frames.
 func callID(head []byte) (id uint64, ok bool) {
 	r := frameReader{b: head}
 	r.writer()
@@ -278,7 +278,7 @@ func decodeResolveFrame(b []byte) (f resolveFrame, err error) {
 	return f, r.end("resolve")
 }
 
-// resolved is the answer about one shard.
+// resolved is one shard's result in a query for resolved revisions.
 type resolved struct {
 	shard.Resolved
 	err error
@@ -314,7 +314,7 @@ func appendResolveReply(b []byte, id uint64, answers []resolved, more bool) []by
 	return b
 }
 
-// decodeResolveReply copies what it keeps.
+// decodeResolveReply decodes a resolve reply. The results do not alias b.
 func decodeResolveReply(b []byte) (id uint64, answers []resolved, more bool, err error) {
 	r := frameReader{b: b}
 	r.kind(frameResolveReply)

@@ -5,8 +5,8 @@ import (
 	"fmt"
 )
 
-// frameReader reads the fields of a frame. After the first that is not there,
-// bad is set and every field reads as zero.
+// frameReader reads the fields of a frame. After the first missing or malformed field, bad is set
+// and all further fields read as zero.
 type frameReader struct {
 	b   []byte
 	bad bool
@@ -19,7 +19,7 @@ func (r *frameReader) err(what string) error {
 	return nil
 }
 
-// end is err of a frame that must have been read to its end.
+// end is like err, but also fails if the frame has unread bytes.
 func (r *frameReader) end(what string) error {
 	r.bad = r.bad || len(r.b) > 0
 	return r.err(what)
@@ -77,8 +77,8 @@ func (r *frameReader) varint() int64 {
 
 func (r *frameReader) bytes() []byte { return r.take(r.uvarint()) }
 
-// count reads how many elements follow. Each takes a byte at least, so that a
-// number alone reserves no memory.
+// count reads the length of a list. Each element takes at least one byte, so a length above the
+// remaining bytes is rejected before it can cause a large allocation.
 func (r *frameReader) count(limit int) int {
 	n := r.uvarint()
 	if n > uint64(limit) || n > uint64(len(r.b)) {

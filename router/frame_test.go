@@ -25,7 +25,7 @@ import (
 	"github.com/kvd-io/kvd/shard/ownership"
 )
 
-func TestFramesSurvive(t *testing.T) {
+func TestFrameRoundTrip(t *testing.T) {
 	q := requestFrame{id: 1 << 63, op: opTxn, confirm: true, shard: 300, timeout: 7 * time.Second, readRev: 1 << 40,
 		stamp: ownership.Stamp{SeqEpoch: 3, Reading: -4 * time.Second, MapVersion: 5, AuthVersion: 6, CompactRevision: 7}, auth: 8, body: []byte("body")}
 	got, err := decodeRequestFrame(appendRequestFrame(nil, &q))
@@ -81,8 +81,8 @@ func TestFramesSurvive(t *testing.T) {
 	require.ErrorIs(t, err, errFrame)
 }
 
-// TestErrorsSurvive sends every error that means something over the wire.
-func TestErrorsSurvive(t *testing.T) {
+// Every error that affects routing keeps its meaning when it is encoded and decoded.
+func TestErrorRoundTrip(t *testing.T) {
 	d := &kvdpb.Descriptor{Shard: 4, Start: []byte{1}, End: []byte{2}, Generation: 5}
 	for _, err := range []error{
 		&shard.NotOwnerError{Shard: 1, Owner: 1 << 63, Epoch: 3},
@@ -111,7 +111,7 @@ func TestErrorsSurvive(t *testing.T) {
 	for _, err := range []error{context.Canceled, context.DeadlineExceeded} {
 		f, decodeErr := decodeReplyFrame(appendReplyError(nil, 3, err))
 		require.NoError(t, decodeErr)
-		require.NotEqual(t, f.err, ownContext(f.err))
+		require.NotEqual(t, f.err, ownerContextError(f.err))
 	}
 	f, err = decodeReplyFrame(appendReplyError(nil, 3, errors.New(strings.Repeat("x", 2*maxErrorText))))
 	require.NoError(t, err)

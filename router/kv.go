@@ -12,17 +12,17 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// Response is an answer on its way to the client: a message whose header has
-// its revision and nothing else, or the protobuf of a message without a header.
+// Response is the result of a KV request. It holds either a message whose header contains only the
+// revision, or an encoded message without a header.
 type Response struct {
 	// Message is nil where Body is set.
 	Message proto.Message
-	// Body is the caller's to free.
+	// Body is the encoded response. The caller must free it.
 	Body mem.Buffer
-	// Revision is the header's.
+	// Revision is the revision for the response header.
 	Revision int64
-	// Shard holds all keys of the request, and the member Owner carried it out there. Both are zero
-	// where no single shard did.
+	// Shard is the shard that served the request, and Owner the ID of the member that owns it. Both
+	// are zero unless exactly one shard served the request.
 	Shard *kvdpb.Descriptor
 	Owner uint64
 }
@@ -109,12 +109,12 @@ func (r *Router) doDelete(ctx context.Context, req *pb.DeleteRangeRequest, raw [
 	return res.response(), err
 }
 
-// nothingDone answers a transaction that holds nothing but transactions that hold nothing. etcd
-// leaves the revision of a nested header at zero.
-func nothingDone(req *pb.TxnRequest, rev int64) *pb.TxnResponse {
+// emptyTxnResponse builds the response to a transaction that is empty or contains only empty nested
+// transactions. As in etcd, nested headers have revision zero.
+func emptyTxnResponse(req *pb.TxnRequest, rev int64) *pb.TxnResponse {
 	m := &pb.TxnResponse{Header: &pb.ResponseHeader{Revision: rev}, Succeeded: true}
 	for _, op := range req.Success {
-		nested := &pb.ResponseOp_ResponseTxn{ResponseTxn: nothingDone(op.GetRequestTxn(), 0)}
+		nested := &pb.ResponseOp_ResponseTxn{ResponseTxn: emptyTxnResponse(op.GetRequestTxn(), 0)}
 		m.Responses = append(m.Responses, &pb.ResponseOp{Response: nested})
 	}
 	return m
@@ -124,12 +124,12 @@ func (r *Router) doTxn(ctx context.Context, req *pb.TxnRequest, raw []byte) (Res
 	var h txnSpan
 	h.txn(req)
 	if !h.any {
-		// It reads and writes nothing, and all of its no compares succeed.
+		// The transaction touches no keys. It has no compares, so it succeeds.
 		g, err := r.courier.current(ctx)
 		if err != nil {
 			return Response{}, err
 		}
-		return Response{Message: nothingDone(req, g.First), Revision: g.First}, nil
+		return Response{Message: emptyTxnResponse(req, g.First), Revision: g.First}, nil
 	}
 	f := r.courier.takeFlight()
 	defer r.courier.putFlight(f)

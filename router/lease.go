@@ -11,10 +11,9 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// Lease carries a step about a client lease to the owner of the shard that holds
-// an encoded key, through stale routes and waits. Steps may be repeated, so one
-// whose answer was lost is taken again; unsure tells that this happened. It
-// changes call.
+// Lease sends a client lease operation to the owner of the shard that holds the encoded key, with
+// redirects and retries. Lease operations are safe to repeat, so it also retries after a lost
+// response, and then sets unsure. It modifies call.
 func (r *Router) Lease(ctx context.Context, key []byte, call *kvdpb.LeaseCall) (answer *kvdpb.LeaseAnswer, unsure bool, err error) {
 	f := r.courier.takeFlight()
 	defer r.courier.putFlight(f)
@@ -22,7 +21,7 @@ func (r *Router) Lease(ctx context.Context, key []byte, call *kvdpb.LeaseCall) (
 	defer cancel()
 	for attempt := 0; ; {
 		d := r.courier.routes.lookup(key)
-		// With an error of the lease's own the answer may tell a revision.
+		// The response may carry a revision even if the lease operation failed.
 		answer, err = callOwner(bounded, r.courier, d, attempt,
 			func(rep Replica) (*kvdpb.LeaseAnswer, error) { return rep.Lease(bounded, call) },
 			func(conn *grpc.ClientConn) (*kvdpb.LeaseAnswer, error) {
@@ -47,7 +46,7 @@ func (r *Router) Lease(ctx context.Context, key []byte, call *kvdpb.LeaseCall) (
 	}
 }
 
-// leaseServer serves the steps that other members send.
+// leaseServer serves the lease operations that other members forward.
 type leaseServer struct {
 	kvdpb.UnimplementedLeasesServer
 	replicas Replicas

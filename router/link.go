@@ -20,19 +20,18 @@ const (
 	// maxCalls and maxCallBytes bound what a gateway has in flight to one member.
 	maxCalls     = 1 << 15
 	maxCallBytes = 128 << 20
-	// maxServed bounds what a member has in work for one gateway.
+	// maxServed limits the requests that a member executes concurrently for one gateway.
 	maxServed = 1 << 16
 )
 
-// call is one try of a request that somebody waits for. It is completed once
-// per try, by whoever has the right to: the replica that took it, or whoever
-// removes it from its link.
+// call is one pending attempt of a request. It is completed exactly once per attempt: by the local
+// replica that accepted it, or by the goroutine that removes it from its link.
 type call struct {
 	// done holds one token once res or err is set.
 	done chan struct{}
 	res  result
 	err  error
-	// partial takes the answers to a resolve frame as they come.
+	// partial receives the results of a resolve frame as they arrive.
 	partial func([]resolved)
 
 	// onDone is finishLocal, bound once to save an allocation per request.
@@ -58,12 +57,12 @@ func (c *call) finish(err error) {
 	c.done <- struct{}{}
 }
 
-// link is the way to one other member.
+// link tracks the requests in flight between this member and one peer, in both directions.
 type link struct {
 	member uint64
 	cfg    *Config
 	tasks  *tasks
-	// first is the first id that was given.
+	// first is the first call ID of this link.
 	first uint64
 
 	mu struct {
@@ -71,22 +70,22 @@ type link struct {
 		next  uint64
 		calls map[uint64]*call
 		bytes int
-		// served are requests of that member that are in work here.
+		// served holds the peer's requests that this member is executing.
 		served map[uint64]*served
-		// session ends, by hangUp, when the connections with the member do.
+		// session is canceled, through hangUp, when a connection to the peer is lost.
 		session context.Context
 		hangUp  context.CancelFunc
-		// refuses: no further request of that member is taken.
+		// refuses is set when this member drains and rejects the peer's new requests.
 		refuses bool
-		// sure is the first id whose reply, if there was one, came before a farewell that
-		// may come now.
-		sure uint64
+		// firstOnConn is the first call ID issued since the peer's current connection was accepted.
+		// A reply to this or a later call always arrives before a farewell frame (farewell.go).
+		firstOnConn uint64
 	}
-	// unsent counts replies that are being sent, and dropped tells that one was given up.
+	// unsent counts the replies that are being sent. dropped is set once a reply was discarded.
 	unsent  atomic.Int64
 	dropped atomic.Bool
-	// closedUntil is until when (a monotime reading) nothing is sent to the member because
-	// it has taken leave; 0 if it has not.
+	// closedUntil is the monotime reading until which no requests are sent, because the peer has
+	// announced its shutdown. It is 0 otherwise.
 	closedUntil atomic.Int64
 	// replies bounds the goroutines that hold back a reply until the member is
 	// connected.
@@ -96,11 +95,11 @@ type link struct {
 // maxLateReplies is how many replies may wait for a connection.
 const maxLateReplies = 256
 
-// newLink makes a link whose ids begin at first. They must not meet the ids of
-// an earlier run of this process, whose replies may still be on their way.
+// newLink creates a link whose call IDs start at first. They must not collide with IDs from before
+// a restart, whose replies may still arrive.
 func newLink(member, first uint64, cfg *Config, t *tasks) *link {
 	l := &link{member: member, cfg: cfg, tasks: t, first: first, replies: make(chan struct{}, maxLateReplies)}
-	l.mu.next, l.mu.sure = first, first
+	l.mu.next, l.mu.firstOnConn = first, first
 	l.mu.calls = make(map[uint64]*call)
 	l.mu.served = make(map[uint64]*served)
 	l.mu.session, l.mu.hangUp = context.WithCancel(context.Background())
@@ -122,8 +121,8 @@ func putFrame(b *[]byte) {
 	}
 }
 
-// send registers a call and sends what encode makes of its id. An error means
-// that nothing was sent and that the call is not registered.
+// send registers a call and sends the frame that encode builds for the call's ID. After an error,
+// nothing was sent and the call is not registered.
 func (l *link) send(c *call, size int, encode func(b []byte, id uint64) []byte) (id uint64, err error) {
 	if l.closed() {
 		return 0, fmt.Errorf("member %016x stops: %w", l.member, peer.ErrNotConnected)
@@ -148,13 +147,14 @@ func (l *link) send(c *call, size int, encode func(b []byte, id uint64) []byte) 
 		return id, nil
 	}
 	if l.take(id) == nil {
-		// The loss of the connection got hold of it first.
+		// A concurrent connection loss has taken the call. Consume its completion.
 		<-c.done
 	}
 	return 0, err
 }
 
-// take removes a call; whoever gets it completes it.
+// take removes and returns a pending call, or returns nil. The caller becomes responsible for
+// completing the call.
 func (l *link) take(id uint64) *call {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -166,19 +166,20 @@ func (l *link) take(id uint64) *call {
 	return c
 }
 
-// cancel gives a call up. ok is false if it was completed already.
+// cancel abandons a call and notifies the peer. It returns false if the call has already been taken
+// for completion.
 func (l *link) cancel(id uint64) (ok bool) {
 	if l.take(id) == nil {
 		return false
 	}
 	var b [9]byte
-	// The owner then learns of it by the loss of the connection, or never needs to.
+	// Best effort: if the send fails, the connection loss or the deadline ends the owner's work.
 	_ = l.cfg.Mesh.Send(l.member, peer.ChannelRequest, appendCancelFrame(b[:0], id))
 	return true
 }
 
-// lost fails everything in flight, in both directions. What is in work here stays so until
-// its replica is done with it.
+// lost handles a lost connection: it fails outgoing calls and cancels incoming requests. An
+// incoming request stays in served until its replica has finished with it.
 func (l *link) lost() {
 	l.gone()
 	l.mu.Lock()
@@ -196,8 +197,7 @@ func (l *link) lost() {
 	}
 }
 
-// reply completes the call that a reply frame answers. The frame is copied as
-// far as it is kept.
+// reply completes the call that a reply frame belongs to. It copies the body out of the frame.
 func (l *link) reply(frame []byte) error {
 	f, err := decodeReplyFrame(frame)
 	if err != nil {
@@ -214,7 +214,7 @@ func (l *link) reply(frame []byte) error {
 	return nil
 }
 
-// resolveReply passes answers on; the last of them complete the call.
+// resolveReply delivers the results in a resolve reply. The final reply completes the call.
 func (l *link) resolveReply(frame []byte) error {
 	id, answers, more, err := decodeResolveReply(frame)
 	if err != nil {

@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 )
 
-// links are the ways to the other members, each made when it is first needed.
+// links holds one link per peer. Links are created on first use.
 type links struct {
 	cfg   *Config
 	tasks *tasks
@@ -15,7 +15,7 @@ type links struct {
 	byMember atomic.Pointer[map[uint64]*link]
 	mu       struct {
 		sync.Mutex
-		// farewell: requests of other members are refused.
+		// farewell is set when this member drains, so that new links also reject requests.
 		farewell bool
 	}
 }

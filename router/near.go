@@ -14,18 +14,18 @@ import (
 )
 
 const (
-	// nearPatience is how long a copy in this member's zone may take for a chunk of keys.
-	nearPatience = 500 * time.Millisecond
-	// nearRest is how long a member whose copy has failed is not asked again.
-	nearRest = 5 * time.Second
+	// nearChunkTimeout limits how long a replica in this member's zone may take to send one chunk.
+	nearChunkTimeout = 500 * time.Millisecond
+	// nearCooldown is how long a member is avoided after a read from its replica has failed.
+	nearCooldown = 5 * time.Second
 )
 
-// nearCopies chooses the copies in this member's zone that send keys in place of an owner in
-// another zone. It only saves the way: a copy checks what the owner has confirmed as the member's
-// own does, and when it fails the read goes on at the owner.
+// nearCopies chooses a replica in this member's zone to stream keys when the owner is in another
+// zone. This only saves cross-zone traffic: the replica makes the same freshness checks as a local
+// one, and if it fails, the read continues at the owner.
 type nearCopies struct {
 	cfg *Config
-	// failed holds when (time.Time) the copy of a member (uint64) failed last.
+	// failed maps a member ID (uint64) to the time.Time of its last failed read.
 	failed sync.Map
 }
 
@@ -39,34 +39,34 @@ func (n *nearCopies) instead(d *kvdpb.Descriptor, owner uint64) uint64 {
 		return 0
 	}
 	for _, member := range near {
-		if at, failed := n.failed.Load(member); (!failed || time.Since(at.(time.Time)) > nearRest) && n.cfg.Connected(member) {
+		if at, failed := n.failed.Load(member); (!failed || time.Since(at.(time.Time)) > nearCooldown) && n.cfg.Connected(member) {
 			return member
 		}
 	}
 	return 0
 }
 
-// nearChunks are those of a copy in this member's zone.
+// nearChunks streams keys from a replica in this member's zone.
 type nearChunks struct {
 	chunks
 	copies *nearCopies
 	member uint64
 }
 
-// next gives up on a copy that lags or does not answer. Whatever is wrong with it is an
-// ErrStaleView, after which the owner is asked.
+// next returns the next chunk, and times out if the replica lags or does not respond. Failures wrap
+// ErrStaleView, so that the scan continues at the owner.
 func (c nearChunks) next(ctx context.Context) ([]*mvccpb.KeyValue, error) {
-	slow := time.AfterFunc(nearPatience, c.close)
+	slow := time.AfterFunc(nearChunkTimeout, c.close)
 	kvs, err := c.chunks.next(ctx)
 	slow.Stop()
 	if errors.Is(err, io.EOF) {
 		return nil, err
 	}
-	return kvs, c.blame(ctx, err)
+	return kvs, c.recordFailure(ctx, err)
 }
 
-// blame takes note of a failure, unless the client has gone.
-func (c nearChunks) blame(ctx context.Context, err error) error {
+// recordFailure records a failure against the member, unless the client's context has ended.
+func (c nearChunks) recordFailure(ctx context.Context, err error) error {
 	if err == nil || ctx.Err() != nil {
 		return err
 	}

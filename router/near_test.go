@@ -27,7 +27,8 @@ func zonedWorld(t *testing.T, near ...uint64) (w *world, gateway *Router) {
 	return w, gateway
 }
 
-// readsNear tells whether member 2 is asked for a range, whose answer must be the owner's.
+// readsNear reports whether member 3 reads a range from member 2's replica. It also checks that the
+// response equals the owner's.
 func readsNear(t *testing.T, w *world, req *pb.RangeRequest) bool {
 	views := func() int {
 		w.mu.Lock()
@@ -71,12 +72,12 @@ func TestLargeRangesAreReadInTheZone(t *testing.T) {
 	require.False(t, readsNear(t, w, everyKey()), "the owner is as near")
 }
 
-func TestOwnerAnswersForACopyInTheZone(t *testing.T) {
+func TestFailedZoneReplicaFallsBackToOwner(t *testing.T) {
 	w, gateway := zonedWorld(t, 2)
 	w.member(2).staleCopies = true
 	require.True(t, readsNear(t, w, everyKey()))
 	require.False(t, readsNear(t, w, everyKey()), "it has just failed")
-	gateway.reads.near.failed.Store(uint64(2), time.Now().Add(-2*nearRest))
+	gateway.reads.near.failed.Store(uint64(2), time.Now().Add(-2*nearCooldown))
 	w.member(3).setDown(2, true)
 	require.False(t, readsNear(t, w, everyKey()), "it is not connected")
 	w.member(3).setDown(2, false)
@@ -93,7 +94,7 @@ func (c silentChunks) next(context.Context) ([]*mvccpb.KeyValue, error) {
 
 func (c silentChunks) close() { close(c) }
 
-func TestSilentCopyIsGivenUp(t *testing.T) {
+func TestUnresponsiveZoneReplicaTimesOut(t *testing.T) {
 	_, err := nearChunks{chunks: make(silentChunks), copies: &nearCopies{}, member: 2}.next(t.Context())
 	require.ErrorIs(t, err, ErrStaleView)
 }

@@ -23,12 +23,12 @@ type op struct {
 	put *pb.PutRequest
 	del *pb.DeleteRangeRequest
 	txn *pb.TxnRequest
-	// part is kvd's own, the others are etcd's.
+	// part is a step of a cross-shard transaction. The other fields are etcd's requests.
 	part *kvdpb.PartRequest
 	// raw is the client's own encoding of the request, if it is known.
 	raw []byte
-	// span covers all keys of the request. The keys lie in one shard exactly if
-	// the span does, for shards have no holes.
+	// span covers all keys of the request. Shards are contiguous, so the keys are in one shard if
+	// and only if the span is.
 	span keyspace.Span
 	// write: the request may have effects, so it must not be sent twice.
 	write bool
@@ -68,7 +68,7 @@ func (q *op) body() []byte {
 	return b
 }
 
-// fill sets what is the op's in a shard's request.
+// fill copies the op's fields into a shard request.
 func (q *op) fill(req *shard.Request) {
 	req.Range, req.Put, req.Delete, req.Txn, req.Part = q.rng, q.put, q.del, q.txn, q.part
 	req.Confirm, req.ReadRev, req.ReadStamp = q.confirm, q.readRev, q.stamp
@@ -101,9 +101,8 @@ func subRange(req *pb.RangeRequest, span keyspace.Span) *pb.RangeRequest {
 	}
 }
 
-// result is a shard's answer: a message whose header has its revision, or the
-// bytes of one without the header, or neither where only a confirmation was
-// asked for.
+// result is a shard's response. A local owner sets msg, whose header has the revision. A remote
+// owner yields body, the encoded message without a header. A confirmation has no payload.
 type result struct {
 	msg        proto.Message
 	body       mem.Buffer

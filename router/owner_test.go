@@ -13,7 +13,7 @@ import (
 	"github.com/kvd-io/kvd/shard"
 )
 
-// TestResponseNamesItsOwner: whoever asked, and wherever the answer was read.
+// A single-shard response names the shard and its owner, whichever gateway and replica served it.
 func TestResponseNamesItsOwner(t *testing.T) {
 	w := newWorld(t, 3, "g", "p")
 	for _, m := range w.members {
@@ -43,7 +43,7 @@ func TestResponseNamesItsOwner(t *testing.T) {
 	}
 }
 
-// TestFormerOwnerAsksOthers: what its log says is old until it has caught up.
+// A member that believes it is the owner may have a stale log, so retries also go to other members.
 func TestFormerOwnerAsksOthers(t *testing.T) {
 	w := newWorld(t, 3)
 	m := w.member(1)
@@ -57,7 +57,7 @@ func TestFormerOwnerAsksOthers(t *testing.T) {
 	require.Equal(t, []uint64{0, 2, 0, 3}, asked)
 }
 
-// TestLostOwnerIsAskedOnce: those who may know the next one are asked after that.
+// Only the first attempt goes to a disconnected owner. Retries go to the other replicas.
 func TestLostOwnerIsAskedOnce(t *testing.T) {
 	w := newWorld(t, 3)
 	r, d := w.member(2).router, w.shards[100].desc
@@ -81,9 +81,9 @@ func TestLostOwnerIsAskedOnce(t *testing.T) {
 	require.Subset(t, []uint64{1, 3}, asked(5), "somebody is asked where nobody is connected")
 }
 
-// A member without a replica remembers an owner that is lost for good. The next one answers at
-// once, so that nobody tells it better.
-func TestCopiesAreNotAskedOfALostOwner(t *testing.T) {
+// A member without a replica has cached an owner that is gone for good. The new owner responds
+// without a redirect, so the member must learn the route from the response.
+func TestHashAvoidsCachedDeadOwner(t *testing.T) {
 	w := newWorld(t, 3, "m")
 	put(t, w.member(1).router, "a", "a")
 	want, err := w.member(1).router.HashKV(t.Context(), 0)
@@ -118,7 +118,8 @@ func (m meshWithout) Conn(to uint64) (*grpc.ClientConn, error) {
 	return m.Mesh.Conn(to)
 }
 
-// An owner is learned from its answer, and a late answer of its predecessor costs one refusal.
+// A successful response updates the known owner. A late response from the previous owner costs only
+// one redirect.
 func TestOwnerIsLearnedFromAnswers(t *testing.T) {
 	w := newWorld(t, 3)
 	gateway := w.member(3)
@@ -136,7 +137,7 @@ func TestOwnerIsLearnedFromAnswers(t *testing.T) {
 	require.EqualValues(t, 2, first())
 
 	gateway.setDown(1, false)
-	for range 2 { // the second time, the refusal names an epoch that was heard of before
+	for range 2 { // the second redirect names an epoch that is already known
 		co.answered(100, 1)
 		require.EqualValues(t, 1, first())
 		require.True(t, co.learnFrom(&shard.NotOwnerError{Shard: 100, Owner: 2, Epoch: w.epoch}))

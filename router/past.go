@@ -13,32 +13,32 @@ import (
 	"github.com/kvd-io/kvd/shard/ownership"
 )
 
-// PastQuery asks for keys as they were.
+// PastQuery is a request for keys as of an earlier revision.
 type PastQuery struct {
 	// Key and RangeEnd name keys as in a RangeRequest.
 	Key, RangeEnd []byte
-	// Revision is the moment; 0 is the present.
+	// Revision is the revision to read at, or 0 for the current one.
 	Revision int64
-	// Limit is the most keys of a page; 0 leaves it to their size.
+	// Limit is the maximum number of keys per page. With 0, pages are limited only by size.
 	Limit    int64
 	KeysOnly bool
 }
 
-// PastPage is the beginning of what a PastQuery asks for.
+// PastPage is the first page of the keys that match a PastQuery.
 type PastPage struct {
-	// Revision is what was read. Further pages are to be asked for at the same.
+	// Revision is the revision that was read. Request further pages at the same revision.
 	Revision int64
-	// Kvs are in the order of keys, about half a megabyte or one large one at the most, and the
-	// caller's.
+	// Kvs are in key order and belong to the caller. A page ends with the key that takes it past
+	// about 512 KiB.
 	Kvs []*mvccpb.KeyValue
 	// Next is the Key of the next page, which may turn out to be empty; nil if this was the last
 	// one.
 	Next []byte
 }
 
-// ReadPast reads a page of what a range was at a revision, over all its shards. Other than the
-// reads of clients it reaches below the compaction revision, as far as history does; what is older
-// is refused as compacted. Between two pages nothing is held.
+// ReadPast reads one page of a range as of a revision. Unlike Range, it can read below the
+// compaction revision, down to the history floor. Older revisions fail as compacted. No resources
+// are held between pages.
 func (r *Router) ReadPast(ctx context.Context, q PastQuery) (*PastPage, error) {
 	p, _, err := r.reads.pastAt(ctx, q.Revision)
 	if err != nil {
@@ -61,14 +61,14 @@ func (r *Router) ReadPast(ctx context.Context, q PastQuery) (*PastPage, error) {
 	return page, nil
 }
 
-// PastRange answers a range as RangeStream does, but reaches as far back as ReadPast. The header's
-// revision is the one that was read. Where the answer cannot be told in parts it is one.
+// PastRange is like RangeStream, but can read as far back as ReadPast. The header has the revision
+// that was read. A request that cannot be streamed gets a single response.
 func (r *Router) PastRange(ctx context.Context, req *pb.RangeRequest, send func(*pb.RangeResponse) error) error {
 	p, _, err := r.reads.pastAt(ctx, req.Revision)
 	if err != nil {
 		return clientError(err)
 	}
-	if inParts(req) {
+	if streamable(req) {
 		return r.reads.pastError(p.at, r.reads.streamAt(ctx, req, p, p.at, send))
 	}
 	m := &pb.RangeResponse{}
@@ -81,12 +81,12 @@ func (r *Router) PastRange(ctx context.Context, req *pb.RangeRequest, send func(
 	return send(m)
 }
 
-// inParts tells whether a range can be answered as it is read.
-func inParts(req *pb.RangeRequest) bool {
+// streamable reports whether a range's response can be streamed while its keys are being read.
+func streamable(req *pb.RangeRequest) bool {
 	return !req.CountOnly && req.SortTarget == pb.RangeRequest_KEY && req.SortOrder != pb.RangeRequest_DESCEND && !eval.HasRevisionFilters(req)
 }
 
-// Oldest returns the oldest revision that can be read, and how the sequencer saw the present.
+// Oldest returns the oldest readable revision, and the sequencer's response with the current one.
 func (r *Router) Oldest(ctx context.Context) (int64, ownership.Grant, error) {
 	g, err := r.courier.current(ctx)
 	if err != nil {
@@ -102,7 +102,7 @@ func (r *reader) oldest(g ownership.Grant) int64 {
 	return min(r.cfg.Oldest(), g.Stamp.CompactRevision)
 }
 
-// pastAt is readAt for who may read below the compaction revision.
+// pastAt is like readAt, but allows revisions down to the history floor.
 func (r *reader) pastAt(ctx context.Context, revision int64) (readPoint, ownership.Grant, error) {
 	g, err := r.courier.current(ctx)
 	p := readPoint{at: revision, stamp: g.Stamp}
@@ -118,8 +118,8 @@ func (r *reader) pastAt(ctx context.Context, revision int64) (readPoint, ownersh
 	return p, g, err
 }
 
-// pastError is clientError for a read at a revision. Replicas that no longer have what it needs say
-// that they cannot vouch for it.
+// pastError is like clientError, but returns ErrGRPCCompacted if the history floor has passed the
+// revision. Replicas report that case only as a stale view.
 func (r *reader) pastError(at int64, err error) error {
 	if err != nil && r.cfg.Oldest != nil && at < r.cfg.Oldest() {
 		return rpctypes.ErrGRPCCompacted

@@ -14,8 +14,8 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// TestPastAgainstTwin reads below the compaction revision, which clients cannot.
-func TestPastAgainstTwin(t *testing.T) {
+// PastRange matches the reference model, also below the compaction revision, where Range fails.
+func TestPastRangeMatchesModel(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		w := newWorld(t, 3, "b", "d")
 		drawWorld(rt, w)
@@ -53,7 +53,7 @@ func TestPastAgainstTwin(t *testing.T) {
 	})
 }
 
-func TestPastComesInPages(t *testing.T) {
+func TestReadPastPagination(t *testing.T) {
 	w := newWorld(t, 2, "k0040")
 	w.fill(100, 64<<10)
 	w.member(2).without[100] = true

@@ -14,8 +14,8 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// VersionLister is a View that can list what became of keys; see mvcc.Snapshot. That of a shard's
-// replica is one.
+// VersionLister is a View that can list the versions of keys; see mvcc.Snapshot. The views of shard
+// replicas implement it.
 type VersionLister interface {
 	Versions(ctx context.Context, span keyspace.Span, from, to int64, fn func(*mvcc.Version) error) error
 }
@@ -23,8 +23,8 @@ type VersionLister interface {
 // versionsBytes is about how large a page of versions gets.
 const versionsBytes = 1 << 20
 
-// Versions lists what became of a key, the newest first. The request must be complete. The moments
-// of the answer have revisions and no times.
+// Versions lists the versions of a key, newest first. The caller must have filled in the request's
+// defaults. Each Moment in the response has a revision but no time.
 func (r *Router) Versions(ctx context.Context, req *kvdpb.HistoryVersionsRequest) (*kvdpb.HistoryVersionsResponse, error) {
 	oldest, g, err := r.Oldest(ctx)
 	if err != nil {
@@ -91,7 +91,7 @@ func (c *copies) readVersions(ctx context.Context, rep Replica, req *kvdpb.Shard
 	if !ok {
 		return nil, status.Error(codes.Unimplemented, "kvd: reading key history is not supported on this member")
 	}
-	// The replica may have forgotten more meanwhile.
+	// The replica's history floor may have risen in the meantime.
 	resp := &kvdpb.HistoryVersionsResponse{Oldest: max(req.Oldest, view.CompactRevision())}
 	if resp.Oldest > req.Newest {
 		return resp, nil
@@ -99,7 +99,7 @@ func (c *copies) readVersions(ctx context.Context, rep Replica, req *kvdpb.Shard
 	size := 0
 	err = lister.Versions(ctx, span, resp.Oldest, req.Newest, func(v *mvcc.Version) error {
 		switch n := len(resp.Versions); {
-		case v.Passing: // nobody could see it
+		case v.Passing: // never visible to readers
 			return nil
 		case n >= int(req.Versions.Limit), n > 0 && size >= versionsBytes:
 			resp.Next = resp.Versions[n-1].Moment.Revision

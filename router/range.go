@@ -19,15 +19,15 @@ import (
 )
 
 const (
-	// maxParallel bounds the shards that one range asks at a time.
+	// maxParallel limits how many shards one request queries concurrently.
 	maxParallel = 16
-	// compactedRetries is how often a read of the newest state starts anew because
-	// its revision was compacted under way.
+	// compactedRetries is how many times a read at the current revision restarts because that
+	// revision was compacted during the read.
 	compactedRetries = 3
 )
 
-// reader answers what reads at one revision: ranges, streams of keys, the past, trees and hashes.
-// It chooses who reads: the owner of the keys, or a copy for which the owner vouches.
+// reader serves all reads at a single revision: ranges, key streams, history, trees and hashes. It
+// reads from the shard's owner, or from a replica that has applied what the owner confirmed.
 type reader struct {
 	cfg     *Config
 	courier *courier
@@ -39,7 +39,7 @@ type reader struct {
 
 func (r *reader) doRange(ctx context.Context, req *pb.RangeRequest, raw []byte) (Response, error) {
 	if r.cfg.Standby() {
-		return r.wide(ctx, req)
+		return r.doRangeAcross(ctx, req)
 	}
 	if req.Serializable {
 		m, err := r.stale.serializable(ctx, req)
@@ -57,7 +57,7 @@ func (r *reader) doRange(ctx context.Context, req *pb.RangeRequest, raw []byte) 
 		res, err := r.courier.askOwnerIn(ctx, f, &q)
 		r.courier.putFlight(f)
 		if errors.Is(err, errTooLarge) {
-			return r.wide(ctx, req)
+			return r.doRangeAcross(ctx, req)
 		}
 		return res.response(), err
 	}
@@ -66,22 +66,22 @@ func (r *reader) doRange(ctx context.Context, req *pb.RangeRequest, raw []byte) 
 		return r.emptyRange(ctx, req)
 	}
 	if r.splits(q.span) {
-		return r.wide(ctx, req)
+		return r.doRangeAcross(ctx, req)
 	}
 	res, err := r.readPiece(ctx, &q)
 	if errors.Is(err, errSplit) || errors.Is(err, errTooLarge) {
-		return r.wide(ctx, req)
+		return r.doRangeAcross(ctx, req)
 	}
 	return res.response(), err
 }
 
-// splits tells whether a span lies in several shards, as far as is known.
+// splits reports whether a span crosses shards, according to the known routes.
 func (r *reader) splits(span keyspace.Span) bool {
 	d := r.courier.routes.lookup(span.Start)
 	return d != nil && bytes.Compare(span.End, d.End) > 0
 }
 
-func (r *reader) wide(ctx context.Context, req *pb.RangeRequest) (Response, error) {
+func (r *reader) doRangeAcross(ctx context.Context, req *pb.RangeRequest) (Response, error) {
 	m, err := r.rangeAcross(ctx, req)
 	if err != nil {
 		return Response{}, err
@@ -99,13 +99,12 @@ func (r *reader) emptyRange(ctx context.Context, req *pb.RangeRequest) (Response
 	return Response{Message: m, Revision: g.First}, nil
 }
 
-// rangeAcross answers a range over several shards: the state at one revision
-// that was current after the request arrived.
+// rangeAcross serves a cross-shard range. It reads all shards at one revision: the requested one,
+// or one that was current after the request arrived.
 //
-// A limit in key order is met shard by shard, so that nothing is read that the
-// limit drops, while the other shards only count. Else every shard answers at
-// once with what it has, limited where that is allowed, and the answers are
-// sorted together.
+// A limited range in key order reads shard by shard until it reaches the limit, and only counts the
+// keys of the remaining shards. Any other range reads all shards in parallel, and then sorts and
+// limits the combined results.
 func (r *reader) rangeAcross(ctx context.Context, req *pb.RangeRequest) (*pb.RangeResponse, error) {
 	for try := 0; ; try++ {
 		at, g, err := r.courier.readAt(ctx, req.Revision)
@@ -144,7 +143,7 @@ func (r *reader) rangeAt(ctx context.Context, req *pb.RangeRequest, p readPoint)
 	}
 	each := req
 	if req.KeysOnly && req.SortTarget == pb.RangeRequest_VALUE {
-		each = shallow(req)
+		each = shallowCopy(req)
 		each.KeysOnly = false
 	}
 	answers, err := r.gather(ctx, each, span, p)
@@ -164,8 +163,8 @@ func (r *reader) rangeAt(ctx context.Context, req *pb.RangeRequest, p readPoint)
 	return m, nil
 }
 
-// shallow copies the fields of a request.
-func shallow(req *pb.RangeRequest) *pb.RangeRequest {
+// shallowCopy copies the fields of a request.
+func shallowCopy(req *pb.RangeRequest) *pb.RangeRequest {
 	return &pb.RangeRequest{
 		Key: req.Key, RangeEnd: req.RangeEnd, Limit: req.Limit, Revision: req.Revision, SortOrder: req.SortOrder,
 		SortTarget: req.SortTarget, Serializable: req.Serializable, KeysOnly: req.KeysOnly, CountOnly: req.CountOnly,
@@ -188,7 +187,7 @@ func (r *reader) limited(ctx context.Context, req *pb.RangeRequest, span keyspac
 	rest := make(chan counted, 1)
 	go func() { rest <- r.countPieces(ctx, pieces[1:], p) }()
 	m := &pb.RangeResponse{}
-	each := shallow(req)
+	each := shallowCopy(req)
 	var err error
 	for i := 0; i < len(pieces) && int64(len(m.Kvs)) < req.Limit; i++ {
 		each.Limit = req.Limit - int64(len(m.Kvs))
@@ -279,8 +278,8 @@ func (r *reader) gather(ctx context.Context, req *pb.RangeRequest, span keyspace
 	return slices.Concat(answers...), nil
 }
 
-// gatherPiece reads what was one shard when its caller looked. If it was split
-// meanwhile, its pieces are gathered.
+// gatherPiece reads a span that the caller found to be within one shard. If the shard has been
+// split since, it falls back to gather.
 func (r *reader) gatherPiece(ctx context.Context, req *pb.RangeRequest, span keyspace.Span, p readPoint) ([]*pb.RangeResponse, error) {
 	sub := subRange(req, span)
 	q := op{kind: opRange, rng: sub, span: span, readRev: p.at, stamp: p.stamp}

@@ -17,7 +17,8 @@ import (
 // chunkBytes is about how much of a stream is in memory at a time.
 const chunkBytes = 512 << 10
 
-// scanSpec is what to read of one shard, and what its owner confirmed.
+// scanSpec describes a scan of one shard, with the generation and applied index that the owner has
+// confirmed for it.
 type scanSpec struct {
 	shard               uint64
 	span                keyspace.Span
@@ -29,8 +30,8 @@ type scanSpec struct {
 
 // chunks reads a scanSpec piece by piece.
 type chunks interface {
-	// next returns the next keys in order, with user keys, or io.EOF. The values
-	// are the caller's.
+	// next returns the next chunk in scan order, or io.EOF. Keys are decoded user keys, and the
+	// caller owns the result.
 	next(ctx context.Context) ([]*mvccpb.KeyValue, error)
 	close()
 }
@@ -89,7 +90,7 @@ func (c *localChunks) next(ctx context.Context) ([]*mvccpb.KeyValue, error) {
 	return kvs, nil
 }
 
-// advance makes the rest of the span begin behind key.
+// advance shrinks the span so that the scan resumes after key.
 func (c *localChunks) advance(key []byte) {
 	if c.spec.desc {
 		c.spec.span.End = key
@@ -139,9 +140,8 @@ func (c *remoteChunks) next(context.Context) ([]*mvccpb.KeyValue, error) {
 
 func (c *remoteChunks) close() { c.cancel() }
 
-// open has the owner of the shard that holds the beginning (the end, if
-// descending) of spec.span confirm the revision, and returns the chunks of
-// that shard's part of the span.
+// open starts a scan of the first shard of spec.span (the last, if descending), once that shard's
+// owner has confirmed the revision. It also returns the part of the span that the scan covers.
 func (r *reader) open(ctx context.Context, spec scanSpec, p readPoint) (chunks, keyspace.Span, error) {
 	spec, rep, member, err := r.confirmed(ctx, spec, p)
 	switch {
@@ -156,13 +156,14 @@ func (r *reader) open(ctx context.Context, spec scanSpec, p readPoint) (chunks, 
 		return c, spec.span, err
 	}
 	if near.chunks, err = r.remoteChunks(ctx, near.member, spec); err != nil {
-		return nil, spec.span, near.blame(ctx, err)
+		return nil, spec.span, near.recordFailure(ctx, err)
 	}
 	return near, spec.span, nil
 }
 
-// confirmed has an owner confirm the revision as open does, and returns what to read of that shard:
-// from a replica of this member, or if that is nil, from the member that owns it.
+// confirmed asks the owner of the first shard to be scanned to confirm the revision. It returns
+// spec narrowed to that shard, and where to read: a local replica or, if that is nil, the owner's
+// member ID.
 func (r *reader) confirmed(ctx context.Context, spec scanSpec, p readPoint) (scanSpec, Replica, uint64, error) {
 	pieces, ok := r.courier.routes.split(spec.span)
 	if !ok {
@@ -191,7 +192,7 @@ func (r *reader) confirmed(ctx context.Context, spec scanSpec, p readPoint) (sca
 	return spec, nil, res.owner, nil
 }
 
-// caughtUp tells whether this member's copy can stand in for the owner, at once or soon.
+// caughtUp reports whether the local replica can serve the scan. It waits up to copyWait.
 func (r *reader) caughtUp(ctx context.Context, rep Replica, spec scanSpec) bool {
 	if r.cfg.Fenced(spec.shard) {
 		return false
@@ -205,7 +206,7 @@ func (r *reader) caughtUp(ctx context.Context, rep Replica, spec scanSpec) bool 
 	return err == nil
 }
 
-// passed takes note of keys that were passed on.
+// passed advances the span past keys that have been delivered, and deducts them from the limit.
 func (s *scanSpec) passed(kvs []*mvccpb.KeyValue) {
 	if len(kvs) == 0 {
 		return

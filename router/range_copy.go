@@ -12,17 +12,16 @@ import (
 )
 
 const (
-	// copyThreshold is the limit of a range above which reading the gateway's own
-	// copy pays.
+	// copyThreshold is the range limit above which it is cheaper to read the gateway's own replica.
 	copyThreshold = 16
 	// copyWait is how long a gateway waits for its replica to catch up before it
 	// has the owner read.
 	copyWait = 50 * time.Millisecond
 )
 
-// readPiece reads a range inside one shard, from the gateway's own copy if it is
-// worth while and another member owns the shard, else at the owner. After errTooLarge it is to be
-// streamed, as is one that a copy in the gateway's zone can send.
+// readPiece reads a range within one shard. It uses the local replica if the range may be large and
+// the owner is remote, and otherwise the owner. errTooLarge tells the caller to stream the range,
+// because the response is large or because a replica in this zone can serve it.
 func (r *reader) readPiece(ctx context.Context, q *op) (result, error) {
 	rep, near := r.copyFor(q)
 	if near {
@@ -48,8 +47,8 @@ func (r *reader) readPiece(ctx context.Context, q *op) (result, error) {
 	return res, err
 }
 
-// copyFor tells where a large range is read instead of at the owner: from the gateway's own
-// replica, or else from one in its zone.
+// copyFor chooses a replica other than the owner for a large range. It returns the local replica,
+// or sets near if a replica in this zone can serve the range.
 func (r *reader) copyFor(q *op) (own Replica, near bool) {
 	if q.rng.CountOnly || len(q.rng.RangeEnd) == 0 || (q.rng.Limit > 0 && q.rng.Limit <= copyThreshold) {
 		return nil, false
@@ -65,7 +64,7 @@ func (r *reader) copyFor(q *op) (own Replica, near bool) {
 	case here && !r.cfg.Fenced(d.Shard):
 		return rep, false
 	case q.span.IsKey() || q.rng.SortTarget != pb.RangeRequest_KEY || eval.HasRevisionFilters(q.rng):
-		// A stream would carry far more than the owner answers.
+		// Streaming all keys would transfer far more than the owner's sorted or filtered response.
 		return nil, false
 	}
 	return nil, r.near.instead(d, owner.member) != 0

@@ -18,11 +18,10 @@ import (
 	"github.com/kvd-io/kvd/shard/eval"
 )
 
-// RangeStream answers a range in key order as a sequence of responses with
-// about half a megabyte each, all of one revision. Only the last one has a
-// header, more and count. The request must have no other order and no revision
-// filters. One that names another target than the key without an order is sorted
-// by it, as in etcd, and so cannot be told in parts.
+// RangeStream serves a range in key order, as a sequence of responses of about 512 KiB, all at one
+// revision. Only the last response has Header, More and Count. The request must not have another
+// sort order or revision filters. As in etcd, a sort target other than the key sorts the result
+// even without a sort order, so such a request gets a single response.
 func (r *Router) RangeStream(ctx context.Context, req *pb.RangeRequest, send func(*pb.RangeResponse) error) error {
 	if req.CountOnly || len(req.RangeEnd) == 0 || req.SortTarget != pb.RangeRequest_KEY {
 		m, err := r.Range(ctx, req)
@@ -38,7 +37,7 @@ func (r *Router) RangeStream(ctx context.Context, req *pb.RangeRequest, send fun
 	return clientError(r.reads.streamAt(ctx, req, readPoint{at: at, stamp: g.Stamp}, g.First, send))
 }
 
-// noLimit makes the limit of a request that has none one that is never met.
+// noLimit converts an unset limit to math.MaxInt64.
 func noLimit(limit int64) int64 {
 	if limit <= 0 {
 		return math.MaxInt64
@@ -46,7 +45,7 @@ func noLimit(limit int64) int64 {
 	return limit
 }
 
-// streamAt answers a range of which revision is told in the header.
+// streamAt streams a range as of p, and puts revision in the header of the last response.
 func (r *reader) streamAt(ctx context.Context, req *pb.RangeRequest, p readPoint, revision int64, send func(*pb.RangeResponse) error) error {
 	span, limit := keyspace.UserSpan(req.Key, req.RangeEnd), noLimit(req.Limit)
 	var count int64
@@ -77,11 +76,9 @@ func (r *reader) streamAt(ctx context.Context, req *pb.RangeRequest, p readPoint
 	return send(last)
 }
 
-// scan reads a span over all its shards, one after the other, and passes on
-// what it finds in key order (downwards if spec.desc). It returns where it
-// stopped: behind the last key if the limit was met, else the end of the span.
-// Whatever goes wrong on the way that another try can mend is tried again, from
-// behind the last key that was passed on.
+// scan reads a span shard by shard, and calls emit with chunks in key order (descending if
+// spec.desc). It returns where it stopped: after the last key if it reached the limit, and
+// otherwise at the end of the span. After a retryable error it resumes after the last emitted key.
 func (r *reader) scan(ctx context.Context, spec scanSpec, p readPoint, emit func([]*mvccpb.KeyValue) error) (end []byte, err error) {
 	f := r.courier.takeFlight()
 	defer r.courier.putFlight(f)
@@ -94,7 +91,7 @@ func (r *reader) scan(ctx context.Context, spec scanSpec, p readPoint, emit func
 				break
 			}
 			spec.passed(kvs)
-			// The time of the request is that of a chunk here.
+			// The request timeout applies to each chunk, not to the whole scan.
 			f.began, attempt = time.Now(), 0
 			if err := emit(kvs); err != nil {
 				src.close()
@@ -134,14 +131,14 @@ func (r *reader) scan(ctx context.Context, spec scanSpec, p readPoint, emit func
 	return spec.span.Start, nil
 }
 
-// mendable tells whether a scan may go on elsewhere or later.
+// mendable reports whether a read can be retried, later or on another replica.
 func mendable(err error) bool {
 	if errors.Is(err, ErrStaleView) || errors.Is(err, errSplit) || errors.Is(err, context.DeadlineExceeded) {
 		return true
 	}
 	if st, ok := status.FromError(err); ok {
-		// Canceled is a connection that was closed because its member was removed, or the client's
-		// own wish, and then nobody waits.
+		// Canceled means that the connection was closed because its member was removed, or that the
+		// client canceled. In the second case the retry ends immediately.
 		return st.Code() == codes.Unavailable || st.Code() == codes.Aborted || st.Code() == codes.Canceled
 	}
 	return judge(err) != final
@@ -156,8 +153,7 @@ func (r *reader) readBulk(ctx context.Context, req *pb.RangeRequest, span keyspa
 	return m, nil
 }
 
-// scanReader shows the whole key space at one revision to package eval, read in
-// bulk.
+// scanReader is an eval.Reader that streams keys from any shard at one revision.
 type scanReader struct {
 	r *reader
 	p readPoint

@@ -22,7 +22,7 @@ import (
 	"github.com/kvd-io/kvd/shard"
 )
 
-// twin is what a single etcd would answer, written as simply as can be.
+// twin is the reference model: a simple implementation of what etcd would return for a range.
 func (w *world) twin(req *pb.RangeRequest) *pb.RangeResponse {
 	rev := req.Revision
 	if rev <= 0 {
@@ -119,9 +119,9 @@ func drawWorld(t *rapid.T, w *world) {
 	}
 }
 
-// TestRangesAgainstTwin compares ranges over shards, whose routes are stale at
+// TestRangeMatchesModel compares ranges over shards, whose routes are stale at
 // times, with those of one store.
-func TestRangesAgainstTwin(t *testing.T) {
+func TestRangeMatchesModel(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		w := newWorld(t, 3, "b", "c", "cc", "e")
 		defer func() {
@@ -155,8 +155,8 @@ func TestRangesAgainstTwin(t *testing.T) {
 	})
 }
 
-// TestStreamsAgainstTwin compares streamed ranges with the same in one piece.
-func TestStreamsAgainstTwin(t *testing.T) {
+// TestRangeStreamMatchesModel compares streamed ranges with the same in one piece.
+func TestRangeStreamMatchesModel(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		w := newWorld(t, 3, "b", "d")
 		drawWorld(rt, w)
@@ -240,7 +240,7 @@ func TestStreamIsCutIntoChunks(t *testing.T) {
 	}
 }
 
-func TestStreamEndsWithItsReader(t *testing.T) {
+func TestRangeStreamEndsWhenClientLeaves(t *testing.T) {
 	w := newWorld(t, 2)
 	w.fill(100, 64<<10)
 	w.member(2).without[100] = true
@@ -253,8 +253,8 @@ func TestStreamEndsWithItsReader(t *testing.T) {
 	require.True(t, errors.Is(err, context.Canceled) || status.Code(err) == codes.Canceled, "%v", err)
 }
 
-// TestLargeAnswers are read in bulk where the gateway has no copy.
-func TestLargeAnswers(t *testing.T) {
+// A gateway without a local replica streams responses that are too large for the request channel.
+func TestLargeResponsesAreStreamed(t *testing.T) {
 	w := newWorld(t, 2, "k0040")
 	w.fill(60, 64<<10)
 	w.member(2).without[100] = true
@@ -274,8 +274,8 @@ func TestLargeAnswers(t *testing.T) {
 	require.Len(t, get(t, w.member(2).router, "big"), 2*maxReply)
 }
 
-// TestOwnCopyIsRead: a list costs the owner a confirmation, not the data.
-func TestOwnCopyIsRead(t *testing.T) {
+// A gateway reads a large range from its own replica, and asks the owner only for a confirmation.
+func TestLargeRangeReadsLocalReplica(t *testing.T) {
 	w := newWorld(t, 2)
 	w.fill(50, 10)
 	var confirmed, read int
@@ -310,8 +310,8 @@ func TestOwnCopyIsRead(t *testing.T) {
 	require.Equal(t, RangeStats{Copied: 1, Asked: 3}, w.member(2).router.Ranges())
 }
 
-// TestCopyGoesWhileItIsRead, as when its replica is moved: the client does not notice.
-func TestCopyGoesWhileItIsRead(t *testing.T) {
+// A range succeeds even if the local replica closes during the read, as it does when it is moved.
+func TestReplicaClosesDuringRead(t *testing.T) {
 	w := newWorld(t, 2)
 	w.fill(50, 10)
 	m, req := w.member(2), &pb.RangeRequest{Key: []byte("k"), RangeEnd: []byte("l")}
@@ -356,9 +356,8 @@ func TestLimitReadsNoMoreThanItNeeds(t *testing.T) {
 	require.Equal(t, map[string]int64{"k0030": 10}, data)
 }
 
-// TestCompactedUnderWay: a list of the newest state starts anew where its
-// revision was compacted between the sequencer and a shard.
-func TestCompactedUnderWay(t *testing.T) {
+// A range at the current revision restarts if that revision is compacted before a shard is read.
+func TestRangeRestartsAfterCompaction(t *testing.T) {
 	w := newWorld(t, 1, "k0010")
 	w.fill(20, 10)
 	first := true

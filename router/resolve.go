@@ -14,11 +14,9 @@ import (
 	"github.com/kvd-io/kvd/shard"
 )
 
-// Resolve asks the owners of shards for their resolved revisions, at least rev
-// each: one message per member, whatever the number of shards. It calls answer,
-// from any goroutine, once for each shard, with revision 0 where the owner cannot
-// tell now, and returns when all are answered or ctx ends. The callers ask again
-// when they next want to know.
+// Resolve asks the owners of shards for a resolved revision of at least rev, with one message per
+// member. It calls answer once per shard, from any goroutine, with revision 0 if the query for that
+// shard failed. It returns when all shards have a result or ctx ends. Retrying is up to the caller.
 func (r *Router) Resolve(ctx context.Context, rev int64, shards []uint64, answer func(shard.Resolved)) {
 	resolveEach(ctx, r.courier, rev, shards, func(a resolved) {
 		if a.err != nil {
@@ -28,7 +26,7 @@ func (r *Router) Resolve(ctx context.Context, rev int64, shards []uint64, answer
 	})
 }
 
-// resolveAll returns what was answered; the error joins those of the others.
+// resolveAll returns the results of the shards that responded, and the joined errors of the rest.
 func resolveAll(ctx context.Context, co *courier, rev int64, shards []uint64) ([]shard.Resolved, error) {
 	var all []shard.Resolved
 	var errs []error
@@ -42,9 +40,9 @@ func resolveAll(ctx context.Context, co *courier, rev int64, shards []uint64) ([
 	return all, errors.Join(errs...)
 }
 
-// resolveEach calls answer for each shard, one call after another.
+// resolveEach calls answer with each shard's result. The calls are never concurrent.
 func resolveEach(ctx context.Context, co *courier, rev int64, shards []uint64, answer func(resolved)) {
-	g := &gathering{co: co, ctx: ctx, rev: rev, answer: answer, open: make(map[uint64]int, len(shards)), running: 1, over: make(chan struct{})}
+	g := &resolveQuery{co: co, ctx: ctx, rev: rev, answer: answer, open: make(map[uint64]int, len(shards)), running: 1, over: make(chan struct{})}
 	for _, id := range shards {
 		g.open[id] = 0
 	}
@@ -63,24 +61,24 @@ type askedReplica struct {
 	Replica
 }
 
-// gathering is a question about many shards. Its answers come as they can, so that a
-// shard that has to wait, for its answer or for another try, does not hold up the others.
-type gathering struct {
+// resolveQuery is a query for the resolved revisions of many shards. Results are delivered as they
+// arrive, so that a slow shard or a retry does not delay the other shards.
+type resolveQuery struct {
 	co     *courier
 	ctx    context.Context
 	rev    int64
 	answer func(resolved)
 
 	mu sync.Mutex
-	// open are the shards without an answer, with the number of the try that may bring it.
+	// open maps each shard without a result to the number of its current attempt.
 	open map[uint64]int
-	// running counts those who ask; with the last one it is over.
+	// running counts the goroutines that are querying. over is closed when it reaches zero.
 	running int
 	over    chan struct{}
 }
 
-// resolveTries is how often a question goes on to another member because the one that was
-// asked is not the owner, or cannot be reached: every second try is one of the replicas in turn.
+// resolveTries limits the attempts per shard when the queried member is unreachable or is not the
+// owner. Attempts alternate between the known owner and the other replicas.
 const resolveTries = 2 * 5
 
 // ask sends one message to each member that owns some of the shards, and returns when the
@@ -117,8 +115,8 @@ func (g *gathering) ask(shards []uint64, attempt int) {
 	resolveLocal(g.ctx, g.rev, local, func(a resolved) { g.take([]resolved{a}, attempt) })
 }
 
-// run lets f ask beside the others, unless the gathering is over.
-func (g *gathering) run(f func()) {
+// run calls f on a new goroutine, unless the query has finished.
+func (g *resolveQuery) run(f func()) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.running == 0 {
@@ -131,7 +129,7 @@ func (g *gathering) run(f func()) {
 	}()
 }
 
-func (g *gathering) leave() {
+func (g *resolveQuery) leave() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.running--; g.running == 0 {
@@ -139,16 +137,16 @@ func (g *gathering) leave() {
 	}
 }
 
-// take passes on what a try has brought, and asks elsewhere for what another member may
-// have.
-func (g *gathering) take(answers []resolved, attempt int) {
+// take delivers the results of an attempt, and retries the failures that another member may be able
+// to serve.
+func (g *resolveQuery) take(answers []resolved, attempt int) {
 	var again map[int][]uint64
 	g.mu.Lock()
 	for _, a := range answers {
 		if at, open := g.open[a.Shard]; !open || at != attempt || g.running == 0 {
 			continue
 		}
-		if next := g.elsewhere(a, attempt); next > 0 && next < resolveTries && g.ctx.Err() == nil {
+		if next := g.nextAttempt(a, attempt); next > 0 && next < resolveTries && g.ctx.Err() == nil {
 			g.open[a.Shard] = next
 			if again == nil {
 				again = make(map[int][]uint64)
@@ -161,14 +159,14 @@ func (g *gathering) take(answers []resolved, attempt int) {
 	}
 	g.mu.Unlock()
 	for next, ids := range again {
-		// Not here: this may be the goroutine that reads the member's frames.
+		// Use a new goroutine: this one may be the connection's reader, which must not block.
 		g.run(func() { g.ask(ids, next) })
 	}
 }
 
-// elsewhere learns from a failed answer, and returns the next try if another member may know
-// better now, else 0.
-func (g *gathering) elsewhere(a resolved, attempt int) (next int) {
+// nextAttempt updates the routes from a failed result. It returns the number of the next attempt,
+// or 0 if there is no reason to try another member.
+func (g *resolveQuery) nextAttempt(a resolved, attempt int) (next int) {
 	switch {
 	case a.err == nil:
 	case g.co.learnFrom(a.err):
@@ -179,7 +177,7 @@ func (g *gathering) elsewhere(a resolved, attempt int) (next int) {
 	return 0
 }
 
-// maxResolving bounds how many shards of one question wait at a time.
+// maxResolving limits how many local shards one query waits for concurrently.
 const maxResolving = 1024
 
 // resolveLocal asks replicas of this member, all at once, and returns when all
@@ -209,7 +207,7 @@ func resolveLocal(ctx context.Context, rev int64, reps []askedReplica, answer fu
 }
 
 // askMember asks another member about shards that it owns.
-func (g *gathering) askMember(member uint64, ids []uint64, take func([]resolved)) {
+func (g *resolveQuery) askMember(member uint64, ids []uint64, take func([]resolved)) {
 	f := g.co.takeFlight()
 	f.call.partial = func(answers []resolved) {
 		for i := range answers {
@@ -235,7 +233,7 @@ func (g *gathering) askMember(member uint64, ids []uint64, take func([]resolved)
 	take(failed)
 }
 
-// resolve takes a resolve frame.
+// resolve handles an incoming resolve frame.
 func (l *link) resolve(frame []byte) error {
 	q, err := decodeResolveFrame(frame)
 	if err != nil {
@@ -276,7 +274,7 @@ func (l *link) resolve(frame []byte) error {
 	return nil
 }
 
-// resolveFlush is how long an answer waits for others to share its frame.
+// resolveFlush is how long results are batched before they are sent in one frame.
 const resolveFlush = 500 * time.Microsecond
 
 // resolve answers for each replica as soon as it can tell, so that a shard that

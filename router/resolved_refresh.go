@@ -8,14 +8,13 @@ import (
 	"github.com/kvd-io/kvd/placement/clusterstate"
 )
 
-// warm sees to it that what is known of the shards of a serializable read is
-// not old, as far as that takes no longer than firstPatience. Most reads find
-// that it is so already.
+// warm refreshes the resolved revisions of shards that have had no recent serializable read. It
+// waits at most firstReadTimeout. For most reads it has nothing to do.
 func (r *staleReader) warm(ctx context.Context, pieces []piece) {
 	if len(r.table.touch(pieces, time.Now())) == 0 {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, firstPatience)
+	ctx, cancel := context.WithTimeout(ctx, firstReadTimeout)
 	defer cancel()
 	select {
 	case r.table.asking <- struct{}{}:
@@ -23,22 +22,22 @@ func (r *staleReader) warm(ctx context.Context, pieces []piece) {
 	case <-ctx.Done():
 		return
 	}
-	// Whoever asked before may have asked for these.
+	// The previous holder of the semaphore may have refreshed these shards.
 	cold := r.table.touch(pieces, time.Now())
 	if len(cold) == 0 {
 		return
 	}
 	r.refresh(ctx, r.cfg.Placement.Map(), cold)
-	// Without an answer, too: later reads do not wait.
+	// Mark the shards even if the refresh failed, so that later reads do not wait.
 	r.table.want(cold, time.Now())
 }
 
-// refreshResolved keeps the resolved revisions of local replicas fresh. While they are settled it
-// looks once for as many ticks as an idle shard may be old, and asks nobody.
+// refreshResolved keeps the resolved revisions of local replicas fresh. While settled is true, it
+// sends no queries and wakes only every idleTicks intervals, or when a read arrives.
 func (r *staleReader) refreshResolved(ctx context.Context) {
 	timer := time.NewTimer(r.cfg.ResolveInterval)
 	defer timer.Stop()
-	// read is set while they are settled.
+	// read is non-nil only while refreshing is suspended.
 	var read <-chan struct{}
 	for tick := uint64(0); ; tick++ {
 		select {
@@ -61,8 +60,9 @@ func (r *staleReader) refreshResolved(ctx context.Context) {
 	}
 }
 
-// settled tells whether no owner could say anything that a read would notice: nobody reads, all
-// shards have a replica here, and each is resolved up to the newest write and the compaction.
+// settled reports whether refreshing is unnecessary: there are no recent serializable reads, every
+// shard has a local replica, and each is resolved up to the newest write and the compaction
+// revision.
 func (r *staleReader) settled() bool {
 	if r.table.wantedAny(time.Now()) {
 		return false
@@ -82,7 +82,7 @@ func (r *staleReader) settled() bool {
 	return resolved >= newest
 }
 
-// refreshOnce does what is due at one tick.
+// refreshOnce refreshes the shards that are due at the given tick.
 func (r *staleReader) refreshOnce(ctx context.Context, tick uint64) {
 	now := time.Now()
 	r.refreshDue(ctx, func(shard uint64) bool { return r.table.due(shard, tick, now) })
@@ -101,7 +101,7 @@ func (r *staleReader) refreshDue(ctx context.Context, due func(shard uint64) boo
 	r.refresh(ctx, m, ids)
 }
 
-// refresh asks about shards. What cannot be had is not learned.
+// refresh queries and stores the resolved revisions of shards. It ignores failures.
 func (r *staleReader) refresh(ctx context.Context, m *clusterstate.Map, ids []uint64) {
 	if len(ids) == 0 {
 		return

@@ -16,16 +16,14 @@ import (
 // errNotResolved: no local replica can answer a serializable read.
 var errNotResolved = status.Error(codes.Unavailable, "kvd: no local replica can answer")
 
-// resolvedTable remembers what owners said of shards that have a replica here,
-// so that serializable reads of idle shards are not forever old.
+// resolvedTable caches the resolved revisions that owners have reported for local replicas. Without
+// it, serializable reads of an idle shard would stay at the revision of its last write.
 //
-// Each answer costs its owner a round of raft unless it has other readers, so a
-// thousand shards that nobody uses must not be asked about by every member each
-// second. Shards that serializable reads have touched within wantedFor are asked
-// about at each tick; of the others each one at every idleTicks-th. That is how old
-// they are at most on a member that loses its connections. The first read of
-// such a shard does not make do with it: it asks first, for firstPatience at most. Where nothing
-// was written since the last answers, nobody is asked (staleReader.settled).
+// A query costs the owner a Raft round unless it has other readers, so members must not query a
+// thousand unused shards every second. Shards with a serializable read within recentReadWindow are
+// refreshed on every tick, and the others every idleTicks ticks. That bounds how stale they are at
+// the moment when a member is partitioned. The first read of an idle shard waits up to
+// firstReadTimeout for a refresh. An idle cluster sends no queries at all (staleReader.settled).
 type resolvedTable struct {
 	mu     sync.RWMutex
 	shards map[uint64]shard.Resolved
@@ -34,19 +32,19 @@ type resolvedTable struct {
 	wanted map[uint64]*atomic.Int64
 	began  time.Time
 
-	// asking is held by the one first read that asks.
+	// asking is a semaphore that lets one read at a time refresh idle shards.
 	asking chan struct{}
-	// read has a token when a shard has become wanted.
+	// read is signaled when an idle shard is read.
 	read chan struct{}
 }
 
 const (
-	wantedFor     = time.Minute
-	idleTicks     = 5
-	firstPatience = 250 * time.Millisecond
-	// wantedStep is how exact it is known when a shard was last read, so that reads
-	// do not all write.
-	wantedStep = time.Second
+	recentReadWindow = time.Minute
+	idleTicks        = 5
+	firstReadTimeout = 250 * time.Millisecond
+	// lastReadGranularity is the granularity of last-read times. It saves most reads an atomic
+	// store.
+	lastReadGranularity = time.Second
 )
 
 func newResolvedTable() *resolvedTable {
@@ -88,7 +86,7 @@ func (t *resolvedTable) at(id uint64, v View) int64 {
 	return rev
 }
 
-// touch notes that shards are read, and returns those that were not for long.
+// touch updates the last-read time of recently read shards, and returns the other shards.
 func (t *resolvedTable) touch(pieces []piece, now time.Time) (cold []uint64) {
 	at := int64(now.Sub(t.began))
 	t.mu.RLock()
@@ -100,16 +98,16 @@ func (t *resolvedTable) touch(pieces []piece, now time.Time) (cold []uint64) {
 			continue
 		}
 		switch last := w.Load(); {
-		case at-last >= int64(wantedFor):
+		case at-last >= int64(recentReadWindow):
 			cold = append(cold, p.desc.Shard)
-		case at-last >= int64(wantedStep):
+		case at-last >= int64(lastReadGranularity):
 			w.Store(at)
 		}
 	}
 	return cold
 }
 
-// want makes shards ones that are read.
+// want marks shards as recently read, and wakes the refresh loop.
 func (t *resolvedTable) want(shards []uint64, now time.Time) {
 	at := int64(now.Sub(t.began))
 	t.mu.Lock()
@@ -128,19 +126,19 @@ func (t *resolvedTable) want(shards []uint64, now time.Time) {
 	}
 }
 
-// wantedAny tells whether any shard was read within wantedFor.
+// wantedAny tells whether any shard was read within recentReadWindow.
 func (t *resolvedTable) wantedAny(now time.Time) bool {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
 	for _, w := range t.wanted {
-		if int64(now.Sub(t.began))-w.Load() < int64(wantedFor) {
+		if int64(now.Sub(t.began))-w.Load() < int64(recentReadWindow) {
 			return true
 		}
 	}
 	return false
 }
 
-// revision is what the owner of a shard has said last in its present generation; 0 if nothing.
+// revision returns the cached resolved revision for the shard's current generation, or 0.
 func (t *resolvedTable) revision(d *kvdpb.Descriptor) int64 {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
@@ -150,7 +148,7 @@ func (t *resolvedTable) revision(d *kvdpb.Descriptor) int64 {
 	return 0
 }
 
-// due tells whether a shard is to be asked about at a tick.
+// due reports whether a shard should be refreshed at the given tick.
 func (t *resolvedTable) due(id, tick uint64, now time.Time) bool {
 	if (id+tick)%idleTicks == 0 {
 		return true
@@ -158,5 +156,5 @@ func (t *resolvedTable) due(id, tick uint64, now time.Time) bool {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
 	w := t.wanted[id]
-	return w != nil && int64(now.Sub(t.began))-w.Load() < int64(wantedFor)
+	return w != nil && int64(now.Sub(t.began))-w.Load() < int64(recentReadWindow)
 }

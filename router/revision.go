@@ -9,8 +9,8 @@ import (
 	"github.com/kvd-io/kvd/shard/ownership"
 )
 
-// current asks the sequencer, within the time of a request, and compares the
-// version of auth.
+// current gets the current revision from the sequencer, retrying until the request timeout, and
+// checks the request's auth version against the response.
 func (co *courier) current(ctx context.Context) (ownership.Grant, error) {
 	if g, ok := co.cfg.Placement.TryCurrent(); ok {
 		return g, co.checked(ctx, g)
@@ -53,8 +53,8 @@ func (co *courier) readAt(ctx context.Context, revision int64) (at int64, g owne
 	return revision, g, nil
 }
 
-// checked answers shard.ErrOldAuth if a request was checked under another version
-// of auth than an answer of the sequencer tells.
+// checked returns ownership.ErrOldAuth if the request was authorized under an auth version other
+// than the one in the sequencer's response.
 func (co *courier) checked(ctx context.Context, g ownership.Grant) error {
 	if v := co.auth(ctx); v != g.Stamp.AuthVersion && v != ownership.AuthExempt {
 		return ownership.ErrOldAuth

@@ -6,13 +6,13 @@ import (
 	"github.com/kvd-io/kvd/multiraft/peer"
 )
 
-// Router brings requests to shards. It is safe for concurrent use.
+// Router routes requests to shards. It is safe for concurrent use.
 type Router struct {
 	cfg   Config
 	tasks *tasks
 	links *links
-	// courier brings single requests to owners. The parts below are made of such requests, and
-	// none of them knows the Router.
+	// courier delivers single-shard requests. The components below build on it, and none of them
+	// refers back to the Router.
 	courier *courier
 	reads   *reader
 	stale   *staleReader
@@ -39,8 +39,7 @@ func New(cfg Config) (*Router, error) {
 	return r, nil
 }
 
-// Close ends what the router does in the background. Requests in flight end in
-// errors.
+// Close stops the router's background tasks. Requests in flight fail.
 func (r *Router) Close() {
 	r.tasks.stop()
 	for _, l := range r.links.all() {
@@ -86,8 +85,8 @@ func (r *Router) PeerDown(member uint64, ch peer.Channel) {
 	}
 }
 
-// Undelivered takes the beginning of a frame that was sent to a member and is known not to have
-// been shown to it. If that was a request, it is tried elsewhere.
+// Undelivered reports that a frame, which starts with head, certainly never reached a member's
+// handler. If the frame was a request, the request is retried.
 func (r *Router) Undelivered(member uint64, head []byte) {
 	l := r.links.all()[member]
 	if id, ok := callID(head); ok && l != nil {
@@ -97,8 +96,8 @@ func (r *Router) Undelivered(member uint64, head []byte) {
 	}
 }
 
-// PeerAccepted must be called when a member has connected, before it can know that the
-// connection stands.
+// PeerAccepted must be called when a member's connection is accepted, before that member can see
+// that the connection is established.
 func (r *Router) PeerAccepted(member uint64, ch peer.Channel) {
 	if l := r.links.all()[member]; l != nil && ch == peer.ChannelRequest {
 		l.accepted()

@@ -97,7 +97,7 @@ func TestForwardedBytes(t *testing.T) {
 	require.Equal(t, "v", get(t, gateway.router, "k"))
 }
 
-func TestStaleRouteTeaches(t *testing.T) {
+func TestStaleRouteIsCorrected(t *testing.T) {
 	w := newWorld(t, 2)
 	w.member(2).lagging = w.current
 	w.split("m")
@@ -143,8 +143,8 @@ func TestRequestsWaitForMovingKeys(t *testing.T) {
 	require.Equal(t, 20, w.writes)
 }
 
-// TestLostAnswer breaks the connection after requests were sent on it.
-func TestLostAnswer(t *testing.T) {
+// TestLostResponseRetriesOnlyReads breaks the connection after requests were sent on it.
+func TestLostResponseRetriesOnlyReads(t *testing.T) {
 	for _, delivered := range []bool{true, false} {
 		t.Run(fmt.Sprintf("delivered=%v", delivered), func(t *testing.T) {
 			w := newWorld(t, 2)
@@ -189,7 +189,7 @@ func TestLostAnswer(t *testing.T) {
 	}
 }
 
-func TestAmbiguousAtTheOwner(t *testing.T) {
+func TestUnknownOutcomeReachesClient(t *testing.T) {
 	w := newWorld(t, 2)
 	w.edit(100, func(s *fakeShard) {
 		s.fail = func(uint64, *shard.Request) error {
@@ -216,7 +216,7 @@ func TestUnreachableOwner(t *testing.T) {
 	require.Equal(t, 1, w.writes)
 }
 
-func TestTimeIsOver(t *testing.T) {
+func TestRequestTimeout(t *testing.T) {
 	w := newWorld(t, 2)
 	hold := make(chan struct{})
 	defer close(hold)
@@ -320,7 +320,7 @@ func TestReplyWaitsForConnection(t *testing.T) {
 	require.Equal(t, 1, w.writes)
 }
 
-func TestTransactionOfNothing(t *testing.T) {
+func TestEmptyTransaction(t *testing.T) {
 	w := newWorld(t, 2)
 	put(t, w.member(1).router, "a", "v")
 	for _, m := range w.members {
@@ -402,9 +402,9 @@ func TestResolveAsksEachMemberOnce(t *testing.T) {
 	require.Equal(t, map[uint64]int{2: 1, 3: 1}, frames)
 }
 
-// newTaughtGateway is a member without a replica, which knows only from an answer that member 2
-// owns the shard.
-func newTaughtGateway(t *testing.T) (*world, *fakeMember) {
+// newGatewayWithLearnedOwner returns a member without a replica, which has learned from a request
+// that member 2 owns the shard.
+func newGatewayWithLearnedOwner(t *testing.T) (*world, *fakeMember) {
 	w := newWorld(t, 3)
 	gateway := w.member(3)
 	gateway.without[100] = true
@@ -417,7 +417,7 @@ func newTaughtGateway(t *testing.T) (*world, *fakeMember) {
 // TestResolveLooksForTheOwner: it finds the next owner when the one that it knows is gone, or is
 // back without the shard.
 func TestResolveLooksForTheOwner(t *testing.T) {
-	w, gateway := newTaughtGateway(t)
+	w, gateway := newGatewayWithLearnedOwner(t)
 	ask := func() {
 		t.Helper()
 		all, err := resolveAll(context.Background(), gateway.router.courier, w.rev, []uint64{100})
@@ -431,15 +431,14 @@ func TestResolveLooksForTheOwner(t *testing.T) {
 	w.member(2).without[100] = true
 	ask()
 
-	// Nobody can tell: it ends.
+	// If no replica is reachable, the query fails instead of retrying forever.
 	gateway.setDown(1, true)
 	gateway.setDown(2, true)
 	_, err := resolveAll(context.Background(), gateway.router.courier, w.rev, []uint64{100})
 	require.ErrorIs(t, err, peer.ErrNotConnected)
 }
 
-// TestResolveDoesNotWaitForAll: a shard that cannot tell does not hold up those
-// that can.
+// A blocked shard does not delay the results of the other shards.
 func TestResolveDoesNotWaitForAll(t *testing.T) {
 	w := newWorld(t, 2, "b", "c", "d", "e")
 	hold := make(chan struct{})
@@ -501,9 +500,8 @@ func TestSerializable(t *testing.T) {
 	require.Len(t, m.Kvs, 3)
 }
 
-// TestSerializableWhereNothingWasEverWritten: a member that lost the others right after the first
-// start knows of nothing resolved, and still knows that the cluster was empty at its first
-// revision.
+// A member that is partitioned right after its first start has no resolved revisions. It can still
+// serve the empty state at revision 1.
 func TestSerializableWhereNothingWasEverWritten(t *testing.T) {
 	w := newWorld(t, 2, "m")
 	w.rev = 0 // no shard has applied a write
@@ -514,8 +512,7 @@ func TestSerializableWhereNothingWasEverWritten(t *testing.T) {
 	require.EqualValues(t, emptyRevision, m.Header.Revision)
 }
 
-// TestIdleShardIsRefreshed: the resolved revision of a shard without writes does
-// not keep a serializable read in the past.
+// A shard without writes does not hold serializable reads back at an old revision.
 func TestIdleShardIsRefreshed(t *testing.T) {
 	table := newResolvedTable()
 	v := &fakeView{fakeReader: fakeReader{at: 5}, applied: 20, desc: &kvdpb.Descriptor{Generation: 2, Start: keyspace.Min(), End: keyspace.Max()}}
@@ -541,10 +538,9 @@ func TestIdleShardIsRefreshed(t *testing.T) {
 	require.Len(t, w.member(2).router.stale.table.shards, 2)
 }
 
-// TestIdleShardsAreSeldomAskedAbout: shards that nobody reads serializably are asked about at each
-// fifth tick; the first read asks for itself, and then they are asked about at each tick for a
-// while.
-func TestIdleShardsAreSeldomAskedAbout(t *testing.T) {
+// Shards without serializable reads are refreshed on every fifth tick. The first read triggers a
+// refresh, and then they are refreshed on every tick for a while.
+func TestIdleShardsAreRefreshedLessOften(t *testing.T) {
 	w := newWorld(t, 2, "b", "c", "d", "e", "f", "g", "h", "i", "j") // ten shards
 	gateway := w.member(2)
 	questions := func(f func()) int {
@@ -571,10 +567,11 @@ func TestIdleShardsAreSeldomAskedAbout(t *testing.T) {
 	require.Zero(t, questions(read), "the second does not")
 	require.Equal(t, 10*idleTicks, questions(ticks(idleTicks)))
 	began := gateway.router.stale.table.began
-	gateway.router.stale.table.began = began.Add(-wantedFor)
+	gateway.router.stale.table.began = began.Add(-recentReadWindow)
 	require.Equal(t, 10, questions(ticks(idleTicks)), "nobody has read for long")
 
-	// A member that lost the others answers soon from what it knows, and then at once.
+	// On a partitioned member, the first read tries a refresh and falls back to the cache. Later
+	// reads do not try again.
 	gateway.setDown(1, true)
 	require.Equal(t, 5, questions(read), "the owners that can be asked")
 	require.Zero(t, questions(read))
@@ -628,8 +625,7 @@ func TestHashIsEqualOnAllMembers(t *testing.T) {
 	require.Equal(t, want, got)
 }
 
-// TestHashWaitsForAnOwner: where an owner was lost the hash waits for the next one, and a client
-// never reads why.
+// HashKV waits for an unreachable owner, and reports a plain timeout instead of an internal error.
 func TestHashWaitsForAnOwner(t *testing.T) {
 	w := newWorld(t, 3, "m")
 	put(t, w.member(1).router, "a", "a")
@@ -650,8 +646,7 @@ func TestHashWaitsForAnOwner(t *testing.T) {
 	require.Less(t, w.resolves.Load()-before, int64(200), "it must not ask without a pause")
 }
 
-// TestClientErrorsAreEtcds: whatever shards, members and copies say of themselves, a client reads
-// etcd's texts.
+// Internal errors reach the client as etcd's errors.
 func TestClientErrorsAreEtcds(t *testing.T) {
 	remote := status.Error(codes.Aborted, "an inner text")
 	for _, row := range []struct{ err, want error }{
@@ -696,8 +691,7 @@ func TestCloseEndsRequests(t *testing.T) {
 	requireStatus(t, rpctypes.ErrGRPCStopped, <-done)
 }
 
-// TestFencedReplicaIsNotRead: a member whose replica was found to differ has the owner read, also
-// what need not be linearizable.
+// A member whose replica has diverged sends all reads to the owner, even serializable ones.
 func TestFencedReplicaIsNotRead(t *testing.T) {
 	w := newWorld(t, 2)
 	for i := range 2 * copyThreshold {
@@ -721,8 +715,7 @@ func TestFencedReplicaIsNotRead(t *testing.T) {
 	}
 }
 
-// TestAdminAsksAnotherReplica: a member without a replica tells of a shard whose owner does not
-// answer what others know.
+// If a shard's owner is unreachable, a member without a replica reports another replica's status.
 func TestAdminAsksAnotherReplica(t *testing.T) {
 	w := newWorld(t, 3)
 	asked := w.member(3)
@@ -736,19 +729,19 @@ func TestAdminAsksAnotherReplica(t *testing.T) {
 	require.Equal(t, uint64(1), infos[0].Status.OwnerMember)
 }
 
-func TestWhoTellsMore(t *testing.T) {
+func TestReplicaStatusPrecedence(t *testing.T) {
 	follows := &kvdpb.ReplicaStatus{Epoch: 2, Phase: "following", AppliedIndex: 9}
 	owns := &kvdpb.ReplicaStatus{Epoch: 2, Phase: "serving", AppliedIndex: 7}
 	later := &kvdpb.ReplicaStatus{Epoch: 3, Phase: "following", AppliedIndex: 5}
 	for _, pair := range [][2]*kvdpb.ReplicaStatus{{follows, nil}, {owns, follows}, {later, owns}, {follows, {Epoch: 2, AppliedIndex: 8}}} {
-		require.True(t, tellsMore(pair[0], pair[1]))
-		require.False(t, tellsMore(pair[1], pair[0]))
+		require.True(t, moreAuthoritative(pair[0], pair[1]))
+		require.False(t, moreAuthoritative(pair[1], pair[0]))
 	}
-	require.False(t, tellsMore(nil, nil))
+	require.False(t, moreAuthoritative(nil, nil))
 }
 
-// TestSettledShardsAreNotAskedAbout: until one is written to, or read serializably.
-func TestSettledShardsAreNotAskedAbout(t *testing.T) {
+// Refreshing of resolved revisions is suspended until there is a write or a serializable read.
+func TestRefreshIsSuspendedWhileIdle(t *testing.T) {
 	w := newWorld(t, 2, "m")
 	gateway := w.member(2)
 	stale := gateway.router.stale

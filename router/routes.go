@@ -14,36 +14,35 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// routes says where a key lives. The base is the range map that this member
-// follows through raft; beside it lie two small sets of news that came in errors
-// or answers and that the base does not have yet: descriptors, and owners of shards.
+// routes maps keys to shards and owners. Its base is the range map that this member has applied.
+// That map can lag, so routes also caches the newer descriptors and owners that it has learned from
+// redirect errors and responses.
 //
 // Invariants:
-//  1. A descriptor is believed for a key only if its generation is higher than
-//     that of the base's descriptor for the key. Generations rise along the
-//     lineage of a key whatever shard holds it.
-//  2. The learned descriptors do not overlap. One is replaced only by a higher
-//     generation.
-//  3. An owner that a refusal named is replaced by one that a refusal names with a higher epoch,
-//     or by a member that answers as the owner. Answers tell no epoch and may be late, so that
-//     member gives way to the next refusal whose epoch is not lower.
+//  1. A learned descriptor is used for a key only if its generation is higher than that of the
+//     base's descriptor. The generation for a key always rises, whichever shard holds the key.
+//  2. Learned descriptors do not overlap, and are replaced only by higher generations.
+//  3. An owner from a redirect is replaced by a redirect with a higher epoch, or by a member that
+//     responds as the owner. Responses carry no epoch and may arrive late, so an owner from a
+//     response is replaced by any redirect whose epoch is not lower.
 //
 // Assertions check that descriptors do not overlap and that epochs never fall.
 // TestRoutesAgainstHistory covers the generations, and TestOwnersByEpoch the rest of 3.
 //
 // A wrong route costs a round trip and never correctness: shards check every
-// key themselves. Readers take no lock; news are rare.
+// key themselves. Readers take no lock; updates are rare.
 type routes struct {
 	base    func() *clusterstate.Map
 	learned atomic.Pointer[[]*kvdpb.Descriptor]
 	owners  atomic.Pointer[map[uint64]knownOwner]
-	// mu is held by those who change learned or owners.
+	// mu serializes updates of learned and owners.
 	mu sync.Mutex
 }
 
 type knownOwner struct {
 	member, epoch uint64
-	// answered: the member has answered as the owner, and epoch is the last one that was heard of.
+	// answered is set if the owner was learned from a successful response and not from a redirect.
+	// Responses carry no epoch, so epoch is then the last known one.
 	answered bool
 }
 
@@ -74,7 +73,7 @@ func find(ds []*kvdpb.Descriptor, key []byte) *kvdpb.Descriptor {
 	return ds[i]
 }
 
-// piece is what one shard holds of a span.
+// piece is the part of a span that falls within one shard.
 type piece struct {
 	desc *kvdpb.Descriptor
 	span keyspace.Span
@@ -109,8 +108,8 @@ func (t *routes) split(span keyspace.Span) (pieces []piece, ok bool) {
 	return pieces, true
 }
 
-// learn takes over descriptors that came in an error, as far as they are news,
-// and tells whether any was.
+// learn adopts those descriptors from a redirect that are newer than the known routes, and reports
+// whether there were any.
 func (t *routes) learn(ds []*kvdpb.Descriptor) (news bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -144,13 +143,13 @@ func (t *routes) learn(ds []*kvdpb.Descriptor) (news bool) {
 	return news
 }
 
-// newer tells whether a descriptor is news to the map.
+// newer reports whether d is newer than the map's descriptor for d's start key.
 func newer(m *clusterstate.Map, d *kvdpb.Descriptor) bool {
 	b := m.Lookup(d.Start)
 	return b == nil || b.Generation < d.Generation
 }
 
-// forget drops what the base has caught up with, after it changed.
+// forget drops the learned routes that a change of the range map has made obsolete.
 func (t *routes) forget() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -171,22 +170,22 @@ func (t *routes) forget() {
 	t.owners.Store(&owners)
 }
 
-// learnOwner takes over whom a refusal names as the owner of a shard, if that is news.
+// learnOwner records the owner that a redirect names, and reports whether the routes changed.
 func (t *routes) learnOwner(shard, member, epoch uint64) (news bool) {
 	return shard != 0 && t.changeOwner(shard, func(old knownOwner, known bool) (knownOwner, bool) {
 		return knownOwner{member: member, epoch: epoch}, !known || epoch > old.epoch || epoch == old.epoch && old.answered && member != old.member
 	})
 }
 
-// learnAnswer takes over who has answered as the owner of a shard.
+// learnAnswer records that a member has responded as a shard's owner.
 func (t *routes) learnAnswer(shard, member uint64) {
 	t.changeOwner(shard, func(old knownOwner, _ bool) (knownOwner, bool) {
 		return knownOwner{member: member, epoch: old.epoch, answered: true}, member != old.member
 	})
 }
 
-// changeOwner replaces what is known of a shard's owner if change finds news. Mostly it finds none,
-// which takes no lock.
+// changeOwner replaces a shard's known owner if change returns true. The common case, in which
+// nothing changes, takes no lock.
 func (t *routes) changeOwner(shard uint64, change func(old knownOwner, known bool) (next knownOwner, news bool)) bool {
 	old, known := (*t.owners.Load())[shard]
 	if _, news := change(old, known); !news {

@@ -13,9 +13,8 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// TestRoutesAgainstHistory splits shards, lets the base lag behind, teaches news
-// in any order, and compares the routes of single keys with the newest that was
-// told of each.
+// TestRoutesAgainstHistory splits shards while the range map lags, and learns the descriptors in
+// random order. A key's route must be no older than the map and no newer than what was learned.
 func TestRoutesAgainstHistory(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		live := map[uint64]*kvdpb.Descriptor{1: {Shard: 1, Start: keyspace.Min(), End: keyspace.Max(), Generation: 1}}
@@ -64,7 +63,7 @@ func TestRoutesAgainstHistory(t *testing.T) {
 					clear(told)
 				}
 			}
-			// What is learned never overlaps, and parts tile any span.
+			// Learned descriptors never overlap, and the pieces of a span cover it exactly.
 			learned := *routes.learned.Load()
 			for i := 1; i < len(learned); i++ {
 				if bytes.Compare(learned[i-1].End, learned[i].Start) > 0 {

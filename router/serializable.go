@@ -14,9 +14,9 @@ import (
 	"github.com/kvd-io/kvd/shard/eval"
 )
 
-// emptyRevision is the revision of a cluster that was never written to. No write
-// has it or a lower one, so every replica is exact at it, even where nothing was
-// ever resolved: a member that lost the others right after its first start.
+// emptyRevision is the revision of a new cluster. All writes have higher revisions, so every
+// replica is complete at this one, even on a member that was partitioned right after its first
+// start and has never learned a resolved revision.
 const emptyRevision = 1
 
 // staleReader answers serializable ranges from the replicas of this member.
@@ -26,11 +26,9 @@ type staleReader struct {
 	table   *resolvedTable
 }
 
-// serializable answers a range from local replicas: the state at the smallest
-// revision that all of them are known to be exact at. It asks nobody, except when it
-// is the first for long that touches a shard (resolvedTable). Where some
-// shard has no replica here, or where the revision that is known is too old,
-// the error is errNotResolved.
+// serializable serves a range from local replicas, at the smallest of their resolved revisions. It
+// contacts other members only for the first read of an idle shard (see resolvedTable). It returns
+// errNotResolved if a shard has no local replica or if the resolved revision is too old.
 func (r *staleReader) serializable(ctx context.Context, req *pb.RangeRequest) (*pb.RangeResponse, error) {
 	span := keyspace.UserSpan(req.Key, req.RangeEnd)
 	if span.Empty() {
@@ -42,14 +40,14 @@ func (r *staleReader) serializable(ctx context.Context, req *pb.RangeRequest) (*
 	}
 	r.warm(ctx, pieces)
 	scoped := readscope.With(ctx, span.Start, span.End)
-	views := make(patchwork, 0, len(pieces))
+	views := make(multiView, 0, len(pieces))
 	defer func() {
 		for _, v := range views {
 			v.view.Close()
 		}
 	}()
 	exact, compacted := int64(math.MaxInt64), int64(0)
-	if r.cfg.Compacted != nil { // the replicas may hold more
+	if r.cfg.Compacted != nil { // replicas may keep history below this revision
 		compacted = r.cfg.Compacted()
 	}
 	for _, p := range pieces {
@@ -86,16 +84,16 @@ func (r *staleReader) serializable(ctx context.Context, req *pb.RangeRequest) (*
 	return m, nil
 }
 
-// patch is what one view shows of a span.
+// patch is a view together with the part of the span that it serves.
 type patch struct {
 	span keyspace.Span
 	view View
 }
 
-// patchwork shows adjacent views, in key order, as one.
-type patchwork []patch
+// multiView combines adjacent views, in key order, into one eval.Reader.
+type multiView []patch
 
-func (w patchwork) Range(ctx context.Context, span keyspace.Span, o mvcc.RangeOptions, fn func(*mvccpb.KeyValue) bool) error {
+func (w multiView) Range(ctx context.Context, span keyspace.Span, o mvcc.RangeOptions, fn func(*mvccpb.KeyValue) bool) error {
 	// left is how many keys the limit still allows; below zero it allows all.
 	left := o.Limit
 	if left == 0 {
@@ -126,7 +124,7 @@ func (w patchwork) Range(ctx context.Context, span keyspace.Span, o mvcc.RangeOp
 	return nil
 }
 
-func (w patchwork) Count(ctx context.Context, span keyspace.Span, rev int64) (n int64, err error) {
+func (w multiView) Count(ctx context.Context, span keyspace.Span, rev int64) (n int64, err error) {
 	for _, p := range w {
 		in := p.span.Intersect(span)
 		if in.Empty() {
@@ -141,7 +139,7 @@ func (w patchwork) Count(ctx context.Context, span keyspace.Span, rev int64) (n 
 	return n, nil
 }
 
-func (w patchwork) Get(key []byte, rev int64) (*mvccpb.KeyValue, error) {
+func (w multiView) Get(key []byte, rev int64) (*mvccpb.KeyValue, error) {
 	for _, p := range w {
 		if p.span.Contains(key) {
 			return p.view.Get(key, rev)
@@ -150,7 +148,7 @@ func (w patchwork) Get(key []byte, rev int64) (*mvccpb.KeyValue, error) {
 	return nil, nil
 }
 
-func (w patchwork) Head(key []byte) (mvcc.Head, error) {
+func (w multiView) Head(key []byte) (mvcc.Head, error) {
 	for _, p := range w {
 		if p.span.Contains(key) {
 			return p.view.Head(key)

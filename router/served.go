@@ -24,8 +24,8 @@ import (
 )
 
 const (
-	// maxReply is the largest answer to a range on the request channel: a larger
-	// one would delay everybody behind it, and is read in bulk instead.
+	// maxReply is the size limit for a range response on the request channel. A larger response
+	// would delay the frames behind it, so it is streamed over gRPC instead.
 	maxReply = 1 << 20
 	// maxTxnReply is the same for transactions and range deletes. It allows for one value of the
 	// largest default size.
@@ -33,24 +33,24 @@ const (
 	// inlineReply is the largest answer that is encoded on the goroutine that
 	// finished the request.
 	inlineReply = 64 << 10
-	// lateReply is how long a reply waits for a connection to the gateway.
-	lateReply = 5 * time.Second
+	// lateReplyTimeout is how long a reply waits for a connection to the gateway.
+	lateReplyTimeout = 5 * time.Second
 )
 
-// served is a request of another gateway that is in work here.
+// served is a forwarded request that this member is executing.
 type served struct {
 	l    *link
 	id   uint64
 	kind opKind
 	ctx  remoteContext
 	req  shard.Request
-	// limit is the storage of ctx.room.
+	// limit is the value that ctx.room points to. Embedding it saves an allocation.
 	limit room.Limit
 	// scan is set while a tenant's request is paced.
 	scan *forwardedScan
 }
 
-// request takes a request frame on the reader's goroutine.
+// request handles an incoming request frame. It runs on the connection's reader goroutine.
 func (l *link) request(frame []byte) error {
 	f, err := decodeRequestFrame(frame)
 	if err != nil {
@@ -59,7 +59,7 @@ func (l *link) request(frame []byte) error {
 	s := &served{l: l, id: f.id, kind: f.op}
 	s.req.Confirm, s.req.ReadRev, s.req.ReadStamp, s.req.Auth = f.confirm, f.readRev, f.stamp, f.auth
 	s.req.Writer = f.writer
-	// The message keeps the bytes, and the frame is not ours to keep.
+	// The decoded message aliases its input, and the frame is only valid during this call.
 	if err := s.decode(bytes.Clone(f.body)); err != nil {
 		s.answer(nil, status.Errorf(codes.Internal, "kvd: request of another member: %v", err))
 		return err
@@ -105,7 +105,8 @@ func (s *served) decode(body []byte) error {
 		s.req.Range = &pb.RangeRequest{}
 		err := wire.Unmarshal(body, s.req.Range)
 		if s.req.Range.SortTarget == pb.RangeRequest_KEY && !eval.HasRevisionFilters(s.req.Range) {
-			// All that is read is told. What is too large for that is not read to its end.
+			// Every key that is read is also returned, so stop reading as soon as the response is
+			// too large.
 			s.limit.Bytes, s.limit.Err = maxReply, errTooLarge
 			s.ctx.room = &s.limit
 		}
@@ -210,7 +211,7 @@ func (l *link) sendReply(frame []byte) {
 	l.tasks.run(func(ctx context.Context) {
 		defer l.unsent.Add(-1)
 		defer func() { <-l.replies }()
-		ctx, cancel := context.WithTimeout(ctx, lateReply)
+		ctx, cancel := context.WithTimeout(ctx, lateReplyTimeout)
 		defer cancel()
 		for l.cfg.Mesh.WaitConnected(ctx, l.member, peer.ChannelRequest) == nil {
 			if l.trySend(frame) {
@@ -227,8 +228,8 @@ func (l *link) sendReply(frame []byte) {
 	})
 }
 
-// trySend sends a reply unless that may succeed later. One that cannot be sent at all is
-// dropped.
+// trySend makes one attempt to send a reply, and returns false if a retry may succeed. After a
+// permanent failure it drops the reply.
 func (l *link) trySend(frame []byte) (over bool) {
 	switch err := l.cfg.Mesh.Send(l.member, peer.ChannelRequest, frame); {
 	case err == nil:
@@ -240,7 +241,7 @@ func (l *link) trySend(frame []byte) (over bool) {
 	return true
 }
 
-// canceled takes a cancel frame.
+// canceled handles an incoming cancel frame.
 func (l *link) canceled(frame []byte) error {
 	id, err := decodeCancelFrame(frame)
 	if err != nil {
@@ -259,7 +260,7 @@ func (l *link) canceled(frame []byte) error {
 // anybody having asked for Done, so it makes its channel and timer on demand.
 type remoteContext struct {
 	deadline time.Time
-	// room is asked by long answers, unless nil.
+	// room, if not nil, limits the size of the response.
 	room *room.Limit
 
 	mu    sync.Mutex

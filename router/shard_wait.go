@@ -9,24 +9,22 @@ import (
 )
 
 const (
-	firstProbe = 2 * time.Millisecond
-	lastProbe  = 25 * time.Millisecond
-	idleWait   = 250 * time.Millisecond
+	minProbeDelay = 2 * time.Millisecond
+	maxProbeDelay = 25 * time.Millisecond
+	maxIdleWait   = 250 * time.Millisecond
 )
 
-// shardWaits is where requests wait for a shard that cannot serve them now: its owner
-// was lost, does not serve yet, or the keys are on the move. Of all that wait
-// for a shard one probes at short intervals; the others sleep until a request to
-// the shard got through, the range map changed, or a longer time passed. So a
-// thousand clients of a lost owner are not a thousand times the load.
+// shardWaits holds the requests that wait for an unavailable shard: its owner has failed or is not
+// serving yet, or the keys are moving to another shard. One waiter per shard retries at short
+// intervals. The others sleep until a request succeeds, the range map changes or a longer timeout
+// expires. This prevents a retry storm when an owner fails.
 //
-// Those whose keys are on the move wait apart, for requests to the keys that stay
-// get through all the time and mean nothing to them.
+// Requests for moving keys have a separate queue. Otherwise every successful request for the
+// shard's remaining keys would wake them.
 type shardWaits struct {
-	// idle is how long those wait at most who do not probe.
+	// idle is the longest sleep of the waiters that are not probing.
 	idle time.Duration
-	// waiting counts all waiters, so that a request that got through finds out
-	// without a lock that nobody waits.
+	// waiting counts all waiters, so that a successful request can skip the lock if there are none.
 	waiting atomic.Int64
 	mu      struct {
 		sync.Mutex
@@ -34,7 +32,7 @@ type shardWaits struct {
 	}
 }
 
-// queue is what requests wait at.
+// queue identifies a wait queue.
 type queue struct {
 	shard  uint64
 	moving bool
@@ -48,7 +46,7 @@ type shardWait struct {
 }
 
 func newShardWaits() *shardWaits {
-	n := &shardWaits{idle: idleWait}
+	n := &shardWaits{idle: maxIdleWait}
 	n.mu.shards = make(map[queue]*shardWait)
 	return n
 }
@@ -61,7 +59,7 @@ func (n *shardWaits) wait(ctx context.Context, at queue, attempt int) error {
 	s, probe := n.enter(at)
 	pause := n.idle
 	if probe {
-		pause = min(firstProbe<<min(attempt, 10), lastProbe)
+		pause = min(minProbeDelay<<min(attempt, 10), maxProbeDelay)
 	}
 	timer := time.NewTimer(pause/2 + rand.N(pause/2+1))
 	defer timer.Stop()
@@ -103,7 +101,7 @@ func (n *shardWaits) leave(at queue, s *shardWait, probe bool) {
 	}
 }
 
-// served says that a request of the queue got through.
+// served wakes a queue's waiters after a request has succeeded.
 func (n *shardWaits) served(at queue) {
 	if n.waiting.Load() == 0 {
 		return
@@ -113,7 +111,7 @@ func (n *shardWaits) served(at queue) {
 	n.wakeLocked(at)
 }
 
-// all wakes everybody.
+// all wakes the waiters of all queues.
 func (n *shardWaits) all() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -122,7 +120,7 @@ func (n *shardWaits) all() {
 	}
 }
 
-// wakeLocked wakes the waiters of a queue; later ones wait anew.
+// wakeLocked wakes a queue's waiters and removes the queue. Later waiters create a new one.
 func (n *shardWaits) wakeLocked(at queue) {
 	if s := n.mu.shards[at]; s != nil {
 		delete(n.mu.shards, at)

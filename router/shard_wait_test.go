@@ -10,9 +10,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestOneProbes: of many that wait for a shard, one tries at short intervals; the
-// rest follow once it got through.
-func TestOneProbes(t *testing.T) {
+// Only one of a shard's waiters retries at short intervals. The others wake when it succeeds.
+func TestOnlyOneWaiterProbesShard(t *testing.T) {
 	n := newShardWaits()
 	n.idle = time.Hour
 	at := queue{shard: 7}
@@ -41,9 +40,9 @@ func TestOneProbes(t *testing.T) {
 	require.Zero(t, n.waiting.Load())
 }
 
-// TestMovingKeysWaitApart: requests to the keys that stay do not wake those whose
+// TestMovingKeysHaveSeparateWaitQueue: requests to the keys that stay do not wake those whose
 // keys move.
-func TestMovingKeysWaitApart(t *testing.T) {
+func TestMovingKeysHaveSeparateWaitQueue(t *testing.T) {
 	n := newShardWaits()
 	moving := queue{shard: 7, moving: true}
 	s, probe := n.enter(moving)

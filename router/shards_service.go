@@ -33,7 +33,8 @@ type copies struct {
 	cfg *Config
 }
 
-// serveCopy reads the replica of a shard for another member, which tries elsewhere after Aborted.
+// serveCopy reads a local replica for another member. If the replica is missing or stale it returns
+// Aborted, which makes that member retry.
 func serveCopy[T any](c *copies, shard uint64, read func(Replica) (T, error)) (none T, err error) {
 	rep, ok := c.cfg.Replicas.Replica(shard)
 	if !ok {
@@ -46,8 +47,8 @@ func serveCopy[T any](c *copies, shard uint64, read func(Replica) (T, error)) (n
 	return answer, clientError(err)
 }
 
-// unreadable makes the error of a copy that others can stand in for an ErrStaleView: it has left
-// this member while it was read, or is damaged.
+// unreadable wraps err in ErrStaleView if another replica can serve the read instead: the local one
+// was closed during the read, or is corrupt and fenced.
 func (c *copies) unreadable(shard uint64, err error) error {
 	if errors.Is(err, mvcc.ErrClosed) || (errors.Is(err, mvcc.ErrCorrupt) && c.cfg.Fenced(shard)) {
 		return errors.Join(ErrStaleView, err)

@@ -11,7 +11,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// writeSource has a replica, which may be nil, write what the source of a standby did.
+// writeSource writes events from a standby's source cluster to a replica, which may be nil.
 func writeSource(ctx context.Context, rep Replica, req *kvdpb.HistoryRequest) (*kvdpb.HistoryAnswer, error) {
 	w, ok := rep.(interface {
 		History(context.Context, *kvdpb.HistoryRequest) (*kvdpb.HistoryAnswer, error)
@@ -22,19 +22,19 @@ func writeSource(ctx context.Context, rep Replica, req *kvdpb.HistoryRequest) (*
 	return w.History(ctx, req)
 }
 
-// History is what some revisions of a standby's source did: whole revisions, in their order.
+// History holds events from a standby's source cluster: complete revisions, in order.
 type History struct {
 	// Auth is the auth version of the standby's session.
 	Auth uint64
-	// Exact is that of the standby.
+	// Exact is the first revision at which the standby has the source's complete state.
 	Exact  int64
 	Events []*kvdpb.HistoryEvent
 }
 
-// WriteHistory brings events of the source to the owners of their keys, and returns when all of
-// them have written it. It may be repeated, whatever it ended in. A History without events goes to
-// all shards: when it returns, nothing of an earlier session is written any more. newest is the
-// largest revision that a shard which was asked has.
+// WriteHistory sends the source cluster's events to the owners of their keys, and waits until all
+// are written. It is safe to repeat after any result. A History without events goes to all shards
+// and acts as a barrier: afterward, no write of an earlier session can be applied. newest is the
+// largest revision of the shards that were contacted.
 func (r *Router) WriteHistory(ctx context.Context, h *History) (newest int64, err error) {
 	pieces, ok := r.courier.routes.split(keyspace.All())
 	if !ok {
@@ -75,8 +75,8 @@ func within(events []*kvdpb.HistoryEvent, span keyspace.Span) (some []*kvdpb.His
 	return some
 }
 
-// writePiece writes the events of what was one shard when its caller looked. Where it was split
-// since, each owner says which part it took.
+// writePiece writes the events of a span that the caller found to be within one shard. If the shard
+// has been split since, each owner reports how much of the span it has covered.
 func (r *Router) writePiece(ctx context.Context, h *History, events []*kvdpb.HistoryEvent, span keyspace.Span) (newest int64, err error) {
 	f := r.courier.takeFlight()
 	defer r.courier.putFlight(f)
@@ -100,7 +100,7 @@ func (r *Router) writePiece(ctx context.Context, h *History, events []*kvdpb.His
 	return newest, nil
 }
 
-// standbyServer serves what other members bring of a standby's source.
+// standbyServer receives the source cluster's events that other members of a standby forward.
 type standbyServer struct {
 	kvdpb.UnimplementedHistoriesServer
 	replicas Replicas

@@ -5,13 +5,13 @@ import (
 	"sync"
 )
 
-// tasks is what a router does in the background.
+// tasks tracks the router's background goroutines.
 type tasks struct {
-	// ctx ends with the router.
+	// ctx is canceled when the router closes.
 	ctx    context.Context
 	cancel context.CancelFunc
 	wg     sync.WaitGroup
-	// mu keeps a task from beginning while ctx ends.
+	// mu prevents a task from starting concurrently with stop.
 	mu sync.Mutex
 }
 
@@ -30,7 +30,7 @@ func (t *tasks) run(f func(ctx context.Context)) {
 	}
 }
 
-// stop tells all tasks to end. No further one begins.
+// stop cancels all tasks and prevents new ones from starting.
 func (t *tasks) stop() {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -8,8 +8,7 @@ import (
 	"github.com/kvd-io/kvd/internal/tracing"
 )
 
-// tryTraced is try for a request whose spans are wanted: one for each try, that
-// says where the request went.
+// tryTraced makes one attempt of a traced request, in a trace span that records the destination.
 func (co *courier) tryTraced(ctx context.Context, f *flight, q *op, shardID uint64, local Replica, member uint64) (res result, err error) {
 	at := attribute.Int64("kvd.shard", int64(shardID))
 	if local != nil {

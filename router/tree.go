@@ -18,23 +18,23 @@ import (
 )
 
 const (
-	// treePatience is how long a page of a tree waits for a shard that does not serve, and
-	// treeHaste how long once it has waited for one.
-	treePatience = 2 * time.Second
-	treeHaste    = 300 * time.Millisecond
-	// maxGaps is how many shards that do not serve a page passes over.
+	// treeShardTimeout is how long a tree listing waits for an unavailable shard. treeShortTimeout
+	// replaces it once the page has skipped a shard.
+	treeShardTimeout = 2 * time.Second
+	treeShortTimeout = 300 * time.Millisecond
+	// maxGaps is the maximum number of unavailable shards that one page skips.
 	maxGaps = 16
 )
 
-// ChildLister is a View that can list children; see mvcc.Snapshot. That of a shard's replica is
-// one.
+// ChildLister is a View that can list the children of a prefix; see mvcc.Snapshot. The views of
+// shard replicas implement it.
 type ChildLister interface {
 	Children(ctx context.Context, q mvcc.ChildQuery) (children []mvcc.Child, end []byte, err error)
 }
 
-// Tree lists the children of a prefix over all shards, as they were at one revision. Prefix and
-// limits are the request's, which must be complete. Nothing outside of the spans in allowed is
-// looked at; they are in order and do not overlap.
+// Tree lists the children of a prefix across all shards, at one revision. The caller must have
+// filled in the request's defaults. Tree reads only keys within allowed, whose spans must be sorted
+// and must not overlap.
 func (r *Router) Tree(ctx context.Context, req *kvdpb.TreeRequest, allowed []keyspace.Span) (*kvdpb.TreeResponse, error) {
 	for try := 0; ; try++ {
 		at, g, err := r.courier.readAt(ctx, req.Revision)
@@ -52,7 +52,7 @@ func (r *Router) Tree(ctx context.Context, req *kvdpb.TreeRequest, allowed []key
 	}
 }
 
-// tree is one page of a tree.
+// tree builds one page of a tree listing.
 type tree struct {
 	r       *reader
 	req     *kvdpb.TreeRequest
@@ -60,11 +60,13 @@ type tree struct {
 	allowed []keyspace.Span
 
 	mu sync.Mutex
-	// resp is the page so far. Parts of one child are looked at in parallel, which may find gaps.
+	// resp is the page so far. It needs mu because the shards of one child are read in parallel,
+	// and each read may add a gap.
 	resp *kvdpb.TreeResponse
 }
 
-// page goes from shard to shard, and behind each child that reaches beyond its shard.
+// page lists children shard by shard. If a child extends into further shards, page totals it across
+// them and continues after it.
 func (t *tree) page(ctx context.Context) error {
 	whole := keyspace.Below(keyspace.User(t.req.Prefix))
 	rest := whole
@@ -117,7 +119,7 @@ func (t *tree) permitted(span keyspace.Span) keyspace.Span {
 	return keyspace.Span{}
 }
 
-// complete adds to a child what it has in further shards.
+// complete adds to a child's totals the keys that it has in further shards.
 func (t *tree) complete(ctx context.Context, node *kvdpb.TreeNode, span keyspace.Span) error {
 	var spans []keyspace.Span
 	for _, a := range t.allowed {
@@ -137,7 +139,7 @@ func (t *tree) complete(ctx context.Context, node *kvdpb.TreeNode, span keyspace
 	return group.Wait()
 }
 
-// add adds to a child what a span has, whose keys all belong to it.
+// add adds the keys of span, which must all belong to node, to node's totals.
 func (t *tree) add(ctx context.Context, node *kvdpb.TreeNode, span keyspace.Span) error {
 	for !span.Empty() {
 		if t.gaps() >= maxGaps {
@@ -173,7 +175,8 @@ func (t *tree) gaps() int {
 	return len(t.resp.Gaps)
 }
 
-// skip takes note of a shard that cannot be read, and tells whether the page can do without it.
+// skip records an unreadable shard as a gap in the page. It returns false if err should fail the
+// whole request instead.
 func (t *tree) skip(ctx context.Context, part keyspace.Span, err error) bool {
 	why := ""
 	switch told := clientError(err); {
@@ -195,7 +198,7 @@ func (t *tree) skip(ctx context.Context, part keyspace.Span, err error) bool {
 	return true
 }
 
-// joinGaps puts gaps in order, and makes one of those that touch.
+// joinGaps sorts gaps, and merges adjacent ones that have the same reason.
 func joinGaps(gaps []*kvdpb.TreeGap) []*kvdpb.TreeGap {
 	slices.SortFunc(gaps, func(a, b *kvdpb.TreeGap) int { return bytes.Compare(a.Start, b.Start) })
 	var joined []*kvdpb.TreeGap
@@ -209,12 +212,12 @@ func joinGaps(gaps []*kvdpb.TreeGap) []*kvdpb.TreeGap {
 	return joined
 }
 
-// children lists the children at the beginning of a span, and returns which part of it they are the
-// whole of. An error is about that part.
+// children lists the first children in a span, and returns the part of the span that it has
+// covered. An error applies only to that part.
 func (t *tree) children(ctx context.Context, span keyspace.Span, limit int) ([]*kvdpb.TreeNode, keyspace.Span, error) {
-	patience := treePatience
+	patience := treeShardTimeout
 	if t.gaps() > 0 {
-		patience = treeHaste
+		patience = treeShortTimeout
 	}
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()

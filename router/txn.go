@@ -14,8 +14,8 @@ import (
 	"github.com/kvd-io/kvd/shard/eval"
 )
 
-// transactions carries out transactions over several shards, each attempt by a [coordinator], and
-// finishes those of lost coordinators when a shard asks for that.
+// transactions executes cross-shard transactions, with one [coordinator] per attempt. It also helps
+// shards to finish the transactions of failed coordinators.
 type transactions struct {
 	courier *courier
 	reads   *reader
@@ -28,8 +28,8 @@ func (r *Router) Settle(ctx context.Context, record *kvdpb.TxnRecord) error {
 	return r.txns.settle(ctx, record)
 }
 
-// Inquire asks the anchor of a transaction for its outcome. One that has not
-// committed, and whose coordinator is not heard of, is aborted by that.
+// Inquire asks a transaction's anchor for the outcome. The inquiry aborts an uncommitted
+// transaction whose coordinator has gone silent.
 func (r *Router) Inquire(ctx context.Context, record *kvdpb.TxnRecord) (*kvdpb.PartReply, error) {
 	return r.txns.inquire(ctx, record, false)
 }
@@ -49,7 +49,7 @@ func (x *transactions) coordinate(ctx context.Context, req *pb.TxnRequest, run e
 	defer x.courier.putFlight(f)
 	for attempt := 0; ; attempt++ {
 		a := &coordinator{x: x, req: req, run: run, id: make([]byte, 16)}
-		// It never fails.
+		// crypto/rand.Read never fails.
 		_, _ = rand.Read(a.id)
 		attemptCtx, discard := room.Temporary(ctx)
 		res, err := a.try(attemptCtx)
@@ -78,9 +78,8 @@ func (x *transactions) deleteAcross(ctx context.Context, req *pb.DeleteRangeRequ
 	return Response{Message: m, Revision: res.Revision}, nil
 }
 
-// sendStep sends a step of a transaction over several shards to the owner of the one
-// shard that holds span. once: it must not be sent again where it may have been
-// carried out.
+// sendStep sends a step of a cross-shard transaction to the owner of the shard that contains span.
+// If once is set, a step that may have been executed is not retried.
 func (x *transactions) sendStep(ctx context.Context, span keyspace.Span, m *kvdpb.PartRequest, once bool) (*kvdpb.PartReply, error) {
 	res, err := x.courier.askOwner(ctx, &op{kind: opPart, part: m, span: span, write: once})
 	if err != nil {

@@ -16,9 +16,9 @@ import (
 	"github.com/kvd-io/kvd/shard/eval"
 )
 
-// settlePatience bounds how long a coordinator goes on telling participants an
-// outcome; then the owner of the anchor sees to it.
-const settlePatience = 5 * time.Second
+// settleTimeout limits how long a coordinator tries to send the outcome to the participants. After
+// that, the anchor's owner takes over.
+const settleTimeout = 5 * time.Second
 
 func (a *coordinator) anchor() *shardPart { return a.parts[len(a.parts)-1] }
 
@@ -48,7 +48,7 @@ func (a *coordinator) finish(ctx context.Context, res *eval.Result) (revision in
 	reply, err := a.x.sendStep(ctx, p.extent, m, true)
 	a.stopTouch()
 	if auth.IsOld(err) {
-		// It got no revision and never will.
+		// The commit was rejected before it got a revision, so it can never be applied.
 		a.abort(record)
 		return 0, err
 	}
@@ -67,7 +67,7 @@ func (a *coordinator) finish(ctx context.Context, res *eval.Result) (revision in
 	return record.Revision, nil
 }
 
-// prepare has all parts but the anchor's prepared.
+// prepare prepares all parts except the anchor, in parallel.
 func (a *coordinator) prepare(ctx context.Context, record *kvdpb.TxnRecord) error {
 	var group errgroup.Group
 	for _, p := range a.parts[:len(a.parts)-1] {
@@ -124,23 +124,23 @@ func (a *coordinator) abort(record *kvdpb.TxnRecord) {
 		return
 	}
 	a.x.tasks.run(func(ctx context.Context) {
-		ctx, cancel := context.WithTimeout(ctx, settlePatience)
+		ctx, cancel := context.WithTimeout(ctx, settleTimeout)
 		defer cancel()
-		// Participants that are not told ask by themselves.
+		// A participant that misses the abort asks the anchor for the outcome.
 		_ = a.x.settle(ctx, &kvdpb.TxnRecord{Txn: a.id, Participants: record.Participants})
 	})
 }
 
-// settle tells the participants that the transaction is committed, and the
-// anchor that they know.
+// settle sends the commit decision to the participants in the background, and then tells the anchor
+// that it can remove the record.
 func (a *coordinator) settle(record *kvdpb.TxnRecord) {
 	a.x.tasks.run(func(ctx context.Context) {
-		ctx, cancel := context.WithTimeout(ctx, settlePatience)
+		ctx, cancel := context.WithTimeout(ctx, settleTimeout)
 		defer cancel()
 		if a.x.settle(ctx, record) != nil {
 			return
 		}
-		// The owner of the anchor does both again if this does not get there.
+		// If this message is lost, the anchor's owner repeats both steps.
 		_, _ = a.x.sendStep(ctx, keyspace.Key(record.Anchor), &kvdpb.PartRequest{
 			Txn: record.Txn, Step: &kvdpb.PartRequest_Forget{Forget: &kvdpb.PartForget{}}}, true)
 	})

@@ -12,8 +12,8 @@ import (
 	"github.com/kvd-io/kvd/shard/ownership"
 )
 
-// describeParts shows the parts of an attempt: spans (w for those that may be
-// written), and what comes with the latches.
+// describeParts formats the parts of an attempt: their spans, with "w" for writes, and the keys
+// that are prefetched with the latches.
 func describeParts(a *coordinator) (out []string) {
 	for _, p := range a.parts {
 		s := ""
@@ -35,9 +35,8 @@ func describeParts(a *coordinator) (out []string) {
 	return out
 }
 
-// The parts come in key order, whatever the order of the operations, for that is
-// what keeps transactions from waiting for each other in a ring; ranges are cut at
-// the borders of shards.
+// Parts are in key order, whatever the order of the operations, because that prevents deadlocks.
+// Ranges are cut at shard boundaries.
 func TestPlanOfATransaction(t *testing.T) {
 	w := newWorld(t, 1, "g", "p")
 	a := &coordinator{x: w.member(1).router.txns, req: &pb.TxnRequest{
@@ -58,7 +57,7 @@ func TestPlanOfATransaction(t *testing.T) {
 	require.Same(t, a.parts[2], a.anchor())
 	require.Nil(t, a.partOf(keyspace.User([]byte("m"))))
 
-	// What was used stays, in the same order; the record names all but the anchor.
+	// narrow keeps the used parts in order. The record lists all of them except the anchor.
 	a.parts[0].used, a.parts[1].used = true, true
 	a.narrow()
 	require.Len(t, a.parts, 2)
@@ -68,9 +67,8 @@ func TestPlanOfATransaction(t *testing.T) {
 	require.Equal(t, a.parts[0].extent.Start, record.Participants[0].Start)
 }
 
-// What goes wrong before the commit is another attempt; what the client is to be
-// told is not.
-func TestWhatEndsAnAttempt(t *testing.T) {
+// Before the commit, routing and latch errors cause a retry. Timeouts and auth errors do not.
+func TestRetryableCoordinatorErrors(t *testing.T) {
 	var aborted *errAgain
 	for _, err := range []error{errSplit, shard.ErrLatchLost, shard.ErrSpanMoving, errConnectionLost, errNoRoute, &shard.NotOwnerError{}} {
 		require.ErrorAs(t, again(err), &aborted)

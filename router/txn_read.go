@@ -15,8 +15,8 @@ import (
 	"github.com/kvd-io/kvd/shard/eval"
 )
 
-// wants notes the keys that a transaction will look at, so that they come with
-// the latches. What is not noted here is read when it is needed.
+// wants collects the keys that a transaction will read, so that the latch responses can include
+// them. Any other key is fetched on demand.
 func (a *coordinator) wants(req *pb.TxnRequest) {
 	value := func(key []byte) {
 		k := keyspace.User(key)
@@ -164,8 +164,8 @@ func (l *latchedReader) fetch(key []byte, rev int64) (kv *mvccpb.KeyValue, err e
 	return kv, err
 }
 
-// Range implements eval.Reader. Of the options it knows those that package eval
-// uses: revision, limit, keys only and order.
+// Range implements eval.Reader. It supports only the options that package eval uses: Rev, Limit,
+// KeysOnly and Desc.
 func (l *latchedReader) Range(ctx context.Context, span keyspace.Span, o mvcc.RangeOptions, fn func(*mvccpb.KeyValue) bool) error {
 	left := o.Limit
 	for i := range l.a.parts {
@@ -269,7 +269,7 @@ type pointInTime struct {
 	p   readPoint
 }
 
-// point is where to read: at an older revision if one is given.
+// point returns the read point for rev, or the transaction's own if rev is 0.
 func (t *pointInTime) point(rev int64) readPoint {
 	if rev == 0 {
 		return t.p
@@ -301,7 +301,8 @@ func (t *pointInTime) Range(ctx context.Context, span keyspace.Span, o mvcc.Rang
 	if o.Desc {
 		req.SortOrder = pb.RangeRequest_DESCEND
 	}
-	// The evaluation counts the keys that it keeps.
+	// The evaluation accounts for the memory of the keys that it keeps, so this charge is
+	// temporary.
 	ctx, discard := room.Temporary(ctx)
 	defer discard()
 	answers, err := t.r.gather(ctx, req, span, t.point(o.Rev))

@@ -13,11 +13,11 @@ import (
 // touch one key a few times.
 type txnSpan struct {
 	start []byte
-	// end is the last key if endIsKey, the end of the keys if endless, else the
-	// exclusive end.
+	// end is exclusive, or inclusive if endIsKey is set. If endless is set, the span extends to the
+	// end of the key space.
 	end               []byte
 	endIsKey, endless bool
-	// any: there is something to touch; writes: some of it may be written.
+	// any is set if the transaction touches any key, and writes if it may write one.
 	any, writes bool
 }
 
@@ -44,8 +44,8 @@ func (h *txnSpan) txn(r *pb.TxnRequest) {
 	}
 }
 
-// add adds a range as etcd's requests name it. One without keys is still
-// evaluated, where its key would be.
+// add extends the span by an etcd-style key range. An empty range still has to be evaluated, so it
+// counts as its start key.
 func (h *txnSpan) add(key, rangeEnd []byte) {
 	if !h.any || bytes.Compare(key, h.start) < 0 {
 		h.start = key
@@ -69,7 +69,7 @@ func (h *txnSpan) add(key, rangeEnd []byte) {
 func (h *txnSpan) below(end []byte, isKey bool) bool {
 	c := bytes.Compare(h.end, end)
 	if c == 0 {
-		// The end of a key lies just behind the key.
+		// An inclusive end comes after an exclusive end at the same key.
 		return !h.endIsKey && isKey
 	}
 	return c < 0

@@ -15,9 +15,9 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// TestOwnerHearsWhoWrites: the owner of a key is told who writes it, another member only from level
-// 3 on.
-func TestOwnerHearsWhoWrites(t *testing.T) {
+// The owner receives the identity of the writing client. Forwarded requests carry it from level 3
+// on.
+func TestOwnerReceivesWriterIdentity(t *testing.T) {
 	w := newWorld(t, 2)
 	var heard writers.Writer
 	w.mu.Lock()
