@@ -10,21 +10,22 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// comparison finds out what one request does with each key.
+// comparison determines what an undo does with each key.
 type comparison struct {
 	store Store
 	req   Request
-	// newest is a revision behind Until at which keys have to be as they were; 0 if nobody looks.
+	// newest, if above Until, is a revision at which to check that keys have not changed since
+	// Until.
 	newest int64
-	// leases are those that live; nil until somebody asks.
+	// leases is the set of live leases, loaded on first use.
 	leases map[int64]struct{}
-	// standing is told of every Kubernetes object that will exist afterwards; nil for nobody.
-	standing func(*object)
+	// existing, if not nil, is called for every Kubernetes object that will exist after the undo.
+	existing func(*object)
 	// anyKey is set once a key with the prefix was seen.
 	anyKey bool
 }
 
-// differences goes over the keys that the undo is about, in their order.
+// differences iterates over the keys that the undo affects, in key order.
 func (c *comparison) differences(ctx context.Context) iter.Seq2[*Difference, error] {
 	return func(yield func(*Difference, error) bool) {
 		ctx, cancel := context.WithCancel(ctx)
@@ -57,7 +58,7 @@ func (c *comparison) differences(ctx context.Context) iter.Seq2[*Difference, err
 	}
 }
 
-// judge says what becomes of a key; nil for one that the undo is not about.
+// judge decides what the undo does with a key. It returns nil if the key is not affected.
 func (c *comparison) judge(ctx context.Context, found row) (*Difference, error) {
 	then, now := found.values[0], found.values[1]
 	present := now
@@ -66,34 +67,34 @@ func (c *comparison) judge(ctx context.Context, found row) (*Difference, error) 
 		present = found.values[2]
 	}
 	d := &Difference{Key: found.key, Then: then, Now: now}
-	if !alike(then, now) {
+	if !sameContent(then, now) {
 		d.then, d.now = objectOf(then), objectOf(now)
-		about, err := c.about(ctx, d)
+		inScope, err := c.inScope(ctx, d)
 		if err != nil {
 			return nil, err
 		}
-		if about && d.Left == "" && !d.asSeen(present) {
-			about = !d.asWanted(present)
+		if inScope && d.Left == "" && !d.unchangedSinceUntil(present) {
+			inScope = !d.isRestored(present)
 			d.Left = leftSince
 		}
-		if about {
+		if inScope {
 			if d.Left == "" {
-				c.stands(d.then)
+				c.markExisting(d.then)
 			} else {
-				c.stands(d.now)
+				c.markExisting(d.now)
 			}
 			return d, nil
 		}
 	}
-	if c.standing != nil {
-		c.stands(objectOf(present))
+	if c.existing != nil {
+		c.markExisting(objectOf(present))
 	}
 	return nil, nil
 }
 
-// alike tells whether a key is what it was. Revisions would not tell: those of a backup may be
-// another cluster's.
-func alike(then, now *mvccpb.KeyValue) bool {
+// sameContent reports whether two versions have the same value and lease. It ignores revisions,
+// because a backup may come from another cluster.
+func sameContent(then, now *mvccpb.KeyValue) bool {
 	if then == nil || now == nil {
 		return then == now
 	}
@@ -107,14 +108,15 @@ func objectOf(kv *mvccpb.KeyValue) *object {
 	return parseObject(kv.Key, kv.Value)
 }
 
-func (c *comparison) stands(o *object) {
-	if c.standing != nil && o != nil {
-		c.standing(o)
+func (c *comparison) markExisting(o *object) {
+	if c.existing != nil && o != nil {
+		c.existing(o)
 	}
 }
 
-// about tells whether the undo is about a key that is not as at To, and settles its lease.
-func (c *comparison) about(ctx context.Context, d *Difference) (bool, error) {
+// inScope reports whether a key that has changed since To is within the undo's scope. It also sets
+// d.Lease, and d.Left if the key must be skipped.
+func (c *comparison) inScope(ctx context.Context, d *Difference) (bool, error) {
 	switch {
 	case c.req.DeletedOnly && d.Now != nil:
 		return false, nil
@@ -146,8 +148,8 @@ func (c *comparison) about(ctx context.Context, d *Difference) (bool, error) {
 		}
 	}
 	if d.Now != nil && string(d.Then.Value) == string(d.Now.Value) && (ended || d.Lease == d.Now.Lease) {
-		// It was written, and is what it was. That it has a newer lease in place of one that has
-		// ended is as it should be.
+		// The key was rewritten with the same value. If a new lease has replaced an expired one,
+		// keep the new lease.
 		return false, nil
 	}
 	d.Left = d.then.managed()

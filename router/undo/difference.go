@@ -12,25 +12,26 @@ import (
 // Difference is what an undo does with one key.
 type Difference struct {
 	Key []byte
-	// Then is what comes back, Now what was there at Until; nil is nothing.
+	// Then is the version to restore, and Now the version at Until. nil means that the key did not
+	// exist.
 	Then, Now *mvccpb.KeyValue
 	// Lease is the one that the key is attached to again.
 	Lease int64
-	// Left says why the key is left as it is; empty for one that is written.
+	// Left is the reason why the key is skipped, or empty if it is written.
 	Left string
-	// then and now are the Kubernetes objects, if they are that.
+	// then and now are the parsed values, or nil if they are not Kubernetes objects.
 	then, now *object
-	// step: more follows, and the key does not count yet.
+	// step marks an intermediate write, which does not count toward progress.
 	step bool
 }
 
-// Why keys are left as they are. The words go on after "1 key, " and "2 keys, ".
+// Reasons for skipping a key. They are printed after "1 key, " or "2 keys, ".
 const (
-	leftLease    = "attached to an expired or revoked lease (--without-lease restores it)"
-	leftFleeting = "Kubernetes Events and Leases, which would be out of date"
-	leftRemade   = "Kubernetes Pods that their controllers manage"
-	leftSince    = "changed by another client in the meantime"
-	leftUnknown  = "last changed by an unknown writer, which may not have been an undo"
+	leftLease      = "attached to an expired or revoked lease (--without-lease restores it)"
+	leftEphemeral  = "Kubernetes Events and Leases, which would be out of date"
+	leftManagedPod = "Kubernetes Pods that their controllers manage"
+	leftSince      = "changed by another client in the meantime"
+	leftUnknown    = "last changed by an unknown writer, which may not have been an undo"
 )
 
 // change is what happens to the key.
@@ -52,39 +53,39 @@ func (d *Difference) object() *object {
 	return d.now
 }
 
-// replaced tells of an object that was deleted and made anew: it has the key of the old one, and is
-// another one to all who know it.
+// replaced reports whether an object was deleted and recreated. It has the same key but a new UID,
+// so Kubernetes treats it as a different object.
 func (d *Difference) replaced() bool {
 	return d.then != nil && d.now != nil && d.then.uid != d.now.uid
 }
 
-// asSeen tells whether a key is as it was at Until.
-func (d *Difference) asSeen(present *mvccpb.KeyValue) bool {
+// unchangedSinceUntil tells whether a key is as it was at Until.
+func (d *Difference) unchangedSinceUntil(present *mvccpb.KeyValue) bool {
 	if d.Now == nil || present == nil {
 		return d.Now == nil && present == nil
 	}
 	return d.Now.ModRevision == present.ModRevision
 }
 
-// asWanted tells whether a key already is as the undo would make it.
-func (d *Difference) asWanted(present *mvccpb.KeyValue) bool {
+// isRestored tells whether a key already is as the undo would make it.
+func (d *Difference) isRestored(present *mvccpb.KeyValue) bool {
 	if d.Then == nil || present == nil {
 		return d.Then == nil && present == nil
 	}
 	return bytes.Equal(d.Then.Value, present.Value) && d.Lease == present.Lease
 }
 
-// size is about what the key costs in a transaction, which looks at the present value as well.
+// size estimates the key's bytes in a transaction, which also reads the current value.
 func (d *Difference) size() int {
 	return 2*len(d.Key) + len(d.Then.GetValue()) + len(d.Now.GetValue())
 }
 
-// Message tells of the difference, with the first bytes of its values.
+// Message converts the difference to its protobuf form, with values truncated to valueBytes.
 func (d *Difference) Message(valueBytes int) *kvdpb.UndoDifference {
 	m := &kvdpb.UndoDifference{
 		Key: d.Key, Change: d.change(), Left: d.Left, Lease: d.Lease,
 		ThenBytes: int64(len(d.Then.GetValue())), NowBytes: int64(len(d.Now.GetValue())),
-		Then: beginning(d.Then.GetValue(), valueBytes), Now: beginning(d.Now.GetValue(), valueBytes),
+		Then: truncated(d.Then.GetValue(), valueBytes), Now: truncated(d.Now.GetValue(), valueBytes),
 	}
 	if d.step {
 		m.Change = kvdpb.UndoDifference_CHANGED
@@ -95,5 +96,5 @@ func (d *Difference) Message(valueBytes int) *kvdpb.UndoDifference {
 	return m
 }
 
-// beginning copies what a value begins with, so that the rest can be forgotten.
-func beginning(value []byte, n int) []byte { return slices.Clone(value[:min(len(value), n)]) }
+// truncated copies the first n bytes of a value, so that the rest can be garbage-collected.
+func truncated(value []byte, n int) []byte { return slices.Clone(value[:min(len(value), n)]) }

@@ -11,14 +11,16 @@ import (
 
 const (
 	separator = '/'
-	// directoryLines is how many lines a plan has for directories, directoryMost how many of them
-	// are counted on the way, and directoryFew how many say too little.
-	directoryLines = 30
-	directoryMost  = 4096
-	directoryFew   = 4
+	// directoryLines is the maximum number of directories in a plan, and maxDirectories the maximum
+	// while counting. A summary with fewer than minDirectoryLines directories is too coarse to be
+	// useful.
+	directoryLines    = 30
+	maxDirectories    = 4096
+	minDirectoryLines = 4
 )
 
-// directories counts keys by where they lie, as deep as there is room for.
+// directories counts changed keys by directory, at the greatest depth that fits in maxDirectories
+// entries.
 type directories struct {
 	counts map[string]*kvdpb.UndoCount
 	// depth is how many separators names have at most.
@@ -29,7 +31,7 @@ func newDirectories() *directories {
 	return &directories{counts: map[string]*kvdpb.UndoCount{}, depth: 16}
 }
 
-// cut is the beginning of a key with at most depth separators, the last byte being one of them.
+// cut returns the longest prefix of key that ends in a separator and has at most depth separators.
 func cut(key string, depth int) string {
 	end := 0
 	for range depth {
@@ -49,7 +51,7 @@ func (t *directories) add(key []byte, change kvdpb.UndoDifference_Change) {
 	if c == nil {
 		c = &kvdpb.UndoCount{Directory: []byte(name)}
 		t.counts[name] = c
-		for len(t.counts) > directoryMost && t.depth > 0 {
+		for len(t.counts) > maxDirectories && t.depth > 0 {
 			t.counts, t.depth = t.shallower()
 		}
 		c = t.counts[cut(name, t.depth)]
@@ -76,7 +78,8 @@ func sum(into, from *kvdpb.UndoCount) {
 
 func keysOf(c *kvdpb.UndoCount) int64 { return c.Back + c.Changed + c.Deleted }
 
-// shallower counts with the deepest directories taken together by their parents.
+// shallower returns the counts with the deepest directories merged into their parents, and the new
+// depth.
 func (t *directories) shallower() (map[string]*kvdpb.UndoCount, int) {
 	deepest := 0
 	for name := range t.counts {
@@ -95,12 +98,12 @@ func (t *directories) shallower() (map[string]*kvdpb.UndoCount, int) {
 	return counts, depth
 }
 
-// lines are the directories in order. Where only a few parents would be left of many, the largest
-// of the many are told, and then the sum of the others.
+// lines returns at most directoryLines directories, sorted by name. If merging into parents would
+// leave too few, it returns the largest directories and one line with the sum of the rest.
 func (t *directories) lines() []*kvdpb.UndoCount {
 	for len(t.counts) > directoryLines {
 		counts, depth := t.shallower()
-		if len(counts) < directoryFew {
+		if len(counts) < minDirectoryLines {
 			break
 		}
 		t.counts, t.depth = counts, depth

@@ -18,7 +18,7 @@
 // write between the parts, so such an undo is reversed with [Request.WrittenByUndo].
 //
 // Kubernetes objects, which are recognized by their values (object.go), get one revision each, and
-// owners are written before their dependents (family.go):
+// owners are written before their dependents (owners.go):
 //
 //   - An API server resumes a watch after the last revision that it has seen, so it would miss the
 //     rest of a shared revision.

@@ -42,7 +42,7 @@ func TestLostWriteIsNotAppliedTwice(t *testing.T) {
 	require.Len(t, left, 1)
 }
 
-func TestTakingBackSparesWritesBetweenParts(t *testing.T) {
+func TestReversingUndoKeepsConcurrentWrites(t *testing.T) {
 	m := undotest.New()
 	var puts []*pb.RequestOp
 	var keys []string

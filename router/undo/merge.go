@@ -13,8 +13,8 @@ type row struct {
 	values []*mvccpb.KeyValue
 }
 
-// merged goes over the keys that exist in any of some states, in their order. A row is valid until
-// the next one is asked for.
+// merged joins sorted key sequences, and yields one row per key, in key order. A row is valid only
+// until the next iteration.
 func merged(states ...iter.Seq2[*mvccpb.KeyValue, error]) iter.Seq2[row, error] {
 	return func(yield func(row, error) bool) {
 		heads := make([]*mvccpb.KeyValue, len(states))

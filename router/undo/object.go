@@ -14,7 +14,7 @@ type object struct {
 	namespace, name string
 	uid             string
 	owners          []string
-	// deleting: somebody has asked for its deletion.
+	// deleting is set if the object has a deletionTimestamp.
 	deleting bool
 }
 
@@ -24,23 +24,24 @@ var (
 	versionMark   = []byte(`"apiVersion"`)
 )
 
-// parseObject knows the values that API servers store: protobuf with a mark, JSON for custom
-// resources, and encrypted ones, of which nothing but the key tells more. nil is for all others.
+// parseObject parses the formats that Kubernetes API servers store: protobuf with a magic prefix,
+// JSON for custom resources, and encrypted values, for which only the key is usable. It returns nil
+// for any other value.
 func parseObject(key, value []byte) *object {
 	switch {
 	case bytes.HasPrefix(value, protobufMark):
 		return parseProtobuf(value[len(protobufMark):])
 	case bytes.HasPrefix(value, encryptedMark):
-		return placed(key)
+		return objectFromKey(key)
 	case len(value) > 0 && value[0] == '{' && bytes.Contains(value, versionMark):
 		return parseJSON(value)
 	}
 	return nil
 }
 
-// placed is an object of which the key is all that can be read. It ends in the namespace, if there
-// is one, and the name.
-func placed(key []byte) *object {
+// objectFromKey derives an encrypted object's identity from its key, which ends with the namespace,
+// if any, and the name.
+func objectFromKey(key []byte) *object {
 	parts := strings.Split(string(key), "/")
 	o := &object{name: parts[len(parts)-1]}
 	if len(parts) > 4 { // "/registry/secrets/NAMESPACE/NAME"
@@ -49,7 +50,7 @@ func placed(key []byte) *object {
 	return o
 }
 
-// parseJSON knows an object by the identity that only API servers give.
+// parseJSON accepts a value only if it has a kind and a UID. Only API servers assign UIDs.
 func parseJSON(value []byte) *object {
 	var read struct {
 		APIVersion, Kind string
@@ -70,7 +71,7 @@ func parseJSON(value []byte) *object {
 	return o
 }
 
-// groupOf cuts the version off, which is all that the first group has.
+// groupOf returns the API group of an apiVersion. The core group ("v1") has an empty name.
 func groupOf(apiVersion string) string {
 	group, _, found := strings.Cut(apiVersion, "/")
 	if !found {
@@ -79,8 +80,8 @@ func groupOf(apiVersion string) string {
 	return group
 }
 
-// parseProtobuf reads runtime.Unknown, whose raw bytes are the object. The first field of all kinds
-// is their ObjectMeta. What is cut short is an object all the same, of which less is known.
+// parseProtobuf parses a runtime.Unknown, whose raw field holds the object. Field 1 of every kind
+// is its ObjectMeta. A truncated value yields an object with missing fields.
 func parseProtobuf(value []byte) *object {
 	o := &object{}
 	eachField(value, func(number protowire.Number, field []byte) {
@@ -105,7 +106,7 @@ func parseProtobuf(value []byte) *object {
 	return o
 }
 
-// addMeta takes a field of ObjectMeta.
+// addMeta parses one field of ObjectMeta.
 func (o *object) addMeta(number protowire.Number, field []byte) {
 	switch number {
 	case 1:
@@ -125,7 +126,7 @@ func (o *object) addMeta(number protowire.Number, field []byte) {
 	}
 }
 
-// eachField goes over the fields of a message that have a length, until something is wrong.
+// eachField visits the length-delimited fields of a message. It stops at the first malformed field.
 func eachField(message []byte, visit func(protowire.Number, []byte)) {
 	for len(message) > 0 {
 		number, kind, n := protowire.ConsumeTag(message)
@@ -161,16 +162,16 @@ func (o *object) isNamespace(name string) bool {
 	return o.kind == "Namespace" && o.group == "" && o.name == name
 }
 
-// managed says why an undo leaves an object to Kubernetes; empty for all others.
+// managed returns the reason for skipping an object that Kubernetes manages itself, or "".
 func (o *object) managed() string {
 	switch {
 	case o == nil:
 	case o.kind == "Event" && (o.group == "" || o.group == "events.k8s.io"), o.kind == "Lease" && o.group == "coordination.k8s.io":
-		return leftFleeting
+		return leftEphemeral
 	case o.kind == "Pod" && o.group == "" && len(o.owners) > 0:
-		// Controllers make new ones at once, and kubelets don't start a pod again that they have
-		// ended.
-		return leftRemade
+		// Controllers replace pods immediately, and a kubelet never restarts a pod that it has
+		// terminated.
+		return leftManagedPod
 	}
 	return ""
 }

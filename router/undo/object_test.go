@@ -13,12 +13,12 @@ import (
 	"github.com/kvd-io/kvd/router/undo/undotest"
 )
 
-// field appends a field that has a length.
+// field appends a length-delimited protobuf field.
 func field(to []byte, number protowire.Number, value string) []byte {
 	return protowire.AppendString(protowire.AppendTag(to, number, protowire.BytesType), value)
 }
 
-// stored is an object as API servers store those of their own kinds.
+// stored encodes an object as API servers store built-in kinds.
 func stored(apiVersion, kind, namespace, name, uid string, more ...string) string {
 	meta := field(field(field(nil, 1, name), 3, namespace), 5, uid)
 	meta = protowire.AppendVarint(protowire.AppendTag(meta, 7, protowire.VarintType), 3)
@@ -33,7 +33,7 @@ func stored(apiVersion, kind, namespace, name, uid string, more ...string) strin
 	return "k8s\x00" + string(field(unknown, 2, string(field(field(nil, 1, string(meta)), 2, "spec"))))
 }
 
-func TestObjects(t *testing.T) {
+func TestParseKubernetesObjects(t *testing.T) {
 	pod := object{kind: "Pod", namespace: "shop", name: "web-1", uid: "u1", owners: []string{"u2", "u3"}, deleting: true}
 	custom := object{group: "example.com", kind: "Pod", namespace: "shop", name: "web-1", uid: "u1", owners: []string{"u2", "u3"}, deleting: true}
 	text, err := json.Marshal(map[string]any{"apiVersion": "example.com/v1", "kind": "Pod", "metadata": map[string]any{
@@ -58,17 +58,17 @@ func TestObjects(t *testing.T) {
 		require.Equal(t, test.is, parseObject([]byte(test.key), []byte(test.value)))
 	}
 	for n := range len(value) {
-		parseObject(nil, []byte(value[:n])) // what is cut short does no harm
+		parseObject(nil, []byte(value[:n])) // truncated values must not panic
 	}
-	require.Equal(t, leftRemade, pod.managed())
-	require.Equal(t, leftFleeting, (&object{kind: "Event"}).managed())
-	require.Equal(t, leftFleeting, (&object{kind: "Lease", group: "coordination.k8s.io"}).managed())
+	require.Equal(t, leftManagedPod, pod.managed())
+	require.Equal(t, leftEphemeral, (&object{kind: "Event"}).managed())
+	require.Equal(t, leftEphemeral, (&object{kind: "Lease", group: "coordination.k8s.io"}).managed())
 	for _, o := range []*object{nil, &custom, {kind: "Pod"}, {kind: "Lease", group: "example.com"}} {
 		require.Empty(t, o.managed())
 	}
 }
 
-// TestNamespace deletes a namespace and another one beside it, and brings back the one.
+// TestNamespace deletes two namespaces and restores only one of them.
 func TestNamespace(t *testing.T) {
 	t.Run("deleted", func(t *testing.T) { testNamespace(t, false) })
 	t.Run("made anew", func(t *testing.T) { testNamespace(t, true) })
@@ -83,7 +83,7 @@ func testNamespace(t *testing.T, anew bool) {
 		add("/registry/events/"+ns+"/e", stored("v1", "Event", ns, "e", ns+"-event"))
 		for i := range 3 {
 			name := fmt.Sprint(ns, i)
-			// Keys of owners come behind some of what belongs to them.
+			// Some dependents sort before their owners, so key order is not a valid write order.
 			add("/registry/a-claims/"+ns+"/"+name, stored("v1", "Claim", ns, name, name+"-pod", name+"-SET"))
 			add("/registry/replicasets/"+ns+"/"+name, stored("apps/v1", "ReplicaSet", ns, name, name+"-set", name+"-deployment"))
 			add("/registry/deployments/"+ns+"/"+name, stored("apps/v1", "Deployment", ns, name, name+"-deployment"))
@@ -95,12 +95,12 @@ func testNamespace(t *testing.T, anew bool) {
 		m.Put("/registry/namespaces/shop", stored("v1", "Namespace", "", "shop", "another"), 0)
 	}
 
-	plan, done := carryOut(t, m, Request{Prefix: []byte("/registry/"), To: to, Namespace: "shop"})
+	plan, done := planAndWrite(t, m, Request{Prefix: []byte("/registry/"), To: to, Namespace: "shop"})
 	require.Empty(t, plan.Warnings)
 	require.EqualValues(t, 10, plan.Total.Back+plan.Total.Changed)
 	require.EqualValues(t, 10, done.Written)
 	require.Len(t, plan.Left, 1)
-	require.Equal(t, leftFleeting, plan.Left[0].Text)
+	require.Equal(t, leftEphemeral, plan.Left[0].Text)
 	is, was := m.At(m.Newest(), ""), m.At(to, "")
 	require.Len(t, is, 10)
 	for key, value := range is {
@@ -152,12 +152,12 @@ func texts(keys [][]byte) (all []string) {
 	return all
 }
 
-func TestCircleOfOwners(t *testing.T) {
+func TestOwnerReferenceCycle(t *testing.T) {
 	m := undotest.New()
 	m.Put("a", stored("v1", "A", "", "a", "a", "b"), 0)
 	to := m.Put("b", stored("v1", "B", "", "b", "b", "a"), 0)
 	m.Delete("a", "b")
-	_, done := carryOut(t, m, Request{To: to})
+	_, done := planAndWrite(t, m, Request{To: to})
 	require.EqualValues(t, 2, done.Written)
 }
 
@@ -187,7 +187,7 @@ func TestDirectories(t *testing.T) {
 	require.Equal(t, []string{" 1 0", "/ 1 0", "/a/ 2 0", "/a/b/ 1 0"}, lines("x", "/a", "/a/b", "/a/b/c", "/a/d"))
 	require.Empty(t, lines())
 
-	// Many directories are taken together by their parents, unless these say too little.
+	// Directories are merged into their parents, unless that leaves too few lines.
 	var deep []string
 	for i := range 10 {
 		deep = append(deep, each(7, fmt.Sprintf("/kind%d/ns%%d/name", i))...)

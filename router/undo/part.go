@@ -13,14 +13,14 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// maxTries is how often a part is tried while nothing gets clearer.
+// maxTries limits the retries of a part that make no progress.
 const maxTries = 5
 
-// part writes keys in one revision. Those that are not as they were at Until any more are left out,
-// and the rest is tried again.
+// part writes keys in one revision. If some have changed since Until, it skips those and retries
+// the rest.
 //
-// A transaction whose answer is lost is sent again as well: if it was carried out, its own compares
-// fail now, and the keys turn out to be as wanted.
+// It also retries after a lost response. If the first attempt was applied, the compares now fail,
+// and the keys are found to have the desired values.
 func (w *writer) part(ctx context.Context, part []*Difference) error {
 	lost := false
 	for try := 0; len(part) > 0; try++ {
@@ -34,14 +34,14 @@ func (w *writer) part(ctx context.Context, part []*Difference) error {
 				return err
 			}
 			if try >= maxTries && len(part) == before {
-				// Somebody makes and deletes them all the time.
+				// Another client keeps creating and deleting these keys.
 				return w.leave(part, leftSince)
 			}
 		case errors.Is(err, rpctypes.ErrGRPCLeaseNotFound) && try < maxTries:
 			if part, err = w.attachable(ctx, part); err != nil {
 				return err
 			}
-		case ctx.Err() == nil && passing(err) && try < maxTries:
+		case ctx.Err() == nil && isTransient(err) && try < maxTries:
 			lost = true
 			if part, err = w.notDeletedSince(ctx, part); err != nil {
 				return fmt.Errorf("the outcome of a write is unknown: %w", err)
@@ -66,11 +66,11 @@ func (w *writer) notDeletedSince(ctx context.Context, part []*Difference) (rest 
 			if v, err = lastVersion(ctx, w.store, d.Key, 0); err == nil {
 				break
 			}
-			if ctx.Err() != nil || !passing(err) || try == maxTries {
+			if ctx.Err() != nil || !isTransient(err) || try == maxTries {
 				return nil, err
 			}
 		}
-		// An object that is replaced was deleted by this undo.
+		// A deletion by the undo itself is the first step of replacing a recreated object.
 		if v.GetDeleted() && v.Moment.GetRevision() > w.req.Until && v.Writer.GetCause() != kvdpb.HistoryWriter_UNDO {
 			deleted = append(deleted, d)
 		} else {
@@ -80,8 +80,8 @@ func (w *writer) notDeletedSince(ctx context.Context, part []*Difference) (rest 
 	return rest, w.leave(deleted, leftSince)
 }
 
-// passing tells whether another try may succeed. The transaction may have been carried out.
-func passing(err error) bool {
+// isTransient reports whether an error is transient. The transaction may have been applied.
+func isTransient(err error) bool {
 	code := status.Code(err)
 	return code == codes.Unavailable || code == codes.DeadlineExceeded || errors.Is(err, context.DeadlineExceeded)
 }
@@ -115,7 +115,8 @@ func request(part []*Difference) *pb.TxnRequest {
 	return req
 }
 
-// attachable leaves out the keys whose leases have ended since they were looked at.
+// attachable handles keys whose leases have expired since the comparison. It skips them or, with
+// WithoutLease, detaches them.
 func (w *writer) attachable(ctx context.Context, part []*Difference) (rest []*Difference, err error) {
 	leases, err := w.store.Leases(ctx)
 	if err != nil {

@@ -16,16 +16,17 @@ import (
 type Request struct {
 	// Prefix is what the keys begin with; empty for all keys.
 	Prefix []byte
-	// To is the revision whose state comes back, Until the last one that is undone.
+	// To is the revision to restore, and Until the last revision that is undone.
 	To, Until int64
-	// Past reads the state that comes back where the cluster has lost it; nil for the cluster's own
-	// at To. It yields the keys with the prefix, in their order.
+	// Past, if not nil, supplies the state to restore when the cluster no longer has revision To.
+	// It yields the keys with the prefix, in key order.
 	Past func(context.Context) iter.Seq2[*mvccpb.KeyValue, error]
-	// DeletedOnly touches no key that exists.
+	// DeletedOnly restores only deleted keys, and leaves existing keys unchanged.
 	DeletedOnly bool
-	// WithoutLease brings keys back without a lease where theirs has ended.
+	// WithoutLease restores keys whose lease has expired, without a lease, instead of skipping
+	// them.
 	WithoutLease bool
-	// Namespace, unless empty, leaves all alone but this namespace of Kubernetes and its objects.
+	// Namespace, if set, limits the undo to this Kubernetes namespace and its objects.
 	Namespace string
 	// WrittenByUndo touches only the keys whose last change up to Until was made by an undo. It
 	// needs a Store that is also a History.
@@ -34,12 +35,12 @@ type Request struct {
 
 // Store is what an undo needs of the cluster.
 type Store interface {
-	// Read goes over the keys that begin with prefix as they were at a revision, in their order. An
-	// error ends it.
+	// Read iterates in key order over the keys with a prefix, as of a revision. It stops after an
+	// error.
 	Read(ctx context.Context, prefix []byte, revision int64) iter.Seq2[*mvccpb.KeyValue, error]
 	// Txn carries out a transaction of any size. Errors are those of etcd.
 	Txn(ctx context.Context, req *pb.TxnRequest) (*pb.TxnResponse, error)
-	// Leases are the ids of all leases that live.
+	// Leases returns the IDs of all live leases.
 	Leases(ctx context.Context) (map[int64]struct{}, error)
 }
 
@@ -60,10 +61,10 @@ func lastVersion(ctx context.Context, store Store, key []byte, revision int64) (
 	return history.LastVersion(ctx, key, revision)
 }
 
-// ErrRevisions refuses a request that goes nowhere.
+// ErrRevisions means that To and Until do not form a valid revision range.
 var ErrRevisions = errors.New("the revisions to undo end before they begin")
 
-// begin checks a request and fills in the newest revision as its end.
+// begin validates the request and returns the current revision, which is the default for Until.
 func (r *Request) begin(ctx context.Context, store Store) (newest int64, err error) {
 	resp, err := store.Txn(ctx, &pb.TxnRequest{})
 	if err != nil {

@@ -19,8 +19,9 @@ import (
 	"github.com/kvd-io/kvd/router/undo/undotest"
 )
 
-// carryOut looks and writes, and returns the plan and the last message, with all that was left.
-func carryOut(t *testing.T, m *undotest.Store, req Request) (*kvdpb.UndoPlan, *kvdpb.UndoProgress) {
+// planAndWrite plans and writes an undo. It returns the plan and the final progress report, which
+// lists all skipped keys.
+func planAndWrite(t *testing.T, m *undotest.Store, req Request) (*kvdpb.UndoPlan, *kvdpb.UndoProgress) {
 	t.Helper()
 	plan, err := Look(t.Context(), m, req)
 	require.NoError(t, err)
@@ -42,8 +43,8 @@ func write(t *testing.T, m *undotest.Store, req Request) *kvdpb.UndoProgress {
 	return last
 }
 
-// TestRandomHistories compares undos of random histories with the states that were, while others
-// write, answers are lost, and the undo is taken back in the end.
+// TestRandomHistories undoes random histories, with concurrent writers and lost responses, and
+// compares the result with the recorded states. It then reverses the undo.
 func TestRandomHistories(t *testing.T) {
 	for seed := range uint64(150) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
@@ -97,7 +98,7 @@ func TestRandomHistories(t *testing.T) {
 			was, is, then := m.At(before, ""), m.At(m.Newest(), ""), m.At(to, string(req.Prefix))
 			for _, k := range slices.Sorted(maps.Keys(merge(was, is, then))) {
 				if meanwhile[k] > 0 {
-					continue // what others wrote stays, or is what was wanted
+					continue // concurrent writes take precedence
 				}
 				if strings.HasPrefix(k, string(req.Prefix)) {
 					require.Equal(t, then[k], is[k], k)
@@ -114,9 +115,9 @@ func TestRandomHistories(t *testing.T) {
 			}
 			require.Greater(t, done.First, begun)
 
-			// Taking it back brings everything to where it was.
+			// Reversing the undo restores the state before it.
 			m.Before, m.After = nil, nil
-			carryOut(t, m, Request{Prefix: req.Prefix, To: done.First - 1, Until: done.Last})
+			planAndWrite(t, m, Request{Prefix: req.Prefix, To: done.First - 1, Until: done.Last})
 			was, is = m.At(done.First-1, ""), m.At(m.Newest(), "")
 			for k := range merge(was, is) {
 				if meanwhile[k] < done.First {
@@ -127,7 +128,7 @@ func TestRandomHistories(t *testing.T) {
 	}
 }
 
-// TestFromBackup undoes to what the cluster has lost, whose revisions are another cluster's.
+// TestFromBackup restores a state from a backup, whose revisions belong to another cluster.
 func TestFromBackup(t *testing.T) {
 	for seed := range uint64(50) {
 		r := rand.New(rand.NewPCG(seed, 2))
@@ -142,7 +143,7 @@ func TestFromBackup(t *testing.T) {
 		req := Request{Prefix: []byte("a/"), To: 1 << 40, Past: func(ctx context.Context) iter.Seq2[*mvccpb.KeyValue, error] {
 			return past.Read(ctx, []byte("a/"), at)
 		}}
-		plan, done := carryOut(t, m, req)
+		plan, done := planAndWrite(t, m, req)
 		require.Equal(t, plan.Total.Back+plan.Total.Changed+plan.Total.Deleted, done.Written)
 		require.Equal(t, past.At(at, ""), m.At(m.Newest(), "a/"))
 		require.Equal(t, map[string]string{"b": "stays"}, m.At(m.Newest(), "b"))
@@ -176,7 +177,7 @@ func TestOneRevisionOrParts(t *testing.T) {
 		}
 		to := m.Change(puts...)
 		m.Delete(keys...)
-		plan, done := carryOut(t, m, Request{To: to})
+		plan, done := planAndWrite(t, m, Request{To: to})
 		require.EqualValues(t, len(test.parts), plan.Revisions)
 		require.EqualValues(t, test.keys, done.Written)
 		var parts []int
@@ -187,7 +188,7 @@ func TestOneRevisionOrParts(t *testing.T) {
 	}
 }
 
-func TestOnlyWhatWasAskedFor(t *testing.T) {
+func TestDeletedOnlyAndUntilLimitScope(t *testing.T) {
 	m := undotest.New()
 	m.Put("a/changed", "1", 0)
 	to := m.Put("a/deleted", "1", 0)
@@ -196,13 +197,13 @@ func TestOnlyWhatWasAskedFor(t *testing.T) {
 	until := m.Put("a/new", "2", 0)
 	m.Put("a/new", "3", 0)
 
-	plan, done := carryOut(t, m, Request{Prefix: []byte("a/"), To: to, DeletedOnly: true})
+	plan, done := planAndWrite(t, m, Request{Prefix: []byte("a/"), To: to, DeletedOnly: true})
 	require.EqualValues(t, 1, plan.Total.Back)
 	require.EqualValues(t, 1, done.Written)
 	require.Equal(t, map[string]string{"a/changed": "2", "a/deleted": "1", "a/new": "3"}, m.At(m.Newest(), ""))
 
-	// What was written after Until is told in the plan, and stays.
-	plan, done = carryOut(t, m, Request{Prefix: []byte("a/"), To: to, Until: until})
+	// A key that was written after Until is listed as skipped, and keeps its value.
+	plan, done = planAndWrite(t, m, Request{Prefix: []byte("a/"), To: to, Until: until})
 	require.EqualValues(t, 1, plan.Total.Changed)
 	require.Len(t, plan.Left, 1)
 	require.Equal(t, leftSince, plan.Left[0].Text)
@@ -247,13 +248,13 @@ func TestLeases(t *testing.T) {
 	require.Equal(t, "ends", string(done.Left[0].Key))
 	require.Equal(t, map[string]string{"lives": "v", "renewed": "v"}, m.At(m.Newest(), ""))
 
-	carryOut(t, m, Request{To: to, WithoutLease: true})
+	planAndWrite(t, m, Request{To: to, WithoutLease: true})
 	now := m.States[m.Newest()]
 	require.Equal(t, []int64{0, 0, 2, 2}, []int64{now["ended"].Lease, now["ends"].Lease, now["lives"].Lease, now["renewed"].Lease})
 }
 
-// TestBrokenOff: what was written before an undo broke off stays, and another one does the rest.
-func TestBrokenOff(t *testing.T) {
+// An interrupted undo keeps the parts that it has written, and a second undo completes the rest.
+func TestInterruptedUndoCanBeCompleted(t *testing.T) {
 	m := undotest.New()
 	var puts []*pb.RequestOp
 	var keys []string
@@ -280,7 +281,7 @@ func TestBrokenOff(t *testing.T) {
 	require.False(t, last.Done)
 
 	m.Before = nil
-	plan, done := carryOut(t, m, Request{To: to})
+	plan, done := planAndWrite(t, m, Request{To: to})
 	require.EqualValues(t, wholeKeys+500-2*partKeys, plan.Total.Back)
 	require.Equal(t, plan.Total.Back, done.Written)
 	require.Equal(t, m.At(to, ""), m.At(m.Newest(), ""))

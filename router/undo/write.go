@@ -12,12 +12,12 @@ import (
 const (
 	// objectsAtATime is how many Kubernetes objects are written in parallel.
 	objectsAtATime = 16
-	// tellEvery is how many keys are written, or left, between two messages.
-	tellEvery = 500
+	// reportEvery is the number of written or skipped keys between progress reports.
+	reportEvery = 500
 )
 
-// Write carries an undo out, whose Until must be told, and says how far it is. What is written
-// stays if it ends in an error.
+// Write executes an undo and reports its progress to tell. req.Until must be set. After an error,
+// the keys that were already written are not rolled back.
 func Write(ctx context.Context, store Store, req Request, tell func(*kvdpb.UndoProgress) error) error {
 	if req.Until == 0 {
 		return ErrRevisions
@@ -26,16 +26,16 @@ func Write(ctx context.Context, store Store, req Request, tell func(*kvdpb.UndoP
 	if err != nil {
 		return err
 	}
-	// Keys that have changed since Until show when they are written.
+	// newest stays unset: the compares of each write detect the keys that have changed since Until.
 	s := newSurvey(&comparison{store: store, req: req})
 	if err := s.run(ctx); err != nil {
 		return err
 	}
 	w := &writer{survey: s, tell: tell, begun: begun}
 	w.mu.progress.Total = s.keys + s.objects
-	s.family.arrange()
-	s.standing = nil
-	for level := 0; level <= s.family.last; level++ {
+	s.ownerGraph.arrange()
+	s.existing = nil
+	for level := 0; level <= s.ownerGraph.last; level++ {
 		if err := w.level(ctx, level); err != nil {
 			return err
 		}
@@ -53,23 +53,23 @@ type writer struct {
 	mu struct {
 		sync.Mutex
 		progress kvdpb.UndoProgress
-		// told is how many keys were written when it was told last.
+		// told is the number of written keys at the last progress report.
 		told int64
 	}
 }
 
-// level writes the objects of one level, and with the first one all keys that are no objects.
+// level writes the Kubernetes objects of one level. Level 0 also includes all plain keys.
 func (w *writer) level(ctx context.Context, level int) (err error) {
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(objectsAtATime)
-	// What fails in the group ends what is read for it, and is the first reason then.
+	// A failed write cancels the read below, so prefer the write's error as the root cause.
 	defer func() {
 		if failed := group.Wait(); failed != nil {
 			err = failed
 		}
 	}()
 	var part []*Difference
-	var used room
+	var used partSize
 	most := partKeys
 	if w.whole() {
 		most = wholeKeys
@@ -81,7 +81,7 @@ func (w *writer) level(ctx context.Context, level int) (err error) {
 		case d.Left != "":
 			continue
 		case d.object() != nil:
-			if w.family.level(d) == level {
+			if w.ownerGraph.level(d) == level {
 				group.Go(func() error { return w.object(ctx, d) })
 			}
 			continue
@@ -99,8 +99,8 @@ func (w *writer) level(ctx context.Context, level int) (err error) {
 	return w.part(ctx, part)
 }
 
-// object writes a Kubernetes object. One that was made anew meanwhile is deleted first: its UID is
-// another one, and no object ever changes its UID.
+// object writes a Kubernetes object. A recreated object is deleted first, because Kubernetes
+// assumes that an object's UID never changes.
 func (w *writer) object(ctx context.Context, d *Difference) error {
 	if !d.replaced() {
 		return w.part(ctx, []*Difference{d})
@@ -115,14 +115,14 @@ func (w *writer) object(ctx context.Context, d *Difference) error {
 	return w.part(ctx, []*Difference{{Key: d.Key, Then: d.Then, Lease: d.Lease, then: d.then}})
 }
 
-// spared takes note of keys that somebody else has made as wanted.
-func (w *writer) spared(keys int) {
+// alreadyRestored removes from the total the keys that another client has already restored.
+func (w *writer) alreadyRestored(keys int) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.mu.progress.Total -= int64(keys)
 }
 
-// wrote takes note of keys that are written, by revisions from first to last.
+// wrote records that keys were written within the revisions first to last.
 func (w *writer) wrote(first, last int64, keys int) error {
 	w.mu.Lock()
 	p := &w.mu.progress
@@ -131,8 +131,9 @@ func (w *writer) wrote(first, last int64, keys int) error {
 		p.First = first
 	}
 	p.Last = max(p.Last, last)
-	// Whoever is told of the first revision can take back what a broken connection leaves.
-	due := p.Written > 0 && w.mu.told == 0 || p.Written-w.mu.told >= tellEvery
+	// Report the first revision immediately, so that the client can reverse a partial undo if the
+	// connection breaks.
+	due := p.Written > 0 && w.mu.told == 0 || p.Written-w.mu.told >= reportEvery
 	w.mu.Unlock()
 	if due {
 		return w.report(false)
@@ -140,14 +141,14 @@ func (w *writer) wrote(first, last int64, keys int) error {
 	return nil
 }
 
-// leave takes note of keys that are not written after all.
+// leave records keys that were in the plan but are skipped.
 func (w *writer) leave(all []*Difference, why string) error {
 	w.mu.Lock()
 	for _, d := range all {
 		d.Left = why
 		w.mu.progress.Left = append(w.mu.progress.Left, d.Message(0))
 	}
-	due := len(w.mu.progress.Left) >= tellEvery
+	due := len(w.mu.progress.Left) >= reportEvery
 	w.mu.Unlock()
 	if due {
 		return w.report(false)

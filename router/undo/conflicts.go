@@ -14,8 +14,9 @@ const (
 	valuesAtATime = 16
 )
 
-// unchanged returns the keys of a part that are as they were at Until. Of the others it takes note:
-// somebody has changed them, or has made them as wanted. lost: that may have been an earlier try.
+// unchanged returns the keys of a part that have not changed since Until. It records each other key
+// as skipped, or as done if it already has the desired value. If lost is set, an earlier attempt
+// whose response was lost may have written that value.
 func (w *writer) unchanged(ctx context.Context, part []*Difference, lost bool) (same []*Difference, err error) {
 	heads, _, err := w.present(ctx, part, headsAtATime, true)
 	if err != nil {
@@ -23,7 +24,7 @@ func (w *writer) unchanged(ctx context.Context, part []*Difference, lost bool) (
 	}
 	var others []*Difference
 	for i, d := range part {
-		if d.asSeen(heads[i]) {
+		if d.unchangedSinceUntil(heads[i]) {
 			same = append(same, d)
 		} else {
 			others = append(others, d)
@@ -36,7 +37,7 @@ func (w *writer) unchanged(ctx context.Context, part []*Difference, lost bool) (
 	var changed, done []*Difference
 	written := int64(0)
 	for i, d := range others {
-		if !d.asWanted(values[i]) {
+		if !d.isRestored(values[i]) {
 			changed = append(changed, d)
 			continue
 		}
@@ -50,16 +51,16 @@ func (w *writer) unchanged(ctx context.Context, part []*Difference, lost bool) (
 	case len(done) == 0:
 		return same, nil
 	case !lost:
-		w.spared(counted(done))
+		w.alreadyRestored(counted(done))
 		return same, nil
 	case written > w.begun:
 		return same, w.wrote(written, written, counted(done))
 	}
-	// Deleted keys don't tell when it was.
+	// A read does not show when a key was deleted, so report the widest possible revision range.
 	return same, w.wrote(w.begun+1, newest, counted(done))
 }
 
-// present reads keys as they are now, some at a time. What does not exist is nil.
+// present reads the current versions of keys in batches. Missing keys are nil.
 func (w *writer) present(ctx context.Context, part []*Difference, atATime int, keysOnly bool) (found []*mvccpb.KeyValue, newest int64, err error) {
 	for some := range slices.Chunk(part, atATime) {
 		req := &pb.TxnRequest{}

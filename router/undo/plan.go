@@ -9,7 +9,8 @@ import (
 )
 
 const (
-	// wholeKeys and wholeBytes are what one revision takes, partKeys what each of several does.
+	// An undo of up to wholeKeys keys and wholeBytes bytes is written in one revision. A larger
+	// undo is written in parts of partKeys keys.
 	wholeKeys  = 4000
 	wholeBytes = 8 << 20
 	partKeys   = 1000
@@ -21,7 +22,7 @@ const (
 	noteKeys = 5
 )
 
-// Look says what an undo would do.
+// Look returns the plan of an undo without writing anything.
 func Look(ctx context.Context, store Store, req Request) (*kvdpb.UndoPlan, error) {
 	newest, err := req.begin(ctx, store)
 	if err != nil {
@@ -34,7 +35,7 @@ func Look(ctx context.Context, store Store, req Request) (*kvdpb.UndoPlan, error
 	return s.plan(), nil
 }
 
-// Differences passes on every key that Look counts, or tells as left, in their order.
+// Differences calls tell, in key order, for every key that Look counts or reports as skipped.
 func Differences(ctx context.Context, store Store, req Request, tell func(*Difference) error) error {
 	newest, err := req.begin(ctx, store)
 	if err != nil {
@@ -52,16 +53,16 @@ func Differences(ctx context.Context, store Store, req Request, tell func(*Diffe
 	return nil
 }
 
-// survey goes over an undo once, and knows then how large it is and in which order to write it.
+// survey is a read-only pass over an undo that determines its size and its write order.
 type survey struct {
 	*comparison
-	family      *family
+	ownerGraph  *ownerGraph
 	directories *directories
-	// keys and bytes are those that share revisions, in so many parts if they are too much for one.
-	// Objects get one each.
+	// keys and bytes count the plain keys, and parts the transactions that they need if they do not
+	// fit in one. objects counts the Kubernetes objects, which get one revision each.
 	keys, bytes, parts, objects int64
-	last                        room
-	// values is the size of what comes back.
+	last                        partSize
+	// values is the total size of the restored values.
 	values   int64
 	examples map[kvdpb.UndoDifference_Change][]*kvdpb.UndoDifference
 	notes    map[string]*kvdpb.UndoNote
@@ -71,11 +72,11 @@ type survey struct {
 
 func newSurvey(c *comparison) *survey {
 	s := &survey{
-		comparison: c, family: newFamily(), directories: newDirectories(),
+		comparison: c, ownerGraph: newOwnerGraph(), directories: newDirectories(),
 		examples: map[kvdpb.UndoDifference_Change][]*kvdpb.UndoDifference{}, notes: map[string]*kvdpb.UndoNote{},
 	}
-	c.standing = func(o *object) {
-		s.family.stands(o)
+	c.existing = func(o *object) {
+		s.ownerGraph.markExisting(o)
 		s.hasNamespace = s.hasNamespace || o.isNamespace(c.req.Namespace)
 	}
 	return s
@@ -87,7 +88,7 @@ func (s *survey) run(ctx context.Context) error {
 			return err
 		}
 		s.add(d)
-		if err := s.family.check(); err != nil {
+		if err := s.ownerGraph.check(); err != nil {
 			return err
 		}
 	}
@@ -115,7 +116,7 @@ func (s *survey) add(d *Difference) {
 		return
 	}
 	s.objects++
-	s.family.add(d)
+	s.ownerGraph.add(d)
 	if d.then != nil && d.then.deleting {
 		s.note(warnDeleting, string(d.Key))
 	}
@@ -133,10 +134,11 @@ func (s *survey) note(text, key string) {
 	}
 }
 
-// whole tells whether one transaction takes all keys that are no objects.
+// whole reports whether all keys other than Kubernetes objects fit in one transaction.
 func (s *survey) whole() bool { return s.keys <= wholeKeys && s.bytes <= wholeBytes }
 
-// revisions is how many there will be, if nothing changes meanwhile and no object was made anew.
+// revisions returns how many revisions the undo will use, assuming that no key changes in the
+// meantime and no object was recreated.
 func (s *survey) revisions() int64 {
 	if s.whole() {
 		return s.objects + min(s.keys, 1)
@@ -144,14 +146,14 @@ func (s *survey) revisions() int64 {
 	return s.objects + s.parts
 }
 
-// room is what the part has that is being filled.
-type room struct{ keys, bytes int }
+// partSize is the size of the part that is being filled.
+type partSize struct{ keys, bytes int }
 
 // take adds a key, or begins a new part with it if the last one has no room.
-func (r *room) take(d *Difference, keys int) (fits bool) {
+func (r *partSize) take(d *Difference, keys int) (fits bool) {
 	fits = r.keys > 0 && r.keys < keys && r.bytes+d.size() <= wholeBytes
 	if !fits {
-		*r = room{}
+		*r = partSize{}
 	}
 	r.keys++
 	r.bytes += d.size()
@@ -173,7 +175,7 @@ func (s *survey) plan() *kvdpb.UndoPlan {
 	for _, c := range p.Directories {
 		sum(p.Total, c)
 	}
-	for _, key := range s.family.orphans() {
+	for _, key := range s.ownerGraph.orphans() {
 		s.note(warnOrphan, key)
 	}
 	if s.req.Namespace != "" && s.objects > 0 && !s.hasNamespace {
@@ -184,7 +186,7 @@ func (s *survey) plan() *kvdpb.UndoPlan {
 			p.Warnings = append(p.Warnings, n)
 		}
 	}
-	for _, text := range []string{leftSince, leftLease, leftRemade, leftFleeting, leftUnknown} {
+	for _, text := range []string{leftSince, leftLease, leftManagedPod, leftEphemeral, leftUnknown} {
 		if n := s.notes[text]; n != nil {
 			p.Left = append(p.Left, n)
 		}
@@ -192,7 +194,7 @@ func (s *survey) plan() *kvdpb.UndoPlan {
 	return p
 }
 
-// chosen are examples of each kind of change, as evenly as there are some.
+// chosen selects the plan's examples, spread as evenly as possible over the kinds of change.
 func (s *survey) chosen() (all []*kvdpb.UndoDifference) {
 	for i := range exampleCount {
 		for _, change := range []kvdpb.UndoDifference_Change{kvdpb.UndoDifference_DELETED, kvdpb.UndoDifference_CHANGED, kvdpb.UndoDifference_BACK} {
