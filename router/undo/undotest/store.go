@@ -20,16 +20,17 @@ import (
 // State is a whole store at one revision.
 type State map[string]*mvccpb.KeyValue
 
-// Store keeps every state. It is safe for concurrent use, but for its fields.
+// Store keeps the state at every revision. Its methods are safe for concurrent use, but direct
+// access to its fields is not.
 type Store struct {
 	mu sync.Mutex
-	// States are those of all revisions; 0 and 1 are empty.
+	// States is indexed by revision. Revisions 0 and 1 are empty.
 	States []State
-	// Lives are the leases that live.
+	// Lives is the set of live leases.
 	Lives map[int64]struct{}
 	// Before is called before each transaction of an undo that writes, outside of the lock.
 	Before func() error
-	// After may replace the answer of one that has written.
+	// After is called after each successful write of an undo. An error simulates a lost response.
 	After func() error
 	// Writes counts the keys of each revision.
 	Writes map[int64]int
@@ -49,7 +50,7 @@ func (m *Store) Newest() int64 {
 	return int64(len(m.States) - 1)
 }
 
-// At is the values of a revision whose keys begin with prefix.
+// At returns the keys with a prefix and their values, as of a revision.
 func (m *Store) At(revision int64, prefix string) map[string]string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
