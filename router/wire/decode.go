@@ -26,7 +26,8 @@ func Unmarshal(b []byte, m proto.Message) error {
 	return nil
 }
 
-// fast decodes what is ordinary; m is in an undefined state where it says false.
+// fast is the hand-written decoder. It returns false for input that it does not support, and then
+// leaves m in an undefined state.
 func fast(b []byte, m proto.Message) bool {
 	switch r := m.(type) {
 	case *pb.RangeRequest:
@@ -55,7 +56,7 @@ func decodeRangeRequest(b []byte, m *pb.RangeRequest) bool {
 		field, wt, ok := f.next()
 		switch {
 		case !ok:
-			return !f.odd
+			return !f.unsupported
 		case wt == wireBytes && field == 1:
 			m.Key = f.bytes()
 		case wt == wireBytes && field == 2:
@@ -100,7 +101,7 @@ func decodePutRequest(b []byte, m *pb.PutRequest) bool {
 		field, wt, ok := f.next()
 		switch {
 		case !ok:
-			return !f.odd
+			return !f.unsupported
 		case wt == wireBytes && field == 1:
 			m.Key = f.bytes()
 		case wt == wireBytes && field == 2:
@@ -131,7 +132,7 @@ func decodeDeleteRequest(b []byte, m *pb.DeleteRangeRequest) bool {
 		field, wt, ok := f.next()
 		switch {
 		case !ok:
-			return !f.odd
+			return !f.unsupported
 		case wt == wireBytes && field == 1:
 			m.Key = f.bytes()
 		case wt == wireBytes && field == 2:
@@ -153,7 +154,7 @@ func decodeTxnRequest(b []byte, m *pb.TxnRequest, depth int) bool {
 		field, wt, ok := f.next()
 		switch {
 		case !ok:
-			return !f.odd
+			return !f.unsupported
 		case wt != wireBytes:
 			return false
 		case field == 1:
@@ -183,7 +184,7 @@ func decodeRequestOp(b []byte, m *pb.RequestOp, depth int) bool {
 	for {
 		field, wt, ok := f.next()
 		if !ok {
-			return !f.odd
+			return !f.unsupported
 		}
 		// Protobuf would merge or replace a second member of the oneof.
 		if wt != wireBytes || m.Request != nil {
@@ -238,7 +239,7 @@ func decodeCompare(b []byte, m *pb.Compare) bool {
 		field, wt, ok := f.next()
 		switch {
 		case !ok:
-			return !f.odd
+			return !f.unsupported
 		case wt == wireVarint:
 			v := f.varint()
 			switch field {
@@ -280,7 +281,7 @@ func decodeHeader(b []byte, m *pb.ResponseHeader) bool {
 	for {
 		field, wt, ok := f.next()
 		if !ok {
-			return !f.odd
+			return !f.unsupported
 		}
 		if wt != wireVarint {
 			return false
@@ -307,7 +308,7 @@ func decodeKV(b []byte, m *mvccpb.KeyValue) bool {
 		field, wt, ok := f.next()
 		switch {
 		case !ok:
-			return !f.odd
+			return !f.unsupported
 		case wt == wireBytes && field == 1:
 			m.Key = f.bytes()
 		case wt == wireBytes && field == 5:
@@ -348,7 +349,7 @@ func decodeRangeResponse(b []byte, m *pb.RangeResponse) bool {
 		field, wt, ok := f.next()
 		switch {
 		case !ok:
-			return !f.odd
+			return !f.unsupported
 		case wt == wireBytes && field == 1:
 			if !setHeader(f.bytes(), &m.Header) {
 				return false
@@ -375,7 +376,7 @@ func decodePutResponse(b []byte, m *pb.PutResponse) bool {
 		field, wt, ok := f.next()
 		switch {
 		case !ok:
-			return !f.odd
+			return !f.unsupported
 		case wt == wireBytes && field == 1:
 			if !setHeader(f.bytes(), &m.Header) {
 				return false
@@ -397,7 +398,7 @@ func decodeDeleteResponse(b []byte, m *pb.DeleteRangeResponse) bool {
 		field, wt, ok := f.next()
 		switch {
 		case !ok:
-			return !f.odd
+			return !f.unsupported
 		case wt == wireBytes && field == 1:
 			if !setHeader(f.bytes(), &m.Header) {
 				return false
@@ -425,7 +426,7 @@ func decodeTxnResponse(b []byte, m *pb.TxnResponse, depth int) bool {
 		field, wt, ok := f.next()
 		switch {
 		case !ok:
-			return !f.odd
+			return !f.unsupported
 		case wt == wireBytes && field == 1:
 			if !setHeader(f.bytes(), &m.Header) {
 				return false
@@ -449,7 +450,7 @@ func decodeResponseOp(b []byte, m *pb.ResponseOp, depth int) bool {
 	for {
 		field, wt, ok := f.next()
 		if !ok {
-			return !f.odd
+			return !f.unsupported
 		}
 		if wt != wireBytes || m.Response != nil {
 			return false

@@ -84,16 +84,16 @@ func appendLength(b []byte, field, n int) []byte {
 	return appendVarint(appendTag(b, field, wireBytes), uint64(n))
 }
 
-// fields reads the fields of one message. After any of its methods has met
-// something out of the ordinary, odd is set and next returns false.
+// fields reads the fields of one message. After malformed or unsupported input, odd is set and next
+// returns false.
 type fields struct {
-	b   []byte
-	odd bool
+	b           []byte
+	unsupported bool
 }
 
 // next returns the next field's number and wire type; ok is false at the end.
 func (f *fields) next() (field, wireType int, ok bool) {
-	if f.odd || len(f.b) == 0 {
+	if f.unsupported || len(f.b) == 0 {
 		return 0, 0, false
 	}
 	if c := f.b[0]; c < 0x80 {
@@ -101,8 +101,8 @@ func (f *fields) next() (field, wireType int, ok bool) {
 		return int(c >> 3), int(c & 7), true
 	}
 	v := f.varint()
-	if f.odd || v>>3 > 1<<20 {
-		f.odd = true
+	if f.unsupported || v>>3 > 1<<20 {
+		f.unsupported = true
 		return 0, 0, false
 	}
 	return int(v >> 3), int(v & 7), true
@@ -126,15 +126,15 @@ func (f *fields) varint() uint64 {
 			return v
 		}
 	}
-	f.odd = true
+	f.unsupported = true
 	return 0
 }
 
 // bytes returns the content of a length-prefixed field; it aliases the input.
 func (f *fields) bytes() []byte {
 	n := f.varint()
-	if f.odd || n > uint64(len(f.b)) {
-		f.odd = true
+	if f.unsupported || n > uint64(len(f.b)) {
+		f.unsupported = true
 		return nil
 	}
 	v := f.b[:n:n]

@@ -5,19 +5,20 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 )
 
-// pieceBytes is the size of a piece with many small keys.
+// pieceBytes is the size of the buffers into which small key-values are packed.
 const pieceBytes = 64 << 10
 
-// pieces is an encoding in pieces.
+// pieces builds an encoded message as a list of byte slices.
 type pieces struct {
 	all [][]byte
-	// chunk is being filled; what lies before begun is among all.
+	// chunk is the buffer being filled. chunk[:begun] has already been added to all.
 	chunk []byte
 	begun int
 }
 
-// Pieces encodes a long response without its header, and uses it up: what is encoded is dropped
-// from it. Values of so many bytes and more are not copied, but pieces of their own.
+// Pieces encodes a large response, without its header, as a list of byte slices. It clears the
+// elements of m.Kvs as it goes, so that they can be freed. Values of at least shared bytes are
+// referenced instead of copied.
 func Pieces(m *pb.RangeResponse, shared int) [][]byte {
 	var p pieces
 	for i, kv := range m.Kvs {
@@ -49,7 +50,7 @@ func (p *pieces) keyValue(kv *mvccpb.KeyValue, shared int) {
 	p.chunk = appendInt(p.chunk, 6, kv.Lease)
 }
 
-// reserve makes room for so many bytes.
+// reserve ensures that chunk has capacity for n more bytes.
 func (p *pieces) reserve(n int) {
 	if cap(p.chunk)-len(p.chunk) < n {
 		p.cut()

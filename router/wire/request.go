@@ -175,7 +175,7 @@ func appendRequestOp(b []byte, m *pb.RequestOp) []byte {
 	return b
 }
 
-// compareRangeEnd is the number of Compare.range_end, which etcd set apart.
+// compareRangeEnd is the field number of Compare.range_end.
 const compareRangeEnd = 64
 
 func sizeCompare(m *pb.Compare) int {

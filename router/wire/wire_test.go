@@ -77,7 +77,7 @@ func encode(m proto.Message) (b []byte, size int, ok bool) {
 	return b, SizeHeaderField(Header(m)) + body, true
 }
 
-func TestSamplesSurviveBothLibraries(t *testing.T) {
+func TestRoundTripWithProtobufLibrary(t *testing.T) {
 	for _, m := range samples() {
 		name := string(m.ProtoReflect().Descriptor().Name())
 		t.Run(name, func(t *testing.T) {
