@@ -98,7 +98,7 @@ func (h *Hub) attachCohort(w *watcher, blind bool) {
 	c.admit(w, blind)
 }
 
-// admit takes a watcher into a cohort if it fits.
+// admit adds a watcher to a cohort if the cohort is at most cohortSlack revisions behind it.
 func (g *group) admit(w *watcher, blind bool) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()

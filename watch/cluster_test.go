@@ -121,13 +121,13 @@ func (c *cluster) Snapshot(id uint64) (Snapshot, error) {
 	if s == nil || !s.opened {
 		return nil, ErrNoReplica
 	}
-	// A copy, since the truth goes on.
+	// Take a copy, because the log keeps growing.
 	frozen := *s
 	frozen.log = slices.Clone(s.log[:s.applied])
 	return &simSnapshot{s: &frozen, applied: int(s.applied), compacted: s.compacted}, nil
 }
 
-// Resolve implements Resolver: owners answer, each in its own time.
+// Resolve implements Resolver. Owners respond concurrently, and one response in ten is lost.
 func (c *cluster) Resolve(ctx context.Context, rev int64, shards []uint64, answer func(shard.Resolved)) {
 	var wg sync.WaitGroup
 	for _, id := range shards {
@@ -166,14 +166,14 @@ func (c *cluster) addShard(id uint64, start, end string) {
 	c.far.MapChanged()
 }
 
-// startApplying runs a shard's apply.
+// startApplying starts a shard's apply loop.
 func (c *cluster) startApplying(id uint64) {
 	ch := make(chan int, 1<<16)
 	c.work[id] = ch
 	c.wg.Go(func() {
 		for range ch {
 			if rand.Intn(4) == 0 {
-				<-time.After(time.Duration(rand.Intn(300)) * time.Microsecond) // a pace, not a wait
+				<-time.After(time.Duration(rand.Intn(300)) * time.Microsecond) // simulated apply latency
 			}
 			c.applyNext(id)
 		}
@@ -221,7 +221,7 @@ func (c *cluster) write(changes map[string]*string) int64 {
 	return w.rev
 }
 
-// idle has a shard log and apply something without events, as a claim is.
+// idle appends and applies a log entry without events, like an ownership claim.
 func (c *cluster) idle(id uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -233,7 +233,7 @@ func (c *cluster) idle(id uint64) {
 
 func (c *cluster) kickLocked(before map[uint64]int) {
 	for id, s := range c.mu.world.shards {
-		// The backlog of a child is kicked when it opens.
+		// A split's child applies its backlog when its replica opens.
 		if len(s.log) > before[id] && s.opened {
 			c.work[id] <- 1
 		}
@@ -286,7 +286,7 @@ type client struct {
 	stop  context.CancelFunc
 }
 
-// watch begins a client. A slow one rests now and then.
+// watch starts a client with one watch. A slow client pauses at random while reading.
 func (c *cluster) watch(h *Hub, key, end string, start int64, prev, slow bool) *client {
 	cl := &client{span: keyspace.UserSpan([]byte(key), []byte(end)), start: start, prev: prev, done: make(chan struct{})}
 	cl.known = map[string]*mvccpb.KeyValue{}
@@ -301,7 +301,7 @@ func (c *cluster) watch(h *Hub, key, end string, start int64, prev, slow bool) *
 		defer close(cl.done)
 		_ = s.Run(ctx, func(r *Response) error {
 			if slow && rand.Intn(10) == 0 {
-				<-time.After(2 * time.Millisecond) // a pace, not a wait
+				<-time.After(2 * time.Millisecond) // simulates a slow reader
 			}
 			cl.take(r)
 			return nil
@@ -402,7 +402,7 @@ func TestClusterUnderLoad(t *testing.T) {
 			c.mu.Unlock()
 		}
 		if i%10 == 0 {
-			<-time.After(100 * time.Microsecond) // a pace, not a wait
+			<-time.After(100 * time.Microsecond) // throttles the writes
 			c.idle(uint64(1 + i/10%3))
 		}
 	}

@@ -20,9 +20,9 @@ type reading struct {
 	auth  uint64
 }
 
-// heard records a sequencer response. A watch that starts after a compaction must not see compacted
-// values, even though replicas and entries may still hold them.
-func (h *Hub) heard(g ownership.Grant) reading {
+// recordGrant records a sequencer response. A watch that starts after a compaction must not see
+// compacted values, even though replicas and entries may still hold them.
+func (h *Hub) recordGrant(g ownership.Grant) reading {
 	h.saw(g.First)
 	raise(&h.compacted, g.Stamp.CompactRevision)
 	return reading{revision: g.First, compacted: g.Stamp.CompactRevision, asked: true, auth: g.Stamp.AuthVersion}
@@ -40,7 +40,7 @@ type sequencerFailure struct {
 // error is that of ctx.
 func (h *Hub) now(ctx context.Context) (reading, error) {
 	if g, ok := h.cfg.Revisions.TryCurrent(); ok {
-		return h.heard(g), nil
+		return h.recordGrant(g), nil
 	}
 	h.current.Lock()
 	recent := time.Since(h.current.failed) < currentTimeout
@@ -50,7 +50,7 @@ func (h *Hub) now(ctx context.Context) (reading, error) {
 		g, err := h.cfg.Revisions.Current(asked)
 		cancel()
 		if err == nil {
-			return h.heard(g), nil
+			return h.recordGrant(g), nil
 		}
 		h.current.Lock()
 		h.current.failed = time.Now()

@@ -22,8 +22,8 @@ func feedEvent(e *entry) *kvdpb.FeedEvent {
 	return ev
 }
 
-// entriesFromFeed decodes what another member sent of a span. Keys outside of it,
-// impossible revisions and disorder are errors.
+// entriesFromFeed decodes the events of a feed. It rejects keys outside the span, invalid revisions
+// and events that are out of order.
 func entriesFromFeed(events []*kvdpb.FeedEvent, span keyspace.Span) ([]*entry, error) {
 	entries := make([]*entry, 0, len(events))
 	for _, ev := range events {
@@ -51,8 +51,7 @@ func entriesFromFeed(events []*kvdpb.FeedEvent, span keyspace.Span) ([]*entry, e
 	return entries, nil
 }
 
-// appendOrdered appends a chunk of history that must follow on what is there and
-// lie in [from, to].
+// appendOrdered appends a chunk of history, and checks that it is in order and within [from, to].
 func appendOrdered(entries, chunk []*entry, from, to int64) ([]*entry, error) {
 	for _, e := range chunk {
 		if e.rev < from || e.rev > to {

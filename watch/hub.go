@@ -154,7 +154,7 @@ func (h *Hub) newSource(id uint64, local bool) *source {
 
 func (h *Hub) saw(rev int64) { raise(&h.seen, rev) }
 
-// raise makes a number at least rev.
+// raise atomically sets n to the maximum of n and rev.
 func raise(n *atomic.Int64, rev int64) {
 	for {
 		old := n.Load()
@@ -175,8 +175,8 @@ func (h *Hub) Opened(id uint64, desc *kvdpb.Descriptor, applied uint64, lastRevi
 	h.open(id, desc, applied, lastRevision)
 }
 
-// Restored implements shard.Sink. What the replica skipped is on its disk:
-// watches below lastRevision read it there before they see anything newer.
+// Restored implements shard.Sink. The events that the snapshot skipped are in the replica's store.
+// Watches below lastRevision read them from there before they see newer events.
 func (h *Hub) Restored(id uint64, desc *kvdpb.Descriptor, applied uint64, lastRevision int64) {
 	h.open(id, desc, applied, lastRevision)
 }
@@ -251,7 +251,7 @@ func (h *Hub) Applied(id uint64, applied uint64, events []shard.Event) {
 	src.reachLocked(applied)
 }
 
-// Split implements shard.Sink. The child's span keeps what the parent resolved.
+// Split implements shard.Sink. The child's span inherits the parent's resolved revision.
 func (h *Hub) Split(parent, _ *kvdpb.Descriptor, applied uint64, revision int64) {
 	h.reshaped(parent, applied, revision)
 }

@@ -18,9 +18,8 @@ import (
 	"github.com/kvd-io/kvd/shard/ownership"
 )
 
-// A watch joins a cohort while that reads a portion which begins before the watch
-// and ends after it: it gets its part.
-func TestWatchJoinsCohortThatReads(t *testing.T) {
+// A watch that joins a cohort during a read, and starts within that chunk, receives its events.
+func TestWatchJoinsCohortDuringRead(t *testing.T) {
 	w := newWorld(t, Config{})
 	defer w.close()
 	w.addShard(1, "", "")
@@ -52,9 +51,9 @@ func TestWatchJoinsCohortThatReads(t *testing.T) {
 	}
 }
 
-// Clients see nothing below the compaction revision, though replicas have it; parts of the member
-// may.
-func TestWatchOfThePast(t *testing.T) {
+// Clients cannot watch from below the compaction revision, but internal users can while replicas
+// retain the history.
+func TestOnlyInternalWatchesReadCompactedHistory(t *testing.T) {
 	w := newWorld(t, Config{})
 	defer w.close()
 	w.addShard(1, "", "")
@@ -83,9 +82,8 @@ func TestWatchOfThePast(t *testing.T) {
 	require.EqualValues(t, 7, next)
 }
 
-// A member that does not answer holds up its own shards only: the next round
-// leaves without them.
-func TestRoundLingers(t *testing.T) {
+// An unresponsive member delays only its own shards. The next round starts without them.
+func TestStuckOwnerDoesNotBlockNextRound(t *testing.T) {
 	r := &stuckResolver{rounds: make(chan []uint64, 10)}
 	h := NewHub(Config{Stores: noStores{}, Resolver: r, Revisions: &benchResolver{rev: 1}})
 	defer h.Close()
@@ -113,8 +111,8 @@ func (r *stuckResolver) Resolve(ctx context.Context, _ int64, shards []uint64, _
 	<-ctx.Done()
 }
 
-// An owner that cannot tell is asked again after a pause, until it can.
-func TestResolveIsAskedAgain(t *testing.T) {
+// A failed query for a resolved revision is retried with backoff until it succeeds.
+func TestFailedResolveIsRetried(t *testing.T) {
 	var mu sync.Mutex
 	asked := 0
 	r := resolveFunc(func(_ context.Context, rev int64, shards []uint64, answer func(shard.Resolved)) {
@@ -141,8 +139,7 @@ func (f resolveFunc) Resolve(ctx context.Context, rev int64, shards []uint64, an
 	f(ctx, rev, shards, answer)
 }
 
-// A client that asks and asks and does not read is held up, not served into
-// unbounded memory.
+// A client that sends requests but reads no responses is blocked, so its queue stays bounded.
 func TestClientThatDoesNotRead(t *testing.T) {
 	w := newWorld(t, Config{StreamBytes: 10 * itemCost})
 	defer w.close()
@@ -184,7 +181,7 @@ func TestSendFails(t *testing.T) {
 	require.NoError(t, s.Run(context.Background(), nil), "a closed stream has nothing to send")
 }
 
-// Figures are about clients.
+// Stats and States report only the streams of clients.
 func TestInnerStreamsDoNotCount(t *testing.T) {
 	r := &benchResolver{rev: 1}
 	h := NewHub(Config{Stores: noStores{}, Resolver: r, Revisions: r})
@@ -198,7 +195,7 @@ func TestInnerStreamsDoNotCount(t *testing.T) {
 	require.Zero(t, total)
 }
 
-// After the hub is closed streams end at once, and the hub takes no more.
+// Closing the hub ends all streams immediately. Streams that are opened later are already closed.
 func TestClosedHub(t *testing.T) {
 	r := &benchResolver{rev: 1}
 	h := NewHub(Config{Stores: noStores{}, Resolver: r, Revisions: r})
@@ -216,8 +213,8 @@ func TestClosedHub(t *testing.T) {
 	h.Close()
 }
 
-// Creating a watch waits for a sequencer that does not answer, but once for all.
-func TestSequencerOutOfReach(t *testing.T) {
+// If the sequencer is unreachable, only the first new watch waits for it.
+func TestUnreachableSequencer(t *testing.T) {
 	r := &lostSequencer{}
 	h := NewHub(Config{Stores: noStores{}, Resolver: &benchResolver{}, Revisions: r})
 	defer h.Close()
@@ -246,9 +243,9 @@ func (l *lostSequencer) Current(context.Context) (ownership.Grant, error) {
 
 func (*lostSequencer) TryCurrent() (ownership.Grant, bool) { return ownership.Grant{}, false }
 
-// An owner that resolved a revision and then wrote below it has broken a promise
-// that watches rely on: the member stops rather than deliver out of order.
-func TestBrokenPromiseStopsTheMember(t *testing.T) {
+// If an owner writes below a revision that it has resolved, the member panics instead of delivering
+// events out of order.
+func TestWriteBelowResolvedRevisionPanics(t *testing.T) {
 	w := newWorld(t, Config{Logger: zap.NewNop()})
 	defer w.close()
 	w.addShard(1, "", "")
@@ -261,7 +258,7 @@ func TestBrokenPromiseStopsTheMember(t *testing.T) {
 	require.Panics(t, func() { w.apply(1, 1) })
 }
 
-// Rings keep to their bound whatever is applied, in whole revisions.
+// A ring buffer stays within its size limit by dropping whole revisions.
 func TestRingIsBounded(t *testing.T) {
 	s := newSegment(keyspace.Users(), &source{local: true})
 	value := make([]byte, 100)

@@ -14,7 +14,7 @@ import (
 type index struct {
 	keys map[string]*node
 	root *branch
-	// ranges finds the branch of a span that is there already.
+	// ranges maps each span in the interval tree to its node.
 	ranges map[spanKey]*node
 	size   int
 }
@@ -55,7 +55,7 @@ func newIndex() *index {
 	return &index{keys: map[string]*node{}, ranges: map[spanKey]*node{}}
 }
 
-// add puts a watcher in. It must not be there.
+// add inserts a watcher, which must not be in the index yet.
 func (x *index) add(w *watcher) {
 	n := x.find(w.span)
 	if n == nil {
@@ -81,7 +81,7 @@ func (x *index) add(w *watcher) {
 	}
 }
 
-// remove takes a watcher out; false if it is not there.
+// remove removes a watcher, and reports whether it was in the index.
 func (x *index) remove(w *watcher) bool {
 	n := x.find(w.span)
 	if n == nil {

@@ -16,7 +16,7 @@ const (
 	// watchBytes is the memory of a watch without its keys, and eventBytes that of an event.
 	watchBytes = 768
 	eventBytes = 256
-	// smallBacklog is what any stream may have queued.
+	// smallBacklog is the queue size in bytes that a stream may reach even when memory is short.
 	smallBacklog = 16 << 10
 	// starvedInterval is how often a stream that waits for memory checks again.
 	starvedInterval = 100 * time.Millisecond
@@ -40,8 +40,8 @@ func (s *Stream) releaseWatch(w *watcher) {
 	}
 }
 
-// chargeQueued charges a place in the queue. b may be nil. A batch counts once, however many queues
-// it is in.
+// chargeQueued charges a queue item and its batch, which may be nil, to the budget. A batch counts
+// once, however many queues hold it.
 func (s *Stream) chargeQueued(b *Batch, bytes int64) {
 	if s.budget == nil {
 		return

@@ -33,8 +33,8 @@ func (s *Stream) Progress(ctx context.Context) error {
 	return nil
 }
 
-// tick is the periodic report to watches that asked for it and had no events
-// since the last tick.
+// tick sends the periodic progress notification to watches with progress_notify that have had no
+// events since the previous tick.
 func (s *Stream) tick(ctx context.Context) {
 	if !s.wantsTick() {
 		return
@@ -84,8 +84,8 @@ func (s *Stream) checkProgress() {
 	}
 }
 
-// report queues the reports that are due and returns the groups that must get
-// further first, and how far.
+// report queues the progress notifications that are due. It returns the groups that block the
+// others, each with the revision that it must reach.
 func (s *Stream) report() map[*group]int64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -173,10 +173,9 @@ func (s *Stream) tellLocked(w *watcher, pos int64) {
 	s.enqueueLocked(item{kind: itemProgress, id: w.id, revision: w.last})
 }
 
-// position returns the live group that the watcher is in and how far that is;
-// nil if it is elsewhere. Everything up to the position was handed to the stream
-// by then: a watcher leaves its group before the group's position moves past
-// what it was not handed.
+// position returns the watcher's live group and that group's position, or nil if the watcher is not
+// in a live group. All of the watcher's events up to the position have been queued, because a
+// watcher that cannot take an event leaves the group before the position advances.
 func (w *watcher) position() (*group, int64) {
 	g := w.group.Load()
 	if g == nil || !g.live {

@@ -8,7 +8,7 @@ const (
 	// mergeBytes and mergeEvents bound what is merged into one response.
 	mergeBytes  = 256 << 10
 	mergeEvents = 1000
-	// keepItems is the capacity that a queue keeps when it needs less.
+	// keepItems is the largest capacity that a mostly empty queue retains.
 	keepItems = 1024
 )
 
@@ -40,8 +40,8 @@ type item struct {
 	cost   int64
 }
 
-// queue is a stream's outgoing responses. Items are numbered from 1 on, so that
-// a watch finds its last one and later events can join it while it waits.
+// queue holds a stream's outgoing responses. Items have sequence numbers, starting at 1, so that
+// new events can be merged into a watch's last item while it is still queued.
 type queue struct {
 	items []item
 	// spare is the array that was sent last, to be filled again.
@@ -73,8 +73,8 @@ func (q *queue) push(it item) (seq uint64) {
 // at returns a queued item by its number.
 func (q *queue) at(seq uint64) *item { return &q.items[seq-q.first] }
 
-// merge joins a batch to the last item of the watch, if that still waits, no
-// progress was reported since, and it stays within bounds. revision is the header's.
+// merge adds a batch to the watch's last item, and sets its header revision. It returns false if
+// that item has left the queue, precedes a progress notification or would become too large.
 func (q *queue) merge(w *watcher, b *Batch, revision int64) bool {
 	if w.tail < q.first || w.tail <= q.barrier || w.tail == 0 {
 		return false
@@ -103,7 +103,7 @@ func (q *queue) take() []item {
 	return out
 }
 
-// drop forgets what is queued and returns how many events that was.
+// drop discards all queued items, and returns the number of their events.
 func (q *queue) drop() (events int64) {
 	for i := range q.items {
 		events += int64(q.items[i].events)

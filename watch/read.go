@@ -17,7 +17,7 @@ import (
 const (
 	// readTimeout limits the read of one chunk of history.
 	readTimeout = 10 * time.Second
-	// minRead is what is read from each segment at a time, however many there are.
+	// minRead is the minimum size in bytes of each segment's share of a read.
 	minRead = 32 << 10
 )
 
@@ -88,7 +88,7 @@ func (h *Hub) readSegment(ctx context.Context, s *segment, span keyspace.Span, f
 		return nil, from, err
 	}
 	if next > sn.LastRevision() {
-		// The store has no more, and to was known to be complete there.
+		// The store has no later events, and is known to be complete up to revision to.
 		next = to + 1
 	}
 	return entries, next, nil
@@ -117,9 +117,8 @@ func within(es []*entry, span, all keyspace.Span) []*entry {
 	return out
 }
 
-// snapshot opens the store that feeds a segment. A segment that has not ended by
-// then was fed by that store when the snapshot was taken, so nothing of its span
-// was dropped there.
+// snapshot opens a snapshot of the store that feeds a segment. If the segment has not ended by
+// then, the store cannot have dropped any of the segment's keys.
 func (h *Hub) snapshot(s *segment) (Snapshot, error) {
 	sn, err := h.cfg.Stores.Snapshot(s.source.shard)
 	if err != nil {
@@ -132,7 +131,7 @@ func (h *Hub) snapshot(s *segment) (Snapshot, error) {
 	return sn, nil
 }
 
-// prevReader reads what keys held before events, with one snapshot per shard.
+// prevReader reads the previous values of events, with one snapshot per segment.
 type prevReader struct {
 	hub       *Hub
 	topology  *topology
@@ -203,7 +202,7 @@ func (r *prevReader) read(e *entry) error {
 	if sn.have < e.rev-1 {
 		return errLags
 	}
-	if e.rev-1 < r.hub.compacted.Load() { // the replica may hold it still
+	if e.rev-1 < r.hub.compacted.Load() { // even if the replica still has the value
 		e.setPrev(nil)
 		return nil
 	}
@@ -238,7 +237,7 @@ func fillPrevs(h *Hub, entries []*entry, g *group) (filled []*entry, rest int64,
 		case err != nil:
 			return nil, 0, err
 		case whole != e:
-			if &filled[0] == &entries[0] { // which may be a ring buffer
+			if &filled[0] == &entries[0] { // entries may alias a ring buffer
 				filled = slices.Clone(entries)
 			}
 			filled[i] = whole

@@ -25,8 +25,7 @@ func (s *Stream) Recheck(permit func(key, rangeEnd []byte) error) {
 	}
 }
 
-// rangeOf is the key and range end that a span was made of, or one that means the
-// same keys.
+// rangeOf converts a span to an equivalent etcd-style key and range end.
 func rangeOf(span keyspace.Span) (key, rangeEnd []byte) {
 	key, _ = keyspace.UserKey(span.Start)
 	if len(key) == 0 {

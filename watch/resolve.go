@@ -49,7 +49,7 @@ type want struct {
 
 // round is one call of Config.Resolver.
 type round struct {
-	// rev is what it asks for.
+	// rev is the revision that the owners are asked to resolve.
 	rev      int64
 	segments []*segment
 	// byShard maps a shard to its segments. There is only one, except while the topology changes.
@@ -139,7 +139,7 @@ func (r *resolver) startLocked() {
 	r.hub.spawn(func() { r.run(rd) })
 }
 
-// gather takes what may be asked now into a round.
+// gather adds to a round the segments that need a query and are not backing off.
 func (r *resolver) gather(rd *round) (rev int64, shards []uint64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

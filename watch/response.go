@@ -23,7 +23,7 @@ type Response struct {
 	Canceled        bool
 	CompactRevision int64
 	CancelReason    string
-	// Fragment says that the next response goes on with the same revisions.
+	// Fragment means that this response continues in the next one.
 	Fragment bool
 	// Batches hold the events, in the order of revisions.
 	Batches []*Batch
@@ -71,8 +71,8 @@ func (r *Response) Message(h Header) *pb.WatchResponse {
 	}
 }
 
-// AppendEnvelope appends the encoded WatchResponse but for its events, which
-// follow as the Encoded bytes of Batches, in order.
+// AppendEnvelope appends the encoded WatchResponse without its events. To complete the message,
+// append the Encoded bytes of each batch, in order.
 func (r *Response) AppendEnvelope(dst []byte, h Header) []byte {
 	size := uintSize(h.ClusterID) + uintSize(h.MemberID) + uintSize(uint64(r.Revision)) + uintSize(h.RaftTerm)
 	dst = protowire.AppendTag(dst, 1, protowire.BytesType)

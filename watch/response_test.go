@@ -16,7 +16,7 @@ func kvOf(key string, value []byte, rev int64) *mvccpb.KeyValue {
 	return &mvccpb.KeyValue{Key: keyspace.User([]byte(key)), Value: value, ModRevision: rev, CreateRevision: 1, Version: rev}
 }
 
-// What a response encodes piecemeal is what protobuf would make of its message.
+// The envelope followed by the encoded batches decodes to the same message as Response.Message.
 func TestEncodedResponseIsTheMessage(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		r := &Response{
@@ -52,7 +52,8 @@ func TestEncodedResponseIsTheMessage(t *testing.T) {
 	})
 }
 
-// Fragments together are the response, each small, each but the last marked.
+// Fragments stay below the size limit and add up to the response. All but the last have Fragment
+// set.
 func TestFragments(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var es []*entry

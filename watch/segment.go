@@ -9,8 +9,8 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
-// segment is a piece of the key space that one source feeds. It knows how far
-// its events are known, and holds the recent ones.
+// segment is a span of the key space whose events come from one source. It tracks the span's
+// resolved revision, and buffers its recent events.
 //
 // Invariants, under mu:
 //
@@ -34,8 +34,8 @@ type segment struct {
 		// have is the revision up to which the source's store is complete. It is below resolved
 		// while the source lags behind the previous source.
 		have int64
-		// inherited is the resolved revision that the segment began with. What a
-		// lagging source hands over at or below it is known already.
+		// inherited is the segment's initial resolved revision. Events at or below it from a
+		// lagging source are duplicates.
 		inherited int64
 		// since is the highest resolved revision of any former segment of these keys. Events up to
 		// it may be delivered again, so the revision tracker does not apply below it.
@@ -176,8 +176,8 @@ func (s *segment) trimLocked(limit int) {
 		drop, s.mu.floor = end, rev
 		s.mu.bytes -= size
 	}
-	// Readers hold the array, so nothing in it is cleared. What was cut off goes
-	// when append moves the rest to a new one.
+	// Readers share the array, so the dropped entries cannot be cleared. They are freed when append
+	// next reallocates it.
 	s.mu.entries = s.mu.entries[drop:]
 }
 

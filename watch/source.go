@@ -18,8 +18,8 @@ type source struct {
 
 	mu struct {
 		sync.Mutex
-		// generation and span are those of the replica's descriptor. They and
-		// segments change under Hub.mu as well, so that either lock will do to read.
+		// generation and span come from the replica's descriptor. For a local source, they and
+		// segments change only with Hub.mu also held, so either lock suffices for reading.
 		generation uint64
 		span       keyspace.Span
 		segments   []*segment
@@ -27,7 +27,7 @@ type source struct {
 		applied uint64
 		// last is the largest revision known to be applied.
 		last int64
-		// answers wait for their raft index to be applied.
+		// answers holds the owner's responses whose raft index has not been applied yet.
 		answers []shard.Resolved
 		// followers are woken when applied advances, even without events, because other members
 		// wait for raft indexes.
@@ -35,7 +35,7 @@ type source struct {
 	}
 }
 
-// maxAnswers bounds the answers that wait; a newer one replaces the oldest.
+// maxAnswers limits the queued responses. When the queue is full, the oldest is dropped.
 const maxAnswers = 4
 
 // answer processes an owner's resolved revision. It counts only for the span that the owner named,
@@ -92,7 +92,7 @@ func (s *source) unfollow(t *task) {
 	delete(s.mu.followers, t)
 }
 
-// reachLocked notes that the log was handed over up to applied.
+// reachLocked advances the applied index, and processes the responses that were waiting for it.
 func (s *source) reachLocked(applied uint64) {
 	if applied > s.mu.applied {
 		s.mu.applied = applied
@@ -114,8 +114,9 @@ func (s *source) reachLocked(applied uint64) {
 	s.mu.answers = waiting
 }
 
-// awaits reports whether an answer of at least rev waits to count for the segment, or for those
-// that will take its place once the source has applied a split that its owner has seen.
+// awaits reports whether a queued response will resolve the segment up to rev. A response from a
+// newer generation also counts: it covers the segments that replace this one once the source has
+// applied the split.
 func (s *source) awaits(seg *segment, rev int64) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()

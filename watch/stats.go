@@ -21,7 +21,7 @@ type Stats struct {
 	Events, Rounds int64
 }
 
-// Stats returns the hub's figures.
+// Stats returns the hub's current counters.
 func (h *Hub) Stats() Stats {
 	h.groups.Lock()
 	cohorts := 0

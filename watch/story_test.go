@@ -17,8 +17,8 @@ import (
 	"github.com/kvd-io/kvd/shard"
 )
 
-// TestStories tells, in testdata, what becomes of watches when things happen in
-// an unlucky order. Commands:
+// TestStories runs the data-driven scenarios in testdata, which script difficult interleavings.
+// Commands:
 //
 //	shard id=N span=a-m [local]            make a shard over [a, m)
 //	open id=N [applied=I]                  start the local replica
@@ -41,7 +41,7 @@ import (
 //	late                                   what was waited for has not come in time
 //	state                                  the topology
 //
-// After each command everything that can happen happens, and is printed.
+// After each command the hub runs until it is idle, and its output is printed.
 func TestStories(t *testing.T) {
 	datadriven.Walk(t, "testdata", func(t *testing.T, path string) {
 		var st *story
@@ -153,15 +153,15 @@ func (st *story) run(t *testing.T, d *datadriven.TestData) string {
 	return st.news()
 }
 
-// news prints what was sent and asked since.
+// news prints the responses and the queries to owners since the previous call.
 func (st *story) news() string {
 	var b strings.Builder
 	for _, name := range st.streamNames() {
 		s := st.streams[name]
 		got := s.got
 		s.got = nil
-		// Which of two watches is served first is chance, but nothing goes past a
-		// report to all.
+		// The order between watches is not deterministic, so sort by watch ID, but never across a
+		// stream-wide progress notification.
 		for len(got) > 0 {
 			n := slices.IndexFunc(got, func(r Response) bool { return r.WatchID == InvalidWatchID })
 			if n < 0 {

@@ -36,11 +36,11 @@ var ErrStreamClosed = errors.New("watch: stream is closed")
 // receives the client's requests, Run by the one that sends.
 type Stream struct {
 	hub *Hub
-	// stats are where it is counted.
+	// stats points to Hub.stats for a client's stream, and to Hub.inner for an internal one.
 	stats *counters
 	// budget is nil unless the stream belongs to a client of a tenant.
 	budget *room.Budget
-	// opened is when it began.
+	// opened is when the stream was created.
 	opened time.Time
 
 	mu struct {
@@ -62,9 +62,9 @@ type Stream struct {
 	}
 	// cost is the size of the items that are queued or being sent.
 	cost atomic.Int64
-	// asked says that progress or told of some watcher is set.
+	// asked is set while a progress notification is pending, for the stream or for one watcher.
 	asked atomic.Bool
-	// response is what the sender fills over and over.
+	// response is reused for every send.
 	response Response
 	// wakec wakes the sender, and drainedc the receiver in waitForQueue.
 	wakec, drainedc chan struct{}
@@ -176,7 +176,7 @@ func maskOf(req *pb.WatchCreateRequest) (mask uint8) {
 	return mask
 }
 
-// admit gives the watch its id and queues the response that it is created.
+// admit assigns the watch's ID and queues the "created" response.
 func (s *Stream) admit(w *watcher, id, revision int64) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -256,7 +256,7 @@ func (s *Stream) cancel(id int64, reason string) error {
 	return nil
 }
 
-// compact ends a watch whose next events are gone.
+// compact cancels a watch whose next events have been compacted.
 func (s *Stream) compact(w *watcher, compacted int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -309,7 +309,7 @@ func (s *Stream) Close() {
 func (s *Stream) limitLocked(live bool) int64 {
 	limit := int64(s.hub.cfg.StreamBytes) + int64(len(s.mu.watchers))*itemCost
 	if !live {
-		// History must not crowd out what is new.
+		// Catch-up events get only half of the queue, so that they do not starve live events.
 		return limit / 2
 	}
 	return limit

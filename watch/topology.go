@@ -123,7 +123,7 @@ func (h *Hub) rebuildLocked() {
 	kept := make(map[*segment]bool, len(old.segments))
 	var fresh []*segment
 	for _, c := range claims {
-		if seg := old.exactly(c); seg != nil {
+		if seg := old.findSegment(c); seg != nil {
 			kept[seg] = true
 			next.segments = append(next.segments, seg)
 			continue
@@ -185,8 +185,8 @@ func (h *Hub) nextTopology() <-chan struct{} {
 	return h.mu.rebuilt
 }
 
-// exactly returns the segment that a claim would make again, if it is there.
-func (t *topology) exactly(c claim) *segment {
+// findSegment returns the existing segment with the claim's span and source, or nil.
+func (t *topology) findSegment(c claim) *segment {
 	covering := t.covering(c.span)
 	if len(covering) == 0 {
 		return nil
@@ -215,8 +215,8 @@ func touched(old, fresh []*segment, kept map[*segment]bool) []*source {
 	})
 }
 
-// inherit makes a new segment begin where those before it in its span ended. The
-// lock of its source is held.
+// inherit initializes a new segment from the final state of the segments that it replaces. The
+// caller holds the lock of the segment's source.
 func (s *segment) inherit(before []*segment, ended map[*segment]contents) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

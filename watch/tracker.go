@@ -121,12 +121,12 @@ func (l *revisionTracker) end(from int64) int64 {
 	return from
 }
 
-// outlook is the state of a revision that a group is missing.
-type outlook uint8
+// revisionState is the state of a revision that a group is missing.
+type revisionState uint8
 
 const (
 	// here means that the revision is complete.
-	here outlook = iota
+	here revisionState = iota
 	// coming means that the task will be woken when the revision arrives or times out.
 	coming
 	// unknown means that the group must query the owners.
@@ -134,7 +134,7 @@ const (
 )
 
 // await returns the state of a revision. again means that the task has already waited for it.
-func (l *revisionTracker) await(rev int64, t *task, again bool) outlook {
+func (l *revisionTracker) await(rev int64, t *task, again bool) revisionState {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	switch slot := l.slotLocked(rev); {

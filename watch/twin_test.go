@@ -20,8 +20,8 @@ import (
 	"github.com/kvd-io/kvd/shard"
 )
 
-// twin knows everything that was ever written and what each watch was told, and
-// checks the guarantees by the dumbest means: a list.
+// twin is the reference model. It keeps a plain list of all writes, and checks every watch's
+// responses against it.
 type twin struct {
 	t       *rapid.T
 	w       *world
@@ -46,15 +46,15 @@ type twinWatch struct {
 	mask   uint8
 	frag   bool
 	start  int64
-	// next is the first revision that it has not seen for sure; -1 until created.
+	// next is the first revision that the client may not have seen, or -1 if it is not known yet.
 	next int64
-	// inside is the revision of which a fragment came last; 0 if none.
+	// inside is the last revision of an unfinished fragmented response, or 0.
 	inside   int64
 	created  bool
 	canceled bool
 	// lost says that a compaction ended it.
 	lost bool
-	// got counts what it has seen of the revision inside.
+	// got counts the events received so far in that fragmented response.
 	got int
 	// revision is the largest header revision so far.
 	revision int64
@@ -76,7 +76,7 @@ func (tw *twin) wants(x *twinWatch, from, to int64) []change {
 	return out
 }
 
-// check takes in the responses that a stream received.
+// check consumes and verifies the responses that a stream has received.
 func (tw *twin) check(name string) {
 	st := tw.w.streams[name]
 	got := st.got
@@ -117,8 +117,8 @@ func (tw *twin) check(name string) {
 	}
 }
 
-// progress checks a report: everything up to rev was seen, and a client that
-// resumes behind it does not go back.
+// progress checks a progress notification: the watch has seen all events up to rev, and rev is not
+// below an earlier header revision.
 func (tw *twin) progress(x *twinWatch, rev int64) {
 	require.Zero(tw.t, x.inside, "progress amid a revision")
 	require.GreaterOrEqual(tw.t, rev+1, min(x.next, rev+1))
@@ -240,8 +240,8 @@ func (tw *twin) write() {
 	}
 }
 
-// drop makes the owner of a shard lose what is pending there, where no other shard
-// has a part in it. Those revisions stay empty.
+// drop simulates an owner failure that loses a shard's pending writes, whose revisions are then
+// skipped. It does nothing if one of them is a cross-shard transaction.
 func (tw *twin) drop(id uint64) {
 	s := tw.w.shards[id]
 	for _, e := range s.pending {
@@ -287,8 +287,7 @@ func (tw *twin) create(name string, x *twinWatch, start int64) {
 	require.NoError(tw.t, tw.w.stream(name).s.Create(context.Background(), req))
 }
 
-// makeRoom lets a client read before it asks for more, where it would be held up
-// else.
+// makeRoom drains a client's queue if backpressure would block its next request.
 func (tw *twin) makeRoom(name string) {
 	st := tw.w.stream(name)
 	st.s.mu.Lock()
@@ -387,8 +386,8 @@ func (tw *twin) step() {
 	}
 }
 
-// answer lets owners answer an open round: truly, late, or not at all. An answer
-// is always true of the index that it names.
+// answer gives each shard of an open round a current response, a stale one or none. Every response
+// is correct for the raft index that it names.
 func (tw *twin) answer() {
 	if len(tw.w.open) == 0 {
 		return
@@ -408,7 +407,7 @@ func (tw *twin) answer() {
 				}
 			}
 		case 2:
-			// The owner is about to split, and speaks for its left half.
+			// The owner is about to split the shard, and resolves only the left half.
 			span := spanOf(tw.w.shards[id].desc)
 			if k := keyspace.User([]byte(tw.key())); span.Contains(k) {
 				span.End = k
@@ -526,7 +525,7 @@ func TestHubAgainstTwin(t *testing.T) {
 					tw.w.compacted = max(tw.w.compacted, int64(rapid.IntRange(1, int(tw.w.rev)).Draw(t, "rev")))
 					tw.compactMax = tw.w.compacted
 				}
-				// Every store follows in its own time.
+				// Stores apply the compaction at different times.
 				tw.w.shards[tw.anyShard()].compacted = tw.w.compacted
 			},
 			"watch":  func(t *rapid.T) { tw.t = t; tw.watch() },
@@ -561,7 +560,7 @@ func TestHubAgainstTwin(t *testing.T) {
 	})
 }
 
-// heal lets everything work and demands that every watch sees everything.
+// heal removes all faults, and checks that every watch then receives all its events.
 func (tw *twin) heal() {
 	for _, id := range slices.Sorted(maps.Keys(tw.w.shards)) {
 		s := tw.w.shards[id]
@@ -585,7 +584,7 @@ func (tw *twin) heal() {
 	tw.w.hub.wakeGroups()
 	for range 100 {
 		tw.answerRounds()
-		// What was waiting for a retry that a timer would have brought.
+		// Timers are disabled, so trigger the retries manually.
 		tw.w.hub.wakeGroups()
 	}
 	for _, x := range tw.watches {
@@ -593,7 +592,7 @@ func (tw *twin) heal() {
 			require.Empty(tw.t, tw.wants(x, x.next, tw.w.rev), "watch %s/%d over %v stands still at %d", x.stream, x.id, x.span, x.next)
 		}
 	}
-	// With everything in reach, progress is answered for all.
+	// All shards are reachable now, so progress requests must get responses.
 	for _, name := range tw.w.streamNames() {
 		require.NoError(tw.t, tw.w.streams[name].s.Progress(context.Background()))
 	}
@@ -628,8 +627,8 @@ func (tw *twin) answerRounds() {
 	}
 }
 
-// TestIndexAgainstTwin compares the index of watchers with a list of them.
-func TestIndexAgainstTwin(t *testing.T) {
+// TestIndexMatchesModel compares the index of watchers with a list of them.
+func TestIndexMatchesModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		x := newIndex()
 		var list []*watcher

@@ -18,9 +18,9 @@ type watcher struct {
 	span   keyspace.Span
 	// start is the revision that the client asked for; 0 for "now".
 	start int64
-	// born is the store's revision when it was created.
+	// born is the cluster's revision when the watch was created.
 	born int64
-	// mask is what it wants to see.
+	// mask is the event filter: a combination of noPut, noDelete and withPrev.
 	mask     uint8
 	fragment bool
 	progress bool
@@ -33,14 +33,14 @@ type watcher struct {
 	// next is owned by the group, stream or task that holds the watcher. It is not updated while
 	// the watcher is active in a group, whose position replaces it.
 	next int64
-	// slot is its place in its index, future its place in the heap of a group.
-	// Both belong to the group's lock.
+	// slot is the watcher's index in streamSet.watchers, and future its index in the futures heap.
+	// The group's lock guards both.
 	slot   int
 	future int
 
 	// What follows is guarded by stream.mu.
 
-	// last is the largest revision handed to the stream, or told as progress.
+	// last is the largest revision queued for this watch, in events or in a progress notification.
 	last int64
 	// tail is the sequence number of the last queued item with events.
 	tail uint64
@@ -53,8 +53,8 @@ type watcher struct {
 	compacted bool
 }
 
-// futures is a heap of the watchers of a group that wait for it to reach their
-// position, the nearest on top.
+// futures is a min-heap, ordered by next, of the watchers that start ahead of their group's
+// position.
 type futures []*watcher
 
 func (f futures) Len() int           { return len(f) }
@@ -84,7 +84,7 @@ func (f *futures) add(w *watcher) { heap.Push(f, w) }
 
 func (f *futures) pop() *watcher { return heap.Pop(f).(*watcher) }
 
-// remove takes a watcher out; false if it is not there.
+// remove removes a watcher, and reports whether it was in the heap.
 func (f *futures) remove(w *watcher) bool {
 	if w.future >= len(*f) || (*f)[w.future] != w {
 		return false

@@ -20,8 +20,7 @@ import (
 	"github.com/kvd-io/kvd/shard/ownership"
 )
 
-// change is one key that a revision changed. A key without the prefix of an
-// encoded key never occurs here.
+// change is a write to one key at one revision. The key is always encoded.
 type change struct {
 	rev, sub int64
 	kv       *mvccpb.KeyValue
@@ -34,21 +33,21 @@ type logEntry struct {
 	changes []change
 	// child is set in a split.
 	child, parent *kvdpb.Descriptor
-	// whole is set where the right neighbour is absorbed, absorbed is its history.
+	// whole is the merged descriptor if the entry absorbs the right neighbor, and absorbed is that
+	// neighbor's history.
 	whole    *kvdpb.Descriptor
 	absorbed []change
 	// before is the descriptor that a split or a merge changed.
 	before *kvdpb.Descriptor
 }
 
-// world is a member with a hub, and around it the shards of a cluster as they
-// are: each has a log, of which the local replica has applied a part. All that
-// the hub does happens when settle is called.
+// world simulates the cluster around one hub. Each shard has a log, of which the local replica has
+// applied a prefix. The hub's tasks run only when the test calls dispatch.
 type world struct {
 	t      require.TestingT
 	hub    *Hub
 	shards map[uint64]*simShard
-	// rev is the largest revision that was allotted; compacted that of Compact.
+	// rev is the largest assigned revision, and compacted the compaction revision.
 	rev, compacted int64
 	// down makes the sequencer unreachable.
 	down    bool
@@ -57,16 +56,15 @@ type world struct {
 	// spawned are goroutines that the hub wants to begin.
 	spawned []func()
 	open    []*simRound
-	// owner makes this member the owner of all shards: it answers at once what it
-	// can.
+	// owner makes this member the owner of all shards, which enables the TryResolve fast path.
 	owner bool
-	// sole makes the shards tell which revisions are theirs alone.
+	// sole makes shards mark the events of single-shard transactions (shard.Event.Sole).
 	sole bool
 	// onRead is called when history is read from a disk.
 	onRead func()
 }
 
-// simShard is one shard: the truth in log, and the local replica.
+// simShard is a shard's committed log and the state of its local replica.
 type simShard struct {
 	desc *kvdpb.Descriptor // of the newest entry
 	log  []logEntry
@@ -75,7 +73,8 @@ type simShard struct {
 	// pending are writes that have their revision but are not in the log yet, in
 	// the order of revisions.
 	pending []logEntry
-	// dead: its left neighbour has absorbed it. Its owner says nothing any more.
+	// dead is set once the shard has been merged into its left neighbor. Its owner no longer
+	// responds.
 	dead bool
 
 	// The local replica.
@@ -174,8 +173,8 @@ func (w *world) dispatch() {
 	}
 }
 
-// collectRounds runs what the hub wanted to run on goroutines: rounds, which stay
-// open until the test ends them, and what does not block.
+// collectRounds runs each goroutine that the hub has spawned until it returns or starts a round. A
+// round stays open until the test ends it.
 func (w *world) collectRounds() {
 	for len(w.spawned) > 0 {
 		f := w.spawned[0]
@@ -194,7 +193,7 @@ func (w *world) collectRounds() {
 	}
 }
 
-// endRound ends a round; what it was not answered is asked again.
+// endRound ends a round. The hub retries the queries that got no response.
 func (w *world) endRound(r *simRound) {
 	close(r.end)
 	<-r.done
@@ -236,7 +235,7 @@ func (w *world) addShard(id uint64, start, end string) *simShard {
 	return s
 }
 
-// openReplica starts the local replica of a shard, which has applied so much.
+// openReplica starts the local replica of a shard at the given applied index.
 func (w *world) openReplica(id uint64, applied uint64) {
 	s := w.shards[id]
 	s.opened, s.applied = true, applied
@@ -278,8 +277,8 @@ func (w *world) write(rev int64, changes map[string]*string) {
 	}
 }
 
-// begin allots a revision to a transaction. It returns its shards; their logs get
-// it by commit.
+// begin assigns a revision to a transaction and returns its shards. The writes stay pending until
+// commit appends them to the logs.
 func (w *world) begin(rev int64, changes map[string]*string) (ids []uint64) {
 	w.rev = max(w.rev, rev)
 	keys := slices.Sorted(maps.Keys(changes))
@@ -360,8 +359,8 @@ func (w *world) merge(key string) {
 		}
 		whole := &kvdpb.Descriptor{Shard: left.desc.Shard, Start: left.desc.Start, End: right.desc.End,
 			Generation: max(left.desc.Generation, right.desc.Generation) + 1}
-		// What was split off once is still in the left one's log here; it came back with
-		// the rest.
+		// In this model the left shard keeps the history of keys that were split off. Do not add it
+		// twice.
 		known := map[string]bool{}
 		name := func(c change) string { return fmt.Sprint(c.rev, "/", c.sub, "/", string(c.kv.Key)) }
 		for _, c := range left.history(len(left.log)) {
@@ -441,8 +440,8 @@ func (w *world) resolved(id uint64) shard.Resolved {
 	return w.resolvedIn(id, spanOf(w.shards[id].desc))
 }
 
-// resolvedIn is what it would say if it served a part of its span only, as it does while a split of
-// the rest is in progress. Only of that part it is true.
+// resolvedIn returns the response of an owner that serves only part of its span, as during a split.
+// The response is valid only for that part.
 func (w *world) resolvedIn(id uint64, span keyspace.Span) shard.Resolved {
 	s := w.shards[id]
 	rev := w.rev
