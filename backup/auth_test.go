@@ -11,8 +11,8 @@ import (
 	"github.com/kvd-io/kvd/placement/authstate"
 )
 
-// Users and roles come back as they were, in whatever order etcd kept them.
-func TestAuthThereAndBack(t *testing.T) {
+// Users and roles survive conversion to kvd's form and back, in whatever order etcd stored them.
+func TestAuthConversionRoundTrip(t *testing.T) {
 	in := etcdfile.Auth{
 		Enabled: true, Revision: 17,
 		Users: []*authpb.User{

@@ -16,19 +16,19 @@ import (
 
 const (
 	birthName = "birth.pb"
-	// maxBirth bounds the file: descriptors, users and roles.
+	// maxBirth is the maximum size of the bootstrap file, which holds descriptors, users and roles.
 	maxBirth = 512 << 20
 )
 
 // Birth is the bootstrap state of a restored cluster.
 type Birth struct {
 	Cluster *clusterstate.Cluster
-	// SeparateWAL: the member must be given a --wal-dir.
+	// SeparateWAL is set if the member must be started with --wal-dir.
 	SeparateWAL bool
 }
 
-// ReadBirth reads what a restore left in a data directory; nil if it was not made
-// by one.
+// ReadBirth reads the bootstrap state that a restore wrote to a data directory. It returns nil if
+// the directory was not created by a restore.
 func ReadBirth(dir string) (*Birth, error) {
 	path := filepath.Join(dir, birthName)
 	info, err := os.Stat(path)

@@ -37,7 +37,7 @@ type builder struct {
 	survey  *survey
 	cluster *clusterstate.Cluster
 	member  uint64
-	// leases are those of the file.
+	// leases holds the snapshot file's leases by ID.
 	leases map[int64]*restoredLease
 }
 
@@ -46,7 +46,7 @@ func (b *builder) build(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	defer func() { _ = dir.Close() }() // only its lock is left to give up
+	defer func() { _ = dir.Close() }() // only releases the directory's lock
 	if err := b.makeWAL(); err != nil {
 		return err
 	}
@@ -55,13 +55,13 @@ func (b *builder) build(ctx context.Context) error {
 	}
 	stamp := datadir.Stamp{ClusterID: datadir.ID(b.cluster.ID), MemberID: datadir.ID(b.member), Name: b.cfg.Name}
 	if len(b.survey.ended) > 0 {
-		// The first release cannot read such a history.
+		// Level 0 cannot read a history in which one revision puts a key and then deletes it.
 		stamp.Level = version.Level1
 	}
 	return dir.EndRestore(stamp)
 }
 
-// fill writes the stores into a directory, and then how the cluster begins.
+// fill writes the shard stores to a directory, followed by the cluster's bootstrap state.
 func (b *builder) fill(ctx context.Context, dir string) error {
 	shards := filepath.Join(dir, manager.Dir)
 	if err := os.MkdirAll(shards, 0o700); err != nil {
@@ -150,10 +150,10 @@ func (b *builder) stores(ctx context.Context, dir string) (err error) {
 	return nil
 }
 
-// rows brings the rows of the file to the stores.
+// rows imports each row of the snapshot file into the store of its shard.
 func (b *builder) rows(ctx context.Context, imports []*mvcc.Import) error {
 	var key []byte
-	// ended are the puts of the present revision that it ends.
+	// ended holds the current revision's puts whose keys the same revision deletes again.
 	ended, at := map[string]*mvcc.Put{}, int64(0)
 	return b.reader.Rows(ctx, func(rev etcdfile.Revision, kv *etcdfile.KeyValue) error {
 		if len(kv.Key) == 0 {
@@ -182,7 +182,7 @@ func (b *builder) rows(ctx context.Context, imports []*mvcc.Import) error {
 	})
 }
 
-// shardOf returns the place of the shard that an encoded key lies in.
+// shardOf returns the index of the shard that contains an encoded key.
 func (b *builder) shardOf(key []byte) int {
 	shards := b.cluster.Init.Shards
 	return sort.Search(len(shards), func(i int) bool { return bytes.Compare(shards[i].Start, key) > 0 }) - 1

@@ -14,17 +14,17 @@ import (
 	"github.com/kvd-io/kvd/shard/ownership"
 )
 
-// Cluster is what a save needs to know of the cluster.
+// Cluster gives a Saver access to the rest of the cluster.
 type Cluster interface {
-	// Current is the sequencer's; see ownership.Sequencer.
+	// Current gets the current revision from the sequencer; see ownership.Sequencer.
 	Current(ctx context.Context) (ownership.Grant, error)
-	// Barrier returns once this member has applied what placement had decided when
-	// it was called.
+	// Barrier waits until this member has applied everything that the placement group had committed
+	// at the time of the call.
 	Barrier(ctx context.Context) error
-	// View is what this member has applied of placement.
+	// View returns the cluster state that this member has applied.
 	View() *clusterstate.View
-	// Resolve asks the owners of shards up to which index all writes up to rev are
-	// applied; it calls answer, from any goroutine, for each that can tell.
+	// Resolve asks each shard's owner for a Raft index at which all writes up to rev are applied.
+	// It calls answer, from any goroutine, for each shard whose owner provides one.
 	Resolve(ctx context.Context, rev int64, shards []uint64, answer func(shard.Resolved))
 	// Conn is the bulk connection to a member.
 	Conn(member uint64) (grpc.ClientConnInterface, error)
@@ -40,8 +40,7 @@ type Replicas interface {
 type Config struct {
 	// Member is this member's id.
 	Member uint64
-	// Dir is where temporary files go. It belongs to the saver alone and is emptied
-	// when it begins.
+	// Dir holds temporary files. Only the saver may use it, and empties it at startup.
 	Dir      string
 	Cluster  Cluster
 	Replicas Replicas
@@ -50,7 +49,7 @@ type Config struct {
 	Alone func() bool
 	// Alarms returns the alarms that are raised. It may be nil.
 	Alarms func() []*etcdserverpb.AlarmMember
-	// ClusterVersion is the etcd cluster version that the file tells, such as "3.7.0".
+	// ClusterVersion is the etcd cluster version to record in the file, such as "3.7.0".
 	ClusterVersion string
 	Logger         *zap.Logger
 }

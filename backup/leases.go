@@ -29,20 +29,19 @@ import (
 type leaseBook struct {
 	sorter *extsort.Sorter
 	dir    string
-	// recent are leases that are known to have keys; it saves most repetitions.
+	// recent caches the leases already noted as having keys, which avoids most duplicate notes.
 	recent map[int64]struct{}
 }
 
 const (
-	// goneTTL is the time, in seconds, of leases that ended while they were saved.
+	// goneTTL is the TTL, in seconds, given to leases that expired or were revoked during the save.
 	goneTTL = 5
-	// leaseBuffer bounds the memory of the book's sorter, recentLeases what it
-	// remembers.
+	// leaseBuffer limits the sorter's memory, and recentLeases the size of leaseBook.recent.
 	leaseBuffer  = 1 << 20
 	recentLeases = 16 << 10
 )
 
-// What the book notes about a lease, in the order in which it wants to read it.
+// The kinds of notes about a lease. leaseBook.each relies on reading them in this order.
 const (
 	noteAttached = iota
 	noteGranted
@@ -64,7 +63,7 @@ func (b *leaseBook) note(id int64, kind byte, ttl int64) error {
 	return b.sorter.Add(key, binary.AppendVarint(nil, ttl))
 }
 
-// record takes the record of a lease.
+// record notes a lease's TTL and whether it is being revoked.
 func (b *leaseBook) record(l *kvdpb.LeaseRecord) error {
 	if l.GetRevoking() {
 		return b.note(l.GetId(), noteRevoking, l.GetTtl())
@@ -128,5 +127,5 @@ func (b *leaseBook) each(ctx context.Context, fn func(etcdfile.Lease) error) err
 	return flush()
 }
 
-// close removes what the book wrote.
+// close removes the temporary files.
 func (b *leaseBook) close() error { return errors.Join(b.sorter.Close(), os.Remove(b.dir)) }

@@ -16,8 +16,8 @@ import (
 	"github.com/kvd-io/kvd/shard/manager"
 )
 
-// The leases of a file fit to its keys, whatever became of them while it was saved.
-func TestLeaseBook(t *testing.T) {
+// The saved leases are consistent with the saved keys, even if leases change during the save.
+func TestSavedLeasesMatchSavedKeys(t *testing.T) {
 	b, err := newLeaseBook(filepath.Join(t.TempDir(), "leases"))
 	require.NoError(t, err)
 	record := func(id, ttl int64, revoking bool) {
@@ -32,7 +32,7 @@ func TestLeaseBook(t *testing.T) {
 	record(6, 20, true)  // being revoked, its keys are in the file
 	attached(6)
 	record(5, 20, true) // being revoked, its keys are gone
-	record(4, 10, true) // revoked and granted again, told by two replicas
+	record(4, 10, true) // revoked and granted again, reported by two replicas
 	record(4, 40, false)
 	record(-3, 50, false)
 	attached(-3)
@@ -45,9 +45,8 @@ func TestLeaseBook(t *testing.T) {
 	require.NoError(t, b.close())
 }
 
-// A restored lease knows where its keys are, and the index of keys is exact: what
-// was attached once and is no more is not in it, nor are keys of leases that the
-// file does not have.
+// A restored lease records the key ranges that hold its keys. The lease index contains neither keys
+// that were later detached, nor keys whose lease is missing from the file.
 func TestRestoreLeases(t *testing.T) {
 	const lease, other, dangling = 77, -5, 99
 	file := snapshotFile(t, 600, &etcdfile.Contents{}, func(w *etcdfile.Writer) {

@@ -27,18 +27,18 @@ const (
 	attemptTimeout = 5 * time.Second
 	retryFirst     = 20 * time.Millisecond
 	retryMax       = time.Second
-	// opening bounds the shards that are being pinned at a time.
-	opening = 32
+	// maxConcurrentPins limits how many shards are being pinned concurrently.
+	maxConcurrentPins = 32
 )
 
-// pinned is the whole store at one revision.
+// pinned is a consistent view of all shards at one revision.
 type pinned struct {
 	revision, compact int64
 	// sources are in the order of keys.
 	sources []source
 	wants   []want
 	view    *clusterstate.View
-	// alone: only this member's replicas were asked.
+	// alone is set if only this member's replicas were used, because quorum is lost.
 	alone bool
 }
 
@@ -82,7 +82,7 @@ func (s *Saver) pinAll(ctx context.Context) (*pinned, error) {
 func (s *Saver) tryPin(ctx context.Context) (*pinned, error) {
 	attempt, cancel := context.WithTimeout(ctx, attemptTimeout)
 	defer cancel()
-	// Users and roles that were changed before the save are in the file.
+	// The barrier ensures that the file includes all earlier changes to users and roles.
 	if err := s.cfg.Cluster.Barrier(attempt); err != nil {
 		return nil, fmt.Errorf("get the latest members, users and roles: %w", err)
 	}
@@ -100,7 +100,7 @@ func (s *Saver) tryPin(ctx context.Context) (*pinned, error) {
 	}
 	p.sources = make([]source, len(live))
 	open := errgroup.Group{}
-	open.SetLimit(opening)
+	open.SetLimit(maxConcurrentPins)
 	for i, d := range live {
 		open.Go(func() (err error) {
 			p.sources[i], err = s.open(ctx, attempt, d, p.wants[i])
@@ -117,7 +117,8 @@ func (s *Saver) tryPin(ctx context.Context) (*pinned, error) {
 	return p, nil
 }
 
-// resolve asks all owners; the answers are in the order of the descriptors.
+// resolve asks each shard's owner which Raft index covers rev. The results are in the order of
+// live.
 func (s *Saver) resolve(ctx context.Context, rev int64, live []*kvdpb.Descriptor) ([]want, error) {
 	ids := make([]uint64, len(live))
 	for i, d := range live {
@@ -143,8 +144,8 @@ func (s *Saver) resolve(ctx context.Context, rev int64, live []*kvdpb.Descriptor
 	return wants, nil
 }
 
-// open pins a replica of a shard, here if there is one. The source lives as long
-// as ctx; attempt bounds the call.
+// open pins a replica of a shard, preferring the local one. ctx limits the lifetime of the source,
+// and attempt limits only this call.
 func (s *Saver) open(ctx, attempt context.Context, d *kvdpb.Descriptor, w want) (source, error) {
 	src, err := s.openLocal(attempt, w)
 	if err == nil {
@@ -164,14 +165,13 @@ func (s *Saver) open(ctx, attempt context.Context, d *kvdpb.Descriptor, w want) 
 	return nil, fmt.Errorf("pin shard %d: %w", d.Shard, errors.Join(errs...))
 }
 
-// openBounded is openRemote with a bound for the call apart from the life of the
-// source.
+// openBounded is like openRemote, but attempt limits the call and ctx the lifetime of the source.
 func (s *Saver) openBounded(ctx, attempt context.Context, member uint64, w want, start []byte) (source, error) {
 	life, cancel := context.WithCancel(ctx)
 	stop := context.AfterFunc(attempt, cancel)
 	src, err := s.openRemote(life, member, w, start)
 	if !stop() && err == nil {
-		// The bound ended the stream just when it was open.
+		// The attempt ended just as the stream opened, which canceled the stream.
 		src.close()
 		err = attempt.Err()
 	}
@@ -179,22 +179,22 @@ func (s *Saver) openBounded(ctx, attempt context.Context, member uint64, w want,
 		cancel()
 		return nil, err
 	}
-	return &cancelled{src, cancel}, nil
+	return &cancelingSource{src, cancel}, nil
 }
 
-// cancelled is a source with a context of its own.
-type cancelled struct {
+// cancelingSource is a source that cancels its context when it is closed.
+type cancelingSource struct {
 	source
 	cancel context.CancelFunc
 }
 
-func (c *cancelled) close() {
+func (c *cancelingSource) close() {
 	c.source.close()
 	c.cancel()
 }
 
-// check makes sure that the sources hold every user key, each once, with all that
-// the revision needs.
+// check verifies that the sources cover the key space without gaps or overlaps, and that none is
+// compacted beyond the snapshot's revision.
 func (p *pinned) check() error {
 	order := make([]int, len(p.sources))
 	for i := range order {

@@ -11,17 +11,17 @@ import (
 	"github.com/kvd-io/kvd/internal/durable"
 )
 
-// replaced is a data directory that a restore is replacing. It is kept next to the new one until
+// replacedDir is a data directory that a restore is replacing. It is kept next to the new one until
 // that is complete.
-type replaced struct {
+type replacedDir struct {
 	path, aside string
 	dir         *datadir.Dir
 }
 
 // setAside moves an existing directory out of the way, and returns nil if there is none. It also
 // finishes the cleanup of an interrupted earlier run.
-func setAside(path string, discardTenants bool) (*replaced, error) {
-	r := &replaced{path: path, aside: filepath.Clean(path) + ".replaced"}
+func setAside(path string, discardTenants bool) (*replacedDir, error) {
+	r := &replacedDir{path: path, aside: filepath.Clean(path) + ".replaced"}
 	for _, dir := range []string{r.path, r.aside} {
 		tenants, err := os.ReadDir(filepath.Join(dir, datadir.TenantsName))
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -55,7 +55,7 @@ func setAside(path string, discardTenants bool) (*replaced, error) {
 }
 
 // settle removes the old directory after a successful restore, and otherwise puts it back.
-func (r *replaced) settle(failure error) error {
+func (r *replacedDir) settle(failure error) error {
 	if r == nil {
 		return failure
 	}
@@ -77,7 +77,7 @@ func (r *replaced) settle(failure error) error {
 	return failure
 }
 
-func (r *replaced) rename(from, to string) error {
+func (r *replacedDir) rename(from, to string) error {
 	if err := os.Rename(from, to); err != nil {
 		return err
 	}

@@ -11,7 +11,7 @@ import (
 	"github.com/kvd-io/kvd/backup/etcdfile"
 )
 
-func TestRestoreReplaces(t *testing.T) {
+func TestRestoreReplacesExistingDirectory(t *testing.T) {
 	cfg := restoreConfig(t, snapshotFile(t, 20, &etcdfile.Contents{}, nil), "m1")
 	former := func() *datadir.Dir {
 		d, err := datadir.Open(cfg.DataDir)
@@ -36,7 +36,7 @@ func TestRestoreReplaces(t *testing.T) {
 	require.DirExists(t, tenant)
 	cfg.DiscardTenants = true
 
-	// Whatever fails, the member has its data.
+	// A failed restore leaves the member's data in place.
 	file := cfg.File
 	cfg.File = broken(t)
 	_, err = Restore(t.Context(), cfg)
@@ -46,7 +46,7 @@ func TestRestoreReplaces(t *testing.T) {
 	require.EqualValues(t, 7, stamp.ClusterID)
 	cfg.File = file
 
-	// An earlier run ended after it had set the directory aside.
+	// Simulate an earlier restore that crashed after renaming the old directory.
 	require.NoError(t, os.Rename(cfg.DataDir, cfg.DataDir+".replaced"))
 	for range 2 {
 		done, err := Restore(t.Context(), cfg)

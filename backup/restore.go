@@ -19,15 +19,15 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// RestoreConfig says what to restore, and into what. Fields are etcd's flags.
+// RestoreConfig holds the parameters of Restore. Most fields correspond to etcdutl's flags.
 type RestoreConfig struct {
 	// File is the snapshot, written by kvd or etcd.
 	File string
 	Name string
 	// DataDir must not exist, or be empty; WALDir, if given, must not exist.
 	DataDir, WALDir string
-	// Replace lets DataDir hold the data of a member that does not run. It is removed once the
-	// snapshot is restored, and stays if that fails.
+	// Replace allows DataDir to hold the data of a stopped member. That data is removed after a
+	// successful restore, and kept if the restore fails.
 	Replace bool
 	// DiscardTenants lets Replace remove a directory that holds tenants.
 	DiscardTenants      bool
@@ -35,17 +35,17 @@ type RestoreConfig struct {
 	InitialClusterToken string
 	PeerURLs            []string
 	SkipHashCheck       bool
-	// BumpRevision and MarkCompacted are given both or neither: the new cluster's
-	// revision is that much higher, and everything before it is compacted, so that
-	// clients which had seen later revisions notice.
+	// BumpRevision and MarkCompacted must be set together. They raise the new cluster's revision by
+	// BumpRevision and compact all earlier revisions, so that clients which had seen revisions
+	// newer than the snapshot notice the restore.
 	BumpRevision  uint64
 	MarkCompacted bool
-	// ShardBytes is about how large shards begin; 0 means DefaultShardBytes.
+	// ShardBytes is the approximate initial size of a shard. 0 means DefaultShardBytes.
 	ShardBytes int64
 	Logger     *zap.Logger
 }
 
-// Restored tells what a restore made.
+// Restored describes the result of a restore.
 type Restored struct {
 	ClusterID, MemberID uint64
 	Revision, Compacted int64
@@ -54,26 +54,22 @@ type Restored struct {
 	Leases              int
 }
 
-// Restore makes the data directory of one member out of a snapshot file. Run with
-// the same file and flags for each member, it makes a cluster that begins with
-// the state of the file, under ids of its own.
+// Restore creates one member's data directory from a snapshot file. Running it for each member,
+// with the same file and flags, creates a cluster with the file's state and new IDs.
 //
-//  1. The file is read as a whole and checked, without a byte being written.
-//  2. Where to cut the key space, and the new ids, follow from file and flags
-//     alone. Members and shards are the same on all members; so are, of one shard, all
-//     replicas' stores: applied index 0, and records that are a function
-//     of descriptor and revision. Such a group begins like one that was split
-//     off: its first entry fails on a replica that has no such store.
-//  3. The stores of this member's replicas are built in place, under a mark that
-//     keeps kvd from starting on them. The directory's stamp is written last: with
-//     it the directory is a member's, without it kvd refuses it, and the next
-//     restore clears it away. A directory that has a stamp, or anything that
-//     no restore left there, is never touched.
+//  1. The whole file is read and validated before anything is written.
+//  2. The shard boundaries and the new IDs are derived from the file and the flags alone, so all
+//     members agree on them. All replicas of a shard get identical stores, with applied index 0
+//     and records that depend only on the descriptor and the revision. The Raft group starts as
+//     after a split: its first entry fails on a replica that lacks such a store.
+//  3. This member's stores are built in place, while a marker prevents kvd from starting on them.
+//     The directory's stamp is written last. Without the stamp, kvd rejects the directory and the
+//     next restore clears it. Unless Replace is set, a directory that has a stamp, or files that
+//     no restore created, is never modified.
 //
-// Revisions, versions, leases, users and roles are those of the file; members, ids
-// and alarms are not. The time of leases begins anew when the cluster begins, as
-// after a restart of etcd. Memory is bounded, whatever the file's size, but for
-// some 200 bytes a lease.
+// Revisions, versions, leases, users and roles come from the file; members, IDs and alarms do not.
+// Lease countdowns restart when the cluster starts, as after a restart of etcd. Memory use does not
+// depend on the file's size, except for about 200 bytes per lease.
 func Restore(ctx context.Context, cfg RestoreConfig) (*Restored, error) {
 	cfg.Logger = cmp.Or(cfg.Logger, zap.NewNop())
 	cfg.ShardBytes = cmp.Or(cfg.ShardBytes, DefaultShardBytes)
@@ -94,7 +90,7 @@ func Restore(ctx context.Context, cfg RestoreConfig) (*Restored, error) {
 		return nil, err
 	}
 	me := c.Member(cfg.Name)
-	var former *replaced
+	var former *replacedDir
 	if cfg.Replace {
 		if former, err = setAside(cfg.DataDir, cfg.DiscardTenants); err != nil {
 			return nil, err
@@ -107,8 +103,9 @@ func Restore(ctx context.Context, cfg RestoreConfig) (*Restored, error) {
 	return s.restored(c, me.Id), nil
 }
 
-// RestoreSeat is Restore for a founder of a tenant, whose directory exists and is of no use before
-// this has returned. Of cfg it takes File, DataDir, SkipHashCheck, BumpRevision and Logger.
+// RestoreSeat is Restore for an initial member of a tenant. The data directory must exist, and must
+// not be used until RestoreSeat returns. It uses the fields File, DataDir, SkipHashCheck,
+// BumpRevision and Logger of cfg.
 func RestoreSeat(ctx context.Context, cfg RestoreConfig, tenant *kvdpb.Tenant, member uint64) (*Restored, error) {
 	cfg.ShardBytes = firstShardBytes
 	r, err := etcdfile.Open(cfg.File)
@@ -133,7 +130,7 @@ func RestoreSeat(ctx context.Context, cfg RestoreConfig, tenant *kvdpb.Tenant, m
 	return s.restored(c, member), nil
 }
 
-// survey checks the file, and finds out what is to be made of it.
+// survey validates the file and determines the new cluster's revision and shard boundaries.
 func (c *RestoreConfig) survey(ctx context.Context, r *etcdfile.Reader) (*survey, error) {
 	verified := make(chan error, 1)
 	if c.SkipHashCheck {
@@ -141,7 +138,7 @@ func (c *RestoreConfig) survey(ctx context.Context, r *etcdfile.Reader) (*survey
 	} else {
 		go func() { verified <- r.VerifySum(ctx) }()
 	}
-	s, err := look(ctx, r, c.ShardBytes)
+	s, err := surveyFile(ctx, r, c.ShardBytes)
 	// A wrong checksum explains any other error.
 	if err := cmp.Or(<-verified, err); err != nil {
 		return nil, fmt.Errorf("%s: %w", c.File, err)
@@ -196,14 +193,14 @@ func (c *RestoreConfig) check() error {
 	return errors.Join(errs...)
 }
 
-// cluster says how the new cluster begins: a function of file and flags, but for
-// the secret of simple tokens, of which the first member's counts.
+// cluster returns the new cluster's bootstrap state. It depends only on the file and the flags,
+// except for the random secret for simple tokens: the cluster uses the first member's secret.
 func (c *RestoreConfig) cluster(ctx context.Context, r *etcdfile.Reader, s *survey) (*clusterstate.Cluster, error) {
 	sum, err := r.Sum(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", c.File, err)
 	}
-	// The same members and token with another file are another cluster.
+	// Include the checksum, so that restoring a different file gives a different cluster ID.
 	token := fmt.Sprintf("%s\x00restored %x %d", c.InitialClusterToken, sum, c.BumpRevision)
 	if c.ShardBytes == DefaultShardBytes && s.bytes > firstShardBytes {
 		// With the same flags, an earlier release chooses other shards. Its members must not join.
@@ -216,7 +213,7 @@ func (c *RestoreConfig) cluster(ctx context.Context, r *etcdfile.Reader, s *surv
 	return cluster, c.begin(cluster, s)
 }
 
-// begin has a cluster begin with what the file holds.
+// begin copies the file's revisions, users and roles into a cluster's bootstrap state.
 func (c *RestoreConfig) begin(cluster *clusterstate.Cluster, s *survey) (err error) {
 	init := cluster.Init
 	for _, d := range init.Shards {
@@ -229,10 +226,10 @@ func (c *RestoreConfig) begin(cluster *clusterstate.Cluster, s *survey) (err err
 	return nil
 }
 
-// AuthState makes kvd's state of the users and roles of a snapshot file.
+// AuthState converts a snapshot file's users and roles to kvd's auth state.
 func AuthState(a *etcdfile.Auth) (*kvdpb.AuthState, error) { return authOf(a) }
 
-// authOf makes kvd's state of users and roles.
+// authOf implements AuthState. If authentication is enabled, it generates a new token secret.
 func authOf(a *etcdfile.Auth) (*kvdpb.AuthState, error) {
 	p := &kvdpb.AuthState{Enabled: a.Enabled, Revision: max(a.Revision, 1)}
 	if a.Enabled {
@@ -263,7 +260,7 @@ func authOf(a *etcdfile.Auth) (*kvdpb.AuthState, error) {
 	return p, nil
 }
 
-// AuthContents is the other way: users and roles as a snapshot file keeps them.
+// AuthContents converts kvd's auth state to a snapshot file's form. It is the inverse of AuthState.
 func AuthContents(s *authstate.State) etcdfile.Auth {
 	return etcdfile.Auth{Enabled: s.Enabled(), Revision: s.Revision(), Users: usersOf(s), Roles: rolesOf(s)}
 }

@@ -71,7 +71,7 @@ func restoreConfig(t *testing.T, file, name string) RestoreConfig {
 	}
 }
 
-// historyOf adds up what a data directory holds, and the hashes of its shards.
+// historyOf returns the hash of all history in a data directory, and the hash of each shard.
 func historyOf(t *testing.T, dir string) (history uint32, shards map[uint64]uint32) {
 	t.Helper()
 	birth, err := ReadBirth(dir)
@@ -104,8 +104,7 @@ func historyOf(t *testing.T, dir string) (history uint32, shards map[uint64]uint
 	return history, shards
 }
 
-// Every member restores the same shards with the same contents, whatever each of
-// them is cut into.
+// Every member restores the same shards with the same contents.
 func TestRestoreIsTheSameOnAllMembers(t *testing.T) {
 	file := snapshotFile(t, 600, &etcdfile.Contents{}, nil)
 	var want map[uint64]uint32
@@ -129,7 +128,7 @@ func TestRestoreIsTheSameOnAllMembers(t *testing.T) {
 		require.EqualValues(t, done.MemberID, d.Stamp().MemberID)
 		require.NoError(t, d.Close())
 	}
-	// Cut in another way it is the same history, and another file is another cluster.
+	// A different shard size gives the same history. A different file gives a different cluster.
 	cfg := restoreConfig(t, file, "m1")
 	cfg.ShardBytes = 1 << 30
 	one, err := Restore(t.Context(), cfg)
@@ -157,7 +156,7 @@ func TestRestoreBumpsTheRevision(t *testing.T) {
 	require.Equal(t, done.Revision, birth.Cluster.Init.CompactRevision)
 }
 
-func TestRestoreRefusals(t *testing.T) {
+func TestRestoreRejectsInvalidInput(t *testing.T) {
 	good := snapshotFile(t, 20, &etcdfile.Contents{}, nil)
 	whole, err := os.ReadFile(good)
 	require.NoError(t, err)
@@ -212,7 +211,7 @@ func twice(t *testing.T) string {
 // TestRestoreOfRepeatedChanges: a revision may delete a key, put it again, and delete that.
 func TestRestoreOfRepeatedChanges(t *testing.T) {
 	for name, tc := range map[string]struct {
-		// changes of the key a are deletions where they are 'd'.
+		// changes has one letter for each change to the key: 'd' for a delete, 'p' for a put.
 		changes string
 		level   version.Level
 	}{"replaced": {"dp", version.Level0}, "ended": {"dpd", version.Level1}} {
@@ -275,8 +274,8 @@ func broken(t *testing.T) string {
 	})
 }
 
-// An interrupted restore is not taken for a member's directory, and the next one
-// takes its place; a good one is never overwritten.
+// The directory of an interrupted restore is not accepted as a data directory, and the next restore
+// replaces it. A completed restore is never overwritten.
 func TestInterruptedRestore(t *testing.T) {
 	file := snapshotFile(t, 300, &etcdfile.Contents{}, nil)
 	cfg := restoreConfig(t, file, "m1")
@@ -300,8 +299,8 @@ func TestInterruptedRestore(t *testing.T) {
 	require.Equal(t, before, after)
 }
 
-// A restore that is told to stop leaves nothing that a member starts on.
-func TestRestoreStopsInTheMiddle(t *testing.T) {
+// A canceled restore leaves no directory that a member could start from.
+func TestCanceledRestoreLeavesNoUsableDirectory(t *testing.T) {
 	file := snapshotFile(t, 5000, &etcdfile.Contents{}, nil)
 	for _, after := range []int64{1, 3, 9, 20} {
 		cfg := restoreConfig(t, file, "m1")
@@ -318,7 +317,7 @@ func TestRestoreStopsInTheMiddle(t *testing.T) {
 	}
 }
 
-// countedContext ends when it was looked at a number of times.
+// countedContext reports cancellation after it has been checked limit times.
 type countedContext struct {
 	context.Context
 	limit int64
@@ -332,7 +331,7 @@ func (c *countedContext) Err() error {
 	return nil
 }
 
-func TestSamplerCutsEvenly(t *testing.T) {
+func TestSamplerChoosesEvenSplits(t *testing.T) {
 	s := sampler{step: 10}
 	for i := range 10000 {
 		s.add(fmt.Appendf(nil, "%04d", (i*7919)%10000), 10)

@@ -11,19 +11,19 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
-// item is one row of a shard on its way into a file. Its bytes are valid until
-// the next one.
+// item is one key version to be written to a snapshot file. Its bytes are valid until the next item
+// is read.
 type item struct {
 	// key is the encoded key, rev its revision.
 	key []byte
 	rev etcdfile.Revision
-	// lease is what the version attaches its key to; 0 for none.
+	// lease is the ID of the version's lease, or 0 for none.
 	lease int64
-	// row and value are what the file holds.
+	// row and value are the encoded revision and KeyValue, as stored in the file.
 	row, value []byte
 }
 
-// set makes the item of a version; ok is false for a key that is no client's.
+// set fills the item from a version. ok is false if the key is not a user key.
 func (it *item) set(v *mvcc.Version) (ok bool) {
 	user, ok := keyspace.UserKey(v.Key)
 	if !ok {
@@ -50,7 +50,7 @@ func appendItem(dst []byte, it *item) []byte {
 
 var errBadRows = errors.New("backup: rows of another member are malformed")
 
-// takeItem takes an item off the front of a chunk's rows. It aliases them.
+// takeItem decodes the first item of a chunk's rows and returns the rest. The item aliases b.
 func takeItem(b []byte, it *item) (rest []byte, err error) {
 	k, n := binary.Uvarint(b)
 	if n <= 0 {
@@ -79,15 +79,16 @@ func takeItem(b []byte, it *item) (rest []byte, err error) {
 // that a replacement source repeats.
 type filter struct {
 	compact, upto int64
-	// key, rev and sub are of the last row; base: the key's version at compact was seen.
+	// key, rev and sub identify the previous row. base is set once the key's version at the
+	// compaction revision has been seen.
 	key      []byte
 	rev, sub int64
 	base     bool
-	// newest: the row that was taken is the newest one of its key.
+	// newest is set if the last row was the newest version of its key.
 	newest bool
 }
 
-// take reports whether the row belongs into the file.
+// take reports whether the row belongs in the file.
 func (f *filter) take(it *item) (bool, error) {
 	if it.rev.Main > f.upto {
 		return false, fmt.Errorf("backup: row of revision %d in a save of revision %d", it.rev.Main, f.upto)
@@ -99,7 +100,7 @@ func (f *filter) take(it *item) (bool, error) {
 	case c > 0:
 		f.key, f.base, f.newest = append(f.key[:0], it.key...), false, true
 	case it.rev.Main > f.rev || (it.rev.Main == f.rev && it.rev.Sub >= f.sub):
-		// It was taken before the source was lost.
+		// A duplicate: the previous source delivered this row before it failed.
 		return false, nil
 	}
 	f.rev, f.sub = it.rev.Main, it.rev.Sub

@@ -16,18 +16,18 @@ import (
 )
 
 const (
-	// chunkBytes is about how much one message carries.
+	// chunkBytes is the approximate size of one message.
 	chunkBytes = 256 << 10
 	// chunkLeases is how many leases one message carries.
 	chunkLeases = 4096
-	// maxServed bounds the replicas that other members hold pinned here.
-	maxServed = 4096
+	// maxServedPins limits how many pins other members can hold on this member's replicas.
+	maxServedPins = 4096
 )
 
-// Register registers the service by which other members read the replicas here.
-// It belongs on the peer port.
+// Register registers the service through which other members read this member's replicas. It must
+// be served only on the peer port.
 func (s *Saver) Register(r grpc.ServiceRegistrar) {
-	kvdpb.RegisterBackupServer(r, &rowServer{saver: s, slots: make(chan struct{}, maxServed)})
+	kvdpb.RegisterBackupServer(r, &rowServer{saver: s, slots: make(chan struct{}, maxServedPins)})
 }
 
 type rowServer struct {
@@ -69,7 +69,7 @@ func sendAll(ctx context.Context, src source, start []byte, compact int64, send 
 			return nil
 		}
 		err := send(&kvdpb.RowsChunk{Leases: leases, Rows: buf})
-		// gRPC may still hold what was sent.
+		// Allocate a new buffer, because gRPC may still reference the one that was sent.
 		buf, leases = make([]byte, 0, chunkBytes+chunkBytes/4), nil
 		return err
 	}

@@ -10,23 +10,22 @@ import (
 	"github.com/kvd-io/kvd/backup/etcdfile"
 )
 
-// survey is what is known of a snapshot file once every row of it was looked at.
+// survey summarizes a full scan of a snapshot file.
 type survey struct {
 	*etcdfile.Contents
-	// revision is the current one of the store that was saved.
+	// revision is the current revision of the saved store.
 	revision int64
-	// bytes adds up keys and values.
+	// bytes is the total size of all keys and values.
 	bytes int64
 	// leases counts the leases of the file.
 	leases int
-	// ended are the puts that their own revisions end by a deletion, few if any.
+	// ended holds the puts whose keys are deleted again in the same revision. These are rare.
 	ended map[change]bool
-	// splits are the keys at which the shards of the new cluster begin, but for
-	// the first.
+	// splits are the start keys of the new cluster's shards, except the first shard.
 	splits [][]byte
 }
 
-// change names what a revision did to a key.
+// change identifies a write by its revision and key.
 type change struct {
 	rev int64
 	key string
@@ -42,22 +41,22 @@ const (
 	// maxShards bounds the shards of a restored cluster; more data makes them
 	// larger.
 	maxShards = 512
-	// samples is about how many keys are kept to find out where to cut; sampleKey
-	// bounds what is kept of each.
+	// samples is the approximate number of keys sampled to choose shard boundaries. Each sampled
+	// key is truncated to sampleKey bytes.
 	samples   = 32 << 10
 	sampleKey = 256
 )
 
-// look reads the whole file, checks that it can be restored, and decides where to
-// cut. It depends on nothing but the file and shardBytes.
-func look(ctx context.Context, r *etcdfile.Reader, shardBytes int64) (*survey, error) {
+// surveyFile reads the whole file, checks that it can be restored, and chooses the shard
+// boundaries. The result depends only on the file and shardBytes.
+func surveyFile(ctx context.Context, r *etcdfile.Reader, shardBytes int64) (*survey, error) {
 	c, err := r.Contents(ctx)
 	if err != nil {
 		return nil, err
 	}
 	s := &survey{Contents: c, ended: map[change]bool{}}
 	cut := sampler{step: max(r.Size()/samples, 1)}
-	puts := putsOfRevision{}
+	puts := revisionPuts{}
 	err = r.Rows(ctx, func(rev etcdfile.Revision, kv *etcdfile.KeyValue) error {
 		s.revision = rev.Main
 		if len(kv.Key) == 0 {
@@ -84,7 +83,7 @@ func look(ctx context.Context, r *etcdfile.Reader, shardBytes int64) (*survey, e
 	}); err != nil {
 		return nil, err
 	}
-	// A store whose last writes were all compacted away is at its compaction.
+	// If compaction removed the newest rows, the current revision is the compaction revision.
 	s.revision = max(s.revision, s.CompactRevision, 1)
 	if s.revision > math.MaxInt64/4 {
 		return nil, fmt.Errorf("%w: revision %d", etcdfile.ErrCorrupt, s.revision)
@@ -94,23 +93,23 @@ func look(ctx context.Context, r *etcdfile.Reader, shardBytes int64) (*survey, e
 	return s, nil
 }
 
-// putsOfRevision knows the keys that the present revision puts. Revisions come in order.
-type putsOfRevision struct {
+// revisionPuts tracks the keys that the current revision puts. Revisions must arrive in order.
+type revisionPuts struct {
 	rev int64
-	// one is the first key; most revisions put no more, and need no set.
+	// one is the revision's first key. Most revisions put only one key, and need no set.
 	one  []byte
 	any  bool
 	more *etcdfile.KeySet
 }
 
-func (p *putsOfRevision) at(rev int64) {
+func (p *revisionPuts) at(rev int64) {
 	if rev != p.rev {
 		p.rev, p.any, p.more = rev, false, nil
 	}
 }
 
-// add tells whether the key is new in its revision.
-func (p *putsOfRevision) add(rev int64, key []byte) bool {
+// add records a put, and reports whether it is the first put of the key in this revision.
+func (p *revisionPuts) add(rev int64, key []byte) bool {
 	p.at(rev)
 	switch {
 	case !p.any:
@@ -123,7 +122,7 @@ func (p *putsOfRevision) add(rev int64, key []byte) bool {
 	return p.more.Add(key)
 }
 
-func (p *putsOfRevision) has(rev int64, key []byte) bool {
+func (p *revisionPuts) has(rev int64, key []byte) bool {
 	p.at(rev)
 	if p.more != nil {
 		return p.more.Has(key)
@@ -131,8 +130,8 @@ func (p *putsOfRevision) has(rev int64, key []byte) bool {
 	return p.any && bytes.Equal(p.one, key)
 }
 
-// sampler keeps a key for about every step bytes, with its share of them, so that
-// quantiles can be told in bounded memory.
+// sampler samples one key for about every step bytes, weighted by the bytes since the previous
+// sample, to estimate quantiles in bounded memory.
 type sampler struct {
 	step, left int64
 	kept       []sample
@@ -146,14 +145,13 @@ type sample struct {
 func (s *sampler) add(key []byte, n int64) {
 	s.left += n
 	if s.left >= s.step {
-		// The beginning of a key is as good a place to cut.
+		// A key's prefix works as a shard boundary too, and takes less memory.
 		s.kept = append(s.kept, sample{bytes.Clone(key[:min(len(key), sampleKey)]), s.left})
 		s.left = 0
 	}
 }
 
-// splits returns at most n-1 keys that cut what was seen into parts of about the
-// same size.
+// splits returns at most n-1 keys that divide the sampled data into parts of similar size.
 func (s *sampler) splits(n int) [][]byte {
 	slices.SortFunc(s.kept, func(a, b sample) int { return bytes.Compare(a.key, b.key) })
 	total := int64(0)

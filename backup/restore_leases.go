@@ -12,7 +12,7 @@ import (
 	"github.com/kvd-io/kvd/shard/shardstate"
 )
 
-// restoredLease is a lease on its way from a file into a store.
+// restoredLease is a lease that was read from the snapshot file and will be written to a store.
 type restoredLease struct {
 	// ttl and remaining are in seconds.
 	ttl, remaining int64
@@ -23,7 +23,7 @@ type restoredLease struct {
 
 // attach notes a shard in which a key was attached.
 func (l *restoredLease) attach(shard int) {
-	// There are at most maxShards.
+	// The index fits, because there are at most maxShards shards.
 	n := uint16(shard)
 	if i, found := slices.BinarySearch(l.shards, n); !found {
 		l.shards = slices.Insert(l.shards, i, n)
@@ -39,10 +39,9 @@ func (b *builder) readLeases(ctx context.Context) error {
 	})
 }
 
-// writeLeases brings the records of leases to the stores that hold their keys, and
-// the stores' lease indexes in order, once all rows are there. A record is a
-// function of the file and of where the shards were cut, so that it is the same
-// on all members.
+// writeLeases writes each lease's record to its home shard, and removes unknown leases from the
+// stores' lease indexes. It must run after all rows are imported. A record depends only on the file
+// and the shard boundaries, so it is the same on all members.
 func (b *builder) writeLeases(ctx context.Context, imports []*mvcc.Import) error {
 	shards := b.cluster.Init.Shards
 	for _, id := range slices.Sorted(maps.Keys(b.leases)) {
