@@ -12,12 +12,13 @@ import (
 	"github.com/kvd-io/kvd/backup/archive/store"
 )
 
-// Catalog lists the files of one line.
+// Catalog lists the files of one timeline.
 type Catalog struct {
 	Line Line
-	// Logs are in the order of revisions, those that reach further first where they begin alike.
+	// Logs are sorted by first revision. Among files with the same first revision, those that cover
+	// more revisions come first.
 	Logs []Log
-	// Bases are in the order of revisions.
+	// Bases are the full snapshots, sorted by revision.
 	Bases []Base
 }
 
@@ -31,8 +32,8 @@ func (e *GapError) Error() string {
 	return fmt.Sprintf("revisions %d to %d are missing in the backup", e.From, e.To)
 }
 
-// Lines lists what there is, one catalog for each line, by cluster and number. What has other names
-// is left out.
+// Lines returns one catalog for each timeline in the store, sorted by cluster and timeline number.
+// It ignores files that are not part of a backup.
 func Lines(ctx context.Context, s store.Store) ([]*Catalog, error) { return list(ctx, s, "") }
 
 // LinesOf is Lines for one cluster.
@@ -121,7 +122,7 @@ func (c *Catalog) sort() {
 	})
 }
 
-// Chain chooses files that have all revisions from one to another, as few as there can be.
+// Chain returns the fewest log files that cover the revisions [from, to], or a GapError.
 func (c *Catalog) Chain(from, to int64) ([]Log, error) {
 	var chain []Log
 	next, i := from, 0
@@ -144,7 +145,8 @@ func (c *Catalog) Chain(from, to int64) ([]Log, error) {
 	return chain, nil
 }
 
-// Reach returns the last revision that the log reaches from from without a gap, or from - 1.
+// Reach returns the highest revision R for which the log covers [from, R] without a gap. It returns
+// from - 1 if the log does not contain revision from.
 func (c *Catalog) Reach(from int64) int64 {
 	next := from
 	for _, l := range c.Logs {
@@ -204,7 +206,7 @@ func (c *Catalog) Gap() *GapError {
 	return nil
 }
 
-// Latest is the last moment that any file tells of.
+// Latest returns the latest time that any file covers.
 func (c *Catalog) Latest() (latest time.Time) {
 	for _, l := range c.Logs {
 		if l.Time.After(latest) {

@@ -13,26 +13,26 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// Place is a backup that is read.
+// Place is a backup location to read from, with the keys that decrypt its files.
 type Place struct {
 	store.Store
-	// Keys open what is encrypted; nil for none.
+	// Keys decrypt encrypted files. It is nil if no private key was given.
 	Keys *seal.Identities
 }
 
 // listener receives a history in revision order. Its arguments are valid only during the call.
 type listener struct {
-	// row takes a version of a key, with the place that it has in etcd's files.
+	// row receives a version of a key, with its revision and sub-revision.
 	row func(etcdfile.Revision, *etcdfile.KeyValue) error
-	// frame takes every frame, after its changes; it may be nil.
+	// frame receives every frame, after row has received the frame's changes. It may be nil.
 	frame func(Log, *kvdpb.ArchiveFrame) error
-	// reached, which may be nil, is called with some revisions up to which exactly all changes were
-	// delivered.
+	// reached is called from time to time with a revision, when all changes up to that revision and
+	// no later ones have been delivered. It may be nil.
 	reached func(revision int64)
 }
 
-// blame turns an error that says that a file is corrupt or missing into a FileError.
-func blame(name string, err error) error {
+// asFileError turns an error that says that a file is corrupt or missing into a FileError.
+func asFileError(name string, err error) error {
 	if errors.Is(err, ErrDamaged) || errors.Is(err, store.ErrMissing) {
 		return &FileError{name, err}
 	}
@@ -45,7 +45,7 @@ func openBase(ctx context.Context, from Place, line Line, b Base, dir string) (*
 	name := line.Prefix() + b.Name()
 	content, err := from.Get(ctx, name)
 	if err != nil {
-		return nil, blame(b.Name(), fmt.Errorf("read %s: %w", name, err))
+		return nil, asFileError(b.Name(), fmt.Errorf("read %s: %w", name, err))
 	}
 	defer func() { _ = content.Close() }() // it was only read
 	damaged := func(err error) error {
@@ -93,7 +93,7 @@ func readLog(ctx context.Context, from Place, line Line, l Log, fn func(*kvdpb.A
 		return nil // the writer has replaced its heartbeat file; if it was a state file, the next file names it
 	}
 	if err != nil {
-		return blame(l.Name(), fmt.Errorf("read %s: %w", name, err))
+		return asFileError(l.Name(), fmt.Errorf("read %s: %w", name, err))
 	}
 	defer func() { _ = content.Close() }() // it was only read
 	r, err := NewReader(content, name, from.Keys)
@@ -105,13 +105,13 @@ func readLog(ctx context.Context, from Place, line Line, l Log, fn func(*kvdpb.A
 		switch {
 		case errors.Is(err, io.EOF):
 			if r.last != l.To {
-				return blame(l.Name(), r.damaged("it ends at revision %d", r.last))
+				return asFileError(l.Name(), r.damaged("it ends at revision %d", r.last))
 			}
 			return nil
 		case err != nil:
-			return blame(l.Name(), err)
+			return asFileError(l.Name(), err)
 		case first && (f.GetHead().From != l.From || f.GetHead().ClusterId != line.Cluster):
-			return blame(l.Name(), r.damaged("it begins at revision %d of cluster %016x", f.GetHead().From, f.GetHead().ClusterId))
+			return asFileError(l.Name(), r.damaged("it begins at revision %d of cluster %016x", f.GetHead().From, f.GetHead().ClusterId))
 		case ctx.Err() != nil:
 			return ctx.Err()
 		}
@@ -123,7 +123,7 @@ func readLog(ctx context.Context, from Place, line Line, l Log, fn func(*kvdpb.A
 
 // follow passes the changes in (after, to] from a chain of files to a listener.
 func follow(ctx context.Context, from Place, line Line, chain []Log, after, to int64, tell listener) error {
-	f := &following{after: after, to: to, tell: tell}
+	f := &logFollower{after: after, to: to, tell: tell}
 	for _, l := range chain {
 		f.log = l
 		if err := readLog(ctx, from, line, l, f.frame); err != nil {
@@ -134,8 +134,9 @@ func follow(ctx context.Context, from Place, line Line, chain []Log, after, to i
 	return nil
 }
 
-type following struct {
-	// Changes up to after were told by the base or an earlier file.
+type logFollower struct {
+	// Only changes in (after, to] are delivered. Earlier ones came from the base or a previous
+	// file.
 	after, to int64
 	tell      listener
 	rev       etcdfile.Revision
@@ -143,7 +144,7 @@ type following struct {
 	log Log
 }
 
-func (f *following) frame(frame *kvdpb.ArchiveFrame) error {
+func (f *logFollower) frame(frame *kvdpb.ArchiveFrame) error {
 	if end := frame.GetEnd(); end != nil && f.tell.reached != nil && end.To >= f.after && end.To <= f.to {
 		f.tell.reached(end.To)
 	}
@@ -161,7 +162,7 @@ func (f *following) frame(frame *kvdpb.ArchiveFrame) error {
 	return f.tell.frame(f.log, frame)
 }
 
-func (f *following) change(c *kvdpb.ArchiveChange) error {
+func (f *logFollower) change(c *kvdpb.ArchiveChange) error {
 	if c.Revision != f.rev.Main {
 		f.rev = etcdfile.Revision{Main: c.Revision}
 	} else {

@@ -15,14 +15,14 @@ const goneTTL = 5
 // leases tracks which leases exist and which have keys while a history is replayed.
 type leases struct {
 	known map[int64]*granted
-	// attached has the lease of each key that has one.
+	// attached maps each key that is attached to a lease to the lease's ID.
 	attached *etcdfile.KeyMap[int64]
 }
 
 type granted struct {
 	ttl int64
-	// ended: it had ended by the end of the file that was read last. Some of its keys may still be
-	// there at the revision that is restored.
+	// ended is set if the lease had expired or been revoked by the end of the last file read. Some
+	// of its keys may still exist at the restored revision.
 	ended bool
 }
 
@@ -69,7 +69,7 @@ func (l *leases) changedBy(c *kvdpb.ArchiveLeases) bool {
 	return c.All && count != len(c.Granted)
 }
 
-// each calls fn with those that there are, and those that keys need.
+// each calls fn for every live lease, and for every ended or unknown lease that still has keys.
 func (l *leases) each(fn func(etcdfile.Lease) error) error {
 	l.attached.Each(func(id int64) {
 		switch g := l.known[id]; {

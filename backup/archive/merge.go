@@ -14,9 +14,9 @@ import (
 )
 
 const (
-	// mergedBytes is about how large merged files are at most; they are made in memory.
+	// mergedBytes is the approximate maximum size of a merged file, which is built in memory.
 	mergedBytes = 32 << 20
-	// mergedSpan is how much time one has.
+	// mergedSpan is the period that one merged file covers.
 	mergedSpan = time.Hour
 )
 
@@ -48,8 +48,8 @@ func (c *Catalog) Mergeable(before time.Time) (groups [][]Log) {
 			continue
 		}
 		if n := len(group); n > 0 {
-			// A group also ends where the clock was set back, so that names keep telling the times
-			// inside.
+			// A group also ends where the clock was set back, so that names still bound the times
+			// within their files.
 			last := group[n-1]
 			if l.From != last.To+1 || l.Time.Before(last.Time) || !sameSpan(l, last) || size+l.Size > mergedBytes && !last.Empty() {
 				end()
@@ -73,7 +73,7 @@ func (l Log) contains(empty Log) bool {
 	return empty.Run != MergedRun && l.From <= empty.From && empty.To <= l.To && sameSpan(l, empty) && !empty.Time.After(l.Time)
 }
 
-// Merge writes one file that has what a group of Mergeable has: their parts, one behind the other.
+// Merge concatenates the files of a group from Mergeable into one new file.
 func Merge(ctx context.Context, s store.Store, line Line, group []Log, run uint32) (Log, error) {
 	out := mergedName(group, run)
 	var file bytes.Buffer
@@ -86,7 +86,7 @@ func Merge(ctx context.Context, s store.Store, line Line, group []Log, run uint3
 	if err := s.Put(ctx, line.Prefix()+out.Name(), &file, out.Size); err != nil {
 		return out, err
 	}
-	// The files that it replaces will be removed, so it is not enough that the storage took it.
+	// Read the merged file back and verify it, because the files that it replaces will be removed.
 	return out, copyLog(ctx, s, line, out, io.Discard)
 }
 
@@ -94,9 +94,9 @@ func copyLog(ctx context.Context, s store.Store, line Line, l Log, to io.Writer)
 	name := line.Prefix() + l.Name()
 	content, err := s.Get(ctx, name)
 	if err != nil {
-		return blame(l.Name(), fmt.Errorf("read %s: %w", name, err))
+		return asFileError(l.Name(), fmt.Errorf("read %s: %w", name, err))
 	}
-	return errors.Join(blame(l.Name(), copyParts(to, content, name)), content.Close())
+	return errors.Join(asFileError(l.Name(), copyParts(to, content, name)), content.Close())
 }
 
 // Covered lists the files whose changes are all in another file.

@@ -30,7 +30,7 @@ type model struct {
 	changes []*kvdpb.ArchiveChange
 	states  []map[string]*kvdpb.ArchiveChange
 	began   time.Time
-	// to is for whom it is encrypted; nil for everybody.
+	// to holds the public keys for which files are encrypted, or nil for no encryption.
 	to *seal.Recipients
 }
 
@@ -40,7 +40,7 @@ func newModel() *model {
 
 func (m *model) revision() int64 { return int64(len(m.states)) - 1 }
 
-// at is the time of a revision: there is one each second.
+// at returns the time of a revision. The model writes one revision per second.
 func (m *model) at(rev int64) time.Time { return m.began.Add(time.Duration(rev) * time.Second) }
 
 // write makes a revision that changes some keys.
@@ -188,7 +188,7 @@ func requireState(t *testing.T, m *model, rev int64, prefix, path string) {
 	require.Len(t, entries, 1, "nothing is left beside the file")
 }
 
-// requirePast reads the keys of a state in their order, twice.
+// requirePast checks that ReadPast lists the model's keys in order, and can list them twice.
 func requirePast(t *testing.T, m *model, w Wanted) {
 	t.Helper()
 	dir := t.TempDir()

@@ -9,23 +9,23 @@ import (
 	"time"
 )
 
-// Log is a file of the log, as its name tells.
+// Log describes a log file. All fields except Size are encoded in the file's name.
 type Log struct {
 	// From and To are the first and the last revision. From is To + 1 where there are no changes.
 	From, To int64
-	// Time is the last moment that it tells of.
+	// Time is the latest time that the file covers.
 	Time time.Time
 	Run  uint32
-	// Size is in bytes, as the storage tells it.
+	// Size is the file's size in bytes, as reported by the storage.
 	Size int64
 }
 
-// Base is a snapshot, as its name tells.
+// Base describes a full snapshot file. All fields except Size are encoded in the file's name.
 type Base struct {
 	Revision int64
 	Time     time.Time
 	Run      uint32
-	// Sealed: it is encrypted.
+	// Sealed is set if the file is encrypted.
 	Sealed bool
 	Size   int64
 }
@@ -41,7 +41,7 @@ var (
 	lineName = regexp.MustCompile(`^([0-9a-f]{16})-(\d{4})/`)
 )
 
-// Name is that of the file below its line.
+// Name returns the file's path relative to its timeline's directory.
 func (l Log) Name() string {
 	return fmt.Sprintf("%s%019d-%019d-%s-%08x.kvdlog", logDir, l.From, l.To, l.Time.UTC().Format(stamp), l.Run)
 }
@@ -49,7 +49,7 @@ func (l Log) Name() string {
 // Empty reports whether the file has no changes.
 func (l Log) Empty() bool { return l.From > l.To }
 
-// Name is that of the file below its line.
+// Name returns the file's path relative to its timeline's directory.
 func (b Base) Name() string {
 	name := fmt.Sprintf("%s%019d-%s-%08x.db", baseDir, b.Revision, b.Time.UTC().Format(stamp), b.Run)
 	if b.Sealed {
@@ -58,7 +58,7 @@ func (b Base) Name() string {
 	return name
 }
 
-// parseLog reads a name; ok is false for what is none.
+// parseLog parses the name of a log file. ok is false if the name is not valid.
 func parseLog(name string, size int64) (l Log, ok bool) {
 	m := logName.FindStringSubmatch(name)
 	if m == nil {
@@ -107,13 +107,13 @@ type Line struct {
 	Number  int
 }
 
-// Prefix is how the names of its files begin.
+// Prefix returns the timeline's directory, with a trailing slash.
 func (l Line) Prefix() string { return fmt.Sprintf("%016x-%04d/", l.Cluster, l.Number) }
 
-// String is how people name it.
+// String returns the timeline's name as shown to users.
 func (l Line) String() string { return strings.TrimSuffix(l.Prefix(), "/") }
 
-// parseLine reads where a name begins; ok is false for what is in no line.
+// parseLine parses the timeline directory at the start of a path. ok is false if there is none.
 func parseLine(name string) (l Line, ok bool) {
 	m := lineName.FindStringSubmatch(name)
 	if m == nil {

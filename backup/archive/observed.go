@@ -62,7 +62,7 @@ func (m Moment) compare(other Moment) int {
 	return cmp.Or(cmp.Compare(m.Revision, other.Revision), m.Time.Compare(other.Time))
 }
 
-// frame takes the next frame of a log file.
+// frame processes the next frame of a log file.
 func (o *observations) frame(l Log, f *kvdpb.ArchiveFrame) {
 	if head := f.GetHead(); head != nil {
 		o.head = head

@@ -13,11 +13,11 @@ import (
 
 const (
 	magic = "kvdlog01"
-	// partHeader is the magic, how the content is written, its length and its SHA-256.
+	// partHeader is the size of a part's header: magic, kind, content length and SHA-256.
 	partHeader = len(magic) + 1 + 8 + sha256.Size
 )
 
-// How the content of a part is written.
+// The kinds of parts, which say how the content is encoded.
 const (
 	plainPart byte = iota
 	// sealedPart is encrypted with age.
@@ -29,7 +29,7 @@ type part struct {
 	kind byte
 	want []byte
 	sum  hash.Hash
-	// content is what there is to read, left how much of it.
+	// content reads the part's content and adds it to sum. left tracks the unread bytes.
 	content io.Reader
 	left    *io.LimitedReader
 }
@@ -69,7 +69,8 @@ func (r *partReader) damaged(format string, args ...any) error {
 	return fmt.Errorf("%s: %w: %s", r.name, ErrDamaged, fmt.Sprintf(format, args...))
 }
 
-// next begins the next part, once the one before was read; io.EOF behind the last.
+// next starts reading the next part. The previous part must have been read completely. It returns
+// io.EOF after the last part.
 func (r *partReader) next() (*part, error) {
 	var head [partHeader]byte
 	_, err := io.ReadFull(r.r, head[:])
@@ -96,7 +97,7 @@ func (r *partReader) next() (*part, error) {
 	return p, nil
 }
 
-// finish reads what is left of a part, and checks that it is as it was written.
+// finish reads the rest of a part and verifies its length and checksum.
 func (r *partReader) finish(p *part) error {
 	if _, err := io.Copy(io.Discard, p.content); err != nil {
 		return r.damaged("%v", err)
@@ -107,8 +108,8 @@ func (r *partReader) finish(p *part) error {
 	return nil
 }
 
-// sealPart fills in the header in front of a content.
-func sealPart(b []byte, kind byte) {
+// writePartHeader fills in the header at the start of b for the content that follows it.
+func writePartHeader(b []byte, kind byte) {
 	copy(b, magic)
 	b[len(magic)] = kind
 	binary.BigEndian.PutUint64(b[len(magic)+1:], uint64(len(b)-partHeader))
@@ -116,7 +117,7 @@ func sealPart(b []byte, kind byte) {
 	copy(b[partHeader-sha256.Size:], sum[:])
 }
 
-// copyParts copies a file, and makes sure that its parts are whole. That takes no key.
+// copyParts copies a file and verifies the checksums of its parts. It needs no private key.
 func copyParts(to io.Writer, content io.Reader, name string) error {
 	r := newPartReader(io.TeeReader(content, to), name)
 	for {

@@ -12,7 +12,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// sample is a file with some of everything.
+// sample returns a log file that contains every kind of record.
 func sample(t testing.TB) []byte {
 	t.Helper()
 	w, err := NewWriter(&kvdpb.ArchiveHead{ClusterId: cluster, From: 5, Run: 3}, nil)
@@ -64,7 +64,7 @@ func TestRoundTrip(t *testing.T) {
 	require.Len(t, all.Moments, 1)
 }
 
-func TestDamageIsFoundAndNamed(t *testing.T) {
+func TestReaderReportsCorruptFile(t *testing.T) {
 	whole := sample(t)
 	for cut := 0; cut < len(whole); cut += 1 + len(whole)/50 {
 		_, _, err := readAll(whole[:cut])
@@ -85,7 +85,7 @@ func TestDamageIsFoundAndNamed(t *testing.T) {
 	require.ErrorContains(t, err, "use a newer one")
 }
 
-func TestWriterRefusesDisorder(t *testing.T) {
+func TestWriterRejectsOutOfOrderRevisions(t *testing.T) {
 	w, err := NewWriter(&kvdpb.ArchiveHead{From: 5}, nil)
 	require.NoError(t, err)
 	require.Error(t, w.Change(&kvdpb.ArchiveChange{Revision: 3, Key: []byte("k")}))
@@ -94,7 +94,7 @@ func TestWriterRefusesDisorder(t *testing.T) {
 	require.Error(t, err)
 }
 
-// FuzzReader: whatever a file holds, it is read or refused.
+// FuzzReader checks that the reader either parses or rejects any input, and never panics.
 func FuzzReader(f *testing.F) {
 	whole := sample(f)
 	f.Add(whole)
@@ -108,7 +108,7 @@ func FuzzReader(f *testing.F) {
 	})
 }
 
-func TestNames(t *testing.T) {
+func TestFileNameRoundTrip(t *testing.T) {
 	m := newModel()
 	l := Log{From: 12, To: 40, Time: m.at(3), Run: 0xbeef, Size: 5}
 	got, ok := parseLog(l.Name(), 5)

@@ -22,7 +22,7 @@ import (
 //	      authentication is enabled, and the backup is encrypted from here on
 //	6     one transaction: put a 3, del z
 //	7     put b 1
-func TestBackupOfRelease(t *testing.T) {
+func TestReadsBackupOfEarlierRelease(t *testing.T) {
 	dir, err := filepath.Abs("testdata/level-4")
 	require.NoError(t, err)
 	s, err := store.Open(t.Context(), target.Target{Directory: dir})

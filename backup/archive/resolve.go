@@ -96,14 +96,14 @@ func resolveTime(ctx context.Context, from Place, lines []*Catalog, at time.Time
 	return Wanted{}, failure
 }
 
-// revisionAt is At, except that a base vouches for the time right after it: the cluster dates
-// revisions up to a second late.
+// revisionAt is like At, but for the first second after a base it returns at least the base's
+// revision. The cluster records the time of a revision up to a second late.
 func (c *Catalog) revisionAt(ctx context.Context, from Place, at time.Time) (int64, error) {
 	moments, err := c.momentsAround(ctx, from, at)
 	if err != nil {
 		return 0, err
 	}
-	revision, err := find(moments, at, c.complete)
+	revision, err := findRevision(moments, at, c.complete)
 	for _, b := range c.Bases {
 		if !at.Before(b.Time) && at.Sub(b.Time) < time.Second && revision < b.Revision {
 			revision, err = b.Revision, nil

@@ -15,16 +15,16 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// Restoring says what to restore.
+// Restoring holds the parameters of Restore.
 type Restoring struct {
 	Wanted
-	// Output is the file to write. Another one of that name is replaced.
+	// Output is the file to write. An existing file is replaced.
 	Output string
 }
 
-// Restored is what a restore has written.
+// Restored describes the snapshot file that Restore wrote.
 type Restored struct {
-	// Revision is that of the file, Compacted the first one whose state can be read from it.
+	// Revision is the file's current revision, and Compacted its oldest readable revision.
 	Revision, Compacted int64
 	// Versions counts the rows that were written.
 	Versions int64
@@ -75,7 +75,7 @@ func (r *Restored) warn(text string) {
 	r.Warnings += text
 }
 
-// restoredFile is a snapshot file in the making.
+// restoredFile is a snapshot file that is being written.
 type restoredFile struct {
 	*Restoring
 	w      *etcdfile.Writer
@@ -144,7 +144,7 @@ func (f *restoredFile) add(rev etcdfile.Revision, kv *etcdfile.KeyValue) error {
 	return f.w.Row(f.row, f.value)
 }
 
-// finish writes the database with its checksum, and gives it its name once that is durable.
+// finish writes the database and its checksum to part, syncs it, and renames it to output.
 func finish(ctx context.Context, w *etcdfile.Writer, part, output string) (int64, error) {
 	f, err := os.OpenFile(part, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o600)
 	if err != nil {

@@ -14,8 +14,8 @@ import (
 	"github.com/kvd-io/kvd/backup/archive/store/storetest"
 )
 
-// TestRandomHistories writes random histories as several writers would, whose files overlap, and
-// restores any revision and any second.
+// TestRandomHistories stores random histories in overlapping files, as concurrent writers would,
+// and restores them by revision and by time.
 func TestRandomHistories(t *testing.T) {
 	for seed := range uint64(4) {
 		rng := rand.New(rand.NewPCG(seed, 1))
@@ -81,8 +81,8 @@ func newKeys(t *testing.T) (*seal.Recipients, *seal.Identities) {
 	return to, keys
 }
 
-// TestWithoutKey: without the key, or with another one, the error says so, and files can be merged.
-func TestWithoutKey(t *testing.T) {
+// A missing or wrong private key gives a clear error. Merging files needs no key.
+func TestEncryptedBackupWithoutPrivateKey(t *testing.T) {
 	rng := rand.New(rand.NewPCG(4, 1))
 	m, line := newModel(), Line{Cluster: cluster}
 	s := &storetest.Memory{}
@@ -112,7 +112,7 @@ func TestWithoutKey(t *testing.T) {
 	require.ErrorIs(t, err, seal.ErrOtherKey)
 }
 
-func TestGapsAreNamed(t *testing.T) {
+func TestMissingRevisionsAreReported(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 1))
 	m, line := newModel(), Line{Cluster: cluster}
 	s := &storetest.Memory{}
@@ -133,7 +133,7 @@ func TestGapsAreNamed(t *testing.T) {
 	_, err = Restore(t.Context(), Restoring{Wanted: Wanted{From: Place{Store: s}, Catalog: c, Revision: 50}, Output: out})
 	require.ErrorContains(t, err, "revisions 21 to 24 are missing")
 
-	// A new base goes on behind the gap, which stays visible.
+	// The backup continues with a new base after the gap. The gap is still reported.
 	m.base(t, s, line, 28, 30)
 	c = only(t, s)
 	require.EqualValues(t, 40, c.Newest())
@@ -152,8 +152,7 @@ func TestGapsAreNamed(t *testing.T) {
 	require.EqualValues(t, 40, v.To)
 }
 
-// TestLostChangeIsFound: a log that lacks a change of a revision which it has is told from a whole
-// one, though all its checksums are right.
+// A log that lacks one of a revision's changes is detected, although all its checksums are valid.
 func TestLostChangeIsFound(t *testing.T) {
 	rng := rand.New(rand.NewPCG(2, 1))
 	m, line := newModel(), Line{Cluster: cluster}
@@ -169,7 +168,7 @@ func TestLostChangeIsFound(t *testing.T) {
 	require.ErrorIs(t, err, ErrDamaged)
 }
 
-func TestTimes(t *testing.T) {
+func TestFindRevisionByTime(t *testing.T) {
 	second := func(n int) time.Time { return time.Date(2026, 12, 1, 14, 0, n, 0, time.UTC) }
 	moments := func() []Moment {
 		return []Moment{{10, second(0)}, {20, second(51)}, {30, second(52)}, {40, second(300)}, {50, second(301)}, {60, second(290)}, {70, second(302)}}
@@ -186,7 +185,7 @@ func TestTimes(t *testing.T) {
 		{at: 303, wrong: "ends at 2026-12-01 14:05:02 UTC, with revision 70"},
 		{at: 302, want: 70},
 	} {
-		got, err := find(moments(), second(c.at), func(after, to int64) bool { return after != 30 })
+		got, err := findRevision(moments(), second(c.at), func(after, to int64) bool { return after != 30 })
 		if c.wrong != "" {
 			require.ErrorContains(t, err, c.wrong, c.at)
 			continue
@@ -196,7 +195,7 @@ func TestTimes(t *testing.T) {
 	}
 }
 
-// TestMergedFiles: files of an hour become one, and everything is as it was.
+// Merging the files of an hour into one file does not change what can be restored.
 func TestMergedFiles(t *testing.T) {
 	rng := rand.New(rand.NewPCG(3, 1))
 	m, line := newModel(), Line{Cluster: cluster}
@@ -249,8 +248,8 @@ func dailyCatalog(days int) *Catalog {
 	return c
 }
 
-// TestObsolete: what a promised moment needs stays, whatever the clock says.
-func TestObsolete(t *testing.T) {
+// Pruning keeps the files that the retention period needs, even if the clock is wrong.
+func TestPruningKeepsRetentionPeriod(t *testing.T) {
 	c := dailyCatalog(10)
 	require.Empty(t, c.Obsolete(day(1), 3))
 	names := c.Obsolete(day(4).Add(time.Hour), 3)
@@ -262,7 +261,7 @@ func TestObsolete(t *testing.T) {
 
 // Retention keeps what restores need when they have to avoid a corrupt file, and no base that only
 // leads to a gap.
-func TestObsoleteFollowsRestores(t *testing.T) {
+func TestPruningKeepsFallbacksForCorruptFiles(t *testing.T) {
 	c := dailyCatalog(6)
 	since := day(3).Add(time.Hour)
 	is := func(bad string) func(string) bool { return func(name string) bool { return name == bad } }

@@ -18,16 +18,16 @@ type Moment struct {
 }
 
 const (
-	// level is the tolerated backward step in time, because members' clocks differ.
-	level = 2 * time.Second
-	// timeFormat is how errors tell times.
+	// maxClockSkew is the tolerated backward step in time, because members' clocks differ.
+	maxClockSkew = 2 * time.Second
+	// timeFormat is the format of times in error messages.
 	timeFormat = "2006-01-02 15:04:05 MST"
 )
 
 // UnclearError means that a time does not identify a single revision.
 type UnclearError struct {
 	At time.Time
-	// Between are the moments around the places where the time fits, two for each.
+	// Between holds the start and end of each interval that contains At.
 	Between []Moment
 }
 
@@ -48,10 +48,10 @@ func (c *Catalog) At(ctx context.Context, from Place, at time.Time) (int64, erro
 	if err != nil {
 		return 0, err
 	}
-	return find(moments, at, c.complete)
+	return findRevision(moments, at, c.complete)
 }
 
-// complete reports whether the log has every revision after one, up to another.
+// complete reports whether the log has every revision in (after, to].
 func (c *Catalog) complete(after, to int64) bool { return c.Reach(after+1) >= to }
 
 // momentsAround returns the moments in all file names, and those inside the files around a time.
@@ -69,7 +69,7 @@ func (c *Catalog) momentsAround(ctx context.Context, from Place, at time.Time) (
 		if before = l.Time; high.Before(low) {
 			low, high = high, low
 		}
-		if l.Empty() || at.Before(low.Add(-level)) || at.After(high.Add(level)) {
+		if l.Empty() || at.Before(low.Add(-maxClockSkew)) || at.After(high.Add(maxClockSkew)) {
 			continue
 		}
 		err := readLog(ctx, from, c.Line, l, func(f *kvdpb.ArchiveFrame) error {
@@ -85,15 +85,15 @@ func (c *Catalog) momentsAround(ctx context.Context, from Place, at time.Time) (
 	return moments, nil
 }
 
-// find looks for the last moment before a time. whole reports whether the backup has all revisions
-// behind one, up to another.
-func find(moments []Moment, at time.Time, whole func(after, to int64) bool) (int64, error) {
+// findRevision returns the revision that was current at the given time. whole reports whether the
+// backup has every revision in (after, to].
+func findRevision(moments []Moment, at time.Time, whole func(after, to int64) bool) (int64, error) {
 	if len(moments) == 0 {
 		return 0, fmt.Errorf("the backup is empty")
 	}
 	slices.SortFunc(moments, func(a, b Moment) int { return cmp.Or(cmp.Compare(a.Revision, b.Revision), a.Time.Compare(b.Time)) })
 	for i := 1; i < len(moments); i++ {
-		if before := moments[i-1].Time; moments[i].Time.Before(before) && before.Sub(moments[i].Time) <= level {
+		if before := moments[i-1].Time; moments[i].Time.Before(before) && before.Sub(moments[i].Time) <= maxClockSkew {
 			moments[i].Time = before
 		}
 	}

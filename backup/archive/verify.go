@@ -11,15 +11,16 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// Verified is what a check found.
+// Verified is the result of Verify.
 type Verified struct {
 	// From and To are the revisions that can be restored without a gap, up to the newest one.
 	From, To int64
-	// Gaps are what is missing before.
+	// Gaps are the revision ranges that are missing from the backup.
 	Gaps []GapError
-	// Files and Changes were read; Hashes of the cluster's own, and bases, were found to fit.
+	// Files and Changes count what was read. Hashes counts the recorded cluster hashes and the
+	// bases that matched the replayed state.
 	Files, Changes, Hashes int
-	// Keys is how many there are at To, Sum the hash of their state, as HashKV answers it.
+	// Keys is the number of keys at revision To, and Sum is their hash as HashKV reports it.
 	Keys int
 	Sum  uint32
 }
@@ -60,15 +61,15 @@ type verifier struct {
 	from Place
 	c    *Catalog
 	dir  string
-	// state is that of the replay; nil behind a gap.
+	// state is the replayed state. It is nil after a gap.
 	state *state
-	// sums are the hashes at bases and where parts of the log end.
+	// sums holds the state's hash, by revision, at each base and at the end of each log part.
 	sums  map[int64]uint32
 	read  map[Log]bool
 	found Verified
 }
 
-// base compares a base with the replay, or begins one with it.
+// base compares a base with the replayed state. If there is no such state, the replay starts here.
 func (v *verifier) base(b Base) error {
 	r, err := openBase(v.ctx, v.from, v.c.Line, b, v.dir)
 	if err != nil {
@@ -136,7 +137,7 @@ func (v *verifier) follow(b Base, to int64, at time.Time) error {
 	return observed.check()
 }
 
-// state is that of all keys at a revision, without their values.
+// state holds the metadata and hash of all keys at a revision, but not their values.
 type state struct {
 	live *etcdfile.KeyMap[entry]
 	sum  uint32
@@ -167,7 +168,8 @@ func (s *state) set(rev etcdfile.Revision, kv *etcdfile.KeyValue) {
 	s.live.Set(kv.Key, entry{kv.Create, kv.Version, sum})
 }
 
-// check makes sure that a change follows on the state: if one was missing, versions would not fit.
+// check verifies that a change is consistent with the state. A lost change shows up as a wrong
+// version or create revision, or as a delete of a key that does not exist.
 func (s *state) check(rev etcdfile.Revision, kv *etcdfile.KeyValue) error {
 	old, ok := s.live.Get(kv.Key)
 	switch {

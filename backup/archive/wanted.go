@@ -18,7 +18,7 @@ type Wanted struct {
 	// At is a time at which Revision was current. It selects the users, roles and leases, which can
 	// change without a new revision. Zero means the time when Revision was written.
 	At time.Time
-	// Prefix leaves out the keys that do not begin with it; empty for none.
+	// Prefix, if not empty, selects only the keys with this prefix.
 	Prefix []byte
 }
 

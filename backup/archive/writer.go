@@ -16,16 +16,16 @@ import (
 )
 
 const (
-	// frameHeader is a length and a checksum.
+	// frameHeader is the size of a frame's header, which holds a length and a checksum.
 	frameHeader = 8
-	// blockBytes is about what a block gathers before it is compressed.
+	// blockBytes is the approximate uncompressed size of a block.
 	blockBytes = 1 << 20
-	// momentBytes is about what a moment takes.
+	// momentBytes is the approximate encoded size of an ArchiveMoment.
 	momentBytes = 16
 )
 
-// sharedEncoder and sharedDecoder compress frames, each on its own. To make one costs more than
-// most files.
+// sharedEncoder and sharedDecoder compress and decompress single frames. They are shared because
+// creating one costs more than processing a typical file.
 var (
 	sharedEncoder = sync.OnceValues(func() (*zstd.Encoder, error) {
 		return zstd.NewWriter(nil, zstd.WithEncoderConcurrency(1), zstd.WithWindowSize(blockBytes), zstd.WithLowerEncoderMem(true))
@@ -37,10 +37,10 @@ var (
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// Writer writes a file of the log, which has one part, in memory.
+// Writer builds a log file with a single part in memory.
 type Writer struct {
 	file bytes.Buffer
-	// content takes the frames: the file itself, or what encrypts them into it.
+	// content receives the frames. It is either file or an encrypting writer on top of file.
 	content io.Writer
 	sealed  io.Closer
 	encoder *zstd.Encoder
@@ -87,7 +87,7 @@ func (w *Writer) frame(f *kvdpb.ArchiveFrame) error {
 	return err
 }
 
-// Change adds a change. They come in the order of revisions.
+// Change adds a change. Changes must be added in revision order.
 func (w *Writer) Change(c *kvdpb.ArchiveChange) error {
 	if c.Revision < w.last || c.Revision < 1 || len(c.Key) == 0 {
 		return fmt.Errorf("write the backup: a change of %q at revision %d after revision %d", c.Key[:min(len(c.Key), 64)], c.Revision, w.last)
@@ -104,7 +104,7 @@ func (w *Writer) Moment(m *kvdpb.ArchiveMoment) error {
 	return w.more(momentBytes)
 }
 
-// State adds what has changed of leases, users and hashes; nil for nothing.
+// State adds lease changes, the auth state and state hashes. Each argument may be nil.
 func (w *Writer) State(leases *kvdpb.ArchiveLeases, auth *kvdpb.ArchiveAuth, hashes []*kvdpb.ArchiveHash) error {
 	if leases == nil && auth == nil && len(hashes) == 0 {
 		return nil
@@ -155,10 +155,10 @@ func (w *Writer) flush() error {
 	return err
 }
 
-// Size is about how many bytes the file has by now.
+// Size returns the approximate current size of the file in bytes.
 func (w *Writer) Size() int64 { return int64(w.file.Len() + w.pending) }
 
-// Finish ends the file, which reaches revision to, and returns it.
+// Finish completes the file, with to as its last revision, and returns its content.
 func (w *Writer) Finish(to int64) ([]byte, error) {
 	if to < w.last {
 		return nil, fmt.Errorf("write the backup: revision %d is in a file that ends at %d", w.last, to)
@@ -177,6 +177,6 @@ func (w *Writer) Finish(to int64) ([]byte, error) {
 			return nil, err
 		}
 	}
-	sealPart(w.file.Bytes(), kind)
+	writePartHeader(w.file.Bytes(), kind)
 	return w.file.Bytes(), nil
 }
