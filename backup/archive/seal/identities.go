@@ -15,21 +15,21 @@ import (
 	"golang.org/x/text/transform"
 )
 
-// maxFile bounds a file of keys.
+// maxFile is the maximum size of a key file, in bytes.
 const maxFile = 1 << 20
 
 var (
 	// ErrNoKey means that a file is encrypted and no key was given.
 	ErrNoKey = errors.New("it is encrypted: give the private key file with --identity")
-	// ErrOtherKey means that no key fits.
+	// ErrOtherKey means that none of the given keys can decrypt the file.
 	ErrOtherKey = errors.New("it is encrypted to other keys than those given with --identity")
 )
 
 // Identities are private keys.
 type Identities struct{ all []age.Identity }
 
-// ReadIdentities reads files of private keys, those of age or SSH; nil for no files. ask is asked
-// for the passphrase of a key that has one.
+// ReadIdentities reads age or SSH private key files. It returns nil if paths is empty. It calls ask
+// to get the passphrase of a protected key.
 func ReadIdentities(paths []string, ask func(path string) ([]byte, error)) (*Identities, error) {
 	if len(paths) == 0 {
 		return nil, nil
@@ -49,7 +49,7 @@ func ReadIdentities(paths []string, ask func(path string) ([]byte, error)) (*Ide
 	return i, nil
 }
 
-// ReadText reads a file of keys. Some systems save text as UTF-16, or with a mark in front.
+// ReadText reads a key file. It accepts a byte order mark and UTF-16, which some systems write.
 func ReadText(path string) (string, error) {
 	f, err := os.Open(path)
 	if err != nil {

@@ -11,10 +11,11 @@ import (
 )
 
 const (
-	// maxKeys is for how many keys a backup can be encrypted.
+	// maxKeys is the maximum number of public keys for one backup.
 	maxKeys = 20
-	// chunkBytes is what age encrypts at once, and chunkMore what that adds.
-	chunkBytes, chunkMore = 64 << 10, 16
+	// chunkBytes is age's chunk size, and chunkOverhead the overhead that encryption adds to a
+	// chunk.
+	chunkBytes, chunkOverhead = 64 << 10, 16
 )
 
 // Recipients are the public keys that a backup is encrypted for.
@@ -74,7 +75,7 @@ func parseKeys(keys []string) (*Recipients, error) {
 	if len(r.all) > maxKeys {
 		return nil, fmt.Errorf("%d public keys were given; the limit is %d", len(r.all), maxKeys)
 	}
-	// Some kinds of keys do not go together.
+	// age cannot combine some key types. A trial encryption detects that.
 	if _, err := r.Size(0); err != nil {
 		return nil, fmt.Errorf("these public keys cannot be combined: %w", err)
 	}
@@ -91,7 +92,7 @@ func parseRecipient(text string) (r age.Recipient, normal string, err error) {
 		r, err = age.ParseX25519Recipient(text)
 	case strings.HasPrefix(text, "ssh-"):
 		fields := strings.Fields(text)
-		text = strings.Join(fields[:min(len(fields), 2)], " ") // the rest says whose it is
+		text = strings.Join(fields[:min(len(fields), 2)], " ") // drop the SSH key's comment
 		r, err = agessh.ParseRecipient(text)
 	default:
 		return nil, "", fmt.Errorf("%.40q is not a public key: age keys begin with age1, and SSH keys with ssh-", text)
@@ -102,7 +103,7 @@ func parseRecipient(text string) (r age.Recipient, normal string, err error) {
 	return r, text, nil
 }
 
-// String writes the keys so that ParseRecipients reads them.
+// String formats the keys in the form that ParseRecipients accepts.
 func (r *Recipients) String() string {
 	if r == nil {
 		return ""
@@ -110,7 +111,7 @@ func (r *Recipients) String() string {
 	return strings.Join(r.texts, ",")
 }
 
-// Len is how many keys there are.
+// Len returns the number of keys.
 func (r *Recipients) Len() int {
 	if r == nil {
 		return 0
@@ -121,7 +122,7 @@ func (r *Recipients) Len() int {
 // Writer encrypts what is written to it. It has to be closed.
 func (r *Recipients) Writer(w io.Writer) (io.WriteCloser, error) { return age.Encrypt(w, r.all...) }
 
-// Size is how large so many bytes become.
+// Size returns the encrypted size of a plaintext of the given size.
 func (r *Recipients) Size(plain int64) (int64, error) {
 	var empty counter
 	w, err := r.Writer(&empty)
@@ -130,7 +131,7 @@ func (r *Recipients) Size(plain int64) (int64, error) {
 	}
 	// An empty file has one chunk, too.
 	chunks := max((plain+chunkBytes-1)/chunkBytes, 1)
-	return int64(empty) + plain + (chunks-1)*chunkMore, err
+	return int64(empty) + plain + (chunks-1)*chunkOverhead, err
 }
 
 type counter int64

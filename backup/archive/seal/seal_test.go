@@ -45,8 +45,8 @@ func inUTF16(text string) string {
 	return string(out)
 }
 
-// TestKeysAsPeopleSaveThem reads files of keys that went through editors, shells and mail.
-func TestKeysAsPeopleSaveThem(t *testing.T) {
+// TestKeyFileEncodings reads files of keys that went through editors, shells and mail.
+func TestKeyFileEncodings(t *testing.T) {
 	key, err := age.GenerateX25519Identity()
 	require.NoError(t, err)
 	public, secret := key.Recipient().String(), key.String()
@@ -144,8 +144,8 @@ func TestReadingWithoutTheKey(t *testing.T) {
 	require.ErrorIs(t, err, ErrOtherKey)
 }
 
-// TestSize: a storage is told how large a file is before it is encrypted.
-func TestSize(t *testing.T) {
+// Size must be exact, because an upload declares the file's size before encrypting it.
+func TestEncryptedSizeIsExact(t *testing.T) {
 	key, err := age.GenerateX25519Identity()
 	require.NoError(t, err)
 	to, err := ParseRecipients(key.Recipient().String())
@@ -157,7 +157,7 @@ func TestSize(t *testing.T) {
 	}
 }
 
-func TestCommentsHideKeys(t *testing.T) {
+func TestCommentedOutKeysAreIgnored(t *testing.T) {
 	var keys [3]string
 	for i := range keys {
 		key, err := age.GenerateX25519Identity()
