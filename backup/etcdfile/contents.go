@@ -13,12 +13,12 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// Contents is what a snapshot holds beside keys and leases.
+// Contents holds everything in a snapshot except keys and leases.
 type Contents struct {
 	// CompactRevision is the lowest revision that can be read; 0 if there was no
 	// compaction.
 	CompactRevision int64
-	// ConsistentIndex and Term are of the raft log that the keys come from.
+	// ConsistentIndex and Term are the Raft log position at which the snapshot was taken.
 	ConsistentIndex, Term uint64
 	Members               []Member
 	ClusterVersion        string
@@ -26,8 +26,7 @@ type Contents struct {
 	Auth                  Auth
 }
 
-// Member is one member of the cluster that was saved. Whoever restores makes
-// members of its own.
+// Member is a member of the saved cluster. A restore replaces the members with new ones.
 type Member struct {
 	ID         uint64   `json:"id"`
 	PeerURLs   []string `json:"peerURLs"`
@@ -80,7 +79,8 @@ func (r *Reader) readMeta(ctx context.Context, c *Contents) error {
 	compacted := func(value []byte) error {
 		rev, err := ParseRevision(value)
 		if err == nil {
-			// A compaction that was scheduled is finished by whoever opens the file.
+			// A scheduled compaction counts as done, because a server finishes it on opening the
+			// file.
 			c.CompactRevision = max(c.CompactRevision, rev.Main)
 		}
 		return err
@@ -108,7 +108,7 @@ func parseNumber(b []byte, n *uint64) error {
 	return nil
 }
 
-// checkVersion refuses what a later etcd wrote.
+// checkVersion rejects storage versions that this release cannot read, such as a newer etcd's.
 func checkVersion(v string) error {
 	var major, minor int
 	if _, err := fmt.Sscanf(v, "%d.%d", &major, &minor); err != nil {
@@ -179,7 +179,7 @@ func (r *Reader) Leases(ctx context.Context, fn func(Lease) error) error {
 	})
 }
 
-// memberKey is how the buckets of members name one.
+// memberKey returns a member's key in etcd's member buckets.
 func memberKey(id uint64) []byte { return []byte(strconv.FormatUint(id, 16)) }
 
 // confState is raftpb.ConfState as etcd keeps it.

@@ -12,7 +12,7 @@
 //     at most once. No file can make it panic, loop, or use more memory than one path of pages and
 //     one row. bbolt cannot guarantee this, because it maps the file and trusts it: a truncated
 //     file crashes the process, and a page that points to itself causes an endless loop.
-//   - Check reads every row and reports any problem with a file before anything is written.
+//   - A Reader validates every row, so a caller can check a file before it writes anything.
 //
 // # Format
 //

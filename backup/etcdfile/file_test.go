@@ -116,7 +116,7 @@ func TestReaderAgreesWithBolt(t *testing.T) {
 	}
 }
 
-func TestContentsComeBack(t *testing.T) {
+func TestContentsRoundTrip(t *testing.T) {
 	r := openSample(t, writeSample(t, 10, false))
 	got, err := r.Contents(t.Context())
 	require.NoError(t, err)
@@ -136,7 +136,7 @@ func TestContentsComeBack(t *testing.T) {
 	require.Equal(t, []Lease{{1, 60, 2}, {2, 60, 1}, {3, 60, 0}}, leases)
 }
 
-func TestWriterRefusesDisorder(t *testing.T) {
+func TestWriterRejectsOutOfOrderRows(t *testing.T) {
 	w, err := Create(filepath.Join(t.TempDir(), "db"))
 	require.NoError(t, err)
 	require.NoError(t, w.Row(AppendRevision(nil, Revision{Main: 3}), nil))
@@ -155,7 +155,7 @@ func TestChecksum(t *testing.T) {
 	require.ErrorIs(t, openSample(t, path).VerifySum(t.Context()), ErrCorrupt)
 }
 
-func TestRefusedFiles(t *testing.T) {
+func TestInvalidFilesAreRejected(t *testing.T) {
 	whole, err := os.ReadFile(writeSample(t, 2000, false))
 	require.NoError(t, err)
 	for name, b := range map[string][]byte{
@@ -212,8 +212,8 @@ func TestNewerStorageVersionIsRefused(t *testing.T) {
 	require.ErrorIs(t, checkVersion("x"), ErrCorrupt)
 }
 
-// TestDamagedFiles flips bytes all over a file without checksum: whatever comes
-// of it, it is no panic and it ends.
+// TestDamagedFiles corrupts random bytes of a file that has no checksum. The reader must neither
+// panic nor hang.
 func TestDamagedFiles(t *testing.T) {
 	whole, err := os.ReadFile(writeSample(t, 400, true))
 	require.NoError(t, err)
@@ -222,7 +222,7 @@ func TestDamagedFiles(t *testing.T) {
 	for range 300 {
 		b := bytes.Clone(whole)
 		for range 1 + rng.Intn(4) {
-			// Headers and elements stand at the beginnings of pages.
+			// Corrupt the start of a page, where its header and elements are stored.
 			at := rng.Intn(len(b)/pageSize)*pageSize + rng.Intn(128)
 			b[at] = byte(rng.Intn(256))
 		}
@@ -231,7 +231,7 @@ func TestDamagedFiles(t *testing.T) {
 	}
 }
 
-// readAll reads whatever a file has. Errors are what hostile files end in.
+// readAll reads everything in a file. It ignores errors, which are expected for corrupt files.
 func readAll(path string) {
 	r, err := Open(path)
 	if err != nil {

@@ -2,8 +2,8 @@ package etcdfile
 
 import "hash/maphash"
 
-// KeyMap holds a value for each key. It knows keys by 128 bits of hash, so that one takes some 25
-// bytes however long it is.
+// KeyMap maps keys to values. It stores a 128-bit hash instead of each key, so an entry takes about
+// 25 bytes regardless of the key's length.
 type KeyMap[V any] struct {
 	seeds [2]maphash.Seed
 	keys  map[[2]uint64]V

@@ -6,8 +6,8 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 )
 
-// KeyValue is one version of a key: an mvccpb.KeyValue whose bytes alias what it
-// was parsed from. Rows are many, so they are encoded by hand.
+// KeyValue is one version of a key: an mvccpb.KeyValue whose bytes alias what it was parsed from.
+// It is encoded by hand for speed, because a file has many rows.
 type KeyValue struct {
 	Key, Value                  []byte
 	Create, Mod, Version, Lease int64
@@ -74,7 +74,7 @@ func ParseKeyValue(b []byte) (kv KeyValue, err error) {
 // Lease is etcd's leasepb.Lease; times are in seconds.
 type Lease struct {
 	ID, TTL int64
-	// Remaining is what was left at the last checkpoint; 0 where there was none.
+	// Remaining is the remaining TTL at the last checkpoint, or 0 if there was no checkpoint.
 	Remaining int64
 }
 

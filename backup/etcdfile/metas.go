@@ -5,18 +5,18 @@ import (
 	"hash/fnv"
 )
 
-// A bbolt file begins with two meta pages, and the valid one with the larger transaction counts.
-// Only the second one of a snapshot says where the rows are. So the first one is the same in all
-// snapshots, and a client can have it before a single row was read.
+// A bbolt file begins with two meta pages, and readers use the valid one with the higher
+// transaction ID. In kvd's snapshots, only the second meta page points to the rows. The first is
+// therefore the same in all snapshots, and can be sent to a client before any row has been read.
 
-// noPage is the freelist's place where the file has none.
+// noPage is the freelist page ID of a file that has no freelist.
 const noPage = ^uint64(0)
 
 const flagMeta = 0x04
 
-// FirstPage is what every database of a Writer begins with. It tells the size of pages, which old
-// readers look for nowhere else. Its root is no tree: were the second meta page damaged, readers
-// fail rather than find an empty store.
+// FirstPage returns the first page of every database that a Writer writes. It states the page size,
+// which old readers look for only there. Its root is deliberately invalid, so that readers fail if
+// the second meta page is corrupt, instead of seeing an empty store.
 func FirstPage() []byte { return metaPage(0, layout{root: 1, pages: firstTreePage}) }
 
 // metaPages returns the first two pages of a database.

@@ -8,8 +8,8 @@ import (
 	bolt "go.etcd.io/bbolt"
 )
 
-// TestFirstPageIsKnown: a client may have the first page before there is a file.
-func TestFirstPageIsKnown(t *testing.T) {
+// The first page is constant, so it can be sent to a client before the file exists.
+func TestFirstPageIsConstant(t *testing.T) {
 	for _, n := range []int{0, 1, 500, 3000} {
 		b, err := os.ReadFile(writeSample(t, n, false))
 		require.NoError(t, err)
@@ -17,9 +17,9 @@ func TestFirstPageIsKnown(t *testing.T) {
 	}
 }
 
-// TestNextTransactionSparesTheSecondPage: until it is committed, only the second page leads to the
-// rows.
-func TestNextTransactionSparesTheSecondPage(t *testing.T) {
+// bbolt's next transaction must not overwrite the second meta page, which is the only one that
+// points to the rows until that transaction commits.
+func TestNextTransactionPreservesSecondMetaPage(t *testing.T) {
 	for _, n := range []int{1, 500, 3000} {
 		path := writeSample(t, n, true)
 		before, err := os.ReadFile(path)
@@ -37,7 +37,7 @@ func TestNextTransactionSparesTheSecondPage(t *testing.T) {
 	}
 }
 
-// TestDamagedSecondPage: it must never look like an empty store.
+// A file whose second meta page is corrupt must never look like an empty store.
 func TestDamagedSecondPage(t *testing.T) {
 	path := writeSample(t, 50, true)
 	b, err := os.ReadFile(path)

@@ -10,9 +10,9 @@ import (
 )
 
 var (
-	// ErrCorrupt tells that a file is not what etcd or kvd writes.
+	// ErrCorrupt means that a snapshot file has invalid content.
 	ErrCorrupt = errors.New("corrupt snapshot file")
-	// ErrNotSnapshot tells that a file is no bbolt database.
+	// ErrNotSnapshot means that a file is not a bbolt database with etcd's schema.
 	ErrNotSnapshot = errors.New("not a snapshot of etcd v3 or kvd")
 )
 
@@ -43,7 +43,7 @@ const (
 	// maxPageBytes bounds one page with its overflow: a row of etcd cannot be
 	// larger than a gRPC message, and pages are split at a few rows.
 	maxPageBytes = 1 << 30
-	// maxDepth is deeper than any tree with at least two children a page.
+	// maxDepth exceeds the depth of any valid tree, whose branches have at least two children.
 	maxDepth = 48
 )
 
@@ -51,16 +51,16 @@ const (
 type pages struct {
 	r    io.ReaderAt
 	size int64
-	// pageSize and count are from the meta page that is in force.
+	// pageSize and count come from the active meta page.
 	pageSize int64
 	count    uint64
 	root     uint64
-	// seen has one bit for each page that was read since forget: no page has two
-	// parents.
+	// seen has one bit for each page read since the last call to forget. A walk that reaches a page
+	// twice has found corruption.
 	seen []uint64
 }
 
-// openPages finds the meta page in force. size is that of the database alone.
+// openPages finds the active meta page. size is the database's size without the checksum.
 func openPages(r io.ReaderAt, size int64) (*pages, error) {
 	p := &pages{r: r, size: size}
 	m, err := p.findMeta()
@@ -80,7 +80,7 @@ func openPages(r io.ReaderAt, size int64) (*pages, error) {
 	return p, nil
 }
 
-// forget begins another walk.
+// forget clears the set of visited pages before a new walk.
 func (p *pages) forget() { clear(p.seen) }
 
 // findMeta returns the valid meta page with the larger transaction id.
@@ -126,7 +126,7 @@ func (p *pages) findMeta() ([]byte, error) {
 	if try(0) {
 		try(int64(binary.LittleEndian.Uint32(best[8:])))
 	} else {
-		// The second meta page tells where it lies only once it is read.
+		// The second meta page's offset is the page size, which is not known yet. Try each size.
 		for at := int64(minPageSize); at <= maxPageSize; at *= 2 {
 			if try(at) && int64(binary.LittleEndian.Uint32(best[8:])) == at {
 				break
@@ -185,7 +185,7 @@ func (p *pages) read(id uint64, buffer []byte) (page, error) {
 	return parsePage(b, id)
 }
 
-// parsePage looks at a page's header.
+// parsePage parses and validates a page's header.
 func parsePage(b []byte, id uint64) (page, error) {
 	q := page{b: b, count: int(binary.LittleEndian.Uint16(b[10:]))}
 	switch flags := binary.LittleEndian.Uint16(b[8:]); flags {
@@ -204,7 +204,7 @@ func parsePage(b []byte, id uint64) (page, error) {
 	return q, nil
 }
 
-// child returns the page and the first key behind element i of a branch.
+// child returns the page ID and first key of child i of a branch.
 func (q page) child(i int) (id uint64, key []byte, err error) {
 	at := pageHeaderLen + i*branchElementLen
 	e := q.b[at : at+branchElementLen]

@@ -15,7 +15,7 @@ import (
 // may run next to another method.
 type Reader struct {
 	f *os.File
-	// size is that of the database, without the checksum.
+	// size is the size of the database, without the checksum.
 	size   int64
 	summed bool
 	// sum is the SHA-256 of the database, once it has been computed.
@@ -24,21 +24,21 @@ type Reader struct {
 	buckets []namedBucket
 }
 
-// namedBucket is a bucket and the value of the row that names it.
+// namedBucket is a bucket's name and the value of its entry in the root bucket.
 type namedBucket struct {
 	name  string
 	value []byte
 }
 
 const (
-	// sectorLen divides the size of every database; what is left over is the
-	// checksum, as etcd tells them apart.
+	// sectorLen divides the size of every database. As in etcd, the remainder of the file size
+	// shows whether a checksum is appended.
 	sectorLen = 512
-	// maxBuckets bounds what a file may name; etcd has ten.
+	// maxBuckets limits the number of buckets in a file. etcd has ten.
 	maxBuckets = 64
 	// maxSmall bounds a row that is kept in memory.
 	maxSmall = 64 << 20
-	// checkEvery is the number of rows between two looks at the context.
+	// checkEvery is the number of rows between two checks of the context.
 	checkEvery = 1024
 )
 
@@ -89,7 +89,7 @@ func (r *Reader) open() error {
 // Close closes the file.
 func (r *Reader) Close() error { return r.f.Close() }
 
-// Size is that of the whole file, in bytes.
+// Size returns the size of the file in bytes, including the checksum.
 func (r *Reader) Size() int64 {
 	if r.summed {
 		return r.size + sha256.Size
@@ -154,7 +154,7 @@ func (r *Reader) bucket(ctx context.Context, name string, fn func(key, value []b
 	return nil
 }
 
-// plainRows refuses buckets inside a bucket, of which etcd has none.
+// plainRows wraps fn in a visitor that rejects nested buckets, which etcd never creates.
 func plainRows(ctx context.Context, fn func(key, value []byte) error) visit {
 	n := 0
 	return func(key, value []byte, nested bool) error {
@@ -175,11 +175,10 @@ func (r *Reader) has(name string) bool {
 	return slices.ContainsFunc(r.buckets, func(b namedBucket) bool { return b.name == name })
 }
 
-// Rows calls fn with every version of every key in the order of revisions. What
-// it is given is well formed: revisions are positive, a put has a key, the
-// revision of its row, a creation at or before that, and a version; a deletion
-// has a key. Rows that carry nothing but a revision have no key. The bytes are
-// valid only during the call.
+// Rows calls fn with every version of every key, in revision order. It validates each row first:
+// revisions are positive, and a put has a key, a version, a mod revision equal to the row's, and a
+// create revision at or below that. A deletion has a key. A row without a key only marks a
+// revision. The bytes are valid only during the call.
 func (r *Reader) Rows(ctx context.Context, fn func(Revision, *KeyValue) error) error {
 	return r.bucket(ctx, BucketKey, func(key, value []byte) error {
 		rev, err := ParseRevision(key)

@@ -79,5 +79,5 @@ func ParseRevision(b []byte) (Revision, error) {
 	return Revision{Main: int64(main), Sub: int64(sub), Tombstone: marked}, nil
 }
 
-// short cuts bytes that go into an error text.
+// short truncates bytes for use in an error message.
 func short(b []byte) []byte { return b[:min(len(b), 32)] }

@@ -5,11 +5,11 @@ import (
 	"hash/crc32"
 )
 
-// Status is what `snapshot status` shows of a file; it is what etcdutl shows.
+// Status is the output of `snapshot status`, with the same fields as etcdutl's.
 type Status struct {
 	// Hash covers every row of every bucket.
 	Hash uint32 `json:"hash"`
-	// Revision is the largest one of a row.
+	// Revision is the highest revision of any row.
 	Revision int64 `json:"revision"`
 	// TotalKey is the number of keys that exist at that revision.
 	TotalKey int `json:"totalKey"`
@@ -18,7 +18,7 @@ type Status struct {
 	Version   string `json:"version"`
 }
 
-// Status reads the whole file.
+// Status computes the status, which requires reading the whole file.
 func (r *Reader) Status(ctx context.Context) (Status, error) {
 	s := Status{TotalSize: int64(r.pages.count) * r.pages.pageSize}
 	if _, err := r.Contents(ctx); err != nil {

@@ -5,18 +5,17 @@ import (
 	"encoding/binary"
 )
 
-// visit is called with the rows of a bucket in order; nested tells that the row
-// is a bucket. The bytes are valid only during the call.
+// visit is called with the rows of a bucket in order; nested is set if the row is a bucket. The
+// bytes are valid only during the call.
 type visit func(key, value []byte, nested bool) error
 
-// walk visits the rows of the tree under a page. Keys must rise.
+// walk visits the rows of the tree under a page. Keys must be in ascending order.
 func (p *pages) walk(root uint64, fn visit) error {
 	w := &walker{p: p, fn: fn}
 	return w.page(root, 0)
 }
 
-// walkInline visits the rows of a bucket that is small enough to lie in the row
-// that names it.
+// walkInline visits the rows of an inline bucket, which is stored within its parent's entry.
 func walkInline(b []byte, fn visit) error {
 	if len(b) < pageHeaderLen {
 		return corruptf("inline bucket of %d bytes", len(b))
@@ -85,7 +84,7 @@ func (w *walker) leaf(q page) error {
 	return nil
 }
 
-// bucket visits the rows of a bucket, given the value of the row that names it.
+// bucket visits the rows of a bucket, given the value of its entry in the root bucket.
 func (p *pages) bucket(value []byte, fn visit) error {
 	if len(value) < bucketHeaderLen {
 		return corruptf("bucket of %d bytes", len(value))

@@ -48,7 +48,7 @@ func (w *Writer) Lease(l Lease) error {
 	return nil
 }
 
-// Finish adds everything else.
+// Finish writes the leases, the remaining buckets and the meta pages.
 func (w *Writer) Finish(c *Contents) error {
 	slices.SortStableFunc(w.leases, func(a, b Lease) int { return cmp.Compare(uint64(a.ID), uint64(b.ID)) })
 	for i, l := range w.leases {
