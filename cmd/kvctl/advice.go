@@ -12,10 +12,10 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// heard collects the advice that members attach to errors. etcd's client keeps only an error's
-// text, and etcdctl's commands exit with it. So the advice is captured in the gRPC picker, which
-// sees how every call ends.
-var heard = &advice{words: map[string]string{}}
+// serverAdvice collects the advice that members attach to errors. etcd's client keeps only an
+// error's text, and etcdctl's commands exit with it. So the advice is captured in the gRPC picker,
+// which sees how every call ends.
+var serverAdvice = &advice{words: map[string]string{}}
 
 func init() { balancer.Register(listeningBuilder{balancer.Get(roundrobin.Name)}) }
 
@@ -91,7 +91,7 @@ func (p listeningPicker) Pick(info balancer.PickInfo) (balancer.PickResult, erro
 	picked, err := p.Picker.Pick(info)
 	done := picked.Done
 	picked.Done = func(end balancer.DoneInfo) {
-		heard.hear(end.Err)
+		serverAdvice.hear(end.Err)
 		if done != nil {
 			done(end)
 		}

@@ -11,27 +11,27 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// TestWordsForPeople: what a member says beside an error is shown once, with that error alone.
-func TestWordsForPeople(t *testing.T) {
+// Advice that a member attaches to an error is printed once, and only with that error.
+func TestServerAdviceIsPrintedOnce(t *testing.T) {
 	refusal, err := status.Convert(rpctypes.ErrGRPCNoLeader).WithDetails(&errdetails.LocalizedMessage{Locale: "en", Message: "what to do"})
 	require.NoError(t, err)
 	address := serve(t, &fakeStatus{err: refusal.Err()})
-	heard.words = map[string]string{}
+	serverAdvice.words = map[string]string{}
 	_, errs, code := kvctl("--endpoints", address, "status")
 	require.Equal(t, 2, code)
 	require.Contains(t, errs, "etcdserver: no leader")
 	var shown bytes.Buffer
-	heard.explain(&shown, errors.New("etcdserver: no leader"))
+	serverAdvice.explain(&shown, errors.New("etcdserver: no leader"))
 	require.Equal(t, "Note: what to do\n", shown.String())
-	heard.explain(&shown, errors.New("another error"))
-	heard.explain(&shown, nil)
+	serverAdvice.explain(&shown, errors.New("another error"))
+	serverAdvice.explain(&shown, nil)
 	require.Equal(t, "Note: what to do\n", shown.String())
 
 	shown.Reset()
 	prompt := &advice{words: map[string]string{}}
 	prompt.promptly(&shown)
 	prompt.hear(refusal.Err())
-	prompt.hear(refusal.Err()) // a read is retried and again
+	prompt.hear(refusal.Err()) // a retried read gets the same advice again
 	prompt.explain(&shown, refusal.Err())
 	require.Equal(t, "Note: what to do\n", shown.String())
 }

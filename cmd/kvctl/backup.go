@@ -22,7 +22,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// The settings of the cluster that say what is backed up.
+// The names of the cluster settings that configure the continuous backup.
 const (
 	targetSetting  = "backup-target"
 	keepSetting    = "backup-keep-days"
@@ -61,7 +61,7 @@ type backupStatus struct {
 	Members  []backupMember `json:"members"`
 	// Tenants is set if the backup includes all tenants.
 	Tenants bool `json:"tenants,omitempty"`
-	// cluster is the one that was asked.
+	// cluster is the queried cluster, for suggested commands.
 	cluster suggest.Cluster
 	// Included is set if this is a tenant's part of its host cluster's backup. AlsoIncluded
 	// describes that part if the tenant has a backup of its own as well.
@@ -80,9 +80,9 @@ type backupMember struct {
 	Error         string `json:"error,omitempty"`
 	BaseRevision  int64  `json:"baseRevision"`
 	BaseSeconds   int64  `json:"baseSeconds"`
-	// Oldest is the first moment that can be restored.
+	// Oldest is the earliest point in time that can be restored.
 	Oldest *time.Time `json:"oldest,omitempty"`
-	// Keys is for how many public keys it is encrypted.
+	// Keys is the number of public keys that the backup is encrypted for.
 	Keys uint32 `json:"keys"`
 	// GapFrom and GapTo are the newest revisions that are missing permanently.
 	GapFrom int64 `json:"gapFrom,omitempty"`
@@ -111,7 +111,8 @@ func (m *backupMember) restorableFrom() int64 {
 	return m.BaseRevision
 }
 
-// writer is the member that writes, the one that is furthest if there are two; nil for none.
+// writer returns the member that writes the backup, or nil. If there are several, it returns the
+// one with the least lag.
 func (b *backupStatus) writer() (best *backupMember) {
 	for i := range b.Members {
 		if m := &b.Members[i]; m.Writing && (best == nil || m.BehindSeconds < best.BehindSeconds) {

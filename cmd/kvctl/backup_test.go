@@ -10,7 +10,7 @@ import (
 	"github.com/kvd-io/kvd/backup/archive"
 )
 
-func TestDays(t *testing.T) {
+func TestParseDays(t *testing.T) {
 	days, err := parseDays("30d")
 	require.NoError(t, err)
 	require.Equal(t, 30, days)
@@ -20,8 +20,8 @@ func TestDays(t *testing.T) {
 	}
 }
 
-// TestBackupRefuses: what is wrong with a command line is said before anybody is asked.
-func TestBackupRefuses(t *testing.T) {
+// Invalid arguments are reported before kvctl contacts the cluster.
+func TestBackupRejectsInvalidArguments(t *testing.T) {
 	for _, row := range []struct {
 		args []string
 		want string
@@ -48,7 +48,7 @@ func TestBackupRefuses(t *testing.T) {
 	}
 }
 
-func TestBackupStatusShows(t *testing.T) {
+func TestBackupStatusOutput(t *testing.T) {
 	oldest := time.Date(2026, 12, 1, 14, 5, 0, 0, time.UTC)
 	b := &backupStatus{Target: "file:///mnt", KeepDays: 30, Members: []backupMember{
 		{Member: "m1", Writing: true, BehindSeconds: 90, Error: "there is\nno directory"},
@@ -65,7 +65,7 @@ func TestBackupStatusShows(t *testing.T) {
 	require.Contains(t, out.String(), "There is no continuous backup")
 }
 
-func TestVerifiedIsShown(t *testing.T) {
+func TestBackupVerifyOutput(t *testing.T) {
 	var out bytes.Buffer
 	require.NoError(t, showVerified(&out, &archive.Verified{From: 5, To: 9, Files: 1, Changes: 4, Keys: 1, Hashes: 2}))
 	require.Equal(t, "Every revision from 5 to 9 can be restored. Read 1 file with 4 changes.\nRevision 9 has 1 key.\n"+

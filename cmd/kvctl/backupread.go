@@ -23,11 +23,11 @@ import (
 	backuptarget "github.com/kvd-io/kvd/backup/archive/target"
 )
 
-// backupPlace is a backup that is read.
+// backupPlace is a backup that has been opened for reading.
 type backupPlace struct {
 	archive.Place
 	where backuptarget.Target
-	// lines are of one cluster, the newest first.
+	// lines are the timelines of one cluster, newest first.
 	lines []*archive.Catalog
 }
 
@@ -56,7 +56,7 @@ func askPassphrase(path string) ([]byte, error) {
 	return []byte(answer), err
 }
 
-// openBackup opens a backup and chooses the cluster whose it is.
+// openBackup opens the backup at a URL and selects the timelines of one cluster.
 func openBackup(ctx context.Context, url string, f backupFlags) (*backupPlace, error) {
 	where, err := backuptarget.Parse(url)
 	if err != nil {
@@ -198,7 +198,7 @@ func readOneTime(text string, now time.Time) (time.Time, error) {
 	}
 	if len(found) > 1 {
 		return time.Time{}, fmt.Errorf("%w because clocks were set back. Choose %s or %s",
-			errSeveral, found[0].Format(time.RFC3339), found[1].Format(time.RFC3339))
+			errAmbiguousTime, found[0].Format(time.RFC3339), found[1].Format(time.RFC3339))
 	}
 	return found[0], nil
 }

@@ -46,7 +46,7 @@ the command again after a failure. It refuses to change a cluster that has a con
 				if err != nil {
 					return err
 				}
-				r := &rebuilding{fleet: f, from: b, at: moment, noBackup: noBackup, out: cmd.OutOrStdout()}
+				r := &rebuildRun{fleet: f, from: b, at: moment, noBackup: noBackup, out: cmd.OutOrStdout()}
 				return r.run(ctx)
 			})
 		},
@@ -57,8 +57,8 @@ the command again after a failure. It refuses to change a cluster that has a con
 	return cmd
 }
 
-// rebuilding is one run of `backup rebuild`.
-type rebuilding struct {
+// rebuildRun is one run of `backup rebuild`.
+type rebuildRun struct {
 	fleet
 	from     *backupPlace
 	at       time.Time
@@ -67,13 +67,13 @@ type rebuilding struct {
 }
 
 // onHost calls a function with a connection to the host cluster.
-func (r *rebuilding) onHost(ctx context.Context, work func(context.Context, kvdpb.ShardAdminClient) error) error {
+func (r *rebuildRun) onHost(ctx context.Context, work func(context.Context, kvdpb.ShardAdminClient) error) error {
 	ctx, cancel := context.WithTimeout(ctx, r.timeout)
 	defer cancel()
 	return work(ctx, kvdpb.NewShardAdminClient(r.client.ActiveConnection()))
 }
 
-func (r *rebuilding) run(ctx context.Context) error {
+func (r *rebuildRun) run(ctx context.Context) error {
 	_, config, err := r.from.configAt(ctx, r.at)
 	if err != nil {
 		return err
@@ -131,7 +131,7 @@ func (r *rebuilding) run(ctx context.Context) error {
 }
 
 // tenant restores one tenant, and describes the result.
-func (r *rebuilding) tenant(ctx context.Context, t *kvdpb.ArchiveTenant) (result string, _ error) {
+func (r *rebuildRun) tenant(ctx context.Context, t *kvdpb.ArchiveTenant) (result string, _ error) {
 	b, err := r.from.openTenant(ctx, t)
 	if err != nil {
 		return "", err

@@ -17,8 +17,8 @@ import (
 	"github.com/kvd-io/kvd/internal/relogin"
 )
 
-// connect opens a client by the global flags and the environment, as etcdctl's commands do. The
-// client picks endpoints and carries credentials; its connection serves ShardAdmin as well.
+// connect creates a client from the global flags and the environment, as etcdctl's commands do. The
+// client's connection selects endpoints and carries credentials, also for ShardAdmin calls.
 func connect(cmd *cobra.Command, global *command.GlobalFlags) (*clientv3.Client, error) {
 	logger, err := logutil.CreateDefaultZapLogger(zap.InfoLevel)
 	if err != nil {
@@ -30,7 +30,7 @@ func connect(cmd *cobra.Command, global *command.GlobalFlags) (*clientv3.Client,
 	return open(cmd, global)
 }
 
-// open is connect once the environment is read.
+// open is like connect, for callers that have already read the environment.
 func open(cmd *cobra.Command, global *command.GlobalFlags) (*clientv3.Client, error) {
 	config, err := reachedConfig(cmd, global)
 	if err != nil {

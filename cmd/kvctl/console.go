@@ -25,14 +25,15 @@ import (
 )
 
 const (
-	// maxConsoleMessage bounds what a page sends, in bytes: kvctl's own default, see
-	// --max-request-bytes.
+	// maxConsoleMessage limits the size of a request from the browser, in bytes. It equals the
+	// default of kvctl's --max-request-bytes.
 	maxConsoleMessage = 2 << 20
-	// consoleHeaderTimeout and consoleHeaderBytes bound how a request may begin.
+	// consoleHeaderTimeout and consoleHeaderBytes limit the read time and size of HTTP headers.
 	consoleHeaderTimeout = 10 * time.Second
 	consoleHeaderBytes   = 64 << 10
-	// consoleLeave is how long requests may go on once the command was interrupted.
-	consoleLeave = time.Second
+	// consoleShutdownTimeout is how long running requests may continue after the command is
+	// interrupted.
+	consoleShutdownTimeout = time.Second
 )
 
 func newConsoleCommand(global *command.GlobalFlags) *cobra.Command {
@@ -98,7 +99,7 @@ func serveConsole(ctx context.Context, listener net.Listener, conn *grpc.ClientC
 		return err
 	case <-ctx.Done():
 	}
-	leave, cancel := context.WithTimeout(context.WithoutCancel(ctx), consoleLeave)
+	leave, cancel := context.WithTimeout(context.WithoutCancel(ctx), consoleShutdownTimeout)
 	defer cancel()
 	if server.Shutdown(leave) != nil {
 		_ = server.Close() // the grace period is over

@@ -17,7 +17,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-func TestConsoleIsForWhoKnowsTheCode(t *testing.T) {
+func TestConsoleRequiresAccessCode(t *testing.T) {
 	behind, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	member := grpc.NewServer()

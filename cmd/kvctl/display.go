@@ -14,7 +14,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// display writes shards.
+// display prints a list of shards in one output format.
 type display func(io.Writer, []*kvdpb.ShardInfo) error
 
 func displayFor(format string) (display, error) {
@@ -32,7 +32,7 @@ func displayFor(format string) (display, error) {
 
 var heading = []string{"ID", "START", "END", "GENERATION", "OWNER", "REPLICAS", "SIZE", "KEYS", "PHASE", "READS/S", "WRITES/S", "NOTE"}
 
-// row writes one shard for people.
+// row formats a shard as the cells of a table row.
 func row(shard *kvdpb.ShardInfo) []string {
 	owner := "?"
 	if shard.OwnerMemberId != 0 {
@@ -82,7 +82,7 @@ func row(shard *kvdpb.ShardInfo) []string {
 	}
 }
 
-// memberName is the member's name, or its id as etcdctl writes ids.
+// memberName returns the member's name or, if that is empty, its ID in hexadecimal.
 func memberName(name string, id uint64) string {
 	return cmp.Or(name, strconv.FormatUint(id, 16))
 }
@@ -105,7 +105,7 @@ func showSize(size int64) string {
 
 var sizeUnits = []string{"B", "kB", "MB", "GB", "TB", "PB"}
 
-// showSimple writes aligned columns without lines.
+// showSimple writes aligned columns without borders.
 func showSimple(w io.Writer, shards []*kvdpb.ShardInfo) error {
 	columns := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	for _, line := range rows(shards) {
@@ -124,7 +124,7 @@ func rows(shards []*kvdpb.ShardInfo) [][]string {
 	return lines
 }
 
-// showTable writes a table with lines.
+// showTable writes a table with borders.
 func showTable(w io.Writer, shards []*kvdpb.ShardInfo) error {
 	lines := rows(shards)
 	widths := make([]int, len(heading))
@@ -172,8 +172,8 @@ type replicaJSON struct {
 	Down    bool `json:"down,omitempty"`
 }
 
-// shardJSON is one shard for programs. Start and end are written as showKey writes keys, and empty
-// at the ends of the key space.
+// shardJSON is the JSON form of a shard. Start and End are formatted by showKey, and are empty at
+// the ends of the key space.
 type shardJSON struct {
 	ID            uint64        `json:"id"`
 	Start         string        `json:"start"`

@@ -55,7 +55,7 @@ func askEach(cmd *cobra.Command, global *command.GlobalFlags, complaint string) 
 			fmt.Fprintf(cmd.ErrOrStderr(), complaint, showKey([]byte(config.Endpoints[i])), cause)
 		}
 		pinFlags(cmd) // etcdctl reads the environment again
-		if err := leaveTo(cmd, global); err != nil {
+		if err := prepareForEtcdctl(cmd, global); err != nil {
 			return err
 		}
 		run(cmd, args)

@@ -11,7 +11,7 @@ import (
 	"google.golang.org/grpc"
 )
 
-// fakeMaintenance is a member with an alarm, if it has one.
+// fakeMaintenance is a Maintenance service that reports the given alarms.
 type fakeMaintenance struct {
 	etcdserverpb.UnimplementedMaintenanceServer
 	alarms []*etcdserverpb.AlarmMember

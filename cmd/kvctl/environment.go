@@ -15,8 +15,8 @@ import (
 
 const etcdctlPrefix = "ETCDCTL"
 
-// adoptEnvironment hands KVCTL_X to the commands as ETCDCTL_X, which they read, unless the flag was
-// given.
+// adoptEnvironment copies each variable KVCTL_X to ETCDCTL_X, which the commands read, unless the
+// corresponding flag was given.
 func adoptEnvironment(cmd *cobra.Command) error {
 	const ours = "KVCTL_"
 	for _, entry := range os.Environ() {
@@ -36,8 +36,8 @@ func adoptEnvironment(cmd *cobra.Command) error {
 	return nil
 }
 
-// readEnvironment gives the global flags that are not on the command line the values of their
-// variables, and has them lead to the tenant that they name.
+// readEnvironment sets the global flags that are not on the command line from their environment
+// variables. If a tenant is selected, it then points the endpoints at that tenant.
 func readEnvironment(cmd *cobra.Command, global *command.GlobalFlags, logger *zap.Logger) error {
 	pinFlags(cmd)
 	if err := flags.SetPflagsFromEnv(logger, etcdctlPrefix, cmd.InheritedFlags()); err != nil {

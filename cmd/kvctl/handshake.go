@@ -27,7 +27,7 @@ const diagnoseTimeout = 2 * time.Second
 func tryEndpoint(ctx context.Context, endpoint string, secure *tls.Config) error {
 	target := targetOf(endpoint, secure)
 	if target.proxied() {
-		return nil // gRPC asks the proxy, which knows more
+		return nil // gRPC connects through a proxy, so a direct probe proves nothing
 	}
 	err := target.greet(ctx)
 	if err == nil || errors.Is(ctx.Err(), context.Canceled) {
@@ -43,7 +43,7 @@ type target struct {
 	network, address string
 	// secure is nil without TLS.
 	secure *tls.Config
-	// asked is set when the other side wants a client certificate.
+	// asked is set if the server requested a client certificate.
 	asked bool
 }
 
@@ -92,7 +92,7 @@ func (t *target) proxied() bool {
 	return err == nil && proxy != nil
 }
 
-// dial connects, with TLS if it is spoken. The connection ends with the context.
+// dial connects, using TLS if secure is not nil. The connection is closed when ctx ends.
 func (t *target) dial(ctx context.Context, secure *tls.Config) (net.Conn, error) {
 	connection, err := new(net.Dialer).DialContext(ctx, t.network, t.address)
 	if err != nil {
@@ -104,13 +104,13 @@ func (t *target) dial(ctx context.Context, secure *tls.Config) (net.Conn, error)
 	}
 	client := tls.Client(connection, secure)
 	if err := client.HandshakeContext(ctx); err != nil {
-		_ = connection.Close() // the handshake's error is the one to tell
+		_ = connection.Close() // report the handshake error instead
 		return nil, err
 	}
 	return client, nil
 }
 
-// greet exchanges the settings with which HTTP/2 begins.
+// greet sends the HTTP/2 preface and waits for the server's SETTINGS frame.
 func (t *target) greet(ctx context.Context) error {
 	connection, err := t.dial(ctx, t.secure)
 	if err != nil {
@@ -134,7 +134,7 @@ func (t *target) greet(ctx context.Context) error {
 	return nil
 }
 
-// explain says why a greeting failed.
+// explain turns an error from greet into a diagnosis for the user.
 func (t *target) explain(ctx context.Context, err error) error {
 	var operation *net.OpError
 	var record tls.RecordHeaderError
@@ -177,12 +177,13 @@ func explainDial(err error) error {
 	return err
 }
 
-// timedOut reports whether time was over; the end of a context closes its connection.
+// timedOut reports whether err is a timeout. That includes net.ErrClosed, because dial closes the
+// connection when its context ends.
 func timedOut(err error) bool {
 	return errors.Is(err, context.DeadlineExceeded) || errors.Is(err, os.ErrDeadlineExceeded) || errors.Is(err, net.ErrClosed)
 }
 
-// speaksTLS reports whether the other side waits for TLS.
+// speaksTLS reports whether the server responds to a TLS handshake.
 func (t *target) speaksTLS(ctx context.Context) bool {
 	// No data is sent, so the certificate need not be verified.
 	connection, err := t.dial(ctx, &tls.Config{InsecureSkipVerify: true})

@@ -27,8 +27,8 @@ type health struct {
 	Error    string `json:"error,omitempty"`
 }
 
-// endpointHealth is etcdctl's command with causes. Its printer cannot be given others' results, so
-// this writes the same.
+// endpointHealth reimplements `etcdctl endpoint health` and adds the cause of each failure. It
+// reproduces etcdctl's output, because etcdctl's printer accepts only its own result type.
 func endpointHealth(cmd *cobra.Command, global *command.GlobalFlags) error {
 	config, err := eachEndpoint(cmd, global)
 	if err != nil {

@@ -27,7 +27,7 @@ const (
 	heatClients = 5
 )
 
-// shades are for no requests, and for more and more of them.
+// shades are the heat map's cells, from no requests to the highest rate.
 var shades = []rune(" ░▒▓█")
 
 func newHeatCommand(global *command.GlobalFlags) *cobra.Command {
@@ -91,7 +91,7 @@ func prefixEnd(prefix []byte) []byte {
 	return nil
 }
 
-// before writes how long ago something was.
+// before formats a time in the past as an offset from now, such as "-1h".
 func before(d time.Duration) string {
 	if d == 0 {
 		return "now"
@@ -160,7 +160,7 @@ func showHeat(w io.Writer, resp *kvdpb.HeatResponse, since, ago time.Duration, w
 	return writeWithSilent(w, &out, resp.Silent)
 }
 
-// shade stands for a rate, compared with the highest one.
+// shade returns the cell for a rate, on a logarithmic scale relative to the highest rate.
 func shade(rate, most float64) rune {
 	if rate <= 0 || most <= 0 {
 		return shades[0]

@@ -18,8 +18,8 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// errNoPast means that the endpoint lacks the History service.
-var errNoPast = errors.New("the endpoint does not support history: it is not kvd, or runs an older release")
+// errNoHistory means that the endpoint lacks the History service.
+var errNoHistory = errors.New("the endpoint does not support history: it is not kvd, or runs an older release")
 
 func newHistoryCommand(global *command.GlobalFlags) *cobra.Command {
 	limit, before := 20, int64(0)
@@ -47,7 +47,7 @@ HistoryVersionsResponse message of kvd's API.`,
 					&kvdpb.HistoryVersionsRequest{Key: key, Limit: uint32(limit), Before: before})
 				switch {
 				case status.Code(err) == codes.Unimplemented:
-					return errNoPast
+					return errNoHistory
 				case err != nil:
 					return err
 				case asJSON:

@@ -9,9 +9,9 @@ import (
 	"unicode/utf8"
 )
 
-// showKey writes a key so that a person can read it and readKey can read it again: as it is, or, if
-// it holds what is not printable, begins with a quote or a parenthesis, or begins or ends with a
-// blank, as a quoted Go string.
+// showKey formats a key so that it is readable and readKey can parse it. The key is quoted as a Go
+// string if it is empty or unprintable, begins with a quote or a parenthesis, or begins or ends
+// with whitespace.
 func showKey(key []byte) string {
 	s := string(key)
 	if s == "" || !utf8.ValidString(s) || s[0] == '"' || s[0] == '(' || strings.TrimSpace(s) != s {
@@ -25,8 +25,8 @@ func showKey(key []byte) string {
 	return s
 }
 
-// readKey reads a key of the command line: a quoted Go string if it begins with a double quote, the
-// inside of one if escaped, else the argument as it is.
+// readKey parses a key argument. An argument that begins with a double quote is a Go string
+// literal. Otherwise it is taken literally, or with Go's escape sequences if escaped is set.
 func readKey(argument string, escaped bool) ([]byte, error) {
 	written := argument
 	switch {
@@ -50,7 +50,7 @@ func checkKey(key string) ([]byte, error) {
 	return []byte(key), nil
 }
 
-// showBound writes a boundary of a shard. What cannot be a user's key stands in parentheses.
+// showBound formats a shard boundary. Boundaries that are not user keys are put in parentheses.
 func showBound(key []byte, internal bool, open string) string {
 	switch {
 	case internal && len(key) == 0:

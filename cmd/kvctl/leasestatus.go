@@ -14,10 +14,10 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// shownKeys is how many keys of a lease fit beside it.
+// shownKeys is how many keys are listed for each lease.
 const shownKeys = 3
 
-// addLeaseStatus adds a command to those of etcdctl about leases.
+// addLeaseStatus adds the status subcommand to etcdctl's lease command.
 func addLeaseStatus(root *cobra.Command, global *command.GlobalFlags) {
 	for _, cmd := range root.Commands() {
 		if cmd.Name() == "lease" {

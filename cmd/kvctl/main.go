@@ -9,11 +9,11 @@ import (
 
 func main() {
 	err := newRoot().Execute()
-	heard.explain(os.Stderr, err)
+	serverAdvice.explain(os.Stderr, err)
 	os.Exit(exitCode(err))
 }
 
-// exitCode is what the process ends with. The error's text was printed by cobra.
+// exitCode returns the process's exit code for an error. cobra has already printed the error.
 func exitCode(err error) int {
 	var coded *codedError
 	switch {

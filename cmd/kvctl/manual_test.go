@@ -15,8 +15,8 @@ import (
 
 var manual = flag.String("manual", "", "write kvctl's man pages and shell completions to this directory")
 
-// asMarkdown escapes the texts of a command, which are plain: man pages are made of them as
-// markdown, where <key> would be a tag.
+// asMarkdown escapes a command's help texts. The man page generator treats them as Markdown, in
+// which <key> would be an HTML tag.
 func asMarkdown(cmd *cobra.Command) {
 	escape := strings.NewReplacer("<", `\<`, ">", `\>`, "*", `\*`, "_", `\_`).Replace
 	cmd.Use, cmd.Short, cmd.Long = escape(cmd.Use), escape(cmd.Short), escape(cmd.Long)

@@ -60,8 +60,8 @@ func listVersions(cmd *cobra.Command, global *command.GlobalFlags) {
 	}
 }
 
-// versionedMember is a member as etcdctl writes it, and its version. Its ID hides that of etcd's
-// type, since --hex writes it otherwise.
+// versionedMember adds the version to etcdctl's JSON form of a member. ID shadows the embedded
+// field, because --hex prints it as a string.
 type versionedMember struct {
 	ID any `json:"ID"`
 	*etcdserverpb.Member

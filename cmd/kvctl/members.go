@@ -19,7 +19,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// newMemberCommand is etcdctl's, which takes names for members, and lists their versions.
+// newMemberCommand wraps etcdctl's member command to accept member names and to list versions.
 func newMemberCommand(global *command.GlobalFlags) *cobra.Command {
 	member := command.NewMemberCommand()
 	for _, cmd := range member.Commands() {
@@ -27,7 +27,7 @@ func newMemberCommand(global *command.GlobalFlags) *cobra.Command {
 		case "list":
 			listVersions(cmd, global)
 		case "promote":
-			takeName(cmd, global, func(ctx context.Context, client *clientv3.Client, id uint64) error {
+			acceptMemberName(cmd, global, func(ctx context.Context, client *clientv3.Client, id uint64) error {
 				response, err := client.MemberPromote(ctx, id)
 				if err == nil {
 					command.NewPrinter(global.OutputFormat, global.IsHex).MemberPromote(id, response)
@@ -38,7 +38,7 @@ func newMemberCommand(global *command.GlobalFlags) *cobra.Command {
 			force := cmd.Flags().Bool("force", false, "remove the member even if shards lose quorum, and with it their data")
 			cmd.Long = "Removes a member from the cluster. If a shard needs the member for quorum, " +
 				"the request is rejected and nothing changes."
-			takeName(cmd, global, func(ctx context.Context, client *clientv3.Client, id uint64) error {
+			acceptMemberName(cmd, global, func(ctx context.Context, client *clientv3.Client, id uint64) error {
 				remove := client.MemberRemove
 				if *force {
 					remove = forceRemove(client)
@@ -51,7 +51,7 @@ func newMemberCommand(global *command.GlobalFlags) *cobra.Command {
 			})
 			tolerateMissing(cmd)
 		case "update":
-			takeName(cmd, global, func(ctx context.Context, client *clientv3.Client, id uint64) error {
+			acceptMemberName(cmd, global, func(ctx context.Context, client *clientv3.Client, id uint64) error {
 				urls, err := cmd.Flags().GetString("peer-urls")
 				if err != nil {
 					return err
@@ -71,7 +71,8 @@ func newMemberCommand(global *command.GlobalFlags) *cobra.Command {
 	return member
 }
 
-// forceRemove removes members by kvd's own service: etcd's knows no force.
+// forceRemove returns a function that removes a member through ShardAdmin, because etcd's API has
+// no force option.
 func forceRemove(client *clientv3.Client) func(context.Context, uint64) (*clientv3.MemberRemoveResponse, error) {
 	return func(ctx context.Context, id uint64) (*clientv3.MemberRemoveResponse, error) {
 		response, err := kvdpb.NewShardAdminClient(client.ActiveConnection()).RemoveMember(ctx, &kvdpb.RemoveMemberRequest{MemberId: id, Force: true})
@@ -84,13 +85,14 @@ func forceRemove(client *clientv3.Client) func(context.Context, uint64) (*client
 
 func newMoveLeaderCommand(global *command.GlobalFlags) *cobra.Command {
 	move := command.NewMoveLeaderCommand()
-	takeName(move, global, func(ctx context.Context, client *clientv3.Client, id uint64) error {
+	acceptMemberName(move, global, func(ctx context.Context, client *clientv3.Client, id uint64) error {
 		return moveLeader(ctx, client, global, id)
 	})
 	return move
 }
 
-// moveLeader asks the leader, which must be among the endpoints, to hand over. Others may be down.
+// moveLeader asks the leader to transfer leadership. The leader must be among the endpoints, and
+// the other endpoints may be down.
 func moveLeader(ctx context.Context, client *clientv3.Client, global *command.GlobalFlags, id uint64) error {
 	if relayed(global) {
 		return moveTenantLeader(ctx, client, global, id)
@@ -117,8 +119,8 @@ func moveLeader(ctx context.Context, client *clientv3.Client, global *command.Gl
 	return &codedError{cobrautl.ExitBadArgs, fmt.Errorf("no leader endpoint given at %v", config.Endpoints)}
 }
 
-// takeName has a command that takes the id of a member take its name, too.
-func takeName(cmd *cobra.Command, global *command.GlobalFlags, act func(context.Context, *clientv3.Client, uint64) error) {
+// acceptMemberName makes a command that takes a member ID accept a member name too.
+func acceptMemberName(cmd *cobra.Command, global *command.GlobalFlags, act func(context.Context, *clientv3.Client, uint64) error) {
 	cmd.Use = strings.NewReplacer("<memberID>", "<member>", "<transferee-member-id>", "<member>").Replace(cmd.Use)
 	cmd.Long = strings.TrimSpace(cmp.Or(cmd.Long, cmd.Short)) + "\n" + membersHelp
 	cmd.Run = nil
@@ -144,13 +146,13 @@ func takeName(cmd *cobra.Command, global *command.GlobalFlags, act func(context.
 		}
 		err = act(ctx, client, id)
 		if said := status.Convert(err).Message(); strings.HasPrefix(said, "kvd: ") {
-			return errors.New(strings.TrimPrefix(said, "kvd: ")) // without the words of gRPC
+			return errors.New(strings.TrimPrefix(said, "kvd: ")) // without gRPC's "rpc error" prefix
 		}
 		return err
 	}
 }
 
-// errNoMember begins the error about a member that the cluster does not have.
+// errNoMember is wrapped by the error for an unknown member name or ID.
 var errNoMember = errors.New("there is no member")
 
 // tolerateMissing adds --if-exists, for scripts that may run twice.
@@ -174,7 +176,7 @@ func anyMemberID(ctx context.Context, client *clientv3.Client, text string) (uin
 		return 0, err
 	}
 	id, notID := strconv.ParseUint(text, 16, 64)
-	if notID == nil && len(namesakes(list.Members, text)) == 0 {
+	if notID == nil && len(membersNamed(list.Members, text)) == 0 {
 		return id, nil
 	}
 	return findMember(list.Members, text)
@@ -198,19 +200,20 @@ func findMember(members []*etcdserverpb.Member, text string) (uint64, error) {
 			}
 		}
 	}
-	switch called := namesakes(members, text); len(called) {
+	switch called := membersNamed(members, text); len(called) {
 	case 1:
 		return called[0].ID, nil
 	case 0:
-		return 0, &codedError{cobrautl.ExitBadArgs, fmt.Errorf("%w %q; the members are %s", errNoMember, text, introduce(members))}
+		return 0, &codedError{cobrautl.ExitBadArgs, fmt.Errorf("%w %q; the members are %s", errNoMember, text, describeMembers(members))}
 	default:
 		return 0, &codedError{cobrautl.ExitBadArgs, fmt.Errorf("%d members are named %q, so specify the member ID: %s",
-			len(called), text, introduce(called))}
+			len(called), text, describeMembers(called))}
 	}
 }
 
-// namesakes are the members of a name. One that was never started has none.
-func namesakes(members []*etcdserverpb.Member, name string) (called []*etcdserverpb.Member) {
+// membersNamed returns the members with the given name. A member that has never started has no
+// name.
+func membersNamed(members []*etcdserverpb.Member, name string) (called []*etcdserverpb.Member) {
 	for _, m := range members {
 		if name != "" && m.Name == name {
 			called = append(called, m)
@@ -219,8 +222,8 @@ func namesakes(members []*etcdserverpb.Member, name string) (called []*etcdserve
 	return called
 }
 
-// introduce lists members with the details that distinguish them.
-func introduce(members []*etcdserverpb.Member) string {
+// describeMembers lists members with the details that distinguish them.
+func describeMembers(members []*etcdserverpb.Member) string {
 	const most = 12
 	texts := make([]string, 0, most+1)
 	for i, m := range members {

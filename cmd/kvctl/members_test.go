@@ -14,8 +14,8 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// fakeCluster remembers whom it was asked to change. It has two members of one name, and one whose
-// name is the id of another.
+// fakeCluster records the member IDs of change requests. Two of its members share a name, and one
+// member's name is another member's ID.
 type fakeCluster struct {
 	etcdserverpb.UnimplementedClusterServer
 	etcdserverpb.UnimplementedMaintenanceServer
@@ -29,7 +29,7 @@ func (f *fakeCluster) change(id uint64) {
 	f.changed = append(f.changed, id)
 }
 
-// takeChanged answers whom it was asked to change since the last time.
+// takeChanged returns and clears the recorded member IDs.
 func (f *fakeCluster) takeChanged() []uint64 {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -78,7 +78,7 @@ func (f *fakeCluster) register(s *grpc.Server) {
 	etcdserverpb.RegisterMaintenanceServer(s, f)
 }
 
-func TestMembersAreCalledByNameOrID(t *testing.T) {
+func TestMemberCommandsAcceptNameOrID(t *testing.T) {
 	cluster := &fakeCluster{}
 	endpoints := nobody + "," + serveAlso(t, nil, cluster.register)
 	for _, row := range []struct {
@@ -89,7 +89,7 @@ func TestMembersAreCalledByNameOrID(t *testing.T) {
 		{"789", 0x789},
 		{"cafe", 0x789},
 		{"abc", 0xabc},   // the id wins over the name
-		{"beef", 0xbeef}, // nobody's name: the cluster knows what became of it
+		{"beef", 0xbeef}, // an unknown ID is passed on to the cluster
 	} {
 		for _, line := range []string{"member remove", "member promote", "member update --peer-urls=http://127.0.0.1:9", "move-leader"} {
 			_, errs, code := kvctl(append(strings.Fields(line), "--endpoints", endpoints, row.called)...)
@@ -114,7 +114,7 @@ func TestMembersAreCalledByNameOrID(t *testing.T) {
 	require.Equal(t, cobrautl.ExitBadArgs, code, errs)
 }
 
-// versionedAdmin tells the versions of some of fakeCluster's members.
+// versionedAdmin reports the versions of some of fakeCluster's members.
 type versionedAdmin struct{ fakeAdmin }
 
 func (*versionedAdmin) Versions(context.Context, *kvdpb.VersionsRequest) (*kvdpb.VersionsResponse, error) {
@@ -123,7 +123,7 @@ func (*versionedAdmin) Versions(context.Context, *kvdpb.VersionsRequest) (*kvdpb
 	}}, nil
 }
 
-func TestMemberListTellsVersions(t *testing.T) {
+func TestMemberListShowsVersions(t *testing.T) {
 	address := serveAlso(t, &versionedAdmin{}, (&fakeCluster{}).register)
 	older := serveAlso(t, &fakeAdmin{}, (&fakeCluster{}).register)
 	const members = `{"header": {"cluster_id": %s}, "members": [{"ID": 2748, "name": "m1", "peerURLs": ["http://127.0.0.1:1"]%s},

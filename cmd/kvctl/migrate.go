@@ -24,7 +24,7 @@ leases and users, while clients keep running.
 Progress is stored in the cluster, so you can interrupt any command and run it again from any
 machine. To copy only one prefix between two clusters that both stay in use, use copy.`
 
-// newMigrateCommand holds what moves keys between live clusters.
+// newMigrateCommand returns `kvctl migrate`, whose subcommands move data between live clusters.
 func newMigrateCommand(global *command.GlobalFlags) *cobra.Command {
 	migrate := &cobra.Command{
 		Use:     "migrate <subcommand>",
@@ -46,7 +46,7 @@ func newMigrateCommand(global *command.GlobalFlags) *cobra.Command {
 const exitInterrupted = 130
 
 // interruptible cancels a command's context on Ctrl-C, so that it can roll back. The interruption
-// is reported only if it comes with a wordedError.
+// is reported only if it comes with a alwaysPrintedError.
 func interruptible(cmd *cobra.Command) {
 	run := cmd.RunE
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
@@ -57,13 +57,13 @@ func interruptible(cmd *cobra.Command) {
 		if ctx.Err() == nil || !errors.Is(err, context.Canceled) {
 			return err
 		}
-		var worded *wordedError
+		var worded *alwaysPrintedError
 		cmd.SilenceErrors = !errors.As(err, &worded)
 		return &codedError{exitInterrupted, err}
 	}
 }
 
-// wordedError is an error that is printed even after an interruption.
-type wordedError struct{ error }
+// alwaysPrintedError is an error that is printed even after an interruption.
+type alwaysPrintedError struct{ error }
 
-func (e *wordedError) Unwrap() error { return e.error }
+func (e *alwaysPrintedError) Unwrap() error { return e.error }

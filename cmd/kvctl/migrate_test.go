@@ -23,7 +23,7 @@ func goodPlan() movePlan {
 	}
 }
 
-func TestPlanSaysWhatStandsAgainstAMove(t *testing.T) {
+func TestMigrationPlanReportsBlockers(t *testing.T) {
 	for name, c := range map[string]struct {
 		change  func(*movePlan)
 		against string
@@ -61,7 +61,7 @@ func TestPlanSaysWhatStandsAgainstAMove(t *testing.T) {
 	require.Contains(t, out.String(), "etcd 3.5.1 at")
 }
 
-func TestMoveStatusNamesTheNextCommand(t *testing.T) {
+func TestMigrationStatusSuggestsNextCommand(t *testing.T) {
 	const now = 100_000
 	fed := &kvdpb.StandbyProgress{Feeder: "host\x1b[2J", Phase: "copying", Done: 25, Total: 100, ElapsedMs: 10_000, AtMs: now - 1000}
 	for name, c := range map[string]struct {
@@ -99,14 +99,15 @@ func TestMoveStatusNamesTheNextCommand(t *testing.T) {
 	}
 }
 
-func TestRememberedEndpoints(t *testing.T) {
-	require.Equal(t, []string{"http://a:1", "https://b:2"}, remembered(&kvdpb.StandbyStatus{Standby: &kvdpb.Standby{Name: "http://a:1,https://b:2"}}))
-	require.Equal(t, []string{"http://a:1"}, remembered(&kvdpb.StandbyStatus{Origin: &kvdpb.StandbyOrigin{Name: "http://a:1"}}))
-	require.Empty(t, remembered(&kvdpb.StandbyStatus{Standby: &kvdpb.Standby{Name: "the old one"}}))
-	require.Empty(t, remembered(&kvdpb.StandbyStatus{}))
+func TestRecordedSourceEndpoints(t *testing.T) {
+	require.Equal(t, []string{"http://a:1", "https://b:2"},
+		recordedSourceEndpoints(&kvdpb.StandbyStatus{Standby: &kvdpb.Standby{Name: "http://a:1,https://b:2"}}))
+	require.Equal(t, []string{"http://a:1"}, recordedSourceEndpoints(&kvdpb.StandbyStatus{Origin: &kvdpb.StandbyOrigin{Name: "http://a:1"}}))
+	require.Empty(t, recordedSourceEndpoints(&kvdpb.StandbyStatus{Standby: &kvdpb.Standby{Name: "the old one"}}))
+	require.Empty(t, recordedSourceEndpoints(&kvdpb.StandbyStatus{}))
 }
 
-func TestMoveErrorsNameTheNextCommand(t *testing.T) {
+func TestMigrationErrorsSuggestNextCommand(t *testing.T) {
 	require.NoError(t, (&move{}).advise(nil))
 	for next, err := range map[string]error{
 		"kvctl migrate start":    &standby.NoStandbyError{},
@@ -121,14 +122,13 @@ func TestMoveErrorsNameTheNextCommand(t *testing.T) {
 	}
 }
 
-// TestInterruptedCommand: a command that was interrupted says nothing, unless that left something
-// to know.
+// An interrupted command prints no error, unless the error is a alwaysPrintedError.
 func TestInterruptedCommand(t *testing.T) {
 	for name, words := range map[string]bool{"a feeder": false, "a switch": true} {
 		cmd := &cobra.Command{RunE: func(cmd *cobra.Command, _ []string) error {
 			err := error(context.Canceled)
 			if words {
-				err = &wordedError{err}
+				err = &alwaysPrintedError{err}
 			}
 			return err
 		}}

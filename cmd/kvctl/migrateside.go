@@ -32,7 +32,7 @@ type move struct {
 	source, to *clientv3.Client
 	// cluster is the destination, for suggested commands.
 	cluster suggest.Cluster
-	// now is how the cluster was when the command began.
+	// now is the destination's standby status at the start of the command.
 	now *kvdpb.StandbyStatus
 }
 
@@ -59,7 +59,7 @@ func (m *move) connect(cmd *cobra.Command) error {
 	return err
 }
 
-// connectStandby is connect for what only a standby can be asked for.
+// connectStandby is like connect, but fails unless the destination is a standby.
 func (m *move) connectStandby(cmd *cobra.Command) error {
 	err := m.connectTo(cmd)
 	if err == nil && m.now.Standby == nil {
@@ -97,14 +97,14 @@ func (m *move) connectTo(cmd *cobra.Command) error {
 
 func (m *move) connectFrom(cmd *cobra.Command) (err error) {
 	if len(m.from.endpoints) == 0 {
-		m.from.endpoints = remembered(m.now)
+		m.from.endpoints = recordedSourceEndpoints(m.now)
 	}
 	m.source, err = m.from.connect(cmd, m.global)
 	return err
 }
 
-// remembered are the endpoints of the source that the cluster was told.
-func remembered(now *kvdpb.StandbyStatus) (endpoints []string) {
+// recordedSourceEndpoints returns the source's endpoints as recorded by the destination, or nil.
+func recordedSourceEndpoints(now *kvdpb.StandbyStatus) (endpoints []string) {
 	name := cmp.Or(now.GetStandby().GetName(), now.GetOrigin().GetName())
 	for _, endpoint := range strings.Split(name, ",") {
 		if u, err := url.Parse(endpoint); err != nil || u.Host == "" {
@@ -132,7 +132,7 @@ func (m *move) reader() (*source.Source, error) {
 	return source.Open(source.Config{Client: m.source, ClusterID: m.now.GetStandby().GetSource()})
 }
 
-// place says where this command runs.
+// place returns the host name and process ID of this command.
 func place() string {
 	host, err := os.Hostname()
 	if err != nil {
@@ -177,7 +177,7 @@ func (m *move) advise(err error) error {
 	return &adviceError{text, err}
 }
 
-// adviceError is an error in words for people.
+// adviceError wraps an error with a message that is written for the user.
 type adviceError struct {
 	text string
 	err  error

@@ -164,7 +164,7 @@ func (t *moveReporter) draw(done, total int64, bytes bool) {
 	t.bar.SetTotal(max(done, total)).SetCurrent(done)
 }
 
-// end leaves the line of a bar.
+// end finishes the progress bar or progress line, so that further output starts on a new line.
 func (t *moveReporter) end() {
 	switch {
 	case t.bar != nil:

@@ -69,11 +69,12 @@ type moveStatus struct {
 	Done  int64   `json:"done"`
 	Total int64   `json:"total"`
 	Left  float64 `json:"left_seconds"`
-	// Source are the endpoints of the source, SourceCluster is its id.
+	// Source lists the source's endpoints, and SourceCluster is its cluster ID.
 	Source        string `json:"source"`
 	SourceCluster string `json:"source_cluster_id"`
-	// SourceClosed: its writes are stopped. SourceFed: kvctl migrate back keeps it in step, and it
-	// takes no other writes. SourceError says why it could not be asked.
+	// SourceClosed is set if the source is fenced against writes. SourceFed is set if the source
+	// accepts only the writes that `kvctl migrate back` replicates to it. SourceError is the reason
+	// why the source could not be queried.
 	SourceClosed   bool   `json:"source_closed"`
 	SourceFed      bool   `json:"source_fed"`
 	SourceError    string `json:"source_error,omitempty"`
@@ -101,7 +102,7 @@ type comparedJSON struct {
 // silent is how long a replicator may go without reporting before it counts as stopped.
 const silent = 15 * time.Second
 
-// status asks both sides.
+// status queries both clusters. failed is the error from connecting to the source, if any.
 func (m *move) status(ctx context.Context, failed error) (*moveStatus, error) {
 	ctx, cancel := context.WithTimeout(ctx, m.global.CommandTimeOut)
 	defer cancel()
@@ -170,7 +171,7 @@ func moveStatusOf(now *kvdpb.StandbyStatus, cluster suggest.Cluster) *moveStatus
 	return s
 }
 
-// askSource adds what the source says.
+// askSource adds the source's fence state and revision to the status.
 func (s *moveStatus) askSource(ctx context.Context, client *clientv3.Client) (err error) {
 	if s.SourceClosed, err = fence.Stands(ctx, client); err != nil {
 		return err
@@ -188,7 +189,7 @@ func (s *moveStatus) askSource(ctx context.Context, client *clientv3.Client) (er
 	return nil
 }
 
-// advise names the next command.
+// advise sets Next to the step that the operator should take next.
 func (s *moveStatus) advise(now *kvdpb.StandbyStatus) {
 	step := func(name string) string { return s.cluster.Command("migrate %s", name) }
 	switch {
@@ -216,7 +217,7 @@ func (s *moveStatus) advise(now *kvdpb.StandbyStatus) {
 	}
 }
 
-// show writes it for people.
+// show prints the status as text.
 func (s *moveStatus) show(out io.Writer) error {
 	columns := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
 	line := func(name, format string, args ...any) {
@@ -268,7 +269,7 @@ func (c *comparedJSON) words() string {
 	return fmt.Sprintf("%s ago: all %d keys were the same, at revisions %d to %d", showSpan(int64(c.Ago)), c.Keys, c.First, c.Last)
 }
 
-// showBar writes how much is done, and how long the rest takes.
+// showBar formats a progress bar with the estimated remaining time.
 func showBar(done, total int64, left float64) string {
 	const width = 30
 	if total <= 0 {

@@ -60,7 +60,7 @@ func newMigrateSwitchCommand(global *command.GlobalFlags) *cobra.Command {
 			reporter.end()
 			if err != nil {
 				if cmd.Context().Err() != nil && (errors.Is(err, standby.ErrNotSwitched) || errors.Is(err, standby.ErrClosed)) {
-					return &wordedError{m.advise(err)}
+					return &alwaysPrintedError{m.advise(err)}
 				}
 				return m.advise(err)
 			}
@@ -87,7 +87,7 @@ var stepWords = map[standby.Step]string{
 	standby.Opening:     "Enabling writes on the standby.",
 }
 
-// step reports what a switch does.
+// step prints a step of the cutover.
 func (t *moveReporter) step(s standby.Step) {
 	t.end()
 	t.say("%s", stepWords[s])

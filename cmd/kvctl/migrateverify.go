@@ -59,7 +59,7 @@ func newMigrateVerifyCommand(global *command.GlobalFlags) *cobra.Command {
 	return cmd
 }
 
-// verifyPause lies between two comparisons of everything.
+// verifyPause is the pause between two full comparisons.
 const verifyPause = 10 * time.Second
 
 // verify compares both clusters once, and records the result on the standby.
@@ -95,5 +95,5 @@ func (m *move) verify(ctx context.Context, share float64, reporter *moveReporter
 	return err
 }
 
-// compared reports how far a comparison is.
+// compared shows the progress of a comparison.
 func (t *moveReporter) compared(c standby.Compared) { t.draw(c.Keys, c.Total, false) }

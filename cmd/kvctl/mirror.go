@@ -10,7 +10,7 @@ import (
 	"go.uber.org/zap"
 )
 
-// newMirrorCommand is etcdctl's, which looks at the destination, too, before it copies.
+// newMirrorCommand wraps etcdctl's make-mirror to check first that both clusters are reachable.
 func newMirrorCommand(global *command.GlobalFlags) *cobra.Command {
 	mirror := command.NewMakeMirrorCommand()
 	run := mirror.Run
@@ -34,7 +34,7 @@ func newMirrorCommand(global *command.GlobalFlags) *cobra.Command {
 	return mirror
 }
 
-// destinationConfig is how to connect to the cluster that gets the keys.
+// destinationConfig returns the client configuration for the mirror's destination cluster.
 func destinationConfig(cmd *cobra.Command, endpoint string) (*clientv3.Config, error) {
 	secure := &clientv3.SecureConfig{}
 	for name, value := range map[string]*string{"dest-cert": &secure.Cert, "dest-key": &secure.Key, "dest-cacert": &secure.Cacert} {

@@ -12,10 +12,10 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// moveTimeout stands in for --command-timeout: a move copies a shard.
+// moveTimeout replaces the default of --command-timeout, because a move copies a whole shard.
 const moveTimeout = 10 * time.Minute
 
-// allow gives a command that waits for the cluster its own time, unless --command-timeout is set.
+// allow sets the timeout of a long-running command, unless --command-timeout was given.
 func allow(cmd *cobra.Command, global *command.GlobalFlags, timeout time.Duration) {
 	if !cmd.Flags().Changed("command-timeout") {
 		global.CommandTimeOut = timeout

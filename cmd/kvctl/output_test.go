@@ -11,19 +11,19 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// asKvctl is set for a test's own binary to be kvctl.
+// asKvctl is the environment variable that makes the test binary run as kvctl.
 const asKvctl = "KVCTL_TEST_IS_KVCTL"
 
 func TestMain(m *testing.M) {
 	if os.Getenv(asKvctl) != "" {
-		_ = os.Unsetenv(asKvctl) // it looks like a setting
+		_ = os.Unsetenv(asKvctl) // kvctl would treat it as a flag's variable
 		main()
 	}
 	os.Exit(m.Run())
 }
 
-// kvctlProcess runs a command line in a process of its own. etcdctl's commands need one: they write
-// to the process's output, end it when they fail, and set up gRPC's log.
+// kvctlProcess runs kvctl in a subprocess. etcdctl's commands need that, because they write to
+// os.Stdout, exit on failure, and set gRPC's global logger.
 func kvctlProcess(t *testing.T, stdin string, args ...string) (stdout, stderr string, code int) {
 	t.Helper()
 	executable, err := os.Executable()

@@ -6,8 +6,8 @@ import (
 	"syscall"
 )
 
-// knowsProcesses: ownProcess can tell.
-const knowsProcesses = true
+// canIdentifyPeer is true on platforms where ownProcess can identify a connection's peer.
+const canIdentifyPeer = true
 
 // ownProcess reports whether a connection comes from this process. Any local process can connect.
 func ownProcess(conn net.Conn) (own bool) {

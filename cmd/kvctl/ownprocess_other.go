@@ -4,6 +4,6 @@ package main
 
 import "net"
 
-const knowsProcesses = false
+const canIdentifyPeer = false
 
 func ownProcess(net.Conn) bool { return false }

@@ -8,7 +8,7 @@ import (
 	"go.etcd.io/etcd/pkg/v3/cobrautl"
 )
 
-// newPutCommand is etcdctl's, which does not drop a value's further words.
+// newPutCommand wraps etcdctl's put to reject extra arguments, which etcdctl silently drops.
 func newPutCommand() *cobra.Command {
 	put := command.NewPutCommand()
 	put.Args = func(cmd *cobra.Command, args []string) error {

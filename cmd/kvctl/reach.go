@@ -33,7 +33,7 @@ func guard(cmd *cobra.Command, global *command.GlobalFlags) {
 		if err := prepare(cmd, global); err != nil {
 			return err
 		}
-		if err := leaveTo(cmd, global); err != nil {
+		if err := prepareForEtcdctl(cmd, global); err != nil {
 			return err
 		}
 		run(cmd, args)
@@ -41,13 +41,13 @@ func guard(cmd *cobra.Command, global *command.GlobalFlags) {
 	}
 }
 
-// clientDebug is the variable that says what etcd's client logs.
+// clientDebug is the environment variable that sets the log level of etcd's client.
 const clientDebug = "ETCD_CLIENT_DEBUG"
 
-// leaveTo prepares for an etcdctl command, which exits the process on failure. It prints the
-// members' advice immediately, and silences the client's log line for each retry.
-func leaveTo(cmd *cobra.Command, global *command.GlobalFlags) error {
-	heard.promptly(cmd.ErrOrStderr())
+// prepareForEtcdctl prepares for an etcdctl command, which exits the process on failure. It prints
+// the members' advice immediately, and silences the client's log line for each retry.
+func prepareForEtcdctl(cmd *cobra.Command, global *command.GlobalFlags) error {
+	serverAdvice.promptly(cmd.ErrOrStderr())
 	if _, wanted := os.LookupEnv(clientDebug); wanted || global.Debug {
 		return nil
 	}

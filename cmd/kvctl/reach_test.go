@@ -24,8 +24,8 @@ import (
 // nobody is an endpoint where no member listens.
 const nobody = "127.0.0.1:1"
 
-// serveTLS starts a server whose certificate is good for a host, and answers its address and the
-// certificate, which is its own authority.
+// serveTLS starts a server with a self-signed certificate for host. It returns the server's address
+// and certificate.
 func serveTLS(t *testing.T, host string, clients tls.ClientAuthType) (address, certificate string) {
 	t.Helper()
 	dir := t.TempDir()
@@ -79,7 +79,7 @@ func TestCausesOfFailedConnections(t *testing.T) {
 }
 
 // Advice about another cluster names the flags for it.
-func TestCausesOnTheOtherSide(t *testing.T) {
+func TestConnectionAdviceNamesSourceFlags(t *testing.T) {
 	secure, _ := serveTLS(t, "127.0.0.1", tls.NoClientCert)
 	cmd := &cobra.Command{}
 	cmd.SetContext(t.Context())
@@ -97,8 +97,8 @@ func TestNoEndpoint(t *testing.T) {
 	require.Contains(t, errs, "no endpoints specified")
 }
 
-// TestSilentEndpoints: what takes connections and never answers is given up when time is over.
-func TestSilentEndpoints(t *testing.T) {
+// An endpoint that accepts connections but never responds fails after the timeout.
+func TestUnresponsiveEndpointTimesOut(t *testing.T) {
 	silent, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = silent.Close() })
@@ -109,8 +109,9 @@ func TestSilentEndpoints(t *testing.T) {
 	}
 }
 
-// TestEveryCommandNamesTheCause runs each command of etcdctl where no member is.
-func TestEveryCommandNamesTheCause(t *testing.T) {
+// TestEveryCommandExplainsConnectionFailure runs each etcdctl command against an unreachable
+// endpoint.
+func TestEveryCommandExplainsConnectionFailure(t *testing.T) {
 	seen := 0
 	var walk func(cmd *cobra.Command, path []string)
 	walk = func(cmd *cobra.Command, path []string) {
@@ -121,7 +122,7 @@ func TestEveryCommandNamesTheCause(t *testing.T) {
 			return
 		}
 		switch path[0] {
-		case "backup", "shard", "cluster", "migrate", "snapshot", "txn", "undo", "history", "limit", "tenant": // they check what they are given first
+		case "backup", "shard", "cluster", "migrate", "snapshot", "txn", "undo", "history", "limit", "tenant": // these validate arguments first
 			return
 		}
 		_, errs, code := kvctl(append(path, "--endpoints", nobody)...)
@@ -144,7 +145,7 @@ func (fakeKV) Range(_ context.Context, request *etcdserverpb.RangeRequest) (*etc
 	}, nil
 }
 
-func TestOneMemberDownFailsNothing(t *testing.T) {
+func TestCommandSucceedsWithOneEndpointDown(t *testing.T) {
 	address := serveAlso(t, nil, func(s *grpc.Server) { etcdserverpb.RegisterKVServer(s, fakeKV{}) })
 	for _, endpoints := range []string{nobody + "," + address, address + "," + nobody} {
 		out, errs, code := kvctlProcess(t, "", "--endpoints", endpoints, "get", "x")
@@ -153,8 +154,8 @@ func TestOneMemberDownFailsNothing(t *testing.T) {
 	}
 }
 
-// TestFlagsBeatVariables: for every global flag, whichever command reads it.
-func TestFlagsBeatVariables(t *testing.T) {
+// Global flags take precedence over environment variables, in every kind of command.
+func TestFlagsOverrideEnvironment(t *testing.T) {
 	address := serveAlso(t, &fakeAdmin{shards: twoShards()}, func(s *grpc.Server) { etcdserverpb.RegisterKVServer(s, fakeKV{}) })
 	t.Setenv("ETCDCTL_ENDPOINTS", nobody)
 	t.Setenv("ETCDCTL_COMMAND_TIMEOUT", "1ns")
@@ -175,7 +176,7 @@ func TestFlagsBeatVariables(t *testing.T) {
 	require.Contains(t, errs, nobody, "without the flag the variable holds")
 }
 
-func TestMirrorLooksAtItsDestination(t *testing.T) {
+func TestMirrorReportsUnreachableDestination(t *testing.T) {
 	address := serve(t, &fakeAdmin{shards: twoShards()})
 	_, errs, code := kvctl("--endpoints", address, "make-mirror", nobody)
 	require.Equal(t, cobrautl.ExitBadConnection, code)

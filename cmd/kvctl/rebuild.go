@@ -59,11 +59,11 @@ cancel can cancel it until the old replica starts to leave.
 	return rebuild
 }
 
-// nameOfMember is how people call a member.
+// nameOfMember looks up a member's name, and falls back to its ID.
 func nameOfMember(ctx context.Context, client *clientv3.Client, id uint64) string {
 	list, err := client.MemberList(ctx)
 	if err != nil {
-		return memberName("", id) // what was asked for is done
+		return memberName("", id) // the operation has succeeded, so ignore the error
 	}
 	for _, m := range list.Members {
 		if m.ID == id {

@@ -24,7 +24,7 @@ func newRoot() *cobra.Command {
 		Short:      "A command line client for kvd. It has all etcdctl commands, plus commands for kvd's own features.",
 		SuggestFor: []string{"etcdctl"},
 		PersistentPreRunE: func(cmd *cobra.Command, _ []string) error {
-			// From here on no error is about how the command was typed.
+			// Later errors are not usage errors.
 			cmd.SilenceUsage = true
 			return adoptEnvironment(cmd)
 		},
@@ -136,7 +136,7 @@ func newVersionCommand() *cobra.Command {
 	return cmd
 }
 
-// rename puts our name into the help texts of all commands below.
+// rename replaces "etcdctl" with "kvctl" in the help texts of all subcommands.
 func rename(parent *cobra.Command) {
 	for _, cmd := range parent.Commands() {
 		for _, text := range []*string{&cmd.Short, &cmd.Long, &cmd.Example} {

@@ -29,8 +29,8 @@ func TestEveryCommandOfEtcdctlIsMounted(t *testing.T) {
 		"migrate": true, "shard": true, "slow": true, "space": true, "status": true, "tenant": true, "top": true, "tree": true, "undo": true}, mounted)
 }
 
-// TestUsageIsForTypingErrors: what a server answers is not buried under the help text.
-func TestUsageIsForTypingErrors(t *testing.T) {
+// Usage is printed only for usage errors, so that it does not bury an error from the server.
+func TestUsageIsPrintedOnlyForUsageErrors(t *testing.T) {
 	var walk func(*cobra.Command)
 	walk = func(cmd *cobra.Command) {
 		require.Nil(t, cmd.PersistentPreRun, cmd.CommandPath())
@@ -55,7 +55,7 @@ func TestUsageIsForTypingErrors(t *testing.T) {
 	}
 }
 
-func TestHelpSpeaksOfKvctl(t *testing.T) {
+func TestHelpSaysKvctlInsteadOfEtcdctl(t *testing.T) {
 	var walk func(*cobra.Command)
 	walk = func(cmd *cobra.Command) {
 		require.NotContains(t, cmd.Short+cmd.Long+cmd.Example, "etcdctl", cmd.CommandPath())

@@ -20,8 +20,8 @@ import (
 	"github.com/kvd-io/kvd/internal/durable"
 )
 
-// save gives etcdctl's command a progress bar, the choice of a member, and directories that keep
-// the newest files. What it prints on standard output is the same.
+// save reimplements etcdctl's `snapshot save` with a progress bar, endpoint selection, and rotation
+// of the snapshots in a directory. Its standard output is the same as etcdctl's.
 func save(cmd *cobra.Command, global *command.GlobalFlags) {
 	keep := 0
 	cmd.Use = "save <filename or directory>"
@@ -33,7 +33,7 @@ If the path is a directory, the file is named after the current time. With --kee
 	cmd.Args = exactlyOneFile
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		cmd.SilenceUsage = true
-		target, err := placeOf(args[0], keep, cmd.Flags().Changed("keep"))
+		target, err := newSaveTarget(args[0], keep, cmd.Flags().Changed("keep"))
 		if err != nil {
 			return &codedError{cobrautl.ExitBadArgs, err}
 		}
@@ -69,8 +69,8 @@ func explainSave(err error) error {
 	return err
 }
 
-// receive writes a snapshot beside its place and gives it its name once it is whole, checked and
-// durable.
+// receive downloads a snapshot to a temporary file next to the target. It renames the file once it
+// is complete, verified and synced.
 func receive(stream grpc.ServerStreamingClient[etcdserverpb.SnapshotResponse], target saveTarget, progress io.Writer) (path, version string, err error) {
 	f, err := target.create()
 	if err != nil {

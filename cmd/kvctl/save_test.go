@@ -112,7 +112,7 @@ func TestSnapshotSaveKeepsTheNewest(t *testing.T) {
 		out, errs, code := kvctl(endpoint, "snapshot", "save", "--keep=2", directory)
 		require.Zero(t, code, errs)
 		path, _, _ := strings.Cut(strings.TrimPrefix(out, "Snapshot saved at "), "\n")
-		require.True(t, savedHere(path), path)
+		require.True(t, isSavedSnapshot(path), path)
 		saved = append(saved, filepath.Base(path))
 		if len(saved) > 2 {
 			require.Equal(t, "Removed the older snapshot "+filepath.Join(directory, saved[len(saved)-3])+"\n", errs)
@@ -149,8 +149,8 @@ func TestSnapshotSaveKeepsTheNewest(t *testing.T) {
 	}
 }
 
-// TestNewestStaysWhenTheClockWentBack: the file that was just saved is never the one to go.
-func TestNewestStaysWhenTheClockWentBack(t *testing.T) {
+// Rotation never removes the snapshot that was just saved, even if the clock was set back.
+func TestRotationKeepsNewSnapshotAfterClockStep(t *testing.T) {
 	directory := t.TempDir()
 	save := func(content string, at time.Time) string {
 		sum := sha256.Sum256([]byte(content))

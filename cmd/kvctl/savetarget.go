@@ -16,7 +16,7 @@ import (
 	"time"
 )
 
-// saveTarget is where a snapshot goes: a file, or a directory in which it gets a name.
+// saveTarget is a snapshot's destination: a file, or a directory in which kvctl generates a name.
 type saveTarget struct {
 	path      string
 	directory bool
@@ -24,9 +24,9 @@ type saveTarget struct {
 	keep int
 }
 
-// placeOf checks the target path before the download. It creates a directory if the name or --keep
-// implies one.
-func placeOf(path string, keep int, limited bool) (saveTarget, error) {
+// newSaveTarget checks the target path before the download. It creates a directory if the name or
+// --keep implies one.
+func newSaveTarget(path string, keep int, limited bool) (saveTarget, error) {
 	if limited && keep < 1 {
 		return saveTarget{}, fmt.Errorf("--keep is %d: it must be at least 1", keep)
 	}
@@ -47,7 +47,7 @@ func placeOf(path string, keep int, limited bool) (saveTarget, error) {
 	return saveTarget{path: path, directory: directory, keep: keep}, nil
 }
 
-// create opens the file that is written until the snapshot is whole.
+// create opens the temporary file for the download.
 func (t saveTarget) create() (*os.File, error) {
 	if t.directory {
 		return os.CreateTemp(t.path, "snapshot-*.part")
@@ -64,13 +64,13 @@ func (t saveTarget) name(now time.Time, checksum []byte) string {
 	return filepath.Join(t.path, fmt.Sprintf("snapshot-%s-%x.db", now.UTC().Format("20060102T150405.000Z"), checksum[:markBytes]))
 }
 
-// markBytes is how much of the checksum a name has.
+// markBytes is how many bytes of the checksum a generated file name contains.
 const markBytes = 6
 
 var savedName = regexp.MustCompile(`^snapshot-\d{8}T\d{6}\.\d{3}Z-([0-9a-f]{12})\.db$`)
 
-// removeOlder removes the oldest snapshots that were saved beside newest, so that keep stay, with
-// it.
+// removeOlder removes the oldest snapshots in newest's directory until keep remain, including
+// newest.
 func removeOlder(newest string, keep int, report io.Writer) error {
 	older, err := savedIn(filepath.Dir(newest))
 	if err != nil {
@@ -86,15 +86,15 @@ func removeOlder(newest string, keep int, report io.Writer) error {
 	return nil
 }
 
-// savedIn are the snapshots that were saved in a directory, the newest first.
+// savedIn lists the snapshots that kvctl saved in a directory, newest first.
 func savedIn(directory string) ([]string, error) {
-	entries, err := os.ReadDir(directory) // in the order of names, which is that of time
+	entries, err := os.ReadDir(directory) // sorted by name, and therefore by time
 	if err != nil {
 		return nil, err
 	}
 	var saved []string
 	for _, entry := range entries {
-		if path := filepath.Join(directory, entry.Name()); entry.Type().IsRegular() && savedHere(path) {
+		if path := filepath.Join(directory, entry.Name()); entry.Type().IsRegular() && isSavedSnapshot(path) {
 			saved = append(saved, path)
 		}
 	}
@@ -102,7 +102,7 @@ func savedIn(directory string) ([]string, error) {
 	return saved, nil
 }
 
-// newestIn is the newest snapshot that was saved in a directory, or the path if that is none.
+// newestIn returns the newest saved snapshot if path is a directory, and otherwise path itself.
 func newestIn(path string) (string, error) {
 	if info, err := os.Stat(path); err != nil || !info.IsDir() {
 		return path, nil // opening it will report the error
@@ -117,8 +117,8 @@ func newestIn(path string) (string, error) {
 	return saved[0], nil
 }
 
-// savedHere reports whether a file is the snapshot that was saved under its name.
-func savedHere(path string) bool {
+// isSavedSnapshot reports whether a file has a generated name that matches its trailing checksum.
+func isSavedSnapshot(path string) bool {
 	found := savedName.FindStringSubmatch(filepath.Base(path))
 	if found == nil {
 		return false

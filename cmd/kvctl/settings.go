@@ -71,7 +71,7 @@ func changeSetting(cmd *cobra.Command, global *command.GlobalFlags, request *kvd
 	})
 }
 
-// settingJSON is one setting for programs.
+// settingJSON is the JSON form of a cluster setting.
 type settingJSON struct {
 	Name        string `json:"name"`
 	Value       string `json:"value"`

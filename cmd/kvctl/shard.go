@@ -19,8 +19,8 @@ import (
 
 const shardGroup = "shard"
 
-// splitTimeout stands in for --command-timeout: giving up early would leave open whether the shard
-// was split.
+// splitTimeout replaces the default of --command-timeout. After an early timeout, the user would
+// not know whether the shard was split.
 const splitTimeout = time.Minute
 
 const keysHelp = `
@@ -35,7 +35,7 @@ func newShardCommand(global *command.GlobalFlags) *cobra.Command {
 		Long: `Shows and changes how the key space is divided into shards.
 ` + keysHelp,
 		GroupID: shardGroup,
-		// Without this cobra takes an unknown subcommand for a call for help.
+		// Without this, cobra treats an unknown subcommand as a request for help.
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) > 0 {
 				return &codedError{cobrautl.ExitBadArgs, fmt.Errorf(
@@ -134,7 +134,7 @@ func shardID(text string) (uint64, error) {
 // withAdmin connects and does one command's work within --command-timeout.
 func withAdmin(cmd *cobra.Command, global *command.GlobalFlags, work func(context.Context, kvdpb.ShardAdminClient, display) error) error {
 	return withClient(cmd, global, func(ctx context.Context, _ *clientv3.Client, admin kvdpb.ShardAdminClient) error {
-		// The format may come from the environment, which is known by now.
+		// Check the format only now, because it may be set by an environment variable.
 		show, err := displayFor(global.OutputFormat)
 		if err != nil {
 			return &codedError{cobrautl.ExitBadFeature, err}

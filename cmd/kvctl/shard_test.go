@@ -74,7 +74,7 @@ func twoShards() []*kvdpb.ShardInfo {
 	}
 }
 
-// serve starts a server with the service and answers its address.
+// serve starts a server with the service and returns its address.
 func serve(t *testing.T, admin kvdpb.ShardAdminServer, options ...grpc.ServerOption) string {
 	t.Helper()
 	return serveAlso(t, admin, func(*grpc.Server) {}, options...)
@@ -102,7 +102,7 @@ func serveAlso(t *testing.T, admin kvdpb.ShardAdminServer, more func(*grpc.Serve
 	return listener.Addr().String()
 }
 
-// kvctl runs a command line and answers what it printed and its exit code.
+// kvctl runs a command line in this process and returns its output and exit code.
 func kvctl(args ...string) (stdout, stderr string, code int) {
 	var out, errs bytes.Buffer
 	root := newRoot()
@@ -113,7 +113,7 @@ func kvctl(args ...string) (stdout, stderr string, code int) {
 	return out.String(), errs.String(), code
 }
 
-func TestShardListForPeople(t *testing.T) {
+func TestShardListTextOutput(t *testing.T) {
 	address := serve(t, &fakeAdmin{shards: twoShards()})
 	out, _, code := kvctl("--endpoints", address, "shard", "list")
 	require.Zero(t, code)
@@ -135,7 +135,7 @@ ID  START     END         GENERATION  OWNER  REPLICAS                           
 `, "\n"+out)
 }
 
-func TestShardListForPrograms(t *testing.T) {
+func TestShardListJSONOutput(t *testing.T) {
 	address := serve(t, &fakeAdmin{shards: twoShards()})
 	out, _, code := kvctl("shard", "list", "-w", "json", "--endpoints="+address)
 	require.Zero(t, code)

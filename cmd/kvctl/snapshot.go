@@ -19,8 +19,8 @@ import (
 	"github.com/kvd-io/kvd/backup/etcdfile"
 )
 
-// newSnapshotCommand is etcdctl's, whose save shows how far it is, with etcdutl's
-// status and restore.
+// newSnapshotCommand extends etcdctl's snapshot command with kvctl's own save, and with the status
+// and restore subcommands that etcdutl has.
 func newSnapshotCommand(global *command.GlobalFlags) *cobra.Command {
 	snapshot := command.NewSnapshotCommand()
 	for _, cmd := range snapshot.Commands() {

@@ -15,7 +15,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// maxListed is the largest --limit of commands that list what is large, slow or busy.
+// maxListed is the maximum --limit of the diagnostic commands.
 const maxListed = 1000
 
 // insightCommands returns the commands that show how a cluster is used.

@@ -22,7 +22,7 @@ import (
 // refreshEvery is the refresh interval of --watch.
 const refreshEvery = 2 * time.Second
 
-// errUnhealthy ends kvctl status with exit code 1. What is wrong was printed.
+// errUnhealthy makes kvctl status exit with code 1, after it has printed the problems.
 var errUnhealthy = errors.New("the cluster is unhealthy")
 
 func newStatusCommand(global *command.GlobalFlags) *cobra.Command {
@@ -53,7 +53,7 @@ func runStatus(cmd *cobra.Command, global *command.GlobalFlags, watch bool, busi
 	if err != nil {
 		return err
 	}
-	// The format may come from the environment, which is known by now.
+	// Check the format only now, because it may be set by an environment variable.
 	switch global.OutputFormat {
 	case "simple", "table":
 	case "json":
@@ -110,7 +110,7 @@ func redraw(ctx context.Context, out io.Writer, draw func(context.Context, io.Wr
 
 func showConditionJSON(out io.Writer, s *kvdpb.StatusResponse) error { return showMessage(out, s) }
 
-// showMessage writes an answer as it came, on one line of JSON.
+// showMessage prints a response as one line of JSON.
 func showMessage(out io.Writer, m proto.Message) error {
 	text, err := protojson.MarshalOptions{UseProtoNames: true, EmitUnpopulated: true}.Marshal(m)
 	if err != nil {

@@ -19,7 +19,7 @@ func (a *statusQuery) oneCluster(ctx context.Context) error {
 	if len(a.config.Endpoints) < 2 {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, min(a.limit, secondOpinion))
+	ctx, cancel := context.WithTimeout(ctx, min(a.limit, otherMembersTimeout))
 	defer cancel()
 	var mu sync.Mutex
 	var wg sync.WaitGroup

@@ -18,7 +18,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// fakeStatus answers always the same, or waits until the caller has gone.
+// fakeStatus returns a fixed response or, if silent, blocks until the call is canceled.
 type fakeStatus struct {
 	kvdpb.UnimplementedShardAdminServer
 	answer *kvdpb.StatusResponse
@@ -46,7 +46,7 @@ func healthy() *kvdpb.StatusResponse {
 	}
 }
 
-// TestStatusOfSeveralClusters: "well" is not said of clusters that nobody has looked at.
+// Endpoints of different clusters are an error, because the status would cover only one of them.
 func TestStatusOfSeveralClusters(t *testing.T) {
 	start := func(cluster uint64) string {
 		member := &savingMember{status: statusOf(1, 1, 1)}
@@ -106,9 +106,8 @@ m3      up              older    0     0         ?       ?            ?
 	require.Equal(t, "MEMBER_DOWN", got.Problems[0].Kind)
 }
 
-// TestStatusAsksAll: members that are cut off, stand still or run an older release do not hide what
-// another one can tell.
-func TestStatusAsksAll(t *testing.T) {
+// Members that are partitioned, frozen or on an older release do not hide another member's status.
+func TestStatusQueriesAllEndpoints(t *testing.T) {
 	cut := healthy()
 	cut.VotersUp, cut.Problems = 1, []*kvdpb.Problem{{What: "no majority"}}
 	blind, needy := healthy(), healthy()
@@ -140,7 +139,7 @@ func TestStatusAsksAll(t *testing.T) {
 	require.Equal(t, cobrautl.ExitBadFeature, code)
 }
 
-func TestWatchShowsAgain(t *testing.T) {
+func TestStatusWatchRedraws(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	drawn := 0
 	var out bytes.Buffer
@@ -181,7 +180,7 @@ READS/S  WRITES/S  CLIENT
 	require.Contains(t, errs, "between 1 and 1000")
 }
 
-func TestAbbreviationsStay(t *testing.T) {
+func TestEtcdctlAbbreviationsStillWork(t *testing.T) {
 	cmd, _, err := newRoot().Find([]string{"t"})
 	require.NoError(t, err)
 	require.Equal(t, "txn", cmd.Name())

@@ -18,11 +18,11 @@ const (
 	// restoreBump is more revisions than a tenant writes during a restore, and more than it had if
 	// its revision is unknown.
 	restoreBump = 1_000_000_000
-	// snapshotChunk is below the smallest message that a member takes.
+	// snapshotChunk is the upload's chunk size, small enough for any member's message size limit.
 	snapshotChunk = 256 << 10
 )
 
-// snapshotFlags name a snapshot that a tenant is made of.
+// snapshotFlags select the snapshot file that a tenant is restored from.
 type snapshotFlags struct {
 	path          string
 	bump          uint64
@@ -57,7 +57,7 @@ func (f *snapshotFlags) add(cmd *cobra.Command, bumpUsage string) {
 		"accept a snapshot without an integrity hash, such as the db file from an etcd data directory")
 }
 
-// send has the file restored as the first message says, however long that takes.
+// send uploads the file with m as the first message, and waits for the restore without a timeout.
 func (f *snapshotFlags) send(ctx context.Context, admin kvdpb.TenantAdminClient, m *kvdpb.TenantRestoreRequest) (*kvdpb.TenantResponse, error) {
 	// Reject a file that is not a snapshot before sending anything.
 	snapshot, err := etcdfile.Open(f.path)

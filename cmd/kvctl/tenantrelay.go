@@ -34,16 +34,16 @@ import (
 
 const (
 	tenantFlag = "tenant"
-	// relayPrefix begins the endpoint of that socket, which is no file.
+	// relayPrefix is the prefix of that socket's endpoint. It is an abstract Unix socket.
 	relayPrefix = "unix:@tenant-"
 )
 
-// relayed reports whether the global flags lead to a tenant.
+// relayed reports whether the global flags point to a tenant relay.
 func relayed(global *command.GlobalFlags) bool {
 	return len(global.Endpoints) == 1 && strings.HasPrefix(global.Endpoints[0], relayPrefix)
 }
 
-// enterTenant has the global flags lead to the tenant that one of them names, if it does.
+// enterTenant starts a relay to the tenant and points the global flags at it, if --tenant is set.
 func enterTenant(cmd *cobra.Command, global *command.GlobalFlags) error {
 	flag := cmd.Flag(tenantFlag)
 	if flag == nil || relayed(global) || cmd.Parent().Name() == tenantCommand {
@@ -51,12 +51,12 @@ func enterTenant(cmd *cobra.Command, global *command.GlobalFlags) error {
 	}
 	name := flag.Value.String()
 	if name == "" {
-		if flag.Changed { // as by a variable of the shell that is not set
+		if flag.Changed { // for example, from an unset shell variable
 			return &codedError{cobrautl.ExitBadArgs, errors.New("--tenant is empty: specify a tenant, or omit the flag to use the host cluster")}
 		}
 		return nil
 	}
-	if !knowsProcesses {
+	if !canIdentifyPeer {
 		return &codedError{cobrautl.ExitBadFeature, errors.New("--tenant requires Linux: pass the tenant's own URLs to --endpoints instead")}
 	}
 	config, err := reachedConfig(cmd, global)
@@ -142,7 +142,8 @@ func moveTenantLeader(ctx context.Context, client *clientv3.Client, global *comm
 	return nil
 }
 
-// redirect leaves of the global flags an endpoint, without TLS and user, whatever variables say.
+// redirect sets the global flags to a single endpoint without TLS or credentials, and keeps
+// environment variables from overriding them.
 func redirect(cmd *cobra.Command, global *command.GlobalFlags, endpoint string) error {
 	global.Endpoints, global.Insecure, global.InsecureSkipVerify = []string{endpoint}, true, false
 	global.User, global.Password, global.Token = "", "", ""
@@ -160,7 +161,7 @@ func redirect(cmd *cobra.Command, global *command.GlobalFlags, endpoint string) 
 	return nil
 }
 
-// relay carries connections to a tenant.
+// relay forwards local connections to a tenant through the host cluster.
 type relay struct {
 	tenant string
 	// member is 0 for any member of the tenant.
@@ -201,7 +202,7 @@ func (r *relay) try(ctx context.Context, global *command.GlobalFlags) (inside bo
 	return false, err
 }
 
-// serve works until the process ends.
+// serve accepts and forwards connections until the process exits.
 func (r *relay) serve(listener net.Listener) {
 	first := sync.OnceValues(func() (*clientv3.Client, error) { return clientv3.New(r.config) })
 	for {

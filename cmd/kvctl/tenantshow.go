@@ -155,7 +155,7 @@ func servesWords(resp *kvdpb.TenantResponse) string {
 	return words + "."
 }
 
-// keptWords says how a deleted tenant is brought back.
+// keptWords describes how long a deleted tenant is retained, and the command that undeletes it.
 func keptWords(t *kvdpb.Tenant, more string) string {
 	return fmt.Sprintf("is kept until %s: kvctl tenant undelete %s --number %d%s", showUnix(t.GetPurgeUnix()), oneLine(t.GetName()), t.GetNumber(), more)
 }

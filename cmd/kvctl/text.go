@@ -27,7 +27,7 @@ func oneLine(text string) string {
 	return out.String()
 }
 
-// many writes a number with its noun.
+// many formats a count with its noun in singular or plural, such as "2 keys".
 func many[N int | int64 | uint32 | uint64](n N, noun string) string {
 	switch {
 	case n == 1:
@@ -39,7 +39,7 @@ func many[N int | int64 | uint32 | uint64](n N, noun string) string {
 	return fmt.Sprintf("%d %s", n, noun)
 }
 
-// showRate writes how many times a second something happens.
+// showRate formats a rate per second, with one decimal place below 10.
 func showRate(rate float64) string {
 	if rate > 0 && rate < 9.95 {
 		return strconv.FormatFloat(rate, 'f', 1, 64)

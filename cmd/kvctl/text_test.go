@@ -17,7 +17,7 @@ func TestOneLine(t *testing.T) {
 	}
 }
 
-func TestMany(t *testing.T) {
+func TestCountsArePluralized(t *testing.T) {
 	for n, want := range map[int]string{0: "0 keys", 1: "1 key", 2: "2 keys"} {
 		require.Equal(t, want, many(n, "key"))
 	}

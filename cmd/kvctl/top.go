@@ -74,8 +74,8 @@ func showTop(w io.Writer, s *kvdpb.StatusResponse) error {
 	return err
 }
 
-// keepAbbreviation has `kvctl t` go on meaning txn, and `kvctl h` help, as in etcdctl, where no
-// other commands begin with these letters.
+// keepAbbreviation adds aliases so that `kvctl t` means txn and `kvctl h` means help, as in
+// etcdctl. kvctl's additional commands would otherwise make these prefixes ambiguous.
 func keepAbbreviation(root *cobra.Command) {
 	root.InitDefaultHelpCmd()
 	for _, cmd := range root.Commands() {

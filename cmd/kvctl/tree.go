@@ -67,17 +67,17 @@ the TreeResponse message of kvd's API.`,
 	return cmd
 }
 
-// withMessages is withFormat for what ShardAdmin answers.
+// withMessages is like withFormat, but passes a ShardAdmin client.
 func withMessages(cmd *cobra.Command, global *command.GlobalFlags, work func(ctx context.Context, admin kvdpb.ShardAdminClient, asJSON bool) error) error {
 	return withFormat(cmd, global, func(ctx context.Context, client *clientv3.Client, asJSON bool) error {
 		return work(ctx, kvdpb.NewShardAdminClient(client.ActiveConnection()), asJSON)
 	})
 }
 
-// withFormat connects and does the work of a command that shows a message for people, or as JSON.
+// withFormat connects, validates the output format, and runs a command that prints text or JSON.
 func withFormat(cmd *cobra.Command, global *command.GlobalFlags, work func(ctx context.Context, client *clientv3.Client, asJSON bool) error) error {
 	return withClient(cmd, global, func(ctx context.Context, client *clientv3.Client, _ kvdpb.ShardAdminClient) error {
-		// The format may come from the environment, which is known by now.
+		// Check the format only now, because it may be set by an environment variable.
 		switch global.OutputFormat {
 		case "simple", "table", "json":
 			return work(ctx, client, global.OutputFormat == "json")
@@ -105,7 +105,7 @@ func showTree(w io.Writer, req *kvdpb.TreeRequest, resp *kvdpb.TreeResponse) err
 	return columns.Flush()
 }
 
-// showMinCount writes a number, with a plus if it may be more.
+// showMinCount formats a count, with a plus sign if it is a lower bound.
 func showMinCount(n int64, atLeast bool) string {
 	if atLeast {
 		return strconv.FormatInt(n, 10) + "+"

@@ -12,7 +12,7 @@ import (
 	"go.etcd.io/etcd/pkg/v3/cobrautl"
 )
 
-// newTxnCommand is etcdctl's, which gets its input from a txnReader.
+// newTxnCommand wraps etcdctl's txn so that a txnReader validates and normalizes its input.
 func newTxnCommand(global *command.GlobalFlags) *cobra.Command {
 	txn := command.NewTxnCommand()
 	txn.Long = strings.TrimRight(txn.Long, "\n") + `
@@ -35,7 +35,7 @@ The input may be UTF-8 or UTF-16, with any line endings. A missing section is tr
 				return err
 			}
 			return withInput(func(w io.Writer) {
-				// etcdctl asks for one line after the other, and ends the process at a wrong one.
+				// etcdctl prompts line by line. Exit on an invalid line, as it does.
 				if err := input.copyTo(w); err != nil {
 					cobrautl.ExitWithError(cobrautl.ExitInvalidInput, err)
 				}
@@ -58,8 +58,7 @@ The input may be UTF-8 or UTF-16, with any line endings. A missing section is tr
 	return txn
 }
 
-// withInput runs a command of etcdctl, which reads the process's standard input, on what write
-// writes.
+// withInput calls run with os.Stdin replaced by a pipe that write feeds.
 func withInput(write func(io.Writer), run func()) error {
 	r, w, err := os.Pipe()
 	if err != nil {

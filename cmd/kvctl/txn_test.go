@@ -16,7 +16,7 @@ import (
 	"google.golang.org/grpc"
 )
 
-// canonical is a transaction as etcdctl reads it.
+// canonical returns the input as txnReader normalizes it for etcdctl.
 func canonical(t *testing.T, input string) string {
 	t.Helper()
 	var out strings.Builder
@@ -54,7 +54,7 @@ func inUTF16(order binary.AppendByteOrder, text string) string {
 	return string(bytes)
 }
 
-func TestTxnAsPeopleSaveIt(t *testing.T) {
+func TestTxnInputEncodings(t *testing.T) {
 	for how, input := range map[string]string{
 		"as documented":         transaction,
 		"no last blank line":    strings.TrimSuffix(transaction, "\n"),
@@ -113,8 +113,9 @@ func TestTxnRefusesWhatItWouldMisread(t *testing.T) {
 	}
 }
 
-// TestTxnReadsNoFurther: a program may wait for the answer before it writes more.
-func TestTxnReadsNoFurther(t *testing.T) {
+// The reader stops at the end of the transaction, because the writer may wait for the result
+// without closing its pipe.
+func TestTxnDoesNotWaitForEOF(t *testing.T) {
 	r, w := io.Pipe()
 	defer r.Close()
 	go func() { _, _ = io.WriteString(w, "\nput k v\n\n\n") }() // and leaves the pipe open
@@ -161,7 +162,7 @@ func (s *storingKV) Txn(_ context.Context, r *etcdserverpb.TxnRequest) (*etcdser
 	return response, nil
 }
 
-func TestTxnAndPutStore(t *testing.T) {
+func TestTxnAndPutSendExactValues(t *testing.T) {
 	kv := &storingKV{}
 	endpoint := "--endpoints=" + serveAlso(t, nil, func(s *grpc.Server) { etcdserverpb.RegisterKVServer(s, kv) })
 	for _, flags := range [][]string{{"txn"}, {"txn", "-i"}} {
@@ -174,7 +175,7 @@ func TestTxnAndPutStore(t *testing.T) {
 		require.Equal(t, "\xfc", string(puts[1].Value))
 	}
 
-	// What put reads from its input are bytes and no text.
+	// put stores its standard input as raw bytes, without decoding it as text.
 	for _, value := range []string{"\ufeffmark\r\n\n", "\xff\xfea\x00", " "} {
 		_, errs, code := kvctlProcess(t, value, "put", "k", endpoint)
 		require.Zero(t, code, errs)

@@ -15,24 +15,24 @@ import (
 	"golang.org/x/text/transform"
 )
 
-// txnParts are the parts of a transaction, each of which ends with a blank line: compares, and the
-// requests for success and for failure.
+// txnParts is the number of sections in a transaction: compares, success requests and failure
+// requests. Each ends with a blank line.
 const txnParts = 3
 
-// txnReader reads a transaction as people write and save it, and writes it as etcdctl reads it:
-// every word as a quoted Go string, "=" for "==", and a blank line after each part. What etcdctl
-// would misread, such as a put of two values, is an error that names the line.
+// txnReader converts a hand-written transaction to the strict form that etcdctl parses: every word
+// as a quoted Go string, "=" for "==", and a blank line after each part. Input that etcdctl would
+// misread, such as a put with two values, gives an error that names the line.
 //
 // It stops reading after the last part, because the writer may be waiting for the result.
 type txnReader struct {
 	source *bufio.Reader
-	// typed: a person writes the input, and ends it early to give up.
+	// typed is set if a user is typing the input. An early EOF then aborts the transaction.
 	typed bool
-	// flags are those of the requests, by name.
+	// flags maps each request (get, put, del) to the flags that it accepts.
 	flags map[string]*pflag.FlagSet
-	// line counts lines, part the parts that have ended.
+	// line counts the lines read, and part the completed parts.
 	line, part int
-	// waiting are lines that are read, and not yet looked at.
+	// waiting holds lines that have been read but not yet parsed.
 	waiting []string
 }
 
@@ -65,7 +65,8 @@ func (t *txnReader) copyTo(w io.Writer) error {
 	return nil
 }
 
-// decode looks for a byte-order mark. Only what begins as one does is waited for.
+// decode handles a byte order mark. It installs the decoder only if the first byte could start one,
+// because the decoder waits for further bytes.
 func (t *txnReader) decode() error {
 	first, err := t.source.Peek(1)
 	if err != nil && !errors.Is(err, io.EOF) {
@@ -120,7 +121,7 @@ func (t *txnReader) read() (string, error) {
 		}
 		t.waiting = []string{text}
 		if err != nil && t.line == 0 {
-			// No line has ended so far: if they end at all, it is with a carriage return.
+			// The input has no line feed, so its lines may end with carriage returns.
 			t.waiting = strings.Split(strings.TrimSuffix(text, "\r"), "\r")
 		}
 	}
@@ -242,8 +243,8 @@ func takes(least, most int) string {
 // blanks separate words.
 const blanks = " \t\n\f\r"
 
-// word reads the first word of a text: a Go string in double quotes, anything in single quotes or
-// backquotes, or what comes before one of the ends.
+// word splits off the first word of text: a Go string in double quotes, a literal in single quotes
+// or backquotes, or everything up to the first character in ends.
 func word(text, ends string) (word, rest string, err error) {
 	if text == "" {
 		return "", "", errors.New("an argument is missing")
@@ -280,20 +281,20 @@ func word(text, ends string) (word, rest string, err error) {
 	return word, rest, nil
 }
 
-// copyFlags makes flags of the same names that keep their values for themselves: etcdctl's are in
-// variables that it reads at the same time.
+// copyFlags returns flags with the same names but separate storage. The originals are bound to
+// variables that etcdctl reads concurrently.
 func copyFlags(from *pflag.FlagSet) *pflag.FlagSet {
 	to := pflag.NewFlagSet("", pflag.ContinueOnError)
 	to.Usage = func() {}
 	from.VisitAll(func(f *pflag.Flag) {
-		to.AddFlag(&pflag.Flag{Name: f.Name, Shorthand: f.Shorthand, NoOptDefVal: f.NoOptDefVal, Value: &noted{kind: f.Value.Type()}})
+		to.AddFlag(&pflag.Flag{Name: f.Name, Shorthand: f.Shorthand, NoOptDefVal: f.NoOptDefVal, Value: &rawFlagValue{kind: f.Value.Type()}})
 	})
 	return to
 }
 
-// noted is a flag's value as it was written.
-type noted struct{ kind, text string }
+// rawFlagValue is a flag value that stores its text without parsing it.
+type rawFlagValue struct{ kind, text string }
 
-func (n *noted) String() string        { return n.text }
-func (n *noted) Type() string          { return n.kind }
-func (n *noted) Set(text string) error { n.text = text; return nil }
+func (n *rawFlagValue) String() string        { return n.text }
+func (n *rawFlagValue) Type() string          { return n.kind }
+func (n *rawFlagValue) Set(text string) error { n.text = text; return nil }

@@ -42,9 +42,10 @@ func newUndoCommand(global *command.GlobalFlags) *cobra.Command {
 	return cmd
 }
 
-// undoCommand is the command, given how to connect and the format of its output.
-func undoCommand(connect func(*cobra.Command) (grpc.ClientConnInterface, io.Closer, error), format func() string) (*undoing, *cobra.Command) {
-	u := &undoing{req: &kvdpb.UndoRequest{}, now: time.Now}
+// undoCommand builds `kvctl undo`. connect and format are parameters so that tests can replace
+// them.
+func undoCommand(connect func(*cobra.Command) (grpc.ClientConnInterface, io.Closer, error), format func() string) (*undoRun, *cobra.Command) {
+	u := &undoRun{req: &kvdpb.UndoRequest{}, now: time.Now}
 	cmd := &cobra.Command{
 		Use:   "undo <prefix>",
 		Short: "Restores keys to their state at an earlier time, after showing a plan",
@@ -70,7 +71,7 @@ func undoCommand(connect func(*cobra.Command) (grpc.ClientConnInterface, io.Clos
 			defer closer.Close()
 			u.client, u.history = kvdpb.NewUndoClient(conn), kvdpb.NewHistoryClient(conn)
 			u.cluster = clusterOf(cmd)
-			// The format may come from the environment, which is known by now.
+			// Check the format only now, because it may be set by an environment variable.
 			switch format() {
 			case "simple", "table":
 			case "json":
@@ -103,8 +104,8 @@ func undoCommand(connect func(*cobra.Command) (grpc.ClientConnInterface, io.Clos
 	return u, cmd
 }
 
-// check refuses what can't work before anything is read.
-func (u *undoing) check() error {
+// check validates the flags before connecting.
+func (u *undoRun) check() error {
 	for _, text := range []string{u.to, u.until} {
 		if text == "" {
 			continue

@@ -28,7 +28,7 @@ import (
 	"github.com/kvd-io/kvd/router/undo/undotest"
 )
 
-// undoServer serves undos of a store in memory.
+// undoServer implements the Undo service on an in-memory store.
 type undoServer struct {
 	kvdpb.UnimplementedUndoServer
 	store *undotest.Store
@@ -53,10 +53,10 @@ func (s *undoServer) Write(r *kvdpb.UndoRequest, stream grpc.ServerStreamingServ
 	return undo.Write(stream.Context(), s.store, undoRequest(r), stream.Send)
 }
 
-// firstMinute is when revision 0 was. Each of the others took a minute.
+// firstMinute is the time of revision 0. Each further revision is one minute later.
 var firstMinute = time.Date(2026, 12, 23, 14, 0, 0, 0, time.UTC)
 
-// minutes knows the times of revisions.
+// minutes is a fake History service with one revision per minute.
 type minutes struct {
 	kvdpb.UnimplementedHistoryServer
 }
@@ -73,16 +73,16 @@ func (minutes) Resolve(_ context.Context, req *kvdpb.HistoryResolveRequest) (*kv
 	return &kvdpb.HistoryResolveResponse{Moments: []*kvdpb.HistoryMoment{{Revision: revision, UnixMillis: at}}}, nil
 }
 
-// TestUndoStories tells, in testdata, what the command shows. Commands:
+// TestUndoOutput compares the command's output with the scripts in testdata. Commands:
 //
 //	put [lease=N]     a line "key value" each, in one revision each
 //	delete            a key on each line, in one revision
 //	end lease=N       the lease ends
 //	meanwhile         a line "key value" each, written when an undo is about to write
-//	full keys=N       the store has no space behind so many further keys
-//	kvctl [answer=A]  a command line; without an answer there is nobody to ask
+//	full keys=N       the store runs out of space after N more keys
+//	kvctl [answer=A]  a command line; without an answer it runs non-interactively
 //	file              what --all has written
-func TestUndoStories(t *testing.T) {
+func TestUndoOutput(t *testing.T) {
 	datadriven.Walk(t, "testdata", func(t *testing.T, path string) {
 		store := undotest.New()
 		listener := bufconn.Listen(1 << 20)
@@ -169,6 +169,6 @@ func runUndo(line, answer string, conn *grpc.ClientConn) string {
 	cmd.SetIn(strings.NewReader(answer + "\n"))
 	cmd.SetOut(&out)
 	cmd.SetErr(&out)
-	_ = cmd.Execute() // it says itself what is wrong
+	_ = cmd.Execute() // the command prints its own error
 	return strings.ReplaceAll(out.String(), "\n\n", "\n.\n")
 }

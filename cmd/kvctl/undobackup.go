@@ -13,8 +13,8 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// runFromBackup undoes to a state that a backup has.
-func (u *undoing) runFromBackup(ctx context.Context, client kvdpb.UndoClient) (err error) {
+// runFromBackup runs an undo whose earlier state is read from a backup.
+func (u *undoRun) runFromBackup(ctx context.Context, client kvdpb.UndoClient) (err error) {
 	at, err := readOneTime(u.to, u.now())
 	if err != nil {
 		return &codedError{cobrautl.ExitBadArgs, err}
@@ -42,8 +42,8 @@ func (u *undoing) runFromBackup(ctx context.Context, client kvdpb.UndoClient) (e
 	return u.run(ctx)
 }
 
-// fromFlags are the flags that name the backup again.
-func (u *undoing) fromFlags() string {
+// fromFlags returns the flags that select the same backup in a suggested command.
+func (u *undoRun) fromFlags() string {
 	if u.from == "" {
 		return ""
 	}
@@ -54,7 +54,7 @@ func (u *undoing) fromFlags() string {
 	return flags
 }
 
-// backupUndo carries out the calls of an undo whose past lies here.
+// backupUndo implements undoCalls for an earlier state that kvctl has read from a backup.
 type backupUndo struct {
 	client kvdpb.UndoClient
 	past   *archive.Past
@@ -92,7 +92,7 @@ func (u *backupUndo) begin(ctx context.Context, step kvdpb.UndoFromBackupRequest
 	return call, call.say(&kvdpb.UndoFromBackupRequest{Step: step, Request: req})
 }
 
-// backupCall is a call whose server asks for keys of the past.
+// backupCall is a FromBackup stream, on which the server requests pages of the backup's keys.
 type backupCall struct {
 	grpc.BidiStreamingClient[kvdpb.UndoFromBackupRequest, kvdpb.UndoFromBackupResponse]
 	past *archive.Past
@@ -102,10 +102,10 @@ func (c *backupCall) say(m *kvdpb.UndoFromBackupRequest) error {
 	if err := c.Send(m); !errors.Is(err, io.EOF) {
 		return err
 	}
-	return nil // the server has ended the call, and its answer says why
+	return nil // the server has ended the call, and Recv returns the reason
 }
 
-// answer hands over the keys that are asked for until there is something else.
+// answer serves the server's requests for keys, and returns the first message of another kind.
 func (c *backupCall) answer() (*kvdpb.UndoFromBackupResponse, error) {
 	for {
 		m, err := c.Recv()
@@ -122,7 +122,7 @@ func (c *backupCall) answer() (*kvdpb.UndoFromBackupResponse, error) {
 	}
 }
 
-// answers are those of one kind.
+// answers adapts a backupCall to a stream of responses of type T.
 type answers[T any] struct {
 	*backupCall
 	of func(*kvdpb.UndoFromBackupResponse) *T

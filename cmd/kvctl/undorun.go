@@ -20,39 +20,39 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// undoCalls are those of kvdpb.UndoClient that the command is made of.
+// undoCalls is the subset of kvdpb.UndoClient that the command uses.
 type undoCalls interface {
 	Plan(ctx context.Context, req *kvdpb.UndoRequest, opts ...grpc.CallOption) (*kvdpb.UndoPlan, error)
 	Differences(ctx context.Context, req *kvdpb.UndoRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[kvdpb.UndoDifferences], error)
 	Write(ctx context.Context, req *kvdpb.UndoRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[kvdpb.UndoProgress], error)
 }
 
-// undoing is one run of the command.
-type undoing struct {
+// undoRun holds the state of one run of `kvctl undo`.
+type undoRun struct {
 	client  undoCalls
 	history kvdpb.HistoryClient
 	req     *kvdpb.UndoRequest
-	// to and until are the times of the command line, which req has as revisions.
+	// to and until are the values of --to and --until. req holds the corresponding revisions.
 	to, until string
-	// from is the URL of the backup that has the state; empty for the cluster.
+	// from is the URL of the backup to read, or empty to read the cluster's own history.
 	from   string
 	backup backupFlags
-	// understood is the time that was found for to.
+	// understood is the time that --to resolved to, formatted for display.
 	understood string
 	now        func() time.Time
-	// all is the file for every key, if one was asked for.
+	// all is the value of --all: a file that receives the complete list of keys.
 	all                 string
 	dryRun, yes, asJSON bool
 	in                  io.Reader
 	out, messages       io.Writer
-	// person means that there is a user to prompt, whatever in is.
+	// person makes the command prompt even if in is not a terminal.
 	person bool
 	// cluster is where the undo runs, for suggested commands.
 	cluster suggest.Cluster
 }
 
-// asks reports whether a person is there to answer.
-func (u *undoing) asks() bool {
+// asks reports whether the command can prompt a user for confirmation.
+func (u *undoRun) asks() bool {
 	f, ok := u.in.(*os.File)
 	if !ok || !terminal(f) {
 		return u.person
@@ -63,7 +63,7 @@ func (u *undoing) asks() bool {
 	return err == nil && (nullErr != nil || !os.SameFile(given, null))
 }
 
-func (u *undoing) run(ctx context.Context) error {
+func (u *undoRun) run(ctx context.Context) error {
 	if err := u.findMoments(ctx); err != nil {
 		return err
 	}
@@ -74,7 +74,7 @@ func (u *undoing) run(ctx context.Context) error {
 	if u.req.WrittenByUndo && !plan.WrittenByUndo {
 		return &codedError{cobrautl.ExitBadFeature, errors.New("the endpoint runs an older release, which does not support --written-by-undo")}
 	}
-	// What is written is what this plan shows.
+	// Pin the end revision, so that the write does exactly what the plan shows.
 	u.req.Until = plan.Until
 	if u.asJSON {
 		err = showMessage(u.out, plan)
@@ -99,7 +99,7 @@ func (u *undoing) run(ctx context.Context) error {
 }
 
 // findMoments finds the revisions of the times that were given.
-func (u *undoing) findMoments(ctx context.Context) error {
+func (u *undoRun) findMoments(ctx context.Context) error {
 	for _, one := range []struct {
 		time, flag string
 		revision   *int64
@@ -122,12 +122,12 @@ func (u *undoing) findMoments(ctx context.Context) error {
 	return nil
 }
 
-func (u *undoing) show(m *kvdpb.HistoryMoment) string {
+func (u *undoRun) show(m *kvdpb.HistoryMoment) string {
 	return showTime(time.UnixMilli(m.UnixMillis).In(u.now().Location()))
 }
 
 // when formats the time of the target revision, if it is known. It is only informational.
-func (u *undoing) when(ctx context.Context, revision int64) string {
+func (u *undoRun) when(ctx context.Context, revision int64) string {
 	if u.understood != "" || u.from != "" {
 		return u.understood
 	}
@@ -138,10 +138,10 @@ func (u *undoing) when(ctx context.Context, revision int64) string {
 	return u.show(resp.Moments[0])
 }
 
-// errNotWritten ends a command whose question was not answered with yes.
+// errNotWritten is returned if the user does not confirm the plan.
 var errNotWritten = errors.New("nothing was written")
 
-func (u *undoing) ask(ctx context.Context, plan *kvdpb.UndoPlan) error {
+func (u *undoRun) ask(ctx context.Context, plan *kvdpb.UndoPlan) error {
 	if _, err := fmt.Fprintf(u.messages, "\nWrite %s? (yes/no) ", many(undoKeys(plan.Total), "key")); err != nil {
 		return err
 	}
@@ -164,7 +164,7 @@ func (u *undoing) ask(ctx context.Context, plan *kvdpb.UndoPlan) error {
 }
 
 // writeAll writes a line for every key of the plan.
-func (u *undoing) writeAll(ctx context.Context) (err error) {
+func (u *undoRun) writeAll(ctx context.Context) (err error) {
 	f, err := os.OpenFile(u.all, os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
 	if err != nil {
 		return err
@@ -194,7 +194,7 @@ func (u *undoing) writeAll(ctx context.Context) (err error) {
 }
 
 // write executes the undo and prints how to revert it, even if it is interrupted.
-func (u *undoing) write(ctx context.Context) error {
+func (u *undoRun) write(ctx context.Context) error {
 	last, left := &kvdpb.UndoProgress{}, 0
 	stream, err := u.client.Write(ctx, u.req)
 	for err == nil {
@@ -209,7 +209,7 @@ func (u *undoing) write(ctx context.Context) error {
 		if u.asJSON {
 			err = showMessage(u.out, m)
 		} else {
-			err = showLeft(u.out, m.Left, left)
+			err = showSkipped(u.out, m.Left, left)
 		}
 		left += len(m.Left)
 	}
@@ -217,7 +217,7 @@ func (u *undoing) write(ctx context.Context) error {
 		err = explainUndo(err)
 		if last.First != 0 {
 			err = fmt.Errorf("%w\n%d of %s were written. To finish the undo:\n  %s\nTo reverse what was written:\n  %s",
-				err, last.Written, many(last.Total, "key"), undoLine(u.cluster, u.req, u.fromFlags()), takeBack(u.cluster, u.req, last))
+				err, last.Written, many(last.Total, "key"), undoLine(u.cluster, u.req, u.fromFlags()), revertCommand(u.cluster, u.req, last))
 		}
 		return err
 	}

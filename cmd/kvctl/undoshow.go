@@ -14,9 +14,10 @@ import (
 )
 
 const (
-	// valueWidth is how much of a value is shown, leftNames how many keys that were left.
-	valueWidth = 48
-	leftNames  = 100
+	// valueWidth limits the displayed length of a value, and maxSkippedShown the number of skipped
+	// keys that are listed.
+	valueWidth      = 48
+	maxSkippedShown = 100
 )
 
 var changeNames = map[kvdpb.UndoDifference_Change]string{
@@ -25,7 +26,7 @@ var changeNames = map[kvdpb.UndoDifference_Change]string{
 
 func undoKeys(c *kvdpb.UndoCount) int64 { return c.GetBack() + c.GetChanged() + c.GetDeleted() }
 
-// showPlan reports what an undo will do. when is the time that comes back, if that is known.
+// showPlan prints what an undo will do. when is the target time, or empty if it is unknown.
 func showPlan(w io.Writer, req *kvdpb.UndoRequest, plan *kvdpb.UndoPlan, when string) error {
 	var out strings.Builder
 	moment := fmt.Sprintf("revision %d", plan.To)
@@ -139,7 +140,8 @@ func showExamples(out *strings.Builder, plan *kvdpb.UndoPlan) {
 	}
 }
 
-// firstDifference is where to begin showing two values, so that the difference is in sight.
+// firstDifference returns the offset from which to show two values so that their first difference
+// is visible.
 func firstDifference(a, b []byte) int {
 	same := 0
 	for same < min(len(a), len(b)) && a[same] == b[same] {
@@ -155,13 +157,13 @@ func firstDifference(a, b []byte) int {
 	return from
 }
 
-// showValue writes some of a value, of which the beginning is known, on one line. What is no text
-// is described.
+// showValue formats an excerpt of a value on one line. known is a prefix of the value, and size its
+// full length. Binary data is described instead of shown.
 func showValue(object string, known []byte, size int64, from int) string {
 	if object != "" {
 		return fmt.Sprintf("%s (%s)", oneLine(object), showSize(size))
 	}
-	// The beginning may end within a letter.
+	// The prefix may end in the middle of a UTF-8 character.
 	whole := int64(len(known)) == size
 	text := known
 	for cut := 0; !whole && cut < utf8.UTFMax && !utf8.Valid(text) && len(text) > 0; cut++ {
@@ -198,10 +200,10 @@ func showNote(n *kvdpb.UndoNote) string {
 	return out.String()
 }
 
-// showLeft names keys that an undo leaves as they are, after so many others.
-func showLeft(w io.Writer, left []*kvdpb.UndoDifference, others int) error {
+// showSkipped lists keys that an undo skipped. others is the number of keys skipped before these.
+func showSkipped(w io.Writer, left []*kvdpb.UndoDifference, others int) error {
 	var out strings.Builder
-	for i, d := range left[:min(len(left), max(leftNames-others, 0))] {
+	for i, d := range left[:min(len(left), max(maxSkippedShown-others, 0))] {
 		if i+others == 0 {
 			out.WriteString("\nLeft as it is:\n")
 		}
@@ -211,12 +213,12 @@ func showLeft(w io.Writer, left []*kvdpb.UndoDifference, others int) error {
 	return err
 }
 
-// showWritten reports what an undo has done, and how to take it back. left is how many keys it has
-// left as they are.
+// showWritten prints the result of an undo and how to revert it. left is the number of skipped
+// keys.
 func showWritten(w io.Writer, cluster suggest.Cluster, req *kvdpb.UndoRequest, p *kvdpb.UndoProgress, left int) error {
 	var out strings.Builder
-	if left > leftNames {
-		fmt.Fprintf(&out, "  and %d more\n", left-leftNames)
+	if left > maxSkippedShown {
+		fmt.Fprintf(&out, "  and %d more\n", left-maxSkippedShown)
 	}
 	switch {
 	case p.First == 0:
@@ -227,21 +229,21 @@ func showWritten(w io.Writer, cluster suggest.Cluster, req *kvdpb.UndoRequest, p
 		fmt.Fprintf(&out, "\nDone: revisions %d to %d have put %s back.\n", p.First, p.Last, many(p.Written, "key"))
 	}
 	if p.First != 0 {
-		fmt.Fprintf(&out, "This takes it back:\n  %s\n", takeBack(cluster, req, p))
+		fmt.Fprintf(&out, "This takes it back:\n  %s\n", revertCommand(cluster, req, p))
 	}
 	_, err := io.WriteString(w, out.String())
 	return err
 }
 
-// takeBack is the command that undoes what was written, and nothing else.
-func takeBack(cluster suggest.Cluster, req *kvdpb.UndoRequest, p *kvdpb.UndoProgress) string {
+// revertCommand returns the command that reverts exactly the writes of this undo.
+func revertCommand(cluster suggest.Cluster, req *kvdpb.UndoRequest, p *kvdpb.UndoProgress) string {
 	return undoLine(cluster, &kvdpb.UndoRequest{
 		Prefix: req.Prefix, To: p.First - 1, Until: p.Last, Namespace: req.Namespace,
 		WrittenByUndo: p.First != p.Last, // other clients may have written in between
 	}, "")
 }
 
-// undoLine is the command for a request, with further flags.
+// undoLine returns the command line for a request, with further flags appended.
 func undoLine(cluster suggest.Cluster, req *kvdpb.UndoRequest, further string) string {
 	flags := fmt.Sprintf("--to-rev %d --until-rev %d", req.To, req.Until) + further
 	if req.DeletedOnly {

@@ -42,7 +42,7 @@ members support the next level, unless the raise-level setting is off.`,
 	}
 }
 
-// versionsJSON is the cluster's level, and what its members run, for programs.
+// versionsJSON is the JSON form of the cluster compatibility level and the members' versions.
 type versionsJSON struct {
 	Level    uint32              `json:"level"`
 	HeldBack string              `json:"held_back"`
@@ -90,7 +90,7 @@ func showVersions(w io.Writer, format string, response *kvdpb.VersionsResponse) 
 	return columns.Flush()
 }
 
-// showVersion writes for people which kvd a member runs.
+// showVersion formats a member's kvd version for display.
 func showVersion(m *kvdpb.MemberVersion) string {
 	switch {
 	case !m.Connected:

@@ -41,7 +41,7 @@ ID                NAME  VERSION              KNOWS LEVELS UP TO  DATA MARKED WIT
 	require.NotZero(t, code)
 	require.Contains(t, errs, "unsupported output format")
 
-	// The first release does not know the question.
+	// The first release does not implement the Versions method.
 	_, errs, code = kvctl("--endpoints", serve(t, &fakeAdmin{}), "cluster", "versions")
 	require.NotZero(t, code)
 	require.Contains(t, errs, "query a member that has been upgraded")

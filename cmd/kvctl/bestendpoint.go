@@ -12,9 +12,9 @@ import (
 	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
 )
 
-// farBehind is how many revisions a member may lag and still count as up to date, because members
-// are not queried at the same instant.
-const farBehind = 10_000
+// maxRevisionLag is how many revisions a member may lag and still count as up to date, because
+// members are not queried at the same instant.
+const maxRevisionLag = 10_000
 
 // connectToBest connects to the endpoint that is best suited for a long read, and prints which.
 func connectToBest(cmd *cobra.Command, global *command.GlobalFlags) (*clientv3.Client, error) {
@@ -78,7 +78,7 @@ func choose(all []candidate) (string, error) {
 		}
 		for i, fault := range []bool{
 			c.status.Header.GetMemberId() == c.status.Leader,
-			c.status.Header.GetRevision() < newest-farBehind,
+			c.status.Header.GetRevision() < newest-maxRevisionLag,
 			c.status.IsLearner,
 			len(c.status.Errors) > 0,
 		} {

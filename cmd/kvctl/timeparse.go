@@ -140,7 +140,7 @@ func local(now, clock time.Time) ([]time.Time, error) {
 	const shown = "2006-01-02 15:04:05"
 	first := time.Date(clock.Year(), clock.Month(), clock.Day(), clock.Hour(), clock.Minute(), clock.Second(), 0, now.Location())
 	var all []time.Time
-	// Clocks are set by an hour as a rule, and by half of one on Lord Howe Island.
+	// Daylight saving time shifts clocks by an hour, or by half an hour on Lord Howe Island.
 	for shift := -time.Hour; shift <= time.Hour; shift += 30 * time.Minute {
 		if t := first.Add(shift); t.Format(shown) == clock.Format(shown) {
 			all = append(all, t)
@@ -152,8 +152,8 @@ func local(now, clock time.Time) ([]time.Time, error) {
 	return past(now, all...)
 }
 
-// errSeveral means that a time is not enough to name a moment.
-var errSeveral = errors.New("that time is ambiguous")
+// errAmbiguousTime means that a time matches more than one point in history.
+var errAmbiguousTime = errors.New("that time is ambiguous")
 
 // findMoment returns the newest revision at a time given as text. byRevision is the flag that takes
 // a revision instead.
@@ -179,12 +179,13 @@ func findMoment(ctx context.Context, history kvdpb.HistoryClient, text, byRevisi
 		}
 	}
 	if len(moments) == 1 {
-		// The time that was asked for says more than that of the revision.
+		// Report the requested time, which is more useful than the time when the revision was
+		// written.
 		return &kvdpb.HistoryMoment{Revision: moments[0].Revision, UnixMillis: times[0].UnixMilli()}, nil
 	}
 	var lines strings.Builder
 	for _, m := range moments {
 		fmt.Fprintf(&lines, "\n  %s %d  %s", byRevision, m.Revision, showTime(time.UnixMilli(m.UnixMillis).In(now.Location())))
 	}
-	return nil, fmt.Errorf("%w. Choose one:%s", errSeveral, lines.String())
+	return nil, fmt.Errorf("%w. Choose one:%s", errAmbiguousTime, lines.String())
 }

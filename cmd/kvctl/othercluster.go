@@ -14,9 +14,9 @@ import (
 	"github.com/kvd-io/kvd/internal/relogin"
 )
 
-// otherSide is a cluster beside that of the global flags, by flags of its own.
+// otherSide holds the connection flags of a second cluster, such as the source of a migration.
 type otherSide struct {
-	// flag is the name of the flag for its endpoints, with which the names of the others begin.
+	// flag is the name of the endpoints flag, such as "from", and the prefix of the other flags.
 	flag              string
 	endpoints         []string
 	user              string
@@ -47,7 +47,7 @@ func (o *otherSide) connect(cmd *cobra.Command, global *command.GlobalFlags) (*c
 	}
 	config.Logger = zap.NewNop() // the command reports the error itself
 	if err := reach(cmd.Context(), *config, reachTimeout(global)); err != nil {
-		return nil, fmt.Errorf("--%s: %w", o.flag, &elsewhere{error: err, flag: o.flag})
+		return nil, fmt.Errorf("--%s: %w", o.flag, &otherClusterError{error: err, flag: o.flag})
 	}
 	config.Username, config.Password, _ = strings.Cut(o.user, ":")
 	relogin.Use(config)
@@ -58,14 +58,15 @@ func (o *otherSide) connect(cmd *cobra.Command, global *command.GlobalFlags) (*c
 	return client, nil
 }
 
-// elsewhere is an error whose advice names the flags of the other side, not the global ones.
-type elsewhere struct {
+// otherClusterError wraps an error so that its advice names the second cluster's flags, such as
+// --from-cacert, instead of the global ones.
+type otherClusterError struct {
 	error
 	flag string
 }
 
-func (e *elsewhere) Error() string {
+func (e *otherClusterError) Error() string {
 	return strings.NewReplacer("--cacert", "--"+e.flag+"-cacert", "--cert", "--"+e.flag+"-cert", "--key", "--"+e.flag+"-key").Replace(e.error.Error())
 }
 
-func (e *elsewhere) Unwrap() error { return e.error }
+func (e *otherClusterError) Unwrap() error { return e.error }

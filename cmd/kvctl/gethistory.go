@@ -52,7 +52,7 @@ reaches (see kvctl status). The time and revision that were read are printed to 
 	return get
 }
 
-// getPast calls get so that it reads the moment that the flags name.
+// getPast runs get against the historical state that --at or --rev selects.
 func getPast(cmd *cobra.Command, global *command.GlobalFlags, at string, get func()) error {
 	rev := cmd.Flag("rev")
 	if at != "" && rev.Changed {
@@ -74,7 +74,7 @@ func getPast(cmd *cobra.Command, global *command.GlobalFlags, at string, get fun
 	}
 	switch {
 	case status.Code(err) == codes.Unimplemented:
-		return &codedError{cobrautl.ExitBadFeature, errNoPast}
+		return &codedError{cobrautl.ExitBadFeature, errNoHistory}
 	case err != nil:
 		return explain(err)
 	case m == nil:
@@ -112,7 +112,8 @@ func compactedMoment(ctx context.Context, history kvdpb.HistoryClient, text stri
 	return resp.Moments[0], nil
 }
 
-// throughSocket calls work while a KV service is the one endpoint of the global flags.
+// throughSocket serves kv on a temporary Unix socket, and calls work with that socket as the only
+// endpoint in the global flags.
 func throughSocket(cmd *cobra.Command, global *command.GlobalFlags, kv *pastKV, work func()) error {
 	dir, err := os.MkdirTemp(tempDir(), "kvctl-")
 	if err != nil {
@@ -124,7 +125,7 @@ func throughSocket(cmd *cobra.Command, global *command.GlobalFlags, kv *pastKV, 
 	if err != nil {
 		return fmt.Errorf("open a socket: %w", err)
 	}
-	// The command may end the process, and leaves nothing behind once it is connected.
+	// etcdctl may exit without running deferred calls, so remove the socket once it has connected.
 	kv.connected = func() { _ = os.RemoveAll(dir) }
 	server := grpc.NewServer()
 	pb.RegisterKVServer(server, kv)
@@ -139,7 +140,7 @@ func throughSocket(cmd *cobra.Command, global *command.GlobalFlags, kv *pastKV, 
 	return nil
 }
 
-// pastKV answers ranges with the past.
+// pastKV is a KV service that serves range requests from kvd's History service.
 type pastKV struct {
 	pb.UnimplementedKVServer
 	client    *clientv3.Client

@@ -17,9 +17,9 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// secondOpinion is how long to wait for other members after one has reported that it has no quorum,
-// because that member may be partitioned.
-const secondOpinion = time.Second
+// otherMembersTimeout is how long to wait for other members after one has reported that it has no
+// quorum, because that member may be partitioned.
+const otherMembersTimeout = time.Second
 
 // statusQuery asks each endpoint separately for the cluster's status, so that one that is down,
 // partitioned, frozen or outdated does not determine the result.
@@ -66,8 +66,8 @@ func (a *statusQuery) status(ctx context.Context, busiest int) (*kvdpb.StatusRes
 	return s, err
 }
 
-// firstWithMajority asks all endpoints and returns the answer of the first member that reaches a
-// majority, else that of the one that reaches the most.
+// firstWithMajority queries all endpoints and returns the first response from a member that has
+// quorum. Failing that, it returns the response of the member that reaches the most members.
 func firstWithMajority[T any](ctx context.Context, a *statusQuery, ask func(context.Context,
 	*grpc.ClientConn) (*T, error), reaches func(*T) (majority bool, members uint32)) (*T, error) {
 	asked, cancel := context.WithTimeout(ctx, a.limit)
@@ -98,7 +98,7 @@ func firstWithMajority[T any](ctx context.Context, a *statusQuery, ask func(cont
 				best, most = o.answer, members
 			}
 			if enough == nil {
-				enough = time.After(secondOpinion)
+				enough = time.After(otherMembersTimeout)
 			}
 		case <-enough:
 			return best, nil
