@@ -15,7 +15,8 @@ import (
 	"github.com/kvd-io/kvd/server/config"
 )
 
-// checked runs a check in an empty directory, in which nothing may appear.
+// checked runs kvd with the given arguments, and verifies that it creates no files in the working
+// directory.
 func checked(t *testing.T, args ...string) (code int, stdout, stderr string) {
 	t.Helper()
 	var out, errs strings.Builder
@@ -32,7 +33,7 @@ func checked(t *testing.T, args ...string) (code int, stdout, stderr string) {
 	return code, out.String(), errs.String()
 }
 
-// checkedJSON is checked, for scripts.
+// checkedJSON runs `kvd check -w json`, verifies the exit code, and returns the parsed report.
 func checkedJSON(t *testing.T, want int, args ...string) checkReport {
 	t.Helper()
 	code, out, _ := checked(t, append([]string{"check", "-w", "json"}, args...)...)
@@ -45,7 +46,7 @@ func checkedJSON(t *testing.T, want int, args ...string) checkReport {
 
 const freePorts = "--listen-client-urls=http://127.0.0.1:0,--advertise-client-urls=http://127.0.0.1:1,--listen-peer-urls=http://127.0.0.1:0"
 
-func TestCheckTellsWhereValuesComeFrom(t *testing.T) {
+func TestCheckReportsSourceOfSettings(t *testing.T) {
 	t.Chdir(t.TempDir())
 	ports := strings.Split(freePorts, ",")
 	for _, args := range [][]string{{"check", "--name=m1"}, {"--dry-run", "--name=m1"}} {
@@ -77,7 +78,7 @@ func TestCheckTellsWhereValuesComeFrom(t *testing.T) {
 		"variables are ignored when a configuration file is used"})
 }
 
-func TestCheckFindsWhatStopsAStart(t *testing.T) {
+func TestCheckFindsStartupErrors(t *testing.T) {
 	t.Chdir(t.TempDir())
 	ports := strings.Split(freePorts, ",")
 	taken, err := net.Listen("tcp", "127.0.0.1:0")
@@ -122,9 +123,9 @@ func TestCheckFindsWhatStopsAStart(t *testing.T) {
 	}
 }
 
-// TestCheckIsStrict: a member passes over keys that it does not know, as ever; a check tells of
-// those that may have been meant to keep somebody out.
-func TestCheckIsStrict(t *testing.T) {
+// A member ignores unknown configuration keys. kvd check fails on those that look like security
+// settings.
+func TestCheckRejectsUnknownSecuritySettings(t *testing.T) {
 	t.Chdir(t.TempDir())
 	ports := "listen-peer-urls: http://127.0.0.1:0\nlisten-client-urls: http://127.0.0.1:0\n"
 	require.NoError(t, os.WriteFile("kvd.yaml", []byte(ports+"password-file: x\nweather: fine\n"), 0o600))
@@ -139,7 +140,7 @@ func TestCheckIsStrict(t *testing.T) {
 	require.True(t, checkedJSON(t, exitStopped, "--config-file=kvd.yaml").Starts)
 }
 
-func TestCheckKnowsTheDirectoryAndItsCertificates(t *testing.T) {
+func TestCheckInspectsDataDirAndCertificates(t *testing.T) {
 	t.Chdir(t.TempDir())
 	dir, err := datadir.Open("d")
 	require.NoError(t, err)

@@ -26,9 +26,9 @@ const demoUsage = `Usage:
 `
 
 const (
-	// demoAbsence is how long a killed member stays down, so that the user can inspect the cluster
-	// without it.
-	demoAbsence = 30 * time.Second
+	// demoRestartDelay is how long a killed member stays down, so that the user can inspect the
+	// cluster without it.
+	demoRestartDelay = 30 * time.Second
 	// demoStopTimeout is how long the members may take to stop before they are killed. Each member
 	// allows itself stopTimeout.
 	demoStopTimeout = stopTimeout + 5*time.Second
@@ -87,7 +87,7 @@ func runDemo(p *process) int {
 		fmt.Fprintf(p.stderr, "kvd demo: finding this program to start the members: %v\n", err)
 		return exitFailed
 	}
-	d := &demo{out: p.stdout, binary: binary, environ: p.environ, layout: layout, absence: demoAbsence}
+	d := &demo{out: p.stdout, binary: binary, environ: p.environ, layout: layout, absence: demoRestartDelay}
 
 	// Closing the terminal also stops the demo. A closed output pipe, as after Ctrl-C in a
 	// pipeline, must not kill this process before it has cleaned up.
@@ -151,7 +151,7 @@ func (d *demo) happened(ctx context.Context, e demoEvent, greeted bool) {
 		served := m.ready
 		m.pid, m.ready = 0, false
 		if !served {
-			fmt.Fprintf(d.out, "%s exited before it was ready (%v). The end of its log, %s:\n%s", m.Name, e.cause, shellQuote(m.log), lastWords(m.log))
+			fmt.Fprintf(d.out, "%s exited before it was ready (%v). The end of its log, %s:\n%s", m.Name, e.cause, shellQuote(m.log), logTail(m.log))
 			return
 		}
 		fmt.Fprintf(d.out, "%s exited (%v). It restarts in %v.\n", m.Name, e.cause, d.absence)
@@ -217,7 +217,7 @@ func (d *demo) signal(s syscall.Signal) {
 // some shells would treat as arguments.
 func (d *demo) greet() {
 	var endpoints, table strings.Builder
-	// The page is not that of the victim, which is the last one that runs.
+	// Suggest killing the last running member, and link to the console of another one.
 	victim, page, tenant := d.members[0], "", ""
 	for _, m := range d.members {
 		if endpoints.Len() > 0 {

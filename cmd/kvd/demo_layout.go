@@ -18,15 +18,14 @@ import (
 	"github.com/kvd-io/kvd/internal/freeport"
 )
 
-// demoFile is the file of the demo's directory that says where its members listen.
+// demoFile is the file in the demo's directory that stores its demoLayout.
 const demoFile = "demo.json"
 
 // demoTenants is how many tenants can have a port.
 const demoTenants = 10
 
-// demoLayout is where the members of a demo keep their data and listen. Its exported fields are
-// what demoFile has: a later start must find the members under the names and ports that the cluster
-// knows.
+// demoLayout holds the directory and ports of a demo's members. Its exported fields are stored in
+// demoFile, because a restarted demo must use the names and ports that the cluster knows.
 type demoLayout struct {
 	// Token distinguishes this cluster from earlier ones on the same ports.
 	Token   string      `json:"token"`
@@ -41,15 +40,15 @@ type demoPlace struct {
 	Name       string `json:"name"`
 	ClientPort int    `json:"client_port"`
 	PeerPort   int    `json:"peer_port"`
-	// TenantPort is the first of its ports for tenants; 0 in a demo that an older release laid out.
+	// TenantPort is the member's first tenant port, or 0 if an older release created the demo.
 	TenantPort int `json:"tenant_port,omitempty"`
 }
 
 func (p demoPlace) clientAddress() string { return fmt.Sprintf("127.0.0.1:%d", p.ClientPort) }
 func (p demoPlace) peerAddress() string   { return fmt.Sprintf("127.0.0.1:%d", p.PeerPort) }
 
-// openDemoLayout finds the demo that was kept in a directory, or lays out a new one there, or in a
-// temporary directory if none is named.
+// openDemoLayout loads the demo in dir, or creates a new one there. If dir is "", it uses a
+// temporary directory.
 func openDemoLayout(dir string) (*demoLayout, error) {
 	if dir == "" {
 		dir, err := os.MkdirTemp("", "kvd-demo-")
@@ -71,7 +70,7 @@ func openDemoLayout(dir string) (*demoLayout, error) {
 	content, err := os.ReadFile(path)
 	switch {
 	case err == nil:
-		return keptDemoLayout(dir, path, content)
+		return loadDemoLayout(dir, path, content)
 	case !errors.Is(err, fs.ErrNotExist):
 		return nil, err
 	}
@@ -98,8 +97,8 @@ func openDemoLayout(dir string) (*demoLayout, error) {
 	return l, durable.WriteFile(path, append(content, '\n'))
 }
 
-// keptDemoLayout reads what an earlier demo has left, and sees that its ports are free.
-func keptDemoLayout(dir, path string, content []byte) (*demoLayout, error) {
+// loadDemoLayout parses the layout of an earlier demo, and checks that its ports are free.
+func loadDemoLayout(dir, path string, content []byte) (*demoLayout, error) {
 	l := &demoLayout{dir: dir}
 	if err := json.Unmarshal(content, l); err != nil {
 		return nil, fmt.Errorf("reading %q: %w", path, err)
@@ -132,7 +131,7 @@ func newDemoLayout(dir string) (*demoLayout, error) {
 	if err != nil {
 		return nil, err
 	}
-	row, err := freeRow(3*demoTenants, ports)
+	row, err := freePortRange(3*demoTenants, ports)
 	if err != nil {
 		return nil, err
 	}
@@ -145,9 +144,10 @@ func newDemoLayout(dir string) (*demoLayout, error) {
 	return l, nil
 }
 
-// freeRow finds n consecutive free ports that are not in taken. It starts at a random port, because
-// the ports stay unbound until there are tenants, so two demos would otherwise pick the same ones.
-func freeRow(n int, taken []int) (int, error) {
+// freePortRange finds n consecutive free ports that are not in taken. It starts at a random port,
+// because the ports stay unbound until there are tenants, so two demos would otherwise pick the
+// same ones.
+func freePortRange(n int, taken []int) (int, error) {
 	for range 100 {
 		row, err := freeport.Find(0)
 		if err != nil {
@@ -207,8 +207,8 @@ func clientDir(kvd string) string {
 	return ""
 }
 
-// shellQuote writes a path so that a shell reads it as one word. One with control characters is
-// shown as Go writes it, since no terminal should see them.
+// shellQuote quotes a path as one shell word. A path with control characters is formatted as a Go
+// string instead, so that they do not reach the terminal.
 func shellQuote(path string) string {
 	if strings.IndexFunc(path, func(r rune) bool { return !strconv.IsPrint(r) }) >= 0 {
 		return strconv.Quote(path)

@@ -19,7 +19,7 @@ type demoMember struct {
 	demoPlace
 	// log is the path of the member's log file.
 	log string
-	// pid is 0 while it does not run; ready tells that it serves.
+	// pid is 0 while the member is not running. ready is set once it serves clients.
 	pid     int
 	ready   bool
 	process *os.Process
@@ -86,7 +86,7 @@ func (d *demo) start(ctx context.Context, m *demoMember) error {
 // serves waits until a member responds, and returns false if it exits first. The member opens its
 // port early, but responds only once it serves.
 func serves(life context.Context, url string) bool {
-	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}} // and no proxy
+	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}} // ignores HTTP_PROXY
 	for range tick.Every(life, 50*time.Millisecond) {
 		request, err := http.NewRequestWithContext(life, http.MethodGet, url, nil)
 		if err != nil {
@@ -114,9 +114,9 @@ func withoutSettings(environ []string) []string {
 	return rest
 }
 
-// lastWords returns the fatal error at the end of a member's log or, as after a panic, its last 8
+// logTail returns the fatal error at the end of a member's log or, as after a panic, its last 8
 // KiB.
-func lastWords(path string) string {
+func logTail(path string) string {
 	f, err := os.Open(path)
 	if err != nil {
 		return err.Error() + "\n"
@@ -131,7 +131,7 @@ func lastWords(path string) string {
 		return err.Error() + "\n"
 	}
 	lines := strings.SplitAfter(strings.TrimRight(string(content), "\n")+"\n", "\n")
-	lines = lines[:len(lines)-1] // what follows the last end of a line is nothing
+	lines = lines[:len(lines)-1] // drop the empty string after the last newline
 	first := len(lines)
 	for first > 0 && strings.HasPrefix(lines[first-1], "kvd: ") {
 		first--

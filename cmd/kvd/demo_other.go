@@ -4,6 +4,5 @@ package main
 
 import "syscall"
 
-// memberAttributes put a member into a process group of its own, so that a Ctrl-C reaches the demo
-// alone.
+// memberAttributes puts a member into its own process group, so that Ctrl-C reaches only the demo.
 func memberAttributes() *syscall.SysProcAttr { return &syscall.SysProcAttr{Setpgid: true} }

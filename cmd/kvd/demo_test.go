@@ -18,7 +18,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// actAs in the environment has this test's binary act as a member of a demo.
+// actAs is the environment variable that makes the test binary act as a demo member.
 const actAs = "ACT_AS_MEMBER"
 
 func TestMain(m *testing.M) {
@@ -28,8 +28,8 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// actAsMember answers as a member does that serves, until it is told to stop. "deaf" does not stop,
-// and "broken" does not come to serve.
+// actAsMember imitates a ready member until it receives SIGTERM. In mode "deaf" it ignores SIGTERM,
+// and in mode "broken" it never becomes ready.
 func actAsMember(how string, args []string) int {
 	signals := make(chan os.Signal, 1)
 	signal.Notify(signals, syscall.SIGTERM)
@@ -73,7 +73,7 @@ func (s *screen) Write(p []byte) (int, error) {
 	return s.text.Write(p)
 }
 
-// await waits until the screen shows something, and answers its first group.
+// await waits until the output matches pattern, and returns the first capture group.
 func (s *screen) await(t *testing.T, pattern string) string {
 	t.Helper()
 	late := time.After(time.Minute)
@@ -92,27 +92,27 @@ func (s *screen) await(t *testing.T, pattern string) string {
 	}
 }
 
-// played is a demo with members that this test's binary plays.
-type played struct {
+// fakeDemo is a demo whose members are faked by the test binary.
+type fakeDemo struct {
 	*demo
 	screen  *screen
 	signals chan os.Signal
 	code    chan int
 }
 
-func play(t *testing.T, how, dir string) *played {
+func play(t *testing.T, how, dir string) *fakeDemo {
 	t.Helper()
 	layout, err := openDemoLayout(dir)
 	require.NoError(t, err)
 	binary, err := os.Executable()
 	require.NoError(t, err)
-	p := &played{screen: &screen{changed: make(chan struct{})}, signals: make(chan os.Signal, 2), code: make(chan int, 1)}
+	p := &fakeDemo{screen: &screen{changed: make(chan struct{})}, signals: make(chan os.Signal, 2), code: make(chan int, 1)}
 	p.demo = &demo{out: p.screen, binary: binary, environ: append(os.Environ(), actAs+"="+how), layout: layout, absence: time.Millisecond}
 	go func() { p.code <- p.run(p.signals, nil) }()
 	return p
 }
 
-func TestDemoBringsLostMembersBack(t *testing.T) {
+func TestDemoRestartsKilledMembers(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "kept")
 	p := play(t, "member", dir)
 	p.screen.await(t, `http://(127\.0\.0\.1:\d+)/console/`)
@@ -135,7 +135,7 @@ func TestDemoBringsLostMembersBack(t *testing.T) {
 	require.Equal(t, p.layout, again)
 }
 
-func TestDemoEndsDeafMembers(t *testing.T) {
+func TestDemoKillsMembersThatIgnoreSIGTERM(t *testing.T) {
 	p := play(t, "deaf", t.TempDir())
 	p.screen.await(t, "Ctrl-C")
 	p.signals <- os.Interrupt
@@ -144,13 +144,13 @@ func TestDemoEndsDeafMembers(t *testing.T) {
 	require.Equal(t, 128+int(syscall.SIGINT), <-p.code)
 }
 
-func TestDemoSaysWhyNothingStarts(t *testing.T) {
+func TestDemoReportsStartupFailure(t *testing.T) {
 	p := play(t, "broken", t.TempDir())
 	require.Equal(t, exitFailed, <-p.code)
 	p.screen.await(t, `m2 exited before it was ready \(exit status 1\).*:\nthis member has no mind to\n`)
 }
 
-func TestDemoRefusesOddDirectories(t *testing.T) {
+func TestDemoRejectsInvalidDirectories(t *testing.T) {
 	dir := t.TempDir()
 	foreign := filepath.Join(dir, "foreign")
 	require.NoError(t, os.WriteFile(foreign, nil, 0o600))
@@ -193,14 +193,14 @@ func TestDemoCommandLine(t *testing.T) {
 	}
 }
 
-func TestDemoIsToldNothingByTheEnvironment(t *testing.T) {
+func TestDemoIgnoresEnvironmentSettings(t *testing.T) {
 	require.Equal(t, []string{"PATH=/bin", "GOGC=50"},
 		withoutSettings([]string{"ETCD_NAME=x", "PATH=/bin", "KVD_NAME=x", "NOTIFY_SOCKET=/run/x", "GOGC=50"}))
 }
 
-func TestLastWords(t *testing.T) {
+func TestLogTail(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "log")
-	require.Contains(t, lastWords(path), "no such file")
+	require.Contains(t, logTail(path), "no such file")
 	for log, want := range map[string]string{
 		"":                                  "\n",
 		"{}\nkvd: this\nkvd: and that\n":    "kvd: this\nkvd: and that\n",
@@ -208,7 +208,7 @@ func TestLastWords(t *testing.T) {
 		strings.Repeat("x", 10_000) + "\nkvd: cut off": "kvd: cut off\n",
 	} {
 		require.NoError(t, os.WriteFile(path, []byte(log), 0o600))
-		require.Equal(t, want, lastWords(path))
+		require.Equal(t, want, logTail(path))
 	}
 }
 

@@ -7,35 +7,33 @@ import (
 )
 
 const (
-	// gcPercent trades memory for CPU while little is alive: with Go's own setting a member that
-	// does nothing but answer gets would spend a tenth of its CPU more on collections.
+	// gcPercent is the GOGC for a small live heap. It trades memory for CPU: with Go's default, a
+	// member that serves only gets would spend another 10% of its CPU on garbage collection.
 	gcPercent = 200
-	// usualGCPercent is Go's own setting.
-	usualGCPercent = 100
-	// leastGCPercent is for a heap of which so much is alive that it would grow by more than
-	// largeGrowth. Such a one is mostly that of tenants with nothing to do.
-	leastGCPercent = 35
-	largeGrowth    = 192 << 20
-	// heapGrowth is how many bytes the heap may grow by between two collections, as long as
-	// usualGCPercent allows it. That many cost next to nothing to collect, whatever is alive, and
-	// more only take memory.
+	// defaultGCPercent is Go's default GOGC.
+	defaultGCPercent = 100
+	// minGCPercent is the lowest GOGC. GOGC falls below the default only if the heap would
+	// otherwise grow by more than largeGrowth. Such a heap mostly belongs to idle tenants.
+	minGCPercent = 35
+	largeGrowth  = 192 << 20
+	// heapGrowth is the target growth of the heap between two collections, in bytes, while GOGC is
+	// between defaultGCPercent and gcPercent. More growth would use memory and save little CPU.
 	heapGrowth = 48 << 20
 )
 
-// gcTuner lowers GOGC while much of the heap is alive, so that collections lie about as many bytes
-// apart as they do while little is. It looks after every collection: an object without owner is
-// finalized after each.
+// gcTuner lowers GOGC as the live heap grows, to keep the bytes allocated between collections
+// roughly constant. It runs after every collection, from the finalizer of an unreachable object.
 type gcTuner struct {
 	growth  uint64
 	percent int
 	sample  []metrics.Sample
 }
 
-// sentinel is what is finalized. It has a pointer, so that it is not allocated together with other
-// tiny objects.
+// sentinel is the object whose finalizer runs the tuner. It contains a pointer, so that the runtime
+// does not combine it with other tiny objects in one allocation.
 type sentinel struct{ t *gcTuner }
 
-// tuneGC sets the garbage collector, now and after every collection.
+// tuneGC adjusts GOGC now and after every collection.
 func tuneGC(growth uint64) {
 	t := &gcTuner{growth: growth, sample: []metrics.Sample{{Name: "/gc/heap/live:bytes"}}}
 	t.adjust()
@@ -49,8 +47,8 @@ func (t *gcTuner) arm() {
 	})
 }
 
-// adjust follows what the last collection has found alive. Setting GOGC stops the world for a
-// moment, so small differences are let be.
+// adjust sets GOGC for the live heap size that the last collection measured. Setting GOGC briefly
+// stops the world, so changes below 10% are skipped.
 func (t *gcTuner) adjust() {
 	metrics.Read(t.sample)
 	percent := percentFor(t.sample[0].Value.Uint64(), t.growth)
@@ -61,11 +59,12 @@ func (t *gcTuner) adjust() {
 	debug.SetGCPercent(percent)
 }
 
-// percentFor is the GOGC with which a heap of so many bytes alive grows by about growth.
+// percentFor returns the GOGC that lets a heap of live bytes grow by about growth bytes, within the
+// limits above.
 func percentFor(live, growth uint64) int {
 	if live == 0 {
 		return gcPercent
 	}
-	least := min(max(largeGrowth*100/live, leastGCPercent), usualGCPercent)
+	least := min(max(largeGrowth*100/live, minGCPercent), defaultGCPercent)
 	return int(min(max(growth*100/live, least), gcPercent))
 }

@@ -10,19 +10,18 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestPercentFollowsWhatIsAlive(t *testing.T) {
+func TestGCPercentDependsOnLiveHeap(t *testing.T) {
 	for _, c := range []struct {
 		live uint64
 		want int
-	}{{0, gcPercent}, {10 << 20, gcPercent}, {64 << 20, gcPercent}, {128 << 20, 200}, {256 << 20, usualGCPercent}, {512 << 20, 50}, {4 << 30, leastGCPercent}} {
+	}{{0, gcPercent}, {10 << 20, gcPercent}, {64 << 20, gcPercent}, {128 << 20, 200}, {256 << 20, defaultGCPercent}, {512 << 20, 50}, {4 << 30, minGCPercent}} {
 		require.Equal(t, c.want, percentFor(c.live, 256<<20), "%d bytes alive", c.live)
 	}
 }
 
-// TestCollectorIsTuned: the collector's setting falls after a collection that found much alive, and
-// rises when that is gone.
+// GOGC falls when the live heap is large, and rises again when the heap shrinks.
 func TestCollectorIsTuned(t *testing.T) {
-	defer debug.SetGCPercent(debug.SetGCPercent(usualGCPercent))
+	defer debug.SetGCPercent(debug.SetGCPercent(defaultGCPercent))
 	tuneGC(16 << 20)
 	setting := func() int {
 		s := []metrics.Sample{{Name: "/gc/gogc:percent"}}
@@ -34,8 +33,8 @@ func TestCollectorIsTuned(t *testing.T) {
 		require.Eventually(t, func() bool { runtime.GC(); return cond() }, time.Minute, time.Millisecond)
 	}
 	much := make([]byte, 64<<20)
-	collectUntil(func() bool { return setting() == usualGCPercent })
+	collectUntil(func() bool { return setting() == defaultGCPercent })
 	runtime.KeepAlive(much)
 	much = nil
-	collectUntil(func() bool { return setting() > usualGCPercent })
+	collectUntil(func() bool { return setting() > defaultGCPercent })
 }

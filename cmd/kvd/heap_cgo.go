@@ -2,5 +2,5 @@
 
 package main
 
-// storeInHeap: with cgo the store has its caches and memtables outside of Go's heap.
+// storeInHeap is false with cgo, where Pebble allocates caches and memtables outside the Go heap.
 const storeInHeap = false

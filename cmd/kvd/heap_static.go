@@ -2,5 +2,5 @@
 
 package main
 
-// storeInHeap: without cgo the store has its caches and memtables in Go's heap.
+// storeInHeap is true without cgo, where Pebble allocates caches and memtables on the Go heap.
 const storeInHeap = true

@@ -9,8 +9,8 @@ import (
 	"strings"
 )
 
-// usableMemory returns the bytes that this process may use: those of the machine, or fewer where a
-// control group has a limit. 0 if nothing can be read.
+// usableMemory returns the machine's memory in bytes, or the cgroup's limit if that is lower. It
+// returns 0 if neither can be read.
 func usableMemory(root string) int64 {
 	total := min(machineMemory(root), groupMemory(root))
 	if total == math.MaxInt64 {
@@ -19,7 +19,7 @@ func usableMemory(root string) int64 {
 	return total
 }
 
-// machineMemory returns the bytes that the machine has.
+// machineMemory returns the machine's total memory in bytes, or math.MaxInt64 if it is unknown.
 func machineMemory(root string) int64 {
 	for _, line := range lines(root + "proc/meminfo") {
 		fields := strings.Fields(line)
@@ -37,7 +37,7 @@ func machineMemory(root string) int64 {
 func groupMemory(root string) int64 {
 	lowest := int64(math.MaxInt64)
 	for _, h := range hierarchies(root) {
-		// Up to the mount point; what lies above that cannot be seen from here.
+		// Walk up to the mount point. Ancestors above it are not visible to this process.
 		for dir := h.group; ; dir = path.Dir(dir) {
 			for _, name := range h.limits {
 				lowest = min(lowest, readLimit(path.Join(root, h.mount, dir, name)))
@@ -52,9 +52,9 @@ func groupMemory(root string) int64 {
 
 // hierarchy is a tree of control groups that limits memory, as this process sees it.
 type hierarchy struct {
-	// mount is where it is mounted, group the process's own group below that.
+	// mount is the mount point, and group is the path of this process's cgroup below it.
 	mount, group string
-	// limits are the files of a group that have one.
+	// limits are the names of the files that hold a cgroup's memory limits.
 	limits []string
 }
 
@@ -90,8 +90,8 @@ func hierarchies(root string) []hierarchy {
 	return found
 }
 
-// ownGroups reads the process's groups, in the one tree of version 2 and in that of version 1 which
-// has memory, from lines like "0::/system.slice/kvd.service" and "4:memory:/system.slice".
+// ownGroups returns the process's cgroup v2 path and its cgroup v1 memory controller path, from
+// lines like "0::/system.slice/kvd.service" and "4:memory:/system.slice".
 func ownGroups(lines []string) (unified, legacy string) {
 	for _, line := range lines {
 		fields := strings.SplitN(line, ":", 3)
@@ -116,7 +116,8 @@ func below(mounted, group string) string {
 	return path.Clean("/" + rest)
 }
 
-// readLimit reads a limit in bytes. "max" is none, and so are the huge numbers of version 1.
+// readLimit reads a limit in bytes. It returns math.MaxInt64 for "max" or an unreadable file.
+// cgroup v1 represents "unlimited" as a huge number, which needs no special handling.
 func readLimit(file string) int64 {
 	content, err := os.ReadFile(file)
 	if err != nil {
@@ -129,12 +130,12 @@ func readLimit(file string) int64 {
 	return limit
 }
 
-// unescape gives back what the kernel writes as \040 and the like.
+// unescape decodes the octal escapes in a mountinfo field, such as \040.
 func unescape(field string) string {
 	return strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\134`, `\`).Replace(field)
 }
 
-// lines are those of a file; none if it cannot be read.
+// lines returns the lines of a file, or nil if it cannot be read.
 func lines(file string) []string {
 	content, err := os.ReadFile(file)
 	if err != nil {

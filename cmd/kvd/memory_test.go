@@ -13,7 +13,8 @@ import (
 
 const (
 	machine = "MemFree: 1 kB\nMemTotal:       1024 kB\n"
-	// A systemd of today mounts one tree, an older one several, and a hybrid both.
+	// Current systemd mounts cgroup v2, older versions several v1 hierarchies, and hybrid mode
+	// both.
 	unifiedMount = "24 23 0:22 / /proc rw - proc proc rw\n30 23 0:26 / /sys/fs/cgroup rw,nosuid shared:4 - cgroup2 cgroup2 rw,nsdelegate\n"
 	legacyMounts = "33 32 0:28 / /sys/fs/cgroup/cpu,cpuacct rw shared:9 - cgroup cgroup rw,cpu,cpuacct\n" +
 		"34 32 0:29 / /sys/fs/cgroup/memory rw shared:10 - cgroup cgroup rw,memory\n"
@@ -97,7 +98,7 @@ func TestMemoryLimit(t *testing.T) {
 	require.EqualValues(t, 96<<20, memoryLimit(128<<20, 0))
 }
 
-func TestStoreFitsTheMachine(t *testing.T) {
+func TestCacheAndMemtablesFitAvailableMemory(t *testing.T) {
 	const mib = 1 << 20
 	for _, row := range []struct {
 		total            int64

@@ -20,12 +20,12 @@ import (
 // A thread can set only its own slack, and new threads inherit it. The monitor starts before any
 // program code runs, so it has the slack that the process started with.
 const (
-	// usualSlack is Linux's default.
-	usualSlack = 50 * time.Microsecond
-	calmSlack  = 500 * time.Microsecond
+	// defaultSlack is Linux's default.
+	defaultSlack = 50 * time.Microsecond
+	calmSlack    = 500 * time.Microsecond
 )
 
-// timerSlack is this thread's, and 0 if that is not known.
+// timerSlack returns the current thread's timer slack, or 0 if it is unknown.
 func timerSlack() time.Duration {
 	slack, err := unix.PrctlRetInt(unix.PR_GET_TIMERSLACK, 0, 0, 0, 0)
 	if err != nil {
@@ -42,10 +42,10 @@ func setSlack(slack time.Duration) error {
 // happened, if the slack is not the default, or on failure. Call it before anything that cannot be
 // repeated, such as reading from a pipe.
 func calmMonitor() {
-	if timerSlack() != usualSlack {
+	if timerSlack() != defaultSlack {
 		return
 	}
-	// The path that it was called by gives the process its name.
+	// Execute the original path instead of /proc/self/exe, so that the process keeps its name.
 	path, err := exec.LookPath(os.Args[0])
 	if err != nil || !sameFile(path, "/proc/self/exe") {
 		return
@@ -54,7 +54,7 @@ func calmMonitor() {
 	defer runtime.UnlockOSThread()
 	if setSlack(calmSlack) == nil {
 		_ = syscall.Exec(path, os.Args, os.Environ())
-		_ = setSlack(usualSlack)
+		_ = setSlack(defaultSlack)
 	}
 }
 

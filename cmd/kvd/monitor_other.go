@@ -2,5 +2,5 @@
 
 package main
 
-// calmMonitor does nothing: timers have no slack that could be set.
+// calmMonitor does nothing, because timer slack is specific to Linux.
 func calmMonitor() {}

@@ -13,12 +13,11 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestAPanicIsNoWrongCommandLine looks at the exit code, after which supervisors decide whether to
-// start again.
-func TestAPanicIsNoWrongCommandLine(t *testing.T) {
+// A panic must not exit with the code of a usage error, after which supervisors do not restart.
+func TestPanicDoesNotExitWithUsageCode(t *testing.T) {
 	ends := map[string]func(){
 		"panic": func() { panic("none can go on") },
-		// Errors of the runtime's own, which nobody can recover from.
+		// A fatal runtime error, which recover cannot catch.
 		"fatal error": func() { new(sync.Mutex).Unlock() },
 	}
 	if end := ends[os.Getenv("END_BY")]; end != nil {

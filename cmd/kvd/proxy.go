@@ -41,14 +41,14 @@ const proxyUsage = `Usage:
 These flags have the same meaning as for a member: %s.
 `
 
-// shared are the flags of a member that a proxy has, too.
+// shared lists the member flags that the proxy accepts too.
 var shared = []string{
 	"listen-client-urls", "listen-metrics-urls", "cert-file", "key-file", "client-cert-auth", "trusted-ca-file", "client-crl-file",
 	"client-cert-allowed-hostname", "cipher-suites", "tls-min-version", "tls-max-version", "max-request-bytes",
 	"log-level", "log-format", "log-outputs",
 }
 
-// sideFlags are those of one cluster.
+// sideFlags are the connection flags of the source or the destination cluster.
 type sideFlags struct{ endpoints, cacert, cert, key string }
 
 func (s *sideFlags) add(flags *flag.FlagSet, name string) {
@@ -77,7 +77,7 @@ func (s *sideFlags) side(name, user string) (side proxy.Side, err error) {
 	return side, nil
 }
 
-// boolFlag is a flag that may stand without a value.
+// boolFlag is a flag that may be given without a value.
 type boolFlag struct{ text string }
 
 func (b *boolFlag) String() string     { return b.text }
@@ -122,7 +122,7 @@ func runProxy(p *process) int {
 		}
 	}
 
-	// A proxy advertises nothing, but a member that listens somewhere has to.
+	// A proxy advertises no URL, but config.Parse requires one if listen URLs are set.
 	args := []string{"--advertise-client-urls=http://localhost:2379"}
 	flags.Visit(func(f *flag.Flag) {
 		if slices.Contains(shared, f.Name) {
@@ -213,7 +213,7 @@ func serveProxy(p *process, cfg *config.Config, settings proxy.Config) int {
 	return max(code, endWith(p, logger, asked, running.Close))
 }
 
-// servePages serves the proxy's own pages on a port of their own.
+// servePages serves the proxy's own HTTP endpoints on a separate port.
 func servePages(l proxy.Listener, running *proxy.Proxy) error {
 	listener := l.Listener
 	if l.TLS != nil {

@@ -38,7 +38,7 @@ func TestProxyCommandLines(t *testing.T) {
 	}
 }
 
-// A proxy starts and ends while the cluster behind it is away.
+// A proxy starts and stops cleanly while its cluster is unreachable.
 func TestProxyStops(t *testing.T) {
 	h := newHarness(t)
 	h.args = []string{"proxy", "--from=http://" + loopback.Address(t), "--listen-client-urls=http://" + loopback.Address(t), "--log-outputs=" + h.log}

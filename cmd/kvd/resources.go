@@ -16,8 +16,8 @@ import (
 // It applies only where it leaves half of the memory for everything else.
 const minMemoryLimit = 256 << 20
 
-// prepareProcess makes the process's memory fit the machine, where neither the environment nor a
-// setting says otherwise, and locks it if asked to.
+// prepareProcess tunes malloc, the garbage collector and the store for the available memory.
+// Explicit settings and environment variables take precedence. It also applies --memory-mlock.
 func prepareProcess(environ []string, cfg *config.Config) error {
 	if tuneMalloc(environ) {
 		go trimMalloc()
@@ -87,7 +87,7 @@ func notifySystemd(logger *zap.Logger, environ []string, state string) {
 	if socket == "" {
 		return
 	}
-	// A leading @ is the abstract namespace, which package net writes the same way.
+	// A leading @ means an abstract socket, both to systemd and to package net.
 	conn, err := net.Dial("unixgram", socket)
 	if err == nil {
 		_, err = conn.Write([]byte(state))
@@ -98,7 +98,7 @@ func notifySystemd(logger *zap.Logger, environ []string, state string) {
 	}
 }
 
-// lookup finds a variable; of several the last one counts, as for the shell.
+// lookup returns the value of an environment variable. If it is set twice, the last value wins.
 func lookup(environ []string, name string) string {
 	found := ""
 	for _, entry := range environ {

@@ -245,7 +245,7 @@ func firstCertificate(path string) (*x509.Certificate, error) {
 	return nil, fmt.Errorf("%s contains no certificate", path)
 }
 
-// log says where the log goes.
+// log reports the log settings, and checks that the log files can be written.
 func (r *checkReport) log(cfg *config.Config) {
 	r.means("log", "%s and above, as %s, to %s", strings.ToLower(cfg.LogLevel),
 		cfg.LogFormat, strings.ReplaceAll(strings.Join(cfg.LogOutputs, ", "), "default", "stderr"))
