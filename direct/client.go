@@ -11,11 +11,11 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// New is clientv3.New for a client that asks the owners of keys directly.
+// New is like clientv3.New, but the client sends each request directly to the owner of its keys.
 func New(cfg clientv3.Config) (*clientv3.Client, error) {
 	cfg.DialOptions = append(slices.Clip(cfg.DialOptions),
-		// The stock client's service configuration asks for round_robin and nothing else, which the
-		// policy goes by as well.
+		// The stock client's service config only selects round_robin. It is safe to replace,
+		// because this package's policy falls back to round_robin.
 		grpc.WithDisableServiceConfig(),
 		grpc.WithDefaultServiceConfig(`{"loadBalancingConfig":[{"`+policyName+`":{}}]}`),
 		grpc.WithChainUnaryInterceptor(newRoutes().intercept),
@@ -30,15 +30,15 @@ type request struct {
 	route *route
 	whole bool
 	began time.Duration
-	// directed: it went to the owner.
+	// directed is set if the picker chose the connection by route instead of by round robin.
 	directed bool
-	// conn is the connection that it waits on.
+	// conn is the connection on which the request is in flight.
 	conn *conn
 }
 
 type requestKey struct{}
 
-// intercept runs once for each try of a request, below the retries of the stock client.
+// intercept runs once for each attempt of a request, inside the stock client's retry loop.
 func (r *routes) intercept(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
 	k, ok := keysOf(method, req)
 	if !ok {

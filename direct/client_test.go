@@ -16,10 +16,10 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// until sends puts of a key until a whole row of them went to one member.
-func (w *world) until(t *testing.T, cli *clientv3.Client, key string, member uint64) {
+// until puts a key repeatedly until ten consecutive requests reach the given member.
+func (w *fakeCluster) until(t *testing.T, cli *clientv3.Client, key string, member uint64) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patient)
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
 	w.taken()
 	for row := 0; row < 10; row++ {
@@ -32,7 +32,7 @@ func (w *world) until(t *testing.T, cli *clientv3.Client, key string, member uin
 }
 
 func TestRequestsGoToTheOwner(t *testing.T) {
-	w := newWorld(t, 3, []string{"g", "p"}, 3, 1, 2)
+	w := newFakeCluster(t, 3, []string{"g", "p"}, 3, 1, 2)
 	cli, ctx := w.client(t), t.Context()
 	for key, member := range map[string]uint64{"a": 3, "h": 1, "z": 2} {
 		w.until(t, cli, key, member)
@@ -72,8 +72,8 @@ func TestRequestsGoToTheOwner(t *testing.T) {
 	}
 }
 
-func TestChangesAreFollowed(t *testing.T) {
-	w := newWorld(t, 3, []string{"m"}, 1, 2)
+func TestRoutesFollowShardChanges(t *testing.T) {
+	w := newFakeCluster(t, 3, []string{"m"}, 1, 2)
 	cli := w.client(t)
 	w.until(t, cli, "a", 1)
 	w.setOwner(0, 3)
@@ -91,8 +91,8 @@ func TestChangesAreFollowed(t *testing.T) {
 	w.until(t, cli, "d", 2)
 }
 
-func TestLostOwnerIsPassedOver(t *testing.T) {
-	w := newWorld(t, 3, nil, 2)
+func TestStoppedOwnerIsSkipped(t *testing.T) {
+	w := newFakeCluster(t, 3, nil, 2)
 	cli := w.client(t)
 	w.until(t, cli, "a", 2)
 	owner := w.members[1]
@@ -104,16 +104,16 @@ func TestLostOwnerIsPassedOver(t *testing.T) {
 	require.NotContains(t, w.taken(), owner.id)
 	w.setOwner(0, 3)
 	w.until(t, cli, "a", 3)
-	// It comes back, and owns the shard again.
+	// The member restarts and owns the shard again.
 	w.setOwner(0, 2)
 	owner.start(t, strings.TrimPrefix(owner.url, "http://"))
 	w.until(t, cli, "a", 2)
 }
 
-// TestUnknownFateIsTold: a put that was in progress when its owner was lost may have happened. It
-// is not sent again, and its client is told.
-func TestUnknownFateIsTold(t *testing.T) {
-	w := newWorld(t, 3, nil, 2)
+// A put that is in flight when its owner fails may have been applied. The client returns the error
+// instead of retrying.
+func TestPutWithUnknownOutcomeIsNotRetried(t *testing.T) {
+	w := newFakeCluster(t, 3, nil, 2)
 	cli := w.client(t)
 	w.until(t, cli, "a", 2)
 	owner := w.members[1]
@@ -129,16 +129,16 @@ func TestUnknownFateIsTold(t *testing.T) {
 		w.mu.Lock()
 		defer w.mu.Unlock()
 		return len(w.took) == 1
-	}, patient, time.Millisecond)
+	}, testTimeout, time.Millisecond)
 	owner.server.Stop()
 	require.Equal(t, codes.Unavailable, status.Code(<-ended))
 	require.Equal(t, []uint64{2}, w.taken())
 }
 
-// TestSilentOwnerIsPassedOver: a member that is connected and answers nobody holds up only those
-// who ask it first.
-func TestSilentOwnerIsPassedOver(t *testing.T) {
-	w := newWorld(t, 3, nil, 2)
+// An owner that is connected but unresponsive blocks only the first requests. Later requests fall
+// back to round robin.
+func TestUnresponsiveOwnerIsSkipped(t *testing.T) {
+	w := newFakeCluster(t, 3, nil, 2)
 	cli := w.client(t)
 	w.until(t, cli, "a", 2)
 	owner := w.members[1]
@@ -152,7 +152,7 @@ func TestSilentOwnerIsPassedOver(t *testing.T) {
 		_, _ = cli.Get(ctx, "a")
 	}()
 	require.Eventually(t, func() bool {
-		// A stock client asks it in its turn, too.
+		// Round robin still picks the unresponsive member at times, as with the stock client.
 		answered := 0
 		for range 6 {
 			short, cancel := context.WithTimeout(t.Context(), silenceTimeout/4)
@@ -162,15 +162,15 @@ func TestSilentOwnerIsPassedOver(t *testing.T) {
 			cancel()
 		}
 		return answered >= 3
-	}, patient, time.Millisecond)
+	}, testTimeout, time.Millisecond)
 	cancel()
 	<-ended
 	close(owner.hold)
 }
 
-// TestStockServers: those that do not know the question are used as ever.
-func TestStockServers(t *testing.T) {
-	w := newWorld(t, 3, nil, 2)
+// Servers that do not support the served-by query, such as etcd, are used in round-robin order.
+func TestEtcdServersUseRoundRobin(t *testing.T) {
+	w := newFakeCluster(t, 3, nil, 2)
 	for _, m := range w.members {
 		m.stock = true
 	}
@@ -185,10 +185,10 @@ func TestStockServers(t *testing.T) {
 			took[m]++
 		}
 		return took[1] == 3 && took[2] == 3 && took[3] == 3
-	}, patient, time.Millisecond, "they do not take turns")
+	}, testTimeout, time.Millisecond, "they do not take turns")
 }
 
-func TestDamagedAnswersDoNoHarm(t *testing.T) {
+func TestInvalidServedByRepliesAreHarmless(t *testing.T) {
 	encode := func(m *kvdpb.ServedBy) []byte {
 		b, err := proto.Marshal(m)
 		require.NoError(t, err)
@@ -202,7 +202,7 @@ func TestDamagedAnswersDoNoHarm(t *testing.T) {
 		"another range":  encode(&kvdpb.ServedBy{GatewayMemberId: 1, OwnerMemberId: 1, Start: []byte("x"), End: []byte("y")}),
 	} {
 		t.Run(name, func(t *testing.T) {
-			w := newWorld(t, 2, nil, 2)
+			w := newFakeCluster(t, 2, nil, 2)
 			for _, m := range w.members {
 				m.garbage = garbage
 			}

@@ -11,7 +11,7 @@ import (
 	"github.com/kvd-io/kvd/direct"
 )
 
-// A program gives its client all members, and uses it as ever.
+// List all members as endpoints, and use the client like any etcd client.
 func Example() {
 	client, err := direct.New(clientv3.Config{
 		Endpoints: []string{"http://m1:2379", "http://m2:2379", "http://m3:2379"},

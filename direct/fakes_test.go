@@ -22,39 +22,39 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// patient bounds what must happen; only a failing test waits so long.
-const patient = 20 * time.Second
+// testTimeout limits each wait. Only a failing test waits this long.
+const testTimeout = 20 * time.Second
 
-// world is a cluster of members that answer requests and keep nothing.
-type world struct {
+// fakeCluster is a fake cluster whose members respond to requests but store nothing.
+type fakeCluster struct {
 	members []*member
 
 	mu sync.Mutex
-	// bounds are the first keys of all shards but the first one, owners the member of each.
+	// bounds are the split keys between the shards, and owners holds each shard's owner.
 	bounds []string
 	owners []uint64
-	// took is who got each request, in order.
+	// took records the ID of the member that received each request, in order.
 	took []uint64
 }
 
-// member answers as a member of kvd does, unless told otherwise.
+// member is a fake kvd member.
 type member struct {
 	pb.UnimplementedKVServer
-	w      *world
+	w      *fakeCluster
 	id     uint64
 	url    string
 	server *grpc.Server
 
 	mu sync.Mutex
-	// stock: it does not know the question. garbage is what it answers to it.
+	// stock makes the member ignore the served-by query, like etcd. garbage replaces its reply.
 	stock   bool
 	garbage []byte
-	// hold keeps requests until it is closed.
+	// hold blocks requests until it is closed.
 	hold chan struct{}
 }
 
-func newWorld(t *testing.T, members int, bounds []string, owners ...uint64) *world {
-	w := &world{bounds: bounds, owners: owners}
+func newFakeCluster(t *testing.T, members int, bounds []string, owners ...uint64) *fakeCluster {
+	w := &fakeCluster{bounds: bounds, owners: owners}
 	for i := range members {
 		m := &member{w: w, id: uint64(i + 1)}
 		m.start(t, "127.0.0.1:0")
@@ -80,7 +80,7 @@ func (m *member) start(t *testing.T, address string) {
 	})
 }
 
-func (w *world) client(t *testing.T) *clientv3.Client {
+func (w *fakeCluster) client(t *testing.T) *clientv3.Client {
 	var endpoints []string
 	for _, m := range w.members {
 		endpoints = append(endpoints, m.url)
@@ -97,14 +97,14 @@ func (w *world) client(t *testing.T) *clientv3.Client {
 }
 
 // setOwner changes the owner of a shard.
-func (w *world) setOwner(shard int, member uint64) {
+func (w *fakeCluster) setOwner(shard int, member uint64) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.owners[shard] = member
 }
 
-// taken returns who got the requests since the last call.
-func (w *world) taken() []uint64 {
+// taken returns the members that received requests since the last call.
+func (w *fakeCluster) taken() []uint64 {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	took := w.took
@@ -112,7 +112,7 @@ func (w *world) taken() []uint64 {
 	return took
 }
 
-// take answers the question, for requests with the given keys.
+// take records a request for the given keys, and replies to its served-by query.
 func (m *member) take(ctx context.Context, keys ...string) error {
 	m.w.mu.Lock()
 	m.w.took = append(m.w.took, m.id)

@@ -6,15 +6,15 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 )
 
-// maxNesting bounds how deep transactions inside of transactions are looked at.
+// maxNesting limits the depth to which nested transactions are inspected.
 const maxNesting = 8
 
-// keys is the hull of a request's keys. That is enough to tell whether one shard holds them,
-// because shards are contiguous.
+// keys is the smallest range that covers all keys of a request. That is enough to tell whether one
+// shard holds them, because shards are contiguous.
 type keys struct {
 	// first and last are the smallest and the largest key that is named.
 	first, last []byte
-	// end is the largest exclusive end of a range; endless is behind all keys.
+	// end is the largest exclusive range end. endless is set if a range has no upper bound.
 	end     []byte
 	endless bool
 }
@@ -45,7 +45,7 @@ func keysOf(method string, req any) (k keys, ok bool) {
 	return k, k.add(m.GetKey(), end)
 }
 
-// add adds a range as etcd's requests name it. It refuses one without keys.
+// add adds a key or range in etcd's encoding. It returns false for an empty key or range.
 func (k *keys) add(key, end []byte) bool {
 	switch {
 	case len(key) == 0:

@@ -45,12 +45,13 @@ type conn struct {
 	// itself, and tried that a request is in flight to find out.
 	member      atomic.Uint64
 	mute, tried atomic.Bool
-	// waiting counts the requests in progress; heard is when one was answered last, or when the
-	// first of them was sent.
+	// waiting counts the requests in flight. heard is the time of the last response or, if later,
+	// the time when waiting last rose from zero.
 	waiting, heard atomic.Int64
 }
 
-// changed follows the connection's state. Another member may answer after a new start.
+// changed tracks the connection's state. It forgets the member's identity, because a different
+// member may be at the endpoint after a reconnect.
 func (c *conn) changed(s connectivity.State) {
 	if ready := s == connectivity.Ready; c.ready.Swap(ready) != ready {
 		c.member.Store(0)
@@ -59,12 +60,12 @@ func (c *conn) changed(s connectivity.State) {
 	}
 }
 
-// silent reports whether requests have waited there for long, and none was answered.
+// silent reports whether requests are in flight and no response has arrived for silenceTimeout.
 func (c *conn) silent(now time.Duration) bool {
 	return c.waiting.Load() > 0 && now-time.Duration(c.heard.Load()) > silenceTimeout
 }
 
-// conns stands between gRPC and round_robin and knows the connections.
+// conns wraps the ClientConn that round_robin uses, to track the connections that it creates.
 type conns struct {
 	balancer.ClientConn
 	// all is copied on write.
@@ -111,7 +112,7 @@ func (c *conns) UpdateState(s balancer.State) {
 
 // picker chooses the connection of each call.
 type picker struct {
-	// turn is round_robin's.
+	// turn is round_robin's picker.
 	turn  balancer.Picker
 	conns *conns
 }
@@ -122,7 +123,8 @@ func (p *picker) Pick(info balancer.PickInfo) (balancer.PickResult, error) {
 	if !ok {
 		return p.turn.Pick(info)
 	}
-	// A request that comes back was not sent: the connection has just ended.
+	// gRPC picks again if the chosen connection closed before the request was sent. In that case,
+	// fall back to round robin.
 	if !q.directed {
 		if c := p.conns.to(q); c != nil {
 			q.directed = true
@@ -180,7 +182,7 @@ func (q *request) enter(c *conn) {
 	}
 }
 
-// leave notes that a request waits no more.
+// leave records that the request is no longer in flight on its connection.
 func (q *request) leave(answered bool) {
 	if q.conn == nil {
 		return

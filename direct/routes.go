@@ -13,15 +13,16 @@ import (
 )
 
 const (
-	// maxRoutes bounds the ranges that a client knows the owners of.
+	// maxRoutes limits the number of routes that a client caches.
 	maxRoutes = 4096
-	// askEvery is how often a request asks whether a route is still right. A wrong one costs a hop.
-	askEvery = time.Second
+	// revalidateInterval is how often a route is revalidated. A stale route costs one extra network
+	// hop.
+	revalidateInterval = time.Second
 )
 
 // route is the owner of a key range.
 type route struct {
-	// An empty end is behind all keys.
+	// An empty end means that the range has no upper bound.
 	start, end []byte
 	owner      uint64
 	// learned is when the route was reported, and asked when a request last checked it.
@@ -35,13 +36,13 @@ func (r *route) holds(k keys) bool {
 		(len(r.end) == 0 || !k.endless && bytes.Compare(k.last, r.end) < 0 && bytes.Compare(k.end, r.end) <= 0)
 }
 
-// due selects one request per askEvery to check the route.
+// due selects one request per revalidateInterval to check the route.
 func (r *route) due(now time.Duration) bool {
 	last := r.asked.Load()
-	return now-time.Duration(last) >= askEvery && r.asked.CompareAndSwap(last, int64(now))
+	return now-time.Duration(last) >= revalidateInterval && r.asked.CompareAndSwap(last, int64(now))
 }
 
-// routes are what a client knows of owners. They do not overlap. Readers take no lock.
+// routes is a client's cache of non-overlapping routes. Readers take no lock.
 type routes struct {
 	start time.Time
 	// sorted is copied on write.
@@ -58,8 +59,8 @@ func newRoutes() *routes {
 // now reads a monotonic clock.
 func (r *routes) now() time.Duration { return time.Since(r.start) }
 
-// behind is the index of the first route that begins behind key.
-func behind(all []*route, key []byte) int {
+// firstAfter returns the index of the first route that starts after key.
+func firstAfter(all []*route, key []byte) int {
 	return sort.Search(len(all), func(i int) bool { return bytes.Compare(all[i].start, key) > 0 })
 }
 
@@ -67,7 +68,7 @@ func behind(all []*route, key []byte) int {
 // holds all of them.
 func (r *routes) find(k keys) (at *route, whole bool) {
 	all := *r.sorted.Load()
-	i := behind(all, k.first) - 1
+	i := firstAfter(all, k.first) - 1
 	if i < 0 || len(all[i].end) > 0 && bytes.Compare(k.first, all[i].end) >= 0 {
 		return nil, false
 	}
@@ -83,7 +84,7 @@ func (r *routes) learn(m *kvdpb.ServedBy, began time.Duration) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	all := *r.sorted.Load()
-	from, to := behind(all, m.Start), len(all)
+	from, to := firstAfter(all, m.Start), len(all)
 	if from > 0 && (len(all[from-1].end) == 0 || bytes.Compare(all[from-1].end, m.Start) > 0) {
 		from--
 	}
@@ -101,7 +102,7 @@ func (r *routes) learn(m *kvdpb.ServedBy, began time.Duration) {
 	news.asked.Store(int64(news.learned))
 	next := slices.Replace(slices.Clone(all), from, to, news)
 	if len(next) > maxRoutes {
-		// Any other one.
+		// Evict a random route other than the new one.
 		i := (from + 1 + rand.IntN(len(next)-1)) % len(next)
 		next = slices.Delete(next, i, i+1)
 	}

@@ -31,7 +31,7 @@ func TestRoutesAgainstMap(t *testing.T) {
 			if to == all {
 				m.End = nil
 			}
-			// What is told of a range replaces all that was known of ranges that it meets.
+			// A new route replaces all routes that overlap it.
 			for _, old := range *r.sorted.Load() {
 				if string(old.start) < name(to) && (len(old.end) == 0 || name(from) < string(old.end)) {
 					for i := range all {
@@ -59,7 +59,7 @@ func TestRoutesAgainstMap(t *testing.T) {
 	}
 }
 
-func TestOldNewsIsIgnored(t *testing.T) {
+func TestStaleRouteIsIgnored(t *testing.T) {
 	r := newRoutes()
 	began := r.now()
 	r.learn(&kvdpb.ServedBy{OwnerMemberId: 1, End: []byte("m")}, r.now())
@@ -83,10 +83,10 @@ func TestRoutesAreBounded(t *testing.T) {
 	require.Len(t, *r.sorted.Load(), maxRoutes)
 }
 
-func TestOneRequestInAWhileAsks(t *testing.T) {
+func TestRouteIsRevalidatedOncePerInterval(t *testing.T) {
 	r := &route{}
-	require.False(t, r.due(askEvery-time.Nanosecond))
-	require.True(t, r.due(askEvery))
-	require.False(t, r.due(askEvery))
-	require.True(t, r.due(2*askEvery))
+	require.False(t, r.due(revalidateInterval-time.Nanosecond))
+	require.True(t, r.due(revalidateInterval))
+	require.False(t, r.due(revalidateInterval))
+	require.True(t, r.due(2*revalidateInterval))
 }
