@@ -106,7 +106,7 @@ func (m *Member) run(ctx context.Context, cfg *config.Config) {
 	running.Close()
 }
 
-// settings reads the flags as the command does.
+// settings parses the flags as the kvd command does.
 func (c *Config) settings() (*config.Config, error) {
 	if c.DataDir == "" {
 		return nil, errors.New("embed.Config.DataDir is empty: set it to a directory for the data")

@@ -16,16 +16,16 @@ import (
 	"github.com/kvd-io/kvd/internal/loopback"
 )
 
-// patience bounds what must happen; only a failing test waits so long.
-const patience = time.Minute
+// testTimeout limits each wait. Only a failing test waits this long.
+const testTimeout = time.Minute
 
 func within(t *testing.T) context.Context {
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	t.Cleanup(cancel)
 	return ctx
 }
 
-// started starts a member and has it closed with the test.
+// started starts a member, and closes it when the test ends.
 func started(t *testing.T, c Config) *Member {
 	t.Helper()
 	m, err := Start(c)
@@ -53,9 +53,8 @@ func connect(t *testing.T, m *Member) *clientv3.Client {
 	return client
 }
 
-// TestStartsAgainOnOtherPorts: what was written is there after a restart, although nobody keeps the
-// ports.
-func TestStartsAgainOnOtherPorts(t *testing.T) {
+// Data survives a restart, although the member chooses new ports.
+func TestRestartOnNewPortsKeepsData(t *testing.T) {
 	c := Config{DataDir: t.TempDir(), Flags: []string{"--name=own"}}
 	m := started(t, c)
 	awaitReady(t, m)
@@ -75,7 +74,7 @@ func TestStartsAgainOnOtherPorts(t *testing.T) {
 	require.Equal(t, "value", string(got.Kvs[0].Value))
 }
 
-// TestClusterInOneProgram: members wait for each other without holding up who starts them.
+// Start does not wait for quorum, so one goroutine can start all members of a cluster.
 func TestClusterInOneProgram(t *testing.T) {
 	a, b := loopback.Address(t), loopback.Address(t)
 	var members []*Member
@@ -109,7 +108,7 @@ func TestCloseWhileStarting(t *testing.T) {
 	}
 }
 
-func TestWhatIsWrongIsTold(t *testing.T) {
+func TestStartupErrorsAreReported(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "kvd.yaml")
 	require.NoError(t, os.WriteFile(file, []byte("name: own\n"), 0o600))
 	for _, wrong := range []struct {

@@ -12,7 +12,7 @@ import (
 	"github.com/kvd-io/kvd/embed"
 )
 
-// A member of its own keeps the keys of a program, which talks to it with etcd's client.
+// This example runs a member inside the program, and uses it through etcd's client.
 func Example() {
 	dir, err := os.MkdirTemp("", "kvd-example-")
 	if err != nil {
