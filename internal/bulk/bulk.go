@@ -215,7 +215,7 @@ func (b *Bucket) await(ctx context.Context, spent int64) error {
 	}
 }
 
-// Write waits until a large write of so many bytes may begin. The caller must call done when the
+// Write waits until a large write of the given size may begin. The caller must call done when the
 // write has ended.
 func (b *Bucket) Write(ctx context.Context, bytes int64) (done func(), err error) {
 	waiting, cancel := context.WithTimeoutCause(ctx, turnTimeout, ErrBusy)

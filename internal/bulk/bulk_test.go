@@ -21,7 +21,7 @@ func contended() *Rate {
 	return r
 }
 
-// work does so many requests of 8 MiB, and returns how long that took.
+// work does the given number of requests of 8 MiB, and returns how long that took.
 func work(t *testing.T, b *Bucket, requests int) time.Duration {
 	began := time.Now()
 	for range requests {
@@ -81,7 +81,7 @@ func TestWaitingEnds(t *testing.T) {
 func TestRateFollowsTheLatencyOfOtherTenants(t *testing.T) {
 	const usual = 3 * time.Millisecond
 	for name, c := range map[string]struct {
-		// One in every requests during bulk work takes so long.
+		// During bulk work, one request out of `every` has the latency `took`.
 		every       int
 		took        time.Duration
 		write, cuts bool
