@@ -2,12 +2,12 @@ package carry
 
 import "net"
 
-// chunkBytes bounds one message.
+// chunkBytes is the maximum payload of one message.
 const chunkBytes = 32 << 10
 
-// Bytes sends what is read of a connection, and writes to it what is received, until one of the two
-// ends. It closes the connection. send is not called afterwards, and must not keep its bytes; the
-// caller ends the stream, which receive may still wait for.
+// Bytes copies data in both directions between a connection and a message stream until either ends,
+// and then closes the connection. send must not retain its argument, and is not called after Bytes
+// returns. The caller must then end the stream, because receive may still be blocked.
 func Bytes[M interface{ GetData() []byte }](conn net.Conn, send func([]byte) error, receive func() (M, error)) {
 	defer conn.Close()
 	go func() {
