@@ -6,22 +6,22 @@ import (
 	"sync"
 )
 
-// begunConn is a connection whose first bytes were read already.
-type begunConn struct {
+// peekedConn is a connection that replays the bytes already read from it.
+type peekedConn struct {
 	net.Conn
 	rest []byte
 	buf  [64]byte
 }
 
-// begin reads at least so many bytes of a connection and keeps them for its reader.
-func begin(conn net.Conn, least int) (*begunConn, error) {
-	c := &begunConn{Conn: conn}
+// peek reads at least the given number of bytes, and returns a connection that replays them.
+func peek(conn net.Conn, least int) (*peekedConn, error) {
+	c := &peekedConn{Conn: conn}
 	n, err := io.ReadAtLeast(conn, c.buf[:], least)
 	c.rest = c.buf[:n]
 	return c, err
 }
 
-func (c *begunConn) Read(b []byte) (int, error) {
+func (c *peekedConn) Read(b []byte) (int, error) {
 	if len(c.rest) > 0 {
 		n := copy(b, c.rest)
 		c.rest = c.rest[n:]
@@ -30,7 +30,7 @@ func (c *begunConn) Read(b []byte) (int, error) {
 	return c.Conn.Read(b)
 }
 
-// Conns is a listener whose connections are handed to it.
+// Conns is a net.Listener that accepts the connections passed to Hand.
 type Conns struct {
 	addr  net.Addr
 	conns chan net.Conn

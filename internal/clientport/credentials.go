@@ -14,9 +14,9 @@ import (
 // Vouched is a connection whose client another member has already authenticated.
 type Vouched struct {
 	net.Conn
-	// TLS is nil without.
+	// TLS is nil for a plaintext connection.
 	TLS *tls.ConnectionState
-	// Administrator: see remote.Administrator.
+	// Administrator is set if the client is the host cluster's root; see remote.Administrator.
 	Administrator bool
 	Caller        remote.Caller
 	From          net.Addr
@@ -25,11 +25,11 @@ type Vouched struct {
 // RemoteAddr implements net.Conn.
 func (c *Vouched) RemoteAddr() net.Addr { return c.From }
 
-// State is the TLS of a connection that a Port has handed over, or nil. net/http does not see it
-// where the first bytes were read already.
+// State returns the TLS state of a connection from a Port, or nil for plaintext. net/http cannot
+// find the state itself if the TLS connection is wrapped.
 func State(conn net.Conn) *tls.ConnectionState {
 	switch c := conn.(type) {
-	case *begunConn:
+	case *peekedConn:
 		return State(c.Conn)
 	case *Vouched:
 		return c.TLS
@@ -39,8 +39,8 @@ func State(conn net.Conn) *tls.ConnectionState {
 	return nil
 }
 
-// Credentials are gRPC's for connections of a Port, whose TLS is done. They show the client's
-// certificates to handlers.
+// Credentials are gRPC server credentials for connections from a Port, which has already done the
+// TLS handshake. They make the client's certificates available to handlers.
 type Credentials struct{}
 
 // ServerHandshake implements credentials.TransportCredentials.
@@ -62,7 +62,8 @@ type plaintext struct{ credentials.CommonAuthInfo }
 // AuthType implements credentials.AuthInfo.
 func (plaintext) AuthType() string { return "insecure" }
 
-// ClientHandshake implements credentials.TransportCredentials; no client has these.
+// ClientHandshake implements credentials.TransportCredentials. It always fails, because these
+// credentials are only for servers.
 func (Credentials) ClientHandshake(context.Context, string, net.Conn) (net.Conn, credentials.AuthInfo, error) {
 	return nil, nil, errors.New("credentials of a server")
 }

@@ -13,23 +13,23 @@ import (
 )
 
 const (
-	// maxHead bounds what a connection sends until the head of its first request ends.
-	maxHead = 256 << 10
-	// What HTTP/2 allows as long as nothing else was agreed.
+	// maxHeaderBytes limits the bytes read up to the end of the first request's headers.
+	maxHeaderBytes = 256 << 10
+	// HTTP/2's initial maximum frame size and header table size.
 	firstFrameBytes = 16 << 10
 	firstTableBytes = 4 << 10
 )
 
 var errHeadTooLong = errors.New("the headers of the first request are too long")
 
-// recorder keeps what is read of a connection, for the server that gets it afterwards.
+// recorder records the bytes read from a connection, so that they can be replayed to the server.
 type recorder struct {
 	net.Conn
 	read []byte
 }
 
 func (r *recorder) Read(b []byte) (int, error) {
-	if len(r.read) >= maxHead {
+	if len(r.read) >= maxHeaderBytes {
 		return 0, errHeadTooLong
 	}
 	n, err := r.Conn.Read(b)
@@ -37,10 +37,10 @@ func (r *recorder) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// rewound is the connection as if nothing had been read.
-func (r *recorder) rewound() net.Conn { return &begunConn{Conn: r.Conn, rest: r.read} }
+// rewound returns a connection that replays the recorded bytes first.
+func (r *recorder) rewound() net.Conn { return &peekedConn{Conn: r.Conn, rest: r.read} }
 
-// hostOf reads the host that the first request of HTTP/1 names.
+// hostOf returns the host of the first HTTP/1 request, and the rewound connection.
 func hostOf(conn net.Conn) (_ net.Conn, host string, err error) {
 	r := &recorder{Conn: conn}
 	req, err := http.ReadRequest(bufio.NewReader(r))
@@ -50,9 +50,10 @@ func hostOf(conn net.Conn) (_ net.Conn, host string, err error) {
 	return r.rewound(), req.Host, nil
 }
 
-// authorityOf reads the authority that the first call of HTTP/2 names. Clients of gRPC call only
-// once a server has sent its settings, so empty ones are sent here; the server's own follow as a
-// change. idle is called then: the first call may be long in coming.
+// authorityOf returns the :authority of the first HTTP/2 request, and the rewound connection. gRPC
+// clients wait for the server's SETTINGS frame before they send a request, so an empty one is sent
+// here; the real server's settings follow as an update. idle is called after that, because the
+// client may stay idle for a long time before its first request.
 func authorityOf(conn net.Conn, idle func() error) (_ net.Conn, authority string, err error) {
 	r := &recorder{Conn: conn}
 	if _, err := io.CopyN(io.Discard, r, int64(len(http2.ClientPreface))); err != nil {
@@ -63,7 +64,7 @@ func authorityOf(conn net.Conn, idle func() error) (_ net.Conn, authority string
 	}
 	frames := http2.NewFramer(conn, r)
 	frames.SetMaxReadFrameSize(firstFrameBytes)
-	frames.ReadMetaHeaders, frames.MaxHeaderListSize = hpack.NewDecoder(firstTableBytes, nil), maxHead
+	frames.ReadMetaHeaders, frames.MaxHeaderListSize = hpack.NewDecoder(firstTableBytes, nil), maxHeaderBytes
 	if err := errors.Join(frames.WriteSettings(), idle()); err != nil {
 		return nil, "", err
 	}
@@ -80,7 +81,7 @@ func authorityOf(conn net.Conn, idle func() error) (_ net.Conn, authority string
 			}
 			return r.rewound(), authority, nil
 		case *http2.PingFrame:
-			// It is answered here, and not once more by the server.
+			// Acknowledge the ping here, and drop it from the replay so that the server does not.
 			if r.read = r.read[:before]; !f.IsAck() {
 				if err := frames.WritePing(true, f.Data); err != nil {
 					return nil, "", err

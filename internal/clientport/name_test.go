@@ -12,7 +12,7 @@ import (
 	"golang.org/x/net/http2/hpack"
 )
 
-// scripted is a client that has sent some bytes, and keeps what it is told.
+// scripted is a fake client connection with fixed input. It records what the server writes.
 type scripted struct {
 	net.Conn
 	sent io.Reader
@@ -22,7 +22,7 @@ type scripted struct {
 func (c *scripted) Read(b []byte) (int, error)  { return c.sent.Read(b) }
 func (c *scripted) Write(b []byte) (int, error) { return c.told.Write(b) }
 
-// call is how a client of gRPC begins, with or without a ping before its first call.
+// call returns the first bytes of a gRPC client, optionally with a ping before the first request.
 func call(t testing.TB, ping bool) []byte {
 	var block bytes.Buffer
 	require.NoError(t, hpack.NewEncoder(&block).WriteField(hpack.HeaderField{Name: ":authority", Value: "a.kvd.example:2379"}))
@@ -40,7 +40,7 @@ func call(t testing.TB, ping bool) []byte {
 
 func idle() error { return nil }
 
-func TestServerGetsAllButAnsweredPings(t *testing.T) {
+func TestReplayOmitsAcknowledgedPings(t *testing.T) {
 	client := &scripted{sent: bytes.NewReader(call(t, true))}
 	conn, name, err := authorityOf(client, idle)
 	require.NoError(t, err)
@@ -56,15 +56,15 @@ func TestServerGetsAllButAnsweredPings(t *testing.T) {
 	}
 }
 
-func TestHeadsHaveABound(t *testing.T) {
-	_, _, err := hostOf(&scripted{sent: strings.NewReader("GET / HTTP/1.1\r\n" + strings.Repeat("A: b\r\n", maxHead))})
+func TestHeaderSizeIsLimited(t *testing.T) {
+	_, _, err := hostOf(&scripted{sent: strings.NewReader("GET / HTTP/1.1\r\n" + strings.Repeat("A: b\r\n", maxHeaderBytes))})
 	require.Error(t, err)
 	settings := []byte{0, 0, 0, byte(http2.FrameSettings), 0, 0, 0, 0, 0}
-	_, _, err = authorityOf(&scripted{sent: strings.NewReader(http2.ClientPreface + strings.Repeat(string(settings), maxHead))}, idle)
+	_, _, err = authorityOf(&scripted{sent: strings.NewReader(http2.ClientPreface + strings.Repeat(string(settings), maxHeaderBytes))}, idle)
 	require.ErrorIs(t, err, errHeadTooLong)
 }
 
-// FuzzNames: whatever a client sends, it is refused, or the server gets what follows the head.
+// FuzzNames checks that any input is either rejected or passed on to the server.
 func FuzzNames(f *testing.F) {
 	f.Add(call(f, true))
 	f.Add([]byte("POST /v3/kv/range HTTP/1.1\r\nHost: a.kvd.example\r\n\r\n{}"))

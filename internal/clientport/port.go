@@ -16,25 +16,24 @@ import (
 const (
 	// sniffTimeout bounds the TLS handshake and the first bytes of a connection.
 	sniffTimeout = 20 * time.Second
-	// maxUnknown bounds the connections of one port that have not shown yet what
-	// they speak.
+	// maxUnknown limits a port's connections whose protocol has not been detected yet.
 	maxUnknown = 8192
 )
 
 const (
-	// preface is how HTTP/2 begins; no method of HTTP/1 is called PRI.
+	// preface is the start of every HTTP/2 connection. HTTP/1 has no method called PRI.
 	preface = "PRI * HTTP/2.0"
-	// tlsHandshake is the first byte of TLS, which no HTTP begins with.
+	// tlsHandshake is the first byte of a TLS connection. No HTTP request starts with it.
 	tlsHandshake = 0x16
 )
 
 // Config configures a Port.
 type Config struct {
 	net.Listener
-	// TLS is nil for plain text. With Plain, connections may do without it.
+	// TLS is nil for a plaintext port. If Plain is set, a TLS port accepts plaintext too.
 	TLS   *tls.Config
 	Plain bool
-	// GRPC and HTTP get the connections; nil where the port does not serve that.
+	// GRPC and HTTP receive the connections of each protocol. nil disables that protocol.
 	GRPC, HTTP *Conns
 	// Divert, if set, returns another destination for a connection, or nil. name is the TLS server
 	// name. Without TLS it is the host of the first request if Named is set, and otherwise empty.
@@ -43,15 +42,16 @@ type Config struct {
 	Logger *zap.Logger
 }
 
-// Destination gets connections in the place of a port's own servers.
+// Destination receives connections that are diverted from a port's own servers.
 type Destination interface {
-	// TLS is what to shake hands with instead of what the port has, which must not be changed.
+	// TLS returns the TLS configuration to use instead of the port's, which it must not modify.
 	TLS(port *tls.Config) (*tls.Config, error)
-	// Take must end the connection, and not block. grpc: the connection speaks nothing else.
+	// Take takes ownership of the connection, and must not block. grpc is set if the connection
+	// carries only gRPC.
 	Take(conn net.Conn, grpc bool)
 }
 
-// Port accepts connections and hands each to the server that it speaks with.
+// Port accepts connections and passes each one to the server for its protocol.
 type Port struct {
 	Config
 
@@ -61,7 +61,7 @@ type Port struct {
 	mu      struct {
 		sync.Mutex
 		closed bool
-		// sniffed are the connections that have not been handed on yet.
+		// sniffed holds the connections that have not been passed to a server yet.
 		sniffed map[net.Conn]struct{}
 	}
 }
@@ -76,8 +76,8 @@ func New(cfg Config) *Port {
 	return p
 }
 
-// withALPN offers HTTP/2 and HTTP/1.1, and notes of each client whether it wants no more than the
-// first, and where it is diverted to.
+// withALPN returns a configuration that offers HTTP/2 and HTTP/1.1. During each handshake, it
+// records whether the client offers only HTTP/2, and where the connection is diverted to.
 func withALPN(config *tls.Config, divert func(name string) Destination) *tls.Config {
 	offer := func(c *tls.Config) *tls.Config {
 		c = c.Clone()
@@ -116,7 +116,7 @@ func withALPN(config *tls.Config, divert func(name string) Destination) *tls.Con
 // secureConn is the transport below a TLS connection. Its fields are set during the handshake.
 type secureConn struct {
 	net.Conn
-	// onlyH2: the client offered HTTP/2 alone, as those of gRPC do.
+	// onlyH2 is set if the client did not offer HTTP/1.1, which is typical of gRPC clients.
 	onlyH2   bool
 	diverted Destination
 }
@@ -129,7 +129,7 @@ func (p *Port) Serve() error {
 		if err != nil {
 			var temporary interface{ Temporary() bool }
 			if errors.As(err, &temporary) && temporary.Temporary() {
-				// Out of file descriptors, most likely: the next try may do.
+				// The process is probably out of file descriptors. Retry after a pause.
 				p.Logger.Warn("could not accept a client connection", zap.Error(err))
 				select {
 				case <-time.After(5 * time.Millisecond):
@@ -174,7 +174,7 @@ func (p *Port) end(conn net.Conn) {
 	p.wg.Done()
 }
 
-// leave takes a connection out of those that Close ends, unless it has ended them.
+// leave stops tracking a connection. It returns false if Close has already closed it.
 func (p *Port) leave(conn net.Conn) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -182,7 +182,7 @@ func (p *Port) leave(conn net.Conn) bool {
 	return !p.mu.closed
 }
 
-// Close stops accepting and ends the connections that are not handed on.
+// Close stops accepting, and closes the connections that have not been passed to a server.
 func (p *Port) Close() error {
 	p.mu.Lock()
 	if !p.mu.closed {
@@ -196,7 +196,7 @@ func (p *Port) Close() error {
 	return p.Listener.Close()
 }
 
-// sniff finds out what a connection speaks and hands it on.
+// sniff detects a connection's protocol and passes it to a server, or logs the error and closes it.
 func (p *Port) sniff(conn net.Conn) {
 	defer p.end(conn)
 	known := sync.OnceValue(func() error {
@@ -214,8 +214,8 @@ func (p *Port) sniff(conn net.Conn) {
 	}
 }
 
-// arrival is a connection that has shown what it speaks, and to whom.
-type arrival struct {
+// detectedConn is a connection whose protocol and destination are known.
+type detectedConn struct {
 	conn net.Conn
 	// to is nil if the port does not serve the protocol. diverted is nil unless Divert chose a
 	// destination.
@@ -223,20 +223,20 @@ type arrival struct {
 	diverted Destination
 }
 
-// identify hands a connection on. It calls known once that has shown what it speaks.
+// identify passes a connection to its server. It calls known once the protocol is detected.
 func (p *Port) identify(raw net.Conn, known func() error) error {
 	if err := raw.SetDeadline(time.Now().Add(sniffTimeout)); err != nil {
 		return err
 	}
 	conn, secure := raw, p.TLS != nil
 	if secure && p.Plain {
-		begun, err := begin(raw, 1)
+		begun, err := peek(raw, 1)
 		if err != nil {
 			return err
 		}
 		conn, secure = begun, begun.rest[0] == tlsHandshake
 	}
-	var a arrival
+	var a detectedConn
 	var err error
 	if secure {
 		a, err = p.secure(conn)
@@ -252,7 +252,7 @@ func (p *Port) identify(raw net.Conn, known func() error) error {
 	if err := known(); err != nil {
 		return err
 	}
-	// From here on it is the server's to end.
+	// From here on, the receiving server is responsible for closing the connection.
 	switch {
 	case !p.leave(raw):
 		return net.ErrClosed
@@ -264,14 +264,14 @@ func (p *Port) identify(raw net.Conn, known func() error) error {
 	return nil
 }
 
-// secure does the TLS handshake, in which most clients say what they speak.
-func (p *Port) secure(conn net.Conn) (a arrival, err error) {
+// secure performs the TLS handshake, and detects the protocol by ALPN or else by the first bytes.
+func (p *Port) secure(conn net.Conn) (a detectedConn, err error) {
 	below := &secureConn{Conn: conn}
 	secure := tls.Server(below, p.TLS)
 	if err := secure.Handshake(); err != nil {
 		return a, err
 	}
-	a = arrival{conn: secure, to: p.HTTP, diverted: below.diverted}
+	a = detectedConn{conn: secure, to: p.HTTP, diverted: below.diverted}
 	switch secure.ConnectionState().NegotiatedProtocol {
 	case "":
 		a.conn, a.to, err = p.look(secure)
@@ -283,8 +283,8 @@ func (p *Port) secure(conn net.Conn) (a arrival, err error) {
 	return a, err
 }
 
-// plain finds out about a connection without TLS.
-func (p *Port) plain(conn net.Conn, known func() error) (a arrival, err error) {
+// plain detects the protocol and destination of a plaintext connection.
+func (p *Port) plain(conn net.Conn, known func() error) (a detectedConn, err error) {
 	if a.conn, a.to, err = p.look(conn); err != nil || a.to == nil || p.Divert == nil {
 		return a, err
 	}
@@ -302,7 +302,7 @@ func (p *Port) plain(conn net.Conn, known func() error) (a arrival, err error) {
 	return a, err
 }
 
-// look tells by the first bytes what a connection speaks, if the port serves both.
+// look chooses between gRPC and HTTP by a connection's first bytes, if the port serves both.
 func (p *Port) look(conn net.Conn) (net.Conn, *Conns, error) {
 	switch {
 	case p.GRPC == nil:
@@ -310,7 +310,7 @@ func (p *Port) look(conn net.Conn) (net.Conn, *Conns, error) {
 	case p.HTTP == nil:
 		return conn, p.GRPC, nil
 	}
-	begun, err := begin(conn, 3)
+	begun, err := peek(conn, 3)
 	if err != nil {
 		return nil, nil, err
 	}
