@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestWriteFileReplacesWhole(t *testing.T) {
+func TestWriteFileReplacesContent(t *testing.T) {
 	dir := t.TempDir()
 	path := filepath.Join(dir, "f")
 	require.NoError(t, WriteFile(path, []byte("one, and longer")))
@@ -22,6 +22,6 @@ func TestWriteFileReplacesWhole(t *testing.T) {
 	require.Len(t, entries, 1, "nothing is left behind")
 }
 
-func TestWriteFileTellsOfFailure(t *testing.T) {
+func TestWriteFileReturnsError(t *testing.T) {
 	require.Error(t, WriteFile(filepath.Join(t.TempDir(), "missing", "f"), nil))
 }
