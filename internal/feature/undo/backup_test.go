@@ -12,7 +12,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// pages is a caller who hands over pages of keys.
+// pages is a fake client stream that sends pages of keys.
 type pages struct {
 	grpc.BidiStreamingServer[kvdpb.UndoFromBackupRequest, kvdpb.UndoFromBackupResponse]
 	all  [][]string
@@ -38,8 +38,8 @@ func (p *pages) Recv() (*kvdpb.UndoFromBackupRequest, error) {
 	return m, nil
 }
 
-// TestKeysOfABackup: keys are taken page by page, as often as they are needed, and only those that
-// the undo may be about, in their order.
+// The backup's keys are read page by page, and can be read repeatedly. Keys that are out of order
+// or outside the prefix are rejected.
 func TestKeysOfABackup(t *testing.T) {
 	for name, test := range map[string]struct {
 		all  [][]string
