@@ -6,8 +6,8 @@ import (
 	"net"
 )
 
-// The range lies below the ports that Linux gives to outgoing connections, so that a member which
-// stops finds its port free when it starts again, and below those that package loopback reserves.
+// The range is below Linux's ephemeral ports, so that a restarted member finds its port free. It is
+// also below the ports that package loopback reserves.
 const (
 	first = 14000
 	last  = 19999
@@ -16,7 +16,8 @@ const (
 // tries bounds the search where nearly every port is taken.
 const tries = 1000
 
-// Find returns one free port for each wish: that port, or any other if it is 0 or in use.
+// Find returns one free port for each preferred port in wishes. It picks a random port if the
+// preferred one is 0 or in use.
 func Find(wishes ...int) ([]int, error) {
 	var held []net.Listener
 	defer func() {

@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestFind: a wish is met where it can be, every port is another, and all can be listened on.
+// Find returns distinct, free ports, and uses a preferred port if it is free.
 func TestFind(t *testing.T) {
 	taken, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
