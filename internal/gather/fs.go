@@ -10,22 +10,22 @@ import (
 	"github.com/kvd-io/kvd/internal/invariants"
 )
 
-// pieceBytes is how much is written at a time. More is no cheaper.
-const pieceBytes = 256 << 10
+// bufferBytes is the size of a write buffer. Larger writes are no cheaper per byte.
+const bufferBytes = 256 << 10
 
 // pieces is a pool of write buffers. A buffer belongs to one file until that file flushes it.
-var pieces = sync.Pool{New: func() any { return new([pieceBytes]byte) }}
+var pieces = sync.Pool{New: func() any { return new([bufferBytes]byte) }}
 
-// New returns fs, on which new tables and files of values gather what is written.
-func New(fs vfs.FS) vfs.FS { return gatheringFS{fs} }
+// New wraps fs so that writes to new sstables and blob files are buffered.
+func New(fs vfs.FS) vfs.FS { return bufferingFS{fs} }
 
-type gatheringFS struct{ vfs.FS }
+type bufferingFS struct{ vfs.FS }
 
 // Unwrap implements vfs.FS.
-func (g gatheringFS) Unwrap() vfs.FS { return g.FS }
+func (g bufferingFS) Unwrap() vfs.FS { return g.FS }
 
 // Create implements vfs.FS.
-func (g gatheringFS) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
+func (g bufferingFS) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
 	f, err := g.FS.Create(name, category)
 	if err != nil || !strings.HasSuffix(name, ".sst") && !strings.HasSuffix(name, ".blob") {
 		return f, err
@@ -33,13 +33,13 @@ func (g gatheringFS) Create(name string, category vfs.DiskWriteCategory) (vfs.Fi
 	return &file{File: f}, nil
 }
 
-// file is written from its beginning to its end, by one goroutine at a time.
+// file buffers the writes to a file. It must be written sequentially, by one goroutine at a time.
 type file struct {
 	vfs.File
-	// piece holds n bytes that follow on those in the file; nil while there are none.
-	piece *[pieceBytes]byte
+	// piece holds the n bytes that are not written yet. It is nil while there are none.
+	piece *[bufferBytes]byte
 	n     int
-	// err is the first failure: the file has a gap from there on.
+	// err is the first write error. All later calls return it, because the file is missing data.
 	err error
 }
 
@@ -47,18 +47,18 @@ type file struct {
 func (f *file) Write(p []byte) (int, error) {
 	all := len(p)
 	for len(p) > 0 && f.err == nil {
-		if f.n == 0 && len(p) >= pieceBytes {
-			whole := len(p) - len(p)%pieceBytes
+		if f.n == 0 && len(p) >= bufferBytes {
+			whole := len(p) - len(p)%bufferBytes
 			_, f.err = f.File.Write(p[:whole])
 			p = p[whole:]
 			continue
 		}
 		if f.piece == nil {
-			f.piece = pieces.Get().(*[pieceBytes]byte)
+			f.piece = pieces.Get().(*[bufferBytes]byte)
 		}
 		n := copy(f.piece[f.n:], p)
 		p = p[n:]
-		if f.n += n; f.n == pieceBytes {
+		if f.n += n; f.n == bufferBytes {
 			f.flush()
 		}
 	}
@@ -93,7 +93,7 @@ func (f *file) SyncData() error {
 	return f.File.SyncData()
 }
 
-// SyncTo implements vfs.File. It never tells of a full sync: what is gathered has no part in it.
+// SyncTo implements vfs.File. It never reports a full sync, because it does not flush the buffer.
 func (f *file) SyncTo(length int64) (fullSync bool, err error) {
 	_, err = f.File.SyncTo(length)
 	return false, err

@@ -20,11 +20,11 @@ func content(t *testing.T, fs vfs.FS, name string) []byte {
 	return b
 }
 
-// TestSyncedIsWhole: whatever the sizes of the writes, a crash after a sync leaves all of them.
-func TestSyncedIsWhole(t *testing.T) {
+// Writes of any size survive a crash that follows a sync.
+func TestSyncedWritesSurviveCrash(t *testing.T) {
 	source := rand.NewChaCha8([32]byte{})
 	rng := rand.New(source)
-	sizes := []int{0, 1, 4096, 12_000, pieceBytes - 1, pieceBytes, pieceBytes + 1, 3*pieceBytes + 5}
+	sizes := []int{0, 1, 4096, 12_000, bufferBytes - 1, bufferBytes, bufferBytes + 1, 3*bufferBytes + 5}
 	for _, sync := range []func(vfs.File) error{vfs.File.Sync, vfs.File.SyncData} {
 		mem := vfs.NewCrashableMem()
 		f, err := New(mem).Create("1.blob", vfs.WriteCategoryUnspecified)
@@ -49,7 +49,7 @@ func TestSyncedIsWhole(t *testing.T) {
 	}
 }
 
-func TestOnlyTablesAndValuesWait(t *testing.T) {
+func TestOnlyTablesAndBlobFilesAreBuffered(t *testing.T) {
 	mem := vfs.NewMem()
 	for name, early := range map[string]string{"1.sst": "", "2.blob": "", "3.log": "x", "MANIFEST-4": "x"} {
 		f, err := New(mem).Create(name, vfs.WriteCategoryUnspecified)
@@ -62,9 +62,9 @@ func TestOnlyTablesAndValuesWait(t *testing.T) {
 	}
 }
 
-// TestFailureStays: a file with a gap is never reported as synced.
-func TestFailureStays(t *testing.T) {
-	for _, size := range []int{1, pieceBytes} {
+// After a failed write, no sync of the file succeeds.
+func TestWriteErrorIsSticky(t *testing.T) {
+	for _, size := range []int{1, bufferBytes} {
 		failed := false
 		fs := New(errorfs.Wrap(vfs.NewMem(), errorfs.InjectorFunc(func(op errorfs.Op) error {
 			if op.Kind != errorfs.OpFileWrite || failed {
