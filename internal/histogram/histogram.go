@@ -6,8 +6,7 @@ import (
 	"time"
 )
 
-// maxBuckets bounds the buckets of a Histogram, the last one without bound
-// included.
+// maxBuckets is the maximum number of buckets, including the overflow bucket.
 const maxBuckets = 32
 
 // Histogram counts durations. It is safe for concurrent use, and a nil one
@@ -20,7 +19,7 @@ type Histogram struct {
 }
 
 // New returns a histogram of n buckets, at most 31, whose upper bounds are lowest, 2*lowest,
-// 4*lowest and so on, and one for what is larger.
+// 4*lowest and so on, plus an overflow bucket.
 func New(lowest time.Duration, n int) *Histogram {
 	return &Histogram{lowest: max(lowest, 1), bounded: min(max(n, 1), maxBuckets-1)}
 }
@@ -42,7 +41,7 @@ func (h *Histogram) Observe(d time.Duration) {
 // Since counts the time since began.
 func (h *Histogram) Since(began time.Time) { h.Observe(time.Since(began)) }
 
-// Snapshot is what a histogram has counted.
+// Snapshot is a copy of a histogram's counts.
 type Snapshot struct {
 	// Count is the number of all durations, Sum their sum.
 	Count uint64

@@ -8,7 +8,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// TestBucketsAgainstSearch compares with a search through the bounds.
+// TestBucketsAgainstSearch compares the computed buckets with a linear search of the bounds.
 func TestBucketsAgainstSearch(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		lowest := time.Duration(rapid.Int64Range(1, int64(time.Second)).Draw(t, "lowest"))
@@ -19,7 +19,7 @@ func TestBucketsAgainstSearch(t *testing.T) {
 		observed := rapid.SliceOfN(rapid.OneOf(rapid.Int64Range(-5, int64(time.Hour)), rapid.Int64Range(0, 40)), 0, 50).Draw(t, "observed")
 		for _, o := range observed {
 			d := time.Duration(o)
-			if o < 20 && o >= 0 { // a bound, and what lies beside it
+			if o < 20 && o >= 0 { // a bucket bound or an adjacent value
 				d = lowest<<(o/3) + time.Duration(o%3-1)
 			}
 			h.Observe(d)
