@@ -10,7 +10,7 @@ import (
 
 // Error means that something was written by a newer build of kvd.
 type Error struct {
-	// What it is, in words.
+	// What describes the unknown item.
 	What string
 }
 
