@@ -10,8 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// logs names, for each message that raft logs carry, the package whose documentation has a table of
-// its commands.
+// logs maps each Raft command message to its proto file, and to the package that documents it.
 var logs = map[string]struct{ file, pkg string }{
 	"ShardCommand":     {"proto/kvdpb/shard.proto", "shard/shardstate"},
 	"PlacementCommand": {"proto/kvdpb/placement.proto", "placement/clusterstate"},
@@ -23,7 +22,7 @@ var (
 	alternative = regexp.MustCompile(`(?m)^\s*\w+ (\w+) = \d+;`)
 )
 
-func TestTablesHaveEveryCommand(t *testing.T) {
+func TestEveryRaftCommandIsDocumented(t *testing.T) {
 	top := root(t)
 	for message, log := range logs {
 		source, err := os.ReadFile(filepath.Join(top, log.file))

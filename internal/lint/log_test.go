@@ -10,8 +10,8 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/logutil"
 )
 
-// TestLogLinesHaveEachKeyOnce: JSON with a key twice loses one of the values, and which one depends
-// on who reads it. The log's encoder has keys of its own.
+// If a JSON log line has a duplicate key, parsers drop one of the values. The keys that the log
+// encoder adds count too.
 func TestLogLinesHaveEachKeyOnce(t *testing.T) {
 	own := logutil.DefaultZapLoggerConfig.EncoderConfig
 	taken := map[string]bool{}

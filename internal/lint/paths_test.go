@@ -11,10 +11,10 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// tree knows the files and directories of the repository.
+// tree is an index of the repository's files and directories.
 type tree struct {
-	// ends holds the path of each, and every end of it that begins at a slash: so "shard/read.go"
-	// is known as "read.go" too.
+	// ends holds every path and each of its suffixes after a slash, so "shard/read.go" is also
+	// found as "read.go".
 	ends map[string]bool
 	// paths holds whole paths only.
 	paths map[string]bool
@@ -38,8 +38,8 @@ func newTree(paths []string) *tree {
 	return all
 }
 
-// missing tells whether a word is the name of a file or package that the repository does not have.
-// A path begins at the root, or in dir; a lone name of a file may stand for one anywhere.
+// missing reports whether word names a file or package that does not exist. A path is relative to
+// the root or to dir. A bare file name may match a file in any directory.
 func (r *tree) missing(word, dir string) bool {
 	word = strings.TrimSuffix(word, "/")
 	if strings.ContainsAny(word, "*<>${}|=:@ ") || path.IsAbs(word) {
@@ -63,7 +63,7 @@ var (
 	sourceFile = regexp.MustCompile(`[\w./-]*\w\.(?:go|proto|md)\b`)
 )
 
-func TestPagesNameWhatExists(t *testing.T) {
+func TestDocsReferToExistingPaths(t *testing.T) {
 	top, all := root(t), newTree(files(t))
 	pages := 0
 	for _, page := range files(t) {

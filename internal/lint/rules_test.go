@@ -14,10 +14,10 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// The pattern is put together so that it does not find itself.
+// The pattern is built from fragments so that it does not match this file.
 var leftToDo = regexp.MustCompile(`\b(` + strings.Join([]string{"TO" + "DO", "FIX" + "ME", "XX" + "X"}, "|") + `)\b`)
 
-func TestNothingIsLeftToDo(t *testing.T) {
+func TestNoUnfinishedWorkMarkers(t *testing.T) {
 	top := root(t)
 	for _, path := range files(t) {
 		switch filepath.Ext(path) {
@@ -59,7 +59,7 @@ func TestNoTestSleeps(t *testing.T) {
 	}
 }
 
-func TestEveryPackageSaysWhatItIs(t *testing.T) {
+func TestEveryPackageIsDocumented(t *testing.T) {
 	type directory struct{ written, documented bool }
 	directories := make(map[string]*directory)
 	for _, file := range goFiles(t) {

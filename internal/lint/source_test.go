@@ -60,8 +60,8 @@ func root(t *testing.T) string {
 	}
 }
 
-// files answers the paths of the repository's own files, relative to the root, without what is
-// built or stored there.
+// files returns the paths of the repository's source files, relative to the root. It skips build
+// output and data.
 func files(t *testing.T) []string {
 	top := root(t)
 	var found []string
