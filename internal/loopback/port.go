@@ -11,9 +11,9 @@ import (
 	"testing"
 )
 
-// Ports are taken from below the range from which Linux gives ports to outgoing connections (32768
-// and up), because a member that is killed and started again must find its port free. The first
-// hundred are those of etcd's own tests: see tests/etcd.
+// The range is below Linux's ephemeral ports (32768 and up), because a member that is killed and
+// restarted must find its port free. The hundred ports before firstPort are left to etcd's own
+// tests: see tests/etcd.
 const (
 	firstPort = 20100
 	lastPort  = 31999
@@ -43,7 +43,7 @@ func Reserve() (*Port, error) {
 	return row[0], nil
 }
 
-// ReserveRow reserves ports that follow each other.
+// ReserveRow reserves n consecutive ports.
 func ReserveRow(n int) ([]*Port, error) {
 	dir := filepath.Join(os.TempDir(), fmt.Sprintf("kvd-test-ports-%d", os.Getuid()))
 	if err := os.MkdirAll(dir, 0o700); err != nil {

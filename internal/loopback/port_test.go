@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// TestReserve: what is reserved can be listened on again and again, and nobody is given it twice.
+// A reserved port can be bound repeatedly, and is never handed out twice.
 func TestReserve(t *testing.T) {
 	seen := map[string]bool{}
 	for range 50 {
