@@ -10,10 +10,10 @@ import (
 	"os"
 )
 
-// maxBytes is more than any bundle of authorities has.
+// maxBytes is the maximum file size. It exceeds the size of any CA bundle.
 const maxBytes = 16 << 20
 
-// Read reads a file in PEM form. The error names the file and, if it has another form, which one.
+// Read reads a PEM file. If the file has another format, the error names the file and the format.
 func Read(path string) ([]byte, error) {
 	info, err := os.Stat(path)
 	switch {
@@ -36,14 +36,14 @@ var (
 	mark  = []byte("\xef\xbb\xbf")
 )
 
-// Check reports why libraries would miss a part of the content of a file, or all of it. Path is for
-// the error.
+// Check returns an error that explains why PEM parsers would skip some or all of content. path is
+// used only in the error.
 func Check(path string, content []byte) error {
 	if bytes.HasPrefix(content, mark) {
 		return fmt.Errorf(
 			"%s begins with a byte-order mark, which hides its first PEM block: save it as plain text without the mark", path)
 	}
-	if wide(content) {
+	if isUTF16(content) {
 		return fmt.Errorf("%s is saved as UTF-16: save it as plain text (iconv -f UTF-16 -t ASCII %s)", path, path)
 	}
 	if block, _ := pem.Decode(content); block != nil {
@@ -53,16 +53,16 @@ func Check(path string, content []byte) error {
 		}
 		return nil
 	}
-	return fmt.Errorf("%s contains no PEM data: %s", path, form(path, content))
+	return fmt.Errorf("%s contains no PEM data: %s", path, diagnose(path, content))
 }
 
-// wide tells UTF-16, with or without a byte-order mark.
-func wide(content []byte) bool {
+// isUTF16 reports whether content is PEM encoded as UTF-16, with or without a byte order mark.
+func isUTF16(content []byte) bool {
 	return bytes.Contains(content, []byte("-\x00-\x00-")) && !bytes.Contains(content, begin)
 }
 
-// form says what a file without any PEM part is instead.
-func form(path string, content []byte) string {
+// diagnose describes what is wrong with a file that has no PEM block, and how to fix it.
+func diagnose(path string, content []byte) string {
 	trimmed := bytes.TrimSpace(content)
 	switch {
 	case len(trimmed) == 0:
@@ -76,11 +76,11 @@ func form(path string, content []byte) string {
 	case bytes.Contains(content, begin):
 		return "its PEM block is truncated or corrupt"
 	}
-	if kind, command := encoded(content); kind != "" {
+	if kind, command := identifyDER(content); kind != "" {
 		return fmt.Sprintf("it is %s: convert it (openssl %s -in %s -out NEW)", kind, command, path)
 	}
 	if der, err := base64.StdEncoding.DecodeString(string(bytes.Join(bytes.Fields(trimmed), nil))); err == nil {
-		if kind, _ := encoded(der); kind != "" {
+		if kind, _ := identifyDER(der); kind != "" {
 			return "the lines -----BEGIN ...----- and -----END ...----- around its text are missing"
 		}
 	}
@@ -97,8 +97,8 @@ func indented(content []byte) bool {
 	return false
 }
 
-// encoded names the kind of content in DER form, and openssl's command that converts it.
-func encoded(content []byte) (kind, command string) {
+// identifyDER names the kind of content in DER form, and openssl's command that converts it.
+func identifyDER(content []byte) (kind, command string) {
 	var whole asn1.RawValue
 	if _, err := asn1.Unmarshal(content, &whole); err != nil || whole.Tag != asn1.TagSequence {
 		return "", ""
