@@ -7,8 +7,8 @@ import (
 	"strconv"
 )
 
-// Memory is how many bytes of memory this process takes. Where the system does not tell, it is what
-// Go has taken.
+// Memory returns the process's resident set size in bytes. If the operating system does not report
+// it, Memory returns the memory mapped by the Go runtime.
 func Memory() int64 {
 	// The second field is the resident set, in pages.
 	if statm, err := os.ReadFile("/proc/self/statm"); err == nil {

@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestWhatIsTakenIsSeen(t *testing.T) {
+func TestCPUAndMemoryUseAreReported(t *testing.T) {
 	cpu, memory := CPUTime(), Memory()
 	require.Positive(t, memory)
 	taken := make([]byte, 64<<20)
