@@ -5,10 +5,10 @@ import (
 	"time"
 )
 
-// Work is work of one kind that several goroutines may do at a time. The zero value is idle.
+// Work tracks the progress of one kind of work, which may run concurrently. The zero value is idle.
 type Work struct {
 	running atomic.Int64
-	// moved is when work began or ended last, on a clock that begins with the process.
+	// moved is when work last finished, or began after an idle period, as time since process start.
 	moved atomic.Int64
 }
 
