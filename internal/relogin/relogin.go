@@ -13,19 +13,21 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// Use prepares the settings of a client. It does nothing where they have no user and password.
+// Use adds the login interceptor to a client configuration that has a user name and a password.
 func Use(config *clientv3.Config) {
 	if config.Username != "" && config.Password != "" {
 		config.DialOptions = append(config.DialOptions, grpc.WithChainUnaryInterceptor(new(logins).intercept))
 	}
 }
 
-// logins are those of one client. Its own interceptor stands before this one: it repeats requests.
+// logins tracks the logins of one client. Its interceptor runs inside the client's own, which
+// retries the requests.
 type logins struct {
 	mu sync.Mutex
-	// asked: a refusal has had the client log in.
+	// asked is set once a rejected request has triggered a login.
 	asked bool
-	// last is when it was answered, off that the answer was that there is no authentication.
+	// last is the time of the last login response. off is set if the server responded that
+	// authentication is disabled.
 	last time.Time
 	off  bool
 }
@@ -44,7 +46,7 @@ func (l *logins) intercept(ctx context.Context, method string, req, reply any, c
 	return err
 }
 
-// answered notes an answer to a login.
+// answered records the result of a login.
 func (l *logins) answered(err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -54,7 +56,8 @@ func (l *logins) answered(err error) {
 	}
 }
 
-// helps reports whether another login may help a request that was refused: not if it had a token.
+// helps reports whether logging in may help a rejected request that started at began. It cannot
+// help if the request already carried a token.
 func (l *logins) helps(began time.Time) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -15,8 +15,8 @@ import (
 	"google.golang.org/grpc/metadata"
 )
 
-// server lets who has a token read "open" while authentication is on, and takes everybody else for
-// the user of a certificate, who may do nothing.
+// server is a fake etcd. With authentication enabled, clients with a token may read the key "open".
+// All other clients count as a certificate's user, which has no permissions.
 type server struct {
 	etcdserverpb.UnimplementedKVServer
 	etcdserverpb.UnimplementedAuthServer
@@ -43,7 +43,7 @@ func (s *server) Range(ctx context.Context, req *etcdserverpb.RangeRequest) (*et
 	return &etcdserverpb.RangeResponse{Header: &etcdserverpb.ResponseHeader{}}, nil
 }
 
-func TestUse(t *testing.T) {
+func TestClientLogsInAfterAuthIsEnabled(t *testing.T) {
 	s, port := new(server), grpc.NewServer()
 	etcdserverpb.RegisterKVServer(port, s)
 	etcdserverpb.RegisterAuthServer(port, s)
