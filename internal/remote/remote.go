@@ -11,12 +11,12 @@ import (
 const (
 	// gatewayName stands in for the address of a JSON gateway client if that is unknown.
 	gatewayName = "JSON gateway"
-	// gatewayNetwork is what the gateway's connection in memory calls its network.
+	// gatewayNetwork is the network name of the JSON gateway's in-memory connection.
 	gatewayNetwork = "bufconn"
 )
 
-// Of is the address that a request comes from, that of the browser or program behind the JSON
-// gateway included; empty for a request of this member itself.
+// Of returns the client address of a request. For a request through the JSON gateway, that is the
+// HTTP client's address. It returns "" for the member's internal requests.
 func Of(ctx context.Context) string {
 	p, ok := peer.FromContext(ctx)
 	switch {
@@ -43,7 +43,7 @@ type Administrator struct{ Caller }
 // AuthType implements credentials.AuthInfo.
 func (Administrator) AuthType() string { return "administrator" }
 
-// IsAdministrator reports whether a request comes over such a connection.
+// IsAdministrator reports whether a request comes over an Administrator's connection.
 func IsAdministrator(ctx context.Context) bool {
 	p, ok := peer.FromContext(ctx)
 	if ok {
