@@ -17,12 +17,13 @@ type Answer struct {
 	// progressed is when a part was last written, as a time.Duration since epoch.
 	progressed atomic.Int64
 
-	// The rest is guarded by the room's lock. taken is the memory that the response needs. It has
-	// exempt and held bytes for that. wanted is what to wait for after a refusal.
+	// The room's lock guards the remaining fields. taken is the memory that the response needs.
+	// exempt is the part of it that is exempt from waiting, and held is the part reserved from the
+	// room. wanted is the amount to wait for after a failed reservation.
 	taken, exempt, held, wanted int64
 	overdraft                   int64
-	// work is all memory that the response has taken, even if discarded, plus skipped. limit is
-	// from Limit.
+	// work is the total memory that the response has taken, including discarded data, plus the
+	// skipped bytes. limit is set by Limit.
 	work, skipped, limit int64
 	released             bool
 	completed            time.Time
@@ -36,7 +37,7 @@ func (a *Answer) Take(s Size) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if a.released {
-		return errGivenUp
+		return errRequestEnded
 	}
 	a.taken += s.Kept * a.copies
 	a.skipped += s.Skipped
@@ -67,14 +68,14 @@ func (a *Answer) reserveLocked() error {
 	if a.limit > 0 && a.taken+a.skipped > a.limit {
 		return errLimited
 	}
-	if more := min(min(a.taken, short)-a.exempt, s.exemptLeftLocked()); more > 0 {
+	if more := min(min(a.taken, exemptBytes)-a.exempt, s.exemptLeftLocked()); more > 0 {
 		a.exemptLocked(a.exempt + more)
 	}
 	need := a.taken - a.exempt
 	switch {
 	case need <= a.held:
 		return nil
-	case a.taken-short > r.bytes:
+	case a.taken-exemptBytes > r.bytes:
 		a.wanted = 0
 		return r.tooLong()
 	case need <= r.bytes && s.waiting.Len() == 0 && s.fitsLocked(a.held, need-a.held):

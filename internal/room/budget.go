@@ -9,11 +9,11 @@ import (
 )
 
 const (
-	// Each pool is one part in so many of the heap's limit.
+	// The size of each pool is the heap limit divided by its constant.
 	requestsOfHeap = 8
 	sessionsOfHeap = 2
 	eventsOfHeap   = 8
-	// An account may hold one part in so many of what is free in its pool. A tenant that is alone
+	// An account may hold its pool's free memory divided by this constant. A tenant that is alone
 	// gets a quarter of the sessions, and many tenants together get nearly all.
 	sessionsOfFree = 3
 	eventsOfFree   = 1
@@ -21,7 +21,7 @@ const (
 	minAccount = 2 << 20
 )
 
-// ErrExhausted rejects what a tenant has no memory left for.
+// ErrExhausted is returned when a tenant has used up its memory budget.
 var ErrExhausted = status.Error(codes.ResourceExhausted,
 	"kvd: the tenant has used up its share of this member's memory: use fewer concurrent requests, connections, watches or leases")
 
@@ -147,7 +147,7 @@ func (h *Hold) Grow(bytes int64, use Use) error {
 	return err
 }
 
-// Shrink releases up to so many bytes.
+// Shrink releases up to the given number of bytes.
 func (h *Hold) Shrink(bytes int64) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

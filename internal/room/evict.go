@@ -13,7 +13,7 @@ const (
 	evictInterval = 250 * time.Millisecond
 )
 
-// evict aborts responses whose clients keep waiting requests from their memory.
+// evict aborts responses whose slow clients hold memory that other requests are waiting for.
 func (r *Room) evict() {
 	var aborts []func()
 	r.mu.Lock()
@@ -33,7 +33,7 @@ func (r *Room) evict() {
 	}
 }
 
-// victimLocked returns the largest response that has to make way, or nil.
+// victimLocked returns the largest response that should be aborted, or nil.
 func (r *Room) victimLocked() (victim *Answer) {
 	if len(r.mu.queued) == 0 {
 		return nil

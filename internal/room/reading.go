@@ -33,7 +33,7 @@ func (r *Reading) Skip(key, value int) error {
 	return r.report()
 }
 
-// report passes what is new to the Taker once it amounts to a Step.
+// report passes the unreported size to the Taker once it reaches Step.
 func (r *Reading) report() error {
 	if r.new.Kept+r.new.Skipped < Step {
 		return nil

@@ -15,15 +15,15 @@ import (
 )
 
 const (
-	// short is how much of each response is exempt.
-	short = 1 << 20
-	// A share's exempt bytes may add up to one part in exemptPerShare of the room, and those of all
-	// shares to exemptShares times that.
+	// exemptBytes is how many bytes of each response are exempt from waiting for memory.
+	exemptBytes = 1 << 20
+	// A share's exempt bytes are limited to 1/exemptPerShare of the room. The limit for all shares
+	// together is exemptShares times as much.
 	exemptPerShare = 16
 	exemptShares   = 4
-	// Responses get one part in shareOfHeap of the heap's limit.
+	// Responses may use 1/shareOfHeap of the heap limit.
 	shareOfHeap = 2
-	// assumedHeap stands in for the limit of a heap that has none.
+	// assumedHeap is used as the heap limit if none is set.
 	assumedHeap = 8 << 30
 )
 
@@ -32,8 +32,8 @@ var (
 	errFull = status.Error(codes.ResourceExhausted, "kvd: no memory is free for the response")
 	// errLimited ends the reading of a response that exceeds Answer.Limit.
 	errLimited = status.Error(codes.ResourceExhausted, "kvd: the response is large and has to wait for its turn")
-	// errGivenUp ends the reading of a response whose request has ended.
-	errGivenUp = status.Error(codes.ResourceExhausted, "kvd: the request has ended before its response was complete")
+	// errRequestEnded ends the reading of a response whose request has ended.
+	errRequestEnded = status.Error(codes.ResourceExhausted, "kvd: the request has ended before its response was complete")
 )
 
 // Room is the memory for the responses of one process.
@@ -177,7 +177,7 @@ func (s *Share) fitsLocked(held, more int64) bool {
 
 // exemptLeftLocked returns how many more bytes of the share can be exempt.
 func (s *Share) exemptLeftLocked() int64 {
-	limit := max(s.room.bytes/exemptPerShare, 4*short)
+	limit := max(s.room.bytes/exemptPerShare, 4*exemptBytes)
 	return min(limit-s.exempt, exemptShares*limit-s.room.mu.exempt)
 }
 

@@ -50,7 +50,7 @@ func timeToBuild(t *testing.T, s *Share, megas int64) time.Duration {
 	return time.Since(began)
 }
 
-func TestRoomIsBounded(t *testing.T) {
+func TestResponseMemoryIsBounded(t *testing.T) {
 	r := New(16 * mega)
 	shares := []*Share{r.Share(), r.Share(), r.Share()}
 	var wg sync.WaitGroup
@@ -76,7 +76,7 @@ func TestRoomIsBounded(t *testing.T) {
 	}
 }
 
-func TestTooLarge(t *testing.T) {
+func TestOversizedResponseIsRejected(t *testing.T) {
 	s := New(4 * mega).Share()
 	_, err := build(t.Context(), s, 6)
 	require.Equal(t, codes.ResourceExhausted, status.Code(err), "%v", err)
@@ -88,12 +88,12 @@ func TestShortResponsesPassUpToALimit(t *testing.T) {
 	s := New(8 * mega).Share()
 	stall(t, s, 9)
 	for range 3 {
-		_, err := s.Answer().Complete(short, false)
+		_, err := s.Answer().Complete(exemptBytes, false)
 		require.NoError(t, err)
 	}
-	_, err := s.Answer().Complete(short, false)
+	_, err := s.Answer().Complete(exemptBytes, false)
 	require.ErrorIs(t, err, errFull)
-	holds, err := s.Answer().Complete(short, true)
+	holds, err := s.Answer().Complete(exemptBytes, true)
 	require.NoError(t, err, "a write cannot be retried")
 	require.True(t, holds)
 }
@@ -105,7 +105,7 @@ func TestOnlyALackOfMemoryIsRetried(t *testing.T) {
 	require.ErrorIs(t, a.Take(Size{Kept: 2 * mega}), errFull)
 	_, err := a.Again(t.Context(), timeout)
 	require.ErrorIs(t, err, timeout)
-	require.ErrorIs(t, a.Take(Size{Kept: mega}), errGivenUp)
+	require.ErrorIs(t, a.Take(Size{Kept: mega}), errRequestEnded)
 }
 
 func TestWaitInOrder(t *testing.T) {

@@ -6,10 +6,10 @@ import (
 )
 
 const (
-	// muchGarbage is how much of what was sent is worth a collection of the heap.
-	muchGarbage = 64 << 20
-	// quietTime is how long no long answer may have been under way before that.
-	quietTime = 5 * time.Second
+	// gcThreshold is the amount of released response memory that justifies a garbage collection.
+	gcThreshold = 64 << 20
+	// gcDelay is the delay before that collection, to let large responses finish.
+	gcDelay = 5 * time.Second
 )
 
 // tidyLocked schedules a garbage collection after large responses. The runtime would run the next
@@ -17,8 +17,8 @@ const (
 func (r *Room) tidyLocked(given int64) {
 	before := r.mu.untidy
 	r.mu.untidy += given
-	if before < muchGarbage && r.mu.untidy >= muchGarbage {
-		time.AfterFunc(quietTime, r.tidy)
+	if before < gcThreshold && r.mu.untidy >= gcThreshold {
+		time.AfterFunc(gcDelay, r.tidy)
 	}
 }
 
@@ -30,7 +30,7 @@ func (r *Room) tidy() {
 	}
 	r.mu.Unlock()
 	if busy {
-		time.AfterFunc(quietTime, r.tidy)
+		time.AfterFunc(gcDelay, r.tidy)
 		return
 	}
 	runtime.GC()
