@@ -22,13 +22,14 @@ type Relief struct {
 	Free func() int64
 }
 
-// New returns fs with relief. nil is the operating system's.
+// New wraps fs so that it calls r when disk space or file descriptors run out. A nil fs means the
+// operating system's file system.
 func New(fs vfs.FS, r Relief) vfs.FS {
 	if fs == nil {
 		fs = vfs.Default
 	}
 	if r.Crowded != nil {
-		fs = &crowdedFS{FS: fs, relief: r.Crowded}
+		fs = &retryOpenFS{FS: fs, relief: r.Crowded}
 	}
 	if r.Full == nil {
 		return fs
@@ -50,7 +51,7 @@ func Within(dir string, inside, outside vfs.FS) vfs.FS {
 	return &splitFS{FS: outside, inside: inside, dir: dir}
 }
 
-// splitFS tells by the name what is written. Reading is the same on both.
+// splitFS routes each write to one of two file systems by its path. Reads are the same on both.
 type splitFS struct {
 	vfs.FS
 	inside vfs.FS
@@ -91,7 +92,8 @@ func (s *splitFS) Remove(name string) error { return s.at(name).Remove(name) }
 // Rename implements vfs.FS.
 func (s *splitFS) Rename(from, to string) error { return s.at(to).Rename(from, to) }
 
-// fullFS tells writes that can wait from others.
+// fullFS handles a full disk. Compactions may fail and run again later; all other writes wait for
+// free space.
 type fullFS struct {
 	vfs.FS
 	later vfs.FS
@@ -140,24 +142,24 @@ type frugalFile struct {
 	free func() int64
 }
 
-// plenty is how often what is preallocated must fit into what is free.
-const plenty = 4
+// minFreeRatio is the minimum ratio of free disk space to the size of a preallocation.
+const minFreeRatio = 4
 
 // Preallocate implements vfs.File.
 func (f *frugalFile) Preallocate(offset, length int64) error {
-	if f.free() < plenty*length {
+	if f.free() < minFreeRatio*length {
 		return nil
 	}
 	return f.File.Preallocate(offset, length)
 }
 
-// crowdedFS opens files again that could not be opened for want of a descriptor.
-type crowdedFS struct {
+// retryOpenFS retries opens that fail because no file descriptor is available.
+type retryOpenFS struct {
 	vfs.FS
 	relief func() bool
 }
 
-func again[T any](c *crowdedFS, open func() (T, error)) (T, error) {
+func again[T any](c *retryOpenFS, open func() (T, error)) (T, error) {
 	for {
 		f, err := open()
 		if err == nil || !isCrowded(err) || !c.relief() {
@@ -171,28 +173,28 @@ func isCrowded(err error) bool {
 }
 
 // Create implements vfs.FS.
-func (c *crowdedFS) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
+func (c *retryOpenFS) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
 	return again(c, func() (vfs.File, error) { return c.FS.Create(name, category) })
 }
 
 // Open implements vfs.FS.
-func (c *crowdedFS) Open(name string, opts ...vfs.OpenOption) (vfs.File, error) {
+func (c *retryOpenFS) Open(name string, opts ...vfs.OpenOption) (vfs.File, error) {
 	return again(c, func() (vfs.File, error) { return c.FS.Open(name, opts...) })
 }
 
 // OpenReadWrite implements vfs.FS.
-func (c *crowdedFS) OpenReadWrite(name string, category vfs.DiskWriteCategory, opts ...vfs.OpenOption) (vfs.File, error) {
+func (c *retryOpenFS) OpenReadWrite(name string, category vfs.DiskWriteCategory, opts ...vfs.OpenOption) (vfs.File, error) {
 	return again(c, func() (vfs.File, error) { return c.FS.OpenReadWrite(name, category, opts...) })
 }
 
 // OpenDir implements vfs.FS.
-func (c *crowdedFS) OpenDir(name string) (vfs.File, error) {
+func (c *retryOpenFS) OpenDir(name string) (vfs.File, error) {
 	return again(c, func() (vfs.File, error) { return c.FS.OpenDir(name) })
 }
 
-// ReuseForWrite implements vfs.FS. It renames before it opens, so that only the first try finds the
-// old name.
-func (c *crowdedFS) ReuseForWrite(from, to string, category vfs.DiskWriteCategory) (vfs.File, error) {
+// ReuseForWrite implements vfs.FS. The first attempt renames the file before it opens it, so a
+// retry must open the new name.
+func (c *retryOpenFS) ReuseForWrite(from, to string, category vfs.DiskWriteCategory) (vfs.File, error) {
 	f, err := c.FS.ReuseForWrite(from, to, category)
 	if err == nil || !isCrowded(err) || !c.relief() {
 		return f, err
@@ -201,11 +203,11 @@ func (c *crowdedFS) ReuseForWrite(from, to string, category vfs.DiskWriteCategor
 }
 
 // Lock implements vfs.FS.
-func (c *crowdedFS) Lock(name string) (io.Closer, error) {
+func (c *retryOpenFS) Lock(name string) (io.Closer, error) {
 	return again(c, func() (io.Closer, error) { return c.FS.Lock(name) })
 }
 
 // List implements vfs.FS.
-func (c *crowdedFS) List(dir string) ([]string, error) {
+func (c *retryOpenFS) List(dir string) ([]string, error) {
 	return again(c, func() ([]string, error) { return c.FS.List(dir) })
 }

@@ -9,22 +9,22 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// poorFS fails while what it lacks is not there.
-type poorFS struct {
+// failingFS is a file system that fails with the error in lacks, unless that is nil.
+type failingFS struct {
 	vfs.FS
 	lacks error
-	// preallocated sums up what was taken ahead of need.
+	// preallocated is the total number of preallocated bytes.
 	preallocated int64
 }
 
-func (p *poorFS) fail(op, name string) error {
+func (p *failingFS) fail(op, name string) error {
 	if p.lacks == nil {
 		return nil
 	}
 	return &fs.PathError{Op: op, Path: name, Err: p.lacks}
 }
 
-func (p *poorFS) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
+func (p *failingFS) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
 	if err := p.fail("create", name); err != nil {
 		return nil, err
 	}
@@ -32,21 +32,21 @@ func (p *poorFS) Create(name string, category vfs.DiskWriteCategory) (vfs.File, 
 	return &poorFile{f, p}, err
 }
 
-func (p *poorFS) Open(name string, opts ...vfs.OpenOption) (vfs.File, error) {
+func (p *failingFS) Open(name string, opts ...vfs.OpenOption) (vfs.File, error) {
 	if err := p.fail("open", name); err != nil {
 		return nil, err
 	}
 	return p.FS.Open(name, opts...)
 }
 
-func (p *poorFS) OpenReadWrite(name string, category vfs.DiskWriteCategory, opts ...vfs.OpenOption) (vfs.File, error) {
+func (p *failingFS) OpenReadWrite(name string, category vfs.DiskWriteCategory, opts ...vfs.OpenOption) (vfs.File, error) {
 	if err := p.fail("open", name); err != nil {
 		return nil, err
 	}
 	return p.FS.OpenReadWrite(name, category, opts...)
 }
 
-func (p *poorFS) ReuseForWrite(from, to string, category vfs.DiskWriteCategory) (vfs.File, error) {
+func (p *failingFS) ReuseForWrite(from, to string, category vfs.DiskWriteCategory) (vfs.File, error) {
 	if err := p.FS.Rename(from, to); err != nil {
 		return nil, err
 	}
@@ -58,7 +58,7 @@ func (p *poorFS) ReuseForWrite(from, to string, category vfs.DiskWriteCategory) 
 
 type poorFile struct {
 	vfs.File
-	p *poorFS
+	p *failingFS
 }
 
 func (f *poorFile) Write(b []byte) (int, error) {
@@ -74,18 +74,18 @@ func (f *poorFile) Preallocate(_, length int64) error {
 	return nil
 }
 
-func TestWritesWaitForRoom(t *testing.T) {
+func TestWritesWaitForDiskSpace(t *testing.T) {
 	for _, full := range []error{syscall.ENOSPC, syscall.EDQUOT} {
-		t.Run(full.Error(), func(t *testing.T) { testWritesWaitForRoom(t, full) })
+		t.Run(full.Error(), func(t *testing.T) { testWritesWaitForDiskSpace(t, full) })
 	}
 }
 
-func testWritesWaitForRoom(t *testing.T, full error) {
-	disk := &poorFS{FS: vfs.NewMem(), lacks: full}
+func testWritesWaitForDiskSpace(t *testing.T, full error) {
+	disk := &failingFS{FS: vfs.NewMem(), lacks: full}
 	asked := 0
 	store := New(disk, Relief{Full: func(urgent bool) {
 		require.True(t, urgent)
-		// The first time somebody else is quicker.
+		// On the first attempt, another program takes the freed space.
 		if asked++; asked%2 == 0 {
 			disk.lacks = nil
 		}
@@ -118,8 +118,8 @@ func testWritesWaitForRoom(t *testing.T, full error) {
 	require.Equal(t, 6, asked)
 }
 
-func TestCompactionIsToldThatTheDiskIsFull(t *testing.T) {
-	disk := &poorFS{FS: vfs.NewMem(), lacks: syscall.EDQUOT}
+func TestCompactionFailsOnFullDisk(t *testing.T) {
+	disk := &failingFS{FS: vfs.NewMem(), lacks: syscall.EDQUOT}
 	asked := 0
 	store := New(disk, Relief{Full: func(urgent bool) {
 		require.False(t, urgent)
@@ -131,8 +131,8 @@ func TestCompactionIsToldThatTheDiskIsFull(t *testing.T) {
 	require.Equal(t, 1, asked)
 }
 
-func TestNothingIsPreallocatedWhereThereIsLittleRoom(t *testing.T) {
-	disk, free := &poorFS{FS: vfs.NewMem()}, int64(399)
+func TestNoPreallocationWhenDiskSpaceIsLow(t *testing.T) {
+	disk, free := &failingFS{FS: vfs.NewMem()}, int64(399)
 	store := New(disk, Relief{Full: func(bool) {}, Free: func() int64 { return free }})
 	f, err := store.Create("log", "pebble-wal")
 	require.NoError(t, err)
@@ -144,9 +144,9 @@ func TestNothingIsPreallocatedWhereThereIsLittleRoom(t *testing.T) {
 	require.NoError(t, f.Close())
 }
 
-func TestFilesAreOpenedOnceThereIsADescriptor(t *testing.T) {
+func TestOpenRetriesUntilFileDescriptorIsFree(t *testing.T) {
 	for _, lacks := range []error{syscall.EMFILE, syscall.ENFILE} {
-		disk, left := &poorFS{FS: vfs.NewMem(), lacks: lacks}, 3
+		disk, left := &failingFS{FS: vfs.NewMem(), lacks: lacks}, 3
 		store := New(disk, Relief{Crowded: func() bool {
 			if left--; left == 0 {
 				disk.lacks = nil

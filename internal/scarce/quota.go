@@ -11,7 +11,7 @@ import (
 // quotaFS reports an exhausted quota as a full disk, the only such error that Pebble handles.
 type quotaFS struct{ vfs.FS }
 
-// full is an error of a quota. It wraps ENOSPC, and is the original one as well.
+// full is a disk quota error that matches both ENOSPC and the original error.
 type full struct{ error }
 
 func (full) Unwrap() error { return syscall.ENOSPC }
@@ -22,9 +22,9 @@ func (f full) Is(target error) bool { return errors.Is(f.error, target) }
 func (q *quotaFS) Unwrap() vfs.FS { return q.FS }
 
 // Remove implements vfs.FS.
-func (q *quotaFS) Remove(name string) error { return noRoom(q.FS.Remove(name)) }
+func (q *quotaFS) Remove(name string) error { return quotaAsDiskFull(q.FS.Remove(name)) }
 
-func noRoom(err error) error {
+func quotaAsDiskFull(err error) error {
 	if errors.Is(err, syscall.EDQUOT) {
 		return full{err}
 	}
@@ -33,7 +33,7 @@ func noRoom(err error) error {
 
 func quotaBound(f vfs.File, err error) (vfs.File, error) {
 	if err != nil {
-		return f, noRoom(err)
+		return f, quotaAsDiskFull(err)
 	}
 	return quotaFile{f}, nil
 }
@@ -58,37 +58,37 @@ func (q *quotaFS) OpenDir(name string) (vfs.File, error) { return quotaBound(q.F
 
 // MkdirAll implements vfs.FS.
 func (q *quotaFS) MkdirAll(dir string, perm os.FileMode) error {
-	return noRoom(q.FS.MkdirAll(dir, perm))
+	return quotaAsDiskFull(q.FS.MkdirAll(dir, perm))
 }
 
 // Link implements vfs.FS.
-func (q *quotaFS) Link(from, to string) error { return noRoom(q.FS.Link(from, to)) }
+func (q *quotaFS) Link(from, to string) error { return quotaAsDiskFull(q.FS.Link(from, to)) }
 
 // Rename implements vfs.FS.
-func (q *quotaFS) Rename(from, to string) error { return noRoom(q.FS.Rename(from, to)) }
+func (q *quotaFS) Rename(from, to string) error { return quotaAsDiskFull(q.FS.Rename(from, to)) }
 
 // RemoveAll implements vfs.FS.
-func (q *quotaFS) RemoveAll(name string) error { return noRoom(q.FS.RemoveAll(name)) }
+func (q *quotaFS) RemoveAll(name string) error { return quotaAsDiskFull(q.FS.RemoveAll(name)) }
 
 type quotaFile struct{ vfs.File }
 
 // Write implements io.Writer.
 func (f quotaFile) Write(b []byte) (int, error) {
 	n, err := f.File.Write(b)
-	return n, noRoom(err)
+	return n, quotaAsDiskFull(err)
 }
 
 // WriteAt implements io.WriterAt.
 func (f quotaFile) WriteAt(b []byte, at int64) (int, error) {
 	n, err := f.File.WriteAt(b, at)
-	return n, noRoom(err)
+	return n, quotaAsDiskFull(err)
 }
 
-// Sync implements vfs.File. So do the following.
-func (f quotaFile) Sync() error     { return noRoom(f.File.Sync()) }
-func (f quotaFile) SyncData() error { return noRoom(f.File.SyncData()) }
+// Sync, SyncData and SyncTo implement vfs.File.
+func (f quotaFile) Sync() error     { return quotaAsDiskFull(f.File.Sync()) }
+func (f quotaFile) SyncData() error { return quotaAsDiskFull(f.File.SyncData()) }
 
 func (f quotaFile) SyncTo(length int64) (fullSync bool, err error) {
 	fullSync, err = f.File.SyncTo(length)
-	return fullSync, noRoom(err)
+	return fullSync, quotaAsDiskFull(err)
 }
