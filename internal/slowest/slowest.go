@@ -10,43 +10,44 @@ import (
 	"github.com/kvd-io/kvd/internal/monotime"
 )
 
-// least is what is never worth being kept.
-const least = time.Millisecond
+// minDuration is the duration that an item must exceed to be recorded at all.
+const minDuration = time.Millisecond
 
-// List keeps the slowest things. New makes one.
+// List keeps the slowest recent items. Create one with New.
 type List[T any] struct {
 	size int
 	span time.Duration
 
-	// enough is the duration that has to be exceeded until a moment, both in nanoseconds.
+	// enough is the duration that an item must exceed to enter the current window, and until is the
+	// window's end as a monotime reading. Both are in nanoseconds.
 	enough, until atomic.Int64
 
 	mu struct {
 		sync.Mutex
-		// present and past begin with the slowest.
+		// present and past hold the current and the previous window, slowest first.
 		present, past []Entry[T]
 	}
 }
 
-// Entry is one thing.
+// Entry is one recorded item.
 type Entry[T any] struct {
-	// At is when it ended, Took for how long it lasted.
+	// At is when the item finished, and Took is its duration.
 	At   time.Time
 	Took time.Duration
 	What T
 }
 
-// New returns a list that keeps so many things of the present span of time, and of the one before.
+// New returns a list that keeps up to size items for each of two windows of length span.
 func New[T any](size int, span time.Duration) *List[T] {
 	return &List[T]{size: size, span: span}
 }
 
-// Wants reports whether something that has ended now would be kept. A nil list wants nothing.
+// Wants reports whether an item that finishes now would be kept. It returns false for a nil list.
 func (l *List[T]) Wants(took time.Duration, now time.Time) bool {
-	return l != nil && took > least && (int64(took) > l.enough.Load() || monotime.Of(now) >= l.until.Load())
+	return l != nil && took > minDuration && (int64(took) > l.enough.Load() || monotime.Of(now) >= l.until.Load())
 }
 
-// Add keeps something if it is slow enough.
+// Add records an item if it is among the slowest of the current window.
 func (l *List[T]) Add(e Entry[T]) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -65,7 +66,7 @@ func (l *List[T]) Add(e Entry[T]) {
 	}
 }
 
-// turnLocked begins another span of time when the present one is over.
+// turnLocked starts a new window if the current one has ended.
 func (l *List[T]) turnLocked(now time.Time) {
 	until := l.until.Load()
 	if monotime.Of(now) < until {
@@ -80,7 +81,7 @@ func (l *List[T]) turnLocked(now time.Time) {
 	l.until.Store(monotime.Of(now.Add(l.span)))
 }
 
-// Entries returns what is kept, the slowest first.
+// Entries returns the items of both windows, slowest first.
 func (l *List[T]) Entries(now time.Time) []Entry[T] {
 	l.mu.Lock()
 	l.turnLocked(now)
