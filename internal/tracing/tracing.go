@@ -24,7 +24,7 @@ func Enable(t trace.Tracer) {
 // On reports whether the process traces at all.
 func On() bool { return current.Load() != nil }
 
-// Sampled reports whether a request's spans are wanted.
+// Sampled reports whether tracing is enabled and the request is sampled.
 func Sampled(ctx context.Context) bool {
 	return current.Load() != nil && trace.SpanContextFromContext(ctx).IsSampled()
 }
@@ -38,7 +38,7 @@ func Start(ctx context.Context, name string, attributes ...attribute.KeyValue) (
 	return (*t).Start(ctx, name, trace.WithAttributes(attributes...))
 }
 
-// End ends a span, with the error that the work ended in.
+// End ends a span, and marks it as failed if err is not nil.
 func End(span trace.Span, err error) {
 	if err != nil {
 		span.SetStatus(codes.Error, err.Error())
@@ -46,8 +46,7 @@ func End(span trace.Span, err error) {
 	span.End()
 }
 
-// Past makes a span of work that has ended already. Without a beginning or an end
-// there was no such work.
+// Past records a span for work that has already finished. It does nothing if from or to is unset.
 func Past(ctx context.Context, name string, from, to time.Time, attributes ...attribute.KeyValue) {
 	t := current.Load()
 	if t == nil || from.IsZero() || to.Before(from) {
@@ -60,16 +59,14 @@ func Past(ctx context.Context, name string, from, to time.Time, attributes ...at
 // ParentBytes is the length of what AppendParent appends.
 const ParentBytes = len(trace.TraceID{}) + len(trace.SpanID{}) + 1
 
-// AppendParent appends the span of ctx, for a member that goes on with the
-// request.
+// AppendParent appends the encoded span context of ctx, for a request forwarded to another member.
 func AppendParent(b []byte, ctx context.Context) []byte {
 	sc := trace.SpanContextFromContext(ctx)
 	id, span := sc.TraceID(), sc.SpanID()
 	return append(append(append(b, id[:]...), span[:]...), byte(sc.TraceFlags()))
 }
 
-// WithParent gives ctx the span that another member appended. What is not one is
-// ignored.
+// WithParent adds a span context from AppendParent to ctx. Invalid input is ignored.
 func WithParent(ctx context.Context, b []byte) context.Context {
 	if len(b) != ParentBytes {
 		return ctx

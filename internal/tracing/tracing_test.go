@@ -12,7 +12,7 @@ import (
 	"go.opentelemetry.io/otel/trace"
 )
 
-func TestOffCostsNothing(t *testing.T) {
+func TestDisabledTracingDoesNotAllocate(t *testing.T) {
 	Enable(nil)
 	ctx := context.WithValue(context.Background(), testing.TB(t), 1)
 	require.Zero(t, testing.AllocsPerRun(100, func() {
