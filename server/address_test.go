@@ -12,7 +12,7 @@ import (
 	"github.com/kvd-io/kvd/server/config"
 )
 
-func TestAddressVerdict(t *testing.T) {
+func TestWhenPeerURLsAreUpdated(t *testing.T) {
 	for _, row := range []struct {
 		what                         string
 		listed, own, former, reached string
@@ -44,17 +44,17 @@ func TestAddressVerdict(t *testing.T) {
 	}
 }
 
-// quickly has elections end before a test does.
+// quickly shortens the election timeout, so that elections finish within a test.
 func quickly(cfg *config.Config) { cfg.ElectionTimeout = time.Second }
 
-// move gives members addresses where nobody has been.
+// move assigns new, unused addresses to the given members.
 func (c *testCluster) move(t *testing.T, which ...int) {
 	for _, i := range which {
 		c.peers[i], c.clients[i] = freeURL(t), freeURL(t)
 	}
 }
 
-// listed waits until all members that run have the member list as it should be.
+// listed waits until every running member's member list has the given URLs for member.
 func (c *testCluster) listed(t *testing.T, member uint64, peerURLs, clientURLs string) {
 	t.Helper()
 	for _, m := range c.members {
@@ -67,9 +67,9 @@ func (c *testCluster) listed(t *testing.T, member uint64, peerURLs, clientURLs s
 	}
 }
 
-// TestMembersMove: a member that comes back under another address serves and votes, and the member
-// list follows; what `member update` has said since stands, and so does the member.
-func TestMembersMove(t *testing.T) {
+// A member that restarts at a new address serves and votes, and updates the member list. A later
+// restart does not revert a change that was made with `member update`.
+func TestMemberChangesAddress(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3)
 	c.startWith(t, quickly, 0, 1, 2)
@@ -94,8 +94,9 @@ func TestMembersMove(t *testing.T) {
 	c.listed(t, moved, elsewhere, c.clients[1])
 }
 
-// TestAllMembersMove: while none runs, and with an --initial-cluster that says where they are.
-func TestAllMembersMove(t *testing.T) {
+// All members change their addresses while the cluster is down, and restart with the new addresses
+// in --initial-cluster.
+func TestAllMembersChangeAddress(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3)
 	c.startWith(t, quickly, 0, 1, 2)

@@ -56,9 +56,9 @@ func TestPeerCAIsReplacedInPlace(t *testing.T) {
 	}
 }
 
-// TestPeersAreWhoTheirCertificatesSay: two members with certificates of their own trust each other,
-// and with that of one nobody speaks for the other.
-func TestPeersAreWhoTheirCertificatesSay(t *testing.T) {
+// Two members with separate certificates trust each other, but one member's certificate cannot be
+// used to impersonate the other.
+func TestPeerCannotImpersonateAnotherMember(t *testing.T) {
 	c := newCluster(t, 2)
 	urls := map[string]string{
 		"m0": strings.Replace(c.peers[0], "http://", "https://", 1),

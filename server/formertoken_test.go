@@ -11,9 +11,8 @@ import (
 	"github.com/kvd-io/kvd/server/config"
 )
 
-// TestTokenAsTheFirstReleaseReadIt: two members of a cluster have begun with the token 83, as the
-// first release read 0123 in a file. The third one reads 0123, begins later, finds them, and starts
-// again on its directory.
+// The first release parsed the token 0123 in a file as 83. Two members bootstrap with 83. The third
+// member, which parses 0123, must be able to join them later and to restart.
 func TestTokenAsTheFirstReleaseReadIt(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3)

@@ -24,9 +24,8 @@ import (
 	"google.golang.org/protobuf/reflect/protoregistry"
 )
 
-// FuzzRequests sends requests of every RPC of etcd's API to a member in this process: random
-// messages, and random bytes. Whatever they hold, the member answers with a status that says what
-// is wrong with them, and goes on.
+// FuzzRequests sends random messages and random bytes to every RPC of etcd's API on an in-process
+// member. The member must reject invalid requests with a meaningful status, and keep running.
 func FuzzRequests(f *testing.F) {
 	methods := fuzzMethods(f)
 	c := newCluster(f, 1)
@@ -81,7 +80,7 @@ func FuzzRequests(f *testing.F) {
 type fuzzMethod struct {
 	name  string
 	input protoreflect.MessageType
-	// stream says that answers, or requests too, may be many; many says that requests may.
+	// stream is set for all streaming RPCs, and many for those in which the client streams.
 	stream, many bool
 }
 
@@ -105,7 +104,8 @@ func fuzzMethods(f *testing.F) (methods []fuzzMethod) {
 	return methods
 }
 
-// dangerous requests, if they are good ones, end the cluster or have it refuse all others.
+// dangerous reports whether a request, if valid, could stop the cluster or make it reject all
+// further requests.
 func (m *fuzzMethod) dangerous(body []byte) bool {
 	switch {
 	case slices.Contains([]string{"MemberAdd", "MemberRemove", "MemberUpdate", "AuthEnable"}, m.name[strings.LastIndexByte(m.name, '/')+1:]):
@@ -117,7 +117,7 @@ func (m *fuzzMethod) dangerous(body []byte) bool {
 	return false
 }
 
-// send sends what there is, says that there is no more, and reads some answers.
+// send sends the bodies, closes the sending side of the stream, and reads a few responses.
 func (m *fuzzMethod) send(conn *grpc.ClientConn, bodies [][]byte) error {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
 	defer cancel()
@@ -134,7 +134,7 @@ func (m *fuzzMethod) send(conn *grpc.ClientConn, bodies [][]byte) error {
 	}
 	for _, body := range bodies {
 		if err := s.SendMsg(body); err != nil {
-			break // what went wrong is read below
+			break // the receive below returns the error
 		}
 	}
 	if err := s.CloseSend(); err != nil {
@@ -149,8 +149,8 @@ func (m *fuzzMethod) send(conn *grpc.ClientConn, bodies [][]byte) error {
 	return nil
 }
 
-// explained tells whether an error says what was wrong. A panic or a fault of the server's own does
-// not.
+// explained reports whether an error describes a problem with the request, as opposed to a panic or
+// an internal error.
 func explained(err error) bool {
 	if err == nil || errors.Is(err, io.EOF) {
 		return true
@@ -160,7 +160,7 @@ func explained(err error) bool {
 	case codes.Unknown:
 		return strings.HasPrefix(s.Message(), "etcdserver: ") || strings.HasPrefix(s.Message(), "kvd: ")
 	case codes.Internal:
-		// What gRPC says of bytes that are no message.
+		// gRPC returns this error for bytes that it cannot decode.
 		return strings.Contains(s.Message(), "unmarshal")
 	case codes.DataLoss:
 		return false

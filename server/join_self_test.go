@@ -15,8 +15,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// Members that nobody announced come by themselves, all at once, vote, and come back after they
-// were removed and their directory was lost.
+// Members join concurrently without `member add`, and become voters. A member that has lost its
+// data directory can join again after it was removed.
 func TestMembersJoinByThemselves(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 1)
@@ -70,8 +70,9 @@ func TestMembersJoinByThemselves(t *testing.T) {
 	require.Len(t, got.Kvs, 3)
 }
 
-// A founder may come when the others have begun without it, as the last pod of three does.
-func TestFounderComesLate(t *testing.T) {
+// An initial member may start after the others have bootstrapped the cluster, as the last of three
+// pods does.
+func TestInitialMemberStartsLate(t *testing.T) {
 	t.Parallel()
 	for name, state := range map[string]string{"with the flags of the others": "new", "as to a cluster that exists": "existing"} {
 		t.Run(name, func(t *testing.T) {
@@ -104,8 +105,8 @@ func TestFounderComesLate(t *testing.T) {
 	}
 }
 
-// A founder that was removed and announced again takes the new place, not its first one.
-func TestFounderIsAnnouncedAgain(t *testing.T) {
+// An initial member that was removed and added again uses its new identity, not its original one.
+func TestInitialMemberIsRemovedAndAddedAgain(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3)
 	defer c.stop(0, 1, 2)
@@ -127,8 +128,8 @@ func TestFounderIsAnnouncedAgain(t *testing.T) {
 	require.Equal(t, added.Member.ID, c.members[2].host.Identity.Member)
 }
 
-// A member whose --join names nobody else says so at once.
-func TestJoiningOnlyItself(t *testing.T) {
+// A member fails immediately if --join lists only its own URLs.
+func TestJoinWithOnlyOwnURLFails(t *testing.T) {
 	c := newCluster(t, 1)
 	cfg := c.config(t, 0, "--join="+c.peers[0], "--initial-cluster=other="+freeURL(t))
 	_, err := Start(t.Context(), cfg)

@@ -15,8 +15,8 @@ import (
 	"github.com/kvd-io/kvd/server/internal/joining"
 )
 
-// Three members become one and three again, as after `kubectl scale`: those that go leave at the
-// same time, and come back to the directories that they had.
+// The cluster scales from three members to one and back, as with `kubectl scale`. Two members leave
+// concurrently, and later rejoin with their old data directories.
 func TestMembersLeaveAndComeBack(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3)
@@ -64,9 +64,9 @@ func TestMembersLeaveAndComeBack(t *testing.T) {
 	require.Len(t, got.Kvs, 21)
 }
 
-// Clients of a member that is removed see no error: it sends them away while the others still
-// answer what it had taken on.
-func TestRemovedMemberSendsClientsAway(t *testing.T) {
+// Clients of a removed member see no errors. The member drains its client connections while its
+// peers still serve the requests in flight.
+func TestRemovedMemberDrainsClients(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3)
 	defer func() { c.stop(0, 1, 2) }()
@@ -102,8 +102,8 @@ func TestRemovedMemberSendsClientsAway(t *testing.T) {
 	require.NoError(t, clients.Wait())
 }
 
-// TestMemberTellsOfItsOwnRemoval: whoever asks the member that is removed is answered.
-func TestMemberTellsOfItsOwnRemoval(t *testing.T) {
+// A member that is asked to remove itself still responds to that request.
+func TestMemberRespondsToItsOwnRemoval(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3)
 	defer func() { c.stop(0, 1, 2) }()
@@ -112,7 +112,7 @@ func TestMemberTellsOfItsOwnRemoval(t *testing.T) {
 	removed := c.members[2]
 	var left *clientv3.MemberRemoveResponse
 	var err error
-	// It is refused until the others have its data.
+	// The removal is rejected until the other members have the member's data.
 	require.Eventually(t, func() bool {
 		left, err = c.client(t, 2).MemberRemove(t.Context(), removed.host.Identity.Member)
 		return err == nil || !strings.Contains(err.Error(), "must not be removed") && !strings.Contains(err.Error(), "unhealthy cluster")

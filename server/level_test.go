@@ -19,8 +19,9 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// The level of a cluster rises once all members know the next one, unless the setting says no. From
-// then on members of the first release are turned away, whether they belong to the cluster or come.
+// The compatibility level rises once all members support the next level, unless the setting
+// prevents it. Members of the first release are then rejected, whether they are existing or joining
+// members.
 func TestClusterRisesToLevel1(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3)
@@ -60,7 +61,7 @@ func TestClusterRisesToLevel1(t *testing.T) {
 		}, time.Minute, 10*time.Millisecond)
 		require.Equal(t, version.Level1, m.host.Dir.Level())
 	}
-	// Their replicas of the placement group are the same, whatever they went through.
+	// All replicas of the placement group end up in the same state.
 	require.Eventually(t, func() bool {
 		for _, m := range c.members[1:] {
 			index, hash, err := m.cluster.Placement.StateHash(c.members[0].cluster.Placement.StateIndexes())
@@ -78,7 +79,7 @@ func TestClusterRisesToLevel1(t *testing.T) {
 	require.NoError(t, err)
 	require.Contains(t, c.firstHello(t, 0, 2, 1), "upgrade this member to the version of the others")
 
-	// Whoever joins is asked before it writes anything.
+	// A joining member's version is checked before it writes anything.
 	id := c.grow(t, 0, false)
 	conn, err := peer.Ask(c.peers[1], nil)
 	require.NoError(t, err)
@@ -90,17 +91,17 @@ func TestClusterRisesToLevel1(t *testing.T) {
 	require.Equal(t, id, c.members[3].host.Identity.Member)
 	require.Equal(t, version.Level1, c.members[3].host.Dir.Level())
 
-	// What the directory holds is found again.
+	// The state in the data directory survives a restart.
 	c.stop(1)
 	c.start(t, 1)
 	require.Equal(t, version.Level1, c.members[1].cluster.Level())
 }
 
-// probe is the channel of a hello that only asks.
+// probe is the channel number of a handshake that only checks whether the peer would be accepted.
 const probe = 0xff
 
-// firstHello connects to member i as the first release does in the name of another one, and returns
-// why it is refused.
+// firstHello sends member i the first release's handshake on behalf of another member, and returns
+// the reason for the rejection.
 func (c *testCluster) firstHello(t *testing.T, i, as int, channel byte) (reason string) {
 	t.Helper()
 	conn, err := net.Dial("tcp", strings.TrimPrefix(c.peers[i], "http://"))

@@ -58,8 +58,8 @@ func (c *testCluster) config(t testing.TB, i int, more ...string) *config.Config
 		"--listen-peer-urls", c.peers[i], "--initial-advertise-peer-urls", c.peers[i],
 		"--listen-client-urls", c.clients[i], "--advertise-client-urls", c.clients[i],
 		"--unsafe-no-fsync", "--block-cache-bytes=16777216",
-		// A sequencer that is lost because the machine is busy skips revisions, as it may: not in
-		// these tests.
+		// A long timeout avoids failovers on a busy machine. They would skip revisions, which these
+		// tests do not expect.
 		"--election-timeout=5000",
 	}
 	inv, err := config.Parse(append(args, more...), nil)
@@ -73,7 +73,7 @@ func (c *testCluster) start(t *testing.T, which ...int) {
 	c.startWith(t, func(*config.Config) {}, which...)
 }
 
-// startWith is start with members that are told more than flags can say.
+// startWith is like start, but calls adjust on each member's configuration first.
 func (c *testCluster) startWith(t *testing.T, adjust func(*config.Config), which ...int) {
 	c.launch(t, nil, adjust, which...)
 }
@@ -130,7 +130,7 @@ func (c *testCluster) client(t *testing.T, i int) *clientv3.Client {
 	return cli
 }
 
-func TestOneMemberRestartsWhereItWas(t *testing.T) {
+func TestSingleMemberKeepsStateAcrossRestart(t *testing.T) {
 	c := newCluster(t, 1)
 	defer c.stop(0)
 	for round := range 3 {
@@ -146,8 +146,8 @@ func TestOneMemberRestartsWhereItWas(t *testing.T) {
 	}
 }
 
-// TestManyShardsStopAtOnce: all that a lone member owns is given back side by side, with nobody
-// there to take it.
+// A single member releases all its shards concurrently at shutdown, although no member can take
+// them over.
 func TestManyShardsStopAtOnce(t *testing.T) {
 	c := newCluster(t, 1)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -210,7 +210,7 @@ func TestThreeMembersAreOneStore(t *testing.T) {
 		}
 	}
 
-	// One after another, as a rolling restart does, and all at once.
+	// Restart the members one at a time, and then all at once.
 	for i := range 3 {
 		c.stop(i)
 		c.start(t, i)
@@ -233,7 +233,7 @@ func TestStartObeysItsContext(t *testing.T) {
 	defer cancel()
 	_, err := Start(ctx, c.config(t, 0))
 	require.ErrorIs(t, err, context.DeadlineExceeded, "one of three is no cluster")
-	// Everything was given back: the ports and the directory's lock.
+	// The failed start has released its ports and the lock on the data directory.
 	one := newCluster(t, 1)
 	one.peers[0], one.clients[0] = c.peers[0], c.clients[0]
 	one.initial = "m0=" + one.peers[0]
@@ -268,8 +268,7 @@ func TestCloseEndsRequests(t *testing.T) {
 	require.NoError(t, ctx.Err(), "it did not have to wait for its deadline")
 }
 
-// Raft calls the other members before the parts exist that want to know of a lost
-// connection.
+// Raft dials peers before the components that handle a lost connection exist.
 func TestConnectionLostWhileStarting(t *testing.T) {
 	c := newCluster(t, 2)
 	var hosts []*host.Host
@@ -296,8 +295,8 @@ func TestConnectionLostWhileStarting(t *testing.T) {
 	require.Eventually(t, func() bool { return !connected() }, time.Minute, 10*time.Millisecond)
 }
 
-// TestRenamedMember: a member takes another name with all other flags the same, with those of a new
-// beginning, and with ones that have gone stale; but it does not take the directory of another one.
+// A member can be renamed, whether its bootstrap flags are unchanged, updated or stale. It must not
+// start with another member's data directory.
 func TestRenamedMember(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 1)
@@ -330,6 +329,6 @@ func TestRenamedMember(t *testing.T) {
 	require.ErrorContains(t, err, `belongs to member "new"`)
 }
 
-func TestTheLimitOfWritesIsThatOfTheLog(t *testing.T) {
+func TestMaxWriteBytesMatchesRaftLogLimit(t *testing.T) {
 	require.Equal(t, multiraft.MaxCommand, config.MaxWriteBytes)
 }

@@ -17,9 +17,9 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
-// Shards are split and merged while clients write and read single keys, write pairs of keys over
-// both shards, keep a lease alive and watch: nothing fails, nothing is lost, no revision is
-// skipped, and what was is still there at its revision.
+// Shards are split and merged while clients read, write, run cross-shard transactions, renew a
+// lease and watch. No request fails, no write is lost, no revision is skipped, and old revisions
+// stay readable.
 func TestShardsAreMergedUnderLoad(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3)
@@ -80,7 +80,7 @@ func TestShardsAreMergedUnderLoad(t *testing.T) {
 		// The split is done once every member has its seed.
 		require.Eventually(t, func() bool {
 			absorbed, err = operate.Merge(ctx, left.Shard, 0, true)
-			// A machine that is slow may not copy in time; then it is asked for again.
+			// On a slow machine the copy may time out. Retry the merge in that case.
 			return status.Code(err) != codes.FailedPrecondition && status.Code(err) != codes.Aborted
 		}, 3*time.Minute, 20*time.Millisecond)
 		require.NoError(t, err)
@@ -98,7 +98,7 @@ func TestShardsAreMergedUnderLoad(t *testing.T) {
 	_, err = operate.Merge(ctx, 2, 0, true)
 	require.ErrorContains(t, err, "has no right neighbor")
 
-	// Every member has it all, now and at the revision of before.
+	// Every member returns all data, at the current and at the earlier revision.
 	last, err := cli.Get(ctx, "nothing")
 	require.NoError(t, err)
 	for i := range 3 {
@@ -126,7 +126,8 @@ func TestShardsAreMergedUnderLoad(t *testing.T) {
 			next = e.Kv.ModRevision + 1
 		}
 	}
-	// A restart of all finds the one shard, and the lease takes its keys along.
+	// After a full restart there is still one shard, and the lease's keys are deleted with the
+	// lease.
 	c.stop(all...)
 	c.start(t, all...)
 	ttl, err := c.client(t, 0).TimeToLive(ctx, lease.ID)

@@ -13,8 +13,8 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// A parallel commit is acknowledged before it is applied. No request that follows it immediately
-// can tell.
+// A parallel commit is acknowledged before it is applied. Requests that follow immediately must
+// still see its writes.
 func TestRequestsRightAfterAParallelCommit(t *testing.T) {
 	t.Parallel()
 	c := startAtLevel(t, 1, version.Level6, "m")

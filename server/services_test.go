@@ -13,9 +13,9 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// Members answer what other members ask: each service that is not for clients is served on the peer
-// port, and who waits until the others have caught up is answered by all of them.
-func TestMembersServeWhatOthersAsk(t *testing.T) {
+// Every internal service is served on the peer port, and all members respond to a member that waits
+// for them to catch up.
+func TestPeerServicesAreRegistered(t *testing.T) {
 	c := newCluster(t, 3)
 	c.start(t, 0, 1, 2)
 	defer c.stop(0, 1, 2)

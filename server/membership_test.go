@@ -33,7 +33,7 @@ func (c *testCluster) grow(t *testing.T, via int, learner bool) (id uint64) {
 	require.Eventually(t, func() bool {
 		resp, err := add(t.Context(), []string{c.peers[i]})
 		if err != nil {
-			if !strings.Contains(err.Error(), "rpc not supported for learner") { // it has yet to hear of its promotion
+			if !strings.Contains(err.Error(), "rpc not supported for learner") { // it has not applied its promotion yet
 				require.ErrorIs(t, err, rpctypes.ErrUnhealthy)
 			}
 			return false
@@ -92,7 +92,7 @@ func TestMembersComeAndGo(t *testing.T) {
 	c.awaitVoters(t, 0, 3)
 	c.awaitReplicas(t, 0, 3)
 
-	// A restart finds everything in the directory, whatever the flags say.
+	// A restarted member takes its state from the data directory, regardless of the flags.
 	c.stop(1)
 	c.startJoining(t, 1)
 	_, err = c.client(t, 1).Put(t.Context(), "k1", "again")
@@ -107,7 +107,7 @@ func TestMembersComeAndGo(t *testing.T) {
 	_, err = c.client(t, 1).Put(t.Context(), "k1", "moved")
 	require.NoError(t, err)
 
-	// The first one goes: it holds the sequencer and everything else.
+	// Remove the first member, which runs the sequencer and owns all shards.
 	gone := c.members[0]
 	require.Eventually(t, func() bool {
 		_, err = c.client(t, 2).MemberRemove(t.Context(), gone.host.Identity.Member)
@@ -133,12 +133,12 @@ func TestMembersComeAndGo(t *testing.T) {
 		require.Len(t, list.Members, 2)
 	}
 
-	// It is refused when it comes back, and told why.
+	// The removed member cannot restart, and its error gives the reason.
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	_, err = Start(ctx, c.config(t, 0, "--initial-cluster-state=existing"))
 	require.True(t, Removed(err), "%v", err)
-	// So is a process in its place whose directory is new.
+	// A process that takes a member's place with an empty data directory is rejected too.
 	cfg := c.config(t, 1, "--initial-cluster-state=existing")
 	cfg.DataDir = filepath.Join(c.dir, "fresh")
 	cfg.InitialCluster = fmt.Sprintf("m1=%s,m2=%s", c.peers[1], c.peers[2])
@@ -146,7 +146,7 @@ func TestMembersComeAndGo(t *testing.T) {
 	require.ErrorContains(t, err, "has already been bootstrapped")
 }
 
-// awaitVoters waits until so many members vote in the placement group.
+// awaitVoters waits until the placement group has want voters.
 func (c *testCluster) awaitVoters(t *testing.T, i, want int) {
 	t.Helper()
 	require.Eventually(t, func() bool {

@@ -15,9 +15,10 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// Revisions that change a key more than once are the same history for watches after a split, a
-// merge and a restart, for all keys at once and for each by itself, and all members hash alike.
-func TestRepeatedChangesSurviveReshaping(t *testing.T) {
+// A revision may change the same key more than once. Range watches and single-key watches must
+// deliver the same events for it after a split, a merge and a restart, and all members must compute
+// the same hash.
+func TestRepeatedKeyChangesSurviveSplitAndMerge(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3)
 	all := []int{0, 1, 2}
@@ -80,7 +81,7 @@ func TestRepeatedChangesSurviveReshaping(t *testing.T) {
 			require.Equal(t, ofM, history(i, "m", len(ofM)))
 			var h router.Hash
 			require.Eventually(t, func() bool {
-				// It wants every shard to have an owner.
+				// HashKV fails until every shard has an owner.
 				h, err = c.members[i].cluster.Router.HashKV(ctx, 0)
 				return err == nil
 			}, time.Minute, 10*time.Millisecond)
