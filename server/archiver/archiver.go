@@ -52,10 +52,11 @@ type Config struct {
 	Changed func() <-chan struct{}
 	// Sequencer is the member that holds the sequencer, 0 if none is known.
 	Sequencer func() uint64
-	// Alive reports whether a member is connected with this one, Conn connects with it.
+	// Alive reports whether a member is connected to this member. Conn returns a connection to it.
 	Alive func(member uint64) bool
 	Conn  func(member uint64) (grpc.ClientConnInterface, error)
-	// Current is the cluster's revision, Oldest the first one whose changes replicas still have.
+	// Current returns the cluster's revision. Oldest returns the first revision whose changes the
+	// replicas still have.
 	Current func(ctx context.Context) (int64, error)
 	Oldest  func() int64
 	// Note records the revision up to which the backup is stored, and the one that it is about to
@@ -68,11 +69,11 @@ type Config struct {
 	// and with the revision up to which they are complete. It returns when ctx ends, fn fails, or
 	// with ErrCompacted.
 	Watch func(ctx context.Context, from int64, fn func(events []*mvccpb.Event, upto int64) error) error
-	// Save makes a snapshot, Hash the hash of the state at a revision.
+	// Save takes a snapshot. Hash returns the hash of the state at a revision.
 	Save func(ctx context.Context) (*Snapshot, error)
 	Hash func(ctx context.Context, revision int64) (uint32, error)
-	// Moments are those that the cluster has noted of some revisions, Newest is the last one of
-	// all.
+	// Moments returns the timestamps that the cluster has recorded for a range of revisions. Newest
+	// returns the most recent timestamp.
 	Moments func(first, last int64) []archive.Moment
 	Newest  func() archive.Moment
 	// Leases lists all leases.
@@ -101,7 +102,7 @@ type Included struct {
 // Snapshot is a file of the whole store, in etcd's format without the checksum at its end.
 type Snapshot struct {
 	Revision, Size int64
-	// Alone: it has what this member has, without a majority.
+	// Alone is set if the snapshot was taken from this member's local data, without quorum.
 	Alone   bool
 	WriteTo func(ctx context.Context, w io.Writer) error
 	Close   func() error
@@ -128,7 +129,7 @@ type Archiver struct {
 	}
 }
 
-// New returns an archiver. Run lets it work.
+// New returns an archiver that does nothing until Run is called.
 func New(cfg Config) *Archiver {
 	cfg.Logger = cmp.Or(cfg.Logger, zap.NewNop())
 	a := &Archiver{cfg: cfg, log: cfg.Logger, pace: pace{look: time.Second, leases: fileAfter, heartbeat: time.Minute, survey: time.Minute}}
@@ -152,10 +153,10 @@ func (a *Archiver) each(fn func(*Archiver)) {
 	fn(a)
 }
 
-// Register lets other members ask what this one does.
+// Register registers the service through which other members query this archiver.
 func (a *Archiver) Register(r grpc.ServiceRegistrar) { kvdpb.RegisterArchiversServer(r, a) }
 
-// Run works until ctx ends.
+// Run writes the backup whenever this member is the chosen writer, until ctx is canceled.
 func (a *Archiver) Run(ctx context.Context) { a.each(func(a *Archiver) { a.run(ctx) }) }
 
 func (a *Archiver) run(ctx context.Context) {
@@ -209,8 +210,8 @@ type destination struct {
 	undecided bool
 }
 
-// destination has no target where there is no backup. A standby has none: its history is another
-// cluster's, and may have gaps.
+// destination returns the configured destination. Its target is empty if backup is disabled. A
+// standby is never backed up, because its history belongs to another cluster and may have gaps.
 func (a *Archiver) destination() destination {
 	v := a.cfg.View()
 	if !v.Initialized() || v.Standby() != nil {
@@ -220,7 +221,7 @@ func (a *Archiver) destination() destination {
 	return destination{clusterstate.BackupTarget(s), clusterstate.BackupKeys(s), s.BackupEncryptTo == nil}
 }
 
-// job is the writing to one place.
+// job is the background task that writes the backup to one destination.
 type job struct {
 	where  destination
 	cancel context.CancelFunc
@@ -324,7 +325,7 @@ func (a *Archiver) write(ctx context.Context, j *job) {
 	}
 }
 
-// session opens the storage, finds where to go on, and writes from there.
+// session opens the storage, finds the revision to resume from, and writes the log from there.
 func (a *Archiver) session(ctx context.Context, j *job) error {
 	t, err := target.Parse(j.where.target)
 	if err != nil {

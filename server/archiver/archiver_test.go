@@ -31,7 +31,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// TestMain has what all tests compress with made outside of the bubbles of fake time.
+// TestMain initializes the shared compression state outside of any synctest bubble.
 func TestMain(m *testing.M) {
 	var file []byte
 	w, err := archive.NewWriter(&kvdpb.ArchiveHead{From: 1}, nil)
@@ -55,14 +55,15 @@ type fake struct {
 	dir string
 	sync.Mutex
 	revision, compacted int64
-	// salt is what the values begin with: another one is another history.
+	// salt is the prefix of all values. A different salt produces a different history.
 	salt    string
 	news    chan struct{}
 	members []*kvdpb.Member
 	where   string
 	keys    string
 	days    uint32
-	// moments are when revisions came into being, noted up to where the backup is said to be.
+	// moments holds the creation times of revisions. noted is the backup progress that the archiver
+	// has recorded.
 	moments []archive.Moment
 	noted   int64
 }
@@ -187,7 +188,7 @@ func (f *fake) config(s store.Store) Config {
 	}
 }
 
-// run runs an archiver in a bubble of fake time until the story ends.
+// run runs an archiver in a synctest bubble until story returns.
 func run(t *testing.T, f *fake, s store.Store, story func(a *Archiver)) {
 	a := New(f.config(s))
 	ctx, cancel := context.WithCancel(t.Context())
@@ -208,7 +209,7 @@ func catalogs(t *testing.T, s store.Store) []*archive.Catalog {
 	return all
 }
 
-// requireValue restores a revision.
+// requireValue restores a revision and checks the key's value.
 func requireValue(t *testing.T, s store.Store, c *archive.Catalog, rev int64, want string) {
 	t.Helper()
 	out := filepath.Join(t.TempDir(), "out.db")
@@ -225,7 +226,7 @@ func requireValue(t *testing.T, s store.Store, c *archive.Catalog, rev int64, wa
 	require.Equal(t, want, got)
 }
 
-func TestStorageAway(t *testing.T) {
+func TestBackupCatchesUpAfterStorageOutage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, s := newFake(t), &storetest.Memory{}
 		run(t, f, s, func(a *Archiver) {
@@ -255,7 +256,7 @@ func TestStorageAway(t *testing.T) {
 			require.EqualValues(t, 5021, c[0].Newest())
 			require.Len(t, c[0].Bases, 1, "nothing was lost")
 			requireValue(t, s, c[0], 2500, "a2500")
-			// Times are known although nothing could be stored.
+			// Revisions that were written during the storage outage still have their timestamps.
 			rev, err := c[0].At(t.Context(), archive.Place{Store: s}, began.Add(30*time.Minute+10*time.Second))
 			require.NoError(t, err)
 			require.EqualValues(t, 21+31*50, rev)
@@ -263,7 +264,7 @@ func TestStorageAway(t *testing.T) {
 	})
 }
 
-func TestGapBehindCompaction(t *testing.T) {
+func TestCompactedHistoryLeavesGapInBackup(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, s := newFake(t), &storetest.Memory{}
 		run(t, f, s, func(*Archiver) {
@@ -290,9 +291,9 @@ func TestGapBehindCompaction(t *testing.T) {
 	})
 }
 
-// TestOtherHistory: a cluster that went on from an older state gets another line, and both can be
-// restored. It knows no more of the backup than it did then.
-func TestOtherHistory(t *testing.T) {
+// A cluster that resumes from an older state, including its older record of the backup's progress,
+// starts a new timeline. Both timelines can be restored.
+func TestDivergedHistoryStartsNewTimeline(t *testing.T) {
 	for name, revision := range map[string]int64{"it is behind what was stored": 30, "it has caught up": 200} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -323,9 +324,9 @@ func TestOtherHistory(t *testing.T) {
 	}
 }
 
-// TestEncrypted: members go on with a backup, merge its files and remove old ones, and cannot read
-// it.
-func TestEncrypted(t *testing.T) {
+// Members can resume an encrypted backup, merge its files and remove expired files, although they
+// cannot decrypt it.
+func TestEncryptedBackupIsMaintainedWithoutDecrypting(t *testing.T) {
 	key, err := age.GenerateX25519Identity()
 	require.NoError(t, err)
 	path := filepath.Join(t.TempDir(), "key")
@@ -357,7 +358,7 @@ func TestEncrypted(t *testing.T) {
 	})
 }
 
-// busyStore is a storage in which another member stores what is newest just before it is listed.
+// busyStore simulates another member that stores the newest changes just before each listing.
 type busyStore struct {
 	*storetest.Memory
 	before func()
@@ -368,8 +369,7 @@ func (b busyStore) List(ctx context.Context, prefix string, fn func(store.File) 
 	return b.Memory.List(ctx, prefix, fn)
 }
 
-// TestTwoWriters: members that write at the same time, because each thinks that it is its turn, go
-// on with one history, and nothing is missing in it.
+// If two members both act as the writer, they continue the same timeline and leave no gap in it.
 func TestTwoWriters(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, s := newFake(t), &storetest.Memory{}
@@ -377,7 +377,7 @@ func TestTwoWriters(t *testing.T) {
 			time.Sleep(10 * time.Second)
 			busy := busyStore{s, func() {
 				f.write(20)
-				time.Sleep(7 * time.Second) // for the other one to store it
+				time.Sleep(7 * time.Second) // let the other writer store the change
 			}}
 			for range 5 {
 				run(t, f, busy, func(*Archiver) {
@@ -399,7 +399,7 @@ func TestTwoWriters(t *testing.T) {
 	})
 }
 
-func TestBaseEachDay(t *testing.T) {
+func TestBaseSnapshotIsStoredDaily(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, s := newFake(t), &storetest.Memory{}
 		run(t, f, s, func(a *Archiver) {
@@ -426,8 +426,9 @@ func TestBaseEachDay(t *testing.T) {
 	})
 }
 
-// TestTidy: files of an hour become one, and what is older than promised goes, a while later.
-func TestTidy(t *testing.T) {
+// The files of each hour are merged into one. Files outside the retention period are removed after
+// a delay.
+func TestFilesAreMergedAndExpired(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, s := newFake(t), &storetest.Memory{}
 		f.days = 3
@@ -461,7 +462,7 @@ func TestTidy(t *testing.T) {
 		require.Len(t, c.Bases, 4, "three days, and one for restores under way")
 		require.Len(t, c.Covered(), 4*5, "they stay for a while")
 		require.Equal(t, rev, c.Newest())
-		for range 2 { // the first time it is seen that they are replaced
+		for range 2 { // the first pass only notices that the files were replaced
 			tidy()
 			time.Sleep(removeAfter)
 		}
@@ -472,7 +473,7 @@ func TestTidy(t *testing.T) {
 	})
 }
 
-func TestOrder(t *testing.T) {
+func TestWriterFailoverOrder(t *testing.T) {
 	members := []*kvdpb.Member{{Id: 5, Name: "a"}, {Id: 3, Name: "b"}, {Id: 1, Name: "learner", Learner: true}, {Id: 2}, {Id: 4, Name: "c"}}
 	require.Equal(t, []uint64{4, 5, 3}, order(members, 3))
 	require.Equal(t, []uint64{3, 4, 5}, order(members, 0))

@@ -14,7 +14,7 @@ import (
 type file struct {
 	w      *archive.Writer
 	opened time.Time
-	// leases are those of its keys.
+	// leases holds the IDs of the leases that are attached to keys in the file.
 	leases map[int64]bool
 
 	// The other fields are set by finish.

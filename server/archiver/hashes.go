@@ -28,14 +28,14 @@ type hashes struct {
 	}
 }
 
-// reach takes in that a file ends at a revision.
+// reach records that a log file ends at revision.
 func (h *hashes) reach(revision int64) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.mu.reached = revision
 }
 
-// take returns what the next file has to tell.
+// take returns the hashes to include in the next log file.
 func (h *hashes) take() []*kvdpb.ArchiveHash {
 	h.mu.Lock()
 	defer h.mu.Unlock()

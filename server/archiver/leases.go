@@ -16,8 +16,8 @@ import (
 )
 
 const (
-	// listShare limits the time spent listing leases to one part in listShare, unless that delays a
-	// list by maxListPause.
+	// listShare limits the time spent listing leases to 1/listShare of the total. The pause between
+	// two listings never exceeds maxListPause.
 	listShare    = 20
 	maxListPause = time.Minute
 	// maxPendingLeases bounds the lease changes that wait for the storage.
@@ -158,7 +158,7 @@ func (j *leaseJournal) restart() {
 	j.complete = false
 }
 
-// knows reports whether the last list had all of some leases.
+// knows reports whether the last listing contained all the given leases.
 func (j *leaseJournal) knows(ids map[int64]bool) bool {
 	j.mu.Lock()
 	defer j.mu.Unlock()

@@ -26,7 +26,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-var monthSeeds = flag.Uint64("month-seeds", 1, "how many seeds TestMonth runs")
+var monthSeeds = flag.Uint64("month-seeds", 1, "number of seeds for the simulated month")
 
 const (
 	day = 24 * time.Hour
@@ -54,10 +54,11 @@ type month struct {
 	rebuilt int
 }
 
-// TestMonth checks that every point that is reported as restorable restores to exactly the state of
-// that time, that every other point is refused, and that problems are reported if and only if
-// something was lost. It does so for a host cluster and for its tenants, which come and go.
-func TestMonth(t *testing.T) {
+// TestRestoresAreExactOverASimulatedMonth checks that every point that is reported as restorable
+// restores to exactly the state of that time, that every other point is refused, and that problems
+// are reported if and only if something was lost. It does so for a host cluster and for its
+// tenants, which come and go.
+func TestRestoresAreExactOverASimulatedMonth(t *testing.T) {
 	for seed := range *monthSeeds {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -432,7 +433,7 @@ func TestFlushStoresTheLastChanges(t *testing.T) {
 }
 
 // Clusters with the same cluster ID share a target without mixing their files.
-func TestTwins(t *testing.T) {
+func TestClustersWithSameIDShareATarget(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		east := newMonth(t, 0)
 		west := &month{world: newWorld(t.TempDir(), east.storage, 5), t: t, rng: rand.New(rand.NewPCG(1, 1)), storage: east.storage}

@@ -28,7 +28,8 @@ type progress struct {
 	// stored is the last stored revision, and storedAt when this job last stored a file.
 	stored   int64
 	storedAt time.Time
-	// waiting is since when something has waited to be stored; zero if nothing waits.
+	// waiting is the time since which changes have been waiting to be stored, or zero if there are
+	// none.
 	waiting time.Time
 	err     error
 
@@ -67,7 +68,7 @@ func (a *Archiver) failed(err error) {
 	a.update(func(p *progress) { p.err, p.waiting = err, cmp.Or(p.waiting, time.Now()) })
 }
 
-// look notes whether something waits to be stored.
+// look records whether any changes are waiting to be stored.
 func (a *Archiver) look() {
 	a.update(func(p *progress) {
 		if p.job != nil && p.waiting.IsZero() && a.cfg.Newest().Revision > p.stored {
@@ -83,8 +84,8 @@ func (a *Archiver) stored(l archive.Log) {
 		before := cmp.Or(p.waiting, now)
 		p.stored, p.storedAt, p.err, p.waiting = l.To, now, nil, time.Time{}
 		if newest.Revision > l.To {
-			// The file's time is that of the next revision, by the same clock as that of the newest
-			// one.
+			// l.Time is the timestamp of the first unstored revision. It comes from the same clock
+			// as newest.Time, so their difference is the lag.
 			p.waiting = now.Add(-min(max(newest.Time.Sub(l.Time), 0), now.Sub(before)))
 		}
 	})

@@ -47,7 +47,7 @@ func FromHub(hub *watch.Hub, oldest func() int64) func(context.Context, int64, f
 				return fmt.Errorf("%w up to revision %d", ErrCompacted, r.CompactRevision)
 			case r.Canceled:
 				return fmt.Errorf("the watch of all keys ended: %s", r.CancelReason)
-			case r.Created: // its revision says nothing of what was handed over
+			case r.Created: // its revision does not indicate which events were delivered
 				return nil
 			}
 			return fn(r.Events(), r.Revision)

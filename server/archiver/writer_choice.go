@@ -12,10 +12,9 @@ import (
 const (
 	// askEvery is how often a member checks whether one before it in the order is writing.
 	askEvery = 5 * time.Second
-	// askTimeout bounds one question.
+	// askTimeout limits one request to another member's archiver.
 	askTimeout = time.Second
-	// stuckSeconds is for how long something has waited to be stored when the next member takes
-	// over.
+	// stuckSeconds is how far the writer may lag before the next member takes over.
 	stuckSeconds = 60
 )
 
