@@ -14,11 +14,11 @@ import (
 )
 
 const (
-	// maxInterval bounds the time between two periodic compactions; etcd's.
+	// maxInterval is the longest time between two periodic compactions, as in etcd.
 	maxInterval = time.Hour
-	// samplesPerInterval is how often in an interval the revision is noted; etcd's.
+	// samplesPerInterval is how often the revision is sampled per interval, as in etcd.
 	samplesPerInterval = 10
-	// revisionInterval is the time between two compactions by revision; etcd's.
+	// revisionInterval is the time between two compactions in revision mode, as in etcd.
 	revisionInterval = 5 * time.Minute
 	// minSample keeps very short retentions, which only tests use, from spinning.
 	minSample = 10 * time.Millisecond
@@ -58,7 +58,7 @@ func New(cfg Config) *Compactor {
 	return c
 }
 
-// Start begins to compact, if there is anything to do.
+// Start starts the compaction loop, unless automatic compaction is disabled.
 func (c *Compactor) Start() {
 	switch {
 	case c.cfg.Period > 0:
@@ -74,7 +74,7 @@ func (c *Compactor) Start() {
 	}
 }
 
-// run asks decide at intervals which revision to compact, and tells done what was compacted.
+// run periodically calls decide for the revision to compact, and calls done after each compaction.
 func (c *Compactor) run(every time.Duration, decide func(now time.Time, revision int64) int64, done func(time.Time, int64)) {
 	c.wg.Go(func() {
 		last := int64(0)
@@ -94,7 +94,7 @@ func (c *Compactor) current(limit time.Duration) (revision int64, ok bool) {
 	ctx, cancel := context.WithTimeout(c.ctx, max(limit, time.Second))
 	defer cancel()
 	revision, err := c.cfg.Current(ctx)
-	return revision, err == nil // without a sequencer there is nothing to note
+	return revision, err == nil // without a sequencer there is no revision to sample
 }
 
 func (c *Compactor) compact(revision int64) bool {
@@ -118,7 +118,7 @@ func isCompacted(err error) bool {
 	return errors.As(err, &coded) && coded.GRPCStatus().Message() == status.Convert(rpctypes.ErrGRPCCompacted).Message()
 }
 
-// Close ends it.
+// Close stops the compactor.
 func (c *Compactor) Close() {
 	c.cancel()
 	c.wg.Wait()

@@ -55,7 +55,7 @@ func (s *store) done() []int64 {
 	return slices.Clone(s.compacted)
 }
 
-// times returns when they were.
+// times returns the times of the compactions.
 func (s *store) times() []time.Duration {
 	s.Lock()
 	defer s.Unlock()
@@ -97,7 +97,7 @@ func TestPeriodicLongerThanAnHour(t *testing.T) {
 	})
 }
 
-func TestPeriodicMovesWithTheOwnership(t *testing.T) {
+func TestPeriodicCompactionSurvivesOwnerChange(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newStore()
 		s.owner = false
@@ -114,7 +114,7 @@ func TestPeriodicMovesWithTheOwnership(t *testing.T) {
 	})
 }
 
-func TestPeriodicTriesAgain(t *testing.T) {
+func TestPeriodicCompactionRetries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newStore()
 		s.fails = errors.New("no sequencer")
@@ -146,7 +146,7 @@ func TestByRevisions(t *testing.T) {
 	})
 }
 
-func TestOff(t *testing.T) {
+func TestCompactionDisabled(t *testing.T) {
 	c := New(Config{})
 	c.Start()
 	c.Close()

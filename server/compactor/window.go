@@ -2,13 +2,15 @@ package compactor
 
 import "time"
 
-// window remembers the revisions of the last period, and tells which is old enough to be compacted.
+// window holds the revision samples of the last retention period, and finds the revision that is
+// old enough to be compacted.
 type window struct {
 	period, interval, sample time.Duration
 	notes                    []note
-	// last is when something was compacted; before that, when the window began.
+	// last is the time of the last compaction, or of the first sample if there has been none.
 	last time.Time
-	// begun: something was compacted, so that the interval counts and no more the period.
+	// begun is set after the first compaction, which waits for a full period. Later compactions
+	// wait only for interval.
 	begun bool
 }
 
@@ -23,13 +25,13 @@ func newWindow(period time.Duration) *window {
 	return &window{period: period, interval: interval, sample: max(interval/samplesPerInterval, minSample)}
 }
 
-// note processes the current revision.
+// note records a sample of the current revision.
 func (w *window) note(now time.Time, revision int64) {
 	if w.last.IsZero() {
 		w.last = now
 	}
 	w.notes = append(w.notes, note{now, revision})
-	// One note that is older than the period says all that those before it say.
+	// Of the samples that are older than the retention period, only the newest is needed.
 	for len(w.notes) > 1 && now.Sub(w.notes[1].at) >= w.period {
 		w.notes = w.notes[1:]
 	}
