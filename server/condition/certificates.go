@@ -13,13 +13,13 @@ import (
 // CertificateFile is a file with certificates, and the flag that names it.
 type CertificateFile struct {
 	Setting, Path string
-	// Authorities: any of its certificates may vouch for others, so the last one to end counts, not
-	// the first.
+	// Authorities marks a CA bundle. Any CA in it can verify a certificate, so the latest expiry
+	// counts. For other files, the earliest expiry counts.
 	Authorities bool
 }
 
-// Certificates reads how long the certificates of files are valid. Files without a path are left
-// out.
+// Certificates returns the remaining validity of each certificate file. It skips entries with an
+// empty path.
 func Certificates(files []CertificateFile, now time.Time) []*kvdpb.CertificateLife {
 	var lives []*kvdpb.CertificateLife
 	for _, f := range files {
@@ -38,7 +38,7 @@ func Certificates(files []CertificateFile, now time.Time) []*kvdpb.CertificateLi
 	return lives
 }
 
-// decisive returns the certificate whose end matters.
+// decisive returns the certificate that determines when the file expires; see Authorities.
 func (f CertificateFile) decisive() (*x509.Certificate, error) {
 	b, err := os.ReadFile(f.Path)
 	if err != nil {

@@ -17,16 +17,16 @@ import (
 	"github.com/kvd-io/kvd/server/space"
 )
 
-// Placement is what this member knows of the cluster. *placement.Node is one.
+// Placement provides this member's view of the cluster. *placement.Node implements it.
 type Placement interface {
 	View() *clusterstate.View
-	// SequencerMember is 0 if this member hears of no leader.
+	// SequencerMember returns the leader's ID, or 0 if this member knows of no leader.
 	SequencerMember() uint64
 	Absences() map[uint64]time.Time
 	Levels(ctx context.Context) placement.Levels
 }
 
-// Space tells of the disks and of the quota. *space.Guard is one.
+// Space reports disk space and the quota. *space.Guard implements it.
 type Space interface {
 	Rooms() ([]space.Reserved, error)
 	Quota() int64
@@ -40,7 +40,7 @@ type Config struct {
 	Space     Space
 	// Election is raft's election timeout, which the timeout of a report grows with.
 	Election time.Duration
-	// Dirs are the directories whose disks Space tells about, in the same order.
+	// Dirs lists one directory for each disk that Space reports, in the same order.
 	Dirs []string
 	// Shards describes all shards with their owners' reports, without sizes.
 	Shards func(ctx context.Context) (infos []router.ShardInfo, version uint64, err error)
@@ -52,24 +52,24 @@ type Config struct {
 	Alive func(member uint64) bool
 	// Conn connects with another member.
 	Conn func(member uint64) (grpc.ClientConnInterface, error)
-	// Size is what the rows of this member's replicas take, in bytes.
+	// Size returns the size of the rows in this member's replicas, in bytes.
 	Size func() int64
 	// HistoryShare, which may be nil, estimates which share of Size is history.
 	HistoryShare func(ctx context.Context) (float64, error)
-	// Certificates tells of those that this member uses.
+	// Certificates returns the validity of the certificates that this member uses.
 	Certificates func() []*kvdpb.CertificateLife
 	// Damaged counts the replicas of this member that have lost data.
 	Damaged func() int
-	// Decisions are what the cluster decided by itself while this member was the sequencer.
+	// Decisions returns the automatic decisions that were made while this member was the sequencer.
 	Decisions func() []*kvdpb.SchedulerDecision
 	// Busiest names the prefixes and clients with the most requests to this member.
 	Busiest func(n int) ([]*kvdpb.PrefixTraffic, []*kvdpb.ClientTraffic)
-	// Work sums up the requests of clients to this member.
+	// Work returns totals for the client requests that this member has served.
 	Work func() *kvdpb.Work
 	// Peers are the connections with the other members.
 	Peers func() []peer.Status
-	// Archiver reports what this member does for the continuous backup; nil where there shall be
-	// none.
+	// Archiver reports this member's part in the continuous backup. It returns nil if backup is
+	// disabled.
 	Archiver func() *kvdpb.ArchiverReport
 	// Tenant, which may be nil, returns the name of the tenant; empty for the host cluster.
 	Tenant func() string
@@ -91,20 +91,20 @@ type Condition struct {
 	}
 }
 
-// sizeFor is how long the size of the store is remembered: with a thousand shards it takes
-// milliseconds to add up, and pages ask all the time.
-const sizeFor = 10 * time.Second
+// sizeCacheTTL is how long the store size is cached. With a thousand shards, computing the size
+// takes milliseconds, and the console polls it constantly.
+const sizeCacheTTL = 10 * time.Second
 
 func (c *Condition) storeBytes() int64 {
 	c.size.Lock()
 	defer c.size.Unlock()
-	if now := time.Now(); c.size.at.IsZero() || now.Sub(c.size.at) > sizeFor {
+	if now := time.Now(); c.size.at.IsZero() || now.Sub(c.size.at) > sizeCacheTTL {
 		c.size.bytes, c.size.at = c.cfg.Size(), now
 	}
 	return c.size.bytes
 }
 
-// New returns one. Register has to be called before other members can ask it.
+// New returns a Condition. Call Register so that other members can query it.
 func New(cfg Config) *Condition { return &Condition{cfg: cfg, began: time.Now()} }
 
 // Register serves this member's reports to the others.

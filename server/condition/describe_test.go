@@ -35,8 +35,8 @@ func (fakeSpace) Rooms() ([]space.Reserved, error) {
 }
 func (fakeSpace) Quota() int64 { return 0 }
 
-// TestMembersThatDoNotReport: an older member is no problem, and one that was removed serves its
-// replicas until they have moved.
+// A member of an older release sends no report, which is not a problem. A removed member keeps
+// serving its replicas until they have moved.
 func TestMembersThatDoNotReport(t *testing.T) {
 	v := &clusterstate.View{
 		Members:   []*kvdpb.Member{{Id: 1, Name: "m1", Votes: true}, {Id: 2, Name: "m2", Votes: true}},

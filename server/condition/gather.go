@@ -17,18 +17,18 @@ import (
 )
 
 const (
-	// reportTimeout bounds the question to one member.
+	// reportTimeout limits the request for one member's report.
 	reportTimeout = time.Second
-	// gatherTimeout bounds all questions.
+	// gatherTimeout limits the collection of all reports.
 	gatherTimeout = 4 * time.Second
 	// unknownSeconds stands for an unknown duration.
 	unknownSeconds = -1
 )
 
-// gathered is what the members answered.
+// gathered holds the members' responses.
 type gathered struct {
 	reports map[uint64]*kvdpb.MemberReport
-	// silent says why there is no report of a member.
+	// silent maps each member that sent no report to the reason.
 	silent map[uint64]string
 	levels placement.Levels
 	shards []router.ShardInfo
@@ -74,7 +74,7 @@ func (c *Condition) gather(ctx context.Context, busiest uint32) *gathered {
 		g.levels = c.cfg.Placement.Levels(limited)
 	})
 	wg.Go(func() {
-		// Before there is a map there are no shards to tell about.
+		// Shards fails until there is a range map. The status then lists no shards.
 		g.shards, _, _ = c.cfg.Shards(ctx)
 		g.safety = c.cfg.Safety(ctx, g.shards)
 	})

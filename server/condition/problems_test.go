@@ -22,7 +22,7 @@ const (
 	reserve = gibi
 )
 
-// well is a cluster of three members that nothing is wrong with.
+// well returns the status of a healthy three-member cluster.
 func well() *kvdpb.StatusResponse {
 	s := &kvdpb.StatusResponse{MemberId: 1, LeaderMemberId: 1, Voters: 3, VotersUp: 3}
 	for id := uint64(1); id <= 3; id++ {
@@ -36,7 +36,7 @@ func well() *kvdpb.StatusResponse {
 
 func name(id uint64) string { return fmt.Sprint("m", id) }
 
-// TestProblems: each fault is found, alone, and the next command fits it.
+// Each fault is reported as the only problem, together with a suitable command to run next.
 func TestProblems(t *testing.T) {
 	down := func(s *kvdpb.StatusResponse, id int, seconds int64) {
 		m := s.Members[id-1]
@@ -143,8 +143,9 @@ func TestProblems(t *testing.T) {
 	}
 }
 
-// TestWithoutAMajorityNobodyIsRemoved: the members that are down are needed.
-func TestWithoutAMajorityNobodyIsRemoved(t *testing.T) {
+// After quorum is lost, the status must not advise removing members: the members that are down are
+// needed to regain it.
+func TestNoRemovalIsAdvisedWithoutQuorum(t *testing.T) {
 	s := well()
 	s.LeaderMemberId, s.VotersUp = 0, 1
 	for _, m := range s.Members[1:] {
@@ -162,7 +163,7 @@ func TestWithoutAMajorityNobodyIsRemoved(t *testing.T) {
 	}
 }
 
-func TestShortCertificatesAreRenewedLate(t *testing.T) {
+func TestShortLivedCertificateWarnsOnlyNearExpiry(t *testing.T) {
 	s := well()
 	c := s.Members[0].Report.Certificates[0]
 	c.LifetimeSeconds, c.LeftSeconds = daily, 7*hour
@@ -171,7 +172,7 @@ func TestShortCertificatesAreRenewedLate(t *testing.T) {
 	require.Len(t, judge(s, &census{}, name), 1)
 }
 
-func TestCensus(t *testing.T) {
+func TestShardHealthCounts(t *testing.T) {
 	shard := func(id uint64, phase string, owner uint64, members ...uint64) router.ShardInfo {
 		d := &kvdpb.Descriptor{Shard: id}
 		for _, m := range members {

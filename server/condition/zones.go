@@ -42,12 +42,12 @@ func zones(p *safety.Picture, to suggest.Cluster) *kvdpb.Zones {
 	return out
 }
 
-// risk is why the loss of some zone would stop groups.
+// risk records why the loss of a zone would cost some Raft groups their quorum.
 type risk struct {
-	// absent: replicas in other zones are down or behind.
+	// absent is set if replicas in other zones are down or lagging.
 	absent bool
-	// voters and shards: the zone has half of the voters or more, of the placement group and of
-	// some shard.
+	// voters is set if one zone has at least half of the placement group's voters. shards is set if
+	// the same is true for a shard.
 	voters, shards bool
 }
 
@@ -66,16 +66,18 @@ func (r *risk) note(g *safety.Group, zone safety.Members) {
 	}
 }
 
-// advice names the next step. None of them takes a member or a replica away.
+// advice returns the operator's next step. It never advises removing a member or a replica.
 func (r risk) advice(v *clusterstate.View, to suggest.Cluster) (advice, command string) {
-	// takers counts the members of each zone that may have replicas; those without one under "".
+	// takers counts, by zone, the members that can hold replicas. Members without a zone are
+	// counted under "".
 	takers := map[string]int{}
 	for _, m := range v.Members {
 		if !m.Learner && m.Name != "" {
 			takers[m.Zone]++
 		}
 	}
-	// fits is how many replicas can be placed if no zone may have half of a shard's.
+	// fits is how many replicas of a shard can be placed while every zone has fewer than half of
+	// them.
 	wanted, fits := safety.Wanted(v), takers[""]
 	for zone, n := range takers {
 		if zone != "" {

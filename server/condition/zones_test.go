@@ -17,11 +17,12 @@ import (
 func TestZones(t *testing.T) {
 	for _, c := range []struct {
 		name, zones string
-		// voters and replicas name members by their ids, down the one that does not run.
+		// voters and replicas list member IDs. down is the member that is not running.
 		voters, replicas string
 		down             uint64
 		settings         *kvdpb.ClusterSettings
-		// costs has a letter for each zone: - nothing, s the shard, c the cluster.
+		// costs has one character per zone for what its loss stops: "-" nothing, "s" the shard, "c"
+		// the cluster.
 		costs, advice, command string
 	}{
 		{name: "spread", zones: "abc", voters: "123", replicas: "123", costs: "---"},

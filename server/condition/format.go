@@ -6,7 +6,8 @@ import (
 	"time"
 )
 
-// span writes a time as people say it, in its largest unit that makes two of it.
+// span formats a duration in the largest unit in which it is at least 2, such as "90 minutes" or "3
+// days".
 func span(seconds int64) string {
 	d := time.Duration(seconds) * time.Second
 	switch {
@@ -22,7 +23,7 @@ func span(seconds int64) string {
 	return fmt.Sprintf("%d seconds", seconds)
 }
 
-// shardsLack counts shards that lack something.
+// shardsLack returns "1 shard lacks" or "N shards lack".
 func shardsLack(n uint32) string {
 	if n == 1 {
 		return "1 shard lacks"
@@ -30,7 +31,7 @@ func shardsLack(n uint32) string {
 	return fmt.Sprintf("%d shards lack", n)
 }
 
-// replicasHave counts the replicas of a member that have something.
+// replicasHave returns "1 replica of WHO has" or "N replicas of WHO have".
 func replicasHave(n uint32, who string) string {
 	if n == 1 {
 		return fmt.Sprintf("1 replica of %s has", who)
@@ -40,7 +41,7 @@ func replicasHave(n uint32, who string) string {
 
 func mebibytes(bytes int64) string { return fmt.Sprintf("%d MiB", bytes>>20) }
 
-// quote writes a path for a shell.
+// quote quotes a path for use in a shell command, if necessary.
 func quote(path string) string {
 	plain := func(r rune) bool {
 		return strings.ContainsRune("/._-+:@%", r) || (r >= '0' && r <= '9') || (r >= 'a' && r <= 'z') || (r >= 'A' && r <= 'Z')
