@@ -49,13 +49,13 @@ func (c *Config) adjust() {
 			*limit.value = 0
 		}
 	}
-	c.dropHalves("", &c.ClientTLS, c.ListenClientURLs, c.ListenClientHTTPURLs, c.ListenMetricsURLs)
-	c.dropHalves("peer-", &c.PeerTLS, c.ListenPeerURLs, c.AdvertisePeerURLs)
+	c.dropIncompleteKeyPair("", &c.ClientTLS, c.ListenClientURLs, c.ListenClientHTTPURLs, c.ListenMetricsURLs)
+	c.dropIncompleteKeyPair("peer-", &c.PeerTLS, c.ListenPeerURLs, c.AdvertisePeerURLs)
 }
 
-// dropHalves forgets a certificate without its key, or a key without its certificate, where nothing
-// is served over TLS.
-func (c *Config) dropHalves(prefix string, info *transport.TLSInfo, served ...types.URLs) {
+// dropIncompleteKeyPair ignores a certificate without a key, or a key without a certificate, if the
+// port does not serve TLS.
+func (c *Config) dropIncompleteKeyPair(prefix string, info *transport.TLSInfo, served ...types.URLs) {
 	for _, urls := range served {
 		if Secure(urls) {
 			return

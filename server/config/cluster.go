@@ -14,7 +14,7 @@ import (
 	"go.uber.org/zap"
 )
 
-// resolveTimeout bounds the comparing of URLs that only the DNS can show to be equal.
+// resolveTimeout limits the DNS lookups that determine whether two URLs refer to the same address.
 const resolveTimeout = 30 * time.Second
 
 // Bootstrap is what a member with a fresh data directory needs to know of its cluster.
@@ -24,8 +24,8 @@ type Bootstrap struct {
 	Members types.URLsMap
 	// Token distinguishes clusters with the same initial members.
 	Token string
-	// FormerToken is how the first release read the token, where that is something else. The
-	// members of a cluster that began with that release have ids that were made of it.
+	// FormerToken is the token as the first release parsed it, if that differs from Token. A
+	// cluster that was bootstrapped with that release derived its member IDs from FormerToken.
 	FormerToken string
 	// New means that the cluster is being bootstrapped.
 	New bool
@@ -45,10 +45,10 @@ func (c *Config) JoinsByItself() bool {
 	return err == nil && members[c.Name] == nil
 }
 
-// Bootstrap reads and checks the initial cluster: the member is in it, with the URLs that it
-// advertises, and no URL is there twice. It asks the DNS where --discovery-srv says so, or where
-// two URLs are spelled differently. It is for a fresh data directory: once that is initialized,
-// these settings count no more.
+// Bootstrap parses and validates the initial cluster, which must contain this member with its
+// advertised URLs, and no duplicate URL. It queries DNS for --discovery-srv, and to compare URLs
+// that are spelled differently. These settings apply only to a new data directory and are ignored
+// once it is initialized.
 func (c *Config) Bootstrap(ctx context.Context) (*Bootstrap, error) {
 	lg := c.Logger
 	if lg == nil {
@@ -77,7 +77,8 @@ func (c *Config) Bootstrap(ctx context.Context) (*Bootstrap, error) {
 	bootstrap := &Bootstrap{Members: members, Token: c.InitialClusterToken,
 		FormerToken: c.former["initial-cluster-token"], New: c.InitialClusterState == StateNew}
 	if bootstrap.New {
-		// A member that joins was announced with its URLs before; there the cluster's word counts.
+		// A joining member's URLs were registered by `member add`, and are checked against the
+		// cluster's member list instead.
 		if err := c.checkAdvertised(ctx, lg, members[c.Name]); err != nil {
 			return nil, err
 		}
@@ -85,7 +86,7 @@ func (c *Config) Bootstrap(ctx context.Context) (*Bootstrap, error) {
 	return bootstrap, nil
 }
 
-// InitialPeerURLs are those that --initial-cluster has for a member, by its name.
+// InitialPeerURLs returns the peer URLs that --initial-cluster lists for the named member.
 func (c *Config) InitialPeerURLs(name string) []string {
 	members, err := parseCluster(c.InitialCluster)
 	if err != nil {
@@ -104,7 +105,7 @@ func parseCluster(initial string) (types.URLsMap, error) {
 	return types.NewURLsMap(initial)
 }
 
-// duplicateURL returns a URL that is there twice, "" if there is none.
+// duplicateURL returns a URL that occurs more than once, or "" if there is none.
 func duplicateURL(members types.URLsMap) string {
 	all := members.URLs() // sorted
 	for i := 1; i < len(all); i++ {
@@ -115,8 +116,8 @@ func duplicateURL(members types.URLsMap) string {
 	return ""
 }
 
-// checkAdvertised compares what the member advertises with what the initial cluster says of it, by
-// spelling first and then by address.
+// checkAdvertised checks that the advertised peer URLs match this member's entry in the initial
+// cluster, either literally or after DNS resolution.
 func (c *Config) checkAdvertised(ctx context.Context, lg *zap.Logger, initial types.URLs) error {
 	advertised := slices.Sorted(slices.Values(c.AdvertisePeerURLs.StringSlice()))
 	listed := slices.Sorted(slices.Values(initial.StringSlice()))
@@ -152,8 +153,8 @@ func without(a, b []string) []string {
 	return rest
 }
 
-// discoverSRV asks the DNS for the members, as etcd does: _etcd-server-ssl._tcp and
-// _etcd-server._tcp of the domain, either with a suffix.
+// discoverSRV looks up the members in the domain's _etcd-server-ssl._tcp and _etcd-server._tcp SRV
+// records, as etcd does. Both service names may have a suffix.
 func (c *Config) discoverSRV(lg *zap.Logger) (string, error) {
 	suffix := ""
 	if c.DiscoverySRVName != "" {

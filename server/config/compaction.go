@@ -7,9 +7,9 @@ import (
 	"time"
 )
 
-// AutoCompaction reads how much history automatic compaction keeps: a time with the mode
-// "periodic", a number of revisions with "revision". Both are 0 where it is off. As in etcd a
-// number alone means hours, or revisions.
+// AutoCompaction returns how much history automatic compaction retains: a duration in "periodic"
+// mode, or a number of revisions in "revision" mode. Both are 0 if it is disabled. As in etcd, a
+// number without a unit means hours in periodic mode.
 func (c *Config) AutoCompaction() (period time.Duration, revisions int64, err error) {
 	n, err := strconv.ParseInt(c.AutoCompactionRetention, 10, 64)
 	if err != nil {

@@ -19,7 +19,7 @@ var defaultHost = netutil.GetDefaultHost
 func (c *Config) Complete() {
 	if c.DataDir == "" {
 		c.DataDir = c.Name + dataDirSuffix
-		c.follow("data-dir", "--name")
+		c.markDerived("data-dir", "--name")
 	}
 	c.adjust()
 	c.WatchProgressNotifyInterval = cmp.Or(c.WatchProgressNotifyInterval, defaultProgressInterval)
@@ -36,7 +36,7 @@ func (c *Config) Complete() {
 	} {
 		if found := reachable(*port.advertised, port.untouched, port.listening); found.String() != port.advertised.String() {
 			*port.advertised = found
-			c.follow(port.flag, "--"+port.own+" and this machine's address")
+			c.markDerived(port.flag, "--"+port.own+" and this machine's address")
 		}
 	}
 
@@ -51,7 +51,7 @@ func (c *Config) Complete() {
 			entries[i] = c.Name + "=" + url.String()
 		}
 		c.InitialCluster = strings.Join(entries, ",")
-		c.follow("initial-cluster", "--name and --initial-advertise-peer-urls")
+		c.markDerived("initial-cluster", "--name and --initial-advertise-peer-urls")
 	}
 
 	for _, option := range c.options() {
@@ -68,8 +68,8 @@ func (c *Config) Complete() {
 	}
 }
 
-// reachable returns what to advertise: if that is still the default while the member listens on all
-// addresses, the machine's default address with the port that is listened on.
+// reachable returns the URLs to advertise. If they still have their default value and the member
+// listens on all interfaces, it uses the machine's default address with the listen port.
 func reachable(advertised types.URLs, untouched string, listening types.URLs) types.URLs {
 	if advertised.String() != untouched || len(listening) == 0 || listening[0].Hostname() != "0.0.0.0" {
 		return advertised

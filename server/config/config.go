@@ -24,12 +24,12 @@ const (
 const (
 	// ReadModeLease lets the sequencer answer inside its read lease, on its own monotonic clock.
 	ReadModeLease = "lease"
-	// ReadModeQuorum makes the sequencer confirm its ownership with a majority for each batch. It
-	// leans on no clock: the mode for machines whose clocks stop while they are paused.
+	// ReadModeQuorum makes the sequencer confirm its ownership with a quorum for each batch. It
+	// does not depend on a clock, so use it on machines whose clocks stop while they are paused.
 	ReadModeQuorum = "quorum"
 )
 
-// dataDirSuffix makes the data directory of a name.
+// dataDirSuffix is appended to the member name to form the default data directory.
 const dataDirSuffix = ".etcd"
 
 const (
@@ -55,12 +55,14 @@ type Config struct {
 	// DataDir holds everything that the member keeps. Complete sets "<name>.etcd" where it is
 	// empty.
 	DataDir string
-	// WALDir holds the raft log, if it shall lie on a disk of its own. Empty: inside DataDir.
+	// WALDir is a separate directory for the raft log, usually on its own disk. If it is empty, the
+	// log is stored in DataDir.
 	WALDir string
 
-	// SnapshotCount is the number of raft entries of a shard after which its log is cut.
+	// SnapshotCount is the number of raft entries after which a shard's log is truncated.
 	SnapshotCount uint64
-	// SnapshotCatchUpEntries is the number of entries that are kept behind a cut for slow replicas.
+	// SnapshotCatchUpEntries is the number of entries that a truncation keeps, so that slow
+	// replicas can catch up.
 	SnapshotCatchUpEntries uint64
 	// HeartbeatInterval is the raft tick; ElectionTimeout is a multiple of it, at least five.
 	HeartbeatInterval, ElectionTimeout time.Duration
@@ -72,11 +74,13 @@ type Config struct {
 
 	// ListenPeerURLs and ListenClientURLs are bound; their hosts are IP addresses or "localhost".
 	ListenPeerURLs, ListenClientURLs types.URLs
-	// ListenClientHTTPURLs, if any, take the HTTP services away from ListenClientURLs.
+	// ListenClientHTTPURLs, if set, serve the HTTP endpoints. ListenClientURLs then serve only
+	// gRPC.
 	ListenClientHTTPURLs types.URLs
-	// ListenMetricsURLs are bound for /metrics and health alone.
+	// ListenMetricsURLs serve only /metrics and the health endpoints.
 	ListenMetricsURLs types.URLs
-	// AdvertisePeerURLs and AdvertiseClientURLs are told to members and clients.
+	// AdvertisePeerURLs and AdvertiseClientURLs are the URLs that peers and clients should connect
+	// to.
 	AdvertisePeerURLs, AdvertiseClientURLs types.URLs
 	// Socket holds SO_REUSEPORT and SO_REUSEADDR for all listeners.
 	Socket transport.SocketOpts
@@ -85,7 +89,7 @@ type Config struct {
 	InitialCluster string
 	// InitialClusterState is StateNew or StateExisting. It counts only while DataDir is fresh.
 	InitialClusterState string
-	// Join are peer URLs of a running cluster that takes this member in; see JoinsByItself.
+	// Join lists peer URLs of a running cluster that this member asks to join; see JoinsByItself.
 	Join types.URLs
 	// InitialClusterToken distinguishes clusters with the same initial names and URLs.
 	InitialClusterToken string
@@ -128,7 +132,7 @@ type Config struct {
 	BlockCacheBytes int64
 	// MemtableBytes is the budget of all memtables of the member's shards together.
 	MemtableBytes int64
-	// UnsafeNoFsync gives durability away for speed; for tests.
+	// UnsafeNoFsync disables fsync, trading durability for speed. It is meant for tests.
 	UnsafeNoFsync bool
 	// MemoryLock keeps the process out of swap.
 	MemoryLock bool
@@ -145,8 +149,8 @@ type Config struct {
 	// ClientTLS and PeerTLS are the certificates of the two ports. They are complete once SetupTLS
 	// has returned.
 	ClientTLS, PeerTLS transport.TLSInfo
-	// ClientAutoTLS and PeerAutoTLS make certificates, good for SelfSignedCertValidity years, where
-	// none are given.
+	// ClientAutoTLS and PeerAutoTLS generate self-signed certificates if none are configured. They
+	// are valid for SelfSignedCertValidity years.
 	ClientAutoTLS, PeerAutoTLS bool
 	SelfSignedCertValidity     uint
 	// CipherSuites are names as in crypto/tls. Empty: Go's choice.
@@ -166,7 +170,7 @@ type Config struct {
 	CORS              []string
 	HostWhitelist     []string
 	EnablePprof       bool
-	// EnableConsole serves the pages of package console, if the JSON API is served.
+	// EnableConsole serves the web console, if the JSON API is enabled too.
 	EnableConsole bool
 	// Metrics is "basic" or "extensive".
 	Metrics string
@@ -180,14 +184,15 @@ type Config struct {
 	LogLevel, LogFormat string
 	LogOutputs          []string
 
-	// CorruptCheckTime and CompactHashCheckTime are etcd's; CorruptCheckPeriod says what comes of
-	// them.
+	// CorruptCheckTime and CompactHashCheckTime are etcd's settings. CorruptCheckPeriod derives the
+	// effective interval from them.
 	CorruptCheckTime, CompactHashCheckTime time.Duration
 
-	// Features are etcd's feature gates by name; FeatureEnabled reads them.
+	// Features holds etcd's feature gates.
 	Features featuregate.MutableFeatureGate
 
-	// RaiseTo is the highest level that the cluster rises to by itself (package version).
+	// RaiseTo is the highest compatibility level that the cluster moves to automatically (package
+	// version).
 	RaiseTo version.Level
 
 	// File is the path of the configuration file that was read, empty if there was none.
@@ -203,17 +208,19 @@ type Config struct {
 	// The member adds neither socket options nor peer TLS to these listeners.
 	Listen func(address string) (net.Listener, error)
 
-	// sources says where settings come from, by the name of the flag. What is not there has its
-	// default.
+	// sources maps flag names to where they were set. A flag that is missing has its default value.
 	sources map[string]Source
-	// followed are the settings to which Complete gave a value, and what that follows from.
-	followed map[string]string
-	// doubts are among the warnings; see Doubt.
+	// derivedFrom maps each setting that Complete has derived to the settings that it was derived
+	// from.
+	derivedFrom map[string]string
+	// doubts holds the warnings that make a configuration check fail; see Doubt.
 	doubts map[Warning]*Problem
-	// former are values as the first release read them in the file, by flag.
+	// former maps flags to the values that the first release parsed from the file, where those
+	// differ.
 	former map[string]string
-	// passedOver are flags whose keys former releases did not know as they are written.
-	passedOver []string
+	// formerlyIgnored lists the flags that earlier releases ignored because of how the file spells
+	// their keys.
+	formerlyIgnored []string
 	// Settings that only Validate or the warnings look at.
 	discoveryURL, discoveryToken string
 	discoveryEndpoints           []string
@@ -228,8 +235,8 @@ type Tracing struct {
 	// Address is the collector's host:port; Service and Instance name the member there, Instance
 	// only if it is not empty.
 	Address, Service, Instance string
-	// PerMillion is how many of a million requests are sampled, of those that come without a
-	// decision of their client.
+	// PerMillion is the sampling rate per million requests. It applies to requests that carry no
+	// sampling decision from the client.
 	PerMillion int
 }
 
@@ -303,14 +310,15 @@ func (c *Config) Explicit(flag string) bool { return c.source(flag).set() }
 // elections.
 func (c *Config) RequestTimeout() time.Duration { return 5*time.Second + 2*c.ElectionTimeout }
 
-// fixtures is where generated certificates of a kind lie, as in etcd.
+// fixtures returns the directory for generated certificates of the given kind. The path is the same
+// as in etcd.
 func (c *Config) fixtures(kind string) string { return filepath.Join(c.DataDir, "fixtures", kind) }
 
 func (c *Config) warn(flag, reason string) {
 	c.Warnings = append(c.Warnings, Warning{Flag: flag, Reason: reason})
 }
 
-// doubt makes the last warning one that Doubt knows.
+// doubt attaches a problem to the most recent warning, so that Doubt returns it.
 func (c *Config) doubt(problem *Problem) {
 	if c.doubts == nil {
 		c.doubts = make(map[Warning]*Problem)

@@ -6,20 +6,20 @@ import (
 	"strings"
 )
 
-// prefixes of variables, the strongest first.
+// prefixes lists the prefixes of environment variables, in order of precedence.
 var prefixes = []string{"KVD_", "ETCD_"}
 
-// unflagged are variables with a prefix of ours that never were flags.
+// unflagged lists known variables that have one of the prefixes but no corresponding flag.
 var unflagged = []string{"ETCD_UNSUPPORTED_ARCH"}
 
-// environment holds the variables with our prefixes that are not empty, by their whole name.
+// environment maps the full names of the non-empty KVD_* and ETCD_* variables to their values.
 type environment map[string]string
 
 func readEnvironment(environ []string) environment {
 	found := make(environment)
 	for _, entry := range environ {
 		name, value, ok := strings.Cut(entry, "=")
-		value = strings.TrimSuffix(value, "\r") // of a file of variables that was saved with CRLF
+		value = strings.TrimSuffix(value, "\r") // from an environment file with CRLF line endings
 		if !ok || value == "" || slices.Contains(unflagged, name) {
 			continue
 		}
@@ -69,9 +69,9 @@ func (e environment) unknown(cfg *Config, table []option, name string, wrong *pr
 	cfg.warn(name, reason)
 }
 
-// quotesCount explains quotes around a value. A shell takes them away; docker --env-file and
-// supervisors leave them.
-func quotesCount(value string) string {
+// quotesHint returns a hint if value is enclosed in quotes, and otherwise "". A shell strips
+// quotes, but docker --env-file and process supervisors keep them.
+func quotesHint(value string) string {
 	if last := len(value) - 1; last > 0 && value[0] == value[last] && (value[0] == '"' || value[0] == '\'') {
 		return "the quotes are part of the value: set the variable without them"
 	}
@@ -108,8 +108,8 @@ func (e environment) apply(cfg *Config, table []option, wrong *problems) {
 			}
 			used = name
 			if err := option.value.Set(value); err != nil {
-				wrong.about(option.name).addf("invalid value %q for %s: %w%s", value, name, err, strings.TrimSuffix(": "+quotesCount(value), ": "))
-			} else if reason := quotesCount(value); reason != "" {
+				wrong.about(option.name).addf("invalid value %q for %s: %w%s", value, name, err, strings.TrimSuffix(": "+quotesHint(value), ": "))
+			} else if reason := quotesHint(value); reason != "" {
 				cfg.warn(name, reason)
 			}
 		}

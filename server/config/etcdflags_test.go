@@ -9,9 +9,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// etcdFlags are the flags of etcd 3.7 with a value each that is not the default; an empty value is
-// one that cannot be given alone. The list is etcd's `--help`, not kvd's table, so that a flag that
-// is lost there is missed here.
+// etcdFlags maps each flag of etcd 3.7 to a non-default value. The value is empty if the flag
+// cannot be used without other flags. The list comes from etcd's `--help`, not from kvd's table, so
+// that the test notices a flag that kvd lacks.
 var etcdFlags = map[string]string{
 	"name": "m", "data-dir": "d", "wal-dir": "w", "snapshot-count": "5", "heartbeat-interval": "50", "election-timeout": "900",
 	"initial-election-tick-advance": "false", "listen-peer-urls": "http://127.0.0.1:1", "listen-client-urls": "",
@@ -49,8 +49,8 @@ var etcdFlags = map[string]string{
 	"downgrade-check-time": "1s", "snapshot-catchup-entries": "9", "force-new-cluster": "true", "unsafe-no-fsync": "true",
 }
 
-// TestEveryFlagOfEtcd gives each flag by each way that etcd knows, and wants it taken, and one
-// warning where it has no effect.
+// TestEveryFlagOfEtcd sets each flag in every way that etcd supports. The flag must be accepted,
+// with exactly one warning if it has no effect.
 func TestEveryFlagOfEtcd(t *testing.T) {
 	table := named(Default().options())
 	for name, value := range etcdFlags {
@@ -60,14 +60,14 @@ func TestEveryFlagOfEtcd(t *testing.T) {
 			continue
 		}
 		if value == "" {
-			continue // other tests give it together with what it needs
+			continue // other tests cover it together with the flags that it requires
 		}
 		variable := strings.ToUpper(strings.ReplaceAll(name, "-", "_"))
 		for way, read := range map[string]func() (*Invocation, error){
 			"flag": func() (*Invocation, error) { return Parse([]string{"--" + name + "=" + value}, nil) },
 			"two words": func() (*Invocation, error) {
 				if value == "true" || value == "false" {
-					return Parse([]string{"-" + name + "=" + value}, nil) // as in etcd, booleans take no second word
+					return Parse([]string{"-" + name + "=" + value}, nil) // as in etcd, booleans need the "=" form
 				}
 				return Parse([]string{"--" + name, value}, nil)
 			},

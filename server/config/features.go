@@ -16,8 +16,8 @@ const (
 	leaseCheckpointPersist featuregate.Feature = "LeaseCheckpointPersist"
 )
 
-// featureSpecs are etcd's feature gates of this version. But for the two of corruption checks none
-// changes kvd: what they switch is always so, or does not exist.
+// featureSpecs lists etcd's feature gates. Only the two gates for corruption checks affect kvd. The
+// other features are either always on or do not exist in kvd.
 var featureSpecs = map[featuregate.Feature]featuregate.FeatureSpec{
 	"StopGRPCServiceOnDefrag":      {PreRelease: featuregate.Alpha},
 	initialCorruptCheck:            {PreRelease: featuregate.Alpha},
@@ -46,8 +46,8 @@ func gates(gate featuregate.MutableFeatureGate) *value {
 // InitialCorruptCheck reports whether a member compares its data with others before it serves.
 func (c *Config) InitialCorruptCheck() bool { return c.Features.Enabled(initialCorruptCheck) }
 
-// CorruptCheckPeriod is how often the replicas of each shard are compared; 0: as often as the store
-// likes.
+// CorruptCheckPeriod returns how often the replicas of each shard are compared. 0 selects the
+// default of package integrity.
 func (c *Config) CorruptCheckPeriod() time.Duration {
 	period := c.CorruptCheckTime
 	if t := c.CompactHashCheckTime; t > 0 && c.Features.Enabled(compactHashCheck) && (period <= 0 || t < period) {

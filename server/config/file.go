@@ -15,12 +15,12 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// maxFileBytes bounds what is read as a configuration.
+// maxFileBytes is the maximum size of a configuration file.
 const maxFileBytes = 1 << 20
 
 const socketOptions = "socket-options"
 
-// nested maps etcd's tables in the file to the flags that their keys are elsewhere.
+// nested maps the keys in each nested section of etcd's configuration file to the equivalent flags.
 var nested = map[string]map[string]string{
 	"client-transport-security": {
 		"cert-file":                    "cert-file",
@@ -63,8 +63,8 @@ func FromFile(path string) (*Config, error) {
 	return invocation.Config, nil
 }
 
-// inspectFile is FromFile, but answers a configuration with problems as well, as far as it could be
-// read.
+// inspectFile is like FromFile, but also returns an invalid configuration, as far as it could be
+// parsed.
 func inspectFile(path string) (*Invocation, error) {
 	content, err := readBounded(path)
 	if err != nil {
@@ -96,7 +96,7 @@ func fromYAML(path string, content []byte) (*Config, problems) {
 	f := &file{path: path, cfg: cfg, table: named(cfg.options()), written: make(map[string]entry)}
 	var root yaml.Node
 	if err := yaml.Unmarshal(content, &root); err != nil {
-		if line, cause := otherForm(content); cause != "" {
+		if line, cause := diagnoseNonYAML(content); cause != "" {
 			err = errors.New(cause)
 			f.problem(line, nil, "parsing the configuration file: %w", err)
 		} else {
@@ -106,7 +106,7 @@ func fromYAML(path string, content []byte) (*Config, problems) {
 	}
 	entries, err := f.entries("", &root, f.topKeys())
 	if err != nil {
-		_, cause := otherForm(content)
+		_, cause := diagnoseNonYAML(content)
 		f.problem(0, nil, "parsing the configuration file: it is not a YAML mapping of keys to values%s",
 			strings.TrimSuffix(": "+cause, ": "))
 		return cfg, f.wrong
@@ -126,9 +126,9 @@ func fromYAML(path string, content []byte) (*Config, problems) {
 	return cfg, f.wrong
 }
 
-// otherForm diagnoses common reasons why a file is not a YAML mapping. cause is empty if none
+// diagnoseNonYAML diagnoses common reasons why a file is not a YAML mapping. cause is empty if none
 // applies, and line is 0 for the whole file.
-func otherForm(content []byte) (line int, cause string) {
+func diagnoseNonYAML(content []byte) (line int, cause string) {
 	if bytes.HasPrefix(content, []byte("\xff\xfe")) || bytes.HasPrefix(content, []byte("\xfe\xff")) {
 		return 0, ""
 	}
@@ -164,23 +164,25 @@ type file struct {
 	path  string
 	cfg   *Config
 	table map[string]*option
-	// written are the entries that have set something, by flag.
+	// written maps each flag to the entry that has set it.
 	written map[string]entry
 	wrong   problems
 }
 
-// problem notes what is wrong in a line, 0 for the whole file, with some settings.
+// problem records an error about the given settings at a line. Line 0 stands for the whole file.
 func (f *file) problem(line int, settings []string, format string, args ...any) {
 	f.wrong.add(&Problem{Settings: settings, Source: Source{Origin: FromFileKey, File: f.path, Line: line}, Err: fmt.Errorf(format, args...)})
 }
 
-// entry is a key of the file and what stands there.
+// entry is a key in the file and its value.
 type entry struct {
-	// name is how kvd spells the key, path how the file does, with the table before it.
+	// name is the key's canonical spelling. path is the spelling in the file, prefixed with its
+	// section.
 	name, path string
 	line       int
 	content    *yaml.Node
-	// respelled says that signs between the words differ, which former releases did not take.
+	// respelled is set if the key uses other word separators, such as data_dir for data-dir.
+	// Earlier releases ignored such keys.
 	respelled bool
 }
 
@@ -190,7 +192,7 @@ type entry struct {
 func (f *file) entries(table string, node *yaml.Node, known iter.Seq[string]) ([]entry, error) {
 	lines := f.lines(table, node)
 	if lines == nil {
-		return nil, nil // told already
+		return nil, nil // lines has already reported the problem
 	}
 	var content map[string]yaml.Node
 	if err := node.Decode(&content); err != nil {
@@ -201,7 +203,7 @@ func (f *file) entries(table string, node *yaml.Node, known iter.Seq[string]) ([
 		names[plain(name)] = name
 	}
 	found := make(map[string]entry, len(content))
-	for _, key := range slices.Sorted(maps.Keys(content)) { // small letters last
+	for _, key := range slices.Sorted(maps.Keys(content)) { // lowercase keys sort last, and so win
 		node := content[key]
 		line := lines[key]
 		if line == 0 { // merged from another table
@@ -212,7 +214,7 @@ func (f *file) entries(table string, node *yaml.Node, known iter.Seq[string]) ([
 			e.respelled = name != e.name
 			e.name = name
 		}
-		if other, twice := found[e.name]; twice && !alike(e.content, other.content) {
+		if other, twice := found[e.name]; twice && !sameScalar(e.content, other.content) {
 			if e.respelled && !other.respelled {
 				e, other = other, e
 			}
@@ -227,7 +229,7 @@ func (f *file) entries(table string, node *yaml.Node, known iter.Seq[string]) ([
 	return slices.SortedFunc(maps.Values(found), func(a, b entry) int { return strings.Compare(a.name, b.name) }), nil
 }
 
-// flag is the one that a key of a table sets.
+// flag returns the name of the flag that a key in the given section sets.
 func (f *file) flag(table, key string) string {
 	if section := nested[strings.ToLower(strings.TrimSuffix(table, "."))]; section != nil {
 		return section[key]
@@ -235,13 +237,13 @@ func (f *file) flag(table, key string) string {
 	return key
 }
 
-// alike reports whether two values are written alike.
-func alike(a, b *yaml.Node) bool {
+// sameScalar reports whether a and b are scalars with the same text.
+func sameScalar(a, b *yaml.Node) bool {
 	return a.Kind == yaml.ScalarNode && b.Kind == yaml.ScalarNode && a.Value == b.Value
 }
 
-// lines reports where the keys of a table stand. It is nil if one stands there twice, which is a
-// problem.
+// lines returns the line number of each key in a mapping. If a key is duplicated, it records a
+// problem and returns nil.
 func (f *file) lines(table string, node *yaml.Node) map[string]int {
 	for node.Kind == yaml.DocumentNode && len(node.Content) > 0 {
 		node = node.Content[0]
@@ -293,9 +295,10 @@ func (f *file) section(table entry) {
 	}
 }
 
-// unknown deals with a key at the top that names nothing.
+// unknown reports an unknown top-level key: as an error if it is a misspelled security setting, and
+// otherwise as a warning.
 func (f *file) unknown(e entry) {
-	doors := func(yield func(string) bool) {
+	securityKeys := func(yield func(string) bool) {
 		for name := range guards(f.table) {
 			if !yield(name) {
 				return
@@ -307,11 +310,11 @@ func (f *file) unknown(e entry) {
 			}
 		}
 	}
-	if meant := misspelled(e.name, doors); meant != "" && !empty(e.content) {
+	if meant := misspelled(e.name, securityKeys); meant != "" && !empty(e.content) {
 		f.problem(e.line, []string{meant}, "unknown key %s: did you mean %s?", e.path, meant)
 		return
 	}
-	remark := strings.HasPrefix(e.name, "x-") || e.content.Anchor != "" // what others refer to
+	remark := strings.HasPrefix(e.name, "x-") || e.content.Anchor != "" // an extension field or a YAML anchor
 	secure := !remark && soundsSecure(e.name)
 	hint := ""
 	if near, meant := nearest(strings.TrimPrefix(e.name, "experimental-"), f.topKeys()); meant {
@@ -349,7 +352,7 @@ func guards(table map[string]*option) iter.Seq[string] {
 	}
 }
 
-// topKeys are the keys that may stand at the top of a file.
+// topKeys returns the valid top-level keys.
 func (f *file) topKeys() iter.Seq[string] {
 	return func(yield func(string) bool) {
 		for name := range f.table {
@@ -402,7 +405,7 @@ func (f *file) assign(e entry, flag string) {
 	}
 }
 
-// shown is a value as it stands in the file.
+// shown returns a value as it is written in the file, for error messages.
 func shown(node *yaml.Node, text string) string {
 	if node.Kind == yaml.ScalarNode && node.ShortTag() != "!!binary" {
 		return node.Value

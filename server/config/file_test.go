@@ -138,7 +138,7 @@ read-mode: quorum
 	require.True(t, cfg.Explicit("peer-cert-file"))
 }
 
-func TestFileErrorsComeTogether(t *testing.T) {
+func TestAllFileErrorsAreReported(t *testing.T) {
 	_, err := fromText(t, `
 name: [a, ~]
 snapshot-count: many
@@ -166,7 +166,7 @@ election-timeout: 60000
 	require.Len(t, invalid.Problems, 8)
 }
 
-func TestKeysInAnyCaseOfLetters(t *testing.T) {
+func TestKeysAreCaseInsensitive(t *testing.T) {
 	cfg, err := fromText(t, "\xef\xbb\xbf"+strings.ReplaceAll(`
 Name: m1
 QUOTA-BACKEND-BYTES: 8589934592
@@ -192,7 +192,7 @@ Socket-Options: {Reuse-Port: true}
 	}
 }
 
-func TestTextKeepsItsLetters(t *testing.T) {
+func TestStringValuesAreReadVerbatim(t *testing.T) {
 	cfg, err := fromText(t, `
 name: 007
 initial-cluster: 007=http://localhost:2380
@@ -217,7 +217,7 @@ client-transport-security:
 	require.Equal(t, "3", cfg.ClientTLS.CertFile)
 }
 
-func TestUnknownKeysLeaveNoDoorOpen(t *testing.T) {
+func TestMisspelledSecurityKeysAreRejected(t *testing.T) {
 	for text, want := range map[string]string{
 		"client-transport-security: {client-cert-aut: true}":          "unknown key client-transport-security.client-cert-aut: did you mean client-cert-auth?",
 		"client-transport-security: {trustd_ca_file: x}":              "did you mean trusted-ca-file?",
@@ -234,8 +234,8 @@ func TestUnknownKeysLeaveNoDoorOpen(t *testing.T) {
 	}
 }
 
-// TestKeysThatFormerReleasesPassedOver: they started with them, and so does every later one.
-func TestKeysThatFormerReleasesPassedOver(t *testing.T) {
+// Earlier releases ignored these keys and started, so later releases must start with them too.
+func TestKeysIgnoredByEarlierReleasesAreAccepted(t *testing.T) {
 	for text, want := range map[string]Warning{
 		"weather: fine":                  {"weather", "unknown key in line 1 of the configuration file"},
 		"x-tls-notes: renewed by puppet": {"x-tls-notes", "unknown key in line 1 of the configuration file"},
@@ -271,7 +271,7 @@ func TestKeysThatFormerReleasesPassedOver(t *testing.T) {
 	}
 }
 
-func TestKeysWithOtherSigns(t *testing.T) {
+func TestKeysWithOtherSeparators(t *testing.T) {
 	cfg, err := fromText(t, `
 quota_backend_bytes: 1073741824
 maxTxnOps: 7
@@ -288,9 +288,8 @@ socketOptions: {reuse_port: true}
 	require.Empty(t, cfg.Warnings)
 }
 
-// TestDirectoriesThatWerePassedOver: a member that began while its release did not know data_dir
-// and wal_dir finds what it has stored.
-func TestDirectoriesThatWerePassedOver(t *testing.T) {
+// A member that was created by a release that ignored data_dir and wal_dir still finds its data.
+func TestDirectoryKeysIgnoredByEarlierReleases(t *testing.T) {
 	t.Chdir(t.TempDir())
 	const text = "name: m1\ndata_dir: data\nwal_dir: wal"
 	cfg, err := fromText(t, text)
@@ -303,7 +302,7 @@ func TestDirectoriesThatWerePassedOver(t *testing.T) {
 	require.Len(t, cfg.Warnings, 2)
 }
 
-func TestFilesThatAreNone(t *testing.T) {
+func TestMalformedConfigFiles(t *testing.T) {
 	for text, want := range map[string]string{
 		"- a\n- b":                            "it is not a YAML mapping of keys to values",
 		"just words":                          "it is not a YAML mapping of keys to values",
@@ -344,8 +343,8 @@ func FuzzConfigFile(f *testing.F) {
 	})
 }
 
-// TestFilesAsEditorsSaveThem: the encoding of a configuration changes nothing of it.
-func TestFilesAsEditorsSaveThem(t *testing.T) {
+// A configuration file has the same meaning in every text encoding that editors commonly use.
+func TestConfigFileEncodings(t *testing.T) {
 	const text = "# grüße\nname: m1\nclient-transport-security:\n  client-cert-auth: true\n"
 	utf16le := []byte("\xff\xfe")
 	for _, unit := range utf16.Encode([]rune(text)) {

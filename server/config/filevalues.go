@@ -8,7 +8,7 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// resolved follows an alias to what it stands for.
+// resolved follows a YAML alias to the node that it refers to.
 func resolved(node *yaml.Node) *yaml.Node {
 	if node.Kind == yaml.AliasNode {
 		return node.Alias
@@ -16,7 +16,7 @@ func resolved(node *yaml.Node) *yaml.Node {
 	return node
 }
 
-// empty says that a key stands there without a value.
+// empty reports whether a key has no value.
 func empty(node *yaml.Node) bool { return node.Kind == yaml.ScalarNode && node.ShortTag() == "!!null" }
 
 // written converts a value in the file to flag syntax. Text stays as written even if it looks like
@@ -66,7 +66,7 @@ func scalar(node *yaml.Node, kind string) (string, error) {
 	}
 	switch kind {
 	case kindBool:
-		return truth(node.Value), nil
+		return normalizeBool(node.Value), nil
 	case kindNumber, kindSize, kindCounted, kindDuration:
 		var value any
 		if err := node.Decode(&value); err != nil {
@@ -77,7 +77,8 @@ func scalar(node *yaml.Node, kind string) (string, error) {
 		default:
 			return node.Value, nil
 		}
-		// As etcd reads numbers: 0x10, 1_000 and 8e9 are some, and a duration counts nanoseconds.
+		// Parse numbers as etcd does: 0x10, 1_000 and 8e9 are valid, and a duration without a unit
+		// is in nanoseconds.
 		text, err := json.Marshal(value)
 		if err == nil && kind == kindDuration {
 			text = append(text, "ns"...)
@@ -87,8 +88,9 @@ func scalar(node *yaml.Node, kind string) (string, error) {
 	return node.Value, nil
 }
 
-// truth translates the words of YAML 1.1, which etcd's parser takes.
-func truth(word string) string {
+// normalizeBool converts the YAML 1.1 booleans that etcd accepts, such as yes and off, to "true" or
+// "false".
+func normalizeBool(word string) string {
 	switch strings.ToLower(word) {
 	case "y", "yes", "on":
 		return "true"

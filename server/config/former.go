@@ -12,12 +12,13 @@ import (
 // 007 was 7, and yes was true. Text is now read as written, but a member that started with the old
 // reading must still find its directory and its cluster.
 
-// formerly is how the first release read a value that text is read of.
+// formerly returns the value that the first release parsed from node. text is the value as it is
+// parsed now.
 func formerly(node *yaml.Node, text string) string {
 	if node.Kind != yaml.ScalarNode || node.Style != 0 || node.ShortTag() == "!!binary" {
 		return text
 	}
-	if word := truth(node.Value); word == "true" || word == "false" {
+	if word := normalizeBool(node.Value); word == "true" || word == "false" {
 		return word
 	}
 	if number, err := scalar(node, kindNumber); err == nil {
@@ -26,8 +27,8 @@ func formerly(node *yaml.Node, text string) string {
 	return text
 }
 
-// readFormerly notes a reading of the first release that differs, where something that is stored
-// depends on it.
+// readFormerly records that the first release parsed a flag's value differently, if stored data
+// depends on that flag.
 func (c *Config) readFormerly(flag, former string) {
 	switch flag {
 	case "name", "data-dir", "wal-dir", "initial-cluster-token":
@@ -38,25 +39,25 @@ func (c *Config) readFormerly(flag, former string) {
 	}
 }
 
-// ignoredFormerly notes that former releases passed over a setting because of the signs in its key.
-// A member that began so has its data elsewhere.
+// ignoredFormerly records that earlier releases ignored a directory setting because of the
+// separators in its key. A member that such a release created has its data in the default location.
 func (c *Config) ignoredFormerly(flag string) {
 	if flag == "data-dir" || flag == "wal-dir" {
-		c.passedOver = append(c.passedOver, flag)
+		c.formerlyIgnored = append(c.formerlyIgnored, flag)
 	}
 }
 
-// keepDirectories goes on with the directories that a member has, where the first release named
-// them by its own reading. It checks whether they exist.
+// keepDirectories keeps using the directories that an earlier release created from its different
+// interpretation of the file, if they exist and the configured directories do not.
 func (c *Config) keepDirectories() {
 	formerData := c.former["data-dir"]
 	if name := c.former["name"]; name != "" && !c.Explicit("data-dir") {
 		formerData = name + dataDirSuffix
 	}
-	if slices.Contains(c.passedOver, "data-dir") {
+	if slices.Contains(c.formerlyIgnored, "data-dir") {
 		formerData = c.Name + dataDirSuffix
 	}
-	if slices.Contains(c.passedOver, "wal-dir") && !isDirectory(c.WALDir) && (isDirectory(c.DataDir) || isDirectory(formerData)) {
+	if slices.Contains(c.formerlyIgnored, "wal-dir") && !isDirectory(c.WALDir) && (isDirectory(c.DataDir) || isDirectory(formerData)) {
 		c.warn("wal-dir", fmt.Sprintf("the raft log stays in the data directory: earlier releases of kvd ignored this key "+
 			"because it is not spelled wal-dir, and %q does not exist yet", c.WALDir))
 		c.WALDir = ""

@@ -56,7 +56,7 @@ func WriteHelp(w io.Writer) error {
 	return err
 }
 
-// WriteUsage writes the short help that stands below a usage error.
+// WriteUsage writes the short help that follows a usage error.
 func WriteUsage(w io.Writer) error {
 	_, err := io.WriteString(w, usage)
 	return err

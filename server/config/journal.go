@@ -25,8 +25,9 @@ var syslogPriority = map[string]int{
 	zapcore.FatalLevel.String():  2,
 }
 
-// journalWriter sends each JSON log line as one journal entry, and writes to fallback what journald
-// does not take: it was restarted, or the line is larger than a datagram.
+// journalWriter sends each JSON log line to journald as one entry. It writes the line to fallback
+// if that fails, for example because journald was restarted or the line does not fit into a
+// datagram.
 type journalWriter struct {
 	conn     net.Conn
 	fallback io.Writer

@@ -15,17 +15,17 @@ import (
 type Listener struct {
 	net.Listener
 	URL url.URL
-	// Either: http and https URLs name this place, so the first byte of a connection reports
-	// whether it speaks TLS. URL is a secure one then.
+	// Either is set if both an http and an https URL name this address. The first byte of each
+	// connection then determines whether it uses TLS, and URL is the https URL.
 	Either bool
 }
 
 // Secure reports whether the URL asks for TLS.
 func (l *Listener) Secure() bool { return l.URL.Scheme == "https" || l.URL.Scheme == "unixs" }
 
-// ListenPeers opens the peer port. The listeners of https URLs answer connections whose handshake,
-// client certificate, revocation list and SAN are done with. Call SetupTLS before. All are open or
-// none is.
+// ListenPeers opens the peer port. A listener for an https URL returns only connections that have
+// completed the handshake and passed the client certificate, revocation and SAN checks. Call
+// SetupTLS first. On error, no listener stays open.
 func (c *Config) ListenPeers() ([]Listener, error) {
 	opened, err := c.listen("peer", c.ListenPeerURLs, transport.WithSkipTLSInfoCheck(true))
 	if err != nil || !Secure(c.ListenPeerURLs) {
@@ -43,9 +43,9 @@ func (c *Config) ListenPeers() ([]Listener, error) {
 	return opened, nil
 }
 
-// ListenClients opens the client port. TLS is not done here, since gRPC wants to see the
-// certificates itself: serve https URLs with ClientServerTLS. URLs of one place share a listener,
-// as in etcd. All are open or none is.
+// ListenClients opens the client port. The listeners do not terminate TLS, because gRPC needs the
+// client certificates: serve https URLs with ClientServerTLS. As in etcd, URLs with the same
+// address share a listener. On error, no listener stays open.
 func (c *Config) ListenClients() ([]Listener, error) {
 	return c.listenPlain("client", c.ListenClientURLs)
 }
@@ -61,7 +61,7 @@ func (c *Config) ListenMetrics() ([]Listener, error) {
 	return c.listenPlain("metrics reader", c.ListenMetricsURLs)
 }
 
-// listenPlain opens listeners that leave TLS to their caller, one for each place.
+// listenPlain opens one listener per distinct address, and leaves TLS to the caller.
 func (c *Config) listenPlain(port string, urls types.URLs) ([]Listener, error) {
 	var places types.URLs
 	var either []bool
@@ -89,7 +89,7 @@ func (c *Config) listenPlain(port string, urls types.URLs) ([]Listener, error) {
 	return opened, nil
 }
 
-// place is what is listened on: an address, or the path of a socket.
+// place returns the listen address of a URL: host:port, or the path of a Unix socket.
 func place(u url.URL) string {
 	if u.Scheme == "unix" || u.Scheme == "unixs" {
 		return u.Host + u.Path

@@ -10,7 +10,7 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/types"
 )
 
-func TestListenersShareAPlace(t *testing.T) {
+func TestURLsWithSameAddressShareAListener(t *testing.T) {
 	free, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	address := free.Addr().String()
@@ -32,7 +32,7 @@ func TestListenersShareAPlace(t *testing.T) {
 	}
 }
 
-// TestOpenPeerPort: one warning of a peer port on which whoever reaches it is a member.
+// A peer port that trusts any host that can connect causes exactly one warning.
 func TestOpenPeerPort(t *testing.T) {
 	const tls = "--peer-cert-file=c --peer-key-file=k"
 	for flags, want := range map[string]int{

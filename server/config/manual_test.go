@@ -67,7 +67,8 @@ Data directory of that service.
 .BR kvctl (1)
 `
 
-// roff keeps text as it is: no escapes, no requests at the beginning of a line.
+// roff escapes text for a man page, so that roff interprets neither backslashes nor control
+// characters at the start of a line.
 func roff(text string) string {
 	text = strings.NewReplacer(`\`, `\e`, "-", `\-`).Replace(text)
 	if strings.HasPrefix(text, ".") || strings.HasPrefix(text, "'") {
@@ -76,10 +77,11 @@ func roff(text string) string {
 	return text
 }
 
-// usageLine matches a line of the usage text: how kvd is called, or, further in, what that does.
+// usageLine matches a line of the usage text: either a command line or its further indented
+// description.
 var usageLine = regexp.MustCompile(`(?m)^  (  )?(\S.*)$`)
 
-// commands are the words of the usage text that may follow kvd instead of flags.
+// commands returns the subcommands that the usage text lists.
 func commands() []string {
 	var found []string
 	for _, match := range regexp.MustCompile(`(?m)^  kvd ([a-z]+)`).FindAllStringSubmatch(usage, -1) {
@@ -116,7 +118,7 @@ func manPage(table []option) string {
 	return out.String()
 }
 
-// gist is the first sentence of a help text, without what shells would read as their own.
+// gist returns the first sentence of an option's help text, without shell metacharacters.
 func gist(o *option) string {
 	first, _, _ := strings.Cut(o.usage, ". ")
 	return strings.NewReplacer(`'`, "", `"`, "", `\`, "", "[", "(", "]", ")", ":", ",", "`", "", "$", "").Replace(strings.TrimSuffix(first, "."))
@@ -160,7 +162,7 @@ complete -o default -F _kvd kvd
 	}
 }
 
-// TestManual: man page and completions have each flag, and shells can read them.
+// The man page and the completion scripts list every flag, and the shells can parse the scripts.
 func TestManual(t *testing.T) {
 	table := append([]option{
 		{name: "help", group: groupMember, value: boolean(new(bool)), usage: "Show the flags."},
@@ -196,7 +198,7 @@ func TestManual(t *testing.T) {
 	}
 }
 
-func TestTextStaysTextInManPages(t *testing.T) {
+func TestManPageEscaping(t *testing.T) {
 	require.Equal(t, `\&.so it is`, roff(".so it is"))
 	require.Equal(t, `\&'lease'`, roff("'lease'"))
 	require.Equal(t, `\ex00 \-\-name`, roff(`\x00 --name`))

@@ -33,19 +33,21 @@ func misspelled(word string, names iter.Seq[string]) string {
 	parts := strings.FieldsFunc(strings.ToLower(word), func(r rune) bool { return strings.ContainsRune("-_. ", r) })
 	for _, name := range slices.Sorted(names) {
 		meant := strings.Split(name, "-")
-		if distance(plain(word), plain(name)) <= 1 || slices.EqualFunc(parts, meant, slip) {
+		if distance(plain(word), plain(name)) <= 1 || slices.EqualFunc(parts, meant, nearlyEqual) {
 			return name
 		}
 	}
 	return ""
 }
 
-// slip reports whether a word may stand for another one of three letters or more.
-func slip(word, meant string) bool {
+// nearlyEqual reports whether word matches meant, allowing for a typo if both have at least three
+// letters.
+func nearlyEqual(word, meant string) bool {
 	return word == meant || len(meant) > 2 && len(word) > 2 && distance(word, meant) <= 1+len(meant)/8
 }
 
-// related finds the name that shares the most words with a key that is like none of them.
+// related returns the name that shares the most words with key. It is the fallback when nearest
+// finds no close match.
 func related(key string, names iter.Seq[string]) string {
 	words := wordsOf(key)
 	best, most := "", -1

@@ -29,7 +29,8 @@ type option struct {
 	usage string
 	// shown is the default as --help shows it, where that is not the value's own.
 	shown string
-	// without says why the setting has no effect. Empty: it has.
+	// without is the reason why the setting has no effect. It is empty for a setting that has an
+	// effect.
 	without string
 	// fileOnly settings are keys of the configuration file, not flags.
 	fileOnly bool
@@ -61,7 +62,7 @@ func (c *Config) options() []option {
 	return table
 }
 
-// named makes the table searchable.
+// named indexes the options by name.
 func named(table []option) map[string]*option {
 	found := make(map[string]*option, len(table))
 	for i := range table {

@@ -147,12 +147,13 @@ func Inspect(args, environ []string, more ...func(*flag.FlagSet)) (*Invocation, 
 	var wrong problems
 	environment.apply(cfg, table, &wrong)
 	if cfg.Explicit("listen-client-urls") && !cfg.Explicit("advertise-client-urls") {
-		cfg.AdvertiseClientURLs = nil // the default would be a lie; Validate asks for it
+		cfg.AdvertiseClientURLs = nil // the default would be wrong; Validate requires a value
 	}
 	return finish(invocation, cfg, wrong)
 }
 
-// warnOfShadowed mentions what was set beside a configuration file, which counts for nothing.
+// warnOfShadowed warns about flags and variables that are ignored because a configuration file is
+// used.
 func (c *Config) warnOfShadowed(set *flag.FlagSet, variables environment) {
 	const reason = "has no effect: flags and environment variables are ignored when a configuration file is used"
 	table := c.options()
@@ -171,7 +172,8 @@ func (c *Config) warnOfShadowed(set *flag.FlagSet, variables environment) {
 	}
 }
 
-// finish completes and validates a configuration that was read, problems of reading included.
+// finish completes and validates a parsed configuration. Its error includes the parse errors in
+// wrong.
 func finish(invocation *Invocation, cfg *Config, wrong problems) (*Invocation, error) {
 	cfg.Complete()
 	wrong = append(wrong, cfg.problems()...)

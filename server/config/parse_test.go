@@ -14,7 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// parse reads a command line that must be good.
+// parse parses a command line and fails the test if it is invalid.
 func parse(t testing.TB, args ...string) *Config {
 	t.Helper()
 	invocation, err := Parse(args, nil)
@@ -61,7 +61,7 @@ func TestEveryFlagOfEtcdIsThereWithItsDefault(t *testing.T) {
 	require.Greater(t, count, 100)
 }
 
-func TestTableIsSound(t *testing.T) {
+func TestOptionTableIsConsistent(t *testing.T) {
 	seen := make(map[string]bool)
 	for _, option := range Default().options() {
 		require.False(t, seen[option.name], "--%s is there twice", option.name)
@@ -164,7 +164,7 @@ func TestFlagsReachTheirFields(t *testing.T) {
 	}, cfg.Warnings)
 }
 
-func TestHelpAndVersionAskForNoConfig(t *testing.T) {
+func TestHelpAndVersionNeedNoConfig(t *testing.T) {
 	for _, args := range [][]string{{"-h"}, {"--help"}, {"--name", "a", "-help"}} {
 		invocation, err := Parse(args, nil)
 		require.NoError(t, err)
@@ -218,7 +218,7 @@ func TestUsageErrors(t *testing.T) {
 	}
 }
 
-func TestEnvironmentFillsWhatTheCommandLineLeft(t *testing.T) {
+func TestEnvironmentSetsRemainingFlags(t *testing.T) {
 	invocation, err := Parse([]string{"--data-dir=/d"}, []string{
 		"HOME=/root", "ETCD_NAME=a", "KVD_MAX_TXN_OPS=5", "ETCD_MAX_TXN_OPS=5", "KVD_READ_MODE=quorum", "ETCD_WAL_DIR=",
 		"ETCD_UNSUPPORTED_ARCH=arm64", "KVD_SERVICE_HOST=10.0.0.1", "ETCD_LISTEN_CLIENT_URLS=http://127.0.0.1:9",
@@ -234,7 +234,7 @@ func TestEnvironmentFillsWhatTheCommandLineLeft(t *testing.T) {
 	require.Equal(t, []Warning{{"KVD_SERVICE_HOST", "unrecognized environment variable"}}, cfg.Warnings)
 }
 
-func TestEnvironmentErrorsComeTogether(t *testing.T) {
+func TestAllEnvironmentErrorsAreReported(t *testing.T) {
 	_, err := Parse([]string{"--name=a"}, []string{
 		"ETCD_NAME=b", "KVD_DATA_DIR=/x", "ETCD_DATA_DIR=/y", "ETCD_SNAPSHOT_COUNT=many", "ETCD_ELECTION_TIMEOUT=100"})
 	var invalid *InvalidError
@@ -251,7 +251,7 @@ func TestEnvironmentErrorsComeTogether(t *testing.T) {
 	}, texts)
 }
 
-func TestQuotesOfFilesOfVariables(t *testing.T) {
+func TestQuotedEnvironmentValues(t *testing.T) {
 	invocation, err := Parse(nil, []string{`ETCD_NAME="m1"`, "ETCD_DATA_DIR='"})
 	require.NoError(t, err)
 	require.Equal(t, `"m1"`, invocation.Config.Name, "as for etcd")
@@ -261,7 +261,7 @@ func TestQuotesOfFilesOfVariables(t *testing.T) {
 	require.ErrorContains(t, err, "expected true or false: the quotes are part of the value")
 }
 
-func TestAMisspelledVariableLeavesNoDoorOpen(t *testing.T) {
+func TestMisspelledSecurityVariableIsRejected(t *testing.T) {
 	for name, meant := range map[string]string{"ETCD_CLIENT_CERT_AUT": "ETCD_CLIENT_CERT_AUTH", "KVD_PEER_TRUSTED_CA_FILES": "KVD_PEER_TRUSTED_CA_FILE"} {
 		_, err := Parse(nil, []string{name + "=true"})
 		require.ErrorContains(t, err, "unrecognized environment variable "+name+": did you mean "+meant+"?")
@@ -283,7 +283,7 @@ func TestAMisspelledVariableLeavesNoDoorOpen(t *testing.T) {
 	require.Len(t, invocation.Config.Warnings, len(shared))
 }
 
-func TestSettingsWithoutEffectSayWhyOnce(t *testing.T) {
+func TestIgnoredSettingsWarnOnce(t *testing.T) {
 	cfg := parse(t, "--max-wals=3", "--max-wals=4", "--auth-token=jwt", "--quota-backend-bytes=1", "--vv", "--discovery-proxy=x",
 		"--metrics=extensive")
 	flags := make(map[string]string)

@@ -18,9 +18,9 @@ import (
 	"github.com/kvd-io/kvd/internal/durable"
 )
 
-// makeCertificate writes the certificate that a port with --auto-tls shows, unless it is there, to
-// where etcd's code looks for it. That makes one by itself otherwise, on a curve that browsers do
-// not know.
+// makeCertificate generates the self-signed certificate for --auto-tls at the path that etcd's
+// library expects, unless it exists. The library would otherwise generate one with an elliptic
+// curve that browsers do not support.
 func makeCertificate(dir string, hosts []string, years uint) error {
 	certPath, keyPath := filepath.Join(dir, "cert.pem"), filepath.Join(dir, "key.pem")
 	_, certErr := os.Stat(certPath)
@@ -74,7 +74,7 @@ func makeCertificate(dir string, hosts []string, years uint) error {
 	if err := durable.WriteFile(certPath, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert})); err != nil {
 		return err
 	}
-	// Clients of other users trust it by this file.
+	// Clients that run as other users need to read this file to trust the certificate.
 	return os.Chmod(certPath, 0o644)
 }
 

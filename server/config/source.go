@@ -23,17 +23,17 @@ const (
 // Source says where the value of a setting comes from.
 type Source struct {
 	Origin Origin
-	// Name is the flag, the variable, the key of the file with the table before it, or the setting
-	// that the value follows from. Empty for a default.
+	// Name is the flag, the environment variable, the file key including its section, or the
+	// setting from which the value was derived. It is empty for a default.
 	Name string
-	// File and Line are set for what stands in a configuration file.
+	// File and Line are set if the value comes from a configuration file.
 	File string
 	Line int
-	// text is what was written.
+	// text is the value as the operator wrote it.
 	text string
 }
 
-// String shows a source as people look for it: "--name", "ETCD_NAME", "kvd.yaml:3".
+// String formats a source for messages: "--name", "ETCD_NAME" or "kvd.yaml:3".
 func (s Source) String() string {
 	switch s.Origin {
 	case FromFileKey:
@@ -53,15 +53,16 @@ func (s Source) set() bool {
 	return s.Origin == FromFlag || s.Origin == FromVariable || s.Origin == FromFileKey
 }
 
-// Setting is a setting as the member has it.
+// Setting is the effective value of one setting.
 type Setting struct {
-	// Name is the flag's, or for the few keys of the file without a flag the one of the page of
-	// settings. Group is its heading there.
+	// Name is the flag name or, for a key that exists only in the file, its name in
+	// docs/configuration.md. Group is its heading on that page.
 	Name, Group string
 	// Value is written as for the flag.
 	Value  string
 	Source Source
-	// Without says why the setting has no effect. Empty: it has.
+	// Without is the reason why the setting has no effect. It is empty for a setting that has an
+	// effect.
 	Without string
 }
 
@@ -74,12 +75,12 @@ func (c *Config) Settings() []Setting {
 	settings := make([]Setting, len(table))
 	for i, option := range table {
 		source := c.source(option.name)
-		if others := c.followed[option.name]; others != "" {
+		if others := c.derivedFrom[option.name]; others != "" {
 			source = Source{Origin: FromOtherValues, Name: others}
 		}
 		value := option.value.String()
 		if option.without != "" && source.set() {
-			value = source.text // kept nowhere else
+			value = source.text // Config does not store the values of ignored settings
 		}
 		settings[i] = Setting{Name: option.name, Group: string(option.group), Value: value, Source: source, Without: option.without}
 	}
@@ -102,15 +103,15 @@ func (c *Config) from(flag string, source Source) {
 	c.sources[flag] = source
 }
 
-// follow notes that a setting was given the value that follows from others.
-func (c *Config) follow(flag, others string) {
-	if c.followed == nil {
-		c.followed = make(map[string]string)
+// markDerived records that a flag's value was derived from other settings.
+func (c *Config) markDerived(flag, others string) {
+	if c.derivedFrom == nil {
+		c.derivedFrom = make(map[string]string)
 	}
-	c.followed[flag] = others
+	c.derivedFrom[flag] = others
 }
 
-// lineOf is the line of a problem, behind all lines if it has none.
+// lineOf returns a problem's line number for sorting. Problems without a line sort last.
 func lineOf(err error) int {
 	if problem, ok := err.(*Problem); ok && problem.Source.Origin == FromFileKey {
 		return problem.Source.Line
@@ -122,13 +123,14 @@ func lineOf(err error) int {
 type Problem struct {
 	// Settings are the names of the settings that it is about.
 	Settings []string
-	// Source is where it stands, as far as that is known.
+	// Source is where the offending value was set, if that is known.
 	Source Source
 	// Err says what is wrong.
 	Err error
 }
 
-// Error names the place in a configuration file, if it is there, and what is wrong.
+// Error returns the message, prefixed with the file and line if the problem is in a configuration
+// file.
 func (p *Problem) Error() string {
 	if p.Source.Origin != FromFileKey {
 		return p.Err.Error()
@@ -141,8 +143,8 @@ func (p *Problem) Error() string {
 
 func (p *Problem) Unwrap() error { return p.Err }
 
-// locate tells of problems where the settings that they are about were set, and puts those of a
-// file in the order of its lines.
+// locate fills in the Source of each problem from the settings that it concerns, and sorts the
+// problems by line number.
 func (c *Config) locate(wrong problems) {
 	for _, err := range wrong {
 		problem, ok := err.(*Problem)

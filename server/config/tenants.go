@@ -9,22 +9,22 @@ import (
 	"strings"
 )
 
-// What stands for a tenant's name and port in --tenant-client-urls.
+// Placeholders for a tenant's name and port in --tenant-client-urls.
 const (
-	tenantPlace = "{tenant}"
-	portPlace   = "{port}"
+	tenantPlaceholder = "{tenant}"
+	portPlaceholder   = "{port}"
 )
 
 // Tenants says how clients find the tenants of a cluster at this member.
 type Tenants struct {
-	// Domain has a name for each tenant below it; empty for none.
+	// Domain is the parent domain of the tenants' host names. It may be empty.
 	Domain string
 	// FirstPort and LastPort are the ports that tenants may have; 0 for none.
 	FirstPort, LastPort int
-	// ClientURLs are told to their clients in the place of those that follow from
-	// AdvertiseClientURLs.
+	// ClientURLs are templates for the URLs that tenants advertise. By default, the URLs are
+	// derived from AdvertiseClientURLs.
 	ClientURLs []string
-	// CertDir has certificates for those that shall not have the client port's.
+	// CertDir holds server certificates for tenants that do not use the client port's certificate.
 	CertDir string
 	// AllowHostAccess permits tenants whose clients are root of the host cluster.
 	AllowHostAccess bool
@@ -114,19 +114,19 @@ func (c *Config) checkTenants(wrong *problems) {
 		filled := fill(pattern, "name", 1)
 		if u, err := url.Parse(filled); err != nil || filled == pattern || u.Port() == "" || (u.Scheme != "http" && u.Scheme != "https") {
 			wrong.about("tenant-client-urls").addf("--tenant-client-urls: %q must be a URL that has a port and contains %s or "+
-				"%s, such as https://%[2]s.kvd.example:2379", pattern, tenantPlace, portPlace)
+				"%s, such as https://%[2]s.kvd.example:2379", pattern, tenantPlaceholder, portPlaceholder)
 		}
 	}
 }
 
-// IsLabel reports whether a text is one part of a name in the DNS, in small letters.
+// IsLabel reports whether s is a valid lowercase DNS label.
 func IsLabel(s string) bool {
 	odd := func(r rune) bool { return r != '-' && (r < '0' || r > '9') && (r < 'a' || r > 'z') }
 	return s != "" && len(s) <= 63 && s[0] != '-' && s[len(s)-1] != '-' && !strings.ContainsFunc(s, odd)
 }
 
-// Below reports whether a host's name, with or without a port, lies below the domain, and what
-// stands before that. It need not be the name of a tenant, nor one that a tenant could have.
+// Below reports whether host, which may include a port, is a subdomain of Domain, and returns the
+// part before the domain. That part need not be an existing or even a valid tenant name.
 func (t *Tenants) Below(host string) (name string, below bool) {
 	if t.Domain == "" {
 		return "", false
@@ -135,7 +135,7 @@ func (t *Tenants) Below(host string) (name string, below bool) {
 	return strings.CutSuffix(strings.ToLower(strings.TrimRight(host, ".")), "."+t.Domain)
 }
 
-// Ports is how many there are.
+// Ports returns the number of ports in the tenant port range.
 func (t *Tenants) Ports() int {
 	if t.FirstPort == 0 {
 		return 0
@@ -143,7 +143,7 @@ func (t *Tenants) Ports() int {
 	return t.LastPort - t.FirstPort + 1
 }
 
-// Port is the one at a place in the range, from 1; 0 if there is none.
+// Port returns the port at a 1-based position in the range, or 0 if the position is out of range.
 func (t *Tenants) Port(place uint32) int {
 	if place == 0 || int64(place) > int64(t.Ports()) {
 		return 0
@@ -151,7 +151,8 @@ func (t *Tenants) Port(place uint32) int {
 	return t.FirstPort + int(place) - 1
 }
 
-// TenantURLs are where this member serves the tenant with a name and a place among the ports.
+// TenantURLs returns the URLs at which this member serves a tenant. place is the position of the
+// tenant's port, as for Tenants.Port.
 func (c *Config) TenantURLs(name string, place uint32) (all []string) {
 	t, port := &c.Tenants, c.Tenants.Port(place)
 	patterns := t.ClientURLs
@@ -159,13 +160,13 @@ func (c *Config) TenantURLs(name string, place uint32) (all []string) {
 		switch {
 		case len(t.ClientURLs) > 0 || u.Port() == "" || strings.HasPrefix(u.Scheme, "unix"):
 		case port != 0:
-			patterns = append(patterns, u.Scheme+"://"+net.JoinHostPort(u.Hostname(), portPlace))
+			patterns = append(patterns, u.Scheme+"://"+net.JoinHostPort(u.Hostname(), portPlaceholder))
 		case t.Domain != "":
-			patterns = append(patterns, u.Scheme+"://"+net.JoinHostPort(tenantPlace+"."+t.Domain, u.Port()))
+			patterns = append(patterns, u.Scheme+"://"+net.JoinHostPort(tenantPlaceholder+"."+t.Domain, u.Port()))
 		}
 	}
 	for _, pattern := range patterns {
-		if one := fill(pattern, name, port); (port != 0 || !strings.Contains(pattern, portPlace)) && !slices.Contains(all, one) {
+		if one := fill(pattern, name, port); (port != 0 || !strings.Contains(pattern, portPlaceholder)) && !slices.Contains(all, one) {
 			all = append(all, one)
 		}
 	}
@@ -173,7 +174,7 @@ func (c *Config) TenantURLs(name string, place uint32) (all []string) {
 }
 
 func fill(pattern, name string, port int) string {
-	return strings.NewReplacer(tenantPlace, name, portPlace, strconv.Itoa(port)).Replace(pattern)
+	return strings.NewReplacer(tenantPlaceholder, name, portPlaceholder, strconv.Itoa(port)).Replace(pattern)
 }
 
 // ListenTenant opens a tenant's port at each address of the client port, as ListenClients does.

@@ -79,10 +79,10 @@ func (c *Config) CheckTLS() []error {
 	return wrong
 }
 
-// checkTLSFiles reads the files of a port. They are read again at each handshake, by a library that
-// takes PEM form alone and says little about others.
+// checkTLSFiles validates the TLS files of a port. The library that reloads them at each handshake
+// accepts only PEM, and gives unhelpful errors for other formats.
 func checkTLSFiles(port string, info *transport.TLSInfo) error {
-	// The peer port's CA counts without a certificate of the member's own: it verifies the others'.
+	// The peer CA is used to verify other members even if this member has no certificate.
 	if !info.Empty() || port == "peer" {
 		if err := checkAuthorities(info.TrustedCAFile); err != nil {
 			return fmt.Errorf("trusted CA of the %s port: %w", port, err)
@@ -139,8 +139,8 @@ func checkAuthorities(path string) error {
 	return nil
 }
 
-// checkRevocations reads a revocation list, which is read again at each handshake. etcd takes DER
-// form alone.
+// checkRevocations validates a certificate revocation list, which is reloaded at each handshake. As
+// in etcd, it must be DER-encoded.
 func checkRevocations(path string) error {
 	if path == "" {
 		return nil
@@ -160,14 +160,14 @@ func checkRevocations(path string) error {
 	return nil
 }
 
-// selfCertify replaces info by a generated certificate. What else was asked for of the port is
-// kept.
+// selfCertify configures info with a generated self-signed certificate, and keeps the port's other
+// TLS options.
 func (c *Config) selfCertify(lg *zap.Logger, name string, info *transport.TLSInfo, urls types.URLs) error {
 	hosts := make([]string, len(urls))
 	for i, url := range urls {
 		hosts[i] = url.Host
 	}
-	if c.SelfSignedCertValidity > 0 { // else the next call says what is wrong
+	if c.SelfSignedCertValidity > 0 { // otherwise the next call reports the error
 		if err := makeCertificate(c.fixtures(name), hosts, c.SelfSignedCertValidity); err != nil {
 			return fmt.Errorf("generating a certificate for the %s port: %w", name, err)
 		}
@@ -210,7 +210,8 @@ func logHandshake(lg *zap.Logger, port string) func(*tls.Conn, error) {
 	}
 }
 
-// ClientServerTLS is what the client port serves with, nil if it is not secure.
+// ClientServerTLS returns the TLS configuration of the client port, or nil if the port does not use
+// TLS.
 func (c *Config) ClientServerTLS() (*tls.Config, error) {
 	if c.ClientTLS.Empty() || !Secure(slices.Concat(c.ListenClientURLs, c.ListenClientHTTPURLs, c.ListenMetricsURLs)) {
 		return nil, nil
@@ -218,8 +219,9 @@ func (c *Config) ClientServerTLS() (*tls.Config, error) {
 	return serverTLS(&c.ClientTLS)
 }
 
-// PeerServerTLS is what the peer port serves with, nil if it is not secure. It does not compare
-// addresses with the SAN of certificates, which only the listeners of ListenPeers can.
+// PeerServerTLS returns the TLS configuration of the peer port, or nil if the port does not use
+// TLS. It does not check a peer's address against its certificate's SAN; only the listeners from
+// ListenPeers do that.
 func (c *Config) PeerServerTLS() (*tls.Config, error) {
 	if c.PeerTLS.Empty() || !Secure(c.ListenPeerURLs) {
 		return nil, nil

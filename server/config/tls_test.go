@@ -116,7 +116,7 @@ func TestWrongCertificatesStopTheStart(t *testing.T) {
 	}
 }
 
-func TestAFileOfAuthoritiesMustHoldOne(t *testing.T) {
+func TestCAFileMustContainACertificate(t *testing.T) {
 	dir := t.TempDir()
 	made := parse(t, "--data-dir="+dir, "--auto-tls", "--listen-client-urls=https://127.0.0.1:0", "--advertise-client-urls=https://127.0.0.1:1")
 	require.NoError(t, made.SetupTLS(zap.NewNop()))
@@ -142,7 +142,7 @@ func TestAFileOfAuthoritiesMustHoldOne(t *testing.T) {
 		"it also verifies the members that this one calls")
 }
 
-// saved writes a file of ASCII text again as editors save it.
+// saved re-encodes an ASCII file as a text editor might save it.
 func saved(t *testing.T, path, how string) string {
 	text, err := os.ReadFile(path)
 	require.NoError(t, err)
@@ -163,9 +163,9 @@ func saved(t *testing.T, path, how string) string {
 	return again
 }
 
-// TestCertificatesAsEditorsSaveThem: a file whose first certificate would be missed is refused with
-// the reason.
-func TestCertificatesAsEditorsSaveThem(t *testing.T) {
+// If a file's encoding would make the parser skip its first certificate, the file is rejected with
+// an explanation.
+func TestCertificateFileEncodings(t *testing.T) {
 	dir := t.TempDir()
 	made := parse(t, "--data-dir="+dir, "--auto-tls", "--listen-client-urls=https://127.0.0.1:0", "--advertise-client-urls=https://127.0.0.1:1")
 	require.NoError(t, made.SetupTLS(zap.NewNop()))

@@ -23,8 +23,8 @@ var (
 	ErrMissingTLSForMetrics = errors.New("client TLS key/cert (--cert-file, --key-file) must be provided for metrics secure url")
 )
 
-// MaxWriteBytes is what a raft log takes, whatever MaxRequestBytes says. Requests may be larger as
-// JSON.
+// MaxWriteBytes is the largest write that the raft log accepts, regardless of MaxRequestBytes. The
+// JSON encoding of a request may be larger.
 const MaxWriteBytes = 48 << 20
 
 const (
@@ -287,7 +287,7 @@ func Secure(urls types.URLs) bool {
 	return slices.ContainsFunc(urls, func(u url.URL) bool { return u.Scheme == "https" || u.Scheme == "unixs" })
 }
 
-// maxPerMillion is every span.
+// maxPerMillion is the sampling rate at which every span is recorded.
 const maxPerMillion = 1_000_000
 
 func (c *Config) checkTracing(wrong *problems) {

@@ -12,7 +12,7 @@ import (
 func TestProblems(t *testing.T) {
 	for _, row := range []struct {
 		args string
-		want string // "" if all is well
+		want string // empty if the configuration is valid
 	}{
 		{"--listen-peer-urls=http://example.com:2380", "--listen-peer-urls: expected IP in URL for binding (http://example.com:2380)"},
 		{"--listen-client-urls=http://example.com:1 --advertise-client-urls=http://example.com:1",
@@ -110,7 +110,7 @@ func TestProblems(t *testing.T) {
 	}
 }
 
-// TestValuesThatEtcdStartsWith: an etcd that was started with them is one that kvd can follow.
+// kvd accepts the unusual values that etcd starts with, so that it can replace such an etcd.
 func TestValuesThatEtcdStartsWith(t *testing.T) {
 	for arg, got := range map[string]func(*Config) bool{
 		"--max-request-bytes=128000000":        func(c *Config) bool { return c.MaxRequestBytes == 64<<20 },
@@ -138,7 +138,7 @@ func TestValuesThatEtcdStartsWith(t *testing.T) {
 	}
 }
 
-func TestAllProblemsComeAtOnce(t *testing.T) {
+func TestValidateReportsAllProblems(t *testing.T) {
 	cfg := Default()
 	cfg.Name, cfg.InitialClusterState, cfg.ReadMode = "", "old", "fast"
 	cfg.ListenClientURLs[0].Host = "example.com:1"

@@ -16,15 +16,15 @@ import (
 	"github.com/kvd-io/kvd/internal/bytesize"
 )
 
-// value is a setting as flag.Value: it writes to a field of Config, and shows it.
+// value implements flag.Value for one field of Config.
 type value struct {
 	set  func(string) error
 	show func() string
-	// kind is a word for help texts: what the value is.
+	// kind names the value's type in help texts.
 	kind string
 }
 
-// Kinds that the configuration file reads in ways of their own.
+// Value kinds that need special parsing in the configuration file.
 const (
 	kindBool     = "bool"
 	kindNumber   = "number"
@@ -40,16 +40,16 @@ func (v *value) Set(s string) error { return v.set(s) }
 
 func (v *value) String() string {
 	if v == nil || v.show == nil {
-		return "" // package flag asks the zero value
+		return "" // package flag calls String on the zero value
 	}
 	return v.show()
 }
 
-// IsBoolFlag lets a flag stand without a value.
+// IsBoolFlag tells package flag that a boolean flag needs no value.
 func (v *value) IsBoolFlag() bool { return v.kind == kindBool }
 
-// expected adds to what strconv says, whose text names the function instead of the trouble, what
-// would be right.
+// expected turns a strconv error, which mostly names the failed function, into an error that
+// describes the valid input.
 func expected(err error, what string) error {
 	if wrapped, ok := errors.AsType[*strconv.NumError](err); ok {
 		err = wrapped.Err
@@ -61,7 +61,7 @@ func text(p *string) *value {
 	return &value{kind: "string", show: func() string { return *p }, set: func(s string) error { *p = s; return nil }}
 }
 
-// document is text in JSON form.
+// document returns a value that holds a JSON document.
 func document(p *string) *value {
 	v := text(p)
 	v.kind = kindJSON
@@ -119,7 +119,7 @@ func size[T uint | int64](p *T) *value {
 			}
 		}
 		if err == nil && parsed < 0 && T(0)-1 > 0 {
-			err = strconv.ErrSyntax // as of any unsigned number
+			err = strconv.ErrSyntax // the same error as for other unsigned values
 		}
 		if err != nil {
 			return expected(err, what)
@@ -156,7 +156,7 @@ func shortDuration(d time.Duration) string {
 	return s
 }
 
-// longestInUnits keeps what is written as a plain number far from overflow.
+// longestInUnits limits durations that are given as plain numbers, so that they cannot overflow.
 const longestInUnits = 24 * time.Hour
 
 // milliseconds is a duration that is written as a plain number, or with its unit.
@@ -234,7 +234,7 @@ func urls(p *types.URLs) *value {
 	}}
 }
 
-// oneOf is a word out of a few.
+// oneOf returns a value that accepts only the given words.
 func oneOf(p *string, words ...string) *value {
 	return &value{kind: "string", show: func() string { return *p }, set: func(s string) error {
 		word := folded(s, words)
@@ -246,12 +246,12 @@ func oneOf(p *string, words ...string) *value {
 	}}
 }
 
-// word is a word out of a few as well, but leaves it to Validate to refuse others.
+// word is like oneOf, but leaves it to Validate to reject other words.
 func word(p *string, words ...string) *value {
 	return &value{kind: "string", show: func() string { return *p }, set: func(s string) error { *p = folded(s, words); return nil }}
 }
 
-// folded returns the one of some words that s is in other letters, and else s.
+// folded returns the word that equals s ignoring case, or s if there is none.
 func folded(s string, words []string) string {
 	for _, word := range words {
 		if strings.EqualFold(s, word) {

@@ -8,9 +8,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestSettingsAsPeopleWriteThem: a value means the same in each ordinary way of writing it, in the
-// file, as a flag and as a variable.
-func TestSettingsAsPeopleWriteThem(t *testing.T) {
+// All common spellings of a value have the same meaning, in the file, as a flag and as an
+// environment variable.
+func TestEquivalentValueSpellings(t *testing.T) {
 	quota := func(c *Config) any { return c.QuotaBackendBytes }
 	request := func(c *Config) any { return c.MaxRequestBytes }
 	heartbeat := func(c *Config) any { return c.HeartbeatInterval }
@@ -44,7 +44,7 @@ func TestSettingsAsPeopleWriteThem(t *testing.T) {
 			}
 			plain := strings.Trim(way, "'")
 			if plain == "" {
-				continue // a variable without a value is none
+				continue // an empty variable counts as unset
 			}
 			require.Equal(t, row.want, row.get(parse(t, "--"+row.flag+"="+plain)), "--%s=%s", row.flag, plain)
 			invocation, err := Parse(nil, []string{variable("ETCD_", row.flag) + "=" + plain + "\r"})
@@ -82,8 +82,8 @@ func TestWrongUnitsAreRefused(t *testing.T) {
 	require.Equal(t, 3, rotated.MaxAge)
 }
 
-// TestFilesThatAreSomethingElse: the error names what happened to the file.
-func TestFilesThatAreSomethingElse(t *testing.T) {
+// If a file is not valid YAML, the error names the likely cause.
+func TestInvalidYAMLErrorNamesTheCause(t *testing.T) {
 	for text, want := range map[string]string{
 		"ETCD_NAME=m1\nETCD_DATA_DIR=/x\n":             "this is a file of environment variables: write",
 		"name: m1\nclient-transport-security:\n\tx: 1": "kvd.yaml:3: parsing the configuration file: line 3 is indented with a tab",
