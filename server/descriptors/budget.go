@@ -13,25 +13,26 @@ import (
 	"go.uber.org/zap"
 )
 
-// What a member has open, measured with /proc/PID/fd.
+// The numbers of file descriptors that a member needs, measured with /proc/PID/fd.
 const (
 	// process is for listeners, locks, the log, the runtime and the raft log.
 	process = 24
 	// store is for one replica, or the placement group's: its lock and manifest, a table and a
 	// file of values that are being written, and a directory that is being synced.
 	store = 5
-	// seed is what a split has open while it makes the new shard's store.
+	// seed is for a split that is creating the new shard's store.
 	seed = 32
 	// link is for the connections with one other member, in both directions.
 	link = 8
 	// spares are held in reserve.
 	spares = 8
 
-	// monitors are the connections to ports for metrics, and strangers those to the peer port
-	// beyond what the known members need: of new members, and of those that connect again.
-	monitors  = 16
-	strangers = 8
-	// minClients is the number of client connections that another shard must leave.
+	// monitors is for connections to the metrics ports. extraPeers is for additional peer
+	// connections from joining or reconnecting members.
+	monitors   = 16
+	extraPeers = 8
+	// minClients is the number of client connections that must remain possible after a shard is
+	// added.
 	minClients = 8
 )
 
@@ -48,7 +49,7 @@ const (
 	logInterval = time.Minute
 )
 
-// advice is how to get more.
+// advice tells the operator how to get more file descriptors.
 const advice = "raise the open file limit (ulimit -n, or LimitNOFILE= in a systemd service)"
 
 // Config configures a Budget.
@@ -58,7 +59,7 @@ type Config struct {
 	Limit int
 	// Stores is how many stores there will be at the start.
 	Stores int
-	// Open is how many stores are open, Others how many other members there are.
+	// Open returns the number of open stores. Others returns the number of other members.
 	Open, Others func() int
 	Logger       *zap.Logger
 }
@@ -66,8 +67,8 @@ type Config struct {
 // Budget divides the file descriptors among their users. It is safe for concurrent use.
 type Budget struct {
 	cfg Config
-	// Tables bounds the tables that the shards' stores keep open, LogTables those of the raft log,
-	// and Seeds the stores that splits make at a time.
+	// Tables limits the SSTables that the shards' stores keep open, and LogTables those of the raft
+	// log. Seeds limits how many stores are created by splits at the same time.
 	Tables, LogTables, Seeds int
 
 	clients, monitors share
@@ -77,12 +78,13 @@ type Budget struct {
 	mu struct {
 		sync.Mutex
 		spare []*os.File
-		// since is when the last spare one was given; zero while there are some.
+		// since is when a spare descriptor was last released. It is reset when the reserve is
+		// refilled.
 		since time.Time
 	}
 	crowded  notice
-	promised reservations
-	// opened means that the stores of the start are open.
+	reserved reservations
+	// opened is set once all the stores that were expected at startup are open.
 	opened atomic.Bool
 }
 
@@ -99,7 +101,7 @@ func (b *Budget) stores() int {
 	return n
 }
 
-// share is a kind of connections.
+// share counts the open and the rejected connections of one kind.
 type share struct {
 	open   atomic.Int64
 	refuse notice
@@ -114,7 +116,8 @@ func Limit() (int, error) {
 	return int(min(l.Cur, 1<<30)), nil
 }
 
-// New shares out what there is. It fails if that cannot even hold the stores that there are.
+// New divides the file descriptor limit into budgets. It fails if the limit is too low for the
+// existing stores.
 func New(cfg Config) (*Budget, error) {
 	// The minimum, without descriptors for anything else.
 	if need := process + (store-2)*cfg.Stores; need > cfg.Limit {
@@ -122,9 +125,8 @@ func New(cfg Config) (*Budget, error) {
 			max(cfg.Stores-1, 0), need, cfg.Limit, advice)
 	}
 	b := &Budget{cfg: cfg}
-	left := cfg.Limit - process - store*cfg.Stores - link*cfg.Others() - monitors - strangers - spares
-	// Tables are opened again when they are needed, so few of them do where there are few
-	// descriptors.
+	left := cfg.Limit - process - store*cfg.Stores - link*cfg.Others() - monitors - extraPeers - spares
+	// Tables are reopened on demand, so a small number is enough when descriptors are scarce.
 	b.Tables = min(max(left/8, left-2*maxTables, 8), maxTables)
 	b.LogTables = min(max(left/32, 4), maxLogTables)
 	b.Seeds = min(max(left/1024, 1), maxSeeds)
@@ -135,21 +137,22 @@ func New(cfg Config) (*Budget, error) {
 	return b, nil
 }
 
-// maxClients returns the limit on client connections if there were more additional stores.
+// maxClients returns the limit on client connections, assuming the given number of additional
+// stores.
 func (b *Budget) maxClients(more int) int {
-	left := b.cfg.Limit - process - store*(b.stores()+more) - link*b.cfg.Others() - monitors - strangers - spares
+	left := b.cfg.Limit - process - store*(b.stores()+more) - link*b.cfg.Others() - monitors - extraPeers - spares
 	return max(left-b.Tables-b.LogTables-seed*b.Seeds, 0)
 }
 
 // Shard returns an error if there are too few descriptors for another shard. Otherwise it reserves
 // them for a while, because other calls may come before that shard's store is open.
 func (b *Budget) Shard() error {
-	b.promised.Lock()
-	defer b.promised.Unlock()
-	kept := b.promised.count(b.stores())
+	b.reserved.Lock()
+	defer b.reserved.Unlock()
+	kept := b.reserved.count(b.stores())
 	most, open := b.maxClients(kept+1), b.clients.open.Load()
 	if most >= max(int(open), minClients) && b.refill() {
-		b.promised.at = append(b.promised.at, time.Now())
+		b.reserved.at = append(b.reserved.at, time.Now())
 		return nil
 	}
 	return fmt.Errorf("there are no file descriptors for another shard: %d shards and %d client connections share a limit of %d; "+
@@ -173,7 +176,7 @@ func (p *reservations) count(open int) int {
 	return len(p.at)
 }
 
-// refill takes spare descriptors until there are enough. It returns false if there are not.
+// refill opens spare descriptors until the reserve is full, and reports whether it succeeded.
 func (b *Budget) refill() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -188,8 +191,8 @@ func (b *Budget) refill() bool {
 	return true
 }
 
-// give sets a spare descriptor free. It returns false if there is none.
-func (b *Budget) give() bool {
+// releaseSpare closes a spare descriptor to make it available. It returns false if none is left.
+func (b *Budget) releaseSpare() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	n := len(b.mu.spare)
@@ -203,12 +206,13 @@ func (b *Budget) give() bool {
 	return true
 }
 
-// Crowded is for a store that could not open a file: it returns true when it may try again.
+// Crowded is called when a store has run out of file descriptors. It releases a spare descriptor or
+// waits briefly, and reports whether the store should retry.
 func (b *Budget) Crowded() bool {
 	if n, ok := b.crowded.due(); ok {
 		b.cfg.Logger.Warn("the store ran out of file descriptors: "+advice, zap.Int("limit", b.cfg.Limit), zap.Uint64("times", n))
 	}
-	if b.give() {
+	if b.releaseSpare() {
 		return true
 	}
 	b.mu.Lock()
@@ -223,13 +227,13 @@ func (b *Budget) Crowded() bool {
 
 // Close gives up the spare descriptors.
 func (b *Budget) Close() {
-	for b.give() {
+	for b.releaseSpare() {
 	}
 }
 
 // Stats are counts for monitoring.
 type Stats struct {
-	// Clients are the connections that clients have, and MostClients those that they may have.
+	// Clients is the number of open client connections, and MostClients is their limit.
 	Clients, MostClients int
 	// Refused counts the connections of all kinds that were turned away.
 	Refused uint64
@@ -251,7 +255,8 @@ type notice struct {
 	at    time.Time
 }
 
-// due counts one more. It returns how many there were since it was last due.
+// due counts an event and reports whether to log it. since is the number of events since the last
+// log message.
 func (n *notice) due() (since uint64, ok bool) {
 	total := n.total.Add(1)
 	n.mu.Lock()
@@ -264,6 +269,6 @@ func (n *notice) due() (since uint64, ok bool) {
 	return since, true
 }
 
-func isCrowded(err error) bool {
+func isOutOfDescriptors(err error) bool {
 	return errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE)
 }

@@ -27,14 +27,14 @@ func newBudget(t *testing.T, limit int, stores *int, others int) (*Budget, *obse
 	return b, logs
 }
 
-func TestWhatThereIsIsSharedOut(t *testing.T) {
+func TestLimitIsDividedIntoBudgets(t *testing.T) {
 	for _, row := range []struct{ limit, stores, others int }{
 		{256, 2, 0}, {256, 2, 4}, {1024, 2, 2}, {1024, 40, 2}, {20000, 1000, 2}, {1 << 20, 1000, 8},
 	} {
 		b, logs := newBudget(t, row.limit, &row.stores, row.others)
 		clients := b.Stats().MostClients
 		require.Greater(t, clients, minClients, row)
-		sum := process + store*row.stores + link*row.others + monitors + strangers + spares + b.Tables + b.LogTables + seed*b.Seeds + clients
+		sum := process + store*row.stores + link*row.others + monitors + extraPeers + spares + b.Tables + b.LogTables + seed*b.Seeds + clients
 		require.Equal(t, row.limit, sum, row)
 		require.NoError(t, b.Shard())
 		require.Zero(t, logs.Len())
@@ -61,7 +61,7 @@ func TestFewDescriptors(t *testing.T) {
 	require.EqualValues(t, min(l.Max, 1<<30), limit, "the soft limit was raised to the hard one")
 }
 
-func TestShardsLeaveRoomForThoseWhoAreConnected(t *testing.T) {
+func TestNewShardsLeaveDescriptorsForConnectedClients(t *testing.T) {
 	stores := 2
 	b, _ := newBudget(t, 256, &stores, 0)
 	for b.Shard() == nil {
@@ -74,16 +74,16 @@ func TestShardsLeaveRoomForThoseWhoAreConnected(t *testing.T) {
 	require.ErrorContains(t, b.Shard(), "close connections")
 }
 
-func TestRoomIsPromisedOnce(t *testing.T) {
+func TestDescriptorsAreNotReservedTwice(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		stores := 2
 		b, _ := newBudget(t, 256, &stores, 0)
-		promised := 0
+		reserved := 0
 		for b.Shard() == nil {
-			promised++
+			reserved++
 		}
-		require.Greater(t, promised, 10)
-		stores += promised - 1
+		require.Greater(t, reserved, 10)
+		stores += reserved - 1
 		require.Error(t, b.Shard(), "one is still to come")
 		time.Sleep(reservationTTL)
 		require.NoError(t, b.Shard(), "it did not")
@@ -91,7 +91,7 @@ func TestRoomIsPromisedOnce(t *testing.T) {
 	})
 }
 
-func TestStoresOfTheStartHaveTheirPlace(t *testing.T) {
+func TestDescriptorsAreReservedForInitialStores(t *testing.T) {
 	open := 0
 	b, err := New(Config{Limit: 1024, Stores: 20, Open: func() int { return open }, Others: func() int { return 0 }, Logger: zap.NewNop()})
 	require.NoError(t, err)
@@ -103,7 +103,7 @@ func TestStoresOfTheStartHaveTheirPlace(t *testing.T) {
 	require.Equal(t, most+10*store, b.Stats().MostClients)
 }
 
-func TestConnectionsBeyondTheirShareAreTurnedAway(t *testing.T) {
+func TestConnectionsOverBudgetAreRejected(t *testing.T) {
 	stores := 2
 	b, logs := newBudget(t, 1024, &stores, 0)
 	raw, err := net.Listen("tcp", "127.0.0.1:0")
@@ -151,9 +151,9 @@ func TestConnectionsBeyondTheirShareAreTurnedAway(t *testing.T) {
 	require.EqualValues(t, monitors, b.monitors.open.Load())
 }
 
-// TestIdleScrapersMakeRoom: whoever keeps connections to the port for metrics does not shut out a
-// probe, and there are never more of them.
-func TestIdleScrapersMakeRoom(t *testing.T) {
+// Idle connections to the metrics port do not lock out a health probe, and the number of
+// connections stays within its limit.
+func TestIdleScrapersAreEvicted(t *testing.T) {
 	stores := 2
 	b, logs := newBudget(t, 1024, &stores, 0)
 	raw, err := net.Listen("tcp", "127.0.0.1:0")
@@ -180,11 +180,11 @@ func TestIdleScrapersMakeRoom(t *testing.T) {
 	require.Zero(t, logs.Len())
 }
 
-func TestMembersHaveTheirPlace(t *testing.T) {
+func TestPeerConnectionBudget(t *testing.T) {
 	stores := 2
 	b, logs := newBudget(t, 1024, &stores, 2)
 	require.True(t, b.Peer(2*link))
-	require.False(t, b.Peer(2*link+strangers))
+	require.False(t, b.Peer(2*link+extraPeers))
 	require.Equal(t, 1, logs.Len())
 }
 

@@ -19,12 +19,12 @@ func (b *Budget) Monitors(l net.Listener) net.Listener {
 	return &listener{Listener: l, b: b, share: &b.monitors, most: func() int { return monitors }, who: "monitoring", idle: &b.monitored}
 }
 
-// Peer decides whether the port of members takes a further connection, where so many are open.
+// Peer reports whether the peer port may accept another connection, given the number that are open.
 func (b *Budget) Peer(open int) bool {
-	if open < link*b.cfg.Others()+strangers && b.refill() {
+	if open < link*b.cfg.Others()+extraPeers && b.refill() {
 		return true
 	}
-	b.tell(&b.peers, "another member", open)
+	b.logRejection(&b.peers, "another member", open)
 	return false
 }
 
@@ -44,22 +44,22 @@ func (l *listener) Accept() (net.Conn, error) {
 		conn, err := l.Listener.Accept()
 		switch {
 		case err == nil && l.admit():
-			return l.let(conn), nil
+			return l.track(conn), nil
 		case err == nil:
 			// The client can try another member immediately.
-			l.tell()
+			l.logRejection()
 			_ = conn.Close()
 			continue
-		case !isCrowded(err):
+		case !isOutOfDescriptors(err):
 			return nil, err
-		case !l.b.give():
+		case !l.b.releaseSpare():
 			time.Sleep(pollInterval)
 		}
-		l.tell()
+		l.logRejection()
 	}
 }
 
-func (l *listener) tell() { l.b.tell(&l.share.refuse, l.who, int(l.share.open.Load())) }
+func (l *listener) logRejection() { l.b.logRejection(&l.share.refuse, l.who, int(l.share.open.Load())) }
 
 func (l *listener) admit() bool {
 	for {
@@ -73,7 +73,7 @@ func (l *listener) admit() bool {
 	}
 }
 
-func (l *listener) let(conn net.Conn) net.Conn {
+func (l *listener) track(conn net.Conn) net.Conn {
 	conn = &counted{Conn: conn, open: l.share}
 	if l.idle != nil {
 		conn = l.idle.add(conn)
@@ -81,15 +81,15 @@ func (l *listener) let(conn net.Conn) net.Conn {
 	return conn
 }
 
-// tell logs rejected connections, with a rate limit.
-func (b *Budget) tell(refused *notice, who string, open int) {
+// logRejection logs rejected connections, with a rate limit.
+func (b *Budget) logRejection(refused *notice, who string, open int) {
 	if n, ok := refused.due(); ok {
 		b.cfg.Logger.Warn("rejected a connection from "+who+" because no file descriptors are left: "+advice,
 			zap.Int("connections", open), zap.Int("limit", b.cfg.Limit), zap.Uint64("turned-away", n))
 	}
 }
 
-// counted is a connection that counts while it is open.
+// counted is a connection that counts against its budget until it is closed.
 type counted struct {
 	net.Conn
 	open *share

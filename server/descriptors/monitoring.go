@@ -46,11 +46,11 @@ func (m *monitored) evictIdle() bool {
 	return true
 }
 
-// monitor is one connection.
+// monitor is a connection to a metrics port that tracks its own activity.
 type monitor struct {
 	net.Conn
 	all *monitored
-	// last is when something came or went. asked: something came since, and is to be answered.
+	// last is the time of the last read or write. asked is set while a request awaits its response.
 	last  atomic.Int64
 	asked atomic.Bool
 }
