@@ -17,13 +17,15 @@ import (
 )
 
 const (
-	// maxHeatColumns and maxHeatSpots are what members ask each other for at most.
+	// maxHeatColumns and maxHeatSpots limit the size of the heat map that one member may request
+	// from another.
 	maxHeatColumns = 240
 	maxHeatSpots   = 128
 	maxHeatClients = 200
 )
 
-// Heat reports when the clients of all members requested which keys. The request must be complete.
+// Heat returns a heat map of client requests by key range and time, over all members. The caller
+// must fill in the request's defaults.
 func (i *Insight) Heat(ctx context.Context, req *kvdpb.HeatRequest) (*kvdpb.HeatResponse, error) {
 	view := i.cfg.View()
 	question := &kvdpb.HeatReportRequest{Start: req.Start, End: req.End, Seconds: req.Seconds,
@@ -65,7 +67,7 @@ func (i *Insight) Heat(ctx context.Context, req *kvdpb.HeatRequest) (*kvdpb.Heat
 	}
 	resp.Silent = silent
 	resp.Clients = heat.Busiest(slices.Collect(maps.Values(clients)), int(req.Clients))
-	paint(resp, req, columns, borders(view.Map, req))
+	buildHeatMap(resp, req, columns, borders(view.Map, req))
 	return resp, nil
 }
 
@@ -87,7 +89,8 @@ type border struct {
 	shard uint64
 }
 
-// borders are those of the shards of user keys from the one on that holds the start.
+// borders returns the start key of each shard that overlaps the requested range, clipped to that
+// range.
 func borders(m *clusterstate.Map, req *kvdpb.HeatRequest) (all []border) {
 	span := keyspace.UserSpan(req.Start, []byte{0})
 	if len(req.End) > 0 {
@@ -102,9 +105,10 @@ func borders(m *clusterstate.Map, req *kvdpb.HeatRequest) (all []border) {
 	return all
 }
 
-// paint makes rows that follow the keys of the spots, and spreads the requests of each spot over
-// the rows that it touches.
-func paint(resp *kvdpb.HeatResponse, req *kvdpb.HeatRequest, columns [][]*kvdpb.HeatSpot, borders []border) {
+// buildHeatMap builds the heat map. It chooses row boundaries from the keys of the reported spots
+// (key ranges with request counts), and distributes each spot's requests over the rows that it
+// overlaps.
+func buildHeatMap(resp *kvdpb.HeatResponse, req *kvdpb.HeatRequest, columns [][]*kvdpb.HeatSpot, borders []border) {
 	start := string(req.Start)
 	var keys []string
 	for _, spots := range columns {
@@ -128,7 +132,7 @@ func paint(resp *kvdpb.HeatResponse, req *kvdpb.HeatRequest, columns [][]*kvdpb.
 		}
 		resp.Rows = append(resp.Rows, row)
 	}
-	// ranks reports how many keys lie in front of each row.
+	// ranks[i] is the number of keys that sort before row i.
 	ranks := make([]int, len(starts)+1)
 	for i, first := range starts {
 		ranks[i] = sort.SearchStrings(keys, first)
@@ -149,8 +153,8 @@ func paint(resp *kvdpb.HeatResponse, req *kvdpb.HeatRequest, columns [][]*kvdpb.
 	}
 }
 
-// rows are the first keys of about so many rows: where shards begin, if they are few, and between
-// them so that each row has as many of the keys.
+// rows returns the start keys of about n rows. Shard boundaries start rows if there are at most n/2
+// of them. The remaining rows divide keys evenly.
 func rows(keys []string, start string, borders []border, n int) []string {
 	starts := []string{start}
 	if len(borders) <= n/2 {

@@ -9,7 +9,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-func TestPaint(t *testing.T) {
+func TestHeatMapLayout(t *testing.T) {
 	spot := func(first, last string, reads, writes float64) *kvdpb.HeatSpot {
 		return &kvdpb.HeatSpot{First: []byte(first), Last: []byte(last), Reads: reads, Writes: writes}
 	}
@@ -20,7 +20,7 @@ func TestPaint(t *testing.T) {
 	}
 	columns := [][]*kvdpb.HeatSpot{nil, even, {spot("k00", "k99", 1000, 0), spot("z", "z", 0, 50)}}
 	resp := &kvdpb.HeatResponse{ColumnSeconds: 10}
-	paint(resp, &kvdpb.HeatRequest{Rows: 12}, columns, []border{{"", 2}, {"k50", 3}})
+	buildHeatMap(resp, &kvdpb.HeatRequest{Rows: 12}, columns, []border{{"", 2}, {"k50", 3}})
 	require.GreaterOrEqual(t, len(resp.Rows), 10)
 	require.LessOrEqual(t, len(resp.Rows), 13)
 	require.Empty(t, resp.Rows[0].Start)
@@ -54,7 +54,7 @@ func TestPaint(t *testing.T) {
 	require.Empty(t, resp.Rows[len(resp.Rows)-1].End)
 
 	resp = &kvdpb.HeatResponse{ColumnSeconds: 10}
-	paint(resp, &kvdpb.HeatRequest{Rows: 12}, make([][]*kvdpb.HeatSpot, 5), []border{{"", 2}})
+	buildHeatMap(resp, &kvdpb.HeatRequest{Rows: 12}, make([][]*kvdpb.HeatSpot, 5), []border{{"", 2}})
 	require.Len(t, resp.Rows, 1)
 	require.Len(t, resp.Columns, 5)
 }

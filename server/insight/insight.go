@@ -14,7 +14,7 @@ import (
 	"github.com/kvd-io/kvd/watch"
 )
 
-// askTimeout bounds a question to one member.
+// askTimeout limits a request to one member.
 const askTimeout = 4 * time.Second
 
 // Config configures an Insight. All fields are required.
@@ -22,23 +22,23 @@ type Config struct {
 	// Member is this member's id.
 	Member uint64
 	View   func() *clusterstate.View
-	// Alive reports whether a member is connected with this one, Conn connects with another one.
+	// Alive reports whether a member is connected to this member. Conn returns a connection to it.
 	Alive func(member uint64) bool
 	Conn  func(member uint64) (grpc.ClientConnInterface, error)
-	// Store is that of this member's replica of a shard; nil if there is none. Fenced tells that it
-	// must not be read.
+	// Store returns the store of the local replica of a shard, or nil. Fenced reports whether that
+	// replica must not be read.
 	Store  func(shard uint64) *mvcc.Store
 	Fenced func(shard uint64) bool
-	// Activity reports what the clients of this member did recently, Slowest what its shards were
-	// slow with, and Watches how far the watches of its clients are.
+	// Activity reports the recent requests of this member's clients. Slowest returns the slowest
+	// writes of its shards, and Watches the progress of its watches.
 	Activity func(limit int) *kvdpb.ActivityResponse
 	Slowest  func(now time.Time) []slowest.Entry[shard.SlowWrite]
 	Watches  func(limit int) (states []watch.State, total int)
-	// Heat reports which keys the clients of this member have asked for when.
+	// Heat reports this member's client requests by key range and time.
 	Heat func(*kvdpb.HeatReportRequest) *kvdpb.HeatReport
-	// Pace reports how many requests they have sent when, and how long those took.
+	// Pace reports this member's request counts and latencies over time.
 	Pace func(*kvdpb.PaceReportRequest) *kvdpb.PaceReport
-	// Limits reports what they have used of limits.
+	// Limits reports how much of each rate limit this member's clients use.
 	Limits func() []*kvdpb.LimitState
 }
 
@@ -46,17 +46,17 @@ type Config struct {
 type Insight struct {
 	cfg     Config
 	members poll.Members[kvdpb.InsightsClient]
-	// surveying is held by the one survey that runs at a time.
+	// surveying is a semaphore that allows one space survey at a time.
 	surveying chan struct{}
 }
 
-// New returns one. Register has to be called before other members can ask it.
+// New returns an Insight. Call Register so that other members can query it.
 func New(cfg Config) *Insight {
 	members := poll.Members[kvdpb.InsightsClient]{Self: cfg.Member, Alive: cfg.Alive, Conn: cfg.Conn, Client: kvdpb.NewInsightsClient, Timeout: askTimeout}
 	return &Insight{cfg: cfg, members: members, surveying: make(chan struct{}, 1)}
 }
 
-// Register serves this member's part to the others.
+// Register registers the service through which other members query this member.
 func (i *Insight) Register(r grpc.ServiceRegistrar) { kvdpb.RegisterInsightsServer(r, &service{i: i}) }
 
 // service answers the other members.

@@ -8,7 +8,7 @@ import (
 	"github.com/kvd-io/kvd/server/internal/poll"
 )
 
-// Limits tells of the limits of the cluster, and of what the clients of all members have used.
+// Limits returns the cluster's rate limits and their usage, summed over all members.
 func (i *Insight) Limits(ctx context.Context, req *kvdpb.LimitsRequest) (*kvdpb.LimitsResponse, error) {
 	return i.LimitsWith(ctx, req, nil)
 }

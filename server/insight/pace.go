@@ -12,8 +12,8 @@ import (
 	"github.com/kvd-io/kvd/server/internal/poll"
 )
 
-// Pace reports how many requests the clients of all members have sent when, how long they took, and
-// how many failed. The request must be complete.
+// Pace returns request rates, latencies and error rates over time, for each member and in total.
+// The caller must fill in the request's defaults.
 func (i *Insight) Pace(ctx context.Context, req *kvdpb.PaceRequest) (*kvdpb.PaceResponse, error) {
 	view := i.cfg.View()
 	question := &kvdpb.PaceReportRequest{Seconds: req.Seconds, Columns: req.Columns}
@@ -38,17 +38,18 @@ func (i *Insight) Pace(ctx context.Context, req *kvdpb.PaceRequest) (*kvdpb.Pace
 	var members [][]heat.Pace
 	for _, m := range view.Members {
 		if columns := reports[m.Id]; columns != nil {
-			resp.Members = append(resp.Members, &kvdpb.PaceMember{MemberId: m.Id, Name: m.Name, Lines: lines(int(req.Columns), columns)})
+			resp.Members = append(resp.Members, &kvdpb.PaceMember{MemberId: m.Id, Name: m.Name, Lines: timeSeries(int(req.Columns), columns)})
 			members = append(members, columns)
 		}
 	}
-	resp.All = lines(int(req.Columns), members...)
+	resp.All = timeSeries(int(req.Columns), members...)
 	return resp, nil
 }
 
-// lines draws members as one. Each counts for its own time: one that was started in the middle of a
-// column is as busy as its requests since then tell.
-func lines(n int, members ...[]heat.Pace) *kvdpb.PaceLines {
+// timeSeries combines the members' samples into time series of n points. Each member's rate is
+// computed over the time that it was running, so a start in the middle of an interval does not
+// lower the rate.
+func timeSeries(n int, members ...[]heat.Pace) *kvdpb.PaceLines {
 	l := &kvdpb.PaceLines{}
 	for c := range n {
 		var sum heat.Pace
@@ -66,14 +67,15 @@ func lines(n int, members ...[]heat.Pace) *kvdpb.PaceLines {
 		if sum.Seconds <= 0 {
 			requests = -1
 		}
-		l.Requests, l.Writes, l.Failed = append(l.Requests, short(requests)), append(l.Writes, short(writes)), append(l.Failed, short(failed))
-		l.MedianMicros, l.P99Micros = append(l.MedianMicros, short(sum.Quantile(0.5))), append(l.P99Micros, short(sum.Quantile(0.99)))
+		l.Requests, l.Writes, l.Failed = append(l.Requests, round2(requests)), append(l.Writes, round2(writes)), append(l.Failed, round2(failed))
+		l.MedianMicros, l.P99Micros = append(l.MedianMicros, round2(sum.Quantile(0.5))), append(l.P99Micros, round2(sum.Quantile(0.99)))
 	}
 	return l
 }
 
-// short leaves out digits that say nothing, as there may be thousands of numbers.
-func short(n float64) float32 { return float32(math.Round(100*n) / 100) }
+// round2 rounds to two decimal places, to keep responses with thousands of numbers
+// small.
+func round2(n float64) float32 { return float32(math.Round(100*n) / 100) }
 
 func (i *Insight) paceHere(_ context.Context, req *kvdpb.PaceReportRequest) (*kvdpb.PaceReport, error) {
 	return i.cfg.Pace(req), nil

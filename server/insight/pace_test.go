@@ -9,9 +9,9 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// TestLines: the rates of members add up, each over the time in which it ran, and durations are
-// those of all requests together.
-func TestLines(t *testing.T) {
+// The members' rates add up, each computed over the time that the member was running. Latency
+// quantiles cover the requests of all members.
+func TestTimeSeriesCombineMembers(t *testing.T) {
 	pace := func(seconds, writes, failed float64, byLimit map[int64]float64) heat.Pace {
 		var p heat.Pace
 		step := &kvdpb.PaceStep{Seconds: seconds, Writes: writes, Failed: failed}
@@ -22,14 +22,15 @@ func TestLines(t *testing.T) {
 		return p
 	}
 	long := []heat.Pace{{}, pace(60, 60, 0, map[int64]float64{200: 600}), pace(60, 0, 0, nil)}
-	// It was started in the second column. What was sampled is more than there was.
+	// This member started during the second interval. Its sampled write count exceeds its request
+	// count.
 	young := []heat.Pace{{}, pace(10, 999, 5, map[int64]float64{200: 80, 102400: 20}), pace(60, 0, 0, nil)}
-	all := lines(3, long, young)
+	all := timeSeries(3, long, young)
 	require.Equal(t, []float32{-1, 20, 0}, all.Requests)
 	require.Equal(t, []float32{0, 11, 0}, all.Writes)
 	require.Equal(t, []float32{0, 0.5, 0}, all.Failed)
 	require.InDelta(t, 150, all.MedianMicros[1], 10)
 	require.Greater(t, all.P99Micros[1], float32(51_200), "20 of 700 are slow")
 	require.Zero(t, all.P99Micros[2])
-	require.Equal(t, []float32{-1, 10, 0}, lines(3, long).Requests)
+	require.Equal(t, []float32{-1, 10, 0}, timeSeries(3, long).Requests)
 }

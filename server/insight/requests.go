@@ -17,16 +17,17 @@ import (
 	"github.com/kvd-io/kvd/shard"
 )
 
-// maxActivity is how much members ask each other for at most.
+// maxActivity is the maximum number of entries that one member may request from another.
 const maxActivity = 1000
 
-// Requests tells of the slowest requests recently, and of the busiest clients and users, over all
-// members. The request must be complete.
+// Requests returns the slowest recent requests and the busiest clients and users, over all members.
+// The caller must fill in the request's defaults.
 func (i *Insight) Requests(ctx context.Context, req *kvdpb.RequestsRequest) (*kvdpb.RequestsResponse, error) {
 	view := i.cfg.View()
 	resp := &kvdpb.RequestsResponse{}
 	clients, users := poll.Traffic{}, poll.Traffic{}
-	// parts are what the owners of shards tell of writes, by shard and revision.
+	// parts holds the latency breakdowns that shard owners report for writes, by shard and
+	// revision.
 	type write struct {
 		shard    uint64
 		revision int64
@@ -54,7 +55,7 @@ func (i *Insight) Requests(ctx context.Context, req *kvdpb.RequestsRequest) (*kv
 	resp.Slowest = resp.Slowest[:min(len(resp.Slowest), int(req.Limit))]
 	for _, s := range resp.Slowest {
 		s.GatewayMemberName, s.OwnerMemberName = name(view, s.GatewayMemberId), name(view, s.OwnerMemberId)
-		// A read may have been answered with the revision of a write.
+		// A read may have the same revision as a write, but must not get that write's breakdown.
 		known := parts[write{s.Shard, s.Revision}]
 		if s.Shard != 0 && known != nil && !strings.HasPrefix(s.Method, "Range") && sum(known) <= s.Seconds {
 			s.Parts = append(slices.Clip(known), &kvdpb.RequestPart{Kind: kvdpb.RequestPart_ELSEWHERE, Seconds: s.Seconds - sum(known)})
@@ -72,7 +73,8 @@ func (i *Insight) Requests(ctx context.Context, req *kvdpb.RequestsRequest) (*kv
 	return resp, nil
 }
 
-// whole is what all of the time was spent on, where no owner knows more. An error says it itself.
+// whole returns the category for the entire latency of a successful request for which no owner has
+// reported a breakdown.
 func whole(s *kvdpb.SlowRequest) kvdpb.RequestPart_Kind {
 	switch {
 	case s.Shard != 0:
@@ -119,7 +121,8 @@ func (s *service) Activity(ctx context.Context, req *kvdpb.ActivityRequest) (*kv
 
 var errTooMuch = status.Error(codes.InvalidArgument, "kvd: the activity request exceeds the limit for requests between members")
 
-// Watches reports how far the watches of all members are. The request must be complete.
+// Watches returns the watches of all members, those that lag most first. The caller must fill in
+// the request's defaults.
 func (i *Insight) Watches(ctx context.Context, req *kvdpb.WatchesRequest) (*kvdpb.WatchesResponse, error) {
 	view := i.cfg.View()
 	resp := &kvdpb.WatchesResponse{}

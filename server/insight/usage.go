@@ -16,7 +16,8 @@ import (
 
 // usage sums the size of keys by prefix and by kind.
 type usage struct {
-	// limit is how many of each are kept in the end. Twice as many are remembered.
+	// limit is the number of prefixes, and of kinds, in the result. Up to twice as many are
+	// tracked.
 	limit           int
 	total           use
 	prefixes, kinds map[string]*use
@@ -34,7 +35,7 @@ func newUsage(limit int) *usage {
 	return &usage{limit: limit, prefixes: map[string]*use{}, kinds: map[string]*use{}}
 }
 
-// add adds a key that stands for several.
+// add adds a sampled key that represents weight keys.
 func (u *usage) add(prefix []byte, s *mvcc.Surveyed, weight float64) {
 	key, ok := keyspace.UserKey(s.Key)
 	if !ok {
@@ -44,7 +45,7 @@ func (u *usage) add(prefix []byte, s *mvcc.Surveyed, weight float64) {
 	if s.Live {
 		one.keys = weight
 	}
-	// What was read itself is certain.
+	// The sampled key itself is exact. Only the extrapolated share contributes to the error.
 	guessed := 1 - 1/max(weight, 1)
 	into := func(sum *use) {
 		sum.add(&one)
@@ -59,7 +60,8 @@ func (u *usage) add(prefix []byte, s *mvcc.Surveyed, weight float64) {
 	u.last = u.part + s.Part
 }
 
-// next says that what comes is of another store, whose parts are no neighbours of those before.
+// next starts a new store. It skips a part number, so that parts of different stores are not
+// treated as neighbors.
 func (u *usage) next() { u.part = u.last + 2 }
 
 func (u *use) add(o *use) {
@@ -69,12 +71,12 @@ func (u *use) add(o *use) {
 	u.history += o.history
 }
 
-// find returns what a name has so far.
+// find returns the running total for name, and creates it if needed.
 func (u *usage) find(all map[string]*use, name string) *use {
 	sum := all[name]
 	if sum == nil {
 		if len(all) >= 2*u.limit {
-			// Keys come in order, so what is small here seldom goes on.
+			// Keys arrive in order, so an evicted small entry is unlikely to grow later.
 			for _, small := range sorted(all)[u.limit:] {
 				delete(all, small)
 			}
@@ -109,7 +111,7 @@ func (u *use) proto() *kvdpb.SpaceUse {
 	}
 }
 
-// tell writes the largest uses into an answer.
+// tell writes the total and the largest prefixes and kinds to resp.
 func (u *usage) tell(resp *kvdpb.SpaceResponse, limit int) {
 	resp.Total = u.total.proto()
 	for _, name := range first(sorted(u.prefixes), limit) {
@@ -126,7 +128,7 @@ func (u *usage) tell(resp *kvdpb.SpaceResponse, limit int) {
 
 func first(names []string, limit int) []string { return names[:min(limit, len(names))] }
 
-// sorted are the names with the largest first.
+// sorted returns the names in descending order of size.
 func sorted(all map[string]*use) []string {
 	names := slices.Collect(maps.Keys(all))
 	slices.SortFunc(names, func(a, b string) int {
@@ -136,7 +138,7 @@ func sorted(all map[string]*use) []string {
 	return names
 }
 
-// maxName is how much longer than the prefix that was asked for a name gets.
+// maxName is how many bytes a group's name may extend beyond the requested prefix.
 const maxName = 64
 
 // group returns the prefix under which a key is counted. For the whole key space it is the same as
@@ -160,16 +162,17 @@ func group(prefix, key []byte) []byte {
 	return key[:len(prefix)+end]
 }
 
-// stores are where API servers keep objects: kube-apiserver by default, and OpenShift's.
-var stores = []string{"/registry/", "/kubernetes.io/"}
+// kubernetesPrefixes lists the key prefixes of Kubernetes objects: kube-apiserver's default, and
+// OpenShift's.
+var kubernetesPrefixes = []string{"/registry/", "/kubernetes.io/"}
 
-// renamed are kinds that are kept under another name than that of their API.
+// renamed maps storage names to API resource names, where the two differ.
 var renamed = map[string]string{"minions": "nodes", "services/specs": "services", "services/endpoints": "endpoints"}
 
-// kind is the kind of object that a key of Kubernetes holds; empty for other keys. Objects of
-// further API groups lie below the name of the group, which has dots.
+// kind returns the Kubernetes resource that a key belongs to, or "" for other keys. Resources of
+// extension API groups are stored under the group's name, which contains dots.
 func kind(key []byte) string {
-	for _, store := range stores {
+	for _, store := range kubernetesPrefixes {
 		rest, ok := strings.CutPrefix(string(key[:min(len(key), 512)]), store)
 		if !ok {
 			continue

@@ -11,7 +11,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-func TestKind(t *testing.T) {
+func TestKubernetesResourceOfKey(t *testing.T) {
 	for key, want := range map[string]string{
 		"/registry/pods/ns/a": "pods", "/registry/minions/a": "nodes",
 		"/registry/services/specs/ns/a": "services", "/registry/services/endpoints/ns/a": "endpoints",
@@ -22,7 +22,7 @@ func TestKind(t *testing.T) {
 	}
 }
 
-func TestGroup(t *testing.T) {
+func TestKeysAreGroupedByPrefix(t *testing.T) {
 	for _, c := range []struct{ prefix, key, want string }{
 		{"", "/registry/pods/ns/a", "/registry/pods/"}, {"/registry/", "/registry/pods/ns/a", "/registry/pods/"},
 		{"/registry/pods/", "/registry/pods/ns7/a", "/registry/pods/ns7/"}, {"a/", "a/pod17", "a/pod"}, {"a/", "a/17", "a/17"}, {"a/", "a/", "a/"},

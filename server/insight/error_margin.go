@@ -6,13 +6,13 @@ import "math"
 // parts are similar, so their difference approximates the sampling error of each. The error is
 // larger where a sum's keys begin or end inside a part.
 type spread struct {
-	// variance is that of all parts before the present one, whose guessed bytes are here; before
-	// has those of its neighbour.
+	// variance is accumulated over the finished parts. here is the extrapolated size of the current
+	// part in bytes, and before that of the preceding part.
 	variance, here, before float64
 	part                   int
 }
 
-// add takes guessed bytes of a part. Parts come in order.
+// add adds extrapolated bytes to a part. Parts must be added in ascending order.
 func (s *spread) add(part int, bytes float64) {
 	if part != s.part {
 		s.end()
@@ -27,22 +27,22 @@ func (s *spread) add(part int, bytes float64) {
 	s.here += bytes
 }
 
-// end counts the difference between the present part and the one before.
+// end adds the difference between the current and the preceding part to the variance.
 func (s *spread) end() {
 	difference := s.here - s.before
 	s.variance += difference * difference / 2
 }
 
-// merge adds what another member has guessed by itself.
+// merge adds the margin of error of another member's independent estimate.
 func (s *spread) merge(margin int64) {
-	s.variance += float64(margin) * float64(margin) / (margins * margins)
+	s.variance += float64(margin) * float64(margin) / (marginStdDevs * marginStdDevs)
 }
 
-// margins is how many standard deviations 19 of 20 cases are within.
-const margins = 2
+// marginStdDevs is the number of standard deviations for a 95% confidence interval.
+const marginStdDevs = 2
 
 // margin returns the margin of error of a sum, at most the sum itself.
 func (s spread) margin(sum float64) int64 {
 	s.end()
-	return int64(min(margins*math.Sqrt(s.variance+s.here*s.here/2), sum) + 0.5)
+	return int64(min(marginStdDevs*math.Sqrt(s.variance+s.here*s.here/2), sum) + 0.5)
 }

@@ -12,9 +12,9 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// TestMarginsHoldTheTruth reads a tenth of keys with uneven values and histories, as a survey does,
-// and looks how often what is in all of them lies within the margins.
-func TestMarginsHoldTheTruth(t *testing.T) {
+// The test samples a tenth of the keys, as a survey does, with uneven value sizes and histories. It
+// checks how often the true total is within the margin of error.
+func TestErrorMarginsCoverTrueSize(t *testing.T) {
 	const parts, keys, read, kinds = 200, 200, 20, 8
 	random := rand.New(rand.NewPCG(1, 2))
 	within, wide, cases := 0, 0.0, 0
@@ -66,7 +66,8 @@ func TestMargins(t *testing.T) {
 	all.tell(resp, 1)
 	require.Zero(t, resp.Total.LiveErrorBytes, "all was read")
 
-	// A guess from one part says little, and two members' margins add up like chance does.
+	// An estimate from a single part has a large margin. The margins of two members combine as
+	// independent errors.
 	guessed := newUsage(10)
 	guessed.next()
 	guessed.add(nil, &mvcc.Surveyed{Key: keyspace.User([]byte("a")), Live: true, LiveBytes: 100, Part: 3}, 50)
