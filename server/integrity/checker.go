@@ -15,8 +15,7 @@ import (
 )
 
 const (
-	// DefaultPeriod is how often each shard is compared where nothing else is asked
-	// for.
+	// DefaultPeriod is how often each shard is compared if no period is configured.
 	DefaultPeriod = 10 * time.Minute
 	// By default, the pause after a comparison is at least restShare times its duration.
 	restShare = 50
@@ -41,13 +40,14 @@ type Alarms interface {
 	StandingAlarms() []*kvdpb.Alarm
 }
 
-// Placement is a replica of the placement group. *placement.Node is one.
+// Placement is a replica of the placement group. *placement.Node implements it.
 type Placement interface {
 	// Serving reports whether this member owns the group.
 	Serving() bool
 	Members() []*kvdpb.Member
-	// StateIndexes are the raft indexes of which the replica remembers its state, StateHash is the
-	// checksum at the largest of some of them; index is 0 if it remembers none.
+	// StateIndexes returns the raft indexes for which the replica still has its state. StateHash
+	// returns the checksum at the highest of the given indexes that it has, or index 0 if it has
+	// none of them.
 	StateIndexes() []uint64
 	StateHash(indexes []uint64) (index, hash uint64, err error)
 }
@@ -58,17 +58,19 @@ type Config struct {
 	Replicas Replicas
 	// Descriptor is the newest descriptor of a shard, nil if it has none.
 	Descriptor func(shard uint64) *kvdpb.Descriptor
-	// Live are the newest descriptors of all shards that live.
+	// Live returns the newest descriptors of all live shards.
 	Live func() []*kvdpb.Descriptor
 	// Conn connects to a member's peer port.
 	Conn   func(member uint64) (grpc.ClientConnInterface, error)
 	Alarms Alarms
-	// Compacted is the compaction revision; nil or 0 where the replicas go by it themselves.
+	// Compacted returns the compaction revision. If it is nil or returns 0, each replica uses its
+	// own compaction revision.
 	Compacted func() int64
-	// Placement is this member's replica of the placement group; nil compares none.
+	// Placement is this member's replica of the placement group. If it is nil, that group is not
+	// checked.
 	Placement Placement
-	// Period is how often each shard is compared; 0 stands for DefaultPeriod and
-	// pauses by the time that comparing takes.
+	// Period is how often each shard is compared. 0 means DefaultPeriod, with additional pauses in
+	// proportion to the duration of each comparison.
 	Period time.Duration
 	Logger *zap.Logger
 }
@@ -98,10 +100,10 @@ func New(cfg Config) *Checker {
 	return c
 }
 
-// Start begins to compare.
+// Start starts the periodic checks.
 func (c *Checker) Start() { c.wg.Go(c.run) }
 
-// Close ends comparing.
+// Close stops the checks and waits for them to finish.
 func (c *Checker) Close() {
 	c.cancel()
 	c.wg.Wait()
@@ -145,7 +147,7 @@ func (c *Checker) run() {
 	}
 }
 
-// rest pauses, and reports whether there is more to do.
+// rest sleeps for d. It returns false if the checker is closed first.
 func (c *Checker) rest(d time.Duration) bool {
 	timer := time.NewTimer(d)
 	defer timer.Stop()
@@ -168,16 +170,16 @@ func (c *Checker) owned() (ids []uint64) {
 	return ids
 }
 
-// check compares a shard, and raises the alarm for the members whose replicas are
-// wrong twice in a row, and are still the ones that were compared.
+// check compares the replicas of a shard. It raises the CORRUPT alarm for each member whose replica
+// has diverged in two consecutive comparisons and has not been replaced since.
 func (c *Checker) check(id uint64) {
-	c.twice(func(ctx context.Context) *comparison { return c.compare(ctx, id) },
-		func(member uint64, first *comparison) bool { return c.still(id, member, first) })
+	c.confirmAndRaise(func(ctx context.Context) *comparison { return c.compare(ctx, id) },
+		func(member uint64, first *comparison) bool { return c.sameReplica(id, member, first) })
 }
 
-// twice raises the alarm for the members that two comparisons in a row find to be wrong, if what
-// was compared is still there.
-func (c *Checker) twice(compare func(context.Context) *comparison, still func(member uint64, first *comparison) bool) {
+// confirmAndRaise raises the CORRUPT alarm for each member that has diverged in two consecutive
+// comparisons. still reports whether the member still has the replica that was compared.
+func (c *Checker) confirmAndRaise(compare func(context.Context) *comparison, sameReplica func(member uint64, first *comparison) bool) {
 	ctx, cancel := context.WithTimeout(c.ctx, compareTimeout)
 	defer cancel()
 	first := compare(ctx)
@@ -190,16 +192,16 @@ func (c *Checker) twice(compare func(context.Context) *comparison, still func(me
 	}
 	again := second.wrong()
 	for member := range first.wrong() {
-		if again[member] && still(member, first) {
+		if again[member] && sameReplica(member, first) {
 			c.differed.Add(1)
 			c.raise(member, second)
 		}
 	}
 }
 
-// still reports whether a member's replica of a shard is the one that was compared: a replica that
-// was rebuilt meanwhile is another.
-func (c *Checker) still(id, member uint64, found *comparison) bool {
+// sameReplica reports whether a member still has the replica that was compared. A rebuilt replica
+// has a new ID.
+func (c *Checker) sameReplica(id, member uint64, found *comparison) bool {
 	for _, r := range c.cfg.Descriptor(id).GetReplicas() {
 		if r.Member == member {
 			return r.Replica == found.ids[member]
@@ -211,7 +213,8 @@ func (c *Checker) still(id, member uint64, found *comparison) bool {
 func (c *Checker) raise(member uint64, found *comparison) {
 	shards, what := []uint64{found.shard}, "the data of a replica differs from that of the others"
 	if found.shard == placementGroup {
-		// The alarm names shards to be rebuilt; this replica goes with its member.
+		// The alarm lists shards to rebuild. A placement replica can only be replaced together with
+		// its member.
 		shards, what = nil, "a member's replica of the placement group differs from that of the others: remove the member and add it again"
 	}
 	for _, a := range c.cfg.Alarms.StandingAlarms() {

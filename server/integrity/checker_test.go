@@ -6,14 +6,14 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestWhoIsWrong: more than half of all replicas are right; where there is no such
-// half, whoever owns the shard is.
-func TestWhoIsWrong(t *testing.T) {
+// The hash of a majority of all replicas counts as correct. Without a majority, the owner's hash
+// does.
+func TestMajorityDeterminesDivergedReplicas(t *testing.T) {
 	for _, c := range []struct {
 		name     string
 		replicas int
 		hashes   hashes
-		wrong    []uint64
+		diverged []uint64
 		alone    bool
 	}{
 		{"all the same", 3, hashes{1: 7, 2: 7, 3: 7}, nil, false},
@@ -28,12 +28,12 @@ func TestWhoIsWrong(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			found := comparison{own: 1, replicas: c.replicas, hashes: c.hashes}
 			want := map[uint64]bool{}
-			for _, member := range c.wrong {
+			for _, member := range c.diverged {
 				want[member] = true
 			}
 			require.Equal(t, want, found.wrong())
 			require.Equal(t, c.alone, found.alone())
-			// The same of lease records, whose keys are alike.
+			// The same rule applies if the keys match and only the lease records differ.
 			found = comparison{own: 1, replicas: c.replicas, hashes: hashes{1: 5, 2: 5, 3: 5}, leases: c.hashes}
 			require.Equal(t, want, found.wrong())
 			require.Equal(t, c.alone, found.alone())

@@ -18,9 +18,9 @@ const initialTimeout = 20 * time.Second
 // openPollInterval is how often compareOpen checks whether a replica is open.
 const openPollInterval = 20 * time.Millisecond
 
-// Verify compares all of this member's replicas with those of the members that can
-// be reached, before the member serves clients. It fails if a replica differs from
-// others and no other one agrees with it: serving it would spread what is wrong.
+// Verify compares all local replicas with those of the reachable members, before this member serves
+// clients. It fails if a replica matches none of the replicas that it was compared with, because
+// this member would then serve corrupt data.
 func (c *Checker) Verify(ctx context.Context) error {
 	for _, d := range c.cfg.Live() {
 		if !slices.ContainsFunc(d.Replicas, func(r *kvdpb.Replica) bool { return r.Member == c.cfg.Member && !r.Joining }) {
@@ -45,7 +45,7 @@ func (c *Checker) Verify(ctx context.Context) error {
 	return nil
 }
 
-// compareOpen compares a shard once its replica, which may still be opening, is there.
+// compareOpen waits until the local replica of a shard is open, and then compares the shard.
 func (c *Checker) compareOpen(ctx context.Context, id uint64) *comparison {
 	for range tick.Every(ctx, openPollInterval) {
 		if r, ok := c.cfg.Replicas.Replica(id); ok && r.Descriptor() != nil {
@@ -55,7 +55,7 @@ func (c *Checker) compareOpen(ctx context.Context, id uint64) *comparison {
 	return nil
 }
 
-// alone reports whether no other member has this one's hash of some kind.
+// alone reports whether this member's key hash or lease hash matches that of no other member.
 func (c *comparison) alone() bool {
 	return c.hashes.alone(c.own) || c.leases.alone(c.own)
 }

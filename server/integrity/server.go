@@ -13,12 +13,12 @@ import (
 	"github.com/kvd-io/kvd/shard"
 )
 
-// Register serves the questions of other members on the peer port.
+// Register registers the service that computes hashes for other members.
 func (c *Checker) Register(s grpc.ServiceRegistrar) {
 	kvdpb.RegisterIntegrityServer(s, &server{c: c, slots: make(chan struct{}, maxHashing)})
 }
 
-// maxHashing bounds the copies that are hashed at a time for others.
+// maxHashing limits how many replicas are hashed concurrently for other members.
 const maxHashing = 2
 
 type server struct {
@@ -57,7 +57,7 @@ func (s *server) Hash(ctx context.Context, call *kvdpb.HashCall) (*kvdpb.HashAns
 	return answer, nil
 }
 
-// maxIndexes bounds the indexes of one question.
+// maxIndexes limits the number of indexes in one request.
 const maxIndexes = 64
 
 // State implements kvdpb.IntegrityServer.
@@ -86,7 +86,7 @@ func (s *server) State(ctx context.Context, call *kvdpb.StateCall) (*kvdpb.State
 	return &kvdpb.StateAnswer{Index: index, Hash: hash}, nil
 }
 
-// answerError gives an error a code that reports whether asking again makes sense.
+// answerError converts an error to a gRPC status whose code shows whether a retry can succeed.
 func answerError(err error) error {
 	code := codes.Unavailable
 	switch {

@@ -11,18 +11,19 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// placementGroup is the raft group that every member has a replica of. It is no shard: comparisons
-// of it carry the number all the same.
+// placementGroup is the ID of the raft group that every member replicates. It is not a shard, but
+// comparisons use its ID in place of a shard ID.
 const placementGroup = 1
 
 // checkState compares this member's replica of the placement group with the others, and raises the
 // alarm for the members whose replicas are wrong.
 func (c *Checker) checkState() {
-	c.twice(c.compareState, func(uint64, *comparison) bool { return true })
+	c.confirmAndRaise(c.compareState, func(uint64, *comparison) bool { return true })
 }
 
-// compareState compares the replicas of the placement group at one raft index. Members that cannot
-// be asked, or do not know the question, are left out. It is nil if there is nothing to compare.
+// compareState compares the replicas of the placement group at one raft index. It skips members
+// that are unreachable or do not support the request, and returns nil if there is nothing to
+// compare.
 func (c *Checker) compareState(ctx context.Context) *comparison {
 	members := c.cfg.Placement.Members()
 	indexes := c.cfg.Placement.StateIndexes()
@@ -30,7 +31,7 @@ func (c *Checker) compareState(ctx context.Context) *comparison {
 	if len(answers) == 0 {
 		return nil
 	}
-	// Those that were ahead are asked again for where the last one is.
+	// If the members responded for different indexes, query them again at the lowest index.
 	common := slices.MinFunc(answers, func(a, b stateAnswer) int { return int(a.Index) - int(b.Index) }).Index
 	if slices.ContainsFunc(answers, func(a stateAnswer) bool { return a.Index != common }) {
 		answers = c.askStates(ctx, members, []uint64{common})

@@ -55,7 +55,8 @@ func stateConn(to *server) testconn.Func {
 	}
 }
 
-// TestPlacementReplicasAreCompared: at an index that all remember, and only among those who answer.
+// Placement replicas are compared at an index that all of them still have. Members that do not
+// respond are skipped.
 func TestPlacementReplicasAreCompared(t *testing.T) {
 	var members []*kvdpb.Member
 	for id := range uint64(4) {
@@ -67,7 +68,7 @@ func TestPlacementReplicasAreCompared(t *testing.T) {
 		// others are members 2, 3 and 4.
 		others   [3]*fakePlacement
 		compared uint64
-		wrong    []uint64
+		diverged []uint64
 	}{
 		{"all the same, none in step", [3]*fakePlacement{{indexes: []uint64{8, 9}, states: same},
 			{indexes: []uint64{7, 8}, states: same}, {indexes: []uint64{8, 9, 10}, states: same}}, 1, nil},
@@ -90,13 +91,13 @@ func TestPlacementReplicasAreCompared(t *testing.T) {
 				}})
 			checker.checkState()
 			checker.checkState()
-			var wrong []uint64
+			var diverged []uint64
 			for _, a := range alarms.standing {
 				require.Equal(t, kvdpb.Alarm_CORRUPT, a.Type)
 				require.Empty(t, a.Shards, "there is no shard to rebuild")
-				wrong = append(wrong, a.Member)
+				diverged = append(diverged, a.Member)
 			}
-			require.Equal(t, c.wrong, wrong, "told once")
+			require.Equal(t, c.diverged, diverged, "told once")
 			require.Equal(t, 2*c.compared, checker.Stats().Compared)
 		})
 	}
