@@ -5,8 +5,9 @@ import (
 	"time"
 )
 
-// A host is crowded while more than one in longShare of the goroutines that could run has waited
-// for longer than longDelay. A put is handed from one to the next some twenty times.
+// A host's CPUs are contended while more than 1/longShare of the runnable goroutines wait longer
+// than longDelay to be scheduled. The threshold is low because a put passes between goroutines
+// about twenty times.
 const (
 	longDelay = 250 * time.Microsecond
 	longShare = 10
@@ -15,7 +16,7 @@ const (
 // delays reads how long goroutines wait for a processor.
 type delays struct {
 	sample []metrics.Sample
-	// all and long are the counts at the last call.
+	// all counts all scheduling delays, and long those above longDelay, as of the last sample.
 	all, long uint64
 }
 
@@ -23,7 +24,7 @@ func newDelays() *delays {
 	return &delays{sample: []metrics.Sample{{Name: "/sched/latencies:seconds"}}}
 }
 
-func (d *delays) crowded() bool {
+func (d *delays) cpuContended() bool {
 	metrics.Read(d.sample)
 	waits, before := d.sample[0].Value.Float64Histogram(), *d
 	d.all, d.long = 0, 0

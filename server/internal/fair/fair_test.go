@@ -15,12 +15,12 @@ import (
 	"github.com/kvd-io/kvd/internal/pause"
 )
 
-// bench is a host whose processors are crowded while more than room requests are under way.
+// bench simulates a host whose CPUs are contended while more than room requests are in flight.
 type bench struct {
 	*Host
 	ctx                  context.Context
 	clients              sync.WaitGroup
-	room, used, underWay atomic.Int64
+	room, used, inFlight atomic.Int64
 }
 
 func onBench(t *testing.T, room, used int64, test func(*testing.T, *bench)) {
@@ -30,7 +30,7 @@ func onBench(t *testing.T, room, used int64, test func(*testing.T, *bench)) {
 		b.room.Store(room)
 		b.used.Store(used)
 		b.Host = New(func() int { return int(b.used.Load()) }, func() histogram.Snapshot { return histogram.Snapshot{} })
-		b.crowded = func() bool { return b.underWay.Load() > b.room.Load() }
+		b.cpuContended = func() bool { return b.inFlight.Load() > b.room.Load() }
 		b.clients.Go(func() { b.Run(ctx) })
 		defer b.clients.Wait()
 		defer cancel()
@@ -38,22 +38,22 @@ func onBench(t *testing.T, room, used int64, test func(*testing.T, *bench)) {
 	})
 }
 
-// request takes so long, and returns how long it stood in line.
+// request simulates a request of the given duration, and returns how long it was queued.
 func (b *bench) request(ctx context.Context, l *Line, takes time.Duration) (time.Duration, error) {
 	began := time.Now()
 	leave, err := l.Enter(ctx)
 	stood := time.Since(began)
 	if err == nil {
-		b.underWay.Add(1)
+		b.inFlight.Add(1)
 		pause.For(ctx, takes)
-		b.underWay.Add(-1)
+		b.inFlight.Add(-1)
 		leave()
 	}
 	return stood, err
 }
 
-// loud has a hundred clients send until ctx ends.
-func (b *bench) loud(ctx context.Context) *Line {
+// startNoisy starts a noisy tenant with 100 clients that send requests until ctx is canceled.
+func (b *bench) startNoisy(ctx context.Context) *Line {
 	l := b.Line()
 	for range 100 {
 		b.clients.Go(func() {
@@ -70,32 +70,32 @@ func (b *bench) pass(d time.Duration) {
 	synctest.Wait()
 }
 
-func TestALoudTenantGetsWhatIsLeft(t *testing.T) {
+func TestNoisyTenantIsLimitedToSpareCapacity(t *testing.T) {
 	onBench(t, 20, 2, func(t *testing.T, b *bench) {
-		b.loud(b.ctx)
+		b.startNoisy(b.ctx)
 		b.pass(time.Second)
-		var sum, crowded int64
+		var sum, cpuContended int64
 		const looks = 1000
 		for range looks {
 			b.pass(10 * time.Millisecond)
-			if sum += b.underWay.Load(); b.crowded() {
-				crowded++
+			if sum += b.inFlight.Load(); b.cpuContended() {
+				cpuContended++
 			}
 		}
-		require.Less(t, crowded, int64(looks/20))
+		require.Less(t, cpuContended, int64(looks/20))
 		require.Greater(t, sum/looks, int64(20/2))
 
 		b.room.Store(1000)
 		b.pass(10 * time.Second)
-		require.EqualValues(t, 100, b.underWay.Load(), "there is room for all again")
+		require.EqualValues(t, 100, b.inFlight.Load(), "there is room for all again")
 	})
 }
 
-func TestAQuietTenantNeverStandsInLine(t *testing.T) {
+func TestQuietTenantIsNeverQueued(t *testing.T) {
 	onBench(t, 0, 2, func(t *testing.T, b *bench) {
-		b.loud(b.ctx)
+		b.startNoisy(b.ctx)
 		b.pass(time.Second)
-		require.EqualValues(t, leastWidth, b.underWay.Load())
+		require.EqualValues(t, minWidth, b.inFlight.Load())
 		quiet := b.Line()
 		var stood atomic.Int64
 		for range 3 {
@@ -114,17 +114,17 @@ func TestAQuietTenantNeverStandsInLine(t *testing.T) {
 	})
 }
 
-func TestWhoIsAloneHasAll(t *testing.T) {
+func TestOnlyActiveTenantIsNotLimited(t *testing.T) {
 	onBench(t, 0, 1, func(t *testing.T, b *bench) {
-		b.loud(b.ctx)
+		b.startNoisy(b.ctx)
 		b.pass(time.Second)
-		require.EqualValues(t, 100, b.underWay.Load())
+		require.EqualValues(t, 100, b.inFlight.Load())
 		b.used.Store(2)
 		b.pass(5 * time.Second)
-		require.EqualValues(t, leastWidth, b.underWay.Load())
+		require.EqualValues(t, minWidth, b.inFlight.Load())
 		b.used.Store(1)
-		b.pass(companyLasts + time.Second)
-		require.EqualValues(t, 100, b.underWay.Load())
+		b.pass(neighborTTL + time.Second)
+		require.EqualValues(t, 100, b.inFlight.Load())
 	})
 }
 
@@ -144,28 +144,28 @@ func TestBulkWorkIsPacedAfterANeighborsLastRequest(t *testing.T) {
 	}
 }
 
-// TestRequestsThatHang: their line moves all the same, those at its end are refused in time, and
-// the host stops looking when they are gone.
+// Requests that hang do not block their queue. The requests at its end time out, and the host stops
+// sampling once the load is gone.
 func TestRequestsThatHang(t *testing.T) {
 	onBench(t, 0, 2, func(t *testing.T, b *bench) {
 		ctx, cancel := context.WithCancel(b.ctx)
 		defer cancel()
-		l := b.loud(ctx)
+		l := b.startNoisy(ctx)
 		b.pass(time.Second)
 		var refused atomic.Int64
 		for range 1000 {
 			b.clients.Go(func() {
-				if stood, err := b.request(ctx, l, time.Hour); err == ErrBusy && stood == patience {
+				if stood, err := b.request(ctx, l, time.Hour); err == ErrBusy && stood == queueTimeout {
 					refused.Add(1)
 				}
 			})
 		}
-		b.pass(patience)
-		require.Greater(t, b.underWay.Load(), int64(100))
+		b.pass(queueTimeout)
+		require.Greater(t, b.inFlight.Load(), int64(100))
 		require.Greater(t, refused.Load(), int64(500))
 
 		cancel()
-		b.pass(3 * calmSteps * step)
+		b.pass(3 * idleSteps * step)
 		steps := b.steps.Load()
 		b.pass(time.Minute)
 		require.Equal(t, steps, b.steps.Load())
@@ -174,7 +174,7 @@ func TestRequestsThatHang(t *testing.T) {
 	})
 }
 
-func TestGoroutinesThatWaitAreSeen(t *testing.T) {
+func TestCPUContentionIsDetected(t *testing.T) {
 	d := newDelays()
 	ctx, cancel := context.WithCancel(t.Context())
 	var all sync.WaitGroup
@@ -188,8 +188,8 @@ func TestGoroutinesThatWaitAreSeen(t *testing.T) {
 			}
 		})
 	}
-	require.Eventually(t, d.crowded, time.Minute, step)
+	require.Eventually(t, d.cpuContended, time.Minute, step)
 	cancel()
 	all.Wait()
-	require.Eventually(t, func() bool { return !d.crowded() }, time.Minute, step)
+	require.Eventually(t, func() bool { return !d.cpuContended() }, time.Minute, step)
 }

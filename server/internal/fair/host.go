@@ -12,16 +12,18 @@ import (
 )
 
 const (
-	// step is how often the width is set.
+	// step is the interval at which the width, the limit on a tenant's requests in flight, is
+	// adjusted.
 	step = 25 * time.Millisecond
-	// leastWidth is what every tenant may always have under way.
-	leastWidth = 2
-	// calmSteps is for how long nobody must have wanted more than that until the host stops
-	// looking.
-	calmSteps = 80
-	// Every companySteps the host looks who is in use, and counts them for companyLasts.
-	companySteps = 40
-	companyLasts = 30 * time.Second
+	// minWidth is the number of requests that a tenant may always have in flight.
+	minWidth = 2
+	// idleSteps is how many steps without bulk work or demand above minWidth pass before the host
+	// stops sampling.
+	idleSteps = 80
+	// Every neighborCheckSteps steps, the host checks whether more than one cluster is in use. If
+	// so, the width applies for the next neighborTTL.
+	neighborCheckSteps = 40
+	neighborTTL        = 30 * time.Second
 	// Bulk work is paced for sharedLasts after another cluster was active. Tenants report their
 	// own requests. Other activity is found by counting every sharedSteps, except for the first
 	// count, which includes clusters that were in use long ago.
@@ -34,39 +36,40 @@ const (
 
 // Host sets the width for the tenants of one host.
 type Host struct {
-	// crowded tells whether goroutines had to wait since it was last called, and used how many
-	// clusters were in use since then.
-	crowded func() bool
-	used    func() int
+	// cpuContended reports whether the CPUs were contended since its last call. used returns how
+	// many clusters were in use since its last call.
+	cpuContended func() bool
+	used         func() int
 
-	// width is 0 while there is no bound. steps counts them.
+	// width limits each tenant's requests in flight; 0 means no limit. steps counts the finished
+	// steps.
 	width, steps atomic.Int64
-	// wanted is the most that one tenant had under way and in line during this step.
-	wanted atomic.Int64
-	loud   chan struct{}
-	// standing has each *Line in which somebody may stand.
-	standing sync.Map
+	// demand is the highest number of running and queued requests of any tenant during this step.
+	demand atomic.Int64
+	busy   chan struct{}
+	// queues is the set of *Line that may have queued requests.
+	queues sync.Map
 	// Bulk is the rate of large requests.
 	Bulk *bulk.Rate
 	disk disk
 }
 
-// New makes a host that has to run. used tells how many of its clusters, the first one included,
-// were in use since it was last called. logLatency returns the durations of all writes to the raft
-// log.
+// New returns a Host. The caller must call Run. used returns how many clusters, including the host
+// cluster, were in use since its last call. logLatency returns the durations of all writes to the
+// raft log.
 func New(used func() int, logLatency func() histogram.Snapshot) *Host {
-	h := &Host{crowded: newDelays().crowded, used: used, loud: make(chan struct{}, 1), disk: disk{latency: logLatency}}
+	h := &Host{cpuContended: newDelays().cpuContended, used: used, busy: make(chan struct{}, 1), disk: disk{latency: logLatency}}
 	h.Bulk = bulk.NewRate(h.wake)
 	return h
 }
 
-// Run follows the load whenever a tenant is loud, until ctx ends.
+// Run adjusts the width and the bulk rate whenever a tenant is busy, until ctx is canceled.
 func (h *Host) Run(ctx context.Context) {
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case <-h.loud:
+		case <-h.busy:
 			h.follow(ctx)
 		}
 	}
@@ -78,14 +81,14 @@ func (h *Host) follow(ctx context.Context) {
 	defer h.setWidth(0)
 	defer h.Bulk.Adjust(false, false)
 	h.disk.contended()
-	h.crowded() // what was before is of no interest
-	var company, shared time.Time
-	lastBulk := -calmSteps
-	for n, calm := 0, 0; calm < calmSteps; n++ {
-		undecided := n-lastBulk < calmSteps && time.Since(shared) >= sharedLasts
-		if (n%companySteps == 0 || (undecided && n%sharedSteps == 0)) && h.used() > 1 {
-			if company = time.Now(); n > 0 {
-				shared = company
+	h.cpuContended() // discard the delays from before this busy period
+	var neighborSeen, shared time.Time
+	lastBulk := -idleSteps
+	for n, calm := 0, 0; calm < idleSteps; n++ {
+		undecided := n-lastBulk < idleSteps && time.Since(shared) >= sharedLasts
+		if (n%neighborCheckSteps == 0 || (undecided && n%sharedSteps == 0)) && h.used() > 1 {
+			if neighborSeen = time.Now(); n > 0 {
+				shared = neighborSeen
 			}
 		}
 		var late bool
@@ -95,57 +98,58 @@ func (h *Host) follow(ctx context.Context) {
 		case due := <-tick.C:
 			late = time.Since(due) >= lateStep
 		}
-		wanted, crowded := h.wanted.Swap(0), h.crowded()
+		demand, cpuContended := h.demand.Swap(0), h.cpuContended()
 		isShared := time.Since(shared) < sharedLasts || h.Bulk.Shared()
-		if h.Bulk.Adjust(isShared, h.disk.contended() || crowded || late) {
+		if h.Bulk.Adjust(isShared, h.disk.contended() || cpuContended || late) {
 			lastBulk = n
 		}
-		if calm++; wanted > leastWidth || lastBulk == n {
+		if calm++; demand > minWidth || lastBulk == n {
 			calm = 0
 		}
-		if time.Since(company) > companyLasts {
+		if time.Since(neighborSeen) > neighborTTL {
 			h.setWidth(0)
 		} else {
-			h.setWidth(nextWidth(h.width.Load(), wanted, crowded, n))
+			h.setWidth(nextWidth(h.width.Load(), demand, cpuContended, n))
 		}
 	}
 }
 
-// growSteps is how often the width grows, by a sixteenth.
+// growSteps is the number of steps between increases of the width. Each increase adds a sixteenth.
 const growSteps = 4
 
-// nextWidth is that after step n, in which the loudest tenant has wanted so much.
-func nextWidth(width, wanted int64, crowded bool, n int) int64 {
+// nextWidth returns the width after step n. demand is the demand of the busiest tenant in that
+// step.
+func nextWidth(width, demand int64, cpuContended bool, n int) int64 {
 	switch {
-	case crowded && width == 0:
-		return max(wanted/2, leastWidth)
-	case crowded:
-		return max(min(width, wanted)/2, leastWidth)
-	case width != 0 && width < 2*wanted && n%growSteps == 0:
+	case cpuContended && width == 0:
+		return max(demand/2, minWidth)
+	case cpuContended:
+		return max(min(width, demand)/2, minWidth)
+	case width != 0 && width < 2*demand && n%growSteps == 0:
 		return width + max(width/16, 1)
 	}
 	return width
 }
 
-// setWidth ends a step.
+// setWidth publishes the width, starts the next step, and admits the queued requests that now fit.
 func (h *Host) setWidth(width int64) {
 	h.width.Store(width)
 	h.steps.Add(1)
-	for line := range h.standing.Range {
-		line.(*Line).move()
+	for line := range h.queues.Range {
+		line.(*Line).admit()
 	}
 }
 
-// want is told how many requests a tenant has under way and in line.
-func (h *Host) want(n int64) {
-	if n <= leastWidth || n <= h.wanted.Load() {
+// recordDemand records a tenant's demand: the number of its running and queued requests.
+func (h *Host) recordDemand(n int64) {
+	if n <= minWidth || n <= h.demand.Load() {
 		return
 	}
-	h.wanted.Store(n) // a larger one that is lost by that comes again
+	h.demand.Store(n) // a larger value that is lost in a race is reported again
 	h.wake()
 }
 
-// wake makes Run follow the load.
+// wake makes Run start sampling the load.
 func (h *Host) wake() {
-	notify.Wake(h.loud)
+	notify.Wake(h.busy)
 }

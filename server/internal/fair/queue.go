@@ -9,40 +9,42 @@ import (
 )
 
 const (
-	// patience is how long a request stands in line at most.
-	patience = 5 * time.Second
-	// burst requests pass the line, and one more in each burstEvery: who is mostly quiet may be
-	// loud for a moment.
+	// queueTimeout is the longest time that a request waits in the queue.
+	queueTimeout = 5 * time.Second
+	// A token bucket lets a mostly idle tenant exceed the width briefly. It holds burst requests,
+	// and gains one every burstEvery.
 	burst      = 128
 	burstEvery = 25 * time.Millisecond
 )
 
-// ErrBusy is the error of one that has stood there for so long.
+// ErrBusy is returned for a request that has timed out in the queue.
 var ErrBusy = errors.New("this member is busy, and the tenant has exceeded its fair share of concurrent requests")
 
-// Line is one tenant's on one host.
+// Line is the request queue of one tenant on one host.
 type Line struct {
 	host *Host
 
 	mu struct {
 		sync.Mutex
-		// young requests began in the step that was seen last, old ones in the one before.
+		// young counts the running requests that began in step, and old those from the step before.
+		// Older requests no longer count toward the width.
 		step, young, old int64
-		// rested is when a whole burst may pass again.
-		rested time.Time
-		// waiting has a chan int64 for each who stands in line, which is told when it began.
+		// burstFullAt is when the token bucket for bursts will be full again.
+		burstFullAt time.Time
+		// waiting holds a chan int64 for each queued request, which receives the step in which the
+		// request is admitted.
 		waiting list.List
 	}
 }
 
-// Line makes that of a tenant.
+// Line returns a new queue for a tenant.
 func (h *Host) Line() *Line { return &Line{host: h} }
 
-// Enter returns when a request may be carried out. leave must be called after that.
+// Enter waits until a request may run. The caller must call leave when the request has finished.
 func (l *Line) Enter(ctx context.Context) (leave func(), err error) {
 	l.mu.Lock()
-	l.moveLocked()
-	l.host.want(l.countLocked() + 1)
+	l.admitLocked()
+	l.host.recordDemand(l.countLocked() + 1)
 	if l.hasRoomLocked() || (l.mu.waiting.Len() == 0 && l.burstsLocked(time.Now())) {
 		began := l.beginLocked()
 		l.mu.Unlock()
@@ -50,11 +52,11 @@ func (l *Line) Enter(ctx context.Context) (leave func(), err error) {
 	}
 	turn := make(chan int64, 1)
 	place := l.mu.waiting.PushBack(turn)
-	l.host.standing.Store(l, nil)
-	l.moveLocked() // a step that has just ended may not have found the line
+	l.host.queues.Store(l, nil)
+	l.admitLocked() // a step may have ended just before the queue was registered
 	l.mu.Unlock()
 
-	late := time.NewTimer(patience)
+	late := time.NewTimer(queueTimeout)
 	defer late.Stop()
 	select {
 	case began := <-turn:
@@ -75,7 +77,7 @@ func (l *Line) Enter(ctx context.Context) (leave func(), err error) {
 	return nil, err
 }
 
-// countLocked counts the requests that are under way or stand in line.
+// countLocked returns the number of running and queued requests.
 func (l *Line) countLocked() int64 { return l.mu.young + l.mu.old + int64(l.mu.waiting.Len()) }
 
 func (l *Line) hasRoomLocked() bool {
@@ -84,11 +86,11 @@ func (l *Line) hasRoomLocked() bool {
 }
 
 func (l *Line) burstsLocked(now time.Time) bool {
-	owed := max(l.mu.rested.Sub(now), 0) + burstEvery
+	owed := max(l.mu.burstFullAt.Sub(now), 0) + burstEvery
 	if owed > burst*burstEvery {
 		return false
 	}
-	l.mu.rested = now.Add(owed)
+	l.mu.burstFullAt = now.Add(owed)
 	return true
 }
 
@@ -106,21 +108,22 @@ func (l *Line) leave(began int64) {
 	case l.mu.step - 1:
 		l.mu.old--
 	}
-	l.moveLocked()
+	l.admitLocked()
 }
 
-// move is called after each step, until nobody stands in line.
-func (l *Line) move() {
+// admit admits queued requests. The host calls it after each step until the queue is empty.
+func (l *Line) admit() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.moveLocked(); l.mu.waiting.Len() == 0 {
-		l.host.standing.Delete(l)
+	if l.admitLocked(); l.mu.waiting.Len() == 0 {
+		l.host.queues.Delete(l)
 	}
-	l.host.want(l.countLocked())
+	l.host.recordDemand(l.countLocked())
 }
 
-// moveLocked lets those go whose turn it is.
-func (l *Line) moveLocked() {
+// admitLocked advances the counts to the current step, and admits queued requests in order while
+// the width allows.
+func (l *Line) admitLocked() {
 	switch now := l.host.steps.Load(); now - l.mu.step {
 	case 0:
 	case 1:
