@@ -33,7 +33,7 @@ type Sources struct {
 	HostAlarms func() []*kvdpb.Alarm
 }
 
-// Health judges one cluster from the view of this member.
+// Health evaluates the health of one cluster from this member's point of view.
 type Health struct {
 	Safety    *safety.Safety
 	c         *cluster.Cluster

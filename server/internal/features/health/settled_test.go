@@ -13,9 +13,9 @@ import (
 	"github.com/kvd-io/kvd/shard"
 )
 
-// A look waits for a shard that is being handed over, but not for long, and not at all where a
-// member is down.
-func TestLookAwaitsOwners(t *testing.T) {
+// A health check waits briefly for a shard that is being handed over. It does not wait if one of
+// the shard's members is down.
+func TestHealthCheckWaitsForHandover(t *testing.T) {
 	const up, down = 1, 2
 	for name, c := range map[string]struct {
 		member          uint64
