@@ -78,8 +78,9 @@ func memberIn(link Link, slowSyncs int, other **Member) *Member {
 	return m
 }
 
-// In no pair of states does a shard move in both directions, and a healthy member always relieves.
-func TestOwnershipComesToRest(t *testing.T) {
+// No pair of member states makes a shard move back and forth, and a healthy member always takes
+// over from an impaired one.
+func TestOwnershipDoesNotOscillate(t *testing.T) {
 	type state struct {
 		link      Link
 		slowSyncs int
@@ -116,7 +117,7 @@ func TestFailoverImpairsNobodyAndOlderReleasesAreFit(t *testing.T) {
 	require.True(t, m.AcceptsNow(t.Context(), 2))
 }
 
-func TestOnlyLastingCutsCount(t *testing.T) {
+func TestOnlyPersistentPartitionsAreReported(t *testing.T) {
 	var c Cuts
 	began := time.Now()
 	require.Empty(t, c.Observe([]uint64{2, 3}, began))
