@@ -13,20 +13,21 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// Members are those who are asked, through clients of type C.
+// Members describes how to query members through gRPC clients of type C.
 type Members[C any] struct {
-	// Self is who asks.
+	// Self is the ID of the local member.
 	Self   uint64
 	Alive  func(member uint64) bool
 	Conn   func(member uint64) (grpc.ClientConnInterface, error)
 	Client func(grpc.ClientConnInterface) C
-	// Timeout bounds the question to one member.
+	// Timeout limits a request to another member.
 	Timeout time.Duration
 }
 
 var errDown = errors.New("it is down")
 
-// Ask puts a question to a member, this one or another.
+// Ask sends request q to a member. It calls here for the local member, and the RPC there for any
+// other.
 func Ask[C, Q, A any](ctx context.Context, m Members[C], member uint64, q Q, here func(context.Context, Q) (A, error),
 	there func(C, context.Context, Q, ...grpc.CallOption) (A, error)) (answer A, err error) {
 	if member == m.Self {
@@ -44,8 +45,8 @@ func Ask[C, Q, A any](ctx context.Context, m Members[C], member uint64, q Q, her
 	return there(m.Client(conn), ctx, q)
 }
 
-// All asks members at once, and hands their answers over in the members' order. It fails only
-// because ctx has ended.
+// All queries the members concurrently, and passes their responses to take in member order. It
+// returns the members that did not respond, and an error only if ctx is done.
 func All[A any](ctx context.Context, members []*kvdpb.Member, ask func(member uint64) (A, error),
 	take func(*kvdpb.Member, A)) (silent []*kvdpb.SilentMember, err error) {
 	answers, errs := make([]A, len(members)), make([]error, len(members))

@@ -8,10 +8,10 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// Traffic sums up what members tell of prefixes, clients or users, by name.
+// Traffic sums the traffic that members report, by prefix, client or user.
 type Traffic map[string]*kvdpb.Traffic
 
-// Add counts what one member tells of a name.
+// Add adds one member's traffic for name.
 func (t Traffic) Add(name string, more *kvdpb.Traffic) {
 	if t[name] == nil {
 		t[name] = &kvdpb.Traffic{}
