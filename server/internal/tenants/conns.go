@@ -8,7 +8,8 @@ import (
 // clientConns tracks the client connections of one seat.
 type clientConns struct {
 	mu sync.Mutex
-	// doorVersion is the version under which all open connections were admitted.
+	// doorVersion is the version of the tenant's access settings (name, state, port and CA) under
+	// which all open connections were admitted.
 	doorVersion uint64
 	open        map[*clientConn]struct{}
 	refused     uint64
@@ -33,7 +34,8 @@ type admission uint8
 
 const (
 	admitted admission = iota
-	// outdated means that the connection was authenticated under another door version.
+	// outdated means that the connection was authenticated under another version of the access
+	// settings.
 	outdated
 	overLimit
 )
@@ -56,7 +58,7 @@ func (g *clientConns) admit(conn net.Conn, doorVersion, limit uint64) (net.Conn,
 	return one, admitted
 }
 
-// admitUnder sets the door version. A change closes all connections.
+// admitUnder sets the version of the tenant's access settings. A change closes all connections.
 func (g *clientConns) admitUnder(doorVersion uint64) {
 	g.mu.Lock()
 	defer g.mu.Unlock()

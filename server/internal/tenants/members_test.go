@@ -9,7 +9,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// TestSeatMoves goes through a move, in which nothing is taken out before the new seat votes.
+// TestSeatMoves steps through a move. The old seat is not removed before the new seat votes.
 func TestSeatMoves(t *testing.T) {
 	record := &kvdpb.Tenant{ClusterId: 100, Founders: 3, Seats: []*kvdpb.Seat{{Host: 1, Replica: 1}, {Host: 2, Replica: 2}, {Host: 3, Replica: 3}}}
 	birth, err := clusterstate.TenantBirth(record, nil)
@@ -40,10 +40,10 @@ func TestSeatMoves(t *testing.T) {
 	joins.State = kvdpb.Seat_SEATED
 	next(stepRemove, 103)
 	own.RemoveMember(&kvdpb.RemoveMember{Id: 103})
-	next(stepNone, 0) // it has a replica still
+	next(stepNone, 0) // it still has a replica
 
-	// One that was given up before the tenant took it in is gone at once, and one that a deposed
-	// sequencer has added after all is removed.
+	// A seat that was abandoned before it became a member is marked as gone immediately. If a
+	// deposed sequencer has added it anyway, it is removed.
 	late := &kvdpb.Seat{Host: 5, State: kvdpb.Seat_LEAVING}
 	record.Seats = append(record.Seats, late)
 	next(stepGone, 105)

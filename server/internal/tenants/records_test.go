@@ -13,7 +13,7 @@ import (
 
 // After a lost response, a change is decided again only if the records prove that it was not
 // applied.
-func TestFateOfAChange(t *testing.T) {
+func TestChangeOutcomeAfterLostResponse(t *testing.T) {
 	created := &kvdpb.Tenant{
 		Number: 1, Version: 1, ClusterId: 100, Name: "a", Founders: 1, Level: uint32(version.Level4),
 		Seats: []*kvdpb.Seat{{Host: 101, Replica: 1}},

@@ -19,7 +19,8 @@ import (
 	"github.com/kvd-io/kvd/server/safety"
 )
 
-// restoreExpiry is when what a restore has left is purged if its host was lost.
+// restoreExpiry is the time after which an unfinished restore is purged, in case the host that ran
+// it has failed.
 const restoreExpiry = 24 * time.Hour
 
 // Restore implements kvdpb.TenantAdminServer. The new tenant has a record from the start, so that
