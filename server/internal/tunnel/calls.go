@@ -14,10 +14,11 @@ import (
 	"github.com/kvd-io/kvd/multiraft/peer"
 )
 
-// methodPrefix and a member id stand before the full name of a method.
+// methodPrefix, followed by the receiver's member ID, is prepended to the full gRPC method name.
 const methodPrefix = "/seat-"
 
-// Registrar is where the seat's services among members are registered, before Listen.
+// Registrar returns the registrar for the seat's peer services. Register them before calling
+// Listen.
 func (t *Tunnel) Registrar() grpc.ServiceRegistrar { return t }
 
 // RegisterService implements grpc.ServiceRegistrar.
@@ -36,7 +37,8 @@ func (t *Tunnel) RegisterService(desc *grpc.ServiceDesc, service any) {
 	}
 }
 
-// Serve takes a call that the mesh has no service for.
+// Serve handles a gRPC call for which the mesh has no service, by dispatching it to the seat that
+// its method name addresses.
 func (s *Set) Serve(stream grpc.ServerStream) error {
 	full, _ := grpc.MethodFromServerStream(stream)
 	unknown := status.Errorf(codes.Unimplemented, "unknown method %q", full)
@@ -46,7 +48,8 @@ func (s *Set) Serve(stream grpc.ServerStream) error {
 		return unknown
 	}
 	absent := status.Errorf(codes.Unavailable, "member %x does not run", member)
-	// A service that waits in its stream goes on only when this call has returned.
+	// A handler that is blocked on its stream is released only when Serve returns. It runs in a
+	// goroutine, so that Serve can return when the tunnel closes.
 	ended := make(chan error, 2)
 	go func() {
 		err := absent
@@ -61,7 +64,7 @@ func (s *Set) Serve(stream grpc.ServerStream) error {
 	return <-ended
 }
 
-// Client returns what calls a member, through the connection of the mesh.
+// Client returns a gRPC client for a member that uses the mesh's connection to the member's host.
 func (t *Tunnel) Client(to uint64) (grpc.ClientConnInterface, error) { return client{t, to}, nil }
 
 type client struct {
@@ -69,7 +72,8 @@ type client struct {
 	to uint64
 }
 
-// shared is the mesh's connection, and the method as it is called there.
+// shared returns the mesh's connection to the receiver's host, and the method name with the
+// receiver's prefix.
 func (c client) shared(method string) (*grpc.ClientConn, string, error) {
 	host, err := c.t.host(c.to)
 	if err != nil {

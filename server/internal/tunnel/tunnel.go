@@ -28,33 +28,34 @@ const (
 	dialTimeout = time.Second
 )
 
-// Receiver is the seat at a tunnel's end. Its functions are called as those of a mesh are.
+// Receiver holds a seat's callbacks. The tunnel calls them in the same way as the mesh calls its
+// own.
 type Receiver struct {
 	Frame          func(from uint64, frame []byte)
 	Down, Accepted func(member uint64, ch peer.Channel)
-	// Returned gets the beginning of a frame that was sent to a member and shown to nobody.
+	// Returned is called with the start of a frame that could not be delivered to member.
 	Returned func(member uint64, head []byte)
 }
 
 // Set is all tunnels of a host.
 type Set struct {
 	mesh *peer.Mesh
-	// missed is told of seats that were sent something and do not run here.
+	// missed is called when a frame arrives for a seat that is not running on this host.
 	missed func(member uint64)
-	// open maps member ids to the *Tunnel that listen.
+	// open maps member IDs to the *Tunnel of each listening seat.
 	open sync.Map
-	// opening is held to begin to listen, and to say that nobody does: that must not overtake the
-	// seat's first frame.
+	// opening serializes Listen with the notices that a seat is not running, so that a stale notice
+	// cannot follow the seat's first frame.
 	opening sync.Mutex
 }
 
-// NewSet makes a set without tunnels. The mesh has to hand it frames (Receive) and calls (Serve).
-// missed must not block.
+// NewSet returns an empty Set. The caller must route the mesh's tunnel frames to Receive and its
+// unknown calls to Serve. missed must not block.
 func NewSet(mesh *peer.Mesh, missed func(member uint64)) *Set {
 	s := &Set{mesh: mesh, missed: missed}
 	mesh.NotifyDown(func(host uint64, ch peer.Channel) {
 		s.each(host, func(t *Tunnel, member uint64) {
-			t.forgetAbsence(member) // that it is back may have been lost
+			t.forgetAbsence(member) // a frame that shows that the seat is back may have been lost
 			t.to.Down(member, ch)
 		})
 	})
@@ -64,7 +65,7 @@ func NewSet(mesh *peer.Mesh, missed func(member uint64)) *Set {
 	return s
 }
 
-// each calls use for the tunnels that lead to a host, with the member that is there.
+// each calls use for every tunnel whose tenant has a seat on host, with that seat's member ID.
 func (s *Set) each(host uint64, use func(t *Tunnel, member uint64)) {
 	for self := range s.open.Range {
 		s.with(self.(uint64), func(t *Tunnel) {
@@ -75,7 +76,8 @@ func (s *Set) each(host uint64, use func(t *Tunnel, member uint64)) {
 	}
 }
 
-// with keeps a tunnel from being closed while it is used, and tells whether there is one.
+// with calls use with a member's tunnel, and blocks Close meanwhile. It returns false if the member
+// has no open tunnel.
 func (s *Set) with(member uint64, use func(*Tunnel)) bool {
 	found, ok := s.open.Load(member)
 	if !ok {
@@ -97,7 +99,7 @@ func (s *Set) Receive(host uint64, frame []byte) {
 	}
 	from, to, inner := binary.BigEndian.Uint64(frame[1:]), binary.BigEndian.Uint64(frame[9:]), frame[headerBytes:]
 	if to == noReceiver && len(inner) >= 8 {
-		s.with(binary.BigEndian.Uint64(inner), func(t *Tunnel) { t.takeBack(host, from, inner[8:]) })
+		s.with(binary.BigEndian.Uint64(inner), func(t *Tunnel) { t.handleReturned(host, from, inner[8:]) })
 		return
 	}
 	taken := false
@@ -105,28 +107,28 @@ func (s *Set) Receive(host uint64, frame []byte) {
 	if s.with(to, take); taken || len(inner) == 0 {
 		return
 	}
-	s.awaitWayBack(host)
+	s.awaitOutgoingConn(host)
 	s.opening.Lock()
 	defer s.opening.Unlock()
 	if s.with(to, take); !taken {
 		s.missed(to)
 		back := append(binary.BigEndian.AppendUint64(nil, from), inner[:min(len(inner), returnedBytes)]...)
-		_ = s.mesh.Send(host, peer.ChannelRequest, wrap(to, noReceiver, back)) // the next one says enough
-		s.tellAbsent(host, to, from)
+		_ = s.mesh.Send(host, peer.ChannelRequest, wrap(to, noReceiver, back)) // on failure, the next notice suffices
+		s.sendNotRunning(host, to, from)
 	}
 }
 
-// awaitWayBack returns when a host can be sent to. Each direction has its own connection, and right
-// after a start only the other one may stand. The frames behind wait meanwhile and keep their
-// order: none of them could be answered either.
-func (s *Set) awaitWayBack(host uint64) {
+// awaitOutgoingConn waits up to dialTimeout for the outgoing connection to host. Each direction has
+// its own connection, and right after a start only the incoming one may exist. Later frames wait
+// meanwhile and keep their order; no response to them could be sent either.
+func (s *Set) awaitOutgoingConn(host uint64) {
 	ctx, cancel := context.WithTimeout(context.Background(), dialTimeout)
 	defer cancel()
-	_ = s.mesh.WaitConnected(ctx, host, peer.ChannelRequest) // without it the sender's deadline ends its wait
+	_ = s.mesh.WaitConnected(ctx, host, peer.ChannelRequest) // on failure, the sender times out
 }
 
-func (s *Set) tellAbsent(host, from, to uint64) {
-	// If the connection is gone, the other side knows.
+func (s *Set) sendNotRunning(host, from, to uint64) {
+	// If the connection is down, the other host notices that by itself.
 	_ = s.mesh.Send(host, peer.ChannelRequest, wrap(from, to, nil))
 }
 
@@ -135,35 +137,36 @@ func wrap(from, to uint64, frame []byte) []byte {
 	return append(binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(whole, from), to), frame...)
 }
 
-// Tunnel is the mesh as one seat sees it: members are those of its tenant.
+// Tunnel gives one seat the interface of the mesh. Its member IDs are those of the seat's tenant.
 type Tunnel struct {
 	set    *Set
 	self   uint64
 	record func() *kvdpb.Tenant
 	to     Receiver
-	// methods are what it serves, by their full names.
+	// methods maps full gRPC method names to their handlers.
 	methods map[string]func(grpc.ServerStream) error
 	// conns maps members to their *grpc.ClientConn.
 	conns sync.Map
-	// absent has the members that were said not to run; returned those of which a frame has come
-	// back, until the word of their absence that follows it.
+	// absent holds the members that were reported as not running. returned holds the members from
+	// which a frame was returned, until the not-running notice that follows it arrives.
 	absent, returned sync.Map
 
 	ctx    context.Context
 	cancel context.CancelFunc
-	// inUse is held for reading by whoever hands the seat something, and for good by Close.
+	// inUse is read-locked while a frame or call is delivered to the seat. Close takes the write
+	// lock and never releases it.
 	inUse sync.RWMutex
 }
 
-// New makes the tunnel of a seat. It can send at once, and receives from Listen on. record is the
-// newest of its tenant.
+// New returns the tunnel of a seat. It can send immediately, and receives after Listen. record
+// returns the tenant's newest record.
 func (s *Set) New(self uint64, record func() *kvdpb.Tenant) *Tunnel {
 	t := &Tunnel{set: s, self: self, record: record, methods: map[string]func(grpc.ServerStream) error{}}
 	t.ctx, t.cancel = context.WithCancel(context.Background())
 	return t
 }
 
-// Listen hands the seat what comes for it. Its services have to be registered.
+// Listen starts delivering frames and calls to the seat. Register the seat's services first.
 func (t *Tunnel) Listen(to Receiver) {
 	t.set.opening.Lock()
 	defer t.set.opening.Unlock()
@@ -171,7 +174,8 @@ func (t *Tunnel) Listen(to Receiver) {
 	t.set.open.Store(t.self, t)
 }
 
-// receive returns false for a sender that is not known to be on its host.
+// receive delivers a frame to the seat. It returns false if the tenant's record does not place the
+// sender on host.
 func (t *Tunnel) receive(host, from uint64, frame []byte) bool {
 	if clusterstate.SeatOf(t.record(), from).GetHost() != host {
 		return false
@@ -195,8 +199,8 @@ func (t *Tunnel) forgetAbsence(member uint64) {
 	t.returned.Delete(member)
 }
 
-// takeBack takes the beginning of a frame that no seat was shown.
-func (t *Tunnel) takeBack(host, member uint64, head []byte) {
+// handleReturned handles the start of a frame that was returned as undeliverable.
+func (t *Tunnel) handleReturned(host, member uint64, head []byte) {
 	if clusterstate.SeatOf(t.record(), member).GetHost() == host {
 		t.absent.Store(member, true)
 		t.returned.Store(member, true)
@@ -204,7 +208,7 @@ func (t *Tunnel) takeBack(host, member uint64, head []byte) {
 	}
 }
 
-// host is where a member is.
+// host returns the ID of the host that runs member.
 func (t *Tunnel) host(member uint64) (uint64, error) {
 	seat := clusterstate.SeatOf(t.record(), member)
 	if seat == nil || seat.State == kvdpb.Seat_GONE {
@@ -213,7 +217,7 @@ func (t *Tunnel) host(member uint64) (uint64, error) {
 	return seat.Host, nil
 }
 
-// Send is the mesh's.
+// Send is like peer.Mesh.Send, for a member of the tenant.
 func (t *Tunnel) Send(to uint64, ch peer.Channel, frame []byte) error {
 	host, err := t.host(to)
 	if err != nil {
@@ -222,7 +226,7 @@ func (t *Tunnel) Send(to uint64, ch peer.Channel, frame []byte) error {
 	return t.set.mesh.Send(host, ch, wrap(t.self, to, frame))
 }
 
-// WaitConnected is the mesh's.
+// WaitConnected waits until the mesh is connected to the member's host.
 func (t *Tunnel) WaitConnected(ctx context.Context, to uint64, ch peer.Channel) error {
 	host, err := t.host(to)
 	if err != nil {
@@ -231,7 +235,7 @@ func (t *Tunnel) WaitConnected(ctx context.Context, to uint64, ch peer.Channel) 
 	return t.set.mesh.WaitConnected(ctx, host, ch)
 }
 
-// Connected is the mesh's, but for a seat that does not run.
+// Connected is like peer.Mesh.Connected, but also fails if the seat is known not to be running.
 func (t *Tunnel) Connected(to uint64, ch peer.Channel) (since time.Time, err error) {
 	host, err := t.host(to)
 	if _, absent := t.absent.Load(to); absent || err != nil {
@@ -240,14 +244,15 @@ func (t *Tunnel) Connected(to uint64, ch peer.Channel) (since time.Time, err err
 	return t.set.mesh.Connected(host, ch)
 }
 
-// Alive is the same.
+// Alive reports whether the member's host is connected and the seat is not known to be down.
 func (t *Tunnel) Alive(member uint64) bool {
 	host, err := t.host(member)
 	_, absent := t.absent.Load(member)
 	return err == nil && !absent && t.set.mesh.Alive(host)
 }
 
-// Peers tells whether the other seats are connected, and how far away; not what their hosts send.
+// Peers returns the connection state and round-trip time of the other seats. It omits the hosts'
+// traffic counters.
 func (t *Tunnel) Peers() (all []peer.Status) {
 	hosts := t.set.mesh.Peers()
 	for member, seat := range clusterstate.Seats(t.record()) {
@@ -259,17 +264,17 @@ func (t *Tunnel) Peers() (all []peer.Status) {
 	return all
 }
 
-// Close ends the tunnel, and leaves the mesh alone.
+// Close closes the tunnel and notifies the other seats. The mesh stays open.
 func (t *Tunnel) Close() {
 	t.set.open.CompareAndDelete(t.self, t)
 	t.cancel()
 	t.inUse.Lock()
 	for _, conn := range t.conns.Range {
-		_ = conn.(*grpc.ClientConn).Close() // which fails only the second time
+		_ = conn.(*grpc.ClientConn).Close() // fails only if it is already closed
 	}
 	for member, seat := range clusterstate.Seats(t.record()) {
 		if member != t.self {
-			t.set.tellAbsent(seat.Host, t.self, member)
+			t.set.sendNotRunning(seat.Host, t.self, member)
 		}
 	}
 }

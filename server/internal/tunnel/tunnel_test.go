@@ -20,8 +20,8 @@ func record() *kvdpb.Tenant {
 	return &kvdpb.Tenant{ClusterId: 100, Seats: []*kvdpb.Seat{{Host: 1}, {Host: 2}}}
 }
 
-// twoHosts are as right after the second one's start: it has not dialled the first yet. A host
-// loses the frames that deaf, if any, picks.
+// twoHosts returns two hosts, of which the second has just started and not yet dialed the first. If
+// deaf is not nil, the hosts drop the frames that it selects.
 func twoHosts(t *testing.T, deaf func(frame []byte) bool) (a, b *Set) {
 	var ports [2]net.Listener
 	var sets [2]*Set
@@ -52,7 +52,7 @@ func twoHosts(t *testing.T, deaf func(frame []byte) bool) (a, b *Set) {
 	return sets[0], sets[1]
 }
 
-// seatOn opens a tunnel, and returns what tells the next thing that its seat hears.
+// seatOn opens a tunnel. The returned function describes the next event that the seat receives.
 func seatOn(t *testing.T, set *Set, member uint64) (*Tunnel, func() string) {
 	heard, way := make(chan string, 16), set.New(member, record)
 	way.Listen(Receiver{
@@ -72,7 +72,7 @@ func seatOn(t *testing.T, set *Set, member uint64) (*Tunnel, func() string) {
 	}
 }
 
-func TestFramesComeBackUntilTheSeatRuns(t *testing.T) {
+func TestFramesAreReturnedUntilTheSeatRuns(t *testing.T) {
 	a, b := twoHosts(t, nil)
 	first, hears := seatOn(t, a, 101)
 	long := strings.Repeat("x", 2*returnedBytes)
@@ -95,15 +95,15 @@ func TestFramesComeBackUntilTheSeatRuns(t *testing.T) {
 	require.False(t, first.Alive(102))
 }
 
-// Hosts of former releases neither bring frames back nor understand those that come back.
-func TestDownWhereNoFrameComesBack(t *testing.T) {
+// Hosts of older releases neither return undeliverable frames nor understand returned frames.
+func TestSeatIsReportedDownIfFrameIsNotReturned(t *testing.T) {
 	a, _ := twoHosts(t, func(frame []byte) bool { return [8]byte(frame[9:]) == [8]byte{} })
 	first, hears := seatOn(t, a, 101)
 	require.NoError(t, first.Send(102, peer.ChannelRequest, []byte("one")))
 	require.Equal(t, "102 is down", hears())
 }
 
-func TestOnlyItsHostSpeaksForASeat(t *testing.T) {
+func TestFramesFromTheWrongHostAreRejected(t *testing.T) {
 	a, _ := twoHosts(t, nil)
 	_, hears := seatOn(t, a, 101)
 	const toFirst = "\x00\x00\x00\x00\x00\x00\x00\x65"
