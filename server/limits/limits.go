@@ -14,7 +14,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// askTimeout bounds a question for shares.
+// askTimeout limits a request for this member's shares of the rate limits.
 const askTimeout = time.Second
 
 // Config configures Limits. All fields are required.
@@ -22,13 +22,13 @@ type Config struct {
 	// Member is this member's id.
 	Member uint64
 	View   func() *clusterstate.View
-	// Sequencer is the member that shares limits out; 0 while there is none.
+	// Sequencer returns the sequencer's member, which divides the limits, or 0 if there is none.
 	Sequencer func() uint64
 	// Conn connects with another member.
 	Conn func(member uint64) grpc.ClientConnInterface
 }
 
-// Limits are the limits of the cluster on one member.
+// Limits enforces the cluster's rate limits on one member.
 type Limits struct {
 	kvdpb.UnimplementedLimitsServer
 	cfg     Config
@@ -49,31 +49,31 @@ type Limits struct {
 // service.
 func New(cfg Config) *Limits { return &Limits{cfg: cfg, limiter: limit.New()} }
 
-// Limiter keeps the member's clients to the limits.
+// Limiter returns the limiter for this member's client requests.
 func (l *Limits) Limiter() *limit.Limiter { return l.limiter }
 
-// Changed takes over the limits of a view.
+// Changed applies the rate limits of a new view.
 func (l *Limits) Changed(v *clusterstate.View) {
 	l.telling.Lock()
 	defer l.telling.Unlock()
 	if l.told == nil || !clusterstate.SameLimits(l.told, v) {
-		l.tellLocked(v)
+		l.applyLocked(v)
 	}
 }
 
-// Impose adds a limit that the cluster cannot change, and that takes the place of its own of the
-// same name; nil takes it away.
+// Impose sets a rate limit that the cluster cannot change. It overrides a cluster limit of the same
+// name. nil removes the imposed limit.
 func (l *Limits) Impose(one *kvdpb.Limit) {
 	l.telling.Lock()
 	defer l.telling.Unlock()
 	l.imposed.Store(one)
-	l.tellLocked(l.cfg.View())
+	l.applyLocked(l.cfg.View())
 }
 
 // Imposed returns the limit that was last passed to Impose.
 func (l *Limits) Imposed() *kvdpb.Limit { return l.imposed.Load() }
 
-func (l *Limits) tellLocked(v *clusterstate.View) {
+func (l *Limits) applyLocked(v *clusterstate.View) {
 	l.told = v
 	all := v.Limits()
 	if imposed := l.imposed.Load(); imposed != nil {
@@ -82,7 +82,7 @@ func (l *Limits) tellLocked(v *clusterstate.View) {
 	l.limiter.Set(all, len(v.Members))
 }
 
-// Run keeps the member's shares in step with what its clients need, until ctx ends.
+// Run adjusts this member's shares to its clients' demand, until ctx is canceled.
 func (l *Limits) Run(ctx context.Context) {
 	for {
 		select {
@@ -124,7 +124,7 @@ func (l *Limits) round(ctx context.Context) (rests bool) {
 	default:
 		told, err = kvdpb.NewLimitsClient(l.cfg.Conn(at)).Share(ctx, request)
 	}
-	if err == nil { // otherwise the old shares stand
+	if err == nil { // otherwise keep the previous shares
 		l.limiter.SetShares(told.Shares)
 	}
 	return rests
