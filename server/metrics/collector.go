@@ -12,14 +12,14 @@ import (
 // Collector implements prometheus.Collector.
 type Collector struct {
 	sources Sources
-	// tenant: nothing is shown that the clusters of a host share.
+	// tenant hides the metrics of resources that all clusters on a host share.
 	tenant bool
-	// committed and applied are the largest sums shown: a sum falls when a shard
-	// leaves the member, which a counter must not.
+	// committed and applied are the highest sums exported so far. A sum drops when a shard leaves
+	// this member, but a counter must never decrease.
 	committed, applied atomic.Uint64
 }
 
-// New returns what shows the sources.
+// New returns a Collector that exports the metrics of s.
 func New(s Sources) *Collector { return &Collector{sources: s} }
 
 const (
@@ -27,7 +27,7 @@ const (
 	gauge   = prometheus.GaugeValue
 )
 
-// scalar is a metric of one number.
+// scalar is a metric without labels.
 type scalar struct {
 	name, help string
 	kind       prometheus.ValueType
@@ -45,7 +45,7 @@ type vector struct {
 // distribution is a histogram of durations.
 type distribution struct {
 	name, help string
-	// unit is what the bounds are told in.
+	// unit is the unit of the exported bucket bounds.
 	unit   time.Duration
 	labels []string
 	values []string
@@ -101,7 +101,7 @@ func (c *Collector) Collect(ch chan<- prometheus.Metric) {
 		}
 	}
 	collectRTTs(s, ch)
-	// What was applied was committed, also where the log has not been told yet.
+	// Applied entries are committed, even if the log store has not recorded that yet.
 	all := max(s.raft.Log.Committed, s.replicas.applied)
 	ch <- prometheus.MustNewConstMetric(committed.desc(), gauge, float64(raise(&c.committed, all)))
 	ch <- prometheus.MustNewConstMetric(applied.desc(), gauge, float64(raise(&c.applied, s.replicas.applied)))

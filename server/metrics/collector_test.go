@@ -23,7 +23,7 @@ import (
 	"github.com/kvd-io/kvd/watch"
 )
 
-// fakeSources is a member with figures of our choice.
+// fakeSources returns Sources with values that the test controls.
 func fakeSources(raft *multiraft.Stats) Sources {
 	h := histogram.New(time.Millisecond, 3)
 	h.Observe(3 * time.Millisecond)
@@ -48,7 +48,7 @@ func fakeSources(raft *multiraft.Stats) Sources {
 	}
 }
 
-func TestFiguresUnderTheirNames(t *testing.T) {
+func TestMetricNamesAndValues(t *testing.T) {
 	c := New(fakeSources(&multiraft.Stats{Pending: 8}))
 	want := `
 # HELP etcd_mvcc_put_total Total number of puts applied by this member.
@@ -85,8 +85,9 @@ kvd_router_ranges_total{read_by="owner_here"} 3
 		"etcd_disk_backend_commit_duration_seconds", "kvd_router_calls_total", "kvd_router_ranges_total"))
 }
 
-// TestSumsOfLogsNeverFall: a shard that leaves takes its indexes away, and a counter must not fall.
-func TestSumsOfLogsNeverFall(t *testing.T) {
+// The exported counters must not decrease when a shard, and with it its raft indexes, leaves the
+// member.
+func TestRaftCountersNeverDecrease(t *testing.T) {
 	raft := &multiraft.Stats{}
 	c := New(fakeSources(raft))
 	for _, row := range []struct{ committed, shown uint64 }{{0, 4}, {50, 50}, {9, 50}, {51, 51}} {
@@ -103,8 +104,9 @@ func TestSumsOfLogsNeverFall(t *testing.T) {
 	}
 }
 
-// TestNamesAreClean holds what Prometheus asks of names, and that a constant zero says so.
-func TestNamesAreClean(t *testing.T) {
+// Metric names follow Prometheus's conventions, and the help text of a metric that is always zero
+// says so.
+func TestMetricNamesFollowConventions(t *testing.T) {
 	clean := regexp.MustCompile(`^(etcd|kvd|os)_[a-z0-9_]+[a-z]$`)
 	check := func(name, help string, isCounter bool) {
 		require.Regexp(t, clean, name)

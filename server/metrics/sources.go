@@ -13,7 +13,7 @@ import (
 	"github.com/kvd-io/kvd/watch"
 )
 
-// Sources are the parts of a member. All are needed but those that may be nil.
+// Sources are the components that metrics are read from. All are required unless noted.
 type Sources struct {
 	Member   uint64
 	Raft     func() multiraft.Stats
@@ -25,34 +25,35 @@ type Sources struct {
 	Counters *sequencer.Counters
 	// Replicas calls a function with each replica of the member.
 	Replicas func(func(*shard.Replica) bool)
-	// LeaderChanges counts how often another member became the leader that clients
-	// are told of.
+	// LeaderChanges returns how often the leader, as reported to clients, has changed.
 	LeaderChanges func() uint64
 	// Ranges reports which replicas served clients' range requests. It may be nil.
 	Ranges func() router.RangeStats
-	// Leases are the figures of client leases; nil for none.
+	// Leases returns statistics on client leases. It may be nil.
 	Leases func() LeaseStats
 	// Integrity counts the comparisons of shards with other replicas, and those that
 	// found a difference; nil for none.
 	Integrity func() (compared, differed uint64)
 	// Damaged counts the damaged replicas of this member; nil for none.
 	Damaged func() int
-	// Fragile counts the groups that can spare no member, if this member looks after that; nil for
-	// none.
+	// Fragile counts the raft groups that currently tolerate no failure. Only the sequencer's
+	// member counts them. It may be nil.
 	Fragile func() int
 	// Ballast returns the reserved disk space in bytes. It may be nil.
 	Ballast func() int64
-	// Descriptors tells of the connections that there are file descriptors for; nil for nothing.
+	// Descriptors returns the connection counts and limits of the file descriptor budget. It may be
+	// nil.
 	Descriptors func() descriptors.Stats
-	// Certificates tells of those that the member uses; nil for none.
+	// Certificates returns the validity of this member's certificates. It may be nil.
 	Certificates func() []*kvdpb.CertificateLife
-	// Archiver tells of the continuous backup; nil, or nil from it, for none.
+	// Archiver reports on the continuous backup. It may be nil, and returns nil if backup is
+	// disabled.
 	Archiver func() *kvdpb.ArchiverReport
-	// Limits reports what clients of this member have used of limits; nil for none.
+	// Limits reports how much of each rate limit this member's clients use. It may be nil.
 	Limits func() []*kvdpb.LimitState
 }
 
-// snapshot is what all parts counted at one moment.
+// snapshot holds the counters of all components for one scrape.
 type snapshot struct {
 	Sources
 	raft    multiraft.Stats
@@ -63,7 +64,7 @@ type snapshot struct {
 	watches watch.Stats
 	view    *clusterstate.View
 	leases  LeaseStats
-	// compared and differed are Integrity's.
+	// compared and differed are the results of Sources.Integrity.
 	compared, differed uint64
 	ballast            int64
 	connections        descriptors.Stats
@@ -76,7 +77,7 @@ type snapshot struct {
 
 // replicaSums add up this member's replicas.
 type replicaSums struct {
-	// phases counts replicas by what they do about ownership.
+	// phases counts the replicas in each ownership phase.
 	phases map[shard.Phase]int
 	// applied is the sum of applied raft indexes.
 	applied uint64

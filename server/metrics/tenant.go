@@ -19,7 +19,7 @@ var ofTenants = []string{
 	"kvd_integrity_", "kvd_backup_", "kvd_watch_", "kvd_router_", "kvd_limit_",
 }
 
-// NewOfTenant is New for a tenant. Sources that are the host's are not asked.
+// NewOfTenant is like New, for a tenant. The collector does not read host-wide sources.
 func NewOfTenant(s Sources) *Collector {
 	s.Raft = func() multiraft.Stats { return multiraft.Stats{} }
 	s.Stores = func() mvcc.EngineStats { return mvcc.EngineStats{} }
