@@ -25,10 +25,10 @@ import (
 const (
 	// balanceEvery is how often the sequencer's member looks at the loads.
 	balanceEvery = 5 * time.Second
-	// reportTimeout bounds the question to one member.
+	// reportTimeout limits the request for one member's load report.
 	reportTimeout = 2 * time.Second
-	// carryOutTimeout bounds what is decided for one shard. A split that takes longer
-	// goes on.
+	// carryOutTimeout limits the wait for one balancing action. A split that takes longer continues
+	// in the background.
 	carryOutTimeout = 30 * time.Second
 )
 
@@ -45,7 +45,7 @@ type Balancer struct {
 		// Mutex is held over a whole pass: two never run at once.
 		sync.Mutex
 		core *balance.Balancer
-		// last are the former reports, which rates are computed from.
+		// last holds each member's previous report, from which rates are computed.
 		last map[uint64]timedReport
 	}
 }
@@ -61,7 +61,7 @@ func newBalancer(o *Operations) *Balancer {
 	return b
 }
 
-// Run looks at the cluster now and then, until ctx ends.
+// Run runs balancing passes periodically, until ctx is canceled.
 func (b *Balancer) Run(ctx context.Context) {
 	tick := time.NewTicker(balanceEvery)
 	defer tick.Stop()
@@ -73,7 +73,8 @@ func (b *Balancer) Run(ctx context.Context) {
 		case <-tick.C:
 		}
 		if b.o.placement.Serving() {
-			// Each read and write needs the sequencer's lease, which one of these two begins.
+			// Every read and write needs the sequencer's lease, which starts with a renewal or a
+			// new revision window. These two counters therefore show whether the cluster is in use.
 			c := b.o.placement.Counters()
 			if idle.due(time.Now(), b.o.placement.View(), c.Renewals.Load()+c.Windows.Load()) {
 				b.pass(ctx)
@@ -197,8 +198,8 @@ func orNil(key []byte) []byte {
 	return key
 }
 
-// cpuShare is the share of its processors that a member used between two reports;
-// negative if that cannot be told.
+// cpuShare returns the fraction of its CPUs that a member used between two reports, or a negative
+// value if that is unknown.
 func cpuShare(before, now timedReport) float64 {
 	past := now.at.Sub(before.at)
 	if !follows(before, now) || now.report.Cpus == 0 || now.report.CpuMicros == 0 {
@@ -210,7 +211,7 @@ func cpuShare(before, now timedReport) float64 {
 // requestRates are requests per second.
 type requestRates struct{ reads, writes float64 }
 
-// ratesOf is what a shard served between two reports.
+// ratesOf returns a shard's request rates between two reports.
 func ratesOf(before, now timedReport, s *kvdpb.ShardLoad) requestRates {
 	if !follows(before, now) {
 		return requestRates{}

@@ -11,7 +11,8 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// Rates come from two reports of one run of a member, a second apart at least.
+// Rates need two reports that are at least a second apart, with no restart of the member in
+// between.
 func TestRates(t *testing.T) {
 	start := time.Now()
 	report := func(at time.Duration, incarnation uint64, cpu, writes int64) timedReport {

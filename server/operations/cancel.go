@@ -53,7 +53,7 @@ func (o *Operations) cancelSplitsOn(ctx context.Context, member, shard uint64) [
 			return resp.Keys
 		}
 	}
-	// A member that cannot be reached ends its splits, or goes through with them, by itself.
+	// An unreachable member aborts or completes its splits on its own.
 	o.cfg.Logger.Info("could not ask a member for splits to cancel", zap.Uint64("shard", shard), zap.Error(err))
 	return nil
 }

@@ -32,7 +32,7 @@ func (d *decisions) note(at time.Time, what ...string) {
 	}
 }
 
-// Decisions are the last things that the cluster decided by itself while this member was the
+// Decisions returns the most recent automatic decisions that were made while this member was the
 // sequencer, newest first.
 func (o *Operations) Decisions() []*kvdpb.SchedulerDecision {
 	d := &o.balancer.recent

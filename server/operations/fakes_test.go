@@ -22,8 +22,8 @@ import (
 	"github.com/kvd-io/kvd/shard"
 )
 
-// cluster is the real state of placement without a log, and what the members would report. Owners
-// carry out at once what is asked of them, unless a test plays them by itself.
+// cluster combines the real placement state machine, without a Raft log, with fake member reports.
+// Shard owners complete operations immediately unless a test overrides that.
 type cluster struct {
 	t  *testing.T
 	mu struct {
@@ -32,17 +32,18 @@ type cluster struct {
 		view    *clusterstate.View
 		index   uint64
 		changed chan struct{}
-		// owners are those of the shards.
+		// owners maps each shard to its owner.
 		owners map[uint64]uint64
 	}
-	// carryOut follows a command that applied, as owners do; before comes ahead of one.
+	// carryOut simulates the owners' reaction after a command is applied. before runs before each
+	// command.
 	carryOut func(*kvdpb.PlacementCommand)
 	before   func(*kvdpb.PlacementCommand)
 	// afterLostResponse makes the next UpdateRepeated send its command twice, and runs in between.
 	afterLostResponse func()
 	// lost are members that are not connected.
 	lost map[uint64]bool
-	// full are members without room.
+	// full holds the members that have no capacity left.
 	full map[uint64]bool
 	// bytes is the size of every shard.
 	bytes int64
@@ -77,7 +78,7 @@ func newCluster(t *testing.T, members int, splitKeys ...string) (*cluster, *Oper
 	return c, o
 }
 
-// do applies a command that nobody here refuses.
+// do applies a command that is expected to succeed.
 func (c *cluster) do(cmd any) *kvdpb.PlacementResult {
 	c.t.Helper()
 	wrapped, ok := cmd.(*kvdpb.PlacementCommand)
@@ -101,7 +102,7 @@ func (c *cluster) apply(cmd *kvdpb.PlacementCommand) *kvdpb.PlacementResult {
 	return res
 }
 
-// own does what the owners of shards do about a command.
+// own simulates how the shard owners react to a command.
 func (c *cluster) own(cmd *kvdpb.PlacementCommand) {
 	switch what := cmd.Command.(type) {
 	case *kvdpb.PlacementCommand_PreferOwner:
@@ -155,12 +156,12 @@ func surrendered(m *kvdpb.Merge) *kvdpb.PlacementCommand {
 	}}}
 }
 
-// corrupt says of a member's replica of a shard that it differs from the others.
+// corrupt marks a member's replica of a shard as diverged.
 func (c *cluster) corrupt(member, shard uint64) {
 	c.do(&kvdpb.RaiseAlarm{Alarm: &kvdpb.Alarm{Member: member, Type: kvdpb.Alarm_CORRUPT, Shards: []uint64{shard}}})
 }
 
-// members are those with a replica of a shard.
+// members returns the members that have a replica of a shard.
 func (c *cluster) members(shard uint64) (all []uint64) {
 	for _, r := range c.Map().ByID(shard).GetReplicas() {
 		all = append(all, r.Member)
@@ -174,7 +175,7 @@ func (c *cluster) owner(shard uint64) uint64 {
 	return c.mu.owners[shard]
 }
 
-// ask answers for a member's replica.
+// ask returns the simulated status of a member's replica.
 func (c *cluster) ask(_ context.Context, member, id uint64) (*kvdpb.ReplicaStatus, error) {
 	if c.lost[member] {
 		return nil, errors.New("not connected")

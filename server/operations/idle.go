@@ -6,20 +6,21 @@ import (
 	"github.com/kvd-io/kvd/placement/clusterstate"
 )
 
-// idleAfter is how long a cluster must be idle before its members are polled only at that interval.
-// It is longer than a load must last, so it delays only decisions that wait for long anyway.
+// idleAfter is how long a cluster must be idle before polling slows down to once per idleAfter. It
+// is longer than the time that load must persist before the balancer acts, so it delays only
+// decisions that are slow anyway.
 const idleAfter = time.Minute
 
 // idleBackoff keeps the balancer from polling the members of an idle cluster every few seconds.
 type idleBackoff struct {
 	view *clusterstate.View
 	uses uint64
-	// since is when either of them changed, looked when a look was due last.
+	// since is when view or uses last changed. looked is when due last returned true.
 	since, looked time.Time
 }
 
-// due reports whether the members are to be asked now. uses is a number that rises while the
-// sequencer is asked.
+// due reports whether to poll the members now. uses is a counter that increases while the sequencer
+// serves requests.
 func (l *idleBackoff) due(now time.Time, view *clusterstate.View, uses uint64) bool {
 	if view != l.view || uses != l.uses {
 		l.view, l.uses, l.since = view, uses, now

@@ -9,7 +9,7 @@ import (
 	"github.com/kvd-io/kvd/placement/clusterstate"
 )
 
-func TestLull(t *testing.T) {
+func TestIdleClusterIsPolledLessOften(t *testing.T) {
 	var l idleBackoff
 	now, view, uses := time.Unix(1, 0), &clusterstate.View{}, uint64(0)
 	looks := func(d time.Duration) (n int) {

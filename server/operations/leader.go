@@ -11,7 +11,8 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// MoveLeader implements api.Operations. Only the leader can hand over, so it is asked.
+// MoveLeader implements api.Operations. It forwards the request to the leader, because only the
+// leader can transfer leadership.
 func (o *Operations) MoveLeader(ctx context.Context, to uint64) error {
 	leader := o.placement.SequencerMember()
 	switch {

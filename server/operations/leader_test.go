@@ -16,7 +16,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// led is a cluster with a leader, which hands over to members up to 3.
+// led is a fake cluster whose leader can transfer leadership to the members with IDs up to 3.
 type led struct {
 	*cluster
 	leader uint64
@@ -41,7 +41,7 @@ func TestAnyMemberMovesTheLeader(t *testing.T) {
 	require.NoError(t, o.MoveLeader(t.Context(), 2), "it leads already")
 	require.Equal(t, codes.Unavailable, status.Code(o.MoveLeader(t.Context(), 3)), "nobody reaches the leader")
 
-	// The leader is another member, which hands over as this one would.
+	// Another member is the leader, so the request is forwarded to it.
 	reach := func(server kvdpb.LoadsServer) {
 		pipe, leader := bufconn.Listen(1<<16), grpc.NewServer()
 		kvdpb.RegisterLoadsServer(leader, server)

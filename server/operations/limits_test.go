@@ -13,7 +13,7 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-func TestLimitsAreSetByParts(t *testing.T) {
+func TestPartialLimitUpdates(t *testing.T) {
 	c, o := newCluster(t, 3)
 	set := func(req *kvdpb.LimitSetRequest) (*kvdpb.Limit, error) { return o.SetLimit(t.Context(), req) }
 	team := &kvdpb.LimitSetRequest{Name: "team", Prefix: []byte("/team/"), Writes: proto.Uint64(5)}
@@ -24,7 +24,7 @@ func TestLimitsAreSetByParts(t *testing.T) {
 
 	_, err = set(team)
 	require.NoError(t, err)
-	// Somebody else is faster.
+	// A concurrent change is applied first.
 	c.before = func(*kvdpb.PlacementCommand) {
 		c.before = nil
 		stands := c.View().Limit("team")

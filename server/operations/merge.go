@@ -42,7 +42,7 @@ func (o *Operations) Merge(ctx context.Context, id, rightID uint64, wait bool) (
 // it is repeated.
 func (o *Operations) beginMerge(ctx context.Context, id, rightID uint64) (*kvdpb.Merge, error) {
 	for moved := false; ; {
-		merge, err := o.approach(ctx, id, rightID)
+		merge, err := o.stepTowardMerge(ctx, id, rightID)
 		if err == nil && merge != nil {
 			return merge, nil
 		}
@@ -60,9 +60,9 @@ func (o *Operations) beginMerge(ctx context.Context, id, rightID uint64) (*kvdpb
 	}
 }
 
-// approach begins the merge of a shard and its right neighbour, or moves one replica so that it can
-// begin; then it returns nil.
-func (o *Operations) approach(ctx context.Context, id, rightID uint64) (*kvdpb.Merge, error) {
+// stepTowardMerge starts merging a shard with its right neighbor if both have their replicas on the
+// same members. Otherwise it moves one replica toward that goal and returns nil.
+func (o *Operations) stepTowardMerge(ctx context.Context, id, rightID uint64) (*kvdpb.Merge, error) {
 	left, err := o.shard(ctx, id)
 	if err != nil {
 		return nil, err
@@ -78,7 +78,7 @@ func (o *Operations) approach(ctx context.Context, id, rightID uint64) (*kvdpb.M
 	if right, err = o.shard(ctx, right.Shard); err != nil {
 		return nil, err
 	}
-	from, to := nextMove(o.placement.View(), right, apart(right, left), apart(left, right))
+	from, to := nextMove(o.placement.View(), right, unmatchedMembers(right, left), unmatchedMembers(left, right))
 	switch {
 	case from == 0 && to == 0:
 		res, err := o.update(ctx, &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_BeginMerge{BeginMerge: &kvdpb.BeginMerge{
@@ -97,7 +97,7 @@ func (o *Operations) approach(ctx context.Context, id, rightID uint64) (*kvdpb.M
 	return nil, err
 }
 
-// awaitMerge waits until a merge is done, or given up.
+// awaitMerge waits until a merge has completed or was aborted.
 func (o *Operations) awaitMerge(ctx context.Context, left, right, attempt uint64) error {
 	return o.await(ctx, func(d *kvdpb.Descriptor) (bool, error) {
 		switch {
@@ -127,7 +127,7 @@ func (o *Operations) awaitOwner(ctx context.Context, id uint64) error {
 	}
 }
 
-// size is about what a shard takes on disk; 0 if its owner does not tell.
+// size returns a shard's approximate size on disk, or 0 if its owner does not report it.
 func (o *Operations) size(ctx context.Context, id uint64) int64 {
 	info, err := o.router.Shard(ctx, id)
 	if err != nil {
@@ -136,8 +136,9 @@ func (o *Operations) size(ctx context.Context, id uint64) int64 {
 	return info.Status.GetSizeBytes()
 }
 
-// apart returns the members that have a replica of a, and none like it of b.
-func apart(a, b *kvdpb.Descriptor) (members []uint64) {
+// unmatchedMembers returns the members that have a replica of a, but no replica of b with the same
+// voting status.
+func unmatchedMembers(a, b *kvdpb.Descriptor) (members []uint64) {
 	for _, r := range a.Replicas {
 		if other, ok := MemberOf(b, r.Member); !ok || other.NonVoting != r.NonVoting {
 			members = append(members, r.Member)
@@ -146,8 +147,8 @@ func apart(a, b *kvdpb.Descriptor) (members []uint64) {
 	return members
 }
 
-// nextMove chooses the giver and the taker of a shard's replica after whose move the fewest
-// replicas share a zone. Each is 0 if there is none to choose from.
+// nextMove chooses a source from givers and a target from takers, so that after the move the fewest
+// replicas of d share a zone. A result is 0 if its list is empty.
 func nextMove(v *clusterstate.View, d *kvdpb.Descriptor, givers, takers []uint64) (from, to uint64) {
 	if len(givers) > 0 {
 		from = givers[0]
@@ -172,7 +173,7 @@ func nextMove(v *clusterstate.View, d *kvdpb.Descriptor, givers, takers []uint64
 	return from, to
 }
 
-// cancelMerge gives a merge up, if it is not too late.
+// cancelMerge aborts a merge, unless the right shard has already handed over its keys.
 func (o *Operations) cancelMerge(ctx context.Context, d *kvdpb.Descriptor) error {
 	m := d.Merge
 	if m.Phase == kvdpb.Merge_SURRENDERED {

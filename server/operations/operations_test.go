@@ -13,7 +13,7 @@ import (
 	"github.com/kvd-io/kvd/shard/manager"
 )
 
-// refused checks an error that clients are told, and that nothing was changed before.
+// refused checks that call fails with the given code and text, without changing the cluster state.
 func refused(t *testing.T, c *cluster, code codes.Code, text string, call func() error) {
 	t.Helper()
 	before := c.View()
@@ -23,7 +23,7 @@ func refused(t *testing.T, c *cluster, code codes.Code, text string, call func()
 	require.Same(t, before, c.View(), "the refused call changed something")
 }
 
-// brief is the context of a caller who does not wait for long.
+// brief returns a context with a short timeout.
 func brief(t *testing.T) context.Context {
 	ctx, cancel := context.WithTimeout(context.Background(), 50*time.Millisecond)
 	t.Cleanup(cancel)
@@ -72,7 +72,7 @@ func TestMove(t *testing.T) {
 	require.Equal(t, "move m4 to m3: copying", what)
 	require.Equal(t, []uint64{1, 2, 4}, c.members(2))
 
-	// Somebody cancels it while the caller waits.
+	// Another client cancels the move while the caller waits.
 	c.carryOut = func(cmd *kvdpb.PlacementCommand) {
 		d := c.Map().ByID(2)
 		c.do(remove(d, newest(d)))
@@ -181,7 +181,7 @@ func TestMerge(t *testing.T) {
 	require.Len(t, c.Map().Live(), 1)
 }
 
-func TestMergeIsGivenUp(t *testing.T) {
+func TestMergeIsAborted(t *testing.T) {
 	c, o := newCluster(t, 3, "m")
 	ctx := context.Background()
 	c.carryOut = func(cmd *kvdpb.PlacementCommand) {
@@ -228,7 +228,7 @@ func TestChangeSetting(t *testing.T) {
 	refused(t, c, codes.NotFound, "color", change("color", "red"))
 	refused(t, c, codes.InvalidArgument, "replicas", change("replicas", "many"))
 
-	// Somebody else changes another setting at the same moment.
+	// Another client changes a different setting concurrently.
 	once := true
 	c.before = func(*kvdpb.PlacementCommand) {
 		if once {

@@ -45,7 +45,8 @@ func (o *Operations) Rebuild(ctx context.Context, id, member uint64, wait bool) 
 	return old.Member, replica, err
 }
 
-// toRebuild is the replica on a member; on member 0, the one that was found to differ.
+// toRebuild returns the replica on member. If member is 0, it returns the replica that has
+// diverged.
 func (o *Operations) toRebuild(d *kvdpb.Descriptor, member uint64) (*kvdpb.Replica, error) {
 	v := o.placement.View()
 	var found *kvdpb.Replica
@@ -69,7 +70,7 @@ func (o *Operations) toRebuild(d *kvdpb.Descriptor, member uint64) (*kvdpb.Repli
 	return found, nil
 }
 
-// rebuild begins a rebuild, or takes it back.
+// rebuild returns the command that starts or cancels the rebuild of a replica.
 func rebuild(d *kvdpb.Descriptor, replica uint64, cancel bool) *kvdpb.PlacementCommand {
 	return &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_RebuildReplica{
 		RebuildReplica: &kvdpb.RebuildReplica{Shard: d.Shard, Config: d.Config, Replica: replica, Cancel: cancel}}}
