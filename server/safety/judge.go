@@ -18,7 +18,7 @@ const (
 type Voter struct {
 	Member   uint64
 	Standing Standing
-	// Moving: it is being taken into the group, or out of it, so it may vote or not.
+	// Moving is set while the replica is being added or removed, so it may or may not have a vote.
 	Moving bool
 	// relayed: it counts as Behind only because its link to another voter is broken.
 	relayed bool
@@ -27,15 +27,15 @@ type Voter struct {
 // Group is a raft group: a shard, or the placement group.
 type Group struct {
 	ID uint64
-	// Tenant names whose group it is; empty for the cluster's own. Its voters are named by their
-	// hosts.
+	// Tenant is the name of the tenant that the group belongs to, or empty for this cluster's own
+	// groups. A tenant's voters are identified by their hosts' IDs.
 	Tenant string
 	Voters []Voter
 	// Wanted is the number of voters of a healthy group.
 	Wanted int
 }
 
-// spares reports whether a group of that size can do without one of its voters at all.
+// spares reports whether the group, at its intended size, can tolerate the failure of a voter.
 func (g *Group) spares() bool { return g.Wanted > 2 }
 
 // holds reports whether a majority of the voters has at least the given standing without some
@@ -74,7 +74,7 @@ func (g *Group) on(members Members) bool {
 // Members is a set of members, by their ids.
 type Members map[uint64]bool
 
-// Of makes a set.
+// Of returns the set of the given member IDs.
 func Of(ids ...uint64) Members {
 	m := Members{}
 	for _, id := range ids {
@@ -83,7 +83,7 @@ func Of(ids ...uint64) Members {
 	return m
 }
 
-// Cost is what the cluster loses when members go. All of Lost are in Stalled as well.
+// Cost describes the impact of losing some members. Every group in Lost is also in Stalled.
 type Cost struct {
 	// Stalled are the groups that could not accept writes while the members are down.
 	Stalled []*Group

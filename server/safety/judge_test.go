@@ -7,9 +7,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// twinHolds is holds, done the long way: whichever of the moving replicas vote, more than half of
-// the voters have to count.
-func twinHolds(g *Group, least Standing, without Members) bool {
+// bruteForceHolds is a brute-force reference for holds. It requires a quorum for every combination
+// of moving replicas that may vote.
+func bruteForceHolds(g *Group, least Standing, without Members) bool {
 	var moving []int
 	for i, v := range g.Voters {
 		if v.Moving {
@@ -54,7 +54,7 @@ func randomGroups(r *rand.Rand, members int) []Group {
 	return groups
 }
 
-func TestTwin(t *testing.T) {
+func TestQuorumCheckMatchesBruteForce(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	for range 20000 {
 		members := 1 + r.IntN(6)
@@ -71,12 +71,12 @@ func TestTwin(t *testing.T) {
 			touched, alone := false, false
 			for _, v := range g.Voters {
 				touched = touched || gone[v.Member]
-				alone = alone || !twinHolds(g, Current, Of(v.Member))
+				alone = alone || !bruteForceHolds(g, Current, Of(v.Member))
 			}
-			if touched && !twinHolds(g, Current, gone) {
+			if touched && !bruteForceHolds(g, Current, gone) {
 				stalled = append(stalled, g)
 			}
-			if touched && !twinHolds(g, Behind, gone) {
+			if touched && !bruteForceHolds(g, Behind, gone) {
 				lost = append(lost, g)
 			}
 			if alone && g.Wanted > 2 {
@@ -90,7 +90,7 @@ func TestTwin(t *testing.T) {
 	}
 }
 
-// group makes a group of members 1, 2, 3 ... that stand as told.
+// group returns a group whose members 1, 2, 3, ... have the given standings.
 func group(wanted int, standings ...Standing) Group {
 	g := Group{ID: 7, Wanted: wanted}
 	for i, s := range standings {
@@ -99,7 +99,7 @@ func group(wanted int, standings ...Standing) Group {
 	return g
 }
 
-func TestWhoMayGo(t *testing.T) {
+func TestWhichMembersAreSafeToStop(t *testing.T) {
 	for _, c := range []struct {
 		name       string
 		group      Group
@@ -125,7 +125,7 @@ func TestWhoMayGo(t *testing.T) {
 }
 
 // A member that is told to stop waits for others only if that helps.
-func TestWhomToWaitFor(t *testing.T) {
+func TestShutdownWaitsOnlyIfItHelps(t *testing.T) {
 	for _, c := range []struct {
 		name  string
 		group Group
@@ -168,8 +168,8 @@ func TestRemoval(t *testing.T) {
 	}
 }
 
-// TestRemovalsKeepAMajority removes members by the judge's word until it refuses, while any that
-// was removed, and was not needed, dies. No group may lose its majority by that.
+// TestRemovalsKeepAMajority removes members for as long as JudgeRemoval allows it. Removed members
+// that are not needed fail meanwhile. No group may lose quorum.
 func TestRemovalsKeepAMajority(t *testing.T) {
 	r := rand.New(rand.NewPCG(3, 4))
 	for range 5000 {

@@ -31,7 +31,7 @@ type nothing struct{}
 func (nothing) Replica(uint64) (*shard.Replica, bool) { return nil, false }
 func (nothing) Harmed(uint64) bool                    { return false }
 
-// looking is member 1, which holds nothing, among others that hold shard 7.
+// looking sets up the check on member 1, which has no replicas. The other members hold shard 7.
 func looking(others map[uint64]testconn.Func, status *kvdpb.ReplicaStatus) *Safety {
 	v := clusterstate.NewState().View(nil, 5)
 	v.Members = []*kvdpb.Member{{Id: 1, Name: "m1"}}
@@ -77,9 +77,9 @@ func TestPendingPromotionCounts(t *testing.T) {
 	})
 }
 
-// TestLookAtAllKinds: members that are down, silent, behind, damaged or of an older release are
-// told apart, and none of them delays the answer for long.
-func TestLookAtAllKinds(t *testing.T) {
+// TestLookClassifiesMemberStates: members that are down, silent, behind, damaged or of an older
+// release are told apart, and none of them delays the answer for long.
+func TestLookClassifiesMemberStates(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		reached := func(r *kvdpb.ReachedResponse) testconn.Func {
 			return func(_ context.Context, req any) (proto.Message, error) {
@@ -126,7 +126,7 @@ func TestLookAtAllKinds(t *testing.T) {
 	})
 }
 
-// TestWithoutAnOwner: nobody can say then what a shard has decided.
+// Without an owner, it is unknown which entries a shard has committed.
 func TestWithoutAnOwner(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		all := func(context.Context, any) (proto.Message, error) { return &kvdpb.ReachedResponse{}, nil }

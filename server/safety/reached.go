@@ -32,8 +32,8 @@ func (s *Safety) Reached(ctx context.Context, req *kvdpb.ReachedRequest) (*kvdpb
 	return resp, nil
 }
 
-// reaches reports how this member's replica of a group stands once it has applied an index, or ctx
-// ends.
+// reaches waits until the local replica of a group has applied index or ctx is done, and returns
+// the replica's standing.
 func (s *Safety) reaches(ctx context.Context, group, index uint64) Standing {
 	if group == placement.Shard {
 		return s.placementReaches(ctx, index)
@@ -51,7 +51,8 @@ func (s *Safety) reaches(ctx context.Context, group, index uint64) Standing {
 	return Current
 }
 
-// placementReaches is reaches for the placement group, whose index moves without news.
+// placementReaches is reaches for the placement group. Its index can advance without a
+// notification, so a barrier is used instead of waiting for the index.
 func (s *Safety) placementReaches(ctx context.Context, index uint64) Standing {
 	if s.cfg.Placement.View().Index >= index || s.cfg.Placement.Barrier(ctx) == nil {
 		return Current

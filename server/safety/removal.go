@@ -34,7 +34,7 @@ func (s *Safety) Removal(ctx context.Context, member uint64) (*placement.Refusal
 		who, groups(needed), p.because(needed[0], Of(member), Behind), p.WayOut(member))}, nil
 }
 
-// WayOut says what to do instead of removing a member that is needed.
+// WayOut returns advice for an operator who tries to remove a member that is still needed.
 func (p *Picture) WayOut(member uint64) string {
 	wait := "kvctl member safe-to-stop --for-good --wait " + Argument(p.View, member)
 	if p.answers[member] == nil {
@@ -43,7 +43,8 @@ func (p *Picture) WayOut(member uint64) string {
 	return "wait until other members have a copy of its data: " + wait
 }
 
-// Argument names a member for a shell: by its name, or by its id where that would need care.
+// Argument returns a shell argument that identifies a member: its name, or its hexadecimal ID if
+// the name would need quoting or looks like a flag.
 func Argument(v *clusterstate.View, member uint64) string {
 	odd := func(r rune) bool {
 		return !strings.ContainsRune("._-", r) && (r < '0' || r > '9') && (r < 'a' || r > 'z') && (r < 'A' || r > 'Z')

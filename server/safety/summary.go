@@ -10,9 +10,10 @@ import (
 
 // MemberCost counts the groups that depend on one member.
 type MemberCost struct {
-	// Stalled could take no writes while it is away, Lost would lose their majority permanently.
+	// Stalled counts the groups that cannot accept writes while the member is down. Lost counts the
+	// groups that lose quorum permanently if it never returns.
 	Stalled, Lost uint32
-	// Needed: it must not be removed now.
+	// Needed is set if the member must not be removed now.
 	Needed bool
 }
 
@@ -56,7 +57,8 @@ func (s *Safety) StopCost(ctx context.Context) string {
 	return s.stopCost(ctx, func(*Picture, *Group) bool { return true })
 }
 
-// Awaited is StopCost as far as it helps to wait.
+// Awaited is like StopCost, but covers only the groups that may soon stop depending on this member,
+// so that delaying the shutdown helps.
 func (s *Safety) Awaited(ctx context.Context) string {
 	return s.stopCost(ctx, func(p *Picture, g *Group) bool { return p.awaits(g, s.cfg.Member) })
 }
@@ -82,7 +84,8 @@ func (s *Safety) stopCost(ctx context.Context, counts func(*Picture, *Group) boo
 
 // Shortage describes the groups that should tolerate a failure but currently do not.
 type Shortage struct {
-	// Shards are those groups that are shards, Count is how many groups there are.
+	// Shards lists the affected shards of this cluster. Count is the number of all affected groups,
+	// including the placement group and the tenants' groups.
 	Shards []uint64
 	Count  int
 	// What describes the shortage. Member is a member that must stay, as a shell argument.

@@ -23,5 +23,5 @@ func (s *Safety) Watch(ctx context.Context) {
 	}
 }
 
-// Fragile is what Watch has counted last.
+// Fragile returns the number of fragile groups that Watch last counted.
 func (s *Safety) Fragile() int { return int(s.fragile.Load()) }
