@@ -16,7 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// smallDisk mounts a file system of its own, of so many MiB, until the test ends.
+// smallDisk mounts a separate file system of size MiB for the duration of the test.
 func smallDisk(t *testing.T, size int) string {
 	t.Helper()
 	dir := t.TempDir()
@@ -27,7 +27,7 @@ func smallDisk(t *testing.T, size int) string {
 	return dir
 }
 
-// fill leaves no room on a disk, and returns the file that took it.
+// fill creates a file that uses all free space on a disk, and returns its path.
 func fill(t *testing.T, dir string) string {
 	t.Helper()
 	name := filepath.Join(dir, "filler")
@@ -49,7 +49,7 @@ func held(b *Ballast, bytes int64) func() bool { return func() bool { return b.H
 
 const patience = 30 * time.Second
 
-func TestBallastIsGivenAndTakenAnew(t *testing.T) {
+func TestBallastIsReleasedAndReallocated(t *testing.T) {
 	dir := smallDisk(t, 64)
 	b := NewBallast(dir, zap.NewNop())
 	require.Zero(t, b.Held())
@@ -109,7 +109,7 @@ func TestWritesWaitOnceTheBallastIsUsedUp(t *testing.T) {
 
 	fill(t, dir)
 	b.GiveUp()
-	b.Full(true) // returns, for the member stops
+	b.Full(true) // returns because the member is stopping
 }
 
 func TestDirectoriesOfOneDiskShareTheBallast(t *testing.T) {
@@ -140,12 +140,12 @@ func TestBallastOfAnEarlierRun(t *testing.T) {
 	b.Ready()
 	require.Positive(t, b.Free())
 
-	// Whoever removes it by hand has made room, too.
+	// An operator may also free space by deleting the ballast file.
 	require.NoError(t, os.Remove(b.file()))
 	b.Full(true)
 }
 
-func TestBallastOnAFileSystemOfADisk(t *testing.T) {
+func TestBallastOnExt4(t *testing.T) {
 	dir := t.TempDir()
 	image, mount := filepath.Join(dir, "image"), filepath.Join(dir, "disk")
 	require.NoError(t, os.WriteFile(image, nil, 0o600))
@@ -175,7 +175,7 @@ func TestBallastWithoutAllocation(t *testing.T) {
 	require.EqualValues(t, 1000, MemtableShare(filepath.Join(dir, "none"), 1000))
 }
 
-// TestQuota: the operating system tells of room, and gives none.
+// The file system reports free space, but writes exceed a disk quota.
 func TestQuota(t *testing.T) {
 	dir := smallDisk(t, 64)
 	left := int64(40 << 20)

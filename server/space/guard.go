@@ -17,12 +17,12 @@ import (
 )
 
 const (
-	// interval is how often the sizes are looked at.
+	// interval is how often the store size and the free disk space are checked.
 	interval = time.Second
 	// clearGrace is how long this member raises no quota alarm after one was cleared, because its
 	// replicas may still be garbage collecting.
 	clearGrace = 5 * time.Second
-	// raiseTimeout bounds a try to raise or to clear an alarm.
+	// raiseTimeout limits one attempt to raise or clear an alarm.
 	raiseTimeout = 5 * time.Second
 	// maxReserve and reserveShare are the default reserve: the smaller of a size and a share of the
 	// disk.
@@ -32,7 +32,7 @@ const (
 
 // Alarms are the alarms of the cluster as this member sees them.
 type Alarms interface {
-	// StandingAlarms is cheap and does not block.
+	// StandingAlarms returns the active alarms. It is cheap and does not block.
 	StandingAlarms() []*kvdpb.Alarm
 	RaiseAlarm(ctx context.Context, a *kvdpb.Alarm) error
 	ClearAlarm(ctx context.Context, a *kvdpb.Alarm, anyCause bool) error
@@ -45,14 +45,14 @@ type Disk struct{ Total, Free int64 }
 type Config struct {
 	// Member is this member's id.
 	Member uint64
-	// Quota is the size in bytes that the rows may take; 0 or less is none.
+	// Quota limits the size of the rows, in bytes. 0 or less means no limit.
 	Quota int64
 	// Reserve is the free space in bytes that each disk must keep. 0 means the smaller of 1 GiB and
 	// 5% of the disk. A negative value disables it.
 	Reserve int64
 	// Disks returns the disks that the member writes to. It is nil if another guard watches them.
 	Disks func() ([]Disk, error)
-	// Size is what the rows of this member's replicas take, in bytes.
+	// Size returns the size of the rows in this member's replicas, in bytes.
 	Size func() int64
 	// Reclaim makes Size as small as it can be. It is called while an alarm is active, and when one
 	// is disarmed.
@@ -70,7 +70,7 @@ type Config struct {
 type Guard struct {
 	cfg Config
 	log *zap.Logger
-	// quota is Config.Quota, or what was set since.
+	// quota starts as Config.Quota and is changed by SetQuota.
 	quota atomic.Int64
 	// full means that a disk has less free space than the reserve.
 	full atomic.Bool
@@ -103,13 +103,13 @@ func New(cfg Config) *Guard {
 	return g
 }
 
-// SetQuota changes the quota. The next write is judged by it.
+// SetQuota changes the quota, effective from the next write.
 func (g *Guard) SetQuota(bytes int64) {
 	g.quota.Store(bytes)
 	g.headroom.Store(0)
 }
 
-// Start begins to watch, until Close.
+// Start runs the periodic checks in the background until Close.
 func (g *Guard) Start() { g.wg.Go(func() { g.Watch(g.ctx) }) }
 
 // Watch is a blocking Start, for a caller that watches only while the store changes or an alarm is
@@ -120,13 +120,13 @@ func (g *Guard) Watch(ctx context.Context) {
 	}
 }
 
-// Close ends watching.
+// Close stops the periodic checks.
 func (g *Guard) Close() {
 	g.cancel()
 	g.wg.Wait()
 }
 
-// Grow admits a write that stores about so many bytes, or fails with etcd's ErrNoSpace.
+// Grow admits a write of approximately the given size, or fails with etcd's ErrNoSpace.
 func (g *Guard) Grow(ctx context.Context, bytes int) error {
 	if g.full.Load() || g.standing(kvdpb.Alarm_NO_SPACE) {
 		return rpctypes.ErrGRPCNoSpace
@@ -134,7 +134,7 @@ func (g *Guard) Grow(ctx context.Context, bytes int) error {
 	if g.quota.Load() <= 0 || g.headroom.Add(int64(-bytes)) >= 0 {
 		return nil
 	}
-	return g.judge(ctx, int64(bytes))
+	return g.enforceQuota(ctx, int64(bytes))
 }
 
 // Change admits a request that changes data or history, or fails with etcd's ErrCorrupt.
@@ -158,8 +158,9 @@ func (g *Guard) Quota() int64 {
 	return g.capacity.Load()
 }
 
-// Cleared must be called when a client has disarmed an alarm, before it is answered: what follows
-// is judged by what the store takes then.
+// Cleared must be called after a client has disarmed an alarm, before the response is sent. It
+// reclaims space and measures the store again, so that the client's next write is checked against
+// the current size.
 func (g *Guard) Cleared() {
 	if g.quota.Load() <= 0 {
 		return
@@ -172,8 +173,9 @@ func (g *Guard) Cleared() {
 	g.headroom.Store(g.quota.Load() - g.cfg.Size())
 }
 
-// judge looks at the size again, and raises the alarm if the quota is exceeded.
-func (g *Guard) judge(ctx context.Context, bytes int64) error {
+// enforceQuota measures the store again. If the write would exceed the quota, it raises the NOSPACE
+// alarm and rejects the write.
+func (g *Guard) enforceQuota(ctx context.Context, bytes int64) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.standing(kvdpb.Alarm_NO_SPACE) {
@@ -186,7 +188,8 @@ func (g *Guard) judge(ctx context.Context, bytes int64) error {
 	return nil
 }
 
-// overLocked measures the store, and reports whether so many more bytes would exceed the quota.
+// overLocked measures the store, and reports whether adding bytes would exceed the quota. It
+// returns false for clearGrace after an alarm was cleared.
 func (g *Guard) overLocked(bytes int64) bool {
 	left := g.quota.Load() - g.cfg.Size()
 	if left < bytes && g.cfg.FreeGarbage != nil && !g.mu.stood && time.Since(g.mu.cleared) >= clearGrace {
@@ -200,7 +203,7 @@ func (g *Guard) overLocked(bytes int64) bool {
 // look runs the periodic checks.
 func (g *Guard) look() {
 	if g.cfg.Disks != nil {
-		g.lookAtDisks()
+		g.checkDisks()
 	}
 	if g.quota.Load() <= 0 {
 		return
@@ -222,7 +225,7 @@ func (g *Guard) look() {
 	}
 }
 
-func (g *Guard) lookAtDisks() {
+func (g *Guard) checkDisks() {
 	disks, err := g.cfg.Disks()
 	if err != nil {
 		g.log.Warn("failed to check free disk space", zap.Error(err))
@@ -282,7 +285,8 @@ func (g *Guard) alarm(cause kvdpb.Alarm_Cause) *kvdpb.Alarm {
 	return &kvdpb.Alarm{Member: g.cfg.Member, Type: kvdpb.Alarm_NO_SPACE, Cause: cause}
 }
 
-// raise raises an alarm. A failure is retried at the next look, or by the next write.
+// raise raises the NOSPACE alarm and reports whether it succeeded. After a failure, the next check
+// or write retries.
 func (g *Guard) raise(ctx context.Context, cause kvdpb.Alarm_Cause) (stands bool) {
 	ctx, cancel := context.WithTimeout(ctx, raiseTimeout)
 	defer cancel()

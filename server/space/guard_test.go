@@ -15,8 +15,8 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// world is what a guard sees: a store whose garbage goes with a flush, a disk, and the cluster's
-// alarms.
+// world fakes a guard's environment: a store whose garbage is freed by a flush, a disk, and the
+// cluster's alarms.
 type world struct {
 	sync.Mutex
 	size, garbage int64
@@ -86,7 +86,7 @@ func (w *world) guard(quota, reserve int64) *Guard {
 	})
 }
 
-// write is a put: it is admitted and then takes its space.
+// write simulates a put. If the guard admits it, the store grows.
 func write(w *world, g *Guard, bytes int64) error {
 	err := g.Grow(context.Background(), int(bytes))
 	if err == nil {
@@ -108,7 +108,8 @@ func TestQuotaTripsAndIsDisarmed(t *testing.T) {
 	require.ErrorIs(t, write(w, g, 1), rpctypes.ErrGRPCNoSpace, "however small")
 	require.NoError(t, g.Change(), "deletions go on")
 
-	// Disarmed without compaction, the next write trips it again; with it, writes go on.
+	// If the alarm is disarmed without a compaction, the next write raises it again. After a
+	// compaction, writes succeed.
 	w.set(func() { w.alarms = nil })
 	g.Cleared()
 	require.NoError(t, write(w, g, 64), "there is a little room left")
@@ -158,13 +159,14 @@ func TestQuotaSeenFromAnotherMember(t *testing.T) {
 		g := w.guard(100, 0)
 		g.Start()
 		defer g.Close()
-		// What other gateways write is found by looking.
+		// The periodic check notices writes that came through other members.
 		w.set(func() { w.size = 150 })
 		time.Sleep(2 * interval)
 		synctest.Wait()
 		require.Equal(t, []kvdpb.Alarm_Cause{kvdpb.Alarm_QUOTA}, w.causes())
 
-		// Compacted and disarmed elsewhere: this member has time to collect before it judges.
+		// After a compaction and a disarm through another member, this member gets time to collect
+		// garbage before it enforces the quota.
 		w.set(func() { w.alarms = nil })
 		time.Sleep(2 * interval)
 		synctest.Wait()
@@ -176,7 +178,7 @@ func TestQuotaSeenFromAnotherMember(t *testing.T) {
 		require.Empty(t, w.causes())
 		require.NotZero(t, w.flushes)
 
-		// Disarmed without having compacted, it comes back.
+		// If the alarm is disarmed without a compaction, it is raised again.
 		w.set(func() { w.size = 150 })
 		time.Sleep(2 * interval)
 		synctest.Wait()
@@ -216,7 +218,7 @@ func TestDiskAlarmClearsItself(t *testing.T) {
 	})
 }
 
-func TestDiskAlarmOfARunBefore(t *testing.T) {
+func TestDiskAlarmFromPreviousRun(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := &world{free: 500, alarms: []*kvdpb.Alarm{
 			{Member: 7, Type: kvdpb.Alarm_NO_SPACE, Cause: kvdpb.Alarm_DISK},
