@@ -19,14 +19,14 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// Placement is what is used of the placement node.
+// Placement is the part of the placement node that Service needs.
 type Placement interface {
 	Update(ctx context.Context, cmd *kvdpb.PlacementCommand) (*kvdpb.PlacementResult, error)
 	Barrier(ctx context.Context) error
 	View() *clusterstate.View
 }
 
-// Router is what is used of the router.
+// Router is the part of the router that Service needs.
 type Router interface {
 	WriteHistory(ctx context.Context, h *router.History) (newest int64, err error)
 	Range(ctx context.Context, req *pb.RangeRequest) (*pb.RangeResponse, error)
@@ -36,13 +36,13 @@ type Router interface {
 type Config struct {
 	Placement Placement
 	Router    Router
-	// Take makes a lease what it is at the source; see lease.Manager.
+	// Take makes a local lease match the source cluster's lease; see lease.Manager.
 	Take func(ctx context.Context, id, ttl int64, auth uint64) error
 	// Room returns an error if there is no disk space or quota for the given bytes.
 	Room func(ctx context.Context, bytes int) error
-	// CaughtUp returns when all members that can be reached have applied what was decided.
+	// CaughtUp waits until all reachable members have applied the committed cluster state.
 	CaughtUp func(ctx context.Context)
-	// Secret draws what signs simple tokens.
+	// Secret generates a secret for signing simple tokens.
 	Secret func() ([]byte, error)
 	Logger *zap.Logger
 }
@@ -63,14 +63,13 @@ const (
 	// updateTimeout bounds one change of the placement group, roundTimeout one try of a round.
 	updateTimeout = 10 * time.Second
 	roundTimeout  = 10 * time.Second
-	// keysOfPage bounds a page of keys.
-	keysOfPage = 10000
+	// maxKeysPerPage is the maximum number of keys in one response of Keys.
+	maxKeysPerPage = 10000
 	// maxText limits the descriptive texts in the standby's record.
 	maxText = 4096
 )
 
-// change has the placement group apply a command about the standby, and tells how the standby is
-// afterwards.
+// change applies a standby command in the placement group, and returns the resulting status.
 func (s *Service) change(ctx context.Context, cmd *kvdpb.StandbyCommand) (*kvdpb.StandbyStatus, error) {
 	// A member of an older kvd would stop at a command that it does not know.
 	if level := s.cfg.Placement.View().Level(); level < version.Level2 {
@@ -103,7 +102,7 @@ func refusal(err error) error {
 	return status.Error(codes.FailedPrecondition, "kvd: "+rejected.Reason)
 }
 
-// now is the standby as this member has applied it.
+// now returns the standby's status from this member's local view.
 func (s *Service) now() *kvdpb.StandbyStatus {
 	v := s.cfg.Placement.View()
 	b := v.Standby()
@@ -124,7 +123,8 @@ func (s *Service) Follow(ctx context.Context, req *kvdpb.StandbyFollow) (*kvdpb.
 
 // Copy implements kvdpb.StandbyAdminServer.
 func (s *Service) Copy(ctx context.Context, req *kvdpb.StandbyCopyRequest) (*kvdpb.StandbyStatus, error) {
-	// Nothing of an earlier session may come between what the standby has and the copy.
+	// No write of an earlier session may be applied between the standby's current state and the
+	// copy.
 	if _, err := s.drainSessions(ctx, req.Session); err != nil {
 		return nil, err
 	}
@@ -177,17 +177,17 @@ func (s *Service) Status(ctx context.Context, _ *kvdpb.StandbyStatusRequest) (*k
 	return s.now(), nil
 }
 
-// Keys implements kvdpb.StandbyAdminServer. It shows keys also while the standby copies, for who
-// compares them with those of the source.
+// Keys implements kvdpb.StandbyAdminServer. It also works during a copy, so that the migration tool
+// can compare the keys with the source's.
 func (s *Service) Keys(ctx context.Context, req *kvdpb.StandbyKeysRequest) (*kvdpb.StandbyKeysResponse, error) {
-	if err := s.feeds(req.Session); err != nil {
+	if err := s.checkSession(req.Session); err != nil {
 		return nil, err
 	}
 	from := []byte{0}
 	if len(req.After) > 0 {
 		from = append(append(from[:0], req.After...), 0)
 	}
-	found, err := s.cfg.Router.Range(auth.Exempt(ctx), &pb.RangeRequest{Key: from, RangeEnd: []byte{0}, KeysOnly: true, Limit: keysOfPage})
+	found, err := s.cfg.Router.Range(auth.Exempt(ctx), &pb.RangeRequest{Key: from, RangeEnd: []byte{0}, KeysOnly: true, Limit: maxKeysPerPage})
 	if err != nil {
 		return nil, err
 	}
@@ -198,8 +198,8 @@ func (s *Service) Keys(ctx context.Context, req *kvdpb.StandbyKeysRequest) (*kvd
 	return resp, nil
 }
 
-// feeds rejects a session that is not the current one, as applied by this member.
-func (s *Service) feeds(session uint64) error {
+// checkSession rejects a session that is not the current one, as applied by this member.
+func (s *Service) checkSession(session uint64) error {
 	switch b := s.cfg.Placement.View().Standby(); {
 	case b == nil:
 		return status.Error(codes.FailedPrecondition, "kvd: the cluster is not a standby")
@@ -212,7 +212,7 @@ func (s *Service) feeds(session uint64) error {
 // drainSessions waits until no write of an earlier session is in flight, and returns the highest
 // revision of any shard.
 func (s *Service) drainSessions(ctx context.Context, session uint64) (newest int64, err error) {
-	err = s.persist(ctx, session, func(ctx context.Context, v *clusterstate.View) error {
+	err = s.retry(ctx, session, func(ctx context.Context, v *clusterstate.View) error {
 		newest, err = s.cfg.Router.WriteHistory(ctx, &router.History{Auth: v.Auth.Version(), Exact: v.Standby().Exact})
 		return err
 	})
@@ -222,7 +222,7 @@ func (s *Service) drainSessions(ctx context.Context, session uint64) (newest int
 // Open implements kvdpb.StandbyAdminServer.
 func (s *Service) Open(ctx context.Context, req *kvdpb.StandbyOpenRequest) (*kvdpb.StandbyStatus, error) {
 	v := s.cfg.Placement.View()
-	if err := s.feeds(req.Session); err != nil {
+	if err := s.checkSession(req.Session); err != nil {
 		return nil, err
 	}
 	b := v.Standby()

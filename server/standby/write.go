@@ -21,21 +21,23 @@ import (
 )
 
 const (
-	// roundBytes is what a round takes at most, if a revision does not need more; waitingParts
-	// bounds the messages that wait for the next one.
+	// roundBytes is the size at which a round is written even if more messages are waiting. A large
+	// revision may exceed it. waitingParts limits the messages that are buffered for the next
+	// round.
 	roundBytes   = 1 << 20
 	waitingParts = 64
 	// maxHeldBytes limits the buffered events of incomplete revisions. Only deletions can be that
 	// large.
 	maxHeldBytes = 1 << 30
-	// maxConcurrentLeases bounds the leases that are taken over at a time.
+	// maxConcurrentLeases limits how many leases are written concurrently.
 	maxConcurrentLeases = 64
 
 	retryFirst = 5 * time.Millisecond
 	retryMax   = 500 * time.Millisecond
 )
 
-// Write implements kvdpb.StandbyAdminServer: while one round is written, the next one gathers.
+// Write implements kvdpb.StandbyAdminServer. It receives the messages of the next round while it
+// writes the current round.
 func (s *Service) Write(stream grpc.BidiStreamingServer[kvdpb.StandbyWrite, kvdpb.StandbyStatus]) error {
 	ctx, cancel := context.WithCancel(stream.Context())
 	defer cancel()
@@ -87,26 +89,28 @@ func (s *Service) Write(stream grpc.BidiStreamingServer[kvdpb.StandbyWrite, kvdp
 	return nil
 }
 
-// feed is one call of Write.
+// feed holds the state of one Write stream.
 type feed struct {
 	s       *Service
 	session uint64
-	// reached is what the standby has, upto what was sent whole.
+	// reached is the standby's revision. upto is the last revision that has been received
+	// completely.
 	reached, upto int64
-	// events are those above reached, in their order, size their bytes.
+	// events holds the events after revision reached, in order. size is their total size in bytes.
 	events []*kvdpb.HistoryEvent
 	size   int
-	// granted and gone are leases that changed.
+	// granted and gone hold the leases to grant and to revoke in the next round.
 	granted, gone []*kvdpb.StandbyLease
 }
 
-// begin looks where the standby is.
+// begin checks the first message of a stream against the standby's session and revision, and
+// returns the stream's state.
 func (s *Service) begin(ctx context.Context, m *kvdpb.StandbyWrite) (*feed, error) {
 	now, err := s.Status(ctx, nil)
 	if err != nil {
 		return nil, err
 	}
-	if err := s.feeds(m.Session); err != nil {
+	if err := s.checkSession(m.Session); err != nil {
 		return nil, err
 	}
 	if m.After > now.Reached {
@@ -155,7 +159,7 @@ func (r *feed) compact(ctx context.Context, revision int64) {
 		return
 	}
 	v := r.s.cfg.Placement.View()
-	if revision <= max(v.CompactRevision, v.Standby().GetExact()) || r.s.feeds(r.session) != nil {
+	if revision <= max(v.CompactRevision, v.Standby().GetExact()) || r.s.checkSession(r.session) != nil {
 		return
 	}
 	if _, err := r.s.cfg.Placement.Update(ctx, clusterstate.Command(&kvdpb.CompactHistory{Revision: revision})); err != nil {
@@ -163,7 +167,8 @@ func (r *feed) compact(ctx context.Context, revision int64) {
 	}
 }
 
-// round writes what was sent whole, and moves the standby on.
+// round writes the revisions that have been received completely, and advances the standby's
+// revision.
 func (r *feed) round(ctx context.Context) error {
 	if err := r.leases(ctx, r.granted); err != nil {
 		return err
@@ -177,7 +182,7 @@ func (r *feed) round(ctx context.Context) error {
 			return err
 		}
 		events := r.events[:whole]
-		err := r.s.persist(ctx, r.session, func(ctx context.Context, v *clusterstate.View) error {
+		err := r.s.retry(ctx, r.session, func(ctx context.Context, v *clusterstate.View) error {
 			_, err := r.s.cfg.Router.WriteHistory(ctx, &router.History{Auth: v.Auth.Version(), Exact: v.Standby().Exact, Events: events})
 			return err
 		})
@@ -191,7 +196,7 @@ func (r *feed) round(ctx context.Context) error {
 		}
 	}
 	if r.upto > r.reached {
-		err := r.s.persist(ctx, r.session, func(ctx context.Context, _ *clusterstate.View) error {
+		err := r.s.retry(ctx, r.session, func(ctx context.Context, _ *clusterstate.View) error {
 			return r.s.advance(ctx, r.session, r.reached, r.upto)
 		})
 		if err != nil {
@@ -204,20 +209,21 @@ func (r *feed) round(ctx context.Context) error {
 	return r.leases(ctx, gone)
 }
 
-// advance is change without the look afterwards, which each round would wait for.
+// advance records the standby's new revision. Unlike change, it does not read the status afterward,
+// which would delay every round.
 func (s *Service) advance(ctx context.Context, session uint64, from, to int64) error {
 	_, err := s.cfg.Placement.Update(ctx, clusterstate.Command(&kvdpb.StandbyCommand{Session: session,
 		Step: &kvdpb.StandbyCommand_Advance{Advance: &kvdpb.StandbyAdvance{From: from, To: to}}}))
 	return refusal(err)
 }
 
-// leases takes leases over.
+// leases applies the source's lease changes concurrently.
 func (r *feed) leases(ctx context.Context, some []*kvdpb.StandbyLease) error {
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(maxConcurrentLeases)
 	for _, l := range some {
 		group.Go(func() error {
-			return r.s.persist(ctx, r.session, func(ctx context.Context, v *clusterstate.View) error {
+			return r.s.retry(ctx, r.session, func(ctx context.Context, v *clusterstate.View) error {
 				return r.s.cfg.Take(ctx, l.Id, l.Ttl, v.Auth.Version())
 			})
 		})
@@ -225,17 +231,18 @@ func (r *feed) leases(ctx context.Context, some []*kvdpb.StandbyLease) error {
 	return group.Wait()
 }
 
-// persist retries an idempotent step of a session until it succeeds or fails permanently.
-func (s *Service) persist(ctx context.Context, session uint64, do func(ctx context.Context, v *clusterstate.View) error) error {
+// retry retries an idempotent step of a session until it succeeds or fails permanently.
+func (s *Service) retry(ctx context.Context, session uint64, do func(ctx context.Context, v *clusterstate.View) error) error {
 	for wait := retryFirst; ; wait = min(2*wait, retryMax) {
-		if err := s.feeds(session); err != nil {
+		if err := s.checkSession(session); err != nil {
 			return err
 		}
 		try, cancel := context.WithTimeout(ctx, roundTimeout)
 		err := do(try, s.cfg.Placement.View())
 		old := auth.IsOld(err)
 		if old {
-			// The standby has changed, by this session's own doing or by another one that began.
+			// The local view is stale, because this session or a newer one has changed the standby.
+			// Catch up and retry.
 			err = s.cfg.Placement.Barrier(try)
 		}
 		cancel()
@@ -244,7 +251,7 @@ func (s *Service) persist(ctx context.Context, session uint64, do func(ctx conte
 			return nil
 		case ctx.Err() != nil:
 			return status.FromContextError(ctx.Err()).Err()
-		case err != nil && !passes(err):
+		case err != nil && !isTemporary(err):
 			return err
 		}
 		timer := time.NewTimer(wait)
@@ -256,8 +263,8 @@ func (s *Service) persist(ctx context.Context, session uint64, do func(ctx conte
 	}
 }
 
-// passes reports whether an error is temporary.
-func passes(err error) bool {
+// isTemporary reports whether an error is temporary.
+func isTemporary(err error) bool {
 	if errors.Is(err, context.DeadlineExceeded) {
 		return true
 	}

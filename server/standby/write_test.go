@@ -23,10 +23,12 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// fake is the rest of a member: the state of the placement group, and what reaches the shards.
+// fake simulates the rest of a member. It holds the placement state and records the writes to
+// shards.
 type fake struct {
 	state *clusterstate.State
-	// steps are what was done, in order. fails is asked before each.
+	// steps records the operations in order. fails is called before each operation to inject
+	// errors.
 	steps []string
 	fails func(step string) error
 }
@@ -93,7 +95,7 @@ func (f *fake) service() *Service {
 		}})
 }
 
-// call is a call of Write whose messages have all come.
+// call is a fake Write stream whose messages have all arrived.
 type call struct {
 	grpc.ServerStream
 	ctx     context.Context
@@ -124,8 +126,8 @@ func at(revisions ...int64) (events []*kvdpb.HistoryEvent) {
 	return events
 }
 
-// TestRoundInOrder: leases come before what attaches keys to them, a revision is reached when the
-// shards have it, and a lease ends after that. What fails for a while is retried.
+// A round grants leases, writes events, advances the revision and revokes leases, in that order.
+// Temporary failures are retried.
 func TestRoundInOrder(t *testing.T) {
 	f := newFake(t)
 	s := f.service()
@@ -145,7 +147,7 @@ func TestRoundInOrder(t *testing.T) {
 	require.Equal(t, []int64{3}, c.reached, "revision 4 is not whole")
 	require.Equal(t, []string{"grant lease", "write", "advance", "end lease"}, f.steps)
 
-	// Sent again, what is there already is left out.
+	// When events are resent, those that the standby already has are skipped.
 	f.steps = nil
 	c = &call{ctx: t.Context(), parts: []*kvdpb.StandbyWrite{{Session: 1, After: 1, Events: at(2, 3), Upto: 3}, {Session: 1, Events: at(4), Upto: 9}}}
 	require.NoError(t, s.Write(c))
@@ -153,7 +155,7 @@ func TestRoundInOrder(t *testing.T) {
 	require.Equal(t, []string{"write", "advance"}, f.steps)
 }
 
-func TestWriteRefuses(t *testing.T) {
+func TestWriteRejectsInvalidMessages(t *testing.T) {
 	require.Equal(t, codes.FailedPrecondition, status.Code(newFake(t).service().Write(&call{ctx: t.Context(), parts: []*kvdpb.StandbyWrite{{Session: 1}}})))
 	begin := func() (*fake, *Service) {
 		f := newFake(t)
@@ -190,8 +192,7 @@ func TestWriteRefuses(t *testing.T) {
 	require.Equal(t, codes.Canceled, status.Code(err))
 }
 
-// TestOpenFencesFirst: a session that was open before can do nothing more, whether the standby
-// opens or not.
+// Open invalidates the previous session, even if opening the standby then fails.
 func TestOpenFencesFirst(t *testing.T) {
 	f := newFake(t)
 	s := f.service()
@@ -207,8 +208,9 @@ func TestOpenFencesFirst(t *testing.T) {
 	require.Nil(t, opened.Standby)
 }
 
-// TestOlderMembersAreSpared: members that do not know standbys would stop at a command about one.
-func TestOlderMembersAreSpared(t *testing.T) {
+// No standby command is proposed while older members may be running, because they would stop at the
+// unknown command.
+func TestStandbyRequiresCompatibilityLevel(t *testing.T) {
 	f := newFakeAt(t, version.Level1)
 	before := f.state.View(nil, 1)
 	_, err := f.service().Follow(t.Context(), &kvdpb.StandbyFollow{Source: 5})
@@ -217,7 +219,7 @@ func TestOlderMembersAreSpared(t *testing.T) {
 	require.True(t, f.state.View(before, 1).SameNews(before))
 }
 
-func TestTell(t *testing.T) {
+func TestTellValidatesReports(t *testing.T) {
 	f := newFake(t)
 	s := f.service()
 	_, err := s.Follow(t.Context(), &kvdpb.StandbyFollow{Source: 5, Name: strings.Repeat("x", maxText+1)})
