@@ -36,15 +36,16 @@
 // follow it, and Pebble stores their values separately. The key schema (schema.go) stores the keys
 // and revisions of a block as columns.
 //
-// When keys with many versions are read, their newest versions are cached in memory (present.go).
+// When keys with many versions are read, their newest versions are cached in memory
+// (newest_cache.go).
 //
 // Values of a few kilobytes or more are stored in separate files (values.go), which compactions do
 // not rewrite, except after a split or when there are too many files. Under heavy write load,
-// values that compress poorly are stored uncompressed (packing.go).
+// values that compress poorly are stored uncompressed (compression.go).
 //
 // The revision index (revision, sub-revision -> key) gives the order of events. Apply writes rows
-// and index entries without reading anything, because effects are complete. passing.go handles keys
-// that change more than once within a revision.
+// and index entries without reading anything, because effects are complete. repeated_changes.go
+// handles keys that change more than once within a revision.
 //
 // The store's own record (meta.go) is written with every batch and holds the store's progress.
 // Readers take it from memory if no batch was being committed when they created their iterator, and
@@ -59,7 +60,7 @@
 //
 // Keys are counted by in-memory counters, in buckets of about 500 keys (counters.go), so the count
 // in every limited range response needs no scan. The counters are saved with the data for the next
-// start (kept_counts.go).
+// start (saved_counts.go).
 //
 // # What must never happen
 //

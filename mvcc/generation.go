@@ -51,7 +51,7 @@ type generation struct {
 	counters           *counters
 	// recalled is set once the counters know what the store's record of them says, or that there is
 	// none; recalling is held, by an element in it, by who finds out. kept tells what the record
-	// says, and changed counts the changes of keys: see kept_counts.go.
+	// says, and changed counts the changes of keys: see saved_counts.go.
 	recalled  atomic.Bool
 	recalling chan struct{}
 	kept      atomic.Pointer[keptState]

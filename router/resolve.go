@@ -83,7 +83,7 @@ const resolveTries = 2 * 5
 
 // ask sends one message to each member that owns some of the shards, and returns when the
 // replicas of this member that own some have answered.
-func (g *gathering) ask(shards []uint64, attempt int) {
+func (g *resolveQuery) ask(shards []uint64, attempt int) {
 	var local []askedReplica
 	remote := make(map[uint64][]uint64)
 	m := g.co.cfg.Placement.Map()

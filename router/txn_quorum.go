@@ -19,7 +19,7 @@ const maxBackoff = 200 * time.Millisecond
 // the release of the attempt's own latches.
 func backOff(ctx context.Context, attempt int, cause error) {
 	if attempt > 0 && errors.Is(cause, shard.ErrLatchLost) {
-		pause.For(ctx, min(firstProbe<<min(attempt, 10), maxBackoff))
+		pause.For(ctx, min(minProbeDelay<<min(attempt, 10), maxBackoff))
 	}
 }
 

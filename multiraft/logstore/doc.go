@@ -37,6 +37,6 @@
 // Keys are kind[1] shard[8] replica[8], followed by index[8] for entries. All numbers are
 // big-endian, and Pebble's default comparer is used. The ledger is the file "synced" in the same
 // directory. From level 4 on, large commands are stored in "*.cmds" files next to the write-ahead
-// log, which costs one more sync per write. filed.go explains why a crash cannot lose such a
-// command.
+// log, which costs one more sync per write. large_commands.go explains why a crash cannot lose such
+// a command.
 package logstore

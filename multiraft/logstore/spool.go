@@ -32,7 +32,7 @@ const (
 )
 
 // spool is a set of files that commands are written into, one behind the other. It does not know
-// what they are of: who has a place tells when it is needed no more. See filed.go.
+// what they are of: who has a place tells when it is needed no more. See large_commands.go.
 type spool struct {
 	fs  vfs.FS
 	dir string

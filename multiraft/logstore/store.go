@@ -106,7 +106,7 @@ type Store struct {
 
 	// spool has the large commands. gate is shared by all who read or change entries, and comes
 	// before all other locks; unsure tells that a change has failed, so that what the replicas list
-	// may not be what is on disk. See filed.go.
+	// may not be what is on disk. See large_commands.go.
 	spool  *spool
 	gate   sync.RWMutex
 	unsure atomic.Bool

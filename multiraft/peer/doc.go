@@ -40,7 +40,7 @@
 //     means that a Raft log has gone back in time (lineage.go).
 //   - A member is found at any of its peer URLs, regardless of what responds at the others. If the
 //     member list is out of date, it is also found at the URLs that it has announced itself
-//     (way.go).
+//     (addresses.go).
 //   - If the link to a member is broken and a third member reaches both, all connections between
 //     the two are relayed through the third member, with end-to-end TLS (relay.go).
 //   - A gRPC call is admitted based on its header. A non-member can send only a small amount of

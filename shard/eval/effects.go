@@ -157,7 +157,7 @@ func (ev *evaluation) subOf(position int) int64 {
 }
 
 // addEffect records an effect on one key. A key gets at most a deletion, a put and a deletion, in
-// this order (package mvcc, passing.go).
+// this order (package mvcc, repeated_changes.go).
 func (ev *evaluation) addEffect(e mvcc.Effect) error {
 	if at := ev.lastOn(e.Key); at >= 0 {
 		switch before := &ev.res.Effects[at]; {

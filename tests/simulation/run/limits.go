@@ -35,7 +35,7 @@ var limits = []limit{
 	{"multiraft", "defaultSnapshotBytes", "int64", 16 << 10, 256 << 10},
 	{"multiraft", "largeEntryBytes", "int64", 64, 1 << 10},
 	{"multiraft/internal/filter", "largeAppendBytes", "int64", 64, 2 << 10},
-	{"multiraft/logstore", "filedBytes worthBytes:int64 worthRate:float64", "int", 128, 2 << 10},
+	{"multiraft/logstore", "filedBytes worthBytes:int64 assumedDiskRate:float64", "int", 128, 2 << 10},
 	{"multiraft/logstore", "MemtableBytes", "int64", 64 << 10, 512 << 10},
 	{"mvcc", "separatedBytes", "int", 8, 128},
 	{"mvcc", "minSharedBytes", "int64", 1, 1 << 10},
