@@ -42,7 +42,7 @@ type chaos struct {
 	done    atomic.Int64 // largest revision of anything that ended
 	stop    chan struct{}
 	clients sync.WaitGroup
-	// releases are those in progress.
+	// releases tracks the running calls of Release.
 	releases sync.WaitGroup
 	// probes counts the attempts of probeDeposed, probed those that got to read.
 	probes, probed int
@@ -109,7 +109,7 @@ func TestChaos(t *testing.T) {
 	c.check()
 }
 
-// disturb does one random thing.
+// disturb injects one random fault.
 func (c *chaos) disturb(rng *rand.Rand) {
 	n := c.g.nodes[rng.IntN(len(c.g.nodes))]
 	switch rng.IntN(26) {
@@ -118,7 +118,7 @@ func (c *chaos) disturb(rng *rand.Rand) {
 		c.releases.Go(func() {
 			ctx, cancel := context.WithTimeout(context.Background(), 100*time.Millisecond)
 			defer cancel()
-			// It fails when others disturb it.
+			// Concurrent faults may make the release fail.
 			_ = n.replica.Release(ctx, to.cfg.Replica, nil)
 		})
 	case 20, 21:
@@ -189,8 +189,8 @@ func (c *chaos) disturb(rng *rand.Rand) {
 	}
 }
 
-// probeDeposed writes at the new owner a key that nobody else uses, and reads it
-// at the old one, which does not know of its successor.
+// probeDeposed writes a unique key through the new owner, and reads it from the old owner, which
+// does not know that it was deposed.
 func (c *chaos) probeDeposed(old, successor *fakeNode) {
 	c.probes++
 	key := fmt.Sprintf("key-probe-%d", c.probes)
@@ -203,8 +203,8 @@ func (c *chaos) probeDeposed(old, successor *fakeNode) {
 	}
 }
 
-// calm ends all disturbance and waits until the leader serves. That is who calm has made it, or
-// whom a release that was in progress has handed over to since.
+// calm ends all faults and waits until the leader serves. A running Release may still move
+// leadership away from the node that calm chose.
 func (c *chaos) calm(rng *rand.Rand) *fakeNode {
 	c.g.do(func() { c.g.mu.lose = 0 })
 	c.g.commitAll()
@@ -227,7 +227,7 @@ func (c *chaos) calm(rng *rand.Rand) *fakeNode {
 	return n
 }
 
-// heal demands progress, and that all replicas get there.
+// heal ends the faults and checks that the group makes progress and all replicas catch up.
 func (c *chaos) heal(rng *rand.Rand) {
 	c.releases.Wait()
 	c.settle(c.calm(rng))
@@ -336,7 +336,7 @@ func (c *chaos) client(rng *rand.Rand, id int) {
 	}
 }
 
-// resolve notes what a member says is resolved.
+// resolve records a member's resolved revision, for checkResolved.
 func (c *chaos) resolve(n *fakeNode, rev int64) {
 	ctx, cancel := context.WithTimeout(context.Background(), 200*time.Millisecond)
 	defer cancel()
@@ -454,8 +454,8 @@ func (c *chaos) check() {
 	require.Greater(t, len(c.mu.reads), 20)
 }
 
-// checkResolved replays the log: no write at or below a resolved revision applied
-// behind the index that was named with it.
+// checkResolved replays the log and checks that no write at or below a resolved revision applied
+// after the index reported with that revision.
 func (c *chaos) checkResolved() {
 	var s shardstate.State
 	index := make(map[int64]uint64)

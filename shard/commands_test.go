@@ -112,8 +112,8 @@ func TestWriteOutsideSpanIsRejected(t *testing.T) {
 	require.Equal(t, shardstate.WrongEpoch, s.CheckWrites(&command.Batch{Epoch: 2}))
 }
 
-// What the child's store begins with depends on the Split entry alone: neither
-// what the parent did since nor its ownership shows.
+// The child's initial state depends only on the Split entry, not on the parent's ownership or later
+// entries.
 func TestSeedIsAFunctionOfTheSplit(t *testing.T) {
 	s := serving(t)
 	s.LastRevision = 41

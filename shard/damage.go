@@ -91,7 +91,7 @@ func (r *Replica) breakDown(err error) error {
 		r.disown()
 		if t := r.tenure.Load(); t != nil {
 			t.End()
-			t.forsake(r.ambiguous(err))
+			t.failInFlight(r.ambiguous(err))
 		}
 		r.notifyChange()
 		r.cfg.OnBroken(r.cfg.Shard, err)

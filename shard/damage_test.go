@@ -17,7 +17,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// badDisk can neither read nor write tables, and large values, while it is on.
+// badDisk fails reads or writes of table and blob files while the matching flag is set.
 type badDisk struct{ reads, writes atomic.Bool }
 
 func (d *badDisk) MaybeError(op errorfs.Op) error {
@@ -48,11 +48,11 @@ func damaged(t *testing.T, disk *badDisk, mutate func(*Config)) *fakeNode {
 	})
 	g.lead(n)
 	until(t, "serving", n.replica.Serving)
-	// In a block of its own: others are read by the start.
+	// Put the key in its own block, because opening the store reads other blocks.
 	await(t, call(n.replica, putReq("before", strings.Repeat("v", 40<<10))))
 	await(t, call(n.replica, putReq("old", strings.Repeat("v", 40<<10))))
 	n.stop()
-	// Nothing is left in memory of what was written.
+	// Close the engine to drop all cached data.
 	require.NoError(t, n.cfg.Engine.Close())
 	n.cfg.Engine = disk.engine(t, fs)
 	t.Cleanup(func() { n.stop(); require.NoError(t, n.cfg.Engine.Close()) })
@@ -63,8 +63,9 @@ func damaged(t *testing.T, disk *badDisk, mutate func(*Config)) *fakeNode {
 	return n
 }
 
-// TestOnlyWhatIsLostCannotBeRead: the client is told what to do, or sent on to whoever takes over.
-func TestOnlyWhatIsLostCannotBeRead(t *testing.T) {
+// Only reads of corrupt data fail. The client gets advice, or is redirected if another replica can
+// serve it.
+func TestOnlyReadsOfCorruptDataFail(t *testing.T) {
 	var spared atomic.Bool
 	disk := &badDisk{}
 	n := damaged(t, disk, func(c *Config) { c.Spared = func(uint64) bool { return spared.Load() } })
@@ -92,8 +93,8 @@ func TestOnlyWhatIsLostCannotBeRead(t *testing.T) {
 	require.Len(t, await(t, call(n.replica, getReq("old"))).Range.Kvs, 1)
 }
 
-// TestAReplicaThatCannotApplyBreaksDown, tells its member once, and knows of no owner from then on.
-func TestAReplicaThatCannotApplyBreaksDown(t *testing.T) {
+// A replica that cannot apply its log notifies its member once, and then reports no owner.
+func TestReplicaBreaksWhenApplyFails(t *testing.T) {
 	broken := make(chan error, 2)
 	disk := &badDisk{}
 	n := damaged(t, disk, func(c *Config) { c.OnBroken = func(_ uint64, err error) { broken <- err } })
@@ -120,8 +121,8 @@ func TestAReplicaThatCannotApplyBreaksDown(t *testing.T) {
 	n.stop()
 }
 
-// TestPrepareTellsDamage before the replica is started.
-func TestPrepareTellsDamage(t *testing.T) {
+// Prepare reports corruption before the replica is started.
+func TestPrepareReportsCorruption(t *testing.T) {
 	fs := vfs.NewMem()
 	e := (&badDisk{}).engine(t, fs)
 	defer func() { require.NoError(t, e.Close()) }()

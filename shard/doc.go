@@ -79,7 +79,7 @@
 // their latches, and that a read returns nothing newer than its revision. The other guarantees
 // involve several members or clients. TestChaos and the simulator's history check cover
 // at-most-once writes, durability and linearizability, its check that all replicas are equal covers
-// deterministic apply, and TestBoundsRefuse covers the limits. The stories direct_successor and
-// other_epoch_between in testdata cover writes that outlive their epoch. No check covers the lock
-// order, except that a deadlock fails a simulation.
+// deterministic apply, and TestAdmissionLimitsRejectRequests covers the limits. The stories
+// direct_successor and other_epoch_between in testdata cover writes that outlive their epoch. No
+// check covers the lock order, except that a deadlock fails a simulation.
 package shard

@@ -219,7 +219,7 @@ func servingOf(epoch uint64) *kvdpb.ShardCommand {
 // waitOut waits until no lease of an earlier owner can hold any more, and logs
 // Serving.
 func (d *driver) waitOut(ctx context.Context, t *tenure) error {
-	if !t.probeOut(ctx, t.claim.WaitOut()) {
+	if !t.pollWaitOut(ctx, t.claim.WaitOut()) {
 		return nil
 	}
 	return d.r.proposer.propose(ctx, servingOf(t.epoch))

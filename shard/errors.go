@@ -40,8 +40,8 @@ func (e *WrongRangeError) Error() string {
 	return fmt.Sprintf("shard %d does not hold all keys of the request", e.Shard)
 }
 
-// AmbiguousError means that the fate of a write is not known: it may be applied now, later, or
-// never. The server never retries it.
+// AmbiguousError means that the outcome of a write is unknown: it may have been applied, or may
+// still be. The server never retries it.
 type AmbiguousError struct {
 	Shard uint64
 	Cause error
@@ -88,6 +88,6 @@ var errNotAllotted = errors.New("the revision has not been allotted yet")
 // ErrClosed means that the replica was closed.
 var ErrClosed = errors.New("shard replica is closed")
 
-// ErrSplitAborted wraps the reason why a split was given up before it was
-// proposed: the shard is as it was.
+// ErrSplitAborted wraps the reason why a split was aborted before it was proposed. The shard is
+// unchanged.
 var ErrSplitAborted = errors.New("the split was aborted before it was proposed")

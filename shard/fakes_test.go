@@ -33,12 +33,13 @@ type fakeSequencer struct {
 		compact int64
 		// auth is the auth version that answers carry.
 		auth uint64
-		// remote: no answer without a message. notServing: claimed only.
+		// remote makes TryCurrent fail. notServing means that the sequencer has claimed but does
+		// not serve yet.
 		remote, notServing bool
-		// held: questions wait until it is closed; nil: they do not.
+		// held, if not nil, blocks requests until it is closed.
 		held  chan struct{}
 		asked int
-		// probes counts the questions of wait-outs since the last change of leader.
+		// probes counts the calls of Probe since the last leader change.
 		probes int
 	}
 }
@@ -59,7 +60,7 @@ func (s *fakeSequencer) stampLocked() ownership.Stamp {
 	return ownership.Stamp{SeqEpoch: s.mu.epoch, Reading: s.mu.reading, AuthVersion: s.mu.auth, CompactRevision: s.mu.compact}
 }
 
-// pass waits while questions are held.
+// pass blocks while requests are held.
 func (s *fakeSequencer) pass(ctx context.Context) error {
 	s.mu.Lock()
 	s.mu.asked++
@@ -184,14 +185,14 @@ type fakeNode struct {
 		applied int
 		paused  bool
 		down    bool
-		// isolated: it hears nothing of the others, nor they of it.
+		// isolated means that the node is partitioned from the others.
 		isolated bool
 	}
 }
 
 const fakeShard = 7
 
-// silence, as what becomes of a proposal, is that nothing is heard of it.
+// silence, stands for a proposal that never gets an outcome.
 const silence = multiraft.OutcomeKind(99)
 
 func newFakeGroup(t testing.TB) *fakeGroup {
@@ -483,7 +484,7 @@ func (g *fakeGroup) wait(ctx context.Context, ok func() bool) error {
 	}
 }
 
-// until waits for a condition of whatever kind.
+// until waits until ok returns true.
 func until(t testing.TB, what string, ok func() bool) {
 	t.Helper()
 	deadline := time.Now().Add(patience)

@@ -33,7 +33,7 @@ type hosts struct {
 	dir     string
 	seq     *runningSequencer
 	members []*host
-	// production has raft run with its own defaults.
+	// production selects raft's default settings.
 	production bool
 }
 
@@ -224,7 +224,7 @@ func (h *hosts) do(shard uint64, make func() *Request) (*Reply, error) {
 	}
 }
 
-// load puts n keys from several clients and returns what they were told.
+// load puts n keys from several clients and returns the acknowledged writes.
 func (h *hosts) load(shard uint64, prefix string, n int) map[string]int64 {
 	var mu sync.Mutex
 	revisions := make(map[string]int64)
@@ -294,8 +294,8 @@ func TestThreeHosts(t *testing.T) {
 	h := newHosts(t, 3)
 	want := h.load(fakeShard, "a", 200)
 
-	// The owner is lost; its successor waits out and goes on. The lost member
-	// lags so far behind that it gets a snapshot.
+	// The owner crashes, and its successor serves after the wait-out. The crashed member falls so
+	// far behind that it needs a snapshot.
 	lost, _ := h.owner(fakeShard)
 	h.stop(lost)
 	maps.Copy(want, h.load(fakeShard, "b", 400))
@@ -323,8 +323,8 @@ func TestThreeHosts(t *testing.T) {
 	h.check(fakeShard, want)
 }
 
-// A split with real groups. One member makes its seed late, when the parent and
-// the child have gone on, and still ends with what the others have.
+// A split with real raft groups. One member creates its seed late, after parent and child have
+// advanced, and must still end up with the same data.
 func TestSplitIntoGroups(t *testing.T) {
 	h := newHosts(t, 3)
 	left, right := h.load(fakeShard, "a", 100), h.load(fakeShard, "z", 100)

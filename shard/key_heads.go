@@ -16,7 +16,7 @@ type Heads struct {
 	stripes []headStripe
 }
 
-// headStripe holds the keys of one part of the hashes.
+// headStripe is one lock stripe of the cache. A key's hash selects its stripe.
 type headStripe struct {
 	sync.Mutex
 	index map[headKey]int32

@@ -14,11 +14,11 @@ import (
 	"github.com/kvd-io/kvd/mvcc"
 )
 
-// twinHeads is a shard's heads beside a map that forgets nothing.
+// twinHeads pairs a shard's cache with a reference map that never evicts.
 type twinHeads struct {
 	*keyHeads
 	keys map[string]mvcc.Head
-	// began is what the keys were when each round began.
+	// began has the state of the keys at the start of each round.
 	began map[uint64]map[string]mvcc.Head
 }
 
@@ -28,8 +28,8 @@ func (h *twinHeads) note() {
 	}
 }
 
-// The heads of shards that share their room never say anything else than maps that forget nothing,
-// and what they call unchanged has not changed since the round began.
+// Shards that share a cache always agree with reference maps, and a key that is reported as
+// unchanged has not changed in the current round.
 func TestHeadsAgainstMap(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		room := NewHeads(int64(rapid.IntRange(1, 6).Draw(t, "keys") * (headBytes + 1)))
@@ -37,7 +37,7 @@ func TestHeadsAgainstMap(t *testing.T) {
 		for i := range all {
 			all[i] = &twinHeads{keyHeads: newHeads(room), keys: map[string]mvcc.Head{}, began: map[uint64]map[string]mvcc.Head{1: {}}}
 		}
-		// One of the keys is too large to be remembered where there is little room.
+		// One key is too large for a small cache.
 		keys := []string{"a", "b", "c", "d", "e", "f", "g", fmt.Sprintf("%0200d", 1)}
 		key := rapid.SampledFrom(keys)
 		one := rapid.IntRange(0, 1)
@@ -108,7 +108,7 @@ func TestHeadsRoundOfManyChanges(t *testing.T) {
 	require.False(t, h.get([]byte("1")).unchanged)
 }
 
-// The room follows the shards that are written to.
+// The cache's capacity shifts to the shards that receive writes.
 func TestHeadsFollowTheLoad(t *testing.T) {
 	room := NewHeads(1 << 20)
 	known := func(h *keyHeads) (n int) {

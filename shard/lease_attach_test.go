@@ -9,7 +9,7 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
-// spanNotes is a cluster that takes every registration and notes its span.
+// spanNotes is a fake Leases that accepts every registration and records its span.
 type spanNotes struct {
 	noLeases
 	spans chan keyspace.Span
@@ -20,9 +20,8 @@ func (n spanNotes) Register(_ context.Context, _ int64, span keyspace.Span) erro
 	return nil
 }
 
-// TestRegistrationCoversWhatItWasMadeFor: a registration is good for its own span
-// only, however far the shard reaches when it is asked for (pitfall 19: a merge).
-func TestRegistrationCoversWhatItWasMadeFor(t *testing.T) {
+// A registration covers only its original span, even if a merge has since extended the shard.
+func TestRegistrationCoversOnlyItsSpan(t *testing.T) {
 	user := func(k string) []byte { return keyspace.User([]byte(k)) }
 	span := func(from, to string) keyspace.Span { return keyspace.Span{Start: user(from), End: user(to)} }
 	notes := spanNotes{spans: make(chan keyspace.Span, 1)}
@@ -38,7 +37,7 @@ func TestRegistrationCoversWhatItWasMadeFor(t *testing.T) {
 	require.True(t, a.covers(1, hullOf([]keyspace.Span{span("a", "b"), span("l", "m")})))
 	require.False(t, a.covers(1, hullOf([]keyspace.Span{span("a", "b"), span("l", "n")})))
 
-	// Asked for more, it registers again, for all that the shard serves.
+	// A request for a wider span registers again, for the whole shard.
 	done := make(chan error, 1)
 	require.True(t, a.ready(1, span("b", "c"), nil))
 	require.False(t, a.ready(1, hullOf([]keyspace.Span{span("b", "c"), span("n", "o")}), func(err error) { done <- err }))
@@ -46,7 +45,7 @@ func TestRegistrationCoversWhatItWasMadeFor(t *testing.T) {
 	require.NoError(t, <-done)
 	require.True(t, a.attachable(1, user("n")))
 
-	// One whose fence passed while it was in progress is void.
+	// A registration is void if a fence passed while it was in progress.
 	a.forget(1)
 	require.False(t, a.ready(1, span("b", "c"), func(err error) { done <- err }))
 	a.forget(1)

@@ -12,9 +12,8 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// TestNoteThatFails: leases that were to be checkpointed and are not after all are kept alive from
-// memory as before, without a wait for the log.
-func TestNoteThatFails(t *testing.T) {
+// After a failed checkpoint, keep-alives are still served from memory without waiting for the log.
+func TestKeepAliveAfterFailedCheckpoint(t *testing.T) {
 	g := newFakeGroup(t)
 	defer g.close()
 	g.addNode(newFakeSequencer(), func(c *Config) { c.waits = waits{propose: patience} })
@@ -64,7 +63,7 @@ func TestNoteThatFails(t *testing.T) {
 		require.Equal(t, int64(3600), answer.Leases[0].Record.Ttl)
 	}
 
-	// The next note takes all of them.
+	// The next checkpoint includes all leases.
 	g.commitAll()
 	tooMuch, err := s.Note(wait, 0)
 	require.NoError(t, err)
@@ -74,8 +73,7 @@ func TestNoteThatFails(t *testing.T) {
 	}
 }
 
-// TestSlackBudget: what an attempt has had of the slack it does not get again, and the next attempt
-// gets all of it.
+// A merge attempt cannot spend its slack twice, and the next attempt starts with the full slack.
 func TestSlackBudget(t *testing.T) {
 	var b slackBudget
 	require.Equal(t, leaseSlack, b.left(7))

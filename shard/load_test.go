@@ -30,7 +30,7 @@ func TestBalancedKey(t *testing.T) {
 	require.LessOrEqual(t, string(got), string(key(1060)))
 	require.Nil(t, s.balanced(keyspace.Span{Start: key(2000), End: all.End}), "nothing of it is here")
 
-	// One hot key: there is no use in cutting beside it.
+	// No split key helps if a single key is hot.
 	for i := range sampleKeys {
 		if i%5 == 0 {
 			s.take(key(i))
@@ -48,8 +48,8 @@ func TestBalancedKey(t *testing.T) {
 	require.Equal(t, key(501), s.balanced(all))
 }
 
-// TestHistoryIsNoLoad: a shard is not split for versions that go away by themselves.
-func TestHistoryIsNoLoad(t *testing.T) {
+// Old versions do not count toward the split size, because compaction removes them.
+func TestSplitSizeExcludesHistory(t *testing.T) {
 	e, err := mvcc.NewEngine(mvcc.EngineOptions{NoBackground: true})
 	require.NoError(t, err)
 	defer func() { require.NoError(t, e.Close()) }()

@@ -26,8 +26,8 @@ import (
 // Apply works in groups: consecutive batches of writes share one batch of the
 // store, any other command has one of its own. For each group, in this order:
 //
-//  1. every command is checked (state.check, state.checkWrites) and either
-//     rejected, with its rejection as the entry's result, or staged;
+//  1. every command is checked (State.Check, State.CheckWrites) and either rejected, with its
+//     rejection as the entry's result, or staged;
 //  2. the store commits effects, state and applied index as a whole;
 //  3. state, applied index and revision are published to readers;
 //  4. the tenure is notified, which completes the waiting writes;
@@ -94,7 +94,7 @@ func (r *Replica) Close() error {
 	r.driver.stop()
 	if t := r.tenure.Load(); t != nil {
 		t.End()
-		t.forsake(r.ambiguous(ErrClosed))
+		t.failInFlight(r.ambiguous(ErrClosed))
 		t.wait()
 	}
 	r.driver.running.Wait()

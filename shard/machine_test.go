@@ -9,8 +9,8 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// A replica of a split-born shard that has no seed must not go on: it would miss
-// the data of before the split.
+// A replica of a shard that a split created must stop if it has no seed, because it lacks the data
+// from before the split.
 func TestInitFailsHardWithoutSeed(t *testing.T) {
 	seq := newFakeSequencer()
 	born := wholeShard()

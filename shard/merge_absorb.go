@@ -20,8 +20,8 @@ func (r *Replica) AbsorbBegin(ctx context.Context, attempt, generation uint64, r
 	})
 }
 
-// Discard ends an attempt to absorb the right neighbour, and drops the copy. The
-// caller has seen that Unfreeze applied there.
+// Discard ends an attempt to absorb the right neighbor, and drops the copy. The caller has seen
+// that Unfreeze applied there.
 func (r *Replica) Discard(ctx context.Context, attempt uint64) error {
 	return r.proposeMerge(ctx, "give up the copy in", &kvdpb.ShardCommand{Command: &kvdpb.ShardCommand_AbsorbDiscard{
 		AbsorbDiscard: &kvdpb.ShardAbsorbDiscard{Attempt: attempt}}}, func(m shardstate.MergeState) bool { return m.Over >= attempt })
@@ -50,7 +50,7 @@ func (r *Replica) Absorb(ctx context.Context, attempt uint64, spared bool) error
 	if a := r.view.Load().Absorbing; a.GetBegin().GetAttempt() == attempt {
 		t.parts.neighbourSurrendered(absorbedSpan(a))
 	}
-	if !spared && !t.probeOut(ctx, ownership.NewWaitOut(true)) {
+	if !spared && !t.pollWaitOut(ctx, ownership.NewWaitOut(true)) {
 		return fail(fmt.Errorf("wait for read leases to end: %w", errors.Join(r.notOwner(), ctx.Err())))
 	}
 	if t.served.Load().Overlaps(keyspace.Leases()) {

@@ -18,7 +18,7 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// The copy that a left shard makes of its right neighbour
+// The copy that a left shard makes of its right neighbor
 //
 // The copy is made in passes, each from one snapshot of this member's replica of the right shard.
 // Most data is copied while that shard is still served (CopyAhead). Only the recent writes and the

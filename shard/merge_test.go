@@ -84,7 +84,7 @@ func TestFrozenShardChangesNothing(t *testing.T) {
 		require.Equal(t, shardstate.Frozen, step(s, c), "%v", c)
 	}
 	require.Equal(t, shardstate.MergePending, step(s, beginCommand(2, 3, &kvdpb.Descriptor{Shard: 9, Start: d.End, End: append(d.End, 1)})))
-	// Ownership goes on.
+	// Ownership can still change.
 	require.Equal(t, shardstate.Accepted, step(s, claimCommand(1, 2)))
 	require.Equal(t, shardstate.NotServing, step(s, surrenderCommand(2, 1)))
 	require.Equal(t, shardstate.Accepted, step(s, servingCommand(2)))
@@ -171,7 +171,7 @@ func TestCopiesAreTakenInOrder(t *testing.T) {
 	require.Equal(t, shardstate.MergeOver, step(s, discardCommand(1)))
 	require.Equal(t, shardstate.MergeOver, step(s, beginCommand(1, 3, right)))
 
-	// The state survives being written down.
+	// The state survives encoding and decoding.
 	record, err := s.Record()
 	require.NoError(t, err)
 	var back shardstate.State
@@ -261,8 +261,8 @@ func (g *mergeGame) send(left bool, c *kvdpb.ShardCommand) {
 	}
 }
 
-// gamePass is a pass of a copy: made of what its owner saw of the right shard when it began, and
-// sent chunk by chunk, also by an owner that is none any more.
+// gamePass is one pass of a copy. It holds the right shard's state from when the pass began, and
+// keeps sending chunks even after its owner was deposed.
 type gamePass struct {
 	chunks []*kvdpb.ShardCommand
 	sent   uint64

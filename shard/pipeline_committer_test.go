@@ -25,7 +25,7 @@ func multiShardMember(t *testing.T, shards int) (*fakeSequencer, []*fakeGroup, [
 	return seq, groups, replicas
 }
 
-// hold makes questions to the sequencer wait until the function that it returns is called.
+// hold blocks sequencer requests until release is called.
 func (s *fakeSequencer) hold() (release func()) {
 	held := make(chan struct{})
 	s.set(func() { s.mu.held, s.mu.asked = held, 0 })
@@ -40,8 +40,8 @@ func (s *fakeSequencer) questions() (n int) {
 	return n
 }
 
-// One question serves the writes of all shards that came while another one was in progress.
-func TestGroupCommitAsksOnce(t *testing.T) {
+// The writes of all shards that arrive during one sequencer request share the next request.
+func TestGroupCommitSharesSequencerRequest(t *testing.T) {
 	seq, _, replicas := multiShardMember(t, 5)
 	release := seq.hold()
 	first := call(replicas[0], putReq("a", "0"))
@@ -68,9 +68,9 @@ func TestGroupCommitAsksOnce(t *testing.T) {
 	require.Equal(t, 2, seq.questions())
 }
 
-// A shard that loses its owner while revisions are asked for holds nobody up, and neither do the
-// others it.
-func TestGroupCommitLeavesTheLost(t *testing.T) {
+// A shard that loses its owner during a sequencer request neither delays the other shards nor waits
+// for them.
+func TestGroupCommitSkipsEndedTenure(t *testing.T) {
 	seq, groups, replicas := multiShardMember(t, 3)
 	release := seq.hold()
 	first := call(replicas[0], putReq("a", "0"))
@@ -96,7 +96,7 @@ func TestGroupCommitLeavesTheLost(t *testing.T) {
 	require.NoError(t, (<-kept).err)
 }
 
-// Requests that were checked under an old version of auth do not spoil the question of others.
+// Writes with an outdated auth version do not fail the sequencer request of other writes.
 func TestGroupCommitSeparatesVersionsOfAuth(t *testing.T) {
 	seq, _, replicas := multiShardMember(t, 3)
 	seq.set(func() { seq.mu.auth = 5 })

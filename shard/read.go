@@ -148,7 +148,7 @@ func (r *read) done(reply *Reply, err error) {
 	r.req.Done(reply, err)
 }
 
-// look takes the snapshot and answers.
+// look takes the snapshot and sends the response.
 func (r *read) look() {
 	if err := r.req.Ctx.Err(); err != nil {
 		r.done(nil, err)
@@ -170,8 +170,8 @@ func (r *read) look() {
 	r.done(reply, err)
 }
 
-// borrowSnapshot returns a snapshot at hand that shows the key of a point read as it is
-// now; nil if there is none or the read is another one.
+// borrowSnapshot returns an open snapshot that has the current value for a single-key read. It
+// returns nil if there is none, or for any other read.
 func (r *read) borrowSnapshot() *snapshotSlot {
 	if len(r.spans) != 1 || r.req.Range == nil || r.req.ReadRev != 0 || r.req.Range.Revision != 0 || !r.spans[0].IsKey() {
 		return nil
@@ -213,8 +213,8 @@ func (r *read) evaluate(sn *mvcc.Snapshot) (*Reply, error) {
 	return reply, nil
 }
 
-// confirm answers without the data: a replica of this generation that has applied
-// this index has the state at this revision.
+// confirm responds without the data. Any replica of the reported generation that has applied the
+// reported index can serve the read at the reported revision.
 func (r *read) confirm() {
 	reply := &Reply{
 		Revision:   r.grant.First,
@@ -226,7 +226,7 @@ func (r *read) confirm() {
 	}
 	err := r.t.Serveable(r.spans)
 	if err == nil && r.req.Range != nil {
-		// The copy need not have heard of the compaction yet.
+		// The replica that will serve the read may not know of the compaction yet.
 		err = readable(r.req.Range.Revision, eval.Bounds{Current: reply.Revision, Compact: r.grant.Stamp.CompactRevision})
 	}
 	if err != nil {
@@ -247,8 +247,8 @@ func readable(rev int64, b eval.Bounds) error {
 	return nil
 }
 
-// rangeAt evaluates a range whose newest state is that at rev (zero: the
-// reader's newest), known as b.Current.
+// rangeAt evaluates a range, treating the state at rev as the current state, with revision
+// b.Current. If rev is zero, it uses the reader's newest state.
 func rangeAt(ctx context.Context, reader eval.Reader, req *pb.RangeRequest, rev int64, b eval.Bounds) (*pb.RangeResponse, error) {
 	if err := readable(req.Revision, b); err != nil {
 		return nil, err

@@ -10,7 +10,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-func TestCopyVouchesOnlyForItsGeneration(t *testing.T) {
+func TestCopyRejectsOtherGeneration(t *testing.T) {
 	seq := newFakeSequencer()
 	g := newFakeGroup(t)
 	owner, follower := g.addNode(seq, nil), g.addNode(seq, nil)

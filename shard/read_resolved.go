@@ -21,7 +21,7 @@ func (r *Replica) Resolve(ctx context.Context, rev int64) (Resolved, error) {
 		return Resolved{}, r.notOwner()
 	}
 	if t.frozen.Load() {
-		// Its left neighbour may write its keys by now.
+		// Its left neighbor may write its keys by now.
 		return Resolved{}, ErrSpanMoving
 	}
 	type answer struct {

@@ -123,7 +123,7 @@ func (r *Replica) Descriptor() *kvdpb.Descriptor { return r.view.Load().Desc }
 // Pending returns the child of a split that is not done; nil if there is none.
 func (r *Replica) Pending() *kvdpb.Descriptor { return r.view.Load().Pending }
 
-// Merge returns what this replica has applied of merges.
+// Merge returns the merge state that this replica has applied.
 func (r *Replica) Merge() shardstate.MergeState { return r.view.Load().Merge() }
 
 // Owner returns the member that owns the shard as far as this replica knows, 0
@@ -146,7 +146,7 @@ const (
 	PhaseWaiting   Phase = "waiting"
 	PhaseServing   Phase = "serving"
 	PhaseSplitting Phase = "splitting"
-	// PhaseMerging: the shard is frozen, its keys go to its left neighbour.
+	// PhaseMerging: the shard is frozen, its keys go to its left neighbor.
 	PhaseMerging Phase = "merging"
 	// PhaseUnfed: the replica joined and was fed from a log that does not hold all
 	// of the shard's data. It must be replaced.

@@ -123,8 +123,8 @@ func TestManyWritersGetDenseRevisions(t *testing.T) {
 	require.Zero(t, r.Stats().RevisionAlarms)
 }
 
-// TestBeforeOpen: a replica is there for others as soon as its group was started, and may be asked
-// anything before raft opens it.
+// A replica is visible as soon as its group has started, so its methods must be safe to call before
+// raft opens it.
 func TestBeforeOpen(t *testing.T) {
 	opened, _, _ := single(t, nil)
 	r, err := New(opened.cfg)

@@ -26,7 +26,7 @@ type Request struct {
 	Put    *pb.PutRequest
 	Delete *pb.DeleteRangeRequest
 	Txn    *pb.TxnRequest
-	// Part is a step of a transaction over several shards.
+	// Part is a step of a cross-shard transaction.
 	Part *kvdpb.PartRequest
 	// Session, for a Part, ends when the coordinator's member is lost. It is nil for a local
 	// coordinator.
@@ -56,7 +56,7 @@ type Request struct {
 	Done func(*Reply, error)
 }
 
-// checked reports whether the request was checked under the version of a stamp.
+// checked reports whether the request's authorization is valid under the given auth version.
 func (r *Request) checked(version uint64) bool {
 	return r.Auth == version || r.Auth == ownership.AuthExempt
 }

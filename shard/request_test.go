@@ -12,7 +12,7 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
-func TestBoundsRefuse(t *testing.T) {
+func TestAdmissionLimitsRejectRequests(t *testing.T) {
 	r, seq, _ := single(t, func(c *Config) {
 		c.Limits.Writes, c.Limits.WriteBytes, c.Limits.Reads = 3, 1000, 2
 	})
@@ -30,7 +30,7 @@ func TestBoundsRefuse(t *testing.T) {
 	for _, a := range answers {
 		await(t, a)
 	}
-	// By size: one large request passes alone, and not beside another one.
+	// The size limit admits one large request, but not two at once.
 	seq.set(func() { seq.mu.held = make(chan struct{}) })
 	large := call(r, putReq("large", string(make([]byte, 2000))))
 	require.ErrorIs(t, (<-call(r, putReq("x", "v"))).err, rpctypes.ErrGRPCRequestTooManyRequests)
@@ -70,6 +70,6 @@ func TestRequestsOutsideTheShard(t *testing.T) {
 	}
 	await(t, call(r, putReq("l", "1")))
 	await(t, call(r, listReq("a", "m")))
-	// An empty range lies everywhere.
+	// Every shard accepts an empty range.
 	require.Zero(t, await(t, call(r, listReq("z", "a"))).Range.Count)
 }

@@ -86,7 +86,7 @@ func (r *Replica) restored() {
 		return
 	}
 	// The writes in flight may or may not be in the snapshot.
-	t.forsake(r.ambiguous(fmt.Errorf("ownership ended within a snapshot")))
+	t.failInFlight(r.ambiguous(fmt.Errorf("ownership ended within a snapshot")))
 }
 
 // snapshotError marks a snapshot that was given up because the replica stops.

@@ -54,7 +54,7 @@ func (r *Replica) Split(ctx context.Context, child *kvdpb.Descriptor, generation
 	}
 	// Waiting and new requests find the span frozen.
 	t.latches.Release(guard)
-	// Without the split only a new claim thaws the span.
+	// If the split does not apply, the span stays frozen until the next claim.
 	return t.proposeFrozen(ctx, "split", &kvdpb.ShardCommand{Command: &kvdpb.ShardCommand_Split{Split: c}}, func() bool {
 		p := r.Pending()
 		return p != nil && p.GetShard() == child.GetShard()

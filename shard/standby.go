@@ -36,7 +36,7 @@ import (
 //     ones are rejected.
 //
 // holder.checkLatched asserts the latch of 3. The others depend on the source, and are covered by
-// TestHistoryIsTakenOver (1), TestHistoryMustFit (2) and TestHistoryNeedsItsSession (4).
+// TestStandbyMatchesSource (1), TestHistoryMustFit (2) and TestHistoryNeedsItsSession (4).
 //
 // The pipeline takes such a write like any other, but asks for no revisions.
 func (r *Replica) History(ctx context.Context, req *kvdpb.HistoryRequest) (*kvdpb.HistoryAnswer, error) {

@@ -28,7 +28,7 @@ func (anyLeases) Register(context.Context, int64, keyspace.Span) error { return 
 // sessionAuth is the auth version of the standbys of these tests.
 const sessionAuth = 1 << 62
 
-// eventsOfStore are what a store did from one revision to another.
+// eventsOfStore returns a store's events between two revisions.
 func eventsOfStore(t require.TestingT, r *Replica, from, to int64) (all []*kvdpb.HistoryEvent) {
 	sn := r.Store().NewSnapshot()
 	defer sn.Close()
@@ -43,8 +43,8 @@ func eventsOfStore(t require.TestingT, r *Replica, from, to int64) (all []*kvdpb
 	return all
 }
 
-// thinned is what a compaction at a revision leaves of events: of each key what was valid then, a
-// deletion only if it has that very revision.
+// thinned returns the events that survive a compaction at a revision. Each key keeps the version
+// that was current then. A tombstone survives only at exactly that revision or later.
 func thinned(events []*kvdpb.HistoryEvent, at int64) []*kvdpb.HistoryEvent {
 	last := map[string]*kvdpb.HistoryEvent{}
 	for _, e := range events {
@@ -109,7 +109,7 @@ type historyStandby struct {
 	exact  int64
 }
 
-// feed brings events to all shards, as often as it takes.
+// feed sends events to all shards, with retries.
 func (s *historyStandby) feed(events []*kvdpb.HistoryEvent) {
 	for i := range s.nodes {
 		s.feedOne(i, events)
@@ -132,7 +132,7 @@ func (s *historyStandby) feedOne(i int, events []*kvdpb.HistoryEvent) {
 	}
 }
 
-// disturb does what happens to shards.
+// disturb injects a random fault or shard operation.
 func (s *historyStandby) disturb() {
 	i := rapid.IntRange(0, len(s.nodes)-1).Draw(s.t, "shard")
 	n := s.nodes[i]
@@ -222,10 +222,9 @@ func (s *historyStandby) equal(source *Replica, reached int64) {
 	require.Equal(s.t, text(eventsOfStore(s.t, source, s.exact+1, reached)), text(events))
 }
 
-// TestHistoryIsTakenOver: whatever a source does, and whatever happens to the shards of its standby
-// meanwhile, the standby has the same: also where the beginning was compacted, and where parts are
-// sent again.
-func TestHistoryIsTakenOver(t *testing.T) {
+// A standby matches its source after random writes and faults, also if the early history was
+// compacted or events are sent twice.
+func TestStandbyMatchesSource(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		source, _, sourceGroup := single(t, func(c *Config) { c.Leases = anyLeases{} })
 		defer sourceGroup.close()
@@ -259,7 +258,7 @@ func TestHistoryIsTakenOver(t *testing.T) {
 			again := rapid.Int64Range(s.exact+1, max(reached+1, s.exact+1)).Draw(rt, "from")
 			events := eventsOfStore(rt, source, again, upto)
 			if rapid.Bool().Draw(rt, "torn") {
-				// Some shards had a part when whoever fed them was lost.
+				// The feeder crashed after only some shards had received some of the events.
 				cut := rapid.Int64Range(reached, upto).Draw(rt, "cut")
 				part := slices.DeleteFunc(slices.Clone(events), func(e *kvdpb.HistoryEvent) bool { return e.Revision > cut })
 				s.feedOne(rapid.IntRange(0, len(s.nodes)-1).Draw(rt, "fed"), part)
@@ -272,8 +271,7 @@ func TestHistoryIsTakenOver(t *testing.T) {
 	})
 }
 
-// TestHistoryNeedsItsSession: what belongs to an earlier session, or to an open cluster, is
-// refused, and a request without events proves it.
+// Requests of an earlier session, or after the cutover, are rejected, even if they have no events.
 func TestHistoryNeedsItsSession(t *testing.T) {
 	r, seq, _ := single(t, nil)
 	seq.set(func() { seq.mu.auth = sessionAuth })
@@ -290,12 +288,13 @@ func TestHistoryNeedsItsSession(t *testing.T) {
 	require.NoError(t, err)
 	require.EqualValues(t, 9, answer.Revision)
 
-	// A part of what a revision did would be taken for all of it.
+	// The shard would mistake a partial revision for a complete one.
 	_, err = r.History(t.Context(), &kvdpb.HistoryRequest{Start: all.Start, End: keyspace.User([]byte("m")), Auth: sessionAuth + 1})
 	var wrong *WrongRangeError
 	require.ErrorAs(t, err, &wrong)
 
-	// Reads show the state that the sequencer tells of, if they say which: the shard is ahead.
+	// The shard is ahead of the sequencer. Reads that name the sequencer's revision see the state
+	// at that revision.
 	seq.set(func() { seq.mu.auth, seq.mu.last = 0, 8 })
 	get := getReq("k")
 	get.ReadRev = 8

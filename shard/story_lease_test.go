@@ -41,13 +41,13 @@ func (c *storyClock) advance(d time.Duration) {
 	c.t = c.t.Add(d)
 }
 
-// storyLeases is the rest of the cluster for client leases: all records lie in
-// the story's shard, and the story itself ends what was marked.
+// storyLeases is a fake Leases. All records are in the story's shard, and the story itself finishes
+// revocations.
 type storyLeases struct {
 	n *fakeNode
 
 	mu sync.Mutex
-	// held: registrations are made, and their answer waits until it is closed.
+	// held, if not nil, delays the responses to registrations until it is closed.
 	held chan struct{}
 	// asked counts registrations that were made.
 	asked int
@@ -108,7 +108,7 @@ func init() {
 		"revoke":   func(s *story, c *kvdpb.LeaseCall) { c.Step = &kvdpb.LeaseCall_Revoke{Revoke: id(s)} },
 		"drop":     func(s *story, c *kvdpb.LeaseCall) { c.Step = &kvdpb.LeaseCall_Drop{Drop: id(s)} },
 		"list":     func(_ *story, c *kvdpb.LeaseCall) { c.Step = &kvdpb.LeaseCall_List{List: &kvdpb.LeaseList{}} },
-		// the keys of a lease; with fence, after whoever may be attaching some
+		// lists a lease's keys; with fence, first waits for puts that may attach more
 		"attached": func(s *story, c *kvdpb.LeaseCall) {
 			users := keyspace.Users()
 			c.Step = &kvdpb.LeaseCall_Attached{Attached: &kvdpb.LeaseAttached{
@@ -174,7 +174,7 @@ func init() {
 		}))
 		return cmp.Or(b.String(), "none\n")
 	}
-	// waits until the owner has told that leases are to be ended, and shows which
+	// waits until the owner has requested revocations, and lists their leases
 	storyCommands["told"] = func(s *story) string {
 		l := s.leases[s.node().index]
 		count := 0

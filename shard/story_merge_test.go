@@ -9,7 +9,7 @@ import (
 	"github.com/kvd-io/kvd/shard/shardstate"
 )
 
-// leftShard and rightShard are neighbours.
+// leftShard and rightShard are neighbors.
 func leftShard() *kvdpb.Descriptor {
 	return &kvdpb.Descriptor{Shard: fakeShard, Start: keyspace.Min(), End: keyspace.User([]byte("m")), Generation: 1}
 }

@@ -16,7 +16,7 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// The commands of stories about parallel commits, which begin with "cluster neighbours colocated".
+// The commands of stories about parallel commits, which begin with "cluster neighbors colocated".
 func init() {
 	// txn puts the keys "put" if the keys "absent" do not exist, and otherwise reads the first of
 	// those.

@@ -68,10 +68,10 @@ type story struct {
 	late     []fakeEntry
 	clock    *storyClock
 	leases   []*storyLeases
-	// members are those whose connections stand.
+	// members are the connected members.
 	members map[string]*storyMember
-	// right is the story of the right neighbour, where there is one. Commands are about
-	// it if they say so.
+	// right is the story of the right neighbor, where there is one. Commands are about it if they
+	// say so.
 	right *story
 	// hosts is set if the replicas of both shards share their members.
 	hosts *storyHosts
@@ -122,7 +122,7 @@ var storyCommands = map[string]func(*story) string{
 		s.g.do(func() { s.g.mu.committed = len(s.g.mu.entries) })
 		return ""
 	},
-	// the raft log gives up the proposals of which nothing was heard
+	// times out the proposals that have no outcome
 	"expire": func(s *story) string {
 		s.g.do(func() {
 			for _, e := range s.g.mu.dropped {
@@ -240,7 +240,7 @@ var storyCommands = map[string]func(*story) string{
 	"log":     (*story).log,
 	"state":   (*story).state,
 	"release": (*story).release,
-	// a release was left to others to claim for long enough
+	// ends the period after a release in which the node does not claim
 	"let-go":  func(s *story) string { s.node().replica.driver.letGo(); return "" },
 	"split":   (*story).split,
 	"resolve": (*story).resolve,
@@ -249,7 +249,7 @@ var storyCommands = map[string]func(*story) string{
 		s.d.ScanArgs(s.t, "to", &to)
 		return s.g.installSnapshot(s.node(), s.g.nodes[to-1])
 	},
-	// whoever wrote is answered before the sink is told
+	// the client gets its response before the sink is notified
 	"events": func(s *story) string {
 		n := s.node()
 		sink := s.sinks[n.index]
@@ -519,8 +519,7 @@ func (s *story) log() string {
 	return b.String()
 }
 
-// describeCommand shows a command, and applies it to the state, which is how the
-// log says what became of it.
+// describeCommand formats a command, and applies it to the state to show whether it is accepted.
 func describeCommand(s *shardstate.State, cmd []byte) string {
 	if command.IsBatch(cmd) {
 		var batch command.Batch

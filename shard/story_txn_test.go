@@ -11,8 +11,7 @@ import (
 	"github.com/kvd-io/kvd/shard/shardstate"
 )
 
-// The commands of stories about transactions over several shards. Each sends one
-// step; "key" may be a list.
+// The commands of stories about cross-shard transactions. Each sends one step; "key" may be a list.
 func init() {
 	part := func(f func(s *story, m *kvdpb.PartRequest)) func(*story) string {
 		return func(s *story) string {
@@ -138,7 +137,7 @@ func (s *story) record() *kvdpb.TxnRecord {
 	return &kvdpb.TxnRecord{Anchor: keyspace.User(anchor), Participants: []*kvdpb.KeySpan{keySpan([]byte("a"), false)}}
 }
 
-// txns shows what a replica has in its store of transactions over several shards.
+// txns shows what a replica has in its store of cross-shard transactions.
 func (s *story) txns() string {
 	var x shardstate.TxnTable
 	if err := x.Load(s.node().replica.Store()); err != nil {

@@ -27,7 +27,8 @@ import (
 // stay with the old tenure until a claim applies: they are taken over by the new
 // tenure if its claim follows directly, and dead otherwise.
 type tenure struct {
-	// r is for the tenure's own methods: its parts ask the tenure (tenure_roles.go).
+	// r is used only by the tenure's own methods. Its components use the accessors in
+	// tenure_roles.go.
 	r        *Replica
 	cfg      *Config
 	log      *zap.Logger
@@ -44,8 +45,8 @@ type tenure struct {
 	served atomic.Pointer[keyspace.Span]
 	// frozen: the shard is being merged away, and nothing of it is served.
 	frozen atomic.Bool
-	// moving is true from a split's freeze until it applied; freezing makes
-	// freezes exclude each other.
+	// moving is true from a split's freeze until the split has applied. freezing serializes
+	// freezes.
 	moving   atomic.Bool
 	freezing sync.Mutex
 
@@ -63,7 +64,7 @@ type tenure struct {
 	// ctx ends with the tenure.
 	ctx    context.Context
 	cancel context.CancelFunc
-	// goroutines are those that wait waits for.
+	// goroutines tracks the tenure's background goroutines.
 	goroutines sync.WaitGroup
 
 	reads atomic.Int64
@@ -136,8 +137,8 @@ func (t *tenure) serve() {
 	}
 }
 
-// End stops reads, allotments and proposals, permanently. Requests that have not asked for a
-// revision are told to go elsewhere; writes that have stay in flight.
+// End permanently stops reads, revision requests and proposals. Requests that have not asked for a
+// revision are redirected to the next owner. Writes that have asked stay in flight.
 func (t *tenure) End() {
 	before := t.phase.Swap(phaseOver)
 	if before == phaseOver {
@@ -210,7 +211,7 @@ func (t *tenure) applied(b *command.Batch, rejection shardstate.Rejection, index
 	t.entryApplied(b.Epoch, b.Seq, rejection, index)
 }
 
-// entryApplied tells the pipeline what became of an entry, if that is of this epoch. The tenure may
+// entryApplied reports an entry's result to the pipeline, if the entry belongs to this epoch. t may
 // be nil.
 func (t *tenure) entryApplied(epoch, seq uint64, rejection shardstate.Rejection, index uint64) {
 	if t != nil && epoch == t.epoch {

@@ -12,8 +12,8 @@ import (
 	"github.com/kvd-io/kvd/shard/shardstate"
 )
 
-// What was in flight when a tenure ended has one of three fates, which a later
-// entry of the log decides:
+// A write that is in flight when its tenure ends has one of three outcomes, which a later entry of
+// the log decides:
 //
 //   - it applies after all: the next leader had it in its log;
 //   - a claim of this process applies that directly follows the tenure's epoch: what has not
@@ -22,8 +22,8 @@ import (
 //   - any other claim applies: it is dead, since another owner may have answered
 //     reads above its revisions without it.
 
-// claimed follows a claim that applied: this process's tenure begins, or its last one is over
-// permanently.
+// claimed handles an applied claim. It ends this process's previous tenure, and starts a new one if
+// the claim is its own.
 func (r *Replica) claimed(o ownership.State, direct bool) {
 	old := r.tenure.Load()
 	mine := o.IsOwner(r.cfg.Member, r.cfg.Replica, r.cfg.Incarnation)
@@ -33,7 +33,7 @@ func (r *Replica) claimed(o ownership.State, direct bool) {
 	if !mine {
 		if old != nil {
 			// Their epoch is over and they did not apply: they never will.
-			old.forsake(r.notOwner())
+			old.failInFlight(r.notOwner())
 		}
 		return
 	}
@@ -44,21 +44,21 @@ func (r *Replica) claimed(o ownership.State, direct bool) {
 		if direct && old.epoch+1 == t.epoch && len(r.fsm.Txns.Prepared) == 0 {
 			t.takeOver(old)
 		} else {
-			old.forsake(r.notOwner())
+			old.failInFlight(r.notOwner())
 		}
 	}
 	r.tenure.Store(t)
 	t.start()
 }
 
-// takeOver takes over what is in flight in the tenure whose epoch this one directly
-// follows. The tenure has not started.
+// takeOver adopts the writes in flight of the directly preceding tenure. t must not have started
+// yet.
 func (t *tenure) takeOver(old *tenure) {
 	n := 0
 	for _, f := range old.pipeline.Take(t.NotOwner()) {
 		if err := t.relaunch(f); err != nil {
-			// The batch is this process's own encoding, and its latches were held
-			// side by side before.
+			// This cannot happen: this process encoded the batch, and its latches did not conflict
+			// before.
 			t.log.DPanic("writes in flight could not be taken over", zap.Error(err))
 			for _, w := range f.Writes {
 				w.Sender.(sender).answer(t.Ambiguous(err))
@@ -93,8 +93,8 @@ func (t *tenure) inSnapshot(nextSeq, index uint64) {
 	}
 }
 
-// forsake ends what is in flight with an error.
-func (t *tenure) forsake(err error) {
+// failInFlight fails all writes and steps in flight with err.
+func (t *tenure) failInFlight(err error) {
 	for _, f := range t.pipeline.Take(err) {
 		for _, w := range f.Writes {
 			t.pipeline.Discharge(w.Size)
@@ -103,9 +103,9 @@ func (t *tenure) forsake(err error) {
 	}
 }
 
-// probeOut asks the sequencer until a wait-out is over; false if the tenure or ctx is
-// before.
-func (t *tenure) probeOut(ctx context.Context, wait *ownership.WaitOut) bool {
+// pollWaitOut polls the sequencer's clock until the wait-out is complete. It returns false if the
+// tenure or ctx ends first.
+func (t *tenure) pollWaitOut(ctx context.Context, wait *ownership.WaitOut) bool {
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
 	defer context.AfterFunc(t.ctx, stop)()

@@ -13,9 +13,8 @@ import (
 	"github.com/kvd-io/kvd/shard/shardstate"
 )
 
-// commitRecord reads the record that a commit carries, and tells whether the
-// commit is void: the transaction has an outcome already, which can only be an
-// abort. Then its effects are dropped, on all replicas alike.
+// commitRecord decodes a commit's record. The commit is void if the transaction already has an
+// outcome, which can only be an abort. All replicas then drop its effects.
 func (m *machine) commitRecord(t *command.Txn) (r *kvdpb.TxnRecord, void bool, err error) {
 	r = &kvdpb.TxnRecord{}
 	if err := proto.Unmarshal(t.Record, r); err != nil {
@@ -96,7 +95,7 @@ func (m *machine) applyTransactions(staged *mvcc.Batch, c *kvdpb.ShardTransactio
 		}
 	}
 	for _, txn := range c.GetForgets() {
-		// A record that went to a child with its anchor is the child's.
+		// If a split has moved the anchor key, only the child may remove the record.
 		if r := x.Records[string(txn)]; r != nil && m.Span.Contains(r.GetAnchor()) {
 			m.forgotten.add(r)
 			delete(x.Records, string(txn))
@@ -160,7 +159,7 @@ func (m *machine) reportCommits() {
 	m.commits = nil
 }
 
-// tellTransactions tells the tenure what became of a command of its epoch.
+// tellTransactions reports the result of a transaction command to the tenure of its epoch.
 func (m *machine) tellTransactions(c *kvdpb.ShardTransactions, rejection shardstate.Rejection, index uint64) {
 	m.r.tenure.Load().entryApplied(c.GetEpoch(), c.GetSeq(), rejection, index)
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/kvd-io/kvd/shard/shardstate"
 )
 
-// commit is the anchor's part of a transaction over several shards, on its way into the log.
+// commit is the anchor's part of a cross-shard transaction, on its way into the log.
 type commit struct {
 	*holder
 	part *txnPart

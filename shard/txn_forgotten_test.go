@@ -11,7 +11,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// Whatever leaves the memory, by age or by count, is covered by the horizon.
+// The horizon covers every commit that is evicted, by age or by count.
 func TestForgottenCommitsAreRememberedOrBelowTheHorizon(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var f forgottenCommits

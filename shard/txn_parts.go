@@ -17,8 +17,8 @@ import (
 	"github.com/kvd-io/kvd/shard/shardstate"
 )
 
-// txnParts are the transactions over several shards that a tenure takes part in
-// (anchor commit). The staged parts of parallel commits are in the same table (commitGroup).
+// txnParts are the cross-shard transactions that a tenure takes part in (anchor commit). The staged
+// parts of parallel commits are in the same table (commitGroup).
 //
 // # The protocol
 //
@@ -38,24 +38,22 @@ import (
 //     transaction can never commit.
 //  2. From a Prepare to the apply of its decision its latches are held. They
 //     belong to the replicated state: a new tenure takes them before it serves.
-//  3. A Prepare goes into the log behind every write that has asked for a
-//     revision. While one is undecided, nobody of the shard asks for a revision:
-//     neither writes nor commits of which this is the anchor. Prepares do go on,
-//     for else two transactions could wait for each other. Commits wait only for
-//     transactions whose anchor lies further right, so they never wait in a ring.
-//  4. Decisions are applied in the order of their revisions. A revision is asked
-//     for after all parts are prepared, so a part's revision lies above every one
-//     that was learned here before it was prepared: its floor. A decision is sent
-//     once no undecided part has a floor below its revision. That it is due is found
-//     and its turn in the pipeline taken under one lock.
-//  5. "Absent, therefore aborted" is said by an entry of the anchor's log, and
-//     only where the commit is not in the pipeline.
+//  3. A Prepare goes into the log behind every write that has asked for a revision. While one is
+//     undecided, no write or anchor commit of this shard requests a revision. Other Prepares
+//     continue, or two transactions could wait for each other. A commit waits only for transactions
+//     whose anchor is further right, so there is no cycle.
+//  4. Decisions are applied in the order of their revisions. A revision is asked for after all
+//     parts are prepared, so a part's revision lies above every one that was learned here before it
+//     was prepared: its floor. A decision is sent once no undecided part has a floor below its
+//     revision. That check and the queuing of the decision happen under one lock.
+//  5. A transaction without a record is aborted only by an entry in the anchor's log, and only if
+//     its commit is not in the pipeline.
 //  6. A record is forgotten only when every participant has applied the outcome,
 //     as its own log says.
 //  7. A shard freezes without records (6), and once it has surrendered it commits nothing. So a
 //     part that is undecided then, and anchored there, has not committed and never will. The shard
-//     that is to absorb those keys aborts such parts itself, in spite of 5: nobody answers for the
-//     anchor until it has absorbed them, which it cannot while it has parts.
+//     that is to absorb those keys aborts such parts itself, as an exception to 5. No shard
+//     responds for the anchor until the keys are absorbed, and undecided parts would block that.
 //  8. A missing record does not prove that the transaction never committed. That is enough for a
 //     participant that is still undecided (6), but not for the coordinator, which would run the
 //     transaction again. So the anchor also reports a horizon, above which it remembers every
@@ -67,14 +65,13 @@ import (
 // tests/model/commit.pml and by these stories in testdata: txn_owner_change (2), txn_order (4),
 // txn_anchor (5), merge_anchor_surrendered (7) and txn_forgotten (6, 8).
 //
-// Latches that nothing was prepared under belong to the coordinator as long as it
-// is heard of: they are given up when its member is lost, or after partPatience. A
-// coordinator that gives up lets them go, also those that it has only asked for. A
-// prepared part whose decision does not come asks for it itself, and an anchor's owner
-// sees to it that records are forgotten (recover).
+// The latches of an unprepared part are released when the coordinator's member is lost, or when the
+// coordinator is silent for partPatience. A coordinator that aborts releases its latches, including
+// those that it is still waiting for. A prepared part whose decision is overdue queries the anchor,
+// and the anchor's owner removes leftover records (recover).
 //
-// Tried and dropped: a commit at the shard with the most effects. Only a fixed
-// order of anchors keeps held queues from waiting in a ring.
+// Rejected alternative: anchoring at the shard with the most effects. Only a fixed order of anchors
+// prevents a deadlock between held queues.
 type txnParts struct {
 	t *tenure
 	// applied is the replicated state. Only the goroutine that applies may look at it.
@@ -90,14 +87,14 @@ type txnParts struct {
 	mu struct {
 		sync.Mutex
 		closed bool
-		// dismissed: latches are granted to no coordinator any more.
+		// dismissed means that no coordinator is granted latches any more.
 		dismissed bool
 		byID      map[string]*txnPart
 		// learned is the largest revision that was learned by a decision.
 		learned int64
 		// records are outcomes of transactions anchored here that are not forgotten.
 		records map[string]*settling
-		// surrendered are the keys that the right neighbour has given up; nil for none.
+		// surrendered are the keys that the right neighbor has given up; nil for none.
 		surrendered *keyspace.Span
 		// recovering: the goroutine of recover runs.
 		recovering bool
@@ -124,16 +121,17 @@ type txnPart struct {
 
 	// Guarded by txnParts.mu.
 	phase partPhase
-	// req is the request to be answered by the end of the phase.
+	// req is the request that gets its response when the current phase ends.
 	req      *Request
 	deadline time.Time
 	timer    *time.Timer
-	// unwatch ends the watch of the coordinator's member, and orphan tells that it was lost.
+	// unwatch stops monitoring the coordinator's member. orphan means that the member was lost.
 	unwatch  func() bool
 	orphan   bool
 	prepared *kvdpb.Prepared
 	since    time.Time
-	// hold is its Prepare's. floor lies below the revision that it will get.
+	// hold is the Prepare's hold on the queue. The transaction's revision will be larger than
+	// floor.
 	hold  pipeline.Hold
 	floor int64
 	// decided: the outcome is known. sent: its decision is in the pipeline. lazy: as a lazy step.
@@ -151,16 +149,14 @@ type txnPart struct {
 	done chan struct{}
 }
 
-// settling is an outcome whose participants have not all applied it, as far as
-// is known here.
+// settling is an outcome that some participants may not have applied yet.
 type settling struct {
 	record *kvdpb.TxnRecord
 	since  time.Time
 }
 
-// partPatience is how long latches that nothing was prepared under are held for
-// a coordinator that is not heard of; coordinators touch them several times as
-// often.
+// partPatience is how long an unprepared part keeps its latches without a message from its
+// coordinator. Coordinators send several keep-alives within this time.
 const partPatience = 3 * time.Second
 
 // maxTxnID bounds the ids of transactions, in bytes.
@@ -185,7 +181,8 @@ func (x *txnParts) init(t *tenure, state *shardstate.TxnTable, span keyspace.Spa
 		if prepared.Staged != nil {
 			p.setSpans(p.stagedKeys(), prepared.GetLeases())
 		}
-		// They were held side by side before, and nobody else holds any yet.
+		// This cannot block: the parts' latches did not conflict before, and no request holds a
+		// latch yet.
 		if t.latches.Acquire(&p.w.guard, p.w.latches, p) != latch.Granted {
 			t.log.DPanic("latches of prepared transactions conflict")
 		}
@@ -204,7 +201,7 @@ func (p *txnPart) setSpans(spans []*kvdpb.KeySpan, leases []int64) {
 	p.w.latches = leaseLatches(p.w.latches, leases)
 }
 
-// doPart serves a step of a transaction over several shards.
+// doPart serves a step of a cross-shard transaction.
 func (t *tenure) doPart(req *Request) {
 	x := &t.parts
 	if t.frozen.Load() {
@@ -249,8 +246,8 @@ func (t *tenure) replyPart(req *Request, m *kvdpb.PartReply) {
 	req.Done(&Reply{Part: m, Revision: m.GetRevision(), Applied: t.appliedIndex(), Generation: t.view().Generation()}, nil)
 }
 
-// latchedLocked returns the part that a request names if it is latched in this
-// epoch and nothing more.
+// latchedLocked returns the request's part if it was latched in this epoch and has not advanced
+// further.
 func (x *txnParts) latchedLocked(req *Request) *txnPart {
 	p := x.mu.byID[string(req.Part.GetTxn())]
 	if p == nil || p.phase != partLatched || req.Part.GetEpoch() != x.t.epoch || x.mu.closed {
@@ -270,9 +267,9 @@ func (x *txnParts) take(req *Request) *txnPart {
 	return p
 }
 
-// doRelease lets go what the request's coordinator holds here, or is about to get. One
-// that gave up while it waited for its latches knows no epoch: they may be granted at
-// that very moment, and nobody would use them.
+// doRelease releases the latches that the coordinator holds or is waiting for. A coordinator that
+// gave up while waiting sends no epoch. Its latches may have been granted concurrently, and must be
+// released too.
 func (x *txnParts) doRelease(req *Request) {
 	x.mu.Lock()
 	p := x.latchedLocked(req)
@@ -283,7 +280,7 @@ func (x *txnParts) doRelease(req *Request) {
 	}
 	latched := p != nil && p.phase == partLatched
 	if p != nil {
-		// Of one that is not latched yet, begin finds that it is gone.
+		// If the part is not latched yet, begin will notice that it was removed.
 		x.removeLocked(p)
 	}
 	x.mu.Unlock()
@@ -307,7 +304,7 @@ func (x *txnParts) removeLocked(p *txnPart) {
 	p.stopWaiting()
 }
 
-// stopWaiting ends the watch over the coordinator.
+// stopWaiting stops monitoring the coordinator.
 func (p *txnPart) stopWaiting() {
 	if p.timer != nil {
 		p.timer.Stop()
@@ -347,7 +344,7 @@ func (x *txnParts) doLatch(req *Request, l *kvdpb.PartLatch) {
 	}
 }
 
-// register sees to it that the leases of the part are registered, and goes on to its latches.
+// register registers the part's leases and then acquires its latches.
 func (p *txnPart) register() {
 	p.x.t.attachments.ensure(p.w.leases, p.w.spans, func(refused bool, err error) {
 		if err != nil {
@@ -401,7 +398,7 @@ func (p *txnPart) Latched(_ *latch.Guard, ok bool) {
 // granted goes on under the latches, on a goroutine that may read the disk.
 func (p *txnPart) granted() { p.w.first.cfg.Workers.Go(p.begin) }
 
-// begin answers the latch request with what it wants to know.
+// begin responds to the latch request with the requested values.
 func (p *txnPart) begin() {
 	err := p.req.Ctx.Err()
 	if err == nil {
@@ -441,7 +438,7 @@ func (p *txnPart) begin() {
 	p.w.t.replyPart(p.req, reply)
 }
 
-// expire gives up the latches of a coordinator that has not been heard of.
+// expire releases the latches of a coordinator that has timed out.
 func (x *txnParts) expire(p *txnPart) {
 	x.mu.Lock()
 	if x.mu.byID[p.id] != p || p.phase != partLatched || x.mu.closed {
@@ -459,8 +456,9 @@ func (x *txnParts) expire(p *txnPart) {
 	p.w.letGo()
 }
 
-// orphaned gives up the latches of a coordinator whose member was lost, or has the outcome asked
-// for soon. Should the coordinator live on, its attempt fails and another follows.
+// orphaned handles the loss of the coordinator's member. An unprepared part releases its latches,
+// and a prepared part queries its outcome soon. If the coordinator is still running, its attempt
+// fails and it retries.
 func (x *txnParts) orphaned(p *txnPart) {
 	x.mu.Lock()
 	p.orphan = true
@@ -469,8 +467,8 @@ func (x *txnParts) orphaned(p *txnPart) {
 	x.expire(p)
 }
 
-// dismiss gives up all latches that nothing was prepared under, and those that are about to be
-// granted, in a tenure that ends.
+// dismiss releases the held and pending latches of all unprepared parts, because the tenure is
+// ending.
 func (x *txnParts) dismiss() {
 	x.mu.Lock()
 	x.mu.dismissed = true
@@ -501,10 +499,9 @@ func (x *txnParts) doTouch(req *Request) {
 	x.t.replyPart(req, &kvdpb.PartReply{})
 }
 
-// doConfirm ends the part of a transaction that has no effects. Its revision was
-// asked for under all of its latches, so nothing it read has changed up to that
-// revision, unless another owner had served by then; the lease says that none
-// had.
+// doConfirm ends the part of a read-only transaction. The revision was requested under all of the
+// transaction's latches, so only another owner could have changed the keys up to that revision. The
+// read lease proves that no other owner was serving.
 func (x *txnParts) doConfirm(req *Request, c *kvdpb.PartConfirm) {
 	s := stampOf(c)
 	x.t.readLease.observe(s)
@@ -527,8 +524,8 @@ func (x *txnParts) doConfirm(req *Request, c *kvdpb.PartConfirm) {
 	})
 }
 
-// close ends the parts of a tenure that is over. What is in the pipeline is
-// answered from there.
+// close ends the parts of a tenure that has ended. The pipeline responds to the steps that it
+// holds.
 func (x *txnParts) close() {
 	x.mu.Lock()
 	x.mu.closed = true
@@ -544,8 +541,8 @@ func (x *txnParts) close() {
 	}
 }
 
-// settled waits until no transaction over several shards has anything here. The
-// caller holds the latch of the whole shard, so that nothing new comes.
+// settled waits until the shard has no cross-shard transactions. The caller has latched the whole
+// shard, so no new one can start.
 func (x *txnParts) settled(ctx context.Context) error {
 	for {
 		x.mu.Lock()
@@ -562,15 +559,14 @@ func (x *txnParts) settled(ctx context.Context) error {
 		if ctx.Err() != nil {
 			return fmt.Errorf("%d transactions are not settled: %w", left, ctx.Err())
 		}
-		// Forgetting alone does not wake the pipeline.
+		// A queued Forget does not wake the pipeline.
 		x.t.pipeline.Kick()
 		pause.For(ctx, settlePace)
 	}
 }
 
-// attachable adds to the reply to a latch request the leases that keys of the part
-// can be attached to. Where a registration was forgotten meanwhile the
-// coordinator has to begin anew.
+// attachable adds the leases that the part's keys can be attached to, to the latch reply. If a
+// registration was dropped meanwhile, the coordinator must restart the transaction.
 func (p *txnPart) attachable(reply *kvdpb.PartReply) error {
 	hull := hullOf(p.w.spans)
 	for _, id := range p.w.leases {

@@ -12,8 +12,8 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// TxnResolver finishes transactions over several shards whose coordinator does
-// not. Package router is one.
+// TxnResolver finishes cross-shard transactions whose coordinator has failed. Package router
+// implements it.
 type TxnResolver interface {
 	// Inquire asks the anchor of a transaction for its outcome.
 	Inquire(ctx context.Context, record *kvdpb.TxnRecord) (*kvdpb.PartReply, error)
@@ -23,20 +23,19 @@ type TxnResolver interface {
 }
 
 const (
-	// inquireAfter is how long a part is prepared before it asks for its outcome, if its
-	// coordinator's member is there, and settleAfter how long a record stands before its
-	// participants are told again. Both come by themselves within milliseconds unless somebody
-	// was lost.
+	// inquireAfter is how long a prepared part waits before it queries its outcome, while the
+	// coordinator's member is connected. settleAfter is the age at which a record's outcome is sent
+	// to the participants again. Without a failure, both steps finish within milliseconds.
 	inquireAfter = time.Second
 	settleAfter  = 2 * time.Second
-	// recoverPace is how often what is left over is looked at, recoverPatience
-	// bounds one question, recoverParallel how many are asked at once.
-	recoverPace     = 250 * time.Millisecond
-	recoverPatience = 2 * time.Second
+	// recoverInterval is the interval between checks for unfinished transactions. inquiryTimeout
+	// limits one inquiry, and recoverParallel the number of concurrent inquiries.
+	recoverInterval = 250 * time.Millisecond
+	inquiryTimeout  = 2 * time.Second
 	recoverParallel = 16
 )
 
-// recover sees to it that what is left over is finished, until nothing is.
+// recover finishes leftover transactions in the background until none remains.
 func (x *txnParts) recover() {
 	if x.t.cfg.Txns == nil {
 		return
@@ -48,13 +47,13 @@ func (x *txnParts) recover() {
 	}
 	x.mu.recovering = true
 	x.t.goroutines.Go(func() {
-		for pause.For(x.t.ctx, recoverPace) && !x.recovered() {
+		for pause.For(x.t.ctx, recoverInterval) && !x.recovered() {
 			x.recoverOnce()
 		}
 	})
 }
 
-// idleLocked tells whether nothing is prepared and nothing recorded.
+// idleLocked reports whether nothing is prepared and nothing recorded.
 func (x *txnParts) idleLocked() bool {
 	if len(x.mu.records) > 0 {
 		return false
@@ -95,7 +94,7 @@ func (x *txnParts) recoverOnce() {
 		}
 	}
 	x.mu.Unlock()
-	ctx, cancel := context.WithTimeout(x.t.ctx, recoverPatience)
+	ctx, cancel := context.WithTimeout(x.t.ctx, inquiryTimeout)
 	defer cancel()
 	var g errgroup.Group
 	g.SetLimit(recoverParallel)
@@ -115,9 +114,9 @@ func (x *txnParts) recoverOnce() {
 			return nil
 		})
 	}
-	// The tasks keep their errors to themselves.
+	// The tasks never return an error.
 	_ = g.Wait()
-	// Forgetting alone does not wake the pipeline.
+	// A queued Forget does not wake the pipeline.
 	x.t.pipeline.Kick()
 }
 

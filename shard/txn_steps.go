@@ -67,8 +67,8 @@ func (x *txnParts) doPrepare(req *Request, prepared *kvdpb.Prepared) {
 	x.send(x.prepareStep(p))
 }
 
-// admits refuses effects that could not be applied: whatever a coordinator sends,
-// what goes into the log is sound.
+// admits validates a coordinator's effects, so that nothing enters the log that could fail to
+// apply.
 func (p *txnPart) admits(es []*kvdpb.KeyEffect) error {
 	size := 0
 	// seen has the last effect on each key.
@@ -83,7 +83,7 @@ func (p *txnPart) admits(es []*kvdpb.KeyEffect) error {
 		case !follows(seen[string(e.GetKey())], e) || subs[e.GetSub()] || e.GetSub() < 0:
 			return rpctypes.ErrGRPCDuplicateKey
 		case e.GetEnded() != nil && p.x.t.Level() < version.Level1:
-			// The log hears of the cluster's level in a moment.
+			// The shard's log will reach the cluster's level shortly, so let the coordinator retry.
 			return ErrLatchLost
 		case ke.Bulk != nil && (p.x.t.Level() < version.Level5 || !p.w.coverage().Writes(ke.BulkSpan())):
 			return ErrLatchLost
@@ -100,8 +100,9 @@ func (p *txnPart) admits(es []*kvdpb.KeyEffect) error {
 	return nil
 }
 
-// follows tells whether an effect may come after another one on the same key, nil being none: a
-// deletion after a put, which it then carries, or a put after a deletion of what was there before.
+// follows reports whether e may follow before, the previous effect on the same key or nil. A
+// deletion may follow a put if it carries that put. A put may follow the deletion of a key that
+// existed before the transaction.
 func follows(before, e *kvdpb.KeyEffect) bool {
 	switch {
 	case before == nil || (before.GetTombstone() && before.GetEnded() == nil && !e.GetTombstone()):
@@ -113,7 +114,7 @@ func follows(before, e *kvdpb.KeyEffect) bool {
 		e.GetEnded().GetVersion() == before.GetVersion() && e.GetEnded().GetCreate() == before.GetCreate()
 }
 
-// doDecide takes in an outcome. The answer says that this shard's log has it.
+// doDecide records a transaction's outcome, and responds once the shard's log has it.
 func (x *txnParts) doDecide(req *Request, revision int64) {
 	txn := string(req.Part.GetTxn())
 	x.mu.Lock()
@@ -128,12 +129,12 @@ func (x *txnParts) doDecide(req *Request, revision int64) {
 		x.sendDueLocked()
 		x.mu.Unlock()
 	case p != nil && revision != 0:
-		// All parts of a committed transaction are prepared; this tenure is about
-		// to see that it is.
+		// A committed transaction has prepared all its parts, so this Prepare is about to apply
+		// here.
 		x.mu.Unlock()
 		req.Done(nil, x.t.NotOwner())
 	default:
-		// Nothing of it may be prepared here later: its latches are given up.
+		// Release the latches, so that the transaction cannot prepare here later.
 		latched := p != nil && p.phase == partLatched
 		if latched {
 			x.removeLocked(p)
@@ -170,9 +171,8 @@ func (x *txnParts) decideLocked(p *txnPart, revision int64) {
 	x.mu.learned = max(x.mu.learned, revision)
 }
 
-// sendDueLocked puts the decisions that may be applied now into the pipeline.
-// They must get there before the lock is given up: whoever finds later that the
-// next one is due would overtake them.
+// sendDueLocked queues the decisions that may be applied now. It must do so under the lock, or
+// another goroutine could queue a later decision first.
 func (x *txnParts) sendDueLocked() {
 	due := x.dueLocked()
 	if len(due) > 0 {
@@ -216,15 +216,15 @@ func (p *txnPart) dueLocked() pipeline.Step {
 	return s
 }
 
-// send puts a step that is no prepared part's decision into the pipeline.
+// send queues a step other than the decision of a prepared part.
 func (x *txnParts) send(s pipeline.Step) {
 	if err := x.t.pipeline.EnqueueStep(s); err != nil {
 		s.Done(err)
 	}
 }
 
-// doInquire tells the outcome of a transaction that is anchored here. One that
-// has none, and is not about to commit, gets one: it is aborted.
+// doInquire returns the outcome of a transaction that is anchored here. It aborts a transaction
+// that has no outcome and is not about to commit.
 func (x *txnParts) doInquire(req *Request, q *kvdpb.PartInquire) {
 	record := &kvdpb.TxnRecord{Txn: req.Part.GetTxn(), Anchor: q.GetRecord().GetAnchor(), Participants: q.GetRecord().GetParticipants()}
 	if err := x.t.Serveable([]keyspace.Span{keyspace.Key(record.GetAnchor())}); err != nil {
@@ -273,8 +273,8 @@ func (x *txnParts) outcomeOf(r *kvdpb.TxnRecord) *kvdpb.PartReply {
 	return &kvdpb.PartReply{Outcome: kvdpb.PartReply_COMMITTED, Revision: revision}
 }
 
-// forget has the record of a transaction removed, whose participants have all
-// applied the outcome.
+// forget queues the removal of a transaction's record, after all participants have applied the
+// outcome.
 func (x *txnParts) forget(id string, lazy bool) {
 	x.mu.Lock()
 	known := x.mu.records[id] != nil && !x.mu.closed

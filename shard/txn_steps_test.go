@@ -13,8 +13,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// Decisions that are learned at the same time get into the log in the order of
-// their revisions, whoever of those who bring them is faster.
+// Concurrent decisions enter the log in revision order, whichever goroutine runs first.
 func TestDecisionsLearnedTogetherKeepTheirOrder(t *testing.T) {
 	r, seq, _ := single(t, nil)
 	await(t, call(r, putReq("x", "0")))

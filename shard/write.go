@@ -22,10 +22,10 @@ import (
 // evaluation, then the pipeline, or the answer if there are no effects.
 type write struct {
 	holder
-	// oneSpan and one spare a put two allocations.
+	// oneSpan and one are inline storage that saves two allocations per put.
 	oneSpan [1]keyspace.Span
 	one     [1]latch.Latch
-	// attached counts the registrations of leases that came to nothing.
+	// attached counts how often the write restarted because a lease registration was dropped.
 	attached int
 	// chainable means that the request uses only the newest versions of single keys, so that it can
 	// be part of a writeChain. waited means that it was queued for its latches.
@@ -81,8 +81,7 @@ func (w *write) begin(heavy bool) {
 	w.acquire(heavy)
 }
 
-// prepare finds what the request touches and tells whether its evaluation may
-// take long.
+// prepare finds what the request touches and reports whether its evaluation may take long.
 func (w *write) prepare() (heavy bool) {
 	if p := w.req.Put; p != nil {
 		w.oneSpan[0] = keyspace.UserSpan(p.Key, nil)
@@ -208,10 +207,9 @@ func (w *write) Answer(o pipeline.Outcome) {
 	w.succeed(o.Index)
 }
 
-// answerRead answers a request that turned out to have no effects: it is a
-// linearizable read. Its revision is asked for while the latches are held, so
-// the state at that revision is the state it was evaluated on; the reading that
-// comes with it was asked for after the look and must be inside the read lease.
+// answerRead responds to a request that turned out to have no effects, as a linearizable read. It
+// requests the revision while the latches are held, so the evaluation saw the state at that
+// revision. The read lease must cover the clock reading that comes with the revision.
 func (w *write) answerRead() {
 	w.t.Confirm(w.req.Ctx, func(g ownership.Grant, err error) {
 		if err = w.checkConfirmed(g, err); err != nil {
@@ -251,7 +249,7 @@ func (w *write) succeed(index uint64) {
 	}, nil)
 }
 
-// isRead tells whether a transaction can have no effects, whatever its branch.
+// isRead reports whether all branches of a transaction are read-only.
 func isRead(txn *pb.TxnRequest) bool {
 	for _, ops := range [][]*pb.RequestOp{txn.Success, txn.Failure} {
 		for _, op := range ops {
@@ -286,8 +284,8 @@ func (w *write) lostRegistration(err error) bool {
 	return len(w.leases) > 0 && !w.refused && errors.Is(err, rpctypes.ErrGRPCLeaseNotFound)
 }
 
-// reattach begins a write again that found no registration under its latches, and
-// tells whether it did.
+// reattach restarts a write whose lease registration was dropped before it got its latches, and
+// reports whether it did.
 func (w *write) reattach(err error) bool {
 	if !w.lostRegistration(err) || w.attached >= maxAttaching {
 		return false

@@ -13,9 +13,8 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// TestWritersBeginWithTheirLevel: who wrote is kept once the shard's log has reached the level, and
-// not before.
-func TestWritersBeginWithTheirLevel(t *testing.T) {
+// Writers are recorded only after the shard's log has reached the required level.
+func TestWritersAreRecordedFromLevel3(t *testing.T) {
 	var level atomic.Uint32
 	level.Store(uint32(version.Level2))
 	g := newFakeGroup(t)
