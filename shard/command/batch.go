@@ -9,8 +9,8 @@ import (
 	"github.com/kvd-io/kvd/mvcc"
 )
 
-// Version1 is the first byte of a batch, Version2 of one that holds commits of transactions over
-// several shards, Version3 of one that holds a standby's history. Version4 lists the writers, and
+// Version1 is the first byte of a batch, Version2 of one that holds commits of cross-shard
+// transactions, Version3 of one that holds a standby's history. Version4 lists the writers, and
 // then holds a batch of one of the earlier versions. Version5 precedes a batch of an earlier
 // version that holds bulk deletes. As protobuf tags they would be field 0, which does not exist.
 const (
@@ -29,8 +29,8 @@ var ErrMalformed = errors.New("malformed batch of writes")
 
 // Batch is a decoded or yet to be encoded batch.
 type Batch struct {
-	// Epoch is the ownership that the writes were evaluated under, Seq the
-	// place of the batch within it.
+	// Epoch is the ownership epoch in which the writes were evaluated. Seq is the batch's sequence
+	// number within that epoch.
 	Epoch, Seq uint64
 	// Txns in increasing order of their revisions.
 	Txns []Txn
@@ -49,16 +49,16 @@ type Batch struct {
 type Txn struct {
 	Revision int64
 	Effects  []mvcc.Effect
-	// Record makes the transaction the commit of one over several shards: an
-	// encoded kvdpb.TxnRecord without its revision. Subs then number the effects
-	// within the whole transaction, and in a history; elsewhere they are numbered from 0.
+	// Record is set if the transaction commits a cross-shard transaction. It is an encoded
+	// kvdpb.TxnRecord without its revision. In that case, and in a History batch, Subs holds the
+	// sub-revisions of the effects. Otherwise the effects are numbered from 0.
 	Record []byte
 	Subs   []int64
 	// Writer identifies the client, encoded by package writers. It is nil if unknown.
 	Writer []byte
 }
 
-// Sub is the number of effect i.
+// Sub returns the sub-revision of effect i.
 func (t *Txn) Sub(i int) int64 {
 	if t.Subs != nil {
 		return t.Subs[i]
@@ -71,7 +71,8 @@ const (
 	flagCreate
 	flagLease
 	flagDetach
-	// flagEnded: the put that a deletion ends follows. Since level 1.
+	// flagEnded marks a deletion of a key that the same transaction has put. The put is encoded
+	// next. Since level 1.
 	flagEnded
 	// flagGap is allowed only in a history.
 	flagGap
@@ -107,10 +108,10 @@ func EffectSize(e *mvcc.Effect) int {
 	return size
 }
 
-// TxnOverhead bounds the bytes that a transaction takes beside its effects.
+// TxnOverhead is the maximum encoded size of a transaction, excluding its effects.
 const TxnOverhead = 2 * binary.MaxVarintLen64
 
-// headerOverhead bounds the bytes of a batch beside its transactions.
+// headerOverhead is the maximum encoded size of a batch, excluding its transactions.
 const headerOverhead = 2 + 3*binary.MaxVarintLen64
 
 // Encode returns the batch as a raft command.

@@ -119,7 +119,7 @@ func TestDecodeRefuses(t *testing.T) {
 }
 
 // Decoding into a used batch gives what decoding into a fresh one gives.
-func TestDecodeUsesSlicesAgain(t *testing.T) {
+func TestDecodeReusesSlices(t *testing.T) {
 	effect := rapid.Custom(func(t *rapid.T) mvcc.Effect {
 		key := append([]byte{1}, rapid.SliceOf(rapid.Byte()).Draw(t, "key")...)
 		if rapid.Bool().Draw(t, "tombstone") {

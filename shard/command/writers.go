@@ -12,7 +12,7 @@ type run struct {
 	writer []byte
 }
 
-// minRunSize is the least that a run takes.
+// minRunSize is the minimum encoded size of a run.
 const minRunSize = 2
 
 // findRuns computes the runs of writers. There are none if no writer is known.
