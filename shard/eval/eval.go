@@ -22,8 +22,8 @@ type Reader interface {
 	Count(ctx context.Context, span keyspace.Span, rev int64) (int64, error)
 }
 
-// Attacher is a Reader that knows the leases that keys can be attached to now.
-// Without it there are none.
+// Attacher is a Reader that knows which leases keys can be attached to. With any other Reader, no
+// lease exists.
 type Attacher interface {
 	// Attachable reports whether a put may attach key to the lease.
 	Attachable(lease int64, key []byte) bool
@@ -62,8 +62,9 @@ type Result struct {
 	Delete *pb.DeleteRangeResponse
 	Txn    *pb.TxnResponse
 
-	// before and after are headers of operations that ran before and after the
-	// first effect: they show the revision before the request and its own.
+	// before and after are the headers of the operations that ran before and after the first
+	// effect. Headers in before get the previous revision, and headers in after get the request's
+	// revision.
 	before, after []*pb.ResponseHeader
 	// own are values written by this request and shown in its response.
 	own []*mvccpb.KeyValue
@@ -73,8 +74,8 @@ type Result struct {
 // revision, it is larger than any other that the request sees, so filters and sorting work.
 const pending = math.MaxInt64
 
-// Finish fills in the revisions: rev is the one allotted to the effects or,
-// without effects, the one the state was read at.
+// Finish fills in the response's revisions. rev is the revision assigned to the effects or, if
+// there are none, the revision that was read.
 func (res *Result) Finish(rev int64) {
 	before := rev
 	if len(res.Effects) > 0 {

@@ -19,7 +19,7 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
-// history is the dumb twin of a store: every state, whole, by revision.
+// history is a reference model of a store. It keeps the full state at every revision.
 type history struct {
 	states []map[string]*mvccpb.KeyValue // states[i] is the state at revision i+1
 }
@@ -287,8 +287,9 @@ func TestOneKeyPutTwiceIsRefused(t *testing.T) {
 	require.Equal(t, rpctypes.ErrGRPCDuplicateKey, err)
 }
 
-// TestOneKeyAgain: a transaction may delete a key, put it again as a new one, and delete that.
-func TestOneKeyAgain(t *testing.T) {
+// TestTxnDeletesPutsAndDeletesOneKey: a transaction may delete a key, put it again as a new one,
+// and delete that.
+func TestTxnDeletesPutsAndDeletesOneKey(t *testing.T) {
 	h := newHistory()
 	mustPut(t, h, &pb.PutRequest{Key: []byte("a"), Value: []byte("old")})
 	mustPut(t, h, put("b", "old"))
@@ -322,16 +323,16 @@ func TestOneKeyAgain(t *testing.T) {
 	require.Equal(t, "b", string(ended.PrevKvs[0].Key))
 	require.Equal(t, []int64{9, 9}, []int64{ended.PrevKvs[0].CreateRevision, ended.PrevKvs[0].ModRevision})
 
-	// What keeps a value or a lease needs a key that is there at that point.
+	// IgnoreValue and IgnoreLease need a key that exists at that point of the transaction.
 	for _, r := range []*pb.PutRequest{{Key: []byte("b"), IgnoreValue: true}, {Key: []byte("b"), IgnoreLease: true}} {
 		_, err = Txn(t.Context(), h, &pb.TxnRequest{Success: []*pb.RequestOp{everything(), opPut(r)}}, Bounds{})
 		require.Equal(t, rpctypes.ErrGRPCKeyNotFound, err)
 	}
 }
 
-// The range is held against the plainest reading of etcd's documentation:
-// everything in the span, filtered, sorted, then cut.
-func TestRangeAgainstTwin(t *testing.T) {
+// Range must match a naive model of etcd's documentation: read the whole span, filter, sort and
+// apply the limit.
+func TestRangeMatchesReferenceModel(t *testing.T) {
 	h := newHistory()
 	for i := range 60 {
 		key := fmt.Sprintf("k%02d", (i*7)%25)

@@ -15,9 +15,8 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 )
 
-// Range evaluates a range at revision rev of r, zero meaning the newest; the
-// revision that the request itself names is the caller's to check and to pass.
-// The header's revision is the caller's to fill in.
+// Range evaluates a range at revision rev of r, or at the newest revision if rev is zero. The
+// caller must validate the request's revision, pass it as rev, and set the revision in the header.
 func Range(ctx context.Context, r Reader, req *pb.RangeRequest, rev int64) (*pb.RangeResponse, error) {
 	reading := room.Read(ctx)
 	return readRange(ctx, r, req, rev, &reading)
@@ -80,9 +79,8 @@ func readRange(ctx context.Context, r Reader, req *pb.RangeRequest, rev int64, r
 	return resp, nil
 }
 
-// scanLimit is how many keys a scan needs to read: one more than the limit, so
-// that "more" is known, or all of them (zero) where the limit counts only what
-// filters and sorting leave.
+// scanLimit returns how many keys a scan must read: the limit plus one, to detect whether there are
+// more. It returns zero (all keys) if the limit applies only after filtering or sorting.
 func scanLimit(req *pb.RangeRequest) int64 {
 	if req.Limit <= 0 || req.Limit == math.MaxInt64 || req.SortTarget != pb.RangeRequest_KEY || HasRevisionFilters(req) {
 		return 0
@@ -98,12 +96,12 @@ func keyOrder(req *pb.RangeRequest) pb.RangeRequest_SortOrder {
 	return req.SortOrder
 }
 
-// HasRevisionFilters tells whether the request filters by revisions.
+// HasRevisionFilters reports whether the request filters by revisions.
 func HasRevisionFilters(req *pb.RangeRequest) bool {
 	return req.MinModRevision != 0 || req.MaxModRevision != 0 || req.MinCreateRevision != 0 || req.MaxCreateRevision != 0
 }
 
-// Matches tells whether a value passes the request's revision filters.
+// Matches reports whether a value passes the request's revision filters.
 func Matches(req *pb.RangeRequest, kv *mvccpb.KeyValue) bool {
 	return (req.MaxModRevision == 0 || kv.ModRevision <= req.MaxModRevision) &&
 		(req.MinModRevision == 0 || kv.ModRevision >= req.MinModRevision) &&
@@ -130,7 +128,7 @@ func Arrange(req *pb.RangeRequest, resp *pb.RangeResponse) {
 	}
 }
 
-// valueOrder returns how to sort by something else than the key; nil if by key.
+// valueOrder returns the comparison function for the sort target, or nil for key order.
 func valueOrder(req *pb.RangeRequest) func(a, b *mvccpb.KeyValue) int {
 	var order func(a, b *mvccpb.KeyValue) int
 	switch req.SortTarget {
@@ -206,7 +204,7 @@ func (o overlay) Range(ctx context.Context, span keyspace.Span, opts mvcc.RangeO
 		slices.Reverse(parts)
 	}
 	left := opts.Limit
-	// emit passes a value on and tells whether to go on.
+	// emit passes a value to the caller and reports whether to continue.
 	emit := func(kv *mvccpb.KeyValue) bool {
 		if !fn(kv) {
 			return false
@@ -219,7 +217,7 @@ func (o overlay) Range(ctx context.Context, span keyspace.Span, opts mvcc.RangeO
 	}
 	stopped := false
 	below := opts
-	// The effects may hide as many values below as there are of them.
+	// Each effect may hide one value of the underlying reader, so raise its limit.
 	if below.Limit > 0 {
 		below.Limit += int64(len(own))
 	}

@@ -56,14 +56,14 @@ type pastRun struct {
 	reader Reader
 	exact  int64
 	past   []Past
-	// heads are those of the keys that events changed.
+	// heads has the newest version of each key that the events have changed.
 	heads map[string]pastHead
 }
 
 // pastHead is the newest version of a key.
 type pastHead struct {
 	mvcc.Head
-	// put is the revision of the last event that put the key, sub and value are of that put.
+	// put, sub and value are the revision, sub-revision and value of the key's last put.
 	put, sub int64
 	value    []byte
 }

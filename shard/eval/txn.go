@@ -108,10 +108,9 @@ func (b *branch) run(ev *evaluation, resp *pb.TxnResponse) error {
 	return nil
 }
 
-// compare decides one compare against the state before the transaction. A
-// compare over a range holds if it holds for every key there; over no key at
-// all it is decided on a key with zero revisions, except that values of absent
-// keys never compare.
+// compare evaluates one compare against the state before the transaction. A compare over a range
+// must hold for every key in it. If no key exists, a value compare fails, and other compares use
+// zero values.
 func (ev *evaluation) compare(c *pb.Compare) (bool, error) {
 	holds, found := true, false
 	visit := func(kv *mvccpb.KeyValue) bool {
@@ -176,8 +175,7 @@ func compareKV(c *pb.Compare, kv *mvccpb.KeyValue) bool {
 	return true
 }
 
-// evaluation is the run of one request: the state before it, and the effects
-// it had so far laid over that.
+// evaluation holds the state before a request and the effects that the request has had so far.
 type evaluation struct {
 	Reader
 	ctx    context.Context
@@ -314,8 +312,7 @@ func (ev *evaluation) put(req *pb.PutRequest) (*pb.PutResponse, error) {
 	return resp, nil
 }
 
-// detached is the lease that a key leaves when it goes from one to another, 0
-// standing for none.
+// detached returns the lease that a key is detached from when its lease changes. 0 means no lease.
 func detached(from, to int64) int64 {
 	if from == to {
 		return 0
