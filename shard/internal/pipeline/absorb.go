@@ -33,8 +33,8 @@ func (p *Pipeline) absorbsLocked() bool {
 	return p.mu.absorb != nil && !p.mu.absorb.launched && len(p.mu.held) == 0
 }
 
-// launchAbsorb puts an Absorb in flight once its turn has come, as the next of the
-// epoch's sequence. The queue is held for the rest of the tenure, which ends when it
+// launchAbsorb puts a queued Absorb in flight when its turn has come, with the epoch's next
+// sequence number. It holds the queue for the rest of the tenure, which ends when the Absorb
 // applies.
 func (p *Pipeline) launchAbsorb() *batch {
 	p.mu.Lock()

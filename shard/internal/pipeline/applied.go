@@ -19,14 +19,14 @@ type barrier struct {
 func (p *Pipeline) Applied(seq uint64, rejection shardstate.Rejection, index uint64, began time.Time) {
 	p.mu.Lock()
 	if len(p.mu.inflight) == 0 || p.mu.inflight[0].seq != seq || rejection == shardstate.OutOfSequence {
-		// A repeated copy, or one that came before its turn.
+		// The entry is a duplicate, or arrived out of sequence.
 		p.mu.Unlock()
 		return
 	}
 	b := p.mu.inflight[0]
 	if rejection != shardstate.Accepted {
 		p.mu.Unlock()
-		p.condemn(b)
+		p.failBatch(b)
 		return
 	}
 	p.mu.inflight[0] = nil
@@ -63,11 +63,11 @@ func (p *Pipeline) Applied(seq uint64, rejection shardstate.Rejection, index uin
 // goroutine. They would otherwise take half of the apply goroutine's time.
 const answeredApart = 64
 
-// commits reports whether the write is the commit of a transaction over several shards, whose
-// answer looks at what only the apply goroutine may look at.
+// commits reports whether the write commits a cross-shard transaction. Its response reads state
+// that only the apply goroutine may access.
 func (w *Write) commits() bool { return w.Txn.Record != nil }
 
-// answerApplied answers writes whose apply began at began.
+// answerApplied sends the responses of applied writes. began is when their apply started.
 func answerApplied(writes []*Write, index uint64, proposed, began time.Time) {
 	o := Outcome{Index: index, Proposed: proposed, Applying: began, Answered: time.Now()}
 	for _, w := range writes {
@@ -75,7 +75,7 @@ func answerApplied(writes []*Write, index uint64, proposed, began time.Time) {
 	}
 }
 
-// settleLocked has the outcome of a batch's proposal counted, once there is one.
+// settleLocked keeps the proposal of a finished batch until its outcome has been counted.
 func (p *Pipeline) settleLocked(b *batch) {
 	b.over = true
 	if b.proposal != nil {
@@ -84,9 +84,9 @@ func (p *Pipeline) settleLocked(b *batch) {
 	}
 }
 
-// condemn fails a batch that can never apply, and ends the tenure, because no later batch of the
+// failBatch fails a batch that can never apply, and ends the tenure, because no later batch of the
 // epoch can apply either. The next claim proposes those again.
-func (p *Pipeline) condemn(b *batch) {
+func (p *Pipeline) failBatch(b *batch) {
 	p.mu.Lock()
 	p.mu.inflight = slices.DeleteFunc(p.mu.inflight, func(o *batch) bool { return o == b })
 	p.settleLocked(b)
@@ -122,7 +122,7 @@ func (p *Pipeline) Stop() {
 		w.Sender.Abandon(p.env.NotOwner())
 	}
 	failSteps(steps, p.env.NotOwner())
-	// From now on it may take long to learn their fate.
+	// The outcome of these writes may now stay unknown for a long time.
 	for _, w := range unsettled {
 		w.Sender.Unsettled()
 	}
@@ -147,8 +147,8 @@ func (p *Pipeline) Barrier(done func(ok bool)) {
 	p.Hurry()
 }
 
-// oldestTicketLocked returns the smallest ticket that is not over, or one
-// that was not given yet.
+// oldestTicketLocked returns the smallest unfinished ticket, or an unissued ticket if all have
+// finished.
 func (p *Pipeline) oldestTicketLocked() uint64 {
 	oldest := p.mu.ticket + 1
 	if len(p.mu.inflight) > 0 {

@@ -30,7 +30,7 @@ import (
 //     So revisions, sequence and log order are the same order.
 //   - No pipeline waits for a tenure that has ended: its sequencer request is canceled, and the
 //     other pipelines ask again. As with any lost owner, that may skip revisions.
-//   - The outcomes of proposals are polled (look). Apply reports the successful ones, so only the
+//   - The outcomes of proposals are polled (poll). Apply reports the successful ones, so only the
 //     rare failures wait for the poll.
 type GroupCommitter struct {
 	// arrived counts the writes since the last round. usual is the size of recent rounds, which
@@ -40,22 +40,22 @@ type GroupCommitter struct {
 
 	mu struct {
 		sync.Mutex
-		// waiting are the pipelines with writes to send. leaving is true while the goroutine runs.
+		// waiting are the pipelines with writes to send. running is true while the goroutine runs.
 		waiting []*Pipeline
-		leaving bool
+		running bool
 		// cross are the cross-shard writes that wait, in the order of their arrival. recheck makes
 		// the goroutine look at them even if no pipeline waits. expiring is true while a timer runs
 		// for them.
 		cross             []*CrossWrite
 		recheck, expiring bool
 		delay             decisionDelay
-		// giveUp ends the question that is in progress for those whose asks is true; nil if none
-		// is.
-		giveUp context.CancelFunc
-		// proposed are the pipelines with unknown proposal outcomes. looking is true while the poll
+		// cancelRequest cancels the running sequencer request, and is nil if there is none. The
+		// pipelines that share the request have asks set.
+		cancelRequest context.CancelFunc
+		// proposed are the pipelines with unknown proposal outcomes. polling is true while the poll
 		// timer runs.
 		proposed []*Pipeline
-		looking  bool
+		polling  bool
 	}
 }
 
@@ -63,8 +63,8 @@ const (
 	// yields limits how often the committer yields before a round. With 100 clients on 8 shards and
 	// three members, three is better than one and as good as ten.
 	yields = 3
-	// lookEvery is how often the outcomes of proposals are polled.
-	lookEvery = 20 * time.Millisecond
+	// pollInterval is how often the outcomes of proposals are polled.
+	pollInterval = 20 * time.Millisecond
 )
 
 // participant is a pipeline's part in one round.
@@ -92,8 +92,8 @@ func (c *GroupCommitter) joinLocked(p *Pipeline) {
 
 // startLocked starts the committer's goroutine unless it is running.
 func (c *GroupCommitter) startLocked() {
-	if !c.mu.leaving {
-		c.mu.leaving = true
+	if !c.mu.running {
+		c.mu.running = true
 		go c.run()
 	}
 }
@@ -109,13 +109,13 @@ func (c *GroupCommitter) run() {
 		for _, p := range all {
 			p.joined = false
 		}
-		leaving, cross := len(all) > 0 || c.mu.recheck, len(c.mu.cross) > 0
-		c.mu.leaving, c.mu.recheck = leaving, false
+		running, cross := len(all) > 0 || c.mu.recheck, len(c.mu.cross) > 0
+		c.mu.running, c.mu.recheck = running, false
 		c.mu.Unlock()
-		if !leaving {
+		if !running {
 			return
 		}
-		participants = c.leave(all, participants[:0], cross)
+		participants = c.runRound(all, participants[:0], cross)
 		clear(participants)
 		clear(all)
 	}
@@ -134,15 +134,15 @@ func (c *GroupCommitter) yield() {
 	}
 }
 
-// left updates the usual size with the writes of a round.
-func (c *GroupCommitter) left(writes int) {
+// noteRoundSize updates the usual size with the writes of a round.
+func (c *GroupCommitter) noteRoundSize(writes int) {
 	c.usual = max(int64(writes), c.usual*7/8)
 	c.arrived.Store(0)
 }
 
-// leave proposes what the pipelines have ready: single-shard writes, then a group of cross-shard
+// runRound proposes what the pipelines have ready: single-shard writes, then a group of cross-shard
 // writes if there are any, then the decisions that are due and found no entry to go with.
-func (c *GroupCommitter) leave(all []*Pipeline, participants []participant, cross bool) []participant {
+func (c *GroupCommitter) runRound(all []*Pipeline, participants []participant, cross bool) []participant {
 	var due []*Pipeline
 	count := 0
 	for _, p := range all {
@@ -159,11 +159,11 @@ func (c *GroupCommitter) leave(all []*Pipeline, participants []participant, cros
 		}
 	}
 	if count > 0 {
-		c.left(count)
+		c.noteRoundSize(count)
 	}
 	for rest := participants; len(rest) > 0; {
-		n := together(rest)
-		c.ask(rest[:n])
+		n := shareable(rest)
+		c.requestRevisions(rest[:n])
 		c.propose(rest[:n])
 		rest = rest[n:]
 	}
@@ -174,10 +174,10 @@ func (c *GroupCommitter) leave(all []*Pipeline, participants []participant, cros
 	return participants
 }
 
-// together returns how many of the first participants can share a sequencer request. They must have
-// the same auth version and need at most maxAllocate revisions. A standby's history already has its
-// revisions.
-func together(participants []participant) (n int) {
+// shareable returns how many of the first participants can share a sequencer request. They must
+// have the same auth version and need at most maxAllocate revisions. A standby's history already
+// has its revisions.
+func shareable(participants []participant) (n int) {
 	count := 0
 	for i := range participants {
 		w, first := participants[i].writes, participants[0].writes[0]
@@ -192,8 +192,8 @@ func together(participants []participant) (n int) {
 // maxAllocate limits the revisions of one sequencer request.
 const maxAllocate = 1 << 14
 
-// ask gets the revisions for the participants' writes and puts them in flight.
-func (c *GroupCommitter) ask(participants []participant) {
+// requestRevisions gets the revisions for the participants' writes and puts them in flight.
+func (c *GroupCommitter) requestRevisions(participants []participant) {
 	first := participants[0].writes[0]
 	if first.Foreign != nil {
 		participants[0].batch = participants[0].p.launch(participants[0].writes, participants[0].ticket)
@@ -211,9 +211,9 @@ func (c *GroupCommitter) ask(participants []participant) {
 		a := &participants[i]
 		switch {
 		case errors.Is(err, ownership.ErrOldAuth):
-			a.p.unchecked(a.writes)
+			a.p.failOldAuth(a.writes)
 		case err != nil:
-			a.p.refused(a.writes, givenUp)
+			a.p.requeue(a.writes, givenUp)
 		default:
 			a.p.env.Observe(grant.Stamp)
 			for _, w := range a.writes {
@@ -233,7 +233,7 @@ func (c *GroupCommitter) begin(participants []participant) (context.Context, fun
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	c.mu.Lock()
-	c.mu.giveUp = cancel
+	c.mu.cancelRequest = cancel
 	for i := range participants {
 		participants[i].p.asks = true
 	}
@@ -246,7 +246,7 @@ func (c *GroupCommitter) begin(participants []participant) (context.Context, fun
 	}
 	return ctx, func() {
 		c.mu.Lock()
-		c.mu.giveUp = nil
+		c.mu.cancelRequest = nil
 		for i := range participants {
 			participants[i].p.asks = false
 		}
@@ -260,7 +260,7 @@ func (c *GroupCommitter) ended(p *Pipeline) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if p.asks {
-		c.mu.giveUp()
+		c.mu.cancelRequest()
 	}
 	if p.crossWrites.Load() > 0 {
 		c.recheckLocked()
@@ -282,8 +282,8 @@ func (c *GroupCommitter) propose(participants []participant) {
 	}
 	c.mu.Unlock()
 	for i := range participants {
-		// More may have come meanwhile than one entry takes.
-		participants[i].p.goOn()
+		// More writes may be queued than fit into one entry.
+		participants[i].p.advance()
 	}
 }
 
@@ -300,25 +300,25 @@ func (c *GroupCommitter) watchLocked(p *Pipeline) {
 	}
 	p.watched = true
 	c.mu.proposed = append(c.mu.proposed, p)
-	if !c.mu.looking {
-		c.mu.looking = true
-		time.AfterFunc(lookEvery, c.look)
+	if !c.mu.polling {
+		c.mu.polling = true
+		time.AfterFunc(pollInterval, c.poll)
 	}
 }
 
-// look polls the outcomes of proposals.
-func (c *GroupCommitter) look() {
+// poll polls the outcomes of proposals.
+func (c *GroupCommitter) poll() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	kept := c.mu.proposed[:0]
 	for _, p := range c.mu.proposed {
-		if p.watched = p.look(); p.watched {
+		if p.watched = p.poll(); p.watched {
 			kept = append(kept, p)
 		}
 	}
 	clear(c.mu.proposed[len(kept):])
 	c.mu.proposed = kept
-	if c.mu.looking = len(kept) > 0; c.mu.looking {
-		time.AfterFunc(lookEvery, c.look)
+	if c.mu.polling = len(kept) > 0; c.mu.polling {
+		time.AfterFunc(pollInterval, c.poll)
 	}
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/kvd-io/kvd/shard/command"
 )
 
-// silent is a tenure whose log tells nothing of a proposal before it is lost.
+// silent is a tenure whose proposals have no outcome until the test drops them.
 type silent struct {
 	Tenure
 	over atomic.Bool
@@ -28,24 +28,24 @@ func (s *silent) Outcome(multiraft.Signal) multiraft.Outcome {
 	return multiraft.Outcome{Kind: multiraft.Unknown}
 }
 
-// A tenure that ended with writes in flight is looked at until its proposals have ended, and no
-// longer, whatever becomes of the writes.
-func TestGroupCommitForgetsTheLost(t *testing.T) {
+// If a tenure ends with writes in flight, the committer polls it only until its proposals have
+// outcomes.
+func TestGroupCommitStopsPollingEndedTenure(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, tenure := &GroupCommitter{}, &silent{lost: make(chan multiraft.Signal)}
 		p := New(Env{Tenure: tenure, GroupCommitter: c, Limits: Limits{BatchWrites: 1}})
-		looking := func() bool {
-			<-time.After(3 * lookEvery)
+		polling := func() bool {
+			<-time.After(3 * pollInterval)
 			c.mu.Lock()
 			defer c.mu.Unlock()
-			return c.mu.looking
+			return c.mu.polling
 		}
 		require.True(t, p.Enqueue(&Write{Ctx: t.Context(), Foreign: []command.Txn{{Revision: 2}}}))
-		require.True(t, looking())
+		require.True(t, polling())
 		tenure.over.Store(true)
-		require.True(t, looking())
+		require.True(t, polling())
 		close(tenure.lost)
-		require.False(t, looking())
+		require.False(t, polling())
 		require.Equal(t, 1, p.Backlog().Batches)
 	})
 }

@@ -113,7 +113,7 @@ func (c *GroupCommitter) stageGroup(plain int) {
 	if len(group) == 0 {
 		return
 	}
-	c.left(plain + len(group))
+	c.noteRoundSize(plain + len(group))
 	env := &participants[0].p.env
 	ctx, end := c.begin(participants)
 	grant, err := env.Sequencer.Allocate(ctx, len(group), group[0].Auth)

@@ -41,7 +41,7 @@
 //
 // Each entry costs a message and a response per follower plus a log record, so entries should be
 // few and large. If fewer writes than usual have arrived, the [GroupCommitter] yields to other
-// goroutines up to three times before it leaves, so that clients that just got a response make it
+// goroutines up to three times before a round, so that clients that just got a response make it
 // into the next entry. Waiting on a timer brought no gain. One raft worker then steps and saves all
 // ready groups with a single sync.
 //
@@ -57,6 +57,6 @@
 //
 // invariants.go asserts the turn, the order and number of batches in flight, and that no write gets
 // a revision while the queue is held. Package shard asserts that writes keep their latches. Its
-// story resend covers repeated proposals, and TestGroupCommitLeavesTheLost covers a tenure that
+// story resend covers repeated proposals, and TestGroupCommitSkipsEndedTenure covers a tenure that
 // ends in a group commit.
 package pipeline

@@ -38,11 +38,11 @@ type Env struct {
 type Tenure interface {
 	Serves() bool
 	Over() bool
-	// End ends it, and stops the pipeline.
+	// End ends the tenure and stops the pipeline.
 	End()
 	// NotOwner returns the error for a write that came too late and had no effect.
 	NotOwner() error
-	// Level is the one that the log has.
+	// Level returns the compatibility level of the shard's log.
 	Level() version.Level
 	// Propose appends a command to the log. An error means that it was not appended.
 	Propose(cmd []byte) (Proposal, error)
@@ -52,31 +52,31 @@ type Tenure interface {
 	Resent()
 }
 
-// Proposal is a command on its way.
+// Proposal is a proposed command whose outcome is pending.
 type Proposal interface {
 	// Done delivers exactly one signal, which Outcome translates.
 	Done() <-chan multiraft.Signal
 	Outcome(multiraft.Signal) multiraft.Outcome
 }
 
-// Limits bound what is admitted, what one command takes, and how many full ones are in flight.
+// Limits bound the admitted writes, the size of a batch, and the number of full batches in flight.
 type Limits struct {
 	Writes, WriteBytes      int
 	BatchWrites, BatchBytes int
 	Depth                   int
 }
 
-// Write is something evaluated that is to get into the log.
+// Write is an evaluated write that is waiting to be logged.
 type Write struct {
 	Sender Sender
-	// Ctx is the client's, Auth the version of auth that it was checked under.
+	// Ctx is the client's context. Auth is the auth version under which the write was authorized.
 	Ctx    context.Context
 	Auth   uint64
 	Writer *writers.Writer
-	// Size is what it was admitted with, Bytes what it takes in a command.
+	// Size is the size that was passed to Admit. Bytes is the write's encoded size in a command.
 	Size, Bytes int
-	// Txn gets its revision here. Foreign stand in its place where another store has given the
-	// revisions; they have a command for themselves.
+	// Txn gets its revision from the pipeline. On a standby, Foreign replaces Txn with transactions
+	// that already have the source's revisions. They get a command of their own.
 	Txn     command.Txn
 	Foreign []command.Txn
 	// Chain, if set, has writes that depend on each other, which are logged instead of Txn. They go
@@ -90,13 +90,14 @@ type Write struct {
 
 // Sender holds the latches of a write and receives its outcome.
 type Sender interface {
-	// Applied: it is in the store, and its latches are to be released. Answer follows: for a write
-	// with a transaction's record on the goroutine that applies, for others on any.
+	// Applied is called when the write is in the store, and must release its latches. Answer is
+	// called afterward: on the apply goroutine if the write has a transaction record, and otherwise
+	// on any goroutine.
 	Applied()
 	Answer(Outcome)
-	// Abandon: it will never apply, and is to be discharged.
+	// Abandon is called if the write will never apply. The sender must call Discharge.
 	Abandon(error)
-	// Unsettled: it may take long to learn its fate.
+	// Unsettled is called if the write's outcome may stay unknown for a long time.
 	Unsettled()
 }
 

@@ -4,8 +4,8 @@ import (
 	"time"
 )
 
-// gateAfter is how long a queue may be held by transactions before new ones wait for it: about as
-// long as one takes.
+// gateAfter is how long cross-shard transactions may hold the queue before new ones must wait. It
+// is about the duration of one transaction.
 const gateAfter = 10 * time.Millisecond
 
 // Gate delays a transaction that is about to latch its part if the queue has been held for long.
@@ -20,7 +20,7 @@ func (p *Pipeline) Gate(pass func()) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.mu.absorb != nil && !p.mu.stopped {
-		// It gets its turn once what is prepared is decided.
+		// The queue moves once the prepared parts are decided.
 		p.mu.gated = append(p.mu.gated, pass)
 		return true
 	}

@@ -8,8 +8,8 @@ type Flight struct {
 	cmd    []byte
 }
 
-// Take removes everything in flight, for good, and returns the writes. Steps end in err: whoever
-// sent them asks again, and whoever wanted an Absorb finds out what became of it.
+// Take permanently removes all batches in flight and returns their writes. Steps fail with err, and
+// their senders retry. The caller of Absorb must check its outcome itself.
 func (p *Pipeline) Take(err error) (flights []Flight) {
 	p.mu.Lock()
 	p.mu.handed = true
@@ -28,8 +28,8 @@ func (p *Pipeline) Take(err error) (flights []Flight) {
 	return flights
 }
 
-// Relaunch puts writes of the last epoch in flight, under this epoch's numbers. They hold its
-// latches.
+// Relaunch puts writes of the previous epoch in flight with this epoch's sequence numbers. The
+// writes must hold their latches in this tenure.
 func (p *Pipeline) Relaunch(f Flight) error {
 	// The effects come from the command, not from the requests: a client that
 	// was told "ambiguous" may have taken its request back.

@@ -51,7 +51,7 @@ func (p *Pipeline) Decided() {
 		d.timer.Reset(wait)
 	}
 	c.mu.Unlock()
-	p.goOn()
+	p.advance()
 }
 
 // extendDelay is called when a commit group has been launched.

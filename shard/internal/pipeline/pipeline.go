@@ -21,7 +21,7 @@ type Pipeline struct {
 	// turn is held by the goroutine that requests revisions or proposes. It is taken before all
 	// other locks, and no callee takes it.
 	turn sync.Mutex
-	// joined, asks and watched are the committer's, and guarded by it.
+	// These flags belong to the committer, whose mutex guards them.
 	joined, asks, watched, delays bool
 	// crossWrites counts the cross-shard writes that wait in the committer and need this pipeline.
 	crossWrites atomic.Int64
@@ -43,30 +43,30 @@ type Pipeline struct {
 		eager int
 		// passable counts the holds whose lazy decision is queued or in flight.
 		passable int
-		// held are the tickets of Prepares that are sent and not decided, heldSince
-		// is when a transaction first met the present queue held, gated are those
-		// that wait until the queue has moved.
+		// held has the tickets of the Prepares that are sent but undecided. heldSince is when a
+		// transaction first found the queue held. gated has the transactions that wait for the
+		// queue to move.
 		held      []uint64
 		heldSince time.Time
 		gated     []func()
-		// absorb is set once the right neighbour is to be absorbed.
+		// absorb is set once the right neighbor is to be absorbed.
 		absorb *absorption
-		// stopped: nothing is taken from the queue any more. handed: what was in
-		// flight has been taken over by another tenure, or is dead.
+		// stopped means that no more writes leave the queue. handed means that the batches in
+		// flight were passed to another tenure or have failed.
 		stopped, handed bool
-		// drained is not nil while writes are refused until it is closed, when
-		// none is admitted any more.
+		// drained is set by Drain, and new writes are rejected from then on. It is closed when the
+		// last admitted write has finished.
 		drained  chan struct{}
 		inflight []*batch
 		nextSeq  uint64
-		// settling are the proposals of batches that are over, until their outcomes are counted.
+		// settling has the proposals of finished batches whose outcomes have not been counted yet.
 		settling []Proposal
-		// paused: something was refused or came to nothing, and is retried after a while. moved: a
-		// batch applied since the last pause.
+		// paused means that the pipeline is backing off after a rejected or lost attempt. moved
+		// means that a batch has applied since the last pause.
 		paused, moved bool
 
-		// Every batch that asks gets a ticket. asking is the ticket of the request for revisions
-		// that is in progress, 0 if none.
+		// Each batch gets a ticket when it requests revisions. asking is the ticket of the running
+		// sequencer request, or 0.
 		ticket, asking uint64
 		waiting        []barrier
 	}
@@ -80,10 +80,11 @@ type batch struct {
 	cmd         []byte
 	// lazy has the lazy steps that were launched just ahead of these writes, if there were any.
 	lazy *batch
-	// proposal is nil when the batch has to be proposed (again), which it first was at proposed.
+	// proposal is nil if the batch has to be proposed, or proposed again. proposed is the time of
+	// the first proposal.
 	proposal Proposal
 	proposed time.Time
-	// over: it applied, or another tenure has it.
+	// over means that the batch has applied or was passed to another tenure.
 	over bool
 }
 
@@ -95,7 +96,7 @@ const (
 // New returns a pipeline, which does nothing before Run.
 func New(env Env) *Pipeline { return &Pipeline{env: env, wake: make(chan struct{}, 1)} }
 
-// Kick has the pipeline check whether there is something to do.
+// Kick wakes the pipeline to check for work.
 func (p *Pipeline) Kick() {
 	select {
 	case p.wake <- struct{}{}:
@@ -103,7 +104,7 @@ func (p *Pipeline) Kick() {
 	}
 }
 
-// Admit counts in a write of the given size, or refuses it.
+// Admit counts a write of the given size against the limits, or rejects it.
 func (p *Pipeline) Admit(size int) error {
 	l := &p.env.Limits
 	p.mu.Lock()
@@ -119,7 +120,7 @@ func (p *Pipeline) Admit(size int) error {
 	return nil
 }
 
-// Discharge counts out a write that ended.
+// Discharge releases the admission of a finished write.
 func (p *Pipeline) Discharge(size int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -138,8 +139,7 @@ func (p *Pipeline) dischargeLocked(size int) {
 	}
 }
 
-// Enqueue appends an evaluated write to the queue and reports whether it did: a tenure that is over
-// takes none.
+// Enqueue adds an evaluated write to the queue. It returns false if the tenure has ended.
 func (p *Pipeline) Enqueue(w *Write) bool {
 	p.mu.Lock()
 	if p.mu.stopped {
@@ -149,7 +149,7 @@ func (p *Pipeline) Enqueue(w *Write) bool {
 	p.mu.queue = slices.Insert(p.mu.queue, p.placeLocked(w), w)
 	p.mu.queueBytes += w.Bytes
 	p.env.GroupCommitter.arrived.Add(int64(w.revisions()))
-	// Otherwise the apply of what is in flight has it go on.
+	// If nothing can be sent now, the pipeline advances when a batch in flight applies.
 	next := p.nextLocked()
 	p.mu.Unlock()
 	p.hand(next)
@@ -210,8 +210,8 @@ func (p *Pipeline) hand(n next) {
 	}
 }
 
-// goOn triggers the next piece of work.
-func (p *Pipeline) goOn() {
+// advance triggers the next piece of work.
+func (p *Pipeline) advance() {
 	p.mu.Lock()
 	next := p.nextLocked()
 	p.mu.Unlock()
@@ -243,7 +243,8 @@ func (p *Pipeline) writesReadyLocked() bool {
 	return len(p.mu.queue) >= l.BatchWrites || p.mu.queueBytes >= l.BatchBytes
 }
 
-// Run is the pipeline's goroutine; it ends with the tenure, once the committer has left it.
+// Run is the pipeline's goroutine. It returns once the tenure has ended and the committer no longer
+// uses the pipeline.
 func (p *Pipeline) Run() {
 	timer := time.NewTimer(0)
 	<-timer.C
@@ -301,18 +302,18 @@ func (p *Pipeline) unpause() {
 	p.mu.paused = false
 }
 
-// look processes what became of proposals, and reports whether to look again. A batch that applied
-// is no longer in flight. Any other one is proposed again, after a while, whatever the outcome:
-// this copy was not appended, or came too early, or its fate is not known.
-func (p *Pipeline) look() (again bool) {
+// poll processes the outcomes of proposals, and reports whether to poll again. A batch that has
+// applied is no longer in flight. Any other batch with an outcome is proposed again after a delay,
+// because its entry was dropped, arrived out of sequence or has an unknown result.
+func (p *Pipeline) poll() (again bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.mu.settling = slices.DeleteFunc(p.mu.settling, func(q Proposal) bool {
-		_, over := seen(q)
+		_, over := pollOutcome(q)
 		return over
 	})
 	if p.env.Over() {
-		// What is in flight is another tenure's to propose again, if there is one.
+		// Only the next tenure may propose these batches again.
 		for _, b := range p.mu.inflight {
 			if b.proposal != nil {
 				p.mu.settling = append(p.mu.settling, b.proposal)
@@ -325,7 +326,7 @@ func (p *Pipeline) look() (again bool) {
 		return len(p.mu.settling) > 0
 	}
 	if b := p.mu.inflight[0]; b.proposal != nil {
-		if o, over := seen(b.proposal); over {
+		if o, over := pollOutcome(b.proposal); over {
 			b.proposal = nil
 			p.mu.paused = true
 			p.Kick()
@@ -337,8 +338,8 @@ func (p *Pipeline) look() (again bool) {
 	return true
 }
 
-// seen returns the outcome of a proposal if there is one by now.
-func seen(p Proposal) (o multiraft.Outcome, over bool) {
+// pollOutcome returns a proposal's outcome if it is available, without blocking.
+func pollOutcome(p Proposal) (o multiraft.Outcome, over bool) {
 	select {
 	case s := <-p.Done():
 		return p.Outcome(s), true
@@ -372,10 +373,10 @@ func (p *Pipeline) OldestSeq() (seq uint64, ok bool) {
 
 // Backlog counts what waits in a pipeline.
 type Backlog struct {
-	// Queued are the writes that have not asked for a revision, Steps those that need none, and
-	// Batches what has asked or is in flight.
+	// Queued counts the writes that have not requested a revision, Steps the queued transaction
+	// steps, and Batches the batches that are requesting revisions or are in flight.
 	Queued, Steps, Batches int
-	// Barriers and Gated wait for those.
+	// Barriers and Gated count the callers that wait in Barrier and Gate.
 	Barriers, Gated int
 	Absorbing       bool
 }

@@ -13,8 +13,8 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// send proposes what may be proposed now and needs no revision, and has the committer take the
-// writes.
+// send proposes the pending commands that need no new revisions, and leaves queued writes to the
+// committer.
 func (p *Pipeline) send() {
 	p.turn.Lock()
 	proposed := false
@@ -35,7 +35,7 @@ func (p *Pipeline) send() {
 	if proposed {
 		p.env.GroupCommitter.watch(p)
 	}
-	p.goOn()
+	p.advance()
 }
 
 // propose proposes a batch in flight and reports whether it did. If not, it is retried after a
@@ -49,7 +49,7 @@ func (p *Pipeline) propose(b *batch) bool {
 		if errors.Is(err, multiraft.ErrTooLarge) {
 			// Requests are bounded well below this.
 			p.env.Log.Error("batch is too large for the log", zap.Int("bytes", len(b.cmd)), zap.Error(err))
-			p.condemn(b)
+			p.failBatch(b)
 		}
 		p.pause()
 		return false
@@ -140,7 +140,7 @@ func (p *Pipeline) launch(writes []*Write, ticket uint64) *batch {
 		}
 		return nil
 	case stopped:
-		// They wait for that claim like everything in flight.
+		// Like all writes in flight, these wait for the next claim to decide their outcome.
 		for _, w := range writes {
 			w.Sender.Unsettled()
 		}
@@ -171,7 +171,7 @@ func (p *Pipeline) launchLocked(b *batch) {
 	}
 }
 
-// txnsOf are writes as a command holds them.
+// txnsOf returns the transactions of writes, for encoding in a command.
 func txnsOf(writes []*Write) []command.Txn {
 	txns := make([]command.Txn, len(writes))
 	for i, w := range writes {
@@ -194,9 +194,9 @@ func nameWriters(txns []command.Txn, writes []*Write) {
 	}
 }
 
-// unchecked ends writes that were checked under another version of auth than
-// the present one. They got no revisions.
-func (p *Pipeline) unchecked(writes []*Write) {
+// failOldAuth fails writes that were authorized under an outdated auth version. They got no
+// revisions.
+func (p *Pipeline) failOldAuth(writes []*Write) {
 	p.mu.Lock()
 	p.mu.asking = 0
 	p.wakeBarriersLocked()
@@ -207,10 +207,10 @@ func (p *Pipeline) unchecked(writes []*Write) {
 	p.Kick()
 }
 
-// refused returns writes that got no revisions to the head of the queue, or fails them if the
+// requeue returns writes that got no revisions to the head of the queue, or fails them if the
 // tenure has ended. They are retried immediately if the request was canceled, and otherwise after a
 // delay.
-func (p *Pipeline) refused(writes []*Write, givenUp bool) {
+func (p *Pipeline) requeue(writes []*Write, givenUp bool) {
 	p.mu.Lock()
 	p.mu.asking = 0
 	p.wakeBarriersLocked()

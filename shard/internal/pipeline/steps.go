@@ -10,8 +10,8 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// Step is a step of a transaction over several shards that needs no revision: a Prepare with its
-// Hold, a Decision, an Abort or a Forget.
+// Step is a step of a cross-shard transaction that needs no revision: a Prepare with its Hold, a
+// Decision, an Abort or a Forget.
 type Step struct {
 	Prepare  *kvdpb.Prepared
 	Hold     *Hold
@@ -26,7 +26,7 @@ type Step struct {
 	Done func(error)
 }
 
-// Hold is what a Prepare has on the queue until Unhold.
+// Hold represents a Prepare that keeps queued writes from requesting revisions until Unhold.
 type Hold struct {
 	ticket uint64
 	// passable means that writes may follow the part's decision without waiting for it to apply.
@@ -39,8 +39,8 @@ func failSteps(steps []Step, err error) {
 	}
 }
 
-// EnqueueStep gives a step its turn: behind what has asked for a revision, ahead
-// of what has not.
+// EnqueueStep queues a step. It enters the log after the writes that have requested a revision, and
+// before all other writes.
 func (p *Pipeline) EnqueueStep(s Step) error {
 	p.mu.Lock()
 	if p.mu.stopped {
@@ -71,9 +71,8 @@ func (p *Pipeline) appendStepLocked(s Step) {
 	}
 }
 
-// EnqueueDecisions gives the decisions of prepared parts their turn, all of them
-// or none. They are as many as there are parts at most, which are bounded, and
-// what is full gets empty by them: only a pipeline that has stopped refuses them.
+// EnqueueDecisions queues the decisions of prepared parts, all or none. Only a stopped pipeline
+// rejects them: the number of parts already bounds them, and a full pipeline needs them to drain.
 // After a lazy decision, the caller must call Decided.
 func (p *Pipeline) EnqueueDecisions(due []Step) {
 	p.mu.Lock()
@@ -106,8 +105,8 @@ func (p *Pipeline) launchSteps() *batch {
 		if s.Prepare != nil {
 			size += proto.Size(s.Prepare)
 		} else if n < len(p.mu.steps) && p.mu.steps[n].Prepare != nil {
-			// Apply takes prepares first: one that comes after a decision of its own
-			// queue is a later command's.
+			// Apply handles a command's Prepares first, so a Prepare that was queued after a
+			// decision must go into a later command.
 			break
 		}
 	}
@@ -117,7 +116,7 @@ func (p *Pipeline) launchSteps() *batch {
 
 // takeStepsLocked removes the first n steps from the queue.
 func (p *Pipeline) takeStepsLocked(n int) []Step {
-	// One more has room, for the Prepare of a commit group.
+	// Reserve capacity for the Prepare of a commit group.
 	steps := append(make([]Step, 0, n+1), p.mu.steps[:n]...)
 	p.mu.steps = slices.Delete(p.mu.steps, 0, n)
 	for _, s := range steps {
@@ -164,7 +163,7 @@ func (p *Pipeline) launchStepsLocked(steps []Step, ticket uint64) *batch {
 	return b
 }
 
-// Hold counts in a part that was prepared before the tenure began.
+// Hold holds the queue for a part that was prepared before the tenure began.
 func (p *Pipeline) Hold(h *Hold) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -174,7 +173,8 @@ func (p *Pipeline) Hold(h *Hold) {
 	p.mu.held = append(p.mu.held, h.ticket)
 }
 
-// Unhold counts out a part whose decision has applied. The decision's Done calls it.
+// Unhold releases the hold and the admission of a part whose decision has applied. The decision's
+// Done calls it.
 func (p *Pipeline) Unhold(h *Hold, size int) {
 	p.mu.Lock()
 	if i := slices.Index(p.mu.held, h.ticket); i >= 0 {
@@ -188,8 +188,7 @@ func (p *Pipeline) Unhold(h *Hold, size int) {
 	p.mu.Unlock()
 }
 
-// stepsApplied takes in that a command with steps applied. It runs on the apply
-// goroutine.
+// stepsApplied completes the steps of an applied command. It runs on the apply goroutine.
 func (p *Pipeline) stepsApplied(b *batch) {
 	for _, s := range b.steps {
 		s.Done(nil)
