@@ -136,8 +136,8 @@ func TestCloseCallsWaiters(t *testing.T) {
 	m.Release(&w1.guard)
 }
 
-// twin is the manager as a sorted slice: a request is granted once no earlier
-// one that is still there conflicts with it.
+// twin is a reference model of the manager: a request is granted once no earlier, unreleased
+// request conflicts with it.
 type twin struct {
 	requests []*twinRequest
 }

@@ -78,8 +78,7 @@ func (m *Manager) Acquire(g *Guard, latches []Latch, w Waiter) (status Status) {
 		return Closed
 	}
 	g.waiter = w
-	// All conflicts first, all insertions after: a request does not conflict
-	// with itself.
+	// Find all conflicts before inserting any latch, so that a request cannot conflict with itself.
 	if len(latches) >= wideFrom {
 		m.blockWideLocked(g, wide)
 	} else {
@@ -237,7 +236,7 @@ func (m *Manager) blockOnPointsLocked(g *Guard, span *keyspace.Span, write bool)
 	})
 }
 
-// block makes g wait for those of the point that conflict with it.
+// block makes g wait for the guards that have a conflicting latch on this key.
 func (p *point) block(g *Guard, write bool) {
 	if write && len(p.readers) > 0 {
 		for _, r := range p.readers {
