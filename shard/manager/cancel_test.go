@@ -9,8 +9,7 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// TestSplitsAreCancelled until they pass the point from which on they go forward, those of one
-// shard alone.
+// CancelSplits cancels only the given shard's splits, and only before their point of no return.
 func TestSplitsAreCancelled(t *testing.T) {
 	m, err := New(Config{Member: 99, Incarnation: 1, Dir: t.TempDir(), Raft: noRaft{}, Placement: &fakePlacement{}})
 	require.NoError(t, err)

@@ -78,7 +78,7 @@ type Config struct {
 	Strained func() bool
 	// Fitness reports which members are able to own shards; nil for all.
 	Fitness Fitness
-	// Ask asks a member what its replica of a shard reports.
+	// Ask requests the status of a member's replica of a shard.
 	Ask func(ctx context.Context, member, shard uint64) (*kvdpb.ReplicaStatus, error)
 	// Fencing is called when a local replica is fenced because of corruption, and when the fence
 	// ends. It may be nil and must not block.

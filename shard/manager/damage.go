@@ -212,7 +212,8 @@ func (m *Manager) say(p replicaID, d *damage, what string, err error) {
 		zap.String("dir", m.disk.store(p.shard, p.replica)), zap.NamedError("damage", d.err), zap.Error(err))
 }
 
-// repairs is how often, and when last, a shard's replica here was replaced.
+// repairs records how often this member's replica of a shard was replaced, and when that last
+// happened.
 type repairs struct {
 	n    int
 	last time.Time

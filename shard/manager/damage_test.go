@@ -17,8 +17,8 @@ func damagedManager(t *testing.T, alive func(uint64) bool, shards ...*kvdpb.Desc
 	return m, p
 }
 
-// TestADamagedReplicaIsReplaced without being asked for, where the others can do without it; one
-// that never got its share of a split, or just joins, leaves.
+// A corrupt replica is rebuilt automatically if the others have a quorum. A replica that is still
+// joining or never got its seed is removed instead.
 func TestADamagedReplicaIsReplaced(t *testing.T) {
 	joining := descriptor(5, 0, live)
 	joining.Replicas[1].Joining = true
@@ -52,8 +52,7 @@ func TestADamagedReplicaIsReplaced(t *testing.T) {
 	require.NoError(t, m.Close(t.Context()))
 }
 
-// TestADamagedReplicaStays where too few others are there, and one whose predecessor was replaced
-// just now waits.
+// A corrupt replica is kept if too few others are alive, and repeated replacements back off.
 func TestADamagedReplicaStays(t *testing.T) {
 	up := map[uint64]bool{10: true}
 	m, p := damagedManager(t, func(id uint64) bool { return up[id] }, descriptor(2, 0, live))

@@ -26,7 +26,7 @@ type observed struct {
 	// prepared: the parent's replica here was made ready for the split (prepare).
 	prepared bool
 
-	// Of a running replica:
+	// The remaining fields are set only for a running replica.
 
 	// pending is the child of a split that its state shows, zero if none.
 	pending uint64
@@ -55,7 +55,7 @@ const (
 	done kind = "done"
 	// abort: give up a reserved child whose split can no longer apply.
 	abort kind = "abort"
-	// retire: stop a replica that placement names no more, and remove its data.
+	// retire: stop a replica that placement no longer lists, and remove its data.
 	retire kind = "retire"
 	// lost: the replica cannot start, because its raft log, its store or the source of its seed is
 	// gone. It must be replaced.
@@ -151,7 +151,7 @@ func related(all []*kvdpb.Descriptor, shard uint64) []*kvdpb.Descriptor {
 	return some
 }
 
-// began reports whether a replica is one that the group began with; the others joined it.
+// began reports whether a replica is one of the group's initial replicas.
 func began(d *kvdpb.Descriptor, replica uint64) bool {
 	return slices.ContainsFunc(d.Initial, func(r *kvdpb.Replica) bool { return r.Replica == replica })
 }
@@ -185,7 +185,7 @@ func decideReplica(v situation, d *kvdpb.Descriptor, replica uint64) (action, bo
 		case parent.running && !parent.serving && parent.pending == 0 && len(d.Seeded) == 0:
 			return action{kind: prepare, shard: d.Shard, replica: replica}, !o.prepared
 		}
-		// Without the parent's frozen span there is nothing to make it from.
+		// The seed cannot be built without the parent's frozen span.
 		return action{}, false
 	case !confirmed:
 		return action{kind: confirm, shard: d.Shard, replica: replica}, true

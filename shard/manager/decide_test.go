@@ -176,7 +176,7 @@ func TestDecide(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			actions := decide(situation{member: 20, shards: c.shards, local: c.local})
 			require.Equal(t, c.want, actions)
-			// The second look, at one shard, decides the same for it.
+			// Deciding again for a single shard gives the same action.
 			for _, d := range append(c.shards, descriptor(9, 8, live)) {
 				of := func(all []action) []action {
 					return slices.DeleteFunc(slices.Clone(all), func(a action) bool { return a.shard != d.Shard })

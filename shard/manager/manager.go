@@ -44,7 +44,7 @@ type Manager struct {
 	mu struct {
 		sync.Mutex
 		closed bool
-		// records are what is remembered of each shard.
+		// records holds the in-memory state of each shard.
 		records map[uint64]*record
 		// splits are those of this process that can still be cancelled.
 		splits map[*split]bool

@@ -10,7 +10,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// fakePlacement shows descriptors and takes down the commands it is given.
+// fakePlacement serves descriptors and records the commands that it receives.
 type fakePlacement struct {
 	shards   []*kvdpb.Descriptor
 	commands chan *kvdpb.PlacementCommand
@@ -38,9 +38,9 @@ func (noRaft) StartReplica(multiraft.ReplicaConfig, func() multiraft.StateMachin
 func (noRaft) StopReplica(context.Context, uint64, uint64) error                         { return nil }
 func (noRaft) HasReplica(uint64, uint64) bool                                            { return false }
 
-// A look saw a reserved child whose split was not proposed yet. By the time the
-// shard was free, the split had been logged: the reservation must stand.
-func TestNothingIsDoneOnTheWordOfAnOldLook(t *testing.T) {
+// The manager saw a reserved child whose split was not proposed yet. The split was logged before
+// the step could run, so the reservation must not be aborted.
+func TestStaleDecisionDoesNotAbortSplit(t *testing.T) {
 	p := &fakePlacement{
 		shards:   []*kvdpb.Descriptor{descriptor(2, 0, live), descriptor(3, 2, seeding)},
 		commands: make(chan *kvdpb.PlacementCommand, 2),

@@ -33,17 +33,17 @@ const (
 	mergeCopy mergeStep = "copy"
 	// mergeSurrender: the right shard gives its keys up.
 	mergeSurrender mergeStep = "surrender"
-	// mergeTellSurrendered: tell placement that it has.
+	// mergeTellSurrendered: report the surrender to placement.
 	mergeTellSurrendered mergeStep = "tell surrendered"
 	// mergeAbsorb: the left shard makes the copy its own.
 	mergeAbsorb mergeStep = "absorb"
-	// mergeTellDone: tell placement that it has.
+	// mergeTellDone: report to placement that the left shard has absorbed the copy.
 	mergeTellDone mergeStep = "tell done"
 	// mergeUnfreeze: the right shard serves again.
 	mergeUnfreeze mergeStep = "unfreeze"
 	// mergeDiscard: the left shard throws its copy away.
 	mergeDiscard mergeStep = "discard"
-	// mergeTellAborted: tell placement that all is as it was.
+	// mergeTellAborted: report to placement that both shards have rolled back.
 	mergeTellAborted mergeStep = "tell aborted"
 )
 

@@ -8,8 +8,8 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// twin keeps descriptors as package placement, which this one must not import, does: in the
-// simplest words, and refusing only what the tests here can come to.
+// twin is a minimal model of the descriptors in package placement, which this package must not
+// import. It has only the checks that these tests can reach.
 type twin struct {
 	shards map[uint64]*kvdpb.Descriptor
 	next   uint64

@@ -18,7 +18,7 @@ type record struct {
 	proposed proposal
 	// prepared: the parent's replica here was made ready for the split that makes this shard.
 	prepared bool
-	// merge is since when the merge into it has been seen.
+	// merge records when this member first saw each phase of a merge into this shard.
 	merge mergeTime
 	// repaired counts the damaged replicas that were replaced.
 	repaired repairs

@@ -26,22 +26,22 @@ type change string
 const (
 	// changeAdd: add the replica to the raft group as non-voting.
 	changeAdd change = "add"
-	// changeAsk: ask the replica how far it is.
+	// changeAsk: query the replica's applied index.
 	changeAsk change = "ask"
-	// changePromote: let it vote.
+	// changePromote: make the replica a voter.
 	changePromote change = "promote"
 	// changeTellPromoted: tell placement that it votes.
 	changeTellPromoted change = "tell promoted"
-	// changeGiveUp: give the replica up, it can never catch up.
+	// changeGiveUp: abandon a replica that can never catch up.
 	changeGiveUp change = "give up"
 	// changeHandOver: this replica is to leave, another must own the shard.
 	changeHandOver change = "hand over"
-	// changeLetGo: the others can do without the replica that is rebuilt; tell placement
-	// that it leaves.
+	// changeLetGo: report to placement that the replica under rebuild can be removed, because the
+	// others have a quorum without it.
 	changeLetGo change = "let go"
 	// changeRemove: take the replica out of the raft group.
 	changeRemove change = "remove"
-	// changeTellDropped: tell placement that it is out.
+	// changeTellDropped: report to placement that the replica was removed from the group.
 	changeTellDropped change = "tell dropped"
 )
 
@@ -55,8 +55,7 @@ const (
 	unfed
 )
 
-// reshapeStep is a change and the replica that it is about; for a hand-over, the
-// one that shall own the shard.
+// reshapeStep is a change and its target replica. For a hand-over, the target is the next owner.
 type reshapeStep struct {
 	change  change
 	replica *kvdpb.Replica

@@ -109,9 +109,9 @@ func TestDecideJoiners(t *testing.T) {
 	require.Empty(t, look(observed{}), "it was given up before it came")
 }
 
-// TestFormerReplicaDoesNotVouch: the member that gets a replica again has not removed its former
-// one yet, which is far ahead of the new one.
-func TestFormerReplicaDoesNotVouch(t *testing.T) {
+// A member gets a new replica before it has removed its former one. The former replica's progress
+// must not count for the new one.
+func TestFormerReplicaProgressIsIgnored(t *testing.T) {
 	answer := &kvdpb.ReplicaStatus{Shard: 2, Replica: 2, AppliedIndex: 100}
 	m := &Manager{cfg: Config{Ask: func(context.Context, uint64, uint64) (*kvdpb.ReplicaStatus, error) { return answer, nil }}}
 	to := &kvdpb.Replica{Member: 20, Replica: 4}
@@ -120,8 +120,8 @@ func TestFormerReplicaDoesNotVouch(t *testing.T) {
 	require.Equal(t, caughtUp, m.reaches(t.Context(), 2, to, 50))
 }
 
-// TestLetGoWaitsForTheOthers: the replica that is rebuilt stays until the others can do without it.
-func TestLetGoWaitsForTheOthers(t *testing.T) {
+// A replica under rebuild is not removed until a quorum of the others has caught up.
+func TestRebuildWaitsForQuorumToCatchUp(t *testing.T) {
 	for _, c := range []struct {
 		name    string
 		applied uint64 // by replica 3; the owner is at 50

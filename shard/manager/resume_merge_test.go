@@ -11,15 +11,14 @@ import (
 	"github.com/kvd-io/kvd/shard/shardstate"
 )
 
-// TestMergesResumeFromEveryPhase is TestOperationsResumeFromEveryPhase for merges: whoever crashes,
-// before whichever effect of a merge on one of the two logs or on placement, and with whichever
-// owners, the merge comes to its end, or is given up; what was written is in the shard that serves
-// it; and nothing is left over.
+// This test crashes each member before each change that a merge makes to either log or to
+// placement, with different owners. The merge must finish or be aborted, lose no write and leave no
+// state behind.
 func TestMergesResumeFromEveryPhase(t *testing.T) {
 	for _, op := range []struct {
 		name string
-		// abortAt is the effect before which the merge is given up, if it still can be; zero is
-		// never.
+		// abortAt is the number of the effect before which the test tries to abort the merge, or
+		// zero for no abort.
 		abortAt int
 	}{{name: "merge"}, {"merge that is cancelled before the copy", 2}, {"merge that is cancelled in the copy", 4},
 		{"merge that is cancelled when it is ready", 5}, {"merge that is cancelled when the shard is frozen", 6},
@@ -48,8 +47,8 @@ func TestMergesResumeFromEveryPhase(t *testing.T) {
 	}
 }
 
-// mergeWorld is three members with replicas of two neighbours, one of which is merged into the
-// other as decideMerge says, one effect at a time.
+// mergeWorld is three members with replicas of two neighbors, one of which is merged into the other
+// as decideMerge says, one effect at a time.
 type mergeWorld struct {
 	t    *testing.T
 	name string
@@ -84,7 +83,8 @@ func newMergeWorld(t *testing.T, name string, owners [2]int) *mergeWorld {
 	return w
 }
 
-// effect has a member do something that others or its later self will see, unless it is down.
+// effect makes a durable or externally visible change on behalf of a member, unless the member is
+// down.
 func (w *mergeWorld) effect(member int, do func()) bool {
 	w.effects++
 	if w.effects == w.crashAt {
@@ -101,8 +101,7 @@ func (w *mergeWorld) effect(member int, do func()) bool {
 	return true
 }
 
-// elect gives a shard whose owner is down another one. It begins where the log is, and finds the
-// shard as frozen as that says.
+// elect replaces owners that are down. A new owner knows only the state in the log.
 func (w *mergeWorld) elect() {
 	for _, l := range []*mergeLog{&w.left, &w.right} {
 		if !w.up[l.owner] {
@@ -238,7 +237,7 @@ func (w *mergeWorld) perform(member int, step mergeStep) {
 	}
 }
 
-// check reports what must be so at rest.
+// check verifies the final state.
 func (w *mergeWorld) check() {
 	before := w.acked
 	w.write()

@@ -12,10 +12,9 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// TestOperationsResumeFromEveryPhase: whoever crashes, before whichever effect of an operation on
-// placement, on raft's membership or on a disk, the operation comes to its end once that member is
-// back, or is given up where that member counts as lost and was to get a replica; and nothing of it
-// is left over anywhere.
+// This test crashes each member before each change that an operation makes to placement, raft
+// membership or a disk. The operation must finish after the member restarts, or be aborted if its
+// target member is declared lost. It must leave no state behind.
 func TestOperationsResumeFromEveryPhase(t *testing.T) {
 	replica := func(w *world, member uint64) bool {
 		held := w.placed.shards[2].ReplicaOn(member) != nil
@@ -83,22 +82,22 @@ func TestOperationsResumeFromEveryPhase(t *testing.T) {
 	}
 }
 
-// world is four members and one shard, 2, of which the first three have replicas. It is carried on
-// by what decide and decideChange say, one effect at a time.
+// world models four members, of which the first three have replicas of shard 2. It executes the
+// results of decide and decideChange one effect at a time.
 type world struct {
 	t        *testing.T
 	name     string
 	placed   twin
 	groups   map[uint64]*group
 	machines map[uint64]*machine
-	// effects counts them; before the one numbered crashAt the victim crashes. lost: while
-	// it is down, what it is being given is given up.
+	// effects counts the effects so far. The victim crashes before effect number crashAt. If lost
+	// is set, replicas that are being added to the victim are abandoned while it is down.
 	effects, crashAt int
 	victim           uint64
 	lost             bool
 }
 
-// machine is a member: what survives a crash, and what does not.
+// machine is a member's durable and volatile state.
 type machine struct {
 	stores, logs, started, removed map[replicaID]bool
 
@@ -111,7 +110,7 @@ type machine struct {
 // group is what raft knows of a shard.
 type group struct {
 	voters, nonVoting map[uint64]uint64
-	// gone were taken out, data hold what was acknowledged.
+	// gone has the removed replicas, and data the replicas that hold the acknowledged writes.
 	gone, data   map[uint64]bool
 	owner, epoch uint64
 	// pending is the child of a split that was logged.
@@ -134,8 +133,8 @@ func newWorld(t *testing.T, name string) *world {
 	return w
 }
 
-// effect has a member do something that others or its later self will see. It is false if the
-// member is down.
+// effect makes a durable or externally visible change on behalf of a member. It returns false if
+// the member is down.
 func (w *world) effect(member uint64, do func()) bool {
 	w.effects++
 	if w.effects == w.crashAt {
@@ -148,7 +147,7 @@ func (w *world) effect(member uint64, do func()) bool {
 	return true
 }
 
-// ask is an effect of somebody who does not crash.
+// ask makes a change on behalf of an operator, which never crashes.
 func (w *world) ask(do func()) { w.effect(0, do) }
 
 func (w *world) crash() {
@@ -171,7 +170,7 @@ func (w *world) split() {
 	}) && w.effect(owner, func() { g.pending = w.machines[owner].proposed[2].child })
 }
 
-// settle goes on until nobody has anything to do.
+// settle runs until no member has work left.
 func (w *world) settle() {
 	for range 1000 {
 		w.elect()
@@ -201,8 +200,7 @@ func (w *world) settle() {
 	w.t.Fatalf("%s: never comes to rest: %v", w.name, w.placed.shards)
 }
 
-// elect gives each group an owner of which a majority of its voters runs, and takes it from the
-// others.
+// elect assigns an owner to each group that has quorum, and clears the owner of the other groups.
 func (w *world) elect() {
 	for id, g := range w.groups {
 		running, next, stays := 0, uint64(0), false
@@ -328,7 +326,7 @@ func (w *world) start(member uint64, a action) {
 	})
 }
 
-// reached is Manager.ask: whoever runs in a group with an owner is fed.
+// reached models Manager.ask: a running replica catches up if its group has an owner.
 func (w *world) reached(id uint64, r *kvdpb.Replica) progress {
 	m := w.machines[r.Member]
 	if !m.up || m.running[id] != r.Replica {
@@ -397,7 +395,7 @@ func (w *world) change(id uint64) bool {
 	return true
 }
 
-// giveUps is placement's rule: what a lost member is being given is given up.
+// giveUps models placement's rule that replicas being added to a lost member are abandoned.
 func (w *world) giveUps() (acted bool) {
 	for _, d := range w.placed.shards {
 		for _, r := range d.Replicas {
@@ -415,8 +413,7 @@ func (w *world) rebuilt(member, former uint64) bool {
 	return w.placed.shards[2].ReplicaOn(member).GetReplica() > former
 }
 
-// check reports what must be so at rest: placement, raft and all disks say the same, and all that
-// should run does.
+// check verifies the final state: placement, raft and the disks agree, and all listed replicas run.
 func (w *world) check() {
 	for id, d := range w.placed.shards {
 		require.Equal(w.t, live, d.Phase, w.name)

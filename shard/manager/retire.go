@@ -9,12 +9,12 @@ import (
 	"go.uber.org/zap"
 )
 
-// retire stops a replica that placement does not name any more and removes all
-// that it left, the durable mark apart, which keeps its id from coming back.
+// retire stops a replica that placement no longer lists, and deletes its data. Only a durable mark
+// remains, which keeps the replica ID from being started again.
 //
-// Placement drops a replica only once it is out of its raft group, or its shard never lived or has
-// given its keys to a neighbour; what this member has applied of placement may be older than the
-// replica, so that is read again.
+// Placement drops a replica only after it has left its raft group, or if its shard never went live
+// or was merged away. This member's placement state may be older than the replica, so retire reads
+// it again first.
 func (m *Manager) retire(ctx context.Context, a action) error {
 	d, err := m.current(ctx, a.shard, a.replica)
 	if err != nil || d != nil {
