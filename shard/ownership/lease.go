@@ -73,8 +73,8 @@ type Lease struct {
 
 func (l Lease) duration() time.Duration { return max(l.Duration, LeaseDuration) }
 
-// Covers reports whether a look at the state of the given ownership epoch was inside the lease. s
-// must have been asked for after the look was taken, and epoch must have been read after s arrived.
+// Covers reports whether the lease was valid for the given ownership epoch at the clock reading in
+// s. The caller must have requested s after the read arrived, and must read epoch after s arrived.
 func (l Lease) Covers(s Stamp, epoch uint64) bool {
 	return l.Epoch != 0 && l.Epoch == epoch && l.SeqEpoch == s.SeqEpoch && s.Reading < l.Begin+l.duration()
 }

@@ -21,8 +21,8 @@ func mustClaim(t *testing.T, s *State, member, incarnation uint64) (direct bool)
 	return direct
 }
 
-// Pitfall 1, first half: A is in lease; B claims, restarts and claims again.
-// "Own predecessor" must not spare the wait that B's first claim never served.
+// A holds a read lease. B claims, restarts and claims again. B must still wait, although it is its
+// own predecessor, because its first claim never finished the wait-out.
 func TestClaimInheritsUnexpiredWait(t *testing.T) {
 	var s State
 	mustClaim(t, &s, 1, 10)
@@ -35,7 +35,7 @@ func TestClaimInheritsUnexpiredWait(t *testing.T) {
 	require.True(t, s.MustWait, "the first claim of B never served")
 }
 
-// Pitfall 1, second half: B may not release during its wait-out and so spare C.
+// B must not release during its wait-out, because C would then skip the wait for A's lease.
 func TestReleaseOnlyAfterServing(t *testing.T) {
 	var s State
 	mustClaim(t, &s, 1, 10)
@@ -90,7 +90,7 @@ func TestWriteSequence(t *testing.T) {
 	require.Equal(t, WrongEpoch, s.CheckWrite(1, 1))
 }
 
-func TestStateSurvivesItsMessage(t *testing.T) {
+func TestStateProtoRoundTrip(t *testing.T) {
 	var s State
 	mustClaim(t, &s, 1, 10)
 	s.ApplyServing(1)
@@ -138,8 +138,8 @@ func TestWaitOutByProof(t *testing.T) {
 	require.True(t, w.Answer(at(3, 405)))
 }
 
-// The lease and the wait-out meet: whatever the order of readings, a read that
-// a deposed owner may still answer was stamped before its successor was ready.
+// For any sequence of clock readings, a deposed owner can serve only reads that were stamped before
+// its successor was ready.
 func TestLeaseEndsBeforeSuccessorServes(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		begin := rapid.IntRange(0, 1000).Draw(t, "begin")
@@ -159,8 +159,8 @@ func TestLeaseEndsBeforeSuccessorServes(t *testing.T) {
 	})
 }
 
-// What spares a member a wait does so until the next claim, whatever applies before it: so its
-// Serving may be sent along with its claim.
+// Once Spares is true, it stays true until the next claim. A member may therefore propose Serving
+// together with its claim.
 func TestSpares(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var s State

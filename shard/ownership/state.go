@@ -164,8 +164,7 @@ func (s *State) ApplyRelease(epoch uint64) Rejection {
 	return None
 }
 
-// CheckServing is the check of a command that only a serving owner may log and
-// that stands outside the sequence of writes.
+// CheckServing checks a command that needs a serving owner but has no sequence number.
 func (s *State) CheckServing(epoch uint64) Rejection {
 	switch {
 	case s.Epoch == 0 || epoch != s.Epoch:
@@ -178,7 +177,8 @@ func (s *State) CheckServing(epoch uint64) Rejection {
 	return None
 }
 
-// CheckWrite is the check of a write: right epoch, serving, next in sequence.
+// CheckWrite checks that a write has the current epoch and the next sequence number, and that the
+// owner is serving.
 func (s *State) CheckWrite(epoch, seq uint64) Rejection {
 	if r := s.CheckServing(epoch); r != None {
 		return r
