@@ -5,8 +5,8 @@ import (
 	"github.com/kvd-io/kvd/shard/command"
 )
 
-// Apply changes the state by a command that check accepted. The owner's claim
-// tells whether it follows directly on an epoch of the same process.
+// Apply applies a command that Check has accepted. For a claim, it reports whether the new epoch
+// directly follows an epoch of the same process.
 func (s *State) Apply(c *kvdpb.ShardCommand) (direct bool) {
 	switch cmd := c.GetCommand().(type) {
 	case *kvdpb.ShardCommand_Init:
@@ -49,7 +49,7 @@ func (s *State) applySplit(c *kvdpb.ShardSplit) {
 	s.Pending, s.PendingRevision = child, s.LastRevision
 }
 
-// ApplyWrites advances the state by a batch that checkWrites accepted.
+// ApplyWrites applies a batch that CheckWrites has accepted.
 func (s *State) ApplyWrites(b *command.Batch) {
 	s.Ownership.ApplyWrite()
 	if n := len(b.Txns); n > 0 {

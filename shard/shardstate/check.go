@@ -45,17 +45,17 @@ const (
 	NoSuchSplit
 	// Frozen: the shard is being merged away, and nothing of it changes.
 	Frozen
-	// MergePending: the shard takes part in a merge, or the copy for it is whole already.
+	// MergePending: the shard is already in a merge, or its copy is already sealed.
 	MergePending
 	// MergeOver: the attempt to merge is over.
 	MergeOver
-	// NoSuchMerge: the shard is not at that point of that attempt.
+	// NoSuchMerge: the shard is not in the required phase of that merge attempt.
 	NoSuchMerge
 	// BadMerge: what is to be absorbed does not fit the shard.
 	BadMerge
-	// Unsettled: a transaction over several shards is not settled here.
+	// Unsettled: a cross-shard transaction is not settled here.
 	Unsettled
-	// Surrendered: the shard has given its keys up for ever.
+	// Surrendered: the shard has given its keys up permanently.
 	Surrendered
 )
 
@@ -96,9 +96,9 @@ func (r Rejection) String() string {
 	return fmt.Sprintf("rejection %d", uint8(r))
 }
 
-// Check decides whether a command other than a batch of writes applies. With
-// checkWrites it is the only place that may reject a command; whatever goes
-// wrong after it stops the member.
+// Check decides whether a command other than a batch of writes applies. Only Check and CheckWrites
+// may reject a command. Any later failure stops the member, or only the replica if its store is
+// corrupt.
 func (s *State) Check(c *kvdpb.ShardCommand) Rejection {
 	if in := c.GetInit(); in != nil {
 		if s.Initialized {
@@ -143,8 +143,8 @@ func (s *State) Check(c *kvdpb.ShardCommand) Rejection {
 	return Accepted
 }
 
-// checkLeases rejects what is not the next of its epoch, or about a lease whose
-// record another shard holds.
+// checkLeases rejects a lease command that is out of sequence, or that changes a record of another
+// shard.
 func (s *State) checkLeases(c *kvdpb.ShardLeases) Rejection {
 	if r := s.Ownership.CheckServing(c.GetEpoch()); r != ownership.None {
 		return Rejection(r)

@@ -11,9 +11,8 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// The record of a lease is a local record of the store of the shard that holds
-// its key, so writing one takes no revision. Owners decide (lessor), apply
-// writes down.
+// A lease's record is a local record in the store of the shard that holds the lease's key, so
+// writing it uses no revision. The owner's lessor decides each change, and apply only stores it.
 
 // leaseRecords begins the names of lease records.
 var leaseRecords = []byte("lease/")

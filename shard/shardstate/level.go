@@ -8,8 +8,8 @@ import (
 
 func (s *State) raise(level uint32) { s.level = max(s.level, version.Level(level)) }
 
-// Understood refuses a command that this build would apply otherwise than the one that made it, or
-// not at all.
+// Understood returns an error if this build cannot apply a command exactly as the proposer's build
+// would.
 func Understood(c *kvdpb.ShardCommand) error {
 	if c.GetCommand() == nil {
 		return &known.Error{What: "a command of the shard"}

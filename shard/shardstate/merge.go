@@ -8,8 +8,8 @@ import (
 	"github.com/kvd-io/kvd/shard/ownership"
 )
 
-// A merge gives the keys of a shard (the right one) to its left neighbour. Both
-// have the same members.
+// A merge gives the keys of a shard (the right one) to its left neighbor. Both have the same
+// members.
 //
 // # Steps
 //
@@ -33,47 +33,45 @@ import (
 //
 // # Invariants
 //
-//  1. Attempts rise, and one that is over in a shard (mergeFloor) never begins there
-//     again, whatever arrives late.
-//  2. Between Freeze and Unfreeze nothing of the right shard changes but its
-//     ownership. So every replica that has applied Freeze holds the same, and all of
-//     it: the left owner seals its copy from the one on its own member.
+//  1. Attempt numbers increase. An attempt that has ended in a shard (mergeFloor) never restarts
+//     there, even if its commands arrive late.
+//  2. Between Freeze and Unfreeze nothing of the right shard changes but its ownership. So every
+//     replica that has applied Freeze has the same, complete data, and the left owner can seal its
+//     copy from its local replica.
 //  3. Freeze needs an epoch that serves, and its owner has stopped serving before
 //     it proposes it. Later owners serve nothing either while the state is frozen.
 //  4. A shard that freezes has no prepared part and no recorded outcome of a cross-shard
 //     transaction, because they could no longer be queried.
-//  5. A sealed copy is whole and never changes. Surrender is proposed by an owner
-//     that saw one. It is made in passes (type copier of package shard), and a chunk is part of it
-//     only as the next one of a pass of the epoch that stands: so all chunks of a pass come from
-//     one snapshot. A marked copy holds every version up to the mark, from the revision on
-//     that it begins at. A pass goes on from the mark that stands when its first
-//     chunk applies, or from nothing.
+//  5. A sealed copy is complete and never changes. An owner proposes Surrender only after it has
+//     seen the seal. The copy is made in passes (type copier of package shard). A chunk is accepted
+//     only in sequence and in the current epoch, so all chunks of a pass come from one snapshot. A
+//     marked copy holds every version from its first revision up to the mark. A pass starts from
+//     scratch, or from the mark that is current when its first chunk applies.
 //  6. Unfreeze and Surrender of one attempt exclude each other: whichever applies
 //     first. The left shard discards its copy only after Unfreeze applied, and
 //     absorbs it only after Surrender did.
-//  7. When Absorb applies, nothing of the left shard that asked for a revision
-//     before is unapplied, and nothing asks before it applied. All revisions of the
-//     right shard had been allotted by then. So revisions go on rising, and every
-//     write of both up to the larger of their last ones is in the store.
-//  8. A left shard that has a copy does not split, nor one that has given away a
-//     span and not dropped it absorb: what is dropped is never live.
+//  7. When Absorb applies, every write of the left shard that has requested a revision has applied,
+//     and no other write requests one until then. All revisions of the right shard were assigned
+//     earlier. So revisions keep increasing, and the store has every write of both shards up to the
+//     larger of their last revisions.
+//  8. A shard cannot split while it holds a copy, and cannot absorb while a split is pending. So
+//     dropping a span never deletes live data.
 //
 // machine.checkMerge in package shard asserts what one log can show of these. The order between the
 // two logs (5 to 7) is covered by TestMergeGame in that package and by tests/model/merge.pml.
 
-// MergeState is what a replica has applied of the merges that its shard takes part
-// in.
+// MergeState is the progress of a shard's merges, as applied by one replica.
 type MergeState struct {
 	// Over is the largest attempt that is over here: absorbed or discarded in the
 	// left shard, unfrozen in the right one.
 	Over uint64
-	// Frozen is the attempt that the shard is frozen for, zero for none. Surrendered
-	// says that there is no way back, Spared that it was given up in the epoch that
-	// froze it.
+	// Frozen is the attempt that the shard is frozen for, or zero. Surrendered means that the merge
+	// can no longer be aborted. Spared means that the shard surrendered in the epoch that froze it,
+	// so no read lease must be waited out.
 	Frozen              uint64
 	Surrendered, Spared bool
-	// Absorbing is the attempt that the shard has a copy for, zero for none, Sealed
-	// that the copy is whole.
+	// Absorbing is the attempt for which the shard holds a copy, or zero. Sealed means that the
+	// copy is complete.
 	Absorbing uint64
 	Sealed    bool
 	// Ready says that little is missing in the copy, so that the right shard may freeze.
@@ -82,7 +80,7 @@ type MergeState struct {
 	Splitting bool
 }
 
-// Merge reports what the state has of merges.
+// Merge returns the shard's merge state.
 func (v *View) Merge() MergeState {
 	m := MergeState{Over: v.MergeFloor, Splitting: v.Pending != nil}
 	if f := v.Frozen; f != nil {
@@ -216,7 +214,7 @@ func (s *State) checkAbsorbChunk(c *kvdpb.ShardAbsorbChunk) Rejection {
 	default:
 		return OutOfSequence
 	}
-	if !soundChunk(c, keyspace.Span{Start: a.Begin.GetStart(), End: a.Begin.GetEnd()}, mark.GetRevision()) {
+	if !validChunk(c, keyspace.Span{Start: a.Begin.GetStart(), End: a.Begin.GetEnd()}, mark.GetRevision()) {
 		return BadMerge
 	}
 	after := withChunk(a, c)
@@ -233,7 +231,7 @@ func withChunk(a *kvdpb.ShardAbsorbing, c *kvdpb.ShardAbsorbChunk) *kvdpb.ShardA
 	if c.GetIndex() == 0 && c.GetGoesOn() == nil {
 		n.Mark, n.Bytes, n.From = nil, 0, c.GetBegin()
 		if a.Pass > 0 {
-			// What the passes before left in the revision index begins there.
+			// Earlier passes may have left revision index entries from a.From on.
 			n.From = min(a.From, c.GetBegin())
 		}
 	}
@@ -247,9 +245,9 @@ func withChunk(a *kvdpb.ShardAbsorbing, c *kvdpb.ShardAbsorbChunk) *kvdpb.ShardA
 	return n
 }
 
-// soundChunk reports whether a chunk could be absorbed: whatever its sender did, what is accepted
-// never fails later. What comes after a mark is newer.
-func soundChunk(c *kvdpb.ShardAbsorbChunk, span keyspace.Span, mark int64) bool {
+// validChunk validates a chunk, so that an accepted chunk cannot fail when it is applied. Versions
+// that continue from a mark must be newer than the mark.
+func validChunk(c *kvdpb.ShardAbsorbChunk, span keyspace.Span, mark int64) bool {
 	for _, v := range c.GetVersions() {
 		if !span.Contains(v.GetKey()) || v.GetRevision() < 1 || v.GetRevision() <= mark || v.GetSub() < 0 {
 			return false

@@ -8,10 +8,9 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// RestoredRecords returns the local records that the store of a shard begins with
-// whose keys come from a snapshot file. They are a function of descriptor and
-// revision, so that all replicas begin with the same state; revision is the
-// cluster's at its beginning, and every write of the shard will have a larger one.
+// RestoredRecords returns the initial local records of a shard that is restored from a snapshot
+// file. They depend only on the arguments, so all replicas start with the same state. revision is
+// the restored cluster's initial revision, and every later write gets a larger one.
 func RestoredRecords(d *kvdpb.Descriptor, revision int64) (map[string][]byte, error) {
 	s := State{Desc: d, Span: SpanOf(d), LastRevision: revision}
 	record, err := s.Record()
@@ -24,9 +23,8 @@ func RestoredRecords(d *kvdpb.Descriptor, revision int64) (map[string][]byte, er
 	}, nil
 }
 
-// RestoredLease returns the local record of a lease that a snapshot file holds,
-// for the store of the shard that holds the lease's key. Its spans must be those
-// of user keys in which any are attached to it.
+// RestoredLease returns the local record of a lease from a snapshot file, for the shard that holds
+// the lease's key. The lease's spans must cover all user keys that are attached to it.
 func RestoredLease(l *kvdpb.LeaseRecord) (name, record []byte, err error) {
 	record, err = proto.MarshalOptions{Deterministic: true}.Marshal(l)
 	if err != nil {

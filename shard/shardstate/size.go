@@ -10,11 +10,11 @@ const (
 	// AheadPasses bounds the passes of a CopyAhead: a shard that is written faster than it
 	// is copied is frozen with more left to copy than a chunk.
 	AheadPasses = 4
-	// versionOverhead is what a version takes beside key and value, in bytes.
+	// versionOverhead is the size of a version in bytes, excluding its key and value.
 	versionOverhead = 32
 )
 
-// VersionBytes is about what a version takes.
+// VersionBytes estimates the size of a version.
 func VersionBytes(v *kvdpb.AbsorbedVersion) int {
 	return len(v.GetKey()) + len(v.GetValue()) + len(v.GetEnded().GetValue()) + versionOverhead
 }

@@ -29,22 +29,22 @@ const (
 // messages and spans that it points to are immutable.
 type State struct {
 	Ownership ownership.State
-	// level decides what commands do, where builds of different levels differ.
+	// level is the log's compatibility level, which selects the behavior of commands that changed
+	// between levels.
 	level version.Level
-	// desc is nil until the first Init of a group that was not seeded.
+	// Desc is nil until the first Init of a group that was not seeded.
 	Desc *kvdpb.Descriptor
 	Span keyspace.Span
-	// pending is the child of a split that is not done, pendingRevision the
-	// last revision when the split applied.
+	// Pending is the child of an unfinished split. The next field is the shard's last revision when
+	// that split applied.
 	Pending         *kvdpb.Descriptor
 	PendingRevision int64
 	Initialized     bool
-	// lastRevision is the largest revision that this log applied, or that was
-	// inherited with the split. It is not the store's, which may have been
-	// seeded by a parent that was further on.
+	// LastRevision is the largest revision that this log has applied or inherited in a split. The
+	// store's revision may be larger, if the parent had advanced when it created the seed.
 	LastRevision int64
 	Txns         TxnTable
-	// leaseSeq is the place of the epoch's next decision about leases.
+	// leaseSeq is the sequence number of the epoch's next lease command.
 	leaseSeq uint64
 	// frozen is set in the right shard of a merge, absorbing in the left one.
 	// mergeFloor is the largest attempt to merge that is over here.
@@ -58,7 +58,7 @@ func SpanOf(d *kvdpb.Descriptor) keyspace.Span {
 	return keyspace.Span{Start: d.GetStart(), End: d.GetEnd()}
 }
 
-// Record encodes what stateRecord holds.
+// Record encodes the value of StateRecord.
 func (s *State) Record() ([]byte, error) {
 	o := s.Ownership.Proto()
 	// The sequence is part of the progress.
@@ -81,7 +81,7 @@ func (s *State) Record() ([]byte, error) {
 	return b, nil
 }
 
-// AppendProgress encodes what progressRecord holds.
+// AppendProgress appends the value of ProgressRecord to dst.
 func (s *State) AppendProgress(dst []byte) []byte {
 	dst = append(dst, ProgressFormat)
 	dst = binary.BigEndian.AppendUint64(dst, s.Ownership.NextSeq)

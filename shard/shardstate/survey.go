@@ -20,7 +20,7 @@ type Survey struct {
 	Revision, Compacted int64
 	// Children are the shards that splits cut off, as far as store and log tell.
 	Children []uint64
-	// Surrendered: the shard has given its keys up to its left neighbour.
+	// Surrendered: the shard has given its keys up to its left neighbor.
 	Surrendered bool
 
 	batch command.Batch

@@ -10,15 +10,15 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// Local records of transactions over several shards, by transaction id: parts
-// that are prepared and not decided here, and outcomes of those anchored here.
+// Local records of cross-shard transactions, by transaction id: parts that are prepared and not
+// decided here, and outcomes of those anchored here.
 var (
 	preparedPrefix  = []byte("txn-prepared/")
 	txnRecordPrefix = []byte("txn-record/")
 )
 
-// TxnTable is the replicated state of transactions over several shards. It is a
-// function of the log, and only the apply goroutine uses it.
+// TxnTable is the replicated state of cross-shard transactions. It is a function of the log, and
+// only the apply goroutine uses it.
 type TxnTable struct {
 	Prepared map[string]*kvdpb.Prepared
 	Records  map[string]*kvdpb.TxnRecord
@@ -63,9 +63,9 @@ func (x *TxnTable) Load(store localScanner) error {
 	})
 }
 
-// records that a seed of span begins with: those anchored in it. After the Split
-// entry the parent changes them no more, so they are the same on every replica,
-// whenever it makes its seed.
+// SeedRecords collects the transaction records that are anchored in span, for a child's seed. The
+// parent does not change them after the Split entry, so all replicas get the same records whenever
+// they create their seeds.
 func SeedRecords(store localScanner, span keyspace.Span, into map[string][]byte) error {
 	return store.ScanLocal(txnRecordPrefix, func(name, value []byte) error {
 		r := &kvdpb.TxnRecord{}
@@ -79,9 +79,8 @@ func SeedRecords(store localScanner, span keyspace.Span, into map[string][]byte)
 	})
 }
 
-// checkTransactions rejects steps of another epoch or out of sequence, and what
-// does not lie inside the shard. A step for a transaction that the shard does
-// not know is not rejected but passed over when it is applied.
+// checkTransactions rejects steps that have the wrong epoch or sequence number, or keys outside the
+// shard. A step of an unknown transaction is accepted, and ignored when it is applied.
 func (s *State) checkTransactions(c *kvdpb.ShardTransactions) Rejection {
 	if r := Rejection(s.Ownership.CheckWrite(c.GetEpoch(), c.GetSeq())); r != Accepted {
 		return r
@@ -117,7 +116,7 @@ func (s *State) checkTransactions(c *kvdpb.ShardTransactions) Rejection {
 	return Accepted
 }
 
-// EffectOf turns an effect from its message.
+// EffectOf converts a protobuf effect to an mvcc.Effect.
 func EffectOf(e *kvdpb.KeyEffect) mvcc.Effect {
 	var bulk *mvcc.BulkDelete
 	if b := e.GetBulk(); b != nil {
@@ -141,7 +140,7 @@ func KeyEffect(e *mvcc.Effect, sub int64) *kvdpb.KeyEffect {
 	return m
 }
 
-// EndedOf is the put that a deletion ends in the same revision; nil if there is none.
+// EndedOf decodes a put whose key is deleted in the same revision. It returns nil for nil.
 func EndedOf(p *kvdpb.EndedPut) *mvcc.Put {
 	if p == nil {
 		return nil
@@ -149,7 +148,7 @@ func EndedOf(p *kvdpb.EndedPut) *mvcc.Put {
 	return &mvcc.Put{Sub: p.GetSub(), Value: p.GetValue(), Create: p.GetCreate(), Version: p.GetVersion(), Lease: p.GetLease()}
 }
 
-// EndedPut makes the message of a put that a deletion ends; nil of none.
+// EndedPut is the inverse of EndedOf.
 func EndedPut(p *mvcc.Put) *kvdpb.EndedPut {
 	if p == nil {
 		return nil
@@ -157,7 +156,7 @@ func EndedPut(p *mvcc.Put) *kvdpb.EndedPut {
 	return &kvdpb.EndedPut{Sub: p.Sub, Value: p.Value, Create: p.Create, Version: p.Version, Lease: p.Lease}
 }
 
-// EffectsOf decodes effects, and their places within the revision.
+// EffectsOf decodes effects and their sub-revisions.
 func EffectsOf(es []*kvdpb.KeyEffect) (effects []mvcc.Effect, subs []int64) {
 	effects, subs = make([]mvcc.Effect, len(es)), make([]int64, len(es))
 	for i, e := range es {
@@ -175,5 +174,5 @@ func SpansOf(ss []*kvdpb.KeySpan) []keyspace.Span {
 	return spans
 }
 
-// settled tells whether nothing of a transaction over several shards is left here.
+// settled reports whether the shard has no prepared parts and no transaction records.
 func (x *TxnTable) settled() bool { return len(x.Prepared) == 0 && len(x.Records) == 0 }

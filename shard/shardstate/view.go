@@ -10,7 +10,7 @@ import (
 // View is the replicated state as of the last commit, for goroutines other than the apply
 // goroutine. Writes do not update it, so its sequence and revision are stale.
 type View struct {
-	// index is the raft index of the command that made it so.
+	// Index is the raft index of the command that produced this view.
 	Index       uint64
 	Ownership   ownership.State
 	Level       version.Level
@@ -39,8 +39,8 @@ func (s *State) View(index uint64) *View {
 	}
 }
 
-// State is what a check of a command needs that does not ask for the sequence, the
-// last revision or transactions, of an initialized shard.
+// State returns a partial State of an initialized shard. It suffices for checks that do not use the
+// sequence number, the last revision or the transaction table.
 func (v *View) State() State {
 	return State{
 		Ownership: v.Ownership, level: v.Level, Desc: v.Desc, Span: v.Span, Pending: v.Pending, Initialized: true,
