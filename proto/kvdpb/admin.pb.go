@@ -25,7 +25,7 @@ type ShardListRequest_Order int32
 
 const (
 	ShardListRequest_KEY ShardListRequest_Order = 0
-	// BUSIEST is by requests a second, LARGEST by size on disk.
+	// BUSIEST is by requests per second, LARGEST by size on disk.
 	ShardListRequest_BUSIEST ShardListRequest_Order = 1
 	ShardListRequest_LARGEST ShardListRequest_Order = 2
 	// TROUBLED begins with shards without an owner, then those with a replica that is down or
@@ -84,18 +84,19 @@ type ShardReplica struct {
 	// member_name is empty while the member has not published its name.
 	MemberName string `protobuf:"bytes,3,opt,name=member_name,json=memberName,proto3" json:"member_name,omitempty"`
 	NonVoting  bool   `protobuf:"varint,4,opt,name=non_voting,json=nonVoting,proto3" json:"non_voting,omitempty"`
-	// joining: it is being fed, and votes once it has caught up. leaving: it is being taken out.
+	// joining means that the replica is catching up and does not vote yet. leaving means that it is
+	// being removed.
 	Joining bool `protobuf:"varint,5,opt,name=joining,proto3" json:"joining,omitempty"`
 	Leaving bool `protobuf:"varint,6,opt,name=leaving,proto3" json:"leaving,omitempty"`
 	// replaces_member_id is the member whose replica leaves when this one votes, 0 for none.
 	ReplacesMemberId uint64 `protobuf:"varint,7,opt,name=replaces_member_id,json=replacesMemberId,proto3" json:"replaces_member_id,omitempty"`
-	// applied_index is the raft index that a joining replica has applied; 0 if it could not be asked.
+	// applied_index is the raft index that a joining replica has applied; 0 if it did not respond.
 	AppliedIndex uint64 `protobuf:"varint,8,opt,name=applied_index,json=appliedIndex,proto3" json:"applied_index,omitempty"`
-	// rebuild: it is to be made anew, or is being made anew. corrupt: its data was found to differ
-	// from that of the others.
+	// rebuild means that a rebuild is pending or running. corrupt means that the replica has diverged
+	// from the others.
 	Rebuild bool `protobuf:"varint,9,opt,name=rebuild,proto3" json:"rebuild,omitempty"`
 	Corrupt bool `protobuf:"varint,10,opt,name=corrupt,proto3" json:"corrupt,omitempty"`
-	// down: the member is not connected with the one that was asked.
+	// down: the member is not connected with the responding member.
 	Down          bool `protobuf:"varint,11,opt,name=down,proto3" json:"down,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -212,9 +213,10 @@ func (x *ShardReplica) GetDown() bool {
 type ShardInfo struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Id    uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
-	// start is the first key of the shard, as users write it. Empty: the start of the key space.
+	// start is the first key of the shard, as a user key. Empty: the start of the key space.
 	Start []byte `protobuf:"bytes,2,opt,name=start,proto3" json:"start,omitempty"`
-	// end is the first key behind the shard, as users write it. Empty: the end of the key space.
+	// end is the exclusive end of the shard's range, as a user key. Empty means the end of the key
+	// space.
 	End []byte `protobuf:"bytes,3,opt,name=end,proto3" json:"end,omitempty"`
 	// start_internal says that start lies in the internal key space, which sorts after all user keys.
 	StartInternal bool `protobuf:"varint,4,opt,name=start_internal,json=startInternal,proto3" json:"start_internal,omitempty"`
@@ -224,11 +226,11 @@ type ShardInfo struct {
 	// owner_member_id is 0 while no owner is known.
 	OwnerMemberId   uint64 `protobuf:"varint,7,opt,name=owner_member_id,json=ownerMemberId,proto3" json:"owner_member_id,omitempty"`
 	OwnerMemberName string `protobuf:"bytes,8,opt,name=owner_member_name,json=ownerMemberName,proto3" json:"owner_member_name,omitempty"`
-	// epoch numbers the ownership.
+	// epoch increases each time a replica claims ownership.
 	Epoch    uint64          `protobuf:"varint,9,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	Replicas []*ShardReplica `protobuf:"bytes,10,rep,name=replicas,proto3" json:"replicas,omitempty"`
 	// size_bytes is the disk space of the owner's copy; keys is the number of live keys. Both are -1
-	// if the owner could not be asked.
+	// if the owner did not respond.
 	SizeBytes int64 `protobuf:"zigzag64,11,opt,name=size_bytes,json=sizeBytes,proto3" json:"size_bytes,omitempty"`
 	Keys      int64 `protobuf:"zigzag64,12,opt,name=keys,proto3" json:"keys,omitempty"`
 	// phase is a word for what the shard is doing: "serving", "claiming", "waiting", "splitting",
@@ -238,15 +240,15 @@ type ShardInfo struct {
 	AppliedIndex uint64 `protobuf:"varint,14,opt,name=applied_index,json=appliedIndex,proto3" json:"applied_index,omitempty"`
 	// revision is the largest revision that the owner has applied.
 	Revision int64 `protobuf:"varint,15,opt,name=revision,proto3" json:"revision,omitempty"`
-	// operation says in words what is under way with the shard and how far it is, such as "move m1 to
-	// m4: copying (12 of 340)"; empty if nothing is.
+	// operation describes the running operation and its progress, such as "move m1 to m4: copying (12
+	// of 340)". It is empty if there is none.
 	Operation string `protobuf:"bytes,16,opt,name=operation,proto3" json:"operation,omitempty"`
 	// preferred_owner_member_id is the member that shall own the shard, 0 for any.
 	PreferredOwnerMemberId uint64 `protobuf:"varint,17,opt,name=preferred_owner_member_id,json=preferredOwnerMemberId,proto3" json:"preferred_owner_member_id,omitempty"`
-	// traffic is what the owner served of late; missing if it could not be asked, or does not tell.
+	// traffic is the owner's recent request rate. It is unset if the owner did not report it.
 	Traffic *Traffic `protobuf:"bytes,18,opt,name=traffic,proto3" json:"traffic,omitempty"`
-	// explanation says in words what phase means for who uses the shard; empty while it is served and
-	// nothing is wrong with it.
+	// explanation describes how phase affects clients. It is empty while the shard is serving and
+	// healthy.
 	Explanation   string `protobuf:"bytes,19,opt,name=explanation,proto3" json:"explanation,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -415,15 +417,15 @@ func (x *ShardInfo) GetExplanation() string {
 	return ""
 }
 
-// ShardListRequest asks for all shards in the order of their keys, unless it says less. Members of
-// older releases answer all of them in any case.
+// ShardListRequest selects shards. The default is all shards in key order. Older releases always
+// return all shards.
 type ShardListRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// limit is how many to answer at most, 0 for all; offset is how many to leave out before.
+	// limit is the maximum number of shards to return, or 0 for all. offset is the number to skip.
 	Limit  uint32 `protobuf:"varint,1,opt,name=limit,proto3" json:"limit,omitempty"`
 	Offset uint32 `protobuf:"varint,2,opt,name=offset,proto3" json:"offset,omitempty"`
-	// find leaves out all but the shard that holds this key, as users write it, the one that has this
-	// id, and those with a replica on the member of this name. Empty: none.
+	// find selects the shards that hold this user key, have this ID, or have a replica on the member
+	// with this name. Empty selects all shards.
 	Find          []byte                 `protobuf:"bytes,3,opt,name=find,proto3" json:"find,omitempty"`
 	Order         ShardListRequest_Order `protobuf:"varint,4,opt,name=order,proto3,enum=kvdpb.ShardListRequest_Order" json:"order,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -491,7 +493,7 @@ func (x *ShardListRequest) GetOrder() ShardListRequest_Order {
 type ShardListResponse struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Shards []*ShardInfo           `protobuf:"bytes,1,rep,name=shards,proto3" json:"shards,omitempty"`
-	// map_version numbers the range map that was read.
+	// map_version is the version of the range map that was read.
 	MapVersion uint64 `protobuf:"varint,2,opt,name=map_version,json=mapVersion,proto3" json:"map_version,omitempty"`
 	// total is how many shards there are without limit and offset.
 	Total         uint32 `protobuf:"varint,3,opt,name=total,proto3" json:"total,omitempty"`
@@ -640,8 +642,7 @@ func (x *ShardShowResponse) GetShard() *ShardInfo {
 
 type ShardSplitRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// key is where the right half begins, as users write it. It need not exist. InvalidArgument if
-	// empty.
+	// key is where the right half begins, as a user key. It need not exist. InvalidArgument if empty.
 	Key           []byte `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -686,7 +687,7 @@ func (x *ShardSplitRequest) GetKey() []byte {
 
 type ShardMergeResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// shard has the keys of both; of a merge that was not waited for, it is the left one as it was.
+	// shard is the merged shard. With no_wait, it is the left shard before the merge.
 	Shard *ShardInfo `protobuf:"bytes,1,opt,name=shard,proto3" json:"shard,omitempty"`
 	// absorbed_id is the shard that was, or will be, absorbed.
 	AbsorbedId    uint64 `protobuf:"varint,2,opt,name=absorbed_id,json=absorbedId,proto3" json:"absorbed_id,omitempty"`

@@ -51,87 +51,88 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// ShardAdmin shows and changes how the key space is cut into shards. It is served on the client
-// port, beside etcd's services; with authentication enabled every method needs root unless it says
-// otherwise.
+// ShardAdmin manages shards and cluster settings, and provides diagnostics. It is served on the
+// client port, next to etcd's services. With authentication enabled, every method requires root
+// unless stated otherwise.
 type ShardAdminClient interface {
-	// List answers all shards in key order, as the asked member's range map has them, with what their
-	// owners report.
+	// List returns the shards in the responding member's range map, in key order, with their owners'
+	// reports.
 	List(ctx context.Context, in *ShardListRequest, opts ...grpc.CallOption) (*ShardListResponse, error)
-	// Show answers one shard by id. NotFound if no such shard lives.
+	// Show returns one shard by ID. It fails with NotFound if the shard does not exist.
 	Show(ctx context.Context, in *ShardShowRequest, opts ...grpc.CallOption) (*ShardShowResponse, error)
-	// Split cuts the shard that holds a key in two, and answers when both halves serve.
-	// FailedPrecondition if the key is a boundary already or the shard cannot be split now.
+	// Split splits the shard that holds a key, and returns when both halves are serving. It fails
+	// with FailedPrecondition if the key is already a boundary or the shard cannot be split now.
 	Split(ctx context.Context, in *ShardSplitRequest, opts ...grpc.CallOption) (*ShardSplitResponse, error)
-	// Transfer hands the ownership of a shard to a member that has a voting replica of it, and
-	// answers when that serves. The member stays the preferred owner. FailedPrecondition while
-	// another operation of the shard is under way, or if the member cannot own it.
+	// Transfer moves a shard's ownership to a member with a voting replica, and returns when that
+	// member is serving. The member remains the preferred owner. It fails with FailedPrecondition if
+	// the shard is busy with another operation or the member cannot own it.
 	Transfer(ctx context.Context, in *ShardTransferRequest, opts ...grpc.CallOption) (*ShardTransferResponse, error)
-	// Move replaces the replica on one member by one on another, and answers when the old one is out
-	// of the group. FailedPrecondition while another operation of the shard is under way, Aborted if
-	// the move was given up. A move goes on, whoever crashes, also after the caller has gone.
+	// Move moves a replica to another member, and returns when the old replica has left the Raft
+	// group. It fails with FailedPrecondition if the shard is busy, and with Aborted if the move was
+	// abandoned. The move continues if a member crashes or the caller disconnects.
 	Move(ctx context.Context, in *ShardMoveRequest, opts ...grpc.CallOption) (*ShardMoveResponse, error)
-	// Merge gives the keys of a shard's right neighbour to the shard, and answers when it serves
-	// them. The neighbour's id is never used again. FailedPrecondition while another operation of
-	// either is under way, if they live on different members, or if the neighbour is too large;
-	// Aborted if the merge was given up. A merge goes on, whoever crashes, also after the caller has
-	// gone.
+	// Merge merges a shard's right neighbor into it, and returns when the shard serves all keys. The
+	// neighbor's ID is never reused. It fails with FailedPrecondition if the shards cannot be merged
+	// now, for example because either is busy or the neighbor is too large, and with Aborted if the
+	// merge was abandoned. The merge continues if a member crashes or the caller disconnects.
 	Merge(ctx context.Context, in *ShardMergeRequest, opts ...grpc.CallOption) (*ShardMergeResponse, error)
-	// Rebuild gives up the data of the replica on one member and makes a new one there from the
-	// others, and answers when that votes. FailedPrecondition while another operation of the shard is
-	// under way, or if the others are not a majority of sound and connected replicas; Aborted if it
-	// was cancelled or given up. A rebuild goes on, whoever crashes, also after the caller has gone.
+	// Rebuild replaces a member's replica with a new copy from the other replicas, and returns when
+	// the new replica votes. It fails with FailedPrecondition if the shard is busy or the other
+	// replicas lack a healthy, connected quorum, and with Aborted if the rebuild was canceled or
+	// abandoned. The rebuild continues if a member crashes or the caller disconnects.
 	Rebuild(ctx context.Context, in *ShardRebuildRequest, opts ...grpc.CallOption) (*ShardRebuildResponse, error)
-	// Cancel takes back what is under way with a shard: a move or a new replica before it votes, a
-	// transfer before the new owner serves, a merge before the right shard has given its keys up, a
-	// rebuild before the old replica leaves, splits that wait for what uses the keys or for an
-	// earlier split. FailedPrecondition if there is nothing, or if it only goes forward by now.
+	// Cancel cancels a shard's running operation: a move or new replica before it votes, a transfer
+	// before the new owner serves, a merge before the right shard has surrendered its keys, a rebuild
+	// before the old replica leaves, or splits that are still waiting. It fails with
+	// FailedPrecondition if no operation is running or it is too late to cancel.
 	Cancel(ctx context.Context, in *ShardCancelRequest, opts ...grpc.CallOption) (*ShardCancelResponse, error)
-	// Rebalance has the cluster look at once at what it does by itself otherwise every few seconds,
-	// and answers what it decided, in words.
+	// Rebalance runs the scheduler immediately and returns its decisions as text.
 	Rebalance(ctx context.Context, in *RebalanceRequest, opts ...grpc.CallOption) (*RebalanceResponse, error)
 	// Settings lists the settings of the cluster.
 	Settings(ctx context.Context, in *SettingsRequest, opts ...grpc.CallOption) (*SettingsResponse, error)
-	// ChangeSetting sets a setting of the cluster, or gives it its default back, and answers it as it
-	// is then. NotFound if there is no such setting, InvalidArgument if the value is none of its own.
+	// ChangeSetting sets or resets a cluster setting, and returns its new state. It fails with
+	// NotFound for an unknown setting, and with InvalidArgument for an invalid value.
 	ChangeSetting(ctx context.Context, in *ChangeSettingRequest, opts ...grpc.CallOption) (*ChangeSettingResponse, error)
-	// Versions tells which kvd each member runs, and the cluster's level.
+	// Versions returns each member's kvd version and the cluster compatibility level.
 	Versions(ctx context.Context, in *VersionsRequest, opts ...grpc.CallOption) (*VersionsResponse, error)
-	// Status tells how the whole cluster is, what is wrong with it, and who is busy. Any member
-	// answers it within seconds, whoever else is down, also without a majority.
+	// Status reports the cluster's health, problems and load. Any member responds within seconds,
+	// even if other members are down or quorum is lost.
 	Status(ctx context.Context, in *StatusRequest, opts ...grpc.CallOption) (*StatusResponse, error)
-	// MoveLeader makes a voting member the leader of the cluster, and answers when it is. Any member
-	// can be asked, other than with etcd's Maintenance.MoveLeader. FailedPrecondition if the member
-	// cannot lead, or if the leader is of a release that has to be asked itself.
+	// MoveLeader makes a voting member the leader, and returns when it leads. Unlike etcd's
+	// Maintenance.MoveLeader, it can be sent to any member. It fails with FailedPrecondition if the
+	// target cannot lead, or if the leader runs an older release that must receive the request
+	// itself.
 	MoveLeader(ctx context.Context, in *MoveLeaderRequest, opts ...grpc.CallOption) (*MoveLeaderResponse, error)
-	// Tree lists what lies directly below a prefix of keys, as a directory is listed. What one page
-	// costs does not depend on how many keys there are. Every user may ask, and sees the keys that
-	// they may read; PermissionDenied if there can be none.
+	// Tree lists the direct children of a key prefix, like a directory. The cost of a page does not
+	// depend on the number of keys. Any user can call it, and sees only readable keys. It fails with
+	// PermissionDenied if the user cannot read any part of the prefix.
 	Tree(ctx context.Context, in *TreeRequest, opts ...grpc.CallOption) (*TreeResponse, error)
-	// Space tells which prefixes of keys, and which kinds of objects, take the room, with how much of
-	// it is history. Who may read all keys with the prefix may ask.
+	// Space reports the size of live data and history by key prefix and by object kind. It requires
+	// permission to read all keys with the prefix.
 	Space(ctx context.Context, in *SpaceRequest, opts ...grpc.CallOption) (*SpaceResponse, error)
-	// Heat tells which ranges of keys were read and written how much over time.
+	// Heat returns read and write rates by key range over time.
 	Heat(ctx context.Context, in *HeatRequest, opts ...grpc.CallOption) (*HeatResponse, error)
-	// Pace tells how many requests there were over time, how long they took and how many failed, in all
-	// and by member. Any member answers it, also without a majority.
+	// Pace returns request rates, latency and errors over time, in total and per member. It works
+	// without quorum.
 	Pace(ctx context.Context, in *PaceRequest, opts ...grpc.CallOption) (*PaceResponse, error)
-	// Requests tells the slowest requests of late, what their time was spent on, and which clients and
-	// users have the most.
+	// Requests returns the slowest recent requests with their latency breakdown, and the busiest
+	// clients and users.
 	Requests(ctx context.Context, in *RequestsRequest, opts ...grpc.CallOption) (*RequestsResponse, error)
-	// Watches tells how far watches are, those first that are behind.
+	// Watches lists watches, starting with those that lag the most.
 	Watches(ctx context.Context, in *WatchesRequest, opts ...grpc.CallOption) (*WatchesResponse, error)
-	// Leases tells what is left of leases, those first that end next, and which keys they keep.
+	// Leases lists leases with their remaining TTL and keys, starting with the next to expire.
 	Leases(ctx context.Context, in *LeasesRequest, opts ...grpc.CallOption) (*LeasesResponse, error)
-	// SafeToStop tells whether members may stop now, or be lost for good. Any member can be asked.
+	// SafeToStop reports whether members can be stopped now, or lost permanently. It can be sent to
+	// any member.
 	SafeToStop(ctx context.Context, in *SafeToStopRequest, opts ...grpc.CallOption) (*SafeToStopResponse, error)
-	// RemoveMember is etcd's MemberRemove, which can be forced. FailedPrecondition, and nothing is
-	// changed, if a group would lose its majority by it.
+	// RemoveMember is etcd's MemberRemove with a force option. Unless forced, it fails with
+	// FailedPrecondition and changes nothing if a Raft group would lose quorum.
 	RemoveMember(ctx context.Context, in *RemoveMemberRequest, opts ...grpc.CallOption) (*RemoveMemberResponse, error)
-	// Limits lists what bounds clients, and how much of it they use.
+	// Limits lists the rate limits and their usage.
 	Limits(ctx context.Context, in *LimitsRequest, opts ...grpc.CallOption) (*LimitsResponse, error)
-	// SetLimit makes a limit or changes one, and answers it as it is then. InvalidArgument if it would
-	// bound nothing or nobody, FailedPrecondition if there are too many.
+	// SetLimit creates or updates a rate limit, and returns its new state. It fails with
+	// InvalidArgument if the limit has no rate or no target, and with FailedPrecondition if there are
+	// too many limits.
 	SetLimit(ctx context.Context, in *LimitSetRequest, opts ...grpc.CallOption) (*LimitSetResponse, error)
 	// RemoveLimit removes a limit. NotFound if there is none of that name.
 	RemoveLimit(ctx context.Context, in *LimitRemoveRequest, opts ...grpc.CallOption) (*LimitRemoveResponse, error)
@@ -409,87 +410,88 @@ func (c *shardAdminClient) RemoveLimit(ctx context.Context, in *LimitRemoveReque
 // All implementations must embed UnimplementedShardAdminServer
 // for forward compatibility.
 //
-// ShardAdmin shows and changes how the key space is cut into shards. It is served on the client
-// port, beside etcd's services; with authentication enabled every method needs root unless it says
-// otherwise.
+// ShardAdmin manages shards and cluster settings, and provides diagnostics. It is served on the
+// client port, next to etcd's services. With authentication enabled, every method requires root
+// unless stated otherwise.
 type ShardAdminServer interface {
-	// List answers all shards in key order, as the asked member's range map has them, with what their
-	// owners report.
+	// List returns the shards in the responding member's range map, in key order, with their owners'
+	// reports.
 	List(context.Context, *ShardListRequest) (*ShardListResponse, error)
-	// Show answers one shard by id. NotFound if no such shard lives.
+	// Show returns one shard by ID. It fails with NotFound if the shard does not exist.
 	Show(context.Context, *ShardShowRequest) (*ShardShowResponse, error)
-	// Split cuts the shard that holds a key in two, and answers when both halves serve.
-	// FailedPrecondition if the key is a boundary already or the shard cannot be split now.
+	// Split splits the shard that holds a key, and returns when both halves are serving. It fails
+	// with FailedPrecondition if the key is already a boundary or the shard cannot be split now.
 	Split(context.Context, *ShardSplitRequest) (*ShardSplitResponse, error)
-	// Transfer hands the ownership of a shard to a member that has a voting replica of it, and
-	// answers when that serves. The member stays the preferred owner. FailedPrecondition while
-	// another operation of the shard is under way, or if the member cannot own it.
+	// Transfer moves a shard's ownership to a member with a voting replica, and returns when that
+	// member is serving. The member remains the preferred owner. It fails with FailedPrecondition if
+	// the shard is busy with another operation or the member cannot own it.
 	Transfer(context.Context, *ShardTransferRequest) (*ShardTransferResponse, error)
-	// Move replaces the replica on one member by one on another, and answers when the old one is out
-	// of the group. FailedPrecondition while another operation of the shard is under way, Aborted if
-	// the move was given up. A move goes on, whoever crashes, also after the caller has gone.
+	// Move moves a replica to another member, and returns when the old replica has left the Raft
+	// group. It fails with FailedPrecondition if the shard is busy, and with Aborted if the move was
+	// abandoned. The move continues if a member crashes or the caller disconnects.
 	Move(context.Context, *ShardMoveRequest) (*ShardMoveResponse, error)
-	// Merge gives the keys of a shard's right neighbour to the shard, and answers when it serves
-	// them. The neighbour's id is never used again. FailedPrecondition while another operation of
-	// either is under way, if they live on different members, or if the neighbour is too large;
-	// Aborted if the merge was given up. A merge goes on, whoever crashes, also after the caller has
-	// gone.
+	// Merge merges a shard's right neighbor into it, and returns when the shard serves all keys. The
+	// neighbor's ID is never reused. It fails with FailedPrecondition if the shards cannot be merged
+	// now, for example because either is busy or the neighbor is too large, and with Aborted if the
+	// merge was abandoned. The merge continues if a member crashes or the caller disconnects.
 	Merge(context.Context, *ShardMergeRequest) (*ShardMergeResponse, error)
-	// Rebuild gives up the data of the replica on one member and makes a new one there from the
-	// others, and answers when that votes. FailedPrecondition while another operation of the shard is
-	// under way, or if the others are not a majority of sound and connected replicas; Aborted if it
-	// was cancelled or given up. A rebuild goes on, whoever crashes, also after the caller has gone.
+	// Rebuild replaces a member's replica with a new copy from the other replicas, and returns when
+	// the new replica votes. It fails with FailedPrecondition if the shard is busy or the other
+	// replicas lack a healthy, connected quorum, and with Aborted if the rebuild was canceled or
+	// abandoned. The rebuild continues if a member crashes or the caller disconnects.
 	Rebuild(context.Context, *ShardRebuildRequest) (*ShardRebuildResponse, error)
-	// Cancel takes back what is under way with a shard: a move or a new replica before it votes, a
-	// transfer before the new owner serves, a merge before the right shard has given its keys up, a
-	// rebuild before the old replica leaves, splits that wait for what uses the keys or for an
-	// earlier split. FailedPrecondition if there is nothing, or if it only goes forward by now.
+	// Cancel cancels a shard's running operation: a move or new replica before it votes, a transfer
+	// before the new owner serves, a merge before the right shard has surrendered its keys, a rebuild
+	// before the old replica leaves, or splits that are still waiting. It fails with
+	// FailedPrecondition if no operation is running or it is too late to cancel.
 	Cancel(context.Context, *ShardCancelRequest) (*ShardCancelResponse, error)
-	// Rebalance has the cluster look at once at what it does by itself otherwise every few seconds,
-	// and answers what it decided, in words.
+	// Rebalance runs the scheduler immediately and returns its decisions as text.
 	Rebalance(context.Context, *RebalanceRequest) (*RebalanceResponse, error)
 	// Settings lists the settings of the cluster.
 	Settings(context.Context, *SettingsRequest) (*SettingsResponse, error)
-	// ChangeSetting sets a setting of the cluster, or gives it its default back, and answers it as it
-	// is then. NotFound if there is no such setting, InvalidArgument if the value is none of its own.
+	// ChangeSetting sets or resets a cluster setting, and returns its new state. It fails with
+	// NotFound for an unknown setting, and with InvalidArgument for an invalid value.
 	ChangeSetting(context.Context, *ChangeSettingRequest) (*ChangeSettingResponse, error)
-	// Versions tells which kvd each member runs, and the cluster's level.
+	// Versions returns each member's kvd version and the cluster compatibility level.
 	Versions(context.Context, *VersionsRequest) (*VersionsResponse, error)
-	// Status tells how the whole cluster is, what is wrong with it, and who is busy. Any member
-	// answers it within seconds, whoever else is down, also without a majority.
+	// Status reports the cluster's health, problems and load. Any member responds within seconds,
+	// even if other members are down or quorum is lost.
 	Status(context.Context, *StatusRequest) (*StatusResponse, error)
-	// MoveLeader makes a voting member the leader of the cluster, and answers when it is. Any member
-	// can be asked, other than with etcd's Maintenance.MoveLeader. FailedPrecondition if the member
-	// cannot lead, or if the leader is of a release that has to be asked itself.
+	// MoveLeader makes a voting member the leader, and returns when it leads. Unlike etcd's
+	// Maintenance.MoveLeader, it can be sent to any member. It fails with FailedPrecondition if the
+	// target cannot lead, or if the leader runs an older release that must receive the request
+	// itself.
 	MoveLeader(context.Context, *MoveLeaderRequest) (*MoveLeaderResponse, error)
-	// Tree lists what lies directly below a prefix of keys, as a directory is listed. What one page
-	// costs does not depend on how many keys there are. Every user may ask, and sees the keys that
-	// they may read; PermissionDenied if there can be none.
+	// Tree lists the direct children of a key prefix, like a directory. The cost of a page does not
+	// depend on the number of keys. Any user can call it, and sees only readable keys. It fails with
+	// PermissionDenied if the user cannot read any part of the prefix.
 	Tree(context.Context, *TreeRequest) (*TreeResponse, error)
-	// Space tells which prefixes of keys, and which kinds of objects, take the room, with how much of
-	// it is history. Who may read all keys with the prefix may ask.
+	// Space reports the size of live data and history by key prefix and by object kind. It requires
+	// permission to read all keys with the prefix.
 	Space(context.Context, *SpaceRequest) (*SpaceResponse, error)
-	// Heat tells which ranges of keys were read and written how much over time.
+	// Heat returns read and write rates by key range over time.
 	Heat(context.Context, *HeatRequest) (*HeatResponse, error)
-	// Pace tells how many requests there were over time, how long they took and how many failed, in all
-	// and by member. Any member answers it, also without a majority.
+	// Pace returns request rates, latency and errors over time, in total and per member. It works
+	// without quorum.
 	Pace(context.Context, *PaceRequest) (*PaceResponse, error)
-	// Requests tells the slowest requests of late, what their time was spent on, and which clients and
-	// users have the most.
+	// Requests returns the slowest recent requests with their latency breakdown, and the busiest
+	// clients and users.
 	Requests(context.Context, *RequestsRequest) (*RequestsResponse, error)
-	// Watches tells how far watches are, those first that are behind.
+	// Watches lists watches, starting with those that lag the most.
 	Watches(context.Context, *WatchesRequest) (*WatchesResponse, error)
-	// Leases tells what is left of leases, those first that end next, and which keys they keep.
+	// Leases lists leases with their remaining TTL and keys, starting with the next to expire.
 	Leases(context.Context, *LeasesRequest) (*LeasesResponse, error)
-	// SafeToStop tells whether members may stop now, or be lost for good. Any member can be asked.
+	// SafeToStop reports whether members can be stopped now, or lost permanently. It can be sent to
+	// any member.
 	SafeToStop(context.Context, *SafeToStopRequest) (*SafeToStopResponse, error)
-	// RemoveMember is etcd's MemberRemove, which can be forced. FailedPrecondition, and nothing is
-	// changed, if a group would lose its majority by it.
+	// RemoveMember is etcd's MemberRemove with a force option. Unless forced, it fails with
+	// FailedPrecondition and changes nothing if a Raft group would lose quorum.
 	RemoveMember(context.Context, *RemoveMemberRequest) (*RemoveMemberResponse, error)
-	// Limits lists what bounds clients, and how much of it they use.
+	// Limits lists the rate limits and their usage.
 	Limits(context.Context, *LimitsRequest) (*LimitsResponse, error)
-	// SetLimit makes a limit or changes one, and answers it as it is then. InvalidArgument if it would
-	// bound nothing or nobody, FailedPrecondition if there are too many.
+	// SetLimit creates or updates a rate limit, and returns its new state. It fails with
+	// InvalidArgument if the limit has no rate or no target, and with FailedPrecondition if there are
+	// too many limits.
 	SetLimit(context.Context, *LimitSetRequest) (*LimitSetResponse, error)
 	// RemoveLimit removes a limit. NotFound if there is none of that name.
 	RemoveLimit(context.Context, *LimitRemoveRequest) (*LimitRemoveResponse, error)

@@ -72,19 +72,19 @@ func (Alarm_Type) EnumDescriptor() ([]byte, []int) {
 	return file_kvdpb_alarm_proto_rawDescGZIP(), []int{0, 0}
 }
 
-// Cause tells alarms apart that end in different ways. Clients do not see it: alarms of one type
-// and member are one to them.
+// Cause distinguishes alarms that clear in different ways. Clients see one alarm per type and
+// member.
 type Alarm_Cause int32
 
 const (
-	// REQUESTED: by a client; it stands until it is disarmed.
+	// REQUESTED: raised by a client. It stays active until it is disarmed.
 	Alarm_REQUESTED Alarm_Cause = 0
-	// QUOTA: the store is larger than --quota-backend-bytes; it stands until it is disarmed.
+	// QUOTA: the store exceeds --quota-backend-bytes. It stays active until it is disarmed.
 	Alarm_QUOTA Alarm_Cause = 1
-	// DISK: the member's disk is nearly full; the member takes it back itself.
+	// DISK: the member's disk is nearly full. The member clears the alarm automatically.
 	Alarm_DISK Alarm_Cause = 2
-	// CHECK: a comparison of hashes found a difference; it stands until it is disarmed, or the
-	// replicas are rebuilt or gone.
+	// CHECK: a hash comparison found a difference. It stays active until it is disarmed, or the
+	// replicas are rebuilt or removed.
 	Alarm_CHECK Alarm_Cause = 3
 )
 
@@ -131,12 +131,11 @@ func (Alarm_Cause) EnumDescriptor() ([]byte, []int) {
 	return file_kvdpb_alarm_proto_rawDescGZIP(), []int{0, 1}
 }
 
-// Alarm says that something is wrong with a member. As long as it stands, all members refuse the
-// requests that it rules out.
+// Alarm reports a problem with a member. While it is active, all members reject the affected
+// requests.
 type Alarm struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// member has the trouble. It need not be a member of the cluster: whoever raises an alarm by hand
-	// names any.
+	// member is the affected member. An alarm that a client raised can name any ID.
 	Member uint64      `protobuf:"varint,1,opt,name=member,proto3" json:"member,omitempty"`
 	Type   Alarm_Type  `protobuf:"varint,2,opt,name=type,proto3,enum=kvdpb.Alarm_Type" json:"type,omitempty"`
 	Cause  Alarm_Cause `protobuf:"varint,3,opt,name=cause,proto3,enum=kvdpb.Alarm_Cause" json:"cause,omitempty"`

@@ -1046,22 +1046,24 @@ func (x *ArchiverReportRequest) GetLeasesChanged() bool {
 
 type ArchiverReport struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// target is where the backup goes, as this member knows it; empty if there shall be none.
+	// target is the backup's destination as known to this member. It is empty if no backup is
+	// configured.
 	Target string `protobuf:"bytes,1,opt,name=target,proto3" json:"target,omitempty"`
-	// writing: this member writes it.
+	// writing means that this member writes the backup.
 	Writing bool `protobuf:"varint,2,opt,name=writing,proto3" json:"writing,omitempty"`
 	// revision is the last one that is stored.
 	Revision int64 `protobuf:"varint,3,opt,name=revision,proto3" json:"revision,omitempty"`
-	// behind_seconds is for how long something has waited to be stored.
+	// behind_seconds is the age of the oldest change that is not stored yet.
 	BehindSeconds int64 `protobuf:"varint,4,opt,name=behind_seconds,json=behindSeconds,proto3" json:"behind_seconds,omitempty"`
-	// error says why it is not stored; empty while all is well.
+	// error is the reason why changes cannot be stored, or empty.
 	Error string `protobuf:"bytes,5,opt,name=error,proto3" json:"error,omitempty"`
-	// base_revision is that of the newest base, 0 if there is none yet; base_seconds is its age.
+	// base_revision is the revision of the newest base snapshot, or 0 if there is none. base_seconds
+	// is its age.
 	BaseRevision int64 `protobuf:"varint,6,opt,name=base_revision,json=baseRevision,proto3" json:"base_revision,omitempty"`
 	BaseSeconds  int64 `protobuf:"varint,7,opt,name=base_seconds,json=baseSeconds,proto3" json:"base_seconds,omitempty"`
 	// oldest_ms is the first moment that can be restored, in milliseconds since 1970; 0 if none can.
 	OldestMs int64 `protobuf:"varint,8,opt,name=oldest_ms,json=oldestMs,proto3" json:"oldest_ms,omitempty"`
-	// keys is for how many keys it is encrypted; 0 if it is not.
+	// keys is the number of encryption keys, or 0 if the backup is not encrypted.
 	Keys uint32 `protobuf:"varint,9,opt,name=keys,proto3" json:"keys,omitempty"`
 	// gap_from and gap_to are the newest revisions that are missing in the backup for good; 0 if none
 	// are.

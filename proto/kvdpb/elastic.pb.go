@@ -123,8 +123,8 @@ func (x *PromoteMember) GetId() uint64 {
 	return 0
 }
 
-// RemoveMember takes a member out of the cluster, for ever. It departs: it stays
-// reachable until none of its replicas belongs to a group any more.
+// RemoveMember takes a member out of the cluster, permanently. It departs: it stays reachable until
+// none of its replicas belongs to a group any more.
 type RemoveMember struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -393,7 +393,7 @@ func (x *PromoteReplica) GetReplica() uint64 {
 	return 0
 }
 
-// RemoveReplica lets a replica leave, for ever. A joining one is given up.
+// RemoveReplica lets a replica leave, permanently. A joining one is given up.
 type RemoveReplica struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Shard         uint64                 `protobuf:"varint,1,opt,name=shard,proto3" json:"shard,omitempty"`
@@ -644,8 +644,8 @@ func (x *PreferOwner) GetAutomatic() bool {
 // cluster. A field that is not set has its default.
 type ClusterSettings struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// replicas is how many replicas a shard has, if there are voting members
-	// enough. Default 3.
+	// replicas is the number of replicas per shard, if there are enough members. The default is 3, or
+	// 5 once five members vote in a cluster created with that default (package internal/replication).
 	Replicas *uint32 `protobuf:"varint,1,opt,name=replicas,proto3,oneof" json:"replicas,omitempty"`
 	// repair rebuilds replicas that are missing or on departed members. Default on.
 	Repair *bool `protobuf:"varint,2,opt,name=repair,proto3,oneof" json:"repair,omitempty"`
@@ -662,8 +662,8 @@ type ClusterSettings struct {
 	SplitBytes *uint64 `protobuf:"varint,7,opt,name=split_bytes,json=splitBytes,proto3,oneof" json:"split_bytes,omitempty"`
 	// split_writes is the number of writes per second at which a shard is split. Default 20,000.
 	SplitWrites *uint64 `protobuf:"varint,8,opt,name=split_writes,json=splitWrites,proto3,oneof" json:"split_writes,omitempty"`
-	// max_changes bounds the replica changes that the scheduler has under way at
-	// once, for every eight members. Default 4.
+	// max_changes bounds the replica changes that the scheduler has in progress at once, for every
+	// eight members. Default 4.
 	MaxChanges *uint32 `protobuf:"varint,9,opt,name=max_changes,json=maxChanges,proto3,oneof" json:"max_changes,omitempty"`
 	// balance_owners spreads owners over the members: where they do not follow the sequencer, or
 	// where that member's CPU use is above spread_owners_cpu, in percent of its CPUs. Default on, and
@@ -674,7 +674,7 @@ type ClusterSettings struct {
 	// and 12.
 	MaxSplitsPerMinute    *uint32 `protobuf:"varint,12,opt,name=max_splits_per_minute,json=maxSplitsPerMinute,proto3,oneof" json:"max_splits_per_minute,omitempty"`
 	MaxTransfersPerMinute *uint32 `protobuf:"varint,13,opt,name=max_transfers_per_minute,json=maxTransfersPerMinute,proto3,oneof" json:"max_transfers_per_minute,omitempty"`
-	// merge_small merges neighbours that have long been cold and together take no more than
+	// merge_small merges neighbors that have long been cold and together take no more than
 	// merge_bytes, and a quarter of split_bytes; max_merges_per_minute bounds what the scheduler
 	// begins. Default off, 16 MiB, and 2.
 	MergeSmall         *bool   `protobuf:"varint,14,opt,name=merge_small,json=mergeSmall,proto3,oneof" json:"merge_small,omitempty"`
@@ -683,7 +683,7 @@ type ClusterSettings struct {
 	// repair_after_seconds is how long a member is away until its replicas are rebuilt on others.
 	// Default 1,800.
 	RepairAfterSeconds *uint32 `protobuf:"varint,21,opt,name=repair_after_seconds,json=repairAfterSeconds,proto3,oneof" json:"repair_after_seconds,omitempty"`
-	// merge_after_seconds is how long neighbours must have been cold until they are merged. Default
+	// merge_after_seconds is how long neighbors must have been cold until they are merged. Default
 	// 600.
 	MergeAfterSeconds *uint32 `protobuf:"varint,22,opt,name=merge_after_seconds,json=mergeAfterSeconds,proto3,oneof" json:"merge_after_seconds,omitempty"`
 	// raise_level lets the cluster's level rise once all members know the next one. Default on. Unlike
@@ -1069,7 +1069,7 @@ type MembershipResponse struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	ClusterId uint64                 `protobuf:"varint,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
 	Members   []*Member              `protobuf:"bytes,2,rep,name=members,proto3" json:"members,omitempty"`
-	// removed lists the ids that were removed for ever.
+	// removed lists the ids that were removed permanently.
 	Removed []uint64 `protobuf:"varint,3,rep,packed,name=removed,proto3" json:"removed,omitempty"`
 	// level is the cluster's.
 	Level         uint32 `protobuf:"varint,4,opt,name=level,proto3" json:"level,omitempty"`

@@ -23,18 +23,18 @@ const (
 
 type HeatRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// start and end bound the keys, as users write them. Empty: from the first, to the last.
+	// start and end are user keys that bound the range. Empty means unbounded.
 	Start []byte `protobuf:"bytes,1,opt,name=start,proto3" json:"start,omitempty"`
 	End   []byte `protobuf:"bytes,2,opt,name=end,proto3" json:"end,omitempty"`
-	// seconds is how far to look back: an hour if 0, and 14 days is the most.
+	// seconds is the length of the period. The default is one hour, and the maximum is 14 days.
 	Seconds uint32 `protobuf:"varint,3,opt,name=seconds,proto3" json:"seconds,omitempty"`
-	// columns is how many steps of time to tell apart: 60 if 0, and 240 is the most. rows is about how
-	// many ranges of keys to tell apart: 64 if 0, and 256 is the most.
+	// columns is the number of time intervals (default 60, maximum 240). rows is the approximate
+	// number of key ranges (default 64, maximum 256).
 	Columns uint32 `protobuf:"varint,4,opt,name=columns,proto3" json:"columns,omitempty"`
 	Rows    uint32 `protobuf:"varint,5,opt,name=rows,proto3" json:"rows,omitempty"`
-	// seconds_ago is when the time that is looked at ends, 0 for the present.
+	// seconds_ago is how long ago the period ends, or 0 for now.
 	SecondsAgo uint32 `protobuf:"varint,6,opt,name=seconds_ago,json=secondsAgo,proto3" json:"seconds_ago,omitempty"`
-	// clients is how many of the busiest clients to name: none if 0, and 100 is the most.
+	// clients is the number of busiest clients to return (default 0, maximum 100).
 	Clients       uint32 `protobuf:"varint,7,opt,name=clients,proto3" json:"clients,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -119,21 +119,20 @@ func (x *HeatRequest) GetClients() uint32 {
 	return 0
 }
 
-// HeatResponse is a picture of requests: ranges of keys from the first row on, and time from the
-// first column, which is the oldest.
+// HeatResponse is a heat map. Rows are key ranges, and columns are time intervals, oldest first.
 type HeatResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// rows follow how the keys that were asked for are distributed. Each ends where the next begins.
+	// rows are contiguous key ranges, whose boundaries follow the distribution of the requested keys.
 	Rows    []*HeatRow    `protobuf:"bytes,1,rep,name=rows,proto3" json:"rows,omitempty"`
 	Columns []*HeatColumn `protobuf:"bytes,2,rep,name=columns,proto3" json:"columns,omitempty"`
-	// column_seconds is how long each column is. They begin at whole steps of the members' clocks, so the
-	// newest has a sixth of that at least, and as much more than the whole at most.
+	// column_seconds is the duration of a column. Columns are aligned to the members' clocks, so the
+	// newest one covers between 1/6 and 7/6 of this duration.
 	ColumnSeconds float64 `protobuf:"fixed64,3,opt,name=column_seconds,json=columnSeconds,proto3" json:"column_seconds,omitempty"`
-	// observed_seconds is for how long some member has counted. What is further back is empty.
+	// observed_seconds is how far back any member has data. Older columns are empty.
 	ObservedSeconds int64 `protobuf:"varint,4,opt,name=observed_seconds,json=observedSeconds,proto3" json:"observed_seconds,omitempty"`
-	// silent are the members that did not answer: requests that clients sent to them are missing.
+	// silent are the members that did not respond: requests that clients sent to them are missing.
 	Silent []*SilentMember `protobuf:"bytes,5,rep,name=silent,proto3" json:"silent,omitempty"`
-	// clients had the most requests for the keys in the time, the busiest first.
+	// clients are the busiest clients in the key range and period, in descending order.
 	Clients       []*HeatClient `protobuf:"bytes,6,rep,name=clients,proto3" json:"clients,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -211,13 +210,13 @@ func (x *HeatResponse) GetClients() []*HeatClient {
 	return nil
 }
 
-// HeatClient is who asked for keys.
+// HeatClient is a client and its traffic.
 type HeatClient struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// address is the host that requests came from; user is empty while authentication is off.
 	Address string `protobuf:"bytes,1,opt,name=address,proto3" json:"address,omitempty"`
 	User    string `protobuf:"bytes,2,opt,name=user,proto3" json:"user,omitempty"`
-	// traffic is the least that the client had, over the whole time.
+	// traffic is a lower bound of the client's traffic over the whole period.
 	Traffic       *Traffic `protobuf:"bytes,3,opt,name=traffic,proto3" json:"traffic,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -280,7 +279,8 @@ type HeatRow struct {
 	Start []byte                 `protobuf:"bytes,1,opt,name=start,proto3" json:"start,omitempty"`
 	// end is empty at the end of the key space.
 	End []byte `protobuf:"bytes,2,opt,name=end,proto3" json:"end,omitempty"`
-	// shard holds the first key of the row. border: it begins there, or inside of the row.
+	// shard holds the row's first key. border means that a shard boundary is at that key or inside
+	// the row.
 	Shard         uint64 `protobuf:"varint,3,opt,name=shard,proto3" json:"shard,omitempty"`
 	Border        bool   `protobuf:"varint,4,opt,name=border,proto3" json:"border,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -345,7 +345,7 @@ func (x *HeatRow) GetBorder() bool {
 	return false
 }
 
-// HeatColumn has the requests a second of each row.
+// HeatColumn has the requests per second of each row.
 type HeatColumn struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Reads         []float32              `protobuf:"fixed32,1,rep,packed,name=reads,proto3" json:"reads,omitempty"`

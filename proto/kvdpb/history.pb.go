@@ -132,12 +132,11 @@ const (
 	HistoryWriter_CLIENT HistoryWriter_Cause = 0
 	// LEASE_REVOKED: a client revoked the lease of the key.
 	HistoryWriter_LEASE_REVOKED HistoryWriter_Cause = 1
-	// LEASE_ENDED: the lease of the key ended by itself. It has no user or address.
+	// LEASE_ENDED: the key's lease expired. There is no user or address.
 	HistoryWriter_LEASE_ENDED HistoryWriter_Cause = 2
-	// UNDO: a client had the key brought back to what it was.
+	// UNDO: a client restored the key with an undo.
 	HistoryWriter_UNDO HistoryWriter_Cause = 3
-	// STANDBY: the cluster followed another one, which does not tell who wrote. It has no user or
-	// address.
+	// STANDBY: the change was copied from a migration's source. There is no user or address.
 	HistoryWriter_STANDBY HistoryWriter_Cause = 4
 )
 
@@ -186,12 +185,12 @@ func (HistoryWriter_Cause) EnumDescriptor() ([]byte, []int) {
 	return file_kvdpb_history_proto_rawDescGZIP(), []int{11, 0}
 }
 
-// HistoryMoment is a place in the history.
+// HistoryMoment is a revision with its timestamp.
 type HistoryMoment struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Revision int64                  `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
-	// unix_millis is when the revision came into being, by the clock of the member that handed
-	// revisions out then, and exact to a second or so. 0 if nobody took note.
+	// unix_millis is when the revision was created, on the sequencer's clock and accurate to about a
+	// second. It is 0 if unknown.
 	UnixMillis    int64 `protobuf:"varint,2,opt,name=unix_millis,json=unixMillis,proto3" json:"unix_millis,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -284,7 +283,7 @@ type HistoryReachResponse struct {
 	Newest *HistoryMoment `protobuf:"bytes,2,opt,name=newest,proto3" json:"newest,omitempty"`
 	// compact_revision is the oldest revision that etcd's own calls read; 0 if nothing was compacted.
 	CompactRevision int64 `protobuf:"varint,3,opt,name=compact_revision,json=compactRevision,proto3" json:"compact_revision,omitempty"`
-	// timed is the oldest moment whose time is known; it is missing if none is.
+	// timed is the oldest revision with a known time. It is unset if there is none.
 	Timed         *HistoryMoment `protobuf:"bytes,4,opt,name=timed,proto3" json:"timed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -432,9 +431,9 @@ func (*HistoryResolveRequest_UnixMillis) isHistoryResolveRequest_Moment() {}
 
 type HistoryResolveResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// moments has one place as a rule: the newest revision at the time that was asked for, or the
-	// revision that was. There are several, in the order of revisions, where the clock was set back,
-	// so that the time came more than once.
+	// moments normally has one element: the requested revision, or the revision that was current at
+	// the requested time. If that time occurred more than once because a clock was set back, it has
+	// several, in revision order.
 	Moments       []*HistoryMoment `protobuf:"bytes,1,rep,name=moments,proto3" json:"moments,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -483,7 +482,7 @@ type HistoryRangeRequest struct {
 	Key      []byte                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
 	RangeEnd []byte                 `protobuf:"bytes,2,opt,name=range_end,json=rangeEnd,proto3" json:"range_end,omitempty"`
 	Limit    int64                  `protobuf:"varint,3,opt,name=limit,proto3" json:"limit,omitempty"`
-	// revision is the moment to read; 0 is the present.
+	// revision is the revision to read, or 0 for the current one.
 	Revision          int64                      `protobuf:"varint,4,opt,name=revision,proto3" json:"revision,omitempty"`
 	SortOrder         HistoryRangeRequest_Order  `protobuf:"varint,5,opt,name=sort_order,json=sortOrder,proto3,enum=kvdpb.HistoryRangeRequest_Order" json:"sort_order,omitempty"`
 	SortTarget        HistoryRangeRequest_Target `protobuf:"varint,6,opt,name=sort_target,json=sortTarget,proto3,enum=kvdpb.HistoryRangeRequest_Target" json:"sort_target,omitempty"`
@@ -616,7 +615,7 @@ type HistoryRangeResponse struct {
 	// revision is what was read.
 	Revision int64         `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
 	Kvs      []*HistoryKey `protobuf:"bytes,2,rep,name=kvs,proto3" json:"kvs,omitempty"`
-	// more and count are those of etcd's answer, and come with its last part.
+	// more and count are as in etcd's RangeResponse, and are set in the last message.
 	More          bool  `protobuf:"varint,3,opt,name=more,proto3" json:"more,omitempty"`
 	Count         int64 `protobuf:"varint,4,opt,name=count,proto3" json:"count,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -769,11 +768,12 @@ func (x *HistoryKey) GetLease() int64 {
 type HistoryVersionsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Key   []byte                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
-	// before is the next of the page before, and 0 for the first page.
+	// before is the previous response's next field, or 0 for the first page.
 	Before int64 `protobuf:"varint,2,opt,name=before,proto3" json:"before,omitempty"`
-	// limit is the most versions of a page, 100 by default. A page ends before that if it is large.
+	// limit is the maximum number of versions per page (default 100). A page with large values may
+	// have fewer.
 	Limit uint32 `protobuf:"varint,3,opt,name=limit,proto3" json:"limit,omitempty"`
-	// values: the values come with the versions.
+	// values includes the values in the response.
 	Values        bool `protobuf:"varint,4,opt,name=values,proto3" json:"values,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -840,10 +840,10 @@ func (x *HistoryVersionsRequest) GetValues() bool {
 type HistoryVersionsResponse struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Versions []*HistoryVersion      `protobuf:"bytes,1,rep,name=versions,proto3" json:"versions,omitempty"`
-	// next begins the next page; 0 if there is none.
+	// next is the value of before for the next page, or 0 on the last page.
 	Next int64 `protobuf:"varint,2,opt,name=next,proto3" json:"next,omitempty"`
-	// oldest is the oldest revision that was looked at: what became of the key before is forgotten,
-	// but for the version that was in force.
+	// oldest is the oldest revision that was searched. Of earlier versions, only the one that was
+	// current at that revision is retained.
 	Oldest        int64 `protobuf:"varint,3,opt,name=oldest,proto3" json:"oldest,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -900,7 +900,7 @@ func (x *HistoryVersionsResponse) GetOldest() int64 {
 	return 0
 }
 
-// HistoryVersion is what one revision made of a key.
+// HistoryVersion is one version of a key.
 type HistoryVersion struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Moment *HistoryMoment         `protobuf:"bytes,1,opt,name=moment,proto3" json:"moment,omitempty"`
@@ -911,8 +911,8 @@ type HistoryVersion struct {
 	Lease          int64  `protobuf:"varint,5,opt,name=lease,proto3" json:"lease,omitempty"`
 	ValueBytes     int64  `protobuf:"varint,6,opt,name=value_bytes,json=valueBytes,proto3" json:"value_bytes,omitempty"`
 	Value          []byte `protobuf:"bytes,7,opt,name=value,proto3" json:"value,omitempty"`
-	// writer made the revision. It is missing where nobody took note: on clusters below level 3, and
-	// for what was written then.
+	// writer identifies who made the change. It is unset if unknown, as for changes made below level
+	// 3.
 	Writer        *HistoryWriter `protobuf:"bytes,8,opt,name=writer,proto3" json:"writer,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1008,10 +1008,10 @@ func (x *HistoryVersion) GetWriter() *HistoryWriter {
 type HistoryWriter struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Cause HistoryWriter_Cause    `protobuf:"varint,1,opt,name=cause,proto3,enum=kvdpb.HistoryWriter_Cause" json:"cause,omitempty"`
-	// user is the name of the user, or the common name of the client's certificate where the cluster
-	// has no users. It is empty for a client that showed neither.
+	// user is the user name or, with authentication disabled, the common name of the client
+	// certificate. It is empty if the client had neither.
 	User string `protobuf:"bytes,2,opt,name=user,proto3" json:"user,omitempty"`
-	// address is where the client was, without its port.
+	// address is the client's address, without the port.
 	Address       string `protobuf:"bytes,3,opt,name=address,proto3" json:"address,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

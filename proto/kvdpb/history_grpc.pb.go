@@ -29,22 +29,22 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// History shows the store as it was. It reaches further back than etcd's own calls do, which end at
-// the compaction revision. It is served on the client port. Everybody may read of the past what
-// they may read now.
+// History reads earlier states of the store, including retained history below the compaction
+// revision. It is served on the client port. A user can read the history of any key that the user
+// can read now.
 //
-// A revision that is no longer there is refused with etcd's "required revision has been compacted",
-// and one that is still to come with its "required revision is a future revision".
+// A discarded revision fails with etcd's "required revision has been compacted", and a future one
+// with "required revision is a future revision".
 type HistoryClient interface {
-	// Reach tells how far back history reaches.
+	// Reach returns the range of retained history.
 	Reach(ctx context.Context, in *HistoryReachRequest, opts ...grpc.CallOption) (*HistoryReachResponse, error)
-	// Resolve tells which revision was the newest at a time, or when a revision was. OutOfRange for a
-	// time before all history, or one to come.
+	// Resolve converts a time to the revision that was current then, or a revision to its time. It
+	// fails with OutOfRange if the time precedes all history or is in the future.
 	Resolve(ctx context.Context, in *HistoryResolveRequest, opts ...grpc.CallOption) (*HistoryResolveResponse, error)
-	// Range answers what etcd's Range would have answered at a revision. Answers come in parts of about
-	// half a megabyte where the request has no order but that of keys, and asks for no revisions.
+	// Range returns the result of etcd's Range at a revision. A request in key order without revision
+	// filters is streamed in parts of about 512 KiB.
 	Range(ctx context.Context, in *HistoryRangeRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[HistoryRangeResponse], error)
-	// Versions lists what became of one key, the newest first.
+	// Versions lists the versions of one key, newest first.
 	Versions(ctx context.Context, in *HistoryVersionsRequest, opts ...grpc.CallOption) (*HistoryVersionsResponse, error)
 }
 
@@ -109,22 +109,22 @@ func (c *historyClient) Versions(ctx context.Context, in *HistoryVersionsRequest
 // All implementations must embed UnimplementedHistoryServer
 // for forward compatibility.
 //
-// History shows the store as it was. It reaches further back than etcd's own calls do, which end at
-// the compaction revision. It is served on the client port. Everybody may read of the past what
-// they may read now.
+// History reads earlier states of the store, including retained history below the compaction
+// revision. It is served on the client port. A user can read the history of any key that the user
+// can read now.
 //
-// A revision that is no longer there is refused with etcd's "required revision has been compacted",
-// and one that is still to come with its "required revision is a future revision".
+// A discarded revision fails with etcd's "required revision has been compacted", and a future one
+// with "required revision is a future revision".
 type HistoryServer interface {
-	// Reach tells how far back history reaches.
+	// Reach returns the range of retained history.
 	Reach(context.Context, *HistoryReachRequest) (*HistoryReachResponse, error)
-	// Resolve tells which revision was the newest at a time, or when a revision was. OutOfRange for a
-	// time before all history, or one to come.
+	// Resolve converts a time to the revision that was current then, or a revision to its time. It
+	// fails with OutOfRange if the time precedes all history or is in the future.
 	Resolve(context.Context, *HistoryResolveRequest) (*HistoryResolveResponse, error)
-	// Range answers what etcd's Range would have answered at a revision. Answers come in parts of about
-	// half a megabyte where the request has no order but that of keys, and asks for no revisions.
+	// Range returns the result of etcd's Range at a revision. A request in key order without revision
+	// filters is streamed in parts of about 512 KiB.
 	Range(*HistoryRangeRequest, grpc.ServerStreamingServer[HistoryRangeResponse]) error
-	// Versions lists what became of one key, the newest first.
+	// Versions lists the versions of one key, newest first.
 	Versions(context.Context, *HistoryVersionsRequest) (*HistoryVersionsResponse, error)
 	mustEmbedUnimplementedHistoryServer()
 }

@@ -24,16 +24,16 @@ const (
 // TreeRequest asks for the children of a prefix.
 type TreeRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// prefix is what all keys begin with, as users write them; empty for all keys.
+	// prefix is the user key prefix to list. Empty means all keys.
 	Prefix []byte `protobuf:"bytes,1,opt,name=prefix,proto3" json:"prefix,omitempty"`
-	// separator ends the name of a child that has children itself; "/" if empty, 64 bytes at most.
+	// separator separates path segments. It defaults to "/" and can have up to 64 bytes.
 	Separator []byte `protobuf:"bytes,2,opt,name=separator,proto3" json:"separator,omitempty"`
-	// revision is that to read at; 0 is the newest. The pages of one tree are asked for at the
-	// revision of the first.
+	// revision is the revision to read, or 0 for the current one. For later pages, pass the revision
+	// of the first response.
 	Revision int64 `protobuf:"varint,3,opt,name=revision,proto3" json:"revision,omitempty"`
-	// limit is how many children to answer at most: 100 if 0, and 1000 is the most.
+	// limit is the maximum number of children (default 100, maximum 1000).
 	Limit uint32 `protobuf:"varint,4,opt,name=limit,proto3" json:"limit,omitempty"`
-	// from is what the page before answered as next; empty for the first page.
+	// from is the previous response's next field, or empty for the first page.
 	From          []byte `protobuf:"bytes,5,opt,name=from,proto3" json:"from,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -110,11 +110,10 @@ type TreeResponse struct {
 	Revision int64 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
 	// nodes are the children in the order of their keys.
 	Nodes []*TreeNode `protobuf:"bytes,2,rep,name=nodes,proto3" json:"nodes,omitempty"`
-	// next asks for the next page; empty if this is the last. A page may have fewer children than its
-	// limit, or none, and be followed by others all the same.
+	// next is the value of from for the next page, or empty on the last page. A short or empty page
+	// is not necessarily the last one.
 	Next []byte `protobuf:"bytes,3,opt,name=next,proto3" json:"next,omitempty"`
-	// gaps are ranges of keys that could not be read. The children in them are missing, or have more
-	// keys than is said.
+	// gaps are key ranges that could not be read. Children in them are missing or undercounted.
 	Gaps          []*TreeGap `protobuf:"bytes,4,rep,name=gaps,proto3" json:"gaps,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -181,18 +180,18 @@ func (x *TreeResponse) GetGaps() []*TreeGap {
 // TreeNode is a child of a prefix: a key, or all keys that begin with it.
 type TreeNode struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// name is what follows the prefix: up to the next separator and with it, or else the rest of the
-	// key. A separator at the very beginning of a name does not end it. Key "a" and the keys below
-	// "a/" are two children.
+	// name is the text after the prefix, up to and including the next separator or to the end of the
+	// key. A leading separator does not end the name. The key "a" and the keys below "a/" are
+	// separate children.
 	Name []byte `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// key: prefix and name are a key. That is described by the fields from create_revision on.
+	// key means that prefix + name is itself a key. The fields from create_revision on describe it.
 	Key bool `protobuf:"varint,2,opt,name=key,proto3" json:"key,omitempty"`
 	// children: there are longer keys that begin with prefix and name.
 	Children bool `protobuf:"varint,3,opt,name=children,proto3" json:"children,omitempty"`
 	// keys is how many keys begin with prefix and name. at_least: there may be more.
 	Keys    int64 `protobuf:"varint,4,opt,name=keys,proto3" json:"keys,omitempty"`
 	AtLeast bool  `protobuf:"varint,5,opt,name=at_least,json=atLeast,proto3" json:"at_least,omitempty"`
-	// bytes is the size of these keys and their values. estimated: not all of them were looked at.
+	// bytes is the size of these keys and their values. estimated means that it is based on a sample.
 	Bytes          int64 `protobuf:"varint,6,opt,name=bytes,proto3" json:"bytes,omitempty"`
 	Estimated      bool  `protobuf:"varint,7,opt,name=estimated,proto3" json:"estimated,omitempty"`
 	CreateRevision int64 `protobuf:"varint,8,opt,name=create_revision,json=createRevision,proto3" json:"create_revision,omitempty"`
@@ -321,10 +320,10 @@ func (x *TreeNode) GetValueBytes() int64 {
 // TreeGap is a range of keys that could not be read.
 type TreeGap struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// start is the first key, end the first one behind; empty: the end of the key space.
+	// start is inclusive and end is exclusive. An empty end means the end of the key space.
 	Start []byte `protobuf:"bytes,1,opt,name=start,proto3" json:"start,omitempty"`
 	End   []byte `protobuf:"bytes,2,opt,name=end,proto3" json:"end,omitempty"`
-	// why says in words what is wrong.
+	// why describes the error.
 	Why           string `protobuf:"bytes,3,opt,name=why,proto3" json:"why,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

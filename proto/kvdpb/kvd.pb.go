@@ -4,8 +4,8 @@
 // 	protoc        (unknown)
 // source: kvdpb/kvd.proto
 
-// Package kvdpb holds kvd's own messages: what is replicated through raft, and
-// what members tell each other. Clients speak etcd's messages only.
+// Package kvdpb holds kvd's own messages: replicated commands and state, peer messages, and the
+// client services that kvd adds to etcd's API.
 
 package kvdpb
 
@@ -202,9 +202,9 @@ type Descriptor struct {
 	PreferredOwner uint64 `protobuf:"varint,42,opt,name=preferred_owner,json=preferredOwner,proto3" json:"preferred_owner,omitempty"`
 	// preferred_automatically: the preference is the scheduler's.
 	PreferredAutomatically bool `protobuf:"varint,43,opt,name=preferred_automatically,json=preferredAutomatically,proto3" json:"preferred_automatically,omitempty"`
-	// merge is set while the shard is being merged with a neighbour.
+	// merge is set while the shard is being merged with a neighbor.
 	Merge *Merge `protobuf:"bytes,44,opt,name=merge,proto3" json:"merge,omitempty"`
-	// merge_failure says why the last merge with the right neighbour came to nothing.
+	// merge_failure says why the last merge with the right neighbor came to nothing.
 	MergeFailure *MergeFailure `protobuf:"bytes,45,opt,name=merge_failure,json=mergeFailure,proto3" json:"merge_failure,omitempty"`
 	// restored says that the group began from a snapshot file: as with a
 	// split-born one, each of its initial members holds a seed before it starts.

@@ -21,7 +21,7 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// RaiseLevel makes a level the cluster's, for ever (package version). It applies only if the
+// RaiseLevel makes a level the cluster's, permanently (package version). It applies only if the
 // members are still those that were asked: each of them knows the level and has stamped its data
 // directory with it.
 type RaiseLevel struct {

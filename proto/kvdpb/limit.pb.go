@@ -70,16 +70,15 @@ func (LimitUse_Measure) EnumDescriptor() ([]byte, []int) {
 	return file_kvdpb_limit_proto_rawDescGZIP(), []int{9, 0}
 }
 
-// Limit bounds what clients do in a second, over all members together. It counts requests for keys
-// that begin with prefix, of one user. Since level 3.
+// Limit is a cluster-wide rate limit on a user's requests for keys with a prefix. Since level 3.
 type Limit struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// prefix is empty for all keys, and user for everybody.
+	// An empty prefix matches all keys, and an empty user matches all users.
 	Prefix []byte `protobuf:"bytes,2,opt,name=prefix,proto3" json:"prefix,omitempty"`
 	User   string `protobuf:"bytes,3,opt,name=user,proto3" json:"user,omitempty"`
-	// requests, writes and bytes are how many there may be in a second; 0 is as many as there are. A
-	// transaction counts its operations. Bytes are those that are written and read.
+	// requests, writes and bytes are rates per second, where 0 means unlimited. Each operation of a
+	// transaction counts. bytes covers both reads and writes.
 	Requests      uint64 `protobuf:"varint,4,opt,name=requests,proto3" json:"requests,omitempty"`
 	Writes        uint64 `protobuf:"varint,5,opt,name=writes,proto3" json:"writes,omitempty"`
 	Bytes         uint64 `protobuf:"varint,6,opt,name=bytes,proto3" json:"bytes,omitempty"`
@@ -213,10 +212,10 @@ func (x *ChangeLimit) GetAfter() *Limit {
 	return nil
 }
 
-// LimitSetRequest makes a limit, or changes one. What is missing stays what it was.
+// LimitSetRequest creates or updates a limit. Unset fields keep their values.
 type LimitSetRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// name has up to 64 bytes that can be printed.
+	// name consists of up to 64 bytes of printable text.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	// A new limit needs prefix or user, which may be empty.
 	Prefix        []byte  `protobuf:"bytes,2,opt,name=prefix,proto3,oneof" json:"prefix,omitempty"`
@@ -464,7 +463,7 @@ type LimitsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// limits are in the order of their names.
 	Limits []*LimitState `protobuf:"bytes,1,rep,name=limits,proto3" json:"limits,omitempty"`
-	// silent are the members that did not answer: what their clients did is missing.
+	// silent are the members that did not respond: what their clients did is missing.
 	Silent        []*SilentMember `protobuf:"bytes,2,rep,name=silent,proto3" json:"silent,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -514,11 +513,11 @@ func (x *LimitsResponse) GetSilent() []*SilentMember {
 	return nil
 }
 
-// LimitState is a limit, and what was counted under it.
+// LimitState is a limit and its usage.
 type LimitState struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Limit *Limit                 `protobuf:"bytes,1,opt,name=limit,proto3" json:"limit,omitempty"`
-	// uses has one for each number of the limit.
+	// uses has one element for each rate of the limit.
 	Uses          []*LimitUse `protobuf:"bytes,2,rep,name=uses,proto3" json:"uses,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -568,16 +567,16 @@ func (x *LimitState) GetUses() []*LimitUse {
 	return nil
 }
 
-// LimitUse is what was used of one number of a limit. Totals count from the start of each member, and
-// from the day of the limit.
+// LimitUse is the usage of one rate of a limit. Each member counts from its own start or from the
+// creation of the limit, whichever is later.
 type LimitUse struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Measure LimitUse_Measure       `protobuf:"varint,1,opt,name=measure,proto3,enum=kvdpb.LimitUse_Measure" json:"measure,omitempty"`
 	Used    uint64                 `protobuf:"varint,2,opt,name=used,proto3" json:"used,omitempty"`
-	// waited are the requests that had to wait and were carried out, refused those that were not.
+	// waited counts the requests that were delayed and then served. refused counts rejected requests.
 	Waited  uint64 `protobuf:"varint,3,opt,name=waited,proto3" json:"waited,omitempty"`
 	Refused uint64 `protobuf:"varint,4,opt,name=refused,proto3" json:"refused,omitempty"`
-	// used_per_second and refused_per_second are those of the last seconds.
+	// used_per_second and refused_per_second cover the last few seconds.
 	UsedPerSecond    float64 `protobuf:"fixed64,5,opt,name=used_per_second,json=usedPerSecond,proto3" json:"used_per_second,omitempty"`
 	RefusedPerSecond float64 `protobuf:"fixed64,6,opt,name=refused_per_second,json=refusedPerSecond,proto3" json:"refused_per_second,omitempty"`
 	unknownFields    protoimpl.UnknownFields

@@ -28,7 +28,7 @@ const (
 	Merge_COPYING Merge_Phase = 0
 	// ABORTING: right gets its keys back, left throws its copy away.
 	Merge_ABORTING Merge_Phase = 1
-	// SURRENDERED: right has given its keys up for ever.
+	// SURRENDERED: right has given its keys up permanently.
 	Merge_SURRENDERED Merge_Phase = 2
 )
 
@@ -73,8 +73,7 @@ func (Merge_Phase) EnumDescriptor() ([]byte, []int) {
 	return file_kvdpb_merge_proto_rawDescGZIP(), []int{0, 0}
 }
 
-// Merge is a merge of two neighbours that is under way. The descriptors of both
-// carry it.
+// Merge is a merge of two neighbors that is in progress. The descriptors of both carry it.
 type Merge struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// attempt numbers merges; it rises, and no two merges of a cluster have the same.
@@ -173,8 +172,7 @@ func (x *Merge) GetReason() string {
 	return ""
 }
 
-// MergeFailure is why the last merge of a shard with its right neighbour came to
-// nothing.
+// MergeFailure is why the last merge of a shard with its right neighbor came to nothing.
 type MergeFailure struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Attempt       uint64                 `protobuf:"varint,1,opt,name=attempt,proto3" json:"attempt,omitempty"`
@@ -227,7 +225,7 @@ func (x *MergeFailure) GetReason() string {
 	return ""
 }
 
-// BeginMerge begins a merge of two neighbours.
+// BeginMerge begins a merge of two neighbors.
 type BeginMerge struct {
 	state           protoimpl.MessageState `protogen:"open.v1"`
 	Left            uint64                 `protobuf:"varint,1,opt,name=left,proto3" json:"left,omitempty"`
@@ -1448,11 +1446,11 @@ func (x *ShardAbsorbing) GetBytes() int64 {
 
 type ShardMergeRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// id is the left shard, which lives on; its right neighbour becomes part of it.
+	// id is the left shard, which absorbs its right neighbor.
 	Id uint64 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
-	// right_id is what the right neighbour has to be; 0 for whichever it is.
+	// right_id is the expected ID of the right neighbor, or 0 for any.
 	RightId uint64 `protobuf:"varint,2,opt,name=right_id,json=rightId,proto3" json:"right_id,omitempty"`
-	// no_wait answers once the merge has begun.
+	// no_wait returns once the merge has begun.
 	NoWait        bool `protobuf:"varint,3,opt,name=no_wait,json=noWait,proto3" json:"no_wait,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -24,7 +24,7 @@ const (
 type ShardTransferRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Id    uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
-	// member_id shall own the shard; 0 lets it be owned by any.
+	// member_id is the new preferred owner. 0 removes the preference.
 	MemberId      uint64 `protobuf:"varint,2,opt,name=member_id,json=memberId,proto3" json:"member_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -124,7 +124,7 @@ type ShardMoveRequest struct {
 	Id           uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
 	FromMemberId uint64                 `protobuf:"varint,2,opt,name=from_member_id,json=fromMemberId,proto3" json:"from_member_id,omitempty"`
 	ToMemberId   uint64                 `protobuf:"varint,3,opt,name=to_member_id,json=toMemberId,proto3" json:"to_member_id,omitempty"`
-	// no_wait answers once the move has begun.
+	// no_wait returns once the move has begun.
 	NoWait        bool `protobuf:"varint,4,opt,name=no_wait,json=noWait,proto3" json:"no_wait,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -190,7 +190,7 @@ func (x *ShardMoveRequest) GetNoWait() bool {
 
 type ShardMoveResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// replica_id is that of the new replica.
+	// replica_id is the ID of the new replica.
 	ReplicaId     uint64 `protobuf:"varint,1,opt,name=replica_id,json=replicaId,proto3" json:"replica_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -236,10 +236,9 @@ func (x *ShardMoveResponse) GetReplicaId() uint64 {
 type ShardRebuildRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Id    uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
-	// member_id is the member whose replica is made anew; 0 is the one whose replica was found to
-	// differ.
+	// member_id is the member whose replica to rebuild. 0 selects the replica that has diverged.
 	MemberId uint64 `protobuf:"varint,2,opt,name=member_id,json=memberId,proto3" json:"member_id,omitempty"`
-	// no_wait answers once the rebuild has begun.
+	// no_wait returns once the rebuild has begun.
 	NoWait        bool `protobuf:"varint,3,opt,name=no_wait,json=noWait,proto3" json:"no_wait,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -298,8 +297,8 @@ func (x *ShardRebuildRequest) GetNoWait() bool {
 
 type ShardRebuildResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// member_id is the member whose replica was made anew, replica_id the id of the new one; that is
-	// 0 if it was not waited for.
+	// member_id is the member whose replica was rebuilt. replica_id is the new replica's ID, or 0
+	// with no_wait.
 	MemberId      uint64 `protobuf:"varint,1,opt,name=member_id,json=memberId,proto3" json:"member_id,omitempty"`
 	ReplicaId     uint64 `protobuf:"varint,2,opt,name=replica_id,json=replicaId,proto3" json:"replica_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -396,7 +395,7 @@ func (x *ShardCancelRequest) GetId() uint64 {
 
 type ShardCancelResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// cancelled says in words what was.
+	// cancelled describes the operation that was canceled.
 	Cancelled     string `protobuf:"bytes,1,opt,name=cancelled,proto3" json:"cancelled,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -601,7 +600,7 @@ type ChangeSettingRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	Value string                 `protobuf:"bytes,2,opt,name=value,proto3" json:"value,omitempty"`
-	// reset gives the default back; value is not looked at then.
+	// reset restores the default and ignores value.
 	Reset_        bool `protobuf:"varint,3,opt,name=reset,proto3" json:"reset,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -740,9 +739,9 @@ func (*VersionsRequest) Descriptor() ([]byte, []int) {
 
 type VersionsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// level is the cluster's: what all of its members may use among each other.
+	// level is the cluster compatibility level.
 	Level uint32 `protobuf:"varint,1,opt,name=level,proto3" json:"level,omitempty"`
-	// held_back says why it does not rise; empty where it need not.
+	// held_back is the reason why the level cannot rise. It is empty if no rise is due.
 	HeldBack      string           `protobuf:"bytes,2,opt,name=held_back,json=heldBack,proto3" json:"held_back,omitempty"`
 	Members       []*MemberVersion `protobuf:"bytes,3,rep,name=members,proto3" json:"members,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -800,18 +799,19 @@ func (x *VersionsResponse) GetMembers() []*MemberVersion {
 	return nil
 }
 
-// MemberVersion is what one member says of itself.
+// MemberVersion is a member's version and supported levels.
 type MemberVersion struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	MemberId uint64                 `protobuf:"varint,1,opt,name=member_id,json=memberId,proto3" json:"member_id,omitempty"`
 	Name     string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
-	// version is that of its kvd; empty if it could not be asked, or is of the first release.
+	// version is the member's kvd version. It is empty if the member is unreachable or runs a level 0
+	// release.
 	Version string `protobuf:"bytes,3,opt,name=version,proto3" json:"version,omitempty"`
-	// newest_level is the highest that it knows, stamped_level the one that its data directory is
-	// marked with: a kvd that does not know that refuses the directory.
+	// newest_level is the highest level that the member supports. stamped_level is the level of its
+	// data directory, which a kvd must support to open the directory.
 	NewestLevel  uint32 `protobuf:"varint,4,opt,name=newest_level,json=newestLevel,proto3" json:"newest_level,omitempty"`
 	StampedLevel uint32 `protobuf:"varint,5,opt,name=stamped_level,json=stampedLevel,proto3" json:"stamped_level,omitempty"`
-	// connected: it answered.
+	// connected means that the member responded.
 	Connected     bool `protobuf:"varint,6,opt,name=connected,proto3" json:"connected,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -23,9 +23,9 @@ const (
 
 type PaceRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// seconds is how far to look back: an hour if 0, and 14 days is the most.
+	// seconds is the length of the period. The default is one hour, and the maximum is 14 days.
 	Seconds uint32 `protobuf:"varint,1,opt,name=seconds,proto3" json:"seconds,omitempty"`
-	// columns is how many steps of time to tell apart: 60 if 0, and 240 is the most.
+	// columns is the number of time intervals (default 60, maximum 240).
 	Columns       uint32 `protobuf:"varint,2,opt,name=columns,proto3" json:"columns,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -77,14 +77,14 @@ func (x *PaceRequest) GetColumns() uint32 {
 
 type PaceResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// all is of the requests to all members.
+	// all covers the requests to all members.
 	All *PaceLines `protobuf:"bytes,1,opt,name=all,proto3" json:"all,omitempty"`
-	// members are in the order of the cluster's.
+	// members are in the order of the member list.
 	Members []*PaceMember `protobuf:"bytes,2,rep,name=members,proto3" json:"members,omitempty"`
-	// column_seconds is how long each column is. They begin at whole steps of the members' clocks, so the
-	// newest has a sixth of that at least, and as much more than the whole at most.
+	// column_seconds is the duration of a column. Columns are aligned to the members' clocks, so the
+	// newest one covers between 1/6 and 7/6 of this duration.
 	ColumnSeconds float64 `protobuf:"fixed64,3,opt,name=column_seconds,json=columnSeconds,proto3" json:"column_seconds,omitempty"`
-	// silent are the members that did not answer: requests that clients sent to them are missing.
+	// silent are the members that did not respond: requests that clients sent to them are missing.
 	Silent        []*SilentMember `protobuf:"bytes,4,rep,name=silent,proto3" json:"silent,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -148,7 +148,7 @@ func (x *PaceResponse) GetSilent() []*SilentMember {
 	return nil
 }
 
-// PaceMember is of the requests that clients have sent to one member.
+// PaceMember covers the requests that clients sent to one member.
 type PaceMember struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	MemberId      uint64                 `protobuf:"varint,1,opt,name=member_id,json=memberId,proto3" json:"member_id,omitempty"`
@@ -209,17 +209,16 @@ func (x *PaceMember) GetLines() *PaceLines {
 	return nil
 }
 
-// PaceLines have a number for each column, the oldest first. Rates are those of the time in which
-// members counted.
+// PaceLines holds time series with one value per column, oldest first. Rates cover only the time
+// for which members have data.
 type PaceLines struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// requests are reads and changes of keys a second; -1 where nobody counted.
+	// requests is the number of reads and writes per second, or -1 if there is no data.
 	Requests []float32 `protobuf:"fixed32,1,rep,packed,name=requests,proto3" json:"requests,omitempty"`
-	// writes and failed are parts of them. writes are estimated where there are many.
+	// writes and failed are subsets of requests. At high rates, writes is an estimate.
 	Writes []float32 `protobuf:"fixed32,2,rep,packed,name=writes,proto3" json:"writes,omitempty"`
 	Failed []float32 `protobuf:"fixed32,3,rep,packed,name=failed,proto3" json:"failed,omitempty"`
-	// Half of the requests took no longer than median_micros, 99 of a hundred no longer than
-	// p99_micros. Both are 0 where there were none.
+	// median_micros and p99_micros are latency percentiles. Both are 0 if there were no requests.
 	MedianMicros  []float32 `protobuf:"fixed32,4,rep,packed,name=median_micros,json=medianMicros,proto3" json:"median_micros,omitempty"`
 	P99Micros     []float32 `protobuf:"fixed32,5,rep,packed,name=p99_micros,json=p99Micros,proto3" json:"p99_micros,omitempty"`
 	unknownFields protoimpl.UnknownFields

@@ -45,7 +45,7 @@ const (
 	PlacementResult_PEER_URL_EXISTS   PlacementResult_Rejection = 41
 	PlacementResult_NOT_LEARNER       PlacementResult_Rejection = 42
 	PlacementResult_TOO_MANY_LEARNERS PlacementResult_Rejection = 43
-	// BUSY: the shard has another change under way.
+	// BUSY: the shard has another change in progress.
 	PlacementResult_BUSY PlacementResult_Rejection = 44
 )
 
@@ -1733,7 +1733,7 @@ type PlacementState struct {
 	Downgrade *Downgrade `protobuf:"bytes,31,opt,name=downgrade,proto3" json:"downgrade,omitempty"`
 	// departing are members that were removed and still have replicas.
 	Departing []*Member `protobuf:"bytes,40,rep,name=departing,proto3" json:"departing,omitempty"`
-	// removed lists ids of members that are gone, for ever.
+	// removed lists ids of members that are gone, permanently.
 	Removed []uint64 `protobuf:"varint,41,rep,packed,name=removed,proto3" json:"removed,omitempty"`
 	// next_replica is the id that the next member's replica of this group gets.
 	NextReplica     uint64           `protobuf:"varint,42,opt,name=next_replica,json=nextReplica,proto3" json:"next_replica,omitempty"`

@@ -31,13 +31,13 @@ const (
 	RequestPart_QUEUED RequestPart_Kind = 2
 	// COMMITTED: it was stored by a majority of the replicas, and applied.
 	RequestPart_COMMITTED RequestPart_Kind = 3
-	// ELSEWHERE: on its way to the owner of the shard and back, and in waits for that owner.
+	// ELSEWHERE: the round trip to the shard's owner, including any wait for an owner.
 	RequestPart_ELSEWHERE RequestPart_Kind = 4
-	// SERVED: the owner of the shard read or wrote, and no more is known. The way there is in it.
+	// SERVED: the time at the shard's owner, including forwarding, if no breakdown is available.
 	RequestPart_SERVED RequestPart_Kind = 5
-	// SEVERAL_SHARDS: its keys lie in several shards, which had to agree.
+	// SEVERAL_SHARDS: the request spanned several shards.
 	RequestPart_SEVERAL_SHARDS RequestPart_Kind = 6
-	// OPERATION: it was about the cluster, such as its members, shards, users or leases.
+	// OPERATION: the request concerned members, shards, users, leases or other cluster state.
 	RequestPart_OPERATION RequestPart_Kind = 7
 )
 
@@ -95,9 +95,9 @@ func (RequestPart_Kind) EnumDescriptor() ([]byte, []int) {
 type WatchState_Phase int32
 
 const (
-	// LIVE: it is told of everything at once.
+	// LIVE: the watch receives events as they happen.
 	WatchState_LIVE WatchState_Phase = 0
-	// CATCHING_UP: it is told of history first.
+	// CATCHING_UP: the watch is still receiving past events.
 	WatchState_CATCHING_UP WatchState_Phase = 1
 	// STALLED: the client reads too slowly.
 	WatchState_STALLED WatchState_Phase = 2
@@ -146,7 +146,7 @@ func (WatchState_Phase) EnumDescriptor() ([]byte, []int) {
 
 type RequestsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// limit is how many of each to answer at most: 100 if 0, and 1000 is the most.
+	// limit is the maximum length of each list (default 100, maximum 1000).
 	Limit         uint32 `protobuf:"varint,1,opt,name=limit,proto3" json:"limit,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -193,11 +193,11 @@ type RequestsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// slowest are the slowest requests of the last five to ten minutes, the slowest first.
 	Slowest []*SlowRequest `protobuf:"bytes,1,rep,name=slowest,proto3" json:"slowest,omitempty"`
-	// busiest_clients and busiest_users begin with those who have the most requests of late. There are
-	// no users while authentication is off.
+	// busiest_clients and busiest_users are sorted by recent request rate, highest first.
+	// busiest_users is empty with authentication disabled.
 	BusiestClients []*ClientTraffic `protobuf:"bytes,2,rep,name=busiest_clients,json=busiestClients,proto3" json:"busiest_clients,omitempty"`
 	BusiestUsers   []*UserTraffic   `protobuf:"bytes,3,rep,name=busiest_users,json=busiestUsers,proto3" json:"busiest_users,omitempty"`
-	// silent are the members that did not answer: requests that clients sent to them are missing.
+	// silent are the members that did not respond: requests that clients sent to them are missing.
 	Silent        []*SilentMember `protobuf:"bytes,4,rep,name=silent,proto3" json:"silent,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -317,19 +317,19 @@ func (x *UserTraffic) GetTraffic() *Traffic {
 // SlowRequest is a request that took long.
 type SlowRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// method is that of the service KV, such as Put, or the full name of another one.
+	// method is the short name of a KV method, such as Put, or the full name of any other method.
 	Method string `protobuf:"bytes,1,opt,name=method,proto3" json:"method,omitempty"`
-	// key is the first one that the request is about, and range_end as in a request for a range. Both
-	// are cut after 256 bytes.
+	// key is the request's first key, and range_end is as in etcd's RangeRequest. Both are truncated
+	// to 256 bytes.
 	Key      []byte `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
 	RangeEnd []byte `protobuf:"bytes,3,opt,name=range_end,json=rangeEnd,proto3" json:"range_end,omitempty"`
-	// client is the address that it came from, user who sent it while authentication is on.
+	// client is the client's address. user is set if authentication is enabled.
 	Client string `protobuf:"bytes,4,opt,name=client,proto3" json:"client,omitempty"`
 	User   string `protobuf:"bytes,5,opt,name=user,proto3" json:"user,omitempty"`
-	// seconds_ago is when it ended, seconds for how long it took.
+	// seconds_ago is how long ago the request finished, and seconds is its duration.
 	SecondsAgo float64 `protobuf:"fixed64,6,opt,name=seconds_ago,json=secondsAgo,proto3" json:"seconds_ago,omitempty"`
 	Seconds    float64 `protobuf:"fixed64,7,opt,name=seconds,proto3" json:"seconds,omitempty"`
-	// error is what it ended in; empty if it succeeded.
+	// error is empty if the request succeeded.
 	Error string `protobuf:"bytes,8,opt,name=error,proto3" json:"error,omitempty"`
 	// gateway_member is the member that the client sent it to, owner_member the one that carried it
 	// out. shard and owner_member are 0 if no single shard had all of its keys.
@@ -340,9 +340,9 @@ type SlowRequest struct {
 	OwnerMemberName   string `protobuf:"bytes,13,opt,name=owner_member_name,json=ownerMemberName,proto3" json:"owner_member_name,omitempty"`
 	RequestBytes      int64  `protobuf:"varint,14,opt,name=request_bytes,json=requestBytes,proto3" json:"request_bytes,omitempty"`
 	ResponseBytes     int64  `protobuf:"varint,15,opt,name=response_bytes,json=responseBytes,proto3" json:"response_bytes,omitempty"`
-	// parts is what the time was spent on, as far as that is known, in the order in which it happened.
+	// parts is the latency breakdown, as far as it is known, in chronological order.
 	Parts []*RequestPart `protobuf:"bytes,16,rep,name=parts,proto3" json:"parts,omitempty"`
-	// revision is the one that it was answered with.
+	// revision is the revision in the response.
 	Revision      int64 `protobuf:"varint,17,opt,name=revision,proto3" json:"revision,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -497,7 +497,7 @@ func (x *SlowRequest) GetRevision() int64 {
 	return 0
 }
 
-// RequestPart is a part of the time of a request.
+// RequestPart is the time that a request spent in one stage.
 type RequestPart struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Kind          RequestPart_Kind       `protobuf:"varint,1,opt,name=kind,proto3,enum=kvdpb.RequestPart_Kind" json:"kind,omitempty"`
@@ -667,7 +667,7 @@ func (x *ActivityResponse) GetWrites() []*SlowRequest {
 
 type WatchesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// limit is how many to answer at most: 100 if 0, and 1000 is the most.
+	// limit is the maximum number of watches (default 100, maximum 1000).
 	Limit         uint32 `protobuf:"varint,1,opt,name=limit,proto3" json:"limit,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -714,9 +714,9 @@ type WatchesResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// watches begin with those that are the furthest behind.
 	Watches []*WatchState `protobuf:"bytes,1,rep,name=watches,proto3" json:"watches,omitempty"`
-	// total is how many there are.
+	// total is the number of watches, regardless of limit.
 	Total uint64 `protobuf:"varint,2,opt,name=total,proto3" json:"total,omitempty"`
-	// silent are the members that did not answer: watches there are missing.
+	// silent are the members that did not respond: watches there are missing.
 	Silent        []*SilentMember `protobuf:"bytes,3,rep,name=silent,proto3" json:"silent,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -773,7 +773,7 @@ func (x *WatchesResponse) GetSilent() []*SilentMember {
 	return nil
 }
 
-// WatchState is how far a watch is.
+// WatchState describes a watch and its progress.
 type WatchState struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
 	MemberId   uint64                 `protobuf:"varint,1,opt,name=member_id,json=memberId,proto3" json:"member_id,omitempty"`
@@ -781,16 +781,15 @@ type WatchState struct {
 	Client     string                 `protobuf:"bytes,3,opt,name=client,proto3" json:"client,omitempty"`
 	// user is empty while authentication is off.
 	User string `protobuf:"bytes,4,opt,name=user,proto3" json:"user,omitempty"`
-	// id is the client's for the watch, on one of its streams.
+	// id is the watch ID within the client's stream.
 	Id int64 `protobuf:"varint,5,opt,name=id,proto3" json:"id,omitempty"`
 	// key and range_end are as in a request for a watch.
 	Key      []byte           `protobuf:"bytes,6,opt,name=key,proto3" json:"key,omitempty"`
 	RangeEnd []byte           `protobuf:"bytes,7,opt,name=range_end,json=rangeEnd,proto3" json:"range_end,omitempty"`
 	Phase    WatchState_Phase `protobuf:"varint,8,opt,name=phase,proto3,enum=kvdpb.WatchState_Phase" json:"phase,omitempty"`
-	// behind is how many revisions are between what the watch was told up to and the newest; 0 for one
-	// that is live.
+	// behind is the number of revisions by which the watch lags, or 0 if it is live.
 	Behind int64 `protobuf:"varint,9,opt,name=behind,proto3" json:"behind,omitempty"`
-	// queued_bytes is what waits to be sent on its stream, together with other watches.
+	// queued_bytes is the unsent data of all watches on the same stream.
 	QueuedBytes int64 `protobuf:"varint,10,opt,name=queued_bytes,json=queuedBytes,proto3" json:"queued_bytes,omitempty"`
 	// seconds is for how long its stream has been open.
 	Seconds       float64 `protobuf:"fixed64,11,opt,name=seconds,proto3" json:"seconds,omitempty"`
@@ -907,9 +906,9 @@ func (x *WatchState) GetSeconds() float64 {
 
 type LeasesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// limit is how many to answer at most: 100 if 0, and 1000 is the most.
+	// limit is the maximum number of leases (default 100, maximum 1000).
 	Limit uint32 `protobuf:"varint,1,opt,name=limit,proto3" json:"limit,omitempty"`
-	// keys: the keys of each are wanted.
+	// keys includes the attached keys in the response.
 	Keys          bool `protobuf:"varint,2,opt,name=keys,proto3" json:"keys,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -961,9 +960,9 @@ func (x *LeasesRequest) GetKeys() bool {
 
 type LeasesResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// leases begin with the one that ends first.
+	// leases are sorted by expiry, earliest first.
 	Leases []*LeaseState `protobuf:"bytes,1,rep,name=leases,proto3" json:"leases,omitempty"`
-	// total is how many there are.
+	// total is the number of leases, regardless of limit.
 	Total         uint64 `protobuf:"varint,2,opt,name=total,proto3" json:"total,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1016,7 +1015,8 @@ func (x *LeasesResponse) GetTotal() uint64 {
 type LeaseState struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Id    int64                  `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
-	// ttl_seconds is what was granted, left_seconds what is left; negative if it is over.
+	// ttl_seconds is the granted TTL. left_seconds is the remaining TTL, and is negative after
+	// expiry.
 	TtlSeconds  int64   `protobuf:"varint,2,opt,name=ttl_seconds,json=ttlSeconds,proto3" json:"ttl_seconds,omitempty"`
 	LeftSeconds float64 `protobuf:"fixed64,3,opt,name=left_seconds,json=leftSeconds,proto3" json:"left_seconds,omitempty"`
 	// keys are the first hundred of the keys that are attached, key_count is how many there are; -1 if

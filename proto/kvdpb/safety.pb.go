@@ -139,9 +139,9 @@ func (x *ReachedResponse) GetReady() bool {
 
 type SafeToStopRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// members are those that would go together, by name, or by id as etcdctl writes ids.
+	// members would stop together. Each is a name or a hexadecimal member ID.
 	Members []string `protobuf:"bytes,1,rep,name=members,proto3" json:"members,omitempty"`
-	// for_good: they would never come back, nor would their disks.
+	// for_good checks for the permanent loss of the members and their disks.
 	ForGood       bool `protobuf:"varint,2,opt,name=for_good,json=forGood,proto3" json:"for_good,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -193,17 +193,17 @@ func (x *SafeToStopRequest) GetForGood() bool {
 
 type SafeToStopResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// safe: every group goes on without the members.
+	// safe means that every group keeps quorum without the members.
 	Safe bool `protobuf:"varint,1,opt,name=safe,proto3" json:"safe,omitempty"`
-	// why says in words what keeps them from going, or that nothing does.
+	// why explains the result.
 	Why string `protobuf:"bytes,2,opt,name=why,proto3" json:"why,omitempty"`
-	// hopeless: it is not safe, and waiting does not help, since the cluster has too few members.
+	// hopeless means that waiting will not make it safe, because the cluster has too few members.
 	Hopeless  bool     `protobuf:"varint,3,opt,name=hopeless,proto3" json:"hopeless,omitempty"`
 	MemberIds []uint64 `protobuf:"varint,4,rep,packed,name=member_ids,json=memberIds,proto3" json:"member_ids,omitempty"`
-	// groups are the first hundred that could not go on, group_count is how many there are.
+	// groups lists up to 100 groups that would lose quorum. group_count is their total number.
 	Groups     []uint64 `protobuf:"varint,5,rep,packed,name=groups,proto3" json:"groups,omitempty"`
 	GroupCount uint32   `protobuf:"varint,6,opt,name=group_count,json=groupCount,proto3" json:"group_count,omitempty"`
-	// majority: the member that was asked reaches a majority of the cluster.
+	// majority means that the responding member has quorum.
 	Majority      bool `protobuf:"varint,7,opt,name=majority,proto3" json:"majority,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

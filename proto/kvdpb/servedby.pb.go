@@ -21,17 +21,17 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// ServedBy says who carried out a request of the KV service. Clients that ask for it get it with
-// the answer (proto/servedby), and send the next request for these keys to the owner.
+// ServedBy identifies the member that served a KV request. A client can request it with the
+// response (proto/servedby), and send later requests for these keys directly to the owner.
 type ServedBy struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// gateway_member_id is the member that the client asked.
 	GatewayMemberId uint64 `protobuf:"varint,1,opt,name=gateway_member_id,json=gatewayMemberId,proto3" json:"gateway_member_id,omitempty"`
-	// owner_member_id owns the shard that holds all keys of the request. 0: no single shard does, or
-	// nobody had to be asked.
+	// owner_member_id owns the shard that holds all keys of the request. It is 0 if the request
+	// spanned shards or needed no owner.
 	OwnerMemberId uint64 `protobuf:"varint,2,opt,name=owner_member_id,json=ownerMemberId,proto3" json:"owner_member_id,omitempty"`
-	// start and end bound keys of that shard, as users write them; an empty end lies behind all keys.
-	// They do not reach beyond what the client may read or write.
+	// start and end are user keys that bound the part of that shard which the client may read or
+	// write. An empty end means the end of the key space.
 	Start         []byte `protobuf:"bytes,3,opt,name=start,proto3" json:"start,omitempty"`
 	End           []byte `protobuf:"bytes,4,opt,name=end,proto3" json:"end,omitempty"`
 	unknownFields protoimpl.UnknownFields

@@ -23,10 +23,9 @@ const (
 
 type SpaceRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// prefix is what all keys begin with that are looked at, as users write them; empty for all keys.
+	// prefix is the user key prefix to measure. Empty means all keys.
 	Prefix []byte `protobuf:"bytes,1,opt,name=prefix,proto3" json:"prefix,omitempty"`
-	// limit is how many prefixes, and how many kinds, to answer at most: 100 if 0, and 1000 is the
-	// most.
+	// limit is the maximum number of prefixes, and of kinds (default 100, maximum 1000).
 	Limit         uint32 `protobuf:"varint,2,opt,name=limit,proto3" json:"limit,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -79,18 +78,19 @@ func (x *SpaceRequest) GetLimit() uint32 {
 // SpaceResponse tells how large keys and values are, in one replica of each shard.
 type SpaceResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// prefixes are the largest prefixes below the one that was asked for, the largest first. Of all
-	// keys they go up to the second slash or colon, else one further than what was asked for.
+	// prefixes are the largest prefixes one path segment below the requested one, in descending
+	// order. For an empty prefix, they extend to the second slash or colon.
 	Prefixes []*SpaceUse `protobuf:"bytes,1,rep,name=prefixes,proto3" json:"prefixes,omitempty"`
 	// kinds are the largest kinds of Kubernetes' objects, the largest first.
 	Kinds []*SpaceUse `protobuf:"bytes,2,rep,name=kinds,proto3" json:"kinds,omitempty"`
 	Total *SpaceUse   `protobuf:"bytes,3,opt,name=total,proto3" json:"total,omitempty"`
-	// estimated: there was too much to look at all of it. The numbers are extrapolated.
+	// estimated means that the numbers are approximate, for example because they are based on a
+	// sample.
 	Estimated bool `protobuf:"varint,4,opt,name=estimated,proto3" json:"estimated,omitempty"`
-	// disk_bytes is what the keys take on disk, compressed.
+	// disk_bytes is the compressed size on disk.
 	DiskBytes int64 `protobuf:"varint,5,opt,name=disk_bytes,json=diskBytes,proto3" json:"disk_bytes,omitempty"`
-	// silent are the members that did not answer. missing_shards is how many shards are not in the
-	// numbers, because nobody else has them.
+	// silent lists the members that did not respond. missing_shards counts the shards that are
+	// omitted because only those members have them.
 	Silent        []*SilentMember `protobuf:"bytes,6,rep,name=silent,proto3" json:"silent,omitempty"`
 	MissingShards uint32          `protobuf:"varint,7,opt,name=missing_shards,json=missingShards,proto3" json:"missing_shards,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -176,21 +176,22 @@ func (x *SpaceResponse) GetMissingShards() uint32 {
 	return 0
 }
 
-// SpaceUse is the room that some keys take.
+// SpaceUse is the storage usage of a set of keys.
 type SpaceUse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// prefix is what the keys begin with, as users write them.
 	Prefix []byte `protobuf:"bytes,1,opt,name=prefix,proto3" json:"prefix,omitempty"`
-	// kind is the kind of objects, such as pods or widgets.example.com, where it is not a prefix.
+	// kind is set instead of prefix for a Kubernetes object kind, such as pods or
+	// widgets.example.com.
 	Kind string `protobuf:"bytes,2,opt,name=kind,proto3" json:"kind,omitempty"`
-	// keys is how many there are, live_bytes the size of them and their values.
+	// keys is the number of live keys, and live_bytes is their size including values.
 	Keys      int64 `protobuf:"varint,3,opt,name=keys,proto3" json:"keys,omitempty"`
 	LiveBytes int64 `protobuf:"varint,4,opt,name=live_bytes,json=liveBytes,proto3" json:"live_bytes,omitempty"`
 	// history_versions are older versions and deletions, which a compaction may remove.
 	HistoryVersions int64 `protobuf:"varint,5,opt,name=history_versions,json=historyVersions,proto3" json:"history_versions,omitempty"`
 	HistoryBytes    int64 `protobuf:"varint,6,opt,name=history_bytes,json=historyBytes,proto3" json:"history_bytes,omitempty"`
-	// live_error_bytes and history_error_bytes are how far the estimates are off at most in 19 of 20
-	// cases, as far as the parts that were looked at differ; 0 if all was looked at.
+	// live_error_bytes and history_error_bytes are the margins of error at 95% confidence, based on
+	// the variance of the sample. They are 0 if all rows were read.
 	LiveErrorBytes    int64 `protobuf:"varint,7,opt,name=live_error_bytes,json=liveErrorBytes,proto3" json:"live_error_bytes,omitempty"`
 	HistoryErrorBytes int64 `protobuf:"varint,8,opt,name=history_error_bytes,json=historyErrorBytes,proto3" json:"history_error_bytes,omitempty"`
 	unknownFields     protoimpl.UnknownFields
@@ -283,12 +284,12 @@ func (x *SpaceUse) GetHistoryErrorBytes() int64 {
 	return 0
 }
 
-// SilentMember is a member that did not answer a question to all.
+// SilentMember is a member that did not respond to a cluster-wide query.
 type SilentMember struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	MemberId uint64                 `protobuf:"varint,1,opt,name=member_id,json=memberId,proto3" json:"member_id,omitempty"`
 	Name     string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
-	// why says in words why not. older_release: it runs, and does not know the question.
+	// why describes the cause. older_release means that the member runs a release without this query.
 	Why           string `protobuf:"bytes,3,opt,name=why,proto3" json:"why,omitempty"`
 	OlderRelease  bool   `protobuf:"varint,4,opt,name=older_release,json=olderRelease,proto3" json:"older_release,omitempty"`
 	unknownFields protoimpl.UnknownFields

@@ -25,21 +25,22 @@ const (
 // The revision that it has reached is the one before the end of the revision window.
 type Standby struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// source is the cluster id of the source, name what people call it: its endpoints.
+	// source is the source's cluster ID, and name lists its endpoints for display.
 	Source uint64 `protobuf:"varint,1,opt,name=source,proto3" json:"source,omitempty"`
 	Name   string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
-	// session numbers those that have fed the cluster. Only the last one may.
+	// session increases each time a feeder, the process that copies the source, takes over. Only the
+	// latest session may write.
 	Session uint64 `protobuf:"varint,3,opt,name=session,proto3" json:"session,omitempty"`
-	// exact is the first revision at which the cluster has what the source had: what is older was
-	// compacted there before it was copied.
+	// exact is the first revision at which the standby matches the source. The source compacted
+	// earlier revisions before they were copied.
 	Exact int64 `protobuf:"varint,4,opt,name=exact,proto3" json:"exact,omitempty"`
-	// incomplete: the cluster went on with one member, which may lack what it had reached. It can
-	// never become exact again.
+	// incomplete means that a new cluster was forced from one member, which may lack copied data. The
+	// standby can never match the source again.
 	Incomplete bool `protobuf:"varint,5,opt,name=incomplete,proto3" json:"incomplete,omitempty"`
-	// feeder is the number that the one drew who began the session.
+	// feeder is the random ID of the feeder that started the session.
 	Feeder uint64 `protobuf:"varint,6,opt,name=feeder,proto3" json:"feeder,omitempty"`
-	// progress is what was heard last of who feeds the cluster, comparison of who compares it with
-	// the source. They are for people, and nothing depends on them.
+	// progress and comparison are the latest reports of the feeder and the verifier. They are for
+	// display only.
 	Progress      *StandbyProgress   `protobuf:"bytes,7,opt,name=progress,proto3" json:"progress,omitempty"`
 	Comparison    *StandbyComparison `protobuf:"bytes,8,opt,name=comparison,proto3" json:"comparison,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -132,7 +133,7 @@ func (x *Standby) GetComparison() *StandbyComparison {
 	return nil
 }
 
-// StandbyProgress tells what the one does who feeds a standby.
+// StandbyProgress is a feeder's progress report.
 type StandbyProgress struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// feeder says where it runs.
@@ -142,8 +143,8 @@ type StandbyProgress struct {
 	// done and total are bytes while a snapshot is saved, and revisions afterwards.
 	Done  int64 `protobuf:"varint,3,opt,name=done,proto3" json:"done,omitempty"`
 	Total int64 `protobuf:"varint,4,opt,name=total,proto3" json:"total,omitempty"`
-	// elapsed_ms is for how long the phase had lasted, at_ms the time by the clock of the member that
-	// was told.
+	// elapsed_ms is the time spent in the phase. at_ms is when the report arrived, on the receiving
+	// member's clock.
 	ElapsedMs     int64 `protobuf:"varint,5,opt,name=elapsed_ms,json=elapsedMs,proto3" json:"elapsed_ms,omitempty"`
 	AtMs          int64 `protobuf:"varint,6,opt,name=at_ms,json=atMs,proto3" json:"at_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -222,7 +223,7 @@ func (x *StandbyProgress) GetAtMs() int64 {
 	return 0
 }
 
-// StandbyComparison tells what was the same on both sides.
+// StandbyComparison is the result of comparing the standby with its source.
 type StandbyComparison struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// keys were compared at revisions from first to last.
@@ -231,7 +232,7 @@ type StandbyComparison struct {
 	Last  int64 `protobuf:"varint,3,opt,name=last,proto3" json:"last,omitempty"`
 	// difference describes what differs; empty for nothing.
 	Difference string `protobuf:"bytes,4,opt,name=difference,proto3" json:"difference,omitempty"`
-	// at_ms is the time by the clock of the member that was told.
+	// at_ms is when the report arrived, on the receiving member's clock.
 	AtMs          int64 `protobuf:"varint,5,opt,name=at_ms,json=atMs,proto3" json:"at_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -302,7 +303,7 @@ func (x *StandbyComparison) GetAtMs() int64 {
 	return 0
 }
 
-// StandbyOrigin is whose place a cluster has taken.
+// StandbyOrigin identifies the source that a cluster replaced at the cutover.
 type StandbyOrigin struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Source uint64                 `protobuf:"varint,1,opt,name=source,proto3" json:"source,omitempty"`
@@ -553,8 +554,8 @@ type StandbyFollow struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Source uint64                 `protobuf:"varint,1,opt,name=source,proto3" json:"source,omitempty"`
 	Name   string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
-	// feeder is a number that who feeds the standby has drawn. With again it begins another session
-	// only if the last one is its own.
+	// feeder is the caller's random ID. If again is set, a new session starts only if the previous
+	// session had the same ID.
 	Feeder        uint64 `protobuf:"varint,3,opt,name=feeder,proto3" json:"feeder,omitempty"`
 	Again         bool   `protobuf:"varint,4,opt,name=again,proto3" json:"again,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -771,13 +772,13 @@ func (x *StandbyOpen) GetAtMs() int64 {
 	return 0
 }
 
-// HistoryEvent is what a revision of the source did to a key.
+// HistoryEvent is a change to one key at the source.
 type HistoryEvent struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Revision int64                  `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
-	// sub is its place among all that the revision did.
+	// sub is the event's position within its revision.
 	Sub int64 `protobuf:"varint,2,opt,name=sub,proto3" json:"sub,omitempty"`
-	// key is the client's.
+	// key is a user key.
 	Key     []byte `protobuf:"bytes,3,opt,name=key,proto3" json:"key,omitempty"`
 	Deleted bool   `protobuf:"varint,4,opt,name=deleted,proto3" json:"deleted,omitempty"`
 	// The rest is that of a put, as in mvccpb.KeyValue.
@@ -1072,16 +1073,16 @@ func (*StandbyStatusRequest) Descriptor() ([]byte, []int) {
 	return file_kvdpb_standby_proto_rawDescGZIP(), []int{12}
 }
 
-// StandbyStatus tells how far a standby is.
+// StandbyStatus is the state and progress of a standby.
 type StandbyStatus struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// standby is missing where the cluster is none.
+	// standby is unset if the cluster is not a standby.
 	Standby *Standby `protobuf:"bytes,1,opt,name=standby,proto3" json:"standby,omitempty"`
 	// reached is the revision up to which the standby has everything.
 	Reached int64 `protobuf:"varint,2,opt,name=reached,proto3" json:"reached,omitempty"`
 	// copying: it cannot be read yet.
 	Copying bool `protobuf:"varint,3,opt,name=copying,proto3" json:"copying,omitempty"`
-	// origin is whose place the cluster has taken, if it was a standby.
+	// origin is the source that the cluster replaced, if it was a standby.
 	Origin *StandbyOrigin `protobuf:"bytes,4,opt,name=origin,proto3" json:"origin,omitempty"`
 	// now_ms is the time by the clock of the member that answers.
 	NowMs         int64 `protobuf:"varint,5,opt,name=now_ms,json=nowMs,proto3" json:"now_ms,omitempty"`
@@ -1267,18 +1268,18 @@ func (x *StandbyCopyRequest) GetExact() int64 {
 	return 0
 }
 
-// StandbyWrite is a part of what the source did, in its order.
+// StandbyWrite is a batch of the source's changes, in revision order.
 type StandbyWrite struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Session uint64                 `protobuf:"varint,1,opt,name=session,proto3" json:"session,omitempty"`
 	Events  []*HistoryEvent        `protobuf:"bytes,2,rep,name=events,proto3" json:"events,omitempty"`
-	// upto says that all that the source did up to this revision has been sent; 0 says nothing.
+	// upto, unless 0, means that all changes up to this revision have been sent.
 	Upto int64 `protobuf:"varint,3,opt,name=upto,proto3" json:"upto,omitempty"`
-	// leases are those that were granted or are gone. What attaches keys to a lease comes with it or
-	// later; one that is gone comes with its last revision or later.
+	// leases were granted or have ended. Send a grant no later than the first event that attaches a
+	// key to it, and the end of a lease no earlier than its last revision.
 	Leases []*StandbyLease `protobuf:"bytes,4,rep,name=leases,proto3" json:"leases,omitempty"`
-	// after is, in the first message of a call, the revision behind which the events begin. The
-	// standby must have reached it.
+	// after is set in the first message of a stream. The events start after this revision, which the
+	// standby must have reached.
 	After int64 `protobuf:"varint,5,opt,name=after,proto3" json:"after,omitempty"`
 	// compacted is the source's compaction revision, or 0. The standby compacts there too, if it has
 	// reached that revision. Older releases ignore it.

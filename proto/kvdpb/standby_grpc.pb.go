@@ -244,23 +244,24 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// StandbyAdmin is how a tool that reads a source feeds a standby. It is served on the client port.
+// StandbyAdmin lets a migration tool, the feeder, copy a source cluster into a standby. It is
+// served on the client port.
 type StandbyAdminClient interface {
-	// Follow makes the cluster a standby, or takes one over from whoever fed it before.
+	// Follow makes the cluster a standby, or takes a standby over from its previous feeder.
 	Follow(ctx context.Context, in *StandbyFollow, opts ...grpc.CallOption) (*StandbyStatus, error)
-	// Copy announces a copy, of which what is older than a revision was compacted at the source.
+	// Copy starts a copy of a source whose history below a revision is compacted.
 	Copy(ctx context.Context, in *StandbyCopyRequest, opts ...grpc.CallOption) (*StandbyStatus, error)
-	// Write takes what the source did, and answers how far the standby has come.
+	// Write applies the source's changes and reports the standby's progress.
 	Write(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[StandbyWrite, StandbyStatus], error)
 	// Users replaces users and roles.
 	Users(ctx context.Context, in *StandbyUsersRequest, opts ...grpc.CallOption) (*StandbyStatus, error)
 	// Keys lists the keys that the standby has, a page at a time.
 	Keys(ctx context.Context, in *StandbyKeysRequest, opts ...grpc.CallOption) (*StandbyKeysResponse, error)
-	// Open makes an ordinary cluster of the standby. Whatever comes of it, the session is over.
+	// Open turns the standby into an ordinary cluster. It ends the session even if it fails.
 	Open(ctx context.Context, in *StandbyOpenRequest, opts ...grpc.CallOption) (*StandbyStatus, error)
-	// Tell remembers for others how far somebody is.
+	// Tell stores a progress report or comparison result, which Status returns.
 	Tell(ctx context.Context, in *StandbyTellRequest, opts ...grpc.CallOption) (*StandbyStatus, error)
-	// Status tells of the standby.
+	// Status returns the state of the standby.
 	Status(ctx context.Context, in *StandbyStatusRequest, opts ...grpc.CallOption) (*StandbyStatus, error)
 }
 
@@ -359,23 +360,24 @@ func (c *standbyAdminClient) Status(ctx context.Context, in *StandbyStatusReques
 // All implementations must embed UnimplementedStandbyAdminServer
 // for forward compatibility.
 //
-// StandbyAdmin is how a tool that reads a source feeds a standby. It is served on the client port.
+// StandbyAdmin lets a migration tool, the feeder, copy a source cluster into a standby. It is
+// served on the client port.
 type StandbyAdminServer interface {
-	// Follow makes the cluster a standby, or takes one over from whoever fed it before.
+	// Follow makes the cluster a standby, or takes a standby over from its previous feeder.
 	Follow(context.Context, *StandbyFollow) (*StandbyStatus, error)
-	// Copy announces a copy, of which what is older than a revision was compacted at the source.
+	// Copy starts a copy of a source whose history below a revision is compacted.
 	Copy(context.Context, *StandbyCopyRequest) (*StandbyStatus, error)
-	// Write takes what the source did, and answers how far the standby has come.
+	// Write applies the source's changes and reports the standby's progress.
 	Write(grpc.BidiStreamingServer[StandbyWrite, StandbyStatus]) error
 	// Users replaces users and roles.
 	Users(context.Context, *StandbyUsersRequest) (*StandbyStatus, error)
 	// Keys lists the keys that the standby has, a page at a time.
 	Keys(context.Context, *StandbyKeysRequest) (*StandbyKeysResponse, error)
-	// Open makes an ordinary cluster of the standby. Whatever comes of it, the session is over.
+	// Open turns the standby into an ordinary cluster. It ends the session even if it fails.
 	Open(context.Context, *StandbyOpenRequest) (*StandbyStatus, error)
-	// Tell remembers for others how far somebody is.
+	// Tell stores a progress report or comparison result, which Status returns.
 	Tell(context.Context, *StandbyTellRequest) (*StandbyStatus, error)
-	// Status tells of the standby.
+	// Status returns the state of the standby.
 	Status(context.Context, *StandbyStatusRequest) (*StandbyStatus, error)
 	mustEmbedUnimplementedStandbyAdminServer()
 }

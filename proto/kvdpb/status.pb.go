@@ -25,7 +25,7 @@ type Problem_Kind int32
 
 const (
 	Problem_UNKNOWN Problem_Kind = 0
-	// NO_MAJORITY: the member that was asked reaches no majority of the cluster.
+	// NO_MAJORITY: the responding member has no quorum.
 	Problem_NO_MAJORITY Problem_Kind = 1
 	// NO_LEADER: there is a majority, which has not elected a leader yet.
 	Problem_NO_LEADER Problem_Kind = 2
@@ -36,7 +36,7 @@ const (
 	// SHARDS_BLOCKED: the writes of some shards wait for the outcome of a cross-shard transaction.
 	Problem_SHARDS_BLOCKED Problem_Kind = 75
 	Problem_MEMBER_DOWN    Problem_Kind = 5
-	// MEMBER_SILENT: the member is connected and does not answer.
+	// MEMBER_SILENT: the member is connected and does not respond.
 	Problem_MEMBER_SILENT Problem_Kind = 6
 	// MEMBER_NEVER_STARTED: it was added and has not run yet.
 	Problem_MEMBER_NEVER_STARTED Problem_Kind = 7
@@ -44,22 +44,22 @@ const (
 	Problem_ALARM_CORRUPT        Problem_Kind = 9
 	// DISK_NEARLY_FULL: the member will soon refuse to store more.
 	Problem_DISK_NEARLY_FULL Problem_Kind = 10
-	// CERTIFICATE_ENDS: a certificate ends soon, has ended, or cannot be read.
+	// CERTIFICATE_ENDS: a certificate expires soon, has expired or cannot be read.
 	Problem_CERTIFICATE_ENDS Problem_Kind = 11
 	// REPLICAS_DAMAGED: replicas of the member have lost data and were not replaced yet.
 	Problem_REPLICAS_DAMAGED Problem_Kind = 12
 	// UNDER_REPLICATED: shards have too few replicas, wherever these are.
 	Problem_UNDER_REPLICATED Problem_Kind = 13
-	// NOTHING_TO_SPARE: if one more member went, some shards could take no writes, though there are
-	// members enough for them to stand that.
+	// NOTHING_TO_SPARE: one more member failure would block the writes of some shards, although the
+	// cluster has enough members to tolerate a failure.
 	Problem_NOTHING_TO_SPARE Problem_Kind = 14
 	// MEMBER_NOT_READY: the member has started, and its replicas have not caught up.
 	Problem_MEMBER_NOT_READY Problem_Kind = 15
 	// CLOCK_SKEW: the member's wall clock differs from that of the others by a minute or more.
 	Problem_CLOCK_SKEW Problem_Kind = 50
-	// BACKUP_BEHIND: the continuous backup lacks what was written a minute ago and longer.
+	// BACKUP_BEHIND: the continuous backup lags by a minute or more.
 	Problem_BACKUP_BEHIND Problem_Kind = 16
-	// TENANT_IN_TROUBLE: a tenant does not serve as it should.
+	// TENANT_IN_TROUBLE: a tenant is unhealthy.
 	Problem_TENANT_IN_TROUBLE Problem_Kind = 17
 	// LINK_BROKEN: two members reach each other only through a third member.
 	Problem_LINK_BROKEN Problem_Kind = 30
@@ -155,7 +155,7 @@ func (Problem_Kind) EnumDescriptor() ([]byte, []int) {
 	return file_kvdpb_status_proto_rawDescGZIP(), []int{20, 0}
 }
 
-// Traffic is how many requests a second were served of late.
+// Traffic is a recent rate of requests per second.
 type Traffic struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Reads         float64                `protobuf:"fixed64,1,opt,name=reads,proto3" json:"reads,omitempty"`
@@ -253,15 +253,15 @@ func (x *ReportRequest) GetBusiest() uint32 {
 	return 0
 }
 
-// MemberReport is what a member tells of itself.
+// MemberReport is a member's report on its own state.
 type MemberReport struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Version string                 `protobuf:"bytes,1,opt,name=version,proto3" json:"version,omitempty"`
 	// uptime_seconds is for how long the process has run.
 	UptimeSeconds int64 `protobuf:"varint,2,opt,name=uptime_seconds,json=uptimeSeconds,proto3" json:"uptime_seconds,omitempty"`
-	// disks are that of the data directory, and that of the raft log if it has a directory of its own.
+	// disks has the disk of the data directory, and the disk of a separate WAL directory.
 	Disks []*DiskRoom `protobuf:"bytes,3,rep,name=disks,proto3" json:"disks,omitempty"`
-	// store_bytes is what the rows of its replicas take, quota_bytes what they may take.
+	// store_bytes is the size of the rows in the member's replicas, and quota_bytes is its limit.
 	StoreBytes   int64              `protobuf:"varint,4,opt,name=store_bytes,json=storeBytes,proto3" json:"store_bytes,omitempty"`
 	QuotaBytes   int64              `protobuf:"varint,5,opt,name=quota_bytes,json=quotaBytes,proto3" json:"quota_bytes,omitempty"`
 	Certificates []*CertificateLife `protobuf:"bytes,6,rep,name=certificates,proto3" json:"certificates,omitempty"`
@@ -269,17 +269,17 @@ type MemberReport struct {
 	Absences []*Absence `protobuf:"bytes,7,rep,name=absences,proto3" json:"absences,omitempty"`
 	// damaged_replicas have lost data and were not replaced yet.
 	DamagedReplicas uint32 `protobuf:"varint,8,opt,name=damaged_replicas,json=damagedReplicas,proto3" json:"damaged_replicas,omitempty"`
-	// decisions are what the cluster decided by itself of late while this member was the sequencer,
-	// newest first.
+	// decisions are the scheduler's recent decisions while this member was the sequencer, newest
+	// first.
 	Decisions []*SchedulerDecision `protobuf:"bytes,9,rep,name=decisions,proto3" json:"decisions,omitempty"`
 	Prefixes  []*PrefixTraffic     `protobuf:"bytes,10,rep,name=prefixes,proto3" json:"prefixes,omitempty"`
 	Clients   []*ClientTraffic     `protobuf:"bytes,11,rep,name=clients,proto3" json:"clients,omitempty"`
 	// work and round_trips are missing from members of older releases.
 	Work       *Work        `protobuf:"bytes,20,opt,name=work,proto3" json:"work,omitempty"`
 	RoundTrips []*RoundTrip `protobuf:"bytes,21,rep,name=round_trips,json=roundTrips,proto3" json:"round_trips,omitempty"`
-	// not_ready says what the member's replicas lack until it can be counted on; empty once it can be.
+	// not_ready is the reason why the member's replicas are not ready, or empty.
 	NotReady string `protobuf:"bytes,22,opt,name=not_ready,json=notReady,proto3" json:"not_ready,omitempty"`
-	// archiver is what it does for the continuous backup; missing where there shall be none.
+	// archiver is the member's continuous backup status. It is unset if no backup is configured.
 	Archiver *ArchiverReport `protobuf:"bytes,23,opt,name=archiver,proto3" json:"archiver,omitempty"`
 	// clock_unix_millis is the member's wall clock when it made the report; 0 from older releases.
 	ClockUnixMillis int64 `protobuf:"varint,50,opt,name=clock_unix_millis,json=clockUnixMillis,proto3" json:"clock_unix_millis,omitempty"`
@@ -448,22 +448,21 @@ func (x *MemberReport) GetCopyingShards() []uint64 {
 	return nil
 }
 
-// Work is what a member has done. Counts are sums that begin with the process: who wants to know how
-// busy it is takes the difference of two reports.
+// Work holds cumulative counters since the process started. To get rates, subtract two reports.
 type Work struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// at_micros is when the sums were taken, by a clock that begins with the process.
+	// at_micros is when the counters were read, relative to the start of the process.
 	AtMicros int64 `protobuf:"varint,1,opt,name=at_micros,json=atMicros,proto3" json:"at_micros,omitempty"`
-	// requests are reads and changes of keys that clients have asked this member for, failed those
-	// that came to nothing.
+	// requests counts the reads and writes that clients sent to this member, and failed counts those
+	// that failed.
 	Requests uint64 `protobuf:"varint,2,opt,name=requests,proto3" json:"requests,omitempty"`
 	Failed   uint64 `protobuf:"varint,3,opt,name=failed,proto3" json:"failed,omitempty"`
-	// durations tell how long they took, in ascending order.
+	// durations is a cumulative latency histogram, in ascending order.
 	Durations []*Work_Duration `protobuf:"bytes,4,rep,name=durations,proto3" json:"durations,omitempty"`
 	// cpu_micros is the processor time of the process, cpus how many processors it may use.
 	CpuMicros int64  `protobuf:"varint,5,opt,name=cpu_micros,json=cpuMicros,proto3" json:"cpu_micros,omitempty"`
 	Cpus      uint32 `protobuf:"varint,6,opt,name=cpus,proto3" json:"cpus,omitempty"`
-	// memory_bytes is what the process takes at the moment.
+	// memory_bytes is the current memory use of the process.
 	MemoryBytes   int64 `protobuf:"varint,7,opt,name=memory_bytes,json=memoryBytes,proto3" json:"memory_bytes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -548,7 +547,7 @@ func (x *Work) GetMemoryBytes() int64 {
 	return 0
 }
 
-// RoundTrip is how long a message to another member and its answer take of late.
+// RoundTrip is the recent round-trip time to another member.
 type RoundTrip struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	MemberId      uint64                 `protobuf:"varint,1,opt,name=member_id,json=memberId,proto3" json:"member_id,omitempty"`
@@ -601,8 +600,7 @@ func (x *RoundTrip) GetMicros() int64 {
 	return 0
 }
 
-// DiskRoom is the room on a disk, in bytes. A member refuses to store more when less than reserve is
-// free.
+// DiskRoom is a disk's space in bytes. A member rejects writes when less than reserve is free.
 type DiskRoom struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Total   int64                  `protobuf:"varint,1,opt,name=total,proto3" json:"total,omitempty"`
@@ -678,7 +676,8 @@ type CertificateLife struct {
 	// setting is the flag that names the file, without dashes.
 	Setting string `protobuf:"bytes,1,opt,name=setting,proto3" json:"setting,omitempty"`
 	Path    string `protobuf:"bytes,2,opt,name=path,proto3" json:"path,omitempty"`
-	// left_seconds is negative if they are valid no more, lifetime_seconds what they had.
+	// left_seconds is the time until expiry, and is negative after it. lifetime_seconds is the total
+	// validity period.
 	LeftSeconds     int64 `protobuf:"varint,3,opt,name=left_seconds,json=leftSeconds,proto3" json:"left_seconds,omitempty"`
 	LifetimeSeconds int64 `protobuf:"varint,4,opt,name=lifetime_seconds,json=lifetimeSeconds,proto3" json:"lifetime_seconds,omitempty"`
 	// error says why the file cannot be read; the numbers are 0 then.
@@ -856,10 +855,10 @@ func (x *SchedulerDecision) GetWhat() string {
 	return ""
 }
 
-// PrefixTraffic is the traffic of all keys that begin alike, as clients ask for it.
+// PrefixTraffic is the client traffic for a key prefix.
 type PrefixTraffic struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// prefix is a beginning of keys, as users write them.
+	// prefix is a user key prefix.
 	Prefix        []byte   `protobuf:"bytes,1,opt,name=prefix,proto3" json:"prefix,omitempty"`
 	Traffic       *Traffic `protobuf:"bytes,2,opt,name=traffic,proto3" json:"traffic,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -965,8 +964,8 @@ func (x *ClientTraffic) GetTraffic() *Traffic {
 
 type StatusRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// busiest is how many shards, prefixes and clients to name at most, each; 0 is none, and 1000 is
-	// the most.
+	// busiest is the number of busiest shards, prefixes and clients to return (default 0, maximum
+	// 1000).
 	Busiest       uint32 `protobuf:"varint,1,opt,name=busiest,proto3" json:"busiest,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1009,39 +1008,41 @@ func (x *StatusRequest) GetBusiest() uint32 {
 	return 0
 }
 
-// StatusResponse is the cluster as the member that was asked sees it, with what the others told it.
+// StatusResponse is the responding member's view of the cluster, including the other members'
+// reports.
 type StatusResponse struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	ClusterId uint64                 `protobuf:"varint,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
-	// member_id is the member that was asked.
+	// member_id is the responding member.
 	MemberId uint64 `protobuf:"varint,2,opt,name=member_id,json=memberId,proto3" json:"member_id,omitempty"`
-	// leader_member_id is 0 if there is no leader, or none whom this member hears.
+	// leader_member_id is 0 if this member has no contact with a leader.
 	LeaderMemberId uint64 `protobuf:"varint,3,opt,name=leader_member_id,json=leaderMemberId,proto3" json:"leader_member_id,omitempty"`
-	// voters is how many members decide about the cluster, voters_up how many of them run and are
-	// connected. Without a majority nothing can be written, and nothing be read but old state.
+	// voters counts the voting members, and voters_up those that are running and connected. Without
+	// quorum, only serializable reads are possible.
 	Voters   uint32 `protobuf:"varint,4,opt,name=voters,proto3" json:"voters,omitempty"`
 	VotersUp uint32 `protobuf:"varint,5,opt,name=voters_up,json=votersUp,proto3" json:"voters_up,omitempty"`
-	// level is the cluster's, held_back why it does not rise; empty where it need not.
+	// level is the cluster compatibility level. held_back is the reason why it cannot rise, or empty
+	// if no rise is due.
 	Level    uint32          `protobuf:"varint,6,opt,name=level,proto3" json:"level,omitempty"`
 	HeldBack string          `protobuf:"bytes,7,opt,name=held_back,json=heldBack,proto3" json:"held_back,omitempty"`
 	Members  []*MemberStatus `protobuf:"bytes,8,rep,name=members,proto3" json:"members,omitempty"`
 	Shards   *ShardCounts    `protobuf:"bytes,9,opt,name=shards,proto3" json:"shards,omitempty"`
-	// operations are what is under way with shards, the first hundred.
+	// operations lists up to 100 running shard operations.
 	Operations []*ShardOperation `protobuf:"bytes,10,rep,name=operations,proto3" json:"operations,omitempty"`
-	// decisions are what the cluster decided by itself of late, newest first.
+	// decisions are the scheduler's recent decisions, newest first.
 	Decisions []*SchedulerDecision `protobuf:"bytes,11,rep,name=decisions,proto3" json:"decisions,omitempty"`
 	Alarms    []*Alarm             `protobuf:"bytes,12,rep,name=alarms,proto3" json:"alarms,omitempty"`
-	// problems are what is wrong, the worst first; empty if all is well.
+	// problems are sorted by severity, worst first. A healthy cluster has none.
 	Problems []*Problem `protobuf:"bytes,13,rep,name=problems,proto3" json:"problems,omitempty"`
 	// busiest_shards, busiest_prefixes and busiest_clients begin with the busiest.
 	BusiestShards   []*ShardTraffic  `protobuf:"bytes,14,rep,name=busiest_shards,json=busiestShards,proto3" json:"busiest_shards,omitempty"`
 	BusiestPrefixes []*PrefixTraffic `protobuf:"bytes,15,rep,name=busiest_prefixes,json=busiestPrefixes,proto3" json:"busiest_prefixes,omitempty"`
 	BusiestClients  []*ClientTraffic `protobuf:"bytes,16,rep,name=busiest_clients,json=busiestClients,proto3" json:"busiest_clients,omitempty"`
-	// standby_for is what people call the store whose standby the cluster is: until it is opened, it
-	// takes no writes. Empty where it is none.
+	// standby_for names the source if the cluster is a standby, which rejects writes until the
+	// cutover. Otherwise it is empty.
 	StandbyFor string `protobuf:"bytes,17,opt,name=standby_for,json=standbyFor,proto3" json:"standby_for,omitempty"`
-	// groups is how many shards and placement groups were looked at for stop_costs and loss_costs of
-	// members. It is 0 where the member that was asked is of an older release, which does not tell them.
+	// groups is the number of Raft groups that were checked for the members' stop_costs and
+	// loss_costs. It is 0 if the responding member runs an older release without these fields.
 	Groups uint32 `protobuf:"varint,18,opt,name=groups,proto3" json:"groups,omitempty"`
 	// history_from is how far back the store can be read. It is missing where that is the compaction
 	// revision.
@@ -1332,12 +1333,12 @@ func (x *FaultTolerance) GetCommand() string {
 	return ""
 }
 
-// Zones are those that members lie in, by name.
+// Zones lists the members' zones, sorted by name.
 type Zones struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Each  []*ZoneStatus          `protobuf:"bytes,1,rep,name=each,proto3" json:"each,omitempty"`
-	// advice says what to do so that the loss of a zone costs nothing, and command is the command for
-	// that. advice is empty where it is so already, command where there is none.
+	// advice explains how to survive the loss of any zone, and is empty if the cluster already would.
+	// command carries out the advice, and may be empty.
 	Advice        string `protobuf:"bytes,2,opt,name=advice,proto3" json:"advice,omitempty"`
 	Command       string `protobuf:"bytes,3,opt,name=command,proto3" json:"command,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1395,7 +1396,7 @@ func (x *Zones) GetCommand() string {
 	return ""
 }
 
-// ZoneStatus tells what it would cost if all members of a zone were lost now.
+// ZoneStatus reports the impact of losing all members of a zone now.
 type ZoneStatus struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	Name      string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -1472,23 +1473,24 @@ type MemberStatus struct {
 	// name is empty while the member was never started.
 	Name    string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	Learner bool   `protobuf:"varint,3,opt,name=learner,proto3" json:"learner,omitempty"`
-	// up: it runs and is connected with the member that was asked.
+	// up: it runs and is connected with the responding member.
 	Up bool `protobuf:"varint,4,opt,name=up,proto3" json:"up,omitempty"`
-	// seconds is for how long it has been up, or down; -1 if nobody knows.
+	// seconds is how long the member has been up or down, or -1 if unknown.
 	Seconds int64 `protobuf:"varint,5,opt,name=seconds,proto3" json:"seconds,omitempty"`
-	// version is that of its kvd; empty if it could not be asked, or is of the first release.
+	// version is the member's kvd version. It is empty if the member is unreachable or runs a level 0
+	// release.
 	Version string `protobuf:"bytes,6,opt,name=version,proto3" json:"version,omitempty"`
-	// report is what it tells of itself. It is missing if the member is down, does not answer in time,
-	// or is of an older release, and no_report says which.
+	// report is unset if the member is down, does not respond in time or runs an older release.
+	// no_report then has the reason.
 	Report   *MemberReport `protobuf:"bytes,7,opt,name=report,proto3" json:"report,omitempty"`
 	NoReport string        `protobuf:"bytes,8,opt,name=no_report,json=noReport,proto3" json:"no_report,omitempty"`
 	// replicas is how many shards it holds, owned how many of them it owns.
 	Replicas uint32 `protobuf:"varint,9,opt,name=replicas,proto3" json:"replicas,omitempty"`
 	Owned    uint32 `protobuf:"varint,10,opt,name=owned,proto3" json:"owned,omitempty"`
-	// older_release: it runs, and is of a release that does not report.
+	// older_release means that the member is up, but its release sends no report.
 	OlderRelease bool `protobuf:"varint,11,opt,name=older_release,json=olderRelease,proto3" json:"older_release,omitempty"`
-	// stop_costs counts the groups, shards and the placement group, that could take no writes while it
-	// was away, loss_costs those that would lose their majority if it never came back.
+	// stop_costs counts the Raft groups that could not accept writes while the member is stopped.
+	// loss_costs counts those that would lose quorum if it were lost permanently.
 	StopCosts     uint32 `protobuf:"varint,12,opt,name=stop_costs,json=stopCosts,proto3" json:"stop_costs,omitempty"`
 	LossCosts     uint32 `protobuf:"varint,13,opt,name=loss_costs,json=lossCosts,proto3" json:"loss_costs,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1620,8 +1622,8 @@ func (x *MemberStatus) GetLossCosts() uint32 {
 type ShardCounts struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Total uint32                 `protobuf:"varint,1,opt,name=total,proto3" json:"total,omitempty"`
-	// serving have an owner that serves them; electing have a majority of their replicas and no such
-	// owner; lost lack the majority.
+	// serving counts shards with a serving owner, electing those with quorum but no such owner, and
+	// lost those without quorum.
 	Serving  uint32 `protobuf:"varint,2,opt,name=serving,proto3" json:"serving,omitempty"`
 	Electing uint32 `protobuf:"varint,3,opt,name=electing,proto3" json:"electing,omitempty"`
 	Lost     uint32 `protobuf:"varint,4,opt,name=lost,proto3" json:"lost,omitempty"`
@@ -1631,7 +1633,7 @@ type ShardCounts struct {
 	// under_replicated have fewer running replicas than they should have. They are in one of the
 	// numbers above as well.
 	UnderReplicated uint32 `protobuf:"varint,5,opt,name=under_replicated,json=underReplicated,proto3" json:"under_replicated,omitempty"`
-	// changing have an operation under way, and are in one of the numbers above as well.
+	// changing have an operation in progress, and are in one of the numbers above as well.
 	Changing      uint32 `protobuf:"varint,6,opt,name=changing,proto3" json:"changing,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1719,7 +1721,7 @@ func (x *ShardCounts) GetChanging() uint32 {
 type ShardOperation struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Shard uint64                 `protobuf:"varint,1,opt,name=shard,proto3" json:"shard,omitempty"`
-	// what says in words what it is and how far it is.
+	// what describes the operation and its progress.
 	What          string `protobuf:"bytes,2,opt,name=what,proto3" json:"what,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1874,13 +1876,13 @@ func (x *ShardTraffic) GetTraffic() *Traffic {
 type Problem struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Kind  Problem_Kind           `protobuf:"varint,1,opt,name=kind,proto3,enum=kvdpb.Problem_Kind" json:"kind,omitempty"`
-	// member_id is the member that it is about, 0 for none.
+	// member_id is the affected member, or 0.
 	MemberId uint64 `protobuf:"varint,2,opt,name=member_id,json=memberId,proto3" json:"member_id,omitempty"`
-	// shards are the first hundred that it is about, shard_count is how many there are.
+	// shards lists up to 100 affected shards. shard_count is their total number.
 	Shards     []uint64 `protobuf:"varint,3,rep,packed,name=shards,proto3" json:"shards,omitempty"`
 	ShardCount uint32   `protobuf:"varint,4,opt,name=shard_count,json=shardCount,proto3" json:"shard_count,omitempty"`
-	// what says in words what is wrong, advice what to do, and command is the command for that: of
-	// kvctl, or of a shell on the member's machine.
+	// what describes the problem, and advice the remedy. command carries out the advice, with kvctl
+	// or in a shell on the member's machine.
 	What          string `protobuf:"bytes,5,opt,name=what,proto3" json:"what,omitempty"`
 	Advice        string `protobuf:"bytes,6,opt,name=advice,proto3" json:"advice,omitempty"`
 	Command       string `protobuf:"bytes,7,opt,name=command,proto3" json:"command,omitempty"`
@@ -1967,10 +1969,10 @@ func (x *Problem) GetCommand() string {
 	return ""
 }
 
-// Duration counts requests that took no longer, the shorter ones included.
+// Duration is a bucket of a cumulative histogram.
 type Work_Duration struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// micros is 0 for the last one, which counts them all.
+	// micros is the bucket's upper bound. It is 0 for the last bucket, which counts all requests.
 	Micros        int64  `protobuf:"varint,1,opt,name=micros,proto3" json:"micros,omitempty"`
 	Requests      uint64 `protobuf:"varint,2,opt,name=requests,proto3" json:"requests,omitempty"`
 	unknownFields protoimpl.UnknownFields

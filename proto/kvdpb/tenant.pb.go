@@ -25,9 +25,10 @@ type Tenant_State int32
 
 const (
 	Tenant_SERVING Tenant_State = 0
-	// RESTORING: its founders are getting a snapshot, and do not run yet.
+	// RESTORING: the initial members are loading a snapshot and are not running yet.
 	Tenant_RESTORING Tenant_State = 1
-	// DELETED: it takes no clients. Its seats run on, so that it outlives the replacement of hosts.
+	// DELETED: the tenant accepts no clients. Its members keep running, so that its data survives
+	// the replacement of hosts.
 	Tenant_DELETED Tenant_State = 2
 )
 
@@ -78,7 +79,7 @@ const (
 	Seat_SEATED  Seat_State = 0
 	Seat_JOINING Seat_State = 1
 	Seat_LEAVING Seat_State = 2
-	// GONE: the tenant has forgotten it, and the host throws its data away.
+	// GONE: the seat has left the tenant, and the host deletes its data.
 	Seat_GONE Seat_State = 3
 )
 
@@ -125,34 +126,35 @@ func (Seat_State) EnumDescriptor() ([]byte, []int) {
 	return file_kvdpb_tenant_proto_rawDescGZIP(), []int{1, 0}
 }
 
-// Tenant is the record of one more etcd on the members of a cluster, which are its hosts. Since
-// level 4.
+// Tenant is the record of an isolated etcd cluster that runs on the members (hosts) of a host
+// cluster. Since level 4.
 type Tenant struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// number is never given again. version counts the changes of the record, from 1.
+	// number identifies the tenant and is never reused. version counts the record's changes, starting
+	// at 1.
 	Number  uint32 `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"`
 	Version uint64 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
-	// cluster_id is the tenant's as an etcd.
+	// cluster_id is the tenant's etcd cluster ID.
 	ClusterId uint64 `protobuf:"varint,3,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
-	// name is the tenant's alone while it serves.
+	// name is unique among the tenants that are serving.
 	Name  string       `protobuf:"bytes,4,opt,name=name,proto3" json:"name,omitempty"`
 	State Tenant_State `protobuf:"varint,5,opt,name=state,proto3,enum=kvdpb.Tenant_State" json:"state,omitempty"`
-	// created_unix is when it was made, purge_unix when it is thrown away unless it serves by then;
-	// both in seconds, by the clock of who proposed that.
+	// created_unix is when the tenant was created. purge_unix is when it is purged, unless it is
+	// serving by then. Both are in seconds, on the proposing member's clock.
 	CreatedUnix int64 `protobuf:"varint,6,opt,name=created_unix,json=createdUnix,proto3" json:"created_unix,omitempty"`
 	PurgeUnix   int64 `protobuf:"varint,7,opt,name=purge_unix,json=purgeUnix,proto3" json:"purge_unix,omitempty"`
 	// port is its place in each host's --tenant-ports, from 1; 0 for none.
 	Port uint32 `protobuf:"varint,8,opt,name=port,proto3" json:"port,omitempty"`
-	// client_ca are the certificates in PEM form of who must have signed those of its clients; empty
-	// for the rules of the client port.
+	// client_ca holds the PEM certificates of the CAs that must have signed the clients'
+	// certificates. If it is empty, the client port's rules apply.
 	ClientCa []byte `protobuf:"bytes,9,opt,name=client_ca,json=clientCa,proto3" json:"client_ca,omitempty"`
 	// door_version counts the changes of name, state, port and client_ca. Each ends the connections.
 	DoorVersion uint64        `protobuf:"varint,10,opt,name=door_version,json=doorVersion,proto3" json:"door_version,omitempty"`
 	Limits      *TenantLimits `protobuf:"bytes,11,opt,name=limits,proto3" json:"limits,omitempty"`
-	// seats are all members that it ever had. The first one's id is cluster_id + 1, and so on.
+	// seats lists all current and former tenant members. Their IDs count up from cluster_id + 1.
 	Seats []*Seat `protobuf:"bytes,12,rep,name=seats,proto3" json:"seats,omitempty"`
-	// founders is with how many of them it began, level at which level, and restored tells that it
-	// began from a snapshot.
+	// founders is the number of initial members, and level is the initial compatibility level.
+	// restored means that the tenant was created from a snapshot.
 	Founders uint32 `protobuf:"varint,13,opt,name=founders,proto3" json:"founders,omitempty"`
 	Level    uint32 `protobuf:"varint,14,opt,name=level,proto3" json:"level,omitempty"`
 	Restored bool   `protobuf:"varint,15,opt,name=restored,proto3" json:"restored,omitempty"`
@@ -308,10 +310,10 @@ func (x *Tenant) GetReservedCaKeys() [][]byte {
 // Seat is a member of a tenant.
 type Seat struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// host is the member of the first cluster that it is on.
+	// host is the member of the host cluster that runs the seat.
 	Host  uint64     `protobuf:"varint,1,opt,name=host,proto3" json:"host,omitempty"`
 	State Seat_State `protobuf:"varint,2,opt,name=state,proto3,enum=kvdpb.Seat_State" json:"state,omitempty"`
-	// replica is its id in the tenant's placement group; 0 until the tenant has taken it in.
+	// replica is the seat's replica ID in the tenant's placement group, or 0 until it has joined.
 	Replica       uint64 `protobuf:"varint,3,opt,name=replica,proto3" json:"replica,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -368,19 +370,19 @@ func (x *Seat) GetReplica() uint64 {
 	return 0
 }
 
-// TenantLimits bound what a tenant takes of its hosts; 0 is no bound.
+// TenantLimits limits a tenant's resource use. 0 means unlimited.
 type TenantLimits struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// bytes is its quota.
 	Bytes uint64 `protobuf:"varint,1,opt,name=bytes,proto3" json:"bytes,omitempty"`
-	// requests, writes and traffic, which is in bytes, are those of a second, over all seats.
+	// requests, writes and traffic (in bytes) are rates per second, across all seats.
 	Requests uint64 `protobuf:"varint,2,opt,name=requests,proto3" json:"requests,omitempty"`
 	Writes   uint64 `protobuf:"varint,3,opt,name=writes,proto3" json:"writes,omitempty"`
 	Traffic  uint64 `protobuf:"varint,4,opt,name=traffic,proto3" json:"traffic,omitempty"`
-	// connections and watches are those at each seat.
+	// connections and watches are limits per seat.
 	Connections uint64 `protobuf:"varint,5,opt,name=connections,proto3" json:"connections,omitempty"`
 	Watches     uint64 `protobuf:"varint,6,opt,name=watches,proto3" json:"watches,omitempty"`
-	// shards is how many its own users may cut it into.
+	// shards limits how many shards the tenant's own users can split it into.
 	Shards        uint64 `protobuf:"varint,7,opt,name=shards,proto3" json:"shards,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -21,10 +21,11 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// TenantSettings are what can be said of a tenant. What is missing stays, or has its default.
+// TenantSettings configures a tenant. Unset fields keep their current or default values.
 type TenantSettings struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// port: it has a port of its own. By default it has one where hosts have ports and no domain.
+	// port gives the tenant its own port. This is the default if the hosts have --tenant-ports but no
+	// --tenant-domain.
 	Port     *bool  `protobuf:"varint,1,opt,name=port,proto3,oneof" json:"port,omitempty"`
 	ClientCa []byte `protobuf:"bytes,2,opt,name=client_ca,json=clientCa,proto3,oneof" json:"client_ca,omitempty"`
 	// See TenantLimits.
@@ -152,7 +153,7 @@ func (x *TenantSettings) GetPortPosition() uint32 {
 
 type TenantCreateRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// name is a label of the DNS: up to 63 small letters, digits and hyphens.
+	// name is a DNS label: up to 63 lowercase letters, digits and hyphens.
 	Name          string          `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	Settings      *TenantSettings `protobuf:"bytes,2,opt,name=settings,proto3" json:"settings,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -203,15 +204,16 @@ func (x *TenantCreateRequest) GetSettings() *TenantSettings {
 	return nil
 }
 
-// TenantRestoreRequest: the first one has all but data, the others the bytes of the file.
+// TenantRestoreRequest is streamed. The first message has all fields except data, and later
+// messages carry the file.
 type TenantRestoreRequest struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Name     string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	Settings *TenantSettings        `protobuf:"bytes,2,opt,name=settings,proto3" json:"settings,omitempty"`
-	// replace: the new tenant gets name, port and settings of the one that has the name, which is
-	// deleted.
+	// replace deletes the existing tenant of this name. The new tenant inherits its name, port and
+	// settings.
 	Replace bool `protobuf:"varint,3,opt,name=replace,proto3" json:"replace,omitempty"`
-	// bump_revision is added to the revision of the file, and all before is compacted.
+	// bump_revision is added to the snapshot's revision, and all earlier revisions are compacted.
 	BumpRevision  uint64 `protobuf:"varint,4,opt,name=bump_revision,json=bumpRevision,proto3" json:"bump_revision,omitempty"`
 	SkipHashCheck bool   `protobuf:"varint,5,opt,name=skip_hash_check,json=skipHashCheck,proto3" json:"skip_hash_check,omitempty"`
 	// file_bytes is the length of the file.
@@ -404,7 +406,8 @@ func (x *TenantDeleteRequest) GetName() string {
 	return ""
 }
 
-// TenantUndeleteRequest means the tenant of the name that was deleted last, unless it has a number.
+// TenantUndeleteRequest selects a tenant by number, or else the most recently deleted tenant with
+// the name.
 type TenantUndeleteRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -473,7 +476,7 @@ func (x *TenantUndeleteRequest) GetSettings() *TenantSettings {
 	return nil
 }
 
-// TenantPurgeRequest needs the number where several that do not serve have the name.
+// TenantPurgeRequest needs a number if several tenants that are not serving have the same name.
 type TenantPurgeRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -529,9 +532,9 @@ func (x *TenantPurgeRequest) GetNumber() uint32 {
 type TenantResponse struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Tenant *TenantStatus          `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	// replaced is the one whose place it took.
+	// replaced is the tenant that a restore replaced.
 	Replaced *Tenant `protobuf:"bytes,2,opt,name=replaced,proto3" json:"replaced,omitempty"`
-	// notes are what whoever asked should know.
+	// notes are messages to show to the user.
 	Notes         []string `protobuf:"bytes,3,rep,name=notes,proto3" json:"notes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -686,22 +689,23 @@ func (x *TenantListResponse) GetTenants() []*TenantStatus {
 	return nil
 }
 
-// TenantStatus is how a tenant is.
+// TenantStatus is a tenant's health and usage.
 type TenantStatus struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Tenant *Tenant                `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
 	// client_urls are where its clients connect.
 	ClientUrls []string `protobuf:"bytes,2,rep,name=client_urls,json=clientUrls,proto3" json:"client_urls,omitempty"`
-	// bytes and revision are the largest that a seat tells, the others the sums of all.
+	// bytes and revision are the maximum over all seats. The other counters are sums.
 	Bytes             int64   `protobuf:"varint,3,opt,name=bytes,proto3" json:"bytes,omitempty"`
 	Revision          int64   `protobuf:"varint,4,opt,name=revision,proto3" json:"revision,omitempty"`
 	RequestsPerSecond float64 `protobuf:"fixed64,5,opt,name=requests_per_second,json=requestsPerSecond,proto3" json:"requests_per_second,omitempty"`
 	Connections       uint64  `protobuf:"varint,6,opt,name=connections,proto3" json:"connections,omitempty"`
 	Watches           uint64  `protobuf:"varint,7,opt,name=watches,proto3" json:"watches,omitempty"`
-	// trouble says what is wrong, and advice is the command that tells more; both are empty if all is well.
+	// trouble describes a problem, and advice is a command that shows details. Both are empty for a
+	// healthy tenant.
 	Trouble string `protobuf:"bytes,8,opt,name=trouble,proto3" json:"trouble,omitempty"`
 	Advice  string `protobuf:"bytes,9,opt,name=advice,proto3" json:"advice,omitempty"`
-	// seats are those that it has today.
+	// seats are the tenant's current members.
 	Seats []*SeatStatus `protobuf:"bytes,10,rep,name=seats,proto3" json:"seats,omitempty"`
 	// port_number is the tenant's port on the member that answers; 0 for none.
 	PortNumber uint32 `protobuf:"varint,30,opt,name=port_number,json=portNumber,proto3" json:"port_number,omitempty"`
@@ -831,7 +835,7 @@ type SeatStatus struct {
 	Host     uint64                 `protobuf:"varint,2,opt,name=host,proto3" json:"host,omitempty"`
 	HostName string                 `protobuf:"bytes,3,opt,name=host_name,json=hostName,proto3" json:"host_name,omitempty"`
 	State    Seat_State             `protobuf:"varint,4,opt,name=state,proto3,enum=kvdpb.Seat_State" json:"state,omitempty"`
-	// report is missing if the host does not answer.
+	// report is missing if the host does not respond.
 	Report        *SeatReport `protobuf:"bytes,5,opt,name=report,proto3" json:"report,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -902,16 +906,17 @@ func (x *SeatStatus) GetReport() *SeatReport {
 	return nil
 }
 
-// SeatReport is what a host tells of a seat.
+// SeatReport is a host's report on one tenant member.
 type SeatReport struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Number   uint32                 `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"`
 	MemberId uint64                 `protobuf:"varint,2,opt,name=member_id,json=memberId,proto3" json:"member_id,omitempty"`
-	// serving: it takes clients. lacks says what it waits for, failure what does not pass by itself.
+	// serving means that the seat accepts clients. lacks describes what it is waiting for, and
+	// failure an error that will not clear automatically.
 	Serving bool   `protobuf:"varint,3,opt,name=serving,proto3" json:"serving,omitempty"`
 	Lacks   string `protobuf:"bytes,4,opt,name=lacks,proto3" json:"lacks,omitempty"`
 	Failure string `protobuf:"bytes,16,opt,name=failure,proto3" json:"failure,omitempty"`
-	// leader is the member that it takes for the tenant's leader; 0 for none.
+	// leader is the tenant's leader as known to this seat, or 0.
 	Leader            uint64  `protobuf:"varint,5,opt,name=leader,proto3" json:"leader,omitempty"`
 	Bytes             int64   `protobuf:"varint,6,opt,name=bytes,proto3" json:"bytes,omitempty"`
 	Revision          int64   `protobuf:"varint,7,opt,name=revision,proto3" json:"revision,omitempty"`

@@ -33,23 +33,23 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// TenantAdmin makes and changes tenants. The first cluster serves it on its client port, to root.
+// TenantAdmin manages tenants. The host cluster serves it on its client port, and requires root.
 type TenantAdminClient interface {
 	// Create returns once the tenant serves.
 	Create(ctx context.Context, in *TenantCreateRequest, opts ...grpc.CallOption) (*TenantResponse, error)
-	// Restore makes a tenant of a snapshot of kvd or etcd, and returns once it serves.
+	// Restore creates a tenant from a kvd or etcd snapshot, and returns once the tenant is serving.
 	Restore(ctx context.Context, opts ...grpc.CallOption) (grpc.ClientStreamingClient[TenantRestoreRequest, TenantResponse], error)
-	// Change changes what is given, and leaves the rest.
+	// Change updates the fields that are set in the request.
 	Change(ctx context.Context, in *TenantChangeRequest, opts ...grpc.CallOption) (*TenantResponse, error)
 	// Delete ends the tenant's connections and frees its name. Its data stays for a week.
 	Delete(ctx context.Context, in *TenantDeleteRequest, opts ...grpc.CallOption) (*TenantResponse, error)
 	Undelete(ctx context.Context, in *TenantUndeleteRequest, opts ...grpc.CallOption) (*TenantResponse, error)
-	// Purge throws away for good a tenant that does not serve.
+	// Purge permanently deletes the data of a tenant that is not serving.
 	Purge(ctx context.Context, in *TenantPurgeRequest, opts ...grpc.CallOption) (*TenantResponse, error)
-	// List tells how tenants are, those in trouble first.
+	// List returns the status of tenants, unhealthy ones first.
 	List(ctx context.Context, in *TenantListRequest, opts ...grpc.CallOption) (*TenantListResponse, error)
-	// Connect carries the bytes of one connection of gRPC to a tenant, where the caller is root. The
-	// first message names the tenant, and the first answer is empty.
+	// Connect tunnels one gRPC connection to a tenant, in which the caller is root. The first request
+	// names the tenant, and the first response is empty.
 	Connect(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[TenantConnectRequest, CarriedBytes], error)
 }
 
@@ -151,23 +151,23 @@ type TenantAdmin_ConnectClient = grpc.BidiStreamingClient[TenantConnectRequest, 
 // All implementations must embed UnimplementedTenantAdminServer
 // for forward compatibility.
 //
-// TenantAdmin makes and changes tenants. The first cluster serves it on its client port, to root.
+// TenantAdmin manages tenants. The host cluster serves it on its client port, and requires root.
 type TenantAdminServer interface {
 	// Create returns once the tenant serves.
 	Create(context.Context, *TenantCreateRequest) (*TenantResponse, error)
-	// Restore makes a tenant of a snapshot of kvd or etcd, and returns once it serves.
+	// Restore creates a tenant from a kvd or etcd snapshot, and returns once the tenant is serving.
 	Restore(grpc.ClientStreamingServer[TenantRestoreRequest, TenantResponse]) error
-	// Change changes what is given, and leaves the rest.
+	// Change updates the fields that are set in the request.
 	Change(context.Context, *TenantChangeRequest) (*TenantResponse, error)
 	// Delete ends the tenant's connections and frees its name. Its data stays for a week.
 	Delete(context.Context, *TenantDeleteRequest) (*TenantResponse, error)
 	Undelete(context.Context, *TenantUndeleteRequest) (*TenantResponse, error)
-	// Purge throws away for good a tenant that does not serve.
+	// Purge permanently deletes the data of a tenant that is not serving.
 	Purge(context.Context, *TenantPurgeRequest) (*TenantResponse, error)
-	// List tells how tenants are, those in trouble first.
+	// List returns the status of tenants, unhealthy ones first.
 	List(context.Context, *TenantListRequest) (*TenantListResponse, error)
-	// Connect carries the bytes of one connection of gRPC to a tenant, where the caller is root. The
-	// first message names the tenant, and the first answer is empty.
+	// Connect tunnels one gRPC connection to a tenant, in which the caller is root. The first request
+	// names the tenant, and the first response is empty.
 	Connect(grpc.BidiStreamingServer[TenantConnectRequest, CarriedBytes]) error
 	mustEmbedUnimplementedTenantAdminServer()
 }

@@ -738,10 +738,9 @@ func (x *TxnDecision) GetRevision() int64 {
 	return 0
 }
 
-// ShardTransactions is a raft command: steps of transactions over several shards
-// that need no revision of their own. It has its place in the epoch's sequence
-// like a batch of writes. What a step names and the shard does not have is
-// passed over, alike on all replicas.
+// ShardTransactions is a raft command: steps of cross-shard transactions that need no revision of
+// their own. It has its place in the epoch's sequence like a batch of writes. What a step names and
+// the shard does not have is passed over, alike on all replicas.
 type ShardTransactions struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	Epoch     uint64                 `protobuf:"varint,1,opt,name=epoch,proto3" json:"epoch,omitempty"`
@@ -828,8 +827,8 @@ func (x *ShardTransactions) GetForgets() [][]byte {
 	return nil
 }
 
-// PartRequest is a step of a transaction over several shards, from its
-// coordinator to the owner of one of them.
+// PartRequest is a step of a cross-shard transaction, from its coordinator to the owner of one of
+// them.
 type PartRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Txn   []byte                 `protobuf:"bytes,1,opt,name=txn,proto3" json:"txn,omitempty"`

@@ -77,11 +77,11 @@ type UndoDifference_Change int32
 
 const (
 	UndoDifference_UNKNOWN UndoDifference_Change = 0
-	// BACK: it was deleted, and comes back.
+	// BACK: the key was deleted and will be restored.
 	UndoDifference_BACK UndoDifference_Change = 1
-	// CHANGED: it has another value now, or another lease.
+	// CHANGED: the key's value or lease has changed and will be reverted.
 	UndoDifference_CHANGED UndoDifference_Change = 2
-	// DELETED: it did not exist then, and is deleted.
+	// DELETED: the key was created later and will be deleted.
 	UndoDifference_DELETED UndoDifference_Change = 3
 )
 
@@ -128,14 +128,15 @@ func (UndoDifference_Change) EnumDescriptor() ([]byte, []int) {
 	return file_kvdpb_undo_proto_rawDescGZIP(), []int{7, 0}
 }
 
-// UndoFromBackupRequest says first what is wanted, and is then one page for each that is asked for.
+// UndoFromBackupRequest is streamed. The first message selects the operation, and each later one
+// carries a requested page.
 type UndoFromBackupRequest struct {
 	state protoimpl.MessageState     `protogen:"open.v1"`
 	Step  UndoFromBackupRequest_Step `protobuf:"varint,1,opt,name=step,proto3,enum=kvdpb.UndoFromBackupRequest_Step" json:"step,omitempty"`
-	// request is as for the step's own call. Its to is for people: the revision may be another
-	// cluster's.
+	// request is as for Plan, Differences or Write. Its to field is for display only, and may be a
+	// revision of another cluster.
 	Request *UndoRequest `protobuf:"bytes,2,opt,name=request,proto3" json:"request,omitempty"`
-	// keys are those that come next, in their order; none behind the last.
+	// keys is the next page, in key order. An empty page marks the end.
 	Keys          []*HistoryKey `protobuf:"bytes,3,rep,name=keys,proto3" json:"keys,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -309,7 +310,7 @@ func (*UndoFromBackupResponse_Progress) isUndoFromBackupResponse_Answer() {}
 // UndoPageWanted asks for the next page of keys.
 type UndoPageWanted struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// first: for the first one, whatever came before.
+	// first restarts at the first page.
 	First         bool `protobuf:"varint,1,opt,name=first,proto3" json:"first,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -356,16 +357,16 @@ type UndoRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// prefix is what the keys begin with; empty for all keys.
 	Prefix []byte `protobuf:"bytes,1,opt,name=prefix,proto3" json:"prefix,omitempty"`
-	// to is the revision whose state comes back.
+	// to is the revision to restore.
 	To int64 `protobuf:"varint,2,opt,name=to,proto3" json:"to,omitempty"`
 	// until is the last revision that is undone; 0 is the newest one. What was written later stays.
 	Until int64 `protobuf:"varint,3,opt,name=until,proto3" json:"until,omitempty"`
-	// deleted_only brings back what is missing, and touches no key that exists.
+	// deleted_only restores only deleted keys, and changes no existing key.
 	DeletedOnly bool `protobuf:"varint,4,opt,name=deleted_only,json=deletedOnly,proto3" json:"deleted_only,omitempty"`
-	// without_lease brings keys back without a lease where theirs has ended. They are left out
-	// otherwise.
+	// without_lease restores keys whose lease has expired, without a lease. By default they are
+	// skipped.
 	WithoutLease bool `protobuf:"varint,5,opt,name=without_lease,json=withoutLease,proto3" json:"without_lease,omitempty"`
-	// namespace is one of Kubernetes: nothing but it and its objects is touched. Empty is all keys.
+	// namespace restricts the undo to a Kubernetes namespace and its objects. Empty means all keys.
 	Namespace string `protobuf:"bytes,6,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	// written_by_undo touches only the keys whose last change up to until was made by an undo.
 	WrittenByUndo bool `protobuf:"varint,7,opt,name=written_by_undo,json=writtenByUndo,proto3" json:"written_by_undo,omitempty"`
@@ -456,22 +457,24 @@ func (x *UndoRequest) GetWrittenByUndo() bool {
 type UndoPlan struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	To    int64                  `protobuf:"varint,1,opt,name=to,proto3" json:"to,omitempty"`
-	// until is that of the request, or the newest revision at the time. Write wants it.
+	// until is the request's until, or the current revision if that was 0. Pass it to Write.
 	Until int64 `protobuf:"varint,2,opt,name=until,proto3" json:"until,omitempty"`
-	// total counts all keys, directories the same keys by where they lie, 30 lines at most.
+	// total counts all keys. directories groups them by prefix, in up to 30 entries.
 	Total       *UndoCount   `protobuf:"bytes,3,opt,name=total,proto3" json:"total,omitempty"`
 	Directories []*UndoCount `protobuf:"bytes,4,rep,name=directories,proto3" json:"directories,omitempty"`
-	// bytes is the size of the values that come back.
+	// bytes is the size of the values to restore.
 	Bytes int64 `protobuf:"varint,5,opt,name=bytes,proto3" json:"bytes,omitempty"`
-	// revisions is how many there will be: 1 is one atomic change. With more, others can see the
-	// middle of it.
+	// revisions is the number of revisions that the undo will write. With 1, the undo is atomic.
+	// Otherwise clients can see intermediate states.
 	Revisions int64 `protobuf:"varint,6,opt,name=revisions,proto3" json:"revisions,omitempty"`
-	// warnings tell what may go wrong afterwards, left what is left as it is, and why.
+	// warnings describe possible problems after the undo. left describes the skipped keys, with the
+	// reasons.
 	Warnings []*UndoNote `protobuf:"bytes,7,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	Left     []*UndoNote `protobuf:"bytes,8,rep,name=left,proto3" json:"left,omitempty"`
-	// examples are some of the differences, with the beginnings of their values.
+	// examples is a sample of the differences, with truncated values.
 	Examples []*UndoDifference `protobuf:"bytes,9,rep,name=examples,proto3" json:"examples,omitempty"`
-	// written_by_undo repeats that of the request. Older releases ignore the option, and do not.
+	// written_by_undo echoes the request's option. Older releases ignore the option and leave this
+	// unset.
 	WrittenByUndo bool `protobuf:"varint,10,opt,name=written_by_undo,json=writtenByUndo,proto3" json:"written_by_undo,omitempty"`
 	// no_keys is set if no key with the prefix existed at to or at until.
 	NoKeys        bool `protobuf:"varint,11,opt,name=no_keys,json=noKeys,proto3" json:"no_keys,omitempty"`
@@ -589,12 +592,12 @@ func (x *UndoPlan) GetNoKeys() bool {
 // UndoCount counts keys.
 type UndoCount struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// directory is what their names begin with.
+	// directory is the keys' common prefix.
 	Directory []byte `protobuf:"bytes,1,opt,name=directory,proto3" json:"directory,omitempty"`
 	Back      int64  `protobuf:"varint,2,opt,name=back,proto3" json:"back,omitempty"`
 	Changed   int64  `protobuf:"varint,3,opt,name=changed,proto3" json:"changed,omitempty"`
 	Deleted   int64  `protobuf:"varint,4,opt,name=deleted,proto3" json:"deleted,omitempty"`
-	// further is how many directories are taken together, as the last line of many.
+	// further is the number of remaining directories that the last entry combines.
 	Further       int64 `protobuf:"varint,5,opt,name=further,proto3" json:"further,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -665,12 +668,12 @@ func (x *UndoCount) GetFurther() int64 {
 	return 0
 }
 
-// UndoNote says something about some keys.
+// UndoNote is a message about a set of keys.
 type UndoNote struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Text  string                 `protobuf:"bytes,1,opt,name=text,proto3" json:"text,omitempty"`
 	Keys  int64                  `protobuf:"varint,2,opt,name=keys,proto3" json:"keys,omitempty"`
-	// examples are some of them.
+	// examples is a sample of the keys.
 	Examples      [][]byte `protobuf:"bytes,3,rep,name=examples,proto3" json:"examples,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -732,17 +735,17 @@ type UndoDifference struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Key    []byte                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
 	Change UndoDifference_Change  `protobuf:"varint,2,opt,name=change,proto3,enum=kvdpb.UndoDifference_Change" json:"change,omitempty"`
-	// then is the value that it had and gets back, now the one that it has. Examples have their
-	// beginnings, and others none.
+	// then is the value to restore, and now is the current value. Both are truncated in a plan's
+	// examples, and omitted elsewhere.
 	Then      []byte `protobuf:"bytes,3,opt,name=then,proto3" json:"then,omitempty"`
 	Now       []byte `protobuf:"bytes,4,opt,name=now,proto3" json:"now,omitempty"`
 	ThenBytes int64  `protobuf:"varint,5,opt,name=then_bytes,json=thenBytes,proto3" json:"then_bytes,omitempty"`
 	NowBytes  int64  `protobuf:"varint,6,opt,name=now_bytes,json=nowBytes,proto3" json:"now_bytes,omitempty"`
-	// lease is the one that it is attached to again.
+	// lease is the lease that the restored key is attached to.
 	Lease int64 `protobuf:"varint,7,opt,name=lease,proto3" json:"lease,omitempty"`
 	// object is the kind of a Kubernetes object, such as "Deployment".
 	Object string `protobuf:"bytes,8,opt,name=object,proto3" json:"object,omitempty"`
-	// left says why the key is left as it is; empty for one that is written.
+	// left is the reason why the key is skipped, or empty if it is written.
 	Left          string `protobuf:"bytes,9,opt,name=left,proto3" json:"left,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -885,17 +888,18 @@ func (x *UndoDifferences) GetKeys() []*UndoDifference {
 	return nil
 }
 
-// UndoProgress is how far an undo has come. Counts are those since its beginning.
+// UndoProgress reports the progress of an undo. Counts are cumulative.
 type UndoProgress struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// written is the number of keys that are as they were, total how many there are to write.
+	// written is the number of keys restored so far, out of total.
 	Written int64 `protobuf:"varint,1,opt,name=written,proto3" json:"written,omitempty"`
 	Total   int64 `protobuf:"varint,2,opt,name=total,proto3" json:"total,omitempty"`
-	// first and last are revisions of its writes; 0 while there are none. Undoing what was written
-	// after first-1 and until last takes it back; if they differ, with written_by_undo.
+	// first and last are the revisions of the undo's writes, or 0 before the first write. To reverse
+	// the undo, run another with to = first-1 and until = last. If first and last differ, also set
+	// written_by_undo.
 	First int64 `protobuf:"varint,3,opt,name=first,proto3" json:"first,omitempty"`
 	Last  int64 `protobuf:"varint,4,opt,name=last,proto3" json:"last,omitempty"`
-	// left are keys that are left as they are though the plan has them, each told once.
+	// left lists keys of the plan that were skipped. Each is reported once.
 	Left []*UndoDifference `protobuf:"bytes,5,rep,name=left,proto3" json:"left,omitempty"`
 	// done: the undo has ended.
 	Done          bool `protobuf:"varint,6,opt,name=done,proto3" json:"done,omitempty"`

@@ -29,23 +29,22 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Undo brings keys back to what they were at a revision. A client needs to read and to write all
-// keys of the prefix.
+// Undo restores keys to their state at an earlier revision. It requires read and write permission
+// for all keys with the prefix.
 //
-// Both states are those of revisions, so equal requests mean equal changes: who shows a plan and
-// then has it written, with the plan's until, gets what was shown or less. Less is what somebody
-// changed meanwhile, and what lost its lease.
+// An undo compares two fixed revisions. A client that passes a plan's until to Write therefore gets
+// at most the changes in that plan. Write skips keys that have changed or lost their lease since.
 type UndoClient interface {
 	// Plan tells what an undo would change, and changes nothing.
 	Plan(ctx context.Context, in *UndoRequest, opts ...grpc.CallOption) (*UndoPlan, error)
 	// Differences names every key that the plan counts, in key order.
 	Differences(ctx context.Context, in *UndoRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[UndoDifferences], error)
-	// Write carries the undo out. What it has written stays if the call breaks off; an undo that
-	// begins anew does the rest.
+	// Write performs the undo. If the call is interrupted, completed writes remain, and another undo
+	// writes the rest.
 	Write(ctx context.Context, in *UndoRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[UndoProgress], error)
-	// FromBackup is one of the three where the cluster has lost the state that comes back, and the
-	// caller has it: from a backup, which nobody else can read. The caller is asked for its keys page
-	// by page, and from the first one on again as often as they are needed.
+	// FromBackup runs Plan, Differences or Write with an earlier state that the caller reads from a
+	// backup. The server requests the keys page by page, and may restart from the first page several
+	// times.
 	FromBackup(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[UndoFromBackupRequest, UndoFromBackupResponse], error)
 }
 
@@ -122,23 +121,22 @@ type Undo_FromBackupClient = grpc.BidiStreamingClient[UndoFromBackupRequest, Und
 // All implementations must embed UnimplementedUndoServer
 // for forward compatibility.
 //
-// Undo brings keys back to what they were at a revision. A client needs to read and to write all
-// keys of the prefix.
+// Undo restores keys to their state at an earlier revision. It requires read and write permission
+// for all keys with the prefix.
 //
-// Both states are those of revisions, so equal requests mean equal changes: who shows a plan and
-// then has it written, with the plan's until, gets what was shown or less. Less is what somebody
-// changed meanwhile, and what lost its lease.
+// An undo compares two fixed revisions. A client that passes a plan's until to Write therefore gets
+// at most the changes in that plan. Write skips keys that have changed or lost their lease since.
 type UndoServer interface {
 	// Plan tells what an undo would change, and changes nothing.
 	Plan(context.Context, *UndoRequest) (*UndoPlan, error)
 	// Differences names every key that the plan counts, in key order.
 	Differences(*UndoRequest, grpc.ServerStreamingServer[UndoDifferences]) error
-	// Write carries the undo out. What it has written stays if the call breaks off; an undo that
-	// begins anew does the rest.
+	// Write performs the undo. If the call is interrupted, completed writes remain, and another undo
+	// writes the rest.
 	Write(*UndoRequest, grpc.ServerStreamingServer[UndoProgress]) error
-	// FromBackup is one of the three where the cluster has lost the state that comes back, and the
-	// caller has it: from a backup, which nobody else can read. The caller is asked for its keys page
-	// by page, and from the first one on again as often as they are needed.
+	// FromBackup runs Plan, Differences or Write with an earlier state that the caller reads from a
+	// backup. The server requests the keys page by page, and may restart from the first page several
+	// times.
 	FromBackup(grpc.BidiStreamingServer[UndoFromBackupRequest, UndoFromBackupResponse]) error
 	mustEmbedUnimplementedUndoServer()
 }
