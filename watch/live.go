@@ -135,7 +135,8 @@ func (g *group) wantMoreLocked(out *outcome) {
 			return
 		case here:
 			// A segment that cannot use the tracker's result needs a response from its owner.
-			if _, resolved := g.lookLocked(); resolved >= missing {
+			// So does a group in a headerWait, which has set out.want: waking it would only spin.
+			if _, resolved := g.lookLocked(); resolved >= missing && out.want == 0 {
 				g.task.wake()
 				return
 			}
