@@ -16,8 +16,10 @@ const (
 	maxSeedCPU = 3 * time.Minute
 	// stallTimeout ends a seed that is blocked, and so uses no CPU time at all.
 	stallTimeout = 10 * time.Minute
+	// maxSeedBytes ends a loop that allocates: garbage is collected only as virtual time passes.
+	maxSeedBytes = 4 << 30
 
-	hangCheckInterval = 10 * time.Second
+	hangCheckInterval = time.Second
 	// clockTick is the unit of the times in /proc/PID/stat.
 	clockTick = 10 * time.Millisecond
 )
@@ -40,8 +42,18 @@ func watchForHang(ctx context.Context, pid int, stop context.CancelCauseFunc) {
 			stop(fmt.Errorf("the seed did not end within %v of CPU time", maxSeedCPU))
 		} else if stalled >= stallTimeout {
 			stop(fmt.Errorf("the seed has used no CPU time for %v", stallTimeout))
+		} else if residentBytes(pid) > maxSeedBytes {
+			stop(fmt.Errorf("the seed uses more than %d GiB of memory", maxSeedBytes>>30))
 		}
 	}
+}
+
+// residentBytes returns the memory that a process uses, or 0 if it is unknown.
+func residentBytes(pid int) int64 {
+	var virtual, resident int64
+	statm, _ := os.ReadFile(fmt.Sprintf("/proc/%d/statm", pid))
+	_, _ = fmt.Sscan(string(statm), &virtual, &resident)
+	return resident * int64(os.Getpagesize())
 }
 
 // cpuTime returns the user and system time of a process, or 0 if it is unknown.
