@@ -82,7 +82,7 @@ func (s *maintenanceServer) Defragment(ctx context.Context, _ *pb.DefragmentRequ
 	return &pb.DefragmentResponse{}, nil
 }
 
-// neverCompacted is etcd's compaction revision of a store that has none.
+// neverCompacted is the compaction revision that etcd reports before the first compaction.
 const neverCompacted = -1
 
 // HashKV implements pb.MaintenanceServer.
@@ -97,8 +97,8 @@ func (s *maintenanceServer) HashKV(ctx context.Context, req *pb.HashKVRequest) (
 	}, nil
 }
 
-// Hash implements pb.MaintenanceServer. etcd hashes the whole backend file; kvd's
-// replicas differ in what they have collected, so it hashes the newest state.
+// Hash implements pb.MaintenanceServer. etcd hashes the whole backend file. kvd hashes the current
+// state instead, because garbage collection progresses differently on each replica.
 func (s *maintenanceServer) Hash(ctx context.Context, _ *pb.HashRequest) (*pb.HashResponse, error) {
 	h, err := s.router.HashKV(ctx, 0)
 	if err != nil {
