@@ -18,8 +18,8 @@ import (
 )
 
 const (
-	// maxFiles bounds the saves that are built or being sent; one is built at a
-	// time, because it is that which takes memory.
+	// maxFiles limits the snapshots that are being built or sent. Only one is built at a time,
+	// because building needs the most memory.
 	maxFiles = 8
 	// maxReopens limits how often the read of a shard resumes on another replica.
 	maxReopens = 16
@@ -45,11 +45,11 @@ func New(cfg Config) (*Saver, error) {
 
 // File is a snapshot that is ready to be sent.
 type File struct {
-	// Revision is what the file is consistent at.
+	// Revision is the revision at which the snapshot is consistent.
 	Revision int64
 	// Size is in bytes, without the checksum.
 	Size int64
-	// Alone: it holds only what this member's own replicas had, without a majority.
+	// Alone is set if the snapshot was saved without quorum, from this member's replicas only.
 	Alone   bool
 	dir     string
 	release func()
@@ -60,7 +60,7 @@ type File struct {
 	spool  *spool
 }
 
-// Version is the file's storage version, which says so if the file is of one member alone.
+// Version returns the file's storage version, with a suffix if it was saved without quorum.
 func (f *File) Version() string { return storageVersion(f.Alone) }
 
 func storageVersion(alone bool) string {
@@ -70,8 +70,8 @@ func storageVersion(alone bool) string {
 	return etcdfile.StorageVersion
 }
 
-// WriteTo writes the file's database, until ctx ends. Its SHA-256, which the file
-// ends with, is left to the caller.
+// WriteTo writes the database to w, or stops when ctx ends. The caller must append the SHA-256
+// checksum that ends a snapshot file.
 func (f *File) WriteTo(ctx context.Context, w interface{ Write([]byte) (int, error) }) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -94,7 +94,7 @@ func (f *File) Close() error {
 	return err
 }
 
-// Begun is a snapshot whose revision stands and whose file has yet to be built.
+// Begun is a snapshot whose revision is pinned but whose file has not been built yet.
 type Begun struct {
 	saver   *Saver
 	pinned  *pinned
@@ -118,10 +118,10 @@ func (s *Saver) Begin(ctx context.Context) (*Begun, error) {
 	return &Begun{saver: s, pinned: p, release: sync.OnceFunc(func() { <-s.files })}, nil
 }
 
-// Version is that of the file; see File.
+// Version returns the storage version that the file will have; see File.Version.
 func (b *Begun) Version() string { return storageVersion(b.pinned.alone) }
 
-// Build builds the file, once those are built that began before. It is called once.
+// Build waits for earlier builds to finish and then builds the file. Call it exactly once.
 func (b *Begun) Build(ctx context.Context) (*File, error) {
 	defer b.pinned.close()
 	f, err := b.saver.build(ctx, b.pinned)
@@ -133,8 +133,8 @@ func (b *Begun) Build(ctx context.Context) (*File, error) {
 	return f, nil
 }
 
-// Save builds a snapshot of the whole store as of now. Saves queue; when too many
-// wait, it answers ResourceExhausted.
+// Save builds a snapshot of the whole store at the current revision. Concurrent saves are queued.
+// It returns ResourceExhausted if the queue is full.
 func (s *Saver) Save(ctx context.Context) (*File, error) {
 	b, err := s.Begin(ctx)
 	if err != nil {
@@ -187,7 +187,7 @@ func (s *Saver) spoolShards(ctx context.Context, p *pinned, into *spool) error {
 	return nil
 }
 
-// spoolShard reads one shard, from one replica after the other if need be.
+// spoolShard reads one shard, and fails over to another replica if its source is lost.
 func (s *Saver) spoolShard(ctx context.Context, p *pinned, i int, into *spool) error {
 	f := filter{compact: p.compact, upto: p.revision}
 	to := &sink{
@@ -225,7 +225,7 @@ func (s *Saver) spoolShard(ctx context.Context, p *pinned, i int, into *spool) e
 	}
 }
 
-// reopen finds another replica that still has all that the save needs of a span.
+// reopen finds another replica that covers the unread span and still has the required history.
 func (s *Saver) reopen(ctx context.Context, p *pinned, i int, rest keyspace.Span) (source, error) {
 	attempt, cancel := context.WithTimeout(ctx, attemptTimeout)
 	defer cancel()

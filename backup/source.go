@@ -19,7 +19,7 @@ import (
 // source is one shard's state, pinned at or after a revision.
 type source interface {
 	span() keyspace.Span
-	// compacted is the revision from which on the history is whole.
+	// compacted returns the first revision for which the source has complete history.
 	compacted() int64
 	// read passes the shard's leases to the sink, and then the history of the keys from start on,
 	// from revision compact (at or above compacted). It is called once.
@@ -27,25 +27,24 @@ type source interface {
 	close()
 }
 
-// sink takes what a source has.
+// sink receives the leases and rows of a source.
 type sink struct {
-	// lease takes the records of leases, which are about those that there were when the source was
-	// pinned.
+	// lease receives the lease records, approximately as of the time when the source was pinned.
 	lease func(*kvdpb.LeaseRecord) error
-	// row takes rows in the order of keys and of one key newest first.
+	// row receives rows in key order, with the newest version of each key first.
 	row func(*item) error
 }
 
 // errSourceLost means that a source ended early; another may take its place.
 var errSourceLost = errors.New("the replica that was being read became unavailable")
 
-// want is what is wanted of a shard: all its writes up to revision, which are
-// applied at index applied under generation (0: any).
+// want describes the required state of a shard: all writes up to revision. A replica has them once
+// it reaches the raft index applied with the given generation (0 matches any).
 type want struct {
 	shard               uint64
 	generation, applied uint64
 	revision            int64
-	// compact is where the history of other members' replicas is to begin, if they have more.
+	// compact is the revision from which remote replicas send history, even if they have more.
 	compact int64
 }
 
