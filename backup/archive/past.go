@@ -17,11 +17,11 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// pageBytes is about what a page of keys has; a single key may have more.
+// pageBytes is the target size of a page of keys. The page's last key may exceed it.
 const pageBytes = 128 << 10
 
-// Past is the state of some keys at a revision, in the order of keys. It lies in temporary files,
-// so its memory is bounded.
+// Past holds the state of selected keys at a revision, in key order. It is stored in temporary
+// files to limit memory use.
 type Past struct {
 	dir  string
 	file *os.File
@@ -77,7 +77,7 @@ func (w *Wanted) sort(ctx context.Context, files plan, base *etcdfile.Reader, in
 	return follow(ctx, w.From, w.Catalog.Line, files.logs, files.base.Revision, w.Revision, listener{row: add})
 }
 
-// fill writes down the last version of each key, if that is no deletion.
+// fill writes the latest version of each key to the file, skipping deleted keys.
 func (p *Past) fill(ctx context.Context, sorted *extsort.Sorter) error {
 	out := bufio.NewWriter(p.file)
 	var key, last []byte
@@ -107,7 +107,8 @@ func (p *Past) fill(ctx context.Context, sorted *extsort.Sorter) error {
 	return errors.Join(err, out.Flush())
 }
 
-// Page returns the keys that come next, or the first ones; none behind the last.
+// Page returns the next page of keys, or no keys at the end. If first is set, it starts from the
+// beginning, as the first call must.
 func (p *Past) Page(first bool) (keys []*kvdpb.HistoryKey, err error) {
 	if first {
 		if _, err := p.file.Seek(0, io.SeekStart); err != nil {
@@ -129,7 +130,7 @@ func (p *Past) Page(first bool) (keys []*kvdpb.HistoryKey, err error) {
 	return keys, nil
 }
 
-// Close removes what was written.
+// Close removes the temporary files.
 func (p *Past) Close() error {
 	var err error
 	if p.file != nil {

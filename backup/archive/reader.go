@@ -17,21 +17,21 @@ import (
 )
 
 const (
-	// maxFrame bounds a compressed frame, maxPlain what it holds. Both are far above what a request
-	// can bring.
+	// maxFrame and maxPlain limit the compressed and uncompressed size of a frame. Both are far
+	// above the maximum request size.
 	maxFrame = 256 << 20
 	maxPlain = 512 << 20
 )
 
-// ErrDamaged means that a file of the backup is not as it was written.
+// ErrDamaged means that a backup file is corrupt.
 var ErrDamaged = errors.New("the file is damaged")
 
-// Reader reads a file of the log, and checks it on the way.
+// Reader reads and validates a log file of the continuous backup.
 type Reader struct {
 	*partReader
 	keys    *seal.Identities
 	decoder *zstd.Decoder
-	// part is the one that is read, nil between two; frames are its content.
+	// part is the current part, or nil between parts. frames reads its content.
 	part    *part
 	frames  *bufio.Reader
 	head    *kvdpb.ArchiveHead
@@ -39,7 +39,8 @@ type Reader struct {
 	changes uint64
 }
 
-// NewReader reads a file, whose name is for errors. keys open what is encrypted; nil for none.
+// NewReader returns a reader for a log file. name is used in errors. keys decrypts encrypted parts,
+// and may be nil.
 func NewReader(content io.Reader, name string, keys *seal.Identities) (*Reader, error) {
 	decoder, err := sharedDecoder()
 	if err != nil {
@@ -48,9 +49,8 @@ func NewReader(content io.Reader, name string, keys *seal.Identities) (*Reader, 
 	return &Reader{partReader: newPartReader(content, name), keys: keys, decoder: decoder}, nil
 }
 
-// Next reads the next frame: a head, then blocks, then an end, as often as there are parts. It
-// answers io.EOF once the whole file was read and is as it was written. Frames may hold fields that
-// this kvd does not know.
+// Next returns the next frame. Each part consists of a head, blocks and an end. Next returns io.EOF
+// once the whole file has been read and verified. Frames may have fields from newer releases.
 func (r *Reader) Next() (*kvdpb.ArchiveFrame, error) {
 	if r.part == nil {
 		return r.begin()
@@ -76,7 +76,7 @@ func (r *Reader) Next() (*kvdpb.ArchiveFrame, error) {
 	return f, nil
 }
 
-// begin begins the next part.
+// begin opens the next part and returns its head frame.
 func (r *Reader) begin() (*kvdpb.ArchiveFrame, error) {
 	p, err := r.next()
 	if err != nil {
@@ -105,7 +105,7 @@ func (r *Reader) begin() (*kvdpb.ArchiveFrame, error) {
 	return f, nil
 }
 
-// open decrypts.
+// open returns a reader that decrypts an encrypted part.
 func (r *Reader) open(content io.Reader) (io.Reader, error) {
 	plain, err := r.keys.Reader(content)
 	switch {
@@ -146,7 +146,7 @@ func (r *Reader) frame() (*kvdpb.ArchiveFrame, error) {
 	return f, nil
 }
 
-// end checks a part at its end.
+// end validates the current part against its end frame.
 func (r *Reader) end(end *kvdpb.ArchiveEnd) error {
 	if end.To < r.last || end.Changes != r.changes {
 		return r.damaged("the end of a part does not fit to its changes")
