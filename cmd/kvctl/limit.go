@@ -50,7 +50,7 @@ authentication is enabled.`,
 	return cmd
 }
 
-// limitFlags are what a limit can be made of.
+// limitFlags holds the flags of `limit set`.
 type limitFlags struct {
 	prefix, user, bytes string
 	requests, writes    uint64
@@ -98,7 +98,7 @@ A new limit requires --prefix or --for-user. With both, it applies to requests t
 	return cmd
 }
 
-// request is what to ask for. given tells which flags there are.
+// request builds the request from the flags. given reports whether a flag was specified.
 func (f *limitFlags) request(name string, given func(flag string) bool) (*kvdpb.LimitSetRequest, error) {
 	req := &kvdpb.LimitSetRequest{Name: name}
 	if given("prefix") {
@@ -155,7 +155,7 @@ kvd's API.`,
 	}
 }
 
-// limitSubject says what a limit is for.
+// limitSubject describes the keys and the user that a rate limit applies to.
 func limitSubject(l *kvdpb.Limit) string {
 	var words []string
 	if len(l.Prefix) > 0 {
@@ -170,7 +170,7 @@ func limitSubject(l *kvdpb.Limit) string {
 	return strings.Join(words, ", ")
 }
 
-// limitAmount writes so much of what a limit counts.
+// limitAmount formats n as a byte size or a count, depending on the measure.
 func limitAmount(m kvdpb.LimitUse_Measure, n float64) string {
 	if m == kvdpb.LimitUse_BYTES {
 		return humanize.IBytes(uint64(n))
@@ -178,7 +178,7 @@ func limitAmount(m kvdpb.LimitUse_Measure, n float64) string {
 	return showRate(n)
 }
 
-// limitNumber is how much of something a limit allows in a second.
+// limitNumber returns a limit's allowed rate per second for one measure.
 func limitNumber(l *kvdpb.Limit, m kvdpb.LimitUse_Measure) uint64 {
 	return map[kvdpb.LimitUse_Measure]uint64{
 		kvdpb.LimitUse_REQUESTS: l.GetRequests(), kvdpb.LimitUse_WRITES: l.GetWrites(), kvdpb.LimitUse_BYTES: l.GetBytes(),
@@ -190,7 +190,7 @@ func limitWords(l *kvdpb.Limit) string {
 	for _, m := range []kvdpb.LimitUse_Measure{kvdpb.LimitUse_REQUESTS, kvdpb.LimitUse_WRITES, kvdpb.LimitUse_BYTES} {
 		if n := limitNumber(l, m); n > 0 {
 			number := limitAmount(m, float64(n))
-			if m != kvdpb.LimitUse_BYTES { // which has its unit
+			if m != kvdpb.LimitUse_BYTES { // a byte size already includes its unit
 				number += " " + strings.ToLower(m.String())
 			}
 			numbers = append(numbers, number)

@@ -65,7 +65,7 @@ func newMigrateCheckCommand(global *command.GlobalFlags) *cobra.Command {
 	return cmd
 }
 
-// rateSample is how long the source is watched to know how fast it is written to.
+// rateSample is how long the source's write rate is measured.
 const rateSample = 2 * time.Second
 
 // look queries both clusters.
@@ -208,7 +208,7 @@ type sourcePlan struct {
 	Silent    []string `json:"silent_endpoints"`
 	Voters    int      `json:"voters"`
 	Revision  int64    `json:"revision"`
-	// Beginning is the first revision of its history.
+	// Beginning is the oldest revision in the source's history.
 	Beginning       int64    `json:"first_revision"`
 	Keys            int64    `json:"keys"`
 	Bytes           int64    `json:"bytes"`
@@ -229,7 +229,8 @@ type standbyPlan struct {
 	Free     int64    `json:"free_bytes"`
 	Problems []string `json:"problems"`
 	Written  bool     `json:"written_to"`
-	// Standby: it is one already, of the cluster Follows at OtherSource.
+	// Standby is set if the destination is already a standby. Follows is then its source's cluster
+	// ID, and OtherSource its source's endpoints.
 	Standby     bool   `json:"standby"`
 	Copying     bool   `json:"copying"`
 	Follows     string `json:"follows_cluster_id"`
@@ -242,7 +243,7 @@ type standbyPlan struct {
 	tolerance *kvdpb.FaultTolerance
 }
 
-// show writes it for people.
+// show prints the plan in human-readable form.
 func (p *movePlan) show(out io.Writer) error {
 	columns := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
 	line := func(name, format string, args ...any) {

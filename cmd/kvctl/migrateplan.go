@@ -7,7 +7,7 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// How fast a copy is on two busy cores, for members that share a machine with the source.
+// Copy throughput on two busy cores, with the members on the same machine as the source.
 const (
 	keysPerSecond  = 20_000
 	bytesPerSecond = 20 << 20

@@ -18,13 +18,13 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// safePollInterval is how often --wait asks.
+// safePollInterval is the polling interval of --wait.
 const safePollInterval = time.Second
 
-// errNotSafe ends kvctl member safe-to-stop with exit code 1. Why was printed.
+// errNotSafe makes `member safe-to-stop` exit with code 1, after the reason has been printed.
 var errNotSafe = errors.New("not safe to stop")
 
-// safeQuestion asks whether members may stop.
+// safeQuestion queries whether members are safe to stop.
 type safeQuestion struct {
 	statusQuery *statusQuery
 	req         *kvdpb.SafeToStopRequest
@@ -48,7 +48,7 @@ Exit codes: 0 safe, 1 not safe or --wait timed out, 2 status unknown.`,
 		Example: `  kvctl member safe-to-stop m2 --wait && ssh m2 systemctl restart kvd`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) == 0 {
-				client, err := connect(cmd, global) // what is wrong with the endpoints comes first, as everywhere
+				client, err := connect(cmd, global) // like other commands, report endpoint errors first
 				if err != nil {
 					return err
 				}
@@ -131,8 +131,7 @@ func (q *safeQuestion) ask(ctx context.Context) (*kvdpb.SafeToStopResponse, erro
 }
 
 // askFormer supports the first step of an upgrade, when members can report only the cluster's
-// status. One member is safe to stop if the cluster is healthy and no member has restarted
-// recently.
+// status. One member is safe to stop if the cluster is healthy and has at least three voters.
 func (q *safeQuestion) askFormer(ctx context.Context, conn *grpc.ClientConn) (*kvdpb.SafeToStopResponse, error) {
 	s, err := kvdpb.NewShardAdminClient(conn).Status(ctx, &kvdpb.StatusRequest{})
 	if err != nil {

@@ -9,8 +9,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// The first member of an upgrade stops while all run a former release, which does not know the
-// question.
+// At the start of a rolling upgrade, all members may run a release without the SafeToStop RPC.
 func TestFormerMembersTellWhoMayStop(t *testing.T) {
 	for _, row := range []struct {
 		change func(*kvdpb.StatusResponse)

@@ -12,10 +12,11 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// maxShown is how many problems, operations and decisions stand on the screen; -w json has all.
+// maxShown limits the problems that are printed. Operations and decisions together get half as many
+// lines. -w json shows all.
 const maxShown = 12
 
-// showCondition writes the cluster on one screen, what is wrong first.
+// showCondition prints a one-screen summary of the cluster status, with problems first.
 func showCondition(w io.Writer, s *kvdpb.StatusResponse) error {
 	var out strings.Builder
 	if len(s.Problems) == 0 {
@@ -123,7 +124,7 @@ func nameOf(s *kvdpb.StatusResponse, member uint64) string {
 	return memberName("", member)
 }
 
-// countShards writes the numbers that are not zero.
+// countShards formats the shard counts, omitting problem categories that are empty.
 func countShards(c *kvdpb.ShardCounts) string {
 	parts := []string{fmt.Sprintf("%d: %d serving", c.GetTotal(), c.GetServing())}
 	for _, one := range []struct {
@@ -237,7 +238,7 @@ func showCertificates(r *kvdpb.MemberReport) string {
 	return showSpan(least.LeftSeconds) + " left"
 }
 
-// showSpan writes a time in its largest unit that makes two of it.
+// showSpan formats a duration in the largest unit that gives a value of at least 2.
 func showSpan(seconds int64) string {
 	d := time.Duration(seconds) * time.Second
 	for _, unit := range []struct {

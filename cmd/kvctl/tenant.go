@@ -18,7 +18,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// tenantCommand is the name of the command, whose own calls are always for the first cluster.
+// tenantCommand is the command's name. Its requests always go to the host cluster.
 const tenantCommand = "tenant"
 
 func newTenantCommand(global *command.GlobalFlags) *cobra.Command {
@@ -37,10 +37,10 @@ both kvctl tenant and kvctl --tenant require its root role.`,
 	return cmd
 }
 
-// tenantCommands makes the commands below it.
+// tenantCommands builds the subcommands of `kvctl tenant`.
 type tenantCommands struct{ global *command.GlobalFlags }
 
-// ask connects and does the work of one.
+// ask connects to the cluster and calls work with a TenantAdmin client.
 func (t tenantCommands) ask(cmd *cobra.Command, work func(ctx context.Context, admin kvdpb.TenantAdminClient, asJSON bool) error) error {
 	return withFormat(cmd, t.global, func(ctx context.Context, client *clientv3.Client, asJSON bool) error {
 		return explainTenants(work(ctx, kvdpb.NewTenantAdminClient(client.ActiveConnection()), asJSON))
@@ -54,7 +54,7 @@ func explainTenants(err error) error {
 	return err
 }
 
-// change asks for one change, and says what came of it.
+// change sends one request that changes a tenant, and prints the result.
 func (t tenantCommands) change(cmd *cobra.Command, call func(context.Context,
 	kvdpb.TenantAdminClient) (*kvdpb.TenantResponse, error), words func(*kvdpb.TenantResponse) string) error {
 	return t.ask(cmd, func(ctx context.Context, admin kvdpb.TenantAdminClient, asJSON bool) error {
@@ -295,7 +295,7 @@ func (p *portValue) verify(s *kvdpb.TenantStatus) error {
 	return nil
 }
 
-// tenantFlags are what can be said of a tenant.
+// tenantFlags holds the flags for a tenant's settings.
 type tenantFlags struct {
 	port                                           portValue
 	clientCA, bytes, traffic                       string
@@ -316,7 +316,7 @@ func (f *tenantFlags) add(cmd *cobra.Command) {
 	flags.Uint64Var(&f.shards, "shards", 0, "maximum number of shards that its users can create (64 for a new tenant)")
 }
 
-// read returns what was given; nil for nothing.
+// read returns the settings specified on the command line, or nil if there are none.
 func (f *tenantFlags) read(cmd *cobra.Command) (s *kvdpb.TenantSettings, err error) {
 	s = &kvdpb.TenantSettings{}
 	some := false
