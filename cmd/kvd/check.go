@@ -24,7 +24,7 @@ const (
 
 // checking holds the options of a configuration check.
 type checking struct {
-	// dryRun asks for a check where the first argument does not.
+	// dryRun is --dry-run, which requests a check without the check subcommand.
 	dryRun, all bool
 	format      string
 }
@@ -103,20 +103,20 @@ type checkReport struct {
 	OK         bool   `json:"ok"`
 	Starts     bool   `json:"starts"`
 	ConfigFile string `json:"config_file,omitempty"`
-	// Meaning is the configuration in words.
+	// Meaning is a human-readable summary of the configuration.
 	Meaning  []checkTopic   `json:"meaning"`
 	Problems []checkFinding `json:"problems"`
 	Warnings []checkFinding `json:"warnings"`
 	Settings []checkSetting `json:"settings"`
 }
 
-// checkTopic is a part of the meaning.
+// checkTopic is one line of checkReport.Meaning.
 type checkTopic struct {
 	Topic string `json:"topic"`
 	Text  string `json:"text"`
 }
 
-// checkFinding is something that is wrong or unwise.
+// checkFinding is a problem or a warning.
 type checkFinding struct {
 	Setting string `json:"setting,omitempty"`
 	File    string `json:"file,omitempty"`
@@ -128,15 +128,15 @@ type checkFinding struct {
 type checkSetting struct {
 	Name  string `json:"name"`
 	Value string `json:"value"`
-	// From is default, flag, environment, file or derived; Source the flag, the variable, the place
-	// in the file, or what the value follows from.
+	// From is default, flag, environment, file or derived. Source names the flag, the variable, the
+	// position in the file, or what the value was derived from.
 	From   string `json:"from"`
 	Source string `json:"source,omitempty"`
 	// Without is the reason why the setting has no effect.
 	Without string `json:"without_effect,omitempty"`
 }
 
-// describe takes over the settings and warnings of a configuration.
+// describe copies a configuration's settings and warnings into the report.
 func (r *checkReport) describe(cfg *config.Config) {
 	r.ConfigFile = cfg.File
 	for _, s := range cfg.Settings() {
@@ -194,7 +194,7 @@ func (r *checkReport) json(w io.Writer, _ bool) error {
 	return encoder.Encode(r)
 }
 
-// text shows what was set, or all, what that means, and what is wrong with it.
+// text prints the settings, the summary and the findings. It omits defaults unless all is set.
 func (r *checkReport) text(w io.Writer, all bool) error {
 	var out strings.Builder
 	table := tabwriter.NewWriter(&out, 0, 0, 2, ' ', 0)

@@ -34,7 +34,7 @@ const stopTimeout = 20 * time.Second
 // brokenStopTimeout is the limit after a fatal error, when parts of the member may hang.
 const brokenStopTimeout = 3 * time.Second
 
-// member is a running member, as package server has it.
+// member is the interface to a running member of package server.
 type member interface {
 	// Retire is called before Close. A member that will not be restarted leaves its cluster, which
 	// takes as long as moving its data, or until ctx ends.
@@ -232,7 +232,7 @@ func printLast(stderr io.Writer, logger *zap.Logger, text string) {
 	}
 }
 
-// plainly is the log without stack traces, for errors whose cause lies outside of the program.
+// plainly returns a logger without stack traces, for errors that are not caused by bugs.
 func plainly(logger *zap.Logger) *zap.Logger {
 	return logger.WithOptions(zap.AddStacktrace(zapcore.InvalidLevel))
 }
@@ -247,7 +247,7 @@ func oneLine(text string) string {
 	}, strings.ReplaceAll(strings.TrimSpace(text), "\n", "; "))
 }
 
-// outcome is what starting a member led to.
+// outcome is the result of starting a member.
 type outcome struct {
 	member member
 	err    error

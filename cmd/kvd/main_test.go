@@ -19,7 +19,7 @@ import (
 	"github.com/kvd-io/kvd/server/config"
 )
 
-// fakeMember is a member whose life a test moves by hand.
+// fakeMember is a member whose failure and shutdown the test controls.
 type fakeMember struct {
 	stopped   chan error
 	mayClose  chan struct{}
@@ -63,7 +63,7 @@ func newHarness(t *testing.T, args ...string) *harness {
 	return h
 }
 
-// run runs the process and answers its code and its log.
+// run runs the process and returns its exit code and log.
 func (h *harness) run(t *testing.T) (int, string) {
 	code := run(&h.process)
 	written, err := os.ReadFile(h.log)
@@ -139,7 +139,7 @@ func TestSignalStopsGracefully(t *testing.T) {
 		h.signals <- syscall.SIGTERM
 		return m, nil
 	}
-	// The signal may be seen before the member or after it; either way the member is closed and the
+	// The signal may arrive during or after startup. Either way, the member is closed and the exit
 	// code is 0.
 	code, log := h.run(t)
 	require.Equal(t, exitStopped, code)
@@ -151,7 +151,7 @@ func TestSignalStopsGracefully(t *testing.T) {
 func TestSecondSignalKills(t *testing.T) {
 	h := newHarness(t)
 	m := newFakeMember()                               // never closes
-	m.onClose = func() { h.signals <- syscall.SIGINT } // before, it would end the leaving alone
+	m.onClose = func() { h.signals <- syscall.SIGINT } // an earlier signal would only cancel Retire
 	h.start = func(context.Context, *config.Config) (member, error) {
 		h.signals <- syscall.SIGTERM
 		return m, nil
@@ -161,8 +161,8 @@ func TestSecondSignalKills(t *testing.T) {
 	require.Contains(t, log, "received another signal")
 }
 
-// A member that ends by itself, because it was removed, may be asked to end as well: that is no
-// second signal.
+// If a member is already shutting down, for example because it was removed, the first signal must
+// not force an immediate exit.
 func TestSignalWhileItEndsByItself(t *testing.T) {
 	h := newHarness(t)
 	h.signals <- syscall.SIGTERM
