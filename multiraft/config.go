@@ -19,7 +19,7 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// The engine's shape.
+// Worker counts, limits and defaults for Dragonboat's engine.
 const (
 	// coresPerStepWorker: one sync covers all ready groups of a worker, so fewer workers need fewer
 	// syncs. On two cores with 100 clients and 8 shards, one worker used a sixth less CPU per put
@@ -36,7 +36,7 @@ const (
 	snapshotWorkers = 16
 	closeWorkers    = 8
 
-	// maxQueueBytes bounds what waits to be sent to one member.
+	// maxQueueBytes limits the send queue for one member.
 	maxQueueBytes = 128 << 20
 
 	defaultHeartbeat          = 100 * time.Millisecond
@@ -53,7 +53,7 @@ const (
 // may carry.
 const MaxCommand = 48 << 20
 
-// MaxLogMemtable is what Config.LogMemtableBytes is best, in bytes, where the disk is large enough.
+// MaxLogMemtable is the recommended Config.LogMemtableBytes if the disk is large enough.
 const MaxLogMemtable = logstore.MemtableBytes
 
 // Config configures a Host.
@@ -64,23 +64,24 @@ type Config struct {
 	Used bool
 	// MemberID names this member; its raft address is derived from it.
 	MemberID uint64
-	// DeploymentID is the cluster's id. Messages of another one are dropped.
+	// DeploymentID is the cluster ID. Messages from other clusters are dropped.
 	DeploymentID uint64
 	// Mesh carries the messages. It must not be started yet.
 	Mesh *peer.Mesh
 	// Heartbeat and Election are etcd's intervals (100 ms and 1 s when zero), in whole
-	// milliseconds. Every replica elects after a random one to two Elections without a heartbeat.
+	// milliseconds. A replica campaigns after a random time of one to two election timeouts without
+	// a heartbeat.
 	Heartbeat, Election time.Duration
 	// PreVote enables raft's pre-vote phase. Fast failover and quiescence require it.
 	PreVote bool
 	// UnsafeNoFsync leaves durability to the operating system: a crash of the machine may lose
 	// acknowledged writes.
 	UnsafeNoFsync bool
-	// SnapshotEntries is after how many applied entries the log is compacted, with a jitter per
-	// replica, and CompactionOverhead how many entries before that stay for followers that lag;
-	// 20000 and 5000 when zero.
+	// SnapshotEntries is the number of applied entries between log compactions, before per-replica
+	// jitter. CompactionOverhead is the number of older entries kept for lagging followers. The
+	// defaults are 20000 and 5000.
 	SnapshotEntries, CompactionOverhead uint64
-	// Level is the one that the data directory is marked with; nil is level 0.
+	// Level returns the data directory's compatibility level. Nil means level 0.
 	Level func() version.Level
 	// SnapshotBytes bounds what all replicas together have applied since their last snapshots, in
 	// bytes of commands: the part of the logs that the next start reads again. 32 MiB when zero.
@@ -107,8 +108,8 @@ type Config struct {
 	// fails for lack of disk space or of a file descriptor. They wait for the resource and report
 	// whether to retry. If nil, the operation is retried until Close.
 	AwaitSpace, AwaitDescriptor func() (retry bool)
-	// LogMemtableBytes is how much of the raft log is in memory, and written anew at the next
-	// start; MaxLogMemtable when zero.
+	// LogMemtableBytes is the size of the raft log's memtable, whose contents are rewritten at the
+	// next start. Zero means MaxLogMemtable.
 	LogMemtableBytes int64
 	// OpenLogTables bounds the tables of the raft log that are kept open; a thousand or so when
 	// zero.
@@ -260,10 +261,10 @@ func mix(x uint64) uint64 {
 	return x ^ x>>33
 }
 
-// address is a member's raft address: the one spelling of it there is.
+// address returns a member's raft address in its canonical form.
 func address(member uint64) string { return fmt.Sprintf("%s%016x", addressPrefix, member) }
 
-// parseAddress accepts exactly what address makes of a member id other than zero.
+// parseAddress is the inverse of address. It rejects non-canonical forms and member ID zero.
 func parseAddress(s string) (member uint64, ok bool) {
 	hex, found := strings.CutPrefix(s, addressPrefix)
 	if !found || len(hex) != 16 {
