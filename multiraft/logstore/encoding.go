@@ -9,7 +9,7 @@ import (
 	"github.com/lni/dragonboat/v4/raftpb"
 )
 
-// ErrCorrupt means that the store holds what this package would not have written.
+// ErrCorrupt means that the store contains invalid data.
 var ErrCorrupt = errors.New("logstore: corrupt")
 
 const (
@@ -17,23 +17,24 @@ const (
 	kindState     byte = 2
 	kindSnapshot  byte = 3
 	kindEntry     byte = 4
-	// kindFiled exists since level 4.
+	// kindFiled rows record where large commands are in the spool. They exist since level 4.
 	kindFiled byte = 5
 	// kindLineage is ignored by older releases. See lineage.go.
 	kindLineage byte = 6
 
-	// filedMark begins the row of an entry whose command is filed; its place and the rest of the
-	// entry follow. Dragonboat's encoding begins with a field's number, 0 to 7 with or without
-	// 0x80, or with 0x7f.
+	// filedMark is the first byte of an entry row whose command is stored in the spool. The
+	// command's location and the rest of the entry follow. It cannot be confused with Dragonboat's
+	// encoding, which starts with 0x7f or a field number (0 to 7, with or without 0x80).
 	filedMark byte = 0x40
 	placeLen       = 8 + 8 + 4 + 4
 
 	replicaKeyLen = 1 + 8 + 8
 	entryKeyLen   = replicaKeyLen + 8
 
-	// stateVersion is the newest version of a record, its first byte; what came before stays
-	// readable. A further one comes with a level, and is written once the data directory is marked
-	// with that: so a later one than this is damage, because an older kvd refuses the directory.
+	// stateVersion is the newest version of the state record, stored in its first byte. Older
+	// versions stay readable. A new version needs a new compatibility level, and is written only
+	// once the data directory has that level. An older kvd rejects such a directory, so an unknown
+	// version here means corruption.
 	stateVersion = 1
 	stateLen     = 1 + 4*8
 )
@@ -67,7 +68,7 @@ func filedKey(id raftio.NodeInfo, index uint64) []byte {
 	return k
 }
 
-// afterReplica is the smallest key behind all keys of a kind that belong to the replica.
+// afterReplica returns the exclusive upper bound of a replica's keys of one kind.
 func afterReplica(kind byte, id raftio.NodeInfo) []byte {
 	k := replicaKey(kind, id)
 	for i := len(k) - 1; i >= 0; i-- {

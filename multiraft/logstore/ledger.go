@@ -15,22 +15,22 @@ import (
 	"github.com/cockroachdb/pebble/v2/wal"
 )
 
-// ledger remembers, in a small file beside the store, how many bytes of its newest files the disk
-// has confirmed. It tells a log whose end a crash has torn from one that has lost what was
-// acknowledged.
+// ledger is a small file that records how many bytes of the newest write-ahead logs and manifests
+// have been synced. It distinguishes a torn write at the end of a log, which is normal after a
+// crash, from the loss of acknowledged data.
 //
-//   - It is written after each sync, before anybody learns of that sync, and not synced itself: a
-//     process that is killed leaves it exact, a machine that loses power an older one.
-//   - So it never claims more than was durable, and an older state of it is true as well. That is
-//     why a failure to write it is of no consequence, and why it has two slots that take turns.
-//   - Claims about write-ahead logs hold for those that the manifest still needs.
+//   - It is written after each sync, before the sync call returns, and is usually not synced
+//     itself. It is exact after a process crash, and may be out of date after a power loss.
+//   - It therefore never claims more than is durable, and older contents remain valid. Write errors
+//     can be ignored, and writes alternate between two slots so that one stays intact.
+//   - Claims about write-ahead logs apply only to the logs that the manifest still needs.
 type ledger struct {
 	file vfs.File
 
 	mu struct {
 		sync.Mutex
 		generation uint64
-		// claims are in the order in which the files were begun.
+		// claims are ordered from the oldest file to the newest.
 		claims []claim
 		buf    []byte
 	}
@@ -46,11 +46,11 @@ type claim struct {
 const (
 	ledgerName  = "synced"
 	ledgerMagic = "kvdsync1"
-	// ledgerSlot is the room for one state.
+	// ledgerSlot is the size of each of the two slots, in bytes.
 	ledgerSlot = 1 << 10
 	claimBytes = 1 + 8 + 8
-	// mostClaims is more than there are files that matter: the manifest and its successor, and one
-	// write-ahead log for each memtable.
+	// mostClaims limits the number of claims. It exceeds the number of relevant files: the
+	// manifest, its successor, and one write-ahead log per memtable.
 	mostClaims = 16
 )
 
@@ -66,7 +66,7 @@ func openLedger(fs vfs.FS, dir string) (*ledger, error) {
 	}
 	l := &ledger{file: file}
 	b := make([]byte, 2*ledgerSlot)
-	// What cannot be read says nothing.
+	// An unreadable ledger is treated as having no claims.
 	n, _ := file.ReadAt(b, 0)
 	for slot := 0; slot < n; slot += ledgerSlot {
 		if generation, claims, ok := decodeLedger(b[slot:min(n, slot+ledgerSlot)]); ok && generation > l.mu.generation {
@@ -74,11 +74,12 @@ func openLedger(fs vfs.FS, dir string) (*ledger, error) {
 		}
 	}
 	if l.mu.generation == 0 && len(bytes.Trim(b, "\x00")) > 0 {
-		// A crash never leaves that, and without the ledger one more damage may go unnoticed.
+		// A crash cannot invalidate both slots, and continuing without the ledger could hide other
+		// corruption.
 		return nil, errors.Join(corrupt(fs.PathJoin(dir, ledgerName), 0, "it does not belong to this store"), file.Close())
 	}
 	if n < len(b) {
-		// Later writes need no room on the disk.
+		// Allocate the whole file now, so that later writes succeed on a full disk.
 		if _, err := file.WriteAt(b, 0); err != nil {
 			return nil, fmt.Errorf("logstore: writing %s: %w", ledgerName, errors.Join(err, file.Close()))
 		}
@@ -135,7 +136,7 @@ func (l *ledger) claimed(manifest bool, number uint64) int64 {
 	return 0
 }
 
-// logs lists the write-ahead logs of which something is durable.
+// logs returns the numbers of the write-ahead logs that have synced data.
 func (l *ledger) logs() []uint64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -148,7 +149,7 @@ func (l *ledger) logs() []uint64 {
 	return all
 }
 
-// confirmed notes that the disk has confirmed a file up to a length.
+// confirmed records that a file has been synced up to the given length.
 func (l *ledger) confirmed(manifest bool, number uint64, bytes int64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -163,24 +164,24 @@ func (l *ledger) confirmed(manifest bool, number uint64, bytes int64) {
 	}
 	l.mu.claims[i].bytes = max(l.mu.claims[i].bytes, bytes)
 	if l.writeLocked() == nil && first {
-		// That there is a claim about a file at all outlives a loss of power.
+		// Sync a file's first claim, so that the file is known to exist even after a power loss.
 		_ = l.file.SyncData()
 	}
 }
 
-// forget drops the claim about a write-ahead log that is removed or written anew.
+// forget drops the claim for a write-ahead log that is being removed or recycled.
 func (l *ledger) forget(number uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.mu.claims = slices.DeleteFunc(l.mu.claims, func(c claim) bool { return !c.manifest && c.number == number })
 }
 
-// notingFS is a file system that tells the ledger of syncs.
+// notingFS is a file system that records syncs in the ledger.
 type notingFS struct {
 	vfs.FS
 	ledger *ledger
-	// lazy leaves write-ahead logs to the operating system: a sync there only sees to it that all
-	// was written.
+	// lazy skips the syncs of write-ahead logs, so a commit only passes its data to the operating
+	// system.
 	lazy bool
 	// erasing makes new write-ahead logs start empty, and not as a recycled file.
 	erasing atomic.Bool
@@ -232,7 +233,7 @@ func (f *notingFS) note(name string, file vfs.File) vfs.File {
 	return &notedFile{File: file, ledger: f.ledger, number: number, manifest: manifest, lazy: f.lazy && !manifest}
 }
 
-// parseName tells which write-ahead log or manifest a file is.
+// parseName parses the file name of a write-ahead log or manifest.
 func parseName(name string) (number uint64, manifest, ok bool) {
 	if n, part, ok := wal.ParseLogFilename(name); ok && part == 0 {
 		return uint64(n), false, true
@@ -243,7 +244,7 @@ func parseName(name string) (number uint64, manifest, ok bool) {
 	return 0, false, false
 }
 
-// notedFile is a file that is written from its beginning.
+// notedFile records its syncs in the ledger. It must be written sequentially from offset 0.
 type notedFile struct {
 	vfs.File
 	ledger   *ledger
@@ -259,9 +260,9 @@ func (f *notedFile) Write(b []byte) (int, error) {
 	return n, err
 }
 
-// Preallocate gives a write-ahead log its length together with its room on the disk: a file that
-// grows with each write has its new length written by each sync as well. What lies behind the last
-// record is then no record, as in logs that are written anew.
+// Preallocate also extends a write-ahead log to the allocated length. Otherwise the file would grow
+// with each write, and each sync would have to persist the new length. As in a recycled log, the
+// bytes after the last record are not a valid record.
 func (f *notedFile) Preallocate(offset, length int64) error {
 	if err := f.File.Preallocate(offset, length); err != nil || f.manifest {
 		return err

@@ -56,8 +56,9 @@ func (s *Store) saveAll(updates []raftpb.Update, worker uint64) error {
 	return nil
 }
 
-// save adds one replica's update to the batch, which it makes if something must be written now. If
-// its large commands were filed, it takes their places off the front of places.
+// save adds one replica's update to the batch. If b is nil and something must be written now, it
+// creates the batch. If the update's large commands are in the spool, it consumes their locations
+// from the front of places.
 func (s *Store) save(b *pebble.Batch, r *replica, u *raftpb.Update, places *[]filed) (*pebble.Batch, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -77,7 +78,7 @@ func (s *Store) save(b *pebble.Batch, r *replica, u *raftpb.Update, places *[]fi
 		b = s.db.NewBatch()
 	}
 	if restored {
-		// The log begins anew behind the snapshot.
+		// The log restarts after the snapshot.
 		rec.last = u.Snapshot.Index
 		r.mu.terms, r.mu.removal = terms{}, removal.Pending{}
 		if err := r.cutFiledLocked(b, rec.last+1); err != nil {
@@ -167,8 +168,8 @@ func (s *Store) SaveSnapshots(updates []raftpb.Update) error {
 	return nil
 }
 
-// saveSnapshot keeps the replica locked until the record is durable: a newer one, from another
-// member, must not be overwritten by it.
+// saveSnapshot holds the replica's lock until the record is durable, so that it cannot overwrite
+// the record of a newer snapshot received from another member.
 func (s *Store) saveSnapshot(r *replica, snapshot *raftpb.Snapshot) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -183,8 +184,8 @@ func (s *Store) saveSnapshot(r *replica, snapshot *raftpb.Snapshot) error {
 	return s.commit(b)
 }
 
-// BeginBehind lets the log of a replica that does not run begin anew behind a snapshot that is
-// later than its last entry. All before it counts as committed.
+// BeginBehind restarts the log of a stopped replica after a snapshot, whose index must be beyond
+// the last entry. Everything up to that index counts as committed.
 func (s *Store) BeginBehind(id uint64, snapshot raftpb.Snapshot) error {
 	r, err := s.replica(raftio.NodeInfo{ShardID: snapshot.ShardID, ReplicaID: id})
 	if err != nil {
@@ -228,7 +229,8 @@ func (s *Store) RemoveEntriesTo(shard, replica, index uint64) error {
 	return s.tidy()
 }
 
-// removeEntries tells how many of the entries were filed.
+// removeEntries deletes the entries below index, and returns how many of them had their commands in
+// the spool.
 func (s *Store) removeEntries(id raftio.NodeInfo, index uint64) (filed int, err error) {
 	s.gate.RLock()
 	defer s.gate.RUnlock()

@@ -16,12 +16,13 @@ import (
 
 const (
 	spoolSuffix = ".cmds"
-	// pageBytes is what commands are aligned to: a write then touches no page of an earlier one.
+	// pageBytes is the alignment of commands, so that a write never modifies an earlier write's
+	// page.
 	pageBytes = 4 << 10
-	// spareFiles is how many files are kept to be written anew, which is cheaper than to make one
-	// and to sync its growth: about what one snapshot frees.
+	// spareFiles is the number of files kept for reuse, about as many as one snapshot frees.
+	// Overwriting a file is cheaper than creating one and syncing its growing length.
 	spareFiles = 6
-	// wastedFiles is how many files' worth of dead commands is always let be.
+	// wastedFiles is the amount of garbage that is always tolerated, in multiples of the file size.
 	wastedFiles = 4
 	// The spool is on the disk of the write-ahead log, which may be small. It holds up to baseFiles
 	// files on any disk. The logs of more than about 30 busy shards need more, so it grows up to
@@ -31,12 +32,13 @@ const (
 	freeSpaceDivisor = 16
 )
 
-// spool is a set of files that commands are written into, one behind the other. It does not know
-// what they are of: who has a place tells when it is needed no more. See large_commands.go.
+// spool is a set of files to which large commands are appended. It does not know which entries they
+// belong to, so the caller must release each command that it no longer needs. See
+// large_commands.go.
 type spool struct {
 	fs  vfs.FS
 	dir string
-	// fileBytes is what a file is filled to, unless one command is longer.
+	// fileBytes is the size limit of a file. Only a single larger command can exceed it.
 	fileBytes int64
 	// written counts the bytes of commands since the store was opened.
 	written atomic.Uint64
@@ -46,7 +48,7 @@ type spool struct {
 		files map[uint64]*spoolFile
 		// last is the highest number that a file has had.
 		last uint64
-		// current is being filled, through out; nil if none is.
+		// current is the file being appended to, or nil. out is its open handle.
 		current *spoolFile
 		out     vfs.File
 		spares  []*spoolFile
@@ -56,7 +58,7 @@ type spool struct {
 // spoolFile is one file of a spool.
 type spoolFile struct {
 	number uint64
-	// used is how far it is filled, under the spool's lock; 0 for a spare.
+	// used is the number of bytes written, or 0 for a spare. The spool's lock guards it.
 	used int64
 	// live is how many bytes of that are still needed.
 	live atomic.Int64
@@ -64,13 +66,14 @@ type spoolFile struct {
 	sealed bool
 }
 
-// place is where a command lies, and its CRC-32C.
+// place is a command's location in the spool, and its CRC-32C.
 type place struct {
 	file, at    uint64
 	length, sum uint32
 }
 
-// openSpool finds the files that are there. All count as full, and nothing in them as needed.
+// openSpool lists the existing files. Each counts as full, and has no live commands until claim is
+// called.
 func openSpool(fsys vfs.FS, dir string, fileBytes int64) (*spool, error) {
 	p := &spool{fs: fsys, dir: dir, fileBytes: fileBytes}
 	p.mu.files = make(map[uint64]*spoolFile)
@@ -98,7 +101,7 @@ func (p *spool) path(number uint64) string {
 	return p.fs.PathJoin(p.dir, fmt.Sprintf("%06d%s", number, spoolSuffix))
 }
 
-// claim says that a place of a former run is needed, and returns its file.
+// claim marks a command from a previous run as live, and returns its file.
 func (p *spool) claim(at place) (*spoolFile, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -113,8 +116,8 @@ func (p *spool) claim(at place) (*spoolFile, error) {
 	return f, nil
 }
 
-// write returns when the commands are durable, and tells where each lies. A spool that is full
-// takes none of them.
+// write appends and syncs the commands, and returns their locations. If the spool is full, it
+// writes nothing and returns nil.
 func (p *spool) write(cmds [][]byte) ([]filed, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -154,7 +157,7 @@ func (p *spool) fullLocked() bool {
 	return err != nil || used >= min(maxFiles*p.fileBytes, int64(disk.AvailBytes/freeSpaceDivisor))
 }
 
-// turnLocked goes on with another file.
+// turnLocked syncs and closes the current file, and switches to a spare or new file.
 func (p *spool) turnLocked() error {
 	if p.mu.out != nil {
 		if err := errors.Join(p.mu.out.SyncData(), p.closeLocked()); err != nil {
@@ -173,7 +176,7 @@ func (p *spool) turnLocked() error {
 	if err != nil {
 		return err
 	}
-	// For a spare too: it may be from a run that ended before the name was durable.
+	// Sync the directory even for a spare, because the run that created it may have crashed first.
 	dir, err := p.fs.OpenDir(p.dir)
 	if err == nil {
 		err = errors.Join(dir.Sync(), dir.Close())
@@ -199,7 +202,7 @@ func (p *spool) close() error {
 	return p.closeLocked()
 }
 
-// read returns a command, in memory of its own.
+// read returns a command in a newly allocated buffer.
 func (p *spool) read(at place) ([]byte, error) {
 	path := p.path(at.file)
 	f, err := p.fs.Open(path)
@@ -221,8 +224,8 @@ func (p *spool) read(at place) ([]byte, error) {
 	return cmd, nil
 }
 
-// emptiest returns the full file of which the least is needed, if the full files hold more that is
-// dead than is needed; otherwise nil.
+// emptiest returns the partly live, full file with the fewest live bytes. It returns nil unless the
+// garbage in such files exceeds their live bytes by more than wastedFiles files.
 func (p *spool) emptiest() (found *spoolFile) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -243,7 +246,7 @@ func (p *spool) emptiest() (found *spoolFile) {
 	return found
 }
 
-// unneeded returns the full files of which nothing is needed.
+// unneeded returns the full files that have no live commands.
 func (p *spool) unneeded() (all []*spoolFile) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -255,7 +258,7 @@ func (p *spool) unneeded() (all []*spoolFile) {
 	return all
 }
 
-// retire makes a spare of a file that is unneeded, or removes it.
+// retire keeps an unneeded file as a spare, or removes it.
 func (p *spool) retire(f *spoolFile) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -31,16 +31,16 @@ const (
 	// formatVersion is stamped into the store; raising it is a one-way upgrade.
 	formatVersion = pebble.FormatValueSeparation
 
-	// MemtableBytes is what is in memory, and in the write-ahead log, before it becomes a table.
-	// The memory is taken as soon as there is that much to write, whatever stays of it, so it is
-	// no more than makes the beginning of a table and a file cheap.
+	// MemtableBytes is the default memtable size. The memory is used as soon as that much is
+	// written, even if the entries are soon deleted. So it is just large enough to amortize the
+	// cost of creating a table and a write-ahead log file.
 	MemtableBytes = 8 << 20
 
-	// memtables bounds those that wait for the disk, and the files of the write-ahead log.
+	// memtables limits the number of unflushed memtables, and thus of write-ahead log files.
 	memtables  = 8
 	blockBytes = 16 << 20
 	slowDisk   = 2 * time.Second
-	// deletedAfter is when the deletion of entries reaches the disk, at the latest.
+	// deletedAfter is the maximum delay before a deletion of entries is flushed.
 	deletedAfter = 10 * time.Second
 	// spareLifetime is how long a flushed memtable is kept for reuse. If memtables fill faster than
 	// this, the page faults of new ones would cost noticeable CPU.
@@ -50,7 +50,7 @@ const (
 // FS is a file system to keep the store in.
 type FS = vfs.FS
 
-// Format numbers the layout of keys and values.
+// Format is the version of the key and value layout.
 const Format = 1
 
 // Name goes, like Format, into Dragonboat's flag file.
@@ -58,25 +58,23 @@ const Name = "kvd-logstore"
 
 // Options say how to open a Store.
 type Options struct {
-	// Dir holds the store, WALDir its write-ahead log if it shall lie elsewhere.
+	// Dir is the store's directory. WALDir, if set, holds its write-ahead log.
 	Dir, WALDir string
-	// Used tells that the store was opened before: if it is not there, it is lost.
+	// Used is set if the store was opened before, so a missing store means data loss.
 	Used bool
-	// NoSync leaves durability to the operating system: what was written outlives the process, and
-	// not the machine.
+	// NoSync disables syncing. Writes survive a process crash, but not a machine crash.
 	NoSync bool
-	// Level is the one that the data directory is marked with; nil is level 0.
+	// Level returns the data directory's compatibility level. Nil means level 0.
 	Level func() version.Level
 	// Lineage, if not nil, is loaded by Open and then kept up to date. It must be nil with NoSync.
 	Lineage *lineage.Table
-	// Busy is told when writes begin and cease to be held up by compaction. It is called from a
-	// goroutine of the store's own.
+	// Busy is called when a write stall begins or ends, from one of the store's goroutines.
 	Busy   func(bool)
 	Logger *zap.Logger
-	// Fatal is called with the reason before the process must end, because what is in memory does
-	// not agree with the disk any more.
+	// Fatal is called with the reason when the process must exit because its in-memory state no
+	// longer matches the disk.
 	Fatal func(error)
-	// MemtableBytes is the constant of that name when zero.
+	// MemtableBytes is the memtable size. Zero means the package constant MemtableBytes.
 	MemtableBytes int64
 	// OpenTables bounds the tables that are kept open; Pebble's default when zero.
 	OpenTables int
@@ -92,9 +90,9 @@ type Store struct {
 	busy  *busyNotifier
 	// writes are the durations of commits.
 	writes *histogram.Histogram
-	// commits are those under way.
+	// commits tracks the commits in progress.
 	commits progress.Work
-	// watch is what watches the disk's health.
+	// watch stops Pebble's disk health checks when it is closed.
 	watch    io.Closer
 	ledger   *ledger
 	lineage  *lineageWriter
@@ -104,9 +102,9 @@ type Store struct {
 	// flushed is when the last flush ended, or nil before the first.
 	flushed atomic.Pointer[time.Time]
 
-	// spool has the large commands. gate is shared by all who read or change entries, and comes
-	// before all other locks; unsure tells that a change has failed, so that what the replicas list
-	// may not be what is on disk. See large_commands.go.
+	// spool stores the large commands. gate is read-locked to read or change entries, and comes
+	// first in the lock order. unsure is set after a failed write, when the replicas' lists of
+	// spooled commands may not match the disk. See large_commands.go.
 	spool  *spool
 	gate   sync.RWMutex
 	unsure atomic.Bool
@@ -130,7 +128,7 @@ type replica struct {
 		record  record
 		synced  synced
 		removal removal.Pending
-		// stored tells that there is a record on disk, dirty that it is older than the cached one.
+		// stored is set if a record exists on disk, and dirty if the cached record is newer.
 		stored, dirty bool
 		// snapshot is the index of the newest snapshot; entries below removed were removed since
 		// the store was opened.
@@ -139,13 +137,13 @@ type replica struct {
 		// snapshot.
 		unsaved int64
 		terms   terms
-		// filed are its entries whose commands are in the spool, in their order.
+		// filed lists the entries whose commands are in the spool, in index order.
 		filed []filed
 	}
 }
 
-// Open opens or creates the store. The error wraps ErrLost or ErrCorrupt if the store is not whole;
-// then nothing of it was dropped.
+// Open opens or creates the store. If files are missing or corrupt, the error wraps ErrLost or
+// ErrCorrupt, and no data has been discarded.
 func Open(opts Options) (*Store, error) {
 	if opts.Logger == nil {
 		opts.Logger = zap.NewNop()
@@ -173,7 +171,7 @@ func Open(opts Options) (*Store, error) {
 	o := s.pebbleOptions()
 	if opts.OpenTables > 0 {
 		o.FileCache = pebble.NewFileCache(1, opts.OpenTables)
-		// The database holds it from then on.
+		// The database takes its own reference.
 		defer o.FileCache.Unref()
 	}
 	db, err := pebble.Open(opts.Dir, o)
@@ -207,12 +205,12 @@ func (s *Store) pebbleOptions() *pebble.Options {
 		FormatMajorVersion:          formatVersion,
 		MemTableSize:                uint64(s.opts.MemtableBytes),
 		MemTableStopWritesThreshold: memtables,
-		// Entries are written once and soon deleted by range: few, late compactions, and none for
-		// what a range deletion covers. They begin at half as many tables, in which more lies by
-		// then that was deleted than what stays of the logs.
+		// Entries are written once and soon deleted by range, so compact rarely and late. Tables
+		// covered by a range deletion need no rewrite. Compactions start at half this many tables,
+		// which by then hold more deleted entries than live ones.
 		L0CompactionThreshold: 32,
 		L0StopWritesThreshold: 128,
-		// What a deletion frees is given back also where nothing is written any more.
+		// Free the space of deleted entries even if no further writes trigger a flush.
 		FlushDelayDeleteRange:      deletedAfter,
 		LBaseMaxBytes:              1 << 30,
 		CompactionConcurrencyRange: func() (int, int) { return 1, 1 },
@@ -232,11 +230,10 @@ func (s *Store) pebbleOptions() *pebble.Options {
 		},
 	}
 	o.Experimental.ReadSamplingMultiplier = -1
-	// One compaction at a time, whatever there is to do, so that the end of one is when the next
-	// may begin. Pebble's usual scheduler looks for more ten times a second.
+	// Only one compaction runs at a time, so the next can be scheduled when it ends. Pebble's
+	// default scheduler would also poll ten times per second.
 	o.Experimental.CompactionScheduler = pebble.NewConcurrencyLimitSchedulerWithNoPeriodicGrantingForTest()
-	// The directory of the write-ahead log may be moved: inspect sees to it that all of it came
-	// along.
+	// The write-ahead log's directory may be moved. inspect verifies that no file is missing.
 	o.Unsafe.AllowMissingWALDirs = true
 	for i := range o.Levels {
 		o.Levels[i].BlockSize = 32 << 10
@@ -296,8 +293,8 @@ func (s *Store) writeDirty() error {
 // Metrics returns the metrics of the underlying store.
 func (s *Store) Metrics() *pebble.Metrics { return s.db.Metrics() }
 
-// commit returns once the batch is in the hands of the disk or, with Options.NoSync, of the
-// operating system. Pebble would keep it in its own memory if it was told not to sync.
+// commit returns once the batch is synced or, with Options.NoSync, written to the operating system.
+// It always passes pebble.Sync, because Pebble would otherwise buffer the batch in memory.
 func (s *Store) commit(b *pebble.Batch) error { return s.commitSince(b, time.Now()) }
 
 // commitSince is commit for a write that began earlier.
