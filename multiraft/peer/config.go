@@ -28,7 +28,7 @@ const (
 
 	numChannels
 
-	// channelProbe is named by a process that only asks whether it would be let in.
+	// channelProbe is used by a process that only checks whether it would be admitted.
 	channelProbe Channel = 0xff
 	// channelRelay asks a member to relay a connection, and channelRelayed is the relay's own
 	// connection to the target. See relay.go.
@@ -53,14 +53,14 @@ const (
 	defaultHeartbeat = 100 * time.Millisecond
 	defaultDeadAfter = 3 * time.Second
 	handshakeTimeout = 5 * time.Second
-	// maxPendingBytes bounds what waits for the writer of one connection. A single larger frame is
-	// accepted when nothing else waits.
+	// maxPendingBytes limits the send queue of one connection. A single larger frame is accepted if
+	// the queue is empty.
 	maxPendingBytes  = 64 << 20
 	maxPendingFrames = 1 << 17
-	// maxUnidentified bounds the connections that have not yet told who they are.
+	// maxUnidentified limits the accepted connections that have not identified themselves yet.
 	maxUnidentified = 256
-	// maxStrangerBytes bounds what a connection of gRPC may send before a call of a member has come
-	// on it. Processes that are no members only ask short questions.
+	// maxStrangerBytes limits the bytes received on a gRPC connection before a member's call is
+	// admitted on it. Non-members only need to send small requests.
 	maxStrangerBytes = 1 << 20
 )
 
@@ -75,20 +75,21 @@ var (
 	ErrFrameTooLarge = errors.New("peer: frame is too large")
 	// ErrClosed means that the mesh was closed.
 	ErrClosed = errors.New("peer: mesh is closed")
-	// ErrRemoved is for Config.Allowed: the member was removed from the cluster, and is told so.
+	// ErrRemoved is returned by Config.Allowed for a removed member. The handshake reports the
+	// removal to that member.
 	ErrRemoved = errors.New("the member has been permanently removed from the cluster")
 	// ErrSelf means that a frame was addressed to the member itself.
 	ErrSelf = errors.New("peer: a member does not connect to itself")
 )
 
-// Config is what a Mesh is made of. It must not be changed after New.
+// Config configures a Mesh. It must not be changed after New.
 type Config struct {
 	// ClusterID, MemberID and Incarnation identify this process: the cluster, the member in it, and
 	// the run of it. IDs are never zero.
 	ClusterID, MemberID, Incarnation uint64
 	// Listeners are open TCP (or unix) listeners on the peer URLs. The mesh owns and closes them.
 	Listeners []net.Listener
-	// ServerTLS, when set, is spoken on every listener. For mutual TLS it requires and verifies
+	// ServerTLS, if set, enables TLS on every listener. For mutual TLS it must require and verify
 	// client certificates.
 	ServerTLS *tls.Config
 	// RelayedTLS is the server configuration for the end-to-end TLS of connections that arrive
@@ -102,19 +103,19 @@ type Config struct {
 	Addresses func(member uint64) []string
 	// Reachable, if not nil, returns the peer URLs that this member announces in its handshakes.
 	Reachable func() []string
-	// Allowed decides whether a member may connect; the error's text is told to it. Nil allows all
-	// members.
+	// Allowed decides whether a member may connect. The error's text is sent to the rejected
+	// member. Nil allows all members.
 	Allowed func(member uint64) error
-	// Members returns the members of the cluster with their peer URLs. With it a certificate of one
-	// member is not good for speaking as another one; nil takes any certificate that was verified.
+	// Members returns the cluster's members and their peer URLs. It is used to prevent a member
+	// from impersonating another with its own certificate. Nil accepts any verified certificate.
 	Members func() iter.Seq2[uint64, []string]
 	// Began reports whether a member has already run in the cluster, for Probe. Nil means no.
 	Began func(member uint64) bool
-	// Level is the cluster's level as this member knows it. Members that do not know that are not
-	// let in. Nil for level 0.
+	// Level returns the cluster compatibility level known to this member. Peers that do not support
+	// that level are rejected. Nil means level 0.
 	Level func() version.Level
-	// Open lists full names of gRPC methods that are served to processes that are no members yet
-	// and do not know the cluster's id.
+	// Open lists the full names of the gRPC methods that a process may call before it is a member
+	// and knows the cluster ID.
 	Open []string
 	// Unknown serves calls of members for which no service is registered; nil refuses them.
 	Unknown grpc.StreamHandler
@@ -123,7 +124,7 @@ type Config struct {
 	Admit func(open int) bool
 	// OnRemoved is called when another member says that this one was removed. It must not block.
 	OnRemoved func(by uint64)
-	// Runs remembers the runs of members; nil for nothing.
+	// Runs tracks the members' run numbers to detect outdated data directories. It may be nil.
 	Runs *Runs
 	// Lineage is compared with the table of each peer, and is maintained by the Raft log. If it is
 	// nil, only Runs detects outdated data directories.
@@ -134,7 +135,8 @@ type Config struct {
 	// Heartbeat is the interval of raft's heartbeats; 100 ms when zero. Connections are pinged no
 	// more often than that, and twice a second at least (pingEvery).
 	Heartbeat time.Duration
-	// DeadAfter is how long a connection may stand still before it is given up; 3 s when zero.
+	// DeadAfter is how long a connection may make no progress before it is closed. Zero means 3 s
+	// or five heartbeats, whichever is longer.
 	DeadAfter time.Duration
 	Logger    *zap.Logger
 }
@@ -171,8 +173,8 @@ func (c *Config) fill() error {
 // Status describes this member's connections with another one.
 type Status struct {
 	Member uint64
-	// Connected reports whether this member reaches the other one: none of its outgoing connections
-	// is lost, or could not be made. One that is only just being made counts neither way.
+	// Connected reports whether this member can reach the peer: no outgoing connection has been
+	// lost or failed to connect. A connection that is still on its first dial is ignored.
 	Connected bool
 	// Via is the member that relays an outgoing connection because the direct link is broken; 0 if
 	// all are direct.
@@ -183,8 +185,8 @@ type Status struct {
 	RTT time.Duration
 	// Incoming counts the channels on which the other member is connected to this one.
 	Incoming int
-	// ReachedAt is the peer URL at which the other member has reached this one; empty while it is
-	// not connected, and where its kvd does not say.
+	// ReachedAt is the URL that the peer dialed to reach this member. It is empty if the peer is
+	// not connected or its release does not send the URL.
 	ReachedAt string
 	// Err tells why an outgoing connection is down, nil while connected. It is a *RefusedError when
 	// the other side refused.

@@ -14,8 +14,8 @@ import (
 
 var errNoAddress = errors.New("no peer URL is known for the member")
 
-// nextURLAfter is how long one of several peer URLs may take until the next one is tried. A member
-// may look for two seconds whether another process runs under the same id.
+// nextURLAfter is the timeout for each of several peer URLs. It allows for the two seconds that the
+// peer may spend checking whether another process is running with the same member ID.
 const nextURLAfter = 3 * rivalWait
 
 // dialMesh connects one channel to a member and returns the tracked connection. It tries the
@@ -112,8 +112,8 @@ func (m *Mesh) introduce(ctx context.Context, conn net.Conn, url string, to uint
 	return r.incarnation, nil
 }
 
-// greet says hello and returns the answer. The context bounds it, and leaves the connection alone
-// afterwards.
+// greet sends the hello and returns the reply. Canceling ctx aborts the exchange, but does not
+// affect the connection after greet has returned.
 func greet(ctx context.Context, conn net.Conn, h hello) (reply, error) {
 	stop := context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) })
 	defer stop()

@@ -138,8 +138,8 @@ func (f *frameReader) fill(n int) error {
 	return nil
 }
 
-// compact moves what is buffered to the front. The buffer grows step by step with what really
-// arrived, so that a length alone, which anybody can claim, does not reserve memory.
+// compact moves the buffered bytes to the front. The buffer grows only as data arrives, so a false
+// length in a header cannot cause a large allocation.
 func (f *frameReader) compact(n int) {
 	have := f.end - f.start
 	size := len(f.buf)

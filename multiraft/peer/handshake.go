@@ -18,24 +18,23 @@ import (
 //
 //	magic[8] version[2] status[1] flags[1] member[8] incarnation[8] length[2] reason[length]
 //
-// All integers are big endian. length counts what follows it; a longer hello of a later version is
-// read and its rest ignored. level is the highest one that the process knows (package version). The
-// first release sends none and ignores it, so what is missing is 0. An acceptor that lets the other
-// one in says its own level where the reason would be.
+// All integers are big-endian. length counts the bytes after it, and extra bytes in a newer
+// release's hello are ignored. level is the highest compatibility level that the process supports
+// (package version). The first release neither sends nor reads it, so a missing level means 0. A
+// successful reply carries the acceptor's level in the reason field.
 //
-// The URLs, size bytes in all, are the one that was dialled, and those at which the dialler itself
-// may be reached, as many as fit. Members up to level 2 may send none, and ignore
-// them.
+// The URLs take size bytes in total. The first is the dialed URL, followed by as many of the
+// dialer's own URLs as fit. Members up to level 2 may omit and ignore them.
 //
-// version numbers the frames behind the handshake. Members take every version from oldestVersion to
-// protocolVersion, and speak the one that the cluster's level brought: a further version comes with
-// a level, and is sent only once the cluster has reached that.
+// version is the format version of the frames after the handshake. Members accept oldestVersion to
+// protocolVersion. A new version needs a new compatibility level, and is sent only once the cluster
+// has reached that level.
 const (
 	oldestVersion   = 1
 	protocolVersion = 1
 
 	magicLen = 8
-	// helloBody is what a hello has at least.
+	// helloBody is the minimum length of a hello's body.
 	helloBody    = 36
 	levelLen     = 2
 	maxHelloBody = 512
@@ -93,7 +92,7 @@ type reply struct {
 
 // RefusedError is the answer of a member that does not accept a connection.
 type RefusedError struct {
-	// Member is who answered; it differs from the dialled member when a peer URL leads elsewhere.
+	// Member is the member that replied. It differs from the dialed member if a peer URL is wrong.
 	Member uint64
 	// Reason is the other side's text.
 	Reason string
@@ -108,7 +107,7 @@ func (e *RefusedError) Error() string {
 // ClusterMismatch reports whether the other side belongs to another cluster.
 func (e *RefusedError) ClusterMismatch() bool { return e.status == statusCluster }
 
-// NotAllowed reports whether the other side does not take this member for one of the cluster's.
+// NotAllowed reports whether the peer does not recognize this process as a cluster member.
 func (e *RefusedError) NotAllowed() bool { return e.status == statusNotAllowed }
 
 // Removed reports whether the other side says that this member was removed from the
@@ -155,7 +154,7 @@ func appendURLs(dst []byte, limit int, at string, urls []string) []byte {
 	return dst
 }
 
-// readURLs reads what appendURLs and its size say; a member that says nothing has none.
+// readURLs decodes the size field and the output of appendURLs. Older releases send neither.
 func readURLs(b []byte) (at string, urls []string, err error) {
 	if len(b) < sizeLen {
 		return "", nil, nil
@@ -186,7 +185,7 @@ func appendLevel(dst []byte, l version.Level) []byte {
 	return binary.BigEndian.AppendUint16(dst, uint16(l))
 }
 
-// readLevel reads the level of a member; one that says nothing is of the first release.
+// readLevel decodes a member's level. The first release sends none, which means level 0.
 func readLevel(b []byte) version.Level {
 	if len(b) < levelLen {
 		return version.Level0

@@ -23,7 +23,7 @@ type incomingSlot struct {
 	mu   sync.Mutex
 	conn net.Conn
 	done chan struct{}
-	// incarnation is the other end's, at the URL that it dialled.
+	// incarnation is the peer's incarnation, and at is the URL that the peer dialed.
 	incarnation uint64
 	at          string
 	// heard counts the bytes that arrived.
@@ -75,7 +75,7 @@ func (s *incomingSlot) take(ctx context.Context, conn net.Conn, h hello) bool {
 	}
 }
 
-// rival reports whether the connection is that of another run, which goes on sending.
+// rival reports whether the connection belongs to a different incarnation that is still sending.
 func (s *incomingSlot) rival(ctx context.Context, incarnation uint64) bool {
 	s.mu.Lock()
 	other, done := s.conn != nil && s.incarnation != incarnation, s.done
@@ -233,7 +233,7 @@ func (m *Mesh) serveAccepted(raw, conn net.Conn, secure *tls.Config, relayed boo
 	return false
 }
 
-// judge decides on a hello.
+// judge validates a hello and returns the status and reason for the reply.
 func (m *Mesh) judge(h hello) (status uint8, reason string) {
 	switch {
 	case h.version < oldestVersion || h.version > protocolVersion:
@@ -271,7 +271,7 @@ func (m *Mesh) judge(h hello) (status uint8, reason string) {
 	return statusOK, ""
 }
 
-// level is the cluster's, as far as this member knows.
+// level returns the cluster compatibility level known to this member.
 func (m *Mesh) level() version.Level {
 	if m.cfg.Level == nil {
 		return version.Level0
@@ -284,7 +284,7 @@ func clusterMismatch(here, there uint64) string {
 		here, there)
 }
 
-// welcome lets the other side in, and says which levels this one knows.
+// welcome sends a successful reply with the highest level that this build supports.
 func (m *Mesh) welcome(conn net.Conn) bool {
 	return m.cfg.Runs.introduce() == nil && m.answer(conn, statusOK, string(appendLevel(nil, version.Newest)))
 }
@@ -417,16 +417,16 @@ func (w *watchedReader) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// sniffedConn is a connection of gRPC. It gives back the bytes that were read to tell the protocol,
-// and bounds what a stranger sends: a message is in memory before anybody looks at it.
+// sniffedConn is a gRPC connection. It replays the bytes that were read to detect the protocol. It
+// also limits how much a non-member can send, because gRPC buffers a message before it is checked.
 type sniffedConn struct {
 	net.Conn
 	prefix []byte
 	once   sync.Once
 	forget func()
-	// member is the one that was let in on the connection last; 0 while none was.
+	// member is the member most recently admitted on the connection, or 0.
 	member atomic.Uint64
-	// read counts the bytes from a stranger; only Read uses it.
+	// read counts the bytes received before a member was admitted. Only Read uses it.
 	read int
 }
 

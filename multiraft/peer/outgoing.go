@@ -19,7 +19,8 @@ import (
 const (
 	minBackoff = 20 * time.Millisecond
 	maxBackoff = time.Second
-	// writeChunk bounds one write call: each one that returns shows that the other side takes data.
+	// writeChunk limits the size of one write call, so that progress is visible during a large
+	// frame.
 	writeChunk = 256 << 10
 )
 
@@ -31,16 +32,15 @@ func now() int64 { return int64(time.Since(epoch)) }
 // outgoing is the sending end of one channel to one member: at most one connection, one goroutine
 // that dials it and writes to it.
 //
-// Send appends to mu.pending and wakes the writer when it was idle. The writer takes the whole
-// buffer in exchange for the empty one it wrote last, so two buffers do for all frames and a burst
-// becomes one write.
+// Send appends to mu.pending and wakes the writer if it is idle. The writer swaps that buffer with
+// the one it has just written, so two buffers are enough and a burst becomes one write.
 type outgoing struct {
 	m  *Mesh
 	r  *remote
 	ch Channel
 	// wake tells the writer that there is something pending; kick ends a backoff.
 	wake, kick chan struct{}
-	// progress is when the other side last took or sent something, see now.
+	// progress is when the peer last accepted or sent data, as returned by now.
 	progress atomic.Int64
 	// receipts is set once the other side has sent a receipt on the current connection.
 	receipts atomic.Bool
@@ -72,7 +72,7 @@ type outgoing struct {
 		since  time.Time
 		failed bool
 		err    error
-		// trying is the URL that is being dialled, stop ends that.
+		// trying is the URL that is being dialed, and stop cancels that dial.
 		trying string
 		stop   context.CancelCauseFunc
 	}
@@ -164,7 +164,7 @@ func (o *outgoing) wakeWriter() {
 	notify.Wake(o.wake)
 }
 
-// kickDial ends a backoff, for the other side has just shown that it is alive.
+// kickDial cuts a backoff short, because the peer has just shown that it is alive.
 func (o *outgoing) kickDial() {
 	notify.Wake(o.kick)
 }
@@ -284,7 +284,7 @@ func (o *outgoing) waitError(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// link is how a channel's connection stands.
+// link is the state of a channel's outgoing connection.
 type link struct {
 	up, failed bool
 	via        uint64

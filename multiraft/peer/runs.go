@@ -17,21 +17,21 @@ import (
 	"github.com/kvd-io/kvd/internal/durable"
 )
 
-// ErrOutlived means that this member's data directory is an older image or a copy, and that another
-// run has gone on without it: what the member acknowledged since is missing here.
+// ErrOutlived means that this data directory is an old image or a copy. The member has since run on
+// another directory, so this one may lack acknowledged writes.
 var ErrOutlived = errors.New("this data directory is not the newest one of its member")
 
-// Runs counts the runs of this member's data directory, and remembers the last run of each other
-// member. So a process on an older image of a directory is known by a run that is not the next one,
-// and is not let in: it would vote again, and lack what its member has acknowledged.
+// Runs numbers the runs (process starts) of this member's data directory, and records the last run
+// of every other member. A process started from an old image reuses a run number and is rejected.
+// Otherwise it could vote twice in a term and would lack entries that its member has acknowledged.
 //
-//   - A run that others may have heard of is never followed by another one of the same number: the
-//     number is durable before the first handshake. A run that nobody heard of does not count, so
-//     that an old image does not catch up by being started often.
-//   - The number is part of the incarnation, which every handshake carries. Members of kvd's first
-//     release draw incarnations by chance, and pass them on like any other.
+//   - The run number is persisted just before the first handshake, so a number that peers may have
+//     seen is never reused. A run without a handshake does not count, so an old image cannot catch
+//     up by restarting repeatedly.
+//   - The number is part of the incarnation, which every handshake carries. kvd's first release
+//     uses random incarnations and treats those of other members as opaque.
 //   - A directory that was refused is marked, and not used again.
-//   - Of two processes at the same time, the one stays that is at work: see Mesh.rival.
+//   - If two processes run as the same member, the one that is already active wins (Mesh.rival).
 //
 // An image from the last run has the right number. Package lineage detects it.
 //
@@ -39,11 +39,10 @@ var ErrOutlived = errors.New("this data directory is not the newest one of its m
 type Runs struct {
 	path string
 	run  uint64
-	// introduced: the number of this run is durable.
+	// introduced is set once this run's number is durable.
 	introduced atomic.Bool
 
-	// writing makes one write of the file at a time. It is taken before mu, which is not held
-	// meanwhile.
+	// writing serializes writes of the file. It is locked before mu, which is released during I/O.
 	writing sync.Mutex
 	mu      struct {
 		sync.Mutex
@@ -51,20 +50,20 @@ type Runs struct {
 	}
 }
 
-// storedRuns is the file.
+// storedRuns is the content of the JSON file.
 type storedRuns struct {
-	// Run is the last one that others may know.
+	// Run is the last run number that peers may have seen.
 	Run uint64 `json:"run"`
 	// Outlived says why the directory must not be used any more.
 	Outlived string `json:"outlived,omitempty"`
 	// Others are the last incarnations of other members, by their ids, both in hexadecimal.
 	Others map[string]string `json:"others,omitempty"`
-	// PeerURLs are those that the member was given in its last run.
+	// PeerURLs are the peer URLs that the member was configured with in its last run.
 	PeerURLs []string `json:"peer-urls,omitempty"`
 }
 
-// An incarnation that counts is countedMark in 19 bits, the run in 20 and chance in 24. One that
-// was drawn by chance looks like that once in half a million times.
+// A numbered incarnation consists of countedMark (19 bits), the run number (20 bits) and 24 random
+// bits. A fully random incarnation matches the mark about once in half a million times.
 const (
 	chanceBits  = 24
 	runBits     = 20
@@ -72,7 +71,7 @@ const (
 	lastRun     = 1<<runBits - 1
 )
 
-// runOf tells which run of a member's directory an incarnation is; 0 if it does not count.
+// runOf returns the run number in an incarnation, or 0 if it has none.
 func runOf(incarnation uint64) uint64 {
 	if incarnation>>(chanceBits+runBits) != countedMark {
 		return 0
@@ -80,8 +79,7 @@ func runOf(incarnation uint64) uint64 {
 	return incarnation >> chanceBits & lastRun
 }
 
-// OpenRuns reads what is known at the start of a process. With an error that wraps ErrOutlived
-// there is a result as well.
+// OpenRuns loads the file at startup. The result is also valid if the error wraps ErrOutlived.
 func OpenRuns(path string) (*Runs, error) {
 	r := &Runs{path: path}
 	b, err := os.ReadFile(path)
@@ -100,20 +98,19 @@ func OpenRuns(path string) (*Runs, error) {
 	return r, nil
 }
 
-// Incarnation makes a number that was drawn by chance this run's incarnation.
+// Incarnation combines the run number and a random number into this run's incarnation.
 func (r *Runs) Incarnation(chance uint64) uint64 {
 	return countedMark<<(chanceBits+runBits) | r.run<<chanceBits | chance&(1<<chanceBits-1)
 }
 
-// PeerURLs are those that this member was given in the last run that noted them, none if there was
-// no such run.
+// PeerURLs returns the URLs last saved by NotePeerURLs, if any.
 func (r *Runs) PeerURLs() []string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.mu.stored.PeerURLs
 }
 
-// NotePeerURLs notes those of this run for the next ones.
+// NotePeerURLs saves this run's peer URLs for later runs.
 func (r *Runs) NotePeerURLs(urls []string) error {
 	return r.change(func(s *storedRuns) bool {
 		news := !slices.Equal(s.PeerURLs, urls)
@@ -122,8 +119,8 @@ func (r *Runs) NotePeerURLs(urls []string) error {
 	})
 }
 
-// Renew forgets the other members, and that they went on without this one: it begins a cluster of
-// its own.
+// Renew forgets the other members and clears the outdated mark, for a member that starts a new
+// cluster from its data.
 func (r *Runs) Renew() error {
 	return r.change(func(s *storedRuns) bool {
 		known := s.Outlived != "" || len(s.Others) > 0
@@ -132,7 +129,7 @@ func (r *Runs) Renew() error {
 	})
 }
 
-// change changes what is stored, and writes it if edit says so.
+// change applies edit to the state, and writes the file if edit returns true.
 func (r *Runs) change(edit func(*storedRuns) bool) error {
 	r.writing.Lock()
 	defer r.writing.Unlock()
@@ -153,7 +150,7 @@ func (r *Runs) change(edit func(*storedRuns) bool) error {
 	return nil
 }
 
-// introduce is called before this run's incarnation is told to anybody.
+// introduce persists the run number. It must be called before the incarnation is sent to a peer.
 func (r *Runs) introduce() error {
 	if r == nil || r.introduced.Load() {
 		return nil
@@ -168,7 +165,7 @@ func (r *Runs) introduce() error {
 	return err
 }
 
-// outlive marks the directory.
+// outlive durably marks the data directory as outdated.
 func (r *Runs) outlive(reason string) error {
 	if r == nil {
 		return nil
@@ -179,8 +176,8 @@ func (r *Runs) outlive(reason string) error {
 	})
 }
 
-// check refuses a run of a member that comes after a later one, or after another one of the same
-// number.
+// check rejects an incarnation if a later run of the member, or a different run with the same
+// number, has been seen.
 func (r *Runs) check(member, incarnation uint64) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -190,7 +187,7 @@ func (r *Runs) check(member, incarnation uint64) error {
 func (r *Runs) checkLocked(member, incarnation uint64) error {
 	last, err := strconv.ParseUint(r.mu.stored.Others[formatID(member)], 16, 64)
 	run, known := runOf(incarnation), runOf(last)
-	// Where the numbers are used up, they tell nothing any more.
+	// Run numbers saturate at lastRun, and can then no longer be compared.
 	if err != nil || run == 0 || run > known || incarnation == last || known == lastRun {
 		return nil
 	}
@@ -198,8 +195,8 @@ func (r *Runs) checkLocked(member, incarnation uint64) error {
 		"its data directory was copied, or restored from an older image", member, run)
 }
 
-// remember takes a run for a member's last one, and reports whether that is news, which store makes
-// durable.
+// remember records a member's latest incarnation in memory. It reports whether the state has
+// changed, in which case the caller persists it with store.
 func (r *Runs) remember(member, incarnation uint64) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -228,11 +225,13 @@ func (r *Runs) forget(member uint64) error {
 	})
 }
 
-// rivalWait is half of how long a connection is listened to, to learn whether its other end is at
-// work: members ping more often than that, and what was sent before comes in the first half.
+// rivalWait is the length of each of the two periods in which a connection must receive data for
+// its sender to count as alive. Members ping more often than that. Data sent before a crash arrives
+// in the first period.
 const rivalWait = time.Second
 
-// admit decides whether a run of another member may take part. It may wait for a moment.
+// admit decides whether an incarnation of another member may connect. It may block for a few
+// seconds while it checks for a second process with that member ID.
 func (m *Mesh) admit(member, incarnation uint64) error {
 	runs := m.cfg.Runs
 	if runs == nil {
@@ -252,7 +251,7 @@ func (m *Mesh) admit(member, incarnation uint64) error {
 // because the member's newest directory will use the same number.
 func (m *Mesh) rememberRun(member, incarnation uint64) {
 	runs := m.cfg.Runs
-	// The member need not wait for the disk: only after a restart of this process does it matter.
+	// Write in the background, because the file is needed only after this process restarts.
 	if runs != nil && runs.remember(member, incarnation) && m.begin() {
 		go func() {
 			defer m.wg.Done()
@@ -274,8 +273,8 @@ func (m *Mesh) stopOutlived(reason string, cause error) {
 	m.cfg.OnOutlived(fmt.Errorf("%w: %w", ErrOutlived, cause))
 }
 
-// rival reports whether another run of a member than the given one is at work. Connections of a
-// process that has ended are closed, or silent.
+// rival reports whether a different incarnation of the member is still running. The connections of
+// a process that has exited are closed or silent.
 func (m *Mesh) rival(r *remote, incarnation uint64) bool {
 	for ch := range r.in {
 		if r.in[ch].rival(m.ctx, incarnation) {

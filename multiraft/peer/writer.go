@@ -139,8 +139,8 @@ func (o *outgoing) flush(conn net.Conn, b []byte) error {
 	return nil
 }
 
-// readPongs is the watchdog: it returns when the connection ends, or when for DeadAfter nothing was
-// taken or answered.
+// readPongs is the connection's watchdog. It returns when the connection closes or has made no
+// progress for DeadAfter.
 func (o *outgoing) readPongs(conn net.Conn) error {
 	fr := newFrameReader(conn, pingPayload)
 	for {
