@@ -11,13 +11,12 @@ import (
 	"go.uber.org/zap"
 )
 
-// keeperInterval is how often the stores are looked at while there is nothing to do.
+// keeperInterval is how often idle stores are checked for background work.
 const keeperInterval = 250 * time.Millisecond
 
-// background does the background work of an engine, one step of one store at a
-// time: it collects history, cuts the live-key counters and keeps what they know, and flushes early
-// when the memtables of all stores exceed their budget. Two more goroutines reclaim disk space and
-// look for lost files.
+// background runs an engine's maintenance, one step of one store at a time. It garbage-collects
+// history, refines and saves the live-key counters, and flushes early when the memtables of all
+// stores exceed their budget. Two more goroutines reclaim disk space and look for lost files.
 type background struct {
 	engine *Engine
 	tempo  tempo
@@ -64,8 +63,8 @@ func (k *background) run() {
 	}
 }
 
-// work does a step for a store, or several where one leaves a harvest in memory. It tells whether
-// there is more to do, and whether to go on.
+// work runs one step for a store, and further steps while garbage collection has a part of the
+// revision index in memory. more reports whether work remains, and ok is false on shutdown.
 func (k *background) work(s *Store) (more, ok bool) {
 	for again := true; again && s.needsWork(); again = s.harvesting() {
 		began := time.Now()
@@ -80,7 +79,8 @@ func (k *background) work(s *Store) (more, ok bool) {
 	return more, true
 }
 
-// rest waits, serving the memtable budget, and tells whether to go on.
+// rest waits for d, and meanwhile starts flushes if the memtable budget is exceeded. It returns
+// false on shutdown.
 func (k *background) rest(d time.Duration) bool {
 	t := time.NewTimer(d)
 	defer t.Stop()
@@ -131,7 +131,8 @@ func (s *Store) needsWork() bool {
 		g.counters.needWork() || g.countsDue()
 }
 
-// harvesting tells whether a part of a store's history is being worked off.
+// harvesting reports whether garbage collection has loaded a part of the revision index that it has
+// not finished processing.
 func (s *Store) harvesting() bool {
 	g, err := s.acquire()
 	if err != nil {
@@ -153,16 +154,16 @@ func (e *Engine) addUnflushed(n int64) {
 	}
 }
 
-// flushLargest begins to flush the stores with the most bytes in memtables,
-// until the rest is well within the budget.
+// flushLargest starts flushing the stores with the most memtable bytes, until the remaining stores
+// use at most three quarters of the budget.
 func (e *Engine) flushLargest() {
 	type filled struct {
 		store *Store
 		bytes int64
 	}
 	var all []filled
-	// What is being flushed already leaves its store's number before e.unflushed: only one
-	// look at the same numbers tells how much would be left.
+	// Sum the per-store counters instead of using e.unflushed. A starting flush updates the store's
+	// counter first, so the two can briefly disagree.
 	var left int64
 	for _, s := range e.stores() {
 		if g := s.current.Load(); g != nil {

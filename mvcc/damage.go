@@ -16,9 +16,9 @@ import (
 	"github.com/kvd-io/kvd/internal/pebblemem"
 )
 
-// Damage returns what was first found damaged in the store; nil for nothing. A damaged store goes
-// on: what can be read is right, and what cannot ends in ErrCorrupt. But it throws no history away
-// any more, and nobody knows what else is lost: it is to be replaced.
+// Damage returns the first corruption found in the store, or nil. A corrupt store keeps serving: a
+// read returns either correct data or ErrCorrupt. However, garbage collection stops and the extent
+// of the corruption is unknown, so the store must be replaced.
 func (s *Store) Damage() error {
 	if p := s.damage.Load(); p != nil {
 		return *p
@@ -26,7 +26,7 @@ func (s *Store) Damage() error {
 	return nil
 }
 
-// harm notes that something of the store cannot be read, and tells so once.
+// harm marks the store as corrupt. Only the first error is logged and reported.
 func (s *Store) harm(err error) {
 	if !s.damage.CompareAndSwap(nil, &err) {
 		return
@@ -35,7 +35,7 @@ func (s *Store) harm(err error) {
 	e.log.Error("a store is damaged", zap.String("dir", s.dir), zap.Error(err))
 	switch {
 	case s.seed.Load():
-		// Whoever makes it is told.
+		// The caller that is building the seed receives the error.
 	case e.opts.OnDamage != nil:
 		e.opts.OnDamage(s.dir, err)
 	case e.opts.OnFailure != nil:
@@ -43,15 +43,15 @@ func (s *Store) harm(err error) {
 	}
 }
 
-// backgroundError takes in what went wrong in pebble's background work. A compaction that meets
-// damage leaves everything as it was.
+// backgroundError handles an error from a Pebble flush or compaction. A compaction that encounters
+// corruption changes nothing, so the store can keep running.
 func (s *Store) backgroundError(err error) {
 	switch err = diskError("background work", err); {
 	case errors.Is(err, ErrCorrupt):
 		s.harm(err)
 	case errors.Is(err, syscall.ENOSPC):
-		// Pebble has thrown away what it had written, and tries again: package scarce makes it wait
-		// for room.
+		// Pebble has discarded its partial output and will retry. Package scarce makes it wait for
+		// disk space.
 	case errors.Is(err, pebble.ErrCancelledCompaction):
 		// A sweep has excised rows within the bounds of a running flush. Pebble flushes again.
 	case errors.Is(err, os.ErrNotExist):
@@ -61,8 +61,8 @@ func (s *Store) backgroundError(err error) {
 	}
 }
 
-// openDB opens a database. What is wrong with its files is an ErrCorrupt; what the member lacks,
-// such as file descriptors, room or permission, is not.
+// openDB opens a database. A problem with its files is reported as ErrCorrupt. A lack of file
+// descriptors, disk space or permissions is not.
 func openDB(fs vfs.FS, dir string, opts *pebble.Options) (db *pebble.DB, err error) {
 	names, err := fs.List(dir)
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
@@ -72,7 +72,7 @@ func openDB(fs vfs.FS, dir string, opts *pebble.Options) (db *pebble.DB, err err
 		return nil, err
 	}
 	defer func() {
-		// Nobody promises that pebble takes every manifest that has the right checksums.
+		// Pebble may panic on an invalid manifest even if its checksums are correct.
 		if r := recover(); r != nil {
 			db, err = nil, corruptf("open database %s: %v", dir, r)
 		}
@@ -89,7 +89,7 @@ func openDB(fs vfs.FS, dir string, opts *pebble.Options) (db *pebble.DB, err err
 	return db, nil
 }
 
-// openError tells damage from what the member lacks.
+// openError wraps err in ErrCorrupt unless it is a resource or permission error.
 func openError(dir string, err error) error {
 	err = diskError("open database "+dir, err)
 	if errors.Is(err, ErrCorrupt) || slices.ContainsFunc(lacking, func(e syscall.Errno) bool { return errors.Is(err, e) }) {
@@ -98,7 +98,7 @@ func openError(dir string, err error) error {
 	return fmt.Errorf("%w: %w", ErrCorrupt, err)
 }
 
-// lacking are errors of the operating system that say nothing of the files.
+// lacking lists the resource and permission errors, which do not indicate corruption.
 var lacking = []syscall.Errno{
 	syscall.EMFILE, syscall.ENFILE, syscall.ENOMEM, syscall.ENOSPC, syscall.EDQUOT, syscall.EROFS, syscall.EACCES, syscall.EPERM, syscall.EAGAIN,
 }
@@ -111,9 +111,9 @@ const (
 	valuesSuffix   = ".blob"
 )
 
-// checkFiles looks at the files of a database before pebble does. Where the marker of the manifest
-// is missing pebble would begin anew, and remove the rest. A format of a later version is no
-// damage.
+// checkFiles validates a database's files before Pebble opens it. If the manifest marker were
+// missing, Pebble would create an empty database and delete the other files. A newer format version
+// is an error, but not ErrCorrupt.
 func checkFiles(fs vfs.FS, dir string, names []string) error {
 	marker, table := "", ""
 	for _, n := range names {
@@ -139,7 +139,8 @@ func checkFiles(fs vfs.FS, dir string, names []string) error {
 	return nil
 }
 
-// checkGeneration refuses to begin anew where the generation in use has gone.
+// checkGeneration returns ErrCorrupt if the current generation's directory has been lost, so that
+// it is not recreated empty.
 func (s *Store) checkGeneration(name string, marked bool) error {
 	names, err := s.engine.fs.List(s.dir)
 	if err != nil {
@@ -154,8 +155,8 @@ func (s *Store) checkGeneration(name string, marked bool) error {
 	return nil
 }
 
-// tableFile is an open table. Blocks that the disk cannot read count as damage of the table, as
-// those do that it reads wrongly.
+// tableFile is an open table. It reports a read error from the disk (EIO) as corruption, like a
+// checksum mismatch.
 type tableFile struct{ vfs.File }
 
 // ReadAt implements io.ReaderAt.

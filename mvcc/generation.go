@@ -15,43 +15,41 @@ import (
 	"github.com/kvd-io/kvd/internal/inventory"
 )
 
-// generation is one database of a store, with what is kept in memory about it.
-// A store has one generation, until ReadSnapshot replaces it by another as a
-// whole; a reader stays with the one that it began with.
+// generation is a store's Pebble database and the related in-memory state. ReadSnapshot replaces
+// the whole generation with a new one. A reader keeps using the generation that it started with.
 type generation struct {
 	store *Store
 	name  string
 	db    *pebble.DB
 	files *inventory.FS
-	// slots is told what is read, for the sake of compactions.
+	// slots schedules the database's compactions, and is notified of reads for that purpose.
 	slots   *dbSlots
 	present *present
 
-	// refs counts the users, the store itself being one; drained is closed
-	// when the last one is gone.
+	// refs counts references, including the store's own. drained is closed when it reaches zero.
 	refs    atomic.Int64
 	drained chan struct{}
 
-	// published is the record of the last committed batch. turn is odd while a
-	// batch may be visible in the database and not yet in published: a reader
-	// that sees the same even turn before and after it made its iterator knows
-	// that the two belong together.
+	// published is the store record of the last committed batch. turn works as a sequence lock: it
+	// is odd while a batch may be visible in the database but not yet in published. If a reader
+	// sees the same even value before and after creating its iterator, published matches the
+	// iterator.
 	published atomic.Pointer[meta]
 	turn      atomic.Uint64
-	// unswept counts the batches that took a span off the sweeps.
+	// unswept counts the batches that removed a span from sweeps.
 	unswept atomic.Uint64
 	// hasHeaders is set if the database may hold header records (headers.go).
 	hasHeaders atomic.Bool
-	// staged is what is staged to be absorbed, nil for nothing.
+	// staged describes the data that is staged for a merge, or is nil.
 	staged atomic.Pointer[staged]
 
-	// collected is the revision up to which history was thrown away, touched
-	// the one up to which some of it may have been.
+	// collected is the revision up to which garbage collection is complete. touched is the revision
+	// up to which it may have deleted some versions.
 	collected, touched atomic.Int64
 	counters           *counters
-	// recalled is set once the counters know what the store's record of them says, or that there is
-	// none; recalling is held, by an element in it, by who finds out. kept tells what the record
-	// says, and changed counts the changes of keys: see saved_counts.go.
+	// recalled is set once the saved key counts have been loaded, or found not to exist. recalling
+	// is a semaphore that is held while they are loaded. kept describes the saved counts, and
+	// changed counts key changes. See saved_counts.go.
 	recalled  atomic.Bool
 	recalling chan struct{}
 	kept      atomic.Pointer[keptState]
@@ -61,9 +59,9 @@ type generation struct {
 	sweeps      sweepList
 	sweepChange sync.Mutex
 
-	// collecting is held by the one step of Collect that runs, and guards what follows: the part of
-	// the revision index that is worked off, and the pass over the index that sweeps it. Before the
-	// pass replaces a part of the index, so many batches have to be durable.
+	// collecting serializes the steps of Collect. It guards harvest, the part of the revision index
+	// that is being processed, and sweepPass, the current sweep over the index. sweepDurable is the
+	// number of batches that must be durable before the sweep replaces a part of the index.
 	collecting   sync.Mutex
 	harvest      harvest
 	sweepPass    sweepPass
@@ -119,8 +117,8 @@ func (s *Store) openGeneration(name string) (*generation, error) {
 	return g, nil
 }
 
-// load reads the few records that a generation keeps in memory, anew where they were written
-// behind its back.
+// load reads the records that a generation caches in memory. It must be called again after those
+// records were written directly to the database.
 func (g *generation) load() error {
 	g.staged.Store(nil)
 	var m meta
@@ -173,7 +171,7 @@ func (g *generation) load() error {
 	return nil
 }
 
-// get reads one row as of now; nil where there is none.
+// get returns a copy of a row's current value, or nil if the row does not exist.
 func (g *generation) get(row []byte) ([]byte, error) {
 	v, closer, err := g.db.Get(row)
 	if err != nil {
@@ -215,8 +213,8 @@ func (g *generation) close() error {
 	return nil
 }
 
-// waitDrained waits for the last user. To go on without would take memory away
-// from under a reader, so one that never ends is complained about instead.
+// waitDrained waits until all references are released. Closing earlier would free memory that a
+// reader is using, so it logs periodic warnings instead of timing out.
 func (g *generation) waitDrained() {
 	t := time.NewTicker(10 * time.Second)
 	defer t.Stop()

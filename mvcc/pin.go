@@ -8,11 +8,9 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 )
 
-// Pin keeps the state of a store at one instant readable for long: history is
-// not collected under it, and, unlike a Snapshot, it holds no memory, only files
-// that would otherwise be given back. It must be closed. It does not keep the
-// store from being closed: that ends the pin, and snapshots of it answer
-// ErrClosed from then on.
+// Pin is a long-lived, point-in-time view of a store, unaffected by garbage collection. Unlike a
+// Snapshot, it retains no memory, only disk space that would otherwise be freed. It must be closed.
+// Closing the store also closes its pins, and their new snapshots then return ErrClosed.
 type Pin struct {
 	store *Store
 	g     *generation
@@ -67,9 +65,8 @@ func (p *Pin) CompactRevision() int64 { return p.meta.compact }
 // LastRevision returns the largest revision that the pin contains.
 func (p *Pin) LastRevision() int64 { return p.meta.last }
 
-// NewSnapshot returns a snapshot of the pinned instant. Of its reads only
-// GetLocal, ScanLocal, Get and Versions know nothing but the pin; Count and Events also look
-// at what the store keeps in memory about now, and must not be used.
+// NewSnapshot returns a snapshot of the pinned state. Only GetLocal, ScanLocal, Get and Versions
+// may be used on it. Count and Events also depend on the store's current in-memory state.
 func (p *Pin) NewSnapshot() *Snapshot {
 	sn := &Snapshot{store: p.store, meta: p.meta}
 	sn.row = sn.rowBuf[:0]
@@ -102,7 +99,7 @@ func (p *Pin) release() {
 		return
 	}
 	if err := p.snap.Close(); err != nil {
-		// Pebble has no way to fail here but by a state that must not be.
+		// This fails only if one of Pebble's invariants is violated.
 		p.store.fail(fmt.Errorf("mvcc: close pin: %w", err))
 	}
 	p.snap = nil
@@ -110,7 +107,7 @@ func (p *Pin) release() {
 	p.store.engine.bulk.end()
 }
 
-// pinSet are the open pins of a store.
+// pinSet holds the open pins of a store.
 type pinSet struct {
 	mu     sync.Mutex
 	closed bool

@@ -7,17 +7,16 @@ import (
 	"github.com/cockroachdb/pebble/v2/sstable"
 )
 
-// revisionProperty is the name, on disk, of the interval of revisions that
-// pebble keeps for each block and table: a scan for what changed in a window of
-// revisions skips the blocks that hold nothing of it.
+// revisionProperty is the on-disk name of the property that records the revision range of each
+// block and table. A scan for the changes in a revision range uses it to skip blocks.
 const revisionProperty = "kvd.mvcc.revision"
 
 func newRevisionCollector() pebble.BlockPropertyCollector {
 	return sstable.NewBlockIntervalCollector(revisionProperty, revisionMapper{}, nil)
 }
 
-// revisionFilter admits the blocks that may hold a version of from to to, both
-// inclusive. It admits others too: every row must be checked again.
+// revisionFilter selects the blocks that may contain a revision in [from, to]. It has false
+// positives, so the caller must still check each row.
 func revisionFilter(from, to int64) pebble.BlockPropertyFilter {
 	return sstable.NewBlockIntervalFilter(revisionProperty, uint64(from), uint64(to)+1, nil)
 }

@@ -18,13 +18,13 @@ import (
 
 // Large values
 //
-// A flush writes large values into files of their own, so that compactions copy where they are
-// instead of what they say. A file goes with the last of its values, or is written anew without
-// those that are gone.
+// A flush writes large values to separate blob files, so that compactions copy only references to
+// them. A blob file is deleted when none of its values is referenced, or is rewritten without the
+// unreferenced values.
 
 const (
-	// separatedBytes is from what size on: such a value fills a good part of a block, so that it
-	// costs a read one block more wherever it lies.
+	// separatedBytes is the minimum size of a value in a blob file. Such a value fills much of a
+	// block, so reading it costs an extra block wherever it is stored.
 	separatedBytes = 2 << 10
 	// The values of neighboring keys may lie in minValueFiles files, or in one for each
 	// valueFileBytes of the store's blob files if that is more. Beyond that, a compaction reads,
@@ -46,8 +46,8 @@ var separation = pebble.ValueSeparationPolicy{
 	TargetGarbageRatio:    0.3,
 }
 
-// separation returns the current policy for a database with so many bytes in blob files. Pebble
-// would rewrite a damaged file endlessly.
+// separation returns the current policy for a database with valueBytes in blob files. A corrupt
+// store rewrites no blob files, because Pebble would retry a corrupt file forever.
 func (s *Store) separation(valueBytes int64) pebble.ValueSeparationPolicy {
 	policy := separation
 	policy.MaxBlobReferenceDepth = max(minValueFiles, int(valueBytes/valueFileBytes))
@@ -157,17 +157,18 @@ func checkSize(fs vfs.FS, path string, size int64) error {
 	return nil
 }
 
-// valuesFile is an open file of values. Pebble ends the process when it finds one damaged, since it
-// does not know which tables to blame. So the damage is found here, and is an ordinary error.
+// valuesFile is an open blob file. Pebble exits the process if it finds a corrupt blob file,
+// because it cannot attribute the corruption to a table. This wrapper verifies the checksums first
+// and returns an ordinary error.
 type valuesFile struct {
 	vfs.File
 	name string
 	size int64
-	// damaged is told of what was found.
+	// damaged is called when corruption is found.
 	damaged func(name string, err error)
 }
 
-// valuesFooter is the length of what such a file ends with, behind its blocks.
+// valuesFooter is the length of a blob file's footer, in bytes.
 const valuesFooter = 38
 
 func openValues(name string, f vfs.File, err error, damaged func(string, error)) (vfs.File, error) {
@@ -216,14 +217,14 @@ func (f *valuesFile) ReadAt(p []byte, at int64) (int, error) {
 	return n, err
 }
 
-// crc is the checksum that Pebble's files have, as LevelDB has it, so that a checksum of checksums
-// is no weak one.
+// crc computes Pebble's checksum, a CRC-32C with LevelDB's masking. The masking keeps it effective
+// for data that contains other checksums.
 func crc(b []byte) uint32 {
 	sum := crc32.Checksum(b, castagnoli)
 	return (sum>>15 | sum<<17) + 0xa282ead8
 }
 
-// valuesDamaged tells the store that a file of values belongs to.
+// valuesDamaged marks the store that contains the named blob file as corrupt.
 func (e *Engine) valuesDamaged(name string, err error) {
 	for _, s := range e.stores() {
 		if strings.HasPrefix(name, s.dir+"/") {
