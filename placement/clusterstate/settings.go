@@ -62,7 +62,7 @@ const (
 // Setting is a cluster setting as shown to operators.
 type Setting struct {
 	Name, Value, Default, Description string
-	// Set: it has been set, to whatever value.
+	// Set reports whether the value was set explicitly, even if it equals the default.
 	Set bool
 }
 
@@ -86,7 +86,7 @@ type setting struct {
 	reset  func(c *kvdpb.ClusterSettings)
 	// check refuses values out of bounds.
 	check func(c *kvdpb.ClusterSettings) error
-	// since is the level from which on it can be set.
+	// since is the lowest compatibility level at which the setting can be set.
 	since version.Level
 }
 
@@ -171,7 +171,7 @@ func checkKeys(text string) error {
 	return err
 }
 
-// text is a setting that holds what check lets pass. Its default is empty.
+// text returns a string setting that is validated by check. Its default is empty.
 func text(name, description string, check func(string) error, field func(*kvdpb.ClusterSettings) **string) setting {
 	checked := func(value string) error {
 		if err := check(value); err != nil {
@@ -222,7 +222,7 @@ func toggle(name, description string, def bool, field func(*kvdpb.ClusterSetting
 	}
 }
 
-// unit is how a number is shown and read.
+// unit formats and parses a number.
 type unit struct {
 	show func(uint64) string
 	read func(string) (uint64, error)
@@ -348,10 +348,10 @@ func RepairAfter(s *kvdpb.ClusterSettings) time.Duration {
 // BackupTarget is where the continuous backup goes; empty for none.
 func BackupTarget(s *kvdpb.ClusterSettings) string { return OrDefault(s.BackupTarget, "") }
 
-// BackupKeys are the public keys that it is encrypted for; empty for none.
+// BackupKeys returns the public keys that the continuous backup is encrypted to, if any.
 func BackupKeys(s *kvdpb.ClusterSettings) string { return OrDefault(s.BackupEncryptTo, "") }
 
-// BackupKeep is for how long it can be restored.
+// BackupKeep returns the retention window of the continuous backup.
 func BackupKeep(s *kvdpb.ClusterSettings) time.Duration {
 	return time.Duration(OrDefault(s.BackupKeepDays, defaultKeepDays)) * 24 * time.Hour
 }
