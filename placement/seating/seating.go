@@ -17,7 +17,8 @@ const (
 	unevenShare = 10
 )
 
-// Host is a member of the first cluster that can have seats: it votes, was started, and stays.
+// Host is a member of the host cluster that can run tenant members: it is not a learner, has
+// started, and is not being removed.
 type Host struct {
 	ID   uint64
 	Zone string
@@ -25,7 +26,7 @@ type Host struct {
 	Alive, Lost bool
 }
 
-// Plan is the hosts with the seats that they have, and that were given to them since.
+// Plan tracks the seats on each host, including those that the plan itself has assigned.
 type Plan struct {
 	hosts   []Host
 	tenants []*kvdpb.Tenant
@@ -36,7 +37,7 @@ type Plan struct {
 	scales   bool
 }
 
-// New looks at hosts and tenants.
+// New returns a plan that starts from the tenants' current seats.
 func New(hosts []Host, tenants []*kvdpb.Tenant) *Plan {
 	p := &Plan{hosts: hosts, tenants: tenants, load: map[uint64]int{}}
 	for _, t := range tenants {
@@ -77,8 +78,8 @@ func (p *Plan) Founders(number uint32, all bool) []*kvdpb.Seat {
 	return seats
 }
 
-// best returns the best host for another seat next to the hosts in beside, among those that may
-// allows.
+// best chooses a host for another seat among those that may allows. It prefers the zone with the
+// fewest hosts in beside, and then the host with the fewest seats.
 func (p *Plan) best(beside []Host, may func(Host) bool) (best Host, found bool) {
 	for _, h := range p.hosts {
 		if may(h) && (!found || cmp.Or(cmp.Compare(inZone(beside, h), inZone(beside, best)), cmp.Compare(p.load[h.ID], p.load[best.ID])) < 0) {
@@ -137,7 +138,7 @@ func changes(t *kvdpb.Tenant) bool {
 	return slices.ContainsFunc(t.Seats, func(s *kvdpb.Seat) bool { return s.State == kvdpb.Seat_JOINING || s.State == kvdpb.Seat_LEAVING })
 }
 
-// runs reports whether a tenant may have a majority. Hosts that depart count as running.
+// runs reports whether a tenant may have quorum. Hosts that are being removed count as running.
 func (p *Plan) runs(t *kvdpb.Tenant) bool {
 	seats, down := 0, 0
 	for _, seat := range clusterstate.Seats(t) {

@@ -10,7 +10,7 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// hostsOf reads "1 2:east 3:down 4:lost".
+// hostsOf parses host IDs with an optional zone or state, such as "1 2:east 3:down 4:lost".
 func hostsOf(text string) (all []Host) {
 	for _, word := range strings.Fields(text) {
 		h := Host{ID: uint64(word[0] - '0'), Alive: true}
@@ -27,7 +27,7 @@ func hostsOf(text string) (all []Host) {
 
 var marks = map[kvdpb.Seat_State]string{kvdpb.Seat_SEATED: "", kvdpb.Seat_JOINING: "+", kvdpb.Seat_LEAVING: "-", kvdpb.Seat_GONE: "x"}
 
-// tenantOf reads "1 2 -3 +4".
+// tenantOf parses the hosts of a tenant's seats, such as "1 2 -3 +4". See marks for the prefixes.
 func tenantOf(number int, text string) *kvdpb.Tenant {
 	t := &kvdpb.Tenant{Number: uint32(number), ClusterId: 100}
 	for _, word := range strings.Fields(text) {
