@@ -28,7 +28,8 @@ func (r *Router) compact(ctx context.Context, req *pb.CompactionRequest) (*pb.Co
 	defer cancel()
 	current, err := r.cfg.Placement.Compact(wait, req.Revision)
 	if req.Physical && r.cfg.Forget != nil && errors.Is(clientError(err), rpctypes.ErrGRPCCompacted) {
-		// Clients cannot read below the revision, but history can, and that is left to remove.
+		// The revision is already compacted for clients, but retained history may remain to be
+		// removed.
 		if oldest, g, oerr := r.Oldest(wait); oerr == nil && oldest < req.Revision {
 			current, err = g.First, nil
 		}
@@ -57,8 +58,8 @@ func (r *Router) compact(ctx context.Context, req *pb.CompactionRequest) (*pb.Co
 	return &pb.CompactionResponse{Header: &pb.ResponseHeader{Revision: current}}, nil
 }
 
-// compactNothing answers a compaction below all revisions: etcd says yes to zero
-// as long as nothing was compacted.
+// compactNothing handles a revision of zero or less. Like etcd, it accepts zero if nothing has been
+// compacted yet.
 func (r *Router) compactNothing(ctx context.Context, rev int64) (*pb.CompactionResponse, error) {
 	g, err := r.courier.current(ctx)
 	if err != nil {

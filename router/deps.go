@@ -25,17 +25,17 @@ type Replica interface {
 	Do(req *shard.Request)
 	// Descriptor is immutable.
 	Descriptor() *kvdpb.Descriptor
-	// Owner is the owner as this replica's log says; member 0 if there is none.
+	// Owner returns the owner according to this replica's log. member is 0 if there is none.
 	Owner() (member, epoch uint64)
-	// Resolve answers, at the owner, the resolved revision of the shard once it
-	// is at least rev.
+	// Resolve returns the shard's resolved revision once it is at least rev. Only the owner can
+	// serve it.
 	Resolve(ctx context.Context, rev int64) (shard.Resolved, error)
-	// View opens this replica's copy for reading at revision rev (0: at the
-	// snapshot's own revision), once it has applied raft index applied. It fails
-	// with ErrStaleView where, in the very snapshot that it opens, the generation
-	// is not the given one (0: any) or history that rev needs has been collected.
+	// View waits until the replica has applied the given raft index, and opens a snapshot for
+	// reading at rev (0 means the snapshot's own revision). It returns ErrStaleView if that
+	// snapshot has a different generation (0 matches any), or if history needed for rev has been
+	// garbage-collected.
 	View(ctx context.Context, generation, applied uint64, rev int64) (View, error)
-	// Lease carries out a step about a client lease at the owner.
+	// Lease executes a client lease operation on the owner.
 	Lease(ctx context.Context, call *kvdpb.LeaseCall) (*kvdpb.LeaseAnswer, error)
 	// Status is what the replica reports of itself.
 	Status() *kvdpb.ReplicaStatus
@@ -52,14 +52,14 @@ type View interface {
 	CompactRevision() int64
 	Applied() uint64
 	Generation() uint64
-	// StateHash is that of the state of span at rev; see mvcc.
+	// StateHash returns the hash of span's state at rev; see package mvcc.
 	StateHash(ctx context.Context, span keyspace.Span, rev int64) (uint32, error)
 	Span() keyspace.Span
 	Close()
 }
 
-// ErrStaleView says that a replica cannot stand in for the owner now. Another
-// replica may.
+// ErrStaleView means that a replica cannot serve this read in place of the owner right now. Another
+// replica may be able to.
 var ErrStaleView = errors.New("the replica is not up to date for this read")
 
 // Replicas are the replicas on this member.
@@ -79,14 +79,14 @@ type Replicas interface {
 
 // Placement is what the router needs of this member's placement node.
 type Placement interface {
-	// Current is the sequencer's; see shard.Sequencer.
+	// Current gets the current revision from the sequencer; see shard.Sequencer.
 	Current(ctx context.Context) (ownership.Grant, error)
-	// TryCurrent is Current where it needs no message.
+	// TryCurrent is like Current, but succeeds only if no network request is needed.
 	TryCurrent() (ownership.Grant, bool)
-	// Map is the range map as this member follows it.
+	// Map returns this member's copy of the range map.
 	Map() *clusterstate.Map
-	// Compact raises the compaction revision and answers the current one. It fails
-	// with rpctypes' ErrGRPCCompacted and ErrGRPCFutureRev.
+	// Compact raises the compaction revision and returns the cluster's current revision. It can
+	// fail with rpctypes.ErrGRPCCompacted or rpctypes.ErrGRPCFutureRev.
 	Compact(ctx context.Context, rev int64) (current int64, err error)
 }
 
@@ -97,21 +97,21 @@ type Mesh interface {
 	Conn(to uint64) (*grpc.ClientConn, error)
 }
 
-// Config is what a Router is made of.
+// Config configures a Router.
 type Config struct {
 	// Member is this member's id.
 	Member    uint64
 	Replicas  Replicas
 	Placement Placement
 	Mesh      Mesh
-	// Connected tells whether requests can be sent to a member, and has it dialled if not; nil is
-	// always.
+	// Connected reports whether requests can be sent to a member, and starts a dial if not. Nil
+	// means always connected.
 	Connected func(member uint64) bool
-	// Ask, if it is there, is for the small questions that members ask each other by themselves.
+	// Ask returns the connection for small internal requests to a member. Nil means Mesh.Conn.
 	Ask    func(member uint64) (grpc.ClientConnInterface, error)
 	Logger *zap.Logger
-	// RequestTimeout bounds every request but streams, whatever its deadline. etcd:
-	// 5 s and twice the election timeout, which is the default with 1 s.
+	// RequestTimeout limits every non-streaming request, regardless of its deadline. The default of
+	// 7 s matches etcd's 5 s plus two election timeouts of 1 s.
 	RequestTimeout time.Duration
 	// Election is raft's election timeout, which protocol timeouts grow with. Zero means the
 	// default.
@@ -119,13 +119,13 @@ type Config struct {
 	// ResolveInterval is how often the resolved revisions of local replicas are
 	// refreshed for serializable reads: 1 s by default, negative is never.
 	ResolveInterval time.Duration
-	// AuthOff tells whether auth is off, as far as this member knows; nil is
-	// always. Otherwise requests go on with the auth version of their contexts.
+	// AuthOff reports whether authentication is disabled, as far as this member knows. Nil means
+	// disabled. If it is enabled, requests are forwarded with the auth version from their context.
 	AuthOff func() bool
-	// Bulk paces the scans that other members forward to a tenant's member; nil is never.
+	// Bulk rate-limits the scans that other members forward to a tenant member. Nil means no limit.
 	Bulk *bulk.Bucket
-	// Fenced tells whether this member's replica of a shard must not be read in place of
-	// the owner's, because it was found to differ from the others; nil is never.
+	// Fenced reports whether the local replica of a shard has diverged, and so must not serve reads
+	// in place of the owner. Nil means that no replica is fenced.
 	Fenced func(shard uint64) bool
 	// Near lists the other members of this member's zone whose replicas of a shard may be read in
 	// place of the owner's; nil is none.
@@ -133,21 +133,22 @@ type Config struct {
 	// NoRoom says why this member cannot take another shard; empty if it can, and nil if it always
 	// can.
 	NoRoom func() string
-	// CompactedBefore returns the compaction revision that stood before rev did, or rev if that is
-	// not known. nil is never.
+	// CompactedBefore returns the compaction revision that preceded rev, or rev if that is unknown.
+	// It may be nil.
 	CompactedBefore func(rev int64) int64
-	// Oldest returns the revision that history reaches back to, below the compaction revision; nil
-	// where it ends there.
+	// Oldest returns the history floor, which may be below the compaction revision. It is nil if no
+	// compacted history is retained.
 	Oldest func() int64
-	// Compacted is the compaction revision as this member has applied it, and Forget has the
-	// replicas throw away what lies below a revision that was compacted. Both are nil where the
-	// replicas go by the compaction revision themselves.
+	// Compacted returns the compaction revision that this member has applied. Forget makes the
+	// replicas discard history below a compacted revision. Both are nil if the replicas follow the
+	// compaction revision directly.
 	Compacted func() int64
 	Forget    func(ctx context.Context, revision int64) error
 	// Reclaim, which may be nil, frees the disk space of what this member's replicas have removed.
 	Reclaim func(ctx context.Context) error
-	// Standby tells whether the cluster is a standby, as this member has applied it; nil for never.
-	// Ranges then show the revision that it has reached, though shards may be ahead.
+	// Standby reports whether the cluster is a standby, according to this member's applied state.
+	// Nil means no. A standby serves ranges at the revision that it has fully replicated, although
+	// some shards may be ahead.
 	Standby func() bool
 	// Level is the cluster's level as this member has applied it; nil for the newest that this
 	// build knows.

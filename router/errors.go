@@ -30,13 +30,13 @@ var (
 	errClosed = errors.New("router is closed")
 )
 
-// verdict is what an error means for the request that met it.
+// verdict classifies an error, to decide whether the request can be retried.
 type verdict int
 
 const (
-	// final: the client is told.
+	// final: the error is returned to the client.
 	final verdict = iota
-	// stale: the route was wrong; the error says better.
+	// stale: the route was out of date, and the error carries newer routing information.
 	stale
 	// later: nothing was written and the shard cannot serve now.
 	later
@@ -44,8 +44,8 @@ const (
 	unknown
 )
 
-// judge tells what an error of a shard or of the way to it means. What nobody
-// knows counts as final: for a write it may mean anything.
+// judge classifies an error from a shard or the transport. An unrecognized error is final, because
+// retrying a write might not be safe.
 func judge(err error) verdict {
 	var notOwner *shard.NotOwnerError
 	var wrongRange *shard.WrongRangeError
@@ -72,8 +72,8 @@ func clientError(err error) error {
 	if errors.Is(err, errTimeout) {
 		return timeoutError(err)
 	}
-	// A status, such as all of rpctypes' errors, says it all; clients compare its
-	// text, so what it was wrapped in is left out.
+	// Return a gRPC status, such as an rpctypes error, without its wrapping. Clients compare the
+	// text.
 	var st interface{ GRPCStatus() *status.Status }
 	// The cause of an unknown outcome may be a status that promises that nothing was written.
 	ambiguous := errors.As(err, new(*shard.AmbiguousError))
@@ -106,14 +106,14 @@ func clientError(err error) error {
 	case errors.Is(err, ownership.ErrNoSequencer), errors.Is(err, errNoRoute):
 		return rpctypes.ErrGRPCNoLeader
 	case errors.Is(err, errSplit), errors.Is(err, ErrStaleView), judge(err) != final:
-		// The shard was on the move, and nothing was written.
+		// The shard's range or owner was changing, and nothing was written.
 		return rpctypes.ErrGRPCLeaderChanged
 	}
 	return status.Error(codes.Unknown, fmt.Sprintf("kvd: %v", err))
 }
 
-// timeoutError is what a client is told of a request whose time is over. What it waited for last is
-// of this cluster's inner workings, and may be the status of another member.
+// timeoutError returns the client error for a request that timed out. The cause is not passed on,
+// because it is internal and may be a gRPC status from another member.
 func timeoutError(err error) error {
 	var ambiguous *shard.AmbiguousError
 	switch {
@@ -125,8 +125,7 @@ func timeoutError(err error) error {
 	return rpctypes.ErrGRPCTimeout
 }
 
-// endOf is the error of a request whose own time is over, given what it waited
-// for last.
+// endOf returns errTimeout, wrapping the reason for the request's last wait, if any.
 func endOf(cause error) error {
 	if cause == nil {
 		return errTimeout

@@ -16,25 +16,23 @@ import (
 	"github.com/kvd-io/kvd/shard"
 )
 
-// EmptySum is the checksum of a store without keys, that of etcd: 0 stands for no answer where it
-// is shown as JSON.
+// EmptySum is etcd's checksum of an empty store. Zero would look like a missing value in JSON.
 const EmptySum = 1084519789
 
 // Hash is a checksum of the state of the whole key space at a revision.
 type Hash struct {
 	Sum uint32
-	// Revision is what was hashed. CompactRevision is the compaction revision or, of a hash that
-	// was asked for at that very revision, the one before it: as in etcd, a compaction does not
-	// change what is answered for the revision that it compacts to.
+	// Revision is the hashed revision, and CompactRevision the compaction revision. If the hash was
+	// requested exactly at the compaction revision, CompactRevision is the previous one. As in
+	// etcd, compacting to a revision does not change the response for that revision.
 	Revision, CompactRevision int64
 	// Current is the cluster's revision.
 	Current int64
 }
 
-// HashKV computes the checksum of this member's copies at a revision, 0 being
-// the current one, and of another member's copy of a shard that has no replica
-// here. All members give the same, however the key space is cut and whatever each
-// has collected; a compaction up to the revision does not change it.
+// HashKV computes the checksum of the key space at rev (0 means the current revision). It reads
+// local replicas, and asks another member for shards without one. The result does not depend on the
+// member, on shard boundaries, on garbage collection, or on compactions up to rev.
 func (r *Router) HashKV(ctx context.Context, rev int64) (Hash, error) {
 	h, err := r.reads.hash(ctx, rev)
 	return h, clientError(err)
@@ -60,7 +58,7 @@ func (r *reader) hash(ctx context.Context, rev int64) (Hash, error) {
 		if !mendable(err) && (rev != 0 || !isCompacted(err)) {
 			return Hash{}, err
 		}
-		// A large store takes as long as it takes; the time of the request is what it waits.
+		// Hashing a large store is slow, so only waiting counts toward the request timeout.
 		f.began = f.began.Add(busy)
 		if err := r.courier.pause(ctx, f, nil, attempt, err); err != nil {
 			return Hash{}, err
@@ -68,7 +66,7 @@ func (r *reader) hash(ctx context.Context, rev int64) (Hash, error) {
 	}
 }
 
-// hashAt fills in the sum, and returns how long it was at it since the owners had answered.
+// hashAt sets h.Sum, and returns the time spent hashing after the owners had responded.
 func (r *reader) hashAt(ctx context.Context, h *Hash) (busy time.Duration, err error) {
 	m := r.cfg.Placement.Map()
 	live := m.Live()
@@ -130,7 +128,7 @@ func (r *reader) hashShard(ctx context.Context, res shard.Resolved, h *Hash) (ui
 	if err != nil {
 		return 0, fmt.Errorf("hash of shard %d: %w", res.Shard, err)
 	}
-	if rep != nil { // it has just come
+	if rep != nil { // a local replica has just started
 		resp, err := r.copies.readHash(ctx, rep, req)
 		return resp.GetSum(), err
 	}

@@ -23,17 +23,15 @@ import (
 //
 // # Steps
 //
-//  1. The spans of all shards are latched, shard by shard in key order, so that
-//     two transactions never wait for each other. What the evaluation will surely
-//     look at comes with the latches.
-//  2. The transaction is evaluated here. Shards that only the branch not taken
-//     would have touched are let go.
-//  3. Without effects it is a read: the current revision is asked for under the
-//     latches, and every shard says that nobody else served it by then.
-//  4. Else every shard but the last in key order, the anchor, prepares, in
-//     parallel: one raft commit.
-//  5. The anchor commits: the second raft commit. Then the client is answered,
-//     and the participants are told in the background.
+//  1. Latch the spans shard by shard, in key order, so that transactions cannot deadlock. The
+//     responses include the keys that evaluation is certain to read.
+//  2. Evaluate the transaction locally. Release the shards needed only by the branch not taken.
+//  3. If there are no effects, the transaction is a read. Get the current revision while holding
+//     the latches, and have each owner confirm that no other owner had served its shard by then.
+//  4. Otherwise, prepare in parallel on all shards except the anchor, which is the last in key
+//     order. This takes one raft commit.
+//  5. Commit on the anchor, which takes a second raft commit. Then respond to the client, and
+//     notify the participants in the background.
 //
 // # What may fail
 //
@@ -48,9 +46,9 @@ type coordinator struct {
 	run   evaluator
 	id    []byte
 	parts []*shardPart
-	// stopTouch ends the touching of latches.
+	// stopTouch stops the keepalives for the latches.
 	stopTouch func()
-	// mu guards what touch looks at: parts, and which of them are latched and prepared.
+	// mu guards the fields that touch reads: parts, and their latched and prepared flags.
 	mu sync.Mutex
 }
 
@@ -59,33 +57,31 @@ type shardPart struct {
 	// extent covers the spans, which are what the transaction may touch.
 	extent keyspace.Span
 	spans  []*kvdpb.KeySpan
-	// reads and heads are the keys whose values or heads come with the latches.
+	// reads and heads are the keys that the latch response returns, with and without their values.
 	reads, heads [][]byte
 	values       map[string]*kvdpb.PartValue
 	headOnly     map[string]bool
-	// leases are those that keys of the part may be attached to, attachable those
-	// of them that are there.
+	// leases are the leases that the part may attach keys to. attachable is the subset that exists.
 	leases, attachable []int64
 
 	epoch uint64
 	// floor is below the revision of any commit under these latches.
 	floor int64
-	// asked: its latches were asked for, latched: and granted, in epoch.
+	// asked is set once the latches are requested, and latched once they are granted in epoch.
 	asked, latched bool
-	// used: the evaluation looked at it, or has effects in it.
+	// used is set if the evaluation read from the part or has effects in it.
 	used     bool
 	effects  []*kvdpb.KeyEffect
 	prepared bool
 }
 
-// errAgain wraps the reason for which an attempt was given up: nothing was done.
+// errAgain wraps the reason why an attempt was abandoned without effect. Retrying is safe.
 type errAgain struct{ cause error }
 
 func (e *errAgain) Error() string { return "attempt was given up: " + e.cause.Error() }
 func (e *errAgain) Unwrap() error { return e.cause }
 
-// again turns the error of a step before the commit into what it means for the
-// attempt.
+// again wraps the error of a step before the commit in errAgain if it is retryable.
 func again(err error) error {
 	var aborted *errAgain
 	switch {
@@ -98,11 +94,11 @@ func again(err error) error {
 }
 
 const (
-	// touchEvery is the pace at which latches are kept while others are waited for.
+	// touchEvery is the keepalive interval for the latches that an attempt holds.
 	touchEvery = 700 * time.Millisecond
-	// releasePatience is how long latches are held that their owner is not told to let go.
+	// releasePatience is the timeout for releasing latches. By then they expire anyway.
 	releasePatience = 3 * time.Second
-	// askEvery is the pace of questions for the outcome of a commit.
+	// askEvery is the interval between queries for the outcome of a commit.
 	askEvery = 20 * time.Millisecond
 )
 
@@ -136,8 +132,8 @@ func (a *coordinator) try(ctx context.Context) (Response, error) {
 		res.Finish(rev)
 		return Response{Message: res.Txn, Revision: rev}, nil
 	}
-	// From here on the client's cancellation is obeyed no more: what is prepared
-	// is brought to an end.
+	// Ignore the client's cancellation from here on, so that prepared parts are committed or
+	// aborted.
 	finish, cancel := context.WithTimeout(context.WithoutCancel(ctx), a.x.courier.cfg.RequestTimeout)
 	defer cancel()
 	rev, err := a.finish(finish, res)
@@ -148,7 +144,7 @@ func (a *coordinator) try(ctx context.Context) (Response, error) {
 	return Response{Message: res.Txn, Revision: rev}, nil
 }
 
-// plan cuts what the transaction may touch at the borders of shards.
+// plan splits the spans that the transaction may touch at shard boundaries.
 func (a *coordinator) plan() error {
 	byShard := map[uint64]*shardPart{}
 	for _, t := range eval.Spans(a.req) {
@@ -199,7 +195,7 @@ func (p *shardPart) cover(span keyspace.Span) {
 	}
 }
 
-// request makes a step for a part.
+// request returns a request for a part. The caller sets its Step.
 func (a *coordinator) request(p *shardPart) *kvdpb.PartRequest {
 	return &kvdpb.PartRequest{Txn: a.id, Epoch: p.epoch}
 }
@@ -238,7 +234,7 @@ func (a *coordinator) latch(ctx context.Context) error {
 	return nil
 }
 
-// keep touches the latches as long as the attempt lasts.
+// keep sends keepalives for the latches until stopTouch is called.
 func (a *coordinator) keep() {
 	ctx, cancel := context.WithCancel(a.x.tasks.ctx)
 	timer := time.AfterFunc(touchEvery, func() { a.touch(ctx) })
@@ -261,7 +257,7 @@ func (a *coordinator) touch(ctx context.Context) {
 		for _, p := range latched {
 			m := a.request(p)
 			m.Step = &kvdpb.PartRequest_Touch{Touch: &kvdpb.PartTouch{}}
-			// A latch that is lost shows at the next step that needs it.
+			// The next step that needs a lost latch reports the error.
 			_, _ = a.x.sendStep(ctx, p.extent, m, true)
 		}
 		wait := time.NewTimer(touchEvery)
@@ -307,7 +303,7 @@ func (a *coordinator) partOf(key []byte) *shardPart {
 	return a.parts[i]
 }
 
-// narrow lets go the parts that the evaluation did not use.
+// narrow releases the parts that the evaluation did not use.
 func (a *coordinator) narrow() {
 	a.mu.Lock()
 	var used, unused []*shardPart
@@ -321,17 +317,15 @@ func (a *coordinator) narrow() {
 	if len(used) > 0 {
 		a.parts = used
 	} else {
-		// Every compare of nothing holds, and nothing was done: one part is enough
-		// to confirm that.
+		// Nothing was read or written, so one part is enough to confirm the result.
 		a.parts, unused = unused[:1], unused[1:]
 	}
 	a.mu.Unlock()
 	a.release(unused)
 }
 
-// release gives up latches, in the background: also those that were asked for and may
-// have been granted unheard. A whole shard would else wait for them to expire, and so
-// would those who ask for them then.
+// release releases latches in the background. It includes latches that were requested without a
+// response, because they may have been granted and could block a whole shard until they expire.
 func (a *coordinator) release(parts []*shardPart) {
 	for _, p := range parts {
 		if !p.asked {
@@ -342,7 +336,7 @@ func (a *coordinator) release(parts []*shardPart) {
 		a.x.tasks.run(func(ctx context.Context) {
 			ctx, cancel := context.WithTimeout(ctx, releasePatience)
 			defer cancel()
-			// Latches that are not heard of any more expire.
+			// If this fails, the latches expire for lack of keepalives.
 			_, _ = a.x.sendStep(ctx, p.extent, m, false)
 		})
 	}
@@ -354,8 +348,8 @@ func (a *coordinator) abandon() {
 	a.release(a.parts)
 }
 
-// confirm asks for the revision at which a transaction without effects was
-// evaluated, under its latches, which it gives up.
+// confirm finishes a transaction without effects. It gets the current revision while the latches
+// are held, and then has each owner confirm that revision and release its latches.
 func (a *coordinator) confirm(ctx context.Context) (int64, error) {
 	g, err := a.x.courier.current(ctx)
 	if err != nil {
