@@ -285,8 +285,8 @@ func (w *world) crash(id uint64) {
 	}
 }
 
-// report is that of the first member that writes the cluster's backup; for a tenant, its part of
-// the host cluster's backup.
+// report returns the report of the first member that is writing the backup. For a tenant, it covers
+// the tenant's part of the host cluster's backup.
 func (w *world) report() *kvdpb.ArchiverReport {
 	for _, id := range []uint64{1, 2} {
 		if m := w.member(id); m != nil {

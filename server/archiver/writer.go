@@ -35,7 +35,7 @@ type writer struct {
 	store store.Store
 	line  archive.Line
 	token uint32
-	// to are the keys that can read the files; nil for no encryption.
+	// to holds the public keys that files are encrypted to, or is nil without encryption.
 	to *seal.Recipients
 	// from is the first revision that is not stored, and upto the last one that the watch has
 	// delivered.
@@ -47,13 +47,13 @@ type writer struct {
 	file *file
 	// auth is the last auth entry that is stored.
 	auth authEntry
-	// config is the configuration that was stored last, at configured.
+	// config is the configuration that was stored last, and configured is when.
 	config     *kvdpb.ArchiveConfig
 	configured time.Time
-	// configBase is the base that was the newest then.
+	// configBase is the newest base snapshot at the time when config was stored.
 	configBase archive.Base
-	// last is the file that was stored last, at stored. If it is a heartbeat, the next file
-	// replaces it.
+	// last is the most recently stored file, and stored is when it was stored. If it is a
+	// heartbeat, the next file replaces it.
 	last      archive.Log
 	heartbeat bool
 	stored    time.Time
@@ -66,7 +66,7 @@ type writer struct {
 	tenantsPruned time.Time
 }
 
-// portion is what a watch has delivered.
+// portion is one batch of watch events, complete up to revision upto.
 type portion struct {
 	events []*mvccpb.Event
 	upto   int64
@@ -133,7 +133,7 @@ func (w *writer) log(ctx context.Context, portions <-chan portion) error {
 	}
 }
 
-// take takes in changes.
+// take appends a batch of events to the current file.
 func (w *writer) take(p portion) error {
 	for _, e := range p.events {
 		c := changeOf(e)
@@ -224,7 +224,7 @@ func (w *writer) flush(ctx context.Context) error {
 	return nil
 }
 
-// put tries to store a file until that succeeds, or has taken too long.
+// put stores a file, retrying with backoff for up to putTimeout.
 func (w *writer) put(ctx context.Context, name string, content []byte) error {
 	began := time.Now()
 	for delay := retryFirst; ; delay = min(2*delay, retryMax) {
