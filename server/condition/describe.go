@@ -13,12 +13,12 @@ import (
 )
 
 const (
-	// maxOperations is how many operations are named, maxShards how many shards of a problem.
+	// maxOperations limits the operations listed in a status, and maxShards the shards per problem.
 	maxOperations = 100
 	maxShards     = 100
 )
 
-// describe puts together what was gathered.
+// describe builds the status response from the gathered reports.
 func (c *Condition) describe(g *gathered, busiest int) *kvdpb.StatusResponse {
 	v := c.cfg.Placement.View()
 	out := &kvdpb.StatusResponse{
@@ -83,10 +83,10 @@ func (c *Condition) describe(g *gathered, busiest int) *kvdpb.StatusResponse {
 	return out
 }
 
-// names reports how members are called.
+// names maps member IDs to display names.
 type names struct{ members []*kvdpb.Member }
 
-// of is a member's name, or its id as etcdctl writes ids.
+// of returns a member's name or, if it has none, its ID in hexadecimal like etcdctl.
 func (n names) of(member uint64) string {
 	for _, m := range n.members {
 		if m.Id == member && m.Name != "" {
@@ -96,7 +96,7 @@ func (n names) of(member uint64) string {
 	return fmt.Sprintf("%x", member)
 }
 
-// absent returns the longest time for which any member has missed a member.
+// absent returns the longest time, in seconds, for which any report lists a member as unreachable.
 func absent(reports map[uint64]*kvdpb.MemberReport, member uint64) int64 {
 	longest := int64(unknownSeconds)
 	for _, r := range reports {
@@ -109,7 +109,7 @@ func absent(reports map[uint64]*kvdpb.MemberReport, member uint64) int64 {
 	return longest
 }
 
-// busiestOf adds up what members told of prefixes and clients.
+// busiestOf sums the members' traffic reports and returns the n busiest prefixes and clients.
 func busiestOf(reports map[uint64]*kvdpb.MemberReport, n int) ([]*kvdpb.PrefixTraffic, []*kvdpb.ClientTraffic) {
 	prefixes, clients := poll.Traffic{}, poll.Traffic{}
 	for _, r := range reports {
@@ -131,7 +131,8 @@ func busiestOf(reports map[uint64]*kvdpb.MemberReport, n int) ([]*kvdpb.PrefixTr
 	return keys, who
 }
 
-// historyFrom is how far back the store can be read; nil below the level that has history.
+// historyFrom returns the oldest readable revision and its time. It returns nil below compatibility
+// level 3, which introduced history retention.
 func historyFrom(v *clusterstate.View) *kvdpb.HistoryMoment {
 	if v.Level() < version.Level3 {
 		return nil

@@ -13,8 +13,8 @@ import (
 
 const (
 	day = 24 * time.Hour
-	// expiryWarning is how long before its expiry a certificate is a problem. A short-lived one is
-	// a problem only in the last soonShare of its lifetime.
+	// expiryWarning is how long before its expiry a certificate is reported as a problem. A
+	// short-lived certificate is reported only in the last 1/soonShare of its lifetime.
 	expiryWarning = 30 * day
 	soonShare     = 4
 )
@@ -82,7 +82,7 @@ func (j *judgement) shards() {
 			j.found(&kvdpb.Problem{Kind: kind, Shards: l.ids, ShardCount: l.count, What: plural(l, what), Advice: advice, Command: command})
 		}
 	}
-	if j.majority { // otherwise that has been said
+	if j.majority { // otherwise the loss of quorum has already been reported
 		shards(kvdpb.Problem_SHARDS_LOST, j.k.lost,
 			"without a majority of running replicas: quorum is lost, so the affected keys cannot be read or written",
 			"start the members that are down; to see which members hold the replicas, run", j.to.Command("shard list"))
@@ -112,7 +112,7 @@ func (j *judgement) shortage() {
 	}
 }
 
-// plural says how many shards there are of a kind, and which, if they are few.
+// plural formats the number of shards and up to five of their IDs, followed by what.
 func plural(l shardList, what string) string {
 	ids := make([]string, 0, 5)
 	for _, id := range l.ids[:min(len(l.ids), cap(ids))] {
@@ -268,15 +268,14 @@ func (j *judgement) report(m *kvdpb.MemberStatus) {
 }
 
 const (
-	// backupBehind is for how long, in seconds, something may wait to be stored by the continuous
-	// backup.
+	// backupBehind is the lag of the continuous backup, in seconds, that counts as a problem.
 	backupBehind = 60
-	// baseLate is how old, in seconds, its newest base may be. There is a new one each day.
+	// baseLate is the maximum age of the newest base snapshot, in seconds. One is due every day.
 	baseLate = 2 * 24 * 60 * 60
 )
 
-// backup looks at the continuous backup. Where one member is stuck and another writes in its place,
-// nothing is wrong with it.
+// backup checks the continuous backup. It uses the writer with the least lag, because a stuck
+// member is not a problem once another has taken over.
 func (j *judgement) backup() {
 	var best *kvdpb.ArchiverReport
 	who := uint64(0)

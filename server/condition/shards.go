@@ -18,8 +18,8 @@ type census struct {
 	operations []*kvdpb.ShardOperation
 	// replicas and owned count the shards of each member.
 	replicas, owned map[uint64]uint32
-	// lost, electing and thin are shards without a majority, without an owner that serves, and with
-	// fewer replicas than they should have, wherever these are.
+	// lost shards have no quorum, and electing shards have no serving owner. thin shards have too
+	// few replicas, even counting those on members that are down.
 	lost, electing, thin shardList
 	// blocked shards cannot write until the awaited shards report the outcome of a transaction.
 	blocked, awaited shardList
@@ -43,8 +43,7 @@ func (l *shardList) add(id uint64) {
 	}
 }
 
-// count looks at all shards. up are the members that run, want is how many replicas a shard should
-// have.
+// count summarizes the shards. up is the set of running members, and want the replication factor.
 func count(infos []router.ShardInfo, up map[uint64]bool, want int, name func(uint64) string) *census {
 	k := &census{counts: &kvdpb.ShardCounts{Total: uint32(len(infos))}, replicas: map[uint64]uint32{}, owned: map[uint64]uint32{}, needed: map[uint64]string{}}
 	for _, i := range infos {
@@ -123,7 +122,7 @@ func busiestShards(infos []router.ShardInfo, n int, name func(uint64) string) []
 	return told
 }
 
-// bound shows an encoded key as users write it.
+// bound decodes a shard boundary for display, and reports whether it is an internal key.
 func bound(encoded []byte) (key []byte, internal bool) {
 	if key, ok := keyspace.UserKey(encoded); ok {
 		return key, false
@@ -131,5 +130,5 @@ func bound(encoded []byte) (key []byte, internal bool) {
 	return keyspace.InternalName(encoded)
 }
 
-// total is what is sorted by.
+// total returns the sum of reads and writes, by which shards are ranked.
 func total(t *kvdpb.Traffic) float64 { return t.GetReads() + t.GetWrites() }
