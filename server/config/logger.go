@@ -17,7 +17,7 @@ import (
 
 const journalOutput = "systemd/journal"
 
-// level reads the level of the log, in every spelling that zap takes: INFO, Warning.
+// level parses the log level. It accepts every spelling that zap does, such as INFO or Warning.
 func (c *Config) level() (zapcore.Level, error) {
 	level, err := zapcore.ParseLevel(c.LogLevel)
 	if err != nil {
@@ -26,7 +26,7 @@ func (c *Config) level() (zapcore.Level, error) {
 	return level, nil
 }
 
-// format reads the format of the log.
+// format parses the log format.
 func (c *Config) format() (string, error) {
 	switch format := strings.ToLower(c.LogFormat); format {
 	case "":

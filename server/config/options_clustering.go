@@ -36,8 +36,9 @@ func (c *Config) clusteringOptions() []option {
 	}
 }
 
-// discoveryOptions are etcd's discovery services. Using one would silently found another cluster,
-// so Validate refuses those that choose it; the details have no effect.
+// discoveryOptions returns etcd's discovery flags, which kvd does not support. Ignoring them would
+// silently bootstrap a separate cluster, so Validate rejects the flags that enable discovery. The
+// others have no effect.
 func (c *Config) discoveryOptions() []option {
 	return []option{
 		{name: "discovery", group: groupClustering, value: text(&c.discoveryURL),

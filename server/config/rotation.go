@@ -11,10 +11,11 @@ import (
 	"gopkg.in/natefinch/lumberjack.v2"
 )
 
-// ErrRotationNeedsOneFile has etcd's text.
+// ErrRotationNeedsOneFile means that log rotation is enabled without exactly one log file. The
+// message is etcd's.
 var ErrRotationNeedsOneFile = errors.New("--log-outputs requires a single file path when --log-rotate-config-json is defined")
 
-// rotatedFile returns the one file among the outputs of the log that rotation is for.
+// rotatedFile returns the log file to rotate, which must be the only file among the log outputs.
 func (c *Config) rotatedFile() (string, error) {
 	var files []string
 	for _, output := range c.LogOutputs {
@@ -28,7 +29,7 @@ func (c *Config) rotatedFile() (string, error) {
 	return files[0], nil
 }
 
-// rotation reads how to rotate, with etcd's texts for what is wrong.
+// rotation parses --log-rotation-config-json, using etcd's error messages.
 func (c *Config) rotation() (*lumberjack.Logger, error) {
 	file, err := c.rotatedFile()
 	if err != nil {
@@ -48,14 +49,14 @@ func (c *Config) rotation() (*lumberjack.Logger, error) {
 	return rotated, nil
 }
 
-// rotationKeys are those of the JSON text that says how to rotate.
+// rotationKeys are the valid keys of --log-rotation-config-json.
 var rotationKeys = []string{"filename", "maxsize", "maxage", "maxbackups", "localtime", "compress"}
 
-// warnOfRotation mentions keys that the JSON text has and rotation does not know.
+// warnOfRotation warns about unknown keys in --log-rotation-config-json.
 func (c *Config) warnOfRotation() {
 	var keys map[string]json.RawMessage
 	if !c.enableLogRotation || json.Unmarshal([]byte(c.logRotation), &keys) != nil {
-		return // Validate says what is wrong
+		return // Validate reports invalid JSON
 	}
 	for _, key := range slices.Sorted(maps.Keys(keys)) {
 		if !slices.Contains(rotationKeys, strings.ToLower(key)) {
