@@ -15,12 +15,13 @@ import (
 )
 
 const (
-	// surveyRows and surveyBytes are about what one question reads, over all members.
+	// surveyRows is the approximate number of rows that one request samples across all members.
+	// surveyBytes limits the bytes that each member reads for it.
 	surveyRows  = 1 << 20
 	surveyBytes = 256 << 20
-	// minRows is what is read of a shard however many there are.
+	// minRows is the minimum sample size per shard, regardless of the number of shards.
 	minRows = 256
-	// maxUses is how many prefixes, and kinds, members tell each other.
+	// maxUses limits the prefixes, and the kinds, in a response to another member.
 	maxUses = 1000
 )
 
@@ -68,7 +69,7 @@ func (i *Insight) Space(ctx context.Context, req *kvdpb.SpaceRequest) (*kvdpb.Sp
 		if err != nil {
 			return nil, err
 		}
-		// Another member may have the same shards.
+		// Retry the shards of unresponsive members on other replicas.
 		open = nil
 		for _, m := range silent {
 			failed[m.MemberId] = true
@@ -113,7 +114,7 @@ func (s *service) Space(ctx context.Context, req *kvdpb.SpaceSurveyRequest) (*kv
 	return s.i.survey(ctx, req)
 }
 
-// survey looks at this member's replicas of some shards. One runs at a time.
+// survey samples this member's replicas of the requested shards. Only one survey runs at a time.
 func (i *Insight) survey(ctx context.Context, req *kvdpb.SpaceSurveyRequest) (*kvdpb.SpaceResponse, error) {
 	select {
 	case i.surveying <- struct{}{}:
@@ -155,11 +156,11 @@ func (i *Insight) survey(ctx context.Context, req *kvdpb.SpaceSurveyRequest) (*k
 	return resp, nil
 }
 
-// part is what is looked at of one store.
+// part is the span of one store that a survey covers.
 type part struct {
 	store *mvcc.Store
 	span  keyspace.Span
-	// size is what it takes on disk, and in memory if it is a whole shard.
+	// size is the span's size on disk. For a whole shard it includes the memtables.
 	size int64
 }
 
