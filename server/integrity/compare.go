@@ -17,16 +17,16 @@ type comparison struct {
 	shard    uint64
 	revision int64
 	own      uint64
-	// replicas is how many the shard has, looked at or not.
+	// replicas is the shard's number of replicas, including those that were not compared.
 	replicas int
-	// ids are their ids, by member.
+	// ids maps member IDs to replica IDs.
 	ids    map[uint64]uint64
 	hashes hashes
-	// leases are those of lease records, as far as they can be compared.
+	// leases holds the hashes of the lease records, for replicas with the same lease state as ours.
 	leases hashes
 }
 
-// hashes are of one kind, by member.
+// hashes maps member IDs to their hashes of either keys or leases.
 type hashes map[uint64]uint64
 
 func hex(member uint64) string { return fmt.Sprintf("%016x", member) }
@@ -56,8 +56,8 @@ func (c *comparison) show() map[string]string {
 	return out
 }
 
-// wrong is the set of members whose hash of one kind is not the one of more than
-// half of all replicas, or, where no hash has so many, not the one of this member.
+// wrong returns the members whose key hash or lease hash differs from that of a majority of all
+// replicas. If no hash has a majority, this member's hash is the reference.
 func (c *comparison) wrong() map[uint64]bool {
 	wrong := make(map[uint64]bool)
 	for _, kind := range []hashes{c.hashes, c.leases} {
@@ -80,8 +80,8 @@ func (c *comparison) wrong() map[uint64]bool {
 	return wrong
 }
 
-// compare hashes this member's copy of a shard and those of the others that can be
-// looked at. It is nil if there is nothing to compare.
+// compare hashes the local replica of a shard and the other available replicas. It returns nil if
+// fewer than two replicas could be compared.
 func (c *Checker) compare(ctx context.Context, id uint64) *comparison {
 	d := c.cfg.Descriptor(id)
 	if d == nil {
@@ -123,8 +123,8 @@ func (c *Checker) compare(ctx context.Context, id uint64) *comparison {
 	return found
 }
 
-// hashOwn hashes this member's copy as it is now, and says how to ask others for the
-// same.
+// hashOwn hashes the local replica's current state. It also returns the request that makes other
+// members hash the same state.
 func (c *Checker) hashOwn(ctx context.Context, id uint64) (*kvdpb.HashAnswer, *kvdpb.HashCall, error) {
 	r, ok := c.cfg.Replicas.Replica(id)
 	if !ok {
@@ -136,7 +136,7 @@ func (c *Checker) hashOwn(ctx context.Context, id uint64) (*kvdpb.HashAnswer, *k
 	}
 	defer view.Close()
 	call := &kvdpb.HashCall{Shard: id, Generation: view.Generation(), Applied: view.Applied(), Revision: view.Revision()}
-	if c.cfg.Compacted != nil { // what lies below may be gone until the others have looked at it
+	if c.cfg.Compacted != nil { // older history may be discarded before the others hash it
 		call.CompactRevision = min(c.cfg.Compacted(), call.Revision)
 	}
 	answer, err := hashOf(ctx, view, call)
