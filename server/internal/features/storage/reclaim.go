@@ -12,8 +12,8 @@ import (
 )
 
 const (
-	// floorTimeout bounds the wait for a new floor of history to reach this member's replicas. That
-	// takes a quorum, and defragmentation must work without one.
+	// floorTimeout limits the wait for a new history floor to reach this member's replicas. That
+	// needs quorum, and defragmentation must also work without quorum.
 	floorTimeout = 2 * time.Second
 	floorPoll    = 10 * time.Millisecond
 	// guardTimeout bounds how long the quota check, and with it a write, waits for disk space to be
@@ -48,7 +48,7 @@ func (s *Storage) freeCompacted(ctx context.Context) error {
 	return s.c.Reclaim(ctx)
 }
 
-// briefly adapts a way to free space to the quota check, which cannot wait long.
+// briefly wraps free with guardTimeout for use by the quota check, which cannot wait long.
 func (s *Storage) briefly(free func(context.Context) error) func() {
 	return func() {
 		ctx, cancel := context.WithTimeout(context.Background(), guardTimeout)

@@ -89,7 +89,7 @@ func (s *Storage) Sum() api.Storage {
 // LiveBytes returns the stored bytes that are in use.
 func (s *Storage) LiveBytes() int64 { return s.Sum().LiveBytes }
 
-// compactedTo reports whether all replicas have learned that history below a revision may go.
+// compactedTo reports whether all local replicas have applied a compaction up to revision.
 func (s *Storage) compactedTo(revision int64) bool {
 	return !slices.ContainsFunc(s.c.Stores(), func(store *mvcc.Store) bool { return store.CompactRevision() < revision })
 }
