@@ -23,7 +23,8 @@ func leadsShards(c *cluster.Cluster) (leads bool) {
 	return leads
 }
 
-// sequencerSuccessor returns the voter with the lowest id that relieves this member, or 0.
+// sequencerSuccessor returns the voter with the lowest ID that is healthier than this impaired
+// member (fitness.Member.Relieves), or 0.
 func sequencerSuccessor(c *cluster.Cluster) uint64 {
 	voters, _ := c.Groups.KnownVoters(placement.Shard) // after an error there are none
 	for _, id := range slices.Sorted(maps.Values(voters)) {
