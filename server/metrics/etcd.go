@@ -12,7 +12,7 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// zero is the value of what kvd does not have.
+// zero is the value of an etcd metric that does not apply to kvd.
 func zero(*snapshot) float64 { return 0 }
 
 // none is an empty histogram with etcd's bounds.
@@ -31,7 +31,7 @@ const (
 	noDefrag    = "Always 0: kvd does not need defragmentation."
 )
 
-// scalars are etcd's metrics of one number, then kvd's.
+// scalars lists the counters and gauges without labels: etcd's first, then kvd's.
 var scalars = append([]scalar{
 	{"etcd_debugging_auth_revision", "The current revision of auth store.", gauge, func(s *snapshot) float64 { return float64(s.view.Auth.Revision()) }},
 	{"etcd_debugging_lease_granted_total", "The total number of granted leases.", counter, func(s *snapshot) float64 { return float64(s.leases.Granted) }},
@@ -203,7 +203,7 @@ var distributions = []distribution{
 	{"etcd_snap_fsync_duration_seconds", noSnapFiles, time.Second, nil, nil, none(time.Millisecond, 14)},
 }
 
-// orNone is for a log that is not open any more.
+// orNone replaces a histogram without buckets, which a closed Raft log returns, with an empty one.
 func orNone(h histogram.Snapshot) histogram.Snapshot {
 	if len(h.Bounds) == 0 {
 		return histogram.New(time.Millisecond, 14).Snapshot()

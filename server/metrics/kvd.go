@@ -9,7 +9,7 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// kvdScalars are what etcd has no name for.
+// kvdScalars lists kvd's own metrics without labels.
 var kvdScalars = []scalar{
 	{"kvd_shards", "The number of shards in the cluster.", gauge, func(s *snapshot) float64 { return float64(s.view.Map.Len()) }},
 	{"kvd_shards_seeding", "The number of new shards that are being created by splits.",
@@ -142,7 +142,7 @@ var kvdScalars = []scalar{
 
 var limitLabels = []string{"limit", "counts"}
 
-// limitUses shows one count of all limits.
+// limitUses returns a collector that reports one counter for each measure of each rate limit.
 func limitUses(count func(*kvdpb.LimitUse) uint64) func(*snapshot, func(float64, ...string)) {
 	return func(s *snapshot, show func(float64, ...string)) {
 		for _, l := range s.limits {
@@ -155,7 +155,7 @@ func limitUses(count func(*kvdpb.LimitUse) uint64) func(*snapshot, func(float64,
 
 const secondsOfDay = 24 * 60 * 60
 
-// kvdVectors are those with labels.
+// kvdVectors lists kvd's own metrics with labels.
 var kvdVectors = []vector{
 	{"kvd_server_version", "Which version of kvd is running. 1 for the label with the current version.",
 		gauge, []string{"server_version"}, func(_ *snapshot, show func(float64, ...string)) {
