@@ -34,7 +34,7 @@ type Operations struct {
 	balancer *Balancer
 }
 
-// placementNode is what is used of a *placement.Node.
+// placementNode is the part of *placement.Node that Operations uses.
 type placementNode interface {
 	Update(ctx context.Context, cmd *kvdpb.PlacementCommand) (*kvdpb.PlacementResult, error)
 	UpdateRepeated(ctx context.Context, cmd *kvdpb.PlacementCommand) (repeated bool, err error)
@@ -49,7 +49,7 @@ type placementNode interface {
 	ScheduleNow(name func(member uint64) string) []string
 }
 
-// shardRouter is what is used of a *router.Router.
+// shardRouter is the part of *router.Router that Operations uses.
 type shardRouter interface {
 	Shard(ctx context.Context, id uint64) (router.ShardInfo, error)
 	Split(ctx context.Context, key []byte) (left, right *kvdpb.Descriptor, err error)
@@ -62,7 +62,7 @@ type Config struct {
 	Placement *placement.Node
 	Router    *router.Router
 	Manager   *manager.Manager
-	// Conn reaches another member; nil is the Mesh's.
+	// Conn returns a connection to another member. Nil means Mesh.Conn.
 	Conn func(member uint64) (*grpc.ClientConn, error)
 	Mesh *peer.Mesh
 	// Alive reports whether a member is connected.
@@ -71,7 +71,7 @@ type Config struct {
 	AskReplica func(ctx context.Context, member, shard uint64) (*kvdpb.ReplicaStatus, error)
 	// Room returns an error that names a member without capacity for another shard.
 	Room func(ctx context.Context, members []uint64) error
-	// Tenant: the CPU of the process is not this cluster's, and does not count for its balancing.
+	// Tenant is set for a tenant. Its balancer ignores CPU usage, because the process is shared.
 	Tenant bool
 	Logger *zap.Logger
 }
@@ -89,8 +89,8 @@ func New(cfg Config) *Operations {
 // Balancer is this member's balancer.
 func (o *Operations) Balancer() *Balancer { return o.balancer }
 
-// Split cuts the shard that holds a user key in two, so that the right half begins with it, and
-// returns when both halves serve. The router finds the shard's owner, which does the rest.
+// Split splits the shard that contains a user key, making key the start of the right half. It
+// returns when both halves are serving. The router forwards the request to the shard's owner.
 func (o *Operations) Split(ctx context.Context, key []byte) (left, right *kvdpb.Descriptor, err error) {
 	return o.router.Split(ctx, key)
 }
@@ -127,7 +127,7 @@ func (o *Operations) Name(id uint64) string {
 	return fmt.Sprintf("%x", id)
 }
 
-// usable returns an error unless a member can be given something to do.
+// usable returns an error unless the member exists, is connected and is not a learner.
 func (o *Operations) usable(id uint64) error {
 	m := o.placement.View().Member(id)
 	switch {
@@ -157,7 +157,7 @@ func refusal(err error) error {
 	return status.Error(code, "kvd: "+rejected.Reason)
 }
 
-// update has a change applied, and makes sure that this member has applied it.
+// update proposes a placement command and waits until this member has applied it.
 func (o *Operations) update(ctx context.Context, cmd *kvdpb.PlacementCommand) (*kvdpb.PlacementResult, error) {
 	res, err := o.placement.Update(ctx, cmd)
 	if err != nil {
@@ -308,13 +308,13 @@ func newest(d *kvdpb.Descriptor) uint64 {
 	return id
 }
 
-// MemberOf is the replica that a member has of a shard.
+// MemberOf returns a member's replica of a shard, and whether it has one.
 func MemberOf(d *kvdpb.Descriptor, member uint64) (*kvdpb.Replica, bool) {
 	r := d.ReplicaOn(member)
 	return r, r != nil
 }
 
-// await waits until done says so of the shard's descriptor.
+// await waits until done returns true for the shard's descriptor.
 func (o *Operations) await(ctx context.Context, done func(*kvdpb.Descriptor) (bool, error), id uint64) error {
 	for {
 		changed := o.placement.Changed()
@@ -419,7 +419,7 @@ func (o *Operations) ChangeSetting(ctx context.Context, name, value string, rese
 			if again, _, err := clusterstate.ChangeSetting(now.Settings, name, value, reset); err == nil && proto.Equal(again, now.Settings) {
 				return placement.Applied
 			}
-			if now.SettingsVersion == v.SettingsVersion+1 { // the only change since then was another one
+			if now.SettingsVersion == v.SettingsVersion+1 { // the only change since then was not ours
 				return placement.NotAppended
 			}
 			return placement.Unknown
