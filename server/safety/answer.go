@@ -17,7 +17,7 @@ import (
 )
 
 const (
-	// maxMembers bounds the members of one question, maxGroups the groups that an answer names.
+	// maxMembers limits the members in a request, and maxGroups the groups listed in a response.
 	maxMembers = 1000
 	maxGroups  = 100
 )
@@ -144,11 +144,11 @@ func (p *Picture) mayRecover(g *Group, gone Members, least Standing) bool {
 			staying++
 		}
 	}
-	// All others are as they should be; more of them may come if there are members for it.
+	// The remaining voters are all healthy, so only replicas that are yet to be added can help.
 	return g.Wanted > len(g.Voters) && staying+g.Wanted-len(g.Voters) > g.Wanted/2
 }
 
-// Name is what a member is called, or its id as etcdctl writes it.
+// Name returns a member's name or, if it has none, its ID in hexadecimal like etcdctl.
 func Name(v *clusterstate.View, member uint64) string {
 	if m := v.Peer(member); m != nil && m.Name != "" {
 		return m.Name
@@ -171,7 +171,7 @@ func enumerate(texts []string) string {
 	return strings.Join(texts[:len(texts)-1], ", ") + " and " + texts[len(texts)-1]
 }
 
-// groups names the first of some groups, and counts the others.
+// groups summarizes raft groups for a message, naming the first few shards and tenants.
 func groups(all []*Group) string {
 	var shards, tenants, texts []string
 	for _, g := range all {
@@ -184,11 +184,11 @@ func groups(all []*Group) string {
 			shards = append(shards, fmt.Sprint(g.ID))
 		}
 	}
-	// The groups of a tenant follow each other.
+	// The groups of a tenant are adjacent, so Compact removes all duplicate names.
 	return strings.Join(slices.Concat(texts, counted("shard", shards), counted("tenant", slices.Compact(tenants))), " and ")
 }
 
-// counted says in one text, or none, how many there are of a kind, and names the first.
+// counted returns one phrase such as "5 shards (1, 2, 3, …)", or nil if names is empty.
 func counted(kind string, names []string) []string {
 	const most = 3
 	switch n := len(names); {
@@ -202,7 +202,7 @@ func counted(kind string, names []string) []string {
 	return []string{fmt.Sprintf("%d %ss (%s)", len(names), kind, strings.Join(names, ", "))}
 }
 
-// because says what keeps a group from doing without members.
+// because explains why a group would lose quorum without the members in gone.
 func (p *Picture) because(g *Group, gone Members, least Standing) string {
 	var down, silent, unsound, behind, relayed, good []string
 	for _, v := range g.Voters {

@@ -35,24 +35,24 @@ const (
 	describeInterval = 100 * time.Millisecond
 )
 
-// Placement is what this member knows of the cluster. *placement.Node is one.
+// Placement provides this member's view of the cluster state. *placement.Node implements it.
 type Placement interface {
 	View() *clusterstate.View
 	Barrier(ctx context.Context) error
 }
 
-// Replicas are this member's. *manager.Manager is one.
+// Replicas provides this member's replicas. *manager.Manager implements it.
 type Replicas interface {
 	Replica(shard uint64) (*shard.Replica, bool)
 	// Harmed reports whether the replica of a shard here is known to be damaged.
 	Harmed(shard uint64) bool
 }
 
-// Tenants are the further clusters on the members of this one.
+// Tenants provides the state of the tenants that run on this cluster's members.
 type Tenants interface {
-	// Groups are the raft groups of all of them. Only hosts that answer are asked.
+	// Groups returns the raft groups of all tenants. It queries only the hosts in answering.
 	Groups(ctx context.Context, answering Members) []Group
-	// Lacks says what keeps the seats here from being ready; nil for nothing.
+	// Lacks returns why this host's tenant members are not ready, or nil if they are.
 	Lacks() error
 }
 
@@ -63,7 +63,7 @@ type Config struct {
 	Member    uint64
 	Placement Placement
 	Replicas  Replicas
-	// Voters are those of the placement group, by replica, as far as this member knows.
+	// Voters returns the placement group's known voters, as a map from replica ID to member ID.
 	Voters func() (map[uint64]uint64, error)
 	// Shards describes all shards with their owners' reports, without sizes.
 	Shards func(ctx context.Context) (infos []router.ShardInfo, version uint64, err error)
@@ -86,31 +86,32 @@ type Safety struct {
 	kvdpb.UnimplementedSafetyServer
 	cfg   Config
 	ready readiness
-	// fragile is what Watch has counted.
+	// fragile is the number of groups that cannot tolerate another failure, as counted by Watch.
 	fragile atomic.Int64
 }
 
-// New returns one. Register has to be called before other members can ask it.
+// New returns a Safety. Call Register so that other members can query it.
 func New(cfg Config) *Safety {
 	s := &Safety{cfg: cfg}
 	s.ready.because(errLooking)
 	return s
 }
 
-// Register serves what other members ask of this one.
+// Register registers the gRPC service that other members query.
 func (s *Safety) Register(r grpc.ServiceRegistrar) { kvdpb.RegisterSafetyServer(r, s) }
 
 // Picture is a snapshot of the voters of all groups.
 type Picture struct {
 	View   *clusterstate.View
 	Groups []Group
-	// answers are those of the members that run, connected are those that may.
+	// answers has the members that responded. connected also includes those that are connected but
+	// did not respond.
 	answers   map[uint64]*answer
 	connected Members
 	fitness   map[uint64]*kvdpb.FitnessResponse
 }
 
-// answer is what a member said of its replicas.
+// answer is a member's report on its replicas.
 type answer struct {
 	standings map[uint64]Standing
 	ready     bool
@@ -120,9 +121,9 @@ type answer struct {
 func (s *Safety) Look(ctx context.Context) *Picture {
 	fresh, cancel := context.WithTimeout(ctx, timeouts.Scale(barrierTimeout, s.cfg.Election))
 	defer cancel()
-	// Without a majority nothing is newer than what is known here.
+	// Without quorum the barrier fails, and the local state is the best available.
 	_ = s.cfg.Placement.Barrier(fresh)
-	// Before there is a map there are no shards to tell about.
+	// This fails if there is no range map yet, in which case there are no shards to report.
 	infos, _, _ := s.cfg.Shards(ctx)
 	return s.LookAt(ctx, infos)
 }
@@ -175,7 +176,7 @@ func (s *Safety) LookAt(ctx context.Context, infos []router.ShardInfo) *Picture 
 	return p
 }
 
-// standing is that of a member's replica.
+// standing returns the state of a member's replica, or Absent if the member did not respond.
 func (p *Picture) standing(group, member uint64) Standing {
 	a := p.answers[member]
 	if a == nil {
@@ -236,7 +237,7 @@ func Wanted(v *clusterstate.View) int { return v.WantedReplicas() }
 
 var errDown = errors.New("it is down")
 
-// ask asks a member how far its replicas are.
+// ask queries whether a member's replicas have reached the given raft indexes.
 func (s *Safety) ask(ctx context.Context, member uint64, q *kvdpb.ReachedRequest) (*answer, error) {
 	ctx, cancel := context.WithTimeout(ctx, catchUpTimeout+timeouts.Scale(responseTimeout, s.cfg.Election))
 	defer cancel()
@@ -272,14 +273,15 @@ func told(q *kvdpb.ReachedRequest, r *kvdpb.ReachedResponse) *answer {
 	return a
 }
 
-// askFormer asks a member of an older release, which only tells how far it is. It counts as ready.
+// askFormer polls a member of an older release, which reports only its applied indexes. Such a
+// member counts as ready.
 func askFormer(ctx context.Context, conn grpc.ClientConnInterface, q *kvdpb.ReachedRequest) (*answer, error) {
 	a := &answer{standings: make(map[uint64]Standing, len(q.Groups)), ready: true}
 	indexes := make(map[uint64]uint64, len(q.Groups))
 	var open []uint64
 	for i, id := range q.Groups {
 		if id == placement.Shard {
-			a.standings[id] = Current // it answers, and follows the cluster's members by that group
+			a.standings[id] = Current // assumed, because Describe covers only shards
 			continue
 		}
 		indexes[id] = q.Indexes[i]

@@ -66,10 +66,10 @@ func (s *Safety) RecheckWhenPromoted(ctx context.Context) {
 
 // BecomeReady returns once this member is ready, or ctx ends. It is ready when
 //
-//   - its replicas have caught up, those that it is being given included;
-//   - no shard lacks a replica that it could hold: a member that takes the place of a lost one has
-//     that one's data then;
-//   - the same holds for the tenants that have a seat here, or should have;
+//   - its replicas have caught up, including those that are being added;
+//   - no shard is missing a replica that this member could hold, so that a replacement member has
+//     received the lost member's data;
+//   - the same is true for the tenants that have, or should have, a member on this host;
 //
 // or when no other member is ready either, because then no member could serve better. Shards
 // without a quorum are no reason to wait, because they cannot replicate to this member.
@@ -98,14 +98,14 @@ func (s *Safety) BecomeReady(ctx context.Context) {
 	s.cfg.Logger.Info("this member's replicas have caught up", zap.Duration("took", time.Since(began)))
 }
 
-// lack is what keeps a member from being ready.
+// lack lists the shards that keep a member from being ready.
 type lack struct {
 	// behind are the shards whose local replica lags, missing those that should get one, and
 	// headless those without an owner to compare with.
 	behind, missing, headless, unsound []uint64
 }
 
-// lacks says what this member's replicas lack; nil for nothing.
+// lacks returns why this member's replicas are not ready, or nil if they are.
 func (s *Safety) lacks(ctx context.Context) error {
 	infos, _, err := s.cfg.Shards(ctx)
 	if err != nil {
@@ -169,7 +169,7 @@ func voters(d *kvdpb.Descriptor) (n int) {
 	return n
 }
 
-// elects reports whether a shard without an owner can find one.
+// elects reports whether a shard has enough running voters to elect an owner.
 func (s *Safety) elects(i router.ShardInfo) bool {
 	voters, up := 0, 0
 	for _, r := range i.Descriptor.Replicas {
@@ -204,7 +204,7 @@ func (l *lack) err() error {
 	return errors.New(strings.Join(texts, "; "))
 }
 
-// list names the first of some shards.
+// list formats up to five shard IDs.
 func list(shards []uint64) string {
 	const most = 5
 	texts := make([]string, 0, most+1)
