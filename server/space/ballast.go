@@ -34,7 +34,7 @@ const (
 	// is how long any other write pauses.
 	spacePollInterval = 100 * time.Millisecond
 	noSpacePause      = time.Second
-	// quotaPause lies between two tries to take the ballast again under a quota.
+	// quotaPause is the delay between attempts to restore the ballast under a file system quota.
 	quotaPause = 5 * time.Second
 )
 
@@ -56,7 +56,7 @@ type Ballast struct {
 	// share a disk.
 	on atomic.Pointer[Ballast]
 
-	// mu is held while the file changes, held is what it takes of the disk.
+	// mu is held while the file is changed. held is the file's allocated size in bytes.
 	mu   sync.Mutex
 	held atomic.Int64
 	// waiting counts the writes that wait for free space.
@@ -64,11 +64,11 @@ type Ballast struct {
 	// quota means that there is less space than the operating system reports, and doubted that this
 	// is suspected.
 	quota, doubted atomic.Bool
-	// size is what the ballast takes when it is whole; 0 if that is not decided.
+	// size is the ballast's full size, or 0 if that has not been determined yet.
 	size int64
-	// allocate is the function of that name, but in tests.
+	// allocate is the package function allocate. Tests replace it.
 	allocate func(f *os.File, held, size int64) error
-	// again is when the ballast may be tried to be taken again under a quota.
+	// again is the earliest time for the next attempt to restore the ballast under a quota.
 	again time.Time
 
 	ctx    context.Context
@@ -76,8 +76,8 @@ type Ballast struct {
 	wg     sync.WaitGroup
 }
 
-// NewBallast finds the ballast that an earlier run has left in a directory. It takes none until
-// Start, and the directory need not exist until then.
+// NewBallast adopts the ballast file of an earlier run, if any. It reserves no space until Start,
+// and the directory need not exist until then.
 func NewBallast(dir string, log *zap.Logger) *Ballast {
 	b := &Ballast{dir: dir, log: log, allocate: allocate}
 	b.on.Store(b)
@@ -92,8 +92,8 @@ func NewBallast(dir string, log *zap.Logger) *Ballast {
 	return b
 }
 
-// Start begins to keep the ballast. Where one that was started before serves the same disk, that is
-// it.
+// Start maintains the ballast file in the background. If this ballast is empty and one in before is
+// on the same disk, it shares that ballast instead.
 func (b *Ballast) Start(before ...*Ballast) {
 	for _, o := range before {
 		if b.held.Load() == 0 && sameDisk(b.dir, o.dir) {
@@ -108,7 +108,7 @@ func (b *Ballast) Start(before ...*Ballast) {
 	})
 }
 
-// GiveUp ends all waits for room: the writes fail.
+// GiveUp stops all waiting for disk space, so the waiting writes fail.
 func (b *Ballast) GiveUp() { b.cancel() }
 
 // Close fails all waits and returns once the file is no longer in use.
@@ -137,7 +137,7 @@ func RoomWith(ballasts []*Ballast) ([]Disk, error) {
 	return disks, nil
 }
 
-// Held is what the file in this directory takes, in bytes.
+// Held returns the allocated size of this directory's ballast file, in bytes.
 func (b *Ballast) Held() int64 { return b.held.Load() }
 
 // Free returns the free bytes on the disk, not counting the ballast.
@@ -252,10 +252,10 @@ func (b *Ballast) try(bytes int64) error {
 
 func (b *Ballast) file() string { return filepath.Join(b.dir, datadir.BallastName) }
 
-// ballastFor is the size of the ballast on a disk of so many bytes.
+// ballastFor returns the ballast size for a disk of the given size.
 func ballastFor(total int64) int64 { return min(maxBallast, total/ballastShare) }
 
-// give gives a part of the ballast back to the disk. It returns false if there is none.
+// give releases one step of the ballast. It returns false if nothing could be released.
 func (b *Ballast) give() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -275,8 +275,8 @@ func (b *Ballast) give() bool {
 	return true
 }
 
-// cut shortens the file, or removes it where that is all that a quota allows. The disk is synced,
-// because some file systems do not use what was given back until that is durable.
+// cut truncates the file, or removes it if truncating fails, as it can under a quota. It then syncs
+// the disk, because some file systems reuse freed blocks only after a sync.
 func (b *Ballast) cut(size int64) (left int64, err error) {
 	err = os.Truncate(b.file(), size)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -330,7 +330,7 @@ func (b *Ballast) take() {
 			return
 		}
 	case b.size == 0:
-		// The disk may be small by a quota from the beginning.
+		// A quota may already limit the space, so halve the ballast until it fits twice.
 		for least := want / enoughShare; want > least && b.try(missing+want) != nil; missing = want - held {
 			want /= 2
 		}

@@ -6,11 +6,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// diskOf reads what the kernel tells of a file system. Its numbers of blocks are in fragments,
-// which are smaller on some than the size that is best for transfers (Bsize).
+// diskOf converts the result of statfs. Block counts are in units of the fragment size (Frsize),
+// which on some file systems is smaller than the preferred I/O size (Bsize).
 func diskOf(st *unix.Statfs_t) Disk {
 	unit := st.Frsize
-	if unit == 0 { // where the file system does not tell
+	if unit == 0 { // not reported by this file system
 		unit = st.Bsize
 	}
 	// Blocks reserved for root do not count as free.
