@@ -223,7 +223,7 @@ func (c *Config) leaseMemory() *room.Budget {
 	return nil
 }
 
-// noLeases knows no lease.
+// noLeases is the Leases implementation in which no lease exists.
 type noLeases struct{}
 
 func (noLeases) Register(context.Context, int64, keyspace.Span) error {

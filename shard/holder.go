@@ -17,7 +17,7 @@ type holder struct {
 	// first is the tenure that admitted the request. It never changes, so any goroutine may use it
 	// for what is the same in all tenures of a replica.
 	first *tenure
-	// t changes when another tenure takes it over.
+	// t is the current tenure. It changes when the next tenure takes over the request.
 	t     *tenure
 	req   *Request
 	guard latch.Guard
