@@ -60,8 +60,8 @@ func (m *Manager) mayGo(d *kvdpb.Descriptor) bool {
 }
 
 // home returns the member that should own a shard, or zero for any: the preferred owner if it is
-// alive, otherwise the sequencer's member. asked means that the preference must be followed
-// immediately. A member whose replica has diverged is avoided, and so is a member that is stopping.
+// alive, otherwise the sequencer's member. asked means that the transfer should start without the
+// usual delay. A member whose replica has diverged is avoided, and so is a member that is stopping.
 func (m *Manager) home(d *kvdpb.Descriptor) (member uint64, asked bool) {
 	sound := func(member uint64) bool {
 		return !m.cfg.Placement.Corrupt(d.GetShard(), member) && !m.cfg.Leaves(member) && (member != m.cfg.Member || !m.Harmed(d.GetShard()))
@@ -133,8 +133,8 @@ type failedHandOver struct {
 	again time.Time
 }
 
-// handOver gives a shard to another replica, once that has caught up: a replica
-// that cannot lead at once would leave the shard without an owner meanwhile.
+// handOver transfers ownership to another replica in the background. The target must have caught
+// up, or the shard would have no owner until it does.
 func (m *Manager) handOver(id uint64, r *shard.Replica, to *kvdpb.Replica) {
 	m.background(id, func(ctx context.Context) {
 		err := fmt.Errorf("replica %d on member %016x is leaving", to.Replica, to.Member)
@@ -162,7 +162,7 @@ func (m *Manager) handOver(id uint64, r *shard.Replica, to *kvdpb.Replica) {
 	})
 }
 
-// giveTo releases a shard to another replica, unless that is behind.
+// giveTo releases a shard to another replica, unless that replica lags or its member is stopping.
 func (m *Manager) giveTo(ctx context.Context, r *shard.Replica, to *kvdpb.Replica) error {
 	if m.ask(ctx, r, to) != caughtUp {
 		return fmt.Errorf("replica %d on member %016x has not caught up", to.Replica, to.Member)
@@ -204,7 +204,7 @@ func (m *Manager) CollectedRevision() int64 {
 	m.Each(func(r *shard.Replica) bool {
 		store := r.Store()
 		if store == nil || r.Broken() != nil || store.Damage() != nil {
-			return true // a damaged one removes nothing, and is to be replaced
+			return true // a corrupt replica collects no garbage and will be replaced
 		}
 		lowest = min(lowest, store.CollectedRevision())
 		return true

@@ -13,15 +13,15 @@ import (
 	"github.com/kvd-io/kvd/shard/ownership"
 )
 
-// A compaction that waits for the collection of history meets a replica that has no store yet, as
-// while a move brings one.
+// A physical compaction must not wait for a replica that has no store yet, such as during a move.
 func TestCollectedRevisionWhileAReplicaStarts(t *testing.T) {
 	m := &Manager{}
 	m.replicas.Store(&map[uint64]*local{2: {Replica: &shard.Replica{}}})
 	require.EqualValues(t, int64(math.MaxInt64), m.CollectedRevision())
 }
 
-// TestCorruptReplicasOwnNothing, if there is a sound one that can, whatever is preferred.
+// Ownership moves from a corrupt replica to an available intact one, even if the corrupt replica is
+// the preferred owner.
 func TestCorruptReplicasOwnNothing(t *testing.T) {
 	p := &fakePlacement{sequencer: 10, corrupt: map[replicaID]bool{}}
 	dead := map[uint64]bool{}
@@ -48,8 +48,8 @@ func TestCorruptReplicasOwnNothing(t *testing.T) {
 	require.EqualValues(t, 10, home())
 }
 
-// TestWhoLeavesIsHandedNothing: a hand-over is decided before the shard is free for it, and its
-// replicas may have changed meanwhile.
+// A handover may run some time after it was decided, so it must check that its target has not been
+// removed or replaced in the meantime.
 func TestWhoLeavesIsHandedNothing(t *testing.T) {
 	all := replicas(10, 20, 30)
 	p := &fakePlacement{shards: []*kvdpb.Descriptor{{Shard: 2, Replicas: all}}}
@@ -61,7 +61,7 @@ func TestWhoLeavesIsHandedNothing(t *testing.T) {
 	require.False(t, m.stays(3, all[2]))
 }
 
-// TestOwnersStayWhileRaftIsBehind, unless somebody has asked for another one.
+// While raft is overloaded, ownership moves only to a preferred owner.
 func TestOwnersStayWhileRaftIsBehind(t *testing.T) {
 	strained := true
 	p := &fakePlacement{sequencer: 20}
@@ -86,11 +86,10 @@ func TestOwnersStayWhileRaftIsBehind(t *testing.T) {
 	require.True(t, moves())
 }
 
-// none is stopping.
+// none is a Config.Leaves function for which no member is stopping.
 func none(uint64) bool { return false }
 
-// TestWhoStopsIsHandedNothing: nothing goes home to a member that is stopping, and when this one
-// stops, nothing is given to another one that does.
+// A stopping member is chosen neither as a shard's desired owner nor as a successor during Drain.
 func TestWhoStopsIsHandedNothing(t *testing.T) {
 	p := &fakePlacement{sequencer: 20}
 	dead, leaves := map[uint64]bool{}, map[uint64]bool{}
@@ -123,7 +122,7 @@ func TestWhoStopsIsHandedNothing(t *testing.T) {
 	require.Empty(t, successors(), "neither a replica that joins nor one that goes can own the shard")
 }
 
-// TestADescriptorThatIsGone: a shard that a merge has ended has no heirs.
+// A shard that a merge has removed has no descriptor, and therefore no successors.
 func TestADescriptorThatIsGone(t *testing.T) {
 	require.Empty(t, (&Manager{cfg: Config{Leaves: none}}).successors(nil))
 }

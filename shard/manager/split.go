@@ -14,9 +14,9 @@ import (
 	"github.com/kvd-io/kvd/shard"
 )
 
-// Split cuts the shard that holds an encoded key, so that key begins the right
-// half. This member must own the shard; *shard.NotOwnerError names who does. It
-// returns the two halves once the range map shows them.
+// Split splits the shard that contains an encoded key, making key the start of the right half. This
+// member must own the shard; otherwise a *shard.NotOwnerError names the owner. It returns both
+// halves once they are in the range map.
 //
 // Splits of one shard queue: a second one waits until the first is done on every
 // replica, or until ctx ends. CancelSplits ends the wait as well.
