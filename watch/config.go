@@ -25,7 +25,7 @@ type Stores interface {
 	Snapshot(shard uint64) (Snapshot, error)
 }
 
-// Snapshot is what the hub reads of a store; *mvcc.Snapshot is one.
+// Snapshot is the hub's read interface to a store. *mvcc.Snapshot implements it.
 type Snapshot interface {
 	Events(ctx context.Context, span keyspace.Span, from, to int64, maxBytes int, fn mvcc.VisitEvent) (next int64, err error)
 	GetAt(key []byte, rev int64) (*mvccpb.KeyValue, error)

@@ -310,7 +310,7 @@ func stallAll(refused []*watcher) {
 	}
 }
 
-// retire ends an empty group. A cohort may still be woken; it finds itself dead.
+// retire removes the group if it is empty. Its task may still run, and then sees the dead flag.
 func (g *group) retire() {
 	h := g.hub
 	h.groups.Lock()

@@ -105,7 +105,7 @@ func (g *group) stepLiveLocked(out *outcome) (more bool) {
 	return true
 }
 
-// lookLocked returns what the segments hold, and up to where all of them are resolved.
+// lookLocked returns the segments' contents and their lowest resolved revision.
 func (g *group) lookLocked() (held []contents, resolved int64) {
 	upto := int64(0)
 	if len(g.mu.segments) > 1 || len(g.mu.waiters) > 0 {
@@ -189,7 +189,7 @@ func merge(lists [][]*entry) []*entry {
 		return lists[0]
 	}
 	out := slices.Concat(lists...)
-	// A stable sort of few runs, which is what the standard library's does best.
+	// The standard library's stable sort is fast on input that consists of a few sorted runs.
 	slices.SortStableFunc(out, func(a, b *entry) int { return cmp.Or(cmp.Compare(a.rev, b.rev), cmp.Compare(a.sub, b.sub)) })
 	return out
 }
