@@ -262,16 +262,16 @@ func TestFailingLeasesDoNotStarveOthers(t *testing.T) {
 			if id != healthy {
 				f.attach(id, fmt.Sprintf("k%03d", id))
 			}
-			f.look(func() { f.records[id].Revoking = true })
+			f.withLock(func() { f.records[id].Revoking = true })
 			Shards{f.m}.Revoke(id)
 		}
 		time.Sleep(time.Second)
-		f.look(func() {
+		f.withLock(func() {
 			require.Nil(t, f.records[healthy])
 			require.Len(t, f.records, healthy-1)
 			f.fail = nil
 		})
 		time.Sleep(2 * endRetryMax)
-		f.look(func() { require.Empty(t, f.records) })
+		f.withLock(func() { require.Empty(t, f.records) })
 	})
 }
