@@ -35,7 +35,7 @@ type fileWatch struct {
 }
 
 // newFileWatch returns a watch whose file system the Raft log must use.
-func (h *Host) newFileWatch(cfg multiraft.Config) *fileWatch {
+func (h *Host) newFileWatch(cfg multiraft.Config) (_ *fileWatch, err error) {
 	w := &fileWatch{host: h, seen: map[string]bool{}, paths: []string{
 		h.Dir.Join(), h.Dir.Join(stampFile), h.Dir.Join(joining.RaftDir, "raft.json"), h.Dir.Join(joining.RaftDir, "host"),
 		h.Dir.Join(manager.Dir, "marks"),
@@ -45,8 +45,14 @@ func (h *Host) newFileWatch(cfg multiraft.Config) *fileWatch {
 		dirs = append(dirs, filepath.Join(cfg.WALDir, "log"))
 		w.paths = append(w.paths, filepath.Join(cfg.Dir, "tie"), filepath.Join(cfg.WALDir, "log", "tie"))
 	}
+	// The inventory compares paths as strings, and multiraft opens the log by its absolute path.
+	for i := range dirs {
+		if dirs[i], err = filepath.Abs(dirs[i]); err != nil {
+			return nil, err
+		}
+	}
 	w.log = inventory.New(cfg.FS, dirs, walExtension, ".sst", ".cmds")
-	return w
+	return w, nil
 }
 
 func (w *fileWatch) run(ctx context.Context) {
