@@ -23,9 +23,8 @@ WEB     := console/web/node_modules/.package-lock.json
 FUZZTIME ?= 10s
 # A C compiler without the headers of the C library is none.
 COMPILES_C := $(shell $$(go env CC 2>/dev/null) -include stdlib.h -x c -fsyntax-only /dev/null 2>/dev/null && echo yes)
-ifndef COMPILES_C
+# Tests, benchmarks and releases all use the same kind of build. Only the race detector needs cgo.
 export CGO_ENABLED := 0
-endif
 # Passed on to make test, to the demo and to the benchmarks, e.g. make bench ARGS='-members 3 -pairs 5'.
 ARGS    ?=
 MEASURE := go run -buildvcs=false ./tests/measure
@@ -130,7 +129,7 @@ CHOICE := ^TestSurface$$/^ManyShards$$
 # their clusters, not for the CPU. The tag enables the assertions of internal/invariants without recompiling Pebble.
 .PHONY: test
 test: $(if $(RACE),gcc) build ## Run the unit tests and a few cluster tests. RACE=1 adds the race detector, which needs gcc.
-	go test -vet=off -tags kvd_invariants -parallel 4 $(if $(RACE),-race,-short) -timeout 20m $(ARGS) $(UNITS)
+	$(if $(RACE),CGO_ENABLED=1) go test -vet=off -tags kvd_invariants -parallel 4 $(if $(RACE),-race,-short) -timeout 20m $(ARGS) $(UNITS)
 	$(CLUSTER_ENV) go test -vet=off -count=1 -timeout 5m $(ARGS) ./tests/firstday
 	$(CLUSTER_ENV) go test -vet=off -count=1 -timeout 5m $(ARGS) ./tests/e2e -run '$(CHOICE)'
 
@@ -195,7 +194,7 @@ stress: build-race ## Run competing clients against members with the race detect
 .PHONY: test-race
 test-race: build-race ## Run the end-to-end tests against members built with the race detector (slow).
 	KVD_TEST_BIN=$(CURDIR)/.tools/race/kvd KVD_TEST_KVCTL=$(CURDIR)/.tools/race/kvctl \
-	  go test -race -count=1 -timeout 40m ./tests/e2e/... ./cmd/internal/migrate/e2e
+	  CGO_ENABLED=1 go test -race -count=1 -timeout 40m ./tests/e2e/... ./cmd/internal/migrate/e2e
 
 # Builds of released commits, made from the repository's history.
 RELEASED := $(addprefix .tools/released/,$(addsuffix /kvd,$(shell cat tests/upgrade/released.txt)))
