@@ -53,6 +53,8 @@ func (h *Host) newFilters() *filter.Chain {
 		Mesh: h.cfg.Mesh, Ticks: h.clock.ticks.Load, Tracker: h.tracker, Leader: h.Leader, Home: h.cfg.Home, OnTransfer: h.retryTransfer,
 		Log:         func() filter.Log { return h.logs.Load() },
 		OnForgotten: h.reportForgotten,
+		// Raft tolerates the loss of a message.
+		Deliver: func(m raftpb.Message) { _ = h.transport.inject(m) },
 		Replica: func(shard uint64) *filter.Replica {
 			if r := h.replica(shard); r != nil {
 				return &r.filters

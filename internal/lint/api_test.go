@@ -22,10 +22,13 @@ var apiExceptions = map[string]string{
 	"multiraft/logstore.Options.Lineage": "the log store persists the member's internal lineage table",
 	"multiraft/logstore.Store.Erase":     "multiraft.Host.EraseLogs calls it",
 	"multiraft/logstore.Store.Flush":     "multiraft.Host.FlushLog calls it",
+	"multiraft/logstore.Store.HoldAck":   "the Raft message filters call it",
 	"multiraft/peer.Config.Lineage":      "the mesh exchanges the member's internal lineage table",
 	"multiraft/peer.Mesh.Lineage":        "multiraft passes the mesh's table to the log store",
 	"mvcc.Store.Erase":                   "defragmentation erases discarded history from a shard's files",
+	"placement/balance.Shard.CrossShard": "package operations reports it to the balancer",
 	"placement/seating.ForCluster":       "the released constructor New cannot take the host cluster's replica count",
+	"shard.Load.CrossShard":              "package operations reports it to the balancer",
 	"shard/latch.Manager.Absorb":         "package shard builds chains of writes with it",
 }
 

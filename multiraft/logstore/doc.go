@@ -10,7 +10,8 @@
 // # Guarantees
 //
 //   - SaveRaftState returns after entries, terms, votes and snapshot records are durable. It uses
-//     one sync for all replicas in the call.
+//     one sync for all replicas in the call. The exception is a leader's new entries on a slow
+//     disk, which are durable before they commit (background.go).
 //   - An update of only the commit index stays in memory, and is written with the replica's next
 //     record of any kind, or on Close. As in etcd, the commit index on disk is therefore never
 //     older than the last durable entry. The exception is an update that applies a membership

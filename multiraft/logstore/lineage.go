@@ -70,7 +70,7 @@ func (s *Store) openLineage() error {
 	if err != nil {
 		return err
 	}
-	position, err := w.takePosition(pebble.NoSync)
+	position, err := takePosition(s.db, func(b *pebble.Batch) error { return b.Commit(pebble.NoSync) })
 	if err != nil {
 		return err
 	}
@@ -89,12 +89,12 @@ func (s *Store) openLineage() error {
 }
 
 // takePosition makes a write without effect and returns its position.
-func (w *lineageWriter) takePosition(opts *pebble.WriteOptions) (uint64, error) {
-	b := w.db.NewBatch()
+func takePosition(db *pebble.DB, commit func(*pebble.Batch) error) (uint64, error) {
+	b := db.NewBatch()
 	defer b.Close()
 	err := b.Delete([]byte{kindLineage}, nil)
 	if err == nil {
-		err = b.Commit(opts)
+		err = commit(b)
 	}
 	if err != nil {
 		return 0, fmt.Errorf("logstore: writing: %w", err)
@@ -108,28 +108,51 @@ func (w *lineageWriter) commit(b *pebble.Batch, worker uint64, sync func() error
 	if w == nil {
 		return sync()
 	}
-	if err := w.save(b, byte(worker%lineageSlots), sync); err != nil {
+	version, err := w.save(b, worker, sync)
+	if err != nil {
 		return err
 	}
-	position, err := uint64(b.SeqNum()), error(nil)
+	raise(&w.saved, version)
+	position := uint64(b.SeqNum())
 	if position == 0 {
 		// Pebble takes over a batch that is larger than half a memtable, including its number.
-		position, err = w.takePosition(pebble.Sync)
+		position, err = takePosition(w.db, commitSynced)
 	}
 	w.table.Synced(position)
 	return err
 }
 
+func commitSynced(b *pebble.Batch) error { return b.Commit(pebble.Sync) }
+
+// synced publishes the position of a sync that has covered writes.
+func (w *lineageWriter) synced(position uint64, writes []unsyncedWrite) {
+	if w == nil {
+		return
+	}
+	for _, write := range writes {
+		raise(&w.saved, write.lineage)
+	}
+	w.table.Synced(position)
+}
+
 // flush writes the table without publishing a position. Otherwise idle members would keep changing
 // each other's tables.
 func (w *lineageWriter) flush(b *pebble.Batch) error {
-	if err := w.save(b, 0, func() error { return b.Commit(pebble.Sync) }); err != nil {
+	version, err := w.save(b, 0, func() error { return commitSynced(b) })
+	if err != nil {
 		return fmt.Errorf("logstore: writing: %w", err)
 	}
+	raise(&w.saved, version)
 	return nil
 }
 
-func (w *lineageWriter) save(b *pebble.Batch, number byte, sync func() error) error {
+// save adds the table to a batch, writes the batch by calling commit, and returns the table's
+// version. commit need not sync, because a slot's later rows follow in the write-ahead log.
+func (w *lineageWriter) save(b *pebble.Batch, worker uint64, commit func() error) (version uint64, err error) {
+	if w == nil {
+		return 0, commit()
+	}
+	number := byte(worker % lineageSlots)
 	slot := &w.slots[number]
 	slot.Lock()
 	defer slot.Unlock()
@@ -137,19 +160,17 @@ func (w *lineageWriter) save(b *pebble.Batch, number byte, sync func() error) er
 	if w.table.RunsVersion() > slot.base {
 		part, after = wholeTable, 0
 	}
-	var version uint64
 	slot.buf, version = w.table.AppendChanges(slot.buf[:0], after)
 	if err := b.Set([]byte{kindLineage, part, number}, slot.buf, nil); err != nil {
-		return err
+		return 0, err
 	}
-	if err := sync(); err != nil {
-		return err
+	if err := commit(); err != nil {
+		return 0, err
 	}
 	if part == wholeTable {
 		slot.base = version
 	}
-	raise(&w.saved, version)
-	return nil
+	return version, nil
 }
 
 func raise(v *atomic.Uint64, to uint64) {

@@ -13,6 +13,9 @@ import (
 
 // SaveRaftState implements raftio.ILogDB.
 func (s *Store) SaveRaftState(updates []raftpb.Update, worker uint64) error {
+	if err := s.syncer.throttle(worker); err != nil {
+		return err
+	}
 	s.gate.RLock()
 	defer s.gate.RUnlock()
 	err := s.saveAll(updates, worker)
@@ -28,7 +31,7 @@ func (s *Store) saveAll(updates []raftpb.Update, worker uint64) error {
 	if err != nil {
 		return err
 	}
-	var b *pebble.Batch
+	w := write{places: places, slow: s.syncer.slow()}
 	for i := range updates {
 		u := &updates[i]
 		if len(u.CommittedEntries) > 0 {
@@ -41,28 +44,55 @@ func (s *Store) saveAll(updates []raftpb.Update, worker uint64) error {
 		if err != nil {
 			return err
 		}
-		if b, err = s.save(b, r, u, &places); err != nil {
+		if err := s.save(&w, r, u); err != nil {
 			return err
 		}
 	}
-	if b == nil {
+	if w.batch == nil {
 		return nil
 	}
-	defer b.Close()
-	if err := s.lineage.commit(b, worker, func() error { return s.commitSince(b, began) }); err != nil {
-		return err
+	defer w.batch.Close()
+	synced, err := s.commitWrite(&w, worker, began)
+	if synced && err == nil {
+		s.noteSynced(updates)
 	}
-	s.noteSynced(updates)
-	return nil
+	return err
 }
 
-// save adds one replica's update to the batch. If b is nil and something must be written now, it
-// creates the batch. If the update's large commands are in the spool, it consumes their locations
-// from the front of places.
-func (s *Store) save(b *pebble.Batch, r *replica, u *raftpb.Update, places *[]filed) (*pebble.Batch, error) {
+// write is the work of one call of SaveRaftState.
+type write struct {
+	// batch is nil while nothing has to be written.
+	batch *pebble.Batch
+	// places are the locations of the large commands in the spool that are not in batch yet.
+	places []filed
+	// slow is set if the syncer syncs the batch. appends then lists what may be synced in the
+	// background, and mustWait is set if the batch has anything else.
+	slow, mustWait bool
+	appends        []leaderAppend
+}
+
+// commitWrite writes the batch, and reports whether it has waited for the sync.
+func (s *Store) commitWrite(w *write, worker uint64, began time.Time) (synced bool, err error) {
+	if !w.slow {
+		return true, s.lineage.commit(w.batch, worker, func() error { return s.commitSince(w.batch, began) })
+	}
+	lineage, err := s.lineage.save(w.batch, worker, func() error { return w.batch.Commit(pebble.NoSync) })
+	if err != nil {
+		return false, fmt.Errorf("logstore: writing: %w", err)
+	}
+	if w.mustWait || !beginBackground(w.appends) {
+		return true, s.syncer.await(lineage, worker)
+	}
+	s.syncer.add(unsyncedWrite{lineage: lineage, appends: w.appends}, worker)
+	return false, nil
+}
+
+// save adds one replica's update to a write.
+func (s *Store) save(w *write, r *replica, u *raftpb.Update) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	rec := &r.mu.record
+	onlyAppends := w.slow && r.onlyAppendsLocked(u)
 	must := false
 	if !raftpb.IsEmptyState(u.State) {
 		must = !r.mu.stored || rec.term != u.State.Term || rec.vote != u.State.Vote
@@ -72,47 +102,57 @@ func (s *Store) save(b *pebble.Batch, r *replica, u *raftpb.Update, places *[]fi
 	must = must || r.mu.dirty && commitsMembership(u) || r.mu.removal.CommittedBy(rec.commit)
 	restored := !raftpb.IsEmptySnapshot(u.Snapshot) && u.Snapshot.Index > r.mu.snapshot
 	if !must && !restored && len(u.EntriesToSave) == 0 {
-		return b, nil
+		return nil
 	}
-	if b == nil {
-		b = s.db.NewBatch()
+	if w.batch == nil {
+		w.batch = s.db.NewBatch()
 	}
+	b := w.batch
 	if restored {
 		// The log restarts after the snapshot.
 		rec.last = u.Snapshot.Index
+		r.mu.background.membership = rec.last
 		r.mu.terms, r.mu.removal = terms{}, removal.Pending{}
 		if err := r.cutFiledLocked(b, rec.last+1); err != nil {
-			return b, err
+			return err
 		}
 		if err := s.putSnapshotLocked(b, r, &u.Snapshot); err != nil {
-			return b, err
+			return err
 		}
 	}
 	if n := len(u.EntriesToSave); n > 0 {
 		r.mu.terms.cut(u.EntriesToSave[0].Index)
 		if err := r.cutFiledLocked(b, u.EntriesToSave[0].Index); err != nil {
-			return b, err
+			return err
 		}
 		for i := range u.EntriesToSave {
 			e := &u.EntriesToSave[i]
 			r.mu.terms.learn(e.Index, e.Term)
 			r.mu.removal.Append(e)
+			if e.Type == raftpb.ConfigChangeEntry {
+				r.mu.background.membership = max(r.mu.background.membership, e.Index)
+			}
 			var err error
-			if len(*places) > 0 && len(e.Cmd) >= filedBytes {
-				err = r.putFiledLocked(b, *e, (*places)[0])
-				*places = (*places)[1:]
+			if len(w.places) > 0 && len(e.Cmd) >= filedBytes {
+				err = r.putFiledLocked(b, *e, w.places[0])
+				w.places = w.places[1:]
 			} else {
 				_, err = putEntry(b, r.id, e)
 			}
 			if err != nil {
-				return b, err
+				return err
 			}
 			s.growLocked(r, int64(e.Size()))
 		}
 		rec.last = u.EntriesToSave[n-1].Index
 	}
 	r.putRecordLocked(b)
-	return b, nil
+	if onlyAppends && !must {
+		w.appends = append(w.appends, leaderAppend{r, rec.term, rec.last})
+	} else {
+		w.mustWait = true
+	}
+	return nil
 }
 
 // commitsMembership reports whether an update applies a membership change, whose commit index must

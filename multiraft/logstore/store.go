@@ -92,6 +92,7 @@ type Store struct {
 	writes *histogram.Histogram
 	// commits tracks the commits in progress.
 	commits progress.Work
+	syncer  syncer
 	// watch stops Pebble's disk health checks when it is closed.
 	watch    io.Closer
 	ledger   *ledger
@@ -125,9 +126,10 @@ type replica struct {
 
 	mu struct {
 		sync.Mutex
-		record  record
-		synced  synced
-		removal removal.Pending
+		record     record
+		synced     synced
+		background background
+		removal    removal.Pending
 		// stored is set if a record exists on disk, and dirty if the cached record is newer.
 		stored, dirty bool
 		// snapshot is the index of the newest snapshot; entries below removed were removed since
@@ -153,6 +155,7 @@ func Open(opts Options) (*Store, error) {
 	}
 	s := &Store{opts: opts, cache: pebble.NewCache(memtables*opts.MemtableBytes + blockBytes), busy: newBusyNotifier(opts.Busy),
 		writes: histogram.New(lowestWrite, writeBuckets)}
+	s.syncer.s = s
 	s.mu.replicas = make(map[raftio.NodeInfo]*replica)
 	if s.opts.FS == nil {
 		s.opts.FS = vfs.Default
@@ -257,6 +260,7 @@ func (s *Store) BinaryFormat() uint32 { return Format }
 
 // Close implements raftio.ILogDB. What was still in memory only is written.
 func (s *Store) Close() error {
+	s.syncer.running.Wait()
 	return errors.Join(s.lineage.close(), s.writeDirty(), s.spool.close(), s.close())
 }
 
@@ -314,6 +318,11 @@ func (s *Store) commitSince(b *pebble.Batch, began time.Time) error {
 	return nil
 }
 
+// syncLog syncs all earlier writes, and returns a position in the lineage that follows them.
+func (s *Store) syncLog() (position uint64, err error) {
+	return takePosition(s.db, s.commit)
+}
+
 // replica returns the cached state of a replica, reading it from disk the first time.
 func (s *Store) replica(id raftio.NodeInfo) (*replica, error) {
 	if r := s.cached(id); r != nil {
@@ -333,6 +342,7 @@ func (s *Store) replica(id raftio.NodeInfo) (*replica, error) {
 		return nil, err
 	}
 	r.mu.snapshot = snapshot.Index
+	r.mu.background.membership = max(r.mu.record.last, snapshot.Index)
 	r.noteSyncedLocked()
 	s.loadRemoval(r)
 	if r.mu.unsaved, err = s.measure(r); err != nil {

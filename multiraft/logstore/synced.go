@@ -15,6 +15,13 @@ type synced struct {
 	advanced chan struct{}
 }
 
+func (s *synced) advance(term, last uint64) {
+	if s.advanced != nil {
+		close(s.advanced)
+	}
+	*s = synced{term: term, last: last}
+}
+
 // HoldAppend returns nil if a leader may send an append: its term and its log up to the commit
 // index are on disk, and the rules of package removal allow it. It also returns nil if the store
 // does not know the leader. Otherwise it returns a channel that the leader's next sync closes.
@@ -49,13 +56,10 @@ func (s *Store) noteSynced(updates []raftpb.Update) {
 }
 
 func (r *replica) noteSyncedLocked() {
-	if c := r.mu.synced.advanced; c != nil {
-		close(c)
-	}
 	if r.mu.removal.CommittedBy(r.mu.record.commit) {
 		r.mu.removal = removal.Pending{}
 	}
-	r.mu.synced = synced{term: r.mu.record.term, last: r.mu.record.last}
+	r.mu.synced.advance(r.mu.record.term, r.mu.record.last)
 }
 
 // cached returns a replica that has been loaded, or nil.

@@ -44,6 +44,8 @@ var scenarios = []scenario{
 	{name: "tenant-link-cut", members: 3, shards: 3, flags: []string{"--tenant-ports=23800-23809"}, story: cutLinkOfTenant},
 	{name: "slow-sequencer-disk", members: 3, shards: 3, story: slowDownSequencerDisk},
 	{name: "slow-only-disk", members: 1, shards: 2, story: slowDownOnlyDisk},
+	{name: "background-sync", members: 3, shards: 1, together: true, story: powerOffAfterBackgroundSync},
+	{name: "concurrent-puts", members: 3, shards: 4, together: true, story: countConcurrentPuts},
 	{name: "full-member-removed", members: 4, shards: 4, story: removeFullMember},
 	{name: "restored-volumes-3", members: 3, shards: 4, peerTLS: true, story: restoreVolumes},
 	{name: "restored-volumes-5", members: 5, shards: 3, together: true, story: restoreFiveVolumes},

@@ -8,7 +8,7 @@ import (
 
 // lagEntries is how far a follower must be behind to count as lagging, which it then does until it
 // has caught up. A shard's owner has fewer entries in flight.
-const lagEntries = 8
+const lagEntries = 32
 
 // laggingFollowers is the set of a leader's followers that are lagging.
 type laggingFollowers struct {

@@ -30,6 +30,8 @@ type Config struct {
 	// Leader and Home are multiraft's Host.Leader and Config.Home.
 	Leader func(shard uint64) (replica, term uint64, known bool)
 	Home   func(shard, replica uint64) (member uint64, known bool)
+	// Deliver passes a message that a filter has withheld to its local replica.
+	Deliver func(raftpb.Message)
 	// OnTransfer is called when a leader asks the local replica of a shard to take over.
 	OnTransfer func(shard uint64)
 	// OnForgotten is called when a local log ends before an entry that its replica has
@@ -47,6 +49,7 @@ type Mesh interface {
 type Log interface {
 	Last(shard, replica uint64) (uint64, error)
 	HoldAppend(*raftpb.Message) <-chan struct{}
+	HoldAck(m *raftpb.Message, deliver func(raftpb.Message)) bool
 	DeniesVote(*raftpb.Message) bool
 }
 

@@ -54,8 +54,10 @@ func (h *testHost) Connected(member uint64, _ peer.Channel) (time.Time, error) {
 	return h.since, nil
 }
 
-func (h *testHost) Lost(member uint64, _ peer.Channel) bool  { return h.down[member] }
-func (*testHost) Last(_, _ uint64) (uint64, error)           { return lastIndex, nil }
+func (h *testHost) Lost(member uint64, _ peer.Channel) bool          { return h.down[member] }
+func (*testHost) Last(_, _ uint64) (uint64, error)                   { return lastIndex, nil }
+func (*testHost) HoldAck(*raftpb.Message, func(raftpb.Message)) bool { return false }
+
 func (*testHost) HoldAppend(*raftpb.Message) <-chan struct{} { return nil }
 func (h *testHost) DeniesVote(m *raftpb.Message) bool        { return m.From == h.leaving }
 

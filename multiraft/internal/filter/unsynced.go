@@ -10,7 +10,7 @@ import (
 // awaitSync holds back appends that call an entry committed before the leader has synced it.
 //
 // Dragonboat sends appends while it writes the same entries to its own log. With several voters
-// that is safe, because the leader sees the followers' responses only after its own write. A sole
+// that is safe, because the leader sees the followers' responses only after its own sync. A sole
 // voter, however, commits as soon as it appends. A learner would apply the entry, and diverge for
 // good if the leader crashed and lost it. For the same reason a sole voter can lead in a term that
 // it has not synced, and would lead in that term again after a crash.
@@ -50,4 +50,11 @@ func (c *Chain) unsynced(m *raftpb.Message) <-chan struct{} {
 		return nil
 	}
 	return c.cfg.Log().HoldAppend(m)
+}
+
+// holdAcks withholds the acknowledgements of entries that the leader syncs in the background.
+func (c *Chain) holdAcks(b Batch) Batch {
+	return b.without(func(m *raftpb.Message) bool {
+		return m.Type == raftpb.ReplicateResp && !m.Reject && c.cfg.Log().HoldAck(m, c.cfg.Deliver)
+	})
 }

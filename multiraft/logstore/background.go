@@ -1,0 +1,137 @@
+package logstore
+
+import (
+	"slices"
+
+	"github.com/lni/dragonboat/v4/raftio"
+	"github.com/lni/dragonboat/v4/raftpb"
+)
+
+// Background writes
+//
+// A step worker that waits for a sync neither sends entries nor reads acknowledgements. On a slow
+// disk, SaveRaftState therefore returns before the sync if it writes only a leader's new entries.
+//
+// Dragonboat counts the leader toward the quorum as soon as it has appended an entry. These rules
+// keep it from committing an entry that the leader has not synced:
+//
+//  1. While a replica has background writes, HoldAck withholds every acknowledgement of an index
+//     that the replica has not synced. With several voters, each commit needs an acknowledgement.
+//  2. An acknowledgement can arrive before its entry is written. If one has passed, the next write
+//     is synchronous, so Raft reads the acknowledgement only after the sync.
+//  3. A sole voter commits without acknowledgements, so it writes synchronously. So does a replica
+//     with a membership change that it has not applied, which could make it the sole voter.
+//  4. Terms, votes, snapshots and a follower's entries are written synchronously, and that sync
+//     covers all earlier writes. A former leader thus never acknowledges an unsynced entry.
+
+// maxHeldAcks limits the withheld acknowledgements of a replica. Raft tolerates their loss.
+const maxHeldAcks = 256
+
+// background is a replica's state for the rules above.
+type background struct {
+	// writes counts the background writes that are not synced yet.
+	writes int
+	held   []heldAck
+	// acknowledged is the highest index in an acknowledgement that has passed HoldAck.
+	acknowledged uint64
+	// membership is the highest index at which the log may have a membership change.
+	membership uint64
+}
+
+type heldAck struct {
+	message raftpb.Message
+	deliver func(raftpb.Message)
+}
+
+// leaderAppend is the end of a leader's log after a background write.
+type leaderAppend struct {
+	r          *replica
+	term, last uint64
+}
+
+// HoldAck reports whether a leader must not see an acknowledgement yet. In that case the store calls
+// deliver after the leader's sync.
+func (s *Store) HoldAck(m *raftpb.Message, deliver func(raftpb.Message)) bool {
+	r := s.cached(raftio.NodeInfo{ShardID: m.ShardID, ReplicaID: m.To})
+	if r == nil {
+		return false
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.passAckLocked(m.LogIndex) {
+		return false
+	}
+	b := &r.mu.background
+	if len(b.held) == maxHeldAcks {
+		b.held = slices.Delete(b.held, 0, 1)
+	}
+	b.held = append(b.held, heldAck{*m, deliver})
+	return true
+}
+
+func (r *replica) passAckLocked(index uint64) bool {
+	b := &r.mu.background
+	if b.writes > 0 && index > r.mu.synced.last {
+		return false
+	}
+	b.acknowledged = max(b.acknowledged, index)
+	return true
+}
+
+// onlyAppendsLocked reports whether all that an update writes are entries that a leader may sync in
+// the background. It must be called before the update changes the replica's record.
+func (r *replica) onlyAppendsLocked(u *raftpb.Update) bool {
+	rec := &r.mu.record
+	if len(u.EntriesToSave) == 0 || !r.mu.stored || !raftpb.IsEmptySnapshot(u.Snapshot) || commitsMembership(u) ||
+		!raftpb.IsEmptyState(u.State) && (u.State.Term != rec.term || u.State.Vote != rec.vote) {
+		return false
+	}
+	leads := slices.ContainsFunc(u.Messages, func(m raftpb.Message) bool { return m.Type == raftpb.Replicate })
+	return leads && max(u.State.Commit, rec.commit) <= r.mu.synced.last && r.mu.background.membership <= u.LastApplied &&
+		!slices.ContainsFunc(u.EntriesToSave, func(e raftpb.Entry) bool { return e.Type == raftpb.ConfigChangeEntry })
+}
+
+// beginBackground starts to withhold the acknowledgements of appends. It returns false, and changes
+// nothing, if an acknowledgement is already ahead of the disk.
+func beginBackground(appends []leaderAppend) bool {
+	for i, a := range appends {
+		a.r.mu.Lock()
+		ahead := a.r.mu.background.acknowledged > a.r.mu.synced.last
+		if !ahead {
+			a.r.mu.background.writes++
+		}
+		a.r.mu.Unlock()
+		if ahead {
+			for _, begun := range appends[:i] {
+				begun.last = 0
+				begun.synced()
+			}
+			return false
+		}
+	}
+	return true
+}
+
+// synced ends a background write, and delivers the acknowledgements that have waited for it.
+func (a leaderAppend) synced() {
+	r := a.r
+	r.mu.Lock()
+	b := &r.mu.background
+	b.writes--
+	// A synchronous write may have been noted first, and in a later term it may have cut the log.
+	if on := &r.mu.synced; on.term == a.term && on.last < a.last {
+		on.advance(a.term, a.last)
+	}
+	var passed []heldAck
+	b.held = slices.DeleteFunc(b.held, func(h heldAck) bool {
+		pass := r.passAckLocked(h.message.LogIndex)
+		if pass {
+			passed = append(passed, h)
+		}
+		return pass
+	})
+	r.mu.Unlock()
+	for _, h := range passed {
+		h.deliver(h.message)
+	}
+}
