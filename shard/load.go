@@ -99,6 +99,8 @@ type Load struct {
 	// because a split does not shrink history. Reads counts the reads since this replica started,
 	// and Writes estimates the writes.
 	Bytes, Reads, Writes int64
+	// CrossShard counts the cross-shard transactions that the replica has logged as the owner.
+	CrossShard int64
 	// Balanced is the key that halves the recent writes, and Middle the key that halves the size.
 	// Each is nil if there is no such key.
 	Balanced, Middle []byte
@@ -113,6 +115,7 @@ func (r *Replica) Load(ctx context.Context, splitBytes int64) (Load, error) {
 	}
 	span := keyspace.Span{Start: d.Start, End: d.End}
 	l := Load{Reads: r.traffic.reads.Load(), Writes: r.samples.writes(), Balanced: r.samples.balanced(span.Intersect(keyspace.Users()))}
+	l.CrossShard = r.traffic.crossShard.Load()
 	var err error
 	if l.Bytes, err = store.SpanBytes(span); err != nil || l.Bytes <= splitBytes {
 		return l, err

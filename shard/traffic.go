@@ -15,6 +15,7 @@ const minRateInterval = time.Second
 // Rates come from the periodic samples of Measure.
 type traffic struct {
 	reads, writes atomic.Int64
+	crossShard    atomic.Int64
 	rates         atomic.Pointer[kvdpb.Traffic]
 
 	mu struct {

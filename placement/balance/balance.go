@@ -25,6 +25,8 @@ type Shard struct {
 	// Bytes is its size on disk, Reads and Writes are requests per second.
 	Bytes         int64
 	Reads, Writes float64
+	// CrossShard is the number of cross-shard transactions per second that use the shard.
+	CrossShard float64
 	// Middle is the split key that halves the shard's size, and Balanced is the split key that
 	// halves its writes. Each is nil if there is no such key.
 	Middle, Balanced []byte
@@ -138,6 +140,8 @@ type Balancer struct {
 	merges          []time.Duration
 	overloadedSince *time.Duration
 	underusedSince  *time.Duration
+	// transactional holds the time at which each shard last had many cross-shard transactions.
+	transactional map[uint64]time.Duration
 	// uneven is the time at which the loads became uneven. spreads is true while owners are being
 	// spread.
 	uneven  *time.Duration
@@ -194,6 +198,7 @@ func (b *Balancer) remember(o Observation) {
 	b.splits, b.transfers = slices.DeleteFunc(b.splits, old), slices.DeleteFunc(b.transfers, old)
 	b.merges = slices.DeleteFunc(b.merges, old)
 	b.noteCold(o)
+	b.noteTransactions(o)
 
 	cpu := cpuOf(o, o.Sequencer)
 	trackSince(&b.overloadedSince, o.Now, cpu >= o.Settings.SpreadCPU)

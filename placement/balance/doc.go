@@ -14,5 +14,6 @@
 //     loaded than the giver was, by a margin.
 //   - It never splits within a key. A boundary is a key that the shard's owner finds, and a shard
 //     whose load comes from a single key is left alone.
+//   - It does not separate the owners of shards that cross-shard transactions use.
 //   - It never takes ownership away from a preferred owner that a user requested.
 package balance

@@ -22,8 +22,10 @@ func (b *Balancer) owners(o Observation) []Decision {
 	}
 	var decisions []Decision
 	if o.Settings.OwnersFollow {
-		if decisions = b.relieve(o, left); len(decisions) == 0 {
-			decisions = b.gather(o, left)
+		for _, decide := range []func(Observation, int) []Decision{b.reunite, b.relieve, b.gather} {
+			if decisions = decide(o, left); len(decisions) > 0 {
+				break
+			}
 		}
 	}
 	decisions = append(decisions, b.spread(o, min(left-len(decisions), max(o.Settings.HandOverPMin/runsPerMinute, 1)))...)
@@ -112,7 +114,7 @@ func (b *Balancer) gather(o Observation, most int) []Decision {
 		if len(decisions) == most || (len(decisions) > 0 && (total == 0 || cpu >= o.Settings.SpreadCPU*underusedBelow)) {
 			break
 		}
-		if s.Automatic && s.Preferred != 0 && sequencerCanOwn(o, s) && b.eligible(s) {
+		if b.returnable(o, s) {
 			decisions = append(decisions, Decision{Kind: Forget, Shard: s.ID, Why: "the sequencer's member has been idle " +
 				"for a long time"})
 			// Attribute all of its CPU use to its shards, which errs on the safe side.
@@ -125,9 +127,15 @@ func (b *Balancer) gather(o Observation, most int) []Decision {
 	return decisions
 }
 
-// movable reports whether an owner may be moved, which requires that no operator has pinned it.
+// returnable reports whether the balancer has moved a shard that the sequencer's member could own.
+func (b *Balancer) returnable(o Observation, s Shard) bool {
+	return s.Automatic && s.Preferred != 0 && sequencerCanOwn(o, s) && b.eligible(s)
+}
+
+// movable reports whether an owner may be moved: no operator has pinned it, and it is not
+// transactional.
 func (b *Balancer) movable(s Shard) bool {
-	return b.eligible(s) && (s.Preferred == 0 || s.Automatic)
+	return b.eligible(s) && (s.Preferred == 0 || s.Automatic) && !b.isTransactional(s)
 }
 
 // spreading is the state of one run of spread.

@@ -1016,7 +1016,10 @@ type ShardLoad struct {
 	Middle   []byte `protobuf:"bytes,4,opt,name=middle,proto3" json:"middle,omitempty"`
 	Balanced []byte `protobuf:"bytes,5,opt,name=balanced,proto3" json:"balanced,omitempty"`
 	// reads is a sum like writes; the first release does not tell it.
-	Reads         int64 `protobuf:"varint,6,opt,name=reads,proto3" json:"reads,omitempty"`
+	Reads int64 `protobuf:"varint,6,opt,name=reads,proto3" json:"reads,omitempty"`
+	// cross_shard is a sum like writes, of the cross-shard transactions that used the shard. Older
+	// releases leave it at 0.
+	CrossShard    int64 `protobuf:"varint,7,opt,name=cross_shard,json=crossShard,proto3" json:"cross_shard,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1089,6 +1092,13 @@ func (x *ShardLoad) GetBalanced() []byte {
 func (x *ShardLoad) GetReads() int64 {
 	if x != nil {
 		return x.Reads
+	}
+	return 0
+}
+
+func (x *ShardLoad) GetCrossShard() int64 {
+	if x != nil {
+		return x.CrossShard
 	}
 	return 0
 }
@@ -1320,14 +1330,16 @@ const file_kvdpb_operations_proto_rawDesc = "" +
 	"\n" +
 	"cpu_micros\x18\x02 \x01(\x03R\tcpuMicros\x12\x12\n" +
 	"\x04cpus\x18\x03 \x01(\rR\x04cpus\x12 \n" +
-	"\vincarnation\x18\x04 \x01(\x04R\vincarnation\"\x99\x01\n" +
+	"\vincarnation\x18\x04 \x01(\x04R\vincarnation\"\xba\x01\n" +
 	"\tShardLoad\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\x04R\x05shard\x12\x14\n" +
 	"\x05bytes\x18\x02 \x01(\x03R\x05bytes\x12\x16\n" +
 	"\x06writes\x18\x03 \x01(\x03R\x06writes\x12\x16\n" +
 	"\x06middle\x18\x04 \x01(\fR\x06middle\x12\x1a\n" +
 	"\bbalanced\x18\x05 \x01(\fR\bbalanced\x12\x14\n" +
-	"\x05reads\x18\x06 \x01(\x03R\x05reads\"0\n" +
+	"\x05reads\x18\x06 \x01(\x03R\x05reads\x12\x1f\n" +
+	"\vcross_shard\x18\a \x01(\x03R\n" +
+	"crossShard\"0\n" +
 	"\x11MoveLeaderRequest\x12\x1b\n" +
 	"\tmember_id\x18\x01 \x01(\x04R\bmemberId\"\x14\n" +
 	"\x12MoveLeaderResponse\"\x12\n" +

@@ -158,6 +158,9 @@ func (b *Balancer) carryOut(ctx context.Context, d balance.Decision) error {
 func (b *Balancer) observe(ctx context.Context) balance.Observation {
 	v := b.o.placement.View()
 	set := clusterstate.BalanceSettings(v.Settings)
+	if v.Settings == nil || v.Settings.SplitBytes == nil {
+		set.SplitBytes = grownSplitBytes(set.SplitBytes, v.Map.Live())
+	}
 	o := balance.Observation{Now: time.Since(b.began), Sequencer: b.o.cfg.Member, Settings: set}
 	now := b.ask(ctx, v.Members, set.SplitBytes)
 	loads, owners, rates := map[uint64]*kvdpb.ShardLoad{}, map[uint64]uint64{}, map[uint64]requestRates{}
@@ -177,7 +180,7 @@ func (b *Balancer) observe(ctx context.Context) balance.Observation {
 	for _, d := range v.Map.Live() {
 		s := balance.Shard{ID: d.Shard, Owner: owners[d.Shard], Busy: clusterstate.Doing(v.Map, d) != "", Crowding: v.Crowding(d),
 			Preferred: d.PreferredOwner, Automatic: d.PreferredAutomatically,
-			Reads: rates[d.Shard].reads, Writes: rates[d.Shard].writes}
+			Reads: rates[d.Shard].reads, Writes: rates[d.Shard].writes, CrossShard: rates[d.Shard].crossShard}
 		for _, r := range d.Replicas {
 			if r.LastingVoter() {
 				s.Voters = append(s.Voters, r.Member)
@@ -209,7 +212,7 @@ func cpuShare(before, now timedReport) float64 {
 }
 
 // requestRates are requests per second.
-type requestRates struct{ reads, writes float64 }
+type requestRates struct{ reads, writes, crossShard float64 }
 
 // ratesOf returns a shard's request rates between two reports.
 func ratesOf(before, now timedReport, s *kvdpb.ShardLoad) requestRates {
@@ -219,7 +222,8 @@ func ratesOf(before, now timedReport, s *kvdpb.ShardLoad) requestRates {
 	for _, old := range before.report.Shards {
 		if old.Shard == s.Shard && s.Writes >= old.Writes && s.Reads >= old.Reads {
 			past := now.at.Sub(before.at).Seconds()
-			return requestRates{reads: float64(s.Reads-old.Reads) / past, writes: float64(s.Writes-old.Writes) / past}
+			return requestRates{reads: float64(s.Reads-old.Reads) / past, writes: float64(s.Writes-old.Writes) / past,
+				crossShard: float64(s.CrossShard-old.CrossShard) / past}
 		}
 	}
 	return requestRates{}
@@ -264,7 +268,7 @@ func (b *Balancer) Report(ctx context.Context, req *kvdpb.LoadRequest) (*kvdpb.L
 			return ctx.Err() == nil
 		}
 		report.Shards = append(report.Shards, &kvdpb.ShardLoad{
-			Shard: r.Shard(), Bytes: l.Bytes, Reads: l.Reads, Writes: l.Writes, Middle: l.Middle, Balanced: l.Balanced})
+			Shard: r.Shard(), Bytes: l.Bytes, Reads: l.Reads, Writes: l.Writes, CrossShard: l.CrossShard, Middle: l.Middle, Balanced: l.Balanced})
 		return true
 	})
 	return report, nil

@@ -37,6 +37,8 @@ type GroupCommitter struct {
 	// only the running goroutine uses.
 	arrived atomic.Int64
 	usual   int64
+	// busy is the length of mu.proposed.
+	busy atomic.Int64
 
 	mu struct {
 		sync.Mutex
@@ -300,6 +302,7 @@ func (c *GroupCommitter) watchLocked(p *Pipeline) {
 	}
 	p.watched = true
 	c.mu.proposed = append(c.mu.proposed, p)
+	c.busy.Add(1)
 	if !c.mu.polling {
 		c.mu.polling = true
 		time.AfterFunc(pollInterval, c.poll)
@@ -318,6 +321,7 @@ func (c *GroupCommitter) poll() {
 	}
 	clear(c.mu.proposed[len(kept):])
 	c.mu.proposed = kept
+	c.busy.Store(int64(len(kept)))
 	if c.mu.polling = len(kept) > 0; c.mu.polling {
 		time.AfterFunc(pollInterval, c.poll)
 	}

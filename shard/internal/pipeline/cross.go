@@ -188,6 +188,7 @@ func (c *GroupCommitter) formGroup() (group []*CrossWrite, participants []partic
 	}
 	for _, p := range locked {
 		if p.boarding.writes > 0 {
+			p.env.CrossShard.Add(int64(p.boarding.writes))
 			participants = append(participants, participant{p: p, ticket: p.beginAsking()})
 		} else {
 			p.turn.Unlock()

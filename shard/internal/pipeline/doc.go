@@ -28,6 +28,7 @@
 //     before it.
 //   - While one batch is in flight, the next one accumulates. A second and a third batch are sent
 //     only when they are full, because a raft proposal costs about the same whatever it carries.
+//     Where commits are slow, batches are sent at even intervals instead (pacing.go).
 //   - Steps of cross-shard transactions that need no revision enter the log ahead of the queue, but
 //     after every write that has asked for a revision: the goroutine takes them between two
 //     batches. From the time a Prepare is sent until its decision is applied, the queue is held and

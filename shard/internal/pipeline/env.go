@@ -2,6 +2,7 @@ package pipeline
 
 import (
 	"context"
+	"sync/atomic"
 	"time"
 
 	"go.uber.org/zap"
@@ -28,6 +29,8 @@ type Env struct {
 	Stage func(group []*CrossWrite) map[*Pipeline]Step
 	// CanStage returns false if a commit group that includes this pipeline would stay undecided.
 	CanStage func() bool
+	// CrossShard counts the cross-shard transactions that enter the log, by either protocol.
+	CrossShard *atomic.Int64
 	// Go runs a task on some other goroutine.
 	Go  func(task func())
 	Now func() time.Time

@@ -26,7 +26,7 @@ func (p *Pipeline) checkLaunchLocked() {
 		if b.lazy != nil {
 			n--
 		}
-		invariants.Assert(n <= max(1, p.env.Limits.Depth), "pipeline: %d batches are in flight", n)
+		invariants.Assert(n <= max(maxPacedDepth, p.env.Limits.Depth), "pipeline: %d batches are in flight", n)
 	case b.steps != nil && b.steps[len(b.steps)-1].Prepare.GetStaged() != nil:
 		invariants.Assert(len(p.mu.held) == p.mu.passable+1, "pipeline: batch %d is staged while the queue is held", b.seq)
 		invariants.Assert(!p.mu.lazyDecision, "pipeline: batch %d overtakes a decision", b.seq)

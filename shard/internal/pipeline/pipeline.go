@@ -59,6 +59,7 @@ type Pipeline struct {
 		drained  chan struct{}
 		inflight []*batch
 		nextSeq  uint64
+		pacer    pacer
 		// settling has the proposals of finished batches whose outcomes have not been counted yet.
 		settling []Proposal
 		// paused means that the pipeline is backing off after a rejected or lost attempt. moved
@@ -84,6 +85,8 @@ type batch struct {
 	// the first proposal.
 	proposal Proposal
 	proposed time.Time
+	// launched is when the batch was put in flight, on Env.Now. It is set only for writes.
+	launched time.Time
 	// over means that the batch has applied or was passed to another tenure.
 	over bool
 }
@@ -237,10 +240,12 @@ func (p *Pipeline) writesReadyLocked() bool {
 		return false
 	case n == 0:
 		return true
-	case n >= l.Depth || p.mu.inflight[n-1].proposal == nil:
+	case p.mu.inflight[n-1].proposal == nil:
 		return false
+	case n < l.Depth && (len(p.mu.queue) >= l.BatchWrites || p.mu.queueBytes >= l.BatchBytes):
+		return true
 	}
-	return len(p.mu.queue) >= l.BatchWrites || p.mu.queueBytes >= l.BatchBytes
+	return p.paceDueLocked()
 }
 
 // Run is the pipeline's goroutine. It returns once the tenure has ended and the committer no longer

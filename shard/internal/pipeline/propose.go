@@ -157,11 +157,16 @@ func (p *Pipeline) launchLocked(b *batch) {
 	} else {
 		writes := expandChains(b.writes)
 		c.Txns = txnsOf(writes)
+		for _, w := range writes {
+			if w.commits() {
+				p.env.CrossShard.Add(1)
+			}
+		}
 		if p.env.Level() >= version.Level3 {
 			nameWriters(c.Txns, writes)
 		}
 	}
-	b.seq = p.mu.nextSeq
+	b.seq, b.launched = p.mu.nextSeq, p.env.Now()
 	b.cmd = c.Encode()
 	b.proposal = nil
 	p.mu.nextSeq++

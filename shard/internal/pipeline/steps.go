@@ -138,6 +138,9 @@ func (p *Pipeline) launchStepsLocked(steps []Step, ticket uint64) *batch {
 		switch {
 		case s.Prepare != nil:
 			c.Prepares = append(c.Prepares, s.Prepare)
+			if s.Prepare.Staged == nil {
+				p.env.CrossShard.Add(1)
+			}
 		case s.Decision != nil:
 			c.Decisions = append(c.Decisions, s.Decision)
 		case s.Abort != nil:

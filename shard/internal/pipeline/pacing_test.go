@@ -1,0 +1,30 @@
+package pipeline
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+)
+
+func TestPacingFollowsTheLatencyOfSmallCommits(t *testing.T) {
+	var c pacer
+	observe := func(took time.Duration, writes int) {
+		for range latencySamples {
+			c.observe(took, writes, 100)
+		}
+	}
+	require.Zero(t, c.interval(1), "the latency is unknown")
+	observe(300*time.Microsecond, 1)
+	require.Zero(t, c.interval(1), "a fast network and disk")
+	observe(40*time.Millisecond, 500)
+	require.Zero(t, c.interval(1), "large batches wait for the CPU")
+
+	observe(40*time.Millisecond, 1)
+	require.Equal(t, 5*time.Millisecond, c.interval(1))
+	require.Equal(t, 10*time.Millisecond, c.interval(20), "busy shards share a budget")
+	require.Zero(t, c.interval(100))
+
+	c.observe(time.Millisecond, 500, 1<<20)
+	require.Zero(t, c.interval(1), "one fast commit ends pacing")
+}
