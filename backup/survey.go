@@ -33,7 +33,7 @@ type change struct {
 
 const (
 	// DefaultShardBytes is the approximate size of a restored cluster's shards. It is the average
-	// in a store that has grown with the default split-bytes, where shards have 256 to 512 MiB.
+	// if shards split at 512 MiB, the smallest default of split-bytes.
 	DefaultShardBytes = 384 << 20
 	// firstShardBytes was the default up to level 5. Tenants still use it, because each host
 	// restores its own member, and hosts of different releases must choose the same shards.

@@ -118,7 +118,7 @@ var settings = []setting{
 		func(c *kvdpb.ClusterSettings) **uint32 { return &c.SpreadOwnersCpu }, plain),
 	toggle("split-by-size", "split shards that have grown larger than split-bytes", true,
 		func(c *kvdpb.ClusterSettings) **bool { return &c.SplitBySize }),
-	number("split-bytes", "shard size that triggers a split", defaultSplitBytes, minSplitBytes, maxSplitBytes,
+	number("split-bytes", "shard size that triggers a split; the default grows with the store, up to 4GiB", defaultSplitBytes, minSplitBytes, maxSplitBytes,
 		func(c *kvdpb.ClusterSettings) **uint64 { return &c.SplitBytes }, size),
 	toggle("split-by-load", "split shards whose write rate stays above split-writes", false,
 		func(c *kvdpb.ClusterSettings) **bool { return &c.SplitByLoad }),

@@ -1,0 +1,25 @@
+package operations
+
+import "github.com/kvd-io/kvd/proto/kvdpb"
+
+// maxSplitGrowth limits the default split size, as a multiple of its initial value. Moves and
+// repairs copy whole shards.
+const maxSplitGrowth = 8
+
+// grownSplitBytes returns the default split size of a cluster: the initial size times the number of
+// shards that an average member holds. Each shard adds CPU time to writes and transactions, and a
+// few per member are enough for balancing.
+//
+// It counts shards instead of bytes, because a member that fails to report its sizes must not cause
+// splits.
+func grownSplitBytes(initial int64, shards []*kvdpb.Descriptor) int64 {
+	voters, members := 0, map[uint64]bool{}
+	for _, d := range shards {
+		for _, r := range d.Replicas {
+			if r.LastingVoter() {
+				voters, members[r.Member] = voters+1, true
+			}
+		}
+	}
+	return initial * int64(min(max(voters/max(len(members), 1), 1), maxSplitGrowth))
+}

@@ -1,0 +1,44 @@
+package operations
+
+import (
+	"slices"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/kvd-io/kvd/proto/kvdpb"
+)
+
+// threeReplicas returns shards whose replicas are spread evenly over the members.
+func threeReplicas(shards, members int) (all []*kvdpb.Descriptor) {
+	for i := range shards {
+		d := &kvdpb.Descriptor{}
+		for j := range 3 {
+			d.Replicas = append(d.Replicas, &kvdpb.Replica{Member: uint64((3*i+j)%members + 1)})
+		}
+		all = append(all, d)
+	}
+	return all
+}
+
+func TestSplitSizeGrowsWithShardsPerMember(t *testing.T) {
+	for _, c := range []struct{ shards, members, want int }{{0, 3, 1}, {1, 3, 1}, {4, 3, 4}, {100, 3, 8}, {4, 12, 1}, {20, 12, 5}} {
+		require.EqualValues(t, c.want, grownSplitBytes(1, threeReplicas(c.shards, c.members)), "%+v", c)
+	}
+}
+
+func TestThirtyGigabytesMakeFewShards(t *testing.T) {
+	const step = 64 << 20
+	sizes := []int64{0}
+	for stored := int64(0); stored < 30e9; stored += step {
+		// Random keys: each shard grows in proportion to its size.
+		for i := range sizes {
+			sizes[i] += int64(step * float64(sizes[i]+1) / float64(stored+1))
+		}
+		if i := slices.Index(sizes, slices.Max(sizes)); sizes[i] > grownSplitBytes(512<<20, threeReplicas(len(sizes), 3)) {
+			sizes[i] /= 2
+			sizes = append(sizes, sizes[i])
+		}
+	}
+	require.Len(t, sizes, 8)
+}
