@@ -4,6 +4,8 @@ import (
 	"runtime"
 	"runtime/debug"
 	"runtime/metrics"
+
+	"github.com/kvd-io/kvd/internal/pebblemem"
 )
 
 const (
@@ -16,6 +18,9 @@ const (
 	// otherwise grow by more than largeGrowth. Such a heap mostly belongs to idle tenants.
 	minGCPercent = 35
 	largeGrowth  = 192 << 20
+	// minStorePercent is the lowest GOGC for a heap that is mostly the store's. Evicted blocks are
+	// garbage, so reads from a large cache need some growth too.
+	minStorePercent = 10
 	// heapGrowth is the target growth of the heap between two collections, in bytes, while GOGC is
 	// between defaultGCPercent and gcPercent. More growth would use memory and save little CPU.
 	heapGrowth = 48 << 20
@@ -51,12 +56,27 @@ func (t *gcTuner) arm() {
 // stops the world, so changes below 10% are skipped.
 func (t *gcTuner) adjust() {
 	metrics.Read(t.sample)
-	percent := percentFor(t.sample[0].Value.Uint64(), t.growth)
+	live, store := t.sample[0].Value.Uint64(), uint64(0)
+	if storeInHeap {
+		store = pebblemem.BufferBytes()
+	}
+	percent := percentWithStore(live, store, t.growth)
 	if d := percent - t.percent; d*d*100 < t.percent*t.percent {
 		return
 	}
 	t.percent = percent
 	debug.SetGCPercent(percent)
+}
+
+// percentWithStore is percentFor for a heap that includes store bytes of memtables and cached
+// blocks. Those have no pointers and cost a collection almost nothing, so they earn no growth.
+func percentWithStore(live, store, growth uint64) int {
+	if live == 0 || store == 0 {
+		return percentFor(live, growth)
+	}
+	rest := live - min(store, live)
+	allowed := max(rest*uint64(percentFor(rest, growth))/100, min(live, growth/2))
+	return max(int(allowed*100/live), minStorePercent)
 }
 
 // percentFor returns the GOGC that lets a heap of live bytes grow by about growth bytes, within the

@@ -19,6 +19,15 @@ func TestGCPercentDependsOnLiveHeap(t *testing.T) {
 	}
 }
 
+func TestStoreBuffersDoNotMultiply(t *testing.T) {
+	for _, c := range []struct {
+		liveMiB, storeMiB uint64
+		want              int
+	}{{20, 0, gcPercent}, {10, 4, 120}, {100, 76, 48}, {400, 300, 25}, {100, 120, 24}, {4000, 3990, minStorePercent}} {
+		require.Equal(t, c.want, percentWithStore(c.liveMiB<<20, c.storeMiB<<20, 48<<20), "%+v", c)
+	}
+}
+
 // GOGC falls when the live heap is large, and rises again when the heap shrinks.
 func TestCollectorIsTuned(t *testing.T) {
 	defer debug.SetGCPercent(debug.SetGCPercent(defaultGCPercent))

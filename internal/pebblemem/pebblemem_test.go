@@ -62,3 +62,12 @@ func TestDatabaseWorksWithoutLogWriter(t *testing.T) {
 		require.NoError(t, db.Close())
 	}
 }
+
+func TestBufferBytesCountsMemtables(t *testing.T) {
+	before := BufferBytes()
+	db := open(t, vfs.NewMem())
+	require.NoError(t, db.Set([]byte("key"), make([]byte, 1<<20), pebble.NoSync))
+	require.InDelta(t, 4<<20, BufferBytes()-before, 3<<20)
+	require.NoError(t, db.Close())
+	require.Equal(t, before, BufferBytes())
+}

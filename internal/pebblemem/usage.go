@@ -1,0 +1,17 @@
+package pebblemem
+
+import _ "unsafe" // for go:linkname
+
+// bufferCounters has the bytes in use for each of the five purposes in Pebble's package manual.
+//
+//go:linkname bufferCounters github.com/cockroachdb/pebble/v2/internal/manual.GetMetrics
+func bufferCounters() [5]struct{ inUse uint64 }
+
+// BufferBytes returns the size of all memtables and block caches of the process. Pebble allocates
+// them with malloc, or on the Go heap in a build without cgo.
+func BufferBytes() (sum uint64) {
+	for _, c := range bufferCounters() {
+		sum += c.inUse
+	}
+	return sum
+}
