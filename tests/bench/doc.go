@@ -18,6 +18,7 @@
 //
 // # Other benchmarks
 //
+//   - etcd-tool: the commands of etcd's own tools/benchmark (etcdtool.go).
 //   - restart: the time from starting all members of a large store until all of them respond.
 //   - kill: the failover time after kill -9 of the member that leads everything.
 //   - snapshot: the cost of saving and restoring a snapshot.
@@ -49,6 +50,9 @@
 // With -rtt, a proxy in this process delays the peer links of etcd and kvd alike, after the keys
 // are loaded. Use a multiple of the number of members for -conns, so that each member gets the same
 // load.
+//
+// With -sync, strace delays each sync. It stops a thread for tens of microseconds each time, and its
+// CPU time counts as that of other programs.
 //
 // With a memory limit, every member of every system runs in its own control group from the start.
 // These groups are children of the benchmark's own group, so its limits also apply to them, and

@@ -22,6 +22,9 @@ var timeFloors = map[string]float64{
 	"keys-only, ms": 1.5, "count, ms": 1, "compare, ms": 1, "delete, ms": 1.2, "snapshot save, s": 1.4, "cores for 1,000 nodes": 1,
 }
 
+// rateFloors are the lowest ratios of requests per second, by the name of the column.
+var rateFloors = map[string]float64{"put, per second": 1.2, "txn-put, per second": 1.2}
+
 // hasFloors reports whether a system's speed is enforced.
 func hasFloors(system string) bool { return system == "kvd/1" || system == "kvd/8" }
 
@@ -49,15 +52,17 @@ func (l line) floor() (checked, kept bool) {
 	return false, false
 }
 
-// missedFloors describes each column of a table in which kvd is above its entry in timeFloors.
+// missedFloors describes each column of a table in which kvd misses its floor.
 func missedFloors[S any](systems []*system, took [][]S, columns []column[S]) (missed []string) {
 	etcd := slices.IndexFunc(systems, func(s *system) bool { return s.kind == kindEtcd })
 	for i, s := range systems {
 		for _, c := range columns {
-			if limit, ok := timeFloors[c.name]; ok && etcd >= 0 && hasFloors(s.name) {
-				if ratio := c.medianRatio(took[i], took[etcd]); ratio > limit {
-					missed = append(missed, fmt.Sprintf("%s MISSED its floor in %q: %.2f x etcd, and the limit is %.2f", s.name, c.name, ratio, limit))
-				}
+			most, least := timeFloors[c.name], rateFloors[c.name]
+			if most+least == 0 || etcd < 0 || !hasFloors(s.name) {
+				continue
+			}
+			if ratio := c.medianRatio(took[i], took[etcd]); ratio < least || most > 0 && ratio > most {
+				missed = append(missed, fmt.Sprintf("%s MISSED its floor in %q: %.2f x etcd, and the limit is %.2f", s.name, c.name, ratio, most+least))
 			}
 		}
 	}

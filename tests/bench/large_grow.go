@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -64,7 +65,7 @@ func (s *putStats) amplification(members int) float64 {
 // grow fills the store while probes check that it keeps serving. kvd starts with one shard and
 // splits automatically. A failed request is an error for kvd, and only reported for etcd.
 func (l *largeRun) grow(ctx context.Context) error {
-	if l.s.kind == kindKvd {
+	if l.s.kind == kindKvd && l.o.large.splitBytes > 0 {
 		if _, err := l.s.kvctl(ctx, l.o, "cluster", "settings", "set", "split-bytes", fmt.Sprint(l.o.large.splitBytes)); err != nil {
 			return err
 		}
@@ -107,7 +108,7 @@ func (l *largeRun) grow(ctx context.Context) error {
 
 // growInStages prints one line per stage. It stops early if the disk is nearly full.
 func (l *largeRun) growInStages(ctx context.Context, probes *probes) (stages []*putStats, err error) {
-	conns, closeConns, err := dial(l.s.cluster.Endpoints(), largeConns)
+	conns, closeConns, err := dial(l.s.tls)(l.s.cluster.Endpoints(), largeConns)
 	if err != nil {
 		return nil, err
 	}
@@ -209,7 +210,8 @@ func (l *largeRun) waitForSplits(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if i := slices.IndexFunc(shards, func(s cluster.Shard) bool { return s.SizeBytes > l.o.large.splitBytes*5/2 }); i >= 0 {
+		limit := cmp.Or(l.o.large.splitBytes, int64(min(len(shards), 8))*512<<20) // docs/balancing.md
+		if i := slices.IndexFunc(shards, func(s cluster.Shard) bool { return s.SizeBytes > limit*5/2 }); i >= 0 {
 			return fmt.Errorf("shard %d has %d bytes and was not split", shards[i].ID, shards[i].SizeBytes)
 		}
 		l.record("shards", float64(len(shards)))

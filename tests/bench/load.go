@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"crypto/tls"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -94,14 +95,14 @@ func (w window) holds(t time.Time) bool { return !t.Before(w.start) && t.Before(
 
 // runLoad puts a cell's load on the endpoints. The two hooks are called at the beginning and at the
 // end of the measured window.
-func runLoad(ctx context.Context, endpoints []string, connect connector, c cell, cfg loadConfig, begin, end func() error) (*result, error) {
-	conns, closeConns, err := connect(endpoints, c.conns)
+func runLoad(ctx context.Context, endpoints []string, s *system, c cell, cfg loadConfig, begin, end func() error) (*result, error) {
+	conns, closeConns, err := s.connect(endpoints, c.conns)
 	if err != nil {
 		return nil, err
 	}
 	defer closeConns()
 	if c.op == "watch" {
-		return runWatch(ctx, endpoints, conns, c, cfg, begin, end)
+		return runWatch(ctx, endpoints, dial(s.tls), conns, c, cfg, begin, end)
 	}
 	workers := make([]*worker, c.clients)
 	for i := range workers {
@@ -160,22 +161,27 @@ func merge(results []result, cfg loadConfig) *result {
 type connector func(endpoints []string, n int) (conns []*grpc.ClientConn, closeAll func(), err error)
 
 // dial opens connections of stock clients, each to one member.
-func dial(endpoints []string, n int) (conns []*grpc.ClientConn, closeAll func(), err error) {
-	each := make([][]string, n)
-	for i := range n {
-		each[i] = []string{endpoints[i%len(endpoints)]}
+func dial(secure *tls.Config) connector {
+	return func(endpoints []string, n int) ([]*grpc.ClientConn, func(), error) {
+		each := make([][]string, n)
+		for i := range n {
+			each[i] = []string{endpoints[i%len(endpoints)]}
+		}
+		return dialEach(clientv3.New, secure, each)
 	}
-	return dialEach(clientv3.New, each)
 }
 
 // dialDirect opens connections of clients that ask the owners of keys directly. Each is connected
 // to all members.
-func dialDirect(endpoints []string, n int) (conns []*grpc.ClientConn, closeAll func(), err error) {
-	return dialEach(direct.New, slices.Repeat([][]string{endpoints}, max(1, n/len(endpoints))))
+func dialDirect(secure *tls.Config) connector {
+	return func(endpoints []string, n int) ([]*grpc.ClientConn, func(), error) {
+		return dialEach(direct.New, secure, slices.Repeat([][]string{endpoints}, max(1, n/len(endpoints))))
+	}
 }
 
 // dialEach makes a client for each list of endpoints.
-func dialEach(connect func(clientv3.Config) (*clientv3.Client, error), each [][]string) (conns []*grpc.ClientConn, closeAll func(), err error) {
+func dialEach(connect func(clientv3.Config) (*clientv3.Client, error), secure *tls.Config, each [][]string,
+) (conns []*grpc.ClientConn, closeAll func(), err error) {
 	var clients []*clientv3.Client
 	closeAll = func() {
 		for _, c := range clients {
@@ -185,6 +191,7 @@ func dialEach(connect func(clientv3.Config) (*clientv3.Client, error), each [][]
 	for _, endpoints := range each {
 		c, err := connect(clientv3.Config{
 			Endpoints: endpoints,
+			TLS:       secure,
 			Logger:    zap.NewNop(),
 			DialOptions: []grpc.DialOption{
 				grpc.WithReadBufferSize(64 << 10),
@@ -219,12 +226,19 @@ type worker struct {
 	picks   int // how many first keys there are to choose from
 	atLeast int // a shorter answer is an error
 	rng     *rand.Rand
+	// zipf picks the keys if they are not equally likely.
+	zipf *rand.Zipf
 }
 
 func newWorker(op string, conn *grpc.ClientConn, cfg loadConfig, seed uint64) *worker {
 	w := &worker{conn: conn, picks: cfg.keys, rng: rand.New(rand.NewPCG(seed, 7))}
 	switch op {
-	case "put":
+	case "put", "put-hot", "put-zipf":
+		if op == "put-hot" {
+			w.picks = 1
+		} else if op == "put-zipf" {
+			w.zipf = rand.NewZipf(w.rng, zipfExponent, 1, uint64(cfg.keys-1))
+		}
 		w.method = etcdserverpb.KV_Put_FullMethodName
 		value := make([]byte, cfg.valueBytes)
 		for i := 0; i < len(value) && len(cfg.values) == 0; i++ {
@@ -267,6 +281,21 @@ var txnCells = map[string]struct {
 	"txn-far8":  {8, true},
 }
 
+const (
+	// With zipfExponent, the hottest of 50,000 keys gets 14% of the requests.
+	zipfExponent = 1.1
+	// zipfStride is a prime that scatters the hot keys over the shards.
+	zipfStride = 1_000_003
+)
+
+// pick returns the number of the next request's key.
+func (w *worker) pick() int {
+	if w.zipf != nil {
+		return int(w.zipf.Uint64() * zipfStride % uint64(w.picks))
+	}
+	return w.rng.IntN(w.picks)
+}
+
 func (w *worker) run(ctx context.Context, win window, every time.Duration, r *result) {
 	codec := grpc.ForceCodecV2(wireCodec{})
 	var reply answer
@@ -280,7 +309,7 @@ func (w *worker) run(ctx context.Context, win window, every time.Duration, r *re
 			time.Sleep(time.Until(due))
 			due, now = due.Add(every), time.Now()
 		}
-		n := w.rng.IntN(w.picks)
+		n := w.pick()
 		setKey(w.request.bytes[w.keyAt:], n)
 		if w.endAt > 0 {
 			setKey(w.request.bytes[w.endAt:], n+rangeKeys)
@@ -357,7 +386,9 @@ type underway struct {
 // runWatch opens c.clients watches over all keys; writers put random keys, each the next one when
 // every watcher has seen the last. An operation is one event delivered to one watcher, its latency
 // runs from the start of the put.
-func runWatch(ctx context.Context, endpoints []string, conns []*grpc.ClientConn, c cell, cfg loadConfig, begin, end func() error) (*result, error) {
+func runWatch(ctx context.Context, endpoints []string, connect connector, conns []*grpc.ClientConn, c cell, cfg loadConfig,
+	begin, end func() error,
+) (*result, error) {
 	if cfg.valueBytes < headSize {
 		return nil, fmt.Errorf("watch cells need values of at least %d bytes", headSize)
 	}
@@ -365,7 +396,7 @@ func runWatch(ctx context.Context, endpoints []string, conns []*grpc.ClientConn,
 	if c.clients == 1 {
 		writers = 1
 	}
-	putConns, closeConns, err := dial(endpoints, min(writers, len(endpoints)))
+	putConns, closeConns, err := connect(endpoints, min(writers, len(endpoints)))
 	if err != nil {
 		return nil, err
 	}

@@ -50,21 +50,23 @@ type options struct {
 	markdown         string
 	profileDir       string
 	gate             bool
-	rtt              time.Duration // between members; 0 is loopback without a proxy
-	memoryLimit      int64         // in bytes; 0 is none
-	limit            *memoryLimit  // nil for none
+	conditions
+	etcdTool    string       // etcd's tools/benchmark
+	memoryLimit int64        // in bytes; 0 is none
+	limit       *memoryLimit // nil for none
 }
 
 // What -cells may name: requestCells are measured on the same members, each of otherCells on
 // members of its own.
 var (
-	requestCells = []string{"get", "range", "put", "txn-near2", "txn-far2", "txn-near8",
+	requestCells = []string{"get", "range", "put", "put-hot", "put-zipf", "txn-near2", "txn-far2", "txn-near8",
 		"txn-far8", "watch"} // those that only read come first: the store is the same for all systems
 	otherCells = []struct {
 		name    string
 		measure func(ctx context.Context, o *options, r *report, members int) error
 	}{
 		{"sizes", measureSizes},
+		{"etcd-tool", measureEtcdTool},
 		{"restart", measureRestart},
 		{"kill", measureKill},
 		{"snapshot", measureSnapshot},
@@ -124,7 +126,7 @@ func parseOptions(args []string) (*options, error) {
 	fs.StringVar(&o.etcdctl, "etcdctl", "", "etcdctl's `binary`, for the snapshot cell; empty builds it from this module")
 	fs.StringVar(&o.etcdutl, "etcdutl", "", "etcdutl's `binary`, as etcdctl's")
 	fs.StringVar(&o.dir, "dir", "../../.bench", "`directory` for data and for the built etcd; put it on the disk to be measured")
-	ops := fs.String("cells", "get,range,put,watch,sizes,restart,keys-only,save,memory", "operations to measure, of "+strings.Join(cellNames(), ", "))
+	ops := fs.String("cells", "get,range,put,put-hot,put-zipf,watch,sizes,etcd-tool,restart,keys-only,save,memory", "operations to measure, of "+strings.Join(cellNames(), ", "))
 	clients := fs.String("clients", "1,100,1000", "numbers of clients")
 	conns := fs.String("conns", "auto", "numbers of connections, each combined with each number of clients; auto: 1, 10, 100 for 1, 100, 1000 clients")
 	members := fs.String("members", "1,3", "numbers of members")
@@ -156,11 +158,12 @@ func parseOptions(args []string) (*options, error) {
 	fs.IntVar(&o.snapshotRate, "snapshot-rate", 500, "puts per second of the steady load in the snapshot cell")
 	largeSize := fs.String("large-size", "5GB", "`size` of the values in the large cell, half live and half history")
 	largeStepList := fs.String("large-steps", "list,restart,replace,save,restore,compact", "`steps` of the large cell after the store has grown, in this order")
-	fs.Int64Var(&o.large.splitBytes, "split-bytes", 512<<20, "`size` at which kvd splits a shard in the large cell")
+	fs.Int64Var(&o.large.splitBytes, "split-bytes", 0, "`size` at which kvd splits a shard in the large cell; 0 keeps kvd's default")
 	fs.StringVar(&o.markdown, "md", "", "Markdown `file` for the report")
 	fs.StringVar(&o.profileDir, "cpuprofile", "",
 		"`directory` for a CPU and a heap profile of every etcd and kvd member in every cell, taken in one more run after the measured ones")
-	fs.DurationVar(&o.rtt, "rtt", 0, "round-trip `time` between members, added by a proxy on the peer links; client links stay fast")
+	o.conditions.addFlags(fs)
+	fs.StringVar(&o.etcdTool, "etcd-tool", "", "`binary` of etcd's tools/benchmark, as etcdctl's")
 	fs.BoolVar(&o.gate, "gate", false, "fail when kvd misses its floor in any cell")
 	if err := fs.Parse(args); err != nil {
 		return nil, err
@@ -205,8 +208,8 @@ func parseOptions(args []string) (*options, error) {
 	if o.nodes < leastNodes || o.nodes > mostNodes {
 		return nil, fmt.Errorf("-nodes: %d to %d are possible", leastNodes, mostNodes)
 	}
-	if o.rtt < 0 {
-		return nil, errors.New("-rtt must not be negative")
+	if err := o.checkConditions(); err != nil {
+		return nil, err
 	}
 	if o.load.versions < 1 {
 		return nil, errors.New("-versions must be positive")
@@ -337,16 +340,17 @@ func (o *options) prepare(ctx context.Context) error {
 	}
 	snapshots := slices.ContainsFunc(o.ops, func(op string) bool { return op == "snapshot" || op == "save" || op == "large" })
 	for _, p := range []program{
-		{&o.etcd, "etcd", "server", slices.Contains(o.systems, kindEtcd)},
-		{&o.etcdctl, "etcdctl", "etcdctl", snapshots},
-		{&o.etcdutl, "etcdutl", "etcdutl", snapshots},
+		{&o.etcd, "etcd", "server/v3", slices.Contains(o.systems, kindEtcd)},
+		{&o.etcdctl, "etcdctl", "etcdctl/v3", snapshots},
+		{&o.etcdutl, "etcdutl", "etcdutl/v3", snapshots},
+		{&o.etcdTool, "benchmark", "v3/tools/benchmark", slices.Contains(o.ops, "etcd-tool")},
 	} {
 		if *p.path != "" || !p.wanted {
 			continue
 		}
 		*p.path = filepath.Join(o.dir, p.name)
 		fmt.Println("building", p.name)
-		cmd := exec.CommandContext(ctx, "go", "build", "-o", *p.path, "go.etcd.io/etcd/"+p.directory+"/v3")
+		cmd := exec.CommandContext(ctx, "go", "build", "-o", *p.path, "go.etcd.io/etcd/"+p.directory)
 		cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
 		if err := cmd.Run(); err != nil {
 			return fmt.Errorf("building %s (from the directory of the benchmark's module): %w", p.name, err)
@@ -356,7 +360,7 @@ func (o *options) prepare(ctx context.Context) error {
 	if o.dir, err = os.MkdirTemp(o.dir, "run-"); err != nil {
 		return fmt.Errorf("making the directory of this run: %w", err)
 	}
-	return nil
+	return o.conditions.prepare(o.dir)
 }
 
 // startAll starts every system that was asked for, lets it come to rest, and freezes it until the
@@ -408,7 +412,7 @@ func startAll(ctx context.Context, o *options, members int) (systems []*system, 
 			}
 			// The same members, asked by other clients.
 			again := *systems[len(systems)-1]
-			again.name, again.connect = again.name+" direct", dialDirect
+			again.name, again.connect = again.name+" direct", dialDirect(again.tls)
 			if !o.stock {
 				systems = systems[:len(systems)-1]
 			}

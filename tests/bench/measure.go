@@ -79,7 +79,7 @@ func measureOnce(ctx context.Context, o *options, s *system, c cell) (sample, er
 	if err != nil {
 		return sample{}, err
 	}
-	r, err := runLoad(ctx, endpoints, s.connect, c, o.load, before.read, after.read)
+	r, err := runLoad(ctx, endpoints, s, c, o.load, before.read, after.read)
 	if err != nil {
 		return sample{}, fmt.Errorf("%v: %w", c, err)
 	}

@@ -47,7 +47,7 @@ func profileCell(ctx context.Context, o *options, systems []*system, c cell) err
 			}
 			return nil
 		}
-		res, err := runLoad(ctx, endpoints, s.connect, c, o.load, begin, func() error { return nil })
+		res, err := runLoad(ctx, endpoints, s, c, o.load, begin, func() error { return nil })
 		wg.Wait()
 		if err := errors.Join(append(errs, err, s.freeze())...); err != nil {
 			return fmt.Errorf("profile of %s: %w", s.name, err)

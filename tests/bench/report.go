@@ -35,6 +35,12 @@ func newReport(out io.Writer, o *options) *report {
 	if o.rtt > 0 {
 		r.title = append(r.title, fmt.Sprintf("round trips of %v between members", o.rtt))
 	}
+	if o.syncDelay > 0 {
+		r.title = append(r.title, fmt.Sprintf("%v added to each sync", o.syncDelay))
+	}
+	if o.secure {
+		r.title = append(r.title, "mutual TLS and authentication")
+	}
 	if o.limit != nil {
 		r.title = append(r.title, fmt.Sprintf("each member in a control group with %s of memory", humanize.IBytes(uint64(o.limit.bytes))))
 	}

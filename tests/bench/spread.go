@@ -28,7 +28,7 @@ func (s *system) spread(ctx context.Context, o *options) error {
 	}
 	var all []cluster.Shard
 	if err := poll(ctx, 100*time.Millisecond, func() (err error) {
-		all, err = s.cluster.Shards(ctx, o.kvctl)
+		all, err = s.cluster.Shards(ctx, o.kvctl, o.clientFlags()...)
 		return errors.Join(err, probe.Settled(all, min(replicas, len(s.cluster.Members))))
 	}); err != nil {
 		return err

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"os"
@@ -21,6 +22,8 @@ type system struct {
 	shards  int // of kvd
 	cluster *cluster.Cluster
 	connect connector
+	// tls is nil without -secure.
+	tls *tls.Config
 	// limit is nil without -memory-limit; groups is what the members' control groups have in
 	// common.
 	limit  *memoryLimit
@@ -40,7 +43,7 @@ const loadingTime = 200 * time.Microsecond
 func startSystem(ctx context.Context, o *options, name, kind string, shards, members int) (*system, error) {
 	ctx, cancel := context.WithTimeout(ctx, 3*time.Minute+time.Duration(o.load.keys*max(1, o.load.versions))*loadingTime)
 	defer cancel()
-	s := &system{name: name, kind: kind, shards: shards, connect: dial, limit: o.limit}
+	s := &system{name: name, kind: kind, shards: shards, limit: o.limit}
 	opts := cluster.Options{Members: members, Dir: fmt.Sprintf("%s/%s-%d", o.dir, strings.ReplaceAll(name, "/", "-"), members)}
 	if err := os.MkdirAll(opts.Dir, 0o700); err != nil {
 		return nil, err
@@ -55,9 +58,12 @@ func startSystem(ctx context.Context, o *options, name, kind string, shards, mem
 		opts.Env = []string{"GOGC=400", "GOMEMLIMIT=1GiB", emptyEnv + "=1"}
 		opts.Args = []string{fmt.Sprintf("--value-bytes=%d", o.load.valueBytes)}
 	case kindEtcd, kindKvd:
-		opts.Binary, opts.Network = o.etcd, o.rtt > 0
+		opts.Binary = o.etcd
 		if kind == kindKvd {
 			opts.Binary = o.kvd
+		}
+		if err := o.conditions.apply(&opts); err != nil {
+			return nil, err
 		}
 		opts.Args = append(opts.Args, fmt.Sprintf("--quota-backend-bytes=%d", o.quota))
 		if o.profileDir != "" {
@@ -102,7 +108,11 @@ func startSystem(ctx context.Context, o *options, name, kind string, shards, mem
 	return s, nil
 }
 
-func (s *system) start(ctx context.Context, o *options) error {
+func (s *system) start(ctx context.Context, o *options) (err error) {
+	if s.tls, err = s.cluster.TLSConfig(); err != nil {
+		return err
+	}
+	s.connect = dial(s.tls)
 	if s.kind == kindEmpty {
 		for _, m := range s.cluster.Members {
 			if err := m.Start(); err != nil {
@@ -127,10 +137,16 @@ func (s *system) start(ctx context.Context, o *options) error {
 	if err := s.preload(ctx, o.load); err != nil {
 		return err
 	}
-	if o.spread || o.load.bulk {
-		return nil // the shards were there from the start
+	// With spread and bulk, the shards were there from the start.
+	if !o.spread && !o.load.bulk {
+		if err := s.split(ctx, o); err != nil {
+			return err
+		}
 	}
-	return s.split(ctx, o)
+	if o.secure {
+		return s.enableAuth(ctx, o)
+	}
+	return nil
 }
 
 const (
@@ -213,7 +229,7 @@ func (s *system) split(ctx context.Context, o *options) error {
 	if s.shards == 0 {
 		return nil
 	}
-	list, err := s.cluster.Shards(ctx, o.kvctl)
+	list, err := s.cluster.Shards(ctx, o.kvctl, o.clientFlags()...)
 	if err != nil {
 		return err
 	}
@@ -224,7 +240,7 @@ func (s *system) split(ctx context.Context, o *options) error {
 }
 
 func (s *system) kvctl(ctx context.Context, o *options, args ...string) ([]byte, error) {
-	return s.cluster.Kvctl(ctx, o.kvctl, args...)
+	return s.cluster.Kvctl(ctx, o.kvctl, append(o.clientFlags(), args...)...)
 }
 
 // thaw lets a frozen system go on and waits until every member answers a linearizable read and a

@@ -1,0 +1,72 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os/exec"
+	"regexp"
+	"strconv"
+	"strings"
+)
+
+// toolCommands are the command lines of etcd's own tools/benchmark that the cell etcd-tool runs.
+// The first two write a single key, because the tool's key space has one key by default.
+var toolCommands = []struct{ name, args string }{
+	{"put", "--conns=100 --clients=1000 put --key-size=8 --sequential-keys --val-size=256 --total=40000"},
+	{"txn-put", "--conns=10 --clients=100 txn-put --total=20000"},
+	{"put, many keys", "--conns=100 --clients=1000 put --key-size=8 --key-space-size=40000 --val-size=256 --total=40000"},
+	{"txn-mixed", "--conns=10 --clients=100 txn-mixed key --total=10000"},
+	{"range", "--conns=10 --clients=100 range key --total=40000"},
+	{"stm", "--conns=10 --clients=100 stm --keys=10000 --total=10000"},
+	{"lease-keepalive", "--conns=10 --clients=100 lease-keepalive --total=20000"},
+}
+
+var toolRate = regexp.MustCompile(`Requests/sec:\s+([0-9.]+)`)
+
+// parseToolOutput returns the requests per second in the tool's output. txn-mixed reports reads and
+// writes separately.
+func parseToolOutput(out string) (rate float64, err error) {
+	if _, errs, failed := strings.Cut(out, "Error distribution:"); failed {
+		return 0, fmt.Errorf("requests have failed: %.500s", strings.TrimSpace(errs))
+	}
+	for _, match := range toolRate.FindAllStringSubmatch(out, -1) {
+		part, err := strconv.ParseFloat(match[1], 64)
+		if err != nil {
+			return 0, err
+		}
+		rate += part
+	}
+	if rate == 0 {
+		return 0, errors.New("the tool has reported no rate")
+	}
+	return rate, nil
+}
+
+// measureEtcdTool runs each of toolCommands against every system, through all members.
+func measureEtcdTool(ctx context.Context, o *options, r *report, members int) error {
+	stores := *o
+	stores.systems = o.stores()
+	stores.direct, stores.stock = false, true
+	systems, err := startAll(ctx, &stores, members)
+	if err != nil {
+		return err
+	}
+	defer closeAll(systems)
+	for _, c := range toolCommands {
+		rates, err := sampleRounds(ctx, systems, o.pairs, func(_ int, s *system) (float64, error) {
+			args := append([]string{"--endpoints=" + strings.Join(s.cluster.Endpoints(), ",")}, strings.Fields(c.args)...)
+			out, err := exec.CommandContext(ctx, o.etcdTool, args...).CombinedOutput()
+			if err != nil {
+				return 0, fmt.Errorf("benchmark %s: %w: %s", c.args, err, out[max(len(out)-500, 0):])
+			}
+			return parseToolOutput(string(out))
+		})
+		if err != nil {
+			return err
+		}
+		addTable(r, fmt.Sprintf("`benchmark %s`, %d members, medians of %d:", c.args, members, o.pairs), systems, rates,
+			[]column[float64]{{c.name + ", per second", func(rate float64) float64 { return rate }, true}})
+	}
+	return nil
+}
