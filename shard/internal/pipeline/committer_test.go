@@ -33,7 +33,7 @@ func (s *silent) Outcome(multiraft.Signal) multiraft.Outcome {
 func TestGroupCommitStopsPollingEndedTenure(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, tenure := &GroupCommitter{}, &silent{lost: make(chan multiraft.Signal)}
-		p := New(Env{Tenure: tenure, GroupCommitter: c, Limits: Limits{BatchWrites: 1}})
+		p := New(Env{Now: time.Now, Tenure: tenure, GroupCommitter: c, Limits: Limits{BatchWrites: 1}})
 		polling := func() bool {
 			<-time.After(3 * pollInterval)
 			c.mu.Lock()
