@@ -15,21 +15,9 @@ var publicPackages = []string{"embed", "direct", "proto/kvdpb", "backup/etcdfile
 // apiExceptions lists new exported names that could not be put under internal, each with the
 // reason. A key is "directory.Name" or "directory.Type.Member". The next release promises them.
 var apiExceptions = map[string]string{
-	"api.Config.HoldsKey":                "the serializable health check must not read from another member",
-	"multiraft.Host.EraseLogs":           "defragmentation erases truncated entries from the log's files",
-	"multiraft.Host.FlushLog":            "the host saves a Raft log whose *.log files were deleted",
-	"multiraft.Host.TruncateLog":         "defragmentation removes discarded history from a Raft log",
-	"multiraft/logstore.Options.Lineage": "the log store persists the member's internal lineage table",
-	"multiraft/logstore.Store.Erase":     "multiraft.Host.EraseLogs calls it",
-	"multiraft/logstore.Store.Flush":     "multiraft.Host.FlushLog calls it",
 	"multiraft/logstore.Store.HoldAck":   "the Raft message filters call it",
-	"multiraft/peer.Config.Lineage":      "the mesh exchanges the member's internal lineage table",
-	"multiraft/peer.Mesh.Lineage":        "multiraft passes the mesh's table to the log store",
-	"mvcc.Store.Erase":                   "defragmentation erases discarded history from a shard's files",
 	"placement/balance.Shard.CrossShard": "package operations reports it to the balancer",
-	"placement/seating.ForCluster":       "the released constructor New cannot take the host cluster's replica count",
 	"shard.Load.CrossShard":              "package operations reports it to the balancer",
-	"shard/latch.Manager.Absorb":         "package shard builds chains of writes with it",
 }
 
 func TestNewAPIIsInternal(t *testing.T) {

@@ -92,6 +92,7 @@ func _[_ any]() {
 	var _ *func() version.Level = &new(api.Config).Level
 	var _ *func(context.Context) error = &new(api.Config).ShardsServed
 	var _ *func(context.Context) error = &new(api.Config).Sequenced
+	var _ *func([]byte) bool = &new(api.Config).HoldsKey
 	var _ *func() []*etcdserverpb.AlarmMember = &new(api.Config).Alarms
 	var _ **usage.Recorder = &new(api.Config).Usage
 	var _ *string = &new(api.Config).HeatFile

@@ -162,6 +162,8 @@ func _[_ any]() {
 	} = new(multiraft.Host)
 	var _ interface{ Campaign(uint64) error } = new(multiraft.Host)
 	var _ interface{ Close() } = new(multiraft.Host)
+	var _ interface{ EraseLogs(context.Context) error } = new(multiraft.Host)
+	var _ interface{ FlushLog() error } = new(multiraft.Host)
 	var _ interface{ HasReplica(uint64, uint64) bool } = new(multiraft.Host)
 	var _ interface {
 		KnownVoters(uint64) (map[uint64]uint64, error)
@@ -207,6 +209,9 @@ func _[_ any]() {
 	} = new(multiraft.Host)
 	var _ interface{ Strained() bool } = new(multiraft.Host)
 	var _ interface{ TransferLeader(uint64, uint64) error } = new(multiraft.Host)
+	var _ interface {
+		TruncateLog(context.Context, uint64, uint64, uint64) error
+	} = new(multiraft.Host)
 }
 
 // LastWrite

@@ -5,6 +5,7 @@
 package programs
 
 import (
+	context "context"
 	pebble "github.com/cockroachdb/pebble/v2"
 	vfs "github.com/cockroachdb/pebble/v2/vfs"
 	logstore "github.com/kvd-io/kvd/multiraft/logstore"
@@ -108,6 +109,7 @@ func _[_ any]() {
 	var _ *bool = &new(logstore.Options).Used
 	var _ *bool = &new(logstore.Options).NoSync
 	var _ *func() version.Level = &new(logstore.Options).Level
+	var _ = &new(logstore.Options).Lineage
 	var _ *func(bool) = &new(logstore.Options).Busy
 	var _ **zap.Logger = &new(logstore.Options).Logger
 	var _ *func(error) = &new(logstore.Options).Fatal
@@ -137,9 +139,11 @@ func _[_ any]() {
 		CompactEntriesTo(uint64, uint64, uint64) (<-chan struct{}, error)
 	} = new(logstore.Store)
 	var _ interface{ DeniesVote(*raftpb.Message) bool } = new(logstore.Store)
+	var _ interface{ Erase(context.Context) error } = new(logstore.Store)
 	var _ interface {
 		Extend([]logstore.Extension) error
 	} = new(logstore.Store)
+	var _ interface{ Flush() error } = new(logstore.Store)
 	var _ interface {
 		GetBootstrapInfo(uint64, uint64) (raftpb.Bootstrap, error)
 	} = new(logstore.Store)

@@ -60,6 +60,7 @@ func _[_ any]() {
 	var _ *func(int) bool = &new(peer.Config).Admit
 	var _ *func(uint64) = &new(peer.Config).OnRemoved
 	var _ **peer.Runs = &new(peer.Config).Runs
+	var _ = &new(peer.Config).Lineage
 	var _ *func(error) = &new(peer.Config).OnOutlived
 	var _ *time.Duration = &new(peer.Config).Heartbeat
 	var _ *time.Duration = &new(peer.Config).DeadAfter
@@ -133,6 +134,7 @@ func _[_ any]() {
 	var _ interface {
 		Handle(peer.Channel, func(from uint64, frame []byte))
 	} = new(peer.Mesh)
+	var _ = (*peer.Mesh).Lineage
 	var _ interface {
 		Lost(uint64, peer.Channel) bool
 	} = new(peer.Mesh)

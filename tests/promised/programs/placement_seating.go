@@ -5,9 +5,15 @@
 package programs
 
 import (
+	clusterstate "github.com/kvd-io/kvd/placement/clusterstate"
 	seating "github.com/kvd-io/kvd/placement/seating"
 	kvdpb "github.com/kvd-io/kvd/proto/kvdpb"
 )
+
+// ForCluster
+func _[_ any]() {
+	var _ func([]seating.Host, *clusterstate.View) *seating.Plan = seating.ForCluster
+}
 
 // Host
 func _[_ any]() {

@@ -1623,6 +1623,26 @@ func _[_ any]() {
 	var _ interface{ String() string } = new(kvdpb.ExtendWindow)
 }
 
+// FaultTolerance
+func _[_ any]() {
+	type _ = kvdpb.FaultTolerance
+	var _ *uint32 = &new(kvdpb.FaultTolerance).Failures
+	var _ **uint32 = &new(kvdpb.FaultTolerance).TenantFailures
+	var _ *uint32 = &new(kvdpb.FaultTolerance).EtcdFailures
+	var _ *string = &new(kvdpb.FaultTolerance).Advice
+	var _ *string = &new(kvdpb.FaultTolerance).Command
+	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.FaultTolerance)
+	var _ interface{ GetAdvice() string } = new(kvdpb.FaultTolerance)
+	var _ interface{ GetCommand() string } = new(kvdpb.FaultTolerance)
+	var _ interface{ GetEtcdFailures() uint32 } = new(kvdpb.FaultTolerance)
+	var _ interface{ GetFailures() uint32 } = new(kvdpb.FaultTolerance)
+	var _ interface{ GetTenantFailures() uint32 } = new(kvdpb.FaultTolerance)
+	var _ interface{ ProtoMessage() } = new(kvdpb.FaultTolerance)
+	var _ interface{ ProtoReflect() protoreflect.Message } = new(kvdpb.FaultTolerance)
+	var _ interface{ Reset() } = new(kvdpb.FaultTolerance)
+	var _ interface{ String() string } = new(kvdpb.FaultTolerance)
+}
+
 // FeedChunk
 func _[_ any]() {
 	type _ = kvdpb.FeedChunk
@@ -2014,8 +2034,10 @@ func _[_ any]() {
 	var _ *bool = &new(kvdpb.FitnessResponse).SlowDisk
 	var _ *bool = &new(kvdpb.FitnessResponse).RecentSlowSync
 	var _ *[]*kvdpb.RelayedLink = &new(kvdpb.FitnessResponse).Relayed
+	var _ *string = &new(kvdpb.FitnessResponse).OutOfInodes
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.FitnessResponse)
 	var _ interface{ GetNoSequencer() bool } = new(kvdpb.FitnessResponse)
+	var _ interface{ GetOutOfInodes() string } = new(kvdpb.FitnessResponse)
 	var _ interface{ GetRecentSlowSync() bool } = new(kvdpb.FitnessResponse)
 	var _ interface{ GetRelayed() []*kvdpb.RelayedLink } = new(kvdpb.FitnessResponse)
 	var _ interface{ GetSlowDisk() bool } = new(kvdpb.FitnessResponse)
@@ -5718,6 +5740,11 @@ func _[_ any]() {
 	const _ kvdpb.Problem_Kind = kvdpb.Problem_REPLICAS_DAMAGED
 }
 
+// Problem_SHARDS_BLOCKED
+func _[_ any]() {
+	const _ kvdpb.Problem_Kind = kvdpb.Problem_SHARDS_BLOCKED
+}
+
 // Problem_SHARDS_ELECTING
 func _[_ any]() {
 	const _ kvdpb.Problem_Kind = kvdpb.Problem_SHARDS_ELECTING
@@ -6098,8 +6125,10 @@ func _[_ any]() {
 	var _ *string = &new(kvdpb.ReplicaStatus).Phase
 	var _ *uint64 = &new(kvdpb.ReplicaStatus).Replica
 	var _ **kvdpb.Traffic = &new(kvdpb.ReplicaStatus).Traffic
+	var _ *[][]byte = &new(kvdpb.ReplicaStatus).AwaitedKeys
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.ReplicaStatus)
 	var _ interface{ GetAppliedIndex() uint64 } = new(kvdpb.ReplicaStatus)
+	var _ interface{ GetAwaitedKeys() [][]byte } = new(kvdpb.ReplicaStatus)
 	var _ interface{ GetEpoch() uint64 } = new(kvdpb.ReplicaStatus)
 	var _ interface{ GetKeys() int64 } = new(kvdpb.ReplicaStatus)
 	var _ interface{ GetOwnerMember() uint64 } = new(kvdpb.ReplicaStatus)
@@ -7542,9 +7571,11 @@ func _[_ any]() {
 	var _ *uint32 = &new(kvdpb.ShardCounts).Serving
 	var _ *uint32 = &new(kvdpb.ShardCounts).Electing
 	var _ *uint32 = &new(kvdpb.ShardCounts).Lost
+	var _ *uint32 = &new(kvdpb.ShardCounts).Blocked
 	var _ *uint32 = &new(kvdpb.ShardCounts).UnderReplicated
 	var _ *uint32 = &new(kvdpb.ShardCounts).Changing
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.ShardCounts)
+	var _ interface{ GetBlocked() uint32 } = new(kvdpb.ShardCounts)
 	var _ interface{ GetChanging() uint32 } = new(kvdpb.ShardCounts)
 	var _ interface{ GetElecting() uint32 } = new(kvdpb.ShardCounts)
 	var _ interface{ GetLost() uint32 } = new(kvdpb.ShardCounts)
@@ -9025,6 +9056,7 @@ func _[_ any]() {
 	var _ **kvdpb.Zones = &new(kvdpb.StatusResponse).Zones
 	var _ *string = &new(kvdpb.StatusResponse).Tenant
 	var _ *[]*kvdpb.Problem = &new(kvdpb.StatusResponse).Warnings
+	var _ **kvdpb.FaultTolerance = &new(kvdpb.StatusResponse).FaultTolerance
 	var _ interface{ Descriptor() ([]byte, []int) } = new(kvdpb.StatusResponse)
 	var _ interface{ GetAlarms() []*kvdpb.Alarm } = new(kvdpb.StatusResponse)
 	var _ interface{ GetBusiestClients() []*kvdpb.ClientTraffic } = new(kvdpb.StatusResponse)
@@ -9034,6 +9066,7 @@ func _[_ any]() {
 	var _ interface {
 		GetDecisions() []*kvdpb.SchedulerDecision
 	} = new(kvdpb.StatusResponse)
+	var _ interface{ GetFaultTolerance() *kvdpb.FaultTolerance } = new(kvdpb.StatusResponse)
 	var _ interface{ GetGroups() uint32 } = new(kvdpb.StatusResponse)
 	var _ interface{ GetHeldBack() string } = new(kvdpb.StatusResponse)
 	var _ interface{ GetHistoryFrom() *kvdpb.HistoryMoment } = new(kvdpb.StatusResponse)

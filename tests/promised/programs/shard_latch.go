@@ -51,6 +51,9 @@ func _[_ any]() {
 func _[_ any]() {
 	type _ = latch.Manager
 	var _ interface {
+		Absorb(*latch.Guard, func(latch.Waiter) bool) latch.Waiter
+	} = new(latch.Manager)
+	var _ interface {
 		Acquire(*latch.Guard, []latch.Latch, latch.Waiter) latch.Status
 	} = new(latch.Manager)
 	var _ interface{ Cancel(*latch.Guard) bool } = new(latch.Manager)
