@@ -75,13 +75,19 @@ GATE_CELLS := \
   '-cells memory -members 3 -shards 8,64 -pairs 3' \
   '-cells kubernetes -search=false -members 3 -shards 1 -warmup 3 -seconds 20 -pairs 3' \
   '-cells get,range -members 3 -shards 1,8 -seconds 1' \
-  '-cells put,watch -clients 100,1000 -members 3 -shards 1,8 -seconds 1' \
+  '-cells etcd-tool -members 3 -shards 1 -pairs 3' \
+  '-cells put,put-hot,put-zipf,watch -clients 100,1000 -members 3 -shards 1,8 -seconds 1' \
   '-cells put,watch -clients 1 -members 3 -shards 1,8 -seconds 1 -pairs 15'
 
 .PHONY: bench-gate
 bench-gate: build ## Fail if kvd is below one of its performance floors (25 minutes on an idle machine).
 	cd tests/bench; failed=0; for cells in $(GATE_CELLS); do \
 	  go run -buildvcs=false . -gate -systems etcd,kvd $$cells $(ARGS) || failed=1; done; exit $$failed
+
+.PHONY: bench-conditions
+bench-conditions: build ## Benchmark with 2 ms round trips and syncs, with five members, and with TLS and authentication. Needs strace.
+	cd tests/bench; for conditions in '-cloud -retries 0 -members 3' '-members 5' '-secure -members 3'; do \
+	  go run -buildvcs=false . -systems etcd,kvd -cells get,put,put-hot,put-zipf,txn-far2 -clients 1,100 -shards 1,8 -pairs 3 $$conditions $(ARGS); done
 
 .PHONY: bench-scale
 bench-scale: build ## Measure CPU per request with 3, 6 and 9 members, for stock clients and for package direct.
