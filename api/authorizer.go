@@ -3,6 +3,7 @@ package api
 import (
 	"cmp"
 	"context"
+	"sync/atomic"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
@@ -12,12 +13,16 @@ import (
 	"github.com/kvd-io/kvd/auth"
 	"github.com/kvd-io/kvd/internal/feature"
 	"github.com/kvd-io/kvd/internal/feature/admission"
+	"github.com/kvd-io/kvd/internal/noquorum"
+	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
 // authorizer enforces the permission in each method's policy.
 type authorizer struct {
 	*admission.Control
 	policies policies
+	// lastOutage is nil until the first outage.
+	lastOutage atomic.Pointer[outage]
 }
 
 func (a *authorizer) permissionOf(method string) *feature.Permission {
@@ -39,6 +44,9 @@ func (a *authorizer) interceptUnary(ctx context.Context, req any, info *grpc.Una
 	}
 	if a.Auth == nil || r.Check == nil || (a.Auth.Off() && !r.Confirm) {
 		return handler(ctx, req)
+	}
+	if availability(req, a.policies.of(info.FullMethod).Availability) != feature.WithQuorum {
+		ctx = noquorum.Allow(ctx)
 	}
 	return a.call(ctx, r, req, handler)
 }
@@ -134,11 +142,6 @@ func (a *authorizer) leases(ctx context.Context, m *pb.LeaseLeasesRequest, handl
 	return resp, nil
 }
 
-// errUnconfirmed rejects a snapshot for a user whose permission may have been revoked. Clients do
-// not retry after its code.
-var errUnconfirmed = status.Error(codes.FailedPrecondition,
-	"kvd: snapshot: cannot check your permissions: authentication is enabled and the cluster has no quorum"+recoveryHint)
-
 func (a *authorizer) interceptStream(srv any, ss grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler) error {
 	if a.Auth == nil {
 		return handler(srv, ss)
@@ -146,17 +149,46 @@ func (a *authorizer) interceptStream(srv any, ss grpc.ServerStream, info *grpc.S
 	if info.FullMethod == pb.Lease_LeaseKeepAlive_FullMethodName {
 		return handler(srv, &keepAliveStream{ServerStream: ss, authorizer: a})
 	}
+	if info.FullMethod == pb.Watch_Watch_FullMethodName {
+		return handler(srv, &outageStream{ServerStream: ss, authorizer: a, checked: a.lastOutage.Load()})
+	}
 	r := a.permissionOf(info.FullMethod)
 	if r.Check == nil {
 		return handler(srv, ss)
 	}
-	if _, err := a.call(ss.Context(), r, nil, func(context.Context, any) (any, error) { return nil, nil }); err != nil {
-		if info.FullMethod == pb.Maintenance_Snapshot_FullMethodName && status.Code(err) == codes.Unavailable {
-			return errUnconfirmed
-		}
+	ctx, user := ss.Context(), ""
+	// The later messages of a client stream could arrive when quorum is back, and change data. So
+	// such a stream needs quorum for its check, unless each message is checked again.
+	entersTenant := info.FullMethod == kvdpb.TenantAdmin_Connect_FullMethodName
+	if a.policies.of(info.FullMethod).Availability != feature.WithQuorum && (!info.IsClientStream || entersTenant) {
+		ctx = noquorum.Allow(ctx)
+	}
+	remember := &feature.Permission{Confirm: r.Confirm, Check: func(c *auth.Caller, req any) error {
+		user = c.Name()
+		return r.Check(c, req)
+	}}
+	if _, err := a.call(ctx, remember, nil, func(context.Context, any) (any, error) { return nil, nil }); err != nil {
 		return err
 	}
+	if entersTenant && user != "" {
+		ss = &rootStream{ServerStream: ss, auth: a.Auth, user: user}
+	}
 	return handler(srv, ss)
+}
+
+// rootStream ends at the first message after its user has lost the root role. It keeps the user's
+// name, because the token can expire while the stream continues.
+type rootStream struct {
+	grpc.ServerStream
+	auth *auth.Service
+	user string
+}
+
+func (s *rootStream) RecvMsg(m any) error {
+	if err := s.ServerStream.RecvMsg(m); err != nil {
+		return err
+	}
+	return s.auth.Rules().Named(s.user).Root()
 }
 
 // keepAliveStream checks each keep-alive. As in etcd, the caller must be allowed to write the keys

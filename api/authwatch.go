@@ -16,7 +16,7 @@ const authCheckInterval = time.Second
 
 // guardedStreams tracks the open watch streams. Permissions are not checked for each event.
 // Instead, all watches are checked again when users or roles change, and all streams end if the
-// member has been unable to confirm its users and roles for too long.
+// member's users and roles have been outdated for too long.
 type guardedStreams struct {
 	auth *auth.Service
 	mu   struct {

@@ -133,6 +133,9 @@ func waitsForClients(method string) bool {
 }
 
 func (g *gate) interceptUnary(ctx context.Context, req any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
+	if g.alone() && hasFallback(ctx, info.FullMethod) && g.check(ctx, feature.WithoutQuorum) == nil {
+		return serveAlone(ctx, req, handler)
+	}
 	a := availability(req, g.policies.of(info.FullMethod).Availability)
 	if err := g.check(ctx, a); err != nil {
 		return nil, err

@@ -91,8 +91,9 @@ func New(cfg Config) (*Server, error) {
 		return nil, errors.Join(err, s.abandon())
 	}
 	cfg, policies := s.cfg, s.features.policies
-	s.admit, s.gate = cfg.admission(), newGate(cfg.Cluster, policies, s.features.onQuorum...)
-	s.authorizer = &authorizer{s.admit, policies}
+	s.admit = cfg.admission()
+	s.authorizer = &authorizer{Control: s.admit, policies: policies}
+	s.gate = newGate(cfg.Cluster, policies, append(s.features.onQuorum, s.authorizer.onQuorum)...)
 	s.auditor = &auditor{admit: s.admit, policies: policies, log: cmp.Or(cfg.Tenancy.Audit, cfg.Logger), tenant: cfg.Tenancy.Name}
 	if cfg.Tenancy.Tenant {
 		s.budget = newBudget(s.ctx, &cfg, policies)

@@ -11,6 +11,7 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/grpc/status"
 
+	"github.com/kvd-io/kvd/internal/noquorum"
 	"github.com/kvd-io/kvd/placement/authstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
@@ -143,6 +144,10 @@ func (s *Service) Look(ctx context.Context, check Check, look func(*authstate.St
 func (s *Service) Authenticate(ctx context.Context, name, password string) (string, error) {
 	wait, cancel := context.WithTimeout(ctx, s.cfg.RequestTimeout)
 	defer cancel()
+	if noquorum.Allowed(ctx) {
+		token, err := s.authenticateLocally(wait, name, password)
+		return token, s.clientError(ctx, err)
+	}
 	if err := s.clientError(ctx, s.cfg.Placement.Barrier(wait)); err != nil {
 		return "", err
 	}
@@ -152,11 +157,7 @@ func (s *Service) Authenticate(ctx context.Context, name, password string) (stri
 		if !rules.state.Enabled() {
 			return "", rpctypes.ErrGRPCAuthNotEnabled
 		}
-		var hash []byte
-		if u := rules.state.User(name); u != nil && !u.NoPassword && len(u.PasswordHash) > 0 {
-			hash = u.PasswordHash
-		}
-		ok, err := s.hasher.matches(wait, hash, password)
+		ok, err := s.hasher.matches(wait, passwordHash(rules.state, name), password)
 		if err != nil {
 			return "", s.clientError(ctx, err)
 		}
@@ -175,4 +176,27 @@ func (s *Service) Authenticate(ctx context.Context, name, password string) (stri
 			return "", s.clientError(ctx, err)
 		}
 	}
+}
+
+// authenticateLocally is Authenticate on a member without quorum. See the package documentation.
+func (s *Service) authenticateLocally(ctx context.Context, name, password string) (string, error) {
+	state := s.Rules().state
+	if _, simple := s.tokens.(*simpleTokens); !simple || !state.Enabled() {
+		return "", rpctypes.ErrGRPCNoLeader
+	}
+	switch ok, err := s.hasher.matches(ctx, passwordHash(state, name), password); {
+	case err != nil:
+		return "", err
+	case !ok:
+		return "", rpctypes.ErrGRPCAuthFailed
+	}
+	return s.tokens.assign(state, name)
+}
+
+// passwordHash returns nil if the user does not exist or has no password.
+func passwordHash(state *authstate.State, name string) []byte {
+	if u := state.User(name); u != nil && !u.NoPassword && len(u.PasswordHash) > 0 {
+		return u.PasswordHash
+	}
+	return nil
 }

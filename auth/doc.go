@@ -21,13 +21,24 @@
 //     shard, [Service.Run] compares the versions itself when the caller asks it to.
 //  2. Denials are as current as grants: before a request is denied, the version is compared with
 //     the sequencer's.
-//  3. Serializable reads and watches do not contact the sequencer. While authentication is enabled,
-//     they are served only if the sequencer has confirmed this member's rules within [maxRulesAge].
+//  3. Serializable reads and watches do not contact the sequencer. They are rejected if this
+//     member's rules have lagged behind the sequencer's for [maxRulesAge].
 //  4. While authentication is disabled, the cost per request is one pointer load.
 //  5. Passwords, hashes, tokens and the token signing secret never appear in logs, errors or
 //     metrics.
 //
 // Version 0 means that authentication is disabled. kvd's own requests are marked with [Exempt].
+//
+// # Without quorum
+//
+// A member that cannot reach the sequencer checks serializable reads, watches and the requests that
+// package noquorum has marked against its own rules, as etcd does. A revocation that the member has
+// missed does not apply to these requests, but the member has also missed the later writes.
+// When quorum returns, package api holds back watch events until the rules are confirmed.
+//
+// Such a member also issues simple tokens. If the password has changed meanwhile, every member that
+// has applied the change rejects the token. That is not true of JSON web tokens, so they need
+// quorum.
 //
 // # Tokens
 //

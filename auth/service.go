@@ -12,14 +12,15 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"go.uber.org/zap"
 
+	"github.com/kvd-io/kvd/internal/noquorum"
 	"github.com/kvd-io/kvd/placement/authstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard/ownership"
 )
 
 const (
-	// maxRulesAge is how old the last confirmation of the rules may be for serializable reads and
-	// watches.
+	// maxRulesAge is how long a member that reaches the sequencer may serve serializable reads and
+	// watches with rules that the sequencer has not confirmed.
 	maxRulesAge = 3 * time.Second
 	// confirmInterval is how often the rules are confirmed while auth is on.
 	confirmInterval = time.Second
@@ -89,6 +90,8 @@ type Service struct {
 	log    *zap.Logger
 	tokens tokens
 	hasher *hasher
+	// contact is kept up to date only while auth is on.
+	contact *contact
 	// known caches the rules of the last state that was read.
 	known atomic.Pointer[Rules]
 	// keys lists the keys of a lease. It is nil until SetLeaseKeys is called.
@@ -98,8 +101,6 @@ type Service struct {
 		sync.Mutex
 		// changed is closed and replaced when there may be newer rules.
 		changed chan struct{}
-		// confirmed is the start of the last successful confirmation of the rules.
-		confirmed time.Time
 		// on is whether auth was on at the last call of Changed.
 		on bool
 	}
@@ -118,7 +119,7 @@ func NewService(cfg Config) (*Service, error) {
 	if err := cfg.fill(); err != nil {
 		return nil, err
 	}
-	s := &Service{cfg: cfg, log: cfg.Logger}
+	s := &Service{cfg: cfg, log: cfg.Logger, contact: newContact()}
 	var err error
 	if s.tokens, err = newTokens(cfg.Token, cfg.TokenTTL, cfg.Now, cfg.Logger); err != nil {
 		return nil, err
@@ -166,7 +167,7 @@ func (s *Service) Changed() {
 	defer s.mu.Unlock()
 	if on && !s.mu.on {
 		// The member has just learned that auth is on, which counts as a confirmation.
-		s.mu.confirmed = s.cfg.Now()
+		s.contact.responded(s.cfg.Now(), true)
 	}
 	s.mu.on = on
 	close(s.mu.changed)
@@ -258,8 +259,8 @@ func (s *Service) await(ctx context.Context, changed <-chan struct{}, wait time.
 	return nil
 }
 
-// confirm reports whether rules are current. If auth is off locally and the sequencer is
-// unreachable, it assumes that they are.
+// confirm reports whether rules are current. If the sequencer is unreachable, it assumes that they
+// are if auth is off locally, or if the request may be served without quorum.
 func (s *Service) confirm(ctx context.Context, rules *Rules) (current bool, err error) {
 	timeout := s.cfg.RequestTimeout
 	if rules.Version() == 0 {
@@ -267,43 +268,34 @@ func (s *Service) confirm(ctx context.Context, rules *Rules) (current bool, err 
 	}
 	wait, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
+	reachable := context.Background()
+	if noquorum.Allowed(ctx) {
+		if reachable = s.contact.whileReachable(); reachable.Err() != nil {
+			return true, nil
+		}
+		defer context.AfterFunc(reachable, cancel)()
+	}
 	asked := s.cfg.Now()
 	g, err := s.cfg.Placement.Current(wait)
 	switch {
 	case err == nil:
 	case ctx.Err() != nil:
 		return false, ctx.Err()
-	case rules.Version() == 0:
+	case rules.Version() == 0, reachable.Err() != nil:
 		return true, nil
 	default:
 		return false, rpctypes.ErrGRPCTimeout
 	}
-	if g.Stamp.AuthVersion != rules.Version() {
-		return false, nil
-	}
-	s.recordConfirmation(asked)
-	return true, nil
+	current = g.Stamp.AuthVersion == rules.Version()
+	s.contact.responded(asked, current)
+	return current, nil
 }
 
-// recordConfirmation records that the sequencer confirmed the rules as current at the given time.
-func (s *Service) recordConfirmation(at time.Time) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if at.After(s.mu.confirmed) {
-		s.mu.confirmed = at
-	}
-}
-
-// Fresh returns an error if auth is on and the rules have not been confirmed recently. Requests
-// that are served locally must then be rejected.
+// Fresh returns an error if auth is on and this member's rules lag behind those of the sequencer.
+// Serializable reads and watches must then be rejected. It returns nil while the sequencer is
+// unreachable.
 func (s *Service) Fresh() error {
-	if s.Off() {
-		return nil
-	}
-	s.mu.Lock()
-	age := s.cfg.Now().Sub(s.mu.confirmed)
-	s.mu.Unlock()
-	if age > maxRulesAge {
+	if !s.Off() && s.contact.lagging(s.cfg.Now()) {
 		return rpctypes.ErrGRPCNoLeader
 	}
 	return nil
@@ -319,8 +311,9 @@ func (s *Service) run(ctx context.Context) {
 		if !s.Off() {
 			ask = time.After(confirmInterval)
 			wait, cancel := context.WithTimeout(ctx, confirmInterval)
-			// Ignore the result. If confirmations keep failing, Fresh returns an error.
-			_, _ = s.confirm(wait, s.Rules())
+			if _, err := s.confirm(wait, s.Rules()); err != nil {
+				s.contact.lost()
+			}
 			cancel()
 		}
 		select {

@@ -93,9 +93,8 @@ func TestDisabledAuthNeedsNoSequencer(t *testing.T) {
 	require.NoError(t, w.s.RunConfirmed(context.Background(), (*Caller).Root, func(context.Context) error { return nil }))
 }
 
-// Locally served requests are allowed only for maxRulesAge after the sequencer last confirmed the
-// rules.
-func TestFreshRequiresRecentlyConfirmedRules(t *testing.T) {
+// Locally served requests continue without a sequencer, but not with rules that are known to lag.
+func TestFreshRejectsOnlyLaggingRules(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newFixture(t, nil)
 		defer w.s.Close()
@@ -105,14 +104,13 @@ func TestFreshRequiresRecentlyConfirmedRules(t *testing.T) {
 		time.Sleep(time.Minute)
 		require.NoError(t, w.s.Fresh(), "news come by themselves")
 		w.f.setCut(true)
-		time.Sleep(maxRulesAge - confirmInterval)
-		require.NoError(t, w.s.Fresh())
-		time.Sleep(2 * confirmInterval)
-		require.Equal(t, rpctypes.ErrGRPCNoLeader, w.s.Fresh())
+		for range 100 {
+			time.Sleep(confirmInterval / 10)
+			require.NoError(t, w.s.Fresh())
+		}
 		w.f.setCut(false)
 		time.Sleep(2 * confirmInterval)
 		require.NoError(t, w.s.Fresh())
-		// A member with outdated rules is treated like a partitioned one.
 		w.revoke("r", "k", "")
 		time.Sleep(maxRulesAge + 2*confirmInterval)
 		require.Equal(t, rpctypes.ErrGRPCNoLeader, w.s.Fresh())

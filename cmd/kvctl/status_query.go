@@ -149,5 +149,9 @@ func (a *statusQuery) explain(ctx context.Context, failures []error) error {
 	if err := reach(ctx, config, a.limit); err != nil {
 		return bad(err)
 	}
+	if errors.Is(failures[0], context.DeadlineExceeded) || status.Code(failures[0]) == codes.DeadlineExceeded {
+		return bad(errors.New("a member accepts connections, but did not report the status in time; it may be overloaded or " +
+			"may just have lost quorum: try again, with a longer --dial-timeout and --command-timeout"))
+	}
 	return bad(errors.New(status.Convert(failures[0]).Message()))
 }

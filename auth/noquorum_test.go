@@ -1,0 +1,87 @@
+package auth
+
+import (
+	"context"
+	"os"
+	"path/filepath"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
+	"github.com/kvd-io/kvd/internal/noquorum"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/shard/ownership"
+)
+
+// waitingPlacement blocks while it is cut off, as a real placement node does.
+type waitingPlacement struct{ *fakePlacement }
+
+func (p waitingPlacement) Current(ctx context.Context) (ownership.Grant, error) {
+	g, err := p.fakePlacement.Current(ctx)
+	if err != nil {
+		<-ctx.Done()
+	}
+	return g, err
+}
+
+func TestOwnRulesDecideOnlyMarkedRequestsWithoutQuorum(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newFixture(t, func(c *Config) {
+			c.Placement, c.RequestTimeout = waitingPlacement{c.Placement.(*fakePlacement)}, time.Minute
+		})
+		defer w.s.Close()
+		w.enableWithUsers()
+		root, alice := w.token("root", "rootpw"), w.token("alice", "alicepw")
+		run := func(ctx context.Context, check Check) error {
+			return w.s.RunConfirmed(ctx, check, func(context.Context) error { return nil })
+		}
+
+		w.f.setCut(true)
+		began := time.Now()
+		require.NoError(t, run(noquorum.Allow(root), (*Caller).Root), "a request from before the loss was detected")
+		require.LessOrEqual(t, time.Since(began), maxRulesAge)
+		require.Equal(t, rpctypes.ErrGRPCPermissionDenied, run(noquorum.Allow(alice), (*Caller).Root))
+		require.Equal(t, rpctypes.ErrGRPCUserEmpty, run(noquorum.Allow(t.Context()), read))
+		require.Equal(t, rpctypes.ErrGRPCTimeout, run(root, (*Caller).Root))
+
+		// With the sequencer back, a revocation that this member has missed is not ignored.
+		w.revoke("r", "k", "")
+		w.f.setCut(false)
+		time.Sleep(2 * confirmInterval)
+		require.Equal(t, rpctypes.ErrGRPCNoLeader, w.s.Fresh())
+		require.Equal(t, rpctypes.ErrGRPCTimeout, run(noquorum.Allow(alice), read))
+	})
+}
+
+func TestLoginWithoutQuorumGivesNoAccessAfterPasswordChange(t *testing.T) {
+	w := newFixture(t, nil)
+	w.enableWithUsers()
+	w.f.setCut(true)
+	w.change(&kvdpb.AuthCommand{Change: &kvdpb.AuthCommand_ChangePassword{ChangePassword: &kvdpb.AuthPutUser{Name: "alice"}}})
+	alone := noquorum.Allow(t.Context())
+	_, err := w.s.Authenticate(alone, "alice", "wrong")
+	require.Equal(t, rpctypes.ErrGRPCAuthFailed, err)
+	token, err := w.s.Authenticate(alone, "alice", "alicepw")
+	require.NoError(t, err)
+	name, err := w.s.CallerName(withToken(token), w.s.Rules())
+	require.NoError(t, err)
+	require.Equal(t, "alice", name)
+
+	w.f.setCut(false)
+	w.f.catchUp()
+	_, err = w.ask(withToken(token), read)
+	require.Equal(t, rpctypes.ErrGRPCInvalidAuthToken, err)
+}
+
+func TestJWTLoginNeedsQuorum(t *testing.T) {
+	secret := filepath.Join(t.TempDir(), "secret")
+	require.NoError(t, os.WriteFile(secret, []byte("top secret"), 0o600))
+	w := newFixture(t, func(c *Config) { c.Token = "jwt,sign-method=HS256,priv-key=" + secret })
+	w.enableWithUsers()
+	w.token("root", "rootpw")
+	_, err := w.s.Authenticate(noquorum.Allow(t.Context()), "root", "rootpw")
+	require.Equal(t, rpctypes.ErrGRPCNoLeader, err)
+}
