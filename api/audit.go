@@ -2,26 +2,27 @@ package api
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strings"
+	"sync"
 	"sync/atomic"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/credentials"
-	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
 
+	"github.com/kvd-io/kvd/api/codec"
+	"github.com/kvd-io/kvd/internal/audit"
 	"github.com/kvd-io/kvd/internal/feature"
 	"github.com/kvd-io/kvd/internal/feature/admission"
 	"github.com/kvd-io/kvd/internal/remote"
 )
 
 // auditor logs one line for each administrative call and each failed login, according to the
-// method's policy. A line contains names and a status code. It never contains a value, a password
-// or an error text, which could quote either.
+// method's policy.
 type auditor struct {
 	admit    *admission.Control
 	policies policies
@@ -35,13 +36,16 @@ func (a *auditor) caller(ctx context.Context) remote.Caller {
 	if remote.IsAdministrator(ctx) {
 		return remote.CallerOf(ctx)
 	}
-	c := remote.Caller{User: a.admit.User(ctx)}
-	if p, ok := peer.FromContext(ctx); ok {
-		if info, ok := p.AuthInfo.(credentials.TLSInfo); ok && len(info.State.VerifiedChains) > 0 && len(info.State.VerifiedChains[0]) > 0 {
-			c.Certificate = info.State.VerifiedChains[0][0].Subject.CommonName
-		}
+	return remote.Caller{User: a.admit.User(ctx), Certificate: remote.Certificate(ctx)}
+}
+
+// failed reports whether a call counts as failed. A login does only if the credentials were
+// rejected. If it was canceled or timed out, they were not judged and the client learned nothing.
+func failed(method string, err error) bool {
+	if method == pb.Auth_Authenticate_FullMethodName {
+		return errors.Is(err, rpctypes.ErrGRPCAuthFailed) || errors.Is(err, errLoginWithoutQuorum)
 	}
-	return c
+	return err != nil
 }
 
 func (a *auditor) interceptUnary(ctx context.Context, req any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
@@ -51,7 +55,7 @@ func (a *auditor) interceptUnary(ctx context.Context, req any, info *grpc.UnaryS
 	}
 	caller := a.caller(ctx)
 	resp, err := handler(ctx, req)
-	if mode == feature.AuditAll || err != nil {
+	if mode != feature.AuditFailures || failed(info.FullMethod, err) {
 		a.record(ctx, info.FullMethod, caller, req, err)
 	}
 	return resp, err
@@ -64,15 +68,40 @@ func (a *auditor) interceptStream(srv any, ss grpc.ServerStream, info *grpc.Stre
 	}
 	caller := a.caller(ss.Context())
 	stream := &auditedStream{ServerStream: ss, ctx: remote.WithCaller(ss.Context(), caller)}
-	err := handler(srv, stream)
-	var req any
-	if first := stream.first.Load(); first != nil {
-		req = *first
+	record := sync.OnceFunc(func() { a.record(ss.Context(), info.FullMethod, caller, stream.request(), nil) })
+	if mode == feature.AuditStart {
+		stream.accepted = record
 	}
-	if mode == feature.AuditAll || err != nil {
-		a.record(ss.Context(), info.FullMethod, caller, req, err)
+	err := handler(srv, stream)
+	if err != nil {
+		a.record(ss.Context(), info.FullMethod, caller, stream.request(), err)
+	} else if mode != feature.AuditFailures {
+		record()
 	}
 	return err
+}
+
+// wrapKV adds the deletions and compactions of the host cluster's administrators to the audit log
+// of a tenant. The handlers of the KV service bypass the interceptors.
+func (a *auditor) wrapKV(desc *grpc.ServiceDesc) *grpc.ServiceDesc {
+	for i, m := range desc.Methods {
+		if a.tenant == nil || m.MethodName != "DeleteRange" && m.MethodName != "Compact" {
+			continue
+		}
+		desc.Methods[i].Handler = func(srv any, ctx context.Context, dec func(any) error, next grpc.UnaryServerInterceptor) (any, error) {
+			if !remote.IsAdministrator(ctx) {
+				return m.Handler(srv, ctx, dec, next)
+			}
+			var req any
+			resp, err := m.Handler(srv, ctx, func(into any) error { req = into; return dec(into) }, next)
+			if encoded, ok := req.(*codec.Request); ok {
+				req = encoded.Message
+			}
+			a.record(ctx, "/"+desc.ServiceName+"/"+m.MethodName, a.caller(ctx), req, err)
+			return resp, err
+		}
+	}
+	return desc
 }
 
 // auditedStream keeps the first request, which names the target of the call.
@@ -80,6 +109,23 @@ type auditedStream struct {
 	grpc.ServerStream
 	ctx   context.Context
 	first atomic.Pointer[any]
+	// accepted, which may be nil, is called before each response.
+	accepted func()
+}
+
+// request returns the first request, or nil if none was received.
+func (s *auditedStream) request() any {
+	if first := s.first.Load(); first != nil {
+		return *first
+	}
+	return nil
+}
+
+func (s *auditedStream) SendMsg(m any) error {
+	if s.accepted != nil {
+		s.accepted()
+	}
+	return s.ServerStream.SendMsg(m)
 }
 
 func (s *auditedStream) Context() context.Context { return s.ctx }
@@ -103,16 +149,9 @@ func (a *auditor) record(ctx context.Context, method string, caller remote.Calle
 	if line.Omit {
 		return
 	}
-	level := zap.InfoLevel
-	if status.Code(err) != codes.OK {
-		level = zap.WarnLevel
-	}
-	short := func(key, value string) zap.Field { return zap.String(key, fmt.Sprintf("%.256s", value)) }
-	a.log.Log(level, remote.AuditMessage,
-		zap.String("action", method[strings.LastIndexByte(method, '.')+1:]), short("target", line.Target),
-		zap.Stringer("result", status.Code(err)),
-		short("user", caller.User), short("certificate", caller.Certificate),
-		zap.Bool("host-administrator", remote.IsAdministrator(ctx)), short("remote-addr", remote.Of(ctx)), short("tenant", line.Tenant))
+	audit.Log(ctx, a.log, audit.Entry{
+		Action: method[strings.LastIndexByte(method, '.')+1:], Target: line.Target, Result: status.Code(err), Caller: caller, Tenant: line.Tenant,
+	})
 }
 
 // auditTarget names what a request acts on.
@@ -122,6 +161,10 @@ func auditTarget(req any) string {
 		return r.User + " " + r.Role
 	case *pb.AuthUserRevokeRoleRequest:
 		return r.Name + " " + r.Role
+	case *pb.DeleteRangeRequest:
+		return fmt.Sprintf("%.100q %.100q", r.Key, r.RangeEnd)
+	case *pb.CompactionRequest:
+		return fmt.Sprint(r.Revision)
 	case *pb.MemberAddRequest:
 		return strings.Join(r.PeerURLs, ",")
 	case *pb.MoveLeaderRequest:

@@ -272,7 +272,7 @@ func (s *Server) register() {
 		outer = chargedRegistrar{s.grpc, s.memory}
 	}
 	both := registrars{outer, s.inner}
-	both.RegisterService(kvDesc(), &kvServer{
+	both.RegisterService(s.auditor.wrapKV(kvDesc()), &kvServer{
 		headers: h, router: s.cfg.Router, gate: s.gate, admit: s.admit, stats: &s.stats, meters: &s.meters, busy: &s.Busy,
 		room: s.room, tenant: s.memory != nil, bulk: s.cfg.Tenancy.Bulk, turn: s.cfg.Tenancy.Turn,
 		maxTxnOps: int(s.cfg.MaxTxnOps), maxRequestBytes: int(s.cfg.MaxRequestBytes),

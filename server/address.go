@@ -100,6 +100,7 @@ func (m *Member) updatePeerURLs(ctx context.Context) {
 			if err == nil {
 				m.host.Log.Info("this member has moved: changed its peer URLs in the member list",
 					zap.Strings("peer-urls", a.own), zap.Strings("former-peer-urls", a.listed))
+				m.cluster.AuditOwnChange("MemberUpdate", m.host.Identity.Member)
 				m.recordPeerURLs(a.own)
 				return
 			}

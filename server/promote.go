@@ -24,6 +24,7 @@ func (m *Member) promoteWhenReady(ctx context.Context) {
 		_, err := c.Membership.PromoteMember(attempt, c.Identity.Member)
 		cancel()
 		if err == nil {
+			c.AuditOwnChange("MemberPromote", c.Identity.Member)
 			c.Log.Info("this member is now a voter")
 			return
 		}

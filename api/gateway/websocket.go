@@ -54,7 +54,7 @@ func (g *Gateway) serveWebsocket(w http.ResponseWriter, r *http.Request) {
 	if err != nil {
 		return
 	}
-	request.Header, request.RemoteAddr = callHeader(r), r.RemoteAddr
+	request.Header, request.RemoteAddr, request.TLS = callHeader(r), r.RemoteAddr, r.TLS
 	out := &messageWriter{conn: conn, header: make(http.Header)}
 	g.serveJSON(out, request)
 	out.end()

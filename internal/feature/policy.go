@@ -110,6 +110,8 @@ const (
 	AuditAll Audit = iota + 1
 	// AuditFailures records the calls that return an error.
 	AuditFailures
+	// AuditStart records a long-lived stream before its first response, and again if it fails.
+	AuditStart
 )
 
 // AuditLine is the part of an audit log line that depends on the request. It must never contain a

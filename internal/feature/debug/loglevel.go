@@ -5,15 +5,21 @@ import (
 	"context"
 	"errors"
 	"io"
+	"net"
 	"net/http"
+	"net/netip"
 	"time"
 
 	"go.uber.org/zap"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
 
 	"github.com/kvd-io/kvd/auth"
+	"github.com/kvd-io/kvd/internal/audit"
+	"github.com/kvd-io/kvd/internal/remote"
 )
 
 const (
@@ -33,8 +39,12 @@ func (c Config) serveLogLevel(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "Method Not Allowed", http.StatusMethodNotAllowed)
 		return
 	}
+	ctx := callContext(r)
+	entry := audit.Entry{Action: "LogLevel", Caller: c.caller(ctx)}
 	if r.Method == http.MethodPut {
-		if err := c.requireRoot(r); err != nil {
+		if err := c.requireRoot(ctx); err != nil {
+			entry.Result = status.Code(err)
+			audit.Log(ctx, c.Logger, entry)
 			rejectChange(w, err)
 			return
 		}
@@ -50,22 +60,48 @@ func (c Config) serveLogLevel(w http.ResponseWriter, r *http.Request) {
 	}
 	r.Body = io.NopCloser(bytes.NewReader(body))
 	before := c.Level.Level()
-	c.Level.ServeHTTP(w, r)
-	if after := c.Level.Level(); after != before {
-		// This is a warning, so that it is logged at the usual levels.
+	requested := zap.NewAtomicLevelAt(before)
+	requested.ServeHTTP(w, r)
+	if after := requested.Level(); after != before {
+		// Log the change at the more verbose of the two levels.
+		c.Level.SetLevel(min(before, after))
+		entry.Target = after.String()
+		audit.Log(ctx, c.Logger, entry)
 		c.Logger.Warn("changed the log level", zap.Stringer("from", before), zap.Stringer("to", after), zap.String("remote", r.RemoteAddr))
+		c.Level.SetLevel(after)
 	}
 }
 
-// requireRoot checks the token in the Authorization header. Logs matter most when the sequencer
-// does not respond, so in that case this member's own copy of the users decides.
-func (c Config) requireRoot(r *http.Request) error {
-	if c.Auth == nil {
-		return nil
+// callContext returns a context with the address, certificate and token of an HTTP request, in the
+// form that a gRPC call has.
+func callContext(r *http.Request) context.Context {
+	from := &peer.Peer{Addr: &net.UnixAddr{Net: "unix"}}
+	if address, err := netip.ParseAddrPort(r.RemoteAddr); err == nil {
+		from.Addr = net.TCPAddrFromAddrPort(address)
 	}
-	ctx := r.Context()
+	if r.TLS != nil {
+		from.AuthInfo = credentials.TLSInfo{State: *r.TLS}
+	}
+	ctx := peer.NewContext(r.Context(), from)
 	if token := r.Header.Get("Authorization"); token != "" {
 		ctx = metadata.NewIncomingContext(ctx, metadata.Pairs("authorization", token))
+	}
+	return ctx
+}
+
+func (c Config) caller(ctx context.Context) remote.Caller {
+	caller := remote.Caller{Certificate: remote.Certificate(ctx)}
+	if c.Auth != nil {
+		caller.User, _ = c.Auth.CallerName(ctx, c.Auth.Rules()) // empty for an invalid token
+	}
+	return caller
+}
+
+// requireRoot checks the caller's token or certificate. Logs matter most when the sequencer does
+// not respond, so in that case this member's own copy of the users decides.
+func (c Config) requireRoot(ctx context.Context) error {
+	if c.Auth == nil {
+		return nil
 	}
 	nothing := func(context.Context) error { return nil }
 	wait, cancel := context.WithTimeout(ctx, authTimeout)
@@ -87,6 +123,6 @@ func rejectChange(w http.ResponseWriter, err error) {
 		w.Header().Set("WWW-Authenticate", "Bearer")
 	}
 	http.Error(w,
-		status.Convert(err).Message()+": to change the log level, send the token of a user with the root role in the "+
-			"Authorization header", code)
+		status.Convert(err).Message()+": to change the log level, present the client certificate of a user with the "+
+			"root role, or send the user's token in the Authorization header", code)
 }

@@ -9,7 +9,7 @@ import (
 
 var policies = feature.Policies{
 	"List":    {Cost: feature.Free, Availability: feature.WithoutQuorum, Waits: true},
-	"Connect": {Cost: feature.Free, Availability: feature.WithoutQuorum, Audit: feature.AuditFailures, Describe: describe},
+	"Connect": {Cost: feature.Free, Availability: feature.WithoutQuorum, Audit: feature.AuditStart, Describe: describe},
 	"Restore": {Cost: feature.Free, Availability: feature.WithoutQuorum, Audit: feature.AuditAll, Describe: describe},
 	"Create":  {Cost: feature.Free, Waits: true, Audit: feature.AuditAll, Describe: describe},
 

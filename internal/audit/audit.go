@@ -1,0 +1,42 @@
+package audit
+
+import (
+	"context"
+	"fmt"
+
+	"go.uber.org/zap"
+	"google.golang.org/grpc/codes"
+
+	"github.com/kvd-io/kvd/internal/remote"
+)
+
+// Entry is one line of the audit log.
+type Entry struct {
+	// Action is a gRPC method, such as Auth/UserAdd. Target names what it acted on.
+	Action, Target string
+	Result         codes.Code
+	Caller         remote.Caller
+	// Member is the name of the member that acted on its own, without a client's call.
+	Member string
+	// Tenant is empty for the host cluster.
+	Tenant string
+}
+
+// Log writes an entry. It takes the caller's address from ctx.
+func Log(ctx context.Context, log *zap.Logger, e Entry) {
+	level := zap.InfoLevel
+	if e.Result != codes.OK {
+		level = zap.WarnLevel
+	}
+	member := zap.Skip()
+	if e.Member != "" {
+		member = truncated("member", e.Member)
+	}
+	log.Log(level, remote.AuditMessage,
+		zap.String("action", e.Action), truncated("target", e.Target), zap.Stringer("result", e.Result),
+		truncated("user", e.Caller.User), truncated("certificate", e.Caller.Certificate), member,
+		zap.Bool("host-administrator", remote.IsAdministrator(ctx)), truncated("remote-addr", remote.Of(ctx)), truncated("tenant", e.Tenant))
+}
+
+// truncated limits a value that a client has chosen.
+func truncated(key, value string) zap.Field { return zap.String(key, fmt.Sprintf("%.256s", value)) }
