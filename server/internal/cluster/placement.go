@@ -99,7 +99,7 @@ func (c *Cluster) openNode(store *mvcc.Store, replica uint64) (err error) {
 	c.Calls.RegisterService(&kvdpb.Placement_ServiceDesc, c.Placement.Service())
 	c.OnClose(c.Calls.Close)
 	c.Membership = newMembership(c)
-	kvdpb.RegisterMembershipServer(c.Mesh.Registrar(), joining.NewService(c.Placement.MembershipService(), c.Membership.AddMember))
+	kvdpb.RegisterMembershipServer(c.Mesh.Registrar(), joining.NewService(c.Placement.MembershipService(), c.Membership.AddMember, c.Log))
 	return nil
 }
 

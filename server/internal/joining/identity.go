@@ -197,6 +197,9 @@ func bootstrapIdentity(
 	birth := births[0]
 	for _, possible := range births {
 		expected, err := ProbePeers(ctx, cfg, possible.ID, possible.Member(cfg.Name).Id, PeersOf(possible.Members))
+		if errors.Is(err, ErrRemoved) {
+			return nil, nil, removedWithoutData{}
+		}
 		if err != nil {
 			return nil, nil, err
 		}

@@ -37,7 +37,18 @@ const (
 
 // ErrRemoved reports that this member is no longer part of the cluster.
 var ErrRemoved = errors.New("the member has been permanently removed from the cluster; " +
-	"the data directory used by this member must be removed")
+	"the data directory used by this member must be removed; to add the member again, then start it with --join")
+
+// removedWithoutData is ErrRemoved for a member whose data directory is already empty.
+type removedWithoutData struct{}
+
+func (removedWithoutData) Error() string {
+	return "the member has been permanently removed from the cluster, and its flags still describe that member: " +
+		"to add it as a new member, start it with --join and the peer URLs of running members; " +
+		"after kvctl member add, start it with --initial-cluster-state=existing instead"
+}
+
+func (removedWithoutData) Unwrap() error { return ErrRemoved }
 
 // runningCluster describes the cluster that this member joins.
 type runningCluster struct {
@@ -66,23 +77,24 @@ func join(ctx context.Context, cfg *config.Config, b *config.Bootstrap) (*runnin
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
+	search, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()
 	urls := othersURLs(cfg.Name, b)
 	if len(urls) == 0 {
-		return nil, errors.New("cannot fetch cluster info from peer urls: --initial-cluster names no other member")
+		return nil, errors.New("cannot fetch cluster info from peer urls: --initial-cluster names no other member: " +
+			"list all members, or use --initial-cluster-state=new for a new cluster")
 	}
 	for {
-		resp, err := describeAny(ctx, urls, clientTLS, requestTimeout, false)
+		resp, err := describeAny(search, urls, clientTLS, requestTimeout, false)
 		if err == nil {
-			return matchFlags(ctx, cfg, b, resp)
+			return matchFlags(search, cfg, b, resp)
 		}
 		if old, ok := errors.AsType[*tooOldError](err); ok {
 			return nil, old
 		}
-		if !pause.For(ctx, joinRetry) {
+		if !pause.For(search, joinRetry) {
 			return nil, fmt.Errorf("cannot fetch cluster info from peer urls: "+
-				"could not retrieve cluster information from the given URLs: %w", err)
+				"could not retrieve cluster information from the given URLs: %w", explainFailure(ctx, urls, clientTLS, err))
 		}
 	}
 }
@@ -157,7 +169,8 @@ func describeAt(ctx context.Context, url string, clientTLS *tls.Config, local bo
 // matchFlags compares the cluster's members with the flags, as etcd does, and finds this member.
 func matchFlags(ctx context.Context, cfg *config.Config, b *config.Bootstrap, resp *kvdpb.MembershipResponse) (*runningCluster, error) {
 	wrong := func(err error) error {
-		return fmt.Errorf("error validating peerURLs %s: %w", formatMembers(resp), err)
+		return fmt.Errorf("error validating peerURLs %s: %w: run kvctl member add and list exactly the cluster's members in "+
+			"--initial-cluster, or start this member with --join instead", formatMembers(resp), err)
 	}
 	if len(resp.Members) != len(b.Members) {
 		return nil, wrong(errors.New("member count is unequal"))
@@ -191,7 +204,8 @@ func HasServed(m *kvdpb.Member) bool { return len(m.GetClientUrls()) > 0 }
 // acknowledged writes.
 func errAlreadyBootstrapped(member uint64) error {
 	return fmt.Errorf("member %x has already been bootstrapped and its data directory is gone: "+
-		"remove the member from the cluster and add it again", member)
+		"if its disk is not mounted, mount it; otherwise remove the member from the cluster and add it again: "+
+		"run kvctl member remove %[1]x, then start the member with --join", member)
 }
 
 func memberAt(ctx context.Context, lg *zap.Logger, urls types.URLs, members []*kvdpb.Member) *kvdpb.Member {
@@ -227,11 +241,12 @@ func ProbePeers(ctx context.Context, cfg *config.Config, cluster, me uint64, mem
 	if err != nil {
 		return false, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	probe, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	var wg sync.WaitGroup
 	var mu sync.Mutex
 	var answers []error
+	var broken []string
 	for _, other := range members {
 		if uint64(other.MemberID) == me {
 			continue
@@ -240,14 +255,18 @@ func ProbePeers(ctx context.Context, cfg *config.Config, cluster, me uint64, mem
 		// process.
 		for _, url := range other.PeerURLs {
 			wg.Go(func() {
-				err := peer.Probe(ctx, url, clientTLS, cluster, me, uint64(other.MemberID))
+				err := peer.Probe(probe, url, clientTLS, cluster, me, uint64(other.MemberID))
 				mu.Lock()
 				defer mu.Unlock()
 				answers = append(answers, err)
+				if brokeOff(err) {
+					broken = append(broken, url)
+				}
 			})
 		}
 	}
 	wg.Wait()
+	warnAboutTLS(ctx, cfg.Logger, broken, clientTLS)
 	for _, err := range answers {
 		// If the peer is down or is another process, the handshake checks again later.
 		var refused *peer.RefusedError

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -14,7 +15,9 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/kvd-io/kvd/backup/datadir"
+	"github.com/kvd-io/kvd/internal/audit"
 	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/remote"
 	"github.com/kvd-io/kvd/multiraft"
 	"github.com/kvd-io/kvd/multiraft/peer"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -31,14 +34,15 @@ import (
 type joinService struct {
 	kvdpb.MembershipServer
 	add AddMember
+	log *zap.Logger
 }
 
 // AddMember is the method of that name of api.Membership.
 type AddMember func(ctx context.Context, peerURLs []string, learner bool) (*kvdpb.Member, []*kvdpb.Member, error)
 
 // NewService adds Join to the membership service of a placement node.
-func NewService(base kvdpb.MembershipServer, add AddMember) kvdpb.MembershipServer {
-	return &joinService{base, add}
+func NewService(base kvdpb.MembershipServer, add AddMember, log *zap.Logger) kvdpb.MembershipServer {
+	return &joinService{base, add, log}
 }
 
 // Join implements kvdpb.MembershipServer.
@@ -49,10 +53,25 @@ func (s *joinService) Join(ctx context.Context, req *kvdpb.JoinRequest) (*kvdpb.
 		return cluster, err
 	}
 	_, _, err = s.add(ctx, req.PeerUrls, true)
+	if !postponed(err) {
+		audit.Log(ctx, s.log, audit.Entry{
+			Action: "Membership/Join", Target: strings.Join(req.PeerUrls, ","), Result: status.Code(err),
+			Caller: remote.Caller{Certificate: remote.Certificate(ctx)},
+		})
+	}
 	if err != nil && !errors.Is(err, rpctypes.ErrGRPCPeerURLExist) {
 		return nil, err
 	}
 	return s.Describe(ctx, request)
+}
+
+// postponed reports whether the cluster cannot add a member yet. The member then keeps asking.
+func postponed(err error) bool {
+	switch rpctypes.Error(err) {
+	case rpctypes.ErrTooManyLearners, rpctypes.ErrUnhealthy, rpctypes.ErrMemberNotEnoughStarted:
+		return true
+	}
+	return false
 }
 
 func announced(members []*kvdpb.Member, urls []string) bool {
@@ -98,7 +117,7 @@ func requestJoin(ctx context.Context, cfg *config.Config) (*runningCluster, erro
 	}
 	urls := joinURLs(cfg)
 	if len(urls) == 0 {
-		return nil, errors.New("--join lists only this member's own URLs")
+		return nil, errors.New("--join lists only this member's own URLs: " + bootstrapAdvice)
 	}
 	var waitsFor string
 	respondedAt := time.Now()
@@ -112,18 +131,17 @@ func requestJoin(ctx context.Context, cfg *config.Config) (*runningCluster, erro
 			}
 			return joinedAs(me, resp)
 		}
-		switch rpctypes.Error(err) {
-		case rpctypes.ErrTooManyLearners, rpctypes.ErrUnhealthy, rpctypes.ErrMemberNotEnoughStarted:
+		switch {
+		case postponed(err):
 			respondedAt = time.Now()
 			if waitsFor != err.Error() {
 				waitsFor = err.Error()
 				cfg.Logger.Info("waiting for the cluster to add this member", zap.Error(err))
 			}
-		default:
-			if time.Since(respondedAt) > joinTimeout || status.Code(err) == codes.FailedPrecondition ||
-				status.Code(err) == codes.InvalidArgument {
-				return nil, fmt.Errorf("cannot join the cluster at %s: %w", cfg.Join, err)
-			}
+		case status.Code(err) == codes.FailedPrecondition, status.Code(err) == codes.InvalidArgument:
+			return nil, fmt.Errorf("cannot join the cluster at %s: %w", cfg.Join, err)
+		case time.Since(respondedAt) > joinTimeout:
+			return nil, fmt.Errorf("cannot join the cluster at %s: %w", cfg.Join, explainFailure(ctx, urls, clientTLS, err))
 		}
 		if !pause.For(ctx, joinRetry) {
 			return nil, fmt.Errorf("cannot join the cluster at %s: %w", cfg.Join, err)
@@ -143,7 +161,8 @@ func joinAny(ctx context.Context, urls, own []string, clientTLS *tls.Config) (*k
 			return resp, nil
 		case codes.Unimplemented, codes.Unauthenticated:
 			failures = append(failures, fmt.Errorf(
-				"%s runs a version that does not support --join: use kvctl member add and --initial-cluster-state=existing", url))
+				"%s is a client URL, or runs a version that does not support --join: "+
+					"use a peer URL, or kvctl member add and --initial-cluster-state=existing", url))
 		case codes.FailedPrecondition, codes.InvalidArgument:
 			refusal = err
 		default:
