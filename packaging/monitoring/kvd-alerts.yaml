@@ -3,7 +3,13 @@ groups:
   - name: kvd
     rules:
       - alert: KvdMemberDown
-        expr: up == 0 and on (instance) last_over_time(kvd_server_version[1d])
+        # A member counts as removed if a running member used to list it, and no member lists it now.
+        expr: |
+          up == 0 and on (instance) last_over_time(kvd_server_version[1d]) and on (instance) (
+            last_over_time(etcd_server_id[1d]) unless on (job, server_id) label_replace(
+              last_over_time(etcd_network_known_peers[1d]) and on (instance) etcd_network_known_peers
+                unless on (job, Remote) etcd_network_known_peers,
+              "server_id", "$1", "Remote", "(.+)"))
         for: 2m
         labels: {severity: warning}
         annotations:

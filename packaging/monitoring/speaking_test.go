@@ -51,6 +51,23 @@ const memberWent = `
   etcd_network_active_peers{job="kvd", instance="a", Local="1", Remote="3"} 1x60 0x10000
   etcd_network_active_peers{job="kvd", instance="b", Local="2", Remote="3"} 1x60 0x10000
   etcd_network_active_peers{job="kvd", instance="a", Local="1", Remote="2"} 1x10000
+  etcd_server_id{job="kvd", instance="c", server_id="3"} 1x60
+  etcd_network_known_peers{job="kvd", instance="a", Local="1", Remote="2"} 1x10000
+  etcd_network_known_peers{job="kvd", instance="a", Local="1", Remote="3"} 1x9999
+`
+
+// The member is removed an hour after it went down, and Prometheus keeps scraping its address.
+var memberRemoved = strings.Replace(memberWent, "1x9999", "1x120", 1)
+
+// A new member then runs at that address for an hour, and goes down too.
+var replacementWent = memberRemoved + `
+  etcd_server_id{job="kvd", instance="c", server_id="4"} _x180 1x60
+  etcd_network_known_peers{job="kvd", instance="a", Local="1", Remote="4"} _x180 1x10000
+`
+
+// All members of one cluster go down, while another cluster in the same job keeps running.
+var clusterWent = strings.ReplaceAll(memberRemoved, `Remote="2"} 1x10000`, `Remote="2"} 1x120`) + `
+  etcd_network_known_peers{job="kvd", instance="x", Local="8", Remote="9"} 1x10000
 `
 
 // Series of kube-state-metrics: a pod that no node has room for, and one that runs.
@@ -97,6 +114,9 @@ func TestAlertsSpeak(t *testing.T) {
 		{"a moment ago", "KvdMemberDown", memberWent, 61 * time.Minute, false},
 		{"some minutes ago", "KvdMemberDown", memberWent, 70 * time.Minute, true},
 		{"hours ago", "KvdMemberDown", memberWent, 20 * time.Hour, true},
+		{"removed", "KvdMemberDown", memberRemoved, 5 * time.Hour, false},
+		{"its replacement is down", "KvdMemberDown", replacementWent, 5 * time.Hour, true},
+		{"no member is left to list it", "KvdMemberDown", clusterWent, 5 * time.Hour, true},
 		{"hours ago", "KvdMemberGone", memberWent, 20 * time.Hour, false},
 		{"days ago", "KvdMemberGone", memberWent, 4 * day, true},
 		{"for some minutes", "KvdPodPending", podPends, 5 * time.Minute, false},

@@ -1,6 +1,8 @@
 package metrics
 
 import (
+	"slices"
+
 	"github.com/kvd-io/kvd/multiraft"
 	"github.com/kvd-io/kvd/multiraft/peer"
 	"github.com/kvd-io/kvd/mvcc"
@@ -88,6 +90,9 @@ func (s Sources) look() *snapshot {
 	snap := &snapshot{
 		Sources: s, raft: s.Raft(), stores: s.Stores(), peers: s.Peers(), links: s.Links(), watches: s.Watches(), view: s.View(),
 	}
+	// The mesh remembers every member that it has dialed. A removed member must not look like one
+	// that is down.
+	snap.peers = slices.DeleteFunc(snap.peers, func(p peer.Status) bool { return !p.Connected && snap.view.Member(p.Member) == nil })
 	if s.Ranges != nil {
 		snap.ranges = s.Ranges()
 	}
