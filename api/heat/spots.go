@@ -3,6 +3,8 @@ package heat
 import (
 	"cmp"
 	"slices"
+
+	"github.com/kvd-io/kvd/internal/hotkeys"
 )
 
 // spot is a range of keys, both ends inclusive, and the requests for them.
@@ -15,16 +17,12 @@ type spot struct {
 
 func (s *spot) weight() float64 { return s.reads + s.writes }
 
-// condense sorts spots and merges neighbors until at most limit remain. Hot spots stay separate. It
-// may modify its argument.
+// condense sorts spots and merges neighbors until at most limit remain. Hot keys stay separate,
+// and may lie within another spot. It may modify its argument.
 func condense(spots []spot, limit int) []spot {
-	slices.SortFunc(spots, func(a, b spot) int {
-		return cmp.Or(cmp.Compare(a.first, b.first), cmp.Compare(a.last, b.last))
-	})
+	slices.SortFunc(spots, byKey)
 	var merged []spot
-	sum := 0.0
 	for _, s := range spots {
-		sum += s.weight()
 		if n := len(merged); n > 0 && merged[n-1].first == s.first && merged[n-1].last == s.last {
 			merged[n-1].take(s)
 			continue
@@ -34,18 +32,53 @@ func condense(spots []spot, limit int) []spot {
 	if len(merged) <= limit {
 		return slices.Clip(merged)
 	}
+	hot, rest := splitHot(merged, limit/hotFraction)
+	kept := slices.Concat(mergeNeighbors(rest, limit-len(hot)), hot)
+	slices.SortFunc(kept, byKey)
+	return kept
+}
+
+// hotFraction is the inverse of the share of spots that are reserved for hot keys.
+const hotFraction = 8
+
+func byKey(a, b spot) int { return cmp.Or(cmp.Compare(a.first, b.first), cmp.Compare(a.last, b.last)) }
+
+// splitHot separates at most limit hot keys from the other spots. It modifies its argument.
+func splitHot(spots []spot, limit int) (hot, rest []spot) {
+	counts := make([]hotkeys.Count, len(spots))
+	for i, s := range spots {
+		counts[i] = hotkeys.Count{Reads: s.reads, Writes: s.writes, Range: s.first != s.last}
+	}
+	picked := hotkeys.Pick(counts, limit)
+	rest = spots[:0]
+	for i, s := range spots {
+		if slices.Contains(picked, i) {
+			hot = append(hot, s)
+		} else {
+			rest = append(rest, s)
+		}
+	}
+	return hot, rest
+}
+
+// mergeNeighbors merges sorted spots into at most limit spots of similar weight.
+func mergeNeighbors(spots []spot, limit int) []spot {
+	sum := 0.0
+	for _, s := range spots {
+		sum += s.weight()
+	}
 	// Merge neighbors while their combined weight is at most share. Every remaining pair then
 	// weighs more than share, which leaves about limit spots at most.
 	share := 2 * sum / float64(limit)
 	kept := make([]spot, 0, limit)
-	for _, s := range merged {
+	for _, s := range spots {
 		if n := len(kept); n > 0 && (kept[n-1].weight()+s.weight() <= share || n == limit) {
 			kept[n-1].take(s)
 			continue
 		}
 		kept = append(kept, s)
 	}
-	return slices.Clip(kept)
+	return kept
 }
 
 func (s *spot) take(o spot) {

@@ -1,10 +1,12 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
 	"math"
+	"slices"
 	"strings"
 	"text/tabwriter"
 	"time"
@@ -37,10 +39,10 @@ func newHeatCommand(global *command.GlobalFlags) *cobra.Command {
 		Short: "Shows a heat map of requests by key range over time",
 		Long: `Draws a heat map of requests. Each row is a key range and each column is a time interval. Darker
 cells have more requests, and each shade is about 5 times the previous one. Busy key ranges get more
-rows. A cross next to a row marks the start of a shard.
+rows, and a hot key gets its own. A cross next to a row marks the start of a shard.
 
-The clients with the most requests for these keys are listed below the map. Under heavy load, the
-numbers are estimates.
+The hottest keys and the clients with the most requests are listed below the map. Under heavy load,
+the numbers are estimates.
 
 Requires the root role if authentication is enabled. With -w json, the output is the HeatResponse
 message of kvd's API.`,
@@ -124,6 +126,9 @@ func showHeat(w io.Writer, resp *kvdpb.HeatResponse, since, ago time.Duration, w
 	var out strings.Builder
 	for i, row := range resp.Rows {
 		key := showBound(row.Start, false, "start")
+		if i > 0 && isOneKey(resp.Rows[i-1]) && !isOneKey(row) {
+			key = "  (following keys)"
+		}
 		if utf8.RuneCountInString(key) > heatKeyWidth {
 			key = string([]rune(key)[:heatKeyWidth-1]) + "…"
 		}
@@ -147,6 +152,7 @@ func showHeat(w io.Writer, resp *kvdpb.HeatResponse, since, ago time.Duration, w
 	if observed := time.Duration(resp.ObservedSeconds) * time.Second; observed < since+ago {
 		fmt.Fprintf(&out, "Members have only recorded the last %s; there is no earlier data.\n", observed)
 	}
+	showHotKeys(&out, resp, rate)
 	if len(resp.Clients) > 0 {
 		out.WriteString("\n")
 		columns := tabwriter.NewWriter(&out, 0, 0, 2, ' ', 0)
@@ -158,6 +164,38 @@ func showHeat(w io.Writer, resp *kvdpb.HeatResponse, since, ago time.Duration, w
 		_ = columns.Flush() // writing to a strings.Builder cannot fail
 	}
 	return writeWithSilent(w, &out, resp.Silent)
+}
+
+// isOneKey reports whether a row has a single key.
+func isOneKey(row *kvdpb.HeatRow) bool { return string(row.End) == string(row.Start)+"\x00" }
+
+// showHotKeys lists the keys that have their own row, with their full names, the hottest first.
+func showHotKeys(out *strings.Builder, resp *kvdpb.HeatResponse, rate func(*kvdpb.HeatColumn, int) float64) {
+	type hotKey struct {
+		name      []byte
+		sum, peak float64
+	}
+	var hot []hotKey
+	for i, row := range resp.Rows {
+		key := hotKey{name: row.Start}
+		for _, c := range resp.Columns {
+			key.sum, key.peak = key.sum+rate(c, i), max(key.peak, rate(c, i))
+		}
+		if isOneKey(row) && key.sum > 0 {
+			hot = append(hot, key)
+		}
+	}
+	if len(hot) == 0 {
+		return
+	}
+	slices.SortStableFunc(hot, func(a, b hotKey) int { return cmp.Compare(b.sum, a.sum) })
+	out.WriteString("\n")
+	columns := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
+	fmt.Fprintln(columns, "REQUESTS\tPEAK/S\tHOT KEY")
+	for _, key := range hot {
+		fmt.Fprintf(columns, "%.0f\t%s\t%s\n", key.sum*resp.ColumnSeconds, showRate(key.peak), showKey(key.name))
+	}
+	_ = columns.Flush() // writing to a strings.Builder cannot fail
 }
 
 // shade returns the cell for a rate, on a logarithmic scale relative to the highest rate.

@@ -38,6 +38,17 @@ m2 is not included: it is down
 	require.Contains(t, out.String(), "No requests were recorded.")
 }
 
+func TestShowHeatNamesHotKeysInFull(t *testing.T) {
+	const key = "/registry/leases/kube-system/kube-scheduler"
+	var out strings.Builder
+	require.NoError(t, showHeat(&out, &kvdpb.HeatResponse{
+		Rows:    []*kvdpb.HeatRow{{End: []byte(key)}, {Start: []byte(key), End: []byte(key + "\x00")}, {Start: []byte(key + "\x00")}},
+		Columns: []*kvdpb.HeatColumn{{Reads: []float32{1, 50, 1}}, {Reads: []float32{1, 10, 1}}}, ColumnSeconds: 60,
+	}, time.Hour, 0, "all"))
+	require.Contains(t, out.String(), "REQUESTS  PEAK/S  HOT KEY\n3600      50      "+key+"\n")
+	require.Contains(t, out.String(), "\n  (following keys) ")
+}
+
 func TestHelpIsAbbreviated(t *testing.T) {
 	for _, args := range []string{"h", "he", "hel"} {
 		cmd, _, err := newRoot().Find([]string{args})

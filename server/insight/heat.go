@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/kvd-io/kvd/api/heat"
+	"github.com/kvd-io/kvd/internal/hotkeys"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -22,6 +23,9 @@ const (
 	maxHeatColumns = 240
 	maxHeatSpots   = 128
 	maxHeatClients = 200
+	// rowsPerHotKey limits the number of hot keys in a map. Each takes two rows: its own, and one
+	// for the keys after it.
+	rowsPerHotKey = 4
 )
 
 // Heat returns a heat map of client requests by key range and time, over all members. The caller
@@ -29,7 +33,7 @@ const (
 func (i *Insight) Heat(ctx context.Context, req *kvdpb.HeatRequest) (*kvdpb.HeatResponse, error) {
 	view := i.cfg.View()
 	question := &kvdpb.HeatReportRequest{Start: req.Start, End: req.End, Seconds: req.Seconds,
-		Columns: req.Columns, Spots: min(2*req.Rows, maxHeatSpots), SecondsAgo: req.SecondsAgo}
+		Columns: req.Columns, Spots: min(4*req.Rows, maxHeatSpots), SecondsAgo: req.SecondsAgo}
 	if req.Clients > 0 {
 		// The busiest client overall may not be the busiest on any one member.
 		question.Clients = maxHeatClients
@@ -118,7 +122,10 @@ func buildHeatMap(resp *kvdpb.HeatResponse, req *kvdpb.HeatRequest, columns [][]
 	}
 	slices.Sort(keys)
 	keys = slices.Compact(keys)
-	starts := rows(keys, start, borders, int(req.Rows))
+	starts := rows(keys, hotKeys(columns, start, int(req.Rows)/rowsPerHotKey), start, borders, int(req.Rows))
+	if len(req.End) > 0 { // the row after a hot key may start at the end of the range
+		starts = slices.DeleteFunc(starts, func(first string) bool { return first >= string(req.End) })
+	}
 	for i, first := range starts {
 		row := &kvdpb.HeatRow{Start: []byte(first), End: req.End}
 		if i+1 < len(starts) {
@@ -153,10 +160,34 @@ func buildHeatMap(resp *kvdpb.HeatResponse, req *kvdpb.HeatRequest, columns [][]
 	}
 }
 
-// rows returns the start keys of about n rows. Shard boundaries start rows if there are at most n/2
-// of them. The remaining rows divide keys evenly.
-func rows(keys []string, start string, borders []border, n int) []string {
+// hotKeys returns at most limit hot keys that sort at or after start.
+func hotKeys(columns [][]*kvdpb.HeatSpot, start string, limit int) (hot []string) {
+	var keys []string
+	var counts []hotkeys.Count
+	index := map[[2]string]int{}
+	for _, s := range slices.Concat(columns...) {
+		first, last := string(s.First), string(s.Last)
+		i, known := index[[2]string{first, last}]
+		if !known {
+			i, index[[2]string{first, last}] = len(keys), len(keys)
+			keys, counts = append(keys, first), append(counts, hotkeys.Count{Range: first != last || first < start})
+		}
+		counts[i].Reads += s.Reads
+		counts[i].Writes += s.Writes
+	}
+	for _, i := range hotkeys.Pick(counts, limit) {
+		hot = append(hot, keys[i])
+	}
+	return hot
+}
+
+// rows returns the start keys of about n rows. Each hot key gets a row that has no other key. Shard
+// boundaries start rows if there are at most n/2 of them. The remaining rows divide keys evenly.
+func rows(keys, hot []string, start string, borders []border, n int) []string {
 	starts := []string{start}
+	for _, key := range hot {
+		starts = append(starts, key, key+"\x00")
+	}
 	if len(borders) <= n/2 {
 		for _, b := range borders {
 			starts = append(starts, b.key)

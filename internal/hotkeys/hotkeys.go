@@ -1,0 +1,61 @@
+package hotkeys
+
+import (
+	"cmp"
+	"slices"
+)
+
+// Count is the number of requests for a key, or for a range of keys.
+type Count struct {
+	Reads, Writes float64
+	// Range is set for a range, which counts toward the totals but is never hot.
+	Range bool
+}
+
+const (
+	// A hot key has at least minShare of the requests. It also has at least minFactor times the
+	// average, unless it has dominantShare of them, or the average is unknown because some keys
+	// have been merged into ranges.
+	minShare      = 0.005
+	minFactor     = 2
+	dominantShare = 0.2
+)
+
+// Pick returns the indexes of at most limit hot keys, the hottest first. The most written and the
+// most read key come next, so that one kind of request cannot hide the other.
+func Pick(counts []Count, limit int) []int {
+	all := rank(counts, func(c Count) float64 { return c.Reads + c.Writes })
+	writes := rank(counts, func(c Count) float64 { return c.Writes })
+	reads := rank(counts, func(c Count) float64 { return c.Reads })
+	var picked []int
+	for _, i := range slices.Concat(first(all), first(writes), first(reads), all) {
+		if len(picked) < limit && !slices.Contains(picked, i) {
+			picked = append(picked, i)
+		}
+	}
+	return picked
+}
+
+func first(indexes []int) []int { return indexes[:min(len(indexes), 1)] }
+
+// rank returns the indexes of the keys that are hot by one measure, in descending order.
+func rank(counts []Count, measure func(Count) float64) (hot []int) {
+	total := 0.0
+	for _, c := range counts {
+		total += measure(c)
+	}
+	if total <= 0 {
+		return nil
+	}
+	threshold := total * minShare
+	if !slices.ContainsFunc(counts, func(c Count) bool { return c.Range }) {
+		threshold = max(threshold, total*min(minFactor/float64(len(counts)), dominantShare))
+	}
+	for i, c := range counts {
+		if !c.Range && measure(c) >= threshold {
+			hot = append(hot, i)
+		}
+	}
+	slices.SortStableFunc(hot, func(a, b int) int { return cmp.Compare(measure(counts[b]), measure(counts[a])) })
+	return hot
+}
