@@ -26,7 +26,8 @@ func TestEveryCommandOfEtcdctlIsMounted(t *testing.T) {
 		delete(mounted, name)
 	}
 	require.Equal(t, map[string]bool{"backup": true, "cluster": true, "console": true, "heat": true, "history": true, "limit": true,
-		"migrate": true, "shard": true, "slow": true, "space": true, "status": true, "tenant": true, "top": true, "tree": true, "undo": true}, mounted)
+		"migrate": true, "shard": true, "slow": true, "space": true, "status": true, "support-bundle": true,
+		"tenant": true, "top": true, "tree": true, "undo": true}, mounted)
 }
 
 // Usage is printed only for usage errors, so that it does not bury an error from the server.

@@ -20,7 +20,7 @@ const maxListed = 1000
 
 // insightCommands returns the commands that show how a cluster is used.
 func insightCommands(global *command.GlobalFlags) []*cobra.Command {
-	return []*cobra.Command{newTreeCommand(global), newSpaceCommand(global), newHeatCommand(global), newSlowCommand(global)}
+	return []*cobra.Command{newTreeCommand(global), newSpaceCommand(global), newHeatCommand(global), newSlowCommand(global), newBundleCommand(global)}
 }
 
 func newSpaceCommand(global *command.GlobalFlags) *cobra.Command {
