@@ -17,8 +17,8 @@
 // cluster whose other members run elsewhere. The program keeps control of process-wide concerns:
 // signals, garbage collector settings, the environment and the standard streams.
 //
-// The exception is the working directory. Importing this package changes it while packages are
-// initialized, and restores it before main runs. Do not open relative paths in init functions.
+// docs/embedding.md lists the dependencies that must stay pinned, and what a member shares with the
+// program.
 //
 // The package only starts and stops members. Its exported API is stable.
 package embed

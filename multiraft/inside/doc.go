@@ -7,7 +7,7 @@
 //
 //	settings.go   sets sizes and intervals through linker names: the defaults take 1.1 MiB of heap
 //	              per idle replica and stall writes, and the only alternative is a settings file
-//	elsewhere     changes the directory that Dragonboat reads such files from, before kvd's code runs
+//	elsewhere     hides such a file from Dragonboat, by leaving the directory during initialization
 //	clock.go      lets kvd deliver ticks: Dragonboat ticks all replicas at the same instant
 //	queues.go     sizes a replica's queues to what it needs
 //	engine.go     notifies an apply worker of a new replica again, since it may miss the first call,

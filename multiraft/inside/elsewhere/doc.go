@@ -2,9 +2,12 @@
 //
 // Dragonboat looks for settings files there during package initialization. It panics if it cannot
 // enter the directory, or cannot read a file that happens to have one of those names. This happens
-// before any of kvd's code runs, even for --version. This package therefore changes to a directory
-// without such files, and package home changes back. Every package that imports Dragonboat must
-// import home.
+// before any of kvd's code runs, even for --version. In these two cases, this package changes to a
+// directory without such files, and package home changes back. Every package that imports
+// Dragonboat must import home.
+//
+// In all other cases the working directory must stay as it is. Many packages are initialized before
+// home, and those of a program that embeds kvd may open relative paths.
 //
 // The order relies on Go's initialization rule: among the packages whose imports are initialized,
 // the one whose path sorts first is next. This package has the same imports as Dragonboat's

@@ -24,7 +24,23 @@ var (
 	left   bool
 )
 
+// settingsFiles are the files that Dragonboat looks for in the working directory.
+var settingsFiles = []string{"dragonboat-hard-settings.json", "dragonboat-soft-settings.json"}
+
+// safeForDragonboat reports whether the working directory is known to have no settings file.
+func safeForDragonboat() bool {
+	for _, name := range settingsFiles {
+		if _, err := os.Stat(name); !os.IsNotExist(err) {
+			return false
+		}
+	}
+	return true
+}
+
 func init() {
+	if safeForDragonboat() {
+		return
+	}
 	var err error
 	folder, err = current()
 	if err != nil && !errors.Is(err, fs.ErrPermission) {
