@@ -7,9 +7,11 @@ import (
 	"crypto/rand"
 	"crypto/rsa"
 	"crypto/x509"
+	"encoding/base64"
 	"encoding/pem"
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -18,6 +20,8 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.uber.org/zap"
 
+	"github.com/kvd-io/kvd/internal/monotime"
+	"github.com/kvd-io/kvd/placement/authstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -93,17 +97,18 @@ func TestSimpleTokensAreBounded(t *testing.T) {
 	w.enableWithUsers()
 	clock := &manualClock{now: time.Unix(1000, 0)}
 	s := newSimpleTokens(time.Minute, clock.Now)
-	for range maxInUse {
-		s.inUse[string(rune(len(s.inUse)))+"x"] = &simpleToken{}
+	for i := range maxInUse {
+		live := &simpleToken{}
+		live.end.Store(monotime.Of(clock.now.Add(time.Hour)))
+		s.inUse[strconv.Itoa(i)] = live
 	}
-	for i := range s.inUse {
-		s.inUse[i].end.Store(clock.now.Add(time.Hour).UnixNano())
-	}
+	require.Len(t, s.inUse, maxInUse)
 	token, err := s.assign(w.f.Auth(), "alice")
 	require.NoError(t, err)
 	_, _, ok := s.user(w.f.Auth(), token)
 	require.True(t, ok)
-	require.LessOrEqual(t, len(s.inUse), maxInUse)
+	require.Equal(t, maxInUse, len(s.inUse), "the new token replaces exactly one other")
+	require.NotNil(t, s.inUse[token])
 }
 
 func keyFiles(t *testing.T, kind string) (private, public string) {
@@ -212,15 +217,34 @@ func TestTokenOptions(t *testing.T) {
 	}
 }
 
-// FuzzSimpleToken checks that arbitrary input is not accepted as a token and causes no panic.
+// FuzzSimpleToken checks that arbitrary input is not accepted as a token. It also signs the input,
+// to reach the parser behind the signature check, which must not panic.
 func FuzzSimpleToken(f *testing.F) {
-	f.Add("AAAA.1")
-	f.Add("a.b.c")
-	s := newSimpleTokens(time.Minute, time.Now)
-	w := newFakePlacement()
-	f.Fuzz(func(t *testing.T, token string) {
-		if _, _, ok := s.user(w.Auth(), token); ok {
-			t.Fatal("taken for a token")
+	state := authstate.New()
+	for i, c := range []*kvdpb.AuthCommand{
+		{Change: &kvdpb.AuthCommand_AddUser{AddUser: &kvdpb.AuthPutUser{Name: "root", NoPassword: true}}},
+		{Change: &kvdpb.AuthCommand_GrantRole{GrantRole: &kvdpb.AuthGrant{User: "root", Role: "root"}}},
+		{Change: &kvdpb.AuthCommand_Switch{Switch: &kvdpb.AuthSwitch{On: true, Secret: make([]byte, authstate.SecretBytes)}}},
+	} {
+		var err error
+		c.Id, c.Checked = uint64(i+1), state.Version()
+		state, _, err = state.Apply(c)
+		require.NoError(f, err)
+	}
+	s := newSimpleTokens(time.Hour, time.Now)
+	signed := func(payload string) string {
+		return base64.RawURLEncoding.EncodeToString(append(sign(state.Secret(), []byte(payload), "1"), payload...)) + ".1"
+	}
+	valid := "\x01\x01" + strings.Repeat("n", nonceBytes) + "root"
+	require.NotNil(f, s.verify(state, signed(valid), time.Now()), "signed input must reach the parser")
+	for _, seed := range []string{"", "AAAA.1", "a.b.c", valid, "\x01\x01", "\x01" + strings.Repeat("\xff", 11), strings.Repeat("A", 40) + ".1"} {
+		f.Add(seed)
+	}
+	f.Fuzz(func(t *testing.T, input string) {
+		require.Nil(t, s.verify(state, input, time.Now()), "accepted without a signature")
+		if parsed := s.verify(state, signed(input), time.Now()); parsed != nil {
+			require.True(t, strings.HasSuffix(input, parsed.user))
+			require.LessOrEqual(t, len(parsed.user), len(input)-nonceBytes-2)
 		}
 	})
 }
