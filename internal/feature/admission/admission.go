@@ -9,6 +9,7 @@ import (
 	"github.com/kvd-io/kvd/api/check"
 	"github.com/kvd-io/kvd/api/limit"
 	"github.com/kvd-io/kvd/auth"
+	"github.com/kvd-io/kvd/internal/noquorum"
 )
 
 // Control admits the requests of one cluster's clients. It has no state of its own.
@@ -61,6 +62,9 @@ func (c *Control) RunConfirmed(ctx context.Context, check auth.Check, do func(co
 func (c *Control) RunKV(ctx context.Context, req proto.Message, do func(context.Context) error) error {
 	if c.Auth == nil {
 		return do(ctx)
+	}
+	if r, ok := req.(*pb.RangeRequest); ok && r.Serializable {
+		ctx = noquorum.Allow(ctx)
 	}
 	check := func(caller *auth.Caller) error { return caller.KV(req, c.Auth.KeysOf(ctx)) }
 	return c.Auth.Run(ctx, check, func(ctx context.Context) error {
