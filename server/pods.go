@@ -23,11 +23,7 @@ func (m *Member) openPods() error {
 		Set: set, Linger: pods.Linger, Pod: m.host.Config.Name, Joins: m.host.Config.JoinsByItself(),
 		Members: func() []*kvdpb.Member { return m.cluster.Placement.View().Members }, Absences: m.cluster.Placement.Absences,
 		Owner: m.cluster.Placement.Serving, Leave: m.leave, Needed: m.server.Safety.Awaited,
-		Remove: func(ctx context.Context, id uint64) error {
-			_, err := m.cluster.Membership.RemoveMember(ctx, id)
-			return err
-		},
-		Logger: m.host.Log.Named("pods"),
+		Remove: m.remove, Logger: m.host.Log.Named("pods"),
 	})
 	m.cluster.OnClose(m.pods.Close)
 	m.pods.Start()
@@ -43,10 +39,19 @@ func (m *Member) Retire(ctx context.Context) {
 	}
 }
 
+// remove removes a member whose pod will not come back.
+func (m *Member) remove(ctx context.Context, id uint64) error {
+	_, err := m.cluster.Membership.RemoveMember(ctx, id)
+	if err == nil {
+		m.cluster.AuditOwnChange("MemberRemove", id)
+	}
+	return err
+}
+
 // leave removes this member from the cluster and returns once its data has moved.
 func (m *Member) leave(ctx context.Context) error {
 	if m.cluster.Placement.View().Member(m.host.Identity.Member) != nil { // otherwise it is already leaving
-		if _, err := m.cluster.Membership.RemoveMember(ctx, m.host.Identity.Member); err != nil {
+		if err := m.remove(ctx, m.host.Identity.Member); err != nil {
 			return err
 		}
 	}
