@@ -150,6 +150,11 @@ func (s *secured) join(t *testing.T, m *cluster.Member) {
 	m.SetArgs("--join=" + s.Members[0].PeerURL)
 	require.NoError(t, m.Start())
 	require.NoError(t, m.WaitReady(testcluster.Context(t)))
+	cli := testcluster.Client(t, s.Cluster, m)
+	testcluster.Eventually(t, func(ctx context.Context) error { // a learner rejects this read
+		_, err := cli.Get(ctx, privateKeyName)
+		return err
+	})
 }
 
 // loseQuorum follows "When a majority is lost" in docs/recovery.md.
