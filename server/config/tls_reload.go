@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"os"
 	"sync"
+	"sync/atomic"
 
 	"go.etcd.io/etcd/client/pkg/v3/transport"
 	"go.uber.org/zap"
@@ -108,6 +109,29 @@ func parseRevoked(path string, content []byte) (map[string]bool, error) {
 	return serials, nil
 }
 
+// lastValidPair wraps a function of package transport that reads a certificate and its key, logs a
+// failure, and ignores its argument. The two files cannot be replaced at the same instant, so the
+// last valid pair stays in force while they are missing, incomplete or mismatched.
+func lastValidPair[T any](read func(*T) (*tls.Certificate, error)) func(*T) (*tls.Certificate, error) {
+	if read == nil {
+		return nil
+	}
+	var last atomic.Pointer[tls.Certificate]
+	get := func(handshake *T) (*tls.Certificate, error) {
+		pair, err := read(handshake)
+		if err == nil {
+			last.Store(pair)
+			return pair, nil
+		}
+		if pair = last.Load(); pair != nil {
+			return pair, nil
+		}
+		return nil, err
+	}
+	_, _ = get(new(T)) // the files may be replaced before the first handshake
+	return get
+}
+
 // serverTLS returns the configuration of a port. It reads the port's certificate, trusted CAs and
 // revocation list at each handshake.
 func serverTLS(info *transport.TLSInfo) (*tls.Config, error) {
@@ -115,6 +139,7 @@ func serverTLS(info *transport.TLSInfo) (*tls.Config, error) {
 	if err != nil {
 		return nil, err
 	}
+	config.GetCertificate = lastValidPair(config.GetCertificate)
 	if info.CRLFile != "" {
 		revoked := &reloaded[map[string]bool]{path: info.CRLFile, parse: parseRevoked, log: cmp.Or(info.Logger, zap.NewNop())}
 		if err := revoked.loadLocked(); err != nil {
@@ -151,6 +176,7 @@ func (c *Config) PeerClientTLS() (*tls.Config, error) {
 	if err != nil {
 		return nil, fmt.Errorf("certificates for calling peers: %w", err)
 	}
+	config.GetClientCertificate = lastValidPair(config.GetClientCertificate)
 	if c.PeerTLS.TrustedCAFile != "" {
 		trusted := trustedCAs(&c.PeerTLS, config.RootCAs)
 		config.GetConfigForClient = func(*tls.ClientHelloInfo) (*tls.Config, error) {
