@@ -106,6 +106,9 @@ func (m *Member) becomeReady(ctx context.Context) error {
 	if err := m.server.Verify(ctx); err != nil {
 		return err
 	}
+	if err := m.bootstrapAuth(ctx); err != nil {
+		return err
+	}
 	if err := m.tenants.Start(); err != nil {
 		return err
 	}

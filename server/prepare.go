@@ -5,6 +5,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/kvd-io/kvd/internal/peertrust"
 	"github.com/kvd-io/kvd/server/config"
 )
 
@@ -14,6 +15,13 @@ func Prepare(cfg *config.Config) error {
 	logger := cmp.Or(cfg.Logger, zap.NewNop())
 	for _, warning := range cfg.Warnings {
 		logger.Warn("check the configuration", zap.String("setting", warning.Flag), zap.String("reason", warning.Reason))
+	}
+	if peertrust.AcceptsClients(&cfg.ClientTLS, &cfg.PeerTLS) && config.Secure(cfg.ListenPeerURLs) {
+		logger.Warn("check the configuration", zap.String("setting", peertrust.Setting),
+			zap.String("reason", peertrust.Risk+": "+peertrust.Advice))
+	}
+	if _, err := rootPassword(cfg); err != nil {
+		return err
 	}
 	return cfg.SetupTLS(logger)
 }

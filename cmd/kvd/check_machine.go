@@ -22,6 +22,8 @@ import (
 
 	"github.com/kvd-io/kvd/auth"
 	"github.com/kvd-io/kvd/backup/datadir"
+	"github.com/kvd-io/kvd/internal/passwordfile"
+	"github.com/kvd-io/kvd/internal/peertrust"
 	"github.com/kvd-io/kvd/server/config"
 )
 
@@ -42,6 +44,7 @@ func (r *checkReport) checkMachine(cfg *config.Config, good bool) {
 	}
 	r.certificates(cfg)
 	r.wrong("auth-token", auth.CheckTokenOption(cfg.AuthToken))
+	r.access(cfg)
 	r.log(cfg)
 }
 
@@ -243,6 +246,20 @@ func firstCertificate(path string) (*x509.Certificate, error) {
 		}
 	}
 	return nil, fmt.Errorf("%s contains no certificate", path)
+}
+
+// access reports how the member restricts clients.
+func (r *checkReport) access(cfg *config.Config) {
+	if peertrust.AcceptsClients(&cfg.ClientTLS, &cfg.PeerTLS) && config.Secure(cfg.ListenPeerURLs) {
+		r.warn(peertrust.Setting, "%s: %s", peertrust.Risk, peertrust.Advice)
+	}
+	if cfg.AuthBootstrap {
+		r.means("auth", "authentication is enabled before the member serves clients")
+	}
+	if cfg.RootPasswordFile != "" {
+		_, err := passwordfile.Read(cfg.RootPasswordFile)
+		r.wrong("auth-bootstrap-password-file", err)
+	}
 }
 
 // log reports the log settings, and checks that the log files can be written.

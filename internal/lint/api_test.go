@@ -27,6 +27,9 @@ var apiExceptions = map[string]string{
 	"mvcc.Store.Erase":                   "defragmentation erases discarded history from a shard's files",
 	"placement/seating.ForCluster":       "the released constructor New cannot take the host cluster's replica count",
 	"shard/latch.Manager.Absorb":         "package shard builds chains of writes with it",
+
+	"server/config.Config.AuthBootstrap":    "package server reads every setting from a field of Config",
+	"server/config.Config.RootPasswordFile": "package server reads every setting from a field of Config",
 }
 
 func TestNewAPIIsInternal(t *testing.T) {

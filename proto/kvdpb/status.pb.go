@@ -70,6 +70,12 @@ const (
 	// TENANTS_NOT_ISOLATED: the configuration lets a tenant's clients reach another cluster. It is
 	// a warning.
 	Problem_TENANTS_NOT_ISOLATED Problem_Kind = 41
+	// PEER_PORT_ACCEPTS_CLIENTS: a client can use its certificate to join as a member. It is a
+	// warning.
+	Problem_PEER_PORT_ACCEPTS_CLIENTS Problem_Kind = 90
+	// AUTH_DISABLED: authentication is disabled, and a restart with --auth-bootstrap will enable it.
+	// It is a warning.
+	Problem_AUTH_DISABLED Problem_Kind = 91
 )
 
 // Enum value maps for Problem_Kind.
@@ -99,32 +105,36 @@ var (
 		31: "DISK_SLOW",
 		40: "OPERATION_STALLED",
 		41: "TENANTS_NOT_ISOLATED",
+		90: "PEER_PORT_ACCEPTS_CLIENTS",
+		91: "AUTH_DISABLED",
 	}
 	Problem_Kind_value = map[string]int32{
-		"UNKNOWN":              0,
-		"NO_MAJORITY":          1,
-		"NO_LEADER":            2,
-		"SHARDS_LOST":          3,
-		"SHARDS_ELECTING":      4,
-		"SHARDS_BLOCKED":       75,
-		"MEMBER_DOWN":          5,
-		"MEMBER_SILENT":        6,
-		"MEMBER_NEVER_STARTED": 7,
-		"ALARM_NO_SPACE":       8,
-		"ALARM_CORRUPT":        9,
-		"DISK_NEARLY_FULL":     10,
-		"CERTIFICATE_ENDS":     11,
-		"REPLICAS_DAMAGED":     12,
-		"UNDER_REPLICATED":     13,
-		"NOTHING_TO_SPARE":     14,
-		"MEMBER_NOT_READY":     15,
-		"CLOCK_SKEW":           50,
-		"BACKUP_BEHIND":        16,
-		"TENANT_IN_TROUBLE":    17,
-		"LINK_BROKEN":          30,
-		"DISK_SLOW":            31,
-		"OPERATION_STALLED":    40,
-		"TENANTS_NOT_ISOLATED": 41,
+		"UNKNOWN":                   0,
+		"NO_MAJORITY":               1,
+		"NO_LEADER":                 2,
+		"SHARDS_LOST":               3,
+		"SHARDS_ELECTING":           4,
+		"SHARDS_BLOCKED":            75,
+		"MEMBER_DOWN":               5,
+		"MEMBER_SILENT":             6,
+		"MEMBER_NEVER_STARTED":      7,
+		"ALARM_NO_SPACE":            8,
+		"ALARM_CORRUPT":             9,
+		"DISK_NEARLY_FULL":          10,
+		"CERTIFICATE_ENDS":          11,
+		"REPLICAS_DAMAGED":          12,
+		"UNDER_REPLICATED":          13,
+		"NOTHING_TO_SPARE":          14,
+		"MEMBER_NOT_READY":          15,
+		"CLOCK_SKEW":                50,
+		"BACKUP_BEHIND":             16,
+		"TENANT_IN_TROUBLE":         17,
+		"LINK_BROKEN":               30,
+		"DISK_SLOW":                 31,
+		"OPERATION_STALLED":         40,
+		"TENANTS_NOT_ISOLATED":      41,
+		"PEER_PORT_ACCEPTS_CLIENTS": 90,
+		"AUTH_DISABLED":             91,
 	}
 )
 
@@ -681,9 +691,11 @@ type CertificateLife struct {
 	LeftSeconds     int64 `protobuf:"varint,3,opt,name=left_seconds,json=leftSeconds,proto3" json:"left_seconds,omitempty"`
 	LifetimeSeconds int64 `protobuf:"varint,4,opt,name=lifetime_seconds,json=lifetimeSeconds,proto3" json:"lifetime_seconds,omitempty"`
 	// error says why the file cannot be read; the numbers are 0 then.
-	Error         string `protobuf:"bytes,5,opt,name=error,proto3" json:"error,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Error string `protobuf:"bytes,5,opt,name=error,proto3" json:"error,omitempty"`
+	// accepts_clients is set for the peer CA file if the peer port accepts the certificates of clients.
+	AcceptsClients bool `protobuf:"varint,90,opt,name=accepts_clients,json=acceptsClients,proto3" json:"accepts_clients,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *CertificateLife) Reset() {
@@ -749,6 +761,13 @@ func (x *CertificateLife) GetError() string {
 		return x.Error
 	}
 	return ""
+}
+
+func (x *CertificateLife) GetAcceptsClients() bool {
+	if x != nil {
+		return x.AcceptsClients
+	}
+	return false
 }
 
 type Absence struct {
@@ -2076,13 +2095,14 @@ const file_kvdpb_status_proto_rawDesc = "" +
 	"\x05total\x18\x01 \x01(\x03R\x05total\x12\x12\n" +
 	"\x04free\x18\x02 \x01(\x03R\x04free\x12\x18\n" +
 	"\areserve\x18\x03 \x01(\x03R\areserve\x12\x12\n" +
-	"\x04path\x18\x04 \x01(\tR\x04path\"\xa3\x01\n" +
+	"\x04path\x18\x04 \x01(\tR\x04path\"\xcc\x01\n" +
 	"\x0fCertificateLife\x12\x18\n" +
 	"\asetting\x18\x01 \x01(\tR\asetting\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\tR\x04path\x12!\n" +
 	"\fleft_seconds\x18\x03 \x01(\x03R\vleftSeconds\x12)\n" +
 	"\x10lifetime_seconds\x18\x04 \x01(\x03R\x0flifetimeSeconds\x12\x14\n" +
-	"\x05error\x18\x05 \x01(\tR\x05error\"@\n" +
+	"\x05error\x18\x05 \x01(\tR\x05error\x12'\n" +
+	"\x0faccepts_clients\x18Z \x01(\bR\x0eacceptsClients\"@\n" +
 	"\aAbsence\x12\x1b\n" +
 	"\tmember_id\x18\x01 \x01(\x04R\bmemberId\x12\x18\n" +
 	"\aseconds\x18\x02 \x01(\x03R\aseconds\"H\n" +
@@ -2183,7 +2203,7 @@ const file_kvdpb_status_proto_rawDesc = "" +
 	"\fend_internal\x18\x05 \x01(\bR\vendInternal\x12&\n" +
 	"\x0fowner_member_id\x18\x06 \x01(\x04R\rownerMemberId\x12*\n" +
 	"\x11owner_member_name\x18\a \x01(\tR\x0fownerMemberName\x12(\n" +
-	"\atraffic\x18\b \x01(\v2\x0e.kvdpb.TrafficR\atraffic\"\xb2\x05\n" +
+	"\atraffic\x18\b \x01(\v2\x0e.kvdpb.TrafficR\atraffic\"\xe4\x05\n" +
 	"\aProblem\x12'\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x13.kvdpb.Problem.KindR\x04kind\x12\x1b\n" +
 	"\tmember_id\x18\x02 \x01(\x04R\bmemberId\x12\x16\n" +
@@ -2192,7 +2212,7 @@ const file_kvdpb_status_proto_rawDesc = "" +
 	"shardCount\x12\x12\n" +
 	"\x04what\x18\x05 \x01(\tR\x04what\x12\x16\n" +
 	"\x06advice\x18\x06 \x01(\tR\x06advice\x12\x18\n" +
-	"\acommand\x18\a \x01(\tR\acommand\"\xe1\x03\n" +
+	"\acommand\x18\a \x01(\tR\acommand\"\x93\x04\n" +
 	"\x04Kind\x12\v\n" +
 	"\aUNKNOWN\x10\x00\x12\x0f\n" +
 	"\vNO_MAJORITY\x10\x01\x12\r\n" +
@@ -2219,7 +2239,9 @@ const file_kvdpb_status_proto_rawDesc = "" +
 	"\vLINK_BROKEN\x10\x1e\x12\r\n" +
 	"\tDISK_SLOW\x10\x1f\x12\x15\n" +
 	"\x11OPERATION_STALLED\x10(\x12\x18\n" +
-	"\x14TENANTS_NOT_ISOLATED\x10)2A\n" +
+	"\x14TENANTS_NOT_ISOLATED\x10)\x12\x1d\n" +
+	"\x19PEER_PORT_ACCEPTS_CLIENTS\x10Z\x12\x11\n" +
+	"\rAUTH_DISABLED\x10[2A\n" +
 	"\n" +
 	"Conditions\x123\n" +
 	"\x06Report\x12\x14.kvdpb.ReportRequest\x1a\x13.kvdpb.MemberReportB#Z!github.com/kvd-io/kvd/proto/kvdpbb\x06proto3"

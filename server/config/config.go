@@ -163,6 +163,10 @@ type Config struct {
 	AuthToken    string
 	AuthTokenTTL uint
 	BcryptCost   uint
+	// AuthBootstrap enables authentication before the member serves clients. RootPasswordFile, if
+	// set, holds the password that the user root gets then.
+	AuthBootstrap    bool
+	RootPasswordFile string
 
 	// EnableGRPCGateway serves the JSON API; CORS and HostWhitelist guard it. EnablePprof serves
 	// profiles.

@@ -260,7 +260,8 @@ func TestKeysIgnoredByEarlierReleasesAreAccepted(t *testing.T) {
 	for text, want := range map[string]string{
 		"ca-file: x":                            "kvd.yaml:1: unknown key ca-file: did you mean trusted-ca-file?",
 		"peer-transport-security: {ca-file: x}": "kvd.yaml:1: unknown key peer-transport-security.ca-file: did you mean trusted-ca-file?",
-		"password-file: /etc/kvd/password": "kvd.yaml:1: unknown key password-file, which looks like a security setting: " +
+		"password-file: /etc/kvd/password":      "kvd.yaml:1: unknown key password-file: did you mean auth-bootstrap-password-file?",
+		"admin-password: x": "kvd.yaml:1: unknown key admin-password, which looks like a security setting: " +
 			"did you mean ",
 		"require-client-certs: true": "which looks like a security setting: did you mean client-cert-auth?",
 	} {

@@ -9,6 +9,10 @@ func (c *Config) serviceOptions() []option {
 			usage: "Cost of bcrypt for hashing passwords, 4 to 31."},
 		{name: "auth-token-ttl", group: groupAuth, value: seconds(&c.AuthTokenTTL),
 			usage: "Lifetime of simple tokens, in seconds."},
+		{name: "auth-bootstrap", group: groupAuth, value: boolean(&c.AuthBootstrap),
+			usage: "If authentication is disabled at startup, create the user root and enable it before serving clients."},
+		{name: "auth-bootstrap-password-file", group: groupAuth, value: text(&c.RootPasswordFile),
+			usage: "File with the password that --auth-bootstrap gives root. Without it, root needs a client certificate."},
 
 		{name: "enable-pprof", group: groupMonitoring, value: boolean(&c.EnablePprof),
 			usage: "Serve profiles at /debug/pprof/."},

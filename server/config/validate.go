@@ -48,6 +48,7 @@ func (c *Config) problems() problems {
 	c.checkTimes(&wrong)
 	c.checkLimits(&wrong)
 	c.checkSecurity(&wrong)
+	c.checkAuthBootstrap(&wrong)
 	c.checkLogging(&wrong)
 	c.checkTracing(&wrong)
 	c.checkTenants(&wrong)
@@ -230,6 +231,18 @@ func (c *Config) checkLimits(wrong *problems) {
 	}
 	if c.Features.Enabled(leaseCheckpointPersist) && !c.Features.Enabled(leaseCheckpoint) {
 		wrong.about(featureGatesFlag).addf("enabling feature gate LeaseCheckpointPersist requires enabling feature gate LeaseCheckpoint")
+	}
+}
+
+// checkAuthBootstrap rejects settings that would lock out every client, or leave the cluster open.
+func (c *Config) checkAuthBootstrap(wrong *problems) {
+	byCertificate := c.ClientTLS.ClientCertAuth && Secure(c.ListenClientURLs)
+	switch {
+	case c.AuthBootstrap && c.RootPasswordFile == "" && !byCertificate:
+		wrong.about("auth-bootstrap").addf("--auth-bootstrap would leave root unable to log in: " +
+			"set --auth-bootstrap-password-file, or --client-cert-auth with an https client URL")
+	case !c.AuthBootstrap && c.RootPasswordFile != "":
+		wrong.about("auth-bootstrap-password-file").addf("--auth-bootstrap-password-file requires --auth-bootstrap")
 	}
 }
 

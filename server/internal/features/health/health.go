@@ -12,6 +12,7 @@ import (
 	"github.com/kvd-io/kvd/api/usage"
 	"github.com/kvd-io/kvd/internal/feature"
 	"github.com/kvd-io/kvd/internal/feature/status"
+	"github.com/kvd-io/kvd/internal/peertrust"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/server/condition"
 	"github.com/kvd-io/kvd/server/config"
@@ -112,5 +113,9 @@ func (h *Health) Certificates() []*kvdpb.CertificateLife {
 			condition.CertificateFile{Setting: "peer-client-cert-file", Path: port.ClientCertFile},
 			condition.CertificateFile{Setting: "peer-trusted-ca-file", Path: port.TrustedCAFile, Authorities: true})
 	}
-	return condition.Certificates(files, time.Now())
+	lives := condition.Certificates(files, time.Now())
+	for _, life := range lives {
+		life.AcceptsClients = life.Setting == peertrust.Setting && peertrust.AcceptsClients(&h.c.Config.ClientTLS, &h.c.Config.PeerTLS)
+	}
+	return lives
 }

@@ -30,6 +30,7 @@ func (h *Health) hostStatus(ctx context.Context, req *kvdpb.StatusRequest) (*kvd
 	explainInodeAlarms(resp.Problems)
 	resp.Problems = slices.Concat(resp.Problems, h.stalledOperations(pendingSteps, resp, copies), ofTenants)
 	resp.Warnings = append(resp.Warnings, h.sources.Tenants.Warnings()...)
+	resp.Warnings = append(resp.Warnings, h.accessWarnings(resp.Members)...)
 	return resp, nil
 }
 

@@ -1,0 +1,104 @@
+package server
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/binary"
+	"fmt"
+	"time"
+
+	"go.uber.org/zap"
+	"golang.org/x/crypto/bcrypt"
+
+	"github.com/kvd-io/kvd/internal/passwordfile"
+	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/placement/authstate"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/server/config"
+)
+
+// authBootstrapRetry is the pause after a step of bootstrapAuth has failed.
+const authBootstrapRetry = 100 * time.Millisecond
+
+// bootstrapAuth implements --auth-bootstrap. It must return before the client port is served.
+//
+// Several members may run it at once, and any of them may crash, so each step follows from the
+// current state alone. The commands carry auth version 0, so the cluster rejects them once
+// authentication is enabled.
+func (m *Member) bootstrapAuth(ctx context.Context) error {
+	c := m.cluster
+	if !c.Config.AuthBootstrap {
+		return nil
+	}
+	password, err := rootPassword(c.Config)
+	if err != nil {
+		return err
+	}
+	for state := c.Placement.Auth(); !state.Enabled(); state = c.Placement.Auth() {
+		if state.Standby() != nil {
+			c.Log.Warn("not enabling authentication, because a standby has the users of its source")
+			return nil
+		}
+		step, err := nextAuthStep(state, password, int(c.Config.BcryptCost))
+		if err != nil {
+			return fmt.Errorf("--auth-bootstrap: %w", err)
+		}
+		if err = c.Placement.ChangeAuth(ctx, step); err == nil && step.GetSwitch() != nil {
+			c.Log.Info("enabled authentication because of --auth-bootstrap")
+		}
+		if err != nil { // usually another member was faster
+			c.Log.Info("retrying a step of --auth-bootstrap", zap.Error(err))
+			if !pause.For(ctx, authBootstrapRetry) {
+				return fmt.Errorf("enable authentication: %w", err)
+			}
+		}
+		if err := c.Placement.Barrier(ctx); err != nil {
+			return fmt.Errorf("enable authentication: %w", err)
+		}
+	}
+	return nil
+}
+
+// nextAuthStep returns the next command toward enabled authentication. If there is a password, root
+// gets it, because any client could have created root while authentication was disabled.
+func nextAuthStep(state *authstate.State, password string, cost int) (cmd *kvdpb.AuthCommand, err error) {
+	cmd = &kvdpb.AuthCommand{Id: binary.LittleEndian.Uint64(randomBytes(8))}
+	root, wanted := state.User(authstate.Root), &kvdpb.AuthPutUser{Name: authstate.Root, NoPassword: password == ""}
+	outdated := password != "" && bcrypt.CompareHashAndPassword(root.GetPasswordHash(), []byte(password)) != nil
+	if outdated {
+		if wanted.PasswordHash, err = bcrypt.GenerateFromPassword([]byte(password), cost); err != nil {
+			return nil, err
+		}
+	}
+	switch {
+	case root == nil:
+		cmd.Change = &kvdpb.AuthCommand_AddUser{AddUser: wanted}
+	case outdated && root.NoPassword: // such a user cannot get a password
+		cmd.Change = &kvdpb.AuthCommand_DeleteUser{DeleteUser: &kvdpb.AuthName{Name: authstate.Root}}
+	case outdated:
+		cmd.Change = &kvdpb.AuthCommand_ChangePassword{ChangePassword: wanted}
+	case !authstate.HasRole(root, authstate.Root):
+		cmd.Change = &kvdpb.AuthCommand_GrantRole{GrantRole: &kvdpb.AuthGrant{User: authstate.Root, Role: authstate.Root}}
+	default:
+		cmd.Change = &kvdpb.AuthCommand_Switch{Switch: &kvdpb.AuthSwitch{On: true, Secret: randomBytes(authstate.SecretBytes)}}
+	}
+	return cmd, nil
+}
+
+func randomBytes(n int) []byte {
+	b := make([]byte, n)
+	_, _ = rand.Read(b) // it never fails
+	return b
+}
+
+// rootPassword returns the password in --auth-bootstrap-password-file, or "" without that setting.
+func rootPassword(cfg *config.Config) (string, error) {
+	if cfg.RootPasswordFile == "" {
+		return "", nil
+	}
+	password, err := passwordfile.Read(cfg.RootPasswordFile)
+	if err != nil {
+		return "", fmt.Errorf("--auth-bootstrap-password-file: %w", err)
+	}
+	return password, nil
+}
