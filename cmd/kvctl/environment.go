@@ -37,10 +37,17 @@ func adoptEnvironment(cmd *cobra.Command) error {
 }
 
 // readEnvironment sets the global flags that are not on the command line from their environment
-// variables. If a tenant is selected, it then points the endpoints at that tenant.
+// variables, or else from the context. If a tenant is selected, it then points the endpoints at
+// that tenant.
 func readEnvironment(cmd *cobra.Command, global *command.GlobalFlags, logger *zap.Logger) error {
+	if err := applyContext(cmd, global); err != nil {
+		return &codedError{cobrautl.ExitBadArgs, err}
+	}
 	pinFlags(cmd)
 	if err := flags.SetPflagsFromEnv(logger, etcdctlPrefix, cmd.InheritedFlags()); err != nil {
+		return &codedError{cobrautl.ExitBadArgs, err}
+	}
+	if err := applyPasswordFile(cmd, global); err != nil {
 		return &codedError{cobrautl.ExitBadArgs, err}
 	}
 	return enterTenant(cmd, global)

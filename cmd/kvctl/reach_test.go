@@ -122,6 +122,8 @@ func TestEveryCommandExplainsConnectionFailure(t *testing.T) {
 			return
 		}
 		switch path[0] {
+		case "cert", "context": // these work on local files
+			return
 		case "backup", "shard", "cluster", "migrate", "snapshot", "txn", "undo", "history", "limit", "tenant": // these validate arguments first
 			return
 		}

@@ -75,7 +75,9 @@ func newRoot() *cobra.Command {
 	root.AddCommand(insightCommands(global)...)
 	addLeaseStatus(root, global)
 	root.AddCommand(newMigrateCommand(global))
+	root.AddCommand(newCertCommand(global), newContextCommand())
 	keepAbbreviation(root)
+	keepConsoleAbbreviation(root)
 	command.SetHelpCmdGroup(root)
 
 	// As in etcdctl, the many global flags are shown by `options` and not by each help text.
@@ -95,6 +97,9 @@ func addGlobalFlags(root *cobra.Command, global *command.GlobalFlags) {
 	flags := root.PersistentFlags()
 	flags.StringSliceVar(&global.Endpoints, "endpoints", []string{"127.0.0.1:2379"}, "gRPC endpoints")
 	flags.String(tenantFlag, "", "run the command as root of this tenant, through the host cluster at --endpoints")
+	flags.String(contextFlag, "", "use this context instead of the current one")
+	flags.String(contextsFileFlag, "", "path of the contexts file (default: ~/.config/kvctl/contexts.yaml)")
+	flags.String(passwordFileFlag, "", "read the password of --user from this file")
 	flags.BoolVar(&global.Debug, "debug", false, "enable client-side debug logging")
 	flags.StringVarP(&global.OutputFormat, "write-out", "w", "simple", "set the output format (fields, json, protobuf, simple, table)")
 	flags.BoolVar(&global.IsHex, "hex", false, "print byte strings as hex encoded strings")

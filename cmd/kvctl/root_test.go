@@ -26,6 +26,7 @@ func TestEveryCommandOfEtcdctlIsMounted(t *testing.T) {
 		delete(mounted, name)
 	}
 	require.Equal(t, map[string]bool{"backup": true, "cluster": true, "console": true, "heat": true, "history": true, "limit": true,
+		"cert": true, "context": true,
 		"migrate": true, "shard": true, "slow": true, "space": true, "status": true, "tenant": true, "top": true, "tree": true, "undo": true}, mounted)
 }
 

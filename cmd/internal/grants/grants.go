@@ -1,0 +1,100 @@
+package grants
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+)
+
+// User is a user and the key prefixes that it may use.
+type User struct {
+	Name      string   `yaml:"name"`
+	Read      []string `yaml:"read"`
+	ReadWrite []string `yaml:"readwrite"`
+}
+
+// Check returns an error if the user cannot be limited to its prefixes.
+func (u *User) Check() error {
+	switch {
+	case u.Name == "":
+		return errors.New("a user has no name")
+	case u.Name == "root":
+		return errors.New("root has access to all keys, and cannot be limited to prefixes")
+	case slices.Contains(u.Read, "") || slices.Contains(u.ReadWrite, ""):
+		return fmt.Errorf("user %s has an empty prefix: name a prefix, such as /app/", u.Name)
+	}
+	return nil
+}
+
+// permissions maps each prefix to the access that the user gets.
+func (u *User) permissions() map[string]clientv3.PermissionType {
+	all := map[string]clientv3.PermissionType{}
+	for _, prefix := range u.Read {
+		all[prefix] = clientv3.PermissionType(clientv3.PermRead)
+	}
+	for _, prefix := range u.ReadWrite {
+		all[prefix] = clientv3.PermissionType(clientv3.PermReadWrite)
+	}
+	return all
+}
+
+// Add creates the user and its role if they are missing, and grants the prefixes. With an empty
+// password, a new user can log in only with a certificate.
+func Add(ctx context.Context, auth clientv3.Auth, u User, password string) error {
+	var roles []string
+	user, err := auth.UserGet(ctx, u.Name)
+	if err == nil {
+		roles = user.Roles
+	} else if !errors.Is(err, rpctypes.ErrUserNotFound) {
+		return err
+	}
+	if !slices.Contains(roles, u.Name) {
+		if err := addRole(ctx, auth, u.Name); err != nil {
+			return err
+		}
+		_, err := auth.UserAddWithOptions(ctx, u.Name, password, &clientv3.UserAddOptions{NoPassword: password == ""})
+		if err != nil && !errors.Is(err, rpctypes.ErrUserAlreadyExist) {
+			return err
+		}
+		if _, err := auth.UserGrantRole(ctx, u.Name, u.Name); err != nil {
+			return err
+		}
+	}
+	role, err := auth.RoleGet(ctx, u.Name)
+	if err != nil {
+		return err
+	}
+	// Any change makes clients with JWT tokens log in again, so skip the permissions that exist.
+	missing := u.permissions()
+	for _, p := range role.Perm {
+		key := string(p.Key)
+		if access, ok := missing[key]; ok && access == clientv3.PermissionType(p.PermType) && string(p.RangeEnd) == clientv3.GetPrefixRangeEnd(key) {
+			delete(missing, key)
+		}
+	}
+	for prefix, access := range missing {
+		if _, err := auth.RoleGrantPermission(ctx, u.Name, prefix, clientv3.GetPrefixRangeEnd(prefix), access); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// addRole creates a role for a user that does not have it yet. It accepts an existing role only if
+// that role permits nothing.
+func addRole(ctx context.Context, auth clientv3.Auth, name string) error {
+	_, err := auth.RoleAdd(ctx, name)
+	if !errors.Is(err, rpctypes.ErrRoleAlreadyExist) {
+		return err
+	}
+	role, err := auth.RoleGet(ctx, name)
+	if err == nil && len(role.Perm) > 0 {
+		return fmt.Errorf("a role named %s already has permissions, which the user would get too: "+
+			"choose another name, or delete that role (kvctl role delete %[1]s)", name)
+	}
+	return err
+}

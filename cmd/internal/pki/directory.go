@@ -1,0 +1,302 @@
+package pki
+
+import (
+	"crypto/rand"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/kvd-io/kvd/cmd/internal/yamlfile"
+	"github.com/kvd-io/kvd/internal/durable"
+	"github.com/kvd-io/kvd/server/config"
+)
+
+// Root is the administrator's user name.
+const Root = "root"
+
+// The names in the directory. A pair is a .crt file and a .key file.
+const (
+	settingsFile = "cluster.yaml"
+	membersDir   = "members"
+	usersDir     = "users"
+	clientCAPair = "ca/client-ca"
+	peerCAPair   = "ca/peer-ca"
+
+	configFile   = "kvd.yaml"
+	clientCAFile = "ca.crt"
+	peerCAFile   = "peer-ca.crt"
+	serverPair   = "server"
+	peerPair     = "peer"
+	clientPair   = "client"
+)
+
+// Settings apply to all members.
+type Settings struct {
+	// ConfigDir and DataDir are paths on the members' machines.
+	ConfigDir string `yaml:"config-dir"`
+	DataDir   string `yaml:"data-dir"`
+	// SANs are more hosts for certificates: HOST for every client port, and NAME=HOST for both
+	// ports of one member.
+	SANs []string `yaml:"sans"`
+}
+
+func (s *Settings) check() error {
+	if s.ConfigDir == "" || s.DataDir == "" {
+		return errors.New("config-dir and data-dir must not be empty")
+	}
+	for _, san := range s.SANs {
+		if err := checkHost(strings.TrimPrefix(san[strings.Index(san, "=")+1:], "*.")); err != nil {
+			return fmt.Errorf("invalid SAN: %w", err)
+		}
+	}
+	return nil
+}
+
+// Directory is an open cluster directory.
+type Directory struct {
+	Settings
+	Path    string
+	Members []Member
+
+	clientCA, peerCA *pair
+}
+
+// Create prepares a new cluster in a directory that does not exist yet.
+func Create(path string, settings Settings, members []Member, validity time.Duration) (*Directory, error) {
+	if len(members) == 0 {
+		return nil, errors.New("a cluster needs at least one member, such as m1=10.0.0.1")
+	}
+	if err := errors.Join(settings.check(), checkDistinct(members)); err != nil {
+		return nil, err
+	}
+	for _, san := range settings.SANs {
+		name, _, own := strings.Cut(san, "=")
+		if own && !slices.ContainsFunc(members, func(m Member) bool { return m.Name == name }) {
+			return nil, fmt.Errorf("invalid SAN %q: there is no member named %s", san, name)
+		}
+	}
+	// The random part tells clusters with the same names and addresses apart.
+	token := "kvd-" + strings.ToLower(rand.Text()[:12])
+	d := &Directory{Settings: settings, Members: members}
+	err := createDir(path, func(staging string) (err error) {
+		d.Path = staging
+		text, err := yamlfile.Encode(settings)
+		if err != nil {
+			return err
+		}
+		if err := errors.Join(durable.WriteFile(d.join(settingsFile), text), os.Mkdir(d.join("ca"), 0o700)); err != nil {
+			return err
+		}
+		if d.clientCA, err = createPair(d.join(clientCAPair), caTemplate(token+" client CA"), nil); err != nil {
+			return err
+		}
+		if d.peerCA, err = createPair(d.join(peerCAPair), caTemplate(token+" peer CA"), nil); err != nil {
+			return err
+		}
+		for _, m := range members {
+			if err := d.createMember(m, members, token, validity); err != nil {
+				return err
+			}
+		}
+		return d.AddUser(Root, validity)
+	})
+	d.Path = path
+	return d, err
+}
+
+// Open reads a directory that Create has prepared.
+func Open(path string) (d *Directory, err error) {
+	d = &Directory{Path: path}
+	if _, err := yamlfile.Read(d.join(settingsFile), &d.Settings); errors.Is(err, fs.ErrNotExist) {
+		return nil, fmt.Errorf("%s has no %s: name a directory that kvctl cert init has created", path, settingsFile)
+	} else if err != nil {
+		return nil, err
+	}
+	if err := d.check(); err != nil {
+		return nil, fmt.Errorf("%s: %w", d.join(settingsFile), err)
+	}
+	if d.clientCA, err = loadPair(d.join(clientCAPair)); err != nil {
+		return nil, err
+	}
+	if d.peerCA, err = loadPair(d.join(peerCAPair)); err != nil {
+		return nil, err
+	}
+	names, err := d.list(membersDir)
+	if err != nil {
+		return nil, err
+	}
+	for _, name := range names {
+		cfg, err := config.FromFile(filepath.Join(d.MemberDir(name), configFile))
+		if err != nil {
+			return nil, err
+		}
+		d.Members = append(d.Members, Member{Name: name, ClientURLs: cfg.AdvertiseClientURLs, PeerURLs: cfg.AdvertisePeerURLs})
+	}
+	return d, nil
+}
+
+func (d *Directory) join(names ...string) string {
+	return filepath.Join(d.Path, filepath.Join(names...))
+}
+
+// list returns the names of the members or of the users.
+func (d *Directory) list(kind string) (names []string, err error) {
+	entries, err := os.ReadDir(d.join(kind))
+	for _, entry := range entries {
+		if entry.IsDir() && validName.MatchString(entry.Name()) {
+			names = append(names, entry.Name())
+		}
+	}
+	return names, err
+}
+
+// MemberDir returns the directory that belongs on a member's machine.
+func (d *Directory) MemberDir(name string) string { return d.join(membersDir, name) }
+
+// UserFiles returns the values of --cacert, --cert and --key for a user of the directory at path.
+func UserFiles(path, name string) (ca, cert, key string) {
+	dir := filepath.Join(path, usersDir, name)
+	return filepath.Join(dir, clientCAFile), filepath.Join(dir, clientPair+".crt"), filepath.Join(dir, clientPair+".key")
+}
+
+// Endpoints returns the client URLs of all members.
+func (d *Directory) Endpoints() (urls []string) {
+	for _, m := range d.Members {
+		urls = append(urls, m.ClientURLs.StringSlice()...)
+	}
+	return urls
+}
+
+// AddMember prepares the directory of a member that joins the running cluster.
+func (d *Directory) AddMember(m Member, validity time.Duration) error {
+	all := append(slices.Clone(d.Members), m)
+	if err := checkDistinct(all); err != nil {
+		return err
+	}
+	if len(d.Members) == 0 {
+		return fmt.Errorf("%s contains no member that %s could join", d.join(membersDir), m.Name)
+	}
+	if err := d.createMember(m, all, "", validity); err != nil {
+		return err
+	}
+	d.Members = all
+	return nil
+}
+
+// RemoveMember deletes a member's directory.
+func (d *Directory) RemoveMember(name string) error {
+	i := slices.IndexFunc(d.Members, func(m Member) bool { return m.Name == name })
+	switch {
+	case i < 0:
+		return fmt.Errorf("%s contains no member named %q", d.join(membersDir), name)
+	case len(d.Members) == 1:
+		return fmt.Errorf("%s is the only member: add another member first", name)
+	}
+	d.Members = slices.Delete(d.Members, i, i+1)
+	return os.RemoveAll(d.MemberDir(name))
+}
+
+// AddUser issues a user's certificate. If the user has one, the error matches fs.ErrExist.
+func (d *Directory) AddUser(name string, validity time.Duration) error {
+	if err := checkName("user", name); err != nil {
+		return err
+	}
+	return createDir(d.join(usersDir, name), func(staging string) error { return d.issue(staging, validity, d.userLeaf(name)) })
+}
+
+func (d *Directory) createMember(m Member, all []Member, token string, validity time.Duration) error {
+	text, err := d.configFile(m, all, token)
+	if err != nil {
+		return err
+	}
+	return createDir(d.MemberDir(m.Name), func(staging string) error {
+		if err := d.issue(staging, validity, d.memberLeaves(m)...); err != nil {
+			return err
+		}
+		return durable.WriteFile(filepath.Join(staging, configFile), text)
+	})
+}
+
+// leaf describes a certificate of a member or user, and the CA file next to it.
+type leaf struct {
+	base, caFile string
+	ca           *pair
+	name         string
+	hosts        []string
+	usage        []x509.ExtKeyUsage
+}
+
+// template returns the certificate to sign. It never outlives its CA.
+func (l leaf) template(validity time.Duration) *x509.Certificate {
+	return leafTemplate(l.name, l.hosts, time.Now().Add(min(validity, time.Until(l.ca.certificate.NotAfter))), l.usage...)
+}
+
+func (d *Directory) userLeaf(name string) leaf {
+	return leaf{clientPair, clientCAFile, d.clientCA, name, nil, []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}}
+}
+
+func (d *Directory) memberLeaves(m Member) []leaf {
+	// localhost lets clients connect through an SSH tunnel.
+	client, peer := append(hostsOf(m.ClientURLs), "localhost", "127.0.0.1"), hostsOf(m.PeerURLs)
+	if slices.ContainsFunc(peer, isLoopback) {
+		peer = append(peer, "127.0.0.1") // the source address of connections to any loopback address
+	}
+	for _, san := range d.SANs {
+		if name, host, own := strings.Cut(san, "="); !own {
+			client = append(client, san)
+		} else if name == m.Name {
+			client, peer = append(client, host), append(peer, host)
+		}
+	}
+	return []leaf{
+		// The server certificate is no client certificate, so a member's name is never a user name.
+		{serverPair, clientCAFile, d.clientCA, m.Name, client, []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth}},
+		{peerPair, peerCAFile, d.peerCA, m.Name, peer, []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth}},
+	}
+}
+
+// issue writes new keys and their certificates into dir.
+func (d *Directory) issue(dir string, validity time.Duration, leaves ...leaf) error {
+	for _, l := range leaves {
+		if time.Now().After(l.ca.certificate.NotAfter) {
+			return fmt.Errorf("a CA has expired: run kvctl cert renew %s first", d.Path)
+		}
+		if _, err := createPair(filepath.Join(dir, l.base), l.template(validity), l.ca); err != nil {
+			return err
+		}
+		if err := l.ca.trust(filepath.Join(dir, l.caFile)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// createDir calls fill with a hidden, private directory, and then renames that directory to path.
+func createDir(path string, fill func(staging string) error) error {
+	path = filepath.Clean(path)
+	if _, err := os.Lstat(path); err == nil {
+		return fmt.Errorf("cannot create %s: %w", path, fs.ErrExist)
+	}
+	parent := filepath.Dir(path)
+	if err := os.MkdirAll(parent, 0o700); err != nil {
+		return err
+	}
+	staging, err := os.MkdirTemp(parent, ".incomplete-")
+	if err != nil {
+		return err
+	}
+	defer os.RemoveAll(staging)
+	if err := fill(staging); err != nil {
+		return err
+	}
+	if err := os.Rename(staging, path); err != nil {
+		return err
+	}
+	return durable.SyncDir(parent)
+}

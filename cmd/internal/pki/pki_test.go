@@ -1,0 +1,164 @@
+package pki
+
+import (
+	"crypto/x509"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/kvd-io/kvd/server/config"
+)
+
+const year = 365 * 24 * time.Hour
+
+func create(path, members string, sans ...string) (*Directory, error) {
+	parsed, err := ParseMembers([]string{members})
+	if err != nil {
+		return nil, err
+	}
+	return Create(path, Settings{ConfigDir: "/etc/kvd", DataDir: "/var/lib/kvd", SANs: sans}, parsed, year)
+}
+
+func prepared(t *testing.T) *Directory {
+	path := filepath.Join(t.TempDir(), "prod")
+	_, err := create(path, "m1=10.0.0.1,007=Two.example:4000 m3=[fd00::3]", "lb.example", "m1=10.1.0.1")
+	require.NoError(t, err)
+	d, err := Open(path)
+	require.NoError(t, err)
+	return d
+}
+
+// contents returns all files below path, and checks that only their owner can read them.
+func contents(t *testing.T, path string) map[string]string {
+	files := map[string]string{}
+	require.NoError(t, fs.WalkDir(os.DirFS(path), ".", func(name string, entry fs.DirEntry, err error) error {
+		require.NoError(t, err)
+		info, err := entry.Info()
+		require.NoError(t, err)
+		require.Zero(t, info.Mode().Perm()&0o077, name)
+		if !entry.IsDir() {
+			content, err := os.ReadFile(filepath.Join(path, name))
+			require.NoError(t, err)
+			files[name] = string(content)
+		}
+		return nil
+	}))
+	return files
+}
+
+// valid reports whether a pair in the directory verifies against the text of a CA file.
+func valid(t *testing.T, d *Directory, base, ca, host string, usage x509.ExtKeyUsage) bool {
+	p, err := loadPair(d.join(base))
+	require.NoError(t, err)
+	roots := x509.NewCertPool()
+	require.True(t, roots.AppendCertsFromPEM([]byte(ca)))
+	_, err = p.certificate.Verify(x509.VerifyOptions{Roots: roots, DNSName: host, KeyUsages: []x509.ExtKeyUsage{usage}})
+	return err == nil
+}
+
+func TestCertificatesAreValidOnlyForTheirPurpose(t *testing.T) {
+	d := prepared(t)
+	files := contents(t, d.Path)
+	client, peer := files["members/m3/ca.crt"], files["members/m3/peer-ca.crt"]
+	const asServer, asClient = x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth
+	for _, c := range []struct {
+		base, ca, host string
+		usage          x509.ExtKeyUsage
+		want           bool
+	}{
+		{"users/root/client", client, "", asClient, true},
+		{"users/root/client", peer, "", asClient, false},
+		{"users/root/client", client, "", asServer, false},
+		{"members/m1/server", files["users/root/ca.crt"], "10.0.0.1", asServer, true},
+		{"members/m1/server", client, "", asClient, false},
+		{"members/m1/peer", client, "", asClient, false},
+		{"members/m1/peer", peer, "10.1.0.1", asClient, true},
+		{"members/m3/peer", peer, "10.1.0.1", asClient, false},
+		{"members/m3/peer", peer, "fd00::3", asServer, true},
+		{"members/007/server", client, "two.example", asServer, true},
+		{"members/007/server", client, "lb.example", asServer, true},
+		{"members/007/peer", peer, "lb.example", asServer, false},
+	} {
+		require.Equal(t, c.want, valid(t, d, c.base, c.ca, c.host, c.usage), "%s for %q as %v", c.base, c.host, c.usage)
+	}
+	for name, content := range files {
+		isCAKey := content == files["ca/client-ca.key"] || content == files["ca/peer-ca.key"]
+		require.Equal(t, strings.HasPrefix(name, "ca/") && strings.HasSuffix(name, ".key"), isCAKey, name)
+	}
+}
+
+func TestConfigurationFiles(t *testing.T) {
+	d := prepared(t)
+	added, err := ParseMembers([]string{"m4=10.0.0.4"})
+	require.NoError(t, err)
+	require.NoError(t, d.AddMember(added[0], year))
+	for name, listen := range map[string]string{"007": "https://0.0.0.0:4001", "m3": "https://[fd00::3]:2380", "m4": "https://10.0.0.4:2380"} {
+		cfg, err := config.FromFile(filepath.Join(d.MemberDir(name), configFile))
+		require.NoError(t, err)
+		require.Empty(t, cfg.Warnings)
+		require.Equal(t, name, cfg.Name)
+		require.Equal(t, listen, cfg.ListenPeerURLs.String())
+		require.Equal(t, name == "m4", cfg.JoinsByItself())
+		require.True(t, cfg.AuthBootstrap && cfg.ClientTLS.ClientCertAuth && cfg.PeerTLS.ClientCertAuth)
+	}
+}
+
+func TestBadInputChangesNothing(t *testing.T) {
+	parent := t.TempDir()
+	for members, want := range map[string]string{
+		"10.0.0.1": "write NAME=HOST", "m1=https://a:2380": "without a URL scheme", "../m1=a": "invalid member name", "m1=": "not the IP address",
+		"m1=0.0.0.0": "not the IP address", "m1=10.0.0.256": "not the IP address", "m1=a:65535": "client port", ",": "at least one member",
+		"m1=a m1=b": "already a member named m1", "m1=a m2=A:2380": "both use a:2380", "m2=a": "no member named m1",
+	} {
+		_, err := create(filepath.Join(parent, "prod"), members, "m1=b")
+		require.ErrorContains(t, err, want, members)
+	}
+	left, err := os.ReadDir(parent)
+	require.NoError(t, err)
+	require.Empty(t, left)
+
+	d := prepared(t)
+	require.NoError(t, os.Remove(d.join("members/m3/peer.key")))
+	before := contents(t, d.Path)
+	_, err = create(d.Path, "m1=a")
+	require.ErrorIs(t, err, fs.ErrExist)
+	require.ErrorIs(t, d.AddUser(Root, year), fs.ErrExist)
+	require.ErrorContains(t, d.AddUser("../ca", year), "invalid user name")
+	require.ErrorContains(t, d.AddMember(d.Members[0], year), "already a member")
+	require.ErrorContains(t, d.RemoveMember(".."), "no member named")
+	_, err = d.Renew(year)
+	require.ErrorContains(t, err, "nothing was renewed")
+	require.Equal(t, before, contents(t, d.Path))
+}
+
+func TestRenewedFilesWorkWithOldOnes(t *testing.T) {
+	for _, validity := range []time.Duration{year, MaxValidity} {
+		d := prepared(t)
+		d.SANs = append(d.SANs, "*.tenants.example")
+		before := contents(t, d.Path)
+		renewal, err := d.Renew(validity)
+		require.NoError(t, err)
+		require.Equal(t, validity == MaxValidity, renewal.CAs)
+		after := contents(t, d.Path)
+		require.Len(t, after, len(before))
+		for name, content := range after {
+			renewed := strings.HasSuffix(name, ".crt") && (renewal.CAs || !strings.HasSuffix(name, "ca.crt"))
+			require.Equal(t, renewed, content != before[name], name)
+		}
+		for _, files := range []map[string]string{before, after} {
+			require.True(t, valid(t, d, "members/m1/server", files["users/root/ca.crt"], "a.tenants.example", x509.ExtKeyUsageServerAuth))
+			require.True(t, valid(t, d, "members/m1/peer", files["members/m3/peer-ca.crt"], "10.0.0.1", x509.ExtKeyUsageClientAuth))
+		}
+		root, err := loadPair(d.join("users/root/client"))
+		require.NoError(t, err)
+		require.WithinDuration(t, renewal.Expiry, root.certificate.NotAfter, time.Hour)
+
+		require.NoError(t, os.WriteFile(d.join("users/root/client.crt"), []byte(before["users/root/client.crt"]), 0o600))
+		require.True(t, valid(t, d, "users/root/client", after["members/m1/ca.crt"], "", x509.ExtKeyUsageClientAuth))
+	}
+}

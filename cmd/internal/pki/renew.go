@@ -1,0 +1,70 @@
+package pki
+
+import (
+	"fmt"
+	"path/filepath"
+	"time"
+)
+
+// Renewal reports what Renew did.
+type Renewal struct {
+	// Users are the users whose certificates were renewed, along with those of all members.
+	Users  []string
+	Expiry time.Time
+	// CAs is set if a CA's certificate was extended.
+	CAs bool
+}
+
+// Renew replaces every certificate with one that is valid for the given time. Keys stay the same,
+// so old and new files work together in any mix, and an interrupted run can be repeated. A CA that
+// would expire first is extended, also with the same key.
+func (d *Directory) Renew(validity time.Duration) (r Renewal, err error) {
+	if r.Users, err = d.list(usersDir); err != nil {
+		return r, err
+	}
+	leaves := map[string][]leaf{}
+	for _, m := range d.Members {
+		leaves[d.MemberDir(m.Name)] = d.memberLeaves(m)
+	}
+	for _, name := range r.Users {
+		leaves[d.join(usersDir, name)] = []leaf{d.userLeaf(name)}
+	}
+	// Read everything first, so that a missing file changes nothing.
+	pairs := map[string]*pair{}
+	for dir, all := range leaves {
+		for _, l := range all {
+			base := filepath.Join(dir, l.base)
+			if pairs[base], err = loadPair(base); err != nil {
+				return r, fmt.Errorf("nothing was renewed: %w; restore the file, or move %s away", err, dir)
+			}
+		}
+	}
+	r.Expiry = time.Now().Add(validity)
+	for base, ca := range map[string]*pair{d.join(clientCAPair): d.clientCA, d.join(peerCAPair): d.peerCA} {
+		if ca.certificate.NotAfter.After(r.Expiry) {
+			continue
+		}
+		if ca.certificate.CheckSignatureFrom(ca.certificate) != nil {
+			return r, fmt.Errorf("%s.crt expires on %s, and another CA has issued it: renew it there, or use fewer --days",
+				base, ca.certificate.NotAfter.Format(time.DateOnly))
+		}
+		template := caTemplate("")
+		template.RawSubject, template.SubjectKeyId = ca.certificate.RawSubject, ca.certificate.SubjectKeyId
+		if err := ca.certify(base, template, nil); err != nil {
+			return r, err
+		}
+		r.CAs = true
+	}
+	for dir, all := range leaves {
+		for _, l := range all {
+			base := filepath.Join(dir, l.base)
+			if err := pairs[base].certify(base, l.template(validity), l.ca); err != nil {
+				return r, err
+			}
+			if err := l.ca.trust(filepath.Join(dir, l.caFile)); err != nil {
+				return r, err
+			}
+		}
+	}
+	return r, nil
+}

@@ -1,0 +1,98 @@
+package yamlfile
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"regexp"
+	"strings"
+	"unicode/utf8"
+
+	"go.yaml.in/yaml/v3"
+	"golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
+)
+
+const maxBytes = 1 << 20
+
+// Read decodes a file into v, and returns its text as UTF-8 with LF line endings.
+func Read(path string, v any) (text []byte, err error) {
+	file, err := os.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	defer file.Close()
+	text, err = io.ReadAll(io.LimitReader(transform.NewReader(file, unicode.BOMOverride(transform.Nop)), maxBytes+1))
+	if err != nil {
+		return nil, err
+	}
+	if len(text) > maxBytes {
+		return nil, fmt.Errorf("%s is larger than %d MiB", path, maxBytes>>20)
+	}
+	text = []byte(strings.NewReplacer("\r\n", "\n", "\r", "\n").Replace(string(text)))
+	if err := Decode(text, v); err != nil {
+		return nil, fmt.Errorf("%s: %w", path, err)
+	}
+	return text, nil
+}
+
+// These match the parts of the YAML library's errors that name Go types.
+var (
+	unknownKey = regexp.MustCompile(`field (.*) not found in type .*`)
+	wrongType  = regexp.MustCompile(`cannot unmarshal .*`)
+)
+
+// Decode decodes text into v. Empty text leaves v unchanged.
+func Decode(text []byte, v any) error {
+	decoder := yaml.NewDecoder(bytes.NewReader(text))
+	decoder.KnownFields(true)
+	err := decoder.Decode(v)
+	for err == nil {
+		var extra any
+		if err = decoder.Decode(&extra); extra != nil {
+			return errors.New("the file has several YAML documents: remove the --- line between them")
+		}
+	}
+	if errors.Is(err, io.EOF) {
+		return nil
+	}
+	if cause := likelyCause(text); cause != nil {
+		return cause
+	}
+	if invalid, ok := errors.AsType[*yaml.TypeError](err); ok {
+		message := unknownKey.ReplaceAllString(invalid.Errors[0], `unknown key "$1"`)
+		return errors.New(wrongType.ReplaceAllString(message, "unexpected kind of value: check the indentation"))
+	}
+	return err
+}
+
+// likelyCause explains why text did not parse, or returns nil.
+func likelyCause(text []byte) error {
+	for i, line := range strings.Split(string(text), "\n") {
+		content := strings.TrimLeft(line, " \t")
+		switch {
+		case !utf8.ValidString(line) || strings.Contains(line, "\x00"):
+			return fmt.Errorf("line %d is not UTF-8 text: save the file as UTF-8", i+1)
+		case content != "" && strings.Contains(line[:len(line)-len(content)], "\t"):
+			return fmt.Errorf("line %d is indented with a tab: use spaces", i+1)
+		case strings.Contains(line, "\u00a0"):
+			return fmt.Errorf("line %d contains a no-break space: use a normal space", i+1)
+		case strings.HasPrefix(content, "```"):
+			return fmt.Errorf("line %d is a code fence: remove it", i+1)
+		}
+	}
+	return nil
+}
+
+// Encode returns v as YAML with the usual indentation.
+func Encode(v any) ([]byte, error) {
+	var out bytes.Buffer
+	encoder := yaml.NewEncoder(&out)
+	encoder.SetIndent(2)
+	if err := errors.Join(encoder.Encode(v), encoder.Close()); err != nil {
+		return nil, err
+	}
+	return out.Bytes(), nil
+}

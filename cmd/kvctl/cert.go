@@ -1,0 +1,274 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
+	"go.etcd.io/etcd/pkg/v3/cobrautl"
+
+	"github.com/kvd-io/kvd/cmd/internal/contexts"
+	"github.com/kvd-io/kvd/cmd/internal/grants"
+	"github.com/kvd-io/kvd/cmd/internal/pki"
+)
+
+func newCertCommand(global *command.GlobalFlags) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:     "cert <subcommand>",
+		Short:   "Prepares the certificates and configuration files of a secure cluster",
+		GroupID: shardGroup,
+	}
+	cmd.AddCommand(newCertInitCommand(), newCertAddMemberCommand(), newCertRemoveMemberCommand(), newCertAddUserCommand(global),
+		newCertRenewCommand())
+	return cmd
+}
+
+// withValidity gives a command the flag --days, and runs it with that value.
+func withValidity(cmd *cobra.Command, run func(args []string, validity time.Duration) error) *cobra.Command {
+	const day = 24 * time.Hour
+	days := cmd.Flags().Int("days", 365, "validity of the certificates")
+	cmd.RunE = func(_ *cobra.Command, args []string) error {
+		if limit := int(pki.MaxValidity / day); *days < 1 || *days > limit {
+			return &codedError{cobrautl.ExitBadArgs, fmt.Errorf("--days is %d, but must be between 1 and %d", *days, limit)}
+		}
+		return run(args, time.Duration(*days)*day)
+	}
+	return cmd
+}
+
+func newCertInitCommand() *cobra.Command {
+	var settings pki.Settings
+	cmd := &cobra.Command{
+		Use:   "init <directory> <name>=<host>[:<port>]...",
+		Short: "Prepares a new cluster with mutual TLS and authentication",
+		Long: `Creates a directory with a client CA, a peer CA, the files of each member, and a certificate for
+root. It saves a context with the directory's name, or the name in --context. The client port
+defaults to 2379, and the peer port is the next one.`,
+		Example: "  kvctl cert init prod m1=10.0.0.1 m2=10.0.0.2 m3=10.0.0.3",
+		Args:    cobra.MinimumNArgs(2),
+	}
+	cmd.Flags().StringVar(&settings.ConfigDir, "config-dir", "/etc/kvd", "where each machine keeps its member's files")
+	cmd.Flags().StringVar(&settings.DataDir, "data-dir", "/var/lib/kvd", "where each machine keeps its member's data")
+	cmd.Flags().StringSliceVar(&settings.SANs, "san", nil, "more hosts for the certificates: HOST for all client ports, or NAME=HOST for one member")
+	return withValidity(cmd, func(args []string, validity time.Duration) error {
+		if strings.Contains(filepath.Base(args[0]), "=") || args[0] == "" {
+			return &codedError{cobrautl.ExitBadArgs, errors.New("the first argument must be a new directory, such as prod")}
+		}
+		members, err := pki.ParseMembers(args[1:])
+		if err != nil {
+			return &codedError{cobrautl.ExitBadArgs, err}
+		}
+		admin, name, err := newAdminContext(cmd, args[0])
+		if err != nil {
+			return err
+		}
+		d, err := pki.Create(args[0], settings, members, validity)
+		if err != nil {
+			return err
+		}
+		fmt.Fprintf(cmd.OutOrStdout(), "Prepared the cluster in %s. Keep this directory private, and back it up.\n", d.Path)
+		showDeployment(cmd, d, members)
+		admin.Endpoints = d.Endpoints()
+		err = editContexts(cmd, "Then connect as root: kvctl context use "+name, func(e *contexts.Editor) error { return e.Set(name, admin) })
+		if err != nil {
+			fmt.Fprintf(cmd.ErrOrStderr(), "Warning: no context was saved: %v\n", err)
+			fmt.Fprintf(cmd.OutOrStdout(), "Then connect as root with: %s\n", connectionFlags(d, pki.Root))
+		}
+		return nil
+	})
+}
+
+// newAdminContext returns root's context for a new directory, without endpoints. It fails if
+// another cluster's context has the name.
+func newAdminContext(cmd *cobra.Command, dir string) (admin contexts.Context, name string, err error) {
+	if dir, err = filepath.Abs(dir); err != nil {
+		return admin, "", err
+	}
+	admin.CACert, admin.Cert, admin.Key = pki.UserFiles(dir, pki.Root)
+	if name = cmd.Flag(contextFlag).Value.String(); name == "" {
+		name = filepath.Base(dir)
+	}
+	if file, err := loadContexts(cmd); err == nil { // otherwise, saving the context reports the error
+		if other, taken := file.Contexts[name]; taken && other.Cert != admin.Cert {
+			return admin, "", fmt.Errorf("a context named %s already exists: choose another name with --context, "+
+				"or run kvctl context delete %[1]s", name)
+		}
+	}
+	return admin, name, nil
+}
+
+func showDeployment(cmd *cobra.Command, d *pki.Directory, members []pki.Member) {
+	out := cmd.OutOrStdout()
+	fmt.Fprintf(out, "Copy each member's files to %s on its machine, readable only by the user that runs kvd:\n", d.ConfigDir)
+	for _, m := range members {
+		fmt.Fprintf(out, "  %s/* to %s\n", d.MemberDir(m.Name), m.PeerURLs[0].Hostname())
+	}
+	fmt.Fprintf(out, "Start the service kvd there, or run: kvd --config-file %s\n", filepath.Join(d.ConfigDir, "kvd.yaml"))
+}
+
+func connectionFlags(d *pki.Directory, user string) string {
+	ca, cert, key := pki.UserFiles(d.Path, user)
+	return fmt.Sprintf("--endpoints %s --cacert %s --cert %s --key %s", strings.Join(d.Endpoints(), ","), ca, cert, key)
+}
+
+// followMembers updates the contexts that have root's certificate and listed exactly the previous
+// members. The directory has already changed, so a failure is only a warning.
+func followMembers(cmd *cobra.Command, d *pki.Directory, previous []string) {
+	dir, _ := filepath.Abs(d.Path) // after an error, no context matches
+	_, cert, _ := pki.UserFiles(dir, pki.Root)
+	file, err := loadContexts(cmd)
+	if err == nil {
+		for _, name := range file.Names() {
+			c := file.Contexts[name]
+			if c.Cert == cert && slices.Equal(slices.Sorted(slices.Values(c.Endpoints)), slices.Sorted(slices.Values(previous))) {
+				c.Endpoints = d.Endpoints()
+				set := func(e *contexts.Editor) error { return e.Set(name, c) }
+				err = errors.Join(err, editContexts(cmd, "Updated the endpoints of context "+name+".", set))
+			}
+		}
+	}
+	if err != nil {
+		fmt.Fprintf(cmd.ErrOrStderr(), "Warning: the contexts were not updated: %v\n", err)
+	}
+}
+
+func newCertAddMemberCommand() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "add-member <directory> <name>=<host>[:<port>]",
+		Short: "Prepares the files of a member that joins the cluster when it starts",
+		Args:  cobra.ExactArgs(2),
+	}
+	return withValidity(cmd, func(args []string, validity time.Duration) error {
+		members, err := pki.ParseMembers(args[1:])
+		if err == nil && len(members) != 1 {
+			err = errors.New("name exactly one member, such as m4=10.0.0.4")
+		}
+		if err != nil {
+			return &codedError{cobrautl.ExitBadArgs, err}
+		}
+		d, err := pki.Open(args[0])
+		if err != nil {
+			return err
+		}
+		previous := d.Endpoints()
+		if err := d.AddMember(members[0], validity); err != nil {
+			return err
+		}
+		showDeployment(cmd, d, members)
+		followMembers(cmd, d, previous)
+		return nil
+	})
+}
+
+func newCertRemoveMemberCommand() *cobra.Command {
+	return &cobra.Command{
+		Use:   "remove-member <directory> <name>",
+		Short: "Deletes a member's files from the directory, after kvctl member remove",
+		Args:  cobra.ExactArgs(2),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			d, err := pki.Open(args[0])
+			if err != nil {
+				return err
+			}
+			previous := d.Endpoints()
+			if err := d.RemoveMember(args[1]); err != nil {
+				return err
+			}
+			fmt.Fprintf(cmd.OutOrStdout(), "Deleted %s. Delete the copy on the member's machine too: "+
+				"its certificates stay valid until they expire.\n", d.MemberDir(args[1]))
+			followMembers(cmd, d, previous)
+			return nil
+		},
+	}
+}
+
+func newCertAddUserCommand(global *command.GlobalFlags) *cobra.Command {
+	var user grants.User
+	cmd := &cobra.Command{
+		Use:   "add-user <directory> <name>",
+		Short: "Issues a user's certificate, and optionally grants access to key prefixes",
+		Long: `Issues a user's certificate. With --read or --readwrite, it also connects to the directory's cluster
+as root, and creates the user and a role with the same name. Repeat it to grant more prefixes.`,
+		Example: "  kvctl cert add-user prod app --readwrite /app/",
+		Args:    cobra.ExactArgs(2),
+	}
+	cmd.Flags().StringArrayVar(&user.Read, "read", nil, "a key prefix that the user may read (repeatable)")
+	cmd.Flags().StringArrayVar(&user.ReadWrite, "readwrite", nil, "a key prefix that the user may read and write (repeatable)")
+	return withValidity(cmd, func(args []string, validity time.Duration) error {
+		user.Name = args[1]
+		granting := len(user.Read)+len(user.ReadWrite) > 0
+		if err := user.Check(); granting && err != nil {
+			return &codedError{cobrautl.ExitBadArgs, err}
+		}
+		d, err := pki.Open(args[0])
+		if err != nil {
+			return err
+		}
+		switch err := d.AddUser(user.Name, validity); {
+		case errors.Is(err, fs.ErrExist) && !granting:
+			return fmt.Errorf("user %s already has a certificate: to renew it, run kvctl cert renew %s", user.Name, d.Path)
+		case err != nil && !errors.Is(err, fs.ErrExist):
+			return err
+		}
+		result := "Issued the certificate of user %s. Create the user with kvctl user add --no-password, unless it exists.\n"
+		if granting {
+			if err := grantAsRoot(cmd, *global, d, user); err != nil {
+				return fmt.Errorf("the certificate is ready, but access was not granted; repeat this command after you fix the cause: %w", err)
+			}
+			result = "User %s has a certificate and access to the prefixes.\n"
+		}
+		_, err = fmt.Fprintf(cmd.OutOrStdout(), result+"Connect with: %s\n", user.Name, connectionFlags(d, user.Name))
+		return err
+	})
+}
+
+// grantAsRoot connects to the directory's cluster, whatever the flags and the context select.
+func grantAsRoot(cmd *cobra.Command, global command.GlobalFlags, d *pki.Directory, user grants.User) error {
+	root := &command.GlobalFlags{Endpoints: d.Endpoints(), DialTimeout: global.DialTimeout, CommandTimeOut: global.CommandTimeOut}
+	root.TLS.TrustedCAFile, root.TLS.CertFile, root.TLS.KeyFile = pki.UserFiles(d.Path, pki.Root)
+	client, err := open(cmd, root)
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	ctx, cancel := context.WithTimeout(cmd.Context(), grantTimeout(root))
+	defer cancel()
+	return grants.Add(ctx, client, user, "")
+}
+
+// grantTimeout limits the requests that set up one user.
+func grantTimeout(global *command.GlobalFlags) time.Duration { return 4 * global.CommandTimeOut }
+
+func newCertRenewCommand() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "renew <directory>",
+		Short: "Renews the certificates of all members and users, and keeps their keys",
+		Args:  cobra.ExactArgs(1),
+	}
+	return withValidity(cmd, func(args []string, validity time.Duration) error {
+		d, err := pki.Open(args[0])
+		if err != nil {
+			return err
+		}
+		renewal, err := d.Renew(validity)
+		if err != nil {
+			return err
+		}
+		out := cmd.OutOrStdout()
+		fmt.Fprintf(out, "Renewed the certificates of %s and %s until %s.\n",
+			many(uint64(len(d.Members)), "member"), many(uint64(len(renewal.Users)), "user"), renewal.Expiry.UTC().Format(time.DateOnly))
+		if renewal.CAs {
+			fmt.Fprintln(out, "The CA certificates were extended too. Every member and client needs the new copy before the old one expires.")
+		}
+		_, err = fmt.Fprintf(out, "Copy the .crt files in %s to the machines, and those in %s to the clients. Members need no restart.\n",
+			filepath.Join(d.Path, "members"), filepath.Join(d.Path, "users"))
+		return err
+	})
+}

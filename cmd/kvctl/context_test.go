@@ -1,0 +1,132 @@
+package main
+
+import (
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/spf13/cobra"
+	"github.com/stretchr/testify/require"
+	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
+)
+
+// ownContexts gives the test an empty configuration directory and working directory.
+func ownContexts(t *testing.T) {
+	t.Chdir(t.TempDir())
+	t.Setenv("HOME", t.TempDir())
+	t.Setenv("XDG_CONFIG_HOME", "")
+}
+
+func mustRun(t *testing.T, line string) string {
+	t.Helper()
+	out, errs, code := kvctl(strings.Fields(line)...)
+	require.Zero(t, code, "%s: %s", line, errs)
+	return out
+}
+
+// connectionOf describes how a command with these flags would connect.
+func connectionOf(flags string) (described string) {
+	global, root := &command.GlobalFlags{}, &cobra.Command{}
+	addGlobalFlags(root, global)
+	root.AddCommand(&cobra.Command{Use: "show", RunE: func(cmd *cobra.Command, _ []string) error {
+		for range 2 { // some commands read the environment twice
+			if err := readEnvironment(cmd, global, nil); err != nil {
+				return err
+			}
+		}
+		described = fmt.Sprintf("%s cert=%s user=%s:%s%s",
+			global.Endpoints[0], filepath.Base(global.TLS.CertFile), global.User, global.Password, inContext(cmd))
+		return nil
+	}})
+	root.SetErr(io.Discard)
+	root.SetOut(io.Discard)
+	root.SetArgs(append([]string{"show"}, strings.Fields(flags)...))
+	if err := root.Execute(); err != nil {
+		return err.Error()
+	}
+	return described
+}
+
+func TestContextPrecedence(t *testing.T) {
+	ownContexts(t)
+	const local, prod = "127.0.0.1:2379 cert=. user=:", "p:1 cert=p.crt user=root:secret in context prod"
+	require.Equal(t, local, connectionOf(""))
+	require.NoError(t, os.WriteFile("password", []byte("secret\n"), 0o600))
+	mustRun(t, "context set prod --endpoints p:1,p:2 --cert p.crt --key p.key --user root --password-file password")
+	mustRun(t, "context set test --endpoints t:1")
+	require.Equal(t, local, connectionOf(""))
+	mustRun(t, "context use prod")
+	t.Chdir(t.TempDir())
+
+	for _, c := range []struct{ variable, flags, want string }{
+		{"", "", prod},
+		{"", "--context test", "t:1 cert=. user=: in context test"},
+		{"CONTEXT=test", "", "t:1 cert=. user=: in context test"},
+		{"CONTEXT=test", "--context prod", prod},
+		{"", "--user alice", "p:1 cert=p.crt user=alice: in context prod"},
+		{"USER=alice:own", "", "p:1 cert=p.crt user=alice:own: in context prod"},
+		{"PASSWORD=own", "", "p:1 cert=p.crt user=root:own in context prod"},
+		{"", "--cert own.crt --key own.key", "p:1 cert=own.crt user=: in context prod"},
+		{"", "--endpoints x:1", "x:1 cert=. user=:"},
+		{"", "--endpoints p:2", "p:2 cert=. user=:"},
+		{"ENDPOINTS=x:1", "", "x:1 cert=. user=:"},
+		{"", "--discovery-srv example", local},
+		{"", "--context prod --discovery-srv example", local},
+		{"", "--context prod --endpoints p:2,x:1", "p:2 cert=. user=:"},
+		{"CONTEXT=prod", "--endpoints x:1", "x:1 cert=. user=:"},
+		{"", "--context prod --endpoints p:2", "p:2 cert=p.crt user=root:secret in context prod"},
+		{"ENDPOINTS=x:1", "--context prod", "--context prod conflicts with the endpoints in the environment.*"},
+		{"", "--context=", "--context is empty.*"},
+		{"", "--context typo", `.* has no context "typo".*`},
+		{"", "--contexts-file missing", "cannot read the contexts.*"},
+	} {
+		t.Run(c.variable+" "+c.flags, func(t *testing.T) {
+			if key, value, set := strings.Cut(c.variable, "="); set {
+				t.Setenv("ETCDCTL_"+key, value)
+			}
+			require.Regexp(t, "^"+c.want+"$", connectionOf(c.flags))
+		})
+	}
+	mustRun(t, "context unset")
+	require.Equal(t, local, connectionOf(""))
+}
+
+func TestCommandsConnectThroughTheContext(t *testing.T) {
+	ownContexts(t)
+	address := serve(t, &fakeAdmin{shards: twoShards()})
+	mustRun(t, "--contexts-file own.yaml context set a --endpoints "+address)
+	require.Contains(t, mustRun(t, "--contexts-file own.yaml --context a shard list"), "serving")
+
+	// A broken file does not stop the commands that have their own endpoints, or need none.
+	require.NoError(t, os.WriteFile("own.yaml", []byte("contexts: ["), 0o600))
+	mustRun(t, "--contexts-file own.yaml shard list --endpoints "+address)
+	require.Contains(t, mustRun(t, "--contexts-file own.yaml cert init prod m1=10.0.0.1"), "--cert prod/users/root/client.crt")
+
+	for _, flags := range []string{"--user root:secret", "--password secret"} {
+		_, errs, code := kvctl(strings.Fields("context set a --endpoints a:1 " + flags)...)
+		require.NotZero(t, code)
+		require.Contains(t, errs, "stores no password")
+	}
+}
+
+func TestCertInitKeepsTheContextOfAnotherCluster(t *testing.T) {
+	ownContexts(t)
+	mustRun(t, "context set prod --endpoints old:1")
+	_, errs, code := kvctl("cert", "init", "prod", "m1=10.0.0.1")
+	require.NotZero(t, code)
+	require.Contains(t, errs, "a context named prod already exists")
+	require.NoDirExists(t, "prod")
+
+	mustRun(t, "cert init prod m1=10.0.0.1 --context new")
+	mustRun(t, "cert add-member prod m2=10.0.0.2")
+	require.Regexp(t, `new +https://10.0.0.1:2379,https://10.0.0.2:2379 .*\n +prod +old:1 `, mustRun(t, "context list"))
+}
+
+func TestConsoleKeepsItsAbbreviation(t *testing.T) {
+	cmd, _, err := newRoot().Find([]string{"con"})
+	require.NoError(t, err)
+	require.Equal(t, "console", cmd.Name())
+}

@@ -1,0 +1,152 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
+	"go.etcd.io/etcd/pkg/v3/flags"
+
+	"github.com/kvd-io/kvd/cmd/internal/contexts"
+	"github.com/kvd-io/kvd/internal/passwordfile"
+)
+
+const (
+	contextFlag      = "context"
+	contextsFileFlag = "contexts-file"
+	passwordFileFlag = "password-file"
+	// appliedContext is an annotation of the root command: the name of the context in use, or "".
+	appliedContext = "applied-context"
+)
+
+// globalSetting returns what the command line or the environment says about a global flag.
+func globalSetting(cmd *cobra.Command, name string) (value string, given bool) {
+	flag := cmd.Root().PersistentFlags().Lookup(name)
+	if !flag.Changed {
+		value = os.Getenv(flags.FlagToEnv(etcdctlPrefix, name))
+		return value, value != ""
+	}
+	if list, ok := flag.Value.(pflag.SliceValue); ok {
+		return strings.Join(list.GetSlice(), ","), true
+	}
+	return flag.Value.String(), true
+}
+
+// anyGiven reports whether the command line or the environment sets one of the global flags.
+func anyGiven(cmd *cobra.Command, names ...string) bool {
+	return slices.ContainsFunc(names, func(name string) bool { _, given := globalSetting(cmd, name); return given })
+}
+
+func contextsPath(cmd *cobra.Command) (string, error) {
+	if path, _ := globalSetting(cmd, contextsFileFlag); path != "" {
+		return path, nil
+	}
+	return contexts.DefaultPath()
+}
+
+// selectContext returns the context of a command, or nil. A context applies only to its own
+// endpoints. A command that has other endpoints and names no context does not read the file.
+func selectContext(cmd *cobra.Command) (name string, c *contexts.Context, err error) {
+	name, named := globalSetting(cmd, contextFlag)
+	elsewhere := anyGiven(cmd, "endpoints", "discovery-srv")
+	switch {
+	case named && name == "": // for example, from an unset shell variable
+		return "", nil, errors.New("--context is empty: specify a context, or omit the flag")
+	case elsewhere && !named:
+		return "", nil, nil
+	}
+	path, err := contextsPath(cmd)
+	if err == nil {
+		_, err = os.Stat(path)
+	}
+	if err != nil && !named && !anyGiven(cmd, contextsFileFlag) {
+		return "", nil, nil // this user has no contexts
+	} else if err != nil {
+		return "", nil, fmt.Errorf("cannot read the contexts: %w", err)
+	}
+	file, err := contexts.Load(path)
+	if !named {
+		name = file.Current
+	}
+	if err != nil || name == "" {
+		return "", nil, err
+	}
+	if c, err = file.Get(name); err != nil || !elsewhere {
+		return name, c, err
+	}
+	list, _ := globalSetting(cmd, "endpoints")
+	foreign := func(endpoint string) bool { return !slices.Contains(c.Endpoints, endpoint) }
+	if !anyGiven(cmd, "discovery-srv") && !slices.ContainsFunc(contexts.SplitEndpoints(list), foreign) {
+		return name, c, nil
+	}
+	if typed := cmd.Root().PersistentFlags().Changed; typed(contextFlag) && !typed("endpoints") && !typed("discovery-srv") {
+		return "", nil, fmt.Errorf("--context %s conflicts with the endpoints in the environment: "+
+			"unset the ENDPOINTS and DISCOVERY_SRV variables of ETCDCTL and KVCTL", name)
+	}
+	fmt.Fprintf(cmd.ErrOrStderr(), "Note: not using context %s, because it does not list the given endpoints\n", name)
+	return "", nil, nil
+}
+
+// applyContext sets the global flags that were not given from the command's context. Only its first
+// call has an effect, because --tenant changes the flags later.
+func applyContext(cmd *cobra.Command, global *command.GlobalFlags) error {
+	root := cmd.Root()
+	if _, done := root.Annotations[appliedContext]; done {
+		return nil
+	}
+	name, c, err := selectContext(cmd)
+	if err != nil {
+		return err
+	}
+	root.Annotations = map[string]string{appliedContext: name}
+	if c == nil {
+		return nil
+	}
+	if !anyGiven(cmd, "endpoints") {
+		global.Endpoints = c.Endpoints
+	}
+	for _, setting := range []struct {
+		flag, value string
+		// rivals are the other flags that override the setting, so that identities are never mixed.
+		rivals []string
+	}{
+		{"cacert", c.CACert, nil},
+		{"cert", c.Cert, []string{"key"}},
+		{"key", c.Key, []string{"cert"}},
+		{"user", c.User, []string{"auth-jwt-token", "cert"}},
+		{passwordFileFlag, c.PasswordFile, []string{"auth-jwt-token", "cert", "user", "password"}},
+		{tenantFlag, c.Tenant, nil},
+	} {
+		if !anyGiven(cmd, append(setting.rivals, setting.flag)...) {
+			if err := root.PersistentFlags().Lookup(setting.flag).Value.Set(setting.value); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// inContext returns " in context NAME" for a prompt, or "" if the command uses no context.
+func inContext(cmd *cobra.Command) string {
+	if name := cmd.Root().Annotations[appliedContext]; name != "" {
+		return " in context " + name
+	}
+	return ""
+}
+
+// applyPasswordFile reads --password-file if the user has no password yet.
+func applyPasswordFile(cmd *cobra.Command, global *command.GlobalFlags) (err error) {
+	path := cmd.Root().PersistentFlags().Lookup(passwordFileFlag).Value.String()
+	if path == "" || global.User == "" || global.Password != "" || strings.Contains(global.User, ":") {
+		return nil
+	}
+	if global.Password, err = passwordfile.Read(path); err != nil {
+		return fmt.Errorf("--%s: %w", passwordFileFlag, err)
+	}
+	return nil
+}
