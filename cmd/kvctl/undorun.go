@@ -47,6 +47,8 @@ type undoRun struct {
 	out, messages       io.Writer
 	// person makes the command prompt even if in is not a terminal.
 	person bool
+	// inContext names the context in the prompt.
+	inContext string
 	// cluster is where the undo runs, for suggested commands.
 	cluster suggest.Cluster
 }
@@ -142,7 +144,7 @@ func (u *undoRun) when(ctx context.Context, revision int64) string {
 var errNotWritten = errors.New("nothing was written")
 
 func (u *undoRun) ask(ctx context.Context, plan *kvdpb.UndoPlan) error {
-	if _, err := fmt.Fprintf(u.messages, "\nWrite %s? (yes/no) ", many(undoKeys(plan.Total), "key")); err != nil {
+	if _, err := fmt.Fprintf(u.messages, "\nWrite %s%s? (yes/no) ", many(undoKeys(plan.Total), "key"), u.inContext); err != nil {
 		return err
 	}
 	// A read cannot be interrupted, and with --from, Ctrl-C only cancels ctx.
