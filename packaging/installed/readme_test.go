@@ -58,7 +58,7 @@ func TestReadme(t *testing.T) {
 
 	for name, c := range map[string]struct{ page, before, start, client string }{
 		"three": {"docs/cluster.md", "", "kvd --name m$i", "kvctl shard split"},
-		"TLS":   {"docs/security.md", "openssl req", "kvd --name m$i", "ETCDCTL_CACERT"},
+		"TLS":   {"docs/security.md", "kvctl cert init secure", "cd secure/members", "kvctl --context secure"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			m := m.in(t)

@@ -2,9 +2,10 @@
 //
 // TestDemo follows the README and the output of kvd demo. TestGuides reads the sh blocks of the
 // how-to guides from docs/ and runs them in a shell, with example values replaced. It fails if one
-// of these guides has an sh block that no test covers. TestFirstDay saves and restores a cluster
-// with TLS, replaces a member, renews certificates and upgrades. Other suites cover load and
-// faults.
+// of these guides has an sh block that no test covers. TestSecureCluster follows the TLS guide
+// without replacing values, on hosts in their own namespaces, which requires root. TestFirstDay
+// saves and restores a cluster with TLS, replaces a member, renews certificates and upgrades. Other
+// suites cover load and faults.
 //
 // Environment:
 //

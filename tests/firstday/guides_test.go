@@ -22,7 +22,7 @@ func TestGuides(t *testing.T) {
 	}
 	programs := install(t)
 	for name, guides := range map[string]func(*testing.T, string){
-		"bootstrap": bootstrapGuides, "tls": tlsGuide, "daily": dailyGuides, "topology": topologyGuides, "migration": migrationGuides,
+		"bootstrap": bootstrapGuides, "daily": dailyGuides, "topology": topologyGuides, "migration": migrationGuides,
 		"backup": backupGuides,
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -78,17 +78,6 @@ func bootstrapGuides(t *testing.T, programs string) {
 		g.startMembers(start)
 		require.Equal(t, "world\n", sh.run(t, "kvctl get hello --print-value-only"))
 		sh.retry(t, "kvctl status")
-	})
-}
-
-func tlsGuide(t *testing.T, programs string) {
-	sh, ports := localCluster(t, programs)
-	follow(t, "security.md", sh, ports, func(t *testing.T, g *guide) {
-		g.needs("openssl")
-		g.run("openssl req")
-		sh.dir = filepath.Join(sh.dir, "secure")
-		g.startMembers(g.commands("kvd --name"))
-		require.Equal(t, "OK\n", g.run("kvctl put"))
 	})
 }
 

@@ -144,7 +144,8 @@ func (s *shell) start(t *testing.T, script string) *job {
 	log, err := os.Create(filepath.Join(t.TempDir(), "screen"))
 	require.NoError(t, err)
 	defer log.Close()
-	process, err := cluster.StartProcess(cluster.ProcessOptions{Path: "bash", Args: []string{"-c", s.exports + script}, Dir: s.dir, Log: log})
+	line := s.bash("-c", s.exports+script)
+	process, err := cluster.StartProcess(cluster.ProcessOptions{Path: line[0], Args: line[1:], Dir: s.dir, Log: log})
 	require.NoError(t, err)
 	j := &job{process, log.Name()}
 	t.Cleanup(func() {

@@ -5,6 +5,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -35,11 +36,19 @@ func copyProgram(t *testing.T, from, to string) {
 }
 
 // shell is a terminal in which some variables were exported.
-type shell struct{ dir, exports string }
+type shell struct {
+	dir, exports string
+	// enter is a command that runs its arguments on the terminal's machine. It may be empty.
+	enter []string
+}
+
+// bash returns the command line that runs bash with args on the terminal's machine.
+func (s *shell) bash(args ...string) []string { return slices.Concat(s.enter, []string{"bash"}, args) }
 
 // newShell opens a terminal that finds the installed programs.
 func newShell(t *testing.T, programs string, exports ...string) *shell {
 	s := &shell{dir: t.TempDir(), exports: "export PATH='" + programs + "':$PATH\n"}
+	s.exports += "export XDG_CONFIG_HOME='" + t.TempDir() + "'\n" // for kvctl's contexts
 	for _, e := range exports {
 		s.exports += "export " + e + "\n"
 	}
@@ -48,7 +57,8 @@ func newShell(t *testing.T, programs string, exports ...string) *shell {
 
 // try runs commands and returns their standard output. The error includes all other output.
 func (s *shell) try(t *testing.T, commands string) (string, error) {
-	cmd := exec.CommandContext(testcluster.Context(t), "bash", "-eu", "-o", "pipefail", "-c", s.exports+commands)
+	line := s.bash("-eu", "-o", "pipefail", "-c", s.exports+commands)
+	cmd := exec.CommandContext(testcluster.Context(t), line[0], line[1:]...)
 	cmd.Dir = s.dir
 	for _, entry := range os.Environ() {
 		if !strings.HasPrefix(entry, "ETCD") && !strings.HasPrefix(entry, "KVD") {
