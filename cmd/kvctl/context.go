@@ -98,7 +98,11 @@ func listContexts(cmd *cobra.Command, _ []string) error {
 		user, _, _ := strings.Cut(c.User, ":") // never print a password
 		fmt.Fprintf(table, "%s\t%s\t%s\t%s\t%s\t%s\n", mark, name, strings.Join(c.Endpoints, ","), user, c.Cert, c.Tenant)
 	}
-	return table.Flush()
+	if err := table.Flush(); err != nil || file.Current == "" {
+		return err
+	}
+	_, err = file.Get(file.Current) // reports a current context that is unknown or invalid
+	return err
 }
 
 // setContext saves only what is on the command line, because variables may belong to another

@@ -29,7 +29,7 @@ func mustRun(t *testing.T, line string) string {
 
 // connectionOf describes how a command with these flags would connect.
 func connectionOf(flags string) (described string) {
-	global, root := &command.GlobalFlags{}, &cobra.Command{}
+	global, root := &command.GlobalFlags{}, &cobra.Command{Use: name}
 	addGlobalFlags(root, global)
 	root.AddCommand(&cobra.Command{Use: "show", RunE: func(cmd *cobra.Command, _ []string) error {
 		for range 2 { // some commands read the environment twice
@@ -123,6 +123,25 @@ func TestCertInitKeepsTheContextOfAnotherCluster(t *testing.T) {
 	mustRun(t, "cert init prod m1=10.0.0.1 --context new")
 	mustRun(t, "cert add-member prod m2=10.0.0.2")
 	require.Regexp(t, `new +https://10.0.0.1:2379,https://10.0.0.2:2379 .*\n +prod +old:1 `, mustRun(t, "context list"))
+}
+
+func TestStatusWarnsIfItsAdviceWouldReachAnotherCluster(t *testing.T) {
+	ownContexts(t)
+	mustRun(t, "context set prod --endpoints "+nobody)
+	mustRun(t, "context set test --endpoints "+nobody)
+	mustRun(t, "context use prod")
+	for flags, want := range map[string]bool{"": false, "--context prod": false, "--context test": true, "--endpoints " + nobody: true} {
+		_, errs, _ := kvctl(strings.Fields("status --command-timeout=100ms " + flags)...)
+		require.Equal(t, want, strings.Contains(errs, "the current context is prod"), "%s: %s", flags, errs)
+	}
+}
+
+func TestContextListReportsAnUnknownCurrentContext(t *testing.T) {
+	ownContexts(t)
+	require.NoError(t, os.WriteFile("own.yaml", []byte("current: Prod\ncontexts: {prod: {endpoints: a}}"), 0o600))
+	_, errs, code := kvctl("context", "list", "--contexts-file=own.yaml")
+	require.NotZero(t, code)
+	require.Contains(t, errs, `has no context "Prod"`)
 }
 
 func TestConsoleKeepsItsAbbreviation(t *testing.T) {

@@ -104,6 +104,7 @@ func applyContext(cmd *cobra.Command, global *command.GlobalFlags) error {
 		return err
 	}
 	root.Annotations = map[string]string{appliedContext: name}
+	warnAboutSuggestions(cmd, name)
 	if c == nil {
 		return nil
 	}
@@ -129,6 +130,22 @@ func applyContext(cmd *cobra.Command, global *command.GlobalFlags) error {
 		}
 	}
 	return nil
+}
+
+// suggesting lists the commands whose output contains other commands to run.
+var suggesting = []string{"backup", "migrate", "status", "undo"}
+
+// warnAboutSuggestions prints a note if flags select the cluster, so that a suggested command would
+// go to the current context instead. used is the name of the context in use.
+func warnAboutSuggestions(cmd *cobra.Command, used string) {
+	typed := cmd.Root().PersistentFlags().Changed
+	if !slices.Contains(suggesting, strings.Fields(cmd.CommandPath())[1]) || !typed(contextFlag) && !typed("endpoints") {
+		return
+	}
+	if file, err := loadContexts(cmd); err == nil && file.Current != "" && file.Current != used {
+		fmt.Fprintf(cmd.ErrOrStderr(), "Note: the current context is %s; "+
+			"add this command's connection flags to any command that it suggests\n", file.Current)
+	}
 }
 
 // inContext returns " in context NAME" for a prompt, or "" if the command uses no context.

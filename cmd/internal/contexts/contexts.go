@@ -112,5 +112,5 @@ func (f *File) Get(name string) (*Context, error) {
 }
 
 func (f *File) errUnknown(name string) error {
-	return fmt.Errorf("%s has no context %q: run kvctl context list to see its contexts", f.path, name)
+	return fmt.Errorf("%s has no context %q: its contexts are %q", f.path, name, f.Names())
 }
