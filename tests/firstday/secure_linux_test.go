@@ -23,8 +23,8 @@ func TestSecureCluster(t *testing.T) {
 	}
 	t.Parallel()
 	programs := install(t)
-	copyProgram(t, testcluster.Etcdctl.Path(t), filepath.Join(programs, "etcdctl"))
 	n := newNetwork(t, programs)
+	copyProgram(t, testcluster.Etcdctl.Path(t), filepath.Join(programs, "etcdctl"))
 	hosts := map[int]*host{}
 	for i := 1; i <= 4; i++ {
 		hosts[i] = n.addHost(t, i)
