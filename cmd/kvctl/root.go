@@ -74,6 +74,7 @@ func newRoot() *cobra.Command {
 		newTopCommand(global), newBackupCommand(global), newShardCommand(global), newClusterCommand(global), newLimitCommand(global), newTenantCommand(global))
 	root.AddCommand(insightCommands(global)...)
 	addLeaseStatus(root, global)
+	addAuthApply(root, global)
 	root.AddCommand(newMigrateCommand(global))
 	root.AddCommand(newCertCommand(global), newContextCommand())
 	keepAbbreviation(root)

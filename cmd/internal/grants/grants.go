@@ -15,6 +15,8 @@ type User struct {
 	Name      string   `yaml:"name"`
 	Read      []string `yaml:"read"`
 	ReadWrite []string `yaml:"readwrite"`
+	// PasswordFile is empty for a user that logs in with a certificate.
+	PasswordFile string `yaml:"password-file"`
 }
 
 // Check returns an error if the user cannot be limited to its prefixes.

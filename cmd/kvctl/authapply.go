@@ -1,0 +1,90 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+
+	"github.com/spf13/cobra"
+	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
+	"go.etcd.io/etcd/pkg/v3/cobrautl"
+
+	"github.com/kvd-io/kvd/cmd/internal/grants"
+	"github.com/kvd-io/kvd/cmd/internal/yamlfile"
+	"github.com/kvd-io/kvd/internal/passwordfile"
+)
+
+// addAuthApply adds a subcommand to etcdctl's auth command.
+func addAuthApply(root *cobra.Command, global *command.GlobalFlags) {
+	var path string
+	apply := &cobra.Command{
+		Use:   "apply --file <file>",
+		Short: "Creates or updates the users in a file",
+		Long: `Creates or updates the users in a file. Each gets a role with its name and exactly the listed
+prefixes. Other users and roles stay unchanged. The file looks like this:
+
+  users:
+    - {name: app, password-file: app.txt, readwrite: [/app/], read: [/shared/]}`,
+		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			users, passwords, err := readUsers(path)
+			if err != nil {
+				return &codedError{cobrautl.ExitBadArgs, err}
+			}
+			client, err := connect(cmd, global)
+			if err != nil {
+				return err
+			}
+			defer client.Close()
+			for _, user := range users {
+				ctx, cancel := context.WithTimeout(cmd.Context(), grantTimeout(global))
+				err := grants.Apply(ctx, client, user, passwords[user.Name])
+				cancel()
+				if err != nil {
+					return fmt.Errorf("cannot apply user %s: %w", user.Name, err)
+				}
+				fmt.Fprintf(cmd.OutOrStdout(), "User %s is up to date\n", user.Name)
+			}
+			return nil
+		},
+	}
+	apply.Flags().StringVarP(&path, "file", "f", "", "the YAML file with the users")
+	for _, cmd := range root.Commands() {
+		if cmd.Name() == "auth" {
+			cmd.AddCommand(apply)
+		}
+	}
+}
+
+// readUsers reads a file of users and their password files, whose paths are relative to it.
+func readUsers(path string) (users []grants.User, passwords map[string]string, err error) {
+	if path == "" {
+		return nil, nil, errors.New("no file was specified: use -f FILE")
+	}
+	var file struct {
+		Users []grants.User `yaml:"users"`
+	}
+	if _, err := yamlfile.Read(path, &file); err != nil {
+		return nil, nil, err
+	}
+	passwords = map[string]string{}
+	for _, user := range file.Users {
+		if err := user.Check(); err != nil {
+			return nil, nil, fmt.Errorf("%s: %w", path, err)
+		}
+		if _, twice := passwords[user.Name]; twice {
+			return nil, nil, fmt.Errorf("%s lists user %s twice", path, user.Name)
+		}
+		passwords[user.Name] = ""
+		if source := user.PasswordFile; source != "" {
+			if !filepath.IsAbs(source) {
+				source = filepath.Join(filepath.Dir(path), source)
+			}
+			if passwords[user.Name], err = passwordfile.Read(source); err != nil {
+				return nil, nil, fmt.Errorf("the password of user %s: %w", user.Name, err)
+			}
+		}
+	}
+	return file.Users, passwords, nil
+}
