@@ -27,7 +27,7 @@ func newCertCommand(global *command.GlobalFlags) *cobra.Command {
 	}
 	cmd.AddCommand(newCertInitCommand(), newCertAddMemberCommand(), newCertRemoveMemberCommand(), newCertAddUserCommand(global),
 		newCertRenewCommand())
-	return cmd
+	return rejectUnknownSubcommands(cmd)
 }
 
 // withValidity gives a command the flag --days, and runs it with that value.
@@ -118,9 +118,13 @@ func connectionFlags(d *pki.Directory, user string) string {
 	return fmt.Sprintf("--endpoints %s --cacert %s --cert %s --key %s", strings.Join(d.Endpoints(), ","), ca, cert, key)
 }
 
-// followMembers updates the contexts that have root's certificate and listed exactly the previous
-// members. The directory has already changed, so a failure is only a warning.
+// followMembers reports outdated join lists, and updates the contexts that have root's certificate
+// and listed exactly the previous members. The directory has already changed, so a failure is only
+// a warning.
 func followMembers(cmd *cobra.Command, d *pki.Directory, previous []string) {
+	for _, warning := range d.JoinWarnings() {
+		fmt.Fprintln(cmd.ErrOrStderr(), "Warning:", warning)
+	}
 	dir, _ := filepath.Abs(d.Path) // after an error, no context matches
 	_, cert, _ := pki.UserFiles(dir, pki.Root)
 	file, err := loadContexts(cmd)

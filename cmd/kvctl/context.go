@@ -9,6 +9,7 @@ import (
 	"text/tabwriter"
 
 	"github.com/spf13/cobra"
+	"go.etcd.io/etcd/pkg/v3/cobrautl"
 
 	"github.com/kvd-io/kvd/cmd/internal/contexts"
 )
@@ -55,6 +56,18 @@ a context only if --context names it and it lists those endpoints.`,
 			},
 		},
 	)
+	return rejectUnknownSubcommands(cmd)
+}
+
+// rejectUnknownSubcommands makes a mistyped subcommand fail. Cobra would print help and succeed.
+func rejectUnknownSubcommands(cmd *cobra.Command) *cobra.Command {
+	cmd.Args = func(cmd *cobra.Command, args []string) error {
+		if len(args) > 0 {
+			return &codedError{cobrautl.ExitBadArgs, fmt.Errorf("unknown %s command %q", cmd.Name(), args[0])}
+		}
+		return nil
+	}
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error { return cmd.Help() }
 	return cmd
 }
 

@@ -57,9 +57,11 @@ func TestContextPrecedence(t *testing.T) {
 	require.NoError(t, os.WriteFile("password", []byte("secret\n"), 0o600))
 	mustRun(t, "context set prod --endpoints p:1,p:2 --cert p.crt --key p.key --user root --password-file password")
 	mustRun(t, "context set test --endpoints t:1")
+	mustRun(t, "context set team --endpoints t:1 --tenant a")
 	require.Equal(t, local, connectionOf(""))
 	mustRun(t, "context use prod")
 	t.Chdir(t.TempDir())
+	require.NoError(t, os.WriteFile("other", []byte("typed"), 0o600))
 
 	for _, c := range []struct{ variable, flags, want string }{
 		{"", "", prod},
@@ -79,6 +81,10 @@ func TestContextPrecedence(t *testing.T) {
 		{"CONTEXT=prod", "--endpoints x:1", "x:1 cert=. user=:"},
 		{"", "--context prod --endpoints p:2", "p:2 cert=p.crt user=root:secret in context prod"},
 		{"ENDPOINTS=x:1", "--context prod", "--context prod conflicts with the endpoints in the environment.*"},
+		{"PASSWORD=own", "--password-file other", "p:1 cert=p.crt user=root:typed in context prod"},
+		{"", "--password own --password-file other", "p:1 cert=p.crt user=root:own in context prod"},
+		{"", "--context team --endpoints x:1", "context team selects tenant a, but does not list.*"},
+		{"CONTEXT=team", "--endpoints x:1", "context team selects tenant a, but does not list.*"},
 		{"", "--context=", "--context is empty.*"},
 		{"", "--context typo", `.* has no context "typo".*`},
 		{"", "--contexts-file missing", "cannot read the contexts.*"},
@@ -148,4 +154,33 @@ func TestConsoleKeepsItsAbbreviation(t *testing.T) {
 	cmd, _, err := newRoot().Find([]string{"con"})
 	require.NoError(t, err)
 	require.Equal(t, "console", cmd.Name())
+}
+
+func TestMistypedCertAndContextCommandsFail(t *testing.T) {
+	ownContexts(t)
+	for _, line := range []string{"context use-context prod", "cert rotate prod"} {
+		args := strings.Fields(line)
+		_, errs, code := kvctl(args...)
+		require.NotZero(t, code, line)
+		require.Contains(t, errs, "unknown "+args[0]+" command")
+		require.Contains(t, mustRun(t, args[0]), "Available Commands")
+	}
+}
+
+func TestCertWarnsIfAMemberCouldNotRejoin(t *testing.T) {
+	ownContexts(t)
+	warnings := func(line string) string {
+		_, errs, code := kvctl(strings.Fields(line)...)
+		require.Zero(t, code, errs)
+		return errs
+	}
+	mustRun(t, "cert init prod m1=10.0.0.1")
+	require.Regexp(t, `^Warning: m1 cannot rejoin .*\n  join: https://10.0.0.2:2380\n$`, warnings("cert add-member prod m2=10.0.0.2"))
+
+	text, err := os.ReadFile("prod/members/m1/kvd.yaml")
+	require.NoError(t, err)
+	require.NoError(t, os.WriteFile("prod/members/m1/kvd.yaml", append(text, "join: https://10.0.0.2:2380\n"...), 0o600))
+	require.Empty(t, warnings("cert add-member prod m3=10.0.0.3"))
+	require.Regexp(t, `^Warning: m1 cannot rejoin .*\n  join: https://10.0.0.3:2380\n$`, warnings("cert remove-member prod m2"))
+	require.Empty(t, warnings("cert remove-member prod m3"))
 }

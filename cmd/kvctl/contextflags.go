@@ -84,9 +84,13 @@ func selectContext(cmd *cobra.Command) (name string, c *contexts.Context, err er
 	if !anyGiven(cmd, "discovery-srv") && !slices.ContainsFunc(contexts.SplitEndpoints(list), foreign) {
 		return name, c, nil
 	}
-	if typed := cmd.Root().PersistentFlags().Changed; typed(contextFlag) && !typed("endpoints") && !typed("discovery-srv") {
+	switch typed := cmd.Root().PersistentFlags().Changed; {
+	case typed(contextFlag) && !typed("endpoints") && !typed("discovery-srv"):
 		return "", nil, fmt.Errorf("--context %s conflicts with the endpoints in the environment: "+
 			"unset the ENDPOINTS and DISCOVERY_SRV variables of ETCDCTL and KVCTL", name)
+	case c.Tenant != "" && !anyGiven(cmd, tenantFlag): // the command would change the host cluster's keys
+		return "", nil, fmt.Errorf("context %s selects tenant %s, but does not list the given endpoints: "+
+			"use one of %s, or omit the context", name, c.Tenant, strings.Join(c.Endpoints, ","))
 	}
 	fmt.Fprintf(cmd.ErrOrStderr(), "Note: not using context %s, because it does not list the given endpoints\n", name)
 	return "", nil, nil
@@ -154,6 +158,14 @@ func inContext(cmd *cobra.Command) string {
 		return " in context " + name
 	}
 	return ""
+}
+
+// preferPasswordFile makes --password-file on the command line override the password's variable.
+func preferPasswordFile(cmd *cobra.Command) {
+	global := cmd.Root().PersistentFlags()
+	if password := global.Lookup("password"); global.Changed(passwordFileFlag) {
+		password.Value = pinnedValue{password.Value}
+	}
 }
 
 // applyPasswordFile reads --password-file if the user has no password yet.

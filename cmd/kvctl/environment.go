@@ -43,6 +43,7 @@ func readEnvironment(cmd *cobra.Command, global *command.GlobalFlags, logger *za
 	if err := applyContext(cmd, global); err != nil {
 		return &codedError{cobrautl.ExitBadArgs, err}
 	}
+	preferPasswordFile(cmd)
 	pinFlags(cmd)
 	if err := flags.SetPflagsFromEnv(logger, etcdctlPrefix, cmd.InheritedFlags()); err != nil {
 		return &codedError{cobrautl.ExitBadArgs, err}

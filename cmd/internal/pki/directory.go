@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"net/url"
 	"os"
 	"path/filepath"
 	"slices"
@@ -136,7 +137,7 @@ func Open(path string) (d *Directory, err error) {
 		if err != nil {
 			return nil, err
 		}
-		d.Members = append(d.Members, Member{Name: name, ClientURLs: cfg.AdvertiseClientURLs, PeerURLs: cfg.AdvertisePeerURLs})
+		d.Members = append(d.Members, Member{Name: name, ClientURLs: cfg.AdvertiseClientURLs, PeerURLs: cfg.AdvertisePeerURLs, join: cfg.Join})
 	}
 	return d, nil
 }
@@ -175,6 +176,7 @@ func (d *Directory) Endpoints() (urls []string) {
 
 // AddMember prepares the directory of a member that joins the running cluster.
 func (d *Directory) AddMember(m Member, validity time.Duration) error {
+	m.join = m.joinList(d.Members)
 	all := append(slices.Clone(d.Members), m)
 	if err := checkDistinct(all); err != nil {
 		return err
@@ -200,6 +202,20 @@ func (d *Directory) RemoveMember(name string) error {
 	}
 	d.Members = slices.Delete(d.Members, i, i+1)
 	return os.RemoveAll(d.MemberDir(name))
+}
+
+// JoinWarnings names the members of an opened directory whose join lists have no current member.
+// After a disk loss, such a member cannot rejoin, and a sole initial member forms a second cluster.
+func (d *Directory) JoinWarnings() (warnings []string) {
+	for _, m := range d.Members {
+		others := m.joinList(d.Members)
+		listed := func(u url.URL) bool { return slices.Contains(m.join.StringSlice(), u.String()) }
+		if len(others) > 0 && !slices.ContainsFunc(others, listed) {
+			warnings = append(warnings, fmt.Sprintf("%s cannot rejoin if it loses its disk, and may start a second, empty cluster. "+
+				"Set this in %s and on its machine:\n  join: %s", m.Name, filepath.Join(d.MemberDir(m.Name), configFile), others))
+		}
+	}
+	return warnings
 }
 
 // AddUser issues a user's certificate. If the user has one, the error matches fs.ErrExist.

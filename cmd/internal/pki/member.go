@@ -21,6 +21,8 @@ const defaultClientPort = 2379
 type Member struct {
 	Name                 string
 	ClientURLs, PeerURLs types.URLs
+	// join is the join list in the member's configuration file.
+	join types.URLs
 }
 
 var (
@@ -133,26 +135,33 @@ type portFiles struct {
 	ClientCertAuth bool   `yaml:"client-cert-auth"`
 }
 
+// joinList returns the peer URLs of the other members.
+func (m *Member) joinList(all []Member) (urls types.URLs) {
+	for _, other := range all {
+		if other.Name != m.Name {
+			urls = append(urls, other.PeerURLs...)
+		}
+	}
+	return urls
+}
+
 // configFile returns the configuration of m, which is one of all. With a token, all are the initial
 // members. These get a join list too, so that a replaced member can start with the same file.
 func (s *Settings) configFile(m Member, all []Member, token string) ([]byte, error) {
 	files := func(base, ca string) portFiles {
 		return portFiles{path.Join(s.ConfigDir, base+".crt"), path.Join(s.ConfigDir, base+".key"), path.Join(s.ConfigDir, ca), true}
 	}
-	var initial, join []string
+	var initial []string
 	for _, other := range all {
 		if token != "" {
 			initial = append(initial, other.Name+"="+other.PeerURLs.String())
-		}
-		if other.Name != m.Name {
-			join = append(join, other.PeerURLs.String())
 		}
 	}
 	text, err := yamlfile.Encode(memberConfig{
 		Name: m.Name, DataDir: s.DataDir,
 		ListenClient: listenURL(m.ClientURLs[0]), AdvertiseClient: m.ClientURLs.String(),
 		ListenPeer: listenURL(m.PeerURLs[0]), AdvertisePeer: m.PeerURLs.String(),
-		InitialCluster: strings.Join(initial, ","), Token: token, Join: strings.Join(join, ","), AuthBootstrap: true,
+		InitialCluster: strings.Join(initial, ","), Token: token, Join: m.joinList(all).String(), AuthBootstrap: true,
 		ClientTLS: files(serverPair, clientCAFile), PeerTLS: files(peerPair, peerCAFile),
 	})
 	const header = "# Written by kvctl cert, which never changes it again. The keys are kvd's flag names; see kvd(8).\n"
