@@ -74,19 +74,15 @@ func (m *move) connectStandby(cmd *cobra.Command) error {
 	return err
 }
 
-// connectTo connects to the destination only. Once that has the source's users it requires
-// authentication, so the source's user is the default for both.
+// connectTo connects to the destination only.
 func (m *move) connectTo(cmd *cobra.Command) error {
 	cmd.SilenceUsage = true // later errors are not usage errors
 	if err := readEnvironment(cmd, m.global, nil); err != nil {
 		return err
 	}
 	m.cluster = clusterOf(cmd)
-	if m.global.User == "" && m.global.Token == "" {
-		m.global.User = m.from.user
-	}
 	var err error
-	if m.to, err = open(cmd, m.global); err != nil {
+	if m.to, err = m.openDestination(cmd); err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(cmd.Context(), m.global.CommandTimeOut)

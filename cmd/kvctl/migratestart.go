@@ -40,6 +40,9 @@ func newMigrateStartCommand(global *command.GlobalFlags) *cobra.Command {
 			if m.now.Standby == nil && m.now.Origin != nil {
 				return m.advise(&standby.NoStandbyError{Origin: m.now.Origin})
 			}
+			if m.now.Standby == nil {
+				warnIfAuthEnds(cmd, global.CommandTimeOut, m.source, m.to)
+			}
 			reporter := newMoveTeller(cmd, global)
 			replicator, err := m.replicator(reporter)
 			if err != nil {

@@ -1,0 +1,44 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/spf13/cobra"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+)
+
+// openDestination logs in as the source's user by default, because the destination gets the
+// source's users. If the destination rejects that user, it tries the client certificate.
+func (m *move) openDestination(cmd *cobra.Command) (*clientv3.Client, error) {
+	if m.global.User != "" || m.global.Token != "" {
+		return open(cmd, m.global)
+	}
+	m.global.User = m.from.user
+	client, err := open(cmd, m.global)
+	if errors.Is(err, rpctypes.ErrAuthFailed) && m.global.TLS.CertFile != "" {
+		m.global.User = ""
+		return open(cmd, m.global)
+	}
+	return client, err
+}
+
+// warnIfAuthEnds prints a warning if the copy will disable the destination's authentication.
+func warnIfAuthEnds(cmd *cobra.Command, timeout time.Duration, from, to clientv3.Auth) {
+	ctx, cancel := context.WithTimeout(cmd.Context(), timeout)
+	defer cancel()
+	if now, err := to.AuthStatus(ctx); err != nil || !now.Enabled {
+		return
+	}
+	next, err := from.AuthStatus(ctx)
+	if err != nil { // etcd 3.4 lacks that call
+		_, err = from.Authenticate(ctx, "", "")
+	}
+	if err == nil && next != nil && !next.Enabled || errors.Is(err, rpctypes.ErrAuthNotEnabled) {
+		fmt.Fprintln(cmd.ErrOrStderr(), "Warning: the source has no authentication, so the copy disables it in the new cluster "+
+			"and replaces the users. Create them again after the cutover, and run kvctl auth enable.")
+	}
+}
