@@ -27,7 +27,7 @@ func TestEveryCommandOfEtcdctlIsMounted(t *testing.T) {
 	}
 	require.Equal(t, map[string]bool{"backup": true, "cluster": true, "console": true, "heat": true, "history": true, "limit": true,
 		"migrate": true, "shard": true, "slow": true, "space": true, "status": true, "support-bundle": true,
-		"tenant": true, "top": true, "tree": true, "undo": true}, mounted)
+		"cert": true, "context": true, "tenant": true, "top": true, "tree": true, "undo": true}, mounted)
 }
 
 // Usage is printed only for usage errors, so that it does not bury an error from the server.

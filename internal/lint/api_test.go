@@ -15,9 +15,11 @@ var publicPackages = []string{"embed", "direct", "proto/kvdpb", "backup/etcdfile
 // apiExceptions lists new exported names that could not be put under internal, each with the
 // reason. A key is "directory.Name" or "directory.Type.Member". The next release promises them.
 var apiExceptions = map[string]string{
-	"multiraft/logstore.Store.HoldAck":   "the Raft message filters call it",
-	"placement/balance.Shard.CrossShard": "package operations reports it to the balancer",
-	"shard.Load.CrossShard":              "package operations reports it to the balancer",
+	"multiraft/logstore.Store.HoldAck":      "the Raft message filters call it",
+	"placement/balance.Shard.CrossShard":    "package operations reports it to the balancer",
+	"server/config.Config.AuthBootstrap":    "package server reads every setting from a field of Config",
+	"server/config.Config.RootPasswordFile": "package server reads every setting from a field of Config",
+	"shard.Load.CrossShard":                 "package operations reports it to the balancer",
 }
 
 func TestNewAPIIsInternal(t *testing.T) {
