@@ -303,7 +303,14 @@ type ArchiveConfig struct {
 	Settings map[string]string `protobuf:"bytes,2,rep,name=settings,proto3" json:"settings,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	Limits   []*Limit          `protobuf:"bytes,3,rep,name=limits,proto3" json:"limits,omitempty"`
 	// tenants are those in service.
-	Tenants       []*ArchiveTenant `protobuf:"bytes,4,rep,name=tenants,proto3" json:"tenants,omitempty"`
+	Tenants []*ArchiveTenant `protobuf:"bytes,4,rep,name=tenants,proto3" json:"tenants,omitempty"`
+	// retired_ports are the positions in --tenant-ports that belonged to former tenants.
+	RetiredPorts []uint32 `protobuf:"varint,5,rep,packed,name=retired_ports,json=retiredPorts,proto3" json:"retired_ports,omitempty"`
+	// first is set if the writer was not observing before at_ms, so the configuration may be older.
+	First bool `protobuf:"varint,6,opt,name=first,proto3" json:"first,omitempty"`
+	// uncertain is never stored. A reader sets it if the configuration changed at an unknown time,
+	// possibly before the requested one.
+	Uncertain     bool `protobuf:"varint,7,opt,name=uncertain,proto3" json:"uncertain,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -364,6 +371,27 @@ func (x *ArchiveConfig) GetTenants() []*ArchiveTenant {
 		return x.Tenants
 	}
 	return nil
+}
+
+func (x *ArchiveConfig) GetRetiredPorts() []uint32 {
+	if x != nil {
+		return x.RetiredPorts
+	}
+	return nil
+}
+
+func (x *ArchiveConfig) GetFirst() bool {
+	if x != nil {
+		return x.First
+	}
+	return false
+}
+
+func (x *ArchiveConfig) GetUncertain() bool {
+	if x != nil {
+		return x.Uncertain
+	}
+	return false
 }
 
 type ArchiveTenant struct {
@@ -989,8 +1017,16 @@ type ArchiverReportRequest struct {
 	FlushRevision int64 `protobuf:"varint,2,opt,name=flush_revision,json=flushRevision,proto3" json:"flush_revision,omitempty"`
 	// leases_changed tells the writer that a lease was granted or has ended.
 	LeasesChanged bool `protobuf:"varint,3,opt,name=leases_changed,json=leasesChanged,proto3" json:"leases_changed,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	// flush asks the writer to store everything, including changes without a revision.
+	Flush bool `protobuf:"varint,4,opt,name=flush,proto3" json:"flush,omitempty"`
+	// snapshot asks the writer to begin a new base snapshot.
+	Snapshot bool `protobuf:"varint,5,opt,name=snapshot,proto3" json:"snapshot,omitempty"`
+	// check_target asks any member whether it could write to this URL. check_undecided is set if the
+	// operator has chosen neither encryption keys nor to do without them.
+	CheckTarget    string `protobuf:"bytes,6,opt,name=check_target,json=checkTarget,proto3" json:"check_target,omitempty"`
+	CheckUndecided bool   `protobuf:"varint,7,opt,name=check_undecided,json=checkUndecided,proto3" json:"check_undecided,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *ArchiverReportRequest) Reset() {
@@ -1044,6 +1080,34 @@ func (x *ArchiverReportRequest) GetLeasesChanged() bool {
 	return false
 }
 
+func (x *ArchiverReportRequest) GetFlush() bool {
+	if x != nil {
+		return x.Flush
+	}
+	return false
+}
+
+func (x *ArchiverReportRequest) GetSnapshot() bool {
+	if x != nil {
+		return x.Snapshot
+	}
+	return false
+}
+
+func (x *ArchiverReportRequest) GetCheckTarget() string {
+	if x != nil {
+		return x.CheckTarget
+	}
+	return ""
+}
+
+func (x *ArchiverReportRequest) GetCheckUndecided() bool {
+	if x != nil {
+		return x.CheckUndecided
+	}
+	return false
+}
+
 type ArchiverReport struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// target is the backup's destination as known to this member. It is empty if no backup is
@@ -1082,9 +1146,16 @@ type ArchiverReport struct {
 	// included is set if this report describes a tenant's part of its host cluster's backup.
 	Included bool `protobuf:"varint,17,opt,name=included,proto3" json:"included,omitempty"`
 	// also_included describes that part if the tenant has a backup of its own as well.
-	AlsoIncluded  *ArchiverReport `protobuf:"bytes,18,opt,name=also_included,json=alsoIncluded,proto3" json:"also_included,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	AlsoIncluded *ArchiverReport `protobuf:"bytes,18,opt,name=also_included,json=alsoIncluded,proto3" json:"also_included,omitempty"`
+	// understood confirms flush, snapshot or check_target, which older releases ignore. After
+	// check_target, error is the result.
+	Understood bool `protobuf:"varint,19,opt,name=understood,proto3" json:"understood,omitempty"`
+	// flushed is the result of flush.
+	Flushed bool `protobuf:"varint,21,opt,name=flushed,proto3" json:"flushed,omitempty"`
+	// snapshot_pending is set until a requested base snapshot is stored.
+	SnapshotPending bool `protobuf:"varint,20,opt,name=snapshot_pending,json=snapshotPending,proto3" json:"snapshot_pending,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *ArchiverReport) Reset() {
@@ -1243,6 +1314,27 @@ func (x *ArchiverReport) GetAlsoIncluded() *ArchiverReport {
 	return nil
 }
 
+func (x *ArchiverReport) GetUnderstood() bool {
+	if x != nil {
+		return x.Understood
+	}
+	return false
+}
+
+func (x *ArchiverReport) GetFlushed() bool {
+	if x != nil {
+		return x.Flushed
+	}
+	return false
+}
+
+func (x *ArchiverReport) GetSnapshotPending() bool {
+	if x != nil {
+		return x.SnapshotPending
+	}
+	return false
+}
+
 // ArchiverWindow is a period in which every point in time can be restored.
 type ArchiverWindow struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1336,12 +1428,15 @@ const file_kvdpb_archive_proto_rawDesc = "" +
 	"\x04auth\x18\x04 \x01(\v2\x12.kvdpb.ArchiveAuthR\x04auth\x12*\n" +
 	"\x06hashes\x18\x05 \x03(\v2\x12.kvdpb.ArchiveHashR\x06hashes\x122\n" +
 	"\bobserved\x18\x06 \x01(\v2\x16.kvdpb.ArchiveObservedR\bobserved\x12,\n" +
-	"\x06config\x18\a \x01(\v2\x14.kvdpb.ArchiveConfigR\x06config\"\xf7\x01\n" +
+	"\x06config\x18\a \x01(\v2\x14.kvdpb.ArchiveConfigR\x06config\"\xd0\x02\n" +
 	"\rArchiveConfig\x12\x13\n" +
 	"\x05at_ms\x18\x01 \x01(\x03R\x04atMs\x12>\n" +
 	"\bsettings\x18\x02 \x03(\v2\".kvdpb.ArchiveConfig.SettingsEntryR\bsettings\x12$\n" +
 	"\x06limits\x18\x03 \x03(\v2\f.kvdpb.LimitR\x06limits\x12.\n" +
-	"\atenants\x18\x04 \x03(\v2\x14.kvdpb.ArchiveTenantR\atenants\x1a;\n" +
+	"\atenants\x18\x04 \x03(\v2\x14.kvdpb.ArchiveTenantR\atenants\x12#\n" +
+	"\rretired_ports\x18\x05 \x03(\rR\fretiredPorts\x12\x14\n" +
+	"\x05first\x18\x06 \x01(\bR\x05first\x12\x1c\n" +
+	"\tuncertain\x18\a \x01(\bR\tuncertain\x1a;\n" +
 	"\rSettingsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xc5\x01\n" +
@@ -1389,11 +1484,15 @@ const file_kvdpb_archive_proto_rawDesc = "" +
 	"\x02to\x18\x01 \x01(\x03R\x02to\x12\x18\n" +
 	"\achanges\x18\x02 \x01(\x04R\achanges\x12\x19\n" +
 	"\bstate_ms\x18\x03 \x01(\x03R\astateMs\x12*\n" +
-	"\x11previous_state_ms\x18\x04 \x01(\x03R\x0fpreviousStateMs\"\x81\x01\n" +
+	"\x11previous_state_ms\x18\x04 \x01(\x03R\x0fpreviousStateMs\"\xff\x01\n" +
 	"\x15ArchiverReportRequest\x12\x1a\n" +
 	"\bincluded\x18\x01 \x01(\bR\bincluded\x12%\n" +
 	"\x0eflush_revision\x18\x02 \x01(\x03R\rflushRevision\x12%\n" +
-	"\x0eleases_changed\x18\x03 \x01(\bR\rleasesChanged\"\xb7\x04\n" +
+	"\x0eleases_changed\x18\x03 \x01(\bR\rleasesChanged\x12\x14\n" +
+	"\x05flush\x18\x04 \x01(\bR\x05flush\x12\x1a\n" +
+	"\bsnapshot\x18\x05 \x01(\bR\bsnapshot\x12!\n" +
+	"\fcheck_target\x18\x06 \x01(\tR\vcheckTarget\x12'\n" +
+	"\x0fcheck_undecided\x18\a \x01(\bR\x0echeckUndecided\"\x9c\x05\n" +
 	"\x0eArchiverReport\x12\x16\n" +
 	"\x06target\x18\x01 \x01(\tR\x06target\x12\x18\n" +
 	"\awriting\x18\x02 \x01(\bR\awriting\x12\x1a\n" +
@@ -1413,7 +1512,12 @@ const file_kvdpb_archive_proto_rawDesc = "" +
 	"\tstored_ms\x18\x0f \x01(\x03R\bstoredMs\x12\x1b\n" +
 	"\tkeep_days\x18\x10 \x01(\rR\bkeepDays\x12\x1a\n" +
 	"\bincluded\x18\x11 \x01(\bR\bincluded\x12:\n" +
-	"\ralso_included\x18\x12 \x01(\v2\x15.kvdpb.ArchiverReportR\falsoIncluded\"\x84\x01\n" +
+	"\ralso_included\x18\x12 \x01(\v2\x15.kvdpb.ArchiverReportR\falsoIncluded\x12\x1e\n" +
+	"\n" +
+	"understood\x18\x13 \x01(\bR\n" +
+	"understood\x12\x18\n" +
+	"\aflushed\x18\x15 \x01(\bR\aflushed\x12)\n" +
+	"\x10snapshot_pending\x18\x14 \x01(\bR\x0fsnapshotPending\"\x84\x01\n" +
 	"\x0eArchiverWindow\x12#\n" +
 	"\rfrom_revision\x18\x01 \x01(\x03R\ffromRevision\x12\x17\n" +
 	"\afrom_ms\x18\x02 \x01(\x03R\x06fromMs\x12\x1f\n" +

@@ -529,6 +529,87 @@ func (x *TenantPurgeRequest) GetNumber() uint32 {
 	return 0
 }
 
+type TenantRetirePortsRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// positions are in --tenant-ports, from 1.
+	Positions     []uint32 `protobuf:"varint,1,rep,packed,name=positions,proto3" json:"positions,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TenantRetirePortsRequest) Reset() {
+	*x = TenantRetirePortsRequest{}
+	mi := &file_kvdpb_tenantadmin_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TenantRetirePortsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TenantRetirePortsRequest) ProtoMessage() {}
+
+func (x *TenantRetirePortsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_kvdpb_tenantadmin_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TenantRetirePortsRequest.ProtoReflect.Descriptor instead.
+func (*TenantRetirePortsRequest) Descriptor() ([]byte, []int) {
+	return file_kvdpb_tenantadmin_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *TenantRetirePortsRequest) GetPositions() []uint32 {
+	if x != nil {
+		return x.Positions
+	}
+	return nil
+}
+
+type TenantRetirePortsResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TenantRetirePortsResponse) Reset() {
+	*x = TenantRetirePortsResponse{}
+	mi := &file_kvdpb_tenantadmin_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TenantRetirePortsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TenantRetirePortsResponse) ProtoMessage() {}
+
+func (x *TenantRetirePortsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_kvdpb_tenantadmin_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TenantRetirePortsResponse.ProtoReflect.Descriptor instead.
+func (*TenantRetirePortsResponse) Descriptor() ([]byte, []int) {
+	return file_kvdpb_tenantadmin_proto_rawDescGZIP(), []int{8}
+}
+
 type TenantResponse struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Tenant *TenantStatus          `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
@@ -542,7 +623,7 @@ type TenantResponse struct {
 
 func (x *TenantResponse) Reset() {
 	*x = TenantResponse{}
-	mi := &file_kvdpb_tenantadmin_proto_msgTypes[7]
+	mi := &file_kvdpb_tenantadmin_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -554,7 +635,7 @@ func (x *TenantResponse) String() string {
 func (*TenantResponse) ProtoMessage() {}
 
 func (x *TenantResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_tenantadmin_proto_msgTypes[7]
+	mi := &file_kvdpb_tenantadmin_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -567,7 +648,7 @@ func (x *TenantResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TenantResponse.ProtoReflect.Descriptor instead.
 func (*TenantResponse) Descriptor() ([]byte, []int) {
-	return file_kvdpb_tenantadmin_proto_rawDescGZIP(), []int{7}
+	return file_kvdpb_tenantadmin_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *TenantResponse) GetTenant() *TenantStatus {
@@ -603,7 +684,7 @@ type TenantListRequest struct {
 
 func (x *TenantListRequest) Reset() {
 	*x = TenantListRequest{}
-	mi := &file_kvdpb_tenantadmin_proto_msgTypes[8]
+	mi := &file_kvdpb_tenantadmin_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -615,7 +696,7 @@ func (x *TenantListRequest) String() string {
 func (*TenantListRequest) ProtoMessage() {}
 
 func (x *TenantListRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_tenantadmin_proto_msgTypes[8]
+	mi := &file_kvdpb_tenantadmin_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -628,7 +709,7 @@ func (x *TenantListRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TenantListRequest.ProtoReflect.Descriptor instead.
 func (*TenantListRequest) Descriptor() ([]byte, []int) {
-	return file_kvdpb_tenantadmin_proto_rawDescGZIP(), []int{8}
+	return file_kvdpb_tenantadmin_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *TenantListRequest) GetName() string {
@@ -654,7 +735,7 @@ type TenantListResponse struct {
 
 func (x *TenantListResponse) Reset() {
 	*x = TenantListResponse{}
-	mi := &file_kvdpb_tenantadmin_proto_msgTypes[9]
+	mi := &file_kvdpb_tenantadmin_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -666,7 +747,7 @@ func (x *TenantListResponse) String() string {
 func (*TenantListResponse) ProtoMessage() {}
 
 func (x *TenantListResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_tenantadmin_proto_msgTypes[9]
+	mi := &file_kvdpb_tenantadmin_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -679,7 +760,7 @@ func (x *TenantListResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TenantListResponse.ProtoReflect.Descriptor instead.
 func (*TenantListResponse) Descriptor() ([]byte, []int) {
-	return file_kvdpb_tenantadmin_proto_rawDescGZIP(), []int{9}
+	return file_kvdpb_tenantadmin_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *TenantListResponse) GetTenants() []*TenantStatus {
@@ -717,7 +798,7 @@ type TenantStatus struct {
 
 func (x *TenantStatus) Reset() {
 	*x = TenantStatus{}
-	mi := &file_kvdpb_tenantadmin_proto_msgTypes[10]
+	mi := &file_kvdpb_tenantadmin_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -729,7 +810,7 @@ func (x *TenantStatus) String() string {
 func (*TenantStatus) ProtoMessage() {}
 
 func (x *TenantStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_tenantadmin_proto_msgTypes[10]
+	mi := &file_kvdpb_tenantadmin_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -742,7 +823,7 @@ func (x *TenantStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TenantStatus.ProtoReflect.Descriptor instead.
 func (*TenantStatus) Descriptor() ([]byte, []int) {
-	return file_kvdpb_tenantadmin_proto_rawDescGZIP(), []int{10}
+	return file_kvdpb_tenantadmin_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *TenantStatus) GetTenant() *Tenant {
@@ -843,7 +924,7 @@ type SeatStatus struct {
 
 func (x *SeatStatus) Reset() {
 	*x = SeatStatus{}
-	mi := &file_kvdpb_tenantadmin_proto_msgTypes[11]
+	mi := &file_kvdpb_tenantadmin_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -855,7 +936,7 @@ func (x *SeatStatus) String() string {
 func (*SeatStatus) ProtoMessage() {}
 
 func (x *SeatStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_tenantadmin_proto_msgTypes[11]
+	mi := &file_kvdpb_tenantadmin_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -868,7 +949,7 @@ func (x *SeatStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SeatStatus.ProtoReflect.Descriptor instead.
 func (*SeatStatus) Descriptor() ([]byte, []int) {
-	return file_kvdpb_tenantadmin_proto_rawDescGZIP(), []int{11}
+	return file_kvdpb_tenantadmin_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *SeatStatus) GetMemberId() uint64 {
@@ -950,7 +1031,7 @@ type SeatReport struct {
 
 func (x *SeatReport) Reset() {
 	*x = SeatReport{}
-	mi := &file_kvdpb_tenantadmin_proto_msgTypes[12]
+	mi := &file_kvdpb_tenantadmin_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -962,7 +1043,7 @@ func (x *SeatReport) String() string {
 func (*SeatReport) ProtoMessage() {}
 
 func (x *SeatReport) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_tenantadmin_proto_msgTypes[12]
+	mi := &file_kvdpb_tenantadmin_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -975,7 +1056,7 @@ func (x *SeatReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SeatReport.ProtoReflect.Descriptor instead.
 func (*SeatReport) Descriptor() ([]byte, []int) {
-	return file_kvdpb_tenantadmin_proto_rawDescGZIP(), []int{12}
+	return file_kvdpb_tenantadmin_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *SeatReport) GetNumber() uint32 {
@@ -1151,7 +1232,7 @@ type TenantConnectRequest struct {
 
 func (x *TenantConnectRequest) Reset() {
 	*x = TenantConnectRequest{}
-	mi := &file_kvdpb_tenantadmin_proto_msgTypes[13]
+	mi := &file_kvdpb_tenantadmin_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1163,7 +1244,7 @@ func (x *TenantConnectRequest) String() string {
 func (*TenantConnectRequest) ProtoMessage() {}
 
 func (x *TenantConnectRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_tenantadmin_proto_msgTypes[13]
+	mi := &file_kvdpb_tenantadmin_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1176,7 +1257,7 @@ func (x *TenantConnectRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TenantConnectRequest.ProtoReflect.Descriptor instead.
 func (*TenantConnectRequest) Descriptor() ([]byte, []int) {
-	return file_kvdpb_tenantadmin_proto_rawDescGZIP(), []int{13}
+	return file_kvdpb_tenantadmin_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *TenantConnectRequest) GetName() string {
@@ -1209,7 +1290,7 @@ type CarriedBytes struct {
 
 func (x *CarriedBytes) Reset() {
 	*x = CarriedBytes{}
-	mi := &file_kvdpb_tenantadmin_proto_msgTypes[14]
+	mi := &file_kvdpb_tenantadmin_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1221,7 +1302,7 @@ func (x *CarriedBytes) String() string {
 func (*CarriedBytes) ProtoMessage() {}
 
 func (x *CarriedBytes) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_tenantadmin_proto_msgTypes[14]
+	mi := &file_kvdpb_tenantadmin_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1234,7 +1315,7 @@ func (x *CarriedBytes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CarriedBytes.ProtoReflect.Descriptor instead.
 func (*CarriedBytes) Descriptor() ([]byte, []int) {
-	return file_kvdpb_tenantadmin_proto_rawDescGZIP(), []int{14}
+	return file_kvdpb_tenantadmin_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *CarriedBytes) GetData() []byte {
@@ -1300,7 +1381,10 @@ const file_kvdpb_tenantadmin_proto_rawDesc = "" +
 	"\bsettings\x18\x04 \x01(\v2\x15.kvdpb.TenantSettingsR\bsettings\"@\n" +
 	"\x12TenantPurgeRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
-	"\x06number\x18\x02 \x01(\rR\x06number\"~\n" +
+	"\x06number\x18\x02 \x01(\rR\x06number\"8\n" +
+	"\x18TenantRetirePortsRequest\x12\x1c\n" +
+	"\tpositions\x18\x01 \x03(\rR\tpositions\"\x1b\n" +
+	"\x19TenantRetirePortsResponse\"~\n" +
 	"\x0eTenantResponse\x12+\n" +
 	"\x06tenant\x18\x01 \x01(\v2\x13.kvdpb.TenantStatusR\x06tenant\x12)\n" +
 	"\breplaced\x18\x02 \x01(\v2\r.kvdpb.TenantR\breplaced\x12\x14\n" +
@@ -1365,14 +1449,15 @@ const file_kvdpb_tenantadmin_proto_rawDesc = "" +
 	"\x04data\x18\x02 \x01(\fR\x04data\x12\x1b\n" +
 	"\tmember_id\x18\x03 \x01(\x04R\bmemberId\"\"\n" +
 	"\fCarriedBytes\x12\x12\n" +
-	"\x04data\x18\x01 \x01(\fR\x04data2\xff\x03\n" +
+	"\x04data\x18\x01 \x01(\fR\x04data2\xd1\x04\n" +
 	"\vTenantAdmin\x12;\n" +
 	"\x06Create\x12\x1a.kvdpb.TenantCreateRequest\x1a\x15.kvdpb.TenantResponse\x12?\n" +
 	"\aRestore\x12\x1b.kvdpb.TenantRestoreRequest\x1a\x15.kvdpb.TenantResponse(\x01\x12;\n" +
 	"\x06Change\x12\x1a.kvdpb.TenantChangeRequest\x1a\x15.kvdpb.TenantResponse\x12;\n" +
 	"\x06Delete\x12\x1a.kvdpb.TenantDeleteRequest\x1a\x15.kvdpb.TenantResponse\x12?\n" +
 	"\bUndelete\x12\x1c.kvdpb.TenantUndeleteRequest\x1a\x15.kvdpb.TenantResponse\x129\n" +
-	"\x05Purge\x12\x19.kvdpb.TenantPurgeRequest\x1a\x15.kvdpb.TenantResponse\x12;\n" +
+	"\x05Purge\x12\x19.kvdpb.TenantPurgeRequest\x1a\x15.kvdpb.TenantResponse\x12P\n" +
+	"\vRetirePorts\x12\x1f.kvdpb.TenantRetirePortsRequest\x1a .kvdpb.TenantRetirePortsResponse\x12;\n" +
 	"\x04List\x12\x18.kvdpb.TenantListRequest\x1a\x19.kvdpb.TenantListResponse\x12?\n" +
 	"\aConnect\x12\x1b.kvdpb.TenantConnectRequest\x1a\x13.kvdpb.CarriedBytes(\x010\x01B#Z!github.com/kvd-io/kvd/proto/kvdpbb\x06proto3"
 
@@ -1388,58 +1473,62 @@ func file_kvdpb_tenantadmin_proto_rawDescGZIP() []byte {
 	return file_kvdpb_tenantadmin_proto_rawDescData
 }
 
-var file_kvdpb_tenantadmin_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
+var file_kvdpb_tenantadmin_proto_msgTypes = make([]protoimpl.MessageInfo, 17)
 var file_kvdpb_tenantadmin_proto_goTypes = []any{
-	(*TenantSettings)(nil),        // 0: kvdpb.TenantSettings
-	(*TenantCreateRequest)(nil),   // 1: kvdpb.TenantCreateRequest
-	(*TenantRestoreRequest)(nil),  // 2: kvdpb.TenantRestoreRequest
-	(*TenantChangeRequest)(nil),   // 3: kvdpb.TenantChangeRequest
-	(*TenantDeleteRequest)(nil),   // 4: kvdpb.TenantDeleteRequest
-	(*TenantUndeleteRequest)(nil), // 5: kvdpb.TenantUndeleteRequest
-	(*TenantPurgeRequest)(nil),    // 6: kvdpb.TenantPurgeRequest
-	(*TenantResponse)(nil),        // 7: kvdpb.TenantResponse
-	(*TenantListRequest)(nil),     // 8: kvdpb.TenantListRequest
-	(*TenantListResponse)(nil),    // 9: kvdpb.TenantListResponse
-	(*TenantStatus)(nil),          // 10: kvdpb.TenantStatus
-	(*SeatStatus)(nil),            // 11: kvdpb.SeatStatus
-	(*SeatReport)(nil),            // 12: kvdpb.SeatReport
-	(*TenantConnectRequest)(nil),  // 13: kvdpb.TenantConnectRequest
-	(*CarriedBytes)(nil),          // 14: kvdpb.CarriedBytes
-	(*Tenant)(nil),                // 15: kvdpb.Tenant
-	(Seat_State)(0),               // 16: kvdpb.Seat.State
-	(*ArchiverReport)(nil),        // 17: kvdpb.ArchiverReport
+	(*TenantSettings)(nil),            // 0: kvdpb.TenantSettings
+	(*TenantCreateRequest)(nil),       // 1: kvdpb.TenantCreateRequest
+	(*TenantRestoreRequest)(nil),      // 2: kvdpb.TenantRestoreRequest
+	(*TenantChangeRequest)(nil),       // 3: kvdpb.TenantChangeRequest
+	(*TenantDeleteRequest)(nil),       // 4: kvdpb.TenantDeleteRequest
+	(*TenantUndeleteRequest)(nil),     // 5: kvdpb.TenantUndeleteRequest
+	(*TenantPurgeRequest)(nil),        // 6: kvdpb.TenantPurgeRequest
+	(*TenantRetirePortsRequest)(nil),  // 7: kvdpb.TenantRetirePortsRequest
+	(*TenantRetirePortsResponse)(nil), // 8: kvdpb.TenantRetirePortsResponse
+	(*TenantResponse)(nil),            // 9: kvdpb.TenantResponse
+	(*TenantListRequest)(nil),         // 10: kvdpb.TenantListRequest
+	(*TenantListResponse)(nil),        // 11: kvdpb.TenantListResponse
+	(*TenantStatus)(nil),              // 12: kvdpb.TenantStatus
+	(*SeatStatus)(nil),                // 13: kvdpb.SeatStatus
+	(*SeatReport)(nil),                // 14: kvdpb.SeatReport
+	(*TenantConnectRequest)(nil),      // 15: kvdpb.TenantConnectRequest
+	(*CarriedBytes)(nil),              // 16: kvdpb.CarriedBytes
+	(*Tenant)(nil),                    // 17: kvdpb.Tenant
+	(Seat_State)(0),                   // 18: kvdpb.Seat.State
+	(*ArchiverReport)(nil),            // 19: kvdpb.ArchiverReport
 }
 var file_kvdpb_tenantadmin_proto_depIdxs = []int32{
 	0,  // 0: kvdpb.TenantCreateRequest.settings:type_name -> kvdpb.TenantSettings
 	0,  // 1: kvdpb.TenantRestoreRequest.settings:type_name -> kvdpb.TenantSettings
 	0,  // 2: kvdpb.TenantChangeRequest.settings:type_name -> kvdpb.TenantSettings
 	0,  // 3: kvdpb.TenantUndeleteRequest.settings:type_name -> kvdpb.TenantSettings
-	10, // 4: kvdpb.TenantResponse.tenant:type_name -> kvdpb.TenantStatus
-	15, // 5: kvdpb.TenantResponse.replaced:type_name -> kvdpb.Tenant
-	10, // 6: kvdpb.TenantListResponse.tenants:type_name -> kvdpb.TenantStatus
-	15, // 7: kvdpb.TenantStatus.tenant:type_name -> kvdpb.Tenant
-	11, // 8: kvdpb.TenantStatus.seats:type_name -> kvdpb.SeatStatus
-	16, // 9: kvdpb.SeatStatus.state:type_name -> kvdpb.Seat.State
-	12, // 10: kvdpb.SeatStatus.report:type_name -> kvdpb.SeatReport
-	17, // 11: kvdpb.SeatReport.backup:type_name -> kvdpb.ArchiverReport
+	12, // 4: kvdpb.TenantResponse.tenant:type_name -> kvdpb.TenantStatus
+	17, // 5: kvdpb.TenantResponse.replaced:type_name -> kvdpb.Tenant
+	12, // 6: kvdpb.TenantListResponse.tenants:type_name -> kvdpb.TenantStatus
+	17, // 7: kvdpb.TenantStatus.tenant:type_name -> kvdpb.Tenant
+	13, // 8: kvdpb.TenantStatus.seats:type_name -> kvdpb.SeatStatus
+	18, // 9: kvdpb.SeatStatus.state:type_name -> kvdpb.Seat.State
+	14, // 10: kvdpb.SeatStatus.report:type_name -> kvdpb.SeatReport
+	19, // 11: kvdpb.SeatReport.backup:type_name -> kvdpb.ArchiverReport
 	1,  // 12: kvdpb.TenantAdmin.Create:input_type -> kvdpb.TenantCreateRequest
 	2,  // 13: kvdpb.TenantAdmin.Restore:input_type -> kvdpb.TenantRestoreRequest
 	3,  // 14: kvdpb.TenantAdmin.Change:input_type -> kvdpb.TenantChangeRequest
 	4,  // 15: kvdpb.TenantAdmin.Delete:input_type -> kvdpb.TenantDeleteRequest
 	5,  // 16: kvdpb.TenantAdmin.Undelete:input_type -> kvdpb.TenantUndeleteRequest
 	6,  // 17: kvdpb.TenantAdmin.Purge:input_type -> kvdpb.TenantPurgeRequest
-	8,  // 18: kvdpb.TenantAdmin.List:input_type -> kvdpb.TenantListRequest
-	13, // 19: kvdpb.TenantAdmin.Connect:input_type -> kvdpb.TenantConnectRequest
-	7,  // 20: kvdpb.TenantAdmin.Create:output_type -> kvdpb.TenantResponse
-	7,  // 21: kvdpb.TenantAdmin.Restore:output_type -> kvdpb.TenantResponse
-	7,  // 22: kvdpb.TenantAdmin.Change:output_type -> kvdpb.TenantResponse
-	7,  // 23: kvdpb.TenantAdmin.Delete:output_type -> kvdpb.TenantResponse
-	7,  // 24: kvdpb.TenantAdmin.Undelete:output_type -> kvdpb.TenantResponse
-	7,  // 25: kvdpb.TenantAdmin.Purge:output_type -> kvdpb.TenantResponse
-	9,  // 26: kvdpb.TenantAdmin.List:output_type -> kvdpb.TenantListResponse
-	14, // 27: kvdpb.TenantAdmin.Connect:output_type -> kvdpb.CarriedBytes
-	20, // [20:28] is the sub-list for method output_type
-	12, // [12:20] is the sub-list for method input_type
+	7,  // 18: kvdpb.TenantAdmin.RetirePorts:input_type -> kvdpb.TenantRetirePortsRequest
+	10, // 19: kvdpb.TenantAdmin.List:input_type -> kvdpb.TenantListRequest
+	15, // 20: kvdpb.TenantAdmin.Connect:input_type -> kvdpb.TenantConnectRequest
+	9,  // 21: kvdpb.TenantAdmin.Create:output_type -> kvdpb.TenantResponse
+	9,  // 22: kvdpb.TenantAdmin.Restore:output_type -> kvdpb.TenantResponse
+	9,  // 23: kvdpb.TenantAdmin.Change:output_type -> kvdpb.TenantResponse
+	9,  // 24: kvdpb.TenantAdmin.Delete:output_type -> kvdpb.TenantResponse
+	9,  // 25: kvdpb.TenantAdmin.Undelete:output_type -> kvdpb.TenantResponse
+	9,  // 26: kvdpb.TenantAdmin.Purge:output_type -> kvdpb.TenantResponse
+	8,  // 27: kvdpb.TenantAdmin.RetirePorts:output_type -> kvdpb.TenantRetirePortsResponse
+	11, // 28: kvdpb.TenantAdmin.List:output_type -> kvdpb.TenantListResponse
+	16, // 29: kvdpb.TenantAdmin.Connect:output_type -> kvdpb.CarriedBytes
+	21, // [21:30] is the sub-list for method output_type
+	12, // [12:21] is the sub-list for method input_type
 	12, // [12:12] is the sub-list for extension type_name
 	12, // [12:12] is the sub-list for extension extendee
 	0,  // [0:12] is the sub-list for field type_name
@@ -1459,7 +1548,7 @@ func file_kvdpb_tenantadmin_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kvdpb_tenantadmin_proto_rawDesc), len(file_kvdpb_tenantadmin_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   15,
+			NumMessages:   17,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -19,14 +19,15 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	TenantAdmin_Create_FullMethodName   = "/kvdpb.TenantAdmin/Create"
-	TenantAdmin_Restore_FullMethodName  = "/kvdpb.TenantAdmin/Restore"
-	TenantAdmin_Change_FullMethodName   = "/kvdpb.TenantAdmin/Change"
-	TenantAdmin_Delete_FullMethodName   = "/kvdpb.TenantAdmin/Delete"
-	TenantAdmin_Undelete_FullMethodName = "/kvdpb.TenantAdmin/Undelete"
-	TenantAdmin_Purge_FullMethodName    = "/kvdpb.TenantAdmin/Purge"
-	TenantAdmin_List_FullMethodName     = "/kvdpb.TenantAdmin/List"
-	TenantAdmin_Connect_FullMethodName  = "/kvdpb.TenantAdmin/Connect"
+	TenantAdmin_Create_FullMethodName      = "/kvdpb.TenantAdmin/Create"
+	TenantAdmin_Restore_FullMethodName     = "/kvdpb.TenantAdmin/Restore"
+	TenantAdmin_Change_FullMethodName      = "/kvdpb.TenantAdmin/Change"
+	TenantAdmin_Delete_FullMethodName      = "/kvdpb.TenantAdmin/Delete"
+	TenantAdmin_Undelete_FullMethodName    = "/kvdpb.TenantAdmin/Undelete"
+	TenantAdmin_Purge_FullMethodName       = "/kvdpb.TenantAdmin/Purge"
+	TenantAdmin_RetirePorts_FullMethodName = "/kvdpb.TenantAdmin/RetirePorts"
+	TenantAdmin_List_FullMethodName        = "/kvdpb.TenantAdmin/List"
+	TenantAdmin_Connect_FullMethodName     = "/kvdpb.TenantAdmin/Connect"
 )
 
 // TenantAdminClient is the client API for TenantAdmin service.
@@ -46,6 +47,9 @@ type TenantAdminClient interface {
 	Undelete(ctx context.Context, in *TenantUndeleteRequest, opts ...grpc.CallOption) (*TenantResponse, error)
 	// Purge permanently deletes the data of a tenant that is not serving.
 	Purge(ctx context.Context, in *TenantPurgeRequest, opts ...grpc.CallOption) (*TenantResponse, error)
+	// RetirePorts records that ports have belonged to former tenants, so that they are not assigned
+	// automatically.
+	RetirePorts(ctx context.Context, in *TenantRetirePortsRequest, opts ...grpc.CallOption) (*TenantRetirePortsResponse, error)
 	// List returns the status of tenants, unhealthy ones first.
 	List(ctx context.Context, in *TenantListRequest, opts ...grpc.CallOption) (*TenantListResponse, error)
 	// Connect tunnels one gRPC connection to a tenant, in which the caller is root. The first request
@@ -124,6 +128,16 @@ func (c *tenantAdminClient) Purge(ctx context.Context, in *TenantPurgeRequest, o
 	return out, nil
 }
 
+func (c *tenantAdminClient) RetirePorts(ctx context.Context, in *TenantRetirePortsRequest, opts ...grpc.CallOption) (*TenantRetirePortsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(TenantRetirePortsResponse)
+	err := c.cc.Invoke(ctx, TenantAdmin_RetirePorts_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *tenantAdminClient) List(ctx context.Context, in *TenantListRequest, opts ...grpc.CallOption) (*TenantListResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(TenantListResponse)
@@ -164,6 +178,9 @@ type TenantAdminServer interface {
 	Undelete(context.Context, *TenantUndeleteRequest) (*TenantResponse, error)
 	// Purge permanently deletes the data of a tenant that is not serving.
 	Purge(context.Context, *TenantPurgeRequest) (*TenantResponse, error)
+	// RetirePorts records that ports have belonged to former tenants, so that they are not assigned
+	// automatically.
+	RetirePorts(context.Context, *TenantRetirePortsRequest) (*TenantRetirePortsResponse, error)
 	// List returns the status of tenants, unhealthy ones first.
 	List(context.Context, *TenantListRequest) (*TenantListResponse, error)
 	// Connect tunnels one gRPC connection to a tenant, in which the caller is root. The first request
@@ -196,6 +213,9 @@ func (UnimplementedTenantAdminServer) Undelete(context.Context, *TenantUndeleteR
 }
 func (UnimplementedTenantAdminServer) Purge(context.Context, *TenantPurgeRequest) (*TenantResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Purge not implemented")
+}
+func (UnimplementedTenantAdminServer) RetirePorts(context.Context, *TenantRetirePortsRequest) (*TenantRetirePortsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method RetirePorts not implemented")
 }
 func (UnimplementedTenantAdminServer) List(context.Context, *TenantListRequest) (*TenantListResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method List not implemented")
@@ -321,6 +341,24 @@ func _TenantAdmin_Purge_Handler(srv interface{}, ctx context.Context, dec func(i
 	return interceptor(ctx, in, info, handler)
 }
 
+func _TenantAdmin_RetirePorts_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(TenantRetirePortsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(TenantAdminServer).RetirePorts(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: TenantAdmin_RetirePorts_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(TenantAdminServer).RetirePorts(ctx, req.(*TenantRetirePortsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _TenantAdmin_List_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(TenantListRequest)
 	if err := dec(in); err != nil {
@@ -372,6 +410,10 @@ var TenantAdmin_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Purge",
 			Handler:    _TenantAdmin_Purge_Handler,
+		},
+		{
+			MethodName: "RetirePorts",
+			Handler:    _TenantAdmin_RetirePorts_Handler,
 		},
 		{
 			MethodName: "List",
