@@ -14,7 +14,7 @@ func TestParse(t *testing.T) {
 		require.NoError(t, err, text)
 		require.Equal(t, want, got, text)
 	}
-	for _, text := range []string{"", "1,5GiB", "1,500GiB", "0,500", "1,5", "1.000,5MB", "1,000,0", ",5GiB", "0.5", "-1", "2 gallons"} {
+	for _, text := range []string{"", "1,5GiB", "1,500GiB", "0,500", "1,5", "1.000,5MB", "1,000,0", ",5GiB", "0.5", "1.5 B", "1.500", "-1", "2 gallons"} {
 		_, err := Parse(text)
 		require.Error(t, err, text)
 	}
