@@ -57,6 +57,37 @@ func (b *bucket) call(ctx context.Context, attempts, size int, fn func(context.C
 	})
 }
 
+// upload is call for a request with a body. It also ends an attempt that sends nothing for a while.
+func (b *bucket) upload(ctx context.Context, attempts int, content []byte, fn func(context.Context, io.Reader) error) error {
+	return b.call(ctx, attempts, len(content), func(ctx context.Context) error {
+		ctx, cancel := context.WithCancelCause(ctx)
+		defer cancel(nil)
+		timer := time.AfterFunc(b.timing.stall, func() { cancel(errStalled) })
+		defer timer.Stop()
+		body := bytes.NewReader(content)
+		err := fn(ctx, readerFunc(func(to []byte) (int, error) {
+			n, err := body.Read(to)
+			if timer.Reset(b.timing.stall); body.Len() == 0 {
+				timer.Stop() // the rest waits in buffers, where its progress cannot be seen
+			}
+			return n, err
+		}))
+		if err != nil {
+			return cmp.Or(context.Cause(ctx), err)
+		}
+		return nil
+	})
+}
+
+type readerFunc func([]byte) (int, error)
+
+func (f readerFunc) Read(b []byte) (int, error) { return f(b) }
+
+func md5Of(content []byte) string {
+	sum := md5.Sum(content)
+	return base64.StdEncoding.EncodeToString(sum[:])
+}
+
 // partSize returns the size of the parts in which a file is uploaded.
 func (b *bucket) partSize(size int64) int64 { return max(b.partBytes, (size+maxParts-1)/maxParts) }
 
@@ -75,9 +106,8 @@ func (b *bucket) Put(ctx context.Context, name string, content io.Reader, size i
 	if _, err := io.ReadFull(content, buffer); err != nil {
 		return b.explain("store "+name, err)
 	}
-	options.SendContentMd5, options.DisableMultipart = true, true
-	return b.explain("store "+name, b.call(ctx, fewAttempts, len(buffer), func(ctx context.Context) error {
-		_, err := b.core.Client.PutObject(ctx, b.name, key, bytes.NewReader(buffer), size, options)
+	return b.explain("store "+name, b.upload(ctx, fewAttempts, buffer, func(ctx context.Context, body io.Reader) error {
+		_, err := b.core.PutObject(ctx, b.name, key, body, size, md5Of(buffer), "", options)
 		return err
 	}))
 }
@@ -105,10 +135,9 @@ func (b *bucket) putInParts(ctx context.Context, key string, content io.Reader, 
 		if _, err := io.ReadFull(content, buffer); err != nil {
 			return err
 		}
-		sum := md5.Sum(buffer)
-		if err := b.call(ctx, manyAttempts, len(buffer), func(ctx context.Context) error {
-			part, err := b.core.PutObjectPart(ctx, b.name, key, upload, len(parts)+1, bytes.NewReader(buffer), int64(len(buffer)),
-				minio.PutObjectPartOptions{Md5Base64: base64.StdEncoding.EncodeToString(sum[:])})
+		if err := b.upload(ctx, manyAttempts, buffer, func(ctx context.Context, body io.Reader) error {
+			part, err := b.core.PutObjectPart(ctx, b.name, key, upload, len(parts)+1, body, int64(len(buffer)),
+				minio.PutObjectPartOptions{Md5Base64: md5Of(buffer)})
 			if err == nil {
 				parts = append(parts, minio.CompletePart{PartNumber: len(parts) + 1, ETag: part.ETag})
 			}
@@ -119,6 +148,12 @@ func (b *bucket) putInParts(ctx context.Context, key string, content io.Reader, 
 	}
 	return b.call(ctx, manyAttempts, len(parts)*slowBytes, func(ctx context.Context) error {
 		_, err := b.core.CompleteMultipartUpload(ctx, b.name, key, upload, parts, minio.PutObjectOptions{})
+		if minio.ToErrorResponse(err).Code == minio.NoSuchUpload {
+			// An attempt whose response was lost may have completed the upload.
+			if info, failure := b.core.StatObject(ctx, b.name, key, minio.StatObjectOptions{}); failure == nil && info.Size == size {
+				return nil
+			}
+		}
 		return err
 	})
 }
@@ -150,9 +185,15 @@ func (b *bucket) list(ctx context.Context, prefix string, attempts, page int, fn
 		timer := time.AfterFunc(b.timing.stall, func() { cancel(errStalled) })
 		defer timer.Stop()
 		options := minio.ListObjectsOptions{Prefix: b.prefix + prefix, Recursive: true, StartAfter: last, MaxKeys: page}
+		failed := func(err error) error {
+			if err != nil && last != options.StartAfter {
+				return progressed{err}
+			}
+			return err
+		}
 		for object := range b.core.ListObjectsIter(attempt, b.name, options) {
 			if object.Err != nil {
-				return cmp.Or(context.Cause(attempt), object.Err)
+				return failed(cmp.Or(context.Cause(attempt), object.Err))
 			}
 			timer.Reset(b.timing.stall)
 			name, ok := strings.CutPrefix(object.Key, b.prefix)
@@ -164,7 +205,7 @@ func (b *bucket) list(ctx context.Context, prefix string, attempts, page int, fn
 			}
 			last = object.Key
 		}
-		return context.Cause(attempt)
+		return failed(context.Cause(attempt))
 	})
 }
 

@@ -80,7 +80,7 @@ func newTransport() (*http.Transport, error) {
 
 // credentialsFor reads the environment and the credentials file. It contacts STS only if the target
 // asks for web identity, and never contacts a metadata service.
-func credentialsFor(t target.Target, transport http.RoundTripper) (*credentials.Credentials, error) {
+func credentialsFor(ctx context.Context, t target.Target, transport http.RoundTripper, timing timing) (*credentials.Credentials, error) {
 	if t.Credentials != target.WebIdentity {
 		creds := credentials.NewChainCredentials([]credentials.Provider{&credentials.EnvAWS{}, &credentials.FileAWSCredentials{}})
 		if found, err := creds.GetWithContext(&credentials.CredContext{}); err != nil || found.AccessKeyID == "" {
@@ -96,10 +96,16 @@ func credentialsFor(t target.Target, transport http.RoundTripper) (*credentials.
 		Client: &http.Client{Transport: transport, Timeout: callTimeout}, STSEndpoint: stsEndpoint(), RoleARN: role,
 		GetWebIDTokenExpiry: func() (*credentials.WebIdentityToken, error) {
 			token, err := os.ReadFile(tokenFile) // each time, because Kubernetes rotates it
-			return &credentials.WebIdentityToken{Token: strings.TrimSpace(string(token))}, err
+			if err != nil {
+				return nil, permanent{err}
+			}
+			return &credentials.WebIdentityToken{Token: strings.TrimSpace(string(token))}, nil
 		},
 	})
-	if _, err := creds.GetWithContext(&credentials.CredContext{}); err != nil {
+	if err := timing.retry(ctx, fewAttempts, func() error {
+		_, err := creds.GetWithContext(&credentials.CredContext{})
+		return err
+	}); err != nil {
 		return nil, fmt.Errorf("cannot assume the role %s by web identity: %w", role, err)
 	}
 	return creds, nil
@@ -126,7 +132,7 @@ func openBucket(ctx context.Context, t target.Target, timing timing) (*bucket, e
 	if err != nil {
 		return nil, err
 	}
-	creds, err := credentialsFor(t, transport)
+	creds, err := credentialsFor(ctx, t, transport, timing)
 	if err != nil {
 		return nil, err
 	}

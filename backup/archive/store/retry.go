@@ -7,9 +7,11 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"slices"
 	"time"
 
 	"github.com/minio/minio-go/v7"
+	"github.com/minio/minio-go/v7/pkg/credentials"
 
 	"github.com/kvd-io/kvd/internal/pause"
 )
@@ -25,7 +27,7 @@ const (
 // timing holds the pauses and timeouts of calls to a bucket.
 type timing struct {
 	firstPause, maxPause time.Duration
-	// stall is how long a download or a listing may make no progress.
+	// stall is how long a transfer or a listing may make no progress.
 	stall time.Duration
 }
 
@@ -38,13 +40,32 @@ type permanent struct{ error }
 
 func (p permanent) Unwrap() error { return p.error }
 
+// progressed marks the error of an attempt that made progress, so the attempts start over.
+type progressed struct{ error }
+
+func (p progressed) Unwrap() error { return p.error }
+
+// exhausted marks an error that outlasted the attempts, but may still pass.
+type exhausted struct{ error }
+
+func (e exhausted) Unwrap() error { return e.error }
+
+// Transient tells a patient caller that it may try again.
+func (exhausted) Transient() bool { return true }
+
 // retry calls fn until it succeeds, fails for a reason that will not pass, or has used up its
 // attempts.
 func (t timing) retry(ctx context.Context, attempts int, fn func() error) error {
-	for delay := t.firstPause; ; delay = min(2*delay, t.maxPause) {
+	for delay, left := t.firstPause, attempts; ; delay = min(2*delay, t.maxPause) {
 		err := fn()
-		if attempts--; err == nil || attempts == 0 || ctx.Err() != nil || !transient(err) {
+		if err == nil || ctx.Err() != nil || !transient(err) {
 			return err
+		}
+		if errors.As(err, &progressed{}) {
+			delay, left = t.firstPause, attempts
+		}
+		if left--; left == 0 {
+			return exhausted{err}
 		}
 		if !pause.For(ctx, delay) {
 			return errors.Join(ctx.Err(), err)
@@ -52,10 +73,16 @@ func (t timing) retry(ctx context.Context, attempts int, fn func() error) error 
 	}
 }
 
+// transientSTS are the errors that STS asks its clients to retry.
+var transientSTS = []string{"IDPCommunicationError", "InvalidIdentityToken", "Throttling", "ServiceUnavailable", "InternalFailure"}
+
 func transient(err error) bool {
 	var response minio.ErrorResponse
 	var certificate *tls.CertificateVerificationError
+	var sts credentials.ErrorResponse
 	switch {
+	case errors.As(err, &sts):
+		return sts.STSError.Type == "Receiver" || slices.Contains(transientSTS, sts.STSError.Code)
 	case errors.As(err, &permanent{}), errors.As(err, &certificate):
 		return false
 	case !errors.As(err, &response):
