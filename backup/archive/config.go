@@ -10,6 +10,8 @@ import (
 	"strings"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/kvd-io/kvd/backup/archive/store"
 	"github.com/kvd-io/kvd/backup/archive/target"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -75,7 +77,8 @@ func IsTenantTarget(url string) bool {
 var ErrNoConfig = errors.New("the backup has no record of settings and tenants at that time")
 
 // ReadConfig returns the settings, rate limits and tenants that the cluster had at w.At. For a time
-// before the first record, it returns that record.
+// before the first record, it returns that record. The result is marked as uncertain if the
+// configuration may have changed unobserved before w.At.
 func ReadConfig(ctx context.Context, w Wanted) (found *kvdpb.ArchiveConfig, err error) {
 	logs := w.Catalog.inOrder()
 	last := slices.IndexFunc(logs, func(l Log) bool { return l.To >= w.Revision && !l.Time.Before(w.At) })
@@ -83,15 +86,27 @@ func ReadConfig(ctx context.Context, w Wanted) (found *kvdpb.ArchiveConfig, err 
 		last = len(logs) - 1
 	}
 	at := w.At.UnixMilli()
+	// resumed is what a writer found when it started observing, after the wanted time. It counts
+	// only in a part that begins before that time.
+	var resumed *kvdpb.ArchiveConfig
 	read := func(l Log) error {
 		var inFile *kvdpb.ArchiveConfig
+		var from int64
 		err := readLog(ctx, w.From, w.Catalog.Line, l, func(f *kvdpb.ArchiveFrame) error {
-			if c := f.GetBlock().GetConfig(); c != nil && (inFile == nil || c.AtMs <= at) {
+			from = cmp.Or(f.GetHead().GetFrom(), from)
+			c := f.GetBlock().GetConfig()
+			if c != nil && (inFile == nil || c.AtMs <= at) {
 				inFile = c
+			}
+			if c.GetFirst() && c.AtMs > at && from <= w.Revision+1 && (resumed == nil || c.AtMs < resumed.AtMs) {
+				resumed = c
 			}
 			return nil
 		})
 		found = cmp.Or(inFile, found)
+		if _, bad := errors.AsType[*FileError](err); bad {
+			return w.From.lostState(err)
+		}
 		return err
 	}
 	for i := last; i >= 0 && err == nil && (found == nil || found.AtMs > at); i-- {
@@ -107,6 +122,10 @@ func ReadConfig(ctx context.Context, w Wanted) (found *kvdpb.ArchiveConfig, err 
 		return nil, err
 	case found == nil:
 		return nil, ErrNoConfig
+	}
+	if resumed != nil && resumed != found {
+		resumed.AtMs, resumed.First = found.AtMs, found.First
+		found.Uncertain = !proto.Equal(resumed, found)
 	}
 	return found, nil
 }

@@ -20,6 +20,16 @@ type Place struct {
 	Keys *seal.Identities
 }
 
+// lostState is called when changes to users, roles, leases or the configuration cannot be read,
+// although all keys can. If the store has a method LostState that returns nil, reading continues
+// without them.
+func (p Place) lostState(err error) error {
+	if s, ok := p.Store.(interface{ LostState(error) error }); ok && err != nil {
+		return s.LostState(err)
+	}
+	return err
+}
+
 // listener receives a history in revision order. Its arguments are valid only during the call.
 type listener struct {
 	// row receives a version of a key, with its revision and sub-revision.
@@ -126,7 +136,11 @@ func follow(ctx context.Context, from Place, line Line, chain []Log, after, to i
 	f := &logFollower{after: after, to: to, tell: tell}
 	for _, l := range chain {
 		f.log = l
-		if err := readLog(ctx, from, line, l, f.frame); err != nil {
+		err := readLog(ctx, from, line, l, f.frame)
+		if _, bad := errors.AsType[*FileError](err); bad && l.Empty() {
+			err = from.lostState(err)
+		}
+		if err != nil {
 			return err
 		}
 		f.after = max(f.after, min(l.To, to))

@@ -145,9 +145,6 @@ func (o *observations) leaseWarning(l *leases) string {
 // apply updates the auth state and the leases of the base. It returns a warning if the auth state
 // is uncertain.
 func (o *observations) apply(auth *etcdfile.Auth, l *leases) (warning string, err error) {
-	if err := o.check(); err != nil {
-		return "", err
-	}
 	if a := o.auth; a != nil && cmp.Or(cmp.Compare(a.Revision, auth.Revision), o.authAt.compare(o.base)) >= 0 {
 		if *auth, err = decodeAuth(a); err != nil {
 			return "", err

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"slices"
 
 	"google.golang.org/protobuf/encoding/protodelim"
 	"google.golang.org/protobuf/proto"
@@ -74,7 +75,8 @@ func (w *Wanted) sort(ctx context.Context, files plan, base *etcdfile.Reader, in
 	if err := base.Rows(ctx, add); err != nil {
 		return err
 	}
-	return follow(ctx, w.From, w.Catalog.Line, files.logs, files.base.Revision, w.Revision, listener{row: add})
+	logs := slices.DeleteFunc(files.logs, Log.Empty)
+	return follow(ctx, w.From, w.Catalog.Line, logs, files.base.Revision, w.Revision, listener{row: add})
 }
 
 // fill writes the latest version of each key to the file, skipping deleted keys.

@@ -108,6 +108,9 @@ func (f *restoredFile) fill(ctx context.Context, p plan, reader *etcdfile.Reader
 	if err := follow(ctx, f.From, f.Catalog.Line, p.logs, p.base.Revision, f.Revision, tell); err != nil {
 		return err
 	}
+	if err := f.From.lostState(observed.check()); err != nil {
+		return err
+	}
 	if f.done.Warnings, err = observed.apply(&contents.Auth, f.leases); err != nil {
 		return err
 	}

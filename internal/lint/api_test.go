@@ -26,6 +26,7 @@ var apiExceptions = map[string]string{
 	"multiraft/peer.Mesh.Lineage":        "multiraft passes the mesh's table to the log store",
 	"mvcc.Store.Erase":                   "defragmentation erases discarded history from a shard's files",
 	"placement/seating.ForCluster":       "the released constructor New cannot take the host cluster's replica count",
+	"server/archiver.Config.AwaitBase":   "the tenants of a host take turns with their base snapshots",
 	"shard/latch.Manager.Absorb":         "package shard builds chains of writes with it",
 }
 

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
@@ -44,7 +45,8 @@ type pace struct {
 // ErrCompacted means that the history that a watch needs is gone.
 var ErrCompacted = errors.New("the history was compacted")
 
-// Config configures an Archiver. Changed, Claim, Configuration, Included and Logger are optional.
+// Config configures an Archiver. AwaitBase, Changed, Claim, Configuration, Included and Logger are
+// optional.
 type Config struct {
 	Member uint64
 	View   func() *clusterstate.View
@@ -72,6 +74,8 @@ type Config struct {
 	// Save takes a snapshot. Hash returns the hash of the state at a revision.
 	Save func(ctx context.Context) (*Snapshot, error)
 	Hash func(ctx context.Context, revision int64) (uint32, error)
+	// AwaitBase waits until a base may be taken. done is called once it is stored.
+	AwaitBase func(ctx context.Context) (done func(), err error)
 	// Moments returns the timestamps that the cluster has recorded for a range of revisions. Newest
 	// returns the most recent timestamp.
 	Moments func(first, last int64) []archive.Moment
@@ -111,11 +115,16 @@ type Snapshot struct {
 // Archiver writes the continuous backup when it is this member's turn.
 type Archiver struct {
 	kvdpb.UnimplementedArchiversServer
-	cfg  Config
-	log  *zap.Logger
-	pace pace
-	turn turn
-	auth authJournal
+	cfg     Config
+	log     *zap.Logger
+	pace    pace
+	turn    turn
+	auth    authJournal
+	configs configJournal
+	// migrations changes when the cluster becomes a standby. timelineEnded belongs to the goroutine
+	// of watchState.
+	migrations    atomic.Int64
+	timelineEnded bool
 	// settings returns the settings of the backup that this archiver writes.
 	settings func() *kvdpb.ClusterSettings
 	// included writes a tenant's part of its host cluster's backup; nil in other clusters.
@@ -162,7 +171,7 @@ func (a *Archiver) Run(ctx context.Context) { a.each(func(a *Archiver) { a.run(c
 func (a *Archiver) run(ctx context.Context) {
 	var watching sync.WaitGroup
 	defer watching.Wait()
-	watching.Go(func() { a.watchAuth(ctx) })
+	watching.Go(func() { a.watchState(ctx) })
 	watching.Go(func() { a.announceLeases(ctx) })
 	tick := time.NewTicker(a.pace.look)
 	defer tick.Stop()
@@ -183,7 +192,7 @@ func (a *Archiver) run(ctx context.Context) {
 		a.look()
 		mine := where.target != "" && a.turn.mine(ctx)
 		if job != nil && (!mine || job.where != where) {
-			if job.where.target != where.target && job.where.keys == where.keys {
+			if job.where.target != where.target && job.where.keys == where.keys && a.cfg.View().Standby() == nil {
 				a.flush(ctx) // never with keys that the operator has replaced
 			}
 			a.end(ctx, job) // the next job starts only after this one has ended
@@ -208,6 +217,8 @@ type destination struct {
 	target, keys string
 	// undecided is set if the operator has chosen neither keys nor to do without them.
 	undecided bool
+	// migrations is Archiver.migrations. A job never continues across a migration.
+	migrations int64
 }
 
 // destination returns the configured destination. Its target is empty if backup is disabled. A
@@ -218,7 +229,7 @@ func (a *Archiver) destination() destination {
 		return destination{}
 	}
 	s := a.settings()
-	return destination{clusterstate.BackupTarget(s), clusterstate.BackupKeys(s), s.BackupEncryptTo == nil}
+	return destination{clusterstate.BackupTarget(s), clusterstate.BackupKeys(s), s.BackupEncryptTo == nil, a.migrations.Load()}
 }
 
 // job is the background task that writes the backup to one destination.
@@ -228,7 +239,9 @@ type job struct {
 	done   chan struct{}
 	// flushes takes the requests of Flush.
 	flushes chan flushRequest
-	leases  leaseJournal
+	// baseNews is signaled when an operator asks for a base.
+	baseNews chan struct{}
+	leases   leaseJournal
 	inventory
 }
 
@@ -242,31 +255,31 @@ type flushRequest struct {
 // storage is working. It gives up after a few seconds.
 func (a *Archiver) Flush(ctx context.Context) { a.each(func(a *Archiver) { a.flush(ctx) }) }
 
-func (a *Archiver) flush(ctx context.Context) {
+func (a *Archiver) flush(ctx context.Context) (stored bool) {
 	a.mu.Lock()
 	j, failing := a.mu.job, a.mu.err != nil
 	a.mu.Unlock()
 	if j == nil || failing {
-		return
+		return false
 	}
 	ctx, cancel := context.WithTimeout(ctx, flushTimeout)
 	defer cancel()
 	j.leases.observe(ctx, a)
 	current, err := a.cfg.Current(ctx)
 	if err != nil {
-		return
+		return false
 	}
 	request := flushRequest{current, make(chan struct{})}
 	for send := j.flushes; ; send = nil {
 		select {
 		case send <- request:
 		case <-request.done:
-			return
+			return true
 		case <-j.done:
-			return
+			return false
 		case <-ctx.Done():
 			a.log.Warn("could not store the last changes in the continuous backup in time", zap.Int64("revision", current))
-			return
+			return false
 		}
 	}
 }
@@ -292,7 +305,7 @@ func (j *job) ended() bool {
 
 func (a *Archiver) begin(ctx context.Context, where destination) *job {
 	ctx, cancel := context.WithCancel(ctx)
-	j := &job{where: where, cancel: cancel, done: make(chan struct{}), flushes: make(chan flushRequest)}
+	j := &job{where: where, cancel: cancel, done: make(chan struct{}), flushes: make(chan flushRequest), baseNews: make(chan struct{}, 1)}
 	j.leases.observing, j.leases.news = make(ctxMutex, 1), make(chan struct{}, 1)
 	a.update(func(p *progress) { *p = progress{job: j, waiting: time.Now()} })
 	go func() {

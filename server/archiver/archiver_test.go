@@ -438,7 +438,7 @@ func TestFilesAreMergedAndExpired(t *testing.T) {
 		}
 		rev := int64(1)
 		for range 10 {
-			put(archive.Base{Revision: rev, Time: time.Now()}.Name(), nil)
+			put(archive.Base{Revision: rev, Time: time.Now()}.Name(), make([]byte, minBaseBytes+sha256.Size))
 			for range 5 {
 				l, err := archive.NewWriter(&kvdpb.ArchiveHead{ClusterId: 7, From: rev + 1}, nil)
 				require.NoError(t, err)

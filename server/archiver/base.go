@@ -11,7 +11,6 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/kvd-io/kvd/backup/archive"
-	"github.com/kvd-io/kvd/internal/pause"
 )
 
 // baseEvery is the maximum age of the newest base.
@@ -41,7 +40,11 @@ func (w *writer) makeBases(ctx context.Context) error {
 			retry = min(2*retry, maxBaseRetry)
 			delay = retry
 		}
-		if w.a.based(err); !pause.For(ctx, delay) {
+		w.a.based(err)
+		select {
+		case <-time.After(delay):
+		case <-w.job.baseNews:
+		case <-ctx.Done():
 			return ctx.Err()
 		}
 	}
@@ -53,7 +56,7 @@ const maxBaseRetry = 2 * time.Minute
 
 func (w *writer) baseDue() bool {
 	c := w.job.usable()
-	if len(c.Bases) == 0 || c.Newest() < max(w.job.catalog().Last(), w.began) {
+	if w.a.baseWanted() > 0 || len(c.Bases) == 0 || c.Newest() < max(w.job.catalog().Last(), w.began) {
 		return true
 	}
 	w.job.mu.Lock()
@@ -64,7 +67,14 @@ func (w *writer) baseDue() bool {
 
 // makeBase stores a snapshot. The log was started earlier, so it continues from there.
 func (w *writer) makeBase(ctx context.Context) error {
-	began := time.Now()
+	if w.a.cfg.AwaitBase != nil {
+		done, err := w.a.cfg.AwaitBase(ctx)
+		if err != nil {
+			return err
+		}
+		defer done()
+	}
+	began, requests := time.Now(), w.a.baseWanted()
 	f, err := w.a.cfg.Save(ctx)
 	if err != nil {
 		return err
@@ -76,6 +86,9 @@ func (w *writer) makeBase(ctx context.Context) error {
 	}()
 	if f.Alone {
 		return errAlone
+	}
+	if err := w.checkHistory(); err != nil {
+		return err
 	}
 	b := archive.Base{Revision: f.Revision, Time: nameTime(began), Run: w.token, Size: f.Size + sha256.Size, Sealed: w.to != nil}
 	if b.Sealed {
@@ -96,6 +109,7 @@ func (w *writer) makeBase(ctx context.Context) error {
 			v.broken = time.Time{}
 		}
 	})
+	w.a.update(func(p *progress) { p.baseRequests -= requests })
 	w.a.log.Info("the continuous backup stored a new base snapshot", zap.Int64("revision", b.Revision), zap.Int64("bytes", b.Size))
 	return nil
 }

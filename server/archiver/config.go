@@ -1,6 +1,8 @@
 package archiver
 
 import (
+	"slices"
+	"sync"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -14,31 +16,98 @@ import (
 const (
 	configBusy = time.Hour
 	configIdle = 12 * time.Hour
+	// maxConfigEntries bounds the configuration journal.
+	maxConfigEntries = 64
 )
 
-// configDue returns the configuration if the next file should have it. The writer waits until it
-// has caught up, because readers look for the configuration in the files of its time.
-func (w *writer) configDue(changes bool) *kvdpb.ArchiveConfig {
-	if w.a.cfg.Configuration == nil {
-		return nil
-	}
-	now, age := w.a.cfg.Configuration(), time.Since(w.configured)
-	if now == w.config && w.configBase == w.a.newestBase() && age < configIdle && (age < configBusy || !changes) {
-		return nil
-	}
-	if newest := w.a.cfg.Newest(); newest.Revision > w.upto && newest.Time.Sub(w.a.until(w.upto)) > fileAfter {
-		return nil
-	}
-	return now
+// configJournal holds the recent configurations with their times. Every member keeps one while the
+// cluster has a backup, so changes during a storage outage are stored with their own time.
+type configJournal struct {
+	mu      sync.Mutex
+	entries []configEntry
+	number  int64
 }
 
-// addConfig adds the configuration to a file if it is due.
-func (w *writer) addConfig(f *file) error {
-	if f.config = w.configDue(!f.log.Empty()); f.config == nil {
+type configEntry struct {
+	number int64
+	at     time.Time
+	config *kvdpb.ArchiveConfig
+	// first is set if the journal does not know what came before.
+	first bool
+}
+
+// observe records the current configuration. Changes within one second are combined.
+func (j *configJournal) observe(current func() *kvdpb.ArchiveConfig) {
+	if current == nil {
+		return
+	}
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	config, now, n := current(), nameTime(time.Now()), len(j.entries)
+	if n > 0 && j.entries[n-1].config == config {
+		return
+	}
+	if n > 1 && now.Sub(j.entries[n-2].at).Abs() < time.Second {
+		j.entries = j.entries[:n-1]
+	}
+	j.number++
+	if j.entries = append(j.entries, configEntry{number: j.number, at: now, config: config}); len(j.entries) > maxConfigEntries {
+		j.entries = slices.Delete(j.entries, 0, 1)
+	}
+	j.entries[0].first = true
+}
+
+func (j *configJournal) reset() {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	j.entries = nil
+}
+
+// after returns the entries that follow number told. If that is 0, it starts with the entry that
+// was in effect at a time, or else with the oldest one.
+func (j *configJournal) after(told int64, start time.Time) (entries []configEntry) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	for _, e := range j.entries {
+		if told == 0 && !e.at.After(start) {
+			entries = entries[:0]
+		}
+		if e.number > told {
+			entries = append(entries, e)
+		}
+	}
+	return entries
+}
+
+// configsDue returns the configurations for a file that ends at a time. Readers look for a
+// configuration in the files up to its time, so it may be stored early, but never late.
+func (w *writer) configsDue(end time.Time, changes bool) []configEntry {
+	newest := w.a.cfg.Newest()
+	behind := newest.Revision > w.upto && newest.Time.Sub(end) > fileAfter
+	if entries := w.a.configs.after(w.config.number, w.resumedAt); len(entries) > 0 {
+		return slices.DeleteFunc(entries, func(e configEntry) bool { return behind && !e.first && e.at.After(end) })
+	}
+	age := time.Since(w.configured)
+	if behind || w.config.config == nil || w.configBase == w.a.newestBase() && age < configIdle && (age < configBusy || !changes) {
 		return nil
 	}
-	f.state, f.configBase = f.log.Empty(), w.a.newestBase()
-	dated := proto.CloneOf(f.config)
-	dated.AtMs = f.log.Time.UnixMilli()
-	return f.w.Config(dated)
+	repeated := w.config
+	if end.After(repeated.at) {
+		repeated.at, repeated.first = end, false
+	}
+	return []configEntry{repeated}
+}
+
+// addConfig adds the configurations that are due to a file.
+func (w *writer) addConfig(f *file) error {
+	w.a.configs.observe(w.a.cfg.Configuration)
+	for _, e := range w.configsDue(f.log.Time, !f.log.Empty()) {
+		f.config, f.state, f.configBase = e, f.log.Empty(), w.a.newestBase()
+		dated := proto.CloneOf(e.config)
+		dated.AtMs, dated.First = e.at.UnixMilli(), e.first
+		if err := f.w.Config(dated); err != nil {
+			return err
+		}
+	}
+	return nil
 }

@@ -19,7 +19,8 @@
 //
 // Users, roles and leases change without revisions, so their changes are dated when they are
 // observed. Every member observes users and roles (observe.go). The writer lists leases whenever
-// a member announces a change, and every five seconds (leases.go).
+// a member announces a change, and every five seconds (leases.go). Every member also observes the
+// settings and tenants (config.go).
 //
 // A base is a snapshot of the whole store. A new one is stored each day, and whenever the end of
 // the log cannot be restored. The writer also records the cluster's hash of its state periodically,
@@ -36,7 +37,7 @@
 // The writer lists the storage every minute (inspect.go). What it reports as restorable comes from
 // that listing and from the files that it has stored since. Files that disappear or shrink, files
 // whose checksum fails during a merge, and repeated failures of bases or retention are reported as
-// problems.
+// problems. Markers in the storage pass corruption on to the next writer (damage.go).
 //
 // # Encryption
 //

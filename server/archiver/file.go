@@ -26,8 +26,8 @@ type file struct {
 	// lease entry.
 	lastAuth  authEntry
 	lastLease int64
-	// config is the configuration in the file, or nil, and configBase the newest base at that time.
-	config     *kvdpb.ArchiveConfig
+	// config is the last configuration in the file, if any, and configBase the newest base then.
+	config     configEntry
 	configBase archive.Base
 }
 

@@ -123,6 +123,9 @@ func (w *writer) inspect(before, listed *archive.Catalog) {
 			}
 		}
 	})
+	for _, name := range truncated(listed) {
+		w.foundCorrupt(name, fmt.Errorf("%s%s: %w: it was truncated to %d bytes", w.line.Prefix(), name, archive.ErrDamaged, sizes[name]))
+	}
 	if len(lost) > 0 {
 		w.a.log.Error("files were removed from the continuous backup", zap.Int("files", len(lost)), zap.String("first", lost[0]))
 		w.a.incident(fmt.Sprintf("files were removed from the storage (%d, for example %s%s)", len(lost), w.line.Prefix(), lost[0]))

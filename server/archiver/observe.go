@@ -74,15 +74,23 @@ type authEntry struct {
 	bytes  int
 }
 
-// watchAuth keeps the auth journal until ctx ends.
-func (a *Archiver) watchAuth(ctx context.Context) {
-	for {
+// watchState follows the cluster state until ctx ends.
+func (a *Archiver) watchState(ctx context.Context) {
+	for paused := false; ; {
 		var changed <-chan struct{}
 		var tick <-chan time.Time
 		if a.cfg.Changed != nil {
 			changed = a.cfg.Changed()
 		} else {
 			tick = time.After(a.pace.look)
+		}
+		a.observeStandby(ctx)
+		active := a.destination().target != ""
+		if active && paused {
+			a.configs.reset() // not earlier, because the last file of a stopped backup needs it
+		}
+		if paused = !active; active {
+			a.configs.observe(a.cfg.Configuration)
 		}
 		a.observeAuth(ctx)
 		select {

@@ -34,6 +34,8 @@ type progress struct {
 	err     error
 
 	base, maintenance failures
+	// baseRequests counts the operators' requests for a base that have not been fulfilled.
+	baseRequests int
 	// incident describes the files that were last found to be lost or corrupt, at incidentAt.
 	incident   string
 	incidentAt time.Time
@@ -109,6 +111,12 @@ func (a *Archiver) listed(usable func() *archive.Catalog) {
 	})
 }
 
+func (a *Archiver) baseWanted() (requests int) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.mu.baseRequests
+}
+
 func (a *Archiver) newestBase() archive.Base {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -125,7 +133,7 @@ func (p *progress) recent(gap archive.GapError) bool {
 func (p *progress) problem() string {
 	n := len(p.gaps)
 	switch {
-	case p.base.count > failuresTolerated:
+	case p.base.count > failuresTolerated && p.base.last != nil:
 		return p.base.last.Error()
 	case p.incident != "" && time.Since(p.incidentAt) < incidentLasts:
 		return p.incident
@@ -166,7 +174,7 @@ func (a *Archiver) describe() *kvdpb.ArchiverReport {
 	}
 	r := &kvdpb.ArchiverReport{
 		Target: where.target, Writing: p.job != nil, Revision: p.stored, Line: p.line, Problem: p.problem(),
-		KeepDays: uint32(keep / (24 * time.Hour)), Included: a.turn.included,
+		KeepDays: uint32(keep / (24 * time.Hour)), Included: a.turn.included, SnapshotPending: p.baseRequests > 0,
 	}
 	if !p.waiting.IsZero() {
 		r.BehindSeconds = int64(time.Since(p.waiting).Seconds())

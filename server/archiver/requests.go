@@ -25,7 +25,14 @@ func (a *Archiver) Report(ctx context.Context, req *kvdpb.ArchiverReportRequest)
 			return &kvdpb.ArchiverReport{}, nil
 		}
 	}
-	return a.answer(ctx, req), nil
+	if req.GetCheckTarget() == "" {
+		return a.answer(ctx, req), nil
+	}
+	report := &kvdpb.ArchiverReport{Understood: true}
+	if err := a.checkTarget(ctx, req); err != nil {
+		report.Error = err.Error()
+	}
+	return report, nil
 }
 
 func (a *Archiver) answer(ctx context.Context, req *kvdpb.ArchiverReportRequest) *kvdpb.ArchiverReport {
@@ -35,10 +42,14 @@ func (a *Archiver) answer(ctx context.Context, req *kvdpb.ArchiverReportRequest)
 	if j != nil && req.GetLeasesChanged() {
 		j.leases.announce()
 	}
-	if req.GetFlushRevision() > stored {
-		a.flush(ctx)
+	if j != nil && req.GetSnapshot() {
+		a.update(func(p *progress) { p.baseRequests, p.base.last = p.baseRequests+1, nil })
+		notify.Wake(j.baseNews)
 	}
-	return cmp.Or(a.describe(), &kvdpb.ArchiverReport{})
+	flushed := (req.GetFlush() || req.GetFlushRevision() > stored) && a.flush(ctx)
+	report := cmp.Or(a.describe(), &kvdpb.ArchiverReport{})
+	report.Understood, report.Flushed = req.GetFlush() || req.GetSnapshot(), flushed
+	return report
 }
 
 // askWriter sends a request to the members in the order in which they write. It returns the report

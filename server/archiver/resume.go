@@ -50,8 +50,28 @@ func (a *Archiver) resume(ctx context.Context, j *job, s store.Store) (*writer, 
 	}
 	w := &writer{a: a, job: j, store: s, line: c.Line, token: 1 + rand.Uint32N(archive.MergedRun-1), from: current + 1}
 	w.resumeAfter(c, a.cfg.Oldest())
+	if w.resumedAt = c.Latest(); w.resumedAt.IsZero() {
+		w.resumedAt = time.Now()
+	}
+	w.claimed = a.turn.included || a.cfg.View().BackupID() != 0
 	w.inspect(j.catalog(), c)
+	if err := w.loadMarkers(ctx); err != nil {
+		a.log.Info("cannot list the files of the continuous backup that are known to be corrupt", zap.Error(err))
+	}
 	return w, nil
+}
+
+// claimLate notes the backup id and the timeline of a session that began below level 5, once the
+// level has risen. The backups of the tenants need the id.
+func (w *writer) claimLate(ctx context.Context) error {
+	if w.claimed {
+		return nil
+	}
+	noted, err := w.a.claim(ctx, w.line.Cluster, uint32(w.line.Number+1))
+	if w.claimed = err == nil && noted != nil; w.claimed && noted.Id != w.line.Cluster {
+		return errors.New("another member has chosen the backup id")
+	}
+	return err
 }
 
 var errPlainText = errors.New("the target holds an encrypted backup, and this one would not be encrypted: " +

@@ -47,6 +47,7 @@ func (w *writer) maintain(ctx context.Context) error {
 		if ctx.Err() != nil {
 			break
 		}
+		w.saveMarkers(ctx)
 		if w.a.maintained(err); err != nil {
 			w.a.log.Warn("maintenance of the continuous backup failed; will retry", zap.Error(err))
 		}

@@ -2,6 +2,7 @@ package archiver
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -42,13 +43,17 @@ type writer struct {
 	from, upto int64
 	// began is the revision after which this session's log starts. It never changes.
 	began int64
+	// resumedAt is the last time that the timeline covered when the session began.
+	resumedAt time.Time
+	// claimed is set once the cluster has noted the backup id and the timeline.
+	claimed bool
 
 	// file is the file that is being filled, or nil.
 	file *file
 	// auth is the last auth entry that is stored.
 	auth authEntry
 	// config is the configuration that was stored last, and configured is when.
-	config     *kvdpb.ArchiveConfig
+	config     configEntry
 	configured time.Time
 	// configBase is the newest base snapshot at the time when config was stored.
 	configBase archive.Base
@@ -62,8 +67,10 @@ type writer struct {
 	stateMs int64
 
 	hashes hashes
-	// tenantsPruned belongs to the goroutine of maintain.
+	// tenantsPruned and markers belong to the goroutine of maintain. markers maps the names of
+	// corrupt files to those of their stored markers.
 	tenantsPruned time.Time
+	markers       map[string]string
 }
 
 // portion is one batch of watch events, complete up to revision upto.
@@ -171,7 +178,7 @@ func (w *writer) due() bool {
 		return w.file.w.Size() >= fileBytes || time.Since(w.file.opened) >= fileAfter
 	}
 	idle := time.Since(w.stored)
-	return idle >= w.a.pace.heartbeat || idle >= fileAfter && (w.upto >= w.from || w.observed() || w.configDue(false) != nil)
+	return idle >= w.a.pace.heartbeat || idle >= fileAfter && (w.upto >= w.from || w.observed() || len(w.configsDue(w.a.until(w.upto), false)) > 0)
 }
 
 // flush stores everything that waits, and returns once it is stored.
@@ -184,6 +191,9 @@ func (w *writer) flush(ctx context.Context) error {
 	}
 	f := w.file
 	if err := w.finish(ctx, f); err != nil {
+		return err
+	}
+	if err := cmp.Or(w.checkHistory(), w.claimLate(ctx)); err != nil {
 		return err
 	}
 	// This is needed for a heartbeat too. It shows that the cluster had quorum at the file's time,
@@ -215,7 +225,7 @@ func (w *writer) flush(ctx context.Context) error {
 	if f.lastAuth.auth != nil {
 		w.auth = f.lastAuth
 	}
-	if f.config != nil {
+	if f.config.config != nil {
 		w.config, w.configured, w.configBase = f.config, time.Now(), f.configBase
 	}
 	w.job.leases.stored(f.lastLease)
