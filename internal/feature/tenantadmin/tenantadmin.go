@@ -13,6 +13,8 @@ var policies = feature.Policies{
 	"Restore": {Cost: feature.Free, Availability: feature.WithoutQuorum, Audit: feature.AuditAll, Describe: describe},
 	"Create":  {Cost: feature.Free, Waits: true, Audit: feature.AuditAll, Describe: describe},
 
+	"RetirePorts": {Cost: feature.Free, Waits: true, Audit: feature.AuditAll},
+
 	"Change Delete Undelete Purge": {Cost: feature.Free, Audit: feature.AuditAll, Describe: describe},
 }
 

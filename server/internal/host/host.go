@@ -49,6 +49,8 @@ type Host struct {
 	Responses *room.Room
 	// Tracing creates the spans of gRPC calls. It is nil if tracing is off.
 	Tracing stats.Handler
+	// Snapshots limits the base snapshots of the tenants' backups.
+	Snapshots SnapshotSlots
 
 	residents residents
 	// tunnels is registered by Listen, before the mesh accepts calls.

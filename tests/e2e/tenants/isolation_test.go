@@ -126,6 +126,8 @@ func TestEachIsAnEtcd(t *testing.T) {
 	admin := kvdpb.NewShardAdminClient(plain.ActiveConnection())
 	_, err = admin.ChangeSetting(h.ctx, &kvdpb.ChangeSettingRequest{Name: "backup-target", Value: "file://" + t.TempDir()})
 	require.Equal(t, codes.PermissionDenied, status.Code(err))
+	_, err = kvdpb.NewBackupAdminClient(plain.ActiveConnection()).Change(h.ctx, &kvdpb.BackupChangeRequest{Target: "file://" + t.TempDir()})
+	require.Equal(t, codes.PermissionDenied, status.Code(err))
 	_, err = admin.RemoveMember(h.ctx, &kvdpb.RemoveMemberRequest{MemberId: members.Members[0].ID, Force: true})
 	require.Error(t, err)
 	h.fails("--tenant plain cluster settings set replicas 1", "cannot be set")

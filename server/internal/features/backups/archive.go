@@ -29,7 +29,9 @@ import (
 
 func (b *Backups) openArchiver() {
 	var included *archiver.Included
+	var awaitBase func(context.Context) (func(), error)
 	if b.c.Tenant != nil {
+		awaitBase = b.c.Host.Snapshots.Acquire
 		included = &archiver.Included{Settings: b.includedSettings, Note: b.noteIncluded, Claim: b.claimIncluded}
 	}
 	b.Archiver = archiver.New(archiver.Config{
@@ -40,7 +42,7 @@ func (b *Backups) openArchiver() {
 			return g.First, err
 		},
 		Oldest: b.oldestKept, Note: b.c.Placement.NoteBackup, Claim: b.claimBackup,
-		Watch: archiver.FromHub(b.c.Hub, b.oldestKept), Save: b.saveBase, Hash: b.stateHash,
+		Watch: archiver.FromHub(b.c.Hub, b.oldestKept), Save: b.saveBase, AwaitBase: awaitBase, Hash: b.stateHash,
 		Moments: b.momentsOf, Newest: b.newestMoment,
 		Leases: func(ctx context.Context) ([]lease.Info, error) {
 			all, _, err := b.c.Leases.List(ctx)
@@ -50,7 +52,7 @@ func (b *Backups) openArchiver() {
 	})
 	b.c.BeforeForget(b.archiveHistory)
 	b.c.OnLeasesChanged(b.Archiver.LeasesChanged)
-	b.Archiver.Register(b.c.Mesh.Registrar())
+	kvdpb.RegisterArchiversServer(b.c.Mesh.Registrar(), peerServer{Backups: b})
 }
 
 // claimBackup implements archiver.Config.Claim.

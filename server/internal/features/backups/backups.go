@@ -13,6 +13,7 @@ import (
 	"github.com/kvd-io/kvd/internal/crossshard"
 	"github.com/kvd-io/kvd/internal/feature"
 	"github.com/kvd-io/kvd/placement"
+	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/server/archiver"
 	"github.com/kvd-io/kvd/server/internal/cluster"
 	"github.com/kvd-io/kvd/shard"
@@ -48,9 +49,12 @@ func Open(c *cluster.Cluster) (*Backups, error) {
 // alone reports whether a snapshot has to be made from this member's replicas alone.
 func (b *Backups) alone() bool { return b.quorumLost.Load() && b.c.Placement.SequencerMember() == 0 }
 
-// Feature returns the background work of the continuous backup.
+// Feature returns the API and the background work of the continuous backup.
 func (b *Backups) Feature() feature.Feature {
-	return feature.Feature{Periodic: []feature.Loop{b.Archiver.Run}, OnQuorum: b.quorumLost.Store}
+	return feature.Feature{
+		Methods:  feature.Service(&kvdpb.BackupAdmin_ServiceDesc, admin{Backups: b}, policies),
+		Periodic: []feature.Loop{b.Archiver.Run}, OnQuorum: b.quorumLost.Store,
+	}
 }
 
 // source implements backup.Cluster and backup.Replicas.

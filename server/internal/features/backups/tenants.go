@@ -49,12 +49,18 @@ func (b *Backups) configurationOf(v *clusterstate.View) *kvdpb.ArchiveConfig {
 			config.Settings[s.Name] = s.Value
 		}
 	}
+	holders := map[uint32]*kvdpb.Tenant{}
 	for _, t := range v.Tenants() {
-		if t.State == kvdpb.Tenant_SERVING {
+		if holders[t.Port] = t; t.State == kvdpb.Tenant_SERVING {
 			config.Tenants = append(config.Tenants, &kvdpb.ArchiveTenant{
 				Name: t.Name, ClusterId: t.ClusterId, ClientCa: t.ClientCa, Limits: t.Limits,
 				Port: uint32(b.c.Config.Tenants.Port(t.Port)), PortPosition: t.Port,
 			})
+		}
+	}
+	for position := uint32(1); v.LastTenant() > 0 && position <= uint32(b.c.Config.Tenants.Ports()); position++ {
+		if t := holders[position]; t == nil && v.TenantPortWasUsed(position) || t != nil && t.State != kvdpb.Tenant_SERVING {
+			config.RetiredPorts = append(config.RetiredPorts, position)
 		}
 	}
 	return config

@@ -1,0 +1,245 @@
+package backups
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/kvd-io/kvd/internal/feature"
+	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/remote"
+	"github.com/kvd-io/kvd/placement"
+	"github.com/kvd-io/kvd/placement/clusterstate"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+)
+
+const (
+	// memberTimeout limits a request to a member's archiver. pollEvery is the pause between two.
+	memberTimeout = 15 * time.Second
+	pollEvery     = 250 * time.Millisecond
+)
+
+// admin implements kvdpb.BackupAdminServer.
+type admin struct {
+	kvdpb.UnimplementedBackupAdminServer
+	*Backups
+}
+
+var policies = feature.Policies{
+	"Change":   {Cost: feature.Essential, Waits: true, Audit: feature.AuditAll, Describe: describe},
+	"Snapshot": {Cost: feature.Essential, Waits: true, Audit: feature.AuditAll},
+	"Flush":    {Cost: feature.Essential, Waits: true},
+}
+
+func describe(req any, line *feature.AuditLine) {
+	if _, ok := req.(*kvdpb.BackupChangeRequest); ok {
+		line.Target = "backup-target"
+	}
+}
+
+func refused(format string, args ...any) error {
+	return status.Errorf(codes.FailedPrecondition, "kvd: "+format, args...)
+}
+
+// begin checks the caller, and brings this member's view up to date. A tenant's own users must not
+// reach the hosts' storage.
+func (a admin) begin(ctx context.Context) error {
+	if a.c.Tenant != nil && !remote.IsAdministrator(ctx) {
+		return status.Error(codes.PermissionDenied,
+			"kvd: in a tenant, only an administrator of the host cluster can control the backup, using kvctl --tenant")
+	}
+	return a.c.Placement.Barrier(ctx)
+}
+
+// Change implements kvdpb.BackupAdminServer.
+func (a admin) Change(ctx context.Context, req *kvdpb.BackupChangeRequest) (*kvdpb.BackupChangeResponse, error) {
+	resp := &kvdpb.BackupChangeResponse{}
+	for checked := req.SkipCheck; ; checked = true {
+		if err := a.begin(ctx); err != nil {
+			return nil, err
+		}
+		v := a.c.Placement.View()
+		next := changedSettings(v.Settings, req)
+		if proto.Equal(next, v.Settings) {
+			return resp, nil
+		}
+		if err := clusterstate.CheckSettings(next); err != nil {
+			return nil, status.Errorf(codes.InvalidArgument, "kvd: %v", err)
+		}
+		change := &kvdpb.PlacementCommand{Command: &kvdpb.PlacementCommand_SetClusterSettings{
+			SetClusterSettings: &kvdpb.SetClusterSettings{Settings: next, Version: v.SettingsVersion},
+		}}
+		err := clusterstate.CheckProposal(v, change)
+		if err == nil && !checked && next.GetBackupTarget() != v.Settings.GetBackupTarget() {
+			resp.Warnings, err = a.checkTarget(ctx, next)
+		}
+		if err != nil {
+			return nil, refused("nothing was changed: %v", err)
+		}
+		// The next round sees whether this change was applied, or another one came first.
+		_, err = a.c.Placement.Update(ctx, change)
+		if rejected, ok := errors.AsType[*placement.RejectedError](err); ok && rejected.Rejection != kvdpb.PlacementResult_STALE {
+			return nil, refused("%s", rejected.Reason)
+		} else if !ok {
+			if err == nil {
+				err = a.c.Placement.Barrier(ctx)
+			}
+			return resp, err
+		}
+	}
+}
+
+func changedSettings(s *kvdpb.ClusterSettings, req *kvdpb.BackupChangeRequest) *kvdpb.ClusterSettings {
+	next := proto.CloneOf(s)
+	if req.Target != "" {
+		next.BackupTarget = &req.Target
+	}
+	next.BackupEncryptTo = cmp.Or(req.EncryptTo, next.BackupEncryptTo)
+	next.BackupKeepDays = cmp.Or(req.KeepDays, next.BackupKeepDays)
+	next.BackupTenants = cmp.Or(req.Tenants, next.BackupTenants)
+	return next
+}
+
+// checkTarget fails if no member can write to the target, and warns about each member that cannot.
+func (a admin) checkTarget(ctx context.Context, s *kvdpb.ClusterSettings) (warnings []string, err error) {
+	usable := false
+	for _, r := range a.askAll(ctx, &kvdpb.ArchiverReportRequest{CheckTarget: s.GetBackupTarget(), CheckUndecided: s.BackupEncryptTo == nil}) {
+		switch {
+		case r.err != nil:
+			warnings = append(warnings, fmt.Sprintf("%s could not check the target: %s", r.member, status.Convert(r.err).Message()))
+		case !r.GetUnderstood(): // an older release
+		case r.Error != "":
+			warnings = append(warnings, fmt.Sprintf("%s cannot write the backup: %s", r.member, r.Error))
+		default:
+			usable = true
+		}
+	}
+	if !usable {
+		return nil, errors.New(strings.Join(warnings, "; "))
+	}
+	return warnings, nil
+}
+
+// Flush implements kvdpb.BackupAdminServer.
+func (a admin) Flush(ctx context.Context, req *kvdpb.BackupFlushRequest) (*kvdpb.BackupFlushResponse, error) {
+	if err := a.begin(ctx); err != nil {
+		return nil, err
+	}
+	r, err := a.awaitWriter(ctx, &kvdpb.ArchiverReportRequest{Included: req.Included, Flush: true},
+		func(r *kvdpb.ArchiverReport) bool { return r.Flushed && r.BaseRevision > 0 })
+	return &kvdpb.BackupFlushResponse{Revision: r.GetRevision()}, err
+}
+
+// Snapshot implements kvdpb.BackupAdminServer. In a tenant it applies to both of its backups.
+func (a admin) Snapshot(ctx context.Context, _ *kvdpb.BackupSnapshotRequest) (*kvdpb.BackupSnapshotResponse, error) {
+	if err := a.begin(ctx); err != nil {
+		return nil, err
+	}
+	backup := a.Archiver.Describe()
+	if backup == nil {
+		return nil, errNoBackup
+	}
+	resp := &kvdpb.BackupSnapshotResponse{}
+	for ; backup != nil; backup = backup.AlsoIncluded {
+		// A writer that takes over does not know of the request, so ask until a new base shows.
+		req, asked := &kvdpb.ArchiverReportRequest{Included: backup.Included, Snapshot: true}, time.Now()
+		r, err := a.awaitWriter(ctx, req, func(r *kvdpb.ArchiverReport) bool {
+			stored := !req.Snapshot && !r.SnapshotPending && r.BaseRevision > 0 && r.BaseSeconds <= int64(time.Since(asked).Seconds())
+			req.Snapshot = !r.Understood && !r.SnapshotPending
+			return stored
+		})
+		if err != nil {
+			return nil, err
+		}
+		resp.Revision = r.BaseRevision
+	}
+	return resp, nil
+}
+
+var errNoBackup = status.Error(codes.NotFound, "kvd: there is no continuous backup, or it is paused because the cluster is a standby")
+
+// awaitWriter repeats a request until a writer's report satisfies done. It fails once all writers
+// report an error.
+func (a admin) awaitWriter(ctx context.Context, req *kvdpb.ArchiverReportRequest, done func(*kvdpb.ArchiverReport) bool) (*kvdpb.ArchiverReport, error) {
+	for {
+		if own, err := a.Archiver.Report(ctx, &kvdpb.ArchiverReportRequest{Included: req.Included}); err != nil || own.Target == "" {
+			return nil, cmp.Or(err, errNoBackup)
+		}
+		var writer reply
+		for _, r := range a.askAll(ctx, req) {
+			if r.GetWriting() && (!writer.GetWriting() || writer.Error != "") {
+				writer = r
+			}
+		}
+		switch {
+		case !writer.GetWriting():
+		case (req.Flush || req.Snapshot) && !writer.Understood:
+			return nil, status.Errorf(codes.Unimplemented, "kvd: %s writes the backup, and runs an older release", writer.member)
+		case done(writer.ArchiverReport):
+			return writer.ArchiverReport, nil
+		case writer.Error != "":
+			return nil, refused("%s cannot write the backup: %s", writer.member, writer.Error)
+		}
+		if !pause.For(ctx, pollEvery) {
+			return nil, status.FromContextError(ctx.Err()).Err()
+		}
+	}
+}
+
+// reply is one member's response.
+type reply struct {
+	*kvdpb.ArchiverReport
+	member string
+	err    error
+}
+
+// askAll sends a request to the archivers of all running members.
+func (a admin) askAll(ctx context.Context, req *kvdpb.ArchiverReportRequest) []reply {
+	ctx, cancel := context.WithTimeout(ctx, memberTimeout)
+	defer cancel()
+	members := a.c.Placement.View().Members
+	replies := make([]reply, len(members))
+	var all sync.WaitGroup
+	for i, m := range members {
+		r := &replies[i]
+		r.member = m.Name
+		switch {
+		case m.Id == a.c.Identity.Member:
+			all.Go(func() { r.ArchiverReport, r.err = peerServer{Backups: a.Backups}.Report(ctx, req) })
+		case !m.Learner && a.c.Alive(m.Id):
+			all.Go(func() {
+				conn, err := a.c.Conn(m.Id)
+				if r.err = err; err == nil {
+					r.ArchiverReport, r.err = kvdpb.NewArchiversClient(conn).Report(ctx, req)
+				}
+			})
+		}
+	}
+	all.Wait()
+	return replies
+}
+
+// peerServer implements kvdpb.ArchiversServer.
+type peerServer struct {
+	kvdpb.UnimplementedArchiversServer
+	*Backups
+}
+
+// Report brings the view up to date before a flush, so that it includes the newest users and
+// settings.
+func (s peerServer) Report(ctx context.Context, req *kvdpb.ArchiverReportRequest) (*kvdpb.ArchiverReport, error) {
+	if req.Flush {
+		if err := s.c.Placement.Barrier(ctx); err != nil {
+			return nil, err
+		}
+	}
+	return s.Archiver.Report(ctx, req)
+}
