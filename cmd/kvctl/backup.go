@@ -7,7 +7,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"strconv"
+	"maps"
+	"slices"
 	"text/tabwriter"
 	"time"
 
@@ -18,16 +19,10 @@ import (
 
 	"github.com/kvd-io/kvd/backup/archive"
 	backuptarget "github.com/kvd-io/kvd/backup/archive/target"
+	"github.com/kvd-io/kvd/cmd/internal/provision"
+	"github.com/kvd-io/kvd/cmd/internal/recovery"
 	"github.com/kvd-io/kvd/internal/suggest"
 	"github.com/kvd-io/kvd/proto/kvdpb"
-)
-
-// The names of the cluster settings that configure the continuous backup.
-const (
-	targetSetting  = "backup-target"
-	keepSetting    = "backup-keep-days"
-	keysSetting    = "backup-encrypt-to"
-	tenantsSetting = "backup-tenants"
 )
 
 func newBackupCommand(global *command.GlobalFlags) *cobra.Command {
@@ -46,6 +41,11 @@ func newBackupCommand(global *command.GlobalFlags) *cobra.Command {
 			Use: "stop", Short: "Stores the last changes and stops the backup; stored files can still be restored", Args: cobra.NoArgs,
 			RunE: func(cmd *cobra.Command, _ []string) error { return stopBackup(cmd, global) },
 		},
+		&cobra.Command{
+			Use: "snapshot", Short: "Stores a new base snapshot now, so that later restores need no earlier file", Args: cobra.NoArgs,
+			RunE: func(cmd *cobra.Command, _ []string) error { return snapshotBackup(cmd, global) },
+		},
+		newBackupListCommand(global),
 		newBackupVerifyCommand(global),
 		newBackupRestoreCommand(),
 		newBackupRebuildCommand(global),
@@ -67,8 +67,10 @@ type backupStatus struct {
 	// describes that part if the tenant has a backup of its own as well.
 	Included     bool          `json:"included,omitempty"`
 	AlsoIncluded *backupStatus `json:"alsoIncluded,omitempty"`
-	// settings are those of the cluster's own backup.
-	settings backupSettings
+	// TenantProblems describes, by tenant, what is wrong with its part of the backup.
+	TenantProblems map[string]string `json:"tenantProblems,omitempty"`
+	// own is set if the cluster has a backup of its own.
+	own bool
 }
 
 type backupMember struct {
@@ -92,8 +94,6 @@ type backupMember struct {
 	Windows []backupWindow `json:"windows,omitempty"`
 	// Problem is a fault other than lag.
 	Problem string `json:"problem,omitempty"`
-	// stored is set once the member has stored a file at this target.
-	stored bool
 }
 
 type backupWindow struct {
@@ -101,14 +101,6 @@ type backupWindow struct {
 	From         time.Time `json:"from"`
 	ToRevision   int64     `json:"toRevision"`
 	To           time.Time `json:"to"`
-}
-
-// restorableFrom returns the revision from which everything can be restored.
-func (m *backupMember) restorableFrom() int64 {
-	if n := len(m.Windows); n > 0 {
-		return m.Windows[n-1].FromRevision
-	}
-	return m.BaseRevision
 }
 
 // writer returns the member that writes the backup, or nil. If there are several, it returns the
@@ -124,31 +116,28 @@ func (b *backupStatus) writer() (best *backupMember) {
 
 func askBackup(cmd *cobra.Command, global *command.GlobalFlags) (*backupStatus, error) {
 	b := &backupStatus{Members: []backupMember{}}
-	return b, withClient(cmd, global, func(ctx context.Context, _ *clientv3.Client, admin kvdpb.ShardAdminClient) error {
-		settings, err := admin.Settings(ctx, &kvdpb.SettingsRequest{})
+	return b, withClient(cmd, global, func(ctx context.Context, client *clientv3.Client, _ kvdpb.ShardAdminClient) error {
+		s, err := recovery.ReadState(ctx, client.ActiveConnection())
 		if err != nil {
 			return err
 		}
-		for _, s := range settings.Settings {
-			switch s.Name {
-			case targetSetting:
-				b.settings.target = s.Value
-			case keysSetting:
-				b.settings.keys = s.Value
-			case tenantsSetting:
-				b.Tenants = s.Value == "on"
-			case keepSetting:
-				b.settings.days, _ = strconv.Atoi(s.Value)
-			}
-		}
-		b.Target, b.KeepDays = b.settings.target, b.settings.days
-		s, err := admin.Status(ctx, &kvdpb.StatusRequest{})
-		if err != nil {
-			return err
-		}
+		b.Target, b.KeepDays, b.Tenants, b.own = s.Target, s.Days, s.Tenants, s.Target != ""
 		for _, m := range s.Members {
 			for r := m.Report.GetArchiver(); r != nil; r = r.AlsoIncluded {
 				b.add(memberName(m.Name, m.MemberId), r)
+			}
+		}
+		if !b.own || !b.Tenants {
+			return nil
+		}
+		b.TenantProblems = map[string]string{}
+		tenants, _, err := provision.New(client.ActiveConnection(), global.CommandTimeOut).List(cmd.Context())
+		if err != nil {
+			show(cmd.ErrOrStderr(), "cannot check the backups of the tenants: "+oneLine(err.Error()))
+		}
+		for _, t := range tenants {
+			if problem := recovery.TenantProblem(t); problem != "" {
+				b.TenantProblems[t.Tenant.Name] = problem
 			}
 		}
 		return nil
@@ -158,7 +147,7 @@ func askBackup(cmd *cobra.Command, global *command.GlobalFlags) (*backupStatus, 
 // add adds a member's report.
 func (b *backupStatus) add(member string, r *kvdpb.ArchiverReport) {
 	if r.Included {
-		if b.settings.target != "" {
+		if b.own {
 			b.AlsoIncluded = cmp.Or(b.AlsoIncluded, &backupStatus{})
 			b = b.AlsoIncluded
 		}
@@ -167,7 +156,7 @@ func (b *backupStatus) add(member string, r *kvdpb.ArchiverReport) {
 	one := backupMember{
 		Member: member, Target: r.Target, Writing: r.Writing, Revision: r.Revision, BehindSeconds: r.BehindSeconds,
 		Error: r.Error, BaseRevision: r.BaseRevision, BaseSeconds: r.BaseSeconds, Keys: r.Keys, GapFrom: r.GapFrom, GapTo: r.GapTo,
-		Line: r.Line, Problem: r.Problem, stored: r.StoredMs > 0,
+		Line: r.Line, Problem: r.Problem,
 	}
 	for _, w := range r.Windows {
 		one.Windows = append(one.Windows, backupWindow{w.FromRevision, time.UnixMilli(w.FromMs), w.ToRevision, time.UnixMilli(w.ToMs)})
@@ -205,7 +194,7 @@ func (b *backupStatus) show(out io.Writer) error {
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
 	fmt.Fprintf(w, "Target\t%s\nKept\t%d days\n", oneLine(b.Target), b.KeepDays)
 	if b.Tenants {
-		fmt.Fprintln(w, "Tenants\tincluded; kvctl tenant list shows their problems")
+		fmt.Fprintln(w, "Tenants\tincluded; kvctl backup list shows what can be restored")
 	}
 	if b.Included {
 		fmt.Fprintln(w, "Part of\tthe host cluster's backup")
@@ -248,6 +237,9 @@ func (b *backupStatus) show(out io.Writer) error {
 		if one.Problem != "" && one.Problem != one.Error {
 			fmt.Fprintf(w, "Trouble\t%s: %s\n", oneLine(one.Member), oneLine(one.Problem))
 		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(b.TenantProblems)) {
+		fmt.Fprintf(w, "Tenant %s\t%s\n", oneLine(name), oneLine(b.TenantProblems[name]))
 	}
 	return w.Flush()
 }

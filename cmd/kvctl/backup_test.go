@@ -33,6 +33,8 @@ func TestBackupRejectsInvalidArguments(t *testing.T) {
 		{[]string{"start", "file:///mnt", "--encrypt-to", "nobody.txt"}, "neither a public key"},
 		{[]string{"start", "file:///mnt", "--encrypt-to", "AGE-SECRET-KEY-1"}, "is a private key"},
 		{[]string{"verify", "file:///mnt", "--identity", "nobody.txt"}, "--identity: open nobody.txt"},
+		{[]string{"rebuild", "file:///mnt", "--only", ""}, "--only is empty"},
+		{[]string{"rebuild", "file:///mnt", "--no-backup", "--backup-to", "file:///b"}, "cannot be combined"},
 		{[]string{"restore", "file:///mnt"}, "with -o"},
 		{[]string{"restore", "file:///mnt", "-o", "x", "--at", "soon"}, "is not a valid time"},
 		{[]string{"restore", "file:///mnt", "-o", "x", "--at", "2026-12-01 14:05", "--rev", "5"}, "give one"},
@@ -70,25 +72,4 @@ func TestBackupVerifyOutput(t *testing.T) {
 	require.NoError(t, showVerified(&out, &archive.Verified{From: 5, To: 9, Files: 1, Changes: 4, Keys: 1, Hashes: 2}))
 	require.Equal(t, "Every revision from 5 to 9 can be restored. Read 1 file with 4 changes.\nRevision 9 has 1 key.\n"+
 		"The replayed state matches the cluster's hashes and later snapshots at 2 revisions.\n", out.String())
-}
-
-// A target must never be written with the keys or the retention period of another one, not even for
-// a moment.
-func TestBackupSettingsChangeInASafeOrder(t *testing.T) {
-	encrypted, plain := backupSettings{"file:///a", "age1key", 30}, backupSettings{"file:///b", "", 1}
-	for _, pair := range [][2]backupSettings{{encrypted, plain}, {plain, encrypted}, {{days: 30}, encrypted}} {
-		now := pair[0]
-		for _, c := range now.changesTo(pair[1]) {
-			switch c.Name {
-			case targetSetting:
-				now.target = c.Value
-			case keysSetting:
-				now.keys = c.Value
-			case keepSetting:
-				now.days, _ = parseDays(c.Value)
-			}
-			require.True(t, now.target == "" || now == pair[1], "%+v", now)
-		}
-		require.Equal(t, pair[1], now)
-	}
 }

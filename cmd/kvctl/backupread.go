@@ -1,13 +1,15 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"os/signal"
-	"slices"
 	"strings"
+	"sync"
 	"syscall"
 	"time"
 
@@ -16,35 +18,26 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 	"go.etcd.io/etcd/pkg/v3/cobrautl"
+	"go.etcd.io/etcd/pkg/v3/flags"
 
 	"github.com/kvd-io/kvd/backup/archive"
 	"github.com/kvd-io/kvd/backup/archive/seal"
-	"github.com/kvd-io/kvd/backup/archive/store"
 	backuptarget "github.com/kvd-io/kvd/backup/archive/target"
+	"github.com/kvd-io/kvd/cmd/internal/recovery"
 )
-
-// backupPlace is a backup that has been opened for reading.
-type backupPlace struct {
-	archive.Place
-	where backuptarget.Target
-	// lines are the timelines of one cluster, newest first.
-	lines []*archive.Catalog
-}
 
 // backupFlags say how to read a backup.
 type backupFlags struct {
-	// cluster is the backup id whose timelines are read, or 0.
-	cluster uint64
-	// current is the timeline that the live cluster writes, if known.
-	current string
 	// line is the timeline to read, identities are files of private keys.
 	line       string
 	identities []string
+	// lostState is recovery.Selection.LostState.
+	lostState func(error) error
 }
 
-func (f *backupFlags) add(flags *pflag.FlagSet) {
-	flags.StringVar(&f.line, "line", "", "the timeline to read, if the target holds several")
-	flags.StringArrayVar(&f.identities, "identity", nil, "a file with an age or SSH private key that decrypts the backup; repeatable")
+func (f *backupFlags) add(set *pflag.FlagSet) {
+	set.StringVar(&f.line, "line", "", "the timeline to read, if the target holds several")
+	set.StringArrayVar(&f.identities, "identity", nil, "a file with an age or SSH private key that decrypts the backup; repeatable")
 }
 
 // askPassphrase asks a person for the passphrase of a key.
@@ -56,56 +49,88 @@ func askPassphrase(path string) ([]byte, error) {
 	return []byte(answer), err
 }
 
-// openBackup opens the backup at a URL and selects the timelines of one cluster.
-func openBackup(ctx context.Context, url string, f backupFlags) (*backupPlace, error) {
+// allowLostState adds the flag that accepts the loss of files without keys.
+func (f *backupFlags) allowLostState(cmd *cobra.Command) {
+	allowed := cmd.Flags().Bool("allow-lost-state", false,
+		"continue if changes to users, roles, leases or settings are in a corrupt or missing file; keys are never left out")
+	f.lostState = func(err error) error {
+		if !*allowed {
+			return fmt.Errorf("%w. To continue without its changes to users, roles, leases and settings, add --allow-lost-state", err)
+		}
+		printer(cmd.ErrOrStderr())("Warning: %v. Check users, roles and settings. Keys whose lease was lost expire 5 seconds after the restore.", err)
+		return nil
+	}
+}
+
+// printer returns a function that prints lines, and is safe for concurrent use.
+func printer(w io.Writer) recovery.Printer {
+	var mu sync.Mutex
+	return func(format string, args ...any) {
+		mu.Lock()
+		defer mu.Unlock()
+		fmt.Fprintln(w, oneLine(fmt.Sprintf(format, args...)))
+	}
+}
+
+// open opens the backup at a URL and selects the timelines of one cluster.
+func (f *backupFlags) open(ctx context.Context, url string, s recovery.Selection, notes io.Writer) (*recovery.Backup, error) {
 	where, err := backuptarget.Parse(url)
 	if err != nil {
 		return nil, &codedError{cobrautl.ExitBadArgs, err}
 	}
-	keys, err := seal.ReadIdentities(f.identities, askPassphrase)
-	if err != nil {
+	if s.Keys, err = seal.ReadIdentities(f.identities, askPassphrase); err != nil {
 		return nil, &codedError{cobrautl.ExitBadArgs, fmt.Errorf("--identity: %w", err)}
 	}
-	return openBackupAt(ctx, where, keys, f)
+	s.Line, s.LostState, s.Note = f.line, f.lostState, printer(notes)
+	b, err := recovery.Open(ctx, where, s)
+	if errors.Is(err, recovery.ErrAmbiguous) {
+		return nil, &codedError{cobrautl.ExitBadArgs, err}
+	}
+	return b, err
 }
 
-var errNoBackup = errors.New("there is no backup")
-
-func openBackupAt(ctx context.Context, where backuptarget.Target, keys *seal.Identities, f backupFlags) (*backupPlace, error) {
-	s, err := store.Open(ctx, where)
-	if err != nil {
-		return nil, err
+// openFor is open for a tenant, or for the cluster itself if the name is empty. If the URL is that
+// of the host cluster's backup, it returns the part of the tenant that had the name at a time.
+func (f *backupFlags) openFor(ctx context.Context, url, name string, at time.Time, notes io.Writer) (*recovery.Backup, *recovery.Tenant, error) {
+	b, err := f.open(ctx, url, recovery.Selection{}, notes)
+	if err != nil || name == "" || archive.IsTenantTarget(url) {
+		return b, nil, err
 	}
-	lines, err := f.list(ctx, s)
-	if err != nil {
-		return nil, err
+	t, err := b.Named(ctx, name, at)
+	if t == nil {
+		return b, nil, err
 	}
-	switch {
-	case len(lines) == 0 && f.line != "":
-		return nil, fmt.Errorf("there is no timeline %q in %s", f.line, where)
-	case len(lines) == 0:
-		return nil, fmt.Errorf("%w in %s", errNoBackup, where)
-	case lines[0].Line.Cluster != lines[len(lines)-1].Line.Cluster:
-		return nil, &codedError{cobrautl.ExitBadArgs,
-			fmt.Errorf("several clusters have their backup in %s. Choose one:%s", where, archive.DescribeLines(lines))}
-	}
-	slices.Reverse(lines)
-	return &backupPlace{archive.Place{Store: s, Keys: keys}, where, lines}, nil
+	printer(notes)("Reading tenant %s from %s.", name, t.Where)
+	return &t.Backup, t, nil
 }
 
-// list lists the timelines that the flags select.
-func (f *backupFlags) list(ctx context.Context, s store.Store) ([]*archive.Catalog, error) {
+// resolve opens a backup like openFor, and finds a point in it.
+func (f *backupFlags) resolve(ctx context.Context, url, name string, p archive.Point, notes io.Writer) (*recovery.Backup, archive.Wanted, error) {
+	b, t, err := f.openFor(ctx, url, name, p.Time, notes)
+	if err != nil {
+		return nil, archive.Wanted{}, err
+	}
+	var wanted archive.Wanted
+	warning := ""
+	if t != nil {
+		wanted, warning, err = t.Resolve(ctx, p)
+	} else {
+		wanted, err = b.Resolve(ctx, p)
+	}
 	switch {
-	case f.line != "":
-		return archive.LinesNamed(ctx, s, f.line)
-	case f.cluster != 0:
-		return archive.LinesOf(ctx, s, f.cluster)
+	case err != nil && t != nil && len(t.Lines) > 1:
+		err = fmt.Errorf("%w\nTo choose a timeline of the tenant, use its URL: %s", err, b.Where)
+	case err != nil:
+		err = fmt.Errorf("%w%s", err, b.Namesakes(ctx))
+	case warning != "":
+		printer(notes)("Warning: tenant %s: %s.", name, warning)
 	}
-	lines, err := archive.Lines(ctx, s)
-	if errors.Is(err, os.ErrPermission) {
-		err = fmt.Errorf("%w. Fix its permissions, or choose another timeline with --line", err)
-	}
-	return lines, err
+	return b, wanted, err
+}
+
+// selectedTenant returns the value of --tenant, also in a command that connects to no cluster.
+func selectedTenant(cmd *cobra.Command) string {
+	return cmp.Or(string(clusterOf(cmd)), os.Getenv(flags.FlagToEnv(etcdctlPrefix, tenantFlag)))
 }
 
 // tempDir returns a directory for temporary files. Containers often have no /tmp, so it tries
@@ -135,6 +160,7 @@ func newBackupRestoreCommand() *cobra.Command {
 cluster from the file, or etcdutl to create an etcd cluster. Without --at or --rev, the newest stored state is restored.
 
 kvctl reads the backup directly, so no cluster needs to be running. For S3 it needs credentials that can read the bucket.
+With --tenant and the URL of the host cluster's backup, it restores the tenant that had the name at that time.
 
 ` + momentHelp,
 		Args: cobra.ExactArgs(1),
@@ -154,11 +180,7 @@ kvctl reads the backup directly, so no cluster needs to be running. For S3 it ne
 			}
 			ctx, stop := untilInterrupted(cmd)
 			defer stop()
-			b, err := openBackup(ctx, args[0], from)
-			if err != nil {
-				return err
-			}
-			wanted, err := archive.Resolve(ctx, b.Place, b.lines, archive.Point{Time: moment, Revision: revision})
+			b, wanted, err := from.resolve(ctx, args[0], selectedTenant(cmd), archive.Point{Time: moment, Revision: revision}, cmd.ErrOrStderr())
 			if err != nil {
 				return err
 			}
@@ -173,7 +195,12 @@ kvctl reads the backup directly, so no cluster needs to be running. For S3 it ne
 			for line := range strings.Lines(done.Warnings) {
 				fmt.Fprintf(cmd.ErrOrStderr(), "Warning: %s\n", oneLine(strings.TrimSpace(line)))
 			}
-			fmt.Fprintln(cmd.ErrOrStderr(), "A cluster created from this file has no settings, tenants or backup until you run: kvctl backup rebuild")
+			if host, name, ok := b.AsTenant(); ok {
+				printer(cmd.ErrOrStderr())("The file does not hold the tenant's client CA, port, limits or settings. "+
+					"To bring a deleted tenant back with them, run: kvctl backup rebuild %s --only %s", shellWord(host), name)
+			} else {
+				fmt.Fprintln(cmd.ErrOrStderr(), "A cluster created from this file has no settings, tenants or backup until you run: kvctl backup rebuild")
+			}
 			_, err = fmt.Fprintf(cmd.OutOrStdout(), "Wrote the state at revision %d to %s (%s)\n", done.Revision, output, humanize.Bytes(uint64(done.Bytes)))
 			return err
 		},
@@ -184,6 +211,7 @@ kvctl reads the backup directly, so no cluster needs to be running. For S3 it ne
 	f.StringVar(&prefix, "prefix", "", "restore only the keys with this prefix")
 	f.StringVarP(&output, "output", "o", "", "the snapshot file to write")
 	from.add(f)
+	from.allowLostState(restore)
 	return restore
 }
 

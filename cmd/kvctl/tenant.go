@@ -13,6 +13,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/kvd-io/kvd/cmd/internal/provision"
+	"github.com/kvd-io/kvd/cmd/internal/recovery"
 	"github.com/kvd-io/kvd/internal/bytesize"
 	"github.com/kvd-io/kvd/internal/pemfile"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -60,7 +62,7 @@ func (t tenantCommands) change(cmd *cobra.Command, call func(context.Context,
 	return t.ask(cmd, func(ctx context.Context, admin kvdpb.TenantAdminClient, asJSON bool) error {
 		resp, err := call(ctx, admin)
 		if flag := cmd.Flags().Lookup("port"); err == nil && flag != nil {
-			err = flag.Value.(*portValue).verify(resp.Tenant)
+			err = provision.CheckPort(flag.Value.(*portValue).number, resp.Tenant)
 		}
 		switch {
 		case err != nil:
@@ -142,8 +144,8 @@ with watches to list their keys again.`,
 					}
 				}
 				var resp *kvdpb.TenantResponse
-				err := t.withFleet(cmd, func(f fleet, _ bool) error {
-					return f.keepingConfig(cmd.Context(), args[0], cmd.ErrOrStderr(), func() (err error) {
+				err := t.withFleet(cmd, func(f provision.Fleet, _ bool) error {
+					return recovery.KeepingConfig(cmd.Context(), f, args[0], printer(cmd.ErrOrStderr()), func() (err error) {
 						resp, err = file.send(cmd.Context(), admin, &kvdpb.TenantRestoreRequest{Name: args[0], Settings: s, Replace: true})
 						return err
 					})
@@ -284,15 +286,6 @@ func (p *portValue) apply(s *kvdpb.TenantSettings) {
 	if s.Port = &p.wanted; p.number != 0 {
 		s.PortNumber = &p.number
 	}
-}
-
-// verify detects a member of an older release, which ignores the number and assigns any free port.
-func (p *portValue) verify(s *kvdpb.TenantStatus) error {
-	if p.number != 0 && s.GetPortNumber() != p.number {
-		return fmt.Errorf("tenant %s may not have port %d because the member is too old to select ports: upgrade it, then run kvctl tenant set --port=%[2]d",
-			s.GetTenant().GetName(), p.number)
-	}
-	return nil
 }
 
 // tenantFlags holds the flags for a tenant's settings.

@@ -1,25 +1,20 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
-	"net"
 	"os"
-	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
 	"go.etcd.io/etcd/pkg/v3/cobrautl"
-	"golang.org/x/sync/errgroup"
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials/insecure"
 
-	"github.com/kvd-io/kvd/internal/carry"
+	"github.com/kvd-io/kvd/cmd/internal/provision"
 	"github.com/kvd-io/kvd/internal/tenantspec"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -30,89 +25,17 @@ const (
 	maxDefinitionBytes = 64 << 20
 	// minTenantTimeout is the least time that export and apply allow for each tenant.
 	minTenantTimeout = 30 * time.Second
-	// maxConcurrentTenants limits the tenants whose settings are read concurrently.
-	maxConcurrentTenants = 8
+	// smallQuota is the size below which a quota probably lacks its unit.
+	smallQuota = 64 << 10
 )
 
-// fleet reads and changes the definitions of many tenants.
-type fleet struct {
-	client  *clientv3.Client
-	admin   kvdpb.TenantAdminClient
-	timeout time.Duration
+func fleetOf(client *clientv3.Client, global *command.GlobalFlags) provision.Fleet {
+	return provision.New(client.ActiveConnection(), max(global.CommandTimeOut, minTenantTimeout))
 }
 
-func (t tenantCommands) withFleet(cmd *cobra.Command, work func(f fleet, asJSON bool) error) error {
+func (t tenantCommands) withFleet(cmd *cobra.Command, work func(f provision.Fleet, asJSON bool) error) error {
 	return withFormat(cmd, t.global, func(_ context.Context, client *clientv3.Client, asJSON bool) error {
-		f := fleet{client, kvdpb.NewTenantAdminClient(client.ActiveConnection()), max(t.global.CommandTimeOut, minTenantTimeout)}
-		return explainTenants(work(f, asJSON))
-	})
-}
-
-// inside calls a function with a connection to a tenant, through the host cluster.
-func (f fleet) inside(ctx context.Context, name string, work func(context.Context, kvdpb.ShardAdminClient) error) error {
-	ctx, cancel := context.WithTimeout(ctx, f.timeout)
-	defer cancel()
-	conn, err := grpc.NewClient("passthrough:///localhost", grpc.WithTransportCredentials(insecure.NewCredentials()),
-		grpc.WithContextDialer(func(context.Context, string) (net.Conn, error) {
-			stream, err := (&relay{tenant: name}).connect(ctx, f.client)
-			if err != nil {
-				return nil, err
-			}
-			near, far := net.Pipe()
-			go func() {
-				defer far.Close()
-				carry.Bytes(far, func(b []byte) error { return stream.Send(&kvdpb.TenantConnectRequest{Data: b}) }, stream.Recv)
-			}()
-			return near, nil
-		}))
-	if err != nil {
-		return err
-	}
-	defer conn.Close()
-	return work(ctx, kvdpb.NewShardAdminClient(conn))
-}
-
-// read returns the definitions of the tenants in service, sorted by name, and the names of deleted
-// tenants. It reads the cluster settings of the tenants that withSettings selects.
-func (f fleet) read(ctx context.Context, withSettings func(name string) bool) (all []*tenantspec.Tenant, deleted []string, err error) {
-	listing, cancel := context.WithTimeout(ctx, f.timeout)
-	defer cancel()
-	list, err := f.admin.List(listing, &kvdpb.TenantListRequest{Deleted: true})
-	if err != nil {
-		return nil, nil, err
-	}
-	group, ctx := errgroup.WithContext(ctx)
-	group.SetLimit(maxConcurrentTenants)
-	for _, s := range list.Tenants {
-		if s.GetTenant().GetState() == kvdpb.Tenant_DELETED {
-			deleted = append(deleted, s.Tenant.Name)
-		}
-		if s.Tenant == nil || s.Tenant.State != kvdpb.Tenant_SERVING {
-			continue
-		}
-		t := tenantspec.FromStatus(s)
-		if all = append(all, t); withSettings(t.Name) {
-			group.Go(func() error { return f.readSettings(ctx, t) })
-		}
-	}
-	err = group.Wait()
-	slices.SortFunc(all, func(a, b *tenantspec.Tenant) int { return cmp.Compare(a.Name, b.Name) })
-	return all, deleted, err
-}
-
-func (f fleet) readSettings(ctx context.Context, t *tenantspec.Tenant) error {
-	t.Settings = map[string]string{}
-	return f.inside(ctx, t.Name, func(ctx context.Context, tenant kvdpb.ShardAdminClient) error {
-		resp, err := tenant.Settings(ctx, &kvdpb.SettingsRequest{})
-		if err != nil {
-			return fmt.Errorf("cannot read the settings of tenant %s: %w", t.Name, explain(err))
-		}
-		for _, s := range resp.Settings {
-			if s.Set && tenantspec.Managed(s.Name) {
-				t.Settings[s.Name] = s.Value
-			}
-		}
-		return nil
+		return explainTenants(work(fleetOf(client, t.global), asJSON))
 	})
 }
 
@@ -121,16 +44,21 @@ func (t tenantCommands) export() *cobra.Command {
 		Use:   "export",
 		Short: "Prints the definitions of all tenants as YAML",
 		Long: `Prints the name, port, client CA, limits and cluster settings of every tenant, in the format that kvctl tenant apply reads.
-The output does not include keys, users, backup settings or deleted tenants.`,
+The output does not include keys, users, backup settings or deleted tenants. If the settings of a tenant cannot be read, export
+leaves them out and exits with code 1.`,
 		Example: "  kvctl tenant export > tenants.yaml",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return t.withFleet(cmd, func(f fleet, _ bool) error {
-				all, _, err := f.read(cmd.Context(), func(string) bool { return true })
+			return t.withFleet(cmd, func(f provision.Fleet, _ bool) error {
+				current, err := f.Read(cmd.Context(), func(string) bool { return true })
 				if err != nil {
 					return err
 				}
-				return tenantspec.Write(cmd.OutOrStdout(), all)
+				errs := []error{tenantspec.Write(cmd.OutOrStdout(), current.Tenants)}
+				for _, one := range current.Tenants {
+					errs = append(errs, current.Unread[one.Name])
+				}
+				return errors.Join(errs...)
 			})
 		},
 	}
@@ -155,21 +83,25 @@ default value. If one tenant fails, apply continues with the others, deletes not
 			if err != nil {
 				return &codedError{cobrautl.ExitBadArgs, err}
 			}
-			return t.withFleet(cmd, func(f fleet, asJSON bool) error {
-				current, deleted, err := f.read(cmd.Context(), func(name string) bool {
-					one := findDefinition(wanted, name)
+			for _, one := range wanted {
+				if quota := one.Limits.GetBytes(); quota > 0 && quota < smallQuota {
+					fmt.Fprintf(cmd.ErrOrStderr(), "Warning: the quota of tenant %s is only %s. Is a unit such as GiB missing?\n",
+						one.Name, many(quota, "byte"))
+				}
+			}
+			return t.withFleet(cmd, func(f provision.Fleet, asJSON bool) error {
+				current, err := f.Read(cmd.Context(), func(name string) bool {
+					one := provision.Find(wanted, name)
 					return one != nil && one.Settings != nil
 				})
 				if err != nil {
 					return err
 				}
-				steps, err := planTenants(current, deleted, wanted, prune)
+				steps, err := provision.Plan(current, wanted, prune)
 				if err != nil {
-					return err
+					return fmt.Errorf("nothing was changed:\n%w", err)
 				}
-				if !dryRun {
-					err = f.carryOut(cmd.Context(), steps, cmd.ErrOrStderr())
-				}
+				err = applySteps(cmd, f, current, steps, dryRun)
 				if asJSON {
 					return errors.Join(err, json.NewEncoder(cmd.OutOrStdout()).Encode(map[string]any{"dry_run": dryRun, "changes": steps}))
 				}
@@ -220,100 +152,20 @@ func parseSetting(name, text string) (string, error) {
 	return shown.Value, err
 }
 
-func findDefinition(all []*tenantspec.Tenant, name string) *tenantspec.Tenant {
-	if i := slices.IndexFunc(all, func(t *tenantspec.Tenant) bool { return t.Name == name }); i >= 0 {
-		return all[i]
-	}
-	return nil
-}
-
-const (
-	actionCreate = "create"
-	actionChange = "change"
-	actionDelete = "delete"
-)
-
-// tenantStep is what apply does to one tenant.
-type tenantStep struct {
-	Action      string                  `json:"action"`
-	Name        string                  `json:"name"`
-	Differences []tenantspec.Difference `json:"differences,omitempty"`
-	// Error is set if the step failed or was skipped.
-	Error string `json:"error,omitempty"`
-
-	change tenantspec.Change
-	// vacate is set if another tenant gets this tenant's current port.
-	vacate bool
-}
-
-// planTenants returns the steps in order. Specific ports come first, so that no automatic choice
-// takes one.
-func planTenants(current []*tenantspec.Tenant, deleted []string, wanted []*tenantspec.Tenant, prune bool) ([]*tenantStep, error) {
-	steps := []*tenantStep{}
-	var errs []error
-	wanted = slices.Clone(wanted)
-	slices.SortStableFunc(wanted, func(a, b *tenantspec.Tenant) int { return cmp.Compare(min(b.PortNumber(), 1), min(a.PortNumber(), 1)) })
-	wantedBy := map[uint32]string{}
-	for _, t := range wanted {
-		if t.PortNumber() != 0 {
-			wantedBy[t.PortNumber()] = t.Name
-		}
-	}
-	for _, t := range current {
-		other, own := wantedBy[t.PortNumber()], findDefinition(wanted, t.Name)
-		if other != "" && other != t.Name && (own == nil || own.Port == nil || *own.Port == "true") {
-			errs = append(errs, fmt.Errorf("tenant %s cannot have port %d, which tenant %s keeps", other, t.PortNumber(), t.Name))
-		}
-	}
-	for _, t := range wanted {
-		before := findDefinition(current, t.Name)
-		step := &tenantStep{Action: actionChange, Name: t.Name, change: tenantspec.Compare(before, t)}
-		switch step.Differences = step.change.Differences; {
-		case before == nil && slices.Contains(deleted, t.Name):
-			errs = append(errs, fmt.Errorf("tenant %s was deleted: run `kvctl tenant undelete %[1]s` to keep its data, or purge it to start empty", t.Name))
-		case before == nil:
-			step.Action = actionCreate
-		case len(step.Differences) == 0:
-			continue
-		default:
-			step.vacate = cmp.Or(wantedBy[before.PortNumber()], t.Name) != t.Name
-		}
-		steps = append(steps, step)
-	}
-	for _, t := range current {
-		if prune && findDefinition(wanted, t.Name) == nil {
-			steps = append(steps, &tenantStep{Action: actionDelete, Name: t.Name})
-		}
-	}
-	if len(errs) > 0 {
-		return nil, fmt.Errorf("nothing was changed:\n%w", errors.Join(errs...))
-	}
-	return steps, nil
-}
-
-func (f fleet) carryOut(ctx context.Context, steps []*tenantStep, notes io.Writer) error {
-	for _, step := range steps {
-		if step.vacate {
-			release := tenantspec.Change{Record: &kvdpb.TenantSettings{Port: new(false)}}
-			if err := f.take(ctx, &tenantStep{Action: actionChange, Name: step.Name, change: release}, io.Discard); err != nil {
-				step.Error = explain(err).Error()
-			}
-		}
-	}
+func applySteps(cmd *cobra.Command, f provision.Fleet, current provision.Current, steps []*provision.Step, dryRun bool) error {
 	failed := 0
-	for _, step := range steps {
-		switch {
-		case step.Error != "":
-		case step.Action == actionDelete && failed > 0:
-			step.Error = "skipped because an earlier change failed"
-		default:
-			if err := f.take(ctx, step, notes); err != nil {
-				step.Error = explain(err).Error()
+	if dryRun {
+		for _, step := range steps {
+			if err := current.Unread[step.Name]; err != nil {
+				step.Error, failed = err.Error(), failed+1
 			}
 		}
-		if step.Error != "" {
-			failed++
-		}
+	} else {
+		failed = f.Apply(cmd.Context(), steps, func(step *provision.Step) {
+			for _, note := range step.Notes {
+				show(cmd.ErrOrStderr(), oneLine("tenant "+step.Name+": "+note))
+			}
+		})
 	}
 	if failed > 0 {
 		return fmt.Errorf("%d of %d changes failed: fix the cause and apply the file again", failed, len(steps))
@@ -321,40 +173,9 @@ func (f fleet) carryOut(ctx context.Context, steps []*tenantStep, notes io.Write
 	return nil
 }
 
-func (f fleet) take(ctx context.Context, step *tenantStep, notes io.Writer) (err error) {
-	calling, cancel := context.WithTimeout(ctx, f.timeout)
-	defer cancel()
-	var resp *kvdpb.TenantResponse
-	switch record := step.change.Record; {
-	case step.Action == actionCreate:
-		resp, err = f.admin.Create(calling, &kvdpb.TenantCreateRequest{Name: step.Name, Settings: record})
-	case step.Action == actionDelete:
-		resp, err = f.admin.Delete(calling, &kvdpb.TenantDeleteRequest{Name: step.Name})
-	case record != nil:
-		resp, err = f.admin.Change(calling, &kvdpb.TenantChangeRequest{Name: step.Name, Settings: record})
-	}
-	if err == nil {
-		err = (&portValue{number: step.change.Record.GetPortNumber()}).verify(resp.GetTenant())
-	}
-	for _, note := range resp.GetNotes() {
-		show(notes, oneLine("tenant "+step.Name+": "+note))
-	}
-	if err != nil || len(step.change.Settings) == 0 {
-		return err
-	}
-	return f.inside(ctx, step.Name, func(ctx context.Context, tenant kvdpb.ShardAdminClient) error {
-		for _, req := range step.change.Settings {
-			if _, err := tenant.ChangeSetting(ctx, req); err != nil {
-				return err
-			}
-		}
-		return nil
-	})
-}
-
-func showTenantSteps(w io.Writer, steps []*tenantStep, dryRun bool) {
+func showTenantSteps(w io.Writer, steps []*provision.Step, dryRun bool) {
 	for _, step := range steps {
-		mark := map[string]string{actionCreate: "+", actionChange: "~", actionDelete: "-"}[step.Action]
+		mark := map[string]string{provision.Create: "+", provision.Change: "~", provision.Delete: "-"}[step.Action]
 		fmt.Fprintf(w, "%s %s tenant %s\n", mark, step.Action, oneLine(step.Name))
 		for _, d := range step.Differences {
 			if d.From != "" {

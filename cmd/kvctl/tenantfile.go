@@ -2,24 +2,14 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"io"
-	"os"
 
 	"github.com/spf13/cobra"
 	"go.etcd.io/etcd/pkg/v3/cobrautl"
 
 	"github.com/kvd-io/kvd/backup/etcdfile"
+	"github.com/kvd-io/kvd/cmd/internal/provision"
 	"github.com/kvd-io/kvd/proto/kvdpb"
-)
-
-const (
-	// restoreBump is more revisions than a tenant writes during a restore, and more than it had if
-	// its revision is unknown.
-	restoreBump = 1_000_000_000
-	// snapshotChunk is the upload's chunk size, small enough for any member's message size limit.
-	snapshotChunk = 256 << 10
 )
 
 // snapshotFlags select the snapshot file that a tenant is restored from.
@@ -29,8 +19,8 @@ type snapshotFlags struct {
 	skipHashCheck bool
 }
 
-// bumpAbove returns the bump that puts the restored revision restoreBump above both the snapshot's
-// revision and the current one.
+// bumpAbove returns the bump that puts the restored revision provision.RestoreBump above both the
+// snapshot's revision and the current one.
 func (f *snapshotFlags) bumpAbove(ctx context.Context, current int64) (uint64, error) {
 	snapshot, err := etcdfile.Open(f.path)
 	if err != nil {
@@ -48,7 +38,7 @@ func (f *snapshotFlags) bumpAbove(ctx context.Context, current int64) (uint64, e
 	}); err != nil {
 		return 0, fmt.Errorf("nothing was restored: %s: %w", f.path, err)
 	}
-	return uint64(max(current-saved, 0)) + restoreBump, nil
+	return uint64(max(current-saved, 0)) + provision.RestoreBump, nil
 }
 
 func (f *snapshotFlags) add(cmd *cobra.Command, bumpUsage string) {
@@ -65,32 +55,6 @@ func (f *snapshotFlags) send(ctx context.Context, admin kvdpb.TenantAdminClient,
 		return nil, &codedError{cobrautl.ExitBadArgs, err}
 	}
 	_ = snapshot.Close() // it was only read
-	file, err := os.Open(f.path)
-	if err != nil {
-		return nil, err
-	}
-	defer file.Close()
-	info, err := file.Stat()
-	if err != nil {
-		return nil, err
-	}
-	m.FileBytes, m.BumpRevision, m.SkipHashCheck = uint64(info.Size()), f.bump, f.skipHashCheck
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	stream, err := admin.Restore(ctx)
-	if err != nil {
-		return nil, err
-	}
-	// If Send fails, the stream's result has the error.
-	for chunk := make([]byte, snapshotChunk); stream.Send(m) == nil; {
-		n, err := file.Read(chunk)
-		if errors.Is(err, io.EOF) {
-			break
-		}
-		if err != nil {
-			return nil, fmt.Errorf("read the snapshot: %w", err)
-		}
-		m = &kvdpb.TenantRestoreRequest{Data: chunk[:n]}
-	}
-	return stream.CloseAndRecv()
+	m.BumpRevision, m.SkipHashCheck = f.bump, f.skipHashCheck
+	return provision.Upload(ctx, admin, m, f.path, tempDir())
 }

@@ -84,7 +84,7 @@ func undoCommand(connect func(*cobra.Command) (grpc.ClientConnInterface, io.Clos
 			}
 			ctx, stop := untilInterrupted(cmd)
 			defer stop()
-			return u.runFromBackup(ctx, kvdpb.NewUndoClient(conn))
+			return u.runFromBackup(ctx, conn)
 		},
 	}
 	flags := cmd.Flags()

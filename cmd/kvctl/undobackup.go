@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 
+	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/pkg/v3/cobrautl"
 	"google.golang.org/grpc"
 
@@ -14,21 +15,22 @@ import (
 )
 
 // runFromBackup runs an undo whose earlier state is read from a backup.
-func (u *undoRun) runFromBackup(ctx context.Context, client kvdpb.UndoClient) (err error) {
+func (u *undoRun) runFromBackup(ctx context.Context, conn grpc.ClientConnInterface) (err error) {
 	at, err := readOneTime(u.to, u.now())
 	if err != nil {
 		return &codedError{cobrautl.ExitBadArgs, err}
 	}
-	b, err := openBackup(ctx, u.from, u.backup)
-	if err != nil {
-		return err
-	}
-	wanted, err := archive.Resolve(ctx, b.Place, b.lines, archive.Point{Time: at, Revision: u.req.To})
+	b, wanted, err := u.backup.resolve(ctx, u.from, string(u.cluster), archive.Point{Time: at, Revision: u.req.To}, u.messages)
 	if err != nil {
 		return err
 	}
 	// The command that resumes an interrupted undo must read the same timeline.
-	u.req.To, u.backup.line, wanted.Prefix = wanted.Revision, wanted.Catalog.Line.String(), u.req.Prefix
+	u.from, u.backup.line = b.Where.String(), wanted.Catalog.Line.String()
+	u.req.To, wanted.Prefix = wanted.Revision, u.req.Prefix
+	until, err := u.untilInBackup(ctx, wanted)
+	if err != nil {
+		return err
+	}
 	if !at.IsZero() {
 		u.understood = showTime(at)
 	}
@@ -38,7 +40,17 @@ func (u *undoRun) runFromBackup(ctx context.Context, client kvdpb.UndoClient) (e
 		return err
 	}
 	defer func() { err = errors.Join(err, past.Close()) }()
-	u.client = &backupUndo{client: client, past: past}
+	calls := &backupUndo{client: kvdpb.NewUndoClient(conn), past: past, messages: u.messages}
+	if u.client = calls; until == nil {
+		return u.run(ctx)
+	}
+	later, err := archive.ReadPast(ctx, *until, tempDir())
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, later.Close()) }()
+	present := &presentPages{ctx: ctx, kv: etcdserverpb.NewKVClient(conn), prefix: u.req.Prefix, revision: u.req.Until}
+	calls.past = &keptSince{states: [3]cursor{{pager: past}, {pager: later}, {pager: present}}}
 	return u.run(ctx)
 }
 
@@ -56,8 +68,9 @@ func (u *undoRun) fromFlags() string {
 
 // backupUndo implements undoCalls for an earlier state that kvctl has read from a backup.
 type backupUndo struct {
-	client kvdpb.UndoClient
-	past   *archive.Past
+	client   kvdpb.UndoClient
+	past     pager
+	messages io.Writer
 }
 
 func (u *backupUndo) Plan(ctx context.Context, req *kvdpb.UndoRequest, opts ...grpc.CallOption) (*kvdpb.UndoPlan, error) {
@@ -68,6 +81,9 @@ func (u *backupUndo) Plan(ctx context.Context, req *kvdpb.UndoRequest, opts ...g
 		return nil, err
 	}
 	m, err := call.answer()
+	if k, ok := u.past.(*keptSince); ok && err == nil && k.kept > 0 {
+		fmt.Fprintf(u.messages, "Left as it is: %s that changed again after --until.\n", many(k.kept, "key"))
+	}
 	return m.GetPlan(), err
 }
 
@@ -95,7 +111,7 @@ func (u *backupUndo) begin(ctx context.Context, step kvdpb.UndoFromBackupRequest
 // backupCall is a FromBackup stream, on which the server requests pages of the backup's keys.
 type backupCall struct {
 	grpc.BidiStreamingClient[kvdpb.UndoFromBackupRequest, kvdpb.UndoFromBackupResponse]
-	past *archive.Past
+	past pager
 }
 
 func (c *backupCall) say(m *kvdpb.UndoFromBackupRequest) error {

@@ -2,6 +2,7 @@ package main
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -15,6 +16,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/kvd-io/kvd/internal/suggest"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -37,6 +39,8 @@ type undoRun struct {
 	// from is the URL of the backup to read, or empty to read the cluster's own history.
 	from   string
 	backup backupFlags
+	// untilStored is the revision of --until if that is read from the backup, and otherwise 0.
+	untilStored int64
 	// understood is the time that --to resolved to, formatted for display.
 	understood string
 	now        func() time.Time
@@ -216,8 +220,10 @@ func (u *undoRun) write(ctx context.Context) error {
 	if !errors.Is(err, io.EOF) {
 		err = explainUndo(err)
 		if last.First != 0 {
+			again := proto.CloneOf(u.req)
+			again.Until = cmp.Or(u.untilStored, again.Until)
 			err = fmt.Errorf("%w\n%d of %s were written. To finish the undo:\n  %s\nTo reverse what was written:\n  %s",
-				err, last.Written, many(last.Total, "key"), undoLine(u.cluster, u.req, u.fromFlags()), revertCommand(u.cluster, u.req, last))
+				err, last.Written, many(last.Total, "key"), undoLine(u.cluster, again, u.fromFlags()), revertCommand(u.cluster, u.req, last))
 		}
 		return err
 	}

@@ -104,7 +104,7 @@ func (t *Tenant) Request() *kvdpb.TenantSettings {
 	return s
 }
 
-// Write writes definitions that have all fields.
+// Write writes definitions that have all fields, except perhaps Settings.
 func Write(w io.Writer, all []*Tenant) error {
 	node := func(kind yaml.Kind, content ...*yaml.Node) *yaml.Node {
 		return &yaml.Node{Kind: kind, Content: content}
@@ -124,8 +124,12 @@ func Write(w io.Writer, all []*Tenant) error {
 		for _, name := range slices.Sorted(maps.Keys(t.Settings)) {
 			settings.Content = append(settings.Content, plain(name), text(t.Settings[name]))
 		}
-		list.Content = append(list.Content, node(yaml.MappingNode, plain("name"), text(t.Name), plain("port"), plain(*t.Port),
-			plain("clientCA"), text(*t.ClientCA), plain("limits"), limits, plain("settings"), settings))
+		one := node(yaml.MappingNode, plain("name"), text(t.Name), plain("port"), plain(*t.Port),
+			plain("clientCA"), text(*t.ClientCA), plain("limits"), limits)
+		if t.Settings != nil { // an empty mapping would reset all settings
+			one.Content = append(one.Content, plain("settings"), settings)
+		}
+		list.Content = append(list.Content, one)
 	}
 	e := yaml.NewEncoder(w)
 	e.SetIndent(2)

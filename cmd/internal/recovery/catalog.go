@@ -1,0 +1,177 @@
+package recovery
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/kvd-io/kvd/backup/archive"
+	"github.com/kvd-io/kvd/backup/archive/seal"
+	"github.com/kvd-io/kvd/backup/archive/store"
+	"github.com/kvd-io/kvd/backup/archive/target"
+	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+)
+
+// openTimeout is how long an unavailable storage is retried at the start.
+const openTimeout = time.Minute
+
+// Printer prints one line for the operator.
+type Printer func(format string, args ...any)
+
+// Backup is the catalog of one cluster at a target.
+type Backup struct {
+	archive.Place
+	Where target.Target
+	// Lines are the cluster's timelines, newest first.
+	Lines []*archive.Catalog
+	// chosen is set if the operator has chosen one timeline.
+	chosen bool
+}
+
+// Selection says which of the backups at a target is read, and how.
+type Selection struct {
+	// Line names one timeline, or else Cluster one backup id. Without either, the target must hold
+	// one cluster, unless Own settles it.
+	Line    string
+	Cluster uint64
+	// Own is the id of the backup that the running cluster writes. It is chosen among several if
+	// PreferOwn is set, and otherwise only if there is no other.
+	Own       uint64
+	PreferOwn bool
+	Keys      *seal.Identities
+	// LostState, if not nil, is called when changes to users, roles, leases or the configuration
+	// cannot be read. If it returns nil, reading continues without them.
+	LostState func(error) error
+	// Note reports that the storage is retried.
+	Note Printer
+}
+
+// ErrAmbiguous means that the operator has to choose a timeline.
+var ErrAmbiguous = errors.New("several clusters have their backup")
+
+// Open lists the backup at a target.
+func Open(ctx context.Context, where target.Target, s Selection) (*Backup, error) {
+	files, err := openStore(ctx, where, s.Note)
+	if err != nil {
+		return nil, err
+	}
+	lines, err := s.list(ctx, files)
+	switch {
+	case err != nil:
+		return nil, err
+	case len(lines) == 0 && s.Line != "":
+		return nil, fmt.Errorf("there is no timeline %q in %s", s.Line, where)
+	case len(lines) == 0:
+		return nil, fmt.Errorf("there is no backup in %s", where)
+	case lines[0].Line.Cluster != lines[len(lines)-1].Line.Cluster:
+		return nil, fmt.Errorf("%w in %s. Choose one:%s", ErrAmbiguous, where, archive.DescribeLines(lines))
+	}
+	slices.Reverse(lines)
+	return &Backup{archive.Place{Store: view{files, "", s.LostState}, Keys: s.Keys}, where, lines, s.Line != ""}, nil
+}
+
+// view reads the files below a directory of a store.
+type view struct {
+	store.Store
+	dir       string
+	lostState func(error) error
+}
+
+// Get implements store.Store.
+func (v view) Get(ctx context.Context, name string) (io.ReadCloser, error) {
+	return v.Store.Get(ctx, v.dir+name)
+}
+
+// LostState is called by package archive.
+func (v view) LostState(err error) error {
+	if v.lostState == nil {
+		return err
+	}
+	return v.lostState(err)
+}
+
+func openStore(ctx context.Context, where target.Target, note Printer) (store.Store, error) {
+	for began := time.Now(); ; {
+		files, err := store.Open(ctx, where)
+		var passing interface{ Transient() bool }
+		if !errors.As(err, &passing) || time.Since(began) > openTimeout {
+			return files, err
+		}
+		if note("The storage is unavailable; retrying: %v", err); !pause.For(ctx, time.Second) {
+			return nil, err
+		}
+	}
+}
+
+func (s Selection) list(ctx context.Context, files store.Store) ([]*archive.Catalog, error) {
+	switch {
+	case s.Line != "":
+		return archive.LinesNamed(ctx, files, s.Line)
+	case s.Cluster != 0:
+		return archive.LinesOf(ctx, files, s.Cluster)
+	}
+	lines, err := archive.Lines(ctx, files)
+	if errors.Is(err, os.ErrPermission) {
+		err = fmt.Errorf("%w. Fix its permissions, or choose another timeline with --line", err)
+	}
+	unwanted := func(c *archive.Catalog) bool { return (c.Line.Cluster == s.Own) != s.PreferOwn }
+	if wanted := slices.DeleteFunc(slices.Clone(lines), unwanted); len(wanted) > 0 {
+		return wanted, err
+	}
+	return lines, err
+}
+
+// IDOf returns the backup id in the name of a timeline, or 0.
+func IDOf(line string) uint64 {
+	text, _, _ := strings.Cut(line, "-")
+	id, _ := strconv.ParseUint(text, 16, 64)
+	return id
+}
+
+// ID returns the backup id.
+func (b *Backup) ID() uint64 { return b.Lines[0].Line.Cluster }
+
+// Windows returns the restorable periods of all timelines, oldest first.
+func (b *Backup) Windows() (all []archive.Window) {
+	for _, c := range slices.Backward(b.Lines) {
+		all = append(all, c.Windows()...)
+	}
+	return all
+}
+
+// End returns the last time that the newest timeline covers.
+func (b *Backup) End() time.Time { return b.Lines[0].Latest() }
+
+// Resolve finds a point in the backup.
+func (b *Backup) Resolve(ctx context.Context, p archive.Point) (archive.Wanted, error) {
+	return archive.Resolve(ctx, b.Place, b.Lines, p)
+}
+
+// configAt returns the configuration at a time, or the newest one for the zero time. Unlike
+// Resolve, it works next to a gap.
+func (b *Backup) configAt(ctx context.Context, at time.Time) (found *kvdpb.ArchiveConfig, err error) {
+	if at.IsZero() {
+		at = time.Unix(1<<40, 0)
+	}
+	for _, c := range b.Lines {
+		config, err := archive.ReadConfig(ctx, archive.Wanted{From: b.Place, Catalog: c, At: at})
+		switch {
+		case errors.Is(err, archive.ErrNoConfig):
+			continue
+		case err != nil || config.AtMs <= at.UnixMilli():
+			return config, err
+		}
+		found = config
+	}
+	if found == nil {
+		return nil, archive.ErrNoConfig
+	}
+	return found, nil
+}

@@ -1,0 +1,164 @@
+package recovery
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"io"
+	"slices"
+	"time"
+
+	"github.com/kvd-io/kvd/backup/archive"
+	"github.com/kvd-io/kvd/backup/archive/store"
+)
+
+// Period is a span of time, including both ends.
+type Period struct {
+	From time.Time `json:"from"`
+	To   time.Time `json:"to"`
+}
+
+// Part is what can be restored of the cluster or of one tenant.
+type Part struct {
+	// Tenant is empty for the cluster itself. Former is set if it did not exist in the end.
+	Tenant  string   `json:"tenant,omitempty"`
+	Former  bool     `json:"former,omitempty"`
+	URL     string   `json:"url"`
+	Periods []Period `json:"restorable"`
+}
+
+// Overview is what a backup can restore.
+type Overview struct {
+	Parts []Part `json:"parts"`
+	// Complete are the periods in which the cluster and all its tenants of the time can be rebuilt.
+	Complete []Period `json:"complete"`
+}
+
+type tenantID struct {
+	name string
+	id   uint64
+}
+
+// census is the tenants of a cluster from a time on.
+type census struct {
+	at      time.Time
+	tenants []tenantID
+}
+
+// Overview reads the cluster's log, but no snapshot and none of the tenants' files. The periods
+// come from file names; only Verify checks the content. If some files cannot be read, it returns
+// both a result and an error.
+func (b *Backup) Overview(ctx context.Context) (*Overview, error) {
+	tenants, err := b.Tenants(ctx, "")
+	if err != nil {
+		return nil, err
+	}
+	history, unread := b.censuses(ctx)
+	o := &Overview{Parts: []Part{{URL: b.Where.String(), Periods: periodsOf(b)}}, Complete: periodsOf(b)}
+	var last census
+	if len(history) > 0 {
+		last = history[len(history)-1]
+	}
+	restorable := map[tenantID][]Period{}
+	for _, t := range tenants {
+		id, periods := tenantID{t.Name, t.ClusterID}, periodsOf(&t.Backup)
+		o.Parts = append(o.Parts, Part{t.Name, !slices.Contains(last.tenants, id), t.Where.String(), periodsOf(&t.Backup)})
+		if n := len(periods); n > 0 && periods[n-1].To.Equal(t.End()) {
+			periods[n-1].To = t.End().Add(idleGrace)
+		}
+		restorable[id] = periods
+	}
+	for _, id := range last.tenants {
+		if _, listed := restorable[id]; !listed {
+			o.Parts = append(o.Parts, Part{Tenant: id.name, Periods: []Period{}})
+		}
+	}
+	for i, c := range history {
+		span := Period{c.at, b.End()}
+		if i+1 < len(history) {
+			span.To = history[i+1].at.Add(-time.Millisecond)
+		}
+		if i == 0 {
+			span.From = time.Time{} // as in archive.ReadConfig
+		}
+		for _, id := range c.tenants {
+			o.Complete = without(o.Complete, without([]Period{span}, restorable[id]))
+		}
+	}
+	return o, unread
+}
+
+func periodsOf(b *Backup) []Period {
+	all := []Period{}
+	for _, w := range b.Windows() {
+		all = append(all, Period{w.From.Time, w.To.Time})
+	}
+	return all
+}
+
+// without returns the parts of periods that are in none of the holes.
+func without(periods, holes []Period) []Period {
+	for _, hole := range holes {
+		rest := []Period{}
+		for _, p := range periods {
+			if hole.To.Before(p.From) || hole.From.After(p.To) {
+				rest = append(rest, p)
+				continue
+			}
+			if p.From.Before(hole.From) {
+				rest = append(rest, Period{p.From, hole.From.Add(-time.Millisecond)})
+			}
+			if p.To.After(hole.To) {
+				rest = append(rest, Period{hole.To.Add(time.Millisecond), p.To})
+			}
+		}
+		periods = rest
+	}
+	return periods
+}
+
+// censuses returns each change of the set of tenants, oldest first, and the first error.
+func (b *Backup) censuses(ctx context.Context) (all []census, failure error) {
+	for _, c := range b.Lines {
+		covered := map[archive.Log]bool{}
+		for _, l := range c.Covered() {
+			covered[l] = true
+		}
+		for _, l := range c.Logs {
+			if !covered[l] && ctx.Err() == nil {
+				some, err := b.readCensuses(ctx, c.Line, l)
+				all, failure = append(all, some...), cmp.Or(failure, err)
+			}
+		}
+	}
+	slices.SortStableFunc(all, func(a, b census) int { return a.at.Compare(b.at) })
+	return slices.CompactFunc(all, func(a, b census) bool { return slices.Equal(a.tenants, b.tenants) }), cmp.Or(ctx.Err(), failure)
+}
+
+func (b *Backup) readCensuses(ctx context.Context, line archive.Line, l archive.Log) (all []census, _ error) {
+	name := line.Prefix() + l.Name()
+	content, err := b.Get(ctx, name)
+	if l.Empty() && errors.Is(err, store.ErrMissing) {
+		return nil, nil // the writer has replaced its heartbeat file
+	}
+	if err != nil {
+		return nil, err
+	}
+	defer content.Close()
+	r, err := archive.NewReader(content, name, b.Keys)
+	for err == nil {
+		frame, failure := r.Next()
+		if config := frame.GetBlock().GetConfig(); config != nil {
+			c := census{at: time.UnixMilli(config.AtMs)}
+			for _, t := range config.Tenants {
+				c.tenants = append(c.tenants, tenantID{t.Name, t.ClusterId})
+			}
+			all = append(all, c)
+		}
+		err = failure
+	}
+	if errors.Is(err, io.EOF) {
+		return all, nil
+	}
+	return all, err
+}

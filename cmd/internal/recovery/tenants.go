@@ -1,0 +1,196 @@
+package recovery
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"path"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/kvd-io/kvd/backup/archive"
+	"github.com/kvd-io/kvd/backup/archive/store"
+	"github.com/kvd-io/kvd/backup/archive/target"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+)
+
+const (
+	// idleGrace is how long before the end of its host cluster's backup that of a healthy tenant
+	// can end: an idle cluster stores one file per minute.
+	idleGrace  = 75 * time.Second
+	timeFormat = "2006-01-02 15:04:05 MST"
+)
+
+// Tenant is a tenant's part of its host cluster's backup. A restore or a rename begins another.
+type Tenant struct {
+	Backup
+	Name      string
+	ClusterID uint64
+	host      *Backup
+}
+
+// errNotIncluded means that a host cluster's backup has no files of a tenant.
+var errNotIncluded = errors.New("it is not in this backup: its files are missing, or the backup did not include tenants")
+
+// Tenants lists the present and former tenants with a name, or all for "". They are sorted by
+// name, and then newest first.
+func (b *Backup) Tenants(ctx context.Context, name string) (all []*Tenant, err error) {
+	dirs, err := archive.FormerTenants(ctx, narrowed{b.Store, name}, b.ID(), nil)
+	for dir, lines := range dirs {
+		if found, id, ok := parseTenantDir(dir); ok && cmp.Or(name, found) == found {
+			host, _ := b.Store.(view)
+			place := archive.Place{Store: view{b.Store, dir + "/", host.lostState}, Keys: b.Keys}
+			slices.Reverse(lines)
+			all = append(all, &Tenant{Backup{Place: place, Where: archive.TenantTarget(b.Where, found, id), Lines: lines}, found, id, b})
+		}
+	}
+	slices.SortFunc(all, func(a, b *Tenant) int { return cmp.Or(cmp.Compare(a.Name, b.Name), b.begin().Compare(a.begin())) })
+	return all, err
+}
+
+func parseTenantDir(dir string) (name string, id uint64, ok bool) {
+	dir = path.Base(dir)
+	i := strings.LastIndexByte(dir, '-')
+	id, err := strconv.ParseUint(dir[i+1:], 16, 64)
+	return dir[:max(i, 0)], id, i > 0 && err == nil
+}
+
+// narrowed lists only the files that continue a prefix with a name.
+type narrowed struct {
+	store.Store
+	name string
+}
+
+// List implements store.Store.
+func (n narrowed) List(ctx context.Context, prefix string, fn func(store.File) error) error {
+	return n.Store.List(ctx, prefix+n.name, fn)
+}
+
+// begin returns the first restorable time, or the end if there is none.
+func (t *Tenant) begin() time.Time {
+	if windows := t.Windows(); len(windows) > 0 {
+		return windows[0].From.Time
+	}
+	return t.End()
+}
+
+func (t *Tenant) is(record *kvdpb.ArchiveTenant) bool {
+	return t.Name == record.GetName() && t.ClusterID == record.GetClusterId()
+}
+
+func findTenant(all []*Tenant, record *kvdpb.ArchiveTenant) *Tenant {
+	if i := slices.IndexFunc(all, func(t *Tenant) bool { return t.is(record) }); i >= 0 {
+		return all[i]
+	}
+	return nil
+}
+
+func recordNamed(config *kvdpb.ArchiveConfig, name string) *kvdpb.ArchiveTenant {
+	if i := slices.IndexFunc(config.GetTenants(), func(t *kvdpb.ArchiveTenant) bool { return t.Name == name }); i >= 0 {
+		return config.Tenants[i]
+	}
+	return nil
+}
+
+// Resolve finds a point in a tenant's backup. For a time shortly after its end, which the host
+// cluster's backup covers, it returns the newest state and a warning.
+func (t *Tenant) Resolve(ctx context.Context, p archive.Point) (w archive.Wanted, warning string, err error) {
+	if late := p.Time.Sub(t.End()); late > 0 && late <= idleGrace && !p.Time.After(t.host.End()) {
+		p.Time, warning = time.Time{}, fmt.Sprintf("its backup ends %s before that time, which is normal for an idle tenant, so this is its last stored state",
+			max(late.Round(time.Second), time.Second))
+	}
+	w, err = t.Backup.Resolve(ctx, p)
+	return w, warning, err
+}
+
+// Named returns the tenant that had a name at a time, or the last one for the zero time. It
+// returns nil if the backup may be that tenant's own, and not that of a host cluster.
+func (b *Backup) Named(ctx context.Context, name string, at time.Time) (*Tenant, error) {
+	all, err := b.Tenants(ctx, name)
+	if err != nil {
+		return nil, err
+	}
+	config, err := b.configAt(ctx, at)
+	switch record := recordNamed(config, name); {
+	case len(all) == 0 && len(config.GetTenants()) == 0 && config.GetSettings()[tenantsSetting] != "on":
+		if errors.Is(err, archive.ErrNoConfig) {
+			err = nil
+		}
+		return nil, err
+	case len(all) == 0 || record != nil && findTenant(all, record) == nil:
+		return nil, fmt.Errorf("%s is the backup of a host cluster, and has no files of tenant %s. List its tenants with: kvctl backup list", b.Where, name)
+	case record != nil && !at.IsZero():
+		return findTenant(all, record), nil
+	}
+	i := slices.IndexFunc(all, func(t *Tenant) bool { return at.IsZero() || !t.begin().After(at) })
+	return all[max(i, 0)], nil
+}
+
+// record returns a tenant's port, client CA and limits at a time, or the last ones for the zero
+// time.
+func (t *Tenant) record(ctx context.Context, at time.Time) (*kvdpb.ArchiveTenant, error) {
+	if at.IsZero() {
+		at = t.End().Add(idleGrace)
+	}
+	for {
+		config, err := t.host.configAt(ctx, at)
+		if err != nil {
+			return nil, err
+		}
+		if i := slices.IndexFunc(config.Tenants, t.is); i >= 0 {
+			return config.Tenants[i], nil
+		}
+		since := time.UnixMilli(config.AtMs)
+		if since.After(at) || since.Before(t.begin().Add(-idleGrace)) {
+			return nil, errors.New("the host cluster's backup has no record of its port, client CA and limits at that time")
+		}
+		at = since.Add(-time.Millisecond)
+	}
+}
+
+// Namesakes describes where the other tenants with the same name are stored, if the backup is that
+// of a tenant. The text is empty, or begins with a line break.
+func (b *Backup) Namesakes(ctx context.Context) string {
+	name, id, ok := parseTenantDir(b.Where.Directory + b.Where.Prefix)
+	if !ok || !archive.IsTenantTarget(b.Where.String()) {
+		return ""
+	}
+	host := &Backup{Where: hostTarget(b.Where), Lines: b.Lines}
+	var err error
+	if host.Store, err = store.Open(ctx, host.Where); err != nil {
+		return ""
+	}
+	all, _ := host.Tenants(ctx, name) // this is only advice
+	text := ""
+	for _, t := range all {
+		for _, w := range t.Windows() {
+			if t.ClusterID != id {
+				text += fmt.Sprintf("\n  %s   %s", t.Where, w)
+			}
+		}
+	}
+	if text == "" {
+		return ""
+	}
+	return fmt.Sprintf("\nOther states of a tenant named %s, for example from before it was restored, are in:%s", name, text)
+}
+
+// hostTarget is the inverse of archive.TenantTarget.
+func hostTarget(t target.Target) target.Target {
+	if t.Directory != "" {
+		t.Directory = path.Dir(path.Dir(t.Directory))
+	} else if t.Prefix = path.Dir(path.Dir(t.Prefix)); t.Prefix == "." {
+		t.Prefix = ""
+	}
+	return t
+}
+
+// AsTenant returns the URL of the host cluster's backup and the tenant's name, if the backup is a
+// tenant's part of one.
+func (b *Backup) AsTenant() (host, name string, ok bool) {
+	name, _, ok = parseTenantDir(b.Where.Directory + b.Where.Prefix)
+	return hostTarget(b.Where).String(), name, ok && archive.IsTenantTarget(b.Where.String())
+}

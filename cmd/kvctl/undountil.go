@@ -1,0 +1,151 @@
+package main
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+
+	"go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.etcd.io/etcd/pkg/v3/cobrautl"
+	"google.golang.org/grpc"
+
+	"github.com/kvd-io/kvd/backup/archive"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+)
+
+const (
+	// presentKeys is how many keys are read from the cluster at once. mergedBytes is the
+	// approximate size of a page that is sent to it.
+	presentKeys = 200
+	mergedBytes = 128 << 10
+)
+
+// pager returns keys in order, page by page, like archive.Past.
+type pager interface {
+	Page(first bool) ([]*kvdpb.HistoryKey, error)
+}
+
+// untilInBackup returns the state at --until in the backup, or nil if the cluster still has it.
+func (u *undoRun) untilInBackup(ctx context.Context, to archive.Wanted) (*archive.Wanted, error) {
+	if u.until == "" && u.req.Until == 0 {
+		return nil, nil
+	}
+	at, err := readOneTime(u.until, u.now())
+	if err != nil {
+		return nil, &codedError{cobrautl.ExitBadArgs, err}
+	}
+	reach, err := u.history.Reach(ctx, &kvdpb.HistoryReachRequest{})
+	switch {
+	case err != nil:
+		return nil, explainUndo(err)
+	case u.until == "" && u.req.Until >= reach.Oldest.GetRevision(), u.until != "" && reach.Timed != nil && at.UnixMilli() >= reach.Timed.UnixMillis:
+		return nil, nil
+	}
+	until, err := archive.Resolve(ctx, to.From, []*archive.Catalog{to.Catalog}, archive.Point{Time: at, Revision: u.req.Until})
+	switch {
+	case err != nil:
+		return nil, fmt.Errorf("--until is older than the cluster's history, and cannot be read from the backup: %w", err)
+	case until.Revision < to.Revision:
+		return nil, &codedError{cobrautl.ExitBadArgs, errors.New("--until is before --to")}
+	}
+	// The cluster compares with its present state, which has to stay the same for all steps.
+	until.Prefix, u.until, u.req.Until, u.untilStored = to.Prefix, "", reach.Newest.GetRevision(), until.Revision
+	return &until, nil
+}
+
+// presentPages reads the keys with a prefix from the cluster, at one revision.
+type presentPages struct {
+	ctx          context.Context
+	kv           etcdserverpb.KVClient
+	prefix, next []byte
+	revision     int64
+}
+
+// Page implements pager.
+func (p *presentPages) Page(first bool) (keys []*kvdpb.HistoryKey, _ error) {
+	if first {
+		if p.next = p.prefix; len(p.next) == 0 {
+			p.next = []byte{0}
+		}
+	}
+	resp, err := p.kv.Range(p.ctx, &etcdserverpb.RangeRequest{
+		Key: p.next, RangeEnd: []byte(clientv3.GetPrefixRangeEnd(string(p.prefix))), Revision: p.revision, Limit: presentKeys,
+	}, grpc.MaxCallRecvMsgSize(math.MaxInt32))
+	for _, kv := range resp.GetKvs() {
+		p.next = append(slices.Clone(kv.Key), 0)
+		keys = append(keys, &kvdpb.HistoryKey{
+			Key: kv.Key, Value: kv.Value, CreateRevision: kv.CreateRevision, ModRevision: kv.ModRevision, Version: kv.Version, Lease: kv.Lease,
+		})
+	}
+	return keys, err
+}
+
+// keptSince is the state to restore if --until is older than the cluster's history: each key as it
+// was at --to, unless it has changed since --until.
+type keptSince struct {
+	// states are those at --to, at --until and now.
+	states [3]cursor
+	// kept counts the keys that would be undone if they had not changed since.
+	kept int
+}
+
+type cursor struct {
+	pager
+	page  []*kvdpb.HistoryKey
+	ended bool
+}
+
+// Page implements pager.
+func (k *keptSince) Page(first bool) (keys []*kvdpb.HistoryKey, _ error) {
+	if first {
+		k.kept = 0
+	}
+	for size := 0; size < mergedBytes; first = false {
+		row, err := k.next(first)
+		if err != nil || row == [3]*kvdpb.HistoryKey{} {
+			return keys, err
+		}
+		then, until, now := row[0], row[1], row[2]
+		result := then
+		if until.GetModRevision() != now.GetModRevision() || !bytes.Equal(until.GetValue(), now.GetValue()) {
+			if result = now; !sameValue(then, until) && !sameValue(then, now) {
+				k.kept++
+			}
+		}
+		if result != nil {
+			keys, size = append(keys, result), size+len(result.Key)+len(result.Value)
+		}
+	}
+	return keys, nil
+}
+
+func sameValue(a, b *kvdpb.HistoryKey) bool {
+	return (a == nil) == (b == nil) && bytes.Equal(a.GetValue(), b.GetValue())
+}
+
+// next returns the versions of the next key in the three states.
+func (k *keptSince) next(first bool) (row [3]*kvdpb.HistoryKey, err error) {
+	var least []byte
+	for i := range k.states {
+		c := &k.states[i]
+		if first || len(c.page) == 0 && !c.ended {
+			if c.page, err = c.Page(first); err != nil {
+				return row, err
+			}
+			c.ended = len(c.page) == 0
+		}
+		if !c.ended && (least == nil || bytes.Compare(c.page[0].Key, least) < 0) {
+			least = c.page[0].Key
+		}
+	}
+	for i := range k.states {
+		if c := &k.states[i]; !c.ended && bytes.Equal(c.page[0].Key, least) {
+			row[i], c.page = c.page[0], c.page[1:]
+		}
+	}
+	return row, nil
+}
