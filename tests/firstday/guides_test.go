@@ -23,7 +23,7 @@ func TestGuides(t *testing.T) {
 	programs := install(t)
 	for name, guides := range map[string]func(*testing.T, string){
 		"bootstrap": bootstrapGuides, "tls": tlsGuide, "daily": dailyGuides, "topology": topologyGuides, "migration": migrationGuides,
-		"backup": backupGuides,
+		"backup": backupGuides, "tenant backup": tenantBackupGuide,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

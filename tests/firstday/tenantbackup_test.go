@@ -1,0 +1,61 @@
+package firstday
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/kvd-io/kvd/tests/cluster"
+	"github.com/kvd-io/kvd/tests/internal/testcluster"
+)
+
+// tenantBackupGuide restores the newest state in place of the page's time of day.
+func tenantBackupGuide(t *testing.T, programs string) {
+	target := "file://" + t.TempDir() // it is removed after the member has stopped
+	c := testcluster.New(t, cluster.Options{Binary: filepath.Join(programs, "kvd"), Members: 1, TenantPorts: 4})
+	require.NoError(t, c.StartAll(testcluster.Context(t)))
+	m := c.Members[0]
+	sh := newShell(t, programs, "ETCDCTL_COMMAND_TIMEOUT=30s", "ETCDCTL_ENDPOINTS="+m.ClientURL)
+	sh.run(t, "kvctl tenant create gone && kvctl tenant delete gone && kvctl tenant purge gone")
+	sh.run(t, "kvctl tenant create team-a --writes 500 && kvctl --tenant team-a put k old")
+	definitions := sh.run(t, "kvctl tenant export")
+	requireRestored := func(t *testing.T) {
+		require.Equal(t, "good\n", sh.run(t, "kvctl --tenant team-a get k --print-value-only"))
+		require.Equal(t, definitions, sh.run(t, "kvctl tenant export"))
+	}
+	follow(t, "backup-tenants.md", sh, []string{"s3://bucket/store", target, ` --at "2026-12-01 14:05"`, ""}, func(t *testing.T, g *guide) {
+		sh.run(t, "! kvctl backup start "+target+"/unmounted --tenants")
+		require.Contains(t, sh.run(t, "kvctl backup status"), "There is no continuous backup")
+		g.retry("backup start")
+		sh.run(t, "kvctl --tenant team-a put k good")
+		require.Contains(t, sh.run(t, "kvctl --tenant team-a backup snapshot"), "of revision 3")
+		g.run("tenant restore")
+		requireRestored(t)
+
+		sh.run(t, "kvctl --tenant team-a backup snapshot && kvctl tenant delete team-a")
+		deleted := regexp.MustCompile(`"number": ?(\d+)`).FindAllStringSubmatch(sh.run(t, "kvctl tenant list --deleted -w json"), -1)
+		for _, number := range deleted {
+			sh.run(t, "kvctl tenant purge team-a --number "+number[1]+" || true") // a number is listed more than once
+		}
+		g.retry("--only") // until the host cluster has stored the record of the restored tenant
+		requireRestored(t)
+
+		require.NotContains(t, sh.run(t, "kvctl user add last --no-password && kvctl backup stop"), "Warning")
+		require.Contains(t, g.run("backup list"), "team-a (former)")
+		require.NoError(t, m.Kill())
+		require.NoError(t, os.RemoveAll(m.DataDir))
+		g.run("-o host.db")
+		sh.run(t, fmt.Sprintf("kvctl snapshot restore host.db --name %s --data-dir %s --initial-cluster %[1]s=%[3]s --initial-advertise-peer-urls %[3]s",
+			m.Name, m.DataDir, m.PeerURL))
+		require.NoError(t, m.Restart(testcluster.Context(t)))
+		g.retry(`rebuild s3://bucket/store --at`)
+		requireRestored(t)
+		require.Equal(t, "last\n", sh.run(t, "kvctl user list"))
+		// Of the four ports, one is retired and one is taken.
+		sh.run(t, "kvctl tenant create b && kvctl tenant create c && ! kvctl tenant create d")
+	})
+}
