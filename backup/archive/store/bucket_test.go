@@ -28,7 +28,8 @@ type mockS3 struct {
 	mu      sync.Mutex
 	objects map[string][]byte
 	parts   [][]byte
-	// faults apply to the next requests, one each: "503", "cut", "stall", or "" for none.
+	// faults apply to the next requests, one each: "503", "cut", "stall", or "" for none. The
+	// completion of an upload can be "lost" after it succeeded, or the upload "gone".
 	faults []string
 	// headers are those of the last request that started an object.
 	headers http.Header
@@ -92,6 +93,11 @@ func (m *mockS3) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	w.Header().Set("ETag", `"tag"`)
 	switch {
+	case fault == "gone":
+		http.Error(w, "<Error><Code>NoSuchUpload</Code></Error>", http.StatusNotFound)
+	case fault == "lost":
+		m.objects[key] = bytes.Join(m.parts, nil)
+		fallthrough
 	case fault == "503":
 		http.Error(w, "<Error><Code>SlowDown</Code></Error>", http.StatusServiceUnavailable)
 	case !strings.HasPrefix(key+query.Get("prefix"), "store/"):

@@ -25,6 +25,17 @@ func TestListingAttemptsStartOverAfterProgress(t *testing.T) {
 	require.Equal(t, 2*manyAttempts, files)
 }
 
+func TestLostResponseToACompletedUpload(t *testing.T) {
+	m := newMockS3(t)
+	b, err := m.open(t, "")
+	require.NoError(t, err)
+	b.partBytes = 2
+	m.fail("", "", "", "lost", "gone")
+	require.NoError(t, b.Put(t.Context(), "file", strings.NewReader("abc"), 3))
+	m.fail("", "", "", "gone")
+	require.Error(t, b.Put(t.Context(), "other", strings.NewReader("abc"), 3))
+}
+
 func TestStalledUploadIsRetried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := &bucket{timing: defaultTiming}
