@@ -17,6 +17,7 @@ var publicPackages = []string{"embed", "direct", "proto/kvdpb", "backup/etcdfile
 var apiExceptions = map[string]string{
 	"multiraft/logstore.Store.HoldAck":      "the Raft message filters call it",
 	"placement/balance.Shard.CrossShard":    "package operations reports it to the balancer",
+	"server/archiver.Config.AwaitBase":      "the tenants of a host take turns with their base snapshots",
 	"server/config.Config.AuthBootstrap":    "package server reads every setting from a field of Config",
 	"server/config.Config.RootPasswordFile": "package server reads every setting from a field of Config",
 	"shard.Load.CrossShard":                 "package operations reports it to the balancer",
