@@ -110,7 +110,10 @@ type SeatsReportResponse struct {
 	// certificate_warnings are the problems with this host's files in --tenant-cert-dir, by tenant number.
 	CertificateWarnings map[uint32]string `protobuf:"bytes,31,rep,name=certificate_warnings,json=certificateWarnings,proto3" json:"certificate_warnings,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// copying are the tenants whose seat here receives a snapshot that has advanced in the last minutes.
-	Copying       []uint32 `protobuf:"varint,32,rep,packed,name=copying,proto3" json:"copying,omitempty"`
+	Copying []uint32 `protobuf:"varint,32,rep,packed,name=copying,proto3" json:"copying,omitempty"`
+	// port_warnings are the ports that this host cannot open, by tenant number. It omits the tenants
+	// with a seat here, whose SeatReport has the failure.
+	PortWarnings  map[uint32]string `protobuf:"bytes,160,rep,name=port_warnings,json=portWarnings,proto3" json:"port_warnings,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -173,6 +176,13 @@ func (x *SeatsReportResponse) GetCopying() []uint32 {
 	return nil
 }
 
+func (x *SeatsReportResponse) GetPortWarnings() map[uint32]string {
+	if x != nil {
+		return x.PortWarnings
+	}
+	return nil
+}
+
 // HostFacts is what all hosts must agree on.
 type HostFacts struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
@@ -180,6 +190,8 @@ type HostFacts struct {
 	// tenant_domain is --tenant-domain, and tenant_ports is the number of ports in --tenant-ports.
 	TenantDomain string `protobuf:"bytes,2,opt,name=tenant_domain,json=tenantDomain,proto3" json:"tenant_domain,omitempty"`
 	TenantPorts  uint32 `protobuf:"varint,3,opt,name=tenant_ports,json=tenantPorts,proto3" json:"tenant_ports,omitempty"`
+	// first_tenant_port is where --tenant-ports begins; 0 from older releases.
+	FirstTenantPort uint32 `protobuf:"varint,160,opt,name=first_tenant_port,json=firstTenantPort,proto3" json:"first_tenant_port,omitempty"`
 	// now_unix is the host's wall clock, in seconds.
 	NowUnix       int64 `protobuf:"varint,4,opt,name=now_unix,json=nowUnix,proto3" json:"now_unix,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -233,6 +245,13 @@ func (x *HostFacts) GetTenantDomain() string {
 func (x *HostFacts) GetTenantPorts() uint32 {
 	if x != nil {
 		return x.TenantPorts
+	}
+	return 0
+}
+
+func (x *HostFacts) GetFirstTenantPort() uint32 {
+	if x != nil {
+		return x.FirstTenantPort
 	}
 	return 0
 }
@@ -588,7 +607,7 @@ type SeatsLookResponse_Group struct {
 
 func (x *SeatsLookResponse_Group) Reset() {
 	*x = SeatsLookResponse_Group{}
-	mi := &file_kvdpb_seats_proto_msgTypes[9]
+	mi := &file_kvdpb_seats_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -600,7 +619,7 @@ func (x *SeatsLookResponse_Group) String() string {
 func (*SeatsLookResponse_Group) ProtoMessage() {}
 
 func (x *SeatsLookResponse_Group) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_seats_proto_msgTypes[9]
+	mi := &file_kvdpb_seats_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -656,7 +675,7 @@ type SeatsLookResponse_Voter struct {
 
 func (x *SeatsLookResponse_Voter) Reset() {
 	*x = SeatsLookResponse_Voter{}
-	mi := &file_kvdpb_seats_proto_msgTypes[10]
+	mi := &file_kvdpb_seats_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -668,7 +687,7 @@ func (x *SeatsLookResponse_Voter) String() string {
 func (*SeatsLookResponse_Voter) ProtoMessage() {}
 
 func (x *SeatsLookResponse_Voter) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_seats_proto_msgTypes[10]
+	mi := &file_kvdpb_seats_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -715,19 +734,24 @@ const file_kvdpb_seats_proto_rawDesc = "" +
 	"\x06newest\x18\x02 \x01(\bR\x06newest\x12\x14\n" +
 	"\x05brief\x18\x03 \x01(\bR\x05brief\x12(\n" +
 	"\x06sender\x18\x1e \x01(\v2\x10.kvdpb.HostFactsR\x06sender\x12-\n" +
-	"\x12check_certificates\x18\x1f \x01(\bR\x11checkCertificates\"\xae\x02\n" +
+	"\x12check_certificates\x18\x1f \x01(\bR\x11checkCertificates\"\xc3\x03\n" +
 	"\x13SeatsReportResponse\x12'\n" +
 	"\x05seats\x18\x01 \x03(\v2\x11.kvdpb.SeatReportR\x05seats\x12$\n" +
 	"\x04host\x18\x1e \x01(\v2\x10.kvdpb.HostFactsR\x04host\x12f\n" +
 	"\x14certificate_warnings\x18\x1f \x03(\v23.kvdpb.SeatsReportResponse.CertificateWarningsEntryR\x13certificateWarnings\x12\x18\n" +
-	"\acopying\x18  \x03(\rR\acopying\x1aF\n" +
+	"\acopying\x18  \x03(\rR\acopying\x12R\n" +
+	"\rport_warnings\x18\xa0\x01 \x03(\v2,.kvdpb.SeatsReportResponse.PortWarningsEntryR\fportWarnings\x1aF\n" +
 	"\x18CertificateWarningsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\rR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x8b\x01\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a?\n" +
+	"\x11PortWarningsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\rR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xb8\x01\n" +
 	"\tHostFacts\x12\x1b\n" +
 	"\tmember_id\x18\x01 \x01(\x04R\bmemberId\x12#\n" +
 	"\rtenant_domain\x18\x02 \x01(\tR\ftenantDomain\x12!\n" +
-	"\ftenant_ports\x18\x03 \x01(\rR\vtenantPorts\x12\x19\n" +
+	"\ftenant_ports\x18\x03 \x01(\rR\vtenantPorts\x12+\n" +
+	"\x11first_tenant_port\x18\xa0\x01 \x01(\rR\x0ffirstTenantPort\x12\x19\n" +
 	"\bnow_unix\x18\x04 \x01(\x03R\anowUnix\",\n" +
 	"\x10SeatsLookRequest\x12\x18\n" +
 	"\anumbers\x18\x01 \x03(\rR\anumbers\"\x9d\x02\n" +
@@ -780,7 +804,7 @@ func file_kvdpb_seats_proto_rawDescGZIP() []byte {
 	return file_kvdpb_seats_proto_rawDescData
 }
 
-var file_kvdpb_seats_proto_msgTypes = make([]protoimpl.MessageInfo, 11)
+var file_kvdpb_seats_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
 var file_kvdpb_seats_proto_goTypes = []any{
 	(*SeatsReportRequest)(nil),      // 0: kvdpb.SeatsReportRequest
 	(*SeatsReportResponse)(nil),     // 1: kvdpb.SeatsReportResponse
@@ -791,31 +815,33 @@ var file_kvdpb_seats_proto_goTypes = []any{
 	(*SeatsSeedResponse)(nil),       // 6: kvdpb.SeatsSeedResponse
 	(*SeatsCarryRequest)(nil),       // 7: kvdpb.SeatsCarryRequest
 	nil,                             // 8: kvdpb.SeatsReportResponse.CertificateWarningsEntry
-	(*SeatsLookResponse_Group)(nil), // 9: kvdpb.SeatsLookResponse.Group
-	(*SeatsLookResponse_Voter)(nil), // 10: kvdpb.SeatsLookResponse.Voter
-	(*SeatReport)(nil),              // 11: kvdpb.SeatReport
-	(*CarriedBytes)(nil),            // 12: kvdpb.CarriedBytes
+	nil,                             // 9: kvdpb.SeatsReportResponse.PortWarningsEntry
+	(*SeatsLookResponse_Group)(nil), // 10: kvdpb.SeatsLookResponse.Group
+	(*SeatsLookResponse_Voter)(nil), // 11: kvdpb.SeatsLookResponse.Voter
+	(*SeatReport)(nil),              // 12: kvdpb.SeatReport
+	(*CarriedBytes)(nil),            // 13: kvdpb.CarriedBytes
 }
 var file_kvdpb_seats_proto_depIdxs = []int32{
 	2,  // 0: kvdpb.SeatsReportRequest.sender:type_name -> kvdpb.HostFacts
-	11, // 1: kvdpb.SeatsReportResponse.seats:type_name -> kvdpb.SeatReport
+	12, // 1: kvdpb.SeatsReportResponse.seats:type_name -> kvdpb.SeatReport
 	2,  // 2: kvdpb.SeatsReportResponse.host:type_name -> kvdpb.HostFacts
 	8,  // 3: kvdpb.SeatsReportResponse.certificate_warnings:type_name -> kvdpb.SeatsReportResponse.CertificateWarningsEntry
-	9,  // 4: kvdpb.SeatsLookResponse.groups:type_name -> kvdpb.SeatsLookResponse.Group
-	10, // 5: kvdpb.SeatsLookResponse.Group.voters:type_name -> kvdpb.SeatsLookResponse.Voter
-	0,  // 6: kvdpb.Seats.Report:input_type -> kvdpb.SeatsReportRequest
-	3,  // 7: kvdpb.Seats.Look:input_type -> kvdpb.SeatsLookRequest
-	5,  // 8: kvdpb.Seats.Seed:input_type -> kvdpb.SeatsSeedRequest
-	7,  // 9: kvdpb.Seats.Carry:input_type -> kvdpb.SeatsCarryRequest
-	1,  // 10: kvdpb.Seats.Report:output_type -> kvdpb.SeatsReportResponse
-	4,  // 11: kvdpb.Seats.Look:output_type -> kvdpb.SeatsLookResponse
-	6,  // 12: kvdpb.Seats.Seed:output_type -> kvdpb.SeatsSeedResponse
-	12, // 13: kvdpb.Seats.Carry:output_type -> kvdpb.CarriedBytes
-	10, // [10:14] is the sub-list for method output_type
-	6,  // [6:10] is the sub-list for method input_type
-	6,  // [6:6] is the sub-list for extension type_name
-	6,  // [6:6] is the sub-list for extension extendee
-	0,  // [0:6] is the sub-list for field type_name
+	9,  // 4: kvdpb.SeatsReportResponse.port_warnings:type_name -> kvdpb.SeatsReportResponse.PortWarningsEntry
+	10, // 5: kvdpb.SeatsLookResponse.groups:type_name -> kvdpb.SeatsLookResponse.Group
+	11, // 6: kvdpb.SeatsLookResponse.Group.voters:type_name -> kvdpb.SeatsLookResponse.Voter
+	0,  // 7: kvdpb.Seats.Report:input_type -> kvdpb.SeatsReportRequest
+	3,  // 8: kvdpb.Seats.Look:input_type -> kvdpb.SeatsLookRequest
+	5,  // 9: kvdpb.Seats.Seed:input_type -> kvdpb.SeatsSeedRequest
+	7,  // 10: kvdpb.Seats.Carry:input_type -> kvdpb.SeatsCarryRequest
+	1,  // 11: kvdpb.Seats.Report:output_type -> kvdpb.SeatsReportResponse
+	4,  // 12: kvdpb.Seats.Look:output_type -> kvdpb.SeatsLookResponse
+	6,  // 13: kvdpb.Seats.Seed:output_type -> kvdpb.SeatsSeedResponse
+	13, // 14: kvdpb.Seats.Carry:output_type -> kvdpb.CarriedBytes
+	11, // [11:15] is the sub-list for method output_type
+	7,  // [7:11] is the sub-list for method input_type
+	7,  // [7:7] is the sub-list for extension type_name
+	7,  // [7:7] is the sub-list for extension extendee
+	0,  // [0:7] is the sub-list for field type_name
 }
 
 func init() { file_kvdpb_seats_proto_init() }
@@ -830,7 +856,7 @@ func file_kvdpb_seats_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kvdpb_seats_proto_rawDesc), len(file_kvdpb_seats_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   11,
+			NumMessages:   12,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

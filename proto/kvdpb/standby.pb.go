@@ -138,7 +138,8 @@ type StandbyProgress struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// feeder says where it runs.
 	Feeder string `protobuf:"bytes,1,opt,name=feeder,proto3" json:"feeder,omitempty"`
-	// phase is "saving", "copying" or "following".
+	// phase is "saving", "copying", "following" or "lagging". A lagging feeder is following, but the
+	// standby was last known to be current elapsed_ms ago.
 	Phase string `protobuf:"bytes,2,opt,name=phase,proto3" json:"phase,omitempty"`
 	// done and total are bytes while a snapshot is saved, and revisions afterwards.
 	Done  int64 `protobuf:"varint,3,opt,name=done,proto3" json:"done,omitempty"`
@@ -1085,7 +1086,9 @@ type StandbyStatus struct {
 	// origin is the source that the cluster replaced, if it was a standby.
 	Origin *StandbyOrigin `protobuf:"bytes,4,opt,name=origin,proto3" json:"origin,omitempty"`
 	// now_ms is the time by the clock of the member that answers.
-	NowMs         int64 `protobuf:"varint,5,opt,name=now_ms,json=nowMs,proto3" json:"now_ms,omitempty"`
+	NowMs int64 `protobuf:"varint,5,opt,name=now_ms,json=nowMs,proto3" json:"now_ms,omitempty"`
+	// capabilities is set by the method Status, except in older releases.
+	Capabilities  *MigrationCapabilities `protobuf:"bytes,6,opt,name=capabilities,proto3" json:"capabilities,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1155,6 +1158,77 @@ func (x *StandbyStatus) GetNowMs() int64 {
 	return 0
 }
 
+func (x *StandbyStatus) GetCapabilities() *MigrationCapabilities {
+	if x != nil {
+		return x.Capabilities
+	}
+	return nil
+}
+
+// MigrationCapabilities describes what a member can do as the source or destination of a migration.
+type MigrationCapabilities struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// stops_renewals: the member stops renewing leases while the cutover alarm is active.
+	StopsRenewals bool `protobuf:"varint,1,opt,name=stops_renewals,json=stopsRenewals,proto3" json:"stops_renewals,omitempty"`
+	// max_request_bytes is the member's flag of that name.
+	MaxRequestBytes uint64 `protobuf:"varint,2,opt,name=max_request_bytes,json=maxRequestBytes,proto3" json:"max_request_bytes,omitempty"`
+	// tenant_limits is set if the cluster is a tenant.
+	TenantLimits  *TenantLimits `protobuf:"bytes,3,opt,name=tenant_limits,json=tenantLimits,proto3" json:"tenant_limits,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MigrationCapabilities) Reset() {
+	*x = MigrationCapabilities{}
+	mi := &file_kvdpb_standby_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MigrationCapabilities) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MigrationCapabilities) ProtoMessage() {}
+
+func (x *MigrationCapabilities) ProtoReflect() protoreflect.Message {
+	mi := &file_kvdpb_standby_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MigrationCapabilities.ProtoReflect.Descriptor instead.
+func (*MigrationCapabilities) Descriptor() ([]byte, []int) {
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *MigrationCapabilities) GetStopsRenewals() bool {
+	if x != nil {
+		return x.StopsRenewals
+	}
+	return false
+}
+
+func (x *MigrationCapabilities) GetMaxRequestBytes() uint64 {
+	if x != nil {
+		return x.MaxRequestBytes
+	}
+	return 0
+}
+
+func (x *MigrationCapabilities) GetTenantLimits() *TenantLimits {
+	if x != nil {
+		return x.TenantLimits
+	}
+	return nil
+}
+
 type StandbyTellRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// session is needed for progress.
@@ -1167,7 +1241,7 @@ type StandbyTellRequest struct {
 
 func (x *StandbyTellRequest) Reset() {
 	*x = StandbyTellRequest{}
-	mi := &file_kvdpb_standby_proto_msgTypes[14]
+	mi := &file_kvdpb_standby_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1179,7 +1253,7 @@ func (x *StandbyTellRequest) String() string {
 func (*StandbyTellRequest) ProtoMessage() {}
 
 func (x *StandbyTellRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[14]
+	mi := &file_kvdpb_standby_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1192,7 +1266,7 @@ func (x *StandbyTellRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyTellRequest.ProtoReflect.Descriptor instead.
 func (*StandbyTellRequest) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{14}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *StandbyTellRequest) GetSession() uint64 {
@@ -1226,7 +1300,7 @@ type StandbyCopyRequest struct {
 
 func (x *StandbyCopyRequest) Reset() {
 	*x = StandbyCopyRequest{}
-	mi := &file_kvdpb_standby_proto_msgTypes[15]
+	mi := &file_kvdpb_standby_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1238,7 +1312,7 @@ func (x *StandbyCopyRequest) String() string {
 func (*StandbyCopyRequest) ProtoMessage() {}
 
 func (x *StandbyCopyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[15]
+	mi := &file_kvdpb_standby_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1251,7 +1325,7 @@ func (x *StandbyCopyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyCopyRequest.ProtoReflect.Descriptor instead.
 func (*StandbyCopyRequest) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{15}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *StandbyCopyRequest) GetSession() uint64 {
@@ -1290,7 +1364,7 @@ type StandbyWrite struct {
 
 func (x *StandbyWrite) Reset() {
 	*x = StandbyWrite{}
-	mi := &file_kvdpb_standby_proto_msgTypes[16]
+	mi := &file_kvdpb_standby_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1302,7 +1376,7 @@ func (x *StandbyWrite) String() string {
 func (*StandbyWrite) ProtoMessage() {}
 
 func (x *StandbyWrite) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[16]
+	mi := &file_kvdpb_standby_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1315,7 +1389,7 @@ func (x *StandbyWrite) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyWrite.ProtoReflect.Descriptor instead.
 func (*StandbyWrite) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{16}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *StandbyWrite) GetSession() uint64 {
@@ -1371,7 +1445,7 @@ type StandbyLease struct {
 
 func (x *StandbyLease) Reset() {
 	*x = StandbyLease{}
-	mi := &file_kvdpb_standby_proto_msgTypes[17]
+	mi := &file_kvdpb_standby_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1383,7 +1457,7 @@ func (x *StandbyLease) String() string {
 func (*StandbyLease) ProtoMessage() {}
 
 func (x *StandbyLease) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[17]
+	mi := &file_kvdpb_standby_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1396,7 +1470,7 @@ func (x *StandbyLease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyLease.ProtoReflect.Descriptor instead.
 func (*StandbyLease) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{17}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *StandbyLease) GetId() int64 {
@@ -1424,7 +1498,7 @@ type StandbyUsersRequest struct {
 
 func (x *StandbyUsersRequest) Reset() {
 	*x = StandbyUsersRequest{}
-	mi := &file_kvdpb_standby_proto_msgTypes[18]
+	mi := &file_kvdpb_standby_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1436,7 +1510,7 @@ func (x *StandbyUsersRequest) String() string {
 func (*StandbyUsersRequest) ProtoMessage() {}
 
 func (x *StandbyUsersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[18]
+	mi := &file_kvdpb_standby_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1449,7 +1523,7 @@ func (x *StandbyUsersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyUsersRequest.ProtoReflect.Descriptor instead.
 func (*StandbyUsersRequest) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{18}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *StandbyUsersRequest) GetSession() uint64 {
@@ -1477,7 +1551,7 @@ type StandbyKeysRequest struct {
 
 func (x *StandbyKeysRequest) Reset() {
 	*x = StandbyKeysRequest{}
-	mi := &file_kvdpb_standby_proto_msgTypes[19]
+	mi := &file_kvdpb_standby_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1489,7 +1563,7 @@ func (x *StandbyKeysRequest) String() string {
 func (*StandbyKeysRequest) ProtoMessage() {}
 
 func (x *StandbyKeysRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[19]
+	mi := &file_kvdpb_standby_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1502,7 +1576,7 @@ func (x *StandbyKeysRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyKeysRequest.ProtoReflect.Descriptor instead.
 func (*StandbyKeysRequest) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{19}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *StandbyKeysRequest) GetSession() uint64 {
@@ -1529,7 +1603,7 @@ type StandbyKeysResponse struct {
 
 func (x *StandbyKeysResponse) Reset() {
 	*x = StandbyKeysResponse{}
-	mi := &file_kvdpb_standby_proto_msgTypes[20]
+	mi := &file_kvdpb_standby_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1541,7 +1615,7 @@ func (x *StandbyKeysResponse) String() string {
 func (*StandbyKeysResponse) ProtoMessage() {}
 
 func (x *StandbyKeysResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[20]
+	mi := &file_kvdpb_standby_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1554,7 +1628,7 @@ func (x *StandbyKeysResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyKeysResponse.ProtoReflect.Descriptor instead.
 func (*StandbyKeysResponse) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{20}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *StandbyKeysResponse) GetKeys() [][]byte {
@@ -1582,7 +1656,7 @@ type StandbyOpenRequest struct {
 
 func (x *StandbyOpenRequest) Reset() {
 	*x = StandbyOpenRequest{}
-	mi := &file_kvdpb_standby_proto_msgTypes[21]
+	mi := &file_kvdpb_standby_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1594,7 +1668,7 @@ func (x *StandbyOpenRequest) String() string {
 func (*StandbyOpenRequest) ProtoMessage() {}
 
 func (x *StandbyOpenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_standby_proto_msgTypes[21]
+	mi := &file_kvdpb_standby_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1607,7 +1681,7 @@ func (x *StandbyOpenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyOpenRequest.ProtoReflect.Descriptor instead.
 func (*StandbyOpenRequest) Descriptor() ([]byte, []int) {
-	return file_kvdpb_standby_proto_rawDescGZIP(), []int{21}
+	return file_kvdpb_standby_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *StandbyOpenRequest) GetSession() uint64 {
@@ -1628,7 +1702,7 @@ var File_kvdpb_standby_proto protoreflect.FileDescriptor
 
 const file_kvdpb_standby_proto_rawDesc = "" +
 	"\n" +
-	"\x13kvdpb/standby.proto\x12\x05kvdpb\x1a\x10kvdpb/auth.proto\"\x8b\x02\n" +
+	"\x13kvdpb/standby.proto\x12\x05kvdpb\x1a\x10kvdpb/auth.proto\x1a\x12kvdpb/tenant.proto\"\x8b\x02\n" +
 	"\aStandby\x12\x16\n" +
 	"\x06source\x18\x01 \x01(\x04R\x06source\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x18\n" +
@@ -1709,13 +1783,18 @@ const file_kvdpb_standby_proto_rawDesc = "" +
 	"\x05start\x18\x02 \x01(\fR\x05start\x12\x10\n" +
 	"\x03end\x18\x03 \x01(\fR\x03end\x12\x1a\n" +
 	"\brevision\x18\x04 \x01(\x03R\brevision\"\x16\n" +
-	"\x14StandbyStatusRequest\"\xb2\x01\n" +
+	"\x14StandbyStatusRequest\"\xf4\x01\n" +
 	"\rStandbyStatus\x12(\n" +
 	"\astandby\x18\x01 \x01(\v2\x0e.kvdpb.StandbyR\astandby\x12\x18\n" +
 	"\areached\x18\x02 \x01(\x03R\areached\x12\x18\n" +
 	"\acopying\x18\x03 \x01(\bR\acopying\x12,\n" +
 	"\x06origin\x18\x04 \x01(\v2\x14.kvdpb.StandbyOriginR\x06origin\x12\x15\n" +
-	"\x06now_ms\x18\x05 \x01(\x03R\x05nowMs\"\x9c\x01\n" +
+	"\x06now_ms\x18\x05 \x01(\x03R\x05nowMs\x12@\n" +
+	"\fcapabilities\x18\x06 \x01(\v2\x1c.kvdpb.MigrationCapabilitiesR\fcapabilities\"\xa4\x01\n" +
+	"\x15MigrationCapabilities\x12%\n" +
+	"\x0estops_renewals\x18\x01 \x01(\bR\rstopsRenewals\x12*\n" +
+	"\x11max_request_bytes\x18\x02 \x01(\x04R\x0fmaxRequestBytes\x128\n" +
+	"\rtenant_limits\x18\x03 \x01(\v2\x13.kvdpb.TenantLimitsR\ftenantLimits\"\x9c\x01\n" +
 	"\x12StandbyTellRequest\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x122\n" +
 	"\bprogress\x18\x02 \x01(\v2\x16.kvdpb.StandbyProgressR\bprogress\x128\n" +
@@ -1773,31 +1852,33 @@ func file_kvdpb_standby_proto_rawDescGZIP() []byte {
 	return file_kvdpb_standby_proto_rawDescData
 }
 
-var file_kvdpb_standby_proto_msgTypes = make([]protoimpl.MessageInfo, 22)
+var file_kvdpb_standby_proto_msgTypes = make([]protoimpl.MessageInfo, 23)
 var file_kvdpb_standby_proto_goTypes = []any{
-	(*Standby)(nil),              // 0: kvdpb.Standby
-	(*StandbyProgress)(nil),      // 1: kvdpb.StandbyProgress
-	(*StandbyComparison)(nil),    // 2: kvdpb.StandbyComparison
-	(*StandbyOrigin)(nil),        // 3: kvdpb.StandbyOrigin
-	(*StandbyCommand)(nil),       // 4: kvdpb.StandbyCommand
-	(*StandbyFollow)(nil),        // 5: kvdpb.StandbyFollow
-	(*StandbyCopy)(nil),          // 6: kvdpb.StandbyCopy
-	(*StandbyAdvance)(nil),       // 7: kvdpb.StandbyAdvance
-	(*StandbyOpen)(nil),          // 8: kvdpb.StandbyOpen
-	(*HistoryEvent)(nil),         // 9: kvdpb.HistoryEvent
-	(*HistoryRequest)(nil),       // 10: kvdpb.HistoryRequest
-	(*HistoryAnswer)(nil),        // 11: kvdpb.HistoryAnswer
-	(*StandbyStatusRequest)(nil), // 12: kvdpb.StandbyStatusRequest
-	(*StandbyStatus)(nil),        // 13: kvdpb.StandbyStatus
-	(*StandbyTellRequest)(nil),   // 14: kvdpb.StandbyTellRequest
-	(*StandbyCopyRequest)(nil),   // 15: kvdpb.StandbyCopyRequest
-	(*StandbyWrite)(nil),         // 16: kvdpb.StandbyWrite
-	(*StandbyLease)(nil),         // 17: kvdpb.StandbyLease
-	(*StandbyUsersRequest)(nil),  // 18: kvdpb.StandbyUsersRequest
-	(*StandbyKeysRequest)(nil),   // 19: kvdpb.StandbyKeysRequest
-	(*StandbyKeysResponse)(nil),  // 20: kvdpb.StandbyKeysResponse
-	(*StandbyOpenRequest)(nil),   // 21: kvdpb.StandbyOpenRequest
-	(*AuthState)(nil),            // 22: kvdpb.AuthState
+	(*Standby)(nil),               // 0: kvdpb.Standby
+	(*StandbyProgress)(nil),       // 1: kvdpb.StandbyProgress
+	(*StandbyComparison)(nil),     // 2: kvdpb.StandbyComparison
+	(*StandbyOrigin)(nil),         // 3: kvdpb.StandbyOrigin
+	(*StandbyCommand)(nil),        // 4: kvdpb.StandbyCommand
+	(*StandbyFollow)(nil),         // 5: kvdpb.StandbyFollow
+	(*StandbyCopy)(nil),           // 6: kvdpb.StandbyCopy
+	(*StandbyAdvance)(nil),        // 7: kvdpb.StandbyAdvance
+	(*StandbyOpen)(nil),           // 8: kvdpb.StandbyOpen
+	(*HistoryEvent)(nil),          // 9: kvdpb.HistoryEvent
+	(*HistoryRequest)(nil),        // 10: kvdpb.HistoryRequest
+	(*HistoryAnswer)(nil),         // 11: kvdpb.HistoryAnswer
+	(*StandbyStatusRequest)(nil),  // 12: kvdpb.StandbyStatusRequest
+	(*StandbyStatus)(nil),         // 13: kvdpb.StandbyStatus
+	(*MigrationCapabilities)(nil), // 14: kvdpb.MigrationCapabilities
+	(*StandbyTellRequest)(nil),    // 15: kvdpb.StandbyTellRequest
+	(*StandbyCopyRequest)(nil),    // 16: kvdpb.StandbyCopyRequest
+	(*StandbyWrite)(nil),          // 17: kvdpb.StandbyWrite
+	(*StandbyLease)(nil),          // 18: kvdpb.StandbyLease
+	(*StandbyUsersRequest)(nil),   // 19: kvdpb.StandbyUsersRequest
+	(*StandbyKeysRequest)(nil),    // 20: kvdpb.StandbyKeysRequest
+	(*StandbyKeysResponse)(nil),   // 21: kvdpb.StandbyKeysResponse
+	(*StandbyOpenRequest)(nil),    // 22: kvdpb.StandbyOpenRequest
+	(*AuthState)(nil),             // 23: kvdpb.AuthState
+	(*TenantLimits)(nil),          // 24: kvdpb.TenantLimits
 }
 var file_kvdpb_standby_proto_depIdxs = []int32{
 	1,  // 0: kvdpb.Standby.progress:type_name -> kvdpb.StandbyProgress
@@ -1805,43 +1886,45 @@ var file_kvdpb_standby_proto_depIdxs = []int32{
 	5,  // 2: kvdpb.StandbyCommand.follow:type_name -> kvdpb.StandbyFollow
 	6,  // 3: kvdpb.StandbyCommand.copy:type_name -> kvdpb.StandbyCopy
 	7,  // 4: kvdpb.StandbyCommand.advance:type_name -> kvdpb.StandbyAdvance
-	22, // 5: kvdpb.StandbyCommand.users:type_name -> kvdpb.AuthState
+	23, // 5: kvdpb.StandbyCommand.users:type_name -> kvdpb.AuthState
 	8,  // 6: kvdpb.StandbyCommand.open:type_name -> kvdpb.StandbyOpen
 	1,  // 7: kvdpb.StandbyCommand.progress:type_name -> kvdpb.StandbyProgress
 	2,  // 8: kvdpb.StandbyCommand.comparison:type_name -> kvdpb.StandbyComparison
 	9,  // 9: kvdpb.HistoryRequest.events:type_name -> kvdpb.HistoryEvent
 	0,  // 10: kvdpb.StandbyStatus.standby:type_name -> kvdpb.Standby
 	3,  // 11: kvdpb.StandbyStatus.origin:type_name -> kvdpb.StandbyOrigin
-	1,  // 12: kvdpb.StandbyTellRequest.progress:type_name -> kvdpb.StandbyProgress
-	2,  // 13: kvdpb.StandbyTellRequest.comparison:type_name -> kvdpb.StandbyComparison
-	9,  // 14: kvdpb.StandbyWrite.events:type_name -> kvdpb.HistoryEvent
-	17, // 15: kvdpb.StandbyWrite.leases:type_name -> kvdpb.StandbyLease
-	22, // 16: kvdpb.StandbyUsersRequest.users:type_name -> kvdpb.AuthState
-	10, // 17: kvdpb.Histories.Write:input_type -> kvdpb.HistoryRequest
-	10, // 18: kvdpb.LargeHistories.Write:input_type -> kvdpb.HistoryRequest
-	5,  // 19: kvdpb.StandbyAdmin.Follow:input_type -> kvdpb.StandbyFollow
-	15, // 20: kvdpb.StandbyAdmin.Copy:input_type -> kvdpb.StandbyCopyRequest
-	16, // 21: kvdpb.StandbyAdmin.Write:input_type -> kvdpb.StandbyWrite
-	18, // 22: kvdpb.StandbyAdmin.Users:input_type -> kvdpb.StandbyUsersRequest
-	19, // 23: kvdpb.StandbyAdmin.Keys:input_type -> kvdpb.StandbyKeysRequest
-	21, // 24: kvdpb.StandbyAdmin.Open:input_type -> kvdpb.StandbyOpenRequest
-	14, // 25: kvdpb.StandbyAdmin.Tell:input_type -> kvdpb.StandbyTellRequest
-	12, // 26: kvdpb.StandbyAdmin.Status:input_type -> kvdpb.StandbyStatusRequest
-	11, // 27: kvdpb.Histories.Write:output_type -> kvdpb.HistoryAnswer
-	11, // 28: kvdpb.LargeHistories.Write:output_type -> kvdpb.HistoryAnswer
-	13, // 29: kvdpb.StandbyAdmin.Follow:output_type -> kvdpb.StandbyStatus
-	13, // 30: kvdpb.StandbyAdmin.Copy:output_type -> kvdpb.StandbyStatus
-	13, // 31: kvdpb.StandbyAdmin.Write:output_type -> kvdpb.StandbyStatus
-	13, // 32: kvdpb.StandbyAdmin.Users:output_type -> kvdpb.StandbyStatus
-	20, // 33: kvdpb.StandbyAdmin.Keys:output_type -> kvdpb.StandbyKeysResponse
-	13, // 34: kvdpb.StandbyAdmin.Open:output_type -> kvdpb.StandbyStatus
-	13, // 35: kvdpb.StandbyAdmin.Tell:output_type -> kvdpb.StandbyStatus
-	13, // 36: kvdpb.StandbyAdmin.Status:output_type -> kvdpb.StandbyStatus
-	27, // [27:37] is the sub-list for method output_type
-	17, // [17:27] is the sub-list for method input_type
-	17, // [17:17] is the sub-list for extension type_name
-	17, // [17:17] is the sub-list for extension extendee
-	0,  // [0:17] is the sub-list for field type_name
+	14, // 12: kvdpb.StandbyStatus.capabilities:type_name -> kvdpb.MigrationCapabilities
+	24, // 13: kvdpb.MigrationCapabilities.tenant_limits:type_name -> kvdpb.TenantLimits
+	1,  // 14: kvdpb.StandbyTellRequest.progress:type_name -> kvdpb.StandbyProgress
+	2,  // 15: kvdpb.StandbyTellRequest.comparison:type_name -> kvdpb.StandbyComparison
+	9,  // 16: kvdpb.StandbyWrite.events:type_name -> kvdpb.HistoryEvent
+	18, // 17: kvdpb.StandbyWrite.leases:type_name -> kvdpb.StandbyLease
+	23, // 18: kvdpb.StandbyUsersRequest.users:type_name -> kvdpb.AuthState
+	10, // 19: kvdpb.Histories.Write:input_type -> kvdpb.HistoryRequest
+	10, // 20: kvdpb.LargeHistories.Write:input_type -> kvdpb.HistoryRequest
+	5,  // 21: kvdpb.StandbyAdmin.Follow:input_type -> kvdpb.StandbyFollow
+	16, // 22: kvdpb.StandbyAdmin.Copy:input_type -> kvdpb.StandbyCopyRequest
+	17, // 23: kvdpb.StandbyAdmin.Write:input_type -> kvdpb.StandbyWrite
+	19, // 24: kvdpb.StandbyAdmin.Users:input_type -> kvdpb.StandbyUsersRequest
+	20, // 25: kvdpb.StandbyAdmin.Keys:input_type -> kvdpb.StandbyKeysRequest
+	22, // 26: kvdpb.StandbyAdmin.Open:input_type -> kvdpb.StandbyOpenRequest
+	15, // 27: kvdpb.StandbyAdmin.Tell:input_type -> kvdpb.StandbyTellRequest
+	12, // 28: kvdpb.StandbyAdmin.Status:input_type -> kvdpb.StandbyStatusRequest
+	11, // 29: kvdpb.Histories.Write:output_type -> kvdpb.HistoryAnswer
+	11, // 30: kvdpb.LargeHistories.Write:output_type -> kvdpb.HistoryAnswer
+	13, // 31: kvdpb.StandbyAdmin.Follow:output_type -> kvdpb.StandbyStatus
+	13, // 32: kvdpb.StandbyAdmin.Copy:output_type -> kvdpb.StandbyStatus
+	13, // 33: kvdpb.StandbyAdmin.Write:output_type -> kvdpb.StandbyStatus
+	13, // 34: kvdpb.StandbyAdmin.Users:output_type -> kvdpb.StandbyStatus
+	21, // 35: kvdpb.StandbyAdmin.Keys:output_type -> kvdpb.StandbyKeysResponse
+	13, // 36: kvdpb.StandbyAdmin.Open:output_type -> kvdpb.StandbyStatus
+	13, // 37: kvdpb.StandbyAdmin.Tell:output_type -> kvdpb.StandbyStatus
+	13, // 38: kvdpb.StandbyAdmin.Status:output_type -> kvdpb.StandbyStatus
+	29, // [29:39] is the sub-list for method output_type
+	19, // [19:29] is the sub-list for method input_type
+	19, // [19:19] is the sub-list for extension type_name
+	19, // [19:19] is the sub-list for extension extendee
+	0,  // [0:19] is the sub-list for field type_name
 }
 
 func init() { file_kvdpb_standby_proto_init() }
@@ -1850,6 +1933,7 @@ func file_kvdpb_standby_proto_init() {
 		return
 	}
 	file_kvdpb_auth_proto_init()
+	file_kvdpb_tenant_proto_init()
 	file_kvdpb_standby_proto_msgTypes[4].OneofWrappers = []any{
 		(*StandbyCommand_Follow)(nil),
 		(*StandbyCommand_Copy)(nil),
@@ -1865,7 +1949,7 @@ func file_kvdpb_standby_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kvdpb_standby_proto_rawDesc), len(file_kvdpb_standby_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   22,
+			NumMessages:   23,
 			NumExtensions: 0,
 			NumServices:   3,
 		},

@@ -59,6 +59,10 @@ const (
 	Problem_CLOCK_SKEW Problem_Kind = 50
 	// BACKUP_BEHIND: the continuous backup lags by a minute or more.
 	Problem_BACKUP_BEHIND Problem_Kind = 16
+	// STANDBY_BEHIND: a standby lags by a minute or more. As a warning, its copy is incomplete.
+	Problem_STANDBY_BEHIND Problem_Kind = 160
+	// STANDBY_DIVERGED: a standby differs from its source.
+	Problem_STANDBY_DIVERGED Problem_Kind = 161
 	// TENANT_IN_TROUBLE: a tenant is unhealthy.
 	Problem_TENANT_IN_TROUBLE Problem_Kind = 17
 	// LINK_BROKEN: two members reach each other only through a third member.
@@ -75,30 +79,32 @@ const (
 // Enum value maps for Problem_Kind.
 var (
 	Problem_Kind_name = map[int32]string{
-		0:  "UNKNOWN",
-		1:  "NO_MAJORITY",
-		2:  "NO_LEADER",
-		3:  "SHARDS_LOST",
-		4:  "SHARDS_ELECTING",
-		75: "SHARDS_BLOCKED",
-		5:  "MEMBER_DOWN",
-		6:  "MEMBER_SILENT",
-		7:  "MEMBER_NEVER_STARTED",
-		8:  "ALARM_NO_SPACE",
-		9:  "ALARM_CORRUPT",
-		10: "DISK_NEARLY_FULL",
-		11: "CERTIFICATE_ENDS",
-		12: "REPLICAS_DAMAGED",
-		13: "UNDER_REPLICATED",
-		14: "NOTHING_TO_SPARE",
-		15: "MEMBER_NOT_READY",
-		50: "CLOCK_SKEW",
-		16: "BACKUP_BEHIND",
-		17: "TENANT_IN_TROUBLE",
-		30: "LINK_BROKEN",
-		31: "DISK_SLOW",
-		40: "OPERATION_STALLED",
-		41: "TENANTS_NOT_ISOLATED",
+		0:   "UNKNOWN",
+		1:   "NO_MAJORITY",
+		2:   "NO_LEADER",
+		3:   "SHARDS_LOST",
+		4:   "SHARDS_ELECTING",
+		75:  "SHARDS_BLOCKED",
+		5:   "MEMBER_DOWN",
+		6:   "MEMBER_SILENT",
+		7:   "MEMBER_NEVER_STARTED",
+		8:   "ALARM_NO_SPACE",
+		9:   "ALARM_CORRUPT",
+		10:  "DISK_NEARLY_FULL",
+		11:  "CERTIFICATE_ENDS",
+		12:  "REPLICAS_DAMAGED",
+		13:  "UNDER_REPLICATED",
+		14:  "NOTHING_TO_SPARE",
+		15:  "MEMBER_NOT_READY",
+		50:  "CLOCK_SKEW",
+		16:  "BACKUP_BEHIND",
+		160: "STANDBY_BEHIND",
+		161: "STANDBY_DIVERGED",
+		17:  "TENANT_IN_TROUBLE",
+		30:  "LINK_BROKEN",
+		31:  "DISK_SLOW",
+		40:  "OPERATION_STALLED",
+		41:  "TENANTS_NOT_ISOLATED",
 	}
 	Problem_Kind_value = map[string]int32{
 		"UNKNOWN":              0,
@@ -120,6 +126,8 @@ var (
 		"MEMBER_NOT_READY":     15,
 		"CLOCK_SKEW":           50,
 		"BACKUP_BEHIND":        16,
+		"STANDBY_BEHIND":       160,
+		"STANDBY_DIVERGED":     161,
 		"TENANT_IN_TROUBLE":    17,
 		"LINK_BROKEN":          30,
 		"DISK_SLOW":            31,
@@ -2183,7 +2191,7 @@ const file_kvdpb_status_proto_rawDesc = "" +
 	"\fend_internal\x18\x05 \x01(\bR\vendInternal\x12&\n" +
 	"\x0fowner_member_id\x18\x06 \x01(\x04R\rownerMemberId\x12*\n" +
 	"\x11owner_member_name\x18\a \x01(\tR\x0fownerMemberName\x12(\n" +
-	"\atraffic\x18\b \x01(\v2\x0e.kvdpb.TrafficR\atraffic\"\xb2\x05\n" +
+	"\atraffic\x18\b \x01(\v2\x0e.kvdpb.TrafficR\atraffic\"\xde\x05\n" +
 	"\aProblem\x12'\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x13.kvdpb.Problem.KindR\x04kind\x12\x1b\n" +
 	"\tmember_id\x18\x02 \x01(\x04R\bmemberId\x12\x16\n" +
@@ -2192,7 +2200,7 @@ const file_kvdpb_status_proto_rawDesc = "" +
 	"shardCount\x12\x12\n" +
 	"\x04what\x18\x05 \x01(\tR\x04what\x12\x16\n" +
 	"\x06advice\x18\x06 \x01(\tR\x06advice\x12\x18\n" +
-	"\acommand\x18\a \x01(\tR\acommand\"\xe1\x03\n" +
+	"\acommand\x18\a \x01(\tR\acommand\"\x8d\x04\n" +
 	"\x04Kind\x12\v\n" +
 	"\aUNKNOWN\x10\x00\x12\x0f\n" +
 	"\vNO_MAJORITY\x10\x01\x12\r\n" +
@@ -2214,7 +2222,9 @@ const file_kvdpb_status_proto_rawDesc = "" +
 	"\x10MEMBER_NOT_READY\x10\x0f\x12\x0e\n" +
 	"\n" +
 	"CLOCK_SKEW\x102\x12\x11\n" +
-	"\rBACKUP_BEHIND\x10\x10\x12\x15\n" +
+	"\rBACKUP_BEHIND\x10\x10\x12\x13\n" +
+	"\x0eSTANDBY_BEHIND\x10\xa0\x01\x12\x15\n" +
+	"\x10STANDBY_DIVERGED\x10\xa1\x01\x12\x15\n" +
 	"\x11TENANT_IN_TROUBLE\x10\x11\x12\x0f\n" +
 	"\vLINK_BROKEN\x10\x1e\x12\r\n" +
 	"\tDISK_SLOW\x10\x1f\x12\x15\n" +

@@ -925,10 +925,14 @@ type SeatReport struct {
 	Connections       uint64  `protobuf:"varint,10,opt,name=connections,proto3" json:"connections,omitempty"`
 	Watches           uint64  `protobuf:"varint,11,opt,name=watches,proto3" json:"watches,omitempty"`
 	// refused counts the requests, connections and watches that the tenant's limits turned away.
-	Refused    uint64   `protobuf:"varint,12,opt,name=refused,proto3" json:"refused,omitempty"`
-	NoSpace    bool     `protobuf:"varint,13,opt,name=no_space,json=noSpace,proto3" json:"no_space,omitempty"`
-	Corrupt    bool     `protobuf:"varint,14,opt,name=corrupt,proto3" json:"corrupt,omitempty"`
-	ClientUrls []string `protobuf:"bytes,15,rep,name=client_urls,json=clientUrls,proto3" json:"client_urls,omitempty"`
+	Refused uint64 `protobuf:"varint,12,opt,name=refused,proto3" json:"refused,omitempty"`
+	NoSpace bool   `protobuf:"varint,13,opt,name=no_space,json=noSpace,proto3" json:"no_space,omitempty"`
+	Corrupt bool   `protobuf:"varint,14,opt,name=corrupt,proto3" json:"corrupt,omitempty"`
+	// fenced is set with corrupt if the only CORRUPT alarms are those of a migration.
+	Fenced bool `protobuf:"varint,160,opt,name=fenced,proto3" json:"fenced,omitempty"`
+	// standby_problem says that the tenant is a standby that is behind or has diverged.
+	StandbyProblem string   `protobuf:"bytes,161,opt,name=standby_problem,json=standbyProblem,proto3" json:"standby_problem,omitempty"`
+	ClientUrls     []string `protobuf:"bytes,15,rep,name=client_urls,json=clientUrls,proto3" json:"client_urls,omitempty"`
 	// asleep: the tenant has no clients, and its heartbeats are far apart.
 	Asleep bool `protobuf:"varint,17,opt,name=asleep,proto3" json:"asleep,omitempty"`
 	// backup_writing is set if this member writes the tenant's continuous backup. backup_problem
@@ -1081,6 +1085,20 @@ func (x *SeatReport) GetCorrupt() bool {
 		return x.Corrupt
 	}
 	return false
+}
+
+func (x *SeatReport) GetFenced() bool {
+	if x != nil {
+		return x.Fenced
+	}
+	return false
+}
+
+func (x *SeatReport) GetStandbyProblem() string {
+	if x != nil {
+		return x.StandbyProblem
+	}
+	return ""
 }
 
 func (x *SeatReport) GetClientUrls() []string {
@@ -1332,7 +1350,7 @@ const file_kvdpb_tenantadmin_proto_rawDesc = "" +
 	"\x04host\x18\x02 \x01(\x04R\x04host\x12\x1b\n" +
 	"\thost_name\x18\x03 \x01(\tR\bhostName\x12'\n" +
 	"\x05state\x18\x04 \x01(\x0e2\x11.kvdpb.Seat.StateR\x05state\x12)\n" +
-	"\x06report\x18\x05 \x01(\v2\x11.kvdpb.SeatReportR\x06report\"\xd7\x05\n" +
+	"\x06report\x18\x05 \x01(\v2\x11.kvdpb.SeatReportR\x06report\"\x9a\x06\n" +
 	"\n" +
 	"SeatReport\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\rR\x06number\x12\x1b\n" +
@@ -1350,7 +1368,9 @@ const file_kvdpb_tenantadmin_proto_rawDesc = "" +
 	"\awatches\x18\v \x01(\x04R\awatches\x12\x18\n" +
 	"\arefused\x18\f \x01(\x04R\arefused\x12\x19\n" +
 	"\bno_space\x18\r \x01(\bR\anoSpace\x12\x18\n" +
-	"\acorrupt\x18\x0e \x01(\bR\acorrupt\x12\x1f\n" +
+	"\acorrupt\x18\x0e \x01(\bR\acorrupt\x12\x17\n" +
+	"\x06fenced\x18\xa0\x01 \x01(\bR\x06fenced\x12(\n" +
+	"\x0fstandby_problem\x18\xa1\x01 \x01(\tR\x0estandbyProblem\x12\x1f\n" +
 	"\vclient_urls\x18\x0f \x03(\tR\n" +
 	"clientUrls\x12\x16\n" +
 	"\x06asleep\x18\x11 \x01(\bR\x06asleep\x12%\n" +
