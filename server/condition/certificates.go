@@ -8,13 +8,14 @@ import (
 	"time"
 
 	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/server/internal/certexpiry"
 )
 
 // CertificateFile is a file with certificates, and the flag that names it.
 type CertificateFile struct {
 	Setting, Path string
-	// Authorities marks a CA bundle. Any CA in it can verify a certificate, so the latest expiry
-	// counts. For other files, the earliest expiry counts.
+	// Authorities marks a CA bundle, which expires with its last issuing CA. For other files, the
+	// earliest expiry counts.
 	Authorities bool
 }
 
@@ -44,7 +45,7 @@ func (f CertificateFile) decisive() (*x509.Certificate, error) {
 	if err != nil {
 		return nil, err
 	}
-	var found *x509.Certificate
+	var all []*x509.Certificate
 	for block, rest := pem.Decode(b); block != nil; block, rest = pem.Decode(rest) {
 		if block.Type != "CERTIFICATE" {
 			continue
@@ -53,12 +54,13 @@ func (f CertificateFile) decisive() (*x509.Certificate, error) {
 		if err != nil {
 			return nil, err
 		}
-		if found == nil || c.NotAfter.After(found.NotAfter) == f.Authorities {
-			found = c
-		}
+		all = append(all, c)
 	}
-	if found == nil {
+	switch {
+	case len(all) == 0:
 		return nil, errors.New("the file contains no PEM certificate")
+	case f.Authorities:
+		return certexpiry.OfBundle(all), nil
 	}
-	return found, nil
+	return certexpiry.OfChain(all), nil
 }

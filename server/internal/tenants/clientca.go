@@ -11,6 +11,7 @@ import (
 
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/server/internal/certexpiry"
 )
 
 // parseBundle returns the readable certificates of a PEM bundle.
@@ -23,11 +24,6 @@ func parseBundle(text []byte) (all []*x509.Certificate) {
 	return all
 }
 
-func issuedBy(c, parent *x509.Certificate) bool {
-	return bytes.Equal(c.RawIssuer, parent.RawSubject) &&
-		parent.CheckSignature(c.SignatureAlgorithm, c.RawTBSCertificate, c.Signature) == nil
-}
-
 // selfIssued recognizes root certificates without the cost of verifying a signature.
 func selfIssued(c *x509.Certificate) bool {
 	return bytes.Equal(c.RawIssuer, c.RawSubject) && (len(c.AuthorityKeyId) == 0 || bytes.Equal(c.AuthorityKeyId, c.SubjectKeyId))
@@ -38,7 +34,7 @@ func selfIssued(c *x509.Certificate) bool {
 func missingIssuer(text []byte) string {
 	bundle := parseBundle(text)
 	for _, c := range bundle {
-		if !selfIssued(c) && !slices.ContainsFunc(bundle, func(parent *x509.Certificate) bool { return issuedBy(c, parent) }) {
+		if !selfIssued(c) && !slices.ContainsFunc(bundle, func(parent *x509.Certificate) bool { return certexpiry.IssuedBy(c, parent) }) {
 			return fmt.Sprintf("%.80q", c.Issuer)
 		}
 	}
@@ -85,9 +81,9 @@ func overlap(own []*x509.Certificate, other trust, identicalOnly bool) string {
 			case identicalOnly:
 			case bytes.Equal(a.RawSubjectPublicKeyInfo, b.RawSubjectPublicKeyInfo):
 				return "has the same key as " + whose()
-			case !selfIssued(a) && issuedBy(a, b):
+			case !selfIssued(a) && certexpiry.IssuedBy(a, b):
 				return "was issued by " + whose()
-			case !selfIssued(b) && issuedBy(b, a):
+			case !selfIssued(b) && certexpiry.IssuedBy(b, a):
 				return "has issued " + whose()
 			}
 		}

@@ -4,12 +4,14 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
+	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
 	"time"
 
 	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/server/internal/certexpiry"
 )
 
 // A certificate expires soon in its last expiresSoon, or in the last quarter of its lifetime if
@@ -29,20 +31,25 @@ func expiry(c *x509.Certificate, now time.Time) string {
 	return ""
 }
 
-// lastToExpire returns the certificate of a bundle that stays valid longest; nil for an empty
-// bundle.
-func lastToExpire(bundle []byte) (last *x509.Certificate) {
-	for _, c := range parseBundle(bundle) {
-		if last == nil || c.NotAfter.After(last.NotAfter) {
-			last = c
+// expiringCA returns the CA whose expiry locks out a tenant's clients; nil if the tenant has no CA.
+func expiringCA(t *kvdpb.Tenant) *x509.Certificate {
+	return certexpiry.OfBundle(parseBundle(t.ClientCa))
+}
+
+// expiringInChain returns the certificate of a server's chain that expires first.
+func expiringInChain(own *tls.Certificate) *x509.Certificate {
+	chain := []*x509.Certificate{own.Leaf}
+	for _, der := range own.Certificate[1:] {
+		if c, err := x509.ParseCertificate(der); err == nil {
+			chain = append(chain, c)
 		}
 	}
-	return last
+	return certexpiry.OfChain(chain)
 }
 
 func clientCAWarning(t *kvdpb.Tenant, now time.Time) string {
-	if ca := lastToExpire(t.ClientCa); ca != nil && expiry(ca, now) != "" {
-		return "its client CA " + expiry(ca, now) + ": set a renewed CA with --client-ca"
+	if ca := expiringCA(t); ca != nil && expiry(ca, now) != "" {
+		return fmt.Sprintf("its client CA %s: renew %.80q and set the file with --client-ca", expiry(ca, now), ca.Subject)
 	}
 	return ""
 }
@@ -79,8 +86,8 @@ func (c *Config) serverCertificateWarnings(numbers []uint32, now time.Time) map[
 		switch own, err := c.serverCertificate(t.Name); {
 		case err != nil:
 			warnings[number] = "its certificate in --tenant-cert-dir cannot be loaded, so new connections fail: " + err.Error()
-		case own != nil && expiry(own.Leaf, now) != "":
-			warnings[number] = "its certificate in --tenant-cert-dir " + expiry(own.Leaf, now)
+		case own != nil && expiry(expiringInChain(own), now) != "":
+			warnings[number] = "its certificate in --tenant-cert-dir " + expiry(expiringInChain(own), now)
 		}
 	}
 	return warnings

@@ -56,15 +56,15 @@ var certificateExpiry = prometheus.NewDesc("kvd_tenant_certificate_expiry_timest
 	[]string{"tenant", "certificate"}, nil)
 
 func (c *Config) collectCertificates(ch chan<- prometheus.Metric, t *kvdpb.Tenant) {
-	if ca := lastToExpire(t.ClientCa); ca != nil {
+	if ca := expiringCA(t); ca != nil {
 		ch <- prometheus.MustNewConstMetric(certificateExpiry, prometheus.GaugeValue, float64(ca.NotAfter.Unix()), t.Name, "client-ca")
 	}
 	switch own, err := c.serverCertificate(t.Name); {
 	case err != nil:
 		ch <- prometheus.MustNewConstMetric(certificateExpiry, prometheus.GaugeValue, 0, t.Name, "server")
 	case own != nil:
-		ch <- prometheus.MustNewConstMetric(certificateExpiry, prometheus.GaugeValue, float64(own.Leaf.NotAfter.Unix()), t.Name,
-			"server")
+		ch <- prometheus.MustNewConstMetric(certificateExpiry, prometheus.GaugeValue, float64(expiringInChain(own).NotAfter.Unix()),
+			t.Name, "server")
 	}
 }
 

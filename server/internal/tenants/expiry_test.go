@@ -1,0 +1,30 @@
+package tenants
+
+import (
+	"crypto/rand"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/pem"
+	"slices"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/kvd-io/kvd/proto/kvdpb"
+)
+
+func TestIssuingCAExpiresBeforeItsRoot(t *testing.T) {
+	root := issue(t, "root", 1, nil, true)
+	issuing := issue(t, "issuing", 2, root, true)
+	issuing.cert.NotAfter = issuedAt.AddDate(0, 1, 0)
+	der, err := x509.CreateCertificate(rand.Reader, issuing.cert, root.cert, issuing.key.Public(), root.key)
+	require.NoError(t, err)
+
+	tenant := &kvdpb.Tenant{ClientCa: slices.Concat(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}), root.pem)}
+	warning := clientCAWarning(tenant, issuedAt.AddDate(0, 2, 0))
+	require.Contains(t, warning, "expired on 2030-02-01")
+	require.Contains(t, warning, "CN=issuing")
+
+	server := issue(t, "server", 3, issuing, false).cert
+	require.Equal(t, der, expiringInChain(&tls.Certificate{Leaf: server, Certificate: [][]byte{server.Raw, der}}).Raw)
+}
