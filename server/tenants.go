@@ -24,10 +24,14 @@ func newTenants(c *cluster.Cluster) (serving.Hosted, error) {
 	if err != nil {
 		return serving.Hosted{}, fmt.Errorf("TLS of the client port: %w", err)
 	}
+	ports, err := tenants.OpenPortLedger(h.Config.DataDir, &h.Config.Tenants)
+	if err != nil {
+		return serving.Hosted{}, err
+	}
 	clientTLS = tenants.RejectTenantCAs(clientTLS, func() []*kvdpb.Tenant { return c.Placement.View().Tenants() })
 	return serving.Hosted{TLS: clientTLS, Tenants: tenants.New(tenants.Config{
 		Host: h.Identity.Member, HostCluster: c.Placement, Dir: h.Dir.Join(datadir.TenantsName), Flags: h.Config, TLS: clientTLS,
-		Alive: c.Alive, Overloaded: h.Raft.Strained, Conn: c.Conn, LimitListener: h.Descriptors.Clients,
+		Alive: c.Alive, Overloaded: h.Raft.Strained, Conn: c.Conn, LimitListener: h.Descriptors.Clients, Ports: ports,
 		Read: func(ctx context.Context) error {
 			_, err := c.Router.Range(auth.Exempt(ctx), &pb.RangeRequest{Key: []byte{0}, KeysOnly: true})
 			return err

@@ -24,6 +24,7 @@ type Config struct {
 	// Dir contains one directory per seat.
 	Dir   string
 	Flags *config.Config
+	Ports *PortLedger
 	// TLS configures the client port.
 	TLS *tls.Config
 	// Overloaded reports whether Raft is falling behind.

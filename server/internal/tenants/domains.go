@@ -21,6 +21,7 @@ func (c *Config) facts() *kvdpb.HostFacts {
 	flags := &c.Flags.Tenants
 	return &kvdpb.HostFacts{
 		MemberId: c.Host, TenantDomain: flags.Domain, TenantPorts: uint32(flags.Ports()), NowUnix: time.Now().Unix(),
+		FirstTenantPort: uint32(flags.FirstPort),
 	}
 }
 
@@ -107,5 +108,31 @@ func flagProblems(v *clusterstate.View, hosts []*kvdpb.HostFacts) (problems []*k
 			What:   fmt.Sprintf("--tenant-ports on %s does not cover the ports of all tenants", list(fewPorts)),
 		})
 	}
+	if port, a, b := ambiguousPort(v.Tenants(), hosts); port != 0 {
+		problems = append(problems, &kvdpb.Problem{
+			Kind:   kvdpb.Problem_TENANT_IN_TROUBLE,
+			Advice: "start --tenant-ports at the same port on all members, or give them ranges that do not overlap",
+			What: fmt.Sprintf("--tenant-ports starts at different ports on %s, so port %d leads to a different tenant on each",
+				list([]string{safety.Name(v, a), safety.Name(v, b)}), port),
+		})
+	}
 	return problems
+}
+
+// ambiguousPort returns a port at which two hosts serve different tenants, or 0.
+func ambiguousPort(tenants []*kvdpb.Tenant, hosts []*kvdpb.HostFacts) (port uint32, a, b uint64) {
+	servedBy := map[uint32]*kvdpb.HostFacts{}
+	for _, h := range hosts {
+		for _, t := range tenants {
+			if h.FirstTenantPort == 0 || t.State != kvdpb.Tenant_SERVING || t.Port == 0 || t.Port > h.TenantPorts {
+				continue
+			}
+			port = h.FirstTenantPort + t.Port - 1
+			if other := servedBy[port]; other != nil && other.FirstTenantPort != h.FirstTenantPort {
+				return port, other.MemberId, h.MemberId
+			}
+			servedBy[port] = h
+		}
+	}
+	return 0, 0, 0
 }

@@ -36,6 +36,10 @@ func (p *ports) follow(tenants []*kvdpb.Tenant) {
 	if p.closed {
 		return
 	}
+	// The ports open even on a full disk. The next change of a tenant records them.
+	if err := p.door.cfg.Ports.record(tenants); err != nil {
+		p.door.cfg.Logger.Warn("failed to record the tenants' ports", zap.Error(err))
+	}
 	before := p.open
 	p.open = make(map[uint32]*port, len(before))
 	for _, t := range tenants {

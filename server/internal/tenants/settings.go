@@ -126,10 +126,11 @@ func (c *Config) freePort(v *clusterstate.View, number uint32) (uint32, error) {
 	}
 	if released != 0 {
 		return 0, refused("every free port in --tenant-ports has belonged to another tenant, whose clients may still connect to it: "+
-			"extend --tenant-ports, or make sure that those clients are gone and reuse a port with --port=%d", c.Flags.Tenants.Port(released))
+			"raise the last port of --tenant-ports, or make sure that those clients are gone and reuse a port with --port=%d",
+			c.Flags.Tenants.Port(released))
 	}
 	return 0, refused("all %d ports in --tenant-ports are taken, including those of deleted tenants: "+
-		"purge deleted tenants, extend the range, or use --port=false", n)
+		"purge deleted tenants, raise the last port of the range, or use --port=false", n)
 }
 
 // notes returns warnings for the caller who has created or changed a tenant.

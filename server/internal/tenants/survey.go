@@ -44,6 +44,7 @@ func (k *supervisor) report(ctx context.Context, req *kvdpb.SeatsReportRequest) 
 	if req.CheckCertificates {
 		resp.CertificateWarnings = k.cfg.serverCertificateWarnings(req.Numbers, time.Now())
 	}
+	resp.PortWarnings = k.portWarnings(req.Numbers)
 	for _, l := range seats {
 		if req.Newest {
 			l.awaitSettled(ctx)
@@ -54,6 +55,22 @@ func (k *supervisor) report(ctx context.Context, req *kvdpb.SeatsReportRequest) 
 		}
 	}
 	return resp
+}
+
+// portWarnings returns the failures of the ports through which this host forwards the clients of
+// some tenants to other hosts.
+func (k *supervisor) portWarnings(numbers []uint32) map[uint32]string {
+	warnings, v := map[uint32]string{}, k.cfg.HostCluster.View()
+	for _, number := range numbers {
+		t := v.Tenant(number)
+		if t.GetState() != kvdpb.Tenant_SERVING || k.cfg.Flags.Tenants.Port(t.GetPort()) == 0 || k.seat(number) != nil {
+			continue // flagProblems reports a range that is too small
+		}
+		if err := k.ports.failure(t); err != nil {
+			warnings[number] = err.Error()
+		}
+	}
+	return warnings
 }
 
 // some returns the local seats of the given tenants.
@@ -120,7 +137,7 @@ type answers struct {
 	// seats are keyed by member id.
 	seats map[uint64]*kvdpb.SeatReport
 	hosts []*kvdpb.HostFacts
-	// warnings holds one certificate warning per tenant number.
+	// warnings holds one warning about a certificate or a port per tenant number.
 	warnings map[uint32]string
 	// copying holds the numbers of the tenants whose data is being copied, with recent progress.
 	copying map[uint32]bool
@@ -151,8 +168,10 @@ func (s *survey) ask(ctx context.Context, req *kvdpb.SeatsReportRequest) answers
 		for _, number := range resp.GetCopying() {
 			all.copying[number] = true
 		}
-		for number, warning := range resp.GetCertificateWarnings() {
-			all.warnings[number] = max(all.warnings[number], "on "+safety.Name(v, host)+", "+warning)
+		for _, warnings := range []map[uint32]string{resp.GetCertificateWarnings(), resp.GetPortWarnings()} {
+			for number, warning := range warnings {
+				all.warnings[number] = max(all.warnings[number], "on "+safety.Name(v, host)+", "+warning)
+			}
 		}
 	})
 	return all
