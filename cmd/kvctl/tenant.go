@@ -150,7 +150,7 @@ with watches to list their keys again.`,
 				})
 				return resp, err
 			}, func(resp *kvdpb.TenantResponse) string {
-				return servesWords(resp) + "\nThe previous data " + keptWords(resp.Replaced, " --as OTHER")
+				return servesWords(resp) + "\nThe previous data " + keptWords(resp.Replaced, undeleteFlags(resp.Replaced))
 			})
 		},
 	}

@@ -38,3 +38,13 @@ func forOlderMembers(tenant suggest.Cluster, show func(io.Writer, *kvdpb.StatusR
 		return show(w, s)
 	}
 }
+
+// undeleteFlags returns the flags with which a tenant that a restore replaced can serve next to its
+// replacement. The replacement has taken its name and its client CA, which two tenants cannot share.
+func undeleteFlags(replaced *kvdpb.Tenant) string {
+	if len(replaced.GetClientCa()) == 0 {
+		return " --as OTHER"
+	}
+	return " --as OTHER --client-ca NEW-CA.crt\nTwo tenants cannot share a client CA, so pass an unused one. " +
+		"kvctl --tenant OTHER needs no certificate from it."
+}
