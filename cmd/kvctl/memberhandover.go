@@ -1,0 +1,64 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/kvd-io/kvd/internal/tick"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+)
+
+// handoverInterval is how often the handover of a removed member is checked.
+const handoverInterval = 250 * time.Millisecond
+
+// awaitHandover waits until a removed member that is running holds no more data, or ctx ends. The
+// removal itself returns as soon as no Raft group needs the member for quorum. The result is a note
+// for the operator, or empty if the member can be stopped.
+func awaitHandover(ctx context.Context, conn grpc.ClientConnInterface, member uint64) (note string) {
+	const advice = "keep it running until it exits, or the cluster has fewer copies of that data for a while"
+	for range tick.Every(ctx, handoverInterval) {
+		replicas, tenants, err := heldBy(ctx, conn, member)
+		switch {
+		case status.Code(err) == codes.Unimplemented, err == nil && replicas+tenants == 0:
+			return ""
+		case err == nil:
+			note = fmt.Sprintf("member %x is still handing over %s and %s: %s",
+				member, many(replicas, "shard replica"), many(tenants, "tenant"), advice)
+		case note == "" || ctx.Err() == nil: // the endpoint may be the removed member
+			return fmt.Sprintf("cannot check whether member %x is still handing over data: if it is running, %s", member, advice)
+		}
+	}
+	return note
+}
+
+// heldBy counts the shard replicas and tenants on a member. It counts none if the member is down.
+func heldBy(ctx context.Context, conn grpc.ClientConnInterface, member uint64) (replicas, tenants int, err error) {
+	shards, err := kvdpb.NewShardAdminClient(conn).List(ctx, &kvdpb.ShardListRequest{})
+	if err != nil {
+		return 0, 0, err
+	}
+	for _, shard := range shards.Shards {
+		for _, r := range shard.Replicas {
+			if r.MemberId == member && !r.Down {
+				replicas++
+			}
+		}
+	}
+	list, err := kvdpb.NewTenantAdminClient(conn).List(ctx, &kvdpb.TenantListRequest{Deleted: true})
+	if err != nil && status.Code(err) != codes.Unimplemented {
+		return 0, 0, err
+	}
+	for _, t := range list.GetTenants() {
+		for _, seat := range t.Seats {
+			if seat.Host == member && seat.Report != nil {
+				tenants++
+			}
+		}
+	}
+	return replicas, tenants, nil
+}
