@@ -5,3 +5,10 @@ package alarmid
 // Fence is the member ID of the CORRUPT alarm that blocks writes during a migration. It
 // distinguishes the fence from a corrupt member. As bytes it reads "kvdfence".
 const Fence uint64 = 0x6b766466656e6365
+
+// Cutover is the member ID of the CORRUPT alarm that joins the fence just before another cluster
+// takes over. A kvd cluster renews no leases while it is active. As bytes it reads "kvdmoved".
+const Cutover uint64 = 0x6b76646d6f766564
+
+// OfMigration reports whether an alarm's member ID is Fence or Cutover.
+func OfMigration(member uint64) bool { return member == Fence || member == Cutover }

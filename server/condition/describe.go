@@ -3,10 +3,12 @@ package condition
 import (
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/kvd-io/kvd/internal/suggest"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/server/internal/migration"
 	"github.com/kvd-io/kvd/server/internal/poll"
 	"github.com/kvd-io/kvd/server/safety"
 	"github.com/kvd-io/kvd/version"
@@ -80,6 +82,13 @@ func (c *Condition) describe(g *gathered, busiest int) *kvdpb.StatusResponse {
 	out.BusiestShards = busiestShards(g.shards, busiest, n.of)
 	out.BusiestPrefixes, out.BusiestClients = busiestOf(g.reports, busiest)
 	out.Problems = append(judge(out, k, n.of), g.safety.Impairments()...)
+	standby := migration.HealthOf(v, time.Now())
+	if p := standby.Problem(suggest.Cluster(out.Tenant)); p != nil {
+		out.Problems = append(out.Problems, p)
+	}
+	if p := standby.Warning(suggest.Cluster(out.Tenant)); p != nil {
+		out.Warnings = append(out.Warnings, p)
+	}
 	return out
 }
 

@@ -148,9 +148,15 @@ func (j *judgement) alarm(a *kvdpb.Alarm) {
 					j.to.Command("member safe-to-stop --for-good --wait %x", a.Member)
 			}
 			j.leaveToHosts(p)
+		case a.Member == alarmid.Cutover:
+			p.What = "the cluster rejects writes and lease renewals: it is fenced because it has been migrated to another cluster"
+			p.Advice = "leave the fence in place, or both clusters will accept writes; point the remaining clients at the other cluster"
+		case a.Member == alarmid.Fence && slices.ContainsFunc(j.s.Alarms, func(a *kvdpb.Alarm) bool { return a.Member == alarmid.Cutover }):
+			return
 		case a.Member == alarmid.Fence:
-			p.What = "the cluster rejects writes: it is fenced because a migration to etcd has cut over or is about to"
-			p.Advice, p.Command = "leave the fence in place, or both clusters will accept writes; to check the migration, run",
+			p.What = "the cluster rejects writes: it is fenced because a migration to another cluster has cut over or is about to"
+			p.Advice, p.Command = "leave the fence in place, or both clusters will accept writes; "+
+				"to check the migration, run this against its destination, or against this cluster after a rollback",
 				j.to.Command("migrate status")
 		default:
 			p.Advice, p.Command = "a client raised this alarm; after you have fixed the cause, run", j.to.Command("alarm disarm")

@@ -103,7 +103,7 @@ func TestProblems(t *testing.T) {
 			kvdpb.Problem_ALARM_CORRUPT, "alarm CORRUPT of m2", "kvctl alarm disarm"},
 		{"returned to etcd", func(s *kvdpb.StatusResponse, _ *census) {
 			s.Alarms = append(s.Alarms, &kvdpb.Alarm{Type: kvdpb.Alarm_CORRUPT, Member: alarmid.Fence})
-		}, kvdpb.Problem_ALARM_CORRUPT, "a migration to etcd has cut over", "kvctl migrate status"},
+		}, kvdpb.Problem_ALARM_CORRUPT, "a migration to another cluster has cut over", "kvctl migrate status"},
 		{"one shard short", func(s *kvdpb.StatusResponse, _ *census) { down(s, 2, 150); s.Members[1].Replicas = 1 },
 			kvdpb.Problem_MEMBER_DOWN, "; 1 shard lacks its replica", "kvctl member remove"},
 		{"replica differs", func(s *kvdpb.StatusResponse, _ *census) {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/kvd-io/kvd/api"
 	"github.com/kvd-io/kvd/internal/histogram"
+	"github.com/kvd-io/kvd/server/internal/migration"
 	"github.com/kvd-io/kvd/server/metrics"
 )
 
@@ -16,9 +17,12 @@ func (c *Server) openAPI(r role) (err error) {
 		c.periodic = append(c.periodic, f.Periodic...)
 	}
 	c.API, err = api.New(api.Config{
-		Member: c.Identity.Member, Router: c.Router, Watcher: c.Hub, Leases: c.Leases, Auth: c.Auth, Level: c.Level, Features: features,
+		Member: c.Identity.Member, Router: c.Router, Watcher: c.Hub, Auth: c.Auth, Level: c.Level, Features: features,
 		Cluster: r.cluster, Membership: r.membership, CertificateNames: r.certificateNames, Tenancy: r.tenancy, Ports: r.ports, TLS: r.tls,
-		Storage: c.storage.Report, Defragment: c.storage.Defragment, Guard: c.Space, Snapshots: c.backups.Saver,
+		Storage: c.storage.Report, Defragment: c.storage.Defragment, Guard: c.Space,
+		Leases:    migration.Leases{Manager: c.Leases, Placement: c.Placement},
+		Snapshots: migration.Snapshots{Saver: c.backups.Saver, View: c.Placement.View},
+
 		Limiter: c.limits.Limiter(), Usage: c.usage, ShardsServed: c.CheckShards, HoldsKey: c.storage.HoldsKey,
 		Sequenced: func(ctx context.Context) error { _, err := c.Placement.Current(ctx); return err },
 

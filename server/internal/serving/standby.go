@@ -10,6 +10,8 @@ import (
 	"github.com/kvd-io/kvd/internal/feature"
 	"github.com/kvd-io/kvd/internal/feature/standbyadmin"
 	"github.com/kvd-io/kvd/placement/authstate"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/server/internal/migration"
 	"github.com/kvd-io/kvd/server/standby"
 	"github.com/kvd-io/kvd/version"
 )
@@ -23,7 +25,7 @@ func (c *Server) standby() feature.Feature {
 	if c.Config.RaiseTo < version.Level2 {
 		return feature.Feature{}
 	}
-	return standbyadmin.New(standby.New(standby.Config{
+	service := standby.New(standby.Config{
 		Placement: c.Placement, Router: c.Router, Take: c.Leases.Take, Room: c.Space.Grow, CaughtUp: c.allCaughtUp,
 		Secret: func() ([]byte, error) {
 			secret := make([]byte, authstate.SecretBytes)
@@ -31,7 +33,29 @@ func (c *Server) standby() feature.Feature {
 			return secret, err
 		},
 		Logger: c.Log.Named("standby"),
-	}))
+	})
+	f := standbyadmin.New(standbyService{service, c})
+	f.Metrics = append(f.Metrics, migration.Metrics{View: c.Placement.View})
+	return f
+}
+
+// standbyService adds the member's capabilities to the standby's status.
+type standbyService struct {
+	*standby.Service
+	server *Server
+}
+
+// Status implements kvdpb.StandbyAdminServer.
+func (s standbyService) Status(ctx context.Context, req *kvdpb.StandbyStatusRequest) (*kvdpb.StandbyStatus, error) {
+	now, err := s.Service.Status(ctx, req)
+	if err != nil {
+		return nil, err
+	}
+	now.Capabilities = &kvdpb.MigrationCapabilities{StopsRenewals: true, MaxRequestBytes: uint64(s.server.Config.MaxRequestBytes)}
+	if s.server.Tenant != nil {
+		now.Capabilities.TenantLimits = s.server.Tenant().Limits
+	}
+	return now, nil
 }
 
 // allCaughtUp waits until all members have applied the cluster state. Members that do not respond

@@ -11,6 +11,7 @@ import (
 	"github.com/kvd-io/kvd/placement"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/server/internal/cluster"
+	"github.com/kvd-io/kvd/server/internal/migration"
 )
 
 // imposedLimit is the name under which a tenant sees the rate limit that its hosts impose.
@@ -73,6 +74,7 @@ func (c *Server) Report(r *kvdpb.SeatReport, brief bool) {
 	for _, a := range c.Placement.StandingAlarms() {
 		r.NoSpace, r.Corrupt = r.NoSpace || a.Type == kvdpb.Alarm_NO_SPACE, r.Corrupt || a.Type == kvdpb.Alarm_CORRUPT
 	}
+	migration.Report(r, c.Placement.View())
 	c.backups.Report(r, brief)
 	if brief {
 		return

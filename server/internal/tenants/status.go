@@ -66,10 +66,11 @@ func showCommand(t *kvdpb.Tenant) string { return suggest.Host.Command("tenant s
 func diagnose(t *kvdpb.Tenant, seats []*kvdpb.SeatStatus) (g severity, trouble, advice string) {
 	inside := suggest.Cluster(t.Name).Command("status")
 	var weak []string
-	led, noSpace, corrupt := false, false, false
+	led, noSpace, corrupt, fenced, standby := false, false, false, false, ""
 	for _, s := range seats {
 		r := s.Report
 		led, noSpace, corrupt = led || r.GetLeader() != 0, noSpace || r.GetNoSpace(), corrupt || r.GetCorrupt()
+		fenced, standby = fenced || r.GetFenced(), cmp.Or(standby, r.GetStandbyProblem())
 		switch {
 		case s.State == kvdpb.Seat_LEAVING && r.GetFailure() == "", s.State == kvdpb.Seat_JOINING && r != nil && r.Failure == "":
 		case r == nil:
@@ -83,6 +84,8 @@ func diagnose(t *kvdpb.Tenant, seats []*kvdpb.SeatStatus) (g severity, trouble, 
 	switch {
 	case !led:
 		return stopped, strings.Join(append([]string{"it has no leader and cannot accept writes"}, weak...), "; "), showCommand(t)
+	case fenced:
+		return stopped, "it is fenced by a migration and rejects writes: delete it once its clients use the destination", inside
 	case corrupt:
 		return stopped, "alarm CORRUPT: writes are rejected", inside
 	case noSpace:
@@ -90,6 +93,8 @@ func diagnose(t *kvdpb.Tenant, seats []*kvdpb.SeatStatus) (g severity, trouble, 
 	case backupProblem(seats) != "":
 		trouble = strings.Join(append([]string{"its continuous backup is failing: " + backupProblem(seats)}, weak...), "; ")
 		return failing, trouble, suggest.Cluster(t.Name).Command("backup status")
+	case standby != "":
+		return failing, strings.Join(append([]string{standby}, weak...), "; "), suggest.Cluster(t.Name).Command("migrate status")
 	case len(weak) > 0:
 		return max(g, degraded), strings.Join(weak, "; "), showCommand(t)
 	}
