@@ -282,7 +282,7 @@ func (s *Server) register() {
 	}
 	watches := watchServer{
 		headers: h, watcher: s.cfg.Watcher, meters: &s.meters.watches, admission: s.admit, streams: s.watches,
-		admit: s.cfg.Tenancy.AdmitWatch,
+		admit: s.cfg.Tenancy.AdmitWatch, router: s.cfg.Router,
 	}
 	// The internal watches of locks and elections end with their calls.
 	inside := watches

@@ -24,6 +24,7 @@ type watchServer struct {
 	pb.UnsafeWatchServer
 	headers
 	watcher   Watcher
+	router    Router
 	meters    *watchMeters
 	admission *admission.Control
 	// streams is nil on a server without authentication.
@@ -142,7 +143,7 @@ func (s *watchServer) create(ctx context.Context, guarded *guardedStream, req *p
 	}
 	off := s.admission.AuthOff()
 	if off {
-		if err := guarded.stream.Create(ctx, req); s.admission.Auth == nil || !auth.IsOld(err) {
+		if err := s.start(ctx, guarded.stream, req); s.admission.Auth == nil || !auth.IsOld(err) {
 			return err
 		}
 	}
@@ -156,7 +157,7 @@ func (s *watchServer) create(ctx context.Context, guarded *guardedStream, req *p
 	err := s.admission.Auth.Run(ctx, check, func(ctx context.Context) error {
 		err := s.admission.Auth.Fresh()
 		if err == nil {
-			err = guarded.stream.Create(ctx, req)
+			err = s.start(ctx, guarded.stream, req)
 		}
 		return err
 	})

@@ -1,0 +1,30 @@
+package api
+
+import (
+	"context"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/kvd-io/kvd/internal/retained"
+	"github.com/kvd-io/kvd/shard/ownership"
+	"github.com/kvd-io/kvd/watch"
+)
+
+// historyRouter is a Router that knows the oldest retained revision.
+type historyRouter interface {
+	Oldest(ctx context.Context) (int64, ownership.Grant, error)
+}
+
+// start creates a watch that has been authorized. On request, it may begin in the retained history,
+// which every user can read for the keys that the user can read now.
+func (s *watchServer) start(ctx context.Context, stream *watch.Stream, req *pb.WatchCreateRequest) error {
+	history, ok := s.router.(historyRouter)
+	if !ok || req.StartRevision <= 0 || !retained.Requested(ctx) {
+		return stream.Create(ctx, req)
+	}
+	oldest, _, err := history.Oldest(ctx)
+	if err != nil {
+		return err
+	}
+	return stream.CreatePast(ctx, req, oldest)
+}
