@@ -11,15 +11,16 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/kvd-io/kvd/cmd/internal/migrate/preflight"
 	"github.com/kvd-io/kvd/cmd/internal/migrate/standby"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
 func goodPlan() movePlan {
 	return movePlan{
-		Source: sourcePlan{Endpoints: "http://old:2379", Cluster: "5", Versions: []string{"3.5.1", "3.5.1"},
+		Source: preflight.Source{Endpoints: "http://old:2379", Cluster: "5", Versions: []string{"3.5.1", "3.5.1"},
 			Revision: 1000, Beginning: 1, Keys: 40_000, Bytes: 50 << 20, InUse: 40 << 20},
-		Standby: standbyPlan{Level: 2, Members: 3, Free: 1 << 30}, Dir: "/tmp", DirFree: 1 << 30,
+		Standby: preflight.Destination{Level: 2, Members: 3, Free: 1 << 30}, Dir: "/tmp", DirFree: 1 << 30,
 	}
 }
 
@@ -38,7 +39,15 @@ func TestMigrationPlanReportsBlockers(t *testing.T) {
 		"small directory": {func(p *movePlan) { p.DirFree = 49 << 20 }, "--dir"},
 		"full source":     {func(p *movePlan) { p.Source.Alarms = []string{"NOSPACE"} }, "alarm disarm"},
 		"closed source":   {func(p *movePlan) { p.Source.Closed = true }, "kvctl migrate abort"},
-		"unwell":          {func(p *movePlan) { p.Standby.Problems = []string{"m2 is down"} }, "kvctl status"},
+		"small quota":     {func(p *movePlan) { p.Standby.Quota = 4 << 20 }, "raise --quota-backend-bytes"},
+		"small tenant":    {func(p *movePlan) { p.Standby.Quota, p.cluster = 4<<20, "a" }, "kvctl tenant set a --bytes"},
+		"tight quota":     {func(p *movePlan) { p.Standby.Quota = 41 << 20 }, ""},
+		"large value":     {func(p *movePlan) { p.Source.Oversized = 5 << 20 }, "--max-request-bytes"},
+		"rate limit": {func(p *movePlan) {
+			p.Source.WritesPerSecond, p.cluster = 100, "a"
+			p.Standby.Capabilities = &kvdpb.MigrationCapabilities{TenantLimits: &kvdpb.TenantLimits{Writes: 10, Requests: 1000}}
+		}, "kvctl tenant set a --writes"},
+		"unwell": {func(p *movePlan) { p.Standby.Problems = []string{"m2 is down"} }, "kvctl status"},
 	} {
 		p := goodPlan()
 		c.change(&p)
@@ -78,6 +87,8 @@ func TestMigrationStatusSuggestsNextCommand(t *testing.T) {
 			Reached: 7}, false, "following", "switch"},
 		"differs": {&kvdpb.StandbyStatus{Standby: &kvdpb.Standby{Progress: fed,
 			Comparison: &kvdpb.StandbyComparison{Difference: "a"}}, Reached: 7}, false, "following", "new cluster"},
+		"lags": {&kvdpb.StandbyStatus{Standby: &kvdpb.Standby{Progress: &kvdpb.StandbyProgress{Phase: "lagging", ElapsedMs: 90_000, AtMs: now}},
+			Reached: 7}, false, "following", "catch up"},
 		"closed":   {&kvdpb.StandbyStatus{Standby: &kvdpb.Standby{Progress: fed}, Reached: 7}, true, "following", "abort"},
 		"switched": {&kvdpb.StandbyStatus{Origin: &kvdpb.StandbyOrigin{Name: "http://old:2379", Revision: 9}}, true, "switched", "back --to http://old:2379"},
 	} {

@@ -43,7 +43,7 @@ func newMigrateBackCommand(global *command.GlobalFlags) *cobra.Command {
 				return err
 			}
 			defer kvd.Close()
-			from, err := source.Open(source.Config{Client: kvd})
+			from, err := source.Open(source.Config{Client: kvd, Retained: true})
 			if err != nil {
 				return err
 			}

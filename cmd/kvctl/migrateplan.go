@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 
+	"github.com/kvd-io/kvd/internal/suggest"
 	"github.com/kvd-io/kvd/version"
 )
 
@@ -20,6 +21,9 @@ const (
 func (p *movePlan) judge() {
 	s, b := &p.Source, &p.Standby
 	p.Seconds = float64(s.Keys)/keysPerSecond + float64(s.InUse)/bytesPerSecond
+	if traffic := b.Capabilities.GetTenantLimits().GetTraffic(); traffic > 0 {
+		p.Seconds = max(p.Seconds, float64(s.InUse)/float64(traffic))
+	}
 	p.Against, p.Differs = []string{}, []string{}
 	against := func(format string, args ...any) { p.Against = append(p.Against, fmt.Sprintf(format, args...)) }
 	differs := func(format string, args ...any) { p.Differs = append(p.Differs, fmt.Sprintf(format, args...)) }
@@ -45,6 +49,7 @@ func (p *movePlan) judge() {
 		against("a destination member has %s of free disk space, but the copy may need %s: give it a larger disk",
 			showSize(b.Free), showSize(need))
 	}
+	p.judgeLimits(against, differs)
 	if p.DirFree >= 0 && p.DirFree < s.Bytes {
 		against("%s has %s of free disk space, but the snapshot needs %s: choose another directory with --dir",
 			p.Dir, showSize(p.DirFree), showSize(s.Bytes))
@@ -76,5 +81,53 @@ func (p *movePlan) judge() {
 	if s.Kvd {
 		differs("the source is kvd: the pause is longer by 8 s, the time that its requests may take to finish")
 	}
+	if s.RenewsLeases && s.Leases > 0 {
+		differs("%s", renewalWarning)
+	}
 	differs("clients must use the new endpoints, or you can run `kvd proxy` at the old ones, which also hides the pause")
+}
+
+// renewalWarning is for a source that cannot be kept from renewing leases.
+const renewalWarning = "the source keeps renewing leases after the cutover, so a client that still uses it keeps a lock " +
+	"that expires in the new cluster: connect such clients through `kvd proxy`, or stop them or block their access to the source " +
+	"at the cutover"
+
+// quotaWarning is the share of the destination's quota above which the source's size is reported.
+const quotaWarning = 0.8
+
+// judgeLimits compares the source with the destination's quota and limits.
+func (p *movePlan) judgeLimits(against, differs func(format string, args ...any)) {
+	s, b := &p.Source, &p.Standby
+	raise := "raise --quota-backend-bytes"
+	if p.cluster != suggest.Host {
+		raise = "run `" + suggest.Host.Command("tenant set %s --bytes SIZE", p.cluster) + "`"
+	}
+	switch {
+	case b.Quota == 0:
+	case s.InUse > b.Quota:
+		against("the source holds %s, but the destination's quota is %s: %s, or compact the source", showSize(s.InUse), showSize(b.Quota), raise)
+	case float64(s.InUse) > quotaWarning*float64(b.Quota):
+		differs("the source holds %s, which is close to the destination's quota of %s: %s", showSize(s.InUse), showSize(b.Quota), raise)
+	}
+	switch limit := b.Capabilities.GetMaxRequestBytes(); {
+	case s.Oversized > 0:
+		against("the source has a value of %s, but the destination's --max-request-bytes is %d: give it the source's value",
+			showSize(s.Oversized), limit)
+	case s.LargerRequests:
+		differs("the source accepts larger requests than the destination's --max-request-bytes of %d, "+
+			"and one such write stops the migration: give the destination the source's value", limit)
+	}
+	limits := b.Capabilities.GetTenantLimits()
+	for _, rate := range []struct {
+		flag  string
+		limit uint64
+	}{{"writes", limits.GetWrites()}, {"requests", limits.GetRequests()}} {
+		if rate.limit > 0 && float64(rate.limit) < s.WritesPerSecond {
+			against("the source has %s writes per second, but the destination's limit --%s is %d: raise it with `%s`",
+				showRate(s.WritesPerSecond), rate.flag, rate.limit, suggest.Host.Command("tenant set %s --%s N", p.cluster, rate.flag))
+		}
+	}
+	if limits != nil && limitsWords(limits) != "none" {
+		differs("clients are subject to the tenant's limits: %s", limitsWords(limits))
+	}
 }

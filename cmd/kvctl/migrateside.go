@@ -144,8 +144,6 @@ func place() string {
 // advise adds the next command to an error of a migration.
 func (m *move) advise(err error) error {
 	var none *standby.NoStandbyError
-	var differs *standby.Difference
-	var beside *standby.BesideError
 	step := func(name string) string { return "`" + m.cluster.Command("migrate %s", name) + "`" }
 	next := ""
 	switch {
@@ -155,7 +153,7 @@ func (m *move) advise(err error) error {
 		next = "to roll back, run " + step("back")
 	case errors.As(err, &none):
 		next = "run " + step("start") + " to make it a standby"
-	case errors.As(err, &differs), errors.As(err, &beside):
+	case standby.Diverged(err):
 		next = "the standby has diverged from the source: run " + step("abort") + ", then " + step("start") + " with a new cluster"
 	case errors.Is(err, standby.ErrClosed):
 		next = "run " + step("abort") + " to allow writes at the source again, or " + step("switch") + " to resume the cutover"

@@ -81,6 +81,10 @@ type moveStatus struct {
 	SourceRevision int64  `json:"source_revision"`
 	Revision       int64  `json:"revision"`
 	Behind         int64  `json:"behind"`
+	// Lag is how many seconds ago a lagging standby was last known to be current; otherwise 0.
+	Lag float64 `json:"lag_seconds"`
+	// RolledBack is set if the source has lost revisions that the standby has.
+	RolledBack bool `json:"source_rolled_back"`
 	// FedBy is where the last replicator ran, and FedAgo how many seconds ago it reported.
 	FedBy  string  `json:"fed_by"`
 	FedAgo float64 `json:"fed_seconds_ago"`
@@ -158,7 +162,10 @@ func moveStatusOf(now *kvdpb.StandbyStatus, cluster suggest.Cluster) *moveStatus
 		s.Phase = string(standby.Copying)
 	}
 	if p := b.Progress; p != nil {
-		if s.Phase == string(standby.Copying) && p.Phase != string(standby.Following) {
+		switch {
+		case p.Phase == string(standby.Lagging):
+			s.Lag = ago(p.AtMs - p.ElapsedMs)
+		case s.Phase == string(standby.Copying) && p.Phase != string(standby.Following):
 			s.Phase = p.Phase
 		}
 		s.Done, s.Total, s.FedBy, s.FedAgo = p.Done, p.Total, p.Feeder, ago(p.AtMs)
@@ -185,7 +192,8 @@ func (s *moveStatus) askSource(ctx context.Context, client *clientv3.Client) (er
 		return err
 	}
 	s.SourceRevision = resp.Header.Revision
-	s.Behind = max(s.SourceRevision-s.Revision, 0)
+	s.Behind = max(s.SourceRevision-s.Revision, -1)
+	s.RolledBack = s.Behind < 0
 	return nil
 }
 
@@ -202,7 +210,7 @@ func (s *moveStatus) advise(now *kvdpb.StandbyStatus) {
 		s.Next = step("back --to " + s.Source)
 	case now.Standby.Incomplete:
 		s.Next = "start over with a new cluster: this one went on with one member after --force-new-cluster, so it may be missing data"
-	case s.Compared != nil && s.Compared.Difference != "":
+	case s.RolledBack, s.Compared != nil && s.Compared.Difference != "":
 		s.Next = step("abort") + ", then " + step("start") + " with a new cluster"
 	case s.SourceClosed:
 		s.Next = step("switch") + ", or " + step("abort") + " to allow writes at the source again"
@@ -210,6 +218,8 @@ func (s *moveStatus) advise(now *kvdpb.StandbyStatus) {
 		s.Next = step("start") + ": nobody feeds the standby"
 	case s.Phase != string(standby.Following):
 		s.Next = "wait until the initial copy is complete"
+	case s.Lag > 0:
+		s.Next = "wait for the standby to catch up; if it does not, check the source and the output of " + step("start")
 	case s.Compared == nil:
 		s.Next = step("verify")
 	default:
@@ -248,9 +258,14 @@ func (s *moveStatus) show(out io.Writer) error {
 			line("", "it accepts writes")
 		case s.Phase == phaseSwitched:
 			line("", "it accepts WRITES, which are not replicated to this cluster")
+		case s.RolledBack:
+			line("", "at revision %d, below the standby's: it has lost writes, and the standby has diverged", s.SourceRevision)
 		default:
 			line("", "at revision %d; the standby is %d revisions behind", s.SourceRevision, s.Behind)
 		}
+	}
+	if s.Lag > 0 {
+		line("Lag", "at least %s", showSpan(int64(s.Lag)))
 	}
 	if s.FedBy != "" {
 		line("Fed by", "%s, %s ago", s.FedBy, showSpan(int64(s.FedAgo)))

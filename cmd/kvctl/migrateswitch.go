@@ -10,6 +10,7 @@ import (
 	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
 	"go.etcd.io/etcd/pkg/v3/cobrautl"
 
+	"github.com/kvd-io/kvd/cmd/internal/migrate/preflight"
 	"github.com/kvd-io/kvd/cmd/internal/migrate/standby"
 )
 
@@ -25,7 +26,8 @@ Writes pause for 1 to 3 seconds, or for about 10 seconds if the source is kvd.
 The source accepts writes again if a step fails, if the pause exceeds --max-pause, or if you
 interrupt the command. If the command is killed during the pause, run it again or run kvctl migrate
 abort. After the cutover, the source keeps rejecting writes, so that no client writes to it by
-mistake.`
+mistake. A kvd source also stops renewing leases. An etcd source does not, so clients that hold locks
+must use kvd proxy, or be stopped or cut off from the source at the cutover.`
 
 func newMigrateSwitchCommand(global *command.GlobalFlags) *cobra.Command {
 	var m *move
@@ -55,6 +57,7 @@ func newMigrateSwitchCommand(global *command.GlobalFlags) *cobra.Command {
 			if err != nil {
 				return err
 			}
+			leftBehind := m.leftBehind(cmd.Context())
 			turn.Client, turn.OnStep, turn.OnCompared = m.source, reporter.step, reporter.compared
 			turned, err := replicator.Switch(cmd.Context(), turn)
 			reporter.end()
@@ -64,10 +67,17 @@ func newMigrateSwitchCommand(global *command.GlobalFlags) *cobra.Command {
 				}
 				return m.advise(err)
 			}
-			reporter.write(map[string]any{"step": "switched", "revision": turned.Revision, "pause_seconds": turned.Pause.Seconds()})
+			reporter.write(map[string]any{"step": "switched", "revision": turned.Revision, "pause_seconds": turned.Pause.Seconds(),
+				"source_renews_leases": turned.SourceRenews, "left_behind": leftBehind})
 			reporter.say("The cluster has taken the source's place after revision %d. "+
 				"Writes were paused for %.1f s.\nPoint clients at the new endpoints. To be able to roll back, run: %s",
 				turned.Revision, turned.Pause.Seconds(), m.cluster.Command("migrate back --to %s", m.name()))
+			for _, item := range leftBehind {
+				reporter.say("Not copied: %s.", oneLine(item))
+			}
+			if turned.SourceRenews {
+				reporter.say("Warning: %s.", renewalWarning)
+			}
 			return nil
 		},
 	}
@@ -77,6 +87,17 @@ func newMigrateSwitchCommand(global *command.GlobalFlags) *cobra.Command {
 		"abort the cutover if writes are paused for longer than this; 8s is added if the source is kvd")
 	cmd.Flags().BoolVar(&turn.Uncompared, "no-verify", false, "skip comparing all keys before the pause")
 	return cmd
+}
+
+// leftBehind lists what the migration does not copy. A failure does not prevent the cutover.
+func (m *move) leftBehind(ctx context.Context) []string {
+	ctx, cancel := context.WithTimeout(ctx, m.global.CommandTimeOut)
+	defer cancel()
+	items, err := preflight.LeftBehind(ctx, m.source)
+	if err != nil {
+		return []string{"any tenants, backup, settings and rate limits of the source, which could not be listed: " + err.Error()}
+	}
+	return items
 }
 
 var stepWords = map[standby.Step]string{

@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"time"
 
@@ -10,10 +9,8 @@ import (
 	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
 	"go.etcd.io/etcd/pkg/v3/cobrautl"
 
-	"github.com/kvd-io/kvd/cmd/internal/migrate/source"
 	"github.com/kvd-io/kvd/cmd/internal/migrate/standby"
 	"github.com/kvd-io/kvd/internal/pause"
-	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
 const verifyHelp = `Compares the standby with its source: first all keys, range by range at a revision that both
@@ -68,30 +65,19 @@ func (m *move) verify(ctx context.Context, share float64, reporter *moveReporter
 	if err != nil {
 		return err
 	}
-	to, err := source.Open(source.Config{Client: m.to})
-	if err != nil {
-		return err
-	}
-	done, err := standby.Compare(ctx, from, to, share, reporter.compared)
+	done, err := standby.Verify(ctx, from, m.to, share, reporter.compared)
 	reporter.end()
-	result := &kvdpb.StandbyComparison{Keys: done.Keys, First: done.First, Last: done.Last}
-	var differs *standby.Difference
-	var beside *standby.BesideError
+	result := comparedJSON{Keys: done.Keys, First: done.First, Last: done.Last}
 	switch {
 	case err == nil:
 		reporter.say("All %d keys are the same at revisions %d to %d. Leases, users and roles also match.",
 			done.Keys, done.First, done.Last)
-	case errors.As(err, &differs), errors.As(err, &beside):
+	case standby.Diverged(err):
 		result.Difference = err.Error()
 	default:
 		return err
 	}
-	reporter.write(comparedJSON{Keys: done.Keys, First: done.First, Last: done.Last, Difference: result.Difference})
-	telling, cancel := context.WithTimeout(ctx, m.global.CommandTimeOut)
-	defer cancel()
-	if _, failed := kvdpb.NewStandbyAdminClient(m.to.ActiveConnection()).Tell(telling, &kvdpb.StandbyTellRequest{Comparison: result}); err == nil {
-		err = failed
-	}
+	reporter.write(result)
 	return err
 }
 

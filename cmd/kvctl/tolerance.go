@@ -34,7 +34,7 @@ func showTolerance(w io.Writer, s *kvdpb.StatusResponse) {
 // lostTolerance describes how the destination of a migration is less fault-tolerant than etcd with
 // the source's or its own number of members. It is empty if the destination is not.
 func (p *movePlan) lostTolerance() string {
-	t := p.Standby.tolerance
+	t := p.Standby.Tolerance
 	if t == nil {
 		return ""
 	}

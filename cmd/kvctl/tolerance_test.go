@@ -16,7 +16,7 @@ func TestPlanComparesFaultTolerance(t *testing.T) {
 		"as many members survives 2; run `this`": {Failures: 1, EtcdFailures: 2, Advice: "run", Command: "this"},
 	} {
 		p := goodPlan()
-		p.Source.Voters, p.Standby.tolerance = 5, destination
+		p.Source.Voters, p.Standby.Tolerance = 5, destination
 		p.judge()
 		differs := strings.Join(p.Differs, "\n")
 		require.Contains(t, differs, want)

@@ -25,7 +25,8 @@ const Scratch = "\x00kvd/skipped"
 
 // Config names the two clusters.
 type Config struct {
-	// From is the kvd cluster, and must cover all keys.
+	// From is the kvd cluster, and must cover all keys. Open it with Retained, so that replication
+	// survives compactions.
 	From *source.Source
 	// To is connected to the etcd. Where auth is on there, its user needs the role root.
 	To *clientv3.Client
@@ -84,7 +85,12 @@ func Run(ctx context.Context, cfg Config) error {
 	cfg.MaxTxnOps = cmp.Or(cfg.MaxTxnOps, defaultTxnOps)
 	for skipped := int64(0); ; {
 		c := &replicator{Config: cfg, retrier: retry.Retrier{Server: "the etcd", Logger: cfg.Logger}, queue: newSendQueue(), skipped: skipped}
-		if err := c.run(ctx); !errors.Is(err, errAhead) {
+		err := c.run(ctx)
+		if compacted, ok := errors.AsType[*source.CompactedError](err); ok {
+			return fmt.Errorf("revision %d, which the etcd needs, is no longer in kvd's history; "+
+				"to be able to roll back, restore a new etcd from a snapshot of kvd", compacted.Needed)
+		}
+		if !errors.Is(err, errAhead) {
 			return err
 		}
 		skipped = c.skipped // and read its position again
@@ -135,6 +141,9 @@ func (c *replicator) begin(ctx context.Context) error {
 // compareLast checks whether the last change is the same on both sides. It is not where the etcd
 // has ended leases by itself.
 func (c *replicator) compareLast(ctx context.Context, there *source.Source) error {
+	if c.reached <= 1 {
+		return nil // there is no change, and an old etcd would not report that
+	}
 	var sides [2][]*mvccpb.Event
 	for i, side := range []*source.Source{c.From, there} {
 		err := side.Follow(ctx, c.reached-1, func(_ context.Context, batch *source.Batch) error {

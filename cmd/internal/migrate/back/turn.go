@@ -27,6 +27,10 @@ var errTurned = errors.New("the etcd has taken over")
 // until all writes in flight are replicated, and lets proxies switch to the etcd. kvd stays fenced.
 // If Turn fails before that or ctx ends, the fence is lifted.
 func Turn(ctx context.Context, kvd *clientv3.Client, cfg Config) (revision int64, err error) {
+	stopsRenewals, err := fence.CanStopRenewals(ctx, kvd)
+	if err != nil {
+		return 0, err
+	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	var reached atomic.Int64
@@ -54,10 +58,10 @@ func Turn(ctx context.Context, kvd *clientv3.Client, cfg Config) (revision int64
 		if !closed {
 			opening, end := context.WithTimeout(context.WithoutCancel(ctx), retry.Attempt)
 			defer end()
-			err = errors.Join(err, alarm(opening, kvd, etcdserverpb.AlarmRequest_DEACTIVATE))
+			err = errors.Join(err, fence.Lift(opening, kvd))
 		}
 	}()
-	if err := alarm(ctx, kvd, etcdserverpb.AlarmRequest_ACTIVATE); err != nil {
+	if err := raiseFence(ctx, kvd); err != nil {
 		return 0, fmt.Errorf("fencing kvd: %w", err)
 	}
 	last, since := int64(0), time.Now()
@@ -80,6 +84,11 @@ func Turn(ctx context.Context, kvd *clientv3.Client, cfg Config) (revision int64
 			return 0, err
 		}
 	}
+	if stopsRenewals {
+		if err := fence.StopRenewals(ctx, kvd); err != nil {
+			return 0, err
+		}
+	}
 	cancel(errTurned)
 	if err := <-ended; !errors.Is(err, errTurned) {
 		return 0, err
@@ -91,12 +100,12 @@ func Turn(ctx context.Context, kvd *clientv3.Client, cfg Config) (revision int64
 	return last, fence.Release(releasing, cfg.To)
 }
 
-// alarm raises or ends kvd's alarm.
-func alarm(ctx context.Context, kvd *clientv3.Client, action etcdserverpb.AlarmRequest_AlarmAction) error {
+// raiseFence makes kvd reject new writes.
+func raiseFence(ctx context.Context, kvd *clientv3.Client) error {
 	p := retry.Retrier{Server: "kvd"}
 	return p.Do(ctx, "changing the alarm that fences kvd", func(ctx context.Context) error {
 		_, err := etcdserverpb.NewMaintenanceClient(kvd.ActiveConnection()).
-			Alarm(ctx, &etcdserverpb.AlarmRequest{Action: action, MemberID: alarmid.Fence, Alarm: etcdserverpb.AlarmType_CORRUPT})
+			Alarm(ctx, &etcdserverpb.AlarmRequest{Action: etcdserverpb.AlarmRequest_ACTIVATE, MemberID: alarmid.Fence, Alarm: etcdserverpb.AlarmType_CORRUPT})
 		return err
 	})
 }

@@ -119,6 +119,38 @@ func TestBack(t *testing.T) {
 	require.ErrorAs(t, back.Run(bounded, back.Config{From: src, To: copied}), &diverged)
 }
 
+// TestBackAfterCompaction resumes from the history that kvd retains, until that is discarded too.
+func TestBackAfterCompaction(t *testing.T) {
+	t.Parallel()
+	ctx := testContext(t)
+	from := start(ctx, t, cluster.Options{Binary: binaries.kvd})
+	to := start(ctx, t, cluster.Options{Binary: binaries.etcd})
+	client, copied := connect(t, from.Endpoints()...), connect(t, to.Endpoints()...)
+	waitFor(ctx, t, "kvd retains history", func() bool { return clusterStatus(ctx, client).HistoryFrom != nil })
+	src := must(source.Open(source.Config{Client: client, Retained: true}))
+	caughtUp := errors.New("caught up")
+	writeAndResume := func(opts ...clientv3.CompactOption) (revision int64, err error) {
+		for i := range 5 {
+			revision = must(client.Put(ctx, fmt.Sprint("k", i%2), fmt.Sprint(i))).Header.Revision
+		}
+		must(client.Compact(ctx, revision, opts...))
+		run, stop := context.WithCancelCause(ctx)
+		defer stop(nil)
+		return revision, back.Run(run, back.Config{From: src, To: copied, OnProgress: func(p back.Progress) {
+			if p.Reached >= revision {
+				stop(caughtUp)
+			}
+		}})
+	}
+	for range 2 {
+		revision, err := writeAndResume()
+		require.ErrorIs(t, err, caughtUp)
+		requireSameKeys(ctx, t, client, copied, revision)
+	}
+	_, err := writeAndResume(clientv3.WithCompactPhysical())
+	require.ErrorContains(t, err, "restore a new etcd")
+}
+
 // BenchmarkBack reports how many revisions a second an etcd is fed with, if there are always more.
 func BenchmarkBack(b *testing.B) {
 	const revisions = 30_000

@@ -14,6 +14,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 
+	"github.com/kvd-io/kvd/cmd/internal/migrate/fence"
 	"github.com/kvd-io/kvd/cmd/internal/migrate/standby"
 	"github.com/kvd-io/kvd/tests/cluster"
 	"github.com/kvd-io/kvd/tests/history"
@@ -223,7 +224,10 @@ func TestMoveFromKvd(t *testing.T) {
 	}()
 	stop := writer(ctx, from, "steady")
 	m := newMover(ctx, t, old, fresh)
-	require.Contains(t, m.run("check"), "the pause is longer")
+	must(old.Kvctl(ctx, binaries.kvctl, "cluster", "settings", "set", "history-seconds", "7200"))
+	checked := m.run("check")
+	require.Contains(t, checked, "the pause is longer")
+	require.Contains(t, checked, "cluster settings (history-seconds)")
 	m.until(`"following"`, "start")
 	turned := make(chan string, 1)
 	go func() {
@@ -237,8 +241,15 @@ func TestMoveFromKvd(t *testing.T) {
 		_, err := from.Put(ctx, "x", "v")
 		return err != nil
 	})
+	_, err = from.KeepAliveOnce(ctx, short.ID)
+	require.NoError(t, err, "leases survive the pause")
 	drop()
-	require.Contains(t, <-turned, "has taken the source's place")
+	out := <-turned
+	require.Contains(t, out, "has taken the source's place")
+	require.Contains(t, out, "Not copied: cluster settings")
+	require.NotContains(t, out, "Warning")
+	_, err = from.KeepAliveOnce(ctx, short.ID)
+	require.ErrorContains(t, err, "has been migrated", "the lease expires in the new cluster")
 	stop()
 	end, err := from.Get(ctx, "short")
 	require.NoError(t, err)
@@ -251,6 +262,9 @@ func TestMoveFromKvd(t *testing.T) {
 		got, err := to.Get(ctx, "short")
 		return err == nil && len(got.Kvs) == 0
 	})
+	require.Len(t, clusterStatus(ctx, from).Problems, 1, "both alarms are one fence")
+	require.NoError(t, fence.Lift(ctx, from))
+	require.Empty(t, must(from.AlarmList(ctx)).Alarms)
 }
 
 // TestMoveUnnoticed: clients behind a proxy work on while the store is moved. None of them gets an

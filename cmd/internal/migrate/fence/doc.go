@@ -21,6 +21,12 @@
 // again after fencing. While the fence is active, a member's /health and /readyz report it as
 // unhealthy. A supervisor that uses them may restart members, which is harmless.
 //
+// # Lease renewals
+//
+// A client that still renews its lease at the source after the cutover believes that it holds its
+// locks, while the lease expires in the new cluster. StopRenewals prevents that on kvd with a second
+// alarm. Nothing prevents it on etcd, so the operator must move those clients or cut them off.
+//
 // # Rejected alternatives
 //
 //   - The NOSPACE alarm rejects puts, but allows deletes and lease expiry.

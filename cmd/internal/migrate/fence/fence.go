@@ -62,14 +62,14 @@ func (f *fence) raise(ctx context.Context) error {
 		return err
 	}
 	for _, alarm := range alarms {
-		if alarm.Alarm == etcdserverpb.AlarmType_CORRUPT && alarm.MemberID != alarmid.Fence {
+		if alarm.Alarm == etcdserverpb.AlarmType_CORRUPT && !alarmid.OfMigration(alarm.MemberID) {
 			others = append(others, alarm.MemberID)
 		}
 	}
 	if len(others) > 0 {
 		return &CorruptError{Members: others}
 	}
-	if err := f.change(ctx, etcdserverpb.AlarmRequest_ACTIVATE); err != nil {
+	if err := f.change(ctx, etcdserverpb.AlarmRequest_ACTIVATE, alarmid.Fence); err != nil {
 		return err
 	}
 	return f.prove(ctx)
@@ -88,17 +88,20 @@ func (f *fence) last(ctx context.Context) (held *Held, err error) {
 	return held, err
 }
 
-// Lift unblocks writes. It does nothing if there is no fence.
+// Lift unblocks writes and lease renewals. It does nothing if there is no fence.
 func Lift(ctx context.Context, client *clientv3.Client) error {
 	f := fence{client: client}
-	return f.change(ctx, etcdserverpb.AlarmRequest_DEACTIVATE)
+	if err := f.change(ctx, etcdserverpb.AlarmRequest_DEACTIVATE, alarmid.Cutover); err != nil {
+		return err
+	}
+	return f.change(ctx, etcdserverpb.AlarmRequest_DEACTIVATE, alarmid.Fence)
 }
 
 // Stands reports whether a fence is active, no matter which process raised it.
 func Stands(ctx context.Context, client *clientv3.Client) (bool, error) {
 	alarms, err := (&fence{client: client}).alarms(ctx)
 	for _, alarm := range alarms {
-		if alarm.Alarm == etcdserverpb.AlarmType_CORRUPT && alarm.MemberID == alarmid.Fence {
+		if alarm.Alarm == etcdserverpb.AlarmType_CORRUPT && alarmid.OfMigration(alarm.MemberID) {
 			return true, err
 		}
 	}
@@ -137,9 +140,9 @@ func (f *fence) alarms(ctx context.Context) (alarms []*etcdserverpb.AlarmMember,
 	return alarms, err
 }
 
-func (f *fence) change(ctx context.Context, action etcdserverpb.AlarmRequest_AlarmAction) error {
+func (f *fence) change(ctx context.Context, action etcdserverpb.AlarmRequest_AlarmAction, member uint64) error {
 	return f.retrier().Do(ctx, "changing the fence alarm", func(ctx context.Context) error {
-		_, err := f.maintenance().Alarm(ctx, &etcdserverpb.AlarmRequest{Action: action, MemberID: alarmid.Fence, Alarm: etcdserverpb.AlarmType_CORRUPT})
+		_, err := f.maintenance().Alarm(ctx, &etcdserverpb.AlarmRequest{Action: action, MemberID: member, Alarm: etcdserverpb.AlarmType_CORRUPT})
 		return err
 	})
 }

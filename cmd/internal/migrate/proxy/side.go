@@ -138,8 +138,8 @@ func (s *side) look(ctx context.Context, reserved bool) (seen, error) {
 	found := seen{revision: resp.Header.GetRevision()}
 	for _, alarm := range resp.Alarms {
 		if alarm.Alarm == etcdserverpb.AlarmType_CORRUPT {
-			found.fenced = found.fenced || alarm.MemberID == alarmid.Fence
-			found.corrupt = found.corrupt || alarm.MemberID != alarmid.Fence
+			found.fenced = found.fenced || alarmid.OfMigration(alarm.MemberID)
+			found.corrupt = found.corrupt || !alarmid.OfMigration(alarm.MemberID)
 		}
 	}
 	if reserved && !found.fenced {

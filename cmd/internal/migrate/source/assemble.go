@@ -66,6 +66,7 @@ func (a *assembler) take(resp *etcdserverpb.WatchResponse, exact bool) (*Batch, 
 	}
 	batch := &Batch{Reached: a.reached, Current: resp.Header.GetRevision()}
 	if resp.Created {
+		batch.Connected = true
 		return batch, nil
 	}
 	for _, event := range resp.Events {

@@ -19,6 +19,7 @@ import (
 	"github.com/kvd-io/kvd/cmd/internal/migrate/internal/retry"
 	"github.com/kvd-io/kvd/internal/monotime"
 	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/retained"
 	"github.com/kvd-io/kvd/internal/tick"
 )
 
@@ -41,6 +42,9 @@ type Batch struct {
 	Reached int64
 	// Current is the revision that the answering member had when it sent this.
 	Current int64
+	// Connected marks the first batch of each stream, which has no revisions. The source may have
+	// been restored from a backup since the previous batch.
+	Connected bool
 }
 
 const (
@@ -126,6 +130,9 @@ func (f *following) watch(ctx context.Context) error {
 	largest, patient := f.messageBytes, silence
 	if f.fragments {
 		largest, patient = math.MaxInt32, silenceOfFragments
+	}
+	if f.cfg.Retained {
+		ctx = retained.Request(ctx)
 	}
 	// A member without a leader ends the stream instead of staying silent.
 	stream, err := etcdserverpb.NewWatchClient(f.cfg.Client.ActiveConnection()).

@@ -20,8 +20,8 @@ type Lease struct {
 	Left time.Duration
 }
 
-// leaseCalls is how many leases are asked about at once.
-const leaseCalls = 16
+// leaseCalls is how many leases are queried concurrently. Each takes a round trip.
+const leaseCalls = 256
 
 // Leases returns all leases, sorted by ID. The lease API has no revisions. A lease that a key
 // refers to but that is missing here has ended, and a later revision deletes that key.

@@ -22,6 +22,9 @@ type Config struct {
 	// ClusterID, if not 0, is the only cluster that is accepted. Set it when resuming an earlier
 	// copy.
 	ClusterID uint64
+	// Retained lets Follow and Keys read the history that a kvd source retains below its compaction
+	// revision.
+	Retained bool
 	// OnTrouble, if set, is called for each failure that is retried. It may be called concurrently
 	// and must not block.
 	OnTrouble func(error)

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/kvd-io/kvd/cmd/internal/migrate/internal/retry"
+	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
 // State says what there is to copy.
@@ -123,6 +124,28 @@ func (s *Source) Span(ctx context.Context, revision int64, after, last []byte) (
 	}
 }
 
+// Get reads one key at a revision. It returns nil if the key did not exist.
+func (s *Source) Get(ctx context.Context, revision int64, key []byte) (*mvccpb.KeyValue, error) {
+	resp, err := s.page(ctx, revision, key, nil, new(int64(1)))
+	if err != nil || len(resp.Kvs) == 0 {
+		return nil, err
+	}
+	return resp.Kvs[0], nil
+}
+
+// Count returns the number of keys at a revision.
+func (s *Source) Count(ctx context.Context, revision int64) (count int64, err error) {
+	err = s.retrier.Do(ctx, "counting keys", func(ctx context.Context) error {
+		resp, err := s.kv().Range(ctx, &etcdserverpb.RangeRequest{Key: s.key, RangeEnd: s.end, Revision: revision, CountOnly: true})
+		if err != nil {
+			return err
+		}
+		count = resp.Count
+		return s.same(resp.Header)
+	})
+	return count, err
+}
+
 // next is the smallest key behind another one.
 func next(key []byte) []byte { return append(bytes.Clone(key), 0) }
 
@@ -137,6 +160,9 @@ func (s *Source) page(ctx context.Context, revision int64, from, end []byte, lim
 			resp, err := s.kv().Range(ctx, &etcdserverpb.RangeRequest{
 				Key: from, RangeEnd: end, Revision: revision, Limit: *limit, Serializable: true,
 			}, grpc.MaxCallRecvMsgSize(most))
+			if s.cfg.Retained && retry.Is(err, rpctypes.ErrGRPCCompacted) {
+				resp, err = s.retainedPage(ctx, &kvdpb.HistoryRangeRequest{Key: from, RangeEnd: end, Revision: revision, Limit: *limit})
+			}
 			switch {
 			case retry.CodeOf(err) == codes.ResourceExhausted && *limit > 1:
 				*limit = max(1, *limit/8)

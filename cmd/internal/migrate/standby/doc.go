@@ -10,13 +10,17 @@
 //     the previous one.
 //   - Failed requests are retried until the context ends. If the source has compacted the next
 //     revisions, the copy restarts and transfers only the differences.
+//   - Each time it connects to the source, the replicator compares the revisions and the recent
+//     changes. If the source has lost writes, it records the difference in the standby and stops.
 //   - During a copy, this machine's disk holds one snapshot of the source.
 //
 // # Cutover
 //
 // [Replicator.Switch] blocks the source's writes (package fence), copies the remaining revisions,
 // compares both clusters, and opens the standby. The two clusters never accept writes at the same
-// time. Before writes are allowed at the source again, after a failure ([Replicator.Switch]) or on
+// time, and a kvd source stops renewing leases before the standby opens.
+//
+// Before writes are allowed at the source again, after a failure ([Replicator.Switch]) or on
 // request ([Abort]), a new standby session is started. This prevents any earlier cutover attempt
 // from opening the standby.
 //

@@ -89,7 +89,7 @@ func (f *following) followCompactions(ctx context.Context) error {
 
 // followUsers takes users and roles over whenever they are others.
 func (f *following) followUsers(ctx context.Context) error {
-	version, _ := f.c.usersAt()
+	version := f.c.usersAt()
 	err := f.c.cfg.Source.FollowAuth(ctx, usersEvery, version, f.c.cfg.Dir, func(users *etcdfile.Auth) error { return f.c.users(ctx, users) })
 	if !errors.Is(err, source.ErrNoAuthRevision) {
 		return err
@@ -104,6 +104,15 @@ func (f *following) followUsers(ctx context.Context) error {
 
 // take passes a batch on.
 func (f *following) take(ctx context.Context, b *source.Batch) error {
+	if b.Connected {
+		if err := f.pipe.await(ctx, b.Reached); err != nil {
+			return err
+		}
+		if err := f.c.checkHistory(ctx, b.Reached); err != nil {
+			return err
+		}
+		f.c.connected.Store(true)
+	}
 	m := &kvdpb.StandbyWrite{}
 	for i := range b.Revisions {
 		r := &b.Revisions[i]

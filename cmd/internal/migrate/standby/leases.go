@@ -89,9 +89,20 @@ func (f *following) forget() error {
 	return f.pipe.send(m)
 }
 
-// lastLeases makes the standby's leases those of the source, whose writes are stopped.
-func (c *Replicator) lastLeases(ctx context.Context) error {
+// copyLeases copies every lease with its TTL. Following only compares IDs, and misses a lease that
+// was granted again with another TTL while no replicator ran.
+func (c *Replicator) copyLeases(ctx context.Context) error {
 	leases, err := c.cfg.Source.Leases(ctx)
+	if err != nil {
+		return err
+	}
+	return c.writeLeases(ctx, leasesOf(leases))
+}
+
+// lastLeases gives the standby the leases of the source, whose writes are stopped. It queries only
+// the leases that the standby lacks, so that the pause does not grow with their total number.
+func (c *Replicator) lastLeases(ctx context.Context) error {
+	ids, err := c.cfg.Source.LeaseIDs(ctx)
 	if err != nil {
 		return err
 	}
@@ -99,22 +110,36 @@ func (c *Replicator) lastLeases(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	m := &kvdpb.StandbyWrite{Leases: leasesOf(leases)}
-	there := make(map[int64]bool, len(leases))
-	for _, l := range leases {
-		there[l.ID] = true
-	}
+	ended := make(map[int64]bool, len(here))
 	for _, id := range here {
-		if !there[id] {
-			m.Leases = append(m.Leases, &kvdpb.StandbyLease{Id: id})
-		}
+		ended[id] = true
 	}
+	var missing []int64
+	for _, id := range ids {
+		if !ended[id] {
+			missing = append(missing, id)
+		}
+		delete(ended, id)
+	}
+	granted, err := c.cfg.Source.LeasesOf(ctx, missing...)
+	if err != nil {
+		return err
+	}
+	changes := leasesOf(granted)
+	for id := range ended {
+		changes = append(changes, &kvdpb.StandbyLease{Id: id})
+	}
+	return c.writeLeases(ctx, changes)
+}
+
+// writeLeases begins a new session, and returns when the standby has applied the lease changes.
+func (c *Replicator) writeLeases(ctx context.Context, changes []*kvdpb.StandbyLease) error {
 	p, err := c.pipe(ctx)
 	if err != nil {
 		return err
 	}
 	defer p.cancel()
-	if err := p.send(m); err != nil {
+	if err := p.send(&kvdpb.StandbyWrite{Leases: changes}); err != nil {
 		return err
 	}
 	return p.close()

@@ -3,14 +3,21 @@ package standby
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
+	"strings"
 	"sync"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
+
+// partLeases is how many leases go into one message.
+const partLeases = 4096
 
 // pipe is one call of the standby's Write. One goroutine at a time sends.
 type pipe struct {
@@ -55,7 +62,7 @@ func (p *pipe) receive() {
 		if err != nil {
 			p.mu.ended = true
 			if !errors.Is(err, io.EOF) {
-				p.mu.err = err
+				p.mu.err = explainTooLarge(err)
 			}
 			p.mu.Unlock()
 			return
@@ -66,6 +73,16 @@ func (p *pipe) receive() {
 	}
 }
 
+// explainTooLarge makes the rejection of a large message permanent. gRPC gives it the same code as
+// an overload.
+func explainTooLarge(err error) error {
+	if s := status.Convert(err); s.Code() == codes.ResourceExhausted && strings.Contains(s.Message(), "larger than max") {
+		return fmt.Errorf("the source has a value that is too large for the standby (%s): "+
+			"restart the standby's members with the source's --max-request-bytes", s.Message())
+	}
+	return err
+}
+
 func (p *pipe) reached() int64 {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -73,11 +90,16 @@ func (p *pipe) reached() int64 {
 }
 
 // send passes a write on, and waits while the standby is busy. The standby limits the size of
-// messages, so the events of a large write go ahead in parts. It applies them when the last part
-// completes them.
+// messages, so the leases and events of a large write go ahead in parts. It applies the events
+// when the last part completes them.
 func (p *pipe) send(m *kvdpb.StandbyWrite) error {
 	p.sending.Lock()
 	defer p.sending.Unlock()
+	for ; len(m.Leases) > partLeases; m.Leases = m.Leases[partLeases:] {
+		if err := p.sendOne(&kvdpb.StandbyWrite{Leases: m.Leases[:partLeases]}); err != nil {
+			return err
+		}
+	}
 	first, size := 0, 0
 	for i, e := range m.Events {
 		n := proto.Size(e)

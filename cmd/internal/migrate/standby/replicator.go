@@ -8,16 +8,17 @@ import (
 	"os"
 	"path/filepath"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
 	"github.com/kvd-io/kvd/cmd/internal/migrate/internal/retry"
 	"github.com/kvd-io/kvd/cmd/internal/migrate/source"
-	"github.com/kvd-io/kvd/internal/tick"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -33,6 +34,8 @@ const (
 	// Following: what changes goes to the standby. Done is the revision that it has reached, Total
 	// the source's.
 	Following Phase = "following"
+	// Lagging replaces Following in the reports to a standby that has not been current for a while.
+	Lagging Phase = "lagging"
 )
 
 // Progress reports how far a Replicator is.
@@ -74,6 +77,8 @@ type Config struct {
 // Replicator feeds one standby.
 type Replicator struct {
 	cfg Config
+	// standby reads the standby.
+	standby *source.Source
 	// number distinguishes this replicator from all others.
 	number uint64
 	source uint64
@@ -82,14 +87,16 @@ type Replicator struct {
 	reporting sync.Mutex
 	progress  Progress
 	began     time.Time
+	// rereadLeases makes Run read the TTL of every lease once, before it follows.
+	rereadLeases bool
+	// connected is set once Run follows a source whose history matches the standby's.
+	connected atomic.Bool
 
 	mu struct {
 		sync.Mutex
 		session uint64
-		// users is the version of the users and roles that the standby has, known whether that is
-		// certain.
+		// users is the version of the users and roles that the standby has.
 		users source.AuthVersion
-		known bool
 	}
 }
 
@@ -100,17 +107,17 @@ func (c *Replicator) feeding() uint64 {
 	return c.mu.session
 }
 
-// usersAt is the version of the users and roles that the standby has, if it is known.
-func (c *Replicator) usersAt() (version source.AuthVersion, known bool) {
+// usersAt is the version of the users and roles that the standby has.
+func (c *Replicator) usersAt() source.AuthVersion {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.mu.users, c.mu.known
+	return c.mu.users
 }
 
 func (c *Replicator) setUsersAt(version source.AuthVersion) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.mu.users, c.mu.known = version, true
+	c.mu.users = version
 }
 
 // New returns a Replicator. It does nothing before Run.
@@ -118,7 +125,11 @@ func New(cfg Config) (*Replicator, error) {
 	if cfg.Source == nil || cfg.Standby == nil {
 		return nil, errors.New("standby: a source and a standby are needed")
 	}
-	return &Replicator{cfg: cfg, number: rand.Uint64()}, nil
+	standby, err := source.Open(source.Config{Client: cfg.Standby})
+	if err != nil {
+		return nil, err
+	}
+	return &Replicator{cfg: cfg, standby: standby, number: rand.Uint64()}, nil
 }
 
 // ErrTakenOver means that another Replicator feeds the standby by now.
@@ -131,9 +142,6 @@ const (
 	// changes.
 	leasesEvery = time.Second
 	usersEvery  = 5 * time.Second
-	// reportEvery is how often the standby is told how far the replicator is.
-	reportEvery   = 2 * time.Second
-	reportTimeout = 5 * time.Second
 )
 
 func (c *Replicator) admin() kvdpb.StandbyAdminClient {
@@ -153,35 +161,10 @@ func (c *Replicator) tell(phase Phase, done, total int64) {
 	}
 }
 
-// report sends the progress to the standby periodically until ctx ends. It calls over if another
-// replicator has taken over, which an idle source would otherwise not reveal.
-func (c *Replicator) report(ctx context.Context, over func(error)) {
-	for range tick.Every(ctx, reportEvery) {
-		c.reporting.Lock()
-		p := c.progress
-		c.reporting.Unlock()
-		if session := c.feeding(); session > 0 && p.Phase != "" {
-			attempt, cancel := context.WithTimeout(ctx, reportTimeout)
-			_, err := c.admin().Tell(attempt, &kvdpb.StandbyTellRequest{Session: session, Progress: &kvdpb.StandbyProgress{
-				Feeder: c.cfg.Place, Phase: string(p.Phase), Done: p.Done, Total: p.Total, ElapsedMs: p.Elapsed.Milliseconds()}})
-			if err != nil {
-				// A lost report is repeated. This replicator may itself have begun a new session
-				// meanwhile.
-				now, err := c.admin().Status(attempt, &kvdpb.StandbyStatusRequest{})
-				if err == nil && now.GetStandby().GetFeeder() != c.number {
-					over(ErrTakenOver)
-				}
-			}
-			cancel()
-		}
-	}
-}
-
 // Run replicates until ctx ends or a permanent error occurs.
 func (c *Replicator) Run(ctx context.Context) error {
 	ctx, over := context.WithCancelCause(ctx)
 	var reports sync.WaitGroup
-	reports.Go(func() { c.report(ctx, over) })
 	defer reports.Wait()
 	defer over(nil)
 	state, err := c.cfg.Source.State(ctx)
@@ -198,13 +181,10 @@ func (c *Replicator) Run(ctx context.Context) error {
 	}
 	// A cluster that was never written to is at revision 1.
 	copies := now.Reached <= 1 || now.Copying
+	c.startReports(ctx, &reports, copies, over)
 	if !copies {
-		// It has users and roles of the source, of the version that it tells itself.
-		for delay, known := pauseFirst, false; !known; delay = min(2*delay, pauseMax) {
-			if err = c.judge(ctx, c.readUsers(ctx), delay); err != nil {
-				return err
-			}
-			_, known = c.usersAt()
+		if err := c.resume(ctx); err != nil {
+			return err
 		}
 	}
 	for delay := pauseFirst; ; delay = min(2*delay, pauseMax) {
@@ -214,13 +194,57 @@ func (c *Replicator) Run(ctx context.Context) error {
 		} else {
 			err = c.follow(ctx)
 		}
-		if _, ok := errors.AsType[*source.CompactedError](err); ok {
+		_, compacted := errors.AsType[*source.CompactedError](err)
+		switch {
+		case compacted:
 			copies, err = true, nil
+			c.connected.Store(false)
+		case Diverged(err):
+			return errors.Join(err, record(ctx, c.cfg.Standby, Compared{}, err))
+		case retry.Is(err, rpctypes.ErrGRPCNoSpace):
+			err = c.awaitSpace(ctx)
 		}
 		if err == nil {
 			delay = pauseFirst
 		}
 		if err = c.judge(ctx, err, delay); err != nil {
+			return err
+		}
+	}
+}
+
+// resume prepares to follow with a standby that an earlier run has copied.
+func (c *Replicator) resume(ctx context.Context) error {
+	for delay := pauseFirst; ; delay = min(2*delay, pauseMax) {
+		err := c.readUsers(ctx)
+		if err == nil && c.rereadLeases {
+			err = c.copyLeases(ctx)
+		}
+		if err == nil {
+			return nil
+		}
+		if err = c.judge(ctx, err, delay); err != nil {
+			return err
+		}
+	}
+}
+
+var errNoSpace = errors.New("the standby is out of space (alarm NOSPACE): " +
+	"raise its quota or free disk space, then disarm the alarm")
+
+// awaitSpace waits until the standby has no NOSPACE alarm. Each attempt to copy before then would
+// download the source's snapshot in vain.
+func (c *Replicator) awaitSpace(ctx context.Context) error {
+	for {
+		if c.cfg.OnTrouble != nil {
+			c.cfg.OnTrouble(errNoSpace)
+		}
+		if err := retry.Sleep(ctx, pauseMax); err != nil {
+			return err
+		}
+		resp, err := etcdserverpb.NewMaintenanceClient(c.cfg.Standby.ActiveConnection()).
+			Alarm(ctx, &etcdserverpb.AlarmRequest{Action: etcdserverpb.AlarmRequest_GET, Alarm: etcdserverpb.AlarmType_NOSPACE})
+		if err != nil || len(resp.Alarms) == 0 {
 			return err
 		}
 	}

@@ -1,15 +1,17 @@
 package standby
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvd-io/kvd/cmd/internal/migrate/fence"
-	"github.com/kvd-io/kvd/cmd/internal/migrate/source"
+	"github.com/kvd-io/kvd/internal/tick"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -51,6 +53,8 @@ type Turn struct {
 	// be nil.
 	OnStep     func(Step)
 	OnCompared func(Compared)
+
+	stopsRenewals bool
 }
 
 func (t *Turn) step(s Step) {
@@ -65,6 +69,8 @@ type Turned struct {
 	Revision int64
 	// Pause is how long writes were blocked.
 	Pause time.Duration
+	// SourceRenews means that the source still renews leases, which expire in the new cluster.
+	SourceRenews bool
 }
 
 // Switch cuts over from the source to the standby.
@@ -79,29 +85,20 @@ type Turned struct {
 // If anything fails before that, the source accepts writes again. Afterward it never does, so no
 // client keeps writing there unnoticed. An interrupted Switch resumes when it is called again.
 func (c *Replicator) Switch(ctx context.Context, turn Turn) (*Turned, error) {
-	run, stop := context.WithCancel(ctx)
-	defer stop()
-	running := make(chan error, 1)
-	go func() { running <- c.Run(run) }()
-	turn.step(Approaching)
-	if err := c.approach(ctx, running); err != nil {
-		return nil, err
+	c.rereadLeases = true
+	run, stop := context.WithCancelCause(ctx)
+	var running sync.WaitGroup
+	running.Go(func() { stop(c.Run(run)) })
+	defer running.Wait()
+	defer stop(nil)
+	maxPause, err := c.prepare(run, &turn)
+	if cause := context.Cause(run); cause != nil {
+		err = cause
 	}
-	if !turn.Uncompared {
-		turn.step(Comparing)
-		if err := c.compare(ctx, running, turn.OnCompared); err != nil {
-			return nil, err
-		}
-	}
-	delay := turn.MaxPause
-	kvd, err := fence.IsKvd(ctx, turn.Client)
 	if err != nil {
 		return nil, err
 	}
-	if kvd {
-		delay += fence.Settling
-	}
-	short, cancel := context.WithTimeoutCause(ctx, delay, fmt.Errorf("the pause exceeded %v", delay))
+	short, cancel := context.WithTimeoutCause(ctx, maxPause, fmt.Errorf("the pause exceeded %v", maxPause))
 	defer cancel()
 	turn.step(Stopping)
 	began := time.Now()
@@ -109,30 +106,56 @@ func (c *Replicator) Switch(ctx context.Context, turn Turn) (*Turned, error) {
 	closed := time.Now()
 	if err == nil {
 		turn.step(Finishing)
-		err = c.await(short, running, func(now *kvdpb.StandbyStatus) bool { return now.Reached >= held.Revision })
+		defer context.AfterFunc(short, func() { stop(nil) })()
+		err = c.await(run, func(now *kvdpb.StandbyStatus) bool { return now.Reached >= held.Revision })
 	}
+	stop(nil)
+	running.Wait()
+	turned := &Turned{SourceRenews: !turn.stopsRenewals}
 	if err == nil {
-		stop()
-		<-running
+		turned.Revision = held.Revision
 		err = c.finish(short, &turn, held.Revision, closed.Add(fence.Notice))
 	}
 	if err != nil {
-		if cause := context.Cause(short); cause != nil {
-			err = cause
-		}
-		revision, err := c.giveUp(ctx, turn.Client, err)
-		if err != nil {
+		if turned.Revision, err = c.giveUp(ctx, turn.Client, cmp.Or(context.Cause(short), err)); err != nil {
 			return nil, err
 		}
-		return &Turned{Revision: revision, Pause: time.Since(began)}, nil
 	}
-	return &Turned{Revision: held.Revision, Pause: time.Since(began)}, nil
+	turned.Pause = time.Since(began)
+	return turned, nil
 }
 
-// approach returns when the standby is close behind the source and has its users.
-func (c *Replicator) approach(ctx context.Context, running <-chan error) error {
+// prepare takes the steps before the pause, and returns how long the pause may last.
+func (c *Replicator) prepare(ctx context.Context, turn *Turn) (maxPause time.Duration, err error) {
+	turn.step(Approaching)
+	if err := c.approach(ctx); err != nil {
+		return 0, err
+	}
+	if !turn.Uncompared {
+		turn.step(Comparing)
+		done, err := Compare(ctx, c.cfg.Source, c.standby, 1, turn.OnCompared)
+		if err == nil || Diverged(err) {
+			_ = record(ctx, c.cfg.Standby, done, err) // only the standby's status depends on it
+		}
+		if err != nil {
+			return 0, err
+		}
+	}
+	kvd, err := fence.IsKvd(ctx, turn.Client)
+	if err != nil || !kvd {
+		return turn.MaxPause, err
+	}
+	turn.stopsRenewals, err = fence.CanStopRenewals(ctx, turn.Client)
+	return turn.MaxPause + fence.Settling, err
+}
+
+// approach returns when the standby is close behind the source and has its users and leases.
+func (c *Replicator) approach(ctx context.Context) error {
 	var reached int64
-	return c.await(ctx, running, func(now *kvdpb.StandbyStatus) bool {
+	return c.await(ctx, func(now *kvdpb.StandbyStatus) bool {
+		if !c.connected.Load() {
+			return false
+		}
 		if now.Reached < reached-near || reached == 0 {
 			revision, err := c.cfg.Source.Revision(ctx)
 			if err != nil {
@@ -140,50 +163,16 @@ func (c *Replicator) approach(ctx context.Context, running <-chan error) error {
 			}
 			reached = revision
 		}
-		_, known := c.usersAt()
-		return !now.Copying && now.Standby.GetSession() == c.feeding() && known && now.Reached >= reached-near
+		return !now.Copying && now.Standby.GetSession() == c.feeding() && now.Reached >= reached-near
 	})
 }
 
-// compare compares all keys while the replicator goes on.
-func (c *Replicator) compare(ctx context.Context, running <-chan error, tell func(Compared)) error {
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-	ended := make(chan struct{})
-	defer func() { <-ended }()
-	over := make(chan struct{})
-	defer close(over)
-	go func() {
-		defer close(ended)
-		select {
-		case err := <-running:
-			cancel(err)
-		case <-over:
-		}
-	}()
-	there, err := source.Open(source.Config{Client: c.cfg.Standby})
-	if err != nil {
-		return err
-	}
-	_, err = Compare(ctx, c.cfg.Source, there, 1, tell)
-	return err
-}
-
-// await looks at the standby until it is as wanted, or the replicator has ended.
-func (c *Replicator) await(ctx context.Context, running <-chan error, wanted func(*kvdpb.StandbyStatus) bool) error {
-	tick := time.NewTicker(pollInterval)
-	defer tick.Stop()
-	for {
-		// One that does not answer is asked again.
+// await polls the standby until its status is as wanted, or ctx ends.
+func (c *Replicator) await(ctx context.Context, wanted func(*kvdpb.StandbyStatus) bool) error {
+	for range tick.Every(ctx, pollInterval) {
 		if now, err := c.admin().Status(ctx, &kvdpb.StandbyStatusRequest{}); err == nil && wanted(now) {
 			return nil
 		}
-		select {
-		case err := <-running:
-			return err
-		case <-ctx.Done():
-			return context.Cause(ctx)
-		case <-tick.C:
-		}
 	}
+	return context.Cause(ctx)
 }

@@ -11,10 +11,12 @@ import (
 	"time"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/kvd-io/kvd/cmd/internal/migrate/internal/retry"
 	"github.com/kvd-io/kvd/cmd/internal/migrate/source"
+	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
 // Difference is a key that is not the same on both sides.
@@ -34,10 +36,46 @@ func (d *Difference) Error() string {
 	return fmt.Sprintf("key %q differs: the source has %s, the standby has %s", d.Key, show(d.Source), show(d.Standby))
 }
 
-// BesideError means that leases, or users and roles, are not the same on both sides.
+// BesideError is a difference that does not concern one key: in leases, users and roles, the
+// number of keys, or the revision.
 type BesideError struct{ Text string }
 
 func (e *BesideError) Error() string { return e.Text }
+
+// Diverged reports whether an error means that the standby differs from its source.
+func Diverged(err error) bool {
+	_, key := errors.AsType[*Difference](err)
+	_, beside := errors.AsType[*BesideError](err)
+	return key || beside
+}
+
+// Verify is Compare for a standby that also stores the result, for its status.
+func Verify(ctx context.Context, from *source.Source, standby *clientv3.Client, share float64, tell func(Compared)) (Compared, error) {
+	there, err := source.Open(source.Config{Client: standby})
+	if err != nil {
+		return Compared{}, err
+	}
+	done, err := Compare(ctx, from, there, share, tell)
+	if err != nil && !Diverged(err) {
+		return done, err
+	}
+	return done, cmp.Or(err, record(ctx, standby, done, err))
+}
+
+// maxDifference limits the stored description of a difference, which may quote a long key.
+const maxDifference = 1000
+
+// record stores the result of a comparison in the standby. difference is nil if there was none.
+func record(ctx context.Context, standby *clientv3.Client, done Compared, difference error) error {
+	result := &kvdpb.StandbyComparison{Keys: done.Keys, First: done.First, Last: done.Last}
+	if difference != nil {
+		result.Difference = fmt.Sprintf("%.*s", maxDifference, difference.Error())
+	}
+	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
+	defer cancel()
+	_, err := kvdpb.NewStandbyAdminClient(standby.ActiveConnection()).Tell(ctx, &kvdpb.StandbyTellRequest{Comparison: result})
+	return err
+}
 
 // Compared is what was found to be the same.
 type Compared struct {
@@ -118,6 +156,9 @@ func compareSpan(ctx context.Context, from, standby *source.Source, after []byte
 func spanOnce(ctx context.Context, from, standby *source.Source, after []byte) (*span, error) {
 	revision, err := standby.Revision(ctx)
 	if err != nil {
+		return nil, err
+	}
+	if err := checkRevision(ctx, from, revision); err != nil {
 		return nil, err
 	}
 	want, more, err := from.Span(ctx, revision, after, nil)

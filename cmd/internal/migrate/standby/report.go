@@ -1,0 +1,100 @@
+package standby
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/kvd-io/kvd/internal/tick"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+)
+
+const (
+	// reportEvery is how often the replicator reports its progress to the standby.
+	reportEvery   = 2 * time.Second
+	reportTimeout = 5 * time.Second
+	// laggingAfter is the lag from which a report has the phase Lagging. Measuring the lag takes up
+	// to two reports.
+	laggingAfter = 10 * time.Second
+	// maxSamples limits the source's revisions that are remembered until the standby reaches them.
+	maxSamples = 4096
+)
+
+// startReports sends one report now, and further ones until ctx ends. It calls stop if another
+// replicator has taken over, which an idle source would otherwise not reveal.
+func (c *Replicator) startReports(ctx context.Context, tasks *sync.WaitGroup, copies bool, stop func(error)) {
+	c.reporting.Lock()
+	c.progress, c.began = Progress{Phase: Following}, time.Now()
+	if copies {
+		c.progress.Phase = Saving
+	}
+	c.reporting.Unlock()
+	lag := &lagMeter{current: time.Now()}
+	c.report(ctx, lag, stop)
+	tasks.Go(func() {
+		for range tick.After(ctx, reportEvery) {
+			c.report(ctx, lag, stop)
+		}
+	})
+}
+
+// report sends the progress to the standby, which derives its health from it.
+func (c *Replicator) report(ctx context.Context, lag *lagMeter, stop func(error)) {
+	asked := time.Now()
+	reading, cancel := context.WithTimeout(ctx, reportTimeout)
+	revision, err := c.cfg.Source.Revision(reading)
+	cancel()
+	c.reporting.Lock()
+	p := c.progress
+	c.reporting.Unlock()
+	switch {
+	case p.Phase != Following && err != nil:
+		return // without reports, the standby shows the copy as stalled
+	case p.Phase != Following:
+		*lag = lagMeter{current: asked}
+	case err == nil:
+		lag.sample(revision, asked)
+		p.Total = revision
+	}
+	if behind := time.Since(lag.current); p.Phase == Following && behind >= laggingAfter {
+		p.Phase, p.Elapsed = Lagging, behind
+	}
+	ctx, cancel = context.WithTimeout(ctx, reportTimeout)
+	defer cancel()
+	now, err := c.admin().Tell(ctx, &kvdpb.StandbyTellRequest{Session: c.feeding(), Progress: &kvdpb.StandbyProgress{
+		Feeder: c.cfg.Place, Phase: string(p.Phase), Done: p.Done, Total: p.Total, ElapsedMs: p.Elapsed.Milliseconds()}})
+	if err == nil {
+		lag.reach(now.Reached)
+		return
+	}
+	// A lost report is repeated. This replicator may itself have begun a new session meanwhile.
+	if now, err = c.admin().Status(ctx, &kvdpb.StandbyStatusRequest{}); err == nil && now.GetStandby().GetFeeder() != c.number {
+		stop(ErrTakenOver)
+	}
+}
+
+// lagMeter finds the latest time at which the source had nothing that the standby lacks now.
+type lagMeter struct {
+	current time.Time
+	// samples are the source's revisions that the standby has not reached, oldest first.
+	samples []lagSample
+}
+
+type lagSample struct {
+	revision int64
+	at       time.Time
+}
+
+// sample records the source's revision at a time.
+func (m *lagMeter) sample(revision int64, at time.Time) {
+	if len(m.samples) < maxSamples {
+		m.samples = append(m.samples, lagSample{revision, at})
+	}
+}
+
+// reach records the standby's revision.
+func (m *lagMeter) reach(revision int64) {
+	for len(m.samples) > 0 && m.samples[0].revision <= revision {
+		m.current, m.samples = m.samples[0].at, m.samples[1:]
+	}
+}
