@@ -65,6 +65,14 @@ groups:
           summary: "The continuous backup on {{ $labels.instance }} has lost files, or cannot store snapshots or remove expired files"
           description: "Run kvctl backup status to see the cause and what can still be restored."
           runbook_url: https://github.com/kvd-io/kvd/blob/main/docs/runbook.md#kvdbackupproblem
+      - alert: KvdStandbyBehind
+        expr: max by (job) (kvd_standby_lag_seconds) > 60 or max by (job) (kvd_standby_diverged) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The standby {{ $labels.job }} is behind its source or has diverged"
+          description: "Run kvctl migrate status to see the cause and the next step."
+          runbook_url: https://github.com/kvd-io/kvd/blob/main/docs/runbook.md#kvdstandbybehind
       - alert: KvdNothingToSpare
         expr: max by (job) (kvd_fragile_groups) > 0
         for: 15m
@@ -147,6 +155,13 @@ groups:
           summary: "The continuous backup of tenant {{ $labels.tenant }} of {{ $labels.job }} is behind or has a problem"
           description: "Run kvctl --tenant {{ $labels.tenant }} backup status to see why."
           runbook_url: https://github.com/kvd-io/kvd/blob/main/docs/runbook.md#kvdtenantbackupfailing
+      - alert: KvdTenantCertificateEnds
+        expr: min by (job, tenant, certificate) (kvd_tenant_certificate_expiry_timestamp_seconds) - time() < 14 * 86400
+        labels: {severity: warning}
+        annotations:
+          summary: "The {{ $labels.certificate }} certificate of tenant {{ $labels.tenant }} expires within 14 days, has expired or cannot be loaded"
+          description: "Run kvctl tenant show {{ $labels.tenant }}, and renew the certificate."
+          runbook_url: https://github.com/kvd-io/kvd/blob/main/docs/runbook.md#kvdtenantcertificateends
       - alert: KvdTenantQuotaNearlyUsed
         expr: max by (job, tenant) (kvd_tenant_bytes / (kvd_tenant_quota_bytes > 0)) > 0.85
         for: 10m

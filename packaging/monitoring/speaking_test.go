@@ -72,6 +72,9 @@ const tenantSeats = `
   kvd_tenant_quota_bytes{job="kvd", instance="a", tenant="team-a"} 1000x260
 `
 
+// A client CA that expires after 15 days.
+const tenantCA = `kvd_tenant_certificate_expiry_timestamp_seconds{job="kvd", tenant="team-a", certificate="client-ca"} 1296000x10000`
+
 // backups has the times of a cron job, in seconds: at which its last job was due, at which one last
 // succeeded, and at which the next one is due.
 func backups(due, succeeded, next string) string {
@@ -107,6 +110,11 @@ func TestAlertsSpeak(t *testing.T) {
 		{"half of it", "KvdTenantQuotaNearlyUsed", tenantSeats, 50 * time.Minute, false},
 		{"nearly all", "KvdTenantQuotaNearlyUsed", tenantSeats, 99 * time.Minute, true},
 		{"it has none", "KvdTenantQuotaNearlyUsed", strings.ReplaceAll(tenantSeats, "1000x", "0x"), 99 * time.Minute, false},
+		{"in 15 days", "KvdTenantCertificateEnds", tenantCA, time.Hour, false},
+		{"in 13 days", "KvdTenantCertificateEnds", tenantCA, 2 * day, true},
+		{"current", "KvdStandbyBehind", `kvd_standby_lag_seconds{job="kvd"} 2x100`, time.Hour, false},
+		{"stalled", "KvdStandbyBehind", `kvd_standby_lag_seconds{job="kvd"} 0+60x100`, time.Hour, true},
+		{"diverged", "KvdStandbyBehind", `kvd_standby_diverged{job="kvd"} 1x100`, time.Hour, true},
 		{"it succeeded", "KvdBackupFailed", backups("3600x1000", "3660x1000", "90000x1000"), 8 * time.Hour, false},
 		{"it failed", "KvdBackupFailed", backups("3600x1000", "", "90000x1000"), 8 * time.Hour, true},
 		{"it failed after one that succeeded", "KvdBackupFailed", backups("90000x3000", "3660x3000", "176400x3000"), 30 * time.Hour, true},
