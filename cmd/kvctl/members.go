@@ -37,7 +37,7 @@ func newMemberCommand(global *command.GlobalFlags) *cobra.Command {
 		case "remove":
 			force := cmd.Flags().Bool("force", false, "remove the member even if shards lose quorum, and with it their data")
 			cmd.Long = "Removes a member from the cluster. If a shard needs the member for quorum, " +
-				"the request is rejected and nothing changes.\n\nThe command waits up to --command-timeout for the member to hand over " +
+				"the request is rejected and nothing changes.\n\nThe command waits, up to its timeout, for the member to hand over " +
 				"its replicas and tenants, and says so if it has not finished. The member exits when it has."
 			acceptMemberName(cmd, global, func(ctx context.Context, client *clientv3.Client, id uint64) error {
 				remove := client.MemberRemove

@@ -73,23 +73,25 @@ func TestMigrationPlanReportsBlockers(t *testing.T) {
 func TestMigrationStatusSuggestsNextCommand(t *testing.T) {
 	const now = 100_000
 	fed := &kvdpb.StandbyProgress{Feeder: "host\x1b[2J", Phase: "copying", Done: 25, Total: 100, ElapsedMs: 10_000, AtMs: now - 1000}
+	current := &kvdpb.StandbyProgress{Phase: "following", AtMs: now - 1000}
 	for name, c := range map[string]struct {
 		status *kvdpb.StandbyStatus
 		closed bool
 		phase  string
 		next   string
 	}{
-		"none":    {&kvdpb.StandbyStatus{}, false, "none", "check"},
-		"copying": {&kvdpb.StandbyStatus{Standby: &kvdpb.Standby{Progress: fed}, Reached: 7, Copying: true}, false, "copying", "wait"},
-		"left":    {&kvdpb.StandbyStatus{Standby: &kvdpb.Standby{}, Reached: 7}, false, "following", "start"},
-		"follows": {&kvdpb.StandbyStatus{Standby: &kvdpb.Standby{Progress: fed}, Reached: 7}, false, "following", "verify"},
-		"compared": {&kvdpb.StandbyStatus{Standby: &kvdpb.Standby{Progress: fed, Comparison: &kvdpb.StandbyComparison{Keys: 3}},
+		"none":          {&kvdpb.StandbyStatus{}, false, "none", "check"},
+		"copying":       {&kvdpb.StandbyStatus{Standby: &kvdpb.Standby{Progress: fed}, Reached: 7, Copying: true}, false, "copying", "wait"},
+		"readable copy": {&kvdpb.StandbyStatus{Standby: &kvdpb.Standby{Progress: fed}, Reached: 7}, false, "copying", "wait"},
+		"left":          {&kvdpb.StandbyStatus{Standby: &kvdpb.Standby{}, Reached: 7}, false, "following", "start"},
+		"follows":       {&kvdpb.StandbyStatus{Standby: &kvdpb.Standby{Progress: current}, Reached: 7}, false, "following", "verify"},
+		"compared": {&kvdpb.StandbyStatus{Standby: &kvdpb.Standby{Progress: current, Comparison: &kvdpb.StandbyComparison{Keys: 3}},
 			Reached: 7}, false, "following", "switch"},
-		"differs": {&kvdpb.StandbyStatus{Standby: &kvdpb.Standby{Progress: fed,
+		"differs": {&kvdpb.StandbyStatus{Standby: &kvdpb.Standby{Progress: current,
 			Comparison: &kvdpb.StandbyComparison{Difference: "a"}}, Reached: 7}, false, "following", "new cluster"},
 		"lags": {&kvdpb.StandbyStatus{Standby: &kvdpb.Standby{Progress: &kvdpb.StandbyProgress{Phase: "lagging", ElapsedMs: 90_000, AtMs: now}},
 			Reached: 7}, false, "following", "catch up"},
-		"closed":   {&kvdpb.StandbyStatus{Standby: &kvdpb.Standby{Progress: fed}, Reached: 7}, true, "following", "abort"},
+		"closed":   {&kvdpb.StandbyStatus{Standby: &kvdpb.Standby{Progress: current}, Reached: 7}, true, "following", "abort"},
 		"switched": {&kvdpb.StandbyStatus{Origin: &kvdpb.StandbyOrigin{Name: "http://old:2379", Revision: 9}}, true, "switched", "back --to http://old:2379"},
 	} {
 		c.status.NowMs = now

@@ -165,7 +165,7 @@ func moveStatusOf(now *kvdpb.StandbyStatus, cluster suggest.Cluster) *moveStatus
 		switch {
 		case p.Phase == string(standby.Lagging):
 			s.Lag = ago(p.AtMs - p.ElapsedMs)
-		case s.Phase == string(standby.Copying) && p.Phase != string(standby.Following):
+		case p.Phase != string(standby.Following):
 			s.Phase = p.Phase
 		}
 		s.Done, s.Total, s.FedBy, s.FedAgo = p.Done, p.Total, p.Feeder, ago(p.AtMs)

@@ -42,6 +42,7 @@ If the path is a directory, the file is named after the current time. With --kee
 			return err
 		}
 		defer client.Close()
+		incomplete := incompleteCopyNote(cmd.Context(), client)
 		stream, err := etcdserverpb.NewMaintenanceClient(client.ActiveConnection()).Snapshot(cmd.Context(), &etcdserverpb.SnapshotRequest{})
 		if err != nil {
 			return explainSave(err)
@@ -49,6 +50,9 @@ If the path is a directory, the file is named after the current time. With --kee
 		path, version, err := receive(stream, target, cmd.ErrOrStderr())
 		if err != nil {
 			return explainSave(err)
+		}
+		if incomplete != "" {
+			show(cmd.ErrOrStderr(), incomplete)
 		}
 		_, err = fmt.Fprintf(cmd.OutOrStdout(), "Snapshot saved at %s\n", path)
 		if err == nil && version != "" {

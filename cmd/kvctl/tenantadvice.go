@@ -40,7 +40,8 @@ func forOlderMembers(tenant suggest.Cluster, show func(io.Writer, *kvdpb.StatusR
 }
 
 // undeleteFlags returns the flags with which a tenant that a restore replaced can serve next to its
-// replacement. The replacement has taken its name and its client CA, which two tenants cannot share.
+// replacement. The replacement has taken its name and its client CA, which two tenants cannot
+// share.
 func undeleteFlags(replaced *kvdpb.Tenant) string {
 	if len(replaced.GetClientCa()) == 0 {
 		return " --as OTHER"

@@ -1,2 +1,3 @@
-// Package certexpiry finds the certificate that determines when a chain or a CA bundle stops working.
+// Package certexpiry finds the certificate that determines when a chain or a CA bundle stops
+// working.
 package certexpiry

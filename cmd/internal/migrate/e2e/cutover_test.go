@@ -116,8 +116,8 @@ func TestCutoverKilledAtEachCall(t *testing.T) {
 	require.Len(t, must(to.Leases(ctx)).Leases, len(must(from.Leases(ctx)).Leases))
 }
 
-// TestPauseDoesNotQueryEveryLease also checks that the standby gets the leases that changed while no
-// replicator ran, or just before the pause.
+// TestPauseDoesNotQueryEveryLease also checks that the standby gets the leases that changed while
+// no replicator ran, or just before the pause.
 func TestPauseDoesNotQueryEveryLease(t *testing.T) {
 	t.Parallel()
 	const leases = 300

@@ -3,6 +3,7 @@ package e2e
 import (
 	"context"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -79,6 +80,8 @@ func TestIncompleteCopyIsReported(t *testing.T) {
 	awaitStandbys(ctx, t, to)
 	admin := kvdpb.NewStandbyAdminClient(to.ActiveConnection())
 	session := must(admin.Follow(ctx, &kvdpb.StandbyFollow{Source: 7, Name: "old"})).Standby.Session
+	save := exec.CommandContext(ctx, binaries.kvctl, "--endpoints", fresh.Endpoints()[0], "snapshot", "save", filepath.Join(t.TempDir(), "early.db"))
+	require.Contains(t, string(must(save.CombinedOutput())), "copy is incomplete", "a readable copy is saved with a warning")
 	must(admin.Copy(ctx, &kvdpb.StandbyCopyRequest{Session: session, Exact: 100}))
 
 	_, err := fresh.Kvctl(ctx, binaries.kvctl, "snapshot", "save", filepath.Join(t.TempDir(), "half.db"))

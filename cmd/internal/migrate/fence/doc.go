@@ -24,8 +24,9 @@
 // # Lease renewals
 //
 // A client that still renews its lease at the source after the cutover believes that it holds its
-// locks, while the lease expires in the new cluster. StopRenewals prevents that on kvd with a second
-// alarm. Nothing prevents it on etcd, so the operator must move those clients or cut them off.
+// locks, while the lease expires in the new cluster. StopRenewals prevents that on kvd with a
+// second alarm. Nothing prevents it on etcd, so the operator must move those clients or cut them
+// off.
 //
 // # Rejected alternatives
 //

@@ -25,8 +25,8 @@ func CanStopRenewals(ctx context.Context, client *clientv3.Client) (can bool, er
 	return can, err
 }
 
-// StopRenewals makes a fenced kvd cluster reject keep-alives until Lift. Call it right before another
-// cluster takes over, so that leases survive the rest of the pause.
+// StopRenewals makes a fenced kvd cluster reject keep-alives until Lift. Call it right before
+// another cluster takes over, so that leases survive the rest of the pause.
 func StopRenewals(ctx context.Context, client *clientv3.Client) error {
 	return (&fence{client: client}).change(ctx, etcdserverpb.AlarmRequest_ACTIVATE, alarmid.Cutover)
 }

@@ -22,7 +22,8 @@ const (
 	historyTimeout = 5 * time.Second
 )
 
-// checkRevision fails if the source is below a revision that the standby had reached before the call.
+// checkRevision fails if the source is below a revision that the standby had reached before the
+// call.
 func checkRevision(ctx context.Context, from *source.Source, reached int64) error {
 	current, err := from.Revision(ctx)
 	if err != nil || current >= reached {

@@ -181,8 +181,11 @@ func (c *Replicator) Run(ctx context.Context) error {
 	}
 	// A cluster that was never written to is at revision 1.
 	copies := now.Reached <= 1 || now.Copying
-	c.startReports(ctx, &reports, copies, over)
-	if !copies {
+	enterPhase := c.startReports(ctx, &reports, over)
+	if copies {
+		enterPhase(Saving)
+	} else {
+		enterPhase(Following)
 		if err := c.resume(ctx); err != nil {
 			return err
 		}
@@ -190,7 +193,9 @@ func (c *Replicator) Run(ctx context.Context) error {
 	for delay := pauseFirst; ; delay = min(2*delay, pauseMax) {
 		if copies {
 			err = c.copy(ctx)
-			copies = err != nil
+			if copies = err != nil; !copies {
+				enterPhase(Following)
+			}
 		} else {
 			err = c.follow(ctx)
 		}

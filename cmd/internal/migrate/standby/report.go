@@ -20,22 +20,32 @@ const (
 	maxSamples = 4096
 )
 
-// startReports sends one report now, and further ones until ctx ends. It calls stop if another
-// replicator has taken over, which an idle source would otherwise not reveal.
-func (c *Replicator) startReports(ctx context.Context, tasks *sync.WaitGroup, copies bool, stop func(error)) {
-	c.reporting.Lock()
-	c.progress, c.began = Progress{Phase: Following}, time.Now()
-	if copies {
-		c.progress.Phase = Saving
-	}
-	c.reporting.Unlock()
+// startReports reports the progress periodically until ctx ends. It calls stop if another
+// replicator has taken over, which an idle source would otherwise not reveal. The returned function
+// enters a phase and reports that at once, so that the standby knows even if this process is
+// killed.
+func (c *Replicator) startReports(ctx context.Context, tasks *sync.WaitGroup, stop func(error)) (enterPhase func(Phase)) {
 	lag := &lagMeter{current: time.Now()}
-	c.report(ctx, lag, stop)
+	idle := make(chan struct{}, 1) // keeps an older report from overtaking a newer one
+	report := func() {
+		select {
+		case idle <- struct{}{}:
+			c.report(ctx, lag, stop)
+			<-idle
+		case <-ctx.Done():
+		}
+	}
 	tasks.Go(func() {
 		for range tick.After(ctx, reportEvery) {
-			c.report(ctx, lag, stop)
+			report()
 		}
 	})
+	return func(phase Phase) {
+		c.reporting.Lock()
+		c.progress, c.began = Progress{Phase: phase}, time.Now()
+		c.reporting.Unlock()
+		report()
+	}
 }
 
 // report sends the progress to the standby, which derives its health from it.

@@ -1,0 +1,33 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/kvd-io/kvd/cmd/internal/migrate/standby"
+	"github.com/kvd-io/kvd/internal/suggest"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+)
+
+// standbyCheckTimeout limits how long a snapshot is delayed by a cluster that has lost quorum.
+const standbyCheckTimeout = time.Second
+
+// incompleteCopyNote returns a warning for the snapshot of a standby that is still copying, or an
+// empty string. Such a standby serves snapshots if its data matches an earlier revision of its
+// source.
+func incompleteCopyNote(ctx context.Context, client *clientv3.Client) string {
+	ctx, cancel := context.WithTimeout(ctx, standbyCheckTimeout)
+	defer cancel()
+	now, err := kvdpb.NewStandbyAdminClient(client.ActiveConnection()).Status(ctx, &kvdpb.StandbyStatusRequest{})
+	if err != nil {
+		return ""
+	}
+	if phase := standby.Phase(moveStatusOf(now, suggest.Host).Phase); phase != standby.Saving && phase != standby.Copying {
+		return ""
+	}
+	return fmt.Sprintf("this cluster is a standby whose copy is incomplete: the snapshot may lack all writes of %s after revision %d",
+		oneLine(now.Standby.Name), now.Reached)
+}
