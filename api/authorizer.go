@@ -3,7 +3,6 @@ package api
 import (
 	"cmp"
 	"context"
-	"sync/atomic"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
@@ -21,8 +20,7 @@ import (
 type authorizer struct {
 	*admission.Control
 	policies policies
-	// lastOutage is nil until the first outage.
-	lastOutage atomic.Pointer[outage]
+	outages  *outageGuard
 }
 
 func (a *authorizer) permissionOf(method string) *feature.Permission {
@@ -150,7 +148,7 @@ func (a *authorizer) interceptStream(srv any, ss grpc.ServerStream, info *grpc.S
 		return handler(srv, &keepAliveStream{ServerStream: ss, authorizer: a})
 	}
 	if info.FullMethod == pb.Watch_Watch_FullMethodName {
-		return handler(srv, &outageStream{ServerStream: ss, authorizer: a, checked: a.lastOutage.Load()})
+		return handler(srv, a.outages.wrapWatch(ss))
 	}
 	r := a.permissionOf(info.FullMethod)
 	if r.Check == nil {
@@ -172,6 +170,9 @@ func (a *authorizer) interceptStream(srv any, ss grpc.ServerStream, info *grpc.S
 	}
 	if entersTenant && user != "" {
 		ss = &rootStream{ServerStream: ss, auth: a.Auth, user: user}
+	}
+	if info.FullMethod == pb.Maintenance_Snapshot_FullMethodName && !a.AuthOff() {
+		ss = a.wrapSnapshot(ss, r)
 	}
 	return handler(srv, ss)
 }

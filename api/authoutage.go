@@ -3,50 +3,217 @@ package api
 import (
 	"context"
 	"errors"
+	"sync"
+	"sync/atomic"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/metadata"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/kvd-io/kvd/api/codec"
 	"github.com/kvd-io/kvd/auth"
+	"github.com/kvd-io/kvd/internal/feature"
+	"github.com/kvd-io/kvd/internal/noquorum"
 	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/router"
+	"github.com/kvd-io/kvd/shard/ownership"
 )
 
-// confirmRetry is the pause between two attempts to confirm the rules after an outage.
-const confirmRetry = 100 * time.Millisecond
+// A member that was partitioned may catch up on the shards before it learns of a revocation. This
+// file keeps it from sending the missed writes to a user who has lost access to them.
 
-// outage is one loss of quorum while authentication was enabled.
+const (
+	// confirmRetry is the pause between two attempts to confirm the rules after an outage.
+	confirmRetry = 100 * time.Millisecond
+	// confirmTimeout is how long data that may be newer than the rules is held back. If the
+	// sequencer stays unreachable that long, the data did not arrive because a partition healed.
+	confirmTimeout = 3 * time.Second
+)
+
+// outage lasts from a loss of quorum with authentication enabled until the sequencer has confirmed
+// this member's rules again.
 type outage struct {
-	// version is the auth version that this member had when it lost quorum.
-	version uint64
+	// before and after are the auth versions at the start and the end. after is valid once over is
+	// closed.
+	before, after uint64
+	// measured is closed once revision is set, regained when quorum is back, and over at the end.
+	measured, regained, over chan struct{}
+	// revision is the largest revision that may be read under the old rules.
+	revision atomic.Int64
 }
 
-// onQuorum is called when this member loses or regains quorum.
-func (a *authorizer) onQuorum(lost bool) {
-	if lost && !a.AuthOff() {
-		a.lastOutage.Store(&outage{version: a.Auth.Rules().Version()})
+func isClosed(c <-chan struct{}) bool {
+	select {
+	case <-c:
+		return true
+	default:
+		return false
 	}
 }
 
-// outageStream is a watch stream that continues after an outage only if no user or role has changed
-// meanwhile. A member that was partitioned may catch up on the shards before it learns of a
-// revocation, and must not send the missed events to a user who has lost access to them.
+// outageGuard follows the outages of a member.
+type outageGuard struct {
+	// auth is nil on a server without authentication.
+	auth *auth.Service
+	// revision returns the largest revision that this member has applied.
+	revision func() int64
+	// spawn runs a function in the background, with a context that ends when the server stops.
+	spawn func(func(context.Context))
+	// last is nil until the first outage.
+	last atomic.Pointer[outage]
+}
+
+// guardOutages returns the server's guard, and puts it in front of the router.
+func (s *Server) guardOutages() *outageGuard {
+	g := &outageGuard{
+		auth:     s.cfg.Auth,
+		revision: func() int64 { return s.cfg.Storage().Revision },
+		spawn:    func(f func(context.Context)) { s.wg.Go(func() { f(s.ctx) }) },
+	}
+	s.cfg.Router = outageRouter{s.cfg.Router, g}
+	return g
+}
+
+// onQuorum is called when this member loses or regains quorum, never concurrently.
+func (g *outageGuard) onQuorum(lost bool) {
+	last := g.last.Load()
+	switch {
+	case !lost && last != nil && !isClosed(last.regained):
+		close(last.regained)
+	case lost && g.auth != nil && !g.auth.Off():
+		next := &outage{before: g.auth.Rules().Version(), measured: make(chan struct{}), regained: make(chan struct{}), over: make(chan struct{})}
+		if last != nil && !isClosed(last.over) {
+			next.before = last.before
+		}
+		g.last.Store(next)
+		g.spawn(func(ctx context.Context) { g.follow(ctx, next) })
+	}
+}
+
+// follow ends an outage once quorum is back and the rules are confirmed.
+func (g *outageGuard) follow(ctx context.Context, o *outage) {
+	o.revision.Store(g.revision())
+	close(o.measured)
+	select {
+	case <-o.regained:
+	case <-ctx.Done():
+		return
+	}
+	record := func(ctx context.Context) error { o.after = auth.Version(ctx); return nil }
+	for g.auth.RunConfirmed(ctx, (*auth.Caller).Anybody, record) != nil {
+		if !pause.For(ctx, confirmRetry) {
+			return
+		}
+	}
+	close(o.over)
+}
+
+// checkRead returns nil if a serializable read may return data of the given revision. It returns
+// ownership.ErrOldAuth if the permission must be checked again.
+func (g *outageGuard) checkRead(ctx context.Context, revision int64) error {
+	o := g.last.Load()
+	if o == nil || !noquorum.Allowed(ctx) || g.auth.Off() {
+		return nil
+	}
+	if !isClosed(o.over) {
+		if err := o.awaitRevision(revision); err != nil {
+			return err
+		}
+	}
+	if auth.Version(ctx) != g.auth.Rules().Version() {
+		return ownership.ErrOldAuth
+	}
+	return nil
+}
+
+// awaitRevision waits until a revision may be read, for at most confirmTimeout. It takes no
+// context, so that a client with a shorter timeout succeeds when it retries.
+func (o *outage) awaitRevision(revision int64) error {
+	timer := time.NewTimer(confirmTimeout)
+	defer timer.Stop()
+	for measured := o.measured; revision > o.revision.Load(); measured = nil {
+		select {
+		case <-measured:
+		case <-o.over:
+			return nil
+		case <-timer.C:
+			if isClosed(o.regained) {
+				return rpctypes.ErrGRPCNoLeader
+			}
+			for old := o.revision.Load(); old < revision && !o.revision.CompareAndSwap(old, revision); {
+				old = o.revision.Load()
+			}
+			return nil
+		}
+	}
+	return nil
+}
+
+// outageRouter applies checkRead to serializable reads.
+type outageRouter struct {
+	Router
+	guard *outageGuard
+}
+
+func (r outageRouter) Do(ctx context.Context, req proto.Message, raw []byte) (router.Response, error) {
+	res, err := r.Router.Do(ctx, req, raw)
+	if m, ok := req.(*pb.RangeRequest); err != nil || !ok || !m.Serializable {
+		return res, err
+	}
+	if err = r.guard.checkRead(ctx, res.Revision); err == nil {
+		return res, nil
+	}
+	if res.Body != nil {
+		res.Body.Free()
+	}
+	return router.Response{}, err
+}
+
+func (r outageRouter) RangeStream(ctx context.Context, req *pb.RangeRequest, send func(*pb.RangeResponse) error) error {
+	first := true
+	return r.Router.RangeStream(ctx, req, func(m *pb.RangeResponse) error {
+		// A local read has only one response. Longer streams have asked the sequencer.
+		if first && req.Serializable && m.Header != nil {
+			if err := r.guard.checkRead(ctx, m.Header.Revision); err != nil {
+				return err
+			}
+		}
+		first = false
+		return send(m)
+	})
+}
+
+// outageStream is a watch stream whose events wait for the end of an outage. It then continues only
+// if no user or role has changed meanwhile.
 type outageStream struct {
 	grpc.ServerStream
-	authorizer *authorizer
+	guard *outageGuard
+	// opened is the auth version when the stream was opened.
+	opened uint64
 	// checked is the last outage that the stream needs no further check for.
 	checked *outage
 }
 
+func (g *outageGuard) wrapWatch(ss grpc.ServerStream) *outageStream {
+	s := &outageStream{ServerStream: ss, guard: g}
+	if last := g.last.Load(); last != nil && isClosed(last.over) {
+		s.checked = last
+	}
+	s.opened = g.auth.Rules().Version()
+	return s
+}
+
 func (s *outageStream) SendMsg(m any) error {
-	if last := s.authorizer.lastOutage.Load(); last != s.checked {
+	if last := s.guard.last.Load(); last != s.checked {
 		if w, ok := m.(*codec.Watch); !ok || len(w.Events) > 0 {
-			if err := s.awaitConfirmation(); err != nil {
-				return err
+			select {
+			case <-last.over:
+			case <-s.Context().Done():
+				return context.Cause(s.Context())
 			}
-			if s.authorizer.Auth.Rules().Version() != last.version {
+			if last.after != last.before && last.after != s.opened {
 				return rpctypes.ErrGRPCNoLeader
 			}
 			s.checked = last
@@ -55,17 +222,29 @@ func (s *outageStream) SendMsg(m any) error {
 	return s.ServerStream.SendMsg(m)
 }
 
-// awaitConfirmation waits until the sequencer has confirmed this member's rules.
-func (s *outageStream) awaitConfirmation() error {
-	// Drop the stream's token, which may have expired.
-	ctx := metadata.NewIncomingContext(s.Context(), nil)
-	for {
-		err := s.authorizer.RunConfirmed(ctx, (*auth.Caller).Anybody, doNothing)
-		if !errors.Is(err, rpctypes.ErrGRPCTimeout) {
+// snapshotStream checks the caller again before the first response, when the snapshot's revision is
+// fixed. Quorum may have returned since the first check.
+type snapshotStream struct {
+	grpc.ServerStream
+	recheck func() error
+}
+
+func (a *authorizer) wrapSnapshot(ss grpc.ServerStream, p *feature.Permission) grpc.ServerStream {
+	return snapshotStream{ss, sync.OnceValue(func() error {
+		ctx, cancel := context.WithTimeout(ss.Context(), confirmTimeout)
+		defer cancel()
+		check := func(c *auth.Caller) error { return p.Check(c, nil) }
+		err := a.RunConfirmed(ctx, check, doNothing)
+		if !errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, rpctypes.ErrGRPCTimeout) {
 			return err
 		}
-		if !pause.For(ctx, confirmRetry) {
-			return context.Cause(ctx)
-		}
+		return a.RunConfirmed(noquorum.Allow(ss.Context()), check, doNothing)
+	})}
+}
+
+func (s snapshotStream) SendMsg(m any) error {
+	if err := s.recheck(); err != nil {
+		return err
 	}
+	return s.ServerStream.SendMsg(m)
 }

@@ -34,7 +34,7 @@
 // A member that cannot reach the sequencer checks serializable reads, watches and the requests that
 // package noquorum has marked against its own rules, as etcd does. A revocation that the member has
 // missed does not apply to these requests, but the member has also missed the later writes.
-// When quorum returns, package api holds back watch events until the rules are confirmed.
+// When quorum returns, package api holds back newer data until the rules are confirmed.
 //
 // Such a member also issues simple tokens. If the password has changed meanwhile, every member that
 // has applied the change rejects the token. That is not true of JSON web tokens, so they need
