@@ -32,13 +32,13 @@ const (
 	confirmTimeout = 3 * time.Second
 )
 
-// outage lasts from a loss of quorum with authentication enabled until the sequencer has confirmed
-// this member's rules again.
+// outage lasts from a missed confirmation of this member's rules until the sequencer has confirmed
+// them again. It begins seconds before quorum counts as lost, because a partition can heal sooner.
 type outage struct {
 	// before and after are the auth versions at the start and the end. after is valid once over is
 	// closed.
 	before, after uint64
-	// measured is closed once revision is set, regained when quorum is back, and over at the end.
+	// measured is closed once revision is set, regained when the sequencer responds, and over at the end.
 	measured, regained, over chan struct{}
 	// revision is the largest revision that may be read under the old rules.
 	revision atomic.Int64
@@ -73,16 +73,30 @@ func (s *Server) guardOutages() *outageGuard {
 		spawn:    func(f func(context.Context)) { s.wg.Go(func() { f(s.ctx) }) },
 	}
 	s.cfg.Router = outageRouter{s.cfg.Router, g}
+	if g.auth != nil {
+		g.spawn(g.run)
+	}
 	return g
 }
 
-// onQuorum is called when this member loses or regains quorum, never concurrently.
-func (g *outageGuard) onQuorum(lost bool) {
+// run follows the contact with the sequencer until ctx ends.
+func (g *outageGuard) run(ctx context.Context) {
+	for ctx.Err() == nil {
+		isolated, changed := g.auth.Isolated()
+		g.setIsolated(isolated)
+		select {
+		case <-changed:
+		case <-ctx.Done():
+		}
+	}
+}
+
+func (g *outageGuard) setIsolated(lost bool) {
 	last := g.last.Load()
 	switch {
 	case !lost && last != nil && !isClosed(last.regained):
 		close(last.regained)
-	case lost && g.auth != nil && !g.auth.Off():
+	case lost && (last == nil || isClosed(last.regained)) && !g.auth.Off():
 		next := &outage{before: g.auth.Rules().Version(), measured: make(chan struct{}), regained: make(chan struct{}), over: make(chan struct{})}
 		if last != nil && !isClosed(last.over) {
 			next.before = last.before
@@ -92,7 +106,7 @@ func (g *outageGuard) onQuorum(lost bool) {
 	}
 }
 
-// follow ends an outage once quorum is back and the rules are confirmed.
+// follow ends an outage once the sequencer responds and the rules are confirmed.
 func (g *outageGuard) follow(ctx context.Context, o *outage) {
 	o.revision.Store(g.revision())
 	close(o.measured)

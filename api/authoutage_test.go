@@ -40,7 +40,7 @@ func (u *revocableUsers) Current(ctx context.Context) (ownership.Grant, error) {
 	return ownership.Grant{First: 1, Stamp: ownership.Stamp{AuthVersion: u.Auth().Version()}}, nil
 }
 
-// partitioned is a member that has lost quorum. ctx has the token of alice, who has the root role.
+// partitioned is a member that cannot reach the sequencer. ctx has the token of alice, who has the root role.
 type partitioned struct {
 	*authorizer
 	t      *testing.T
@@ -68,8 +68,9 @@ func whilePartitioned(t *testing.T, name string, test func(*testing.T, *partitio
 			}}
 			p.older = p.watch()
 			p.users.cut.Store(true)
-			time.Sleep(5 * time.Second)
-			p.outages.onQuorum(true)
+			p.outages.spawn(p.outages.run)
+			// Quorum does not count as lost yet.
+			time.Sleep(2500 * time.Millisecond)
 			synctest.Wait()
 			test(t, p)
 		})
@@ -87,10 +88,7 @@ func (p *partitioned) revoke() {
 	p.change(&kvdpb.AuthCommand{Change: &kvdpb.AuthCommand_RevokeRole{RevokeRole: &kvdpb.AuthGrant{User: "alice", Role: "root"}}})
 }
 
-func (p *partitioned) heal() {
-	p.users.cut.Store(false)
-	p.outages.onQuorum(false)
-}
+func (p *partitioned) heal() { p.users.cut.Store(false) }
 
 // held starts a call, and checks that it is still waiting after a second.
 func (p *partitioned) held(call func() error) <-chan error {

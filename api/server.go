@@ -93,7 +93,7 @@ func New(cfg Config) (*Server, error) {
 	cfg, policies := s.cfg, s.features.policies
 	s.admit = cfg.admission()
 	s.authorizer = &authorizer{Control: s.admit, policies: policies, outages: s.guardOutages()}
-	s.gate = newGate(cfg.Cluster, policies, append(s.features.onQuorum, s.authorizer.outages.onQuorum)...)
+	s.gate = newGate(cfg.Cluster, policies, s.features.onQuorum...)
 	s.auditor = &auditor{admit: s.admit, policies: policies, log: cmp.Or(cfg.Tenancy.Audit, cfg.Logger), tenant: cfg.Tenancy.Name}
 	if cfg.Tenancy.Tenant {
 		s.budget = newBudget(s.ctx, &cfg, policies)

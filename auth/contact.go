@@ -15,10 +15,12 @@ type contact struct {
 	// response.
 	reachable context.Context
 	cancel    context.CancelFunc
+	// changed is closed and replaced when the sequencer becomes unreachable or reachable again.
+	changed chan struct{}
 }
 
 func newContact() *contact {
-	c := &contact{}
+	c := &contact{changed: make(chan struct{})}
 	c.reachable, c.cancel = context.WithCancel(context.Background())
 	return c
 }
@@ -33,6 +35,7 @@ func (c *contact) responded(started time.Time, current bool) {
 	}
 	if c.reachable.Err() != nil {
 		c.reachable, c.cancel = context.WithCancel(context.Background())
+		c.announceLocked()
 	}
 }
 
@@ -40,7 +43,24 @@ func (c *contact) responded(started time.Time, current bool) {
 func (c *contact) lost() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.cancel()
+	if c.reachable.Err() == nil {
+		c.cancel()
+		c.announceLocked()
+	}
+}
+
+func (c *contact) announceLocked() {
+	close(c.changed)
+	c.changed = make(chan struct{})
+}
+
+// Isolated reports whether auth is on and this member cannot have its rules confirmed. The channel
+// is closed when that changes.
+func (s *Service) Isolated() (isolated bool, changed <-chan struct{}) {
+	c := s.contact
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.reachable.Err() != nil, c.changed
 }
 
 // whileReachable returns a context that ends when the sequencer becomes unreachable, or has ended

@@ -315,6 +315,8 @@ func (s *Service) run(ctx context.Context) {
 				s.contact.lost()
 			}
 			cancel()
+		} else {
+			s.contact.responded(time.Time{}, false)
 		}
 		select {
 		case <-s.stop:

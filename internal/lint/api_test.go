@@ -15,6 +15,7 @@ var publicPackages = []string{"embed", "direct", "proto/kvdpb", "backup/etcdfile
 // apiExceptions lists new exported names that could not be put under internal, each with the
 // reason. A key is "directory.Name" or "directory.Type.Member". The next release promises them.
 var apiExceptions = map[string]string{
+	"auth.Service.Isolated":                 "package api holds back data that is newer than the confirmed rules",
 	"multiraft/logstore.Store.HoldAck":      "the Raft message filters call it",
 	"placement/balance.Shard.CrossShard":    "package operations reports it to the balancer",
 	"server/archiver.Config.AwaitBase":      "the tenants of a host take turns with their base snapshots",
