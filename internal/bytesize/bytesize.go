@@ -12,20 +12,24 @@ import (
 // decimal point follows, or the number counts whole bytes.
 var grouped = regexp.MustCompile(`^[1-9]\d{0,2}((,\d{3}){2,}(\.\d+)?[^\d,.]*|,\d{3}\.\d+[^\d,.]*|,\d{3} *[bB]?)$`)
 
-// fraction matches a number of bytes with a fractional part, where the unit was probably forgotten.
+// smallSize is the size below which a fraction of a byte shows that the unit was forgotten. A larger
+// number may have been computed, and is rounded down.
+const smallSize = 64 << 10
+
+// fraction matches a number of bytes with a fractional part.
 var fraction = regexp.MustCompile(`\.\d*[1-9]\d* *[bB]?$`)
 
 // Parse returns a size in bytes. A comma that could be a decimal comma is an error, and so is a
-// fraction of a byte.
+// small size with a fraction of a byte.
 func Parse(text string) (uint64, error) {
 	trimmed := strings.TrimSpace(text)
 	if strings.Contains(trimmed, ",") && !grouped.MatchString(trimmed) {
 		return 0, fmt.Errorf("the comma in %q is ambiguous: use a decimal point and no thousands separator, as in 1.5GiB or 1500MiB", text)
 	}
-	if fraction.MatchString(trimmed) {
+	n, err := humanize.ParseBytes(trimmed)
+	if n < smallSize && fraction.MatchString(trimmed) {
 		return 0, fmt.Errorf("%q is not a size, because it has a fraction of a byte: add a unit, as in 1.5GiB", text)
 	}
-	n, err := humanize.ParseBytes(trimmed)
 	if err != nil || n == 0 && strings.ContainsAny(trimmed, "123456789") {
 		return 0, fmt.Errorf("%q is not a size, such as 10MiB or 2GiB", text)
 	}
