@@ -6,9 +6,11 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"strconv"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -280,6 +282,16 @@ func at(second int) time.Time { return time.Date(2026, 12, 1, 0, 0, second, 0, t
 type files struct {
 	storetest.Memory
 	t *testing.T
+	// Files whose names contain unavailable cannot be read.
+	unavailable string
+	lostState   func(error) error
+}
+
+func (f *files) Get(ctx context.Context, name string) (io.ReadCloser, error) {
+	if f.unavailable != "" && strings.Contains(name, f.unavailable) {
+		return nil, errors.New("input/output error")
+	}
+	return f.Memory.Get(ctx, name)
 }
 
 var line = archive.Line{Cluster: 7}
@@ -318,5 +330,5 @@ func (f *files) add(dir string, from, to int, values []string, configs ...*kvdpb
 
 func (f *files) open(uint64) (*Backup, error) {
 	lines, err := archive.Lines(f.t.Context(), f)
-	return &Backup{Place: archive.Place{Store: f}, Where: target.Target{Directory: "/backup"}, Lines: lines}, err
+	return &Backup{Place: archive.Place{Store: view{f, "", f.lostState}}, Where: target.Target{Directory: "/backup"}, Lines: lines}, err
 }

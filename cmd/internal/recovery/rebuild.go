@@ -61,8 +61,10 @@ func (r *Rebuild) Run(ctx context.Context) error {
 		return err
 	case now.Target == "":
 		return r.apply(ctx, p)
-	case len(describeConfig(p.config)) > 0 || slices.ContainsFunc(p.tenants, (*tenantPlan).pending) || p.backup.GetTarget() != now.Target:
+	case len(describeConfig(p.config)) > 0 || slices.ContainsFunc(p.tenants, (*tenantPlan).pending):
 		return inService
+	case p.backup.GetTarget() != now.Target || p.backup.GetEncryptTo() != now.Keys:
+		return fmt.Errorf("%w. To change the backup's target or keys, use kvctl backup start", inService)
 	}
 	r.Say("Nothing to do: the cluster matches the backup, and has a continuous backup to %s.", now.Target)
 	return nil
@@ -127,10 +129,11 @@ const uncertainConfig = "settings or tenants changed at an unknown time near tha
 
 // newestConfig returns the last configuration in a backup. After an error it returns the given one.
 func (r *Rebuild) newestConfig(ctx context.Context, b *Backup, config *kvdpb.ArchiveConfig) (*kvdpb.ArchiveConfig, error) {
-	if r.At.IsZero() && !b.chosen {
-		return config, nil
-	}
 	all := *b
+	if v, ok := b.Store.(view); ok {
+		v.lostState = nil // the lost file may have retired a key
+		all.Store = v
+	}
 	var err error
 	if b.chosen { // keys may have been replaced in a later timeline
 		all.Lines, err = archive.LinesOf(ctx, b.Store, b.ID())

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -14,6 +15,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/kvd-io/kvd/backup/archive"
+	"github.com/kvd-io/kvd/backup/archive/store"
 	"github.com/kvd-io/kvd/cmd/internal/provision"
 	"github.com/kvd-io/kvd/internal/tenantspec"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -103,7 +105,7 @@ func (r *Rebuild) planTenant(ctx context.Context, p *tenantPlan) error {
 	name := p.record.Name
 	config, err := r.readTenant(ctx, p)
 	if err != nil {
-		if p.existing == nil || p.named || ctx.Err() != nil || !p.existing.Tenant.Restored && !p.excluded {
+		if p.existing == nil || p.named || ctx.Err() != nil || !p.existing.Tenant.Restored && !p.excluded || !p.unrestorable(err) {
 			return err
 		}
 		// The operator has brought it back in another way.
@@ -115,21 +117,19 @@ func (r *Rebuild) planTenant(ctx context.Context, p *tenantPlan) error {
 		p.bump = provision.RestoreBump
 	} else if err := r.compareData(ctx, p); err != nil {
 		return err
-	}
-	if p.bump > 0 {
-		p.step.Restore = func(ctx context.Context, s *kvdpb.TenantSettings) (*kvdpb.TenantResponse, error) {
-			return r.restore(ctx, p, s)
-		}
 	} else if current, err = readConfig(ctx, r.Fleet, name); err != nil {
 		return err
 	}
-	if p.config = missingConfig(current, config); current.GetSettings()[targetSetting] == "" && r.resumed(config, config, "") != nil {
-		newest, err := r.newestConfig(ctx, &p.from.Backup, config)
-		if err != nil {
-			return err
-		}
-		p.backup = r.resumed(config, newest, "")
+	if p.backup, err = r.ownBackup(ctx, p, current, config); err != nil {
+		return err
 	}
+	if p.bump > 0 {
+		current = nil
+		p.step.Restore = func(ctx context.Context, s *kvdpb.TenantSettings) (*kvdpb.TenantResponse, error) {
+			return r.restore(ctx, p, s)
+		}
+	}
+	p.config = missingConfig(current, config)
 	p.step.Finish = func(ctx context.Context) error {
 		err := applyConfig(ctx, r.Fleet, name, p.config)
 		if err == nil && p.backup != nil {
@@ -141,6 +141,52 @@ func (r *Rebuild) planTenant(ctx context.Context, p *tenantPlan) error {
 		return nil
 	}
 	return nil
+}
+
+// unrestorable reports whether an error of readTenant is about the backup's content. Otherwise the
+// storage has failed, and another attempt may succeed.
+func (p *tenantPlan) unrestorable(err error) bool {
+	var passing interface{ Transient() bool }
+	return p.wanted.Catalog == nil && !errors.As(err, &passing) ||
+		errors.Is(err, archive.ErrDamaged) || errors.Is(err, store.ErrMissing) || errors.Is(err, archive.ErrNoConfig)
+}
+
+// ownBackup returns the request that starts a tenant's own backup, or nil. current is nil if the
+// tenant does not exist. A backup that is running continues as it is.
+func (r *Rebuild) ownBackup(ctx context.Context, p *tenantPlan, current, config *kvdpb.ArchiveConfig) (*kvdpb.BackupChangeRequest, error) {
+	switch running := current.GetSettings()[targetSetting] != ""; {
+	case r.NoBackup, running && p.bump == 0, !running && config.Settings[targetSetting] == "":
+		return nil, nil
+	case running:
+		req := backupOf(current)
+		req.SkipCheck = true
+		return req, nil
+	}
+	newest, err := r.newestConfig(ctx, &p.from.Backup, config)
+	if err != nil {
+		return nil, err
+	}
+	if r.At.IsZero() {
+		return r.resumed(config, newest, ""), nil
+	}
+	// A later restore has carried the backup over, and its keys may have been retired since.
+	namesakes, err := r.from.Tenants(ctx, p.record.Name)
+	if err != nil {
+		return nil, err
+	}
+	for _, t := range slices.Backward(namesakes) {
+		if t.is(p.record) || !t.End().After(p.from.End()) {
+			continue
+		}
+		later, err := r.newestConfig(ctx, &t.Backup, config)
+		if err != nil {
+			return nil, err
+		}
+		if later.Settings[targetSetting] == newest.Settings[targetSetting] {
+			newest = later
+		}
+	}
+	return r.resumed(config, newest, ""), nil
 }
 
 // readTenant finds the point in time in a tenant's backup, and returns its configuration then.
@@ -164,7 +210,9 @@ func (r *Rebuild) readTenant(ctx context.Context, p *tenantPlan) (config *kvdpb.
 var errOtherData = errors.New("it exists, and has other data than the backup: replace it with --replace, which keeps that data for seven days")
 
 // compareData decides whether an existing tenant's data is replaced. A restore compacts the tenant
-// at the backup's revision plus a multiple of provision.RestoreBump, which identifies the state.
+// at the backup's revision plus a multiple of provision.RestoreBump. That is no proof of the state:
+// `tenant restore` bumps from the revision that it replaces, and users change without a revision.
+// So a tenant that the operator has named is always replaced on request.
 func (r *Rebuild) compareData(ctx context.Context, p *tenantPlan) error {
 	return r.Fleet.In(ctx, p.record.Name, func(ctx context.Context, conn provision.Conn) error {
 		read := func(revision int64) (current int64, compacted bool, err error) {
@@ -179,12 +227,14 @@ func (r *Rebuild) compareData(ctx context.Context, p *tenantPlan) error {
 			return err
 		}
 		restored, ahead := p.existing.Tenant.Restored, max(current-p.wanted.Revision, 0)
-		if start := current - ahead%provision.RestoreBump; restored && ahead >= provision.RestoreBump {
+		if start := current - ahead%provision.RestoreBump; restored && ahead >= provision.RestoreBump && (!p.named || !r.Replace) {
 			_, gone, err := read(start)
 			_, goneBefore, errBefore := read(start - 1)
 			if err := cmp.Or(err, errBefore); err != nil || !gone && goneBefore && (!r.Replace || current == start) {
 				if err == nil && current > start && p.named {
 					p.warn("it was written to after it was restored; use --replace to go back")
+				} else if err == nil && p.named {
+					p.warn("only its revision was compared with the backup; use --replace to restore its data")
 				}
 				return err
 			}

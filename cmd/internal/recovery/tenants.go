@@ -122,7 +122,8 @@ func (b *Backup) Named(ctx context.Context, name string, at time.Time) (*Tenant,
 		return nil, err
 	case len(all) == 0 || record != nil && findTenant(all, record) == nil:
 		return nil, fmt.Errorf("%s is the backup of a host cluster, and has no files of tenant %s. List its tenants with: kvctl backup list", b.Where, name)
-	case record != nil && !at.IsZero():
+	case record != nil && (!at.IsZero() || all[0].begin().UnixMilli() <= config.AtMs):
+		// An undeleted tenant is not the newest. A newer one that the host has yet to record is.
 		return findTenant(all, record), nil
 	}
 	i := slices.IndexFunc(all, func(t *Tenant) bool { return at.IsZero() || !t.begin().After(at) })
