@@ -12,8 +12,8 @@ import (
 // decimal point follows, or the number counts whole bytes.
 var grouped = regexp.MustCompile(`^[1-9]\d{0,2}((,\d{3}){2,}(\.\d+)?[^\d,.]*|,\d{3}\.\d+[^\d,.]*|,\d{3} *[bB]?)$`)
 
-// smallSize is the size below which a fraction of a byte shows that the unit was forgotten. A larger
-// number may have been computed, and is rounded down.
+// smallSize is the size below which a fraction of a byte shows that the unit was forgotten. A
+// larger number may have been computed, and is rounded down.
 const smallSize = 64 << 10
 
 // fraction matches a number of bytes with a fractional part.
