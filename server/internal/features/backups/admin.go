@@ -25,6 +25,9 @@ const (
 	// memberTimeout limits a request to a member's archiver. pollEvery is the pause between two.
 	memberTimeout = 15 * time.Second
 	pollEvery     = 250 * time.Millisecond
+	// snapshotGrace is how long Snapshot tolerates a writer's error. A tenant's backup that has
+	// just started reports the error of its first attempt until it has stored a file.
+	snapshotGrace = 15 * time.Second
 )
 
 // admin implements kvdpb.BackupAdminServer.
@@ -133,7 +136,7 @@ func (a admin) Flush(ctx context.Context, req *kvdpb.BackupFlushRequest) (*kvdpb
 	if err := a.begin(ctx); err != nil {
 		return nil, err
 	}
-	r, err := a.awaitWriter(ctx, &kvdpb.ArchiverReportRequest{Included: req.Included, Flush: true},
+	r, err := a.awaitWriter(ctx, &kvdpb.ArchiverReportRequest{Included: req.Included, Flush: true}, 0,
 		func(r *kvdpb.ArchiverReport) bool { return r.Flushed && r.BaseRevision > 0 })
 	return &kvdpb.BackupFlushResponse{Revision: r.GetRevision()}, err
 }
@@ -151,7 +154,7 @@ func (a admin) Snapshot(ctx context.Context, _ *kvdpb.BackupSnapshotRequest) (*k
 	for ; backup != nil; backup = backup.AlsoIncluded {
 		// A writer that takes over does not know of the request, so ask until a new base shows.
 		req, asked := &kvdpb.ArchiverReportRequest{Included: backup.Included, Snapshot: true}, time.Now()
-		r, err := a.awaitWriter(ctx, req, func(r *kvdpb.ArchiverReport) bool {
+		r, err := a.awaitWriter(ctx, req, snapshotGrace, func(r *kvdpb.ArchiverReport) bool {
 			stored := !req.Snapshot && !r.SnapshotPending && r.BaseRevision > 0 && r.BaseSeconds <= int64(time.Since(asked).Seconds())
 			req.Snapshot = !r.Understood && !r.SnapshotPending
 			return stored
@@ -167,9 +170,11 @@ func (a admin) Snapshot(ctx context.Context, _ *kvdpb.BackupSnapshotRequest) (*k
 var errNoBackup = status.Error(codes.NotFound, "kvd: there is no continuous backup, or it is paused because the cluster is a standby")
 
 // awaitWriter repeats a request until a writer's report satisfies done. It fails once all writers
-// report an error.
-func (a admin) awaitWriter(ctx context.Context, req *kvdpb.ArchiverReportRequest, done func(*kvdpb.ArchiverReport) bool) (*kvdpb.ArchiverReport, error) {
-	for {
+// report an error, but not before grace has passed.
+func (a admin) awaitWriter(
+	ctx context.Context, req *kvdpb.ArchiverReportRequest, grace time.Duration, done func(*kvdpb.ArchiverReport) bool,
+) (*kvdpb.ArchiverReport, error) {
+	for began := time.Now(); ; {
 		if own, err := a.Archiver.Report(ctx, &kvdpb.ArchiverReportRequest{Included: req.Included}); err != nil || own.Target == "" {
 			return nil, cmp.Or(err, errNoBackup)
 		}
@@ -185,7 +190,7 @@ func (a admin) awaitWriter(ctx context.Context, req *kvdpb.ArchiverReportRequest
 			return nil, status.Errorf(codes.Unimplemented, "kvd: %s writes the backup, and runs an older release", writer.member)
 		case done(writer.ArchiverReport):
 			return writer.ArchiverReport, nil
-		case writer.Error != "":
+		case writer.Error != "" && time.Since(began) >= grace:
 			return nil, refused("%s cannot write the backup: %s", writer.member, writer.Error)
 		}
 		if !pause.For(ctx, pollEvery) {
