@@ -27,6 +27,10 @@ var apiExceptions = map[string]string{
 	"mvcc.Store.Erase":                   "defragmentation erases discarded history from a shard's files",
 	"placement/seating.ForCluster":       "the released constructor New cannot take the host cluster's replica count",
 	"shard/latch.Manager.Absorb":         "package shard builds chains of writes with it",
+
+	"multiraft.Host.ProposeAfter":           "a lease's keys must not be deleted without the entry that revokes it",
+	"multiraft/inside.Replica.BetweenSteps": "multiraft.Host.ProposeAfter calls it",
+	"watch.Hub.Staged":                      "replicas pass the parts of parallel commits to the hub",
 }
 
 func TestNewAPIIsInternal(t *testing.T) {

@@ -18,6 +18,7 @@
 //	messages.go   sends raft's internal messages to a local replica, so that elections start when kvd
 //	              knows that a leader is needed instead of when a timer expires
 //	reads.go      discards the reads that a sole voter would wait for forever
+//	steps.go      makes several proposals share one step, so that Raft cannot drop only some of them
 //	breakers.go   moves the circuit breakers from the wall clock to the monotonic clock
 //	hostname.go   removes the host name from paths and a flag file, because containers change it
 //

@@ -1,0 +1,75 @@
+package multiraft
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+)
+
+// While leadership moves back and forth, Raft drops proposals. None of them may separate a command
+// from those that it was proposed after.
+func TestProposeAfterLeavesNoGap(t *testing.T) {
+	c := newTestCluster(t, 3, nil)
+	c.group(1, 3)
+	var proposers sync.WaitGroup
+	stop := make(chan struct{})
+	for _, n := range c.nodes {
+		proposers.Go(func() {
+			for i := 0; ; i++ {
+				select {
+				case <-stop:
+					return
+				default:
+				}
+				name := fmt.Sprint(n.id, "/", i)
+				p, err := n.host.ProposeAfter(1, [][]byte{[]byte("a" + name), []byte("b" + name)}, []byte("c"+name))
+				waitBriefly(t, p, err)
+			}
+		})
+	}
+	for range 3 {
+		leader := c.leader(1)
+		before := len(leader.machine(1).commands())
+		eventually(t, "more commands are applied", func() bool { return len(leader.machine(1).commands()) > before+30 })
+		c.lead(1, c.other(leader), c.other(leader).id)
+	}
+	close(stop)
+	proposers.Wait()
+	commands := c.propose(1, "last").machine(1).commands()
+	for i, cmd := range commands {
+		if cmd[0] == 'c' {
+			require.Equal(t, []string{"a" + cmd[1:], "b" + cmd[1:]}, commands[max(i-2, 0):i])
+		}
+	}
+}
+
+// waitBriefly paces a proposer. A proposal that is lost with its leader has no outcome for long.
+func waitBriefly(t *testing.T, p Proposal, err error) {
+	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Millisecond)
+	defer cancel()
+	if err != nil {
+		<-ctx.Done()
+		return
+	}
+	p.Wait(ctx)
+}
+
+// ProposeAfter relies on Dragonboat taking proposals from their queue only under the lock that
+// BetweenSteps holds.
+func TestNoStepRunsBetweenSteps(t *testing.T) {
+	c := newTestCluster(t, 1, nil)
+	c.group(1, 1)
+	n := c.propose(1, "first")
+	var p Proposal
+	n.host.replica(1).inside.Load().BetweenSteps(func() {
+		var err error
+		p, err = n.host.Propose(1, []byte("second"))
+		require.NoError(t, err)
+		never(t, "the proposal is applied", 100*time.Millisecond, func() bool { return len(n.machine(1).commands()) > 1 })
+	})
+	require.Equal(t, Applied, p.Wait(c.ctx()).Kind)
+}
