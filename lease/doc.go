@@ -16,7 +16,11 @@
 //     returns the attached keys. No key can be attached after that. One transaction deletes all
 //     keys that are still attached, at a single revision across all shards. From level 5 on, the
 //     transaction of a lease with many keys names only their spans (Deleter). Finally the record is
-//     deleted.
+//     deleted. A revocation returns without waiting for that last step.
+//   - If a client revokes a lease with few keys that are all in the record's shard, the owner runs
+//     these steps itself, and the mark and the deletion share one round of Raft (package lessor).
+//   - The first call of a grant or revocation carries the client's auth version, which the owner
+//     compares with the sequencer's before it changes anything.
 //
 // # Guarantees
 //

@@ -44,10 +44,10 @@ type revocation struct {
 func (m *Manager) revoke(id int64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.mu.closed || m.mu.ending[id] {
+	_, known := m.mu.ending[id]
+	if m.mu.ending[id] = known; known || m.mu.closed {
 		return
 	}
-	m.mu.ending[id] = true
 	m.mu.queue = append(m.mu.queue, revocation{id: id})
 	if m.mu.workers < maxWorkers {
 		m.mu.workers++
@@ -80,16 +80,21 @@ func (m *Manager) work() {
 		}
 		r := m.mu.queue[0]
 		m.mu.queue = m.mu.queue[1:]
+		m.mu.ending[r.id] = false
 		m.mu.Unlock()
 		done := m.tryEnd(&r)
 		if done {
 			m.notifyObserver()
 		}
 		m.mu.Lock()
-		if done {
-			delete(m.mu.ending, r.id)
-		} else {
+		switch {
+		case !done:
 			m.mu.queue = append(m.mu.queue, r)
+		case m.mu.ending[r.id]:
+			// The report may be about a later lease with the same ID.
+			m.mu.queue = append(m.mu.queue, revocation{id: r.id})
+		default:
+			delete(m.mu.ending, r.id)
 		}
 		m.mu.Unlock()
 	}
@@ -154,9 +159,7 @@ func (m *Manager) end(ctx context.Context, id int64, deleted *int64) error {
 	}
 	revision, err := m.deleteKeys(ctx, info)
 	if errors.Is(err, errEnded) {
-		// A later lease with this ID may have been marked meanwhile. revoke did not queue it,
-		// because this worker holds the ID, so check again.
-		return m.end(ctx, id, new(int64))
+		return nil
 	}
 	if err != nil {
 		return err

@@ -39,6 +39,10 @@ type fakeRouter struct {
 	// fail and lose inject errors into calls and transactions ("txn"). fail runs before the step
 	// takes effect. lose runs afterward, to simulate a lost response.
 	fail, lose func(step string) error
+	// repeated has the steps whose result is that of a second attempt.
+	repeated map[string]bool
+	// checked records the names of the calls that carried an auth version.
+	checked []string
 	// working counts the transactions in progress, and most is its peak. Transactions wait for gate
 	// if it is not nil.
 	working, most int
@@ -89,6 +93,9 @@ func (f *fakeRouter) Lease(ctx context.Context, key []byte, call *kvdpb.LeaseCal
 	defer f.mu.Unlock()
 	name := stepName(call)
 	f.steps = append(f.steps, name)
+	if call.Auth != nil {
+		f.checked = append(f.checked, name)
+	}
 	if f.fail != nil {
 		if err := f.fail(name); err != nil {
 			return nil, false, err
@@ -99,6 +106,9 @@ func (f *fakeRouter) Lease(ctx context.Context, key []byte, call *kvdpb.LeaseCal
 		answer = &kvdpb.LeaseAnswer{}
 	}
 	answer.Revision = f.revision
+	if f.repeated[name] {
+		return answer, true, err
+	}
 	if f.lose != nil && err == nil {
 		if lost := f.lose(name); lost != nil {
 			return nil, true, lost
@@ -157,7 +167,7 @@ func (f *fakeRouter) stepLocked(key []byte, call *kvdpb.LeaseCall) (*kvdpb.Lease
 		return f.one(s.Inspect)
 	case *kvdpb.LeaseCall_Revoke:
 		r := f.records[s.Revoke]
-		if r == nil {
+		if r == nil || r.Nonce != call.GetNonce() {
 			return nil, rpctypes.ErrGRPCLeaseNotFound
 		}
 		r.Revoking = true

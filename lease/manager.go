@@ -64,7 +64,8 @@ type Manager struct {
 	mu struct {
 		sync.Mutex
 		closed bool
-		// ending holds the leases that are queued or being ended.
+		// ending holds the leases that are queued or being ended. The value is true if a lease was
+		// reported again during an attempt.
 		ending map[int64]bool
 		queue  []revocation
 		// workers is the number of running workers.
@@ -122,11 +123,13 @@ func (m *Manager) Grant(ctx context.Context, id, ttl int64) (Info, error) {
 	ttl = max(ttl, m.minTTL)
 	chosen := id == 0
 	for {
+		nonce := rand.Uint64()
 		if chosen {
-			id = rand.Int64N(1<<63-1) + 1
+			id = generateID()
+			nonce = uint64(id)
 		}
-		answer, _, err := m.cfg.Router.Lease(ctx, keyspace.Lease(id), &kvdpb.LeaseCall{Step: &kvdpb.LeaseCall_Grant{
-			Grant: &kvdpb.LeaseGrant{Id: id, Ttl: ttl, Nonce: rand.Uint64(), ClientId: !chosen}}})
+		answer, _, err := m.callChecked(ctx, id, &kvdpb.LeaseCall{Step: &kvdpb.LeaseCall_Grant{
+			Grant: &kvdpb.LeaseGrant{Id: id, Ttl: ttl, Nonce: nonce, ClientId: !chosen}}})
 		if chosen && errors.Is(err, rpctypes.ErrGRPCLeaseExist) {
 			continue
 		}
@@ -138,6 +141,18 @@ func (m *Manager) Grant(ctx context.Context, id, ttl int64) (Info, error) {
 		m.notifyObserver()
 		return Info{ID: id, TTL: ttl, Remaining: time.Duration(ttl) * time.Second, Revision: answer.GetRevision()}, nil
 	}
+}
+
+// callChecked sends a call that the owner executes only if the client's authorization is current.
+func (m *Manager) callChecked(ctx context.Context, id int64, call *kvdpb.LeaseCall) (_ *kvdpb.LeaseAnswer, unsure bool, _ error) {
+	version := auth.Version(ctx)
+	call.Auth = &version
+	answer, unsure, err := m.cfg.Router.Lease(ctx, keyspace.Lease(id), call)
+	if unsure && auth.IsOld(err) {
+		// The caller would run the request again, but an earlier attempt may have been applied.
+		err = rpctypes.ErrGRPCTimeoutDueToConnectionLost
+	}
+	return answer, unsure, err
 }
 
 // KeepAlive renews a lease for its full TTL. It fails with rpctypes.ErrGRPCLeaseNotFound.
@@ -217,33 +232,6 @@ func (m *Manager) List(ctx context.Context) (all []Info, revision int64, err err
 	}
 	slices.SortStableFunc(all, func(a, b Info) int { return cmp.Compare(a.Remaining, b.Remaining) })
 	return all, revision, nil
-}
-
-// Revoke ends a lease and waits until its keys are deleted. It returns the revision of the
-// deletion, or the current one if there were no keys. It fails with rpctypes.ErrGRPCLeaseNotFound.
-func (m *Manager) Revoke(ctx context.Context, id int64) (revision int64, err error) {
-	// The revocation may be sent twice, so it names this lease and not a later one with the same
-	// id.
-	answer, _, err := m.cfg.Router.Lease(ctx, keyspace.Lease(id), &kvdpb.LeaseCall{Step: &kvdpb.LeaseCall_Inspect{Inspect: id}})
-	if err != nil {
-		return answer.GetRevision(), err
-	}
-	info, err := oneInfo(id, answer)
-	if err != nil {
-		return 0, err
-	}
-	revoker := auth.Writer(ctx)
-	revoker.Cause = kvdpb.HistoryWriter_LEASE_REVOKED
-	answer, unsure, err := m.cfg.Router.Lease(ctx, keyspace.Lease(id), &kvdpb.LeaseCall{
-		Step: &kvdpb.LeaseCall_Revoke{Revoke: id}, Revoker: revoker.Append(nil), Nonce: &info.nonce})
-	if unsure && errors.Is(err, rpctypes.ErrGRPCLeaseNotFound) {
-		// The earlier attempt was applied.
-		err = nil
-	}
-	if err == nil {
-		m.stats.revoked.Add(1)
-	}
-	return answer.GetRevision(), err
 }
 
 // Register records that keys of a span may be attached to a lease.

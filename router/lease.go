@@ -26,7 +26,7 @@ func (r *Router) Lease(ctx context.Context, key []byte, call *kvdpb.LeaseCall) (
 			func(rep Replica) (*kvdpb.LeaseAnswer, error) { return rep.Lease(bounded, call) },
 			func(conn *grpc.ClientConn) (*kvdpb.LeaseAnswer, error) {
 				call.Shard = d.Shard
-				return kvdpb.NewLeasesClient(conn).Call(bounded, call)
+				return r.forwardLease(bounded, kvdpb.NewLeasesClient(conn), call)
 			})
 		if err == nil {
 			return answer, unsure, nil
@@ -46,6 +46,21 @@ func (r *Router) Lease(ctx context.Context, key []byte, call *kvdpb.LeaseCall) (
 	}
 }
 
+// forwardLease sends a call to another member. If that member is too old to check the call's auth
+// version, this member checks it.
+func (r *Router) forwardLease(ctx context.Context, owner kvdpb.LeasesClient, call *kvdpb.LeaseCall) (*kvdpb.LeaseAnswer, error) {
+	if call.Auth != nil {
+		answer, err := owner.Call(ctx, &kvdpb.LeaseCall{Shard: call.Shard, Step: &kvdpb.LeaseCall_Checked{Checked: call}})
+		if status.Code(err) != codes.InvalidArgument {
+			return answer, err
+		}
+		if _, err := r.courier.current(ctx); err != nil {
+			return &kvdpb.LeaseAnswer{Failure: appendError(nil, clientError(err))}, nil
+		}
+	}
+	return owner.Call(ctx, call)
+}
+
 // leaseServer serves the lease operations that other members forward.
 type leaseServer struct {
 	kvdpb.UnimplementedLeasesServer
@@ -54,6 +69,9 @@ type leaseServer struct {
 
 // Call implements kvdpb.LeasesServer.
 func (s *leaseServer) Call(ctx context.Context, call *kvdpb.LeaseCall) (*kvdpb.LeaseAnswer, error) {
+	if inner := call.GetChecked(); inner != nil {
+		call = inner
+	}
 	if call.GetStep() == nil {
 		return nil, status.Error(codes.InvalidArgument, "kvd: no step about a lease")
 	}

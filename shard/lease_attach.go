@@ -33,7 +33,8 @@ type Leases interface {
 // # The protocol
 //
 //  1. Before the first put that attaches a key to lease L, the span is registered
-//     at L's record. That fails once L is marked as being revoked.
+//     at L's record. That fails once L is marked as being revoked, and waits while a mark is in
+//     flight. The grant has already logged the span of the record's own shard.
 //  2. The put takes a shared latch on (shard, L) together with the latches of its keys, and holds
 //     it until it is applied. Under that latch, it attaches only if the registration still exists.
 //  3. A revocation marks the record first. Then, in every registered span, the fence takes (shard,

@@ -11,6 +11,7 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard/latch"
+	"github.com/kvd-io/kvd/shard/ownership"
 )
 
 // maxKeyPage and maxKeyPageBytes bound the keys of one page.
@@ -26,10 +27,42 @@ func (r *Replica) Lease(ctx context.Context, call *kvdpb.LeaseCall) (*kvdpb.Leas
 	if t == nil || !t.Serves() {
 		return nil, r.notOwner()
 	}
+	var current ownership.Grant
+	if call.Auth != nil {
+		var err error
+		if current, err = t.checkAuth(ctx, call.GetAuth()); err != nil {
+			return nil, err
+		}
+	}
 	if step, ok := call.GetStep().(*kvdpb.LeaseCall_Attached); ok {
 		return t.attached(ctx, step.Attached)
 	}
-	return t.lessor.Do(ctx, call)
+	answer, err := t.lessor.Do(ctx, call)
+	if err == nil && answer != nil && answer.Revision == 0 {
+		answer.Revision = current.First
+	}
+	return answer, err
+}
+
+// checkAuth compares an auth version with the sequencer's, and returns the sequencer's response. It
+// also renews the read lease in the background, so that the rest of the call and the client's next
+// request need not wait for that.
+func (t *tenure) checkAuth(ctx context.Context, version uint64) (g ownership.Grant, err error) {
+	done := make(chan struct{})
+	t.readings.get(ctx, func(grant ownership.Grant, failure error) {
+		g, err = grant, failure
+		close(done)
+	})
+	if <-done; err != nil {
+		return g, err
+	}
+	if version != g.Stamp.AuthVersion && version != ownership.AuthExempt {
+		return g, ownership.ErrOldAuth
+	}
+	if !t.readLease.covers(g.Stamp) {
+		t.readLease.renew()
+	}
+	return g, nil
 }
 
 // attached lists the keys that are attached to a lease, after the fence if the call requests one

@@ -1,21 +1,76 @@
 package shard
 
 import (
+	"context"
 	"errors"
 	"maps"
 	"slices"
+	"sync"
+	"sync/atomic"
+
+	"google.golang.org/protobuf/proto"
 
 	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard/shardstate"
 )
 
 // leaseRecords are the records of leases that the shard holds, for the lessor of one tenure.
+//
+// # Commands in flight
+//
+// Each command has a sequence number and is proposed again until that number is used. Only one
+// effective command ever has a number. So once all earlier numbers are used, a copy that is
+// rejected as out of sequence proves that another copy has applied. A command that a split has made
+// invalid uses no number, and is replaced by an empty one.
+//
+// # Leading commands
+//
+// A revocation proposes its mark and the deletion of its keys in one round of Raft. The deletion
+// must never apply without the mark, or the lease would outlive its keys. Proposing them in order
+// is not enough: Raft may drop the first proposal and accept the second, and writes have their own
+// sequence. So the mark leads the writes, by these rules:
+//
+//  1. Until the mark is known to be applied, every proposal of the pipeline is preceded by copies
+//     of the pending lease commands up to the mark. Raft appends them all or none (orderedRaft).
+//  2. None of these commands can be invalid. The tenure serves all lease keys when it starts the
+//     mark, and proposes no split until the mark is applied (awaitLeaders).
+//  3. The next tenure does not take over writes in flight while a mark leads (Replica.claimed).
+//
+// tests/model/lease.pml and the stories lease_revoke_* cover these rules.
 type leaseRecords struct {
 	t *tenure
-	// seq is the sequence number of the next command.
-	seq uint64
+	// leaders counts the pending commands that lead. It changes under mu.
+	leaders atomic.Int32
+
+	mu struct {
+		sync.Mutex
+		// seq is the sequence number of the next command.
+		seq uint64
+		// pending are the commands whose numbers are not known to be used, in order.
+		pending []*leaseCommand
+	}
 }
+
+// leaseCommand is a command in flight.
+type leaseCommand struct {
+	seq     uint64
+	encoded []byte
+	leads   bool
+	// copied means that the pipeline may propose copies. leaseRecords.mu guards it.
+	copied bool
+	// used means that the sequence number is used. It is set before done is closed.
+	used bool
+	done chan struct{}
+}
+
+// A command leads only if it and the pending ones are few and small, because each batch of writes
+// repeats them.
+const (
+	maxLeadingCommands = 4
+	maxLeadingBytes    = 16 << 10
+)
 
 // Scan implements lessor.Records.
 func (s *leaseRecords) Scan(each func(record []byte) error) error {
@@ -24,14 +79,40 @@ func (s *leaseRecords) Scan(each func(record []byte) error) error {
 
 // Change proposes changes of records. It returns when they are applied, can no longer apply, or the
 // tenure has ended, in which case the outcome is unknown.
-//
-// The command is proposed again until it is applied. Its sequence number makes that safe: only this
-// goroutine assigns them, so if the number is used, an earlier copy of the same command applied.
 func (s *leaseRecords) Change(changed map[int64]*kvdpb.LeaseRecord) error {
 	if len(changed) == 0 {
 		return nil
 	}
-	c := &kvdpb.ShardLeases{Epoch: s.t.epoch, Seq: s.seq}
+	wait, _ := s.Start(changed, false)
+	return wait()
+}
+
+// Start proposes changes of records. The lessor's interface localShard describes it.
+func (s *leaseRecords) Start(changed map[int64]*kvdpb.LeaseRecord, lead bool) (wait func() error, leads bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	c := &leaseCommand{seq: s.mu.seq, encoded: s.encode(s.mu.seq, changed), done: make(chan struct{})}
+	var previous *leaseCommand
+	if n := len(s.mu.pending); n > 0 {
+		previous = s.mu.pending[n-1]
+	}
+	s.mu.seq++
+	s.mu.pending = append(s.mu.pending, c)
+	if c.leads = lead && s.canLeadLocked(); c.leads {
+		s.leaders.Add(1)
+		for _, p := range s.mu.pending {
+			p.copied = true
+		}
+	}
+	outcome := s.propose(c.encoded)
+	return func() error {
+		defer close(c.done)
+		return s.settle(c, previous, outcome())
+	}, c.leads
+}
+
+func (s *leaseRecords) encode(seq uint64, changed map[int64]*kvdpb.LeaseRecord) []byte {
+	c := &kvdpb.ShardLeases{Epoch: s.t.epoch, Seq: seq}
 	for _, id := range slices.Sorted(maps.Keys(changed)) {
 		if record := changed[id]; record != nil {
 			c.Set = append(c.Set, record)
@@ -39,36 +120,128 @@ func (s *leaseRecords) Change(changed map[int64]*kvdpb.LeaseRecord) error {
 			c.Drop = append(c.Drop, id)
 		}
 	}
-	unsure := false
-	for delay := driveRetryFirst; ; delay = min(2*delay, driveRetryMax) {
-		err := s.t.proposer.propose(s.t.ctx, &kvdpb.ShardCommand{Command: &kvdpb.ShardCommand_Leases{Leases: c}})
-		var rejected *RejectedError
-		var notAppended *notAppendedError
-		switch {
-		case err == nil:
-			s.seq++
-			return nil
-		case errors.As(err, &rejected) && rejected.Rejection == shardstate.OutOfSequence && unsure:
-			s.seq++
-			return nil
-		case errors.As(err, &rejected) && rejected.Rejection == shardstate.OutsideSpan:
-			// A split applied first and moved the records to another shard.
-			return ErrSpanMoving
-		case errors.As(err, &rejected):
-			return s.over(unsure, err)
-		case !errors.As(err, &notAppended):
-			unsure = true
+	// Marshalling a message without strings or required fields does not fail.
+	b, _ := proto.Marshal(&kvdpb.ShardCommand{Command: &kvdpb.ShardCommand_Leases{Leases: c}})
+	return b
+}
+
+func (s *leaseRecords) canLeadLocked() bool {
+	size := 0
+	for _, p := range s.mu.pending {
+		size += len(p.encoded)
+	}
+	_, ordered := s.t.cfg.Raft.(orderedRaft)
+	return ordered && len(s.mu.pending) <= maxLeadingCommands && size <= maxLeadingBytes &&
+		s.t.Serveable([]keyspace.Span{keyspace.Leases()}) == nil
+}
+
+// propose proposes one copy of a command, and returns a function that waits for its outcome.
+func (s *leaseRecords) propose(encoded []byte) (outcome func() error) {
+	p, err := s.t.cfg.Raft.Propose(encoded)
+	return func() error {
+		if err != nil {
+			return &notAppendedError{err}
 		}
-		if s.t.Over() || !pause.For(s.t.ctx, delay) {
-			return s.over(unsure, err)
-		}
+		ctx, cancel := context.WithTimeout(s.t.ctx, s.t.cfg.waits.propose)
+		defer cancel()
+		return awaitProposal(ctx, p)
 	}
 }
 
-// over is the error for a change whose epoch has ended.
-func (s *leaseRecords) over(unsure bool, cause error) error {
-	if unsure {
+// settle repeats a command until its sequence number is used or the epoch has ended. err is the
+// outcome of the first copy, and previous the command that was pending before it, if any.
+func (s *leaseRecords) settle(c, previous *leaseCommand, err error) error {
+	if previous != nil {
+		<-previous.done
+	}
+	// result becomes ErrSpanMoving if an empty command replaces c.
+	var result error
+	encoded, unsure := c.encoded, false
+	// inTurn means that the last copy was proposed after all earlier numbers were used.
+	for inTurn, delay := previous == nil, driveRetryFirst; ; inTurn, delay = true, min(2*delay, driveRetryMax) {
+		var rejected *RejectedError
+		isRejected, backoff := errors.As(err, &rejected), delay
+		switch {
+		case err == nil, isRejected && rejected.Rejection == shardstate.OutOfSequence && inTurn:
+			s.markUsed(c)
+			return result
+		case isRejected && rejected.Rejection == shardstate.OutOfSequence:
+			backoff = 0
+		case isRejected && rejected.Rejection == shardstate.OutsideSpan:
+			// A split applied first and moved the records to another shard.
+			result, encoded, backoff = ErrSpanMoving, s.encode(c.seq, nil), 0
+		case isRejected:
+			return s.over(c, result, unsure, err)
+		case !errors.As(err, new(*notAppendedError)):
+			unsure = true
+		}
+		if previous != nil && !previous.used || s.t.Over() || !pause.For(s.t.ctx, backoff) {
+			return s.over(c, result, unsure, err)
+		}
+		err = s.propose(encoded)()
+	}
+}
+
+func (s *leaseRecords) markUsed(c *leaseCommand) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	c.used = true
+	s.mu.pending = slices.DeleteFunc(s.mu.pending, func(p *leaseCommand) bool { return p == c })
+	if c.leads {
+		s.leaders.Add(-1)
+	}
+}
+
+// over returns the error for a command whose epoch has ended. The command stays pending.
+func (s *leaseRecords) over(c *leaseCommand, result error, unsure bool, cause error) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	switch {
+	case result != nil:
+		return result
+	case unsure || c.copied:
 		return s.t.Ambiguous(cause)
 	}
 	return s.t.NotOwner()
+}
+
+// leading returns the pending commands up to the last one that leads.
+func (s *leaseRecords) leading() []*leaseCommand {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	n := len(s.mu.pending)
+	for n > 0 && !s.mu.pending[n-1].leads {
+		n--
+	}
+	return slices.Clone(s.mu.pending[:n])
+}
+
+// proposeBehind proposes a command of the pipeline (rule 1).
+func (s *leaseRecords) proposeBehind(cmd []byte) (Proposal, error) {
+	var first [][]byte
+	if s.leaders.Load() > 0 {
+		for _, c := range s.leading() {
+			first = append(first, c.encoded)
+		}
+	}
+	if len(first) == 0 {
+		return s.t.cfg.Raft.Propose(cmd)
+	}
+	return s.t.cfg.Raft.(orderedRaft).ProposeAfter(first, cmd)
+}
+
+// awaitLeaders waits until the leading commands are applied (rule 2). The caller has stopped
+// serving the keys that it moves, so no further command can lead if lease keys are among them.
+func (s *leaseRecords) awaitLeaders(ctx context.Context) error {
+	for _, c := range s.leading() {
+		select {
+		case <-c.done:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+		if !c.used {
+			return s.t.NotOwner()
+		}
+	}
+	return nil
 }

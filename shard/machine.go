@@ -319,7 +319,10 @@ func (m *machine) applyOther(e *multiraft.Entry) error {
 	rejection := m.Check(&c)
 	e.Result = uint64(rejection)
 	if rejection != shardstate.Accepted {
-		m.r.counters.rejected.Add(1)
+		// Copies of lease commands are routine (leaseRecords).
+		if c.GetLeases() == nil || rejection != shardstate.OutOfSequence {
+			m.r.counters.rejected.Add(1)
+		}
 		if err := staged.Commit(); err != nil {
 			return err
 		}

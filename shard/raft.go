@@ -20,6 +20,12 @@ type Raft interface {
 	TransferLeader(to uint64) error
 }
 
+// orderedRaft extends Raft, which is released and cannot gain methods.
+type orderedRaft interface {
+	// ProposeAfter is like Propose, but cmd enters the log only directly behind all of first.
+	ProposeAfter(first [][]byte, cmd []byte) (Proposal, error)
+}
+
 // Proposal is a proposed command whose outcome is pending.
 type Proposal = pipeline.Proposal
 
@@ -33,6 +39,14 @@ type hostGroup struct {
 
 func (g *hostGroup) Propose(cmd []byte) (Proposal, error) {
 	p, err := g.host.Propose(g.shard, cmd)
+	if err != nil {
+		return nil, err
+	}
+	return p, nil
+}
+
+func (g *hostGroup) ProposeAfter(first [][]byte, cmd []byte) (Proposal, error) {
+	p, err := g.host.ProposeAfter(g.shard, first, cmd)
 	if err != nil {
 		return nil, err
 	}

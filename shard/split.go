@@ -55,6 +55,10 @@ func (r *Replica) Split(ctx context.Context, child *kvdpb.Descriptor, generation
 	// Waiting and new requests find the span frozen.
 	t.latches.Release(guard)
 	// If the split does not apply, the span stays frozen until the next claim.
+	if err := t.leaseLog.awaitLeaders(ctx); err != nil {
+		t.End()
+		return fmt.Errorf("split shard %d: wait for revocations: %w", r.cfg.Shard, err)
+	}
 	return t.proposeFrozen(ctx, "split", &kvdpb.ShardCommand{Command: &kvdpb.ShardCommand_Split{Split: c}}, func() bool {
 		p := r.Pending()
 		return p != nil && p.GetShard() == child.GetShard()

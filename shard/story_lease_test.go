@@ -86,6 +86,20 @@ func (l *storyLeases) Expired() {
 	l.expired++
 }
 
+// orderedNode lets the stories that begin with "cluster ordered" revoke a lease in one round.
+type orderedNode struct{ *fakeNode }
+
+// ProposeAfter implements orderedRaft. A story changes the group only while all goroutines are
+// blocked, so all proposals have the same fate.
+func (n orderedNode) ProposeAfter(first [][]byte, cmd []byte) (Proposal, error) {
+	for _, c := range first {
+		if _, err := n.Propose(c); err != nil {
+			return nil, err
+		}
+	}
+	return n.Propose(cmd)
+}
+
 // The commands of stories about leases. "id" names a lease; every step is in progress until
 // "result" shows its end.
 func init() {
@@ -108,6 +122,11 @@ func init() {
 		"revoke":   func(s *story, c *kvdpb.LeaseCall) { c.Step = &kvdpb.LeaseCall_Revoke{Revoke: id(s)} },
 		"drop":     func(s *story, c *kvdpb.LeaseCall) { c.Step = &kvdpb.LeaseCall_Drop{Drop: id(s)} },
 		"list":     func(_ *story, c *kvdpb.LeaseCall) { c.Step = &kvdpb.LeaseCall_List{List: &kvdpb.LeaseList{}} },
+		// registers a range of keys, as another shard does
+		"register": func(s *story, c *kvdpb.LeaseCall) {
+			span := &kvdpb.LeaseSpan{Start: keyspace.User(s.bytes("key")), End: keyspace.User(s.bytes("to"))}
+			c.Step = &kvdpb.LeaseCall_Register{Register: &kvdpb.LeaseRegister{Id: id(s), Span: span}}
+		},
 		// lists a lease's keys; with fence, first waits for puts that may attach more
 		"attached": func(s *story, c *kvdpb.LeaseCall) {
 			users := keyspace.Users()
@@ -120,6 +139,10 @@ func init() {
 			if s.d.HasArg("nonce") {
 				call.Nonce = new(uint64)
 				s.scan("nonce", call.Nonce)
+			}
+			if s.d.HasArg("auth") {
+				call.Auth = new(uint64)
+				s.scan("auth", call.Auth)
 			}
 			f(s, call)
 			return s.step(call)

@@ -282,6 +282,9 @@ func (s *story) cluster(n int, limits Limits, desc *kvdpb.Descriptor) {
 			}
 			c.waits = waits{propose: patience, freeze: patience, quiet: patience, held: patience, latch: patience}
 			s.hosts.configure(s, i, c)
+			if s.d.HasArg("ordered") {
+				c.Raft = orderedNode{c.Raft.(*fakeNode)}
+			}
 		})
 		s.hosts.add(leases.n.replica)
 	}

@@ -59,6 +59,7 @@ type tenure struct {
 	parts     txnParts
 
 	lessor      *lessor.Lessor
+	leaseLog    leaseRecords
 	attachments attachments
 
 	// ctx ends with the tenure.
@@ -100,8 +101,9 @@ func newTenure(r *Replica, o ownership.State) *tenure {
 	t.snapshots.current.Store(newSnapshotRound(1))
 	t.readLease.t = t
 	t.readings.t = t
+	t.leaseLog.t = t
 	t.lessor = lessor.New(lessor.Env{
-		Tenure: t, Ctx: t.ctx, Records: &leaseRecords{t: t}, Endings: r.cfg.Leases, Standby: r.cfg.Standby, Now: r.cfg.now, Log: r.log,
+		Tenure: t, Ctx: t.ctx, Records: &t.leaseLog, Endings: r.cfg.Leases, Standby: r.cfg.Standby, Now: r.cfg.now, Log: r.log,
 		Memory: r.cfg.leaseMemory(),
 	})
 	t.attachments.t = t

@@ -41,7 +41,8 @@ func (r *Replica) claimed(o ownership.State, direct bool) {
 	t := newTenure(r, o)
 	if old != nil {
 		// Writes that followed a lost decision cannot be repeated: the part is undecided again.
-		if direct && old.epoch+1 == t.epoch && len(r.fsm.Txns.Prepared) == 0 {
+		// Nor can the deletion of a lease's keys, whose mark may be lost (leaseRecords).
+		if direct && old.epoch+1 == t.epoch && len(r.fsm.Txns.Prepared) == 0 && old.leaseLog.leaders.Load() == 0 {
 			t.takeOver(old)
 		} else {
 			old.failInFlight(r.notOwner())

@@ -18,7 +18,7 @@ func (t *tenure) Level() version.Level                 { return t.r.Level() }
 func (t *tenure) Served() keyspace.Span                { return *t.served.Load() }
 func (t *tenure) NotOwner() error                      { return t.r.notOwner() }
 func (t *tenure) ReadError(cause error) error          { return t.r.readError(cause) }
-func (t *tenure) Propose(cmd []byte) (Proposal, error) { return t.cfg.Raft.Propose(cmd) }
+func (t *tenure) Propose(cmd []byte) (Proposal, error) { return t.leaseLog.proposeBehind(cmd) }
 func (t *tenure) Observe(s ownership.Stamp)            { t.readLease.observe(s) }
 func (t *tenure) Resent()                              { t.counters.resent.Add(1) }
 

@@ -14,12 +14,8 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-const (
-	// maxLeasePage is the maximum number of leases in one page of a list.
-	maxLeasePage = 4096
-	// maxLeaseSpans is the maximum number of key spans registered for one lease.
-	maxLeaseSpans = 1 << 14
-)
+// maxLeasePage is the maximum number of leases in one page of a list.
+const maxLeasePage = 4096
 
 // Do executes one lease call. The caller may retry it after any result.
 func (s *Lessor) Do(ctx context.Context, call *kvdpb.LeaseCall) (*kvdpb.LeaseAnswer, error) {
@@ -27,7 +23,7 @@ func (s *Lessor) Do(ctx context.Context, call *kvdpb.LeaseCall) (*kvdpb.LeaseAns
 	case *kvdpb.LeaseCall_List:
 		return s.list(ctx, step.List.GetAfter())
 	case *kvdpb.LeaseCall_Grant:
-		return s.runNonIdempotent(ctx, step.Grant.GetId(), func() (*kvdpb.LeaseAnswer, error) { return s.grant(ctx, step.Grant, call.Repeated) })
+		return s.runGrant(ctx, step.Grant, call)
 	case *kvdpb.LeaseCall_KeepAlive:
 		answer, err := s.runConfirmed(ctx, step.KeepAlive, func() (*kvdpb.LeaseAnswer, error) { return s.keepAlive(ctx, step.KeepAlive) })
 		if err == nil {
@@ -76,17 +72,28 @@ func (s *Lessor) Ready(ctx context.Context) error {
 // runConfirmed runs a step on one lease, and then confirms that this replica still owns the lease's
 // record.
 func (s *Lessor) runConfirmed(ctx context.Context, id int64, step func() (*kvdpb.LeaseAnswer, error)) (*kvdpb.LeaseAnswer, error) {
-	if id == 0 {
-		return nil, rpctypes.ErrGRPCLeaseNotFound
-	}
-	spans := []keyspace.Span{keyspace.Key(keyspace.Lease(id))}
-	if err := s.env.Serveable(spans); err != nil {
-		return nil, err
-	}
-	if err := s.Ready(ctx); err != nil {
+	if err := s.serves(ctx, id); err != nil {
 		return nil, err
 	}
 	answer, failure := step()
+	return s.confirmResult(ctx, id, answer, failure)
+}
+
+func recordSpans(id int64) []keyspace.Span { return []keyspace.Span{keyspace.Key(keyspace.Lease(id))} }
+
+// serves waits until the records are loaded, and fails unless the lease's record belongs here.
+func (s *Lessor) serves(ctx context.Context, id int64) error {
+	if id == 0 {
+		return rpctypes.ErrGRPCLeaseNotFound
+	}
+	if err := s.env.Serveable(recordSpans(id)); err != nil {
+		return err
+	}
+	return s.Ready(ctx)
+}
+
+// confirmResult returns the result of a step once the ownership is confirmed.
+func (s *Lessor) confirmResult(ctx context.Context, id int64, answer *kvdpb.LeaseAnswer, failure error) (*kvdpb.LeaseAnswer, error) {
 	if failure != nil && status.Code(failure) == codes.Unknown {
 		return nil, failure
 	}
@@ -94,7 +101,7 @@ func (s *Lessor) runConfirmed(ctx context.Context, id int64, step func() (*kvdpb
 	if answer == nil {
 		answer = &kvdpb.LeaseAnswer{}
 	}
-	if err := s.Confirm(ctx, spans, answer); err != nil {
+	if err := s.Confirm(ctx, recordSpans(id), answer); err != nil {
 		return nil, err
 	}
 	return answer, failure
@@ -143,35 +150,13 @@ func (s *Lessor) await(ctx context.Context, done <-chan error) error {
 	}
 }
 
-func (s *Lessor) grant(ctx context.Context, g *kvdpb.LeaseGrant, repeated bool) (*kvdpb.LeaseAnswer, error) {
-	err := s.submitAndWait(ctx, &leaseChange{
-		id: g.Id,
-		change: func(record *kvdpb.LeaseRecord) (*kvdpb.LeaseRecord, error) {
-			switch {
-			case record != nil && record.Nonce == g.Nonce && record.Ttl == g.Ttl && !record.Revoking:
-				return record, nil
-			case repeated && g.ClientId:
-				// The earlier attempt may have granted a lease that has ended since.
-				return nil, rpctypes.ErrGRPCTimeoutDueToConnectionLost
-			case record == nil:
-				if err := s.admit(); err != nil {
-					return nil, err
-				}
-				return &kvdpb.LeaseRecord{Id: g.Id, Ttl: g.Ttl, Nonce: g.Nonce}, nil
-			}
-			return nil, rpctypes.ErrGRPCLeaseExist
-		},
-	})
-	return nil, err
-}
-
 func (s *Lessor) keepAlive(ctx context.Context, id int64) (*kvdpb.LeaseAnswer, error) {
 	s.mu.Lock()
 	l := s.mu.leases[id]
 	var answer *kvdpb.LeaseAnswer
 	over := false
 	if l != nil {
-		over = l.ending || l.record.Revoking || !s.now().Before(l.end)
+		over = l.ending || l.marked() || !s.now().Before(l.end)
 		if !over && !l.checkpointing && l.record.RemainingMs == 0 {
 			s.extendLocked(l)
 			answer = s.infoLocked(l)
@@ -226,7 +211,7 @@ func (s *Lessor) keepAlive(ctx context.Context, id int64) (*kvdpb.LeaseAnswer, e
 func (s *Lessor) alive(ctx context.Context, id int64) error {
 	s.mu.Lock()
 	l := s.mu.leases[id]
-	marked := l == nil || l.record.Revoking
+	marked := l == nil || l.marked()
 	s.mu.Unlock()
 	switch {
 	case l == nil:
@@ -257,7 +242,7 @@ func (s *Lessor) describe(ctx context.Context, id int64) (*kvdpb.LeaseAnswer, er
 	s.mu.Lock()
 	l := s.mu.leases[id]
 	var answer *kvdpb.LeaseAnswer
-	if l != nil && !l.record.Revoking {
+	if l != nil && !l.marked() {
 		answer = s.infoLocked(l)
 	}
 	s.mu.Unlock()
@@ -280,110 +265,6 @@ func (s *Lessor) inspect(id int64) (*kvdpb.LeaseAnswer, error) {
 	return s.infoLocked(l), nil
 }
 
-// register adds a span to a lease that is not marked. It waits only for the raft log.
-func (s *Lessor) register(ctx context.Context, c *kvdpb.LeaseRegister) (*kvdpb.LeaseAnswer, error) {
-	span := keyspace.Span{Start: c.GetSpan().GetStart(), End: c.GetSpan().GetEnd()}
-	if span.Empty() || !keyspace.Users().ContainsSpan(span) {
-		return nil, status.Error(codes.InvalidArgument, "kvd: registration of no span of user keys")
-	}
-	l := s.find(c.Id)
-	switch {
-	case l == nil:
-		return nil, rpctypes.ErrGRPCLeaseNotFound
-	case s.registered(l, span):
-		return nil, nil
-	}
-	return nil, s.submitAndWait(ctx, &leaseChange{
-		id: c.Id,
-		change: func(record *kvdpb.LeaseRecord) (*kvdpb.LeaseRecord, error) {
-			switch {
-			case record == nil || record.Revoking:
-				return nil, rpctypes.ErrGRPCLeaseNotFound
-			case covered(record.Spans, span):
-				return record, nil
-			case len(record.Spans) >= maxLeaseSpans:
-				return nil, rpctypes.ErrGRPCRequestTooManyRequests
-			}
-			next := cloneRecord(record)
-			next.Spans = slices.DeleteFunc(next.Spans, func(o *kvdpb.LeaseSpan) bool {
-				return span.ContainsSpan(keyspace.Span{Start: o.Start, End: o.End})
-			})
-			next.Spans = append(next.Spans, &kvdpb.LeaseSpan{Start: span.Start, End: span.End})
-			return next, nil
-		},
-	})
-}
-
-// registered reports whether a span is registered already and the lease is not being revoked.
-func (s *Lessor) registered(l *lease, span keyspace.Span) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return !l.record.Revoking && covered(l.record.Spans, span)
-}
-
-// covered reports whether one of spans contains span.
-func covered(spans []*kvdpb.LeaseSpan, span keyspace.Span) bool {
-	return slices.ContainsFunc(spans, func(o *kvdpb.LeaseSpan) bool {
-		return keyspace.Span{Start: o.Start, End: o.End}.ContainsSpan(span)
-	})
-}
-
-// isForOtherLease reports whether a call is about an earlier lease with the record's id.
-func isForOtherLease(call *kvdpb.LeaseCall, record *kvdpb.LeaseRecord) bool {
-	return record != nil && call.Nonce != nil && call.GetNonce() != record.Nonce
-}
-
-// revoke ends a lease and returns the revision at which its keys were deleted, or 0 if it had none.
-func (s *Lessor) revoke(ctx context.Context, id int64, call *kvdpb.LeaseCall) (deleted int64, err error) {
-	l := s.find(id)
-	if l == nil {
-		return 0, rpctypes.ErrGRPCLeaseNotFound
-	}
-	done := make(chan error, 1)
-	marking := s.marking(id, call.GetRevoker(), func(err error) { done <- err })
-	mark := marking.change
-	marking.change = func(record *kvdpb.LeaseRecord) (*kvdpb.LeaseRecord, error) {
-		if isForOtherLease(call, record) {
-			return nil, rpctypes.ErrGRPCLeaseNotFound
-		}
-		return mark(record)
-	}
-	s.submit(marking)
-	if err := s.await(ctx, done); err != nil {
-		return 0, err
-	}
-	select {
-	case <-l.gone:
-	default:
-		if err := s.awaitGone(ctx, l); status.Code(err) == codes.Unknown {
-			return 0, err
-		}
-	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return l.deleted, nil
-}
-
-func (s *Lessor) drop(ctx context.Context, id int64, call *kvdpb.LeaseCall) (*kvdpb.LeaseAnswer, error) {
-	s.mu.Lock()
-	if l := s.mu.leases[id]; l != nil && call.Deleted != 0 && !isForOtherLease(call, l.record) {
-		l.deleted = call.Deleted
-	}
-	s.mu.Unlock()
-	return nil, s.submitAndWait(ctx, &leaseChange{
-		id: id,
-		change: func(record *kvdpb.LeaseRecord) (*kvdpb.LeaseRecord, error) {
-			if isForOtherLease(call, record) {
-				return nil, rpctypes.ErrGRPCLeaseNotFound
-			}
-			if record != nil && !record.Revoking {
-				return nil, status.Error(codes.FailedPrecondition, "kvd: the lease is not being revoked")
-			}
-			return nil, nil
-		},
-	})
-}
-
 // list returns a page of the leases whose records the shard holds.
 func (s *Lessor) list(ctx context.Context, after []byte) (*kvdpb.LeaseAnswer, error) {
 	span := s.env.Served().Intersect(keyspace.Leases())
@@ -391,6 +272,9 @@ func (s *Lessor) list(ctx context.Context, after []byte) (*kvdpb.LeaseAnswer, er
 		return nil, s.env.Serveable([]keyspace.Span{keyspace.Leases()})
 	}
 	if err := s.Ready(ctx); err != nil {
+		return nil, err
+	}
+	if err := s.awaitLeadingMarks(ctx); err != nil {
 		return nil, err
 	}
 	answer := &kvdpb.LeaseAnswer{End: span.End}

@@ -11,9 +11,9 @@
 //
 // # Rules
 //
-//  1. Records change by one command at a time (run). Commands are decided here, in sequence within
-//     the epoch, so a decision never has to consider commands in flight. Commands of a deposed
-//     owner are rejected.
+//  1. Several commands may be in flight, but never two for the same lease (batch.go). A decision
+//     therefore depends only on the applied record. Commands apply in sequence within the epoch,
+//     and those of a deposed owner are rejected.
 //  2. A keep-alive is served from memory. If the record, or a checkpoint in flight, shows less than
 //     the full TTL, the full TTL is logged first. A successor must not count down from less than
 //     the client was promised.
@@ -27,4 +27,12 @@
 //  6. A response about a lease outside the span that the tenure serves is withheld, because a split
 //     may have moved the record.
 //  7. Lease timers do not run in a standby (standby.go).
+//  8. Keys are deleted only after the mark has been applied, or by a write that the mark leads in
+//     the same log (endLocally). From the moment such a mark is proposed, every call treats the
+//     lease as marked or waits for the mark. If the write fails, Endings takes over.
+//  9. A revocation returns once the mark and the deletion are applied and the drop is queued. No
+//     client can tell the remaining record from a dropped one, also after a change of owner: a
+//     second revocation reports "not found", and a grant of the same ID waits for the drop.
+//  10. A grant registers the user keys of the record's shard, so the first put there logs nothing
+//     else. Until the granting tenure sees a registration, the lease has no keys (lease.unused).
 package lessor

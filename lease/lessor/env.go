@@ -57,6 +57,20 @@ type Records interface {
 	Change(map[int64]*kvdpb.LeaseRecord) error
 }
 
+// localShard extends Records, which is released and cannot gain methods.
+type localShard interface {
+	// Start proposes changes behind all earlier ones. wait must be called, and returns what Change
+	// would.
+	//
+	// lead asks for a command that leads the shard's writes: a write that is evaluated after Start
+	// applies only if the command has applied before it. leads reports whether that holds.
+	Start(changed map[int64]*kvdpb.LeaseRecord, lead bool) (wait func() error, leads bool)
+	// DeleteKeys fences a marked lease whose spans are all in this shard, and deletes its keys in
+	// one write. It returns the write's revision, or 0 if there are no keys. current reports
+	// whether the lease still exists. After an error, the keys may or may not have been deleted.
+	DeleteKeys(ctx context.Context, record *kvdpb.LeaseRecord, current func() bool) (revision int64, err error)
+}
+
 // Endings is notified of each marked lease, so that its keys are deleted, and of each expiry. Its
 // methods must not block.
 type Endings interface {

@@ -68,10 +68,10 @@ func (s *Lessor) Note(ctx context.Context, slack time.Duration) (maxExcess time.
 	return maxExcess, nil
 }
 
-// awaitIdle waits until the queue of changes is empty.
+// awaitIdle waits until no change is queued or in flight.
 func (s *Lessor) awaitIdle(ctx context.Context) error {
 	s.mu.Lock()
-	if len(s.mu.queue) == 0 && !s.mu.busy {
+	if len(s.mu.queue) == 0 && s.mu.inFlight == 0 {
 		s.mu.Unlock()
 		return nil
 	}

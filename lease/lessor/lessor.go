@@ -4,11 +4,9 @@ import (
 	"container/heap"
 	"context"
 	"fmt"
-	"slices"
 	"sync"
 	"time"
 
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"go.uber.org/zap"
 	"google.golang.org/protobuf/proto"
 
@@ -17,12 +15,13 @@ import (
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 	"github.com/kvd-io/kvd/shard/ownership"
-	"github.com/kvd-io/kvd/version"
 )
 
 // Lessor runs the leases of one shard, for one tenure.
 type Lessor struct {
 	env Env
+	// shard is nil if Env.Records does not implement it. Commands then run one at a time.
+	shard localShard
 	// memory is nil unless the cluster is a tenant.
 	memory *room.Hold
 	// begun is closed when the tenure starts serving, and loaded when the records have been read.
@@ -31,6 +30,8 @@ type Lessor struct {
 	loadFailed chan struct{}
 	loadErr    error
 	wake       chan struct{}
+	// background tracks the goroutines that wait for commands or delete keys.
+	background sync.WaitGroup
 
 	mu struct {
 		sync.Mutex
@@ -45,7 +46,11 @@ type Lessor struct {
 		heldAt  time.Time
 		// idle is not nil while awaitIdle waits for the queue to drain.
 		idle chan struct{}
-		busy bool
+		// busy has the IDs of the leases in the batches in flight, and inFlight counts those
+		// batches.
+		busy     map[int64]bool
+		inFlight int
+		pace     pace
 	}
 }
 
@@ -61,11 +66,21 @@ type lease struct {
 	// checkpointing means that a checkpoint is in flight. ending means that the lease has expired
 	// or is being revoked, and can no longer be renewed.
 	checkpointing, ending bool
+	// unused means that this tenure granted the lease and has seen no registration for it, so it
+	// has no keys.
+	unused bool
+	// markLeads means that the keys may be deleted before record shows the mark (rule 8).
+	markLeads bool
 	// deleted is the revision at which the lease's keys were deleted, 0 for none.
 	deleted int64
+	// emptied is closed when the keys are deleted and the drop is queued. It is created on demand.
+	emptied chan struct{}
 	// gone is closed when the record is dropped.
 	gone chan struct{}
 }
+
+// marked reports whether the lease must be treated as being revoked.
+func (l *lease) marked() bool { return l.record.Revoking || l.markLeads }
 
 // leaseChange is a queued change of a record, which Run executes.
 type leaseChange struct {
@@ -73,6 +88,9 @@ type leaseChange struct {
 	// change computes the new record from the current one, which may be nil and must not be
 	// modified. It returns the same record for no change, and nil to drop the lease.
 	change func(*kvdpb.LeaseRecord) (*kvdpb.LeaseRecord, error)
+	// onLead may be set by change. It asks for a command that leads the shard's writes, and is
+	// called if the command does (localShard.Start).
+	onLead func()
 	// applied is called with Lessor.mu held after the change was applied. The lease may be nil.
 	applied func(*lease)
 	// done is called last, without locks.
@@ -107,7 +125,8 @@ func New(env Env) *Lessor {
 	if env.Memory != nil {
 		s.memory = env.Memory.Sessions.Hold()
 	}
-	s.mu.leases = make(map[int64]*lease)
+	s.shard, _ = env.Records.(localShard)
+	s.mu.leases, s.mu.busy = make(map[int64]*lease), make(map[int64]bool)
 	return s
 }
 
@@ -120,6 +139,7 @@ func (s *Lessor) kick() { notify.Wake(s.wake) }
 
 // Run is the lessor's goroutine; it ends with the tenure.
 func (s *Lessor) Run() {
+	defer s.background.Wait()
 	defer s.abandon()
 	if s.memory != nil {
 		defer s.memory.Release()
@@ -142,8 +162,8 @@ func (s *Lessor) Run() {
 	defer tick.Stop()
 	for {
 		s.syncMemory()
-		// Most shards never hold a lease, so the timer runs only while there is one. Only this
-		// goroutine adds leases, after submit has woken it.
+		// Most shards never hold a lease, so the timer runs only while there is one. A batch that
+		// adds a lease wakes this goroutine.
 		due := tick.C
 		if !s.holdsAny() {
 			due = nil
@@ -338,13 +358,7 @@ func (s *Lessor) expire(leases []*lease) {
 				s.resume(l)
 				continue
 			}
-			s.submit(s.marking(l.id, nil, func(err error) {
-				if err != nil {
-					s.resume(l)
-					return
-				}
-				s.env.Endings.Expired()
-			}))
+			s.submit(s.expiry(l))
 		}
 	})
 }
@@ -353,37 +367,9 @@ func (s *Lessor) expire(leases []*lease) {
 func (s *Lessor) resume(l *lease) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.mu.leases[l.id] == l && !l.record.Revoking {
+	if s.mu.leases[l.id] == l && !l.marked() {
 		l.ending = false
 		s.scheduleLocked(l, maxCheckpointInterval)
-	}
-}
-
-// marking returns the change that revokes a lease. revoker is nil for an expiry. A lease that never
-// had keys is dropped immediately.
-func (s *Lessor) marking(id int64, revoker []byte, done func(error)) *leaseChange {
-	return &leaseChange{
-		id: id,
-		change: func(record *kvdpb.LeaseRecord) (*kvdpb.LeaseRecord, error) {
-			switch {
-			case record == nil || len(record.Spans) == 0:
-				return nil, nil
-			case record.Revoking:
-				return record, nil
-			}
-			next := cloneRecord(record)
-			next.Revoking = true
-			if s.env.Level() >= version.Level3 {
-				next.Revoker = revoker
-			}
-			return next, nil
-		},
-		done: func(err error) {
-			if err == nil && s.find(id) != nil {
-				s.env.Endings.Revoke(id)
-			}
-			done(err)
-		},
 	}
 }
 
@@ -392,97 +378,6 @@ func (s *Lessor) find(id int64) *lease {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.mu.leases[id]
-}
-
-// submit queues a change. Its done function is always called.
-func (s *Lessor) submit(d *leaseChange) {
-	s.mu.Lock()
-	var err error
-	switch {
-	case s.mu.stopped:
-		err = s.env.NotOwner()
-	case len(s.mu.queue) >= maxQueuedChanges:
-		err = rpctypes.ErrGRPCRequestTooManyRequests
-	default:
-		s.mu.queue = append(s.mu.queue, d)
-	}
-	s.mu.Unlock()
-	if err != nil {
-		d.end(err)
-		return
-	}
-	s.kick()
-}
-
-func (d *leaseChange) end(err error) {
-	if d.done != nil {
-		d.done(err)
-	}
-}
-
-// next proposes and applies one batch of queued changes. It returns false if the queue was empty.
-func (s *Lessor) next() bool {
-	s.mu.Lock()
-	n := min(len(s.mu.queue), MaxChanges)
-	batch := slices.Clone(s.mu.queue[:n])
-	clear(s.mu.queue[:n])
-	s.mu.queue = s.mu.queue[n:]
-	s.mu.busy = n > 0
-	if n == 0 && s.mu.idle != nil {
-		close(s.mu.idle)
-		s.mu.idle = nil
-	}
-	s.mu.Unlock()
-	if n == 0 {
-		return false
-	}
-	changed, errs := s.decide(batch)
-	err := s.env.Records.Change(changed)
-	s.mu.Lock()
-	s.mu.busy = false
-	if err == nil {
-		for id, record := range changed {
-			s.installLocked(id, record)
-		}
-		for i, d := range batch {
-			if errs[i] == nil && d.applied != nil {
-				d.applied(s.mu.leases[d.id])
-			}
-		}
-	}
-	s.mu.Unlock()
-	for i, d := range batch {
-		if err != nil {
-			errs[i] = err
-		}
-		d.end(errs[i])
-	}
-	return true
-}
-
-// decide evaluates a batch in order, so each change sees the result of the earlier ones. Only the
-// lessor's goroutine changes records.
-func (s *Lessor) decide(batch []*leaseChange) (changed map[int64]*kvdpb.LeaseRecord, errs []error) {
-	changed = make(map[int64]*kvdpb.LeaseRecord)
-	errs = make([]error, len(batch))
-	for i, d := range batch {
-		record, ok := changed[d.id]
-		if !ok {
-			s.mu.Lock()
-			if l := s.mu.leases[d.id]; l != nil {
-				record = l.record
-			}
-			s.mu.Unlock()
-		}
-		next, err := d.change(record)
-		switch {
-		case err != nil:
-			errs[i] = err
-		case next != record:
-			changed[d.id] = next
-		}
-	}
-	return changed, errs
 }
 
 // installLocked updates the in-memory state from an applied record.
@@ -511,21 +406,5 @@ func (s *Lessor) installLocked(id int64, record *kvdpb.LeaseRecord) {
 			s.mu.marked++
 		}
 		l.record = record
-	}
-}
-
-// abandon fails the queued changes when the tenure ends.
-func (s *Lessor) abandon() {
-	s.mu.Lock()
-	s.mu.stopped = true
-	queue := s.mu.queue
-	s.mu.queue = nil
-	if s.mu.idle != nil {
-		close(s.mu.idle)
-		s.mu.idle = nil
-	}
-	s.mu.Unlock()
-	for _, d := range queue {
-		d.end(s.env.NotOwner())
 	}
 }

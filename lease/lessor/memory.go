@@ -15,11 +15,17 @@ func (s *Lessor) admit() error {
 }
 
 // syncMemory sets the charge against the tenant's memory budget to match the current number of
-// leases.
+// leases, including grants in flight.
 func (s *Lessor) syncMemory() {
 	if s.memory != nil {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		s.memory.Set(leaseBytes * int64(len(s.mu.leases)))
+		count := len(s.mu.leases)
+		for id := range s.mu.busy {
+			if s.mu.leases[id] == nil {
+				count++
+			}
+		}
+		s.memory.Set(leaseBytes * int64(count))
 	}
 }

@@ -264,6 +264,7 @@ type LeaseCall struct {
 	//	*LeaseCall_Drop
 	//	*LeaseCall_Inspect
 	//	*LeaseCall_Take
+	//	*LeaseCall_Checked
 	Step isLeaseCall_Step `protobuf_oneof:"step"`
 	// deleted is, of a drop, the revision at which the lease's keys were deleted; 0 if it had none.
 	Deleted int64 `protobuf:"varint,11,opt,name=deleted,proto3" json:"deleted,omitempty"`
@@ -273,7 +274,10 @@ type LeaseCall struct {
 	// one belongs to a later lease with the same id, and is treated as not found.
 	Nonce *uint64 `protobuf:"varint,14,opt,name=nonce,proto3,oneof" json:"nonce,omitempty"`
 	// repeated says that an earlier attempt of this call may have been carried out.
-	Repeated      bool `protobuf:"varint,15,opt,name=repeated,proto3" json:"repeated,omitempty"`
+	Repeated bool `protobuf:"varint,15,opt,name=repeated,proto3" json:"repeated,omitempty"`
+	// auth is the auth version under which the gateway authorized the client. If it is set and
+	// differs from the sequencer's, the call fails without any effect.
+	Auth          *uint64 `protobuf:"varint,17,opt,name=auth,proto3,oneof" json:"auth,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -412,6 +416,15 @@ func (x *LeaseCall) GetTake() *LeaseTake {
 	return nil
 }
 
+func (x *LeaseCall) GetChecked() *LeaseCall {
+	if x != nil {
+		if x, ok := x.Step.(*LeaseCall_Checked); ok {
+			return x.Checked
+		}
+	}
+	return nil
+}
+
 func (x *LeaseCall) GetDeleted() int64 {
 	if x != nil {
 		return x.Deleted
@@ -440,6 +453,13 @@ func (x *LeaseCall) GetRepeated() bool {
 	return false
 }
 
+func (x *LeaseCall) GetAuth() uint64 {
+	if x != nil && x.Auth != nil {
+		return *x.Auth
+	}
+	return 0
+}
+
 type isLeaseCall_Step interface {
 	isLeaseCall_Step()
 }
@@ -449,9 +469,8 @@ type LeaseCall_Grant struct {
 }
 
 type LeaseCall_KeepAlive struct {
-	// keep_alive, describe and revoke name a lease. revoke is answered once the lease is gone, and
-	// so are the others if it is being revoked: nobody learns that a lease is over while its keys
-	// are still there, or the reverse.
+	// keep_alive, describe and revoke name a lease. If the lease is being revoked, the response
+	// waits until its keys are deleted, so that no client sees the lease end before its keys.
 	KeepAlive int64 `protobuf:"varint,3,opt,name=keep_alive,json=keepAlive,proto3,oneof"`
 }
 
@@ -490,6 +509,12 @@ type LeaseCall_Take struct {
 	Take *LeaseTake `protobuf:"bytes,12,opt,name=take,proto3,oneof"`
 }
 
+type LeaseCall_Checked struct {
+	// checked wraps a call that has auth. An older release would ignore that field, but it rejects
+	// this step without any effect.
+	Checked *LeaseCall `protobuf:"bytes,16,opt,name=checked,proto3,oneof"`
+}
+
 func (*LeaseCall_Grant) isLeaseCall_Step() {}
 
 func (*LeaseCall_KeepAlive) isLeaseCall_Step() {}
@@ -509,6 +534,8 @@ func (*LeaseCall_Drop) isLeaseCall_Step() {}
 func (*LeaseCall_Inspect) isLeaseCall_Step() {}
 
 func (*LeaseCall_Take) isLeaseCall_Step() {}
+
+func (*LeaseCall_Checked) isLeaseCall_Step() {}
 
 type LeaseGrant struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -971,7 +998,7 @@ const file_kvdpb_lease_proto_rawDesc = "" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12\x10\n" +
 	"\x03seq\x18\x02 \x01(\x04R\x03seq\x12$\n" +
 	"\x03set\x18\x03 \x03(\v2\x12.kvdpb.LeaseRecordR\x03set\x12\x12\n" +
-	"\x04drop\x18\x04 \x03(\x03R\x04drop\"\x8c\x04\n" +
+	"\x04drop\x18\x04 \x03(\x03R\x04drop\"\xdc\x04\n" +
 	"\tLeaseCall\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\x04R\x05shard\x12)\n" +
 	"\x05grant\x18\x02 \x01(\v2\x11.kvdpb.LeaseGrantH\x00R\x05grant\x12\x1f\n" +
@@ -985,13 +1012,16 @@ const file_kvdpb_lease_proto_rawDesc = "" +
 	"\x04drop\x18\t \x01(\x03H\x00R\x04drop\x12\x1a\n" +
 	"\ainspect\x18\n" +
 	" \x01(\x03H\x00R\ainspect\x12&\n" +
-	"\x04take\x18\f \x01(\v2\x10.kvdpb.LeaseTakeH\x00R\x04take\x12\x18\n" +
+	"\x04take\x18\f \x01(\v2\x10.kvdpb.LeaseTakeH\x00R\x04take\x12,\n" +
+	"\achecked\x18\x10 \x01(\v2\x10.kvdpb.LeaseCallH\x00R\achecked\x12\x18\n" +
 	"\adeleted\x18\v \x01(\x03R\adeleted\x12\x18\n" +
 	"\arevoker\x18\r \x01(\fR\arevoker\x12\x19\n" +
 	"\x05nonce\x18\x0e \x01(\x04H\x01R\x05nonce\x88\x01\x01\x12\x1a\n" +
-	"\brepeated\x18\x0f \x01(\bR\brepeatedB\x06\n" +
+	"\brepeated\x18\x0f \x01(\bR\brepeated\x12\x17\n" +
+	"\x04auth\x18\x11 \x01(\x04H\x02R\x04auth\x88\x01\x01B\x06\n" +
 	"\x04stepB\b\n" +
-	"\x06_nonce\"a\n" +
+	"\x06_nonceB\a\n" +
+	"\x05_auth\"a\n" +
 	"\n" +
 	"LeaseGrant\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x03R\x02id\x12\x10\n" +
@@ -1058,17 +1088,18 @@ var file_kvdpb_lease_proto_depIdxs = []int32{
 	7,  // 4: kvdpb.LeaseCall.register:type_name -> kvdpb.LeaseRegister
 	8,  // 5: kvdpb.LeaseCall.attached:type_name -> kvdpb.LeaseAttached
 	5,  // 6: kvdpb.LeaseCall.take:type_name -> kvdpb.LeaseTake
-	1,  // 7: kvdpb.LeaseRegister.span:type_name -> kvdpb.LeaseSpan
-	1,  // 8: kvdpb.LeaseAttached.span:type_name -> kvdpb.LeaseSpan
-	10, // 9: kvdpb.LeaseAnswer.leases:type_name -> kvdpb.LeaseInfo
-	0,  // 10: kvdpb.LeaseInfo.record:type_name -> kvdpb.LeaseRecord
-	3,  // 11: kvdpb.Leases.Call:input_type -> kvdpb.LeaseCall
-	9,  // 12: kvdpb.Leases.Call:output_type -> kvdpb.LeaseAnswer
-	12, // [12:13] is the sub-list for method output_type
-	11, // [11:12] is the sub-list for method input_type
-	11, // [11:11] is the sub-list for extension type_name
-	11, // [11:11] is the sub-list for extension extendee
-	0,  // [0:11] is the sub-list for field type_name
+	3,  // 7: kvdpb.LeaseCall.checked:type_name -> kvdpb.LeaseCall
+	1,  // 8: kvdpb.LeaseRegister.span:type_name -> kvdpb.LeaseSpan
+	1,  // 9: kvdpb.LeaseAttached.span:type_name -> kvdpb.LeaseSpan
+	10, // 10: kvdpb.LeaseAnswer.leases:type_name -> kvdpb.LeaseInfo
+	0,  // 11: kvdpb.LeaseInfo.record:type_name -> kvdpb.LeaseRecord
+	3,  // 12: kvdpb.Leases.Call:input_type -> kvdpb.LeaseCall
+	9,  // 13: kvdpb.Leases.Call:output_type -> kvdpb.LeaseAnswer
+	13, // [13:14] is the sub-list for method output_type
+	12, // [12:13] is the sub-list for method input_type
+	12, // [12:12] is the sub-list for extension type_name
+	12, // [12:12] is the sub-list for extension extendee
+	0,  // [0:12] is the sub-list for field type_name
 }
 
 func init() { file_kvdpb_lease_proto_init() }
@@ -1087,6 +1118,7 @@ func file_kvdpb_lease_proto_init() {
 		(*LeaseCall_Drop)(nil),
 		(*LeaseCall_Inspect)(nil),
 		(*LeaseCall_Take)(nil),
+		(*LeaseCall_Checked)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{

@@ -64,6 +64,11 @@ for mutation in ONE_PART_COMMITS RESTAGES IN_FLIGHT_IS_ABSENT FORGET_EARLY WRITE
   expect caught parallel "$mutation"
 done
 
+expect holds lease SELF
+for mutation in SEPARATE_PROPOSALS MARK_ALONE SPLIT_PASSES DELETE_REPEATED RESPOND_AT_MARK NO_FENCE; do
+  expect caught lease "$mutation"
+done
+
 expect holds sequencer SELF
 for mutation in NO_LEASE WINDOW_EARLY RELEASE_FORGETS; do
   expect caught sequencer "$mutation"

@@ -1,0 +1,179 @@
+package lessor
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/kvd-io/kvd/mvcc/keyspace"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+)
+
+const (
+	// maxLeaseSpans is the maximum number of key spans registered for one lease.
+	maxLeaseSpans = 1 << 14
+	// maxGrantedSpanBytes limits the span that every new record repeats.
+	maxGrantedSpanBytes = 256
+)
+
+// errStillEnding means that a marked lease has the ID of a grant.
+var errStillEnding = errors.New("the previous lease with this ID has not been dropped yet")
+
+// runGrant executes a grant. If the call has an auth version, the caller has just checked it
+// against a sequencer reading, and sets that reading's revision in a response that has none.
+func (s *Lessor) runGrant(ctx context.Context, g *kvdpb.LeaseGrant, call *kvdpb.LeaseCall) (*kvdpb.LeaseAnswer, error) {
+	if err := s.serves(ctx, g.GetId()); err != nil {
+		return nil, err
+	}
+	created, failure := s.grant(ctx, g, call.Repeated)
+	for errors.Is(failure, errStillEnding) {
+		if failure = s.awaitDrop(ctx, g.Id); failure == nil {
+			created, failure = s.grant(ctx, g, call.Repeated)
+		}
+	}
+	if created && call.Auth != nil {
+		// The log has accepted the command, which proves the ownership.
+		return &kvdpb.LeaseAnswer{}, nil
+	}
+	answer, err := s.confirmResult(ctx, g.Id, nil, failure)
+	if err != nil && failure == nil {
+		err = s.env.Ambiguous(err)
+	}
+	return answer, err
+}
+
+// grant creates a record, unless an earlier attempt of the same grant has.
+func (s *Lessor) grant(ctx context.Context, g *kvdpb.LeaseGrant, repeated bool) (created bool, err error) {
+	var fresh *kvdpb.LeaseRecord
+	err = s.submitAndWait(ctx, &leaseChange{
+		id: g.Id,
+		change: func(record *kvdpb.LeaseRecord) (*kvdpb.LeaseRecord, error) {
+			switch {
+			case record != nil && record.Nonce == g.Nonce && record.Ttl == g.Ttl && !record.Revoking && (repeated || g.ClientId):
+				// The nonce of a generated ID is the ID, so it matches on a collision too.
+				return record, nil
+			case repeated && g.ClientId:
+				// The earlier attempt may have granted a lease that has ended since.
+				return nil, rpctypes.ErrGRPCTimeoutDueToConnectionLost
+			case record == nil:
+				if err := s.admit(); err != nil {
+					return nil, err
+				}
+				fresh = &kvdpb.LeaseRecord{Id: g.Id, Ttl: g.Ttl, Nonce: g.Nonce, Spans: s.grantedSpans()}
+				return fresh, nil
+			case record.Revoking && g.ClientId:
+				return nil, errStillEnding
+			}
+			return nil, rpctypes.ErrGRPCLeaseExist
+		},
+		applied: func(l *lease) {
+			if l != nil && l.record == fresh {
+				l.unused = true
+			}
+		},
+	})
+	return err == nil && fresh != nil, err
+}
+
+// grantedSpans returns the spans that a grant registers: the user keys of this shard. Spans of
+// other shards would keep the lease from ending while those shards are unavailable.
+func (s *Lessor) grantedSpans() []*kvdpb.LeaseSpan {
+	span := s.env.Served().Intersect(keyspace.Users())
+	if span.Empty() || len(span.Start)+len(span.End) > maxGrantedSpanBytes {
+		return nil
+	}
+	return []*kvdpb.LeaseSpan{{Start: span.Start, End: span.End}}
+}
+
+// awaitDrop waits until no marked lease has the ID. Its revocation may have returned already.
+func (s *Lessor) awaitDrop(ctx context.Context, id int64) error {
+	s.mu.Lock()
+	l := s.mu.leases[id]
+	marked := l != nil && l.marked()
+	s.mu.Unlock()
+	if !marked {
+		return nil
+	}
+	select {
+	case <-l.gone:
+		return nil
+	case <-s.env.Ctx.Done():
+		return s.env.NotOwner()
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// register adds a span to a lease that is not marked. It waits only for the raft log.
+func (s *Lessor) register(ctx context.Context, c *kvdpb.LeaseRegister) (*kvdpb.LeaseAnswer, error) {
+	span := keyspace.Span{Start: c.GetSpan().GetStart(), End: c.GetSpan().GetEnd()}
+	if span.Empty() || !keyspace.Users().ContainsSpan(span) {
+		return nil, status.Error(codes.InvalidArgument, "kvd: registration of no span of user keys")
+	}
+	l := s.find(c.Id)
+	switch {
+	case l == nil:
+		return nil, rpctypes.ErrGRPCLeaseNotFound
+	case s.registerInMemory(l, span):
+		return nil, nil
+	}
+	return nil, s.submitAndWait(ctx, &leaseChange{
+		id: c.Id,
+		change: func(record *kvdpb.LeaseRecord) (*kvdpb.LeaseRecord, error) {
+			if record == nil || record.Revoking {
+				return nil, rpctypes.ErrGRPCLeaseNotFound
+			}
+			first := s.use(c.Id)
+			switch {
+			case covered(record.Spans, span):
+				return record, nil
+			case len(record.Spans) >= maxLeaseSpans:
+				return nil, rpctypes.ErrGRPCRequestTooManyRequests
+			}
+			next := cloneRecord(record)
+			// The first registration replaces the granted span, which then needs no fence.
+			next.Spans = slices.DeleteFunc(next.Spans, func(o *kvdpb.LeaseSpan) bool { return first || span.ContainsSpan(spanOf(o)) })
+			next.Spans = append(next.Spans, &kvdpb.LeaseSpan{Start: span.Start, End: span.End})
+			return next, nil
+		},
+		// The grant may be in the same batch.
+		applied: func(l *lease) {
+			if l != nil {
+				l.unused = false
+			}
+		},
+	})
+}
+
+// registerInMemory accepts a registration that the applied record covers, unless the lease is
+// marked or a change in flight may mark it, drop it or remove the span.
+func (s *Lessor) registerInMemory(l *lease, span keyspace.Span) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.mu.leases[l.id] != l || s.mu.busy[l.id] || l.marked() || !covered(l.record.Spans, span) {
+		return false
+	}
+	l.unused = false
+	return true
+}
+
+// use notes that keys may be attached to a lease, and reports whether it was unused until now.
+func (s *Lessor) use(id int64) (first bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if l := s.mu.leases[id]; l != nil {
+		first, l.unused = l.unused, false
+	}
+	return first
+}
+
+func spanOf(s *kvdpb.LeaseSpan) keyspace.Span { return keyspace.Span{Start: s.Start, End: s.End} }
+
+// covered reports whether one of spans contains span.
+func covered(spans []*kvdpb.LeaseSpan, span keyspace.Span) bool {
+	return slices.ContainsFunc(spans, func(o *kvdpb.LeaseSpan) bool { return spanOf(o).ContainsSpan(span) })
+}

@@ -1,0 +1,101 @@
+package shard
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/kvd-io/kvd/mvcc/keyspace"
+	"github.com/kvd-io/kvd/mvcc/writers"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/shard/ownership"
+)
+
+// A lease with more keys than this, or more bytes of keys, is left to package lease.
+const (
+	maxLocalKeys     = 128
+	maxLocalKeyBytes = 64 << 10
+)
+
+var (
+	errTooManyKeys  = errors.New("the lease has too many keys for one small write")
+	errLeaseChanged = errors.New("the lease or one of its keys has changed since the fence")
+)
+
+// DeleteKeys deletes the keys of a lease. The lessor's interface localShard describes it.
+//
+// The fence needs no read lease here. The lessor reports success only if the mark is applied in
+// this epoch, so no later owner can attach a key.
+func (s *leaseRecords) DeleteKeys(ctx context.Context, record *kvdpb.LeaseRecord, current func() bool) (int64, error) {
+	t := s.t
+	if err := t.fence(ctx, record.Id); err != nil {
+		return 0, err
+	}
+	txn, err := t.planDeletion(record)
+	switch {
+	case err != nil:
+		return 0, err
+	case !current():
+		// The keys may belong to a later lease with the same ID.
+		return 0, errLeaseChanged
+	case len(txn.Success) == 0:
+		return 0, nil
+	}
+	by := writers.Writer{Cause: kvdpb.HistoryWriter_LEASE_ENDED}
+	if len(record.Revoker) > 0 {
+		by = writers.Decode(record.Revoker)
+	}
+	var reply *Reply
+	done := make(chan error, 1)
+	t.doWrite(&Request{Ctx: ctx, Txn: txn, Auth: ownership.AuthExempt, Writer: by, Done: func(r *Reply, err error) {
+		reply = r
+		done <- err
+	}})
+	select {
+	case err = <-done:
+	case <-ctx.Done():
+		err = ctx.Err()
+	}
+	if err != nil {
+		return 0, err
+	}
+	if !reply.Txn.Succeeded {
+		return 0, errLeaseChanged
+	}
+	return reply.Revision, nil
+}
+
+// planDeletion returns a transaction that deletes the keys that are attached to a lease now, unless
+// one of them has been written again.
+func (t *tenure) planDeletion(record *kvdpb.LeaseRecord) (*pb.TxnRequest, error) {
+	spans := make([]keyspace.Span, len(record.Spans))
+	for i, s := range record.Spans {
+		spans[i] = keyspace.Span{Start: s.Start, End: s.End}
+	}
+	sn := t.store().NewSnapshot()
+	defer sn.Close()
+	txn, size, tooMany := &pb.TxnRequest{}, 0, false
+	unchanged := &pb.Compare_ModRevision{ModRevision: sn.LastRevision() + 1}
+	err := sn.Leased(record.Id, hullOf(spans), func(encoded []byte) bool {
+		size += len(encoded)
+		if tooMany = len(txn.Success) == maxLocalKeys || size > maxLocalKeyBytes; tooMany {
+			return false
+		}
+		key, _ := keyspace.UserKey(bytes.Clone(encoded))
+		txn.Compare = append(txn.Compare, &pb.Compare{Key: key, Result: pb.Compare_LESS, Target: pb.Compare_MOD, TargetUnion: unchanged})
+		txn.Success = append(txn.Success, &pb.RequestOp{Request: &pb.RequestOp_RequestDeleteRange{
+			RequestDeleteRange: &pb.DeleteRangeRequest{Key: key}}})
+		return true
+	})
+	switch {
+	case err != nil:
+		return nil, fmt.Errorf("keys of lease %x: %w", record.Id, t.ReadError(err))
+	case tooMany:
+		return nil, errTooManyKeys
+	}
+	// A tenure that has ended, or a split, releases the latches of puts that may still apply.
+	return txn, t.Serveable(spans)
+}
