@@ -104,6 +104,7 @@ func (r *Replica) Close() error {
 	if store == nil {
 		return nil
 	}
+	r.withdrawStaged()
 	r.cfg.Sink.Closed(r.cfg.Shard)
 	return r.closeStore(store)
 }

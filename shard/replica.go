@@ -31,6 +31,8 @@ type Replica struct {
 	applied appliedIndex
 	// tenure is the last ownership of this process, which may have ended.
 	tenure atomic.Pointer[tenure]
+	// offered is the undecided part of a parallel commit that the sink knows, if any.
+	offered atomic.Pointer[offeredPart]
 
 	counters counters
 	samples  samples

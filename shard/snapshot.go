@@ -61,6 +61,7 @@ func (r *Replica) RecoverFromSnapshot(src io.Reader, stop <-chan struct{}) error
 	}
 	r.restored()
 	if r.fsm.Desc != nil {
+		r.withdrawStaged()
 		r.cfg.Sink.Restored(r.cfg.Shard, r.fsm.Desc, r.applied.Load(), r.fsm.LastRevision)
 	}
 	if had != nil && (r.fsm.Pending == nil || r.fsm.Pending.GetShard() != had.GetShard()) {

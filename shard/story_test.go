@@ -285,6 +285,9 @@ func (s *story) cluster(n int, limits Limits, desc *kvdpb.Descriptor) {
 			if s.d.HasArg("ordered") {
 				c.Raft = orderedNode{c.Raft.(*fakeNode)}
 			}
+			if s.d.HasArg("staging") {
+				c.Sink = &stagingSink{recordingSink: sink}
+			}
 		})
 		s.hosts.add(leases.n.replica)
 	}

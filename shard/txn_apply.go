@@ -110,15 +110,13 @@ func (m *machine) applyTransactions(staged *mvcc.Batch, c *kvdpb.ShardTransactio
 	}
 	m.publishProgress(index)
 	m.tellTransactions(c, shardstate.Accepted, index)
-	count := 0
-	for i := range applied {
-		count += len(applied[i].Effects)
-	}
-	events := eventsOf(count, applied)
+	events := eventsOf(countEffects(applied), applied)
 	if invariants.Enabled {
 		m.checkEvents(events, lastRevision)
 	}
+	m.withdrawDecided()
 	m.r.cfg.Sink.Applied(m.r.cfg.Shard, index, events)
+	m.offerStaged(c)
 	return nil
 }
 

@@ -54,6 +54,8 @@ import (
 //  7. A frozen shard responds to inquiries (answerFrozen). Otherwise two merges could each wait for
 //     a part whose other participant the other merge has frozen.
 //
+// Watches do not wait for the decisions on a member that has applied all parts (stagedSink).
+//
 // Assertions check 3 for the coordinating member, 4 (package pipeline, checkEvents) and 5.
 // tests/model/parallel.pml covers 1 to 6, and the stories parallel_* in testdata cover 1 and 3 to
 // 7.

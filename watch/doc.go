@@ -26,6 +26,8 @@
 //   - Revisions are dense, and each belongs to one transaction. So if this member has replicas of
 //     all shards, the applied revisions alone prove that no older event can still arrive
 //     ([revisionTracker]).
+//   - The events of a parallel commit are delivered as soon as the local replicas have applied all
+//     of its parts, before any store has them ([stagedParts]).
 //   - The remaining cases are resolved on demand by querying the shard's owner ([resolver]). The
 //     response counts for the span that the owner named, if the generations match, and only after
 //     the replica that feeds the segment has applied what the owner had applied. Owners are queried
@@ -44,9 +46,9 @@
 //
 // # Lock order
 //
-// Hub.mu, Hub.groups, group.mu of a live group, group.mu of a cohort, Stream.mu, resolver.mu,
-// source.mu (by shard, then by serial), segment.mu. The locks feeds.mu and scheduler.mu and the
-// goroutine counters are leaves.
+// Hub.staged, Hub.mu, Hub.groups, group.mu of a live group, group.mu of a cohort, Stream.mu,
+// resolver.mu, source.mu (by shard, then by serial), segment.mu. The locks feeds.mu and
+// scheduler.mu and the goroutine counters are leaves.
 //
 // # How the guarantees are checked
 //

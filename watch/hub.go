@@ -69,6 +69,7 @@ type Hub struct {
 	current   sequencerFailure
 	resolve   resolver
 	revisions revisionTracker
+	staged    stagedParts
 	feeds     feeds
 	stats     counters
 	// inner counts the streams of internal users (NewInnerStream).

@@ -141,7 +141,7 @@ type prevReader struct {
 	copied int
 }
 
-// bounded is a snapshot that is known to hold everything up to have.
+// bounded is a snapshot that is known to hold the previous values of all events up to have.
 type bounded struct {
 	Snapshot
 	have int64
@@ -191,7 +191,8 @@ func (r *prevReader) read(e *entry) error {
 			// that has left meanwhile.
 			return errMoved
 		}
-		have := s.contents().have
+		v := s.contents()
+		have := max(v.have, v.staged)
 		opened, err := r.hub.snapshot(s)
 		if err != nil {
 			return err

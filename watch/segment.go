@@ -32,11 +32,14 @@ type segment struct {
 		// resolved is the highest revision that watches may have seen.
 		resolved int64
 		// have is the revision up to which the source's store is complete. It is below resolved
-		// while the source lags behind the previous source.
+		// while the source lags behind the previous source, or behind staged events.
 		have int64
-		// inherited is the segment's initial resolved revision. Events at or below it from a
-		// lagging source are duplicates.
+		// inherited is the segment's initial resolved revision, or that of the last staged event.
+		// Events at or below it from the source are duplicates.
 		inherited int64
+		// staged is the revision of the last staged event while the store lacks it, and otherwise
+		// 0.
+		staged int64
 		// since is the highest resolved revision of any former segment of these keys. Events up to
 		// it may be delivered again, so the revision tracker does not apply below it.
 		since  int64
@@ -56,7 +59,7 @@ func newSegment(span keyspace.Span, src *source) *segment {
 type contents struct {
 	entries         []*entry
 	floor, resolved int64
-	have            int64
+	have, staged    int64
 	since           int64
 	frozen          bool
 }
@@ -68,7 +71,8 @@ func (s *segment) contents() contents {
 }
 
 func (s *segment) contentsLocked() contents {
-	return contents{entries: s.mu.entries, floor: s.mu.floor, resolved: s.mu.resolved, have: s.mu.have, since: s.mu.since, frozen: s.mu.frozen}
+	m := &s.mu
+	return contents{entries: m.entries, floor: m.floor, resolved: m.resolved, have: m.have, staged: m.staged, since: m.since, frozen: m.frozen}
 }
 
 // contentsUpTo is like contents, but first advances the segment to rev, up to which the revision
@@ -143,6 +147,40 @@ func (s *segment) append(entries []*entry, limit int) error {
 	return nil
 }
 
+// appendStaged adds the events of a parallel commit before the source's store has them (see
+// stagedParts). It does nothing and returns false if another source has delivered some of them.
+func (s *segment) appendStaged(entries []*entry, limit int) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if invariants.Enabled {
+		defer s.checkChangeLocked(s.contentsLocked())
+	}
+	first, last := entries[0].rev, entries[len(entries)-1].rev
+	if s.mu.frozen || first <= s.mu.resolved {
+		return false
+	}
+	for _, e := range entries {
+		s.mu.bytes += e.size() + entryOverhead
+	}
+	s.mu.entries = append(s.mu.entries, entries...)
+	s.mu.have = max(s.mu.have, first-1)
+	s.mu.resolved, s.mu.inherited, s.mu.staged = last, last, last
+	s.trimLocked(limit)
+	if invariants.Enabled {
+		s.checkLocked(len(entries) + 1)
+	}
+	return true
+}
+
+// storedLocked notes that the source's store is complete up to rev.
+func (s *segment) storedLocked(rev int64) {
+	s.mu.have = max(s.mu.have, rev)
+	if s.mu.staged != 0 && rev >= s.mu.staged {
+		// Only the revision tracker has resolved anything since, and it passes no missing event.
+		s.mu.have, s.mu.staged = max(s.mu.have, s.mu.resolved), 0
+	}
+}
+
 // pass advances the segment to rev while there are no watchers, and empties the ring buffer.
 func (s *segment) pass(rev int64) {
 	s.mu.Lock()
@@ -153,7 +191,7 @@ func (s *segment) pass(rev int64) {
 	if s.mu.frozen {
 		return
 	}
-	s.mu.have = max(s.mu.have, rev)
+	s.storedLocked(rev)
 	s.mu.resolved = max(s.mu.resolved, rev)
 	s.mu.entries, s.mu.bytes, s.mu.floor = nil, 0, s.mu.resolved
 	s.wakeLocked()
@@ -193,7 +231,7 @@ func (s *segment) credit(rev int64) {
 		return
 	}
 	lagged := s.mu.have < min(rev, s.mu.resolved)
-	s.mu.have = max(s.mu.have, rev)
+	s.storedLocked(rev)
 	if rev > s.mu.resolved {
 		s.mu.resolved = rev
 	} else if !lagged {
@@ -212,7 +250,7 @@ func (s *segment) jump(rev int64) {
 	if s.mu.frozen {
 		return
 	}
-	s.mu.have = max(s.mu.have, rev)
+	s.storedLocked(rev)
 	if rev > s.mu.resolved {
 		s.mu.entries, s.mu.bytes = nil, 0
 		s.mu.resolved, s.mu.floor = rev, rev

@@ -25,6 +25,7 @@ import (
 //	write rev=R k=v k2=v2 -k3              a transaction, into the logs
 //	split key=K child=N                    a split, into the log of the parent
 //	apply id=N [n=I]                       the local replica applies entries (all)
+//	stage id=N                             it offers its next entry as the part of a parallel commit
 //	restore id=N                           it jumps to the end of its log by a snapshot
 //	close id=N                             it goes away
 //	compact rev=R                          Compact, applied by all stores
@@ -109,8 +110,9 @@ func (st *story) run(t *testing.T, d *datadriven.TestData) string {
 	case "restore":
 		st.restore(id, uint64(len(st.shards[id].log)))
 	case "close":
-		st.shards[id].opened = false
-		st.hub.Closed(id)
+		st.closeReplica(id)
+	case "stage":
+		st.stage(id)
 	case "compact":
 		st.compacted = rev
 		for _, s := range st.shards {

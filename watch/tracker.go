@@ -15,7 +15,8 @@ import (
 // # Why that is true
 //
 // A revision is recorded after all its events were appended to segments, and only if its
-// transaction is within one shard. No other transaction has that revision, so no event of it can
+// transaction is within one shard, or all of its parts were appended together (stagedParts).
+// No other transaction has that revision, so no event of it can
 // appear in another span. The segments handle events that a restarted source repeats
 // (segment.since).
 //
@@ -72,7 +73,7 @@ func (l *revisionTracker) init(manual bool) {
 }
 
 // note records the revisions of events that were appended to their segments. The events are whole
-// revisions, in order.
+// revisions. A revision that is complete stays complete.
 func (l *revisionTracker) note(events []shard.Event) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -87,7 +88,7 @@ func (l *revisionTracker) note(events []shard.Event) {
 		}
 		last = rev
 		slot := rev
-		if !events[i].Sole {
+		if !events[i].Sole && l.mu.slots[rev%trackedRevisions] != rev {
 			slot = -rev
 		}
 		l.mu.slots[rev%trackedRevisions] = slot

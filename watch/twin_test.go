@@ -240,6 +240,20 @@ func (tw *twin) write() {
 	}
 }
 
+// stage lets most replicas apply up to their next cross-shard transaction, and offer its part.
+func (tw *twin) stage() {
+	for _, id := range slices.Sorted(maps.Keys(tw.w.shards)) {
+		s := tw.w.shards[id]
+		if !s.opened || rapid.IntRange(0, 7).Draw(tw.t, "lags") == 7 {
+			continue
+		}
+		for int(s.applied) < len(s.log) && s.log[s.applied].parts < 2 {
+			tw.w.apply(id, 1)
+		}
+		tw.w.stage(id)
+	}
+}
+
 // drop simulates an owner failure that loses a shard's pending writes, whose revisions are then
 // skipped. It does nothing if one of them is a cross-shard transaction.
 func (tw *twin) drop(id uint64) {
@@ -456,6 +470,8 @@ func TestHubAgainstTwin(t *testing.T) {
 					tw.w.apply(id, rapid.IntRange(1, 5).Draw(t, "n"))
 				}
 			},
+			"stage":  func(t *rapid.T) { tw.t = t; tw.stage() },
+			"stage2": func(t *rapid.T) { tw.t = t; tw.stage() },
 			"split": func(t *rapid.T) {
 				tw.t = t
 				k := tw.key()
@@ -492,8 +508,7 @@ func TestHubAgainstTwin(t *testing.T) {
 				tw.t = t
 				id := tw.anyShard()
 				if s := tw.w.shards[id]; s.opened && rapid.IntRange(0, 1).Draw(t, "close") == 0 {
-					s.opened = false
-					tw.w.hub.Closed(id)
+					tw.w.closeReplica(id)
 				}
 			},
 			"rewind": func(t *rapid.T) {
@@ -568,8 +583,7 @@ func (tw *twin) heal() {
 		tw.w.commit(id, len(s.pending))
 		if s.dead {
 			if s.opened {
-				s.opened = false
-				tw.w.hub.Closed(id)
+				tw.w.closeReplica(id)
 			}
 			continue
 		}

@@ -31,6 +31,8 @@ type change struct {
 // logEntry is one entry of a shard's log.
 type logEntry struct {
 	changes []change
+	// parts is the number of shards that the transaction writes.
+	parts int
 	// child is set in a split.
 	child, parent *kvdpb.Descriptor
 	// whole is the merged descriptor if the entry absorbs the right neighbor, and absorbed is that
@@ -298,7 +300,7 @@ func (w *world) begin(rev int64, changes map[string]*string) (ids []uint64) {
 		for i := range cs {
 			cs[i].sole = w.sole && len(parts) == 1
 		}
-		w.shards[id].pending = append(w.shards[id].pending, logEntry{changes: cs})
+		w.shards[id].pending = append(w.shards[id].pending, logEntry{changes: cs, parts: len(parts)})
 		ids = append(ids, id)
 	}
 	return ids
@@ -408,6 +410,7 @@ func (w *world) apply(id uint64, n int) {
 	for ; n > 0 && int(s.applied) < len(s.log); n-- {
 		e := s.log[s.applied]
 		s.applied++
+		w.withdraw(id)
 		if e.child != nil {
 			w.hub.Split(e.parent, e.child, s.applied, s.lastAt(s.applied))
 			continue
@@ -418,6 +421,26 @@ func (w *world) apply(id uint64, n int) {
 		}
 		w.hub.Applied(id, s.applied, e.events())
 	}
+}
+
+// stage makes the local replica offer its next entry as the part of a parallel commit, if that
+// entry belongs to a cross-shard transaction.
+func (w *world) stage(id uint64) {
+	s := w.shards[id]
+	if !s.opened || int(s.applied) == len(s.log) || s.log[s.applied].parts < 2 {
+		return
+	}
+	e := s.log[s.applied]
+	w.hub.Staged(id, fmt.Sprint(e.changes[0].rev), e.parts, func() ([]shard.Event, error) { return e.events(), nil })
+}
+
+func (w *world) withdraw(id uint64) { w.hub.Staged(id, "", 0, nil) }
+
+// closeReplica stops the local replica of a shard.
+func (w *world) closeReplica(id uint64) {
+	w.shards[id].opened = false
+	w.withdraw(id)
+	w.hub.Closed(id)
 }
 
 func (e logEntry) events() []shard.Event {
@@ -432,6 +455,7 @@ func (e logEntry) events() []shard.Event {
 func (w *world) restore(id uint64, applied uint64) {
 	s := w.shards[id]
 	s.applied = max(s.applied, applied)
+	w.withdraw(id)
 	w.hub.Restored(id, s.descAt(s.applied), s.applied, s.lastAt(s.applied))
 }
 

@@ -7,12 +7,14 @@
  *
  * Promised:  both shards commit or both abort; each shard applies revisions in order; a response
  *            "committed" is never followed by an abort, and "nothing was written" never comes with a
- *            commit; a read that begins after the response sees the group's writes.
+ *            commit; a read that begins after the response sees the group's writes; a group whose
+ *            events a watch has seen is never aborted.
  * Live:      every staged part is decided and every record removed (ltl live, with weak fairness).
  *
  * Mutations, with the invariant of commitGroup that each one breaks: RESTAGES (1),
  * IN_FLIGHT_IS_ABSENT (2), ONE_PART_COMMITS and FORGET_EARLY (3), WRITE_PASSES and WRITE_REPEATED
- * (4), UNLATCH_AT_RESPONSE (5), CLIENT_ASKS (6).
+ * (4), UNLATCH_AT_RESPONSE (5), CLIENT_ASKS (6). ONE_PART_DELIVERS breaks rule 1 of stagedParts
+ * in package watch.
  */
 #define NONE 0
 #define COMMITTED 1
@@ -34,6 +36,7 @@ bool record[2];
 byte write;         /* the revision of the single-shard write while it is in flight */
 bool behind;        /* that write follows a decision that is still in flight */
 byte response;      /* what the client was told */
+bool delivered;     /* a watch has seen the events */
 byte changes;
 
 #define OTHER(s) (1 - (s))
@@ -47,7 +50,7 @@ byte changes;
 inline check() {
 	assert(!(outcome[0] == COMMITTED && (outcome[1] == ABORTED || (lost[1] && !inFlight[1] && !staged[1] && outcome[1] == NONE))));
 	assert(!(outcome[1] == COMMITTED && (outcome[0] == ABORTED || (lost[0] && !inFlight[0] && !staged[0] && outcome[0] == NONE))));
-	assert(!(response == COMMITTED && (outcome[0] == ABORTED || outcome[1] == ABORTED)));
+	assert(!((response == COMMITTED || delivered) && (outcome[0] == ABORTED || outcome[1] == ABORTED)));
 	assert(!(response == ABORTED && (outcome[0] == COMMITTED || outcome[1] == COMMITTED)))
 }
 
@@ -144,6 +147,15 @@ end:
 	d_step { !latched[1] -> assert(outcome[1] == COMMITTED) }
 }
 
+proctype hub() {
+end:
+#ifdef ONE_PART_DELIVERS
+	d_step { staged[0] -> delivered = true; check() }
+#else
+	d_step { staged[0] && staged[1] -> delivered = true; check() }
+#endif
+}
+
 inline changeOwner(s) {
 	changes++; epoch[s]++; decision[s] = NONE; latched[s] = staged[s];
 	if
@@ -173,7 +185,7 @@ end:
 }
 
 init {
-	atomic { run coordinator(); run log(0); run log(1); run recovery(0); run recovery(1); run writer(); run reader(); run depose() }
+	atomic { run coordinator(); run log(0); run log(1); run recovery(0); run recovery(1); run writer(); run reader(); run hub(); run depose() }
 }
 
 #ifdef LIVE

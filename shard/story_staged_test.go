@@ -1,0 +1,62 @@
+package shard
+
+import (
+	"context"
+	"fmt"
+	"sync"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/kvd-io/kvd/internal/readscope"
+	"github.com/kvd-io/kvd/mvcc/keyspace"
+)
+
+// stagingSink is the sink of the stories that begin with "cluster staging".
+type stagingSink struct {
+	*recordingSink
+
+	offer  sync.Mutex
+	parts  int
+	events func() ([]Event, error)
+}
+
+// Staged implements stagedSink.
+func (s *stagingSink) Staged(_ uint64, _ string, parts int, events func() ([]Event, error)) {
+	s.offer.Lock()
+	defer s.offer.Unlock()
+	s.parts, s.events = parts, events
+}
+
+func init() {
+	// deliver-staged takes the events of the part that the replica has offered, as a hub does.
+	storyCommands["deliver-staged"] = func(s *story) string {
+		sink := s.node().cfg.Sink.(*stagingSink)
+		sink.offer.Lock()
+		defer sink.offer.Unlock()
+		if sink.events == nil {
+			return "none"
+		}
+		events, err := sink.events()
+		require.NoError(s.t, err)
+		out := fmt.Sprintf("one of %d parts:", sink.parts)
+		for _, e := range events {
+			out += fmt.Sprintf(" %d.%d %s", e.Revision, e.Sub, keyspace.Format(e.KV.Key))
+		}
+		return out
+	}
+	// get-local shows the revision at which a replica serves a serializable read of a key.
+	storyCommands["get-local"] = func(s *story) string {
+		r, ctx := s.begin()
+		replica, span := s.node().replica, keyspace.UserSpan(s.bytes("key"), nil)
+		go func(ctx context.Context) {
+			c, err := replica.Copy(ctx, 0, 0, 0)
+			if err != nil {
+				r.done <- describeError(err)
+				return
+			}
+			defer c.Close()
+			r.done <- fmt.Sprintf("revision %d", c.Revision())
+		}(readscope.With(ctx, span.Start, span.End))
+		return ""
+	}
+}

@@ -1,0 +1,102 @@
+package watch
+
+import (
+	"cmp"
+	"slices"
+	"sync"
+
+	"github.com/kvd-io/kvd/shard"
+)
+
+// stagedParts has the undecided parts of parallel commits that local replicas have applied, at most
+// one per shard. A commit group is committed exactly when all of its parts are in their logs. So
+// the hub delivers a group's events once it has all parts, one round of Raft before the decisions.
+//
+// # Rules
+//
+//  1. Events are delivered early only if all parts are here at the same time. Otherwise, as on a
+//     member that lacks one of the replicas, they arrive with the decisions.
+//  2. A part's events are the next ones of its shard, so appending them keeps a segment in order.
+//     The decision repeats them, and the segment skips them as it does for a lagging source.
+//  3. The store lacks the events until the decision, so segment.have stays below them. It has their
+//     previous values, because a group writes each key in one revision only.
+//  4. A replica withdraws its part before it reports the decision, under the lock that a delivery
+//     holds. The early events therefore never follow the decision's.
+//  5. The revision tracker learns a group's revisions only if every event reached a segment.
+type stagedParts struct {
+	sync.Mutex
+	byShard map[uint64]stagedPart
+}
+
+type stagedPart struct {
+	shard  uint64
+	group  string
+	events func() ([]shard.Event, error)
+}
+
+// Staged is called by a local replica that has applied its part of a commit group with the given
+// number of parts. A call with nil events withdraws the shard's part.
+func (h *Hub) Staged(id uint64, group string, parts int, events func() ([]shard.Event, error)) {
+	if events != nil && h.interest.Load() == 0 {
+		return
+	}
+	s := &h.staged
+	s.Lock()
+	defer s.Unlock()
+	if events == nil {
+		delete(s.byShard, id)
+		return
+	}
+	if s.byShard == nil {
+		s.byShard = map[uint64]stagedPart{}
+	}
+	s.byShard[id] = stagedPart{shard: id, group: group, events: events}
+	var here []stagedPart
+	for _, p := range s.byShard {
+		if p.group == group {
+			here = append(here, p)
+		}
+	}
+	if len(here) == parts {
+		slices.SortFunc(here, func(a, b stagedPart) int { return cmp.Compare(a.shard, b.shard) })
+		h.deliverStaged(here)
+	}
+}
+
+// deliverStaged appends the events of all parts of a group to their segments.
+func (h *Hub) deliverStaged(parts []stagedPart) {
+	var revisions []shard.Event
+	var appended []*segment
+	complete := true
+	for _, p := range parts {
+		src := h.local(p.shard)
+		events, err := p.events()
+		if src == nil || err != nil {
+			// A replica that cannot decode its part fails when it applies the decision.
+			complete = false
+			continue
+		}
+		if len(events) > 0 {
+			h.saw(events[len(events)-1].Revision)
+		}
+		taken := 0
+		src.mu.Lock()
+		for _, seg := range src.mu.segments {
+			entries := entriesOf(events, seg.span)
+			if len(entries) > 0 && seg.appendStaged(entries, int(h.ringLimit.Load())) {
+				taken, appended = taken+len(entries), append(appended, seg)
+			}
+		}
+		src.mu.Unlock()
+		complete = complete && taken == len(events)
+		for i := range events {
+			revisions = append(revisions, shard.Event{Revision: events[i].Revision, Sole: true})
+		}
+	}
+	if complete {
+		h.revisions.note(revisions)
+	}
+	for _, seg := range appended {
+		seg.wake()
+	}
+}
