@@ -30,8 +30,11 @@ func (a *authorizer) permissionOf(method string) *feature.Permission {
 func (a *authorizer) interceptUnary(ctx context.Context, req any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (resp any, err error) {
 	r := a.permissionOf(info.FullMethod)
 	switch m := req.(type) {
+	case *pb.LeaseGrantRequest:
+		// The owner of the lease compares the auth version, so call may have to check again.
+		return a.call(ctx, r, req, handler)
 	case *pb.LeaseRevokeRequest:
-		r = &feature.Permission{Check: a.leaseCheck(ctx, m.ID), Confirm: true}
+		return a.call(ctx, &feature.Permission{Check: a.leaseCheck(ctx, m.ID)}, req, handler)
 	case *pb.LeaseTimeToLiveRequest:
 		return a.timeToLive(ctx, m, handler)
 	case *pb.LeaseLeasesRequest:

@@ -25,7 +25,7 @@ var (
 		}
 		return c.Root()
 	}}
-	grantPermission = &feature.Permission{Confirm: true, Check: func(c *auth.Caller, _ any) error {
+	grantPermission = &feature.Permission{Check: func(c *auth.Caller, _ any) error {
 		if err := c.Change(); err != nil {
 			return err
 		}
