@@ -54,6 +54,8 @@ var scenarios = []scenario{
 	{name: "lost-quorum", members: 3, shards: 1, together: true, story: loseQuorum},
 	{name: "shard-lost-quorum", members: 5, shards: 4, together: true, story: loseShardQuorum},
 	{name: "lease-owner-killed", members: 3, shards: 1, together: true, story: killLeaseOwner},
+	{name: "revoke-under-faults", members: 3, shards: 1, together: true, story: revokeUnderFaults},
+	{name: "round-trips", members: 3, shards: 2, together: true, story: countRoundTrips},
 	{name: "merge-owner-killed", members: 3, shards: 1, together: true, story: killDuringMerge},
 	{name: "blackout-after-move", members: 4, shards: 1, together: true, story: blackoutAfterMove},
 	{name: "stop-during-promotion", members: 3, shards: 1, together: true, story: stopDuringPromotion},

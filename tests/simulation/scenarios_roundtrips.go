@@ -1,0 +1,147 @@
+package simulation
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/kvd-io/kvd/tests/internal/whole"
+)
+
+const (
+	// roundTrip is long enough that all other costs of an operation add up to less.
+	roundTrip = 100 * time.Millisecond
+	// roundTripTries is how often an operation runs. The fastest try counts, because the first may
+	// also open a connection or renew a read lease.
+	roundTripTries = 4
+)
+
+// timedOperation is a request whose round trips between members are counted.
+type timedOperation struct {
+	name string
+	// atOwner is the count at the member that owns all shards. A follower adds one.
+	atOwner int
+	// prepare is not timed, and returns the part that is.
+	prepare func(ctx context.Context, cli *clientv3.Client) (timed func() error, _ error)
+}
+
+// The cluster has two shards, and the second one holds the lease records.
+const firstShardKey, secondShardKey = "k00/timed", "k01/timed"
+
+var timedOperations = []timedOperation{
+	{"get", 0, timedOp(clientv3.OpGet(firstShardKey))},
+	{"put", 1, timedOp(clientv3.OpPut(firstShardKey, "v"))},
+	{"cross-shard transaction", 1, timedOp(putInBothShards)},
+	{"event of a put", 1, timedEvent(clientv3.OpPut(firstShardKey, "v"))},
+	{"event of a cross-shard transaction", 1, timedEvent(putInBothShards)},
+	{"cross-shard event in a cross-shard watch", 1, timedEvent(putInBothShards, clientv3.WithFromKey())},
+	{"lease grant", 1, func(ctx context.Context, cli *clientv3.Client) (func() error, error) {
+		return func() error { _, err := cli.Grant(ctx, 3600); return err }, nil
+	}},
+	{"first put with a lease", 1, timedFirstPut(secondShardKey)},
+	{"first put with a lease in another shard", 2, timedFirstPut(firstShardKey)},
+	{"revocation", 1, timedRevocation(secondShardKey)},
+	{"revocation in another shard", 2, timedRevocation(firstShardKey)},
+}
+
+var putInBothShards = clientv3.OpTxn(nil, []clientv3.Op{clientv3.OpPut(firstShardKey, "v"), clientv3.OpPut(secondShardKey, "v")}, nil)
+
+type preparation = func(context.Context, *clientv3.Client) (func() error, error)
+
+func timedOp(op clientv3.Op) preparation {
+	return func(ctx context.Context, cli *clientv3.Client) (func() error, error) {
+		return func() error { _, err := cli.Do(ctx, op); return err }, nil
+	}
+}
+
+func timedEvent(op clientv3.Op, options ...clientv3.OpOption) preparation {
+	return func(ctx context.Context, cli *clientv3.Client) (func() error, error) {
+		watch := cli.Watch(ctx, firstShardKey, append([]clientv3.OpOption{clientv3.WithPrevKV(), clientv3.WithCreatedNotify()}, options...)...)
+		created := <-watch
+		// An idle shard lags behind the revision at which a watch starts, until its owner is asked.
+		_, err := cli.Do(ctx, op)
+		first := <-watch
+		time.Sleep(3 * roundTrip)
+		return func() error {
+			_, err := cli.Do(ctx, op)
+			if resp := <-watch; err == nil && len(resp.Events) == 0 {
+				err = errors.Join(errors.New("the watch delivered no event"), resp.Err())
+			}
+			return err
+		}, errors.Join(created.Err(), err, first.Err())
+	}
+}
+
+func timedFirstPut(key string) preparation {
+	return func(ctx context.Context, cli *clientv3.Client) (func() error, error) {
+		lease, err := cli.Grant(ctx, 3600)
+		return func() error { _, err := cli.Put(ctx, key, "v", clientv3.WithLease(lease.ID)); return err }, err
+	}
+}
+
+func timedRevocation(key string) preparation {
+	return func(ctx context.Context, cli *clientv3.Client) (func() error, error) {
+		lease, err := cli.Grant(ctx, 3600)
+		if err == nil {
+			_, err = cli.Put(ctx, key, "v", clientv3.WithLease(lease.ID))
+		}
+		return func() error { _, err := cli.Revoke(ctx, lease.ID); return err }, err
+	}
+}
+
+// countRoundTrips delays all links, and checks how many round trips each operation takes.
+func countRoundTrips(s *spread) {
+	s.awaitService(s.members)
+	var owner *member
+	s.eventually("the sequencer owns all shards", func(context.Context) error {
+		if owner = s.sequencer(); owner == nil || owner != s.owner(firstShardKey) || owner != s.owner(secondShardKey) {
+			return errors.New("another member does")
+		}
+		return nil
+	})
+	far := whole.Link{Delay: roundTrip / 2}
+	for _, m := range s.members {
+		s.setLinks(m, s.others(m), far, far)
+	}
+	// An idle sequencer lets its lease expire, and its next request then takes another round trip.
+	s.working.Go(func() {
+		for !s.stopped() {
+			s.must("a read", func(ctx context.Context) error { _, err := owner.cli.Get(ctx, "k00/other"); return err })
+			time.Sleep(roundTrip / 2)
+		}
+	})
+	for _, o := range timedOperations {
+		for hops, via := range []*member{owner, s.others(owner)[0]} {
+			fastest := s.timeFastest(o, via)
+			s.Note("%s through %s: %v", o.name, via.Name, fastest)
+			if got, want := int(fastest/roundTrip), o.atOwner+hops; got != want {
+				s.Fail("%s through %s takes %d round trips instead of %d (%v; the owner is %s)", o.name, via.Name, got, want, fastest, owner.Name)
+			}
+		}
+	}
+	close(s.stop)
+	s.working.Wait()
+}
+
+func (s *spread) timeFastest(o timedOperation, via *member) time.Duration {
+	fastest := time.Hour
+	for range roundTripTries {
+		s.must(o.name, func(ctx context.Context) error {
+			ctx, cancel := context.WithCancel(ctx)
+			defer cancel()
+			timed, err := o.prepare(ctx, via.cli)
+			if err != nil {
+				return err
+			}
+			began := s.Now()
+			err = timed()
+			fastest = min(fastest, s.Now()-began)
+			return err
+		})
+		// Let entries that follow the response finish.
+		time.Sleep(roundTrip + roundTrip/2)
+	}
+	return fastest
+}
