@@ -60,8 +60,13 @@ done
 for variant in SELF LIVE; do
   expect holds parallel "$variant"
 done
-for mutation in ONE_PART_COMMITS RESTAGES IN_FLIGHT_IS_ABSENT FORGET_EARLY WRITE_PASSES WRITE_REPEATED UNLATCH_AT_RESPONSE CLIENT_ASKS; do
+for mutation in ONE_PART_COMMITS RESTAGES IN_FLIGHT_IS_ABSENT FORGET_EARLY WRITE_PASSES WRITE_REPEATED UNLATCH_AT_RESPONSE CLIENT_ASKS ONE_PART_DELIVERS; do
   expect caught parallel "$mutation"
+done
+
+expect holds lease SELF
+for mutation in SEPARATE_PROPOSALS MARK_ALONE SPLIT_PASSES DELETE_REPEATED RESPOND_AT_MARK NO_FENCE; do
+  expect caught lease "$mutation"
 done
 
 expect holds sequencer SELF
