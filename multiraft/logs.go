@@ -120,7 +120,21 @@ func (l *Logs) Commands(shard, replica, applied uint64, fn func(cmd []byte) erro
 		return fmt.Errorf("%w: replica %d of shard %d contains entry %d, the copy entry %d",
 			ErrUnrecovered, replica, shard, applied, snapshot.OnDiskIndex)
 	}
-	return l.scan(shard, replica, max(applied, snapshot.Index), func(e *raftpb.Entry) error {
+	return l.commandsAfter(shard, replica, max(applied, snapshot.Index), fn)
+}
+
+// Retained is like Commands, but begins after the log's last snapshot. It therefore includes
+// commands that the state machine has applied.
+func (l *Logs) Retained(shard, replica uint64, fn func(cmd []byte) error) error {
+	snapshot, err := l.store.GetSnapshot(shard, replica)
+	if err != nil {
+		return err
+	}
+	return l.commandsAfter(shard, replica, snapshot.Index, fn)
+}
+
+func (l *Logs) commandsAfter(shard, replica, after uint64, fn func(cmd []byte) error) error {
+	return l.scan(shard, replica, after, func(e *raftpb.Entry) error {
 		switch e.Type {
 		case raftpb.EncodedEntry:
 			if len(e.Cmd) == 0 || e.Cmd[0] != plainPayload {

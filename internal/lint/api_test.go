@@ -19,6 +19,7 @@ var apiExceptions = map[string]string{
 	"multiraft.Host.EraseLogs":           "defragmentation erases truncated entries from the log's files",
 	"multiraft.Host.FlushLog":            "the host saves a Raft log whose *.log files were deleted",
 	"multiraft.Host.TruncateLog":         "defragmentation removes discarded history from a Raft log",
+	"multiraft.Logs.Retained":            "--force-new-cluster searches the log for partial transactions",
 	"multiraft/logstore.Options.Lineage": "the log store persists the member's internal lineage table",
 	"multiraft/logstore.Store.Erase":     "multiraft.Host.EraseLogs calls it",
 	"multiraft/logstore.Store.Flush":     "multiraft.Host.FlushLog calls it",
