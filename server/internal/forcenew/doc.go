@@ -11,5 +11,6 @@
 //
 // A normal crash recovery follows. The logs are replayed, including the entries that now count as
 // committed. New owners wait out their predecessors' leases, and pending transactions are resolved
-// from their anchor records.
+// from their anchor records. If that will leave a cross-shard transaction partly applied, Run logs
+// the revision to return to.
 package forcenew

@@ -56,8 +56,16 @@ func Run(ctx context.Context, cfg Config) error {
 	if err := hostCluster.prepare(); err != nil {
 		return err
 	}
-	if err := cfg.Logs.Survive(append(hostCluster.survivors, hostCluster.tenants()...)); err != nil {
+	plans := append(hostCluster.tenants(), hostCluster)
+	var survivors []multiraft.Survivor
+	for _, p := range plans {
+		survivors = append(survivors, p.survivors...)
+	}
+	if err := cfg.Logs.Survive(survivors); err != nil {
 		return err
+	}
+	for _, p := range plans {
+		p.reportPartialTxns()
 	}
 	if hostCluster.emptyShard {
 		cfg.Logger.Warn("--force-new-cluster: the host cluster's own shard is lost; " +
@@ -76,13 +84,13 @@ func Run(ctx context.Context, cfg Config) error {
 	return nil
 }
 
-// tenants returns the replicas with which the tenants continue on this host. It skips a tenant that
+// tenants returns the plans with which the tenants continue on this host. It skips a tenant that
 // cannot be recovered.
-func (f *plan) tenants() (survivors []multiraft.Survivor) {
+func (f *plan) tenants() (plans []*plan) {
 	for _, t := range f.state.Tenants {
 		member, seat := clusterstate.SeatOn(t, f.member)
 		one := &plan{
-			cfg: f.cfg, cluster: t.Number, member: member, replica: seat.GetReplica(),
+			cfg: f.cfg, cluster: t.Number, tenant: t.Name, member: member, replica: seat.GetReplica(),
 			dir: filepath.Join(f.cfg.Dir, datadir.TenantsName, tenants.DirName(t.Number, member)),
 		}
 		err := errors.New("it has no member on this host: restore a snapshot")
@@ -95,16 +103,17 @@ func (f *plan) tenants() (survivors []multiraft.Survivor) {
 			f.cfg.Logger.Warn("--force-new-cluster: cannot recover a tenant", zap.String("tenant", t.Name), zap.Error(err))
 			continue
 		}
-		survivors = append(survivors, one.survivors...)
+		plans = append(plans, one)
 	}
-	return survivors
+	return plans
 }
 
 // plan collects the log entries that make this member the only member of one cluster.
 type plan struct {
 	cfg *Config
-	// cluster, dir and member identify the host cluster or a tenant on this host.
+	// cluster, tenant, dir and member identify the host cluster or a tenant on this host.
 	cluster uint32
+	tenant  string
 	dir     string
 	member  uint64
 	// placement is the log of the local placement replica. If replica is 0, replayPlacement
@@ -118,6 +127,9 @@ type plan struct {
 	revision, compacted int64
 	// emptyShard is set if the host cluster continues with an empty shard in place of its lost one.
 	emptyShard bool
+	// audit is incomplete if auditErr is set, which does not prevent the recovery.
+	audit    txnAudit
+	auditErr error
 }
 
 // replayPlacement computes the placement state at the end of the log.
@@ -282,7 +294,7 @@ func (f *plan) surveyShard(d *kvdpb.Descriptor) (*shardstate.Survey, error) {
 	case !there, log.Last > 0 && !log.Member:
 		return nil, nil
 	}
-	s, err := f.surveyStore(d.Shard, replica, dir)
+	s, err := f.surveyStore(d, replica, dir, log)
 	if err != nil {
 		return nil, err
 	}
@@ -305,7 +317,7 @@ func (f *plan) surveyShard(d *kvdpb.Descriptor) (*shardstate.Survey, error) {
 	return s, nil
 }
 
-func (f *plan) surveyStore(id, replica uint64, dir string) (s *shardstate.Survey, err error) {
+func (f *plan) surveyStore(d *kvdpb.Descriptor, replica uint64, dir string, log *multiraft.Log) (s *shardstate.Survey, err error) {
 	store, err := f.cfg.Engine.Open(dir)
 	if err != nil {
 		return nil, err
@@ -314,7 +326,34 @@ func (f *plan) surveyStore(id, replica uint64, dir string) (s *shardstate.Survey
 	if s, err = shardstate.SurveyStore(store); err != nil {
 		return nil, err
 	}
-	return s, f.cfg.Logs.Commands(groups.ID(f.cluster, id), replica, store.AppliedIndex(), s.Add)
+	group := groups.ID(f.cluster, d.Shard)
+	unapplied := func(fn func([]byte) error) error {
+		return f.cfg.Logs.Commands(group, replica, store.AppliedIndex(), fn)
+	}
+	if len(f.state.Shards) > 1 {
+		var stored shardstate.State
+		retained := func(fn func([]byte) error) error { return f.cfg.Logs.Retained(group, replica, fn) }
+		f.auditErr = cmp.Or(f.auditErr, stored.LoadFrom(store), stored.Txns.Load(store),
+			f.audit.addShard(d.Start, &stored, retained, unapplied, !log.Whole))
+	}
+	return s, unapplied(s.Add)
+}
+
+// reportPartialTxns tells the operator how to remove partial transactions. It does not roll them
+// back, because that also discards all later writes.
+func (f *plan) reportPartialTxns() {
+	log := f.cfg.Logger
+	if f.tenant != "" {
+		log = log.With(zap.String("tenant", f.tenant))
+	}
+	if f.auditErr != nil {
+		log.Warn("--force-new-cluster: cannot check for partial cross-shard transactions; check your application's data", zap.Error(f.auditErr))
+	} else if p := f.audit.result(); p.count > 0 {
+		log.Warn("--force-new-cluster: this member has only a part of some cross-shard transactions; "+
+			"to remove them and all later writes, run the remedy before clients connect",
+			zap.Int("transactions", p.count), zap.Int64("first-partial-revision", p.first),
+			zap.String("remedy", fmt.Sprintf("kvctl undo '' --to-rev %d", p.lastComplete)))
+	}
 }
 
 // prepare collects the entries that make this member the only one.

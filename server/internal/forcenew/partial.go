@@ -1,0 +1,215 @@
+package forcenew
+
+import (
+	"bytes"
+	"cmp"
+	"slices"
+	"sort"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/kvd-io/kvd/internal/crossshard"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/shard/command"
+	"github.com/kvd-io/kvd/shard/shardstate"
+)
+
+// txnAudit finds the cross-shard transactions that one shard of the survivor has committed and
+// another shard never will. That happens if the shards had different owners, because the survivor's
+// logs then lag by different amounts.
+type txnAudit struct {
+	shards []*shardEnd
+	// txns holds what the logs and stores show of each transaction, by ID.
+	txns map[string]*txnTrace
+	// horizon is the revision up to which a truncated log may hide commits.
+	horizon int64
+}
+
+// shardEnd is a shard's state at the end of its log.
+type shardEnd struct {
+	start    []byte
+	revision int64
+	// prepared has the undecided parts, and recorded the commits that inquiries will find.
+	prepared, recorded map[string]bool
+}
+
+type txnTrace struct {
+	// Commit has no keys if the parts were truncated, and no revision unless a shard has committed.
+	crossshard.Commit
+	staged, aborted bool
+}
+
+// txnSteps is what one command does to transactions.
+type txnSteps struct {
+	*kvdpb.ShardTransactions
+	// anchored has the records of anchor commits.
+	anchored []*kvdpb.TxnRecord
+	// revision is the last one that the command applies, or 0.
+	revision int64
+}
+
+// commandSource calls a function with each command in a part of a log.
+type commandSource func(func(cmd []byte) error) error
+
+func (source commandSource) each(fn func(txnSteps)) error {
+	var batch command.Batch
+	return source(func(cmd []byte) error {
+		var s txnSteps
+		if !command.IsBatch(cmd) {
+			c := &kvdpb.ShardCommand{}
+			if err := proto.Unmarshal(cmd, c); err != nil {
+				return err
+			}
+			s.ShardTransactions, s.revision = c.GetTransactions(), c.GetAbsorbChunk().GetSeal().GetRevision()
+			for _, d := range s.GetDecisions() {
+				s.revision = max(s.revision, d.Revision)
+			}
+			fn(s)
+			return nil
+		}
+		if err := batch.Decode(cmd); err != nil {
+			return err
+		}
+		for _, t := range batch.Txns {
+			if s.revision = t.Revision; len(t.Record) > 0 {
+				r := &kvdpb.TxnRecord{}
+				if err := proto.Unmarshal(t.Record, r); err != nil {
+					return err
+				}
+				r.Revision, s.anchored = t.Revision, append(s.anchored, r)
+			}
+		}
+		fn(s)
+		return nil
+	})
+}
+
+// addShard adds a replica. stored is the state of its store, unapplied the rest of its log, and
+// retained its whole log, which is truncated unless it begins at the first entry.
+func (a *txnAudit) addShard(start []byte, stored *shardstate.State, retained, unapplied commandSource, truncated bool) error {
+	end := &shardEnd{start: start, revision: stored.LastRevision, prepared: map[string]bool{}, recorded: map[string]bool{}}
+	a.shards = append(a.shards, end)
+	for id, p := range stored.Txns.Prepared {
+		end.prepared[id] = true
+		a.notePart(p)
+	}
+	for id, r := range stored.Txns.Records {
+		end.recorded[id] = r.Revision != 0
+		a.noteRecord(r)
+	}
+	var first int64
+	err := retained.each(func(s txnSteps) {
+		first = cmp.Or(first, s.revision)
+		a.note(s)
+	})
+	if truncated {
+		a.horizon = max(a.horizon, min(stored.LastRevision, cmp.Or(first, stored.LastRevision)))
+	}
+	return cmp.Or(err, unapplied.each(func(s txnSteps) { a.apply(end, s) }))
+}
+
+func (a *txnAudit) trace(id []byte) *txnTrace {
+	if a.txns == nil {
+		a.txns = map[string]*txnTrace{}
+	}
+	if a.txns[string(id)] == nil {
+		a.txns[string(id)] = &txnTrace{Commit: crossshard.Commit{Record: &kvdpb.TxnRecord{}}}
+	}
+	return a.txns[string(id)]
+}
+
+func (a *txnAudit) note(s txnSteps) {
+	for _, p := range s.GetPrepares() {
+		a.notePart(p)
+	}
+	for _, d := range s.GetDecisions() {
+		a.noteRecord(&kvdpb.TxnRecord{Txn: d.Txn, Revision: d.Revision})
+	}
+	for _, r := range slices.Concat(s.anchored, s.GetAborts()) {
+		a.noteRecord(r)
+	}
+}
+
+func (a *txnAudit) notePart(p *kvdpb.Prepared) {
+	t := a.trace(p.Txn)
+	t.Record.Anchor, t.Record.Participants = p.Anchor, p.Participants
+	t.staged, t.First = p.Staged != nil, p.Staged.GetFirstRevision()
+}
+
+func (a *txnAudit) noteRecord(r *kvdpb.TxnRecord) {
+	t := a.trace(r.Txn)
+	t.Record.Revision, t.aborted = max(t.Record.Revision, r.Revision), t.aborted || r.Revision == 0
+	if len(r.Participants) > 0 {
+		t.Record.Anchor, t.Record.Participants = r.Anchor, r.Participants
+	}
+}
+
+func (a *txnAudit) apply(end *shardEnd, s txnSteps) {
+	end.revision = max(end.revision, s.revision)
+	for _, p := range s.GetPrepares() {
+		end.prepared[string(p.Txn)] = true
+	}
+	for _, d := range s.GetDecisions() {
+		if id := string(d.Txn); end.prepared[id] {
+			delete(end.prepared, id)
+			end.recorded[id] = d.Revision != 0 && a.trace(d.Txn).staged
+		}
+	}
+	for _, r := range s.anchored {
+		end.recorded[string(r.Txn)] = true
+	}
+	for _, id := range s.GetForgets() {
+		delete(end.recorded, string(id))
+	}
+}
+
+// partialTxns describes the transactions that the forced cluster will have only in part.
+type partialTxns struct {
+	count int
+	// first is the lowest revision among them. lastComplete is a revision at which no transaction
+	// is partial, including any that a truncated log hides.
+	first, lastComplete int64
+}
+
+func (a *txnAudit) result() (p partialTxns) {
+	slices.SortFunc(a.shards, func(x, y *shardEnd) int { return bytes.Compare(x.start, y.start) })
+	for id, t := range a.txns {
+		if t.aborted || t.Record.Revision == 0 || len(t.Record.Participants) == 0 {
+			continue
+		}
+		partial := false
+		for _, key := range t.Keys() {
+			// A shard applies revisions in order.
+			s := a.shardOf(key)
+			if s.revision >= t.Record.Revision || s.prepared[id] && a.recoverable(id, t) {
+				continue
+			}
+			first, complete := cmp.Or(t.First, t.Record.Revision), max(s.revision, 1)
+			if s.revision >= a.horizon {
+				complete = max(complete, first-1)
+			}
+			partial, p.first, p.lastComplete = true, min(first, cmp.Or(p.first, first)), min(complete, cmp.Or(p.lastComplete, complete))
+		}
+		if partial {
+			p.count++
+		}
+	}
+	return p
+}
+
+// recoverable reports whether the inquiry of an undecided part will find the commit. It finds an
+// abort instead if a shard that it asks has already removed its record.
+func (a *txnAudit) recoverable(id string, t *txnTrace) bool {
+	if !t.staged {
+		return a.shardOf(t.Record.Anchor).recorded[id]
+	}
+	return !slices.ContainsFunc(t.Keys(), func(key []byte) bool {
+		s := a.shardOf(key)
+		return !s.prepared[id] && !s.recorded[id]
+	})
+}
+
+func (a *txnAudit) shardOf(key []byte) *shardEnd {
+	after := sort.Search(len(a.shards), func(i int) bool { return bytes.Compare(a.shards[i].start, key) > 0 })
+	return a.shards[max(after-1, 0)]
+}

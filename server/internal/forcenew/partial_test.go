@@ -1,0 +1,100 @@
+package forcenew
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/kvd-io/kvd/mvcc"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/shard/command"
+	"github.com/kvd-io/kvd/shard/shardstate"
+)
+
+var txnID = []byte("t")
+
+func marshal(t *testing.T, m proto.Message) []byte {
+	b, err := proto.Marshal(m)
+	require.NoError(t, err)
+	return b
+}
+
+func step(t *testing.T, c *kvdpb.ShardTransactions) []byte {
+	return marshal(t, &kvdpb.ShardCommand{Command: &kvdpb.ShardCommand_Transactions{Transactions: c}})
+}
+
+func decision(t *testing.T, revision int64) []byte {
+	return step(t, &kvdpb.ShardTransactions{Decisions: []*kvdpb.TxnDecision{{Txn: txnID, Revision: revision}}})
+}
+
+func logOf(commands ...[]byte) commandSource {
+	return func(fn func([]byte) error) error {
+		for _, cmd := range commands {
+			if err := fn(cmd); err != nil {
+				return err
+			}
+		}
+		return nil
+	}
+}
+
+// audit examines two shards that meet at the key "m". Their stores are at revision 2.
+func audit(t *testing.T, left, right [][]byte) partialTxns {
+	var a txnAudit
+	require.NoError(t, a.addShard([]byte("m"), &shardstate.State{LastRevision: 2}, logOf(right...), logOf(right...), false))
+	require.NoError(t, a.addShard(nil, &shardstate.State{LastRevision: 2}, logOf(left...), logOf(left...), false))
+	return a.result()
+}
+
+// anchorLogs returns the logs of a participant and an anchor that commit at revision 9.
+func anchorLogs(t *testing.T) (participant, anchor [][]byte) {
+	key, parts := []byte("z"), []*kvdpb.KeySpan{{Start: []byte("a")}}
+	commit := command.Batch{Epoch: 1, Txns: []command.Txn{{
+		Revision: 9, Effects: []mvcc.Effect{{Key: key, Version: 1}}, Subs: []int64{0},
+		Record: marshal(t, &kvdpb.TxnRecord{Txn: txnID, Anchor: key, Participants: parts}),
+	}}}
+	prepare := step(t, &kvdpb.ShardTransactions{Prepares: []*kvdpb.Prepared{{Txn: txnID, Anchor: key, Participants: parts}}})
+	return [][]byte{prepare, decision(t, 9)}, [][]byte{commit.Encode(), step(t, &kvdpb.ShardTransactions{Forgets: [][]byte{txnID}})}
+}
+
+func TestPartialTransactionsAreFoundAtEveryLag(t *testing.T) {
+	stagedLog := func(key string) [][]byte {
+		return [][]byte{step(t, &kvdpb.ShardTransactions{Prepares: []*kvdpb.Prepared{{
+			Txn: txnID, Anchor: []byte(key), Participants: []*kvdpb.KeySpan{{Start: []byte("a")}, {Start: []byte("m")}},
+			Staged: &kvdpb.StagedWrites{FirstRevision: 9, LastRevision: 10},
+		}}}), decision(t, 10), step(t, &kvdpb.ShardTransactions{Forgets: [][]byte{txnID}})}
+	}
+	participant, anchor := anchorLogs(t)
+	for name, x := range map[string]struct {
+		left, right [][]byte
+		// partial marks the partial outcomes, by the number of left (row) and right entries.
+		partial []string
+	}{
+		"parallel commit": {stagedLog("a"), stagedLog("m"), []string{"..xx", "...x", "x...", "xx.."}},
+		"anchor commit":   {participant, anchor, []string{".xx", "..x", "x.."}},
+	} {
+		for i, row := range x.partial {
+			for j, mark := range row {
+				var want partialTxns
+				if mark == 'x' {
+					want = partialTxns{count: 1, first: 9, lastComplete: 8}
+				}
+				require.Equal(t, want, audit(t, x.left[:i], x.right[:j]), "%s after %d left and %d right entries", name, i, j)
+			}
+		}
+	}
+}
+
+func TestAbortedTransactionIsNotPartial(t *testing.T) {
+	participant, anchor := anchorLogs(t)
+	require.Zero(t, audit(t, [][]byte{participant[0], decision(t, 0)}, anchor[:1]))
+}
+
+func TestTruncatedLogMayHideEarlierCommits(t *testing.T) {
+	_, anchor := anchorLogs(t)
+	var a txnAudit
+	require.NoError(t, a.addShard(nil, &shardstate.State{LastRevision: 2}, logOf(), logOf(), false))
+	require.NoError(t, a.addShard([]byte("m"), &shardstate.State{LastRevision: 9}, logOf(anchor...), logOf(), true))
+	require.Equal(t, partialTxns{count: 1, first: 9, lastComplete: 2}, a.result())
+}
