@@ -82,15 +82,20 @@ func (s *Saver) completeTxns(p *pinned, sources []*localSource, ledger []crosssh
 	for _, c := range txns.commits {
 		p.revision = max(p.revision, c.Record.Revision)
 	}
-	upto := min(p.revision, txns.completeUpTo(resolved, dropped))
-	if upto < p.compact {
+	upto, checked := min(p.revision, txns.completeUpTo(resolved, dropped)), txns.checkedUpTo(resolved, dropped)
+	switch {
+	case upto < p.compact:
 		s.cfg.Logger.Warn("the snapshot contains only a part of a cross-shard transaction, because the history before it is compacted; "+
 			"prefer another member's snapshot", zap.Int64("last-complete-revision", upto), zap.Int64("compact-revision", p.compact))
-		upto = p.revision
-	}
-	if upto < p.revision {
+		p.defect, upto = crossshard.PartialTxn.Label(min(upto, checked)), p.revision
+	case upto < p.revision && upto <= checked:
 		s.cfg.Logger.Warn("this member has only a part of a cross-shard transaction: the snapshot omits it and all later writes",
 			zap.Int64("last-saved-revision", upto), zap.Int64("revision", p.revision))
+		p.defect = crossshard.OmittedWrites.Label(upto)
+	case checked < upto:
+		s.cfg.Logger.Warn("this member was still catching up: the snapshot may contain only a part of a cross-shard transaction; "+
+			"prefer another member's snapshot", zap.Int64("last-complete-revision", checked), zap.Int64("last-saved-revision", upto))
+		p.defect = crossshard.UncheckedTxns.Label(checked)
 	}
 	p.compact = max(p.compact, min(p.view.CompactRevision, upto))
 	for i, src := range sources {

@@ -266,3 +266,34 @@ func TestLaggingReplicaMayLackCommitsThatTheLedgerDropped(t *testing.T) {
 	require.EqualValues(t, 89, x.completeUpTo(0, 10))
 	require.EqualValues(t, 10, x.completeUpTo(0, 50))
 }
+
+func TestSaveWithoutQuorumReportsItsDefect(t *testing.T) {
+	s := newSurvivor(t)
+	expect := func(want crossshard.SnapshotDefect, after int64) {
+		t.Helper()
+		f, err := s.save()
+		require.NoError(t, err)
+		require.NoError(t, f.Close())
+		defect, revision := crossshard.ParseSnapshotDefect(f.Version())
+		require.Equal(t, want, defect, f.Version())
+		require.Equal(t, after, revision)
+		require.Regexp(t, `^\d+\.\d+\.\d+[-a-z0-9]*\+one-member-without-majority$`, f.Version())
+	}
+	expect("", 0)
+	s.commitAnchor()
+	expect(crossshard.OmittedWrites, 4)
+	s.command(right, &kvdpb.ShardCommand{Command: &kvdpb.ShardCommand_Compact{Compact: &kvdpb.ShardCompact{Revision: 5}}})
+	expect(crossshard.PartialTxn, 4)
+
+	// After a Raft snapshot, nothing shows that the revision belongs to a cross-shard transaction.
+	s.forget(right)
+	s.ledger = &crossshard.Ledger{}
+	captured, err := s.replicas[right].PrepareSnapshot()
+	require.NoError(t, err)
+	var sent bytes.Buffer
+	require.NoError(t, s.replicas[right].SaveSnapshot(captured, &sent, nil))
+	require.NoError(t, s.replicas[right].RecoverFromSnapshot(&sent, nil))
+	expect(crossshard.UncheckedTxns, 2)
+	s.resolved = 5
+	expect("", 0)
+}

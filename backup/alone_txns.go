@@ -102,3 +102,15 @@ func (x *localTxns) completeUpTo(resolved, dropped int64) int64 {
 	}
 	return limit
 }
+
+// checkedUpTo returns the revision after which a replica may lack a commit that the ledger does not
+// list, or math.MaxInt64 if there is none.
+func (x *localTxns) checkedUpTo(resolved, dropped int64) int64 {
+	limit := int64(math.MaxInt64)
+	for _, s := range x.shards {
+		if applied := max(s.revision, resolved, 1); applied < dropped {
+			limit = min(limit, applied)
+		}
+	}
+	return limit
+}

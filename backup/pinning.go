@@ -40,6 +40,8 @@ type pinned struct {
 	view    *clusterstate.View
 	// alone is set if only this member's replicas were used, because quorum is lost.
 	alone bool
+	// defect is the label of a crossshard.SnapshotDefect, if there is one.
+	defect string
 }
 
 func (p *pinned) close() {

@@ -51,6 +51,7 @@ type File struct {
 	Size int64
 	// Alone is set if the snapshot was saved without quorum, from this member's replicas only.
 	Alone   bool
+	defect  string
 	dir     string
 	release func()
 
@@ -61,11 +62,11 @@ type File struct {
 }
 
 // Version returns the file's storage version, with a suffix if it was saved without quorum.
-func (f *File) Version() string { return storageVersion(f.Alone) }
+func (f *File) Version() string { return storageVersion(f.Alone, f.defect) }
 
-func storageVersion(alone bool) string {
+func storageVersion(alone bool, defect string) string {
 	if alone {
-		return etcdfile.StorageVersion + aloneMark
+		return etcdfile.StorageVersion + defect + aloneMark
 	}
 	return etcdfile.StorageVersion
 }
@@ -119,7 +120,7 @@ func (s *Saver) Begin(ctx context.Context) (*Begun, error) {
 }
 
 // Version returns the storage version that the file will have; see File.Version.
-func (b *Begun) Version() string { return storageVersion(b.pinned.alone) }
+func (b *Begun) Version() string { return storageVersion(b.pinned.alone, b.pinned.defect) }
 
 // Build waits for earlier builds to finish and then builds the file. Call it exactly once.
 func (b *Begun) Build(ctx context.Context) (*File, error) {
@@ -162,7 +163,7 @@ func (s *Saver) build(ctx context.Context, p *pinned) (*File, error) {
 	if err != nil {
 		return nil, errors.Join(err, os.RemoveAll(dir))
 	}
-	f := &File{Revision: p.revision, Alone: p.alone, spool: to, dir: dir}
+	f := &File{Revision: p.revision, Alone: p.alone, defect: p.defect, spool: to, dir: dir}
 	if err = s.spoolShards(ctx, p, to); err == nil {
 		f.stream, err = etcdfile.NewStream(ctx, to, s.contents(p))
 	}

@@ -51,7 +51,7 @@ type Ledger struct {
 	mu sync.Mutex
 	// recent and older are keyed by the last revision.
 	recent, older map[int64]*entry
-	// dropped is the highest revision that was dropped for lack of space.
+	// dropped is the highest revision that was skipped, or dropped for lack of space.
 	dropped int64
 	// observers counts the running calls of Observe.
 	observers int
@@ -91,6 +91,14 @@ func (l *Ledger) Applied(shard uint64, c Commit) {
 		delete(l.recent, revision)
 		delete(l.older, revision)
 	}
+}
+
+// Skipped records that a replica has reached a revision without applying the log, because it has
+// opened its store or installed a Raft snapshot.
+func (l *Ledger) Skipped(revision int64) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.dropped = max(l.dropped, revision)
 }
 
 func (l *Ledger) rotateLocked() {

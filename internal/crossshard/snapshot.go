@@ -1,0 +1,31 @@
+package crossshard
+
+import (
+	"fmt"
+	"strings"
+)
+
+// SnapshotDefect is what a snapshot that was saved without quorum lacks after a revision. It is
+// part of the version that the server reports, because that is the only text that etcdctl prints.
+type SnapshotDefect string
+
+// The defects, from the most to the least severe.
+const (
+	PartialTxn    SnapshotDefect = "has-partial-transaction-after-revision"
+	UncheckedTxns SnapshotDefect = "may-have-partial-transaction-after-revision"
+	OmittedWrites SnapshotDefect = "omits-writes-after-revision"
+)
+
+// Label returns the defect as the pre-release part of a semantic version.
+func (d SnapshotDefect) Label(revision int64) string { return fmt.Sprintf("-%s-%d", d, revision) }
+
+// ParseSnapshotDefect returns the defect in a version, or an empty one.
+func ParseSnapshotDefect(version string) (_ SnapshotDefect, revision int64) {
+	_, label, _ := strings.Cut(version, "-")
+	for _, d := range []SnapshotDefect{PartialTxn, UncheckedTxns, OmittedWrites} {
+		if _, err := fmt.Sscanf(label, string(d)+"-%d", &revision); err == nil {
+			return d, revision
+		}
+	}
+	return "", 0
+}
