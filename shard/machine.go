@@ -118,6 +118,7 @@ func (m *machine) reload() error {
 		return err
 	}
 	m.forgotten.skipTo(m.LastRevision)
+	crossshard.MemberOf(m.r.cfg.Txns).Ledger().Skipped(m.LastRevision)
 	m.publish(store.AppliedIndex())
 	return nil
 }

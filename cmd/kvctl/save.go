@@ -54,6 +54,9 @@ If the path is a directory, the file is named after the current time. With --kee
 		if err == nil && version != "" {
 			_, err = fmt.Fprintf(cmd.OutOrStdout(), "Server version %s\n", version)
 		}
+		if warning := snapshotWarning(version); warning != "" {
+			fmt.Fprintln(cmd.ErrOrStderr(), "Warning:", warning)
+		}
 		if err == nil && target.keep > 0 {
 			err = removeOlder(path, target.keep, cmd.ErrOrStderr())
 		}
