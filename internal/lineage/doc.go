@@ -22,6 +22,8 @@
 //   - A member sends the changes of its table ahead of any later message (package peer), and stores
 //     them with its next write to the log (package logstore).
 //   - Tables that conflict are never merged, and their members stay disconnected.
+//   - Before a member merges an unknown run, it compares the run with the tables of the other
+//     members that it can reach (Witnesses).
 //
 // # Limits
 //

@@ -183,3 +183,26 @@ func TestSteadyStateDoesNotAllocate(t *testing.T) {
 	}))
 	require.Len(t, buf, headerBytes+runBytes)
 }
+
+func TestLaggingMemberConsultsWitnesses(t *testing.T) {
+	a, lagging, c := startThree(t)
+	replicate(t, c, a)
+	image := a.disk
+	replicate(t, c, a)
+	require.Empty(t, lagging.Witnesses(1, a.whole()), "it knows the run")
+
+	restored := start(t, 1, image)
+	require.Equal(t, []uint64{3}, lagging.Witnesses(1, restored.whole()))
+	require.Empty(t, c.Witnesses(1, restored.whole()), "the conflict is evident")
+	for _, witness := range []*member{c, start(t, 3, c.disk)} {
+		require.Equal(t, &Conflict{Member: 1}, Refutes(3, witness.whole(), 1, restored.whole()))
+		require.Nil(t, Refutes(1, restored.whole(), 3, witness.whole()))
+	}
+
+	restarted := start(t, 1, a.disk)
+	sent := restarted.whole()
+	replicate(t, c, restarted)
+	require.Nil(t, Refutes(3, c.whole(), 1, sent))
+	restarted.Joined()
+	require.Empty(t, lagging.Witnesses(1, restarted.whole()))
+}

@@ -104,7 +104,10 @@ func (m *Mesh) exchangeAsAcceptor(conn net.Conn, member uint64) error {
 
 // compareLineage merges a peer's whole table. After a conflict, it stops this member if necessary.
 func (m *Mesh) compareLineage(member uint64, theirs []byte) error {
-	err := m.cfg.Lineage.Merge(member, theirs)
+	err := m.consultWitnesses(member, theirs)
+	if err == nil {
+		err = m.cfg.Lineage.Merge(member, theirs)
+	}
 	conflict, ok := errors.AsType[*lineage.Conflict](err)
 	switch {
 	case ok && conflict.Stop:

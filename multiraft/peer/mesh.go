@@ -58,6 +58,8 @@ type remote struct {
 	in  [numChannels]incomingSlot
 	way way
 	rtt atomic.Int64
+	// offered is the lineage table from a recent handshake, or nil.
+	offered atomic.Pointer[[]byte]
 	// rtts is the histogram of round-trip times. Status reports it and the following counters.
 	rtts                     *histogram.Histogram
 	sent, received, failures atomic.Uint64

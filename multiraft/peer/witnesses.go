@@ -1,0 +1,52 @@
+package peer
+
+import (
+	"slices"
+	"time"
+
+	"github.com/kvd-io/kvd/internal/lineage"
+	"github.com/kvd-io/kvd/internal/pause"
+)
+
+const (
+	// witnessTimeout limits how long a silent member delays the connection to a restarted one.
+	witnessTimeout = 500 * time.Millisecond
+	witnessPoll    = 5 * time.Millisecond
+)
+
+// consultWitnesses returns a conflict if another member proves that a peer's log was rolled back;
+// see lineage.Table.Witnesses. It waits until each of the others is connected, has sent its table
+// or has failed a dial. Unmerged tables count too, so members that start together do not wait for
+// each other.
+func (m *Mesh) consultWitnesses(member uint64, theirs []byte) error {
+	offered := &m.remote(member).offered
+	offered.Store(&theirs)
+	time.AfterFunc(handshakeTimeout, func() { offered.CompareAndSwap(&theirs, nil) })
+
+	witnesses := m.cfg.Lineage.Witnesses(member, theirs)
+	failures := make(map[uint64]uint64, len(witnesses))
+	for _, id := range witnesses {
+		r := m.remote(id)
+		failures[id] = r.failures.Load()
+		if _, err := r.out[ChannelRaft].connected(); err != nil {
+			r.out[ChannelRaft].kickDial()
+		}
+	}
+	silent := func(id uint64) bool {
+		r := m.remote(id)
+		return !r.out[ChannelRaft].link().up && r.offered.Load() == nil && r.failures.Load() == failures[id]
+	}
+	for began := time.Now(); slices.ContainsFunc(witnesses, silent) && time.Since(began) < witnessTimeout; {
+		if !pause.For(m.ctx, witnessPoll) {
+			break
+		}
+	}
+	for _, id := range witnesses {
+		if table := m.remote(id).offered.Load(); table != nil {
+			if conflict := lineage.Refutes(id, *table, member, theirs); conflict != nil {
+				return conflict
+			}
+		}
+	}
+	return nil
+}
