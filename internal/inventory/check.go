@@ -81,3 +81,18 @@ func inodeOf(info fs.FileInfo) uint64 {
 	}
 	return 0
 }
+
+// Closed reports whether none of the lost files is open for writing.
+func (f *FS) Closed(loss Loss) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for path := range loss {
+		if e := f.files[path]; e != nil && e.open {
+			return false
+		}
+	}
+	return true
+}
+
+// Excuse stops expecting lost files that the database no longer needs.
+func (f *FS) Excuse(loss Loss) { f.forget(slices.Collect(maps.Keys(loss))...) }

@@ -23,6 +23,8 @@ type FS struct {
 }
 
 type entry struct {
+	// open is set while the file is open for writing.
+	open bool
 	// inode is 0 unless the file is open for writing. Some file systems renumber closed files.
 	inode uint64
 	// size is the largest size that Check has seen.
@@ -139,7 +141,7 @@ func (f *FS) opened(path string, file vfs.File, err error) (vfs.File, error) {
 	if err != nil || !f.needs(path, true) {
 		return file, err
 	}
-	e := &entry{}
+	e := &entry{open: true}
 	if info, err := file.Stat(); err == nil {
 		e.inode, e.size = inodeOf(info), info.Size()
 	}

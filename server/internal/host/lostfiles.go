@@ -8,6 +8,8 @@ import (
 	"path/filepath"
 	"time"
 
+	"go.uber.org/zap"
+
 	"github.com/kvd-io/kvd/internal/inventory"
 	"github.com/kvd-io/kvd/internal/pause"
 	"github.com/kvd-io/kvd/multiraft"
@@ -76,14 +78,22 @@ func (w *fileWatch) check() error {
 			loss[path] = "deleted or moved"
 		}
 	}
-	switch {
-	case len(loss) == 0:
+	if len(loss) == 0 {
 		return nil
-	case loss.Only(walExtension) && w.rescue() == nil:
-		return fmt.Errorf("%s while the member was running. The *.log files are its Raft log, which it has now saved from memory: "+
-			"exclude --data-dir and --wal-dir from log cleanup and rotation, then start the member again", loss)
 	}
-	return lossError(loss)
+	// A closed file is a spare, or its entries are still in memory.
+	spare := w.log.Closed(loss)
+	switch {
+	case !loss.Only(walExtension) || w.rescue() != nil:
+		return lossError(loss)
+	case spare:
+		w.log.Excuse(loss)
+		w.host.Log.Warn("another program removed an old Raft log file; no data was lost, but exclude --data-dir and --wal-dir "+
+			"from log cleanup and rotation", zap.Stringer("cause", loss))
+		return nil
+	}
+	return fmt.Errorf("%s while the member was running. The *.log files are its Raft log, which it has now saved from memory: "+
+		"exclude --data-dir and --wal-dir from log cleanup and rotation, then start the member again", loss)
 }
 
 func lossError(loss inventory.Loss) error {
