@@ -20,7 +20,7 @@ const (
 	// interval is how often the store size and the free disk space are checked.
 	interval = time.Second
 	// clearGrace is how long this member raises no quota alarm after one was cleared, because its
-	// replicas may still be garbage collecting.
+	// replicas may still be garbage collecting. It starts again while the store shrinks.
 	clearGrace = 5 * time.Second
 	// raiseTimeout limits one attempt to raise or clear an alarm.
 	raiseTimeout = 5 * time.Second
@@ -85,6 +85,8 @@ type Guard struct {
 		// seen to be gone, and disarmed when a client of this member disarmed one.
 		stood             bool
 		cleared, disarmed time.Time
+		// smallest is the lowest size since cleared.
+		smallest int64
 	}
 	ctx    context.Context
 	cancel context.CancelFunc
@@ -178,7 +180,7 @@ func (g *Guard) Cleared() {
 func (g *Guard) enforceQuota(ctx context.Context, bytes int64) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.standing(kvdpb.Alarm_NO_SPACE) {
+	if g.observeAlarmLocked() {
 		return rpctypes.ErrGRPCNoSpace
 	}
 	if g.overLocked(bytes) {
@@ -186,6 +188,18 @@ func (g *Guard) enforceQuota(ctx context.Context, bytes int64) error {
 		return rpctypes.ErrGRPCNoSpace
 	}
 	return nil
+}
+
+// observeAlarmLocked reports whether a NOSPACE alarm is active. It starts or extends clearGrace.
+func (g *Guard) observeAlarmLocked() (stands bool) {
+	stands = g.standing(kvdpb.Alarm_NO_SPACE)
+	if gone := g.mu.stood && !stands; gone || time.Since(g.mu.cleared) < clearGrace {
+		if size := g.cfg.Size(); gone || size < g.mu.smallest && size > g.quota.Load() {
+			g.mu.cleared, g.mu.smallest = time.Now(), size
+		}
+	}
+	g.mu.stood = stands
+	return stands
 }
 
 // overLocked measures the store, and reports whether adding bytes would exceed the quota. It
@@ -210,11 +224,7 @@ func (g *Guard) look() {
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	stands := g.standing(kvdpb.Alarm_NO_SPACE)
-	if g.mu.stood && !stands {
-		g.mu.cleared = time.Now()
-	}
-	g.mu.stood = stands
+	stands := g.observeAlarmLocked()
 	if stands || time.Since(g.mu.cleared) < clearGrace {
 		g.cfg.Reclaim()
 	}
