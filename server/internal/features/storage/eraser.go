@@ -1,11 +1,15 @@
 package storage
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"sync/atomic"
 	"time"
 
 	"go.uber.org/zap"
+
+	"github.com/kvd-io/kvd/internal/pause"
 )
 
 // After a failed attempt, the eraser waits firstEraseRetry, and twice as long each further time.
@@ -15,6 +19,15 @@ const (
 	maxEraseRetries = 12
 )
 
+// A client waits at most obstacleTimeout for retries, the first of them after firstObstacleRetry.
+const (
+	obstacleTimeout    = 10 * time.Second
+	firstObstacleRetry = 100 * time.Millisecond
+)
+
+// errUnavailable marks an obstacle that is not worth a client's wait.
+var errUnavailable = errors.New("unavailable")
+
 // eraser repeats an attempt to erase discarded history in the background until it succeeds.
 type eraser struct {
 	*job
@@ -22,6 +35,8 @@ type eraser struct {
 	log     *zap.Logger
 	// failures counts the failed attempts since the last defragmentation.
 	failures atomic.Int64
+	// outcome is the result of the last attempt.
+	outcome atomic.Pointer[error]
 	// retry belongs to the job's goroutine, and may be nil.
 	retry *time.Timer
 }
@@ -32,23 +47,32 @@ func newEraser(attempt func(context.Context) error, log *zap.Logger) *eraser {
 	return e
 }
 
-// start starts an attempt and waits for it, for at most half of the client's remaining time.
-// Routine defragmentation jobs must not fail because the store is large or another member is down,
-// so only the log reports the outcome.
-func (e *eraser) start(ctx context.Context) {
+// start erases, and returns nil once an attempt has succeeded. It waits for a running attempt for
+// as long as the client does. It retries briefly after an obstacle such as a split, and then
+// returns the obstacle. In any case the work continues in the background.
+func (e *eraser) start(ctx context.Context) error {
+	retryFor := obstacleTimeout
 	if deadline, ok := ctx.Deadline(); ok {
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, time.Until(deadline)/2)
-		defer cancel()
+		retryFor = min(retryFor, time.Until(deadline)/2)
 	}
-	e.failures.Store(0)
-	done, _ := e.request()
-	e.await(ctx, done)
+	for began, delay := time.Now(), firstObstacleRetry; ; delay *= 2 {
+		e.failures.Store(0)
+		done, _ := e.request()
+		e.await(ctx, done)
+		if err := cmp.Or(ctx.Err(), e.ctx.Err()); err != nil {
+			return err
+		}
+		err := *e.outcome.Load()
+		if err == nil || errors.Is(err, errUnavailable) || time.Since(began)+delay > retryFor || !pause.For(ctx, delay) {
+			return err
+		}
+	}
 }
 
 func (e *eraser) try(ctx context.Context) {
 	e.cancelRetry()
 	err := e.attempt(ctx)
+	e.outcome.Store(&err)
 	if err == nil {
 		return
 	}

@@ -27,10 +27,39 @@ func TestErasingOutlivesTheClient(t *testing.T) {
 			defer e.close()
 			ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 			defer cancel()
-			e.start(ctx)
-			require.NoError(t, ctx.Err(), "the client must get a response in time")
+			require.ErrorIs(t, e.start(ctx), context.DeadlineExceeded)
 			pause.For(t.Context(), 24*time.Hour)
 			require.Equal(t, want, attempts.Load())
+		})
+	}
+}
+
+func TestDefragmentationReportsTheOutcomeOfErasing(t *testing.T) {
+	split := errors.New("a split is in progress")
+	for name, x := range map[string]struct {
+		took     time.Duration
+		obstacle error
+		failures int64
+		want     error
+	}{
+		"slow attempt":     {took: 50 * time.Minute},
+		"brief obstacle":   {obstacle: split, failures: 3},
+		"lasting obstacle": {obstacle: split, failures: 1000, want: split},
+		"member down":      {obstacle: errUnavailable, failures: 1, want: errUnavailable},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			var attempts atomic.Int64
+			e := newEraser(func(ctx context.Context) error {
+				if pause.For(ctx, x.took); attempts.Add(1) <= x.failures {
+					return x.obstacle
+				}
+				return nil
+			}, zap.NewNop())
+			defer e.close()
+			ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
+			defer cancel()
+			require.Equal(t, x.want, e.start(ctx), name)
+			require.Equal(t, x.want == nil, attempts.Load() > x.failures, name)
 		})
 	}
 }

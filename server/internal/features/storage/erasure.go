@@ -77,7 +77,7 @@ func (e *erasure) updateFloor(ctx context.Context) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, e.c.Config.RequestTimeout())
 	defer cancel()
-	err := errors.New("the cluster has no leader")
+	err := fmt.Errorf("the leader is %w", errUnavailable)
 	if e.c.Placement.SequencerMember() != 0 {
 		err = e.c.Placement.Barrier(ctx)
 	}
@@ -172,7 +172,7 @@ func (e *erasure) truncateLog(ctx context.Context, r *shard.Replica, index uint6
 // awaitApplied waits until another member's replica has applied an index.
 func (e *erasure) awaitApplied(ctx context.Context, member, id, index uint64) error {
 	if !e.c.Alive(member) {
-		return errors.New("the member is unreachable")
+		return fmt.Errorf("the member is %w", errUnavailable)
 	}
 	conn, err := e.c.Ask(member)
 	if err != nil {

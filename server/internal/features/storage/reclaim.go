@@ -7,6 +7,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/kvd-io/kvd/internal/erasuretrailer"
 	"github.com/kvd-io/kvd/internal/pause"
 	"github.com/kvd-io/kvd/mvcc"
 )
@@ -22,15 +23,20 @@ const (
 )
 
 // Defragment serves etcd's Defragment. It is the only time at which the reported database size
-// falls.
+// falls. It returns when discarded history is erased. If something prevents that, it succeeds as
+// etcd would, and reports the obstacle in a trailer.
 func (s *Storage) Defragment(ctx context.Context) error {
 	defer s.shown.Store(0)
 	if err := s.freeCompacted(ctx); err != nil {
 		return err
 	}
 	s.erasure.floorKnown.Store(false)
-	s.eraser.start(ctx)
-	return nil
+	obstacle := s.eraser.start(ctx)
+	if obstacle != nil && ctx.Err() == nil {
+		erasuretrailer.Set(ctx, obstacle)
+		return nil
+	}
+	return obstacle
 }
 
 // freeCompacted frees the disk space of everything that was compacted. If the store is close to its
@@ -42,10 +48,24 @@ func (s *Storage) freeCompacted(ctx context.Context) error {
 	wait, cancel := context.WithTimeout(ctx, floorTimeout)
 	defer cancel()
 	s.trimHistory(wait)
-	for floor := s.c.Placement.View().HistoryFloor(); wait.Err() == nil && !s.compactedTo(floor); {
-		pause.For(wait, floorPoll)
-	}
+	s.awaitFloor(wait)
 	return s.c.Reclaim(ctx)
+}
+
+// freeDiscarded frees the disk space of discarded history. A compaction through another member may
+// not have reached the local replicas yet.
+func (s *Storage) freeDiscarded(ctx context.Context) error {
+	wait, cancel := context.WithTimeout(ctx, guardTimeout/4)
+	defer cancel()
+	s.awaitFloor(wait)
+	return s.c.Reclaim(ctx)
+}
+
+// awaitFloor waits until the local replicas have applied the history floor, or ctx ends.
+func (s *Storage) awaitFloor(ctx context.Context) {
+	for floor := s.c.Placement.View().HistoryFloor(); ctx.Err() == nil && !s.compactedTo(floor); {
+		pause.For(ctx, floorPoll)
+	}
 }
 
 // briefly wraps free with guardTimeout for use by the quota check, which cannot wait long.

@@ -22,8 +22,9 @@ func (s *Storage) Report() api.Storage {
 	sum.Revision = max(sum.Revision, remote.revision)
 	sum.Applied += remote.applied
 	if len(s.c.Stores()) == 0 {
-		// etcd never reports a size of zero, and maintenance jobs divide by it.
-		sum.LiveBytes = max(sum.LiveBytes, s.clusterStateBytes())
+		// Report the fullest member, because the quota applies to each member. etcd never reports a
+		// size of zero, and maintenance jobs divide by it.
+		sum.LiveBytes = max(sum.LiveBytes, remote.fullest, s.clusterStateBytes())
 		sum.DiskBytes = max(sum.DiskBytes, sum.LiveBytes)
 	}
 	return sum
@@ -45,6 +46,8 @@ func (s *Storage) HoldsKey(key []byte) bool {
 type shardSum struct {
 	revision, keys int64
 	applied        uint64
+	// fullest is the most bytes that these shards take on one member.
+	fullest int64
 }
 
 // remoteSum contacts no other member if this member has a usable replica of every shard.
@@ -53,7 +56,7 @@ func (s *Storage) remoteSum() (sum shardSum) {
 	if len(missing) == 0 {
 		return sum
 	}
-	statuses := s.remote.statuses()
+	statuses, sizes := s.remote.statuses(), map[uint64]int64{}
 	for _, d := range missing {
 		status := statuses[d.Shard]
 		if status == nil {
@@ -64,6 +67,10 @@ func (s *Storage) remoteSum() (sum shardSum) {
 			continue
 		}
 		sum.revision = max(sum.revision, status.Revision)
+		for _, r := range d.Replicas {
+			sizes[r.Member] += status.SizeBytes
+			sum.fullest = max(sum.fullest, sizes[r.Member])
+		}
 		if _, counted := s.c.Manager.Replica(d.Shard); !counted {
 			sum.applied += status.AppliedIndex
 			sum.keys += max(status.Keys, 0)

@@ -36,7 +36,7 @@ func Open(c *cluster.Cluster, alarms space.Alarms) *Storage {
 	c.OnClose(s.eraser.close)
 	cfg := space.Config{
 		Member: c.Identity.Member, Quota: c.QuotaBytes, Reserve: c.Config.DiskReserveBytes, Alarms: alarms,
-		Size: s.LiveBytes, Reclaim: s.briefly(s.shrink), FreeGarbage: s.briefly(c.Reclaim), Logger: c.Log.Named("space"),
+		Size: s.LiveBytes, Reclaim: s.briefly(s.shrink), FreeGarbage: s.briefly(s.freeDiscarded), Logger: c.Log.Named("space"),
 		Removed: func(member uint64) bool { return !slices.Contains(c.Placement.View().Everybody(), member) },
 	}
 	if c.Tenant == nil { // the host cluster watches the disks for all tenants
