@@ -30,12 +30,6 @@ func newEndpointCommand(global *command.GlobalFlags) *cobra.Command {
 	return endpoint
 }
 
-func newDefragCommand(global *command.GlobalFlags) *cobra.Command {
-	defrag := command.NewDefragCommand()
-	askEach(defrag, global, "Failed to defragment etcd member[%s]. (%v)\n")
-	return defrag
-}
-
 // askEach makes a command that queries endpoints in turn skip the unreachable ones, and report them
 // like other failures.
 func askEach(cmd *cobra.Command, global *command.GlobalFlags, complaint string) {

@@ -8,7 +8,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -39,7 +38,7 @@ func TestEraseSecret(t *testing.T) {
 	}
 
 	var revision int64
-	for i, e := range []*env{tenant, host} {
+	for _, e := range []*env{tenant, host} {
 		revision = e.del(t, "secret/", clientv3.WithPrefix()).Header.Revision
 		_, err := e.cli.Compact(testcluster.Context(t), revision, clientv3.WithCompactPhysical())
 		require.NoError(t, err)
@@ -47,16 +46,17 @@ func TestEraseSecret(t *testing.T) {
 			_, err := e.cli.Defragment(testcluster.Context(t), url)
 			require.NoError(t, err)
 		}
-		testcluster.Eventually(t, func(context.Context) error {
-			for _, m := range c.Members {
-				if strings.Count(m.Log(), "erased discarded history") <= i {
-					return fmt.Errorf("%s has not finished", m.Name)
-				}
-			}
-			return nil
-		})
 	}
-	testcluster.Eventually(t, func(context.Context) error { return searchFiles(c, secrets...) })
+	require.NoError(t, searchFiles(c, secrets...), "defragmentation returned before the secrets were erased")
+
+	require.NoError(t, c.Members[2].Kill())
+	revision = host.put(t, "kept", "").Header.Revision
+	_, err = host.cli.Compact(testcluster.Context(t), revision, clientv3.WithCompactPhysical())
+	require.NoError(t, err)
+	out, err = host.kvctl(t, "defrag", "--cluster", "--command-timeout=1m")
+	require.Error(t, err, "one member is down")
+	require.Contains(t, out, "Finished defragmenting")
+	require.Contains(t, out, "has not erased all discarded history yet")
 
 	require.NoError(t, c.KillAll())
 	require.NoError(t, c.StartAll(testcluster.Context(t)))
