@@ -48,7 +48,7 @@ func (s *Server) serveHealth(w http.ResponseWriter, r *http.Request) {
 		reason = "RAFT NO LEADER"
 	}
 	// The serializable check is used as a liveness probe, so it must not read from another member.
-	if reason == "" && (!serializable || s.cfg.HoldsKey == nil || s.cfg.HoldsKey([]byte(firstKey))) {
+	if reason == "" && (!serializable || s.holdsFirstKey()) {
 		err := s.readCheck(serializable)(r.Context())
 		if err == nil && !serializable && s.cfg.ShardsServed != nil {
 			err = s.cfg.ShardsServed(r.Context())
@@ -92,6 +92,10 @@ func (s *Server) alarmReason(excluded []string) string {
 // firstKey is the lowest possible key.
 const firstKey = "\x00"
 
+func (s *Server) holdsFirstKey() bool {
+	return s.cfg.HoldsKey == nil || s.cfg.HoldsKey([]byte(firstKey))
+}
+
 // readCheck reads the first key, as etcd's checks do. It bypasses authentication.
 func (s *Server) readCheck(serializable bool) feature.Check {
 	return func(ctx context.Context) error {
@@ -120,6 +124,10 @@ func (s *Server) readyCheck(serializable bool) feature.Check {
 		responds = func(ctx context.Context) error { return s.cfg.Cluster.Barrier(ctx) }
 	}
 	return func(ctx context.Context) error {
+		// As in etcd, the serializable check covers this member's storage and needs no quorum.
+		if local := s.features.Liveness["serializable_read"]; serializable && local != nil && !s.holdsFirstKey() {
+			return local(ctx)
+		}
 		first, cancel := context.WithTimeout(ctx, firstKeyTimeout)
 		defer cancel()
 		err := read(first)

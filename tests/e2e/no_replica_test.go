@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"context"
+	"crypto/rand"
 	"fmt"
 	"net/http"
 	"slices"
@@ -51,6 +52,19 @@ func TestSurfaceWithoutReplica(t *testing.T) {
 		}
 		testcluster.Eventually(t, e.sameIndexAndKeys)
 	})
+	t.Run("DatabaseSize", func(t *testing.T) {
+		value := make([]byte, 1<<20)
+		rand.Read(value)
+		for i := range 4 {
+			e.put(t, fmt.Sprint("large", i), string(value))
+		}
+		_, err := e.cli.Defragment(testcluster.Context(t), c.Members[holder].ClientURL)
+		require.NoError(t, err)
+		status, err := e.cli.Status(testcluster.Context(t), c.Members[empty].ClientURL)
+		require.NoError(t, err)
+		require.GreaterOrEqual(t, status.DbSizeInUse, int64(4*len(value)))
+		require.GreaterOrEqual(t, status.DbSize, status.DbSizeInUse)
+	})
 	t.Run("WithoutQuorum", func(t *testing.T) {
 		revision := e.put(t, "a", "last")
 		e.checkRevision(t, empty, revision)
@@ -59,7 +73,7 @@ func TestSurfaceWithoutReplica(t *testing.T) {
 		status, err := e.cli.Status(testcluster.Context(t), c.Members[empty].ClientURL)
 		require.NoError(t, err)
 		require.Equal(t, revision, status.Header.Revision)
-		for _, path := range []string{"/livez", "/health?serializable=true", "/metrics"} {
+		for _, path := range []string{"/livez", "/readyz/serializable_read", "/health?serializable=true", "/metrics"} {
 			code, body, err := probe.Get(testcluster.Context(t), http.DefaultClient, c.Members[empty].ClientURL+path)
 			require.NoError(t, err)
 			require.Equal(t, http.StatusOK, code, "%s: %s", path, body)
