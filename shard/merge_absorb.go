@@ -2,12 +2,10 @@ package shard
 
 import (
 	"context"
-	"errors"
 	"fmt"
 
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/proto/kvdpb"
-	"github.com/kvd-io/kvd/shard/ownership"
 	"github.com/kvd-io/kvd/shard/shardstate"
 )
 
@@ -28,14 +26,17 @@ func (r *Replica) Discard(ctx context.Context, attempt uint64) error {
 }
 
 // Absorb makes the sealed copy of the right neighbor part of the shard, and returns once that is
-// applied. It must be called on the owner, after the neighbor has surrendered. spared means that no
-// replica can still serve the neighbor's keys under a read lease.
+// applied. It must be called on the owner, after the neighbor has surrendered.
+//
+// No replica can still serve the neighbor's keys, however long its read lease is. The owner that
+// froze it had stopped serving, later owners serve nothing, and only an epoch that has waited out
+// all earlier leases can surrender. The last argument is therefore ignored.
 //
 // Like a Prepare, the entry follows every write that has requested a revision. It is sent while no
 // transaction is prepared and undecided, and no write requests a revision until it is applied.
 // Meanwhile new cross-shard transactions wait before they take latches here, so that the entry is
 // not starved. Transactions anchored in the neighbor, which no longer responds, are aborted.
-func (r *Replica) Absorb(ctx context.Context, attempt uint64, spared bool) error {
+func (r *Replica) Absorb(ctx context.Context, attempt uint64, _ bool) error {
 	t := r.tenure.Load()
 	fail := func(err error) error { return fmt.Errorf("absorb into shard %d: %w", r.cfg.Shard, err) }
 	if t == nil || !t.Serves() {
@@ -49,9 +50,6 @@ func (r *Replica) Absorb(ctx context.Context, attempt uint64, spared bool) error
 	}
 	if a := r.view.Load().Absorbing; a.GetBegin().GetAttempt() == attempt {
 		t.parts.neighbourSurrendered(absorbedSpan(a))
-	}
-	if !spared && !t.pollWaitOut(ctx, ownership.NewWaitOut(true)) {
-		return fail(fmt.Errorf("wait for read leases to end: %w", errors.Join(r.notOwner(), ctx.Err())))
 	}
 	if t.served.Load().Overlaps(keyspace.Leases()) {
 		// The leases continue in a new tenure with their current remaining time. This tenure cannot

@@ -67,7 +67,7 @@ type MergeState struct {
 	Over uint64
 	// Frozen is the attempt that the shard is frozen for, or zero. Surrendered means that the merge
 	// can no longer be aborted. Spared means that the shard surrendered in the epoch that froze it,
-	// so no read lease must be waited out.
+	// which older releases use to skip a wait for read leases.
 	Frozen              uint64
 	Surrendered, Spared bool
 	// Absorbing is the attempt for which the shard holds a copy, or zero. Sealed means that the
