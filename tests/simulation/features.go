@@ -38,6 +38,7 @@ func (f feature) String() string { return f.name }
 
 const (
 	tenantFeature = "tenant"
+	walFlag       = "--wal-dir=/wal"
 	backupTarget  = "file://" + whole.SharedDir + "/backup"
 )
 
@@ -66,8 +67,11 @@ var features = []feature{
 	{name: "hashkv", accompany: hashDuringOperation},
 	{name: "snapshots", burst: saveSnapshot, check: restoreSnapshot},
 	{name: "force-new-cluster"},
-	{name: "wal-dir", flags: func(*member) []string { return []string{"--wal-dir=/wal"} }},
+	{name: "wal-dir", flags: func(*member) []string { return []string{walFlag} }},
 	{name: "history", work: readHistory},
+	{name: "damaged-stores", check: damageStores},
+	{name: "bad-starts", check: startBadly},
+	{name: "growth", check: growStore},
 	// A false corruption alarm stops all writes, which fails the round.
 	{name: "diagnostics", flags: func(*member) []string { return []string{"--corrupt-check-time=5s"} }, work: diagnose, check: checkDiagnoses},
 }

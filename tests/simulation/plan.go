@@ -52,7 +52,8 @@ func newPlan(seed uint64, only []string) (*plan, error) {
 		p.faults = []fault{faults[0]}
 	}
 	if p.has(tenantFeature) {
-		p.founders = 3 // every host has a member of the tenant
+		// Every host has a member of the tenant.
+		p.founders, p.threeReplicas = pick(rng, []int{3, 3, 5}), false
 		// The flag sets the quota of the host cluster only.
 		p.features = slices.DeleteFunc(p.features, func(f feature) bool { return f.name == "quota" })
 	}

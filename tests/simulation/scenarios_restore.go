@@ -53,7 +53,7 @@ func restoreFiveVolumes(s *spread) {
 	restoreVolumes(s)
 }
 
-func restoreVolumes(s *spread) {
+func newVolumes(s *spread) *volumes {
 	v := &volumes{spread: s, rejected: map[string]bool{}}
 	s.OnExit = func(m *whole.Machine, err error) {
 		if !errors.Is(err, peer.ErrOutlived) || !strings.Contains(err.Error(), "docs/recovery.md") {
@@ -61,7 +61,11 @@ func restoreVolumes(s *spread) {
 		}
 		v.rejected[m.Name] = true
 	}
-	all := slices.Clone(s.members)
+	return v
+}
+
+func restoreVolumes(s *spread) {
+	v, all := newVolumes(s), slices.Clone(s.members)
 	s.rng.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })
 	quorum := len(all)/2 + 1
 	busy := v.snapshotsUnderLoad()

@@ -25,7 +25,7 @@ const (
 )
 
 // exceedQuota fills the store until the alarm is raised, injects faults while it is active, and
-// then deletes, compacts, defragments and disarms.
+// then deletes, compacts and disarms.
 func exceedQuota(r *round) {
 	r.checkOperationsFinish()
 	r.fillQuota()
@@ -91,14 +91,14 @@ func (r *round) freeQuota() {
 		}
 		return err
 	})
-	// Only one member has freed the space when the compaction returns. As in etcd, the others must
-	// be defragmented, or a write could raise the alarm again.
+	// etcd's procedure defragments every member, and kvd's does not.
+	defragmented := pick(r.rng, [][]*member{nil, r.gateways()})
 	r.until(recoveryTimeout, "the cluster recovers from an exceeded quota", func(ctx context.Context) error {
 		compact := history.Request{Compact: &pb.CompactionRequest{Revision: deleted, Physical: true}}
 		if _, err := r.newClient(via).Do(ctx, compact); err != nil && !errors.Is(err, rpctypes.ErrGRPCCompacted) {
 			return err
 		}
-		for _, m := range r.gateways() {
+		for _, m := range defragmented {
 			if _, err := m.maintenance().Defragment(ctx, &pb.DefragmentRequest{}); err != nil {
 				return err
 			}

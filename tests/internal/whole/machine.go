@@ -153,7 +153,7 @@ func (w *World) logger() *zap.Logger {
 	// Dragonboat has one logger for all members, so the name comes from the calling goroutine.
 	encoding.EncodeTime = func(_ time.Time, to zapcore.PrimitiveArrayEncoder) { to.AppendString(w.prefix()) }
 	core := zapcore.NewCore(zapcore.NewConsoleEncoder(encoding), zapcore.AddSync(output{}), w.options.LogLevel)
-	return zap.New(zapcore.NewTee(core, electionCore{w}), zap.WithFatalHook(fatalHook{w}))
+	return zap.New(zapcore.NewTee(core, electionCore{w}, warningCore{w}), zap.WithFatalHook(fatalHook{w}))
 }
 
 // fatalHook turns a fatal log entry into the exit of one member.

@@ -61,6 +61,8 @@ type World struct {
 	OnExit func(*Machine, error)
 	// Counts are reported with the result.
 	Counts map[string]int
+	// OnWarning, if set, is called with each warning that a member logs.
+	OnWarning func(zapcore.Entry, []zapcore.Field)
 
 	options Options
 	rng     *rand.Rand

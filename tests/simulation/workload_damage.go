@@ -1,0 +1,179 @@
+package simulation
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/tests/history"
+)
+
+// accident is damage to the files of one store that match a pattern.
+type accident struct {
+	pattern string
+	do      func(path string) error
+	// running is set if the member keeps running meanwhile.
+	running bool
+	// latent is set if the damaged bytes may never be read.
+	latent bool
+}
+
+var accidents = []accident{
+	{pattern: "*/*.sst", do: flipBytes(0.5), latent: true},
+	{pattern: "*/*.sst", do: flipBytes(0.02), latent: true},
+	{pattern: "*/*.sst", do: cutInHalf},
+	{pattern: "*/*.blob", do: flipBytes(0.5), latent: true},
+	{pattern: "*/*.blob", do: cutInHalf},
+	{pattern: "*/*.blob", do: os.Remove},
+	{pattern: "*/MANIFEST-*", do: flipBytes(0.02), latent: true},
+	{pattern: "*/marker.manifest.*", do: os.Remove},
+	{pattern: "*", do: os.RemoveAll, latent: true},
+	{pattern: "*/*.sst", do: os.Remove, running: true, latent: true},
+	{pattern: "", do: moveAway, running: true},
+}
+
+// flipBytes corrupts every 64th byte in the first part of a file.
+func flipBytes(part float64) func(string) error {
+	return rewrite(func(b []byte) []byte {
+		for i := 16; i < len(b) && i <= 16+int(part*float64(len(b))); i += 64 {
+			b[i] ^= 0x55
+		}
+		return b
+	})
+}
+
+var cutInHalf = rewrite(func(b []byte) []byte { return b[:len(b)/2] })
+
+// moveAway moves a path to the root of its disk. Unlike a recursive deletion, that is atomic.
+func moveAway(path string) error {
+	root, _, _ := strings.Cut(path, "/data/")
+	return os.Rename(path, root+"/moved-"+filepath.Base(path))
+}
+
+// rewrite replaces a file, because other stores may have hard links to it.
+func rewrite(edit func([]byte) []byte) func(string) error {
+	return func(path string) error {
+		b, err := os.ReadFile(path)
+		if err != nil {
+			return err
+		}
+		return errors.Join(os.Remove(path), os.WriteFile(path, edit(b), 0o600))
+	}
+}
+
+// damageStores damages one replica at a time. The member must never return wrong data, and the
+// replica must be rebuilt.
+func damageStores(r *round) {
+	for range 2 {
+		if !r.toleratesOneFault() {
+			return
+		}
+		shards, _ := r.members[0].shards(callTimeout)
+		if len(shards) == 0 {
+			r.Fail("a healthy cluster lists no shards")
+		}
+		shard := pick(r.rng, shards)
+		m := r.member(pick(r.rng, shard.Replicas).MemberName)
+		if m.cli != nil {
+			r.damageStore(m, shard)
+		}
+	}
+	r.toleratesOneFault()
+}
+
+func (r *round) damageStore(m *member, shard *kvdpb.ShardInfo) {
+	store := fmt.Sprintf("/data/shards/%d-*", shard.Id)
+	if r.has(tenantFeature) {
+		store = fmt.Sprintf("/data/tenants/*/shards/%d-*", shard.Id)
+	}
+	running := r.rng.IntN(3) == 0
+	if !running {
+		m.Stop()
+	}
+	var a accident
+	var files []string
+	for _, i := range r.rng.Perm(len(accidents)) {
+		if a = accidents[i]; a.running == running {
+			if files = m.glob(filepath.Join(store, a.pattern)); len(files) > 0 {
+				break
+			}
+		}
+	}
+	if len(files) == 0 {
+		r.Fail("%s has no files in %s", m.Name, store)
+	}
+	r.Note("FAULT damage to %s of %s, running %t", files, m.Name, running)
+	damaged := m.glob(store)[0]
+	if err := m.eachFile(files, a.do); err != nil && !running {
+		r.Fail("damaging %s: %v", files, err)
+	}
+	m.Start()
+	rebuilt := func(ctx context.Context) error {
+		// These requests may fail. The history checks the responses.
+		c, list := r.newClient(m), allKeys()
+		list.Serializable = true
+		_, _ = c.Do(ctx, history.Request{Range: list})
+		_, _ = c.Do(ctx, putAll(c, anyKeys(c.Rand)))
+		_, _ = m.maintenance().HashKV(ctx, &pb.HashKVRequest{})
+		if now := m.glob(store); len(now) != 1 || now[0] == damaged {
+			return fmt.Errorf("%s has the stores %v", m.Name, now)
+		}
+		return nil
+	}
+	if other := r.member(pick(r.rng, shard.Replicas).MemberName); other != m {
+		// With three replicas, the damaged one has to keep voting until the other member is back.
+		other.Kill()
+		_ = retry(4*time.Second, rebuilt)
+		other.Start()
+	}
+	if a.latent && retry(5*time.Second, rebuilt) != nil {
+		r.requestRebuild(m, shard.Id)
+	}
+	r.until(completionTimeout, "the damaged replica is rebuilt", rebuilt)
+	r.checkService()
+	r.Counts["damaged stores"]++
+}
+
+// requestRebuild does what an operator does after finding a disk error.
+func (r *round) requestRebuild(m *member, shard uint64) {
+	shards, _ := r.members[0].shards(callTimeout)
+	for _, s := range shards {
+		for _, replica := range s.Replicas {
+			if s.Id == shard && replica.MemberName == m.Name {
+				// This fails if the member has just begun the rebuild itself.
+				r.Note("OPERATION rebuild returned %v", within(completionTimeout, func(ctx context.Context) error {
+					_, err := r.members[0].admin().Rebuild(ctx, &kvdpb.ShardRebuildRequest{Id: shard, MemberId: replica.MemberId})
+					return err
+				}))
+			}
+		}
+	}
+}
+
+// glob returns the paths on the member's disk that match a pattern.
+func (m *member) glob(pattern string) (paths []string) {
+	_ = m.Exec(func(root string) (err error) {
+		paths, err = filepath.Glob(root + pattern)
+		for i := range paths {
+			paths[i] = strings.TrimPrefix(paths[i], root)
+		}
+		return err // only for a malformed pattern
+	})
+	return paths
+}
+
+func (m *member) eachFile(paths []string, do func(string) error) error {
+	return m.Exec(func(root string) (err error) {
+		for _, path := range paths {
+			err = errors.Join(err, do(root+path))
+		}
+		return err
+	})
+}

@@ -1,0 +1,144 @@
+package simulation
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"os"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/kvd-io/kvd/proto/kvdpb"
+)
+
+const (
+	growthDirectories = 4
+	growthTxnKeys     = 100
+)
+
+// grownStore is a separate cluster of one member, which makes megabytes of data affordable.
+type grownStore struct {
+	*round
+	m *member
+	// keys is the number of keys in each directory.
+	keys [growthDirectories]int64
+}
+
+// growStore fills a store until it splits by size, and checks the reports that estimate large
+// stores. The member runs with --unsafe-no-fsync.
+func growStore(r *round) {
+	g := &grownStore{round: r, m: &member{Machine: r.AddMachine()}}
+	m := g.m
+	m.Flags = []string{"--unsafe-no-fsync", "--block-cache-bytes=16777216"}
+	m.Start()
+	m.cli = r.connect(m.ClientURL(), "")
+	defer m.Kill()
+	defer m.cli.Close()
+	// Size estimates of a few tables can be three times too low, so exceed the split size widely.
+	for i := range 20 {
+		g.fill(i % growthDirectories)
+	}
+	g.until(recoveryTimeout, "deleting a directory", func(ctx context.Context) error {
+		g.keys[0] = 0
+		_, err := m.cli.Delete(ctx, "g/0/", clientv3.WithPrefix())
+		return err
+	})
+	m.Stop() // flushes the store
+	m.Start()
+	g.until(recoveryTimeout, "the reports of a large store are right", g.checkReports)
+	// History does not count toward a split, and small limits make its estimate too coarse.
+	g.compact()
+	g.until(recoveryTimeout, "lowering the split size", func(ctx context.Context) error {
+		_, err := m.admin().ChangeSetting(ctx, &kvdpb.ChangeSettingRequest{Name: "split-bytes", Value: "1048576"})
+		return err
+	})
+	g.until(completionTimeout, "the store splits by size", func(context.Context) error {
+		shards, err := m.shards(callTimeout)
+		if err == nil && len(shards) < 2 {
+			err = fmt.Errorf("the shards are %v", shards)
+		}
+		return err
+	})
+	time.Sleep(10 * time.Second)
+	g.until(recoveryTimeout, "the reports of a split store are right", g.checkReports)
+	g.loseLogTail()
+	r.Counts["grown stores"]++
+}
+
+// loseLogTail kills the member and puts back a slightly older Raft log. Without fsync, that is a
+// crash, and the member must continue from its stores. With fsync, it must refuse to start.
+func (g *grownStore) loseLogTail() {
+	m, log := g.m, []string{"/data/raft/log"}
+	g.changeFiles(m, log, func(path string) error { return os.CopyFS(path+".old", os.DirFS(path)) })
+	g.compact()
+	useOldLog := func(path string) error {
+		return errors.Join(os.RemoveAll(path), os.CopyFS(path, os.DirFS(path+".old")))
+	}
+	m.Kill()
+	g.changeFiles(m, log, useOldLog)
+	m.Start()
+	g.fill(1)
+	g.until(recoveryTimeout, "the store has its keys after a crash", g.checkReports)
+
+	m.Stop()
+	g.changeFiles(m, log, useOldLog)
+	m.Flags = m.Flags[1:]
+	g.expectExit(m, "cannot start safely", m.Start)
+}
+
+// compact overwrites a value and discards all history, which flushes the store.
+func (g *grownStore) compact() {
+	g.until(recoveryTimeout, "compacting a large store", func(ctx context.Context) error {
+		_, first := g.m.cli.Put(ctx, "g", string(make([]byte, 8<<10)))
+		put, err := g.m.cli.Put(ctx, "g", "")
+		if err = errors.Join(first, err); err == nil {
+			_, err = g.m.cli.Compact(ctx, put.Header.Revision, clientv3.WithCompactPhysical())
+		}
+		return err
+	})
+}
+
+// fill adds keys with incompressible values to a directory. A fifth of the values are large.
+func (g *grownStore) fill(directory int) {
+	var puts []clientv3.Op
+	for i := range growthTxnKeys {
+		value := make([]byte, 100+max(0, i%5-3)*(24<<10))
+		_, _ = rand.Read(value) // the seed decides these bytes too
+		puts = append(puts, clientv3.OpPut(fmt.Sprintf("g/%d/%05d", directory, g.keys[directory]), string(value)))
+		g.keys[directory]++
+	}
+	g.until(recoveryTimeout, "filling a store", func(ctx context.Context) error {
+		_, err := g.m.cli.Txn(ctx).Then(puts...).Commit()
+		return err
+	})
+}
+
+// checkReports compares the counts, the tree and the space report with the keys that were written.
+func (g *grownStore) checkReports(ctx context.Context) error {
+	tree, err := g.m.admin().Tree(ctx, &kvdpb.TreeRequest{Prefix: []byte("g/"), Separator: []byte("/"), Limit: 100})
+	if err != nil {
+		return err
+	}
+	listed, total := map[string]*kvdpb.TreeNode{}, int64(0)
+	for _, node := range tree.Nodes {
+		listed[string(node.Name)] = node
+	}
+	for i, want := range g.keys {
+		name := fmt.Sprint(i, "/")
+		count, err := g.m.cli.Get(ctx, "g/"+name, clientv3.WithPrefix(), clientv3.WithCountOnly())
+		if err != nil {
+			return err
+		}
+		if node := listed[name]; count.Count != want || node.GetKeys() > want || node.GetKeys() < want && !node.GetAtLeast() {
+			g.Fail("directory %s has %d keys, but the count is %d and the tree has {%v}", name, want, count.Count, node)
+		}
+		total += want
+	}
+	space, err := g.m.admin().Space(ctx, &kvdpb.SpaceRequest{Prefix: []byte("g/")})
+	if err == nil && !space.Estimated && space.GetTotal().GetKeys() != total {
+		err = fmt.Errorf("the space report has {%v} for %d keys", space.Total, total)
+	}
+	return err
+}
