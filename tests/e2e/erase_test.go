@@ -50,7 +50,7 @@ func TestEraseSecret(t *testing.T) {
 	require.NoError(t, searchFiles(c, secrets...), "defragmentation returned before the secrets were erased")
 
 	require.NoError(t, c.Members[2].Kill())
-	revision = host.put(t, "kept", "").Header.Revision
+	revision = host.put(t, "kept", "")
 	_, err = host.cli.Compact(testcluster.Context(t), revision, clientv3.WithCompactPhysical())
 	require.NoError(t, err)
 	out, err = host.kvctl(t, "defrag", "--cluster", "--command-timeout=1m")
