@@ -17,6 +17,7 @@ var publicPackages = []string{"embed", "direct", "proto/kvdpb", "backup/etcdfile
 var apiExceptions = map[string]string{
 	"auth.Service.Isolated":                 "package api holds back data that is newer than the confirmed rules",
 	"multiraft.Host.ProposeAfter":           "a lease's keys must not be deleted without the entry that revokes it",
+	"multiraft.Logs.Retained":               "--force-new-cluster searches the log for partial transactions",
 	"multiraft/inside.Replica.BetweenSteps": "multiraft.Host.ProposeAfter calls it",
 	"multiraft/logstore.Store.HoldAck":      "the Raft message filters call it",
 	"placement/balance.Shard.CrossShard":    "package operations reports it to the balancer",
