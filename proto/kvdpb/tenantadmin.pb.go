@@ -943,9 +943,15 @@ type SeatReport struct {
 	// response_memory_bytes is the memory held by large responses that are being built or sent.
 	ResponseMemoryBytes int64 `protobuf:"varint,31,opt,name=response_memory_bytes,json=responseMemoryBytes,proto3" json:"response_memory_bytes,omitempty"`
 	// memory_bytes is all memory that is charged to the tenant's clients, including responses.
-	MemoryBytes   int64 `protobuf:"varint,50,opt,name=memory_bytes,json=memoryBytes,proto3" json:"memory_bytes,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	MemoryBytes int64 `protobuf:"varint,50,opt,name=memory_bytes,json=memoryBytes,proto3" json:"memory_bytes,omitempty"`
+	// admission has an entry for each reason for which a request has waited or was rejected. It is
+	// missing in brief reports.
+	Admission []*AdmissionCount `protobuf:"bytes,70,rep,name=admission,proto3" json:"admission,omitempty"`
+	// memory_share_used is how much of the tenant's memory for connections, calls, watches and leases
+	// is in use. At 1, the host rejects new leases, or has no memory left to share.
+	MemoryShareUsed float64 `protobuf:"fixed64,71,opt,name=memory_share_used,json=memoryShareUsed,proto3" json:"memory_share_used,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *SeatReport) Reset() {
@@ -1139,6 +1145,89 @@ func (x *SeatReport) GetMemoryBytes() int64 {
 	return 0
 }
 
+func (x *SeatReport) GetAdmission() []*AdmissionCount {
+	if x != nil {
+		return x.Admission
+	}
+	return nil
+}
+
+func (x *SeatReport) GetMemoryShareUsed() float64 {
+	if x != nil {
+		return x.MemoryShareUsed
+	}
+	return 0
+}
+
+// AdmissionCount counts the waits and rejections for one reason since the tenant's member started.
+type AdmissionCount struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Reason        string                 `protobuf:"bytes,1,opt,name=reason,proto3" json:"reason,omitempty"`
+	Waits         uint64                 `protobuf:"varint,2,opt,name=waits,proto3" json:"waits,omitempty"`
+	WaitSeconds   float64                `protobuf:"fixed64,3,opt,name=wait_seconds,json=waitSeconds,proto3" json:"wait_seconds,omitempty"`
+	Rejections    uint64                 `protobuf:"varint,4,opt,name=rejections,proto3" json:"rejections,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AdmissionCount) Reset() {
+	*x = AdmissionCount{}
+	mi := &file_kvdpb_tenantadmin_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AdmissionCount) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AdmissionCount) ProtoMessage() {}
+
+func (x *AdmissionCount) ProtoReflect() protoreflect.Message {
+	mi := &file_kvdpb_tenantadmin_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AdmissionCount.ProtoReflect.Descriptor instead.
+func (*AdmissionCount) Descriptor() ([]byte, []int) {
+	return file_kvdpb_tenantadmin_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *AdmissionCount) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+func (x *AdmissionCount) GetWaits() uint64 {
+	if x != nil {
+		return x.Waits
+	}
+	return 0
+}
+
+func (x *AdmissionCount) GetWaitSeconds() float64 {
+	if x != nil {
+		return x.WaitSeconds
+	}
+	return 0
+}
+
+func (x *AdmissionCount) GetRejections() uint64 {
+	if x != nil {
+		return x.Rejections
+	}
+	return 0
+}
+
 type TenantConnectRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -1151,7 +1240,7 @@ type TenantConnectRequest struct {
 
 func (x *TenantConnectRequest) Reset() {
 	*x = TenantConnectRequest{}
-	mi := &file_kvdpb_tenantadmin_proto_msgTypes[13]
+	mi := &file_kvdpb_tenantadmin_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1163,7 +1252,7 @@ func (x *TenantConnectRequest) String() string {
 func (*TenantConnectRequest) ProtoMessage() {}
 
 func (x *TenantConnectRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_tenantadmin_proto_msgTypes[13]
+	mi := &file_kvdpb_tenantadmin_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1176,7 +1265,7 @@ func (x *TenantConnectRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TenantConnectRequest.ProtoReflect.Descriptor instead.
 func (*TenantConnectRequest) Descriptor() ([]byte, []int) {
-	return file_kvdpb_tenantadmin_proto_rawDescGZIP(), []int{13}
+	return file_kvdpb_tenantadmin_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *TenantConnectRequest) GetName() string {
@@ -1209,7 +1298,7 @@ type CarriedBytes struct {
 
 func (x *CarriedBytes) Reset() {
 	*x = CarriedBytes{}
-	mi := &file_kvdpb_tenantadmin_proto_msgTypes[14]
+	mi := &file_kvdpb_tenantadmin_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1221,7 +1310,7 @@ func (x *CarriedBytes) String() string {
 func (*CarriedBytes) ProtoMessage() {}
 
 func (x *CarriedBytes) ProtoReflect() protoreflect.Message {
-	mi := &file_kvdpb_tenantadmin_proto_msgTypes[14]
+	mi := &file_kvdpb_tenantadmin_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1234,7 +1323,7 @@ func (x *CarriedBytes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CarriedBytes.ProtoReflect.Descriptor instead.
 func (*CarriedBytes) Descriptor() ([]byte, []int) {
-	return file_kvdpb_tenantadmin_proto_rawDescGZIP(), []int{14}
+	return file_kvdpb_tenantadmin_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *CarriedBytes) GetData() []byte {
@@ -1332,7 +1421,7 @@ const file_kvdpb_tenantadmin_proto_rawDesc = "" +
 	"\x04host\x18\x02 \x01(\x04R\x04host\x12\x1b\n" +
 	"\thost_name\x18\x03 \x01(\tR\bhostName\x12'\n" +
 	"\x05state\x18\x04 \x01(\x0e2\x11.kvdpb.Seat.StateR\x05state\x12)\n" +
-	"\x06report\x18\x05 \x01(\v2\x11.kvdpb.SeatReportR\x06report\"\xd7\x05\n" +
+	"\x06report\x18\x05 \x01(\v2\x11.kvdpb.SeatReportR\x06report\"\xb8\x06\n" +
 	"\n" +
 	"SeatReport\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\rR\x06number\x12\x1b\n" +
@@ -1359,7 +1448,16 @@ const file_kvdpb_tenantadmin_proto_rawDesc = "" +
 	"\x06backup\x18* \x01(\v2\x15.kvdpb.ArchiverReportR\x06backup\x12\x1c\n" +
 	"\trestoring\x18\x1e \x01(\bR\trestoring\x122\n" +
 	"\x15response_memory_bytes\x18\x1f \x01(\x03R\x13responseMemoryBytes\x12!\n" +
-	"\fmemory_bytes\x182 \x01(\x03R\vmemoryBytes\"[\n" +
+	"\fmemory_bytes\x182 \x01(\x03R\vmemoryBytes\x123\n" +
+	"\tadmission\x18F \x03(\v2\x15.kvdpb.AdmissionCountR\tadmission\x12*\n" +
+	"\x11memory_share_used\x18G \x01(\x01R\x0fmemoryShareUsed\"\x81\x01\n" +
+	"\x0eAdmissionCount\x12\x16\n" +
+	"\x06reason\x18\x01 \x01(\tR\x06reason\x12\x14\n" +
+	"\x05waits\x18\x02 \x01(\x04R\x05waits\x12!\n" +
+	"\fwait_seconds\x18\x03 \x01(\x01R\vwaitSeconds\x12\x1e\n" +
+	"\n" +
+	"rejections\x18\x04 \x01(\x04R\n" +
+	"rejections\"[\n" +
 	"\x14TenantConnectRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04data\x18\x02 \x01(\fR\x04data\x12\x1b\n" +
@@ -1388,7 +1486,7 @@ func file_kvdpb_tenantadmin_proto_rawDescGZIP() []byte {
 	return file_kvdpb_tenantadmin_proto_rawDescData
 }
 
-var file_kvdpb_tenantadmin_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
+var file_kvdpb_tenantadmin_proto_msgTypes = make([]protoimpl.MessageInfo, 16)
 var file_kvdpb_tenantadmin_proto_goTypes = []any{
 	(*TenantSettings)(nil),        // 0: kvdpb.TenantSettings
 	(*TenantCreateRequest)(nil),   // 1: kvdpb.TenantCreateRequest
@@ -1403,11 +1501,12 @@ var file_kvdpb_tenantadmin_proto_goTypes = []any{
 	(*TenantStatus)(nil),          // 10: kvdpb.TenantStatus
 	(*SeatStatus)(nil),            // 11: kvdpb.SeatStatus
 	(*SeatReport)(nil),            // 12: kvdpb.SeatReport
-	(*TenantConnectRequest)(nil),  // 13: kvdpb.TenantConnectRequest
-	(*CarriedBytes)(nil),          // 14: kvdpb.CarriedBytes
-	(*Tenant)(nil),                // 15: kvdpb.Tenant
-	(Seat_State)(0),               // 16: kvdpb.Seat.State
-	(*ArchiverReport)(nil),        // 17: kvdpb.ArchiverReport
+	(*AdmissionCount)(nil),        // 13: kvdpb.AdmissionCount
+	(*TenantConnectRequest)(nil),  // 14: kvdpb.TenantConnectRequest
+	(*CarriedBytes)(nil),          // 15: kvdpb.CarriedBytes
+	(*Tenant)(nil),                // 16: kvdpb.Tenant
+	(Seat_State)(0),               // 17: kvdpb.Seat.State
+	(*ArchiverReport)(nil),        // 18: kvdpb.ArchiverReport
 }
 var file_kvdpb_tenantadmin_proto_depIdxs = []int32{
 	0,  // 0: kvdpb.TenantCreateRequest.settings:type_name -> kvdpb.TenantSettings
@@ -1415,34 +1514,35 @@ var file_kvdpb_tenantadmin_proto_depIdxs = []int32{
 	0,  // 2: kvdpb.TenantChangeRequest.settings:type_name -> kvdpb.TenantSettings
 	0,  // 3: kvdpb.TenantUndeleteRequest.settings:type_name -> kvdpb.TenantSettings
 	10, // 4: kvdpb.TenantResponse.tenant:type_name -> kvdpb.TenantStatus
-	15, // 5: kvdpb.TenantResponse.replaced:type_name -> kvdpb.Tenant
+	16, // 5: kvdpb.TenantResponse.replaced:type_name -> kvdpb.Tenant
 	10, // 6: kvdpb.TenantListResponse.tenants:type_name -> kvdpb.TenantStatus
-	15, // 7: kvdpb.TenantStatus.tenant:type_name -> kvdpb.Tenant
+	16, // 7: kvdpb.TenantStatus.tenant:type_name -> kvdpb.Tenant
 	11, // 8: kvdpb.TenantStatus.seats:type_name -> kvdpb.SeatStatus
-	16, // 9: kvdpb.SeatStatus.state:type_name -> kvdpb.Seat.State
+	17, // 9: kvdpb.SeatStatus.state:type_name -> kvdpb.Seat.State
 	12, // 10: kvdpb.SeatStatus.report:type_name -> kvdpb.SeatReport
-	17, // 11: kvdpb.SeatReport.backup:type_name -> kvdpb.ArchiverReport
-	1,  // 12: kvdpb.TenantAdmin.Create:input_type -> kvdpb.TenantCreateRequest
-	2,  // 13: kvdpb.TenantAdmin.Restore:input_type -> kvdpb.TenantRestoreRequest
-	3,  // 14: kvdpb.TenantAdmin.Change:input_type -> kvdpb.TenantChangeRequest
-	4,  // 15: kvdpb.TenantAdmin.Delete:input_type -> kvdpb.TenantDeleteRequest
-	5,  // 16: kvdpb.TenantAdmin.Undelete:input_type -> kvdpb.TenantUndeleteRequest
-	6,  // 17: kvdpb.TenantAdmin.Purge:input_type -> kvdpb.TenantPurgeRequest
-	8,  // 18: kvdpb.TenantAdmin.List:input_type -> kvdpb.TenantListRequest
-	13, // 19: kvdpb.TenantAdmin.Connect:input_type -> kvdpb.TenantConnectRequest
-	7,  // 20: kvdpb.TenantAdmin.Create:output_type -> kvdpb.TenantResponse
-	7,  // 21: kvdpb.TenantAdmin.Restore:output_type -> kvdpb.TenantResponse
-	7,  // 22: kvdpb.TenantAdmin.Change:output_type -> kvdpb.TenantResponse
-	7,  // 23: kvdpb.TenantAdmin.Delete:output_type -> kvdpb.TenantResponse
-	7,  // 24: kvdpb.TenantAdmin.Undelete:output_type -> kvdpb.TenantResponse
-	7,  // 25: kvdpb.TenantAdmin.Purge:output_type -> kvdpb.TenantResponse
-	9,  // 26: kvdpb.TenantAdmin.List:output_type -> kvdpb.TenantListResponse
-	14, // 27: kvdpb.TenantAdmin.Connect:output_type -> kvdpb.CarriedBytes
-	20, // [20:28] is the sub-list for method output_type
-	12, // [12:20] is the sub-list for method input_type
-	12, // [12:12] is the sub-list for extension type_name
-	12, // [12:12] is the sub-list for extension extendee
-	0,  // [0:12] is the sub-list for field type_name
+	18, // 11: kvdpb.SeatReport.backup:type_name -> kvdpb.ArchiverReport
+	13, // 12: kvdpb.SeatReport.admission:type_name -> kvdpb.AdmissionCount
+	1,  // 13: kvdpb.TenantAdmin.Create:input_type -> kvdpb.TenantCreateRequest
+	2,  // 14: kvdpb.TenantAdmin.Restore:input_type -> kvdpb.TenantRestoreRequest
+	3,  // 15: kvdpb.TenantAdmin.Change:input_type -> kvdpb.TenantChangeRequest
+	4,  // 16: kvdpb.TenantAdmin.Delete:input_type -> kvdpb.TenantDeleteRequest
+	5,  // 17: kvdpb.TenantAdmin.Undelete:input_type -> kvdpb.TenantUndeleteRequest
+	6,  // 18: kvdpb.TenantAdmin.Purge:input_type -> kvdpb.TenantPurgeRequest
+	8,  // 19: kvdpb.TenantAdmin.List:input_type -> kvdpb.TenantListRequest
+	14, // 20: kvdpb.TenantAdmin.Connect:input_type -> kvdpb.TenantConnectRequest
+	7,  // 21: kvdpb.TenantAdmin.Create:output_type -> kvdpb.TenantResponse
+	7,  // 22: kvdpb.TenantAdmin.Restore:output_type -> kvdpb.TenantResponse
+	7,  // 23: kvdpb.TenantAdmin.Change:output_type -> kvdpb.TenantResponse
+	7,  // 24: kvdpb.TenantAdmin.Delete:output_type -> kvdpb.TenantResponse
+	7,  // 25: kvdpb.TenantAdmin.Undelete:output_type -> kvdpb.TenantResponse
+	7,  // 26: kvdpb.TenantAdmin.Purge:output_type -> kvdpb.TenantResponse
+	9,  // 27: kvdpb.TenantAdmin.List:output_type -> kvdpb.TenantListResponse
+	15, // 28: kvdpb.TenantAdmin.Connect:output_type -> kvdpb.CarriedBytes
+	21, // [21:29] is the sub-list for method output_type
+	13, // [13:21] is the sub-list for method input_type
+	13, // [13:13] is the sub-list for extension type_name
+	13, // [13:13] is the sub-list for extension extendee
+	0,  // [0:13] is the sub-list for field type_name
 }
 
 func init() { file_kvdpb_tenantadmin_proto_init() }
@@ -1459,7 +1559,7 @@ func file_kvdpb_tenantadmin_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kvdpb_tenantadmin_proto_rawDesc), len(file_kvdpb_tenantadmin_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   15,
+			NumMessages:   16,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
