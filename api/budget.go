@@ -2,38 +2,23 @@ package api
 
 import (
 	"context"
-	"errors"
-	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/kvd-io/kvd/api/codec"
-	"github.com/kvd-io/kvd/api/limit"
-	"github.com/kvd-io/kvd/internal/bulk"
 	"github.com/kvd-io/kvd/internal/feature"
 	"github.com/kvd-io/kvd/internal/feature/admission"
-	"github.com/kvd-io/kvd/internal/pause"
-	"github.com/kvd-io/kvd/internal/remote"
 )
 
-// pacedTimeout is how long a stream waits for the traffic limit before it queues again.
-const pacedTimeout = time.Hour
-
 // budget charges a tenant for the calls whose handlers do not, according to the method's policy.
-// Administrators of the host cluster are not charged, so a low limit does not slow down their
-// backups.
 type budget struct {
 	admit     *admission.Control
 	policies  policies
 	admitAuth func() error
 	stopping  context.Context
-	// bulk may be nil. storage is used with it.
-	bulk    *bulk.Bucket
-	storage func() Storage
 	// A snapshot file is as large as the tenant's data, so each member keeps at most one for the
 	// tenant's clients and one for administrators. Further downloads wait.
 	clientSnapshot, adminSnapshot chan struct{}
@@ -41,14 +26,14 @@ type budget struct {
 
 func newBudget(stopping context.Context, cfg *Config, p policies) *budget {
 	return &budget{
-		admit: cfg.admission(), policies: p, admitAuth: cfg.Tenancy.AdmitAuth, stopping: stopping, bulk: cfg.Tenancy.Bulk, storage: cfg.Storage,
+		admit: cfg.admission(), policies: p, admitAuth: cfg.Tenancy.AdmitAuth, stopping: stopping,
 		clientSnapshot: make(chan struct{}, 1), adminSnapshot: make(chan struct{}, 1),
 	}
 }
 
 func (b *budget) interceptUnary(ctx context.Context, req any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
 	policy := b.policies.of(info.FullMethod)
-	if policy.Cost == feature.ByHandler || policy.Cost == feature.Free || remote.IsAdministrator(ctx) {
+	if policy.Cost == feature.ByHandler || policy.Cost == feature.Free || admission.Traffic.Exempt(ctx, req) {
 		return handler(ctx, req)
 	}
 	if policy.Storage == feature.StoresAuth && b.admitAuth != nil {
@@ -57,18 +42,18 @@ func (b *budget) interceptUnary(ctx context.Context, req any, info *grpc.UnarySe
 		}
 	}
 	if policy.Scans {
-		done, err := b.scan(ctx)
+		turn, err := b.admit.Tenant.Await(ctx, admission.Scan, 1)
 		if err != nil {
 			return nil, err
 		}
-		defer done()
+		defer turn.Release()
 	}
 	bill := b.admit.Traffic(0)
 	if len(bill) == 0 {
 		return handler(ctx, req)
 	}
 	if policy.Cost == feature.Metered {
-		if err := b.admit.Wait(ctx, bill, messageSize(req), limit.Patience); err != nil {
+		if err := b.admit.AwaitTraffic(ctx, 0, messageSize(req)); err != nil {
 			return nil, err
 		}
 	}
@@ -78,32 +63,39 @@ func (b *budget) interceptUnary(ctx context.Context, req any, info *grpc.UnarySe
 }
 
 func (b *budget) interceptStream(srv any, ss grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler) error {
-	policy, admin := b.policies.of(info.FullMethod), remote.IsAdministrator(ss.Context())
+	policy, admin := b.policies.of(info.FullMethod), admission.Traffic.Exempt(ss.Context(), nil)
 	if policy.Storage == feature.StoresSnapshot {
 		slot := b.clientSnapshot
 		if admin {
 			slot = b.adminSnapshot
 		}
-		select {
-		case slot <- struct{}{}:
-			defer func() { <-slot }()
-		case <-ss.Context().Done():
-			return status.FromContextError(ss.Context().Err()).Err()
-		case <-b.stopping.Done():
-			return rpctypes.ErrGRPCStopped
-		}
-	}
-	if policy.Scans {
-		done, err := b.scan(ss.Context())
-		if err != nil {
+		if err := b.awaitSlot(ss.Context(), slot); err != nil {
 			return err
 		}
-		defer done()
+		defer func() { <-slot }()
 	}
 	if policy.Cost == feature.Paced && !admin {
 		ss = &pacedStream{ss, b}
 	}
 	return handler(srv, ss)
+}
+
+func (b *budget) awaitSlot(ctx context.Context, slot chan struct{}) error {
+	select {
+	case slot <- struct{}{}:
+		return nil
+	default:
+	}
+	return b.admit.Tenant.Wait(ctx, admission.Scan, func(ctx context.Context) error {
+		select {
+		case slot <- struct{}{}:
+			return nil
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-b.stopping.Done():
+			return rpctypes.ErrGRPCStopped
+		}
+	})
 }
 
 // pace waits until the traffic limit allows more bytes, and charges them.
@@ -114,19 +106,11 @@ func (b *budget) pace(ctx context.Context, bytes int) error {
 	waiting, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(b.stopping, cancel)()
-	for {
-		err := b.admit.Limiter.Enter(waiting, b.admit.Traffic(bytes), 0, pacedTimeout)
-		_, exceeded := errors.AsType[*limit.Exceeded](err)
-		switch {
-		case err == nil:
-			return nil
-		case exceeded && pause.For(waiting, limit.Patience): // the queue is full
-		case ctx.Err() != nil:
-			return status.FromContextError(ctx.Err()).Err()
-		default:
-			return rpctypes.ErrGRPCStopped
-		}
+	err := b.admit.Pace(waiting, bytes)
+	if err != nil && ctx.Err() == nil {
+		return rpctypes.ErrGRPCStopped
 	}
+	return err
 }
 
 // pacedStream throttles a stream to the traffic limit. A watch that exceeds the limit falls behind,

@@ -299,6 +299,9 @@ func (c *Config) fill() error {
 	c.MaxRequestBytes = cmp.Or(c.MaxRequestBytes, defaultMaxRequestBytes)
 	c.MaxTxnOps = cmp.Or(c.MaxTxnOps, defaultMaxTxnOps)
 	c.MaxConcurrentStreams = cmp.Or(c.MaxConcurrentStreams, math.MaxUint32)
+	if c.Tenancy.Memory != nil && c.Tenancy.Bulk == nil {
+		c.Tenancy.Bulk = admission.NewHost(0).Tenant()
+	}
 	if c.Guard == nil {
 		c.Guard = noGuard{}
 	}
@@ -321,5 +324,7 @@ func (c *Config) fill() error {
 }
 
 func (c *Config) admission() *admission.Control {
-	return &admission.Control{Auth: c.Auth, Limiter: c.Limiter, TenantLimit: c.Tenancy.Limit, Guard: c.Guard}
+	return &admission.Control{
+		Auth: c.Auth, Limiter: c.Limiter, TenantLimit: c.Tenancy.Limit, Guard: c.Guard, Tenant: c.Tenancy.Bulk, Memory: c.Tenancy.Memory,
+	}
 }

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -15,11 +16,9 @@ import (
 	"github.com/kvd-io/kvd/api/codec"
 	"github.com/kvd-io/kvd/api/limit"
 	"github.com/kvd-io/kvd/auth"
-	"github.com/kvd-io/kvd/internal/bulk"
 	"github.com/kvd-io/kvd/internal/ctxerror"
 	"github.com/kvd-io/kvd/internal/feature"
 	"github.com/kvd-io/kvd/internal/feature/admission"
-	"github.com/kvd-io/kvd/internal/room"
 	"github.com/kvd-io/kvd/proto/servedby"
 	"github.com/kvd-io/kvd/router"
 )
@@ -33,9 +32,6 @@ type kvServer struct {
 	stats           *callStats
 	meters          *meters
 	busy            *busy.Sampler
-	room            *room.Share
-	tenant          bool
-	bulk            *bulk.Bucket
 	maxTxnOps       int
 	maxRequestBytes int
 	// turn is Tenancy.Turn.
@@ -69,6 +65,7 @@ type kvCall[T any] struct {
 	msg   T
 	reply codec.Reply
 	by    execution
+	own   admission.Request
 }
 
 type methodHandler = func(srv any, ctx context.Context, dec func(any) error, interceptor grpc.UnaryServerInterceptor) (any, error)
@@ -89,7 +86,7 @@ func kvMethod[T any, M interface {
 			err = check(s, m, len(c.req.Raw))
 		}
 		if err == nil {
-			err = ctxerror.Hide(ctx, s.serve(ctx, m, c.req.Raw, &c.reply, &c.by))
+			err = ctxerror.Hide(ctx, s.serve(ctx, m, c.req.Raw, &c.reply, &c.by, &c.own))
 		}
 		took := time.Since(began)
 		stats.handled(err, took)
@@ -106,7 +103,8 @@ func kvMethod[T any, M interface {
 	}
 }
 
-func (s *kvServer) serve(ctx context.Context, m proto.Message, raw []byte, reply *codec.Reply, by *execution) error {
+// serve executes a request. It uses own unless the call already has an admission.Request.
+func (s *kvServer) serve(ctx context.Context, m proto.Message, raw []byte, reply *codec.Reply, by *execution, own *admission.Request) error {
 	if err := s.gate.check(ctx, availability(m, feature.WithQuorum)); err != nil {
 		return err
 	}
@@ -114,32 +112,37 @@ func (s *kvServer) serve(ctx context.Context, m proto.Message, raw []byte, reply
 		return err
 	}
 	s.busy.Note(ctx, m)
+	r := own
+	if s.admit.Memory != nil {
+		r = cmp.Or(admission.Of(ctx), own)
+		r.Copies = copiesOf(ctx)
+	}
+	if r == own {
+		r.Control = s.admit
+		defer r.End()
+	}
 	var res router.Response
-	var held *room.Answer
 	var err error
 	off := s.admit.AuthOff()
 	if off {
-		res, held, err = s.do(ctx, m, raw, by)
+		res, err = s.do(ctx, r, m, raw)
 	}
 	// The owner may know that authentication was enabled before this member does.
 	if !off || (err != nil && auth.IsOld(err)) {
-		err = s.admit.RunKV(ctx, m, func(ctx context.Context) error {
-			if held != nil {
-				held.Release()
-			}
-			var err error
-			res, held, err = s.do(ctx, m, raw, by)
+		err = s.admit.RunKV(ctx, m, func(ctx context.Context) (err error) {
+			res, err = s.do(ctx, r, m, raw)
 			return err
 		})
 	}
-	if err != nil {
-		if held != nil {
-			held.Release()
-		}
+	if by.limited = r.Throttled; err != nil {
 		return err
 	}
-	if held != nil {
-		reply.Progress, reply.Sent = hold(ctx, held)
+	if r.Response != nil {
+		reply.Progress, reply.Sent = hold(ctx, r.Response)
+		r.Response = nil
+		if call := httpCallOf(ctx); call != nil && call.id != "" {
+			call.keepTurn(r) // the gateway has yet to encode the response
+		}
 	}
 	if servedby.Asked(ctx) {
 		s.reportServedBy(ctx, m, &res)
@@ -153,40 +156,37 @@ func (s *kvServer) serve(ctx context.Context, m proto.Message, raw []byte, reply
 	return nil
 }
 
-// do executes a request within the rate limits.
-func (s *kvServer) do(ctx context.Context, m proto.Message, raw []byte, by *execution) (res router.Response, held *room.Answer, err error) {
-	if s.admit.Limiter.None() && s.turn == nil {
-		return s.route(ctx, m, raw)
+// do has the router execute a request once it is admitted.
+func (s *kvServer) do(ctx context.Context, r *admission.Request, m proto.Message, raw []byte) (res router.Response, err error) {
+	if s.turn != nil && !admission.Concurrency.Exempt(ctx, m) {
+		done, err := s.turn(ctx)
+		switch {
+		case err != nil && ctx.Err() != nil:
+			return res, status.FromContextError(ctx.Err()).Err()
+		case err != nil:
+			return res, advised(rpctypes.ErrGRPCRequestTooManyRequests, err.Error())
+		}
+		defer done()
 	}
-	began := time.Now()
-	bill, err := s.admit.Limit(ctx, m, len(raw), limit.Patience)
-	var done func()
-	if err == nil {
-		done, err = s.awaitTurn(ctx, m)
+	discard := func() {
+		if res.Body != nil {
+			res.Body.Free()
+		}
+		res = router.Response{}
 	}
-	by.limited += time.Since(began)
+	err = r.Execute(ctx, m, len(raw), func(ctx context.Context) (int64, error) {
+		discard()
+		got, err := s.router.Do(ctx, m, raw)
+		if err != nil {
+			return 0, err
+		}
+		res = got
+		return int64((&codec.Reply{Message: res.Message, Body: res.Body}).Size()), nil
+	})
 	if err != nil {
-		return res, nil, err
+		discard()
 	}
-	defer done()
-	if res, held, err = s.route(ctx, m, raw); err == nil && len(bill) > 0 {
-		bill.Read((&codec.Reply{Message: res.Message, Body: res.Body}).Size())
-	}
-	return res, held, err
-}
-
-// awaitTurn queues a tenant's request for fair scheduling. Deletions skip the queue.
-func (s *kvServer) awaitTurn(ctx context.Context, req any) (done func(), err error) {
-	if s.turn == nil || admission.FreesSpace(req) {
-		return func() {}, nil
-	}
-	switch done, err = s.turn(ctx); {
-	case err == nil:
-		return done, nil
-	case ctx.Err() != nil:
-		return nil, status.FromContextError(ctx.Err()).Err()
-	}
-	return nil, advised(rpctypes.ErrGRPCRequestTooManyRequests, err.Error())
+	return res, err
 }
 
 func (s *kvServer) checkRange(m *pb.RangeRequest, _ int) error { return check.Range(m) }
@@ -272,7 +272,7 @@ func rangeStreamMethod(srv any, stream grpc.ServerStream) error {
 	if req.SortTarget != pb.RangeRequest_KEY {
 		// The keys have to be sorted in memory, like those of a plain range.
 		reply := &codec.Reply{Streamed: true}
-		if err := s.serve(stream.Context(), req, nil, reply, &execution{}); err != nil {
+		if err := s.serve(stream.Context(), req, nil, reply, &execution{}, &admission.Request{}); err != nil {
 			return err
 		}
 		return stream.SendMsg(reply)

@@ -6,18 +6,14 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
-	"time"
 
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/status"
 	"google.golang.org/grpc/tap"
 
 	"github.com/kvd-io/kvd/api/codec"
-	"github.com/kvd-io/kvd/internal/bulk"
 	"github.com/kvd-io/kvd/internal/clientport"
 	"github.com/kvd-io/kvd/internal/feature"
-	"github.com/kvd-io/kvd/internal/remote"
+	"github.com/kvd-io/kvd/internal/feature/admission"
 	"github.com/kvd-io/kvd/internal/room"
 )
 
@@ -45,19 +41,13 @@ const (
 	// freeReceivers is how many requests of a tenant can be received at a time without a
 	// reservation, so that a quiet tenant never waits.
 	freeReceivers = 4
-	// memoryTimeout is how long a request waits for memory. Stalled clients are evicted earlier.
-	memoryTimeout = 40 * time.Second
 )
 
 // tenantMemory charges the memory that a tenant's clients occupy to the tenant's budget, according
 // to each policy. This file handles unary calls.
-//
-// A call may wait for request memory and then for response memory, but never the other way around,
-// and never for more of the kind that it holds. So calls cannot deadlock.
 type tenantMemory struct {
 	*room.Budget
-	responses  *room.Share
-	bulk       *bulk.Bucket
+	admit      *admission.Control
 	maxMessage int64
 	features   *featureSet
 	// receivers counts the calls that use one of the freeReceivers.
@@ -67,30 +57,8 @@ type tenantMemory struct {
 	lastCall     atomic.Uint64
 }
 
-// charge charges a call. Administrators of the host cluster are never rejected, so that they can
-// repair a tenant.
-func (m *tenantMemory) charge(ctx context.Context, bytes int64, use room.Use) error {
-	if remote.IsAdministrator(ctx) {
-		m.Sessions.Add(bytes)
-		return nil
-	}
-	return m.Sessions.Charge(bytes, use)
-}
-
-// reserve waits for memory.
-func (m *tenantMemory) reserve(ctx context.Context, from *room.Share, bytes int64) (*room.Answer, error) {
-	a, err := from.Reserve(ctx, bytes, memoryTimeout)
-	switch {
-	case err == nil:
-		return a, nil
-	case ctx.Err() != nil:
-		return nil, status.FromContextError(ctx.Err()).Err()
-	}
-	return nil, advised(rpctypes.ErrGRPCRequestTooManyRequests, status.Convert(room.ErrExhausted).Message())
-}
-
-// admit charges a connection until it is closed. m may be nil.
-func (m *tenantMemory) admit(conn net.Conn) (net.Conn, error) {
+// admitConn charges a connection until it is closed. m may be nil.
+func (m *tenantMemory) admitConn(conn net.Conn) (net.Conn, error) {
 	if m == nil {
 		return conn, nil
 	}
@@ -112,10 +80,11 @@ func (m *tenantMemory) admit(conn net.Conn) (net.Conn, error) {
 // tap charges large headers, and links a call of the JSON gateway to its HTTP request.
 func (m *tenantMemory) tap(ctx context.Context, info *tap.Info) (context.Context, error) {
 	if bytes := headerBytes(info.Header); bytes > smallBytes {
-		if err := m.charge(ctx, bytes, room.ForCall); err != nil {
+		headers := &admission.Request{Control: m.admit}
+		if err := headers.Charge(ctx, bytes, room.ForCall); err != nil {
 			return nil, err
 		}
-		context.AfterFunc(ctx, func() { m.Sessions.Add(-bytes) })
+		context.AfterFunc(ctx, headers.End)
 	}
 	if ids := info.Header[gatewayCallHeader]; len(ids) > 0 && connOf(ctx) == nil {
 		if call, ok := m.gatewayCalls.Load(ids[len(ids)-1]); ok {
@@ -148,8 +117,11 @@ func (r chargedRegistrar) RegisterService(desc *grpc.ServiceDesc, impl any) {
 	for i, method := range desc.Methods {
 		holds := r.memory.features.policies.of("/" + desc.ServiceName + "/" + method.MethodName).Memory
 		charged.Methods[i].Handler = func(srv any, ctx context.Context, dec func(any) error, next grpc.UnaryServerInterceptor) (any, error) {
-			c := &unaryCall{memory: r.memory, holds: holds, ctx: ctx, dec: dec}
-			defer c.end()
+			c := &unaryCall{Request: admission.Request{Control: r.memory.admit}, memory: r.memory, holds: holds, ctx: ctx, dec: dec}
+			defer c.End()
+			if _, kv := impl.(kvService); kv {
+				ctx = admission.With(ctx, &c.Request)
+			}
 			resp, err := method.Handler(srv, ctx, c.receive, next)
 			if err != nil {
 				return nil, err
@@ -160,93 +132,75 @@ func (r chargedRegistrar) RegisterService(desc *grpc.ServiceDesc, impl any) {
 	r.ServiceRegistrar.RegisterService(&charged, impl)
 }
 
-// unaryCall is the memory of one unary call.
+// unaryCall is one unary call of a tenant.
 type unaryCall struct {
+	admission.Request
 	memory *tenantMemory
 	holds  feature.Memory
 	ctx    context.Context
 	dec    func(any) error
-	// charged is the number of bytes that the call has charged to Budget.Sessions. request and
-	// response are its reservations, and may be nil.
-	charged           int64
-	request, response *room.Answer
-}
-
-func (c *unaryCall) charge(bytes int64, use room.Use) error {
-	err := c.memory.charge(c.ctx, bytes, use)
-	if err == nil {
-		c.charged += bytes
-	}
-	return err
 }
 
 // receive admits the call and decodes its request.
 func (c *unaryCall) receive(req any) error {
-	m, bytes, use := c.memory, int64(callBytes), room.ForCall
+	bytes, use := int64(callBytes), room.ForCall
 	if c.holds == feature.HoldsWaiter {
 		bytes, use = waiterBytes, room.ForConnection
 	}
-	if err := c.charge(bytes, use); err != nil {
+	if err := c.Charge(c.ctx, bytes, use); err != nil {
 		return err
 	}
 	if err := c.decode(req); err != nil {
 		return err
 	}
-	var err error
-	switch {
-	case c.holds == feature.HoldsList:
-		c.response, err = m.reserve(c.ctx, m.responses, listBytes)
-	case m.responses.Overdrawn() && !remote.IsAdministrator(c.ctx):
-		// Responses that could not be rejected have exceeded the budget. Waiting for a reservation
-		// triggers the eviction of clients that do not read.
-		var turn *room.Answer
-		if turn, err = m.reserve(c.ctx, m.responses, chunkBytes); err == nil {
-			turn.Release()
-		}
+	if c.holds == feature.HoldsList {
+		return c.ReserveResponse(c.ctx, listBytes)
 	}
-	return err
+	return c.AwaitUnread(c.ctx)
 }
 
 // decode receives the request. Its size is not known before that, so memory is reserved for the
 // largest possible request and then adjusted.
 func (c *unaryCall) decode(req any) error {
-	m := c.memory
+	m, conn := c.memory, connOf(c.ctx)
+	if call := httpCallOf(c.ctx); call != nil && call.reserved != nil {
+		return c.dec(req) // the HTTP request holds the memory
+	}
 	if m.receivers.Add(1) <= freeReceivers {
 		defer m.receivers.Add(-1)
 	} else {
 		m.receivers.Add(-1)
-		if err := m.charge(c.ctx, tenantWindow, room.ForCall); err != nil {
+		err := c.ReserveBody(c.ctx, m.maxMessage, func(ctx context.Context, wait func(context.Context) error) error {
+			if conn == nil || admission.ClientMemory.Exempt(ctx, nil) { // an HTTP request is charged for its body
+				return wait(ctx)
+			}
+			return conn.backlog.during(ctx, &m.Sessions, wait)
+		})
+		if err != nil {
 			return err
 		}
-		var err error
-		c.request, err = m.reserve(c.ctx, m.Requests, m.maxMessage)
-		if m.Sessions.Add(-tenantWindow); err != nil {
-			return err
-		}
-		c.request.Sending(abortOf(c.ctx))
+		c.Body.Sending(abortOf(c.ctx))
 	}
 	if err := c.dec(req); err != nil {
 		return err
 	}
-	// A request exists at least twice: as it was received, and in the raft log or a peer's queue.
 	size := int64(messageSize(req))
-	if size <= tenantWindow/2 || c.holds != feature.HoldsKeys {
-		if c.request != nil {
-			c.request.Release()
-			c.request = nil
-		}
-		if size <= smallBytes {
-			return nil
-		}
-		return c.charge(2*size, room.ForCall)
+	if conn != nil {
+		conn.backlog.unread.Add(-size)
 	}
-	if c.request != nil {
-		c.request.Resize(2 * size)
+	// A request exists at least twice: as it was received, and in the raft log or a peer's queue.
+	switch waits := size > smallBytes && c.holds == feature.HoldsKeys; {
+	case waits && c.Body != nil:
+		c.Body.Resize(2 * size)
+		return nil
+	case waits:
+		return c.ReserveBody(c.ctx, 2*size, nil)
+	}
+	c.Body.Release()
+	if c.Body = nil; size <= smallBytes {
 		return nil
 	}
-	var err error
-	c.request, err = m.reserve(c.ctx, m.Requests, 2*size)
-	return err
+	return c.Charge(c.ctx, 2*size, room.ForCall)
 }
 
 // respond charges a response's memory until it is written. Large KV responses are already charged.
@@ -268,9 +222,9 @@ func (c *unaryCall) respond(resp any) any {
 	default:
 		size = conn.untracked.Swap(0)
 	}
-	a := c.response
-	if c.response = nil; a == nil {
-		a = c.memory.responses.Answer()
+	a := c.Response
+	if c.Response = nil; a == nil {
+		a = c.Responses.Answer()
 	}
 	a.Resize(size * copiesOf(c.ctx))
 	if reply != nil {
@@ -280,14 +234,4 @@ func (c *unaryCall) respond(resp any) any {
 	tracked := &codec.Tracked{Message: resp}
 	tracked.Progress, tracked.Sent = hold(c.ctx, a)
 	return tracked
-}
-
-func (c *unaryCall) end() {
-	c.memory.Sessions.Add(-c.charged)
-	if c.request != nil {
-		c.request.Release()
-	}
-	if c.response != nil {
-		c.response.Release()
-	}
 }

@@ -2,6 +2,7 @@ package api
 
 import (
 	"bufio"
+	"bytes"
 	"context"
 	"encoding/json"
 	"io"
@@ -12,6 +13,7 @@ import (
 	"sync/atomic"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
@@ -48,6 +50,10 @@ type httpCall struct {
 	// ends.
 	response atomic.Pointer[room.Answer]
 	written  atomic.Int64
+	// reserved is the memory of a large body and of the gRPC request that is made from it, or nil.
+	reserved *room.Answer
+	// turn is held while the gateway parses a large request or encodes a large response.
+	turn atomic.Pointer[admission.Turn]
 }
 
 type httpCallKey struct{}
@@ -67,22 +73,20 @@ func copiesOf(ctx context.Context) int64 {
 }
 
 // serveHTTP charges a tenant for the requests that next serves, according to the route's cost.
-func (m *tenantMemory) serveHTTP(admit *admission.Control, next http.Handler) http.Handler {
+func (m *tenantMemory) serveHTTP(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		cost := m.features.routeCosts[firstSegment(r.URL.Path)]
-		bill := admit.Traffic(0)
+		bill := m.admit.Traffic(0)
 		if cost == feature.Essential && bill.Overdrawn() {
+			m.admit.Tenant.Rejected(admission.Traffic)
 			http.Error(w, "kvd: too many requests: the tenant has exceeded its limit --traffic", http.StatusTooManyRequests)
 			return
 		}
-		bytes := streamBytes + headerBytes(r.Header) + int64(len(r.RequestURI))
-		if err := m.Sessions.Charge(bytes, room.ForCall); err != nil {
+		held := &admission.Request{Control: m.admit}
+		defer held.End()
+		if err := held.Charge(r.Context(), streamBytes+headerBytes(r.Header)+int64(len(r.RequestURI)), room.ForCall); err != nil {
 			rejectHTTP(w, r, err)
 			return
-		}
-		defer m.Sessions.Add(-bytes)
-		if r.ContentLength >= bulkMessage && m.bulk.Pay(r.Context(), jsonWork*min(r.ContentLength, gateway.Factor*m.maxMessage)) != nil {
-			return // the client has left
 		}
 		ctx, cancel := context.WithCancel(r.Context())
 		defer cancel()
@@ -99,9 +103,8 @@ func (m *tenantMemory) serveHTTP(admit *admission.Control, next http.Handler) ht
 			defer m.gatewayCalls.Delete(c.id)
 		}
 		r = r.WithContext(context.WithValue(ctx, httpCallKey{}, c))
-		if r.ContentLength < 0 || r.ContentLength > gateway.Factor*m.maxMessage {
-			r.Body = chargedBody{r.Body, c}
-		} else if err := c.chargeBody(r.ContentLength); err != nil {
+		context.AfterFunc(ctx, c.endTurn)
+		if err := c.receive(r, held); err != nil {
 			rejectHTTP(w, r, err)
 			return
 		}
@@ -111,6 +114,49 @@ func (m *tenantMemory) serveHTTP(admit *admission.Control, next http.Handler) ht
 		}
 	})
 }
+
+// receive charges the body of a request. It reads a large JSON body and then waits for a turn, so
+// that the turn covers the parsing and does not depend on the client.
+func (c *httpCall) receive(r *http.Request, held *admission.Request) error {
+	size := r.ContentLength
+	large := size >= admission.LargeMessage && c.id != ""
+	switch {
+	case size < 0 || size > gateway.Factor*c.memory.maxMessage:
+		r.Body = chargedBody{r.Body, c}
+		return nil
+	case !large || r.ProtoMajor > 1: // a waiting HTTP/2 body would use up the connection's window
+		if err := c.chargeBody(size); err != nil || !large {
+			return err
+		}
+	default:
+		if err := held.ReserveBody(c.ctx, (bodyCopies+2)*size, nil); err != nil {
+			return err
+		}
+		c.reserved = held.Body
+		c.reserved.Sending(c.abort)
+	}
+	body := make([]byte, size)
+	if _, err := io.ReadFull(r.Body, body); err != nil {
+		return status.Errorf(codes.InvalidArgument, "kvd: cannot read the request: %v", err)
+	}
+	if c.reserved != nil {
+		c.reserved.Idle()
+	}
+	r.Body = io.NopCloser(io.MultiReader(bytes.NewReader(body))) // MultiReader drops the body at its end
+	err := held.Await(c.ctx, admission.LargeWrite, size)
+	c.keepTurn(held)
+	return err
+}
+
+// keepTurn takes over the turn of a request, until the gateway has finished its step.
+func (c *httpCall) keepTurn(r *admission.Request) {
+	c.turn.Swap(r.Turn).Release()
+	if r.Turn = nil; c.ctx.Err() != nil {
+		c.endTurn()
+	}
+}
+
+func (c *httpCall) endTurn() { c.turn.Swap(nil).Release() }
 
 // rejectHTTP sends a gRPC error in the form that the client expects.
 func rejectHTTP(w http.ResponseWriter, r *http.Request, err error) {
@@ -122,7 +168,11 @@ func rejectHTTP(w http.ResponseWriter, r *http.Request, err error) {
 		return
 	}
 	w.Header().Set("Content-Type", "application/json")
-	w.WriteHeader(http.StatusTooManyRequests)
+	code := http.StatusTooManyRequests
+	if s.Code() == codes.InvalidArgument {
+		code = http.StatusBadRequest
+	}
+	w.WriteHeader(code)
 	_ = json.NewEncoder(w).Encode(map[string]any{"code": int(s.Code()), "message": s.Message()}) // the client may be gone
 }
 
@@ -139,6 +189,7 @@ func (c *httpCall) consumed(size int64) {
 	const prefix = 5 // of each gRPC message
 	if c.id != "" {  // the gateway reads one message at a time
 		c.body.Shrink(math.MaxInt64)
+		c.reserved.Release()
 	} else {
 		c.body.Shrink(bodyCopies * (size + prefix))
 	}
@@ -156,6 +207,7 @@ func (c *httpCall) read(from io.Reader, p []byte) (int, error) {
 
 // write holds memory for p, and records whether the client reads.
 func (c *httpCall) write(to io.Writer, p []byte) (n int, err error) {
+	c.endTurn()
 	c.written.Add(int64(len(p)))
 	progress := c.sender.Progress
 	if a := c.response.Load(); a != nil {
@@ -217,6 +269,7 @@ func (s chargedSocket) Write(p []byte) (int, error) { return s.call.write(s.Conn
 func tenantGatewayOptions() []grpc.DialOption {
 	named := func(ctx context.Context) context.Context {
 		if call := httpCallOf(ctx); call != nil {
+			call.endTurn() // the request is parsed
 			return metadata.AppendToOutgoingContext(ctx, gatewayCallHeader, call.id)
 		}
 		return ctx

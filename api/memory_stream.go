@@ -9,6 +9,7 @@ import (
 
 	"github.com/kvd-io/kvd/api/codec"
 	"github.com/kvd-io/kvd/internal/feature"
+	"github.com/kvd-io/kvd/internal/feature/admission"
 	"github.com/kvd-io/kvd/internal/room"
 )
 
@@ -25,26 +26,20 @@ const (
 func (m *tenantMemory) interceptStream(srv any, ss grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler) error {
 	ctx := ss.Context()
 	s := &chargedStream{ServerStream: ss, memory: m, holds: m.features.policies.of(info.FullMethod).Memory, abort: abortOf(ctx)}
+	s.held.Control = m.admit
+	defer s.held.End()
 	bytes := int64(streamBytes)
 	if s.holds == feature.HoldsWaiter {
 		bytes = waiterBytes
 	}
-	if err := m.charge(ctx, bytes, room.ForConnection); err != nil {
+	if err := s.held.Charge(ctx, bytes, room.ForConnection); err != nil {
 		return err
 	}
-	defer m.Sessions.Add(-bytes)
 	s.request = m.Sessions.Hold()
 	defer s.request.Release()
 	if s.holds == feature.HoldsEvents || s.holds == feature.HoldsWaiter {
 		s.sender = m.Sender(s.abort)
 		defer s.sender.Close()
-	}
-	if s.holds == feature.HoldsChunks {
-		defer func() {
-			if s.chunks != nil {
-				s.chunks.Release()
-			}
-		}()
 	}
 	return handler(srv, s)
 }
@@ -57,9 +52,13 @@ type chargedStream struct {
 	abort  func()
 	// request is the memory of the last message that was received.
 	request *room.Hold
-	// sender is set for streams of events, and chunks once a stream of keys has its first request.
+	// held has a Response, for the chunks in flight, once a stream of keys has its first request.
+	held admission.Request
+	// sender is set for streams of events.
 	sender *room.Sender
-	chunks *room.Answer
+	// turn is that of the last large message. Except for events, it also covers reading the next
+	// message. It expires on its own if there is none.
+	turn *admission.Turn
 	// unwritten is how much was sent since gRPC's queue was last known to be empty.
 	unwritten int
 }
@@ -79,12 +78,10 @@ func (s *chargedStream) RecvMsg(m any) error {
 		}
 	}
 	// A sorted range is built in one piece, and reserves its own memory.
-	if r, _ := m.(*pb.RangeRequest); s.holds != feature.HoldsChunks || s.chunks != nil || r.GetSortTarget() != pb.RangeRequest_KEY {
+	if r, _ := m.(*pb.RangeRequest); s.holds != feature.HoldsChunks || s.held.Response != nil || r.GetSortTarget() != pb.RangeRequest_KEY {
 		return nil
 	}
-	var err error
-	s.chunks, err = s.memory.reserve(ctx, s.memory.responses, chunkBytes*copiesOf(ctx))
-	return err
+	return s.held.ReserveResponse(ctx, chunkBytes*copiesOf(ctx))
 }
 
 func (s *chargedStream) SendMsg(m any) error {
@@ -92,9 +89,14 @@ func (s *chargedStream) SendMsg(m any) error {
 		return s.ServerStream.SendMsg(m)
 	}
 	size := messageSize(m)
-	if size >= bulkMessage {
-		if err := payBulk(s.Context(), s.memory.bulk, int64(size)*copiesOf(s.Context())); err != nil {
+	if size >= admission.LargeMessage {
+		s.turn.Release()
+		var err error
+		if s.turn, err = s.held.Tenant.Await(s.Context(), admission.StreamMessage, int64(size)*copiesOf(s.Context())); err != nil {
 			return err
+		}
+		if s.holds == feature.HoldsEvents {
+			defer s.turn.Release()
 		}
 	}
 	if s.sender != nil {
@@ -107,15 +109,19 @@ func (s *chargedStream) SendMsg(m any) error {
 	s.unwritten = 0
 	written := make(chan struct{})
 	tracked := &codec.Tracked{Message: m, Sent: sync.OnceFunc(func() { close(written) })}
+	var chunks *room.Answer
+	if s.holds == feature.HoldsChunks {
+		chunks = s.held.Response
+	}
 	switch {
-	case s.chunks != nil:
-		s.chunks.Sending(s.abort)
-		defer s.chunks.Idle()
-		tracked.Progress = s.chunks.Progress
+	case chunks != nil:
+		chunks.Sending(s.abort)
+		defer chunks.Idle()
+		tracked.Progress = chunks.Progress
 	case s.sender != nil:
 		tracked.Progress = s.sender.Progress
 	}
-	if s.chunks == nil && s.holds != feature.HoldsEvents {
+	if chunks == nil && s.holds != feature.HoldsEvents {
 		s.memory.Sessions.Add(int64(size))
 		defer s.memory.Sessions.Add(-int64(size))
 	}

@@ -24,6 +24,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/emptypb"
 
+	"github.com/kvd-io/kvd/internal/feature/admission"
 	"github.com/kvd-io/kvd/internal/room"
 	"github.com/kvd-io/kvd/router"
 )
@@ -129,7 +130,7 @@ func TestUnreadSmallResponsesAreCharged(t *testing.T) {
 	tracked := track(nil)
 	ctx := withConn(t.Context(), tracked)
 	for range 1000 {
-		(&unaryCall{memory: m, ctx: ctx}).respond(&pb.StatusResponse{})
+		(&unaryCall{Request: admission.Request{Control: m.admit}, memory: m, ctx: ctx}).respond(&pb.StatusResponse{})
 	}
 	require.InDelta(t, 1000*responseOverhead, f.server.MemoryBytes(), room.Step)
 	tracked.cancel()

@@ -5,17 +5,11 @@ import (
 	"net"
 	"sync/atomic"
 
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/peer"
-	"google.golang.org/protobuf/proto"
 
-	"github.com/kvd-io/kvd/api/check"
-	"github.com/kvd-io/kvd/api/codec"
-	"github.com/kvd-io/kvd/internal/bulk"
 	"github.com/kvd-io/kvd/internal/clientport"
 	"github.com/kvd-io/kvd/internal/room"
-	"github.com/kvd-io/kvd/router"
 )
 
 // ResponseBytes returns the memory that the cluster's responses hold while they are built and sent.
@@ -27,94 +21,6 @@ func (s *Server) MemoryBytes() int64 {
 		return s.ResponseBytes()
 	}
 	return s.ResponseBytes() + s.memory.Bytes()
-}
-
-// route has the router execute a request within the memory for responses. If the response holds
-// memory, the caller must pass the Answer to hold, or release it.
-func (s *kvServer) route(ctx context.Context, m proto.Message, raw []byte) (router.Response, *room.Answer, error) {
-	pace := newPacing(s.bulk)
-	defer pace.end()
-	if err := pace.write(ctx, len(raw)); err != nil {
-		return router.Response{}, nil, err
-	}
-	var a *room.Answer
-	if mayReturnManyKeys(m) {
-		pace.begin(m)
-		a = s.answer(ctx, &pace)
-	}
-	for {
-		counting := ctx
-		if a != nil {
-			counting = room.With(ctx, a)
-		}
-		res, err := s.router.Do(counting, m, raw)
-		var holds bool
-		if err == nil {
-			size := int64((&codec.Reply{Message: res.Message, Body: res.Body}).Size())
-			if a == nil && size >= room.Step {
-				a = s.answer(ctx, &pace)
-			}
-			if a != nil {
-				holds, err = a.Complete(size, (size >= room.Step || s.tenant) && mayWrite(m))
-			}
-			if err != nil && res.Body != nil {
-				res.Body.Free()
-			}
-		}
-		if a != nil && s.bulk != nil {
-			pace.read(a.Work())
-		}
-		if err == nil {
-			pace.succeeded(m)
-		}
-		switch {
-		case holds:
-			return res, a, nil
-		case err == nil:
-			return res, nil, nil
-		case a == nil:
-			return router.Response{}, nil, err
-		case room.Limited(err):
-			a.Release()
-			err = pace.awaitTurn(ctx)
-			a = s.answer(ctx, &pace)
-		default:
-			if a, err = a.Again(ctx, err); err == nil && pace.mustWait() {
-				a.Limit(bulkResponse)
-			}
-		}
-		if err != nil {
-			return router.Response{}, nil, err
-		}
-	}
-}
-
-// answer begins a response. Its size is not known yet, so the request of a paced tenant is tried
-// at once, and waits for its turn only if the response turns out to be large.
-func (s *kvServer) answer(ctx context.Context, pace *pacing) *room.Answer {
-	if !s.tenant {
-		return s.room.Answer()
-	}
-	a := s.room.Copies(copiesOf(ctx))
-	if pace.mustWait() {
-		a.Limit(bulkResponse)
-	}
-	return a
-}
-
-func mayReturnManyKeys(m proto.Message) bool {
-	_, txn := m.(*pb.TxnRequest)
-	return txn || bulk.ReadsRanges(m)
-}
-
-func mayWrite(m proto.Message) bool {
-	switch r := m.(type) {
-	case *pb.RangeRequest:
-		return false
-	case *pb.TxnRequest:
-		return !check.ReadOnly(r)
-	}
-	return true
 }
 
 // hold ties the memory of a response to the connection of its request. It returns the callbacks
@@ -183,6 +89,14 @@ type trackedConn struct {
 	cancel context.CancelFunc
 	// untracked is the size of the small responses of a tenant that have not been charged yet.
 	untracked atomic.Int64
+	backlog   backlog
+}
+
+// Read implements net.Conn.
+func (c *trackedConn) Read(p []byte) (int, error) {
+	n, err := c.Conn.Read(p)
+	c.backlog.received(n)
+	return n, err
 }
 
 // Close implements net.Conn.

@@ -103,10 +103,9 @@ func New(cfg Config) (*Server, error) {
 	}
 	s.room = memory.Share()
 	context.AfterFunc(s.ctx, s.room.Close)
-	if b := cfg.Tenancy.Memory; b != nil {
-		s.memory = &tenantMemory{
-			Budget: b, bulk: cfg.Tenancy.Bulk, responses: s.room, maxMessage: int64(cfg.maxMessageBytes()), features: s.features,
-		}
+	if s.admit.Responses = s.room; cfg.Tenancy.Memory != nil {
+		s.admit.Tenant.Control = s.admit
+		s.memory = &tenantMemory{Budget: cfg.Tenancy.Memory, admit: s.admit, maxMessage: int64(cfg.maxMessageBytes()), features: s.features}
 	}
 	s.Recorder = cfg.Usage
 	s.stats.slow = &slowLog{log: cfg.Logger, after: cfg.SlowRequest, recent: s.Slow, user: s.admit.User}
@@ -166,7 +165,7 @@ func (s *Server) openHTTP() (err error) {
 		pages = s.web.or(pages)
 	}
 	if s.memory != nil {
-		pages = s.memory.serveHTTP(s.admit, pages)
+		pages = s.memory.serveHTTP(pages)
 	}
 	s.httpServer, s.metrics = s.newHTTPServer(s.cfg.Tenancy.checkHost(pages)), s.newHTTPServer(s.httpHandler(true))
 	if s.cfg.Tenancy.Tenant {
@@ -273,8 +272,7 @@ func (s *Server) register() {
 	both := registrars{outer, s.inner}
 	both.RegisterService(kvDesc(), &kvServer{
 		headers: h, router: s.cfg.Router, gate: s.gate, admit: s.admit, stats: &s.stats, meters: &s.meters, busy: &s.Busy,
-		room: s.room, tenant: s.memory != nil, bulk: s.cfg.Tenancy.Bulk, turn: s.cfg.Tenancy.Turn,
-		maxTxnOps: int(s.cfg.MaxTxnOps), maxRequestBytes: int(s.cfg.MaxRequestBytes),
+		turn: s.cfg.Tenancy.Turn, maxTxnOps: int(s.cfg.MaxTxnOps), maxRequestBytes: int(s.cfg.MaxRequestBytes),
 	})
 	if s.cfg.Auth != nil {
 		s.watches = newGuardedStreams(s.cfg.Auth)

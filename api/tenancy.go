@@ -14,8 +14,8 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/grpc/tap"
 
-	"github.com/kvd-io/kvd/internal/bulk"
 	"github.com/kvd-io/kvd/internal/clientport"
+	"github.com/kvd-io/kvd/internal/feature/admission"
 	"github.com/kvd-io/kvd/internal/room"
 	"github.com/kvd-io/kvd/internal/suggest"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -46,15 +46,15 @@ type Tenancy struct {
 	// suitable, because it has the name that the tenant had at the start.
 	Name  func() string
 	Audit *zap.Logger
-	// Turn waits until a request for keys is scheduled fairly among the tenants. The caller must
-	// call done afterward. If Turn is nil, requests are not queued.
+	// Turn, unless nil, is called before each request for keys except deletions, and done after it.
+	// kvd itself queues requests with Bulk.
 	Turn func(context.Context) (done func(), err error)
 	// Room is the memory for large responses, if several clusters share it.
 	Room *room.Room
 	// Memory is the budget of a tenant for all other memory that its clients occupy.
 	Memory *room.Budget
-	// Bulk paces the large requests of a tenant. It may be nil.
-	Bulk *bulk.Bucket
+	// Bulk gives turns to the requests of a tenant. It may be nil.
+	Bulk *admission.Tenant
 }
 
 // Name says which cluster a host name refers to.
@@ -123,7 +123,7 @@ func (t Tenancy) checkHost(next http.Handler) http.Handler {
 // Take serves a connection of a tenant's client. It closes the connection unless the server is
 // running. grpc is set if the connection carries only gRPC.
 func (s *Server) Take(conn net.Conn, grpc bool) {
-	conn, err := s.memory.admit(conn)
+	conn, err := s.memory.admitConn(conn)
 	to := s.grpcConns
 	if !grpc {
 		to = s.httpConns

@@ -76,11 +76,13 @@ func (s *Stream) hasMemory(b *Batch) bool {
 	case s.budget == nil || !s.budget.Events.Full(room.ForState):
 		return true
 	case s.cost.Load() >= smallBacklog:
-		return false
 	case b != nil && (b.memory() < smallBacklog || b.queued.Load() > 0):
 		return true
+	case !s.budget.Events.Full(room.ForCall):
+		return true
 	}
-	return !s.budget.Events.Full(room.ForCall)
+	s.budget.EventWaits.Add(1)
+	return false
 }
 
 // starved returns a channel that fires when the stream should check for memory again, or nil if no

@@ -106,8 +106,14 @@ func (l *Limiter) None() bool { return l == nil || l.table.Load() == nil }
 // Enter admits a request and charges its bill. It waits for up to timeout, and then returns an
 // *Exceeded, unless ctx is canceled first. size is the memory that the request holds.
 func (l *Limiter) Enter(ctx context.Context, b Bill, size int, timeout time.Duration) error {
+	_, err := l.Admit(ctx, b, size, timeout)
+	return err
+}
+
+// Admit is Enter, and also returns when the request began to wait, or zero if it did not.
+func (l *Limiter) Admit(ctx context.Context, b Bill, size int, timeout time.Duration) (queued time.Time, err error) {
 	if len(b) == 0 {
-		return nil
+		return queued, nil
 	}
 	if !l.busy.Load() && !l.busy.Swap(true) {
 		notify.Wake(l.begun)
@@ -116,21 +122,22 @@ func (l *Limiter) Enter(ctx context.Context, b Bill, size int, timeout time.Dura
 	until := now.Add(timeout)
 	for at, amount := range b.lanes() {
 		if at.places.Load() > 0 || at.take(amount, now) > 0 {
+			queued = until.Add(-timeout)
 			waits, end := context.WithDeadlineCause(ctx, until, errTimeout)
 			served := at.wait(waits, amount, int64(1+size/placeBytes), &l.places)
 			end()
 			if !served {
 				b.refund(taken)
 				if err := ctx.Err(); err != nil {
-					return err
+					return queued, err
 				}
-				return b.exceeded(at)
+				return queued, b.exceeded(at)
 			}
 			now = time.Now()
 		}
 		taken++
 	}
-	return nil
+	return queued, nil
 }
 
 // Begun receives when a limit is used after an idle period.

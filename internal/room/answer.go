@@ -2,13 +2,16 @@ package room
 
 import (
 	"context"
-	"errors"
 	"sync/atomic"
 	"time"
 )
 
 // Answer is one attempt to build and send a response, with the memory that it holds.
 type Answer struct {
+	// Urgent lets a response of up to exemptBytes pass those that wait. Set it before the first
+	// use.
+	Urgent bool
+
 	share  *Share
 	copies int64
 	// counted is set once the response may hold memory. Most responses never do, and never take the
@@ -22,12 +25,9 @@ type Answer struct {
 	// room. wanted is the amount to wait for after a failed reservation.
 	taken, exempt, held, wanted int64
 	overdraft                   int64
-	// work is the total memory that the response has taken, including discarded data, plus the
-	// skipped bytes. limit is set by Limit.
-	work, skipped, limit int64
-	released             bool
-	completed            time.Time
-	abort                func()
+	released                    bool
+	completed                   time.Time
+	abort                       func()
 }
 
 // Take implements Taker.
@@ -40,34 +40,12 @@ func (a *Answer) Take(s Size) error {
 		return errRequestEnded
 	}
 	a.taken += s.Kept * a.copies
-	a.skipped += s.Skipped
-	a.work += max(s.Kept, 0)*a.copies + s.Skipped
 	return a.reserveLocked()
-}
-
-// Limit makes the attempt fail, as it does for a lack of memory, once it takes or skips more than
-// bytes. It must be called before the response is read.
-func (a *Answer) Limit(bytes int64) { a.limit = bytes }
-
-// Limited reports whether an attempt failed because of Limit, and so had no effect.
-func Limited(err error) bool { return errors.Is(err, errLimited) }
-
-// Work returns how many bytes the attempt has read, including what it discarded or skipped.
-func (a *Answer) Work() int64 {
-	if !a.counted.Load() {
-		return 0
-	}
-	a.share.room.mu.Lock()
-	defer a.share.room.mu.Unlock()
-	return a.work
 }
 
 // reserveLocked reserves the memory that the response needs.
 func (a *Answer) reserveLocked() error {
 	s, r := a.share, a.share.room
-	if a.limit > 0 && a.taken+a.skipped > a.limit {
-		return errLimited
-	}
 	if more := min(min(a.taken, exemptBytes)-a.exempt, s.exemptLeftLocked()); more > 0 {
 		a.exemptLocked(a.exempt + more)
 	}
@@ -77,8 +55,8 @@ func (a *Answer) reserveLocked() error {
 		return nil
 	case a.taken-exemptBytes > r.bytes:
 		a.wanted = 0
-		return r.tooLong()
-	case need <= r.bytes && s.waiting.Len() == 0 && s.fitsLocked(a.held, need-a.held):
+		return r.errTooLarge
+	case need <= r.bytes && (s.waiting.Len() == 0 || a.passesLocked()) && s.fitsLocked(a.held, need-a.held):
 		a.holdLocked(need)
 		return nil
 	}
@@ -98,6 +76,19 @@ func (a *Answer) exemptLocked(bytes int64) {
 	a.exempt = bytes
 }
 
+func (a *Answer) passesLocked() bool { return a.Urgent && a.taken <= exemptBytes*a.copies }
+
+// Lacked reports whether an attempt failed with cause because no memory was free. A write may be
+// retried only if it failed for this reason, which it does before it has any effect.
+func (a *Answer) Lacked(cause error) bool {
+	if !isFull(cause) {
+		return false
+	}
+	a.share.room.mu.Lock()
+	defer a.share.room.mu.Unlock()
+	return a.wanted != 0
+}
+
 // Again releases the memory of an attempt that failed with cause. If the cause was a lack of free
 // memory, it waits for more than the attempt had and returns the next attempt. Otherwise it returns
 // cause.
@@ -105,8 +96,6 @@ func (a *Answer) Again(ctx context.Context, cause error) (*Answer, error) {
 	s, r := a.share, a.share.room
 	r.mu.Lock()
 	a.releaseLocked()
-	// A write may be retried only if it failed for this reason, which it does before it has any
-	// effect.
 	if !isFull(cause) || a.wanted == 0 {
 		r.mu.Unlock()
 		return nil, cause
@@ -114,6 +103,9 @@ func (a *Answer) Again(ctx context.Context, cause error) (*Answer, error) {
 	w := &waiter{answer: s.Copies(a.copies), want: a.wanted, ready: make(chan struct{})}
 	w.answer.counted.Store(true)
 	place := s.waiting.PushBack(w)
+	if w.answer.Urgent = a.Urgent; a.passesLocked() {
+		s.waiting.MoveToFront(place)
+	}
 	r.mu.queued[s] = struct{}{}
 	r.grantLocked()
 	r.mu.Unlock()
@@ -143,14 +135,9 @@ func (a *Answer) Complete(size int64, hadEffects bool) (holds bool, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	a.taken = max(a.taken, size*a.copies)
-	a.work = max(a.work, a.taken)
 	err = a.reserveLocked()
 	if err != nil && !hadEffects {
 		return false, err
-	}
-	if err != nil {
-		a.limit = 0
-		err = a.reserveLocked()
 	}
 	a.settleLocked(err == nil)
 	return true, nil
@@ -203,8 +190,11 @@ func (a *Answer) Idle() {
 // Progress records that a part of the response was written.
 func (a *Answer) Progress() { a.progressed.Store(int64(time.Since(epoch))) }
 
-// Release frees the memory of a response. It may be called more than once.
+// Release frees the memory of a response. It may be called more than once, and a may be nil.
 func (a *Answer) Release() {
+	if a == nil {
+		return
+	}
 	a.share.room.mu.Lock()
 	defer a.share.room.mu.Unlock()
 	a.releaseLocked()

@@ -56,6 +56,8 @@ type Budget struct {
 	Sessions Account
 	// Events holds the watch events that wait for their clients.
 	Events Account
+	// EventWaits counts how often watches fell behind because Events was full.
+	EventWaits atomic.Uint64
 
 	senders senders
 }
@@ -107,9 +109,16 @@ func (a *Account) Add(bytes int64) {
 }
 
 // Full reports whether the account holds more than is allowed for a purpose.
-func (a *Account) Full(use Use) bool {
-	limit := max((a.pool.bytes-a.pool.used.Load())/a.pool.ofFree, minAccount)
-	return a.used.Load() > limit/int64(ForCall)*int64(use)
+func (a *Account) Full(use Use) bool { return a.used.Load() > a.limit(use) }
+
+func (a *Account) limit(use Use) int64 {
+	return max((a.pool.bytes-a.pool.used.Load())/a.pool.ofFree, minAccount) / int64(ForCall) * int64(use)
+}
+
+// Used returns how close the account is to its first rejection, or the pool to being full, if that
+// is closer. It is 1 at that point.
+func (a *Account) Used() float64 {
+	return max(float64(a.used.Load())/float64(a.limit(ForState)), float64(a.pool.used.Load())/float64(a.pool.bytes))
 }
 
 // Charge adds bytes, or returns ErrExhausted if they do not fit.

@@ -30,16 +30,15 @@ const (
 var (
 	// errFull ends the reading of a response that has to wait for memory.
 	errFull = status.Error(codes.ResourceExhausted, "kvd: no memory is free for the response")
-	// errLimited ends the reading of a response that exceeds Answer.Limit.
-	errLimited = status.Error(codes.ResourceExhausted, "kvd: the response is large and has to wait for its turn")
 	// errRequestEnded ends the reading of a response whose request has ended.
 	errRequestEnded = status.Error(codes.ResourceExhausted, "kvd: the request has ended before its response was complete")
 )
 
 // Room is the memory for the responses of one process.
 type Room struct {
-	bytes int64
-	mu    struct {
+	bytes       int64
+	errTooLarge error
+	mu          struct {
 		sync.Mutex
 		used, exempt int64
 		// shares counts the open shares, and queued holds those with waiting requests.
@@ -79,7 +78,9 @@ func New(bytes int64) *Room {
 	if bytes <= 0 {
 		bytes = heapLimit() / shareOfHeap
 	}
-	r := &Room{bytes: bytes}
+	r := &Room{bytes: bytes, errTooLarge: status.Errorf(codes.ResourceExhausted,
+		"etcdserver: response is too large: it takes more than the %d MiB of memory that this member has for responses; "+
+			"request fewer keys at a time (limit)", bytes>>20)}
 	r.mu.queued, r.mu.sending = map[*Share]struct{}{}, map[*Answer]struct{}{}
 	return r
 }
@@ -124,21 +125,21 @@ func (s *Share) Answer() *Answer { return s.Copies(1) }
 // Copies begins a response that will be in memory n times.
 func (s *Share) Copies(n int64) *Answer { return &Answer{share: s, copies: n} }
 
-// Reserve waits for a fixed amount of memory, at most for timeout.
-func (s *Share) Reserve(ctx context.Context, bytes int64, timeout time.Duration) (*Answer, error) {
-	size := Size{Kept: min(bytes, s.room.bytes)}
+// TryReserve returns a fixed amount of memory, or nil if the caller would have to wait for it.
+func (s *Share) TryReserve(bytes int64) *Answer {
 	a := s.Answer()
-	err := a.Take(size)
-	if err == nil {
-		return a, nil
+	if a.Take(Size{Kept: min(bytes, s.room.bytes)}) != nil {
+		a.Release()
+		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, timeout)
-	defer cancel()
-	a.wanted = size.Kept
-	if a, err = a.Again(ctx, err); err != nil {
-		return nil, err
-	}
-	return a, nil
+	return a
+}
+
+// Reserve queues for a fixed amount of memory.
+func (s *Share) Reserve(ctx context.Context, bytes int64) (*Answer, error) {
+	a := s.Answer()
+	a.wanted = min(bytes, s.room.bytes)
+	return a.Again(ctx, errFull)
 }
 
 // Overdrawn reports whether the share holds much memory that did not fit. The caller should then
@@ -162,11 +163,8 @@ func (s *Share) Stats() Stats {
 	return Stats{Bytes: s.used + s.exempt, Waiting: s.waiting.Len(), Aborted: s.aborted}
 }
 
-func (r *Room) tooLong() error {
-	return status.Errorf(codes.ResourceExhausted,
-		"etcdserver: response is too large: it takes more than the %d MiB of memory that this member has for responses; "+
-			"request fewer keys at a time (limit)", r.bytes>>20)
-}
+// TooLarge reports whether err rejects a response that is larger than the whole room.
+func (s *Share) TooLarge(err error) bool { return errors.Is(err, s.room.errTooLarge) }
 
 // fitsLocked reports whether a response that holds held bytes may have more.
 func (s *Share) fitsLocked(held, more int64) bool {

@@ -3,6 +3,8 @@ package room
 import (
 	"context"
 	"sync/atomic"
+
+	"google.golang.org/protobuf/proto"
 )
 
 // Size is how much of a response has been read.
@@ -55,26 +57,35 @@ func Of(ctx context.Context) Taker {
 type Limit struct {
 	Bytes int64
 	Err   error
-	// MaxSkipped, unless 0, ends a read that skips more, with an error that Limited recognizes.
-	MaxSkipped    int64
-	sent, skipped atomic.Int64
+	// Next, unless nil, also takes every size that is within the limit.
+	Next Taker
+	sent atomic.Int64
 }
 
-// Reset prepares for another attempt, and returns the work for the keys that were skipped.
-func (l *Limit) Reset() (skipped int64) {
-	l.sent.Store(0)
-	return l.skipped.Swap(0)
-}
+// Reset prepares for another attempt.
+func (l *Limit) Reset() { l.sent.Store(0) }
 
 // Take implements Taker.
 func (l *Limit) Take(s Size) error {
-	if l.sent.Add(s.Sent) > l.Bytes {
+	switch {
+	case l.sent.Add(s.Sent) > l.Bytes:
 		return l.Err
-	}
-	if skipped := l.skipped.Add(s.Skipped); l.MaxSkipped > 0 && skipped > l.MaxSkipped {
-		return errLimited
+	case l.Next != nil:
+		return l.Next.Take(s)
 	}
 	return nil
+}
+
+// Admitter begins the admission of a request of size bytes that another member has forwarded.
+type Admitter func(req proto.Message, size int) Admitted
+
+// Admitted is a forwarded request. Its Take ends an attempt that has to wait.
+type Admitted interface {
+	Taker
+	// Done ends an attempt. If it returns true, the caller must call Await, run the request again
+	// if that succeeds, and call Done again in either case.
+	Done(err error) (again bool)
+	Await(ctx context.Context) error
 }
 
 // Temporary returns a context for reading data that may be discarded, and a function that reports

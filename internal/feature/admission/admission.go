@@ -9,9 +9,10 @@ import (
 	"github.com/kvd-io/kvd/api/check"
 	"github.com/kvd-io/kvd/api/limit"
 	"github.com/kvd-io/kvd/auth"
+	"github.com/kvd-io/kvd/internal/room"
 )
 
-// Control admits the requests of one cluster's clients. It has no state of its own.
+// Control admits the requests of one cluster's clients. Its copies share their state.
 type Control struct {
 	// Auth is nil on a server without authentication, and Limiter on one without rate limits.
 	Auth    *auth.Service
@@ -19,6 +20,11 @@ type Control struct {
 	// TenantLimit is the name of the rate limit that the host cluster imposes on a tenant.
 	TenantLimit string
 	Guard       Guard
+	// Responses is the cluster's memory for responses. Only a Request needs it.
+	Responses *room.Share
+	// Tenant and Memory are nil for the host cluster.
+	Tenant *Tenant
+	Memory *room.Budget
 }
 
 // Guard rejects the writes that an alarm or a lack of disk space rules out.

@@ -2,17 +2,14 @@ package admission
 
 import (
 	"context"
-	"errors"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
-	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/kvd-io/kvd/api/check"
 	"github.com/kvd-io/kvd/api/limit"
-	"github.com/kvd-io/kvd/internal/feature"
+	"github.com/kvd-io/kvd/internal/pause"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
@@ -32,7 +29,7 @@ func (c *Control) Limit(ctx context.Context, req any, size int, timeout time.Dur
 		return nil, nil
 	}
 	bill := charge(c.Limiter.Payer(func() string { return c.User(ctx) }), req)
-	if FreesSpace(req) {
+	if RateLimit.Exempt(ctx, req) {
 		// A tenant pays for the response to a deletion too. The deletion waits only if it also
 		// reads and the tenant is far beyond its limit, so that deletions cannot be used to bypass
 		// the limit.
@@ -41,23 +38,41 @@ func (c *Control) Limit(ctx context.Context, req any, size int, timeout time.Dur
 			return bill, nil
 		}
 	}
-	if err := c.Wait(ctx, bill, size, timeout); err != nil {
+	if err := c.wait(ctx, RateLimit, bill, size, timeout); err != nil {
 		return nil, err
 	}
 	return bill, nil
 }
 
-// Wait returns when the limits of a bill admit the request, or with the error for the client.
-func (c *Control) Wait(ctx context.Context, bill limit.Bill, size int, timeout time.Duration) error {
-	err := c.Limiter.Enter(ctx, bill, size, timeout)
-	if exceeded, ok := errors.AsType[*limit.Exceeded](err); ok {
-		return feature.WithAdvice(rpctypes.ErrGRPCRequestTooManyRequests, exceeded.Error())
-	}
-	return status.FromContextError(err).Err()
+// AwaitTraffic passes the stage Traffic, and charges bytes. size is the memory that the request
+// holds while it waits.
+func (c *Control) AwaitTraffic(ctx context.Context, bytes, size int) error {
+	return c.wait(ctx, Traffic, c.Traffic(bytes), size, limit.Patience)
 }
 
-// FreesSpace reports whether a request deletes keys and adds none.
-func FreesSpace(req any) bool {
+// Pace is AwaitTraffic for a message of a stream, which is never rejected.
+func (c *Control) Pace(ctx context.Context, bytes int) error {
+	for {
+		queued, err := c.Limiter.Admit(ctx, c.Traffic(bytes), 0, time.Hour)
+		if !queued.IsZero() {
+			c.Tenant.waited(Traffic, queued)
+		}
+		if err == nil || !pause.For(ctx, limit.Patience) { // otherwise the queue was full
+			return c.Tenant.clientError(ctx, Traffic, err)
+		}
+	}
+}
+
+func (c *Control) wait(ctx context.Context, s Stage, bill limit.Bill, size int, timeout time.Duration) error {
+	queued, err := c.Limiter.Admit(ctx, bill, size, timeout)
+	if !queued.IsZero() {
+		c.Tenant.waited(s, queued)
+	}
+	return c.Tenant.clientError(ctx, s, err)
+}
+
+// freesSpace reports whether a request deletes keys and adds none.
+func freesSpace(req any) bool {
 	switch r := req.(type) {
 	case *pb.DeleteRangeRequest:
 		return true
@@ -97,7 +112,7 @@ func chargeTxn(p limit.Payer, r *pb.TxnRequest) limit.Bill {
 	switch {
 	case len(r.Success)+len(r.Failure) == 0:
 		return p.Charge(nil, FirstKey(r), limit.Amount{1})
-	case FreesSpace(r):
+	case freesSpace(r):
 		return nil
 	}
 	// Only one of the branches is executed.

@@ -1,0 +1,96 @@
+package api
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"io"
+	"net/http"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
+
+	"github.com/kvd-io/kvd/internal/room"
+)
+
+// A busy gRPC client sends the headers of all its calls before their messages.
+func TestBurstOfSmallRequestsWaitsForMemory(t *testing.T) {
+	const puts = 1000 // they fit with 16 KiB each, but not with a full window each
+	f, budget, conn := smallTenant(t, nil)
+	streams := make([]grpc.ClientStream, puts)
+	for i := range streams {
+		var err error
+		streams[i], err = conn.NewStream(t.Context(), &grpc.StreamDesc{}, pb.KV_Put_FullMethodName)
+		require.NoError(t, err)
+	}
+	require.Eventually(t, func() bool { return budget.Sessions.Bytes() >= puts*callBytes || budget.Sessions.Rejected() > 0 }, time.Minute, time.Millisecond)
+	for _, s := range streams {
+		require.NoError(t, s.SendMsg(&pb.PutRequest{Key: []byte("k")}))
+	}
+	for _, s := range streams {
+		require.NoError(t, s.RecvMsg(&pb.PutResponse{}))
+	}
+	require.NoError(t, conn.Close())
+	f.awaitMemory("all memory is released", isZero)
+}
+
+func TestBacklogRejectsCallsWhoseBytesDoNotFit(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const calls = 1000
+		account := &room.NewPools(256 << 20).Open().Sessions
+		ctx, cancel := context.WithCancel(t.Context())
+		var b backlog
+		var rejected atomic.Int64
+		for range calls {
+			go func() {
+				if b.during(ctx, account, func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() }) == room.ErrExhausted {
+					rejected.Add(1)
+				}
+			}()
+		}
+		synctest.Wait()
+		require.Zero(t, account.Bytes())
+		for range calls {
+			b.received(tenantWindow)
+		}
+		synctest.Wait()
+		require.InDelta(t, 32<<20, account.Bytes(), 1<<20)
+		require.Equal(t, (calls-rejected.Load())*tenantWindow, account.Bytes())
+		cancel()
+		synctest.Wait()
+		require.Zero(t, account.Bytes())
+	})
+}
+
+func TestLargeJSONRequestsWaitForMemory(t *testing.T) {
+	const puts = 16
+	release := make(chan struct{})
+	f, budget, _ := smallTenant(t, func(c *Config) { c.Router = heldPuts{c.Router.(*fakeRouter), release} })
+	finish := sync.OnceFunc(func() { close(release) })
+	defer finish()
+	body, err := json.Marshal(&pb.PutRequest{Key: []byte("k"), Value: make([]byte, 1<<20)})
+	require.NoError(t, err)
+	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
+	var clients sync.WaitGroup
+	for range puts {
+		clients.Go(func() {
+			resp, err := client.Post("http://"+f.addr+"/v3/kv/put", "application/json", bytes.NewReader(body))
+			if assert.NoError(t, err) {
+				text, _ := io.ReadAll(resp.Body)
+				_ = resp.Body.Close()
+				assert.Equal(t, http.StatusOK, resp.StatusCode, "%s", text)
+			}
+		})
+	}
+	require.Eventually(t, func() bool { return budget.Requests.Stats().Waiting >= puts/2 }, time.Minute, time.Millisecond)
+	finish()
+	clients.Wait()
+	f.awaitMemory("all memory is released", isZero)
+}

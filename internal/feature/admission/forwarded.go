@@ -1,0 +1,58 @@
+package admission
+
+import (
+	"context"
+	"errors"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/kvd-io/kvd/internal/room"
+)
+
+// Owner returns the admission for the requests that other members forward to the tenant. It is nil
+// if t is.
+//
+// A gateway cannot see the keys that a shard's owner reads only to filter or compare them, so the
+// owner takes turns for that work. The owner's host also protects small forwarded requests.
+func (t *Tenant) Owner() room.Admitter {
+	if t == nil {
+		return nil
+	}
+	return func(m proto.Message, size int) room.Admitted {
+		f := &forwarded{write: mayWrite(m)}
+		f.flight.begin(t, size < LargeMessage)
+		f.reading = reading{flight: &f.flight, stage: ForwardedRead, cost: 1}
+		return f
+	}
+}
+
+// forwarded implements room.Admitted.
+type forwarded struct {
+	reading
+	flight flight
+	write  bool
+}
+
+func (f *forwarded) Done(err error) (again bool) {
+	if errors.Is(err, errNoTurn) {
+		return true
+	}
+	f.end().Release()
+	f.flight.end(f.write, err == nil)
+	return false
+}
+
+func (f *forwarded) Await(ctx context.Context) error {
+	f.mu.Lock()
+	turn := f.turn
+	f.hasTurn = true
+	f.mu.Unlock()
+	if turn != nil { // another part of the attempt was luckier
+		return nil
+	}
+	turn, err := f.flight.tenant.Await(ctx, ForwardedRead, 1)
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.turn = turn
+	return err
+}

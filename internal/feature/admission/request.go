@@ -1,0 +1,112 @@
+package admission
+
+import (
+	"context"
+	"time"
+
+	"github.com/kvd-io/kvd/internal/room"
+)
+
+// Request is what one call holds: memory, and a turn. End releases all of it. Set Control before
+// using a Request, and do not use it concurrently.
+type Request struct {
+	*Control
+	// Copies is how many times the response is in memory before the client has it. Zero means once.
+	Copies int64
+	// Body is the memory of the request and Response that of the response. Each of them, and Turn,
+	// may be nil. A caller that takes one over sets the field to nil.
+	Body, Response *room.Answer
+	Turn           *Turn
+	// Throttled is how long the request has waited for rate limits and for Concurrency.
+	Throttled time.Duration
+
+	// charged is the number of bytes that Charge has charged.
+	charged int64
+	flight  flight
+}
+
+type requestKey struct{}
+
+// With returns a context that carries the Request of its call.
+func With(ctx context.Context, r *Request) context.Context {
+	return context.WithValue(ctx, requestKey{}, r)
+}
+
+// Of returns the Request of a context, or nil.
+func Of(ctx context.Context) *Request {
+	r, _ := ctx.Value(requestKey{}).(*Request)
+	return r
+}
+
+// Charge passes the stage ClientMemory.
+func (r *Request) Charge(ctx context.Context, bytes int64, use room.Use) error {
+	if ClientMemory.Exempt(ctx, nil) {
+		r.Memory.Sessions.Add(bytes)
+	} else if err := r.Memory.Sessions.Charge(bytes, use); err != nil {
+		return err
+	}
+	r.charged += bytes
+	return nil
+}
+
+// ReserveBody passes the stage RequestMemory. If the request has to wait, and holding is not nil,
+// holding is called with the wait, so that it can charge what the request occupies meanwhile.
+func (r *Request) ReserveBody(ctx context.Context, bytes int64, holding func(context.Context, func(context.Context) error) error) error {
+	if r.Body = r.Memory.Requests.TryReserve(bytes); r.Body != nil {
+		return nil
+	}
+	reserve := func(ctx context.Context) (err error) {
+		r.Body, err = r.Memory.Requests.Reserve(ctx, bytes)
+		return err
+	}
+	if holding == nil {
+		return r.Tenant.Wait(ctx, RequestMemory, reserve)
+	}
+	return r.Tenant.Wait(ctx, RequestMemory, func(ctx context.Context) error { return holding(ctx, reserve) })
+}
+
+// ReserveResponse passes the stage ResponseMemory, for a response that needs a fixed amount.
+func (r *Request) ReserveResponse(ctx context.Context, bytes int64) (err error) {
+	r.Response, err = r.reserveResponse(ctx, ResponseMemory, bytes)
+	return err
+}
+
+// AwaitUnread passes the stage UnreadResponses. It waits for a reservation that it does not need,
+// because waiting triggers the eviction of clients that do not read.
+func (r *Request) AwaitUnread(ctx context.Context) error {
+	const probeBytes = 2 << 20
+	if !r.Responses.Overdrawn() || UnreadResponses.Exempt(ctx, nil) {
+		return nil
+	}
+	probe, err := r.reserveResponse(ctx, UnreadResponses, probeBytes)
+	probe.Release()
+	return err
+}
+
+func (r *Request) reserveResponse(ctx context.Context, s Stage, bytes int64) (a *room.Answer, err error) {
+	if a = r.Responses.TryReserve(bytes); a == nil {
+		err = r.Tenant.Wait(ctx, s, func(ctx context.Context) (err error) {
+			a, err = r.Responses.Reserve(ctx, bytes)
+			return err
+		})
+	}
+	return a, err
+}
+
+// Await exchanges the request's turn, if it has one, for a turn at a stage. See Tenant.Await.
+func (r *Request) Await(ctx context.Context, s Stage, cost int64) (err error) {
+	r.Turn.Release()
+	r.Turn, err = r.Tenant.Await(ctx, s, cost)
+	return err
+}
+
+// End releases all that the request holds.
+func (r *Request) End() {
+	r.Turn.Release()
+	r.Body.Release()
+	r.Response.Release()
+	if r.charged != 0 {
+		r.Memory.Sessions.Add(-r.charged)
+	}
+	r.Turn, r.Body, r.Response, r.charged = nil, nil, nil, 0
+}
