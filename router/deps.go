@@ -8,7 +8,7 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
 
-	"github.com/kvd-io/kvd/internal/bulk"
+	"github.com/kvd-io/kvd/internal/room"
 	"github.com/kvd-io/kvd/multiraft/peer"
 	"github.com/kvd-io/kvd/mvcc/keyspace"
 	"github.com/kvd-io/kvd/placement/clusterstate"
@@ -122,8 +122,8 @@ type Config struct {
 	// AuthOff reports whether authentication is disabled, as far as this member knows. Nil means
 	// disabled. If it is enabled, requests are forwarded with the auth version from their context.
 	AuthOff func() bool
-	// Bulk rate-limits the scans that other members forward to a tenant member. Nil means no limit.
-	Bulk *bulk.Bucket
+	// Bulk admits the requests that other members forward to a tenant member. Nil admits all.
+	Bulk room.Admitter
 	// Fenced reports whether the local replica of a shard has diverged, and so must not serve reads
 	// in place of the owner. Nil means that no replica is fenced.
 	Fenced func(shard uint64) bool

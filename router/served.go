@@ -46,8 +46,9 @@ type served struct {
 	req  shard.Request
 	// limit is the value that ctx.room points to. Embedding it saves an allocation.
 	limit room.Limit
-	// scan is set while a tenant's request is paced.
-	scan *forwardedScan
+	// admitted and replica are set for a tenant's request, which may have to wait and run again.
+	admitted room.Admitted
+	replica  Replica
 }
 
 // request handles an incoming request frame. It runs on the connection's reader goroutine.
@@ -94,7 +95,7 @@ func (l *link) request(frame []byte) error {
 		s.req.Ctx = tracing.WithParent(&s.ctx, f.parent)
 	}
 	s.req.Done = s.done
-	s.beginScan(rep)
+	s.admit(rep, len(f.body))
 	rep.Do(&s.req)
 	return nil
 }
@@ -144,7 +145,7 @@ func (s *served) limitResponse() {
 
 // done is called by the replica.
 func (s *served) done(rep *shard.Reply, err error) {
-	if s.endScan(err) {
+	if s.runsAgain(err) {
 		return
 	}
 	s.l.unsent.Add(1)

@@ -1,53 +1,79 @@
 package router
 
 import (
+	"context"
+	"errors"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/protobuf/proto"
 
-	"github.com/kvd-io/kvd/internal/bulk"
 	"github.com/kvd-io/kvd/internal/room"
 	"github.com/kvd-io/kvd/shard"
 )
 
+var errWaitForTurn = errors.New("wait for a turn")
+
+// turnTaker makes a request that skips keys wait for the result of its turn.
+type turnTaker struct {
+	turn    chan error
+	hasTurn bool
+	ended   chan error
+}
+
+func (a *turnTaker) Take(s room.Size) error {
+	if s.Skipped > 0 && !a.hasTurn {
+		return errWaitForTurn
+	}
+	return nil
+}
+
+func (a *turnTaker) Done(err error) bool {
+	if errors.Is(err, errWaitForTurn) {
+		return true
+	}
+	a.ended <- err
+	return false
+}
+
+func (a *turnTaker) Await(context.Context) error {
+	a.hasTurn = true
+	return <-a.turn
+}
+
 // The gateway cannot see how many keys a compare reads on another member, so the owner paces it.
 func TestOwnerPacesForwardedScans(t *testing.T) {
 	w := newWorld(t, 2)
-	rate := bulk.NewRate(func() {})
-	bucket := rate.Bucket()
-	w.members[0].router.cfg.Bulk = bucket
-	attempts := make(chan error, 4)
-	skipped := 0
+	turn, ended, attempts := make(chan error), make(chan error, 4), make(chan error, 4)
+	w.members[0].router.cfg.Bulk = func(proto.Message, int) room.Admitted { return &turnTaker{turn: turn, ended: ended} }
+	skipped := 100
 	w.shards[100].fail = func(_ uint64, req *shard.Request) error {
 		reading := room.Read(req.Ctx)
 		err := reading.Skip(1, skipped)
 		attempts <- err
 		return err
 	}
-	compare := func() error {
+	result := make(chan error, 1)
+	compare := func() {
 		txn := &pb.TxnRequest{Compare: []*pb.Compare{{Key: []byte("a"), RangeEnd: []byte("z"), TargetUnion: &pb.Compare_Version{}}}}
 		_, err := w.members[1].router.Do(t.Context(), txn, nil)
-		return err
+		result <- err
 	}
 
-	skipped = 48 << 20
-	require.NoError(t, compare())
-	require.NoError(t, <-attempts)
-	require.True(t, rate.Adjust(true, true), "the scan was charged")
-	release, err := bucket.Turn(t.Context())
-	require.NoError(t, err)
+	compare()
+	require.NoError(t, errors.Join(<-result, <-attempts, <-ended), "a small request needs no turn")
 
-	skipped = 100
-	require.NoError(t, compare(), "a small request needs no turn")
-	require.NoError(t, <-attempts)
-
-	skipped = 2 * bulk.LargeRead
-	result := make(chan error)
-	go func() { result <- compare() }()
-	require.True(t, room.Limited(<-attempts))
+	skipped = 1 << 20
+	go compare()
+	require.ErrorIs(t, <-attempts, errWaitForTurn)
 	require.Empty(t, attempts, "it waits for its turn")
-	release()
-	require.NoError(t, <-result)
-	require.NoError(t, <-attempts)
+	turn <- nil
+	require.NoError(t, errors.Join(<-result, <-attempts, <-ended))
+
+	go compare()
+	require.ErrorIs(t, <-attempts, errWaitForTurn)
+	turn <- context.DeadlineExceeded
+	require.ErrorContains(t, <-result, "too many requests")
+	require.Error(t, <-ended)
 }

@@ -16,6 +16,7 @@ var publicPackages = []string{"embed", "direct", "proto/kvdpb", "backup/etcdfile
 // reason. A key is "directory.Name" or "directory.Type.Member". The next release promises them.
 var apiExceptions = map[string]string{
 	"api.Config.HoldsKey":                "the serializable health check must not read from another member",
+	"api/limit.Limiter.Admit":            "admission counts waits, which the released method Enter does not report",
 	"multiraft.Host.EraseLogs":           "defragmentation erases truncated entries from the log's files",
 	"multiraft.Host.FlushLog":            "the host saves a Raft log whose *.log files were deleted",
 	"multiraft.Host.TruncateLog":         "defragmentation removes discarded history from a Raft log",

@@ -126,16 +126,28 @@ func TestSkippedKeysAreCounted(t *testing.T) {
 		{Compare: []*pb.Compare{{Key: from, RangeEnd: to, Target: pb.Compare_VALUE, Result: pb.Compare_NOT_EQUAL}}},
 	} {
 		share := room.New(64 << 20).Share()
-		unlimited, limited := share.Answer(), share.Answer()
-		_, err := Txn(room.With(t.Context(), unlimited), h, txn, Bounds{})
+		counter := &skipCounter{Taker: share.Answer(), max: 1 << 30}
+		_, err := Txn(room.With(t.Context(), counter), h, txn, Bounds{})
 		require.NoError(t, err)
-		require.Greater(t, unlimited.Work(), int64(300<<10))
+		require.Greater(t, counter.skipped, int64(300<<10))
 		require.Zero(t, share.Stats().Bytes, "skipped keys hold no memory")
 
-		limited.Limit(100 << 10)
-		_, err = Txn(room.With(t.Context(), limited), h, txn, Bounds{})
-		require.True(t, room.Limited(err), "%v", err)
+		_, err = Txn(room.With(t.Context(), &skipCounter{Taker: share.Answer(), max: 100 << 10}), h, txn, Bounds{})
+		require.ErrorIs(t, err, errOverBudget)
 	}
+}
+
+// skipCounter ends a read that skips more than max bytes.
+type skipCounter struct {
+	room.Taker
+	skipped, max int64
+}
+
+func (c *skipCounter) Take(s room.Size) error {
+	if c.skipped += s.Skipped; c.skipped > c.max {
+		return errOverBudget
+	}
+	return c.Taker.Take(s)
 }
 
 var errOverBudget = errors.New("over budget")

@@ -7,7 +7,7 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
 
-	"github.com/kvd-io/kvd/internal/bulk"
+	"github.com/kvd-io/kvd/internal/feature/admission"
 	"github.com/kvd-io/kvd/internal/room"
 	"github.com/kvd-io/kvd/multiraft/peer"
 	"github.com/kvd-io/kvd/placement"
@@ -50,11 +50,9 @@ type Options struct {
 	Restartable bool
 	// WatchRingBytes limits the recent events that are kept in memory for watches.
 	WatchRingBytes int
-	// Memory and Bulk are the tenant's budgets for memory and for large requests.
-	Memory *room.Budget
-	Bulk   *bulk.Bucket
-	// Admit blocks until fair queuing lets a request run. The caller calls done afterward.
-	Admit func(context.Context) (done func(), err error)
+	// Memory is the tenant's memory budget, and Admission gives turns to its requests.
+	Memory    *room.Budget
+	Admission *admission.Tenant
 }
 
 // HostOptions returns the options of the host cluster.

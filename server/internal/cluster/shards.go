@@ -32,7 +32,7 @@ func (c *Cluster) openShards() (err error) {
 		Mesh: c.Mesh, Ask: c.Ask, Connected: c.connected, Near: state.zoneReplicas, Fenced: c.Fenced,
 		AuthOff: c.Auth.Off, NoRoom: capacity.localRefusal, Standby: state.standby, Level: c.Level,
 		Compacted: state.compactRevision, CompactedBefore: state.compactedBefore, Oldest: state.Compacted,
-		Forget: c.forget, Reclaim: c.Reclaim, Bulk: c.Bulk,
+		Forget: c.forget, Reclaim: c.Reclaim, Bulk: c.Admission.Owner(),
 		RequestTimeout: c.Config.RequestTimeout(), Election: c.Config.ElectionTimeout, Logger: c.Log.Named("router"),
 	})
 	if err != nil {

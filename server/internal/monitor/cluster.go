@@ -70,20 +70,3 @@ func cutOff(ctx context.Context, c *cluster.Cluster, hosts []uint64) error {
 	}
 	return nil
 }
-
-// ActiveClusters returns a function that counts the clusters that have applied or served anything
-// on this host since its previous call. That function is not safe for concurrent use.
-func (m *Monitor) ActiveClusters() func() int {
-	var before map[uint32]uint64
-	return func() (active int) {
-		now := make(map[uint32]uint64, len(before))
-		for c := range m.all {
-			number := c.Groups.Cluster
-			if now[number] = c.Applied() + c.Requests() + c.Bulk.Uses(); now[number] != before[number] {
-				active++
-			}
-		}
-		before = now
-		return active
-	}
-}

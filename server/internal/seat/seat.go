@@ -12,12 +12,12 @@ import (
 
 	"github.com/kvd-io/kvd/backup"
 	"github.com/kvd-io/kvd/backup/datadir"
+	"github.com/kvd-io/kvd/internal/feature/admission"
 	"github.com/kvd-io/kvd/internal/room"
 	"github.com/kvd-io/kvd/multiraft"
 	"github.com/kvd-io/kvd/placement"
 	"github.com/kvd-io/kvd/placement/clusterstate"
 	"github.com/kvd-io/kvd/server/internal/cluster"
-	"github.com/kvd-io/kvd/server/internal/fair"
 	"github.com/kvd-io/kvd/server/internal/groups"
 	"github.com/kvd-io/kvd/server/internal/joining"
 	"github.com/kvd-io/kvd/server/internal/monitor"
@@ -36,9 +36,9 @@ type Factory struct {
 	HostCluster *cluster.Cluster
 	Tunnels     *tunnel.Set
 	Monitor     *monitor.Monitor
-	Fair        *fair.Host
-	// Memory is shared by all tenants.
-	Memory *room.Pools
+	// Admission and Memory are shared by all tenants.
+	Admission *admission.Host
+	Memory    *room.Pools
 }
 
 // seat implements tenants.Seat.
@@ -82,7 +82,7 @@ func (f *Factory) open(place tenants.Place) (*seat, error) {
 		// JWT key. A seat only sees client certificates that the tenant's own CA has signed.
 		AuthToken: "simple", ClientCertAuth: true,
 		Tenant: place.Record, HostCluster: f.HostCluster.Placement, Restartable: true,
-		WatchRingBytes: watchRingBytes, Memory: memory, Bulk: f.Fair.Bulk.Bucket(), Admit: f.Fair.Line().Enter,
+		WatchRingBytes: watchRingBytes, Memory: memory, Admission: f.Admission.Tenant(),
 	})
 	if err != nil {
 		memory.Close()

@@ -116,9 +116,6 @@ func (c *Server) Serve() error {
 	return nil
 }
 
-// Requests returns the number of client requests that this member has served.
-func (c *Server) Requests() uint64 { return c.usage.Work().Requests }
-
 // HandOver stops the client API, calls clientsGone, and transfers this member's work to the others.
 func (c *Server) HandOver(clientsGone func()) {
 	c.Cluster.HandOver(func() {

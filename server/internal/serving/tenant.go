@@ -7,6 +7,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/kvd-io/kvd/internal/feature/admission"
 	"github.com/kvd-io/kvd/internal/room"
 	"github.com/kvd-io/kvd/placement"
 	"github.com/kvd-io/kvd/proto/kvdpb"
@@ -74,6 +75,7 @@ func (c *Server) Report(r *kvdpb.SeatReport, brief bool) {
 		r.NoSpace, r.Corrupt = r.NoSpace || a.Type == kvdpb.Alarm_NO_SPACE, r.Corrupt || a.Type == kvdpb.Alarm_CORRUPT
 	}
 	c.backups.Report(r, brief)
+	r.MemoryShareUsed = c.Memory.Sessions.Used()
 	if brief {
 		return
 	}
@@ -85,6 +87,9 @@ func (c *Server) Report(r *kvdpb.SeatReport, brief bool) {
 	for _, p := range prefixes {
 		r.RequestsPerSecond += p.Traffic.Reads + p.Traffic.Writes
 	}
+	admission.Count(r, "connection-limit", 0, 0, r.Refused) // the host has counted only those so far
+	admission.Count(r, "watch-limit", 0, 0, c.tenant.refusedWatches.Load())
+	c.Admission.Report(r)
 	r.Refused += c.tenant.refusedWatches.Load() + c.Memory.Sessions.Rejected() + c.Memory.Events.Rejected()
 	for _, l := range c.limits.Limiter().States() {
 		for _, use := range l.Uses {

@@ -34,7 +34,7 @@ func (s *tenant) role() role {
 		},
 		tenancy: api.Tenancy{
 			Tenant: true, Name: name, Audit: s.Host.Log.Named("api"), Limit: imposedLimit,
-			AdmitWatch: s.admitWatch, AdmitAuth: s.admitAuth, Turn: s.Admit, Room: s.Host.Responses, Memory: s.Memory, Bulk: s.Bulk,
+			AdmitWatch: s.admitWatch, AdmitAuth: s.admitAuth, Room: s.Host.Responses, Memory: s.Memory, Bulk: s.Admission,
 		},
 	}
 	if s.Config.Tenants.Domain != "" {
@@ -78,8 +78,10 @@ const smallAuthBytes = 64 << 10
 
 func (s *tenant) admitAuth() error {
 	bytes := s.chargeAuth()
-	if bytes > smallAuthBytes && s.Memory.Sessions.Full(room.ForState) {
-		return room.ErrExhausted
+	if bytes > smallAuthBytes {
+		if err := s.Memory.Sessions.Charge(0, room.ForState); err != nil {
+			return err
+		}
 	}
 	if bytes >= maxAuthBytes {
 		return status.Errorf(codes.FailedPrecondition,
