@@ -155,6 +155,14 @@ groups:
           summary: "Tenant {{ $labels.tenant }} of {{ $labels.job }} uses {{ $value | humanizePercentage }} of its quota"
           description: "Writes are rejected at 100%. Compact the tenant's history, or raise its quota: kvctl tenant set {{ $labels.tenant }} --bytes SIZE."
           runbook_url: https://github.com/kvd-io/kvd/blob/main/docs/runbook.md#kvdtenantquotanearlyused
+      - alert: KvdTenantMemoryNearlyUsed
+        expr: max by (job, instance) (kvd_tenant_memory_share_used_ratio) > 0.8
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} is short of memory for the clients of its tenants"
+          description: "A tenant uses {{ $value | humanizePercentage }} of its share. At 100%, new leases are rejected. Run kvctl status."
+          runbook_url: https://github.com/kvd-io/kvd/blob/main/docs/runbook.md#kvdtenantmemorynearlyused
   # These rules use kube-state-metrics to monitor the Helm chart's objects.
   - name: kvd-kubernetes
     rules:

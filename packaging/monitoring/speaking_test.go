@@ -70,6 +70,7 @@ const tenantSeats = `
   kvd_tenant_writable{job="kvd", instance="b", tenant="team-b"} 1x260
   kvd_tenant_bytes{job="kvd", instance="a", tenant="team-a"} 0+10x260
   kvd_tenant_quota_bytes{job="kvd", instance="a", tenant="team-a"} 1000x260
+  kvd_tenant_memory_share_used_ratio{job="kvd", instance="a", tenant="team-a"} 0+0.01x260
 `
 
 // backups has the times of a cron job, in seconds: at which its last job was due, at which one last
@@ -106,6 +107,8 @@ func TestAlertsSpeak(t *testing.T) {
 		{"all seats", "KvdTenantNotWritable", tenantSeats, 130 * time.Minute, true},
 		{"half of it", "KvdTenantQuotaNearlyUsed", tenantSeats, 50 * time.Minute, false},
 		{"nearly all", "KvdTenantQuotaNearlyUsed", tenantSeats, 99 * time.Minute, true},
+		{"half of the share", "KvdTenantMemoryNearlyUsed", tenantSeats, 50 * time.Minute, false},
+		{"most of the share", "KvdTenantMemoryNearlyUsed", tenantSeats, 99 * time.Minute, true},
 		{"it has none", "KvdTenantQuotaNearlyUsed", strings.ReplaceAll(tenantSeats, "1000x", "0x"), 99 * time.Minute, false},
 		{"it succeeded", "KvdBackupFailed", backups("3600x1000", "3660x1000", "90000x1000"), 8 * time.Hour, false},
 		{"it failed", "KvdBackupFailed", backups("3600x1000", "", "90000x1000"), 8 * time.Hour, true},

@@ -277,7 +277,14 @@ export interface SeatStatus {
   host: string
   host_name?: string
   state?: 'SEATED' | 'JOINING' | 'LEAVING'
-  report?: { lacks?: string, failure?: string, leader?: string, refused?: string, backup?: BackupReport }
+  report?: { lacks?: string, failure?: string, leader?: string, refused?: string, backup?: BackupReport, admission?: AdmissionCount[] }
+}
+
+export interface AdmissionCount {
+  reason: string
+  waits?: string
+  wait_seconds?: number
+  rejections?: string
 }
 
 export interface TenantStatus {

@@ -44,12 +44,23 @@ var allSeries = []series{
 	newSeries("kvd_tenant_memory_bytes", "Memory charged to the tenant's clients on this host, including responses.",
 		prometheus.GaugeValue,
 		func(_ *kvdpb.Tenant, r *kvdpb.SeatReport) float64 { return float64(r.MemoryBytes) }),
+	newSeries("kvd_tenant_memory_share_used_ratio", "Use of the tenant's share of this host's memory for clients; at 1, new leases are rejected.",
+		prometheus.GaugeValue, func(_ *kvdpb.Tenant, r *kvdpb.SeatReport) float64 { return r.MemoryShareUsed }),
 	newSeries("kvd_tenant_response_memory_bytes", "Memory held by the tenant's large responses on this host.", prometheus.GaugeValue,
 		func(_ *kvdpb.Tenant, r *kvdpb.SeatReport) float64 { return float64(r.ResponseMemoryBytes) }),
 	newSeries("kvd_tenant_asleep", "Whether the tenant has no clients and sends heartbeats at the slower idle rate.",
 		prometheus.GaugeValue,
 		func(_ *kvdpb.Tenant, r *kvdpb.SeatReport) float64 { return oneIf(r.Asleep) }),
 }
+
+var (
+	byReason = []string{"tenant", "reason"}
+
+	admissionWaits      = prometheus.NewDesc("kvd_tenant_admission_waits_total", "Waits of the tenant's requests on this host.", byReason, nil)
+	admissionSeconds    = prometheus.NewDesc("kvd_tenant_admission_wait_seconds_total", "Total duration of those waits.", byReason, nil)
+	admissionRejections = prometheus.NewDesc("kvd_tenant_admission_rejections_total",
+		"Requests, connections, watches and leases of the tenant that this host has rejected.", byReason, nil)
+)
 
 var certificateExpiry = prometheus.NewDesc("kvd_tenant_certificate_expiry_timestamp_seconds",
 	"Unix time at which the tenant's client CA or its certificate in --tenant-cert-dir expires; 0 if the certificate cannot be loaded.",
@@ -81,6 +92,9 @@ func (t *Tenants) Describe(ch chan<- *prometheus.Desc) {
 		ch <- s.desc
 	}
 	ch <- certificateExpiry
+	ch <- admissionWaits
+	ch <- admissionSeconds
+	ch <- admissionRejections
 }
 
 // Collect implements prometheus.Collector.
@@ -98,6 +112,11 @@ func (t *Tenants) Collect(ch chan<- prometheus.Metric) {
 		r := l.report(false)
 		for _, s := range allSeries {
 			ch <- prometheus.MustNewConstMetric(s.desc, s.kind, s.value(one, r), one.Name)
+		}
+		for _, n := range r.Admission {
+			ch <- prometheus.MustNewConstMetric(admissionWaits, prometheus.CounterValue, float64(n.Waits), one.Name, n.Reason)
+			ch <- prometheus.MustNewConstMetric(admissionSeconds, prometheus.CounterValue, n.WaitSeconds, one.Name, n.Reason)
+			ch <- prometheus.MustNewConstMetric(admissionRejections, prometheus.CounterValue, float64(n.Rejections), one.Name, n.Reason)
 		}
 	}
 }

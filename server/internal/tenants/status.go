@@ -123,7 +123,7 @@ const maxProblems = 5
 
 // Problems returns the tenants' problems that the host cluster's own status does not cover.
 // copies holds the hosts of the tenants whose data is being copied to a new seat.
-func (t *Tenants) Problems(ctx context.Context) (problems []*kvdpb.Problem, copies map[uint64]bool) {
+func (t *Tenants) Problems(ctx context.Context) (problems, warnings []*kvdpb.Problem, copies map[uint64]bool) {
 	cfg := t.survey.cfg
 	all, reports := t.survey.list(ctx, func(*kvdpb.Tenant) bool { return true }, true)
 	var unhealthy, stalled []*kvdpb.Problem
@@ -145,10 +145,11 @@ func (t *Tenants) Problems(ctx context.Context) (problems []*kvdpb.Problem, copi
 			stalled = append(stalled, p)
 		}
 	}
+	full, warnings := memoryProblems(all)
 	return slices.Concat(
 		firstProblems(unhealthy, "have problems"), firstProblems(stalled, "have stalled operations"),
-		flagProblems(cfg.HostCluster.View(), reports.hosts),
-	), copies
+		flagProblems(cfg.HostCluster.View(), reports.hosts), full,
+	), warnings, copies
 }
 
 // Warnings returns the ways in which one tenant's credentials reach another cluster.

@@ -98,6 +98,7 @@ function About({ status }: { status: TenantStatus }) {
   const page = consoleAt(status.client_urls, location.hostname)
   const name = printable(tenant.name)
   const refused = (status.seats ?? []).reduce((sum, seat) => sum + Number(seat.report?.refused ?? 0), 0)
+  const admission = admissionLines(status.seats ?? [])
   return (
     <Aside title={name} back={href('tenants')}>
       {status.trouble
@@ -122,10 +123,21 @@ function About({ status }: { status: TenantStatus }) {
         ['Members', <ul>{(status.seats ?? []).map(seat => <li key={seat.member_id}><a href={href('members', { id: seat.host })}>{host(seat)}</a>: {doing(seat)}</li>)}</ul>],
         ['Limits', <Limits limits={tenant.limits ?? {}} />],
         ['Rejected by limits', refused > 0 && count(refused)],
+        ['Waits and rejections', admission.length > 0 && <ul>{admission.map(line => <li key={line}>{line}</li>)}</ul>],
         ['Created', moment(unix(tenant.created_unix))],
       ]} />
     </Aside>
   )
+}
+
+/** admissionLines has one line for each reason, with the sums over all members. */
+function admissionLines(seats: readonly SeatStatus[]): string[] {
+  const all = seats.flatMap(seat => seat.report?.admission ?? [])
+  return [...new Set(all.map(one => one.reason))].sort().map(reason => {
+    const sum = (field: 'waits' | 'wait_seconds' | 'rejections') => all.reduce((n, one) => one.reason === reason ? n + Number(one[field] ?? 0) : n, 0)
+    const total = sum('wait_seconds') > 0 ? ` (${sum('wait_seconds').toFixed(3)} s in total)` : ''
+    return `${printable(reason)}: ${many(sum('waits'), 'wait')}${total}, ${many(sum('rejections'), 'rejection')}`
+  })
 }
 
 function unix(seconds: string | undefined): Date {

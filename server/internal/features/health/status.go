@@ -18,10 +18,10 @@ const Hidden = "(visible to host administrators only)"
 
 // hostStatus returns the host cluster's status, followed by the problems of its tenants.
 func (h *Health) hostStatus(ctx context.Context, req *kvdpb.StatusRequest) (*kvdpb.StatusResponse, error) {
-	var ofTenants []*kvdpb.Problem
+	var ofTenants, warnings []*kvdpb.Problem
 	var copies map[uint64]bool
 	var asking sync.WaitGroup
-	asking.Go(func() { ofTenants, copies = h.sources.Tenants.Problems(ctx) })
+	asking.Go(func() { ofTenants, warnings, copies = h.sources.Tenants.Problems(ctx) })
 	resp, err := h.condition.Status(ctx, req)
 	asking.Wait()
 	if err != nil {
@@ -29,7 +29,7 @@ func (h *Health) hostStatus(ctx context.Context, req *kvdpb.StatusRequest) (*kvd
 	}
 	explainInodeAlarms(resp.Problems)
 	resp.Problems = slices.Concat(resp.Problems, h.stalledOperations(pendingSteps, resp, copies), ofTenants)
-	resp.Warnings = append(resp.Warnings, h.sources.Tenants.Warnings()...)
+	resp.Warnings = slices.Concat(resp.Warnings, warnings, h.sources.Tenants.Warnings())
 	return resp, nil
 }
 

@@ -1,0 +1,25 @@
+package tenants
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/kvd-io/kvd/proto/kvdpb"
+)
+
+func TestHostsThatAreShortOfMemoryAreReported(t *testing.T) {
+	tenant := func(name string, used ...float64) described {
+		d := described{TenantStatus: &kvdpb.TenantStatus{Tenant: &kvdpb.Tenant{Name: name}, Seats: []*kvdpb.SeatStatus{{Host: 9}}}}
+		for i, u := range used {
+			report := &kvdpb.SeatReport{MemoryShareUsed: u}
+			d.Seats = append(d.Seats, &kvdpb.SeatStatus{Host: uint64(i + 1), HostName: "m" + string(rune('1'+i)), Report: report})
+		}
+		return d
+	}
+	problems, warnings := memoryProblems([]described{tenant("a", 0.5, 0.85, 0.9), tenant("b", 0.79, 0.1, 1.2)})
+	require.Len(t, warnings, 1)
+	require.Contains(t, warnings[0].What, "m2 is short of memory for clients: tenant a uses 85%")
+	require.Len(t, problems, 1)
+	require.Contains(t, problems[0].What, "m3 is short of memory for clients: tenant b uses 120% of its share (tenants above 80%: 2)")
+}
