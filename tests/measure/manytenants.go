@@ -25,22 +25,23 @@ const timedTenants = 10
 // and the time until all tenants serve again after all members are killed. It fails if any written
 // data is lost.
 //
-// With -heavy it instead measures a quiet tenant's latency, and the members' peak memory, while
-// another tenant sends the heaviest requests that the API allows.
+// With -heavy it instead sends the heaviest requests that the API allows, and checks the sender's
+// throughput, a quiet tenant's latency and the members' peak memory.
 func manyTenants(opts *cluster.Options) func(context.Context) error {
 	r := &tenantRun{idleOptions: idleFlags(25*time.Second, 20*time.Second)}
 	flag.IntVar(&r.tenants, "tenants", 1000, "number of tenants")
-	heavy := flag.Bool("heavy", false, "measure only a quiet tenant next to heavy requests, on members with 512 MiB of memory")
+	heavy := flag.Bool("heavy", false, "check only heavy requests and their neighbors, on members with 512 MiB of memory")
 	loads := flag.String("loads", allLoads, "the kinds of requests for -heavy")
 	flag.DurationVar(&r.phase, "phase", 5*time.Second, "how long to measure each of them")
 	flag.IntVar(&r.nice, "nice", 19, "the nice value of the process that sends them")
 	sendTo := flag.String("send-to", "", "internal: send one load to the member at this loopback `address`")
+	sendAs := flag.Int("send-as", noisyTenant, "internal: the `number` of the tenant for -send-to")
 	return func(ctx context.Context) error {
 		ctx, cancel := context.WithTimeout(ctx, 20*time.Minute)
 		defer cancel()
 		switch {
 		case *sendTo != "":
-			return sendLoad(ctx, *loads, *sendTo, r.phase)
+			return sendLoad(ctx, *loads, *sendTo, *sendAs, r.phase)
 		case *heavy:
 			return r.heavy(ctx, *opts, strings.Split(*loads, ","))
 		case r.tenants < timedTenants:

@@ -9,16 +9,20 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"os"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/encoding"
 	"google.golang.org/grpc/mem"
+	"google.golang.org/grpc/status"
 
 	"github.com/kvd-io/kvd/internal/pause"
 	"github.com/kvd-io/kvd/tests/cluster"
@@ -32,6 +36,9 @@ const (
 	smallKeys  = 16000
 	largeKeys  = 16
 	largeBytes = 1400 << 10
+	// watchBytes is how much a watch reads before it starts over. Every watch has that much
+	// history.
+	watchBytes = 8 << 20
 	// warmUp is how long a load runs before the measurement begins.
 	warmUp = time.Second
 )
@@ -62,17 +69,28 @@ func fill(ctx context.Context, cli *clientv3.Client) error {
 
 // noisy is the client of the noisy tenant.
 type noisy struct {
-	ctx                 context.Context
-	conn                *grpc.ClientConn
-	web                 *http.Client
-	host                string
-	clients             *load.Generator
-	done, failed, bytes atomic.Int64
-	lastError           atomic.Pointer[error]
+	ctx                  context.Context
+	conn                 *grpc.ClientConn
+	web                  *http.Client
+	host                 string
+	clients              *load.Generator
+	done, refused, bytes atomic.Int64
+	lastRefusal          atomic.Pointer[error]
 }
 
-// sendLoad sends one kind of load to the noisy tenant for a duration, and prints a summary.
-func sendLoad(ctx context.Context, kind, address string, duration time.Duration) (err error) {
+// loadResult is what a load has achieved after its warm-up.
+type loadResult struct {
+	// Rate is in MiB per second, or in requests per second for a load that transfers nothing.
+	Rate float64
+	Unit string
+	// Refused includes the warm-up.
+	Refused     int64
+	LastRefusal string
+}
+
+// sendLoad sends one kind of load to a tenant, for warmUp and then for a duration. It prints a
+// loadResult as JSON.
+func sendLoad(ctx context.Context, kind, address string, tenant int, duration time.Duration) (err error) {
 	_, port, err := net.SplitHostPort(address)
 	if err != nil {
 		return err
@@ -80,7 +98,7 @@ func sendLoad(ctx context.Context, kind, address string, duration time.Duration)
 	// With a deadline, the member could end the last requests first, which counts as a failure.
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	n := &noisy{ctx: ctx, clients: load.New(ctx), host: net.JoinHostPort(tenantName(noisyTenant)+"."+cluster.TenantDomain, port)}
+	n := &noisy{ctx: ctx, clients: load.New(ctx), host: net.JoinHostPort(tenantName(tenant)+"."+cluster.TenantDomain, port)}
 	n.web = &http.Client{Transport: &http.Transport{DialContext: cluster.DialAnyName, MaxIdleConnsPerHost: 100}}
 	n.conn, err = grpc.NewClient("passthrough:///"+n.host, grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithContextDialer(func(ctx context.Context, to string) (net.Conn, error) { return cluster.DialAnyName(ctx, "tcp", to) }),
@@ -93,14 +111,20 @@ func sendLoad(ctx context.Context, kind, address string, duration time.Duration)
 	if err := n.start(kind); err != nil {
 		return err
 	}
+	pause.For(ctx, warmUp)
+	began, bytes, done := time.Now(), n.bytes.Load(), n.done.Load()
 	pause.For(ctx, duration)
+	seconds := time.Since(began).Seconds()
+	result := loadResult{Rate: float64(n.bytes.Load()-bytes) / (1 << 20) / seconds, Unit: "MiB/s"}
+	if kind == "scans" {
+		result = loadResult{Rate: float64(n.done.Load()-done) / seconds, Unit: "requests/s"}
+	}
 	cancel()
 	_ = n.clients.Stop() // repeat counts the errors
-	fmt.Printf("%d done, %d failed, %.0f MiB/s", n.done.Load(), n.failed.Load(), float64(n.bytes.Load())/(1<<20)/duration.Seconds())
-	if err := n.lastError.Load(); err != nil {
-		fmt.Printf("; last error: %.80s", *err)
+	if err := n.lastRefusal.Load(); err != nil {
+		result.Refused, result.LastRefusal = n.refused.Load(), (*err).Error()
 	}
-	return nil
+	return json.NewEncoder(os.Stdout).Encode(result)
 }
 
 func (n *noisy) start(kind string) error {
@@ -161,8 +185,12 @@ func (n *noisy) repeat(clients int, request func(client int) error) {
 		case err == nil:
 			n.done.Add(1)
 		default:
-			n.failed.Add(1)
-			n.lastError.Store(&err)
+			// Clients that do not read are disconnected, and some transactions are meant to be too
+			// large.
+			if status.Code(err) == codes.ResourceExhausted && !strings.Contains(err.Error(), "response is too large") {
+				n.refused.Add(1)
+				n.lastRefusal.Store(&err)
+			}
 			pause.For(n.ctx, time.Second)
 		}
 		return nil
@@ -180,8 +208,8 @@ func (n *noisy) stream(method string, req any, read bool) error {
 		<-s.Context().Done()
 		return s.Context().Err()
 	}
-	for err == nil {
-		err = s.RecvMsg(nil)
+	for read := int64(0); err == nil && (read < watchBytes || method != pb.Watch_Watch_FullMethodName); {
+		err = s.RecvMsg(&read)
 	}
 	if err == io.EOF {
 		return nil
@@ -200,6 +228,9 @@ func (n *noisy) post(path string, body []byte) error {
 	}
 	defer resp.Body.Close()
 	read, err := io.Copy(io.Discard, resp.Body)
+	if resp.StatusCode == http.StatusTooManyRequests {
+		return status.Errorf(codes.ResourceExhausted, "%s: %s", path, resp.Status)
+	}
 	if resp.StatusCode != http.StatusOK {
 		return fmt.Errorf("%s: %s", path, resp.Status)
 	}
@@ -213,7 +244,10 @@ type counting struct {
 	bytes *atomic.Int64
 }
 
-func (c counting) Unmarshal(data mem.BufferSlice, _ any) error {
+func (c counting) Unmarshal(data mem.BufferSlice, total any) error {
+	if total, ok := total.(*int64); ok {
+		*total += int64(data.Len())
+	}
 	c.bytes.Add(int64(data.Len()))
 	return nil
 }

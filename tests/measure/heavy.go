@@ -1,0 +1,183 @@
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"regexp"
+	"strconv"
+	"strings"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/tests/cluster"
+	"github.com/kvd-io/kvd/tests/internal/load"
+)
+
+const (
+	// The quiet tenant sends a put every quietInterval, and light tenants one every lightInterval.
+	quietInterval = 4 * time.Millisecond
+	lightInterval = 300 * time.Millisecond
+
+	// A busy tenant keeps these parts of its throughput next to light tenants, next to the quiet
+	// tenant, and next to an equally busy one.
+	minNextToLight = 0.8
+	minNextToQuiet = 0.5
+	minNextToBusy  = 0.4
+	// The quiet tenant's p99 is at most maxQuietRatio times its p99 alone, or below goodP99.
+	maxQuietRatio = 2.0
+	goodP99       = 25 * time.Millisecond
+	// memoryLimit is the memory that no member may exceed under heavy requests.
+	memoryLimit = 512 << 20
+)
+
+// heavy measures each kind of load of a tenant without rate limits, and its effect on a quiet
+// tenant. It fails if either tenant misses a goal above.
+func (r *tenantRun) heavy(ctx context.Context, opts cluster.Options, kinds []string) (failed error) {
+	header("Load", "Alone", "Next to light tenants", "Next to the quiet tenant", "Next to a busy tenant",
+		"Quiet p99 alone", "Quiet p99 with load", "Peak memory")
+	// These are the settings that kvd selects in a control group with memoryLimit.
+	opts.Env = []string{fmt.Sprint("GOMEMLIMIT=", memoryLimit/2)}
+	opts.Args = append(opts.Args, fmt.Sprint("--block-cache-bytes=", memoryLimit/6), fmt.Sprint("--memtable-bytes=", memoryLimit/12))
+	for _, kind := range kinds {
+		var result heavyResult
+		err := r.run(ctx, opts, r.fillTenants, func(ctx context.Context) error { return r.measureLoad(ctx, kind, &result) })
+		if err == nil {
+			result.print(kind)
+			err = result.missedGoals()
+		}
+		if err != nil {
+			failed = errors.Join(failed, fmt.Errorf("load %s: %w", kind, err))
+		}
+	}
+	return failed
+}
+
+// heavyResult has the measurements for one kind of load.
+type heavyResult struct {
+	alone, nextToLight, nextToQuiet loadResult
+	// pair has the results of two equally busy tenants.
+	pair                    [2]loadResult
+	quietAlone, quietLoaded time.Duration
+	peakMemory              int64
+}
+
+// ratio compares a throughput with that of the busy tenant alone.
+func (h *heavyResult) ratio(r loadResult) float64 { return r.Rate / h.alone.Rate }
+
+func (h *heavyResult) slowerOfPair() float64 { return min(h.ratio(h.pair[0]), h.ratio(h.pair[1])) }
+
+func (h *heavyResult) print(kind string) {
+	fmt.Printf("| %s | %.0f %s | %.2f× | %.2f× | %.2f× | %.1f ms | %.1f ms | %d MiB |\n", kind, h.alone.Rate, h.alone.Unit,
+		h.ratio(h.nextToLight), h.ratio(h.nextToQuiet), h.slowerOfPair(), 1e3*h.quietAlone.Seconds(), 1e3*h.quietLoaded.Seconds(), h.peakMemory>>20)
+}
+
+func (h *heavyResult) missedGoals() (missed error) {
+	require := func(holds bool, format string, args ...any) {
+		if !holds {
+			missed = errors.Join(missed, fmt.Errorf(format, args...))
+		}
+	}
+	require(h.alone.Rate > 0, "the busy tenant completed nothing on its own")
+	require(h.ratio(h.nextToLight) >= minNextToLight, "the throughput next to light tenants is below %.1f×", minNextToLight)
+	require(h.nextToLight.Refused == 0, "%d requests were rejected next to light tenants: %s", h.nextToLight.Refused, h.nextToLight.LastRefusal)
+	require(h.ratio(h.nextToQuiet) >= minNextToQuiet, "the throughput next to the quiet tenant is below %.1f×", minNextToQuiet)
+	require(h.slowerOfPair() >= minNextToBusy, "the throughput next to a busy tenant is below %.1f×", minNextToBusy)
+	require(h.quietLoaded < goodP99 || h.quietLoaded <= maxQuietRatio*h.quietAlone,
+		"the quiet tenant's p99 is above both %v and %.0f× its p99 alone", goodP99, maxQuietRatio)
+	require(h.peakMemory <= memoryLimit, "a member used more than %d MiB", memoryLimit>>20)
+	return missed
+}
+
+func (r *tenantRun) fillTenants(ctx context.Context) error {
+	return load.Each(ctx, 3, 1, func(ctx context.Context, i int) error {
+		if err := r.createOne(ctx, i); err != nil || i == quietTenant {
+			return err
+		}
+		return r.with(i, func(cli *clientv3.Client) error { return fill(ctx, cli) })
+	})
+}
+
+// measureLoad measures one kind of load in each situation.
+func (r *tenantRun) measureLoad(ctx context.Context, kind string, h *heavyResult) (err error) {
+	send := func(tenant int, into *loadResult) func() error {
+		return func() error { return r.send(ctx, kind, tenant, into) }
+	}
+	puts := func(tenant int, interval time.Duration, p99 *time.Duration) func() error {
+		return func() (err error) {
+			pause.For(ctx, warmUp)
+			*p99, err = r.putP99(ctx, tenant, interval, r.phase)
+			return err
+		}
+	}
+	for _, phase := range [][]func() error{
+		{puts(quietTenant, quietInterval, &h.quietAlone)},
+		{send(noisyTenant, &h.alone)},
+		{send(noisyTenant, &h.nextToLight), puts(quietTenant, lightInterval, new(time.Duration)), puts(otherTenant, lightInterval, new(time.Duration))},
+		{send(noisyTenant, &h.nextToQuiet), puts(quietTenant, quietInterval, &h.quietLoaded), func() error { return r.profileLoad(ctx, kind) }},
+		{send(noisyTenant, &h.pair[0]), send(otherTenant, &h.pair[1])},
+	} {
+		var together errgroup.Group
+		for _, f := range phase {
+			together.Go(f)
+		}
+		if err := together.Wait(); err != nil {
+			return err
+		}
+	}
+	h.peakMemory, err = r.peakMemory()
+	return err
+}
+
+// send runs a load for one phase. The load runs in a process of its own, by default at the lowest
+// priority, because real clients do not use the members' CPUs.
+func (r *tenantRun) send(ctx context.Context, kind string, tenant int, result *loadResult) error {
+	self, err := os.Executable()
+	if err != nil {
+		return err
+	}
+	// The quiet tenant is connected to the same member.
+	address := strings.TrimPrefix(r.Members[0].ClientURL, "http://")
+	sender := exec.CommandContext(ctx, "nice", "-n", fmt.Sprint(r.nice), self,
+		"manytenants", "-loads", kind, "-send-to", address, "-send-as", fmt.Sprint(tenant), "-phase", r.phase.String())
+	sender.Stderr = os.Stderr
+	out, err := sender.Output()
+	if err != nil {
+		return err
+	}
+	return json.Unmarshal(out, result)
+}
+
+func (r *tenantRun) profileLoad(ctx context.Context, kind string) error {
+	if r.profileDir == "" {
+		return nil
+	}
+	pause.For(ctx, warmUp)
+	dir := r.profileDir + "/" + kind
+	return r.Members[0].Profiles(ctx, dir, fmt.Sprint("profile?seconds=", max(int(r.phase.Seconds())-1, 1)), "heap")
+}
+
+var peakLine = regexp.MustCompile(`VmHWM:\s+(\d+) kB`)
+
+// peakMemory returns the largest resident memory that any member has had.
+func (r *tenantRun) peakMemory() (peak int64, err error) {
+	for _, m := range r.Members {
+		if !m.Running() {
+			return 0, fmt.Errorf("member %s has exited", m.Name)
+		}
+		status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", m.Pid()))
+		match := peakLine.FindSubmatch(status)
+		if match == nil {
+			return 0, errors.Join(fmt.Errorf("cannot read the peak memory of member %s", m.Name), err)
+		}
+		kb, _ := strconv.ParseInt(string(match[1]), 10, 64) // digits only
+		peak = max(peak, kb<<10)
+	}
+	return peak, nil
+}
