@@ -19,16 +19,10 @@ type budget struct {
 	policies  policies
 	admitAuth func() error
 	stopping  context.Context
-	// A snapshot file is as large as the tenant's data, so each member keeps at most one for the
-	// tenant's clients and one for administrators. Further downloads wait.
-	clientSnapshot, adminSnapshot chan struct{}
 }
 
 func newBudget(stopping context.Context, cfg *Config, p policies) *budget {
-	return &budget{
-		admit: cfg.admission(), policies: p, admitAuth: cfg.Tenancy.AdmitAuth, stopping: stopping,
-		clientSnapshot: make(chan struct{}, 1), adminSnapshot: make(chan struct{}, 1),
-	}
+	return &budget{admit: cfg.admission(), policies: p, admitAuth: cfg.Tenancy.AdmitAuth, stopping: stopping}
 }
 
 func (b *budget) interceptUnary(ctx context.Context, req any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
@@ -65,14 +59,14 @@ func (b *budget) interceptUnary(ctx context.Context, req any, info *grpc.UnarySe
 func (b *budget) interceptStream(srv any, ss grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler) error {
 	policy, admin := b.policies.of(info.FullMethod), admission.Traffic.Exempt(ss.Context(), nil)
 	if policy.Storage == feature.StoresSnapshot {
-		slot := b.clientSnapshot
+		held, stage := admission.Request{Control: b.admit}, admission.Snapshot
 		if admin {
-			slot = b.adminSnapshot
+			stage = admission.AdminSnapshot
 		}
-		if err := b.awaitSlot(ss.Context(), slot); err != nil {
+		if err := b.untilStopped(ss.Context(), func(ctx context.Context) error { return held.Await(ctx, stage, 1) }); err != nil {
 			return err
 		}
-		defer func() { <-slot }()
+		defer held.End()
 	}
 	if policy.Cost == feature.Paced && !admin {
 		ss = &pacedStream{ss, b}
@@ -80,22 +74,16 @@ func (b *budget) interceptStream(srv any, ss grpc.ServerStream, info *grpc.Strea
 	return handler(srv, ss)
 }
 
-func (b *budget) awaitSlot(ctx context.Context, slot chan struct{}) error {
-	select {
-	case slot <- struct{}{}:
-		return nil
-	default:
+// untilStopped calls wait, and cancels it when the server stops.
+func (b *budget) untilStopped(ctx context.Context, wait func(context.Context) error) error {
+	waiting, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(b.stopping, cancel)()
+	err := wait(waiting)
+	if err != nil && ctx.Err() == nil {
+		return rpctypes.ErrGRPCStopped
 	}
-	return b.admit.Tenant.Wait(ctx, admission.Scan, func(ctx context.Context) error {
-		select {
-		case slot <- struct{}{}:
-			return nil
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-b.stopping.Done():
-			return rpctypes.ErrGRPCStopped
-		}
-	})
+	return err
 }
 
 // pace waits until the traffic limit allows more bytes, and charges them.
@@ -103,14 +91,7 @@ func (b *budget) pace(ctx context.Context, bytes int) error {
 	if len(b.admit.Traffic(0)) == 0 {
 		return nil
 	}
-	waiting, cancel := context.WithCancel(ctx)
-	defer cancel()
-	defer context.AfterFunc(b.stopping, cancel)()
-	err := b.admit.Pace(waiting, bytes)
-	if err != nil && ctx.Err() == nil {
-		return rpctypes.ErrGRPCStopped
-	}
-	return err
+	return b.untilStopped(ctx, func(ctx context.Context) error { return b.admit.Pace(ctx, bytes) })
 }
 
 // pacedStream throttles a stream to the traffic limit. A watch that exceeds the limit falls behind,

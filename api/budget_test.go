@@ -57,7 +57,7 @@ func TestEveryMethodIsClassified(t *testing.T) {
 func limitedTenant(ctx context.Context, admitAuth func() error) *budget {
 	l := limit.New()
 	l.Set([]*kvdpb.Limit{{Name: "tenant", Bytes: 100 << 10}}, 1)
-	return newBudget(ctx, &Config{Limiter: l, Tenancy: Tenancy{Limit: "tenant", AdmitAuth: admitAuth}}, nil)
+	return newBudget(ctx, &Config{Limiter: l, Tenancy: Tenancy{Limit: "tenant", AdmitAuth: admitAuth, Bulk: admission.NewHost(1).Tenant()}}, nil)
 }
 
 type discardingStream struct {

@@ -49,25 +49,18 @@ func (r *Request) Charge(ctx context.Context, bytes int64, use room.Use) error {
 	return nil
 }
 
-// ReserveBody passes the stage RequestMemory. If the request has to wait, and holding is not nil,
-// holding is called with the wait, so that it can charge what the request occupies meanwhile.
-func (r *Request) ReserveBody(ctx context.Context, bytes int64, holding func(context.Context, func(context.Context) error) error) error {
-	if r.Body = r.Memory.Requests.TryReserve(bytes); r.Body != nil {
-		return nil
-	}
-	reserve := func(ctx context.Context) (err error) {
-		r.Body, err = r.Memory.Requests.Reserve(ctx, bytes)
-		return err
-	}
-	if holding == nil {
-		return r.Tenant.Wait(ctx, RequestMemory, reserve)
-	}
-	return r.Tenant.Wait(ctx, RequestMemory, func(ctx context.Context) error { return holding(ctx, reserve) })
+// Holder calls wait, and charges what a request occupies meanwhile.
+type Holder func(ctx context.Context, wait func(context.Context) error) error
+
+// ReserveBody passes the stage RequestMemory. holder may be nil.
+func (r *Request) ReserveBody(ctx context.Context, bytes int64, holder Holder) (err error) {
+	r.Body, err = r.reserve(ctx, RequestMemory, r.Memory.Requests, bytes, holder)
+	return err
 }
 
 // ReserveResponse passes the stage ResponseMemory, for a response that needs a fixed amount.
 func (r *Request) ReserveResponse(ctx context.Context, bytes int64) (err error) {
-	r.Response, err = r.reserveResponse(ctx, ResponseMemory, bytes)
+	r.Response, err = r.reserve(ctx, ResponseMemory, r.Responses, bytes, nil)
 	return err
 }
 
@@ -78,18 +71,25 @@ func (r *Request) AwaitUnread(ctx context.Context) error {
 	if !r.Responses.Overdrawn() || UnreadResponses.Exempt(ctx, nil) {
 		return nil
 	}
-	probe, err := r.reserveResponse(ctx, UnreadResponses, probeBytes)
+	probe, err := r.reserve(ctx, UnreadResponses, r.Responses, probeBytes, nil)
 	probe.Release()
 	return err
 }
 
-func (r *Request) reserveResponse(ctx context.Context, s Stage, bytes int64) (a *room.Answer, err error) {
-	if a = r.Responses.TryReserve(bytes); a == nil {
-		err = r.Tenant.Wait(ctx, s, func(ctx context.Context) (err error) {
-			a, err = r.Responses.Reserve(ctx, bytes)
-			return err
-		})
+func (r *Request) reserve(ctx context.Context, s Stage, from *room.Share, bytes int64, holder Holder) (a *room.Answer, err error) {
+	if a = from.TryReserve(bytes); a != nil {
+		return a, nil
 	}
+	wait := func(ctx context.Context) (err error) {
+		a, err = from.Reserve(ctx, bytes)
+		return err
+	}
+	err = r.Tenant.wait(ctx, s, func(ctx context.Context) error {
+		if holder != nil {
+			return holder(ctx, wait)
+		}
+		return wait(ctx)
+	})
 	return a, err
 }
 

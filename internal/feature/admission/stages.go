@@ -48,6 +48,10 @@ const (
 	StreamMessage
 	// Scan is a call that reads or rewrites all of the tenant's data.
 	Scan
+	// A snapshot file is as large as the tenant's data, so each member keeps at most one for the
+	// tenant's clients and one for administrators.
+	Snapshot
+	AdminSnapshot
 
 	stageCount
 )
@@ -84,6 +88,8 @@ var stages = [stageCount]struct {
 	ForwardedRead:   {reason: "large-read", advice: busyAdvice},
 	StreamMessage:   {reason: "stream", exemptsAdministrators: true},
 	Scan:            {reason: "scan", exemptsAdministrators: true},
+	Snapshot:        {reason: "snapshot"},
+	AdminSnapshot:   {reason: "snapshot"},
 }
 
 // Exempt reports whether a request skips the stage. req may be nil.
@@ -94,9 +100,9 @@ func (s Stage) Exempt(ctx context.Context, req any) bool {
 // counters count what has happened to a tenant's requests at one stage.
 type counters struct{ waits, nanoseconds, rejections atomic.Uint64 }
 
-// Wait calls wait, which blocks at a stage, with the stage's timeout. It counts the wait, and
+// wait calls block, which blocks at a stage, with the stage's timeout. It counts the wait, and
 // returns the error for the client. t may be nil.
-func (t *Tenant) Wait(ctx context.Context, s Stage, wait func(context.Context) error) error {
+func (t *Tenant) wait(ctx context.Context, s Stage, block func(context.Context) error) error {
 	waiting := ctx
 	if stages[s].advice != "" {
 		var cancel func()
@@ -104,7 +110,7 @@ func (t *Tenant) Wait(ctx context.Context, s Stage, wait func(context.Context) e
 		defer cancel()
 	}
 	began := time.Now()
-	err := wait(waiting)
+	err := block(waiting)
 	t.waited(s, began)
 	return t.clientError(ctx, s, err)
 }

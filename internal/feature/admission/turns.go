@@ -70,6 +70,9 @@ func NewHost(cpus int) *Host {
 	h.queues[LargeWrite] = queue{narrow: most * narrowBytes, wide: max(wideWriteBytes, 2*all*narrowBytes), expiry: turnExpiry, perTenant: true}
 	h.queues[StreamMessage] = queue{narrow: most * narrowBytes, expiry: streamExpiry}
 	h.queues[Concurrency] = queue{narrow: requestsPerCPU * all, expiry: turnExpiry}
+	for _, s := range []Stage{Snapshot, AdminSnapshot} {
+		h.queues[s] = queue{narrow: 1, wide: 1, perTenant: true} // these turns never count for the host
+	}
 	return h
 }
 
@@ -117,7 +120,7 @@ func (t *Tenant) Await(ctx context.Context, s Stage, cost int64) (*Turn, error) 
 	if granted {
 		return turn, nil
 	}
-	err := t.Wait(ctx, s, func(ctx context.Context) error {
+	err := t.wait(ctx, s, func(ctx context.Context) error {
 		select {
 		case <-turn.ready:
 			return nil
