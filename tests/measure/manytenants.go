@@ -26,11 +26,13 @@ const timedTenants = 10
 // data is lost.
 //
 // With -heavy it instead sends the heaviest requests that the API allows, and checks the sender's
-// throughput, a quiet tenant's latency and the members' peak memory.
+// throughput, a quiet tenant's latency and the members' peak memory. With -control-planes it checks
+// that admission rejects nothing in many tenants that behave like Kubernetes.
 func manyTenants(opts *cluster.Options) func(context.Context) error {
 	r := &tenantRun{idleOptions: idleFlags(25*time.Second, 20*time.Second)}
 	flag.IntVar(&r.tenants, "tenants", 1000, "number of tenants")
 	heavy := flag.Bool("heavy", false, "check only heavy requests and their neighbors, on members with 512 MiB of memory")
+	planes := flag.Int("control-planes", 0, "run only this `number` of tenants, each like a small Kubernetes control plane")
 	loads := flag.String("loads", allLoads, "the kinds of requests for -heavy")
 	flag.DurationVar(&r.phase, "phase", 5*time.Second, "how long to measure each of them")
 	flag.IntVar(&r.nice, "nice", 19, "the nice value of the process that sends them")
@@ -44,6 +46,9 @@ func manyTenants(opts *cluster.Options) func(context.Context) error {
 			return sendLoad(ctx, *loads, *sendTo, *sendAs, r.phase)
 		case *heavy:
 			return r.heavy(ctx, *opts, strings.Split(*loads, ","))
+		case *planes > 0:
+			header(fmt.Sprint(*planes, " control planes on three members"), "")
+			return r.run(ctx, *opts, func(ctx context.Context) error { return r.controlPlanes(ctx, *planes) })
 		case r.tenants < timedTenants:
 			return fmt.Errorf("-tenants must be at least %d", timedTenants)
 		}
