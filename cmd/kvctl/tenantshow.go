@@ -88,9 +88,12 @@ func showEachTenant(w io.Writer, all []*kvdpb.TenantStatus) {
 		fmt.Fprintf(w, "Use\t%s at revision %d, %s requests per second, %s, %d watches\n", showSize(s.Bytes), s.Revision, showRate(s.RequestsPerSecond),
 			many(s.Connections, "connection"), s.Watches)
 		fmt.Fprintf(w, "Memory\t%s on the member that holds the most\n", showSize(s.MemoryBytes))
-		showAdmission(w, s.Seats)
 		for _, seat := range s.Seats {
 			fmt.Fprintf(w, "Seat\t%s (%x): %s\n", oneLine(seat.HostName), seat.MemberId, oneLine(seatWords(seat)))
+			for _, n := range seat.Report.GetAdmission() {
+				fmt.Fprintf(w, "Admission\t%s on %s: %s (%.3f s in total), %s\n",
+					oneLine(n.Reason), oneLine(seat.HostName), many(n.Waits, "wait"), n.WaitSeconds, many(n.Rejections, "rejection"))
+			}
 		}
 	}
 }

@@ -17,9 +17,9 @@ func TestHostsThatAreShortOfMemoryAreReported(t *testing.T) {
 		}
 		return d
 	}
-	problems, warnings := memoryProblems([]described{tenant("a", 0.5, 0.85, 0.9), tenant("b", 0.79, 0.1, 1.2)})
+	problems, warnings := memoryProblems([]described{tenant("a", 0.5, 0.9, 0.85), tenant("b", 0.8, 0.1, 1.2), tenant("c", 0.79)})
 	require.Len(t, warnings, 1)
-	require.Contains(t, warnings[0].What, "m2 is short of memory for clients: tenant a uses 85%")
+	require.Contains(t, warnings[0].What, "tenant a uses 90% of its share of the memory of m2")
 	require.Len(t, problems, 1)
-	require.Contains(t, problems[0].What, "m3 is short of memory for clients: tenant b uses 120% of its share (tenants above 80%: 2)")
+	require.Contains(t, problems[0].What, "tenant b uses 120% of its share of the memory of m3")
 }

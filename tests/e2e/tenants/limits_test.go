@@ -82,4 +82,8 @@ func TestLimitsStopTheirOwn(t *testing.T) {
 	require.GreaterOrEqual(t, byTenant["small"], float64(refused.Load()+2))
 	require.Contains(t, byTenant, "other")
 	require.Zero(t, byTenant["other"])
+	require.NotEmpty(t, families["kvd_tenant_admission_rejections_total"].GetMetric())
+	shown := h.run("tenant show small")
+	require.Regexp(t, `rate-limit on .*, [1-9]\d* rejection`, shown)
+	require.Regexp(t, `watch-limit on .*, [1-9]\d* rejection`, shown)
 }
