@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -116,13 +117,19 @@ func (r *tenantRun) measureLoad(ctx context.Context, kind string, h *heavyResult
 			return err
 		}
 	}
-	for _, phase := range [][]func() error{
+	phases := [][]func() error{
 		{puts(quietTenant, quietInterval, &h.quietAlone)},
 		{send(noisyTenant, &h.alone)},
 		{send(noisyTenant, &h.nextToLight), puts(quietTenant, lightInterval, new(time.Duration)), puts(otherTenant, lightInterval, new(time.Duration))},
 		{send(noisyTenant, &h.nextToQuiet), puts(quietTenant, quietInterval, &h.quietLoaded), func() error { return r.profileLoad(ctx, kind) }},
 		{send(noisyTenant, &h.pair[0]), send(otherTenant, &h.pair[1])},
-	} {
+	}
+	var withFaulty time.Duration
+	if slices.Contains(strings.Split(faultyLoads, ","), kind) {
+		sendFaulty := func() error { return r.send(ctx, kind+faulty, noisyTenant, new(loadResult)) }
+		phases = append(phases, []func() error{sendFaulty, puts(quietTenant, quietInterval, &withFaulty)})
+	}
+	for _, phase := range phases {
 		var together errgroup.Group
 		for _, f := range phase {
 			together.Go(f)
@@ -131,6 +138,7 @@ func (r *tenantRun) measureLoad(ctx context.Context, kind string, h *heavyResult
 			return err
 		}
 	}
+	h.quietLoaded = max(h.quietLoaded, withFaulty)
 	h.peakMemory, err = r.peakMemory()
 	return err
 }

@@ -31,6 +31,10 @@ import (
 
 const (
 	allLoads = "ranges,txns,scans,streams,watches,snapshots,gateway,puts"
+	// faulty is a suffix for the kinds in faultyLoads. It adds clients whose requests never
+	// complete, so such a load has no meaningful throughput.
+	faulty      = "+faulty"
+	faultyLoads = "txns,streams,watches"
 	// The noisy tenant has smallKeys values of 1 KiB below "s", and largeKeys values of largeBytes
 	// below "l".
 	smallKeys  = 16000
@@ -130,12 +134,22 @@ func sendLoad(ctx context.Context, kind, address string, tenant int, duration ti
 func (n *noisy) start(kind string) error {
 	everything := &pb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}}
 	large := &pb.PutRequest{Key: []byte("put"), Value: random(largeBytes)}
+	clients := func(sound, broken int) int {
+		if strings.HasSuffix(kind, faulty) {
+			return sound + broken
+		}
+		return sound
+	}
 	switch kind {
 	case "ranges":
 		n.repeat(32, func(int) error { return n.conn.Invoke(n.ctx, pb.KV_Range_FullMethodName, everything, nil) })
-	case "txns": // half of them are too large for any member
-		n.repeat(32, func(i int) error {
-			get := &pb.RequestOp_RequestRange{RequestRange: &pb.RangeRequest{Key: []byte("s"), RangeEnd: []byte("t"), Limit: int64(i%2) * 100}}
+	case "txns", "txns" + faulty: // those of faulty clients are too large for any member
+		n.repeat(clients(16, 16), func(i int) error {
+			limit := int64(100)
+			if i >= 16 {
+				limit = 0
+			}
+			get := &pb.RequestOp_RequestRange{RequestRange: &pb.RangeRequest{Key: []byte("s"), RangeEnd: []byte("t"), Limit: limit}}
 			txn := &pb.TxnRequest{}
 			for range 128 {
 				txn.Success = append(txn.Success, &pb.RequestOp{Request: get})
@@ -148,13 +162,13 @@ func (n *noisy) start(kind string) error {
 		compares := &pb.TxnRequest{Compare: slices.Repeat([]*pb.Compare{exists}, 16)}
 		n.repeat(16, func(int) error { return n.conn.Invoke(n.ctx, pb.KV_Range_FullMethodName, filtered, nil) })
 		n.repeat(16, func(int) error { return n.conn.Invoke(n.ctx, pb.KV_Txn_FullMethodName, compares, nil) })
-	case "streams": // every second client does not read
-		n.repeat(400, func(i int) error { return n.stream(pb.KV_RangeStream_FullMethodName, everything, i%2 == 0) })
-	case "watches": // each from a revision of its own, and one in 50 reads
-		n.repeat(500, func(i int) error {
+	case "streams", "streams" + faulty: // faulty clients do not read
+		n.repeat(clients(200, 200), func(i int) error { return n.stream(pb.KV_RangeStream_FullMethodName, everything, i < 200) })
+	case "watches", "watches" + faulty: // each from a revision of its own; faulty clients do not read
+		n.repeat(clients(10, 490), func(i int) error {
 			create := &pb.WatchCreateRequest{Key: []byte{0}, RangeEnd: []byte{0}, PrevKv: true, StartRevision: int64(2 + i%170)}
 			req := &pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: create}}
-			return n.stream(pb.Watch_Watch_FullMethodName, req, i%50 == 0)
+			return n.stream(pb.Watch_Watch_FullMethodName, req, i < 10)
 		})
 	case "snapshots":
 		n.repeat(8, func(int) error { return n.stream(pb.Maintenance_Snapshot_FullMethodName, &pb.SnapshotRequest{}, true) })
