@@ -2,53 +2,32 @@ package api
 
 import (
 	"context"
-	"errors"
-	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/kvd-io/kvd/api/codec"
-	"github.com/kvd-io/kvd/api/limit"
-	"github.com/kvd-io/kvd/internal/bulk"
 	"github.com/kvd-io/kvd/internal/feature"
 	"github.com/kvd-io/kvd/internal/feature/admission"
-	"github.com/kvd-io/kvd/internal/pause"
-	"github.com/kvd-io/kvd/internal/remote"
 )
 
-// pacedTimeout is how long a stream waits for the traffic limit before it queues again.
-const pacedTimeout = time.Hour
-
 // budget charges a tenant for the calls whose handlers do not, according to the method's policy.
-// Administrators of the host cluster are not charged, so a low limit does not slow down their
-// backups.
 type budget struct {
 	admit     *admission.Control
 	policies  policies
 	admitAuth func() error
 	stopping  context.Context
-	// bulk may be nil. storage is used with it.
-	bulk    *bulk.Bucket
-	storage func() Storage
-	// A snapshot file is as large as the tenant's data, so each member keeps at most one for the
-	// tenant's clients and one for administrators. Further downloads wait.
-	clientSnapshot, adminSnapshot chan struct{}
 }
 
 func newBudget(stopping context.Context, cfg *Config, p policies) *budget {
-	return &budget{
-		admit: cfg.admission(), policies: p, admitAuth: cfg.Tenancy.AdmitAuth, stopping: stopping, bulk: cfg.Tenancy.Bulk, storage: cfg.Storage,
-		clientSnapshot: make(chan struct{}, 1), adminSnapshot: make(chan struct{}, 1),
-	}
+	return &budget{admit: cfg.admission(), policies: p, admitAuth: cfg.Tenancy.AdmitAuth, stopping: stopping}
 }
 
 func (b *budget) interceptUnary(ctx context.Context, req any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
 	policy := b.policies.of(info.FullMethod)
-	if policy.Cost == feature.ByHandler || policy.Cost == feature.Free || remote.IsAdministrator(ctx) {
+	if policy.Cost == feature.ByHandler || policy.Cost == feature.Free || admission.Traffic.Exempt(ctx, req) {
 		return handler(ctx, req)
 	}
 	if policy.Storage == feature.StoresAuth && b.admitAuth != nil {
@@ -57,18 +36,18 @@ func (b *budget) interceptUnary(ctx context.Context, req any, info *grpc.UnarySe
 		}
 	}
 	if policy.Scans {
-		done, err := b.scan(ctx)
+		turn, err := b.admit.Tenant.Await(ctx, admission.Scan, 1)
 		if err != nil {
 			return nil, err
 		}
-		defer done()
+		defer turn.Release()
 	}
 	bill := b.admit.Traffic(0)
 	if len(bill) == 0 {
 		return handler(ctx, req)
 	}
 	if policy.Cost == feature.Metered {
-		if err := b.admit.Wait(ctx, bill, messageSize(req), limit.Patience); err != nil {
+		if err := b.admit.AwaitTraffic(ctx, 0, messageSize(req)); err != nil {
 			return nil, err
 		}
 	}
@@ -78,27 +57,16 @@ func (b *budget) interceptUnary(ctx context.Context, req any, info *grpc.UnarySe
 }
 
 func (b *budget) interceptStream(srv any, ss grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler) error {
-	policy, admin := b.policies.of(info.FullMethod), remote.IsAdministrator(ss.Context())
+	policy, admin := b.policies.of(info.FullMethod), admission.Traffic.Exempt(ss.Context(), nil)
 	if policy.Storage == feature.StoresSnapshot {
-		slot := b.clientSnapshot
+		held, stage := admission.Request{Control: b.admit}, admission.Snapshot
 		if admin {
-			slot = b.adminSnapshot
+			stage = admission.AdminSnapshot
 		}
-		select {
-		case slot <- struct{}{}:
-			defer func() { <-slot }()
-		case <-ss.Context().Done():
-			return status.FromContextError(ss.Context().Err()).Err()
-		case <-b.stopping.Done():
-			return rpctypes.ErrGRPCStopped
-		}
-	}
-	if policy.Scans {
-		done, err := b.scan(ss.Context())
-		if err != nil {
+		if err := b.untilStopped(ss.Context(), func(ctx context.Context) error { return held.Await(ctx, stage, 1) }); err != nil {
 			return err
 		}
-		defer done()
+		defer held.End()
 	}
 	if policy.Cost == feature.Paced && !admin {
 		ss = &pacedStream{ss, b}
@@ -106,27 +74,24 @@ func (b *budget) interceptStream(srv any, ss grpc.ServerStream, info *grpc.Strea
 	return handler(srv, ss)
 }
 
+// untilStopped calls wait, and cancels it when the server stops.
+func (b *budget) untilStopped(ctx context.Context, wait func(context.Context) error) error {
+	waiting, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(b.stopping, cancel)()
+	err := wait(waiting)
+	if err != nil && ctx.Err() == nil {
+		return rpctypes.ErrGRPCStopped
+	}
+	return err
+}
+
 // pace waits until the traffic limit allows more bytes, and charges them.
 func (b *budget) pace(ctx context.Context, bytes int) error {
 	if len(b.admit.Traffic(0)) == 0 {
 		return nil
 	}
-	waiting, cancel := context.WithCancel(ctx)
-	defer cancel()
-	defer context.AfterFunc(b.stopping, cancel)()
-	for {
-		err := b.admit.Limiter.Enter(waiting, b.admit.Traffic(bytes), 0, pacedTimeout)
-		_, exceeded := errors.AsType[*limit.Exceeded](err)
-		switch {
-		case err == nil:
-			return nil
-		case exceeded && pause.For(waiting, limit.Patience): // the queue is full
-		case ctx.Err() != nil:
-			return status.FromContextError(ctx.Err()).Err()
-		default:
-			return rpctypes.ErrGRPCStopped
-		}
-	}
+	return b.untilStopped(ctx, func(ctx context.Context) error { return b.admit.Pace(ctx, bytes) })
 }
 
 // pacedStream throttles a stream to the traffic limit. A watch that exceeds the limit falls behind,

@@ -90,6 +90,10 @@ func showEachTenant(w io.Writer, all []*kvdpb.TenantStatus) {
 		fmt.Fprintf(w, "Memory\t%s on the member that holds the most\n", showSize(s.MemoryBytes))
 		for _, seat := range s.Seats {
 			fmt.Fprintf(w, "Seat\t%s (%x): %s\n", oneLine(seat.HostName), seat.MemberId, oneLine(seatWords(seat)))
+			for _, n := range seat.Report.GetAdmission() {
+				fmt.Fprintf(w, "Admission\t%s on %s: %s (%.3f s in total), %s\n",
+					oneLine(n.Reason), oneLine(seat.HostName), many(n.Waits, "wait"), n.WaitSeconds, many(n.Rejections, "rejection"))
+			}
 		}
 	}
 }

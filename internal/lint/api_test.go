@@ -15,6 +15,7 @@ var publicPackages = []string{"embed", "direct", "proto/kvdpb", "backup/etcdfile
 // apiExceptions lists new exported names that could not be put under internal, each with the
 // reason. A key is "directory.Name" or "directory.Type.Member". The next release promises them.
 var apiExceptions = map[string]string{
+	"api/limit.Limiter.Admit":               "admission counts waits, which the released method Enter does not report",
 	"auth.Service.Isolated":                 "package api holds back data that is newer than the confirmed rules",
 	"multiraft.Host.ProposeAfter":           "a lease's keys must not be deleted without the entry that revokes it",
 	"multiraft.Logs.Retained":               "--force-new-cluster searches the log for partial transactions",

@@ -87,6 +87,7 @@ const tenantSeats = `
   kvd_tenant_writable{job="kvd", instance="b", tenant="team-b"} 1x260
   kvd_tenant_bytes{job="kvd", instance="a", tenant="team-a"} 0+10x260
   kvd_tenant_quota_bytes{job="kvd", instance="a", tenant="team-a"} 1000x260
+  kvd_tenant_memory_share_used_ratio{job="kvd", instance="a", tenant="team-a"} 0+0.01x260
 `
 
 // A client CA that expires after 15 days.
@@ -129,6 +130,8 @@ func TestAlertsSpeak(t *testing.T) {
 		{"all seats", "KvdTenantNotWritable", tenantSeats, 130 * time.Minute, true},
 		{"half of it", "KvdTenantQuotaNearlyUsed", tenantSeats, 50 * time.Minute, false},
 		{"nearly all", "KvdTenantQuotaNearlyUsed", tenantSeats, 99 * time.Minute, true},
+		{"half of the share", "KvdTenantMemoryNearlyUsed", tenantSeats, 50 * time.Minute, false},
+		{"most of the share", "KvdTenantMemoryNearlyUsed", tenantSeats, 99 * time.Minute, true},
 		{"it has none", "KvdTenantQuotaNearlyUsed", strings.ReplaceAll(tenantSeats, "1000x", "0x"), 99 * time.Minute, false},
 		{"in 15 days", "KvdTenantCertificateEnds", tenantCA, time.Hour, false},
 		{"in 13 days", "KvdTenantCertificateEnds", tenantCA, 2 * day, true},

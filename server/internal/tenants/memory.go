@@ -1,0 +1,37 @@
+package tenants
+
+import (
+	"fmt"
+
+	"github.com/kvd-io/kvd/proto/kvdpb"
+)
+
+// nearlyFull is the SeatReport.MemoryShareUsed from which the status warns.
+const nearlyFull = 0.8
+
+// memoryProblems reports the tenants whose new leases a host rejects for lack of memory as
+// problems, and those that are close to it as warnings.
+func memoryProblems(all []described) (problems, warnings []*kvdpb.Problem) {
+	for _, d := range all {
+		var fullest *kvdpb.SeatStatus
+		for _, s := range d.Seats {
+			if s.Report.GetMemoryShareUsed() >= max(nearlyFull, fullest.GetReport().GetMemoryShareUsed()) {
+				fullest = s
+			}
+		}
+		if fullest == nil {
+			continue
+		}
+		used, to := fullest.Report.MemoryShareUsed, &warnings
+		if used >= 1 {
+			to = &problems
+		}
+		*to = append(*to, &kvdpb.Problem{
+			Kind: kvdpb.Problem_TENANT_IN_TROUBLE, Command: showCommand(d.Tenant),
+			What: fmt.Sprintf("tenant %s uses %.0f%% of its share of the memory of %s; above 100%%, new leases are rejected, "+
+				"and later watches and connections", d.Tenant.Name, 100*used, fullest.HostName),
+			Advice: "give the member more memory, move tenants to other hosts, or use fewer connections and watches; for details, run",
+		})
+	}
+	return firstProblems(problems, "have used up their memory"), firstProblems(warnings, "have nearly used up their memory")
+}
