@@ -191,6 +191,10 @@ func (s *moveStatus) askSource(ctx context.Context, client *clientv3.Client) (er
 	if err != nil {
 		return err
 	}
+	if id := fmt.Sprintf("%x", resp.Header.ClusterId); id != s.SourceCluster {
+		s.SourceClosed = false
+		return fmt.Errorf("the endpoints belong to cluster %s, not to the source: check --from", id)
+	}
 	s.SourceRevision = resp.Header.Revision
 	s.Behind = max(s.SourceRevision-s.Revision, -1)
 	s.RolledBack = s.Behind < 0

@@ -64,12 +64,68 @@ func TestSourceRolledBack(t *testing.T) {
 	m := newMover(ctx, t, old, fresh)
 	require.Contains(t, m.run("status"), "it has lost writes")
 	require.Contains(t, m.refused("verify", "--once"), "with a new cluster")
+	other := newMover(ctx, t, fresh, fresh).run("status")
+	require.Contains(t, other, "not to the source", "the revision of another cluster proves nothing")
 
 	// The source uses the lost revisions again and passes the standby.
 	put("other", 10)
 	var difference *standby.Difference
 	require.ErrorAs(t, open(t, from, to).Run(ctx), &difference)
 	require.Equal(t, lost, reached(ctx, to))
+}
+
+// TestSourceRolledBackAndCompacted is like a restore with --bump-revision and --mark-compacted: the
+// source is ahead of the standby, and has no history to compare.
+func TestSourceRolledBackAndCompacted(t *testing.T) {
+	t.Parallel()
+	ctx := testContext(t)
+	old := start(ctx, t, cluster.Options{Binary: binaries.etcd})
+	fresh := start(ctx, t, cluster.Options{Binary: binaries.kvd})
+	from, to, member := connect(t, old.Endpoints()...), connect(t, fresh.Endpoints()...), old.Members[0]
+	awaitStandbys(ctx, t, to)
+	put := func(key, value string) int64 { return must(from.Put(ctx, key, value)).Header.Revision }
+	compactAhead := func(times int) (revision int64) {
+		for range times {
+			revision = put("busy", "v")
+		}
+		must(from.Compact(ctx, revision))
+		return revision
+	}
+	followTo := func(revision int64) {
+		running, stop := context.WithCancel(ctx)
+		defer stop()
+		replicator, ended := open(t, from, to), make(chan error, 1)
+		go func() { ended <- replicator.Run(running) }()
+		waitFor(ctx, t, "the standby has the writes", func() bool { return len(ended) > 0 || reached(ctx, to) == revision })
+		stop()
+		require.ErrorIs(t, <-ended, context.Canceled)
+	}
+	put("busy", "v")
+	put("deleted", "v")
+	followTo(put("k", "kept"))
+	// Changes and a compaction while no replicator runs are no divergence.
+	must(from.Delete(ctx, "deleted"))
+	followTo(compactAhead(3))
+
+	image := filepath.Join(t.TempDir(), "image")
+	require.NoError(t, member.Stop(ctx))
+	require.NoError(t, os.CopyFS(image, os.DirFS(member.DataDir)))
+	require.NoError(t, member.Restart(ctx))
+	lost := put("k", "lost")
+	followTo(lost)
+	require.NoError(t, member.Stop(ctx))
+	require.NoError(t, os.RemoveAll(member.DataDir))
+	require.NoError(t, os.CopyFS(member.DataDir, os.DirFS(image)))
+	require.NoError(t, member.Restart(ctx))
+	compactAhead(250) // more than the comparison of recent changes covers
+
+	running := carry(ctx, t, from, to)
+	waitFor(ctx, t, "the replicator stops or copies", func() bool { return len(running.ended) > 0 || reached(ctx, to) > lost })
+	require.Equal(t, lost, reached(ctx, to), "the standby may have the only copy of the lost writes")
+	err := <-running.ended
+	running.ended <- err
+	require.ErrorContains(t, err, `key "k" differs`)
+	require.Equal(t, kvdpb.Problem_STANDBY_DIVERGED, clusterStatus(ctx, to).Problems[0].Kind)
 }
 
 func TestIncompleteCopyIsReported(t *testing.T) {

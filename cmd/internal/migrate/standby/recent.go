@@ -41,10 +41,15 @@ func (c *Replicator) checkHistory(ctx context.Context, revision int64) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, historyTimeout)
 	defer cancel()
-	err := c.compareRecent(ctx, revision)
+	sourceAt, err := revision, c.compareRecent(ctx, revision)
+	if err != nil && !Diverged(err) {
+		// After a compaction, the source's current keys are all there is to compare. A new copy
+		// would not repair them, because it skips the revisions that the standby has.
+		sourceAt, err = c.cfg.Source.Revision(ctx)
+	}
 	if err == nil {
 		// The source's history does not name the keys whose changes it has lost.
-		err = c.compareOwnRecent(ctx, revision)
+		err = c.compareOwnRecent(ctx, revision, sourceAt)
 	}
 	if Diverged(err) {
 		return err
@@ -75,7 +80,7 @@ func (c *Replicator) compareRecent(ctx context.Context, revision int64) error {
 	if _, compacted := errors.AsType[*source.CompactedError](err); !errors.Is(err, errEnough) && !compacted {
 		return err
 	}
-	if err := c.compareKeys(ctx, revision, changed); err != nil {
+	if err := c.compareKeys(ctx, revision, revision, changed); err != nil {
 		return err
 	}
 	want, err := c.cfg.Source.Count(ctx, revision)
@@ -93,7 +98,7 @@ func (c *Replicator) compareRecent(ctx context.Context, revision int64) error {
 var errEnough = errors.New("enough")
 
 // compareOwnRecent compares the keys that the standby changed last before a revision.
-func (c *Replicator) compareOwnRecent(ctx context.Context, revision int64) error {
+func (c *Replicator) compareOwnRecent(ctx context.Context, revision, sourceAt int64) error {
 	resp, err := etcdserverpb.NewKVClient(c.cfg.Standby.ActiveConnection()).Range(ctx, &etcdserverpb.RangeRequest{
 		Key: []byte{0}, RangeEnd: []byte{0}, Revision: revision, MinModRevision: max(revision-recent, 1), KeysOnly: true, Limit: recent,
 	})
@@ -104,16 +109,18 @@ func (c *Replicator) compareOwnRecent(ctx context.Context, revision int64) error
 	for _, kv := range resp.Kvs {
 		changed[string(kv.Key)] = true
 	}
-	return c.compareKeys(ctx, revision, changed)
+	return c.compareKeys(ctx, revision, sourceAt, changed)
 }
 
-func (c *Replicator) compareKeys(ctx context.Context, revision int64, keys map[string]bool) error {
+// compareKeys compares the standby's keys at a revision with the source's at sourceAt. If sourceAt
+// is later, it skips the keys that the source may have changed or deleted in between.
+func (c *Replicator) compareKeys(ctx context.Context, revision, sourceAt int64, keys map[string]bool) error {
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(keyCalls)
 	for key := range keys {
 		group.Go(func() error {
-			want, err := c.cfg.Source.Get(ctx, revision, []byte(key))
-			if err != nil {
+			want, err := c.cfg.Source.Get(ctx, sourceAt, []byte(key))
+			if err != nil || sourceAt > revision && (want == nil || want.ModRevision > revision) {
 				return err
 			}
 			got, err := c.standby.Get(ctx, revision, []byte(key))
