@@ -100,6 +100,8 @@ func (c *Replicator) users(ctx context.Context, users *etcdfile.Auth) error {
 	if err != nil {
 		return fmt.Errorf("users and roles of the source: %w", err)
 	}
+	c.replacingUsers.Lock()
+	defer c.replacingUsers.Unlock()
 	if _, err = c.admin().Users(ctx, &kvdpb.StandbyUsersRequest{Session: c.feeding(), Users: state}); err != nil {
 		return err
 	}

@@ -115,6 +115,12 @@ func (c *Replicator) compareOwnRecent(ctx context.Context, revision, sourceAt in
 // compareKeys compares the standby's keys at a revision with the source's at sourceAt. If sourceAt
 // is later, it skips the keys that the source may have changed or deleted in between.
 func (c *Replicator) compareKeys(ctx context.Context, revision, sourceAt int64, keys map[string]bool) error {
+	c.replacingUsers.Lock()
+	defer c.replacingUsers.Unlock()
+	// A single request renews the token if the users have just been replaced.
+	if _, err := c.standby.Revision(ctx); err != nil {
+		return err
+	}
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(keyCalls)
 	for key := range keys {

@@ -91,6 +91,9 @@ type Replicator struct {
 	rereadLeases bool
 	// connected is set once Run follows a source whose history matches the standby's.
 	connected atomic.Bool
+	// replacingUsers keeps the standby's users from being replaced during a comparison. That
+	// invalidates the token, and each concurrent request would log in again.
+	replacingUsers sync.Mutex
 
 	mu struct {
 		sync.Mutex
