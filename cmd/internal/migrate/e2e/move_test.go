@@ -156,7 +156,11 @@ func TestMove(t *testing.T) {
 	_, err = to.Put(ctx, "app/x", "v")
 	require.ErrorContains(t, err, old.Endpoints()[0], "the refusal names the source")
 	require.Contains(t, m.run("verify", "--once"), "are the same")
-	now := m.status()
+	var now moveNow
+	waitFor(ctx, t, "the standby has caught up after the copy", func() bool {
+		now = m.status()
+		return !strings.Contains(now.Next, "catch up")
+	})
 	require.NotNil(t, now.Compared)
 	require.Empty(t, now.Compared.Difference)
 	require.Equal(t, "kvctl migrate switch", now.Next)
