@@ -56,9 +56,6 @@ type chargedStream struct {
 	held admission.Request
 	// sender is set for streams of events.
 	sender *room.Sender
-	// turn is that of the last large message. Except for events, it also covers reading the next
-	// message. It expires on its own if there is none.
-	turn *admission.Turn
 	// unwritten is how much was sent since gRPC's queue was last known to be empty.
 	unwritten int
 }
@@ -89,16 +86,26 @@ func (s *chargedStream) SendMsg(m any) error {
 		return s.ServerStream.SendMsg(m)
 	}
 	size := messageSize(m)
-	if size >= admission.LargeMessage {
-		s.turn.Release()
-		var err error
-		if s.turn, err = s.held.Tenant.Await(s.Context(), admission.StreamMessage, int64(size)*copiesOf(s.Context())); err != nil {
-			return err
-		}
-		if s.holds == feature.HoldsEvents {
-			defer s.turn.Release()
-		}
+	if size < admission.LargeMessage {
+		return s.send(m, size)
 	}
+	ctx := s.Context()
+	if s.holds == feature.HoldsChunks {
+		s.held.Turn.Release()
+	}
+	turn, err := s.held.Tenant.Await(ctx, admission.StreamMessage, int64(size)*copiesOf(ctx))
+	if err != nil {
+		return err
+	}
+	err = s.send(m, size)
+	if turn.Release(); err != nil || s.holds != feature.HoldsChunks {
+		return err
+	}
+	return s.held.Await(ctx, admission.StreamRead, 1)
+}
+
+// send sends a message, and waits until it is written if gRPC may have queued much.
+func (s *chargedStream) send(m any, size int) error {
 	if s.sender != nil {
 		s.sender.Begin()
 		defer s.sender.End()

@@ -46,6 +46,8 @@ const (
 	ForwardedRead
 	// StreamMessage is a large message of a watch, a range stream or a snapshot.
 	StreamMessage
+	// StreamRead is the reading of a stream's next chunk of keys, after a large one.
+	StreamRead
 	// Scan is a call that reads or rewrites all of the tenant's data.
 	Scan
 	// A snapshot file is as large as the tenant's data, so each member keeps at most one for the
@@ -87,6 +89,7 @@ var stages = [stageCount]struct {
 	LargeRead:       {reason: "large-read", advice: busyAdvice},
 	ForwardedRead:   {reason: "large-read", advice: busyAdvice},
 	StreamMessage:   {reason: "stream", exemptsAdministrators: true},
+	StreamRead:      {reason: "stream", exemptsAdministrators: true},
 	Scan:            {reason: "scan", exemptsAdministrators: true},
 	Snapshot:        {reason: "snapshot"},
 	AdminSnapshot:   {reason: "snapshot"},
