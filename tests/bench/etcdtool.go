@@ -12,11 +12,12 @@ import (
 
 // toolCommands are the command lines of etcd's own tools/benchmark that the cell etcd-tool runs.
 // The first two write a single key, because the tool's key space has one key by default.
+// txn-mixed reads all keys, so it comes before the commands that add many.
 var toolCommands = []struct{ name, args string }{
 	{"put", "--conns=100 --clients=1000 put --key-size=8 --sequential-keys --val-size=256 --total=40000"},
 	{"txn-put", "--conns=10 --clients=100 txn-put --total=20000"},
+	{"txn-mixed", "--conns=10 --clients=100 txn-mixed key --total=2000"},
 	{"put, many keys", "--conns=100 --clients=1000 put --key-size=8 --key-space-size=40000 --val-size=256 --total=40000"},
-	{"txn-mixed", "--conns=10 --clients=100 txn-mixed key --total=10000"},
 	{"range", "--conns=10 --clients=100 range key --total=40000"},
 	{"stm", "--conns=10 --clients=100 stm --keys=10000 --total=10000"},
 	{"lease-keepalive", "--conns=10 --clients=100 lease-keepalive --total=20000"},
