@@ -25,7 +25,7 @@
 //   - A batch's command never changes within an epoch, so proposing it again is always harmless:
 //     the first copy that arrives in sequence applies, and all other copies are rejected as out of
 //     sequence. Only the oldest batch in flight is monitored, because no later batch can apply
-//     before it.
+//     before it. If it is lost, all batches in flight are proposed again.
 //   - While one batch is in flight, the next one accumulates. A second and a third batch are sent
 //     only when they are full, because a raft proposal costs about the same whatever it carries.
 //     Where commits are slow, batches are sent at even intervals instead (pacing.go).

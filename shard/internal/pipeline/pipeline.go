@@ -309,7 +309,8 @@ func (p *Pipeline) unpause() {
 
 // poll processes the outcomes of proposals, and reports whether to poll again. A batch that has
 // applied is no longer in flight. Any other batch with an outcome is proposed again after a delay,
-// because its entry was dropped, arrived out of sequence or has an unknown result.
+// because its entry was dropped, arrived out of sequence or has an unknown result. The batches
+// behind it go with it: until they are all back in sequence, every new batch would be rejected too.
 func (p *Pipeline) poll() (again bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -319,12 +320,7 @@ func (p *Pipeline) poll() (again bool) {
 	})
 	if p.env.Over() {
 		// Only the next tenure may propose these batches again.
-		for _, b := range p.mu.inflight {
-			if b.proposal != nil {
-				p.mu.settling = append(p.mu.settling, b.proposal)
-				b.proposal = nil
-			}
-		}
+		p.dropProposalsLocked()
 		return len(p.mu.settling) > 0
 	}
 	if len(p.mu.inflight) == 0 {
@@ -333,9 +329,12 @@ func (p *Pipeline) poll() (again bool) {
 	if b := p.mu.inflight[0]; b.proposal != nil {
 		if o, over := pollOutcome(b.proposal); over {
 			b.proposal = nil
+			p.dropProposalsLocked()
 			p.mu.paused = true
 			p.Kick()
-			p.env.Resent()
+			for range p.mu.inflight {
+				p.env.Resent()
+			}
 			p.env.Log.Debug("batch did not apply, it is proposed again",
 				zap.Uint64("epoch", p.env.Epoch), zap.Uint64("seq", b.seq), zap.Stringer("outcome", o.Kind), zap.Error(o.Err))
 		}
@@ -356,14 +355,19 @@ func pollOutcome(p Proposal) (o multiraft.Outcome, over bool) {
 // Resend proposes again everything in flight.
 func (p *Pipeline) Resend() {
 	p.mu.Lock()
+	p.dropProposalsLocked()
+	p.mu.Unlock()
+	p.Kick()
+}
+
+// dropProposalsLocked marks all batches in flight as not proposed.
+func (p *Pipeline) dropProposalsLocked() {
 	for _, b := range p.mu.inflight {
 		if b.proposal != nil {
 			p.mu.settling = append(p.mu.settling, b.proposal)
 			b.proposal = nil
 		}
 	}
-	p.mu.Unlock()
-	p.Kick()
 }
 
 // OldestSeq returns the sequence number of the oldest batch in flight.
