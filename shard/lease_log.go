@@ -23,7 +23,8 @@ import (
 // Each command has a sequence number and is proposed again until that number is used. Only one
 // effective command ever has a number. So once all earlier numbers are used, a copy that is
 // rejected as out of sequence proves that another copy has applied. A command that a split has made
-// invalid uses no number, and is replaced by an empty one.
+// invalid uses no number, and is replaced by an empty one. While commands are proposed again, new
+// ones wait: they would be out of sequence too, so a busy shard would never catch up.
 //
 // # Leading commands
 //
@@ -50,6 +51,8 @@ type leaseRecords struct {
 		seq uint64
 		// pending are the commands whose numbers are not known to be used, in order.
 		pending []*leaseCommand
+		// resending means that a command was proposed again since pending was last empty.
+		resending bool
 	}
 }
 
@@ -89,6 +92,7 @@ func (s *leaseRecords) Change(changed map[int64]*kvdpb.LeaseRecord) error {
 
 // Start proposes changes of records. The lessor's interface localShard describes it.
 func (s *leaseRecords) Start(changed map[int64]*kvdpb.LeaseRecord, lead bool) (wait func() error, leads bool) {
+	s.awaitResent()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	c := &leaseCommand{seq: s.mu.seq, encoded: s.encode(s.mu.seq, changed), done: make(chan struct{})}
@@ -109,6 +113,19 @@ func (s *leaseRecords) Start(changed map[int64]*kvdpb.LeaseRecord, lead bool) (w
 		defer close(c.done)
 		return s.settle(c, previous, outcome())
 	}, c.leads
+}
+
+// awaitResent waits for all pending commands if one of them had to be proposed again. They finish
+// at the latest when the tenure ends.
+func (s *leaseRecords) awaitResent() {
+	s.mu.Lock()
+	if !s.mu.resending {
+		s.mu.Unlock()
+		return
+	}
+	last := s.mu.pending[len(s.mu.pending)-1]
+	s.mu.Unlock()
+	<-last.done
 }
 
 func (s *leaseRecords) encode(seq uint64, changed map[int64]*kvdpb.LeaseRecord) []byte {
@@ -175,6 +192,9 @@ func (s *leaseRecords) settle(c, previous *leaseCommand, err error) error {
 		case !errors.As(err, new(*notAppendedError)):
 			unsure = true
 		}
+		s.mu.Lock()
+		s.mu.resending = true
+		s.mu.Unlock()
 		if previous != nil && !previous.used || s.t.Over() || !pause.For(s.t.ctx, backoff) {
 			return s.over(c, result, unsure, err)
 		}
@@ -187,6 +207,7 @@ func (s *leaseRecords) markUsed(c *leaseCommand) {
 	defer s.mu.Unlock()
 	c.used = true
 	s.mu.pending = slices.DeleteFunc(s.mu.pending, func(p *leaseCommand) bool { return p == c })
+	s.mu.resending = s.mu.resending && len(s.mu.pending) > 0
 	if c.leads {
 		s.leaders.Add(-1)
 	}
