@@ -38,7 +38,8 @@ type outage struct {
 	// before and after are the auth versions at the start and the end. after is valid once over is
 	// closed.
 	before, after uint64
-	// measured is closed once revision is set, regained when the sequencer responds, and over at the end.
+	// measured is closed once revision is set, regained when the sequencer responds, and over at
+	// the end.
 	measured, regained, over chan struct{}
 	// revision is the largest revision that may be read under the old rules.
 	revision atomic.Int64

@@ -40,7 +40,8 @@ func (u *revocableUsers) Current(ctx context.Context) (ownership.Grant, error) {
 	return ownership.Grant{First: 1, Stamp: ownership.Stamp{AuthVersion: u.Auth().Version()}}, nil
 }
 
-// partitioned is a member that cannot reach the sequencer. ctx has the token of alice, who has the root role.
+// partitioned is a member that cannot reach the sequencer. ctx has the token of alice, who has the
+// root role.
 type partitioned struct {
 	*authorizer
 	t      *testing.T

@@ -31,7 +31,10 @@ import (
 // called.
 func withAllFeatures(t *testing.T) Config {
 	cfg := newFixture(t, nil).server.cfg
-	cfg.Ports, cfg.Features, cfg.Auth, cfg.Past, cfg.Undoer = nil, nil, &auth.Service{}, struct{ Past }{}, struct{ Undoer }{}
+	users, err := auth.NewService(auth.Config{Placement: newFakeUsers(t), Token: "simple"})
+	require.NoError(t, err)
+	t.Cleanup(users.Close)
+	cfg.Ports, cfg.Features, cfg.Auth, cfg.Past, cfg.Undoer = nil, nil, users, struct{ Past }{}, struct{ Undoer }{}
 	cfg.Standby, cfg.Tenancy.Admin = kvdpb.UnimplementedStandbyAdminServer{}, kvdpb.UnimplementedTenantAdminServer{}
 	cfg.Gateway, cfg.Console, cfg.Debug, cfg.EnablePprof = true, true, true, true
 	return cfg

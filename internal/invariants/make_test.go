@@ -24,7 +24,7 @@ func TestMakeTestEnablesAssertions(t *testing.T) {
 		dryRun.Env = append(os.Environ(), "MAKEFLAGS=")
 		out, err := dryRun.CombinedOutput()
 		require.NoError(t, err, "%s", out)
-		tags := regexp.MustCompile(`(?m)^go test .*-tags[ =](\S+) .*unit-packages$`).FindSubmatch(out)
+		tags := regexp.MustCompile(`(?m)^(?:CGO_ENABLED=1)? ?go test .*-tags[ =](\S+) .*unit-packages$`).FindSubmatch(out)
 		require.NotNil(t, tags, "make test %s sets no build tags for the unit tests:\n%s", race, out)
 		context := build.Default
 		context.BuildTags = strings.Split(string(tags[1]), ",")

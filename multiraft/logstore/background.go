@@ -49,8 +49,8 @@ type leaderAppend struct {
 	term, last uint64
 }
 
-// HoldAck reports whether a leader must not see an acknowledgement yet. In that case the store calls
-// deliver after the leader's sync.
+// HoldAck reports whether a leader must not see an acknowledgement yet. In that case the store
+// calls deliver after the leader's sync.
 func (s *Store) HoldAck(m *raftpb.Message, deliver func(raftpb.Message)) bool {
 	r := s.cached(raftio.NodeInfo{ShardID: m.ShardID, ReplicaID: m.To})
 	if r == nil {

@@ -51,8 +51,8 @@
 // are loaded. Use a multiple of the number of members for -conns, so that each member gets the same
 // load.
 //
-// With -sync, strace delays each sync. It stops a thread for tens of microseconds each time, and its
-// CPU time counts as that of other programs.
+// With -sync, strace delays each sync. It stops a thread for tens of microseconds each time, and
+// its CPU time counts as that of other programs.
 //
 // With a memory limit, every member of every system runs in its own control group from the start.
 // These groups are children of the benchmark's own group, so its limits also apply to them, and

@@ -126,7 +126,8 @@ func parseOptions(args []string) (*options, error) {
 	fs.StringVar(&o.etcdctl, "etcdctl", "", "etcdctl's `binary`, for the snapshot cell; empty builds it from this module")
 	fs.StringVar(&o.etcdutl, "etcdutl", "", "etcdutl's `binary`, as etcdctl's")
 	fs.StringVar(&o.dir, "dir", "../../.bench", "`directory` for data and for the built etcd; put it on the disk to be measured")
-	ops := fs.String("cells", "get,range,put,put-hot,put-zipf,watch,sizes,etcd-tool,restart,keys-only,save,memory", "operations to measure, of "+strings.Join(cellNames(), ", "))
+	ops := fs.String("cells", "get,range,put,put-hot,put-zipf,watch,sizes,etcd-tool,restart,keys-only,save,memory",
+		"operations to measure, of "+strings.Join(cellNames(), ", "))
 	clients := fs.String("clients", "1,100,1000", "numbers of clients")
 	conns := fs.String("conns", "auto", "numbers of connections, each combined with each number of clients; auto: 1, 10, 100 for 1, 100, 1000 clients")
 	members := fs.String("members", "1,3", "numbers of members")

@@ -18,8 +18,8 @@ type filter struct {
 // Outgoing messages pass it downward. Incoming messages pass it upward, and injected messages are
 // collected in that order too, but go directly to raft.
 var filters = [...]filter{
-	// Dragonboat counts a leader toward the quorum of an entry that it is still syncing. This filter
-	// is first, because the acknowledgements that it withholds later go directly to raft.
+	// Dragonboat counts a leader toward the quorum of an entry that it is still syncing. This
+	// filter is first, because the acknowledgements that it withholds later go directly to raft.
 	{receive: (*Chain).holdAcks},
 
 	// Dragonboat does not send a lagging follower more entries when it acknowledges the last ones.
