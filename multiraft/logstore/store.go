@@ -320,6 +320,9 @@ func (s *Store) commitSince(b *pebble.Batch, began time.Time) error {
 
 // syncLog syncs all earlier writes, and returns a position in the lineage that follows them.
 func (s *Store) syncLog() (position uint64, err error) {
+	if s.lineage == nil {
+		return 0, s.Probe()
+	}
 	return takePosition(s.db, s.commit)
 }
 

@@ -7,8 +7,8 @@ import (
 )
 
 // lagEntries is how far a follower must be behind to count as lagging, which it then does until it
-// has caught up. A shard's owner has fewer entries in flight.
-const lagEntries = 32
+// has caught up. A shard's owner has at most this many batches in flight.
+const lagEntries = 16
 
 // laggingFollowers is the set of a leader's followers that are lagging.
 type laggingFollowers struct {
