@@ -25,8 +25,14 @@ const (
 	firstObstacleRetry = 100 * time.Millisecond
 )
 
-// errUnavailable marks an obstacle that is not worth a client's wait.
-var errUnavailable = errors.New("unavailable")
+// responseMargin is how long before the client's deadline the eraser stops waiting.
+const responseMargin = 2 * time.Second
+
+var (
+	// errUnavailable marks an obstacle that is not worth a client's wait.
+	errUnavailable  = errors.New("unavailable")
+	errStillErasing = errors.New("erasing takes longer than --command-timeout, and continues in the background")
+)
 
 // eraser repeats an attempt to erase discarded history in the background until it succeeds.
 type eraser struct {
@@ -47,19 +53,24 @@ func newEraser(attempt func(context.Context) error, log *zap.Logger) *eraser {
 	return e
 }
 
-// start erases, and returns nil once an attempt has succeeded. It waits for a running attempt for
-// as long as the client does. It retries briefly after an obstacle such as a split, and then
-// returns the obstacle. In any case the work continues in the background.
+// start erases, and returns nil once an attempt has succeeded. It retries briefly after an obstacle
+// such as a split, and then returns the obstacle. It returns errStillErasing shortly before the
+// client's deadline, because routine defragmentation must not fail when the store is large or
+// another member hangs. In any case the work continues in the background.
 func (e *eraser) start(ctx context.Context) error {
 	retryFor := obstacleTimeout
 	if deadline, ok := ctx.Deadline(); ok {
-		retryFor = min(retryFor, time.Until(deadline)/2)
+		half := time.Until(deadline) / 2
+		retryFor = min(retryFor, half)
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithDeadlineCause(ctx, deadline.Add(-min(half, responseMargin)), errStillErasing)
+		defer cancel()
 	}
 	for began, delay := time.Now(), firstObstacleRetry; ; delay *= 2 {
 		e.failures.Store(0)
 		done, _ := e.request()
 		e.await(ctx, done)
-		if err := cmp.Or(ctx.Err(), e.ctx.Err()); err != nil {
+		if err := cmp.Or(context.Cause(ctx), e.ctx.Err()); err != nil {
 			return err
 		}
 		err := *e.outcome.Load()

@@ -23,8 +23,8 @@ const (
 )
 
 // Defragment serves etcd's Defragment. It is the only time at which the reported database size
-// falls. It returns when discarded history is erased. If something prevents that, it succeeds as
-// etcd would, and reports the obstacle in a trailer.
+// falls. It returns when discarded history is erased. If something prevents that in the client's
+// time, it succeeds as etcd would, and reports the obstacle in a trailer.
 func (s *Storage) Defragment(ctx context.Context) error {
 	defer s.shown.Store(0)
 	if err := s.freeCompacted(ctx); err != nil {
