@@ -38,31 +38,31 @@ func newDefragCommand(global *command.GlobalFlags) *cobra.Command {
 			}
 			one := *config
 			one.Endpoints = []string{endpoint}
-			causes[i] = defragment(cmd, one, global.CommandTimeOut)
+			client, err := clientv3.New(one)
+			if err != nil {
+				return &codedError{cobrautl.ExitBadConnection, err}
+			}
+			causes[i] = defragment(cmd, client, endpoint, global.CommandTimeOut)
+			_ = client.Close() // the outcome is known
 		}
-		if errors.Join(causes...) != nil {
-			cmd.SilenceErrors = true // the errors were printed above
-			return &codedError{cobrautl.ExitError, errors.New("some endpoints were not defragmented")}
+		if err := errors.Join(causes...); err != nil {
+			cmd.SilenceErrors = true // the errors were printed above, but not the members' advice
+			return &codedError{cobrautl.ExitError, err}
 		}
 		return nil
 	}
 	return defrag
 }
 
-// defragment defragments the only endpoint of config, and prints the outcome.
-func defragment(cmd *cobra.Command, config clientv3.Config, timeout time.Duration) error {
-	endpoint, began := config.Endpoints[0], time.Now()
+// defragment defragments the client's only endpoint, and prints the outcome.
+func defragment(cmd *cobra.Command, client *clientv3.Client, endpoint string, timeout time.Duration) error {
+	ctx, cancel := context.WithTimeout(cmd.Context(), timeout)
+	defer cancel()
+	began := time.Now()
 	var trailer metadata.MD
-	client, err := clientv3.New(config)
-	if err == nil {
-		defer client.Close()
-		ctx, cancel := context.WithTimeout(cmd.Context(), timeout)
-		defer cancel()
-		_, err = etcdserverpb.NewMaintenanceClient(client.ActiveConnection()).Defragment(
-			ctx, &etcdserverpb.DefragmentRequest{}, grpc.WaitForReady(true), grpc.Trailer(&trailer))
-		err = clientv3.ContextError(ctx, err)
-	}
-	if err != nil {
+	_, err := etcdserverpb.NewMaintenanceClient(client.ActiveConnection()).Defragment(
+		ctx, &etcdserverpb.DefragmentRequest{}, grpc.WaitForReady(true), grpc.Trailer(&trailer))
+	if err = clientv3.ContextError(ctx, err); err != nil {
 		fmt.Fprintf(cmd.ErrOrStderr(), "Failed to defragment etcd member[%s]. took %s. (%v)\n", endpoint, time.Since(began), err)
 		return err
 	}

@@ -1,0 +1,48 @@
+package main
+
+import (
+	"io"
+	"net"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+	"go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"go.etcd.io/etcd/pkg/v3/cobrautl"
+	"google.golang.org/genproto/googleapis/rpc/errdetails"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/status"
+)
+
+func TestDefragReportsRejections(t *testing.T) {
+	serverAdvice.promptly(nil) // another test may have run an etcdctl command
+	busy, err := status.Convert(rpctypes.ErrGRPCRequestTooManyRequests).WithDetails(&errdetails.LocalizedMessage{Message: "try later"})
+	require.NoError(t, err)
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	require.NoError(t, err)
+	server := grpc.NewServer(grpc.UnknownServiceHandler(func(_ any, stream grpc.ServerStream) error {
+		if method, _ := grpc.MethodFromServerStream(stream); method == etcdserverpb.Auth_Authenticate_FullMethodName {
+			return rpctypes.ErrGRPCAuthFailed
+		}
+		return busy.Err()
+	}))
+	go func() { _ = server.Serve(listener) }() // ends with Stop
+	defer server.Stop()
+	defrag := func(args ...string) error {
+		root := newRoot()
+		root.SetErr(io.Discard)
+		root.SetArgs(append([]string{"defrag", "--endpoints", listener.Addr().String()}, args...))
+		return root.Execute()
+	}
+
+	err = defrag("--user", "root:wrong")
+	require.ErrorIs(t, err, rpctypes.ErrAuthFailed)
+	require.Equal(t, cobrautl.ExitBadConnection, exitCode(err))
+
+	err = defrag()
+	require.Equal(t, cobrautl.ExitError, exitCode(err))
+	var shown strings.Builder
+	serverAdvice.explain(&shown, err)
+	require.Contains(t, shown.String(), "Note: try later")
+}
