@@ -350,7 +350,8 @@ func (f *plan) reportPartialTxns() {
 		log.Warn("--force-new-cluster: cannot check for partial cross-shard transactions; check your application's data", zap.Error(f.auditErr))
 	} else if p := f.audit.result(); p.count > 0 {
 		log.Warn("--force-new-cluster: this member has only a part of some cross-shard transactions; "+
-			"to remove them and all later writes, run the remedy before clients connect",
+			"to remove them, run the remedy before clients connect. It reverts all writes after its revision, "+
+			"which can be long before the first partial revision: review its plan",
 			zap.Int("transactions", p.count), zap.Int64("first-partial-revision", p.first),
 			zap.String("remedy", fmt.Sprintf("kvctl undo '' --to-rev %d", p.lastComplete)))
 	}
