@@ -66,14 +66,13 @@ type outageGuard struct {
 	last atomic.Pointer[outage]
 }
 
-// guardOutages returns the server's guard, and puts it in front of the router.
+// guardOutages starts the server's guard.
 func (s *Server) guardOutages() *outageGuard {
 	g := &outageGuard{
 		auth:     s.cfg.Auth,
 		revision: func() int64 { return s.cfg.Storage().Revision },
 		spawn:    func(f func(context.Context)) { s.wg.Go(func() { f(s.ctx) }) },
 	}
-	s.cfg.Router = outageRouter{s.cfg.Router, g}
 	if g.auth != nil {
 		g.spawn(g.run)
 	}

@@ -272,7 +272,8 @@ func (s *Server) register() {
 	}
 	both := registrars{outer, s.inner}
 	both.RegisterService(s.auditor.wrapKV(kvDesc()), &kvServer{
-		headers: h, router: s.cfg.Router, gate: s.gate, admit: s.admit, stats: &s.stats, meters: &s.meters, busy: &s.Busy,
+		headers: h, router: outageRouter{s.cfg.Router, s.authorizer.outages}, gate: s.gate, admit: s.admit,
+		stats: &s.stats, meters: &s.meters, busy: &s.Busy,
 		turn: s.cfg.Tenancy.Turn, maxTxnOps: int(s.cfg.MaxTxnOps), maxRequestBytes: int(s.cfg.MaxRequestBytes),
 	})
 	if s.cfg.Auth != nil {
