@@ -127,7 +127,7 @@ test-etcd-further: build
 CLUSTER_ENV := KVD_TEST_BIN=$(CURDIR)/bin/kvd KVD_TEST_KVCTL=$(CURDIR)/bin/kvctl
 
 # Packages whose tests need no cluster of processes.
-UNITS ?= $$(go list ./... | grep -vE '^$(MODULE)/(tests/chaos|tests/console|tests/damage|tests/e2e|cmd/internal/migrate/e2e|tests/firstday|tests/promised|tests/upgrade|internal/lint|packaging)')
+UNITS ?= $$(go list ./... | grep -vE '^$(MODULE)/(tests/chaos|tests/console|tests/damage|tests/e2e|internal/procedure/migrate/e2e|tests/firstday|tests/promised|tests/upgrade|internal/lint|packaging)')
 # The tests of tests/e2e that make test has; make test-long has the others.
 CHOICE := ^TestSurface$$/^ManyShards$$
 
@@ -152,7 +152,7 @@ test-others: build
 	cd tests/backup && $(CLUSTER_ENV) go test -count=1 .
 
 test-e2e: build
-	$(CLUSTER_ENV) go test -count=1 -timeout 25m ./tests/e2e/... ./cmd/internal/migrate/e2e -skip '$(CHOICE)'
+	$(CLUSTER_ENV) go test -count=1 -timeout 25m ./tests/e2e/... ./internal/procedure/migrate/e2e -skip '$(CHOICE)'
 
 test-faults: build
 	$(CLUSTER_ENV) go test -count=1 -timeout 12m ./tests/chaos
@@ -200,7 +200,7 @@ stress: build-race ## Run competing clients against members with the race detect
 .PHONY: test-race
 test-race: build-race ## Run the end-to-end tests against members built with the race detector (slow).
 	KVD_TEST_BIN=$(CURDIR)/.tools/race/kvd KVD_TEST_KVCTL=$(CURDIR)/.tools/race/kvctl \
-	  CGO_ENABLED=1 go test -race -count=1 -timeout 40m ./tests/e2e/... ./cmd/internal/migrate/e2e
+	  CGO_ENABLED=1 go test -race -count=1 -timeout 40m ./tests/e2e/... ./internal/procedure/migrate/e2e
 
 # Builds of released commits, made from the repository's history.
 RELEASED := $(addprefix .tools/released/,$(addsuffix /kvd,$(shell cat tests/upgrade/released.txt)))

@@ -19,8 +19,8 @@ import (
 
 	"github.com/kvd-io/kvd/backup/archive"
 	backuptarget "github.com/kvd-io/kvd/backup/archive/target"
-	"github.com/kvd-io/kvd/cmd/internal/provision"
-	"github.com/kvd-io/kvd/cmd/internal/recovery"
+	"github.com/kvd-io/kvd/internal/procedure/provision"
+	"github.com/kvd-io/kvd/internal/procedure/recovery"
 	"github.com/kvd-io/kvd/internal/suggest"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )

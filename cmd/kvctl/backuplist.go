@@ -12,7 +12,7 @@ import (
 	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
 	"go.etcd.io/etcd/pkg/v3/cobrautl"
 
-	"github.com/kvd-io/kvd/cmd/internal/recovery"
+	"github.com/kvd-io/kvd/internal/procedure/recovery"
 )
 
 func newBackupListCommand(global *command.GlobalFlags) *cobra.Command {

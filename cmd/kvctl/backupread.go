@@ -23,7 +23,7 @@ import (
 	"github.com/kvd-io/kvd/backup/archive"
 	"github.com/kvd-io/kvd/backup/archive/seal"
 	backuptarget "github.com/kvd-io/kvd/backup/archive/target"
-	"github.com/kvd-io/kvd/cmd/internal/recovery"
+	"github.com/kvd-io/kvd/internal/procedure/recovery"
 )
 
 // backupFlags say how to read a backup.

@@ -12,8 +12,8 @@ import (
 	"go.etcd.io/etcd/pkg/v3/cobrautl"
 
 	backuptarget "github.com/kvd-io/kvd/backup/archive/target"
-	"github.com/kvd-io/kvd/cmd/internal/provision"
-	"github.com/kvd-io/kvd/cmd/internal/recovery"
+	"github.com/kvd-io/kvd/internal/procedure/provision"
+	"github.com/kvd-io/kvd/internal/procedure/recovery"
 )
 
 const rebuildHelp = `Completes a cluster that was created with "backup restore" and "snapshot restore". It compares the cluster with the backup and

@@ -16,8 +16,8 @@ import (
 
 	"github.com/kvd-io/kvd/backup/archive/seal"
 	backuptarget "github.com/kvd-io/kvd/backup/archive/target"
-	"github.com/kvd-io/kvd/cmd/internal/provision"
-	"github.com/kvd-io/kvd/cmd/internal/recovery"
+	"github.com/kvd-io/kvd/internal/procedure/provision"
+	"github.com/kvd-io/kvd/internal/procedure/recovery"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 

@@ -9,8 +9,8 @@ import (
 	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
 
 	"github.com/kvd-io/kvd/backup/archive"
-	"github.com/kvd-io/kvd/cmd/internal/provision"
-	"github.com/kvd-io/kvd/cmd/internal/recovery"
+	"github.com/kvd-io/kvd/internal/procedure/provision"
+	"github.com/kvd-io/kvd/internal/procedure/recovery"
 )
 
 func newBackupVerifyCommand(global *command.GlobalFlags) *cobra.Command {

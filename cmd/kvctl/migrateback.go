@@ -9,8 +9,8 @@ import (
 	"github.com/spf13/cobra"
 	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
 
-	"github.com/kvd-io/kvd/cmd/internal/migrate/back"
-	"github.com/kvd-io/kvd/cmd/internal/migrate/source"
+	"github.com/kvd-io/kvd/internal/procedure/migrate/back"
+	"github.com/kvd-io/kvd/internal/procedure/migrate/source"
 )
 
 const backHelp = `Replicates the kvd cluster at --endpoints to an etcd cluster, so that you can roll back a migration.

@@ -10,8 +10,8 @@ import (
 	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
 	"go.etcd.io/etcd/pkg/v3/cobrautl"
 
-	"github.com/kvd-io/kvd/cmd/internal/migrate/preflight"
-	"github.com/kvd-io/kvd/cmd/internal/migrate/standby"
+	"github.com/kvd-io/kvd/internal/procedure/migrate/preflight"
+	"github.com/kvd-io/kvd/internal/procedure/migrate/standby"
 )
 
 const switchHelp = `Cuts over from the source cluster to the standby:

@@ -9,8 +9,8 @@ import (
 	"go.etcd.io/etcd/etcdctl/v3/ctlv3/command"
 	"go.etcd.io/etcd/pkg/v3/cobrautl"
 
-	"github.com/kvd-io/kvd/cmd/internal/migrate/standby"
 	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/procedure/migrate/standby"
 )
 
 const verifyHelp = `Compares the standby with its source: first all keys, range by range at a revision that both

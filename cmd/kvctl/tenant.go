@@ -13,10 +13,10 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/kvd-io/kvd/cmd/internal/provision"
-	"github.com/kvd-io/kvd/cmd/internal/recovery"
 	"github.com/kvd-io/kvd/internal/bytesize"
 	"github.com/kvd-io/kvd/internal/pemfile"
+	"github.com/kvd-io/kvd/internal/procedure/provision"
+	"github.com/kvd-io/kvd/internal/procedure/recovery"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 

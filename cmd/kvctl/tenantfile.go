@@ -8,7 +8,7 @@ import (
 	"go.etcd.io/etcd/pkg/v3/cobrautl"
 
 	"github.com/kvd-io/kvd/backup/etcdfile"
-	"github.com/kvd-io/kvd/cmd/internal/provision"
+	"github.com/kvd-io/kvd/internal/procedure/provision"
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 

@@ -10,9 +10,9 @@ import (
 var wallClockFiles = []string{
 	"api/heat/journal.go",
 	"api/heat/recorder.go",
-	"cmd/internal/migrate/proxy/clients.go",
-	"cmd/internal/migrate/proxy/proxy.go",
-	"cmd/internal/migrate/proxy/turn.go",
+	"internal/procedure/migrate/proxy/clients.go",
+	"internal/procedure/migrate/proxy/proxy.go",
+	"internal/procedure/migrate/proxy/turn.go",
 	"mvcc/stats.go",
 }
 

@@ -9,11 +9,12 @@ import (
 // layers orders the packages. A package may import the packages of its own entry and those of a
 // higher-numbered layer. Two entries of the same layer must not import each other.
 var layers = map[string]int{
-	"cmd/internal/migrate/e2e": -2, // tests, which Go's rule for internal packages keeps out of tests/
+	"internal/procedure/migrate/e2e": -3, // tests, which Go's rule for internal packages keeps out of tests/
 
-	"packaging":           -1,
-	"tests":               -1,
-	"cmd":                 0,
+	"packaging":           -2,
+	"tests":               -2,
+	"cmd":                 -1,
+	"internal/procedure":  0,
 	"embed":               0,
 	"direct":              0,
 	"server":              1,
@@ -57,10 +58,11 @@ func layerOf(dir string) (name string, layer int, ok bool) {
 }
 
 // Every package may import the helpers in internal, so none of them may have a higher layer. The
-// features are no helpers: they are there because both api and server must be able to import them.
+// features and procedures are not helpers. They are there because several top-level packages import
+// them.
 func TestHelpersStayInTheLowestLayer(t *testing.T) {
 	for name := range layers {
-		if strings.HasPrefix(name, "internal/") && name != "internal/feature" {
+		if strings.HasPrefix(name, "internal/") && name != "internal/feature" && !strings.HasPrefix(name, "internal/procedure") {
 			t.Errorf("%s must import only other helpers and proto: move it to the internal directory of the package that uses it", name)
 		}
 	}

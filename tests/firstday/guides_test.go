@@ -182,7 +182,7 @@ func topologyGuides(t *testing.T, programs string) {
 	})
 }
 
-// migrationGuides use kvd as the source too. cmd/internal/migrate/e2e covers stock etcd.
+// migrationGuides use kvd as the source too. internal/procedure/migrate/e2e covers stock etcd.
 func migrationGuides(t *testing.T, programs string) {
 	source, old := runningCluster(t, programs, 1)
 	target, sh := runningCluster(t, programs, 1)

@@ -1,0 +1,107 @@
+package back
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/kvd-io/kvd/internal/procedure/migrate/fence"
+)
+
+// reopen lifts the fence of the former source and keeps its leases alive.
+//
+// Behind the fence, leases expire but are not deleted, and cannot be renewed. Once the fence is
+// lifted, etcd would delete them immediately, using revisions that kvd has assigned to other
+// writes. A new leader resets all lease TTLs, so the leader is changed first.
+func (c *replicator) reopen(ctx context.Context) error {
+	if err := fence.Reserve(ctx, c.To); err != nil {
+		return err
+	}
+	ids, err := c.there.LeaseIDs(ctx)
+	if err != nil {
+		return err
+	}
+	stands, err := fence.Stands(ctx, c.To)
+	if err != nil {
+		return err
+	}
+	if stands && len(ids) > 0 {
+		if err := c.changeLeader(ctx); err != nil {
+			return err
+		}
+	}
+	if err := c.leases.Adopt(ids...); err != nil {
+		return err
+	}
+	if !stands {
+		return nil
+	}
+	for _, id := range ids {
+		err := c.retrier.Do(ctx, "renewing a lease", func(ctx context.Context) error {
+			_, err := c.To.KeepAliveOnce(ctx, clientv3.LeaseID(id))
+			return err
+		})
+		if err != nil {
+			return fmt.Errorf("lease %x of the etcd: %w", id, err)
+		}
+	}
+	return fence.Lift(ctx, c.To)
+}
+
+// errAlone means that the etcd has only one member, so its leader cannot be changed.
+var errAlone = errors.New("leases expired while the etcd was fenced, and renewing them takes a leader change, " +
+	"which a single-member etcd cannot do: restart it, then run this command again immediately")
+
+// changeLeader has another member lead.
+func (c *replicator) changeLeader(ctx context.Context) error {
+	members, err := c.To.MemberList(ctx)
+	if err != nil {
+		return err
+	}
+	var voters []uint64
+	for _, m := range members.Members {
+		if !m.IsLearner {
+			voters = append(voters, m.ID)
+		}
+	}
+	if len(voters) < 2 {
+		leases, err := c.there.Leases(ctx)
+		if err != nil {
+			return err
+		}
+		for _, lease := range leases {
+			if lease.Left <= 0 {
+				return errAlone
+			}
+		}
+		return nil
+	}
+	// Only the leader accepts this request, and each attempt goes to the next member. Skip a
+	// transfer to the current leader, for which etcd would report success.
+	next := 0
+	return c.retrier.Do(ctx, "changing the etcd's leader", func(ctx context.Context) error {
+		status, err := pb.NewMaintenanceClient(c.To.ActiveConnection()).Status(ctx, &pb.StatusRequest{})
+		if err != nil {
+			return err
+		}
+		if status.Leader == 0 {
+			return errors.New("the etcd has no leader")
+		}
+		others := slices.DeleteFunc(slices.Clone(voters), func(id uint64) bool { return id == status.Leader })
+		for range 3 * len(voters) {
+			target := others[next%len(others)]
+			if _, err = c.To.MoveLeader(ctx, target); err == nil {
+				return nil
+			}
+			if !errors.Is(rpctypes.Error(err), rpctypes.ErrNotLeader) {
+				next++
+			}
+		}
+		return errors.New(err.Error()) // retry any error
+	})
+}

@@ -1,0 +1,98 @@
+package back
+
+import (
+	"context"
+	"fmt"
+
+	"go.etcd.io/etcd/api/v3/etcdserverpb"
+	"golang.org/x/sync/errgroup"
+	"google.golang.org/grpc"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/kvd-io/kvd/internal/procedure/migrate/internal/replay"
+	"github.com/kvd-io/kvd/internal/procedure/migrate/internal/verbatim"
+)
+
+// send sends the queued steps until ctx ends.
+func (c *replicator) send(ctx context.Context) error {
+	steps := max(1, min(maxSteps, c.MaxTxnOps/4))
+	for {
+		some, err := c.queue.take(ctx, steps, c.MaxTxnOps)
+		if err != nil {
+			return err
+		}
+		for rest := some; len(rest) > 0; {
+			b := newBundle(rest)
+			if err := c.commit(ctx, b); err != nil {
+				return err
+			}
+			rest = rest[len(b.steps):]
+		}
+		c.queue.done(some)
+		if c.OnProgress != nil {
+			c.OnProgress(Progress{Reached: c.reached, Current: max(c.current.Load(), c.reached), Skipped: c.skipped})
+		}
+		if err := c.leases.Reached(ctx, c.reached); err != nil {
+			return err
+		}
+	}
+}
+
+// commit has the etcd carry out a bundle: each of its steps becomes a revision.
+func (c *replicator) commit(ctx context.Context, b *bundle) error {
+	ops := make([][]*etcdserverpb.RequestOp, len(b.steps))
+	for i, s := range b.steps {
+		all, err := c.ops(ctx, s.events)
+		if err == nil {
+			all, err = replay.Nest(all, c.MaxTxnOps, c.MaxTxnOps)
+		}
+		if err != nil {
+			return fmt.Errorf("revision %d: %w", s.number, err)
+		}
+		ops[i] = all
+	}
+	// All requests are identical, so marshal only once.
+	message, err := proto.Marshal(b.request(ops))
+	if err != nil {
+		return fmt.Errorf("revision %d: %w", b.steps[0].number, err)
+	}
+	request := &verbatim.Frame{Bytes: message}
+	requests, requestsCtx := errgroup.WithContext(ctx)
+	for range b.steps {
+		requests.Go(func() error { return c.request(requestsCtx, b, request) })
+	}
+	if err := requests.Wait(); err != nil {
+		return err
+	}
+	for _, s := range b.steps {
+		c.reached = s.number
+		if s.skipped {
+			c.skipped++
+		}
+	}
+	return nil
+}
+
+// request sends a bundle once more, until there is an answer, and compares the revision that came
+// of it.
+func (c *replicator) request(ctx context.Context, b *bundle, request *verbatim.Frame) error {
+	resp := new(etcdserverpb.TxnResponse)
+	first, last := b.steps[0].number, b.steps[len(b.steps)-1].number
+	err := c.retrier.Do(ctx, "writing revisions", func(ctx context.Context) error {
+		return c.To.ActiveConnection().Invoke(ctx, etcdserverpb.KV_Txn_FullMethodName, request, resp, grpc.ForceCodecV2(verbatim.Frames{}))
+	})
+	if err != nil {
+		return fmt.Errorf("revisions %d to %d: %w", first, last, err)
+	}
+	had, got := b.had(resp), resp.Header.Revision
+	switch {
+	case had == len(b.steps) && got == last:
+		return nil // all was carried out before, by a request whose answer was lost
+	case had == len(b.steps) && got > last:
+		return errAhead
+	case had < len(b.steps) && got == b.steps[had].number:
+		return nil
+	}
+	return &DivergedError{b.steps[min(had, len(b.steps)-1)].number, fmt.Sprintf(
+		"the write got revision %d, so another client is writing to the etcd, or the etcd has expired a lease", got)}
+}

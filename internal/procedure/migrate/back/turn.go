@@ -1,0 +1,111 @@
+package back
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/kvd-io/kvd/internal/alarmid"
+	"github.com/kvd-io/kvd/internal/notify"
+	"github.com/kvd-io/kvd/internal/procedure/migrate/fence"
+	"github.com/kvd-io/kvd/internal/procedure/migrate/internal/retry"
+)
+
+// quietPeriod is how long kvd's revision must stay unchanged after the fence. Members time out
+// client requests sooner.
+const quietPeriod = 8 * time.Second
+
+// errTurned ends the feeding once clients may go to the etcd.
+var errTurned = errors.New("the etcd has taken over")
+
+// Turn replicates like Run and cuts over to the etcd once it has caught up. It fences kvd, waits
+// until all writes in flight are replicated, and lets proxies switch to the etcd. kvd stays fenced.
+// If Turn fails before that or ctx ends, the fence is lifted.
+func Turn(ctx context.Context, kvd *clientv3.Client, cfg Config) (revision int64, err error) {
+	stopsRenewals, err := fence.CanStopRenewals(ctx, kvd)
+	if err != nil {
+		return 0, err
+	}
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	var reached atomic.Int64
+	caught := make(chan struct{}, 1)
+	tell := cfg.OnProgress
+	cfg.OnProgress = func(p Progress) {
+		reached.Store(p.Reached)
+		if p.Reached >= p.Current {
+			notify.Wake(caught)
+		}
+		if tell != nil {
+			tell(p)
+		}
+	}
+	ended := make(chan error, 1)
+	go func() { ended <- Run(ctx, cfg) }()
+	select {
+	case <-caught:
+	case err := <-ended:
+		return 0, err
+	}
+
+	closed := false
+	defer func() {
+		if !closed {
+			opening, end := context.WithTimeout(context.WithoutCancel(ctx), retry.Attempt)
+			defer end()
+			err = errors.Join(err, fence.Lift(opening, kvd))
+		}
+	}()
+	if err := raiseFence(ctx, kvd); err != nil {
+		return 0, fmt.Errorf("fencing kvd: %w", err)
+	}
+	last, since := int64(0), time.Now()
+	ticker := time.NewTicker(100 * time.Millisecond)
+	defer ticker.Stop()
+	for {
+		current, err := cfg.From.Revision(ctx)
+		if err != nil {
+			return 0, err
+		}
+		if current != last {
+			last, since = current, time.Now()
+		}
+		if time.Since(since) >= quietPeriod && reached.Load() >= last {
+			break
+		}
+		select {
+		case <-ticker.C:
+		case err := <-ended:
+			return 0, err
+		}
+	}
+	if stopsRenewals {
+		if err := fence.StopRenewals(ctx, kvd); err != nil {
+			return 0, err
+		}
+	}
+	cancel(errTurned)
+	if err := <-ended; !errors.Is(err, errTurned) {
+		return 0, err
+	}
+	// From here on clients may write to the etcd, so kvd must stay closed whatever the answer is.
+	closed = true
+	releasing, end := context.WithTimeout(context.WithoutCancel(ctx), retry.Attempt)
+	defer end()
+	return last, fence.Release(releasing, cfg.To)
+}
+
+// raiseFence makes kvd reject new writes.
+func raiseFence(ctx context.Context, kvd *clientv3.Client) error {
+	p := retry.Retrier{Server: "kvd"}
+	return p.Do(ctx, "changing the alarm that fences kvd", func(ctx context.Context) error {
+		_, err := etcdserverpb.NewMaintenanceClient(kvd.ActiveConnection()).
+			Alarm(ctx, &etcdserverpb.AlarmRequest{Action: etcdserverpb.AlarmRequest_ACTIVATE, MemberID: alarmid.Fence, Alarm: etcdserverpb.AlarmType_CORRUPT})
+		return err
+	})
+}

@@ -1,0 +1,178 @@
+package fence
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc/codes"
+
+	"github.com/kvd-io/kvd/internal/alarmid"
+	"github.com/kvd-io/kvd/internal/procedure/migrate/internal/retry"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+)
+
+// Notice is the minimum time between Raise and a cutover. Proxies may keep reading from the source
+// for that long without checking.
+const Notice = time.Second
+
+// Held is a source that takes no writes.
+type Held struct {
+	// Revision is the source's last one.
+	Revision int64
+	// ClusterID is the source's.
+	ClusterID uint64
+}
+
+// ErrKvd means that the source is kvd, which has no such fence.
+var ErrKvd = errors.New("the source is kvd, whose alarms do not block every write: stop its writes with kvd's own mechanism")
+
+// CorruptError means that members of the source have the alarm CORRUPT already, for a reason of
+// their own.
+type CorruptError struct{ Members []uint64 }
+
+func (e *CorruptError) Error() string {
+	return fmt.Sprintf("the source already has the alarm CORRUPT for member %x: fix the cause, then disarm the alarm", e.Members[0])
+}
+
+// Raise blocks all writes and returns the last revision. It is idempotent. After an error the fence
+// may or may not be active, so the caller must call Lift.
+//
+// The client's user needs the role root where auth is on.
+func Raise(ctx context.Context, client *clientv3.Client) (*Held, error) {
+	f := fence{client: client}
+	if err := f.refuseKvd(ctx); err != nil {
+		return nil, err
+	}
+	if err := f.raise(ctx); err != nil {
+		return nil, err
+	}
+	return f.last(ctx)
+}
+
+// raise activates the alarm, unless the source has one of its own, and checks whether it works.
+func (f *fence) raise(ctx context.Context) error {
+	var others []uint64
+	alarms, err := f.alarms(ctx)
+	if err != nil {
+		return err
+	}
+	for _, alarm := range alarms {
+		if alarm.Alarm == etcdserverpb.AlarmType_CORRUPT && !alarmid.OfMigration(alarm.MemberID) {
+			others = append(others, alarm.MemberID)
+		}
+	}
+	if len(others) > 0 {
+		return &CorruptError{Members: others}
+	}
+	if err := f.change(ctx, etcdserverpb.AlarmRequest_ACTIVATE, alarmid.Fence); err != nil {
+		return err
+	}
+	return f.prove(ctx)
+}
+
+// last reads the last revision of a source whose writes are stopped.
+func (f *fence) last(ctx context.Context) (held *Held, err error) {
+	err = f.retrier().Do(ctx, "reading the last revision", func(ctx context.Context) error {
+		resp, err := etcdserverpb.NewKVClient(f.client.ActiveConnection()).
+			Range(ctx, &etcdserverpb.RangeRequest{Key: scratch, CountOnly: true})
+		if err == nil {
+			held = &Held{Revision: resp.Header.Revision, ClusterID: resp.Header.ClusterId}
+		}
+		return err
+	})
+	return held, err
+}
+
+// Lift unblocks writes and lease renewals. It does nothing if there is no fence.
+func Lift(ctx context.Context, client *clientv3.Client) error {
+	f := fence{client: client}
+	if err := f.change(ctx, etcdserverpb.AlarmRequest_DEACTIVATE, alarmid.Cutover); err != nil {
+		return err
+	}
+	return f.change(ctx, etcdserverpb.AlarmRequest_DEACTIVATE, alarmid.Fence)
+}
+
+// Stands reports whether a fence is active, no matter which process raised it.
+func Stands(ctx context.Context, client *clientv3.Client) (bool, error) {
+	alarms, err := (&fence{client: client}).alarms(ctx)
+	for _, alarm := range alarms {
+		if alarm.Alarm == etcdserverpb.AlarmType_CORRUPT && alarmid.OfMigration(alarm.MemberID) {
+			return true, err
+		}
+	}
+	return false, err
+}
+
+type fence struct{ client *clientv3.Client }
+
+func (f *fence) retrier() *retry.Retrier { return &retry.Retrier{Server: "the source"} }
+
+func (f *fence) maintenance() etcdserverpb.MaintenanceClient {
+	return etcdserverpb.NewMaintenanceClient(f.client.ActiveConnection())
+}
+
+func (f *fence) refuseKvd(ctx context.Context) error {
+	return f.retrier().Do(ctx, "detecting whether the source is etcd or kvd", func(ctx context.Context) error {
+		_, err := kvdpb.NewShardAdminClient(f.client.ActiveConnection()).List(ctx, &kvdpb.ShardListRequest{})
+		if retry.CodeOf(err) == codes.Unimplemented {
+			return nil
+		}
+		if err == nil || retry.Permanent(err) {
+			return retry.Final(ErrKvd)
+		}
+		return err
+	})
+}
+
+func (f *fence) alarms(ctx context.Context) (alarms []*etcdserverpb.AlarmMember, err error) {
+	err = f.retrier().Do(ctx, "reading alarms", func(ctx context.Context) error {
+		resp, err := f.maintenance().Alarm(ctx, &etcdserverpb.AlarmRequest{Action: etcdserverpb.AlarmRequest_GET})
+		if err == nil {
+			alarms = resp.Alarms
+		}
+		return err
+	})
+	return alarms, err
+}
+
+func (f *fence) change(ctx context.Context, action etcdserverpb.AlarmRequest_AlarmAction, member uint64) error {
+	return f.retrier().Do(ctx, "changing the fence alarm", func(ctx context.Context) error {
+		_, err := f.maintenance().Alarm(ctx, &etcdserverpb.AlarmRequest{Action: action, MemberID: member, Alarm: etcdserverpb.AlarmType_CORRUPT})
+		return err
+	})
+}
+
+// scratch is a key that nothing is ever written to.
+var scratch = []byte("\x00kvd/fence")
+
+// prove checks that a write is rejected, in case the server ignores the alarm.
+func (f *fence) prove(ctx context.Context) error {
+	return f.retrier().Do(ctx, "testing the fence", func(ctx context.Context) error {
+		_, err := Writable(ctx, f.client)
+		switch {
+		case retry.Is(err, rpctypes.ErrGRPCCorrupt):
+			return nil
+		case err == nil:
+			return retry.Final(errors.New("the source accepts writes although the alarm CORRUPT is active"))
+		}
+		return err
+	})
+}
+
+// Writable asks once whether a cluster takes writes, and returns its revision if it does. It sends
+// a transaction that would write, if its condition could ever hold.
+func Writable(ctx context.Context, client *clientv3.Client) (revision int64, err error) {
+	never := &etcdserverpb.Compare{
+		Key: scratch, Target: etcdserverpb.Compare_VERSION, Result: etcdserverpb.Compare_LESS,
+		TargetUnion: &etcdserverpb.Compare_Version{Version: 0},
+	}
+	put := &etcdserverpb.RequestOp{Request: &etcdserverpb.RequestOp_RequestPut{RequestPut: &etcdserverpb.PutRequest{Key: scratch}}}
+	resp, err := etcdserverpb.NewKVClient(client.ActiveConnection()).
+		Txn(ctx, &etcdserverpb.TxnRequest{Compare: []*etcdserverpb.Compare{never}, Success: []*etcdserverpb.RequestOp{put}})
+	return resp.GetHeader().GetRevision(), err
+}

@@ -1,0 +1,32 @@
+package fence
+
+import (
+	"context"
+
+	"go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc/codes"
+
+	"github.com/kvd-io/kvd/internal/alarmid"
+	"github.com/kvd-io/kvd/internal/procedure/migrate/internal/retry"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+)
+
+// CanStopRenewals reports whether StopRenewals works on a cluster. It does not on etcd and on older
+// releases of kvd.
+func CanStopRenewals(ctx context.Context, client *clientv3.Client) (can bool, err error) {
+	err = (&fence{}).retrier().Do(ctx, "reading the capabilities", func(ctx context.Context) error {
+		now, err := kvdpb.NewStandbyAdminClient(client.ActiveConnection()).Status(ctx, &kvdpb.StandbyStatusRequest{})
+		if can = now.GetCapabilities().GetStopsRenewals(); retry.CodeOf(err) == codes.Unimplemented {
+			return nil
+		}
+		return err
+	})
+	return can, err
+}
+
+// StopRenewals makes a fenced kvd cluster reject keep-alives until Lift. Call it right before
+// another cluster takes over, so that leases survive the rest of the pause.
+func StopRenewals(ctx context.Context, client *clientv3.Client) error {
+	return (&fence{client: client}).change(ctx, etcdserverpb.AlarmRequest_ACTIVATE, alarmid.Cutover)
+}

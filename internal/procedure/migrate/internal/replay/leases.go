@@ -1,0 +1,229 @@
+package replay
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/kvd-io/kvd/internal/procedure/migrate/internal/retry"
+	"github.com/kvd-io/kvd/internal/procedure/migrate/source"
+	"github.com/kvd-io/kvd/internal/tick"
+)
+
+const (
+	// pollInterval is how often the source is checked for ended leases.
+	pollInterval = time.Second
+	// orphan is the TTL of a lease that ended at the source before it was seen here. It is revoked
+	// as soon as its keys are deleted.
+	orphan = time.Hour
+	// grants is how many leases are granted at once.
+	grants = 16
+)
+
+// Leases are those at the destination.
+type Leases struct {
+	from    *source.Source
+	to      *clientv3.Client
+	retrier *retry.Retrier
+	// ctx is that of the whole replay: as long as it lasts, leases are kept alive.
+	ctx context.Context
+
+	mu struct {
+		sync.Mutex
+		// held are kept alive, by id, until their context is canceled.
+		held map[int64]context.CancelFunc
+		// ended maps each lease that ended at the source to a revision by which its keys were
+		// deleted.
+		ended map[int64]int64
+	}
+}
+
+// NewLeases returns a keeper of leases, which keeps them alive until ctx ends. Nothing is held yet.
+func NewLeases(ctx context.Context, from *source.Source, to *clientv3.Client, p *retry.Retrier) *Leases {
+	l := &Leases{from: from, to: to, retrier: p, ctx: ctx}
+	l.mu.held, l.mu.ended = map[int64]context.CancelFunc{}, map[int64]int64{}
+	return l
+}
+
+// Ensure grants the leases of keys before the keys are written.
+func (l *Leases) Ensure(ctx context.Context, kvs ...*mvccpb.KeyValue) error {
+	var unknown []int64
+	l.mu.Lock()
+	seen := map[int64]bool{}
+	for _, kv := range kvs {
+		if id := kv.Lease; id != 0 && l.mu.held[id] == nil && !seen[id] {
+			seen[id] = true
+			unknown = append(unknown, id)
+		}
+	}
+	l.mu.Unlock()
+	if len(unknown) == 0 {
+		return nil
+	}
+	living, err := l.from.LeasesOf(ctx, unknown...)
+	if err != nil {
+		return err
+	}
+	for _, lease := range living {
+		delete(seen, lease.ID)
+	}
+	for id := range seen {
+		living = append(living, source.Lease{ID: id, Granted: orphan})
+	}
+	return l.hold(ctx, living)
+}
+
+// Adopt keeps leases alive that the destination has already.
+func (l *Leases) Adopt(ids ...int64) error {
+	for _, id := range ids {
+		if err := l.keep(id); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// hold grants leases, unless they are there, and keeps them alive.
+func (l *Leases) hold(ctx context.Context, leases []source.Lease) error {
+	calls, callCtx := errgroup.WithContext(ctx)
+	calls.SetLimit(grants)
+	for _, lease := range leases {
+		calls.Go(func() error {
+			err := l.retrier.Do(callCtx, "granting a lease", func(ctx context.Context) error {
+				err := grant(ctx, l.to, lease)
+				if errors.Is(rpctypes.Error(err), rpctypes.ErrLeaseExist) {
+					return nil
+				}
+				return err
+			})
+			if err != nil {
+				return fmt.Errorf("lease %x: %w", lease.ID, err)
+			}
+			return l.keep(lease.ID)
+		})
+	}
+	return calls.Wait()
+}
+
+// keep renews a lease until it is let go. The client does that for all of them over one stream.
+func (l *Leases) keep(id int64) error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.mu.held[id] != nil {
+		return nil
+	}
+	ctx, cancel := context.WithCancel(l.ctx)
+	answers, err := l.to.KeepAlive(ctx, clientv3.LeaseID(id))
+	if err != nil {
+		cancel()
+		return fmt.Errorf("keeping lease %x alive: %w", id, err)
+	}
+	l.mu.held[id] = cancel
+	go func() {
+		for range answers { // it ends with the context, or with the lease
+		}
+	}()
+	return nil
+}
+
+// Follow grants what is granted at the source, and notes what ends there, until ctx ends.
+func (l *Leases) Follow(ctx context.Context) error {
+	for range tick.Every(ctx, pollInterval) {
+		if err := l.lookOnce(ctx); err != nil {
+			return err
+		}
+	}
+	return context.Cause(ctx)
+}
+
+func (l *Leases) lookOnce(ctx context.Context) error {
+	// What is held here before the list is read, and is not in it, has ended at the source.
+	l.mu.Lock()
+	held := make(map[int64]bool, len(l.mu.held))
+	for id := range l.mu.held {
+		held[id] = true
+	}
+	l.mu.Unlock()
+	ids, err := l.from.LeaseIDs(ctx)
+	if err != nil {
+		return err
+	}
+	var granted []int64
+	for _, id := range ids {
+		if !held[id] {
+			granted = append(granted, id)
+		}
+		delete(held, id)
+	}
+	living, err := l.from.LeasesOf(ctx, granted...)
+	if err != nil {
+		return err
+	}
+	if err := l.hold(ctx, living); err != nil || len(held) == 0 {
+		return err
+	}
+	// Whatever deleted the keys of those that ended is committed at or below the revision that is
+	// read here.
+	revision, err := l.from.Revision(ctx)
+	if err != nil {
+		return err
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for id := range held {
+		if l.mu.ended[id] == 0 {
+			l.mu.ended[id] = revision
+		}
+	}
+	return nil
+}
+
+// Reached ends the leases that no key can have any more once all up to a revision is written.
+func (l *Leases) Reached(ctx context.Context, revision int64) error {
+	var over []int64
+	l.mu.Lock()
+	for id, at := range l.mu.ended {
+		if at <= revision {
+			over = append(over, id)
+		}
+	}
+	l.mu.Unlock()
+	for _, id := range over {
+		err := l.retrier.Do(ctx, "revoking a lease", func(ctx context.Context) error {
+			left, err := l.to.TimeToLive(ctx, clientv3.LeaseID(id), clientv3.WithAttachedKeys())
+			if err != nil || left.TTL < 0 || len(left.Keys) > 0 {
+				return err // keep a lease to which other clients have attached keys
+			}
+			_, err = l.to.Revoke(ctx, clientv3.LeaseID(id))
+			if errors.Is(err, rpctypes.ErrLeaseNotFound) {
+				return nil
+			}
+			return err
+		})
+		if err != nil {
+			return err
+		}
+		l.mu.Lock()
+		if cancel := l.mu.held[id]; cancel != nil {
+			cancel()
+		}
+		delete(l.mu.held, id)
+		delete(l.mu.ended, id)
+		l.mu.Unlock()
+	}
+	return nil
+}
+
+func grant(ctx context.Context, to *clientv3.Client, lease source.Lease) error {
+	_, err := etcdserverpb.NewLeaseClient(to.ActiveConnection()).
+		LeaseGrant(ctx, &etcdserverpb.LeaseGrantRequest{ID: lease.ID, TTL: int64(lease.Granted / time.Second)})
+	return err
+}

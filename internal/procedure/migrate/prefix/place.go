@@ -1,0 +1,137 @@
+package prefix
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/json"
+	"errors"
+	"fmt"
+
+	"github.com/cespare/xxhash/v2"
+	"go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/kvd-io/kvd/internal/procedure/migrate/internal/replay"
+	"github.com/kvd-io/kvd/internal/procedure/migrate/internal/retry"
+)
+
+// hidden is the prefix of the migration's own keys, which are never copied.
+const hidden = "\x00kvd/"
+
+// place is the checkpoint of a copy. It is stored in a key of the destination.
+type place struct {
+	Source string `json:"source"` // the cluster id
+	Prefix []byte `json:"prefix"`
+	To     []byte `json:"to"`
+	// Revision is that of the source up to which all is copied; while Copying, that of the state
+	// that is being copied, of which all keys up to After are there.
+	Revision int64  `json:"revision"`
+	Copying  bool   `json:"copying,omitempty"`
+	After    []byte `json:"after,omitempty"`
+	// Part counts the events behind Revision that are there, of a revision that came in parts.
+	Part int `json:"part,omitempty"`
+	// Run is a random ID of each run, by which a run detects another one.
+	Run string `json:"run"`
+}
+
+// key is where a place stands, for one source and pair of prefixes.
+func (p *place) key() []byte {
+	name := fmt.Sprintf("%s %q %q", p.Source, p.Prefix, p.To)
+	return fmt.Appendf(nil, "%scopy/%016x", hidden, xxhash.Sum64String(name))
+}
+
+// ErrTaken means that another run goes on with the same copy.
+var ErrTaken = errors.New("another process is running the same copy: stop one of them")
+
+// read reads the place; ok is false if there is none yet.
+func (c *copier) read(ctx context.Context) (ok bool, err error) {
+	err = c.retrier.Do(ctx, "reading the copy's progress", func(ctx context.Context) error {
+		resp, err := c.kv().Range(ctx, &etcdserverpb.RangeRequest{Key: c.place.key()})
+		if err != nil || len(resp.Kvs) == 0 {
+			return err
+		}
+		ok = true
+		c.modified = resp.Kvs[0].ModRevision
+		return json.Unmarshal(resp.Kvs[0].Value, &c.place)
+	})
+	return ok, err
+}
+
+// commit carries out operations and moves the place, both or none.
+func (c *copier) commit(ctx context.Context, ops []*etcdserverpb.RequestOp, next place) error {
+	next.Run = c.run
+	value, err := json.Marshal(next)
+	if err != nil {
+		return err
+	}
+	key := next.key()
+	ops = append(ops[:len(ops):len(ops)], replay.Put(key, value, 0))
+	txn := &etcdserverpb.TxnRequest{
+		Compare: []*etcdserverpb.Compare{{
+			Key: key, Target: etcdserverpb.Compare_MOD, Result: etcdserverpb.Compare_EQUAL,
+			TargetUnion: &etcdserverpb.Compare_ModRevision{ModRevision: c.modified},
+		}},
+		Success: ops,
+		Failure: []*etcdserverpb.RequestOp{{Request: &etcdserverpb.RequestOp_RequestRange{RequestRange: &etcdserverpb.RangeRequest{Key: key}}}},
+	}
+	return c.retrier.Do(ctx, "writing to the destination", func(ctx context.Context) error {
+		resp, err := c.kv().Txn(ctx, txn)
+		if retry.Is(err, rpctypes.ErrGRPCLeaseNotFound) {
+			return c.withoutEnded(ctx, ops)
+		}
+		if err != nil {
+			return err
+		}
+		if resp.Succeeded {
+			c.modified, c.place = resp.Header.Revision, next
+			return nil
+		}
+		// Either an earlier attempt applied and its response was lost, or another run has written.
+		if found := resp.Responses[0].GetResponseRange().Kvs; len(found) == 1 && string(found[0].Value) == string(value) && found[0].ModRevision > c.modified {
+			c.modified, c.place = found[0].ModRevision, next
+			return nil
+		}
+		return retry.Final(ErrTaken)
+	})
+}
+
+// errLeaseEnded has a transaction sent again, without a lease that has ended.
+var errLeaseEnded = errors.New("a lease has expired in the meantime")
+
+// withoutEnded detaches puts from leases that have ended at the destination. Where they have ended
+// at the source, the deletion of the keys follows.
+func (c *copier) withoutEnded(ctx context.Context, ops []*etcdserverpb.RequestOp) error {
+	for _, op := range ops {
+		if inner := op.GetRequestTxn(); inner != nil {
+			if err := c.withoutEnded(ctx, inner.Success); !errors.Is(err, errLeaseEnded) {
+				return err
+			}
+		}
+		put := op.GetRequestPut()
+		if put.GetLease() == 0 {
+			continue
+		}
+		living, err := c.dst.LeasesOf(ctx, put.Lease)
+		if err != nil {
+			return err
+		}
+		if len(living) == 0 {
+			put.Lease = 0
+		}
+	}
+	return errLeaseEnded
+}
+
+// forget removes the place.
+func (c *copier) forget(ctx context.Context) error {
+	return c.retrier.Do(ctx, "finishing the copy", func(ctx context.Context) error {
+		_, err := c.kv().DeleteRange(ctx, &etcdserverpb.DeleteRangeRequest{Key: c.place.key()})
+		return err
+	})
+}
+
+func newRun() string { return rand.Text()[:12] }
+
+// sizeOf is about what an operation takes in a request.
+func sizeOf(op *etcdserverpb.RequestOp) int { return proto.Size(op) + 8 }

@@ -1,0 +1,437 @@
+package prefix
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.uber.org/zap"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/kvd-io/kvd/internal/procedure/migrate/internal/replay"
+	"github.com/kvd-io/kvd/internal/procedure/migrate/internal/retry"
+	"github.com/kvd-io/kvd/internal/procedure/migrate/source"
+)
+
+// Config says what to copy. Where auth is on, the users of both clients need the role root.
+type Config struct {
+	From, To *clientv3.Client
+	// Prefix is what the keys at the source begin with, ToPrefix what stands in its place at the
+	// destination. An empty Prefix means all keys.
+	Prefix, ToPrefix string
+	// Once ends the copy when it has reached the revision that the source had at the beginning.
+	Once bool
+	// Finish does so as well, and removes the note of how far the copy is: another one begins
+	// again.
+	Finish bool
+	// MaxTxnOps is the destination's --max-txn-ops; 0 means its default.
+	MaxTxnOps int
+	// OnProgress, if set, is called after each step.
+	OnProgress func(Progress)
+	Logger     *zap.Logger
+}
+
+// Progress says how far a copy is.
+type Progress struct {
+	// Copying: the keys of one revision are being copied, Done of Keys. Later changes follow.
+	Copying    bool  `json:"copying"`
+	Done, Keys int64 `json:",omitempty"`
+	// Reached is the revision of the source up to which all is there; Current is that of the
+	// source.
+	Reached int64 `json:"reached"`
+	Current int64 `json:"current"`
+	// Changes counts the events that this run has written.
+	Changes int64 `json:"changes"`
+}
+
+// NotEmptyError means that there are keys already where a new copy would go.
+type NotEmptyError struct {
+	Prefix string
+	Keys   int64
+}
+
+func (e *NotEmptyError) Error() string {
+	return fmt.Sprintf(
+		"the destination has %d keys with the prefix %q, which the copy would overwrite: delete them, or choose another prefix",
+		e.Keys, e.Prefix)
+}
+
+const (
+	defaultTxnOps = 128
+	// txnBytes is about how large a transaction becomes at most; etcd takes 1.5 MiB.
+	txnBytes = 1 << 20
+	// joinedOps is up to how many operations revisions are put into one transaction.
+	joinedOps = 100
+	// maxOps is how many operations of one revision go into one transaction.
+	maxOps = 4000
+)
+
+type copier struct {
+	Config
+	src, dst *source.Source
+	retrier  retry.Retrier
+	// leases is nil where source and destination are one cluster, which has them already.
+	leases *replay.Leases
+	same   bool
+	run    string
+
+	place place
+	// modified is the revision at which the place was written.
+	modified int64
+	goal     int64
+	progress Progress
+	pending  pending
+	// seen counts the events of the revision that is being handed over.
+	seen int
+}
+
+// errDone ends following when all is there that was to be.
+var errDone = errors.New("all is copied")
+
+// Run copies until ctx ends, until all is there if the Config says so, or until it cannot go on. It
+// may be run again at any time.
+func Run(ctx context.Context, cfg Config) error {
+	cfg.MaxTxnOps = cmp.Or(cfg.MaxTxnOps, defaultTxnOps)
+	c := &copier{Config: cfg, run: newRun(), retrier: retry.Retrier{Server: "the destination", Logger: cfg.Logger}}
+	if err := c.begin(ctx); err != nil {
+		return err
+	}
+	running, runCtx := errgroup.WithContext(ctx)
+	if !c.same {
+		c.leases = replay.NewLeases(runCtx, c.src, c.To, &c.retrier)
+		running.Go(func() error { return c.leases.Follow(runCtx) })
+	}
+	running.Go(func() error { return c.copy(runCtx) })
+	err := running.Wait()
+	if !errors.Is(err, errDone) {
+		return err
+	}
+	if cfg.Finish {
+		return c.forget(ctx)
+	}
+	return nil
+}
+
+func (c *copier) kv() etcdserverpb.KVClient {
+	return etcdserverpb.NewKVClient(c.To.ActiveConnection())
+}
+
+// begin connects both sides, and finds out how far an earlier run came.
+func (c *copier) begin(ctx context.Context) (err error) {
+	span := func(client *clientv3.Client, prefix string) (*source.Source, *source.State, error) {
+		s, err := source.Open(source.Config{Client: client, Key: []byte(prefix), RangeEnd: []byte(clientv3.GetPrefixRangeEnd(prefix)), Logger: c.Logger})
+		if err != nil {
+			return nil, nil, err
+		}
+		state, err := s.State(ctx)
+		return s, state, err
+	}
+	var from, to *source.State
+	if c.src, from, err = span(c.From, c.Prefix); err != nil {
+		return fmt.Errorf("the source: %w", err)
+	}
+	if c.dst, to, err = span(c.To, c.ToPrefix); err != nil {
+		return fmt.Errorf("the destination: %w", err)
+	}
+	if c.same = from.ClusterID == to.ClusterID; c.same && overlap(c.Prefix, c.ToPrefix) {
+		return fmt.Errorf(
+			"source and destination are the same cluster, and the prefixes %q and %q overlap: choose prefixes that do not overlap",
+			c.Prefix, c.ToPrefix)
+	}
+	c.goal = from.Revision
+	c.place = place{Source: fmt.Sprintf("%x", from.ClusterID), Prefix: []byte(c.Prefix), To: []byte(c.ToPrefix)}
+	known, err := c.read(ctx)
+	if err != nil {
+		return err
+	}
+	if known {
+		return c.lookForEnded(ctx)
+	}
+	if to.Keys > 0 {
+		return &NotEmptyError{c.ToPrefix, to.Keys}
+	}
+	next := c.place
+	next.Revision, next.Copying = from.Revision, true
+	return c.commit(ctx, nil, next)
+}
+
+// lookForEnded compares both sides again if a lease that is alive at the source has expired at the
+// destination and taken its keys along. That happens while no copy is running.
+func (c *copier) lookForEnded(ctx context.Context) error {
+	if c.same || c.place.Copying {
+		return nil
+	}
+	living, err := c.src.LeaseIDs(ctx)
+	if err != nil {
+		return err
+	}
+	there, err := c.dst.LeaseIDs(ctx)
+	if err != nil {
+		return err
+	}
+	for _, id := range living {
+		if !slices.Contains(there, id) {
+			return c.again(ctx)
+		}
+	}
+	return nil
+}
+
+// again notes that both sides are to be compared at the source's current revision.
+func (c *copier) again(ctx context.Context) error {
+	revision, err := c.src.Revision(ctx)
+	if err != nil {
+		return err
+	}
+	next := c.place
+	next.Revision, next.Copying, next.After, next.Part = revision, true, nil, 0
+	return c.commit(ctx, nil, next)
+}
+
+// overlap reports whether one prefix lies in the other.
+func overlap(a, b string) bool {
+	return len(a) <= len(b) && b[:len(a)] == a || len(b) < len(a) && a[:len(b)] == b
+}
+
+// copy copies the state of one revision, unless that is done, and then follows. What the source has
+// compacted meanwhile is copied again.
+func (c *copier) copy(ctx context.Context) error {
+	for {
+		var err error
+		if c.place.Copying {
+			err = c.copyKeys(ctx)
+		}
+		if err == nil {
+			c.pending = pending{}
+			err = c.src.Follow(ctx, c.place.Revision, c.take)
+		}
+		var compacted *source.CompactedError
+		if !errors.As(err, &compacted) {
+			return err
+		}
+		if err := c.again(ctx); err != nil {
+			return err
+		}
+	}
+}
+
+// renamed is what a key of the source is called at the destination.
+func (c *copier) renamed(key []byte) []byte {
+	return append([]byte(c.ToPrefix), key[len(c.Prefix):]...)
+}
+
+// copyKeys makes the destination what the source was at one revision, page by page.
+func (c *copier) copyKeys(ctx context.Context) error {
+	state, err := c.src.State(ctx)
+	if err != nil {
+		return err
+	}
+	c.progress.Copying, c.progress.Keys, c.progress.Current = true, state.Keys, state.Revision
+	there := &reader{from: c.dst, after: nil}
+	if len(c.place.After) > 0 {
+		there.after = c.renamed(c.place.After)
+	}
+	defer there.close()
+	there.start(ctx)
+	err = c.src.Keys(ctx, c.place.Revision, c.place.After, func(page []*mvccpb.KeyValue) error {
+		if c.leases != nil {
+			if err := c.leases.Ensure(ctx, page...); err != nil {
+				return err
+			}
+		}
+		return c.merge(ctx, there, page)
+	})
+	if err != nil {
+		return err
+	}
+	// What is left there has no counterpart.
+	for {
+		old, err := there.peek(ctx)
+		if err != nil {
+			return err
+		}
+		if old == nil {
+			break
+		}
+		there.next()
+		if err := c.add(ctx, c.pending.after, old.Key, replay.Delete(old.Key)); err != nil {
+			return err
+		}
+	}
+	next := c.place
+	next.Copying, next.After = false, nil
+	if err := c.commit(ctx, c.pending.take(), next); err != nil {
+		return err
+	}
+	c.progress.Copying, c.progress.Reached = false, c.place.Revision
+	c.tell()
+	return nil
+}
+
+// merge writes what differs between a page of the source and what is there.
+func (c *copier) merge(ctx context.Context, there *reader, page []*mvccpb.KeyValue) error {
+	for _, kv := range page {
+		if bytes.HasPrefix(kv.Key, []byte(hidden)) {
+			continue
+		}
+		key := c.renamed(kv.Key)
+		for {
+			old, err := there.peek(ctx)
+			if err != nil {
+				return err
+			}
+			order := 1
+			if old != nil {
+				order = bytes.Compare(old.Key, key)
+			}
+			if order < 0 {
+				there.next()
+				if err := c.add(ctx, c.pending.after, old.Key, replay.Delete(old.Key)); err != nil {
+					return err
+				}
+				continue
+			}
+			if order == 0 {
+				there.next()
+				if bytes.Equal(old.Value, kv.Value) && old.Lease == kv.Lease {
+					c.pending.after = kv.Key
+					break
+				}
+			}
+			if err := c.add(ctx, kv.Key, key, replay.Put(key, kv.Value, kv.Lease)); err != nil {
+				return err
+			}
+			break
+		}
+	}
+	c.progress.Done += int64(len(page))
+	c.tell()
+	return nil
+}
+
+// add puts an operation of the copy into the next transaction. after is the last key of the source
+// that is dealt with then.
+func (c *copier) add(ctx context.Context, after, key []byte, op *etcdserverpb.RequestOp) error {
+	if !c.pending.fits(op, c.joined()) {
+		next := c.place
+		next.After = c.pending.after
+		if err := c.commit(ctx, c.pending.take(), next); err != nil {
+			return err
+		}
+	}
+	c.pending.add(key, op)
+	c.pending.after = after
+	c.progress.Changes++
+	return nil
+}
+
+// take writes changes that follow.
+func (c *copier) take(ctx context.Context, batch *source.Batch) error {
+	for _, revision := range batch.Revisions {
+		if err := c.apply(ctx, revision); err != nil {
+			return err
+		}
+	}
+	if err := c.flush(ctx); err != nil {
+		return err
+	}
+	c.progress.Reached, c.progress.Current = batch.Reached, max(batch.Current, batch.Reached)
+	c.tell()
+	if c.leases != nil {
+		if err := c.leases.Reached(ctx, batch.Reached); err != nil {
+			return err
+		}
+	}
+	if (c.Once || c.Finish) && batch.Reached >= c.goal {
+		return errDone
+	}
+	return nil
+}
+
+// apply puts a revision into the next transaction, or into some of its own if it is large.
+func (c *copier) apply(ctx context.Context, revision source.Revision) error {
+	if revision.Begins {
+		c.seen = 0
+	}
+	var events []*mvccpb.Event
+	var places []int // of the events in their revision
+	for _, event := range revision.Events {
+		// What an earlier run has written of a revision in parts is passed over.
+		if c.seen++; c.seen > c.place.Part && !bytes.HasPrefix(event.Kv.Key, []byte(hidden)) {
+			events, places = append(events, event), append(places, c.seen)
+		}
+	}
+	if c.leases != nil {
+		kvs := make([]*mvccpb.KeyValue, len(events))
+		for i, event := range events {
+			kvs[i] = event.Kv
+		}
+		if err := c.leases.Ensure(ctx, kvs...); err != nil {
+			return err
+		}
+	}
+	ops := replay.Ops(events, c.renamed)
+	c.progress.Changes += int64(len(ops))
+	if whole := revision.Begins && revision.Ends && c.place.Part == 0; whole && c.pending.takesAll(ops, c.joined()) {
+		for _, op := range ops {
+			c.pending.add(keyOf(op), op)
+		}
+		c.pending.revision = revision.Number
+		return nil
+	}
+	if err := c.flush(ctx); err != nil {
+		return err
+	}
+	for len(ops) > 0 {
+		size, bytes := 0, 0
+		for size < len(ops) && size < maxOps && (size == 0 || bytes+sizeOf(ops[size]) <= txnBytes) {
+			bytes += sizeOf(ops[size])
+			size++
+		}
+		next := c.place
+		next.Part = places[size-1]
+		if size == len(ops) && revision.Ends {
+			next.Revision, next.Part = revision.Number, 0
+		}
+		// One is left for the place.
+		nested, err := replay.Nest(ops[:size], c.MaxTxnOps-1, c.MaxTxnOps)
+		if err != nil {
+			return err
+		}
+		if err := c.commit(ctx, nested, next); err != nil {
+			return err
+		}
+		ops, places = ops[size:], places[size:]
+	}
+	if revision.Ends && c.place.Revision < revision.Number {
+		next := c.place
+		next.Revision, next.Part = revision.Number, 0
+		return c.commit(ctx, nil, next)
+	}
+	return nil
+}
+
+// flush writes the revisions that wait.
+func (c *copier) flush(ctx context.Context) error {
+	if c.pending.revision == 0 {
+		return nil
+	}
+	next := c.place
+	next.Revision = c.pending.revision
+	return c.commit(ctx, c.pending.take(), next)
+}
+
+// joined is up to how many operations go into one transaction without need.
+func (c *copier) joined() int { return max(1, min(joinedOps, c.MaxTxnOps-1)) }
+
+func (c *copier) tell() {
+	if c.OnProgress != nil {
+		c.OnProgress(c.progress)
+	}
+}

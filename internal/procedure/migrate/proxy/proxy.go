@@ -1,0 +1,168 @@
+package proxy
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"maps"
+	"math"
+	"net"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"go.uber.org/zap"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/keepalive"
+	"google.golang.org/grpc/metadata"
+
+	"github.com/kvd-io/kvd/internal/clientport"
+	"github.com/kvd-io/kvd/internal/ctxerror"
+	"github.com/kvd-io/kvd/internal/procedure/migrate/internal/verbatim"
+)
+
+// Config says what a proxy stands between.
+type Config struct {
+	// From is the cluster that clients have been using.
+	From Side
+	// To is the one that it is moved to. It may lack endpoints: then the proxy only forwards.
+	To Side
+	// MaxRequestBytes is how large a request may be.
+	MaxRequestBytes int
+	Logger          *zap.Logger
+}
+
+// Listener is a port that clients use.
+type Listener struct {
+	net.Listener
+	// TLS is nil for plain text.
+	TLS *tls.Config
+}
+
+// Proxy forwards what clients ask.
+type Proxy struct {
+	log      *zap.Logger
+	from, to *side
+	routing  atomic.Pointer[routing]
+	// looked is the last check that found no fence. looking serializes the checks.
+	looked  atomic.Pointer[looked]
+	looking chan struct{}
+	// pausedSince is when requests began to wait, in nanoseconds since 1970.
+	pausedSince atomic.Int64
+	began       time.Time
+
+	calls   *grpc.Server
+	web     *http.Server
+	clients clients
+	// ctx lasts until Close.
+	ctx     context.Context
+	cancel  context.CancelFunc
+	running sync.WaitGroup
+}
+
+// New returns a proxy that listens nowhere yet. Requests wait until the first look at the sides.
+func New(cfg Config) (*Proxy, error) {
+	if len(cfg.From.Endpoints) == 0 {
+		return nil, errors.New("no endpoint to forward to")
+	}
+	p := &Proxy{log: cfg.Logger, began: time.Now(), looking: make(chan struct{}, 1)}
+	if p.log == nil {
+		p.log = zap.NewNop()
+	}
+	p.clients.seen = map[clientKey]*client{}
+	var err error
+	if p.from, err = connect("from", cfg.From); err != nil {
+		return nil, err
+	}
+	if len(cfg.To.Endpoints) > 0 {
+		if p.to, err = connect("to", cfg.To); err != nil {
+			p.from.close()
+			return nil, err
+		}
+	}
+	p.pausedSince.Store(p.began.UnixNano())
+	// With one side there is nothing to look for.
+	p.routing.Store(&routing{side: p.from, paused: p.to != nil, over: make(chan struct{})})
+	p.calls = grpc.NewServer(
+		grpc.ForceServerCodecV2(verbatim.Frames{}), grpc.UnknownServiceHandler(p.handle),
+		grpc.MaxRecvMsgSize(cfg.MaxRequestBytes+overhead), grpc.MaxSendMsgSize(math.MaxInt32), grpc.Creds(clientport.Credentials{}),
+		// Accept frequent keepalive pings, and detect dead clients.
+		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: time.Second, PermitWithoutStream: true}),
+		grpc.KeepaliveParams(keepalive.ServerParameters{Time: 2 * time.Minute, Timeout: 20 * time.Second}),
+	)
+	p.web = &http.Server{Handler: http.HandlerFunc(p.page), ReadHeaderTimeout: 20 * time.Second, ErrorLog: zap.NewStdLog(p.log)}
+	p.ctx, p.cancel = context.WithCancel(context.Background())
+	if p.to != nil {
+		p.running.Go(func() { p.turn(p.ctx) })
+	}
+	return p, nil
+}
+
+// overhead is what etcd allows for the encoding of a request beside its content.
+const overhead = 512 << 10
+
+// Serve serves the clients of one port until Close.
+func (p *Proxy) Serve(l Listener) error {
+	calls, pages := clientport.NewConns(l.Addr()), clientport.NewConns(l.Addr())
+	port := clientport.New(clientport.Config{Listener: l, TLS: l.TLS, GRPC: calls, HTTP: pages, Logger: p.log})
+	ended := make(chan error, 3)
+	go func() { ended <- p.calls.Serve(calls) }()
+	go func() { ended <- p.web.Serve(pages) }()
+	go func() { ended <- port.Serve() }()
+	stop := context.AfterFunc(p.ctx, func() { _ = port.Close() })
+	defer stop()
+	var first error
+	for range 3 {
+		err := <-ended
+		if first == nil && err != nil && p.ctx.Err() == nil {
+			first = fmt.Errorf("serving clients: %w", err)
+		}
+		_, _, _ = port.Close(), calls.Close(), pages.Close()
+	}
+	return first
+}
+
+// Close ends all streams and returns when nothing runs any more.
+func (p *Proxy) Close() {
+	p.cancel()
+	_ = p.web.Close() // the error is of no use
+	p.calls.Stop()
+	p.running.Wait()
+	p.from.close()
+	p.to.close()
+}
+
+// handle forwards one call.
+func (p *Proxy) handle(_ any, stream grpc.ServerStream) error {
+	method, _ := grpc.MethodFromServerStream(stream)
+	ctx := stream.Context()
+	incoming, _ := metadata.FromIncomingContext(ctx)
+	client := p.clients.of(ctx, incoming)
+	done := client.begin(method)
+	defer done()
+	ctx = metadata.NewOutgoingContext(ctx, outgoing(incoming))
+	switch {
+	case method == watchMethod:
+		return p.watch(ctx, stream)
+	case method == keepAliveMethod:
+		return p.keepAlive(ctx, stream)
+	case method == observeMethod:
+		return p.observe(ctx, stream)
+	case piped[method]:
+		return p.pipe(ctx, stream, method)
+	}
+	return ctxerror.Hide(ctx, p.unary(ctx, stream, method))
+}
+
+// hop are headers of the connection to the proxy, not of the call.
+var hop = []string{"connection", "te", "accept-encoding", "x-forwarded-for", "grpc-accept-encoding"}
+
+func outgoing(incoming metadata.MD) metadata.MD {
+	out := incoming.Copy()
+	maps.DeleteFunc(out, func(name string, _ []string) bool { return strings.HasPrefix(name, ":") || slices.Contains(hop, name) })
+	return out
+}

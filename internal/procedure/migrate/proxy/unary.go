@@ -1,0 +1,74 @@
+package proxy
+
+import (
+	"context"
+	"strings"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
+
+	"github.com/kvd-io/kvd/internal/procedure/migrate/internal/retry"
+	"github.com/kvd-io/kvd/internal/procedure/migrate/internal/verbatim"
+)
+
+// waiting lists the requests that block until a lock or election is won. After a cutover they are
+// resent, and find their old position in the queue.
+var waiting = map[string]bool{
+	"/v3lockpb.Lock/Lock":             true,
+	"/v3electionpb.Election/Campaign": true,
+}
+
+// always reports whether a request is about the side itself and does not wait for the cutover.
+func always(method string) bool {
+	return strings.HasPrefix(method, "/etcdserverpb.Maintenance/") || strings.HasPrefix(method, "/etcdserverpb.Cluster/") ||
+		strings.HasPrefix(method, "/grpc.health.v1.Health/")
+}
+
+// unary forwards a request that has one answer.
+func (p *Proxy) unary(ctx context.Context, stream grpc.ServerStream, method string) error {
+	in := new(verbatim.Frame)
+	if err := stream.RecvMsg(in); err != nil {
+		return err
+	}
+	for {
+		now := p.routing.Load()
+		if !always(method) {
+			var err error
+			if now, err = p.confirm(ctx); err != nil {
+				return err
+			}
+		}
+		out, header, trailer, err := p.invoke(ctx, now.side, method, in)
+		switch {
+		case err != nil && retry.Is(err, rpctypes.ErrGRPCCorrupt) && !always(method):
+			if p.refused(ctx, now) {
+				continue
+			}
+		case err != nil && waiting[method] && p.moved(now.side) && ctx.Err() == nil:
+			continue
+		}
+		if headerErr := stream.SetHeader(header); headerErr != nil {
+			return headerErr
+		}
+		stream.SetTrailer(trailer)
+		if err != nil {
+			return err
+		}
+		return stream.SendMsg(out)
+	}
+}
+
+// invoke sends a request once.
+func (p *Proxy) invoke(ctx context.Context, to *side, method string, in *verbatim.Frame) (out *verbatim.Frame, header, trailer metadata.MD, err error) {
+	if waiting[method] {
+		var cancel context.CancelFunc
+		ctx, cancel = p.whileAt(ctx, to)
+		defer cancel()
+	}
+	to.requests.Add(1)
+	out = new(verbatim.Frame)
+	opts := append([]grpc.CallOption{grpc.Header(&header), grpc.Trailer(&trailer)}, callOptions...)
+	err = to.forward.ActiveConnection().Invoke(ctx, method, in, out, opts...)
+	return out, header, trailer, err
+}

@@ -1,0 +1,156 @@
+package source
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/cespare/xxhash/v2"
+	"go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/kvd-io/kvd/internal/procedure/migrate/internal/retry"
+)
+
+// assembler reassembles whole revisions from watch responses, across streams that may break
+// anywhere.
+//
+// A fragment may end inside a revision, while any other response ends at a boundary. So the last
+// revision of a fragment is held back. If a revision exceeds the limit, all its events except the
+// last are delivered as a part. The last one is kept, so that it can carry the end marker.
+//
+// If a stream breaks inside a partly delivered revision, the next stream repeats it from the start.
+// The delivered events are skipped by count and verified by a hash of their keys. Their order is
+// the transaction's on every member.
+type assembler struct {
+	// reached is the last revision that is handed over as a whole.
+	reached int64
+	// limit is how many bytes of one revision are held.
+	limit int
+	// held are events of one revision whose end is not known.
+	held      []*mvccpb.Event
+	heldBytes int
+	// parts is what is handed over of a revision that has not ended.
+	parts struct {
+		revision int64
+		events   int
+		hash     uint64
+	}
+	// again is what the current stream has repeated of parts.
+	again struct {
+		events int
+		hash   uint64
+	}
+}
+
+// errOrder means that a revision came in another order than before.
+var errOrder = errors.New("after the stream was interrupted, the events of a large revision arrived in a different order: " +
+	"the copy must restart after the last complete revision")
+
+// resume prepares for another stream, which begins behind reached.
+func (a *assembler) resume() {
+	a.held, a.heldBytes = nil, 0
+	a.again.events, a.again.hash = 0, 0
+}
+
+// take converts a response to a batch, or nil. exact means that requested progress notifications
+// are reliable.
+func (a *assembler) take(resp *etcdserverpb.WatchResponse, exact bool) (*Batch, error) {
+	if resp.CompactRevision > 0 {
+		return nil, retry.Final(&CompactedError{Needed: a.reached + 1, Compacted: resp.CompactRevision})
+	}
+	if resp.Canceled {
+		return nil, ended(resp.CancelReason)
+	}
+	batch := &Batch{Reached: a.reached, Current: resp.Header.GetRevision()}
+	if resp.Created {
+		batch.Connected = true
+		return batch, nil
+	}
+	for _, event := range resp.Events {
+		if err := a.add(batch, event); err != nil {
+			return nil, err
+		}
+	}
+	switch {
+	case !resp.Fragment && len(a.held) > 0:
+		a.end(batch)
+	case len(resp.Events) == 0 && len(a.held) == 0 && a.parts.revision == 0 && (exact || resp.WatchId >= 0):
+		a.reached = max(a.reached, batch.Current)
+	}
+	batch.Reached = a.reached
+	if len(resp.Events) > 0 && len(batch.Revisions) == 0 {
+		return nil, nil
+	}
+	return batch, nil
+}
+
+// ended is why the source ended a watch.
+func ended(reason string) error {
+	err := fmt.Errorf("the source canceled the watch: %s", reason)
+	for _, denied := range []error{rpctypes.ErrGRPCPermissionDenied, rpctypes.ErrGRPCUserEmpty} {
+		if strings.Contains(reason, rpctypes.ErrorDesc(denied)) {
+			return fmt.Errorf("%w: %w", err, rpctypes.Error(denied))
+		}
+	}
+	return err
+}
+
+// add takes one more event.
+func (a *assembler) add(batch *Batch, event *mvccpb.Event) error {
+	revision := event.Kv.ModRevision
+	if len(a.held) > 0 && a.held[0].Kv.ModRevision != revision {
+		a.end(batch)
+	}
+	if revision <= a.reached {
+		return nil // a member may send more than it was asked for
+	}
+	if a.parts.revision != 0 && a.again.events < a.parts.events {
+		if revision != a.parts.revision {
+			return retry.Final(errOrder)
+		}
+		a.again.events++
+		a.again.hash = chain(a.again.hash, event)
+		if a.again.events == a.parts.events && a.again.hash != a.parts.hash {
+			return retry.Final(errOrder)
+		}
+		return nil
+	}
+	if size := proto.Size(event); a.heldBytes+size > a.limit && len(a.held) > 0 {
+		a.part(batch)
+		a.heldBytes = size
+	} else {
+		a.heldBytes += size
+	}
+	a.held = append(a.held, event)
+	return nil
+}
+
+// part hands over what is held of a revision that goes on.
+func (a *assembler) part(batch *Batch) {
+	revision := a.held[0].Kv.ModRevision
+	batch.Revisions = append(batch.Revisions, Revision{Number: revision, Events: a.held, Begins: a.parts.revision == 0})
+	a.parts.revision = revision
+	a.parts.events += len(a.held)
+	for _, event := range a.held {
+		a.parts.hash = chain(a.parts.hash, event)
+	}
+	a.again.events, a.again.hash = a.parts.events, a.parts.hash
+	a.held, a.heldBytes = nil, 0
+}
+
+// end hands over what is held of a revision that has ended.
+func (a *assembler) end(batch *Batch) {
+	a.reached = a.held[0].Kv.ModRevision
+	batch.Revisions = append(batch.Revisions, Revision{Number: a.reached, Events: a.held, Begins: a.parts.revision == 0, Ends: true})
+	a.held, a.heldBytes = nil, 0
+	a.parts.revision, a.parts.events, a.parts.hash = 0, 0, 0
+	a.again.events, a.again.hash = 0, 0
+}
+
+// chain adds an event's key to a hash of those before it.
+func chain(hash uint64, event *mvccpb.Event) uint64 {
+	return hash*0x9e3779b97f4a7c15 + xxhash.Sum64(event.Kv.Key)
+}

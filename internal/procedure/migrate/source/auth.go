@@ -1,0 +1,108 @@
+package source
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc/codes"
+
+	"github.com/kvd-io/kvd/backup/etcdfile"
+	"github.com/kvd-io/kvd/internal/procedure/migrate/internal/retry"
+	"github.com/kvd-io/kvd/internal/tick"
+)
+
+// ErrNoAuthRevision means that the source is too old to say when its users and roles changed: etcd
+// does since 3.5.
+var ErrNoAuthRevision = errors.New("the source does not report its auth revision, which requires etcd 3.5 or later")
+
+// AuthVersion tells states of users and roles apart.
+type AuthVersion struct {
+	// Revision rises with every change of users, roles and permissions, and when auth is turned
+	// off.
+	Revision uint64
+	Enabled  bool
+}
+
+// AuthVersion reads which state users and roles are in.
+func (s *Source) AuthVersion(ctx context.Context) (version AuthVersion, err error) {
+	err = s.retrier.Do(ctx, "reading the auth revision", func(ctx context.Context) error {
+		resp, err := etcdserverpb.NewAuthClient(s.cfg.Client.ActiveConnection()).AuthStatus(ctx, &etcdserverpb.AuthStatusRequest{})
+		if retry.CodeOf(err) == codes.Unimplemented {
+			return fmt.Errorf("%w: %w", ErrNoAuthRevision, err)
+		}
+		if err != nil {
+			return err
+		}
+		version = AuthVersion{Revision: resp.AuthRevision, Enabled: resp.Enabled}
+		return s.same(resp.Header)
+	})
+	return version, err
+}
+
+// untouched is the auth revision of a cluster that never had users or roles.
+const untouched = 1
+
+// Auth reads users, roles and permissions, with the hashes of passwords. Those are in snapshots
+// only. So where there ever was a user or role, it downloads one into the directory dir, reads it
+// and removes it.
+func (s *Source) Auth(ctx context.Context, dir string) (*etcdfile.Auth, error) {
+	version, err := s.AuthVersion(ctx)
+	if err != nil && !errors.Is(err, ErrNoAuthRevision) {
+		return nil, err
+	}
+	if err == nil && version.Revision <= untouched && !version.Enabled {
+		return &etcdfile.Auth{Revision: version.Revision}, nil
+	}
+	own, err := os.MkdirTemp(dir, "source-auth-*")
+	if err != nil {
+		return nil, fmt.Errorf("create a temporary directory for the source's users and roles: %w", err)
+	}
+	defer func() { _ = os.RemoveAll(own) }() // what stays is in the directory for temporary files
+	path := filepath.Join(own, "snapshot")
+	if err := s.Save(ctx, path, nil); err != nil {
+		return nil, err
+	}
+	file, err := etcdfile.Open(path)
+	if err != nil {
+		return nil, fmt.Errorf("the source's snapshot: %w", err)
+	}
+	defer func() { _ = file.Close() }() // it was only read
+	contents, err := file.Contents(ctx)
+	if err != nil {
+		return nil, fmt.Errorf("the source's snapshot: %w", err)
+	}
+	return &contents.Auth, nil
+}
+
+// FollowAuth polls at the interval, and calls fn whenever users, roles or permissions differ from
+// the last version, until ctx ends or fn fails. dir is passed to Auth.
+func (s *Source) FollowAuth(ctx context.Context, interval time.Duration, after AuthVersion, dir string, fn func(*etcdfile.Auth) error) error {
+	for range tick.Every(ctx, interval) {
+		version, err := s.AuthVersion(ctx)
+		if err != nil {
+			return err
+		}
+		if version == after {
+			continue
+		}
+		auth, err := s.Auth(ctx, dir)
+		if err != nil {
+			return err
+		}
+		version = AuthVersion{Revision: auth.Revision, Enabled: auth.Enabled}
+		// A member that lags behind may have sent the state from before the change.
+		if version == after || version.Revision < after.Revision {
+			continue
+		}
+		after = version
+		if err := fn(auth); err != nil {
+			return err
+		}
+	}
+	return context.Cause(ctx)
+}

@@ -1,0 +1,199 @@
+package source
+
+import (
+	"bytes"
+	"context"
+	"math"
+
+	"go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+
+	"github.com/kvd-io/kvd/internal/procedure/migrate/internal/retry"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+)
+
+// State says what there is to copy.
+type State struct {
+	// Revision is the source's current one. Everything that is committed when State is called is at
+	// or below it.
+	Revision int64
+	// Keys is their number at that revision.
+	Keys int64
+	// ClusterID is the value for Config.ClusterID when the copy is resumed.
+	ClusterID uint64
+}
+
+// State reads the source's current revision, from a majority.
+func (s *Source) State(ctx context.Context) (*State, error) {
+	var state *State
+	err := s.retrier.Do(ctx, "reading the revision", func(ctx context.Context) error {
+		resp, err := s.kv().Range(ctx, &etcdserverpb.RangeRequest{Key: s.key, RangeEnd: s.end, CountOnly: true})
+		if err != nil {
+			return err
+		}
+		state = &State{Revision: resp.Header.GetRevision(), Keys: resp.Count, ClusterID: resp.Header.GetClusterId()}
+		return s.same(resp.Header)
+	})
+	return state, err
+}
+
+// Revision reads the source's current revision alone, from a majority.
+func (s *Source) Revision(ctx context.Context) (revision int64, err error) {
+	err = s.retrier.Do(ctx, "reading the revision", func(ctx context.Context) (err error) {
+		revision, err = s.now(ctx)
+		return err
+	})
+	return revision, err
+}
+
+// now asks once for the current revision.
+func (s *Source) now(ctx context.Context) (int64, error) {
+	resp, err := s.kv().Range(ctx, &etcdserverpb.RangeRequest{Key: s.key, CountOnly: true})
+	if err != nil {
+		return 0, err
+	}
+	return resp.Header.GetRevision(), s.same(resp.Header)
+}
+
+func (s *Source) kv() etcdserverpb.KVClient {
+	return etcdserverpb.NewKVClient(s.cfg.Client.ActiveConnection())
+}
+
+const (
+	// pageBytes is the target size of a page. etcd counts all remaining keys for each page, so
+	// small pages are expensive.
+	pageBytes = 4 << 20
+	// maxPageBytes is what a page may have at most, unless it is a single key.
+	maxPageBytes  = 32 << 20
+	firstPageKeys = 256
+	maxPageKeys   = 32 << 10
+)
+
+// Keys passes the keys at a revision to fn, in order and page by page. It starts after the key
+// after, or at the first key if that is empty, so a caller can resume from the last key that it
+// got. fn may keep the page.
+func (s *Source) Keys(ctx context.Context, revision int64, after []byte, fn func(page []*mvccpb.KeyValue) error) error {
+	from := s.key
+	if len(after) > 0 {
+		from = next(after)
+	}
+	if len(s.end) == 0 && len(after) > 0 {
+		return nil // it is about a single key
+	}
+	for limit := int64(firstPageKeys); ; {
+		resp, err := s.page(ctx, revision, from, s.end, &limit)
+		if err != nil {
+			return err
+		}
+		if len(resp.Kvs) > 0 {
+			if err := fn(resp.Kvs); err != nil {
+				return err
+			}
+			from = next(resp.Kvs[len(resp.Kvs)-1].Key)
+		}
+		if !resp.More || len(resp.Kvs) == 0 {
+			return nil
+		}
+	}
+}
+
+// Span reads the keys behind one, in their order and as they were at a revision: up to the key
+// last, or, if that is empty, as many as make a page. more reports whether others follow.
+func (s *Source) Span(ctx context.Context, revision int64, after, last []byte) (kvs []*mvccpb.KeyValue, more bool, err error) {
+	from, end, limit := s.key, s.end, max(s.spanKeys.Load(), firstPageKeys)
+	defer func() { s.spanKeys.Store(limit) }()
+	if len(after) > 0 {
+		from = next(after)
+	}
+	if len(last) > 0 {
+		end = next(last)
+	}
+	for {
+		resp, err := s.page(ctx, revision, from, end, &limit)
+		if err != nil {
+			return nil, false, err
+		}
+		kvs = append(kvs, resp.Kvs...)
+		if len(last) == 0 || !resp.More || len(resp.Kvs) == 0 {
+			return kvs, resp.More, nil
+		}
+		from = next(kvs[len(kvs)-1].Key)
+	}
+}
+
+// Get reads one key at a revision. It returns nil if the key did not exist.
+func (s *Source) Get(ctx context.Context, revision int64, key []byte) (*mvccpb.KeyValue, error) {
+	resp, err := s.page(ctx, revision, key, nil, new(int64(1)))
+	if err != nil || len(resp.Kvs) == 0 {
+		return nil, err
+	}
+	return resp.Kvs[0], nil
+}
+
+// Count returns the number of keys at a revision.
+func (s *Source) Count(ctx context.Context, revision int64) (count int64, err error) {
+	err = s.retrier.Do(ctx, "counting keys", func(ctx context.Context) error {
+		resp, err := s.kv().Range(ctx, &etcdserverpb.RangeRequest{Key: s.key, RangeEnd: s.end, Revision: revision, CountOnly: true})
+		if err != nil {
+			return err
+		}
+		count = resp.Count
+		return s.same(resp.Header)
+	})
+	return count, err
+}
+
+// next is the smallest key behind another one.
+func next(key []byte) []byte { return append(bytes.Clone(key), 0) }
+
+// page reads up to limit keys, and leaves the limit for the next page.
+func (s *Source) page(ctx context.Context, revision int64, from, end []byte, limit *int64) (page *etcdserverpb.RangeResponse, err error) {
+	err = s.retrier.Do(ctx, "reading keys", func(ctx context.Context) error {
+		for {
+			most := maxPageBytes
+			if *limit == 1 {
+				most = math.MaxInt32
+			}
+			resp, err := s.kv().Range(ctx, &etcdserverpb.RangeRequest{
+				Key: from, RangeEnd: end, Revision: revision, Limit: *limit, Serializable: true,
+			}, grpc.MaxCallRecvMsgSize(most))
+			if s.cfg.Retained && retry.Is(err, rpctypes.ErrGRPCCompacted) {
+				resp, err = s.retainedPage(ctx, &kvdpb.HistoryRangeRequest{Key: from, RangeEnd: end, Revision: revision, Limit: *limit})
+			}
+			switch {
+			case retry.CodeOf(err) == codes.ResourceExhausted && *limit > 1:
+				*limit = max(1, *limit/8)
+				continue
+			case retry.Is(err, rpctypes.ErrGRPCCompacted):
+				return retry.Final(&CompactedError{Needed: revision})
+			case retry.Is(err, rpctypes.ErrGRPCFutureRev):
+				return errBehind
+			case err != nil:
+				return err
+			}
+			if err := s.same(resp.Header); err != nil {
+				return err
+			}
+			page = resp
+			*limit = fitting(resp.Kvs, *limit)
+			return nil
+		}
+	})
+	return page, err
+}
+
+// fitting is how many keys make a page of the wanted size, if they are as large as these. It rises
+// slowly, as larger ones may follow.
+func fitting(kvs []*mvccpb.KeyValue, limit int64) int64 {
+	size := 0
+	for _, kv := range kvs {
+		size += len(kv.Key) + len(kv.Value) + 32
+	}
+	if size == 0 {
+		return limit
+	}
+	return max(1, min(int64(len(kvs))*pageBytes/int64(size), 4*limit, maxPageKeys))
+}

@@ -1,0 +1,84 @@
+package standby
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/kvd-io/kvd/internal/procedure/migrate/fence"
+	"github.com/kvd-io/kvd/internal/procedure/migrate/source"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+)
+
+// liftTimeout bounds the attempt to let writes through again.
+const liftTimeout = 30 * time.Second
+
+// giveUp lifts the source's fence, unless the standby is already open. In that case only the
+// response was lost, and it returns the source's last revision.
+func (c *Replicator) giveUp(ctx context.Context, client *clientv3.Client, err error) (revision int64, _ error) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), liftTimeout)
+	defer cancel()
+	// No call of this replicator that is still in progress can open the standby after this.
+	for delay := pauseFirst; ; delay = min(2*delay, pauseMax) {
+		_, failed := c.enter(ctx, true)
+		if failed == nil {
+			break
+		}
+		if failed = c.judge(ctx, failed, delay); failed == nil {
+			continue
+		}
+		now, unknown := c.admin().Status(ctx, &kvdpb.StandbyStatusRequest{})
+		switch {
+		case unknown != nil:
+			return 0, fmt.Errorf("%w, as far as is known (%w): %w", ErrClosed, unknown, err)
+		case now.Standby == nil && now.Origin.GetSource() == c.source:
+			return now.Origin.Revision, nil
+		}
+		return 0, fmt.Errorf("%w, unless the process that took over has changed that (%w): %w", ErrClosed, failed, err)
+	}
+	if failed := fence.Lift(ctx, client); failed != nil {
+		return 0, fmt.Errorf("%w (%w): %w", ErrClosed, failed, err)
+	}
+	return 0, fmt.Errorf("%w: %w", ErrNotSwitched, err)
+}
+
+// Abort stops any running replicator or cutover, and lifts the source's fence. The cluster stays a
+// standby, so another replicator can continue.
+func Abort(ctx context.Context, client, standby *clientv3.Client) error {
+	admin := kvdpb.NewStandbyAdminClient(standby.ActiveConnection())
+	now, err := admin.Status(ctx, &kvdpb.StandbyStatusRequest{})
+	if err != nil {
+		return err
+	}
+	if now.Standby == nil {
+		return &NoStandbyError{Origin: now.Origin}
+	}
+	from, err := source.Open(source.Config{Client: client, ClusterID: now.Standby.Source})
+	if err != nil {
+		return err
+	}
+	if _, err := from.State(ctx); err != nil {
+		return err
+	}
+	// Once this session has begun, no earlier session can open the standby.
+	if _, err := admin.Follow(ctx, &kvdpb.StandbyFollow{Source: now.Standby.Source, Name: now.Standby.Name, Feeder: rand.Uint64()}); err != nil {
+		return err
+	}
+	return fence.Lift(ctx, client)
+}
+
+// NoStandbyError means that a cluster is no standby.
+type NoStandbyError struct {
+	// Origin is the source that it has replaced, or nil if it never was a standby.
+	Origin *kvdpb.StandbyOrigin
+}
+
+func (e *NoStandbyError) Error() string {
+	if e.Origin == nil {
+		return "the cluster is not a standby"
+	}
+	return fmt.Sprintf("the cluster has taken the place of %q after revision %d", e.Origin.Name, e.Origin.Revision)
+}

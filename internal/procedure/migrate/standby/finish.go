@@ -1,0 +1,70 @@
+package standby
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/kvd-io/kvd/internal/procedure/migrate/fence"
+	"github.com/kvd-io/kvd/internal/procedure/migrate/internal/retry"
+	"github.com/kvd-io/kvd/internal/procedure/migrate/source"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+)
+
+// finish brings over what has no revision, compares, and opens the standby, not before a time. What
+// fails for a while is retried.
+func (c *Replicator) finish(ctx context.Context, turn *Turn, revision int64, earliest time.Time) error {
+	for delay := pauseFirst; ; delay = min(2*delay, pauseMax) {
+		err := c.finishOnce(ctx, turn, revision, earliest)
+		if err == nil {
+			return nil
+		}
+		if err = c.judge(ctx, err, delay); err != nil {
+			return err
+		}
+	}
+}
+
+func (c *Replicator) finishOnce(ctx context.Context, turn *Turn, revision int64, earliest time.Time) error {
+	if err := c.lastUsers(ctx); err != nil {
+		return err
+	}
+	if err := c.lastLeases(ctx); err != nil {
+		return err
+	}
+	if err := c.compareRecent(ctx, revision); err != nil {
+		return err
+	}
+	// Proxies may go on reading from the source for a moment.
+	if err := retry.Sleep(ctx, time.Until(earliest)); err != nil {
+		return err
+	}
+	if stands, err := fence.Stands(ctx, turn.Client); err != nil || !stands {
+		return errors.Join(err, errors.New("writes were enabled at the source during the cutover"))
+	}
+	if turn.stopsRenewals {
+		if err := fence.StopRenewals(ctx, turn.Client); err != nil {
+			return err
+		}
+	}
+	turn.step(Opening)
+	_, err := c.admin().Open(ctx, &kvdpb.StandbyOpenRequest{Session: c.feeding(), Revision: revision})
+	return err
+}
+
+// lastUsers takes users and roles over that have changed since the replicator has looked.
+func (c *Replicator) lastUsers(ctx context.Context) error {
+	there := c.usersAt()
+	version, err := c.cfg.Source.AuthVersion(ctx)
+	if errors.Is(err, source.ErrNoAuthRevision) || err == nil && version == there {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	users, err := c.cfg.Source.Auth(ctx, c.cfg.Dir)
+	if err != nil {
+		return err
+	}
+	return c.users(ctx, users)
+}

@@ -1,0 +1,155 @@
+package standby
+
+import (
+	"context"
+	"maps"
+
+	"go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/kvd-io/kvd/internal/procedure/migrate/internal/retry"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+)
+
+// followLeases makes the standby's leases those of the source every now and then, until something
+// fails. Events bring leases as well (attach), so one that lives shorter than that is not missed.
+func (f *following) followLeases(ctx context.Context) error {
+	for {
+		if err := f.matchLeases(ctx); err != nil {
+			return err
+		}
+		if err := retry.Sleep(ctx, leasesEvery); err != nil {
+			return err
+		}
+	}
+}
+
+func (f *following) matchLeases(ctx context.Context) error {
+	// What was known before the source is asked, and is not there, has ended.
+	f.mu.Lock()
+	ended := maps.Clone(f.mu.leases)
+	f.mu.Unlock()
+	ids, err := f.c.cfg.Source.LeaseIDs(ctx)
+	if err != nil {
+		return err
+	}
+	var unknown []int64
+	for _, id := range ids {
+		if !ended[id] {
+			unknown = append(unknown, id)
+		}
+		delete(ended, id)
+	}
+	granted, err := f.c.cfg.Source.LeasesOf(ctx, unknown...)
+	if err != nil {
+		return err
+	}
+	if len(granted) > 0 {
+		if err := f.pipe.send(&kvdpb.StandbyWrite{Leases: leasesOf(granted)}); err != nil {
+			return err
+		}
+	}
+	revision := int64(0)
+	if len(ended) > 0 {
+		if revision, err = f.c.cfg.Source.Revision(ctx); err != nil {
+			return err
+		}
+	}
+	f.mu.Lock()
+	for _, lease := range granted {
+		f.mu.leases[lease.ID] = true
+	}
+	for _, id := range ids {
+		delete(f.mu.gone, id) // it was granted again
+	}
+	for id := range ended {
+		if _, ok := f.mu.gone[id]; !ok {
+			f.mu.gone[id] = revision
+		}
+	}
+	f.mu.Unlock()
+	return f.forget()
+}
+
+// forget ends the leases whose keys the standby has deleted.
+func (f *following) forget() error {
+	reached := f.pipe.reached()
+	m := &kvdpb.StandbyWrite{}
+	f.mu.Lock()
+	for id, revision := range f.mu.gone {
+		if revision <= reached {
+			m.Leases = append(m.Leases, &kvdpb.StandbyLease{Id: id})
+			delete(f.mu.gone, id)
+			delete(f.mu.leases, id)
+		}
+	}
+	f.mu.Unlock()
+	if len(m.Leases) == 0 {
+		return nil
+	}
+	return f.pipe.send(m)
+}
+
+// copyLeases copies every lease with its TTL. Following only compares IDs, and misses a lease that
+// was granted again with another TTL while no replicator ran.
+func (c *Replicator) copyLeases(ctx context.Context) error {
+	leases, err := c.cfg.Source.Leases(ctx)
+	if err != nil {
+		return err
+	}
+	return c.writeLeases(ctx, leasesOf(leases))
+}
+
+// lastLeases gives the standby the leases of the source, whose writes are stopped. It queries only
+// the leases that the standby lacks, so that the pause does not grow with their total number.
+func (c *Replicator) lastLeases(ctx context.Context) error {
+	ids, err := c.cfg.Source.LeaseIDs(ctx)
+	if err != nil {
+		return err
+	}
+	here, err := c.leasesThere(ctx)
+	if err != nil {
+		return err
+	}
+	ended := make(map[int64]bool, len(here))
+	for _, id := range here {
+		ended[id] = true
+	}
+	var missing []int64
+	for _, id := range ids {
+		if !ended[id] {
+			missing = append(missing, id)
+		}
+		delete(ended, id)
+	}
+	granted, err := c.cfg.Source.LeasesOf(ctx, missing...)
+	if err != nil {
+		return err
+	}
+	changes := leasesOf(granted)
+	for id := range ended {
+		changes = append(changes, &kvdpb.StandbyLease{Id: id})
+	}
+	return c.writeLeases(ctx, changes)
+}
+
+// writeLeases begins a new session, and returns when the standby has applied the lease changes.
+func (c *Replicator) writeLeases(ctx context.Context, changes []*kvdpb.StandbyLease) error {
+	p, err := c.pipe(ctx)
+	if err != nil {
+		return err
+	}
+	defer p.cancel()
+	if err := p.send(&kvdpb.StandbyWrite{Leases: changes}); err != nil {
+		return err
+	}
+	return p.close()
+}
+
+// leasesThere lists the leases that the standby has.
+func (c *Replicator) leasesThere(ctx context.Context) (ids []int64, err error) {
+	resp, err := etcdserverpb.NewLeaseClient(c.cfg.Standby.ActiveConnection()).LeaseLeases(ctx, &etcdserverpb.LeaseLeasesRequest{})
+	for _, l := range resp.GetLeases() {
+		ids = append(ids, l.ID)
+	}
+	return ids, err
+}

@@ -1,0 +1,323 @@
+package standby
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/kvd-io/kvd/internal/procedure/migrate/internal/retry"
+	"github.com/kvd-io/kvd/internal/procedure/migrate/source"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+)
+
+// Phase is what a Replicator does.
+type Phase string
+
+// The phases, in their order.
+const (
+	// Saving: the source's snapshot is downloaded. Done and Total are bytes.
+	Saving Phase = "saving"
+	// Copying: the snapshot goes to the standby. Done and Total are revisions.
+	Copying Phase = "copying"
+	// Following: what changes goes to the standby. Done is the revision that it has reached, Total
+	// the source's.
+	Following Phase = "following"
+	// Lagging replaces Following in the reports to a standby that has not been current for a while.
+	Lagging Phase = "lagging"
+)
+
+// Progress reports how far a Replicator is.
+type Progress struct {
+	Phase Phase
+	Done  int64
+	Total int64
+	// Elapsed is for how long the phase has lasted.
+	Elapsed time.Duration
+}
+
+// Left estimates the remaining time of the phase, or returns 0 if it is unknown.
+func (p Progress) Left() time.Duration {
+	if p.Phase == Following || p.Done <= 0 || p.Total <= p.Done {
+		return 0
+	}
+	return time.Duration(float64(p.Elapsed) * float64(p.Total-p.Done) / float64(p.Done))
+}
+
+// Config configures a Replicator.
+type Config struct {
+	// Source is all keys of the source.
+	Source *source.Source
+	// Name is the source's display name, which the standby shows to clients.
+	Name string
+	// Standby is a client of the cluster that becomes the standby, or is one. Its user needs the
+	// role root there as soon as the source's users are.
+	Standby *clientv3.Client
+	// Dir is where the snapshot lies for a while; the directory for temporary files if it is empty.
+	Dir string
+	// Place describes where the replicator runs, for the standby's status.
+	Place string
+	// OnProgress, if set, receives the progress. Calls are serialized.
+	OnProgress func(Progress)
+	// OnTrouble, if set, is called for each failure that is retried.
+	OnTrouble func(error)
+}
+
+// Replicator feeds one standby.
+type Replicator struct {
+	cfg Config
+	// standby reads the standby.
+	standby *source.Source
+	// number distinguishes this replicator from all others.
+	number uint64
+	source uint64
+	// reporting is held while OnProgress runs. It guards progress and began, the start of its
+	// phase.
+	reporting sync.Mutex
+	progress  Progress
+	began     time.Time
+	// rereadLeases makes Run read the TTL of every lease once, before it follows.
+	rereadLeases bool
+	// connected is set once Run follows a source whose history matches the standby's.
+	connected atomic.Bool
+	// replacingUsers keeps the standby's users from being replaced during a comparison. That
+	// invalidates the token, and each concurrent request would log in again.
+	replacingUsers sync.Mutex
+
+	mu struct {
+		sync.Mutex
+		session uint64
+		// users is the version of the users and roles that the standby has.
+		users source.AuthVersion
+	}
+}
+
+// feeding is the number of the replicator's session, 0 before it has one.
+func (c *Replicator) feeding() uint64 {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.mu.session
+}
+
+// usersAt is the version of the users and roles that the standby has.
+func (c *Replicator) usersAt() source.AuthVersion {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.mu.users
+}
+
+func (c *Replicator) setUsersAt(version source.AuthVersion) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.mu.users = version
+}
+
+// New returns a Replicator. It does nothing before Run.
+func New(cfg Config) (*Replicator, error) {
+	if cfg.Source == nil || cfg.Standby == nil {
+		return nil, errors.New("standby: a source and a standby are needed")
+	}
+	standby, err := source.Open(source.Config{Client: cfg.Standby})
+	if err != nil {
+		return nil, err
+	}
+	return &Replicator{cfg: cfg, standby: standby, number: rand.Uint64()}, nil
+}
+
+// ErrTakenOver means that another Replicator feeds the standby by now.
+var ErrTakenOver = errors.New("another process has taken over replication to the standby, or the cutover is complete")
+
+const (
+	pauseFirst = 20 * time.Millisecond
+	pauseMax   = time.Second
+	// leasesEvery and usersEvery are how often the source's leases and users are checked for
+	// changes.
+	leasesEvery = time.Second
+	usersEvery  = 5 * time.Second
+)
+
+func (c *Replicator) admin() kvdpb.StandbyAdminClient {
+	return kvdpb.NewStandbyAdminClient(c.cfg.Standby.ActiveConnection())
+}
+
+func (c *Replicator) tell(phase Phase, done, total int64) {
+	c.reporting.Lock()
+	defer c.reporting.Unlock()
+	now := time.Now()
+	if c.progress.Phase != phase || done < c.progress.Done {
+		c.began = now
+	}
+	c.progress = Progress{Phase: phase, Done: done, Total: total, Elapsed: now.Sub(c.began)}
+	if c.cfg.OnProgress != nil {
+		c.cfg.OnProgress(c.progress)
+	}
+}
+
+// Run replicates until ctx ends or a permanent error occurs.
+func (c *Replicator) Run(ctx context.Context) error {
+	ctx, over := context.WithCancelCause(ctx)
+	var reports sync.WaitGroup
+	defer reports.Wait()
+	defer over(nil)
+	state, err := c.cfg.Source.State(ctx)
+	if err != nil {
+		return err
+	}
+	c.source = state.ClusterID
+	var now *kvdpb.StandbyStatus
+	for delay := pauseFirst; now == nil; delay = min(2*delay, pauseMax) {
+		now, err = c.enter(ctx, false)
+		if err = c.judge(ctx, err, delay); err != nil {
+			return err
+		}
+	}
+	// A cluster that was never written to is at revision 1.
+	copies := now.Reached <= 1 || now.Copying
+	enterPhase := c.startReports(ctx, &reports, over)
+	if copies {
+		enterPhase(Saving)
+	} else {
+		enterPhase(Following)
+		if err := c.resume(ctx); err != nil {
+			return err
+		}
+	}
+	for delay := pauseFirst; ; delay = min(2*delay, pauseMax) {
+		if copies {
+			err = c.copy(ctx)
+			if copies = err != nil; !copies {
+				enterPhase(Following)
+			}
+		} else {
+			err = c.follow(ctx)
+		}
+		_, compacted := errors.AsType[*source.CompactedError](err)
+		switch {
+		case compacted:
+			copies, err = true, nil
+			c.connected.Store(false)
+		case Diverged(err):
+			return errors.Join(err, record(ctx, c.cfg.Standby, Compared{}, err))
+		case retry.Is(err, rpctypes.ErrGRPCNoSpace):
+			err = c.awaitSpace(ctx)
+		}
+		if err == nil {
+			delay = pauseFirst
+		}
+		if err = c.judge(ctx, err, delay); err != nil {
+			return err
+		}
+	}
+}
+
+// resume prepares to follow with a standby that an earlier run has copied.
+func (c *Replicator) resume(ctx context.Context) error {
+	for delay := pauseFirst; ; delay = min(2*delay, pauseMax) {
+		err := c.readUsers(ctx)
+		if err == nil && c.rereadLeases {
+			err = c.copyLeases(ctx)
+		}
+		if err == nil {
+			return nil
+		}
+		if err = c.judge(ctx, err, delay); err != nil {
+			return err
+		}
+	}
+}
+
+var errNoSpace = errors.New("the standby is out of space (alarm NOSPACE): " +
+	"raise its quota or free disk space, then disarm the alarm")
+
+// awaitSpace waits until the standby has no NOSPACE alarm. Each attempt to copy before then would
+// download the source's snapshot in vain.
+func (c *Replicator) awaitSpace(ctx context.Context) error {
+	for {
+		if c.cfg.OnTrouble != nil {
+			c.cfg.OnTrouble(errNoSpace)
+		}
+		if err := retry.Sleep(ctx, pauseMax); err != nil {
+			return err
+		}
+		resp, err := etcdserverpb.NewMaintenanceClient(c.cfg.Standby.ActiveConnection()).
+			Alarm(ctx, &etcdserverpb.AlarmRequest{Action: etcdserverpb.AlarmRequest_GET, Alarm: etcdserverpb.AlarmType_NOSPACE})
+		if err != nil || len(resp.Alarms) == 0 {
+			return err
+		}
+	}
+}
+
+// readUsers reads which version of users and roles the standby has.
+func (c *Replicator) readUsers(ctx context.Context) error {
+	now, err := etcdserverpb.NewAuthClient(c.cfg.Standby.ActiveConnection()).AuthStatus(ctx, &etcdserverpb.AuthStatusRequest{})
+	if err != nil {
+		return err
+	}
+	c.setUsersAt(source.AuthVersion{Revision: now.AuthRevision, Enabled: now.Enabled})
+	return nil
+}
+
+// enter begins a session, which ends any earlier one, including another replicator's. Each writing
+// call has its own session, so nothing from an earlier call can follow it.
+func (c *Replicator) enter(ctx context.Context, again bool) (*kvdpb.StandbyStatus, error) {
+	now, err := c.admin().Follow(ctx, &kvdpb.StandbyFollow{Source: c.source, Name: c.cfg.Name, Feeder: c.number, Again: again})
+	if err != nil {
+		return nil, err
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.mu.session = now.GetStandby().GetSession()
+	return now, nil
+}
+
+// judge waits after a temporary error, and returns a permanent one.
+func (c *Replicator) judge(ctx context.Context, err error, delay time.Duration) error {
+	if ctx.Err() != nil {
+		return context.Cause(ctx)
+	}
+	if err == nil {
+		return nil
+	}
+	var other interface{ GRPCStatus() *status.Status }
+	if !errors.As(err, &other) {
+		return err
+	}
+	switch other.GRPCStatus().Code() {
+	case codes.Aborted:
+		return fmt.Errorf("%w: %w", ErrTakenOver, err)
+	case codes.Unavailable, codes.DeadlineExceeded, codes.Canceled, codes.ResourceExhausted, codes.Unauthenticated, codes.Unknown:
+	default:
+		return err
+	}
+	if c.cfg.OnTrouble != nil {
+		c.cfg.OnTrouble(err)
+	}
+	return retry.Sleep(ctx, delay)
+}
+
+// snapshot downloads the source's snapshot. remove is called when it is not needed any more.
+func (c *Replicator) snapshot(ctx context.Context) (path string, remove func(), err error) {
+	dir, err := os.MkdirTemp(c.cfg.Dir, "standby-copy-*")
+	if err != nil {
+		return "", nil, fmt.Errorf("create a temporary directory for the source's snapshot: %w", err)
+	}
+	remove = func() { _ = os.RemoveAll(dir) } // what stays is in the directory for temporary files
+	path = filepath.Join(dir, "snapshot")
+	err = c.cfg.Source.Save(ctx, path, func(done, total int64) { c.tell(Saving, done, total) })
+	if err != nil {
+		remove()
+		return "", nil, err
+	}
+	return path, remove, nil
+}

@@ -1,0 +1,178 @@
+package standby
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/kvd-io/kvd/internal/procedure/migrate/fence"
+	"github.com/kvd-io/kvd/internal/tick"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+)
+
+const (
+	// near is how many revisions the standby may lack when the source's writes are stopped.
+	near         = 2000
+	pollInterval = 50 * time.Millisecond
+)
+
+// ErrNotSwitched means that the standby did not take the source's place, which takes writes again.
+var ErrNotSwitched = errors.New("the cutover was aborted, and the source takes writes again")
+
+// ErrClosed means that neither cluster accepts writes: the source is fenced and the standby is not
+// open. Abort lifts the fence, and another Switch resumes the cutover.
+var ErrClosed = errors.New("the source's writes are stopped, and the standby does not accept writes yet")
+
+// Step is what a switch does.
+type Step string
+
+// The steps, in their order. Clients notice what follows Stopping.
+const (
+	Approaching Step = "approaching"
+	Comparing   Step = "comparing"
+	Stopping    Step = "stopping"
+	Finishing   Step = "finishing"
+	Opening     Step = "opening"
+)
+
+// Turn configures a cutover.
+type Turn struct {
+	// Client is connected to the source.
+	Client *clientv3.Client
+	// MaxPause is how long writes may be stopped at most. Where the source is kvd the time that its
+	// requests take to end comes on top (fence.Settling).
+	MaxPause time.Duration
+	// Uncompared leaves out the comparison of all keys, of which clients notice nothing.
+	Uncompared bool
+	// OnStep is called when a step begins, and OnCompared with the comparison's progress. Both may
+	// be nil.
+	OnStep     func(Step)
+	OnCompared func(Compared)
+
+	stopsRenewals bool
+}
+
+func (t *Turn) step(s Step) {
+	if t.OnStep != nil {
+		t.OnStep(s)
+	}
+}
+
+// Turned is the result of a cutover.
+type Turned struct {
+	// Revision is its last one.
+	Revision int64
+	// Pause is how long writes were blocked.
+	Pause time.Duration
+	// SourceRenews means that the source still renews leases, which expire in the new cluster.
+	SourceRenews bool
+}
+
+// Switch cuts over from the source to the standby.
+//
+//  1. The replicator takes over the standby and waits until it has nearly caught up. All keys of
+//     both sides are compared.
+//  2. The source's writes are stopped (package fence). From here on there is a pause for clients.
+//  3. What was written last, and what became of leases and users, is brought over. Both sides are
+//     compared by the number of their keys, and what the last revisions did key by key.
+//  4. The standby is opened: the point of no return.
+//
+// If anything fails before that, the source accepts writes again. Afterward it never does, so no
+// client keeps writing there unnoticed. An interrupted Switch resumes when it is called again.
+func (c *Replicator) Switch(ctx context.Context, turn Turn) (*Turned, error) {
+	c.rereadLeases = true
+	run, stop := context.WithCancelCause(ctx)
+	var running sync.WaitGroup
+	running.Go(func() { stop(c.Run(run)) })
+	defer running.Wait()
+	defer stop(nil)
+	maxPause, err := c.prepare(run, &turn)
+	if cause := context.Cause(run); cause != nil {
+		err = cause
+	}
+	if err != nil {
+		return nil, err
+	}
+	short, cancel := context.WithTimeoutCause(ctx, maxPause, fmt.Errorf("the pause exceeded %v", maxPause))
+	defer cancel()
+	turn.step(Stopping)
+	began := time.Now()
+	held, err := fence.Hold(short, turn.Client)
+	closed := time.Now()
+	if err == nil {
+		turn.step(Finishing)
+		defer context.AfterFunc(short, func() { stop(nil) })()
+		err = c.await(run, func(now *kvdpb.StandbyStatus) bool { return now.Reached >= held.Revision })
+	}
+	stop(nil)
+	running.Wait()
+	turned := &Turned{SourceRenews: !turn.stopsRenewals}
+	if err == nil {
+		turned.Revision = held.Revision
+		err = c.finish(short, &turn, held.Revision, closed.Add(fence.Notice))
+	}
+	if err != nil {
+		if turned.Revision, err = c.giveUp(ctx, turn.Client, cmp.Or(context.Cause(short), err)); err != nil {
+			return nil, err
+		}
+	}
+	turned.Pause = time.Since(began)
+	return turned, nil
+}
+
+// prepare takes the steps before the pause, and returns how long the pause may last.
+func (c *Replicator) prepare(ctx context.Context, turn *Turn) (maxPause time.Duration, err error) {
+	turn.step(Approaching)
+	if err := c.approach(ctx); err != nil {
+		return 0, err
+	}
+	if !turn.Uncompared {
+		turn.step(Comparing)
+		done, err := Compare(ctx, c.cfg.Source, c.standby, 1, turn.OnCompared)
+		if err == nil || Diverged(err) {
+			_ = record(ctx, c.cfg.Standby, done, err) // only the standby's status depends on it
+		}
+		if err != nil {
+			return 0, err
+		}
+	}
+	kvd, err := fence.IsKvd(ctx, turn.Client)
+	if err != nil || !kvd {
+		return turn.MaxPause, err
+	}
+	turn.stopsRenewals, err = fence.CanStopRenewals(ctx, turn.Client)
+	return turn.MaxPause + fence.Settling, err
+}
+
+// approach returns when the standby is close behind the source and has its users and leases.
+func (c *Replicator) approach(ctx context.Context) error {
+	var reached int64
+	return c.await(ctx, func(now *kvdpb.StandbyStatus) bool {
+		if !c.connected.Load() {
+			return false
+		}
+		if now.Reached < reached-near || reached == 0 {
+			revision, err := c.cfg.Source.Revision(ctx)
+			if err != nil {
+				return false
+			}
+			reached = revision
+		}
+		return !now.Copying && now.Standby.GetSession() == c.feeding() && now.Reached >= reached-near
+	})
+}
+
+// await polls the standby until its status is as wanted, or ctx ends.
+func (c *Replicator) await(ctx context.Context, wanted func(*kvdpb.StandbyStatus) bool) error {
+	for range tick.Every(ctx, pollInterval) {
+		if now, err := c.admin().Status(ctx, &kvdpb.StandbyStatusRequest{}); err == nil && wanted(now) {
+			return nil
+		}
+	}
+	return context.Cause(ctx)
+}

@@ -1,0 +1,334 @@
+package recovery
+
+import (
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/kvd-io/kvd/backup/archive"
+	"github.com/kvd-io/kvd/backup/archive/store/storetest"
+	"github.com/kvd-io/kvd/backup/archive/target"
+	"github.com/kvd-io/kvd/backup/etcdfile"
+	"github.com/kvd-io/kvd/internal/procedure/provision"
+	"github.com/kvd-io/kvd/internal/tenantspec"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+)
+
+const firstPort = 23800
+
+// fakeCluster is the state of the host cluster or of a tenant.
+type fakeCluster struct {
+	record              *kvdpb.Tenant
+	settings            map[string]string
+	limits              map[string]*kvdpb.Limit
+	revision, compacted int64
+	// values are all versions in the snapshot that it was restored from.
+	values   []string
+	restores int
+	flushed  bool
+}
+
+func newCluster(name string) *fakeCluster {
+	return &fakeCluster{
+		record: &kvdpb.Tenant{Name: name, Limits: tenantspec.DefaultLimits()}, revision: 1,
+		settings: map[string]string{}, limits: map[string]*kvdpb.Limit{},
+	}
+}
+
+// world is a host cluster with tenants. From call number failAt on, every call fails. If
+// loseResponse is set, that first call is still applied.
+type world struct {
+	dir string
+	sync.Mutex
+	clusters      map[string]*fakeCluster
+	retired       []uint32
+	calls, failAt int
+	loseResponse  bool
+	// down is a tenant that cannot be reached. old members do not know BackupAdmin.
+	down string
+	old  bool
+	said []string
+}
+
+func newWorld(t *testing.T) *world {
+	return &world{dir: t.TempDir(), clusters: map[string]*fakeCluster{"": newCluster("")}}
+}
+
+func (w *world) say(format string, args ...any) {
+	w.Lock()
+	defer w.Unlock()
+	w.said = append(w.said, fmt.Sprintf(format, args...))
+}
+
+func (w *world) fleet() provision.Fleet {
+	return provision.Fleet{Host: fakeConn{w, ""}, Timeout: time.Minute, Enter: func(_ context.Context, name string, work func(provision.Conn) error) error {
+		return work(fakeConn{w, name})
+	}}
+}
+
+// interrupt runs a procedure in new worlds, with a failure at each of its calls in turn.
+func interrupt(t *testing.T, setUp func() *world, procedure func(*world) error, then func(*world)) {
+	for _, lose := range []bool{false, true} {
+		for n := 1; ; n++ {
+			w := setUp()
+			w.failAt, w.loseResponse = n, lose
+			err := procedure(w)
+			reached := w.calls >= n
+			require.Equal(t, reached, err != nil, "call %d: %v", n, err)
+			w.failAt = 0
+			if then(w); !reached {
+				require.Greater(t, n, 3)
+				break
+			}
+		}
+	}
+}
+
+type fakeConn struct {
+	*world
+	name string
+}
+
+var errInterrupted = status.Error(codes.Unavailable, "interrupted")
+
+func (c fakeConn) Invoke(_ context.Context, _ string, req, reply any, _ ...grpc.CallOption) error {
+	c.Lock()
+	defer c.Unlock()
+	c.calls++
+	failed := c.failAt > 0 && c.calls >= c.failAt
+	if failed && (c.calls > c.failAt || !c.loseResponse) || c.name != "" && c.name == c.down {
+		return errInterrupted
+	}
+	resp, err := c.serve(c.clusters[c.name], req)
+	if failed {
+		return errInterrupted
+	}
+	if resp != nil {
+		proto.Merge(reply.(proto.Message), resp)
+	}
+	return err
+}
+
+func (c fakeConn) serve(own *fakeCluster, req any) (proto.Message, error) {
+	switch req := req.(type) {
+	case *kvdpb.SettingsRequest:
+		resp := &kvdpb.SettingsResponse{}
+		for name, value := range own.settings {
+			resp.Settings = append(resp.Settings, &kvdpb.Setting{Name: name, Value: value, Set: true})
+		}
+		return resp, nil
+	case *kvdpb.ChangeSettingRequest:
+		if own.settings[req.Name] = req.Value; req.Reset_ {
+			delete(own.settings, req.Name)
+		}
+	case *kvdpb.LimitsRequest:
+		resp := &kvdpb.LimitsResponse{}
+		for _, l := range own.limits {
+			resp.Limits = append(resp.Limits, &kvdpb.LimitState{Limit: l})
+		}
+		return resp, nil
+	case *kvdpb.LimitSetRequest:
+		own.limits[req.Name] = &kvdpb.Limit{Name: req.Name, Writes: req.GetWrites()}
+	case *kvdpb.StatusRequest:
+		r := &kvdpb.ArchiverReport{Target: own.settings[targetSetting], Writing: true, Revision: own.revision, BaseRevision: 1}
+		return &kvdpb.StatusResponse{Members: []*kvdpb.MemberStatus{{Name: "m1", Report: &kvdpb.MemberReport{Archiver: r}}}}, nil
+	case *kvdpb.BackupChangeRequest:
+		return nil, c.changeBackup(own, req)
+	case *kvdpb.BackupFlushRequest:
+		own.flushed = c.clusters[""].settings[targetSetting] != ""
+	case *pb.TxnRequest:
+	case *pb.RangeRequest:
+		if req.Revision != 0 && req.Revision < own.compacted {
+			return nil, rpctypes.ErrGRPCCompacted
+		}
+		return &pb.RangeResponse{Header: &pb.ResponseHeader{Revision: own.revision}}, nil
+	default:
+		return c.serveTenants(req)
+	}
+	return nil, nil
+}
+
+func (c fakeConn) changeBackup(own *fakeCluster, req *kvdpb.BackupChangeRequest) error {
+	if c.old {
+		return status.Error(codes.Unimplemented, "unknown service")
+	}
+	if own.settings[targetSetting] = req.Target; req.EncryptTo != nil {
+		own.settings[keysSetting] = *req.EncryptTo
+	}
+	if req.KeepDays != nil {
+		own.settings[keepSetting] = strconv.Itoa(int(*req.KeepDays))
+	}
+	if req.GetTenants() {
+		own.settings[tenantsSetting] = "on"
+	}
+	return nil
+}
+
+func (c fakeConn) serveTenants(req any) (proto.Message, error) {
+	switch req := req.(type) {
+	case *kvdpb.TenantListRequest:
+		resp := &kvdpb.TenantListResponse{}
+		for name, t := range c.clusters {
+			s := &kvdpb.TenantStatus{Tenant: t.record}
+			if t.record.Port != 0 {
+				s.PortNumber = firstPort + t.record.Port - 1
+			}
+			if name != "" {
+				resp.Tenants = append(resp.Tenants, s)
+			}
+		}
+		return resp, nil
+	case *kvdpb.TenantChangeRequest:
+		return nil, c.setRecord(c.clusters[req.Name].record, req.Settings)
+	case *kvdpb.TenantRetirePortsRequest:
+		c.retired = req.Positions
+		return nil, nil
+	case *kvdpb.TenantRestoreRequest:
+		return nil, c.restore(req)
+	}
+	return nil, fmt.Errorf("unexpected %T", req)
+}
+
+func (w *world) setRecord(t *kvdpb.Tenant, s *kvdpb.TenantSettings) error {
+	for name, other := range w.clusters {
+		if s.PortPosition != 0 && other.record.Port == s.PortPosition && name != t.Name {
+			return errors.New("the port is taken")
+		}
+	}
+	if s.Port != nil {
+		t.Port = s.PortPosition
+	}
+	if s.ClientCa != nil {
+		t.ClientCa = s.ClientCa
+	}
+	if s.Bytes != nil {
+		t.Limits.Bytes = *s.Bytes
+	}
+	return nil
+}
+
+func (w *world) restore(req *kvdpb.TenantRestoreRequest) error {
+	t, old := newCluster(req.Name), w.clusters[req.Name]
+	if req.Replace != (old != nil) {
+		return errors.New("the tenant exists, or does not")
+	}
+	if old != nil {
+		t.record, t.restores = proto.CloneOf(old.record), old.restores
+	}
+	path := filepath.Join(w.dir, "upload")
+	if err := errors.Join(w.setRecord(t.record, req.Settings), os.WriteFile(path, req.Data, 0o600)); err != nil {
+		return err
+	}
+	r, err := etcdfile.Open(path)
+	if err != nil {
+		return err
+	}
+	defer r.Close()
+	ctx := context.Background()
+	err = errors.Join(r.VerifySum(ctx), r.Rows(ctx, func(rev etcdfile.Revision, kv *etcdfile.KeyValue) error {
+		t.values, t.revision = append(t.values, string(kv.Value)), rev.Main+int64(req.BumpRevision)
+		return nil
+	}))
+	t.compacted, t.restores, t.record.Restored, w.clusters[req.Name] = t.revision, t.restores+1, true, t
+	return err
+}
+
+func (c fakeConn) NewStream(context.Context, *grpc.StreamDesc, string, ...grpc.CallOption) (grpc.ClientStream, error) {
+	return &upload{conn: c, req: &kvdpb.TenantRestoreRequest{}}, nil
+}
+
+// upload collects a Restore stream into one request.
+type upload struct {
+	grpc.ClientStream
+	conn fakeConn
+	req  *kvdpb.TenantRestoreRequest
+}
+
+func (u *upload) SendMsg(m any) error {
+	data := append(u.req.Data, m.(*kvdpb.TenantRestoreRequest).Data...)
+	proto.Merge(u.req, m.(proto.Message))
+	u.req.Data = data
+	return nil
+}
+
+func (u *upload) CloseSend() error { return nil }
+
+func (u *upload) RecvMsg(reply any) error {
+	return u.conn.Invoke(context.Background(), "", u.req, reply)
+}
+
+// at returns a time in the backups of these tests.
+func at(second int) time.Time { return time.Date(2026, 12, 1, 0, 0, second, 0, time.UTC) }
+
+// files builds a backup.
+type files struct {
+	storetest.Memory
+	t *testing.T
+	// Files whose names contain unavailable cannot be read.
+	unavailable string
+	lostState   func(error) error
+}
+
+func (f *files) Get(ctx context.Context, name string) (io.ReadCloser, error) {
+	if f.unavailable != "" && strings.Contains(name, f.unavailable) {
+		return nil, errors.New("input/output error")
+	}
+	return f.Memory.Get(ctx, name)
+}
+
+var line = archive.Line{Cluster: 7}
+
+func (f *files) put(name string, content []byte) {
+	require.NoError(f.t, f.Put(f.t.Context(), name, bytes.NewReader(content), int64(len(content))))
+}
+
+// add stores a timeline that is restorable between two times. One key gets each value in turn at
+// the start. dir is empty for the host cluster.
+func (f *files) add(dir string, from, to int, values []string, configs ...*kvdpb.ArchiveConfig) {
+	t, prefix := f.t, dir+line.Prefix()
+	base, err := etcdfile.Create(filepath.Join(t.TempDir(), "base"))
+	require.NoError(t, err)
+	defer base.Close()
+	var content bytes.Buffer
+	require.NoError(t, errors.Join(base.Finish(&etcdfile.Contents{}), base.WriteTo(t.Context(), &content)))
+	sum := sha256.Sum256(content.Bytes())
+	f.put(prefix+archive.Base{Revision: 1, Time: at(from)}.Name(), append(content.Bytes(), sum[:]...))
+
+	w, err := archive.NewWriter(&kvdpb.ArchiveHead{ClusterId: line.Cluster, From: 2}, nil)
+	require.NoError(t, err)
+	last := int64(len(values)) + 1
+	for i, value := range values {
+		change := &kvdpb.ArchiveChange{Revision: int64(i) + 2, Key: []byte("k"), Value: []byte(value), CreateRevision: 2, Version: int64(i) + 1}
+		require.NoError(t, w.Change(change))
+	}
+	require.NoError(t, w.Moment(&kvdpb.ArchiveMoment{Revision: last, AtMs: at(from + 1).UnixMilli()}))
+	for _, config := range configs {
+		require.NoError(t, w.Config(config))
+	}
+	log, err := w.Finish(last)
+	require.NoError(t, err)
+	f.put(prefix+archive.Log{From: 2, To: last, Time: at(to)}.Name(), log)
+}
+
+func (f *files) open(uint64) (*Backup, error) {
+	lines, err := archive.Lines(f.t.Context(), f)
+	return &Backup{Place: archive.Place{Store: view{f, "", f.lostState}}, Where: target.Target{Directory: "/backup"}, Lines: lines}, err
+}

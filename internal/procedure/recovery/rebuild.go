@@ -1,0 +1,248 @@
+package recovery
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/kvd-io/kvd/backup/archive"
+	"github.com/kvd-io/kvd/internal/procedure/provision"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+)
+
+// Rebuild makes a cluster match a backup: its settings, rate limits and tenants.
+type Rebuild struct {
+	Fleet provision.Fleet
+	// Open opens the backup. own is the id of the backup that the cluster is writing, or 0.
+	Open func(own uint64) (*Backup, error)
+	// At is the point in time, or zero for the newest state.
+	At time.Time
+	// Only restores these tenants and changes nothing else. Except leaves tenants out.
+	Only, Except []string
+	// Replace allows replacing tenants that have other data.
+	Replace, DryRun bool
+	// NoBackup restarts no backup. Target and Keys, if set, replace those of the cluster's backup.
+	NoBackup bool
+	Target   string
+	Keys     *string
+	TempDir  string
+	Say      Printer
+
+	from *Backup
+}
+
+// Run returns nil only if the cluster matches the backup, or would in a dry run.
+func (r *Rebuild) Run(ctx context.Context) error {
+	now, err := stateOf(ctx, r.Fleet, "")
+	if err != nil {
+		return err
+	}
+	if r.from, err = r.Open(now.BackupID()); err != nil {
+		return err
+	}
+	if len(r.Only) > 0 {
+		return r.runOnly(ctx)
+	}
+	inService := fmt.Errorf("nothing was changed: this cluster has a continuous backup to %s, so it is not a newly restored one. "+
+		"To restore single tenants, use --only", now.Target)
+	if now.Target != "" && now.BackupID() == r.from.ID() {
+		return inService
+	}
+	p, err := r.plan(ctx)
+	switch {
+	case err != nil:
+		return err
+	case now.Target == "":
+		return r.apply(ctx, p)
+	case len(describeConfig(p.config)) > 0 || slices.ContainsFunc(p.tenants, (*tenantPlan).pending):
+		return inService
+	case p.backup.GetTarget() != now.Target || p.backup.GetEncryptTo() != now.Keys:
+		return fmt.Errorf("%w. To change the backup's target or keys, use kvctl backup start", inService)
+	}
+	r.Say("Nothing to do: the cluster matches the backup, and has a continuous backup to %s.", now.Target)
+	return nil
+}
+
+// plan is the difference between a backup and a cluster.
+type plan struct {
+	config  *kvdpb.ArchiveConfig
+	tenants []*tenantPlan
+	// retired are the positions of ports that former tenants had.
+	retired []uint32
+	// backup is nil if no backup is to be started.
+	backup *kvdpb.BackupChangeRequest
+}
+
+func (r *Rebuild) plan(ctx context.Context) (*plan, error) {
+	wanted, err := r.from.Resolve(ctx, archive.Point{Time: r.At})
+	if err != nil {
+		return nil, err
+	}
+	config, err := archive.ReadConfig(ctx, wanted)
+	if err != nil {
+		return nil, err
+	}
+	if config.Uncertain {
+		r.Say("Warning: %s", uncertainConfig)
+	}
+	current, err := readConfig(ctx, r.Fleet, "")
+	if err != nil {
+		return nil, err
+	}
+	newest, unread := r.newestConfig(ctx, r.from, config)
+	if unread != nil && !r.NoBackup && r.Keys == nil {
+		return nil, fmt.Errorf("nothing was changed: %w. Add the newest --identity, choose the keys with --encrypt-to, or use --no-backup", unread)
+	}
+	p := &plan{config: missingConfig(current, config), retired: retiredPorts(config, newest), backup: r.resumed(config, newest, r.Target)}
+	if p.backup != nil {
+		p.backup.EncryptTo = cmp.Or(r.Keys, p.backup.EncryptTo)
+	}
+	for _, name := range r.Except {
+		if recordNamed(config, name) == nil {
+			return nil, fmt.Errorf("nothing was changed: --except names %q, but the backup has no such tenant at that time", name)
+		}
+	}
+	if len(config.Tenants) == 0 {
+		return p, nil
+	}
+	stored, err := r.from.Tenants(ctx, "")
+	if err != nil {
+		return nil, err
+	}
+	for _, record := range config.Tenants {
+		if !slices.Contains(r.Except, record.Name) {
+			p.tenants = append(p.tenants, &tenantPlan{record: record, from: findTenant(stored, record), excluded: config.Settings[tenantsSetting] != "on"})
+		}
+	}
+	return p, r.planTenants(ctx, p.tenants)
+}
+
+const uncertainConfig = "settings or tenants changed at an unknown time near that point, while no member was recording them; " +
+	"those from before the change are used"
+
+// newestConfig returns the last configuration in a backup. After an error it returns the given one.
+func (r *Rebuild) newestConfig(ctx context.Context, b *Backup, config *kvdpb.ArchiveConfig) (*kvdpb.ArchiveConfig, error) {
+	all := *b
+	if v, ok := b.Store.(view); ok {
+		v.lostState = nil // the lost file may have retired a key
+		all.Store = v
+	}
+	var err error
+	if b.chosen { // keys may have been replaced in a later timeline
+		all.Lines, err = archive.LinesOf(ctx, b.Store, b.ID())
+		slices.Reverse(all.Lines)
+	}
+	if err == nil {
+		var newest *kvdpb.ArchiveConfig
+		if newest, err = all.configAt(ctx, time.Time{}); err == nil {
+			return newest, nil
+		}
+	}
+	return config, fmt.Errorf("cannot tell which encryption keys the backup had last: %w", err)
+}
+
+// resumed returns the backup to start, or nil. It has the newest settings whatever the point in
+// time, because keys may have been retired since.
+func (r *Rebuild) resumed(config, newest *kvdpb.ArchiveConfig, target string) *kvdpb.BackupChangeRequest {
+	req := backupOf(newest)
+	if r.NoBackup || target == "" && config.Settings[targetSetting] == "" {
+		return nil
+	}
+	req.Target = cmp.Or(target, req.Target, config.Settings[targetSetting])
+	return req
+}
+
+// retiredPorts includes the ports of tenants that were created later: their clients exist too.
+func retiredPorts(config, newest *kvdpb.ArchiveConfig) []uint32 {
+	all := slices.Concat(config.RetiredPorts, newest.RetiredPorts)
+	for _, t := range slices.Concat(config.Tenants, newest.Tenants) {
+		all = append(all, t.PortPosition)
+	}
+	slices.Sort(all)
+	return slices.DeleteFunc(slices.Compact(all), func(position uint32) bool { return position == 0 })
+}
+
+func (r *Rebuild) apply(ctx context.Context, p *plan) error {
+	var failures []error
+	if r.DryRun {
+		r.Say("Cluster: %s", cmp.Or(strings.Join(describeConfig(p.config), "; "), "the settings and rate limits match"))
+	} else if err := applyConfig(ctx, r.Fleet, "", p.config); err != nil {
+		failures = append(failures, err)
+	} else {
+		r.Say("Applied the cluster settings and rate limits.")
+	}
+	failures = append(failures, r.applyTenants(ctx, p.tenants), r.retire(ctx, p.retired))
+	if err := errors.Join(failures...); err != nil {
+		return fmt.Errorf("%w\nThe backup was not restarted. Fix the cause or leave tenants out with --except, and run this command again", err)
+	}
+	encryption := "without encryption"
+	if keys := p.backup.GetEncryptTo(); keys != "" {
+		encryption = "encrypted to " + keys
+	}
+	switch {
+	case r.DryRun:
+		if p.backup != nil {
+			r.Say("The continuous backup would go to %s, %s.", p.backup.Target, encryption)
+		}
+		r.Say("Dry run: nothing was changed.")
+	case p.backup == nil:
+		r.Say("This cluster has no continuous backup.")
+	default:
+		if err := changeBackup(ctx, r.Fleet, "", p.backup, r.Say); err != nil {
+			return fmt.Errorf("the cluster is complete, but the backup to %s may not have restarted: %w\n"+
+				"Run this command again, with --backup-to for another target", p.backup.Target, err)
+		}
+		r.Say("The continuous backup to %s is restarting in a new timeline. Check it with: kvctl backup status", p.backup.Target)
+		r.Say("It is written %s.", encryption)
+	}
+	return nil
+}
+
+func (r *Rebuild) retire(ctx context.Context, positions []uint32) error {
+	if len(positions) == 0 || r.DryRun {
+		return nil
+	}
+	err := r.Fleet.In(ctx, "", func(ctx context.Context, _ provision.Conn) error {
+		_, err := r.Fleet.Admin().RetirePorts(ctx, &kvdpb.TenantRetirePortsRequest{Positions: positions})
+		return err
+	})
+	if status.Code(err) == codes.Unimplemented {
+		r.Say("Warning: the member runs an older release, so the ports of former tenants may be assigned to new ones.")
+	} else if err != nil {
+		return fmt.Errorf("cannot reserve the ports of former tenants: %w", err)
+	}
+	return nil
+}
+
+func (r *Rebuild) runOnly(ctx context.Context) error {
+	var tenants []*tenantPlan
+	for _, name := range slices.Compact(slices.Sorted(slices.Values(r.Only))) {
+		t, err := r.from.Named(ctx, name, r.At)
+		if err == nil && t == nil {
+			err = errNotIncluded
+		}
+		p := &tenantPlan{from: t, named: true}
+		if err == nil {
+			p.record, err = t.record(ctx, r.At)
+		}
+		if err != nil {
+			return fmt.Errorf("nothing was changed: tenant %s: %w", name, err)
+		}
+		tenants = append(tenants, p)
+	}
+	if err := r.planTenants(ctx, tenants); err != nil {
+		return err
+	}
+	err := r.applyTenants(ctx, tenants)
+	if r.DryRun {
+		r.Say("Dry run: nothing was changed.")
+	}
+	return err
+}

@@ -1,0 +1,338 @@
+package recovery
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/kvd-io/kvd/backup/archive"
+	"github.com/kvd-io/kvd/backup/archive/store"
+	"github.com/kvd-io/kvd/internal/procedure/provision"
+	"github.com/kvd-io/kvd/internal/tenantspec"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+)
+
+// tenantPlan is the difference between a tenant in the backup and in the cluster.
+type tenantPlan struct {
+	record *kvdpb.ArchiveTenant
+	// from is nil if the backup has no files of the tenant. excluded is set if it was not meant to.
+	from     *Tenant
+	excluded bool
+	// named is set if the operator has asked for this tenant in particular.
+	named bool
+	// existing is nil if the cluster has no tenant of this name.
+	existing *kvdpb.TenantStatus
+
+	step   *provision.Step
+	wanted archive.Wanted
+	// bump is what a restore adds to the revision, or 0 if the data is not to be restored.
+	bump   uint64
+	config *kvdpb.ArchiveConfig
+	backup *kvdpb.BackupChangeRequest
+
+	urls, warnings []string
+}
+
+// changes describes everything except the data.
+func (p *tenantPlan) changes() (all []string) {
+	for _, d := range p.step.Differences {
+		all = append(all, d.Field+": "+strings.TrimPrefix(d.From+" -> "+d.To, " -> "))
+	}
+	if all = append(all, describeConfig(p.config)...); p.backup != nil {
+		all = append(all, "its own backup to "+p.backup.Target)
+	}
+	return all
+}
+
+func (p *tenantPlan) pending() bool { return p.step.Error != "" || p.bump > 0 || len(p.changes()) > 0 }
+
+func (p *tenantPlan) warn(text string) {
+	for line := range strings.Lines(text) {
+		p.warnings = append(p.warnings, strings.TrimSpace(line))
+	}
+}
+
+// planTenants gives each tenant a step, which has an error if the tenant cannot be restored.
+func (r *Rebuild) planTenants(ctx context.Context, all []*tenantPlan) error {
+	serving, _, err := r.Fleet.List(ctx)
+	if err != nil {
+		return err
+	}
+	var current provision.Current
+	existing, plans := map[string]*kvdpb.TenantStatus{}, map[string]*tenantPlan{}
+	// Definitions have port numbers, but only the position of a port is the same on all members.
+	firstPort := uint32(0)
+	for _, s := range serving {
+		existing[s.Tenant.Name], current.Tenants = s, append(current.Tenants, tenantspec.FromStatus(s))
+		if s.PortNumber != 0 {
+			firstPort = s.PortNumber - s.Tenant.Port + 1
+		}
+	}
+	var names []string
+	var wanted []*tenantspec.Tenant
+	for _, p := range all {
+		t := p.record
+		s := &kvdpb.TenantStatus{Tenant: &kvdpb.Tenant{Name: t.Name, Port: t.PortPosition, ClientCa: t.ClientCa, Limits: t.Limits}, PortNumber: t.Port}
+		if t.PortPosition != 0 && firstPort != 0 {
+			s.PortNumber = firstPort + t.PortPosition - 1
+		}
+		p.existing, p.step = existing[t.Name], &provision.Step{Action: provision.Change, Name: t.Name}
+		plans[t.Name], names, wanted = p, append(names, t.Name), append(wanted, tenantspec.FromStatus(s))
+	}
+	steps, _ := provision.Plan(current, wanted, false) // the steps have the errors
+	for _, step := range steps {
+		if plans[step.Name].step = step; step.Change.Record.GetPort() {
+			step.Change.Record.PortNumber, step.Change.Record.PortPosition = nil, plans[step.Name].record.PortPosition
+		}
+	}
+	for name, err := range provision.Each(names, func(name string) error { return r.planTenant(ctx, plans[name]) }) {
+		plans[name].step.Error = err.Error()
+	}
+	return ctx.Err()
+}
+
+// planTenant compares a tenant's data, settings and rate limits.
+func (r *Rebuild) planTenant(ctx context.Context, p *tenantPlan) error {
+	name := p.record.Name
+	config, err := r.readTenant(ctx, p)
+	if err != nil {
+		if p.existing == nil || p.named || ctx.Err() != nil || !p.existing.Tenant.Restored && !p.excluded || !p.unrestorable(err) {
+			return err
+		}
+		// The operator has brought it back in another way.
+		p.warn(fmt.Sprintf("its data was not compared with the backup: %v", err))
+		return nil
+	}
+	var current *kvdpb.ArchiveConfig
+	if p.existing == nil {
+		p.bump = provision.RestoreBump
+	} else if err := r.compareData(ctx, p); err != nil {
+		return err
+	} else if current, err = readConfig(ctx, r.Fleet, name); err != nil {
+		return err
+	}
+	if p.backup, err = r.ownBackup(ctx, p, current, config); err != nil {
+		return err
+	}
+	if p.bump > 0 {
+		current = nil
+		p.step.Restore = func(ctx context.Context, s *kvdpb.TenantSettings) (*kvdpb.TenantResponse, error) {
+			return r.restore(ctx, p, s)
+		}
+	}
+	p.config = missingConfig(current, config)
+	p.step.Finish = func(ctx context.Context) error {
+		err := applyConfig(ctx, r.Fleet, name, p.config)
+		if err == nil && p.backup != nil {
+			err = changeBackup(ctx, r.Fleet, name, p.backup, r.Say)
+		}
+		if err != nil {
+			return fmt.Errorf("it has its data, but not all of its settings: %w", err)
+		}
+		return nil
+	}
+	return nil
+}
+
+// unrestorable reports whether an error of readTenant is about the backup's content. Otherwise the
+// storage has failed, and another attempt may succeed.
+func (p *tenantPlan) unrestorable(err error) bool {
+	var passing interface{ Transient() bool }
+	return p.wanted.Catalog == nil && !errors.As(err, &passing) ||
+		errors.Is(err, archive.ErrDamaged) || errors.Is(err, store.ErrMissing) || errors.Is(err, archive.ErrNoConfig)
+}
+
+// ownBackup returns the request that starts a tenant's own backup, or nil. current is nil if the
+// tenant does not exist. A backup that is running continues as it is.
+func (r *Rebuild) ownBackup(ctx context.Context, p *tenantPlan, current, config *kvdpb.ArchiveConfig) (*kvdpb.BackupChangeRequest, error) {
+	switch running := current.GetSettings()[targetSetting] != ""; {
+	case r.NoBackup, running && p.bump == 0, !running && config.Settings[targetSetting] == "":
+		return nil, nil
+	case running:
+		req := backupOf(current)
+		req.SkipCheck = true
+		return req, nil
+	}
+	newest, err := r.newestConfig(ctx, &p.from.Backup, config)
+	if err != nil {
+		return nil, err
+	}
+	if r.At.IsZero() {
+		return r.resumed(config, newest, ""), nil
+	}
+	// A later restore has carried the backup over, and its keys may have been retired since.
+	namesakes, err := r.from.Tenants(ctx, p.record.Name)
+	if err != nil {
+		return nil, err
+	}
+	for _, t := range slices.Backward(namesakes) {
+		if t.is(p.record) || !t.End().After(p.from.End()) {
+			continue
+		}
+		later, err := r.newestConfig(ctx, &t.Backup, config)
+		if err != nil {
+			return nil, err
+		}
+		if later.Settings[targetSetting] == newest.Settings[targetSetting] {
+			newest = later
+		}
+	}
+	return r.resumed(config, newest, ""), nil
+}
+
+// readTenant finds the point in time in a tenant's backup, and returns its configuration then.
+func (r *Rebuild) readTenant(ctx context.Context, p *tenantPlan) (config *kvdpb.ArchiveConfig, err error) {
+	if p.from == nil {
+		return nil, errNotIncluded
+	}
+	var warning string
+	if p.wanted, warning, err = p.from.Resolve(ctx, archive.Point{Time: r.At}); err != nil {
+		return nil, fmt.Errorf("%w. To restore another state of this tenant, use --only %s", err, p.record.Name)
+	}
+	if p.warn(warning); r.At.IsZero() && !p.named && r.from.End().Sub(p.from.End()) > idleGrace {
+		p.warn("its backup ends before that of the host cluster, so later changes are lost")
+	}
+	if config, err = archive.ReadConfig(ctx, p.wanted); config.GetUncertain() {
+		p.warn(uncertainConfig)
+	}
+	return config, err
+}
+
+var errOtherData = errors.New("it exists, and has other data than the backup: replace it with --replace, which keeps that data for seven days")
+
+// compareData decides whether an existing tenant's data is replaced. A restore compacts the tenant
+// at the backup's revision plus a multiple of provision.RestoreBump. That is no proof of the state:
+// `tenant restore` bumps from the revision that it replaces, and users change without a revision.
+// So a tenant that the operator has named is always replaced on request.
+func (r *Rebuild) compareData(ctx context.Context, p *tenantPlan) error {
+	return r.Fleet.In(ctx, p.record.Name, func(ctx context.Context, conn provision.Conn) error {
+		read := func(revision int64) (current int64, compacted bool, err error) {
+			resp, err := etcdserverpb.NewKVClient(conn).Range(ctx, &etcdserverpb.RangeRequest{Key: []byte{0}, Revision: revision, CountOnly: true})
+			if errors.Is(rpctypes.Error(err), rpctypes.ErrCompacted) {
+				return 0, true, nil
+			}
+			return resp.GetHeader().GetRevision(), false, err
+		}
+		current, _, err := read(0)
+		if err != nil {
+			return err
+		}
+		restored, ahead := p.existing.Tenant.Restored, max(current-p.wanted.Revision, 0)
+		if start := current - ahead%provision.RestoreBump; restored && ahead >= provision.RestoreBump && (!p.named || !r.Replace) {
+			_, gone, err := read(start)
+			_, goneBefore, errBefore := read(start - 1)
+			if err := cmp.Or(err, errBefore); err != nil || !gone && goneBefore && (!r.Replace || current == start) {
+				if err == nil && current > start && p.named {
+					p.warn("it was written to after it was restored; use --replace to go back")
+				} else if err == nil && p.named {
+					p.warn("only its revision was compared with the backup; use --replace to restore its data")
+				}
+				return err
+			}
+		}
+		switch {
+		case r.Replace || !restored && current <= 1:
+			// Clients that have seen later revisions have to list their keys again.
+			p.bump = uint64((ahead+provision.RestoreBump/2)/provision.RestoreBump+1) * provision.RestoreBump
+		case restored && !p.named:
+			p.warn("it was restored from another state, or has been compacted since; its data was kept. To replace it, use --only with --replace")
+		default:
+			return errOtherData
+		}
+		return nil
+	})
+}
+
+func (r *Rebuild) restore(ctx context.Context, p *tenantPlan, s *kvdpb.TenantSettings) (*kvdpb.TenantResponse, error) {
+	dir, err := os.MkdirTemp(r.TempDir, "kvctl-")
+	if err != nil {
+		return nil, err
+	}
+	defer os.RemoveAll(dir)
+	file := filepath.Join(dir, "tenant.db")
+	done, err := archive.Restore(ctx, archive.Restoring{Wanted: p.wanted, Output: file})
+	if err != nil {
+		return nil, err
+	}
+	p.warn(done.Warnings)
+	// A tenant that had exceeded its quota would be refused, so it gets the quota afterwards.
+	quota := p.record.Limits.GetBytes()
+	lifted := quota != 0 && uint64(done.Bytes) > quota
+	if s = proto.CloneOf(cmp.Or(s, &kvdpb.TenantSettings{})); lifted {
+		s.Bytes = new(uint64(done.Bytes))
+	}
+	req := &kvdpb.TenantRestoreRequest{Name: p.record.Name, Settings: s, Replace: p.existing != nil, BumpRevision: p.bump}
+	resp, err := provision.Upload(ctx, r.Fleet.Admin(), req, file, dir)
+	if p.urls = resp.GetTenant().GetClientUrls(); err != nil || !lifted {
+		return resp, err
+	}
+	return resp, r.Fleet.In(ctx, "", func(ctx context.Context, _ provision.Conn) error {
+		_, err := r.Fleet.Admin().Change(ctx, &kvdpb.TenantChangeRequest{Name: p.record.Name, Settings: &kvdpb.TenantSettings{Bytes: &quota}})
+		return err
+	})
+}
+
+func (r *Rebuild) applyTenants(ctx context.Context, all []*tenantPlan) error {
+	var steps []*provision.Step
+	plans, failed := map[*provision.Step]*tenantPlan{}, 0
+	for _, p := range all {
+		steps, plans[p.step] = append(steps, p.step), p
+	}
+	report := func(step *provision.Step) {
+		if r.Say("Tenant %s: %s", step.Name, r.describe(plans[step])); step.Error != "" {
+			failed++
+		}
+	}
+	if r.DryRun {
+		for _, step := range steps {
+			report(step)
+		}
+	} else {
+		r.Fleet.Apply(ctx, steps, report)
+	}
+	if failed > 0 {
+		return fmt.Errorf("%d of %d tenants failed", failed, len(all))
+	}
+	return nil
+}
+
+func (r *Rebuild) describe(p *tenantPlan) (result string) {
+	done, changes := "", strings.Join(p.changes(), "; ")
+	if r.DryRun {
+		done = "would be "
+	}
+	switch {
+	case p.step.Error != "":
+		return "FAILED: " + strings.ReplaceAll(p.step.Error, "\n", " ")
+	case p.bump > 0:
+		if result = fmt.Sprintf("%srestored from revision %d", done, p.wanted.Revision); r.At.IsZero() {
+			result += ", last backed up at " + p.from.End().Local().Format(timeFormat)
+		}
+		if len(p.urls) > 0 {
+			result += "; it serves at " + strings.Join(p.urls, ",")
+		}
+		if p.existing != nil {
+			result += "; it replaces the existing tenant, which can be undeleted for seven days"
+		}
+		if changes != "" && (r.DryRun || p.existing != nil) {
+			result += " (" + changes + ")"
+		}
+	case changes != "":
+		result = fmt.Sprintf("already exists, %schanged (%s)", done, changes)
+	default:
+		result = "already exists, skipped"
+	}
+	for _, warning := range p.warnings {
+		result += ". Warning: " + warning
+	}
+	return result
+}

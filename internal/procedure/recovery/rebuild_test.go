@@ -1,0 +1,92 @@
+package recovery
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/kvd-io/kvd/backup/archive"
+	"github.com/kvd-io/kvd/internal/procedure/provision"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+)
+
+func TestReplaceReversesAMistakenTenantRestore(t *testing.T) {
+	f, w, c := newFiles(t), newWorld(t), newCluster("idle")
+	// `tenant restore` has replaced revision 3, the last one in the backup, with other data.
+	c.record.Restored, c.revision, c.compacted, w.clusters["idle"] = true, 3+provision.RestoreBump, 3+provision.RestoreBump, c
+	require.NoError(t, w.rebuild(f, Rebuild{Only: []string{"idle"}}))
+	require.Contains(t, strings.Join(w.said, "\n"), "only its revision was compared")
+	require.NoError(t, w.rebuild(f, Rebuild{Only: []string{"idle"}, Replace: true}))
+	w.requireTenant(t, "idle", 2)
+	require.Greater(t, w.clusters["idle"].revision, c.revision)
+}
+
+func TestReplacedTenantKeepsItsOwnBackup(t *testing.T) {
+	f := newFiles(t)
+	for _, name := range []string{"a", "idle"} { // with another backup at that time, and with none
+		w := newWorld(t)
+		w.clusters[name] = newCluster(name)
+		w.clusters[name].settings = map[string]string{targetSetting: "file:///present", keysSetting: "present"}
+		require.NoError(t, w.rebuild(f, Rebuild{Only: []string{name}, At: at(100), Replace: true}))
+		require.Equal(t, 1, w.clusters[name].restores)
+		require.Subset(t, w.clusters[name].settings, map[string]string{targetSetting: "file:///present", keysSetting: "present"})
+	}
+}
+
+func TestOwnBackupResumesWithTheKeysOfALaterRestore(t *testing.T) {
+	f, w := newFiles(t), newWorld(t)
+	own := func(second int, target, keys string) *kvdpb.ArchiveConfig {
+		return &kvdpb.ArchiveConfig{AtMs: at(second).UnixMilli(), Settings: map[string]string{targetSetting: target, keysSetting: keys}}
+	}
+	f.add("kvd-tenants/a-0000000000000008/", 300, 310, []string{"restored"}, own(300, "file:///own", "new"))
+	f.add("kvd-tenants/a-0000000000000009/", 310, 320, []string{"unrelated"}, own(310, "file:///unrelated", "other"))
+	require.NoError(t, w.rebuild(f, Rebuild{At: at(100)}))
+	require.Subset(t, w.clusters["a"].settings, map[string]string{targetSetting: "file:///own", keysSetting: "new"})
+}
+
+func TestLostStateDoesNotBringBackARetiredKey(t *testing.T) {
+	f, w := newFiles(t), newWorld(t)
+	f.put(line.Prefix()+archive.Log{From: 3, To: 2, Time: at(310)}.Name(), corruptStateFile(t))
+	f.lostState = func(error) error { return nil }
+	require.ErrorContains(t, w.rebuild(f, Rebuild{}), "cannot tell which encryption keys")
+	require.NoError(t, w.rebuild(f, Rebuild{Keys: new("chosen")}))
+	require.Equal(t, "chosen", w.clusters[""].settings[keysSetting])
+}
+
+func corruptStateFile(t *testing.T) []byte {
+	w, err := archive.NewWriter(&kvdpb.ArchiveHead{ClusterId: line.Cluster, From: 3}, nil)
+	require.NoError(t, err)
+	content, err := w.Finish(2)
+	require.NoError(t, err)
+	content[len(content)-1]++
+	return content
+}
+
+func TestRepeatedRebuildFailsIfTheStorageDoes(t *testing.T) {
+	f, w := newFiles(t), newWorld(t)
+	require.NoError(t, w.rebuild(f, Rebuild{NoBackup: true}))
+	clear(w.clusters["a"].limits) // as after an interruption
+	f.unavailable = "kvd-tenants/a-"
+	require.ErrorContains(t, w.rebuild(f, Rebuild{}), "1 of 3 tenants failed")
+	f.unavailable = ""
+	require.NoError(t, w.rebuild(f, Rebuild{}))
+	w.requireTenant(t, "a", 1)
+	require.ErrorContains(t, w.rebuild(f, Rebuild{Keys: new("other")}), "use kvctl backup start")
+}
+
+func TestNamedFindsThePresentTenant(t *testing.T) {
+	f := newFiles(t)
+	present := func() uint64 {
+		b, err := f.open(0)
+		require.NoError(t, err)
+		tenant, err := b.Named(t.Context(), "a", time.Time{})
+		require.NoError(t, err)
+		return tenant.ClusterID
+	}
+	f.add("kvd-tenants/a-0000000000000008/", 100, 150, []string{"mistake"})
+	require.EqualValues(t, 1, present(), "it was restored by mistake, and then undeleted")
+	f.add("kvd-tenants/a-0000000000000009/", 301, 303, []string{"restored"})
+	require.EqualValues(t, 9, present(), "the host has not stored this restore yet")
+}

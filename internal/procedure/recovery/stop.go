@@ -1,0 +1,127 @@
+package recovery
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/kvd-io/kvd/internal/pause"
+	"github.com/kvd-io/kvd/internal/procedure/provision"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+)
+
+// stopTimeout is how long Stop waits for the last changes of the cluster or of one tenant.
+const stopTimeout = 15 * time.Second
+
+// Stop waits until everything that the cluster and its tenants have written is stored, and then
+// ends the backup. It warns about what could not be stored.
+func Stop(ctx context.Context, f provision.Fleet, say Printer) error {
+	s, err := stateOf(ctx, f, "")
+	if err != nil {
+		return err
+	}
+	if s.Target == "" && s.includedTarget() != "" {
+		return errors.New("this tenant has no backup of its own; it is part of the host cluster's backup. " +
+			"To exclude all tenants, run this for the host cluster: kvctl cluster settings set backup-tenants off")
+	}
+	results := []string{"No backup was running."}
+	if s.Target != "" {
+		if results, err = flushAll(ctx, f, s.Tenants); err != nil {
+			return err
+		}
+	}
+	if err := f.In(ctx, "", func(ctx context.Context, conn provision.Conn) error {
+		_, err := kvdpb.NewShardAdminClient(conn).ChangeSetting(ctx, &kvdpb.ChangeSettingRequest{Name: targetSetting, Reset_: true})
+		return err
+	}); err != nil {
+		return err
+	}
+	say("The continuous backup has ended. Stored files are kept.")
+	for _, result := range results {
+		say("%s", result)
+	}
+	return nil
+}
+
+// flushAll describes the result for the cluster, and for each tenant that failed.
+func flushAll(ctx context.Context, f provision.Fleet, withTenants bool) (results []string, _ error) {
+	var names []string
+	if withTenants {
+		tenants, _, err := f.List(ctx)
+		if err != nil && status.Code(err) != codes.Unimplemented { // a tenant has no tenants
+			return nil, err
+		}
+		for _, t := range tenants {
+			names = append(names, t.Tenant.Name)
+		}
+	}
+	failures := provision.Each(names, func(name string) error {
+		_, err := flush(ctx, f, name)
+		return err
+	})
+	if revision, err := flush(ctx, f, ""); err != nil {
+		results = append(results, fmt.Sprintf("Warning: %v.", err))
+	} else {
+		results = append(results, fmt.Sprintf("It has everything up to revision %d.", revision))
+	}
+	for _, name := range names {
+		if err := failures[name]; err != nil {
+			results = append(results, fmt.Sprintf("Warning: tenant %s: %v.", name, err))
+		}
+	}
+	return results, ctx.Err()
+}
+
+// flush stores the last changes of a tenant, or of the cluster for "".
+func flush(ctx context.Context, f provision.Fleet, tenant string) (revision int64, _ error) {
+	f.Timeout += stopTimeout
+	var missing error
+	err := f.In(ctx, tenant, func(ctx context.Context, conn provision.Conn) error {
+		now, err := etcdserverpb.NewKVClient(conn).Txn(ctx, &etcdserverpb.TxnRequest{})
+		if err != nil {
+			return err
+		}
+		current, included := now.GetHeader().GetRevision(), tenant != ""
+		waiting, cancel := context.WithTimeout(ctx, stopTimeout)
+		defer cancel()
+		resp, failure := kvdpb.NewBackupAdminClient(conn).Flush(waiting, &kvdpb.BackupFlushRequest{Included: included})
+		// An older release cannot flush, so wait for its next file.
+		old := status.Code(failure) == codes.Unimplemented
+		for revision = resp.GetRevision(); failure != nil; {
+			s, err := ReadState(ctx, conn)
+			if err != nil {
+				return err
+			}
+			w := s.writer(included)
+			if revision = w.GetRevision(); old && revision >= current && w.BaseRevision > 0 {
+				break
+			}
+			if !old || w.GetError() != "" || !pause.For(waiting, time.Second/2) {
+				missing = describeMissing(w, current)
+				break
+			}
+		}
+		return nil
+	})
+	if err != nil {
+		return 0, fmt.Errorf("the last changes may be missing: %w", err)
+	}
+	return revision, missing
+}
+
+func describeMissing(w writer, current int64) error {
+	switch {
+	case w.ArchiverReport == nil:
+		return errors.New("no member was writing it, so the last changes may be missing")
+	case w.BaseRevision == 0:
+		return errors.New("it had stored no snapshot, so nothing can be restored")
+	case w.Revision < current:
+		return fmt.Errorf("revisions %d to %d could not be stored and are missing", w.Revision+1, current)
+	}
+	return fmt.Errorf("it has all keys up to revision %d, but the last changes to users, leases and settings may be missing", w.Revision)
+}

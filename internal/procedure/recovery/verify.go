@@ -1,0 +1,191 @@
+package recovery
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/kvd-io/kvd/backup/archive"
+	"github.com/kvd-io/kvd/internal/procedure/provision"
+	"github.com/kvd-io/kvd/proto/kvdpb"
+	"github.com/kvd-io/kvd/router"
+)
+
+// Verifier reads whole backups, and checks that every point in time can be restored.
+type Verifier struct {
+	TempDir string
+	Say     Printer
+	// Verified prints the result for one timeline.
+	Verified func(*archive.Verified)
+}
+
+// live is what the running cluster has reported before the files were listed.
+type live struct {
+	fleet   provision.Fleet
+	host    writer
+	tenants []*kvdpb.TenantStatus
+}
+
+// Backup verifies a backup with all its present and former tenants.
+func (v Verifier) Backup(ctx context.Context, b *Backup) error { return v.all(ctx, b, &live{}) }
+
+// Live verifies the backup that a cluster is writing, and compares its end with the cluster and
+// with each tenant. open opens the backup with an id at a URL.
+func (v Verifier) Live(ctx context.Context, f provision.Fleet, open func(url string, id uint64) (*Backup, error)) error {
+	s, err := stateOf(ctx, f, "")
+	if err != nil {
+		return err
+	}
+	url, now := cmp.Or(s.Target, s.includedTarget()), &live{fleet: f, host: s.writer(s.Target == "")}
+	if url == "" {
+		return errors.New("the cluster has no continuous backup: give the URL of the backup to verify")
+	}
+	if s.Tenants {
+		if now.tenants, _, err = f.List(ctx); err != nil && status.Code(err) != codes.Unimplemented {
+			return err
+		}
+	}
+	b, err := open(url, IDOf(now.host.GetLine())) // other clusters may share the target
+	if err != nil {
+		return err
+	}
+	if line := now.host.GetLine(); b.chosen && line != "" && b.Lines[0].Line.String() != line {
+		now = &live{}
+	}
+	return v.all(ctx, b, now)
+}
+
+func (v Verifier) all(ctx context.Context, b *Backup, now *live) error {
+	end, err := v.lines(ctx, b, now.host.GetLine())
+	if end != nil && now.fleet.Host != nil {
+		err = errors.Join(err, v.compare(ctx, now.fleet, "", now.host, end))
+	}
+	tenants, unlisted := b.Tenants(ctx, "")
+	config, unread := b.configAt(ctx, time.Time{})
+	if errors.Is(unread, archive.ErrNoConfig) || err != nil {
+		unread = nil // a bad file has been reported
+	}
+	failures := []error{err, unlisted, unread}
+	var expected []*kvdpb.ArchiveTenant
+	writers := map[tenantID]writer{}
+	for _, t := range now.tenants {
+		expected = append(expected, &kvdpb.ArchiveTenant{Name: t.Tenant.Name, ClusterId: t.Tenant.ClusterId})
+		writers[tenantID{t.Tenant.Name, t.Tenant.ClusterId}] = includedWriter(t)
+	}
+	if now.tenants == nil && config.GetSettings()[tenantsSetting] == "on" {
+		expected = config.Tenants
+	}
+	for _, record := range expected {
+		v.Say("Tenant %s:", record.Name)
+		if err := v.present(ctx, b, record, findTenant(tenants, record), now.fleet, writers[tenantID{record.Name, record.ClusterId}]); err != nil {
+			failures = append(failures, fmt.Errorf("tenant %s: %w", record.Name, err))
+		}
+	}
+	for _, t := range tenants {
+		if !slices.ContainsFunc(expected, t.is) && len(t.Windows()) > 0 {
+			v.Say("Tenant %s until %s:", t.Name, t.End().Local().Format(timeFormat))
+			if _, err := v.lines(ctx, &t.Backup, ""); err != nil {
+				failures = append(failures, fmt.Errorf("tenant %s in %s: %w", t.Name, t.Where, err))
+			}
+		}
+	}
+	return cmp.Or(ctx.Err(), errors.Join(failures...))
+}
+
+// present verifies a tenant that exists. t is nil if it has no files.
+func (v Verifier) present(ctx context.Context, host *Backup, record *kvdpb.ArchiveTenant, t *Tenant, f provision.Fleet, w writer) error {
+	if (t == nil || len(t.Windows()) == 0) && w.GetBaseRevision() == 0 && host.newlyIncluded(ctx, record) {
+		v.Say("Warning: its backup is just starting, and cannot be restored yet.")
+		return nil
+	}
+	if t == nil {
+		return errNotIncluded
+	}
+	end, err := v.lines(ctx, &t.Backup, w.GetLine())
+	if host.End().Sub(t.End()) > 2*idleGrace {
+		v.Say("Warning: its backup ends at %s, but that of the host cluster at %s.",
+			t.End().Local().Format(timeFormat), host.End().Local().Format(timeFormat))
+	}
+	if end != nil && f.Host != nil {
+		err = errors.Join(err, v.compare(ctx, f, t.Name, w, end))
+	}
+	return err
+}
+
+// newlyIncluded reports whether a tenant became part of the backup within its last minute.
+func (b *Backup) newlyIncluded(ctx context.Context, t *kvdpb.ArchiveTenant) bool {
+	at := b.End().Add(-time.Minute)
+	before, err := b.configAt(ctx, at)
+	return err != nil || before.AtMs > at.UnixMilli() || before.Settings[tenantsSetting] != "on" ||
+		recordNamed(before, t.Name).GetClusterId() != t.ClusterId
+}
+
+// lines verifies every timeline. It returns the result for the named one, or else the newest, or
+// nil if that could not be read to its end.
+func (v Verifier) lines(ctx context.Context, b *Backup, current string) (end *archive.Verified, _ error) {
+	var failures []error
+	for i, c := range b.Lines {
+		if len(b.Lines) > 1 {
+			v.Say("Timeline %s:", c.Line)
+		}
+		if i > 0 && len(c.Bases) == 0 {
+			v.Say("It ended before its first snapshot was stored.")
+			continue
+		}
+		result, err := archive.Verify(ctx, b.Place, c, v.TempDir)
+		if i == 0 || c.Line.String() == current {
+			if end = &result; err != nil {
+				end = nil
+			}
+		}
+		if failures = append(failures, err); err == nil {
+			v.Verified(&result)
+		}
+		for _, gap := range result.Gaps {
+			_, err := c.Chain(gap.From, gap.To)
+			failures = append(failures, err)
+		}
+	}
+	return end, errors.Join(failures...)
+}
+
+// compare compares the end of a backup with what its writer has stored, and with the state of the
+// cluster or tenant at that revision.
+func (v Verifier) compare(ctx context.Context, f provision.Fleet, tenant string, w writer, end *archive.Verified) error {
+	if end.To < w.GetRevision() {
+		return fmt.Errorf("revisions %d to %d are missing in the backup, although %s has stored them", end.To+1, w.Revision, w.member)
+	}
+	var sum uint32
+	compacted := false
+	err := f.In(ctx, tenant, func(ctx context.Context, conn provision.Conn) error {
+		resp, err := etcdserverpb.NewMaintenanceClient(conn).HashKV(ctx, &etcdserverpb.HashKVRequest{Revision: end.To})
+		if sum, compacted = resp.GetHash(), errors.Is(rpctypes.Error(err), rpctypes.ErrCompacted); compacted {
+			return nil
+		}
+		return err
+	})
+	if sum == router.EmptySum {
+		sum = 0
+	}
+	switch {
+	case err != nil && tenant != "":
+		v.Say("Warning: the backup is intact, but it could not be compared with the tenant: %v", err)
+	case err != nil:
+		return fmt.Errorf("the backup is intact, but it could not be compared with the cluster at revision %d: %w", end.To, err)
+	case compacted:
+		v.Say("Not compared with the live cluster, which has compacted revision %d.", end.To)
+	case sum != end.Sum:
+		return fmt.Errorf("the backup differs from the cluster at revision %d: its hash is %08x, and the cluster's is %08x", end.To, end.Sum, sum)
+	default:
+		v.Say("The cluster has the same state at revision %d.", end.To)
+	}
+	return nil
+}
