@@ -24,10 +24,12 @@ const (
 	streamBytes     = 32 << 10
 	// waiterBytes is a call that waits for a lock or an election, with its internal client.
 	waiterBytes = 96 << 10
-	// listBytes is reserved for a list whose size is not known before it is complete, and
-	// chunkBytes for a stream that reads keys in chunks.
-	listBytes  = 1 << 20
-	chunkBytes = 2 << 20
+	// listBytes is reserved for a list whose size is not known before it is complete.
+	listBytes = 1 << 20
+	// chunkBytes is a chunk of a stream of keys that ends with a value of the largest default size.
+	// Besides the encoded chunk, such a stream holds decodedChunks: the same one, and the next.
+	chunkBytes    = 2 << 20
+	decodedChunks = 2
 	// responseOverhead is what gRPC keeps for a response that the client has not read.
 	responseOverhead = 1 << 10
 	// Headers and requests up to smallBytes are included in callBytes.

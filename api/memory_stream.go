@@ -78,7 +78,7 @@ func (s *chargedStream) RecvMsg(m any) error {
 	if r, _ := m.(*pb.RangeRequest); s.holds != feature.HoldsChunks || s.held.Response != nil || r.GetSortTarget() != pb.RangeRequest_KEY {
 		return nil
 	}
-	return s.held.ReserveResponse(ctx, chunkBytes*copiesOf(ctx))
+	return s.held.ReserveResponse(ctx, chunkBytes*(decodedChunks+copiesOf(ctx)))
 }
 
 func (s *chargedStream) SendMsg(m any) error {

@@ -160,6 +160,17 @@ func TestStalledRangeStreamsHoldTheirShare(t *testing.T) {
 	f.awaitMemory("all memory is released", isZero)
 }
 
+// A stream has two chunks in memory while it sends the encoding of the first.
+func TestRangeStreamsOfLargeValuesFitIntoTheResponseMemory(t *testing.T) {
+	const streams, streamBytes, roomBytes, exemptBytes = 40, 3 * (2 << 20), 48 << 20, 4 << 20
+	f, _, conn := smallTenant(t, func(c *Config) { c.Router, c.AnswerBytes = endlessStream{c.Router.(*fakeRouter)}, roomBytes })
+	for range streams {
+		_, err := pb.NewKVClient(conn).RangeStream(t.Context(), &pb.RangeRequest{Key: []byte("a"), RangeEnd: []byte("b")})
+		require.NoError(t, err)
+	}
+	require.Eventually(t, func() bool { return streams-f.server.room.Stats().Waiting <= (roomBytes+exemptBytes)/streamBytes }, time.Minute, time.Millisecond)
+}
+
 func TestGatewayIsChargedForItsCopies(t *testing.T) {
 	f, _, _ := smallTenant(t, func(c *Config) { c.Router, c.AnswerBytes = longLists{c.Router.(*fakeRouter)}, 8<<20 })
 	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}

@@ -44,7 +44,7 @@ func (r *tenantRun) heavy(ctx context.Context, opts cluster.Options, kinds []str
 	header("Load", "Alone", "Next to light tenants", "Next to the quiet tenant", "Next to a busy tenant",
 		"Quiet p99 alone", "Quiet p99 with load", "Peak memory")
 	// These are the settings that kvd selects in a control group with memoryLimit.
-	opts.Env = []string{fmt.Sprint("GOMEMLIMIT=", memoryLimit/2)}
+	opts.Env = []string{fmt.Sprint("GOMEMLIMIT=", memoryLimit/4*3)}
 	opts.Args = append(opts.Args, fmt.Sprint("--block-cache-bytes=", memoryLimit/6), fmt.Sprint("--memtable-bytes=", memoryLimit/12))
 	for _, kind := range kinds {
 		var result heavyResult
