@@ -8,7 +8,7 @@ import (
 
 // TestTenants tests the list of tenants, and the pages that a tenant's console omits.
 func TestTenants(t *testing.T) {
-	browse(t, "tenants.mjs", startWith(t, cluster.Options{TenantPorts: 2, Args: []string{"--unsafe-no-fsync"}}))
+	browse(t, "tenants.mjs", startWith(t, cluster.Options{TenantPorts: 3, Args: []string{"--unsafe-no-fsync"}}))
 }
 
 // TestBackup checks the backup page of a host cluster and of a tenant.

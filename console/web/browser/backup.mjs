@@ -21,7 +21,12 @@ test('the page shows the restorable window of each cluster', async () => {
   await page.getByText('There is no continuous backup.').waitFor()
 
   const { tenant } = await post('tenantadmin/create', { name: 'team-a' })
-  await post('shardadmin/changesetting', { name: 'backup-target', value: target })
+  await page.getByRole('button', { name: 'Start a backup' }).click()
+  const dialog = page.getByRole('dialog')
+  await dialog.getByLabel('Target', { exact: true }).fill(target)
+  await dialog.getByRole('button', { name: 'Start', exact: true }).click()
+  await dialog.getByText('The backup is starting.').waitFor()
+  await dialog.getByRole('button', { name: 'Close', exact: true }).last().click()
   await page.getByText('1 healthy, 1 without a backup').waitFor()
   await post('shardadmin/changesetting', { name: 'backup-tenants', value: 'on' })
   await page.getByText('2 healthy').waitFor()

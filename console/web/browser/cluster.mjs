@@ -12,7 +12,8 @@ test('the overview tells of a lost member, what to do, and that it is back', asy
   // Behind it stands who must go on running because of that.
   const trouble = page.locator('.problems .notice', { hasText: 'is down' }).first()
   await trouble.waitFor()
-  assert.match(await trouble.locator('code').first().textContent() ?? '', /^kvctl member remove /)
+  assert.match(await trouble.innerText(), /Restart it with its data directory/)
+  assert.equal(await trouble.locator('code').count(), 0, 'the overview offers to remove a member that only needs a restart')
   await page.locator('tr', { hasText: 'down' }).waitFor()
   await picture(page, 'lost')
   await trouble.getByRole('link').click()

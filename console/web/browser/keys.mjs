@@ -209,7 +209,7 @@ test('which keys are hot, and a split from there', async () => {
   const page = await open('#/heat?from=hot/&to=hot0')
   const chart = page.getByRole('application')
   await chart.focus()
-  await page.keyboard.press('ArrowUp')
+  await page.keyboard.press('ArrowDown')
   await page.locator('.reading').getByText('writes/s').waitFor()
   await page.keyboard.press('Enter')
   const about = page.getByRole('complementary')
@@ -227,7 +227,7 @@ test('which keys are hot, and a split from there', async () => {
   await page.context().close()
 })
 
-test('slow requests, busy clients, watches and leases', async () => {
+test('slow requests, busy clients, watches, leases and rate limits', async () => {
   const page = await open('#/requests')
   await page.locator('.slow tbody tr').first().waitFor()
   await picture(page, 'requests')
@@ -254,6 +254,11 @@ test('slow requests, busy clients, watches and leases', async () => {
   const lease = page.locator('tbody tr', { hasText: 'held/1' })
   await lease.getByRole('button', { name: 'and 1 more' }).click()
   await lease.getByText('held/2').waitFor()
+
+  await ask('shardadmin/setlimit', { name: 'batch', prefix: btoa('limited/'), writes: 100 })
+  await page.getByRole('link', { name: 'Rate limits' }).click()
+  await page.locator('tbody tr', { hasText: 'limited/' }).getByText('100 writes/s').waitFor()
+  await ask('shardadmin/removelimit', { name: 'batch' })
   await page.context().close()
 })
 

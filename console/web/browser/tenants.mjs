@@ -110,3 +110,15 @@ test('of a thousand only those in sight are drawn, and what they say stays text'
   await page.getByRole('complementary').getByText(trouble).waitFor()
   await page.context().close()
 })
+
+test('a tenant is created', async () => {
+  const page = await open('#/tenants')
+  await page.getByRole('button', { name: 'Create a tenant' }).click()
+  const dialog = page.getByRole('dialog')
+  await dialog.getByRole('textbox').fill('team-c')
+  await dialog.getByRole('button', { name: 'Create', exact: true }).click()
+  await dialog.getByText('team-c was created.').waitFor()
+  await dialog.getByRole('button', { name: 'Close', exact: true }).last().click()
+  await page.getByRole('link', { name: 'team-c', exact: true }).waitFor()
+  await page.context().close()
+})

@@ -1,4 +1,5 @@
 // The edges of a heat map: when its columns began, and what its rows are called.
+import { fromBase64, show } from './bytes.ts'
 import type { Heat } from './types.ts'
 
 type Column = NonNullable<Heat['columns']>[number]
@@ -31,21 +32,33 @@ function alike(a: string, b: string): number {
 interface Label { row: number, text: string }
 
 /**
- * labels name the rows where other keys begin, as directories are named: those first that are the
- * furthest apart, and as many as there is room for.
+ * rowName is the key at which a row starts. The row after a hot key starts at that key plus a zero
+ * byte, and a read of all keys starts at a zero byte. Nobody has written those keys, so the byte is dropped.
  */
-export function labels(starts: readonly string[], most: number): Label[] {
+export function rowName(start: string | undefined): string {
+  const key = fromBase64(start)
+  const name = key.at(-1) === 0 ? key.slice(0, -1) : key
+  return name.length ? show(name) : ''
+}
+
+/**
+ * labels chooses at most `most` rows to label, given their names from rowName. Rows of a single hot
+ * key come first, the busiest first. Then come the rows where a directory starts, the shallowest first.
+ */
+export function labels(starts: readonly string[], most: number, requests: readonly number[] = []): Label[] {
   const common = starts.filter(start => start !== '').reduce((all, start) => start.slice(0, alike(all, start)), starts.at(-1) ?? '').length
-  const all = starts.map((start, row) => {
+  const all = starts.flatMap((start, row) => {
+    if (start === starts[row - 1]) return []
+    if (start !== '' && start === starts[row + 1]) return [{ row, text: start, rank: -(requests[row] ?? 0) }]
     const same = alike(start, starts[row - 1] ?? '')
     const end = start.indexOf('/', Math.max(same, common, 1)) + 1
     // What the row has in common with the next one says more than that a directory begins.
     const directory = start.slice(0, alike(start, starts[row + 1] ?? '')).lastIndexOf('/') + 1
-    return { row, text: end === 0 ? start : start.slice(0, Math.max(end, directory)), depth: start === '' ? Infinity : start.slice(0, same).split('/').length }
+    return [{ row, text: end === 0 ? start : start.slice(0, Math.max(end, directory)), rank: start === '' ? Infinity : start.slice(0, same).split('/').length }]
   })
   const apart = Math.ceil(starts.length / most)
   const chosen: Label[] = []
-  for (const { row, text } of all.sort((a, b) => a.depth - b.depth || a.row - b.row)) {
+  for (const { row, text } of all.sort((a, b) => a.rank - b.rank || a.row - b.row)) {
     if (chosen.every(other => Math.abs(other.row - row) >= apart)) chosen.push({ row, text })
   }
   return chosen

@@ -299,3 +299,15 @@ export interface TenantStatus {
   advice?: string
   seats?: SeatStatus[]
 }
+
+export interface LimitUse {
+  measure?: 'REQUESTS' | 'WRITES' | 'BYTES'
+  waited?: string
+  refused?: string
+  used_per_second?: number
+}
+
+export interface LimitState {
+  limit: { name: string, prefix?: string, user?: string, requests?: string, writes?: string, bytes?: string }
+  uses?: LimitUse[]
+}

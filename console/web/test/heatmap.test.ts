@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { columnStart, differ, even, labels, middle } from '../src/heatmap.ts'
+import { columnStart, differ, even, labels, middle, rowName } from '../src/heatmap.ts'
 
 test('columns begin at whole steps, and the newest is never next to nothing', () => {
   const at = (text: string) => new Date(`2026-01-01T${text}Z`)
@@ -16,6 +16,12 @@ test('labels begin with the beginning of keys, and name where others begin', () 
   assert.deepEqual(new Map(labels(starts, 100).map(one => [one.row, one.text])).get(4), '/registry/pods/')
   assert.deepEqual(labels(starts, 3).sort((a, b) => a.row - b.row), [{ row: 1, text: '/registry/events/a/' }, { row: 6, text: 'zoo' }])
   assert.ok(labels(Array.from({ length: 96 }, (_, i) => `/registry/pods/default/web-${i}`), 24).length <= 24)
+})
+
+test('the hottest key is labeled with its full name', () => {
+  const starts = ['', '\0', '/config/cart', '/config/cart\0', '/config/checkout', '/config/checkout\0', '/users/1', '/users/2'].map(key => rowName(btoa(key)))
+  assert.deepEqual(labels(starts, 2, [0, 1, 20, 0, 90, 0, 1, 1]), [{ row: 4, text: '/config/checkout' }, { row: 0, text: '' }])
+  assert.deepEqual(labels(starts, 8).map(one => one.row).sort(), [0, 2, 4, 6, 7])
 })
 
 test('a long name loses its middle', () => {

@@ -5,7 +5,7 @@ import { printable } from '../bytes.ts'
 import { count, many, moment, span } from '../format.ts'
 import { go, href, usePoll } from '../hooks.ts'
 import { memberName, word } from '../names.tsx'
-import { Answered, Aside, Badge, Command, Facts, Heading, Notice, Rows, Search, type Tone } from '../parts.tsx'
+import { Answered, Aside, Badge, Command, Doing, Facts, Field, Heading, Notice, Rows, Search, type Tone } from '../parts.tsx'
 import { inTenant, tenantName } from '../tenancy.ts'
 import type { BackupWindow, Status, TenantStatus } from '../types.ts'
 import { listTenants } from './tenants.tsx'
@@ -47,12 +47,15 @@ function title({ tenant, report }: Backup): string {
 export function Backups({ query }: { query: URLSearchParams }) {
   const polled = usePoll(listBackups, 5000)
   const [typed, setTyped] = useState('')
+  const [starting, setStarting] = useState(false)
   const find = typed.trim().toLowerCase()
   return (
     <>
       <Heading title="Backup" polled={polled}>
         {(polled.data?.length ?? 0) > 1 && <Search label="Find a cluster by name or state" hint="Name or state" value={typed} change={setTyped} />}
+        {!inTenant() && polled.data?.[0]?.state === 'no backup' && <button type="button" class="primary" onClick={() => setStarting(true)}>Start a backup</button>}
       </Heading>
+      {starting && <Start close={() => { setStarting(false); polled.refresh() }} />}
       <Answered polled={polled}>
         {all => {
           if (all.length === 1 && all[0]) return <section class="panel about"><Details backup={all[0]} /></section>
@@ -72,6 +75,32 @@ export function Backups({ query }: { query: URLSearchParams }) {
         }}
       </Answered>
     </>
+  )
+}
+
+function Start({ close }: { close: () => void }) {
+  const [target, setTarget] = useState('')
+  const [key, setKey] = useState('')
+  const [tenants, setTenants] = useState(false)
+  return (
+    <Doing close={close} ready={target !== ''} deed={{
+      title: 'Start a continuous backup', button: 'Start',
+      command: `kvctl backup start ${target ? word(target) : 'URL'}${key && ` --encrypt-to ${word(key)}`}${tenants ? ' --tenants' : ''}`,
+      what: <p>The backup contains all keys and password hashes. If no member can write to the target, nothing changes.</p>,
+      act: async () => {
+        // As in kvctl, an option that is not given keeps its setting.
+        const { warnings = [] } = await call<{ warnings?: string[] }>('backupadmin/change', { target, ...key && { encrypt_to: key }, ...tenants && { tenants } })
+        return ['The backup is starting.', ...warnings.map(one => `Warning: ${printable(one)}.`)].join(' ')
+      },
+    }}>
+      <Field label="Target" hint="file:///directory, which must exist on every member, or s3://bucket/prefix.">
+        <input value={target} onInput={event => setTarget(event.currentTarget.value.trim())} spellcheck={false} autocapitalize="none" autocomplete="off" autofocus />
+      </Field>
+      <Field label="Public key" hint="Optional: an age public key that encrypts the backup. You need its private key to restore.">
+        <input value={key} onInput={event => setKey(event.currentTarget.value.trim())} spellcheck={false} autocapitalize="none" autocomplete="off" />
+      </Field>
+      <label class="check"><input type="checkbox" checked={tenants} onChange={event => setTenants(event.currentTarget.checked)} /> Include all present and future tenants</label>
+    </Doing>
   )
 }
 

@@ -2,7 +2,7 @@ import { useEffect, useMemo, useRef, useState } from 'preact/hooks'
 import { call } from '../api.ts'
 import { compare, fromBase64, printable, read, show, toBase64 } from '../bytes.ts'
 import { percent, rate, span, spans } from '../format.ts'
-import { columnStart, differ, even, labels, middle } from '../heatmap.ts'
+import { columnStart, differ, even, labels, middle, rowName } from '../heatmap.ts'
 import { go, href, usePhone, usePoll } from '../hooks.ts'
 import { bound, Key } from '../names.tsx'
 import { Answered, Aside, Empty, Facts, Heading, Missing, Ranking } from '../parts.tsx'
@@ -77,7 +77,7 @@ function Shown({ picture, what, at, zoom }: { picture: Picture, what: What, at: 
       <div class={spot ? 'split' : ''}>
         <section class="panel heat">
           <div class="chart">
-            <Labels rows={rows} />
+            <Labels rows={rows} cells={cells} />
             <Canvas rows={rows} cells={cells} most={most} cell={under} marked={marked} moment={spot && Math.round((spot.from.getTime() - time(0).getTime()) / 1000 / step)} look={setCell} choose={choose} />
             <div class="times" aria-hidden="true">{[0, 0.25, 0.5, 0.75].map(part => <span key={part}>{clock(time(part * columns.length))}</span>)}<span>now</span></div>
           </div>
@@ -169,16 +169,17 @@ function range(row: HeatRow): string {
 }
 
 /** Labels name the keys at the left edge; on a phone they lie on the picture. */
-function Labels({ rows }: { rows: HeatRow[] }) {
+function Labels({ rows, cells }: { rows: HeatRow[], cells: number[][] }) {
   const phone = usePhone()
   const shown = useMemo(() => {
-    const all = labels(rows.map(row => row.start ? show(fromBase64(row.start)) : ''), phone ? 14 : 24).sort((a, b) => a.row - b.row)
+    const requests = rows.map((_, row) => cells.reduce((sum, column) => sum + (column[row] ?? 0), 0))
+    const all = labels(rows.map(row => rowName(row.start)), phone ? 14 : 24, requests).sort((a, b) => a.row - b.row)
     const apart = differ(all.map(one => one.text))
     return all.map(({ row, text }, i) => ({ row, text, brief: middle(text, phone ? 26 : 36, apart[i]) }))
-  }, [rows, phone])
+  }, [rows, cells, phone])
   return (
     <div class="labels" aria-hidden="true">
-      {shown.map(({ row, text, brief }) => <span key={row} style={{ bottom: `${100 * row / rows.length}%` }} title={text}>{text === '' ? '(start)' : brief}</span>)}
+      {shown.map(({ row, text, brief }) => <span key={row} style={{ top: `min(${100 * row / rows.length}%, 100% - 14px)` }} title={text}>{text === '' ? '(start)' : brief}</span>)}
     </div>
   )
 }
@@ -223,26 +224,26 @@ function Canvas({ rows, cells, most, cell, marked, moment, look, choose }: {
           const [r, g, b] = colour(scale, value > 0 ? 0.06 + 0.94 * Math.sqrt(value / most) : 0)
           context.fillStyle = `rgb(${r} ${g} ${b})`
           // Whole pixels, so that no gaps show between the cells.
-          const left = Math.floor(x * wide / width), top = Math.floor((height - 1 - y) * high / height)
-          context.fillRect(left, top, Math.floor((x + 1) * wide / width) - left, Math.floor((height - y) * high / height) - top)
+          const left = Math.floor(x * wide / width), top = Math.floor(y * high / height)
+          context.fillRect(left, top, Math.floor((x + 1) * wide / width) - left, Math.floor((y + 1) * high / height) - top)
         }
       }
       context.fillStyle = dark() ? 'rgb(255 255 255 / .35)' : 'rgb(20 30 50 / .35)'
       // Where nearly every row has a border, lines would hide the picture.
       const length = rows.filter(row => row.border).length > rows.length / 3 ? 6 * zoom : wide
-      rows.forEach((row, y) => { if (row.border && y > 0) context.fillRect(0, Math.round((height - y) * high / height), length, Math.max(1, Math.round(zoom))) })
+      rows.forEach((row, y) => { if (row.border && y > 0) context.fillRect(0, Math.round(y * high / height), length, Math.max(1, Math.round(zoom))) })
       context.strokeStyle = dark() ? '#fff' : '#14161a'
       context.lineWidth = 1.5 * zoom
       if (marked.length > 0) {
         // A thin frame for the keys, a thick one for the moment.
-        const top = (height - 1 - Math.max(...marked)) * high / height, tall = marked.length * high / height
+        const top = Math.min(...marked) * high / height, tall = marked.length * high / height
         context.lineWidth = 0.75 * zoom
         context.strokeRect(0, top, wide, tall)
         context.lineWidth = 2.5 * zoom
         if (moment !== undefined && moment >= 0) context.strokeRect(moment * wide / width, top, wide / width, tall)
         context.lineWidth = 1.5 * zoom
       }
-      if (cell) context.strokeRect(cell.column * wide / width, (height - 1 - cell.row) * high / height, wide / width, high / height)
+      if (cell) context.strokeRect(cell.column * wide / width, cell.row * high / height, wide / width, high / height)
     }
     draw()
     const watcher = new ResizeObserver(draw)
@@ -256,10 +257,10 @@ function Canvas({ rows, cells, most, cell, marked, moment, look, choose }: {
   const under = (event: MouseEvent): Cell => {
     const box = (event.currentTarget as HTMLElement).getBoundingClientRect()
     const within = (n: number, end: number) => Math.min(end - 1, Math.max(0, Math.floor(n * end)))
-    return { column: within((event.clientX - box.left) / box.width, width), row: height - 1 - within((event.clientY - box.top) / box.height, height) }
+    return { column: within((event.clientX - box.left) / box.width, width), row: within((event.clientY - box.top) / box.height, height) }
   }
   const step = (event: KeyboardEvent) => {
-    const way = { ArrowUp: [0, 1], ArrowDown: [0, -1], ArrowLeft: [-1, 0], ArrowRight: [1, 0] }[event.key]
+    const way = { ArrowUp: [0, -1], ArrowDown: [0, 1], ArrowLeft: [-1, 0], ArrowRight: [1, 0] }[event.key]
     const at = cell ?? { column: width - 1, row: 0 }
     if (event.key === 'Enter' && cell) choose(cell)
     if (!way) return

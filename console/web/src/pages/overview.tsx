@@ -145,12 +145,14 @@ export function Trouble({ problem, here }: { problem: Problem, here?: 'members' 
   const kind = problem.kind ?? ''
   const page = kind.includes('SHARD') || kind === 'UNDER_REPLICATED' || kind === 'NOTHING_TO_SPARE' || kind === 'REPLICAS_DAMAGED' ? 'shards' : 'members'
   const one = problem.shards?.length === 1 ? problem.shards[0] : undefined
+  // A member that is down usually needs a restart, so only its own page offers the command that removes it.
+  const command = kind === 'MEMBER_DOWN' && here !== 'members' && problem.command?.startsWith('kvctl member remove') ? undefined : problem.command
   return (
     <article class="notice bad">
       <strong>{printable(problem.what ?? '')}</strong>
       <div class="more">
-        <p>{sentence(printable(problem.advice ?? ''), problem.command ? ':' : '.')}</p>
-        {problem.command && <Command text={printable(problem.command)} />}
+        <p>{sentence(printable(problem.advice ?? ''), command ? ':' : '.')}</p>
+        {command && <Command text={printable(command)} />}
         {kind === 'TENANT_IN_TROUBLE' ? <a href={href('tenants')}>View tenants</a> : kind === 'BACKUP_BEHIND' ? <a href={href('backup')}>View backup</a> : page !== here && <a href={href(page, page === 'members' ? { id: problem.member_id } : one ? { id: one } : { show: 'troubled' })}>{page === 'members' ? 'View member' : one ? 'View shard' : 'View shards'}</a>}
       </div>
     </article>
@@ -176,7 +178,7 @@ function Row({ member, status }: { member: MemberStatus, status: Status }) {
   )
 }
 
-/** mayStop says whether the cluster goes on without a member that stops now. */
+/** mayStop reports whether a member is safe to stop. */
 export function mayStop(status: Status, member: MemberStatus): string {
   if (!status.groups) return '?' // an older member answers
   if (!member.up) return 'already down'

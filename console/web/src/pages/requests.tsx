@@ -6,9 +6,10 @@ import { brief, count, id, many, size, span } from '../format.ts'
 import { href, usePoll } from '../hooks.ts'
 import { Key, memberName } from '../names.tsx'
 import { Answered, Badge, Empty, Heading, Missing, Ranking, type Ranked } from '../parts.tsx'
+import { RateLimits } from './limits.tsx'
 import type { LeaseState, Requests as Answer, Silent, SlowRequest, WatchState } from '../types.ts'
 
-const tabs = { slow: 'Slowest', busy: 'Clients and users', watches: 'Watches', leases: 'Leases' } as const
+const tabs = { slow: 'Slowest', busy: 'Clients and users', watches: 'Watches', leases: 'Leases', limits: 'Rate limits' } as const
 type Tab = keyof typeof tabs
 
 export function Requests({ query }: { query: URLSearchParams }) {
@@ -24,6 +25,7 @@ export function Requests({ query }: { query: URLSearchParams }) {
       {tab === 'busy' && <Busiest />}
       {tab === 'watches' && <Watches />}
       {tab === 'leases' && <Leases />}
+      {tab === 'limits' && <RateLimits />}
     </>
   )
 }
@@ -60,6 +62,7 @@ function Slowest() {
           <Missing silent={answer.silent} what="Requests to some members" />
           <section class="panel">
             <h2>Slowest recent requests</h2>
+            <Legend />
             {answer.slowest?.length
               ? (
                 <div class="scroll">
@@ -70,7 +73,6 @@ function Slowest() {
                 </div>
                 )
               : <Empty>No recent requests.</Empty>}
-            <Legend />
           </section>
         </>
       )}

@@ -4,7 +4,7 @@ import { printable } from '../bytes.ts'
 import { count, many, moment, rate, size } from '../format.ts'
 import { go, href, usePoll } from '../hooks.ts'
 import { memberName, word } from '../names.tsx'
-import { Answered, Aside, Badge, Command, Empty, Facts, Heading, Notice, Quota, Rows, Search } from '../parts.tsx'
+import { Answered, Aside, Badge, Command, Doing, Empty, Facts, Field, Heading, Notice, Quota, Rows, Search } from '../parts.tsx'
 import { consoleAt } from '../tenancy.ts'
 import type { SeatStatus, TenantLimits, TenantStatus } from '../types.ts'
 
@@ -20,12 +20,15 @@ function matches(one: TenantStatus, find: string): boolean {
 export function Tenants({ query }: { query: URLSearchParams }) {
   const polled = usePoll(listTenants, 5000)
   const [typed, setTyped] = useState('')
+  const [creating, setCreating] = useState(false)
   const find = typed.trim().toLowerCase()
   return (
     <>
       <Heading title="Tenants" polled={polled}>
         <Search label="Find a tenant by name, host or state" hint="Name, host or state" value={typed} change={setTyped} />
+        <button type="button" class="primary" disabled={!polled.data} onClick={() => setCreating(true)}>Create a tenant</button>
       </Heading>
+      {creating && <Create close={() => { setCreating(false); polled.refresh() }} />}
       <Answered polled={polled}>
         {all => {
           const found = all.filter(one => matches(one, find))
@@ -49,6 +52,21 @@ export function Tenants({ query }: { query: URLSearchParams }) {
         }}
       </Answered>
     </>
+  )
+}
+
+function Create({ close }: { close: () => void }) {
+  const [name, setName] = useState('')
+  return (
+    <Doing close={close} ready={name !== ''} deed={{
+      title: 'Create a tenant', button: 'Create', command: `kvctl tenant create ${name ? word(name) : 'NAME'}`,
+      what: <p>The tenant starts empty, with the default limits and without authentication. To set limits or a client CA, use the command’s flags.</p>,
+      act: async () => { await call('tenantadmin/create', { name }); return `${name} was created.` },
+    }}>
+      <Field label="Name" hint="Up to 63 lowercase letters, digits and hyphens.">
+        <input value={name} onInput={event => setName(event.currentTarget.value.trim())} spellcheck={false} autocapitalize="none" autocomplete="off" autofocus />
+      </Field>
+    </Doing>
   )
 }
 
