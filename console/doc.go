@@ -8,6 +8,18 @@
 // clusters. `make kubernetes` regenerates the field descriptions of Kubernetes objects from the
 // version in kubernetes/go.mod.
 //
+// # Dependencies
+//
+// web/package.json pins the front end's dependencies. The bundle includes their licenses.
+//
+//	preact                            renders the pages
+//	yaml                              displays values as YAML
+//	diff                              compares versions of a value
+//	esbuild, typescript, @types/node  bundling and type checks
+//	playwright-core                   browser tests
+//
+// kubernetes/go.mod pins k8s.io/client-go for the Kubernetes types. It is not linked into kvd.
+//
 // # Guarantees
 //
 // The console loads nothing from other hosts, works behind a path prefix, and runs under a content

@@ -41,4 +41,22 @@
 // same code; cluster/options.go lists what differs. Package forcenew implements
 // --force-new-cluster. The packages under features have the features that need the member's
 // internals: health, storage and backups.
+//
+// # Lock order across packages
+//
+// Take locks only in this order. Never hold a lock across a network, Raft or client stream call. If
+// such calls must not overlap, use a semaphore whose waiters can be canceled.
+//
+//  1. shard/manager: the replica table
+//  2. router: a peer's pending calls
+//  3. shard: the committer, then the tenure (pipeline queue, in-flight accounting)
+//  4. shard/latch: the latch table
+//  5. placement: the sequencer (check and increment under one lock)
+//  6. watch: the hub, then the watch group, then the stream
+//  7. mvcc: publication of an applied batch
+//  8. multiraft/peer: a connection's pending buffer
+//
+// Apply runs on one goroutine per Raft worker and waits only for the disk. It publishes a batch to
+// the store (7), notifies the tenure (3, 4) and then the hub (6), releasing each lock before it
+// takes the next.
 package server
