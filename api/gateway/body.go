@@ -19,7 +19,8 @@ var errJSONTooLarge = errors.New("JSON value is too large")
 type jsonBody struct {
 	io.ReadCloser
 	limit int64
-	// left is what may still be read; only the reader of the body uses it.
+	// left is the number of bytes that may still be read. Only the goroutine that reads the body
+	// uses it.
 	left     int64
 	exceeded atomic.Bool
 	// cancel cancels the call, which would otherwise treat a truncated body as complete.

@@ -33,8 +33,8 @@ type Gateway struct {
 // conn.
 func New(conn *grpc.ClientConn, maxMessage int) (*Gateway, error) {
 	g := &Gateway{maxJSON: Factor * int64(maxMessage)}
-	// etcd's settings: names as in the .proto files, unknown fields ignored. Numbers
-	// of 64 bits are strings and bytes are base64 as protobuf's JSON has it.
+	// Use etcd's settings: field names are those of the .proto files, and unknown fields are
+	// ignored. As usual in protobuf JSON, 64-bit numbers are strings and bytes are base64.
 	marshaler := boundedJSON{&runtime.HTTPBodyMarshaler{
 		Marshaler: &runtime.JSONPb{
 			MarshalOptions:   protojson.MarshalOptions{UseProtoNames: true},
@@ -65,7 +65,7 @@ func New(conn *grpc.ClientConn, maxMessage int) (*Gateway, error) {
 	return g, nil
 }
 
-// ServeHTTP serves JSON, and streams over websockets too.
+// ServeHTTP serves a JSON request, or a call over a WebSocket if the client requests an upgrade.
 func (g *Gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if websocket.IsWebSocketUpgrade(r) {
 		g.serveWebsocket(w, r)
@@ -74,7 +74,7 @@ func (g *Gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	g.serveJSON(w, r)
 }
 
-// streams are the calls whose bodies hold any number of requests.
+// streams lists the paths whose request bodies may hold any number of messages.
 var streams = map[string]bool{"/v3/watch": true, "/v3/lease/keepalive": true}
 
 func (g *Gateway) serveJSON(w http.ResponseWriter, r *http.Request) {

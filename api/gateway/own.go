@@ -21,9 +21,10 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// ownServices are the services of package kvdpb, so that a new one needs no change here. The client
-// port does not register those of the peer port, and answers Unimplemented for them. StandbyAdmin
-// is only for the migration tools, which use gRPC.
+// ownServices returns kvd's own services. It finds them in the descriptors of package kvdpb, so
+// that a new service needs no change here. The list includes the peer port's services, for which
+// the client port returns Unimplemented. It omits StandbyAdmin, because only the migration tools
+// call that service, and they use gRPC.
 var ownServices = sync.OnceValue(func() (all []protoreflect.ServiceDescriptor) {
 	protoregistry.GlobalFiles.RangeFilesByPackage(kvdpb.File_kvdpb_admin_proto.Package(), func(file protoreflect.FileDescriptor) bool {
 		for i := range file.Services().Len() {
@@ -66,12 +67,12 @@ func registerOwn(_ context.Context, mux *runtime.ServeMux, conn *grpc.ClientConn
 	return nil
 }
 
-// ownCall translates one method.
+// ownCall translates HTTP requests into calls of one method of kvd's own services.
 type ownCall struct {
-	mux             *runtime.ServeMux
-	conn            *grpc.ClientConn
-	method, path    string
-	request, answer protoreflect.MessageType
+	mux               *runtime.ServeMux
+	conn              *grpc.ClientConn
+	method, path      string
+	request, response protoreflect.MessageType
 	// streams is set if there are several responses, one per line.
 	streams bool
 }
@@ -81,13 +82,13 @@ func newOwnCall(mux *runtime.ServeMux, conn *grpc.ClientConn, method protoreflec
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", method.FullName(), err)
 	}
-	answer, err := protoregistry.GlobalTypes.FindMessageByName(method.Output().FullName())
+	response, err := protoregistry.GlobalTypes.FindMessageByName(method.Output().FullName())
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", method.FullName(), err)
 	}
 	service, name := method.Parent(), string(method.Name())
 	return &ownCall{
-		mux: mux, conn: conn, request: request, answer: answer, streams: method.IsStreamingServer(),
+		mux: mux, conn: conn, request: request, response: response, streams: method.IsStreamingServer(),
 		method: fmt.Sprintf("/%s/%s", service.FullName(), name),
 		path:   pathOf(service) + strings.ToLower(name),
 	}, nil
@@ -107,21 +108,21 @@ func (c *ownCall) serve(w http.ResponseWriter, r *http.Request, _ map[string]str
 		runtime.HTTPError(ctx, c.mux, out, w, r, status.Errorf(codes.InvalidArgument, "%v", err))
 		return
 	}
-	// The rest of the body counts for its limit.
+	// Read the rest of the body, so that it counts toward the size limit.
 	_, _ = io.Copy(io.Discard, r.Body)
 	if c.streams {
 		c.stream(ctx, request, out, w, r)
 		return
 	}
 	var meta runtime.ServerMetadata
-	answer := c.answer.New().Interface()
-	err = c.conn.Invoke(ctx, c.method, request, answer, grpc.Header(&meta.HeaderMD), grpc.Trailer(&meta.TrailerMD))
+	response := c.response.New().Interface()
+	err = c.conn.Invoke(ctx, c.method, request, response, grpc.Header(&meta.HeaderMD), grpc.Trailer(&meta.TrailerMD))
 	ctx = runtime.NewServerMetadataContext(ctx, meta)
 	if err != nil {
 		runtime.HTTPError(ctx, c.mux, out, w, r, err)
 		return
 	}
-	runtime.ForwardResponseMessage(ctx, c.mux, out, w, r, answer)
+	runtime.ForwardResponseMessage(ctx, c.mux, out, w, r, response)
 }
 
 func (c *ownCall) stream(ctx context.Context, request proto.Message, out runtime.Marshaler, w http.ResponseWriter, r *http.Request) {
@@ -138,7 +139,7 @@ func (c *ownCall) stream(ctx context.Context, request proto.Message, out runtime
 		return
 	}
 	runtime.ForwardResponseStream(ctx, c.mux, out, w, r, func() (proto.Message, error) {
-		answer := c.answer.New().Interface()
-		return answer, stream.RecvMsg(answer)
+		response := c.response.New().Interface()
+		return response, stream.RecvMsg(response)
 	})
 }

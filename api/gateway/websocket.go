@@ -23,14 +23,14 @@ var upgrader = websocket.Upgrader{
 	CheckOrigin: func(*http.Request) bool { return true },
 }
 
-// serveWebsocket serves a stream of the gateway over a websocket: each message of either direction
-// is a JSON value. Whatever opened the websocket, the call is a POST, as calls of the gateway are.
+// serveWebsocket serves a gateway call over a WebSocket. Each message, in either direction, is one
+// JSON value. The call is forwarded as a POST, the only method that the gateway's routes accept.
 func (g *Gateway) serveWebsocket(w http.ResponseWriter, r *http.Request) {
-	answer := http.Header{}
+	response := http.Header{}
 	if strings.HasPrefix(r.Header.Get("Sec-WebSocket-Protocol"), bearer) {
-		answer.Set("Sec-WebSocket-Protocol", bearer)
+		response.Set("Sec-WebSocket-Protocol", bearer)
 	}
-	conn, err := upgrader.Upgrade(w, r, answer)
+	conn, err := upgrader.Upgrade(w, r, response)
 	if err != nil {
 		return // Upgrade has sent the error
 	}
@@ -102,7 +102,8 @@ type messageWriter struct {
 	line []byte
 }
 
-// Header implements http.ResponseWriter; a websocket has no place for it.
+// Header implements http.ResponseWriter. The headers are discarded, because WebSocket messages have
+// none.
 func (w *messageWriter) Header() http.Header { return w.header }
 
 // WriteHeader implements http.ResponseWriter.
