@@ -12,14 +12,15 @@ import (
 	"github.com/kvd-io/kvd/internal/crossshard"
 )
 
-// aloneMark is appended to the version of a snapshot that was saved without a quorum. etcdctl
+// noQuorumSuffix is appended to the version of a snapshot that was saved without a quorum. etcdctl
 // prints the version. The suffix is semantic version build metadata, so programs still parse it.
-const aloneMark = "+one-member-without-majority"
+const noQuorumSuffix = "+one-member-without-majority"
 
-// pinOwn pins this member's own replicas at their applied state, for a save without a quorum. This
-// may be the only copy of the data, so writes are left out only to keep a transaction atomic. The
-// newest single-shard writes may therefore be present in one shard and missing in another.
-func (s *Saver) pinOwn(ctx context.Context) (*pinned, error) {
+// pinLocalReplicas pins this member's own replicas at their applied state, for a save without a
+// quorum. This may be the only copy of the data, so writes are left out only to keep a transaction
+// atomic. The newest single-shard writes may therefore be present in one shard and missing in
+// another.
+func (s *Saver) pinLocalReplicas(ctx context.Context) (*pinned, error) {
 	ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
 	defer cancel()
 	member := crossshard.MemberOf(s.cfg.Replicas)
@@ -55,8 +56,8 @@ func (s *Saver) pinReplicas(ctx context.Context, p *pinned) (sources []*localSou
 		if err != nil {
 			return nil, fmt.Errorf("pin shard %d: %w", d.Shard, err)
 		}
-		src := &localSource{pin: pin, want: want{shard: d.Shard}}
-		sources, p.sources, p.wants = append(sources, src), append(p.sources, src), append(p.wants, src.want)
+		src := &localSource{pin: pin, request: pinRequest{shard: d.Shard}}
+		sources, p.sources, p.requests = append(sources, src), append(p.sources, src), append(p.requests, src.request)
 		p.revision = max(p.revision, pin.LastRevision(), pin.CompactRevision())
 	}
 	if len(missing) > 0 {
@@ -75,7 +76,7 @@ func (s *Saver) completeTxns(p *pinned, sources []*localSource, ledger []crosssh
 	shards := make([]*shardTxns, len(sources))
 	for i, src := range sources {
 		if shards[i], err = loadTxns(src.pin); err != nil {
-			return fmt.Errorf("read the transactions of shard %d: %w", src.want.shard, err)
+			return fmt.Errorf("read the transactions of shard %d: %w", src.request.shard, err)
 		}
 	}
 	txns := decideTxns(shards, ledger)
@@ -99,7 +100,7 @@ func (s *Saver) completeTxns(p *pinned, sources []*localSource, ledger []crosssh
 	}
 	p.compact = max(p.compact, min(p.view.CompactRevision, upto))
 	for i, src := range sources {
-		src.want.revision, src.pending = upto, txns.pending(shards[i])
+		src.request.revision, src.pending = upto, txns.pending(shards[i])
 	}
 	return nil
 }

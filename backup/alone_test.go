@@ -25,7 +25,7 @@ import (
 	"github.com/kvd-io/kvd/shard/shardstate"
 )
 
-// The shards of a survivor meet at the key "m".
+// left and right are the IDs of the survivor's two shards, which meet at the key "m".
 const left, right = 2, 3
 
 // survivor is a member without quorum. The test applies the log entries of its replicas.

@@ -82,9 +82,9 @@ func (x *localTxns) pending(s *shardTxns) (parts []pendingPart) {
 	return parts
 }
 
-// completeUpTo returns the revision before the first commit of which a replica has not received its
-// part, or math.MaxInt64 if there is none. No replica lags behind resolved, and the ledger has
-// forgotten nothing above dropped.
+// completeUpTo returns the revision before the first commit whose part is missing from a replica,
+// or math.MaxInt64 if no part is missing. Every replica has all writes up to revision resolved, and
+// the ledger lists all commits above revision dropped.
 func (x *localTxns) completeUpTo(resolved, dropped int64) int64 {
 	limit := int64(math.MaxInt64)
 	for id, c := range x.commits {

@@ -15,9 +15,10 @@ import (
 )
 
 const (
-	birthName = "birth.pb"
-	// maxBirth is the maximum size of the bootstrap file, which holds descriptors, users and roles.
-	maxBirth = 512 << 20
+	bootstrapFileName = "birth.pb"
+	// maxBootstrapFileBytes is the maximum size of the bootstrap file, which holds descriptors,
+	// users and roles.
+	maxBootstrapFileBytes = 512 << 20
 )
 
 // Birth is the bootstrap state of a restored cluster.
@@ -30,12 +31,12 @@ type Birth struct {
 // ReadBirth reads the bootstrap state that a restore wrote to a data directory. It returns nil if
 // the directory was not created by a restore.
 func ReadBirth(dir string) (*Birth, error) {
-	path := filepath.Join(dir, birthName)
+	path := filepath.Join(dir, bootstrapFileName)
 	info, err := os.Stat(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
-	if err == nil && info.Size() > maxBirth {
+	if err == nil && info.Size() > maxBootstrapFileBytes {
 		err = fmt.Errorf("%d bytes", info.Size())
 	}
 	var b []byte
@@ -58,12 +59,12 @@ func ReadBirth(dir string) (*Birth, error) {
 	}, nil
 }
 
-func writeBirth(dir string, c *clusterstate.Cluster, separateWAL bool) error {
+func writeBootstrapFile(dir string, c *clusterstate.Cluster, separateWAL bool) error {
 	b, err := proto.MarshalOptions{Deterministic: true}.Marshal(&kvdpb.Birth{ClusterId: c.ID, Init: c.Init, SeparateWal: separateWAL})
 	if err != nil {
 		return fmt.Errorf("encode the cluster's bootstrap file: %w", err)
 	}
-	if err := durable.WriteFile(filepath.Join(dir, birthName), b); err != nil {
+	if err := durable.WriteFile(filepath.Join(dir, bootstrapFileName), b); err != nil {
 		return fmt.Errorf("write the cluster's bootstrap file: %w", err)
 	}
 	return nil

@@ -73,7 +73,7 @@ func (b *builder) fill(ctx context.Context, dir string) error {
 	if err := durable.SyncDir(shards); err != nil {
 		return fmt.Errorf("sync directory of the shards: %w", err)
 	}
-	return writeBirth(dir, b.cluster, b.cfg.WALDir != "")
+	return writeBootstrapFile(dir, b.cluster, b.cfg.WALDir != "")
 }
 
 // makeWAL creates the directory of --wal-dir. It must be new, or its files would be taken for this

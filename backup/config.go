@@ -24,7 +24,7 @@ type Cluster interface {
 	// View returns the cluster state that this member has applied.
 	View() *clusterstate.View
 	// Resolve asks each shard's owner for a Raft index at which all writes up to rev are applied.
-	// It calls answer, from any goroutine, for each shard whose owner provides one.
+	// It calls answer, from any goroutine, for each shard whose owner responds.
 	Resolve(ctx context.Context, rev int64, shards []uint64, answer func(shard.Resolved))
 	// Conn is the bulk connection to a member.
 	Conn(member uint64) (grpc.ClientConnInterface, error)
@@ -40,14 +40,14 @@ type Replicas interface {
 type Config struct {
 	// Member is this member's id.
 	Member uint64
-	// Dir holds temporary files. Only the saver may use it, and empties it at startup.
+	// Dir holds temporary files. It must not be shared, because New deletes its contents.
 	Dir      string
 	Cluster  Cluster
 	Replicas Replicas
 	// Alone reports whether this member has lost the quorum, in which case it saves only its own
 	// replicas. It may be nil.
 	Alone func() bool
-	// Alarms returns the alarms that are raised. It may be nil.
+	// Alarms returns the active alarms. It may be nil.
 	Alarms func() []*etcdserverpb.AlarmMember
 	// ClusterVersion is the etcd cluster version to record in the file, such as "3.7.0".
 	ClusterVersion string

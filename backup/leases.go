@@ -12,21 +12,21 @@ import (
 	"github.com/kvd-io/kvd/proto/kvdpb"
 )
 
-// leaseBook gathers the leases of a save.
+// leaseCollector gathers the leases of a save.
 //
 // Lease records have no revision, so a pinned shard shows them as of some time after the snapshot's
-// revision R. The book derives a set of leases that matches the keys at R:
+// revision R. The collector derives a set of leases that matches the keys at R:
 //
 //   - A lease that existed at both times is saved with its granted TTL. As after a restart of etcd,
 //     its countdown restarts on restore.
-//   - A lease that was granted after R has no keys at R; it does no harm.
+//   - A lease that was granted after R has no keys at R, so saving it does no harm.
 //   - A lease that has keys at R and has ended since must be saved, or its keys would never expire.
 //     Its TTL is no longer known, so it gets goneTTL.
-//   - A lease that is being revoked is in the file if keys are attached to it at
-//     R, so that they are deleted in the end, and else left out.
+//   - A lease that is being revoked is saved only if it has keys at R, so that those keys are
+//     eventually deleted.
 //
 // Memory is bounded: everything is sorted on disk.
-type leaseBook struct {
+type leaseCollector struct {
 	sorter *extsort.Sorter
 	dir    string
 	// recent caches the leases already noted as having keys, which avoids most duplicate notes.
@@ -36,35 +36,35 @@ type leaseBook struct {
 const (
 	// goneTTL is the TTL, in seconds, given to leases that expired or were revoked during the save.
 	goneTTL = 5
-	// leaseBuffer limits the sorter's memory, and recentLeases the size of leaseBook.recent.
+	// leaseBuffer limits the sorter's memory, and recentLeases the size of leaseCollector.recent.
 	leaseBuffer  = 1 << 20
 	recentLeases = 16 << 10
 )
 
-// The kinds of notes about a lease. leaseBook.each relies on reading them in this order.
+// The kinds of notes about a lease. leaseCollector.each relies on reading them in this order.
 const (
 	noteAttached = iota
 	noteGranted
 	noteRevoking
 )
 
-func newLeaseBook(dir string) (*leaseBook, error) {
+func newLeaseCollector(dir string) (*leaseCollector, error) {
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		return nil, fmt.Errorf("backup: %w", err)
 	}
-	return &leaseBook{
+	return &leaseCollector{
 		sorter: extsort.New(extsort.Options{Dir: dir, Bytes: leaseBuffer, MergeBytes: leaseBuffer}), dir: dir,
 		recent: make(map[int64]struct{}),
 	}, nil
 }
 
-func (b *leaseBook) note(id int64, kind byte, ttl int64) error {
+func (b *leaseCollector) note(id int64, kind byte, ttl int64) error {
 	key := append(binary.BigEndian.AppendUint64(nil, uint64(id)), kind)
 	return b.sorter.Add(key, binary.AppendVarint(nil, ttl))
 }
 
 // record notes a lease's TTL and whether it is being revoked.
-func (b *leaseBook) record(l *kvdpb.LeaseRecord) error {
+func (b *leaseCollector) record(l *kvdpb.LeaseRecord) error {
 	if l.GetRevoking() {
 		return b.note(l.GetId(), noteRevoking, l.GetTtl())
 	}
@@ -72,7 +72,7 @@ func (b *leaseBook) record(l *kvdpb.LeaseRecord) error {
 }
 
 // attached notes that a key is attached to a lease at the save's revision.
-func (b *leaseBook) attached(id int64) error {
+func (b *leaseCollector) attached(id int64) error {
 	if _, ok := b.recent[id]; ok {
 		return nil
 	}
@@ -83,9 +83,9 @@ func (b *leaseBook) attached(id int64) error {
 	return b.note(id, noteAttached, 0)
 }
 
-// each calls fn with the leases of the file in the order of their ids, negative
-// ones last. Nothing may be added afterwards.
-func (b *leaseBook) each(ctx context.Context, fn func(etcdfile.Lease) error) error {
+// each calls fn for each lease that belongs in the file, in ID order with negative IDs last. No
+// notes may be added afterward.
+func (b *leaseCollector) each(ctx context.Context, fn func(etcdfile.Lease) error) error {
 	b.recent = nil
 	var l etcdfile.Lease
 	keys := false
@@ -128,4 +128,4 @@ func (b *leaseBook) each(ctx context.Context, fn func(etcdfile.Lease) error) err
 }
 
 // close removes the temporary files.
-func (b *leaseBook) close() error { return errors.Join(b.sorter.Close(), os.Remove(b.dir)) }
+func (b *leaseCollector) close() error { return errors.Join(b.sorter.Close(), os.Remove(b.dir)) }

@@ -18,7 +18,7 @@ import (
 
 // The saved leases are consistent with the saved keys, even if leases change during the save.
 func TestSavedLeasesMatchSavedKeys(t *testing.T) {
-	b, err := newLeaseBook(filepath.Join(t.TempDir(), "leases"))
+	b, err := newLeaseCollector(filepath.Join(t.TempDir(), "leases"))
 	require.NoError(t, err)
 	record := func(id, ttl int64, revoking bool) {
 		require.NoError(t, b.record(&kvdpb.LeaseRecord{Id: id, Ttl: ttl, RemainingMs: 1, Revoking: revoking}))
@@ -101,8 +101,8 @@ func covers(l *kvdpb.LeaseRecord, key string) bool {
 	})
 }
 
-// leasesOf reads the leases and the keys that are attached to them out of a data
-// directory.
+// leasesOf reads a data directory. It returns the lease records and the attached keys by lease ID,
+// and the encoded lease records by shard.
 func leasesOf(t *testing.T, dir string) (records map[int64]*kvdpb.LeaseRecord, keys map[int64][]string, locals map[uint64][]byte) {
 	t.Helper()
 	birth, err := ReadBirth(dir)

@@ -15,7 +15,7 @@ import (
 // pendingPart is a shard's part of a committed transaction whose decision it has not applied.
 type pendingPart struct {
 	prepared *kvdpb.Prepared
-	// revision is the last one of the commit.
+	// revision is the commit's last revision.
 	revision int64
 }
 
@@ -31,8 +31,9 @@ func (p pendingPart) txns() ([]command.Txn, error) {
 	return []command.Txn{{Revision: p.revision, Effects: effects, Subs: subs}}, nil
 }
 
-// pendingVersions returns the versions up to a revision that applying parts would add to sn, in the
-// order of mvcc.Snapshot.Versions. Their keys are latched, so they are newer than those in sn.
+// pendingVersions returns the key versions that applying parts would add to sn, up to revision upto
+// and in the order of mvcc.Snapshot.Versions. A prepared transaction latches its keys, so these
+// versions are newer than any version of the same key in sn.
 func pendingVersions(sn *mvcc.Snapshot, parts []pendingPart, upto int64) (all []mvcc.Version, _ error) {
 	for _, p := range parts {
 		txns, err := p.txns()

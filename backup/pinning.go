@@ -34,10 +34,10 @@ const (
 // pinned is a consistent view of all shards at one revision.
 type pinned struct {
 	revision, compact int64
-	// sources are in the order of keys.
-	sources []source
-	wants   []want
-	view    *clusterstate.View
+	// sources are in key order.
+	sources  []source
+	requests []pinRequest
+	view     *clusterstate.View
 	// alone is set if only this member's replicas were used, because quorum is lost.
 	alone bool
 	// defect is the label of a crossshard.SnapshotDefect, if there is one.
@@ -57,7 +57,7 @@ func (s *Saver) pinAll(ctx context.Context) (*pinned, error) {
 	deadline := time.Now().Add(pinTimeout)
 	for delay := retryFirst; ; delay = min(2*delay, retryMax) {
 		if s.cfg.Alone != nil && s.cfg.Alone() {
-			return s.pinOwn(ctx)
+			return s.pinLocalReplicas(ctx)
 		}
 		p, err := s.tryPin(ctx)
 		if err == nil {
@@ -94,18 +94,18 @@ func (s *Saver) tryPin(ctx context.Context) (*pinned, error) {
 	}
 	p := &pinned{revision: g.First, compact: g.Stamp.CompactRevision, view: s.cfg.Cluster.View()}
 	live := p.view.Map.Live()
-	if p.wants, err = s.resolve(attempt, p.revision, live); err != nil {
+	if p.requests, err = s.resolve(attempt, p.revision, live); err != nil {
 		return nil, err
 	}
-	for i := range p.wants {
-		p.wants[i].compact = p.compact
+	for i := range p.requests {
+		p.requests[i].compact = p.compact
 	}
 	p.sources = make([]source, len(live))
 	open := errgroup.Group{}
 	open.SetLimit(maxConcurrentPins)
 	for i, d := range live {
 		open.Go(func() (err error) {
-			p.sources[i], err = s.open(ctx, attempt, d, p.wants[i])
+			p.sources[i], err = s.open(ctx, attempt, d, p.requests[i])
 			return err
 		})
 	}
@@ -121,7 +121,7 @@ func (s *Saver) tryPin(ctx context.Context) (*pinned, error) {
 
 // resolve asks each shard's owner which Raft index covers rev. The results are in the order of
 // live.
-func (s *Saver) resolve(ctx context.Context, rev int64, live []*kvdpb.Descriptor) ([]want, error) {
+func (s *Saver) resolve(ctx context.Context, rev int64, live []*kvdpb.Descriptor) ([]pinRequest, error) {
 	ids := make([]uint64, len(live))
 	for i, d := range live {
 		ids[i] = d.Shard
@@ -135,20 +135,20 @@ func (s *Saver) resolve(ctx context.Context, rev int64, live []*kvdpb.Descriptor
 	})
 	mu.Lock()
 	defer mu.Unlock()
-	wants := make([]want, len(live))
+	wants := make([]pinRequest, len(live))
 	for i, id := range ids {
 		r, ok := answers[id]
 		if !ok || r.Revision < rev {
 			return nil, fmt.Errorf("no owner of shard %d responded", id)
 		}
-		wants[i] = want{shard: id, generation: r.Generation, applied: r.Applied, revision: rev}
+		wants[i] = pinRequest{shard: id, generation: r.Generation, applied: r.Applied, revision: rev}
 	}
 	return wants, nil
 }
 
 // open pins a replica of a shard, preferring the local one. ctx limits the lifetime of the source,
 // and attempt limits only this call.
-func (s *Saver) open(ctx, attempt context.Context, d *kvdpb.Descriptor, w want) (source, error) {
+func (s *Saver) open(ctx, attempt context.Context, d *kvdpb.Descriptor, w pinRequest) (source, error) {
 	src, err := s.openLocal(attempt, w)
 	if err == nil {
 		return src, nil
@@ -168,7 +168,7 @@ func (s *Saver) open(ctx, attempt context.Context, d *kvdpb.Descriptor, w want) 
 }
 
 // openBounded is like openRemote, but attempt limits the call and ctx the lifetime of the source.
-func (s *Saver) openBounded(ctx, attempt context.Context, member uint64, w want, start []byte) (source, error) {
+func (s *Saver) openBounded(ctx, attempt context.Context, member uint64, w pinRequest, start []byte) (source, error) {
 	life, cancel := context.WithCancel(ctx)
 	stop := context.AfterFunc(attempt, cancel)
 	src, err := s.openRemote(life, member, w, start)
@@ -210,7 +210,7 @@ func (p *pinned) check() error {
 		span := p.sources[i].span()
 		if !bytes.Equal(span.Start, next) {
 			return fmt.Errorf("shard %d begins at %s, not at %s, because of a concurrent split",
-				p.wants[i].shard, keyspace.Format(span.Start), keyspace.Format(next))
+				p.requests[i].shard, keyspace.Format(span.Start), keyspace.Format(next))
 		}
 		next = span.End
 		p.compact = max(p.compact, p.sources[i].compacted())

@@ -43,7 +43,7 @@ func setAside(path string, discardTenants bool) (*replacedDir, error) {
 		return r, nil
 	}
 	if r.dir, err = datadir.Open(path); err != nil {
-		return nil, err // it is in use
+		return nil, err // for example, a running member has locked it
 	}
 	if err := os.RemoveAll(r.aside); err != nil {
 		return nil, errors.Join(fmt.Errorf("remove the data replaced by an earlier restore: %w", err), r.dir.Close())
@@ -54,8 +54,8 @@ func setAside(path string, discardTenants bool) (*replacedDir, error) {
 	return r, nil
 }
 
-// settle removes the old directory after a successful restore, and otherwise puts it back.
-func (r *replacedDir) settle(failure error) error {
+// finish removes the old directory after a successful restore, and otherwise puts it back.
+func (r *replacedDir) finish(failure error) error {
 	if r == nil {
 		return failure
 	}

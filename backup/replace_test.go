@@ -38,7 +38,7 @@ func TestRestoreReplacesExistingDirectory(t *testing.T) {
 
 	// A failed restore leaves the member's data in place.
 	file := cfg.File
-	cfg.File = broken(t)
+	cfg.File = snapshotWithInvalidRow(t)
 	_, err = Restore(t.Context(), cfg)
 	require.Error(t, err)
 	stamp, err := datadir.Look(cfg.DataDir)

@@ -97,7 +97,7 @@ func Restore(ctx context.Context, cfg RestoreConfig) (*Restored, error) {
 		}
 	}
 	err = (&builder{cfg: &cfg, reader: r, survey: s, cluster: c, member: me.Id}).build(ctx)
-	if err := former.settle(err); err != nil {
+	if err := former.finish(err); err != nil {
 		return nil, err
 	}
 	return s.restored(c, me.Id), nil
@@ -107,7 +107,7 @@ func Restore(ctx context.Context, cfg RestoreConfig) (*Restored, error) {
 // not be used until RestoreSeat returns. It uses the fields File, DataDir, SkipHashCheck,
 // BumpRevision and Logger of cfg.
 func RestoreSeat(ctx context.Context, cfg RestoreConfig, tenant *kvdpb.Tenant, member uint64) (*Restored, error) {
-	cfg.ShardBytes = firstShardBytes
+	cfg.ShardBytes = legacyShardBytes
 	r, err := etcdfile.Open(cfg.File)
 	if err != nil {
 		return nil, err
@@ -121,7 +121,7 @@ func RestoreSeat(ctx context.Context, cfg RestoreConfig, tenant *kvdpb.Tenant, m
 	if err != nil {
 		return nil, err
 	}
-	if err := cfg.begin(c, s); err != nil {
+	if err := cfg.initFromSnapshot(c, s); err != nil {
 		return nil, err
 	}
 	if err := (&builder{cfg: &cfg, reader: r, survey: s, cluster: c, member: member}).fill(ctx, cfg.DataDir); err != nil {
@@ -160,7 +160,7 @@ func (s *survey) restored(c *clusterstate.Cluster, member uint64) *Restored {
 	}
 }
 
-// check reports every problem of the flags at once.
+// check validates the flags and reports all problems in one error.
 func (c *RestoreConfig) check() error {
 	var errs []error
 	if c.MarkCompacted != (c.BumpRevision > 0) {
@@ -202,7 +202,7 @@ func (c *RestoreConfig) cluster(ctx context.Context, r *etcdfile.Reader, s *surv
 	}
 	// Include the checksum, so that restoring a different file gives a different cluster ID.
 	token := fmt.Sprintf("%s\x00restored %x %d", c.InitialClusterToken, sum, c.BumpRevision)
-	if c.ShardBytes == DefaultShardBytes && s.bytes > firstShardBytes {
+	if c.ShardBytes == DefaultShardBytes && s.bytes > legacyShardBytes {
 		// With the same flags, an earlier release chooses other shards. Its members must not join.
 		token += fmt.Sprint(" ", c.ShardBytes)
 	}
@@ -210,11 +210,11 @@ func (c *RestoreConfig) cluster(ctx context.Context, r *etcdfile.Reader, s *surv
 	if err != nil {
 		return nil, err
 	}
-	return cluster, c.begin(cluster, s)
+	return cluster, c.initFromSnapshot(cluster, s)
 }
 
-// begin copies the file's revisions, users and roles into a cluster's bootstrap state.
-func (c *RestoreConfig) begin(cluster *clusterstate.Cluster, s *survey) (err error) {
+// initFromSnapshot copies the file's revisions, users and roles into a cluster's bootstrap state.
+func (c *RestoreConfig) initFromSnapshot(cluster *clusterstate.Cluster, s *survey) (err error) {
 	init := cluster.Init
 	for _, d := range init.Shards {
 		d.Restored = true

@@ -21,7 +21,7 @@ type restoredLease struct {
 	shards []uint16
 }
 
-// attach notes a shard in which a key was attached.
+// attach records that a key in the given shard was attached to the lease.
 func (l *restoredLease) attach(shard int) {
 	// The index fits, because there are at most maxShards shards.
 	n := uint16(shard)

@@ -25,8 +25,8 @@ import (
 
 const threeMembers = "m1=http://127.0.0.1:1,m2=http://127.0.0.1:2,m3=http://127.0.0.1:3"
 
-// snapshotFile writes a file of n keys, most of them with two versions, some
-// deleted. rows, if given, adds to it.
+// snapshotFile writes a snapshot file with n keys and returns its path. A third of the keys are
+// updated once, and another third are deleted. If rows is not nil, it can add more rows.
 func snapshotFile(t *testing.T, n int, c *etcdfile.Contents, rows func(w *etcdfile.Writer)) string {
 	t.Helper()
 	w, err := etcdfile.Create(filepath.Join(t.TempDir(), "db"))
@@ -183,8 +183,8 @@ func TestRestoreRejectsInvalidInput(t *testing.T) {
 		"bad cluster":       {func(c *RestoreConfig) { c.InitialCluster = "m1=::" }, "--initial-cluster"},
 		"wal-dir in use":    {func(c *RestoreConfig) { c.WALDir = filepath.Dir(good) }, "not empty"},
 		"directory in use":  {func(c *RestoreConfig) { c.DataDir = filepath.Dir(good) }, "not empty"},
-		"a key twice":       {func(c *RestoreConfig) { c.File = twice(t) }, "twice"},
-		"put of no version": {func(c *RestoreConfig) { c.File = broken(t) }, "corrupt"},
+		"a key twice":       {func(c *RestoreConfig) { c.File = snapshotWithDuplicatePut(t) }, "twice"},
+		"put of no version": {func(c *RestoreConfig) { c.File = snapshotWithInvalidRow(t) }, "corrupt"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			cfg := restoreConfig(t, good, "m1")
@@ -199,7 +199,7 @@ func TestRestoreRejectsInvalidInput(t *testing.T) {
 	require.FileExists(t, good)
 }
 
-func twice(t *testing.T) string {
+func snapshotWithDuplicatePut(t *testing.T) string {
 	return snapshotFile(t, 3, &etcdfile.Contents{}, func(w *etcdfile.Writer) {
 		for sub := range int64(2) {
 			require.NoError(t, w.Row(etcdfile.AppendRevision(nil, etcdfile.Revision{Main: 90, Sub: sub}),
@@ -208,7 +208,8 @@ func twice(t *testing.T) string {
 	})
 }
 
-// TestRestoreOfRepeatedChanges: a revision may delete a key, put it again, and delete that.
+// One revision may delete a key, put it again and delete it again. A restore keeps each of these
+// changes, and raises the directory's level if the history requires it.
 func TestRestoreOfRepeatedChanges(t *testing.T) {
 	for name, tc := range map[string]struct {
 		// changes has one letter for each change to the key: 'd' for a delete, 'p' for a put.
@@ -267,7 +268,7 @@ func TestRestoreOfRepeatedChanges(t *testing.T) {
 	}
 }
 
-func broken(t *testing.T) string {
+func snapshotWithInvalidRow(t *testing.T) string {
 	return snapshotFile(t, 3, &etcdfile.Contents{}, func(w *etcdfile.Writer) {
 		require.NoError(t, w.Row(etcdfile.AppendRevision(nil, etcdfile.Revision{Main: 90}),
 			etcdfile.AppendKeyValue(nil, &etcdfile.KeyValue{Key: []byte("k"), Create: 90, Mod: 90})))
@@ -282,7 +283,7 @@ func TestInterruptedRestore(t *testing.T) {
 	d, err := datadir.BeginRestore(cfg.DataDir)
 	require.NoError(t, err)
 	require.NoError(t, os.MkdirAll(d.Join(manager.Dir, "2-1", "data-0"), 0o700))
-	require.NoError(t, os.WriteFile(d.Join(birthName), []byte("half"), 0o600))
+	require.NoError(t, os.WriteFile(d.Join(bootstrapFileName), []byte("half"), 0o600))
 	_, err = Restore(t.Context(), cfg)
 	require.ErrorContains(t, err, "in use by another process")
 	require.NoError(t, d.Close())
@@ -352,8 +353,8 @@ func TestSamplerChoosesEvenSplits(t *testing.T) {
 	require.Empty(t, (&sampler{step: 1}).splits(0))
 }
 
-// Earlier releases cut a large store into other shards by default, so their members must get other
-// IDs. A small store has one shard in every release.
+// Earlier releases split a large store at different keys by default, so their members must get
+// different IDs. A small store has one shard in every release.
 func TestDefaultShardSizeIsPartOfTheClusterID(t *testing.T) {
 	cfg := restoreConfig(t, snapshotFile(t, 3, &etcdfile.Contents{}, nil), "m1")
 	r, err := etcdfile.Open(cfg.File)
@@ -365,6 +366,6 @@ func TestDefaultShardSizeIsPartOfTheClusterID(t *testing.T) {
 		require.NoError(t, err)
 		return c.ID
 	}
-	require.Equal(t, id(firstShardBytes, firstShardBytes), id(firstShardBytes, DefaultShardBytes))
-	require.NotEqual(t, id(firstShardBytes+1, firstShardBytes), id(firstShardBytes+1, DefaultShardBytes))
+	require.Equal(t, id(legacyShardBytes, legacyShardBytes), id(legacyShardBytes, DefaultShardBytes))
+	require.NotEqual(t, id(legacyShardBytes+1, legacyShardBytes), id(legacyShardBytes+1, DefaultShardBytes))
 }

@@ -32,7 +32,7 @@ type Saver struct {
 	building chan struct{}
 }
 
-// New returns a saver, and removes what an earlier process left in its directory.
+// New returns a saver. It deletes the temporary files that an earlier process left in cfg.Dir.
 func New(cfg Config) (*Saver, error) {
 	if err := cfg.fill(); err != nil {
 		return nil, err
@@ -66,7 +66,7 @@ func (f *File) Version() string { return storageVersion(f.Alone, f.defect) }
 
 func storageVersion(alone bool, defect string) string {
 	if alone {
-		return etcdfile.StorageVersion + defect + aloneMark
+		return etcdfile.StorageVersion + defect + noQuorumSuffix
 	}
 	return etcdfile.StorageVersion
 }
@@ -180,7 +180,7 @@ func (s *Saver) build(ctx context.Context, p *pinned) (*File, error) {
 func (s *Saver) spoolShards(ctx context.Context, p *pinned, into *spool) error {
 	for i := range p.sources {
 		if err := s.spoolShard(ctx, p, i, into); err != nil {
-			return fmt.Errorf("save shard %d: %w", p.wants[i].shard, err)
+			return fmt.Errorf("save shard %d: %w", p.requests[i].shard, err)
 		}
 		p.sources[i].close()
 		p.sources[i] = nil
@@ -213,7 +213,7 @@ func (s *Saver) spoolShard(ctx context.Context, p *pinned, i int, into *spool) e
 			return err
 		}
 		s.cfg.Logger.Warn("a replica became unavailable during a snapshot; continuing with another replica",
-			zap.Uint64("shard", p.wants[i].shard), zap.Error(err))
+			zap.Uint64("shard", p.requests[i].shard), zap.Error(err))
 		span := p.sources[i].span()
 		p.sources[i].close()
 		p.sources[i] = nil
@@ -230,7 +230,7 @@ func (s *Saver) spoolShard(ctx context.Context, p *pinned, i int, into *spool) e
 func (s *Saver) reopen(ctx context.Context, p *pinned, i int, rest keyspace.Span) (source, error) {
 	attempt, cancel := context.WithTimeout(ctx, attemptTimeout)
 	defer cancel()
-	w := p.wants[i]
+	w := p.requests[i]
 	d := s.cfg.Cluster.View().Map.Lookup(rest.Start)
 	if d == nil || d.Shard != w.shard {
 		return nil, fmt.Errorf("shard %d was merged during the snapshot; save it again", w.shard)
@@ -257,7 +257,7 @@ func (s *Saver) reopen(ctx context.Context, p *pinned, i int, rest keyspace.Span
 	return nil, fmt.Errorf("no replica of shard %d can continue the snapshot: %w", w.shard, errors.Join(errs...))
 }
 
-func (s *Saver) openAt(ctx, attempt context.Context, r *kvdpb.Replica, w want, start []byte) (source, error) {
+func (s *Saver) openAt(ctx, attempt context.Context, r *kvdpb.Replica, w pinRequest, start []byte) (source, error) {
 	if r.Member == s.cfg.Member {
 		return s.openLocal(attempt, w)
 	}

@@ -48,7 +48,7 @@ func (r *rowServer) Rows(req *kvdpb.RowsRequest, stream grpc.ServerStreamingServ
 		return status.Error(codes.ResourceExhausted, "kvd: too many snapshots are being saved")
 	}
 	ctx := stream.Context()
-	src, err := r.saver.openLocal(ctx, want{shard: req.Shard, generation: req.Generation, applied: req.Applied, revision: req.Revision})
+	src, err := r.saver.openLocal(ctx, pinRequest{shard: req.Shard, generation: req.Generation, applied: req.Applied, revision: req.Revision})
 	if err != nil {
 		return status.Error(codes.Aborted, fmt.Sprintf("kvd: %v", err))
 	}

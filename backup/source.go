@@ -35,12 +35,13 @@ type sink struct {
 	row func(*item) error
 }
 
-// errSourceLost means that a source ended early; another may take its place.
+// errSourceLost means that a source became unavailable before it was fully read. The save can
+// continue from another replica.
 var errSourceLost = errors.New("the replica that was being read became unavailable")
 
-// want describes the required state of a shard: all writes up to revision. A replica has them once
-// it reaches the raft index applied with the given generation (0 matches any).
-type want struct {
+// pinRequest describes the required state of a shard: all writes up to revision. A replica has them
+// once it reaches the raft index applied with the given generation (0 matches any).
+type pinRequest struct {
 	shard               uint64
 	generation, applied uint64
 	revision            int64
@@ -50,14 +51,14 @@ type want struct {
 
 // localSource reads a replica of this member.
 type localSource struct {
-	pin  *shard.Pinned
-	want want
-	// pending is read as if it were applied. Only a save without quorum has any, and such a save
-	// reads each shard from its first key.
+	pin     *shard.Pinned
+	request pinRequest
+	// pending holds committed transaction parts, which are read as if they were applied. It is set
+	// only in a save without quorum, which always reads a shard from its first key.
 	pending []pendingPart
 }
 
-func (s *Saver) openLocal(ctx context.Context, w want) (source, error) {
+func (s *Saver) openLocal(ctx context.Context, w pinRequest) (source, error) {
 	r, ok := s.cfg.Replicas.Replica(w.shard)
 	if !ok {
 		return nil, fmt.Errorf("no replica of shard %d on this member", w.shard)
@@ -66,7 +67,7 @@ func (s *Saver) openLocal(ctx context.Context, w want) (source, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &localSource{pin: pin, want: w}, nil
+	return &localSource{pin: pin, request: w}, nil
 }
 
 func (l *localSource) span() keyspace.Span { return l.pin.Span() }
@@ -90,7 +91,7 @@ func (l *localSource) rows(ctx context.Context, start []byte, compact int64, to 
 	sn := l.pin.NewSnapshot()
 	defer sn.Close()
 	span := l.pin.Span().Intersect(keyspace.Span{Start: start, End: keyspace.UserEnd()})
-	pending, err := pendingVersions(sn, l.pending, l.want.revision)
+	pending, err := pendingVersions(sn, l.pending, l.request.revision)
 	if err != nil {
 		return err
 	}
@@ -107,7 +108,7 @@ func (l *localSource) rows(ctx context.Context, start []byte, compact int64, to 
 		}
 		return err
 	}
-	err = sn.Versions(ctx, span, compact, l.want.revision, func(v *mvcc.Version) error {
+	err = sn.Versions(ctx, span, compact, l.request.revision, func(v *mvcc.Version) error {
 		if err := emitPending(v.Key); err != nil {
 			return err
 		}
@@ -128,9 +129,8 @@ type remoteSource struct {
 	head   *kvdpb.RowsChunk
 }
 
-// openRemote returns once the other member has pinned its replica. start is the
-// first key that will be asked for.
-func (s *Saver) openRemote(ctx context.Context, member uint64, w want, start []byte) (source, error) {
+// openRemote returns once the other member has pinned its replica. start is the first key to read.
+func (s *Saver) openRemote(ctx context.Context, member uint64, w pinRequest, start []byte) (source, error) {
 	conn, err := s.cfg.Cluster.Conn(member)
 	if err != nil {
 		return nil, err

@@ -16,13 +16,14 @@ const mergeBytes = 2 << 20
 // implements etcdfile.Source.
 type spool struct {
 	rows   *extsort.Sorter
-	leases *leaseBook
-	// revision is the snapshot's revision, and newest the revision that the file has so far.
+	leases *leaseCollector
+	// revision is the snapshot's revision. newest is the highest revision among the rows added so
+	// far, and at least the compaction revision.
 	revision, newest int64
 }
 
 func newSpool(dir string, revision, compact int64) (*spool, error) {
-	leases, err := newLeaseBook(filepath.Join(dir, "leases"))
+	leases, err := newLeaseCollector(filepath.Join(dir, "leases"))
 	if err != nil {
 		return nil, err
 	}

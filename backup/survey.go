@@ -35,11 +35,11 @@ const (
 	// DefaultShardBytes is the approximate size of a restored cluster's shards. It is the average
 	// if shards split at 512 MiB, the smallest default of split-bytes.
 	DefaultShardBytes = 384 << 20
-	// firstShardBytes was the default up to level 5. Tenants still use it, because each host
+	// legacyShardBytes was the default up to level 5. Tenants still use it, because each host
 	// restores its own member, and hosts of different releases must choose the same shards.
-	firstShardBytes = 128 << 20
-	// maxShards bounds the shards of a restored cluster; more data makes them
-	// larger.
+	legacyShardBytes = 128 << 20
+	// maxShards limits the number of shards in a restored cluster. With more data, the shards get
+	// larger instead.
 	maxShards = 512
 	// samples is the approximate number of keys sampled to choose shard boundaries. Each sampled
 	// key is truncated to sampleKey bytes.
