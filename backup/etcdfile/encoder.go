@@ -17,7 +17,7 @@ type encoder struct {
 	rows, leases tree
 }
 
-// layout is what the second meta page says about a database.
+// layout holds the root page ID and the page count, which the second meta page records.
 type layout struct{ root, pages uint64 }
 
 func (l layout) size() int64 { return int64(l.pages) * pageSize }

@@ -34,7 +34,8 @@ func sample() *Contents {
 	}
 }
 
-// writeSample writes a file of n rows, with its checksum unless bare.
+// writeSample writes a file with n rows and returns its path. If bare is set, the file has no
+// checksum.
 func writeSample(t testing.TB, n int, bare bool) string {
 	t.Helper()
 	db := filepath.Join(t.TempDir(), "db")
@@ -262,7 +263,7 @@ func FuzzKeyValue(f *testing.F) {
 		got, err := ParseKeyValue(b)
 		var want mvccpb.KeyValue
 		if proto.Unmarshal(b, &want) != nil {
-			return // unknown kinds of fields are read more leniently here
+			return // ParseKeyValue may accept input that the protobuf library rejects
 		}
 		require.NoError(t, err)
 		same := func(kv KeyValue) {

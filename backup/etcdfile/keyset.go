@@ -24,13 +24,13 @@ func (m *KeyMap[V]) Get(key []byte) (value V, ok bool) {
 	return value, ok
 }
 
-// Set gives a key a value.
+// Set sets the value of a key.
 func (m *KeyMap[V]) Set(key []byte, value V) { m.keys[m.hash(key)] = value }
 
-// Delete takes a key out of the map.
+// Delete removes a key from the map.
 func (m *KeyMap[V]) Delete(key []byte) { delete(m.keys, m.hash(key)) }
 
-// Len counts the keys.
+// Len returns the number of keys.
 func (m *KeyMap[V]) Len() int { return len(m.keys) }
 
 // Each calls fn with each value, in any order.
@@ -46,18 +46,18 @@ type KeySet struct{ keys *KeyMap[struct{}] }
 // NewKeySet returns an empty set.
 func NewKeySet() *KeySet { return &KeySet{NewKeyMap[struct{}]()} }
 
-// Add adds a key and tells whether it is new.
+// Add adds a key and reports whether it is new.
 func (s *KeySet) Add(key []byte) bool {
 	before := s.keys.Len()
 	s.keys.Set(key, struct{}{})
 	return s.keys.Len() > before
 }
 
-// Has tells whether the set has a key.
+// Has reports whether the set contains a key.
 func (s *KeySet) Has(key []byte) bool {
 	_, ok := s.keys.Get(key)
 	return ok
 }
 
-// Remove takes a key out of the set.
+// Remove removes a key from the set.
 func (s *KeySet) Remove(key []byte) { s.keys.Delete(key) }

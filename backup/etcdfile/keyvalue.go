@@ -98,8 +98,8 @@ func parseLease(b []byte) (l Lease, err error) {
 	return l, err
 }
 
-// eachField calls number for each field that is a varint, and bytes for each that
-// is bytes.
+// eachField parses a protobuf message. It calls number for each varint field and bytes for each
+// length-delimited field, and skips all other fields.
 func eachField(b []byte, number func(field protowire.Number, n uint64), bytes func(field protowire.Number, b []byte)) error {
 	for len(b) > 0 {
 		field, kind, n := protowire.ConsumeTag(b)

@@ -20,8 +20,8 @@ func corruptf(format string, args ...any) error {
 	return fmt.Errorf("%w: %s", ErrCorrupt, fmt.Sprintf(format, args...))
 }
 
-// bbolt's format, version 2. All numbers are in the byte order of the machine
-// that wrote the file, which etcd supports as little endian only.
+// The constants of bbolt's file format, version 2. bbolt stores numbers in the byte order of the
+// machine that wrote the file, and etcd supports only little-endian machines.
 const (
 	boltMagic   = 0xED0CDAED
 	boltVersion = 2
@@ -40,8 +40,8 @@ const (
 
 	minPageSize = 512
 	maxPageSize = 1 << 20
-	// maxPageBytes bounds one page with its overflow: a row of etcd cannot be
-	// larger than a gRPC message, and pages are split at a few rows.
+	// maxPageBytes limits the size of a page, including its overflow pages. Valid pages are
+	// smaller: a row cannot exceed a gRPC message, and bbolt splits a large page after a few rows.
 	maxPageBytes = 1 << 30
 	// maxDepth exceeds the depth of any valid tree, whose branches have at least two children.
 	maxDepth = 48
@@ -55,8 +55,8 @@ type pages struct {
 	pageSize int64
 	count    uint64
 	root     uint64
-	// seen has one bit for each page read since the last call to forget. A walk that reaches a page
-	// twice has found corruption.
+	// seen has one bit for each page read since the last call to resetVisited. A walk that reaches
+	// a page twice has found corruption.
 	seen []uint64
 }
 
@@ -80,8 +80,8 @@ func openPages(r io.ReaderAt, size int64) (*pages, error) {
 	return p, nil
 }
 
-// forget clears the set of visited pages before a new walk.
-func (p *pages) forget() { clear(p.seen) }
+// resetVisited clears the set of visited pages before a new walk.
+func (p *pages) resetVisited() { clear(p.seen) }
 
 // findMeta returns the valid meta page with the larger transaction id.
 func (p *pages) findMeta() ([]byte, error) {

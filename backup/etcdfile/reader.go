@@ -11,8 +11,8 @@ import (
 	"slices"
 )
 
-// Reader reads a snapshot file. It is used by one goroutine at a time, except that VerifySum or Sum
-// may run next to another method.
+// Reader reads a snapshot file. It is not safe for concurrent use, except that VerifySum or Sum may
+// run concurrently with another method.
 type Reader struct {
 	f *os.File
 	// size is the size of the database, without the checksum.
@@ -36,14 +36,14 @@ const (
 	sectorLen = 512
 	// maxBuckets limits the number of buckets in a file. etcd has ten.
 	maxBuckets = 64
-	// maxSmall bounds a row that is kept in memory.
-	maxSmall = 64 << 20
+	// maxInlineBucketBytes limits the size of an inline bucket, which is kept in memory.
+	maxInlineBucketBytes = 64 << 20
 	// checkEvery is the number of rows between two checks of the context.
 	checkEvery = 1024
 )
 
-// Open opens a snapshot file, or a database copied out of a data directory, and
-// reads which buckets it has.
+// Open opens a snapshot file, or a database copied from a data directory, and reads its list of
+// buckets.
 func Open(path string) (*Reader, error) {
 	f, err := os.Open(path)
 	if err != nil {
@@ -71,14 +71,14 @@ func (r *Reader) open() error {
 	if r.pages, err = openPages(r.f, r.size); err != nil {
 		return err
 	}
-	r.pages.forget()
+	r.pages.resetVisited()
 	return r.pages.walk(r.pages.root, func(key, value []byte, nested bool) error {
 		switch {
 		case !nested:
 			return corruptf("row %q beside the buckets", short(key))
 		case len(r.buckets) == maxBuckets:
 			return corruptf("more than %d buckets", maxBuckets)
-		case len(value) > maxSmall:
+		case len(value) > maxInlineBucketBytes:
 			return corruptf("inline bucket of %d bytes", len(value))
 		}
 		r.buckets = append(r.buckets, namedBucket{string(key), bytes.Clone(value)})
@@ -97,8 +97,8 @@ func (r *Reader) Size() int64 {
 	return r.size
 }
 
-// VerifySum compares the file with its checksum. A file without one, as it is
-// copied out of a data directory, is an error.
+// VerifySum verifies the file's checksum. It fails if there is none, as in a database that was
+// copied from a data directory.
 func (r *Reader) VerifySum(ctx context.Context) error {
 	if !r.summed {
 		return fmt.Errorf("%w: the checksum is missing; use --skip-hash-check for a database that was copied from a data directory",
@@ -170,7 +170,7 @@ func plainRows(ctx context.Context, fn func(key, value []byte) error) visit {
 	}
 }
 
-// has tells whether the file has a bucket.
+// has reports whether the file contains the named bucket.
 func (r *Reader) has(name string) bool {
 	return slices.ContainsFunc(r.buckets, func(b namedBucket) bool { return b.name == name })
 }

@@ -42,14 +42,13 @@ const (
 const StorageVersion = "3.7.0"
 
 const (
-	// revisionLen is the length of an encoded revision, 17 bytes; a deletion has
-	// one more.
+	// revisionLen is the length of an encoded revision in bytes. A deletion appends tombstoneMark.
 	revisionLen   = 8 + 1 + 8
 	tombstoneMark = 't'
 )
 
-// Revision is the place of a change in the order of events, as row keys of the
-// bucket "key" encode it.
+// Revision identifies one change in the store's history. Its encoding is the row key in the bucket
+// "key".
 type Revision struct {
 	Main, Sub int64
 	Tombstone bool

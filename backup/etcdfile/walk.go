@@ -89,7 +89,7 @@ func (p *pages) bucket(value []byte, fn visit) error {
 	if len(value) < bucketHeaderLen {
 		return corruptf("bucket of %d bytes", len(value))
 	}
-	p.forget()
+	p.resetVisited()
 	if root := binary.LittleEndian.Uint64(value); root != 0 {
 		return p.walk(root, fn)
 	}
