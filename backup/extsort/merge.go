@@ -136,7 +136,7 @@ func (h runHeap) Less(i, j int) bool {
 
 func (h runHeap) Swap(i, j int) { h[i], h[j] = h[j], h[i] }
 
-// Push implements heap.Interface; runs are only ever taken off.
+// Push implements heap.Interface. A merge never calls it, because it only removes runs.
 func (h *runHeap) Push(x any) { *h = append(*h, x.(*runReader)) }
 
 // Pop implements heap.Interface.

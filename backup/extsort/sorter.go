@@ -13,9 +13,9 @@ import (
 	"slices"
 )
 
-// Options of a Sorter.
+// Options configure a Sorter.
 type Options struct {
-	// Dir is where the runs go; it must exist and belong to the sorter alone.
+	// Dir is the directory for the sorted runs. It must exist, and must not be shared.
 	Dir string
 	// Bytes bounds the rows in memory. 0 means DefaultBytes.
 	Bytes int
@@ -69,7 +69,7 @@ func (b *buffer) value(r row) []byte { return b.arena[r.at+r.key : r.at+r.key+r.
 // values follow the index, so that a merge can list keys without reading values.
 type run struct{ index, values, end int64 }
 
-// New makes a sorter.
+// New returns an empty sorter.
 func New(o Options) *Sorter {
 	o.Bytes, o.MergeBytes = cmp.Or(o.Bytes, DefaultBytes), cmp.Or(o.MergeBytes, DefaultMergeBytes)
 	return &Sorter{opts: o}

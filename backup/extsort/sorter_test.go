@@ -14,9 +14,9 @@ import (
 
 type pair struct{ k, v []byte }
 
-// TestSortAgainstSlice compares the sorter, with room for a few rows only, with a
-// stable sort in memory.
-func TestSortAgainstSlice(t *testing.T) {
+// TestSortMatchesInMemorySort compares a sorter whose buffer holds only a few rows with a stable
+// in-memory sort.
+func TestSortMatchesInMemorySort(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		dir, err := os.MkdirTemp(t.TempDir(), "sort")
 		require.NoError(rt, err)
