@@ -14,8 +14,8 @@ import (
 	"github.com/kvd-io/kvd/tests/cluster"
 )
 
-// ask calls fn with each member's client in turn until a call succeeds.
-func (r *round) ask(ctx context.Context, fn func(context.Context, *clientv3.Client) error) error {
+// tryMembers calls fn with each member's client in turn until a call succeeds.
+func (r *round) tryMembers(ctx context.Context, fn func(context.Context, *clientv3.Client) error) error {
 	var errs []error
 	for i, m := range r.cluster.Members {
 		if !m.Running() {
@@ -32,10 +32,10 @@ func (r *round) ask(ctx context.Context, fn func(context.Context, *clientv3.Clie
 	return errors.Join(errs...)
 }
 
-// shards are all shards, in the order of their keys.
+// shards lists all shards in key order.
 func (r *round) shards(ctx context.Context) ([]*kvdpb.ShardInfo, error) {
 	var shards []*kvdpb.ShardInfo
-	err := r.ask(ctx, func(ctx context.Context, cli *clientv3.Client) error {
+	err := r.tryMembers(ctx, func(ctx context.Context, cli *clientv3.Client) error {
 		resp, err := kvdpb.NewShardAdminClient(cli.ActiveConnection()).List(ctx, &kvdpb.ShardListRequest{})
 		shards = resp.GetShards()
 		return err
@@ -67,7 +67,7 @@ func (r *round) ownerOf(ctx context.Context, key string) (*cluster.Member, error
 
 func (r *round) sequencer(ctx context.Context) (*cluster.Member, error) {
 	m := r.cluster.Members[0]
-	_ = r.ask(ctx, func(ctx context.Context, cli *clientv3.Client) error {
+	_ = r.tryMembers(ctx, func(ctx context.Context, cli *clientv3.Client) error {
 		resp, err := cli.Status(ctx, cli.Endpoints()[0])
 		if err == nil && r.ids[resp.Leader] != nil {
 			m = r.ids[resp.Leader]
@@ -77,8 +77,8 @@ func (r *round) sequencer(ctx context.Context) (*cluster.Member, error) {
 	return m, nil
 }
 
-// takeSplit reports whether another split is allowed, because each adds a shard.
-func (r *round) takeSplit() bool {
+// reserveSplit counts a split, and reports whether the round is still within maxSplits.
+func (r *round) reserveSplit() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.mu.splits++
@@ -86,7 +86,7 @@ func (r *round) takeSplit() bool {
 }
 
 func (r *round) split(ctx context.Context, key string) error {
-	_, err := kvdpb.NewShardAdminClient(r.reachable().ActiveConnection()).Split(ctx, &kvdpb.ShardSplitRequest{Key: []byte(key)})
+	_, err := kvdpb.NewShardAdminClient(r.runningClient().ActiveConnection()).Split(ctx, &kvdpb.ShardSplitRequest{Key: []byte(key)})
 	return err
 }
 
@@ -97,7 +97,7 @@ func (r *round) merge(ctx context.Context, key string, cancels bool, after time.
 	if shard == nil {
 		return errors.New("nobody tells which shard that is")
 	}
-	admin := kvdpb.NewShardAdminClient(r.reachable().ActiveConnection())
+	admin := kvdpb.NewShardAdminClient(r.runningClient().ActiveConnection())
 	_, err := admin.Merge(ctx, &kvdpb.ShardMergeRequest{Id: shard.Id, NoWait: cancels})
 	if err != nil || !cancels {
 		return err
@@ -114,7 +114,7 @@ func (r *round) transfer(ctx context.Context, key string, to *cluster.Member) er
 	}
 	for id, m := range r.ids {
 		if m == to {
-			_, err := kvdpb.NewShardAdminClient(r.reachable().ActiveConnection()).Transfer(ctx, &kvdpb.ShardTransferRequest{Id: shard.Id, MemberId: id})
+			_, err := kvdpb.NewShardAdminClient(r.runningClient().ActiveConnection()).Transfer(ctx, &kvdpb.ShardTransferRequest{Id: shard.Id, MemberId: id})
 			return err
 		}
 	}
@@ -137,7 +137,7 @@ func (r *round) move(ctx context.Context, key string, pick uint64) error {
 		return errors.New("every member has a replica")
 	}
 	slices.Sort(without)
-	_, err := kvdpb.NewShardAdminClient(r.reachable().ActiveConnection()).Move(ctx, &kvdpb.ShardMoveRequest{
+	_, err := kvdpb.NewShardAdminClient(r.runningClient().ActiveConnection()).Move(ctx, &kvdpb.ShardMoveRequest{
 		Id: shard.Id, FromMemberId: shard.Replicas[pick%uint64(len(shard.Replicas))].MemberId, ToMemberId: without[pick%uint64(len(without))],
 	})
 	return err
@@ -149,14 +149,14 @@ func (r *round) rebuild(ctx context.Context, key string, pick uint64) error {
 	if shard == nil || len(shard.Replicas) == 0 {
 		return errors.New("nobody tells which shard that is")
 	}
-	_, err := kvdpb.NewShardAdminClient(r.reachable().ActiveConnection()).Rebuild(ctx, &kvdpb.ShardRebuildRequest{
+	_, err := kvdpb.NewShardAdminClient(r.runningClient().ActiveConnection()).Rebuild(ctx, &kvdpb.ShardRebuildRequest{
 		Id: shard.Id, MemberId: shard.Replicas[pick%uint64(len(shard.Replicas))].MemberId,
 	})
 	return err
 }
 
-// reachable is the client of a member that runs.
-func (r *round) reachable() *clientv3.Client {
+// runningClient returns the client of a running member, or of the first member if none is running.
+func (r *round) runningClient() *clientv3.Client {
 	cli := r.plain[0]
 	for i, m := range r.cluster.Members {
 		if m.Running() {

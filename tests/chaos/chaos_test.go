@@ -11,8 +11,9 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// TestSeeds runs a few rounds whose plans cover each kind of fault. `make soak` runs many more.
-func TestSeeds(t *testing.T) {
+// TestEachKindOfFault runs a few rounds whose plans cover each kind of fault. `make soak` runs many
+// more.
+func TestEachKindOfFault(t *testing.T) {
 	if testing.Short() {
 		t.Skip("rounds take half a minute each")
 	}
@@ -45,8 +46,8 @@ func TestSeeds(t *testing.T) {
 	}
 }
 
-// TestPlansFollowFromSeeds checks that a plan depends on its seed and on nothing else.
-func TestPlansFollowFromSeeds(t *testing.T) {
+// TestPlanDependsOnlyOnSeed checks that a plan depends on its seed and on nothing else.
+func TestPlanDependsOnlyOnSeed(t *testing.T) {
 	plan := func(seed uint64) (names []string) {
 		p, err := makePlan(Config{Faults: time.Minute}, rand.New(rand.NewPCG(seed, 1)))
 		require.NoError(t, err)

@@ -12,12 +12,12 @@ import (
 	"github.com/kvd-io/kvd/tests/traffic"
 )
 
-// fault is one way to break a cluster. strike injects it and returns the function that heals it, or
-// nil if it heals automatically.
+// fault is one way to break a cluster. inject starts the fault and returns the function that heals
+// it, or nil if it heals automatically.
 type fault struct {
 	name   string
-	hold   [2]time.Duration // how long it lasts, from and to
-	strike func(ctx context.Context, r *round, rng *rand.Rand) (heal func(context.Context) error, err error)
+	hold   [2]time.Duration // minimum and maximum duration
+	inject func(ctx context.Context, r *round, rng *rand.Rand) (heal func(context.Context) error, err error)
 	// disk is set if the fault needs a member with its own disk.
 	disk bool
 }
@@ -34,21 +34,21 @@ var faults = []fault{
 	{"kill-owner", [2]time.Duration{0, 2 * second}, killing(owner), false},
 	{"kill-sequencer", [2]time.Duration{0, 2 * second}, killing(sequencer), false},
 	{"kill-anchor", [2]time.Duration{0, 2 * second}, killing(anchor), false},
-	{"kill-any", [2]time.Duration{0, 3 * second}, killing(anybody), false},
+	{"kill-any", [2]time.Duration{0, 3 * second}, killing(anyMember), false},
 	{"kill-all", [2]time.Duration{0, second / 2}, killAll, false},
 	{"restart-owner", [2]time.Duration{0, second}, restarting(owner), false},
 	{"restart-sequencer", [2]time.Duration{0, second}, restarting(sequencer), false},
 	{"pause-owner", [2]time.Duration{1300 * time.Millisecond, 3 * second}, pausing(owner), false},
 	{"pause-sequencer", [2]time.Duration{1300 * time.Millisecond, 3 * second}, pausing(sequencer), false},
 	{"pause-anchor", [2]time.Duration{1300 * time.Millisecond, 3 * second}, pausing(anchor), false},
-	{"pause-short", [2]time.Duration{100 * time.Millisecond, 900 * time.Millisecond}, pausing(anybody), false},
+	{"pause-short", [2]time.Duration{100 * time.Millisecond, 900 * time.Millisecond}, pausing(anyMember), false},
 	{"isolate-owner", [2]time.Duration{second, 4 * second}, isolating(owner), false},
 	{"isolate-sequencer", [2]time.Duration{second, 4 * second}, isolating(sequencer), false},
 	{"isolate-anchor", [2]time.Duration{second, 4 * second}, isolating(anchor), false},
 	{"cut-pair", [2]time.Duration{second, 4 * second}, cutPair, false},
 	{"one-way", [2]time.Duration{second, 4 * second}, oneWay, false},
-	{"deaf", [2]time.Duration{second, 4 * second}, deafOrMute(true), false},
-	{"mute", [2]time.Duration{second, 4 * second}, deafOrMute(false), false},
+	{"deaf", [2]time.Duration{second, 4 * second}, cutOneDirection(true), false},
+	{"mute", [2]time.Duration{second, 4 * second}, cutOneDirection(false), false},
 	{"delay", [2]time.Duration{second, 3 * second}, delay, false},
 	{"loss", [2]time.Duration{second, 3 * second}, loss, false},
 	{"reset", [2]time.Duration{0, second / 2}, reset, false},
@@ -61,15 +61,15 @@ var faults = []fault{
 	{"stutter", [2]time.Duration{second, 3 * second}, stutter, false},
 	{"merge", [2]time.Duration{0, second}, merge, false},
 	{"move-leader", [2]time.Duration{0, second}, moveLeader, false},
-	{"damage", [2]time.Duration{0, second}, spoil, false},
+	{"damage", [2]time.Duration{0, second}, corruptStore, false},
 	{"disk-full", [2]time.Duration{second, 3 * second}, diskFull, true},
 	{"disk-frozen", [2]time.Duration{second / 2, 3 * second}, diskFrozen, true},
 }
 
-// role finds a member.
+// role selects the member that a fault targets.
 type role func(context.Context, *round, *rand.Rand) (*cluster.Member, error)
 
-func anybody(_ context.Context, r *round, rng *rand.Rand) (*cluster.Member, error) {
+func anyMember(_ context.Context, r *round, rng *rand.Rand) (*cluster.Member, error) {
 	return r.cluster.Members[rng.IntN(len(r.cluster.Members))], nil
 }
 
@@ -78,8 +78,8 @@ func owner(ctx context.Context, r *round, rng *rand.Rand) (*cluster.Member, erro
 	return r.ownerOf(ctx, traffic.Key(rng.IntN(traffic.Keys)))
 }
 
-// anchor owns the last shard that clients write to, which is the anchor of most transactions over
-// several.
+// anchor picks the owner of the last shard that clients write to. That shard is the anchor of most
+// cross-shard transactions.
 func anchor(ctx context.Context, r *round, _ *rand.Rand) (*cluster.Member, error) {
 	return r.ownerOf(ctx, traffic.Key(traffic.Keys-1))
 }
@@ -88,9 +88,9 @@ func sequencer(ctx context.Context, r *round, _ *rand.Rand) (*cluster.Member, er
 	return r.sequencer(ctx)
 }
 
-type strike = func(context.Context, *round, *rand.Rand) (func(context.Context) error, error)
+type injectFunc = func(context.Context, *round, *rand.Rand) (func(context.Context) error, error)
 
-func killing(who role) strike {
+func killing(who role) injectFunc {
 	return func(ctx context.Context, r *round, rng *rand.Rand) (func(context.Context) error, error) {
 		m, err := who(ctx, r, rng)
 		if err != nil {
@@ -120,7 +120,7 @@ func killAll(_ context.Context, r *round, _ *rand.Rand) (func(context.Context) e
 
 // restarting is a graceful restart: the member drains, transfers its shards, exits and starts
 // again.
-func restarting(who role) strike {
+func restarting(who role) injectFunc {
 	return func(ctx context.Context, r *round, rng *rand.Rand) (func(context.Context) error, error) {
 		m, err := who(ctx, r, rng)
 		if err != nil {
@@ -133,7 +133,7 @@ func restarting(who role) strike {
 	}
 }
 
-func pausing(who role) strike {
+func pausing(who role) injectFunc {
 	return func(ctx context.Context, r *round, rng *rand.Rand) (func(context.Context) error, error) {
 		m, err := who(ctx, r, rng)
 		if err != nil {
@@ -146,18 +146,18 @@ func pausing(who role) strike {
 	}
 }
 
-func isolating(who role) strike {
+func isolating(who role) injectFunc {
 	return func(ctx context.Context, r *round, rng *rand.Rand) (func(context.Context) error, error) {
 		m, err := who(ctx, r, rng)
 		if err != nil {
 			return nil, err
 		}
 		r.cluster.Network.Isolate(m.Index)
-		return r.mend(rng), nil
+		return r.networkHealer(rng), nil
 	}
 }
 
-// pair is two different members.
+// pair picks two different members.
 func pair(r *round, rng *rand.Rand) (a, b int) {
 	p := rng.Perm(len(r.cluster.Members))
 	return p[0], p[1]
@@ -167,16 +167,17 @@ func cutPair(_ context.Context, r *round, rng *rand.Rand) (func(context.Context)
 	a, b := pair(r, rng)
 	r.cluster.Network.Cut(a, b)
 	r.cluster.Network.Cut(b, a)
-	return r.mend(rng), nil
+	return r.networkHealer(rng), nil
 }
 
 func oneWay(_ context.Context, r *round, rng *rand.Rand) (func(context.Context) error, error) {
 	r.cluster.Network.Cut(pair(r, rng))
-	return r.mend(rng), nil
+	return r.networkHealer(rng), nil
 }
 
-// deafOrMute cuts all incoming or all outgoing links of a member.
-func deafOrMute(deaf bool) strike {
+// cutOneDirection cuts all incoming links of a member if deaf is set, and otherwise all outgoing
+// links.
+func cutOneDirection(deaf bool) injectFunc {
 	return func(_ context.Context, r *round, rng *rand.Rand) (func(context.Context) error, error) {
 		m := rng.IntN(len(r.cluster.Members))
 		for other := range r.cluster.Members {
@@ -188,7 +189,7 @@ func deafOrMute(deaf bool) strike {
 				r.cluster.Network.Cut(m, other)
 			}
 		}
-		return r.mend(rng), nil
+		return r.networkHealer(rng), nil
 	}
 }
 
@@ -200,7 +201,7 @@ func delay(_ context.Context, r *round, rng *rand.Rand) (func(context.Context) e
 			r.cluster.Network.Delay(other, m, d, d)
 		}
 	}
-	return r.mend(rng), nil
+	return r.networkHealer(rng), nil
 }
 
 func loss(_ context.Context, r *round, rng *rand.Rand) (func(context.Context) error, error) {
@@ -212,7 +213,7 @@ func loss(_ context.Context, r *round, rng *rand.Rand) (func(context.Context) er
 			}
 		}
 	}
-	return r.mend(rng), nil
+	return r.networkHealer(rng), nil
 }
 
 func reset(_ context.Context, r *round, _ *rand.Rand) (func(context.Context) error, error) {
@@ -220,8 +221,8 @@ func reset(_ context.Context, r *round, _ *rand.Rand) (func(context.Context) err
 	return nil, nil
 }
 
-// mend heals the network. Half of the time it also drops the delayed data.
-func (r *round) mend(rng *rand.Rand) func(context.Context) error {
+// networkHealer heals the network. Half of the time it also drops the delayed data.
+func (r *round) networkHealer(rng *rand.Rand) func(context.Context) error {
 	breaks := rng.IntN(2) == 0
 	return func(context.Context) error {
 		if breaks {
@@ -232,9 +233,9 @@ func (r *round) mend(rng *rand.Rand) func(context.Context) error {
 	}
 }
 
-// unattended runs an administrative operation in the background, during later faults. Its error is
-// only logged.
-func (r *round) unattended(ctx context.Context, what string, do func(context.Context) error) {
+// runInBackground runs an administrative operation in the background, during later faults. Its
+// error is only logged.
+func (r *round) runInBackground(ctx context.Context, what string, do func(context.Context) error) {
 	r.background.Go(func() {
 		ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
 		defer cancel()
@@ -248,10 +249,10 @@ func (r *round) unattended(ctx context.Context, what string, do func(context.Con
 // block it.
 func split(ctx context.Context, r *round, rng *rand.Rand) (func(context.Context) error, error) {
 	at := traffic.Key(1 + rng.IntN(traffic.Keys-1))
-	if !r.takeSplit() {
+	if !r.reserveSplit() {
 		return nil, nil
 	}
-	r.unattended(ctx, "split at "+at, func(ctx context.Context) error { return r.split(ctx, at) })
+	r.runInBackground(ctx, "split at "+at, func(ctx context.Context) error { return r.split(ctx, at) })
 	return nil, nil
 }
 
@@ -273,14 +274,14 @@ func merge(ctx context.Context, r *round, rng *rand.Rand) (func(context.Context)
 // transfer requests an ownership transfer in the background.
 func transfer(ctx context.Context, r *round, rng *rand.Rand) (func(context.Context) error, error) {
 	key, member := traffic.Key(rng.IntN(traffic.Keys)), r.cluster.Members[rng.IntN(len(r.cluster.Members))]
-	r.unattended(ctx, "transfer of the shard of "+key+" to "+member.Name, func(ctx context.Context) error { return r.transfer(ctx, key, member) })
+	r.runInBackground(ctx, "transfer of the shard of "+key+" to "+member.Name, func(ctx context.Context) error { return r.transfer(ctx, key, member) })
 	return nil, nil
 }
 
 // moveLeader hands the sequencer over to another member in the background.
 func moveLeader(ctx context.Context, r *round, rng *rand.Rand) (func(context.Context) error, error) {
 	offset := 1 + rng.IntN(len(r.cluster.Members)-1)
-	r.unattended(ctx, "move-leader", func(ctx context.Context) error {
+	r.runInBackground(ctx, "move-leader", func(ctx context.Context) error {
 		from, err := r.sequencer(ctx)
 		for id, m := range r.ids {
 			if err == nil && m.Index == (from.Index+offset)%len(r.cluster.Members) {
@@ -296,7 +297,7 @@ func moveLeader(ctx context.Context, r *round, rng *rand.Rand) (func(context.Con
 // must survive the loss of the member that received the request.
 func move(ctx context.Context, r *round, rng *rand.Rand) (func(context.Context) error, error) {
 	key, pick := traffic.Key(rng.IntN(traffic.Keys)), rng.Uint64()
-	r.unattended(ctx, "move of a replica of the shard of "+key, func(ctx context.Context) error { return r.move(ctx, key, pick) })
+	r.runInBackground(ctx, "move of a replica of the shard of "+key, func(ctx context.Context) error { return r.move(ctx, key, pick) })
 	return nil, nil
 }
 
@@ -304,11 +305,12 @@ func move(ctx context.Context, r *round, rng *rand.Rand) (func(context.Context) 
 // member that received the request.
 func rebuild(ctx context.Context, r *round, rng *rand.Rand) (func(context.Context) error, error) {
 	key, pick := traffic.Key(rng.IntN(traffic.Keys)), rng.Uint64()
-	r.unattended(ctx, "rebuild of a replica of the shard of "+key, func(ctx context.Context) error { return r.rebuild(ctx, key, pick) })
+	r.runInBackground(ctx, "rebuild of a replica of the shard of "+key, func(ctx context.Context) error { return r.rebuild(ctx, key, pick) })
 	return nil, nil
 }
 
-// compact drops history up to where all collecting watches have come, or a little earlier.
+// compact compacts up to 100 revisions before the revision that the history's watches have all
+// reached, so that they miss no event.
 func compact(ctx context.Context, r *round, rng *rand.Rand) (func(context.Context) error, error) {
 	rev := r.watchers.Position() - rng.Int64N(100)
 	if rev < 2 {
@@ -319,8 +321,8 @@ func compact(ctx context.Context, r *round, rng *rand.Rand) (func(context.Contex
 	return nil, nil
 }
 
-// lag keeps a member away until the logs of its shards have been cut, so that it needs a snapshot,
-// while shards split and history is compacted.
+// lag keeps a member down until its shards' Raft logs are truncated, so that it needs a snapshot to
+// catch up. Half of the time it also splits a shard meanwhile.
 func lag(ctx context.Context, r *round, rng *rand.Rand) (func(context.Context) error, error) {
 	m := r.cluster.Members[rng.IntN(len(r.cluster.Members))]
 	if err := r.kill(m); err != nil {
@@ -335,7 +337,7 @@ func lag(ctx context.Context, r *round, rng *rand.Rand) (func(context.Context) e
 	return func(context.Context) error { return r.start(m) }, nil
 }
 
-// burst writes more entries than a log keeps, to a few keys, past the pace of the clients.
+// burst writes more entries than a Raft log keeps. It writes to a few keys, as fast as possible.
 func burst(ctx context.Context, r *round, rng *rand.Rand) {
 	for range 4 {
 		c := r.traffic.Client(300+r.nextClient(), r.clients[0].Member, r.plain[0], rand.New(rand.NewPCG(rng.Uint64(), 0)))
@@ -349,8 +351,8 @@ func burst(ctx context.Context, r *round, rng *rand.Rand) {
 	}
 }
 
-// stutter stops a member again and again for moments, as a machine that is short of processors or
-// has a slow disk does.
+// stutter repeatedly pauses a member for 10 to 160 ms, to simulate an overloaded machine or a slow
+// disk.
 func stutter(ctx context.Context, r *round, rng *rand.Rand) (func(context.Context) error, error) {
 	m := r.cluster.Members[rng.IntN(len(r.cluster.Members))]
 	still := time.Duration(10+rng.IntN(150)) * time.Millisecond
@@ -382,9 +384,9 @@ func stutter(ctx context.Context, r *round, rng *rand.Rand) (func(context.Contex
 	}, nil
 }
 
-// spoil corrupts a shard's store on a killed member. It always picks the same member, because data
-// that a quorum has lost cannot be recovered.
-func spoil(_ context.Context, r *round, rng *rand.Rand) (func(context.Context) error, error) {
+// corruptStore corrupts a shard's store on a killed member. It always picks the same member,
+// because data that a quorum has lost cannot be recovered.
+func corruptStore(_ context.Context, r *round, rng *rand.Rand) (func(context.Context) error, error) {
 	m := r.cluster.Members[r.cfg.Seed%uint64(len(r.cluster.Members))]
 	if err := r.kill(m); err != nil {
 		return nil, err
@@ -407,7 +409,7 @@ func diskFull(_ context.Context, r *round, _ *rand.Rand) (func(context.Context) 
 	if r.disk == nil {
 		return nil, nil
 	}
-	r.mayEnd(r.cluster.Members[0])
+	r.mayExit(r.cluster.Members[0])
 	if err := r.disk.Fill(); err != nil {
 		return nil, err
 	}

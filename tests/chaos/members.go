@@ -22,28 +22,30 @@ func (r *round) start(m *cluster.Member) error {
 		<-p.Exited()
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		if !r.mu.intended[p.Pid()] && !r.mu.mayEnd[m] {
-			r.mu.ended = append(r.mu.ended, fmt.Errorf("member %s ended by itself (%w); end of its log:\n%s", m.Name, p.Err(), m.LogTail(6<<10)))
+		if !r.mu.expectedExits[p.Pid()] && !r.mu.mayExit[m] {
+			r.mu.unexpectedExits = append(r.mu.unexpectedExits,
+				fmt.Errorf("member %s ended by itself (%w); end of its log:\n%s", m.Name, p.Err(), m.LogTail(6<<10)))
 		}
 	}()
 	return nil
 }
 
-func (r *round) intend(m *cluster.Member) {
+// expectExit records that the round itself is about to end the member's current process.
+func (r *round) expectExit(m *cluster.Member) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.mu.intended[m.Pid()] = true
+	r.mu.expectedExits[m.Pid()] = true
 }
 
-// mayEnd allows a member to exit from now on, because its disk is failing.
-func (r *round) mayEnd(m *cluster.Member) {
+// mayExit allows a member to exit from now on, because its disk is failing.
+func (r *round) mayExit(m *cluster.Member) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.mu.mayEnd[m] = true
+	r.mu.mayExit[m] = true
 }
 
 func (r *round) kill(m *cluster.Member) error {
-	r.intend(m)
+	r.expectExit(m)
 	if p := m.Process(); p != nil && r.disk != nil {
 		// A process that is blocked on a frozen disk exits only after the disk thaws.
 		_ = p.Signal(syscall.SIGKILL)
@@ -53,7 +55,7 @@ func (r *round) kill(m *cluster.Member) error {
 }
 
 func (r *round) stop(ctx context.Context, m *cluster.Member) error {
-	r.intend(m)
+	r.expectExit(m)
 	if !m.Running() {
 		return nil
 	}

@@ -14,16 +14,16 @@ import (
 // step is one fault of a plan.
 type step struct {
 	fault *fault
-	// calm comes before the fault, which then lasts for hold.
+	// calm is the pause before the fault, and hold is the fault's duration.
 	calm, hold time.Duration
 	seed       uint64
-	// over is a second fault that begins while this one is in force.
-	over *step
+	// overlap is a second fault that is injected while this one is active, or nil.
+	overlap *step
 }
 
 // has reports whether the step includes the named fault.
 func (s *step) has(name string) bool {
-	return s != nil && (s.fault.name == name || s.over.has(name))
+	return s != nil && (s.fault.name == name || s.overlap.has(name))
 }
 
 // makePlan chooses faults for about the configured duration.
@@ -50,7 +50,7 @@ func makePlan(cfg Config, rng *rand.Rand) ([]step, error) {
 			over := choose()
 			over.hold = min(over.hold, s.hold)
 			if !s.fault.disk || !over.fault.disk { // a frozen disk cannot be filled
-				s.over = &over
+				s.overlap = &over
 			}
 		}
 		plan = append(plan, s)
@@ -58,7 +58,7 @@ func makePlan(cfg Config, rng *rand.Rand) ([]step, error) {
 	return plan, nil
 }
 
-// executeUnderLoad runs the plan next to the round's own workload, if it has one.
+// executeUnderLoad runs the plan concurrently with the round's custom workload, if it has one.
 func (r *round) executeUnderLoad(ctx context.Context, plan []step, result *Result) error {
 	if r.load == nil {
 		return r.execute(ctx, plan, result)
@@ -76,7 +76,7 @@ func (r *round) executeUnderLoad(ctx context.Context, plan []step, result *Resul
 func (r *round) execute(ctx context.Context, plan []step, result *Result) error {
 	var errs []error
 	for i := range plan {
-		if err := errors.Join(pause.Wait(ctx, plan[i].calm), r.strike(ctx, &plan[i], result)); err != nil {
+		if err := errors.Join(pause.Wait(ctx, plan[i].calm), r.inject(ctx, &plan[i], result)); err != nil {
 			errs = append(errs, err)
 			break
 		}
@@ -94,17 +94,17 @@ func (r *round) execute(ctx context.Context, plan []step, result *Result) error 
 	return errors.Join(errs...)
 }
 
-func (r *round) strike(ctx context.Context, s *step, result *Result) error {
+func (r *round) inject(ctx context.Context, s *step, result *Result) error {
 	name := s.fault.name
-	heal, err := s.fault.strike(ctx, r, rand.New(rand.NewPCG(s.seed, 0)))
+	heal, err := s.fault.inject(ctx, r, rand.New(rand.NewPCG(s.seed, 0)))
 	if err != nil {
 		return fmt.Errorf("%s: %w", name, err)
 	}
 	r.note("%s for %v", name, s.hold.Round(time.Millisecond))
 	begin := time.Now()
 	var errs []error
-	if s.over != nil {
-		errs = append(errs, pause.Wait(ctx, (s.hold-s.over.hold)/2), r.strike(ctx, s.over, result))
+	if s.overlap != nil {
+		errs = append(errs, pause.Wait(ctx, (s.hold-s.overlap.hold)/2), r.inject(ctx, s.overlap, result))
 	}
 	errs = append(errs, pause.Wait(ctx, s.hold-time.Since(begin)))
 	if heal != nil {

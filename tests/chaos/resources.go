@@ -13,7 +13,7 @@ import (
 // resources is a member's resource use.
 type resources struct {
 	goroutines, fds int
-	heap            int64 // bytes in use after a collection
+	heap            int64 // bytes in use after a garbage collection
 	replicas        int
 }
 
@@ -21,15 +21,15 @@ type resources struct {
 // buffers, so the allowance grows with the round's splits and moves.
 const (
 	tolerance            = 1.05
-	slackGoroutines      = 24 // streams of clients and watches of the round, which come and go
-	slackFDs             = 24 // tables of stores, of which compactions make more and fewer
+	slackGoroutines      = 24 // client streams and watches come and go
+	slackFDs             = 24 // compactions change the number of open tables
 	slackHeap            = 24 << 20
 	goroutinesPerReplica = 24
 	fdsPerReplica        = 24
 	heapPerReplica       = 4 << 20
 )
 
-// measure looks at every member.
+// measure returns each member's resource use.
 func (r *round) measure(ctx context.Context) ([]resources, error) {
 	shards, err := r.shards(ctx)
 	if err != nil {
@@ -80,8 +80,8 @@ func measure(ctx context.Context, m *cluster.Member) (resources, error) {
 	return u, nil
 }
 
-// demandResources checks that the members' resource use returns to about its earlier level.
-func (r *round) demandResources(ctx context.Context, before []resources, healed time.Time) error {
+// checkResources checks that the members' resource use returns to about its earlier level.
+func (r *round) checkResources(ctx context.Context, before []resources, healed time.Time) error {
 	deadline := healed.Add(r.cfg.Recovery)
 	if soon := time.Now().Add(r.cfg.Recovery / 2); soon.After(deadline) {
 		deadline = soon
@@ -94,7 +94,7 @@ func (r *round) demandResources(ctx context.Context, before []resources, healed 
 		}
 		for i, m := range r.cluster.Members {
 			b, n := before[i], now[i]
-			more := max(n.replicas-b.replicas, 0) // with fewer replicas it may own more of them
+			more := max(n.replicas-b.replicas, 0) // no lower limit for fewer replicas: it may own more of them
 			if limit := int(tolerance*float64(b.goroutines)) + slackGoroutines + more*goroutinesPerReplica; n.goroutines > limit {
 				return fmt.Errorf("%s has %d goroutines, had %d, may have %d", m.Name, n.goroutines, b.goroutines, limit)
 			}

@@ -23,14 +23,14 @@ import (
 )
 
 const (
-	// snapshotEntries is how many entries a shard's log has before it is cut: few, so that a member
-	// that was away needs a snapshot.
+	// snapshotEntries is the number of entries after which a shard's Raft log is truncated. It is
+	// low, so that a member that was down needs a snapshot.
 	snapshotEntries = 200
 	catchUpEntries  = 20
 	maxSplits       = 5
-	// pace is the interval between a client's requests, for a few hundred requests per second in
-	// all.
-	pace = 10 * time.Millisecond
+	// requestInterval is the interval between a client's requests, for a few hundred requests per
+	// second in all.
+	requestInterval = 10 * time.Millisecond
 	// defaultRecovery is the allowed recovery time on an idle machine after all faults are healed.
 	defaultRecovery = 10 * time.Second
 )
@@ -39,18 +39,18 @@ const (
 type Config struct {
 	// Binary is the server to test.
 	Binary string
-	// Seed decides everything that is up to chance.
+	// Seed determines all random choices.
 	Seed uint64
 	// Faults is how long faults are injected. The round takes about 15 s longer.
 	Faults time.Duration
 	// Recovery is the allowed recovery time after all faults are healed. 0 means 10 s.
 	Recovery time.Duration
-	// Only are the names of the faults to choose from; empty means all.
+	// Only lists the names of the faults to choose from. If it is empty, all faults are used.
 	Only []string
-	// Args are further flags of every member.
+	// Args are additional flags for every member.
 	Args []string
-	// Connect opens the clients whose requests are judged, each to all members; nil means stock
-	// clients, each to one.
+	// Connect creates the clients whose requests are recorded and checked, given the endpoints of
+	// all members. If it is nil, the round uses stock clients that each connect to one member.
 	Connect func(endpoints []string) (*clientv3.Client, error)
 	// Log reports each event.
 	Log func(format string, args ...any)
@@ -62,13 +62,13 @@ type Result struct {
 	Watches int
 	// OneShard is set if the server rejected cross-shard transactions.
 	OneShard bool
-	// Held is how long each fault was in force.
+	// Held is the total time for which each fault was active, by name.
 	Held map[string]time.Duration
 	// Missing is the reason why disk faults were unavailable, or empty.
 	Missing string
 }
 
-// Names are the names of all faults.
+// Names returns the names of all faults.
 func Names() []string {
 	var names []string
 	for _, f := range faults {
@@ -87,9 +87,9 @@ type round struct {
 	load       workload
 	cluster    *cluster.Cluster
 	disk       *cluster.Disk
-	certs      string             // directory of the certificates, if peers speak TLS
+	certs      string             // certificate directory, if peers use TLS
 	plain      []*clientv3.Client // one per member
-	special    []*clientv3.Client // those of Config.Connect
+	custom     []*clientv3.Client // created by Config.Connect
 	ids        map[uint64]*cluster.Member
 	traffic    *traffic.Traffic
 	clients    []*traffic.Client
@@ -100,9 +100,9 @@ type round struct {
 	mu struct {
 		sync.Mutex
 		splits, clients int
-		intended        map[int]bool // process ids that were meant to end
-		mayEnd          map[*cluster.Member]bool
-		ended           []error
+		expectedExits   map[int]bool // IDs of the processes that the round stopped or killed
+		mayExit         map[*cluster.Member]bool
+		unexpectedExits []error
 		timeline        []string
 	}
 }
@@ -118,7 +118,7 @@ func runWith(ctx context.Context, cfg Config, members int, load workload) (Resul
 	cfg.Recovery = cmp.Or(cfg.Recovery, defaultRecovery)
 	rng := rand.New(rand.NewPCG(cfg.Seed, 1))
 	r := &round{cfg: cfg, load: load, traffic: traffic.New(), ids: map[uint64]*cluster.Member{}, started: time.Now()}
-	r.mu.intended, r.mu.mayEnd = map[int]bool{}, map[*cluster.Member]bool{}
+	r.mu.expectedExits, r.mu.mayExit = map[int]bool{}, map[*cluster.Member]bool{}
 	plan, err := makePlan(cfg, rng)
 	if err != nil {
 		return Result{}, err
@@ -132,23 +132,23 @@ func runWith(ctx context.Context, cfg Config, members int, load workload) (Resul
 		panic(fmt.Sprintf("chaos: the round with seed %d does not end", cfg.Seed))
 	})
 	defer watchdog.Stop()
-	if err := r.lay(rng, members, plan, &result); err != nil {
+	if err := r.createCluster(rng, members, plan, &result); err != nil {
 		return result, errors.Join(err, r.close())
 	}
-	err = r.play(ctx, rng, plan, &result)
+	err = r.run(ctx, rng, plan, &result)
 	if err != nil {
-		err = r.keep(err)
+		err = r.saveEvidence(err)
 	}
 	return result, errors.Join(err, r.close())
 }
 
-// lay creates the cluster without starting it.
-func (r *round) lay(rng *rand.Rand, members int, plan []step, result *Result) error {
+// createCluster creates the cluster without starting it.
+func (r *round) createCluster(rng *rand.Rand, members int, plan []step, result *Result) error {
 	args := []string{
 		fmt.Sprintf("--snapshot-count=%d", snapshotEntries), fmt.Sprintf("--snapshot-catchup-entries=%d", catchUpEntries),
 		"--watch-progress-notify-interval=300ms", "--enable-pprof",
 	}
-	// Shards at birth: between one and six.
+	// Start with between one and six shards.
 	var bounds []string
 	for n := rng.IntN(6); n > 0; n-- {
 		if at := traffic.Key(1 + rng.IntN(traffic.Keys-1)); !slices.Contains(bounds, at) {
@@ -195,7 +195,7 @@ func (r *round) lay(rng *rand.Rand, members int, plan []step, result *Result) er
 	return nil
 }
 
-func (r *round) play(ctx context.Context, rng *rand.Rand, plan []step, result *Result) error {
+func (r *round) run(ctx context.Context, rng *rand.Rand, plan []step, result *Result) error {
 	starting, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
 	for _, m := range r.cluster.Members {
@@ -225,7 +225,7 @@ func (r *round) play(ctx context.Context, rng *rand.Rand, plan []step, result *R
 	var working sync.WaitGroup
 	if r.load == nil {
 		for _, c := range r.clients {
-			working.Go(func() { c.Work(stop, pace) })
+			working.Go(func() { c.Work(stop, requestInterval) })
 		}
 		r.useLeases(&working, stop)
 	}
@@ -241,24 +241,24 @@ func (r *round) play(ctx context.Context, rng *rand.Rand, plan []step, result *R
 	failed := r.executeUnderLoad(ctx, plan, result)
 	r.note("healed")
 	healed := time.Now()
-	serving := r.demandService(ctx, healed)
+	serving := r.checkServing(ctx, healed)
 	close(stop)
 	working.Wait()
 	r.background.Wait()
 	if err := errors.Join(failed, serving); err != nil {
-		return errors.Join(err, r.judge(result, false))
+		return errors.Join(err, r.checkHistory(result, false))
 	}
-	if err := r.demandNoLeases(ctx); err != nil {
-		return errors.Join(err, r.judge(result, false))
+	if err := r.checkLeasesExpire(ctx); err != nil {
+		return errors.Join(err, r.checkHistory(result, false))
 	}
-	quiet := r.demandQuiet(ctx, time.Now())
-	if err := r.judge(result, quiet == nil); err != nil || quiet != nil {
+	quiet := r.checkWatchesCaughtUp(ctx, time.Now())
+	if err := r.checkHistory(result, quiet == nil); err != nil || quiet != nil {
 		return errors.Join(quiet, err)
 	}
-	if err := r.demandHashes(ctx); err != nil {
+	if err := r.checkHashes(ctx); err != nil {
 		return err
 	}
-	return r.demandResources(ctx, before, healed)
+	return r.checkResources(ctx, before, healed)
 }
 
 // connect opens the clients: one for watches and three for requests through each member.
@@ -273,7 +273,7 @@ func (r *round) connect(ctx context.Context) error {
 			if cli, err = r.cfg.Connect(r.cluster.Endpoints()); err != nil {
 				return err
 			}
-			r.special = append(r.special, cli)
+			r.custom = append(r.custom, cli)
 		}
 		for range 3 {
 			id := r.nextClient()
@@ -303,7 +303,7 @@ func (r *round) nextClient() int {
 	return r.mu.clients - 1
 }
 
-// note adds to the timeline of the round.
+// note logs an event and adds it to the round's timeline.
 func (r *round) note(format string, args ...any) {
 	line := fmt.Sprintf("%7.3f s  ", time.Since(r.started).Seconds()) + fmt.Sprintf(format, args...)
 	r.cfg.Log("%s", line)
@@ -315,7 +315,7 @@ func (r *round) note(format string, args ...any) {
 func (r *round) compact(ctx context.Context, c *traffic.Client, rev int64, physical bool) {
 	ctx, cancel := context.WithTimeout(ctx, traffic.Timeout)
 	defer cancel()
-	// Its fate is in the history.
+	// The recorder adds the outcome to the history, which is checked later.
 	_, _ = r.traffic.Recorder.Do(ctx, c.KV, c.ID, c.Member, history.Request{Compact: &pb.CompactionRequest{Revision: rev, Physical: physical}})
 }
 
@@ -329,13 +329,13 @@ func (r *round) close() error {
 		return nil
 	}
 	for _, m := range r.cluster.Members {
-		r.intend(m)
+		r.expectExit(m)
 	}
-	for _, cli := range slices.Concat(r.plain, r.special) {
+	for _, cli := range slices.Concat(r.plain, r.custom) {
 		errs = append(errs, cli.Close())
 	}
 	if r.disk != nil {
-		_ = r.disk.Thaw() // so that its member can end; closing it tells what went wrong
+		_ = r.disk.Thaw() // lets the member exit; Close reports any error
 		errs = append(errs, r.cluster.KillAll(), r.disk.Close())
 	}
 	return errors.Join(append(errs, r.cluster.Close())...)

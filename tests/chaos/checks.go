@@ -20,7 +20,7 @@ import (
 // pollInterval is the pause between two checks of a condition.
 const pollInterval = 50 * time.Millisecond
 
-// until repeats cond until it holds, or the deadline is past.
+// until polls cond until it succeeds or the deadline passes.
 func until(ctx context.Context, deadline time.Time, what string, cond func(context.Context) error) error {
 	ctx, cancel := context.WithDeadline(ctx, deadline)
 	defer cancel()
@@ -30,8 +30,8 @@ func until(ctx context.Context, deadline time.Time, what string, cond func(conte
 	return nil
 }
 
-// demandService checks that every member serves reads and writes on every shard again.
-func (r *round) demandService(ctx context.Context, healed time.Time) error {
+// checkServing checks that every member serves reads and writes on every shard again.
+func (r *round) checkServing(ctx context.Context, healed time.Time) error {
 	errs := make([]error, len(r.cluster.Members))
 	var wg sync.WaitGroup
 	for i, m := range r.cluster.Members {
@@ -67,42 +67,43 @@ func (r *round) demandService(ctx context.Context, healed time.Time) error {
 	return nil
 }
 
-// demandQuiet checks that every watch delivers the last write.
-func (r *round) demandQuiet(ctx context.Context, healed time.Time) error {
+// checkWatchesCaughtUp checks that every watch delivers the last write.
+func (r *round) checkWatchesCaughtUp(ctx context.Context, healed time.Time) error {
 	deadline := healed.Add(r.cfg.Recovery)
 	if soon := time.Now().Add(r.cfg.Recovery / 2); soon.After(deadline) {
-		deadline = soon // splits and bursts that were under way have ended only now
+		deadline = soon // splits and write bursts that were in progress may have only just finished
 	}
 	return until(ctx, deadline, "watches", func(context.Context) error { return r.watchers.CaughtUp() })
 }
 
-// judge runs all checks on the recorded history.
-func (r *round) judge(result *Result, complete bool) error {
-	errs := r.members()
+// checkHistory runs all checks on the recorded history.
+func (r *round) checkHistory(result *Result, complete bool) error {
+	errs := r.crashErrors()
 	var err error
 	result.Report, result.Watches, err = r.watchers.Judge(complete)
 	result.OneShard = r.traffic.OneShard()
 	return errors.Join(append(errs, err)...)
 }
 
-// members returns an error for each member that exited unexpectedly or panicked.
-func (r *round) members() []error {
+// crashErrors returns an error for each member that exited unexpectedly or panicked.
+func (r *round) crashErrors() []error {
 	r.mu.Lock()
-	errs := append([]error(nil), r.mu.ended...)
+	errs := append([]error(nil), r.mu.unexpectedExits...)
 	r.mu.Unlock()
 	for _, m := range r.cluster.Members {
 		said := m.Panic()
-		// Its raft log cannot be written: a member stops rather than going on in doubt.
+		// A member panics on purpose if it cannot write its Raft log. That is expected only if the
+		// round filled its disk.
 		first, _, _ := strings.Cut(said, "\n")
-		if said != "" && !(strings.HasSuffix(first, "no space left on device") && r.mu.mayEnd[m]) {
+		if said != "" && !(strings.HasSuffix(first, "no space left on device") && r.mu.mayExit[m]) {
 			errs = append(errs, fmt.Errorf("member %s printed %s", m.Name, said))
 		}
 	}
 	return errs
 }
 
-// demandHashes checks that all members have the same hash.
-func (r *round) demandHashes(ctx context.Context) error {
+// checkHashes checks that all members have the same hash.
+func (r *round) checkHashes(ctx context.Context) error {
 	rev := r.watchers.Position()
 	return until(ctx, time.Now().Add(r.cfg.Recovery), "hashes", func(ctx context.Context) error {
 		sums := map[uint32][]string{}
@@ -120,8 +121,8 @@ func (r *round) demandHashes(ctx context.Context) error {
 	})
 }
 
-// keep saves the evidence of a failure, and adds its location to the error.
-func (r *round) keep(err error) error {
+// saveEvidence saves the evidence of a failure, and adds its location to the error.
+func (r *round) saveEvidence(err error) error {
 	dir, mkErr := os.MkdirTemp("", fmt.Sprintf("kvd-chaos-%d-", r.cfg.Seed))
 	if mkErr != nil {
 		return errors.Join(err, mkErr)
