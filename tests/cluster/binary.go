@@ -7,13 +7,13 @@ import (
 	"path/filepath"
 )
 
-// Binary finds the program of kvd that an environment variable names, or builds the one of that
-// name into a directory.
+// Binary returns the path of one of kvd's programs. If the environment variable is set, it holds
+// the path. Otherwise Binary builds cmd/NAME into dir.
 func Binary(dir, variable, name string) (string, error) {
 	return Program(dir, variable, name, "github.com/kvd-io/kvd/cmd/"+name)
 }
 
-// Program is Binary for the program of any package.
+// Program is like Binary, but builds the given package.
 func Program(dir, variable, name, pkg string) (string, error) {
 	if path := os.Getenv(variable); path != "" {
 		return filepath.Abs(path)

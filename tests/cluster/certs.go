@@ -119,8 +119,8 @@ func (c *Certs) Issue(dir, name string, s Subject) (certPath, keyPath string, er
 	return certPath, keyPath, writePEM(keyPath, "EC PRIVATE KEY", keyDER)
 }
 
-// Revoke writes a list, in DER form as etcd reads it, of the given certificates, by path, as
-// revoked.
+// Revoke writes a certificate revocation list to path, in the DER format that etcd reads.
+// certificates are the paths of the certificates to revoke.
 func (c *Certs) Revoke(path string, certificates ...string) error {
 	c.serial++
 	list := &x509.RevocationList{Number: big.NewInt(c.serial), ThisUpdate: c.notBefore, NextUpdate: c.notAfter}
@@ -142,7 +142,7 @@ func (c *Certs) Revoke(path string, certificates ...string) error {
 	return nil
 }
 
-// ClientConfig is the TLS configuration of a client that shows the client certificate.
+// ClientConfig returns the TLS configuration of a client that presents the client certificate.
 func (c *Certs) ClientConfig() (*tls.Config, error) {
 	conf, err := c.AnonymousConfig()
 	if err != nil {
@@ -156,7 +156,8 @@ func (c *Certs) ClientConfig() (*tls.Config, error) {
 	return conf, nil
 }
 
-// AnonymousConfig trusts the authority but shows no certificate.
+// AnonymousConfig returns the TLS configuration of a client that trusts the CA but presents no
+// certificate.
 func (c *Certs) AnonymousConfig() (*tls.Config, error) {
 	b, err := os.ReadFile(c.CA)
 	if err != nil {

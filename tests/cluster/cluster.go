@@ -87,7 +87,7 @@ func Start(ctx context.Context, opts Options) (*Cluster, error) {
 	return c, nil
 }
 
-// StartAll starts every member that does not run and waits until all are ready and healthy.
+// StartAll starts every member that is not running, and waits until all are ready and healthy.
 func (c *Cluster) StartAll(ctx context.Context) error {
 	for _, m := range c.Members {
 		if m.Running() {
@@ -157,7 +157,7 @@ func (c *Cluster) Endpoints() []string {
 	return eps
 }
 
-// Pids are the process ids of all members that run.
+// Pids returns the process IDs of the running members.
 func (c *Cluster) Pids() []int {
 	var pids []int
 	for _, m := range c.Members {
@@ -202,7 +202,8 @@ func (c *Cluster) TLSConfig() (*tls.Config, error) {
 	return c.opts.ClientTLS.ClientConfig()
 }
 
-// Client connects a stock client to the given members, all if none is named. The caller closes it.
+// Client connects a stock client to the given members, or to all members if none is given. The
+// caller closes it.
 func (c *Cluster) Client(members ...*Member) (*clientv3.Client, error) {
 	conf, err := c.TLSConfig()
 	if err != nil {
@@ -226,7 +227,8 @@ func (c *Cluster) client(conf *tls.Config, members []*Member, url func(*Member) 
 		DialKeepAliveTime:    2 * time.Second,
 		DialKeepAliveTimeout: 5 * time.Second,
 		Logger:               zap.NewNop(),
-		// By default a client dials a member that was down for long only after minutes.
+		// Limit the reconnect backoff. By default, a client can take minutes to reconnect to a
+		// member that was down for a long time.
 		DialOptions: append(options, grpc.WithConnectParams(grpc.ConnectParams{
 			Backoff:           backoff.Config{BaseDelay: 100 * time.Millisecond, Multiplier: 1.6, Jitter: 0.2, MaxDelay: time.Second},
 			MinConnectTimeout: 5 * time.Second,

@@ -22,28 +22,28 @@ import (
 	"github.com/kvd-io/kvd/internal/tick"
 )
 
-// The test binary plays the members: TestMain turns it into one when the variable is set.
+// The tests use their own binary as a fake member: TestMain runs the role that roleEnv selects.
 const (
-	roleEnv    = "CLUSTER_TEST_ROLE"
-	memberRole = "member" // serves /health, ends on SIGTERM
-	doomedRole = "doomed" // prints something and fails
-	parentRole = "parent" // starts a member and panics
+	roleEnv     = "CLUSTER_TEST_ROLE"
+	memberRole  = "member" // serves /health and exits on SIGTERM
+	failingRole = "doomed" // prints a message and exits with an error
+	parentRole  = "parent" // starts a member and panics
 )
 
 func TestMain(m *testing.M) {
 	switch os.Getenv(roleEnv) {
 	case memberRole:
-		os.Exit(playMember())
-	case doomedRole:
+		os.Exit(runFakeMember())
+	case failingRole:
 		fmt.Println("this member has a reason to fail")
 		os.Exit(3)
 	case parentRole:
-		playParent()
+		runPanickingParent()
 	}
 	os.Exit(m.Run())
 }
 
-func playMember() int {
+func runFakeMember() int {
 	for _, e := range os.Environ() {
 		if strings.HasPrefix(e, "ETCD_") || strings.HasPrefix(e, "KVD_") {
 			fmt.Println("leaked", e)
@@ -75,7 +75,7 @@ func playMember() int {
 	return 0
 }
 
-func playParent() {
+func runPanickingParent() {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 	defer cancel()
 	c, err := Start(ctx, memberOptions())
@@ -91,7 +91,7 @@ func memberOptions() Options {
 	return Options{Binary: os.Args[0], Env: []string{roleEnv + "=" + memberRole}}
 }
 
-func within(t *testing.T) context.Context {
+func testContext(t *testing.T) context.Context {
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	t.Cleanup(cancel)
 	return ctx
@@ -101,7 +101,7 @@ func TestLifecycle(t *testing.T) {
 	t.Setenv("ETCD_NAME", "leaks")
 	o := memberOptions()
 	o.Members = 3
-	c, err := Start(within(t), o)
+	c, err := Start(testContext(t), o)
 	require.NoError(t, err)
 	defer c.Close()
 	if n := len(c.Pids()); n != 3 {
@@ -125,7 +125,7 @@ func TestLifecycle(t *testing.T) {
 		t.Errorf("memory %d, %v", rss, err)
 	}
 	old := m.Pid()
-	require.NoError(t, m.Restart(within(t)))
+	require.NoError(t, m.Restart(testContext(t)))
 	if m.Pid() == old {
 		t.Error("the process is the same after a restart")
 	}
@@ -133,11 +133,11 @@ func TestLifecycle(t *testing.T) {
 	if m.Running() || len(c.Pids()) != 2 {
 		t.Error("a killed member runs")
 	}
-	if err := m.Health(within(t)); err == nil {
+	if err := m.Health(testContext(t)); err == nil {
 		t.Error("a killed member is healthy")
 	}
-	require.NoError(t, c.StartAll(within(t)))
-	require.NoError(t, c.StopAll(within(t)))
+	require.NoError(t, c.StartAll(testContext(t)))
+	require.NoError(t, c.StopAll(testContext(t)))
 	assert.NoError(t, m.Process().Err(), "the member did not end in an orderly way")
 	require.NoError(t, c.Close())
 	if _, err := os.Stat(c.Dir); !errors.Is(err, os.ErrNotExist) {
@@ -146,7 +146,7 @@ func TestLifecycle(t *testing.T) {
 }
 
 func TestPausedMemberDoesNotStop(t *testing.T) {
-	c, err := Start(within(t), memberOptions())
+	c, err := Start(testContext(t), memberOptions())
 	require.NoError(t, err)
 	defer c.Close()
 	m := c.Members[0]
@@ -157,21 +157,21 @@ func TestPausedMemberDoesNotStop(t *testing.T) {
 		t.Errorf("stopping a frozen member: %v", err)
 	}
 	require.NoError(t, m.Resume())
-	assert.NoError(t, m.Stop(within(t)))
+	assert.NoError(t, m.Stop(testContext(t)))
 }
 
-func TestEarlyEndIsExplained(t *testing.T) {
+func TestStartReportsLogOfExitedMember(t *testing.T) {
 	o := memberOptions()
-	o.Env = []string{roleEnv + "=" + doomedRole}
-	_, err := Start(within(t), o)
+	o.Env = []string{roleEnv + "=" + failingRole}
+	_, err := Start(testContext(t), o)
 	if err == nil || !strings.Contains(err.Error(), "this member has a reason to fail") || !strings.Contains(err.Error(), "exit status 3") {
 		t.Errorf("got %v", err)
 	}
 }
 
-// TestMembersDieWithTheirParent: nothing is left when the program that uses the cluster panics.
+// No member keeps running after the program that started the cluster panics.
 func TestMembersDieWithTheirParent(t *testing.T) {
-	cmd := exec.CommandContext(within(t), os.Args[0])
+	cmd := exec.CommandContext(testContext(t), os.Args[0])
 	cmd.Env = append(os.Environ(), roleEnv+"="+parentRole)
 	out, err := cmd.CombinedOutput()
 	if err == nil {
@@ -184,7 +184,7 @@ func TestMembersDieWithTheirParent(t *testing.T) {
 	defer os.RemoveAll(f[2])
 	pid, err := strconv.Atoi(f[1])
 	require.NoError(t, err)
-	for range tick.Every(within(t), pollInterval) {
+	for range tick.Every(testContext(t), pollInterval) {
 		// A zombie process, which init has not reaped yet, does not count as running.
 		stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 		if err != nil || strings.Contains(string(stat), ") Z ") {
@@ -221,7 +221,7 @@ func TestCPUTime(t *testing.T) {
 		t.Fatalf("machine: %v of %v, %v", busy, total, err)
 	}
 	var x uint64
-	for ctx := within(t); ; {
+	for ctx := testContext(t); ; {
 		for i := range uint64(10_000_000) {
 			x += i * x
 		}

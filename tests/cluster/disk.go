@@ -11,15 +11,15 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Disk is a small file system of one member's own, which can be filled and frozen.
+// Disk is a small file system for one member, which a test can fill and freeze.
 type Disk struct {
-	// Mount is where it is.
+	// Mount is the mount point.
 	Mount          string
 	image, ballast string
 }
 
 const (
-	diskBytes = 1 << 30 // of the image, which is sparse
+	diskBytes = 1 << 30 // size of the sparse image file
 	// FIFREEZE and FITHAW of linux/fs.h: _IOWR('X', 119, int) and _IOWR('X', 120, int).
 	fiFreeze = 0xc0045877
 	fiThaw   = 0xc0045878
@@ -49,7 +49,7 @@ func NewDisk(dir string) (*Disk, error) {
 	return d, nil
 }
 
-// Fill leaves no room on the disk.
+// Fill uses up all free space on the disk.
 func (d *Disk) Fill() error {
 	f, err := os.Create(d.ballast)
 	if err != nil {
@@ -98,7 +98,7 @@ func (d *Disk) control(request uint) error {
 	return nil
 }
 
-// Close unmounts the disk, thawed, once its member is gone.
+// Close thaws and unmounts the disk. The member must have exited.
 func (d *Disk) Close() error {
 	thawed := d.Thaw()
 	out, err := exec.Command("umount", d.Mount).CombinedOutput()

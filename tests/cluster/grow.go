@@ -14,7 +14,7 @@ func (c *Cluster) Add(join ...*Member) (*Member, error) {
 	for _, other := range append(join, m) {
 		parts = append(parts, other.Name+"="+other.PeerURL)
 	}
-	// Of a flag that is given twice the last one counts.
+	// These flags override the defaults, because the last value of a repeated flag wins.
 	m.SetArgs("--initial-cluster="+strings.Join(parts, ","), "--initial-cluster-state=existing")
 	return m, nil
 }

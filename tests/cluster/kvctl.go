@@ -34,7 +34,7 @@ func kvctl(ctx context.Context, binary string, endpoints, args []string) ([]byte
 type Shard struct {
 	ID    uint64 `json:"id"`
 	Start string `json:"start"`
-	// Owner is nil while there is none.
+	// Owner is nil if the shard has no owner.
 	Owner *struct {
 		Name string `json:"name"`
 	} `json:"owner"`
@@ -50,7 +50,7 @@ type Shard struct {
 	Operation string `json:"operation"`
 }
 
-// Voters are the members with replicas that vote and stay.
+// Voters returns the names of the members whose replicas vote and are not leaving.
 func (s Shard) Voters() []string {
 	var names []string
 	for _, r := range s.Replicas {
@@ -67,7 +67,7 @@ func (s Shard) Whole(n int) bool {
 	return len(s.Voters()) == n && len(s.Replicas) == n && s.Operation == "" && s.Owner != nil && s.Phase == "serving"
 }
 
-// Shards runs kvctl shard list, with further flags if there are any.
+// Shards runs `kvctl shard list` with any additional flags, and parses its output.
 func (c *Cluster) Shards(ctx context.Context, binary string, flags ...string) ([]Shard, error) {
 	out, err := c.Kvctl(ctx, binary, append(flags, "shard", "list", "-w", "json")...)
 	if err != nil {

@@ -7,8 +7,7 @@ import (
 	"os"
 )
 
-// logReader follows a growing file from an offset and looks for texts in it, reading every byte
-// once.
+// logReader searches a growing log file from an offset, and reads each byte only once.
 type logReader struct {
 	file    *os.File
 	offset  int64

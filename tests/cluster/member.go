@@ -31,8 +31,8 @@ type Member struct {
 	// Index counts from 0; Name is the member's --name.
 	Index int
 	Name  string
-	// ClientURL is where it listens for clients, Address is its host and port; PeerURL is what it
-	// advertises to the other members.
+	// ClientURL is the member's client listener, and Address is that URL's host and port. PeerURL
+	// is the URL that the member advertises to its peers.
 	ClientURL, PeerURL, Address string
 	// DataDir and LogPath are below Dir. All runs append to the same log.
 	Dir, DataDir, LogPath string
@@ -40,7 +40,7 @@ type Member struct {
 	cluster         *Cluster
 	ports           []*loopback.Port
 	firstTenantPort int
-	listenPeer      string // PeerURL, or what lies behind the proxy there
+	listenPeer      string // PeerURL, or the real listener behind the proxy at PeerURL
 
 	mu struct {
 		sync.Mutex
@@ -51,7 +51,7 @@ type Member struct {
 	}
 }
 
-// SetBinary has the member run another build from its next start on.
+// SetBinary sets the binary that the member runs from its next start.
 func (m *Member) SetBinary(path string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -69,7 +69,7 @@ func (m *Member) SetArgs(args ...string) {
 	m.mu.extra = args
 }
 
-// Args are the flags of the next start.
+// Args returns the flags that the next start will use.
 func (m *Member) Args() []string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -129,7 +129,7 @@ func (m *Member) Start() error {
 	return nil
 }
 
-// Process is the current or last run; nil before the first.
+// Process returns the member's current or most recent process, or nil if it was never started.
 func (m *Member) Process() *Process {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -155,7 +155,7 @@ func (m *Member) runningLocked() bool {
 	}
 }
 
-// Pid is the process id of the current or last run, 0 before the first.
+// Pid returns the ID of the member's current or most recent process, or 0 if it was never started.
 func (m *Member) Pid() int {
 	if p := m.Process(); p != nil {
 		return p.Pid()
@@ -202,7 +202,7 @@ func (m *Member) signal(sig os.Signal) error {
 	return nil
 }
 
-// Restart stops the member in an orderly way, starts it again and waits until it serves clients.
+// Restart stops the member gracefully, starts it again and waits until it serves clients.
 func (m *Member) Restart(ctx context.Context) error {
 	if err := m.Stop(ctx); err != nil {
 		return err
@@ -236,7 +236,7 @@ func (m *Member) WaitLog(ctx context.Context, text string) error {
 		var gone bool
 		select {
 		case <-p.Exited():
-			gone = true // look once more, then give up
+			gone = true // read the log one last time
 		default:
 		}
 		found, err := r.find([]byte(text))
@@ -297,7 +297,7 @@ func (m *Member) Readiness(ctx context.Context) error {
 	return nil
 }
 
-// WaitHealthy waits until the member calls itself healthy.
+// WaitHealthy waits until the member reports that it is healthy.
 func (m *Member) WaitHealthy(ctx context.Context) error {
 	return m.wait(ctx, func(ctx context.Context) error {
 		ctx, cancel := context.WithTimeout(ctx, 2*time.Second)

@@ -10,14 +10,12 @@ import (
 	"time"
 )
 
-// Network stands between the members of a cluster: each advertises the address of a proxy as its
-// peer URL and listens elsewhere. It works in user space and without privileges, on the bytes of
-// connections: a byte that is held back arrives later, as with TCP on a bad line, and is lost only
-// with its connection.
+// Network injects faults into the traffic between members. Each member advertises the address of a
+// TCP proxy as its peer URL, and listens on another port. The proxies need no privileges. As with
+// TCP on a bad link, data is only ever delayed, unless its whole connection is closed.
 //
-// Rules hold for a direction between two members, whoever opened the connection: Cut(0, 1) holds
-// back what member 0 sends on connections to member 1 as well as what it answers on connections
-// from member 1.
+// A fault applies to one direction between two members, regardless of which member opened the
+// connection. Cut(0, 1) blocks both member 0's requests to member 1 and its responses to member 1.
 type Network struct {
 	cluster *Cluster
 
@@ -26,7 +24,7 @@ type Network struct {
 		proxies []*proxy // one for each member; a cluster may grow
 		rules   map[direction]rule
 		changed chan struct{} // closed and replaced when rules change
-		conns   map[*conduit]struct{}
+		conns   map[*proxiedConn]struct{}
 		closed  bool
 	}
 }
@@ -48,11 +46,11 @@ func newNetwork(c *Cluster) *Network {
 	n := &Network{cluster: c}
 	n.mu.rules = map[direction]rule{}
 	n.mu.changed = make(chan struct{})
-	n.mu.conns = map[*conduit]struct{}{}
+	n.mu.conns = map[*proxiedConn]struct{}{}
 	return n
 }
 
-// Cut holds back all that member from sends to member to.
+// Cut blocks the data that member from sends to member to, until Heal is called.
 func (n *Network) Cut(from, to int) { n.change(from, to, func(r *rule) { r.cut = true }) }
 
 // Isolate cuts a member off from all others, in both directions.
@@ -120,7 +118,7 @@ func (n *Network) rule(d direction) (rule, <-chan struct{}) {
 	return n.mu.rules[d], n.mu.changed
 }
 
-// arrival is when bytes that are sent now arrive, apart from cuts.
+// arrival returns the time at which data sent now should be delivered, unless the link is cut.
 func (n *Network) arrival(d direction) time.Time {
 	r, _ := n.rule(d)
 	at := time.Now().Add(r.delay)
@@ -144,7 +142,8 @@ func (n *Network) close() {
 	n.Reset()
 }
 
-// listen opens the proxy of a member, in front of the address where it really listens.
+// listen starts a member's proxy, which listens on front and forwards to the member's real address,
+// behind.
 func (n *Network) listen(m *Member, front, behind string) error {
 	l, err := net.Listen("tcp", front)
 	if err != nil {
@@ -187,7 +186,7 @@ func (p *proxy) connect(in net.Conn) {
 		in.Close()
 		return
 	}
-	c := &conduit{network: p.network, in: in, out: out, done: make(chan struct{})}
+	c := &proxiedConn{network: p.network, in: in, out: out, done: make(chan struct{})}
 	n := p.network
 	n.mu.Lock()
 	if n.mu.closed {
@@ -202,7 +201,8 @@ func (p *proxy) connect(in net.Conn) {
 	go c.pump(out, in, direction{p.member.Index, from})
 }
 
-// caller finds the member that opened a connection, by the process that holds its other end.
+// caller identifies the member that opened a connection, by finding the process that owns the
+// remote socket.
 func (n *Network) caller(conn net.Conn) (member int, ok bool) {
 	far, near := conn.RemoteAddr().(*net.TCPAddr), conn.LocalAddr().(*net.TCPAddr)
 	inode, err := socketInode(far.Port, near.Port)
@@ -220,15 +220,15 @@ func (n *Network) caller(conn net.Conn) (member int, ok bool) {
 	return 0, false
 }
 
-// conduit is one connection between two members.
-type conduit struct {
+// proxiedConn is one connection between two members.
+type proxiedConn struct {
 	network *Network
 	in, out net.Conn
 	once    sync.Once
 	done    chan struct{}
 }
 
-func (c *conduit) close() {
+func (c *proxiedConn) close() {
 	c.once.Do(func() {
 		close(c.done)
 		c.in.Close()
@@ -239,17 +239,17 @@ func (c *conduit) close() {
 	})
 }
 
-// parcel is the data of one read.
-type parcel struct {
+// chunk is the data of one read, with the time at which it is due.
+type chunk struct {
 	bytes []byte
 	at    time.Time
 }
 
 // pump copies one direction's bytes in order. The queue bounds the data in flight, like the buffers
 // of a real link.
-func (c *conduit) pump(from, to net.Conn, d direction) {
+func (c *proxiedConn) pump(from, to net.Conn, d direction) {
 	defer c.close()
-	queue := make(chan parcel, 256)
+	queue := make(chan chunk, 256)
 	go func() {
 		defer close(queue)
 		for {
@@ -259,14 +259,14 @@ func (c *conduit) pump(from, to net.Conn, d direction) {
 				return
 			}
 			select {
-			case queue <- parcel{b[:k], c.network.arrival(d)}:
+			case queue <- chunk{b[:k], c.network.arrival(d)}:
 			case <-c.done:
 				return
 			}
 		}
 	}()
 	for p := range queue {
-		if !c.hold(p.at, d) {
+		if !c.waitUntilDue(p.at, d) {
 			return
 		}
 		if _, err := to.Write(p.bytes); err != nil {
@@ -275,8 +275,9 @@ func (c *conduit) pump(from, to net.Conn, d direction) {
 	}
 }
 
-// hold waits until bytes may arrive; false means that the connection is gone.
-func (c *conduit) hold(at time.Time, d direction) bool {
+// waitUntilDue waits until the given time has passed and the link is not cut. It returns false if
+// the connection closes first.
+func (c *proxiedConn) waitUntilDue(at time.Time, d direction) bool {
 	for {
 		r, changed := c.network.rule(d)
 		wait := time.Until(at)

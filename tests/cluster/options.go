@@ -15,12 +15,12 @@ type Options struct {
 	// Dir holds one directory and one log per member. Empty means a new temporary directory, which
 	// Close removes.
 	Dir string
-	// Token is the initial cluster token; empty means one of its own for this cluster.
+	// Token is the initial cluster token. If it is empty, the base directory's name is used.
 	Token string
 	// Args are appended to every member's flags.
 	Args []string
-	// Env is appended to every member's environment, from which ETCD_* and KVD_* of this process
-	// are removed.
+	// Env is added to every member's environment. Members also inherit this process's environment,
+	// except for the ETCD_*, ETCDCTL_* and KVD_* variables.
 	Env []string
 	// ClientTLS, if set, makes members serve clients over TLS and require client certificates from
 	// the same certificate authority.

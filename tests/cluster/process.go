@@ -31,9 +31,9 @@ var spawner struct {
 	jobs chan func()
 }
 
-// spawn runs fn on one thread that lives as long as this process: the kernel ends a child with
-// Pdeathsig when the *thread* that forked it ends, so children must not be started from a thread
-// that the runtime may let go.
+// spawn runs fn on a thread that lives as long as this process. The kernel sends Pdeathsig to a
+// child when the thread that forked it exits, so children must not be started from a thread that
+// the Go runtime may terminate.
 func spawn(fn func()) {
 	spawner.once.Do(func() {
 		spawner.jobs = make(chan func())
@@ -81,8 +81,8 @@ func (p *Process) Err() error { return p.err }
 // Signal sends sig to the process. It returns os.ErrProcessDone if the process has exited.
 func (p *Process) Signal(sig os.Signal) error { return p.cmd.Process.Signal(sig) }
 
-// cleanEnvironment is this process's environment without settings of either server, which would
-// leak into every member.
+// cleanEnvironment returns this process's environment without the variables that configure kvd,
+// etcd or etcdctl, so that child processes do not inherit them.
 func cleanEnvironment() []string {
 	var env []string
 	for _, e := range os.Environ() {

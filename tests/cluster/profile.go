@@ -10,8 +10,8 @@ import (
 	"strings"
 )
 
-// Profiles writes pages below /debug/pprof/ of a member with --enable-pprof into a directory, as
-// NAME-KIND.pprof.
+// Profiles downloads the given /debug/pprof/ endpoints into dir, as NAME-KIND.pprof. The member
+// must run with --enable-pprof.
 func (m *Member) Profiles(ctx context.Context, dir string, pages ...string) error {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return err

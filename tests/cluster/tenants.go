@@ -35,13 +35,14 @@ func (m *Member) TenantURL(place int) string {
 	return fmt.Sprintf("%s://127.0.0.1:%d", m.cluster.opts.clientScheme(), m.firstTenantPort+place-1)
 }
 
-// TenantClient is Client for the tenant of a name below TenantDomain; secure is nil without TLS.
+// TenantClient is like Client, but connects to the tenant with the host name NAME.TenantDomain.
+// secure is nil for a connection without TLS.
 func (c *Cluster) TenantClient(name string, secure *tls.Config, members ...*Member) (*clientv3.Client, error) {
 	return c.client(secure, members, func(m *Member) string { return strings.Replace(m.ClientURL, "127.0.0.1", name+"."+TenantDomain, 1) },
 		grpc.WithContextDialer(func(ctx context.Context, address string) (net.Conn, error) { return DialAnyName(ctx, "tcp", address) }))
 }
 
-// DialAnyName connects with loopback, whatever host an address names.
+// DialAnyName connects to the address's port on 127.0.0.1, and ignores its host name.
 func DialAnyName(ctx context.Context, network, address string) (net.Conn, error) {
 	_, port, err := net.SplitHostPort(address)
 	if err != nil {
