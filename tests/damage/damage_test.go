@@ -65,7 +65,8 @@ func TestDamagedStores(t *testing.T) {
 		require.NoError(t, m.Start())
 		require.NoError(t, m.WaitReady(testcluster.Context(t)))
 		if owns {
-			// It may own the shard by the time at which the damage is found, or never.
+			// Try to make the member the shard's owner. Depending on timing, it finds the
+			// corruption before or after the transfer.
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			_, err := c.Kvctl(ctx, kvctl, "shard", "transfer", fmt.Sprint(s.Shard), m.Name)
 			cancel()
@@ -143,7 +144,7 @@ func newWriter(t *testing.T, c *cluster.Cluster) *writer {
 	return w
 }
 
-// put writes a key of its own, in one shard after the other.
+// put writes a new key. Successive calls rotate through the four shards.
 func (w *writer) put(ctx context.Context) error {
 	w.n++
 	key := fmt.Sprintf("%c%05d", "ahou"[w.n%4], w.n)

@@ -36,13 +36,13 @@ func Shards(dataDir string) ([]Store, error) {
 	return all, nil
 }
 
-// Kind is a way to spoil a store.
+// Kind is a way to corrupt a store.
 type Kind struct {
-	Name  string
-	spoil func(s Store, rng *rand.Rand) error
+	Name    string
+	corrupt func(s Store, rng *rand.Rand) error
 }
 
-// Kinds are all ways to spoil a store.
+// Kinds lists all ways to corrupt a store.
 var Kinds = []Kind{
 	{"a bit of a table", func(s Store, rng *rand.Rand) error {
 		return s.change(rng, table, func(b []byte) []byte { b[rng.IntN(len(b))] ^= 1 << rng.IntN(8); return b })
@@ -75,21 +75,22 @@ var Kinds = []Kind{
 	}},
 }
 
-// Parts of the names of files.
+// These substrings identify the kinds of files in a store by name.
 const (
 	table    = ".sst"
 	manifest = "MANIFEST"
 )
 
-// Spoil damages the store.
+// Spoil corrupts the store in the given way.
 func (s Store) Spoil(k Kind, rng *rand.Rand) error {
-	if err := k.spoil(s, rng); err != nil {
+	if err := k.corrupt(s, rng); err != nil {
 		return fmt.Errorf("%s in %s: %w", k.Name, s.Dir, err)
 	}
 	return nil
 }
 
-// files lists, in order, the files with a part in their names that hold anything or are a marker.
+// files returns the sorted paths of the store's files whose names contain part. It skips empty
+// files. Marker files are always empty, and are listed only if part starts with "marker".
 func (s Store) files(part string) (paths []string, err error) {
 	entries, err := os.ReadDir(s.Dir)
 	if err != nil {
@@ -106,7 +107,8 @@ func (s Store) files(part string) (paths []string, err error) {
 	return paths, nil
 }
 
-// pick chooses a file; of manifests, markers and options the one that counts, which is the newest.
+// pick chooses a file whose name contains part. It picks a random table, but the newest manifest,
+// marker or options file, because the store uses only the newest.
 func (s Store) pick(rng *rand.Rand, part string) (string, error) {
 	paths, err := s.files(part)
 	switch {
@@ -120,7 +122,7 @@ func (s Store) pick(rng *rand.Rand, part string) (string, error) {
 	return paths[len(paths)-1], nil
 }
 
-// change writes other contents into a file, in place, as a disk would show them.
+// change overwrites one file in place with the result of the change function.
 func (s Store) change(rng *rand.Rand, part string, change func([]byte) []byte) error {
 	path, err := s.pick(rng, part)
 	if err != nil {
