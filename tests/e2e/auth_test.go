@@ -27,7 +27,7 @@ import (
 type authEnv struct {
 	*env
 	root, alice *clientv3.Client
-	// pinned clients of alice, through one member each
+	// through holds alice's clients, each pinned to one member.
 	through []*clientv3.Client
 }
 
@@ -293,8 +293,8 @@ func authChanges(t *testing.T, ctx context.Context, e *authEnv) {
 	}
 }
 
-// withToken reads a key with a token, through one member, without the client's own
-// handling of tokens.
+// withToken reads a key from one member with the given token. It uses raw gRPC, because the stock
+// client would replace an invalid token.
 func withToken(ctx context.Context, t *testing.T, m *cluster.Member, token string) error {
 	t.Helper()
 	conn, err := grpc.NewClient(m.Address, grpc.WithTransportCredentials(insecure.NewCredentials()))

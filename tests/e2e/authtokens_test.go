@@ -26,8 +26,8 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// edKeys writes a pair of keys.
-func edKeys(t *testing.T) (private, public string) {
+// writeEd25519Keys writes a new key pair to PEM files, and returns their paths.
+func writeEd25519Keys(t *testing.T) (private, public string) {
 	t.Helper()
 	pub, priv, err := ed25519.GenerateKey(rand.Reader)
 	must(t, "make keys", err)
@@ -49,10 +49,11 @@ func addUsers(t *testing.T, c *cluster.Cluster, alicePassword string) {
 	testcluster.EnableAuth(t, testcluster.Client(t, c), "rootpw", alice)
 }
 
-// TestJWTAmongMembers: a token that one member signed is good on all, also on one that can only
-// verify; after a change of auth it is old news, and a client of etcd gets itself another.
+// TestJWTAmongMembers checks that a token signed by one member is valid on all members, including
+// one that has only the public key. A permission change invalidates the token, and the stock client
+// then gets a new one.
 func TestJWTAmongMembers(t *testing.T) {
-	private, public := edKeys(t)
+	private, public := writeEd25519Keys(t)
 	c := testcluster.New(t, cluster.Options{Members: 3})
 	for i, m := range c.Members {
 		keys := ",priv-key=" + private
@@ -150,9 +151,9 @@ func TestAuthByCommonName(t *testing.T) {
 	}
 }
 
-// TestSecretsStaySecret: passwords and tokens are in no log, metric or debug page, however much is
-// logged, whichever tool they come from.
-func TestSecretsStaySecret(t *testing.T) {
+// TestSecretsAreNotExposed checks that passwords and tokens from etcdctl and kvctl appear in no
+// log, metric or debug endpoint, even at the debug log level.
+func TestSecretsAreNotExposed(t *testing.T) {
 	onlyKvd(t) // etcd logs its simple tokens
 	c := testcluster.Start(t, cluster.Options{Args: []string{"--bcrypt-cost=4", "--log-level=debug", "--enable-pprof"}})
 	m := c.Members[0]

@@ -108,20 +108,21 @@ func TestContinuousBackup(t *testing.T) {
 		first, _, err = writer(ctx)
 		return err
 	})
-	// The backup may begin in the middle of these.
+	// The backup may start in the middle of these writes, so they are not used as restore points.
 	awaitStored(writeSome(40))
 	written = nil
 	awaitStored(writeSome(80))
 	for _, m := range c.Members {
 		if m.Name == first {
-			writeSome(20) // of which the member has stored a part at most
+			writeSome(20) // the backup has at most some of these when the member dies
 			must(t, "kill", m.Kill())
 		}
 	}
 	last := writeSome(40)
 	awaitStored(last)
 
-	// The first of them is the newest, the second may be one that the kill has skipped.
+	// Restore the newest revision, one from around the kill (which may be a revision that the
+	// failover skipped), and 100 random ones.
 	chosen := []int64{last, last - 40 - rng.Int64N(20)}
 	for _, i := range rng.Perm(len(written))[:100] {
 		chosen = append(chosen, written[i])
@@ -132,7 +133,7 @@ func TestContinuousBackup(t *testing.T) {
 		must(t, "restore", err)
 		want, err := cli.Get(testcluster.Context(t), "\x00", clientv3.WithFromKey(), clientv3.WithRev(rev))
 		must(t, "get", err)
-		sameState(t, out, rev, want.Kvs)
+		checkSnapshotState(t, out, rev, want.Kvs)
 		if len(want.Kvs) == 0 {
 			t.Error("there is nothing to compare")
 		}
@@ -167,8 +168,9 @@ func TestContinuousBackup(t *testing.T) {
 	must(t, "stop", err)
 }
 
-// sameState compares a snapshot file with the keys that there were at a revision.
-func sameState(t *testing.T, path string, revision int64, want []*mvccpb.KeyValue) {
+// checkSnapshotState checks that a snapshot file is at the given revision and holds exactly the
+// wanted keys, with their leases.
+func checkSnapshotState(t *testing.T, path string, revision int64, want []*mvccpb.KeyValue) {
 	t.Helper()
 	r, err := etcdfile.Open(path)
 	must(t, "open", err)

@@ -17,7 +17,7 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// TestVersion: the first line is etcd's, for scripts that read it.
+// TestVersion checks that the first line of --version matches etcd's, because scripts parse it.
 func TestVersion(t *testing.T) {
 	out, err := run(t, binaries.server, "--version")
 	if err != nil || !strings.HasPrefix(out, "etcd Version: 3.7.") {
@@ -25,9 +25,9 @@ func TestVersion(t *testing.T) {
 	}
 }
 
-// TestRefusedSettings checks that invalid settings make the process exit with an error that names
-// them, and without a goroutine trace.
-func TestRefusedSettings(t *testing.T) {
+// TestInvalidSettingsAreRejected checks that invalid settings make the process exit with an error
+// that names them, and without a goroutine trace.
+func TestInvalidSettingsAreRejected(t *testing.T) {
 	for _, c := range []struct {
 		name  string
 		args  []string
@@ -79,9 +79,9 @@ func TestRefusedSettings(t *testing.T) {
 	}
 }
 
-// TestWrongToken checks that a member with another cluster's token is rejected, logs the reason,
-// and does not harm the other members.
-func TestWrongToken(t *testing.T) {
+// TestWrongClusterTokenIsRejected checks that a member with another cluster's token is rejected,
+// logs the reason, and does not harm the other members.
+func TestWrongClusterTokenIsRejected(t *testing.T) {
 	c := testcluster.New(t, cluster.Options{Members: 3})
 	stray := c.Members[2]
 	stray.SetArgs("--initial-cluster-token=another")
@@ -141,7 +141,7 @@ func TestForeignDirectory(t *testing.T) {
 		require.NoError(t, o.WaitHealthy(testcluster.Context(t)))
 		untouched(t, path)
 	})
-	// After all that the owner finds its data.
+	// The rejected starts did not harm the directory: its own member still has the data.
 	require.NoError(t, m.Start())
 	require.NoError(t, m.WaitHealthy(testcluster.Context(t)))
 	got, err := cli.Get(testcluster.Context(t), "k")
@@ -164,8 +164,8 @@ func TestDirectoryInUse(t *testing.T) {
 	}
 }
 
-// TestEnvironmentAndRepeatedFlags: flags may come from ETCD_ variables, a repeated flag counts the
-// last time, and both ways to write one work.
+// TestEnvironmentAndRepeatedFlags checks that ETCD_* variables set flags, that the last value of a
+// repeated flag wins, and that both --flag=value and --flag value work.
 func TestEnvironmentAndRepeatedFlags(t *testing.T) {
 	c := testcluster.New(t, cluster.Options{
 		Env:  []string{"ETCD_MAX_TXN_OPS=3"},

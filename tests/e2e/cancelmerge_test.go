@@ -89,7 +89,7 @@ func TestCancelMerge(t *testing.T) {
 	if got := e.get(t, "a", clientv3.WithRange("zz")); got.Count != 3 || got.Header.Revision != last {
 		t.Errorf("%d keys at revision %d", got.Count, got.Header.Revision)
 	}
-	// It can be begun again.
+	// The canceled merge can be started again.
 	e.merge(t, left)
 	if got := e.get(t, "a", clientv3.WithRange("zz")); got.Count != 3 || got.Header.Revision != last {
 		t.Errorf("merged: %d keys at revision %d", got.Count, got.Header.Revision)

@@ -89,7 +89,7 @@ func testMemberListAndStatus(t *testing.T, e *env, p string) {
 	}
 }
 
-// testHealth: over gRPC and over HTTP.
+// testHealth checks that every member reports that it is healthy, over both gRPC and HTTP.
 func testHealth(t *testing.T, e *env, _ string) {
 	for m, cli := range e.pinned {
 		resp, err := grpc_health_v1.NewHealthClient(cli.ActiveConnection()).Check(testcluster.Context(t), &grpc_health_v1.HealthCheckRequest{})
@@ -209,8 +209,8 @@ func watchUntil(t *testing.T, e *env, key string, rev int64, lines int) string {
 	return out.String()
 }
 
-// waitFor repeats a linearizable read until it succeeds.
-func waitFor(t *testing.T, cli *clientv3.Client) {
+// waitServing repeats a linearizable read until it succeeds.
+func waitServing(t *testing.T, cli *clientv3.Client) {
 	t.Helper()
 	testcluster.Eventually(t, func(ctx context.Context) error {
 		ctx, cancel := context.WithTimeout(ctx, 3*time.Second)

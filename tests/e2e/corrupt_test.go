@@ -38,7 +38,7 @@ func TestCorruption(t *testing.T) {
 		}
 	}
 	// Comparing healthy replicas raises no alarm.
-	reach(t, "comparisons of healthy replicas", func() (bool, error) {
+	waitUntil(t, "comparisons of healthy replicas", func() (bool, error) {
 		sum := 0.0
 		for _, m := range c.Members {
 			n, err := probe.Metric(testcluster.Context(t), "kvd_integrity_comparisons_total", m)
@@ -73,7 +73,7 @@ func TestCorruption(t *testing.T) {
 	bad.SetArgs("--corrupt-check-time=500ms", "--initial-split-keys=m")
 	require.NoError(t, bad.Start())
 	var alarms []*etcdserverpb.AlarmMember
-	reach(t, "the alarm CORRUPT", func() (bool, error) {
+	waitUntil(t, "the alarm CORRUPT", func() (bool, error) {
 		r, err := cli.AlarmList(testcluster.Context(t))
 		if err != nil {
 			return false, err
@@ -86,7 +86,7 @@ func TestCorruption(t *testing.T) {
 	}
 	for _, m := range c.Members[:2] {
 		one := testcluster.Client(t, c, m)
-		reach(t, "refused writes", func() (bool, error) {
+		waitUntil(t, "refused writes", func() (bool, error) {
 			_, err := one.Put(testcluster.Context(t), "c", "v")
 			if err != nil && !errors.Is(err, rpctypes.ErrCorrupt) {
 				return false, fmt.Errorf("a write while data is corrupt: %w", err)
@@ -114,7 +114,7 @@ func TestLeaseCorruption(t *testing.T) {
 	must(t, "status", err)
 	must(t, "stop", bad.Stop(testcluster.Context(t)))
 	record := binary.BigEndian.AppendUint64([]byte("lease/"), uint64(lease.ID))
-	lose(t, bad, "the record of the lease", func(store *mvcc.Store) (bool, error) {
+	removeFromStore(t, bad, "the record of the lease", func(store *mvcc.Store) (bool, error) {
 		value, err := store.GetLocal(record)
 		if value == nil || err != nil {
 			return false, err
@@ -124,7 +124,7 @@ func TestLeaseCorruption(t *testing.T) {
 		return true, b.Commit()
 	})
 	must(t, "start", bad.Start())
-	reach(t, "the alarm CORRUPT", func() (bool, error) {
+	waitUntil(t, "the alarm CORRUPT", func() (bool, error) {
 		r, err := cli.AlarmList(testcluster.Context(t))
 		if err != nil || len(r.Alarms) == 0 {
 			return false, err
@@ -139,7 +139,7 @@ func TestLeaseCorruption(t *testing.T) {
 // loseKey removes a key directly from a stopped member's store, bypassing all bookkeeping.
 func loseKey(t *testing.T, m *cluster.Member, key string) {
 	t.Helper()
-	lose(t, m, "key "+key, func(store *mvcc.Store) (bool, error) {
+	removeFromStore(t, m, "key "+key, func(store *mvcc.Store) (bool, error) {
 		sn := store.NewSnapshot()
 		head, err := sn.Head(keyspace.User([]byte(key)))
 		sn.Close()
@@ -152,8 +152,9 @@ func loseKey(t *testing.T, m *cluster.Member, key string) {
 	})
 }
 
-// lose changes the one store of a stopped member that holds something.
-func lose(t *testing.T, m *cluster.Member, what string, take func(*mvcc.Store) (taken bool, err error)) {
+// removeFromStore calls take on each store of a stopped member, and checks that it removed
+// something from exactly one of them.
+func removeFromStore(t *testing.T, m *cluster.Member, what string, take func(*mvcc.Store) (taken bool, err error)) {
 	t.Helper()
 	dirs, err := filepath.Glob(filepath.Join(m.DataDir, manager.Dir, "*"))
 	require.NoError(t, err)
@@ -181,8 +182,8 @@ func lose(t *testing.T, m *cluster.Member, what string, take func(*mvcc.Store) (
 	}
 }
 
-// reach waits until ok reports true. An error from ok fails the test at once.
-func reach(t *testing.T, what string, ok func() (bool, error)) {
+// waitUntil waits until ok reports true. An error from ok fails the test at once.
+func waitUntil(t *testing.T, what string, ok func() (bool, error)) {
 	t.Helper()
 	require.NoError(t, probe.Until(testcluster.Context(t), 100*time.Millisecond, func(context.Context) error {
 		done, err := ok()

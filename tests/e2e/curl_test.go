@@ -13,8 +13,8 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// TestCurl: curl itself, with the certificates of an authority and a token, puts, gets, watches,
-// grants and locks, which is all that a shell script needs.
+// TestCurl checks that a shell script can put, get, watch, grant leases and lock with the real curl
+// binary over TLS, with and without a token.
 func TestCurl(t *testing.T) {
 	curl, err := exec.LookPath("curl")
 	if err != nil {

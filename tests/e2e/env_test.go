@@ -28,7 +28,7 @@ type env struct {
 	tests   int
 }
 
-// surfaceTests are run by TestSurface, in this order, each with keys of its own.
+// surfaceTests are the subtests of TestSurface, in order. Each gets its own key prefix, p.
 var surfaceTests = []struct {
 	name string
 	run  func(t *testing.T, e *env, p string)
@@ -40,14 +40,14 @@ var surfaceTests = []struct {
 	{"EveryByteInKeys", testEveryByteInKeys},
 	{"EmptyRanges", testEmptyRanges},
 	{"OversizedRequests", testOversizedRequests},
-	{"RangeAgainstTwin", testRangeAgainstTwin},
+	{"RangeMatchesModel", testRangeMatchesModel},
 	{"OldRevisions", testOldRevisions},
 	{"RangeStream", testRangeStream},
 	{"TxnCompares", testTxnCompares},
 	{"TxnEffects", testTxnEffects},
 	{"TxnNested", testTxnNested},
 	{"TxnOverRanges", testTxnOverRanges},
-	{"TxnAgain", testTxnAgain},
+	{"TxnRepeatedChanges", testTxnRepeatedChanges},
 	{"ConcurrentCounters", testConcurrentCounters},
 	{"ReadYourWrites", testReadYourWrites},
 	{"Serializable", testSerializable},
@@ -127,7 +127,7 @@ func (e *env) surface(t *testing.T) {
 	for _, st := range surfaceTests {
 		t.Run(st.name, func(t *testing.T) {
 			e.tests++
-			t.Cleanup(func() { e.revive(t) })
+			t.Cleanup(func() { e.restartExited(t) })
 			st.run(t, e, fmt.Sprintf("test%03d/", e.tests))
 		})
 	}
@@ -152,8 +152,9 @@ func (e *env) peerURL(m *cluster.Member) string {
 	return `http://seat-[123]\.invalid:2380`
 }
 
-// revive fails the test if a member has exited, and restarts the member for the tests that follow.
-func (e *env) revive(t *testing.T) {
+// restartExited fails the test if a member has exited, and restarts the member for the tests that
+// follow.
+func (e *env) restartExited(t *testing.T) {
 	for _, m := range e.cluster.Members {
 		if m.Running() {
 			continue
@@ -231,13 +232,13 @@ func (e *env) commit(t *testing.T, txn clientv3.Txn) *clientv3.TxnResponse {
 	return resp
 }
 
-// revision is the current revision by a linearizable read.
+// revision returns the current revision, from a linearizable read.
 func (e *env) revision(t *testing.T) int64 {
 	t.Helper()
 	return e.get(t, "no such key").Header.Revision
 }
 
-// wantStatus checks code and text of an error.
+// wantStatus checks that err has the same gRPC code and message as want.
 func wantStatus(t *testing.T, what string, err, want error) {
 	t.Helper()
 	got, w := status.Convert(err), status.Convert(want)

@@ -66,7 +66,7 @@ func testKeepAlivesAreNotWritten(t *testing.T, c *cluster.Cluster, cli *clientv3
 		})
 	}
 	wg.Wait()
-	// The members' own business may write a little.
+	// Allow a few proposals for the members' background work.
 	if wrote := proposals() - before; wrote > leases*rounds/20 {
 		t.Errorf("%d keep-alives cost %.0f proposals", leases*rounds, wrote)
 	}

@@ -18,9 +18,9 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// TestFloods has clients send many requests to one member and read few responses. The memory that
-// each holds must be bounded, and other clients must still be served.
-func TestFloods(t *testing.T) {
+// TestRequestFloodsUseBoundedMemory has clients send many requests to one member and read few
+// responses. The memory that each holds must be bounded, and other clients must still be served.
+func TestRequestFloodsUseBoundedMemory(t *testing.T) {
 	onlyKvd(t)
 	c := testcluster.Start(t, cluster.Options{Args: []string{"--enable-pprof"}})
 	m, other := c.Members[0], testcluster.Client(t, c)
@@ -70,7 +70,7 @@ func testWatchMemory(t *testing.T, c *cluster.Cluster, m *cluster.Member, served
 		t.Errorf("a watch takes %.0f bytes, more than %d", each, watchBytes)
 	}
 	require.NoError(t, cli.Close())
-	reach(t, "the end of the watches of a client that went", func() (bool, error) {
+	waitUntil(t, "the end of the watches of a client that went", func() (bool, error) {
 		return heap(t, m)-before < watches*watchBytes/10, nil
 	})
 }
@@ -126,7 +126,7 @@ func testHalfClosed(t *testing.T, c *cluster.Cluster, m *cluster.Member, served 
 	}
 	served(t)
 	require.NoError(t, cli.Close())
-	reach(t, "the end of half closed streams", func() (bool, error) { return goroutines() < before+streams/4, nil })
+	waitUntil(t, "the end of half closed streams", func() (bool, error) { return goroutines() < before+streams/4, nil })
 }
 
 // testBigMetadata sends metadata as large as a client may.

@@ -51,11 +51,12 @@ func post(ctx context.Context, c *http.Client, url, body string) (map[string]any
 	return answer, nil
 }
 
-// gatewayToken is the key of the token that post sends.
+// gatewayToken is the context key for the auth token that post sends.
 type gatewayToken struct{}
 
-// TestGateway: JSON alone is enough to put, get, watch by stream and by websocket, grant, lock and
-// elect, with TLS and without, and with a token.
+// TestGateway checks that a client can put, get, watch (by HTTP stream and by WebSocket), grant
+// leases, lock and run elections through the JSON gateway alone. It runs with and without TLS, and
+// with an auth token.
 func TestGateway(t *testing.T) {
 	for _, secure := range []bool{false, true} {
 		t.Run(fmt.Sprintf("secure=%v", secure), func(t *testing.T) {
@@ -99,7 +100,7 @@ func testGateway(t *testing.T, url string, c *http.Client, conf *tls.Config) {
 		t.Errorf("an empty key: %v, %v", got, err)
 	}
 
-	// Both watches begin in the past and see both writes.
+	// Both watches start at the first put's revision, so they see both writes.
 	create := fmt.Sprintf(`{"create_request":{"key":%q,"start_revision":%q}}`, b64("k"), rev)
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, url+"/v3/watch", strings.NewReader(create))
 	require.NoError(t, err)
@@ -117,7 +118,7 @@ func testGateway(t *testing.T, url string, c *http.Client, conf *tls.Config) {
 	wantEvents(t, "websocket", func() ([]byte, error) { _, m, err := conn.ReadMessage(); return m, err })
 }
 
-// testGatewayLocks: leases, locks and elections.
+// testGatewayLocks uses leases, locks and elections through the JSON gateway.
 func testGatewayLocks(t *testing.T, ctx context.Context, url string, c *http.Client) {
 	defer c.CloseIdleConnections()
 	call := func(path, format string, args ...any) map[string]any {
@@ -201,7 +202,7 @@ func testGatewayToken(t *testing.T, url string, c *http.Client) {
 	}
 	testGatewayLocks(t, as("root"), url, c)
 	alice := as("alice")
-	if binaries.kvd { // etcd ends the stream without a word
+	if binaries.kvd { // etcd closes the stream without an error
 		got, err := post(ctx, c, url+"/v3/election/observe", fmt.Sprintf(`{"name":%q}`, b64("a/k")))
 		if err == nil || errorCode(got) != 3 {
 			t.Errorf("anonymous observe: %v, %v", got, err)
@@ -281,9 +282,9 @@ func wantEvents(t *testing.T, what string, next func() ([]byte, error)) {
 	}
 }
 
-// TestPortsOfHTTP: HTTP and metrics on ports of their own, several client URLs, one of them a unix
-// socket.
-func TestPortsOfHTTP(t *testing.T) {
+// TestSeparateHTTPListeners checks that the HTTP endpoints and the metrics can have their own
+// ports, and that a member serves several client URLs, including a Unix socket.
+func TestSeparateHTTPListeners(t *testing.T) {
 	onlyKvd(t)
 	c := testcluster.New(t, cluster.Options{})
 	m := c.Members[0]
@@ -302,7 +303,7 @@ func TestPortsOfHTTP(t *testing.T) {
 		return code
 	}
 	defer http.DefaultClient.CloseIdleConnections()
-	// It serves clients a moment before it is ready.
+	// The member serves clients shortly before /readyz succeeds, so wait for that too.
 	require.NoError(t, m.WaitLog(ctx, "this member's replicas have caught up"))
 	for url, want := range map[string]int{
 		urls[0] + "/version": 200, urls[0] + "/health": 200, urls[0] + "/debug/requests": 200,

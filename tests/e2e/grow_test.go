@@ -21,12 +21,13 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// grown is to how many members TestGrowAndShrink grows: go test ./tests/e2e -run TestGrowAndShrink
-// -args -members=5.
-var grown = flag.Int("members", 3, "members that a cluster grows to")
+// maxMembers is the size to which TestGrowAndShrink grows its cluster:
+//
+//	go test ./tests/e2e -run TestGrowAndShrink -args -members=5
+var maxMembers = flag.Int("members", 3, "members that a cluster grows to")
 
-// TestGrowAndShrink: a cluster grows from one member and shrinks back to one under a steady load,
-// whose clients talk to the member that stays and see no error.
+// TestGrowAndShrink grows a cluster from one member and shrinks it back under a steady load. The
+// clients connect to the member that stays, and must see no errors.
 func TestGrowAndShrink(t *testing.T) {
 	onlyKvd(t)
 	c := testcluster.Start(t, cluster.Options{Members: 1})
@@ -41,7 +42,7 @@ func TestGrowAndShrink(t *testing.T) {
 		t.Helper()
 		m, err := c.Add(members...)
 		require.NoError(t, err)
-		changed(t, func() error {
+		retryMembershipChange(t, func() error {
 			_, err := e.cli.MemberAdd(testcluster.Context(t), []string{m.PeerURL})
 			return err
 		})
@@ -54,10 +55,10 @@ func TestGrowAndShrink(t *testing.T) {
 		t.Helper()
 		m := members[len(members)-1]
 		id := e.memberID(t, m.Name)
-		changed(t, func() error {
+		retryMembershipChange(t, func() error {
 			_, err := e.cli.MemberRemove(testcluster.Context(t), id)
 			if errors.Is(err, rpctypes.ErrMemberNotFound) {
-				return nil // an earlier try
+				return nil // an earlier attempt removed it
 			}
 			return err
 		})
@@ -78,20 +79,20 @@ func TestGrowAndShrink(t *testing.T) {
 		members = members[:len(members)-1]
 		e.settled(t, min(len(members), 3))
 	}
-	for range *grown - 1 {
+	for range *maxMembers - 1 {
 		grow()
 	}
 	steady.Phase("shrinking")
-	for range *grown - 1 {
+	for range *maxMembers - 1 {
 		shrink()
 	}
 	finish()
 	assert.Equal(t, load.Keys, e.count(t, load.Prefix))
 }
 
-// changed retries a membership change while the cluster rejects it as unhealthy, as it does for
-// five seconds after a member joins.
-func changed(t *testing.T, change func() error) {
+// retryMembershipChange retries a membership change while the cluster rejects it as unhealthy, as
+// it does for five seconds after a member joins.
+func retryMembershipChange(t *testing.T, change func() error) {
 	t.Helper()
 	testcluster.EventuallyWithin(t, time.Minute, func(context.Context) error {
 		err := change()
@@ -119,9 +120,9 @@ func (e *env) memberID(t *testing.T, name string) uint64 {
 	return 0
 }
 
-// TestMoveOutlivesKills kills each participant of a replica move in turn. The move must resume or
-// be cancellable, and no acknowledged write may be lost.
-func TestMoveOutlivesKills(t *testing.T) {
+// TestReplicaMoveSurvivesKills kills each participant of a replica move in turn. The move must
+// resume or be cancellable, and no acknowledged write may be lost.
+func TestReplicaMoveSurvivesKills(t *testing.T) {
 	e := startKvd(t, cluster.Options{Members: 4})
 	c := e.cluster
 	e.must(t, "cluster", "settings", "set", "balance-replicas", "off")
@@ -168,7 +169,7 @@ func TestMoveOutlivesKills(t *testing.T) {
 		}
 	}
 
-	// One whose target stays away is cancelled.
+	// A move whose target is unresponsive can be canceled.
 	s := e.find(t, id)
 	to, from := "", s.Voters()[0]
 	for _, m := range c.Members {

@@ -17,7 +17,7 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// clientRange is a half-open range for the client.
+// clientRange makes an operation cover the keys up to, but not including, end.
 func clientRange(end string) clientv3.OpOption { return clientv3.WithRange(end) }
 
 func testPutGetDelete(t *testing.T, e *env, p string) {
@@ -56,7 +56,7 @@ func testPutGetDelete(t *testing.T, e *env, p string) {
 	if kv := e.get(t, k).Kvs[0]; kv.CreateRevision != again || kv.Version != 1 {
 		t.Errorf("created anew: %v", kv)
 	}
-	// A value of zero length and a long key.
+	// An empty value and a 32 KiB key are both valid.
 	long := p + string(bytes.Repeat([]byte("l"), 32<<10))
 	e.put(t, long, "")
 	if got := e.get(t, long); len(got.Kvs) != 1 || len(got.Kvs[0].Value) != 0 || string(got.Kvs[0].Key) != long {
@@ -107,7 +107,7 @@ func testRevisionsAreDense(t *testing.T, e *env, p string) {
 	step("put", e.put(t, p+"a", "v"), 1)
 }
 
-// testEveryByteInKeys: keys are bytes, ordered as bytes.
+// testEveryByteInKeys checks that keys may contain any byte, and sort in byte order.
 func testEveryByteInKeys(t *testing.T, e *env, p string) {
 	e.split(t, p+"\x00", p+"\x00\x01", p+"\x7f", p+"\xff", p+"\xff\xff")
 	var keys []string
@@ -142,7 +142,7 @@ func testEveryByteInKeys(t *testing.T, e *env, p string) {
 			t.Errorf("key %q is not found", key)
 		}
 	}
-	// Beyond every prefix: the largest keys, and "from here to the end".
+	// Check both ends of the key space, outside the test's prefix, with open-ended ranges.
 	last := "\xff\xff\xff" + p
 	e.put(t, last, "last")
 	if got := e.get(t, "\xff", clientv3.WithFromKey()); len(got.Kvs) != 1 || string(got.Kvs[0].Key) != last {
@@ -184,8 +184,8 @@ func testEmptyRanges(t *testing.T, e *env, p string) {
 	}
 }
 
-// testConcurrentCounters: transactions of many clients on few keys lose no update, and the
-// revisions they get are dense.
+// testConcurrentCounters has many clients update a few keys by compare-and-swap. No update may be
+// lost, and their revisions must be consecutive.
 func testConcurrentCounters(t *testing.T, e *env, p string) {
 	e.split(t, p+"1", p+"2")
 	const clients, rounds, keys = 12, 15, 3
@@ -268,8 +268,8 @@ func testReadYourWrites(t *testing.T, e *env, p string) {
 	}
 }
 
-// testSerializable: a serializable read may be stale, but is exact at the revision it names, and
-// catches up.
+// testSerializable checks that a serializable read, although it may be stale, matches the store at
+// the revision in its header, and eventually shows the latest write.
 func testSerializable(t *testing.T, e *env, p string) {
 	e.split(t, p+"b")
 	var last int64

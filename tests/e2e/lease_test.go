@@ -21,7 +21,7 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// grant creates a lease that is revoked when the test ends.
+// grant creates a lease with the given TTL in seconds.
 func (e *env) grant(t *testing.T, ttl int64) clientv3.LeaseID {
 	t.Helper()
 	r, err := e.cli.Grant(testcluster.Context(t), ttl)
@@ -29,8 +29,9 @@ func (e *env) grant(t *testing.T, ttl int64) clientv3.LeaseID {
 	return r.ID
 }
 
-// left asks every member for a lease's remaining TTL. All must agree on whether the lease exists.
-func (e *env) left(t *testing.T, id clientv3.LeaseID) *clientv3.LeaseTimeToLiveResponse {
+// timeToLive asks every member for a lease's remaining TTL. All must agree on whether the lease
+// exists.
+func (e *env) timeToLive(t *testing.T, id clientv3.LeaseID) *clientv3.LeaseTimeToLiveResponse {
 	t.Helper()
 	var first *clientv3.LeaseTimeToLiveResponse
 	for _, cli := range e.pinned {
@@ -58,7 +59,7 @@ func testLeaseLife(t *testing.T, e *env, p string) {
 	}
 	e.put(t, p+"b", "1", clientv3.WithLease(g.ID))
 	e.put(t, p+"a", "1", clientv3.WithLease(g.ID))
-	l := e.left(t, g.ID)
+	l := e.timeToLive(t, g.ID)
 	if l.TTL < 50 || l.TTL > 60 || l.GrantedTTL != 60 || fmt.Sprintf("%s", l.Keys) != fmt.Sprintf("[%sa %sb]", p, p) {
 		t.Fatalf("left %+v, keys %q", l, l.Keys)
 	}
@@ -79,7 +80,7 @@ func testLeaseLife(t *testing.T, e *env, p string) {
 	}
 	_, err = e.pinned[2].Revoke(testcluster.Context(t), g.ID)
 	require.NoError(t, err)
-	if l := e.left(t, g.ID); l.TTL != -1 || len(l.Keys) != 0 {
+	if l := e.timeToLive(t, g.ID); l.TTL != -1 || len(l.Keys) != 0 {
 		t.Fatalf("left of a revoked lease: %+v", l)
 	}
 	if r, err := e.cli.Get(testcluster.Context(t), p, clientv3.WithPrefix()); err != nil || r.Count != 0 {
@@ -107,7 +108,7 @@ func testLeaseErrors(t *testing.T, e *env, p string) {
 	wants("keep-alive of no lease", err, rpctypes.ErrLeaseNotFound)
 	_, err = e.cli.Put(ctx, p+"k", "v", clientv3.WithLease(id+1))
 	wants("put with no lease", err, rpctypes.ErrLeaseNotFound)
-	// A branch that is not taken may name anything.
+	// An unknown lease is not an error in the branch that is not taken.
 	_, err = e.cli.Txn(ctx).If(clientv3.Compare(clientv3.Version(p+"k"), "=", 0)).
 		Then(clientv3.OpPut(p+"k", "v", clientv3.WithLease(id))).Else(clientv3.OpPut(p+"k", "v", clientv3.WithLease(id+1))).Commit()
 	assert.NoError(t, err)
@@ -132,7 +133,7 @@ func testLeaseAttachAndDetach(t *testing.T, e *env, p string) {
 	one, two := e.grant(t, 60), e.grant(t, 60)
 	keys := func(id clientv3.LeaseID) string {
 		var names []string
-		for _, k := range e.left(t, id).Keys {
+		for _, k := range e.timeToLive(t, id).Keys {
 			names = append(names, strings.TrimPrefix(string(k), p))
 		}
 		return strings.Join(names, " ")
@@ -222,7 +223,7 @@ func testLeaseRevokeRevision(t *testing.T, e *env, p string) {
 	for i := range 4 {
 		writers.Go(func() {
 			for busy.Err() == nil {
-				// It stops when the test ends.
+				// Ignore errors, because the last put is canceled when the test ends.
 				_, _ = e.pinned[i%3].Put(busy, fmt.Sprint(p, "c", i), "busy")
 			}
 		})
@@ -272,12 +273,12 @@ func testLeaseExpiry(t *testing.T, e *env, p string) {
 	if took < 8*time.Second || took > time.Minute {
 		t.Fatalf("a lease of 8 s ended after %v", took)
 	}
-	if l := e.left(t, id); l.TTL != -1 {
+	if l := e.timeToLive(t, id); l.TTL != -1 {
 		t.Fatalf("left: %+v", l)
 	}
 }
 
-// testLeaseKeepAlive keeps leases alive through all members for longer than they would live.
+// testLeaseKeepAlive checks that keep-alives through each member keep a lease alive beyond its TTL.
 func testLeaseKeepAlive(t *testing.T, e *env, p string) {
 	ctx := testcluster.Context(t)
 	var ids []clientv3.LeaseID
@@ -295,7 +296,7 @@ func testLeaseKeepAlive(t *testing.T, e *env, p string) {
 	}
 	for time.Since(began) < 10*time.Second {
 		for _, id := range ids {
-			if l := e.left(t, id); l.TTL < 0 {
+			if l := e.timeToLive(t, id); l.TTL < 0 {
 				t.Fatalf("lease %x ended after %v while it was kept alive", id, time.Since(began))
 			}
 		}

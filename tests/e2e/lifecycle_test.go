@@ -73,7 +73,7 @@ func expectFilled(t *testing.T, cli *clientv3.Client, p string, want map[string]
 	}
 }
 
-// splitSome cuts a cluster of kvd into four shards; on etcd it does nothing.
+// splitSome splits a kvd cluster into four shards. It does nothing on etcd.
 func splitSome(t *testing.T, c *cluster.Cluster, p string) {
 	t.Helper()
 	if !binaries.kvd {
@@ -92,7 +92,7 @@ func TestRestart(t *testing.T) {
 	want := fill(t, cli, "fill/", 400)
 	get := func(t *testing.T) int64 {
 		t.Helper()
-		waitFor(t, cli)
+		waitServing(t, cli)
 		got, err := cli.Get(testcluster.Context(t), "fill/", clientv3.WithPrefix(), clientv3.WithCountOnly())
 		require.NoError(t, err)
 		return got.Header.Revision
@@ -154,7 +154,7 @@ func TestMemberCatchesUp(t *testing.T) {
 	cli := testcluster.Client(t, c, c.Members[:2]...)
 	first := fill(t, cli, "before/", 100)
 	require.NoError(t, away.Kill())
-	waitFor(t, cli)
+	waitServing(t, cli)
 	splitSome(t, c, "fill/")
 	second := fill(t, cli, "fill/", 400)
 	require.NoError(t, away.Start())
@@ -162,7 +162,7 @@ func TestMemberCatchesUp(t *testing.T) {
 	back := testcluster.Client(t, c, away)
 	expectFilled(t, back, "before/", first)
 	expectFilled(t, back, "fill/", second)
-	// Its own copy catches up as well.
+	// A serializable read shows that the member's own replicas catch up too.
 	testcluster.Eventually(t, func(ctx context.Context) error {
 		got, err := back.Get(ctx, "fill/", clientv3.WithPrefix(), clientv3.WithSerializable(), clientv3.WithCountOnly())
 		if err == nil && got.Count != int64(len(second)) {
@@ -172,7 +172,7 @@ func TestMemberCatchesUp(t *testing.T) {
 	})
 }
 
-// TestNoFlags: a member without any flags serves on etcd's own ports.
+// TestNoFlags checks that a member without any flags uses etcd's default ports and data directory.
 func TestNoFlags(t *testing.T) {
 	for _, port := range []int{2379, 2380} {
 		l, err := net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", port))
@@ -195,7 +195,7 @@ func TestNoFlags(t *testing.T) {
 		}
 	})
 	cli := testcluster.Dial(t, clientv3.Config{Endpoints: []string{"http://127.0.0.1:2379"}, DialTimeout: testcluster.Timeout})
-	waitFor(t, cli)
+	waitServing(t, cli)
 	resp, err := cli.Put(testcluster.Context(t), "first", "put")
 	if err != nil || resp.Header.Revision != 2 {
 		t.Errorf("the first put of a fresh store: %v, %v", resp, err)

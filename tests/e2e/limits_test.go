@@ -24,7 +24,7 @@ const (
 	// can write per second.
 	limitWrites = 40
 	limitSpan   = 8 * time.Second
-	// limitQuiet is how many writes the quiet client has to get through meanwhile.
+	// limitQuiet is the minimum number of writes that the quiet client must complete meanwhile.
 	limitQuiet = 50
 )
 
@@ -35,7 +35,7 @@ func TestLimits(t *testing.T) {
 	onlyKvd(t)
 	c := testcluster.Start(t, cluster.Options{Members: 3, Args: noFsync("--bcrypt-cost=4")})
 	e := &env{cluster: c, cli: testcluster.Client(t, c)}
-	// The cluster's level has yet to rise.
+	// The command is rejected until the cluster's compatibility level has risen.
 	testcluster.Eventually(t, func(context.Context) error {
 		out, err := e.kvctl(t, "limit", "set", "loud", "--prefix", "loud/", "--writes", fmt.Sprint(limitWrites))
 		if err != nil {
@@ -61,7 +61,7 @@ func TestLimits(t *testing.T) {
 	var written, refused atomic.Int64
 	var loud sync.WaitGroup
 	began := time.Now()
-	for i, clients := range []int{100, 20, 0} { // not as many at each member
+	for i, clients := range []int{100, 20, 0} { // spread the load unevenly over the members
 		cli := testcluster.Client(t, c, c.Members[i])
 		for n := range clients {
 			loud.Go(func() {
@@ -139,7 +139,8 @@ func TestLimits(t *testing.T) {
 	}
 }
 
-// testUserLimit limits one of two users, and has only root do so.
+// testUserLimit checks that a user's rate limit does not affect other users, and that a user
+// without the root role cannot list limits.
 func testUserLimit(t *testing.T, e *env) {
 	for _, command := range []string{
 		"user add root:root", "user grant-role root root", "user add batch:batch", "user grant-role batch root",

@@ -21,12 +21,12 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// register is the linearizability checker's state for one key.
+// registerInput is one request to a key, as the linearizability checker sees it.
 type registerInput struct {
 	key    string
 	op     string // get, put or cas
 	value  string // put, cas: the new value
-	expect string // cas: the value that must be there
+	expect string // cas: the expected current value
 }
 
 type registerOutput struct {
@@ -135,9 +135,9 @@ func TestLinearizable(t *testing.T) {
 			return nil
 		})
 	}
-	e.disturb(t, rand.New(rand.NewPCG(seed, 1000)))
+	e.injectFaults(t, rand.New(rand.NewPCG(seed, 1000)))
 	for _, cli := range pinned {
-		waitFor(t, cli)
+		waitServing(t, cli)
 	}
 	// Even on a slow machine, the history must be long enough to be meaningful.
 	testcluster.Eventually(t, func(context.Context) error {
@@ -160,9 +160,9 @@ func TestLinearizable(t *testing.T) {
 	}
 }
 
-// disturb kills members, pauses members and splits shards in turn, with pauses for the clients in
-// between.
-func (e *env) disturb(t *testing.T, rng *rand.Rand) {
+// injectFaults kills members, pauses members and splits shards in turn, with pauses for the clients
+// in between.
+func (e *env) injectFaults(t *testing.T, rng *rand.Rand) {
 	t.Helper()
 	calm := func(d time.Duration) { pause.For(t.Context(), d) }
 	calm(500 * time.Millisecond)

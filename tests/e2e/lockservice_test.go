@@ -56,7 +56,7 @@ func testLockService(t *testing.T, e *env, p string) {
 		t.Errorf("a cancelled lock: %v", err)
 	}
 	waiters(1)
-	// One without lease is given one.
+	// A lock request without a lease gets a new lease.
 	next := make(chan *v3lockpb.LockResponse, 1)
 	failed := make(chan error, 1)
 	go func() {
@@ -77,7 +77,7 @@ func testLockService(t *testing.T, e *env, p string) {
 	if got := e.get(t, string(second.Key)); len(got.Kvs) != 1 || got.Kvs[0].Lease == 0 {
 		t.Errorf("the lock's key is %v", got.Kvs)
 	}
-	// The recipe of the client library is the same lock.
+	// The client library's mutex and the lock service exclude each other.
 	if err := concurrency.NewMutex(e.session(t, 0), p+"l").TryLock(ctx); !errors.Is(err, concurrency.ErrLocked) {
 		t.Errorf("a lock of the library beside one of the service: %v", err)
 	}
@@ -92,7 +92,7 @@ func wantText(t *testing.T, what string, err error, text string) {
 	}
 }
 
-// testElectionService: as the recipe, over gRPC.
+// testElectionService runs an election like testElection, but through the gRPC election service.
 func testElectionService(t *testing.T, e *env, p string) {
 	e.split(t, p+"e/5")
 	ctx := testcluster.Context(t)

@@ -92,7 +92,7 @@ func TestLostRaftLog(t *testing.T) {
 	m.SetArgs()
 	startRefused(t, m, "set --wal-dir to that directory")
 
-	// The log may be moved.
+	// The member starts if the log was moved and --wal-dir names the new location.
 	elsewhere := filepath.Join(m.Dir, "elsewhere")
 	must(t, "move", os.Rename(wal, elsewhere))
 	m.SetArgs("--wal-dir=" + elsewhere)

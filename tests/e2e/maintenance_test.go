@@ -19,8 +19,8 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// testAlarms: an alarm that a client raises rules out the same requests through every member, until
-// it is disarmed.
+// testAlarms checks that an alarm raised by a client makes every member reject the same kinds of
+// requests, until the alarm is disarmed.
 func testAlarms(t *testing.T, e *env, p string) {
 	e.split(t, p+"m")
 	e.put(t, p+"a", "1")
@@ -63,9 +63,9 @@ func testAlarms(t *testing.T, e *env, p string) {
 				what := fmt.Sprintf("%s through member %d with alarm %v", r.name, i+1, kind)
 				switch {
 				case kind == etcdserverpb.AlarmType_NOSPACE && r.nospace:
-					wantStatus(t, what, unwrapped(err), rpctypes.ErrGRPCNoSpace)
+					wantStatus(t, what, grpcError(err), rpctypes.ErrGRPCNoSpace)
 				case kind == etcdserverpb.AlarmType_CORRUPT && r.corrupt:
-					wantStatus(t, what, unwrapped(err), rpctypes.ErrGRPCCorrupt)
+					wantStatus(t, what, grpcError(err), rpctypes.ErrGRPCCorrupt)
 				case err != nil:
 					t.Errorf("%s: %v", what, err)
 				}
@@ -85,8 +85,8 @@ func testAlarms(t *testing.T, e *env, p string) {
 	}
 }
 
-// unwrapped restores the gRPC status of a client library error.
-func unwrapped(err error) error {
+// grpcError restores the gRPC status of a client library error.
+func grpcError(err error) error {
 	if etcd, ok := errors.AsType[rpctypes.EtcdError](err); ok {
 		return status.Error(etcd.Code(), etcd.Error())
 	}
@@ -157,14 +157,14 @@ func testHashKV(t *testing.T, e *env, p string) {
 	}
 	for i, cli := range e.pinned {
 		_, err := cli.HashKV(ctx, e.endpoints()[i], first)
-		wantStatus(t, "hash below the compacted revision", unwrapped(err), rpctypes.ErrGRPCCompacted)
+		wantStatus(t, "hash below the compacted revision", grpcError(err), rpctypes.ErrGRPCCompacted)
 		_, err = cli.HashKV(ctx, e.endpoints()[i], last+1000)
-		wantStatus(t, "hash of the future", unwrapped(err), rpctypes.ErrGRPCFutureRev)
+		wantStatus(t, "hash of the future", grpcError(err), rpctypes.ErrGRPCFutureRev)
 	}
 }
 
-// testMoveLeader: the leader is the same in every member's status and moves on request, with reads
-// and writes going on.
+// testMoveLeader checks that all members report the same leader, that MoveLeader moves it, and that
+// writes continue afterward.
 func testMoveLeader(t *testing.T, e *env, p string) {
 	e.split(t, p+"m")
 	ctx := testcluster.Context(t)
@@ -195,9 +195,9 @@ func testMoveLeader(t *testing.T, e *env, p string) {
 		from := leader()
 		to := (from + 1) % len(ids)
 		_, err := e.pinned[to].MoveLeader(ctx, ids[to])
-		wantStatus(t, "asking a member that is not the leader", unwrapped(err), rpctypes.ErrGRPCNotLeader)
+		wantStatus(t, "asking a member that is not the leader", grpcError(err), rpctypes.ErrGRPCNotLeader)
 		_, err = e.pinned[from].MoveLeader(ctx, 4711)
-		wantStatus(t, "moving to an unknown member", unwrapped(err), rpctypes.ErrGRPCBadLeaderTransferee)
+		wantStatus(t, "moving to an unknown member", grpcError(err), rpctypes.ErrGRPCBadLeaderTransferee)
 		before := e.put(t, p+"a", "before")
 		_, err = e.pinned[from].MoveLeader(ctx, ids[to])
 		require.NoError(t, err, "moving the leader")
@@ -216,9 +216,9 @@ func testDowngrade(t *testing.T, e *env, _ string) {
 		t.Errorf("cancel of nothing: %v, %v", resp, err)
 	}
 	_, err := e.cli.Downgrade(ctx, clientv3.DowngradeValidate, "older")
-	wantStatus(t, "no version", unwrapped(err), rpctypes.ErrGRPCWrongDowngradeVersionFormat)
+	wantStatus(t, "no version", grpcError(err), rpctypes.ErrGRPCWrongDowngradeVersionFormat)
 	_, err = e.cli.Downgrade(ctx, clientv3.DowngradeValidate, "3.2.0")
-	wantStatus(t, "too old a version", unwrapped(err), rpctypes.ErrGRPCInvalidDowngradeTargetVersion)
+	wantStatus(t, "too old a version", grpcError(err), rpctypes.ErrGRPCInvalidDowngradeTargetVersion)
 	if resp, err := e.cli.Downgrade(ctx, clientv3.DowngradeValidate, "3.6.0"); err != nil || resp.Version != "3.7" {
 		t.Errorf("validate: %v, %v", resp, err)
 	}
@@ -239,7 +239,7 @@ func TestQuota(t *testing.T) {
 		for ; err == nil && puts < 1000; puts++ {
 			_, err = cli.Put(ctx, "key", value)
 		}
-		wantStatus(t, "a put above the quota", unwrapped(err), rpctypes.ErrGRPCNoSpace)
+		wantStatus(t, "a put above the quota", grpcError(err), rpctypes.ErrGRPCNoSpace)
 		if binaries.kvd && puts > 30 {
 			t.Errorf("round %d: %d values of 4 KiB went into 13 pages", round, puts)
 		}
@@ -283,7 +283,7 @@ func TestAutoCompaction(t *testing.T) {
 		if err == nil {
 			return errors.New("nothing was compacted")
 		}
-		wantStatus(t, "reading an old revision", unwrapped(err), rpctypes.ErrGRPCCompacted)
+		wantStatus(t, "reading an old revision", grpcError(err), rpctypes.ErrGRPCCompacted)
 		return nil
 	})
 	if got, err := cli.Get(ctx, "key"); err != nil || string(got.Kvs[0].Value) != "19" {
@@ -341,7 +341,7 @@ func TestDiskReserve(t *testing.T) {
 	})
 }
 
-// TestKvctlMaintenance: the commands of etcdctl for maintenance work in kvctl.
+// TestKvctlMaintenance checks that etcdctl's maintenance commands work in kvctl.
 func TestKvctlMaintenance(t *testing.T) {
 	onlyKvd(t)
 	c := testcluster.Start(t, cluster.Options{Members: 2})

@@ -18,8 +18,9 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// merges is the number of merges in TestMergeUnderLoad: go test ./tests/e2e -run TestMergeUnderLoad
-// -args -merges=50.
+// merges is the number of merges in TestMergeUnderLoad:
+//
+//	go test ./tests/e2e -run TestMergeUnderLoad -args -merges=50
 var merges = flag.Int("merges", 6, "merges under load")
 
 // TestMergeUnderLoad splits and merges shards repeatedly. Writes, reads, counts, cross-shard
@@ -52,14 +53,14 @@ func TestMergeUnderLoad(t *testing.T) {
 	for i := range *merges {
 		key := load.Key(100 + i*137%800)
 		e.split(t, key)
-		e.merge(t, e.holding(t, key, -1))
+		e.merge(t, e.shardAtBoundary(t, key, -1))
 		if n := len(e.shards(t)); n != 1 {
 			t.Fatalf("after merge %d there are %d shards", i, n)
 		}
 	}
 	steady.Phase("merges of three shards")
 
-	// Three shards become one from the left, and from the right.
+	// Merge three shards into one, first starting from the left and then from the right.
 	e.split(t, load.Key(300), load.Key(600))
 	e.merge(t, e.shards(t)[0].ID)
 	e.merge(t, e.shards(t)[0].ID)
@@ -146,8 +147,9 @@ func (e *env) merge(t *testing.T, left uint64) {
 	})
 }
 
-// holding is the shard that ends (side -1) or begins at a key.
-func (e *env) holding(t *testing.T, key string, side int) uint64 {
+// shardAtBoundary returns the ID of the shard that ends at key if side is negative, and otherwise
+// of the shard that starts there.
+func (e *env) shardAtBoundary(t *testing.T, key string, side int) uint64 {
 	t.Helper()
 	all := e.shards(t)
 	for i := range all[1:] {

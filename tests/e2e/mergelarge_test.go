@@ -16,8 +16,9 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// The size of TestMergeLarge: go test ./tests/e2e -run TestMergeLarge -v -args -merge-mib=60
-// -merge-leases=5000.
+// These flags set the size of TestMergeLarge:
+//
+//	go test ./tests/e2e -run TestMergeLarge -v -args -merge-mib=60 -merge-leases=5000
 var (
 	mergeMiB    = flag.Int("merge-mib", 4, "MiB of values in the shard that TestMergeLarge merges away")
 	mergeLeases = flag.Int("merge-leases", 300, "leases with a key in that shard")
@@ -49,7 +50,7 @@ func TestMergeLarge(t *testing.T) {
 	pause.For(t.Context(), time.Second)
 	steady.Phase("merge")
 	began := time.Now()
-	e.merge(t, e.holding(t, "large/", -1))
+	e.merge(t, e.shardAtBoundary(t, "large/", -1))
 	t.Logf("%d MiB and %d leases merged in %v", *mergeMiB, len(leases), time.Since(began).Round(time.Millisecond))
 	finish()
 

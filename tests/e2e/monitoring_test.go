@@ -17,8 +17,8 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// names reads a list of metrics.
-func names(t *testing.T, path string) []string {
+// readMetricNames reads a file with one metric name per line.
+func readMetricNames(t *testing.T, path string) []string {
 	t.Helper()
 	file, err := os.Open(path)
 	require.NoError(t, err)
@@ -35,8 +35,8 @@ func names(t *testing.T, path string) []string {
 	return all
 }
 
-// live reports whether any series of a family is non-zero.
-func live(f *dto.MetricFamily) bool {
+// hasNonZeroSeries reports whether any series of a family is non-zero.
+func hasNonZeroSeries(f *dto.MetricFamily) bool {
 	return slices.ContainsFunc(f.GetMetric(), func(m *dto.Metric) bool {
 		return m.GetCounter().GetValue()+m.GetGauge().GetValue()+float64(m.GetHistogram().GetSampleCount()) > 0
 	})
@@ -61,7 +61,7 @@ func TestMonitoring(t *testing.T) {
 		require.NoError(t, err)
 	}
 
-	asserted, panels := names(t, "testdata/etcd-metrics.txt"), names(t, "testdata/mixin-metrics.txt")
+	asserted, panels := readMetricNames(t, "testdata/etcd-metrics.txt"), readMetricNames(t, "testdata/mixin-metrics.txt")
 	// These metrics are zero in a healthy cluster.
 	quiet := []string{"etcd_server_proposals_failed_total", "etcd_server_proposals_pending", "etcd_network_peer_sent_failures_total"}
 	for _, m := range c.Members {
@@ -82,7 +82,7 @@ func TestMonitoring(t *testing.T) {
 				switch {
 				case f == nil:
 					missing = append(missing, name)
-				case !slices.Contains(quiet, name) && !live(f):
+				case !slices.Contains(quiet, name) && !hasNonZeroSeries(f):
 					dead = append(dead, name)
 				}
 			}
@@ -99,7 +99,7 @@ func TestMonitoring(t *testing.T) {
 	require.NoError(t, err)
 	for _, name := range []string{"etcd_mvcc_put_total", "etcd_mvcc_delete_total", "etcd_debugging_mvcc_events_total", "etcd_debugging_mvcc_watcher_total",
 		"kvd_shards", "kvd_sequencer_epoch", "kvd_replicas", "kvd_raft_entries_applied_total", "kvd_peer_rtt_seconds"} {
-		if f := families[name]; f == nil || !live(f) {
+		if f := families[name]; f == nil || !hasNonZeroSeries(f) {
 			t.Errorf("%s has no data: %v", name, f)
 		}
 	}
@@ -112,9 +112,9 @@ func TestMonitoring(t *testing.T) {
 	}
 }
 
-// TestNormalLifeLogsNoError: start, load, a split, a change of owner and a stop leave no line of
-// level error.
-func TestNormalLifeLogsNoError(t *testing.T) {
+// TestNormalOperationLogsNoErrors checks that startup, writes, a split, a restart and shutdown log
+// nothing at the error level or above.
+func TestNormalOperationLogsNoErrors(t *testing.T) {
 	c := testcluster.Start(t, cluster.Options{Members: 3})
 	cli := testcluster.Client(t, c, c.Members[0])
 	ctx := testcluster.Context(t)
@@ -127,7 +127,7 @@ func TestNormalLifeLogsNoError(t *testing.T) {
 			t.Fatalf("%v\n%s", err, out)
 		}
 	}
-	// Owners move away from a member that stops, and come back.
+	// The restart transfers the member's shards to other owners.
 	require.NoError(t, c.Members[0].Restart(ctx))
 	testcluster.Eventually(t, func(ctx context.Context) error {
 		_, err := testcluster.Client(t, c, c.Members[1]).Put(ctx, "k9", "w")

@@ -42,7 +42,7 @@ func TestSurfaceOfTenant(t *testing.T) {
 	for range 8 {
 		all.Go(func() error { return repeat(t.Context(), stop, time.Millisecond, loud, n.writeNoise) })
 	}
-	all.Go(func() error { return repeat(t.Context(), stop, 2*time.Second, "passing", n.pass) })
+	all.Go(func() error { return repeat(t.Context(), stop, 2*time.Second, "passing", n.createAndDelete) })
 	e.surface(t)
 	close(stop)
 	require.NoError(t, all.Wait())
@@ -82,7 +82,8 @@ func (n *neighbors) tenant(ctx context.Context, command string) error {
 
 func surfaceKey(i int64) string { return fmt.Sprintf("test%03d/a", 1+i%int64(len(surfaceTests))) }
 
-// writeNoise writes as soon as the tenant's limit lets it, and compacts now and then.
+// writeNoise sends one of the noisy tenant's writes, and compacts after every 200 successful ones.
+// Hitting the rate limit is not an error.
 func (n *neighbors) writeNoise(ctx context.Context, cli *clientv3.Client) error {
 	put, err := cli.Put(ctx, surfaceKey(n.noisyWrites.Load()), strings.Repeat("loud", 1<<10))
 	if err == nil && n.noisyWrites.Add(1)%200 == 0 {
@@ -94,9 +95,9 @@ func (n *neighbors) writeNoise(ctx context.Context, cli *clientv3.Client) error 
 	return err
 }
 
-// pass creates a tenant, checks that it has no data from an earlier tenant of that name, writes to
-// it, and deletes it while its client is connected.
-func (n *neighbors) pass(ctx context.Context, name string) error {
+// createAndDelete creates a tenant, checks that it has no data from an earlier tenant of that name,
+// writes to it, and deletes it while its client is connected.
+func (n *neighbors) createAndDelete(ctx context.Context, name string) error {
 	if err := n.tenant(ctx, "create "+name); err != nil {
 		return err
 	}

@@ -35,7 +35,7 @@ func (e *env) must(t *testing.T, args ...string) string {
 	return out
 }
 
-// refused runs a command that must fail with a text.
+// refused runs a kvctl command that must fail with an error that contains text.
 func (e *env) refused(t *testing.T, text string, args ...string) {
 	t.Helper()
 	out, err := e.kvctl(t, args...)

@@ -20,10 +20,10 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// twin is the dumb model of a key space: a sorted slice.
-type twin []*mvccpb.KeyValue
+// rangeModel is a simple reference model of the key space: a sorted slice.
+type rangeModel []*mvccpb.KeyValue
 
-func (tw *twin) put(key, value string, rev int64) {
+func (tw *rangeModel) put(key, value string, rev int64) {
 	i, found := slices.BinarySearchFunc(*tw, key, func(kv *mvccpb.KeyValue, k string) int { return strings.Compare(string(kv.Key), k) })
 	if !found {
 		*tw = slices.Insert(*tw, i, &mvccpb.KeyValue{Key: []byte(key), CreateRevision: rev})
@@ -32,13 +32,13 @@ func (tw *twin) put(key, value string, rev int64) {
 	(*tw)[i] = &mvccpb.KeyValue{Key: old.Key, Value: []byte(value), CreateRevision: old.CreateRevision, ModRevision: rev, Version: old.Version + 1}
 }
 
-func (tw *twin) delete(key string) {
+func (tw *rangeModel) delete(key string) {
 	*tw = slices.DeleteFunc(*tw, func(kv *mvccpb.KeyValue) bool { return string(kv.Key) == key })
 }
 
-// answer computes etcd's response to a range request: the range, then the filters, the order and
-// the limit. The count ignores the last three.
-func (tw twin) answer(r *pb.RangeRequest) (kvs []*mvccpb.KeyValue, count int64, more bool) {
+// response computes etcd's response to a range request. It selects the range, and then applies the
+// filters, the order and the limit. The count is taken before the filters and the limit.
+func (tw rangeModel) response(r *pb.RangeRequest) (kvs []*mvccpb.KeyValue, count int64, more bool) {
 	for _, kv := range tw {
 		in := bytes.Equal(kv.Key, r.Key)
 		if len(r.RangeEnd) > 0 {
@@ -80,12 +80,12 @@ func (tw twin) answer(r *pb.RangeRequest) (kvs []*mvccpb.KeyValue, count int64, 
 	return kvs, count, more
 }
 
-// testRangeAgainstTwin sends random combinations of bounds, limit, order and filters, and compares
+// testRangeMatchesModel sends random combinations of bounds, limit, order and filters, and compares
 // the responses with the model.
-func testRangeAgainstTwin(t *testing.T, e *env, p string) {
+func testRangeMatchesModel(t *testing.T, e *env, p string) {
 	e.split(t, p+"k08", p+"k16", p+"k24", p+"k24\x00")
 	rng := rand.New(rand.NewPCG(11, 7))
-	var tw twin
+	var tw rangeModel
 	key := func() string { return fmt.Sprintf("%sk%02d", p, rng.IntN(32)) }
 	first := e.revision(t)
 	// Versions and values are made distinct where a sort depends on them, because ties may come in
@@ -125,14 +125,14 @@ func testRangeAgainstTwin(t *testing.T, e *env, p string) {
 		r.SortTarget = pb.RangeRequest_SortTarget(rng.IntN(5))
 		r.SortOrder = pb.RangeRequest_SortOrder(rng.IntN(3))
 		if r.SortOrder == pb.RangeRequest_NONE && r.Limit > 0 {
-			r.SortTarget = pb.RangeRequest_KEY // etcd cuts before it sorts in that case, which no client asks for
+			r.SortTarget = pb.RangeRequest_KEY // etcd would apply the limit before sorting
 		}
 		r.KeysOnly, r.CountOnly = rng.IntN(5) == 0, rng.IntN(8) == 0
 		r.MinModRevision, r.MaxModRevision = bound(), bound()
 		r.MinCreateRevision, r.MaxCreateRevision = bound(), bound()
 		got, err := pb.NewKVClient(e.pinned[i%3].ActiveConnection()).Range(testcluster.Context(t), r)
 		require.NoError(t, err, "%v", r)
-		kvs, count, more := tw.answer(r)
+		kvs, count, more := tw.response(r)
 		same := len(got.Kvs) == len(kvs) && got.Count == count && got.More == more && got.Header.Revision == last
 		tied := r.SortTarget == pb.RangeRequest_VERSION || r.SortTarget == pb.RangeRequest_VALUE
 		for i := 0; same && i < len(kvs); i++ {
@@ -160,12 +160,12 @@ func testRangeAgainstTwin(t *testing.T, e *env, p string) {
 // member.
 func testOldRevisions(t *testing.T, e *env, p string) {
 	rng := rand.New(rand.NewPCG(3, 1))
-	var tw twin
-	states := map[int64]twin{}
+	var tw rangeModel
+	states := map[int64]rangeModel{}
 	first := e.revision(t)
 	states[first] = nil
 	for i := range 80 {
-		switch i { // the history runs across splits
+		switch i { // split during the history
 		case 20:
 			e.split(t, p+"4")
 		case 40:
@@ -197,13 +197,13 @@ func testOldRevisions(t *testing.T, e *env, p string) {
 		}
 		got, err := pb.NewKVClient(cli.ActiveConnection()).Range(testcluster.Context(t), r)
 		require.NoError(t, err, "range at %d", rev)
-		kvs, count, more := state.answer(r)
+		kvs, count, more := state.response(r)
 		if fmt.Sprint(got.Kvs) != fmt.Sprint(kvs) || got.Count != count || got.More != more || got.Header.Revision != last {
 			t.Fatalf("range at %d:\n got %v\nwant %v, count %d, more %v, header revision %d", rev, got, kvs, count, more, last)
 		}
 		one, err := cli.Get(testcluster.Context(t), p+"3", clientv3.WithRev(rev), clientv3.WithSerializable())
 		require.NoError(t, err, "get at %d", rev)
-		if want, _, _ := state.answer(&pb.RangeRequest{Key: []byte(p + "3")}); fmt.Sprint(one.Kvs) != fmt.Sprint(want) {
+		if want, _, _ := state.response(&pb.RangeRequest{Key: []byte(p + "3")}); fmt.Sprint(one.Kvs) != fmt.Sprint(want) {
 			t.Fatalf("get at %d: %v, want %v", rev, one.Kvs, want)
 		}
 	}
@@ -329,7 +329,7 @@ func testCompaction(t *testing.T, e *env, p string) {
 	testcluster.Eventually(t, func(ctx context.Context) error { return compact(last, false) })
 }
 
-// values writes pairs without the test's prefix.
+// values formats key-value pairs as "k=v k=v", without the test's prefix.
 func values(kvs []*mvccpb.KeyValue) string {
 	var s []string
 	for _, kv := range kvs {
@@ -338,7 +338,7 @@ func values(kvs []*mvccpb.KeyValue) string {
 	return strings.Join(s, " ")
 }
 
-// short is a key without the test's prefix.
+// short returns a key without the test's prefix.
 func short(key []byte) string {
 	if _, s, ok := strings.Cut(string(key), "/"); ok {
 		return s

@@ -62,7 +62,7 @@ func (w *rawWatch) progress() {
 	require.NoError(w.t, w.stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_ProgressRequest{ProgressRequest: &pb.WatchProgressRequest{}}}))
 }
 
-// next is the next response, whatever it is.
+// next returns the next response of any kind.
 func (w *rawWatch) next() *pb.WatchResponse {
 	w.t.Helper()
 	select {
@@ -88,8 +88,8 @@ func (w *rawWatch) created(r *pb.WatchCreateRequest) *pb.WatchResponse {
 	return m
 }
 
-// story writes events without the test's prefix.
-func story(events []*mvccpb.Event) []string {
+// formatEvents formats each event as a line of text, without the test's prefix.
+func formatEvents(events []*mvccpb.Event) []string {
 	var s []string
 	for _, ev := range events {
 		line := fmt.Sprintf("put %s=%.20s@%d", short(ev.Kv.Key), ev.Kv.Value, ev.Kv.ModRevision)
@@ -120,7 +120,7 @@ func collect(t *testing.T, ch clientv3.WatchChan, n int) string {
 			for _, ev := range resp.Events {
 				events = append(events, (*mvccpb.Event)(ev))
 			}
-			s = append(s, story(events)...)
+			s = append(s, formatEvents(events)...)
 		case <-deadline:
 			t.Fatalf("only %v came", s)
 		}

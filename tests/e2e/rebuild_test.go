@@ -15,8 +15,8 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// corrupt lists the members whose replicas of the shard were found to differ.
-func corrupt(s cluster.Shard) (names []string) {
+// corruptMembers lists the members whose replicas of the shard have diverged.
+func corruptMembers(s cluster.Shard) (names []string) {
 	for _, r := range s.Replicas {
 		if r.Corrupt {
 			names = append(names, r.Name)
@@ -51,7 +51,7 @@ func TestRebuild(t *testing.T) {
 	must(t, "health", bad.WaitReady(testcluster.Context(t)))
 	testcluster.EventuallyWithin(t, time.Minute, func(context.Context) error {
 		for _, s := range e.shards(t) {
-			if names := corrupt(s); len(names) != 1 || names[0] != bad.Name {
+			if names := corruptMembers(s); len(names) != 1 || names[0] != bad.Name {
 				return fmt.Errorf("shard %d: %v are known to be corrupt", s.ID, names)
 			}
 			if s.Owner == nil || s.Owner.Name == bad.Name {
@@ -63,7 +63,7 @@ func TestRebuild(t *testing.T) {
 	atBad := testcluster.Client(t, c, bad)
 	for _, key := range []string{"b7", "y7"} {
 		for _, option := range [][]clientv3.OpOption{nil, {clientv3.WithSerializable()}} {
-			// That member may be the last one to hear of the alarm.
+			// Retry, because the corrupt member may be the last to learn of the alarm.
 			testcluster.Eventually(t, func(ctx context.Context) error {
 				r, err := atBad.Get(ctx, key, option...)
 				if err == nil && len(r.Kvs) != 1 {
@@ -74,7 +74,7 @@ func TestRebuild(t *testing.T) {
 		}
 	}
 	for prefix, key := range map[string]string{"b": "b7", "y": "y7"} {
-		// The first events are read from a store, and not from that one.
+		// Historical events are read from a store, which must not be the corrupt one.
 		ctx, stop := context.WithCancel(testcluster.Context(t))
 		events := map[string]int{}
 		for r := range atBad.Watch(ctx, prefix, clientv3.WithPrefix(), clientv3.WithRev(first)) {
@@ -105,7 +105,7 @@ func TestRebuild(t *testing.T) {
 		t.Errorf("alarms with one replica left that differs: %v, %v", r, err)
 	}
 	testcluster.Eventually(t, func(context.Context) error {
-		if names := corrupt(e.find(t, shards[0].ID)); len(names) != 0 {
+		if names := corruptMembers(e.find(t, shards[0].ID)); len(names) != 0 {
 			return fmt.Errorf("%v are still said to be corrupt", names)
 		}
 		return nil
@@ -125,7 +125,7 @@ func TestRebuild(t *testing.T) {
 	e.settled(t, 3)
 	for _, key := range []string{"c", "z"} {
 		testcluster.Eventually(t, func(ctx context.Context) error {
-			_, err := e.cli.Put(ctx, key, "v") // some member may hear later that the alarm has ended
+			_, err := e.cli.Put(ctx, key, "v") // some members may not know yet that the alarm has cleared
 			return err
 		})
 	}

@@ -20,7 +20,7 @@ import (
 // The recipes of etcd's client create keys below a name, each ending in a lease ID or a random
 // number. The tests split there, so that one lock's keys are in several shards.
 
-// session is a lease that is kept alive, through one member.
+// session creates a session, which is a lease that is kept alive, through the given member.
 func (e *env) session(t *testing.T, member int) *concurrency.Session {
 	t.Helper()
 	s, err := concurrency.NewSession(e.pinned[member%len(e.pinned)], concurrency.WithTTL(60), concurrency.WithContext(t.Context()))
@@ -29,8 +29,9 @@ func (e *env) session(t *testing.T, member int) *concurrency.Session {
 	return s
 }
 
-// done waits for something that has no context of its own.
-func done(t *testing.T, what string, do func() error) {
+// mustFinish runs a blocking call that takes no context, and fails the test if it returns an error
+// or times out.
+func mustFinish(t *testing.T, what string, do func() error) {
 	t.Helper()
 	ended := make(chan error, 1)
 	go func() { ended <- do() }()
@@ -129,8 +130,8 @@ func testElection(t *testing.T, e *env, p string) {
 	want("b")
 }
 
-// testSTM: transfers between accounts in different shards keep the sum, at every level that
-// promises it.
+// testSTM checks that transfers between accounts in different shards preserve the total, at every
+// isolation level that guarantees it.
 func testSTM(t *testing.T, e *env, p string) {
 	e.split(t, p+"2", p+"4")
 	ctx := testcluster.Context(t)
@@ -197,17 +198,17 @@ func testQueues(t *testing.T, e *env, p string) {
 	const n = 6
 	q, urgent := recipe.NewQueue(e.pinned[0], p+"q"), recipe.NewPriorityQueue(e.pinned[0], p+"p")
 	for i := range n {
-		done(t, "enqueue", func() error { return q.Enqueue(strconv.Itoa(i)) })
-		done(t, "enqueue by priority", func() error { return urgent.Enqueue(strconv.Itoa(i), uint16(n-i)) })
+		mustFinish(t, "enqueue", func() error { return q.Enqueue(strconv.Itoa(i)) })
+		mustFinish(t, "enqueue by priority", func() error { return urgent.Enqueue(strconv.Itoa(i), uint16(n-i)) })
 	}
 	var got, order []string
 	for i := range n {
-		done(t, "dequeue", func() error {
+		mustFinish(t, "dequeue", func() error {
 			v, err := recipe.NewQueue(e.pinned[i%len(e.pinned)], p+"q").Dequeue()
 			got = append(got, v)
 			return err
 		})
-		done(t, "dequeue by priority", func() error {
+		mustFinish(t, "dequeue by priority", func() error {
 			v, err := recipe.NewPriorityQueue(e.pinned[i%len(e.pinned)], p+"p").Dequeue()
 			order = append(order, v)
 			return err
@@ -226,8 +227,8 @@ func testQueues(t *testing.T, e *env, p string) {
 			waiting <- v
 		}
 	}()
-	done(t, "enqueue", func() error { return q.Enqueue("late") })
-	done(t, "dequeue of an empty queue", func() error {
+	mustFinish(t, "enqueue", func() error { return q.Enqueue("late") })
+	mustFinish(t, "dequeue of an empty queue", func() error {
 		if v := <-waiting; v != "late" {
 			return fmt.Errorf("got %q", v)
 		}
@@ -239,7 +240,7 @@ func testQueues(t *testing.T, e *env, p string) {
 func testBarriers(t *testing.T, e *env, p string) {
 	e.split(t, p+"d/waiters/5", p+"rw/write")
 	b := recipe.NewBarrier(e.pinned[0], p+"b")
-	done(t, "hold", b.Hold)
+	mustFinish(t, "hold", b.Hold)
 	passed := make(chan error, 1)
 	go func() { passed <- recipe.NewBarrier(e.pinned[1], p+"b").Wait() }()
 	select {
@@ -247,8 +248,8 @@ func testBarriers(t *testing.T, e *env, p string) {
 		t.Errorf("passed a barrier: %v", err)
 	default:
 	}
-	done(t, "release", b.Release)
-	done(t, "wait", func() error { return <-passed })
+	mustFinish(t, "release", b.Release)
+	mustFinish(t, "wait", func() error { return <-passed })
 
 	var g errgroup.Group
 	for i := range 3 {
@@ -260,12 +261,12 @@ func testBarriers(t *testing.T, e *env, p string) {
 			return d.Leave()
 		})
 	}
-	done(t, "double barrier", g.Wait)
+	mustFinish(t, "double barrier", g.Wait)
 
-	// Two readers at once, then a writer alone.
+	// Two readers can hold the lock together, and a writer waits for both.
 	readers := []*recipe.RWMutex{recipe.NewRWMutex(e.session(t, 0), p+"rw"), recipe.NewRWMutex(e.session(t, 1), p+"rw")}
 	for _, r := range readers {
-		done(t, "lock for reading", r.RLock)
+		mustFinish(t, "lock for reading", r.RLock)
 	}
 	w := recipe.NewRWMutex(e.session(t, 2), p+"rw")
 	written := make(chan error, 1)
@@ -283,10 +284,10 @@ func testBarriers(t *testing.T, e *env, p string) {
 			t.Fatalf("a writer beside readers: %v", err)
 		default:
 		}
-		done(t, "unlock of a reader", r.RUnlock)
+		mustFinish(t, "unlock of a reader", r.RUnlock)
 	}
-	done(t, "lock for writing", func() error { return <-written })
-	done(t, "unlock of the writer", w.Unlock)
+	mustFinish(t, "lock for writing", func() error { return <-written })
+	mustFinish(t, "unlock of the writer", w.Unlock)
 	if left := keysBelow(e.get(t, p+"rw", clientv3.WithPrefix())); len(left) != 0 {
 		t.Errorf("left: %v", left)
 	}

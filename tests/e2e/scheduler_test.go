@@ -16,9 +16,9 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// TestClusterMergesItself writes to the middle one of five shards. The scheduler must merge the two
+// TestAutomaticMerge writes to the middle one of five shards. The scheduler must merge the two
 // on its left and the two on its right, and leave the busy shard alone.
-func TestClusterMergesItself(t *testing.T) {
+func TestAutomaticMerge(t *testing.T) {
 	e := startKvd(t, cluster.Options{Members: 3, Args: noFsync("--initial-split-keys=k2,k3,k4,k5")})
 	const keys = 40
 	for _, p := range []string{"k1", "k2", "k3", "k4", "k5"} {
@@ -52,7 +52,7 @@ func TestClusterMergesItself(t *testing.T) {
 	if !slices.Equal(starts[1:], []string{"k3", "k4"}) {
 		t.Errorf("shards begin at %q: the one in use, from k3 to k4, was merged", starts)
 	}
-	// Nothing else is done, however often it looks.
+	// Further scheduler rounds must find nothing to do.
 	for range 3 {
 		if out := e.must(t, "shard", "rebalance"); !strings.Contains(out, "nothing to do") {
 			t.Errorf("after the merges:\n%s", out)
@@ -64,9 +64,9 @@ func TestClusterMergesItself(t *testing.T) {
 	e.sameHashes(t)
 }
 
-// TestRepair loses a member permanently. After the configured delay, its replicas must be rebuilt
-// automatically on the spare member while clients write and read.
-func TestRepair(t *testing.T) {
+// TestLostMemberIsRepaired loses a member permanently. After the configured delay, its replicas
+// must be rebuilt automatically on the spare member while clients write and read.
+func TestLostMemberIsRepaired(t *testing.T) {
 	e := startKvd(t, cluster.Options{Members: 4, Args: []string{"--initial-split-keys=" + load.Key(300) + "," + load.Key(600)}})
 	c := e.cluster
 	e.putSteadyKeys(t, "v")

@@ -81,9 +81,9 @@ func TestShardCommands(t *testing.T) {
 	}
 }
 
-// TestSplitUnderLoad: while shards are split again and again no request fails, no revision is
-// skipped, and a watch over all of it sees every event once, in order. Afterwards a restart of all
-// members finds everything.
+// TestSplitUnderLoad splits shards repeatedly under load. No request may fail, no revision may be
+// skipped, and a watch must deliver every event once and in order. All data must then survive a
+// crash of all members.
 func TestSplitUnderLoad(t *testing.T) {
 	e := startKvd(t, cluster.Options{Members: 3})
 	c := e.cluster
@@ -144,7 +144,7 @@ func TestSplitUnderLoad(t *testing.T) {
 	want := e.get(t, p, clientv3.WithPrefix())
 	require.NoError(t, c.KillAll())
 	require.NoError(t, c.StartAll(testcluster.Context(t)))
-	waitFor(t, e.cli)
+	waitServing(t, e.cli)
 	if got := e.get(t, p, clientv3.WithPrefix()); fmt.Sprint(got.Kvs) != fmt.Sprint(want.Kvs) {
 		t.Errorf("after all were killed: %d keys, were %d", len(got.Kvs), len(want.Kvs))
 	}

@@ -64,7 +64,7 @@ func TestTLS(t *testing.T) {
 	assert.NoError(t, tryGet(testcluster.Context(t), c.Members[0].ClientURL, own), "a client with a certificate after those without")
 }
 
-// tryGet sends one read with a TLS configuration of its own.
+// tryGet sends one read over a new connection with the given TLS configuration.
 func tryGet(ctx context.Context, url string, conf *tls.Config) error {
 	cli, err := clientv3.New(clientv3.Config{Endpoints: []string{url}, TLS: conf, DialTimeout: time.Second, Logger: zap.NewNop()})
 	if err != nil {
@@ -78,14 +78,14 @@ func tryGet(ctx context.Context, url string, conf *tls.Config) error {
 // refusesTLS checks that a connection is refused.
 func refusesTLS(t *testing.T, what, address string, conf *tls.Config) {
 	t.Helper()
-	if knock(t, address, conf) == nil {
+	if tryHandshake(t, address, conf) == nil {
 		t.Errorf("%s: served, want a refusal", what)
 	}
 }
 
-// knock connects, and returns an error if the handshake is rejected or the connection is closed
-// right after it. A timeout is inconclusive and fails the test.
-func knock(t *testing.T, address string, conf *tls.Config) error {
+// tryHandshake connects, and returns an error if the handshake is rejected or the connection is
+// closed right after it. A timeout is inconclusive and fails the test.
+func tryHandshake(t *testing.T, address string, conf *tls.Config) error {
 	t.Helper()
 	conf = conf.Clone()
 	conf.NextProtos = []string{"h2"}

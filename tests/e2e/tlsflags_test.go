@@ -41,7 +41,7 @@ func TestClientTLSFlags(t *testing.T) {
 		"--cert-file=" + serverCert, "--key-file=" + serverKey, "--client-crl-file=" + crl,
 		"--client-cert-allowed-hostname=good.example", "--tls-max-version=TLS1.2", "--tls-min-version=TLS1.2",
 		"--cipher-suites=" + tls.CipherSuiteName(suite),
-		// The member is a client of its own port, for the gateway.
+		// The gateway needs a client certificate, because it connects to the member's own port.
 		"--client-cert-file=" + good, "--client-key-file=" + strings.TrimSuffix(good, ".crt") + ".key",
 	}})
 	m := c.Members[0]
@@ -77,7 +77,7 @@ func TestClientTLSFlags(t *testing.T) {
 	} {
 		if tc.served {
 			conf := with(tc.cert, tc.change)
-			assert.NoError(t, errors.Join(tryGet(testcluster.Context(t), m.ClientURL, conf), knock(t, m.Address, conf)), "%s", tc.name)
+			assert.NoError(t, errors.Join(tryGet(testcluster.Context(t), m.ClientURL, conf), tryHandshake(t, m.Address, conf)), "%s", tc.name)
 			continue
 		}
 		refusesTLS(t, tc.name, m.Address, with(tc.cert, tc.change))
@@ -129,8 +129,8 @@ func TestPeerTLSFlags(t *testing.T) {
 		require.NoError(t, m.WaitReady(testcluster.Context(t)))
 	}
 	const line = "rejected connection on peer endpoint"
-	// Each case has words of its own, so that a late line of the case before is not taken for one
-	// of it.
+	// Each case looks for a different reason, so that a late log line from the previous case cannot
+	// match.
 	refused := func(why string) bool {
 		for _, m := range inside {
 			for l := range strings.Lines(m.Log()) {
@@ -151,7 +151,7 @@ func TestPeerTLSFlags(t *testing.T) {
 		}
 		outside.SetArgs("--peer-cert-file="+tc.cert, "--peer-key-file="+tc.key, "--peer-trusted-ca-file="+tc.ca)
 		require.NoError(t, outside.Start())
-		reach(t, "a refusal of "+tc.name+" that says "+tc.why, func() (bool, error) { return refused(tc.why), nil })
+		waitUntil(t, "a refusal of "+tc.name+" that says "+tc.why, func() (bool, error) { return refused(tc.why), nil })
 		require.NoError(t, outside.Kill())
 	}
 	outside.SetArgs()

@@ -32,7 +32,7 @@ func TestPeerAllowedHostname(t *testing.T) {
 	}
 	outside.SetArgs("--peer-cert-file="+strange, "--peer-key-file="+strangeKey)
 	must(t, "start", outside.Start())
-	reach(t, "a refusal", func() (bool, error) {
+	waitUntil(t, "a refusal", func() (bool, error) {
 		return strings.Contains(inside[0].Log()+inside[1].Log(), "rejected connection on peer endpoint"), nil
 	})
 	if strings.Contains(outside.Log(), "ready to serve client requests") {

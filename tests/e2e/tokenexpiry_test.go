@@ -13,14 +13,14 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// TestExpiredTokens: a token is good for its time on every member, then it is etcd's "invalid auth
-// token"; a client of etcd that was given name and password gets itself another and shows nothing
-// of it, also in a watch that was there before.
+// TestExpiredTokens checks that after its TTL, every member rejects a token with etcd's "invalid
+// auth token". A stock client with a user name and password must get a new token transparently, and
+// its existing watch must continue.
 func TestExpiredTokens(t *testing.T) {
-	private, _ := edKeys(t)
+	private, _ := writeEd25519Keys(t)
 	for kind, o := range map[string]cluster.Options{
 		"simple": {Members: 3, Args: []string{"--bcrypt-cost=4", "--auth-token=simple", "--auth-token-ttl=2"}},
-		// One that all members verify is TestJWTAmongMembers'.
+		// One member is enough, because TestJWTAmongMembers covers several.
 		"JWT": {Args: []string{"--bcrypt-cost=4", "--auth-token=jwt,sign-method=EdDSA,ttl=2s,priv-key=" + private}},
 	} {
 		t.Run(kind, func(t *testing.T) {

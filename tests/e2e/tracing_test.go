@@ -15,15 +15,15 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// spans is a collector that keeps the names of spans by trace.
-type spans struct {
+// spanCollector is an OpenTelemetry collector that records the span names of each trace.
+type spanCollector struct {
 	collector.UnimplementedTraceServiceServer
 	mu     sync.Mutex
 	traces map[string]map[string]bool
 	names  map[string]bool
 }
 
-func (s *spans) Export(_ context.Context, req *collector.ExportTraceServiceRequest) (*collector.ExportTraceServiceResponse, error) {
+func (s *spanCollector) Export(_ context.Context, req *collector.ExportTraceServiceRequest) (*collector.ExportTraceServiceResponse, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, r := range req.ResourceSpans {
@@ -46,7 +46,7 @@ func (s *spans) Export(_ context.Context, req *collector.ExportTraceServiceReque
 }
 
 // complete checks that one trace has spans with all the names.
-func (s *spans) complete(names ...string) error {
+func (s *spanCollector) complete(names ...string) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 trace:
@@ -61,13 +61,13 @@ trace:
 	return fmt.Errorf("no trace with %v among %v", names, s.traces)
 }
 
-// TestTracing: a write is one trace from the call to apply, on the owner and through another
-// member.
+// TestTracing checks that a write produces one trace from the RPC to the apply step, whether the
+// client connects to the owner or to another member.
 func TestTracing(t *testing.T) {
 	onlyKvd(t)
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
-	got := &spans{traces: make(map[string]map[string]bool), names: make(map[string]bool)}
+	got := &spanCollector{traces: make(map[string]map[string]bool), names: make(map[string]bool)}
 	srv := grpc.NewServer()
 	collector.RegisterTraceServiceServer(srv, got)
 	go func() { _ = srv.Serve(l) }()

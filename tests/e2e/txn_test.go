@@ -145,7 +145,7 @@ func testTxnNested(t *testing.T, e *env, p string) {
 			t.Errorf("%q modified at %d, not %d", kv.Key, kv.ModRevision, resp.Header.Revision)
 		}
 	}
-	// A nested compare looks at the state before the transaction's own puts.
+	// A nested comparison sees the state from before the transaction's own puts.
 	e.commit(t, e.cli.Txn(testcluster.Context(t)).Then(
 		clientv3.OpPut(p+"a", "2"),
 		clientv3.OpTxn([]clientv3.Cmp{clientv3.Compare(clientv3.Value(p+"a"), "=", "2")},
@@ -154,7 +154,7 @@ func testTxnNested(t *testing.T, e *env, p string) {
 	if got := values(e.get(t, p+"saw").Kvs); got != "saw=1" {
 		t.Errorf("the nested compare saw %s", got)
 	}
-	// The other branch, nested, without effects: a read.
+	// If the nested branch that runs only reads, the transaction uses no revision.
 	before := e.revision(t)
 	resp = e.commit(t, e.cli.Txn(testcluster.Context(t)).Then(
 		clientv3.OpTxn([]clientv3.Cmp{clientv3.Compare(clientv3.Version(p+"a"), "=", 0)},

@@ -85,7 +85,7 @@ func TestUndo(t *testing.T) {
 		t.Errorf("after taking it back there is %.200q", got)
 	}
 
-	// A thousand keys in two shards come back in one revision.
+	// Undo restores 1,000 keys across two shards in one revision.
 	undo("app/1", "--to-rev", fmt.Sprint(to), "--yes")
 	back := e.get(t, "app/1", clientv3.WithPrefix()).Kvs
 	if len(back) != 1000 || back[0].ModRevision != back[999].ModRevision {
@@ -109,7 +109,7 @@ func TestUndo(t *testing.T) {
 	testUndoPermissions(t, e, fmt.Sprint(to))
 }
 
-// testUndoPermissions: an undo needs the permission to read and write all of its prefix.
+// testUndoPermissions checks that an undo requires read and write permission for its whole prefix.
 func testUndoPermissions(t *testing.T, e *env, to string) {
 	testcluster.EnableAuth(t, e.cli, "r", testcluster.User{
 		Name: "alice", Password: "a", Role: "app1", ReadWrite: [2]string{"app/1", "app/2"}, Read: [2]string{"app/2", "app/3"},

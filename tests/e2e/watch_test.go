@@ -82,7 +82,7 @@ func testWatchPrevKVAndFilters(t *testing.T, e *env, p string) {
 			t.Errorf("%s, from the past:\n got %s\nwant %s", c.name, got, c.want)
 		}
 	}
-	// The same live.
+	// A watch of live events applies prev_kv and filters in the same way.
 	live := e.cli.Watch(ctx, p, clientv3.WithPrefix(), clientv3.WithPrevKV(), clientv3.WithFilterPut(), clientv3.WithCreatedNotify())
 	<-live
 	e.put(t, p+"b", "6")
@@ -203,8 +203,8 @@ func testWatchFutureRevision(t *testing.T, e *env, p string) {
 	}
 }
 
-// testWatchAtomic: the events of one transaction come in one response, in the order of the keys'
-// operations, live and from the past.
+// testWatchAtomic checks that all events of one transaction arrive in one response, for both live
+// and historical events.
 func testWatchAtomic(t *testing.T, e *env, p string) {
 	w := openRaw(t, e.cli)
 	w.created(&pb.WatchCreateRequest{Key: []byte(p), RangeEnd: prefixEnd(p)})
@@ -275,7 +275,7 @@ func testWatchFragments(t *testing.T, e *env, p string) {
 			t.Errorf("fragment=%v: 2.8 MB came in %d responses", fragment, responses)
 		}
 	}
-	// The stock client puts fragments together.
+	// The stock client reassembles the fragments.
 	ch := e.cli.Watch(testcluster.Context(t), p, clientv3.WithPrefix(), clientv3.WithRev(rev), clientv3.WithPrevKV(), clientv3.WithFragment())
 	if resp := <-ch; len(resp.Events) != 14 {
 		t.Errorf("the stock client got %d events, %v", len(resp.Events), resp.Err())
@@ -359,7 +359,7 @@ func testWatchProgress(t *testing.T, e *env, p string) {
 		}
 	}
 	require.NoError(t, <-putErr)
-	// An idle watch: the request resolves to the current revision.
+	// On an idle watch, a progress request eventually reports the current revision.
 	last = e.put(t, "elsewhere", "2")
 	testcluster.Eventually(t, func(context.Context) error {
 		r.progress()
@@ -383,14 +383,14 @@ func testWatchCancel(t *testing.T, e *env, p string) {
 	if !resp.Canceled || resp.WatchId != one || resp.CompactRevision != 0 {
 		t.Fatalf("cancelling: %v", resp)
 	}
-	w.cancel(one) // once more, and one that never was: nothing happens
+	w.cancel(one) // canceling again, or canceling an unknown ID, does nothing
 	w.cancel(12345)
 	rev := e.put(t, p+"b", "x")
 	resp = w.next()
 	if resp.WatchId != two || len(resp.Events) != 1 || resp.Events[0].Kv.ModRevision != rev {
 		t.Errorf("after cancelling the other watch: %v", resp)
 	}
-	// Its id can be used again.
+	// A client can choose a watch ID, but not one that is in use.
 	if id := w.created(&pb.WatchCreateRequest{Key: []byte(p + "a"), WatchId: 77}).WatchId; id != 77 {
 		t.Errorf("asked for id 77, got %d", id)
 	}
@@ -398,7 +398,7 @@ func testWatchCancel(t *testing.T, e *env, p string) {
 	if resp = w.next(); !resp.Created || !resp.Canceled || resp.WatchId != -1 || resp.CancelReason != "mvcc: duplicate watch ID provided on the WatchStream" {
 		t.Errorf("an id in use: %v", resp)
 	}
-	// The stock client: cancelling one watch leaves the others.
+	// With the stock client, canceling one watch does not affect the others.
 	ctx, cancel := context.WithCancel(testcluster.Context(t))
 	a := e.cli.Watch(ctx, p+"a", clientv3.WithCreatedNotify())
 	b := e.cli.Watch(testcluster.Context(t), p+"a", clientv3.WithCreatedNotify())
@@ -479,7 +479,7 @@ func testWatchRefusals(t *testing.T, e *env, p string) {
 			t.Errorf("%s: %v, want %q", c.name, resp, c.reason)
 		}
 	}
-	// Without a key the watch begins at the first key there is.
+	// A watch with an empty key starts at the beginning of the key space.
 	w.created(&pb.WatchCreateRequest{RangeEnd: []byte{0}})
 	rev := e.put(t, p+"a", "1")
 	if resp := w.next(); len(resp.Events) != 1 || resp.Events[0].Kv.ModRevision != rev {
@@ -487,8 +487,8 @@ func testWatchRefusals(t *testing.T, e *env, p string) {
 	}
 }
 
-// testWatchThroughAllMembers: watches through different members see the same events in the same
-// order while many clients write and shards are split.
+// testWatchThroughAllMembers checks that watches on different members see the same events in the
+// same order, while many clients write and shards split.
 func testWatchThroughAllMembers(t *testing.T, e *env, p string) {
 	e.split(t, p+"20")
 	ctx := testcluster.Context(t)
@@ -566,8 +566,8 @@ func testWatchSlowReader(t *testing.T, e *env, p string) {
 	}
 }
 
-// testListThenWatch: a list at R and a watch from R+1 together miss nothing and repeat nothing, as
-// every informer relies on.
+// testListThenWatch checks that a list at revision R and a watch from R+1 together miss and repeat
+// nothing. Kubernetes informers rely on this.
 func testListThenWatch(t *testing.T, e *env, p string) {
 	e.split(t, p+"3", p+"6")
 	ctx := testcluster.Context(t)

@@ -33,7 +33,7 @@ func testTxnOverRanges(t *testing.T, e *env, p string) {
 	if no.Succeeded || no.Header.Revision != base || values(no.Responses[0].GetResponseRange().Kvs) != "a=0" || no.Responses[1].GetResponseRange().Count != 1 {
 		t.Errorf("failed compare: %v", no)
 	}
-	// It sees its own writes, over all keys, in the order of its operations.
+	// The transaction's reads see its earlier writes, on all shards.
 	yes := e.commit(t, e.cli.Txn(ctx).If(clientv3.Compare(clientv3.CreateRevision(keys[3]), "=", 0), clientv3.Compare(clientv3.Value(keys[0]), "=", "0")).
 		Then(clientv3.OpPut(keys[3], "3"), clientv3.OpPut(keys[1], "1"), clientv3.OpPut(keys[0], "00", clientv3.WithPrevKV()),
 			clientv3.OpGet(p, clientv3.WithPrefix()),
@@ -57,7 +57,7 @@ func testTxnOverRanges(t *testing.T, e *env, p string) {
 			t.Errorf("key %d was written at %d, not %d", i, kv.ModRevision, base+1)
 		}
 	}
-	// A delete over all of them is one revision too.
+	// A delete across all shards also uses one revision.
 	del := e.del(t, p, clientv3.WithPrefix(), clientv3.WithPrevKV())
 	if del.Deleted != 4 || len(del.PrevKvs) != 4 || del.Header.Revision != base+2 {
 		t.Errorf("delete: %v", del)
@@ -65,7 +65,8 @@ func testTxnOverRanges(t *testing.T, e *env, p string) {
 	if again := e.del(t, p, clientv3.WithPrefix()); again.Deleted != 0 || again.Header.Revision != base+2 {
 		t.Errorf("delete of nothing: %v", again)
 	}
-	// A watch that begins late may get both in one response, but never a part of one.
+	// A watch that starts late may receive both revisions in one response, but never part of a
+	// revision.
 	want := []string{"z=3 g=1 a=00 p=2", "a g p z"}
 	for seen := 0; seen < len(want); {
 		resp, ok := <-events
@@ -98,7 +99,7 @@ func testTxnOverRanges(t *testing.T, e *env, p string) {
 			}
 		}
 	}
-	// Reads at old revisions inside, checked against the bounds.
+	// A transaction can read at a past revision, but not at a future one.
 	if _, err := e.cli.Txn(ctx).Then(clientv3.OpGet(keys[0], clientv3.WithRev(base+1000)), clientv3.OpPut(keys[3], "x")).Commit(); err == nil {
 		t.Error("a future revision inside a transaction was accepted")
 	}
@@ -107,7 +108,7 @@ func testTxnOverRanges(t *testing.T, e *env, p string) {
 	if got := values(old.Responses[0].GetResponseRange().Kvs); got != "a=00 g=1 p=2 z=3" {
 		t.Errorf("old revision inside: %q", got)
 	}
-	// Only reads, over all keys, at one revision.
+	// A read-only transaction reads all shards at one revision.
 	all := e.commit(t, e.cli.Txn(ctx).If(clientv3.Compare(clientv3.Value(keys[3]), "=", "4")).Then(clientv3.OpGet(keys[0]), clientv3.OpGet(keys[3])))
 	if !all.Succeeded || all.Header.Revision != old.Header.Revision || values(all.Responses[1].GetResponseRange().Kvs) != "z=4" {
 		t.Errorf("reads only: %v", all)
@@ -124,10 +125,10 @@ const (
 
 func bankKey(i int) string { return fmt.Sprintf("bank/%02d", i) }
 
-// TestBank moves money between accounts in different shards while members are killed, paused and
-// restarted, and shards are split. The total must be the same in every read, in every watch
-// response and at the end, and no request may hang.
-func TestBank(t *testing.T) {
+// TestBankTransfersUnderFaults moves money between accounts in different shards while members are
+// killed, paused and restarted, and shards are split. The total must be the same in every read, in
+// every watch response and at the end, and no request may hang.
+func TestBankTransfersUnderFaults(t *testing.T) {
 	onlyKvd(t)
 	seed := rand.Uint64()
 	t.Logf("seed %d", seed)
@@ -167,9 +168,9 @@ func TestBank(t *testing.T) {
 		}
 		return nil
 	})
-	e.disturb(t, rand.New(rand.NewPCG(seed, 1000)))
+	e.injectFaults(t, rand.New(rand.NewPCG(seed, 1000)))
 	for _, cli := range pinned {
-		waitFor(t, cli)
+		waitServing(t, cli)
 	}
 	// Transactions between all shards must succeed again.
 	at := moved.Load()

@@ -9,9 +9,10 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/load"
 )
 
-// TestMergeOfShardsApart: shards with replicas on different members are merged all the same, while
-// clients use them: the replicas move first.
-func TestMergeOfShardsApart(t *testing.T) {
+// TestMergeOfShardsOnDifferentMembers merges, under load, two shards whose replicas are on
+// different members. The merge must first move the right shard's replicas to the left shard's
+// members.
+func TestMergeOfShardsOnDifferentMembers(t *testing.T) {
 	e := startKvd(t, cluster.Options{Members: 4, Args: noFsync()})
 	c := e.cluster
 	e.putSteadyKeys(t, "v")

@@ -19,23 +19,23 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// again is a simple model of how etcd handles transactions that change a key more than once.
-type again struct {
+// repeatModel is a simple model of how etcd handles transactions that change a key more than once.
+type repeatModel struct {
 	p string
 	// keys holds the live keys, and before holds the keys before the current transaction.
 	keys, before map[string]*mvccpb.KeyValue
 	rev          int64
-	events       []againEvent
+	events       []repeatEvent
 }
 
-type againEvent struct {
+type repeatEvent struct {
 	rev       int64
 	key, line string
 }
 
 // change records an event as a watch with prev_kv reports it. The previous value comes from the
 // previous revision, even if this revision has already changed the key.
-func (a *again) change(key string, kv *mvccpb.KeyValue) {
+func (a *repeatModel) change(key string, kv *mvccpb.KeyValue) {
 	line := fmt.Sprintf("delete %s@%d", key, a.rev)
 	if kv != nil {
 		line = fmt.Sprintf("put %s=%s@%d created %d version %d", key, kv.Value, a.rev, kv.CreateRevision, kv.Version)
@@ -46,10 +46,10 @@ func (a *again) change(key string, kv *mvccpb.KeyValue) {
 	if old := a.before[key]; old != nil && (kv == nil || kv.CreateRevision != a.rev) {
 		line += fmt.Sprintf(" was %s@%d", old.Value, old.ModRevision)
 	}
-	a.events = append(a.events, againEvent{a.rev, key, line})
+	a.events = append(a.events, repeatEvent{a.rev, key, line})
 }
 
-func (a *again) list() string {
+func (a *repeatModel) list() string {
 	var s []string
 	for _, k := range slices.Sorted(maps.Keys(a.keys)) {
 		s = append(s, k+"="+string(a.keys[k].Value))
@@ -60,7 +60,7 @@ func (a *again) list() string {
 // txn generates a transaction that etcd accepts, and applies it to the model. Deletions to the end
 // of the key space may precede or follow puts of the same keys; other deletions may only follow
 // puts in nested transactions. ended allows deleting keys that the transaction has put.
-func (a *again) txn(r *rand.Rand, ended bool) (ops []clientv3.Op, answers []string) {
+func (a *repeatModel) txn(r *rand.Rand, ended bool) (ops []clientv3.Op, answers []string) {
 	a.before = maps.Clone(a.keys)
 	a.rev++
 	put, dead, deleted := map[string]bool{}, map[string]bool{}, false
@@ -128,7 +128,7 @@ func deletesItsPuts(t *testing.T, e *env, p string) (accepted bool) {
 		if accepted = err == nil; accepted {
 			return nil
 		}
-		if !binaries.kvd || status.Code(unwrapped(err)) != codes.InvalidArgument || !strings.Contains(err.Error(), "level is 1: upgrade") {
+		if !binaries.kvd || status.Code(grpcError(err)) != codes.InvalidArgument || !strings.Contains(err.Error(), "level is 1: upgrade") {
 			t.Fatal(err)
 		}
 		if got := e.get(t, p, clientv3.WithPrefix()); got.Header.Revision != before || values(got.Kvs) != "x=1" {
@@ -145,16 +145,16 @@ func deletesItsPuts(t *testing.T, e *env, p string) (accepted bool) {
 	return accepted
 }
 
-// testTxnAgain runs transactions that delete to the end of the key space and put again, across all
-// shards. It checks live and historical watches of one key and of many.
-func testTxnAgain(t *testing.T, e *env, p string) {
+// testTxnRepeatedChanges runs transactions that delete to the end of the key space and put the same
+// keys again, across all shards. It checks live and historical watches of one key and of many.
+func testTxnRepeatedChanges(t *testing.T, e *env, p string) {
 	const seed, txns = 7, 60
 	ended := deletesItsPuts(t, e, p)
 	t.Logf("seed %d; deletions of what was put: %v", seed, ended)
 	e.split(t, p+"c", p+"f")
 	ctx := testcluster.Context(t)
 	r := rand.New(rand.NewPCG(seed, 0))
-	m := &again{p: p, keys: map[string]*mvccpb.KeyValue{}, rev: e.revision(t)}
+	m := &repeatModel{p: p, keys: map[string]*mvccpb.KeyValue{}, rev: e.revision(t)}
 	first := m.rev + 1
 	live := e.pinned[1].Watch(ctx, p, clientv3.WithPrefix(), clientv3.WithPrevKV(), clientv3.WithRev(first))
 	lists := map[int64]string{}
@@ -185,7 +185,7 @@ func testTxnAgain(t *testing.T, e *env, p string) {
 			t.Errorf("at revision %d: got %s, want %s", rev, got, want)
 		}
 	}
-	check := func(what string, ch clientv3.WatchChan, wants func(againEvent) bool) {
+	check := func(what string, ch clientv3.WatchChan, wants func(repeatEvent) bool) {
 		t.Helper()
 		var want []string
 		for _, ev := range m.events {
@@ -193,11 +193,11 @@ func testTxnAgain(t *testing.T, e *env, p string) {
 				want = append(want, ev.line)
 			}
 		}
-		if got := collectAgain(t, ch, len(want)); !slices.Equal(got, want) {
+		if got := collectRepeatEvents(t, ch, len(want)); !slices.Equal(got, want) {
 			t.Errorf("%s:\n got %s\nwant %s", what, strings.Join(got, "\n     "), strings.Join(want, "\n     "))
 		}
 	}
-	check("live", live, func(againEvent) bool { return true })
+	check("live", live, func(repeatEvent) bool { return true })
 	past := func(i int, key string, rev int64) clientv3.WatchChan {
 		opts := []clientv3.OpOption{clientv3.WithPrevKV(), clientv3.WithRev(rev)}
 		if key == "" {
@@ -207,17 +207,17 @@ func testTxnAgain(t *testing.T, e *env, p string) {
 	}
 	for i := range 8 {
 		key := string(rune('a' + i))
-		check("of "+key, past(i, key, first), func(ev againEvent) bool { return ev.key == key })
+		check("of "+key, past(i, key, first), func(ev repeatEvent) bool { return ev.key == key })
 	}
-	check("from the past", past(2, "", first), func(againEvent) bool { return true })
+	check("from the past", past(2, "", first), func(repeatEvent) bool { return true })
 	middle := (first + m.rev) / 2
 	_, err := e.cli.Compact(ctx, middle)
 	require.NoError(t, err)
-	check("above the compaction revision", past(0, "", middle+2), func(ev againEvent) bool { return ev.rev >= middle+2 })
+	check("above the compaction revision", past(0, "", middle+2), func(ev repeatEvent) bool { return ev.rev >= middle+2 })
 }
 
-// collectAgain reads n events from a watch.
-func collectAgain(t *testing.T, ch clientv3.WatchChan, n int) (lines []string) {
+// collectRepeatEvents reads n events from a watch.
+func collectRepeatEvents(t *testing.T, ch clientv3.WatchChan, n int) (lines []string) {
 	t.Helper()
 	for len(lines) < n {
 		resp, ok := <-ch

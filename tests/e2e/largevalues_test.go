@@ -14,10 +14,10 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// TestLargeValuesOutliveKills kills members during writes that are large enough to be stored in
+// TestLargeValuesSurviveKills kills members during writes that are large enough to be stored in
 // separate command files. A member that was down must catch up from the others' files, and all must
 // have every acknowledged write.
-func TestLargeValuesOutliveKills(t *testing.T) {
+func TestLargeValuesSurviveKills(t *testing.T) {
 	onlyKvd(t)
 	const writers, eachStep = 4, 20
 	c := testcluster.Start(t, cluster.Options{Members: 3, Args: []string{"--initial-split-keys=2"}})
@@ -84,7 +84,7 @@ func TestLargeValuesOutliveKills(t *testing.T) {
 			}
 			return err
 		})
-		// A slow disk has none.
+		// Only log the count, because a member with a slow disk may write no command files.
 		files, _ := filepath.Glob(filepath.Join(m.DataDir, "raft", "log", "*.cmds"))
 		t.Logf("%s has %d files of commands", m.Name, len(files))
 	}

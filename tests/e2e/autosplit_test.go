@@ -14,9 +14,9 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// TestClusterSplitsItself: a shard that grows beyond the setting is split by the cluster alone,
-// while it is in use.
-func TestClusterSplitsItself(t *testing.T) {
+// TestAutomaticSplit checks that the scheduler splits a shard under load once it exceeds the
+// split-bytes setting.
+func TestAutomaticSplit(t *testing.T) {
 	e := startKvd(t, cluster.Options{Members: 3, Args: noFsync("--memtable-bytes=4194304")})
 	e.putSteadyKeys(t, "v")
 	if out := e.must(t, "shard", "rebalance"); !strings.Contains(out, "nothing to do") {

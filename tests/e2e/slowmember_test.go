@@ -25,11 +25,11 @@ var slowMiB = flag.Int("slow-mib", 220, "TestOneSlowMember: how much is written 
 const (
 	slowValue   = 1 << 20
 	slowWriters = 8
-	// slowAfter is how many more are written when a member is back, slowShort while it is stuck in
-	// ways that do not fill its memory.
+	// slowAfter is the number of values written after the member recovers. slowShort is the number
+	// written during the faults that do not fill its memory.
 	slowAfter, slowShort = 24, 24
-	// slowWait is the longest that a write may wait because of one member: far more than it does on
-	// a quiet machine, less than an election or two on a busy one.
+	// slowWait is the longest that one slow member may delay a write. It is far above the latency
+	// on an idle machine, and below the time that one or two elections take on a busy one.
 	slowWait = 6 * time.Second
 	// slowMemory bounds how much a member's memory may grow during the test.
 	slowMemory = 3 << 29
@@ -37,19 +37,19 @@ const (
 
 // largePuts writes large values and records their latency.
 type largePuts struct {
-	// going is held for reading during each put.
-	going sync.RWMutex
+	// active is read-locked during each put, so that pause can wait for all of them.
+	active sync.RWMutex
 
 	mu      sync.Mutex
-	began   []time.Time // of each writer's put under way
+	began   []time.Time // start of each writer's current put, or zero
 	longest time.Duration
 	written int
 	err     error
 }
 
 func (l *largePuts) put(ctx context.Context, cli *clientv3.Client, writer int, value string) bool {
-	l.going.RLock()
-	defer l.going.RUnlock()
+	l.active.RLock()
+	defer l.active.RUnlock()
 	l.mu.Lock()
 	l.began[writer] = time.Now()
 	l.mu.Unlock()
@@ -83,8 +83,8 @@ func (l *largePuts) lap() (written int, longest time.Duration, err error) {
 
 // pause runs f while nothing is written.
 func (l *largePuts) pause(f func()) {
-	l.going.Lock()
-	defer l.going.Unlock()
+	l.active.Lock()
+	defer l.active.Unlock()
 	f()
 }
 
@@ -94,7 +94,7 @@ func (l *largePuts) count() int {
 	return l.written
 }
 
-// bystander is a member that neither leads nor owns a shard.
+// bystander returns a member that is not the leader and owns no shard.
 func bystander(t *testing.T, c *cluster.Cluster) (member *cluster.Member) {
 	t.Helper()
 	testcluster.Eventually(t, func(ctx context.Context) error {

@@ -14,10 +14,10 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// TestOlderImage starts a member on an older image of its data directory, and another process on a
-// copy. The other members know of its later run, even after a restart, so both processes must exit
-// and log why, while the other members keep running.
-func TestOlderImage(t *testing.T) {
+// TestStaleDataDirectoryIsRejected starts a member on an older image of its data directory, and
+// another process on a copy. The other members know of its later run, even after a restart, so both
+// processes must exit and log why, while the other members keep running.
+func TestStaleDataDirectoryIsRejected(t *testing.T) {
 	onlyKvd(t)
 	c := testcluster.Start(t, cluster.Options{Members: 3})
 	m := c.Members[2]
@@ -61,7 +61,7 @@ func TestOlderImage(t *testing.T) {
 			must(t, "start", other.Start())
 		}
 		startRefused(t, m, "seen in a later run", "kvctl member remove")
-		waitFor(t, healthy)
+		waitServing(t, healthy)
 		put(healthy)
 		startRefused(t, m, "this data directory is not the newest one of its member")
 

@@ -15,7 +15,8 @@ import (
 )
 
 // A member is killed right after it has acknowledged a parallel commit, usually before any decision
-// is logged. The forced cluster has the transaction, and continues above its revision.
+// is logged. After --force-new-cluster, the cluster must have the whole transaction, and its
+// revision must not go back.
 func TestForceNewClusterAfterAParallelCommit(t *testing.T) {
 	onlyKvd(t)
 	c := testcluster.Start(t, cluster.Options{Members: 1, Args: []string{"--initial-split-keys=m"}})
@@ -80,7 +81,7 @@ func TestForceNewCluster(t *testing.T) {
 	})
 	must(t, "kill", errors.Join(c.Members[1].Kill(), last.Kill()))
 
-	// Not while another member runs.
+	// --force-new-cluster is rejected while another member is running.
 	last.SetArgs("--force-new-cluster")
 	startRefused(t, last, "another member of the cluster is running", "nothing was changed")
 	must(t, "kill", c.Members[0].Kill())
@@ -152,7 +153,7 @@ func TestForceNewCluster(t *testing.T) {
 	for range 2 {
 		m, err := c.Add(grown...)
 		must(t, "add", err)
-		changed(t, func() error {
+		retryMembershipChange(t, func() error {
 			_, err := alone.MemberAdd(testcluster.Context(t), []string{m.PeerURL})
 			return err
 		})

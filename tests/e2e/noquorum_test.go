@@ -29,15 +29,15 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// aloneServices are all that a client may call.
-var aloneServices = []*grpc.ServiceDesc{
+// clientServices are the gRPC services whose methods callAll calls.
+var clientServices = []*grpc.ServiceDesc{
 	&pb.KV_ServiceDesc, &pb.Watch_ServiceDesc, &pb.Lease_ServiceDesc, &pb.Cluster_ServiceDesc, &pb.Auth_ServiceDesc, &pb.Maintenance_ServiceDesc,
 	&v3lockpb.Lock_ServiceDesc, &v3electionpb.Election_ServiceDesc, &kvdpb.ShardAdmin_ServiceDesc,
 }
 
-// aloneRequests are the requests that are validated before the leader is needed. All others are
-// sent empty.
-var aloneRequests = map[string]proto.Message{
+// validRequests holds a valid request for each method that validates its request before it needs a
+// leader. All other methods get an empty request.
+var validRequests = map[string]proto.Message{
 	"KV/Range":        &pb.RangeRequest{Key: []byte("a")},
 	"KV/RangeStream":  &pb.RangeRequest{Key: []byte("a")},
 	"KV/Put":          &pb.PutRequest{Key: []byte("a")},
@@ -49,8 +49,8 @@ var aloneRequests = map[string]proto.Message{
 	"ShardAdmin/SafeToStop": &kvdpb.SafeToStopRequest{Members: []string{"m1"}},
 }
 
-// answeredAlone lists the methods that a member serves without quorum.
-var answeredAlone = map[string]bool{
+// servedWithoutQuorum lists the methods that a member serves without quorum.
+var servedWithoutQuorum = map[string]bool{
 	"Cluster/MemberList": true, "Maintenance/Status": true, "Maintenance/Defragment": true, "Maintenance/Snapshot": true,
 	"ShardAdmin/List": true, "ShardAdmin/Show": true, "ShardAdmin/Versions": true, "ShardAdmin/Status": true, "ShardAdmin/SafeToStop": true,
 	"ShardAdmin/Heat": true, "ShardAdmin/Pace": true, "ShardAdmin/Requests": true, "ShardAdmin/Watches": true,
@@ -61,11 +61,11 @@ func callAll(ctx context.Context, conn grpc.ClientConnInterface) map[string]erro
 	ended := map[string]error{}
 	var mu sync.Mutex
 	var wg sync.WaitGroup
-	for _, service := range aloneServices {
+	for _, service := range clientServices {
 		call := func(name string, do func(method string, req proto.Message) error) {
 			_, short, _ := strings.Cut(service.ServiceName, ".")
 			short += "/" + name
-			req := aloneRequests[short]
+			req := validRequests[short]
 			if req == nil {
 				req = &emptypb.Empty{}
 			}
@@ -82,7 +82,7 @@ func callAll(ctx context.Context, conn grpc.ClientConnInterface) map[string]erro
 		for _, s := range service.Streams {
 			call(s.StreamName, func(method string, req proto.Message) error {
 				ctx := ctx
-				if s.StreamName == "Watch" { // without the wish it waits, as in etcd
+				if s.StreamName == "Watch" { // otherwise a watch waits for quorum, as in etcd
 					ctx = clientv3.WithRequireLeader(ctx)
 				}
 				stream, err := conn.NewStream(ctx, &s, method)
@@ -136,9 +136,9 @@ func expectOwnCopy(t *testing.T, m *cluster.Member, cli *clientv3.Client, prefix
 	})
 }
 
-// TestAloneWithoutMajority pauses two of three members. The third must notice, serve each method
+// TestMemberWithoutQuorum pauses two of three members. The third must notice, serve each method
 // that needs no quorum, and reject the rest. It must recover automatically when the others resume.
-func TestAloneWithoutMajority(t *testing.T) {
+func TestMemberWithoutQuorum(t *testing.T) {
 	onlyKvd(t)
 	c := testcluster.Start(t, cluster.Options{Members: 3, Args: []string{"--initial-split-keys=m"}})
 	alone, others := c.Members[0], c.Members[1:]
@@ -176,7 +176,7 @@ func TestAloneWithoutMajority(t *testing.T) {
 		t.Errorf("health: %v", err)
 	}
 	testcluster.Eventually(t, func(ctx context.Context) error {
-		if _, err := cli.Put(ctx, "a", "refused"); err != rpctypes.ErrNoLeader { // as programs compare it
+		if _, err := cli.Put(ctx, "a", "refused"); err != rpctypes.ErrNoLeader { // clients compare this error with ==
 			return fmt.Errorf("put: %v", err)
 		}
 		return nil
@@ -188,7 +188,7 @@ func TestAloneWithoutMajority(t *testing.T) {
 	}
 	for name, err := range callAll(testcluster.Context(t), cli.ActiveConnection()) {
 		want := codes.Unavailable
-		if answeredAlone[name] {
+		if servedWithoutQuorum[name] {
 			want = codes.OK
 		}
 		if got := status.Code(err); got != want && got != codes.Unimplemented {
@@ -200,7 +200,7 @@ func TestAloneWithoutMajority(t *testing.T) {
 	if len(got.Kvs) != 3 {
 		t.Errorf("%d of 3 keys in a serializable read", len(got.Kvs))
 	}
-	saveAlone(t, alone)
+	saveWithoutQuorum(t, alone)
 
 	for _, m := range others {
 		must(t, "resume", m.Resume())
@@ -232,8 +232,9 @@ func TestAloneWithoutMajority(t *testing.T) {
 	}
 }
 
-// saveAlone saves a snapshot at a member that has lost the others, with the stock client.
-func saveAlone(t *testing.T, m *cluster.Member) {
+// saveWithoutQuorum uses the stock etcdctl to save a snapshot from a member that has lost quorum,
+// and checks the result.
+func saveWithoutQuorum(t *testing.T, m *cluster.Member) {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "alone.db")
 	out, err := exec.CommandContext(testcluster.Context(t), binaries.etcdctl, "--endpoints", m.ClientURL, "snapshot", "save", file).CombinedOutput()
