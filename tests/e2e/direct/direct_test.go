@@ -23,9 +23,10 @@ func connect(endpoints []string) (*clientv3.Client, error) {
 	return direct.New(clientv3.Config{Endpoints: endpoints, Logger: zap.NewNop()})
 }
 
-// TestOperations checks that direct clients see no errors during splits, merges, transfers, moves
-// and restarts. Afterward, requests must need no extra hop, even for a user with few permissions.
-func TestOperations(t *testing.T) {
+// TestNoErrorsDuringShardOperations checks that direct clients see no errors during splits, merges,
+// transfers, moves and restarts. Afterward, requests must need no extra hop, even for a user with
+// few permissions.
+func TestNoErrorsDuringShardOperations(t *testing.T) {
 	kvctl := testcluster.Kvctl.Path(t)
 	c := testcluster.Start(t, cluster.Options{Members: 4, Args: []string{"--unsafe-no-fsync"}})
 	var clients []*clientv3.Client
@@ -39,8 +40,8 @@ func TestOperations(t *testing.T) {
 	_, err := plan.Run(t.Context(), c, clients)
 	require.NoError(t, err)
 	spreadOwners(t, c, kvctl)
-	takesNoHop(t, c, clients[0])
-	takesNoHop(t, c, asUser(t, c, clients[0]))
+	waitForDirectRouting(t, c, clients[0])
+	waitForDirectRouting(t, c, asUser(t, c, clients[0]))
 }
 
 // spreadOwners transfers shards so that several members are owners.
@@ -71,8 +72,8 @@ func asUser(t *testing.T, c *cluster.Cluster, admin *clientv3.Client) *clientv3.
 	return cli
 }
 
-// takesNoHop waits until puts go straight to the owners of their keys.
-func takesNoHop(t *testing.T, c *cluster.Cluster, cli *clientv3.Client) {
+// waitForDirectRouting waits until puts go straight to the owners of their keys.
+func waitForDirectRouting(t *testing.T, c *cluster.Cluster, cli *clientv3.Client) {
 	ctx := testcluster.Context(t)
 	const puts = 500
 	for {
@@ -90,9 +91,9 @@ func takesNoHop(t *testing.T, c *cluster.Cluster, cli *clientv3.Client) {
 	}
 }
 
-// TestHistory checks that the responses to direct clients are linearizable while members are killed
-// and shards change.
-func TestHistory(t *testing.T) {
+// TestLinearizableUnderFaults checks that the responses to direct clients are linearizable while
+// members are killed and shards change.
+func TestLinearizableUnderFaults(t *testing.T) {
 	result, err := chaos.Run(t.Context(), chaos.Config{
 		Binary: testcluster.Kvd.Path(t), Seed: 11, Connect: connect, Faults: 4 * time.Second, Recovery: time.Minute, Log: t.Logf,
 		Only: []string{"kill-owner", "pause-owner", "restart-owner", "transfer", "split", "merge", "move"},
