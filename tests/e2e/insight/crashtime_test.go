@@ -12,8 +12,9 @@ import (
 	"github.com/kvd-io/kvd/version"
 )
 
-// A write just before a crash belongs to the state during the outage.
-func TestWriteBeforeCrashIsDated(t *testing.T) {
+// A write just before a crash is part of the state that history reports for a time during the
+// outage.
+func TestHistoryHasWriteBeforeCrash(t *testing.T) {
 	o := start(t, cluster.Options{Members: 1})
 	ctx := testcluster.Context(t)
 	require.Eventually(t, func() bool {

@@ -14,9 +14,9 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// TestHeat checks that requests through several members appear in one heat map, in which the hot
+// TestHeatMap checks that requests through several members appear in one heat map, in which the hot
 // keys stand out.
-func TestHeat(t *testing.T) {
+func TestHeatMap(t *testing.T) {
 	o := start(t, cluster.Options{Members: 3, Args: []string{"--unsafe-no-fsync", "--initial-split-keys=m"}})
 	ctx := t.Context()
 	for _, m := range o.Members[:2] {
@@ -48,7 +48,7 @@ func TestHeat(t *testing.T) {
 	require.Greater(t, len(resp.Rows), 10)
 	require.Contains(t, o.run(t, "heat", "warm"), "127.0.0.1")
 
-	// The clients are reported for a key range and a time.
+	// With a key range and a time window, the response also lists the busiest clients.
 	resp, err = o.admin.Heat(ctx, &kvdpb.HeatRequest{Start: []byte("warm"), End: []byte("warn"), Seconds: 600, Columns: 1, Rows: 1, Clients: 3})
 	require.NoError(t, err)
 	require.Len(t, resp.Clients, 1)

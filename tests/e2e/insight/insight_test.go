@@ -12,22 +12,22 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// observed is a cluster, a client of its first member, and kvctl.
-type observed struct {
+// fixture holds a cluster, clients of its first member, and the path of kvctl.
+type fixture struct {
 	*cluster.Cluster
 	kvctl string
 	cli   *clientv3.Client
 	admin kvdpb.ShardAdminClient
 }
 
-func start(t *testing.T, o cluster.Options) *observed {
+func start(t *testing.T, o cluster.Options) *fixture {
 	c := testcluster.Start(t, o)
 	cli := testcluster.Client(t, c, c.Members[0])
-	return &observed{c, testcluster.Kvctl.Path(t), cli, kvdpb.NewShardAdminClient(cli.ActiveConnection())}
+	return &fixture{c, testcluster.Kvctl.Path(t), cli, kvdpb.NewShardAdminClient(cli.ActiveConnection())}
 }
 
 // run runs kvctl and returns what it prints.
-func (o *observed) run(t *testing.T, args ...string) string {
+func (o *fixture) run(t *testing.T, args ...string) string {
 	t.Helper()
 	ctx := testcluster.Context(t)
 	out, err := o.Kvctl(ctx, o.kvctl, args...)
@@ -35,20 +35,20 @@ func (o *observed) run(t *testing.T, args ...string) string {
 	return string(out)
 }
 
-// as is connectAs for kvd's own calls.
-func (o *observed) as(t *testing.T, user string) kvdpb.ShardAdminClient {
+// as returns an admin client that is authenticated as the user; see connectAs.
+func (o *fixture) as(t *testing.T, user string) kvdpb.ShardAdminClient {
 	t.Helper()
 	return kvdpb.NewShardAdminClient(o.connectAs(t, user).ActiveConnection())
 }
 
-// connectAs connects as a user with a password that is the name.
-func (o *observed) connectAs(t *testing.T, user string) *clientv3.Client {
+// connectAs connects as a user whose password is the same as the name.
+func (o *fixture) connectAs(t *testing.T, user string) *clientv3.Client {
 	t.Helper()
 	return testcluster.As(t, o.Cluster, user, user, o.Members[0])
 }
 
 // fill writes keys like those of Kubernetes, and some unusual ones.
-func (o *observed) fill(t *testing.T) {
+func (o *fixture) fill(t *testing.T) {
 	t.Helper()
 	put := func(keys ...string) {
 		ops := make([]clientv3.Op, len(keys))

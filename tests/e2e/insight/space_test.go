@@ -14,9 +14,9 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// TestSpace checks that disk usage includes shards without a replica on the queried member, and
-// members that are down.
-func TestSpace(t *testing.T) {
+// TestDiskUsageReport checks that disk usage includes shards without a replica on the queried
+// member, and members that are down.
+func TestDiskUsageReport(t *testing.T) {
 	o := start(t, cluster.Options{Members: 5, Args: []string{"--unsafe-no-fsync", "--initial-split-keys=/registry/pods/ns1/pod050,/registry/pods/ns3/,h"}})
 	testcluster.SetReplicas(t, o.Cluster, 3)
 	o.fill(t)

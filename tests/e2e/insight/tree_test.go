@@ -22,9 +22,9 @@ func names(resp *kvdpb.TreeResponse) (all []string, keys []int64) {
 	return all, keys
 }
 
-// TestTree checks that listings include shards without a replica on the queried member, and only
-// keys that the user may read.
-func TestTree(t *testing.T) {
+// TestKeyTreeListing checks that listings include shards without a replica on the queried member,
+// and only keys that the user may read.
+func TestKeyTreeListing(t *testing.T) {
 	o := start(t, cluster.Options{Members: 5, Args: []string{
 		"--unsafe-no-fsync", "--initial-split-keys=/registry/pods/ns1/pod050,/registry/pods/ns3/,/registry/pods/ns4/pod,h",
 	}})
@@ -114,7 +114,7 @@ func TestTree(t *testing.T) {
 			killed = append(killed, m.Name)
 		}
 	}
-	// These are the only ones of their shards.
+	// Each of these namespaces is stored entirely in the shard with the given index.
 	shardOf := map[string]int{"ns0/": 0, "ns2/": 1, "ns3/": 2, "ns5/": 3}
 	// The killed owners' leases must expire before other members serve their shards.
 	require.Eventually(t, func() bool {

@@ -17,8 +17,9 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// from connects to a member from an address of this machine, as a user unless that is empty.
-func (o *observed) from(t *testing.T, address string, m *cluster.Member, user string) *clientv3.Client {
+// connectFrom connects to a member from the given local address. If user is not empty, the client
+// authenticates as that user.
+func (o *fixture) connectFrom(t *testing.T, address string, m *cluster.Member, user string) *clientv3.Client {
 	t.Helper()
 	dialer := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(address)}}
 	return testcluster.Dial(t, clientv3.Config{
@@ -29,9 +30,9 @@ func (o *observed) from(t *testing.T, address string, m *cluster.Member, user st
 	})
 }
 
-// TestWhoChangedIt checks that history names the client or other cause of each change, for any
-// member and any number of shards, and after splits, merges and restarts.
-func TestWhoChangedIt(t *testing.T) {
+// TestHistoryNamesTheWriter checks that history names the client or other cause of each change, for
+// any member and any number of shards, and after splits, merges and restarts.
+func TestHistoryNamesTheWriter(t *testing.T) {
 	o := start(t, cluster.Options{Members: 3, Args: []string{"--unsafe-no-fsync", "--initial-split-keys=/apps/m"}})
 	ctx := t.Context()
 	versions := func(key string) []*kvdpb.HistoryVersion {
@@ -43,7 +44,7 @@ func TestWhoChangedIt(t *testing.T) {
 		w := versions(key)[0].Writer
 		return fmt.Sprintf("%s %s %s", w.GetCause(), w.GetUser(), w.GetAddress())
 	}
-	for _, key := range []string{"/apps/a", "/apps/z"} { // it begins once their shards know the level
+	for _, key := range []string{"/apps/a", "/apps/z"} { // wait until each shard records writers
 		require.Eventually(t, func() bool {
 			_, err := o.cli.Put(ctx, key, "0")
 			return err == nil && newest(key) == "CLIENT  127.0.0.1"
@@ -51,7 +52,7 @@ func TestWhoChangedIt(t *testing.T) {
 	}
 	for i, m := range o.Members {
 		address := fmt.Sprintf("127.0.0.%d", i+2)
-		cli := o.from(t, address, m, "")
+		cli := o.connectFrom(t, address, m, "")
 		for _, key := range []string{"/apps/a", "/apps/z"} {
 			_, err := cli.Put(ctx, key, address)
 			require.NoError(t, err)
@@ -63,7 +64,7 @@ func TestWhoChangedIt(t *testing.T) {
 		require.Equal(t, "CLIENT  "+address, newest("/apps/y"))
 	}
 
-	far := o.from(t, "127.0.0.9", o.Members[1], "")
+	far := o.connectFrom(t, "127.0.0.9", o.Members[1], "")
 	leased := func(key string, ttl int64) clientv3.LeaseID {
 		lease, err := far.Grant(ctx, ttl)
 		require.NoError(t, err)
@@ -81,7 +82,7 @@ func TestWhoChangedIt(t *testing.T) {
 	o.restrict(t, "/apps/a")
 	root := o.connectAs(t, "root")
 	o.cli = root
-	gone, err := o.from(t, "127.0.0.8", o.Members[2], "root").Delete(ctx, "/apps/a")
+	gone, err := o.connectFrom(t, "127.0.0.8", o.Members[2], "root").Delete(ctx, "/apps/a")
 	require.NoError(t, err)
 	require.Equal(t, "CLIENT root 127.0.0.8", newest("/apps/a"))
 	o.run(t, "--user", "root:root", "undo", "/apps/a", "--to-rev", fmt.Sprint(gone.Header.Revision-1), "--yes")
@@ -93,7 +94,8 @@ func TestWhoChangedIt(t *testing.T) {
 	all := func() (text string) {
 		for _, key := range []string{"/apps/a", "/apps/b", "/apps/ends", "/apps/revoked", "/apps/y", "/apps/z"} {
 			for _, v := range versions(key) {
-				// The time of the newest revision is an estimate until the next one is noted.
+				// Ignore the time, which is an estimate for the newest revision until a later one
+				// is recorded.
 				v.Moment.UnixMillis = 0
 				text += prototext.MarshalOptions{Multiline: true}.Format(v)
 			}

@@ -14,9 +14,9 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// TestPace checks that each member's request counts, latencies and errors survive a restart, and
-// are available without quorum.
-func TestPace(t *testing.T) {
+// TestRequestRateStatistics checks that each member's request counts, latencies and errors survive
+// a restart, and are available without quorum.
+func TestRequestRateStatistics(t *testing.T) {
 	o := start(t, cluster.Options{Members: 3, Args: []string{"--unsafe-no-fsync"}})
 	ctx := t.Context()
 	for i, n := range []int{100, 300} {
@@ -32,7 +32,7 @@ func TestPace(t *testing.T) {
 		_, err := o.cli.Get(ctx, "k", clientv3.WithRev(1<<40))
 		require.Error(t, err)
 	}
-	// rates are the requests and errors of a line with one step.
+	// rates returns the request rate and the error rate from a series with a single data point.
 	rates := func(l *kvdpb.PaceLines) (requests, failed float32) {
 		require.Len(t, l.Requests, 1)
 		require.LessOrEqual(t, l.Writes[0], l.Requests[0])

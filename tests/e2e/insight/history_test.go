@@ -18,13 +18,13 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// TestPast checks that deleted and compacted keys can still be read from history on all shards,
-// while etcd's API reports the compaction as usual.
-func TestPast(t *testing.T) {
+// TestHistoryOfCompactedKeys checks that deleted and compacted keys can still be read from history
+// on all shards, while etcd's API reports the compaction as usual.
+func TestHistoryOfCompactedKeys(t *testing.T) {
 	o := start(t, cluster.Options{Members: 3, Args: []string{"--unsafe-no-fsync", "--initial-split-keys=/apps/m"}})
 	ctx := t.Context()
 	history := kvdpb.NewHistoryClient(o.cli.ActiveConnection())
-	require.Eventually(t, func() bool { // it begins with the level
+	require.Eventually(t, func() bool { // history starts once the level has risen
 		resp, err := o.admin.Status(ctx, &kvdpb.StatusRequest{})
 		return err == nil && resp.HistoryFrom != nil
 	}, testcluster.Timeout, 50*time.Millisecond)
@@ -92,7 +92,7 @@ func TestPast(t *testing.T) {
 
 // restrict enables authentication with root, and reader who may read one key. Each password is the
 // user's name.
-func (o *observed) restrict(t *testing.T, key string) {
+func (o *fixture) restrict(t *testing.T, key string) {
 	t.Helper()
 	testcluster.EnableAuth(t, o.cli, "root", testcluster.User{Name: "reader", Password: "reader", Role: "reader", Read: [2]string{key}})
 }
