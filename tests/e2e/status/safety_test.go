@@ -23,13 +23,13 @@ func page(t *testing.T, m *cluster.Member, path string) (code int, body string) 
 	return code, body
 }
 
-// TestWhoMayGo checks that safe-to-stop, status, member removal and readiness agree with each other
-// and are correct.
-func TestWhoMayGo(t *testing.T) {
+// TestSafeToStopAgreesWithStatusAndReadiness checks that safe-to-stop, status, member removal and
+// readiness agree with each other and are correct.
+func TestSafeToStopAgreesWithStatusAndReadiness(t *testing.T) {
 	p := start(t, cluster.Options{Members: 3, Args: []string{"--initial-split-keys=m"}})
 	m1, m2, m3 := p.Members[0], p.Members[1], p.Members[2]
 	both := []*cluster.Member{m1, m2}
-	p.well(t)
+	p.waitHealthy(t)
 
 	said, code := p.run(t, p.Members, "member", "safe-to-stop", m2.Name)
 	require.Zero(t, code, said)
@@ -40,7 +40,7 @@ func TestWhoMayGo(t *testing.T) {
 	require.Equal(t, 128, code)
 
 	require.NoError(t, m3.Kill())
-	p.shows(t, 1, m3.Name+" is down", "would lose quorum", "kvctl member safe-to-stop --wait")
+	p.waitForStatus(t, 1, m3.Name+" is down", "would lose quorum", "kvctl member safe-to-stop --wait")
 	for _, flags := range [][]string{nil, {"--for-good"}} {
 		said, code = p.run(t, both, append([]string{"member", "safe-to-stop", m2.Name}, flags...)...)
 		require.Equal(t, 1, code, said)
@@ -73,7 +73,7 @@ func TestWhoMayGo(t *testing.T) {
 	said, code = p.run(t, both, "member", "safe-to-stop", m2.Name)
 	require.Zero(t, code, "once %s is ready, the next one may stop: %s", m3.Name, said)
 	require.Zero(t, <-waits)
-	p.well(t)
+	p.waitHealthy(t)
 
 	require.NoError(t, m2.Kill())
 	require.NoError(t, m3.Kill())
@@ -88,9 +88,9 @@ func TestWhoMayGo(t *testing.T) {
 	require.Equal(t, 1, code, "it is answered without a majority: %s", said)
 }
 
-// TestRemovedAllTheSame force-removes a stopped member that holds half of some shards' replicas.
-// When restarted, the member must hand over its data and exit, and nothing may be lost.
-func TestRemovedAllTheSame(t *testing.T) {
+// TestForcedRemovalLosesNoData force-removes a stopped member that holds half of some shards'
+// replicas. When restarted, the member must hand over its data and exit, and nothing may be lost.
+func TestForcedRemovalLosesNoData(t *testing.T) {
 	p := start(t, cluster.Options{Members: 3, Args: []string{"--initial-split-keys=c,f,i,l,o,r,u,x"}})
 	m3, rest := p.Members[2], p.Members[:2]
 	cli := testcluster.Client(t, p.Cluster, rest...)
@@ -103,10 +103,10 @@ func TestRemovedAllTheSame(t *testing.T) {
 		shards, err := p.Shards(t.Context(), p.kvctl)
 		return err == nil && !slices.ContainsFunc(shards, func(s cluster.Shard) bool { return !s.Whole(2) })
 	}, testcluster.Timeout, 100*time.Millisecond)
-	p.well(t)
+	p.waitHealthy(t)
 
 	require.NoError(t, m3.Kill())
-	p.shows(t, 1, m3.Name+" is down", "do not remove it")
+	p.waitForStatus(t, 1, m3.Name+" is down", "do not remove it")
 	said, code := p.run(t, rest, "member", "remove", m3.Name)
 	require.NotZero(t, code)
 	require.Contains(t, said, m3.Name+" must not be removed")
@@ -122,7 +122,7 @@ func TestRemovedAllTheSame(t *testing.T) {
 	case <-time.After(testcluster.Timeout):
 		t.Fatalf("%s does not leave", m3.Name)
 	}
-	p.shows(t, 0, "The cluster is well.", "2 of 2 voting members")
+	p.waitForStatus(t, 0, "The cluster is well.", "2 of 2 voting members")
 	for key := 'a'; key <= 'z'; key++ {
 		got, err := cli.Get(t.Context(), string(key))
 		require.NoError(t, err)

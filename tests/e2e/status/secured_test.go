@@ -30,7 +30,7 @@ const (
 
 // secured is a cluster with mutual TLS and a tenant. kvctl presents root's certificate.
 type secured struct {
-	*inspected
+	*fixture
 	tls *tls.Config
 }
 
@@ -46,7 +46,7 @@ func TestRepairWithTLSAndAuthentication(t *testing.T) {
 	var err error
 	clients.ClientCert, clients.ClientKey, err = clients.Client(t.TempDir(), "root")
 	require.NoError(t, err)
-	s := &secured{inspected: start(t, cluster.Options{
+	s := &secured{fixture: start(t, cluster.Options{
 		Members: 3, ClientTLS: clients, PeerTLS: authority(), TenantPorts: 1,
 		Args: []string{"--bcrypt-cost=4", "--enable-pprof", "--initial-split-keys=" + privateKeyName},
 	})}
@@ -70,7 +70,7 @@ func TestRepairWithTLSAndAuthentication(t *testing.T) {
 	for _, action := range []string{"TenantAdmin/Connect", "KV/DeleteRange", "KV/Compact"} {
 		s.audited(t, `"`+action+`".*"result":"OK","user":"root","certificate":"root".*"tenant":"a"`)
 	}
-	s.well(t)
+	s.waitHealthy(t)
 	s.checkBundle(t, 3)
 	require.Contains(t, s.bundle(t, "--include-key-names", "--cpu-profile-seconds=0")["shards.json"], encoded(privateKeyName))
 
@@ -113,12 +113,13 @@ func (s *secured) audited(t *testing.T, pattern string) {
 	})
 }
 
-// replaceMember follows "Replace a member" in docs/members.md, and forgets --join at first.
+// replaceMember follows "Replace a member" in docs/members.md. Its first attempt omits --join, and
+// the member's log must point that out.
 func (s *secured) replaceMember(t *testing.T) {
 	lost := s.Members[2]
-	s.well(t)
+	s.waitHealthy(t)
 	require.NoError(t, lost.Kill())
-	testcluster.Eventually(t, func(context.Context) error { // the others must have been connected for 5 s
+	testcluster.Eventually(t, func(context.Context) error { // retry until the others are connected for 5 s
 		if out, code := s.run(t, s.Members[:1], "--command-timeout=30s", "member", "remove", lost.Name); code != 0 {
 			return fmt.Errorf("member remove: %s", out)
 		}
@@ -142,7 +143,7 @@ func (s *secured) replaceMember(t *testing.T) {
 	s.join(t, lost)
 	s.audited(t, `"Membership/Join","target":"`+lost.PeerURL+`","result":"OK","user":"","certificate":"server".*"remote-addr":"127`)
 	s.audited(t, `"Cluster/MemberPromote".*"member":"`+lost.Name+`"`)
-	s.well(t)
+	s.waitHealthy(t)
 }
 
 func (s *secured) join(t *testing.T, m *cluster.Member) {

@@ -23,24 +23,24 @@ const (
 	statusTimeout = 10 * time.Second
 )
 
-// inspected is a cluster with faults, and kvctl.
-type inspected struct {
+// fixture holds a cluster and what kvctl needs to connect to it.
+type fixture struct {
 	*cluster.Cluster
 	kvctl string
 	certs *cluster.Certs
 }
 
-func start(t *testing.T, o cluster.Options) *inspected {
-	return &inspected{testcluster.Start(t, o), testcluster.Kvctl.Path(t), o.ClientTLS}
+func start(t *testing.T, o cluster.Options) *fixture {
+	return &fixture{testcluster.Start(t, o), testcluster.Kvctl.Path(t), o.ClientTLS}
 }
 
 // run runs kvctl against some members, and returns its output and exit code.
-func (p *inspected) run(t *testing.T, at []*cluster.Member, args ...string) (printed string, code int) {
+func (p *fixture) run(t *testing.T, at []*cluster.Member, args ...string) (printed string, code int) {
 	t.Helper()
 	return p.runWithin(t, reportTimeout, at, args...)
 }
 
-func (p *inspected) runWithin(t *testing.T, timeout time.Duration, at []*cluster.Member, args ...string) (string, int) {
+func (p *fixture) runWithin(t *testing.T, timeout time.Duration, at []*cluster.Member, args ...string) (string, int) {
 	t.Helper()
 	ctx := testcluster.Within(t, timeout)
 	flags := []string{"--endpoints=" + strings.Join((&cluster.Cluster{Members: at}).Endpoints(), ",")}
@@ -54,17 +54,18 @@ func (p *inspected) runWithin(t *testing.T, timeout time.Duration, at []*cluster
 	return string(out), cmd.ProcessState.ExitCode()
 }
 
-// look runs kvctl status, and returns its output and exit code.
-func (p *inspected) look(t *testing.T) (screen string, code int) {
+// status runs kvctl status, and returns its output and exit code.
+func (p *fixture) status(t *testing.T) (screen string, code int) {
 	return p.runWithin(t, statusTimeout, p.Members, "status")
 }
 
-// shows waits until the screen has all texts, and notes how long that took.
-func (p *inspected) shows(t *testing.T, code int, texts ...string) {
+// waitForStatus waits until kvctl status exits with the given code and prints all the texts. It
+// logs how long that took.
+func (p *fixture) waitForStatus(t *testing.T, code int, texts ...string) {
 	t.Helper()
 	began := time.Now()
 	for {
-		screen, got := p.look(t)
+		screen, got := p.status(t)
 		missing := slices.DeleteFunc(slices.Clone(texts), func(text string) bool { return strings.Contains(screen, text) })
 		if got == code && len(missing) == 0 {
 			t.Logf("%5.1f s until the screen said: %s", time.Since(began).Seconds(), texts[0])
@@ -76,21 +77,21 @@ func (p *inspected) shows(t *testing.T, code int, texts ...string) {
 	}
 }
 
-func (p *inspected) well(t *testing.T) {
+func (p *fixture) waitHealthy(t *testing.T) {
 	t.Helper()
-	p.shows(t, 0, "The cluster is well.")
+	p.waitForStatus(t, 0, "The cluster is well.")
 }
 
 // do runs a kvctl command that the status output recommends.
-func (p *inspected) do(t *testing.T, args ...string) {
+func (p *fixture) do(t *testing.T, args ...string) {
 	t.Helper()
 	ctx := testcluster.Context(t)
 	_, err := p.Kvctl(ctx, p.kvctl, args...)
 	require.NoError(t, err)
 }
 
-// id is a member's id as etcdctl writes it.
-func (p *inspected) id(t *testing.T, name string) string {
+// id returns a member's ID in hexadecimal, as etcdctl prints it.
+func (p *fixture) id(t *testing.T, name string) string {
 	cli := testcluster.Client(t, p.Cluster)
 	list, err := cli.MemberList(t.Context())
 	require.NoError(t, err)
@@ -103,11 +104,12 @@ func (p *inspected) id(t *testing.T, name string) string {
 	return ""
 }
 
-// TestFirstScreen: whatever is wrong, one look names it and the next command.
-func TestFirstScreen(t *testing.T) {
+// TestStatusReportsEachFault injects one fault after another. For each, kvctl status must name the
+// fault and the command to run next.
+func TestStatusReportsEachFault(t *testing.T) {
 	p := start(t, cluster.Options{Members: 5, Args: []string{"--unsafe-no-fsync", "--initial-split-keys=b,c,d,e", "--strict-reconfig-check=false"}})
 	testcluster.SetReplicas(t, p.Cluster, 3)
-	p.well(t)
+	p.waitHealthy(t)
 	restart := func(m *cluster.Member, args ...string) {
 		m.SetArgs(args...)
 		ctx := testcluster.Context(t)
@@ -120,40 +122,40 @@ func TestFirstScreen(t *testing.T) {
 		_, err := pb.NewMaintenanceClient(cli.ActiveConnection()).Alarm(t.Context(),
 			&pb.AlarmRequest{Action: pb.AlarmRequest_ACTIVATE, Alarm: pb.AlarmType_NOSPACE})
 		require.NoError(t, err)
-		p.shows(t, 1, "alarm NOSPACE", "kvctl alarm disarm")
+		p.waitForStatus(t, 1, "alarm NOSPACE", "kvctl alarm disarm")
 		p.do(t, "alarm", "disarm")
-		p.well(t)
+		p.waitHealthy(t)
 	})
 	t.Run("DiskNearlyFull", func(t *testing.T) {
 		restart(last, "--disk-reserve-bytes=1152921504606846976")
-		p.shows(t, 1, "alarm NOSPACE of "+last.Name+": writes are rejected, because its disk is nearly full", "df -h ")
+		p.waitForStatus(t, 1, "alarm NOSPACE of "+last.Name+": writes are rejected, because its disk is nearly full", "df -h ")
 		restart(last)
-		p.well(t)
+		p.waitHealthy(t)
 	})
 	t.Run("QuotaUsedUp", func(t *testing.T) {
 		restart(last, "--quota-backend-bytes=4096")
 		ctx := testcluster.Context(t)
-		for _, key := range []string{"a", "b", "c", "d", "e"} { // one in each shard; those too many may be refused
+		for _, key := range []string{"a", "b", "c", "d", "e"} { // one per shard; puts over the quota may fail
 			_, _ = p.Kvctl(ctx, p.kvctl, "put", key, strings.Repeat("x", 8192))
 		}
-		p.shows(t, 1, "alarm NOSPACE of "+last.Name+": writes are rejected, because its store exceeds --quota-backend-bytes",
+		p.waitForStatus(t, 1, "alarm NOSPACE of "+last.Name+": writes are rejected, because its store exceeds --quota-backend-bytes",
 			"raise the quota")
 		restart(last)
 		p.do(t, "alarm", "disarm")
-		p.well(t)
+		p.waitHealthy(t)
 	})
 	t.Run("MemberAddedAndNeverStarted", func(t *testing.T) {
 		p.do(t, "member", "add", "m9", "--peer-urls=http://127.0.0.1:9")
 		id := p.id(t, "")
-		p.shows(t, 1, "was added and never started", "kvctl member remove "+id)
+		p.waitForStatus(t, 1, "was added and never started", "kvctl member remove "+id)
 		p.do(t, "member", "remove", id)
-		p.well(t)
+		p.waitHealthy(t)
 	})
 	t.Run("MemberFrozen", func(t *testing.T) {
 		require.NoError(t, last.Pause())
-		p.shows(t, 1, "! "+last.Name+" is ") // connected and silent at first, and soon down
+		p.waitForStatus(t, 1, "! "+last.Name+" is ") // first reported as unresponsive, then as down
 		require.NoError(t, last.Resume())
-		p.well(t)
+		p.waitHealthy(t)
 	})
 
 	shards, err := p.Shards(t.Context(), p.kvctl)
@@ -165,36 +167,36 @@ func TestFirstScreen(t *testing.T) {
 	first := p.id(t, lost[0])
 	t.Run("MemberKilled", func(t *testing.T) {
 		require.NoError(t, member(lost[0]).Kill())
-		p.shows(t, 1, "! "+lost[0]+" is down", "kvctl member remove "+first)
+		p.waitForStatus(t, 1, "! "+lost[0]+" is down", "kvctl member remove "+first)
 	})
 	t.Run("ShardWithoutMajority", func(t *testing.T) {
 		require.NoError(t, member(lost[1]).Kill())
-		p.shows(t, 1, "without a majority of running replicas", "kvctl shard list", "3 of 5 voting members")
+		p.waitForStatus(t, 1, "without a majority of running replicas", "kvctl shard list", "3 of 5 voting members")
 	})
 	t.Run("NoMajority", func(t *testing.T) {
 		require.NoError(t, member(lost[2]).Kill())
-		p.shows(t, 1, "quorum is lost: ", "kvctl snapshot save", "Leader  none; 2 of 5 voting members")
+		p.waitForStatus(t, 1, "quorum is lost: ", "kvctl snapshot save", "Leader  none; 2 of 5 voting members")
 	})
 	t.Run("NobodyAnswers", func(t *testing.T) {
 		require.NoError(t, p.KillAll())
-		p.shows(t, 2, "cannot connect to any endpoint")
+		p.waitForStatus(t, 2, "cannot connect to any endpoint")
 	})
 }
 
-// TestCertificateEnds checks that the status and the metrics report a certificate before it
-// expires.
-func TestCertificateEnds(t *testing.T) {
+// TestCertificateExpiryIsReported checks that the status and the metrics report a certificate
+// before it expires.
+func TestCertificateExpiryIsReported(t *testing.T) {
 	dir := t.TempDir()
 	certs, err := cluster.NewCerts(dir)
 	require.NoError(t, err)
 	p := start(t, cluster.Options{ClientTLS: certs, Args: []string{"--unsafe-no-fsync"}})
-	p.well(t)
+	p.waitHealthy(t)
 	cert, key, err := certs.Issue(dir, "short", cluster.Subject{CommonName: "short", NotAfter: time.Now().Add(10 * time.Minute)})
 	require.NoError(t, err)
 	for from, to := range map[string]string{cert: certs.ServerCert, key: certs.ServerKey} {
 		require.NoError(t, os.Rename(from, to))
 	}
-	p.shows(t, 1, "(--cert-file) expires in ", "openssl x509 -noout -subject -issuer -enddate -in "+certs.ServerCert)
+	p.waitForStatus(t, 1, "(--cert-file) expires in ", "openssl x509 -noout -subject -issuer -enddate -in "+certs.ServerCert)
 	families, err := p.Members[0].Metrics(t.Context())
 	require.NoError(t, err)
 	for _, m := range families["kvd_certificate_days_left"].GetMetric() {

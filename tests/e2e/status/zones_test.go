@@ -15,8 +15,8 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// TestZones: a new cluster learns its members' zones once its level has risen, spreads its replicas
-// over them, and then outlives the loss of one.
+// TestZones checks that a new cluster learns its members' zones once its compatibility level has
+// risen, spreads each shard's replicas over the zones, and then survives the loss of one zone.
 func TestZones(t *testing.T) {
 	c := testcluster.New(t, cluster.Options{Members: 5, Args: []string{"--unsafe-no-fsync", "--initial-split-keys=b,c,d,e"}})
 	zone := map[string]string{}
@@ -28,9 +28,9 @@ func TestZones(t *testing.T) {
 	require.NoError(t, c.StartAll(ctx))
 	testcluster.SetReplicas(t, c, 3)
 	kvctl := testcluster.Kvctl.Path(t)
-	p := &inspected{Cluster: c, kvctl: kvctl}
+	p := &fixture{Cluster: c, kvctl: kvctl}
 	require.Eventually(t, func() bool {
-		// Unasked, the scheduler would wait for ten seconds.
+		// Trigger the scheduler, which would otherwise wait 10 seconds.
 		_, _ = c.Kvctl(ctx, kvctl, "shard", "rebalance")
 		shards, err := c.Shards(ctx, kvctl)
 		return err == nil && !slices.ContainsFunc(shards, func(s cluster.Shard) bool {
@@ -49,13 +49,13 @@ func TestZones(t *testing.T) {
 		return fmt.Sprintf("%-6s%-9s%s\n", zone, strings.Join(names, ", "), stops)
 	}
 	a, b, rest := c.Members[:2], c.Members[2:4], c.Members[4:]
-	p.shows(t, 0, row("a", a, "nothing"), row("b", b, "nothing"), row("c", rest, "nothing"))
+	p.waitForStatus(t, 0, row("a", a, "nothing"), row("b", b, "nothing"), row("c", rest, "nothing"))
 
 	keys := []string{"a", "b", "c", "d", "e"}
 	for _, key := range keys {
 		p.do(t, "put", key, "before")
 	}
-	// Members of zone b read each shard from their own copy or from each other's.
+	// reads checks that each of the members can read the keys of all shards.
 	reads := func(members []*cluster.Member) {
 		for _, m := range members {
 			cli, err := c.Client(m)
@@ -69,7 +69,7 @@ func TestZones(t *testing.T) {
 	for _, m := range a {
 		require.NoError(t, m.Kill())
 	}
-	p.shows(t, 1, "5: 5 serving", row("b", b, "the whole cluster"), "take no zone out of service")
+	p.waitForStatus(t, 1, "5: 5 serving", row("b", b, "the whole cluster"), "take no zone out of service")
 	for _, key := range keys {
 		_, err := b[0].Kvctl(ctx, kvctl, "put", key, "after")
 		require.NoError(t, err)

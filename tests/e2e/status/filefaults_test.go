@@ -16,7 +16,7 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// eachPath applies an accident to all paths that match a pattern.
+// eachPath calls accident for each path that matches the pattern, and requires at least one match.
 func eachPath(t *testing.T, pattern string, accident func(string) error) {
 	t.Helper()
 	paths, err := filepath.Glob(pattern)
@@ -35,7 +35,7 @@ func discard(m *cluster.Member) func(string) error {
 	}
 }
 
-func (p *inspected) acceptsWrites(t *testing.T, m *cluster.Member) {
+func (p *fixture) acceptsWrites(t *testing.T, m *cluster.Member) {
 	t.Helper()
 	testcluster.Eventually(t, func(ctx context.Context) error {
 		_, err := m.Kvctl(ctx, p.kvctl, "put", "k", "v")
@@ -43,7 +43,8 @@ func (p *inspected) acceptsWrites(t *testing.T, m *cluster.Member) {
 	})
 }
 
-// TestLostFilesStopTheMember also checks that the member restarts with all its writes.
+// TestLostFilesStopTheMember deletes, truncates or moves a running member's files. The member must
+// exit, and must restart with all its writes.
 func TestLostFilesStopTheMember(t *testing.T) {
 	t.Parallel()
 	wal := filepath.Join(t.TempDir(), "wal")
@@ -97,7 +98,7 @@ func TestLostStoresAreRebuilt(t *testing.T) {
 			}
 			return nil
 		})
-		p.well(t)
+		p.waitHealthy(t)
 	}
 	require.True(t, m.Running())
 }
@@ -108,7 +109,7 @@ func TestLostOnlyStoreRejectsWrites(t *testing.T) {
 	m := p.Members[0]
 	p.do(t, "put", "k", "v")
 	eachPath(t, m.DataDir+"/shards/*-*", discard(m))
-	p.shows(t, 1, "lost data")
+	p.waitForStatus(t, 1, "lost data")
 	out, code := p.run(t, p.Members, "put", "k", "v")
 	require.NotZero(t, code, out)
 	require.Error(t, m.Health(testcluster.Context(t)))
@@ -121,24 +122,24 @@ func TestOutOfInodes(t *testing.T) {
 		t.Skipf("no file system can be mounted here: %v", err)
 	}
 	t.Cleanup(func() { assert.NoError(t, unix.Unmount(disk, 0)) })
-	p := &inspected{Cluster: testcluster.New(t, cluster.Options{Members: 3}), kvctl: testcluster.Kvctl.Path(t)}
+	p := &fixture{Cluster: testcluster.New(t, cluster.Options{Members: 3}), kvctl: testcluster.Kvctl.Path(t)}
 	m, other := p.Members[0], p.Members[1]
 	m.SetArgs("--data-dir=" + filepath.Join(disk, "data"))
 	require.NoError(t, p.StartAll(testcluster.Context(t)))
-	p.well(t)
+	p.waitHealthy(t)
 	err := os.Mkdir(filepath.Join(disk, filler), 0o700)
 	for i := 0; err == nil; i++ {
 		err = os.WriteFile(filepath.Join(disk, filler, fmt.Sprint(i)), nil, 0o600)
 	}
 	require.ErrorIs(t, err, unix.ENOSPC)
-	p.shows(t, 1, "the disk of "+m.Name+" has no free inodes", "df -i")
+	p.waitForStatus(t, 1, "the disk of "+m.Name+" has no free inodes", "df -i")
 	p.acceptsWrites(t, other)
 	out, code := p.run(t, p.Members, "member", "safe-to-stop", other.Name)
 	require.Equal(t, 1, code, out)
 	require.NotContains(t, m.Log(), "raised the alarm")
 
 	require.NoError(t, p.Members[2].Kill())
-	p.shows(t, 1, "alarm NOSPACE of "+m.Name, "(no free inodes)")
+	p.waitForStatus(t, 1, "alarm NOSPACE of "+m.Name, "(no free inodes)")
 	require.NoError(t, os.RemoveAll(filepath.Join(disk, filler)))
 	p.acceptsWrites(t, other)
 }
