@@ -15,7 +15,7 @@ import (
 	"github.com/kvd-io/kvd/tests/cluster"
 )
 
-func TestUndeleteAsRestoreAdvises(t *testing.T) {
+func TestUndeleteCommandPrintedByRestoreWorks(t *testing.T) {
 	t.Parallel()
 	var cas [3]*cluster.Certs
 	for i := range cas {
@@ -33,12 +33,13 @@ func TestUndeleteAsRestoreAdvises(t *testing.T) {
 	require.Contains(t, h.run("--tenant a-old get k"), "later")
 }
 
-// TestPortInUseOnForwardingHost blocks a tenant's port on the host that has no seat of it.
+// TestPortInUseOnForwardingHost blocks a tenant's port on the one host that runs no member of that
+// tenant. The tenant list must report the problem until the port is free again.
 func TestPortInUseOnForwardingHost(t *testing.T) {
 	t.Parallel()
 	h := start(t, cluster.Options{Members: 4, TenantPorts: 1})
 	h.run("tenant create a")
-	seats := h.seated(3)[0].Seats
+	seats := h.waitForMembers(3)[0].Seats
 	m := h.Members[slices.IndexFunc(h.Members, func(m *cluster.Member) bool {
 		return !slices.ContainsFunc(seats, func(s *kvdpb.SeatStatus) bool { return s.HostName == m.Name })
 	})]
@@ -50,5 +51,5 @@ func TestPortInUseOnForwardingHost(t *testing.T) {
 		require.Contains(t, h.list(t)[0].Trouble, "on "+m.Name+", its port is not open")
 	})
 	require.NoError(t, other.Close())
-	h.seated(3)
+	h.waitForMembers(3)
 }

@@ -45,7 +45,7 @@ func TestRebuildFromOneBackup(t *testing.T) {
 	}
 	backedUp()
 	h.fails("backup rebuild "+target, "not a newly restored one")
-	require.NoError(t, m.Stop(h.ctx)) // which stores the last changes
+	require.NoError(t, m.Stop(h.ctx)) // a graceful stop flushes the backup
 	require.Contains(t, h.run("backup verify "+target), "Tenant later:")
 
 	h.run("backup restore " + target + " -o " + file)

@@ -39,7 +39,7 @@ func start(t *testing.T, o cluster.Options) *hosts {
 	return h
 }
 
-// try runs kvctl with the words of a line.
+// try runs kvctl with the space-separated arguments in line.
 func (h *hosts) try(line string) (string, error) {
 	out, err := h.Kvctl(h.ctx, h.kvctl, append(strings.Fields(line), h.flags...)...)
 	return string(out), err
@@ -58,14 +58,14 @@ func (h *hosts) fails(line, why string) {
 	require.ErrorContains(h.t, err, why)
 }
 
-// until waits for checks to hold.
+// until polls until all checks pass.
 func (h *hosts) until(checks func(t *assert.CollectT)) {
 	h.t.Helper()
 	require.EventuallyWithT(h.t, checks, testcluster.Timeout, 50*time.Millisecond)
 }
 
-// runs waits until a line succeeds.
-func (h *hosts) runs(line string) {
+// retry runs a kvctl command until it succeeds.
+func (h *hosts) retry(line string) {
 	h.t.Helper()
 	h.until(func(t *assert.CollectT) {
 		_, err := h.try(line)
@@ -81,8 +81,8 @@ func (h *hosts) list(t require.TestingT) []*kvdpb.TenantStatus {
 	return resp.Tenants
 }
 
-// seated waits until every tenant is healthy and has the given number of running members.
-func (h *hosts) seated(seats int) (all []*kvdpb.TenantStatus) {
+// waitForMembers waits until every tenant is healthy and has the given number of running members.
+func (h *hosts) waitForMembers(seats int) (all []*kvdpb.TenantStatus) {
 	h.t.Helper()
 	h.until(func(t *assert.CollectT) {
 		all = h.list(t)
@@ -98,7 +98,7 @@ func (h *hosts) seated(seats int) (all []*kvdpb.TenantStatus) {
 	return all
 }
 
-// client is one of a tenant by its name.
+// client connects to a tenant by its host name, through the given members or all of them.
 func (h *hosts) client(name string, secure *tls.Config, at ...*cluster.Member) *clientv3.Client {
 	cli, err := h.TenantClient(name, secure, at...)
 	require.NoError(h.t, err)
@@ -132,8 +132,9 @@ func url(m *cluster.Member, tenant, path string) string {
 	return strings.Replace(m.ClientURL, "127.0.0.1", tenant+"."+cluster.TenantDomain, 1) + path
 }
 
-// page gets a URL, or posts a body to it. host, unless it is empty, is named instead of the URL's.
-func (h *hosts) page(by *http.Client, url, host, body string) (code int, text string) {
+// request sends a GET, or a POST if body is not empty, and returns the response. A non-empty host
+// overrides the Host header.
+func (h *hosts) request(by *http.Client, url, host, body string) (code int, text string) {
 	h.t.Helper()
 	method := http.MethodGet
 	if body != "" {

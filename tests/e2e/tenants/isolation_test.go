@@ -30,19 +30,19 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-const nobody = "there is no tenant of this name that lets this client in"
+const noSuchTenantMessage = "there is no tenant of this name that lets this client in"
 
 // refused checks the error that an unauthorized client gets.
 func (h *hosts) refused(cli *clientv3.Client) {
 	h.t.Helper()
 	_, err := cli.Put(h.ctx, "intruder", "")
 	require.Equal(h.t, codes.PermissionDenied, status.Code(err), err)
-	require.ErrorContains(h.t, err, nobody)
+	require.ErrorContains(h.t, err, noSuchTenantMessage)
 }
 
-// TestEachIsAnEtcd checks that tenants are isolated, on hosts with and without a tenant member, by
-// name and by port.
-func TestEachIsAnEtcd(t *testing.T) {
+// TestTenantsAreIsolated checks that tenants are isolated, on hosts with and without a tenant
+// member, by name and by port.
+func TestTenantsAreIsolated(t *testing.T) {
 	t.Parallel()
 	h := start(t, cluster.Options{Members: 4, TenantPorts: 2})
 	h.run("tenant create marked --port")
@@ -81,14 +81,15 @@ func TestEachIsAnEtcd(t *testing.T) {
 		require.Contains(t, m.ClientURLs[0], "//plain."+cluster.TenantDomain)
 	}
 
-	// No response to the other tenant contains the marker or information about the process.
+	// Nothing that the tenant "plain" can read may reveal the tenant "marked" or details of the
+	// host process.
 	web := browser(nil)
 	for _, m := range h.Members {
 		for path, body := range map[string]string{
 			"/metrics": "", "/v3/kv/range": `{"key":"AA==","range_end":"AA=="}`, "/v3/shardadmin/status": `{"busiest":100}`, "/v3/shardadmin/list": "{}",
 			"/v3/shardadmin/requests": "{}", "/v3/shardadmin/watches": "{}", "/v3/lease/leases": "{}", "/health": "", "/console/": "",
 		} {
-			code, text := h.page(web, url(m, "plain", path), "", body)
+			code, text := h.request(web, url(m, "plain", path), "", body)
 			require.Equal(t, http.StatusOK, code, "%s: %s", path, text)
 			for _, secret := range []string{"marked", "bWFya2Vk", m.DataDir, "go_goroutines",
 				"process_", "kvd_store_", "etcd_disk_wal", "cpu_micros", "kvd_tenant_"} {
@@ -96,7 +97,7 @@ func TestEachIsAnEtcd(t *testing.T) {
 			}
 		}
 		for _, path := range []string{"/debug/vars", "/config/local/log"} {
-			code, _ := h.page(web, url(m, "plain", path), "", "")
+			code, _ := h.request(web, url(m, "plain", path), "", "")
 			require.Equal(t, http.StatusNotFound, code, path)
 		}
 	}
@@ -110,9 +111,9 @@ func TestEachIsAnEtcd(t *testing.T) {
 	require.Equal(t, "marked", h.value(h.client("MARKED", nil), "marked/key"))
 	m := h.Members[0]
 	for _, own := range []string{m.ClientURL + "/health", url(m, "plain", "/health")} {
-		code, _ := h.page(web, own, "", "")
+		code, _ := h.request(web, own, "", "")
 		require.Equal(t, http.StatusOK, code)
-		code, _ = h.page(web, own, "marked."+cluster.TenantDomain, "")
+		code, _ = h.request(web, own, "marked."+cluster.TenantDomain, "")
 		require.Equal(t, http.StatusMisdirectedRequest, code)
 	}
 	all, err := first.Get(h.ctx, "", clientv3.WithPrefix())
@@ -134,9 +135,9 @@ func TestEachIsAnEtcd(t *testing.T) {
 	h.run("--tenant plain cluster settings set merge-small off")
 }
 
-// TestTokensAreOwn checks that root's token in one cluster is invalid in another, although the
-// members share one JWT key.
-func TestTokensAreOwn(t *testing.T) {
+// TestTokensAreValidInOneTenantOnly checks that root's token in one cluster is invalid in another,
+// although the members share one JWT key.
+func TestTokensAreValidInOneTenantOnly(t *testing.T) {
 	t.Parallel()
 	_, key, err := ed25519.GenerateKey(nil)
 	require.NoError(t, err)
@@ -169,9 +170,9 @@ func TestTokensAreOwn(t *testing.T) {
 	h.run("--user root:secret --tenant a user add somebody:secret")
 }
 
-// TestCertificatesAreOwn checks that a tenant with a CA accepts that CA's certificates as the users
-// that they name, on hosts with and without a tenant member.
-func TestCertificatesAreOwn(t *testing.T) {
+// TestCertificatesAreValidInOneTenantOnly checks that a tenant with a CA accepts that CA's
+// certificates as the users that they name, on hosts with and without a tenant member.
+func TestCertificatesAreValidInOneTenantOnly(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	authority := func() *cluster.Certs {
@@ -217,7 +218,7 @@ func TestCertificatesAreOwn(t *testing.T) {
 	status(true)
 
 	// kvctl has no certificate for the tenant, so it reaches each member through the host cluster.
-	h.seated(3)
+	h.waitForMembers(3)
 	h.until(func(t *assert.CollectT) {
 		for _, command := range []string{"endpoint status", "endpoint hashkv"} {
 			out, err := h.try("--tenant a " + command + " --cluster")
@@ -240,8 +241,10 @@ func TestCertificatesAreOwn(t *testing.T) {
 			h.run("--tenant " + name + " " + line)
 		}
 	}
-	// as trusts a server, and has a certificate for a user. It would resume sessions across names.
-	tickets := anyName{tls.NewLRUClientSessionCache(1)}
+	// as returns a TLS configuration that trusts the CA server and presents a certificate for user,
+	// signed by signer. All configurations share one session cache, so clients try to resume a
+	// session of one tenant with another.
+	tickets := anyNameCache{tls.NewLRUClientSessionCache(1)}
 	as := func(server, signer *cluster.Certs, user string) *tls.Config {
 		conf, err := server.AnonymousConfig()
 		require.NoError(t, err)
@@ -265,11 +268,11 @@ func TestCertificatesAreOwn(t *testing.T) {
 		h.put(h.client("b", as(b, b, "root"), m), "k", "")
 		_, err = h.client("open", as(members, members, "root"), m).Get(h.ctx, "k")
 		require.ErrorIs(t, err, rpctypes.ErrUserEmpty, "a name that the members' CA has signed is no user there")
-		code, text := h.page(browser(as(members, a, "root")), url(m, "a", "/health"), "", "")
+		code, text := h.request(browser(as(members, a, "root")), url(m, "a", "/health"), "", "")
 		require.Equal(t, http.StatusOK, code, text)
-		code, text = h.page(browser(as(members, b, "root")), url(m, "a", "/health"), "", "")
+		code, text = h.request(browser(as(members, b, "root")), url(m, "a", "/health"), "", "")
 		require.Equal(t, http.StatusMisdirectedRequest, code)
-		require.Contains(t, text, nobody)
+		require.Contains(t, text, noSuchTenantMessage)
 	}
 
 	require.Regexp(t, `"audit".*"tenant": ?"a".*"ClientCertificate".*"root"`, h.Members[0].LogTail(1<<20))
@@ -290,11 +293,13 @@ func TestCertificatesAreOwn(t *testing.T) {
 	h.put(before, "k", "")
 	h.run("tenant set a --client-ca " + authority().CA)
 	_, err = before.Get(h.ctx, "k")
-	require.ErrorContains(t, err, nobody)
+	require.ErrorContains(t, err, noSuchTenantMessage)
 }
 
-// anyName offers the last ticket to whatever server.
-type anyName struct{ tls.ClientSessionCache }
+// anyNameCache is a TLS session cache that offers the most recent ticket to every server name.
+type anyNameCache struct{ tls.ClientSessionCache }
 
-func (c anyName) Get(string) (*tls.ClientSessionState, bool) { return c.ClientSessionCache.Get("") }
-func (c anyName) Put(_ string, s *tls.ClientSessionState)    { c.ClientSessionCache.Put("", s) }
+func (c anyNameCache) Get(string) (*tls.ClientSessionState, bool) {
+	return c.ClientSessionCache.Get("")
+}
+func (c anyNameCache) Put(_ string, s *tls.ClientSessionState) { c.ClientSessionCache.Put("", s) }

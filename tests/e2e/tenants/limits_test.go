@@ -15,9 +15,9 @@ import (
 	"github.com/kvd-io/kvd/tests/cluster"
 )
 
-// TestLimitsStopTheirOwn checks that each limit is enforced and named in the error, and does not
-// affect another tenant.
-func TestLimitsStopTheirOwn(t *testing.T) {
+// TestLimitsAffectOnlyTheirTenant checks that each limit is enforced and named in the error, and
+// does not affect another tenant.
+func TestLimitsAffectOnlyTheirTenant(t *testing.T) {
 	t.Parallel()
 	h := start(t, cluster.Options{})
 	h.run("tenant create small --bytes 1MiB --connections 1 --watches 2 --shards 2")
@@ -50,7 +50,7 @@ func TestLimitsStopTheirOwn(t *testing.T) {
 	require.Equal(t, "small", h.list(t)[0].Tenant.Name, "trouble stands first")
 	h.run("tenant set small --bytes 0 --writes 1")
 	h.run("--tenant small alarm disarm")
-	h.runs("status")
+	h.retry("status")
 
 	var refused atomic.Int64
 	var writers sync.WaitGroup

@@ -24,8 +24,8 @@ func (h *hosts) restart(m *cluster.Member, args ...string) {
 	require.NoError(h.t, m.Restart(h.ctx))
 }
 
-// TestMemberWithoutDomain: a member that lacks --tenant-domain rejects the tenants' names instead
-// of serving them from the host cluster.
+// TestMemberWithoutDomain checks that a member without --tenant-domain rejects requests for a
+// tenant's host name, instead of serving them from the host cluster.
 func TestMemberWithoutDomain(t *testing.T) {
 	t.Parallel()
 	h := start(t, cluster.Options{Members: 3})
@@ -34,14 +34,14 @@ func TestMemberWithoutDomain(t *testing.T) {
 	h.restart(m, "--tenant-domain=")
 	_, err := h.client("a", nil, m).Put(h.ctx, "k", "")
 	require.ErrorContains(t, err, "--tenant-domain differs")
-	code, _ := h.page(browser(nil), url(m, "a", "/v3/kv/put"), "", `{"key":"aw=="}`)
+	code, _ := h.request(browser(nil), url(m, "a", "/v3/kv/put"), "", `{"key":"aw=="}`)
 	require.Equal(t, http.StatusMisdirectedRequest, code)
 	require.Empty(t, h.run("get k"))
 	h.fails("status", "none on "+m.Name)
 
 	// Commands for a specific member reach it through the host cluster.
-	for _, seat := range h.seated(3)[0].Seats {
-		h.runs("--tenant a move-leader " + seat.HostName)
+	for _, seat := range h.waitForMembers(3)[0].Seats {
+		h.retry("--tenant a move-leader " + seat.HostName)
 		h.until(func(t *assert.CollectT) {
 			out, err := h.try("--tenant a endpoint status --cluster")
 			require.NoError(t, err)
@@ -50,8 +50,8 @@ func TestMemberWithoutDomain(t *testing.T) {
 	}
 }
 
-// TestRecoverWithoutHostShard: the host cluster's only shard is lost, and a host that never had a
-// replica of it still has a tenant.
+// TestRecoverWithoutHostShard loses the host cluster's only shard. A host that never had a replica
+// of that shard must still be able to recover the tenant that it runs.
 func TestRecoverWithoutHostShard(t *testing.T) {
 	t.Parallel()
 	h := start(t, cluster.Options{Members: 4})
@@ -64,14 +64,14 @@ func TestRecoverWithoutHostShard(t *testing.T) {
 	shards := h.run("shard list")
 	survivor := h.Members[slices.IndexFunc(h.Members, func(m *cluster.Member) bool { return !strings.Contains(shards, m.Name) })]
 	var tenant string
-	for _, one := range h.seated(3) {
+	for _, one := range h.waitForMembers(3) {
 		for _, seat := range one.Seats {
 			if seat.HostName == survivor.Name {
 				tenant = one.Tenant.Name
 			}
 		}
 	}
-	h.runs("--tenant " + tenant + " status")
+	h.retry("--tenant " + tenant + " status")
 	require.NoError(t, h.KillAll())
 	survivor.SetArgs("--force-new-cluster")
 	require.Error(t, survivor.Restart(h.ctx))

@@ -20,7 +20,7 @@ func (h *hosts) add() *cluster.Member {
 	h.t.Helper()
 	m, err := h.Add(slices.DeleteFunc(slices.Clone(h.Members), func(m *cluster.Member) bool { return !m.Running() })...)
 	require.NoError(h.t, err)
-	h.runs(fmt.Sprintf("member add %s --peer-urls %s", m.Name, m.PeerURL))
+	h.retry(fmt.Sprintf("member add %s --peer-urls %s", m.Name, m.PeerURL))
 	require.NoError(h.t, m.Restart(h.ctx))
 	return m
 }
@@ -36,9 +36,10 @@ func (h *hosts) hostID(m *cluster.Member) string {
 	return ""
 }
 
-// TestSeatsFollowTheHosts checks that tenants created on one member, including deleted ones, grow
-// with the cluster, survive that member's removal, and shrink back to one member.
-func TestSeatsFollowTheHosts(t *testing.T) {
+// TestTenantsGrowAndShrinkWithTheHostCluster checks that tenants created on one member, including
+// deleted ones, grow with the cluster, survive that member's removal, and shrink back to one
+// member.
+func TestTenantsGrowAndShrinkWithTheHostCluster(t *testing.T) {
 	t.Parallel()
 	h := start(t, cluster.Options{Args: []string{"--strict-reconfig-check=false"}})
 	names := []string{"a", "b", "c"}
@@ -52,23 +53,23 @@ func TestSeatsFollowTheHosts(t *testing.T) {
 	id := h.hostID(founder)
 	h.add()
 	h.add()
-	h.seated(3)
-	h.runs("member safe-to-stop --for-good " + founder.Name)
+	h.waitForMembers(3)
+	h.retry("member safe-to-stop --for-good " + founder.Name)
 
 	require.NoError(t, founder.Kill())
-	h.runs("member remove " + id)
-	h.seated(2)
+	h.retry("member remove " + id)
+	h.waitForMembers(2)
 	h.fails("member safe-to-stop m2", "3 tenants (a, b, c (deleted))")
 	newest := h.add()
 	h.until(func(t *assert.CollectT) { require.NoError(t, newest.Readiness(h.ctx)) })
 	require.Len(t, seatDirs(t, newest), len(names), "it is not ready before it has its seats")
-	h.seated(3)
-	h.runs("status")
+	h.waitForMembers(3)
+	h.retry("status")
 
 	require.NoError(t, h.KillAll())
 	newest.SetArgs("--force-new-cluster")
 	require.NoError(t, newest.Restart(h.ctx))
-	h.seated(1)
+	h.waitForMembers(1)
 	h.run("tenant undelete c")
 	for _, name := range names {
 		cli := h.client(name, nil, newest)
@@ -77,9 +78,9 @@ func TestSeatsFollowTheHosts(t *testing.T) {
 	}
 }
 
-// TestDamageFencesOneSeat checks that a corrupt tenant member is rebuilt while its host and other
-// tenants keep running. Until then, no other host is safe to stop.
-func TestDamageFencesOneSeat(t *testing.T) {
+// TestCorruptTenantMemberIsRebuilt checks that a corrupt tenant member is rebuilt while its host
+// and other tenants keep running. Until then, no other host is safe to stop.
+func TestCorruptTenantMemberIsRebuilt(t *testing.T) {
 	t.Parallel()
 	h := start(t, cluster.Options{Members: 3})
 	for _, name := range []string{"hit", "spared"} {
@@ -87,7 +88,7 @@ func TestDamageFencesOneSeat(t *testing.T) {
 		h.put(h.client(name, nil), "k", name)
 	}
 	m := h.Members[0]
-	h.runs("member safe-to-stop " + m.Name)
+	h.retry("member safe-to-stop " + m.Name)
 	require.NoError(t, m.Stop(h.ctx))
 	before := seatDirs(t, m)
 	require.NoError(t, filepath.WalkDir(filepath.Join(before[0], "placement"), func(path string, _ os.DirEntry, err error) error {
@@ -99,26 +100,26 @@ func TestDamageFencesOneSeat(t *testing.T) {
 	require.NoError(t, m.Restart(h.ctx))
 	require.NoError(t, m.WaitLog(h.ctx, "a tenant member cannot run"))
 	require.Equal(t, "hit", h.value(h.client("hit", nil, m), "k"), "its clients are carried to another seat")
-	h.seated(3)
-	h.filesFollow()
+	h.waitForMembers(3)
+	h.waitForSeatDirs()
 	after := seatDirs(t, m)
 	require.NotEqual(t, before[0], after[0])
 	require.Equal(t, before[1], after[1])
 
 	// Once stopping is reported as safe, the new tenant member must have all data.
-	h.runs("member safe-to-stop " + h.Members[1].Name)
+	h.retry("member safe-to-stop " + h.Members[1].Name)
 	require.NoError(t, h.Members[1].Kill())
 	require.Equal(t, "hit", h.value(h.client("hit", nil, m), "k"))
 }
 
-// TestTenantsKeepTheirHosts: with five members the first cluster could spare a second one, and a
-// tenant cannot.
-func TestTenantsKeepTheirHosts(t *testing.T) {
+// TestHostsThatATenantNeedsAreProtected checks that safe-to-stop and member removal protect a
+// tenant's quorum, even if the five-member host cluster itself could lose a second member.
+func TestHostsThatATenantNeedsAreProtected(t *testing.T) {
 	t.Parallel()
 	h := start(t, cluster.Options{Members: 5})
 	testcluster.SetReplicas(t, h.Cluster, 3)
 	h.run("tenant create a")
-	seats := h.seated(3)[0].Seats
+	seats := h.waitForMembers(3)[0].Seats
 	shards, err := h.Shards(h.ctx, h.kvctl)
 	require.NoError(t, err)
 	if voters := shards[0].Voters(); slices.Contains(voters, seats[1].HostName) { // only the tenant may need this host
@@ -135,6 +136,6 @@ func TestTenantsKeepTheirHosts(t *testing.T) {
 		require.ErrorContains(t, err, "tenant a would lose the majority")
 	})
 	h.run("cluster settings set repair-after-seconds 5")
-	h.seated(3)
-	h.runs("member safe-to-stop " + seats[1].HostName)
+	h.waitForMembers(3)
+	h.retry("member safe-to-stop " + seats[1].HostName)
 }

@@ -10,8 +10,8 @@ import (
 	"github.com/kvd-io/kvd/tests/cluster"
 )
 
-// asleep waits until a member reports the given number of sleeping tenants.
-func (h *hosts) asleep(m *cluster.Member, count int) {
+// waitAsleep waits until a member reports the given number of sleeping tenants.
+func (h *hosts) waitAsleep(m *cluster.Member, count int) {
 	h.t.Helper()
 	h.until(func(t *assert.CollectT) {
 		families, err := m.Metrics(h.ctx)
@@ -33,13 +33,13 @@ func TestTenantsWithoutClientsSleep(t *testing.T) {
 	for i := range tenants {
 		h.run(fmt.Sprint("tenant create t", i))
 	}
-	h.asleep(h.Members[0], tenants)
+	h.waitAsleep(h.Members[0], tenants)
 
 	cli := h.client("t0", nil, h.Members[1])
 	h.put(cli, "k", "awake")
-	h.asleep(h.Members[0], tenants-1)
+	h.waitAsleep(h.Members[0], tenants-1)
 	require.NoError(t, cli.Close())
-	h.asleep(h.Members[0], tenants)
+	h.waitAsleep(h.Members[0], tenants)
 
 	require.NoError(t, h.Members[0].Pause())
 	defer func() { require.NoError(t, h.Members[0].Resume()) }()

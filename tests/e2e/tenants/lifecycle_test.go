@@ -26,8 +26,8 @@ func seatDirs(t require.TestingT, m *cluster.Member) []string {
 	return dirs
 }
 
-// filesFollow waits until each running host has exactly the directories of its tenant members.
-func (h *hosts) filesFollow() {
+// waitForSeatDirs waits until each running host has exactly the directories of its tenant members.
+func (h *hosts) waitForSeatDirs() {
 	h.t.Helper()
 	h.until(func(t *assert.CollectT) {
 		want := map[string]int{}
@@ -64,14 +64,14 @@ func TestRenameDeleteRestore(t *testing.T) {
 
 	h.run("tenant rename a b")
 	_, err := old.Get(h.ctx, "k")
-	require.ErrorContains(t, err, nobody)
+	require.ErrorContains(t, err, noSuchTenantMessage)
 	h.run("tenant delete b")
 	h.refused(h.client("b", nil))
 	h.run("tenant undelete b --as a")
 	a := testcluster.Dial(h.t, clientv3.Config{Endpoints: []string{h.Members[1].TenantURL(1)}})
 	require.Equal(t, "today", h.value(a, "k"))
 
-	// An incomplete file leaves nothing behind.
+	// A restore from a corrupt file leaves nothing behind.
 	whole, err := os.ReadFile(file)
 	require.NoError(t, err)
 	whole[len(whole)-1]++
@@ -81,7 +81,7 @@ func TestRenameDeleteRestore(t *testing.T) {
 	h.fails("tenant create c --bytes 1 --from "+file, "raise the quota with --bytes")
 	h.fails("tenant create a --from "+file, "tenant a already exists")
 	require.Len(t, h.list(t), 1)
-	h.filesFollow()
+	h.waitForSeatDirs()
 
 	events := a.Watch(h.ctx, "k", clientv3.WithRev(today+1))
 	h.run("tenant restore a " + file)
@@ -96,30 +96,30 @@ func TestRenameDeleteRestore(t *testing.T) {
 	h.run("tenant create copy --from " + file)
 	require.EqualValues(t, 3, h.put(h.client("copy", nil), "k", ""))
 
-	// A member that is away at the purge removes its files when it is back.
+	// A host that is down during a purge removes the tenant's files after it restarts.
 	away := h.Members[2]
-	h.runs("member safe-to-stop " + away.Name)
+	h.retry("member safe-to-stop " + away.Name)
 	require.NoError(t, away.Stop(h.ctx))
 	h.run("tenant delete before")
 	h.run("tenant purge before")
 	h.run("tenant create late")
 	require.NoError(t, away.Restart(h.ctx))
-	require.Len(t, h.seated(3), 3)
-	h.filesFollow()
+	require.Len(t, h.waitForMembers(3), 3)
+	h.waitForSeatDirs()
 	require.NoError(t, h.StopAll(h.ctx))
 	require.NoError(t, h.StartAll(h.ctx))
 	require.Equal(t, "yesterday", h.value(h.client("a", nil), "k"))
 	require.EqualValues(t, 4, h.put(h.client("copy", nil), "k", ""), "a clean restart skips no revision")
 }
 
-// TestKilledAtEachStep kills all members while tenants are created, written, deleted and purged.
-// Acknowledged operations must survive, and those in flight must be atomic.
-func TestKilledAtEachStep(t *testing.T) {
+// TestTenantLifecycleSurvivesKills kills all members while tenants are created, written, deleted
+// and purged. Acknowledged operations must survive, and those in flight must be atomic.
+func TestTenantLifecycleSurvivesKills(t *testing.T) {
 	t.Parallel()
 	h := start(t, cluster.Options{Members: 3})
 	first := testcluster.Client(t, h.Cluster)
 	admin := kvdpb.NewTenantAdminClient(first.ActiveConnection())
-	// reached is how many steps of each tenant were acknowledged.
+	// reached maps each tenant's name to the number of its acknowledged steps.
 	var reached sync.Map
 	for round := range 4 {
 		acknowledged := make(chan struct{}, 100)
@@ -158,7 +158,7 @@ func TestKilledAtEachStep(t *testing.T) {
 		require.NoError(t, h.StartAll(h.ctx))
 	}
 	states := map[string]kvdpb.Tenant_State{}
-	for _, one := range h.seated(3) {
+	for _, one := range h.waitForMembers(3) {
 		states[one.Tenant.Name] = one.Tenant.State
 	}
 	for key, value := range reached.Range {
@@ -174,12 +174,12 @@ func TestKilledAtEachStep(t *testing.T) {
 			require.Equal(t, name, h.value(h.client(name, nil), "k"))
 		}
 	}
-	h.filesFollow()
+	h.waitForSeatDirs()
 }
 
-// TestStopWhileTenantsAreMade checks that shutdown does not wait for new tenants that will never
-// serve and whose clients have disconnected.
-func TestStopWhileTenantsAreMade(t *testing.T) {
+// TestShutdownDuringTenantCreation checks that shutdown does not wait for new tenants that will
+// never serve and whose clients have disconnected.
+func TestShutdownDuringTenantCreation(t *testing.T) {
 	t.Parallel()
 	h := start(t, cluster.Options{})
 	first := testcluster.Client(t, h.Cluster)

@@ -10,8 +10,8 @@ import (
 	"github.com/kvd-io/kvd/tests/cluster"
 )
 
-// TestFiveHostsSurviveTwoFailures checks the host cluster, a tenant that shrinks and grows, a new
-// tenant and a restored one.
+// TestFiveHostsSurviveTwoFailures kills two of five hosts. Writes must still succeed on the host
+// cluster, on a tenant that was resized, on a new tenant and on a restored one.
 func TestFiveHostsSurviveTwoFailures(t *testing.T) {
 	t.Parallel()
 	h := start(t, cluster.Options{Members: 5})
@@ -31,21 +31,21 @@ func TestFiveHostsSurviveTwoFailures(t *testing.T) {
 	require.Regexp(t, `(?m)^replicas +5 `, h.run("cluster settings"))
 
 	h.run("cluster settings set replicas 3")
-	h.seated(3)
+	h.waitForMembers(3)
 	healthy("survives 1 member failure; tenants survive 1", "kvctl cluster settings set replicas 5")
 
 	h.run("cluster settings reset replicas")
 	h.run("shard split m") // waits for both new replicas
 	h.run("tenant create new")
 	h.run("tenant create restored --from " + file)
-	h.seated(5)
+	h.waitForMembers(5)
 	healthy("survives 2 member failures; tenants survive 2\n")
 
 	for _, m := range h.Members[3:] {
 		require.NoError(t, m.Kill())
 	}
 	for _, flag := range []string{"", "--tenant resized ", "--tenant new ", "--tenant restored "} {
-		h.runs(flag + "put other after")
+		h.retry(flag + "put other after")
 	}
 	require.Equal(t, "before", h.value(h.client("restored", nil, h.Members[0]), "k"))
 	_, err := h.try("status")
