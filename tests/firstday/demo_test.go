@@ -26,10 +26,10 @@ func TestDemo(t *testing.T) {
 	require.NoError(t, err)
 	defer screen.Close()
 	demo, err := cluster.StartProcess(cluster.ProcessOptions{Path: filepath.Join(programs, "kvd"), Args: []string{"demo"}, Log: screen,
-		Env: []string{"PATH=" + programs + ":" + os.Getenv("PATH")}}) // as in the README; the second terminal lacks it
+		Env: []string{"PATH=" + programs + ":" + os.Getenv("PATH")}}) // only the first terminal has this PATH
 	require.NoError(t, err)
 	defer func() {
-		_ = demo.Signal(os.Interrupt) // it has ended, unless the test failed
+		_ = demo.Signal(os.Interrupt) // already exited, unless the test failed
 		<-demo.Exited()
 	}()
 

@@ -56,7 +56,7 @@ kvctl del hello`)
 	require.NoError(t, os.RemoveAll(lost.DataDir))
 	sh.run(t, "kvctl put hello again")
 	sh.run(t, "kvctl member remove "+lost.Name)
-	testcluster.Eventually(t, func(context.Context) error { // members count as healthy once they have been connected for 5 s
+	testcluster.Eventually(t, func(context.Context) error { // retry until members are connected for 5 s
 		_, err := sh.try(t, "kvctl member add "+lost.Name+" --peer-urls="+lost.PeerURL)
 		return err
 	})
@@ -134,7 +134,7 @@ func awaitWhole(t *testing.T, sh *shell) {
 	})
 }
 
-// shownBy is the common name of the certificate that a member shows.
+// shownBy returns the common name of the certificate that a member presents.
 func shownBy(t *testing.T, certs *cluster.Certs, m *cluster.Member) string {
 	t.Helper()
 	config, err := certs.ClientConfig()

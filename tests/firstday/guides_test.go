@@ -15,7 +15,7 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/testcluster"
 )
 
-// TestGuides runs the commands of the how-to guides. Pages that can share a cluster do.
+// TestGuides runs the commands of the how-to guides. Guides share a cluster where they can.
 func TestGuides(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts several clusters")
@@ -182,7 +182,8 @@ func topologyGuides(t *testing.T, programs string) {
 	})
 }
 
-// migrationGuides use kvd as the source too. internal/procedure/migrate/e2e covers stock etcd.
+// migrationGuides runs the migration guides with kvd as both source and target. The tests in
+// internal/procedure/migrate/e2e cover stock etcd as the source.
 func migrationGuides(t *testing.T, programs string) {
 	source, old := runningCluster(t, programs, 1)
 	target, sh := runningCluster(t, programs, 1)
@@ -219,7 +220,8 @@ func migrationGuides(t *testing.T, programs string) {
 	})
 }
 
-// backupGuides name revisions in place of the pages' times of day, so that no clock matters.
+// backupGuides runs the backup and history guides. It replaces their times of day with revisions,
+// so that the test does not depend on the clock.
 func backupGuides(t *testing.T, programs string) {
 	_, sh := runningCluster(t, programs, 1)
 	target := "file://" + t.TempDir()

@@ -33,7 +33,8 @@ type host struct {
 	powerOff func()
 }
 
-// These stand in for the programs with which the guide reaches a host and starts the service.
+// standIns are scripts that replace the programs that the guide uses to reach a host and to
+// start the service.
 var standIns = map[string]string{
 	"ssh": `host=$HOSTS/${1#root@}; shift
 exec nsenter --target "$(cat "$host/pid")" --net --mount --pid env -i PATH=/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin bash -euc "$*"`,

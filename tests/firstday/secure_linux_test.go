@@ -97,7 +97,8 @@ func checkRestrictedUser(t *testing.T, sh *shell, m1 *host) {
 	require.ErrorContains(t, err, "cannot connect")
 	sh.run(t, "kvctl --context prod --endpoints https://10.0.0.1:2379 get /app/hello")
 
-	// The user trusts the members, so only their check can stop it from joining.
+	// The joining process trusts the members' CA, so only the members' own certificate check can
+	// reject it.
 	joining := sh.start(t, `exec kvd --name app --join https://10.0.0.1:2380 --peer-trusted-ca-file prod/ca/peer-ca.crt \
   --peer-cert-file prod/users/app/client.crt --peer-key-file prod/users/app/client.key \
   --listen-peer-urls https://10.0.0.100:2380 --initial-advertise-peer-urls https://10.0.0.100:2380`)

@@ -9,7 +9,8 @@ import (
 	"github.com/kvd-io/kvd/internal/loopback"
 )
 
-// The root of a cluster from kvctl cert init has no password, and the source's root has one.
+// A migration must work although the root user of a cluster from `kvctl cert init` has no password
+// and the source's root user has one.
 func TestMigrationIntoASecureCluster(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts two members")

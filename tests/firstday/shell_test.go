@@ -35,7 +35,7 @@ func copyProgram(t *testing.T, from, to string) {
 	require.NoError(t, out.Close())
 }
 
-// shell is a terminal in which some variables were exported.
+// shell runs commands as a terminal session would, with a working directory and exported variables.
 type shell struct {
 	dir, exports string
 	// enter is a command that runs its arguments on the terminal's machine. It may be empty.
@@ -69,20 +69,20 @@ func (s *shell) try(t *testing.T, commands string) (string, error) {
 	cmd.Stderr = &stderr
 	out, err := cmd.Output()
 	if err != nil {
-		return "", &failure{commands, string(out) + stderr.String(), err}
+		return "", &commandError{commands, string(out) + stderr.String(), err}
 	}
 	return string(out), nil
 }
 
-// failure is a command that did not work.
-type failure struct {
-	commands, said string
-	err            error
+// commandError is the error of failed commands, with their output.
+type commandError struct {
+	commands, output string
+	err              error
 }
 
-func (f *failure) Error() string { return f.commands + "\n" + f.said + f.err.Error() }
+func (f *commandError) Error() string { return f.commands + "\n" + f.output + f.err.Error() }
 
-// run types commands that must work.
+// run runs commands that must succeed, and returns their standard output.
 func (s *shell) run(t *testing.T, commands string) string {
 	t.Helper()
 	out, err := s.try(t, commands)
