@@ -9,9 +9,9 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 )
 
-// Apply executes a request on the state as etcd would with the given revision, and gives the answer
-// (without headers) and the events that it makes, in the order of the request. The state is not
-// changed; without events there is no new one.
+// Apply executes a request on the state as etcd would, using rev as the revision of any write. It
+// returns the response without headers, and the resulting events in request order. It does not
+// modify s.
 func (s *State) Apply(req Request, rev int64) (Response, []*mvccpb.Event) {
 	e := &execution{now: &State{Revision: s.Revision, kvs: s.kvs, older: s.older}, rev: rev, old: s}
 	var r Response
@@ -30,7 +30,8 @@ func (s *State) Apply(req Request, rev int64) (Response, []*mvccpb.Event) {
 	return r, e.events
 }
 
-// execution is a request under way: later parts of a transaction see what earlier ones did.
+// execution is a request that is being applied. old is the state before the request, and now
+// includes the request's writes so far, which later operations of a transaction must see.
 type execution struct {
 	now, old *State
 	rev      int64
@@ -142,8 +143,8 @@ func (e *execution) revoke(r *pb.LeaseRevokeRequest) *pb.LeaseRevokeResponse {
 	return &pb.LeaseRevokeResponse{}
 }
 
-// txn chooses all branches, those of nested transactions too, by the state before the whole
-// transaction, as etcd does.
+// txn applies a transaction. As in etcd, all comparisons, including those of nested transactions,
+// use the state from before the outermost transaction.
 func (e *execution) txn(t *pb.TxnRequest) *pb.TxnResponse {
 	resp := &pb.TxnResponse{Succeeded: true}
 	for _, c := range t.Compare {
@@ -173,13 +174,13 @@ func (e *execution) txn(t *pb.TxnRequest) *pb.TxnResponse {
 	return resp
 }
 
-// holds evaluates a compare: over a range every key must satisfy it, and a key that does not exist
-// counts as one of version 0 without a value.
+// holds evaluates a comparison. For a range, every key must satisfy it. A missing key has version 0
+// and no value.
 func (s *State) holds(c *pb.Compare) bool {
 	found := s.span(c.Key, c.RangeEnd)
 	if len(found) == 0 {
 		if c.Target == pb.Compare_VALUE {
-			return false // what does not exist has no value, not even an empty one
+			return false // a missing key fails every value comparison, as in etcd
 		}
 		return holdsFor(c, &mvccpb.KeyValue{})
 	}

@@ -10,23 +10,24 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// maxViolations bounds a report: one broken rule often breaks many operations.
+// maxViolations limits the violations that Check reports, because one bug often affects many
+// operations.
 const maxViolations = 10
 
-// checker is one judgement under way.
+// checker holds the state of one call to Check.
 type checker struct {
 	log        *Log
 	operations []*Operation
 	leases     []*LeaseCall
-	lives      map[int64]*life // of each lease
+	lifetimes  map[int64]*leaseLifetime // by lease ID
 	violations []error
-	owner      map[int64]*Operation // of each revision: the write that made it
+	owner      map[int64]*Operation // the write that created each revision
 	placed     []placed
-	owned      map[*Operation]bool // those that own a revision
+	owned      map[*Operation]bool // the operations that appear in owner
 }
 
-// placed is an operation with its place in the order by revision: 2r for the write with revision r,
-// 2r+1 for what saw the state at r.
+// placed is an operation with its position in revision order. The write that created revision r has
+// position 2r, and a read of the state at r has position 2r+1.
 type placed struct {
 	op    *Operation
 	place int64
@@ -35,19 +36,19 @@ type placed struct {
 func (p placed) write() bool     { return p.place%2 == 0 }
 func (p placed) revision() int64 { return p.place / 2 }
 
-// Report says what a history that passed was made of.
+// Report has the statistics of a checked history.
 type Report struct {
 	Operations, Answered, Refused, Unknown int
-	// Happened are writes of unknown fate that took effect, Ended the leases whose end deleted
-	// something.
+	// Happened counts the writes with an unknown outcome that took effect. Ended counts the leases
+	// whose expiry or revocation deleted keys.
 	Happened, Ended int
 	Revisions       int
-	// Skipped are revisions without events between the first and the last.
+	// Skipped counts the revisions between the log's first and last that have no events.
 	Skipped int64
 }
 
-// Check judges all operations of a run, and all that was asked of leases, against its log. The
-// error tells the first violations.
+// Check verifies a run's operations and lease calls against its log. The error lists the first
+// violations.
 func Check(operations []*Operation, leases []*LeaseCall, log *Log) (Report, error) {
 	c := &checker{log: log, operations: operations, leases: leases, owner: map[int64]*Operation{}, owned: map[*Operation]bool{}}
 	report := Report{Operations: len(operations), Revisions: len(log.Revisions)}
@@ -58,17 +59,17 @@ func Check(operations []*Operation, leases []*LeaseCall, log *Log) (Report, erro
 		switch op.Outcome {
 		case Answered:
 			report.Answered++
-			c.answered(op)
+			c.checkResponse(op)
 		case Refused:
 			report.Refused++
 		default:
 			report.Unknown++
 		}
 	}
-	report.Happened, report.Ended = c.adopt()
-	c.judgeLeases()
-	c.realTime()
-	c.compactions()
+	report.Happened, report.Ended = c.attributeRevisions()
+	c.checkLeases()
+	c.checkRealTime()
+	c.checkCompactions()
 	if len(c.violations) == 0 {
 		c.porcupine()
 	}
@@ -82,14 +83,15 @@ func (c *checker) violate(format string, args ...any) {
 	c.violations = append(c.violations, fmt.Errorf(format, args...))
 }
 
-// answered compares an answer with what the model answers, and finds the operation's place.
-func (c *checker) answered(op *Operation) {
+// checkResponse compares an operation's response with the model's, and records the operation's
+// position in revision order.
+func (c *checker) checkResponse(op *Operation) {
 	rev := op.Response.revision()
 	switch {
 	case rev <= 0:
 		c.violate("an answer without a revision: %s", op)
 	case op.Request.Compact != nil:
-		// Its revision is the store's when it was answered; compactions judges it.
+		// A compaction has no position in revision order. checkCompactions covers it.
 	case op.Response.Wrote():
 		if other := c.owner[rev]; other != nil {
 			c.violate("revision %d was given to two writes:\n  %s\n  %s", rev, other, op)
@@ -106,7 +108,7 @@ func (c *checker) answered(op *Operation) {
 			c.violate("revision %d has the events %s, and the write that it was given to makes %s: %s",
 				rev, describeEvents(c.log.Events(rev)), describeEvents(events), op)
 		}
-		c.same(op, want)
+		c.compareResponse(op, want)
 	default:
 		if !op.Request.serializable() {
 			c.placed = append(c.placed, placed{op, 2*rev + 1})
@@ -116,17 +118,17 @@ func (c *checker) answered(op *Operation) {
 			c.violate("the answer speaks of no effect, and at revision %d the request makes %s: %s", rev, describeEvents(events), op)
 			return
 		}
-		c.same(op, want)
+		c.compareResponse(op, want)
 	}
 }
 
-func (c *checker) same(op *Operation, want Response) {
+func (c *checker) compareResponse(op *Operation, want Response) {
 	if !proto.Equal(withoutHeaders(op.Response), withoutHeaders(want)) {
 		c.violate("the answer should be {%v}: %s", want.message(), op)
 	}
 }
 
-// withoutHeaders is a copy of the answer without the headers at all its levels.
+// withoutHeaders returns a copy of the response without any headers, including nested ones.
 func withoutHeaders(r Response) proto.Message {
 	m := proto.Clone(r.message())
 	switch m := m.(type) {
@@ -158,14 +160,14 @@ func dropHeaders(t *pb.TxnResponse) {
 	}
 }
 
-// realTime demands that the order by revision is one of real time: an operation lies behind
-// everything that was answered before it was asked.
-func (c *checker) realTime() {
+// checkRealTime checks that revision order respects real time: an operation must not be ordered
+// before one that returned before it was sent.
+func (c *checker) checkRealTime() {
 	byCall := slices.Clone(c.placed)
 	slices.SortStableFunc(byCall, func(a, b placed) int { return int(min(1, max(-1, a.op.Call-b.op.Call))) })
 	byReturn := slices.DeleteFunc(slices.Clone(c.placed), func(p placed) bool { return p.op.Outcome != Answered })
 	slices.SortStableFunc(byReturn, func(a, b placed) int { return int(min(1, max(-1, a.op.Return-b.op.Return))) })
-	var last placed // what lies furthest among those that were answered before the call
+	var last placed // the highest position among operations that returned before p was sent
 	next := 0
 	for _, p := range byCall {
 		for next < len(byReturn) && byReturn[next].op.Return < p.op.Call {
@@ -181,8 +183,10 @@ func (c *checker) realTime() {
 	}
 }
 
-// compactions judges what was refused because of its revision, and what should have been.
-func (c *checker) compactions() {
+// checkCompactions checks the reads at a specific revision. A read must fail if its revision was
+// already compacted. It may fail as compacted only if such a compaction was requested, and as a
+// future revision only if no earlier response had reached that revision.
+func (c *checker) checkCompactions() {
 	compacts := slices.DeleteFunc(slices.Clone(c.operations), func(op *Operation) bool { return op.Request.Compact == nil })
 	for _, op := range c.operations {
 		rev := int64(0)

@@ -11,7 +11,7 @@ import (
 
 func TestGoodHistoriesPass(t *testing.T) {
 	for seed := range uint64(20) {
-		d := newDouble(t)
+		d := newFakeStore(t)
 		d.run(seed, 400)
 		report := mustPass(t, d.operations, d.log())
 		if report.Happened == 0 || report.Answered < 200 || report.Revisions < 100 {
@@ -20,10 +20,10 @@ func TestGoodHistoriesPass(t *testing.T) {
 	}
 }
 
-// TestOverlappingOperations: requests that overlap may take effect in any order, so nothing is
-// wrong when a read overlaps a write.
+// Concurrent requests may take effect in any order, so a read that overlaps a write may return the
+// old value.
 func TestOverlappingOperations(t *testing.T) {
-	d := newDouble(t)
+	d := newFakeStore(t)
 	d.do(put("a", "1"))
 	r := d.do(get("a", "", 0))
 	w := d.do(put("a", "2"))
@@ -31,39 +31,39 @@ func TestOverlappingOperations(t *testing.T) {
 	mustPass(t, d.operations, d.log())
 }
 
-// TestCheckFindsPlantedBugs: each kind of broken promise, planted in a good history, is found, and
-// named.
+// TestCheckFindsPlantedBugs plants each kind of violation in a valid history, and checks that Check
+// reports it with the right message.
 func TestCheckFindsPlantedBugs(t *testing.T) {
 	for _, c := range []struct {
 		name, want string
-		plant      func(d *double) []*Operation
+		plant      func(d *fakeStore) []*Operation
 	}{
-		{"a stale read", "asked later lies before", func(d *double) []*Operation {
+		{"a stale read", "asked later lies before", func(d *fakeStore) []*Operation {
 			d.do(put("a", "1"))
 			old := clone(d.do(get("a", "", 0)))
 			d.do(put("a", "2"))
 			old.Call, old.Return = d.now, d.now+10
 			return append(d.operations[:1:1], d.operations[2], old)
 		}},
-		{"a read of what was not there", "the answer should be", func(d *double) []*Operation {
+		{"a read of what was not there", "the answer should be", func(d *fakeStore) []*Operation {
 			d.do(put("a", "1"))
 			d.do(get("a", "", 0)).Response.Range.Kvs[0].Value = []byte("2")
 			return d.operations
 		}},
-		{"a range without one of its keys", "the answer should be", func(d *double) []*Operation {
+		{"a range without one of its keys", "the answer should be", func(d *fakeStore) []*Operation {
 			d.do(put("a", "1"))
 			d.do(put("b", "1b"))
 			r := d.do(get("a", "z", 0)).Response.Range
 			r.Kvs, r.Count = r.Kvs[:1], 1
 			return d.operations
 		}},
-		{"an old state read wrongly", "the answer should be", func(d *double) []*Operation {
+		{"an old state read wrongly", "the answer should be", func(d *fakeStore) []*Operation {
 			d.do(put("a", "1"))
 			d.do(put("a", "2"))
 			d.do(get("a", "", 2)).Response.Range.Kvs[0].Value = []byte("2")
 			return d.operations
 		}},
-		{"a serializable read that is not what it says", "the answer should be", func(d *double) []*Operation {
+		{"a serializable read that is not what it says", "the answer should be", func(d *fakeStore) []*Operation {
 			d.do(put("a", "1"))
 			d.do(put("a", "2"))
 			op := d.do(get("a", "", 0))
@@ -71,86 +71,86 @@ func TestCheckFindsPlantedBugs(t *testing.T) {
 			op.Response.Range.Header.Revision--
 			return d.operations
 		}},
-		{"a lost write", "no watch saw an event of it", func(d *double) []*Operation {
+		{"a lost write", "no watch saw an event of it", func(d *fakeStore) []*Operation {
 			d.do(put("a", "1"))
 			d.do(put("b", "2"))
 			d.responses = d.responses[:1]
 			return d.operations
 		}},
-		{"a write executed twice", "executed twice", func(d *double) []*Operation {
+		{"a write executed twice", "executed twice", func(d *fakeStore) []*Operation {
 			op := lost(d.do(put("a", "1")))
 			d.do(put("a", "1"))
 			return []*Operation{op}
 		}},
-		{"a refused write that happened", "answered otherwise, or refused", func(d *double) []*Operation {
+		{"a refused write that happened", "answered otherwise, or refused", func(d *fakeStore) []*Operation {
 			op := lost(d.do(put("a", "1")))
 			op.Outcome = Refused
 			return d.operations
 		}},
-		{"a write of nobody", "nobody put", func(d *double) []*Operation {
+		{"a write of nobody", "nobody put", func(d *fakeStore) []*Operation {
 			d.do(put("a", "1"))
 			return nil
 		}},
-		{"a deletion of nobody", "belongs to no request", func(d *double) []*Operation {
+		{"a deletion of nobody", "belongs to no request", func(d *fakeStore) []*Operation {
 			d.do(put("a", "1"))
 			d.do(del("a", ""))
 			return d.operations[:1]
 		}},
-		{"a deletion seen before it was asked for", "belongs to no request", func(d *double) []*Operation {
+		{"a deletion seen before it was asked for", "belongs to no request", func(d *fakeStore) []*Operation {
 			d.do(put("a", "1"))
 			op := lost(d.do(del("a", "")))
 			d.do(get("a", "", 0))
 			op.Call = d.now + 100
 			return d.operations
 		}},
-		{"one revision for two writes", "given to two writes", func(d *double) []*Operation {
+		{"one revision for two writes", "given to two writes", func(d *fakeStore) []*Operation {
 			d.do(put("a", "1"))
 			d.do(put("b", "2"))
 			d.operations[1].Response.Put.Header.Revision = 2
 			return d.operations
 		}},
-		{"a later write with the smaller revision", "asked later lies before", func(d *double) []*Operation {
+		{"a later write with the smaller revision", "asked later lies before", func(d *fakeStore) []*Operation {
 			a, b := d.do(put("a", "1")), d.do(put("b", "2"))
 			a.Call, a.Return = b.Return+10, b.Return+20
 			return d.operations
 		}},
-		{"a transaction on a false compare", "the answer should be", func(d *double) []*Operation {
+		{"a transaction on a false compare", "the answer should be", func(d *fakeStore) []*Operation {
 			d.do(put("a", "1"))
 			op := d.do(txn(version("a", 1), put("b", "2")))
 			op.Request.Txn.Compare[0] = version("a", 7)
 			return d.operations
 		}},
-		{"half of a transaction", "makes", func(d *double) []*Operation {
+		{"half of a transaction", "makes", func(d *fakeStore) []*Operation {
 			d.do(txn(nil, put("a", "1"), put("b", "2")))
 			d.responses[0].Events = d.responses[0].Events[:1]
 			return d.operations
 		}},
-		{"a previous value that was not", "the answer should be", func(d *double) []*Operation {
+		{"a previous value that was not", "the answer should be", func(d *fakeStore) []*Operation {
 			d.do(put("a", "1"))
 			d.do(put("a", "2"))
 			d.do(put("a", "3")).Response.Put.PrevKv.Value = []byte("1")
 			return d.operations
 		}},
-		{"a read of a compacted revision", "had been compacted", func(d *double) []*Operation {
+		{"a read of a compacted revision", "had been compacted", func(d *fakeStore) []*Operation {
 			d.do(put("a", "1"))
 			d.do(put("a", "2"))
 			d.do(Request{Compact: &pb.CompactionRequest{Revision: 3}})
 			d.do(get("a", "", 2))
 			return d.operations
 		}},
-		{"compacted by nobody", "nobody had compacted", func(d *double) []*Operation {
+		{"compacted by nobody", "nobody had compacted", func(d *fakeStore) []*Operation {
 			d.do(put("a", "1"))
 			op := d.do(get("a", "", 2))
 			op.Outcome, op.Response, op.Error = Refused, Response{}, rpctypes.ErrGRPCCompacted.Error()
 			return d.operations
 		}},
-		{"a future revision that is past", "was past", func(d *double) []*Operation {
+		{"a future revision that is past", "was past", func(d *fakeStore) []*Operation {
 			d.do(put("a", "1"))
 			op := d.do(get("a", "", 2))
 			op.Outcome, op.Response, op.Error = Refused, Response{}, rpctypes.ErrGRPCFutureRev.Error()
 			return d.operations
 		}},
-		{"an effect that the answer does not speak of", "speaks of no effect", func(d *double) []*Operation {
+		{"an effect that the answer does not speak of", "speaks of no effect", func(d *fakeStore) []*Operation {
 			d.do(put("a", "1"))
 			op := d.do(del("b", ""))
 			op.Request.Delete.Key = []byte("a")
@@ -158,7 +158,7 @@ func TestCheckFindsPlantedBugs(t *testing.T) {
 		}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			d := newDouble(t)
+			d := newFakeStore(t)
 			ops := c.plant(d)
 			_, err := Check(ops, nil, d.log())
 			if err == nil || !strings.Contains(err.Error(), c.want) {
@@ -168,18 +168,19 @@ func TestCheckFindsPlantedBugs(t *testing.T) {
 	}
 }
 
-// TestPorcupineAlone: the second opinion finds by itself what it is there for.
+// TestPorcupineAlone checks that the Porcupine check detects a stale read and a wrong response
+// without help from the other checks.
 func TestPorcupineAlone(t *testing.T) {
-	d := newDouble(t)
+	d := newFakeStore(t)
 	d.run(3, 300)
 	opinion := func(ops []*Operation) []error {
 		c := &checker{log: d.log(), operations: ops, owner: map[int64]*Operation{}, owned: map[*Operation]bool{}}
 		for _, op := range ops {
 			if op.Outcome == Answered {
-				c.answered(op)
+				c.checkResponse(op)
 			}
 		}
-		c.adopt()
+		c.attributeRevisions()
 		c.violations = nil
 		c.porcupine()
 		return c.violations
@@ -201,10 +202,9 @@ func TestPorcupineAlone(t *testing.T) {
 	}
 }
 
-// TestLogOfMembersThatDisagree: two members that tell different events of one revision are found
-// before anything is replayed.
-func TestLogOfMembersThatDisagree(t *testing.T) {
-	d := newDouble(t)
+// If two members report different events for one revision, NewLog fails.
+func TestNewLogRejectsConflictingWatches(t *testing.T) {
+	d := newFakeStore(t)
 	d.do(put("a", "1"))
 	everything := WatchRequest{Key: "\x00", End: "\x00", Revision: 1}
 	one, other := d.watch(everything), d.watch(everything)
@@ -214,10 +214,10 @@ func TestLogOfMembersThatDisagree(t *testing.T) {
 	}
 }
 
-// TestUnknownDeletionsAreMatched: the first of two revisions could belong to either deletion, the
-// second to one of them only, which the first must give back.
+// Two deletions have an unknown outcome. Either could have created the first delete revision, but
+// only the range deletion could have created the second. The matching must revise its first choice.
 func TestUnknownDeletionsAreMatched(t *testing.T) {
-	d := newDouble(t)
+	d := newFakeStore(t)
 	d.do(put("a", "1"))
 	lost(d.do(del("a", "")))
 	d.do(put("a", "2"))

@@ -11,7 +11,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// LeaseKind is what a client asked of a lease.
+// LeaseKind is the type of a lease request.
 type LeaseKind string
 
 const (
@@ -20,8 +20,8 @@ const (
 	Revoke    LeaseKind = "revoke"
 )
 
-// LeaseCall is one request about a lease, with what became of it. A lease is granted once, under a
-// number that no other has.
+// LeaseCall is one lease request and its outcome. Each lease ID must be granted only once in a
+// history.
 type LeaseCall struct {
 	Client int
 	Member string
@@ -30,8 +30,8 @@ type LeaseCall struct {
 	// Call and Return are as in Operation.
 	Call, Return int64
 	Outcome      Outcome
-	// TTL is what a grant or a keep-alive was answered, in seconds; Revision is of the answer's
-	// header.
+	// TTL is the TTL in the response to a grant or keep-alive, in seconds. Revision is the revision
+	// in the response header.
 	TTL, Revision int64
 	Error         string `json:",omitempty"`
 }
@@ -44,14 +44,14 @@ func (l *LeaseCall) String() string {
 	return fmt.Sprintf("[%s] %s of lease %d -> %s", where, l.Kind, l.ID, l.Error)
 }
 
-// Leases is what was recorded of leases so far.
+// Leases returns the lease calls recorded so far.
 func (r *Recorder) Leases() []*LeaseCall {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return append([]*LeaseCall(nil), r.mu.leases...)
 }
 
-// Grant asks for a lease.
+// Grant grants a lease and records the call.
 func (r *Recorder) Grant(ctx context.Context, cli pb.LeaseClient, client int, member string, id, ttl int64) error {
 	return r.lease(&LeaseCall{Client: client, Member: member, Kind: Grant, ID: id}, func(l *LeaseCall) error {
 		resp, err := cli.LeaseGrant(ctx, &pb.LeaseGrantRequest{ID: id, TTL: ttl})
@@ -60,7 +60,7 @@ func (r *Recorder) Grant(ctx context.Context, cli pb.LeaseClient, client int, me
 	})
 }
 
-// KeepAlive renews a lease once.
+// KeepAlive renews a lease once and records the call.
 func (r *Recorder) KeepAlive(ctx context.Context, cli clientv3.Lease, client int, member string, id int64) error {
 	return r.lease(&LeaseCall{Client: client, Member: member, Kind: KeepAlive, ID: id}, func(l *LeaseCall) error {
 		resp, err := cli.KeepAliveOnce(ctx, clientv3.LeaseID(id))
@@ -71,7 +71,7 @@ func (r *Recorder) KeepAlive(ctx context.Context, cli clientv3.Lease, client int
 	})
 }
 
-// Revoke ends a lease and deletes its keys.
+// Revoke revokes a lease and records the call.
 func (r *Recorder) Revoke(ctx context.Context, cli pb.LeaseClient, client int, member string, id int64) error {
 	return r.lease(&LeaseCall{Client: client, Member: member, Kind: Revoke, ID: id}, func(l *LeaseCall) error {
 		resp, err := cli.LeaseRevoke(ctx, &pb.LeaseRevokeRequest{ID: id})
@@ -96,34 +96,35 @@ func (r *Recorder) lease(l *LeaseCall, do func(*LeaseCall) error) error {
 	return err
 }
 
-// life is what the calls say of one lease.
-type life struct {
-	// lives is the last time at which it lived for certain: a time to live after a grant or a
-	// keep-alive was asked for, and answered.
-	lives int64
-	by    *LeaseCall
-	// revoked is when the first revocation was asked for that may have had an effect; ended the
-	// first one that was answered.
+// leaseLifetime holds what the recorded calls prove about one lease.
+type leaseLifetime struct {
+	// aliveUntil is the time before which the lease must not expire. It is the latest send time
+	// plus TTL of any successful grant or keep-alive, and by is that call.
+	aliveUntil int64
+	by         *LeaseCall
+	// revoked is the send time of the first revocation that may have taken effect. ended is the
+	// successful revocation that returned first, or nil.
 	revoked int64
 	ended   *LeaseCall
 	calls   []*LeaseCall
 }
 
-// ends are the operations that end the leases: each deletes the keys of one, at some time after it
-// may have expired or was revoked.
-func (c *checker) ends() (ends []*Operation) {
-	c.lives = map[int64]*life{}
+// leaseEnds returns one synthetic operation per lease that deletes the lease's keys. Its outcome is
+// unknown, and its call time is the earliest time at which the lease could have expired or been
+// revoked.
+func (c *checker) leaseEnds() (ends []*Operation) {
+	c.lifetimes = map[int64]*leaseLifetime{}
 	for _, l := range c.leases {
-		of := c.lives[l.ID]
+		of := c.lifetimes[l.ID]
 		if of == nil {
-			of = &life{revoked: math.MaxInt64}
-			c.lives[l.ID] = of
+			of = &leaseLifetime{revoked: math.MaxInt64}
+			c.lifetimes[l.ID] = of
 		}
 		of.calls = append(of.calls, l)
 		until := l.Call + l.TTL*int64(time.Second)
 		switch {
-		case l.Kind != Revoke && l.Outcome == Answered && l.TTL > 0 && until > of.lives:
-			of.lives, of.by = until, l
+		case l.Kind != Revoke && l.Outcome == Answered && l.TTL > 0 && until > of.aliveUntil:
+			of.aliveUntil, of.by = until, l
 		case l.Kind == Revoke && l.Outcome != Refused:
 			of.revoked = min(of.revoked, l.Call)
 			if l.Outcome == Answered && (of.ended == nil || l.Return < of.ended.Return) {
@@ -131,23 +132,24 @@ func (c *checker) ends() (ends []*Operation) {
 			}
 		}
 	}
-	for id, of := range c.lives {
+	for id, of := range c.lifetimes {
 		ends = append(ends, &Operation{Client: -1, Member: "any", Request: Request{Revoke: &pb.LeaseRevokeRequest{ID: id}},
-			Call: min(of.lives, of.revoked), Outcome: Unknown, Error: "the end of the lease"})
+			Call: min(of.aliveUntil, of.revoked), Outcome: Unknown, Error: "the end of the lease"})
 	}
 	return ends
 }
 
-// judgeLeases demands that what has ended stays so: no key is attached to the lease any more, and
-// no keep-alive is answered. That no lease ends early is part of the order in real time; see ends.
-func (c *checker) judgeLeases() {
-	dead := map[int64]int64{} // by lease, the revision from which on it was dead
+// checkLeases checks that a lease stays ended: it has no keys after its revocation, no later put
+// attaches one, and no keep-alive succeeds after the revocation. An early expiry is detected
+// elsewhere, through the call times that leaseEnds assigns.
+func (c *checker) checkLeases() {
+	dead := map[int64]int64{} // the revision at which each lease ended
 	for rev, op := range c.owner {
 		if r := op.Request.Revoke; r != nil {
 			dead[r.ID] = rev
 		}
 	}
-	for id, of := range c.lives {
+	for id, of := range c.lifetimes {
 		if of.ended == nil {
 			continue
 		}

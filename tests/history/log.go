@@ -10,13 +10,12 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// Log is every event of a run by revision, put together from watches of the whole key space, and
-// the states between them.
+// Log holds every event of a run by revision, and the state after each revision. It is built from
+// watches of the whole key space.
 type Log struct {
-	// First is the first revision that may be missing no event: the log begins there, in an empty
-	// store.
+	// First is the revision of the first possible write. The store is empty before it.
 	First int64
-	// Revisions are those that have events, in order.
+	// Revisions lists the revisions that have events, in ascending order.
 	Revisions []int64
 
 	events map[int64][]*mvccpb.Event // each sorted by key
@@ -24,16 +23,16 @@ type Log struct {
 	empty  *State
 }
 
-// NewLog puts together what the given watches saw. They must watch the whole key space from the
-// first write on. They complement each other, and where they overlap they must agree.
+// NewLog merges the events of the given watches, which must watch the whole key space from the
+// first write on. One watch may fill another's gaps, but NewLog fails if two disagree about a
+// revision.
 func NewLog(watches []*Watch) (*Log, error) {
 	l := &Log{First: 2, events: map[int64][]*mvccpb.Event{}, empty: newState()}
 	for _, w := range watches {
 		mine := map[int64][]*mvccpb.Event{}
 		for _, r := range w.Responses {
 			for _, ev := range r.Events {
-				// Without the previous value, which is not part of the event: some watches ask for
-				// it, others do not.
+				// Drop the previous value, because only some watches request it.
 				mine[ev.Kv.ModRevision] = append(mine[ev.Kv.ModRevision], &mvccpb.Event{Type: ev.Type, Kv: ev.Kv})
 			}
 		}
@@ -61,7 +60,7 @@ func NewLog(watches []*Watch) (*Log, error) {
 	return l, nil
 }
 
-// Last is the last revision with events.
+// Last returns the last revision that has events, or First-1 if there is none.
 func (l *Log) Last() int64 {
 	if len(l.Revisions) == 0 {
 		return l.First - 1
@@ -69,7 +68,7 @@ func (l *Log) Last() int64 {
 	return l.Revisions[len(l.Revisions)-1]
 }
 
-// At is the state at a revision.
+// At returns the state at a revision.
 func (l *Log) At(rev int64) *State {
 	i, ok := slices.BinarySearch(l.Revisions, rev)
 	if ok {
@@ -81,10 +80,10 @@ func (l *Log) At(rev int64) *State {
 	return l.states[i-1]
 }
 
-// Events are those of one revision, sorted by key.
+// Events returns the events of one revision, sorted by key.
 func (l *Log) Events(rev int64) []*mvccpb.Event { return l.events[rev] }
 
-// Next is the first revision with events at or behind rev.
+// Next returns the first revision at or after rev that has events, or false if there is none.
 func (l *Log) Next(rev int64) (int64, bool) {
 	i, _ := slices.BinarySearch(l.Revisions, rev)
 	if i == len(l.Revisions) {

@@ -9,15 +9,15 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// Outcome is what a client knows of its request afterwards.
+// Outcome is what a client knows about the result of its request.
 type Outcome int
 
 const (
-	// Answered: there is a response.
+	// Answered means that the request succeeded.
 	Answered Outcome = iota
-	// Refused: the error says that nothing was done.
+	// Refused means that the request failed and had no effect.
 	Refused
-	// Unknown: a write may have happened, at any time from its call on.
+	// Unknown means that the request failed, but may take effect at any time after it was sent.
 	Unknown
 )
 
@@ -28,12 +28,12 @@ type Request struct {
 	Delete  *pb.DeleteRangeRequest `json:",omitempty"`
 	Txn     *pb.TxnRequest         `json:",omitempty"`
 	Compact *pb.CompactionRequest  `json:",omitempty"`
-	// Revoke ends a lease: its keys are deleted together. No client sends it as an operation; see
-	// LeaseCall.
+	// Revoke deletes all keys of a lease in one revision. Only the checker creates such requests;
+	// clients' revocations are recorded as a LeaseCall.
 	Revoke *pb.LeaseRevokeRequest `json:",omitempty"`
 }
 
-// Response is the answer to a request: the field of the same name is set.
+// Response is the response to a Request. The field with the same name as the request's is set.
 type Response struct {
 	Range   *pb.RangeResponse       `json:",omitempty"`
 	Put     *pb.PutResponse         `json:",omitempty"`
@@ -43,12 +43,12 @@ type Response struct {
 	Revoke  *pb.LeaseRevokeResponse `json:",omitempty"`
 }
 
-// Operation is one request of one client, with what became of it.
+// Operation is one request of one client, with its outcome.
 type Operation struct {
 	Client int
 	Member string
-	// Call and Return are nanoseconds of one monotonic clock; a request of unknown fate has no
-	// meaningful Return.
+	// Call and Return are the times at which the request was sent and returned, in nanoseconds on
+	// the Recorder's clock. If the outcome is Unknown, the request may take effect after Return.
 	Call, Return int64
 	Request      Request
 	Response     Response
@@ -56,7 +56,7 @@ type Operation struct {
 	Error        string `json:",omitempty"`
 }
 
-// message is the request as protobuf.
+// message returns the request's protobuf message.
 func (r *Request) message() proto.Message {
 	switch {
 	case r.Range != nil:
@@ -73,7 +73,7 @@ func (r *Request) message() proto.Message {
 	return r.Compact
 }
 
-// message is the response as protobuf.
+// message returns the response's protobuf message.
 func (r *Response) message() proto.Message {
 	switch {
 	case r.Range != nil:
@@ -90,7 +90,7 @@ func (r *Response) message() proto.Message {
 	return r.Compact
 }
 
-// revision is the one of the response's header; 0 if there is none.
+// revision returns the revision in the response header, or 0 if there is no header.
 func (r *Response) revision() int64 {
 	if h, ok := r.message().(interface{ GetHeader() *pb.ResponseHeader }); ok {
 		return h.GetHeader().GetRevision()
@@ -98,7 +98,7 @@ func (r *Response) revision() int64 {
 	return 0
 }
 
-// writes tells whether the request may change the state.
+// writes reports whether the request may change the state.
 func (r *Request) writes() bool {
 	return r.Put != nil || r.Delete != nil || r.Revoke != nil || r.Txn != nil && txnWrites(r.Txn)
 }
@@ -119,7 +119,7 @@ func txnWrites(t *pb.TxnRequest) bool {
 	return false
 }
 
-// Wrote tells whether the response speaks of an effect.
+// Wrote reports whether the response shows that the request changed at least one key.
 func (r *Response) Wrote() bool {
 	switch {
 	case r.Put != nil:
@@ -150,7 +150,7 @@ func txnWrote(t *pb.TxnResponse) bool {
 	return false
 }
 
-// serializable tells whether the answer may be old.
+// serializable reports whether the request allows a stale response.
 func (r *Request) serializable() bool {
 	if r.Range != nil {
 		return r.Range.Serializable
@@ -158,8 +158,8 @@ func (r *Request) serializable() bool {
 	return r.Txn != nil && txnSerializable(r.Txn)
 }
 
-// txnSerializable follows etcd: a transaction of nothing but serializable reads may be answered by
-// a follower.
+// txnSerializable reports whether a transaction consists only of serializable reads, which etcd may
+// serve from a follower.
 func txnSerializable(t *pb.TxnRequest) bool {
 	for _, branch := range [][]*pb.RequestOp{t.Success, t.Failure} {
 		for _, op := range branch {
@@ -191,7 +191,7 @@ func (o *Operation) String() string {
 	return fmt.Sprintf("[%s] %s{%s} -> unknown: %s", where, kind, short(o.Request.message()), o.Error)
 }
 
-// Part is a request as an operation of a transaction.
+// Part converts a request into an operation of a transaction.
 func Part(r Request) *pb.RequestOp {
 	switch {
 	case r.Range != nil:
@@ -204,7 +204,7 @@ func Part(r Request) *pb.RequestOp {
 	return &pb.RequestOp{Request: &pb.RequestOp_RequestTxn{RequestTxn: r.Txn}}
 }
 
-// Revision is the one of the answer's header; 0 without an answer.
+// Revision returns the revision in the response header, or 0 if the request failed.
 func (o *Operation) Revision() int64 {
 	if o.Outcome != Answered {
 		return 0

@@ -10,8 +10,8 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// porcupineTimeout bounds the second opinion. The revisions leave so little to guess that tens of
-// thousands of operations take seconds.
+// porcupineTimeout limits the Porcupine check. The revisions prune its search so much that tens of
+// thousands of operations take only seconds.
 const porcupineTimeout = 2 * time.Minute
 
 // step is an operation as porcupine's model sees it.
@@ -28,7 +28,7 @@ type modelState struct {
 	reads int
 }
 
-// model is the whole of etcd. It starts empty and executes the requests itself. The revisions of
+// model simulates all of etcd. It starts empty and executes the requests itself. The revisions of
 // the operations only prune the search: a state never returns, so all its reads precede the next
 // write. Without that rule, porcupine would try every subset of the concurrent reads before each
 // write.
@@ -56,7 +56,7 @@ var model = porcupine.Model{
 	DescribeState:     func(s any) string { return fmt.Sprintf("revision %d", s.(modelState).Revision) },
 }
 
-// porcupine asks for the second opinion.
+// porcupine checks the history independently with the Porcupine linearizability checker.
 func (c *checker) porcupine() {
 	result := porcupine.CheckOperationsTimeout(model, c.porcupineHistory(), porcupineTimeout)
 	if result != porcupine.Ok {

@@ -12,7 +12,7 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// Recorder sends requests and keeps what became of them. It may be used from many goroutines.
+// Recorder sends requests and records their outcomes. It is safe for concurrent use.
 type Recorder struct {
 	base time.Time
 
@@ -23,20 +23,20 @@ type Recorder struct {
 	}
 }
 
-// NewRecorder begins a history; its clock starts now.
+// NewRecorder returns a recorder with an empty history. Its clock starts now.
 func NewRecorder() *Recorder { return &Recorder{base: time.Now()} }
 
-// Now is the time on the history's clock in nanoseconds.
+// Now returns the time since the recorder was created, in nanoseconds.
 func (r *Recorder) Now() int64 { return int64(time.Since(r.base)) }
 
-// Operations is what was recorded so far.
+// Operations returns the operations recorded so far.
 func (r *Recorder) Operations() []*Operation {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return append([]*Operation(nil), r.mu.operations...)
 }
 
-// Do sends one request through kv, which is a stock client's, and records it.
+// Do sends one request through kv and records it.
 func (r *Recorder) Do(ctx context.Context, kv pb.KVClient, client int, member string, req Request) (*Operation, error) {
 	op := &Operation{Client: client, Member: member, Request: req, Call: r.Now()}
 	var err error
@@ -66,8 +66,8 @@ func (r *Recorder) Do(ctx context.Context, kv pb.KVClient, client int, member st
 	return op, err
 }
 
-// refused tells whether an error says that nothing was done. Whatever is not known to say so leaves
-// the fate open.
+// refused reports whether an error guarantees that the request had no effect. After any other
+// error, the outcome of a write is unknown.
 func refused(err error) bool {
 	for _, e := range []error{
 		rpctypes.ErrCompacted, rpctypes.ErrFutureRev, rpctypes.ErrEmptyKey, rpctypes.ErrDuplicateKey, rpctypes.ErrTooManyOps,
@@ -81,5 +81,5 @@ func refused(err error) bool {
 	return IsUnimplemented(err)
 }
 
-// IsUnimplemented tells whether the server does not know how to do what was asked.
+// IsUnimplemented reports whether err has the gRPC code Unimplemented.
 func IsUnimplemented(err error) bool { return status.Code(err) == codes.Unimplemented }

@@ -8,19 +8,18 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 )
 
-// State is the whole state of etcd at one revision. It never changes: applying something gives a
-// new one.
+// State is a model of etcd's keys at one revision. It is immutable.
 type State struct {
-	// Revision is the revision of the write that made this state.
+	// Revision is the revision of the write that created this state.
 	Revision int64
 	kvs      []*mvccpb.KeyValue // sorted by key; shared between states
 	older    *State
 }
 
-// newState is the empty store, whose revision is 1.
+// newState returns the empty store, whose revision is 1.
 func newState() *State { return &State{Revision: 1} }
 
-// at is the state that was current at a revision; nil if rev is before the first.
+// at returns the state that was current at rev, or nil if rev is before the first state.
 func (s *State) at(rev int64) *State {
 	for s != nil && s.Revision > rev {
 		s = s.older
@@ -39,7 +38,8 @@ func (s *State) get(key []byte) *mvccpb.KeyValue {
 	return nil
 }
 
-// span is what a key and a range end name, with etcd's meaning of an empty end, and of "\x00".
+// span returns the keys in a range. As in etcd, an empty end selects only key, and the end "\x00"
+// selects all keys from key on.
 func (s *State) span(key, end []byte) []*mvccpb.KeyValue {
 	if len(end) == 0 {
 		if i, ok := s.find(key); ok {
@@ -58,7 +58,7 @@ func (s *State) span(key, end []byte) []*mvccpb.KeyValue {
 	return s.kvs[from:to]
 }
 
-// attached are the keys of a lease.
+// attached returns the keys that are attached to a lease.
 func (s *State) attached(lease int64) []*mvccpb.KeyValue {
 	var all []*mvccpb.KeyValue
 	for _, kv := range s.kvs {
@@ -71,7 +71,7 @@ func (s *State) attached(lease int64) []*mvccpb.KeyValue {
 
 func isOpen(end []byte) bool { return len(end) == 1 && end[0] == 0 }
 
-// inSpan tells whether a key lies in what key and end name.
+// inSpan reports whether k is in the range from key to end; see State.span.
 func inSpan(k, key, end []byte) bool {
 	switch {
 	case len(end) == 0:
@@ -82,7 +82,7 @@ func inSpan(k, key, end []byte) bool {
 	return bytes.Compare(k, key) >= 0 && bytes.Compare(k, end) < 0
 }
 
-// after is the state that events of a revision make of this one.
+// after returns the state that results from applying a revision's events to s.
 func (s *State) after(rev int64, events []*mvccpb.Event) *State {
 	next := &State{Revision: rev, kvs: slices.Clone(s.kvs), older: s}
 	for _, e := range events {

@@ -10,24 +10,24 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// Validator is one promise of etcd's watch.
+// Validator checks one of etcd's watch guarantees.
 type Validator struct {
 	Name     string
 	Promises string
 	Check    func(*Evidence, *Watch) error
 }
 
-// Evidence is what watches are judged against.
+// Evidence is the recorded data that watches are checked against.
 type Evidence struct {
 	Log *Log
-	// Operations are needed for the compactions among them.
+	// Operations is used to find the compactions that were requested.
 	Operations []*Operation
-	// Complete tells that every watch that the server did not end had its time to see the whole
-	// log.
+	// Complete is set if every watch had time to receive the whole log, unless the server canceled
+	// it.
 	Complete bool
 }
 
-// Validators are all promises, by the names that etcd gives them.
+// Validators lists all watch guarantees, under etcd's names for them.
 var Validators = []Validator{
 	{"filter", "only events of the range and of the kinds that were asked for", checkFilter},
 	{"ordered", "revisions never go back", checkOrdered},
@@ -40,7 +40,7 @@ var Validators = []Validator{
 	{"is-create", "an event says that it created its key if, and only if, the key was not there", checkIsCreate},
 }
 
-// CheckWatch judges one watch by all validators. The error names those that fail.
+// CheckWatch runs all validators on one watch. The error names each validator that fails.
 func CheckWatch(ev *Evidence, w *Watch) error {
 	var errs []error
 	for _, v := range Validators {
@@ -97,11 +97,11 @@ func checkUnique(_ *Evidence, w *Watch) error {
 }
 
 func checkAtomic(_ *Evidence, w *Watch) error {
-	told := map[int64]int{} // revision: the response that had its events
+	told := map[int64]int{} // the index of the response that had each revision
 	keys := map[string]bool{}
 	for i, r := range w.Responses {
 		for _, e := range r.Events {
-			// The same event again is another validator's affair.
+			// Ignore a duplicate event, which checkUnique reports.
 			id := fmt.Sprintf("%d/%s", e.Kv.ModRevision, e.Kv.Key)
 			if at, ok := told[e.Kv.ModRevision]; ok && at != i && !keys[id] {
 				return fmt.Errorf("the events of revision %d came in two responses", e.Kv.ModRevision)
@@ -112,7 +112,7 @@ func checkAtomic(_ *Evidence, w *Watch) error {
 	return nil
 }
 
-// delivered are the events of all responses by revision.
+// delivered returns the watch's events by revision and key, and their lowest and highest revision.
 func (w *Watch) delivered() (byRevision map[int64]map[string]*mvccpb.Event, first, last int64) {
 	byRevision = map[int64]map[string]*mvccpb.Event{}
 	for _, r := range w.Responses {
@@ -131,7 +131,7 @@ func (w *Watch) delivered() (byRevision map[int64]map[string]*mvccpb.Event, firs
 	return byRevision, first, last
 }
 
-// ended tells whether the server ended the watch.
+// ended reports whether the server canceled the watch.
 func (w *Watch) ended() bool {
 	return slices.ContainsFunc(w.Responses, func(r WatchResponse) bool { return r.Canceled || r.Error != "" })
 }
@@ -175,7 +175,7 @@ func checkResumable(ev *Evidence, w *Watch) error {
 			_, _, last := w.delivered()
 			needed := max(start, last+1)
 			if loose && last == 0 {
-				needed-- // a client that reconnects asks for the revision of the watch's creation
+				needed-- // a reconnecting client resumes at the creation revision
 			}
 			if known && needed >= r.CompactRevision {
 				return fmt.Errorf("it was ended as compacted at %d, but needed only revisions from %d on", r.CompactRevision, needed)
@@ -207,8 +207,7 @@ func checkResumable(ev *Evidence, w *Watch) error {
 
 var errEnded = errors.New("a watch ends only because of its client or of a compaction")
 
-// compacted tells whether somebody had asked for a compaction at or behind a revision before a
-// time.
+// compacted reports whether a compaction at rev or higher was requested before the given time.
 func (ev *Evidence) compacted(rev, before int64) bool {
 	return slices.ContainsFunc(ev.Operations, func(op *Operation) bool {
 		k := op.Request.Compact
@@ -218,7 +217,7 @@ func (ev *Evidence) compacted(rev, before int64) bool {
 
 func checkBookmarkable(ev *Evidence, w *Watch) error {
 	start, _, known := w.start()
-	position, bookmark := start-1, int64(0) // all up to position was delivered as far as order tells
+	position, bookmark := start-1, int64(0) // the highest event and progress revisions so far
 	for _, r := range w.Responses {
 		for _, e := range r.Events {
 			if e.Kv.ModRevision <= bookmark {
@@ -252,7 +251,7 @@ func checkPrevKV(ev *Evidence, w *Watch) error {
 					return fmt.Errorf("revision %d of %q has a previous value that was not asked for", e.Kv.ModRevision, e.Kv.Key)
 				}
 			case e.PrevKv == nil && want != nil && ev.compacted(e.Kv.ModRevision, r.Time):
-				// The state before the event is gone.
+				// The previous value may be missing, because it was compacted.
 			case e.PrevKv == nil && want == nil:
 			case !proto.Equal(e.PrevKv, want):
 				return fmt.Errorf("before revision %d %q was {%v}, not {%v}", e.Kv.ModRevision, e.Kv.Key, want, e.PrevKv)

@@ -10,7 +10,7 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 )
 
-// failing are the names of the validators that find something.
+// failing returns the names of the validators that reject the watch.
 func failing(ev *Evidence, w *Watch) []string {
 	var names []string
 	for _, v := range Validators {
@@ -23,7 +23,7 @@ func failing(ev *Evidence, w *Watch) []string {
 
 func TestValidatorsPassGoodWatches(t *testing.T) {
 	for seed := range uint64(10) {
-		d := newDouble(t)
+		d := newFakeStore(t)
 		d.run(seed, 300)
 		ev := &Evidence{Log: d.log(), Operations: d.operations, Complete: true}
 		for _, req := range []WatchRequest{
@@ -37,10 +37,11 @@ func TestValidatorsPassGoodWatches(t *testing.T) {
 	}
 }
 
-// TestValidatorsFindPlantedBugs: for each validator a bug that it finds, and no other one.
+// TestValidatorsFindPlantedBugs plants bugs for each validator, and checks that only the expected
+// validators report them.
 func TestValidatorsFindPlantedBugs(t *testing.T) {
 	everything := WatchRequest{Key: "\x00", End: "\x00", Revision: 2, PrevKV: true}
-	events := func(w *Watch) (at []int) { // responses with events
+	events := func(w *Watch) (at []int) { // indexes of the responses with events
 		for i, r := range w.Responses {
 			if len(r.Events) > 0 {
 				at = append(at, i)
@@ -51,22 +52,22 @@ func TestValidatorsFindPlantedBugs(t *testing.T) {
 	for _, c := range []struct {
 		validator, bug string
 		request        WatchRequest
-		plant          func(d *double, w *Watch)
+		plant          func(d *fakeStore, w *Watch)
 		also           []string // validators that must find it as well
 	}{
 		{"filter", "an event of a key outside of the range", WatchRequest{Key: "k1", End: "k4", Revision: 2},
-			func(_ *double, w *Watch) { w.Request.End = "k3" }, nil},
-		{"filter", "a deletion in spite of the filter", everything, func(_ *double, w *Watch) { w.Request.NoDelete = true }, nil},
-		{"ordered", "two responses change places", everything, func(_ *double, w *Watch) {
+			func(_ *fakeStore, w *Watch) { w.Request.End = "k3" }, nil},
+		{"filter", "a deletion in spite of the filter", everything, func(_ *fakeStore, w *Watch) { w.Request.NoDelete = true }, nil},
+		{"ordered", "two responses change places", everything, func(_ *fakeStore, w *Watch) {
 			at := events(w)
 			w.Responses[at[8]], w.Responses[at[9]] = w.Responses[at[9]], w.Responses[at[8]]
 		}, nil},
-		{"ordered", "a header behind its events", everything, func(_ *double, w *Watch) { w.Responses[events(w)[5]].Revision-- }, nil},
-		{"unique", "a response comes twice", everything, func(_ *double, w *Watch) {
+		{"ordered", "a header behind its events", everything, func(_ *fakeStore, w *Watch) { w.Responses[events(w)[5]].Revision-- }, nil},
+		{"unique", "a response comes twice", everything, func(_ *fakeStore, w *Watch) {
 			i := events(w)[7]
 			w.Responses = slices.Insert(w.Responses, i, w.Responses[i])
 		}, nil},
-		{"atomic", "a revision in two responses", everything, func(_ *double, w *Watch) {
+		{"atomic", "a revision in two responses", everything, func(_ *fakeStore, w *Watch) {
 			i := slices.IndexFunc(w.Responses, func(r WatchResponse) bool { return len(r.Events) > 1 })
 			r := w.Responses[i]
 			rest := r
@@ -74,44 +75,44 @@ func TestValidatorsFindPlantedBugs(t *testing.T) {
 			w.Responses[i] = r
 			w.Responses = slices.Insert(w.Responses, i+1, rest)
 		}, nil},
-		{"reliable", "a gap", everything, func(_ *double, w *Watch) {
+		{"reliable", "a gap", everything, func(_ *fakeStore, w *Watch) {
 			i := events(w)[6]
 			w.Responses = slices.Delete(w.Responses, i, i+1)
 		}, nil},
-		{"reliable", "part of a revision", everything, func(_ *double, w *Watch) {
+		{"reliable", "part of a revision", everything, func(_ *fakeStore, w *Watch) {
 			i := slices.IndexFunc(w.Responses, func(r WatchResponse) bool { return len(r.Events) > 1 })
 			w.Responses[i].Events = w.Responses[i].Events[1:]
 		}, nil},
-		{"reliable", "another value", everything, func(_ *double, w *Watch) {
+		{"reliable", "another value", everything, func(_ *fakeStore, w *Watch) {
 			i := slices.IndexFunc(w.Responses, func(r WatchResponse) bool { return len(r.Events) > 0 && r.Events[0].Type == mvccpb.Event_PUT })
 			w.Responses[i].Events[0].Kv.Value = []byte("other")
 		}, nil},
-		{"reliable", "the end never comes", everything, func(_ *double, w *Watch) { w.Responses = w.Responses[:events(w)[20]] }, nil},
-		{"resumable", "a watch from a revision begins behind it", everything, func(_ *double, w *Watch) { w.Responses = w.Responses[events(w)[3]:] }, nil},
-		{"resumable", "a watch on a future revision gets an old event", everything, func(_ *double, w *Watch) { w.Request.Revision = 3 }, nil},
-		{"resumable", "compacted by nobody", everything, func(_ *double, w *Watch) {
+		{"reliable", "the end never comes", everything, func(_ *fakeStore, w *Watch) { w.Responses = w.Responses[:events(w)[20]] }, nil},
+		{"resumable", "a watch from a revision begins behind it", everything, func(_ *fakeStore, w *Watch) { w.Responses = w.Responses[events(w)[3]:] }, nil},
+		{"resumable", "a watch on a future revision gets an old event", everything, func(_ *fakeStore, w *Watch) { w.Request.Revision = 3 }, nil},
+		{"resumable", "compacted by nobody", everything, func(_ *fakeStore, w *Watch) {
 			w.Responses = append(w.Responses, WatchResponse{Canceled: true, CompactRevision: 1 << 40, Error: "compacted"})
 		}, nil},
-		{"resumable", "ended without a reason", everything, func(_ *double, w *Watch) {
+		{"resumable", "ended without a reason", everything, func(_ *fakeStore, w *Watch) {
 			w.Responses = append(w.Responses, WatchResponse{Canceled: true, Error: "overloaded"})
 		}, nil},
 		{"bookmarkable", "a progress notification overtakes an event",
-			WatchRequest{Key: "\x00", End: "\x00", Revision: 2, ProgressNotify: true}, func(_ *double, w *Watch) {
+			WatchRequest{Key: "\x00", End: "\x00", Revision: 2, ProgressNotify: true}, func(_ *fakeStore, w *Watch) {
 				i := slices.IndexFunc(w.Responses, func(r WatchResponse) bool { return r.Progress })
 				w.Responses[i-1], w.Responses[i] = w.Responses[i], w.Responses[i-1]
 			}, nil},
-		{"bookmarkable", "progress goes back", WatchRequest{Key: "\x00", End: "\x00", Revision: 2, ProgressNotify: true}, func(_ *double, w *Watch) {
+		{"bookmarkable", "progress goes back", WatchRequest{Key: "\x00", End: "\x00", Revision: 2, ProgressNotify: true}, func(_ *fakeStore, w *Watch) {
 			w.Responses = append(w.Responses, WatchResponse{Revision: 5, Progress: true})
 		}, nil},
-		{"prev_kv", "the previous value of another revision", everything, func(_ *double, w *Watch) {
+		{"prev_kv", "the previous value of another revision", everything, func(_ *fakeStore, w *Watch) {
 			i := slices.IndexFunc(w.Responses, func(r WatchResponse) bool { return len(r.Events) > 0 && r.Events[0].PrevKv != nil })
 			w.Responses[i].Events[0].PrevKv.Version++
 		}, nil},
-		{"prev_kv", "no previous value where there is one", everything, func(_ *double, w *Watch) {
+		{"prev_kv", "no previous value where there is one", everything, func(_ *fakeStore, w *Watch) {
 			i := slices.IndexFunc(w.Responses, func(r WatchResponse) bool { return len(r.Events) > 0 && r.Events[0].PrevKv != nil })
 			w.Responses[i].Events[0].PrevKv = nil
 		}, nil},
-		{"is-create", "an update says that it created the key", everything, func(_ *double, w *Watch) {
+		{"is-create", "an update says that it created the key", everything, func(_ *fakeStore, w *Watch) {
 			i := slices.IndexFunc(w.Responses, func(r WatchResponse) bool {
 				return len(r.Events) > 0 && r.Events[0].Type == mvccpb.Event_PUT && r.Events[0].Kv.Version > 1
 			})
@@ -119,7 +120,7 @@ func TestValidatorsFindPlantedBugs(t *testing.T) {
 		}, []string{"reliable"}},
 	} {
 		t.Run(c.validator+"/"+c.bug, func(t *testing.T) {
-			d := newDouble(t)
+			d := newFakeStore(t)
 			d.run(1, 300)
 			ev := &Evidence{Log: d.log(), Operations: d.operations, Complete: true}
 			w := d.watch(c.request)
@@ -140,10 +141,10 @@ func TestValidatorsFindPlantedBugs(t *testing.T) {
 	}
 }
 
-// TestCompactedWatchIsGood: a watch that is told of a compaction that somebody asked for has kept
-// its promise.
-func TestCompactedWatchIsGood(t *testing.T) {
-	d := newDouble(t)
+// A watch may be canceled as compacted, but only if it needed a revision that a requested
+// compaction removed.
+func TestWatchMayBeCanceledByCompaction(t *testing.T) {
+	d := newFakeStore(t)
 	for i := range 10 {
 		d.do(put("a", fmt.Sprint(i)))
 	}
@@ -155,17 +156,18 @@ func TestCompactedWatchIsGood(t *testing.T) {
 		t.Error("a watch from the compact revision on lacks nothing, and was ended")
 	}
 
-	// Until its first event, a client that reconnects asks for the revision of the creation.
+	// Until its first event, a reconnecting client resumes at the revision at which the watch was
+	// created.
 	w = &Watch{Request: WatchRequest{Key: "a"}, Responses: []WatchResponse{{Created: true, Revision: 7}, w.Responses[0]}}
 	assert.NoError(t, CheckWatch(&Evidence{Log: d.log(), Operations: d.operations, Complete: true}, w))
 	w.Responses[0].Revision = 8
 	assert.ErrorContains(t, CheckWatch(&Evidence{Log: d.log(), Operations: d.operations, Complete: true}, w), "needed only")
 }
 
-// TestWatchAheadOfTheLog: a watch that has seen more than the log is judged up to where the log
-// goes.
+// A watch that has received more than the log contains can be checked up to the log's last
+// revision.
 func TestWatchAheadOfTheLog(t *testing.T) {
-	d := newDouble(t)
+	d := newFakeStore(t)
 	for i := range 5 {
 		d.do(put("a", fmt.Sprint(i)))
 	}

@@ -10,17 +10,17 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// WatchRequest is what a client asked to watch.
+// WatchRequest holds the parameters of a watch.
 type WatchRequest struct {
 	Key, End string // as in a range request; End "\x00" means all keys from Key on
-	// Revision is where the watch begins; 0 means behind the revision that its creation told.
+	// Revision is the start revision. 0 means the revision after the one in the creation response.
 	Revision                         int64
 	PrevKV, ProgressNotify, Fragment bool
 	NoPut, NoDelete                  bool
 }
 
-// WatchResponse is one response as the stock client hands it out: fragments are put together,
-// reconnections do not show.
+// WatchResponse is one response as the stock client returns it. Fragments are already reassembled,
+// and reconnections are invisible.
 type WatchResponse struct {
 	Time                        int64
 	Revision                    int64 // of the header
@@ -30,12 +30,12 @@ type WatchResponse struct {
 	Error                       string          `json:",omitempty"`
 }
 
-// Watch is one watch of one client, with all that it was told.
+// Watch is one watch of one client, with all its responses.
 type Watch struct {
 	Client  int
 	Member  string
 	Request WatchRequest
-	// Call is when it was asked for.
+	// Call is the time at which the watch was requested.
 	Call      int64
 	Responses []WatchResponse
 }
@@ -44,7 +44,8 @@ func (w *Watch) String() string {
 	return fmt.Sprintf("watch of client %d on %s of [%q, %q) from %d", w.Client, w.Member, w.Request.Key, w.Request.End, w.Request.Revision)
 }
 
-// Until gives what the watch was told before the first event above a revision.
+// Until returns the watch with its responses cut off before the first one that has an event above
+// rev.
 func (w *Watch) Until(rev int64) *Watch {
 	for i, r := range w.Responses {
 		if n := len(r.Events); n > 0 && r.Events[n-1].Kv.ModRevision > rev {
@@ -56,9 +57,10 @@ func (w *Watch) Until(rev int64) *Watch {
 	return w
 }
 
-// start is the first revision that the watch is about; loose tells that an event of the revision
-// before is no error: the stock client that loses its connection before the first event asks again
-// from the revision that the creation told.
+// start returns the first revision that the watch must deliver. known is false if the watch has no
+// start revision and was never created. loose is set if an event of the preceding revision is also
+// allowed: a stock client that reconnects before its first event resumes at the creation revision,
+// not after it.
 func (w *Watch) start() (rev int64, loose, known bool) {
 	if w.Request.Revision > 0 {
 		return w.Request.Revision, false, true
@@ -71,7 +73,7 @@ func (w *Watch) start() (rev int64, loose, known bool) {
 	return 0, false, false
 }
 
-// wants tells whether an event is what the watch is about.
+// wants reports whether an event matches the watch's key range and filters.
 func (w *Watch) wants(e *mvccpb.Event) bool {
 	if e.Type == mvccpb.Event_PUT && w.Request.NoPut || e.Type == mvccpb.Event_DELETE && w.Request.NoDelete {
 		return false
@@ -116,7 +118,7 @@ func (r *Recorder) Watch(ctx context.Context, cli *clientv3.Client, client int, 
 		}
 	}
 	go func() {
-		// The stock client's Watch returns only once the member answered, which may be away.
+		// Watch blocks until the member responds, and the member may be down.
 		for resp := range cli.Watch(ctx, req.Key, opts...) {
 			w.add(r.Now(), resp)
 		}
@@ -151,21 +153,21 @@ func (w *LiveWatch) add(now int64, resp clientv3.WatchResponse) {
 	}
 }
 
-// Position is the revision up to which the watch has told everything.
+// Position returns the revision up to which the watch has delivered all events.
 func (w *LiveWatch) Position() int64 {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.mu.position
 }
 
-// Ended tells whether the server ended the watch.
+// Ended reports whether the watch's channel has been closed.
 func (w *LiveWatch) Ended() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.mu.ended
 }
 
-// Snapshot is what was recorded so far.
+// Snapshot returns a copy of what has been recorded so far.
 func (w *LiveWatch) Snapshot() *Watch {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -174,6 +176,6 @@ func (w *LiveWatch) Snapshot() *Watch {
 	return &out
 }
 
-// Close ends the watch. It does not wait: the stock client lets go of a watch of a member that is
-// away only when the member is back.
+// Close cancels the watch. It does not wait, because the stock client releases a watch on an
+// unreachable member only when that member returns.
 func (w *LiveWatch) Close() { w.cancel() }

@@ -12,9 +12,9 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// double is an etcd without faults that executes one request after the other and remembers
-// everything; tests spoil what it remembers.
-type double struct {
+// fakeStore is a correct, sequential etcd that records its operations and watch responses. Tests
+// corrupt these records to plant bugs.
+type fakeStore struct {
 	t          *testing.T
 	now        int64
 	state      *State
@@ -22,11 +22,11 @@ type double struct {
 	responses  []WatchResponse
 }
 
-func newDouble(t *testing.T) *double { return &double{t: t, state: newState()} }
+func newFakeStore(t *testing.T) *fakeStore { return &fakeStore{t: t, state: newState()} }
 
-// do executes a request, and gives its operation: one that takes 10 ns, with a pause of 10 ns
-// behind it.
-func (d *double) do(req Request) *Operation {
+// do executes a request and returns its operation. Each operation takes 10 ns, and is followed by a
+// pause of 10 ns.
+func (d *fakeStore) do(req Request) *Operation {
 	rev := d.state.Revision + 1
 	resp, events := d.state.Apply(req, rev)
 	op := &Operation{Client: len(d.operations) % 3, Member: "m1", Call: d.now, Return: d.now + 10, Request: req, Response: Response{}}
@@ -50,7 +50,7 @@ func (d *double) do(req Request) *Operation {
 		op.Response.Range = proto.Clone(resp.Range).(*pb.RangeResponse)
 		op.Response.Range.Header = header
 	case req.Revoke != nil:
-		// What ends a lease is no operation of a client.
+		// The server itself deletes a lease's keys, so this is not recorded as a client operation.
 		return op
 	case req.Put != nil:
 		op.Response.Put = proto.Clone(resp.Put).(*pb.PutResponse)
@@ -68,13 +68,13 @@ func (d *double) do(req Request) *Operation {
 	return op
 }
 
-// lost makes the last operation one whose answer was lost.
+// lost changes op into an operation whose response was lost.
 func lost(op *Operation) *Operation {
 	op.Outcome, op.Error, op.Response = Unknown, "connection lost", Response{}
 	return op
 }
 
-func (d *double) watch(req WatchRequest) *Watch {
+func (d *fakeStore) watch(req WatchRequest) *Watch {
 	w := &Watch{Member: "m1", Request: req}
 	w.Responses = append(w.Responses, WatchResponse{Created: true, Revision: 1})
 	for _, r := range d.responses {
@@ -98,7 +98,7 @@ func (d *double) watch(req WatchRequest) *Watch {
 	return w
 }
 
-func (d *double) log() *Log {
+func (d *fakeStore) log() *Log {
 	d.t.Helper()
 	l, err := NewLog([]*Watch{d.watch(WatchRequest{Key: "\x00", End: "\x00", Revision: 1})})
 	require.NoError(d.t, err)
@@ -132,8 +132,8 @@ func version(key string, v int64) *pb.Compare {
 	return &pb.Compare{Key: []byte(key), Target: pb.Compare_VERSION, Result: pb.Compare_EQUAL, TargetUnion: &pb.Compare_Version{Version: v}}
 }
 
-// run makes a history of n requests of all kinds.
-func (d *double) run(seed uint64, n int) {
+// run generates a history of n random requests of all kinds.
+func (d *fakeStore) run(seed uint64, n int) {
 	rng := rand.New(rand.NewPCG(seed, 0))
 	key := func() string { return fmt.Sprintf("k%d", rng.IntN(8)) }
 	for i := range n {

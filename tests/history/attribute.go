@@ -8,12 +8,13 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 )
 
-// adopt finds the writes of unknown fate, and the ends of leases, to which the revisions belong
-// that no answered write has, and tells how many there are. A revision that nobody can have written
-// is a violation: of a refused request, of a request that was executed twice, or of none at all.
-func (c *checker) adopt() (happened, ended int) {
+// attributeRevisions explains each revision of the log that no acknowledged write accounts for.
+// Such a revision must come from a write with an unknown outcome or from the end of a lease, and
+// the function returns how many of each it found. Any other revision is a violation: a rejected
+// request took effect, a request was applied twice, or the store invented a write.
+func (c *checker) attributeRevisions() (happened, ended int) {
 	byValue := map[string]*Operation{}
-	deletes := c.ends() // of unknown fate that may make nothing but deletions
+	deletes := c.leaseEnds() // candidates for the revisions that only delete keys
 	for _, op := range c.operations {
 		for _, v := range values(op.Request) {
 			byValue[v] = op
@@ -43,7 +44,7 @@ func (c *checker) adopt() (happened, ended int) {
 			c.violate("revision %d is the effect of a request that was answered otherwise, or refused: %s: %s", rev, describeEvents(events), op)
 		case c.owned[op]:
 			c.violate("a request of unknown fate was executed twice, the second time at revision %d: %s", rev, op)
-		case !c.makes(op, rev):
+		case !c.producesEvents(op, rev):
 			c.violate("revision %d has the events %s, and the request makes others: %s", rev, describeEvents(events), op)
 		default:
 			c.own(rev, op)
@@ -60,20 +61,22 @@ func (c *checker) adopt() (happened, ended int) {
 	return happened, ended
 }
 
+// own records that op is the write that created revision rev.
 func (c *checker) own(rev int64, op *Operation) {
 	c.owner[rev], c.owned[op] = op, true
 	c.placed = append(c.placed, placed{op, 2 * rev})
 }
 
-// makes tells whether a request makes exactly the events of a revision.
-func (c *checker) makes(op *Operation, rev int64) bool {
+// producesEvents reports whether applying op at rev produces exactly the log's events of that
+// revision.
+func (c *checker) producesEvents(op *Operation, rev int64) bool {
 	_, events := c.log.At(rev-1).Apply(op.Request, rev)
 	slices.SortFunc(events, byKey)
 	return sameEvents(events, c.log.Events(rev))
 }
 
-// deadlines gives, for each revision of the log, the time by which its write must have been called:
-// when somebody was answered who saw it, or something later.
+// deadlines returns, for each entry of c.log.Revisions, the latest time at which its write can have
+// been sent: the time of the first response that showed this revision or a later one.
 func (c *checker) deadlines() []int64 {
 	deadline := make([]int64, len(c.log.Revisions))
 	for i := range deadline {
@@ -92,13 +95,14 @@ func (c *checker) deadlines() []int64 {
 	return deadline
 }
 
-// match gives each revision that only deletes to one deletion of unknown fate, and returns those
-// that got one. Several may fit, so augmenting paths find an assignment if there is one.
+// match assigns each delete-only revision to a different operation in deletes, and returns the
+// assignment. Several operations may fit one revision, so this is bipartite matching with
+// augmenting paths. A revision without a match is a violation.
 func (c *checker) match(orphans []int64, deletes []*Operation, deadline []int64) map[*Operation]int64 {
 	taken := make(map[*Operation]int64)
 	fits := func(op *Operation, rev int64) bool {
 		i, _ := slices.BinarySearch(c.log.Revisions, rev)
-		return op.Call <= deadline[i] && c.makes(op, rev)
+		return op.Call <= deadline[i] && c.producesEvents(op, rev)
 	}
 	var assign func(rev int64, tried map[*Operation]bool) bool
 	assign = func(rev int64, tried map[*Operation]bool) bool {
@@ -125,7 +129,8 @@ func (c *checker) match(orphans []int64, deletes []*Operation, deadline []int64)
 	return taken
 }
 
-// values are all that a request might put. Traffic puts every value once.
+// values returns every value that a request might put. Clients never reuse a value, so a value
+// identifies its request.
 func values(r Request) []string {
 	switch {
 	case r.Put != nil:
