@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// action is one kind of thing that a client does.
+// action is a kind of client request.
 type action string
 
 const (
@@ -29,14 +29,15 @@ type Mix struct {
 	Keys int
 	// Weights is the relative frequency of each action.
 	Weights map[action]int
-	// GiveUpPercent of the actions are canceled, or have a deadline, within GiveUpWithin.
+	// GiveUpPercent is the percentage of actions that are canceled or time out, after a random time
+	// of up to GiveUpWithin.
 	GiveUpPercent int
 	GiveUpWithin  time.Duration
 	// ValueBytes is the minimum size of a value.
 	ValueBytes int
 	// AtSequencer sends all requests to the sequencer's member, which normally owns all shards.
 	AtSequencer bool
-	// OneMember asks for a single member, which serves the most requests on a small machine.
+	// OneMember runs a single-member cluster, which has the highest throughput on a small machine.
 	OneMember bool
 }
 
