@@ -13,8 +13,8 @@ import (
 	"github.com/kvd-io/kvd/tests/internal/probe"
 )
 
-// New lays out a cluster that ends with the test, but starts no member. If o.Binary is empty, the
-// members run Kvd, and the test fails if one of them prints a panic or a data race.
+// New creates a cluster that is closed when the test ends, but starts no member. If o.Binary is
+// empty, the members run Kvd, and the test fails if one of them prints a panic or a data race.
 func New(t testing.TB, o cluster.Options) *cluster.Cluster {
 	t.Helper()
 	underTest := o.Binary == ""
